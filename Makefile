@@ -9,6 +9,10 @@ DAY ?= $(shell echo $$(( $$(date +%s) / 86400 )))
 SEEDS ?= 1500
 PART ?= 0/1
 FUZZTIME ?= 3s
+RUNS ?= 100
+FIRST ?= 1
+REPEAT ?= 1
+BUDGET ?= 0
 VERSION ?= $(shell git describe --tags --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
@@ -20,7 +24,7 @@ CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/ra
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
 
 .PHONY: help build short test long soak lint race sim determinism mutants refresh-mutants fuzz \
-	bench bench-smoke dist
+	system-test bench bench-smoke dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -59,6 +63,10 @@ sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 	$(SIM) -profile cluster
 	$(SIM) -profile cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 3 ))
 	$(SIM) realfs -rounds 5 -seed $(DAY)000
+
+system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET
+	go test -v -count 1 -timeout 0 ./cmd/narad/internal/systemtest -run '^TestSystem$$' \
+		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going
 
 determinism: build ## compare trace hashes across runs, core counts and the race detector
 	$(SIM) -twice -seeds 50

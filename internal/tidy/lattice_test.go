@@ -58,6 +58,7 @@ NONE < internal/version # all binaries report their build in the same way
 NONE < cmd/narad/internal/config # configuration is validated before anything starts
 internal/topicdir < cmd/narad/internal/inspect # it reads files without running a broker
 cmd/narad/internal/config, cmd/narad/internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < cmd/narad/internal/daemon # the server does not depend on the CLI
+NONE < cmd/narad/internal/systemtest # it has only tests, so no binary links the simulator through it
 client, cmd/narad/internal/inspect, cmd/narad/internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk

@@ -1,0 +1,220 @@
+package systemtest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+
+	"narad/client"
+)
+
+// Clients race to change one topic and one user per key. Their history must be linearizable, with
+// each change authorized by the state that it is applied to. Reads, 401 and 403 are left out,
+// because they may come from a stale replica.
+
+type verb string
+
+const (
+	createTopic verb = "create topic"
+	deleteTopic verb = "delete topic"
+	setLimit    verb = "set limit"
+	setSchema   verb = "set schema" // compare-and-set on the version
+	createUser  verb = "create user"
+	deleteUser  verb = "delete user"
+	grant       verb = "grant"
+	revoke      verb = "revoke"
+)
+
+// change is a request and its result.
+type change struct {
+	key       string
+	verb      verb
+	asUser    bool // not as root
+	value     int  // the new limit, or the schema's base version
+	node      string
+	status    int // 200 for any success; 0 if the outcome is unknown
+	limit     int // in the response to setSchema
+	call, ret time.Duration
+}
+
+// tenant is the state of one key.
+type tenant struct {
+	user, granted, topic, owned bool
+	limit, version              int
+}
+
+// apply returns the status of a change and the state after it.
+func (t tenant) apply(c change) (int, tenant) {
+	switch onUser := slices.Contains([]verb{deleteUser, grant, revoke}, c.verb); {
+	case c.asUser && (!t.user || c.verb == createTopic && !t.granted):
+		return http.StatusForbidden, t
+	case c.verb == createUser && t.user, c.verb == createTopic && t.topic:
+		return http.StatusConflict, t
+	case c.verb == createUser:
+		t.user, t.granted = true, true
+	case c.verb == createTopic:
+		t.topic, t.owned, t.limit, t.version = true, c.asUser, c.value, 0
+	case onUser && !t.user, !onUser && !t.topic:
+		return http.StatusNotFound, t
+	case c.verb == deleteUser:
+		t.user, t.granted, t.owned = false, false, false
+	case onUser:
+		t.granted = c.verb == grant
+	case c.asUser && !t.owned:
+		return http.StatusForbidden, t
+	case c.verb == deleteTopic:
+		t.topic, t.owned, t.limit, t.version = false, false, 0, 0
+	case c.verb == setLimit:
+		t.limit = c.value
+	case c.value != t.version:
+		return http.StatusConflict, t
+	default:
+		t.version++
+	}
+	return http.StatusOK, t
+}
+
+var tenantModel = (&porcupine.NondeterministicModel{
+	Init: func() []any { return []any{tenant{}} },
+	Step: func(state, input, _ any) []any {
+		c := input.(change)
+		switch status, next := state.(tenant).apply(c); {
+		case c.status == 0:
+			return []any{state, next}
+		case c.status == status && (c.limit == 0 || c.limit == next.limit):
+			return []any{next}
+		}
+		return nil
+	},
+	Equal:             func(a, b any) bool { return a == b },
+	DescribeOperation: func(input, _ any) string { return fmt.Sprintf("%+v", input) },
+}).ToModel()
+
+// keyLifetime keeps histories short, because each unknown outcome doubles the search.
+const keyLifetime = 20 * time.Second
+
+func (r *run) startMetadata(clients *sync.WaitGroup) {
+	var verbs []verb
+	if r.plan.has("metadata") || r.plan.has("users") {
+		verbs = []verb{createTopic, createTopic, deleteTopic, setLimit}
+	}
+	if r.plan.has("schemas") {
+		verbs = append(verbs, setSchema, setSchema)
+	}
+	if r.plan.has("users") {
+		verbs = append(verbs, createUser, createUser, deleteUser, grant, revoke)
+	}
+	for i := range min(4, len(verbs)) {
+		clients.Go(func() {
+			for rng := r.rng(uint64(10 + i)); r.loading.Load(); time.Sleep(time.Duration(rng.IntN(1200)) * time.Millisecond) {
+				r.changeMetadata(verbs[rng.IntN(len(verbs))], rng)
+			}
+		})
+	}
+}
+
+func (r *run) changeMetadata(v verb, rng *rand.Rand) {
+	p := r.any()
+	c := change{
+		key: fmt.Sprintf("key-%d-%d", r.era.Load(), r.now()/keyLifetime), verb: v, node: p.name,
+		value: 1 + rng.IntN(1000), call: r.now(),
+	}
+	api, ctx := p.client, context.Background()
+	if r.plan.has("users") && slices.Contains([]verb{createTopic, deleteTopic, setLimit, setSchema}, v) && rng.IntN(4) > 0 {
+		c.asUser, api = true, r.clientOf(p, c.key, "password")
+	}
+	// A change cannot take effect before its body has been sent.
+	bodySent := make(chan time.Duration, 1)
+	if pause := time.Duration(rng.IntN(3000)) * time.Millisecond; r.plan.has("slow-bodies") && rng.IntN(2) == 0 {
+		ctx = context.WithValue(ctx, slowBody{}, func() {
+			time.Sleep(pause)
+			select {
+			case bodySent <- r.now():
+			default:
+			}
+		})
+	}
+	err := c.send(ctx, api, rng)
+	if c.ret = r.now(); len(bodySent) > 0 && err == nil {
+		c.call = <-bodySent
+	}
+	switch e, _ := errors.AsType[*client.Error](err); {
+	case err == nil:
+		c.status = http.StatusOK
+	case e == nil:
+		r.violation("%+v: %v", c, err)
+	case e.Status == http.StatusNotFound, e.Status == http.StatusConflict:
+		c.status = e.Status
+	case e.Status == http.StatusBadRequest:
+		r.violation("%+v: %v", c, err)
+	case e.Unsent, e.Status/100 == 4, e.Status == http.StatusServiceUnavailable && !mentions(e, "may still be applied"):
+		return // the history must be valid without it
+	default:
+		c.ret = forever
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.changes = append(r.changes, c)
+}
+
+func (c *change) send(ctx context.Context, api *client.Client, rng *rand.Rand) (err error) {
+	grants := []client.Grant{{Action: "create", Patterns: []string{c.key}}}
+	switch c.verb {
+	case createTopic:
+		_, err = api.CreateTopic(ctx, client.TopicSpec{Name: c.key, MaxInFlight: c.value})
+	case deleteTopic:
+		err = api.DeleteTopic(ctx, c.key)
+	case setLimit:
+		_, err = api.PatchTopic(ctx, c.key, client.TopicPatch{MaxInFlight: &c.value})
+	case setSchema:
+		// Each schema is new, and accepts more than its predecessor.
+		c.value = rng.IntN(2)
+		schema := fmt.Appendf(nil, `{"title":"%d","type":"string","maxLength":%d}`, rng.Int64(), 10+c.value)
+		var t client.Topic
+		t, err = api.PatchTopic(ctx, c.key, client.TopicPatch{Schema: json.RawMessage(schema), SchemaBaseVersion: &c.value})
+		c.limit = t.MaxInFlight
+	case createUser:
+		_, err = api.CreateUser(ctx, c.key, "password", grants)
+	case deleteUser:
+		err = api.DeleteUser(ctx, c.key)
+	case grant:
+		_, err = api.SetGrants(ctx, c.key, grants)
+	case revoke:
+		_, err = api.SetGrants(ctx, c.key, []client.Grant{})
+	}
+	return err
+}
+
+func (r *run) checkMetadata() {
+	byKey := map[string][]porcupine.Operation{}
+	for _, c := range r.changes {
+		byKey[c.key] = append(byKey[c.key], porcupine.Operation{Input: c, Call: int64(c.call), Return: int64(c.ret)})
+	}
+	for key, ops := range byKey {
+		if verdict, info := porcupine.CheckOperationsVerbose(tenantModel, ops, 0); verdict != porcupine.Ok {
+			r.violation("the changes to %s are not linearizable, or one was applied without the right to", key)
+			r.save(key+".html", func(w io.Writer) { check(porcupine.Visualize(tenantModel, info, w)) })
+		}
+	}
+	r.await("the replicas to agree", time.Minute, func() error {
+		var first []byte
+		for _, p := range r.latest() {
+			records := must(json.Marshal(must(p.broker.Load().State().Records())))
+			if first == nil {
+				first = records
+			} else if !slices.Equal(first, records) {
+				return fmt.Errorf("the metadata of %s differs from the first node's", p.name)
+			}
+		}
+		return nil
+	})
+}

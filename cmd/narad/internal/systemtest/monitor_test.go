@@ -1,0 +1,402 @@
+package systemtest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"narad/client"
+)
+
+// probeTopic receives the monitor's produces. Nobody consumes it.
+const probeTopic = "probe"
+
+// member is a node in GET /v1/cluster/members.
+type member struct {
+	ID, Status              string
+	Draining, Voter, Leader bool
+	Owned                   int                     `json:"owned_partitions"`
+	Blocked                 []struct{ Code string } `json:"decommission_blocked"`
+	Stuck                   []struct{ Code string } `json:"stuck_moves"`
+	Report                  *report                 `json:"node_status"`
+	gone                    bool                    // it is not in the list
+}
+
+type report struct {
+	Backlog     int `json:"dispatch_backlog"`
+	Degraded    []string
+	BrokenLinks []struct{ Peer string } `json:"broken_links"`
+	Moves       []struct {
+		Copied int64 `json:"copied_bytes"`
+	}
+}
+
+type move struct {
+	Topic, From, To string
+	Partition       int
+}
+
+// admin calls a route below /v1/cluster.
+func (p *process) admin(method, route string, into any) error {
+	path, query, _ := strings.Cut(route, "?")
+	return p.client.Call(context.Background(), method, "/v1/cluster/"+path, must(url.ParseQuery(query)), nil, into)
+}
+
+func (p *process) members() ([]member, error) {
+	var body struct{ Members []member }
+	err := p.admin("GET", "members?detail=true", &body)
+	return body.Members, err
+}
+
+// member describes a node. Only a ready node's word counts, because a stale list may lack it.
+func (p *process) member(name string) (member, error) {
+	if err := p.ready(); err != nil {
+		return member{}, err
+	}
+	all, err := p.members()
+	if i := slices.IndexFunc(all, func(m member) bool { return m.ID == name }); i >= 0 {
+		return all[i], nil
+	}
+	return member{gone: err == nil}, err
+}
+
+func (p *process) moves() ([]move, error) {
+	var body struct{ Moves []move }
+	err := p.admin("GET", "moves?detail=true", &body)
+	return body.Moves, err
+}
+
+// healthy returns nil if every node is ready.
+func (r *run) healthy() error {
+	for _, p := range r.latest() {
+		if err := p.ready(); err != nil {
+			return fmt.Errorf("%s: %w", p.name, err)
+		}
+	}
+	return nil
+}
+
+// settled returns nil if every node is a ready voter, and no message or partition is under way.
+func (r *run) settled() error {
+	if err := r.healthy(); err != nil {
+		return err
+	}
+	all, err := r.any().members()
+	if err == nil && len(all) != len(r.members()) {
+		return fmt.Errorf("the members are %+v", all)
+	}
+	for _, m := range all {
+		if !m.Voter || m.Draining || m.Report == nil || m.Report.Backlog+len(m.Report.Degraded) > 0 {
+			return fmt.Errorf("member %+v reports %+v", m, m.Report)
+		}
+	}
+	moves, err2 := r.any().moves()
+	if len(moves) > 0 {
+		return fmt.Errorf("moves: %+v", moves)
+	}
+	return errors.Join(err, err2)
+}
+
+// monitor watches every process while the clients run, as a load balancer and an operator would.
+func (r *run) monitor() {
+	var watchers sync.WaitGroup
+	defer watchers.Wait()
+	watched := map[*process]bool{}
+	for ; r.loading.Load(); time.Sleep(time.Second) {
+		for _, p := range r.latest() {
+			if !watched[p] && p.serving.Load() {
+				watched[p] = true
+				watchers.Go(func() { r.watchHealth(p) })
+				watchers.Go(func() { r.watchStatus(p) })
+			}
+		}
+	}
+}
+
+// streak measures how long a condition has held without interruption.
+type streak struct {
+	since time.Duration
+	holds bool
+}
+
+// exceeds takes a sample and reports whether the condition has held for longer than limit, after
+// which the streak starts again.
+func (s *streak) exceeds(limit, now time.Duration, holds bool) bool {
+	if !holds || !s.holds {
+		s.since = now
+	}
+	long := now-s.since > limit
+	s.holds = holds && !long
+	return long
+}
+
+const (
+	// electionTime covers the detection of a stalled leader, a few split votes and a heartbeat.
+	electionTime = 15 * time.Second
+	// rejoinTime covers the metastore's longest restart backoff, and Raft's for a silent follower.
+	rejoinTime = 15 * time.Second
+	stallTime  = 7 * time.Second // storage.stall_timeout_ms, and the polls that follow it
+)
+
+// watchHealth checks a node's readiness against the faults.
+func (r *run) watchHealth(p *process) {
+	var unready, stalled, full, shunned streak
+	for ; r.loading.Load() && !p.ending.Load(); time.Sleep(time.Second) {
+		hanging := p.hangs.Load() > 0
+		err := p.ready()
+		now := r.now()
+		if unready.exceeds(electionTime, now, err != nil && r.shouldBeReady(p)) {
+			r.violation("%s has been unready for %v, though only a minority is faulty: %v", p.name, electionTime, err)
+		}
+		if stalled.exceeds(stallTime, now, hanging && (err == nil || p.leads())) {
+			r.violation("the disk of %s has hung for %v, and it is ready or the leader", p.name, stallTime)
+		}
+		if full.exceeds(2*time.Second, now, r.isFull(p.machine) && !p.hung.Load() && p.probe() == nil) {
+			r.violation("%s accepts produces below its free-space floor", p.name)
+		}
+		allFull := !slices.ContainsFunc(r.members(), func(m *machine) bool { return !r.isFull(m) })
+		if shunned.exceeds(5*time.Second, now, allFull && mentions(err, "nearly full")) {
+			r.violation("%s is unready for lack of space, though no peer has any", p.name)
+		}
+	}
+}
+
+func (p *process) probe() error {
+	return p.client.Produce(context.Background(), client.Outgoing{Topic: probeTopic, Payload: []byte("probe")})
+}
+
+func (r *run) isFull(m *machine) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return m.capacity-m.volume.disk.Used() < floor
+}
+
+// shouldBeReady reports whether a node and a majority of the voters have had no recent fault.
+func (r *run) shouldBeReady(p *process) bool {
+	faulty := map[string]bool{}
+	for _, f := range r.during(r.now()-rejoinTime, r.now()) {
+		faulty[f.Node] = true
+	}
+	lead := 1
+	if n := p.broker.Load(); !n.SingleNode() {
+		lead = 0
+		for _, s := range n.Store().Servers() {
+			if s.Voter && faulty[s.Node] {
+				lead--
+			} else if s.Voter {
+				lead++
+			}
+		}
+	}
+	return !faulty[p.name] && lead > 0
+}
+
+// silentFor is how long a decommission may neither progress nor give a reason: the 20 s after which
+// a move is stuck, and the polls around it.
+const silentFor = 30 * time.Second
+
+// watchStatus checks what a node tells an operator.
+func (r *run) watchStatus(p *process) {
+	var silent streak
+	var progress string
+	for i := 0; r.loading.Load() && !p.ending.Load(); i++ {
+		time.Sleep(3 * time.Second)
+		if pages := []string{"/metrics", "/status", "/healthz", "/v1/topics", "/v1/topics/torture-0"}; i%3 == 0 {
+			p.get(shuffled(pages)[0]) // the transport judges the status
+		}
+		if !p.leads() {
+			silent = streak{}
+			continue
+		}
+		asked := r.now()
+		all, _ := p.members()
+		was, unexplained := progress, false
+		progress = ""
+		for _, m := range all {
+			unexplained = unexplained || m.Draining && len(m.Blocked)+len(m.Stuck) == 0
+			if progress += fmt.Sprint(m.Owned); m.Report != nil {
+				progress += fmt.Sprint(m.Report.Moves)
+			}
+			r.checkLinks(m, all, asked)
+		}
+		if silent.exceeds(silentFor, r.now(), unexplained && progress == was) {
+			r.violation("a decommission has made no progress for %v and gives no reason: %+v", silentFor, all)
+		}
+	}
+}
+
+// checkLinks checks that a member reports each link that was cut throughout the request.
+func (r *run) checkLinks(m member, all []member, asked time.Duration) {
+	faults := r.during(asked-rejoinTime, r.now())
+	for _, f := range faults {
+		cut := f.Node == m.ID && f.peer != "" && f.From < asked && f.To > r.now()
+		alive := slices.ContainsFunc(all, func(o member) bool { return o.ID == f.peer && o.Status == "alive" })
+		// Under another fault the member may not get the question, or have a stale member list.
+		other := slices.ContainsFunc(faults, func(g fault) bool {
+			return g.Node != "" && (g.Cause != f.Cause || g.From != f.From)
+		})
+		if cut && alive && !other && m.Report != nil && len(m.Report.BrokenLinks) == 0 {
+			r.violation("%s does not report that it cannot reach %s", m.ID, f.peer)
+		}
+	}
+}
+
+// get returns a page, or nil.
+func (p *process) get(path string) []byte {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	req := must(http.NewRequestWithContext(ctx, "GET", p.url+path, nil))
+	req.SetBasicAuth("admin", rootPassword)
+	resp, err := p.http.Do(req)
+	if err != nil {
+		return nil
+	}
+	defer resp.Body.Close()
+	body, _ := io.ReadAll(resp.Body)
+	return body
+}
+
+// transport carries all requests to one process, and records the responses.
+type transport struct {
+	*http.Transport
+	r *run
+	p *process
+}
+
+// failure is a response that needs a cause.
+type failure struct {
+	node, request, text string
+	status              int // 0 if there was no response
+	call, ret           time.Duration
+}
+
+// slowBody is a context key. Its value runs between a request's headers and its body.
+type slowBody struct{}
+
+type pausingReader struct {
+	io.ReadCloser
+	pause func()
+}
+
+func (r pausingReader) Read(b []byte) (int, error) {
+	r.pause()
+	return r.ReadCloser.Read(b)
+}
+
+func (r *run) newTransport(p *process) transport {
+	from := &host{ip: "10.0.1.1"}
+	return transport{&http.Transport{
+		MaxIdleConnsPerHost: 16, IdleConnTimeout: 30 * time.Second, DisableCompression: true,
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			if p.machine.process.Load() != p && p.ending.Load() {
+				addr = "" // a successor has the address
+			}
+			return r.net.dial(ctx, from, addr)
+		},
+	}, r, p}
+}
+
+func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if pause, ok := req.Context().Value(slowBody{}).(func()); ok && req.ContentLength > 0 {
+		req = req.Clone(req.Context())
+		req.Body, req.GetBody = pausingReader{req.Body, sync.OnceFunc(pause)}, nil
+	}
+	f := failure{node: t.p.name, request: req.Method + " " + req.URL.Path, call: t.r.now()}
+	resp, err := t.Transport.RoundTrip(req)
+	if f.text = fmt.Sprint(err); err == nil {
+		f.status = resp.StatusCode
+	}
+	if strings.HasSuffix(f.request, "/produce") && f.status == http.StatusAccepted {
+		t.p.accepted.Add(1)
+	} else if strings.HasSuffix(f.request, "/produce") && err != nil {
+		t.p.unanswered.Add(1)
+	}
+	produces := strings.Contains(f.request, "/torture-") && strings.Contains(f.request, "/produce")
+	if f.status == http.StatusInternalServerError || produces && f.status != http.StatusAccepted {
+		if err == nil {
+			body, _ := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			f.text, resp.Body = string(body), io.NopCloser(bytes.NewReader(body))
+		}
+		t.r.mu.Lock()
+		defer t.r.mu.Unlock()
+		f.ret = t.r.now()
+		t.r.failures = append(t.r.failures, f)
+	}
+	return resp, err
+}
+
+// checkFailures checks that a 500 is due to a failing disk, and that a produce fails only because
+// of its own node (INV-31).
+func (r *run) checkFailures() {
+	for _, f := range r.failures {
+		node, causes := f.node, []string{"crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors", "hung-disk", "join"}
+		switch f.status {
+		case 0:
+		case http.StatusServiceUnavailable:
+			causes = append(causes, "full-disk", "disk-errors", "decommission", "wipe", "restore", "resurrect", "raft-rot", "recover")
+		case http.StatusInternalServerError:
+			if causes = []string{"disk-errors"}; !strings.Contains(f.request, "/produce") {
+				node = "" // the request may have been forwarded
+			}
+		default:
+			causes = nil
+		}
+		if !r.excuse(fmt.Sprint("status ", f.status), causeAmong(r.during(f.call, f.ret), node, causes)) {
+			r.violation("%s at %s got %d at %v without a cause: %s", f.request, f.node, f.status, f.ret, f.text)
+		}
+	}
+}
+
+// sum adds up the series that match a pattern.
+func sum(metrics []byte, series string) (total int64) {
+	for _, m := range regexp.MustCompile(`(?m)^`+series+` (\S+)$`).FindAllSubmatch(metrics, -1) {
+		total += int64(must(strconv.ParseFloat(string(m[1]), 64)))
+	}
+	return total
+}
+
+// checkCounters compares metrics and statistics with what the clients observed.
+func (r *run) checkCounters() {
+	var committed, stored, delivered int64
+	for _, p := range r.latest() {
+		metrics := p.get("/metrics")
+		counted := sum(metrics, `narad_http_requests_total\{.*/produce",status="202"\}`)
+		if low := p.accepted.Load(); counted < low || counted > low+p.unanswered.Load() {
+			r.violation("%s counts %d accepted produces; clients saw %d, and %d without a response",
+				p.name, counted, low, p.unanswered.Load())
+		}
+		committed += sum(metrics, `narad_messages_produced_total\{.*topic="torture-\d"\}`)
+	}
+	for _, topic := range r.traffic.Topics() {
+		t, _ := r.any().client.Topic(context.Background(), topic) // an error shows in the totals
+		for _, p := range t.PartitionStats {
+			stored += p.HighWatermark
+		}
+	}
+	for _, m := range r.traffic.Messages() {
+		delivered += int64(m.Copies)
+	}
+	if stored != delivered && !r.excuse("high watermarks differ", r.cause("", 0, divergences)) {
+		r.violation("the high watermarks add up to %d, but clients received %d stored messages", stored, delivered)
+	}
+	// A node counts only its own process's commits, and drops the series of a partition that leaves.
+	resets := append([]string{"crash", "power-loss", "stop", "move", "disk-errors"}, divergences...)
+	if committed != stored && !r.excuse("commit counters differ", r.cause("", r.loaded, resets)) {
+		r.violation("the nodes count %d commits, but the high watermarks add up to %d", committed, stored)
+	}
+}
+
+// divergences are the causes that replace or damage a partition log.
+var divergences = []string{"wipe", "restore", "resurrect", "restored", "recover", "promotion", "bit-rot"}

@@ -1,0 +1,458 @@
+package systemtest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing/synctest"
+	"time"
+
+	"narad/client"
+	"narad/server/conformance"
+	"narad/sim/torture"
+)
+
+const (
+	forever    = time.Duration(math.MaxInt64 / 4)
+	visibility = 3 * time.Second
+	partitions = 4
+	// patience bounds every wait for something that must happen once the faults have healed. It
+	// exceeds the planner's longest backoff.
+	patience = 10 * time.Minute
+)
+
+// run is the execution of one plan.
+type run struct {
+	plan      plan
+	scratch   string // holds the metastores' files
+	out       string // receives logs and histories
+	log       *slog.Logger
+	net       *network
+	traffic   *torture.Traffic
+	processes sync.WaitGroup
+	addresses atomic.Int64
+	operating lock          // held by the operator, who does one thing at a time
+	waiting   lock          // held during synctest.Wait
+	era       atomic.Int64  // number of recoveries, each of which may roll metadata back
+	loading   atomic.Bool   // the clients are running
+	loaded    time.Duration // when they started
+
+	mu         sync.Mutex // guards the fields below
+	single     bool       // nodes start without peers
+	machines   []*machine // the members, as far as the operator knows
+	named      int        // machines so far
+	retired    []*machine // former members
+	faults     []*fault
+	tenures    []tenure
+	destroyed  []remains
+	changes    []change
+	unconsumed []unconsumed
+	children   []child
+	failures   []failure
+	excuses    map[string]int
+	violations []string
+}
+
+// fault is a torture.Fault whose partitions, if it has a node, are only determined at the end.
+type fault struct {
+	torture.Fault
+	peer string // the other end of a cut
+}
+
+// tenure is a period in which an observer took a node for the owner of a partition.
+type tenure struct {
+	observer  *machine
+	partition torture.Partition
+	owner     string
+	from, to  time.Duration
+}
+
+// remains is the content of files that a fault has destroyed.
+type remains struct {
+	cause string
+	files []file
+}
+
+// execute runs a plan in the current bubble, and returns the violations and the excuses used.
+func execute(p plan, scratch, out string) ([]string, map[string]int) {
+	r := &run{
+		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), excuses: map[string]int{},
+		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
+		traffic: torture.NewTraffic(torture.Config{
+			Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 4, Rate: 6,
+			Backlog: 500, Visibility: visibility,
+		}, p.has("batches")),
+	}
+	logs := must(os.Create(filepath.Join(out, "log.txt")))
+	defer logs.Close()
+	r.log = slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{
+		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == slog.TimeKey {
+				a.Value = slog.DurationValue(r.now())
+			}
+			return a
+		},
+	}))
+	if r.setUp() {
+		r.injectFaults()
+		if r.await("the cluster to settle", patience, r.settled) {
+			r.drain()
+			r.checkStored()
+			r.checkCounters()
+			r.checkHistories()
+			r.checkConformance()
+		}
+	}
+	r.save("history.txt", r.writeHistory)
+	var stops sync.WaitGroup
+	for _, m := range r.members() {
+		stops.Go(func() { r.terminate(m) })
+	}
+	stops.Wait()
+	r.processes.Wait()
+	time.Sleep(2 * time.Minute) // lets timeouts expire; any goroutine that is left has leaked
+	return r.violations, r.excuses
+}
+
+func (r *run) setUp() bool {
+	for range r.plan.Nodes {
+		r.addMachine()
+	}
+	all := r.machines
+	if r.single {
+		r.machines = all[:1]
+	}
+	for _, m := range r.machines {
+		r.start(m)
+	}
+	if !r.await("the first start", time.Minute, r.settled) {
+		return false
+	}
+	for _, name := range r.traffic.Topics() {
+		r.create(client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()})
+	}
+	r.create(client.TopicSpec{Name: probeTopic})
+	r.setUpStored()
+	if r.plan.has("grown") {
+		r.terminate(all[0])
+		r.mu.Lock()
+		r.single, r.machines = false, all
+		r.mu.Unlock()
+		for _, m := range all {
+			defer r.end(r.begin("join", m, 0))
+			r.start(m)
+		}
+	}
+	return r.await("the cluster to be ready", time.Minute, r.healthy)
+}
+
+func (r *run) create(spec client.TopicSpec) {
+	if _, err := r.any().client.CreateTopic(context.Background(), spec); err != nil {
+		r.violation("cannot create %s before any fault: %v", spec.Name, err)
+	}
+}
+
+func (r *run) injectFaults() {
+	var clients, steps sync.WaitGroup
+	r.loaded = r.now()
+	r.loading.Store(true)
+	clients.Go(r.monitor)
+	r.startMetadata(&clients)
+	r.startStored(&clients)
+	r.traffic.During(func() {
+		for _, s := range r.plan.Steps {
+			steps.Go(func() {
+				time.Sleep(s.At)
+				kinds[slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind })].do(r, s)
+			})
+		}
+		steps.Wait()
+		time.Sleep(3 * time.Second)
+		r.loading.Store(false)
+	})
+	clients.Wait()
+	r.note("the faults are over")
+}
+
+// drain consumes until the nodes report that nothing is left.
+func (r *run) drain() {
+	r.traffic.Draining(func() {
+		r.await("an empty queue", patience, func() error {
+			err := r.settled()
+			for _, topic := range r.traffic.Topics() {
+				err = errors.Join(err, r.isEmpty(topic))
+			}
+			return err
+		})
+	})
+}
+
+func (r *run) isEmpty(topic string) error {
+	t, err := r.any().client.Topic(context.Background(), topic)
+	for _, p := range t.PartitionStats {
+		if p.Backlog == nil || p.Waiting+int64(p.Leased)+p.Spilled > 0 {
+			return fmt.Errorf("%s has messages: %+v %+v", topic, p, p.Backlog)
+		}
+	}
+	return err
+}
+
+func (r *run) checkHistories() {
+	report := r.traffic.Check(torture.Evidence{
+		Faults: r.evidence(), Destroyed: r.destroyer,
+		Excused: func(anomaly, cause string) { r.excuse(anomaly, cause) },
+	})
+	for _, v := range report.Violations {
+		r.violation("%s", v)
+	}
+	if report.Drawing != nil {
+		r.save("message.html", func(w io.Writer) { w.Write(report.Drawing) })
+	}
+	if report.Undecided > 0 {
+		r.violation("porcupine could not decide %d histories", report.Undecided)
+	}
+	if report.Produced.OK == 0 {
+		r.violation("no message was accepted")
+	}
+	r.checkFailures()
+	r.checkMetadata()
+}
+
+// checkConformance runs some of the HTTP API's test cases against the cluster that the faults left.
+func (r *run) checkConformance() {
+	if !r.plan.has("conformance") {
+		return
+	}
+	cases, rng := must(conformance.Load(os.DirFS("../../../../server/conformance/testdata"))), r.rng(1)
+	for _, i := range rng.Perm(len(cases))[:5] {
+		p := r.any()
+		target := conformance.Target{URL: p.url, Client: p.http, Cluster: r.plan.Nodes > 1, Features: []string{"open"}}
+		if r.plan.has("users") {
+			target.User, target.Password, target.Features = "admin", rootPassword, []string{"secured"}
+		}
+		if err := conformance.Run(context.Background(), target, cases[i]); err != nil && !errors.Is(err, conformance.ErrSkipped) {
+			r.violation("conformance: %v", err)
+		}
+	}
+}
+
+func (r *run) rng(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(r.plan.Seed, 1<<32+stream)) }
+
+func (r *run) now() time.Duration { return r.traffic.Now() }
+
+// quiesce waits until every goroutine is blocked, so that no file is being written.
+func (r *run) quiesce() {
+	defer r.waiting.hold()()
+	synctest.Wait()
+}
+
+func (r *run) note(format string, args ...any) {
+	r.log.Info(fmt.Sprintf(format, args...), "at", "plan")
+}
+
+func (r *run) violation(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	r.note("VIOLATION: %s", text)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.violations = append(r.violations, fmt.Sprintf("%v: %s", r.now().Round(time.Millisecond), text))
+}
+
+// excuse counts an anomaly and reports true, provided that it has a cause.
+func (r *run) excuse(anomaly, cause string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if cause != "" {
+		r.excuses[anomaly+": "+cause]++
+	}
+	return cause != ""
+}
+
+// eventually polls until done returns nil, and otherwise returns its last error.
+func eventually(timeout time.Duration, done func() error) error {
+	for deadline := time.Now().Add(timeout); ; time.Sleep(time.Second) {
+		if err := done(); err == nil || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
+// await is eventually for something that must happen.
+func (r *run) await(what string, timeout time.Duration, done func() error) bool {
+	err := eventually(timeout, done)
+	if err != nil {
+		r.violation("waited %v for %s: %v", timeout, what, err)
+	}
+	return err == nil
+}
+
+func (r *run) addMachine() *machine {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := r.newMachine(string(rune('a' + r.named)))
+	r.named, r.machines = r.named+1, append(r.machines, m)
+	return m
+}
+
+func (r *run) members() []*machine {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.machines)
+}
+
+// latest returns the latest process of each member, which may have ended.
+func (r *run) latest() (all []*process) {
+	for _, m := range r.members() {
+		if p := m.process.Load(); p != nil {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+func (r *run) any() *process {
+	all := r.latest()
+	return all[rand.IntN(len(all))]
+}
+
+func (r *run) publish() {
+	nodes := map[string]*client.Client{}
+	for _, p := range r.latest() {
+		nodes[p.name] = p.client
+	}
+	r.traffic.SetNodes(nodes)
+}
+
+// begin records the start of a fault on a machine.
+func (r *run) begin(cause string, m *machine, effects torture.Effect) *fault {
+	r.note("%s: %s", m.name, cause)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.now()
+	f := &fault{Fault: torture.Fault{Cause: cause, Effects: effects, Node: m.name, Since: now, From: now, To: forever}}
+	r.faults = append(r.faults, f)
+	return f
+}
+
+func (r *run) end(f *fault) {
+	r.note("%s: %s is over", f.Node, f.Cause)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f.To = r.now()
+}
+
+// during returns the faults that overlap an interval.
+func (r *run) during(from, to time.Duration) (faults []fault) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, f := range r.faults {
+		if f.To >= from && f.From <= to {
+			faults = append(faults, *f)
+		}
+	}
+	return faults
+}
+
+// badDisk lists the faults that make file operations fail.
+var badDisk = []string{"full-disk", "disk-errors"}
+
+// cause returns one of the given causes if it has affected the node since a time, or "". The node
+// "" is any node.
+func (r *run) cause(node string, since time.Duration, causes []string) string {
+	return causeAmong(r.during(since, r.now()), node, causes)
+}
+
+func causeAmong(faults []fault, node string, causes []string) string {
+	for _, f := range faults {
+		if (node == "" || f.Node == node) && slices.Contains(causes, f.Cause) {
+			return f.Cause
+		}
+	}
+	return ""
+}
+
+// evidence completes the faults with their partitions, and with the acks that were not yet durable.
+func (r *run) evidence() (all []torture.Fault) {
+	faults := r.during(0, forever)
+	for _, f := range faults {
+		if f.Partitions == nil {
+			f.Partitions = r.ownedBy(f.Node, f.From, f.To)
+		}
+		// Acks are not written while the disk is faulty, and a crashed process's are not synced
+		// until its successor has started.
+		for _, g := range slices.Backward(faults) {
+			delays := slices.Contains([]string{"hung-disk", "full-disk", "disk-errors", "crash"}, g.Cause)
+			if delays && g.Node == f.Node && g.From < f.From && g.To >= f.Since {
+				f.Since = min(f.Since, g.From-powerLossWindow)
+			}
+		}
+		all = append(all, f.Fault)
+	}
+	return all
+}
+
+func (r *run) ownedBy(node string, from, to time.Duration) (owned []torture.Partition) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, topic := range r.traffic.Topics() {
+		for i := range partitions {
+			at := torture.Partition{Topic: topic, Index: i}
+			if r.plan.Nodes == 1 || slices.ContainsFunc(r.tenures, func(t tenure) bool {
+				return t.partition == at && t.owner == node && t.to >= from && t.from <= to
+			}) {
+				owned = append(owned, at)
+			}
+		}
+	}
+	return owned
+}
+
+func (r *run) destroy(cause string, files []file) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.destroyed = append(r.destroyed, remains{cause, files})
+}
+
+// destroyer returns the fault that destroyed a file with the payload, or "".
+func (r *run) destroyer(payload string) string {
+	for _, d := range r.destroyed {
+		if holds(d.files, payload) {
+			return d.cause
+		}
+	}
+	return ""
+}
+
+func holds(files []file, payload string) bool {
+	return slices.ContainsFunc(files, func(f file) bool { return bytes.Contains(f.data, []byte(payload)) })
+}
+
+func (r *run) save(name string, write func(io.Writer)) {
+	var b bytes.Buffer
+	write(&b)
+	check(os.WriteFile(filepath.Join(r.out, name), b.Bytes(), 0o600))
+}
+
+func (r *run) writeHistory(w io.Writer) {
+	for _, f := range r.evidence() {
+		fmt.Fprintf(w, "%v..%v fault %s at %s, partitions %v\n", f.From, f.To, f.Cause, f.Node, f.Partitions)
+	}
+	for _, c := range r.changes {
+		fmt.Fprintf(w, "%v..%v change %+v\n", c.call, c.ret, c)
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.excuses)) {
+		fmt.Fprintf(w, "excused %d times: %s\n", r.excuses[name], name)
+	}
+	r.traffic.WriteHistory(w)
+}

@@ -1,0 +1,468 @@
+package systemtest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"narad/internal/metastore/raft"
+	"narad/sim/torture"
+)
+
+// lostCommits are the effects of a fault that keeps a node from responding.
+const lostCommits = torture.HidesCommits | torture.Unavailable
+
+// replaced are the effects of replacing a volume.
+const replaced = torture.Diverges | torture.UndoesAcks
+
+func (r *run) victim(s step) *machine {
+	all := r.latest()
+	if i := slices.IndexFunc(all, (*process).leads); s.Leader && i >= 0 {
+		return all[i].machine
+	}
+	return all[s.Node%len(all)].machine
+}
+
+// eachVictim applies a fault to one machine, or in one variant out of five to all at once.
+func (r *run) eachVictim(s step, do func(*machine)) {
+	if s.Variant%5 != 0 {
+		do(r.victim(s))
+		return
+	}
+	var all sync.WaitGroup
+	for _, p := range r.latest() {
+		all.Go(func() { do(p.machine) })
+	}
+	all.Wait()
+}
+
+// bounce ends a node, calls between and starts the node again.
+func (r *run) bounce(m *machine, end func(*machine), between func()) {
+	defer m.control.hold()()
+	if slices.Contains(r.members(), m) {
+		end(m)
+		between()
+		r.start(m)
+	}
+}
+
+func (r *run) sigkill(m *machine)  { r.kill(m, false) }
+func (r *run) powerOff(m *machine) { r.kill(m, true) }
+
+// anyEnd returns one of the ways to end a node.
+func (r *run) anyEnd(s step) func(*machine) {
+	return []func(*machine){r.terminate, r.sigkill, r.powerOff}[s.Variant%3]
+}
+
+func (r *run) outage(s step, end func(*machine)) {
+	r.eachVictim(s, func(m *machine) { r.bounce(m, end, func() { time.Sleep(s.For) }) })
+}
+
+func (r *run) crash(s step)     { r.outage(s, r.sigkill) }
+func (r *run) powerLoss(s step) { r.outage(s, r.powerOff) }
+func (r *run) restart(s step)   { r.outage(s, r.terminate) }
+
+func (r *run) skewClock(s step) {
+	m, by := r.victim(s), int64(s.Variant-30)*int64(3*time.Minute)
+	r.note("%s: the clock jumps by %v", m.name, time.Duration(by))
+	m.skew.Add(by)
+	time.Sleep(s.For)
+	m.skew.Add(-by)
+}
+
+// fillDisk leaves less than the floor free, or nothing.
+func (r *run) fillDisk(s step) {
+	r.eachVictim(s, func(m *machine) {
+		defer m.diskBusy.hold()()
+		defer r.end(r.begin("full-disk", m, torture.Unavailable))
+		resize := func(bytes int64) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			m.capacity = bytes
+			m.volume.disk.SetCapacity(bytes)
+		}
+		resize(r.volumeOf(m).disk.Used() + 1 + floor*int64(s.Variant%4)/4)
+		time.Sleep(s.For)
+		resize(capacity)
+		time.Sleep(2 * time.Second) // free space is measured once a second
+	})
+}
+
+func (r *run) hangDisk(s step) {
+	m := r.victim(s)
+	defer m.diskBusy.hold()()
+	defer r.end(r.begin("hung-disk", m, lostCommits))
+	m.hung.Store(true)
+	time.Sleep(s.For)
+	m.hung.Store(false)
+	time.Sleep(2 * time.Second) // for the watchdog to notice
+}
+
+// failDisk makes some writes fail. A failed ingress WAL needs a restart.
+func (r *run) failDisk(s step) {
+	m := r.victim(s)
+	release := m.diskBusy.hold()
+	defer r.end(r.begin("disk-errors", m, lostCommits|torture.EndsLeases))
+	m.failing.Store(true)
+	time.Sleep(min(s.For, 20*time.Second))
+	m.failing.Store(false)
+	release()
+	r.bounce(m, r.terminate, func() {})
+}
+
+// rotMessages flips a bit in a partition log. The damage stays for the rest of the run.
+func (r *run) rotMessages(s step) {
+	m := r.victim(s)
+	d := r.volumeOf(m).disk
+	for _, f := range shuffled(filesOf(d)) {
+		var topic, index int
+		_, err := fmt.Sscanf(f.path, "data/topics/torture-%d/p%05d/", &topic, &index)
+		if err != nil || !strings.HasSuffix(f.path, ".log") || len(f.data) == 0 {
+			continue
+		}
+		bit := rand.Int64N(int64(len(f.data)) * 8)
+		r.note("%s: bit %d of %s flips", m.name, bit, f.path)
+		d.FlipBit(f.ino, bit)
+		r.destroy("bit-rot", []file{f})
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.faults = append(r.faults, &fault{Fault: torture.Fault{
+			Cause: "bit-rot", Effects: torture.Diverges, From: r.now(), To: forever,
+			Partitions: []torture.Partition{{Topic: r.traffic.Topics()[topic], Index: index}},
+		}})
+		return
+	}
+}
+
+func shuffled[T any](s []T) []T {
+	rand.Shuffle(len(s), func(i, j int) { s[i], s[j] = s[j], s[i] })
+	return s
+}
+
+// isolate cuts a node off from all others, including those that join later. Clients still reach it.
+func (r *run) isolate(s step) {
+	m := r.victim(s)
+	defer r.end(r.begin("isolate", m, lostCommits))
+	for other := 'a'; other <= 'z'; other++ {
+		if string(other) != m.name {
+			r.net.cut(m.name, string(other), 1)
+			defer r.net.cut(m.name, string(other), -1)
+		}
+	}
+	time.Sleep(s.For)
+}
+
+func (r *run) cutLink(s step) {
+	a := r.victim(s)
+	others := slices.DeleteFunc(r.members(), func(m *machine) bool { return m == a })
+	b := others[s.Variant%len(others)]
+	for _, ends := range [][2]*machine{{a, b}, {b, a}} {
+		f := r.begin("cut-link", ends[0], lostCommits)
+		defer r.end(f)
+		r.mu.Lock()
+		f.peer = ends[1].name
+		r.mu.Unlock()
+	}
+	r.net.cut(a.name, b.name, 1)
+	defer r.net.cut(a.name, b.name, -1)
+	time.Sleep(s.For)
+}
+
+func (r *run) abortMoves(s step) {
+	for until := r.now() + s.For; r.now() < until; time.Sleep(700 * time.Millisecond) {
+		if moves, _ := r.any().moves(); len(moves) > 0 {
+			m := moves[s.Variant%len(moves)]
+			err := r.any().admin("POST", fmt.Sprintf("moves/%s/%d/abort", m.Topic, m.Partition), nil)
+			r.note("abort the move of %s/%d: %v", m.Topic, m.Partition, err)
+		}
+	}
+}
+
+// operator makes a step wait for the operator's previous action. Faults continue meanwhile.
+func operator(do func(*run, step)) func(*run, step) {
+	return func(r *run, s step) {
+		defer r.operating.hold()()
+		s.For = min(s.For, 45*time.Second)
+		do(r, s)
+	}
+}
+
+// awaitMember waits until a node is ready, as docs/recovery.md requires after replacing a volume.
+func (r *run) awaitMember(m *machine) bool {
+	return r.await(m.name+" to become ready", patience, func() error { return m.process.Load().ready() })
+}
+
+// replaceVolume gives a node the volume that next returns, and discards the old one.
+func (r *run) replaceVolume(m *machine, s step, next func(old volume) volume) (old volume) {
+	var f *fault
+	r.bounce(m, r.anyEnd(s), func() {
+		f, old = r.begin(s.Kind, m, replaced), r.volumeOf(m)
+		r.mu.Lock()
+		f.Since = 0
+		r.mu.Unlock()
+		if v := next(old); v != old {
+			r.destroy(s.Kind, filesOf(old.disk))
+			r.mount(m, v)
+		}
+		time.Sleep(s.For / 2)
+	})
+	r.awaitMember(m)
+	r.end(f)
+	return old
+}
+
+func (r *run) wipe(s step) {
+	r.replaceVolume(r.victim(s), s, func(volume) volume { return r.newVolume() })
+}
+
+// restore takes a snapshot of a running node's volume, and later goes back to it.
+func (r *run) restore(s step) {
+	m := r.victim(s)
+	backup := r.copyOf(r.volumeOf(m))
+	backup.disk.PowerLoss(chance{})
+	time.Sleep(s.For / 2)
+	r.replaceVolume(m, s, func(volume) volume {
+		check(raft.Restored(backup.dir))
+		return backup
+	})
+}
+
+// rotMetadata flips a bit in the metastore of a stopped node. The node must either start with
+// correct metadata, or refuse to and work after "narad cluster restored".
+func (r *run) rotMetadata(s step) {
+	m := r.victim(s)
+	defer r.end(r.begin("raft-rot", m, torture.EndsLeases))
+	r.bounce(m, r.anyEnd(s), func() {
+		v := r.volumeOf(m)
+		path := shuffled(slices.DeleteFunc(realFiles(v), func(p string) bool { return !strings.HasSuffix(p, ".db") }))[0]
+		data := must(os.ReadFile(path))
+		at := rand.IntN(len(data))
+		for tries := 0; data[at] == 0 && tries < 100; tries++ { // most of the file is unused
+			at = rand.IntN(len(data))
+		}
+		data[at] ^= 1 << rand.IntN(8)
+		check(os.WriteFile(path, data, 0o600))
+		_, _, _, err := raft.Read(v.dir)
+		r.note("%s: byte %d of %s changes: %v", m.name, at, path, err)
+		if err != nil {
+			defer r.end(r.begin("restored", m, replaced))
+			check(raft.Restored(v.dir))
+		}
+	})
+	r.awaitMember(m)
+}
+
+// resurrect wipes a node, and then starts its old volume at another address.
+func (r *run) resurrect(s step) {
+	m := r.victim(s)
+	r.expectFenced(m, r.replaceVolume(m, s, func(volume) volume { return r.newVolume() }), "a replaced volume")
+}
+
+// clone starts a copy of a running node's volume at another address.
+func (r *run) clone(s step) {
+	m := r.victim(s)
+	defer m.control.hold()() // a copy may take over from a node that is down
+	if r.awaitMember(m) {
+		r.expectFenced(m, r.copyOf(r.volumeOf(m)), "a copy of a running volume")
+	}
+}
+
+// expectFenced runs a volume under m's name, and checks that it exits without becoming ready.
+func (r *run) expectFenced(m *machine, v volume, what string) {
+	r.note("%s: %s starts", m.name, what)
+	twin := r.newMachine(m.name)
+	twin.volume = v
+	p := r.launch(twin)
+	r.await(what+" to be fenced", patience, func() error {
+		select {
+		case <-p.exited:
+			return nil
+		default:
+		}
+		if p.ready() == nil {
+			r.violation("%s of %s is ready", what, m.name)
+			p.stop()
+		}
+		return errors.New("it is running")
+	})
+	p.stop()
+	if <-p.exited; !errors.Is(p.err, raft.ErrFenced) && !mentions(p.err, raft.ErrFenced.Error()) {
+		r.violation("%s of %s was not fenced: %v", what, m.name, p.err)
+	}
+}
+
+func (r *run) readdress(s step) {
+	m := r.victim(s)
+	defer r.end(r.begin("new-address", m, lostCommits))
+	r.bounce(m, r.anyEnd(s), func() {
+		time.Sleep(s.For / 2)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		m.ip = r.newIP()
+	})
+	r.awaitMember(m)
+}
+
+// recoverCluster follows "A lost majority" in docs/recovery.md. One node goes down before the
+// others, so its metadata may be behind. Each of the others then loses its volume, or returns late.
+func (r *run) recoverCluster(s step) {
+	all, first := r.members(), r.victim(s)
+	for _, m := range all {
+		defer m.control.hold()()
+	}
+	r.anyEnd(s)(first)
+	time.Sleep(s.For)
+	var faults []*fault
+	for _, m := range all {
+		if m != first {
+			r.powerOff(m)
+		}
+		f := r.begin("recover", m, replaced)
+		r.mu.Lock()
+		f.Since, faults = 0, append(faults, f)
+		r.mu.Unlock()
+	}
+	r.era.Add(1)
+	time.Sleep(time.Second)
+	summary, err := raft.Recover(r.volumeOf(first).dir)
+	r.note("%s is recovered at version %d: %v", first.name, summary.Version, err)
+	if err != nil {
+		r.violation("cannot recover %s: %v", first.name, err)
+	}
+	r.start(first)
+	for i, m := range all {
+		switch v := r.volumeOf(m); {
+		case m == first:
+			continue
+		case s.Variant>>i&1 == 0:
+			check(raft.Restored(v.dir))
+		default:
+			r.destroy("recover", filesOf(v.disk))
+			r.mount(m, r.newVolume())
+		}
+		time.Sleep(rand.N(s.For / 2))
+		r.start(m)
+	}
+	r.processes.Go(func() { // without the locks, because a node may need a restart to become ready
+		defer r.operating.hold()()
+		for i, m := range all {
+			r.awaitMember(m)
+			r.end(faults[i])
+		}
+	})
+}
+
+func (r *run) join(step) {
+	m := r.addMachine()
+	defer r.end(r.begin("join", m, 0))
+	r.start(m)
+	r.awaitMember(m)
+}
+
+// leaver returns a node to remove, after adding one if three voters would not remain.
+func (r *run) leaver(s step) *machine {
+	if len(r.members()) < 4 {
+		r.join(s)
+	}
+	return r.victim(s)
+}
+
+// retire takes a node that has left the cluster out of service. Its volume is not used again.
+func (r *run) retire(m *machine) {
+	defer m.control.hold()()
+	r.mu.Lock()
+	r.machines = slices.DeleteFunc(slices.Clone(r.machines), func(o *machine) bool { return o == m })
+	r.mu.Unlock()
+	r.publish()
+	if !m.process.Load().ending.Load() {
+		r.terminate(m)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m.down.To, r.retired = r.now(), append(r.retired, m)
+}
+
+// other returns the process of any member except m.
+func (r *run) other(m *machine) *process {
+	return shuffled(slices.DeleteFunc(r.latest(), func(p *process) bool { return p.machine == m }))[0]
+}
+
+// decommission removes a node. The monitor checks that it says why whenever it makes no progress.
+func (r *run) decommission(s step) {
+	m := r.leaver(s)
+	defer r.end(r.begin("decommission", m, 0))
+	path := "members/" + m.name + "/decommission"
+	request := func(method string) bool {
+		return r.await(method+" "+path, patience, func() error {
+			err := r.other(m).admin(method, path, nil)
+			if view, _ := r.other(m).member(m.name); err != nil && view.gone {
+				return nil
+			}
+			return err
+		})
+	}
+	r.note("dry run: %v", r.other(m).admin("POST", path+"?dry_run=true", nil))
+	if !request("POST") {
+		return
+	}
+	if s.Variant%4 == 0 { // the operator has second thoughts
+		time.Sleep(s.For / 8)
+		if !request("DELETE") || !request("POST") {
+			return
+		}
+	}
+	if r.await(m.name+" to leave", patience, func() error {
+		view, err := r.other(m).member(m.name)
+		if view.gone {
+			return nil
+		}
+		return cmp.Or(err, fmt.Errorf("%+v", view))
+	}) {
+		r.retire(m)
+	}
+}
+
+// forget adds a node that dies as soon as it is a member, and then tries to remove it. If it owns a
+// partition by then, the request must be refused and the node comes back.
+func (r *run) forget(s step) {
+	m := r.addMachine()
+	defer r.end(r.begin("join", m, 0))
+	release := m.control.hold()
+	r.start(m)
+	for until := r.now() + patience; r.now() < until; time.Sleep(20 * time.Millisecond) {
+		if n := m.process.Load().broker.Load(); n != nil {
+			if _, found := n.State().Member(m.name); found {
+				break
+			}
+		}
+	}
+	time.Sleep(time.Duration(s.Variant%4) * s.For / 100)
+	r.sigkill(m)
+	var view member
+	r.await("the verdict on forgetting "+m.name, patience, func() error {
+		err := r.other(m).client.Call(context.Background(), "POST", "/v1/cluster/members/"+m.name+"/forget", nil, nil, nil)
+		if view, _ = r.other(m).member(m.name); view.gone || view.Owned > 0 {
+			return nil
+		}
+		return cmp.Or(err, errors.New("it is still a member"))
+	})
+	if !view.gone {
+		r.start(m)
+		release()
+		r.awaitMember(m)
+		return
+	}
+	r.destroy("forget", filesOf(r.volumeOf(m).disk))
+	r.mu.Lock()
+	r.machines = slices.DeleteFunc(slices.Clone(r.machines), func(o *machine) bool { return o == m })
+	r.mu.Unlock()
+	release()
+	r.retire(m)
+}

@@ -1,0 +1,208 @@
+package systemtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"narad/client"
+)
+
+const parent = "torture-0"
+
+// child is a topic that was attached to the parent.
+type child struct {
+	name                string
+	requested, linked   time.Duration // the attach's call and return
+	detaching, unlinked time.Duration // the same for the detach
+}
+
+// unconsumed is an accepted message that nobody consumes until the end.
+type unconsumed struct {
+	topic, payload string
+	era            int64
+}
+
+func (r *run) setUpStored() {
+	if r.plan.has("children") {
+		r.create(client.TopicSpec{Name: "replica", Parent: parent})
+		r.children = append(r.children, child{"replica", 0, 0, forever, forever})
+	}
+	if r.plan.has("slow-moves") {
+		r.create(client.TopicSpec{Name: "ballast", Partitions: 6})
+		for range 12 {
+			r.store("ballast", 48<<10)
+		}
+	}
+}
+
+func (r *run) store(topic string, size int) {
+	m := unconsumed{topic, fmt.Sprintf("<%s at %v>%s", topic, r.now(), strings.Repeat(".", size)), r.era.Load()}
+	if r.any().client.Produce(context.Background(), client.Outgoing{Topic: topic, Payload: []byte(m.payload)}) == nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.unconsumed = append(r.unconsumed, m)
+	}
+}
+
+func (r *run) startStored(clients *sync.WaitGroup) {
+	repeat := func(feature string, do func(i int, pause func())) {
+		rng := r.rng(uint64(len(feature)) << 8)
+		pause := func() { time.Sleep(time.Duration(rng.IntN(8000)) * time.Millisecond) }
+		clients.Go(func() {
+			for i := 0; i < 10 && r.plan.has(feature) && r.loading.Load(); i++ {
+				pause()
+				do(i, pause)
+			}
+		})
+	}
+	repeat("unconsumed", func(i int, pause func()) {
+		name := fmt.Sprint("unconsumed-", i)
+		if _, err := r.any().client.CreateTopic(context.Background(), client.TopicSpec{Name: name}); err == nil {
+			for range 3 {
+				r.store(name, 0)
+			}
+		}
+		pause()
+	})
+	repeat("children", r.attachAndDetach)
+}
+
+// attachAndDetach gives the parent a child for a while, and sometimes pauses it in between.
+func (r *run) attachAndDetach(i int, pause func()) {
+	ctx, era := context.Background(), r.era.Load()
+	c := child{name: fmt.Sprint("child-", i), requested: r.now()}
+	_, err := r.any().client.CreateTopic(ctx, client.TopicSpec{Name: c.name})
+	if err == nil {
+		_, err = r.any().client.Attach(ctx, parent, c.name, 0)
+	}
+	if err != nil {
+		return
+	}
+	c.linked = r.now()
+	if pause(); i%3 == 2 && r.any().client.Pause(ctx, parent, c.name, "test") == nil {
+		pause()
+	}
+	if i%3 == 2 && r.any().client.Resume(ctx, parent, c.name) != nil {
+		return
+	}
+	c.detaching = r.now()
+	if r.any().client.Detach(ctx, parent, c.name) == nil && r.era.Load() == era {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		c.unlinked = r.now()
+		r.children = append(r.children, c)
+	}
+}
+
+// consumeAll empties a topic in batches, and returns how many stored copies each payload had.
+func (r *run) consumeAll(topic string) (copies map[string]int, found bool) {
+	ctx, seen, copies := context.Background(), map[[2]int64]bool{}, map[string]int{}
+	r.await(topic+" to be empty", patience, func() error {
+		for api := r.any().client; ; {
+			batch, err := api.ConsumeBatch(ctx, topic, client.ConsumeOptions{})
+			if found = !errors.Is(err, client.ErrNotFound); !found {
+				return nil
+			} else if err != nil {
+				return r.isEmpty(topic)
+			}
+			var handles []string
+			for _, m := range batch {
+				if at := [2]int64{int64(m.Partition), m.Offset}; !seen[at] {
+					seen[at] = true
+					copies[string(m.Payload)]++
+				}
+				handles = append(handles, m.Handle)
+			}
+			api.Settle(ctx, topic, client.VerbAck, handles) // what fails is redelivered
+		}
+	})
+	return copies, found
+}
+
+func (r *run) checkStored() {
+	if r.plan.has("children") {
+		r.await("the children to catch up", patience, func() error {
+			list, err := r.any().client.Children(context.Background(), parent)
+			if slices.ContainsFunc(list.Children, func(c client.Child) bool {
+				return c.State != "paused" && (c.Lag > 0 || !c.LagComplete)
+			}) {
+				return fmt.Errorf("%+v", list)
+			}
+			return err
+		})
+	}
+	for _, c := range r.children {
+		r.checkChild(c)
+	}
+	topics := map[string]map[string]int{}
+	for _, m := range r.unconsumed {
+		if topics[m.topic] == nil {
+			topics[m.topic], _ = r.consumeAll(m.topic)
+		}
+		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", r.destroyer(m.payload)) && !r.isQuarantined(m) {
+			r.violation("%.40s was accepted, and is gone", m.payload)
+		}
+	}
+}
+
+// isQuarantined reports whether a recovery has lost a message's topic, but not the message.
+func (r *run) isQuarantined(m unconsumed) bool {
+	_, exists := r.any().broker.Load().State().Topic(m.topic)
+	return !exists && m.era < r.era.Load() && slices.ContainsFunc(slices.Concat(r.members(), r.retired), func(at *machine) bool {
+		return holds(filesOf(r.volumeOf(at).disk), m.payload) && r.excuse("message quarantined", "recover")
+	})
+}
+
+// checkChild checks "What a child gets" in docs/children.md.
+func (r *run) checkChild(c child) {
+	copies, found := r.consumeAll(c.name)
+	rolledBack := r.cause("", c.requested, []string{"recover"})
+	if !found {
+		if !r.excuse("child missing", rolledBack) {
+			r.violation("the topic %s is gone", c.name)
+		}
+		return
+	}
+	for _, m := range r.traffic.Messages() {
+		got, name := copies[m.Payload], fmt.Sprintf("%.20q, sent at %v,", m.Payload, m.Sent)
+		delete(copies, m.Payload)
+		switch {
+		case m.Topic != parent:
+			if got > 0 {
+				r.violation("%s is in %s, but was not produced to its parent", name, c.name)
+			}
+		case got > m.Copies:
+			if !r.excuse("copied again", r.cause("", m.Sent, divergences)) {
+				r.violation("%s is in %s %d times, and in the parent %d times", name, c.name, got, m.Copies)
+			}
+		case got > 0 && m.Sent > c.unlinked:
+			if !r.excuse("copied after a detach", causeAmong(r.during(c.detaching-rejoinTime, m.Sent), "", outages)) {
+				r.violation("%s is in %s, which was detached at %v", name, c.name, c.unlinked)
+			}
+		case got == 0 && m.Accepted && m.Sent > c.linked && m.Sent < c.detaching-acceptTime:
+			// A detach waits only for a child that makes progress.
+			stuck := causeAmong(r.during(c.detaching-rejoinTime, c.unlinked), "", outages)
+			if !r.excuse("copy lost", r.destroyer(m.Payload)) && !r.excuse("detached with lag", stuck) &&
+				(c.name == "replica" || !r.excuse("link rolled back", rolledBack)) {
+				r.violation("%s is not in %s, which was attached from %v to %v", name, c.name, c.linked, c.detaching)
+			}
+		}
+	}
+	if len(copies) > 0 {
+		r.violation("%s has %d messages that nobody produced", c.name, len(copies))
+	}
+}
+
+// acceptTime bounds a produce on a node without faults.
+const acceptTime = 100 * time.Millisecond
+
+// outages are the causes that keep a node from copying messages or from learning of a change.
+var outages = []string{
+	"crash", "power-loss", "stop", "isolate", "cut-link", "hung-disk", "full-disk", "disk-errors",
+	"wipe", "restore", "resurrect", "raft-rot", "recover", "new-address",
+}

@@ -1,0 +1,132 @@
+package systemtest
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"narad/internal/testsize"
+)
+
+var (
+	runs      = flag.Int("runs", 0, "number of runs; the default depends on the test size")
+	first     = flag.Uint64("first", 1, "seed of the first run")
+	repeat    = flag.Int("repeat", 1, "how often to run each seed")
+	budget    = flag.Duration("budget", 0, "start no run after this much real time")
+	keepGoing = flag.Bool("keep-going", false, "continue after a failed run")
+	worker    = flag.String("worker", "", "internal: run one seed in this process and write to this directory")
+)
+
+// runTimeout is real time. It only catches a run whose virtual time has stopped.
+const runTimeout = 10 * time.Minute
+
+// TestSystem runs each seed in a process of its own. That contains a node's panic, and keeps pooled
+// timers and channels from crossing between bubbles.
+func TestSystem(t *testing.T) {
+	if *worker != "" {
+		runSeed(t)
+		return
+	}
+	if *runs == 0 {
+		*runs = testsize.Pick(1, 3, 20, 500)
+	}
+	var (
+		workers   sync.WaitGroup
+		next      atomic.Int64
+		mu        sync.Mutex // guards the variables below
+		done, bad int
+		excuses   = map[string]int{}
+	)
+	began, total := time.Now(), *runs**repeat
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for (*keepGoing || !t.Failed()) && (*budget == 0 || time.Since(began) < *budget) {
+				i := int(next.Add(1) - 1)
+				if i >= total {
+					return
+				}
+				p := newPlan(*first + uint64(i / *repeat))
+				output, cpu, ok := spawn(t, p)
+				mu.Lock()
+				if done++; !ok {
+					bad++
+				}
+				for _, m := range excuseLine.FindAllStringSubmatch(output, -1) {
+					excuses[m[2]] += must(strconv.Atoi(m[1]))
+				}
+				t.Logf("%d/%d failed=%d cpu=%.1fs %s", done, total, bad, cpu.Seconds(), p.summary())
+				mu.Unlock()
+			}
+		})
+	}
+	workers.Wait()
+	for _, name := range slices.Sorted(maps.Keys(excuses)) {
+		t.Logf("excused %6d × %s", excuses[name], name)
+	}
+}
+
+var excuseLine = regexp.MustCompile(`(?m)^excused (\d+) (.*)\n`)
+
+// spawn runs a plan in a new process, and keeps its files if it fails.
+func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
+	out := must(os.MkdirTemp("", fmt.Sprintf("narad-system-%d-", p.Seed)))
+	// Nothing depends on the real syncs of the metastore, so memory serves best.
+	scratch, err := os.MkdirTemp("/dev/shm", "narad-system-")
+	if err != nil {
+		scratch = t.TempDir()
+	}
+	defer os.RemoveAll(scratch)
+	ctx, cancel := context.WithTimeout(t.Context(), runTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSystem$", "-worker", out, "-first", fmt.Sprint(p.Seed))
+	if dir := flag.Lookup("test.gocoverdir").Value.String(); dir != "" {
+		cmd.Args = append(cmd.Args, "-test.gocoverdir="+dir) // this process merges the counters
+	}
+	cmd.Env = append(os.Environ(), "TMPDIR="+scratch, "GOMAXPROCS=1", "GOGC=400")
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints all stacks
+	cmd.WaitDelay = time.Minute
+	text, err := cmd.CombinedOutput()
+	if cmd.ProcessState != nil {
+		cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	}
+	if output = string(text); err == nil {
+		return output, cpu, os.RemoveAll(out) == nil
+	}
+	check(os.WriteFile(filepath.Join(out, "plan.txt"), []byte(p.String()), 0o600))
+	check(os.WriteFile(filepath.Join(out, "output.txt"), text, 0o600))
+	lines := strings.SplitAfter(excuseLine.ReplaceAllString(output, ""), "\n")
+	t.Errorf("seed %d failed: %v\n%s\nThe plan, the logs and the history are in %s.\n"+
+		"This tier does not replay exactly: the seed fixes the plan, but not the schedule. To rerun the plan:\n"+
+		"\tmake system-test FIRST=%[1]d RUNS=1 REPEAT=20",
+		p.Seed, err, strings.Join(lines[:min(len(lines), 8)], ""), out)
+	return output, cpu, false
+}
+
+func runSeed(t *testing.T) {
+	now := time.Now()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(now)) // a bubble starts in 2000, before the origin of env's clock
+		violations, excuses := execute(newPlan(*first), os.TempDir(), *worker)
+		for name, n := range excuses {
+			fmt.Println("excused", n, name)
+		}
+		for _, v := range violations {
+			t.Error(v)
+		}
+	})
+}
