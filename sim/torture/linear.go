@@ -43,9 +43,6 @@ func (h *history) linearize(end time.Duration) (v linear) {
 	}
 	spec := model.Copy()
 	for _, copy := range sorted(byCopy) {
-		if h.evidence.diverged(byCopy[copy], "history not checked") {
-			continue
-		}
 		ops := h.operations(byCopy[copy], end)
 		switch verdict, info := porcupine.CheckOperationsVerbose(spec, ops, copyBudget); verdict {
 		case porcupine.Ok:
@@ -53,6 +50,9 @@ func (h *history) linearize(end time.Duration) (v linear) {
 		case porcupine.Unknown:
 			v.unknown++
 		default:
+			if h.evidence.diverged(byCopy[copy], "not linearizable") {
+				continue
+			}
 			if v.illegal = append(v.illegal, copy); len(v.illegal) == 1 {
 				v.page = draw(spec, info)
 			}

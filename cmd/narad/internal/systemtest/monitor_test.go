@@ -27,6 +27,7 @@ type member struct {
 	ID, Status              string
 	Draining, Voter, Leader bool
 	Owned                   int                     `json:"owned_partitions"`
+	Outbound                int                     `json:"outbound_moves"`
 	Blocked                 []struct{ Code string } `json:"decommission_blocked"`
 	Stuck                   []struct{ Code string } `json:"stuck_moves"`
 	Report                  *report                 `json:"node_status"`
@@ -202,17 +203,17 @@ func (r *run) shouldBeReady(p *process) bool {
 	return !faulty[p.name] && lead > 0
 }
 
-// silentFor is how long a decommission may neither progress nor give a reason: the 20 s after which
-// a move is stuck, and the polls around it.
-const silentFor = 30 * time.Second
+// silentFor is how long a move or a decommission may neither progress nor give a reason: the 20 s
+// after which a move is stuck, and the polls around it.
+const silentFor = 26 * time.Second
 
 // watchStatus checks what a node tells an operator.
 func (r *run) watchStatus(p *process) {
 	var silent streak
 	var progress string
 	for i := 0; r.loading.Load() && !p.ending.Load(); i++ {
-		time.Sleep(3 * time.Second)
-		if pages := []string{"/metrics", "/status", "/healthz", "/v1/topics", "/v1/topics/torture-0"}; i%3 == 0 {
+		time.Sleep(2 * time.Second)
+		if pages := []string{"/metrics", "/status", "/healthz", "/v1/topics", "/v1/topics/torture-0"}; i%10 == 3 {
 			p.get(shuffled(pages)[0]) // the transport judges the status
 		}
 		if !p.leads() {
@@ -221,17 +222,18 @@ func (r *run) watchStatus(p *process) {
 		}
 		asked := r.now()
 		all, _ := p.members()
-		was, unexplained := progress, false
+		was, waiting, explained := progress, false, false
 		progress = ""
 		for _, m := range all {
-			unexplained = unexplained || m.Draining && len(m.Blocked)+len(m.Stuck) == 0
+			waiting = waiting || m.Draining || m.Outbound > 0
+			explained = explained || len(m.Blocked)+len(m.Stuck) > 0 || m.Status == "dead"
 			if progress += fmt.Sprint(m.Owned); m.Report != nil {
 				progress += fmt.Sprint(m.Report.Moves)
 			}
 			r.checkLinks(m, all, asked)
 		}
-		if silent.exceeds(silentFor, r.now(), unexplained && progress == was) {
-			r.violation("a decommission has made no progress for %v and gives no reason: %+v", silentFor, all)
+		if silent.exceeds(silentFor, r.now(), waiting && !explained && progress == was) {
+			r.violation("a move or decommission has made no progress for %v and gives no reason: %+v", silentFor, all)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"narad/sim/disk"
 )
 
-// features are what a seed may enable, each with probability 1/2.
+// features are what a seed may enable, each with probability 2/3.
 var features = []string{
 	"users",       // security is on, and rights are granted and revoked
 	"metadata",    // concurrent changes to a few topics
@@ -30,42 +30,61 @@ var features = []string{
 
 // kind is a kind of fault or operator action.
 type kind struct {
-	name    string
-	cluster bool // it needs peers
-	do      func(*run, step)
+	name  string
+	scope scope
+	do    func(*run, step)
 }
 
+type scope int
+
+const (
+	anyNode   scope = iota
+	inCluster       // it needs peers
+	operator        // so does this, and it waits for the operator's previous action
+)
+
 var kinds = []kind{
-	{"crash", false, (*run).crash},
-	{"power-loss", false, (*run).powerLoss},
-	{"restart", false, (*run).restart},
-	{"clock-skew", false, (*run).skewClock},
-	{"full-disk", false, (*run).fillDisk},
-	{"hung-disk", false, (*run).hangDisk},
-	{"disk-errors", false, (*run).failDisk},
-	{"bit-rot", false, (*run).rotMessages},
-	{"isolate", true, (*run).isolate},
-	{"cut-link", true, (*run).cutLink},
-	{"raft-rot", true, operator((*run).rotMetadata)},
-	{"wipe", true, operator((*run).wipe)},
-	{"restore", true, operator((*run).restore)},
-	{"resurrect", true, operator((*run).resurrect)},
-	{"clone", true, operator((*run).clone)},
-	{"new-address", true, operator((*run).readdress)},
-	{"recover", true, operator((*run).recoverCluster)},
-	{"join", true, operator((*run).join)},
-	{"decommission", true, operator((*run).decommission)},
-	{"forget", true, operator((*run).forget)},
-	{"abort-move", true, (*run).abortMoves},
+	{"crash", anyNode, (*run).crash},
+	{"power-loss", anyNode, (*run).powerLoss},
+	{"restart", anyNode, (*run).restart},
+	{"clock-skew", anyNode, (*run).skewClock},
+	{"full-disk", anyNode, (*run).fillDisk},
+	{"hung-disk", anyNode, (*run).hangDisk},
+	{"disk-errors", anyNode, (*run).failDisk},
+	{"bit-rot", anyNode, (*run).rotMessages},
+	{"isolate", inCluster, (*run).isolate},
+	{"cut-link", inCluster, (*run).cutLink},
+	{"raft-rot", operator, (*run).rotMetadata},
+	{"wipe", operator, (*run).wipe},
+	{"restore", operator, (*run).restore},
+	{"resurrect", operator, (*run).resurrect},
+	{"clone", operator, (*run).clone},
+	{"new-address", operator, (*run).readdress},
+	{"recover", operator, (*run).recoverCluster},
+	{"join", operator, (*run).join},
+	{"decommission", operator, (*run).decommission},
+	{"forget", operator, (*run).forget},
+	{"abort-move", inCluster, (*run).abortMoves},
 }
+
+// aim says how a step chooses its victim. Moves are short, so a random time would seldom hit one.
+type aim string
+
+const (
+	atAny    aim = "any"
+	atLeader aim = "leader"
+	atSource aim = "source" // the step begins early if a partition is moving
+	atTarget aim = "target"
+)
 
 // step is one fault or operator action.
 type step struct {
 	At, For time.Duration
 	Kind    string
-	Node    int  // selects the victim among the current machines
-	Leader  bool // the victim is the leader instead
-	Variant int  // selects among the forms of this kind
+	Node    int // selects the victim if nothing matches the aim
+	Aim     aim
+	Variant int       // selects among the forms of this kind
+	ends    [2]string // of the move that the step has hit, victim first; set during the run
 }
 
 // plan is everything about a run that its seed determines.
@@ -79,7 +98,7 @@ type plan struct {
 }
 
 // faultPeriod is when steps may begin.
-const faultPeriod = 40 * time.Second
+const faultPeriod = 25 * time.Second
 
 func newPlan(seed uint64) plan {
 	rng := rand.New(rand.NewPCG(seed, 28))
@@ -88,7 +107,7 @@ func newPlan(seed uint64) plan {
 		Disk: disk.Personality(rng.IntN(2)), Latency: time.Millisecond << rng.IntN(3),
 	}
 	for _, f := range features {
-		if rng.IntN(2) == 0 {
+		if rng.IntN(3) > 0 {
 			p.Features = append(p.Features, f)
 		}
 	}
@@ -96,19 +115,27 @@ func newPlan(seed uint64) plan {
 		return (f == "schemas" || f == "slow-bodies") && !p.has("metadata") && !p.has("users") ||
 			f == "linger" && !p.has("children") || (f == "grown" || f == "slow-moves") && p.Nodes == 1
 	})
-	for want := 2 + rng.IntN(5); len(p.Faults) < want; {
+	for want := 3 + rng.IntN(5); len(p.Faults) < want; {
 		k := kinds[rng.IntN(len(kinds))]
-		if slices.Contains(p.Faults, k.name) || k.cluster && p.Nodes == 1 {
+		if slices.Contains(p.Faults, k.name) || k.scope != anyNode && p.Nodes == 1 {
 			continue
 		}
 		p.Faults = append(p.Faults, k.name)
-		for range 1 + rng.IntN(2) {
+		count, aims := 1, []aim{atAny, atLeader}
+		if k.scope != operator {
+			count, aims = 1+rng.IntN(2), []aim{atAny, atAny, atLeader, atSource, atTarget}
+		}
+		for range count {
 			// The classes straddle the timeouts: reroute, stall, dead mark and promotion.
-			longest := []time.Duration{2, 2, 8, 8, 8, 20, 20, 20, 60, 60, 60, 200}[rng.IntN(12)] * time.Second
+			longest := []time.Duration{2, 8, 20, 50}[rng.IntN(4)] * time.Second
+			aim := aims[rng.IntN(len(aims))]
+			if aim == atSource && rng.IntN(10) == 0 {
+				longest = 240 * time.Second
+			}
 			p.Steps = append(p.Steps, step{
 				At:   time.Duration(rng.Int64N(int64(faultPeriod))),
-				For:  longest/4 + time.Duration(rng.Int64N(int64(longest*3/4))),
-				Kind: k.name, Node: rng.IntN(60), Leader: rng.IntN(4) == 0, Variant: rng.IntN(60),
+				For:  longest/2 + time.Duration(rng.Int64N(int64(longest/2))),
+				Kind: k.name, Node: rng.IntN(60), Aim: aim, Variant: rng.IntN(60),
 			})
 		}
 	}

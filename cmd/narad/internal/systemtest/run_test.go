@@ -90,7 +90,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), excuses: map[string]int{},
 		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
 		traffic: torture.NewTraffic(torture.Config{
-			Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 4, Rate: 6,
+			Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
 			Backlog: 500, Visibility: visibility,
 		}, p.has("batches")),
 	}
@@ -172,10 +172,7 @@ func (r *run) injectFaults() {
 	r.startStored(&clients)
 	r.traffic.During(func() {
 		for _, s := range r.plan.Steps {
-			steps.Go(func() {
-				time.Sleep(s.At)
-				kinds[slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind })].do(r, s)
-			})
+			steps.Go(func() { r.perform(s) })
 		}
 		steps.Wait()
 		time.Sleep(3 * time.Second)

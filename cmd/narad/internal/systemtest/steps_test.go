@@ -22,10 +22,47 @@ const lostCommits = torture.HidesCommits | torture.Unavailable
 // replaced are the effects of replacing a volume.
 const replaced = torture.Diverges | torture.UndoesAcks
 
+// perform waits for a step's time and performs it.
+func (r *run) perform(s step) {
+	if s.Aim == atSource || s.Aim == atTarget {
+		s.ends = r.awaitMove(s)
+	} else {
+		time.Sleep(s.At)
+	}
+	k := kinds[slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind })]
+	if k.scope == operator {
+		defer r.operating.hold()()
+		s.For = min(s.For, 12*time.Second) // so that the actions behind it still meet faults
+	}
+	k.do(r, s)
+}
+
+// awaitMove returns the ends of a move, or nothing if none begins in time. Each step polls at its
+// own interval, so that steps hit different phases.
+func (r *run) awaitMove(s step) [2]string {
+	for r.now() < r.loaded+s.At+faultPeriod/2 {
+		time.Sleep(time.Duration(1+s.Variant) * 5 * time.Millisecond)
+		n := r.any().broker.Load()
+		if n == nil {
+			continue
+		}
+		if moves := n.Moves(); len(moves) > 0 {
+			m := moves[s.Node%len(moves)]
+			if s.Aim == atSource {
+				return [2]string{m.From.ID, m.To.ID}
+			}
+			return [2]string{m.To.ID, m.From.ID}
+		}
+	}
+	return [2]string{}
+}
+
 func (r *run) victim(s step) *machine {
 	all := r.latest()
-	if i := slices.IndexFunc(all, (*process).leads); s.Leader && i >= 0 {
-		return all[i].machine
+	for _, p := range all {
+		if p.name == s.ends[0] || s.Aim == atLeader && p.leads() {
+			return p.machine
+		}
 	}
 	return all[s.Node%len(all)].machine
 }
@@ -163,6 +200,9 @@ func (r *run) cutLink(s step) {
 	a := r.victim(s)
 	others := slices.DeleteFunc(r.members(), func(m *machine) bool { return m == a })
 	b := others[s.Variant%len(others)]
+	if i := slices.IndexFunc(others, func(m *machine) bool { return m.name == s.ends[1] }); i >= 0 {
+		b = others[i]
+	}
 	for _, ends := range [][2]*machine{{a, b}, {b, a}} {
 		f := r.begin("cut-link", ends[0], lostCommits)
 		defer r.end(f)
@@ -182,15 +222,6 @@ func (r *run) abortMoves(s step) {
 			err := r.any().admin("POST", fmt.Sprintf("moves/%s/%d/abort", m.Topic, m.Partition), nil)
 			r.note("abort the move of %s/%d: %v", m.Topic, m.Partition, err)
 		}
-	}
-}
-
-// operator makes a step wait for the operator's previous action. Faults continue meanwhile.
-func operator(do func(*run, step)) func(*run, step) {
-	return func(r *run, s step) {
-		defer r.operating.hold()()
-		s.For = min(s.For, 45*time.Second)
-		do(r, s)
 	}
 }
 

@@ -52,9 +52,9 @@ func (r *run) store(topic string, size int) {
 func (r *run) startStored(clients *sync.WaitGroup) {
 	repeat := func(feature string, do func(i int, pause func())) {
 		rng := r.rng(uint64(len(feature)) << 8)
-		pause := func() { time.Sleep(time.Duration(rng.IntN(8000)) * time.Millisecond) }
+		pause := func() { time.Sleep(time.Duration(rng.IntN(5000)) * time.Millisecond) }
 		clients.Go(func() {
-			for i := 0; i < 10 && r.plan.has(feature) && r.loading.Load(); i++ {
+			for i := 0; i < 8 && r.plan.has(feature) && r.loading.Load(); i++ {
 				pause()
 				do(i, pause)
 			}

@@ -97,7 +97,7 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
 	if dir := flag.Lookup("test.gocoverdir").Value.String(); dir != "" {
 		cmd.Args = append(cmd.Args, "-test.gocoverdir="+dir) // this process merges the counters
 	}
-	cmd.Env = append(os.Environ(), "TMPDIR="+scratch, "GOMAXPROCS=1", "GOGC=400")
+	cmd.Env = append(os.Environ(), "TMPDIR="+scratch, "GOMAXPROCS=1", "GOGC=400", "GODEBUG=asyncpreemptoff=1")
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints all stacks
 	cmd.WaitDelay = time.Minute
 	text, err := cmd.CombinedOutput()
