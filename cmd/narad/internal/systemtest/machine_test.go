@@ -317,7 +317,7 @@ func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
 	f := torture.Fault{Cause: "move", Effects: torture.EndsLeases, Partitions: []torture.Partition{at}, From: now, To: now}
 	switch {
 	case !known:
-	case a.Lineage > was.Lineage && a.Owner != was.Owner:
+	case a.Owner != was.Owner && a.Copied && a.Lineage >= a.Since:
 		f.Cause, f.Effects = "promotion", torture.EndsLeases|torture.UndoesAcks|torture.Diverges
 		r.faults = append(r.faults, &fault{Fault: f})
 	case a.Epoch > was.Epoch && (m.name == was.Owner || m.name == a.Owner):

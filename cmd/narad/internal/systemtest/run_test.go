@@ -46,6 +46,7 @@ type run struct {
 	waiting   lock          // held during synctest.Wait
 	era       atomic.Int64  // number of recoveries, each of which may roll metadata back
 	loading   atomic.Bool   // the clients are running
+	gaveUp    atomic.Bool   // a wait has timed out
 	loaded    time.Duration // when they started
 
 	mu         sync.Mutex // guards the fields below
@@ -276,22 +277,20 @@ func (r *run) excuse(anomaly, cause string) bool {
 	return cause != ""
 }
 
-// eventually polls until done returns nil, and otherwise returns its last error.
-func eventually(timeout time.Duration, done func() error) error {
-	for deadline := time.Now().Add(timeout); ; time.Sleep(time.Second) {
-		if err := done(); err == nil || time.Now().After(deadline) {
-			return err
+// await polls until done returns nil, and reports a violation if it does not. After one such
+// violation the run no longer waits for anything.
+func (r *run) await(what string, timeout time.Duration, done func() error) bool {
+	for deadline := r.now() + timeout; !r.gaveUp.Load(); time.Sleep(time.Second) {
+		err := done()
+		if err == nil {
+			return true
+		}
+		if r.now() > deadline {
+			r.gaveUp.Store(true)
+			r.violation("waited %v for %s: %v", timeout, what, err)
 		}
 	}
-}
-
-// await is eventually for something that must happen.
-func (r *run) await(what string, timeout time.Duration, done func() error) bool {
-	err := eventually(timeout, done)
-	if err != nil {
-		r.violation("waited %v for %s: %v", timeout, what, err)
-	}
-	return err == nil
+	return false
 }
 
 func (r *run) addMachine() *machine {

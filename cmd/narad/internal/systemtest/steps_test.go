@@ -34,7 +34,9 @@ func (r *run) perform(s step) {
 		defer r.operating.hold()()
 		s.For = min(s.For, 12*time.Second) // so that the actions behind it still meet faults
 	}
-	k.do(r, s)
+	if !r.gaveUp.Load() {
+		k.do(r, s)
+	}
 }
 
 // awaitMove returns the ends of a move, or nothing if none begins in time. Each step polls at its
@@ -344,13 +346,20 @@ func (r *run) readdress(s step) {
 // recoverCluster follows "A lost majority" in docs/recovery.md. One node goes down before the
 // others, so its metadata may be behind. Each of the others then loses its volume, or returns late.
 func (r *run) recoverCluster(s step) {
-	all, first := r.members(), r.victim(s)
+	all := r.members()
+	for i, f := range r.loseMajority(all, s) {
+		r.awaitMember(all[i])
+		defer r.end(f)
+	}
+}
+
+func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
+	first := r.victim(s)
 	for _, m := range all {
 		defer m.control.hold()()
 	}
 	r.anyEnd(s)(first)
 	time.Sleep(s.For)
-	var faults []*fault
 	for _, m := range all {
 		if m != first {
 			r.powerOff(m)
@@ -381,13 +390,7 @@ func (r *run) recoverCluster(s step) {
 		time.Sleep(rand.N(s.For / 2))
 		r.start(m)
 	}
-	r.processes.Go(func() { // without the locks, because a node may need a restart to become ready
-		defer r.operating.hold()()
-		for i, m := range all {
-			r.awaitMember(m)
-			r.end(faults[i])
-		}
-	})
+	return faults
 }
 
 func (r *run) join(step) {
