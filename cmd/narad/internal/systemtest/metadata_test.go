@@ -50,6 +50,7 @@ type change struct {
 type tenant struct {
 	user, granted, topic, owned bool
 	limit, version              int
+	lives                       int // incarnations of the topic so far, counting to 2
 }
 
 // apply returns the status of a change and the state after it.
@@ -63,6 +64,7 @@ func (t tenant) apply(c change) (int, tenant) {
 		t.user, t.granted = true, true
 	case c.verb == createTopic:
 		t.topic, t.owned, t.limit, t.version = true, c.asUser, c.value, 0
+		t.lives = min(t.lives+1, 2)
 	case onUser && !t.user, !onUser && !t.topic:
 		return http.StatusNotFound, t
 	case c.verb == deleteUser:
@@ -90,6 +92,8 @@ var tenantModel = (&porcupine.NondeterministicModel{
 		switch status, next := state.(tenant).apply(c); {
 		case c.status == 0:
 			return []any{state, next}
+		case c.status == http.StatusConflict && c.verb != createUser && state.(tenant).lives > 1 && state.(tenant).topic:
+			return []any{state} // the request is tied to an earlier incarnation of the topic
 		case c.status == status && (c.limit == 0 || c.limit == next.limit):
 			return []any{next}
 		}

@@ -146,6 +146,13 @@ func newPlan(seed uint64) plan {
 
 func (p plan) has(feature string) bool { return slices.Contains(p.Features, feature) }
 
+// enables reports whether the plan has all features and faults in a comma-separated list.
+func (p plan) enables(list string) bool {
+	return list == "" || !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool {
+		return !p.has(name) && !slices.Contains(p.Faults, name)
+	})
+}
+
 func (p plan) summary() string {
 	return fmt.Sprintf("seed=%d nodes=%d features=%s faults=%s",
 		p.Seed, p.Nodes, strings.Join(p.Features, ","), strings.Join(p.Faults, ","))

@@ -29,6 +29,7 @@ var (
 	repeat    = flag.Int("repeat", 1, "how often to run each seed")
 	budget    = flag.Duration("budget", 0, "start no run after this much real time")
 	keepGoing = flag.Bool("keep-going", false, "continue after a failed run")
+	with      = flag.String("with", "", "skip seeds that lack one of these features or faults: a,b")
 	worker    = flag.String("worker", "", "internal: run one seed in this process and write to this directory")
 )
 
@@ -61,6 +62,9 @@ func TestSystem(t *testing.T) {
 					return
 				}
 				p := newPlan(*first + uint64(i / *repeat))
+				if !p.enables(*with) {
+					continue
+				}
 				output, cpu, ok := spawn(t, p)
 				mu.Lock()
 				if done++; !ok {
