@@ -38,6 +38,23 @@ func awaitServers(c *simcluster.Cluster, count int) {
 	c.Await("the removal", 2*time.Minute, func() bool { return len(c.Quorum.Servers()) == count })
 }
 
+// The operator stops a node once it is no longer listed. If it were still a voter, one more failure
+// would cost the quorum.
+func TestMemberIsListedWhileItVotes(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		fresh := c.Add()
+		fresh.Start()
+		fresh.AwaitReady()
+		awaitServers(c, 4)
+		require.NoError(t, decommission(c, fresh.ID))
+		c.Await("the member to leave the list", 2*time.Minute, func() (gone bool) {
+			c.Leader().Do(func(n *node.Node) { gone = len(n.Members()) == 3 })
+			return gone
+		})
+		require.Len(t, c.Quorum.Servers(), 3)
+	})
+}
+
 func TestAllMembersAreReplaced(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 12})

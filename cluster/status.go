@@ -105,6 +105,10 @@ type MemberView struct {
 
 // Members describes the current members according to the local replica. It returns nil in
 // single-node mode.
+//
+// A decommissioned peer is listed as draining for as long as it is a Raft server. It still counts
+// towards the quorum, so the operator must not stop it yet. A node may never learn of its own
+// server's removal, so this does not apply to itself.
 func (n *Node) Members() (views []MemberView) {
 	if n.SingleNode() {
 		return nil
@@ -112,7 +116,11 @@ func (n *Node) Members() (views []MemberView) {
 	s := n.State()
 	leader, _ := n.store.Leader()
 	for _, m := range s.Members() {
-		if server, _ := n.server(m.ID); !m.Removed {
+		server, serves := n.server(m.ID)
+		if m.Removed && !m.Dead && serves && server.Volume == m.Volume && m.ID != n.ID() {
+			m.Draining = true
+		}
+		if !m.Removed || m.Draining {
 			views = append(views, MemberView{
 				Member: m, Load: s.Load(m.ID), Voter: server.Voter, Leader: m.ID == leader,
 				Unreachable: n.calls.Unreachable(m.ID),

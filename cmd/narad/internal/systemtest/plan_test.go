@@ -97,6 +97,9 @@ type plan struct {
 	Steps            []step
 }
 
+// silences are the faults that may last until the copy of a moving partition is promoted.
+var silences = []string{"crash", "power-loss", "isolate"}
+
 // faultPeriod is when steps may begin.
 const faultPeriod = 25 * time.Second
 
@@ -129,7 +132,7 @@ func newPlan(seed uint64) plan {
 			// The classes straddle the timeouts: reroute, stall, dead mark and promotion.
 			longest := []time.Duration{2, 8, 20, 50}[rng.IntN(4)] * time.Second
 			aim := aims[rng.IntN(len(aims))]
-			if aim == atSource && rng.IntN(10) == 0 {
+			if aim == atSource && rng.IntN(10) == 0 && slices.Contains(silences, k.name) {
 				longest = 240 * time.Second
 			}
 			p.Steps = append(p.Steps, step{

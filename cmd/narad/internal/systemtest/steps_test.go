@@ -2,7 +2,6 @@ package systemtest
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -12,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"narad/client"
 	"narad/internal/metastore/raft"
 	"narad/sim/torture"
 )
@@ -127,7 +127,7 @@ func (r *run) fillDisk(s step) {
 			m.capacity = bytes
 			m.volume.disk.SetCapacity(bytes)
 		}
-		resize(r.volumeOf(m).disk.Used() + 1 + floor*int64(s.Variant%4)/4)
+		resize(r.volumeOf(m).disk.Used() + 1 + floor*int64(s.Variant%8)/8)
 		time.Sleep(s.For)
 		resize(capacity)
 		time.Sleep(2 * time.Second) // free space is measured once a second
@@ -479,15 +479,18 @@ func (r *run) forget(s step) {
 	}
 	time.Sleep(time.Duration(s.Variant%4) * s.For / 100)
 	r.sigkill(m)
-	var view member
+	forgotten := false
 	r.await("the verdict on forgetting "+m.name, patience, func() error {
-		err := r.other(m).client.Call(context.Background(), "POST", "/v1/cluster/members/"+m.name+"/forget", nil, nil, nil)
-		if view, _ = r.other(m).member(m.name); view.gone || view.Owned > 0 {
+		err := r.other(m).admin("POST", "members/"+m.name+"/forget", nil)
+		if forgotten = err == nil || errors.Is(err, client.ErrNotFound); forgotten {
 			return nil
 		}
-		return cmp.Or(err, errors.New("it is still a member"))
+		if view, _ := r.other(m).member(m.name); view.Owned > 0 {
+			return nil
+		}
+		return err
 	})
-	if !view.gone {
+	if !forgotten {
 		r.start(m)
 		release()
 		r.awaitMember(m)
