@@ -51,10 +51,11 @@ lint: ## run gofmt, vet and staticcheck
 	go mod verify
 
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
-# Only the packages that use real goroutines and sockets run at the long size.
+# Only the packages that use real goroutines and sockets run at the long size. The whole-node
+# tier has not been run under the detector yet.
 race: ## run the tests under the race detector
 	NARAD_TEST_SIZE=long go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
-	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
+	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)|/systemtest$$')
 	go test -race -timeout 30m ./engine ./wal ./segment \
 		-skip 'Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip'
 

@@ -285,14 +285,18 @@ func (p *process) ioProgress() uint64 {
 // watch follows a node's view of the assignments, which tells whose partitions a fault affects.
 func (r *run) watch(p *process, n *node.Node) {
 	p.broker.Store(n)
+	var last atomic.Pointer[metastore.State]
+	last.Store(n.State())
 	update := func() {
+		state := n.State()
+		r.checkOwners(last.Swap(state), state)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if p.killed.Load() {
 			return
 		}
 		for _, topic := range r.traffic.Topics() {
-			for i, a := range n.State().Assignments(topic) {
+			for i, a := range state.Assignments(topic) {
 				r.assign(p.machine, torture.Partition{Topic: topic, Index: i}, a)
 			}
 		}

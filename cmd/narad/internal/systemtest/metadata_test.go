@@ -15,6 +15,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"narad/client"
+	"narad/internal/metastore"
 )
 
 // Clients race to change one topic and one user per key. Their history must be linearizable, with
@@ -106,6 +107,9 @@ var tenantModel = (&porcupine.NondeterministicModel{
 // keyLifetime keeps histories short, because each unknown outcome doubles the search.
 const keyLifetime = 20 * time.Second
 
+// beat aligns the clients' requests, so that they race.
+const beat = 600 * time.Millisecond
+
 func (r *run) startMetadata(clients *sync.WaitGroup) {
 	var verbs []verb
 	if r.plan.has("metadata") || r.plan.has("users") {
@@ -119,7 +123,8 @@ func (r *run) startMetadata(clients *sync.WaitGroup) {
 	}
 	for i := range min(4, len(verbs)) {
 		clients.Go(func() {
-			for rng := r.rng(uint64(10 + i)); r.loading.Load(); time.Sleep(time.Duration(rng.IntN(1200)) * time.Millisecond) {
+			for rng := r.rng(uint64(10 + i)); r.loading.Load(); {
+				time.Sleep(beat - r.now()%beat + time.Duration(rng.IntN(20))*time.Millisecond)
 				r.changeMetadata(verbs[rng.IntN(len(verbs))], rng)
 			}
 		})
@@ -196,6 +201,21 @@ func (c *change) send(ctx context.Context, api *client.Client, rng *rand.Rand) (
 		_, err = api.SetGrants(ctx, c.key, []client.Grant{})
 	}
 	return err
+}
+
+// checkOwners checks that whoever creates a topic has the right to in the state just before.
+// Clients cannot see that order if the revocation overlaps the request.
+func (r *run) checkOwners(before, after *metastore.State) {
+	if after.Sequence() != before.Sequence()+1 {
+		return
+	}
+	for _, name := range after.TopicNames() {
+		t, _ := after.Topic(name)
+		_, existed := before.Topic(name)
+		if u, _ := before.User(name); !existed && t.Owner == name && len(u.Grants) == 0 {
+			r.violation("version %d creates the topic %s for a user without the right to", after.Sequence(), name)
+		}
+	}
 }
 
 func (r *run) checkMetadata() {

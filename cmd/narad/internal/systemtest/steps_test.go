@@ -307,12 +307,16 @@ func (r *run) clone(s step) {
 	}
 }
 
+// fenceTime covers a startup that waits for a silent predecessor.
+const fenceTime = 65 * time.Second
+
 // expectFenced runs a volume under m's name, and checks that it exits without becoming ready.
 func (r *run) expectFenced(m *machine, v volume, what string) {
 	r.note("%s: %s starts", m.name, what)
 	twin := r.newMachine(m.name)
 	twin.volume = v
 	p := r.launch(twin)
+	var running streak
 	r.await(what+" to be fenced", patience, func() error {
 		select {
 		case <-p.exited:
@@ -321,6 +325,9 @@ func (r *run) expectFenced(m *machine, v volume, what string) {
 		}
 		if p.ready() == nil {
 			r.violation("%s of %s is ready", what, m.name)
+			p.stop()
+		} else if running.exceeds(fenceTime, r.now(), r.cause("", r.now(), outages) == "") {
+			r.violation("%s of %s has run for %v in a healthy cluster", what, m.name, fenceTime)
 			p.stop()
 		}
 		return errors.New("it is running")
