@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"narad/client"
@@ -301,10 +302,12 @@ func (r *run) newTransport(p *process) transport {
 	return transport{&http.Transport{
 		MaxIdleConnsPerHost: 16, IdleConnTimeout: 30 * time.Second, DisableCompression: true,
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			if p.machine.process.Load() != p && p.ending.Load() {
-				addr = "" // a successor has the address
+			c, err := r.net.dial(ctx, from, addr)
+			if err == nil && c.(*conn).peer.host != p.host { // a successor has the address
+				c.Close()
+				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 			}
-			return r.net.dial(ctx, from, addr)
+			return c, err
 		},
 	}, r, p}
 }

@@ -54,7 +54,7 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 		rng := r.rng(uint64(len(feature)) << 8)
 		pause := func() { time.Sleep(time.Duration(rng.IntN(5000)) * time.Millisecond) }
 		clients.Go(func() {
-			for i := 0; i < 8 && r.plan.has(feature) && r.loading.Load(); i++ {
+			for i := 0; i < 12 && r.plan.has(feature) && r.loading.Load(); i++ {
 				pause()
 				do(i, pause)
 			}
@@ -153,8 +153,14 @@ func (r *run) checkStored() {
 // isQuarantined reports whether a recovery has lost a message's topic, but not the message.
 func (r *run) isQuarantined(m unconsumed) bool {
 	_, exists := r.any().broker.Load().State().Topic(m.topic)
-	return !exists && m.era < r.era.Load() && slices.ContainsFunc(slices.Concat(r.members(), r.retired), func(at *machine) bool {
-		return holds(filesOf(r.volumeOf(at).disk), m.payload) && r.excuse("message quarantined", "recover")
+	if exists || m.era == r.era.Load() {
+		return false
+	}
+	// What is left in the ingress WAL does not count, because it is about to be removed.
+	inWAL := func(f file) bool { return strings.Contains(f.path, "/ingress/") && !strings.Contains(f.path, "/parked/") }
+	return slices.ContainsFunc(slices.Concat(r.members(), r.retired), func(at *machine) bool {
+		files := slices.DeleteFunc(filesOf(r.volumeOf(at).disk), inWAL)
+		return holds(files, m.payload) && r.excuse("message quarantined", "recover")
 	})
 }
 
