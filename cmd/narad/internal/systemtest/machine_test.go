@@ -137,7 +137,8 @@ func (r *run) launch(m *machine) *process {
 	p.client = r.clientOf(p, "admin", rootPassword)
 	r.net.change(func() { delete(r.net.off, m.ip) })
 	o := daemon.Options{
-		Config: r.configure(m), DisplayDir: "data", Logger: slog.New(untilKilled{r.log.With("at", m.name).Handler(), p}),
+		Config: r.configure(m), DisplayDir: "data",
+		Logger:  slog.New(untilKilled{r.log.With("at", m.name).Handler(), p}),
 		Serving: func(string) { r.serves(p) },
 		Host: daemon.Host{
 			Listen: func(addr string) (net.Listener, error) { return r.net.listen(p.host, addr) },
@@ -318,7 +319,9 @@ func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
 		}
 		r.tenures = append(r.tenures, tenure{m, at, a.Owner, now, forever})
 	}
-	f := torture.Fault{Cause: "move", Effects: torture.EndsLeases, Partitions: []torture.Partition{at}, From: now, To: now}
+	f := torture.Fault{
+		Cause: "move", Effects: torture.EndsLeases, Partitions: []torture.Partition{at}, From: now, To: now,
+	}
 	switch {
 	case !known:
 	case a.Owner != was.Owner && a.Copied && a.Lineage >= a.Since:

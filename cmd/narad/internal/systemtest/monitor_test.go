@@ -37,10 +37,12 @@ type member struct {
 
 type report struct {
 	Backlog     int `json:"dispatch_backlog"`
+	Faulty      bool
 	Degraded    []string
 	BrokenLinks []struct{ Peer string } `json:"broken_links"`
 	Moves       []struct {
-		Copied int64 `json:"copied_bytes"`
+		Copied   int64 `json:"copied_bytes"`
+		Failures int
 	}
 }
 
@@ -99,7 +101,7 @@ func (r *run) settled() error {
 		return fmt.Errorf("the members are %+v", all)
 	}
 	for _, m := range all {
-		if !m.Voter || m.Draining || m.Report == nil || m.Report.Backlog+len(m.Report.Degraded) > 0 {
+		if !m.Voter || m.Draining || m.Report == nil || m.Report.Backlog > 0 || r.isDegraded(m) {
 			return fmt.Errorf("member %+v reports %+v", m, m.Report)
 		}
 	}
@@ -108,6 +110,23 @@ func (r *run) settled() error {
 		return fmt.Errorf("moves: %+v", moves)
 	}
 	return errors.Join(err, err2)
+}
+
+// isDegraded ignores messages that are parked for a topic that a recovery has lost. They stay until
+// the operator removes them (docs/operators.md).
+func (r *run) isDegraded(m member) bool {
+	all := r.latest()
+	i := slices.IndexFunc(all, func(p *process) bool { return p.name == m.ID })
+	if i < 0 || r.era.Load() == 0 || !slices.Equal(m.Report.Degraded, []string{"messages_parked"}) {
+		return len(m.Report.Degraded) > 0
+	}
+	n := all[i].broker.Load()
+	for _, log := range n.SpillLogs() {
+		if t, _ := n.State().Topic(log.Topic); t.ID == log.Incarnation {
+			return true
+		}
+	}
+	return !r.excuse("messages stay parked", "recover")
 }
 
 // monitor watches every process while the clients run, as a load balancer and an operator would.
@@ -208,9 +227,16 @@ func (r *run) shouldBeReady(p *process) bool {
 // after which a move is stuck, and the polls around it.
 const silentFor = 26 * time.Second
 
+// A move that has failed stuckAfter times in a row must be reported within failingFor, which covers
+// the 8 s that the leader allows after the source's return.
+const (
+	stuckAfter = 7
+	failingFor = 11 * time.Second
+)
+
 // watchStatus checks what a node tells an operator.
 func (r *run) watchStatus(p *process) {
-	var silent streak
+	var silent, failing streak
 	var progress string
 	for i := 0; r.loading.Load() && !p.ending.Load(); i++ {
 		time.Sleep(2 * time.Second)
@@ -218,20 +244,31 @@ func (r *run) watchStatus(p *process) {
 			p.get(shuffled(pages)[0]) // the transport judges the status
 		}
 		if !p.leads() {
-			silent = streak{}
+			silent, failing = streak{}, streak{}
 			continue
 		}
 		asked := r.now()
 		all, _ := p.members()
 		was, waiting, explained := progress, false, false
 		progress = ""
+		fails, responsive := false, true
 		for _, m := range all {
 			waiting = waiting || m.Draining || m.Outbound > 0
 			explained = explained || len(m.Blocked)+len(m.Stuck) > 0 || m.Status == "dead"
-			if progress += fmt.Sprint(m.Owned); m.Report != nil {
-				progress += fmt.Sprint(m.Report.Moves)
+			progress += fmt.Sprint(m.Owned)
+			if m.Report == nil {
+				responsive = false
+				continue
+			}
+			responsive = responsive && !m.Report.Faulty
+			for _, move := range m.Report.Moves {
+				progress += fmt.Sprint(move.Copied)
+				fails = fails || move.Failures >= stuckAfter
 			}
 			r.checkLinks(m, all, asked)
+		}
+		if failing.exceeds(failingFor, r.now(), fails && responsive && !explained && progress == was) {
+			r.violation("a move has failed for %v and is not reported as stuck: %+v", failingFor, all)
 		}
 		if silent.exceeds(silentFor, r.now(), waiting && !explained && progress == was) {
 			r.violation("a move or decommission has made no progress for %v and gives no reason: %+v", silentFor, all)
@@ -346,11 +383,14 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 // of its own node (INV-31).
 func (r *run) checkFailures() {
 	for _, f := range r.failures {
-		node, causes := f.node, []string{"crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors", "hung-disk", "join"}
+		node, causes := f.node, []string{
+			"crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors", "hung-disk", "join",
+		}
 		switch f.status {
 		case 0:
 		case http.StatusServiceUnavailable:
-			causes = append(causes, "full-disk", "disk-errors", "decommission", "wipe", "restore", "resurrect", "raft-rot", "recover")
+			causes = append(causes, "full-disk", "disk-errors", "decommission",
+				"wipe", "restore", "resurrect", "raft-rot", "recover")
 		case http.StatusInternalServerError:
 			if causes = []string{"disk-errors"}; !strings.Contains(f.request, "/produce") {
 				node = "" // the request may have been forwarded

@@ -239,7 +239,8 @@ func (r *run) checkConformance() {
 		if r.plan.has("users") {
 			target.User, target.Password, target.Features = "admin", rootPassword, []string{"secured"}
 		}
-		if err := conformance.Run(context.Background(), target, cases[i]); err != nil && !errors.Is(err, conformance.ErrSkipped) {
+		err := conformance.Run(context.Background(), target, cases[i])
+		if err != nil && !errors.Is(err, conformance.ErrSkipped) {
 			r.violation("conformance: %v", err)
 		}
 	}
@@ -421,8 +422,10 @@ func (r *run) destroy(cause string, files []file) {
 }
 
 // destroyer returns the fault that destroyed a file with the payload, or "".
-func (r *run) destroyer(payload string) string {
-	for _, d := range r.destroyed {
+func (r *run) destroyer(payload string) string { return destroyerAmong(r.destroyed, payload) }
+
+func destroyerAmong(destroyed []remains, payload string) string {
+	for _, d := range destroyed {
 		if holds(d.files, payload) {
 			return d.cause
 		}

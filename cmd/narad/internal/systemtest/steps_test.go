@@ -383,19 +383,25 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 	if err != nil {
 		r.violation("cannot recover %s: %v", first.name, err)
 	}
-	r.start(first)
+	var kept []file
 	for i, m := range all {
-		switch v := r.volumeOf(m); {
-		case m == first:
-			continue
-		case s.Variant>>i&1 == 0:
-			check(raft.Restored(v.dir))
-		default:
+		v := r.volumeOf(m)
+		if m != first && s.Variant>>i&3 == 0 {
 			r.destroy("recover", filesOf(v.disk))
 			r.mount(m, r.newVolume())
+			continue
 		}
-		time.Sleep(rand.N(s.For / 2))
-		r.start(m)
+		if kept = append(kept, filesOf(v.disk)...); m != first {
+			check(raft.Restored(v.dir))
+		}
+	}
+	r.noteSurvivors(kept)
+	r.start(first)
+	for _, m := range all {
+		if m != first {
+			time.Sleep(rand.N(s.For / 2))
+			r.start(m)
+		}
 	}
 	return faults
 }

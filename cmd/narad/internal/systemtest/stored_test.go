@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,7 @@ type child struct {
 type unconsumed struct {
 	topic, payload string
 	era            int64
+	outlived       int // how many entries of run.destroyed it is known to have survived
 }
 
 func (r *run) setUpStored() {
@@ -41,7 +43,7 @@ func (r *run) setUpStored() {
 }
 
 func (r *run) store(topic string, size int) {
-	m := unconsumed{topic, fmt.Sprintf("<%s at %v>%s", topic, r.now(), strings.Repeat(".", size)), r.era.Load()}
+	m := unconsumed{topic, fmt.Sprintf("<%s at %v>%s", topic, r.now(), strings.Repeat(".", size)), r.era.Load(), 0}
 	if r.any().client.Produce(context.Background(), client.Outgoing{Topic: topic, Payload: []byte(m.payload)}) == nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -144,8 +146,24 @@ func (r *run) checkStored() {
 		if topics[m.topic] == nil {
 			topics[m.topic], _ = r.consumeAll(m.topic)
 		}
-		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", r.destroyer(m.payload)) && !r.isQuarantined(m) {
+		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", destroyerAmong(r.destroyed[m.outlived:], m.payload)) && !r.isQuarantined(m) {
 			r.violation("%.40s was accepted, and is gone", m.payload)
+		}
+	}
+}
+
+// servedLog matches the files of a partition, but not those of its other copies.
+var servedLog = regexp.MustCompile(`/topics/[^/]+/p\d+/`)
+
+// noteSurvivors records which messages are in a partition log among the files. No earlier fault can
+// excuse their loss.
+func (r *run) noteSurvivors(files []file) {
+	files = slices.DeleteFunc(files, func(f file) bool { return !servedLog.MatchString(f.path) })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, m := range r.unconsumed {
+		if holds(files, m.payload) {
+			r.unconsumed[i].outlived = len(r.destroyed)
 		}
 	}
 }
@@ -157,7 +175,9 @@ func (r *run) isQuarantined(m unconsumed) bool {
 		return false
 	}
 	// What is left in the ingress WAL does not count, because it is about to be removed.
-	inWAL := func(f file) bool { return strings.Contains(f.path, "/ingress/") && !strings.Contains(f.path, "/parked/") }
+	inWAL := func(f file) bool {
+		return strings.Contains(f.path, "/ingress/") && !strings.Contains(f.path, "/parked/")
+	}
 	return slices.ContainsFunc(slices.Concat(r.members(), r.retired), func(at *machine) bool {
 		files := slices.DeleteFunc(filesOf(r.volumeOf(at).disk), inWAL)
 		return holds(files, m.payload) && r.excuse("message quarantined", "recover")
