@@ -10,6 +10,10 @@ SEEDS ?= 1500
 PART ?= 0/1
 FUZZTIME ?= 3s
 CRASHTIME ?= 10m
+RUNS ?= 100
+FIRST ?= 1
+REPEAT ?= 1
+BUDGET ?= 0
 VERSION ?= $(shell git describe --tags --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
@@ -19,10 +23,10 @@ SIZED = $(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' 
 	awk '/ .*internal\/testsize/ {print $$1}')
 CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/raft)$$
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
-SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy)$$
+SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
 .PHONY: help build short test long soak lint race race-long sim determinism crash mutants \
-	refresh-mutants fuzz bench bench-smoke isolation dist
+	refresh-mutants fuzz system-test bench bench-smoke isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -49,7 +53,8 @@ lint: ## run gofmt, vet and staticcheck
 	go mod verify
 
 # Simulated tasks run one at a time, so enumerations and models give the detector nothing to find.
-# Only the packages that use real goroutines and sockets run more than their short tests.
+# Only the packages that use real goroutines and sockets run more than their short tests. The
+# whole-node tier has not been run under the detector yet.
 race: ## run the tests under the race detector
 	go test -race -timeout 30m $$(go list ./... | grep -E '$(CONCURRENT)')
 	go test -race -short $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
@@ -65,6 +70,10 @@ sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 	$(SIM) -profile cluster
 	$(SIM) -profile cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 3 ))
 	$(SIM) realfs -rounds 5 -seed $(DAY)000
+
+system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET
+	go test -v -count 1 -timeout 0 ./cmd/narad/internal/systemtest -run '^TestSystem$$' \
+		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going
 
 determinism: build ## compare trace hashes across runs, core counts and the race detector
 	$(SIM) -twice -seeds 50

@@ -50,6 +50,9 @@ func (h *history) linearize(end time.Duration) (v linear) {
 		case porcupine.Unknown:
 			v.unknown++
 		default:
+			if h.evidence.diverged(byCopy[copy], "not linearizable") {
+				continue
+			}
 			if v.illegal = append(v.illegal, copy); len(v.illegal) == 1 {
 				v.page = draw(spec, info)
 			}
@@ -96,6 +99,9 @@ func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupin
 		for _, f := range h.cluster.leaseEnds(leases, time.Duration(latest(ops))) {
 			add(model.CopyInput{Op: model.OpCrash, Call: int64(f.from), Ret: int64(f.to)}, model.OK)
 		}
+	}
+	for _, f := range h.evidence.leaseEnds(leases, time.Duration(latest(ops))) {
+		add(model.CopyInput{Op: model.OpCrash, Call: int64(f.From), Ret: int64(f.To)}, model.Unknown)
 	}
 	last := -1
 	for _, process := range sortedProcesses(processes) {

@@ -1,0 +1,170 @@
+package systemtest
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/sim/disk"
+)
+
+// features are what a seed may enable, each with probability 2/3.
+var features = []string{
+	"users",       // security is on, and rights are granted and revoked
+	"metadata",    // concurrent changes to a few topics
+	"schemas",     // schema changes among them
+	"slow-bodies", // their request bodies arrive late
+	"children",    // a child that is attached throughout, and others that come and go
+	"linger",      // children trail their parents
+	"unconsumed",  // new topics whose messages stay until the end
+	"slow-moves",  // more data, at the lowest move rate
+	"snapshots",   // frequent Raft snapshots, and a short log
+	"batches",     // batch produces
+	"net-http",    // the fast path is off
+	"conformance", // a sample of the HTTP conformance cases, after the faults
+	"grown",       // the cluster starts as a single node
+}
+
+// kind is a kind of fault or operator action.
+type kind struct {
+	name  string
+	scope scope
+	do    func(*run, step)
+}
+
+type scope int
+
+const (
+	anyNode   scope = iota
+	inCluster       // it needs peers
+	operator        // so does this, and it waits for the operator's previous action
+)
+
+var kinds = []kind{
+	{"crash", anyNode, (*run).crash},
+	{"power-loss", anyNode, (*run).powerLoss},
+	{"restart", anyNode, (*run).restart},
+	{"clock-skew", anyNode, (*run).skewClock},
+	{"full-disk", anyNode, (*run).fillDisk},
+	{"hung-disk", anyNode, (*run).hangDisk},
+	{"disk-errors", anyNode, (*run).failDisk},
+	{"bit-rot", anyNode, (*run).rotMessages},
+	{"isolate", inCluster, (*run).isolate},
+	{"cut-link", inCluster, (*run).cutLink},
+	{"raft-rot", operator, (*run).rotMetadata},
+	{"wipe", operator, (*run).wipe},
+	{"restore", operator, (*run).restore},
+	{"resurrect", operator, (*run).resurrect},
+	{"clone", operator, (*run).clone},
+	{"new-address", operator, (*run).readdress},
+	{"recover", operator, (*run).recoverCluster},
+	{"join", operator, (*run).join},
+	{"decommission", operator, (*run).decommission},
+	{"forget", operator, (*run).forget},
+	{"abort-move", inCluster, (*run).abortMoves},
+}
+
+// aim says how a step chooses its victim. Moves are short, so a random time would seldom hit one.
+type aim string
+
+const (
+	atAny    aim = "any"
+	atLeader aim = "leader"
+	atSource aim = "source" // the step begins early if a partition is moving
+	atTarget aim = "target"
+)
+
+// step is one fault or operator action.
+type step struct {
+	At, For time.Duration
+	Kind    string
+	Node    int // selects the victim if nothing matches the aim
+	Aim     aim
+	Variant int       // selects among the forms of this kind
+	ends    [2]string // of the move that the step has hit, victim first; set during the run
+}
+
+// plan is everything about a run that its seed determines.
+type plan struct {
+	Seed             uint64
+	Nodes            int
+	Features, Faults []string
+	Disk             disk.Personality
+	Latency          time.Duration
+	Steps            []step
+}
+
+// silences are the faults that may last until the copy of a moving partition is promoted.
+var silences = []string{"crash", "power-loss", "isolate"}
+
+// faultPeriod is when steps may begin.
+const faultPeriod = 25 * time.Second
+
+func newPlan(seed uint64) plan {
+	rng := rand.New(rand.NewPCG(seed, 28))
+	p := plan{
+		Seed: seed, Nodes: []int{1, 3, 3, 3, 3, 3, 3, 3, 4, 5}[rng.IntN(10)],
+		Disk: disk.Personality(rng.IntN(2)), Latency: time.Millisecond << rng.IntN(3),
+	}
+	for _, f := range features {
+		if rng.IntN(3) > 0 {
+			p.Features = append(p.Features, f)
+		}
+	}
+	p.Features = slices.DeleteFunc(p.Features, func(f string) bool {
+		return (f == "schemas" || f == "slow-bodies") && !p.has("metadata") && !p.has("users") ||
+			f == "linger" && !p.has("children") || (f == "grown" || f == "slow-moves") && p.Nodes == 1
+	})
+	for want := 3 + rng.IntN(5); len(p.Faults) < want; {
+		k := kinds[rng.IntN(len(kinds))]
+		if slices.Contains(p.Faults, k.name) || k.scope != anyNode && p.Nodes == 1 {
+			continue
+		}
+		p.Faults = append(p.Faults, k.name)
+		count, aims := 1, []aim{atAny, atLeader}
+		if k.scope != operator {
+			count, aims = 1+rng.IntN(2), []aim{atAny, atAny, atLeader, atSource, atTarget}
+		}
+		for range count {
+			// The classes straddle the timeouts: reroute, stall, dead mark and promotion.
+			longest := []time.Duration{2, 8, 20, 50}[rng.IntN(4)] * time.Second
+			aim := aims[rng.IntN(len(aims))]
+			if aim == atSource && rng.IntN(10) == 0 && slices.Contains(silences, k.name) {
+				longest = 240 * time.Second
+			}
+			p.Steps = append(p.Steps, step{
+				At:   time.Duration(rng.Int64N(int64(faultPeriod))),
+				For:  longest/2 + time.Duration(rng.Int64N(int64(longest/2))),
+				Kind: k.name, Node: rng.IntN(60), Aim: aim, Variant: rng.IntN(60),
+			})
+		}
+	}
+	slices.Sort(p.Faults)
+	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
+	return p
+}
+
+func (p plan) has(feature string) bool { return slices.Contains(p.Features, feature) }
+
+// enables reports whether the plan has all features and faults in a comma-separated list.
+func (p plan) enables(list string) bool {
+	return list == "" || !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool {
+		return !p.has(name) && !slices.Contains(p.Faults, name)
+	})
+}
+
+func (p plan) summary() string {
+	return fmt.Sprintf("seed=%d nodes=%d features=%s faults=%s",
+		p.Seed, p.Nodes, strings.Join(p.Features, ","), strings.Join(p.Faults, ","))
+}
+
+func (p plan) String() string {
+	text := fmt.Sprintf("%s\ndisk=%v latency=%v\n", p.summary(), p.Disk, p.Latency)
+	for _, s := range p.Steps {
+		text += fmt.Sprintf("%+v\n", s)
+	}
+	return text
+}
