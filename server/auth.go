@@ -46,15 +46,23 @@ const noisyDelay = time.Second
 
 // login verifies a password. The error does not reveal whether the name or the password was wrong.
 func (s *Server) login(users *auth.Authenticator, r *http.Request, name, password string) error {
-	from := func() string { return clientAddress(r, s.opts.TrustedProxies) }
-	err := users.Verify(r.Context(), name, password, from)
+	var c *conn
+	err := users.Verify(r.Context(), name, password, func() string { // only for a new password
+		if c = connOf(r); c != nil {
+			c.verifying.Store(true)
+		}
+		return clientAddress(r, s.opts.TrustedProxies)
+	})
+	if c != nil {
+		c.verifying.Store(false)
+	}
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return errClientLeft
 	}
-	if users.Noisy(from()) {
+	if users.Noisy(clientAddress(r, s.opts.TrustedProxies)) {
 		select {
 		case <-time.After(noisyDelay):
 		case <-r.Context().Done():

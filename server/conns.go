@@ -17,8 +17,10 @@ import (
 )
 
 const (
-	// connGrace is how long a new connection is safe from eviction: long enough to log in.
-	connGrace = 500 * time.Millisecond
+	// connGrace is how long a new connection is safe from eviction, and loginGrace how long if its
+	// password is being verified. A flood can make the backlog wait for either, so they are short.
+	connGrace  = 25 * time.Millisecond
+	loginGrace = 2 * time.Second
 	// lastResponse is how long the client of an evicted connection may take to read a response.
 	lastResponse = time.Second
 	// backlogTimeout is how long an address waits for its own connections to close when security is
@@ -81,7 +83,7 @@ func (l *listener) admit(c *admit.Claim) error {
 	if c.Try(1) {
 		return nil
 	}
-	if time.Since(l.served) > connGrace {
+	if time.Since(l.served) > backlogTimeout/10 {
 		l.queued = time.Now()
 	}
 	defer func() { l.served = time.Now() }()
@@ -103,11 +105,12 @@ func (l *listener) Close() error {
 // the user of its latest request.
 type conn struct {
 	net.Conn
-	listener *listener
-	address  string
-	user     string                 // only the connection's current request touches it
-	admitted atomic.Int64           // the server's uptime when it was accepted
-	evicted  atomic.Pointer[string] // the limit that it was evicted for
+	listener  *listener
+	address   string
+	user      string                 // only the connection's current request touches it
+	admitted  atomic.Int64           // the server's uptime when it was accepted
+	verifying atomic.Bool            // a request is waiting for its password to be checked
+	evicted   atomic.Pointer[string] // the limit that it was evicted for
 
 	open context.Context // cancelled on eviction, which ends a request's wait for a share
 	end  context.CancelFunc
@@ -123,6 +126,12 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
+// connOf returns a request's connection, or nil if it did not come through Serve.
+func connOf(r *http.Request) *conn {
+	c, _ := r.Context().Value(connKey{}).(*conn)
+	return c
+}
+
 func (c *conn) chargeTo(t admit.Tenant) {
 	if c.user == t.Name {
 		return
@@ -136,7 +145,7 @@ func (c *conn) chargeTo(t admit.Tenant) {
 // Evict implements [admit.Holder].
 func (c *conn) Evict(limit string) bool {
 	since := time.Duration(c.admitted.Load())
-	if since == 0 || c.listener.s.uptime()-since < connGrace {
+	if age := c.listener.s.uptime() - since; since == 0 || age < connGrace || age < loginGrace && c.verifying.Load() {
 		return false
 	}
 	c.cutOff(limit, lastResponse)

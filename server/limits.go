@@ -87,8 +87,8 @@ const (
 // limits holds a server's pools. A nil pool is unlimited.
 type limits struct {
 	connections, consumes, produces, changes, decoders, forwarding *admit.Pool
-	// memory covers request bodies and messages, so that clients cannot push a node past its machine
-	// or container limit. While a request waits, its body stays in the socket buffers.
+	// memory covers request bodies and messages, so that clients cannot push a node past its
+	// machine or container limit. While a request waits, its body stays in the socket buffers.
 	memory, batchBodies, reads *admit.Pool
 
 	timeout time.Duration // admitTimeout, except in tests

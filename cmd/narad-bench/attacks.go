@@ -35,6 +35,13 @@ var attacks = []attack{
 	{name: "connections: idle", clients: 600, strike: func(ctx context.Context, eve *user, _ string) {
 		eve.stall(ctx, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
 	}},
+	{name: "connections: reconnecting", clients: 600, strike: func(ctx context.Context, eve *user, _ string) {
+		if c, err := new(net.Dialer).DialContext(ctx, "tcp", eve.addr); err == nil {
+			defer c.Close()
+			defer context.AfterFunc(ctx, func() { c.Close() })()
+			io.Copy(io.Discard, c) // until it is evicted
+		}
+	}},
 	{name: "connections: long polls", clients: 600, strike: func(ctx context.Context, eve *user, _ string) {
 		eve.stall(ctx, eve.head("GET /v1/topics/x/consume?wait=10s", 0))
 	}},
