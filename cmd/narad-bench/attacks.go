@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -36,7 +37,7 @@ var attacks = []attack{
 		eve.stall(ctx, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
 	}},
 	{name: "connections: reconnecting", clients: 600, strike: func(ctx context.Context, eve *user, _ string) {
-		if c, err := new(net.Dialer).DialContext(ctx, "tcp", eve.addr); err == nil {
+		if c, err := eve.dial(ctx); err == nil {
 			defer c.Close()
 			defer context.AfterFunc(ctx, func() { c.Close() })()
 			io.Copy(io.Discard, c) // until it is evicted
@@ -135,11 +136,20 @@ func (u *user) head(line string, length int) string {
 	return head + "\r\n\r\n"
 }
 
+// dial connects from another address than the bystander's. Only Linux has one without setup.
+func (u *user) dial(ctx context.Context) (net.Conn, error) {
+	var d net.Dialer
+	if runtime.GOOS == "linux" {
+		d.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}
+	}
+	return d.DialContext(ctx, "tcp", u.addr)
+}
+
 // stall sends bytes on a new connection, and then neither sends nor reads for five seconds.
 func (u *user) stall(ctx context.Context, data string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if c, err := new(net.Dialer).DialContext(ctx, "tcp", u.addr); err == nil {
+	if c, err := u.dial(ctx); err == nil {
 		context.AfterFunc(ctx, func() { c.Close() })
 		c.(*net.TCPConn).SetReadBuffer(4096)
 		io.WriteString(c, data)
