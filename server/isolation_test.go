@@ -140,7 +140,7 @@ func TestForwardingSlotsAreNotHeld(t *testing.T) {
 	for range forwardSlots + 10 {
 		x := &exchange{s: s, r: &http.Request{}}
 		x.inFlight.Tenant = admit.Tenant{Name: "eve"}
-		require.NoError(t, x.takeForwardSlot())
+		require.NoError(t, x.takeForwardSlots(1))
 	}
 	require.EqualValues(t, forwardSlots, s.limits.forwarding.Held())
 }

@@ -74,6 +74,7 @@ const (
 	// the owners' first-come queues short. A request stops counting once it parks or after
 	// forwardHold, so that an unresponsive owner cannot hold the slots.
 	forwardSlots = 256
+	acksPerSlot  = 8 // in a batch
 	forwardHold  = 100 * time.Millisecond
 
 	// maxChanges limits one user's concurrent metadata changes, because they are applied one at a
@@ -205,14 +206,14 @@ func (x *exchange) Evict(limit string) bool {
 	return true
 }
 
-// takeForwardSlot waits for the exchange's turn to call other nodes.
-func (x *exchange) takeForwardSlot() error {
+// takeForwardSlots waits for the exchange's turn to send n consumes or acks to other nodes.
+func (x *exchange) takeForwardSlots(n int) error {
 	p := x.s.limits.forwarding
 	if p == nil {
 		return nil
 	}
 	x.forward = admit.Claim{Pool: p, Tenant: x.inFlight.Tenant, Holder: (*forwarder)(x), Replace: true}
-	err := x.await(&x.forward, 1)
+	err := x.await(&x.forward, int64((n+acksPerSlot-1)/acksPerSlot))
 	x.forwarded.Store(int64(max(x.s.uptime(), 1)))
 	return err
 }
