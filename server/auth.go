@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"time"
 
 	"narad/engine"
 	"narad/internal/admit"
@@ -41,18 +40,14 @@ func (a *userAuth) Authenticate(r *http.Request) (string, error) {
 	return name, a.s.login(a.users, r, name, password)
 }
 
-// noisyDelay is how long an address with many failed logins waits for each further refusal.
-const noisyDelay = time.Second
-
 // login verifies a password. The error does not reveal whether the name or the password was wrong.
 func (s *Server) login(users *auth.Authenticator, r *http.Request, name, password string) error {
-	var c *conn
-	err := users.Verify(r.Context(), name, password, func() string { // only for a new password
-		if c = connOf(r); c != nil {
-			c.verifying.Store(true)
-		}
-		return clientAddress(r, s.opts.TrustedProxies)
-	})
+	c := connOf(r)
+	address := s.address(c, r)
+	if c != nil {
+		c.verifying.Store(true)
+	}
+	err := users.Verify(r.Context(), name, password, address)
 	if c != nil {
 		c.verifying.Store(false)
 	}
@@ -62,13 +57,7 @@ func (s *Server) login(users *auth.Authenticator, r *http.Request, name, passwor
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return errClientLeft
 	}
-	if users.Noisy(clientAddress(r, s.opts.TrustedProxies)) {
-		select {
-		case <-time.After(noisyDelay):
-		case <-r.Context().Done():
-		case <-s.stopping.Done():
-		}
-	}
+	s.pace(r, admit.Tenant{Name: address, Anonymous: true}, loginCost)
 	if errors.Is(err, auth.ErrTooMany) {
 		s.limits.refused(auth.LimitFailures)
 		return refusalError(&admit.Refusal{Limit: auth.LimitFailures})

@@ -11,6 +11,7 @@ import (
 
 var (
 	errCrossSite = denied("cross-site requests cannot change state")
+	errPrefetch  = denied("a consume cannot be prefetched")
 	errBrowser   = denied("a consume from a browser requires the " + clientHeader + " header")
 )
 
@@ -33,6 +34,9 @@ func checkSite(r *http.Request) error {
 // browser has to prove that the request is not one.
 func checkConsumeSite(r *http.Request) error {
 	h := r.Header
+	if len(h["Sec-Purpose"]) > 0 { // a prefetch can claim Sec-Fetch-Site: none, whoever asked for it
+		return errPrefetch
+	}
 	if err := checkSite(r); err != nil || len(h[clientHeader]) > 0 || len(h["Sec-Fetch-Site"]) > 0 {
 		return err
 	}

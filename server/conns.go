@@ -105,12 +105,13 @@ func (l *listener) Close() error {
 // the user of its latest request.
 type conn struct {
 	net.Conn
-	listener  *listener
-	address   string
-	user      string                 // only the connection's current request touches it
-	admitted  atomic.Int64           // the server's uptime when it was accepted
-	verifying atomic.Bool            // a request is waiting for its password to be checked
-	evicted   atomic.Pointer[string] // the limit that it was evicted for
+	listener            *listener
+	address             string
+	user                string                 // only the connection's current request touches it
+	admitted            atomic.Int64           // the server's uptime when it was accepted
+	verifying           atomic.Bool            // a request is waiting for its password to be checked
+	displaced, answered atomic.Bool            // it has lost its place to another; its last response is sent
+	evicted             atomic.Pointer[string] // the limit that it was evicted for
 
 	open context.Context // cancelled on eviction, which ends a request's wait for a share
 	end  context.CancelFunc
@@ -149,7 +150,17 @@ func (c *conn) Evict(limit string) bool {
 		return false
 	}
 	c.cutOff(limit, lastResponse)
+	c.displaced.Store(true)
+	c.limitLinger()
 	return true
+}
+
+// limitLinger closes an evicted connection soon after its last response. Both transports would keep
+// it for 500 ms if a body is unread, and a flood of those would hold up the backlog.
+func (c *conn) limitLinger() {
+	if c.displaced.Load() && c.answered.Load() {
+		time.AfterFunc(connGrace, func() { c.Close() })
+	}
 }
 
 // cutOff makes the connection behave as if the client had half-closed it. A request that has fully
@@ -199,6 +210,8 @@ func (c *conn) Close() error {
 // CloseWrite half-closes the connection. Without it, a client rejected mid-upload would see a reset
 // instead of the response.
 func (c *conn) CloseWrite() error {
+	c.answered.Store(true)
+	c.limitLinger()
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}
@@ -215,12 +228,12 @@ func (x *exchange) eviction() error {
 	return nil
 }
 
-// address returns the client's address as a key for limits.
-func (x *exchange) address() string {
-	if x.conn != nil && len(x.s.opts.TrustedProxies) == 0 {
-		return x.conn.address
+// address returns the address of a request's client as a key for limits. c may be nil.
+func (s *Server) address(c *conn, r *http.Request) string {
+	if c != nil && len(s.opts.TrustedProxies) == 0 {
+		return c.address
 	}
-	return clientAddress(x.r, x.s.opts.TrustedProxies)
+	return clientAddress(r, s.opts.TrustedProxies)
 }
 
 // clientAddress returns the last address on a request's path that is not a trusted proxy. Entries

@@ -74,8 +74,11 @@ func (s *Server) OpsHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /healthz", bare(s, s.health))
 	mux.Handle("GET /readyz", bare(s, s.ready))
-	if s.opts.Metrics != nil {
-		mux.Handle("GET /metrics", s.opts.Metrics)
+	if metrics := s.opts.Metrics; metrics != nil {
+		if s.opts.Auth == nil {
+			metrics = s.CheckHost(metrics)
+		}
+		mux.Handle("GET /metrics", metrics)
 	}
 	return mux
 }

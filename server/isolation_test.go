@@ -5,14 +5,19 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
 
+	broker "narad/cluster/node"
+	"narad/engine"
 	"narad/internal/admit"
 	"narad/internal/auth"
 	"narad/internal/metastore"
@@ -76,6 +81,30 @@ func TestConnectionsAreShared(t *testing.T) {
 				require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", "x").status)
 				require.LessOrEqual(t, s.server.limits.connections.Held(), int64(8))
 			})
+		})
+	}
+}
+
+// A connection that lingers after its last response must not keep its socket once it is evicted.
+func TestEvictedConnectionDoesNotLinger(t *testing.T) {
+	for _, evictedFirst := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			l := &listener{s: &Server{started: time.Now()}, sockets: make(chan struct{}, 1)}
+			l.sockets <- struct{}{}
+			raw, _ := net.Pipe()
+			c := &conn{Conn: raw, listener: l, end: func() {}}
+			c.admitted.Store(1)
+			steps := []func(){func() { c.CloseWrite() }, func() { require.True(t, c.Evict(limitConnections)) }}
+			if evictedFirst {
+				slices.Reverse(steps)
+			}
+			for _, step := range steps {
+				time.Sleep(2 * connGrace)
+				require.Len(t, l.sockets, 1)
+				step()
+			}
+			time.Sleep(2 * connGrace)
+			require.Empty(t, l.sockets)
 		})
 	}
 }
@@ -156,15 +185,19 @@ func newSecured(t *testing.T, o Options, grants map[string][]metastore.Grant) *s
 	o.Auth = NewAuth(a)
 	s := newServed(t, o)
 	users.Users = s.engine.Metastore()
+	addUsers(t, a, s.engine.Metastore(), grants)
+	return s
+}
+
+func addUsers(t *testing.T, a *auth.Authenticator, store metastore.Store, grants map[string][]metastore.Grant) {
 	grants["root"] = nil
 	for name, g := range grants {
 		hash, err := a.Hash(t.Context(), name, "pw")
 		require.NoError(t, err)
-		require.NoError(t, s.engine.Metastore().CreateUser(metastore.User{
+		require.NoError(t, store.CreateUser(metastore.User{
 			Name: name, PasswordHash: hash, Root: name == "root", Grants: g, CreatedAtMs: 1, UpdatedAtMs: 1,
 		}))
 	}
-	return s
 }
 
 func (s *served) by(user, method, path, body string) reply {
@@ -218,6 +251,92 @@ func TestPartitionsAreShared(t *testing.T) {
 	require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"r","partitions":100}`).status)
 }
 
+func TestChildrenAreShared(t *testing.T) {
+	n, err := broker.Open(t.TempDir(), broker.Options{})
+	require.NoError(t, err)
+	defer n.Close()
+	a, err := auth.New(n.Metastore(), auth.Options{Cost: bcrypt.MinCost})
+	require.NoError(t, err)
+	addUsers(t, a, n.Metastore(), map[string][]metastore.Grant{"eve": grant("create", "*"), "ann": grant("create", "*")})
+	s := &served{node: &node{t: t, server: New(n, Options{Auth: NewAuth(a), Children: n.Fanout})}}
+	web := httptest.NewServer(s.server)
+	defer web.Close()
+	s.url, s.http = web.URL, web.Client()
+	s.server.limits.cursors = 48 // and 12 of headroom, for tenants that hold at most 3
+	create := func(user, fields string) reply { return s.by(user, "POST", "/v1/topics", `{"name":`+fields+`}`) }
+	require.Equal(t, 201, create("eve", `"e","partitions":48`).status)
+	require.Equal(t, 201, create("eve", `"e1","parent":"e","partitions":3`).status)
+	require.Equal(t, 201, create("eve", `"e2"`).status)
+	for _, r := range []reply{
+		create("eve", `"e3","parent":"e"`),
+		s.by("eve", "POST", "/v1/topics/e/children", `{"child":"e2"}`),
+		s.by("eve", "PATCH", "/v1/topics/e", `{"partitions":49}`),
+	} {
+		require.Equal(t, 409, r.status)
+		require.Contains(t, r.body, `"limit":"children"`)
+	}
+	require.Equal(t, 201, create("ann", `"a"`).status)
+	require.Equal(t, 201, create("ann", `"a1","parent":"a"`).status)
+	require.Equal(t, 200, s.by("root", "POST", "/v1/topics/e/children", `{"child":"e2"}`).status)
+}
+
+func TestMetadataChangesAreShared(t *testing.T) {
+	s := newTenants(t, Options{ReadTimeout: testTimeout})
+	s.server.limits.timeout = time.Millisecond
+	held := func(n int64) {
+		require.Eventually(t, func() bool { return s.server.limits.changes.Held() == n }, testTimeout, time.Millisecond)
+	}
+	var stalled []net.Conn
+	for range maxChanges {
+		stalled = append(stalled, s.send("POST /v1/topics"+asEve+"Content-Length: 9\r\n\r\n{"))
+	}
+	held(maxChanges)
+	r := s.do("POST", "/v1/topics", []byte(`{"name":"f"}`), asClient, as("eve"))
+	require.Equal(t, 503, r.status)
+	require.Contains(t, r.body, `"limit":"metadata_changes"`)
+	require.Equal(t, 201, s.asRoot("POST", "/v1/topics", `{"name":"r"}`).status)
+	for _, c := range stalled {
+		c.Close()
+	}
+	held(0)
+}
+
+// The clock is simulated, so the delays are exact.
+func TestFailuresArePaced(t *testing.T) {
+	for name, c := range map[string]struct {
+		fail func(x *exchange)
+		cost time.Duration
+	}{
+		"refusal":      {func(x *exchange) { x.enter(x.s.limits.consumes, 1) }, refusalCost},
+		"stale acks":   {func(x *exchange) { x.paceAcks(badf("x"), badf("x"), nil) }, 2 * staleAckCost},
+		"mostly valid": {func(x *exchange) { x.paceAcks(badf("x"), nil, nil) }, 0},
+		"server error": {func(x *exchange) { x.paceAcks(engine.ErrClosed) }, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &Server{stopping: t.Context(), limits: newLimits(&Options{MaxConsumesPerIdentity: 1}, false)}
+			request := func() *exchange { return &exchange{s: s, r: &http.Request{}} }
+			require.NoError(t, request().enter(s.limits.consumes, 1))
+			for range 10_000 {
+				c.fail(request())
+			}
+			began := time.Now()
+			c.fail(request())
+			require.Equal(t, c.cost, time.Since(began), name)
+		})
+	}
+}
+
+func TestOpsListenerChecksHost(t *testing.T) {
+	ops := newNode(t, Options{Metrics: http.NotFoundHandler()}).server.OpsHandler()
+	for url, status := range map[string]int{
+		"http://evil.example/metrics": 403, "http://10.0.0.1/metrics": 404, "http://evil.example/healthz": 200,
+	} {
+		w := httptest.NewRecorder()
+		ops.ServeHTTP(w, httptest.NewRequest("GET", url, nil))
+		require.Equal(t, status, w.Code, url)
+	}
+}
+
 func TestOtherTenantsNamesAreHidden(t *testing.T) {
 	s := newSecured(t, Options{Metrics: http.NotFoundHandler(), MetricsUsers: []string{"prom"}},
 		map[string][]metastore.Grant{"eve": append(grant("create", "S*"), grant("produce", "mine")...), "prom": nil})
@@ -254,6 +373,7 @@ func TestBrowsers(t *testing.T) {
 		}{
 			{consume, "x", "Sec-Fetch-Site: cross-site\r\n", 403},
 			{consume, "x", "Sec-Fetch-Site: same-site\r\n" + own, 403},
+			{consume, "x", "Sec-Fetch-Site: none\r\nSec-Purpose: prefetch\r\n", 403},
 			{consume, "x", "Origin: null\r\n", 403},
 			{consume, "x", "Referer: http://evil.example/x\r\n", 403},
 			{consume, "x", "User-Agent: Mozilla/5.0\r\n", 403},

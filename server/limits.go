@@ -83,6 +83,11 @@ const (
 
 	// maxCursors limits fan-out cursors per node. It exceeds what one parent can have.
 	maxCursors = 16384
+
+	// What failures cost a tenant in [admit.Pacer]: it may sustain 4, 20 and 1000 of them a second.
+	loginCost    = time.Second / 4
+	refusalCost  = time.Second / 20
+	staleAckCost = time.Millisecond
 )
 
 // limits holds a server's pools. A nil pool is unlimited.
@@ -93,11 +98,13 @@ type limits struct {
 	memory, batchBodies, reads *admit.Pool
 
 	timeout time.Duration // admitTimeout, except in tests
+	cursors int64         // maxCursors, likewise
+	pacer   *admit.Pacer
 	refused func(limit string)
 }
 
 func newLimits(o *Options, clustered bool) limits {
-	l := limits{timeout: admitTimeout, refused: func(string) {}}
+	l := limits{timeout: admitTimeout, cursors: maxCursors, pacer: new(admit.Pacer), refused: func(string) {}}
 	if o.Observer != nil {
 		l.refused = o.Observer.Refused
 	}
@@ -136,7 +143,7 @@ type claims struct{ inFlight, memory, batch, read, forward admit.Claim }
 func (x *exchange) identify() {
 	t, l := admit.Tenant{Name: x.user}, &x.s.limits
 	if x.user == "" {
-		t = admit.Tenant{Name: x.address(), Anonymous: x.s.opts.Auth != nil}
+		t = admit.Tenant{Name: x.s.address(x.conn, x.r), Anonymous: x.s.opts.Auth != nil}
 	} else if x.conn != nil {
 		x.conn.chargeTo(t)
 	}
@@ -149,7 +156,36 @@ func (x *exchange) identify() {
 // enter counts the exchange as n requests in flight.
 func (x *exchange) enter(p *admit.Pool, n int) error {
 	x.inFlight.Pool = p
-	return x.inFlight.Take(int64(n))
+	err := x.inFlight.Take(int64(n))
+	if err != nil {
+		x.pace(refusalCost)
+	}
+	return err
+}
+
+// pace holds a failed request back if its tenant has had many.
+func (s *Server) pace(r *http.Request, t admit.Tenant, cost time.Duration) {
+	delay := s.limits.pacer.Delay(t, cost)
+	if delay == 0 {
+		return
+	}
+	// A client that half-closes its connection must not escape the delay, so ignore r's context.
+	var evicted <-chan struct{}
+	if c := connOf(r); c != nil {
+		evicted = c.open.Done()
+	}
+	select {
+	case <-time.After(delay):
+	case <-evicted:
+	case <-s.stopping.Done():
+	}
+}
+
+// pace is [Server.pace] for the exchange's tenant. It first gives up the exchange's slots.
+func (x *exchange) pace(cost time.Duration) {
+	x.inFlight.Release()
+	x.forward.Release()
+	x.s.pace(x.r, x.inFlight.Tenant, cost)
 }
 
 // await raises a claim to n units, waiting for its turn if necessary.
@@ -236,7 +272,7 @@ type footprint struct {
 // requireRoom refuses a change that would give the user's topics more than their share. more
 // returns what the change would add to a state. Admins are exempt.
 func (x *exchange) requireRoom(more func(*metastore.State) footprint) error {
-	return x.require(func(s *metastore.State) error {
+	err := x.require(func(s *metastore.State) error {
 		if x.mayIn(s, ActionAdmin, "") {
 			return nil
 		}
@@ -255,8 +291,12 @@ func (x *exchange) requireRoom(more func(*metastore.State) footprint) error {
 		}
 		err := quota(limitPartitions, int64(x.s.opts.OpenFiles()/4)).Check(all.partitions, own.partitions, need.partitions)
 		if err == nil {
-			err = quota(limitChildren, maxCursors).Check(all.cursors, own.cursors, need.cursors)
+			err = quota(limitChildren, x.s.limits.cursors).Check(all.cursors, own.cursors, need.cursors)
 		}
 		return refusalError(err)
 	})
+	if err != nil {
+		x.pace(refusalCost)
+	}
+	return err
 }

@@ -14,7 +14,7 @@
 //	    and accounts are not.
 //
 // A [Pool] tracks what requests hold. For a quota whose usage is stored elsewhere, such as in the
-// metastore, call [Limit.Check].
+// metastore, call [Limit.Check]. A [Pacer] slows down tenants that keep being refused.
 package admit
 
 import (

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"bytes"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -124,16 +125,12 @@ func CheckPassword(password string) error {
 // Queued returns the number of verifications waiting for a slot.
 func (a *Authenticator) Queued() int { return a.verifying.Waiting() + a.suspects.Waiting() }
 
-// Noisy counts a failed or refused login from an address, and reports whether the address has had
-// so many that the response should be delayed.
-func (a *Authenticator) Noisy(address string) bool { return a.budget.noisy(address) }
-
 // account is a cached user as of some metastore version, with the credential that bcrypt last
 // accepted.
 type account struct {
-	version  uint64
-	user     metastore.User
-	verified credential // zero if none; depends on user.PasswordHash
+	version uint64
+	user    metastore.User
+	login   *login // nil until user.PasswordHash has been matched
 }
 
 // account looks up a user. The result is shared and must not be modified.
@@ -162,7 +159,9 @@ func (a *Authenticator) account(name string) (account, bool) {
 		if old.version > version { // another call has cached a newer one
 			return *old, true
 		}
-		fresh.verified = old.verified // if the password hash has changed, this never matches again
+		if bytes.Equal(old.user.PasswordHash, user.PasswordHash) {
+			fresh.login = old.login
+		}
 	}
 	a.known[name] = fresh
 	return *fresh, true

@@ -132,9 +132,7 @@ func holdAll(t testing.TB, a *Authenticator) (release func()) {
 	return all.Release
 }
 
-func at(address string) func() string { return func() string { return address } }
-
-var here = at("here")
+const here = "here"
 
 // The password changes while a comparison against the old hash is in flight.
 func TestPasswordChangesMeanwhile(t *testing.T) {
@@ -313,7 +311,7 @@ func TestFloodDoesNotDelayOtherAddresses(t *testing.T) {
 		for i := range 20 {
 			go a.Verify(t.Context(), fmt.Sprint("u", i), "y", here)
 		}
-		go a.Verify(t.Context(), "ann", "secret", at("home"))
+		go a.Verify(t.Context(), "ann", "secret", "home")
 		synctest.Wait()
 		require.Equal(t, 2, a.verifying.Waiting())
 		require.Equal(t, 21, a.Queued())
@@ -344,15 +342,58 @@ func TestCleanAddressIsNotLockedOut(t *testing.T) {
 		u.put(t, "bob", "secret")
 		guesses := func(name string, addresses int) (checked int) {
 			for i := range 1000 {
-				if a.Verify(t.Context(), name, fmt.Sprint(i), at(fmt.Sprint(name, i%addresses))) == ErrCredentials {
+				if a.Verify(t.Context(), name, fmt.Sprint(i), fmt.Sprint(name, i%addresses)) == ErrCredentials {
 					checked++
 				}
 			}
 			return checked
 		}
 		require.Equal(t, nameBurst, guesses("ann", 1))
-		require.NoError(t, a.Verify(t.Context(), "ann", "secret", at("home")))
+		require.NoError(t, a.Verify(t.Context(), "ann", "secret", "home"))
 		require.Equal(t, nameBurst+nameReserve.burst, guesses("bob", 1000), "addresses do not multiply guesses")
+	})
+}
+
+// A guesser learns nothing from the cache, even if it waits for no refusal.
+func TestCacheIsNoOracle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, u := newTest(t)
+		u.put(t, "ann", "secret")
+		require.NoError(t, a.Verify(t.Context(), "ann", "secret", "home"))
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		release := holdAll(t, a) // abandoned attempts are refunded
+		require.Error(t, a.Verify(gone, "ann", "x", "evil"))
+		require.Error(t, a.Verify(gone, "ann", "secret", "evil"))
+		synctest.Wait()
+		release()
+
+		for i := range 100 {
+			for _, from := range []string{"evil", "home", fmt.Sprint("bot", i), fmt.Sprintf("2001:db8:0:%x::/64", i)} {
+				require.Error(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), from))
+			}
+		}
+		for _, from := range []string{"evil", "bot99", "2001:db8:0:ffff::/64"} {
+			require.ErrorIs(t, a.Verify(t.Context(), "ann", "secret", from), ErrTooMany, from)
+		}
+		for _, from := range []string{"home", "clean", "2001:db8:1::/64"} {
+			require.NoError(t, a.Verify(t.Context(), "ann", "secret", from), from)
+		}
+		for i := range 2 * maxLoginAddresses {
+			require.NoError(t, a.Verify(t.Context(), "ann", "secret", fmt.Sprint(i)))
+		}
+		require.Len(t, a.known["ann"].login.addresses, maxLoginAddresses)
+	})
+}
+
+func TestIPv6RotationLeavesReserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, u := newTest(t)
+		u.put(t, "ann", "secret")
+		for i := range 1000 {
+			require.Error(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), fmt.Sprintf("2001:db8:0:%x::/64", i)))
+		}
+		require.NoError(t, a.Verify(t.Context(), "ann", "secret", "home"))
 	})
 }
 

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -22,12 +23,13 @@ const (
 	cleanAfter = 10 * time.Minute // how long after its last failure an address is clean again
 )
 
-// Failed-login limits (rules A3 and A8).
+// Failed-login limits (rules A3, A8 and A9).
 var (
 	perName     = rate{nameBurst, nameEvery}
 	perNode     = rate{nodeBurst, nodeEvery} // all names with recent failures combined
 	nameReserve = rate{32, nameEvery}        // for clean addresses only
-	noise       = rate{32, time.Second / 4}  // an address is noisy once it has no token
+	perAddress  = rate{1, cleanAfter}        // wrong guesses at cached credentials
+	perSite     = rate{16, time.Minute}      // those, and uses of reserves, by all addresses of an IPv6 /48
 )
 
 // bucket is the time at which a token bucket will be full again.
@@ -73,8 +75,8 @@ func remember(list []credential, c credential) []credential {
 
 // addressBudget is the state of an address with recent failures or with attempts in progress.
 type addressBudget struct {
-	failed, noise bucket
-	pending       int // attempts in progress
+	failed, missed bucket
+	pending        int // attempts in progress
 }
 
 // budget limits failed logins.
@@ -85,6 +87,7 @@ type budget struct {
 	node      bucket
 	names     map[string]*nameBudget
 	addresses map[string]*addressBudget
+	sites     map[netip.Prefix]*bucket
 	sweep     int // number of entries at which to evict idle ones
 }
 
@@ -95,7 +98,8 @@ const (
 
 func newBudget(now func() time.Time) *budget {
 	return &budget{
-		now: now, names: map[string]*nameBudget{}, addresses: map[string]*addressBudget{}, sweep: minSweep,
+		now: now, names: map[string]*nameBudget{}, addresses: map[string]*addressBudget{},
+		sites: map[netip.Prefix]*bucket{}, sweep: minSweep,
 	}
 }
 
@@ -103,6 +107,7 @@ func newBudget(now func() time.Time) *budget {
 type charge struct {
 	name       *nameBudget
 	address    *addressBudget
+	site       *bucket
 	credential credential
 	clean      bool // the name had no recent failures, so no node token was taken
 	reserve    bool // the only token came from the name's reserve
@@ -117,7 +122,7 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 	b.forget(now)
 	n, a := entry(b.names, name), entry(b.addresses, address)
 	c := charge{
-		name: n, address: a, credential: cred,
+		name: n, address: a, site: b.site(address), credential: cred,
 		clean: n.own.isFull(now), trusted: a.failed.isFull(now) && a.pending == 0,
 	}
 	// An owner retries one password and a guesser moves on, so a retry has the next token.
@@ -129,7 +134,8 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 	switch {
 	case !yields && n.own.has(perName, now) && (c.clean || b.node.take(perNode, now)):
 		n.own.take(perName, now)
-	case c.trusted && n.reserve.take(nameReserve, now):
+	case c.trusted && c.site.has(perSite, now) && n.reserve.take(nameReserve, now):
+		c.site.take(perSite, now)
 		c.reserve = true
 	default:
 		if !slices.Contains(n.refused, cred) {
@@ -141,7 +147,17 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 	return c, true
 }
 
-func entry[T any](m map[string]*T, key string) *T {
+// site returns the bucket of an address's IPv6 /48, whose 65,536 addresses one customer can own.
+// Any other address gets a full bucket.
+func (b *budget) site(address string) *bucket {
+	p, err := netip.ParsePrefix(address)
+	if err != nil {
+		return new(bucket)
+	}
+	return entry(b.sites, netip.PrefixFrom(p.Addr(), 48).Masked())
+}
+
+func entry[K comparable, T any](m map[K]*T, key K) *T {
 	if m[key] == nil {
 		m[key] = new(T)
 	}
@@ -156,6 +172,7 @@ func (b *budget) refund(c charge) {
 	c.name.retriedAt = time.Time{}
 	if c.reserve {
 		c.name.reserve.refund(nameReserve)
+		c.site.refund(perSite)
 		return
 	}
 	c.name.own.refund(perName)
@@ -175,26 +192,39 @@ func (b *budget) fail(c charge) {
 	}
 }
 
-// noisy counts a failed or refused login, and reports whether the address has had many.
-func (b *budget) noisy(address string) bool {
+// compareCached accounts for a comparison with a cached credential, and reports whether it lets the
+// address in. A mismatch is charged at once, because the client need not wait for the refusal: the
+// lack of a prompt success tells it as much.
+func (b *budget) compareCached(address string, matches bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := b.now()
 	b.forget(now)
-	return !entry(b.addresses, address).noise.take(noise, now)
+	a, site := entry(b.addresses, address), b.site(address)
+	if !a.missed.has(perAddress, now) || !site.has(perSite, now) {
+		return false
+	}
+	if !matches {
+		a.missed.take(perAddress, now)
+		site.take(perSite, now)
+	}
+	return matches
 }
 
 // forget evicts entries without recent failures, each time their number doubles. Beyond
-// maxAddresses it evicts arbitrary addresses, which costs no more than the names' reserves.
+// maxAddresses it evicts arbitrary addresses, which gives each of them one more guess.
 func (b *budget) forget(now time.Time) {
-	if len(b.names)+len(b.addresses) < b.sweep {
+	if len(b.names)+len(b.addresses)+len(b.sites) < b.sweep {
 		return
 	}
 	maps.DeleteFunc(b.names, func(_ string, n *nameBudget) bool {
 		return n.own.isFull(now) && n.reserve.isFull(now)
 	})
 	maps.DeleteFunc(b.addresses, func(_ string, a *addressBudget) bool {
-		return a.pending == 0 && (a.failed.isFull(now) && a.noise.isFull(now) || len(b.addresses) > maxAddresses)
+		return a.pending == 0 && (a.failed.isFull(now) && a.missed.isFull(now) || len(b.addresses) > maxAddresses)
 	})
-	b.sweep = max(minSweep, 2*(len(b.names)+len(b.addresses)))
+	maps.DeleteFunc(b.sites, func(_ netip.Prefix, s *bucket) bool {
+		return s.isFull(now) || len(b.sites) > maxAddresses
+	})
+	b.sweep = max(minSweep, 2*(len(b.names)+len(b.addresses)+len(b.sites)))
 }

@@ -20,6 +20,9 @@
 //	A8  Guessing does not lock the owner out. An address without a failure in 10 minutes may use a
 //	    reserve of the name: 32 attempts, then one every 12 s. For other addresses, refused
 //	    credentials that are presented again get the name's next attempt.
+//	A9  The cache does not speed up guessing. It answers addresses that have logged in with the
+//	    password, and others until their first wrong guess in 10 minutes; A3 governs the rest. An
+//	    IPv6 /48 gets 16 such guesses or uses of a reserve, then one a minute.
 //
 // # Credentials
 //
@@ -34,7 +37,7 @@
 //   - Keyed hashes and their key exist only in memory. An attacker who can read that memory can
 //     also read the passwords in incoming requests.
 //
-// The cache holds one entry per existing user, so clients cannot make it grow.
+// The cache holds one entry per existing user, with at most 1024 addresses.
 //
 // Files: auth.go (Authenticator), verify.go (verified credentials, shared runs of bcrypt),
 // budget.go (limits on failed logins), grants.go (permissions), root.go (the first user).

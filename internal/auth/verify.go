@@ -1,9 +1,11 @@
 package auth
 
 import (
+	"bytes"
 	"context"
 	"crypto/subtle"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -13,32 +15,70 @@ import (
 )
 
 // Verify returns nil if the user exists and has this password. Otherwise it returns ErrCredentials,
-// ErrTooMany or ctx's error. from returns the client's address; it is not called for credentials
-// that are already verified.
-func (a *Authenticator) Verify(ctx context.Context, name, password string, from func() string) error {
+// ErrTooMany or ctx's error. address identifies the client; for IPv6 it is a /64 in CIDR notation.
+func (a *Authenticator) Verify(ctx context.Context, name, password, address string) error {
 	if metastore.ValidateUserName(name) != nil {
 		return ErrCredentials // the naming rules are public, so failing fast reveals nothing
 	}
 	account, exists := a.account(name)
-	stored := account.user.PasswordHash
+	stored, login := account.user.PasswordHash, account.login
 	if !exists || CheckPassword(password) != nil {
 		stored, exists = a.dummy, false
 	}
 	c := a.credential(name, stored, password)
-	if exists && subtle.ConstantTimeCompare(c[:], account.verified[:]) == 1 {
-		return nil
+	if login != nil {
+		matches := subtle.ConstantTimeCompare(c[:], login.credential[:]) == 1
+		if matches && login.seen(address) {
+			return nil
+		}
+		if a.budget.compareCached(address, matches) {
+			login.add(address)
+			return nil
+		}
 	}
-	f, err := a.join(c, name, password, from(), stored, exists)
+	f, err := a.join(c, name, password, address, stored, exists)
 	if err != nil {
 		return err
 	}
 	select {
 	case <-f.done:
+		if f.login != nil {
+			f.login.add(address)
+		}
 		return f.err
 	case <-ctx.Done():
 		a.leave(f)
 		return ctx.Err()
 	}
+}
+
+// login is a credential that bcrypt has accepted, with the addresses that have presented it.
+type login struct {
+	credential credential
+
+	mu        sync.RWMutex
+	addresses map[string]bool
+}
+
+// maxLoginAddresses limits the addresses remembered for one user.
+const maxLoginAddresses = 1024
+
+func (l *login) seen(address string) bool {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.addresses[address]
+}
+
+func (l *login) add(address string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for other := range l.addresses {
+		if len(l.addresses) < maxLoginAddresses {
+			break
+		}
+		delete(l.addresses, other)
+	}
+	l.addresses[address] = true
 }
 
 // flight is one bcrypt run, shared by all concurrent requests with the same credentials.
@@ -50,7 +90,8 @@ type flight struct {
 	charge     charge
 	waiting    int                // requests waiting for the result; guarded by Authenticator.mu
 	cancel     context.CancelFunc // cancels the wait for a slot
-	done       chan struct{}      // closed after err is set
+	done       chan struct{}      // closed after login and err are set
+	login      *login             // nil on failure
 	err        error
 }
 
@@ -112,8 +153,11 @@ func (a *Authenticator) run(ctx context.Context, f *flight, password string, sto
 	}
 	a.budget.refund(f.charge)
 	a.mu.Lock()
-	if known := a.known[f.name]; known != nil {
-		known.verified = f.credential
+	if known := a.known[f.name]; known != nil && bytes.Equal(known.user.PasswordHash, stored) {
+		if known.login == nil {
+			known.login = &login{credential: f.credential, addresses: map[string]bool{}}
+		}
+		f.login = known.login
 	}
 	a.mu.Unlock()
 	a.finish(f, nil)
