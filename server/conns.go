@@ -113,7 +113,7 @@ type conn struct {
 	displaced, answered atomic.Bool            // it has lost its place to another; its last response is sent
 	evicted             atomic.Pointer[string] // the limit that it was evicted for
 
-	open context.Context // cancelled on eviction, which ends a request's wait for a share
+	open context.Context // cancelled on eviction, which ends whatever a request waits for
 	end  context.CancelFunc
 
 	mu     sync.Mutex // guards the fields below
@@ -123,7 +123,12 @@ type conn struct {
 
 type connKey struct{}
 
+// withConn returns the context for a connection's requests. It ends on eviction, because neither
+// transport watches for a disconnect while a body is unread.
 func withConn(ctx context.Context, c net.Conn) context.Context {
+	if c, ok := c.(*conn); ok {
+		ctx = c.open
+	}
 	return context.WithValue(ctx, connKey{}, c)
 }
 

@@ -64,10 +64,11 @@ func (s *served) send(request string) net.Conn {
 
 func TestConnectionsAreShared(t *testing.T) {
 	for name, request := range map[string]string{
-		"silent":    "",
-		"idle":      "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n",
-		"long poll": "GET /v1/topics/e/consume?wait=30s" + asEve + "\r\n",
-		"upload":    "POST /v1/topics/e/produce" + asEve + "Content-Length: 9\r\n\r\nx",
+		"silent":                         "",
+		"idle":                           "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n",
+		"long poll":                      "GET /v1/topics/e/consume?wait=30s" + asEve + "\r\n",
+		"long poll with a withheld body": "GET /v1/topics/e/consume?wait=30s" + asEve + "Content-Length: 9\r\n\r\n",
+		"upload":                         "POST /v1/topics/e/produce" + asEve + "Content-Length: 9\r\n\r\nx",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -75,7 +76,7 @@ func TestConnectionsAreShared(t *testing.T) {
 				o.MaxConnections = 8
 				s := newTenants(t, o)
 				s.http.Timeout = testTimeout / 2
-				for range 12 {
+				for range 24 {
 					s.send(request)
 				}
 				require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", "x").status)
