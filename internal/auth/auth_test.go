@@ -369,11 +369,12 @@ func TestCacheIsNoOracle(t *testing.T) {
 		release()
 
 		for i := range 100 {
-			for _, from := range []string{"evil", "home", fmt.Sprint("bot", i), fmt.Sprintf("2001:db8:0:%x::/64", i)} {
+			rotating := fmt.Sprintf("2001:db8:0:%x::/64", i+1)
+			for _, from := range []string{"evil", "home", fmt.Sprint("bot", i), rotating} {
 				require.Error(t, a.Verify(t.Context(), "ann", fmt.Sprint(i), from))
 			}
 		}
-		for _, from := range []string{"evil", "bot99", "2001:db8:0:ffff::/64"} {
+		for _, from := range []string{"evil", "bot99", "2001:db8:0:ffff::/64", "2001:db8::/64"} {
 			require.ErrorIs(t, a.Verify(t.Context(), "ann", "secret", from), ErrTooMany, from)
 		}
 		for _, from := range []string{"home", "clean", "2001:db8:1::/64"} {

@@ -2,8 +2,8 @@ package auth
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -87,7 +87,7 @@ type budget struct {
 	node      bucket
 	names     map[string]*nameBudget
 	addresses map[string]*addressBudget
-	sites     map[netip.Prefix]*bucket
+	sites     map[string]*bucket
 	sweep     int // number of entries at which to evict idle ones
 }
 
@@ -99,7 +99,7 @@ const (
 func newBudget(now func() time.Time) *budget {
 	return &budget{
 		now: now, names: map[string]*nameBudget{}, addresses: map[string]*addressBudget{},
-		sites: map[netip.Prefix]*bucket{}, sweep: minSweep,
+		sites: map[string]*bucket{}, sweep: minSweep,
 	}
 }
 
@@ -150,14 +150,15 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 // site returns the bucket of an address's IPv6 /48, whose 65,536 addresses one customer can own.
 // Any other address gets a full bucket.
 func (b *budget) site(address string) *bucket {
-	p, err := netip.ParsePrefix(address)
-	if err != nil {
+	network, ok := strings.CutSuffix(address, "::/64")
+	if !ok {
 		return new(bucket)
 	}
-	return entry(b.sites, netip.PrefixFrom(p.Addr(), 48).Masked())
+	groups := strings.Split(network+":0:0", ":") // the :: may stand for some of the first three
+	return entry(b.sites, strings.Join(groups[:3], ":"))
 }
 
-func entry[K comparable, T any](m map[K]*T, key K) *T {
+func entry[T any](m map[string]*T, key string) *T {
 	if m[key] == nil {
 		m[key] = new(T)
 	}
@@ -223,7 +224,7 @@ func (b *budget) forget(now time.Time) {
 	maps.DeleteFunc(b.addresses, func(_ string, a *addressBudget) bool {
 		return a.pending == 0 && (a.failed.isFull(now) && a.missed.isFull(now) || len(b.addresses) > maxAddresses)
 	})
-	maps.DeleteFunc(b.sites, func(_ netip.Prefix, s *bucket) bool {
+	maps.DeleteFunc(b.sites, func(_ string, s *bucket) bool {
 		return s.isFull(now) || len(b.sites) > maxAddresses
 	})
 	b.sweep = max(minSweep, 2*(len(b.names)+len(b.addresses)+len(b.sites)))
