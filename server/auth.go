@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"time"
 
 	"narad/engine"
 	"narad/internal/admit"
@@ -41,26 +40,24 @@ func (a *userAuth) Authenticate(r *http.Request) (string, error) {
 	return name, a.s.login(a.users, r, name, password)
 }
 
-// noisyDelay is how long an address with many failed logins waits for each further refusal.
-const noisyDelay = time.Second
-
 // login verifies a password. The error does not reveal whether the name or the password was wrong.
 func (s *Server) login(users *auth.Authenticator, r *http.Request, name, password string) error {
-	from := func() string { return clientAddress(r, s.opts.TrustedProxies) }
-	err := users.Verify(r.Context(), name, password, from)
+	c := connOf(r)
+	address := s.address(c, r)
+	if c != nil {
+		c.verifying.Store(true)
+	}
+	err := users.Verify(r.Context(), name, password, address)
+	if c != nil {
+		c.verifying.Store(false)
+	}
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return errClientLeft
 	}
-	if users.Noisy(from()) {
-		select {
-		case <-time.After(noisyDelay):
-		case <-r.Context().Done():
-		case <-s.stopping.Done():
-		}
-	}
+	s.pace(r, admit.Tenant{Name: address, Anonymous: true}, loginCost)
 	if errors.Is(err, auth.ErrTooMany) {
 		s.limits.refused(auth.LimitFailures)
 		return refusalError(&admit.Refusal{Limit: auth.LimitFailures})

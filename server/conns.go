@@ -17,8 +17,10 @@ import (
 )
 
 const (
-	// connGrace is how long a new connection is safe from eviction: long enough to log in.
-	connGrace = 500 * time.Millisecond
+	// connGrace is how long a new connection is safe from eviction, and loginGrace how long if its
+	// password is being verified. A flood can make the backlog wait for either, so they are short.
+	connGrace  = 25 * time.Millisecond
+	loginGrace = 2 * time.Second
 	// lastResponse is how long the client of an evicted connection may take to read a response.
 	lastResponse = time.Second
 	// backlogTimeout is how long an address waits for its own connections to close when security is
@@ -81,7 +83,7 @@ func (l *listener) admit(c *admit.Claim) error {
 	if c.Try(1) {
 		return nil
 	}
-	if time.Since(l.served) > connGrace {
+	if time.Since(l.served) > backlogTimeout/10 {
 		l.queued = time.Now()
 	}
 	defer func() { l.served = time.Now() }()
@@ -103,13 +105,15 @@ func (l *listener) Close() error {
 // the user of its latest request.
 type conn struct {
 	net.Conn
-	listener *listener
-	address  string
-	user     string                 // only the connection's current request touches it
-	admitted atomic.Int64           // the server's uptime when it was accepted
-	evicted  atomic.Pointer[string] // the limit that it was evicted for
+	listener            *listener
+	address             string
+	user                string                 // only the connection's current request touches it
+	admitted            atomic.Int64           // the server's uptime when it was accepted
+	verifying           atomic.Bool            // a request is waiting for its password to be checked
+	displaced, answered atomic.Bool            // it has lost its place to another; its last response is sent
+	evicted             atomic.Pointer[string] // the limit that it was evicted for
 
-	open context.Context // cancelled on eviction, which ends a request's wait for a share
+	open context.Context // cancelled on eviction, which ends whatever a request waits for
 	end  context.CancelFunc
 
 	mu     sync.Mutex // guards the fields below
@@ -119,8 +123,19 @@ type conn struct {
 
 type connKey struct{}
 
+// withConn returns the context for a connection's requests. It ends on eviction, because neither
+// transport watches for a disconnect while a body is unread.
 func withConn(ctx context.Context, c net.Conn) context.Context {
+	if c, ok := c.(*conn); ok {
+		ctx = c.open
+	}
 	return context.WithValue(ctx, connKey{}, c)
+}
+
+// connOf returns a request's connection, or nil if it did not come through Serve.
+func connOf(r *http.Request) *conn {
+	c, _ := r.Context().Value(connKey{}).(*conn)
+	return c
 }
 
 func (c *conn) chargeTo(t admit.Tenant) {
@@ -136,11 +151,21 @@ func (c *conn) chargeTo(t admit.Tenant) {
 // Evict implements [admit.Holder].
 func (c *conn) Evict(limit string) bool {
 	since := time.Duration(c.admitted.Load())
-	if since == 0 || c.listener.s.uptime()-since < connGrace {
+	if age := c.listener.s.uptime() - since; since == 0 || age < connGrace || age < loginGrace && c.verifying.Load() {
 		return false
 	}
 	c.cutOff(limit, lastResponse)
+	c.displaced.Store(true)
+	c.limitLinger()
 	return true
+}
+
+// limitLinger closes an evicted connection soon after its last response. Both transports would keep
+// it for 500 ms if a body is unread, and a flood of those would hold up the backlog.
+func (c *conn) limitLinger() {
+	if c.displaced.Load() && c.answered.Load() {
+		time.AfterFunc(connGrace, func() { c.Close() })
+	}
 }
 
 // cutOff makes the connection behave as if the client had half-closed it. A request that has fully
@@ -190,6 +215,8 @@ func (c *conn) Close() error {
 // CloseWrite half-closes the connection. Without it, a client rejected mid-upload would see a reset
 // instead of the response.
 func (c *conn) CloseWrite() error {
+	c.answered.Store(true)
+	c.limitLinger()
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}
@@ -206,12 +233,12 @@ func (x *exchange) eviction() error {
 	return nil
 }
 
-// address returns the client's address as a key for limits.
-func (x *exchange) address() string {
-	if x.conn != nil && len(x.s.opts.TrustedProxies) == 0 {
-		return x.conn.address
+// address returns the address of a request's client as a key for limits. c may be nil.
+func (s *Server) address(c *conn, r *http.Request) string {
+	if c != nil && len(s.opts.TrustedProxies) == 0 {
+		return c.address
 	}
-	return clientAddress(x.r, x.s.opts.TrustedProxies)
+	return clientAddress(r, s.opts.TrustedProxies)
 }
 
 // clientAddress returns the last address on a request's path that is not a trusted proxy. Entries
