@@ -116,6 +116,9 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 	if err != nil || c.IsNone() {
 		return true, err
 	}
+	if s.isRemovedFollower(now) {
+		return true, fmt.Errorf("%w: this node was removed from the cluster; use another", metastore.ErrNoLeader)
+	}
 	next, err := now.Apply(c)
 	if err != nil {
 		return true, err
@@ -127,6 +130,16 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 		err = s.config.CheckSpace()
 	}
 	return err != nil, err
+}
+
+// isRemovedFollower reports whether state may be the partial copy, without schemas, that a removed
+// node fetches from a member. No change may be planned against that. A removed leader still has the
+// whole log.
+func (s *Store) isRemovedFollower(state *metastore.State) bool {
+	self := s.Self()
+	m, _ := state.Member(self.Node)
+	leader, _ := s.Leader()
+	return m.Removed && m.Volume == self.Volume && leader != self.Node
 }
 
 func encode(after, author uint64, c metastore.Change) ([]byte, error) {

@@ -130,6 +130,16 @@ func TestWithoutQuorum(t *testing.T) {
 	})
 }
 
+func TestRemovedFollowerMakesNoChanges(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		leader := c.leader()
+		removed := (leader + 1) % 3
+		c.mark(removed, func(m *metastore.Member) { m.Removed = true })
+		require.ErrorIs(t, c.try(removed, "a"), metastore.ErrNoLeader)
+		c.create(leader, "a")
+	})
+}
+
 func TestReturnAfterALongAbsence(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	withThree(t, func(t *testing.T, c *cluster) {
