@@ -74,7 +74,7 @@ var attacks = []attack{
 		strings.Repeat("[", 250)+numbers(2500)+strings.Repeat("]", 250)),
 	schemaAttack("schema: enum", `{"enum":[`+numbers(20)+`]}`, "["+strings.Repeat("1e999,", 170_000)+"1]"),
 	schemaAttack("schema: multipleOf", `{"items":{"multipleOf":7e-300}}`, "["+strings.Repeat("7e999,", 100_000)+"1]"),
-	schemaAttack("schema: pattern", `{"pattern":"(a?){200}b"}`, `"`+strings.Repeat("a", 500_000)+`"`),
+	schemaAttack("schema: pattern", `{"pattern":"a{1,12}b"}`, `"`+strings.Repeat("a", 500_000)+`"`),
 	{name: "schema: quota", clients: 2, strike: func(ctx context.Context, eve *user, id string) {
 		eve.do(ctx, "POST", "/v1/topics", `{"name":"x`+id+`","schema":{"enum":["`+strings.Repeat("x", 250_000)+`"]}}`)
 	}},
