@@ -30,15 +30,15 @@ func TestCampaignVerdict(t *testing.T) {
 	require.Equal(t, exitOK, code)
 
 	s.Failures = []workload.Result{
-		{Seed: 13, Err: &model.Violation{Invariant: "INV-02", Detail: "record 592 was lost"}},
-		{Seed: 7, Err: errors.New("n1: INV-07: offset 3 leased")},
-		{Seed: 99, Err: &model.Violation{Invariant: "INV-02", Detail: "record 3 was lost"}},
+		{Seed: 13, Profile: c.Profile, Err: &model.Violation{Invariant: "INV-02", Detail: "record 592 was lost"}},
+		{Seed: 7, Profile: c.Profile, Err: errors.New("n1: INV-07: offset 3 leased")},
+		{Seed: 99, Profile: c.Profile, Err: &model.Violation{Invariant: "INV-02", Detail: "record 3 was lost"}},
 	}
 	text, code = render(campaignVerdict(s, c, nil))
 	require.Equal(t, "FAIL  300 seeds in 11.2s: INV-02 in 2 seeds, INV-07 in 1 seed\nnext  go run ./cmd/narad-sim -seed 13 -explain\n", text)
 	require.Equal(t, exitFailed, code)
 
-	s.Failures, s.Diverged = nil, []uint64{5}
+	s.Failures, s.Diverged = nil, []workload.Result{{Seed: 5, Profile: c.Profile}}
 	text, _ = render(campaignVerdict(s, c, []string{"S-01"}))
 	require.Equal(t, "FAIL  300 seeds in 11.2s: nondeterminism in 1 seed, 1 goal never reached: S-01\nnext  go run ./cmd/narad-sim -seeds 1 -first 5 -twice\n", text)
 
