@@ -188,7 +188,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 		}
 		got = append(got, held{id, d.Handle, d})
 	}
-	// A crowd's simultaneous consumes finish in bunches, so their order says nothing about rotation.
+	// A crowd's consumes finish in bunches, so their order says nothing about rotation.
 	if n := c.node; c.partition == engine.AnyPartition && r.plan.Parked == 0 && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
 		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition); err != nil {
 			r.w.Fail(err)
