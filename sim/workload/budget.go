@@ -36,6 +36,7 @@ type spending struct {
 	peak       map[string]float64 // the largest share of each budget so far
 	at         env.Instant        // of the last check
 	units      int
+	parked     int        // consumes that were started inside a process
 	used, debt [2]float64 // by index in rateBudgets
 }
 
@@ -43,7 +44,7 @@ type spending struct {
 // its own, which would keep a deadlocked run alive.
 func (r *run) checkRates() {
 	s := &r.spending
-	elapsed, units := r.e.Now().Sub(s.at), r.requests+r.messages.Len()
+	elapsed, units := r.e.Now().Sub(s.at), r.requests+s.parked+r.messages.Len()
 	if elapsed < time.Second {
 		return
 	}

@@ -308,6 +308,7 @@ func (n *node) parkLoop() {
 
 func (n *node) park(eng *engine.Engine) {
 	n.parked = n.run.plan.Parked
+	n.run.spending.parked += n.parked
 	c := n.newConsumer(0)
 	for range n.parked {
 		n.proc.Env().Go("parked", func() {
