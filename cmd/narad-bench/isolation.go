@@ -49,8 +49,8 @@ fails, or if its p99 rises fivefold.`,
 	return c
 }
 
-// siege is the result of one attack.
-type siege struct {
+// attackResult is the result of one attack.
+type attackResult struct {
 	Attack   string         `json:"attack"`
 	Calm     report.Latency `json:"calm"`
 	Attacked report.Latency `json:"attacked"`
@@ -73,14 +73,14 @@ func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.
 	if err != nil {
 		return s, err
 	}
-	var all []siege
+	var all []attackResult
 	var harmful []string
 	for _, at := range attacks {
 		if !strings.Contains(at.name, only) {
 			continue
 		}
 		a.progress("%s", at.name)
-		r, err := besiege(ctx, narad, dir, at, each)
+		r, err := measureAttack(ctx, narad, dir, at, each)
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", at.name, err)
 		}
@@ -104,7 +104,7 @@ func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.
 	return s, nil
 }
 
-func besiege(ctx context.Context, narad, dir string, at attack, each time.Duration) (r siege, err error) {
+func measureAttack(ctx context.Context, narad, dir string, at attack, each time.Duration) (r attackResult, err error) {
 	if dir, err = os.MkdirTemp(dir, "server-"); err != nil {
 		return r, err
 	}
