@@ -55,8 +55,11 @@
 //	INV-18  a forwarded lease arrives          cluster_leases.go  at each response and redelivery
 //	INV-27  forwarded acks                     history.go         at the end; the budget in workload
 //	INV-30  one owner; moves keep everything   cluster_owners.go  at each lease, ack and commit
-//	INV-31  each error and reroute has a cause cluster_health.go  at each of them
+//	INV-31  each error has a cause             cluster_health.go  at each of them
 //	INV-33  a child gets each record once      children.go        at each commit; in the drain
+//	WAL-20  what permits a second copy         outage.go          at each commit attempt
+//	WAL-21  what permits a reroute             outage.go, rpc.go  at each of them
+//	AVL-09  dead marks, neither early nor late cluster_health.go  at each; periodically
 //
 // Some individual requirements have their own checks:
 //
