@@ -36,7 +36,7 @@ type spending struct {
 	peak       map[string]float64 // the largest share of each budget so far
 	at         env.Instant        // of the last check
 	units      int
-	parked     int        // consumes that were started inside a process
+	calls      int        // by clients, whether or not they reached a node
 	used, debt [2]float64 // by index in rateBudgets
 }
 
@@ -44,7 +44,7 @@ type spending struct {
 // its own, which would keep a deadlocked run alive.
 func (r *run) checkRates() {
 	s := &r.spending
-	elapsed, units := r.e.Now().Sub(s.at), r.requests+s.parked+r.messages.Len()
+	elapsed, units := r.e.Now().Sub(s.at), s.calls+r.messages.Len()
 	if elapsed < time.Second {
 		return
 	}
@@ -69,7 +69,8 @@ func (r *run) checkRetainedState() {
 		for _, t := range n.engine.Topics("", 0) {
 			partitions += int(t.Partitions)
 		}
-		r.spend("tasks after the drain", float64(n.proc.Tasks()), float64(30+20*len(r.nodes)+3*partitions))
+		tasks := n.proc.Tasks() - n.parked // the workload's own consumers may still be waiting
+		r.spend("tasks after the drain", float64(tasks), float64(30+20*len(r.nodes)+3*partitions))
 		r.spend("open files after the drain", float64(n.m.Disk().Held("")), float64(30+10*partitions))
 	}
 }

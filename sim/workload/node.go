@@ -213,6 +213,7 @@ func (n *node) call(name string, timeout time.Duration, fn func(*engine.Engine))
 			return may
 		}
 	}
+	n.run.spending.calls++
 	e.Sleep(n.latency())
 	eng, proc := n.engine, n.proc
 	if eng == nil {
@@ -308,7 +309,7 @@ func (n *node) parkLoop() {
 
 func (n *node) park(eng *engine.Engine) {
 	n.parked = n.run.plan.Parked
-	n.run.spending.parked += n.parked
+	n.run.spending.calls += n.parked
 	c := n.newConsumer(0)
 	for range n.parked {
 		n.proc.Env().Go("parked", func() {
