@@ -1,6 +1,8 @@
 package wal
 
 import (
+	"errors"
+	"io/fs"
 	"strings"
 	"sync"
 	"testing"
@@ -190,6 +192,9 @@ func (r *rig) contents() map[string]string {
 	require.NoError(r.t, err)
 	for _, e := range entries {
 		b, err := vfs.ReadFile(d, e.Name, 1<<30)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // an open log has removed it since the listing
+		}
 		require.NoError(r.t, err)
 		files[e.Name] = string(b)
 	}

@@ -127,7 +127,9 @@ func TestBudgetStopsAttacks(t *testing.T) {
 			runtime.ReadMemStats(&after)
 			require.Equal(t, ReasonBudget, reasonOf(t, err), "%v", err)
 			// Allocation stands in for time: work that is not charged allocates too.
-			require.Less(t, int64(after.TotalAlloc-before.TotalAlloc), 2*m.maxSteps+4<<20)
+			if !poolsLeak {
+				require.Less(t, int64(after.TotalAlloc-before.TotalAlloc), 2*m.maxSteps+4<<20)
+			}
 		})
 	}
 }
