@@ -199,8 +199,8 @@ func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Paus
 		return err
 	}
 	child, err := s.queue.Topic(name)
-	if err != nil {
-		return err
+	if err != nil { // the change succeeded, even if the child has been deleted since
+		child = engine.Topic{Name: name}
 	}
 	return x.value(http.StatusOK, x.topicBodyOf(&child))
 }

@@ -75,11 +75,10 @@ func (x *exchange) editRemoteChild(t metastore.ParentLink, change func(*remote.R
 	if err := change(x.s.opts.Remotes); err != nil {
 		return remoteError(err)
 	}
-	now, found := x.s.remoteChild(t.Child)
-	if !found {
-		return metastore.ErrNotAttached
+	if now, found := x.s.remoteChild(t.Child); found { // else it was detached after the change
+		t = now
 	}
-	return x.value(http.StatusOK, x.remoteChildBody(now))
+	return x.value(http.StatusOK, x.remoteChildBody(t))
 }
 
 func (x *exchange) detachRemoteChild(t metastore.ParentLink) error {

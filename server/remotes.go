@@ -146,12 +146,13 @@ func (x *exchange) remoteRequest(into any) error {
 	return decodeStrict(body, into)
 }
 
-func (s *Server) respondRemote(x *exchange, status int, name string, nodes []remote.Report) error {
+// respondChangedRemote reports a successful change, even if the remote has been deleted since.
+func (s *Server) respondChangedRemote(x *exchange, status int, name string) error {
 	r, err := s.opts.Remotes.Get(name)
 	if err != nil {
-		return err
+		r = &metastore.Remote{Name: name}
 	}
-	return x.value(status, s.remoteBodyOf(r, nodes))
+	return x.value(status, s.remoteBodyOf(r, nil))
 }
 
 func (s *Server) createRemote(x *exchange) error {
@@ -166,7 +167,7 @@ func (s *Server) createRemote(x *exchange) error {
 		return err
 	}
 	s.opts.Logger.Info("remote added", "remote", req.Name, "url", *req.URL, "user", x.user)
-	return s.respondRemote(x, http.StatusCreated, req.Name, nil)
+	return s.respondChangedRemote(x, http.StatusCreated, req.Name)
 }
 
 func (s *Server) patchRemote(x *exchange) error {
@@ -182,7 +183,7 @@ func (s *Server) patchRemote(x *exchange) error {
 		return err
 	}
 	s.opts.Logger.Info("remote updated", "remote", name, "user", x.user)
-	return s.respondRemote(x, http.StatusOK, name, nil)
+	return s.respondChangedRemote(x, http.StatusOK, name)
 }
 
 func (s *Server) deleteRemote(x *exchange) error {
@@ -215,7 +216,11 @@ func (s *Server) getRemote(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	return s.respondRemote(x, http.StatusOK, x.r.PathValue("name"), nodes)
+	r, err := s.opts.Remotes.Get(x.r.PathValue("name"))
+	if err != nil {
+		return err
+	}
+	return x.value(http.StatusOK, s.remoteBodyOf(r, nodes))
 }
 
 // remoteList is the response to GET /v1/remotes.

@@ -236,13 +236,12 @@ func (s *Server) putGrants(x *exchange) error {
 	case x.isSelf():
 		return errOwnGrants
 	}
-	if err := x.store().SetGrants(u.Name, *req.Grants, time.Now().UnixMilli()); err != nil {
+	// The user is not read again: it may be deleted by then, and a 404 would deny this change.
+	u.Grants, u.UpdatedAtMs = *req.Grants, time.Now().UnixMilli()
+	if err := x.store().SetGrants(u.Name, u.Grants, u.UpdatedAtMs); err != nil {
 		return err
 	}
 	x.logUserChange("user grants changed", u.Name)
-	if u, err = x.pathUser(); err != nil { // reread the updated user
-		return err
-	}
 	return x.value(http.StatusOK, u)
 }
 

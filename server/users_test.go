@@ -105,6 +105,26 @@ func TestUsersWithoutSecurity(t *testing.T) {
 	require.Equal(t, 204, n.do("DELETE", "/v1/users/boss", nil).status)
 }
 
+// A change that took effect is reported as such, even if a deletion follows before the response.
+func TestGrantsChangedJustBeforeDeletion(t *testing.T) {
+	inner := metastoretest.NewStore()
+	require.NoError(t, inner.CreateUser(metastore.User{Name: "ann", PasswordHash: []byte("x")}))
+	store := metastore.Intercept(inner, func(plan metastore.Plan) error {
+		require.NoError(t, inner.Propose(plan))
+		return inner.DeleteUser("ann")
+	})
+	eng, err := engine.Open(t.TempDir(), engine.Options{Metastore: store})
+	require.NoError(t, err)
+	defer eng.Close()
+	const grants = `"grants":[{"action":"produce","patterns":["*"]}]`
+	r := httptest.NewRequest("PUT", "http://localhost/v1/users/ann/grants", strings.NewReader("{"+grants+"}"))
+	r.Header.Set("X-Narad-Client", "test")
+	w := httptest.NewRecorder()
+	New(cluster.NewSingleNode(eng), Options{}).ServeHTTP(w, r)
+	require.Equal(t, 200, w.Code, w.Body)
+	require.Contains(t, w.Body.String(), grants)
+}
+
 // Without a leader, topic, user and schema changes get 503 and have no effect. Reads continue, as
 // do messages, which need only the local disk. (API-09, AVL-01, AVL-03, AVL-04, AVL-07, FAIL-21,
 // WAL-25, INV-31, BUG-162)
