@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -138,7 +139,7 @@ func (r *run) launch(m *machine) *process {
 	r.net.change(func() { delete(r.net.off, m.ip) })
 	o := daemon.Options{
 		Config: r.configure(m), DisplayDir: "data",
-		Logger:  slog.New(untilKilled{r.log.With("at", m.name).Handler(), p}),
+		Logger:  slog.New(processLog{r.log.With("at", m.name).Handler(), r, p}),
 		Serving: func(string) { r.serves(p) },
 		Host: daemon.Host{
 			Listen: func(addr string) (net.Listener, error) { return r.net.listen(p.host, addr) },
@@ -332,18 +333,32 @@ func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
 	}
 }
 
-// untilKilled drops what a killed process logs while it winds down.
-type untilKilled struct {
+// processLog drops what a killed process logs while it winds down, and alerts the operator when a
+// partition is refused.
+type processLog struct {
 	slog.Handler
+	r *run
 	p *process
 }
 
-func (h untilKilled) Enabled(ctx context.Context, l slog.Level) bool {
+func (h processLog) Enabled(ctx context.Context, l slog.Level) bool {
 	return !h.p.killed.Load() && h.Handler.Enabled(ctx, l)
 }
 
-func (h untilKilled) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return untilKilled{h.Handler.WithAttrs(attrs), h.p}
+func (h processLog) Handle(ctx context.Context, line slog.Record) error {
+	if strings.HasPrefix(line.Message, "partition cannot be served") {
+		attrs := map[string]string{}
+		line.Attrs(func(a slog.Attr) bool { attrs[a.Key] = a.Value.String(); return true })
+		if strings.Contains(attrs["error"], "to accept the loss") {
+			at := torture.Partition{Topic: attrs["topic"], Index: must(strconv.Atoi(attrs["partition"]))}
+			h.r.processes.Go(func() { h.r.acceptLoss(h.p, at) })
+		}
+	}
+	return h.Handler.Handle(ctx, line)
+}
+
+func (h processLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return processLog{h.Handler.WithAttrs(attrs), h.r, h.p}
 }
 
 // ready returns nil if /readyz responds with 200.

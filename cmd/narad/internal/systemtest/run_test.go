@@ -27,9 +27,9 @@ const (
 	forever    = time.Duration(math.MaxInt64 / 4)
 	visibility = 3 * time.Second
 	partitions = 4
-	// patience bounds every wait for something that must happen once the faults have healed. It
+	// healTimeout bounds every wait for something that must happen once the faults have healed. It
 	// exceeds the planner's longest backoff.
-	patience = 10 * time.Minute
+	healTimeout = 10 * time.Minute
 )
 
 // run is the execution of one plan.
@@ -56,7 +56,7 @@ type run struct {
 	retired    []*machine // former members
 	faults     []*fault
 	tenures    []tenure
-	destroyed  []remains
+	destroyed  []destruction
 	changes    []change
 	unconsumed []unconsumed
 	children   []child
@@ -79,8 +79,8 @@ type tenure struct {
 	from, to  time.Duration
 }
 
-// remains is the content of files that a fault has destroyed.
-type remains struct {
+// destruction records the files that a fault has destroyed, with their content.
+type destruction struct {
 	cause string
 	files []file
 }
@@ -107,7 +107,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	}))
 	if r.setUp() {
 		r.injectFaults()
-		if r.await("the cluster to settle", patience, r.settled) {
+		if r.await("the cluster to settle", healTimeout, r.settled) {
 			r.drain()
 			r.checkStored()
 			r.checkCounters()
@@ -118,7 +118,10 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	r.save("history.txt", r.writeHistory)
 	var stops sync.WaitGroup
 	for _, m := range r.members() {
-		stops.Go(func() { r.terminate(m) })
+		stops.Go(func() {
+			defer m.control.hold()()
+			r.terminate(m)
+		})
 	}
 	stops.Wait()
 	r.processes.Wait()
@@ -186,7 +189,7 @@ func (r *run) injectFaults() {
 // drain consumes until the nodes report that nothing is left.
 func (r *run) drain() {
 	r.traffic.Draining(func() {
-		r.await("an empty queue", patience, func() error {
+		r.await("an empty queue", healTimeout, func() error {
 			err := r.settled()
 			for _, topic := range r.traffic.Topics() {
 				err = errors.Join(err, r.isEmpty(topic))
@@ -418,13 +421,13 @@ func (r *run) ownedBy(node string, from, to time.Duration) (owned []torture.Part
 func (r *run) destroy(cause string, files []file) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.destroyed = append(r.destroyed, remains{cause, files})
+	r.destroyed = append(r.destroyed, destruction{cause, files})
 }
 
 // destroyer returns the fault that destroyed a file with the payload, or "".
 func (r *run) destroyer(payload string) string { return destroyerAmong(r.destroyed, payload) }
 
-func destroyerAmong(destroyed []remains, payload string) string {
+func destroyerAmong(destroyed []destruction, payload string) string {
 	for _, d := range destroyed {
 		if holds(d.files, payload) {
 			return d.cause

@@ -167,6 +167,9 @@ func (r *run) rotMessages(s step) {
 			continue
 		}
 		bit := rand.Int64N(int64(len(f.data)) * 8)
+		if s.Variant%3 == 0 { // the last frame, where damage resembles a torn write
+			bit = int64(len(f.data))*8 - 1 - bit%256
+		}
 		r.note("%s: bit %d of %s flips", m.name, bit, f.path)
 		d.FlipBit(f.ino, bit)
 		r.destroy("bit-rot", []file{f})
@@ -178,6 +181,29 @@ func (r *run) rotMessages(s step) {
 		}})
 		return
 	}
+}
+
+// acceptLoss follows "A partition is refused" in docs/operators.md. Only bit rot in that partition's
+// last frame may make it necessary.
+func (r *run) acceptLoss(p *process, at torture.Partition) {
+	rotted := slices.ContainsFunc(r.during(0, forever), func(f fault) bool {
+		return f.Cause == "bit-rot" && slices.Contains(f.Partitions, at)
+	})
+	if !rotted {
+		r.violation("%s refuses %v, whose files were not damaged", p.name, at)
+		return
+	}
+	defer p.control.hold()()
+	if p.ending.Load() || p.process.Load() != p { // its successor will report the partition again
+		return
+	}
+	r.excuse("partition refused", "bit-rot")
+	r.terminate(p.machine)
+	d := r.volumeOf(p.machine).disk
+	for _, name := range []string{fmt.Sprintf("topics/%s/p%05d/bounds", at.Topic, at.Index), "clean"} {
+		r.note("%s: remove %s: %v", p.name, name, d.Remove(d.Root(), "data/"+name))
+	}
+	r.start(p.machine)
 }
 
 func shuffled[T any](s []T) []T {
@@ -229,7 +255,7 @@ func (r *run) abortMoves(s step) {
 
 // awaitMember waits until a node is ready, as docs/recovery.md requires after replacing a volume.
 func (r *run) awaitMember(m *machine) bool {
-	return r.await(m.name+" to become ready", patience, func() error { return m.process.Load().ready() })
+	return r.await(m.name+" to become ready", healTimeout, func() error { return m.process.Load().ready() })
 }
 
 // replaceVolume gives a node the volume that next returns, and discards the old one.
@@ -317,7 +343,7 @@ func (r *run) expectFenced(m *machine, v volume, what string) {
 	twin.volume = v
 	p := r.launch(twin)
 	var running streak
-	r.await(what+" to be fenced", patience, func() error {
+	r.await(what+" to be fenced", healTimeout, func() error {
 		select {
 		case <-p.exited:
 			return nil
@@ -406,10 +432,15 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 	return faults
 }
 
-func (r *run) join(step) {
+// join adds a node. In half of the variants it cannot reach one of the members at first, as with a
+// missing firewall rule, so the moves between the two get stuck.
+func (r *run) join(s step) {
 	m := r.addMachine()
 	defer r.end(r.begin("join", m, 0))
 	r.start(m)
+	if s.Variant/4%2 == 0 {
+		r.cutLink(step{For: 2 * silentFor, Variant: s.Variant, ends: [2]string{m.name}})
+	}
 	r.awaitMember(m)
 }
 
@@ -447,7 +478,7 @@ func (r *run) decommission(s step) {
 	defer r.end(r.begin("decommission", m, 0))
 	path := "members/" + m.name + "/decommission"
 	request := func(method string) bool {
-		return r.await(method+" "+path, patience, func() error {
+		return r.await(method+" "+path, healTimeout, func() error {
 			err := r.other(m).admin(method, path, nil)
 			if view, _ := r.other(m).member(m.name); err != nil && view.gone {
 				return nil
@@ -465,7 +496,7 @@ func (r *run) decommission(s step) {
 			return
 		}
 	}
-	if r.await(m.name+" to leave", patience, func() error {
+	if r.await(m.name+" to leave", healTimeout, func() error {
 		view, err := r.other(m).member(m.name)
 		if view.gone {
 			return nil
@@ -483,7 +514,7 @@ func (r *run) forget(s step) {
 	defer r.end(r.begin("join", m, 0))
 	release := m.control.hold()
 	r.start(m)
-	for until := r.now() + patience; r.now() < until; time.Sleep(20 * time.Millisecond) {
+	for until := r.now() + healTimeout; r.now() < until; time.Sleep(20 * time.Millisecond) {
 		if n := m.process.Load().broker.Load(); n != nil {
 			if _, found := n.State().Member(m.name); found {
 				break
@@ -493,7 +524,7 @@ func (r *run) forget(s step) {
 	time.Sleep(time.Duration(s.Variant%4) * s.For / 100)
 	r.sigkill(m)
 	forgotten := false
-	r.await("the verdict on forgetting "+m.name, patience, func() error {
+	r.await("the verdict on forgetting "+m.name, healTimeout, func() error {
 		err := r.other(m).admin("POST", "members/"+m.name+"/forget", nil)
 		if forgotten = err == nil || errors.Is(err, client.ErrNotFound); forgotten {
 			return nil

@@ -104,7 +104,7 @@ func (r *run) attachAndDetach(i int, pause func()) {
 // consumeAll empties a topic in batches, and returns how many stored copies each payload had.
 func (r *run) consumeAll(topic string) (copies map[string]int, found bool) {
 	ctx, seen, copies := context.Background(), map[[2]int64]bool{}, map[string]int{}
-	r.await(topic+" to be empty", patience, func() error {
+	r.await(topic+" to be empty", healTimeout, func() error {
 		for api := r.any().client; ; {
 			batch, err := api.ConsumeBatch(ctx, topic, client.ConsumeOptions{})
 			if found = !errors.Is(err, client.ErrNotFound); !found {
@@ -128,7 +128,7 @@ func (r *run) consumeAll(topic string) (copies map[string]int, found bool) {
 
 func (r *run) checkStored() {
 	if r.plan.has("children") {
-		r.await("the children to catch up", patience, func() error {
+		r.await("the children to catch up", healTimeout, func() error {
 			list, err := r.any().client.Children(context.Background(), parent)
 			if slices.ContainsFunc(list.Children, func(c client.Child) bool {
 				return c.State != "paused" && (c.Lag > 0 || !c.LagComplete)
