@@ -40,8 +40,8 @@ short: ## run the quick tests; PKG=./wal selects a package, here and below
 test: ## run the tests
 	go test $(PKG)
 
-long: ## run the tests with their full enumerations
-	NARAD_TEST_SIZE=long go test -timeout 30m $(SIZED)
+long: ## run the tests with their full enumerations, except those of system-test
+	NARAD_TEST_SIZE=long go test -timeout 30m $(filter-out %/systemtest,$(SIZED))
 
 soak: ## run the deepest enumerations and the real-process suites (hours)
 	NARAD_TEST_SIZE=soak go test -timeout 0 $(SIZED)

@@ -63,7 +63,7 @@ func (r *run) noteProduce(l *server, err error, numbers ...int) outcome {
 	}
 	for _, number := range numbers {
 		r.history.produced = append(r.history.produced, produceOp{number, result})
-		r.messages[number].node = l.name
+		r.messages[number].node, r.messages[number].returned = l.name, r.clock()
 	}
 	if result == ok {
 		r.accepted += len(numbers)

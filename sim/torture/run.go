@@ -65,9 +65,10 @@ type run struct {
 
 // sent is the destination and the key of a produced message.
 type sent struct {
-	topic string
-	key   string
-	node  string // where it was sent; only set by a [Traffic]
+	topic    string
+	key      string
+	node     string        // where it was sent; only set by a [Traffic]
+	returned time.Duration // when its produce returned
 }
 
 // Run injects the configured faults and returns a report of what the clients observed, including

@@ -58,8 +58,9 @@ func (t *Traffic) Draining(wait func()) {
 type Message struct {
 	Topic, Payload string
 	Sent           time.Duration
-	Accepted       bool // it got a 202
-	Copies         int  // positions that it was delivered from
+	Accepted       bool          // it got a 202
+	AcceptedAt     time.Duration // when the 202 arrived
+	Copies         int           // positions that it was delivered from
 }
 
 // Messages returns every message that a producer has sent.
@@ -72,7 +73,7 @@ func (t *Traffic) Messages() []Message {
 		all[i] = Message{Topic: r.messages[i].topic, Payload: payload, Sent: r.history.sentAt[i]}
 	}
 	for _, p := range r.history.produced {
-		all[p.message].Accepted = p.outcome == ok
+		all[p.message].Accepted, all[p.message].AcceptedAt = p.outcome == ok, r.messages[p.message].returned
 	}
 	seen := map[delivery]bool{}
 	for _, d := range r.history.deliveries {

@@ -14,7 +14,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -44,7 +43,7 @@ func (p Policy) Connect(r *metastore.Remote) (remote.Conn, error) {
 	return &conn{
 		base: strings.TrimRight(r.URL, "/"), limits: r.Limits, since: time.Now(),
 		pool: &http.Transport{
-			DialContext: (&net.Dialer{Timeout: connectTimeout, Control: p.control}).DialContext,
+			DialContext: p.dial,
 			TLSClientConfig: &tls.Config{
 				RootCAs: roots, MinVersion: tls.VersionTLS12,
 				CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256},

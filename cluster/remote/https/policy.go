@@ -2,8 +2,10 @@ package https
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -20,6 +22,10 @@ type Policy struct {
 	Hosts     []string       // names, or *.domain; empty: any
 	Ports     []string       // empty: none
 	Addresses []netip.Prefix // allowed even though they are not public
+
+	// Dial, if set, replaces the operating system's sockets, and with them the check of resolved
+	// addresses. It is for simulated networks.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
 // Restricted implements [remote.Connector].
@@ -86,6 +92,15 @@ func (p Policy) checkAddress(addr netip.Addr) error {
 		return nil
 	}
 	return errAddress
+}
+
+func (p Policy) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	if p.Dial != nil {
+		return p.Dial(ctx, addr)
+	}
+	return (&net.Dialer{Control: p.control}).DialContext(ctx, network, addr)
 }
 
 // control checks each connection's address after DNS resolution, which defeats DNS rebinding.

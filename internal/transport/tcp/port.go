@@ -33,8 +33,9 @@ type Config struct {
 	PreviousSecret string
 	Certificates   *Certificates // nil: no mutual TLS
 	Logger         *slog.Logger  // logs failed handshakes and lookups; may be nil
-	// Dial, if set, replaces DNS and the operating system's sockets for outgoing connections.
-	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// Dial and Lookup, if set, replace the operating system's outgoing sockets and DNS.
+	Dial   func(ctx context.Context, addr string) (net.Conn, error)
+	Lookup func(ctx context.Context, host string) ([]string, error)
 }
 
 // Port accepts and dials one node's connections.
@@ -64,10 +65,7 @@ func Open(listener net.Listener, c Config) (*Port, error) {
 		return nil, err
 	}
 	p := &Port{config: c, tls: config, listener: listener, hangUps: map[string]time.Time{}}
-	p.resolver = newResolver(cmp.Or(c.Logger, slog.New(slog.DiscardHandler)))
-	if c.Dial == nil {
-		p.config.Dial = p.resolver.dial
-	}
+	p.resolver = newResolver(c)
 	p.secrets = [2]string{c.Secret, cmp.Or(c.PreviousSecret, c.Secret)}
 	for use := range purposes {
 		p.services[use] = newService()
@@ -149,7 +147,7 @@ func (p *Port) admit(raw net.Conn) {
 func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*conn, error) {
 	ctx, cancel := context.WithTimeout(p.services[use].open, timeout)
 	defer cancel()
-	raw, err := p.config.Dial(ctx, addr)
+	raw, err := p.resolver.dial(ctx, addr)
 	if err != nil {
 		return nil, p.diagnose(addr, err)
 	}

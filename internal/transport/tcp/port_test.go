@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"testing"
@@ -209,7 +208,7 @@ func TestVerifierDecidesOnSessions(t *testing.T) {
 
 func TestResolverOutlastsDialTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, results := newResolver(slog.New(slog.DiscardHandler)), make(chan error)
+		r, results := newResolver(Config{}), make(chan error)
 		defer close(results)
 		r.lookup = func(ctx context.Context, _ string) ([]string, error) {
 			if err := cmp.Or(<-results, ctx.Err()); err != nil {

@@ -20,8 +20,9 @@ const (
 // still serves the next dial. Falling back on stale addresses is safe, because the handshake
 // verifies the peer.
 type resolver struct {
-	lookup func(ctx context.Context, host string) ([]string, error)
-	logger *slog.Logger
+	lookup  func(ctx context.Context, host string) ([]string, error)
+	connect func(ctx context.Context, addr string) (net.Conn, error)
+	logger  *slog.Logger
 
 	mu    sync.Mutex // guards hosts and its values
 	hosts map[string]*hostEntry
@@ -34,21 +35,34 @@ type hostEntry struct {
 	began   time.Time     // of that lookup
 }
 
-func newResolver(logger *slog.Logger) *resolver {
-	return &resolver{lookup: net.DefaultResolver.LookupHost, logger: logger, hosts: map[string]*hostEntry{}}
+func newResolver(c Config) *resolver {
+	r := &resolver{
+		lookup: c.Lookup, connect: c.Dial, hosts: map[string]*hostEntry{},
+		logger: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)),
+	}
+	if r.lookup == nil {
+		r.lookup = net.DefaultResolver.LookupHost
+	}
+	if r.connect == nil {
+		r.connect = func(ctx context.Context, addr string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		}
+	}
+	return r
 }
 
 // dial connects to addr, trying each of its IP addresses. ctx must have a deadline.
 func (r *resolver) dial(ctx context.Context, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || net.ParseIP(host) != nil {
-		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		return r.connect(ctx, addr)
 	}
 	ips, err := r.resolve(ctx, host)
 	deadline, _ := ctx.Deadline()
 	for i, ip := range ips {
-		d := net.Dialer{Timeout: time.Until(deadline) / time.Duration(len(ips)-i)}
-		c, failed := d.DialContext(ctx, "tcp", net.JoinHostPort(ip, port))
+		share, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(len(ips)-i))
+		c, failed := r.connect(share, net.JoinHostPort(ip, port))
+		cancel()
 		if failed == nil {
 			return c, nil
 		}

@@ -14,8 +14,10 @@ import (
 type Host struct {
 	// Listen binds an address. The listener must have a SetDeadline method.
 	Listen func(addr string) (net.Listener, error)
-	// Dial connects to a peer.
+	// Dial connects to a peer or a remote.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// Lookup resolves a peer's host name.
+	Lookup func(ctx context.Context, host string) ([]string, error)
 	// Env provides the broker's clocks and files. Its monotonic clock must agree with [env.OS].
 	Env *env.Env
 	// IOProgress is [vfs.IOProgress] for the files of Env.

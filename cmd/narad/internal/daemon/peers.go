@@ -28,7 +28,7 @@ func (n *daemon) openPort() (err error) {
 	}
 	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
 		Node: n.config.Cluster.NodeID, Certificates: n.certificates, Logger: n.logger,
-		Dial:           n.host.Dial,
+		Dial: n.host.Dial, Lookup: n.host.Lookup,
 		Secret:         string(n.config.Secrets.ClusterSecret),
 		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
 	})
@@ -122,7 +122,9 @@ func (n *daemon) remoteSettings() remote.Settings {
 		HopEncrypted: r.APIHopEncrypted, HeldBytes: r.MaxHeldBytes, Event: n.observer.ListenRemotes,
 	}
 	if n.config.Security.Enabled {
-		s.Connector = https.Policy{Hosts: r.AllowedHosts, Ports: r.AllowedPorts, Addresses: r.Networks()}
+		s.Connector = https.Policy{
+			Hosts: r.AllowedHosts, Ports: r.AllowedPorts, Addresses: r.Networks(), Dial: n.host.Dial,
+		}
 	}
 	return s
 }

@@ -14,4 +14,5 @@
 //	monitor_test.go   checks of readiness, status, responses and counters
 //	metadata_test.go  users, topics and schemas, and their sequential specification
 //	stored_test.go    children, and messages that nobody consumes until the end
+//	remote_test.go    a remote child, its target cluster and the proxy in between
 package systemtest

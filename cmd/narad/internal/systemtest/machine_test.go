@@ -27,8 +27,9 @@ import (
 )
 
 const (
-	rootPassword = "root password"
-	diskLatency  = 2 * time.Millisecond // at most, for an operation that changes something
+	rootPassword  = "root password"
+	clusterSecret = "a secret that is long enough to seal passwords"
+	diskLatency   = 2 * time.Millisecond // at most, for an operation that changes something
 	// The ack windows of docs/delivery.md, plus the disk operations of one tick.
 	crashWindow     = 100*time.Millisecond + 50*diskLatency
 	powerLossWindow = time.Second + crashWindow
@@ -92,14 +93,23 @@ func (r *run) newIP() string { return fmt.Sprint("10.0.0.", r.addresses.Add(1)) 
 // configure returns a node's configuration. The caller must hold r.mu.
 func (r *run) configure(m *machine) *config.Loaded {
 	cluster := map[string]any{}
-	if !r.single {
+	if !r.single && m.name != remoteMachine {
 		var peers []string
 		for _, peer := range r.machines {
 			if peer.name != m.name {
-				peers = append(peers, peer.name+"@"+peer.ip+":7943")
+				peers = append(peers, r.peerEntry(peer))
 			}
 		}
-		cluster["addr"], cluster["peers"] = m.ip+":7943", append(peers, m.name+"@"+m.ip+":7943")
+		cluster["addr"], cluster["peers"] = m.ip+":7943", append(peers, r.peerEntry(m))
+	}
+	security, remotes := map[string]any{"enabled": r.plan.has("users")}, map[string]any{}
+	if r.plan.has("mutual-tls") {
+		security["cluster_tls_cert_file"], security["cluster_tls_key_file"] = r.cert.file, r.cert.keyFile
+		security["cluster_tls_ca_file"] = r.cert.file
+	}
+	if r.plan.has("remote") {
+		remotes["api_hop_encrypted"], remotes["allow_addresses"] = true, []string{proxyIP + "/32"}
+		remotes["allowed_hosts"] = []string{"*" + domain, proxyIP}
 	}
 	if r.plan.has("snapshots") {
 		cluster["raft_snapshot_threshold"], cluster["raft_trailing_logs"] = 4, 2
@@ -114,15 +124,22 @@ func (r *run) configure(m *machine) *config.Loaded {
 	}
 	return must(config.Load(config.Sources{
 		Hostname: m.name,
-		Environ:  []string{"NARAD_CLUSTER_SECRET=a secret of the cluster", "NARAD_ADMIN_PASSWORD=" + rootPassword},
+		Environ:  []string{"NARAD_CLUSTER_SECRET=" + clusterSecret, "NARAD_ADMIN_PASSWORD=" + rootPassword},
 		File: must(json.Marshal(map[string]any{
-			"cluster": cluster, "fanout": fanout, "security": map[string]any{"enabled": r.plan.has("users")},
+			"cluster": cluster, "fanout": fanout, "security": security, "remotes": remotes,
 			"http": map[string]any{"addr": m.ip + ":7942", "direct": !r.plan.has("net-http")},
 			"storage": map[string]any{
 				"data_dir": m.volume.dir, "min_free_bytes": floor, "ingress_wal_prealloc": false,
 			},
 		})),
 	}))
+}
+
+func (r *run) peerEntry(m *machine) string {
+	if r.plan.has("dns") {
+		return m.name + "@" + hostName(m.ip) + ":7943"
+	}
+	return m.name + "@" + m.ip + ":7943"
 }
 
 // launch starts a process without telling clients about it.
@@ -144,6 +161,7 @@ func (r *run) launch(m *machine) *process {
 		Host: daemon.Host{
 			Listen: func(addr string) (net.Listener, error) { return r.net.listen(p.host, addr) },
 			Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return r.net.dial(ctx, p.host, addr) },
+			Lookup: lookUp,
 			Env:    env.Simulated(&goroutines{skew: &m.skew}, mounted{disk.FS(m.volume.disk, p.beforeIO)}),
 			Opened: func(n *node.Node) { r.watch(p, n) }, IOProgress: p.ioProgress, PasswordCost: bcrypt.MinCost,
 		},

@@ -2,11 +2,18 @@ package systemtest
 
 import (
 	"context"
+	"crypto/ed25519"
+	crand "crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -75,6 +82,9 @@ func (n *network) listen(h *host, addr string) (net.Listener, error) {
 }
 
 func (n *network) dial(ctx context.Context, from *host, addr string) (net.Conn, error) {
+	if host, port, _ := net.SplitHostPort(addr); strings.HasSuffix(host, domain) {
+		addr = net.JoinHostPort(ipOf(host), port)
+	}
 	for pause := n.delay(); ; pause = 250 * time.Millisecond {
 		select {
 		case <-time.After(pause):
@@ -85,6 +95,42 @@ func (n *network) dial(ctx context.Context, from *host, addr string) (net.Conn, 
 			return c, err
 		}
 	}
+}
+
+// domain ends every host name. The rest of the name spells the IP address.
+const domain = ".test"
+
+func hostName(ip string) string { return strings.ReplaceAll(ip, ".", "-") + domain }
+
+func ipOf(host string) string { return strings.ReplaceAll(strings.TrimSuffix(host, domain), "-", ".") }
+
+// lookUp is a DNS that is sometimes slow, and sometimes fails.
+func lookUp(_ context.Context, host string) ([]string, error) {
+	switch rand.IntN(10) {
+	case 0:
+		return nil, &net.DNSError{Name: host, Err: "server misbehaving", IsTemporary: true}
+	case 1:
+		time.Sleep(rand.N(time.Second))
+	}
+	return []string{ipOf(host)}, nil
+}
+
+// certificate is self-signed, so it serves as the CA too.
+type certificate struct{ pem, file, keyFile string }
+
+func newCertificate(dir string) certificate {
+	public, private, err := ed25519.GenerateKey(nil)
+	check(err)
+	template := &x509.Certificate{
+		NotBefore: time.Now(), NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true,
+		DNSNames: []string{hostName(proxyIP)}, IPAddresses: []net.IP{net.ParseIP(proxyIP)},
+	}
+	der := must(x509.CreateCertificate(crand.Reader, template, template, public, private))
+	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(private))})
+	c := certificate{string(text), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}
+	check(errors.Join(os.WriteFile(c.file, text, 0o600), os.WriteFile(c.keyFile, key, 0o600)))
+	return c
 }
 
 // connect returns neither a connection nor an error if the attempt gets no response.

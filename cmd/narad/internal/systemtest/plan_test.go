@@ -26,6 +26,9 @@ var features = []string{
 	"net-http",    // the fast path is off
 	"conformance", // a sample of the HTTP conformance cases, after the faults
 	"grown",       // the cluster starts as a single node
+	"remote",      // a remote child, which copies to a second cluster
+	"mutual-tls",  // peers present certificates
+	"dns",         // peers have host names, and lookups are slow or fail
 }
 
 // kind is a kind of fault or operator action.
@@ -116,7 +119,8 @@ func newPlan(seed uint64) plan {
 	}
 	p.Features = slices.DeleteFunc(p.Features, func(f string) bool {
 		return (f == "schemas" || f == "slow-bodies") && !p.has("metadata") && !p.has("users") ||
-			f == "linger" && !p.has("children") || (f == "grown" || f == "slow-moves") && p.Nodes == 1
+			f == "linger" && !p.has("children") || f == "remote" && !p.has("users") ||
+			slices.Contains([]string{"grown", "slow-moves", "mutual-tls", "dns"}, f) && p.Nodes == 1
 	})
 	for want := 3 + rng.IntN(5); len(p.Faults) < want; {
 		k := kinds[rng.IntN(len(kinds))]

@@ -39,6 +39,8 @@ type run struct {
 	out       string // receives logs and histories
 	log       *slog.Logger
 	net       *network
+	cert      certificate
+	remote    *remoteCluster // nil without the feature
 	traffic   *torture.Traffic
 	processes sync.WaitGroup
 	addresses atomic.Int64
@@ -89,6 +91,7 @@ type destruction struct {
 func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	r := &run{
 		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), excuses: map[string]int{},
+		cert:      newCertificate(scratch),
 		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
 		traffic: torture.NewTraffic(torture.Config{
 			Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
@@ -109,6 +112,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 		r.injectFaults()
 		if r.await("the cluster to settle", healTimeout, r.settled) {
 			r.drain()
+			r.checkRemote()
 			r.checkStored()
 			r.checkCounters()
 			r.checkHistories()
@@ -124,6 +128,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 		})
 	}
 	stops.Wait()
+	r.stopRemote()
 	r.processes.Wait()
 	time.Sleep(2 * time.Minute) // lets timeouts expire; any goroutine that is left has leaked
 	return r.violations, r.excuses
@@ -148,6 +153,7 @@ func (r *run) setUp() bool {
 	}
 	r.create(client.TopicSpec{Name: probeTopic})
 	r.setUpStored()
+	r.setUpRemote()
 	if r.plan.has("grown") {
 		r.terminate(all[0])
 		r.mu.Lock()
@@ -174,6 +180,7 @@ func (r *run) injectFaults() {
 	clients.Go(r.monitor)
 	r.startMetadata(&clients)
 	r.startStored(&clients)
+	clients.Go(r.operateRemote)
 	r.traffic.During(func() {
 		for _, s := range r.plan.Steps {
 			steps.Go(func() { r.perform(s) })
@@ -192,18 +199,18 @@ func (r *run) drain() {
 		r.await("an empty queue", healTimeout, func() error {
 			err := r.settled()
 			for _, topic := range r.traffic.Topics() {
-				err = errors.Join(err, r.isEmpty(topic))
+				err = errors.Join(err, r.any().isEmpty(topic))
 			}
 			return err
 		})
 	})
 }
 
-func (r *run) isEmpty(topic string) error {
-	t, err := r.any().client.Topic(context.Background(), topic)
-	for _, p := range t.PartitionStats {
-		if p.Backlog == nil || p.Waiting+int64(p.Leased)+p.Spilled > 0 {
-			return fmt.Errorf("%s has messages: %+v %+v", topic, p, p.Backlog)
+func (p *process) isEmpty(topic string) error {
+	t, err := p.client.Topic(context.Background(), topic)
+	for _, s := range t.PartitionStats {
+		if s.Backlog == nil || s.Waiting+int64(s.Leased)+s.Spilled > 0 {
+			return fmt.Errorf("%s has messages: %+v %+v", topic, s, s.Backlog)
 		}
 	}
 	return err

@@ -102,15 +102,15 @@ func (r *run) attachAndDetach(i int, pause func()) {
 }
 
 // consumeAll empties a topic in batches, and returns how many stored copies each payload had.
-func (r *run) consumeAll(topic string) (copies map[string]int, found bool) {
+func (r *run) consumeAll(at func() *process, topic string) (copies map[string]int, found bool) {
 	ctx, seen, copies := context.Background(), map[[2]int64]bool{}, map[string]int{}
 	r.await(topic+" to be empty", healTimeout, func() error {
-		for api := r.any().client; ; {
+		for api := at().client; ; {
 			batch, err := api.ConsumeBatch(ctx, topic, client.ConsumeOptions{})
 			if found = !errors.Is(err, client.ErrNotFound); !found {
 				return nil
 			} else if err != nil {
-				return r.isEmpty(topic)
+				return at().isEmpty(topic)
 			}
 			var handles []string
 			for _, m := range batch {
@@ -144,7 +144,7 @@ func (r *run) checkStored() {
 	topics := map[string]map[string]int{}
 	for _, m := range r.unconsumed {
 		if topics[m.topic] == nil {
-			topics[m.topic], _ = r.consumeAll(m.topic)
+			topics[m.topic], _ = r.consumeAll(r.any, m.topic)
 		}
 		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", destroyerAmong(r.destroyed[m.outlived:], m.payload)) && !r.isQuarantined(m) {
 			r.violation("%.40s was accepted, and is gone", m.payload)
@@ -186,7 +186,7 @@ func (r *run) isQuarantined(m unconsumed) bool {
 
 // checkChild checks "What a child gets" in docs/children.md.
 func (r *run) checkChild(c child) {
-	copies, found := r.consumeAll(c.name)
+	copies, found := r.consumeAll(r.any, c.name)
 	rolledBack := r.cause("", c.requested, []string{"recover"})
 	if !found {
 		if !r.excuse("child missing", rolledBack) {

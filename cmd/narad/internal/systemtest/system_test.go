@@ -44,7 +44,7 @@ func TestSystem(t *testing.T) {
 		return
 	}
 	if *runs == 0 {
-		*runs = testsize.Pick(1, 3, 40, 500)
+		*runs = testsize.Pick(1, 2, 100, 500)
 	}
 	var (
 		workers   sync.WaitGroup

@@ -1,0 +1,208 @@
+package systemtest
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"narad/client"
+)
+
+const (
+	remoteMachine = "z" // the only node of the second cluster
+	proxyIP       = "10.0.2.1"
+	remoteTopic   = "copy"
+	remotePath    = "/v1/remotes/dr"
+	linkPath      = "/v1/topics/" + parent + "/children/offsite"
+)
+
+// remoteCluster is the target of the parent's remote child, behind a TLS proxy.
+type remoteCluster struct {
+	node   *process
+	proxy  *http.Server
+	lostAt atomic.Int64 // when the proxy last dropped a response
+
+	// detaching is when the first detach that may have succeeded was sent. Only operateRemote and
+	// then checkRemote use it.
+	detaching time.Duration
+}
+
+type object = map[string]any
+
+func (p *process) call(method, route string, body any) error {
+	path, query, _ := strings.Cut(route, "?")
+	return p.client.Call(context.Background(), method, path, must(url.ParseQuery(query)), body, nil)
+}
+
+func statusOf(err error) int {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return e.Status
+	}
+	return 0
+}
+
+// setUpRemote follows "Setting it up" in docs/remotes.md.
+func (r *run) setUpRemote() {
+	if !r.plan.has("remote") {
+		return
+	}
+	target := r.start(r.newMachine(remoteMachine))
+	r.remote = &remoteCluster{node: target, detaching: forever}
+	r.remote.proxy = &http.Server{Handler: r.newProxy(), ErrorLog: log.New(io.Discard, "", 0)}
+	l := must(r.net.listen(&host{machine: remoteMachine, ip: proxyIP}, proxyIP+":443"))
+	pair := must(tls.LoadX509KeyPair(r.cert.file, r.cert.keyFile))
+	go r.remote.proxy.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{pair}}))
+	r.await("the second cluster to start", time.Minute, target.ready)
+
+	const password = "the password of the copier"
+	rng := r.rng(2)
+	if err := errors.Join(
+		target.call("POST", "/v1/topics", object{"name": remoteTopic}),
+		target.call("POST", "/v1/users", object{
+			"username": "copier", "password": password,
+			"grants": []client.Grant{{Action: "produce", Patterns: []string{remoteTopic}}},
+		}),
+		r.any().call("POST", "/v1/remotes", object{
+			"name": "dr", "url": "https://" + []string{proxyIP, hostName(proxyIP)}[rng.IntN(2)],
+			"username": "copier", "password": password, "ca_pem": r.cert.pem, "limits": remoteLimits(rng),
+		}),
+		r.any().call("POST", "/v1/topics/"+parent+"/children", object{
+			"child": "offsite", "remote": "dr", "remote_topic": remoteTopic, "lanes": 1 + rng.IntN(3),
+			"from": []string{"attach", "unconsumed", "earliest"}[rng.IntN(3)],
+		}),
+	); err != nil {
+		r.violation("cannot attach a remote child before any fault: %v", err)
+	}
+}
+
+func remoteLimits(rng *rand.Rand) object {
+	return object{
+		"max_in_flight": 1 << rng.IntN(5), "compression": []string{"none", "zstd"}[rng.IntN(2)],
+		"request_timeout_ms": 5000, "conn_max_age_ms": 10_000, "check_interval_ms": 10_000,
+	}
+}
+
+// newProxy forwards to the second cluster. While the clients run, it misbehaves now and then.
+func (r *run) newProxy() http.Handler {
+	forward := httputil.NewSingleHostReverseProxy(must(url.Parse(r.remote.node.url)))
+	forward.Transport, forward.ErrorLog = r.remote.node.http.Transport, log.New(io.Discard, "", 0)
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		switch fault := rand.IntN(60); {
+		case !r.loading.Load() || fault > 3:
+			forward.ServeHTTP(w, req)
+		case fault == 0:
+			w.Header().Set("Retry-After", "1")
+			w.WriteHeader(http.StatusTooManyRequests)
+		case fault == 1:
+			http.Error(w, "no healthy upstream", http.StatusBadGateway)
+		default:
+			forward.ServeHTTP(httptest.NewRecorder(), req)
+			if r.remote.lostAt.Store(int64(r.now())); fault == 2 {
+				<-req.Context().Done()
+			}
+			panic(http.ErrAbortHandler)
+		}
+	})
+}
+
+// operateRemote manages the link during the faults. The transport judges the responses.
+func (r *run) operateRemote() {
+	for rng := r.rng(3); r.remote != nil && r.loading.Load(); {
+		time.Sleep(time.Duration(rng.IntN(4000)) * time.Millisecond)
+		switch p := r.any(); rng.IntN(10) {
+		case 0:
+			p.call("POST", remotePath+"/test", object{"topic": remoteTopic, "source": parent})
+		case 1:
+			p.call("PATCH", remotePath, object{"limits": remoteLimits(rng)})
+		case 2:
+			p.call("POST", "/v1/cluster/reencrypt-remotes", nil)
+		case 3:
+			p.call("POST", linkPath+"/pause", nil)
+		case 4, 5:
+			p.call("POST", linkPath+"/resume", object{"accept_target": rng.IntN(2) == 0})
+		case 6:
+			if p.call("POST", linkPath+"/skip", object{"partition": 0, "offset": rng.IntN(50)}) == nil {
+				r.violation("%s skipped a record that the remote had not rejected", p.name)
+			}
+		case 7:
+			if r.now() > r.loaded+faultPeriod/2 {
+				r.detachRemote(p)
+			}
+		default:
+			p.get(remotePath)
+			p.get("/v1/topics/" + parent + "/children?partitions=true")
+		}
+	}
+}
+
+// detachRemote detaches without force, which must fail while any accepted message is unshipped.
+func (r *run) detachRemote(p *process) error {
+	sent, err := r.now(), p.call("DELETE", linkPath, nil)
+	r.note("detach the remote child at %s: %v", p.name, err)
+	if statusOf(err)/100 != 4 {
+		r.remote.detaching = min(r.remote.detaching, sent)
+	}
+	return err
+}
+
+// checkRemote ends the link, and checks "Guarantees" in docs/remotes.md.
+func (r *run) checkRemote() {
+	if r.remote == nil {
+		return
+	}
+	r.await("the remote child to catch up", healTimeout, func() error {
+		p := r.any()
+		p.call("POST", linkPath+"/resume", nil)
+		if err := r.detachRemote(p); err != nil && statusOf(err) != http.StatusNotFound {
+			time.Sleep(10 * time.Second) // the quota for rejected detaches
+			return err
+		}
+		return nil
+	})
+	r.await("the remote to be deleted", time.Minute, func() error { return r.any().call("DELETE", remotePath, nil) })
+	time.Sleep(time.Second) // for the second cluster's dispatcher
+	copies, _ := r.consumeAll(func() *process { return r.remote.node }, remoteTopic)
+	for _, m := range r.traffic.Messages() {
+		if m.Topic != parent {
+			continue
+		}
+		got, name := copies[m.Payload], fmt.Sprintf("%.20q, sent at %v,", m.Payload, m.Sent)
+		delete(copies, m.Payload)
+		switch {
+		case got > m.Copies:
+			cause := r.cause("", m.Sent, slices.Concat(outages, divergences, []string{"move"}))
+			if time.Duration(r.remote.lostAt.Load()) > m.Sent {
+				cause = "lost response"
+			}
+			if !r.excuse("shipped again", cause) {
+				r.violation("%s was shipped %d times, but is in the parent %d times", name, got, m.Copies)
+			}
+		case got == 0 && m.Accepted && m.AcceptedAt < r.remote.detaching:
+			if !r.excuse("never shipped", r.destroyer(m.Payload)) {
+				r.violation("%s was not shipped before the detach at %v", name, r.remote.detaching)
+			}
+		}
+	}
+	if len(copies) > 0 {
+		r.violation("the second cluster has %d messages that were not produced to %s", len(copies), parent)
+	}
+}
+
+func (r *run) stopRemote() {
+	if r.remote != nil {
+		r.remote.proxy.Close()
+		r.terminate(r.remote.node.machine)
+	}
+}
