@@ -60,7 +60,7 @@ func (c *Client) NewBatcher(o BatcherOptions) *Batcher {
 	o.Messages = cmp.Or(o.Messages, 100)
 	o.Bytes = cmp.Or(o.Bytes, 1<<20)
 	o.Linger = cmp.Or(o.Linger, 5*time.Millisecond)
-	o.InFlight = cmp.Or(o.InFlight, 4)
+	o.InFlight = cmp.Or(max(o.InFlight, 0), 4)
 	b := &Batcher{
 		client: c, opts: o, slots: make(chan struct{}, o.InFlight),
 		open: map[string]*batch{}, pending: map[*batch]struct{}{},

@@ -35,7 +35,8 @@ func (c *Client) Children(ctx context.Context, name string) (k Children, err err
 // Attach may return [ErrExists] for the link it created.
 func (c *Client) Attach(ctx context.Context, parent, child string, delay time.Duration) (t Topic, err error) {
 	op := call{method: http.MethodPost, path: topicPath(parent, "/children"), want: http.StatusOK}
-	return t, c.change(ctx, op, map[string]any{"child": child, "delay_ms": delay.Milliseconds()}, &t)
+	err = c.change(ctx, op, map[string]any{"child": child, "delay_ms": delay.Milliseconds()}, &t)
+	return t, err
 }
 
 // Detach removes a link. The child keeps the messages it already has.

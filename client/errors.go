@@ -34,8 +34,8 @@ var (
 	ErrUnavailable = errors.New("unavailable")
 	// ErrServer reports a server failure. The operation may have taken effect.
 	ErrServer = errors.New("server error")
-	// ErrNoResponse reports that there was no response. Unless Error.Unsent is true, the operation
-	// may have taken effect.
+	// ErrNoResponse reports that there was no response. Unless [Error.NotDone] is true, the
+	// operation may have taken effect.
 	ErrNoResponse = errors.New("no response")
 )
 
@@ -45,11 +45,12 @@ type Error struct {
 	Text       string        // the server's error text
 	RetryAfter time.Duration // delay requested by the server
 	Cause      error         // why there was no response
-	Unsent     bool          // the request definitely never reached the server
+	Unsent     bool          // the last attempt definitely never reached the server
 	Body       []byte        // response body; some errors carry extra fields
 
 	replay    bool // the operation was a replay: 410 means ErrOffsetGone
 	abandoned bool // the caller's context was cancelled
+	uncertain bool // an earlier attempt may have taken effect
 }
 
 func (e *Error) Error() string {
@@ -110,10 +111,12 @@ var notDone = []string{
 	"partition owner is down; retry later",
 }
 
-// NotDone reports whether the final attempt definitely had no effect, because it never reached the
-// server or was rejected. After any other error the operation may have taken effect.
+// NotDone reports whether the operation definitely had no effect, because every attempt either
+// never reached the server or was rejected. After any other error it may have taken effect.
 func (e *Error) NotDone() bool {
 	switch {
+	case e.uncertain:
+		return false
 	case e.Unsent:
 		return true
 	case e.Status == http.StatusServiceUnavailable:

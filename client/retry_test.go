@@ -361,3 +361,20 @@ func TestBreakerAllowsOneProbe(t *testing.T) {
 		require.Equal(t, before+1, countNode(tr, "b:1"))
 	})
 }
+
+// A rejected retry says nothing about an earlier attempt whose response was lost.
+func TestNotDoneCoversEveryAttempt(t *testing.T) {
+	for _, c := range []struct {
+		codes []int
+		want  bool
+	}{{[]int{429, 429, 404}, true}, {[]int{0, 429}, false}, {[]int{429, 500, 429, 404}, false}} {
+		virtual(t, oneNode, Options{}, statuses(c.codes...), func(t *testing.T, cl *Client, _ *transport) {
+			err := cl.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")})
+			require.Equal(t, c.want, asError(err).NotDone(), "produce: %v", c.codes)
+		})
+		virtual(t, oneNode, Options{}, statuses(c.codes...), func(t *testing.T, cl *Client, _ *transport) {
+			err := cl.Settle(t.Context(), "t", VerbAck, []string{"h"})[0]
+			require.Equal(t, c.want, asError(err).NotDone(), "settle: %v", c.codes)
+		})
+	}
+}

@@ -113,14 +113,16 @@ type SchemaVersion struct {
 // unknown outcome is retried, CreateTopic may return ErrExists for the topic it created.
 func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err error) {
 	op := call{method: http.MethodPost, path: "/v1/topics", want: http.StatusCreated, wait: endWait}
-	return t, c.change(ctx, op, spec, &t)
+	err = c.change(ctx, op, spec, &t)
+	return t, err
 }
 
 // PatchTopic updates retention, limits, partitions and schema, in that order. It is not atomic: if
 // one change is rejected, the earlier ones remain in effect and the later ones are not attempted.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
-	return t, c.change(ctx, op, patch, &t)
+	err = c.change(ctx, op, patch, &t)
+	return t, err
 }
 
 // DeleteTopic deletes a topic and its messages.

@@ -30,7 +30,8 @@ func (c *Client) CreateUser(ctx context.Context, name, password string, grants [
 		Grants   []Grant `json:"grants,omitempty"`
 	}{name, password, grants}
 	op := call{method: http.MethodPost, path: "/v1/users", want: http.StatusCreated}
-	return u, c.change(ctx, op, body, &u)
+	err = c.change(ctx, op, body, &u)
+	return u, err
 }
 
 // Users returns all users, ordered by name.
@@ -59,7 +60,8 @@ func (c *Client) SetGrants(ctx context.Context, name string, grants []Grant) (u 
 		Grants []Grant `json:"grants"`
 	}{grants}
 	op := call{method: http.MethodPut, path: userPath(name, "/grants"), want: http.StatusOK}
-	return u, c.change(ctx, op, body, &u)
+	err = c.change(ctx, op, body, &u)
+	return u, err
 }
 
 // SetPassword changes a user's password. Users changing their own password must pass the current

@@ -20,9 +20,6 @@ import (
 func TestRoutineWorkFiresNoAlert(t *testing.T) {
 	p := startWith(t, t.TempDir(), []string{"NARAD_SECURITY_ENABLED=false", "NARAD_HTTP_METRICS_UNAUTHENTICATED=true"}).serving()
 	c := p.client()
-	// net/http pools a connection before it delivers an empty response, so cancelling a consume can
-	// fail the next request on that connection. The consumers therefore get their own.
-	consumers := p.client()
 	const topics, rounds = 4, 12
 	var all sync.WaitGroup
 	for i := range topics {
@@ -35,7 +32,7 @@ func TestRoutineWorkFiresNoAlert(t *testing.T) {
 				}
 				ctx, stop := context.WithCancel(t.Context())
 				var work sync.WaitGroup
-				work.Go(func() { takeAll(ctx, consumers, name) })
+				work.Go(func() { takeAll(ctx, c, name) })
 				for range 50 {
 					if err := c.Produce(t.Context(), client.Outgoing{Topic: name, Payload: []byte("x")}); err != nil {
 						t.Error(err)
