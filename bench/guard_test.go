@@ -38,14 +38,14 @@ func (l *ledger) listen(v engine.Event) {
 	}
 }
 
-// inWorld calls story with an engine on a simulated machine.
-func inWorld(t *testing.T, partitions int, story func(w *sim.World, call func(func(*engine.Engine)), l *ledger)) {
+// inWorld calls test with an engine on a simulated machine.
+func inWorld(t *testing.T, partitions int, test func(w *sim.World, call func(func(*engine.Engine)), l *ledger)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: 1})
 	latency := sim.DefaultLatency()
 	latency.Stalls = 0
 	m := w.Machine("n1", sim.MachineConfig{Latency: latency})
-	w.Go("story", func() {
+	w.Go("test", func() {
 		defer w.Stop()
 		l := &ledger{}
 		var e *engine.Engine
@@ -64,7 +64,7 @@ func inWorld(t *testing.T, partitions int, story func(w *sim.World, call func(fu
 			_, err := e.CreateTopic(engine.TopicSpec{Name: "t", Partitions: partitions})
 			require.NoError(t, err)
 		})
-		story(w, call, l)
+		test(w, call, l)
 	})
 	require.NoError(t, w.Run(time.Hour))
 }

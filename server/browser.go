@@ -62,7 +62,7 @@ var privateDomains = []string{"*.localhost", "*.local", "*.internal", "*.home.ar
 
 // checkHost blocks DNS rebinding, in which a page points its own domain name at the server to
 // become same-origin with it. Only credentials would stop such a page, so without them the server
-// answers only to names that a stranger cannot own.
+// accepts only host names that an attacker cannot register.
 func (s *Server) checkHost(r *http.Request) error {
 	host := r.Host
 	if i := strings.LastIndexByte(host, ':'); i >= 0 {

@@ -99,8 +99,8 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 			}
 			c.record(now())
 			c.sent = now()
-			answers := t.ack(c.topic, handles)
-			for i, err := range answers {
+			results := t.ack(c.topic, handles)
+			for i, err := range results {
 				if err == nil && t.onAck != nil {
 					t.onAck(ds[i])
 				}
@@ -109,7 +109,7 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 					return
 				}
 			}
-			c.recordAcks(func(i int) bool { return answers[i] == nil })
+			c.recordAcks(func(i int) bool { return results[i] == nil })
 		}
 	})
 }

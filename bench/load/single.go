@@ -80,12 +80,12 @@ func (c *Single) call(want int, request []byte) ([]byte, error) {
 		c.closed, c.used = a.closes, time.Now()
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("load: answer to %.60q: %w", request, err)
+			return nil, fmt.Errorf("load: response to %.60q: %w", request, err)
 		case a.status != want:
 			return nil, fmt.Errorf("load: %.60q got status %d instead of %d: %.200s",
 				request, a.status, want, a.body)
 		case n < len(c.in):
-			return nil, errors.New("load: the server sent more than one answer")
+			return nil, errors.New("load: the server sent more than one response")
 		}
 		return a.body, nil
 	}

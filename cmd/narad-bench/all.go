@@ -156,7 +156,7 @@ func found(file, program string, quick bool) *report.Report {
 		return r
 	}
 	note := report.Section{Title: "Not complete", Notes: []string{
-		"This part failed. These are the results up to the failure. Run the same command to try again.",
+		"This part failed, so its results are incomplete. Run the same command to retry.",
 	}}
 	r.Sections = append([]report.Section{note}, r.Sections...)
 	return r

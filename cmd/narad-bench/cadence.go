@@ -13,16 +13,14 @@ import (
 
 func (a *app) cadenceCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "cadence", Short: "Measure the cost of persisting consumer state, and the acks " +
-			"that a crash undoes",
+		Use: "cadence", Short: "Measure the cost and crash window of persisting acks",
 		Args: cobra.NoArgs,
-		Long: `Measure how the server persists consumer state. In each tick T it writes changed state to the page
-cache, and once in each interval D it syncs the state to disk.
+		Long: `Measure the cost of persisting consumer state. The server writes changed state to the page
+cache every tick T, and syncs it to disk every interval D.
 
-The benchmark varies T, D, the number of partitions with acks, and the size and number of concurrent
-produces. It measures the time until an ack is persisted, the syncs and the written bytes, and how
-much all this slows down produces. Finally it kills a process, simulates power losses, and counts the
-acks that these crashes undo.`,
+The benchmark varies T, D, the number of partitions with acks, and the size and concurrency of
+produces. It reports the time to persist an ack, the syncs and bytes written, and the effect on
+produce latency. It then counts the acks lost in a process kill and in simulated power losses.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.report(cmd.Context(), "cadence", func(dir string) ([]report.Section, error) {
 				return bench.Cadence(a.options(dir))

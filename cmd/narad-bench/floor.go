@@ -28,9 +28,9 @@ func (a *app) floorCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "floor", Short: "Compare produces with a minimal server",
 		Args: cobra.NoArgs,
-		Long: `Compare the produces of a Narad server with the floor, a minimal server that makes the same promise:
-it answers 202 after the message is on the disk. Both servers get the same load in turns. The result
-is the median of the ratios.`,
+		Long: `Compare Narad's produce performance with the floor: a minimal server that also responds with
+202 only once the message is on disk. The two servers take turns under the same load, and the
+result is the median ratio.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.report(cmd.Context(), "floor", func(dir string) ([]report.Section, error) {
 				http, err := a.floorHTTP(dir, server, size, partitions)

@@ -34,10 +34,10 @@ func (a *app) loadCommand() *cobra.Command {
 		Long: `Send messages through a server, measure throughput and latency, and check that no message is lost.
 
 Without --url the command starts a new server. With --embedded it uses an engine in its own process.
-With --matrix it makes all runs for the benchmark report.
+With --matrix it runs every configuration in the benchmark report.
 
-By default each client sends its next request when it has the answer to the last one. With --rate,
-messages are due at a constant rate, and their latency counts from the time when they were due.`,
+By default each client waits for a response before sending its next request. With --rate, messages
+are scheduled at a constant rate, and latency is measured from the scheduled time.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s.Mode = load.Mode(mode)
 			if err := s.Validate(); err != nil {

@@ -31,7 +31,9 @@ func (f *realfsFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.rounds, "rounds", 10, "number of rounds; each takes one data directory through several restarts")
 	set.Uint64Var(&f.config.Seed, "seed", 1, "seed for the first round's clients, crash points and surviving data (scheduling stays random)")
 	set.StringVar(&f.personality, "disk", "both", "power-loss model: adversarial, ordered, or both (alternating)")
-	set.IntVar(&f.config.Sessions, "lives", 2, "engine runs per round; each starts from a crash image of the previous one")
+	set.IntVar(&f.config.Sessions, "sessions", 2, "engine runs per round; each starts from a crash image of the previous one")
+	set.IntVar(&f.config.Sessions, "lives", 2, "former name of --sessions")
+	set.MarkHidden("lives")
 	set.DurationVar(&f.config.Run, "run", 400*time.Millisecond, "load duration per run; at a few milliseconds most crash points are checked exhaustively")
 	set.IntVar(&f.config.Cuts, "cuts", 5, "crash points per run, chosen at random file operations")
 	set.IntVar(&f.config.Draws, "draws", 5, "power-loss images to sample per crash point")
@@ -45,7 +47,7 @@ func (f *realfsFlags) register(set *pflag.FlagSet) {
 func (f *realfsFlags) validate(set *pflag.FlagSet) error {
 	switch c := f.config; {
 	case f.rounds < 1 || c.Sessions < 1 || c.Cuts < 1 || c.Draws < 1 || c.Enumerate < 1 || c.Run <= 0:
-		return errors.New("--rounds, --lives, --cuts, --draws, --enumerate and --run must be positive")
+		return errors.New("--rounds, --sessions, --cuts, --draws, --enumerate and --run must be positive")
 	case f.personality != "both" && f.personality != "adversarial" && f.personality != "ordered":
 		return fmt.Errorf("--disk must be adversarial, ordered or both, not %q", f.personality)
 	}

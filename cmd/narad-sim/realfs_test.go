@@ -11,7 +11,7 @@ import (
 
 func TestRealfs(t *testing.T) {
 	dir := t.TempDir()
-	require.Equal(t, 0, runRealfs([]string{"-rounds", "1", "-lives", "1", "-run", "50ms", "-cuts", "2", "-draws", "2", "-dir", dir}))
+	require.Equal(t, 0, runRealfs([]string{"-rounds", "1", "-sessions", "1", "-run", "50ms", "-cuts", "2", "-draws", "2", "-dir", dir}))
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Empty(t, left)

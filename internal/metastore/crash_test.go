@@ -362,7 +362,7 @@ func TestRandomCrashes(t *testing.T) {
 		states := []map[string]Topic{{}}
 		acked, minted := 0, 0
 		chooser := choose(func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "survives") })
-		for range rapid.IntRange(1, 6).Draw(t, "lives") {
+		for range rapid.IntRange(1, 6).Draw(t, "restarts") {
 			stop := rapid.IntRange(1, 60).Draw(t, "stop") // calls until this run crashes
 			dead := errors.New("dead")
 			hook := func(op disk.Op) error {

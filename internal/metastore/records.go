@@ -10,13 +10,12 @@ import (
 
 // Record buckets.
 const (
-	TopicBucket = "topics" // key: name. Value: the topic as JSON, without its schemas
-	// key: topic name, a zero byte, the version as 4 bytes in big-endian. Value: the document
-	SchemaBucket = "schemas"
+	TopicBucket  = "topics"  // key: name. Value: the topic as JSON, without its schemas
+	SchemaBucket = "schemas" // key: topic name, 0, big-endian uint32 version. Value: the document
 	UserBucket   = "users"   // key: name. Value: the user as JSON, with its password hash
 	RemoteBucket = "remotes" // key: name. Value: the remote as JSON, with its sealed password
 	MemberBucket = "members" // key: ID. Value: the member as JSON
-	EndBucket    = "ends"    // key: topic name. Value: the end as JSON
+	EndBucket    = "ends"    // key: topic name. Value: an [End] as JSON
 )
 
 // Buckets lists the buckets in load order.

@@ -1,6 +1,6 @@
 package check
 
-// Excuse is a deviation from the calm behaviour together with the cause that made it legal.
+// Excuse is a deviation from fault-free behaviour, and the cause that permits it.
 type Excuse struct {
 	What  string
 	Cause Cause

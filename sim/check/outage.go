@@ -47,8 +47,8 @@ type call struct {
 
 // send is one attempt to place a batch.
 type send struct {
-	// copies holds the batch's existing copies in the same topic, and why their partition was
-	// unavailable at some point during the attempt, if it was.
+	// copies holds the batch's existing copies in the same topic. A copy has a cause if its
+	// partition was unavailable at any point during the attempt.
 	copies []existingCopy
 }
 

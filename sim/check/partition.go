@@ -32,7 +32,7 @@ type partition struct {
 	opened      int    // the run in which the log was last opened
 	dispatched  uint64 // highest sequence number committed in this run
 
-	ages      recordAges     // record ages
+	ages      recordAges
 	rotten    map[int64]int  // messages in damaged frames, by offset
 	garbled   bool           // a power loss left garbage, and the log was not opened since
 	garbage   map[int64]bool // offsets that may be garbage: their commits were never confirmed
@@ -53,7 +53,7 @@ type partition struct {
 	reopened int64
 
 	gone     bool  // its incarnation is durably removed
-	judgedTo int64 // true time of its removal or move, at which its histories end; 0: none
+	judgedTo int64 // true time of its removal or move, which ends its histories; or 0
 	succeeds bool  // it has a predecessor of the same name, whose last commit may be reported late
 	dropped  bool  // the engine has discarded its in-memory state
 	stranded bool

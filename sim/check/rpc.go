@@ -8,8 +8,8 @@ import (
 	"narad/sim/model"
 )
 
-// Serves wraps the RPC handlers of the node's new process, so that the checks see what peers really
-// asked for and were told.
+// Serves wraps the RPC handlers of the node's new process, so that the checks see the actual
+// requests and responses.
 func (n *Node) Serves(member *cluster.Node) {
 	n.node, n.registering, n.consuming = member, map[int64]string{}, map[int64]string{}
 	calls := member.Calls()
@@ -59,7 +59,7 @@ func (n *Node) notePeer(peers map[int64]string, serve rpc.Handler) rpc.Handler {
 }
 
 // checkCommits checks that an owner does not deny having a partition. The sender would count that
-// as a failure and give up the messages' order (WAL-21).
+// as a failure and reroute the messages out of order (WAL-21).
 func (n *Node) checkCommits(serve rpc.Handler) rpc.Handler {
 	return func(r *rpc.Request) (wire.Message, error) {
 		var m wire.Commit

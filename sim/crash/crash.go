@@ -23,7 +23,7 @@ type Model string
 
 // The models. Package sim/disk defines them as Adversarial and Ordered.
 const (
-	POSIX Model = "posix" // only what fsync promises survives for certain
+	POSIX Model = "posix" // only synced changes are guaranteed to survive
 	Ext4  Model = "ext4"  // ext4 with data=ordered and noauto_da_alloc
 )
 
@@ -124,7 +124,7 @@ type Result struct {
 	Stopped       Stop    `json:"stopped"`
 
 	Failures []*Failure `json:"failures"`
-	Notes    []string   `json:"notes"` // what limits the verdict
+	Notes    []string   `json:"notes"` // caveats on the result
 }
 
 // Stop is the reason why a search ended.

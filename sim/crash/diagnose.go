@@ -13,7 +13,7 @@ import (
 	"narad/sim/disk"
 )
 
-// minimizer reduces a failing state to an earlier one that loses less and still fails.
+// minimizer reduces a failing state to an earlier one with fewer losses that still fails.
 type minimizer struct {
 	state      *state
 	check      func(*state) (Outcome, error)
@@ -360,7 +360,7 @@ func steps(st *state, fates map[int]string) (out []Step) {
 	return out
 }
 
-// Scope says under which models the failure was seen.
+// Scope describes the models under which the failure was seen.
 func (f *Failure) Scope() string {
 	if f.Ext4 {
 		return "under the posix and the ext4 model"

@@ -10,9 +10,9 @@
 //	diagnose  A failing state is reduced to the shortest prefix and the fewest lost changes, which
 //	          identify the missing call (diagnose.go).
 //
-// A false accusation is worse than a miss. The recording is therefore compared with the real files,
-// the check must pass before the workload and after it, and a failure is reported only if it recurs
-// while no other check is running.
+// To avoid false positives, the recording is compared with the real files, the check must pass both
+// before and after the workload, and a failure is reported only if it recurs while no other check
+// is running.
 //
 // This package is not a stable API.
 package crash

@@ -255,7 +255,7 @@ func (r *recorder) renamed(c *faultdisk.Call) {
 	r.add(o)
 }
 
-// unname forgets a name, unless it is the only one that messages could use.
+// unname forgets a name, but keeps the last one of a file for use in reports.
 func (r *recorder) unname(ino disk.Ino, e entry) {
 	if i := slices.Index(r.names[ino], e); i >= 0 && len(r.names[ino]) > 1 {
 		r.names[ino] = slices.Delete(r.names[ino], i, i+1)

@@ -142,8 +142,8 @@ func (s *search) generate(ctx context.Context, sent map[stateKey]bool, states ch
 	}
 	end := Exhausted
 	const maxBatch = 128
-	// A bug with torn writes tends to show at most points, so a sample of them gets as far as those
-	// losses in the first round, which may be the only one if the check is slow.
+	// A torn-write bug usually shows at most points, so a sample of points gets torn writes in the
+	// first round, which may be the only one if the check is slow.
 	const sampleEvery, sampleBatch = 16, 16
 	for cursors, batch := append(key, other...), 2; len(cursors) > 0; batch = min(2*batch, maxBatch) {
 		var unfinished []*cursor
@@ -381,7 +381,7 @@ func (s *search) found() int {
 }
 
 // confirm repeats the check while no other one runs, to rule out overload and conflicts over ports,
-// and stores the outcome in f. It also finds out whether the same losses do harm under [Ext4].
+// and stores the outcome in f. It also tests whether the same losses fail under [Ext4].
 func (s *search) confirm(ctx context.Context, f *Failure, st *state, job int) (err error) {
 	s.running.Lock()
 	defer s.running.Unlock()

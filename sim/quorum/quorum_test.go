@@ -30,7 +30,7 @@ func run(t *testing.T, seed uint64, body func(*lab)) {
 		l.machines[i] = l.Machine(fmt.Sprint("n", i), sim.MachineConfig{})
 	}
 	l.q = quorum.New(l.World, l.machines[:]...)
-	l.Go("story", func() {
+	l.Go("test", func() {
 		for i := range l.machines {
 			l.boot(i)
 		}

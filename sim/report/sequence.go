@@ -54,7 +54,7 @@ func (r *Recording) laneOf(e Entry, served map[int64]bool) (name, kind string) {
 		return clientName(e.Who), "client"
 	case "disk":
 		return "disk", "disk"
-	case "fault", "life":
+	case "fault", "process":
 		return "node", "node"
 	case "failure":
 		return "check", "check"

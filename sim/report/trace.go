@@ -95,11 +95,11 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		}
 		kind := "fault"
 		if process, what, _ := strings.Cut(l.Text, ": "); what == "boot" || what == "exited" {
-			kind = "life"
+			kind = "process"
 			l.Text = map[string]string{"boot": "process " + process + " starts", "exited": "process " + process + " exits"}[what]
 		}
 		if strings.HasPrefix(l.Text, "starve ") {
-			kind, l.Text = "life", "the scheduler delays "+strings.TrimPrefix(l.Text, "starve ")
+			kind, l.Text = "process", "the scheduler delays "+strings.TrimPrefix(l.Text, "starve ")
 		}
 		if strings.HasPrefix(l.Text, "metastore: ") {
 			kind = "engine"
@@ -110,7 +110,7 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		} else if who == "-" {
 			who = "scheduler"
 		}
-		list = append(list, Entry{At: l.At, Who: who, Kind: kind, Text: l.Text, order: l.Order, minor: kind == "life"})
+		list = append(list, Entry{At: l.At, Who: who, Kind: kind, Text: l.Text, order: l.Order, minor: kind == "process"})
 	}
 	return list
 }
@@ -239,7 +239,7 @@ func (r *Recording) Explain(w io.Writer) {
 	}
 	fmt.Fprintln(w)
 	for _, e := range r.Trace() {
-		mark := map[string]string{"client": "→", "engine": " ", "disk": "·", "fault": "✗", "life": "○", "failure": "!"}[e.Kind]
+		mark := map[string]string{"client": "→", "engine": " ", "disk": "·", "fault": "✗", "process": "○", "failure": "!"}[e.Kind]
 		fmt.Fprintf(w, "%14.9f %s %-26s %s\n", float64(e.At)/1e9, mark, e.Who, e.Text)
 	}
 }

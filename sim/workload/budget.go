@@ -6,8 +6,8 @@ import (
 	"narad/env"
 )
 
-// Budgets turn livelocks, RPC storms and leaks into failures, although they break no invariant.
-// Each is several times what healthy runs need; narad-sim --tables shows the closest call.
+// Livelocks, RPC storms and leaks violate no invariant, so budgets turn them into failures. Each
+// budget is several times what a healthy run needs; narad-sim --tables shows the peak usage.
 
 // maxSteps ends a livelock in which no simulated time passes.
 const maxSteps = 100_000_000
@@ -31,7 +31,7 @@ var rateBudgets = []budget{
 	}},
 }
 
-// spending is a run's position against the budgets.
+// spending tracks a run's usage of the budgets.
 type spending struct {
 	peak       map[string]float64 // the largest share of each budget so far
 	at         env.Instant        // of the last check
@@ -58,8 +58,8 @@ func (r *run) checkRates() {
 	s.at, s.units = r.e.Now(), units
 }
 
-// checkRetainedState checks that what a drained node keeps depends on its partitions and peers,
-// and not on the traffic that it has seen.
+// checkRetainedState checks that the resources held by a drained node depend on its partitions and
+// peers, not on past traffic.
 func (r *run) checkRetainedState() {
 	for _, n := range r.nodes {
 		if n.engine == nil {

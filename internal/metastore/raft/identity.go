@@ -24,7 +24,8 @@ import (
 const (
 	// probeTimeout bounds a liveness probe, which runs while a peer waits for its handshake.
 	probeTimeout = handshakeTimeout / 2
-	// silenceTimeout is how long a silent process keeps its volume. It matches the dead mark.
+	// silenceTimeout is how long a silent process keeps its volume: as long as it takes to mark a
+	// member dead.
 	silenceTimeout = 30 * time.Second
 	// lookupWait is how long startup waits for DNS: three name servers at the usual 5 s each.
 	lookupWait = 15 * time.Second
@@ -140,8 +141,8 @@ func (s *Store) stopIfFenced() {
 	}
 }
 
-// checkFenced asks every known address about this volume before the node serves anything. Silence
-// is no verdict, because a node must be able to start without its peers (AVL-04).
+// checkFenced asks every known address about this volume before the node serves anything. It
+// ignores peers that do not respond, because a node must be able to start without them (AVL-04).
 func (s *Store) checkFenced(found *recoveryScan) error {
 	if len(found.servers) == 0 {
 		return nil

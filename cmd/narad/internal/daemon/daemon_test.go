@@ -39,7 +39,7 @@ func TestConfigReachesComponents(t *testing.T) {
 	require.Equal(t, engine.Options{
 		CommitInterval: 2 * time.Second, WriteoutInterval: 50 * time.Millisecond, WALPreallocate: true, IdleAfter: 60001 * time.Millisecond,
 		ColdRetentionInterval: 2 * time.Minute, Codec: record.CodecZstd, CompressionLevel: record.LevelBetter, Coarse: e.Coarse,
-		Counters: n.observer.Tally(), SharedReads: true,
+		Counters: n.observer.Counters(), SharedReads: true,
 	}, e)
 	require.NoError(t, e.Validate())
 

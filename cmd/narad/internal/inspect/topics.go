@@ -106,7 +106,7 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.versionFile(d, c)
 			continue
 		}
-		if e.Dir && e.Name == detoursName {
+		if e.Dir && e.Name == reroutesName {
 			x.sub(d, c, x.rerouteDirectory)
 			continue
 		}

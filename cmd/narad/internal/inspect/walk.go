@@ -25,7 +25,7 @@ const (
 	topicsName      = "topics"
 	ingressName     = "ingress"
 	produceName     = "produce"
-	detoursName     = "detours"
+	reroutesName    = "detours"
 	parkedName      = "parked"
 	metastoreName   = "metastore"
 	lockName        = "lock"

@@ -28,9 +28,9 @@ func (o *Observer) Listen(v engine.Event) {
 func (o *Observer) count(v engine.Event) (loud bool) {
 	switch v := v.(type) {
 	case event.Delivered:
-		tally{o}.Delivered(v.Key, 1, v.Bytes)
+		counters{o}.Delivered(v.Key, 1, v.Bytes)
 	case event.Acked:
-		tally{o}.Acked(v.Key, v.At)
+		counters{o}.Acked(v.Key, v.At)
 	case dispatch.Stored:
 		o.stored(v)
 	case event.WAL:
@@ -67,11 +67,11 @@ func (o *Observer) count(v engine.Event) (loud bool) {
 	return false
 }
 
-// tally counts delivered and settled messages.
-type tally struct{ o *Observer }
+// counters counts delivered and settled messages.
+type counters struct{ o *Observer }
 
 // Delivered implements [engine.Counters].
-func (t tally) Delivered(key engine.Key, messages, bytes int) {
+func (t counters) Delivered(key engine.Key, messages, bytes int) {
 	if p := t.o.topics.part(key); p != nil {
 		p.consumed.Add(uint64(messages))
 		p.consumedBytes.Add(uint64(bytes))
@@ -79,7 +79,7 @@ func (t tally) Delivered(key engine.Key, messages, bytes int) {
 }
 
 // Acked implements [engine.Counters].
-func (t tally) Acked(key engine.Key, at env.Instant) {
+func (t counters) Acked(key engine.Key, at env.Instant) {
 	if p := t.o.topics.part(key); p != nil {
 		p.acked.Add(1)
 		p.late.acked(at)

@@ -47,7 +47,7 @@ type Config struct {
 // Observer collects the metrics, log lines and traces of one node. It implements server.Observer.
 // All methods may be called concurrently.
 //
-// Pass Listen, Coarse and Tally to the engine's options. Call Start with the opened engine. Then
+// Pass Listen, Coarse and Counters to the engine's options. Call Start with the opened engine. Then
 // pass the observer, Handler and ServeStatus to the server's options.
 type Observer struct {
 	config   Config
@@ -124,13 +124,13 @@ func (o *Observer) Handler() http.Handler { return o.handler }
 // Coarse is the value for engine.Options.Coarse. Only debug lines and traces need detailed events.
 func (o *Observer) Coarse() bool { return o.trace == nil && !o.debug }
 
-// Tally is the value for engine.Options.Counters. It is nil if Listen receives an event for each
+// Counters is the value for engine.Options.Counters. It is nil if Listen receives an event for each
 // message.
-func (o *Observer) Tally() engine.Counters {
+func (o *Observer) Counters() engine.Counters {
 	if !o.Coarse() {
 		return nil
 	}
-	return tally{o}
+	return counters{o}
 }
 
 // Start begins polling the engine, which must be open.

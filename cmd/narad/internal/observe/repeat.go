@@ -3,6 +3,7 @@ package observe
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 )
 
@@ -23,7 +24,7 @@ type line struct {
 
 // subject is the key by which lines are rate-limited: the text, plus the topic and partition if
 // they are the first two attributes.
-type subject struct{ text, about string }
+type subject struct{ text, partition string }
 
 // repeats rate-limits log lines, so that a disk that fails for hours does not fill another with its
 // log. It counts suppressed lines and logs the count at the end of the window. It is not safe for
@@ -40,19 +41,19 @@ type repeated struct {
 	last                line // the last suppressed line
 }
 
-func newRepeats(left func(lines int64)) repeats {
-	if left == nil {
-		left = func(int64) {}
+func newRepeats(onSuppress func(lines int64)) repeats {
+	if onSuppress == nil {
+		onSuppress = func(int64) {}
 	}
-	return repeats{windows: map[subject]*repeated{}, onSuppress: left}
+	return repeats{windows: map[subject]*repeated{}, onSuppress: onSuppress}
 }
 
 // write writes a line, or counts it.
 func (r *repeats) write(now time.Time, x line, out func(line)) {
 	all := r.at(now, subject{x.text, ""}, out)
 	one := all
-	if about := aboutOf(x.attrs); about != "" && len(r.windows) < eventQueue {
-		one = r.at(now, subject{x.text, about}, out)
+	if partition := partitionOf(x.attrs); partition != "" && len(r.windows) < eventQueue {
+		one = r.at(now, subject{x.text, partition}, out)
 	}
 	if one.written >= repeatEach || all.written >= repeatAll {
 		one.suppressed++
@@ -74,17 +75,18 @@ func (r *repeats) at(now time.Time, s subject, out func(line)) *repeated {
 		return c
 	}
 	if c != nil {
-		c.sum(out)
+		c.summarize(out)
 	}
 	c = &repeated{since: now}
 	r.windows[s] = c
 	return c
 }
 
-// sum logs the number of suppressed lines.
-func (c *repeated) sum(out func(line)) {
+// summarize logs the number of suppressed lines.
+func (c *repeated) summarize(out func(line)) {
 	if c.suppressed > 0 {
-		out(line{c.last.level, c.last.text, append(c.last.attrs[:len(c.last.attrs):len(c.last.attrs)], "repeated", c.suppressed)})
+		attrs := append(slices.Clip(c.last.attrs), "repeated", c.suppressed)
+		out(line{c.last.level, c.last.text, attrs})
 	}
 }
 
@@ -92,7 +94,7 @@ func (c *repeated) sum(out func(line)) {
 func (r *repeats) sweep(now time.Time, out func(line)) {
 	for s, c := range r.windows {
 		if now.Sub(c.since) >= repeatWindow {
-			c.sum(out)
+			c.summarize(out)
 			delete(r.windows, s)
 		}
 	}
@@ -101,12 +103,12 @@ func (r *repeats) sweep(now time.Time, out func(line)) {
 // flush closes all windows.
 func (r *repeats) flush(out func(line)) {
 	for _, c := range r.windows {
-		c.sum(out)
+		c.summarize(out)
 	}
 	clear(r.windows)
 }
 
-func aboutOf(attrs []any) string {
+func partitionOf(attrs []any) string {
 	if len(attrs) < 4 || attrs[0] != "topic" || attrs[2] != "partition" {
 		return ""
 	}

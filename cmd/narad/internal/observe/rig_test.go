@@ -41,7 +41,7 @@ func newRig(t *testing.T, c Config) *rig {
 }
 
 func (r *rig) open(opts engine.Options) {
-	opts.Listener, opts.Coarse, opts.Counters = r.o.Listen, r.o.Coarse(), r.o.Tally()
+	opts.Listener, opts.Coarse, opts.Counters = r.o.Listen, r.o.Coarse(), r.o.Counters()
 	e, err := engine.Open(r.dir, opts)
 	require.NoError(r.t, err)
 	r.e = e
