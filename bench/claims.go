@@ -100,7 +100,7 @@ func (o Options) codeClaims() ([]Claim, error) {
 		versus("PERF-02", "leaving a queue of 1,000: 550 → 100 ns", "02/scan", "02/mark", 5.5,
 			"a ring in which leaving consumers are marked, compared with a slice that is "+
 				"searched and shifted."),
-		versus("PERF-03", "empty consume over 8 partitions 18% cheaper with one look-up for all",
+		versus("PERF-03", "empty consume over 8 partitions 18% cheaper with one lookup for all",
 			"03/8-single", "03/8-many", 1/(1-0.18), ""),
 		versus("PERF-03", "over 12 partitions 22% cheaper", "03/12-single", "03/12-many", 1/(1-0.22), ""),
 		versus("PERF-04", "expiry among 50,000 deliveries: 60 µs → 141 ns", "04/shift", "04/table", 60000.0/141,
@@ -178,6 +178,6 @@ func (o Options) diskClaims() ([]Claim, error) {
 		ratio("PERF-09", "and the 99th percentile of a produce 10 → 22 ms",
 			report.Duration(t12.Produce.P99)+" → "+report.Duration(par12.Produce.P99),
 			2.2, over(par12.Produce.P99, t12.Produce.P99),
-			"parallel syncs slow down produces. Therefore the committer syncs one file at a time."),
+			"parallel syncs slow down produces. That is why the committer syncs one file at a time."),
 	}, nil
 }

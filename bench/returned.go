@@ -88,14 +88,14 @@ func (o Options) returnedAcks() (report.Section, error) {
 	}
 	s.Data, s.Plots = all, []report.Plot{plot}
 	s.Notes = []string{
-		"Promised: a kill undoes at most the acks since the last complete tick began, which is " +
+		"Guarantee: a kill undoes at most the acks since the last complete tick began, which is " +
 			"two ticks plus the duration of one. A power loss undoes at most the acks of the " +
 			"last D + T plus the duration of a sync and a tick.",
 		"A power loss is simulated from a record of all writes and syncs to the real files. " +
 			"One image contains only synced data; in the others a random part of the unsynced " +
 			"data survives.",
-		"The benchmark reads the clock before it kills the process, so ages are too great by " +
-			"the duration of the kill.",
+		"The benchmark reads the clock before it kills the process, so ages are overstated by " +
+			"the time the kill takes.",
 	}
 	return s, nil
 }
@@ -145,7 +145,7 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 	select {
 	case <-first:
 	case <-ended:
-		return r, fmt.Errorf("bench: the process to be killed has ended by itself: %w",
+		return r, fmt.Errorf("bench: the child process exited before it was killed: %w",
 			errors.Join(errors.New("no ack"), child.Wait()))
 	}
 	time.Sleep(o.crashRun(d))

@@ -89,7 +89,7 @@ func (o MatrixOptions) embedded() (report.Section, error) {
 		defer os.RemoveAll(dir)
 		return RunEmbedded(spec, dir)
 	})
-	s.Notes = append(s.Notes, "The CPU time includes the clients. Syncs are those of all files together.")
+	s.Notes = append(s.Notes, "CPU time includes the clients. Syncs are totals over all files.")
 	return s, err
 }
 
@@ -149,13 +149,12 @@ func (o MatrixOptions) latency() (report.Section, error) {
 	}
 	s.Plots = []report.Plot{plot}
 	s.Notes = append(s.Notes,
-		"The latency of a message counts from the time when it was due. So a server that stalls is "+
-			"charged for all messages that it has delayed. “client late” is the delay in the "+
+		"Latency is measured from each message's scheduled send time, so a stall counts against "+
+			"every message that it delays. “client late” is the delay in the "+
 			"load generator.",
-		fmt.Sprintf("Each message waits for two syncs: of the ingress WAL and of its "+
-			"partition. Just before, "+
-			"a bare write of 1 KiB and its sync in a prewritten file, after a pause of %s, "+
-			"took p50 %s p99 %s.",
+		fmt.Sprintf("Each message waits for two syncs, one of the WAL and one of its "+
+			"partition. For comparison, a 1 KiB write and sync to a prewritten file after a "+
+			"%s pause took p50 %s p99 %s.",
 			report.Duration(wait/600), report.Duration(raw.P50), report.Duration(raw.P99)))
 	return s, err
 }
@@ -185,8 +184,8 @@ func (o MatrixOptions) served(s *report.Section, specs []Spec) (err error) {
 	defer func() { err = errors.Join(err, server.Stop()) }()
 	return o.runs(s, o.scaled(specs), func(spec Spec) (Result, error) {
 		if spec.Batch > 1 && !(&remote{server: server}).batches() {
-			s.Notes = append(s.Notes, "This server does not support batches, so this run is "+
-				"missing: "+describe(spec))
+			s.Notes = append(s.Notes, "This server does not support batches, so this run was "+
+				"skipped: "+describe(spec))
 			return Result{}, errSkip
 		}
 		return RunServer(spec, server)

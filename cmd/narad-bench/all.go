@@ -35,12 +35,11 @@ func (a *app) allCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "all --out DIR", Short: "Run all benchmarks and write the results to a directory",
 		Args: cobra.NoArgs,
-		Long: `Run all benchmarks and write the results to DIR: a JSON file for each benchmark, report.html with all
-plots, and report.md with all tables. This takes several minutes. Run nothing else on the machine.
+		Long: `Run all benchmarks and write the results to DIR: one JSON file per benchmark, plots in
+report.html and tables in report.md. This takes several minutes and needs an idle machine.
 
-After an interrupt, run the same command again: it continues where it stopped and keeps the results
-that the same program has written to DIR. If a benchmark fails, the report contains its results up to
-the failure.`,
+To resume after an interrupt, run the same command again; results from the same binary are kept.
+If a benchmark fails, the report includes its partial results.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := os.MkdirAll(out, 0o777); err != nil {
 				return fmt.Errorf("--out: %w", err)

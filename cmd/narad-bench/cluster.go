@@ -84,7 +84,7 @@ func (b *clusterBench) flow() (report.Section, error) {
 	s := report.Section{Title: "Full flow over three nodes and over one", Table: report.Table{
 		Columns: []string{"batch", "nodes", "consumers", "not at the owner", "messages/s",
 			"× one node", "CPU µs/message", "end to end p50", "duplicates"},
-	}, Notes: []string{"Aim: at least 0.5 × one node, with 60 % consumed away from the owner."}}
+	}, Notes: []string{"Target: at least 0.5 × one node, with 60 % consumed away from the owner."}}
 	var data []load.ClusterResult
 	for _, batch := range []int{1, 100} {
 		spec := load.Spec{Mode: load.Full, Batch: batch, Duration: b.duration}
@@ -115,7 +115,7 @@ func (b *clusterBench) latency() (report.Section, error) {
 	spec := load.Spec{Mode: load.Full, Clients: 2, Partitions: 3, Rate: 100, Duration: 4 * b.duration}
 	all, err := b.measure(3, clusterRun{spec, load.AtOwner}, clusterRun{spec, load.OffOwner})
 	s := report.Section{Title: "From produce to a parked consumer, 100 messages a second", Data: all}
-	s.Notes = []string{"Aim: at most 1.5 × the time at the owner. The producer is at a third node."}
+	s.Notes = []string{"Target: at most 1.5 × the time at the owner. The producer is at a third node."}
 	s.Table.Columns = []string{"consumer", "not at the owner", "p50", "× owner", "p99", "× owner", "max"}
 	for _, r := range all {
 		t, base := r.Through, all[0].Through
@@ -132,8 +132,8 @@ func (b *clusterBench) idle() (report.Section, error) {
 	with.Elsewhere = 600
 	all, err := b.measure(nodes, clusterRun{without, load.Everywhere}, clusterRun{with, load.Everywhere})
 	s := report.Section{Title: "Parked consumers on four nodes without traffic", Data: all}
-	s.Notes = []string{"Aim: less than 0.01 more cores for each node."}
-	s.Table.Columns = []string{"consumers", "cores for each node", "more"}
+	s.Notes = []string{"Target: less than 0.01 extra cores per node."}
+	s.Table.Columns = []string{"consumers", "cores per node", "extra"}
 	for _, r := range all {
 		s.Table.Add(r.Spec.Elsewhere, r.CoresUsed/nodes, (r.CoresUsed-all[0].CoresUsed)/nodes)
 	}

@@ -39,8 +39,8 @@ result is the median ratio.`,
 		},
 	}
 	server.add(c)
-	c.Flags().IntVar(&size, "size", 1024, "size of a message in bytes")
-	c.Flags().IntVar(&partitions, "partitions", 12, "number of partitions of the topic")
+	c.Flags().IntVar(&size, "size", 1024, "message size in bytes")
+	c.Flags().IntVar(&partitions, "partitions", 12, "number of partitions")
 	return c
 }
 
@@ -93,8 +93,8 @@ func (a *app) floorHTTP(dir string, flags serverFlags, size, partitions int) (s 
 		"clients", "narad/s", "floor/s", "narad ÷ floor", "narad p50", "p99", "floor p50", "p99",
 		"narad CPU µs", "floor CPU µs", "narad's deferred work",
 	}}}
-	s.Notes = []string{"Medians of the turns. The CPU time of Narad includes its deferred work: the " +
-		"dispatch of messages to partitions, and the syncs there."}
+	s.Notes = []string{"Medians over all rounds. Narad's CPU time includes its deferred work: " +
+		"dispatching messages to partitions and syncing them."}
 	narad, err := a.server(dir, flags)
 	if err != nil {
 		return s, err

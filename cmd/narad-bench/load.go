@@ -57,23 +57,21 @@ are scheduled at a constant rate, and latency is measured from the scheduled tim
 	}
 	server.add(c)
 	f := c.Flags()
-	f.StringVar(&server.url, "url", "", "URL of a running server, like http://127.0.0.1:7942")
+	f.StringVar(&server.url, "url", "", "URL of a running server, such as http://127.0.0.1:7942")
 	f.BoolVar(&embedded, "embedded", false, "use an engine in this process instead of a server")
 	f.BoolVar(&matrix, "matrix", false, "run every configuration of the benchmark report")
 	f.StringVar(&mode, "mode", "full", "operations to measure: produce, drain (consume and "+
 		"ack), full (all three) or idle")
-	f.IntVar(&s.Clients, "clients", 64, "number of connections; in mode full half of them produce")
-	f.IntVar(&s.Batch, "batch", 1, "number of messages in a request")
-	f.IntVar(&s.Size, "size", 1024, "size of a payload in bytes")
-	f.IntVar(&s.Partitions, "partitions", 12, "number of partitions of the topic")
-	f.IntVar(&s.Parked, "parked", 0, "number of additional consumers of the topic, in mode full")
-	f.IntVar(&s.Elsewhere, "elsewhere", 0, "number of consumers that wait at other topics")
+	f.IntVar(&s.Clients, "clients", 64, "number of connections; in full mode, half of them produce")
+	f.IntVar(&s.Batch, "batch", 1, "messages per request")
+	f.IntVar(&s.Size, "size", 1024, "payload size in bytes")
+	f.IntVar(&s.Partitions, "partitions", 12, "number of partitions")
+	f.IntVar(&s.Parked, "parked", 0, "number of additional consumers of the topic, in full mode")
+	f.IntVar(&s.Elsewhere, "elsewhere", 0, "number of consumers waiting on other topics")
 	f.Float64Var(&s.Rate, "rate", 0, "messages per second; 0 for as fast as possible")
-	f.DurationVar(&s.Duration, "duration", 3*time.Second, "measured time")
-	f.IntVar(&s.Messages, "messages", 0, "number of messages in mode drain (default: chosen by "+
-		"the program)")
-	f.BoolVar(&s.Prepared, "prepared", false, "with --embedded: create the files of the "+
-		"ingress WAL in advance")
+	f.DurationVar(&s.Duration, "duration", 3*time.Second, "measurement time")
+	f.IntVar(&s.Messages, "messages", 0, "number of messages in drain mode (default: automatic)")
+	f.BoolVar(&s.Prepared, "prepared", false, "with --embedded: preallocate the WAL files")
 	return c
 }
 

@@ -27,8 +27,8 @@ func (a *app) simCommand() *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use: "sim", Short: "Measure the speed of the simulator", Args: cobra.NoArgs,
-		Long: `Run simulated worlds on one core and on all cores, and measure steps, simulated seconds and worlds in
-a second. The simulator checks each world as usual; the command fails if a world fails.`,
+		Long: `Run simulations on one core and on all cores, and report steps, simulated seconds and seeds
+per second. All checks are enabled, and the command fails if a seed does.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.report(cmd.Context(), "sim", func(string) ([]report.Section, error) {
 				s, err := a.simSpeeds(each, all)
@@ -36,7 +36,7 @@ a second. The simulator checks each world as usual; the command fails if a world
 			})
 		},
 	}
-	c.Flags().DurationVar(&each, "time", 6*time.Second, "real time for each row")
+	c.Flags().DurationVar(&each, "time", 6*time.Second, "real time per row")
 	c.Flags().BoolVar(&all, "all", false, "measure all profiles, not only the common ones")
 	return c
 }
