@@ -12,6 +12,7 @@ import (
 
 	"narad/env"
 	"narad/internal/record"
+	"narad/internal/testsize"
 	"narad/sim/disk"
 )
 
@@ -349,7 +350,7 @@ func TestReadersAndCommitters(t *testing.T) { // LOG-04, INV-04
 	stored := map[int64]Record{}
 	for c := range 4 {
 		committers.Go(func() {
-			for i := range 40 {
+			for i := range testsize.Pick(20, 40) {
 				r := recs(c*1000+i*10, 1+i%4, 50+i*10)
 				base, err := l.Commit(r)
 				if err != nil {

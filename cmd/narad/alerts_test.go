@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testsize"
 )
 
 // Creating and deleting topics under load is routine. It logs no errors and moves no counter that
@@ -20,7 +21,7 @@ import (
 func TestRoutineWorkFiresNoAlert(t *testing.T) {
 	p := startWith(t, t.TempDir(), []string{"NARAD_SECURITY_ENABLED=false", "NARAD_HTTP_METRICS_UNAUTHENTICATED=true"}).serving()
 	c := p.client()
-	const topics, rounds = 4, 12
+	topics, rounds := 4, testsize.Pick(3, 3, 12)
 	var all sync.WaitGroup
 	for i := range topics {
 		name := fmt.Sprint("t", i)

@@ -117,10 +117,11 @@ func ordinary(size int) []workload {
 }
 
 func TestBudgetStopsAttacks(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	for _, w := range attacks(32 << 10) {
 		t.Run(w.name, func(t *testing.T) {
 			s, m := mustCompile(t, w.document), new(Request).meter(t.Context(), len(w.message))
-			m.maxSteps /= testsize.Pick[int64](20, 1, 1)
+			m.maxSteps /= testsize.Pick[int64](20, 20, 1)
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
 			err := s.validate(m, []byte(w.message))
@@ -291,6 +292,7 @@ func TestFailedAlternativesReleaseMemory(t *testing.T) {
 
 // Any number of checks can wait for a slot, so they must hold next to nothing.
 func TestWaitingChecksHoldLittleMemory(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	inUse := func() int64 {
 		var stats runtime.MemStats
 		runtime.GC()
@@ -338,6 +340,7 @@ func TestWaitingChecksHoldLittleMemory(t *testing.T) {
 
 // The size that the cache charges for a schema covers the memory that it retains.
 func TestSchemaSize(t *testing.T) {
+	testsize.Require(t, testsize.Default)
 	heap := func() int64 {
 		var stats runtime.MemStats
 		runtime.GC()

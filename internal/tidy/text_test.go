@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"narad/internal/testsize"
 )
 
 // isDocumented requires every package to have a doc comment directly above a package clause, where
@@ -108,10 +110,14 @@ func skipsSilently(call *ast.CallExpr) bool {
 }
 
 func TestPackageComments(t *testing.T) { hold(t, isDocumented) }
-func TestFormatted(t *testing.T)       { hold(t, isFormatted) }
 func TestFinished(t *testing.T)        { hold(t, isFinished) }
 func TestNamesNoPlace(t *testing.T)    { hold(t, namesNoPlace) }
 func TestSkips(t *testing.T)           { hold(t, saysWhyItSkips) }
+
+func TestFormatted(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	hold(t, isFormatted)
+}
 
 func TestPackageCommentsAreSeenMissing(t *testing.T) {
 	rule(isDocumented).check(t, []planted{

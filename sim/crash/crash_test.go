@@ -119,7 +119,7 @@ func TestVerdicts(t *testing.T) {
 		logs      = "touch log0 log1 log2 log3"
 	)
 	fsync, full := []Fault{FailedSync}, []Fault{FullDisk}
-	for _, tt := range []struct {
+	for i, tt := range []struct {
 		name                   string
 		setup, workload, check string // default: oldFile and oldOrNew
 		model                  Model
@@ -182,6 +182,9 @@ func TestVerdicts(t *testing.T) {
 		{name: "fault is not the cause", workload: "echo new >g; sync g; echo new >f", faults: fsync,
 			check: "test -s f", kind: NotAtomic, says: "truncate f"},
 	} {
+		if i%testsize.Pick(3, 1) != 0 {
+			continue
+		}
 		t.Run(tt.name, func(t *testing.T) {
 			c := Config{Setup: oldFile, Workload: tt.workload, Check: oldOrNew, Model: tt.model, Faults: tt.faults}
 			if tt.setup != "" {
