@@ -136,7 +136,7 @@ func TestBudgetStopsAttacks(t *testing.T) {
 }
 
 func TestBudgetAdmitsOrdinaryMessages(t *testing.T) {
-	for _, w := range ordinary(testsize.Pick(64<<10, 1<<20, 1<<20)) {
+	for _, w := range ordinary(testsize.Pick(64<<10, 128<<10, 1<<20)) {
 		t.Run(w.name, func(t *testing.T) {
 			require.NoError(t, mustCompile(t, w.document).Validate([]byte(w.message)))
 		})
