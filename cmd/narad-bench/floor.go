@@ -28,9 +28,9 @@ func (a *app) floorCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "floor", Short: "Compare produces with a minimal server",
 		Args: cobra.NoArgs,
-		Long: `Compare the produces of a Narad server with the floor, a minimal server that makes the same promise:
-it answers 202 after the message is on the disk. Both servers get the same load in turns. The result
-is the median of the ratios.`,
+		Long: `Compare Narad's produce performance with the floor: a minimal server that also responds with
+202 only once the message is on disk. The two servers take turns under the same load, and the
+result is the median ratio.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.report(cmd.Context(), "floor", func(dir string) ([]report.Section, error) {
 				http, err := a.floorHTTP(dir, server, size, partitions)
@@ -39,8 +39,8 @@ is the median of the ratios.`,
 		},
 	}
 	server.add(c)
-	c.Flags().IntVar(&size, "size", 1024, "size of a message in bytes")
-	c.Flags().IntVar(&partitions, "partitions", 12, "number of partitions of the topic")
+	c.Flags().IntVar(&size, "size", 1024, "message size in bytes")
+	c.Flags().IntVar(&partitions, "partitions", 12, "number of partitions")
 	return c
 }
 
@@ -93,8 +93,8 @@ func (a *app) floorHTTP(dir string, flags serverFlags, size, partitions int) (s 
 		"clients", "narad/s", "floor/s", "narad ÷ floor", "narad p50", "p99", "floor p50", "p99",
 		"narad CPU µs", "floor CPU µs", "narad's deferred work",
 	}}}
-	s.Notes = []string{"Medians of the turns. The CPU time of Narad includes its deferred work: the " +
-		"dispatch of messages to partitions, and the syncs there."}
+	s.Notes = []string{"Medians over all rounds. Narad's CPU time includes its deferred work: " +
+		"dispatching messages to partitions and syncing them."}
 	narad, err := a.server(dir, flags)
 	if err != nil {
 		return s, err

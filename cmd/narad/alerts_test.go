@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testsize"
 )
 
 // Creating and deleting topics under load is routine. It logs no errors and moves no counter that
@@ -20,10 +21,7 @@ import (
 func TestRoutineWorkFiresNoAlert(t *testing.T) {
 	p := startWith(t, t.TempDir(), []string{"NARAD_SECURITY_ENABLED=false", "NARAD_HTTP_METRICS_UNAUTHENTICATED=true"}).serving()
 	c := p.client()
-	// net/http pools a connection before it delivers an empty response, so cancelling a consume can
-	// fail the next request on that connection. The consumers therefore get their own.
-	consumers := p.client()
-	const topics, rounds = 4, 12
+	topics, rounds := 4, testsize.Pick(3, 3, 12)
 	var all sync.WaitGroup
 	for i := range topics {
 		name := fmt.Sprint("t", i)
@@ -35,7 +33,7 @@ func TestRoutineWorkFiresNoAlert(t *testing.T) {
 				}
 				ctx, stop := context.WithCancel(t.Context())
 				var work sync.WaitGroup
-				work.Go(func() { takeAll(ctx, consumers, name) })
+				work.Go(func() { takeAll(ctx, c, name) })
 				for range 50 {
 					if err := c.Produce(t.Context(), client.Outgoing{Topic: name, Payload: []byte("x")}); err != nil {
 						t.Error(err)
