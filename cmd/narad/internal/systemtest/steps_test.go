@@ -327,10 +327,16 @@ func (r *run) resurrect(s step) {
 // clone starts a copy of a running node's volume at another address.
 func (r *run) clone(s step) {
 	m := r.victim(s)
-	defer m.control.hold()() // a copy may take over from a node that is down
-	if r.awaitMember(m) {
-		r.expectFenced(m, r.copyOf(r.volumeOf(m)), "a copy of a running volume")
-	}
+	// A copy may take over from a node that is down, so the node must stay up. Until it is ready,
+	// though, another step may have to restart it.
+	r.await(m.name+" to become ready", healTimeout, func() error {
+		defer m.control.hold()()
+		err := m.process.Load().ready()
+		if err == nil {
+			r.expectFenced(m, r.copyOf(r.volumeOf(m)), "a copy of a running volume")
+		}
+		return err
+	})
 }
 
 // fenceTime covers a startup that waits for a silent predecessor.
