@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/internal/metastore"
 )
 
 // probeTopic receives the monitor's produces. Nobody consumes it.
@@ -30,7 +31,7 @@ type member struct {
 	Owned                   int                     `json:"owned_partitions"`
 	Outbound                int                     `json:"outbound_moves"`
 	Blocked                 []struct{ Code string } `json:"decommission_blocked"`
-	Stuck                   []struct{ Code string } `json:"stuck_moves"`
+	Stuck                   []move                  `json:"stuck_moves"`
 	Report                  *report                 `json:"node_status"`
 	gone                    bool                    // it is not in the list
 }
@@ -40,15 +41,15 @@ type report struct {
 	Faulty      bool
 	Degraded    []string
 	BrokenLinks []struct{ Peer string } `json:"broken_links"`
-	Moves       []struct {
-		Copied   int64 `json:"copied_bytes"`
-		Failures int
-	}
+	Moves       []move
 }
 
+// move is a move in any of the responses; each fills in some of the fields.
 type move struct {
 	Topic, From, To string
-	Partition       int
+	Partition       int32
+	Copied          int64 `json:"copied_bytes"`
+	Failures        int
 }
 
 // admin calls a route below /v1/cluster.
@@ -236,44 +237,78 @@ const (
 
 // watchStatus checks what a node tells an operator.
 func (r *run) watchStatus(p *process) {
-	var silent, failing streak
+	var silent streak
 	var progress string
+	var term uint64
+	var moves map[metastore.PartitionEpoch]moveWatch
 	for i := 0; r.loading.Load() && !p.ending.Load(); i++ {
 		time.Sleep(2 * time.Second)
 		if pages := []string{"/metrics", "/status", "/healthz", "/v1/topics", "/v1/topics/torture-0"}; i%10 == 3 {
 			p.get(shuffled(pages)[0]) // the transport judges the status
 		}
 		if !p.leads() {
-			silent, failing = streak{}, streak{}
 			continue
+		}
+		if _, now := p.broker.Load().Store().Leader(); now != term { // a new leader starts afresh
+			term, silent, moves = now, streak{}, nil
 		}
 		asked := r.now()
 		all, _ := p.members()
 		was, waiting, explained := progress, false, false
 		progress = ""
-		fails, responsive := false, true
 		for _, m := range all {
 			waiting = waiting || m.Draining || m.Outbound > 0
 			explained = explained || len(m.Blocked)+len(m.Stuck) > 0 || m.Status == "dead"
 			progress += fmt.Sprint(m.Owned)
-			if m.Report == nil {
-				responsive = false
-				continue
+			if m.Report != nil {
+				for _, move := range m.Report.Moves {
+					progress += fmt.Sprint(move.Copied)
+				}
+				r.checkLinks(m, all, asked)
 			}
-			responsive = responsive && !m.Report.Faulty
-			for _, move := range m.Report.Moves {
-				progress += fmt.Sprint(move.Copied)
-				fails = fails || move.Failures >= stuckAfter
-			}
-			r.checkLinks(m, all, asked)
-		}
-		if failing.exceeds(failingFor, r.now(), fails && responsive && !explained && progress == was) {
-			r.violation("a move has failed for %v and is not reported as stuck: %+v", failingFor, all)
 		}
 		if silent.exceeds(silentFor, r.now(), waiting && !explained && progress == was) {
 			r.violation("a move or decommission has made no progress for %v and gives no reason: %+v", silentFor, all)
 		}
+		moves = r.checkMoves(p, all, moves)
 	}
+}
+
+// moveWatch follows one move from poll to poll.
+type moveWatch struct {
+	copied          int64
+	silent, failing streak
+}
+
+// checkMoves checks that the leader reports each move that is stuck although its source is healthy,
+// whatever the other moves are doing. It takes and returns what it knows about the moves.
+func (r *run) checkMoves(
+	leader *process, all []member, before map[metastore.PartitionEpoch]moveWatch,
+) map[metastore.PartitionEpoch]moveWatch {
+	members, after := map[string]member{}, map[metastore.PartitionEpoch]moveWatch{}
+	for _, m := range all {
+		members[m.ID] = m
+	}
+	for _, m := range leader.broker.Load().Moves() {
+		isThis := func(o move) bool { return o.Topic == m.Topic && o.Partition == m.Partition }
+		source, w := members[m.From.ID], before[m.PartitionEpoch]
+		now := move{Copied: w.copied}
+		if target := members[m.To.ID].Report; target != nil {
+			if i := slices.IndexFunc(target.Moves, isThis); i >= 0 {
+				now = target.Moves[i]
+			}
+		}
+		unexplained := source.Report != nil && !source.Report.Faulty && now.Copied == w.copied &&
+			m.Blocked() == "" && !slices.ContainsFunc(source.Stuck, isThis)
+		silent := w.silent.exceeds(silentFor, r.now(), unexplained)
+		if w.failing.exceeds(failingFor, r.now(), unexplained && now.Failures >= stuckAfter) || silent {
+			r.violation("the move of %s/%d from %s to %s is stuck after %d failures, but not reported",
+				m.Topic, m.Partition, m.From.ID, m.To.ID, now.Failures)
+		}
+		w.copied = now.Copied
+		after[m.PartitionEpoch] = w
+	}
+	return after
 }
 
 // checkLinks checks that a member reports each link that was cut throughout the request.

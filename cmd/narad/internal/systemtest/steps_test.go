@@ -438,14 +438,17 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 	return faults
 }
 
-// join adds a node. In half of the variants it cannot reach one of the members at first, as with a
-// missing firewall rule, so the moves between the two get stuck.
+// join adds a node, which starts moves. In most variants the link between the ends of one then
+// fails for long enough to leave it stuck.
 func (r *run) join(s step) {
 	m := r.addMachine()
 	defer r.end(r.begin("join", m, 0))
 	r.start(m)
-	if s.Variant/4%2 == 0 {
-		r.cutLink(step{For: 2 * silentFor, Variant: s.Variant, ends: [2]string{m.name}})
+	if s.Variant%3 > 0 {
+		cut := step{At: r.now() - r.loaded, For: silentFor + 15*time.Second, Aim: atTarget, Node: s.Node}
+		if cut.ends = r.awaitMove(cut); cut.ends[0] != "" {
+			r.cutLink(cut)
+		}
 	}
 	r.awaitMember(m)
 }
