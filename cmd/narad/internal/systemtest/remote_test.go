@@ -21,11 +21,12 @@ import (
 )
 
 const (
-	remoteMachine = "z" // the only node of the second cluster
-	proxyIP       = "10.0.2.1"
-	remoteTopic   = "copy"
-	remotePath    = "/v1/remotes/dr"
-	linkPath      = "/v1/topics/" + parent + "/children/offsite"
+	remoteMachine  = "z" // the only node of the second cluster
+	proxyIP        = "10.0.2.1"
+	remoteTopic    = "copy"
+	copierPassword = "the password of the copier"
+	remotePath     = "/v1/remotes/dr"
+	linkPath       = "/v1/topics/" + parent + "/children/offsite"
 )
 
 // remoteCluster is the target of the parent's remote child, behind a TLS proxy.
@@ -66,17 +67,16 @@ func (r *run) setUpRemote() {
 	go r.remote.proxy.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{pair}}))
 	r.await("the second cluster to start", time.Minute, target.ready)
 
-	const password = "the password of the copier"
 	rng := r.rng(2)
 	if err := errors.Join(
 		target.call("POST", "/v1/topics", object{"name": remoteTopic}),
 		target.call("POST", "/v1/users", object{
-			"username": "copier", "password": password,
+			"username": "copier", "password": copierPassword,
 			"grants": []client.Grant{{Action: "produce", Patterns: []string{remoteTopic}}},
 		}),
 		r.any().call("POST", "/v1/remotes", object{
 			"name": "dr", "url": "https://" + []string{proxyIP, hostName(proxyIP)}[rng.IntN(2)],
-			"username": "copier", "password": password, "ca_pem": r.cert.pem, "limits": remoteLimits(rng),
+			"username": "copier", "password": copierPassword, "ca_pem": r.cert.pem, "limits": remoteLimits(rng),
 		}),
 		r.any().call("POST", "/v1/topics/"+parent+"/children", object{
 			"child": "offsite", "remote": "dr", "remote_topic": remoteTopic, "lanes": 1 + rng.IntN(3),
@@ -117,11 +117,21 @@ func (r *run) newProxy() http.Handler {
 	})
 }
 
+// forbiddenEdits would send the messages or the password where the configuration does not allow.
+var forbiddenEdits = []object{
+	{"url": "https://other" + domain},
+	{"url": "http://" + proxyIP, "password": copierPassword},
+	{"url": "https://" + proxyIP + ":7942", "password": copierPassword},
+	{"url": "https://example.com", "password": copierPassword},
+	{"url": "https://10.0.0.1", "password": copierPassword},
+	{"ca_pem": "not a certificate", "password": copierPassword},
+}
+
 // operateRemote manages the link during the faults. The transport judges the responses.
 func (r *run) operateRemote() {
 	for rng := r.rng(3); r.remote != nil && r.loading.Load(); {
 		time.Sleep(time.Duration(rng.IntN(4000)) * time.Millisecond)
-		switch p := r.any(); rng.IntN(10) {
+		switch p := r.any(); rng.IntN(11) {
 		case 0:
 			p.call("POST", remotePath+"/test", object{"topic": remoteTopic, "source": parent})
 		case 1:
@@ -139,6 +149,11 @@ func (r *run) operateRemote() {
 		case 7:
 			if r.now() > r.loaded+faultPeriod/2 {
 				r.detachRemote(p)
+			}
+		case 8:
+			edit := forbiddenEdits[rng.IntN(len(forbiddenEdits))]
+			if p.call("PATCH", remotePath, edit) == nil {
+				r.violation("%s accepted the edit %v", p.name, edit)
 			}
 		default:
 			p.get(remotePath)

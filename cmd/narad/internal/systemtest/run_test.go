@@ -125,6 +125,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 		stops.Go(func() {
 			defer m.control.hold()()
 			r.terminate(m)
+			r.inspect(m)
 		})
 	}
 	stops.Wait()

@@ -11,6 +11,11 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/cmd/narad/internal/inspect"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/metastore/raft"
+	"narad/sim/disk"
 )
 
 const parent = "torture-0"
@@ -221,6 +226,22 @@ func (r *run) checkChild(c child) {
 	}
 	if len(copies) > 0 {
 		r.violation("%s has %d messages that nobody produced", c.name, len(copies))
+	}
+}
+
+// inspect runs "narad inspect --verify" on a stopped node. Only bit rot may leave damage behind.
+func (r *run) inspect(m *machine) {
+	v := r.volumeOf(m)
+	must(v.disk.Mkdir(v.disk.Root(), "data/raft")) // stands for the real one
+	e := env.Simulated(&goroutines{skew: &m.skew}, mounted{disk.FS(v.disk)})
+	report := must(inspect.Run(e, "data", inspect.Options{
+		Verify: true, Records: true,
+		Metastore: func(string) ([]metastore.Topic, uint64, []error, error) { return raft.Read(v.dir) },
+	}))
+	for _, f := range report.Findings {
+		if f.Severity == inspect.SeverityDamage && !r.excuse("damage found", r.cause("", 0, []string{"bit-rot"})) {
+			r.violation("the data directory of %s is damaged: %+v", m.name, f)
+		}
 	}
 }
 
