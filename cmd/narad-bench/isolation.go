@@ -1,15 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,6 +61,7 @@ type attackResult struct {
 	Failed   int            `json:"failed"`            // messages of the bystander
 	Failure  string         `json:"failure,omitempty"` // the first of them
 	Login    time.Duration  `json:"first_login_ns"`    // of another user, under attack
+	Strikes  int            `json:"strikes"`           // that the attacker began
 	Refusals string         `json:"refusals"`
 }
 
@@ -64,9 +69,9 @@ func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.
 	s := report.Section{
 		Title: "A bystander under attack",
 		Notes: []string{"Latency runs from when a message is due until its ack is answered. The " +
-			"attackers share the machine with the server."},
+			"attacker is a process on this machine with the lowest CPU priority."},
 		Table: report.Table{Columns: []string{
-			"attack", "calm p99", "attacked p99", "ratio", "failed", "first login", "refusals",
+			"attack", "calm p99", "attacked p99", "ratio", "failed", "first login", "strikes", "refusals",
 		}},
 	}
 	narad, err := load.FindServer(narad, dir)
@@ -88,7 +93,8 @@ func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.
 			s.Notes = append(s.Notes, at.name+": "+r.Failure)
 		}
 		ratio := float64(r.Attacked.P99) / float64(r.Calm.P99)
-		s.Table.Add(at.name, r.Calm.P99, r.Attacked.P99, report.Ratio(ratio), r.Failed, r.Login, r.Refusals)
+		s.Table.Add(at.name, r.Calm.P99, r.Attacked.P99, report.Ratio(ratio), r.Failed, r.Login,
+			r.Strikes, r.Refusals)
 		all = append(all, r)
 		s.Data = all
 		if r.Failed > 0 || ratio >= maxSlowdown && !a.quick {
@@ -119,7 +125,8 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 		return r, err
 	}
 	defer c.Close()
-	admin, ann, eve := newUser(c, "admin"), newUser(c, "ann"), newUser(c, "eve")
+	addr := c.Nodes[0].API
+	admin, ann, eve := newUser(addr, "admin"), newUser(addr, "ann"), newUser(addr, "eve")
 	for name, pattern := range map[string]string{"ann": "orders", "late": "orders", "eve": "x*"} {
 		grant := func(action string) string { return fmt.Sprintf(`{"action":%q,"patterns":[%q]}`, action, pattern) }
 		err = errors.Join(err, admin.must(ctx, "POST", "/v1/users", fmt.Sprintf(`{"username":%q,"password":%q,"grants":[%s,%s,%s]}`,
@@ -141,32 +148,90 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 		return r, fmt.Errorf("before the attack: %w", failures[0])
 	}
 
-	attacking, stop := context.WithCancel(ctx)
-	var attackers sync.WaitGroup
-	for i := range at.clients {
-		attackers.Go(func() {
-			pause(attacking, time.Duration(i)*each/10/time.Duration(at.clients))
-			for n := 0; attacking.Err() == nil; n++ {
-				at.strike(attacking, eve, fmt.Sprint(i, "-", n))
-			}
-		})
+	stop, err := startAttacker(ctx, at.name, eve.addr, each/10)
+	if err != nil {
+		return r, err
 	}
 	pause(ctx, each/5)
 	r.Attacked, failures = ann.work(ctx, each)
 	began := time.Now()
-	if err := newUser(c, "late").must(ctx, "GET", "/v1/topics", ""); err != nil {
+	if err := newUser(addr, "late").must(ctx, "GET", "/v1/topics", ""); err != nil {
 		failures = append(failures, err)
 	}
 	if r.Login, r.Failed = time.Since(began), len(failures); r.Failed > 0 {
 		r.Failure = failures[0].Error()
 	}
-	stop()
-	attackers.Wait()
+	if r.Strikes, err = stop(); err != nil {
+		return r, fmt.Errorf("attacker: %w", err)
+	}
 	metrics, _ := admin.do(ctx, "GET", "/metrics", "") // the column stays empty on failure
 	for _, m := range refusalLine.FindAllStringSubmatch(metrics, -1) {
 		r.Refusals += m[1] + " " + m[2] + " "
 	}
 	return r, nil
+}
+
+// startAttacker runs an attack in a process of the lowest priority. Like an attacker on another
+// machine, it then takes no CPU from the server or the bystander, but it keeps the server as busy as
+// it can. stop ends the attack and returns the number of strikes.
+func startAttacker(ctx context.Context, name, addr string, ramp time.Duration) (stop func() (int, error), err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	args := []string{"nice", "-n", "19"}
+	if _, err := exec.LookPath("chrt"); err == nil {
+		args = []string{"chrt", "--idle", "0"} // unlike nice, it is preempted at once
+	}
+	args = append(args, self, "attack", name, addr, "--ramp", ramp.String())
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Stderr = os.Stderr
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := cmp.Or(inErr, outErr, cmd.Start()); err != nil {
+		return nil, err
+	}
+	if _, err := fmt.Fscanln(out, new(string)); err != nil {
+		return nil, fmt.Errorf("the attacker did not start: %w", cmp.Or(cmd.Wait(), err))
+	}
+	return func() (strikes int, err error) {
+		in.Close()
+		_, err = fmt.Fscanln(out, &strikes)
+		return strikes, cmp.Or(cmd.Wait(), err)
+	}, nil
+}
+
+// attackCommand is the process that startAttacker starts. It attacks until its input is closed.
+func (a *app) attackCommand() *cobra.Command {
+	var ramp time.Duration
+	c := &cobra.Command{
+		Use: "attack NAME ADDRESS", Hidden: true, Args: cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			i := slices.IndexFunc(attacks, func(at attack) bool { return at.name == args[0] })
+			if i < 0 {
+				return fmt.Errorf("no attack is named %q", args[0])
+			}
+			at, eve := attacks[i], newUser(args[1], "eve")
+			ctx, stop := context.WithCancel(cmd.Context())
+			var strikes atomic.Int64
+			for i := range at.clients {
+				go func() {
+					pause(ctx, time.Duration(i)*ramp/time.Duration(at.clients))
+					for n := 0; ctx.Err() == nil; n++ {
+						strikes.Add(1)
+						at.strike(ctx, eve, fmt.Sprint(i, "-", n))
+					}
+				}()
+			}
+			fmt.Fprintln(a.stdout, "started")
+			_, err := io.Copy(io.Discard, cmd.InOrStdin())
+			stop()
+			fmt.Fprintln(a.stdout, strikes.Load())
+			return err
+		},
+	}
+	c.Flags().DurationVar(&ramp, "ramp", 0, "time over which the clients start")
+	return c
 }
 
 var (
@@ -187,8 +252,8 @@ type user struct {
 	http       *http.Client
 }
 
-func newUser(c *testcluster.Cluster, name string) *user {
-	return &user{name, c.Nodes[0].API, &http.Client{
+func newUser(addr, name string) *user {
+	return &user{name, addr, &http.Client{
 		Timeout: 15 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 256},
 	}}
 }

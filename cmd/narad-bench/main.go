@@ -98,7 +98,7 @@ func (a *app) root() *cobra.Command {
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
 		a.floorCommand(), a.floorServeCommand(), a.engineCommand(), a.simCommand(),
-		a.isolationCommand(), a.allCommand())
+		a.isolationCommand(), a.attackCommand(), a.allCommand())
 	return root
 }
 
