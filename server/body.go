@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"time"
 
 	"narad/internal/admit"
 	"narad/server/internal/plainhttp"
@@ -33,6 +34,7 @@ var (
 func (x *exchange) body(limit int64) ([]byte, error) {
 	body, err := x.readBody(limit)
 	if err == nil && x.changing {
+		x.paceChange(time.Duration(len(body)) * changeByteCost)
 		err = x.reauthorize()
 	}
 	return body, err

@@ -57,6 +57,9 @@ func (x *exchange) decode(c coding, body []byte, limit int64) ([]byte, error) {
 	if err := x.reserve(limit); err != nil { // the decoded size is not known in advance
 		return nil, err
 	}
+	if err := x.takeCPU(int(limit)); err != nil {
+		return nil, err
+	}
 	slot := admit.Claim{Pool: x.s.limits.decoders, Tenant: x.inFlight.Tenant}
 	_ = slot.Wait(context.Background(), 1, 0) // it cannot fail without a timeout
 	defer slot.Release()

@@ -61,7 +61,9 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (x *exchange) run(h handler) {
-	if err := x.asRemoteChild(h(x)); err != nil {
+	err := h(x)
+	x.cpu.Release()
+	if err := x.asRemoteChild(err); err != nil {
 		x.fail(err)
 	}
 }

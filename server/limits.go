@@ -23,6 +23,7 @@ const (
 	limitBatchBodies = "batch_bodies"
 	limitReads       = "metadata_responses"
 	limitDecoders    = "decompression"
+	limitCPU         = "cpu"
 	limitForwarding  = "forwarding"
 	limitChanges     = "metadata_changes"
 	limitPartitions  = "partitions"
@@ -87,7 +88,16 @@ const (
 	// maxCursors limits fan-out cursors per node. It exceeds what one parent can have.
 	maxCursors = 16384
 
-	// What failures cost a tenant in [admit.Pacer]: it may sustain 4, 20 and 1000 of them a second.
+	// largeWork is the size from which parsing, validating or encoding a body needs a CPU slot.
+	largeWork = 16 << 10
+
+	// What a metadata change costs a tenant that is not alone. It may sustain 200 new partitions a
+	// second, each of which takes several syncs on first use, or 1 MB of request bodies.
+	partitionCost  = 5 * time.Millisecond
+	changeByteCost = time.Microsecond
+
+	// What failures cost a tenant: it may sustain 4, 20 and 1000 of them a second. A failure is
+	// answered quickly, so a client that retries at once would otherwise keep a CPU busy.
 	loginCost    = time.Second / 4
 	refusalCost  = time.Second / 20
 	staleAckCost = time.Millisecond
@@ -95,19 +105,26 @@ const (
 
 // limits holds a server's pools. A nil pool is unlimited.
 type limits struct {
-	connections, consumes, produces, changes, decoders, forwarding *admit.Pool
+	connections, consumes, produces, changes, decoders, cpu, forwarding *admit.Pool
 	// memory covers request bodies and messages, so that clients cannot push a node past its
 	// machine or container limit. While a request waits, its body stays in the socket buffers.
 	memory, batchBodies, reads *admit.Pool
 
 	timeout time.Duration // admitTimeout, except in tests
 	cursors int64         // maxCursors, likewise
-	pacer   *admit.Pacer
 	refused func(limit string)
+
+	failures, changeRate *admit.Pacer
+	activity             *admit.Activity // on the data plane
 }
 
 func newLimits(o *Options, clustered bool) limits {
-	l := limits{timeout: admitTimeout, cursors: maxCursors, pacer: new(admit.Pacer), refused: func(string) {}}
+	l := limits{
+		timeout: admitTimeout, cursors: maxCursors, refused: func(string) {},
+		failures:   &admit.Pacer{Burst: 8 * time.Second, MaxDelay: time.Second},
+		changeRate: &admit.Pacer{Burst: time.Second, MaxDelay: maxChanges * time.Second},
+		activity:   new(admit.Activity),
+	}
 	if o.Observer != nil {
 		l.refused = o.Observer.Refused
 	}
@@ -133,6 +150,7 @@ func newLimits(o *Options, clustered bool) limits {
 	// One tenant leaves a processor to the others, whose requests would otherwise await preemption.
 	cpus := int64(runtime.GOMAXPROCS(0))
 	l.decoders = pool(admit.Limit{Name: limitDecoders, Capacity: cpus, PerTenant: max(cpus-1, 1)})
+	l.cpu = pool(admit.Limit{Name: limitCPU, PerTenant: max(cpus/2, 1)})
 	if clustered {
 		l.forwarding = pool(admit.Limit{Name: limitForwarding, Capacity: forwardSlots, Headroom: forwardSlots / 2})
 	}
@@ -140,7 +158,7 @@ func newLimits(o *Options, clustered bool) limits {
 }
 
 // claims is what one exchange holds. All of it is released when the exchange ends.
-type claims struct{ inFlight, memory, batch, read, forward admit.Claim }
+type claims struct{ inFlight, memory, batch, read, cpu, forward admit.Claim }
 
 // identify charges the exchange's claims to its user, or to its address if there is none.
 func (x *exchange) identify() {
@@ -151,6 +169,7 @@ func (x *exchange) identify() {
 		x.conn.chargeTo(t)
 	}
 	x.inFlight.Tenant = t
+	x.cpu = admit.Claim{Pool: l.cpu, Tenant: t}
 	x.memory = admit.Claim{Pool: l.memory, Tenant: t, Holder: x}
 	x.batch = admit.Claim{Pool: l.batchBodies, Tenant: t, Holder: x}
 	x.read = admit.Claim{Pool: l.reads, Tenant: t, Holder: x}
@@ -168,7 +187,11 @@ func (x *exchange) enter(p *admit.Pool, n int) error {
 
 // pace holds a failed request back if its tenant has had many.
 func (s *Server) pace(r *http.Request, t admit.Tenant, cost time.Duration) {
-	delay := s.limits.pacer.Delay(t, cost)
+	s.holdBack(r, s.limits.failures.Delay(t, cost))
+}
+
+// holdBack delays a request, unless its connection is evicted or the server stops.
+func (s *Server) holdBack(r *http.Request, delay time.Duration) {
 	if delay == 0 {
 		return
 	}
@@ -187,8 +210,28 @@ func (s *Server) pace(r *http.Request, t admit.Tenant, cost time.Duration) {
 // pace is [Server.pace] for the exchange's tenant. It first gives up the exchange's slots.
 func (x *exchange) pace(cost time.Duration) {
 	x.inFlight.Release()
+	x.cpu.Release()
 	x.forward.Release()
 	x.s.pace(x.r, x.inFlight.Tenant, cost)
+}
+
+// paceChange delays a metadata change if its tenant has made many while others need the disk.
+// Admins are exempt.
+func (x *exchange) paceChange(cost time.Duration) {
+	l, t := &x.s.limits, x.inFlight.Tenant
+	if !l.activity.Alone(t) && !x.mayIn(x.s.users().State(), ActionAdmin, "") {
+		x.s.holdBack(x.r, l.changeRate.Delay(t, cost))
+	}
+}
+
+// takeCPU waits for a slot to process size bytes, if that is a lot and the tenant is not alone. The
+// Go runtime polls the network only every 10 ms while all processors are busy, so each step of
+// another tenant's request would take that long. Release x.cpu before any I/O.
+func (x *exchange) takeCPU(size int) error {
+	if size < largeWork || x.s.limits.activity.Alone(x.cpu.Tenant) {
+		return nil
+	}
+	return x.await(&x.cpu, 1)
 }
 
 // await raises a claim to n units, waiting for its turn if necessary.
@@ -272,8 +315,8 @@ type footprint struct {
 	cursors    int64 // one per child and parent partition
 }
 
-// requireRoom refuses a change that would give the user's topics more than their share. more
-// returns what the change would add to a state. Admins are exempt.
+// requireRoom refuses a change that would give the user's topics more than their share, and paces
+// any other. more returns what the change would add to a state. Admins are exempt.
 func (x *exchange) requireRoom(more func(*metastore.State) footprint) error {
 	err := x.require(func(s *metastore.State) error {
 		if x.mayIn(s, ActionAdmin, "") {
@@ -300,6 +343,9 @@ func (x *exchange) requireRoom(more func(*metastore.State) footprint) error {
 	})
 	if err != nil {
 		x.pace(refusalCost)
+		return err
 	}
-	return err
+	added := more(x.s.users().State())
+	x.paceChange(time.Duration(max(added.partitions, added.cursors, 0)) * partitionCost)
+	return nil
 }

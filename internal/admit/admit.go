@@ -14,7 +14,8 @@
 //	    and accounts are not.
 //
 // A [Pool] tracks what requests hold. For a quota whose usage is stored elsewhere, such as in the
-// metastore, call [Limit.Check]. A [Pacer] slows down tenants that keep being refused.
+// metastore, call [Limit.Check]. A [Pacer] limits a rate. CPU and disk time cannot be taken back
+// from a tenant, so their limits apply in advance, whenever [Activity] shows that it is not alone.
 package admit
 
 import (

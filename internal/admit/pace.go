@@ -6,23 +6,22 @@ import (
 	"time"
 )
 
-const (
-	paceBurst = 8 * time.Second // the cost that a tenant may incur at once without a delay
-	maxDelay  = time.Second
-	minSweep  = 1024
-)
+const minSweep = 1024
 
-// Pacer slows down tenants whose requests keep failing. A failure is answered quickly, so a client
-// that retries at once would otherwise keep a CPU busy. The zero value is ready to use, and it is
-// safe for concurrent use.
+// Pacer limits the rate at which each tenant does something. It is safe for concurrent use.
 type Pacer struct {
+	// Burst is the cost that a tenant may incur at once without a delay.
+	Burst time.Duration
+	// MaxDelay caps a delay. Cost beyond it is forgiven.
+	MaxDelay time.Duration
+
 	mu    sync.Mutex
 	paid  map[Tenant]time.Time // when each tenant's debt will have run out
 	sweep int                  // number of entries at which to evict idle ones
 }
 
-// Delay charges a tenant for a failure, and returns how long to hold the response back: nothing for
-// the first 8 s of cost, and at most 1 s. cost is the tolerated interval between such failures.
+// Delay charges a tenant for a request, and returns how long to hold it back. cost is the tolerated
+// interval between such requests.
 func (p *Pacer) Delay(t Tenant, cost time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -34,7 +33,40 @@ func (p *Pacer) Delay(t Tenant, cost time.Duration) time.Duration {
 		maps.DeleteFunc(p.paid, func(_ Tenant, paid time.Time) bool { return paid.Before(now) })
 		p.sweep = max(minSweep, 2*len(p.paid))
 	}
-	debt := min(max(p.paid[t].Sub(now), 0)+cost, paceBurst+maxDelay)
+	debt := min(max(p.paid[t].Sub(now), 0)+cost, p.Burst+p.MaxDelay)
 	p.paid[t] = now.Add(debt)
-	return max(debt-paceBurst, 0)
+	return max(debt-p.Burst, 0)
+}
+
+// activeFor is how long a tenant counts as active after a request.
+const activeFor = 2 * time.Second
+
+// Activity tells whether a tenant has the node to itself. The zero value is ready to use, and it is
+// safe for concurrent use.
+type Activity struct {
+	mu     sync.Mutex
+	latest Tenant
+	// When latest was last seen, and when any other tenant was.
+	latestAt, otherAt time.Time
+}
+
+// Note records a request of t.
+func (a *Activity) Note(t Tenant) {
+	now := time.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if t != a.latest {
+		a.latest, a.otherAt = t, a.latestAt
+	}
+	a.latestAt = now
+}
+
+// Alone reports whether no tenant but t has had a request in the last 2 s.
+func (a *Activity) Alone(t Tenant) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if t == a.latest {
+		return time.Since(a.otherAt) >= activeFor
+	}
+	return time.Since(a.latestAt) >= activeFor
 }
