@@ -58,6 +58,19 @@ var attacks = []attack{
 			eve.stall(ctx, strings.Repeat(eve.head("GET /v1/topics/x/consume?partition=0&offset=0", 0), 8))
 		},
 	},
+	{
+		name: "large batch consumes", clients: 16,
+		prepare: func(ctx context.Context, eve *user) error {
+			err := eve.must(ctx, "POST", "/v1/topics", `{"name":"xb","visibility_timeout_ms":1}`)
+			for i := 0; i < 32 && err == nil; i++ {
+				err = eve.must(ctx, "POST", "/v1/topics/xb/produce", strings.Repeat("\xff", 1<<20))
+			}
+			return err
+		},
+		strike: func(ctx context.Context, eve *user, _ string) {
+			eve.do(ctx, "GET", "/v1/topics/xb/consume?max=4&wait=1s", "")
+		},
+	},
 	{name: "compressed batches", clients: 16, strike: func(ctx context.Context, eve *user, _ string) {
 		eve.do(ctx, "POST", "/v1/topics/x/produce/batch", gzipBomb(), "Content-Encoding", "gzip")
 	}},

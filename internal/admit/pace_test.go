@@ -11,8 +11,9 @@ import (
 
 func TestPacer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p Pacer
-		const cost = paceBurst / 32
+		const burst, maxDelay = 8 * time.Second, time.Second
+		p := Pacer{Burst: burst, MaxDelay: maxDelay}
+		const cost = burst / 32
 		eve := Tenant{Name: "eve"}
 		for range 32 {
 			require.Zero(t, p.Delay(eve, cost))
@@ -28,5 +29,23 @@ func TestPacer(t *testing.T) {
 			time.Sleep(cost)
 		}
 		require.LessOrEqual(t, len(p.paid), minSweep)
+	})
+}
+
+func TestActivity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var a Activity
+		ann, eve := Tenant{Name: "ann"}, Tenant{Name: "eve"}
+		require.True(t, a.Alone(eve))
+		a.Note(ann)
+		require.True(t, a.Alone(ann))
+		require.False(t, a.Alone(eve))
+		for range 4 { // eve's own requests neither hide ann's nor prolong them
+			a.Note(eve)
+			require.False(t, a.Alone(eve))
+			time.Sleep(activeFor / 4)
+		}
+		require.True(t, a.Alone(eve))
+		require.False(t, a.Alone(ann))
 	})
 }

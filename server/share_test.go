@@ -1,0 +1,162 @@
+package server
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/bcrypt"
+
+	"narad/cluster"
+	"narad/engine"
+	"narad/internal/admit"
+	"narad/internal/auth"
+	"narad/internal/metastore"
+	"narad/internal/schema"
+)
+
+// tenants is a server in virtual time, so that delays are exact. root is an admin, and eve may
+// create topics and use the topic e.
+type tenants struct {
+	t *testing.T
+	*Server
+}
+
+func withTenants(t *testing.T, test func(t *testing.T, s tenants)) {
+	synctest.Test(t, func(t *testing.T) {
+		e, err := engine.Open(t.TempDir(), engine.Options{})
+		require.NoError(t, err)
+		defer e.Close()
+		users, err := auth.New(e.Metastore(), auth.Options{Cost: bcrypt.MinCost})
+		require.NoError(t, err)
+		addUsers(t, users, e.Metastore(), map[string][]metastore.Grant{
+			"eve": slices.Concat(grant("create", "*"), grant("produce", "e"), grant("consume", "e")),
+		})
+		s := tenants{t, New(cluster.NewSingleNode(e), Options{
+			Auth: NewAuth(users), Schemas: NewSchemas(e.Metastore(), schema.NewChecker(schema.CheckerOptions{})),
+		})}
+		defer s.Stop()
+		require.Equal(t, 201, s.by("root", "POST", "", `{"name":"e"}`).Code)
+		require.Equal(t, 201, s.by("root", "POST", "", `{"name":"orders"}`).Code)
+		test(t, s)
+	})
+}
+
+// by sends a request for a path below /v1/topics. A body that starts like gzip is declared as such.
+func (s tenants) by(user, method, path, body string) *httptest.ResponseRecorder {
+	w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1/topics"+path, strings.NewReader(body))
+	r.SetBasicAuth(user, "pw")
+	r.Header.Set(clientHeader, "test")
+	if strings.HasPrefix(body, "\x1f\x8b") {
+		r.Header.Set("Content-Encoding", "gzip")
+	}
+	s.ServeHTTP(w, r)
+	return w
+}
+
+// bystander makes another tenant than eve active.
+func (s tenants) bystander() {
+	require.Equal(s.t, 202, s.by("root", "POST", "/orders/produce", "1").Code)
+}
+
+// unslotted is a queue that fails the test if a produce waits for the disk with a CPU slot.
+type unslotted struct {
+	Queue
+	s tenants
+}
+
+func (q unslotted) Produce(m engine.Message) error {
+	require.Zero(q.s.t, q.s.limits.cpu.Held())
+	return q.Queue.Produce(m)
+}
+
+func (q unslotted) ProduceBatch(topic string, messages []engine.Message) error {
+	require.Zero(q.s.t, q.s.limits.cpu.Held())
+	return q.Queue.ProduceBatch(topic, messages)
+}
+
+func TestCPUIsShared(t *testing.T) {
+	large := `"` + strings.Repeat("x", largeWork) + `"`
+	var zipped bytes.Buffer
+	z := gzip.NewWriter(&zipped)
+	io.WriteString(z, `{"messages":[{"payload":1}]}`)
+	require.NoError(t, z.Close())
+	for name, c := range map[string]struct {
+		method, path, body string
+		waits              bool
+		status             int // after the wait has timed out
+	}{
+		"small":         {"POST", "/e/produce", "1", false, 202},
+		"produce":       {"POST", "/e/produce", large, true, 503},
+		"batch":         {"POST", "/e/produce/batch", `{"messages":[{"payload":` + large + `}]}`, true, 503},
+		"gzip":          {"POST", "/e/produce/batch", zipped.String(), true, 503},
+		"replay":        {"GET", "/e/consume?partition=0&offset=0", "", true, 503},
+		"consume":       {"GET", "/e/consume?partition=0", "", true, 503},
+		"batch consume": {"GET", "/e/consume?partition=0&max=1", "", true, 200},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTenants(t, func(t *testing.T, s tenants) {
+				for range 3 {
+					require.Equal(t, 202, s.by("eve", "POST", "/e/produce?partition=0", large).Code)
+				}
+				time.Sleep(time.Second) // until they are dispatched
+				send := func() *httptest.ResponseRecorder { return s.by("eve", c.method, c.path, c.body) }
+				taken := admit.Claim{Pool: s.limits.cpu, Tenant: admit.Tenant{Name: "eve"}}
+				require.True(t, taken.Try(s.limits.cpu.PerTenant))
+				require.Less(t, send().Code, 300, "a tenant that is alone needs no slot")
+
+				s.bystander()
+				require.Equal(t, 202, s.by("root", "POST", "/orders/produce", large).Code)
+				began := time.Now()
+				r := send()
+				require.Equal(t, c.waits, time.Since(began) >= admitTimeout)
+				require.Equal(t, c.status, r.Code)
+				require.Equal(t, c.status == 503, strings.Contains(r.Body.String(), `"limit":"cpu"`))
+
+				taken.Release()
+				s.bystander()
+				s.queue = unslotted{s.queue, s}
+				require.Less(t, send().Code, 300)
+				s.by("eve", "POST", "/e/produce/batch", large) // fails with a slot
+				require.Zero(t, s.limits.cpu.Held())
+			})
+		})
+	}
+}
+
+func TestChangesArePaced(t *testing.T) {
+	for name, c := range map[string]struct {
+		fields string
+		cost   time.Duration
+	}{
+		"partitions": {`"partitions":100`, 100 * partitionCost},
+		"bytes":      {`"schema":{"const":"` + strings.Repeat("x", 200_000) + `"}`, 200_000 * changeByteCost},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTenants(t, func(t *testing.T, s tenants) {
+				const topics = 8
+				create := func(user, prefix string, before func()) time.Duration {
+					began := time.Now()
+					for i := range topics {
+						before()
+						body := fmt.Sprintf(`{"name":"%s%d",%s}`, prefix, i, c.fields)
+						require.Equal(t, 201, s.by(user, "POST", "", body).Code)
+					}
+					return time.Since(began)
+				}
+				require.Zero(t, create("eve", "alone", func() {}))
+				require.Zero(t, create("root", "admin", func() { s.limits.activity.Note(admit.Tenant{Name: "eve"}) }))
+				want := topics*c.cost - s.limits.changeRate.Burst
+				require.InDelta(t, want, create("eve", "shared", s.bystander), float64(c.cost))
+			})
+		})
+	}
+}
