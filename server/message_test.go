@@ -48,7 +48,8 @@ func TestMessageForm(t *testing.T) {
 func TestDeepPayload(t *testing.T) {
 	for deep, spliced := range map[int]bool{maxSpliceDepth: true, maxSpliceDepth + 1: false, maxDepth: false, maxDepth + 1: false} {
 		payload := strings.Repeat("[", deep) + strings.Repeat("]", deep)
-		a := batchResponse{x: &exchange{s: &Server{}}, body: []byte(batchResponsePrefix)}
+		x := &exchange{s: &Server{limits: newLimits(new(Options), false)}}
+		a := batchResponse{x: x, body: []byte(batchResponsePrefix)}
 		require.True(t, a.fit(&engine.Delivery{Topic: "t", Payload: []byte(payload), Handle: inflight.Handle{Nonce: 1}}))
 		var batch struct {
 			Messages []struct{ Payload json.RawMessage }
