@@ -172,8 +172,8 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 }
 
 // startAttacker runs an attack in a process of the lowest priority. Like an attacker on another
-// machine, it then takes no CPU from the server or the bystander, but it keeps the server as busy as
-// it can. stop ends the attack and returns the number of strikes.
+// machine, it then takes no CPU from the server or the bystander, but it keeps the server as busy
+// as it can. stop ends the attack and returns the number of strikes.
 func startAttacker(ctx context.Context, name, addr string, ramp time.Duration) (stop func() (int, error), err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -188,7 +188,10 @@ func startAttacker(ctx context.Context, name, addr string, ramp time.Duration) (
 	cmd.Stderr = os.Stderr
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
-	if err := cmp.Or(inErr, outErr, cmd.Start()); err != nil {
+	if err := cmp.Or(inErr, outErr); err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
 	if _, err := fmt.Fscanln(out, new(string)); err != nil {
