@@ -12,7 +12,8 @@ import (
 var (
 	// ErrDead is returned by calls on a dead process's files, directories and locks.
 	ErrDead = errors.New("sim: the process is dead")
-	// ErrSteps is wrapped by the error that [World.Run] returns after [Options.MaxSteps] steps.
+	// ErrSteps is wrapped by the error that [World.Run] returns at [Options.MaxSteps] or
+	// [Options.MaxBurst].
 	ErrSteps = errors.New("sim: step limit reached")
 	// ErrTime is wrapped by the error that [World.Run] returns when it reaches its time limit.
 	ErrTime = errors.New("sim: time limit reached")
@@ -78,7 +79,8 @@ func (w *World) outOfTime() error {
 }
 
 func (w *World) outOfSteps() error {
-	return fmt.Errorf("%w: %d at %v; tasks:\n%s", ErrSteps, w.steps, w.Now().Sub(0), describe(w.parked()))
+	return fmt.Errorf("%w: %d at %v, %d of them in the last millisecond; tasks:\n%s",
+		ErrSteps, w.steps, w.Now().Sub(0), w.steps-w.burst.from, describe(w.parked()))
 }
 
 // maxStacks bounds the number of stacks in a report.

@@ -171,7 +171,7 @@ func (w *World) fastForward(t *task, at int64) bool {
 
 // alone reports whether the running task is the only one that can run, and the run may continue.
 func (w *World) alone(t *task) bool {
-	if w.ready.n > 0 || w.stopped || w.options.MaxSteps > 0 && w.steps >= w.options.MaxSteps {
+	if w.ready.n > 0 || w.stopped || w.exhausted() {
 		return false
 	}
 	if w.sched.Starve && w.sched.Alone && w.steps >= w.sched.nextStarve {

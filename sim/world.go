@@ -21,6 +21,7 @@ type Options struct {
 	Log      io.Writer // receives a human-readable event log; optional
 	Trace    *Trace    // optional
 	MaxSteps int64     // end the run with ErrSteps after this many steps; 0: no limit
+	MaxBurst int64     // likewise for the steps within one simulated millisecond
 	Policy   Policy    // task scheduling
 	// if not nil, consulted before a random or armed disk fault is injected, and may veto it by
 	// returning false. Stalls cannot be vetoed.
@@ -58,7 +59,8 @@ type World struct {
 	points   map[string]*place
 	kinds    []*fileKind
 	steps    int64
-	previous int64 // id of the task that ran last
+	burst    struct{ ms, from int64 } // the current millisecond, and the steps before it
+	previous int64                    // id of the task that ran last
 	hash     uint64
 	lastTask int64
 	running  bool // in Run
@@ -173,7 +175,7 @@ func (w *World) drive() {
 			w.advance()
 			continue
 		}
-		if w.options.MaxSteps > 0 && w.steps >= w.options.MaxSteps {
+		if w.exhausted() {
 			w.Fail(w.outOfSteps())
 			return
 		}
@@ -192,6 +194,15 @@ func (w *World) drive() {
 		w.mix(uint64(w.now)<<16 ^ uint64(t.id))
 		w.step(t)
 	}
+}
+
+// exhausted reports whether the run has reached MaxSteps or MaxBurst.
+func (w *World) exhausted() bool {
+	if ms := w.now / int64(time.Millisecond); ms != w.burst.ms {
+		w.burst.ms, w.burst.from = ms, w.steps
+	}
+	o := &w.options
+	return o.MaxSteps > 0 && w.steps >= o.MaxSteps || o.MaxBurst > 0 && w.steps-w.burst.from >= o.MaxBurst
 }
 
 // advance jumps to the next timer and fires all that are due then.

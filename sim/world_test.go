@@ -284,15 +284,17 @@ func TestDeadlockListsParkedTasks(t *testing.T) {
 func waitForGodot(e *env.Env) { e.NewEvent().Wait() }
 
 func TestLimits(t *testing.T) {
-	w := New(Options{MaxSteps: 1000})
-	w.Go("spin", func() {
-		for {
-			w.Env().Point("spin")
-		}
-	})
-	require.ErrorIs(t, w.Run(time.Hour), ErrSteps)
+	for _, o := range []Options{{MaxSteps: 1000}, {MaxBurst: 1000}} {
+		w := New(o)
+		w.Go("spin", func() {
+			for {
+				w.Env().Point("spin")
+			}
+		})
+		require.ErrorIs(t, w.Run(time.Hour), ErrSteps)
+	}
 
-	w = New(Options{})
+	w := New(Options{MaxBurst: 10})
 	w.Go("ticker", func() {
 		for {
 			w.Env().Sleep(time.Second)

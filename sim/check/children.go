@@ -218,12 +218,20 @@ func (c *Children) has(l *link, of *Copy) bool {
 	return slices.ContainsFunc(copies, func(k *Copy) bool { return k.isCopyOf(of) })
 }
 
+// isStoredAgain reports whether the parent has a later record of the same message.
+func (c *Children) isStoredAgain(k *Copy) bool {
+	all := c.nodes.Messages.list[k.Message].stored
+	return all[len(all)-1] != k
+}
+
 // Pending describes a record that the parent still has and a child lacks, or returns "" (FAN-01).
 func (c *Children) Pending() string {
 	parent, _ := c.nodes.state.Topic(c.parent)
 	for _, l := range c.links {
 		l.owed = slices.DeleteFunc(l.owed, func(k *Copy) bool {
-			return l.ended || k.Incarnation != parent.ID || k.Node.destroyed || k.Behind || c.has(l, k) ||
+			// A record that a promotion left behind is re-ingested, and arrives from another offset.
+			reingested := k.Behind && (len(c.children[l.Child].copies[k.Message]) > 0 || c.isStoredAgain(k))
+			return l.ended || k.Incarnation != parent.ID || k.Node.destroyed || reingested || c.has(l, k) ||
 				c.nodes.Expired(k)
 		})
 		if len(l.owed) > 0 {

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -42,6 +43,7 @@ type Nodes struct {
 	newest       map[keyOfTopic]*Copy // per key, the stored message that was sent last
 	faults       []*fault
 	requesters   map[string]*requester
+	owedShare    map[string]bool // by member
 }
 
 // Observer lets additional checkers follow a cluster. Any function may be nil, and none may block.
@@ -64,7 +66,7 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 		origins: map[record.Origin][]*Copy{}, reroutes: map[attempt]bool{}, attempts: map[attempt]Cause{},
 		leases:     map[base.Nonce]*grant{},
 		newest:     map[keyOfTopic]*Copy{},
-		requesters: map[string]*requester{},
+		requesters: map[string]*requester{}, owedShare: map[string]bool{},
 	}
 }
 
@@ -81,13 +83,15 @@ type member struct {
 	appliedAt env.Instant     // when the replica last changed
 	heardAt   env.Instant     // when the last acknowledged heartbeat reached a leader
 	downAt    env.Instant     // when the last process ended
+	unsureAt  env.Instant     // when it last responded without a valid membership lease
 	// by task, the peer whose token registration or consume it is serving
 	registering, consuming map[int64]string
+	askedAt                map[string]env.Instant // by peer, its last request as the target of a move
 }
 
 // Add registers n as the checker for a volume.
 func (c *Nodes) Add(n *Node, volume string) {
-	n.cluster, n.volume, n.heardAt, n.downAt = c, volume, never, c.now()
+	n.cluster, n.volume, n.heardAt, n.unsureAt, n.downAt = c, volume, never, never, c.now()
 	c.all = append(c.all, n)
 }
 
@@ -165,6 +169,7 @@ func (c *Nodes) Committed(before, after *metastore.State) {
 	c.followTopics(before)
 	c.followOwners()
 	c.followMembers(before)
+	c.followShares(before)
 	for _, o := range c.observers {
 		if o.Committed != nil {
 			o.Committed(before, after)
@@ -188,7 +193,7 @@ func (c *Nodes) Pending() string {
 		}
 	}
 	if len(left) == 0 {
-		return c.lost()
+		return cmp.Or(c.lost(), c.unfilled())
 	}
 	return strings.Join(left, "; ")
 }

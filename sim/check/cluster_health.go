@@ -31,6 +31,7 @@ const (
 	Membership  Cause = "membership change"
 	Move        Cause = "partition move"
 	Intercepted Cause = "intercepted RPC"
+	LeaseLapsed Cause = "expired membership lease"
 	Delays      Cause = "random delays" // see Nodes.Prompt
 )
 
@@ -141,6 +142,23 @@ func (c *Nodes) CauseOrLag(since env.Instant, nodes ...*Node) Cause {
 		if n.replica.State() != c.state || n.appliedAt.Add(time.Second) >= since {
 			return ReplicaLag
 		}
+	}
+	return ""
+}
+
+// Responds notes that the node is responding to a request. Call it from the node's process.
+func (n *Node) Responds() {
+	if n.cluster != nil && !n.node.MembershipValid() {
+		n.unsureAt = n.World.Now()
+	}
+}
+
+// LeaseExpiry returns LeaseLapsed if one of the nodes has responded without a valid membership lease
+// since the given time, or "". The lease depends on the quorum, so a fault anywhere explains that.
+func (c *Nodes) LeaseExpiry(since env.Instant, nodes ...*Node) Cause {
+	unsure := func(n *Node) bool { return n.unsureAt >= since }
+	if slices.ContainsFunc(nodes, unsure) && c.CauseOrLag(since) != "" {
+		return LeaseLapsed
 	}
 	return ""
 }

@@ -34,15 +34,15 @@ func TestServedInTurn(t *testing.T) {
 					consumes.Go("consume", n.ConsumeBegins)
 				}
 				consumes.Wait()
-				require.NoError(t, n.Served("fair", 0)) // a run's first response starts the count
+				require.NoError(t, n.Served("fair", 0, 0)) // a run's first response starts the count
 				for range c.allowed {
-					require.NoError(t, n.Served("fair", 0))
+					require.NoError(t, n.Served("fair", 0, 0))
 				}
-				require.ErrorContains(t, n.Served("fair", 0), "INV-31")
+				require.ErrorContains(t, n.Served("fair", 0, 0), "INV-31")
 				table, lease := event.LeaseTableOpened{Key: other, State: inflight.State{Committed: -1}}, leased(0, 1)
 				lease.Key = other
 				see(table, lease)
-				require.NoError(t, n.Served("fair", 0), "a consume has reached the partition")
+				require.NoError(t, n.Served("fair", 0, 0), "a consume has reached the partition")
 			}))
 		})
 	}

@@ -36,12 +36,13 @@ type holderShadow struct {
 // requester records one node's requests to the owners.
 type requester struct {
 	ttls        map[time.Duration]bool // of all its registrations
+	failedAt    env.Instant            // when a registration or claim last failed
 	plainClaims bool                   // an owner has refused its claim, so holds may lapse
 }
 
 func (c *Nodes) requester(node string) *requester {
 	if c.requesters[node] == nil {
-		c.requesters[node] = &requester{ttls: map[time.Duration]bool{}}
+		c.requesters[node] = &requester{ttls: map[time.Duration]bool{}, failedAt: never}
 	}
 	return c.requesters[node]
 }
@@ -61,6 +62,8 @@ func (n *Node) seeRequester(event any) {
 	switch v, _ := event.(consume.Event); v.Step {
 	case consume.Registered, consume.Refreshed:
 		n.cluster.requester(n.name).ttls[v.TTL] = true
+	case consume.CallFailed:
+		n.cluster.requester(n.name).failedAt = n.World.Now()
 	case consume.PassedOn:
 		n.Goal("S-29")
 	case consume.ShareRefused:
@@ -181,11 +184,23 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 			n.Goal("INV-22 a consumer was parked at another node")
 			h := n.waitersOf(p.key.Topic, p.topic.ID).holder(other.name)
 			if h.spent < since && (!h.stands || monotonic >= h.until) &&
-				!c.Excuse("missing token", c.CauseOrLag(since.Add(-time.Second), n, other)) {
+				!c.Excuse("missing token", c.missingTokenCause(since, n, other)) {
 				n.failPart(p, model.Violate("INV-22", "%s has a parked consumer but no token", other.name))
 			}
 		}
 	}
+}
+
+// missingTokenCause returns why an owner may have lacked a node's token since the given time, or "".
+// A metastore change excuses that only while a node lacks it, or if it has made a registration fail.
+func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause {
+	backoff := since.Add(-time.Second)
+	cause := c.CauseOrLag(backoff, owner, holder)
+	current := func(n *Node) bool { return n.replica.State() == c.state && n.appliedAt < since }
+	if cause == ReplicaLag && current(owner) && current(holder) && c.requester(holder.name).failedAt < backoff {
+		return ""
+	}
+	return cause
 }
 
 // parkedSince reports whether a request without a partition has been parked from since until now.

@@ -9,8 +9,9 @@ import (
 // Budgets turn livelocks, RPC storms and leaks into failures, although they break no invariant.
 // Each is several times what healthy runs need; narad-sim --tables shows the closest call.
 
-// maxSteps ends a livelock in which no simulated time passes.
-const maxSteps = 100_000_000
+// maxSteps limits a run, and maxBurstSteps one simulated millisecond. The rate budgets cannot end a
+// livelock in which no time passes.
+const maxSteps, maxBurstSteps = 100_000_000, 500_000
 
 // budget is a token bucket. It fills with time and with the work that clients ask for.
 type budget struct {

@@ -83,9 +83,35 @@ func (n *node) knows(topic string) (still func() bool) {
 	return func() bool { return known && n.member.State() == state }
 }
 
-// maxProduceTime allows for a few syncs on a healthy disk.
-// Each message ahead in the WAL may start a new WAL file.
+// confirms returns a check for the result of a produce or consume that is about to begin. A member
+// may deny that a topic exists only after applying every change committed before the request (C3).
+// Call both functions from the node's process.
+func (n *node) confirms() (check func(error)) {
+	f := n.run.cluster
+	if f == nil {
+		return func(error) {}
+	}
+	member, committed := n.member, f.quorum.State().Sequence()
+	return func(err error) {
+		if applied := member.AppliedVersion(); errors.Is(err, engine.ErrTopicNotFound) && applied < committed {
+			f.fail("AVL-01", "%s: %v at version %d, but version %d was committed before the request", n.name, err, applied, committed)
+		}
+	}
+}
+
+// maxProduceTime allows for a few syncs on a healthy disk, and maxRollTime for starting a WAL file.
 const maxProduceTime, maxRollTime = 100 * time.Millisecond, 15 * time.Millisecond
+
+// rollTime bounds the time that the WAL spends on starting files for these messages. Any two
+// consecutive files hold at least one file's worth of bytes.
+func (f *clusterRun) rollTime(messages []engine.Message) (d time.Duration) {
+	const overhead = 100 // bytes per WAL record
+	for _, m := range messages {
+		size := int64(len(m.Key) + len(m.Payload) + overhead)
+		d += min(maxRollTime, 2*maxRollTime*time.Duration(size)/time.Duration(f.plan.WALSegment))
+	}
+	return d
+}
 
 // accept produces messages in the node's process. A member that knows the topic must return 202
 // promptly, whatever has happened to its peers (INV-31, AVL-02, AVL-03).
@@ -95,18 +121,20 @@ func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) 
 		return send(eng, messages)
 	}
 	start, sure, knew, sending := f.e.Now(), n.member.MembershipValid(), n.knows(topic), n.check.Sending(topic)
+	rolls, before := f.rollTime(messages), n.rollsEnded
+	n.rollsBegun += rolls
+	confirmed := n.confirms()
 	err := send(n.member, messages)
+	confirmed(err)
+	n.rollsEnded += rolls
 	took := f.e.Now().Sub(start)
 	if err == nil {
 		sending.Accepted(ids, sure && n.member.MembershipValid() && took < time.Second)
 		f.orphaned = f.orphaned || 2*f.serving() <= len(f.present())
 	}
 	me, _ := n.member.State().Member(n.name)
-	ahead := len(ids)
-	if f.has(bursts) {
-		ahead += maxBurst
-	}
-	slow := took > maxProduceTime+time.Duration(ahead)*maxRollTime && n.check.Runs(start) && !n.faulted
+	overlapping := n.rollsBegun - before // this produce, and those that ran at the same time
+	slow := took > maxProduceTime+overlapping && n.check.Runs(start) && !n.faulted
 	if knew() && !n.stalled("refused produce", err) && !me.Draining && !me.Removed && (slow || errors.Is(err, engine.ErrUnavailable)) {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
@@ -144,6 +172,7 @@ func (n *node) inBudget(topic string) (end func()) {
 	r := n.run
 	start, knew := r.e.Now(), n.knows(topic)
 	return func() {
+		n.check.Responds()
 		// An ack for an unknown partition may wait for the leader.
 		if took := r.e.Now().Sub(start); took > ackBudget && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
 			r.fail("INV-27", "%s: an ack took %v", n.name, took)
@@ -164,10 +193,11 @@ func (f *clusterRun) explains(n *node, topic string, partition int32, err error,
 		return false
 	}
 	path := f.check.Path(n.check, topic, partition)
-	if strings.Contains(err.Error(), "has not caught up") {
-		path = nil // an owner's membership lease has expired, which depends on the quorum
+	cause := f.check.CauseOrLag(asked, path...)
+	if cause == "" && strings.Contains(err.Error(), "has not caught up") {
+		cause = f.check.LeaseExpiry(asked, path...)
 	}
-	if !f.check.Excuse("failed request", f.check.CauseOrLag(asked, path...)) {
+	if !f.check.Excuse("failed request", cause) {
 		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v", n.name, err)
 	}
 	return true

@@ -9,6 +9,8 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/check"
 )
@@ -156,8 +158,18 @@ func (f *clusterRun) sourceAway() {
 	f.awaitStored(time.Minute, f.send(from, 0, 5))
 	c := from.newConsumer(0)
 	held := c.receiveOnce(0)
+	// Children must get the records that the source commits and acks after the copy, so it must not
+	// freeze.
+	serving := f.has(children)
+	if serving {
+		defer f.intercept(from, wire.OpSeal, func(*rpc.Request) (wire.Message, error) {
+			return nil, wire.Errorf(wire.Unavailable, "intercepted")
+		})()
+	}
 	f.beginMove(c.spec.Name, 0, to)
-	f.awaitFirstCopy(to, c.spec.Name)
+	if f.awaitFirstCopy(to, c.spec.Name); serving {
+		f.e.Sleep(time.Second)
+	}
 	f.e.Sleep(pick(f.w, 0, f.w.Duration(0, 50*time.Millisecond)))
 	defer f.isolate(from)()
 	defer from.keepDown()()
@@ -165,7 +177,10 @@ func (f *clusterRun) sourceAway() {
 	for _, h := range held {
 		c.ack(h)
 	}
-	if f.e.Sleep(200 * time.Millisecond); f.w.Chance(1, 2) {
+	if f.e.Sleep(200 * time.Millisecond); serving {
+		c.sweep(0)
+	}
+	if f.w.Chance(1, 2) {
 		from.m.PowerLoss()
 	}
 	// A target without a copy is never promoted.

@@ -26,6 +26,8 @@ type membership struct {
 	adopted   map[string]env.Instant
 	hungSince env.Instant // Forever unless its disk is hung
 	gone      bool        // it will never run again
+	// the sums of rollTime over the produces that the newest process has begun and ended
+	rollsBegun, rollsEnded time.Duration
 }
 
 const (
@@ -138,7 +140,7 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { listen(v) }
 	member, err := broker.Open("data", broker.Options{
-		Options: o, Fanout: settings, Move: move.Settings{Rate: f.plan.Cluster.MoveRate}, Remote: f.far.settings(e),
+		Options: o, Fanout: settings, Move: move.Settings{Rate: f.plan.Cluster.MoveRate}, Remote: f.far.settings(n, e),
 	})
 	if err != nil {
 		o.Store.Close()
@@ -150,7 +152,7 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 		})
 	}
 	n.check.Serves(member.Node)
-	n.member = member
+	n.member, n.rollsBegun, n.rollsEnded = member, 0, 0
 	return member.Engine, nil
 }
 

@@ -27,6 +27,8 @@ type remoteCluster struct {
 
 	owed     []*check.Copy
 	received map[int]*arrival // by message
+	// when a request last failed, and when a partition of the parent was last taken over
+	failedAt, takeoverAt env.Instant
 }
 
 // arrival records when the remote cluster stored a message.
@@ -34,6 +36,7 @@ type arrival struct {
 	count int
 	first env.Instant
 	lost  bool // a response to it was lost
+	from  []*check.Node
 }
 
 const remoteName, remotePassword = "far", "a password of enough length"
@@ -53,15 +56,23 @@ func withRemoteChild(f *clusterRun) part {
 			c.owed = append(c.owed, k)
 		}
 	}
-	return part{Observer: check.Observer{Stored: stored}, traffic: c.keepAttached, pending: c.pending}
+	committed := func(before, after *metastore.State) {
+		was, is := before.Assignments(c.parent), after.Assignments(c.parent)
+		for i := range min(len(was), len(is)) {
+			if was[i].Lineage != is[i].Lineage {
+				c.takeoverAt = c.e.Now()
+			}
+		}
+	}
+	return part{Observer: check.Observer{Stored: stored, Committed: committed}, traffic: c.keepAttached, pending: c.pending}
 }
 
 // settings returns the settings for a node's process. c may be nil.
-func (c *remoteCluster) settings(e *env.Env) remote.Settings {
+func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 	if c == nil {
 		return remote.Settings{}
 	}
-	return remote.Settings{Secret: "a cluster secret of enough length", HopEncrypted: true, Connector: remoteConn{c, e}}
+	return remote.Settings{Secret: "a cluster secret of enough length", HopEncrypted: true, Connector: remoteConn{c, n.check, e}}
 }
 
 func (c *remoteCluster) attached() bool {
@@ -104,7 +115,7 @@ func (c *remoteCluster) pending() string {
 // decoder starts no goroutines, and DecodeAll is safe for concurrent use.
 var decoder, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1))
 
-func (c *remoteCluster) serve(q remote.Request, responseLost bool) remote.Response {
+func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost bool) remote.Response {
 	reject := func(status int, text string) remote.Response {
 		return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":%q}`, text)}
 	}
@@ -130,12 +141,12 @@ func (c *remoteCluster) serve(q remote.Request, responseLost bool) remote.Respon
 		return reject(400, "the batch is empty")
 	}
 	for _, m := range batch.Messages {
-		c.store(m.Key, m.Payload, responseLost)
+		c.store(from, m.Key, m.Payload, responseLost)
 	}
 	return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d}`, len(batch.Messages))}
 }
 
-func (c *remoteCluster) store(key, payload []byte, responseLost bool) {
+func (c *remoteCluster) store(from *check.Node, key, payload []byte, responseLost bool) {
 	id, copies, err := c.messages.Produced(c.parent, key, payload)
 	if err != nil {
 		c.w.Fail(err)
@@ -147,22 +158,37 @@ func (c *remoteCluster) store(key, payload []byte, responseLost bool) {
 		c.received[id] = a
 		c.check.Goal("INV-33 remote")
 	}
-	if a.count++; a.count > copies {
-		cause := c.check.Cause(a.first)
-		if a.lost {
-			cause = "lost response"
-		}
-		if !c.check.Excuse("duplicate in remote child", cause) {
-			c.fail("INV-33", "the remote cluster got message %d %d times, although there was no fault", id, a.count)
-		}
+	if a.count++; a.count > copies && !c.check.Excuse("duplicate in remote child", c.duplicateCause(a)) {
+		c.fail("INV-33", "the remote cluster got message %d %d times, although its sender had no fault", id, a.count)
 	}
-	a.lost = a.lost || responseLost
+	a.lost, a.from = a.lost || responseLost, append(a.from, from)
+}
+
+// duplicateCause returns why a message may arrive again, or "". A move alone is no cause, because it
+// carries the cursors.
+func (c *remoteCluster) duplicateCause(a *arrival) check.Cause {
+	// Another lane of the same batch may have failed before the message arrived.
+	const batchTime = time.Second
+	switch cause := c.check.Cause(a.first, a.from...); {
+	case a.lost:
+		return "lost response"
+	case c.takeoverAt >= a.first:
+		return "parent copy promoted"
+	case cause != check.Move && cause != check.Membership:
+		return cause
+	case c.failedAt >= a.first.Add(-batchTime):
+		return "a move interrupted a failed batch"
+	case !c.check.Prompt:
+		return check.Delays
+	}
+	return ""
 }
 
 // remoteConn connects one process to the remote cluster.
 type remoteConn struct {
-	far *remoteCluster
-	env *env.Env
+	far  *remoteCluster
+	from *check.Node
+	env  *env.Env
 }
 
 func (c remoteConn) Connect(*metastore.Remote) (remote.Conn, error) { return c, nil }
@@ -173,13 +199,14 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 	w, cancelled := c.far.w, c.env.NewEvent()
 	return func() (remote.Response, error) {
 		c.env.Sleep(w.Duration(time.Millisecond, 40*time.Millisecond))
-		switch {
-		case c.far.stopping || !c.far.attached() || !percent(w, c.far.failures):
-			return c.far.serve(q, false), nil
-		case w.Chance(1, 2):
+		if c.far.stopping || !c.far.attached() || !percent(w, c.far.failures) {
+			return c.far.serve(c.from, q, false), nil
+		}
+		c.far.failedAt = w.Now()
+		if w.Chance(1, 2) {
 			return remote.Response{Status: pick(w, 503, 429, 502)}, nil
 		}
-		c.far.serve(q, true)
+		c.far.serve(c.from, q, true)
 		cancelled.WaitUntil(c.env.Now().Add(w.Duration(0, 5*time.Second)))
 		return remote.Response{}, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
 	}, cancelled.Set

@@ -131,8 +131,9 @@ func (q *consumeCall) ask(eng *engine.Engine) {
 		return
 	}
 	n.check.ConsumeBegins()
-	knew := n.knows(q.req.Topic)
+	knew, confirmed := n.knows(q.req.Topic), n.confirms()
 	q.put(n.front(eng))
+	confirmed(q.err)
 	// This is not deferred, because the call never returns in a dead process.
 	n.check.ConsumeReturned(n.proc.Env().Now())
 	if f := n.run.cluster; f != nil {
@@ -188,9 +189,8 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 		}
 		got = append(got, held{id, d.Handle, d})
 	}
-	// A crowd's consumes finish in bunches, so their order says nothing about rotation.
-	if n := c.node; c.partition == engine.AnyPartition && r.plan.Parked == 0 && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
-		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition); err != nil {
+	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
+		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition, r.plan.Parked); err != nil {
 			r.w.Fail(err)
 			return nil
 		}

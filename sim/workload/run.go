@@ -153,7 +153,7 @@ const historyBudget = 2 * time.Second
 // Log.
 func Run(o Options) Result {
 	policy := o.Limits.policy(policyOf(o.Seed, o.Profile))
-	so := sim.Options{Seed: o.Seed, Choices: o.Choices, Record: o.Record, Log: o.Log, Policy: policy, FileKind: FileKind, Trace: o.Watch.trace(), MaxSteps: cmp.Or(o.MaxSteps, maxSteps)}
+	so := sim.Options{Seed: o.Seed, Choices: o.Choices, Record: o.Record, Log: o.Log, Policy: policy, FileKind: FileKind, Trace: o.Watch.trace(), MaxSteps: cmp.Or(o.MaxSteps, maxSteps), MaxBurst: maxBurstSteps}
 	if o.Tail != 0 {
 		so.Seed, so.Tail = o.Tail, true
 	}
