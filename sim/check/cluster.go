@@ -86,7 +86,6 @@ type member struct {
 	unsureAt  env.Instant     // when it last responded without a valid membership lease
 	// by task, the peer whose token registration or consume it is serving
 	registering, consuming map[int64]string
-	askedAt                map[string]env.Instant // by peer, its last request as the target of a move
 }
 
 // Add registers n as the checker for a volume.

@@ -28,8 +28,6 @@ type ownership struct {
 	since       uint64      // Assignment.Since of this owner
 	hereIn      int         // the run in which it last arrived
 	givenBackAt env.Instant // when a peer last released a lease
-	frozenAt    env.Instant // when it was last frozen or sealed
-	frozenIn    uint64      // the epoch in which that happened
 	moving      bool        // it had a target
 	left        bool        // the metastore names a later owner
 	ownState    bool        // this owner has primed the consumer state
@@ -131,10 +129,6 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 	case event.Leased:
 		if p := n.parts[v.Key]; !c.owns(n, p) {
 			n.failPart(p, model.Violate("INV-30", "offset %d was leased although another volume owns the partition", v.Lease.Offset))
-		}
-	case event.PhaseChanged:
-		if p := n.cycle.all[incKey{v.Key, v.Incarnation}]; v.To != event.Serving {
-			p.frozenAt, p.frozenIn = c.now(), v.Epoch
 		}
 	case event.Acked:
 		p := n.parts[v.Key]

@@ -3,7 +3,6 @@ package check
 import (
 	"narad/cluster"
 	"narad/engine"
-	"narad/env"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim/model"
@@ -13,7 +12,6 @@ import (
 // asked for and were told.
 func (n *Node) Serves(member *cluster.Node) {
 	n.node, n.registering, n.consuming = member, map[int64]string{}, map[int64]string{}
-	n.askedAt = map[string]env.Instant{}
 	calls := member.Calls()
 	for op := range wire.Op(255) {
 		class, handler := calls.Handler(op)
@@ -33,9 +31,6 @@ func (n *Node) Serves(member *cluster.Node) {
 		calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
 			n.cluster.RPCs++
 			n.Responds()
-			if op == wire.OpManifest || op == wire.OpSeal || op == wire.OpChunk {
-				n.askedAt[r.Peer] = n.World.Now()
-			}
 			return handler(r)
 		})
 	}

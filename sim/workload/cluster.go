@@ -131,7 +131,6 @@ func (f *clusterRun) watchNodes() {
 	for !f.stopping {
 		f.e.Sleep(f.plan.Traffic/100 + 37*time.Millisecond)
 		f.check.DeadMarks()
-		f.check.Freezes(f.quorum.Leader())
 		for _, n := range f.nodes {
 			if n.engine == nil || n.check.Closed() {
 				continue

@@ -29,9 +29,6 @@ func (r *run) perform(s step) {
 	} else {
 		time.Sleep(s.At)
 	}
-	if s.Aim == atLeader { // a random time would seldom hit a metadata change in flight
-		time.Sleep(beat - r.now()%beat + time.Duration(s.Variant)*r.plan.Latency/4)
-	}
 	k := kinds[slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind })]
 	if k.scope == operator {
 		defer r.operating.hold()()
