@@ -229,7 +229,7 @@ func (c *Children) Pending() string {
 	parent, _ := c.nodes.state.Topic(c.parent)
 	for _, l := range c.links {
 		l.owed = slices.DeleteFunc(l.owed, func(k *Copy) bool {
-			// A record that a promotion left behind is re-ingested, and arrives from another offset.
+			// A record that a promotion left behind is re-ingested at another offset.
 			reingested := k.Behind && (len(c.children[l.Child].copies[k.Message]) > 0 || c.isStoredAgain(k))
 			return l.ended || k.Incarnation != parent.ID || k.Node.destroyed || reingested || c.has(l, k) ||
 				c.nodes.Expired(k)

@@ -153,7 +153,7 @@ func (n *Node) Responds() {
 	}
 }
 
-// LeaseExpiry returns LeaseLapsed if one of the nodes has responded without a valid membership lease
+// LeaseExpiry returns LeaseLapsed if one of the nodes has responded without a membership lease
 // since the given time, or "". The lease depends on the quorum, so a fault anywhere explains that.
 func (c *Nodes) LeaseExpiry(since env.Instant, nodes ...*Node) Cause {
 	unsure := func(n *Node) bool { return n.unsureAt >= since }

@@ -191,8 +191,8 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 	}
 }
 
-// missingTokenCause returns why an owner may have lacked a node's token since the given time, or "".
-// A metastore change excuses that only while a node lacks it, or if it has made a registration fail.
+// missingTokenCause returns why an owner may lack a node's token since the given time, or "". A
+// metastore change excuses that only while a node lacks it, or after a failed registration.
 func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause {
 	backoff := since.Add(-time.Second)
 	cause := c.CauseOrLag(backoff, owner, holder)

@@ -164,8 +164,8 @@ func (c *remoteCluster) store(from *check.Node, key, payload []byte, responseLos
 	a.lost, a.from = a.lost || responseLost, append(a.from, from)
 }
 
-// duplicateCause returns why a message may arrive again, or "". A move alone is no cause, because it
-// carries the cursors.
+// duplicateCause returns why a message may arrive again, or "". A move alone is no cause, because
+// it carries the cursors.
 func (c *remoteCluster) duplicateCause(a *arrival) check.Cause {
 	// Another lane of the same batch may have failed before the message arrived.
 	const batchTime = time.Second
