@@ -30,6 +30,7 @@ func (n *Node) Serves(member *cluster.Node) {
 		}
 		calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
 			n.cluster.RPCs++
+			n.Responds()
 			return handler(r)
 		})
 	}
