@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -201,6 +202,41 @@ func (c *change) send(ctx context.Context, api *client.Client, rng *rand.Rand) (
 		_, err = api.SetGrants(ctx, c.key, []client.Grant{})
 	}
 	return err
+}
+
+// emptyTopic never has a message.
+const emptyTopic = "empty"
+
+// revokeDuringPoll takes a user's right to consume away, and checks that the user's long poll ends
+// soon after its node has learned of that.
+func (r *run) revokeDuringPoll(i int) {
+	const wait, limit = 10 * time.Second, 4 * time.Second
+	ctx, name, p := context.Background(), fmt.Sprint("reader-", i), r.any()
+	grants := []client.Grant{{Action: "consume", Patterns: []string{emptyTopic}}}
+	if _, err := p.client.CreateUser(ctx, name, "password", grants); err != nil {
+		return
+	}
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	var ended atomic.Bool
+	clients.Go(func() {
+		r.clientOf(p, name, "password").Consume(ctx, emptyTopic, client.ConsumeOptions{Wait: wait})
+		ended.Store(true)
+	})
+	clients.Go(func() {
+		if time.Sleep(rand.N(time.Second)); i%2 == 0 {
+			r.any().client.SetGrants(ctx, name, []client.Grant{})
+		} else {
+			r.any().client.DeleteUser(ctx, name)
+		}
+	})
+	for began, revoked := r.now(), (streak{}); !ended.Load(); time.Sleep(500 * time.Millisecond) {
+		u, _ := p.broker.Load().State().User(name)
+		if revoked.exceeds(limit, r.now(), len(u.Grants) == 0) &&
+			!r.excuse("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk"})) {
+			r.violation("the long poll of %s at %s has outlived its grant by %v", name, p.name, limit)
+		}
+	}
 }
 
 // checkOwners checks that whoever creates a topic has the right to in the state just before.

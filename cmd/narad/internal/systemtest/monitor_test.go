@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/cluster"
 	"narad/internal/metastore"
 )
 
@@ -309,6 +310,20 @@ func (r *run) checkMoves(
 		after[m.PartitionEpoch] = w
 	}
 	return after
+}
+
+// checkMoveCount checks the limit on concurrent moves. A move may have given up its slot while its
+// source was failing.
+func (r *run) checkMoveCount(moves []cluster.Move) {
+	if len(moves) <= cluster.MaxMoves {
+		return
+	}
+	for _, m := range moves {
+		if r.excuse("too many moves", r.cause(m.From.ID, r.now()-time.Minute, outages)) {
+			return
+		}
+	}
+	r.violation("%d partitions are moving at once", len(moves))
 }
 
 // checkLinks checks that a member reports each link that was cut throughout the request.

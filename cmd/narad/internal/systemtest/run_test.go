@@ -153,6 +153,7 @@ func (r *run) setUp() bool {
 		r.create(client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()})
 	}
 	r.create(client.TopicSpec{Name: probeTopic})
+	r.create(client.TopicSpec{Name: emptyTopic})
 	r.setUpStored()
 	r.setUpRemote()
 	if r.plan.has("grown") {

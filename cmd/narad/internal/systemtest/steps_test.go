@@ -29,6 +29,9 @@ func (r *run) perform(s step) {
 	} else {
 		time.Sleep(s.At)
 	}
+	if s.Aim == atLeader { // while it is replicating the clients' changes
+		time.Sleep(beat - r.now()%beat + rand.N(20*time.Millisecond+4*r.plan.Latency))
+	}
 	k := kinds[slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind })]
 	if k.scope == operator {
 		defer r.operating.hold()()

@@ -77,6 +77,7 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 		pause()
 	})
 	repeat("children", r.attachAndDetach)
+	repeat("users", func(i int, _ func()) { r.revokeDuringPoll(i) })
 }
 
 // attachAndDetach gives the parent a child for a while, and sometimes pauses it in between.

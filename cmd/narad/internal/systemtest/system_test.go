@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,8 +34,12 @@ var (
 	worker    = flag.String("worker", "", "internal: run one seed in this process and write to this directory")
 )
 
-// runTimeout is real time. It only catches a run whose virtual time has stopped.
-const runTimeout = 10 * time.Minute
+// These limits catch a run whose virtual time has stopped, in a deadlock or a livelock. A healthy
+// run takes at most about 20 CPU-seconds.
+const (
+	runTimeout = 10 * time.Minute
+	maxRunCPU  = 2 * time.Minute
+)
 
 // TestSystem runs each seed in a process of its own. That contains a node's panic, and keeps pooled
 // timers and channels from crossing between bubbles.
@@ -122,6 +127,15 @@ func spawn(t *testing.T, p plan) (output string, cpu time.Duration, ok bool) {
 }
 
 func runSeed(t *testing.T) {
+	go func() {
+		var used syscall.Rusage
+		for time.Duration(used.Utime.Nano()) < maxRunCPU {
+			time.Sleep(time.Second)
+			check(syscall.Getrusage(syscall.RUSAGE_SELF, &used))
+		}
+		debug.SetTraceback("all")
+		panic(fmt.Sprintf("livelock: the run has used %v of CPU", maxRunCPU))
+	}()
 	now := time.Now()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(now)) // a bubble starts in 2000, before the origin of env's clock
