@@ -39,6 +39,14 @@ func TestGroupWaitWaitsForWokenWriters(t *testing.T) {
 	sameWait(t, g, 0, false, 6000, false) // a single writer
 }
 
+// Even the first sample cannot make a batch wait for long.
+func TestGroupWaitAfterAStall(t *testing.T) {
+	g := &groupWait{}
+	g.committed(time.Minute, 2, 0)
+	until, _ := g.wait(1, false, false, 0)
+	require.Equal(t, 10*time.Millisecond, until.Sub(0))
+}
+
 // The batch waits, up to a limit, for writers that the relay has not woken yet, and briefly after
 // the relay ends. If all writers returned, the next batch is also woken by a relay.
 func TestGroupWaitWaitsForARelay(t *testing.T) {
