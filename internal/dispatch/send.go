@@ -113,6 +113,8 @@ func (d *Dispatcher) commitAt(dest Destination, s *commitBatch) error {
 	}
 	if len(s.records) > 0 {
 		d.endOutage(at)
+	} else if o := d.outages[at]; o != nil && !d.hasOverdueCall(dest) {
+		o.probedAt = min(o.probedAt, d.now()) // as good as the outage's own probe
 	}
 	s.placed = append(s.placed, placement{at, receipt, segment.Without(s.records, receipt.Had)})
 	return nil
