@@ -94,7 +94,10 @@ func (n *Node) interruption(since env.Instant) Cause {
 // Cause returns a fault that may have affected an exchange among the given nodes since the given
 // time, or "". Faults on other nodes, and on links to them, do not count. Without nodes, it
 // considers the whole cluster.
-func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
+func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause { return c.causeExcept("", since, nodes...) }
+
+// causeExcept is like Cause, but disregards one kind of injected fault.
+func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Cause {
 	everywhere := len(nodes) == 0
 	if everywhere {
 		nodes = c.present()
@@ -110,7 +113,7 @@ func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
 	var planned Cause // reported only if there is no real fault
 	for _, f := range c.faults {
 		switch {
-		case f.until <= since || !involved(f.node) || f.peer != "" && !involved(f.peer):
+		case f.cause == ignored, f.until <= since || !involved(f.node) || f.peer != "" && !involved(f.peer):
 		case f.cause == Move || f.cause == Membership:
 			planned = f.cause
 		default:

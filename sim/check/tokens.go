@@ -195,12 +195,11 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 // metastore change excuses that only while a node lacks it, or after a failed registration.
 func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause {
 	backoff := since.Add(-time.Second)
-	cause := c.CauseOrLag(backoff, owner, holder)
 	current := func(n *Node) bool { return n.replica.State() == c.state && n.appliedAt < since }
-	if cause == ReplicaLag && current(owner) && current(holder) && c.requester(holder.name).failedAt < backoff {
-		return ""
+	if current(owner) && current(holder) && c.requester(holder.name).failedAt < backoff {
+		return c.causeExcept(ReplicaLag, backoff, owner, holder)
 	}
-	return cause
+	return c.CauseOrLag(backoff, owner, holder)
 }
 
 // parkedSince reports whether a request without a partition has been parked from since until now.
