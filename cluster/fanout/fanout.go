@@ -2,7 +2,9 @@ package fanout
 
 import (
 	"cmp"
+	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -55,6 +57,11 @@ type Fanout struct {
 	crashed bool             // the last stop was not graceful; reset by the loop's first round
 	// feeds is a copy-on-write index of running, read on the engine's commit path.
 	feeds atomic.Pointer[map[base.Key]*feed]
+
+	mu sync.Mutex // guards sealed; taken after feed.mu
+	// sealed holds the partitions whose cursors a move has taken. It is not part of a feed, because
+	// a partition without children has none until the first attach.
+	sealed map[metastore.PartitionEpoch]bool
 }
 
 // Start begins feeding the children of the partitions that this node owns.
@@ -69,7 +76,7 @@ func Start(o Options) *Fanout {
 	}
 	f := &Fanout{
 		opts: o, env: o.Env, engine: o.Engine.Internals(), store: o.Engine.Metastore(),
-		turns: newTurns(o.Env), loop: o.Env.NewLoop(),
+		turns: newTurns(o.Env), loop: o.Env.NewLoop(), sealed: map[metastore.PartitionEpoch]bool{},
 	}
 	f.inbox.fanout, f.last, f.crashed = f, f.store.State(), f.engine.Unclean()
 	f.feeds.Store(new(map[base.Key]*feed))
@@ -94,6 +101,9 @@ func (f *Fanout) Close() {
 // returns the cursors for its next owner. It waits up to a second for in-flight requests. ok is
 // false if no cursor is running, in which case the partition's file is up to date.
 func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cursors, ok bool) {
+	f.mu.Lock()
+	f.sealed[at] = true
+	f.mu.Unlock()
 	d := f.feedOf(at.Key())
 	if d == nil || d.at.Incarnation != at.Incarnation || d.assignment.Epoch != at.Epoch {
 		return topicdir.Cursors{}, false
@@ -102,6 +112,14 @@ func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cur
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.fileLocked(), len(d.workers) > 0
+}
+
+func (f *Fanout) isSealed(d *feed) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.sealed[metastore.PartitionEpoch{
+		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition, Epoch: d.assignment.Epoch,
+	}]
 }
 
 func (f *Fanout) feedOf(k base.Key) *feed { return (*f.feeds.Load())[k] }
@@ -118,6 +136,12 @@ func (f *Fanout) follow() env.Instant {
 	f.stopFeeds(func(d *feed) bool {
 		return !d.current(state) || len(state.Children(d.at.Topic)) == 0
 	})
+	f.mu.Lock()
+	maps.DeleteFunc(f.sealed, func(at metastore.PartitionEpoch, _ bool) bool {
+		a, found := state.Assignment(at)
+		return !found || a.Epoch > at.Epoch
+	})
+	f.mu.Unlock()
 	feeds := make(map[base.Key]*feed)
 	for _, d := range f.running {
 		feeds[keyOf(d.at)] = d

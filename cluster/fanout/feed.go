@@ -46,11 +46,10 @@ type feed struct {
 
 	saving *env.Mutex // serializes writes to the cursor file
 
-	mu       sync.Mutex // guards the fields below and the workers' progress
-	workers  []*worker  // copy-on-write
-	version  uint64     // metastore version of followed
-	unsaved  bool
-	draining bool // workers start no more batches for remote children
+	mu      sync.Mutex // guards the fields below and the workers' progress
+	workers []*worker  // copy-on-write
+	version uint64     // metastore version of followed
+	unsaved bool
 }
 
 func startFeed(f *Fanout, at engine.Address, a metastore.Assignment) *feed {
@@ -279,13 +278,12 @@ func (d *feed) stillHere() bool {
 	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Since == d.assignment.Since
 }
 
-// drain permanently stops the cursors of remote children, because another cluster cannot
-// deduplicate resent records. In-flight batches get drainTimeout to finish.
+// drain waits for the batches that a sealed partition is sending to remote children, because
+// another cluster cannot deduplicate resent records. They get drainTimeout to finish.
 func (d *feed) drain() {
 	e := d.fanout.env
 	for until := e.Now().Add(drainTimeout); ; e.Sleep(drainPoll) {
 		d.mu.Lock()
-		d.draining = true
 		busy := slices.DeleteFunc(slices.Clone(d.workers), func(w *worker) bool { return !w.sending })
 		d.mu.Unlock()
 		if len(busy) == 0 {

@@ -45,6 +45,22 @@ func TestMoveRepeatsNoRecord(t *testing.T) {
 	}
 }
 
+// A move has taken a sealed partition's cursors, so its records are the next owner's to send.
+func TestSealedPartitionFeedsNoNewChild(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.produce(3, 0) // one per partition
+		r.first.Do(func(n *node.Node) {
+			at := metastore.PartitionEpoch{Topic: "orders", Incarnation: r.parent.ID}
+			a, _ := n.State().Assignment(at)
+			at.Epoch = a.Epoch
+			n.Fanout.FinalCursors(at)
+		})
+		require.NoError(t, r.tryAttach(1, "earliest"))
+		r.Sleep(time.Minute)
+		require.Len(t, r.stored, 2)
+	})
+}
+
 func TestMissingCursorIsReported(t *testing.T) {
 	run(t, one, func(r *rig) {
 		r.attach(1)
