@@ -139,8 +139,11 @@ func (s *Store) apply() env.Instant {
 		return at
 	}
 	s.applied, s.applyAt = s.stored-q.w.Choose(s.stored-s.applied), 0
-	q.w.Logf("metastore: %s shows version %d", s.node(), q.log[s.applied].state.Sequence())
-	s.Publish(q.log[s.applied].state)
+	// Like the real store, never go back: a removed node may have fetched a newer state.
+	if state := q.log[s.applied].state; state.Sequence() >= s.Version() {
+		q.w.Logf("metastore: %s shows version %d", s.node(), state.Sequence())
+		s.Publish(state)
+	}
 	q.wakeAll()
 	return env.Forever
 }

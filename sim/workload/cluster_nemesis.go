@@ -246,30 +246,36 @@ func (f *clusterRun) depose(_ *node, d time.Duration) {
 	}
 }
 
-// failDisk makes one kind of file operation fail. Afterwards it restarts the node if its WAL has
-// failed, as an operator would (WAL-11).
+// breakDisk notes the start of a disk fault, which may overlap others. When it ends, the node is
+// restarted if its WAL has failed, as an operator would do (WAL-11).
+func (f *clusterRun) breakDisk(n *node) (end func()) {
+	n.faulted, n.failing, f.diskFailed = true, true, true
+	n.diskFaults++
+	return func() {
+		n.diskFaults--
+		if n.failing = n.diskFaults > 0; n.needsRestart() {
+			n.m.CrashProcess()
+		}
+	}
+}
+
+// failDisk makes one kind of file operation fail.
 func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
 	plan := kind.plan(pick(f.w, 30_000, 300_000, 1_000_000))
 	plan.Only = kind.only
-	n.faulted, n.failing, f.diskFailed = true, true, true
+	defer f.breakDisk(n)()
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
-	if n.failing = false; n.needsRestart() {
-		n.m.CrashProcess()
-	}
 }
 
 // fillDisk lets another process take nearly all of the free space, down to below the floor, below
 // the headroom or to nothing.
 func (f *clusterRun) fillDisk(n *node, d time.Duration) {
 	volume := n.m.Disk()
-	n.faulted, n.failing, f.diskFailed = true, true, true
+	defer f.breakDisk(n)()
 	volume.SetCapacity(volume.Used() + pick[int64](f.w, minFree*3/4, minFree/4, 0))
 	f.during(d, f.check.Fault(check.DiskFull, n.name), func() { volume.SetCapacity(f.capacity()) })
-	if n.failing = false; n.needsRestart() {
-		n.m.CrashProcess()
-	}
 }
 
 // hangDisk blocks every file operation until the fault ends.

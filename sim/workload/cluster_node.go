@@ -23,9 +23,10 @@ type membership struct {
 	held   int          // number of faults that are keeping the machine down
 	// by topic, when the replica last assigned a partition to this node after the topic had no live
 	// owner
-	adopted   map[string]env.Instant
-	hungSince env.Instant // Forever unless its disk is hung
-	gone      bool        // it will never run again
+	adopted    map[string]env.Instant
+	hungSince  env.Instant // Forever unless its disk is hung
+	diskFaults int         // those in progress
+	gone       bool        // it will never run again
 	// the sums of rollTime over the produces that the newest process has begun and ended
 	rollsBegun, rollsEnded time.Duration
 }
