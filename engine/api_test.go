@@ -22,6 +22,11 @@ func openWithTopic(t *testing.T) *engine.Engine {
 	return e
 }
 
+func TestOpenNeedsADirectory(t *testing.T) {
+	_, err := engine.Open("", engine.Options{})
+	require.ErrorIs(t, err, engine.ErrInvalid)
+}
+
 func TestOmittedPartitionMeansAny(t *testing.T) {
 	e := openWithTopic(t)
 	for i := range 30 {
