@@ -220,7 +220,7 @@ func TestBatchOmitsExpiredLeases(t *testing.T) {
 		l.call(func(e *Engine) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
-			b := batch{topic: topic, count: 10}
+			b := batch{request: new(ConsumeRequest), topic: topic, count: 10}
 			require.NoError(t, b.scan(AnyPartition))
 			require.Len(t, b.items, 3)
 			e.env.Sleep(200 * time.Millisecond)
@@ -243,7 +243,7 @@ func TestBatchStaysInOrder(t *testing.T) {
 		l.call(func(e *Engine) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
-			b := batch{topic: topic, count: 2}
+			b := batch{request: new(ConsumeRequest), topic: topic, count: 2}
 			require.NoError(t, b.scan(AnyPartition))
 			require.Equal(t, []int64{1, 2}, offsets(b.items))
 			require.NoError(t, e.Nack("t", first.Handle))
@@ -466,5 +466,64 @@ func TestProduceBatch(t *testing.T) {
 			require.Equal(t, seqs[0]+uint64(i), seq)
 		}
 		require.Equal(t, 50, count[dispatch.Dispatched](l))
+	})
+}
+
+// CON-19: a lease that expires while Holding blocks is not returned.
+func TestHoldingOutlastsLease(t *testing.T) {
+	for name, consume := range map[string]func(*Engine, *ConsumeRequest) (*Delivery, error){
+		"single": (*Engine).Consume,
+		"batch": func(e *Engine, r *ConsumeRequest) (*Delivery, error) {
+			ds, err := e.ConsumeBatch(r, 1)
+			if err != nil {
+				return nil, err
+			}
+			return ds[0], nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				l.topic(one(100 * time.Millisecond))
+				l.into(0, []byte("abc"))
+				l.call(func(e *Engine) {
+					var sizes []int
+					holding := func(bytes int) {
+						if sizes = append(sizes, bytes); len(sizes) == 1 {
+							e.env.Sleep(time.Second)
+						}
+					}
+					d, err := consume(e, &ConsumeRequest{Topic: "t", Holding: holding})
+					require.NoError(t, err)
+					require.NoError(t, e.Ack("t", d.Handle))
+					_, err = consume(e, &ConsumeRequest{Topic: "t", Holding: holding, Wait: time.Second})
+					require.ErrorIs(t, err, ErrEmpty)
+					require.Equal(t, []int{3, 3, 0}, sizes)
+				})
+			})
+		})
+	}
+}
+
+// A batch that cannot be read within its leases is not read again and again.
+func TestSlowBatchShrinks(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(100 * time.Millisecond))
+		l.into(0, []byte("a"), []byte("b"))
+		l.call(func(e *Engine) {
+			r, slow := &ConsumeRequest{Topic: "t"}, 0
+			r.Holding = func(bytes int) {
+				if bytes == 2 {
+					e.env.Sleep(time.Second)
+					if slow++; slow == 10 {
+						r.Cancel()
+					}
+				}
+			}
+			got, err := e.ConsumeBatch(r, 2)
+			require.NoError(t, err)
+			require.Equal(t, []int64{0}, offsets(got))
+		})
 	})
 }

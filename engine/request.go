@@ -46,11 +46,22 @@ type ConsumeRequest struct {
 	// Waiting, if set, is called before the request starts to wait, possibly more than once. Use it
 	// to defer costly cancellation setup, which a request that finds a message never needs.
 	Waiting func()
+	// Holding, if set, is told the total size of the messages that the request has read so far:
+	// after each message, and with 0 before the request waits or reports that it found nothing. It
+	// runs on the caller's goroutine without locks, and may block to limit concurrent work. A
+	// message whose lease expires meanwhile is not returned.
+	Holding func(bytes int)
 
 	cancelled, waitEnded atomic.Bool
 
 	mu     sync.Mutex // guards parked
 	parked waitqueue.Party
+}
+
+func (r *ConsumeRequest) hold(bytes int) {
+	if r.Holding != nil {
+		r.Holding(bytes)
+	}
 }
 
 // Cancel makes the call return [ErrCancelled] as soon as possible. It may be called from any
