@@ -39,6 +39,7 @@ type exchange struct {
 
 	claims
 	charged int64 // bytes taken from the batch body budget
+	noCPU   error // why the wait for a CPU slot failed
 	// The server's uptime when the exchange began to wait for its client, and when it got a
 	// forwarding slot. Zero if it has not.
 	stalled, forwarded atomic.Int64
@@ -172,8 +173,15 @@ func (x *exchange) may(a Action, topic, owner string) error {
 	return nil
 }
 
-// mayDo is may for the topic in the path, for actions that ownership does not grant.
-func (x *exchange) mayDo(a Action) error { return x.may(a, x.topic, "") }
+// mayDo authorizes a produce, consume or ack, which ownership does not grant, on the topic in the
+// path. If it succeeds, the tenant counts as active.
+func (x *exchange) mayDo(a Action) error {
+	err := x.may(a, x.topic, "")
+	if err == nil {
+		x.s.limits.activity.Note(x.inFlight.Tenant)
+	}
+	return err
+}
 
 // pathTopic returns the topic in the path if the user may perform a on it. A missing topic has no
 // owner, so a user without a matching grant gets 403 rather than 404.

@@ -226,12 +226,16 @@ func (x *exchange) paceChange(cost time.Duration) {
 
 // takeCPU waits for a slot to process size bytes, if that is a lot and the tenant is not alone. The
 // Go runtime polls the network only every 10 ms while all processors are busy, so each step of
-// another tenant's request would take that long. Release x.cpu before any I/O.
+// another tenant's request would take that long. Release x.cpu before waiting for a write, a
+// client or another node. After a refusal it fails without waiting again.
 func (x *exchange) takeCPU(size int) error {
-	if size < largeWork || x.s.limits.activity.Alone(x.cpu.Tenant) {
+	if size < largeWork {
 		return nil
 	}
-	return x.await(&x.cpu, 1)
+	if x.noCPU == nil && !x.s.limits.activity.Alone(x.cpu.Tenant) {
+		x.noCPU = x.await(&x.cpu, 1)
+	}
+	return x.noCPU
 }
 
 // await raises a claim to n units, waiting for its turn if necessary.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -109,8 +110,7 @@ func TestCPUIsShared(t *testing.T) {
 				}
 				time.Sleep(time.Second) // until they are dispatched
 				send := func() *httptest.ResponseRecorder { return s.by("eve", c.method, c.path, c.body) }
-				taken := admit.Claim{Pool: s.limits.cpu, Tenant: admit.Tenant{Name: "eve"}}
-				require.True(t, taken.Try(s.limits.cpu.PerTenant))
+				taken := s.takeCPUs()
 				require.Less(t, send().Code, 300, "a tenant that is alone needs no slot")
 
 				s.bystander()
@@ -159,4 +159,66 @@ func TestChangesArePaced(t *testing.T) {
 			})
 		})
 	}
+}
+
+// CON-19: a consume that waits for a CPU for longer than its lease does not return that lease.
+func TestLeaseOutlivesWaitForCPU(t *testing.T) {
+	for _, query := range []string{"", "?max=2"} {
+		withTenants(t, func(t *testing.T, s tenants) {
+			require.Equal(t, 204, s.by("root", "DELETE", "/e", "").Code)
+			require.Equal(t, 201, s.by("root", "POST", "", `{"name":"e","visibility_timeout_ms":500}`).Code)
+			require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", largeWork)).Code)
+			time.Sleep(time.Second) // until it is dispatched
+			s.bystander()
+			time.AfterFunc(time.Second, s.takeCPUs().Release)
+			r := s.by("eve", "GET", "/e/consume"+query, "")
+			handle := regexp.MustCompile(`"receipt_handle":"(.*?)"`).FindStringSubmatch(r.Body.String())
+			require.Len(t, handle, 2)
+			require.Equal(t, 204, s.by("eve", "POST", "/e/ack?receipt_handle="+handle[1], "").Code, query)
+		})
+	}
+}
+
+// takeCPUs takes all of eve's CPU slots.
+func (s tenants) takeCPUs() *admit.Claim {
+	taken := &admit.Claim{Pool: s.limits.cpu, Tenant: admit.Tenant{Name: "eve"}}
+	require.True(s.t, taken.Try(s.limits.cpu.PerTenant))
+	return taken
+}
+
+func TestBatchWaitsForCPUOnce(t *testing.T) {
+	withTenants(t, func(t *testing.T, s tenants) {
+		for range 2 {
+			require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", largeWork)).Code)
+		}
+		time.Sleep(time.Second) // until they are dispatched
+		s.bystander()
+		defer s.takeCPUs().Release()
+		time.AfterFunc(admitTimeout-time.Second, func() { s.limits.activity.Note(admit.Tenant{Name: "root"}) })
+		began := time.Now()
+		require.Equal(t, 200, s.by("eve", "GET", "/e/consume?max=2", "").Code)
+		require.Equal(t, admitTimeout, time.Since(began))
+	})
+}
+
+// Messages that do not fit go back to their owner, which may be slow to respond.
+func TestFullBatchReleasesCPU(t *testing.T) {
+	s := &Server{limits: newLimits(new(Options), false)}
+	x := &exchange{s: s}
+	x.cpu.Pool = s.limits.cpu
+	require.True(t, x.cpu.Try(1))
+	a := batchResponse{x: x, body: make([]byte, maxBatchResponse)}
+	require.False(t, a.fit(&engine.Delivery{Payload: []byte("1")}))
+	require.Zero(t, s.limits.cpu.Held())
+}
+
+func TestOnlyAuthorizedRequestsAreActivity(t *testing.T) {
+	withTenants(t, func(t *testing.T, s tenants) {
+		root := admit.Tenant{Name: "root"}
+		require.Equal(t, 401, s.by("nobody", "POST", "/e/produce", "1").Code)
+		require.Equal(t, 403, s.by("eve", "POST", "/orders/produce", "1").Code)
+		require.True(t, s.limits.activity.Alone(root))
+		require.Equal(t, 202, s.by("eve", "POST", "/%65/produce", "1").Code) // routed by the mux
+		require.False(t, s.limits.activity.Alone(root))
+	})
 }
