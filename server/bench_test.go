@@ -78,7 +78,8 @@ func BenchmarkHandler(b *testing.B) {
 		}
 	})
 	b.Run("ack gone", func(b *testing.B) {
-		_, do := handlerBench(b, Options{})
+		n, do := handlerBench(b, Options{})
+		n.server.limits.failures.MaxDelay = 0 // or this would measure the pacing
 		b.ReportAllocs()
 		for b.Loop() {
 			if w := do("POST", "/v1/topics/orders/ack?receipt_handle=0:1:2", nil); w.status != 410 {
