@@ -72,10 +72,13 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= len(all) })
 		var failed error
 		for i, a := range all {
-			switch p := int32(i); {
+			p := int32(i)
+			switch h, inDoubt := t.inDoubt[info.ID][p]; {
 			case t.Holds(info.ID, p, a):
 			case a.Volume != t.volume:
 				failed = errors.Join(failed, r.leave(p))
+			case inDoubt && h.Since == a.Since:
+				r.held[p] = h
 			case a.Copied:
 				failed = errors.Join(failed, r.install(p, a.Since))
 			default:
@@ -85,7 +88,12 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 		if err := dir.Sync(); err != nil {
 			return err
 		}
-		return errors.Join(failed, t.writeList(info, len(all), r.held))
+		if err := t.writeList(info, len(all), r.held); err != nil {
+			t.inDoubt[info.ID] = r.held
+			return errors.Join(failed, err)
+		}
+		delete(t.inDoubt, info.ID)
+		return failed
 	})
 }
 

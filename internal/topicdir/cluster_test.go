@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/testsize"
+	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -410,6 +412,33 @@ func TestFailureAtEveryStep(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A list whose sync failed may be on disk anyway, so the retry must leave its partitions in place.
+func TestRetryAfterAnUncertainListWrite(t *testing.T) {
+	runScenario(t, func(s *stage) {
+		s.arm("disk", 0)
+		failed := false
+		s.m.Machine.AimFault(sim.FailEIO, sim.OpSyncDir, func(path string) bool {
+			failed = failed || strings.HasSuffix(path, topicdir.ListDir)
+			return failed
+		})
+		removed := false
+		s.m.Machine.AimFault(sim.FailEIO, sim.OpRemove, func(path string) bool {
+			removed = removed || failed && strings.Contains(path, "/p0000")
+			return false
+		})
+		s.m.Machine.AimFault(sim.FailEIO, sim.OpCreate, func(string) bool { return removed })
+		s.m.Machine.AimCrash(sim.ProcessCrash, sim.OpSyncDir, func(string) bool { return removed })
+		s.change(func(e *engine.Engine) (engine.Topic, error) {
+			return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})
+		})
+		s.Sleep(3 * time.Second)
+		require.True(t, failed)
+		s.m.Machine.Disarm()
+		s.m.Machine.ClearFaults()
+		s.requireFollowed(true)
+	})
 }
 
 func (s *stage) arm(damage string, step int) (left *int) {

@@ -48,6 +48,7 @@ type Holding struct {
 // Join reads a cluster node's ownership lists, creating them on its first startup in a cluster.
 func (t *Tree) Join(volume string) error {
 	t.volume, t.lists = volume, map[base.Incarnation]*list{}
+	t.inDoubt = map[base.Incarnation]map[int32]Holding{}
 	_, err := t.root.Stat(ListDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = t.listSingleNode()
@@ -262,6 +263,7 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 	}
 	delete(t.lists, id)
 	delete(t.gone, id)
+	delete(t.inDoubt, id)
 	return nil
 }
 
