@@ -32,6 +32,7 @@ const (
 	Move        Cause = "partition move"
 	Intercepted Cause = "intercepted RPC"
 	LeaseLapsed Cause = "expired membership lease"
+	DeadMark    Cause = "dead mark not cleared yet"
 	Delays      Cause = "random delays" // see Nodes.Prompt
 )
 
@@ -122,7 +123,10 @@ func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Ca
 	}
 	joining := func(n *Node) bool { m, _ := c.state.Member(n.name); return m.Volume != n.volume }
 	moving := func(m metastore.Move) bool { return involved(m.Assignment.Owner) || involved(m.Assignment.Target) }
+	markedDead := func(n *Node) bool { m, _ := c.state.Member(n.name); return m.Dead }
 	switch {
+	case !everywhere && slices.ContainsFunc(nodes, markedDead) && c.CauseOrLag(since) != "":
+		return DeadMark // clearing it takes a leader and a quorum
 	case slices.ContainsFunc(nodes, joining):
 		return Membership
 	case slices.ContainsFunc(c.moves, moving):

@@ -13,10 +13,17 @@ func (c *Nodes) followShares(before *metastore.State) {
 		if was, found := before.Member(m.ID); !found || !was.Receives() {
 			c.owedShare[m.ID] = true
 		}
-		if c.hasShare(m.ID) {
+		if c.hasShare(m.ID) || c.endsFill(before, m) {
 			delete(c.owedShare, m.ID)
 		}
 	}
+}
+
+// endsFill reports whether an operator is aborting a move to the member, which ends its fill. The
+// planner only ends a fill when no move is inbound.
+func (c *Nodes) endsFill(before *metastore.State, m metastore.Member) bool {
+	was, _ := before.Member(m.ID)
+	return was.Filling && !m.Filling && c.state.Load(m.ID).Inbound > 0
 }
 
 // hasShare reports whether no other member has two more partitions, once the current moves finish.
