@@ -90,12 +90,14 @@ func (o *startupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// wait returns when the node is open, startup is blocked, or ctx is done.
+// wait returns when the node is open, startup is blocked or has failed, or ctx is done.
 func (o *startupServer) wait(ctx context.Context) {
 	for blocked := false; !blocked; blocked = o.blocker() != nil {
 		select {
 		case <-time.After(startupRecheck):
 		case <-o.open:
+			return
+		case <-o.done: // ctx does not end with the connection while the body is unread
 			return
 		case <-ctx.Done():
 			return

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,22 +60,23 @@ func TestStartup(t *testing.T) {
 	require.NoError(t, o.close())
 }
 
-// If startup fails, blocked requests are released.
+// If startup fails, blocked requests get 503, even those whose body is unread.
 func TestStartupFails(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	o := newStartupServer(ln, 1<<16, func() error { return nil })
-	gone := make(chan error)
+	status := make(chan int, 1)
 	go func() {
-		resp, err := http.Get("http://" + ln.Addr().String() + "/v1/topics")
-		if err == nil {
+		defer close(status)
+		url := "http://" + ln.Addr().String() + "/v1/topics"
+		if resp, err := http.Post(url, "application/json", strings.NewReader("{}")); err == nil {
 			resp.Body.Close()
+			status <- resp.StatusCode
 		}
-		gone <- err
 	}()
 	require.Eventually(t, func() bool { return o.waiting.Load() == 1 }, waitTimeout, time.Millisecond)
 	require.NoError(t, o.close())
-	require.Error(t, <-gone)
+	require.Equal(t, http.StatusServiceUnavailable, <-status)
 	ln.Close()
 }
 
