@@ -40,8 +40,8 @@ type Tree struct {
 
 	volume string // empty in single-node mode
 	lists  map[base.Incarnation]*list
-	// inDoubt holds the entries of lists whose write failed. Their directories are durable, and must
-	// not be created or installed again: a restart in between may find them listed but missing.
+	// inDoubt holds the entries of lists whose write failed. Their directories are durable and
+	// must not be recreated or reinstalled: a restart in between may find them listed but missing.
 	inDoubt map[base.Incarnation]map[int32]Holding
 
 	mu sync.Mutex // guards the fields below

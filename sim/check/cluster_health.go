@@ -95,7 +95,9 @@ func (n *Node) interruption(since env.Instant) Cause {
 // Cause returns a fault that may have affected an exchange among the given nodes since the given
 // time, or "". Faults on other nodes, and on links to them, do not count. Without nodes, it
 // considers the whole cluster.
-func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause { return c.causeExcept("", since, nodes...) }
+func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
+	return c.causeExcept("", since, nodes...)
+}
 
 // causeExcept is like Cause, but disregards one kind of injected fault.
 func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Cause {
