@@ -44,7 +44,7 @@ func TestFullReservesFit(t *testing.T) {
 	} {
 		for _, size := range []int{10, 42_000, 60_000, engine.MaxPayload} {
 			all := reserve(c.payload(size))
-			a := batchResponse{x: &exchange{s: &Server{}}, body: []byte(batchResponsePrefix)}
+			a := batchResponse{x: &exchange{s: &Server{limits: newLimits(&Options{}, false)}}, body: []byte(batchResponsePrefix)}
 			fitted := 0
 			for fitted < len(all) && a.fit(all[fitted]) {
 				fitted++
