@@ -26,6 +26,9 @@ type Nodes struct {
 	// [Nodes.Fault]. Only then can the checks enforce time bounds and require a cause for each
 	// error.
 	Prompt bool
+	// StableLeader returns the metastore leader if it has had a quorum ever since the given time,
+	// and otherwise "".
+	StableLeader func(since env.Instant) string
 	// RPCs counts the requests that nodes have served to their peers.
 	RPCs int64
 

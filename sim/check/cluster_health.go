@@ -99,7 +99,7 @@ func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
 	return c.causeExcept("", since, nodes...)
 }
 
-// causeExcept is like Cause, but disregards one kind of injected fault.
+// causeExcept is like Cause, but disregards one cause.
 func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Cause {
 	everywhere := len(nodes) == 0
 	if everywhere {
@@ -125,10 +125,13 @@ func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Ca
 	}
 	joining := func(n *Node) bool { m, _ := c.state.Member(n.name); return m.Volume != n.volume }
 	moving := func(m metastore.Move) bool { return involved(m.Assignment.Owner) || involved(m.Assignment.Target) }
-	markedDead := func(n *Node) bool { m, _ := c.state.Member(n.name); return m.Dead }
+	stillDead := func(n *Node) bool {
+		m, _ := c.state.Member(n.name)
+		return m.Dead && c.heartbeatCause(since, n) != ""
+	}
 	switch {
-	case !everywhere && slices.ContainsFunc(nodes, markedDead) && c.CauseOrLag(since) != "":
-		return DeadMark // clearing it takes a leader and a quorum
+	case !everywhere && ignored != DeadMark && slices.ContainsFunc(nodes, stillDead):
+		return DeadMark
 	case slices.ContainsFunc(nodes, joining):
 		return Membership
 	case slices.ContainsFunc(c.moves, moving):
@@ -147,6 +150,26 @@ func (c *Nodes) CauseOrLag(since env.Instant, nodes ...*Node) Cause {
 	if len(nodes) == 0 {
 		nodes = c.present()
 	}
+	return c.lag(since, nodes)
+}
+
+// heartbeatPath returns the nodes whose faults can have held up a node's heartbeats since the given
+// time: the node and the leader, or all nodes if the leader changed or lost its quorum.
+func (c *Nodes) heartbeatPath(since env.Instant, n *Node) []*Node {
+	if leader := c.StableLeader(since.Add(-aftermath)); leader != "" {
+		return []*Node{n, c.named(leader)}
+	}
+	return c.present()
+}
+
+// heartbeatCause returns why a node's heartbeats may have failed since the given time, or "".
+func (c *Nodes) heartbeatCause(since env.Instant, n *Node) Cause {
+	path := c.heartbeatPath(since, n)
+	return cmp.Or(c.causeExcept(DeadMark, since, path...), c.lag(since, path))
+}
+
+// lag returns ReplicaLag if one of the nodes' replicas may have been behind since the given time.
+func (c *Nodes) lag(since env.Instant, nodes []*Node) Cause {
 	for _, n := range nodes {
 		if n.replica.State() != c.state || n.appliedAt.Add(time.Second) >= since {
 			return ReplicaLag
@@ -163,10 +186,10 @@ func (n *Node) Responds() {
 }
 
 // LeaseExpiry returns LeaseLapsed if one of the nodes has responded without a membership lease
-// since the given time, or "". The lease depends on the quorum, so a fault anywhere explains that.
+// since the given time and a fault explains that, or "".
 func (c *Nodes) LeaseExpiry(since env.Instant, nodes ...*Node) Cause {
-	unsure := func(n *Node) bool { return n.unsureAt >= since }
-	if slices.ContainsFunc(nodes, unsure) && c.CauseOrLag(since) != "" {
+	unsure := func(n *Node) bool { return n.unsureAt >= since && c.heartbeatCause(since, n) != "" }
+	if slices.ContainsFunc(nodes, unsure) {
 		return LeaseLapsed
 	}
 	return ""
@@ -231,8 +254,8 @@ func (c *Nodes) markedDead(n *Node) {
 		n.fail(model.Violate("AVL-09", "marked dead only %v after a leader acknowledged its heartbeat", silence))
 	case n.serving && n.node != nil && n.node.MembershipValid():
 		n.fail(model.Violate("AVL-09", "marked dead while its membership lease was valid"))
-	case !c.Excuse("dead mark", cmp.Or(c.Cause(since, n), c.Cause(since))):
-		n.fail(model.Violate("AVL-09", "marked dead although there was no fault for %v", deadAfter))
+	case !c.Excuse("dead mark", c.causeExcept(DeadMark, since, c.heartbeatPath(since, n)...)):
+		n.fail(model.Violate("AVL-09", "marked dead although it could reach the leader for %v", deadAfter))
 	}
 }
 

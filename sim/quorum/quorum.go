@@ -37,6 +37,7 @@ type Quorum struct {
 	leader  *Store // the latest term's leader, possibly dead
 	term    uint64
 	pending []*proposal // sent to that leader and not yet decided
+	outage  env.Instant // when a server last found that no leader could commit
 }
 
 // entry is the immutable result of applying one log entry.
@@ -101,6 +102,14 @@ func (q *Quorum) Leader() string {
 		return ""
 	}
 	return q.leader.node()
+}
+
+// StableLeader returns the node that has been able to commit ever since the given time, or "".
+func (q *Quorum) StableLeader(since env.Instant) string {
+	if q.outage >= since {
+		return ""
+	}
+	return q.Leader()
 }
 
 // Volume returns the volume name of a machine's current disk.

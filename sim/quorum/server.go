@@ -64,6 +64,9 @@ func (s *Store) follow(leader *Store) {
 // next.
 func (s *Store) watchLeader() env.Instant {
 	q := s.q
+	if q.Leader() == "" {
+		q.outage = q.w.Now()
+	}
 	switch {
 	case s.canCommit() || q.leader != s && s.hearsLeader():
 		s.stored, s.giveUp = q.last(), env.Forever

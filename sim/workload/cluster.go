@@ -68,6 +68,7 @@ func (r *run) driveCluster() error {
 	}
 	f.quorum = quorum.New(r.w, founders...)
 	f.quorum.OnCommit, f.quorum.Lag.Max = f.check.Committed, r.plan.Cluster.Lag
+	f.check.StableLeader = f.quorum.StableLeader
 	r.w.Net().Configure(r.plan.Cluster.Net)
 	for _, n := range r.nodes {
 		f.registerNode(n)
