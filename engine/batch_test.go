@@ -469,18 +469,64 @@ func TestProduceBatch(t *testing.T) {
 	})
 }
 
+// consumeOne holds the two ways to consume one message.
+var consumeOne = map[string]func(*Engine, *ConsumeRequest) (*Delivery, error){
+	"single": (*Engine).Consume,
+	"batch": func(e *Engine, r *ConsumeRequest) (*Delivery, error) {
+		ds, err := e.ConsumeBatch(r, 1)
+		if err != nil {
+			return nil, err
+		}
+		return ds[0], nil
+	},
+}
+
+// A consume ends even if every read takes longer than the lease.
+func TestEveryLeaseExpires(t *testing.T) {
+	for name, consume := range consumeOne {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				l.topic(one(100 * time.Millisecond))
+				l.into(0, []byte("abc"))
+				l.call(func(e *Engine) {
+					try := func(wait time.Duration, during func(*ConsumeRequest)) (reads int, err error) {
+						r := &ConsumeRequest{Topic: "t", Wait: wait}
+						r.Holding = func(bytes int) {
+							if bytes > 0 {
+								reads++
+								require.Less(t, reads, 20, "the consume does not end")
+								during(r)
+								e.env.Sleep(time.Second)
+							}
+						}
+						_, err = consume(e, r)
+						return reads, err
+					}
+					for _, c := range []struct {
+						wait   time.Duration
+						during func(*ConsumeRequest)
+						reads  int
+						err    error
+					}{
+						{0, func(*ConsumeRequest) {}, maxExpired, ErrEmpty},
+						{4500 * time.Millisecond, func(*ConsumeRequest) {}, 5, ErrEmpty},
+						{MaxWait, (*ConsumeRequest).EndWait, maxExpired, ErrEmpty},
+						{MaxWait, (*ConsumeRequest).Cancel, 1, ErrCancelled},
+					} {
+						reads, err := try(c.wait, c.during)
+						require.ErrorIs(t, err, c.err)
+						require.Equal(t, c.reads, reads)
+					}
+				})
+			})
+		})
+	}
+}
+
 // CON-19: a lease that expires while Holding blocks is not returned.
 func TestHoldingOutlastsLease(t *testing.T) {
-	for name, consume := range map[string]func(*Engine, *ConsumeRequest) (*Delivery, error){
-		"single": (*Engine).Consume,
-		"batch": func(e *Engine, r *ConsumeRequest) (*Delivery, error) {
-			ds, err := e.ConsumeBatch(r, 1)
-			if err != nil {
-				return nil, err
-			}
-			return ds[0], nil
-		},
-	} {
+	for name, consume := range consumeOne {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(l *lab) {
 				l.mustBoot()
