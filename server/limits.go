@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"runtime"
 	"time"
 
 	"narad/internal/admit"
@@ -148,7 +147,7 @@ func newLimits(o *Options, clustered bool) limits {
 	l.changes = pool(admit.Limit{Name: limitChanges, PerTenant: maxChanges})
 	// Decoding is CPU-bound and each decoder needs memory for its window, so more would not help.
 	// One tenant leaves a processor to the others, whose requests would otherwise await preemption.
-	cpus := int64(runtime.GOMAXPROCS(0))
+	cpus := int64(admit.CPUs())
 	l.decoders = pool(admit.Limit{Name: limitDecoders, Capacity: cpus, PerTenant: max(cpus-1, 1)})
 	l.cpu = pool(admit.Limit{Name: limitCPU, PerTenant: max(cpus/2, 1)})
 	if clustered {

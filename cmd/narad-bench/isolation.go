@@ -142,6 +142,8 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 		return r, err
 	}
 	r.Attack = at.name
+	// Writeback of earlier work, such as a build, would stall the disk during one measurement only.
+	_ = exec.CommandContext(ctx, "sync").Run()
 	ann.work(ctx, min(each, time.Second)) // warm up
 	var failures []error
 	if r.Calm, failures = ann.work(ctx, each); len(failures) > 0 {

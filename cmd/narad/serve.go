@@ -150,7 +150,7 @@ func (a *app) serve(c *config.Loaded, shownDir string) error {
 	defer stop()
 	err := daemon.Run(ctx, daemon.Options{
 		Config: c, DisplayDir: shownDir, Logger: logger, LogDropped: a.log.Dropped,
-		Version: version.String(),
+		Version: version.String(), TuneRuntime: true,
 	})
 	if err == nil {
 		logger.Info("stopped; consumer state is durable")

@@ -21,6 +21,7 @@ package admit
 import (
 	"context"
 	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -40,6 +41,9 @@ type Limit struct {
 	// Refused, if set, is called with Name for each refusal and eviction. It must not block.
 	Refused func(limit string)
 }
+
+// CPUs returns how many goroutines can run in parallel, for sizing limits on CPU-bound work.
+func CPUs() int { return min(runtime.GOMAXPROCS(0), runtime.NumCPU()) }
 
 // Refusal reports that a limit was reached.
 type Refusal struct{ Limit string }

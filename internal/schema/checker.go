@@ -5,7 +5,6 @@ import (
 	"container/list"
 	"context"
 	"errors"
-	"runtime"
 	"sync"
 	"time"
 
@@ -82,7 +81,7 @@ type cachedSchema struct {
 // NewChecker returns a checker.
 func NewChecker(o CheckerOptions) *Checker {
 	if o.Slots <= 0 {
-		o.Slots = runtime.GOMAXPROCS(0)
+		o.Slots = admit.CPUs()
 	}
 	if o.Wait <= 0 {
 		o.Wait = 5 * time.Second

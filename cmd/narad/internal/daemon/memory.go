@@ -2,6 +2,8 @@ package daemon
 
 import (
 	"math"
+	"os"
+	"runtime"
 	"runtime/debug"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -13,6 +15,7 @@ type memoryShares struct {
 	bodies   int64 // request and response bodies
 	dispatch int   // messages in transit from the WAL to partition logs
 	cache    int64 // block cache for partition logs
+	ballast  int64 // see tuneRuntime
 }
 
 // Each buffer gets 1/n of the available memory. The fractions are small because bodies and messages
@@ -22,6 +25,8 @@ const (
 	dispatchFraction = 24
 	maxDispatch      = 64 << 20
 	cacheFraction    = 16
+	ballastFraction  = 24
+	maxBallast       = 64 << 20
 )
 
 func sharesOf(memory int64) memoryShares {
@@ -29,6 +34,7 @@ func sharesOf(memory int64) memoryShares {
 		bodies:   max(memory/bodiesFraction, 1),
 		dispatch: int(max(min(memory/dispatchFraction, maxDispatch), 1)),
 		cache:    max(memory/cacheFraction, 1),
+		ballast:  min(memory/ballastFraction, maxBallast),
 	}
 }
 
@@ -51,4 +57,23 @@ func (n *daemon) limitMemory() memoryShares {
 	shares := sharesOf(limit)
 	n.logger.Info("memory limit", "bytes", limit, "for_bodies", shares.bodies)
 	return shares
+}
+
+// tuneRuntime keeps one tenant's large requests from delaying the small requests of others. The
+// caller must keep the result alive. Setting GOMAXPROCS or GOGC turns the respective half off.
+//
+// The scheduler polls the network only every 10 ms while all Ps are busy, so there is one more P
+// than CPUs, and the kernel shares them out. Under a CPU quota that could throttle the process, so
+// it gets no spare P.
+//
+// A node's live heap is often so small that a few large messages trigger a collection. The ballast
+// sets a floor on the heap goal. It is never touched, so it takes no physical memory.
+func tuneRuntime(memory memoryShares) (ballast []byte) {
+	if procs := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" && procs == runtime.NumCPU() {
+		runtime.GOMAXPROCS(procs + 1)
+	}
+	if os.Getenv("GOGC") != "" {
+		return nil
+	}
+	return make([]byte, memory.ballast)
 }
