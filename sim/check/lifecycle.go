@@ -24,7 +24,7 @@ type incKey struct {
 // topicShadow tracks one incarnation of a topic across runs.
 type topicShadow struct {
 	key         topicKey
-	visibleAt   int64 // true time of its creation, -1 when unknown
+	createdAt   int64 // true time of its creation, -1 when unknown
 	gone        bool  // durably deleted or purged
 	goneAt      int64
 	renamedAway bool // its directory was renamed away
@@ -69,13 +69,13 @@ func newLifecycle() lifecycle {
 // Topic records a topic before its first event, or a higher number of partitions.
 func (n *Node) Topic(t engine.Topic) { n.topic(t, -1) }
 
-func (n *Node) topic(t engine.Topic, visibleAt int64) *topicShadow {
+func (n *Node) topic(t engine.Topic, createdAt int64) *topicShadow {
 	c := &n.cycle
 	key := topicKey{t.Name, t.ID}
 	n.absence(t.Name).end(n.now())
 	s := c.known[key]
 	if s == nil {
-		s = &topicShadow{key: key, visibleAt: visibleAt, topic: t}
+		s = &topicShadow{key: key, createdAt: createdAt, topic: t}
 		c.known[key] = s
 		c.order = append(c.order, s)
 	}
@@ -479,9 +479,9 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 		return model.Violate("INV-01", "message %d was delivered with nonce %d, which no lease table for %s/%d ever issued", id, d.Handle.Nonce, d.Topic, d.Partition)
 	}
 	n.Messages.list[id].storedAt(location{p, d.Offset})
-	visibleAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].visibleAt
-	if end, known := n.Messages.respondedBy(id); known && visibleAt >= 0 && end < visibleAt {
-		return model.Violate("INV-01", "message %d was accepted at %d but delivered from incarnation %s of %s, created at %d", id, end, p.topic.ID, d.Topic, visibleAt)
+	createdAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].createdAt
+	if end, known := n.Messages.respondedBy(id); known && createdAt >= 0 && end < createdAt {
+		return model.Violate("INV-01", "message %d was accepted at %d but delivered from incarnation %s of %s, created at %d", id, end, p.topic.ID, d.Topic, createdAt)
 	}
 	return n.holds(p, d.Offset, id)
 }
