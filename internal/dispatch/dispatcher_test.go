@@ -40,7 +40,8 @@ type target struct {
 	awaited   bool
 	takes     time.Duration // commit latency
 	failing   error
-	mute      bool // commits store their records but return an error
+	mute      bool   // commits store their records but return an error
+	responded func() // if set, runs after each successful commit
 	reach     Reach
 	offered   int // records across all attempts
 	gathering int
@@ -79,6 +80,9 @@ func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
 	}
 	if d.mute {
 		return segment.Receipt{}, errors.New("no response")
+	}
+	if d.responded != nil {
+		d.responded()
 	}
 	return receipt, nil
 }

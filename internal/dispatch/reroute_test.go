@@ -125,6 +125,23 @@ func TestSpilledMessagesAreRerouted(t *testing.T) {
 	})
 }
 
+// WAL-21: a partition that has responded gets its spilled messages, whether the spill log's probe or
+// the outage's reached it first.
+func TestNoRerouteAfterRecovery(t *testing.T) {
+	for phase := time.Duration(0); phase < probeEvery; phase += probeEvery / 20 {
+		withSiblings(t, func(r *rig, p []*target) {
+			p[0].failing = ErrNotStored
+			p[1].reach, p[2].reach, p[3].reach = Unreachable, Unreachable, Unreachable
+			r.send(to(0), "a")
+			r.env.Sleep(10*time.Second + phase)
+			require.Len(t, r.d.SpillLogs(), 1)
+			p[0].failing, p[0].responded = nil, func() { p[1].reach = Remote }
+			r.env.Sleep(10 * time.Second)
+			require.Equal(t, []string{"a"}, p[0].payloads(), "phase %v", phase)
+		})
+	}
+}
+
 // before returning to the partition, the dispatcher checks a sibling that did not respond.
 func TestUnresponsiveSiblingIsChecked(t *testing.T) {
 	withSiblings(t, func(r *rig, p []*target) {
