@@ -47,6 +47,8 @@ type Nodes struct {
 	faults       []*fault
 	requesters   map[string]*requester
 	owedShare    map[string]bool // by member
+	// by frozen partition, when it froze or its source last heard from the target
+	freezes map[metastore.PartitionEpoch]env.Instant
 }
 
 // Observer lets additional checkers follow a cluster. Any function may be nil, and none may block.
@@ -70,6 +72,7 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 		leases:     map[base.Nonce]*grant{},
 		newest:     map[keyOfTopic]*Copy{},
 		requesters: map[string]*requester{}, owedShare: map[string]bool{},
+		freezes: map[metastore.PartitionEpoch]env.Instant{},
 	}
 }
 
@@ -141,6 +144,7 @@ func (n *Node) ListenAbove() func(any) {
 func (c *Nodes) see(n *Node, v engine.Event) {
 	c.seeStored(n, v)
 	c.seeOwner(n, v)
+	c.seeFreeze(v)
 	c.emit(n, v)
 }
 

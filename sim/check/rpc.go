@@ -27,6 +27,8 @@ func (n *Node) Serves(member *cluster.Node) {
 			handler = n.notePeer(n.consuming, handler)
 		case wire.OpCommit:
 			handler = n.checkCommits(handler)
+		case wire.OpManifest, wire.OpSeal, wire.OpChunk, wire.OpDigest:
+			handler = n.noteTarget(handler)
 		}
 		calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
 			n.cluster.RPCs++

@@ -53,6 +53,7 @@ var partBuilders = []func(*clusterRun) part{
 	withBursts,
 	members,
 	strikeAfterChanges,
+	freezes,
 }
 
 // clusterTime limits a cluster run's simulated time.

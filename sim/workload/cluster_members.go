@@ -8,6 +8,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -148,6 +149,38 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	if f.w.Chance(3, 4) {
 		pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode, f.stallReplica, f.failDisk, f.wipeVolume)(pick(f.w, from, to), d)
 	}
+}
+
+// freezes checks that no partition stays frozen for too long. In half of the runs it also strikes
+// the ends of moves as they freeze, a phase so short that a randomly timed strike would miss it.
+func freezes(f *clusterRun) (p part) {
+	strikes, striking := f.w.Chance(1, 2), false
+	p.traffic = func() {
+		for !f.stopping || striking {
+			f.e.Sleep(250 * time.Millisecond)
+			f.check.Freezes()
+		}
+	}
+	p.Event = func(_ *check.Node, v any) {
+		e, _ := v.(event.PhaseChanged)
+		inTraffic := f.nodes[0].topicsMade && !f.stopping && !f.staying
+		if e.To != event.Frozen || !strikes || striking || !inTraffic || !f.mayStrike() {
+			return
+		}
+		a, found := f.quorum.State().Assignment(check.Place(e))
+		if !found || a.Target == "" {
+			return
+		}
+		n, d := f.named(pick(f.w, a.Target, a.Target, a.Owner)), f.w.Duration(0, 15*time.Second)
+		f.w.Logf("nemesis: strike at %s for %v, as %v freezes", n.name, d, e.Key)
+		striking, strikes = true, f.w.Chance(1, 2)
+		f.clients.Go("nemesis", func() {
+			f.e.Sleep(f.w.Duration(0, 5*time.Millisecond))
+			pick(f.w, f.pauseNode, f.pauseNode, f.hangDisk, f.takeDown, f.cutOff, f.cutOneWay)(n, d)
+			striking = false
+		})
+	}
+	return p
 }
 
 // sourceAway takes a move's source down until the target's copy is promoted. The source then either

@@ -1,0 +1,72 @@
+package check
+
+import (
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/sim/model"
+)
+
+// A partition that stays frozen loses nothing, and thaws once the faults have healed, so only a
+// bound on the freeze itself shows it.
+
+const (
+	// sealTimeout is how long a frozen source waits for a request from its target.
+	sealTimeout = 5 * time.Second
+	// abortTime covers the source's poll and one proposal that no other change overtakes.
+	abortTime = 1500 * time.Millisecond
+)
+
+// Place returns the partition and epoch of a phase change.
+func Place(v event.PhaseChanged) metastore.PartitionEpoch {
+	return metastore.PartitionEpoch{
+		Topic: v.Key.Topic, Incarnation: v.Incarnation, Partition: v.Key.Partition, Epoch: v.Epoch,
+	}
+}
+
+func (c *Nodes) seeFreeze(v engine.Event) {
+	if v, is := v.(event.PhaseChanged); is && v.To != event.Serving {
+		c.freezes[Place(v)] = c.now()
+	}
+}
+
+// noteTarget lets a target's request restart the timeouts of all its moves from this node.
+func (n *Node) noteTarget(serve rpc.Handler) rpc.Handler {
+	return func(r *rpc.Request) (wire.Message, error) {
+		c := n.cluster
+		for _, m := range c.moves {
+			_, frozen := c.freezes[m.PartitionEpoch]
+			if frozen && m.Assignment.Volume == n.volume && m.Assignment.Target == r.Peer {
+				c.freezes[m.PartitionEpoch] = c.now()
+			}
+		}
+		return serve(r)
+	}
+}
+
+// Freezes checks that a source aborts a move whose target has gone silent, provided that all other
+// nodes are healthy and one of them leads. Call it periodically.
+func (c *Nodes) Freezes() {
+	since := c.now().Add(-sealTimeout - abortTime)
+	for _, m := range c.moves {
+		askedAt, frozen := c.freezes[m.PartitionEpoch]
+		if !frozen || askedAt > since || !c.Prompt {
+			continue
+		}
+		a, source, leader := m.Assignment, c.withVolume(m.Assignment.Volume), c.StableLeader(since)
+		others := slices.DeleteFunc(c.present(), func(n *Node) bool { return n.name == a.Target })
+		if owner, _ := c.state.Member(a.Owner); !owner.Alive() || !slices.Contains(others, source) ||
+			leader == "" || leader == a.Target || c.Cause(since, others...) != Move {
+			continue
+		}
+		if source.replica.State() == c.state && c.now().Sub(source.appliedAt) >= abortTime {
+			source.fail(model.Violate("INV-30", "%v is still frozen %v after the last request from its target %s (Q-155)",
+				m.PartitionEpoch.Key(), c.now().Sub(askedAt), a.Target))
+		}
+	}
+}
