@@ -16,6 +16,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"narad/client"
+	"narad/cluster/node"
 	"narad/internal/metastore"
 )
 
@@ -235,6 +236,27 @@ func (r *run) revokeDuringPoll(i int) {
 		if revoked.exceeds(limit, r.now(), len(u.Grants) == 0) &&
 			!r.excuse("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk"})) {
 			r.violation("the long poll of %s at %s has outlived its grant by %v", name, p.name, limit)
+		}
+	}
+}
+
+// checkIsolated checks that a node cannot confirm its metadata while it is cut off, unless it is the
+// only voter. Clients would see a stale read only if a new leader were elected before the old one
+// steps down, which takes a paused process, and a bubble cannot pause goroutines.
+func (r *run) checkIsolated(m *machine, healed time.Duration) {
+	needsPeer := func(n *node.Node) bool {
+		return slices.ContainsFunc(n.Store().Servers(), func(s metastore.Server) bool {
+			return s.Voter && s.Node != m.name
+		})
+	}
+	for ; r.now() < healed; time.Sleep(time.Second) {
+		p := m.process.Load()
+		if p == nil || !p.serving.Load() || p.ending.Load() {
+			continue
+		}
+		n := p.broker.Load()
+		if needsPeer(n) && n.Store().Confirm() == nil && needsPeer(n) && r.now() < healed {
+			r.violation("%s has confirmed version %d without a quorum", m.name, n.Store().Version())
 		}
 	}
 }

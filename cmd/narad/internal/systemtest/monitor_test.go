@@ -312,18 +312,48 @@ func (r *run) checkMoves(
 	return after
 }
 
-// checkMoveCount checks the limit on concurrent moves. A move may have given up its slot while its
-// source was failing.
+const (
+	maxMoves = 8 // docs/moves.md
+	// A move is stuck after 20 s without progress. The margin is for a replica that saw it late.
+	mayBeStuckAfter = 15 * time.Second
+)
+
+// checkMoveCount checks that the planner starts a move only if a slot is free. A move gives up its
+// slot only if it is stuck while its source is down.
 func (r *run) checkMoveCount(moves []cluster.Move) {
-	if len(moves) <= cluster.MaxMoves {
+	started, old := r.noteMoves(moves)
+	excess := len(moves) - maxMoves
+	if !started {
 		return
 	}
-	for _, m := range moves {
-		if r.excuse("too many moves", r.cause(m.From.ID, r.now()-time.Minute, outages)) {
-			return
+	for _, m := range old {
+		if excess > 0 && r.excuse("too many moves", r.cause(m.From.ID, r.now()-time.Minute, outages)) {
+			excess--
 		}
 	}
-	r.violation("%d partitions are moving at once", len(moves))
+	if excess > 0 {
+		r.violation("%d partitions are moving at once, %d more than there are slots", len(moves), excess)
+	}
+}
+
+// noteMoves reports whether no replica has shown one of the moves before, and returns those that
+// may be stuck by now.
+func (r *run) noteMoves(moves []cluster.Move) (started bool, old []cluster.Move) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, m := range moves {
+		from, known := r.stuckFrom[m.PartitionEpoch]
+		if !known {
+			started, from = true, r.now()+mayBeStuckAfter
+		}
+		if m.From.Dead {
+			from = 0
+		}
+		if r.stuckFrom[m.PartitionEpoch] = from; from <= r.now() {
+			old = append(old, m)
+		}
+	}
+	return started, old
 }
 
 // checkLinks checks that a member reports each link that was cut throughout the request.

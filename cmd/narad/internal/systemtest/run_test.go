@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/internal/metastore"
 	"narad/server/conformance"
 	"narad/sim/torture"
 )
@@ -58,6 +59,7 @@ type run struct {
 	retired    []*machine // former members
 	faults     []*fault
 	tenures    []tenure
+	stuckFrom  map[metastore.PartitionEpoch]time.Duration // by move, the earliest that it can be stuck
 	destroyed  []destruction
 	changes    []change
 	unconsumed []unconsumed
@@ -81,7 +83,7 @@ type tenure struct {
 	from, to  time.Duration
 }
 
-// destruction records the files that a fault has destroyed, with their content.
+// destruction records the files that a fault has damaged, with the content that it destroyed.
 type destruction struct {
 	cause string
 	files []file
@@ -91,7 +93,7 @@ type destruction struct {
 func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	r := &run{
 		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), excuses: map[string]int{},
-		cert:      newCertificate(scratch),
+		cert: newCertificate(scratch), stuckFrom: map[metastore.PartitionEpoch]time.Duration{},
 		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
 		traffic: torture.NewTraffic(torture.Config{
 			Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
@@ -433,7 +435,7 @@ func (r *run) destroy(cause string, files []file) {
 	r.destroyed = append(r.destroyed, destruction{cause, files})
 }
 
-// destroyer returns the fault that destroyed a file with the payload, or "".
+// destroyer returns the fault that destroyed a stored copy of the payload, or "".
 func (r *run) destroyer(payload string) string { return destroyerAmong(r.destroyed, payload) }
 
 func destroyerAmong(destroyed []destruction, payload string) string {

@@ -13,6 +13,7 @@ import (
 
 	"narad/client"
 	"narad/internal/metastore/raft"
+	"narad/internal/record"
 	"narad/sim/torture"
 )
 
@@ -175,6 +176,7 @@ func (r *run) rotMessages(s step) {
 		}
 		r.note("%s: bit %d of %s flips", m.name, bit, f.path)
 		d.FlipBit(f.ino, bit)
+		f.data = frameAt(f.data, int(bit/8))
 		r.destroy("bit-rot", []file{f})
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -186,13 +188,40 @@ func (r *run) rotMessages(s step) {
 	}
 }
 
+// frameAt returns the frame that holds a byte of a log, which is all that damage to the byte may
+// cost (LOG-12). It returns nil if that frame is already damaged, or is still being written.
+func frameAt(log []byte, offset int) []byte {
+	for at := 0; at <= offset; {
+		switch _, size, err := record.ParseFrame(log[at:]); {
+		case err != nil:
+			at++
+		case offset < at+size:
+			return log[at : at+size]
+		default:
+			at += size
+		}
+	}
+	return nil
+}
+
+// rottedIn returns "bit-rot" if a path belongs to a copy of a partition with a flipped bit, or "".
+func (r *run) rottedIn(path string) string {
+	holdsPath := func(at torture.Partition) bool {
+		return strings.Contains(path, "topics/"+at.Topic) && strings.Contains(path, fmt.Sprintf("/p%05d", at.Index))
+	}
+	for _, f := range r.during(0, forever) {
+		if f.Cause == "bit-rot" && slices.ContainsFunc(f.Partitions, holdsPath) {
+			return f.Cause
+		}
+	}
+	return ""
+}
+
 // acceptLoss follows "A partition is refused" in docs/operators.md. Only bit rot in that partition's
 // last frame may make it necessary.
 func (r *run) acceptLoss(p *process, at torture.Partition) {
-	rotted := slices.ContainsFunc(r.during(0, forever), func(f fault) bool {
-		return f.Cause == "bit-rot" && slices.Contains(f.Partitions, at)
-	})
-	if !rotted {
+	dir := fmt.Sprintf("topics/%s/p%05d", at.Topic, at.Index)
+	if r.rottedIn(dir) == "" {
 		r.violation("%s refuses %v, whose files were not damaged", p.name, at)
 		return
 	}
@@ -203,7 +232,7 @@ func (r *run) acceptLoss(p *process, at torture.Partition) {
 	r.excuse("partition refused", "bit-rot")
 	r.terminate(p.machine)
 	d := r.volumeOf(p.machine).disk
-	for _, name := range []string{fmt.Sprintf("topics/%s/p%05d/bounds", at.Topic, at.Index), "clean"} {
+	for _, name := range []string{dir + "/bounds", "clean"} {
 		r.note("%s: remove %s: %v", p.name, name, d.Remove(d.Root(), "data/"+name))
 	}
 	r.start(p.machine)
@@ -224,6 +253,8 @@ func (r *run) isolate(s step) {
 			defer r.net.cut(m.name, string(other), -1)
 		}
 	}
+	healed := r.now() + s.For
+	r.processes.Go(func() { r.checkIsolated(m, healed) })
 	time.Sleep(s.For)
 }
 

@@ -230,7 +230,8 @@ func (r *run) checkChild(c child) {
 	}
 }
 
-// inspect runs "narad inspect --verify" on a stopped node. Only bit rot may leave damage behind.
+// inspect runs "narad inspect --verify" on a stopped node. Only bit rot may leave damage behind,
+// and only in its partition.
 func (r *run) inspect(m *machine) {
 	v := r.volumeOf(m)
 	must(v.disk.Mkdir(v.disk.Root(), "data/raft")) // stands for the real one
@@ -240,7 +241,7 @@ func (r *run) inspect(m *machine) {
 		Metastore: func(string) ([]metastore.Topic, uint64, []error, error) { return raft.Read(v.dir) },
 	}))
 	for _, f := range report.Findings {
-		if f.Severity == inspect.SeverityDamage && !r.excuse("damage found", r.cause("", 0, []string{"bit-rot"})) {
+		if f.Severity == inspect.SeverityDamage && !r.excuse("damage found", r.rottedIn(f.File)) {
 			r.violation("the data directory of %s is damaged: %+v", m.name, f)
 		}
 	}
