@@ -25,10 +25,11 @@ type grant struct {
 }
 
 // granted registers a new lease. If the previous lease expired, a consume must have returned it, or
-// a fault must have lost it between nodes (INV-18, CON-38, CON-46).
+// a fault must have lost it between nodes (INV-18, CON-38, CON-46). Replica lag cannot.
 func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
 	history := p.copyOf(l.Offset)
-	if last := history.grant; why == model.Expired && last != nil && !last.returned && !c.Excuse("lost lease", c.Cause(last.at, last.path...)) {
+	if last := history.grant; why == model.Expired && last != nil && !last.returned &&
+		!c.Excuse("lost lease", c.causeExcept(ReplicaLag, last.at, last.path...)) {
 		n.failPart(p, model.Violate("INV-18", "the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved", l.Offset, time.Duration(last.at)))
 	}
 	history.grant = &grant{node: n, run: n.run, p: p, at: c.now()}

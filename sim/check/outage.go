@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -197,7 +198,22 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 	}
 	n.noteUnavailable()
 	if v.Err != nil && !n.isGone(topicKey{at.Topic, at.incarnation}) &&
-		!n.Excuse("failed commit", n.cluster.CauseOrLag(c.began, c.path...)) {
+		!n.Excuse("failed commit", cmp.Or(n.cluster.CauseOrLag(c.began, c.path...), n.cluster.unconfirmed(c, v.Err))) {
 		n.fail(model.Violate("INV-31", "a commit to %v failed without a fault on this node, its owner or their link: %v", c.At, v.Err))
 	}
+}
+
+// unconfirmed explains a commit that was postponed because its partition has no directory yet, and
+// the owner may not create one: it has restarted, and there has been no quorum to confirm its
+// replica.
+func (c *Nodes) unconfirmed(call *call, err error) Cause {
+	if len(call.path) == 0 || call.path[1].run == 1 || !errors.Is(err, dispatch.ErrLater) {
+		return ""
+	}
+	owner := call.path[1]
+	if p := owner.cycle.all[homeAt(call.At)]; p != nil && p.hereIn == owner.run ||
+		c.StableLeader(call.began.Add(-aftermath)) != "" {
+		return ""
+	}
+	return "owner restarted without a quorum"
 }

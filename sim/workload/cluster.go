@@ -24,6 +24,7 @@ type clusterRun struct {
 	fanout      fanout.Settings
 	far         *remoteCluster    // nil without a remote child
 	cuts        map[[2]string]int // number of active faults on each directed link
+	cancelled   map[string]bool   // nodes whose decommission an operator has tried to cancel
 	orphaned    bool              // a message was accepted while a majority was down
 	diskFailed  bool              // some disk has failed
 	hasChildren bool
@@ -61,7 +62,10 @@ const clusterTime = 4 * time.Hour
 
 // driveCluster runs the cluster simulation and then the final checks.
 func (r *run) driveCluster() error {
-	f := &clusterRun{run: r, check: check.NewNodes(r.w, r.messages), cuts: map[[2]string]int{}}
+	f := &clusterRun{
+		run: r, check: check.NewNodes(r.w, r.messages),
+		cuts: map[[2]string]int{}, cancelled: map[string]bool{},
+	}
 	r.cluster, f.check.Prompt = f, r.plan.Cluster.Prompt
 	var founders []*sim.Machine
 	for _, n := range r.nodes {

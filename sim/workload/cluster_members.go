@@ -29,7 +29,7 @@ func (f *clusterRun) grow(*node, time.Duration) {
 }
 
 // decommission retires a node, first adding a replacement if necessary. It sometimes cancels the
-// decommission.
+// decommission, or takes the node down for long enough to be marked dead.
 func (f *clusterRun) decommission(n *node, d time.Duration) {
 	if len(f.present()) == 3 {
 		f.grow(n, d)
@@ -38,10 +38,20 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 		f.e.Sleep(250 * time.Millisecond)
 	}
 	f.administer("decommission", func(at *node) error { return at.member.Decommission(n.name) })
-	if f.w.Chance(1, 4) {
+	switch f.w.Choose(4) {
+	case 1:
 		f.during(f.w.Duration(0, 3*time.Second))
-		f.administer("cancel decommission", func(at *node) error { return at.member.CancelDecommission(n.name) })
+		f.cancelDecommission(n.name)
+	case 2:
+		if !f.stopping && !f.staying && f.mayStrike() {
+			f.takeDown(n, f.w.Duration(0, time.Minute))
+		}
 	}
+}
+
+func (f *clusterRun) cancelDecommission(name string) {
+	f.cancelled[name] = true
+	f.administer("cancel decommission", func(at *node) error { return at.member.CancelDecommission(name) })
 }
 
 // administer sends an operator request to a random node. The cluster may reject it.
@@ -66,8 +76,11 @@ func (f *clusterRun) administer(what string, request func(at *node) error) {
 func members(f *clusterRun) (p part) {
 	p.Committed = func(before, after *metastore.State) {
 		for _, m := range after.Members() {
-			if was, _ := before.Member(m.ID); m.Removed && !was.Removed {
+			switch was, _ := before.Member(m.ID); {
+			case m.Removed && !was.Removed:
 				f.w.Go("operator", func() { f.switchOff(f.named(m.ID), m.Volume) })
+			case was.Draining && !m.Draining && !f.cancelled[m.ID]:
+				f.fail("decommission", "the decommission of %s ended without a cancel or a removal", m.ID)
 			}
 		}
 	}
@@ -79,7 +92,7 @@ func members(f *clusterRun) (p part) {
 			staying := slices.DeleteFunc(slices.Clone(all), func(m metastore.Member) bool { return m.Draining })
 			if i := slices.IndexFunc(all, func(m metastore.Member) bool { return m.Draining }); i >= 0 && len(staying) < 3 {
 				f.check.Excuse("blocked decommission", "fewer than three voters would remain")
-				f.administer("cancel decommission", func(at *node) error { return at.member.CancelDecommission(all[i].ID) })
+				f.cancelDecommission(all[i].ID)
 			}
 		}
 	}

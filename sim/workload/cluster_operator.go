@@ -42,7 +42,25 @@ func (f *clusterRun) createTopics() {
 }
 
 func (f *clusterRun) create(n *node, spec engine.TopicSpec) bool {
+	f.lookUpEarly(f.other(n), spec.Name)
 	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (engine.Topic, error) { return b.CreateTopic(spec) })
+}
+
+// lookUpEarly has clients ask a node for a topic while another node is creating it. Ordinary
+// traffic seldom falls between the commit and the moment when the replica applies it.
+func (f *clusterRun) lookUpEarly(at *node, topic string) {
+	until := f.e.Now().Add(30 * time.Millisecond)
+	for range 3 {
+		f.clients.Go("early client", func() {
+			for ; f.e.Now() < until; f.e.Sleep(f.w.Duration(time.Millisecond, 3*time.Millisecond)) {
+				at.call("topic", changeTimeout, func(*engine.Engine) {
+					check := at.confirms()
+					_, err := at.member.Topic(topic)
+					check(err)
+				})
+			}
+		})
+	}
 }
 
 func (f *clusterRun) purge(n *node, name string) bool {

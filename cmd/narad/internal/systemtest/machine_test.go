@@ -310,6 +310,7 @@ func (r *run) watch(p *process, n *node.Node) {
 	update := func() {
 		state := n.State()
 		r.checkOwners(last.Swap(state), state)
+		r.checkInheritance(state)
 		r.checkMoveCount(n.Moves())
 		r.mu.Lock()
 		defer r.mu.Unlock()

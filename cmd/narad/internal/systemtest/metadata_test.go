@@ -1,6 +1,7 @@
 package systemtest
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -208,8 +209,8 @@ func (c *change) send(ctx context.Context, api *client.Client, rng *rand.Rand) (
 // emptyTopic never has a message.
 const emptyTopic = "empty"
 
-// revokeDuringPoll takes a user's right to consume away, and checks that the user's long poll ends
-// soon after its node has learned of that.
+// revokeDuringPoll takes a user's grant, password or account away, and checks that the user's long
+// poll ends soon after its node has learned of that.
 func (r *run) revokeDuringPoll(i int) {
 	const wait, limit = 10 * time.Second, 4 * time.Second
 	ctx, name, p := context.Background(), fmt.Sprint("reader-", i), r.any()
@@ -217,6 +218,7 @@ func (r *run) revokeDuringPoll(i int) {
 	if _, err := p.client.CreateUser(ctx, name, "password", grants); err != nil {
 		return
 	}
+	created, _ := p.broker.Load().State().User(name)
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	var ended atomic.Bool
@@ -225,15 +227,19 @@ func (r *run) revokeDuringPoll(i int) {
 		ended.Store(true)
 	})
 	clients.Go(func() {
-		if time.Sleep(rand.N(time.Second)); i%2 == 0 {
+		switch time.Sleep(rand.N(time.Second)); i % 3 {
+		case 0:
 			r.any().client.SetGrants(ctx, name, []client.Grant{})
-		} else {
+		case 1:
+			r.any().client.SetPassword(ctx, name, "another password", "")
+		default:
 			r.any().client.DeleteUser(ctx, name)
 		}
 	})
 	for began, revoked := r.now(), (streak{}); !ended.Load(); time.Sleep(500 * time.Millisecond) {
 		u, _ := p.broker.Load().State().User(name)
-		if revoked.exceeds(limit, r.now(), len(u.Grants) == 0) &&
+		newPassword := created.Name != "" && !bytes.Equal(u.PasswordHash, created.PasswordHash)
+		if revoked.exceeds(limit, r.now(), len(u.Grants) == 0 || newPassword) &&
 			!r.excuse("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk"})) {
 			r.violation("the long poll of %s at %s has outlived its grant by %v", name, p.name, limit)
 		}
@@ -272,6 +278,32 @@ func (r *run) checkOwners(before, after *metastore.State) {
 		_, existed := before.Topic(name)
 		if u, _ := before.User(name); !existed && t.Owner == name && len(u.Grants) == 0 {
 			r.violation("version %d creates the topic %s for a user without the right to", after.Sequence(), name)
+		}
+	}
+}
+
+// evolveParent adds schema versions to a topic that has a child. Any step may fail.
+func (r *run) evolveParent(i int, pause func()) {
+	ctx, name := context.Background(), fmt.Sprint("evolving-", i)
+	r.any().client.CreateTopic(ctx, client.TopicSpec{Name: name})
+	r.any().client.CreateTopic(ctx, client.TopicSpec{Name: name + "-child"})
+	r.any().client.Attach(ctx, name, name+"-child", 0)
+	for version := range 2 {
+		schema := fmt.Appendf(nil, `{"type":"string","maxLength":%d}`, 10+version)
+		r.any().client.PatchTopic(ctx, name, client.TopicPatch{Schema: json.RawMessage(schema)})
+		pause()
+	}
+}
+
+// checkInheritance checks that each local child has the latest schema of its parent.
+func (r *run) checkInheritance(s *metastore.State) {
+	for t, children := range s.AllTopics() {
+		for _, l := range children {
+			want, _ := s.LatestSchema(t.Name)
+			got, _ := s.LatestSchema(l.Child)
+			if l.Remote == nil && (got.Version != want.Version || !bytes.Equal(got.Document, want.Document)) {
+				r.violation("in version %d, %s lacks the schema of its parent", s.Sequence(), l.Child)
+			}
 		}
 	}
 }

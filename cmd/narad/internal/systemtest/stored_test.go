@@ -77,6 +77,11 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 		pause()
 	})
 	repeat("children", r.attachAndDetach)
+	repeat("schemas", func(i int, pause func()) {
+		if i < 2 { // each adds six partitions
+			r.evolveParent(i, pause)
+		}
+	})
 	repeat("users", func(i int, _ func()) { r.revokeDuringPoll(i) })
 }
 
