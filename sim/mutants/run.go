@@ -81,7 +81,7 @@ func (o *Outcome) simulate(m Mutant, sim *exec.Cmd) error {
 	f := r.Failures[0]
 	o.Caught, o.Seed, o.Error, o.By = true, f.Seed, firstLine(f.Error), invariant.FindString(f.Error)
 	if o.By == "" {
-		o.By = "panic or hang"
+		o.By = "an unnumbered check, a panic or a hang"
 	}
 	o.Expected = slices.Contains(m.Expect, o.By)
 	return nil

@@ -44,7 +44,9 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 		f.cancelDecommission(n.name)
 	case 2:
 		if !f.stopping && !f.staying && f.mayStrike() {
-			f.takeDown(n, f.w.Duration(0, time.Minute))
+			defer n.keepDown()()
+			n.m.CrashProcess()
+			f.e.Sleep(f.w.Duration(25*time.Second, 45*time.Second)) // even after the traffic ends
 		}
 	}
 }
