@@ -45,9 +45,11 @@ type conn struct {
 	writer  *env.Waiter
 	watcher *env.Waiter
 	ended   *env.Event
+	turn    *env.Mutex // held from awaitTurn until the large reply is queued
 
 	mu        sync.Mutex // guards the fields below
 	out       []byte     // frames queued for the writer
+	taken     *env.Event // if not nil, it is set when out is next emptied
 	err       error      // why the session has ended
 	finishing bool       // the writer closes the session when out is empty
 	lastRead  env.Instant
@@ -63,6 +65,7 @@ func (e *Endpoint) open(s env.Session, dialled bool) *conn {
 	c := &conn{
 		e: e, session: s, dialled: dialled,
 		writer: e.env.NewWaiter(), watcher: e.env.NewWaiter(), ended: e.env.NewEvent(),
+		turn:     e.env.NewMutex(),
 		lastRead: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
 	}
 	c.in = bufio.NewReaderSize(c, readBuffer)
@@ -83,6 +86,7 @@ func (c *conn) close(cause error) error {
 		return c.err
 	}
 	c.err, c.out = cause, nil
+	c.noteTakenLocked()
 	c.mu.Unlock()
 	c.session.Close()
 	c.writer.Unpark()
@@ -118,6 +122,28 @@ func (c *conn) send(h wire.Header, body []byte) error {
 	return nil
 }
 
+// awaitTurn waits until the writer has little queued, or the session has ended. Large replies thus
+// cannot overflow the backlog, and small frames overtake them. The caller must unlock c.turn.
+func (c *conn) awaitTurn() {
+	c.turn.Lock()
+	c.mu.Lock()
+	if len(c.out) >= chunk {
+		c.taken = c.e.env.NewEvent()
+	}
+	taken := c.taken
+	c.mu.Unlock()
+	if taken != nil {
+		taken.Wait()
+	}
+}
+
+func (c *conn) noteTakenLocked() {
+	if c.taken != nil {
+		c.taken.Set()
+		c.taken = nil
+	}
+}
+
 func (c *conn) appendLocked(h wire.Header, body []byte) {
 	if len(c.out) == 0 {
 		c.writer.Unpark()
@@ -135,6 +161,7 @@ func (c *conn) write() {
 	for {
 		c.mu.Lock()
 		batch, c.out, c.writing = c.out, reusable(batch), env.Forever
+		c.noteTakenLocked()
 		over := c.err != nil || c.finishing
 		c.mu.Unlock()
 		for part := range slices.Chunk(batch, chunk) {

@@ -11,6 +11,7 @@
 //   - Requests on one lane reach a peer in the order of [Endpoint.Start]. The peer stops reading an
 //     old session before it reads the next. Handlers with a task may outlive their session.
 //   - A call that is late, cancelled or too large does not affect other calls.
+//   - Large replies from handlers with a task are sent one at a time, and small frames pass them.
 //   - Budgets are sent as durations, so the clocks of two nodes are never compared.
 //   - An abandoned call is cancelled at the peer. A call that lost its session before the reply is
 //     cancelled on the next session.

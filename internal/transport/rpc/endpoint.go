@@ -73,6 +73,7 @@ func New(o Options) *Endpoint {
 	}
 	for class := range classes {
 		e.gates[class].slots = class.slots(o.Slots)
+		e.gates[class].waiting = map[string][]*Request{}
 	}
 	// Start at a random number, so that a cancel cannot hit a call from a previous run.
 	seed := o.Env.Seed("rpc calls")

@@ -46,15 +46,17 @@ func (c Class) slots(configured int) int {
 	return max(configured, minSlots)
 }
 
-// gate limits one class's concurrent handlers. Further requests queue in order.
+// gate limits one class's concurrent handlers. Further requests queue in order within a topic,
+// and topics take turns, so that one tenant's reads do not hold up those of the others.
 type gate struct {
 	slots int
 
 	mu      sync.Mutex // guards the fields below
 	running int
-	waiting []*Request
-	cost    int        // of waiting
-	drained *env.Event // if set, the gate admits no requests
+	waiting map[string][]*Request // by [wire.TopicOf]
+	turns   []string              // the keys of waiting, least recently served first
+	cost    int                   // of waiting
+	drained *env.Event            // if set, the gate admits no requests
 }
 
 // Drain rejects new requests of a class other than [Inline]; their callers get [ErrNotSent]. It
@@ -82,7 +84,10 @@ func (g *gate) enter(r *Request) {
 	case g.cost > maxWaiting:
 		refusal = errBusy
 	default:
-		g.waiting = append(g.waiting, r)
+		topic := wire.TopicOf(r.op, r.body)
+		if g.waiting[topic] = append(g.waiting[topic], r); len(g.waiting[topic]) == 1 {
+			g.turns = append(g.turns, topic)
+		}
 		g.cost += requestCost + len(r.body)
 	}
 	g.mu.Unlock()
@@ -102,7 +107,7 @@ func (g *gate) work(r *Request) {
 	}
 }
 
-// next returns the first queued request, or frees the slot.
+// next returns the next queued request, or frees the slot.
 func (g *gate) next() *Request {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -112,8 +117,14 @@ func (g *gate) next() *Request {
 		}
 		return nil
 	}
-	r := g.waiting[0]
-	g.waiting[0], g.waiting = nil, g.waiting[1:]
+	topic := g.turns[0]
+	queue := g.waiting[topic]
+	r := queue[0]
+	if queue[0], g.turns = nil, g.turns[1:]; len(queue) > 1 {
+		g.waiting[topic], g.turns = queue[1:], append(g.turns, topic)
+	} else {
+		delete(g.waiting, topic)
+	}
 	g.cost -= requestCost + len(r.body)
 	return r
 }

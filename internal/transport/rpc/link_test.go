@@ -78,6 +78,55 @@ func TestSlowBulkCopyDelaysNoCall(t *testing.T) {
 	})
 }
 
+// Large replies stay out of the backlog, where they would delay small ones and end the session.
+func TestLargeRepliesTakeTurns(t *testing.T) {
+	inWorld(t, 1, func(r *rig) {
+		const size = chunk
+		r.w.Net().Configure(sim.NetConfig{BytesPerSecond: 20 * size})
+		large := bytesOf(size)
+		r.b.Handle(opTest, Unbounded, func(*Request) (wire.Message, error) { return large, nil })
+		var calls []*Pending
+		for range 32 {
+			calls = append(calls, r.start(opTest, time.Minute))
+		}
+		r.Sleep(100 * time.Millisecond)
+		began := r.Now()
+		require.NoError(t, r.echo())
+		require.Less(t, r.Now().Sub(began), 500*time.Millisecond)
+		for _, c := range calls {
+			require.NoError(t, c.Wait(nil))
+		}
+	})
+}
+
+func TestWaitingReplyIsUndoneWithItsSession(t *testing.T) {
+	inWorld(t, 1, func(r *rig) {
+		const calls = 8
+		undone := r.undoable(0, bytesOf(1<<20))
+		s := r.raw() // never reads
+		for n := range uint64(calls) {
+			h := wire.Header{Kind: wire.FrameRequest, Code: uint16(opTest), Call: n, Budget: time.Minute}
+			s.Write(wire.AppendFrame(nil, h, nil))
+		}
+		r.Sleep(2 * ioTimeout)
+		require.Equal(t, calls-2, *undone) // one was being written, and one was queued
+	})
+}
+
+func TestTopicsTakeTurnsAtAGate(t *testing.T) {
+	inWorld(t, 1, func(r *rig) {
+		r.slow(wire.OpConsume, Messaging, time.Second)
+		r.slow(wire.OpReplay, Messaging, time.Second)
+		for range 5 * minSlots {
+			r.a.Start(Call{Peer: "b", Op: wire.OpReplay, Body: &wire.Replay{Topic: "busy"}, Budget: time.Minute})
+		}
+		began := r.Now()
+		quiet := Call{Peer: "b", Op: wire.OpConsume, Body: &wire.Consume{Topic: "quiet"}, Budget: time.Minute}
+		require.NoError(t, r.a.Call(quiet, nil))
+		r.requireTook(began, 2*time.Second)
+	})
+}
+
 func TestStalledPeerLosesItsSession(t *testing.T) {
 	inWorld(t, 1, func(r *rig) {
 		request := wire.Header{Kind: wire.FrameRequest, Code: uint16(opEcho)}

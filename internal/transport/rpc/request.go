@@ -24,6 +24,7 @@ type Request struct {
 
 	from    *inbound
 	number  uint64
+	op      wire.Op
 	handler *handler
 	body    []byte
 	out     []byte // the body of the reply
@@ -67,6 +68,10 @@ func (r *Request) Undo(fn func()) { r.undo = fn }
 func (r *Request) reply(m wire.Message, err error) {
 	if err == nil {
 		r.out = wire.Append(r.out, m)
+	}
+	if c := r.from.conn; len(r.out) > readBuffer && r.handler.class != Inline {
+		c.awaitTurn()
+		defer c.turn.Unlock()
 	}
 	lost := false
 	switch cancelled := r.retire(); {

@@ -59,6 +59,14 @@ func (m *Replay) Fields(c *Codec) {
 	Int(c, &m.Offset)
 }
 
+// TopicOf returns the topic of an encoded consume or replay request, and "" for anything else.
+func TopicOf(op Op, body []byte) (topic string) {
+	if op == OpConsume || op == OpReplay { // both begin with it
+		String(&Codec{data: body, decoding: true}, &topic)
+	}
+	return topic
+}
+
 // Delivery is a message on its way to a consumer.
 type Delivery struct {
 	Partition    int32
