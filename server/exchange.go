@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/admit"
 	"narad/internal/metastore"
 	"narad/internal/schema"
 	"narad/server/internal/plainhttp"
@@ -38,8 +39,9 @@ type exchange struct {
 	named []string         // topics that the request names, besides the one in the path
 
 	claims
-	charged int64 // bytes taken from the batch body budget
-	noCPU   error // why the wait for a CPU slot failed
+	charged   int64       // bytes taken from the batch body budget
+	noCPU     error       // why the wait for a CPU slot failed
+	delayedBy *admit.Pool // the last pool that it waited for; see renew
 	// The server's uptime when the exchange began to wait for its client, and when it got a
 	// forwarding slot. Zero if it has not.
 	stalled, forwarded atomic.Int64

@@ -243,6 +243,7 @@ func (x *exchange) await(c *admit.Claim, n int64) error {
 	if n <= 0 || c.Try(n) {
 		return nil
 	}
+	x.delayedBy = c.Pool
 	began, stalled := time.Now(), x.stalled.Swap(0) // the client is not to blame for this wait
 	ctx := context.Background()                     // the request's would make plainhttp start watching the connection
 	if x.conn != nil {

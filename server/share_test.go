@@ -179,6 +179,57 @@ func TestLeaseOutlivesWaitForCPU(t *testing.T) {
 	}
 }
 
+// forwarding is a queue whose messages come from another node, which does not call Holding.
+type forwarding struct{ Queue }
+
+func (q forwarding) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
+	r.Holding = nil
+	return q.Queue.Consume(r)
+}
+
+func (q forwarding) ConsumeBatch(r *engine.ConsumeRequest, count int) ([]*engine.Delivery, error) {
+	r.Holding = nil
+	return q.Queue.ConsumeBatch(r, count)
+}
+
+// CON-19: a wait after the engine has leased a message ends in a full lease or in a refusal.
+func TestLeaseIsRenewedAfterAWait(t *testing.T) {
+	const lease = 500 * time.Millisecond
+	for limit, take := range map[string]func(tenants) *admit.Claim{
+		limitCPU: tenants.takeCPUs,
+		limitMemory: func(s tenants) *admit.Claim {
+			s.limits.memory = admit.NewPool(admit.Limit{Name: limitMemory, Capacity: 1 << 20})
+			taken := &admit.Claim{Pool: s.limits.memory}
+			require.True(s.t, taken.Try(1<<20))
+			return taken
+		},
+	} {
+		for _, query := range []string{"", "?max=2"} {
+			withTenants(t, func(t *testing.T, s tenants) {
+				require.Equal(t, 204, s.by("root", "DELETE", "/e", "").Code)
+				require.Equal(t, 201, s.by("root", "POST", "", `{"name":"e","visibility_timeout_ms":500}`).Code)
+				require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", largeWork)).Code)
+				time.Sleep(time.Second) // until it is dispatched
+				s.queue = forwarding{s.queue}
+				consumeAfter := func(wait time.Duration) *httptest.ResponseRecorder {
+					s.bystander()
+					time.AfterFunc(wait, take(s).Release)
+					return s.by("eve", "GET", "/e/consume"+query, "")
+				}
+				r := consumeAfter(2 * lease)
+				require.Equal(t, 503, r.Code, limit+query)
+				require.Contains(t, r.Body.String(), `"limit":"`+limit+`"`)
+
+				r = consumeAfter(lease * 3 / 4)
+				handle := regexp.MustCompile(`"receipt_handle":"(.*?)"`).FindStringSubmatch(r.Body.String())
+				require.Len(t, handle, 2)
+				time.Sleep(lease * 3 / 4)
+				require.Equal(t, 204, s.by("eve", "POST", "/e/ack?receipt_handle="+handle[1], "").Code)
+			})
+		}
+	}
+}
+
 // takeCPUs takes all of eve's CPU slots.
 func (s tenants) takeCPUs() *admit.Claim {
 	taken := &admit.Claim{Pool: s.limits.cpu, Tenant: admit.Tenant{Name: "eve"}}
