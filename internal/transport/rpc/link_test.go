@@ -93,9 +93,11 @@ func TestLargeRepliesTakeTurns(t *testing.T) {
 		began := r.Now()
 		require.NoError(t, r.echo())
 		require.Less(t, r.Now().Sub(began), 500*time.Millisecond)
-		for _, c := range calls {
-			require.NoError(t, c.Wait(nil))
+		for _, c := range calls[1:] {
+			c.Cancel()
 		}
+		require.NoError(t, calls[0].Wait(nil))
+		require.NoError(t, r.start(opTest, 500*time.Millisecond).Wait(nil), "cancelled replies are sent")
 	})
 }
 

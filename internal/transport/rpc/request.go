@@ -69,7 +69,8 @@ func (r *Request) reply(m wire.Message, err error) {
 	if err == nil {
 		r.out = wire.Append(r.out, m)
 	}
-	if c := r.from.conn; len(r.out) > readBuffer && r.handler.class != Inline {
+	large := len(r.out) > readBuffer && r.handler.class != Inline
+	if c := r.from.conn; large {
 		c.awaitTurn()
 		defer c.turn.Unlock()
 	}
@@ -77,7 +78,7 @@ func (r *Request) reply(m wire.Message, err error) {
 	switch cancelled := r.retire(); {
 	case len(r.out) > wire.MaxBody:
 		lost, err = true, wire.ErrTooLarge
-	case cancelled && r.undo != nil:
+	case cancelled && (r.undo != nil || large):
 		lost, err = true, wire.Errorf(wire.Undone, "%v", ErrCancelled)
 	}
 	if sent := r.send(err); r.undo != nil && (lost || !sent) {
