@@ -24,6 +24,7 @@ type Request struct {
 
 	from    *inbound
 	number  uint64
+	op      wire.Op
 	handler *handler
 	body    []byte
 	out     []byte // the body of the reply
@@ -68,11 +69,16 @@ func (r *Request) reply(m wire.Message, err error) {
 	if err == nil {
 		r.out = wire.Append(r.out, m)
 	}
+	large := len(r.out) > readBuffer && r.handler.class != Inline
+	if c := r.from.conn; large {
+		c.awaitTurn()
+		defer c.turn.Unlock()
+	}
 	lost := false
 	switch cancelled := r.retire(); {
 	case len(r.out) > wire.MaxBody:
 		lost, err = true, wire.ErrTooLarge
-	case cancelled && r.undo != nil:
+	case cancelled && (r.undo != nil || large):
 		lost, err = true, wire.Errorf(wire.Undone, "%v", ErrCancelled)
 	}
 	if sent := r.send(err); r.undo != nil && (lost || !sent) {
