@@ -509,9 +509,8 @@ func TestEveryLeaseExpires(t *testing.T) {
 						reads  int
 						err    error
 					}{
-						{0, func(*ConsumeRequest) {}, maxExpired, ErrEmpty},
-						{4500 * time.Millisecond, func(*ConsumeRequest) {}, 5, ErrEmpty},
-						{MaxWait, (*ConsumeRequest).EndWait, maxExpired, ErrEmpty},
+						{0, func(*ConsumeRequest) {}, maxExpired, ErrUnavailable},
+						{MaxWait, func(*ConsumeRequest) {}, maxExpired, ErrUnavailable},
 						{MaxWait, (*ConsumeRequest).Cancel, 1, ErrCancelled},
 					} {
 						reads, err := try(c.wait, c.during)

@@ -40,6 +40,8 @@ type exchange struct {
 
 	claims
 	charged   int64       // bytes taken from the batch body budget
+	owed      int64       // the memory that a consume lacked; see errNoRoom
+	retried   bool        // it has waited for that memory
 	noCPU     error       // why the wait for a CPU slot failed
 	delayedBy *admit.Pool // the last pool that it waited for; see renew
 	// The server's uptime when the exchange began to wait for its client, and when it got a

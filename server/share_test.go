@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
 
@@ -196,19 +197,14 @@ func (q forwarding) ConsumeBatch(r *engine.ConsumeRequest, count int) ([]*engine
 func TestLeaseIsRenewedAfterAWait(t *testing.T) {
 	const lease = 500 * time.Millisecond
 	for limit, take := range map[string]func(tenants) *admit.Claim{
-		limitCPU: tenants.takeCPUs,
-		limitMemory: func(s tenants) *admit.Claim {
-			s.limits.memory = admit.NewPool(admit.Limit{Name: limitMemory, Capacity: 1 << 20})
-			taken := &admit.Claim{Pool: s.limits.memory}
-			require.True(s.t, taken.Try(1<<20))
-			return taken
-		},
+		limitCPU: tenants.takeCPUs, limitMemory: tenants.takeMemory,
 	} {
+		size := map[string]int{limitCPU: largeWork, limitMemory: 100}[limit]
 		for _, query := range []string{"", "?max=2"} {
 			withTenants(t, func(t *testing.T, s tenants) {
 				require.Equal(t, 204, s.by("root", "DELETE", "/e", "").Code)
 				require.Equal(t, 201, s.by("root", "POST", "", `{"name":"e","visibility_timeout_ms":500}`).Code)
-				require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", largeWork)).Code)
+				require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", size)).Code)
 				time.Sleep(time.Second) // until it is dispatched
 				s.queue = forwarding{s.queue}
 				consumeAfter := func(wait time.Duration) *httptest.ResponseRecorder {
@@ -228,6 +224,50 @@ func TestLeaseIsRenewedAfterAWait(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A request that waits for memory holds no large message, because nothing would account for it.
+func TestNoMessageIsHeldWithoutMemory(t *testing.T) {
+	for _, query := range []string{"?partition=0", "?max=2", "?wait=5s", "?partition=0&offset=0"} {
+		withTenants(t, func(t *testing.T, s tenants) {
+			payload := strings.Repeat("x", largeWork)
+			require.Equal(t, 202, s.by("eve", "POST", "/e/produce?partition=0", payload).Code)
+			time.Sleep(time.Second) // until it is dispatched
+			queue, taken := &replays{Queue: s.queue}, s.takeMemory()
+			s.queue = queue
+			time.AfterFunc(time.Second, func() {
+				defer taken.Release()
+				assert.Zero(t, queue.n, query)
+				d, err := queue.Consume(&engine.ConsumeRequest{Topic: "e"})
+				if assert.NoError(t, err, query) {
+					assert.NoError(t, queue.Nack("e", d.Handle))
+				}
+			})
+			r := s.by("eve", "GET", "/e/consume"+query, "")
+			require.Equal(t, 200, r.Code, query)
+			require.Contains(t, r.Body.String(), payload)
+			require.Zero(t, s.limits.memory.Held())
+		})
+	}
+}
+
+// replays counts the calls to Replay.
+type replays struct {
+	Queue
+	n int
+}
+
+func (r *replays) Replay(topic string, partition int32, offset int64) (*engine.Delivery, error) {
+	r.n++
+	return r.Queue.Replay(topic, partition, offset)
+}
+
+// takeMemory limits the memory for bodies, and takes all of it.
+func (s tenants) takeMemory() *admit.Claim {
+	s.limits.memory = admit.NewPool(admit.Limit{Name: limitMemory, Capacity: 1 << 20})
+	taken := &admit.Claim{Pool: s.limits.memory}
+	require.True(s.t, taken.Try(1<<20))
+	return taken
 }
 
 // takeCPUs takes all of eve's CPU slots.

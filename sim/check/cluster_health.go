@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -165,10 +164,14 @@ func (c *Nodes) heartbeatPath(since env.Instant, n *Node) []*Node {
 // heartbeatCause returns why a node's heartbeats may have failed since the given time, or "".
 func (c *Nodes) heartbeatCause(since env.Instant, n *Node) Cause {
 	path := c.heartbeatPath(since, n)
-	return cmp.Or(c.causeExcept(DeadMark, since, path...), c.lag(since, path))
+	if cause := c.causeExcept(DeadMark, since, path...); cause != "" {
+		return cause
+	}
+	return c.lag(since, path)
 }
 
 // lag returns ReplicaLag if one of the nodes' replicas may have been behind since the given time.
+// The nodes must be up.
 func (c *Nodes) lag(since env.Instant, nodes []*Node) Cause {
 	for _, n := range nodes {
 		if n.replica.State() != c.state || n.appliedAt.Add(time.Second) >= since {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"narad/env"
@@ -25,6 +26,7 @@ const (
 	readBuffer = 16 << 10
 	chunk      = 256 << 10
 	maxBacklog = 4 * wire.MaxBody // bytes that may be queued for the writer
+	maxPending = 2 * wire.MaxBody // bytes of replies that may wait for room, if they can be undone
 	maxReused  = 1 << 20          // larger buffers are not reused
 
 	bulkLane = 1 // the code of the hello frame
@@ -45,7 +47,8 @@ type conn struct {
 	writer  *env.Waiter
 	watcher *env.Waiter
 	ended   *env.Event
-	turn    *env.Mutex // held from awaitTurn until the large reply is queued
+	turn    *env.Mutex   // held from awaitTurn until the large reply is queued
+	pending atomic.Int64 // bytes of the large replies that wait for their turn
 
 	mu        sync.Mutex // guards the fields below
 	out       []byte     // frames queued for the writer
@@ -124,7 +127,9 @@ func (c *conn) send(h wire.Header, body []byte) error {
 
 // awaitTurn waits until the writer has little queued, or the session has ended. Large replies thus
 // cannot overflow the backlog, and small frames overtake them. The caller must unlock c.turn.
-func (c *conn) awaitTurn() {
+func (c *conn) awaitTurn(size int) {
+	c.pending.Add(int64(size))
+	defer c.pending.Add(-int64(size))
 	c.turn.Lock()
 	c.mu.Lock()
 	if len(c.out) >= chunk {

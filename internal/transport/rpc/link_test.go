@@ -115,6 +115,20 @@ func TestWaitingReplyIsUndoneWithItsSession(t *testing.T) {
 	})
 }
 
+func TestWaitingRepliesAreBounded(t *testing.T) {
+	inWorld(t, 1, func(r *rig) {
+		const size, excess = 4 << 20, 3
+		undone := r.undoable(0, bytesOf(size))
+		s := r.raw()                                          // never reads
+		for n := range uint64(2 + maxPending/size + excess) { // one is being written, one is queued
+			h := wire.Header{Kind: wire.FrameRequest, Code: uint16(opTest), Call: n, Budget: time.Minute}
+			s.Write(wire.AppendFrame(nil, h, nil))
+			r.Sleep(10 * time.Millisecond)
+		}
+		require.Equal(t, excess, *undone)
+	})
+}
+
 func TestTopicsTakeTurnsAtAGate(t *testing.T) {
 	inWorld(t, 1, func(r *rig) {
 		r.slow(wire.OpConsume, Messaging, time.Second)

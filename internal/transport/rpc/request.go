@@ -70,14 +70,19 @@ func (r *Request) reply(m wire.Message, err error) {
 		r.out = wire.Append(r.out, m)
 	}
 	large := len(r.out) > readBuffer && r.handler.class != Inline
-	if c := r.from.conn; large {
-		c.awaitTurn()
+	// No gate limits how many long polls complete at once, so their replies could fill the memory.
+	c := r.from.conn
+	shed := large && r.undo != nil && c.pending.Load() > maxPending
+	if large && !shed {
+		c.awaitTurn(len(r.out))
 		defer c.turn.Unlock()
 	}
 	lost := false
 	switch cancelled := r.retire(); {
 	case len(r.out) > wire.MaxBody:
 		lost, err = true, wire.ErrTooLarge
+	case shed:
+		lost, err = true, wire.Errorf(wire.Unavailable, "too many large replies are queued at the peer")
 	case cancelled && (r.undo != nil || large):
 		lost, err = true, wire.Errorf(wire.Undone, "%v", ErrCancelled)
 	}
