@@ -208,6 +208,21 @@ func TestHandleCalls(t *testing.T) {
 	require.NoError(t, pipe.Close())
 }
 
+// Close releases a lock even if its descriptor has a copy, as in a child between fork and exec.
+func TestLockIsReleasedDuringFork(t *testing.T) {
+	root, err := OS{}.OpenRoot(t.TempDir(), false)
+	require.NoError(t, err)
+	defer root.Close()
+	for range 2 {
+		l, err := root.Lock("lock")
+		require.NoError(t, err)
+		inherited, err := unix.Dup(int(l.(osLock).f.Fd()))
+		require.NoError(t, err)
+		defer unix.Close(inherited)
+		require.NoError(t, l.Close())
+	}
+}
+
 // openFiles returns the number of descriptors that the process has open.
 func openFiles(t *testing.T) int {
 	all, err := os.ReadDir("/proc/self/fd")

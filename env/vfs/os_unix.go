@@ -107,6 +107,13 @@ func lockFile(f *os.File) error {
 	return cause(err)
 }
 
+// unlockFile releases the lock. Closing f is not enough while another goroutine starts a process,
+// because the child shares all open files until it calls exec.
+func unlockFile(f *os.File) {
+	// This fails only if f is already closed.
+	_ = control(f, "unlock", func(fd uintptr) error { return unix.Flock(int(fd), unix.LOCK_UN) })
+}
+
 // retry retries fn on EINTR.
 func retry(fn func() error) error {
 	for {

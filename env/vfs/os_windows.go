@@ -85,6 +85,9 @@ func lockFile(f *os.File) error {
 	return err
 }
 
+// unlockFile does nothing: closing the file releases the lock.
+func unlockFile(*os.File) {}
+
 func syncData(f *os.File) error { return f.Sync() }
 
 // syncDirectory does nothing: NTFS journals names, and has no call to flush those of one directory.
