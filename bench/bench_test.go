@@ -18,6 +18,7 @@ func TestMeter(t *testing.T) {
 	m.ack(0)
 	time.Sleep(2 * time.Millisecond)
 	require.EqualValues(t, 1, m.snapshot(0))
+	before := now()
 	m.ack(0) // after the snapshot: belongs to the next write
 	m.windowWritten(0)
 	require.Len(t, m.latePage, 1)
@@ -29,7 +30,7 @@ func TestMeter(t *testing.T) {
 	require.EqualValues(t, 2, m.snapshot(0))
 	m.windowWritten(0)
 	require.Len(t, m.latePage, 2)
-	require.Less(t, m.latePage[1], m.latePage[0])
+	require.LessOrEqual(t, m.latePage[1], now()-before)
 }
 
 // Every design eventually syncs every ack.

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"narad/bench/internal/tap"
@@ -33,7 +32,7 @@ type Returned struct {
 	// Oldest is the age of the oldest undone ack at the time of the crash.
 	Oldest   time.Duration `json:"oldest"`
 	Promised time.Duration `json:"promised"` // maximum age that the engine guarantees
-	TookPart time.Duration `json:"took"`     // longest tick or sync, which is part of Promised
+	TookPart time.Duration `json:"took"`     // longest tick, sync or stall; part of Promised
 }
 
 // Kept reports whether every undone ack was within the guaranteed window.
@@ -187,15 +186,11 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	if o.injectFaults != nil {
 		world = env.OS().WithFS(o.injectFaults(files))
 	}
-	var longest atomic.Int64
+	var slow delays
+	promised := func() time.Duration { return d + tickOf(d) + 2*slow.longest() + time.Millisecond }
 	e, err := engine.Open(data, engine.Options{
 		Env: world, CommitInterval: d,
-		Listener: func(v engine.Event) {
-			// These events all come from one task, so the load and store cannot race.
-			if took := persistTime(v); took > 0 {
-				longest.Store(max(longest.Load(), int64(took)))
-			}
-		},
+		Listener: func(v engine.Event) { slow.add(persistTime(v)) },
 	})
 	if err != nil {
 		return r, err
@@ -207,7 +202,14 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	if err != nil {
 		return r, errors.Join(err, e.Close())
 	}
-	time.Sleep(o.crashRun(d))
+	// The run must outlast the promised window, or it could not detect a violation. A stall of this
+	// loop is one of the machine, which delays the committer as well.
+	for begin := time.Now(); time.Since(begin) < max(o.crashRun(d), 2*promised()); {
+		due := time.Now().Add(time.Millisecond)
+		time.Sleep(time.Millisecond)
+		slow.add(time.Since(due))
+	}
+	crash := slow.stop().UnixNano()
 	// Only the acks recorded so far are known to precede the power loss.
 	seen.mu.Lock()
 	acks := make(map[messageID]int64, len(seen.acks))
@@ -216,13 +218,11 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	}
 	seen.mu.Unlock()
 	cut, err := files.CutPower()
-	crash := time.Now().UnixNano()
 	stop()
 	if err = errors.Join(err, wait(), e.Close()); err != nil {
 		return r, err
 	}
-	r.TookPart = time.Duration(longest.Load())
-	r.Promised = d + tickOf(d) + 2*r.TookPart + time.Millisecond
+	r.TookPart, r.Promised = slow.longest(), promised()
 	images := []vfs.FS{cut.Least()}
 	draw := chooser{rand.New(rand.NewPCG(1, uint64(d)))}
 	for range pick(o, 2, 10) {
@@ -236,6 +236,40 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 		r.judge(acks, crash, again)
 	}
 	return r, nil
+}
+
+// delays tracks the longest delay before a crash. It is safe for concurrent use.
+type delays struct {
+	mu    sync.Mutex
+	max   time.Duration
+	crash time.Time // zero until stop
+}
+
+// add records a delay that has just ended. Only the part before the crash counts.
+func (s *delays) add(d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.crash.IsZero() {
+		d -= time.Since(s.crash)
+	}
+	s.max = max(s.max, d)
+}
+
+// stop sets the time of the crash to now, and returns it.
+func (s *delays) stop() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.crash = time.Now()
+	return s.crash
+}
+
+func (s *delays) longest() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.max
 }
 
 // persistTime returns the duration of a tick or consumer state sync, or 0 for other events.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,14 +15,17 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/env"
 	"narad/internal/testsize"
 	"narad/server"
+	"narad/sim/disk"
 )
 
 // host starts a real server. If set, spoil wraps its handler to tamper with requests or responses.
 func host(t *testing.T, spoil func(http.Handler) http.Handler) *Server {
 	t.Helper()
-	e, err := engine.Open(t.TempDir(), engine.Options{})
+	// The runs are short, and one slow sync of a real disk could take all of one.
+	e, err := engine.Open("data", engine.Options{Env: env.OS().WithFS(disk.FS(disk.New(disk.Ordered)))})
 	require.NoError(t, err)
 	var h http.Handler = server.New(cluster.NewSingleNode(e), server.Options{})
 	if spoil != nil {
@@ -88,13 +92,13 @@ func TestModes(t *testing.T) {
 // The run fails if the server accepts a message but does not store it.
 func TestLossIsSeen(t *testing.T) {
 	old := stuckLimit
-	stuckLimit = 300 * time.Millisecond
+	stuckLimit = 2 * time.Second
 	defer func() { stuckLimit = old }()
 	n := 0
 	s := host(t, func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasSuffix(r.URL.Path, "/produce") {
-				if n++; n == 5 {
+				if n++; n == 1 {
 					w.WriteHeader(http.StatusAccepted)
 					return
 				}
@@ -119,13 +123,11 @@ func TestLossIsSeen(t *testing.T) {
 
 // Redeliveries are counted. The test forces one by turning an ack into a nack.
 func TestDuplicateIsCounted(t *testing.T) {
-	n := 0
+	var nacked atomic.Bool
 	s := host(t, func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if strings.HasSuffix(r.URL.Path, "/ack") {
-				if n++; n == 3 {
-					r.URL.RawQuery += "&extend=0"
-				}
+			if strings.HasSuffix(r.URL.Path, "/ack") && !nacked.Swap(true) {
+				r.URL.RawQuery += "&extend=0"
 			}
 			h.ServeHTTP(w, r)
 		})

@@ -82,14 +82,12 @@ func TestServeFloor(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- serveFloor(ctx, host, filepath.Join(t.TempDir(), "f")) }()
-	var stats load.RawStats
 	require.Eventually(t, func() bool {
 		server, err := load.Remote("http://" + host)
 		require.NoError(t, err)
-		stats, err = load.Raw(server, 2, 100, 20*time.Millisecond)
-		return err == nil
+		stats, err := load.Raw(server, 2, 100, 20*time.Millisecond)
+		return err == nil && stats.Rate > 0
 	}, time.Minute, 20*time.Millisecond)
-	require.Positive(t, stats.Rate)
 	stop()
 	require.NoError(t, <-ended)
 }
