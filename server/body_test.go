@@ -120,7 +120,7 @@ func TestHugeUpload(t *testing.T) {
 // dial opens a raw connection, for tests that need a misbehaving client.
 func (s *served) dial() net.Conn {
 	s.t.Helper()
-	c, err := net.Dial("tcp", s.addr)
+	c, err := s.connect("tcp", s.addr)
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { c.Close() })
 	require.NoError(s.t, c.SetReadDeadline(time.Now().Add(testTimeout)))
@@ -129,22 +129,23 @@ func (s *served) dial() net.Conn {
 
 // Slow or silent clients are disconnected and do not delay others.
 func TestSlowClients(t *testing.T) {
-	s := newServed(t, Options{HeaderTimeout: 200 * time.Millisecond, ReadTimeout: 400 * time.Millisecond})
-	s.topic(`"name":"orders"`)
-	const head = "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 100000\r\n"
-	slowHead, slowBody := s.dial(), s.dial()
-	_, err := io.WriteString(slowHead, head)
-	require.NoError(t, err)
-	_, err = io.WriteString(slowBody, head+"\r\nonly this")
-	require.NoError(t, err)
-	s.produceTo("orders", "", "others are served")
-	for _, c := range []net.Conn{slowHead, slowBody} {
-		response, err := io.ReadAll(c) // returns when the server closes the connection
-		require.False(t, errors.Is(err, errTimeout(err)), "the server did not disconnect a silent client")
-		require.NotContains(t, string(response), "202 Accepted")
-	}
-	s.consumeOne("orders", "")
-	require.Equal(t, 204, s.get("/v1/topics/orders/consume").status, "half a message is none")
+	inVirtualTime(t, Options{HeaderTimeout: 200 * time.Millisecond, ReadTimeout: 400 * time.Millisecond}, func(t *testing.T, s *served) {
+		s.topic(`"name":"orders"`)
+		const head = "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 100000\r\n"
+		slowHead, slowBody := s.dial(), s.dial()
+		_, err := io.WriteString(slowHead, head)
+		require.NoError(t, err)
+		_, err = io.WriteString(slowBody, head+"\r\nonly this")
+		require.NoError(t, err)
+		s.produceTo("orders", "", "others are served")
+		for _, c := range []net.Conn{slowHead, slowBody} {
+			response, err := io.ReadAll(c) // returns when the server closes the connection
+			require.False(t, errors.Is(err, errTimeout(err)), "the server did not disconnect a silent client")
+			require.NotContains(t, string(response), "202 Accepted")
+		}
+		s.consumeOne("orders", "")
+		require.Equal(t, 204, s.get("/v1/topics/orders/consume").status, "half a message is none")
+	})
 }
 
 // errTimeout returns err if it is a timeout.
@@ -158,12 +159,13 @@ func errTimeout(err error) error {
 
 // A long poll may outlast the read timeout.
 func TestWaitOutlastsReadTimeout(t *testing.T) {
-	s := newServed(t, Options{ReadTimeout: 100 * time.Millisecond})
-	s.topic(`"name":"orders"`)
-	start := time.Now()
-	r := s.get("/v1/topics/orders/consume?wait=600ms")
-	require.Equal(t, 204, r.status)
-	require.GreaterOrEqual(t, time.Since(start), 600*time.Millisecond)
+	inVirtualTime(t, Options{ReadTimeout: 100 * time.Millisecond}, func(t *testing.T, s *served) {
+		s.topic(`"name":"orders"`)
+		start := time.Now()
+		r := s.get("/v1/topics/orders/consume?wait=600ms")
+		require.Equal(t, 204, r.status)
+		require.GreaterOrEqual(t, time.Since(start), 600*time.Millisecond)
+	})
 }
 
 func TestHeaderLimit(t *testing.T) {

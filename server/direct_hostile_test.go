@@ -136,39 +136,29 @@ func TestDirectMutatedAsNetHTTP(t *testing.T) {
 
 // Nothing follows a partially written response: a client would read it as the remainder.
 func TestDirectNothingAfterPartialResponse(t *testing.T) {
-	timeout := 300 * time.Millisecond
-	for responsesUntilCutOff(t, timeout) == 0 { // a slow machine had not started sending yet
-		timeout *= 2
-		require.Less(t, timeout, testTimeout)
-	}
-}
-
-// responsesUntilCutOff counts the responses that the server starts to send to a client that reads
-// nothing until the write timeout has passed. There must be at most one.
-func responsesUntilCutOff(t *testing.T, timeout time.Duration) int {
-	s := newServed(t, Options{WriteTimeout: timeout})
-	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
-	const count = 4
-	for range count { // in base64 this exceeds the loopback socket buffers
-		s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
-	}
-	s.awaitStored("orders", count)
-	c := s.dial()
-	require.NoError(t, c.(*net.TCPConn).SetReadBuffer(64<<10))
-	_, err := io.WriteString(c, get("/v1/topics/orders/consume?max=100")+post("/v1/topics/orders/ack?receipt_handle=0:0:1", ""))
-	require.NoError(t, err)
-	leases := func() int {
-		stats, err := s.engine.Stats("orders")
+	inVirtualTime(t, Options{WriteTimeout: time.Second}, func(t *testing.T, s *served) {
+		s.topic(`"name":"orders","visibility_timeout_ms":600000`)
+		const count = 4
+		for range count {
+			s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
+		}
+		s.awaitStored("orders", count)
+		c := s.dial()
+		_, err := io.WriteString(c, get("/v1/topics/orders/consume?max=100")+post("/v1/topics/orders/ack?receipt_handle=0:0:1", ""))
 		require.NoError(t, err)
-		return stats[0].Leases
-	}
-	require.Eventually(t, func() bool { return leases() == count }, testTimeout, time.Millisecond)
-	require.Eventually(t, func() bool { return leases() == 0 }, testTimeout, time.Millisecond, "they are released when the response cannot be sent")
-	require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
-	all, _ := io.ReadAll(c) // EOF or a reset
-	responses := strings.Count(string(all), "HTTP/1.1 ")
-	require.LessOrEqual(t, responses, 1)
-	return responses
+		_, err = io.ReadFull(c, make([]byte, 4096))
+		require.NoError(t, err)
+		leases := func() int {
+			stats, err := s.engine.Stats("orders")
+			require.NoError(t, err)
+			return stats[0].Leases
+		}
+		require.Equal(t, count, leases())
+		require.Eventually(t, func() bool { return leases() == 0 }, testTimeout, time.Millisecond, "they are released when the response cannot be sent")
+		rest, err := io.ReadAll(c)
+		require.NoError(t, err)
+		require.Empty(t, rest)
+	})
 }
 
 // A rejected batch holds none of the budget while its remainder is drained.

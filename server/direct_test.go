@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"narad/internal/testsize"
-
 	"github.com/stretchr/testify/require"
 )
 
@@ -175,19 +173,19 @@ func TestDirectHandsOver(t *testing.T) {
 // Bytes sent during a long poll belong to the next request. The server must not mistake them for a
 // disconnect.
 func TestDirectParkedClientSends(t *testing.T) {
-	s := newServed(t, Options{IdleTimeout: 100 * time.Millisecond})
-	s.topic(`"name":"orders"`)
-	c, from := s.dialDirect()
-	_, err := io.WriteString(c, get("/v1/topics/orders/consume?wait=400ms"))
-	require.NoError(t, err)
-	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
-	_, err = io.WriteString(c, post("/v1/topics/orders/produce", "next"))
-	require.NoError(t, err)
-	for _, want := range []int{204, 202} {
-		resp, _ := responded(t, from, "GET")
-		require.Equal(t, want, resp.StatusCode)
-	}
-	require.Equal(t, int32(2), s.plain.Load())
+	inVirtualTime(t, Options{IdleTimeout: 100 * time.Millisecond}, func(t *testing.T, s *served) {
+		s.topic(`"name":"orders"`)
+		c, from := s.dialDirect()
+		_, err := io.WriteString(c, get("/v1/topics/orders/consume?wait=400ms"))
+		require.NoError(t, err)
+		require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
+		go io.WriteString(c, post("/v1/topics/orders/produce", "next"))
+		for _, want := range []int{204, 202} {
+			resp, _ := responded(t, from, "GET")
+			require.Equal(t, want, resp.StatusCode)
+		}
+		require.Equal(t, int32(2), s.plain.Load())
+	})
 }
 
 // A connection stays on the fast path through long polls and acks.
@@ -232,25 +230,25 @@ func TestDirectDisconnectCancels(t *testing.T) {
 // An idle connection is closed neither before the idle timeout nor long after it, however often the
 // lazy deadline was left unchanged.
 func TestDirectIdleTimeout(t *testing.T) {
-	testsize.Require(t, testsize.Default)
 	const idle = 400 * time.Millisecond
-	s := newServed(t, Options{IdleTimeout: idle, HeaderTimeout: idle})
-	s.topic(`"name":"orders"`)
-	c, from := s.dialDirect()
-	var last time.Time
-	for range 8 {
-		resp, _ := ask(t, c, from, post("/v1/topics/orders/produce", "x"))
-		require.Equal(t, 202, resp.StatusCode)
-		last = time.Now()
-		time.Sleep(idle / 4)
-	}
-	_, err := from.ReadByte()
-	require.ErrorIs(t, err, io.EOF)
-	require.GreaterOrEqual(t, time.Since(last), idle-50*time.Millisecond)
+	inVirtualTime(t, Options{IdleTimeout: idle, HeaderTimeout: idle}, func(t *testing.T, s *served) {
+		s.topic(`"name":"orders"`)
+		c, from := s.dialDirect()
+		var last time.Time
+		for range 8 {
+			resp, _ := ask(t, c, from, post("/v1/topics/orders/produce", "x"))
+			require.Equal(t, 202, resp.StatusCode)
+			last = time.Now()
+			time.Sleep(idle / 4)
+		}
+		_, err := from.ReadByte()
+		require.ErrorIs(t, err, io.EOF)
+		require.Equal(t, idle, time.Since(last))
 
-	silent := s.dial()
-	_, err = silent.Read(make([]byte, 1))
-	require.ErrorIs(t, err, io.EOF, "a connection that sends nothing is closed, too")
+		silent := s.dial()
+		_, err = silent.Read(make([]byte, 1))
+		require.ErrorIs(t, err, io.EOF, "a connection that sends nothing is closed, too")
+	})
 }
 
 // Shutdown closes idle connections immediately, and finishes requests in flight with Connection:

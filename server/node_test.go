@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -37,11 +38,7 @@ type node struct {
 
 func newNode(t testing.TB, o Options) *node {
 	t.Helper()
-	n := &node{t: t, disk: &failingFS{}}
-	e, err := engine.Open(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
-	require.NoError(t, err)
-	o.AllowedHosts = append(o.AllowedHosts, "example.com") // the default of httptest.NewRequest
-	n.engine, n.server = e, New(cluster.NewSingleNode(e), o)
+	n := openNode(t, o)
 	web := httptest.NewServer(n.server)
 	n.url, n.http = web.URL, web.Client()
 	n.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -49,8 +46,19 @@ func newNode(t testing.TB, o Options) *node {
 		n.server.Stop() // a failed test may leave parked consumes behind
 		web.CloseClientConnections()
 		web.Close()
-		e.Close()
 	})
+	return n
+}
+
+// openNode returns a node that does not listen yet.
+func openNode(t testing.TB, o Options) *node {
+	t.Helper()
+	n := &node{t: t, disk: &failingFS{}}
+	e, err := engine.Open(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
+	require.NoError(t, err)
+	t.Cleanup(func() { e.Close() })
+	o.AllowedHosts = append(o.AllowedHosts, "example.com") // the default of httptest.NewRequest
+	n.engine, n.server = e, New(cluster.NewSingleNode(e), o)
 	return n
 }
 
@@ -147,17 +155,65 @@ func parseMessage(t require.TestingT, body string) (m received) {
 // served is a node running under Serve, with a real listener, limits and graceful shutdown.
 type served struct {
 	*node
-	addr   string
-	cancel context.CancelFunc
-	result chan error
-	inside atomic.Int32 // requests that the handler has started
-	plain  atomic.Int32 // of these, requests that bypassed net/http
-	ended  atomic.Int32 // requests that the handler has finished
+	addr    string
+	connect func(network, addr string) (net.Conn, error)
+	cancel  context.CancelFunc
+	result  chan error
+	inside  atomic.Int32 // requests that the handler has started
+	plain   atomic.Int32 // of these, requests that bypassed net/http
+	ended   atomic.Int32 // requests that the handler has finished
 }
 
 func newServed(t testing.TB, o Options) *served {
 	t.Helper()
-	s := &served{node: newNode(t, o), result: make(chan error, 1)}
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	return serveOn(t, o, ln, net.Dial)
+}
+
+// inVirtualTime runs a test of timeouts, which a busy machine would trigger by itself on the real
+// clock. Connections are unbuffered: a write blocks until the other end reads.
+func inVirtualTime(t *testing.T, o Options, test func(t *testing.T, s *served)) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets lingering connections close
+		ln := &pipeListener{conns: make(chan net.Conn)}
+		ln.closed, ln.close = context.WithCancel(context.Background())
+		test(t, serveOn(t, o, ln, ln.dial))
+	})
+}
+
+// pipeListener accepts in-memory connections.
+type pipeListener struct {
+	conns  chan net.Conn
+	closed context.Context
+	close  context.CancelFunc
+}
+
+func (l *pipeListener) dial(_, _ string) (net.Conn, error) {
+	client, server := net.Pipe()
+	select {
+	case l.conns <- server:
+		return client, nil
+	case <-l.closed.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *pipeListener) Close() error   { l.close(); return nil }
+func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 80} }
+
+func serveOn(t testing.TB, o Options, ln net.Listener, dial func(network, addr string) (net.Conn, error)) *served {
+	t.Helper()
+	s := &served{node: openNode(t, o), connect: dial, result: make(chan error, 1)}
 	next := s.server.handler
 	s.server.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.inside.Add(1)
@@ -167,10 +223,10 @@ func newServed(t testing.TB, o Options) *served {
 		next.ServeHTTP(w, r)
 		s.ended.Add(1)
 	})
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
 	s.addr, s.url = ln.Addr().String(), "http://"+ln.Addr().String()
-	s.http = &http.Client{Transport: &http.Transport{}}
+	s.http = &http.Client{Transport: &http.Transport{
+		DialContext: func(_ context.Context, network, addr string) (net.Conn, error) { return dial(network, addr) },
+	}}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	finished := make(chan struct{})

@@ -81,27 +81,27 @@ func TestBatchBudget(t *testing.T) {
 // A client that stops reading mid-response is disconnected, and its messages are released
 // immediately.
 func TestClientStopsReading(t *testing.T) {
-	s := newServed(t, Options{WriteTimeout: 500 * time.Millisecond})
-	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
-	for range 4 { // in base64 this exceeds the loopback socket buffers
-		s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
-	}
-	require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=3").status == 200 }, testTimeout, time.Millisecond)
-	c := s.dial()
-	require.NoError(t, c.(*net.TCPConn).SetReadBuffer(4096))
-	_, err := io.WriteString(c, "GET /v1/topics/orders/consume?max=100 HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\n\r\n")
-	require.NoError(t, err)
-	leases := func() (n int) {
-		stats, err := s.engine.Stats("orders")
+	inVirtualTime(t, Options{WriteTimeout: 500 * time.Millisecond}, func(t *testing.T, s *served) {
+		s.topic(`"name":"orders","visibility_timeout_ms":600000`)
+		for range 4 {
+			s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
+		}
+		require.Eventually(t, func() bool { return s.get("/v1/topics/orders/consume?partition=0&offset=3").status == 200 }, testTimeout, time.Millisecond)
+		c := s.dial()
+		_, err := io.WriteString(c, "GET /v1/topics/orders/consume?max=100 HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\n\r\n")
 		require.NoError(t, err)
-		return stats[0].Leases
-	}
-	require.Eventually(t, func() bool { return leases() == 4 }, testTimeout, time.Millisecond)
-	for offset := range int64(4) {
-		var r reply
-		require.Eventually(t, func() bool { r = s.get("/v1/topics/orders/consume"); return r.status == 200 }, testTimeout, time.Millisecond)
-		require.Equal(t, offset, parseMessage(t, r.body).Offset)
-	}
+		leases := func() (n int) {
+			stats, err := s.engine.Stats("orders")
+			require.NoError(t, err)
+			return stats[0].Leases
+		}
+		require.Eventually(t, func() bool { return leases() == 4 }, testTimeout, time.Millisecond)
+		for offset := range int64(4) {
+			var r reply
+			require.Eventually(t, func() bool { r = s.get("/v1/topics/orders/consume"); return r.status == 200 }, testTimeout, time.Millisecond)
+			require.Equal(t, offset, parseMessage(t, r.body).Offset)
+		}
+	})
 }
 
 // With 4,096 idle connections open, the next one waits until one closes.
