@@ -22,7 +22,7 @@ func TestBacklog(t *testing.T) {
 		return lines[0]
 	}
 	require.Eventually(t, func() bool { return line().Waiting == 4 }, waitTimeout, pollEvery)
-	require.Positive(t, line().OldestMs)
+	require.Eventually(t, func() bool { return line().OldestMs > 0 }, waitTimeout, pollEvery)
 
 	c, err := client.New(s[len("--server="):], client.Options{})
 	require.NoError(t, err)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"os"
 	"os/exec"
 	"strings"
@@ -49,15 +48,9 @@ func TestBenchCleansUpWhenInterrupted(t *testing.T) {
 	require.Equal(t, exitFailed, cmd.ProcessState.ExitCode())
 	require.Equal(t, onlyHeads, narad("", s, "topic", "ls").stdout)
 
-	cmd = exec.Command(path, s, "bench", "--count=2000", "--consume")
-	out, err := cmd.StdoutPipe()
-	require.NoError(t, err)
-	require.NoError(t, cmd.Start())
-	line, err := bufio.NewReaderSize(out, 16).ReadString(':')
-	require.NoError(t, err)
-	require.Equal(t, "produce:", line)
-	require.NoError(t, out.Close())
-	require.Error(t, cmd.Wait())
+	cmd = exec.Command(path, s, "bench", "--count=20", "--consume")
+	cmd.Stdout = closedPipe(t)
+	require.Error(t, cmd.Run())
 	require.Equal(t, exitPipe, cmd.ProcessState.ExitCode())
 	require.Equal(t, onlyHeads, narad("", s, "topic", "ls").stdout)
 }

@@ -38,14 +38,18 @@ func narad(stdin string, args ...string) result {
 // served starts a server in this process and returns the --server flag for it.
 func served(t *testing.T) string {
 	t.Helper()
+	web := httptest.NewServer(newHandler(t))
+	t.Cleanup(web.Close)
+	return "--server=" + web.URL
+}
+
+// newHandler returns the HTTP API of a new engine.
+func newHandler(t *testing.T) *server.Server {
+	t.Helper()
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
-	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{}))
-	t.Cleanup(func() {
-		web.Close()
-		e.Close()
-	})
-	return "--server=" + web.URL
+	t.Cleanup(func() { e.Close() })
+	return server.New(cluster.NewSingleNode(e), server.Options{})
 }
 
 func TestTopicCommands(t *testing.T) {
@@ -118,7 +122,11 @@ func TestKeyText(t *testing.T) {
 // sub exits on an interrupt. It acks the messages that it printed and nacks one that it cannot
 // print.
 func TestSubExits(t *testing.T) {
-	s := served(t)
+	handler := newHandler(t)
+	first, second := httptest.NewServer(handler), httptest.NewServer(handler)
+	defer first.Close()
+	defer second.Close()
+	s := "--server=" + first.URL
 	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--visibility=1h").status)
 	require.Equal(t, 0, narad("", s, "pub", "orders", "printed").status)
 	path := buildBinary(t)
@@ -131,6 +139,8 @@ func TestSubExits(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	require.NoError(t, cmd.Wait())
+	first.Close() // waits for the abandoned long poll, which could otherwise take the next message
+	s = "--server=" + second.URL
 
 	require.Equal(t, 0, narad("", s, "pub", "orders", "unprinted").status)
 	var stderr bytes.Buffer
@@ -368,7 +378,7 @@ func TestCloseFails(t *testing.T) {
 	dir := t.TempDir()
 	p := start(t, dir).serving()
 	require.NoError(t, p.client().Produce(t.Context(), message(t, p)))
-	require.NoError(t, os.RemoveAll(filepath.Join(dir, "data")))
+	p.whileFrozen(func() { require.NoError(t, os.RemoveAll(filepath.Join(dir, "data"))) })
 	p.signal(syscall.SIGTERM)
 	require.Equal(t, exitFailed, p.exit(), p.log())
 	require.Contains(t, p.log(), "narad: the data directory was not closed cleanly")

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -326,7 +325,11 @@ func TestTopicWait(t *testing.T) {
 			n++
 			return 200, `{"children":[{"name":"a",` + text + `},{"name":"b",` + text + `}]}`
 		}
-		got := narad("", "-s", r.url, "topic", "wait", "p", "b", "--lag-zero", "--interval=1ms", "--timeout=50ms")
+		timeout := waitTimeout
+		if c.status == exitFailed {
+			timeout = 50 * time.Millisecond
+		}
+		got := narad("", "-s", r.url, "topic", "wait", "p", "b", "--lag-zero", "--interval=1ms", "--timeout="+timeout.String())
 		require.Equal(t, c.status, got.status, got.stderr)
 		require.Contains(t, got.stderr, c.wantMsg)
 	}
@@ -387,10 +390,7 @@ func TestPrintConfig(t *testing.T) {
 
 // Errors suggest a remedy for an unreachable server, missing credentials or a misspelt command.
 func TestAdvice(t *testing.T) {
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	addr := free.Addr().String()
-	require.NoError(t, free.Close())
+	const addr = "127.0.0.1:1" // another test could take an ephemeral port
 	require.Equal(t, result{1, "", "narad: no server is listening on " + addr +
 		`: start one with "narad server start --dev", or choose another server with --server` + "\n"}, narad("", "-s", addr, "topic", "ls"))
 

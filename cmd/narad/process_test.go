@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"syscall"
 	"testing"
 	"time"
@@ -28,6 +29,15 @@ func buildBinary(t *testing.T) string {
 	path, err := testcluster.Binary()
 	require.NoError(t, err)
 	return path
+}
+
+// closedPipe returns the write end of a pipe that has no reader.
+func closedPipe(t *testing.T) *os.File {
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	r.Close()
+	t.Cleanup(func() { w.Close() })
+	return w
 }
 
 // process is a running server that belongs to one test.
@@ -91,6 +101,19 @@ func (p *process) kill() {
 func (p *process) signal(s syscall.Signal) {
 	p.t.Helper()
 	require.NoError(p.t, p.Signal(s))
+}
+
+// whileFrozen calls do while every thread of the process is stopped, so that it cannot race with
+// the server's background work.
+func (p *process) whileFrozen(do func()) {
+	p.t.Helper()
+	p.signal(syscall.SIGSTOP)
+	defer p.signal(syscall.SIGCONT)
+	var status syscall.WaitStatus
+	_, err := syscall.Wait4(p.Pid(), &status, syscall.WUNTRACED, nil)
+	require.NoError(p.t, err)
+	require.True(p.t, status.Stopped(), p.log())
+	do()
 }
 
 // exit waits for the process to exit and returns its status.

@@ -4,7 +4,6 @@ package main
 
 import (
 	"bufio"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -92,28 +91,22 @@ func TestHangupWithoutATerminal(t *testing.T) {
 	cmd, log, url := startLogging(t)
 	require.NoError(t, cmd.Process.Signal(syscall.SIGHUP))
 	require.NoError(t, cmd.Process.Signal(syscall.SIGHUP))
+	require.NoError(t, log.SetReadDeadline(time.Now().Add(waitTimeout)))
+	for lines := bufio.NewScanner(log); !strings.Contains(lines.Text(), "SIGHUP has no effect"); {
+		require.True(t, lines.Scan(), "the signal is not logged")
+	}
 	makeTopic(t, url, "a")
 	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
-	output, err := io.ReadAll(log)
-	require.NoError(t, err)
 	require.Zero(t, exitStatus(t, cmd))
-	require.Contains(t, string(output), "SIGHUP has no effect")
 }
 
 // A command exits quietly when its output pipe is closed, as by head(1), and does not fail when
 // nobody reads standard error.
 func TestCommandsWithClosedOutput(t *testing.T) {
 	path := buildBinary(t)
-	gone := func() *os.File {
-		r, w, err := os.Pipe()
-		require.NoError(t, err)
-		r.Close()
-		t.Cleanup(func() { w.Close() })
-		return w
-	}
 	var output strings.Builder
 	version := exec.Command(path, "version")
-	version.Stdout, version.Stderr = gone(), &output
+	version.Stdout, version.Stderr = closedPipe(t), &output
 	require.NoError(t, version.Start())
 	require.Equal(t, exitPipe, exitStatus(t, version))
 	require.Empty(t, output.String())
@@ -121,7 +114,7 @@ func TestCommandsWithClosedOutput(t *testing.T) {
 	_, _, url := startLogging(t)
 	makeTopic(t, url, "a")
 	pub := exec.Command(path, "-s", url, "pub", "a", "hello")
-	pub.Stderr = gone()
+	pub.Stderr = closedPipe(t)
 	require.NoError(t, pub.Start())
 	require.Zero(t, exitStatus(t, pub), "the message was accepted")
 }

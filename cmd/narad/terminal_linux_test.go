@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"fmt"
 	"os"
@@ -38,10 +39,9 @@ func TestSubAtATerminal(t *testing.T) {
 	read := func(args ...string) string {
 		var stderr bytes.Buffer
 		require.Equal(t, 0, run(append([]string{s}, args...), nil, tty, &stderr), stderr.String())
-		text := make([]byte, 1024)
-		n, err := screen.Read(text)
+		line, err := bufio.NewReader(screen).ReadString('\n')
 		require.NoError(t, err)
-		return string(text[:n])
+		return line
 	}
 	require.Contains(t, read("sub", "orders", "--count=1"), `Z \x1b]0;owned\x07 Grüße`)
 	require.Equal(t, payload+"\r\n", read("sub", "orders", "--count=1", "--raw"))

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -25,6 +26,16 @@ import (
 // taken while the broker was running, and the directory after a clean shutdown.
 func makeStore(t *testing.T) (crashed, stopped string) {
 	stopped, crashed = t.TempDir(), filepath.Join(t.TempDir(), "crashed")
+	// In virtual time the broker's background work cannot change files during the copy.
+	now := time.Now()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(now)) // or the messages would have expired when a test reopens them
+		runBroker(t, stopped, crashed)
+	})
+	return crashed, stopped
+}
+
+func runBroker(t *testing.T, stopped, crashed string) {
 	e, err := engine.Open(stopped, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, CommitInterval: 50 * time.Millisecond})
 	require.NoError(t, err)
 	for _, name := range []string{"orders", "mail"} {
@@ -46,6 +57,7 @@ func makeStore(t *testing.T) (crashed, stopped string) {
 	}
 	require.NotNil(t, second)
 	require.Eventually(t, func() bool { return settledPartitions(t, stopped) == 2 }, time.Minute, 10*time.Millisecond)
+	synctest.Wait()
 	require.NoError(t, os.CopyFS(crashed, os.DirFS(stopped)))
 
 	_, err = Run(env.OS(), stopped, Options{Verify: true})
@@ -55,7 +67,6 @@ func makeStore(t *testing.T) (crashed, stopped string) {
 	require.Equal(t, Clean, live.Outcome)
 
 	require.NoError(t, e.Close())
-	return crashed, stopped
 }
 
 // settledPartitions counts the partitions whose consumer.ahead holds all of makeStore's acks.

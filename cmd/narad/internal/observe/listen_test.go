@@ -155,27 +155,29 @@ func TestLateness(t *testing.T) {
 
 // A hung source affects only its own values. It is counted as an error and not polled again.
 func TestHungSource(t *testing.T) {
-	o, err := New(Config{})
-	require.NoError(t, err)
-	var asked, others atomic.Int32
-	hang := make(chan struct{})
-	l := &loop{name: "vitals", limit: 20 * time.Millisecond, o: o, sources: []*source{
-		{name: "slow", read: func(ctx context.Context) error { asked.Add(1); <-hang; return nil }},
-		{name: "well", read: func(ctx context.Context) error { others.Add(1); return nil }},
-	}}
-	l.round(nil)
-	l.round(nil)
-	require.Equal(t, []int32{1, 2}, []int32{asked.Load(), others.Load()})
-	r := &rig{o: o}
-	families := gather(t, r)
-	require.Equal(t, 2.0, value(t, families, "narad_errors_total", "component=metrics kind=slow_timeout"))
-	require.NotContains(t, families, "narad_poller_last_success_timestamp_seconds", "the loop was never well")
-	close(hang)
-	require.Eventually(t, func() bool { return !l.sources[0].busy.Load() }, time.Minute, time.Millisecond)
-	l.limit = 10 * time.Second
-	l.round(nil)
-	require.InDelta(t, float64(time.Now().Unix()), value(t, gather(t, r), "narad_poller_last_success_timestamp_seconds", "loop=vitals"), 60)
-	require.NoError(t, o.Close())
+	synctest.Test(t, func(t *testing.T) {
+		o, err := New(Config{})
+		require.NoError(t, err)
+		var asked, others atomic.Int32
+		hang := make(chan struct{})
+		l := &loop{name: "vitals", limit: 20 * time.Millisecond, o: o, sources: []*source{
+			{name: "slow", read: func(ctx context.Context) error { asked.Add(1); <-hang; return nil }},
+			{name: "well", read: func(ctx context.Context) error { others.Add(1); return nil }},
+		}}
+		l.round(nil)
+		l.round(nil)
+		require.Equal(t, []int32{1, 2}, []int32{asked.Load(), others.Load()})
+		r := &rig{o: o}
+		families := gather(t, r)
+		require.Equal(t, 2.0, value(t, families, "narad_errors_total", "component=metrics kind=slow_timeout"))
+		require.NotContains(t, families, "narad_poller_last_success_timestamp_seconds", "the loop was never well")
+		close(hang)
+		require.Eventually(t, func() bool { return !l.sources[0].busy.Load() }, time.Minute, time.Millisecond)
+		l.limit = 10 * time.Second
+		l.round(nil)
+		require.InDelta(t, float64(time.Now().Unix()), value(t, gather(t, r), "narad_poller_last_success_timestamp_seconds", "loop=vitals"), 60)
+		require.NoError(t, o.Close())
+	})
 }
 
 // WAL-29, OBS-02: a failed WAL is reported, and a restart clears it.
