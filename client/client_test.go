@@ -114,22 +114,19 @@ func TestNoResponse(t *testing.T) {
 
 // Cancelling the context interrupts requests and backoff. The client honours Retry-After.
 func TestContextAndRetryAfter(t *testing.T) {
-	f := newFake(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Retry-After", "60")
-		w.WriteHeader(503)
+	later := func(request) reply { return reply{status: 503, header: http.Header{"Retry-After": {"60"}}} }
+	virtual(t, oneNode, Options{Backoff: time.Millisecond}, later, func(t *testing.T, c *Client, tr *transport) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.ErrorIs(t, c.Ack(ctx, "t", "0:0:1"), ErrUnavailable)
+		require.Len(t, tr.requests, 1, "retried before Retry-After")
+		require.LessOrEqual(t, time.Since(epoch), time.Second)
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	start := time.Now()
-	require.ErrorIs(t, f.client.Ack(ctx, "t", "0:0:1"), ErrUnavailable)
-	require.Equal(t, int32(1), f.calls.Load(), "retried before Retry-After")
-	require.Less(t, time.Since(start), 30*time.Second)
 
 	block := make(chan struct{})
 	defer close(block)
-	f = newFake(t, Options{}, func(http.ResponseWriter, *http.Request) { <-block })
 	ctx, stop := context.WithCancel(t.Context())
-	time.AfterFunc(50*time.Millisecond, stop)
+	f := newFake(t, Options{}, func(http.ResponseWriter, *http.Request) { stop(); <-block })
 	_, err := f.client.Consume(ctx, "t", ConsumeOptions{Wait: time.Minute})
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorIs(t, err, ErrNoResponse)

@@ -55,11 +55,11 @@ func offsets(ds []*Delivery) (list []int64) {
 func TestEncodedBatch(t *testing.T) {
 	e, err := Open(t.TempDir(), Options{})
 	require.NoError(t, err)
-	defer e.Close()
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 7})
 	require.NoError(t, err)
 	topic, err := e.topic("t")
 	require.NoError(t, err)
+	require.NoError(t, e.Close()) // AllocsPerRun would count its background tasks
 	b := newEncodedBatch()
 	for _, n := range []int{100, 3, 1, 1000} {
 		messages := make([]Message, n)

@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -390,32 +391,36 @@ func TestEventLog(t *testing.T) {
 }
 
 func TestWatchdogReportsBlockedTask(t *testing.T) {
-	block := make(chan struct{})
-	var report string
-	w := New(Options{Seed: 0xabc, Watchdog: 20 * time.Millisecond, Hang: func(r string) {
-		report = r
-		close(block)
-	}})
-	w.Go("innocent", func() { w.Env().Sleep(time.Hour) })
-	w.Go("blocker", func() {
-		w.Env().Sleep(time.Second)
-		<-block
+	synctest.Test(t, func(t *testing.T) {
+		block := make(chan struct{})
+		var report string
+		w := New(Options{Seed: 0xabc, Watchdog: 20 * time.Millisecond, Hang: func(r string) {
+			report = r
+			close(block)
+		}})
+		w.Go("innocent", func() { w.Env().Sleep(time.Hour) })
+		w.Go("blocker", func() {
+			w.Env().Sleep(time.Second)
+			<-block
+		})
+		require.NoError(t, w.Run(2*time.Hour))
+		require.Contains(t, report, "blocker")
+		require.Contains(t, report, "seed 0xabc")
+		require.Contains(t, report, "TestWatchdogReportsBlockedTask", "the stacks of all goroutines")
 	})
-	require.NoError(t, w.Run(2*time.Hour))
-	require.Contains(t, report, "blocker")
-	require.Contains(t, report, "seed 0xabc")
-	require.Contains(t, report, "TestWatchdogReportsBlockedTask", "the stacks of all goroutines")
 }
 
 func TestWatchdogIgnoresSlowRuns(t *testing.T) {
-	w := New(Options{Watchdog: 40 * time.Millisecond, Hang: func(r string) { t.Error(r) }})
-	w.Go("slow", func() {
-		for range 20 {
-			time.Sleep(5 * time.Millisecond)
-			w.Env().Sleep(time.Second)
-		}
+	synctest.Test(t, func(t *testing.T) {
+		w := New(Options{Watchdog: 40 * time.Millisecond, Hang: func(r string) { t.Error(r) }})
+		w.Go("slow", func() {
+			for range 20 {
+				time.Sleep(5 * time.Millisecond)
+				w.Env().Sleep(time.Second)
+			}
+		})
+		require.NoError(t, w.Run(time.Hour))
 	})
-	require.NoError(t, w.Run(time.Hour))
 }
 
 func TestStreamSeeds(t *testing.T) {
