@@ -520,3 +520,32 @@ func TestSingleCadence(t *testing.T) {
 	}
 	require.Positive(t, lost)
 }
+
+// Large messages are read largeReaders at a time, however many consumers there are.
+func TestLargeReadsTakeTurns(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const rounds = 3
+		l.mustBoot()
+		l.topic(one(time.Hour))
+		for range 1 + rounds*largeReaders {
+			l.into(0, make([]byte, largeMessage))
+		}
+		l.close()
+		l.mustBoot() // with an empty cache
+		l.mustConsume("t")
+		l.m.SetLatency(sim.Latency{Waits: 1_000_000, Read: sim.Range{Min: time.Second, Max: time.Second}})
+		start := l.w.Now()
+		var consumers []func()
+		for range rounds * largeReaders {
+			consumers = append(consumers, l.start(func(e *Engine) {
+				d, err := e.Consume(&ConsumeRequest{Topic: "t"})
+				require.NoError(t, err)
+				require.Len(t, d.Payload, largeMessage)
+			}))
+		}
+		for _, wait := range consumers {
+			wait()
+		}
+		require.Equal(t, rounds*time.Second, l.since(start).Round(time.Second))
+	})
+}

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"sync/atomic"
 
 	"narad/engine/event"
 	"narad/env"
@@ -44,12 +45,12 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) 
 		}
 		clock.forget()
 		e.env.Point("engine: reserved, not read")
-		rec, err := e.read(log, lease.Offset)
+		rec, err := p.read(log, lease, via)
 		if err == nil && p.stillLeased(lease) {
 			return p.delivery(lease, rec), nil
 		}
 		// The lease expired during the read. Whoever holds the offset now does its own read.
-		slow := err == nil
+		slow := err == nil || errors.Is(err, errLeaseExpired)
 		if slow {
 			p.release(lease, event.CauseReadFail)
 			err = ErrEmpty
@@ -65,12 +66,47 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) 
 	}
 }
 
-// read returns the record for a delivery.
-func (e *Engine) read(log *segment.Log, offset int64) (segment.Record, error) {
-	if e.opts.SharedReads {
-		return log.View(offset)
+// A read's size is not known in advance, and nothing accounts for its buffer. Partitions that have
+// delivered a message of largeMessage bytes therefore share largeReaders turns, so that a thousand
+// consumers cannot each have a megabyte in flight.
+const (
+	largeMessage = 64 << 10
+	largeReaders = 16
+)
+
+// readTurns hands out the turns for large reads in rotation.
+type readTurns struct {
+	next  atomic.Uint32
+	turns [largeReaders]*env.Mutex
+}
+
+func (r *readTurns) init(e *env.Env) {
+	for i := range r.turns {
+		r.turns[i] = e.NewMutex()
 	}
-	return log.Read(offset)
+}
+
+// read returns a lease's record, or errLeaseExpired if the lease ends before the read starts. The
+// pump reads one message at a time for all topics, so it does not wait for a turn.
+func (p *partition) read(log *segment.Log, lease inflight.Lease, via event.Handout) (rec segment.Record, err error) {
+	e, large := p.topic.engine, p.hasLarge.Load()
+	if large && via == event.HandoutScan {
+		turn := e.reads.turns[e.reads.next.Add(1)%largeReaders]
+		turn.Lock()
+		defer turn.Unlock()
+		if !p.stillLeased(lease) {
+			return rec, errLeaseExpired
+		}
+	}
+	if e.opts.SharedReads {
+		rec, err = log.View(lease.Offset)
+	} else {
+		rec, err = log.Read(lease.Offset)
+	}
+	if !large && len(rec.Key)+len(rec.Payload) >= largeMessage {
+		p.hasLarge.Store(true)
+	}
+	return rec, err
 }
 
 // reserve leases the lowest available offset. Reading the high watermark before locking is safe
