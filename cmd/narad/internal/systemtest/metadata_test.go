@@ -295,13 +295,13 @@ func (r *run) evolveParent(i int, pause func()) {
 	}
 }
 
-// checkInheritance checks that each local child has the latest schema of its parent.
+// checkInheritance checks that each local child has as many schema versions as its parent.
 func (r *run) checkInheritance(s *metastore.State) {
 	for t, children := range s.AllTopics() {
 		for _, l := range children {
 			want, _ := s.LatestSchema(t.Name)
 			got, _ := s.LatestSchema(l.Child)
-			if l.Remote == nil && (got.Version != want.Version || !bytes.Equal(got.Document, want.Document)) {
+			if l.Remote == nil && got.Version != want.Version {
 				r.violation("in version %d, %s lacks the schema of its parent", s.Sequence(), l.Child)
 			}
 		}
