@@ -103,7 +103,8 @@ func (e Internals) Manifest(at metastore.PartitionEpoch) (m topicdir.Manifest, p
 
 // InTopic runs do on the directory of a partition's topic, in any epoch. It blocks all other
 // directory changes, so do must be quick. InTopic fails until the replica has caught up since
-// startup, and while a partition that has moved away has not been renamed yet.
+// startup, and while a partition that has moved away has not been renamed yet. It also needs the
+// topic's ownership list, without which a deletion would leave the files behind as an orphan.
 func (e Internals) InTopic(at metastore.PartitionEpoch, do func(vfs.Dir) error) error {
 	e.AwaitApplied(e.meta.Version(), env.Forever)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
@@ -113,7 +114,8 @@ func (e Internals) InTopic(at metastore.PartitionEpoch, do func(vfs.Dir) error) 
 			_, listed := e.dirs.Holding(at.Incarnation, p.index)
 			return listed && !p.here()
 		})
-		if lingers || p.phase() == event.Retired || !p.topic.placed.Load() || !e.follower.cleared.Load() {
+		ready := p.topic.placed.Load() && e.follower.cleared.Load() && e.dirs.HasList(at.Incarnation)
+		if lingers || p.phase() == event.Retired || !ready {
 			return fmt.Errorf("%w: %s", ErrNotPlaced, at.Topic)
 		}
 		return e.dirs.In(at.Topic, do)

@@ -339,6 +339,24 @@ func TestTopicEndsDuringAMove(t *testing.T) {
 	})
 }
 
+// INV-32: only the ownership list lets a node delete a topic's files after a restart, so a copy
+// must not start without one.
+func TestNoCopyWithoutAnOwnershipList(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		isList := func(path string) bool { return strings.Contains(path, "/owned/") }
+		s.target.Machine.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isList})
+		require.NoError(t, s.leader.Try(func(n *node.Node) error { _, err := n.PurgeTopic("t"); return err }))
+		require.NotEqual(t, s.target, s.owner())
+		s.store(1)
+		s.begin(s.target)
+		s.Sleep(2 * time.Second)
+		s.awaitDirs(s.target)
+		s.target.Machine.ClearFaults()
+		s.end()
+		require.Equal(t, s.target, s.owner())
+	})
+}
+
 func TestStopDuringAMove(t *testing.T) {
 	runAt(t, 1, 4000, func(s *stage) {
 		s.store(20)

@@ -189,6 +189,9 @@ func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding
 	return nil
 }
 
+// HasList reports whether an incarnation has an ownership list.
+func (t *Tree) HasList(id base.Incarnation) bool { return t.lists[id] != nil }
+
 // Holding returns a partition's entry in the list.
 func (t *Tree) Holding(id base.Incarnation, partition int32) (h Holding, listed bool) {
 	if l := t.lists[id]; l != nil {
