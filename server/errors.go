@@ -51,7 +51,7 @@ func statusOf(err error) int {
 		return http.StatusServiceUnavailable
 	case errors.Is(err, engine.ErrElsewhere):
 		return http.StatusMisdirectedRequest
-	case vfs.IsOutOfFiles(err) && !errors.Is(err, engine.ErrProduceFailed):
+	case (vfs.IsOutOfFiles(err) || vfs.IsNoSpace(err)) && !errors.Is(err, engine.ErrProduceFailed):
 		return http.StatusServiceUnavailable
 	default:
 		return metastoreStatus(err)
@@ -77,6 +77,8 @@ func textOf(err error) string {
 		return engine.ErrTopicRefused.Error() + "; see the node's log for the affected file"
 	case errors.Is(err, engine.ErrRefused):
 		return engine.ErrRefused.Error() + "; see the node's log for the cause"
+	case vfs.IsNoSpace(err):
+		return "the node's disk is full: an operator must free space; the change may still be applied"
 	case statusOf(err) == http.StatusInternalServerError:
 		return "internal error"
 	default:

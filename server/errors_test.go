@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"io/fs"
+	"net/http"
 	"syscall"
 	"testing"
 
@@ -23,4 +24,13 @@ func TestOutOfFiles(t *testing.T) {
 			require.NotContains(t, textOf(err), "secret")
 		}
 	}
+}
+
+func TestFullDiskIsNamed(t *testing.T) {
+	full := &fs.PathError{Op: "write", Path: "incarnation.tmp", Err: syscall.ENOSPC}
+	require.Equal(t, http.StatusServiceUnavailable, statusOf(full))
+	require.Contains(t, textOf(full), "disk is full")
+	require.NotContains(t, textOf(full), full.Path)
+	// A produce that may have been stored must not look safe to retry.
+	require.Equal(t, http.StatusInternalServerError, statusOf(errors.Join(engine.ErrProduceFailed, full)))
 }
