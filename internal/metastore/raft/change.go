@@ -113,11 +113,13 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 		p.inDoubt = false
 	}
 	c, err := p.plan(now)
-	if err != nil || c.IsNone() {
-		return true, err
-	}
-	if s.isRemovedFollower(now) {
+	switch {
+	case err == nil && c.IsNone():
+		return true, nil
+	case s.isRemovedFollower(now):
 		return true, fmt.Errorf("%w: this node was removed from the cluster; use another", metastore.ErrNoLeader)
+	case err != nil:
+		return true, err
 	}
 	next, err := now.Apply(c)
 	if err != nil {
@@ -133,8 +135,8 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 }
 
 // isRemovedFollower reports whether state may be the partial copy, without schemas, that a removed
-// node fetches from a member. No change may be planned against that. A removed leader still has the
-// whole log.
+// node fetches from a member. No change may be planned or refused on that basis. A removed leader
+// still has the whole log.
 func (s *Store) isRemovedFollower(state *metastore.State) bool {
 	self := s.Self()
 	m, _ := state.Member(self.Node)

@@ -136,6 +136,10 @@ func TestRemovedFollowerMakesNoChanges(t *testing.T) {
 		removed := (leader + 1) % 3
 		c.mark(removed, func(m *metastore.Member) { m.Removed = true })
 		require.ErrorIs(t, c.try(removed, "a"), metastore.ErrNoLeader)
+		refuse := func(*metastore.State) (metastore.Change, error) {
+			return metastore.Change{}, metastore.ErrSchemaConflict
+		}
+		require.ErrorIs(t, c.store(removed).Propose(refuse), metastore.ErrNoLeader)
 		c.create(leader, "a")
 	})
 }
