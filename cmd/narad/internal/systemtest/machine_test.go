@@ -243,6 +243,11 @@ func (r *run) terminate(m *machine) {
 		f.Cause, f.Effects = "stop with "+cause, f.Effects|torture.UndoesAcks|torture.HidesCommits
 	} else if p.err != nil && served {
 		r.violation("%s did not stop cleanly: %v", m.name, p.err)
+	} else if served && p.broker.Load().Backlog() > 0 {
+		// Which records above the checkpoint are committed is kept in memory only (WAL-15).
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		f.Effects |= torture.HidesCommits
 	}
 }
 
