@@ -65,7 +65,7 @@ func (s *topicSchemas) Append(
 		}
 		next, err := s.next(ctx, user, t.Name, history, base, doc)
 		if err != nil && len(history) == 0 && base != nil && *base > 0 {
-			// A removed node's replica has no schemas. Only the store can tell, and rejects the plan.
+			// A removed node's replica has no schemas. Only the store can tell if this is one.
 			return s.store.Propose(func(*metastore.State) (metastore.Change, error) {
 				return metastore.Change{}, err
 			})
