@@ -28,14 +28,23 @@ func (f *clusterRun) grow(*node, time.Duration) {
 	}
 }
 
-// decommission retires a node, first adding a replacement if necessary. It sometimes cancels the
-// decommission, or takes the node down for long enough to be marked dead.
+// decommission retires a node, first adding a replacement if necessary. It sometimes does so
+// during a topic's outage, cancels the decommission, or takes the node down for long enough to be
+// marked dead.
 func (f *clusterRun) decommission(n *node, d time.Duration) {
 	if len(f.present()) == 3 {
 		f.grow(n, d)
 	}
 	for !f.stopping && !f.allVote() {
 		f.e.Sleep(250 * time.Millisecond)
+	}
+	if !f.stopping && f.w.Chance(1, 2) && f.mayStrike() {
+		f.w.Logf("nemesis: topic outage at %s, as it leaves", n.name)
+		end := f.failTopic(n)
+		f.clients.Go("nemesis", func() {
+			f.e.Sleep(f.w.Duration(5*time.Second, 20*time.Second)) // even after the traffic ends
+			end()
+		})
 	}
 	f.administer("decommission", func(at *node) error { return at.member.Decommission(n.name) })
 	switch f.w.Choose(4) {

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -34,6 +35,7 @@ var clusterStrikes = []clusterStrike{
 	{"disk", (*clusterRun).failDisk},
 	{"full disk", (*clusterRun).fillDisk},
 	{"hung disk", (*clusterRun).hangDisk},
+	{"topic outage", func(f *clusterRun, n *node, d time.Duration) { f.during(d, f.failTopic(n)) }},
 	{"rename", (*clusterRun).failRenames},
 	{"clock", (*clusterRun).jumpClock},
 	{"wipe", (*clusterRun).wipeVolume},
@@ -267,6 +269,29 @@ func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	defer f.breakDisk(n)()
 	n.m.SetFaults(plan)
 	f.during(d, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
+}
+
+// failTopic keeps n from committing to any partition of the first topic until end is called, by
+// cutting it off from the owners or by failing their writes. With no sibling to reroute to, n has
+// to spill the messages that it then accepts.
+func (f *clusterRun) failTopic(n *node) (end func()) {
+	topic := f.plan.Topics[0].Name
+	var ends []func()
+	if f.w.Chance(1, 4) {
+		for _, a := range f.quorum.State().Assignments(topic) {
+			ends = append(ends, f.separate([]*node{n}, []*node{f.named(a.Owner)}))
+		}
+	} else {
+		plan := sim.FaultPlan{WriteEIO: 1_000_000, Only: func(name string) bool {
+			return isPartitionLog(name) && isPartitionDir(path.Dir(name)) && strings.Contains(name, "/"+topic+"/")
+		}}
+		for _, n := range f.present() {
+			n.m.SetFaults(plan)
+			ends = append(ends, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults, f.breakDisk(n))
+		}
+	}
+	f.send(n, 0, 1)
+	return func() { f.during(0, ends...) }
 }
 
 // fillDisk lets another process take nearly all of the free space, down to below the floor, below
