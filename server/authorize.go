@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -35,7 +36,7 @@ func changing(h handler) handler {
 		if x.s.queue.Stalled() { // a single node would wait for its disk without a timeout
 			return engine.ErrDiskStalled
 		}
-		if err := x.s.queue.CatchUp(); err != nil {
+		if err := x.s.catchUp(); err != nil {
 			return err
 		}
 		if err := x.requireCredentials(); err != nil {
@@ -49,10 +50,24 @@ func changing(h handler) handler {
 	}
 }
 
+var errRemoved = &Error{
+	Status: http.StatusServiceUnavailable, Text: "this node was removed from the cluster; use another", RetryAfter: 1,
+}
+
+// catchUp makes the replica fit to judge a change. That of a removed node never is, because it has
+// no schemas.
+func (s *Server) catchUp() error {
+	err := s.queue.CatchUp()
+	if errors.Is(s.queue.Ready(), metastore.ErrMemberRemoved) {
+		return errRemoved
+	}
+	return err
+}
+
 // reauthorize catches up again and repeats the checks made so far. A client can delay its body
 // until after a revocation, and no guard stops a handler that acts without a proposal.
 func (x *exchange) reauthorize() error {
-	if err := x.s.queue.CatchUp(); err != nil {
+	if err := x.s.catchUp(); err != nil {
 		return err
 	}
 	return x.guard(x.s.users().State())

@@ -248,3 +248,30 @@ func TestConflictTexts(t *testing.T) {
 	require.Equal(t, 409, r.status)
 	require.Contains(t, r.body, "differs only in letter case")
 }
+
+// A removed node's replica has no schemas, so it would answer a valid change with 409.
+func TestRemovedNodeRefusesChanges(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+		send := func(m *simcluster.Member, method, path, body string) *httptest.ResponseRecorder {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://localhost/v1"+path, strings.NewReader(body))
+			r.Header.Set(clientHeader, "test")
+			m.Do(func(n *broker.Node) {
+				schemas := NewSchemas(n.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
+				New(n, Options{Cluster: n, Schemas: schemas}).ServeHTTP(w, r)
+			})
+			return w
+		}
+		member := c.Leader()
+		removed := c.Others(member)[0]
+		require.Equal(t, 201, send(member, "POST", "/topics", `{"name":"t","schema":{"type":"object"}}`).Code)
+		require.Less(t, send(member, "POST", "/cluster/members/"+removed.ID+"/decommission", "").Code, 300)
+		c.Await("the removal", 2*time.Minute, func() bool { return len(c.Quorum.Servers()) == 3 })
+		require.Equal(t, 201, send(member, "POST", "/topics", `{"name":"later"}`).Code)
+
+		const change = `{"schema":true,"schema_base_version":1}`
+		w := send(removed, "PATCH", "/topics/t", change)
+		require.Equal(t, 503, w.Code, w.Body.String())
+		require.Contains(t, w.Body.String(), "use another")
+		require.Equal(t, 200, send(member, "PATCH", "/topics/t", change).Code)
+	})
+}

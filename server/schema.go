@@ -64,12 +64,6 @@ func (s *topicSchemas) Append(
 			history = append(history, version.Document)
 		}
 		next, err := s.next(ctx, user, t.Name, history, base, doc)
-		if err != nil && len(history) == 0 && base != nil && *base > 0 {
-			// A removed node's replica has no schemas. Only the store can tell if this is one.
-			return s.store.Propose(func(*metastore.State) (metastore.Change, error) {
-				return metastore.Change{}, err
-			})
-		}
 		if err != nil || next == nil {
 			return err
 		}
