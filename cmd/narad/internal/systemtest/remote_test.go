@@ -1,8 +1,10 @@
 package systemtest
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,8 +16,10 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
+
+	"github.com/klauspost/compress/zstd"
 
 	"narad/client"
 )
@@ -31,13 +35,21 @@ const (
 
 // remoteCluster is the target of the parent's remote child, behind a TLS proxy.
 type remoteCluster struct {
-	node   *process
-	proxy  *http.Server
-	lostAt atomic.Int64 // when the proxy last dropped a response
+	node  *process
+	proxy *http.Server
+
+	mu        sync.Mutex
+	shipments map[string][]shipment // by payload, in order
 
 	// detaching is when the first detach that may have succeeded was sent. Only operateRemote and
 	// then checkRemote use it.
 	detaching time.Duration
+}
+
+// shipment is a request that the proxy has forwarded to the target.
+type shipment struct {
+	at   time.Duration
+	lost bool // the proxy dropped the response
 }
 
 type object = map[string]any
@@ -60,7 +72,7 @@ func (r *run) setUpRemote() {
 		return
 	}
 	target := r.start(r.newMachine(remoteMachine))
-	r.remote = &remoteCluster{node: target, detaching: forever}
+	r.remote = &remoteCluster{node: target, detaching: forever, shipments: map[string][]shipment{}}
 	r.remote.proxy = &http.Server{Handler: r.newProxy(), ErrorLog: log.New(io.Discard, "", 0)}
 	l := must(r.net.listen(&host{machine: remoteMachine, ip: proxyIP}, proxyIP+":443"))
 	pair := must(tls.LoadX509KeyPair(r.cert.file, r.cert.keyFile))
@@ -101,6 +113,7 @@ func (r *run) newProxy() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		switch fault := rand.IntN(60); {
 		case !r.loading.Load() || fault > 3:
+			r.noteShipment(req, false)
 			forward.ServeHTTP(w, req)
 		case fault == 0:
 			w.Header().Set("Retry-After", "1")
@@ -108,13 +121,61 @@ func (r *run) newProxy() http.Handler {
 		case fault == 1:
 			http.Error(w, "no healthy upstream", http.StatusBadGateway)
 		default:
-			forward.ServeHTTP(httptest.NewRecorder(), req)
-			if r.remote.lostAt.Store(int64(r.now())); fault == 2 {
+			r.noteShipment(req, true)
+			if forward.ServeHTTP(httptest.NewRecorder(), req); fault == 2 {
 				<-req.Context().Done()
 			}
 			panic(http.ErrAbortHandler)
 		}
 	})
+}
+
+func decompress(body []byte) []byte {
+	d := must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)))
+	defer d.Close()
+	body, _ = d.DecodeAll(body, nil)
+	return body
+}
+
+// noteShipment records the payloads of a request, if it is a batch.
+func (r *run) noteShipment(req *http.Request, lost bool) {
+	body, _ := io.ReadAll(req.Body)
+	req.Body = io.NopCloser(bytes.NewReader(body))
+	if req.Header.Get("Content-Encoding") == "zstd" {
+		body = decompress(body)
+	}
+	var batch struct {
+		Messages []struct{ Payload json.RawMessage }
+	}
+	json.Unmarshal(body, &batch)
+	c := r.remote
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range batch.Messages {
+		var payload []byte
+		if json.Unmarshal(m.Payload, &payload) != nil { // an object, not base64
+			payload = m.Payload
+		}
+		c.shipments[string(payload)] = append(c.shipments[string(payload)], shipment{r.now(), lost})
+	}
+}
+
+// resends counts the shipments of a payload that have a cause: the previous one's response was
+// dropped, or the cursor may have regressed in between.
+func (r *run) resends(payload string) (count int) {
+	r.remote.mu.Lock()
+	all := r.remote.shipments[payload]
+	r.remote.mu.Unlock()
+	for i := 1; i < len(all); i++ {
+		cause := "lost response"
+		if !all[i-1].lost {
+			cause = causeAmong(r.during(all[i-1].at, all[i].at), "", slices.Concat(outages, divergences, []string{"move"}))
+		}
+		if r.excuse("shipped again", cause) {
+			count++
+		}
+	}
+	return count
 }
 
 // forbiddenEdits would send the messages or the password where the configuration does not allow.
@@ -197,12 +258,12 @@ func (r *run) checkRemote() {
 		delete(copies, m.Payload)
 		switch {
 		case got > m.Copies:
-			cause := r.cause("", m.Sent, slices.Concat(outages, divergences, []string{"move"}))
-			if time.Duration(r.remote.lostAt.Load()) > m.Sent {
-				cause = "lost response"
-			}
-			if !r.excuse("shipped again", cause) {
-				r.violation("%s was shipped %d times, but is in the parent %d times", name, got, m.Copies)
+			resends := r.resends(m.Payload)
+			extra := got - m.Copies - resends
+			// No consumer of the parent may have seen a copy that was shipped and then destroyed.
+			if extra > 1 || extra == 1 && !r.excuse("shipped, never delivered", r.destroyer(m.Payload)) {
+				r.violation("%s was shipped %d times, but is in the parent %d times and had cause for %d resends",
+					name, got, m.Copies, resends)
 			}
 		case got == 0 && m.Accepted && m.AcceptedAt < r.remote.detaching:
 			if !r.excuse("never shipped", r.destroyer(m.Payload)) {
