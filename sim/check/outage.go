@@ -215,5 +215,11 @@ func (c *Nodes) unconfirmed(call *call, err error) Cause {
 		c.StableLeader(call.began.Add(-aftermath)) != "" {
 		return ""
 	}
+	// An owner that was confirmed before the quorum was lost needs none to create a directory.
+	if n := owner.node; n != nil {
+		if at, ok := n.Confirmed(); ok && n.Env().Now().Sub(at) > owner.World.Now().Sub(call.began)+aftermath {
+			return ""
+		}
+	}
 	return "owner restarted without a quorum"
 }
