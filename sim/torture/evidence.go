@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -17,6 +18,9 @@ const (
 	// HidesCommits: a commit may succeed without its sender learning or remembering so. This also
 	// applies to the messages that Fault.Node has accepted.
 	HidesCommits
+	// ForgetsCommits: Fault.Node may forget that it has committed the messages that it accepted.
+	// Commits to its own partitions are not affected.
+	ForgetsCommits
 	// Unavailable: commits may fail for long enough to be rerouted.
 	Unavailable
 	// Diverges: the log or its consumer state may be replaced by an older one. Offsets may be
@@ -102,8 +106,10 @@ func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyI
 		siblings = siblings && (i == 0 || c.partition != copies[i-1].partition)
 	}
 	atOwner := func(f *Fault) bool { return slices.ContainsFunc(copies, f.hits) }
-	atEitherEnd := func(f *Fault) bool { return atOwner(f) || f.Node == e.run.messages[message].node }
-	hidden, away := e.find(HidesCommits, sent, seen, atEitherEnd), e.find(Unavailable, sent, seen, atOwner)
+	atSender := func(f *Fault) bool { return f.Node == e.run.messages[message].node }
+	atEitherEnd := func(f *Fault) bool { return atOwner(f) || atSender(f) }
+	hidden := cmp.Or(e.find(HidesCommits, sent, seen, atEitherEnd), e.find(ForgetsCommits, sent, seen, atSender))
+	away := e.find(Unavailable, sent, seen, atOwner)
 	if siblings && hidden != "" && away != "" {
 		return e.excuse("rerouted after a commit", hidden+"+"+away)
 	}

@@ -32,6 +32,8 @@ func TestEvidence(t *testing.T) {
 		"an owner that is away":   {beside, []Fault{on("b", 0, Unavailable, 0, 9*s)}, false},
 		"and a sender that fails": {beside, []Fault{on("b", 0, Unavailable, 0, 9*s), on("a", 2, HidesCommits, 0, 9*s)}, true},
 		"and a third that fails":  {beside, []Fault{on("b", 0, Unavailable, 0, 9*s), on("c", 2, HidesCommits, 0, 9*s)}, false},
+		"and a sender that stops": {beside, []Fault{on("b", 0, Unavailable, 0, 9*s), on("a", 2, ForgetsCommits, 0, 9*s)}, true},
+		"an owner that stops":     {beside, []Fault{on("b", 0, ForgetsCommits|Unavailable, 0, 9*s)}, false},
 		"a restore":               {behind, []Fault{on("b", 0, Diverges, 0, 11*s)}, true},
 		"a restore elsewhere":     {behind, []Fault{on("c", 2, Diverges, 0, 11*s)}, false},
 	} {

@@ -243,12 +243,18 @@ func (r *run) terminate(m *machine) {
 		f.Cause, f.Effects = "stop with "+cause, f.Effects|torture.UndoesAcks|torture.HidesCommits
 	} else if p.err != nil && served {
 		r.violation("%s did not stop cleanly: %v", m.name, p.err)
-	} else if served && p.broker.Load().Backlog() > 0 {
+	} else if served && hasWALBacklog(p) {
 		// Which records above the checkpoint are committed is kept in memory only (WAL-15).
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		f.Effects |= torture.HidesCommits
+		f.Effects |= torture.ForgetsCommits
 	}
+}
+
+// hasWALBacklog ignores spilled messages, because a stop saves the progress of their logs.
+func hasWALBacklog(p *process) bool {
+	wal := p.broker.Load().Ingress()
+	return wal.Next > wal.Checkpoint
 }
 
 // kill ends a node at once. Its goroutines then wind down, without a network or a disk.
