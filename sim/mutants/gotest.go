@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
@@ -35,13 +36,18 @@ var (
 )
 
 // runTests runs the mutant's tests with the bug in place. A failing test has caught the bug; a
-// failing build is an error.
+// failing build is an error. The build is a separate step, so that its CPU time is not counted.
 func (m Mutant) runTests(root string) (Outcome, error) {
 	o := Outcome{Name: m.Name, Title: m.Title, Files: m.Files()}
 	err := m.withOverlay(root, func(overlay string) error {
-		test := goCommand(root, "test", overlay, "-vet=off", "-count=1", "-timeout=5m",
-			"-run", "^("+strings.Join(m.Tests, "|")+")$", m.Package)
-		test.Env = append(test.Env, "NARAD_TEST_SIZE=long",
+		binary := filepath.Join(filepath.Dir(overlay), "test")
+		build := goCommand(root, "test", overlay, "-vet=off", "-c", "-o", binary, m.Package)
+		if out, err := build.CombinedOutput(); err != nil {
+			return fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)
+		}
+		test := exec.Command(binary, "-test.timeout=5m", "-test.run", "^("+strings.Join(m.Tests, "|")+")$")
+		test.Dir = filepath.Join(root, m.Package)
+		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long",
 			// A test that builds the server must get the bug too.
 			"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
 		out, err := test.CombinedOutput()
@@ -53,14 +59,12 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 	return o, err
 }
 
-// judge interprets the output of go test.
+// judge interprets the output of a test binary.
 func (o *Outcome) judge(m Mutant, out string, err error) error {
 	var exit *exec.ExitError
 	switch {
 	case err != nil && !errors.As(err, &exit):
 		return err
-	case strings.Contains(out, "[build failed]") || strings.Contains(out, "[setup failed]"):
-		return fmt.Errorf("mutants: %s does not build:\n%s", m.Name, out)
 	case err == nil && strings.Contains(out, "no tests to run"):
 		return fmt.Errorf("mutants: %s names no test of %s: %s", m.Name, m.Package, strings.Join(m.Tests, " "))
 	case err == nil:
@@ -73,7 +77,8 @@ func (o *Outcome) judge(m Mutant, out string, err error) error {
 		o.Error = firstLine(out)
 		return nil
 	}
-	if text := why.FindStringSubmatch(out[strings.Index(out, "--- FAIL"):]); text != nil {
+	// The reason follows the innermost verdict: that of a subtest, or of a test's child process.
+	if text := why.FindStringSubmatch(out[strings.LastIndex(out, "--- FAIL: "+o.By):]); text != nil {
 		o.Error = text[1]
 	}
 	return nil

@@ -61,7 +61,7 @@ expect: INV-03
 	require.ErrorContains(t, err, "stale")
 }
 
-// A failing test catches a mutant. A build failure, or a name that matches no test, does not.
+// A failing test catches a mutant. A name that matches no test does not.
 func TestJudgeOfTests(t *testing.T) {
 	m := Mutant{Name: "m", Package: "./wal", Tests: []string{"TestX", "TestY"}}
 	run := func(script string) (o Outcome, err error) {
@@ -76,9 +76,10 @@ func TestJudgeOfTests(t *testing.T) {
 	o, err = run(`echo ok`)
 	require.NoError(t, err)
 	require.False(t, o.Caught)
-	_, err = run(`echo 'FAIL narad/wal [build failed]'; exit 1`)
-	require.ErrorContains(t, err, "does not build")
-	_, err = run(`echo 'ok narad/wal 0.1s [no tests to run]'`)
+	o, err = run(`printf -- '--- FAIL: TestX\n  seed 3 failed\n  --- FAIL: TestX\n    the reason\n'; exit 1`)
+	require.NoError(t, err)
+	require.Equal(t, "the reason", o.Error)
+	_, err = run(`echo 'testing: warning: no tests to run'`)
 	require.ErrorContains(t, err, "names no test")
 	o, err = run(`echo 'panic: boom'; exit 2`)
 	require.NoError(t, err)
