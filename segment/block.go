@@ -181,7 +181,10 @@ func (b *block) record(offset int64) (Record, error) {
 		return Record{}, ErrMissing
 	}
 	r, err := record.ParseRecord(f.records[n])
-	return Record{Key: r.Key, Payload: r.Payload, CommittedMs: r.CommittedMs, Origin: record.OriginAt(f.origins, int(n))}, err
+	return Record{
+		Key: r.Key, Payload: r.Payload, CommittedMs: r.CommittedMs, Fields: r.Fields.OfMessage(),
+		Origin: record.OriginAt(f.origins, int(n)),
+	}, err
 }
 
 // corrupt returns the error for an unreadable record. Known corruption at offset overrides cause.
@@ -195,10 +198,12 @@ func (b *block) corrupt(offset int64, cause error) *CorruptError {
 	return &CorruptError{File: b.file, At: at, Offset: offset, Cause: cause}
 }
 
-// cloneRecord copies a record's key and payload into a single allocation.
+// cloneRecord copies a record's key, payload and fields into a single allocation.
 func cloneRecord(r Record) Record {
-	b := make([]byte, 0, len(r.Key)+len(r.Payload))
-	b = append(append(b, r.Key...), r.Payload...)
-	k := len(r.Key)
-	return Record{Key: b[:k:k], Payload: b[k:], CommittedMs: r.CommittedMs, Origin: r.Origin}
+	b := append(append(append(make([]byte, 0, r.Size()), r.Key...), r.Payload...), r.Fields...)
+	k, p := len(r.Key), len(r.Key)+len(r.Payload)
+	if r.Key, r.Payload = b[:k:k], b[k:p:p]; p < len(b) {
+		r.Fields = b[p:]
+	}
+	return r
 }

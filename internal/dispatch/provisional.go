@@ -129,7 +129,8 @@ func (d *Dispatcher) readProvisional(reader *wal.Reader, span *provisionalSpan) 
 		span.from = seq + 1
 		if p, err := record.ParseProduce(payload); err == nil && p.Provisional && addressOf(p) == span.at {
 			s.records = append(s.records, segment.Record{
-				Key: slices.Clone(p.Key), Payload: slices.Clone(p.Payload), Origin: d.log.Origin(seq),
+				Key: slices.Clone(p.Key), Payload: slices.Clone(p.Payload), Fields: slices.Clone(p.Fields),
+				Origin: d.log.Origin(seq),
 			})
 			bytes += len(payload)
 		}

@@ -61,10 +61,11 @@ type pending struct {
 	seq          uint64
 	at           env.Instant // when it was queued
 	key, payload []byte
-	slab         *slab // backs key and payload
+	fields       []byte
+	slab         *slab // backs key, payload and fields
 }
 
-func (r pending) bytes() int { return len(r.key) + len(r.payload) }
+func (r pending) bytes() int { return len(r.key) + len(r.payload) + len(r.fields) }
 
 // size returns the number of records in memory.
 func (q *sendQueue) size() int { return q.records.Len() }

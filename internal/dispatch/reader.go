@@ -143,7 +143,7 @@ func (d *Dispatcher) resolve(payload []byte) (record.Produce, Destination, error
 func (d *Dispatcher) admit(q *sendQueue, seq uint64, rec record.Produce, now env.Instant) {
 	d.change(q, func() {
 		if len(q.skipped) == 0 && d.takes(q) {
-			q.push(pending{seq: seq, at: now, key: rec.Key, payload: rec.Payload})
+			q.push(pending{seq: seq, at: now, key: rec.Key, payload: rec.Payload, fields: rec.Fields})
 		} else {
 			q.skip(seq)
 		}
@@ -206,7 +206,7 @@ func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 		}
 		d.change(q, func() {
 			q.skipped = q.skipped[1:]
-			q.push(pending{seq: seq, at: d.now(), key: rec.Key, payload: rec.Payload})
+			q.push(pending{seq: seq, at: d.now(), key: rec.Key, payload: rec.Payload, fields: rec.Fields})
 		})
 		return true
 	}

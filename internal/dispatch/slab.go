@@ -48,6 +48,10 @@ func (q *sendQueue) copyIn(r *pending) {
 	s, begin, middle := q.slab, len(q.slab.buf), len(q.slab.buf)+len(r.key)
 	s.buf = append(append(s.buf, r.key...), r.payload...)
 	r.key, r.payload = s.buf[begin:middle:middle], s.buf[middle:len(s.buf):len(s.buf)]
+	if end := len(s.buf); len(r.fields) > 0 {
+		s.buf = append(s.buf, r.fields...)
+		r.fields = s.buf[end:len(s.buf):len(s.buf)]
+	}
 	s.records++
 	r.slab = s
 }

@@ -21,6 +21,7 @@ type Topic struct {
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	// Owner is the user who created the topic, or empty if there was none or they were deleted.
 	Owner string `json:"owner,omitempty"`
+	Retry
 }
 
 // Store stores topics, their schemas, and users. Each read sees one consistent state and never

@@ -51,4 +51,5 @@
 //   - produce.go: the payloads of WAL and spill log frames
 //   - frame.go, level.go: partition log frames and their compression
 //   - envelope.go, origin.go: the records in a frame, their optional fields and origins
+//   - attributes.go: the fields of a message in a tracked topic
 package record

@@ -24,10 +24,16 @@ import (
 // An empty key means no key. Nothing follows the payload. Format 1 is used for topics without an
 // incarnation ID, and is still both read and written. Format 3 has the layout of format 2 and marks
 // the record as [Produce.Provisional]; only clustered nodes write it.
+//
+// Format 4 is for messages with [Fields]. It is format 2 with a u8 of flags after the format (bit
+// 0: provisional) and the fields, as a non-empty string, after the payload.
 const (
 	produceFormat1 = 1
 	produceFormat2 = 2
 	produceFormat3 = 3
+	produceFormat4 = 4
+
+	flagProvisional = 1
 )
 
 // Errors returned by ParseProduce.
@@ -48,6 +54,7 @@ type Produce struct {
 	Partition   int32  // never negative
 	CreatedMs   int64  // the accepting node's wall clock, in Unix milliseconds
 	Payload     []byte
+	Fields      Fields // empty unless the topic is tracked
 	// Provisional is set if the node's membership lease had expired when it accepted the message,
 	// so the incarnation may already have ended.
 	Provisional bool
@@ -55,6 +62,8 @@ type Produce struct {
 
 func (p *Produce) format() byte {
 	switch {
+	case len(p.Fields) > 0:
+		return produceFormat4
 	case p.Provisional:
 		return produceFormat3
 	case p.Incarnation != "":
@@ -69,6 +78,9 @@ func ProduceSize(p Produce) int {
 	if p.format() != produceFormat1 {
 		n += 4 + len(p.Incarnation)
 	}
+	if p.format() == produceFormat4 {
+		n += 1 + 4 + len(p.Fields)
+	}
 	return n
 }
 
@@ -79,18 +91,34 @@ func AppendProduce(dst []byte, p Produce) []byte {
 		panic(fmt.Sprintf("record: produce record for partition %d", p.Partition))
 	}
 	dst = slices.Grow(dst, ProduceSize(p)) // grow once rather than per field
-	dst = appendString(append(dst, p.format()), p.Topic)
-	if p.format() != produceFormat1 {
+	format := p.format()
+	dst = append(dst, format)
+	if format == produceFormat4 {
+		dst = append(dst, p.flags())
+	}
+	dst = appendString(dst, p.Topic)
+	if format != produceFormat1 {
 		dst = appendString(dst, p.Incarnation)
 	}
 	dst = appendString(dst, p.Key)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(p.Partition))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.CreatedMs))
-	return appendString(dst, p.Payload)
+	dst = appendString(dst, p.Payload)
+	if format == produceFormat4 {
+		dst = appendString(dst, []byte(p.Fields))
+	}
+	return dst
 }
 
-// ParseProduce decodes all of b. Key and Payload alias b; Topic and Incarnation are copied. It
-// returns ErrFormat, ErrShort or ErrLength.
+func (p *Produce) flags() byte {
+	if p.Provisional {
+		return flagProvisional
+	}
+	return 0
+}
+
+// ParseProduce decodes all of b. Key, Payload and Fields alias b; Topic and Incarnation are
+// copied. It returns ErrFormat, ErrShort or ErrLength.
 func ParseProduce(b []byte) (p Produce, err error) { return ParseProduceLike(b, Produce{}) }
 
 // ParseProduceLike is like ParseProduce but reuses like's Topic and Incarnation if they match, so
@@ -99,11 +127,18 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 	if len(b) == 0 {
 		return p, errProduceShort
 	}
-	format := b[0]
-	if format < produceFormat1 || format > produceFormat3 {
+	format, b := b[0], b[1:]
+	if format < produceFormat1 || format > produceFormat4 {
 		return p, errProduceFormat
 	}
-	topic, b, ok := cutString(b[1:])
+	p.Provisional = format == produceFormat3
+	if format == produceFormat4 && len(b) > 0 {
+		if b[0]&^flagProvisional != 0 {
+			return p, errProduceFormat
+		}
+		p.Provisional, b = b[0] == flagProvisional, b[1:]
+	}
+	topic, b, ok := cutString(b)
 	var incarnation []byte
 	if ok && format != produceFormat1 {
 		incarnation, b, ok = cutString(b)
@@ -119,13 +154,21 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 	if p.Payload, b, ok = cutString(b[12:]); !ok {
 		return Produce{}, errProduceShort
 	}
+	if format == produceFormat4 {
+		if p.Fields, b, ok = cutString(b); !ok {
+			return Produce{}, errProduceShort
+		}
+		if len(p.Fields) == 0 || p.Fields.CheckMessage() != nil {
+			return Produce{}, errProduceFormat
+		}
+	}
 	if partition > math.MaxInt32 {
 		return Produce{}, errProducePartition
 	}
 	if len(b) != 0 {
 		return Produce{}, errProduceTrailing
 	}
-	p.Partition, p.Provisional = int32(partition), format == produceFormat3
+	p.Partition = int32(partition)
 	p.Topic, p.Incarnation = sameString(topic, like.Topic), base.Incarnation(sameString(incarnation, string(like.Incarnation)))
 	return p, nil
 }

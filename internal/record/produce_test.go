@@ -59,7 +59,7 @@ func TestProduceFormats(t *testing.T) {
 		b[0] = byte(format)
 		p, err := ParseProduce(b)
 		switch format {
-		case 1: // the fields are misaligned (incarnation read as key), so parsing fails
+		case 1, 4: // the fields are misaligned, so parsing fails
 			require.Error(t, err)
 		case 2, 3:
 			require.NoError(t, err)

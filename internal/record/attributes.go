@@ -1,0 +1,215 @@
+package record
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// The field types of a message in a tracked topic. Their values are:
+//
+//	id           1 to 128 bytes
+//	sent         varint: unix milliseconds on the accepting node's wall clock
+//	header       uvarint name length, name, u8 value type (0: text), value; one field per header
+//	delay        varint: milliseconds, counted from the commit
+//	hash         16 bytes; see HashID
+//	dead letter  u8 reason, uvarint failures, name of the source topic
+//	redriven     empty
+const (
+	fieldID = iota + FieldOrigins + 1
+	fieldSent
+	fieldHeader
+	fieldDelay
+	fieldHash
+	fieldDeadLetter
+	fieldRedriven
+)
+
+const headerText = 0
+
+// Attributes are the decoded fields of a message in a tracked topic.
+type Attributes struct {
+	ID         string
+	SentMs     int64 // Unix milliseconds
+	Headers    map[string]string
+	DelayMs    int64
+	Hash       Hash        // zero unless the produce was idempotent
+	DeadLetter *DeadLetter // nil unless the message is a dead letter
+	Redriven   bool        // it has returned from a dead-letter topic, and children must skip it
+}
+
+// DeadLetter says where a dead letter came from and why.
+type DeadLetter struct {
+	Topic    string
+	Reason   Reason
+	Failures int // nacks and expired leases in Topic
+}
+
+// Reason is why a message was dead-lettered. The zero value means that it was not.
+type Reason uint8
+
+// Values of Reason. They are stored on disk.
+const (
+	MaxDeliveries Reason = iota + 1 // it failed max_deliveries times
+	Rejected                        // a consumer rejected it
+	Retention                       // its next pause would have outlasted the retention
+)
+
+// String returns the name that the HTTP API and metrics use.
+func (r Reason) String() string {
+	switch r {
+	case MaxDeliveries:
+		return "max_deliveries"
+	case Rejected:
+		return "rejected"
+	case Retention:
+		return "retention"
+	}
+	return "unknown"
+}
+
+// Hash identifies an idempotent produce.
+type Hash [16]byte
+
+// HashID returns the first 128 bits of the SHA-256 of a user and a message ID. Including the user
+// keeps one tenant from suppressing another's messages.
+func HashID(user, id string) Hash {
+	b := binary.AppendUvarint(make([]byte, 0, 256), uint64(len(user)))
+	sum := sha256.Sum256(append(append(b, user...), id...))
+	return Hash(sum[:16])
+}
+
+// Partition returns the partition, out of n, for a message that has neither key nor partition.
+func (h Hash) Partition(n int32) int32 { return int32(binary.BigEndian.Uint64(h[:]) % uint64(n)) }
+
+// UUID formats 128 bits as a UUID.
+func UUID(hi, lo uint64) string {
+	var raw [16]byte
+	binary.BigEndian.PutUint64(raw[:], hi)
+	binary.BigEndian.PutUint64(raw[8:], lo)
+	text, from := make([]byte, 0, 37), 0
+	for _, to := range [...]int{4, 6, 8, 10, 16} {
+		text, from = append(hex.AppendEncode(text, raw[from:to]), '-'), to
+	}
+	return string(text[:36])
+}
+
+// Append appends the encoding of a to dst, omitting zero values. Headers are sorted by name.
+func (a *Attributes) Append(dst Fields) Fields {
+	value := make([]byte, 0, 256)
+	if a.ID != "" {
+		dst = AppendField(dst, fieldID, append(value, a.ID...))
+	}
+	if a.SentMs != 0 {
+		dst = AppendField(dst, fieldSent, binary.AppendVarint(value, a.SentMs))
+	}
+	if a.DelayMs != 0 {
+		dst = AppendField(dst, fieldDelay, binary.AppendVarint(value, a.DelayMs))
+	}
+	if a.Hash != (Hash{}) {
+		dst = AppendField(dst, fieldHash, a.Hash[:])
+	}
+	if d := a.DeadLetter; d != nil {
+		head := binary.AppendUvarint(append(value, byte(d.Reason)), uint64(d.Failures))
+		dst = AppendField(dst, fieldDeadLetter, append(head, d.Topic...))
+	}
+	if a.Redriven {
+		dst = AppendField(dst, fieldRedriven, nil)
+	}
+	if len(a.Headers) == 0 {
+		return dst
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Headers)) {
+		head := append(append(binary.AppendUvarint(value, uint64(len(name))), name...), headerText)
+		dst = AppendField(dst, fieldHeader, append(head, a.Headers[name]...))
+	}
+	return dst
+}
+
+// Attributes decodes f. The result does not alias f. Like a field of an unknown type, a malformed
+// value is skipped, because it must not make the message undeliverable.
+func (f Fields) Attributes() (a Attributes) {
+	for len(f) > 0 {
+		kind, value, rest, err := f.cut()
+		if err != nil {
+			break
+		}
+		a.set(kind, value)
+		f = rest
+	}
+	return a
+}
+
+func (a *Attributes) set(kind uint64, value []byte) {
+	switch {
+	case kind == fieldID:
+		a.ID = string(value)
+	case kind == fieldSent:
+		a.SentMs, _ = binary.Varint(value)
+	case kind == fieldDelay:
+		a.DelayMs, _ = binary.Varint(value)
+	case kind == fieldHash && len(value) == len(a.Hash):
+		a.Hash = Hash(value)
+	case kind == fieldRedriven:
+		a.Redriven = true
+	case kind == fieldDeadLetter && len(value) > 0:
+		if failures, topic, err := cutUvarint(value[1:]); err == nil {
+			a.DeadLetter = &DeadLetter{string(topic), Reason(value[0]), int(min(failures, 1<<31-1))}
+		}
+	case kind == fieldHeader:
+		if size, rest, err := cutUvarint(value); err == nil && size < uint64(len(rest)) {
+			if a.Headers == nil {
+				a.Headers = make(map[string]string)
+			}
+			a.Headers[string(rest[:size])] = string(rest[size+1:])
+		}
+	}
+}
+
+// SentMs returns [Attributes.SentMs]. Like the three methods below, it does not allocate.
+func (f Fields) SentMs() int64 { return f.varint(fieldSent) }
+
+// DelayMs returns [Attributes.DelayMs].
+func (f Fields) DelayMs() int64 { return f.varint(fieldDelay) }
+
+// Hash returns [Attributes.Hash], and whether there is one.
+func (f Fields) Hash() (h Hash, ok bool) {
+	if value, _ := f.Get(fieldHash); len(value) == len(h) {
+		h = Hash(value)
+	}
+	return h, h != Hash{}
+}
+
+// Redriven returns [Attributes.Redriven].
+func (f Fields) Redriven() bool {
+	_, ok := f.Get(fieldRedriven)
+	return ok
+}
+
+func (f Fields) varint(kind uint64) int64 {
+	value, _ := f.Get(kind)
+	n, _ := binary.Varint(value)
+	return n
+}
+
+// OfMessage returns a stored record's fields without its frame's origins, which come first.
+func (f Fields) OfMessage() Fields {
+	if len(f) > 0 && f[0] == FieldOrigins {
+		_, _, f, _ = f.cut()
+	}
+	if len(f) == 0 {
+		return nil
+	}
+	return f
+}
+
+// CheckMessage returns an error if f is malformed, or claims to hold a frame's origins.
+func (f Fields) CheckMessage() error {
+	if _, found := f.Get(FieldOrigins); found {
+		return fmt.Errorf("origins in the fields of a message: %w", ErrFormat)
+	}
+	return f.check()
+}
