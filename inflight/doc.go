@@ -33,6 +33,9 @@
 // Reserve leases the lowest free offset below the high watermark. The frontier is inclusive, and is
 // -1 while nothing is settled.
 //
+// A table of a tracked topic has no such window. It keeps only the leases, and a [Ledger] decides
+// which offset is next; see [Table.Track].
+//
 // # Invariants
 //
 //	I1  Every offset at or below committed is settled. committed never decreases, and passes only
@@ -67,5 +70,6 @@
 //
 //   - table.go, reserve.go, settle.go: Table and its operations
 //   - handle.go: receipt handles
+//   - ledger.go: the interface to the ledger of a tracked topic
 //   - expiry.go, leasemap.go, bits.go: the deadline heap, the lease map and the offset sets
 package inflight

@@ -24,6 +24,7 @@ var simulated = []string{
 	"engine",
 	"engine/event",
 	"inflight",
+	"internal/ledger",
 	"internal/age",
 	"internal/base",
 	"internal/dispatch",

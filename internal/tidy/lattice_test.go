@@ -27,6 +27,7 @@ env < env/envtest # a conformance suite depends on no implementation
 
 env, internal/record < wal, segment # each log owns its files; siblings meet in dispatch and engine only
 env, internal/record < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
+inflight < internal/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
 env < internal/waitqueue, internal/age # waiters and message ages depend only on tasks and clocks
 NONE < internal/admit # it counts units, whatever the resource
@@ -35,7 +36,7 @@ internal/metastore, internal/admit < internal/auth # users and grants are indepe
 internal/metastore < internal/metastore/metastoretest # a conformance suite depends on no implementation
 internal/metastore < internal/metastore/raft # uses real goroutines, sockets and clocks, so only binaries link it
 wal, segment, internal/statefile < internal/dispatch # it is unaware of topics, so a destination can be remote
-wal, segment, inflight, committer, internal/metastore, internal/waitqueue < engine/event # the engine's parts report without importing it
+wal, segment, internal/ledger, committer, internal/metastore, internal/waitqueue < engine/event # the engine's parts report without importing it
 engine/event, internal/age, internal/statefile < internal/topicdir # directories follow the metastore, not requests
 internal/dispatch, internal/metastore < internal/routing # the engine and the cluster meet through its interfaces
 internal/routing, internal/topicdir, internal/openfiles < engine # it runs inside the simulator: no socket, no simulator, no HTTP

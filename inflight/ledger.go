@@ -1,0 +1,84 @@
+package inflight
+
+import (
+	"time"
+
+	"narad/env"
+)
+
+// Ledger decides which offsets a tracked [Table] leases, in place of the table's own offset sets.
+// The table still owns the leases, their deadlines and their nonces. It ends each offset that it
+// has taken or adopted as leased with exactly one of Settle, Release, Expire, Fail and DropBelow.
+type Ledger interface {
+	// Adopt adds an unsettled offset that was handed out before the table became tracked. Offsets
+	// are adopted in ascending order. leased is the length of the offset's lease, or 0 for none.
+	Adopt(offset int64, leased time.Duration)
+	// Advance sets the time for the following calls, and reports whether an offset became due.
+	Advance(now env.Instant) (due bool)
+	// Available returns how many calls to Take would succeed.
+	Available() int64
+	// Take returns the next offset to lease.
+	Take() (offset int64, ok bool)
+	// Settle is called when an offset is acked or skipped.
+	Settle(offset int64)
+	// Release is called when a lease ends whose message never reached a consumer.
+	Release(offset int64)
+	// Expire is called when a lease runs out.
+	Expire(offset int64)
+	// Fail is called for a nack.
+	Fail(offset int64, r Retry)
+	// DropBelow is called when retention has removed the offsets below oldest.
+	DropBelow(oldest int64)
+	// Frontier returns an offset at or below which all are settled. It never decreases.
+	Frontier() int64
+}
+
+// Retry tells a [Ledger] what to do with a nacked message. The zero value applies its backoff.
+type Retry struct {
+	Pause    time.Duration // replaces the backoff if HasPause is set
+	HasPause bool
+	Reject   bool // dead-letter the message now
+}
+
+// Track hands the choice of offsets to l for good. l must have been created from the table's
+// current Snapshot. Leases stay valid. From now on MaxAckedAhead has no effect, Reserve ignores the
+// high watermark, and the acked-ahead set only shrinks.
+func (s *Table) Track(l Ledger) {
+	for offset := s.committed + 1; offset < s.next; offset++ {
+		switch {
+		case s.leases.get(offset) != nil:
+			l.Adopt(offset, s.opts.Visibility)
+		case s.returned.clear(offset):
+			l.Adopt(offset, 0)
+		}
+	}
+	s.ledger = l
+}
+
+// follow advances the frontier to the ledger's.
+func (s *Table) follow() Effect {
+	frontier := s.ledger.Frontier()
+	if frontier <= s.committed {
+		return 0
+	}
+	s.committed = frontier
+	s.closeGap()
+	s.version++
+	return Advanced
+}
+
+// advanceLedger passes the time to the ledger. It also picks up the offsets that the ledger has
+// settled on its own.
+func (s *Table) advanceLedger(now env.Instant) (effect Effect) {
+	if s.ledger.Advance(now) {
+		effect = Freed
+	}
+	return effect | s.follow()
+}
+
+// settleTracked settles a leased offset of a tracked table.
+func (s *Table) settleTracked(offset int64) Effect {
+	s.leases.remove(offset)
+	s.ledger.Settle(offset)
+	return s.follow()
+}

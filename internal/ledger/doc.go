@@ -1,0 +1,51 @@
+// Package ledger tracks the open messages of one partition of a tracked topic: when each is due,
+// and how often it has failed. Messages stay at their offsets and are never copied for a retry or a
+// delay. A plain partition remembers the acks above its frontier; a ledger remembers the messages
+// that are not settled yet, so one that stays open for a year holds back no other.
+//
+//	log ─ intake ─► delayed ─ due ─► ready ─ Take ─► leased ─ ack ─► settled
+//	     (the mark)  │ ▲  ▲                            │ │
+//	           spill │ │  └───────── failure ──────────┘ └─ last failure ─► dying ─► settled
+//	                 ▼ │ load                                                  forwarded
+//	          runs on disk, sorted by due time
+//
+// A [Ledger] is a pure state machine: the caller provides the time, mutual exclusion and all I/O.
+// Leases belong to package inflight, which calls the ledger through [inflight.Ledger]. [Journal],
+// [WriteRun] and [Read] implement the files.
+//
+// # Invariants
+//
+//	L1  Each offset below the mark is settled or has exactly one entry, in memory or in a run. No
+//	    offset at or above the mark has an entry. The mark never exceeds the high watermark.
+//	L2  Each prefix of the journal is a state that the ledger once had. Recovery takes as settled
+//	    whatever the journal or consumer.ahead calls settled, so the two files need no write order.
+//	L3  A run's contents and name are durable before the journal names it. It is removed only after
+//	    a checkpoint that does not name it is durable.
+//	L4  Nothing is appended to a journal after a failed write or sync, or by a later process. The
+//	    next write is a checkpoint, which replaces the file.
+//	L5  If the log ends below the mark, the ledger is cut durably before an offset is reused.
+//	L6  At most twice [Options.Capacity] entries wait in memory, besides leased and dying ones.
+//
+// # Clock
+//
+// Times are milliseconds on the ledger's own clock, which starts at the wall clock and then follows
+// the monotonic one. Each batch stores both readings, and [New] adds the wall time that has passed
+// since, if positive. Only a wall clock that was set forward can therefore shorten a delay.
+//
+// # Files
+//
+//	ledger                   the journal: a checkpoint, then one batch per tick; see journal.go
+//	ledger-%016x.run         an immutable run; see run.go
+//
+// A run file that the journal does not name is garbage. Removing the journal is always safe: all
+// messages above the frontier in consumer.ahead become open again, with their original delays.
+//
+// # Source layout
+//
+//   - ledger.go: entries and their transitions
+//   - refill.go: intake and load
+//   - spill.go: moving entries to runs
+//   - dedup.go: recognizing duplicates by message ID
+//   - state.go: the persistent state, and the changes since the last batch
+//   - journal.go, run.go: the files
+package ledger

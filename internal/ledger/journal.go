@@ -1,0 +1,267 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"maps"
+	"math"
+	"slices"
+
+	"narad/env/vfs"
+	"narad/internal/record"
+)
+
+// The journal is a header, a checkpoint and any number of batches. A checkpoint is encoded as the
+// batch that leads from the empty state to it.
+//
+//	header (little-endian)                   batch (little-endian)
+//	0  4  magic "NLDG"                       0  4  body length
+//	4  4  version, 1                         4  4  CRC-32C of the header and all bodies so far
+//	8  8  identity of the partition          8     body
+//
+//	body: varints, except as noted
+//	  mark, clock, wall clock
+//	  count, and for each run: ID (u64), count, cursor, low, high, next, last
+//	  count, and for each entry, by offset: offset minus the previous one, clock minus due, clock
+//	         minus arrived, failures, reason for dying
+//	  count, and for each settled offset, ascending: offset minus the previous one
+//
+// The checkpoint is synced before the file gets its name, so a bad one is corruption. A bad batch
+// may have been torn by a power loss, and ends the journal (L2).
+const (
+	// JournalName is the journal's name in a partition's directory.
+	JournalName = "ledger"
+
+	journalMagic = "NLDG\x01\x00\x00\x00"
+	headerSize   = 16
+	batchHead    = 8
+	// maxJournal bounds what Read allocates. It is far above the size of a journal that is
+	// checkpointed on time.
+	maxJournal = 1 << 30
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// DamageError reports a journal or run that is corrupt, missing or from another partition.
+type DamageError struct {
+	File string // in the partition's directory
+	At   int64  // in bytes
+	Why  string
+}
+
+func (e *DamageError) Error() string {
+	return fmt.Sprintf("%s is damaged at byte %d: %s", e.File, e.At, e.Why)
+}
+
+// Encode returns a journal that holds just the checkpoint s. It sorts s.Entries.
+func Encode(identity uint64, s State) []byte {
+	b := binary.LittleEndian.AppendUint64([]byte(journalMagic), identity)
+	b, _ = appendBatch(b, crc32.Checksum(b, castagnoli), Batch{State: s})
+	return b
+}
+
+// appendBatch appends a batch that follows bytes with the checksum sum, and returns the new sum.
+func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
+	slices.SortFunc(b.Entries, byOffset)
+	head := len(dst)
+	dst = append(dst, make([]byte, batchHead)...)
+	put := func(values ...int64) {
+		for _, v := range values {
+			dst = binary.AppendVarint(dst, v)
+		}
+	}
+	put(b.Mark, b.ClockMs, b.WallMs, int64(len(b.Runs)))
+	for _, r := range b.Runs {
+		dst = binary.LittleEndian.AppendUint64(dst, r.ID)
+		put(r.Count, r.Cursor, r.Low, r.High, r.NextMs, r.LastMs)
+	}
+	put(int64(len(b.Entries)))
+	previous := int64(0)
+	for _, e := range b.Entries {
+		put(e.Offset-previous, b.ClockMs-e.DueMs, b.ClockMs-e.ArrivedMs, int64(e.Failures), int64(e.Dying))
+		previous = e.Offset
+	}
+	put(int64(len(b.Settled)))
+	previous = 0
+	for _, offset := range b.Settled {
+		put(offset - previous)
+		previous = offset
+	}
+	body := dst[head+batchHead:]
+	sum = crc32.Update(sum, castagnoli, body)
+	binary.LittleEndian.PutUint32(dst[head:], uint32(len(body)))
+	binary.LittleEndian.PutUint32(dst[head+4:], sum)
+	return dst, sum
+}
+
+// Report describes a journal file.
+type Report struct {
+	Found   bool
+	Batches int   // intact batches after the checkpoint
+	Torn    int64 // bytes after the last intact batch
+}
+
+// Decode replays a journal. The entries of the result are sorted by offset. Any error is a
+// [*DamageError].
+func Decode(identity uint64, b []byte) (State, Report, error) {
+	damaged := func(at int, why string) (State, Report, error) {
+		return State{}, Report{Found: true}, &DamageError{JournalName, int64(at), why}
+	}
+	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(journalMagic)) {
+		return damaged(0, "it is not a ledger of version 1")
+	}
+	if binary.LittleEndian.Uint64(b[8:]) != identity {
+		return damaged(8, "it belongs to another partition")
+	}
+	r, report := replay{entries: make(map[int64]Entry)}, Report{Found: true, Batches: -1}
+	at, sum := headerSize, crc32.Checksum(b[:headerSize], castagnoli)
+	for ; len(b)-at >= batchHead; report.Batches++ {
+		size, rest := int64(binary.LittleEndian.Uint32(b[at:])), b[at+batchHead:]
+		if size == 0 || size > int64(len(rest)) {
+			break
+		}
+		if sum = crc32.Update(sum, castagnoli, rest[:size]); sum != binary.LittleEndian.Uint32(b[at+4:]) {
+			break
+		}
+		if !r.apply(rest[:size]) {
+			return damaged(at, "a batch is malformed")
+		}
+		at += batchHead + int(size)
+	}
+	if report.Batches < 0 {
+		return damaged(at, "the checkpoint does not match its checksum")
+	}
+	report.Torn = int64(len(b) - at)
+	r.Entries = slices.SortedFunc(maps.Values(r.entries), byOffset)
+	return r.State, report, nil
+}
+
+// replay applies batches to a state.
+type replay struct {
+	State
+	entries map[int64]Entry
+	body    []byte // what is left of the current batch
+	bad     bool
+}
+
+// apply reports whether the batch is well formed.
+func (r *replay) apply(body []byte) bool {
+	r.body = body
+	r.Mark, r.ClockMs, r.WallMs = r.within(r.Mark, math.MaxInt64), r.varint(), r.varint()
+	for n := r.count(); n > 0 && !r.bad; n-- {
+		r.applyRun()
+	}
+	for n, offset := r.count(), int64(0); n > 0 && !r.bad; n-- {
+		offset += r.within(0, r.Mark-1-offset)
+		r.entries[offset] = Entry{
+			Offset: offset, DueMs: r.ClockMs - r.varint(), ArrivedMs: r.ClockMs - r.varint(),
+			Failures: int32(r.within(0, math.MaxInt32)), Dying: record.Reason(r.within(0, math.MaxUint8)),
+		}
+	}
+	for n, offset := r.count(), int64(0); n > 0 && !r.bad; n-- {
+		offset += r.within(0, r.Mark-1-offset)
+		delete(r.entries, offset)
+	}
+	return !r.bad && len(r.body) == 0
+}
+
+func (r *replay) applyRun() {
+	if r.bad = len(r.body) < 8; r.bad {
+		return
+	}
+	run := Run{ID: binary.LittleEndian.Uint64(r.body)}
+	r.body = r.body[8:]
+	run.Count = r.within(1, math.MaxInt64/runEntrySize)
+	run.Cursor, run.Low = r.within(0, run.Count-1), r.within(0, r.Mark-1)
+	run.High, run.NextMs, run.LastMs = r.within(run.Low+1, r.Mark), r.varint(), r.varint()
+	if i := slices.IndexFunc(r.Runs, func(have Run) bool { return have.ID == run.ID }); i >= 0 {
+		r.Runs[i] = run
+	} else {
+		r.Runs = append(r.Runs, run)
+	}
+}
+
+func (r *replay) varint() int64 {
+	v, n := binary.Varint(r.body)
+	r.bad, r.body = r.bad || n <= 0, r.body[max(n, 0):]
+	return v
+}
+
+func (r *replay) within(low, high int64) int64 {
+	v := r.varint()
+	r.bad = r.bad || v < low || v > high
+	return v
+}
+
+func (r *replay) count() int64 { return r.within(0, int64(len(r.body))) }
+
+// Read returns the state in a partition's directory, or the zero State if it has no journal. It
+// does not read the runs. Errors are a [*DamageError] or I/O errors.
+func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
+	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	if errors.Is(err, fs.ErrNotExist) {
+		return State{}, Report{}, nil
+	} else if err != nil {
+		return State{}, Report{}, err
+	}
+	return Decode(identity, b)
+}
+
+// Journal writes a partition's journal. It keeps no file open. The zero value, with Identity set,
+// is ready for a checkpoint. It is not safe for concurrent use.
+type Journal struct {
+	Identity uint64
+
+	size  int64 // 0 if nothing may be appended (L4)
+	limit int64 // the size at which a checkpoint is due
+	sum   uint32
+}
+
+// NeedsCheckpoint reports whether the next write must be a Checkpoint.
+func (j *Journal) NeedsCheckpoint() bool { return j.size == 0 || j.size >= j.limit }
+
+// Checkpoint durably replaces the journal with s, whose runs must be durable. The caller must hold
+// the directory's naming lock.
+func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
+	b := Encode(j.Identity, s)
+	j.size = 0
+	if err := vfs.ReplaceFile(dir, JournalName, b); err != nil {
+		return err
+	}
+	j.size, j.sum = int64(len(b)), binary.LittleEndian.Uint32(b[headerSize+4:])
+	j.limit = 4*j.size + 1<<20
+	return nil
+}
+
+// Append writes b, if it is not nil, to the page cache, and then syncs the file if sync is set.
+func (j *Journal) Append(dir vfs.Dir, b *Batch, sync bool) (err error) {
+	size := j.size
+	j.size = 0
+	f, err := dir.Open(JournalName)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if found, err := f.Size(); err != nil {
+		return err
+	} else if found != size {
+		return fmt.Errorf("%s has %d bytes instead of %d", JournalName, found, size)
+	}
+	if b != nil {
+		var data []byte
+		data, j.sum = appendBatch(nil, j.sum, *b)
+		_, err = f.WriteAt(data, size)
+		size += int64(len(data))
+	}
+	if err == nil && sync {
+		err = f.Sync()
+	}
+	if err == nil {
+		j.size = size
+	}
+	return err
+}

@@ -1,0 +1,469 @@
+package ledger
+
+import (
+	"cmp"
+	"container/heap"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"narad/env"
+	"narad/inflight"
+	"narad/internal/record"
+)
+
+// Entry is an open message. Times are on the ledger's clock.
+type Entry struct {
+	Offset    int64
+	DueMs     int64
+	ArrivedMs int64 // when it was committed
+	Failures  int32
+	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
+}
+
+// Policy holds the settings that a ledger applies.
+type Policy struct {
+	// BackoffMs lists the pauses after the first, second and later failures. The last one repeats.
+	BackoffMs []int64
+	// MaxDeliveries is the number of failures after which a message dies, or 0 if the topic has no
+	// dead-letter topic.
+	MaxDeliveries int32
+	RetentionMs   int64 // 0 means forever
+}
+
+// Bounds of [Options.Capacity]. A full ledger takes about 3 MB, and its checkpoint 400 kB.
+const (
+	MinCapacity = 8
+	MaxCapacity = 1 << 15
+)
+
+// Change reports a transition of one entry, other than a lease or an ack.
+type Change struct {
+	Kind  Kind
+	Entry       // after the transition
+	NowMs int64 // on the ledger's clock
+	// Original is the offset of the earlier record if Kind is Duplicate.
+	Original int64
+}
+
+// Kind is the kind of a [Change].
+type Kind uint8
+
+// Values of Kind.
+const (
+	Delayed   Kind = iota // the intake made an entry that is not due yet
+	Duplicate             // the intake made no entry, because an earlier record has the same ID
+	Failed                // a nack, or the expiry of a lease that had reached its consumer
+	Died                  // it now waits for the dead-letter topic
+	Revived               // it is deliverable again, because the dead-letter topic is gone
+)
+
+// Options configures a [Ledger].
+type Options struct {
+	Policy Policy
+	// Capacity is the number of waiting entries above which the later half is spilled. It is
+	// clamped to [MinCapacity, MaxCapacity].
+	Capacity int
+	Now      env.Instant
+	WallMs   int64    // read no later than Now
+	Seed     [32]byte // for jitter and run IDs; use a fresh one for each ledger
+	// Observe, if set, is called for each [Change]. It must not call the ledger.
+	Observe func(Change)
+}
+
+// Ledger holds the open messages of one partition. It is not safe for concurrent use, and no method
+// blocks.
+type Ledger struct {
+	policy   Policy
+	capacity int
+	observe  func(Change)
+	random   *env.Stream
+
+	opened   env.Instant
+	openedMs int64 // the clock at opened
+	nowMs    int64 // the clock at the last Advance
+
+	mark      int64   // the next offset for the intake
+	arrivedMs int64   // when the record before the mark arrived; the next one cannot be older
+	low       int64   // all offsets below are settled
+	oldest    int64   // retention has removed the offsets below
+	inherited []int64 // offsets that consumer.ahead lists as acked, ascending
+
+	// open holds every entry in memory. Each is also in ready, delayed, dying or the pending spill,
+	// or else leased.
+	open           map[int64]openEntry
+	ready, delayed queue
+	dying          []int64
+	taken          int // calls to Take since the last refill
+	lost           int64
+
+	runs     []*openRun
+	runsLow  int64    // the lowest Low of all runs
+	earliest *openRun // the loadable run with the lowest NextMs, or nil
+	spill    *Spill
+
+	changes
+}
+
+// openEntry is an entry in memory.
+type openEntry struct {
+	Entry
+	// visibility is the length of the current lease once it has reached its consumer, and 0
+	// otherwise.
+	visibility time.Duration
+}
+
+// New returns a ledger with the entries of s that are not in settled, the state from
+// consumer.ahead. The zero State describes a partition that has no journal yet.
+func New(o Options, s State, settled inflight.State) *Ledger {
+	l := &Ledger{
+		observe: o.Observe, random: env.NewStream(o.Seed), opened: o.Now,
+		openedMs:  s.ClockMs + max(o.WallMs-s.WallMs-1, 0), // less the rounding
+		mark:      max(s.Mark, settled.Committed+1),
+		arrivedMs: math.MinInt64, low: settled.Committed + 1, inherited: slices.Clone(settled.Ahead),
+		open: make(map[int64]openEntry, len(s.Entries)),
+	}
+	if l.observe == nil {
+		l.observe = func(Change) {}
+	}
+	l.nowMs, l.journaled = l.openedMs, l.mark
+	l.SetPolicy(o.Policy)
+	l.SetCapacity(o.Capacity)
+	for _, e := range s.Entries {
+		if !l.isSettled(e.Offset) {
+			l.add(e)
+		}
+	}
+	for _, r := range s.Runs {
+		l.runs = append(l.runs, &openRun{Run: r})
+	}
+	l.indexRuns()
+	return l
+}
+
+// isSettled reports whether an offset from a file or the log is known to be settled.
+func (l *Ledger) isSettled(offset int64) bool {
+	_, acked := slices.BinarySearch(l.inherited, offset)
+	return acked || offset < l.low
+}
+
+// SetCapacity changes [Options.Capacity].
+func (l *Ledger) SetCapacity(n int) { l.capacity = min(max(n, MinCapacity), MaxCapacity) }
+
+// SetPolicy changes the settings. Running pauses keep their length. A lower MaxDeliveries applies
+// to past failures too, and without one, dying messages become deliverable again.
+func (l *Ledger) SetPolicy(p Policy) {
+	changed := p.MaxDeliveries != l.policy.MaxDeliveries
+	if l.policy = p; !changed {
+		return
+	}
+	waiting, dying := slices.Concat(l.ready, l.delayed), l.dying
+	l.ready, l.delayed, l.dying = nil, nil, nil
+	for _, offset := range dying {
+		l.add(l.open[offset].Entry)
+	}
+	for _, w := range waiting {
+		l.add(l.open[w.offset].Entry)
+	}
+}
+
+// add stores an entry that is neither leased nor queued, and queues it. It is the only place that
+// decides whether a message is deliverable (RTY-09).
+func (l *Ledger) add(e Entry) {
+	switch limit := l.policy.MaxDeliveries; {
+	case limit == 0 && e.Dying != 0:
+		e.Dying = 0
+		l.changed(Revived, e)
+	case limit > 0 && e.Dying == 0 && e.Failures >= limit:
+		e.Dying = record.MaxDeliveries
+		l.changed(Died, e)
+	}
+	l.open[e.Offset] = openEntry{Entry: e}
+	switch {
+	case e.Dying != 0:
+		l.dying = append(l.dying, e.Offset)
+	case e.DueMs <= l.nowMs:
+		l.ready.push(slot{e.DueMs, e.Offset})
+	default:
+		l.delayed.push(slot{e.DueMs, e.Offset})
+	}
+}
+
+func (l *Ledger) changed(kind Kind, e Entry) {
+	l.touch(e.Offset)
+	l.observe(Change{Kind: kind, Entry: e, NowMs: l.nowMs})
+}
+
+func (l *Ledger) clockAt(now env.Instant) (ms int64) {
+	return max(l.nowMs, l.openedMs+now.Sub(l.opened).Milliseconds())
+}
+
+// Advance sets the clock, and reports whether that made a message due.
+func (l *Ledger) Advance(now env.Instant) (due bool) {
+	l.nowMs = l.clockAt(now)
+	for len(l.delayed) > 0 && l.delayed[0].dueMs <= l.nowMs {
+		l.ready.push(l.delayed.pop())
+		due = true
+	}
+	return due
+}
+
+// Adopt implements [inflight.Ledger]. Adopted messages go out before all others.
+func (l *Ledger) Adopt(offset int64, leased time.Duration) {
+	e := Entry{Offset: offset, ArrivedMs: l.nowMs}
+	if l.mark = offset + 1; leased > 0 {
+		l.open[offset] = openEntry{Entry: e, visibility: leased}
+	} else {
+		l.add(e)
+	}
+}
+
+// Take returns the due offset with the lowest due time, which then counts as leased.
+func (l *Ledger) Take() (offset int64, ok bool) {
+	if len(l.ready) == 0 {
+		return 0, false
+	}
+	l.taken++
+	return l.ready.pop().offset, true
+}
+
+// Available returns the number of offsets that Take would return without a refill.
+func (l *Ledger) Available() int64 { return int64(len(l.ready)) }
+
+// Delivery returns the number of the delivery that a leased offset is about to have, from 1, and
+// whether it must be alone in its batch. A message that kills its worker takes the rest of the
+// batch with it, so the last delivery is isolated unless MaxDeliveries is too low for batching.
+func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
+	count = int(l.open[offset].Failures) + 1
+	return count, l.policy.MaxDeliveries >= 3 && count >= int(l.policy.MaxDeliveries)
+}
+
+// Confirm records that a lease of the given length is about to reach its consumer. Only then does
+// its expiry count as a failure (RTY-08).
+func (l *Ledger) Confirm(offset int64, visibility time.Duration) {
+	e := l.open[offset]
+	e.visibility = visibility
+	l.open[offset] = e
+}
+
+// Visibility returns the length of an offset's confirmed lease, or 0.
+func (l *Ledger) Visibility(offset int64) time.Duration { return l.open[offset].visibility }
+
+// Unconfirm undoes Confirm for all leases. It is for a partition that has stopped accepting acks,
+// whose consumers are not to blame for what expires.
+func (l *Ledger) Unconfirm() {
+	for offset, e := range l.open { // order-free: each entry is updated on its own
+		if e.visibility != 0 {
+			l.open[offset] = openEntry{Entry: e.Entry}
+		}
+	}
+}
+
+// Settle removes a leased offset's entry.
+func (l *Ledger) Settle(offset int64) {
+	delete(l.open, offset)
+	l.touch(offset)
+}
+
+// Release returns a leased offset to its place in the queue, without counting a failure.
+func (l *Ledger) Release(offset int64) { l.add(l.open[offset].Entry) }
+
+// Expire ends a lease that has run out.
+func (l *Ledger) Expire(offset int64) {
+	if l.open[offset].visibility == 0 {
+		l.Release(offset)
+	} else {
+		l.Fail(offset, inflight.Retry{})
+	}
+}
+
+// Fail counts a failure of a leased offset and schedules its next delivery.
+func (l *Ledger) Fail(offset int64, r inflight.Retry) {
+	e := l.open[offset].Entry
+	e.Failures = min(e.Failures, math.MaxInt32-1) + 1
+	pauseMs := r.Pause.Milliseconds()
+	if !r.HasPause {
+		pauseMs = l.backoff(e.Failures)
+	}
+	switch {
+	case r.Reject:
+	case pauseMs > 0:
+		e.DueMs = l.nowMs + pauseMs + 1 // nowMs is rounded down
+	case e.Failures > 1:
+		e.DueMs = l.nowMs // it kept its place once; again, and it could starve the others (RTY-07)
+	}
+	l.changed(Failed, e)
+	if e.Dying = l.causeOfDeath(e, r.Reject); e.Dying != 0 {
+		e.DueMs = min(e.DueMs, l.nowMs)
+		l.changed(Died, e)
+	}
+	l.add(e)
+}
+
+// backoff returns the pause after the given number of failures, with up to a tenth of jitter.
+func (l *Ledger) backoff(failures int32) (ms int64) {
+	if n := len(l.policy.BackoffMs); n > 0 {
+		ms = l.policy.BackoffMs[min(int(failures), n)-1]
+	}
+	return ms + int64(l.random.Uint64()%uint64(ms/10+1))
+}
+
+// causeOfDeath returns why a message that has just failed must be dead-lettered, or 0.
+func (l *Ledger) causeOfDeath(e Entry, rejected bool) record.Reason {
+	switch p := l.policy; {
+	case p.MaxDeliveries == 0:
+		return 0
+	case rejected:
+		return record.Rejected
+	case e.Failures >= p.MaxDeliveries:
+		return record.MaxDeliveries
+	case p.RetentionMs > 0 && e.DueMs > l.nowMs && e.DueMs-e.ArrivedMs >= p.RetentionMs:
+		return record.Retention
+	}
+	return 0
+}
+
+// Dying returns up to limit entries that wait for the dead-letter topic, oldest first.
+func (l *Ledger) Dying(limit int) (entries []Entry) {
+	for _, offset := range l.dying[:min(limit, len(l.dying))] {
+		entries = append(entries, l.open[offset].Entry)
+	}
+	return entries
+}
+
+// Forwarded settles those of the offsets that are still dying, and returns them. offsets must be
+// sorted.
+func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
+	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool {
+		_, found := slices.BinarySearch(offsets, offset)
+		if found {
+			settled = append(settled, l.open[offset].Entry)
+			l.Settle(offset)
+		}
+		return found
+	})
+	return settled
+}
+
+// DropBelow drops the messages that retention has removed, leased or not.
+func (l *Ledger) DropBelow(oldest int64) {
+	if oldest <= l.low {
+		return
+	}
+	l.lost += max(oldest-l.mark, 0) + int64(len(l.open))
+	maps.DeleteFunc(l.open, func(offset int64, _ openEntry) bool { return offset < oldest })
+	l.lost -= int64(len(l.open))
+	l.ready.dropBelow(oldest)
+	l.delayed.dropBelow(oldest)
+	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool { return offset < oldest })
+	for _, r := range l.runs {
+		if r.High <= oldest && !r.merging {
+			l.lost += r.Count - r.Cursor
+			r.Cursor = r.Count
+		}
+	}
+	l.oldest, l.low, l.mark = oldest, oldest, max(l.mark, oldest)
+	l.indexRuns()
+	l.needCheckpoint()
+}
+
+// TakeLost returns how many open messages retention has removed since the last call. Those in a run
+// may be counted only when they become due.
+func (l *Ledger) TakeLost() (n int64) {
+	n, l.lost = l.lost, 0
+	return n
+}
+
+// Frontier returns the highest offset up to which all are known to be settled (RTY-14). It takes
+// amortized constant time.
+func (l *Ledger) Frontier() int64 {
+	limit := min(l.mark, l.runsLow)
+	for steps := 0; l.low < limit; steps++ {
+		if _, found := l.open[l.low]; found {
+			break
+		}
+		if l.low++; steps >= len(l.open) { // scanning the entries is cheaper than the offsets
+			l.low = limit
+			for offset := range l.open { // order-free: a minimum
+				l.low = min(l.low, offset)
+			}
+			break
+		}
+	}
+	return l.low - 1
+}
+
+// Stats counts a partition's open messages, except for the leased ones.
+type Stats struct {
+	// Waiting counts the due messages, and all records that the intake has not reached.
+	Waiting int64
+	Delayed int64 // waiting for a delay or a pause to end
+	Dying   int64
+	Runs    int
+	// OverdueMs is how long the first waiting message has been due, or 0 if there is none.
+	OverdueMs int64
+}
+
+// Stats returns the counts for a log with the given high watermark. A run that is partly due is
+// split between Waiting and Delayed as if its due times were evenly spread.
+func (l *Ledger) Stats(hw int64) Stats {
+	s := Stats{
+		Waiting: int64(len(l.ready)) + max(hw-l.mark, 0), Delayed: int64(len(l.delayed)),
+		Dying: int64(len(l.dying)), Runs: len(l.runs),
+	}
+	if len(l.ready) > 0 {
+		s.OverdueMs = l.nowMs - max(l.ready[0].dueMs, l.open[l.ready[0].offset].ArrivedMs)
+	}
+	count := func(n, firstMs, lastMs int64) {
+		share := float64(l.nowMs-firstMs+1) / float64(lastMs-firstMs+1)
+		due := int64(math.Ceil(float64(n) * min(max(share, 0), 1)))
+		s.Waiting, s.Delayed = s.Waiting+due, s.Delayed+n-due
+	}
+	for _, r := range l.runs {
+		count(r.Count-r.Cursor, r.NextMs, r.LastMs)
+	}
+	if l.spill != nil {
+		entries := l.spill.Entries
+		count(int64(len(entries)), entries[0].DueMs, entries[len(entries)-1].DueMs)
+	}
+	return s
+}
+
+// slot is an entry's place in a queue.
+type slot struct{ dueMs, offset int64 }
+
+func (s slot) compare(t slot) int {
+	if s.dueMs != t.dueMs {
+		return cmp.Compare(s.dueMs, t.dueMs)
+	}
+	return cmp.Compare(s.offset, t.offset)
+}
+
+// queue is a min-heap of slots. push and pop go through heap.Fix, which does not allocate.
+type queue []slot
+
+func (q *queue) Len() int           { return len(*q) }
+func (q *queue) Less(i, j int) bool { return (*q)[i].compare((*q)[j]) < 0 }
+func (q *queue) Swap(i, j int)      { (*q)[i], (*q)[j] = (*q)[j], (*q)[i] }
+func (q *queue) Push(any)           { panic("ledger: use push") }
+func (q *queue) Pop() any           { panic("ledger: use pop") }
+
+func (q *queue) push(s slot) {
+	*q = append(*q, s)
+	heap.Fix(q, len(*q)-1)
+}
+
+func (q *queue) pop() slot {
+	first, last := (*q)[0], len(*q)-1
+	(*q)[0] = (*q)[last]
+	if *q = (*q)[:last]; last > 0 {
+		heap.Fix(q, 0)
+	}
+	return first
+}
+
+func (q *queue) dropBelow(offset int64) {
+	*q = slices.DeleteFunc(*q, func(s slot) bool { return s.offset < offset })
+	heap.Init(q)
+}

@@ -1,0 +1,143 @@
+package ledger
+
+import (
+	"math"
+	"slices"
+)
+
+// The ready queue has two kinds of source, each sorted by time: the log above the mark, and the
+// runs. A refill reads a few entries from the source with the oldest ones. The caller does the I/O
+// without its lock, one refill at a time, and hands the result to Intake or Load.
+
+// Refill says what to read next.
+type Refill struct {
+	Run   Run   // the run to read from its cursor; zero for the log
+	From  int64 // the offset to read the log from
+	Limit int   // the maximum number of records or entries
+}
+
+// FromLog reports whether the source is the log.
+func (r Refill) FromLog() bool { return r.Run.Count == 0 }
+
+// lookahead is the length of the ready queue at which an eager refill stops, so that an ordinary
+// backlog needs no entries.
+func (l *Ledger) lookahead() int { return l.capacity / 8 }
+
+// step is the size of a refill. It is small enough for the records to stay in the read cache until
+// they are delivered.
+func (l *Ledger) step() int { return min(l.lookahead(), 256) }
+
+// NextRefill returns the refill that should precede the next Take, if any. If eager is set, it also
+// asks for one whenever the ready queue is short. hw is the log's high watermark.
+func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
+	dueMs := int64(math.MaxInt64)
+	if l.mark < hw {
+		r, dueMs = Refill{From: l.mark, Limit: int(min(int64(l.step()), hw-l.mark))}, l.arrivedMs
+	}
+	if run := l.earliest; run != nil && run.NextMs <= l.nowMs && run.NextMs < dueMs {
+		r, dueMs = Refill{Run: run.Run, Limit: l.step()}, run.NextMs
+	}
+	short := len(l.ready) < l.lookahead()
+	switch {
+	case r.Limit == 0 || l.waiting() >= 2*l.capacity: // L6
+		return r, false
+	case len(l.ready) == 0 || eager && short:
+		return r, true
+	}
+	// Messages that keep failing can keep the queue long. Older ones then get in as fast as
+	// messages are taken, so they neither starve nor flood the memory.
+	return r, dueMs < l.ready[0].dueMs && (short || l.taken >= l.step())
+}
+
+// Arrival is what the intake needs to know about a record.
+type Arrival struct {
+	AgeMs   int64 // time since its commit
+	DelayMs int64
+	// Duplicate is set if the record at the earlier offset Original has the same ID.
+	Duplicate bool
+	Original  int64
+}
+
+// Intake makes entries for the records at consecutive offsets from r.From, and raises the mark. The
+// ages must have been computed no later than the last Advance.
+func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
+	if r.From != l.mark {
+		return // retention has moved the mark
+	}
+	l.taken = 0
+	for _, a := range arrivals {
+		l.arrivedMs = max(l.arrivedMs, l.nowMs-max(a.AgeMs, 0))
+		e := Entry{Offset: l.mark, DueMs: l.arrivedMs, ArrivedMs: l.arrivedMs}
+		l.mark++
+		if a.DelayMs > 0 {
+			e.DueMs += a.DelayMs + 2 // the age and the clock are both rounded
+		}
+		switch {
+		case l.isSettled(e.Offset):
+		case a.Duplicate:
+			l.observe(Change{Kind: Duplicate, Entry: e, NowMs: l.nowMs, Original: a.Original})
+		default:
+			if l.add(e); e.DueMs > l.nowMs {
+				l.changed(Delayed, e)
+			}
+		}
+	}
+}
+
+// Load takes the due entries from the result of [ReadRun] for r, and advances the run's cursor.
+// Like Intake, it ignores a refill that has become obsolete.
+func (l *Ledger) Load(r Refill, entries []Entry) {
+	run := l.loadable(r.Run)
+	if run == nil {
+		return
+	}
+	l.taken, run.moved = 0, true
+	for i, e := range entries {
+		if run.NextMs = e.DueMs; i == r.Limit || e.DueMs > l.nowMs {
+			break
+		}
+		switch run.Cursor++; {
+		case e.Offset >= run.High: // cut off (L5)
+		case e.Offset < l.oldest:
+			l.lost++
+		case !l.isSettled(e.Offset):
+			l.touch(e.Offset)
+			l.add(e)
+		}
+	}
+	l.indexRuns()
+}
+
+// Obsolete reports whether r's run has been merged or dropped, which explains a failure to read it.
+func (l *Ledger) Obsolete(r Refill) bool { return l.loadable(r.Run) == nil }
+
+func (l *Ledger) loadable(r Run) *openRun {
+	i := slices.IndexFunc(l.runs, func(have *openRun) bool { return have.Run == r && !have.merging })
+	if i < 0 {
+		return nil
+	}
+	return l.runs[i]
+}
+
+// openRun is a run that the ledger still needs.
+type openRun struct {
+	Run
+	merging bool // the pending spill is reading it
+	moved   bool // the cursor has changed since the last batch
+}
+
+// indexRuns drops the exhausted runs and recomputes what is cached about the others.
+func (l *Ledger) indexRuns() {
+	l.runsLow, l.earliest = math.MaxInt64, nil
+	l.runs = slices.DeleteFunc(l.runs, func(r *openRun) bool {
+		if r.Cursor >= r.Count {
+			l.needCheckpoint() // L3
+			return true
+		}
+		l.runsLow = min(l.runsLow, r.Low)
+		if !r.merging && (l.earliest == nil || r.NextMs < l.earliest.NextMs) {
+			l.earliest = r
+		}
+		return false
+	})
+}

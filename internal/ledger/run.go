@@ -1,0 +1,231 @@
+package ledger
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"iter"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"narad/env/vfs"
+)
+
+// A run file is a sequence of entries, sorted by due time and then offset. Each has its own
+// checksum, so a read can start anywhere.
+//
+//	offset size  little-endian
+//	     0    8  offset
+//	     8    8  due
+//	    16    8  arrived
+//	    24    3  failures, saturating
+//	    27    1  format, 1
+//	    28    4  CRC-32C of bytes 0 to 27, seeded with the run's ID and the entry's index
+const (
+	runEntrySize   = 32
+	runFormat      = 1
+	maxRunFailures = 1<<24 - 1
+	// runChunk is how many entries a sequential reader or writer buffers.
+	runChunk = 2048
+)
+
+// Run describes a run file and how much of it has been loaded.
+type Run struct {
+	ID     uint64 // random, so that a name never stands for two different contents
+	Count  int64  // entries in the file
+	Cursor int64  // entries that have been loaded
+	// The offsets that count are in [Low, High). The file may have higher ones; see [State.Cut].
+	Low, High int64
+	// NextMs and LastMs are the due times of the entry at the cursor and of the last one.
+	NextMs, LastMs int64
+}
+
+// Name returns the file's name in the partition's directory.
+func (r Run) Name() string { return fmt.Sprintf("%s-%016x.run", JournalName, r.ID) }
+
+// Size returns the file's size in bytes.
+func (r Run) Size() int64 { return r.Count * runEntrySize }
+
+// ParseRunName is the inverse of [Run.Name].
+func ParseRunName(name string) (id uint64, ok bool) {
+	id, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(name, JournalName+"-"), ".run"), 16, 64)
+	return id, err == nil && name == Run{ID: id}.Name()
+}
+
+func (r Run) checksum(index int64, b []byte) uint32 {
+	return crc32.Update(uint32(r.ID>>32)^uint32(r.ID)^uint32(index), castagnoli, b[:runEntrySize-4])
+}
+
+// appendEntry appends the encoding of the next entry to dst, and updates r.
+func (r *Run) appendEntry(dst []byte, e Entry) []byte {
+	for _, v := range [...]int64{e.Offset, e.DueMs, e.ArrivedMs} {
+		dst = binary.LittleEndian.AppendUint64(dst, uint64(v))
+	}
+	dst = binary.LittleEndian.AppendUint32(dst, runFormat<<24|uint32(min(e.Failures, maxRunFailures)))
+	dst = binary.LittleEndian.AppendUint32(dst, r.checksum(r.Count, dst[len(dst)-(runEntrySize-4):]))
+	if r.Count++; r.Count == 1 {
+		r.Low, r.NextMs = math.MaxInt64, e.DueMs
+	}
+	r.Low, r.High, r.LastMs = min(r.Low, e.Offset), max(r.High, e.Offset+1), e.DueMs
+	return dst
+}
+
+// DecodeRun decodes the entries in b, the first of which is at r's cursor. Any error is a
+// [*DamageError].
+func DecodeRun(r Run, b []byte) ([]Entry, error) {
+	entries := make([]Entry, 0, len(b)/runEntrySize)
+	for i := r.Cursor; len(b) > 0; i, b = i+1, b[runEntrySize:] {
+		if len(b) < runEntrySize || b[27] != runFormat || binary.LittleEndian.Uint32(b[28:]) != r.checksum(i, b) {
+			return nil, &DamageError{r.Name(), i * runEntrySize, "an entry does not match its checksum"}
+		}
+		entries = append(entries, Entry{
+			Offset: int64(binary.LittleEndian.Uint64(b)), DueMs: int64(binary.LittleEndian.Uint64(b[8:])),
+			ArrivedMs: int64(binary.LittleEndian.Uint64(b[16:])),
+			Failures:  int32(binary.LittleEndian.Uint32(b[24:]) & maxRunFailures),
+		})
+	}
+	return entries, nil
+}
+
+// ReadRun returns up to limit entries from r's cursor and one more, whose due time tells when to
+// read again. Errors are a [*DamageError] or I/O errors.
+func ReadRun(dir vfs.Dir, r Run, limit int) ([]Entry, error) {
+	f, err := dir.Open(r.Name())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, &DamageError{r.Name(), 0, "the file is missing"}
+	} else if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	b := make([]byte, min(int64(limit)+1, r.Count-r.Cursor)*runEntrySize)
+	if n, err := f.ReadAt(b, r.Cursor*runEntrySize); n < len(b) {
+		if errors.Is(err, io.EOF) {
+			err = &DamageError{r.Name(), r.Cursor*runEntrySize + int64(n), "the file is too short"}
+		}
+		return nil, err
+	}
+	return DecodeRun(r, b)
+}
+
+// runReader reads the remaining entries of a run in order.
+type runReader struct {
+	run     Run
+	entries []Entry
+}
+
+// fill makes the next entry available in entries, unless the run has ended.
+func (r *runReader) fill(dir vfs.Dir) (err error) {
+	for len(r.entries) == 0 && r.run.Cursor < r.run.Count {
+		if r.entries, err = ReadRun(dir, r.run, runChunk); err != nil {
+			return err
+		}
+		r.run.Cursor += int64(len(r.entries))
+		r.entries = slices.DeleteFunc(r.entries, func(e Entry) bool { return e.Offset >= r.run.High })
+	}
+	return nil
+}
+
+// All yields every entry of s, including those in its runs. It stops after the first error. Some of
+// the entries may be settled according to consumer.ahead (L2).
+func (s State) All(dir vfs.Dir) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		readers := []runReader{{entries: s.Entries}}
+		for _, run := range s.Runs {
+			readers = append(readers, runReader{run: run})
+		}
+		for _, r := range readers {
+			for {
+				if err := r.fill(dir); err != nil {
+					yield(Entry{}, err)
+					return
+				}
+				if len(r.entries) == 0 {
+					break
+				}
+				if !yield(r.entries[0], nil) {
+					return
+				}
+				r.entries = r.entries[1:]
+			}
+		}
+	}
+}
+
+// WriteRun durably writes the run that s describes (L3). It holds naming only while it changes the
+// directory. After an error it tries to remove the file.
+func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
+	run := Run{ID: s.ID}
+	defer func() {
+		if err != nil {
+			naming.Lock()
+			defer naming.Unlock()
+			dir.Remove(run.Name())
+		}
+	}()
+	naming.Lock()
+	f, err := dir.Create(run.Name())
+	if err == nil {
+		defer f.Close()
+		err = dir.Sync()
+	}
+	naming.Unlock()
+	if err != nil {
+		return Run{}, err
+	}
+	w := bufio.NewWriterSize(io.NewOffsetWriter(f, 0), runChunk*runEntrySize)
+	if err := s.merge(dir, func(e Entry) { w.Write(run.appendEntry(w.AvailableBuffer(), e)) }); err != nil {
+		return Run{}, err
+	}
+	if err := w.Flush(); err != nil { // reports the first failed Write
+		return Run{}, err
+	}
+	if err := f.Sync(); err != nil {
+		return Run{}, err
+	}
+	return run, nil
+}
+
+// merge passes the entries of the spill and of the runs that it absorbs to put, in order.
+func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
+	readers := []runReader{{entries: s.Entries}}
+	for _, run := range s.Merge {
+		readers = append(readers, runReader{run: run})
+	}
+	head := func(r *runReader) slot { return slot{r.entries[0].DueMs, r.entries[0].Offset} }
+	for {
+		var first *runReader
+		for i := range readers {
+			r := &readers[i]
+			if err := r.fill(dir); err != nil {
+				return err
+			}
+			if len(r.entries) > 0 && (first == nil || head(r).compare(head(first)) < 0) {
+				first = r
+			}
+		}
+		if first == nil {
+			return nil
+		}
+		put(first.entries[0])
+		first.entries = first.entries[1:]
+	}
+}
+
+// RemoveRuns removes the run files in dir for which keep returns false. It syncs nothing, because a
+// file that reappears is garbage again. The caller must hold the directory's naming lock.
+func RemoveRuns(dir vfs.Dir, keep func(id uint64) bool) error {
+	files, err := dir.List()
+	for _, f := range files {
+		if id, ok := ParseRunName(f.Name); ok && !keep(id) {
+			err = errors.Join(err, dir.Remove(f.Name))
+		}
+	}
+	return err
+}

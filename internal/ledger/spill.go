@@ -1,0 +1,96 @@
+package ledger
+
+import (
+	"cmp"
+	"slices"
+)
+
+// mergeWidth is how many runs a spill absorbs once there are too many.
+const mergeWidth = 16
+
+// Spill describes a run to be written by [WriteRun]. Until [Ledger.EndSpill], its entries are still
+// part of the ledger's state but cannot be taken.
+type Spill struct {
+	ID      uint64
+	Entries []Entry // sorted by due time; not empty
+	Merge   []Run   // runs whose remaining entries go into the new one as well
+}
+
+// waiting returns the number of entries in memory that are neither leased nor dying.
+func (l *Ledger) waiting() int {
+	n := len(l.ready) + len(l.delayed)
+	if l.spill != nil {
+		n += len(l.spill.Entries)
+	}
+	return n
+}
+
+// maxRuns bounds the memory for run descriptors (RTY-13). It is 1024 at the full capacity, which
+// holds 16 million entries before the first merge.
+func (l *Ledger) maxRuns() int { return max(l.capacity/32, 4) }
+
+// NeedsSpill reports whether BeginSpill would return a spill.
+func (l *Ledger) NeedsSpill() bool { return l.spill == nil && l.waiting() > l.capacity }
+
+// BeginSpill sets aside the entries that are due last, or returns nil if there is no need.
+func (l *Ledger) BeginSpill() *Spill {
+	if !l.NeedsSpill() {
+		return nil
+	}
+	slots := slices.Concat(l.ready, l.delayed)
+	slices.SortFunc(slots, slot.compare)
+	keep, due := l.capacity/2, min(len(l.ready), l.capacity/2)
+	// A sorted slice is a heap.
+	l.ready, l.delayed = append(l.ready[:0], slots[:due]...), append(l.delayed[:0], slots[due:keep]...)
+	l.spill = &Spill{ID: l.random.Uint64(), Entries: make([]Entry, 0, len(slots)-keep)}
+	for _, s := range slots[keep:] {
+		l.spill.Entries = append(l.spill.Entries, l.open[s.offset].Entry)
+	}
+	if len(l.runs) >= l.maxRuns() {
+		slices.SortStableFunc(l.runs, func(a, b *openRun) int { return cmp.Compare(a.Count-a.Cursor, b.Count-b.Cursor) })
+		for _, r := range l.runs[:min(mergeWidth, len(l.runs)/2)] {
+			r.merging, l.spill.Merge = true, append(l.spill.Merge, r.Run)
+		}
+		l.indexRuns()
+	}
+	return l.spill
+}
+
+// Bytes returns the size of the run that s will produce, at most.
+func (s *Spill) Bytes() int64 {
+	r := Run{Count: int64(len(s.Entries))}
+	for _, m := range s.Merge {
+		r.Count += m.Count - m.Cursor
+	}
+	return r.Size()
+}
+
+// EndSpill replaces the pending spill's entries and runs with the run that WriteRun returned. If
+// that failed, pass the zero Run, and they become available again.
+func (l *Ledger) EndSpill(written Run) {
+	spill, failed := l.spill, written.Count == 0
+	l.spill = nil
+	for _, e := range spill.Entries {
+		if _, open := l.open[e.Offset]; open && failed { // retention may have dropped it
+			l.add(e)
+		} else {
+			delete(l.open, e.Offset)
+		}
+	}
+	for _, r := range l.runs {
+		if r.merging && !failed {
+			r.Cursor = r.Count
+		}
+		r.merging = false
+	}
+	if !failed {
+		l.runs = append(l.runs, &openRun{Run: written})
+		l.needCheckpoint()
+	}
+	l.indexRuns()
+}
+
+// Uses reports whether a run is part of the ledger or is being written.
+func (l *Ledger) Uses(id uint64) bool {
+	return l.spill != nil && l.spill.ID == id || slices.ContainsFunc(l.runs, func(r *openRun) bool { return r.ID == id })
+}

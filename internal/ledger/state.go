@@ -1,0 +1,118 @@
+package ledger
+
+import (
+	"cmp"
+	"slices"
+
+	"narad/env"
+)
+
+// State is the persistent part of a ledger. Leases are not included: a leased message is just open.
+type State struct {
+	Mark    int64 // the next offset for the intake
+	ClockMs int64 // the ledger's clock when the wall clock read WallMs
+	WallMs  int64
+	Entries []Entry // those that are not in a run
+	Runs    []Run
+}
+
+// Cut returns s without the offsets at or above end, for a log that ends there (L5). Run files stay
+// as they are, because a lower [Run.High] hides their entries.
+func (s State) Cut(end int64) State {
+	s.Mark = min(s.Mark, end)
+	s.Entries = slices.DeleteFunc(slices.Clone(s.Entries), func(e Entry) bool { return e.Offset >= end })
+	s.Runs = slices.DeleteFunc(slices.Clone(s.Runs), func(r Run) bool { return r.Low >= end })
+	for i := range s.Runs {
+		s.Runs[i].High = min(s.Runs[i].High, end)
+	}
+	return s
+}
+
+// Batch is the difference between two states: the new mark and clock, the entries and runs that
+// were added or changed, and the offsets whose entries were removed.
+type Batch struct {
+	State
+	Settled []int64
+}
+
+func byOffset(a, b Entry) int { return cmp.Compare(a.Offset, b.Offset) }
+
+// changes records what the next batch must contain.
+type changes struct {
+	// journaled is the mark of the last batch. Entries from there on are all new, so a message that
+	// arrives and is acked between two batches is never written.
+	journaled int64
+	touched   []int64 // offsets below journaled whose entries have changed; may repeat
+	stale     bool    // the changes cannot be expressed as a batch
+}
+
+func (l *Ledger) touch(offset int64) {
+	if offset >= l.journaled || l.stale {
+		return
+	}
+	if l.touched = append(l.touched, offset); len(l.touched) > 4*l.capacity+len(l.open) {
+		l.needCheckpoint() // the journal has fallen behind, and the whole state is smaller
+	}
+}
+
+func (l *Ledger) needCheckpoint() { l.stale, l.touched = true, nil }
+
+// NeedsCheckpoint reports whether the changes must be taken with Checkpoint rather than Batch.
+func (l *Ledger) NeedsCheckpoint() bool { return l.stale }
+
+// Changed reports whether the state has changed since the last Batch or Checkpoint.
+func (l *Ledger) Changed() bool {
+	return l.stale || l.mark != l.journaled || len(l.touched) > 0 ||
+		slices.ContainsFunc(l.runs, func(r *openRun) bool { return r.moved })
+}
+
+// Snapshot returns the current state, with the entries in no particular order. wallMs must have
+// been read no earlier than now.
+func (l *Ledger) Snapshot(now env.Instant, wallMs int64) State {
+	s := State{Mark: l.mark, ClockMs: l.clockAt(now), WallMs: wallMs, Entries: make([]Entry, 0, len(l.open))}
+	for _, e := range l.open { // order-free: sorted when encoded, outside the caller's lock
+		s.Entries = append(s.Entries, e.Entry)
+	}
+	for _, r := range l.runs {
+		s.Runs = append(s.Runs, r.Run)
+	}
+	return s
+}
+
+// Checkpoint is like Snapshot, and makes the result the base of the next Batch.
+func (l *Ledger) Checkpoint(now env.Instant, wallMs int64) State {
+	l.resetChanges()
+	return l.Snapshot(now, wallMs)
+}
+
+// Batch returns the changes since the last Batch or Checkpoint. NeedsCheckpoint must be false.
+func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
+	b := Batch{State: State{Mark: l.mark, ClockMs: l.clockAt(now), WallMs: wallMs}}
+	slices.Sort(l.touched)
+	for _, offset := range slices.Compact(l.touched) {
+		if e, open := l.open[offset]; open {
+			b.Entries = append(b.Entries, e.Entry)
+		} else {
+			b.Settled = append(b.Settled, offset)
+		}
+	}
+	for offset := max(l.journaled, l.low); offset < l.mark; offset++ {
+		if e, open := l.open[offset]; open {
+			b.Entries = append(b.Entries, e.Entry)
+		}
+	}
+	for _, r := range l.runs {
+		if r.moved {
+			b.Runs = append(b.Runs, r.Run)
+		}
+	}
+	l.resetChanges()
+	return b
+}
+
+func (l *Ledger) resetChanges() {
+	l.changes = changes{journaled: l.mark, touched: l.touched[:0]}
+	for _, r := range l.runs {
+		r.moved = false
+	}
+}
