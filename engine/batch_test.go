@@ -66,6 +66,7 @@ func TestEncodedBatch(t *testing.T) {
 		for i := range messages {
 			messages[i] = Message{Partition: Pin(int32(i % 7)), Key: fmt.Appendf(nil, "key %d", i)[:i%8%6], Payload: bytes.Repeat([]byte{byte(i + n)}, 1+i%300)}
 		}
+		b.encodeFields(topic, messages, 0)
 		b.encode(messages, record.Produce{Topic: "t", Incarnation: topic.info.ID, CreatedMs: int64(n)}, topic.choose)
 		require.Len(t, b.records, n)
 		require.Len(t, b.partitions, n)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync/atomic"
 )
 
@@ -47,6 +48,7 @@ func (e *Engine) ProduceBatchContext(ctx context.Context, topic string, messages
 // clone copies the buffers, which the caller may reuse while a cancelled produce is still running.
 func (m Message) clone() Message {
 	m.Key, m.Payload = bytes.Clone(m.Key), bytes.Clone(m.Payload)
+	m.Headers, m.Fields = maps.Clone(m.Headers), bytes.Clone(m.Fields)
 	return m
 }
 

@@ -5,6 +5,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/age"
+	"narad/internal/ledger"
 	"narad/segment"
 )
 
@@ -42,6 +43,11 @@ type PartitionView struct {
 	Committed     int64 // the frontier, or -1 if nothing is settled
 	AckedAhead    int
 	Leases        int
+	// Tracked reports whether the partition has a ledger, so that the next four fields are valid.
+	// They are as in [PartitionStats].
+	Tracked                 bool  `json:",omitzero"`
+	Waiting, Delayed, Dying int64 `json:",omitzero"`
+	OverdueMs               int64 `json:",omitzero"` // how long the first waiting message has been due
 	// Written reports that the lease table is open and fully written to its files, though not
 	// necessarily synced.
 	Written bool
@@ -51,18 +57,22 @@ type PartitionView struct {
 	Spilled *SpillLog `json:"Parked"`
 }
 
-// Lag returns the number of messages above the frontier, settled or not, or 0 if unknown.
+// Lag returns the number of messages above the frontier, settled or not, or 0 if unknown. In a
+// tracked topic it counts those that are waiting or leased.
 func (v *PartitionView) Lag() int64 {
 	if !v.LogKnown || !v.ConsumerKnown {
 		return 0
+	}
+	if v.Tracked {
+		return v.Waiting + int64(v.Leases)
 	}
 	return max(v.HighWatermark-v.Committed-1, 0)
 }
 
 // Missed returns the number of unconsumed messages removed by retention that the frontier has not
-// yet passed, or 0 if unknown.
+// yet passed, or 0 if unknown. A tracked topic reports them with [event.OpenExpired] instead.
 func (v *PartitionView) Missed() int64 {
-	if !v.LogKnown || !v.ConsumerKnown {
+	if !v.LogKnown || !v.ConsumerKnown || v.Tracked {
 		return 0
 	}
 	return max(v.Oldest-v.Committed-1, 0)
@@ -79,6 +89,8 @@ type cachedState struct {
 	consumer  bool
 	committed int64
 	ahead     int
+	tracked   bool
+	open      ledger.Stats
 
 	head   int64 // the lowest unsettled offset when LoadStats ran
 	headMs int64 // its commit time, 0 if not known
@@ -88,8 +100,12 @@ func (s *cachedState) noteLog(log *segment.Log) {
 	s.log, s.oldest, s.hw, s.extent = true, log.Oldest(), log.HighWatermark(), log.Extent()
 }
 
-func (s *cachedState) noteTable(table *inflight.Table) {
-	s.consumer, s.committed, s.ahead = true, table.Committed(), table.AckedAhead()
+// noteTable must follow noteLog if the log is open.
+func (s *cachedState) noteTable(q *queueState) {
+	s.consumer, s.committed, s.ahead = true, q.table.Committed(), q.table.AckedAhead()
+	if s.tracked = q.tracker != nil; s.tracked {
+		s.open = q.tracker.ledger.Stats(s.hw)
+	}
 }
 
 // fill sets the fields of v that describe the log and the consumer state.
@@ -97,6 +113,8 @@ func (s *cachedState) fill(v *PartitionView) {
 	v.LogKnown, v.Oldest, v.HighWatermark = s.log, s.oldest, s.hw
 	v.Segments, v.Bytes, v.FirstMs = s.extent.Segments, s.extent.Bytes, s.extent.FirstMs
 	v.ConsumerKnown, v.Committed, v.AckedAhead = s.consumer, s.committed, s.ahead
+	v.Tracked, v.Waiting, v.Delayed, v.Dying = s.tracked, s.open.Waiting, s.open.Delayed, s.open.Dying
+	v.OverdueMs = s.open.OverdueMs
 }
 
 // noteFiles caches consumer state read from disk. headMs is the commit time of head, the lowest
@@ -119,7 +137,11 @@ type PartitionStats struct {
 	Committed     int64 // the frontier: all offsets up to and including it are settled; -1 for none
 	Leases        int   // live leases
 	AckedAhead    int   // settled offsets above the frontier
-	Refused       error // why the partition cannot be served; if set, only Partition is valid
+	// In a tracked topic, each open message without a lease counts as one of these. Waiting
+	// includes the records that the engine has not examined yet, behind some thousands of due
+	// messages.
+	Waiting, Delayed, Dying int64
+	Refused                 error // why the partition cannot be served; if set, only Partition is valid
 }
 
 // Describe returns a snapshot of a topic and its partitions from memory. It does no I/O, so it is
@@ -162,7 +184,7 @@ func (p *partition) view() PartitionView {
 		s.noteLog(p.log)
 	}
 	if p.queue.table != nil && p.queue.holder == p {
-		s.noteTable(p.queue.table)
+		s.noteTable(p.queue)
 		v.Leases, v.Written = p.queue.table.Leases(), p.queue.table.Version() == p.queue.stored
 	}
 	s.fill(&v)
@@ -224,6 +246,16 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 	if err != nil {
 		return err
 	}
+	stored, err := p.readLedger(dir)
+	if err != nil {
+		return err
+	}
+	var open ledger.Stats
+	tracked := p.tracked()
+	if tracked {
+		settled := inflight.State{Committed: state.Committed, Ahead: state.Ahead}
+		open = p.newLedger(stored.State, settled, nil).Stats(log.HighWatermark())
+	}
 	head, headMs := max(state.Committed+1, log.Oldest()), int64(0)
 	if rec, err := log.View(head); err == nil { // there may be no record, or it may be unreadable
 		headMs = rec.CommittedMs
@@ -231,6 +263,7 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	p.cached.noteFiles(state, head, headMs)
+	p.cached.tracked, p.cached.open = tracked, open
 	return nil
 }
 

@@ -117,5 +117,6 @@ package engine
 //	partitions         partition.go phase.go refused.go queuestate.go
 //	produce            produce.go ingress.go dispatch.go
 //	consume            consume.go batch.go scan.go take.go replay.go pump.go ack.go
+//	tracked topics     attributes.go tracked.go refill.go journal.go deadletter.go trackers.go
 //	background         idle.go retention.go diskspace.go
 //	cluster            move.go tap.go

@@ -22,6 +22,11 @@ var (
 	// ErrTopicChanged reports that [Message.Incarnation] is not the topic's current incarnation.
 	// Nothing was stored; validate the message again and retry.
 	ErrTopicChanged = errors.New("the topic was replaced concurrently")
+	// ErrNotTracked reports a request that needs a tracked topic; see [TopicSpec.Tracked]. (409)
+	ErrNotTracked = errors.New("the topic is not tracked")
+	// ErrNoDeadLetterTopic reports a rejection in a topic that has no dead-letter topic. The lease
+	// is still live. (409)
+	ErrNoDeadLetterTopic = errors.New("the topic has no dead-letter topic")
 	// ErrEmpty reports that no message was available within the wait. (204)
 	ErrEmpty = errors.New("nothing to consume")
 	// ErrOffsetGone reports an offset that retention has deleted or that is no longer readable.

@@ -38,17 +38,18 @@ func (p *partition) closeIdle() {
 		return
 	}
 	log, dir := p.detach()
-	had := p.queue.table != nil
+	had, tracker := p.queue.table != nil, p.queue.tracker
 	if had {
-		p.cached.noteTable(p.queue.table)
-		p.queue.table, p.queue.holder = nil, nil
+		p.cached.noteTable(p.queue)
+		p.queue.clear()
 		if e.listening() {
 			e.emit(event.LeaseTableDropped{Key: p.key, Incarnation: p.topic.info.ID, Why: event.DropIdle})
 		}
 	}
 	p.queue.mu.Unlock()
 	e.env.Point("engine: idle partition closed, not forgotten")
-	if had { // without a lease table the committer has nothing to forget
+	_ = tracker.close(false) // only a flush can fail
+	if had {                 // without a lease table the committer has nothing to forget
 		e.committer.Forget(p.key)
 	}
 	if log != nil {
@@ -65,6 +66,9 @@ func (p *partition) isIdle() bool {
 	}
 	if p.queue.table == nil {
 		return true
+	}
+	if t := p.queue.tracker; t != nil && !t.isIdle() {
+		return false
 	}
 	return p.queue.table.Leases() == 0 && p.queue.table.Skipped() == 0 && p.queue.table.Version() == p.queue.stored && e.committer.Exact(p.key)
 }

@@ -81,7 +81,7 @@ func (e *Engine) acquire(size int64) error {
 func diskSize(records []segment.Record) int64 {
 	bytes := 0
 	for i := range records {
-		bytes += len(records[i].Key) + len(records[i].Payload)
+		bytes += records[i].Size()
 	}
 	return spaceFor(len(records), bytes)
 }

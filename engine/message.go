@@ -58,6 +58,25 @@ type Message struct {
 	// Incarnation, if set, makes the produce fail with [ErrTopicChanged] unless it equals the
 	// topic's current ID. Use it when the message was validated against that incarnation.
 	Incarnation Incarnation
+
+	// The fields below need a tracked topic, and fail the produce with [ErrNotTracked] otherwise.
+
+	// ID is 1 to [MaxID] bytes of text. Default: a random UUID. Unless NoDedup is set, it makes the
+	// produce idempotent: of the messages with equal ID, User, Key and Partition, only the first is
+	// delivered, within the topic's deduplication window. Such a message is never rerouted, so it
+	// waits while its partition is unavailable.
+	ID      string
+	NoDedup bool
+	User    string // the scope of ID, so that producers cannot suppress each other's messages
+	// Headers holds at most [MaxHeaders] entries of [MaxHeaderBytes] in total. Names consist of
+	// [a-z0-9._-], and values are UTF-8 without control characters.
+	Headers map[string]string
+	// Delay postpones the first delivery, counted from the commit to the partition. It is at most
+	// [MaxDelay], and at most half the retention of the topic and of each of its children.
+	Delay time.Duration
+	// Fields replaces the five fields above with those of a stored message. It is set by Narad's
+	// own packages; applications leave it nil.
+	Fields Fields
 }
 
 // check validates the message for the topic incarnation id.
@@ -100,6 +119,8 @@ type encodedBatch struct {
 	buf        []byte
 	records    [][]byte // slices of buf
 	partitions []int32
+	fields     []Fields // for each message; slices of fieldBuf or of its earlier arrays
+	fieldBuf   Fields
 }
 
 // encodedBatches does not affect determinism, because it is not observable which batch is reused.
@@ -110,7 +131,7 @@ const maxPooledBatch = 256 << 10
 
 // free returns the batch to the pool.
 func (b *encodedBatch) free() {
-	if cap(b.buf) <= maxPooledBatch {
+	if cap(b.buf)+cap(b.fieldBuf) <= maxPooledBatch {
 		encodedBatches.Put(b)
 	}
 }
@@ -118,19 +139,32 @@ func (b *encodedBatch) free() {
 // newEncodedBatch returns a pooled batch. The caller must free it after storing the records.
 func newEncodedBatch() *encodedBatch { return encodedBatches.Get().(*encodedBatch) }
 
-// encode fills b with one record per message, using rec as a template and choose to pick
-// partitions.
-func (b *encodedBatch) encode(messages []Message, rec record.Produce, choose func(partition int32, key []byte) int32) {
-	size := len(messages) * record.ProduceSize(rec)
+// encodeFields encodes the fields of each message, and returns their total size.
+func (b *encodedBatch) encodeFields(t *topic, messages []Message, nowMs int64) int {
+	b.fields, b.fieldBuf = b.fields[:0], b.fieldBuf[:0]
 	for i := range messages {
-		size += len(messages[i].Key) + len(messages[i].Payload)
+		begin := len(b.fieldBuf)
+		b.fieldBuf = t.appendFields(b.fieldBuf, &messages[i], nowMs)
+		b.fields = append(b.fields, b.fieldBuf[begin:])
+	}
+	return len(b.fieldBuf)
+}
+
+// encode fills b with one record per message, using rec as a template and choose to pick
+// partitions. It must follow encodeFields.
+func (b *encodedBatch) encode(messages []Message, rec record.Produce, choose func(int32, []byte, Fields) int32) {
+	size := 0
+	for i := range messages {
+		rec.Key, rec.Payload, rec.Fields = messages[i].Key, messages[i].Payload, b.fields[i]
+		size += record.ProduceSize(rec)
 	}
 	// Grow once up front, because the records alias the buffer.
 	buf := slices.Grow(b.buf[:0], size)
 	b.records, b.partitions = b.records[:0], b.partitions[:0]
 	for i := range messages {
 		m := &messages[i]
-		rec.Key, rec.Payload, rec.Partition = m.Key, m.Payload, choose(m.Partition.Index(), m.Key)
+		rec.Key, rec.Payload, rec.Fields = m.Key, m.Payload, b.fields[i]
+		rec.Partition = choose(m.Partition.Index(), m.Key, rec.Fields)
 		begin := len(buf)
 		buf = record.AppendProduce(buf, rec)
 		b.records, b.partitions = append(b.records, buf[begin:len(buf):len(buf)]), append(b.partitions, rec.Partition)

@@ -8,6 +8,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/routing"
 	"narad/internal/topicdir"
@@ -82,6 +83,7 @@ func (e Internals) Seal(at metastore.PartitionEpoch, grace time.Duration) error 
 func (e Internals) Manifest(at metastore.PartitionEpoch) (m topicdir.Manifest, presentMs int64, err error) {
 	clock := e.retention.clock()
 	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
+		var open *ledger.State
 		for read := false; !read && err == nil; {
 			p.stamp(e.env.Now())
 			if _, err := p.open(); err != nil {
@@ -92,9 +94,15 @@ func (e Internals) Manifest(at metastore.PartitionEpoch) (m topicdir.Manifest, p
 					s := p.queue.table.Snapshot(nil)
 					m.Committed, m.Ahead, m.Sealed = s.Committed, s.Ahead, p.phase() == event.Sealed
 					m.Files, m.End = p.log.Files()
+					if t := p.queue.tracker; t != nil {
+						open = new(t.ledger.Snapshot(e.env.Now(), e.env.Wall().UnixMilli()))
+					}
 					presentMs = clock.Present(p.topic.settings.Load().RetentionMs, p.shift)
 				}
 			})
+		}
+		if open != nil {
+			m.Ledger = ledger.Encode(p.identity(), *open)
 		}
 		return err
 	})

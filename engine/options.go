@@ -61,6 +61,10 @@ type Options struct {
 	// CacheBytes limits the read cache shared by all partition logs. Each log also keeps its last
 	// frame. Default: a separate 8 MiB cache per log.
 	CacheBytes int64
+	// LedgerEntries is how many delayed and waiting messages of tracked topics are indexed in
+	// memory, at about 100 bytes each. The open partitions share it, with at least 8 and at most
+	// 32,768 each. The rest are indexed on disk. Default 1,048,576.
+	LedgerEntries int
 	// IdleAfter is how long a partition may go unused before its log and lease table are closed.
 	// The next use reopens them. Default 30 minutes; minimum 1 s.
 	IdleAfter time.Duration
@@ -111,6 +115,7 @@ func (o Options) withDefaults() Options {
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, 64<<20)
 	o.WALSegmentBytes = cmp.Or(o.WALSegmentBytes, 64<<20)
 	o.DispatchBytes = cmp.Or(o.DispatchBytes, 64<<20)
+	o.LedgerEntries = cmp.Or(o.LedgerEntries, 1<<20)
 	o.IdleAfter = cmp.Or(o.IdleAfter, 30*time.Minute)
 	o.RetentionInterval = cmp.Or(o.RetentionInterval, time.Minute)
 	o.ColdRetentionInterval = cmp.Or(o.ColdRetentionInterval, coldRounds*o.RetentionInterval)
@@ -149,6 +154,8 @@ func (o Options) Validate() error {
 		return outOfRange("DispatchWindow", o.DispatchWindow, "at least 1, or 0 for the default")
 	case o.DispatchBytes < 1:
 		return outOfRange("DispatchBytes", o.DispatchBytes, "at least 1, or 0 for the default")
+	case o.LedgerEntries < 1:
+		return outOfRange("LedgerEntries", o.LedgerEntries, "at least 1, or 0 for the default")
 	case o.CacheBytes < 0:
 		return outOfRange("CacheBytes", o.CacheBytes, "at least 1, or 0 for the default")
 	}

@@ -223,7 +223,7 @@ func TestProofCrashImages(t *testing.T) {
 			if testsize.AtLeast(testsize.Soak) {
 				p.sample, p.power = []int{1, 10}, []int{40, 8, 2}
 			}
-			d, l, next := disk.New(personality), newLedger(), 0
+			d, l, next := disk.New(personality), newOracle(), 0
 			version := func() int { return l.version }
 			for i := range scenarioRuns {
 				rec := newImageRecorder(d, p.power[0], fmt.Sprintf("run %d", i), version, l.promise)
@@ -244,7 +244,7 @@ func TestProofCrashImages(t *testing.T) {
 
 // The recovery checker detects each kind of violation.
 func TestProofCrashCheckerDetectsViolations(t *testing.T) {
-	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
+	d, l, next := disk.New(disk.Adversarial), newOracle(), 0
 	require.NoError(t, executeRun(0, d, nil, l, &next))
 	p := l.promise()
 	check := func(change func(p *promise, f *found), want string) {

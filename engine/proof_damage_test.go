@@ -36,7 +36,7 @@ type fixture struct {
 
 // specimens returns small data directories: one after a graceful shutdown and two after crashes.
 func specimens(t *testing.T) (list []*fixture) {
-	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
+	d, l, next := disk.New(disk.Adversarial), newOracle(), 0
 	for i, name := range []string{"stopped", "crashed", "crashed later"} {
 		require.NoError(t, executeRun(i, d, nil, l, &next))
 		s := &fixture{name: name, disk: d.Clone(), promise: l.promise(), files: map[string][]byte{}}

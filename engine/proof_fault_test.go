@@ -165,7 +165,7 @@ type trial struct {
 
 	w      *sim.World
 	m      *sim.Machine
-	ledger *ledger
+	oracle *oracle
 	calls  []call // the calls that were made
 	kind   sim.Op // kind of the failed call; sim.OpAny until one fails
 	healed bool
@@ -240,7 +240,7 @@ func (t *trial) boot(fn func()) (opened bool) {
 	var err error
 	p := t.m.Boot(func(e *env.Env) {
 		t.env, t.sticky, t.leases = e, nil, nil
-		t.ledger.now = e.Now
+		t.oracle.now = e.Now
 		o := proofOptions()
 		o.Env = e.WithFS(tapFS{e.FS(), t.tap})
 		o.Listener = t.observe
@@ -265,7 +265,7 @@ func (t *trial) observe(v Event) {
 			}
 		}
 	}
-	t.ledger.observe(v)
+	t.oracle.observe(v)
 }
 
 func (t *trial) create() {
@@ -278,9 +278,9 @@ func (t *trial) produce(n, size int) {
 	for range n {
 		id := fmt.Sprintf("m%02d", t.next)
 		t.next++
-		t.ledger.trying([]string{id})
+		t.oracle.trying([]string{id})
 		err := t.engine.Produce(Message{Topic: "t", Partition: Pin(int32(t.next % 2)), Payload: payload(id, size)})
-		t.ledger.produced([]string{id}, err)
+		t.oracle.produced([]string{id}, err)
 		var failed *wal.FailedError
 		switch {
 		case t.sticky != nil && !errors.Is(err, ErrProduceFailed):
@@ -307,10 +307,10 @@ func (t *trial) consume(n int, wait time.Duration) {
 			continue
 		}
 		at := place{Key{Topic: "t", Partition: d.Partition}, d.Offset}
-		if _, again := t.ledger.settled[at]; again {
+		if _, again := t.oracle.settled[at]; again {
 			t.failf("%v was redelivered after its ack", at)
 		}
-		if err := t.ledger.consumed(d); err != nil {
+		if err := t.oracle.consumed(d); err != nil {
 			t.failf("%w", err)
 		}
 		t.leases = append(t.leases, d)
@@ -336,7 +336,7 @@ func (t *trial) close() {
 	err := t.engine.Close()
 	t.expect("close", err)
 	if err == nil {
-		t.ledger.confirm()
+		t.oracle.confirm()
 	}
 	t.promised(err == nil || !t.persistent)
 }
@@ -344,8 +344,8 @@ func (t *trial) close() {
 // promised records which acks the next run must remember: all that had time to be stored if the
 // disk was healthy, and otherwise those covered by a graceful shutdown.
 func (t *trial) promised(well bool) {
-	if t.must = maps.Clone(t.ledger.durableAck); well {
-		t.must = t.ledger.promise().cached
+	if t.must = maps.Clone(t.oracle.durableAck); well {
+		t.must = t.oracle.promise().cached
 	}
 }
 
@@ -401,7 +401,7 @@ func (t *trial) scenario() {
 		case 0:
 			t.m.CrashProcess()
 		case 1:
-			t.must = t.ledger.promise().durableAck
+			t.must = t.oracle.promise().durableAck
 			t.m.PowerLoss()
 		default:
 			t.close()
@@ -409,7 +409,7 @@ func (t *trial) scenario() {
 	})
 	t.repair()
 	t.must = nil // the last run does its own checks
-	p := t.ledger.promise()
+	p := t.oracle.promise()
 	if t.ending == 1 {
 		p = p.afterPowerLoss()
 	}
@@ -428,8 +428,8 @@ func (t *trial) recovered() {
 	}
 	t.consume(40, 200*time.Millisecond)
 	there := map[string]bool{}
-	for at, id := range t.ledger.holds { // order-free: into a set
-		if _, acked := t.ledger.settled[at]; acked {
+	for at, id := range t.oracle.holds { // order-free: into a set
+		if _, acked := t.oracle.settled[at]; acked {
 			there[id] = true
 		}
 	}
@@ -437,7 +437,7 @@ func (t *trial) recovered() {
 		id, _ := idOf(d.Payload)
 		there[id] = true
 	}
-	for id, ok := range t.ledger.accepted { // order-free: each on its own
+	for id, ok := range t.oracle.accepted { // order-free: each on its own
 		if ok && !there[id] {
 			t.failf("%s was accepted but not delivered after the disk recovered", id)
 		}
@@ -510,7 +510,7 @@ func (t *trial) run() error {
 	latency := sim.DefaultLatency()
 	latency.Stalls = 0
 	t.m = t.w.Machine("n1", sim.MachineConfig{Latency: latency})
-	t.ledger = newLedger()
+	t.oracle = newOracle()
 	t.w.Go("script", func() {
 		t.scenario()
 		t.w.Stop()

@@ -243,9 +243,9 @@ func (r atReal) OpenRoot(path string, create bool) (vfs.Dir, error) {
 }
 
 // runOnRealFiles runs a short scenario in real time on real files, capturing crash images along the way.
-func runOnRealFiles(t *testing.T, m *mirrorFS, l *ledger, next *int) {
+func runOnRealFiles(t *testing.T, m *mirrorFS, l *oracle, next *int) {
 	e := env.OS().WithFS(m)
-	s := &driver{ledger: l, env: e, next: next}
+	s := &driver{oracle: l, env: e, next: next}
 	open := func() error {
 		o := s.options()
 		o.CommitInterval = 20 * time.Millisecond // keeps the scenario short
@@ -285,7 +285,7 @@ func runOnRealFiles(t *testing.T, m *mirrorFS, l *ledger, next *int) {
 // file system throughout.
 func TestProofRealFiles(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
+	d, l, next := disk.New(disk.Adversarial), newOracle(), 0
 	m := &mirrorFS{real: vfs.OS{}, at: t.TempDir()}
 	version := func() int { l.mu.Lock(); defer l.mu.Unlock(); return l.version }
 	rec := newImageRecorder(d, 4, "real files", version, l.promise)

@@ -23,8 +23,8 @@ import (
 	"narad/wal"
 )
 
-// Shared by the proofs (proof_*_test.go): successive runs of an engine on one disk, a ledger of the
-// guarantees they gave, and a checker that compares a recovery with the ledger.
+// Shared by the proofs (proof_*_test.go): successive runs of an engine on one disk, an oracle of the
+// guarantees they gave, and a checker that compares a recovery with the oracle.
 
 // sampled reports whether case i of an enumeration runs at the current test size: one in short cases
 // with -short, one in normal by default, and all of them from Long on.
@@ -62,8 +62,8 @@ func sortedPlaces[V any](m map[place]V) []place {
 	return slices.SortedFunc(maps.Keys(m), func(a, b place) int { return strings.Compare(a.String(), b.String()) })
 }
 
-// ledger is a listener that records the guarantees that engines gave their callers.
-type ledger struct {
+// oracle is a listener that records the guarantees that engines gave their callers.
+type oracle struct {
 	mu         sync.Mutex // guards the fields below, which real goroutines update concurrently
 	version    int        // incremented on every entry
 	now        func() env.Instant
@@ -76,12 +76,12 @@ type ledger struct {
 	loud       []Event // failures and losses that were reported
 }
 
-func newLedger() *ledger {
-	return &ledger{accepted: map[string]bool{}, tried: map[string]bool{}, holds: map[place]string{},
+func newOracle() *oracle {
+	return &oracle{accepted: map[string]bool{}, tried: map[string]bool{}, holds: map[place]string{},
 		settled: map[place]env.Instant{}, durableAck: map[place]bool{}, hw: map[Key]int64{}}
 }
 
-func (l *ledger) observe(v Event) {
+func (l *oracle) observe(v Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch v := v.(type) {
@@ -105,7 +105,7 @@ func (l *ledger) observe(v Event) {
 
 // reseed forgets the acks that the previous run's crash legitimately lost. The others count from
 // now on.
-func (l *ledger) reseed(v event.LeaseTableOpened) {
+func (l *oracle) reseed(v event.LeaseTableOpened) {
 	l.version++
 	for at := range l.settled { // order-free: each on its own
 		if at.Key == v.Key && !l.durableAck[at] {
@@ -121,7 +121,7 @@ func isSettled(s inflight.State, offset int64) bool {
 }
 
 // confirm notes that a graceful stop covers all acks so far.
-func (l *ledger) confirm() {
+func (l *oracle) confirm() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.version++
@@ -130,7 +130,7 @@ func (l *ledger) confirm() {
 	}
 }
 
-func (l *ledger) produced(ids []string, err error) {
+func (l *oracle) produced(ids []string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.version++
@@ -139,7 +139,7 @@ func (l *ledger) produced(ids []string, err error) {
 	}
 }
 
-func (l *ledger) trying(ids []string) {
+func (l *oracle) trying(ids []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, id := range ids {
@@ -148,7 +148,7 @@ func (l *ledger) trying(ids []string) {
 }
 
 // consumed records a place's contents, which must never change.
-func (l *ledger) consumed(d *Delivery) error {
+func (l *oracle) consumed(d *Delivery) error {
 	id, err := idOf(d.Payload)
 	if err != nil {
 		return err
@@ -187,7 +187,7 @@ type promise struct {
 }
 
 // promise returns the current guarantees.
-func (l *ledger) promise() promise {
+func (l *oracle) promise() promise {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := promise{tried: l.tried, holds: maps.Clone(l.holds), acked: map[place]bool{}, cached: map[place]bool{},
@@ -440,7 +440,7 @@ func (f *found) check(p promise) error {
 
 // driver drives one run of the scenario.
 type driver struct {
-	ledger *ledger
+	oracle *oracle
 	env    *env.Env
 	engine *Engine
 	next   *int // number of the next message
@@ -448,9 +448,9 @@ type driver struct {
 }
 
 func (s *driver) open() error {
-	s.ledger.mu.Lock()
-	s.ledger.now = s.env.Now
-	s.ledger.mu.Unlock()
+	s.oracle.mu.Lock()
+	s.oracle.now = s.env.Now
+	s.oracle.mu.Unlock()
 	o := s.options()
 	var err error
 	s.engine, err = Open("data", o)
@@ -459,7 +459,7 @@ func (s *driver) open() error {
 
 func (s *driver) options() Options {
 	o := proofOptions()
-	o.Env, o.Listener = s.env, s.ledger.observe
+	o.Env, o.Listener = s.env, s.oracle.observe
 	return o
 }
 
@@ -473,9 +473,9 @@ func (s *driver) produce(n, size int) error {
 		ids = append(ids, id)
 		*s.next++
 	}
-	s.ledger.trying(ids)
+	s.oracle.trying(ids)
 	err := s.engine.ProduceBatch("t", batch)
-	s.ledger.produced(ids, err)
+	s.oracle.produced(ids, err)
 	return err
 }
 
@@ -486,7 +486,7 @@ func (s *driver) consume(n int) error {
 		if err != nil {
 			return fmt.Errorf("consume: %w", err)
 		}
-		if err := s.ledger.consumed(d); err != nil {
+		if err := s.oracle.consumed(d); err != nil {
 			return err
 		}
 		s.leases = append(s.leases, d)
@@ -518,7 +518,7 @@ func (s *driver) close() error {
 	if err := s.engine.Close(); err != nil {
 		return err
 	}
-	s.ledger.confirm()
+	s.oracle.confirm()
 	return nil
 }
 
@@ -582,9 +582,9 @@ func first(steps ...func() error) error {
 }
 
 // executeRun executes one run of the scenario on a disk.
-func executeRun(number int, d *disk.Disk, hook disk.Hook, l *ledger, next *int) error {
+func executeRun(number int, d *disk.Disk, hook disk.Hook, l *oracle, next *int) error {
 	return runProcess(uint64(100+number), d, hook, func(e *env.Env) error {
-		return scenarioRuns[number](&driver{ledger: l, env: e, next: next})
+		return scenarioRuns[number](&driver{oracle: l, env: e, next: next})
 	})
 }
 
@@ -599,7 +599,7 @@ func reopen(seed uint64, d *disk.Disk, hook disk.Hook) (f *found, err error) {
 
 // Without faults, the scenario runs as written and leaves the disk state that it claims to.
 func TestProofScenario(t *testing.T) {
-	d, l, next := disk.New(disk.Adversarial), newLedger(), 0
+	d, l, next := disk.New(disk.Adversarial), newOracle(), 0
 	for i := range scenarioRuns {
 		if err := executeRun(i, d, nil, l, &next); err != nil {
 			t.Fatalf("run %d: %v", i, err)

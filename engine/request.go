@@ -19,10 +19,33 @@ type Delivery struct {
 	Payload     []byte
 	TimestampMs int64           // when it was committed to its partition, in Unix milliseconds
 	Handle      inflight.Handle // identifies the lease to Ack, Extend and Nack
+
+	// The fields below are set only in a tracked topic.
+
+	ID       string
+	Headers  map[string]string // nil if there are none
+	SentAtMs int64             // when it was first produced, in Unix milliseconds
+	// DeliveryCount is one more than the message's nacks and expired leases. A crash can lower it
+	// by the failures within the ack window (see [Options.CommitInterval]). It is 0 in a replay.
+	DeliveryCount int
+	// Isolated marks the last delivery before the message is dead-lettered, in a topic that allows
+	// at least three. It is alone in its batch, so that another message cannot make it fail.
+	Isolated   bool
+	DeadLetter *DeadLetter // nil unless the message was dead-lettered into this topic
 }
 
-// Size returns len(d.Key) + len(d.Payload), which is what counts towards [MaxConsumeBytes].
-func (d *Delivery) Size() int { return len(d.Key) + len(d.Payload) }
+// Size returns the total length of the key, the payload and the headers, which is what counts
+// towards [MaxConsumeBytes].
+func (d *Delivery) Size() int {
+	size := len(d.Key) + len(d.Payload)
+	if d.Headers == nil {
+		return size
+	}
+	for name, value := range d.Headers { // order-free: a sum
+		size += len(name) + len(value)
+	}
+	return size
+}
 
 func (d *Delivery) lease() inflight.Lease {
 	return inflight.Lease{Offset: d.Offset, Nonce: d.Handle.Nonce}
@@ -37,6 +60,9 @@ type ConsumeRequest struct {
 	// wait. A message becomes available shortly after Produce returns, so a consume that
 	// immediately follows a produce should wait.
 	Wait time.Duration
+	// Visibility is how long the lease lasts, from 1 ms to [MaxVisibility]. It needs a tracked
+	// topic. Default: the topic's visibility timeout.
+	Visibility time.Duration
 	// Fit, if set, limits the size of an encoded response. ConsumeBatch calls it for each message
 	// in order, and it reports whether that message fits along with the previous ones. The first
 	// message that does not fit and all later ones are released before ConsumeBatch returns, so the

@@ -42,7 +42,7 @@ func TestRerouteAroundDamage(t *testing.T) {
 // INV-02, INV-15: after a crash at any operation of a reroute, each message is stored once, even
 // though its original partition works again after the restart.
 func TestProofRerouteCrashImages(t *testing.T) {
-	d, l := disk.New(disk.Adversarial), newLedger()
+	d, l := disk.New(disk.Adversarial), newOracle()
 	rec := newImageRecorder(d, testsize.Pick(4, 4, 4, 20), "reroute", func() int { return l.version }, l.promise)
 	require.NoError(t, spillRun(d, rec.hook, l, "p00000"))
 	for n, i := range rec.images {

@@ -302,7 +302,7 @@ func TestStartWithRefusedPartition(t *testing.T) {
 
 // spillRun is a run in which a partition fails and then recovers, so that a spill log is
 // created, written, drained and removed. If a sibling is healthy, a reroute starts and ends too.
-func spillRun(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) error {
+func spillRun(d *disk.Disk, hook disk.Hook, l *oracle, broken ...string) error {
 	next, failing := 0, true
 	faulty := func(op disk.Op) error {
 		if err := hook(op); err != nil {
@@ -315,7 +315,7 @@ func spillRun(d *disk.Disk, hook disk.Hook, l *ledger, broken ...string) error {
 		return nil
 	}
 	return runProcess(3, d, faulty, func(e *env.Env) error {
-		s := &driver{ledger: l, env: e, next: &next}
+		s := &driver{oracle: l, env: e, next: &next}
 		return first(
 			s.open,
 			func() error {
@@ -354,7 +354,7 @@ func (f *found) inOrder() error {
 func TestProofSpillCrashImages(t *testing.T) {
 	for _, personality := range []disk.Personality{disk.Adversarial, disk.Ordered} {
 		t.Run(personality.String(), func(t *testing.T) {
-			d, l := disk.New(personality), newLedger()
+			d, l := disk.New(personality), newOracle()
 			rec := newImageRecorder(d, testsize.Pick(4, 4, 4, 20), "parking", func() int { return l.version }, l.promise)
 			require.NoError(t, spillRun(d, rec.hook, l, "p00000", "p00001"))
 			rec.capture("its end")

@@ -24,7 +24,7 @@ var errNoTable = errors.New("no consumer state")
 // (INF-09, INF-10). Pass an open log, or nil to let take open the log.
 func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) (_ *Delivery, err error) {
 	e := p.topic.engine
-	for failed := 0; ; log = nil {
+	for failed, refills := 0, maxRefills; ; log = nil {
 		if log == nil {
 			clock.forget()
 			if log, err = p.open(); err == ErrFrozen {
@@ -36,7 +36,12 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) 
 		}
 		now := clock.now(e.env)
 		p.stamp(now)
-		lease, err := p.reserve(log, now, via)
+		lease, err := p.reserve(log, now, via, refills > 0)
+		if err == errRefill {
+			if refills, err = p.refillFor(via, refills); err == nil {
+				continue
+			}
+		}
 		if errors.Is(err, errNoTable) {
 			continue
 		}
@@ -110,15 +115,20 @@ func (p *partition) read(log *segment.Log, lease inflight.Lease, via event.Hando
 }
 
 // reserve leases the lowest available offset. Reading the high watermark before locking is safe
-// because it only grows.
-func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout) (lease inflight.Lease, err error) {
+// because it only grows. If mayRefill is set, it returns errRefill for a ledger that needs one.
+func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout, mayRefill bool) (lease inflight.Lease, err error) {
 	hw, oldest := log.HighWatermark(), log.Oldest()
-	outcome := inflight.Empty
+	outcome, refill := inflight.Empty, false
 	effect, found := p.onTable(func(table *inflight.Table) (effect inflight.Effect) {
 		if p.halted() {
 			return 0 // MOV-02
 		}
 		expired := p.sweepLocked(now)
+		if t := p.queue.tracker; t != nil && mayRefill {
+			if _, refill = t.ledger.NextRefill(hw, false); refill {
+				return expired
+			}
+		}
 		lease, outcome, effect = table.Reserve(now, hw)
 		if p.topic.engine.listening() {
 			p.emitReserve(lease, outcome, now, hw, oldest, via)
@@ -129,6 +139,9 @@ func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout
 		return inflight.Lease{}, errNoTable
 	}
 	p.act(effect)
+	if refill {
+		return inflight.Lease{}, errRefill
+	}
 	if outcome != inflight.Reserved {
 		return inflight.Lease{}, ErrEmpty
 	}
@@ -197,7 +210,7 @@ func (p *partition) jump(oldest int64) {
 		switch {
 		case !e.listening():
 		case jumped:
-			e.emit(event.FrontierJumped{Key: p.key, From: from, Oldest: oldest})
+			e.emit(event.FrontierJumped{Key: p.key, From: from, Oldest: oldest, Tracked: p.queue.tracker != nil})
 		default:
 			e.emit(event.JumpLost{Key: p.key, Oldest: oldest})
 		}
@@ -237,9 +250,13 @@ func (p *partition) release(lease inflight.Lease, cause event.Cause) {
 }
 
 func (p *partition) delivery(lease inflight.Lease, rec segment.Record) *Delivery {
-	return &Delivery{
+	d := &Delivery{
 		Topic: p.key.Topic, Partition: p.index, Offset: lease.Offset, Key: rec.Key, Payload: rec.Payload,
 		TimestampMs: rec.CommittedMs,
 		Handle:      inflight.Handle{Partition: p.index, Offset: lease.Offset, Nonce: lease.Nonce},
 	}
+	if p.tracked() {
+		p.describe(d, &rec)
+	}
+	return d
 }

@@ -191,6 +191,9 @@ type (
 		Key    base.Key
 		From   int64 // the frontier before the jump
 		Oldest int64 // the next offset that a consumer gets
+		// Tracked means that most of the offsets passed may have been settled. [OpenExpired] counts
+		// the others.
+		Tracked bool
 	}
 	// JumpLost reports a consume whose record was removed by retention after another consume had
 	// already advanced the frontier. It reserves again (INF-34).
@@ -249,10 +252,11 @@ const (
 	CauseCancel                // handed over to a request that had been cancelled (INF-37)
 	CauseReadFail              // a transient read error (LOG-13, LOG-17)
 	CauseCut                   // reserved for a batch but left out of the response (CON-32)
+	CauseUnsent                // the response did not reach the consumer; see engine.OpRelease
 )
 
 func (c Cause) String() string {
-	return [...]string{"nack", "cancelled hand-over", "read failed", "cut from a batch"}[c]
+	return [...]string{"nack", "cancelled hand-over", "read failed", "cut from a batch", "response not sent"}[c]
 }
 
 func (Opened) IsEvent()           {}

@@ -1,0 +1,168 @@
+package engine
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"narad/env"
+	"narad/internal/record"
+	"narad/segment"
+)
+
+// Limits on the messages and requests of a tracked topic.
+const (
+	MaxID          = 128      // maximum size of [Message.ID] in bytes
+	MaxHeaders     = 32       // maximum number of [Message.Headers]
+	MaxHeaderBytes = 16 << 10 // maximum total size of their names and values
+	// MaxDelay is the maximum of [Message.Delay] and of the pause after a failure.
+	MaxDelay = 365 * 24 * time.Hour
+	// MaxVisibility is the longest lease that a consume or an extension can ask for.
+	MaxVisibility = 12 * time.Hour
+)
+
+// DeadLetter describes a message in a dead-letter topic: the Topic that it failed in, the Reason,
+// and its number of Failures there.
+type DeadLetter = record.DeadLetter
+
+// DeadLetterReason is why a message was dead-lettered.
+type DeadLetterReason = record.Reason
+
+// The reasons for dead-lettering a message.
+const (
+	ReasonMaxDeliveries DeadLetterReason = record.MaxDeliveries // it failed MaxDeliveries times
+	ReasonRejected      DeadLetterReason = record.Rejected      // a consumer called [Engine.Reject]
+	ReasonRetention     DeadLetterReason = record.Retention     // its pause would outlast the retention
+)
+
+// Fields is the encoded form of a stored message's ID, headers and other attributes.
+type Fields = segment.Fields
+
+// needsTracked returns an ErrNotTracked that names the feature, unless the topic is tracked.
+func (t *topic) needsTracked(feature string) error {
+	if t.settings.Load().Tracked {
+		return nil
+	}
+	return fmt.Errorf("%w: %s needs it; set tracked on topic %s", ErrNotTracked, feature, t.info.Name)
+}
+
+// checkVisibility validates the lease duration that a request asks for, where 0 means the default.
+func (t *topic) checkVisibility(d time.Duration) error {
+	switch {
+	case d == 0:
+		return nil
+	case d < time.Millisecond || d > MaxVisibility:
+		return outOfRange("visibility", d, "1ms to 12h")
+	}
+	return t.needsTracked("a visibility timeout per request")
+}
+
+// checkAttributes validates a message's ID, headers and delay.
+func (t *topic) checkAttributes(m *Message) error {
+	switch {
+	case len(m.Fields) > 0:
+		if err := m.Fields.CheckMessage(); err != nil {
+			return fmt.Errorf("%w: fields: %w", ErrInvalid, err)
+		}
+		return nil
+	case m.ID == "" && len(m.Headers) == 0 && m.Delay == 0:
+		return nil
+	case len(m.ID) > MaxID || !isText(m.ID):
+		return fmt.Errorf("%w: the message ID must be 1 to %d bytes of UTF-8 without control characters", ErrInvalid, MaxID)
+	case m.Delay < 0 || m.Delay > MaxDelay:
+		return outOfRange("delay", m.Delay, "0 to 8760h")
+	}
+	if err := checkHeaders(m.Headers); err != nil {
+		return err
+	}
+	if err := t.needsTracked("a message ID, header or delay"); err != nil || m.Delay == 0 {
+		return err
+	}
+	return t.checkDelay(m.Delay)
+}
+
+// checkDelay rejects a delay that leaves too little of the retention, here or in a child.
+func (t *topic) checkDelay(delay time.Duration) error {
+	state := t.engine.meta.State()
+	topics := []Topic{*t.settings.Load()}
+	for _, link := range state.Children(t.info.Name) {
+		if child, found := state.Topic(link.Child); found {
+			topics = append(topics, child)
+		}
+	}
+	for _, topic := range topics {
+		if topic.RetentionMs > 0 && delay.Milliseconds() > topic.RetentionMs/2 {
+			limit := time.Duration(topic.RetentionMs/2) * time.Millisecond
+			return outOfRange("delay", delay, fmt.Sprintf("at most %v, half the retention of topic %s", limit, topic.Name))
+		}
+	}
+	return nil
+}
+
+func checkHeaders(headers map[string]string) error {
+	if len(headers) > MaxHeaders {
+		return fmt.Errorf("%w: the message has %d headers, the limit is %d", ErrInvalid, len(headers), MaxHeaders)
+	}
+	size, bad, found := 0, "", false
+	for name, value := range headers { // order-free: a sum and a minimum
+		size += len(name) + len(value)
+		if (!isHeaderName(name) || !isText(value)) && (!found || name < bad) {
+			bad, found = name, true
+		}
+	}
+	switch {
+	case size > MaxHeaderBytes:
+		return fmt.Errorf("%w: headers are %d bytes, the limit is %d", ErrTooLarge, size, MaxHeaderBytes)
+	case found:
+		return fmt.Errorf("%w: header %q must have a name of [a-z0-9._-] and a UTF-8 value without control characters", ErrInvalid, bad)
+	}
+	return nil
+}
+
+func isHeaderName(s string) bool {
+	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '.' && r != '_' && r != '-'
+	})
+}
+
+// isText reports whether s can travel unchanged in both JSON and an HTTP header.
+func isText(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
+}
+
+// appendFields appends the fields to store with a valid message. There are none in a plain topic.
+func (t *topic) appendFields(dst Fields, m *Message, nowMs int64) Fields {
+	if len(m.Fields) > 0 || !t.settings.Load().Tracked {
+		return append(dst, m.Fields...)
+	}
+	a := segment.Attributes{
+		ID: m.ID, SentMs: nowMs, Headers: m.Headers,
+		DelayMs: (m.Delay + time.Millisecond - 1).Milliseconds(),
+	}
+	if m.ID == "" {
+		a.ID = t.engine.NewMessageID()
+	} else if !m.NoDedup {
+		a.Hash = record.HashID(m.User, m.ID)
+	}
+	return a.Append(dst)
+}
+
+// idSource generates message IDs.
+type idSource struct {
+	mu     sync.Mutex
+	random *env.Stream // nil until the first ID
+}
+
+// NewMessageID returns a random version 4 UUID, like the ones that messages without an ID get. Use
+// it with [Message.NoDedup] to know a message's ID without the cost of deduplication.
+func (e *Engine) NewMessageID() string {
+	e.ids.mu.Lock()
+	if e.ids.random == nil {
+		e.ids.random = e.env.Stream("message IDs")
+	}
+	hi, lo := e.ids.random.Uint64(), e.ids.random.Uint64()
+	e.ids.mu.Unlock()
+	return record.UUID(hi&^0xf000|0x4000, lo>>2|1<<63)
+}

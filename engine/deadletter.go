@@ -1,0 +1,110 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"narad/engine/event"
+	"narad/internal/ledger"
+	"narad/segment"
+)
+
+// A partition's owner forwards a dying message by producing it to the dead-letter topic, through
+// its own WAL, and settles it only after that sync (RTY-03). A crash in between leaves two dead
+// letters with one ID (RTY-09).
+
+// maxForwardBytes ends a batch of dead letters early if they are large.
+const maxForwardBytes = 4 << 20
+
+var errUnconfirmedMember = fmt.Errorf("%w: this node's membership lease has expired, "+
+	"so it may not know of a change to the dead-letter topic", ErrUnavailable)
+
+// forward forwards one batch of dying messages, and reports whether there may be more.
+func (t *tracker) forward() (more bool, err error) {
+	p, e := t.p, t.p.topic.engine
+	var dying []ledger.Entry
+	t.onLedger(func(l *ledger.Ledger) {
+		if !p.halted() {
+			dying = l.Dying(MaxProduceBatch)
+		}
+	})
+	if len(dying) == 0 {
+		return false, nil
+	}
+	offsets, letters, err := t.readDying(dying)
+	if err != nil || len(letters) == 0 {
+		return err == nil, err
+	}
+	if e.isProvisional() {
+		return false, errUnconfirmedMember
+	}
+	// Both topics come from one state, so the name cannot mean a successor that is not linked.
+	state := e.meta.State()
+	source, _ := state.Topic(p.key.Topic)
+	target, linked := state.Topic(source.DeadLetterTopic)
+	if !linked || source.ID != p.topic.info.ID {
+		return false, nil // the engine is about to apply the change
+	}
+	for i := range letters {
+		letters[i].Incarnation = target.ID
+	}
+	if e.detailed() {
+		e.emit(event.Forwarding{Key: p.key, Incarnation: source.ID, Offsets: slices.Clone(offsets), Target: target.Name})
+	}
+	if err := e.produceBatch(target.Name, letters, false); err != nil {
+		return false, err
+	}
+	e.env.Point("engine: dead letters durable, not settled")
+	if now, _ := e.meta.Get(target.Name); now.ID != target.ID {
+		return true, nil // they went with that incarnation
+	}
+	slices.Sort(offsets)
+	t.settleDying(offsets, func(entry ledger.Entry) Event {
+		return event.DeadLettered{Key: p.key, Incarnation: source.ID, Entry: entry, Target: target.Name}
+	})
+	return true, nil
+}
+
+// readDying returns the dead letters for a prefix of entries, and their offsets. It settles the
+// entries whose records are gone.
+func (t *tracker) readDying(entries []ledger.Entry) (offsets []int64, letters []Message, err error) {
+	p := t.p
+	log, err := p.open()
+	for bytes := 0; err == nil && len(entries) > 0 && bytes < maxForwardBytes; entries = entries[1:] {
+		entry := entries[0]
+		rec, err := log.View(entry.Offset)
+		if below, ok := errors.AsType[*segment.FloorError](err); ok {
+			p.jump(below.Oldest)
+			continue
+		} else if isCorrupt(err) {
+			t.settleDying([]int64{entry.Offset}, func(ledger.Entry) Event {
+				return event.CorruptSkipped{Key: p.key, Offset: entry.Offset, Committed: p.queue.table.Committed(), Err: err}
+			})
+			continue
+		} else if err != nil {
+			return nil, nil, err
+		}
+		// Without a hash, a message that was redriven and dies again is not taken for a duplicate.
+		was := rec.Attributes()
+		now := segment.Attributes{ID: was.ID, SentMs: was.SentMs, Headers: was.Headers, DeadLetter: &DeadLetter{
+			Topic: p.key.Topic, Reason: entry.Dying, Failures: int(entry.Failures),
+		}}
+		offsets, bytes = append(offsets, entry.Offset), bytes+rec.Size()
+		letters = append(letters, Message{Key: rec.Key, Payload: rec.Payload, Fields: now.Append(nil)})
+	}
+	return offsets, letters, err
+}
+
+// settleDying settles those of the sorted offsets that are still dying, and emits an event for
+// each. A sealed partition settles nothing, as for acks: its next owner forwards them again.
+func (t *tracker) settleDying(offsets []int64, report func(ledger.Entry) Event) {
+	t.onLedger(func(l *ledger.Ledger) {
+		if phase := t.p.phase(); phase != event.Serving && phase != event.Frozen {
+			return
+		}
+		for _, entry := range l.Forwarded(offsets) {
+			t.p.topic.engine.emit(report(entry))
+		}
+	})
+}

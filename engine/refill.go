@@ -1,0 +1,208 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"narad/engine/event"
+	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/segment"
+)
+
+// A ledger makes an entry for a record only after reading it, because its fields may delay it or
+// mark it as a duplicate. A consume that needs entries refills the ledger itself, so a message is
+// available as soon as it is committed, and the record is then in the cache for its delivery. A
+// background task refills ahead of consumers and gets through long runs of delayed records.
+
+const (
+	// maxRefills bounds the refills of one consume, or of one partition's turn in the background.
+	maxRefills = 16
+	// maxRefillBytes ends a refill early if its records are large.
+	maxRefillBytes = 1 << 20
+	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.
+	maxDedupBytes = 256 << 20
+)
+
+var (
+	// errRefill reports that the ledger must be refilled before it can choose an offset.
+	errRefill = errors.New("the ledger needs a refill")
+	// errWouldBlock reports a refill that was left to another task, which wakes the pump
+	// afterwards.
+	errWouldBlock = errors.New("the ledger is being refilled")
+)
+
+// refillMode says who is refilling.
+type refillMode struct {
+	eager bool // see [ledger.Ledger.NextRefill]
+	// quick is for the pump, which serves all topics. It neither waits for another refill nor
+	// rebuilds the deduplication table.
+	quick bool
+}
+
+// refillFor refills the ledger for a consume, and returns how many more refills that consume may
+// do. With none left it takes what there is.
+func (p *partition) refillFor(via event.Handout, left int) (int, error) {
+	t := p.tracker()
+	if t == nil {
+		return left - 1, nil
+	}
+	_, err := t.refill(refillMode{quick: via == event.HandoutPump})
+	if err == errWouldBlock || left == 1 {
+		p.topic.engine.trackers.refiller.Wake()
+		left = 1
+	}
+	if err == errWouldBlock || transient(err) { // the next attempt reopens the log
+		err = nil
+	}
+	return left - 1, err
+}
+
+// refillAhead refills until the ledger has enough due entries, and reports whether it gave up
+// before that.
+func (t *tracker) refillAhead(quick bool) (more bool, err error) {
+	for range maxRefills {
+		if more, err = t.refill(refillMode{eager: true, quick: quick}); !more || err != nil {
+			break
+		}
+	}
+	if err == errWouldBlock || transient(err) {
+		return false, nil // the timer comes back to it
+	}
+	return more, err
+}
+
+// refill does one refill, and reports whether the ledger needed it.
+func (t *tracker) refill(mode refillMode) (needed bool, err error) {
+	if !mode.quick {
+		t.refilling.Lock()
+	} else if !t.refilling.TryLock() {
+		return false, errWouldBlock
+	}
+	var log *segment.Log
+	var r ledger.Refill
+	t.onLedger(func(l *ledger.Ledger) {
+		if log = t.p.log; log != nil && !t.p.halted() {
+			r, needed = l.NextRefill(log.HighWatermark(), mode.eager)
+		}
+	})
+	switch {
+	case needed && r.FromLog():
+		err = t.intake(log, r, mode.quick)
+	case needed:
+		err = t.load(r)
+	}
+	t.refilling.Unlock()
+	if needed && err == nil || !mode.quick {
+		t.p.wake() // the pump may have found the lock taken
+	}
+	return needed, err
+}
+
+// intake reads the records at the mark and hands them to the ledger.
+func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err error) {
+	p := t.p
+	p.queue.mu.Lock()
+	shift := p.shift
+	p.queue.mu.Unlock()
+	wallMs := p.topic.engine.env.Wall().UnixMilli()
+	arrivals := make([]ledger.Arrival, 0, r.Limit)
+	for bytes := 0; len(arrivals) < r.Limit && bytes < maxRefillBytes; {
+		offset := r.From + int64(len(arrivals))
+		var rec segment.Record
+		var a ledger.Arrival
+		if rec, err = log.View(offset); isCorrupt(err) {
+			arrivals, err = append(arrivals, a), nil // its consume reports and skips it
+			continue
+		} else if err == nil {
+			a.Original, a.Duplicate, err = t.findOriginal(log, offset, rec.Fields, quick)
+		}
+		if err != nil {
+			break
+		}
+		a.AgeMs, a.DelayMs = wallMs-shift.Local(rec.CommittedMs), rec.Fields.DelayMs()
+		arrivals, bytes = append(arrivals, a), bytes+rec.Size()
+	}
+	t.dedup.Forget(r.From - t.dedupRecords)
+	t.onLedger(func(l *ledger.Ledger) { l.Intake(r, arrivals) })
+	if below, ok := errors.AsType[*segment.FloorError](err); ok {
+		p.jump(below.Oldest)
+		return nil
+	}
+	if len(arrivals) > 0 {
+		return nil // the next refill meets the error again
+	}
+	return err
+}
+
+func isCorrupt(err error) bool {
+	_, corrupt := errors.AsType[*segment.CorruptError](err)
+	return corrupt
+}
+
+// findOriginal returns the offset of the record that the one at offset duplicates, if any (RTY-12).
+// It must be called for the records of a log in order.
+func (t *tracker) findOriginal(log *segment.Log, offset int64, f segment.Fields, quick bool) (int64, bool, error) {
+	hash, ok := f.Hash()
+	if !ok {
+		return 0, false, nil
+	}
+	settings := t.p.topic.settings.Load()
+	records := int64(cmp.Or(settings.DedupRecords, metastore.DefaultDedupRecords))
+	from := max(offset-records, log.Oldest())
+	if t.dedupRecords != records {
+		if quick && from < offset {
+			return 0, false, errWouldBlock
+		}
+		if err := t.rebuildDedup(log, from, offset); err != nil {
+			return 0, false, err
+		}
+		t.dedupRecords = records
+	}
+	t.dedup.Forget(from)
+	s := ledger.Sighting{Hash: hash, Offset: offset, SentMs: f.SentMs()}
+	original, found := t.dedup.Original(s, cmp.Or(settings.DedupWindowMs, metastore.DefaultDedupWindowMs))
+	t.dedup.Add(s)
+	return original, found, nil
+}
+
+// rebuildDedup fills the deduplication table from the records in [from, to), newest first.
+func (t *tracker) rebuildDedup(log *segment.Log, from, to int64) error {
+	var seen []ledger.Sighting
+	for offset, bytes := to-1, 0; offset >= from && bytes < maxDedupBytes; offset-- {
+		rec, err := log.View(offset)
+		if err != nil && !isCorrupt(err) && offset >= log.Oldest() {
+			return err
+		}
+		if hash, ok := rec.Fields.Hash(); ok {
+			seen = append(seen, ledger.Sighting{Hash: hash, Offset: offset, SentMs: rec.Fields.SentMs()})
+		}
+		bytes += rec.Size()
+	}
+	t.dedup = ledger.Dedup{}
+	for _, s := range slices.Backward(seen) {
+		t.dedup.Add(s)
+	}
+	return nil
+}
+
+// load reads due entries from a run and hands them to the ledger.
+func (t *tracker) load(r ledger.Refill) error {
+	var entries []ledger.Entry
+	dir, err := t.openDir()
+	if err == nil {
+		entries, err = ledger.ReadRun(dir, r.Run, r.Limit)
+		dir.Close()
+	}
+	current := false
+	t.onLedger(func(l *ledger.Ledger) {
+		if current = !l.Obsolete(r) && t.p.phase().HasFiles(); current && err == nil {
+			l.Load(r, entries)
+		}
+	})
+	if !current {
+		return nil
+	}
+	return t.p.explainDamage(err)
+}

@@ -1,0 +1,263 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"narad/committer"
+	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/inflight"
+	"narad/internal/ledger"
+	"narad/segment"
+)
+
+// A partition of a tracked topic is consumed through the same lease table as any other, but a
+// ledger (package ledger) decides which offset is next. This file attaches the ledger to the table
+// and detaches it. refill.go feeds it, journal.go persists it, deadletter.go forwards its dying
+// messages, and trackers.go has the tasks that do all this in the background.
+
+// tracker is the open ledger of one partition, with the state of the work on it. It lives exactly
+// as long as the lease table that it is attached to.
+//
+// Lock order: queueState.fence → one of refilling, writing and spilling → naming → queueState.mu.
+type tracker struct {
+	p     *partition
+	dirID vfs.ID
+
+	ledger   *ledger.Ledger // guarded by p.queue.mu, like unsynced
+	unsynced bool           // the journal is behind what has been taken from the ledger
+
+	refilling    *env.Mutex // guards the two fields below
+	dedup        ledger.Dedup
+	dedupRecords int64 // the setting that dedup was built for, or 0
+
+	writing *env.Mutex // guards the fields below
+	journal ledger.Journal
+	rewrite bool        // a checkpoint is due even if nothing has changed
+	syncAt  env.Instant // env.Forever if nothing is unsynced
+
+	spilling *env.Mutex // held while a run is written
+
+	journalRetry, spillRetry, forwardRetry retryState
+}
+
+// tracked reports whether the partition needs a ledger. In a cluster the partition can learn that
+// before the metastore replica does, from a peer's records or from its own directory.
+func (p *partition) tracked() bool {
+	return p.topic.settings.Load().Tracked || p.seenTracked.Load()
+}
+
+// noteFields must run before records are committed, so that no plain lease table delivers them.
+func (p *partition) noteFields(records []segment.Record) {
+	if !p.tracked() && slices.ContainsFunc(records, func(r segment.Record) bool { return len(r.Fields) > 0 }) {
+		p.seenTracked.Store(true)
+	}
+}
+
+// policy returns the topic's current settings for its ledgers.
+func (t *topic) policy() ledger.Policy {
+	s := t.settings.Load()
+	return ledger.Policy{BackoffMs: s.Backoff.PausesMs(), MaxDeliveries: s.MaxDeliveries, RetentionMs: s.RetentionMs}
+}
+
+// storedLedger is what a partition's journal holds.
+type storedLedger struct {
+	ledger.State
+	ledger.Report
+}
+
+// readLedger reads the journal of a tracked partition. For a plain one it does nothing.
+func (p *partition) readLedger(dir vfs.Dir) (s storedLedger, err error) {
+	if p.tracked() {
+		s.State, s.Report, err = ledger.Read(dir, p.identity())
+	}
+	return s, p.explainDamage(err)
+}
+
+// explainDamage turns a damaged ledger file into a [*CorruptError] that names the repair.
+func (p *partition) explainDamage(err error) error {
+	d, ok := errors.AsType[*ledger.DamageError](err)
+	if !ok {
+		return err
+	}
+	return &CorruptError{File: p.path() + "/" + d.File, Offset: d.At, Cause: fmt.Errorf(
+		`%s; no message is lost: stop the node and run "narad repair-ledger %s %d"`, d.Why, p.key.Topic, p.index)}
+}
+
+// clampLedger durably cuts the ledger to the end of a log that has lost records (L5), like
+// clampConsumerState. p.queue.fence must be held.
+func (p *partition) clampLedger(dir vfs.Dir, hw int64) error {
+	e := p.topic.engine
+	if _, table, _ := p.opened(); table != nil {
+		return nil
+	}
+	if e.opts.Cluster != nil && !p.tracked() {
+		if _, err := dir.Stat(ledger.JournalName); err == nil {
+			p.seenTracked.Store(true)
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	stored, err := p.readLedger(dir)
+	if _, damaged := errors.AsType[*CorruptError](err); damaged {
+		return nil // it blocks consumers, not commits, and its repair forgets the mark
+	}
+	if err != nil || !stored.Found || stored.Mark <= hw && !p.recut {
+		return err
+	}
+	p.queue.naming.Lock()
+	defer p.queue.naming.Unlock()
+	journal := ledger.Journal{Identity: p.identity()}
+	err = journal.Checkpoint(dir, stored.Cut(hw))
+	if p.recut = err != nil; err == nil {
+		e.emit(event.LedgerCut{Key: p.key, Mark: stored.Mark, HW: hw})
+	}
+	return err
+}
+
+// newLedger returns a ledger that starts from a journal and from the state in consumer.ahead.
+func (p *partition) newLedger(stored ledger.State, settled inflight.State, observe func(ledger.Change)) *ledger.Ledger {
+	e := p.topic.engine
+	wallMs := e.env.Wall().UnixMilli() // first, so that a pause in between can only delay messages
+	return ledger.New(ledger.Options{
+		Policy: p.topic.policy(), Capacity: e.trackers.capacity(), Now: e.env.Now(), WallMs: wallMs,
+		Seed: e.env.Seed("ledger"), Observe: observe,
+	}, stored, settled)
+}
+
+// track attaches a ledger to p's lease table. It does no I/O, so a topic can become tracked under
+// live leases. It requires p.queue.mu.
+func (p *partition) track(stored storedLedger) {
+	e := p.topic.engine
+	e.emit(event.LedgerOpened{Key: p.key, Incarnation: p.topic.info.ID, State: stored.State, Report: stored.Report})
+	t := &tracker{
+		p: p, dirID: p.queue.dirID, ledger: p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.emitChange),
+		refilling: e.env.NewMutex(), writing: e.env.NewMutex(), spilling: e.env.NewMutex(),
+		journal: ledger.Journal{Identity: p.identity()}, syncAt: env.Forever,
+	}
+	// The last batches of a process that crashed may be only in the page cache (Q-08).
+	t.rewrite = e.unclean && stored.Batches > 0
+	t.unsynced = t.rewrite
+	p.queue.table.Track(t.ledger)
+	p.queue.tracker = t
+	e.trackers.add(t)
+}
+
+// trackIfDue attaches a ledger to an open lease table whose topic has become tracked. It requires
+// p.queue.mu.
+func (q *queueState) trackIfDue() {
+	if q.tracker == nil && q.holder.tracked() {
+		q.holder.track(storedLedger{})
+	}
+}
+
+func (p *partition) emitChange(c ledger.Change) {
+	if e := p.topic.engine; e.detailed() || e.listening() && c.Kind != ledger.Delayed {
+		e.emit(event.LedgerChanged{Key: p.key, Incarnation: p.topic.info.ID, Change: c})
+	}
+}
+
+// tracker returns the open ledger of this incarnation, or nil.
+func (p *partition) tracker() *tracker {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if p.queue.holder != p {
+		return nil
+	}
+	return p.queue.tracker
+}
+
+// onLedger runs fn under the queue's lock, unless the tracker has been detached. It then acts on
+// whatever became due or was settled.
+func (t *tracker) onLedger(fn func(*ledger.Ledger)) (attached bool) {
+	p := t.p
+	effect, _ := p.onTable(func(*inflight.Table) inflight.Effect {
+		if attached = p.queue.tracker == t; !attached {
+			return 0
+		}
+		now := p.topic.engine.env.Now()
+		effect := p.sweepLocked(now)
+		fn(t.ledger)
+		if n := t.ledger.TakeLost(); n > 0 {
+			p.topic.engine.emit(event.OpenExpired{Key: p.key, Count: n})
+		}
+		return effect | p.sweepLocked(now)
+	})
+	p.act(effect)
+	return attached
+}
+
+// close waits for the writes in progress, after which the tracker creates no file. If flush is set,
+// it makes the final state durable. The tracker must have been detached. It may be nil.
+func (t *tracker) close(flush bool) error {
+	if t == nil {
+		return nil
+	}
+	t.p.topic.engine.trackers.remove(t)
+	t.spilling.Lock()
+	defer t.spilling.Unlock()
+	t.writing.Lock()
+	defer t.writing.Unlock()
+	if !flush {
+		return nil
+	}
+	return t.writeLocked(true)
+}
+
+// isIdle reports whether the files hold the whole state, and nothing is waiting for a timer. It
+// requires p.queue.mu.
+func (t *tracker) isIdle() bool {
+	s := t.ledger.Stats(0)
+	return !t.unsynced && !t.ledger.Changed() && s.Delayed == 0 && s.Dying == 0
+}
+
+// openDir opens the directory that the ledger was read from.
+func (t *tracker) openDir() (vfs.Dir, error) {
+	dir, err := t.p.topic.engine.root.OpenDir(t.p.path())
+	if err == nil && dir.ID() != t.dirID {
+		dir.Close()
+		return nil, fmt.Errorf("%s: %w", t.p.path(), committer.ErrAbandoned)
+	}
+	return dir, err
+}
+
+// describe fills in what a tracked topic adds to a delivery.
+func (p *partition) describe(d *Delivery, rec *segment.Record) {
+	a := rec.Attributes()
+	d.ID, d.Headers, d.SentAtMs, d.DeadLetter = a.ID, a.Headers, a.SentMs, a.DeadLetter
+	if d.Handle.Nonce == 0 {
+		return // a replay
+	}
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if t := p.queue.tracker; t != nil {
+		d.DeliveryCount, d.Isolated = t.ledger.Delivery(d.Offset)
+	}
+}
+
+// confirm starts the lease that d's consumer has asked for, which lasts for the topic's visibility
+// timeout if visibility is 0. It requires p.queue.mu, and a lease that is live at now.
+func (p *partition) confirm(d *Delivery, visibility time.Duration, now env.Instant) (effect inflight.Effect) {
+	t := p.queue.tracker
+	if t == nil {
+		return 0
+	}
+	if visibility > 0 {
+		effect = p.sweepLocked(now)
+		lease := d.lease()
+		lease.Expiry, _, _ = p.queue.table.ExtendFor(now, lease.Offset, lease.Nonce, visibility)
+		if e := p.topic.engine; e.detailed() {
+			e.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now})
+		}
+	}
+	if p.phase() != event.Sealed {
+		t.ledger.Confirm(d.Offset, cmp.Or(visibility, p.topic.leases().Visibility))
+	}
+	return effect
+}
