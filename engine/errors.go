@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"narad/internal/metastore"
 	"narad/internal/topicdir"
 )
 
@@ -27,6 +28,9 @@ var (
 	// ErrNoDeadLetterTopic reports a rejection in a topic that has no dead-letter topic. The lease
 	// is still live. (409)
 	ErrNoDeadLetterTopic = errors.New("the topic has no dead-letter topic")
+	// ErrRetryConflict reports a change after which a dead-letter topic would break a rule of
+	// [TopicSpec.DeadLetterTopic]. (409)
+	ErrRetryConflict = metastore.ErrRetryConflict
 	// ErrEmpty reports that no message was available within the wait. (204)
 	ErrEmpty = errors.New("nothing to consume")
 	// ErrOffsetGone reports an offset that retention has deleted or that is no longer readable.

@@ -75,11 +75,11 @@ func (e *Engine) closeMetastore() (err error) {
 func metaError(op, topic string, err error) error {
 	var clash *metastore.CaseClashError
 	switch {
-	case errors.Is(err, ErrInvalid):
+	case errors.Is(err, ErrInvalid), errors.Is(err, ErrNotTracked):
 		return err
 	case errors.Is(err, metastore.ErrExists), errors.As(err, &clash):
 		return fmt.Errorf("%w: %w", ErrTopicExists, err)
-	case errors.Is(err, metastore.ErrLinkConflict):
+	case errors.Is(err, metastore.ErrLinkConflict), errors.Is(err, ErrRetryConflict):
 		return err
 	case errors.Is(err, metastore.ErrNotFound):
 		return fmt.Errorf("%w: %w", ErrTopicNotFound, err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"time"
 
 	"narad/internal/metastore"
@@ -23,6 +24,26 @@ type TopicSpec struct {
 	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it
 	// delivers only that message. Default 1024, at most [MaxCap].
 	MaxAckedAhead int
+
+	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the five
+	// settings below implies it. It cannot be turned off, it extends to the topic's children, and it
+	// makes MaxAckedAhead irrelevant.
+	Tracked bool
+	// Backoff lists the pauses after a message's first, second and later failures; the last one
+	// repeats. It has at most 16 pauses of 0 to a year, in whole milliseconds. By default a failed
+	// message is due again at once.
+	Backoff []time.Duration
+	// After MaxDeliveries failures, 1 to 1000, a message goes to DeadLetterTopic. Set both or
+	// neither. That topic must exist, have no parent and no schema, and not lead back to this one
+	// through dead-letter or fan-out links. It becomes tracked in the same change, and deleting it
+	// clears both settings.
+	MaxDeliveries   int
+	DeadLetterTopic string
+	// A message is dropped as a duplicate if one of the DedupRecords records before it in its
+	// partition has the same ID and was sent within DedupWindow of it.
+	DedupWindow  time.Duration // default 10 minutes, at most 24 hours, in whole milliseconds
+	DedupRecords int           // default 100,000, at most 1,000,000
+
 	// Owner optionally names the creating user, who must exist in the metastore.
 	Owner string
 	// Schema is the optional first version of the topic's schema. The engine only stores it; the
@@ -59,7 +80,34 @@ func (s TopicSpec) validate() error {
 	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > MaxCap:
 		return outOfRange("max_acked_ahead_per_partition", s.MaxAckedAhead, fmt.Sprintf("1 to %d", MaxCap))
 	}
+	for _, d := range append([]time.Duration{s.DedupWindow}, s.Backoff...) {
+		if d%time.Millisecond != 0 {
+			return outOfRange("a backoff or deduplication window", d, "a whole number of milliseconds")
+		}
+	}
+	if err := s.retry().Validate(s.Name); err != nil {
+		return invalidError{err}
+	}
 	return nil
+}
+
+// invalidError is an [ErrInvalid] with the text of an error that already says so.
+type invalidError struct{ error }
+
+func (invalidError) Is(target error) bool { return target == ErrInvalid }
+
+// retry returns the retry settings as the metastore holds them.
+func (s TopicSpec) retry() metastore.Retry {
+	clamp := func(n int) int32 { return int32(min(max(n, -1), math.MaxInt32)) } // stays out of range
+	pauses := make([]int64, len(s.Backoff))
+	for i, d := range s.Backoff {
+		pauses[i] = d.Milliseconds()
+	}
+	return metastore.Retry{
+		Tracked: s.Tracked, Backoff: metastore.NewBackoff(pauses...),
+		MaxDeliveries: clamp(s.MaxDeliveries), DeadLetterTopic: s.DeadLetterTopic,
+		DedupWindowMs: s.DedupWindow.Milliseconds(), DedupRecords: clamp(s.DedupRecords),
+	}.WithDefaults()
 }
 
 // record validates the name and settings, and returns the metastore record. The caller sets the
@@ -72,7 +120,7 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 	return metastore.Topic{
 		Name: s.Name, Partitions: int32(s.Partitions), RetentionMs: s.RetentionMs,
 		VisibilityMs: s.Visibility.Milliseconds(), MaxInFlight: int32(s.MaxInFlight),
-		MaxAckedAhead: int32(s.MaxAckedAhead), Owner: s.Owner,
+		MaxAckedAhead: int32(s.MaxAckedAhead), Owner: s.Owner, Retry: s.retry(),
 	}, s.validate()
 }
 
@@ -83,6 +131,17 @@ type TopicPatch struct {
 	MaxInFlight   *int   // 0 means the default
 	MaxAckedAhead *int   // 0 means the default
 	Partitions    *int   // may only grow
+	// Visibility applies to later leases. Changing it needs a topic that is tracked, or that this
+	// patch makes tracked. 0 means the default.
+	Visibility *time.Duration
+
+	Tracked *bool            // false is invalid for a topic that is or becomes tracked
+	Backoff *[]time.Duration // empty means none
+	// To remove the dead-letter topic, set MaxDeliveries to 0 and DeadLetterTopic to "".
+	MaxDeliveries   *int
+	DeadLetterTopic *string
+	DedupWindow     *time.Duration // 0 means the default
+	DedupRecords    *int           // 0 means the default
 }
 
 // edit applies the patch in place to the metastore's current record, so that other settings keep
@@ -92,31 +151,49 @@ func (patch TopicPatch) edit(now *metastore.Topic) (err error) {
 	return err
 }
 
-// apply returns t with the patch applied, or an error wrapping [ErrInvalid].
+// apply returns t with the patch applied, or an error wrapping [ErrInvalid] or [ErrNotTracked].
 func (patch TopicPatch) apply(t Topic) (Topic, error) {
 	if patch == (TopicPatch{}) {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
 	}
-	spec := TopicSpec{Partitions: int(t.Partitions), RetentionMs: t.RetentionMs, MaxInFlight: int(t.MaxInFlight), MaxAckedAhead: int(t.MaxAckedAhead)}
-	if patch.RetentionMs != nil {
-		spec.RetentionMs = *patch.RetentionMs
+	var backoff []time.Duration
+	for _, ms := range t.Backoff.PausesMs() {
+		backoff = append(backoff, time.Duration(ms)*time.Millisecond)
 	}
-	if patch.MaxInFlight != nil {
-		spec.MaxInFlight = *patch.MaxInFlight
+	spec := TopicSpec{
+		Name:            t.Name,
+		Partitions:      valueOr(patch.Partitions, int(t.Partitions)),
+		Visibility:      valueOr(patch.Visibility, time.Duration(t.VisibilityMs)*time.Millisecond),
+		RetentionMs:     valueOr(patch.RetentionMs, t.RetentionMs),
+		MaxInFlight:     valueOr(patch.MaxInFlight, int(t.MaxInFlight)),
+		MaxAckedAhead:   valueOr(patch.MaxAckedAhead, int(t.MaxAckedAhead)),
+		Owner:           t.Owner,
+		Tracked:         t.Tracked || valueOr(patch.Tracked, false),
+		Backoff:         valueOr(patch.Backoff, backoff),
+		MaxDeliveries:   valueOr(patch.MaxDeliveries, int(t.MaxDeliveries)),
+		DeadLetterTopic: valueOr(patch.DeadLetterTopic, t.DeadLetterTopic),
+		DedupWindow:     valueOr(patch.DedupWindow, time.Duration(t.DedupWindowMs)*time.Millisecond),
+		DedupRecords:    valueOr(patch.DedupRecords, int(t.DedupRecords)),
 	}
-	if patch.MaxAckedAhead != nil {
-		spec.MaxAckedAhead = *patch.MaxAckedAhead
+	if spec.Partitions < int(t.Partitions) {
+		return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink", ErrInvalid, spec.Partitions, t.Partitions)
 	}
-	if patch.Partitions != nil {
-		if spec.Partitions = *patch.Partitions; spec.Partitions < int(t.Partitions) {
-			return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink", ErrInvalid, spec.Partitions, t.Partitions)
-		}
-	}
-	spec = spec.withDefaults()
-	if err := spec.validate(); err != nil {
+	after, err := spec.record()
+	switch {
+	case err != nil:
 		return t, err
+	case after.Tracked && !valueOr(patch.Tracked, true):
+		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out", ErrInvalid)
+	case after.VisibilityMs != t.VisibilityMs && !after.Tracked:
+		return t, fmt.Errorf("%w: changing the visibility timeout needs it; set tracked on topic %s", ErrNotTracked, t.Name)
 	}
-	t.RetentionMs, t.Partitions = spec.RetentionMs, int32(spec.Partitions)
-	t.MaxInFlight, t.MaxAckedAhead = int32(spec.MaxInFlight), int32(spec.MaxAckedAhead)
-	return t, nil
+	after.ID, after.CreatedAt = t.ID, t.CreatedAt
+	return after, nil
+}
+
+func valueOr[T any](p *T, fallback T) T {
+	if p == nil {
+		return fallback
+	}
+	return *p
 }

@@ -18,9 +18,9 @@
 //	M3  Readers see only durable state. A change is synced before it becomes visible, and an
 //	    open rewrites everything it found before serving any of it.
 //	M4  No two topics have names that differ only in case.
-//	M5  A topic's name, creation time and visibility timeout never change, and its partition
-//	    count never decreases. Its ID changes only by replacement, which is atomic: no state
-//	    in between lacks the name.
+//	M5  A topic's name and creation time never change, nor does a plain topic's visibility
+//	    timeout. Its partition count never decreases, and once tracked it stays tracked. Its ID
+//	    changes only by replacement, which is atomic: no state in between lacks the name.
 //	M6  After a failed write or sync the store rejects changes until it is reopened. Reads
 //	    continue.
 //	M7  A topic's schema versions are numbered 1, 2, … A version never changes, is removed only
@@ -34,6 +34,9 @@
 //	    child has its parent's schema versions. The parent's retention exceeds the child's
 //	    delay by at least an hour.
 //	M12 A guarded change is applied only to a state that its guards have accepted.
+//	M13 The children and the dead-letter topic of a tracked topic are tracked. A dead-letter
+//	    topic exists, is not a child and has no schema. Dead-letter and fan-out links form no
+//	    cycle. Deleting a topic atomically removes the dead-letter links to it.
 //
 // # Files
 //
@@ -116,6 +119,7 @@
 //	move.go                         partition moves and takeovers
 //	ended.go                        deletions that a member may not have applied yet
 //	link.go, fanout.go              fan-out links; the changes that affect them
+//	retry.go                        tracked topics and dead-letter links
 //	remote.go, remotechild.go       other clusters; links to their topics
 //	local.go, open.go, format.go    Local: commits; opening and compaction; file formats
 //	memory.go                       Memory

@@ -2,6 +2,7 @@ package metastore
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -102,7 +103,10 @@ func (s *State) attach(c *Change) error {
 	link := c.ParentLink.Link
 	link.Layout = LayoutOf(parent.Topic, child.Topic)
 	parent.Children, child.Parent = append(parent.Children, link), parent.Name
-	return s.adoptSchemas(parent, child)
+	if err := s.adoptSchemas(parent, child); err != nil {
+		return err
+	}
+	return cmp.Or(s.propagateRetry(parent.Name), s.propagateRetry(child.Name))
 }
 
 // checkParent returns an error if the parent cannot take another link.

@@ -12,9 +12,10 @@ const (
 	LevelMoves      = 2
 	LevelChildren   = 3 // children and remotes
 	LevelOperations = 4 // Change.AvoidTargets
+	LevelTracked    = 5 // Retry
 
 	// Level is this binary's feature level.
-	Level = LevelOperations
+	Level = LevelTracked
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

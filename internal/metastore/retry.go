@@ -1,8 +1,12 @@
 package metastore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
 )
 
 // Retry holds the settings of a tracked topic. All fields are zero for a plain topic, and are then
@@ -25,6 +29,167 @@ const (
 	DefaultDedupWindowMs = 600_000
 	DefaultDedupRecords  = 100_000
 )
+
+// Limits of the retry settings. A pause is at most [MaxDelayMs].
+const (
+	MaxBackoffPauses = 16
+	MaxMaxDeliveries = 1000
+	MaxDedupWindowMs = 24 * 3_600_000
+	MaxDedupRecords  = 1_000_000
+)
+
+// ErrRetryConflict means that a change conflicts with tracking or with a dead-letter link. Its text
+// never names the source of a link, which the caller may have no right to see.
+var ErrRetryConflict = errors.New("retry settings conflict")
+
+// WithDefaults returns r as it is stored: any setting turns tracking on, and a tracked topic has
+// both deduplication settings.
+func (r Retry) WithDefaults() Retry {
+	if r != (Retry{}) {
+		r.Tracked = true
+		r.DedupWindowMs = cmp.Or(r.DedupWindowMs, DefaultDedupWindowMs)
+		r.DedupRecords = cmp.Or(r.DedupRecords, DefaultDedupRecords)
+	}
+	return r
+}
+
+// Validate returns an error wrapping ErrInvalid if the named topic cannot have these settings in
+// any state.
+func (r Retry) Validate(topic string) error {
+	invalid := func(format string, a ...any) error {
+		return fmt.Errorf("%w retry settings: %s", ErrInvalid, fmt.Sprintf(format, a...))
+	}
+	pauses := r.Backoff.PausesMs()
+	switch {
+	case r == Retry{}:
+		return nil
+	case !r.Tracked:
+		return invalid("they need a tracked topic")
+	case len(pauses) > MaxBackoffPauses:
+		return invalid("backoff_ms has %d pauses, must have at most %d", len(pauses), MaxBackoffPauses)
+	case slices.ContainsFunc(pauses, func(ms int64) bool { return ms < 0 || ms > MaxDelayMs }):
+		return invalid("each pause in backoff_ms must be 0 to %d (a year)", int64(MaxDelayMs))
+	case r.DedupWindowMs < 1 || r.DedupWindowMs > MaxDedupWindowMs:
+		return invalid("dedup_window_ms must be 1 to %d (a day)", MaxDedupWindowMs)
+	case r.DedupRecords < 1 || r.DedupRecords > MaxDedupRecords:
+		return invalid("dedup_records must be 1 to %d", MaxDedupRecords)
+	case r.MaxDeliveries < 0 || r.MaxDeliveries > MaxMaxDeliveries:
+		return invalid("max_deliveries must be 1 to %d", MaxMaxDeliveries)
+	case (r.MaxDeliveries == 0) != (r.DeadLetterTopic == ""):
+		return invalid("set both max_deliveries (1 to %d) and dead_letter_topic, or neither", MaxMaxDeliveries)
+	case r.DeadLetterTopic == "":
+		return nil
+	case r.DeadLetterTopic == topic:
+		return invalid("a topic cannot be its own dead_letter_topic; name another one")
+	}
+	if err := ValidateName(r.DeadLetterTopic); err != nil {
+		return fmt.Errorf("dead_letter_topic: %w", err)
+	}
+	return nil
+}
+
+// Downstream returns the topics that get messages from a topic: its local children and its
+// dead-letter topic. These links never form a cycle.
+func (s *State) Downstream(name string) (names []string) {
+	e := s.entry(name)
+	if e == nil {
+		return nil
+	}
+	for _, l := range e.Children {
+		if l.Remote == nil {
+			names = append(names, l.Child)
+		}
+	}
+	if e.DeadLetterTopic != "" {
+		names = append(names, e.DeadLetterTopic)
+	}
+	return names
+}
+
+// propagateRetry completes a change to the named topic that is already applied to s: it makes
+// everything downstream of a tracked topic tracked, or removes the links to a deleted one. It
+// rejects a change that breaks M13.
+func (s *State) propagateRetry(name string) error {
+	switch e := s.entry(name); {
+	case e == nil:
+		for _, source := range s.entries {
+			if source.DeadLetterTopic == name {
+				source = s.editEntry(source.Name)
+				source.MaxDeliveries, source.DeadLetterTopic = 0, ""
+			}
+		}
+		return nil
+	case !e.Tracked:
+		return nil // nothing tracked leads here, so no dead letter does
+	}
+	s.trackDownstream(name)
+	return cmp.Or(s.Knows(LevelTracked), s.checkRetry())
+}
+
+func (s *State) trackDownstream(name string) {
+	for _, next := range s.Downstream(name) {
+		if e := s.entry(next); e != nil && !e.Tracked {
+			s.editEntry(next).Retry = Retry{Tracked: true}.WithDefaults()
+			s.trackDownstream(next)
+		}
+	}
+}
+
+// checkRetry returns an error wrapping ErrRetryConflict unless s satisfies M13.
+func (s *State) checkRetry() error {
+	finished := map[string]bool{} // false while the search is below the topic
+	var search func(e *entry) error
+	search = func(e *entry) error {
+		if done, seen := finished[e.Name]; done {
+			return nil
+		} else if seen {
+			return fmt.Errorf("%w: dead letters would return to their source through dead-letter or "+
+				"fan-out links; use a dead-letter topic that does not lead back to it", ErrRetryConflict)
+		}
+		finished[e.Name] = false
+		if err := s.checkTarget(e.DeadLetterTopic); err != nil {
+			return err
+		}
+		for _, name := range s.Downstream(e.Name) {
+			next := s.entry(name)
+			if !next.Tracked {
+				return fmt.Errorf("%w: %s gets tracked messages, but is not tracked", ErrRetryConflict, name)
+			}
+			if err := search(next); err != nil {
+				return err
+			}
+		}
+		finished[e.Name] = true
+		return nil
+	}
+	for _, e := range s.entries {
+		if e.Tracked && (e.DeadLetterTopic != "" || len(e.Children) > 0) {
+			if err := search(e); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkTarget returns an error if the named topic cannot take dead letters. "" names none.
+func (s *State) checkTarget(name string) error {
+	if name == "" {
+		return nil
+	}
+	target := s.entry(name)
+	switch _, remote := s.RemoteChild(name); {
+	case remote || target != nil && target.Parent != "":
+		return fmt.Errorf("%w: %s cannot be both a child and a dead-letter topic; "+
+			"send dead letters to a topic without a parent", ErrRetryConflict, name)
+	case target == nil:
+		return fmt.Errorf("%w: the dead-letter topic %s does not exist; create it first", ErrRetryConflict, name)
+	case len(target.Schemas) > 0:
+		return fmt.Errorf("%w: %s cannot both have a schema and be a dead-letter topic; "+
+			"send dead letters to a topic without a schema", ErrRetryConflict, name)
+	}
+	return nil
+}
 
 // Backoff lists the pauses after a message's first, second and later failures. It is packed into a
 // string so that [Topic] stays comparable. In JSON it is an array of milliseconds.

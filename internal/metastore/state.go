@@ -102,6 +102,9 @@ func (s *State) checked() (*State, error) {
 	if err := errors.Join(s.checkMembers(), errors.Join(s.checkLinks(), s.checkRemotes())); err != nil {
 		return nil, err
 	}
+	if err := s.checkRetry(); err != nil { // relies on valid fan-out links
+		return nil, err
+	}
 	return s, nil
 }
 
@@ -189,7 +192,10 @@ func (s *State) applyTopic(c *Change) error {
 	if c.Op == opDelete || c.Op == opReplace {
 		s.noteEnd(c.Topic.Name)
 	}
-	return s.propagateToLinks(c.Op, before)
+	if err := s.propagateToLinks(c.Op, before); err != nil {
+		return err
+	}
+	return s.propagateRetry(c.Topic.Name)
 }
 
 // applyUser applies a validated user change.
@@ -265,7 +271,7 @@ func (b *builder) clash(name string) (string, bool) {
 
 // apply applies a change, or returns why it is invalid.
 func (b *builder) apply(c Change) error {
-	if c.wide().apply != nil || len(b.rest.members) > 0 || b.entries[c.Name()].isLinked() {
+	if c.wide().apply != nil || len(b.rest.members) > 0 || b.involvesOthers(&c) {
 		next, err := b.state().Apply(c)
 		if err == nil {
 			*b = *newBuilder(next)
@@ -294,6 +300,16 @@ func (b *builder) apply(c Change) error {
 	b.schemas += schemaBytes(after.Schemas)
 	b.entries[name], b.folded[foldName(name)] = after, name
 	return nil
+}
+
+// involvesOthers reports whether a change may depend on or alter other topics than its own.
+func (b *builder) involvesOthers(c *Change) bool {
+	if c.Topic == nil {
+		return false
+	}
+	e := b.entries[c.Topic.Name]
+	mayBeTarget := e != nil && e.Tracked
+	return e.isLinked() || c.Topic.DeadLetterTopic != "" || mayBeTarget && (c.Op == opDelete || c.Op == opSchema)
 }
 
 func (b *builder) applyUser(c *Change) {

@@ -19,8 +19,8 @@ func (t *Topic) check() error {
 	case t.MaxInFlight <= 0 || t.MaxAckedAhead <= 0:
 		return fmt.Errorf("%w topic: caps %d and %d", ErrInvalid, t.MaxInFlight, t.MaxAckedAhead)
 	}
-	if t.Owner == "" {
-		return nil
+	if err := t.Retry.Validate(t.Name); err != nil || t.Owner == "" {
+		return err
 	}
 	return ValidateUserName(t.Owner)
 }
@@ -40,8 +40,10 @@ func (t *Topic) checkChange(to *Topic) error {
 	switch {
 	case to.Name != t.Name || to.ID != t.ID || to.CreatedAt != t.CreatedAt || to.Owner != t.Owner:
 		return fmt.Errorf("%w topic: name, id, creation time and owner cannot change", ErrInvalid)
-	case to.VisibilityMs != t.VisibilityMs:
-		return fmt.Errorf("%w topic: the visibility timeout cannot change", ErrInvalid)
+	case t.Tracked && !to.Tracked:
+		return fmt.Errorf("%w topic: tracked cannot be turned off; create a new topic instead", ErrInvalid)
+	case to.VisibilityMs != t.VisibilityMs && !to.Tracked:
+		return fmt.Errorf("%w topic: the visibility timeout cannot change unless the topic is tracked", ErrInvalid)
 	case to.Partitions < t.Partitions:
 		return fmt.Errorf("%w topic: partitions cannot shrink from %d to %d", ErrInvalid, t.Partitions, to.Partitions)
 	}
