@@ -1,0 +1,155 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"hash/crc32"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"narad/env"
+	"narad/inflight"
+	"narad/internal/record"
+)
+
+var sample = State{
+	Mark: 40, ClockMs: 5000, WallMs: 1_700_000_000_000,
+	Entries: []Entry{{Offset: 3, DueMs: 4000, ArrivedMs: 4000}, {Offset: 39, DueMs: 9000, ArrivedMs: 4500, Failures: 2, Dying: record.Rejected}},
+	Runs:    []Run{{ID: 0xabc, Count: 9, Cursor: 2, Low: 5, High: 30, NextMs: 7000, LastMs: 8000}},
+}
+
+func TestFormatsAreFrozen(t *testing.T) {
+	require.Equal(t, "4e4c44470100000007000000000000002a00000011a82b8250904e80a0abfef96202bc0a00000000000012040a3cb06d807d0406d00fd00f000048bf3ee807040400", hex.EncodeToString(Encode(identity, sample)))
+	run := Run{ID: 0xabc}
+	require.Equal(t, "27000000000000002823000000000000941100000000000002000001889d640d", hex.EncodeToString(run.appendEntry(nil, sample.Entries[1])))
+	require.Equal(t, "ledger-0000000000000abc.run", run.Name())
+}
+
+// A flipped bit in the checkpoint is damage. In a batch it could be a torn write, and leaves the
+// state before that batch.
+func TestDecodeEveryFlip(t *testing.T) {
+	checkpoint := Encode(identity, sample)
+	journal, _ := appendBatch(checkpoint, binary.LittleEndian.Uint32(checkpoint[headerSize+4:]), Batch{State{Mark: 41}, []int64{3}})
+	s, report, err := Decode(identity, journal)
+	require.NoError(t, err)
+	require.Equal(t, Report{Found: true, Batches: 1}, report)
+	require.Equal(t, sample.Entries[1:], s.Entries)
+	for bit := range 8 * len(journal) {
+		b := slices.Clone(journal)
+		b[bit/8] ^= 1 << (bit % 8)
+		if s, _, err := Decode(identity, b); bit/8 < len(checkpoint) {
+			require.ErrorAs(t, err, new(*DamageError), "bit %d", bit)
+		} else {
+			require.NoError(t, err)
+			require.Equal(t, sample, s, "bit %d", bit)
+		}
+	}
+}
+
+func TestDecodeRunRejectsMisplacedEntries(t *testing.T) {
+	run := Run{ID: 1}
+	b := run.appendEntry(run.appendEntry(nil, Entry{Offset: 1}), Entry{Offset: 2})
+	_, err := DecodeRun(run, b)
+	require.NoError(t, err)
+	_, err = DecodeRun(run, b[runEntrySize:])
+	require.ErrorAs(t, err, new(*DamageError))
+	_, err = DecodeRun(Run{ID: 2}, b)
+	require.ErrorAs(t, err, new(*DamageError))
+}
+
+// FuzzJournal fixes up the checksum of its input, so that it reaches the batch parser. Whatever
+// decodes must encode again, and make a ledger that keeps its frontier below its entries.
+func FuzzJournal(f *testing.F) {
+	f.Add(Encode(identity, sample)[headerSize+batchHead:])
+	f.Fuzz(func(t *testing.T, body []byte) {
+		Decode(identity, body)
+		b := Encode(identity, State{})[:headerSize]
+		sum := crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, body)
+		b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, uint32(len(body))), sum)
+		s, _, err := Decode(identity, append(b, body...))
+		if err != nil {
+			return
+		}
+		again, _, err := Decode(identity, Encode(identity, s))
+		require.NoError(t, err)
+		require.Equal(t, s, again)
+		l := New(Options{}, s, inflight.State{Committed: -1})
+		l.Stats(s.Mark)
+		if len(s.Entries) > 0 {
+			require.Less(t, l.Frontier(), s.Entries[0].Offset)
+		}
+	})
+}
+
+func FuzzRun(f *testing.F) {
+	f.Add(new(Run).appendEntry(nil, sample.Entries[0]))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		entries, err := DecodeRun(Run{}, b)
+		if err != nil {
+			return
+		}
+		again, run := []byte{}, Run{}
+		for _, e := range entries {
+			again = run.appendEntry(again, e)
+		}
+		require.Equal(t, b, again)
+	})
+}
+
+// RTY-11, RTY-12: Dedup agrees with the definition of a duplicate, also if records are shown again.
+func TestDedupAgainstDefinition(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		records, window := rapid.Int64Range(1, 8).Draw(t, "records"), rapid.Int64Range(0, 5).Draw(t, "window")
+		var d Dedup
+		var log []Sighting
+		for offset := range rapid.Int64Range(1, 40).Draw(t, "length") {
+			s := Sighting{Hash: record.Hash{rapid.ByteRange(1, 3).Draw(t, "hash")}, Offset: offset, SentMs: rapid.Int64Range(0, 20).Draw(t, "sent")}
+			want := slices.ContainsFunc(log, func(e Sighting) bool {
+				return e.Hash == s.Hash && e.Offset >= offset-records && max(e.SentMs-s.SentMs, s.SentMs-e.SentMs) <= window
+			})
+			for range 2 {
+				d.Forget(offset - records)
+				original, got := d.Original(s, window)
+				require.Equal(t, want, got)
+				require.True(t, !got || original < offset && log[original].Hash == s.Hash)
+				d.Add(s)
+			}
+			log = append(log, s)
+			require.LessOrEqual(t, int64(len(d.latest)), records+1)
+		}
+	})
+}
+
+// RTY-07: however many messages keep failing without a pause, the backlog behind them is delivered.
+func TestFailingMessagesDoNotStarveTheBacklog(t *testing.T) {
+	const poison, hw = 20, 200 // more than the lookahead
+	l := New(Options{Capacity: 64}, State{}, inflight.State{Committed: -1})
+	acked := 0
+	for now := env.Instant(0); acked < hw-poison; now = now.Add(time.Millisecond) {
+		require.Less(t, now.Sub(0), 2*hw*time.Millisecond, "only %d were acked", acked)
+		l.Advance(now)
+		if r, needed := l.NextRefill(hw, false); needed {
+			l.Intake(r, slices.Repeat([]Arrival{{AgeMs: now.Sub(0).Milliseconds()}}, r.Limit))
+		}
+		if offset, _ := l.Take(); offset < poison {
+			l.Fail(offset, inflight.Retry{})
+		} else {
+			l.Settle(offset)
+			acked++
+		}
+	}
+}
+
+// RTY-05: a restart counts the wall time that has passed, and ignores a clock that was set back.
+func TestClockAcrossRestarts(t *testing.T) {
+	s := State{Mark: 1, ClockMs: 1000, WallMs: 50_000, Entries: []Entry{{DueMs: 4000}}}
+	for wallMs, left := range map[int64]time.Duration{10_000: 3 * time.Second, 52_001: time.Second} {
+		l := New(Options{Now: 77, WallMs: wallMs}, s, inflight.State{Committed: -1})
+		require.False(t, l.Advance(env.Instant(77).Add(left-1)))
+		require.True(t, l.Advance(env.Instant(77).Add(left)))
+	}
+}
