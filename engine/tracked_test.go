@@ -1,0 +1,522 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/ledger"
+	"narad/internal/statefile"
+	"narad/internal/testsize"
+	"narad/segment"
+	"narad/sim"
+)
+
+// tiny makes a ledger spill after a handful of messages.
+var tiny = Options{LedgerEntries: ledger.MinCapacity}
+
+// retrying creates the single-partition topic t, which dead-letters into the topic dead after the
+// given number of deliveries.
+func (l *lab) retrying(deliveries int, backoff ...time.Duration) {
+	l.t.Helper()
+	l.topic(TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+	l.topic(TopicSpec{Name: "t", Partitions: 1, MaxDeliveries: deliveries, DeadLetterTopic: "dead", Backoff: backoff})
+}
+
+func (l *lab) send(messages ...Message) {
+	l.t.Helper()
+	l.call(func(e *Engine) { require.NoError(l.t, e.ProduceBatch("t", messages)) })
+}
+
+func (l *lab) apply(d *Delivery, a Action) {
+	l.t.Helper()
+	l.call(func(e *Engine) { require.NoError(l.t, e.Apply(d.Topic, d.Handle, a)) })
+}
+
+func (l *lab) requireEmpty(topic string, wait time.Duration) {
+	l.t.Helper()
+	d, err := l.consume(topic, wait)
+	require.ErrorIs(l.t, err, ErrEmpty, "%+v", d)
+}
+
+// consumeAfter requires that the next message of t arrives within a second after d, and not before.
+func (l *lab) consumeAfter(start env.Instant, d time.Duration) *Delivery {
+	l.t.Helper()
+	got, err := l.consume("t", d+time.Second)
+	require.NoError(l.t, err)
+	require.GreaterOrEqual(l.t, l.since(start), d)
+	require.Less(l.t, l.since(start), d+time.Second)
+	return got
+}
+
+func (l *lab) stats() (s PartitionStats) {
+	l.t.Helper()
+	l.call(func(e *Engine) {
+		all, err := e.Stats("t")
+		require.NoError(l.t, err)
+		s = all[0]
+	})
+	return s
+}
+
+func delayed(n int, delay time.Duration) (messages []Message) {
+	for i := range n {
+		messages = append(messages, Message{Payload: fmt.Append(nil, i), Delay: delay})
+	}
+	return messages
+}
+
+// RTY-04, RTY-06, RTY-08, RTY-09: a message that keeps failing backs off, and then moves to the
+// dead-letter topic with its attributes. Nacks and expiries count alike.
+func TestPoisonMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(4, time.Second, 5*time.Second)
+		headers := map[string]string{"trace": "abc"}
+		l.send(Message{ID: "order-17", Key: []byte("k"), Payload: []byte("p"), Headers: headers})
+		first := l.mustConsume("t")
+		d := first
+		for i, pause := range []time.Duration{time.Second, 5 * time.Second, 5 * time.Second} {
+			require.Equal(t, i+1, d.DeliveryCount)
+			l.apply(d, Action{Op: OpNack})
+			d = l.consumeAfter(l.w.Now(), pause)
+		}
+		require.True(t, d.Isolated)
+		letter, err := l.consume("dead", 31*time.Second)
+		require.NoError(t, err)
+		require.Equal(t, &Delivery{
+			Topic: "dead", Key: []byte("k"), Payload: []byte("p"), ID: "order-17", Headers: headers,
+			SentAtMs: first.SentAtMs, DeliveryCount: 1, TimestampMs: letter.TimestampMs, Handle: letter.Handle,
+			DeadLetter: &DeadLetter{Topic: "t", Reason: ReasonMaxDeliveries, Failures: 4},
+		}, letter)
+		l.requireEmpty("t", time.Minute)
+		require.Equal(t, PartitionStats{HighWatermark: 1}, l.stats())
+	})
+}
+
+// RTY-05, RTY-07, RTY-13, RTY-14: delayed messages hold back no others, whatever the cap on acks
+// ahead, and keep their delay through spills, merges and every kind of restart.
+func TestDelaysSurviveRestarts(t *testing.T) {
+	for name, restart := range map[string]func(*lab){
+		"stop": (*lab).close, "crash": func(l *lab) { l.m.CrashProcess() }, "power loss": func(l *lab) { l.m.PowerLoss() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				require.NoError(t, l.boot(tiny))
+				l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, MaxAckedAhead: 1})
+				start := l.w.Now()
+				l.send(delayed(100, time.Minute)...)
+				l.send(delayed(5, 0)...)
+				for range 5 {
+					require.NoError(t, l.ack(l.mustConsume("t")))
+				}
+				l.sleep(2 * time.Second)
+				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: -1, Delayed: 100}, l.stats())
+				require.Contains(t, l.events, Event(event.LedgerSpilled{Key: Key{Topic: "t"}, Entries: 12, Merged: 2}))
+				restart(l)
+				l.sleep(10 * time.Second)
+				require.NoError(t, l.boot(tiny))
+				require.NoError(t, l.ack(l.consumeAfter(start, time.Minute)))
+				for i := 1; i < 100; i++ {
+					d := l.mustConsume("t")
+					require.Equal(t, fmt.Sprint(i), string(d.Payload))
+					require.NoError(t, l.ack(d))
+				}
+				l.requireEmpty("t", time.Second)
+				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: 104}, l.stats())
+				l.close()
+				_, dir, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/topics/t/p00000")
+				require.NoError(t, err)
+				files, _ := l.m.Disk().List(dir)
+				require.NotContains(t, fmt.Sprint(files), ".run")
+			})
+		})
+	}
+}
+
+// RTY-08: a lease that ends without its consumer's fault is no failure.
+func TestWhatIsNoFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(1)
+		l.produce("t", "a")
+		l.apply(l.mustConsume("t"), Action{Op: OpRelease})
+		l.call(func(e *Engine) { // its lease expires before the call can return it
+			slow := true
+			d, err := e.Consume(&ConsumeRequest{Topic: "t", Holding: func(int) {
+				if slow {
+					e.env.Sleep(time.Minute)
+				}
+				slow = false
+			}})
+			require.NoError(t, err)
+			require.Equal(t, 1, d.DeliveryCount)
+		})
+		l.close()
+		l.mustBoot()
+		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+		l.requireEmpty("dead", time.Second)
+	})
+}
+
+func TestVisibilityPerConsume(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.produce("t", "a")
+		var d *Delivery
+		l.call(func(e *Engine) {
+			batch, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Wait: time.Second, Visibility: 2 * time.Minute}, 5)
+			require.NoError(t, err)
+			d = batch[0]
+		})
+		l.sleep(time.Minute)
+		l.apply(d, Action{Op: OpExtend}) // as long as this lease was
+		d = l.consumeAfter(l.w.Now(), 2*time.Minute)
+		l.apply(d, Action{Op: OpExtend, For: 3 * time.Second})
+		d = l.consumeAfter(l.w.Now(), 3*time.Second)
+		l.apply(d, Action{Op: OpNackAfter, For: time.Minute})
+		require.Equal(t, 4, l.consumeAfter(l.w.Now(), time.Minute).DeliveryCount)
+	})
+}
+
+// A message's last delivery shares its batch with no other.
+func TestLastDeliveryIsIsolated(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(3)
+		l.send(delayed(3, 0)...)
+		l.sleep(time.Second)
+		var sizes []int
+		l.call(func(e *Engine) {
+			for {
+				batch, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t"}, 10)
+				if err != nil {
+					return
+				}
+				sizes = append(sizes, len(batch))
+				for _, d := range batch {
+					require.NoError(t, e.Nack("t", d.Handle))
+				}
+			}
+		})
+		require.Equal(t, []int{3, 3, 1, 1, 1}, sizes)
+	})
+}
+
+// RTY-11, RTY-12: a produce with the same ID and user is dropped within the window, also after a
+// restart, and whichever partition round-robin is at.
+func TestIdempotentProduce(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 5, DedupWindow: time.Minute})
+		requireDelivered := func(m Message, want bool) {
+			t.Helper()
+			m.Payload = []byte("p")
+			if l.send(m); want {
+				require.NoError(t, l.ack(l.mustConsume("t")))
+			}
+			l.requireEmpty("t", 2*time.Second)
+		}
+		requireDelivered(Message{ID: "a"}, true)
+		requireDelivered(Message{ID: "a"}, false)
+		requireDelivered(Message{ID: "a", User: "eve"}, true)
+		requireDelivered(Message{ID: "a", NoDedup: true}, true)
+		l.m.PowerLoss()
+		l.mustBoot()
+		requireDelivered(Message{ID: "a"}, false)
+		l.sleep(time.Minute)
+		requireDelivered(Message{ID: "a"}, true)
+	})
+}
+
+// A topic becomes tracked under live leases and acks ahead, and loses neither.
+func TestSwitchToTracked(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "leased", "acked", "nacked", "new")
+		leased, acked, nacked := l.mustConsume("t"), l.mustConsume("t"), l.mustConsume("t")
+		require.NoError(t, l.ack(acked))
+		l.apply(nacked, Action{Op: OpNack})
+		l.call(func(e *Engine) {
+			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			require.NoError(t, err)
+		})
+		l.apply(leased, Action{Op: OpNackAfter, For: time.Minute})
+		start, id := l.w.Now(), l.mustConsume("t").ID
+		l.close()
+		l.mustBoot()
+		d := l.mustConsume("t")
+		require.Equal(t, []any{"nacked", id, 1}, []any{string(d.Payload), d.ID, d.DeliveryCount})
+		require.NoError(t, l.ack(d))
+		d = l.mustConsume("t")
+		require.Equal(t, "new", string(d.Payload))
+		require.NotEqual(t, id, d.ID)
+		require.NoError(t, l.ack(d))
+		require.NoError(t, l.ack(l.consumeAfter(start, time.Minute)))
+		require.EqualValues(t, 3, l.stats().Committed)
+	})
+}
+
+// RTY-01: a plain topic refuses everything that needs tracking, and has no ledger and no task for
+// one.
+func TestPlainTopicStaysPlain(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		d := l.mustConsume("t")
+		require.Equal(t, &Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, TimestampMs: d.TimestampMs, Handle: d.Handle}, d)
+		l.call(func(e *Engine) {
+			_, err := e.Consume(&ConsumeRequest{Topic: "t", Visibility: time.Second})
+			errs := []error{err, e.ExtendFor("t", d.Handle, time.Second), e.NackAfter("t", d.Handle, 0), e.Reject("t", d.Handle)}
+			for _, m := range []Message{{ID: "a"}, {Delay: 1}, {Headers: map[string]string{"a": ""}}} {
+				m.Topic, m.Payload = "t", []byte("p")
+				errs = append(errs, e.Produce(m))
+			}
+			for i, err := range errs {
+				require.ErrorIs(t, err, ErrNotTracked, i)
+			}
+			require.NoError(t, e.Ack("t", d.Handle))
+			log, err := e.topics["t"].partitions()[0].openLog()
+			require.NoError(t, err)
+			rec, err := log.Read(0)
+			require.NoError(t, err)
+			require.Nil(t, rec.Fields)
+			require.False(t, e.trackers.started)
+		})
+		l.close()
+		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/topics/t/p00000/"+ledger.JournalName)
+		require.Error(t, err)
+	})
+}
+
+func TestInvalidAttributes(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		spec := hourly(0)
+		spec.Tracked = true
+		l.topic(spec)
+		l.produce("t", "a")
+		d, many := l.mustConsume("t"), map[string]string{}
+		for i := range MaxHeaders + 1 {
+			many[fmt.Sprint(i)] = ""
+		}
+		l.call(func(e *Engine) {
+			for want, m := range map[string]Message{
+				"1 to 128 bytes":     {ID: strings.Repeat("x", MaxID+1)},
+				"control characters": {ID: "a\r\nb"},
+				"0 to 8760h":         {Delay: -1},
+				"half the retention": {Delay: 31 * time.Minute},
+				"33 headers":         {Headers: many},
+				`header "A"`:         {Headers: map[string]string{"A": ""}},
+				`header "a"`:         {Headers: map[string]string{"a": "\xff"}},
+				"16385 bytes":        {Headers: map[string]string{"a": strings.Repeat("x", MaxHeaderBytes)}},
+				"fields":             {Fields: Fields{9, 9}},
+			} {
+				m.Topic, m.Payload = "t", []byte("p")
+				require.ErrorContains(t, e.Produce(m), want)
+			}
+			require.ErrorIs(t, e.Reject("t", d.Handle), ErrNoDeadLetterTopic)
+			require.ErrorIs(t, e.ExtendFor("t", d.Handle, 0), ErrInvalid)
+			require.ErrorIs(t, e.ExtendFor("t", d.Handle, MaxVisibility+1), ErrInvalid)
+			require.ErrorIs(t, e.NackAfter("t", d.Handle, MaxDelay+1), ErrInvalid)
+		})
+		require.NoError(t, l.ack(d))
+		l.requireEmpty("t", time.Second)
+	})
+}
+
+// RTY-03: retention ends open messages and counts them, and a pause that would outlast it
+// dead-letters at once.
+func TestRetentionOfOpenMessages(t *testing.T) {
+	inHours(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+		spec := hourly(0)
+		spec.MaxDeliveries, spec.DeadLetterTopic = 5, "dead"
+		l.topic(spec)
+		l.send(delayed(30, 0)...)
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: time.Hour})
+		require.Equal(t, ReasonRetention, l.mustConsume("dead").DeadLetter.Reason)
+		for range 20 {
+			l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: 50 * time.Minute})
+		}
+		l.sleep(70 * time.Minute)
+		l.requireEmpty("t", time.Second)
+		lost := int64(0)
+		for _, v := range l.events {
+			if v, ok := v.(event.OpenExpired); ok {
+				lost += v.Count
+			}
+		}
+		require.EqualValues(t, 28, lost)
+		require.Equal(t, PartitionStats{Oldest: 30, HighWatermark: 30, Committed: 29}, l.stats())
+	})
+}
+
+// RTY-03, RTY-09: a dying message waits for its dead letter to be durable, even through a restart
+// without traffic, and comes back if the dead-letter topic is deleted.
+func TestDyingMessageWaits(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			stalled := false
+			require.NoError(t, l.boot(Options{Stalled: func() bool { return stalled }}))
+			l.retrying(5)
+			l.produce("t", "a")
+			d := l.mustConsume("t")
+			stalled = true
+			l.apply(d, Action{Op: OpReject})
+			l.requireEmpty("t", 5*time.Second)
+			require.EqualValues(t, 1, l.stats().Dying)
+			require.Equal(t, 1, count[event.LedgerFailed](l))
+			if deleted {
+				l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("dead")) })
+				require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+				return
+			}
+			l.close()
+			l.mustBoot()
+			require.Equal(t, &DeadLetter{Topic: "t", Reason: ReasonRejected, Failures: 1}, l.mustConsume("dead").DeadLetter)
+		})
+	}
+}
+
+// RTY-02: consumes, acks and nacks go on while the ledger cannot be written. Close reports it.
+func TestLedgerWritesFail(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		faults := sim.FaultPlan{SyncEIO: 1e6, Only: func(path string) bool { return strings.Contains(path, ledger.JournalName) }}
+		l.m.SetFaults(faults)
+		l.send(delayed(1, 0)...)
+		l.send(delayed(40, time.Minute)...)
+		l.send(Message{Payload: []byte("last")})
+		l.apply(l.mustConsume("t"), Action{Op: OpNack})
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.requireEmpty("t", 5*time.Second) // the intake has stopped
+		require.Equal(t, 2, count[event.LedgerFailed](l))
+		l.m.ClearFaults()
+		d := l.mustConsume("t")
+		require.Equal(t, "last", string(d.Payload))
+		l.m.SetFaults(faults)
+		require.NoError(t, l.ack(d))
+		l.call(func(e *Engine) { require.ErrorContains(t, e.Close(), "ledger of t") })
+	})
+}
+
+// RTY-03, RTY-05, RTY-08, RTY-09: after a crash at any operation, every accepted message is acked or
+// dead-lettered, none comes early, and no count is too high.
+func TestTrackedCrashAtEveryOperation(t *testing.T) {
+	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
+		n := 1
+		for ; crashTracked(t, kind, n); n += testsize.Pick(17, 3, 1) {
+		}
+		require.Greater(t, n, 200, "the scenario has more operations than that")
+	}
+}
+
+// crashTracked reports whether the scenario reached its n-th operation.
+func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
+	inWorld(t, func(l *lab) {
+		const delay = time.Second
+		require.NoError(t, l.boot(tiny))
+		l.retrying(2, 300*time.Millisecond)
+		start, nacks, ended := l.w.Now(), map[string]int{}, map[string]bool{}
+		l.send(delayed(30, delay)...)
+		work := func() {
+			for e := l.engine; ; {
+				d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
+				if errors.Is(err, ErrEmpty) {
+					return
+				}
+				require.NoError(t, err)
+				require.GreaterOrEqual(t, l.since(start), delay)
+				require.LessOrEqual(t, d.DeliveryCount, min(nacks[d.ID]+1, 2))
+				if e.env.Sleep(20 * time.Millisecond); strings.HasPrefix(string(d.Payload), "1") {
+					nacks[d.ID]++
+					require.NoError(t, e.Nack("t", d.Handle))
+				} else {
+					ended[d.ID] = true
+					require.NoError(t, e.Ack("t", d.Handle))
+				}
+			}
+		}
+		l.m.ArmCrash(kind, n)
+		l.proc.Call("work", env.Forever, work)
+		if crashed = !l.proc.Alive(); crashed {
+			require.NoError(t, l.boot(tiny))
+			l.call(func(*Engine) { work() })
+		}
+		l.m.Disarm()
+		for d, err := l.consume("dead", 0); err == nil; d, err = l.consume("dead", 0) {
+			require.GreaterOrEqual(t, nacks[d.ID], 2)
+			ended[d.ID] = true
+		}
+		require.Len(t, ended, 30, "%v at operation %d", kind, n)
+		require.Equal(t, PartitionStats{HighWatermark: 30, Committed: 29}, l.stats())
+	})
+	return crashed
+}
+
+// closedWithRuns returns a data directory whose topic t has delayed messages in runs.
+func closedWithRuns(t *testing.T) (dir, partition string) {
+	dir = t.TempDir()
+	e, err := Open(dir, tiny)
+	require.NoError(t, err)
+	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	require.NoError(t, err)
+	require.NoError(t, e.ProduceBatch("t", delayed(20, time.Hour)))
+	require.Eventually(t, func() bool {
+		s, err := e.Stats("t")
+		return err == nil && s[0].Delayed == 20
+	}, time.Minute, time.Millisecond)
+	require.NoError(t, e.Close())
+	return dir, filepath.Join(dir, "topics", "t", "p00000")
+}
+
+// RTY-03: after the loss of a log, its ledger's entries do not apply to the new records.
+func TestLedgerBeyondTheLog(t *testing.T) {
+	dir, partition := closedWithRuns(t)
+	require.NoError(t, os.Remove(filepath.Join(partition, fmt.Sprintf("%020d.log", 0))))
+	require.NoError(t, os.Remove(filepath.Join(partition, segment.BoundsFile)))
+	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
+	e := openReal(t, dir)
+	require.NoError(t, e.ProduceBatch("t", delayed(25, 0)))
+	var offsets []int64
+	for range 25 {
+		d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: time.Hour})
+		require.NoError(t, err)
+		offsets = append(offsets, d.Offset)
+	}
+	require.True(t, slices.IsSorted(offsets))
+	require.NoError(t, e.Close())
+}
+
+// A damaged journal stops consumers but not producers, and removing it loses nothing.
+func TestDamagedLedger(t *testing.T) {
+	dir, partition := closedWithRuns(t)
+	require.NoError(t, os.Truncate(filepath.Join(partition, ledger.JournalName), 20))
+	e := openReal(t, dir)
+	require.NoError(t, e.ProduceBatch("t", delayed(1, 0)))
+	require.True(t, e.Internals().AwaitDispatched(env.Forever))
+	_, err := e.Consume(&ConsumeRequest{Topic: "t"})
+	require.ErrorIs(t, err, ErrRefused)
+	require.ErrorContains(t, err, "topics/t/p00000/ledger is damaged at byte 16")
+	require.NoError(t, os.Remove(filepath.Join(partition, ledger.JournalName)))
+	d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute})
+	require.NoError(t, err)
+	require.EqualValues(t, 20, d.Offset)
+	require.NoError(t, e.Close())
+}
