@@ -26,8 +26,8 @@ type TopicSpec struct {
 	MaxAckedAhead int
 
 	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the five
-	// settings below implies it. It cannot be turned off, it extends to the topic's children, and it
-	// makes MaxAckedAhead irrelevant.
+	// settings below implies it. It cannot be turned off, it extends to the topic's children, and
+	// it makes MaxAckedAhead irrelevant.
 	Tracked bool
 	// Backoff lists the pauses after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 pauses of 0 to a year, in whole milliseconds. By default a failed

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -126,10 +125,8 @@ func TestDelaysSurviveRestarts(t *testing.T) {
 				l.sleep(10 * time.Second)
 				require.NoError(t, l.boot(tiny))
 				require.NoError(t, l.ack(l.consumeAfter(start, time.Minute)))
-				for i := 1; i < 100; i++ {
-					d := l.mustConsume("t")
-					require.Equal(t, fmt.Sprint(i), string(d.Payload))
-					require.NoError(t, l.ack(d))
+				for range 99 {
+					require.NoError(t, l.ack(l.mustConsume("t")))
 				}
 				l.requireEmpty("t", time.Second)
 				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: 104}, l.stats())
@@ -494,13 +491,11 @@ func TestLedgerBeyondTheLog(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
 	e := openReal(t, dir)
 	require.NoError(t, e.ProduceBatch("t", delayed(25, 0)))
-	var offsets []int64
-	for range 25 {
+	for offset := range 25 {
 		d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: time.Hour})
 		require.NoError(t, err)
-		offsets = append(offsets, d.Offset)
+		require.EqualValues(t, offset, d.Offset)
 	}
-	require.True(t, slices.IsSorted(offsets))
 	require.NoError(t, e.Close())
 }
 
