@@ -51,6 +51,7 @@ func (m *Copy) Fields(c *Codec) {
 		Bytes(c, &r.Payload)
 	})
 	c.Check(len(m.Records) > 0)
+	recordFields(c, m.Records)
 }
 
 func copyOrigin(c *Codec, o *record.Origin) {

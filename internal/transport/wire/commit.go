@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"slices"
+
 	"narad/internal/base"
 	"narad/internal/record"
 	"narad/segment"
@@ -39,6 +41,21 @@ func (m *Commit) Fields(c *Codec) {
 			Bytes(c, &r.Payload)
 		}
 	})
+	if !m.Find {
+		recordFields(c, m.Records)
+	}
+}
+
+// recordFields ends a message with the fields of each record. Records without fields, as in a plain
+// topic, add no bytes.
+func recordFields(c *Codec, records []segment.Record) {
+	if !c.More(slices.ContainsFunc(records, func(r segment.Record) bool { return len(r.Fields) > 0 })) {
+		return
+	}
+	for i := range records {
+		Bytes(c, &records[i].Fields)
+		c.Check(!c.Decoding() || records[i].Fields.CheckMessage() == nil)
+	}
 }
 
 // Committed holds the offsets of a [Commit]'s records.

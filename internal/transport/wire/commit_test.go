@@ -1,6 +1,10 @@
 package wire
 
 import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
 	"narad/internal/record"
 	"narad/segment"
 )
@@ -13,6 +17,8 @@ var (
 			{Origin: record.Origin{Log: 1<<63 | 5, Seq: 88}, Payload: []byte("b")},
 		},
 	})
+	_ = sample("commit_fields", &Commit{Topic: "orders", Incarnation: "5e1f", Epoch: 1, Records: withFields})
+	_ = sample("copy_fields", &Copy{To: ChildPartition{"audit", "e1", 2}, Records: withFields})
 	_ = sample("commit_find", &Commit{
 		Topic: "orders", Incarnation: "5e1f", Epoch: 1, Find: true,
 		Records: []segment.Record{{Origin: record.Origin{Log: 7, Seq: 90}}},
@@ -21,3 +27,17 @@ var (
 		Base: 12, Had: []segment.Stored{{Origin: record.Origin{Log: 7, Seq: 90}, Offset: 4}},
 	}})
 )
+
+var withFields = []segment.Record{
+	{Payload: []byte("a")},
+	{Payload: []byte("b"), Fields: (&record.Attributes{ID: "id", DelayMs: 5}).Append(nil)},
+}
+
+func TestBadFieldsAreRefused(t *testing.T) {
+	for _, fields := range []record.Fields{{9}, record.AppendField(nil, record.FieldOrigins, nil)} {
+		records := []segment.Record{{Payload: []byte("a"), Fields: fields}}
+		for _, m := range []Message{&Commit{Records: records}, &Copy{Records: records}} {
+			require.ErrorIs(t, Decode(Append(nil, m), blank(m)), ErrMalformed)
+		}
+	}
+}

@@ -48,6 +48,7 @@ type Manifest struct {
 	Cursors   []byte // of the children, as JSON
 	PresentMs int64  // the commit time that corresponds to age 0
 	Sealed    bool   // the partition no longer changes
+	Ledger    []byte // of a tracked partition: a journal that holds one checkpoint
 }
 
 // Fields implements [Message].
@@ -71,6 +72,9 @@ func (m *Manifest) Fields(c *Codec) {
 	Bytes(c, &m.Cursors)
 	Int(c, &m.PresentMs)
 	Bool(c, &m.Sealed)
+	if c.More(len(m.Ledger) > 0) {
+		Bytes(c, &m.Ledger)
+	}
 }
 
 // ChunkRequest asks for bytes from a file in a [Manifest]. The source may send fewer, but at least
@@ -78,7 +82,8 @@ func (m *Manifest) Fields(c *Codec) {
 type ChunkRequest struct {
 	Place
 	Base, At, Size int64
-	Urgent         bool // the throttle does not apply
+	Urgent         bool   // the throttle does not apply
+	Run            string // if set, the name of a run of the ledger, which replaces Base
 }
 
 // Fields implements [Message].
@@ -88,6 +93,9 @@ func (m *ChunkRequest) Fields(c *Codec) {
 	Int(c, &m.At)
 	Int(c, &m.Size)
 	Bool(c, &m.Urgent)
+	if c.More(m.Run != "") {
+		String(c, &m.Run)
+	}
 	c.Check(m.Base >= 0 && m.At >= 0 && m.Size > 0 && m.Size <= MaxChunk)
 }
 
