@@ -43,6 +43,8 @@
 //	    [QuarantineLast, AskBeforeDrop]
 //	M10 Bytes from an interrupted copy are reused only if their digest matches the source's bytes in
 //	    the current epoch.
+//	M11 A copy adopts a ledger only together with the log up to its mark and all of its runs. Until
+//	    then it keeps the previous one.
 //
 // # Files
 //
@@ -50,6 +52,7 @@
 //	source.go     the source: responses, the permit, cancellation
 //	target.go     the target: rounds, flip, promotion
 //	incoming.go   the files of the target's copy
+//	ledger.go     the ledger of a tracked partition
 //	resume.go     reusing the bytes of an interrupted copy
 //	throttle.go   the copy rate limit
 //	leftover.go   copies that no move needs any more

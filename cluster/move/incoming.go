@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/internal/transport/wire"
 	"narad/segment"
@@ -34,8 +35,22 @@ type incoming struct {
 	identity uint64
 }
 
+// file is a segment or, if run is set, a run of the ledger. A run has a Base above the log's end,
+// which no segment has.
+type file struct {
+	segment.File
+	run string
+}
+
+func (f file) Name() string { return cmp.Or(f.run, f.File.Name()) }
+
+// request asks for size bytes of f.
+func (f file) request(place metastore.PartitionEpoch, at, size int64) *wire.ChunkRequest {
+	return &wire.ChunkRequest{Place: wire.Place(place), Base: f.Base, Run: f.run, At: at, Size: size}
+}
+
 // fetcher reads a chunk of one of the source's files.
-type fetcher func(f segment.File, at int64) (wire.Chunk, error)
+type fetcher func(f file, at int64) (wire.Chunk, error)
 
 // openIncoming opens this epoch's copy, creating it if necessary.
 func (t *target) openIncoming() (*incoming, error) {
@@ -89,6 +104,12 @@ func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 		size, _ := c.has(f.Base)
 		total, missing = total+f.Size, missing+f.Size-size
 	}
+	for _, r := range c.runsOf(goal) {
+		total += r.Size()
+	}
+	for _, r := range c.missingRuns(goal) {
+		missing += r.Size()
+	}
 	return total, missing
 }
 
@@ -114,6 +135,9 @@ func (c *incoming) trimWith(discard func(name string) error) error {
 	sizes := make(map[string]int64, len(c.Files))
 	for _, f := range c.Files {
 		sizes[f.Name()] = f.Size
+	}
+	for _, r := range c.runsOf(c.Manifest) {
+		sizes[r.Name()] = r.Size()
 	}
 	for _, entry := range entries {
 		switch size, counted := sizes[entry.Name]; {
@@ -155,16 +179,19 @@ func (c *incoming) reach(goal topicdir.Manifest, fetch fetcher) error {
 		case found && size == f.Size:
 			continue
 		}
-		if err := c.extend(f, fetch); err != nil {
+		if err := c.extend(file{File: f}, fetch); err != nil {
 			return err
 		}
 		if !found && i+1 < len(goal.Files) && !goal.Sealed {
 			part := cutAt(goal, goal.Files[:i+1], goal.Files[i+1].Base)
-			part.Whole = c.Whole
+			part.Whole, part.Ledger = c.Whole, c.Ledger // M11
 			if err := c.save(part); err != nil {
 				return err
 			}
 		}
+	}
+	if err := c.copyRuns(goal, fetch); err != nil {
+		return err
 	}
 	return c.save(goal)
 }
@@ -179,7 +206,7 @@ func cutAt(m topicdir.Manifest, files []segment.File, end int64) topicdir.Manife
 }
 
 // extend durably copies one file up to its goal size.
-func (c *incoming) extend(goal segment.File, fetch fetcher) error {
+func (c *incoming) extend(goal file, fetch fetcher) error {
 	at, found := c.has(goal.Base)
 	open := c.dir.Create
 	if found {
@@ -261,7 +288,8 @@ func (c *incoming) salvage() error {
 	return c.finish(cutAt(c.Manifest, files, end))
 }
 
-// finish writes the consumer state and cursors, making the directory a complete partition (M5).
+// finish writes the consumer state, the cursors and the ledger, making the directory a complete
+// partition (M5).
 func (c *incoming) finish(m topicdir.Manifest) error {
 	if err := committer.Seed(c.dir, c.identity, committer.State{Committed: m.Committed, Ahead: m.Ahead}); err != nil {
 		return err
@@ -270,6 +298,9 @@ func (c *incoming) finish(m topicdir.Manifest) error {
 		if err := cursors.Write(c.dir); err != nil {
 			return err
 		}
+	}
+	if err := c.writeLedger(m); err != nil {
+		return err
 	}
 	m.Final = true
 	return c.save(m)

@@ -14,7 +14,6 @@ import (
 	"narad/internal/topicdir"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
-	"narad/segment"
 )
 
 // An interrupted copy cannot simply be continued: its tail may be unsynced, and between two epochs
@@ -22,7 +21,7 @@ import (
 // it has the source's SHA-256, and is then written and synced like a fetched one (M10).
 
 const (
-	// partialSuffix marks a segment file that an attempt did not finish.
+	// partialSuffix marks a segment or run that an attempt did not finish.
 	partialSuffix = ".partial"
 	// cacheSpeedup is how much faster than the throttle cached chunks are copied. They save network
 	// bandwidth but still load the disks.
@@ -31,12 +30,12 @@ const (
 
 var errResumable = errors.New("a move may resume from the copy")
 
-// keepPartial keeps the longest unfinished version of a segment file, and removes other files.
+// keepPartial keeps the longest unfinished version of a segment or run, and removes other files.
 func (c *incoming) keepPartial(name string) error {
 	switch partial := name + partialSuffix; {
 	case strings.HasSuffix(name, partialSuffix):
 		return nil
-	case strings.HasSuffix(name, ".log") && sizeOf(c.dir, name) > sizeOf(c.dir, partial):
+	case (strings.HasSuffix(name, ".log") || strings.HasSuffix(name, ".run")) && sizeOf(c.dir, name) > sizeOf(c.dir, partial):
 		return errors.Join(ignoreMissing(c.dir.Remove(partial)), c.dir.Rename(name, partial))
 	}
 	return c.dir.Remove(name)
@@ -130,7 +129,7 @@ func (c *chunkCache) close() {
 }
 
 // fetch returns a file's next chunk, or an empty chunk on a miss.
-func (c *chunkCache) fetch(f segment.File, at int64) (wire.Chunk, error) {
+func (c *chunkCache) fetch(f file, at int64) (wire.Chunk, error) {
 	if f.Base == c.skip {
 		return wire.Chunk{}, nil
 	}
@@ -140,7 +139,7 @@ func (c *chunkCache) fetch(f segment.File, at int64) (wire.Chunk, error) {
 	if data == nil {
 		return wire.Chunk{}, nil
 	}
-	q := &wire.ChunkRequest{Place: wire.Place(t.at), Base: f.Base, At: at, Size: int64(len(data))}
+	q := f.request(t.at, at, int64(len(data)))
 	t.ended.WaitUntil(t.throttle.turn(t.env.Now(), q.Size/cacheSpeedup))
 	var theirs wire.Raw
 	err := t.call(rpc.Call{Peer: t.from, Op: wire.OpDigest, Body: q, Budget: chunkBudget}, &theirs)

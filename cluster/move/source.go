@@ -10,6 +10,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/routing"
 	"narad/internal/topicdir"
@@ -142,7 +143,7 @@ func (s *source) manifest() (wire.Message, error) {
 	}
 	return &wire.Manifest{
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Sealed: m.Sealed,
-		Cursors: cursors, PresentMs: presentMs,
+		Cursors: cursors, PresentMs: presentMs, Ledger: m.Ledger,
 	}, nil
 }
 
@@ -186,9 +187,12 @@ func (m *Mover) serveChunk(r *rpc.Request) (wire.Message, error) {
 // readChunk reads the bytes twice, because a single bad read would otherwise become permanent
 // corruption.
 func (s *source) readChunk(q *wire.ChunkRequest) (*wire.Chunk, error) {
+	if _, ok := ledger.ParseRunName(q.Run); !ok && q.Run != "" {
+		return nil, wire.Errorf(wire.Invalid, "%q is not the name of a run", q.Run)
+	}
 	var f vfs.File
 	err := s.inDirectory(func(dir vfs.Dir) (err error) {
-		f, err = dir.Open(segment.File{Base: q.Base}.Name())
+		f, err = dir.Open(file{segment.File{Base: q.Base}, q.Run}.Name())
 		return err
 	})
 	if err != nil {

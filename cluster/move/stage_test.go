@@ -59,6 +59,7 @@ func runAt(t testing.TB, seed uint64, rate int64, scenario func(s *stage)) {
 
 func (s *stage) options(m *member, o *node.Options) {
 	o.Engine.SegmentBytes, o.Move.Rate = 4096, s.rate
+	o.Engine.LedgerEntries = 8
 	record := o.Engine.Listener
 	o.Engine.Listener = func(v engine.Event) {
 		record(v)

@@ -14,7 +14,6 @@ import (
 	"narad/internal/topicdir"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
-	"narad/segment"
 )
 
 const (
@@ -52,12 +51,12 @@ const (
 type target struct {
 	*move
 	began     env.Instant
-	sealedAt  env.Instant  // time of the first seal request, or Forever
-	badCopies int          // copies that could not be verified
-	whole     bool         // as in the manifest
-	missed    int64        // base of the file whose chunk failed in the last round, or NoEnd
-	outrun    int          // how often retention had removed that file
-	reached   segment.File // the furthest file and byte that any attempt has fetched
+	sealedAt  env.Instant      // time of the first seal request, or Forever
+	badCopies int              // copies that could not be verified
+	whole     bool             // as in the manifest
+	missed    int64            // base of the file whose chunk failed in the last round, or NoEnd
+	outrun    int              // how often retention had removed that file
+	reached   map[string]int64 // for each file, the furthest byte that any attempt has fetched
 
 	// Mover.mu guards these.
 	progress cluster.MoveProgress
@@ -65,7 +64,7 @@ type target struct {
 }
 
 func newTarget(mv *move) *target {
-	return &target{move: mv, began: mv.env.Now(), sealedAt: env.Forever, missed: metastore.NoEnd, progress: cluster.MoveProgress{
+	return &target{move: mv, began: mv.env.Now(), sealedAt: env.Forever, missed: metastore.NoEnd, reached: map[string]int64{}, progress: cluster.MoveProgress{
 		Topic: mv.at.Topic, Partition: mv.at.Partition, Source: mv.from, Target: mv.node.ID(),
 		StartedAt: time.UnixMilli(mv.env.Wall().UnixMilli()).UTC(), Phase: copying,
 	}}
@@ -192,6 +191,9 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Cursors: m.Cursors,
 		Shift: age.Shift{AtMs: wallMs, ByMs: wallMs - m.PresentMs}, Whole: true, Sealed: m.Sealed,
 	}
+	if goal.Ledger, err = c.receiveLedger(&m, wallMs); err != nil {
+		return 0, err
+	}
 	if len(m.Files) > 0 && m.Files[0].Base > t.missed {
 		t.outrun++
 	}
@@ -206,7 +208,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	}
 	cache := t.openCache(c)
 	defer cache.close()
-	return missing, c.reach(goal, func(f segment.File, at int64) (chunk wire.Chunk, err error) {
+	return missing, c.reach(goal, func(f file, at int64) (chunk wire.Chunk, err error) {
 		if chunk, err = cache.fetch(f, at); err == nil && chunk.Data == nil {
 			chunk, err = t.fetch(f, at, urgent || m.Sealed)
 		}
@@ -214,25 +216,26 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 			err = t.fits(c, f.Size-at) // checked after the wait, because other writers also use space
 		}
 		if err == nil {
-			t.advance(f.Base, at, int64(len(chunk.Data)))
+			t.advance(f, at, int64(len(chunk.Data)))
 		}
 		return chunk, err
 	})
 }
 
 // advance counts a chunk. Fetching the same bytes again does not end a run of failures.
-func (t *target) advance(base, at, size int64) {
+func (t *target) advance(f file, at, size int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.progress.Copied += size
-	if base > t.reached.Base || base == t.reached.Base && at+size > t.reached.Size {
-		t.reached = segment.File{Base: base, Size: at + size}
+	if name := f.Name(); at+size > t.reached[name] {
+		t.reached[name] = at + size
 		t.progress.Failures, t.progress.Failure = 0, ""
 	}
 }
 
-func (t *target) fetch(f segment.File, at int64, urgent bool) (chunk wire.Chunk, err error) {
-	q := &wire.ChunkRequest{Place: wire.Place(t.at), Base: f.Base, At: at, Size: min(f.Size-at, wire.MaxChunk), Urgent: urgent}
+func (t *target) fetch(f file, at int64, urgent bool) (chunk wire.Chunk, err error) {
+	q := f.request(t.at, at, min(f.Size-at, wire.MaxChunk))
+	q.Urgent = urgent
 	if t.awaitTurn(q); !t.active() {
 		return chunk, errEnded
 	}
