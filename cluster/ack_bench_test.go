@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/consume"
 	"narad/engine"
 	"narad/env"
 	"narad/internal/transport/rpc"
@@ -92,7 +93,7 @@ func leaseForAcks(b *testing.B, n *Node) (acks []wire.Ack) {
 	for len(acks) < b.N {
 		d, err := e.Consume(&engine.ConsumeRequest{Topic: "a", Wait: 10 * time.Second})
 		require.NoError(b, err)
-		acks = append(acks, newAck(engine.OpAck, "a", d.Handle))
+		acks = append(acks, consume.NewAck("a", d.Handle, engine.Action{}))
 	}
 	return acks
 }

@@ -57,7 +57,7 @@ func (s *ackScenario) leases(partition int32, count int) (handles []inflight.Han
 // start starts an operation in the background, ordered after those already started.
 func (s *ackScenario) start(client cluster.Client, h inflight.Handle, op engine.AckOp) (result func() error) {
 	var err error
-	wait := s.front.Go(func(n *node.Node) { err = n.AckFor(client, "a", h, op) })
+	wait := s.front.Go(func(n *node.Node) { err = n.ApplyFor(client, "a", h, engine.Action{Op: op}) })
 	s.Sleep(10 * time.Microsecond)
 	return func() error { wait(); return err }
 }

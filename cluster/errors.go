@@ -16,6 +16,8 @@ var statuses = []struct {
 	{engine.ErrLeaseGone, wire.Gone},
 	{engine.ErrTopicNotFound, wire.NotFound},
 	{engine.ErrInvalid, wire.Invalid},
+	{engine.ErrNotTracked, wire.NotTracked},
+	{engine.ErrNoDeadLetterTopic, wire.NoTarget},
 	{engine.ErrElsewhere, wire.Elsewhere},
 	{engine.ErrUnavailable, wire.Unavailable},
 	{engine.ErrClosed, wire.Unavailable},

@@ -59,17 +59,22 @@ func (n *Node) confirm() error {
 	return nil
 }
 
-// withCatchUp runs request. If the topic is unknown locally, it catches up with the leader and
-// retries once (C3).
+// withCatchUp runs request. If the topic is unknown locally, or lacks a setting that the request
+// needs, it catches up with the leader and retries once (C3).
 func (n *Node) withCatchUp(request func() error) error {
 	err := request()
-	if err == nil || n.SingleNode() || !errors.Is(err, engine.ErrTopicNotFound) {
+	if err == nil || n.SingleNode() || !errors.Is(err, engine.ErrTopicNotFound) && !lacksSetting(err) {
 		return err
 	}
 	if err := n.CatchUp(); err != nil {
 		return err
 	}
 	return request()
+}
+
+// lacksSetting reports whether err may be due to a replica that has missed a change to the topic.
+func lacksSetting(err error) bool {
+	return errors.Is(err, engine.ErrNotTracked) || errors.Is(err, engine.ErrNoDeadLetterTopic)
 }
 
 func (n *Node) serveFollow(r *rpc.Request) (wire.Message, error) {

@@ -47,3 +47,12 @@ func (n *Node) leaves(s *metastore.State) bool {
 	me, _ := s.Member(n.ID())
 	return me.Volume == n.Volume() && (me.Removed || me.Draining && !s.Names(me.ID))
 }
+
+// Redrive is [engine.Engine.Redrive] across all nodes. The messages pass through this node's WAL.
+func (n *Node) Redrive(r engine.RedriveRequest) (result engine.RedriveResult, err error) {
+	// The messages name their destinations, and one that this node has not heard of is refused.
+	if err := n.CatchUp(); err != nil {
+		return result, err
+	}
+	return n.RedriveThrough(n, r)
+}

@@ -38,6 +38,8 @@ type Retry struct {
 	Pause    time.Duration // replaces the backoff if HasPause is set
 	HasPause bool
 	Reject   bool // dead-letter the message now
+	// Requeue overrides the other fields: it counts no failure, and only makes the message due now.
+	Requeue bool
 }
 
 // Track hands the choice of offsets to l for good. l must have been created from the table's

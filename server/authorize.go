@@ -18,7 +18,8 @@ import (
 
 // changesMetadata reports whether a route is neither a read nor part of the data plane.
 func changesMetadata(pattern string) bool {
-	return !strings.HasPrefix(pattern, "GET ") && !slices.Contains(hotPatterns[:], pattern)
+	return !strings.HasPrefix(pattern, "GET ") && !slices.Contains(hotPatterns[:], pattern) &&
+		pattern != patternRedrive
 }
 
 // changing wraps a handler that may change metadata. It catches up with the leader first, because

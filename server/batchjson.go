@@ -3,8 +3,11 @@ package server
 import (
 	"bytes"
 	"encoding/base64"
+	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
+	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 
@@ -14,13 +17,14 @@ import (
 // A batch produce body has the form
 //
 //	{"messages":[
-//	  {"key":"…","key_encoding":"base64","payload":any,"payload_encoding":"base64","partition":0},
+//	  {"key":"…","key_encoding":"base64","payload":any,"payload_encoding":"base64","partition":0,
+//	   "id":"…","headers":{"name":"…"},"delay_ms":0},
 //	  …]}
 //
 // with at most engine.MaxProduceBatch messages. As in encoding/json, field names are
 // case-insensitive and the last duplicate wins.
 //
-// The parser reads one element at a time and stops at the first error, and the messages it returns
+// The parser reads one element at a time and stops at the first error, and the payloads it returns
 // alias the body, so a small body cannot cause a large allocation.
 
 // parseBatch appends the messages in body to dst. Their keys and payloads alias body, which
@@ -152,6 +156,7 @@ func (p *batchParser) value() ([]byte, error) {
 // than payload.
 type rawMessage struct {
 	key, keyEncoding, payload, payloadEncoding, partition []byte
+	id, headers, delayMs                                  []byte
 }
 
 // message reads one message and appends it.
@@ -199,8 +204,14 @@ func (m *rawMessage) field(name []byte) *[]byte {
 		return &m.payloadEncoding
 	case "key_encoding":
 		return &m.keyEncoding
+	case "id":
+		return &m.id
+	case "headers":
+		return &m.headers
+	case "delay_ms":
+		return &m.delayMs
 	}
-	for _, known := range []string{"payload", "key", "partition", "payload_encoding", "key_encoding"} {
+	for _, known := range []string{"payload", "key", "partition", "payload_encoding", "key_encoding", "id", "headers", "delay_ms"} {
 		if bytes.EqualFold(name, []byte(known)) {
 			return m.field([]byte(known))
 		}
@@ -227,11 +238,75 @@ func (m *rawMessage) decode(index int) (engine.Message, error) {
 		err = badf("payload must not be empty")
 	case len(out.Payload) > engine.MaxPayload || len(out.Key) > engine.MaxKey:
 		err = errMessageTooLarge
+	default:
+		err = m.decodeAttributes(&out)
 	}
 	if err != nil {
 		return out, atMessage(index, err)
 	}
 	return out, nil
+}
+
+// decodeAttributes decodes the fields that need a tracked topic. The engine validates them further.
+func (m *rawMessage) decodeAttributes(out *engine.Message) (err error) {
+	if m.id != nil {
+		var ok bool
+		if out.ID, ok = exactString(m.id); !ok || out.ID == "" || len(out.ID) > engine.MaxID {
+			return badf("id must be a string of 1 to %d bytes of UTF-8", engine.MaxID)
+		}
+	}
+	if m.delayMs != nil {
+		ms, err := strconv.ParseInt(string(m.delayMs), 10, 64)
+		if err != nil || ms < 0 || ms > engine.MaxDelay.Milliseconds() {
+			return badf("delay_ms must be an integer between 0 and %d", engine.MaxDelay.Milliseconds())
+		}
+		out.Delay = time.Duration(ms) * time.Millisecond
+	}
+	if m.headers != nil {
+		out.Headers, err = decodeHeaders(m.headers)
+	}
+	return err
+}
+
+var errHeaderSyntax = badRequest("headers must be an object whose values are strings of UTF-8")
+
+// decodeHeaders decodes a JSON object. As in HTTP, names are case-insensitive.
+func decodeHeaders(raw []byte) (headers map[string]string, err error) {
+	if raw[0] != '{' {
+		return nil, errHeaderSyntax
+	}
+	p, size := batchParser{b: raw}, 0
+	err = p.object(func(given []byte) error {
+		v, err := p.value()
+		if err != nil {
+			return err
+		}
+		name := strings.ToLower(string(given))
+		value, ok := exactString(v)
+		_, repeated := headers[name]
+		switch size += len(name) + len(value); {
+		case !ok:
+			return errHeaderSyntax
+		case repeated:
+			return badf("header %.64q must not be repeated", name)
+		case len(headers) == engine.MaxHeaders:
+			return badf("a message may have at most %d headers", engine.MaxHeaders)
+		case size > engine.MaxHeaderBytes:
+			return fmt.Errorf("%w: headers may have at most %d bytes", engine.ErrTooLarge, engine.MaxHeaderBytes)
+		case headers == nil:
+			headers = map[string]string{}
+		}
+		headers[name] = value
+		return nil
+	})
+	return headers, err
+}
+
+// exactString decodes a JSON string. Unlike unquote it rejects invalid UTF-8, because replacing it
+// could turn two IDs into one.
+func exactString(quoted []byte) (string, bool) {
+	text, err := jsontext.AppendUnquote(nil, quoted)
+	return string(text), err == nil
 }
 
 var errMessageTooLarge = &Error{Status: http.StatusRequestEntityTooLarge, Text: "message too large"}

@@ -40,7 +40,7 @@ func statusOf(err error) int {
 		return http.StatusBadRequest
 	case errors.Is(err, engine.ErrTopicNotFound):
 		return http.StatusNotFound
-	case errors.Is(err, engine.ErrTopicExists):
+	case errors.Is(err, engine.ErrTopicExists), errors.Is(err, engine.ErrNotTracked), errors.Is(err, engine.ErrNoDeadLetterTopic):
 		return http.StatusConflict
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
 		return http.StatusGone

@@ -143,9 +143,12 @@ type Messages interface {
 	Consume(r *engine.ConsumeRequest) (*engine.Delivery, error)
 	ConsumeBatch(r *engine.ConsumeRequest, count int) ([]*engine.Delivery, error)
 	Replay(topic string, partition int32, offset int64) (*engine.Delivery, error)
-	AckFor(client cluster.Client, topic string, h inflight.Handle, op engine.AckOp) error
-	Nack(topic string, h inflight.Handle) error
-	AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error
+	CheckAction(topic string, a engine.Action) error
+	ApplyFor(client cluster.Client, topic string, h inflight.Handle, a engine.Action) error
+	ApplyBatch(topic string, handles []inflight.Handle, a engine.Action) []error
+	GiveBack(d *engine.Delivery) error
+	Redrive(r engine.RedriveRequest) (engine.RedriveResult, error)
+	NewMessageID() string
 }
 
 // Topics is the topic management part of a [Queue].

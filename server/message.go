@@ -3,6 +3,8 @@ package server
 import (
 	"encoding/base64"
 	"encoding/json"
+	"maps"
+	"slices"
 	"strconv"
 	"unicode/utf8"
 
@@ -18,6 +20,10 @@ import (
 //	                  if it is other UTF-8, base64 otherwise; null if empty
 //	payload_encoding  "base64" if the payload is not UTF-8
 //	timestamp         when it was committed to the partition, in Unix seconds
+//	id, sent_at_ms    only in a tracked topic, like the next three
+//	headers           omitted if there are none
+//	delivery_count    omitted in a replay
+//	dead_letter       topic, reason and failures; omitted unless the message is a dead letter
 //	receipt_handle    partition:offset:nonce; omitted in a replay
 //
 // A stored JSON string is indistinguishable from stored text. Clients that need the distinction
@@ -35,6 +41,7 @@ func appendMessage(dst []byte, d *engine.Delivery) []byte {
 	dst = appendPayload(dst, d.Payload)
 	dst = append(dst, `,"timestamp":`...)
 	dst = strconv.AppendInt(dst, d.TimestampMs/1000, 10)
+	dst = appendAttributes(dst, d)
 	if d.Handle.Nonce == 0 { // a replay has no lease
 		return append(dst, '}')
 	}
@@ -45,7 +52,38 @@ func appendMessage(dst []byte, d *engine.Delivery) []byte {
 
 // messageRoom estimates a message's encoded size. Heavy escaping can exceed the estimate.
 func messageRoom(d *engine.Delivery) int64 {
-	return int64(256 + len(d.Topic) + 2*len(d.Key) + len(d.Payload) + len(d.Payload)/2)
+	room := 256 + len(d.Topic) + 2*len(d.Key) + len(d.Payload) + len(d.Payload)/2
+	if d.ID != "" {
+		headers := d.Size() - len(d.Key) - len(d.Payload)
+		room += 384 + 2*len(d.ID) + 2*headers + 6*len(d.Headers)
+	}
+	return int64(room)
+}
+
+// appendAttributes appends the fields that a message has in a tracked topic.
+func appendAttributes(dst []byte, d *engine.Delivery) []byte {
+	if d.ID != "" {
+		dst = appendString(append(dst, `,"id":`...), d.ID)
+	}
+	if len(d.Headers) > 0 {
+		dst = append(dst, `,"headers":{`...)
+		for _, name := range slices.Sorted(maps.Keys(d.Headers)) {
+			dst = append(appendString(append(appendString(dst, name), ':'), d.Headers[name]), ',')
+		}
+		dst[len(dst)-1] = '}'
+	}
+	if d.SentAtMs != 0 {
+		dst = strconv.AppendInt(append(dst, `,"sent_at_ms":`...), d.SentAtMs, 10)
+	}
+	if d.DeliveryCount > 0 {
+		dst = strconv.AppendInt(append(dst, `,"delivery_count":`...), int64(d.DeliveryCount), 10)
+	}
+	if l := d.DeadLetter; l != nil {
+		dst = appendString(append(dst, `,"dead_letter":{"topic":`...), l.Topic)
+		dst = appendString(append(dst, `,"reason":`...), l.Reason.String())
+		dst = append(strconv.AppendInt(append(dst, `,"failures":`...), int64(l.Failures), 10), '}')
+	}
+	return dst
 }
 
 func appendKey(dst, key []byte) []byte {

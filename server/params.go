@@ -111,15 +111,45 @@ func (q params) flag(name string) (bool, error) {
 	return false, badf("%s must be true or false", name)
 }
 
-// wait returns how long a consume may wait for a message.
-func (q params) wait() (time.Duration, error) {
-	text, given, err := q.single("wait")
+// boolean parses a parameter that may appear only once and must not be empty.
+func (q params) boolean(name string, absent bool) (bool, error) {
+	if _, given, err := q.single(name); err != nil || !given {
+		return absent, err
+	}
+	return q.flag(name)
+}
+
+// duration parses a non-negative duration. Absent means 0.
+func (q params) duration(name string) (time.Duration, error) {
+	text, given, err := q.single(name)
 	if err != nil || !given {
 		return 0, err
 	}
-	wait, err := time.ParseDuration(text)
-	if err != nil || wait < 0 {
-		return 0, badf("wait must be a non-negative duration such as 10s")
+	d, err := time.ParseDuration(text)
+	if err != nil || d < 0 {
+		return 0, badf("%s must be a non-negative duration such as 10s", name)
 	}
-	return wait, nil
+	return d, nil
+}
+
+// visibility returns the length of lease that a request asks for, or 0 for the default.
+func (q params) visibility() (time.Duration, error) {
+	d, err := q.duration("visibility")
+	if err != nil || q.has("visibility") && (d < time.Millisecond || d > engine.MaxVisibility) {
+		return 0, badf("visibility must be one duration between 1ms and 12h")
+	}
+	return d, nil
+}
+
+// count parses an integer between 1 and limit. Absent means 0.
+func (q params) count(name string, limit int) (int, error) {
+	text, given, err := q.single(name)
+	if err != nil || !given {
+		return 0, err
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 || n > limit {
+		return 0, badf("%s must be an integer between 1 and %d", name, limit)
+	}
+	return n, nil
 }

@@ -50,6 +50,7 @@ const (
 	patternDescribe = "GET /v1/topics/{topic}"
 	patternDelete   = "DELETE /v1/topics/{topic}"
 	patternAck      = "POST /v1/topics/{topic}/ack"
+	patternRedrive  = "POST /v1/topics/{topic}/redrive"
 )
 
 func (s *Server) messageRoutes() []route {
@@ -58,6 +59,7 @@ func (s *Server) messageRoutes() []route {
 		{patternBatch, s.produceBatch},
 		{patternConsume, s.consume},
 		{patternAck, s.ack},
+		{patternRedrive, s.redrive},
 	}
 }
 

@@ -240,7 +240,7 @@ func TestNoMessageIsHeldWithoutMemory(t *testing.T) {
 				assert.Zero(t, queue.n, query)
 				d, err := queue.Consume(&engine.ConsumeRequest{Topic: "e"})
 				if assert.NoError(t, err, query) {
-					assert.NoError(t, queue.Nack("e", d.Handle))
+					assert.NoError(t, queue.GiveBack(d))
 				}
 			})
 			r := s.by("eve", "GET", "/e/consume"+query, "")

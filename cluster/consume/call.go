@@ -5,6 +5,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/inflight"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
@@ -24,6 +25,9 @@ type call struct {
 // call sends the request to an owner. body carries the wait or claim, if any.
 func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
 	body.Topic, body.Partition, body.Max = r.topic, r.client.Partition.Index(), int32(r.count)
+	if r.engine.IsTracked(r.topic) {
+		body.Version, body.Visibility = r.opts.Store.Version(), r.client.Visibility
+	}
 	if body.Max > 1 && r.calls.Refuses(owner, featureMax) {
 		body.Max = 1
 	}
@@ -111,11 +115,12 @@ func (c *call) late(r rpc.Reply) {
 	}
 }
 
-// giveBack starts a nack for each message. It never blocks.
+// giveBack starts to release each message. It never blocks.
 func (c *call) giveBack(items []wire.Delivery) (nacks []*rpc.Pending) {
 	for _, d := range items {
-		lease := &wire.Lease{Topic: c.topic, Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
-		nack := rpc.Call{Peer: c.owner, Op: wire.OpNack, Body: lease, Budget: CallBudget}
+		h := inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
+		ack := NewAck(c.topic, h, engine.Action{Op: c.engine.GiveBackOp(c.topic, d.Count)})
+		nack := rpc.Call{Peer: c.owner, Op: ack.Op, Body: &ack, Budget: CallBudget}
 		nacks = append(nacks, c.calls.Start(nack))
 		c.emit(GivenBack, c.topic, c.owner)
 	}

@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/inflight"
 	"narad/internal/transport/wire"
+	"narad/segment"
 )
 
 // toWire converts an engine result to a reply. The engine limits a batch to 4 MiB plus one message,
@@ -21,6 +22,11 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 		items[i] = wire.Delivery{
 			Partition: d.Partition, Offset: d.Offset, Nonce: d.Handle.Nonce,
 			TimestampMs: d.TimestampMs, Key: d.Key, Payload: d.Payload,
+			Count: d.DeliveryCount, Isolated: d.Isolated,
+		}
+		if d.ID != "" || d.DeliveryCount > 0 {
+			a := segment.Attributes{ID: d.ID, SentMs: d.SentAtMs, Headers: d.Headers, DeadLetter: d.DeadLetter}
+			items[i].Attributes = a.Append(nil)
 		}
 	}
 	return &wire.Deliveries{Items: items}, nil
@@ -29,9 +35,12 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 	values, ds := make([]engine.Delivery, len(items)), make([]*engine.Delivery, len(items))
 	for i, d := range items {
+		a := d.Attributes.Attributes()
 		values[i] = engine.Delivery{
 			Topic: topic, Partition: d.Partition, Offset: d.Offset,
 			TimestampMs: d.TimestampMs, Key: d.Key, Payload: d.Payload,
+			ID: a.ID, Headers: a.Headers, SentAtMs: a.SentMs, DeadLetter: a.DeadLetter,
+			DeliveryCount: d.Count, Isolated: d.Isolated,
 		}
 		if d.Nonce != 0 {
 			values[i].Handle = inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
@@ -39,6 +48,36 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 		ds[i] = &values[i]
 	}
 	return ds
+}
+
+// NewAck returns the wire form of an action on a lease. The actions that a plain topic allows keep
+// their own operations, which every release understands.
+func NewAck(topic string, h inflight.Handle, a engine.Action) wire.Ack {
+	ack := wire.Ack{Lease: wire.Lease{Topic: topic, Partition: h.Partition, Offset: h.Offset, Nonce: h.Nonce}}
+	switch {
+	case a.Op == engine.OpAck:
+		ack.Op = wire.OpAck
+	case a.Op == engine.OpNack:
+		ack.Op = wire.OpNack
+	case a.Op == engine.OpExtend && a.For == 0:
+		ack.Op = wire.OpExtend
+	default:
+		ack.Op, ack.Action, ack.For = wire.OpApply, uint8(a.Op), a.For
+	}
+	return ack
+}
+
+// ActionOf is the inverse of [NewAck].
+func ActionOf(ack wire.Ack) engine.Action {
+	switch ack.Op {
+	case wire.OpAck:
+		return engine.Action{Op: engine.OpAck}
+	case wire.OpNack:
+		return engine.Action{Op: engine.OpNack}
+	case wire.OpExtend:
+		return engine.Action{Op: engine.OpExtend}
+	}
+	return engine.Action{Op: engine.AckOp(ack.Action), For: ack.For}
 }
 
 func handles(ds []*engine.Delivery) []inflight.Handle {
@@ -55,7 +94,7 @@ func handles(ds []*engine.Delivery) []inflight.Handle {
 func statusOf(err error) wire.Status {
 	is := func(kind error) bool { return errors.Is(err, kind) }
 	switch {
-	case is(engine.ErrElsewhere), is(engine.ErrTopicNotFound), is(engine.ErrInvalid):
+	case is(engine.ErrElsewhere), is(engine.ErrTopicNotFound), is(engine.ErrInvalid), is(engine.ErrNotTracked):
 		return wire.Elsewhere
 	case is(engine.ErrOffsetGone):
 		return wire.Gone

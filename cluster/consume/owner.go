@@ -2,6 +2,7 @@ package consume
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"narad/engine"
@@ -9,6 +10,8 @@ import (
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
 )
+
+var errLagging = fmt.Errorf("%w: the owner has not caught up with the metastore", engine.ErrUnavailable)
 
 // owner serves consumers on other nodes. Their tokens and holds live in the wait queues.
 type owner struct{ *Service }
@@ -38,9 +41,13 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 	}
 }
 
-// lease leases messages for a peer. They are nacked if the reply does not reach the caller
+// lease leases messages for a peer. They are released if the reply does not reach the caller
 // (CON-46).
 func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error) {
+	if m.Version != 0 && !o.engine.IsTracked(m.Topic) &&
+		!o.engine.AwaitApplied(m.Version, min(r.Deadline, o.env.Now().Add(CallBudget))) {
+		return nil, errLagging
+	}
 	count := max(int(m.Max), 1)
 	if q, hold := o.hold(r.Peer, m.Topic, m.Claim); hold != nil {
 		defer hold.Claimed()
@@ -48,12 +55,14 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 			count = min(count, max(q.Unpromised(), 0)+1) // leave one for each other holder
 		}
 	}
-	local := &engine.ConsumeRequest{Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait}
+	local := &engine.ConsumeRequest{
+		Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait, Visibility: m.Visibility,
+	}
 	r.OnCancel(local.Cancel)
 	ds, err := take(o.engine, local, count)
 	if err == nil {
-		leases := handles(ds)
-		r.Undo(func() { o.engine.AckBatch(m.Topic, leases, engine.OpNack) })
+		leases, deliveries := handles(ds), ds[0].DeliveryCount
+		r.Undo(func() { o.engine.AckBatch(m.Topic, leases, o.engine.GiveBackOp(m.Topic, deliveries)) })
 	}
 	return ds, err
 }

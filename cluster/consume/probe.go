@@ -59,7 +59,7 @@ func (r *request) claim(owner string, hold uint64) ([]*engine.Delivery, error) {
 	c.await(env.Forever)
 	ds, err := c.result()
 	switch {
-	case err == nil && int(c.body.Max) < r.count:
+	case err == nil && int(c.body.Max) < r.count && !ds[0].Isolated:
 		return r.topUp(ds), nil
 	case err == nil, errors.Is(err, engine.ErrEmpty):
 		return ds, err
@@ -86,7 +86,10 @@ func (r *request) topUp(ds []*engine.Delivery) []*engine.Delivery {
 	local := r.local(0)
 	local.Fit = nil
 	more, _ := take(r.engine, local, r.count-len(ds)) // the client already has a message
-	n := r.fitting(more, 0)
-	r.engine.AckBatch(r.topic, handles(more[n:]), engine.OpNack)
+	n := 0
+	if len(more) > 0 && !more[0].Isolated {
+		n = r.fitting(more, 0)
+	}
+	r.engine.AckBatch(r.topic, handles(more[n:]), r.engine.GiveBackOp(r.topic, ds[0].DeliveryCount))
 	return append(ds, more[:n]...)
 }

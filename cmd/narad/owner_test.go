@@ -19,7 +19,7 @@ type failingAcks struct {
 	err error
 }
 
-func (q failingAcks) AckFor(cluster.Client, string, inflight.Handle, engine.AckOp) error {
+func (q failingAcks) ApplyFor(cluster.Client, string, inflight.Handle, engine.Action) error {
 	return q.err
 }
 

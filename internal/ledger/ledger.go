@@ -278,9 +278,15 @@ func (l *Ledger) Expire(offset int64) {
 	}
 }
 
-// Fail counts a failure of a leased offset and schedules its next delivery.
+// Fail counts a failure of a leased offset, unless r says Requeue, and schedules its next delivery.
 func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 	e := l.open[offset].Entry
+	if r.Requeue {
+		e.DueMs = max(e.DueMs, l.nowMs)
+		l.touch(offset)
+		l.add(e)
+		return
+	}
 	e.Failures = min(e.Failures, math.MaxInt32-1) + 1
 	pauseMs := r.Pause.Milliseconds()
 	if !r.HasPause {

@@ -130,7 +130,7 @@ func (f *clusterRun) ackBurst() {
 	}
 	defer f.check.Fault(check.Intercepted, at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
-		return at.member.AckFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.OpAck)
+		return at.member.ApplyFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.Action{Op: engine.OpAck})
 	}
 	for _, h := range c.accept(q) {
 		f.clients.Go("acker", func() { c.ack(h) })

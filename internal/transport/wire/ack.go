@@ -1,6 +1,10 @@
 package wire
 
-import "narad/internal/base"
+import (
+	"time"
+
+	"narad/internal/base"
+)
 
 // Operations on leases.
 var (
@@ -8,6 +12,7 @@ var (
 	OpExtend   = newOp(11, "extend_ack") // Lease → nothing
 	OpNack     = newOp(12, "nack")       // Lease → nothing
 	OpAckBatch = newOp(13, "ack_batch")  // AckBatch → AckResults
+	OpApply    = newOp(14, "apply")      // Ack → nothing; only in a tracked topic
 )
 
 // MaxAcks is the largest number of records in an [AckBatch].
@@ -30,10 +35,23 @@ func (m *Lease) Fields(c *Codec) {
 	Int(c, &m.Nonce)
 }
 
-// Ack is one record of a batch.
+// Ack is an operation on a lease.
 type Ack struct {
-	Op    Op // OpAck, OpExtend or OpNack
+	Op    Op // OpAck, OpExtend, OpNack or OpApply
 	Lease Lease
+	// Action and For are the two fields of an engine.Action. Only OpApply has them.
+	Action uint8
+	For    time.Duration
+}
+
+// Fields implements [Message]. It omits Op, which travels in the frame or in the batch, so the
+// decoder must know it.
+func (m *Ack) Fields(c *Codec) {
+	m.Lease.Fields(c)
+	if m.Op == OpApply {
+		Int(c, &m.Action)
+		Int(c, &m.For)
+	}
 }
 
 // AckBatch holds operations that the owner applies in order.
@@ -43,8 +61,8 @@ type AckBatch struct{ Acks []Ack }
 func (m *AckBatch) Fields(c *Codec) {
 	List(c, &m.Acks, MaxAcks, func(c *Codec, a *Ack) {
 		Int(c, &a.Op)
-		c.Check(a.Op == OpAck || a.Op == OpExtend || a.Op == OpNack)
-		a.Lease.Fields(c)
+		c.Check(a.Op == OpAck || a.Op == OpExtend || a.Op == OpNack || a.Op == OpApply)
+		a.Fields(c)
 	})
 }
 

@@ -3,6 +3,11 @@ package wire
 // FWD-24
 var (
 	_ = sample("lease", &Lease{"orders", 2, 70_000, 1 << 62})
-	_ = sample("ack-batch", &AckBatch{[]Ack{{OpExtend, Lease{"a", 0, 1, 2}}, {OpNack, Lease{"b", 3, 4, 5}}}})
+	_ = sample("ack-batch", &AckBatch{[]Ack{
+		{Op: OpExtend, Lease: Lease{"a", 0, 1, 2}}, {Op: OpNack, Lease: Lease{"b", 3, 4, 5}},
+	}})
+	_ = sample("ack-batch-apply", &AckBatch{[]Ack{
+		{OpApply, Lease{"a", 0, 1, 2}, 3, 1e9}, {Op: OpAck, Lease: Lease{"b", 3, 4, 5}},
+	}})
 	_ = sample("ack-results", &AckResults{[]Error{{Status: OK}, {Gone, "the lease is gone"}}})
 )

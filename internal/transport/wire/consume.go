@@ -1,9 +1,11 @@
 package wire
 
 import (
+	"slices"
 	"time"
 
 	"narad/internal/base"
+	"narad/internal/record"
 )
 
 // Consume operations.
@@ -22,13 +24,18 @@ const (
 	MaxTokens     = 4096
 )
 
-// Consume asks an owner for messages. Claim and Max are optional, in this order (CON-41).
+// Consume asks an owner for messages. The fields from Claim on are optional, in this order
+// (CON-41).
 type Consume struct {
 	Topic     string
 	Partition int32         // -1: any
 	Wait      time.Duration // for OpLongPoll
 	Claim     uint64        // the hold that this request ends; 0 in a plain probe
 	Max       int32         // 0 means one message
+
+	// Version is the sender's metastore version if the topic is tracked there, and otherwise 0.
+	Version    uint64
+	Visibility time.Duration // sent only with Version
 }
 
 // Fields implements [Message].
@@ -36,13 +43,18 @@ func (m *Consume) Fields(c *Codec) {
 	String(c, &m.Topic)
 	Int(c, &m.Partition)
 	Int(c, &m.Wait)
-	if c.More(m.Claim != 0 || m.Max > 1) {
+	if c.More(m.Claim != 0 || m.Max > 1 || m.Version != 0) {
 		Int(c, &m.Claim)
 	}
-	if c.More(m.Max > 1) {
-		Int(c, &m.Max)
-		c.Check(m.Max > 1)
+	if !c.More(m.Max > 1 || m.Version != 0) {
+		return
 	}
+	Int(c, &m.Max)
+	if c.More(m.Version != 0) {
+		Int(c, &m.Version)
+		Int(c, &m.Visibility)
+	}
+	c.Check(m.Max > 1 || m.Version != 0)
 }
 
 // Replay asks an owner for a stored message.
@@ -74,7 +86,15 @@ type Delivery struct {
 	Nonce        base.Nonce // of the lease; 0 in a replay
 	TimestampMs  int64
 	Key, Payload []byte
+
+	// The fields below are set only in a tracked topic.
+	Attributes record.Fields
+	Count      int // the delivery count
+	Isolated   bool
 }
+
+// Tracked reports whether d comes from a tracked topic.
+func (d Delivery) Tracked() bool { return len(d.Attributes) > 0 || d.Count != 0 }
 
 // Deliveries is an owner's response. It is empty if the owner has no messages.
 type Deliveries struct{ Items []Delivery }
@@ -89,6 +109,15 @@ func (m *Deliveries) Fields(c *Codec) {
 		Bytes(c, &d.Key)
 		Bytes(c, &d.Payload)
 	})
+	if !c.More(slices.ContainsFunc(m.Items, Delivery.Tracked)) {
+		return
+	}
+	for i := range m.Items {
+		d := &m.Items[i]
+		Bytes(c, &d.Attributes)
+		Int(c, &d.Count)
+		Bool(c, &d.Isolated)
+	}
 }
 
 // Token asks for one notification when a topic has a message.

@@ -18,6 +18,8 @@ const (
 	Gone        Status = 410
 	Elsewhere   Status = 421 // another node is responsible; look it up again
 	Invalid     Status = 422 // the request is well-formed but invalid
+	NoTarget    Status = 424 // the topic has no dead-letter topic
+	NotTracked  Status = 428 // the request needs a tracked topic
 	Undone      Status = 499 // the node reverted the effect because the caller had gone
 	Failed      Status = 500
 	Unavailable Status = 503

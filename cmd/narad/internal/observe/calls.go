@@ -46,7 +46,7 @@ func (o *Observer) Called(op wire.Op, took time.Duration, err error) {
 	series.outcomes[outcomeOf(err)].Add(1)
 	series.seconds.took(took)
 	switch {
-	case op != wire.OpAck && op != wire.OpExtend && op != wire.OpNack && op != wire.OpAckBatch:
+	case op != wire.OpAck && op != wire.OpExtend && op != wire.OpNack && op != wire.OpApply && op != wire.OpAckBatch:
 	case errors.Is(err, rpc.ErrNotSent):
 		o.peers.ackFailures.WithLabelValues(op.String(), "not_sent").Inc()
 	case errors.Is(err, rpc.ErrUnknown):

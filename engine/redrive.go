@@ -1,0 +1,194 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/inflight"
+	"narad/segment"
+)
+
+// MaxRedrive is the maximum, and the default, of [RedriveRequest.Max].
+const MaxRedrive = 1000
+
+const (
+	redriveBudget = 10 * time.Second // after this a redrive starts no further batch
+	redriveLease  = time.Minute      // outlasts the call, so that it sees no message twice
+)
+
+// RedriveRequest describes one call to [Engine.Redrive]. Only Topic is required.
+type RedriveRequest struct {
+	Topic     string            // the dead-letter topic
+	Partition PartitionSelector // of Topic; default: all partitions
+	// To is the tracked topic that gets the messages. Default: the topic that each one failed in.
+	To string
+	// Max limits the number of messages that are moved or refused.
+	Max int
+	// Allow, if set, reports whether d may go to a topic. An error ends the redrive. The engine
+	// checks neither grants nor schemas, so this is the place for them.
+	Allow func(to *Topic, d *Delivery) (bool, error)
+}
+
+// RedriveResult counts the messages of a redrive.
+type RedriveResult struct{ Moved, Refused int }
+
+// Redrive moves dead letters back to the topics that they failed in, or to r.To. A message keeps
+// its ID, key, headers, payload and time sent. Its delivery count and retention begin anew. The
+// children of its source do not get it again; those of any other topic do.
+//
+// Each message is consumed, durably produced and then acked, so a crash or an error can leave it in
+// both topics, but never in neither.
+//
+// A message is refused if it has no destination, if that does not exist, is not tracked or is a
+// delay child, or if r.Allow says so. It then stays in r.Topic, without a failure, behind the other
+// messages of its partition.
+//
+// Redrive does not wait for messages, and returns early after about ten seconds. The result is
+// valid even with an error. The errors are those of [Engine.Consume] and [Engine.Produce].
+func (e *Engine) Redrive(r RedriveRequest) (RedriveResult, error) {
+	return e.Internals().RedriveThrough(e, r)
+}
+
+// RedriveQueue is the data path that a redrive uses: an engine's, or a whole cluster's.
+type RedriveQueue interface {
+	ConsumeBatch(r *ConsumeRequest, count int) ([]*Delivery, error)
+	ProduceBatch(topic string, messages []Message) error
+	AckBatch(topic string, handles []inflight.Handle, op AckOp) []error
+}
+
+// RedriveThrough is [Engine.Redrive] on q.
+func (e Internals) RedriveThrough(q RedriveQueue, request RedriveRequest) (_ RedriveResult, err error) {
+	r := redrive{RedriveRequest: request, engine: e.Engine, queue: q}
+	r.Max = cmp.Or(r.Max, MaxRedrive)
+	if err := r.check(); err != nil {
+		return RedriveResult{}, err
+	}
+	until := e.env.Now().Add(redriveBudget)
+	for err == nil && r.left() > 0 && e.env.Now() < until {
+		err = r.batch()
+	}
+	if errors.Is(err, ErrEmpty) {
+		err = nil
+	}
+	q.AckBatch(r.Topic, r.refused, OpRequeue) // if this fails, the leases expire
+	return RedriveResult{r.moved, len(r.refused)}, err
+}
+
+// redrive is the state of one call.
+type redrive struct {
+	RedriveRequest
+	engine  *Engine
+	queue   RedriveQueue
+	moved   int
+	refused []inflight.Handle // leased until the end, so that each is counted once
+}
+
+func (r *redrive) left() int { return r.Max - r.moved - len(r.refused) }
+
+func (r *redrive) check() error {
+	switch {
+	case r.Max < 1 || r.Max > MaxRedrive:
+		return outOfRange("max", r.Max, fmt.Sprintf("1 to %d", MaxRedrive))
+	case r.To == r.Topic:
+		return fmt.Errorf("%w: a redrive must go to another topic", ErrInvalid)
+	}
+	for _, name := range []string{r.Topic, cmp.Or(r.To, r.Topic)} {
+		t, err := r.engine.topic(name)
+		if err == nil {
+			err = t.needsTracked("a redrive")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// batch consumes one batch, and moves or refuses its messages. After an error it releases the rest.
+func (r *redrive) batch() error {
+	ds, err := r.queue.ConsumeBatch(&ConsumeRequest{Topic: r.Topic, Partition: r.Partition, Visibility: redriveLease}, r.left())
+	for err == nil && len(ds) > 0 {
+		name := r.destination(ds[0])
+		var group []*Delivery
+		ds = slices.DeleteFunc(ds, func(d *Delivery) bool {
+			same := r.destination(d) == name
+			if same {
+				group = append(group, d)
+			}
+			return same
+		})
+		if err = r.move(name, group); err != nil {
+			ds = append(ds, group...) // those that were acked have no lease to release
+		}
+	}
+	r.queue.AckBatch(r.Topic, slices.DeleteFunc(handlesOf(ds), func(h inflight.Handle) bool {
+		return slices.Contains(r.refused, h)
+	}), OpRelease)
+	return err
+}
+
+// destination returns the name of the topic that d should go to, or "".
+func (r *redrive) destination(d *Delivery) string {
+	if r.To == "" && d.DeadLetter != nil {
+		return d.DeadLetter.Topic
+	}
+	return r.To
+}
+
+// move moves or refuses messages that have the same destination.
+func (r *redrive) move(name string, ds []*Delivery) error {
+	e := r.engine
+	if e.isProvisional() { // the destination may have been deleted
+		return errUnconfirmedMember
+	}
+	state := e.meta.State()
+	to, _ := state.Topic(name)
+	link, _ := state.Link(state.Parent(name), name)
+	var messages []Message
+	var handles []inflight.Handle
+	for _, d := range ds {
+		allowed := to.Tracked && link.DelayMs == 0 && name != r.Topic
+		if allowed && r.Allow != nil {
+			var err error
+			if allowed, err = r.Allow(&to, d); err != nil {
+				return err
+			}
+		}
+		if !allowed {
+			r.refused = append(r.refused, d.Handle)
+			continue
+		}
+		// Without a hash, it is not taken for a duplicate of the original.
+		a := segment.Attributes{
+			ID: d.ID, SentMs: d.SentAtMs, Headers: d.Headers,
+			Redriven: d.DeadLetter != nil && d.DeadLetter.Topic == name,
+		}
+		messages = append(messages, Message{Key: d.Key, Payload: d.Payload, Incarnation: to.ID, Fields: a.Append(nil)})
+		handles = append(handles, d.Handle)
+	}
+	if len(messages) == 0 {
+		return nil
+	}
+	err := r.queue.ProduceBatch(name, messages)
+	e.env.Point("engine: redriven, not acked")
+	if now, _ := e.meta.Get(name); now.ID != to.ID { // anything stored went with that incarnation
+		r.refused = append(r.refused, handles...)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	r.moved += len(handles)
+	return cmp.Or(r.queue.AckBatch(r.Topic, handles, OpAck)...)
+}
+
+func handlesOf(ds []*Delivery) []inflight.Handle {
+	handles := make([]inflight.Handle, len(ds))
+	for i, d := range ds {
+		handles[i] = d.Handle
+	}
+	return handles
+}
