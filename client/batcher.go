@@ -40,14 +40,20 @@ type Batcher struct {
 	cancel context.CancelFunc
 
 	mu      sync.Mutex
-	open    map[string]*batch   // batches still accepting messages, by topic
+	open    map[batchKey]*batch // batches still accepting messages
 	pending map[*batch]struct{} // batches not yet finished, including the open ones
 	closed  bool
 }
 
+// batchKey is what the messages of a batch have in common.
+type batchKey struct {
+	topic   string
+	noDedup bool
+}
+
 // batch holds the messages for one request to one topic.
 type batch struct {
-	topic    string
+	batchKey
 	messages []Outgoing
 	done     []func(error)
 	bytes    int
@@ -63,7 +69,7 @@ func (c *Client) NewBatcher(o BatcherOptions) *Batcher {
 	o.InFlight = cmp.Or(max(o.InFlight, 0), 4)
 	b := &Batcher{
 		client: c, opts: o, slots: make(chan struct{}, o.InFlight),
-		open: map[string]*batch{}, pending: map[*batch]struct{}{},
+		open: map[batchKey]*batch{}, pending: map[*batch]struct{}{},
 	}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b
@@ -96,19 +102,19 @@ func (b *Batcher) Send(ctx context.Context, m Outgoing, done func(error)) error 
 	if done == nil {
 		done = func(error) {}
 	}
-	size := wireSize(m)
+	key, size := batchKey{m.Topic, m.onlyNamed()}, wireSize(m)
 	b.mu.Lock()
 	if b.closed {
 		b.mu.Unlock()
 		return ErrBatcherClosed
 	}
 	var full []*batch
-	if open := b.open[m.Topic]; open != nil && open.bytes+size > b.opts.Bytes {
+	if open := b.open[key]; open != nil && open.bytes+size > b.opts.Bytes {
 		full = append(full, b.takeLocked(open))
 	}
-	open := b.open[m.Topic]
+	open := b.open[key]
 	if open == nil {
-		open = b.newBatchLocked(m.Topic)
+		open = b.newBatchLocked(key)
 	}
 	open.messages, open.done = append(open.messages, m), append(open.done, done)
 	open.bytes += size
@@ -123,9 +129,9 @@ func (b *Batcher) Send(ctx context.Context, m Outgoing, done func(error)) error 
 }
 
 // newBatchLocked opens a batch and starts its linger timer.
-func (b *Batcher) newBatchLocked(topic string) *batch {
-	open := &batch{topic: topic, finished: make(chan struct{})}
-	b.open[topic] = open
+func (b *Batcher) newBatchLocked(key batchKey) *batch {
+	open := &batch{batchKey: key, finished: make(chan struct{})}
+	b.open[key] = open
 	b.pending[open] = struct{}{}
 	if b.opts.Linger > 0 {
 		open.timer = time.AfterFunc(b.opts.Linger, func() { b.lingered(open) })
@@ -135,7 +141,7 @@ func (b *Batcher) newBatchLocked(topic string) *batch {
 
 // takeLocked closes a batch to further messages.
 func (b *Batcher) takeLocked(open *batch) *batch {
-	delete(b.open, open.topic)
+	delete(b.open, open.batchKey)
 	if open.timer != nil {
 		open.timer.Stop()
 	}
@@ -145,11 +151,11 @@ func (b *Batcher) takeLocked(open *batch) *batch {
 // lingered sends a batch whose timer has expired.
 func (b *Batcher) lingered(open *batch) {
 	b.mu.Lock()
-	if b.open[open.topic] != open {
+	if b.open[open.batchKey] != open {
 		b.mu.Unlock()
 		return // it filled up and was sent in the meantime
 	}
-	delete(b.open, open.topic)
+	delete(b.open, open.batchKey)
 	b.mu.Unlock()
 	b.dispatch(b.ctx, open)
 }

@@ -21,6 +21,7 @@
 // Retries have the following consequences:
 //
 //   - A retried produce may store its message twice: delivery is at least once, not exactly once.
+//     In a tracked topic, an [Outgoing.ID] prevents that.
 //     If Produce fails, the message may still have been stored unless [Error.NotDone] is true.
 //   - If an ack attempt has an unknown outcome and the retry finds no lease (410), Ack returns nil,
 //     because the first attempt most likely succeeded. An attempt that got a 503 definitely had no
