@@ -5,6 +5,7 @@
 //	narad server report                show the backlog of each topic
 //	narad topic add|ls|info|edit|…     manage topics
 //	narad pub, sub, replay             produce, consume and reread messages
+//	narad redrive                      move dead letters back to their topics
 //	narad bench                        measure a server
 //	narad user add|grant|ls|rm|passwd  manage users
 //	narad ctx add|select|ls|rm         save servers with credentials
@@ -26,7 +27,7 @@
 //
 //	connect.go, contexts.go  server and credential selection
 //	topic.go, schema.go, children.go, report.go, backlog.go, pub.go, sub.go, replay.go, bench.go,
-//	user.go, cluster*.go, moves.go, decommission.go, remote.go, inspect.go  the commands
+//	redrive.go, user.go, cluster*.go, moves.go, decommission.go, remote.go, inspect.go  the commands
 //	interrupt.go             signal handling
 //	terminal.go              output, prompts and progress
 //	printable.go             escaping of untrusted text for terminals
@@ -148,7 +149,8 @@ func (a *app) root() *cobra.Command {
 	a.global.add(root.PersistentFlags())
 	root.AddCommand(
 		a.serveCommand(), a.serverCommand(),
-		a.topicCommand(), a.pubCommand(), a.subCommand(), a.replayCommand(), a.benchCommand(),
+		a.topicCommand(), a.pubCommand(), a.subCommand(), a.replayCommand(), a.redriveCommand(),
+		a.benchCommand(),
 		a.userCommand(), a.contextCommand(), a.clusterCommand(), a.remoteCommand(),
 		a.inspectCommand(), a.versionCommand(),
 	)

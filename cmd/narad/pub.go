@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,7 +20,9 @@ import (
 const maxPayload = 1 << 20
 
 func (a *app) pubCommand() *cobra.Command {
-	var key, file string
+	var key, file, id string
+	var headers []string
+	var delay time.Duration
 	var partition int
 	var count int64
 	var rate float64
@@ -38,6 +41,16 @@ func (a *app) pubCommand() *cobra.Command {
 				return usagef("--count is %d, but must be at least 1", count)
 			case rate < 0:
 				return usagef("--rate is %v, but must not be negative", rate)
+			case delay < 0:
+				return usagef("--delay is %v, but must not be negative", delay)
+			case cmd.Flags().Changed("id") && id == "":
+				return usagef("--id must not be empty")
+			case id != "" && count > 1:
+				return usagef("messages with the same --id are delivered once: omit --id or --count")
+			}
+			named, err := parseHeaders(headers)
+			if err != nil {
+				return err
 			}
 			c, err := a.client()
 			if err != nil {
@@ -45,6 +58,7 @@ func (a *app) pubCommand() *cobra.Command {
 			}
 			m := client.Outgoing{
 				Topic: words[0], Key: []byte(key), Partition: given(cmd.Flags(), "partition", partition),
+				ID: id, Headers: named, Delay: delay,
 			}
 			if len(words) == 2 {
 				m.Payload = []byte(words[1])
@@ -62,7 +76,27 @@ func (a *app) pubCommand() *cobra.Command {
 	f.StringVarP(&file, "file", "f", "", "read the payload from this file; - for standard input")
 	f.Int64Var(&count, "count", 1, "how many times to produce the message")
 	f.Float64Var(&rate, "rate", 0, "maximum messages per second; 0 for unlimited")
+	f.StringVar(&id, "id", "", "message ID; repeating the command with it adds no second message (tracked topics)")
+	f.StringArrayVar(&headers, "header", nil, "a header as `NAME=VALUE`; may be repeated (tracked topics)")
+	f.DurationVar(&delay, "delay", 0, "postpone the first delivery by this long (tracked topics)")
 	return cmd
+}
+
+// parseHeaders parses the values of --header.
+func parseHeaders(pairs []string) (map[string]string, error) {
+	headers := map[string]string{}
+	for _, pair := range pairs {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok || name == "" {
+			return nil, usagef("--header is %q, but must be NAME=VALUE", pair)
+		}
+		name = strings.ToLower(name)
+		if _, repeated := headers[name]; repeated {
+			return nil, usagef("--header names %s twice", name)
+		}
+		headers[name] = value
+	}
+	return headers, nil
 }
 
 // publish produces a message count times, in batches if count is more than 1.

@@ -6,6 +6,10 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -19,13 +23,14 @@ const subWait = 10 * time.Second
 
 // subscription is one run of the sub command.
 type subscription struct {
-	app       *app
-	client    *client.Client
-	topic     string
-	partition *int
-	noAck     bool
-	raw       bool
-	count     int
+	app        *app
+	client     *client.Client
+	topic      string
+	partition  *int
+	visibility time.Duration
+	noAck      bool
+	raw        bool
+	count      int
 }
 
 func (a *app) subCommand() *cobra.Command {
@@ -39,6 +44,9 @@ func (a *app) subCommand() *cobra.Command {
 		Long: `Consume messages until interrupted. Each message is printed in this form and then acked:
 
     [p<partition> @<offset>] key=<key> <time> <payload>
+
+In a tracked topic, the key is followed by id=<id>, delivery=<count>, a header.<name>=<value> for
+each header and, for a dead letter, dead=<topic>:<reason>:<failures>.
 
 In a terminal, control characters appear as escapes such as \x1b. Pipes and files get the bytes
 unchanged, as does a terminal with --raw.
@@ -54,6 +62,8 @@ with new messages as they arrive.`,
 				return usagef("--from needs --peek")
 			case peek && s.noAck:
 				return usagef("--peek never acks messages: omit --no-ack")
+			case peek && s.visibility != 0:
+				return usagef("--peek takes no leases: omit --visibility")
 			}
 			s.topic, s.partition = names[0], given(cmd.Flags(), "partition", partition)
 			start, err := startOf(from, s.partition != nil)
@@ -74,6 +84,7 @@ with new messages as they arrive.`,
 	f := cmd.Flags()
 	f.IntVar(&partition, "partition", 0, "consume only this partition (default: all)")
 	f.BoolVar(&s.noAck, "no-ack", false, "do not ack; messages are redelivered when their leases expire")
+	f.DurationVar(&s.visibility, "visibility", 0, "how long each lease lasts, in a tracked topic (default: the topic's timeout)")
 	f.BoolVar(&s.raw, "raw", false, rawUsage)
 	f.IntVar(&s.count, "count", 0, "exit after this many messages (default: unlimited)")
 	f.BoolVar(&peek, "peek", false, "read messages without consuming them")
@@ -87,7 +98,7 @@ const rawUsage = "print only the raw payloads, each followed by a newline"
 // run consumes messages until s.count is reached or ctx is done.
 func (s *subscription) run(ctx context.Context) error {
 	for n := 0; s.count == 0 || n < s.count; {
-		o := client.ConsumeOptions{Wait: subWait, Partition: s.partition}
+		o := client.ConsumeOptions{Wait: subWait, Partition: s.partition, Visibility: s.visibility}
 		m, err := s.client.Consume(ctx, s.topic, o)
 		switch {
 		case ctx.Err() != nil && err != nil:
@@ -133,7 +144,31 @@ func (a *app) printMessage(m *client.Message, raw bool) error {
 		return err
 	}
 	at := m.Time.UTC().Format(time.RFC3339)
-	return a.print("[p%d @%d] %s%s %s\n", m.Partition, m.Offset, keyText(m.Key), at, m.Payload)
+	return a.print("[p%d @%d] %s%s%s %s\n", m.Partition, m.Offset, keyText(m.Key), attributeText(m), at, m.Payload)
+}
+
+// attributeText formats what a tracked topic adds to a message, with a space after each word.
+func attributeText(m *client.Message) string {
+	var b strings.Builder
+	add := func(name, value string) {
+		if quoted := strconv.Quote(value); value == "" || strings.Contains(value, " ") || quoted[1:len(quoted)-1] != value {
+			value = quoted
+		}
+		fmt.Fprintf(&b, "%s=%s ", name, value)
+	}
+	if m.ID != "" {
+		add("id", m.ID)
+	}
+	if m.DeliveryCount > 0 {
+		add("delivery", strconv.Itoa(m.DeliveryCount))
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
+		add("header."+name, m.Headers[name])
+	}
+	if d := m.DeadLetter; d != nil {
+		add("dead", fmt.Sprintf("%s:%s:%d", d.Topic, d.Reason, d.Failures))
+	}
+	return b.String()
 }
 
 func keyText(key []byte) string {
