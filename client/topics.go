@@ -24,6 +24,27 @@ type TopicSpec struct {
 	Schema        json.RawMessage `json:"schema,omitempty"`
 	Parent        string          `json:"parent,omitempty"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms,omitempty"`
+	Retry
+}
+
+// Retry holds the settings of a tracked topic. All fields are zero for a plain topic.
+type Retry struct {
+	// Tracked gives messages IDs, headers, delays and delivery counts. Any other field implies it.
+	// It cannot be turned off, and extends to the topic's children.
+	Tracked bool `json:"tracked,omitempty"`
+	// BackoffMs lists the pauses after a message's first, second and later failures; the last one
+	// repeats. It has at most 16 pauses of 0 to a year.
+	BackoffMs []int64 `json:"backoff_ms,omitempty"`
+	// After MaxDeliveries failures, 1 to 1000, a message goes to DeadLetterTopic. Set both or
+	// neither. That topic must exist, have no parent and no schema, and not lead back to this one;
+	// otherwise the change fails with [ErrExists]. A description omits a name that the user may not
+	// see.
+	MaxDeliveries   int    `json:"max_deliveries,omitempty"`
+	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
+	// A message is dropped as a duplicate if one of the DedupRecords records before it in its
+	// partition has the same ID and was sent within DedupWindowMs of it.
+	DedupWindowMs int64 `json:"dedup_window_ms,omitempty"` // default 10 minutes, at most a day
+	DedupRecords  int   `json:"dedup_records,omitempty"`   // default 100,000, at most 1,000,000
 }
 
 // TopicPatch describes changes to a topic. Nil fields are left unchanged.
@@ -42,6 +63,18 @@ type TopicPatch struct {
 	// SchemaBaseVersion is the version that Schema is based on. If a newer one exists, the change
 	// fails with [ErrExists].
 	SchemaBaseVersion *int `json:"schema_base_version,omitempty"`
+	// VisibilityMs can change only if the topic is tracked, or becomes so.
+	VisibilityMs *int64 `json:"visibility_timeout_ms,omitempty"`
+
+	// The remaining fields are those of [Retry].
+
+	Tracked   bool    `json:"tracked,omitempty"`   // false leaves it unchanged
+	BackoffMs []int64 `json:"backoff_ms,omitzero"` // empty but not nil means none
+	// To remove the dead-letter topic, set MaxDeliveries to 0 and DeadLetterTopic to "".
+	MaxDeliveries   *int    `json:"max_deliveries,omitempty"`
+	DeadLetterTopic *string `json:"dead_letter_topic,omitempty"`
+	DedupWindowMs   *int64  `json:"dedup_window_ms,omitempty"` // 0 means the default
+	DedupRecords    *int    `json:"dedup_records,omitempty"`   // 0 means the default
 }
 
 // Topic describes an existing topic.
@@ -61,6 +94,7 @@ type Topic struct {
 	Children      []string        `json:"children,omitempty"`
 	SchemaVersion int             `json:"schema_version,omitempty"` // 0 if there is no schema
 	Schema        json.RawMessage `json:"schema,omitempty"`
+	Retry
 	// Consumers is the number of consume requests waiting for a message.
 	Consumers      int              `json:"waiting_consumers,omitempty"`
 	PartitionStats []PartitionStats `json:"partition_stats,omitempty"`
@@ -119,6 +153,7 @@ func (c *Client) CreateTopic(ctx context.Context, spec TopicSpec) (t Topic, err 
 
 // PatchTopic updates retention, limits, partitions and schema, in that order. It is not atomic: if
 // one change is rejected, the earlier ones remain in effect and the later ones are not attempted.
+// A patch with retry settings makes all its changes but the schema in one step.
 func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) (t Topic, err error) {
 	op := call{method: http.MethodPatch, path: topicPath(name, ""), want: http.StatusOK}
 	err = c.change(ctx, op, patch, &t)

@@ -75,7 +75,7 @@ func (e *Engine) closeMetastore() (err error) {
 func metaError(op, topic string, err error) error {
 	var clash *metastore.CaseClashError
 	switch {
-	case errors.Is(err, ErrInvalid), errors.Is(err, ErrNotTracked):
+	case errors.Is(err, ErrInvalid):
 		return err
 	case errors.Is(err, metastore.ErrExists), errors.As(err, &clash):
 		return fmt.Errorf("%w: %w", ErrTopicExists, err)

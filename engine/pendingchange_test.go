@@ -37,6 +37,10 @@ func TestPendingChangeIsResolved(t *testing.T) {
 		"delete": func(e *Engine) error { return e.DeleteTopic("t") },
 		"purge":  func(e *Engine) error { _, err := e.PurgeTopic("t"); return err },
 		"alter":  func(e *Engine) error { _, err := e.AlterTopic("t", TopicPatch{Partitions: &four}); return err },
+		"link": func(e *Engine) error { // also changes the other topic
+			_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: &four, DeadLetterTopic: new("other")})
+			return err
+		},
 	}
 	faults := map[string]quorum.Fault{
 		"committed":      {Uncertain: true, Commits: true},

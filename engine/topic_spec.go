@@ -151,7 +151,7 @@ func (patch TopicPatch) edit(now *metastore.Topic) (err error) {
 	return err
 }
 
-// apply returns t with the patch applied, or an error wrapping [ErrInvalid] or [ErrNotTracked].
+// apply returns t with the patch applied, or an error wrapping [ErrInvalid].
 func (patch TopicPatch) apply(t Topic) (Topic, error) {
 	if patch == (TopicPatch{}) {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
@@ -184,8 +184,8 @@ func (patch TopicPatch) apply(t Topic) (Topic, error) {
 		return t, err
 	case after.Tracked && !valueOr(patch.Tracked, true):
 		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out", ErrInvalid)
-	case after.VisibilityMs != t.VisibilityMs && !after.Tracked:
-		return t, fmt.Errorf("%w: changing the visibility timeout needs it; set tracked on topic %s", ErrNotTracked, t.Name)
+	case patch.Visibility != nil && !after.Tracked:
+		return t, fmt.Errorf("%w: the visibility timeout of a plain topic cannot be changed; also set tracked", ErrInvalid)
 	}
 	after.ID, after.CreatedAt = t.ID, t.CreatedAt
 	return after, nil

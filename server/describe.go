@@ -8,6 +8,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/internal/base"
+	"narad/internal/metastore"
 )
 
 // topicBody is the wire form of a topic.
@@ -21,6 +22,7 @@ type topicBody struct {
 	MaxAckedAhead int32            `json:"max_acked_ahead_per_partition"`
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
+	metastore.Retry
 	linksBody
 }
 
@@ -66,7 +68,7 @@ func (x *exchange) topicBodyOf(t *engine.Topic) topicBody {
 	return topicBody{
 		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
 		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,
-		linksBody: x.hideLinks(linksOf(x.s.users().State(), t.Name)),
+		Retry: x.hideTarget(t.Retry), linksBody: x.hideLinks(linksOf(x.s.users().State(), t.Name)),
 	}
 }
 

@@ -109,7 +109,7 @@ func metastoreStatus(err error) int {
 	case errors.As(err, &clash), errors.Is(err, metastore.ErrExists), errors.Is(err, metastore.ErrUserExists),
 		errors.Is(err, metastore.ErrSchemaConflict), errors.Is(err, metastore.ErrSchemaBudget),
 		errors.Is(err, metastore.ErrLinkConflict), errors.Is(err, metastore.ErrTopicChanged),
-		errors.Is(err, metastore.ErrOlderMember):
+		errors.Is(err, metastore.ErrRetryConflict), errors.Is(err, metastore.ErrOlderMember):
 		return http.StatusConflict
 	case errors.Is(err, metastore.ErrNotFound), errors.Is(err, metastore.ErrUserNotFound),
 		errors.Is(err, metastore.ErrMemberNotFound):

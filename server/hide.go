@@ -8,8 +8,8 @@ import (
 	"narad/internal/metastore"
 )
 
-// A user can read a topic without being allowed to read its parent or its children. Their names are
-// left out of responses.
+// A user can read a topic without being allowed to read its parent, its children or its dead-letter
+// topic. Their names are left out of responses.
 
 // maySee reports whether the user may learn the name of a topic or of a remote child.
 func (x *exchange) maySee(s *metastore.State, topic string) bool {
@@ -32,6 +32,14 @@ func (x *exchange) hideLinks(b linksBody) linksBody {
 	}
 	b.Children = slices.DeleteFunc(b.Children, func(child string) bool { return !x.maySee(s, child) })
 	return b
+}
+
+// hideTarget removes the name of a dead-letter topic that the user may not see.
+func (x *exchange) hideTarget(r metastore.Retry) metastore.Retry {
+	if r.DeadLetterTopic != "" && !x.maySee(x.s.users().State(), r.DeadLetterTopic) {
+		r.DeadLetterTopic = ""
+	}
+	return r
 }
 
 var topicWord = regexp.MustCompile(`[A-Za-z0-9._-]+`)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 
@@ -16,6 +17,8 @@ type patchRequest struct {
 	Partitions    *int64          `json:"partitions"`
 	Schema        json.RawMessage `json:"schema"`
 	SchemaBase    *int64          `json:"schema_base_version"`
+	VisibilityMs  *int64          `json:"visibility_timeout_ms"`
+	retryRequest
 }
 
 var (
@@ -24,7 +27,8 @@ var (
 )
 
 // patchTopic updates retention, caps, partitions and schema, in that order. It is not atomic: if
-// one step fails, the earlier ones remain applied.
+// one step fails, the earlier ones remain applied. Because tracking cannot be undone, a request with
+// retry settings makes all its changes but the schema in one step.
 func (s *Server) patchTopic(x *exchange) error {
 	body, err := x.body(maxBody)
 	if err != nil {
@@ -39,6 +43,9 @@ func (s *Server) patchTopic(x *exchange) error {
 		return err
 	}
 	t, err := x.managed(x.topic)
+	if err == nil {
+		err = x.mayDeadLetter(x.topic, &req.retryRequest)
+	}
 	if err != nil {
 		return err
 	}
@@ -91,6 +98,21 @@ func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
 		}
 		n := int(*q.Partitions)
 		steps = append(steps, engine.TopicPatch{Partitions: &n})
+	}
+	retry := q.patch()
+	if q.VisibilityMs != nil {
+		visibility, err := topicVisibility(*q.VisibilityMs)
+		if err != nil {
+			return nil, err
+		}
+		retry.Visibility = &visibility
+	}
+	if retry != (engine.TopicPatch{}) {
+		for _, p := range steps {
+			retry.RetentionMs, retry.Partitions = cmp.Or(retry.RetentionMs, p.RetentionMs), cmp.Or(retry.Partitions, p.Partitions)
+			retry.MaxInFlight, retry.MaxAckedAhead = cmp.Or(retry.MaxInFlight, p.MaxInFlight), cmp.Or(retry.MaxAckedAhead, p.MaxAckedAhead)
+		}
+		steps = []engine.TopicPatch{retry}
 	}
 	if len(steps) == 0 && q.Schema == nil {
 		return nil, badf("the request has no fields to update")

@@ -37,6 +37,7 @@ type createRequest struct {
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms"`
+	retryRequest
 }
 
 func (s *Server) createTopic(x *exchange) error {
@@ -57,6 +58,9 @@ func (s *Server) createTopic(x *exchange) error {
 	spec, err := s.spec(&req)
 	if err == nil {
 		err = req.checkParent()
+	}
+	if err == nil {
+		err = x.mayDeadLetter(req.Name, &req.retryRequest)
 	}
 	if err != nil {
 		return err
@@ -171,7 +175,7 @@ func decodeProblem(err error) string {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return "unexpected end of JSON input"
 	case errors.As(err, &kind) && kind.Field != "":
-		return fmt.Sprintf("%s: unexpected %s", kind.Field, kind.Value)
+		return fmt.Sprintf("%s: unexpected %s", strings.TrimPrefix(kind.Field, "retryRequest."), kind.Value)
 	case errors.As(err, &kind):
 		return fmt.Sprintf("expected a JSON object, got %s", kind.Value)
 	}
@@ -201,14 +205,24 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 		spec.RetentionMs = *q.RetentionMs
 	}
 	if q.VisibilityMs != nil {
-		if *q.VisibilityMs < 1 || *q.VisibilityMs > maxVisibilityMs {
-			return spec, badf("visibility_timeout_ms is %d, must be between 1 and %d", *q.VisibilityMs, maxVisibilityMs)
+		var err error
+		if spec.Visibility, err = topicVisibility(*q.VisibilityMs); err != nil {
+			return spec, err
 		}
-		spec.Visibility = time.Duration(*q.VisibilityMs) * time.Millisecond
 	}
 	spec.MaxInFlight = capOf(q.MaxInFlight, spec.MaxInFlight)
 	spec.MaxAckedAhead = capOf(q.MaxAckedAhead, spec.MaxAckedAhead)
+	if err := q.addTo(&spec); err != nil {
+		return spec, err
+	}
 	return spec, spec.Validate()
+}
+
+func topicVisibility(ms int64) (time.Duration, error) {
+	if ms < 1 || ms > maxVisibilityMs {
+		return 0, badf("visibility_timeout_ms is %d, must be between 1 and %d", ms, maxVisibilityMs)
+	}
+	return time.Duration(ms) * time.Millisecond, nil
 }
 
 // capOf returns the requested cap, or fallback if it is absent or 0. Out-of-range values are

@@ -30,6 +30,7 @@ type topicFlags struct {
 	partitions                 int
 	maxInFlight, maxAckedAhead int
 	schema                     string
+	retry                      retryFlags
 }
 
 func (t *topicFlags) add(f *pflag.FlagSet) {
@@ -43,6 +44,7 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 		"maximum messages acked ahead of an unacked one, per partition; 0 for the server's default")
 	f.StringVar(&t.schema, "schema", "",
 		"JSON Schema for payloads: inline JSON, @FILE, or - for standard input")
+	t.retry.add(f)
 }
 
 // given returns a pointer to the value of a flag, or nil if the user has not set the flag.
@@ -60,21 +62,34 @@ func (t *topicFlags) retentionMs() (*int64, error) {
 	return given(t.flags, "retention", t.retention.Milliseconds()), nil
 }
 
+func (t *topicFlags) checkVisibility() error {
+	if t.flags.Changed("visibility") && (t.visibility < time.Millisecond || t.visibility%time.Millisecond != 0) {
+		return usagef("--visibility is %s, but must be whole milliseconds, at least 1ms", t.visibility)
+	}
+	return nil
+}
+
 func (a *app) topicAddCommand() *cobra.Command {
 	var t topicFlags
 	var parent string
 	var delay time.Duration
 	cmd := &cobra.Command{
 		Use: "add TOPIC", Short: "Create a topic", Args: args(1, 1, "the name of one topic"),
+		Example: "  narad topic add jobs --max-deliveries 5 --backoff 1s,10s,1m --dead-letter jobs-dead",
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
-			if t.flags.Changed("visibility") &&
-				(t.visibility < time.Millisecond || t.visibility%time.Millisecond != 0) {
-				return usagef("--visibility is %s, but must be whole milliseconds, at least 1ms", t.visibility)
+			if err := t.checkVisibility(); err != nil {
+				return err
 			}
 			spec := client.TopicSpec{
 				Name: names[0], Partitions: t.partitions, VisibilityMs: t.visibility.Milliseconds(),
 				MaxInFlight: t.maxInFlight, MaxAckedAhead: t.maxAckedAhead,
 				Parent: parent, FanoutDelayMs: delay.Milliseconds(),
+			}
+			if spec.Retry, err = t.retry.settings(t.flags); err != nil {
+				return err
+			}
+			if (spec.MaxDeliveries == 0) != (spec.DeadLetterTopic == "") {
+				return usagef("set both --max-deliveries (1 to 1000) and --dead-letter, or neither")
 			}
 			if spec.RetentionMs, err = t.retentionMs(); err != nil {
 				return err
@@ -86,7 +101,9 @@ func (a *app) topicAddCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			made, err := c.CreateTopic(cmd.Context(), spec)
+			made, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, func() (client.Topic, error) {
+				return c.CreateTopic(cmd.Context(), spec)
+			})
 			if err != nil {
 				return err
 			}
@@ -105,20 +122,25 @@ func (a *app) topicEditCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "edit TOPIC", Short: "Change a topic's settings",
 		Long: `Change a topic's settings. The server applies retention, limits, partition count and schema in that
-order. If it rejects one change, the earlier ones remain in effect.
+order. If it rejects one change, the earlier ones remain in effect. With a retry flag, it applies
+everything but the schema in one step.
 
 The partition count can only grow. A new schema must accept everything that the old one accepts.
-The visibility timeout cannot be changed.`,
+The visibility timeout can be changed only on a tracked topic.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
-			if t.flags.Changed("visibility") {
-				return usagef("a topic's visibility timeout cannot be changed: create a new topic")
+			if err := t.checkVisibility(); err != nil {
+				return err
 			}
 			patch := client.TopicPatch{
 				Partitions:        given(t.flags, "partitions", t.partitions),
 				MaxInFlight:       given(t.flags, "max-in-flight", t.maxInFlight),
 				MaxAckedAhead:     given(t.flags, "max-acked-ahead", t.maxAckedAhead),
 				SchemaBaseVersion: given(t.flags, "schema-base-version", base),
+				VisibilityMs:      given(t.flags, "visibility", t.visibility.Milliseconds()),
+			}
+			if err := t.retry.addTo(&patch, t.flags); err != nil {
+				return err
 			}
 			if patch.RetentionMs, err = t.retentionMs(); err != nil {
 				return err
@@ -136,7 +158,9 @@ The visibility timeout cannot be changed.`,
 			if err != nil {
 				return err
 			}
-			changed, err := c.PatchTopic(cmd.Context(), names[0], patch)
+			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, func() (client.Topic, error) {
+				return c.PatchTopic(cmd.Context(), names[0], patch)
+			})
 			if err != nil {
 				return err
 			}
@@ -242,7 +266,11 @@ func (a *app) printTopic(t client.Topic) error {
 	w.row("retention", retentionText(t.RetentionMs))
 	w.row("visibility", millis(t.VisibilityMs))
 	w.row("max in flight", fmt.Sprintf("%d per partition", t.MaxInFlight))
-	w.row("max acked ahead", fmt.Sprintf("%d per partition", t.MaxAckedAhead))
+	if t.Tracked {
+		printRetry(w, t.Retry)
+	} else {
+		w.row("max acked ahead", fmt.Sprintf("%d per partition", t.MaxAckedAhead))
+	}
 	if t.Parent != "" {
 		w.row("parent", t.Parent)
 		w.row("delay", millis(t.FanoutDelayMs))

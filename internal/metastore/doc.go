@@ -45,7 +45,7 @@
 //
 //	offset  size
 //	     0     8  magic, "NARADMSS" (snapshot) or "NARADMSJ" (journal)
-//	     8     2  version, 2; 1 is read
+//	     8     2  version, 2 or 3; 1 is read
 //	    10     2  zero
 //	    12     4  checksum over bytes [0, 12) and [16, end of the checksummed part)
 //	    16    16  identity of the store, random, the same in both files
@@ -83,7 +83,8 @@
 //	update, replace, delete                              "topic":{…}
 //	create-user, set-password, set-grants, delete-user   "user":{…}
 //
-// Version 1 has no schemas and no users.
+// Version 1 has no schemas and no users. Version 3 adds the fields of [Retry]. A snapshot has it if
+// a topic is tracked. The journal has it from just before the first such change, and keeps it.
 //
 // Journal entries up to the snapshot's sequence are skipped, because the snapshot contains them.
 //

@@ -15,7 +15,9 @@ const (
 	cellSize        = 8
 	entryHeaderSize = 16
 	// the version written; version 1, without users and schemas, is still read
-	formatVersion   = 2
+	formatVersion = 2
+	// written instead once a topic is tracked, so that older binaries refuse the store
+	trackedVersion  = 3
 	snapshotMagic   = "NARADMSS"
 	journalMagic    = "NARADMSJ"
 	maxEntryPayload = maxChangeBytes
@@ -27,7 +29,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type identity [16]byte
 
 type header struct {
-	version  uint16 // set when parsing
+	version  uint16 // formatVersion is written if this is lower
 	store    identity
 	sequence uint64
 	topics   uint32
@@ -38,7 +40,7 @@ type header struct {
 func appendHeader(dst []byte, magic string, h header, payload []byte) []byte {
 	start := len(dst)
 	dst = append(dst, magic...)
-	dst = binary.LittleEndian.AppendUint16(dst, formatVersion)
+	dst = binary.LittleEndian.AppendUint16(dst, max(h.version, formatVersion))
 	dst = append(dst, 0, 0, 0, 0, 0, 0)
 	dst = append(dst, h.store[:]...)
 	dst = binary.LittleEndian.AppendUint64(dst, h.sequence)
@@ -66,8 +68,8 @@ func parseHeader(file, magic string, b []byte) (header, error) {
 		return corrupt(0, "magic %q, expected %q", b[:8], magic)
 	}
 	version := binary.LittleEndian.Uint16(b[8:])
-	if version < 1 || version > formatVersion {
-		return corrupt(8, "version %d, this binary supports 1 to %d", version, formatVersion)
+	if version < 1 || version > trackedVersion {
+		return corrupt(8, "version %d, this binary supports 1 to %d", version, trackedVersion)
 	}
 	if got, want := headerSum(b), binary.LittleEndian.Uint32(b[12:]); got != want {
 		return corrupt(12, "checksum %08x, expected %08x", got, want)
@@ -117,7 +119,7 @@ func missing(at int64, last, confirmed uint64) error {
 	return &CorruptError{journalName, at, fmt.Sprintf("no entry here, and changes up to %d were confirmed", confirmed)}
 }
 
-// snapshotPayload is the payload of a version 2 snapshot.
+// snapshotPayload is the payload of a snapshot from version 2 on.
 type snapshotPayload struct {
 	Topics  []*entry      `json:"topics"`
 	Users   []*userRecord `json:"users"`
@@ -136,6 +138,9 @@ func encodeSnapshot(store identity, s *State) ([]byte, error) {
 		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", len(s.entries), maxSnapshotSize)
 	}
 	h := header{store: store, sequence: s.sequence, topics: uint32(len(s.entries)), payload: uint32(len(payload))}
+	if s.Tracks() {
+		h.version = trackedVersion
+	}
 	return appendHeader(nil, snapshotMagic, h, payload), nil
 }
 

@@ -161,7 +161,7 @@ func TestVersion1(t *testing.T) {
 	for _, file := range []string{"snapshot", "journal"} {
 		newer := map[string][]byte{"snapshot": sampleSnapshot(t), "journal": journal}
 		newer[file] = slices.Clone(newer[file])
-		newer[file][8]++
+		newer[file][8] = trackedVersion + 1
 		_, err := openFiles(t, newer["snapshot"], newer["journal"])
 		require.EqualValues(t, 8, requireCorrupt(t, err, "topics."+file).Offset)
 	}

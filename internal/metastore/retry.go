@@ -88,6 +88,11 @@ func (r Retry) Validate(topic string) error {
 	return nil
 }
 
+// Tracks reports whether any topic is tracked. It is linear in the number of topics.
+func (s *State) Tracks() bool {
+	return slices.ContainsFunc(s.entries, func(e *entry) bool { return e.Tracked })
+}
+
 // Downstream returns the topics that get messages from a topic: its local children and its
 // dead-letter topic. These links never form a cycle.
 func (s *State) Downstream(name string) (names []string) {
@@ -182,7 +187,7 @@ func (s *State) checkTarget(name string) error {
 	case remote || target != nil && target.Parent != "":
 		return fmt.Errorf("%w: %s cannot be both a child and a dead-letter topic; "+
 			"send dead letters to a topic without a parent", ErrRetryConflict, name)
-	case target == nil:
+	case target == nil: // the CLI matches this text
 		return fmt.Errorf("%w: the dead-letter topic %s does not exist; create it first", ErrRetryConflict, name)
 	case len(target.Schemas) > 0:
 		return fmt.Errorf("%w: %s cannot both have a schema and be a dead-letter topic; "+

@@ -41,26 +41,28 @@ type Store interface {
 	// Version increases with every change. Later reads see this version or a newer one.
 	Version() uint64
 	// Create adds a topic without a schema. Errors: ErrExists, *CaseClashError, ErrInvalid,
-	// ErrUserNotFound (the owner).
+	// ErrUserNotFound (the owner), ErrRetryConflict, ErrOlderMember.
 	Create(t Topic) error
 	// CreateWithSchema atomically adds a topic and its first schema version. A nil document means
 	// no schema. Errors: those of Create, and ErrSchemaBudget.
 	CreateWithSchema(t Topic, document json.RawMessage) error
 	// Update calls fn to modify the settings of incarnation id, and returns the new settings. fn
 	// must not block or call the store, and may be called several times, each time with the latest
-	// settings. If it changes nothing, nothing is written. Errors: fn's, ErrNotFound, ErrInvalid.
+	// settings. If it changes nothing, nothing is written. Errors: fn's, ErrNotFound, ErrInvalid,
+	// ErrRetryConflict, ErrOlderMember.
 	Update(name string, id base.Incarnation, fn func(*Topic) error) (Topic, error)
 	// Replace atomically replaces incarnation id with incarnation t.ID. Only the ID may differ, and
 	// the schemas are kept. Errors: ErrNotFound, ErrInvalid.
 	Replace(id base.Incarnation, t Topic) error
-	// Delete removes incarnation id of a topic and its schemas. Errors: ErrNotFound.
+	// Delete removes incarnation id of a topic with its schemas and the dead-letter links to it.
+	// Errors: ErrNotFound.
 	Delete(name string, id base.Incarnation) error
 
 	// Schemas returns a topic's schema versions, oldest first.
 	Schemas(name string) []Schema
 	// AppendSchema adds a version to incarnation id of a topic and returns its number. base is the
 	// version the document was checked against, or 0 for none. Errors: ErrSchemaConflict if base is
-	// no longer the latest, ErrSchemaBudget, ErrNotFound, ErrInvalid.
+	// no longer the latest, ErrSchemaBudget, ErrNotFound, ErrInvalid, ErrRetryConflict.
 	AppendSchema(name string, id base.Incarnation, base int, document json.RawMessage) (version int, err error)
 
 	// User returns the user with this name.

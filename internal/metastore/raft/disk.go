@@ -15,6 +15,8 @@ import (
 
 const (
 	formatVersion = 2 // format 1 has no checksums
+	// trackedFormat is written once a topic has been tracked, so that older binaries refuse the file.
+	trackedFormat = 3
 	metaBucket    = "meta"
 )
 
@@ -27,6 +29,8 @@ type position struct {
 	// voters is the number of servers in the latest known configuration, or 0 in files written by
 	// older releases.
 	voters uint64
+	// tracked is set for good by the first entry that makes a topic tracked.
+	tracked bool
 }
 
 // records returns the records that store the position.
@@ -36,8 +40,12 @@ func (p position) records() []metastore.Record {
 			Bucket: metaBucket, Key: []byte(key), Value: binary.BigEndian.AppendUint64(nil, value),
 		}
 	}
+	format := uint64(formatVersion)
+	if p.tracked {
+		format = trackedFormat
+	}
 	return []metastore.Record{
-		record("format", formatVersion), record("index", p.index), record("term", p.term),
+		record("format", format), record("index", p.index), record("term", p.term),
 		record("sequence", p.sequence), record("voters", p.voters),
 	}
 }
@@ -96,7 +104,7 @@ type newerError struct{ format uint64 }
 
 func (e *newerError) Error() string {
 	return fmt.Sprintf("it has format %d, but this binary supports formats up to %d: use a newer release",
-		e.format, formatVersion)
+		e.format, trackedFormat)
 }
 
 // loadState loads the state from a file whose checksums have been verified. It streams the records
@@ -138,15 +146,17 @@ func positionOf(meta []metastore.Record, sealed bool) (position, error) {
 	format, count := uint64(formatVersion), 5
 	if !sealed {
 		format, count = 1, 4
+	} else if values["format"] == trackedFormat {
+		format = trackedFormat
 	}
-	if sealed && values["format"] > formatVersion && len(values) >= count {
+	if sealed && values["format"] > trackedFormat && len(values) >= count {
 		return position{}, &newerError{values["format"]}
 	}
 	if values["format"] != format || len(values) != count {
 		return position{}, fmt.Errorf("format %d with %d values, expected %d with %d",
 			values["format"], len(values), format, count)
 	}
-	return position{values["index"], values["term"], values["sequence"], values["voters"]}, nil
+	return position{values["index"], values["term"], values["sequence"], values["voters"], format == trackedFormat}, nil
 }
 
 // disk is the on-disk replica, fsm.db.

@@ -82,7 +82,8 @@
 //
 // The "meta" bucket has five 8-byte values: format (2), index and term (of the last applied entry),
 // sequence (the state's version) and voters (servers in the latest configuration). Format 1 has no
-// checksums and no voters. Open adds both, after which older releases reject the files.
+// checksums and no voters. Open adds both, after which older releases reject the files. The
+// first tracked topic raises the format to 3 for the same purpose. Snapshots are copies of fsm.db.
 //
 // Open first verifies both files with its own parser, because bbolt trusts the pages it maps. It
 // then rewrites them (fsm.db.new, raft.db.new), because after a failed fsync the data may exist

@@ -150,6 +150,7 @@ func (b *batch) apply(c metastore.Change, author uint64) (refused any, err error
 		return nil, err
 	}
 	b.state, b.at.sequence = next, next.Sequence()
+	b.at.tracked = b.at.tracked || next.Tracks()
 	b.changed = append(b.changed, changed...)
 	b.recentChanges = append(b.recentChanges, authorship{next.Sequence(), author})
 	return nil, nil

@@ -1,0 +1,126 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"narad/client"
+)
+
+// retryFlags are the flags for a topic's retry settings.
+type retryFlags struct {
+	tracked                     bool
+	backoff, deadLetter         string
+	maxDeliveries, dedupRecords int
+	dedupWindow                 time.Duration
+}
+
+func (r *retryFlags) add(f *pflag.FlagSet) {
+	f.BoolVar(&r.tracked, "tracked", false,
+		"give messages IDs, headers, delays and delivery counts, for good; implied by any retry flag")
+	f.StringVar(&r.backoff, "backoff", "",
+		`pauses after each failure, such as 1s,10s,1m; the last one repeats; "" for none`)
+	f.IntVar(&r.maxDeliveries, "max-deliveries", 0,
+		"failures after which a message goes to --dead-letter, 1 to 1000")
+	f.StringVar(&r.deadLetter, "dead-letter", "",
+		`topic for messages that reach --max-deliveries, created if missing; "" for neither`)
+	f.DurationVar(&r.dedupWindow, "dedup-window", 0,
+		"how long a message ID suppresses duplicates, at most 24h; 0 for the default, 10m")
+	f.IntVar(&r.dedupRecords, "dedup-records", 0,
+		"recent messages per partition that are checked for duplicates; 0 for the default, 100000")
+}
+
+// settings returns the retry settings that the user gave.
+func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
+	s = client.Retry{
+		Tracked: r.tracked, MaxDeliveries: r.maxDeliveries, DeadLetterTopic: r.deadLetter, DedupRecords: r.dedupRecords,
+	}
+	if f.Changed("tracked") && !r.tracked {
+		return s, usagef("--tracked cannot be turned off: leave it out")
+	}
+	if f.Changed("backoff") {
+		s.BackoffMs = []int64{} // in a patch, this removes the backoff
+	}
+	for text := range strings.FieldsFuncSeq(r.backoff, func(c rune) bool { return c == ',' }) {
+		d, err := time.ParseDuration(strings.TrimSpace(text))
+		if err != nil || d < 0 || d%time.Millisecond != 0 {
+			return s, usagef("--backoff has %q, but must list whole milliseconds with units, such as 1s,10s,1m", text)
+		}
+		s.BackoffMs = append(s.BackoffMs, d.Milliseconds())
+	}
+	if s.DedupWindowMs = r.dedupWindow.Milliseconds(); r.dedupWindow%time.Millisecond != 0 {
+		return s, usagef("--dedup-window is %s, but must be whole milliseconds", r.dedupWindow)
+	}
+	return s, nil
+}
+
+// addTo adds the retry settings that the user gave to a patch.
+func (r *retryFlags) addTo(p *client.TopicPatch, f *pflag.FlagSet) error {
+	s, err := r.settings(f)
+	p.Tracked, p.BackoffMs = s.Tracked, s.BackoffMs
+	p.MaxDeliveries = given(f, "max-deliveries", s.MaxDeliveries)
+	p.DeadLetterTopic = given(f, "dead-letter", s.DeadLetterTopic)
+	p.DedupWindowMs = given(f, "dedup-window", s.DedupWindowMs)
+	p.DedupRecords = given(f, "dedup-records", s.DedupRecords)
+	if p.DeadLetterTopic != nil && s.DeadLetterTopic == "" {
+		p.MaxDeliveries = &s.MaxDeliveries // removing the topic also removes the limit
+	}
+	return err
+}
+
+// withDeadLetterTopic makes a change that names target as a dead-letter topic, and creates target
+// if it is missing. It tries the change first, because the server reports a missing target only
+// once the settings are valid. If the change is still rejected, it deletes target again.
+func (a *app) withDeadLetterTopic(
+	ctx context.Context, c *client.Client, target string, change func() (client.Topic, error),
+) (client.Topic, error) {
+	t, err := change()
+	if e, ok := errors.AsType[*client.Error](err); !ok || !strings.Contains(e.Text, target+" does not exist") {
+		return t, err
+	}
+	_, createErr := c.CreateTopic(ctx, client.TopicSpec{Name: target, Retry: client.Retry{Tracked: true}})
+	if createErr != nil {
+		createErr = fmt.Errorf("create the dead-letter topic %s: %w", target, createErr)
+	}
+	t, err = change() // even after an error, because someone else may have created target
+	if createErr != nil && err == nil {
+		return t, nil
+	} else if createErr != nil {
+		return t, createErr
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok && e.NotDone() && !usesTarget(ctx, c, target) {
+		if c.DeleteTopic(ctx, target) == nil {
+			return t, err
+		}
+	}
+	return t, cmp.Or(a.print("created dead-letter topic %s\n", target), err)
+}
+
+// usesTarget reports whether a topic may be sending its dead letters to target. A rejected edit can
+// leave it so, because the schema is changed last.
+func usesTarget(ctx context.Context, c *client.Client, target string) bool {
+	topics, err := c.Topics(ctx)
+	return err != nil || slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeadLetterTopic == target })
+}
+
+// printRetry adds a tracked topic's settings to the output of `topic info`.
+func printRetry(w table, r client.Retry) {
+	var pauses []string
+	for _, ms := range r.BackoffMs {
+		pauses = append(pauses, millis(ms).String())
+	}
+	w.row("tracked", "yes")
+	w.row("backoff", cmp.Or(strings.Join(pauses, ", "), "none"))
+	if r.MaxDeliveries > 0 {
+		w.row("max deliveries", r.MaxDeliveries)
+		w.row("dead-letter topic", cmp.Or(r.DeadLetterTopic, "(hidden)"))
+	}
+	w.row("dedup window", fmt.Sprintf("%s, %d messages per partition", millis(r.DedupWindowMs), r.DedupRecords))
+}

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestTopicRetryFlags(t *testing.T) {
+	s := served(t)
+	topic := func(args string) result { return narad("", append([]string{s, "topic"}, strings.Fields(args)...)...) }
+	info := func(name string) string { return strings.Join(strings.Fields(topic("info "+name).stdout), " ") }
+
+	require.Equal(t, result{0, "created dead-letter topic jobs-dead\ncreated topic jobs with 3 partitions\n", ""},
+		topic("add jobs --max-deliveries 5 --backoff 1s,10s,1m --dead-letter jobs-dead"))
+	require.Contains(t, info("jobs"), "tracked yes backoff 1s, 10s, 1m0s max deliveries 5 dead-letter topic jobs-dead "+
+		"dedup window 10m0s, 100000 messages per partition")
+	require.Contains(t, info("jobs-dead"), "tracked yes backoff none dedup window")
+	require.Zero(t, topic("add plain").status)
+	require.NotContains(t, info("plain"), "tracked")
+
+	before := topic("ls --json")
+	for args, why := range map[string]string{
+		"add new --max-deliveries 1001 --dead-letter dead":             "1 to 1000",
+		"add new --max-deliveries 1 --dead-letter dead --retention 1s": "retention",
+		"add new --max-deliveries 1 --dead-letter new":                 "its own",
+		"add new --max-deliveries 1 --dead-letter PLAIN":               "letter case",
+		"add new --max-deliveries 1 --dead-letter NEW":                 "letter case",
+		"add jobs --max-deliveries 1 --dead-letter dead":               "exists",
+		"edit absent --max-deliveries 1 --dead-letter dead":            "not found",
+		"edit plain --dead-letter dead":                                "set both",
+		"edit plain --visibility 1m":                                   "cannot be changed",
+	} {
+		r := topic(args)
+		require.Equal(t, result{1, "", r.stderr}, r, args)
+		require.Contains(t, r.stderr, why, args)
+		require.Equal(t, before, topic("ls --json"), args)
+	}
+
+	require.Equal(t, result{0, "created dead-letter topic dead\nchanged topic jobs\n", ""}, topic("edit jobs --dead-letter dead"))
+	require.Contains(t, info("jobs"), "backoff 1s, 10s, 1m0s max deliveries 5 dead-letter topic dead ")
+	require.Zero(t, topic("edit jobs --dead-letter= --backoff= --dedup-window 1h --dedup-records 7").status)
+	require.Contains(t, info("jobs"), "backoff none dedup window 1h0m0s, 7 messages")
+	require.Zero(t, topic("edit plain --tracked --visibility 1m").status)
+	require.Contains(t, info("plain"), "visibility 1m0s max in flight 1024 per partition tracked yes")
+}
+
+// The schema is changed last, so a rejected edit may already be using the new dead-letter topic.
+func TestDeadLetterTopicInUseIsKept(t *testing.T) {
+	s := served(t)
+	require.Zero(t, narad("", s, "topic", "add", "jobs").status)
+	r := narad("", s, "topic", "edit", "jobs", "--max-deliveries=1", "--dead-letter=dead", `--schema={"type":7}`)
+	require.Equal(t, result{1, "created dead-letter topic dead\n", r.stderr}, r)
+	require.Regexp(t, `dead-letter topic +dead\n`, narad("", s, "topic", "info", "jobs").stdout)
+}

@@ -1,0 +1,117 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/internal/metastore"
+)
+
+func TestTopicPatchOfRetrySettings(t *testing.T) {
+	plain, err := TopicSpec{Name: "t"}.record()
+	require.NoError(t, err)
+	require.Zero(t, plain.Retry)
+	var tracked Topic
+	for _, patch := range []TopicPatch{
+		{Tracked: new(true), Visibility: new(time.Minute)},
+		{Backoff: &[]time.Duration{0}},
+		{DedupWindow: new(time.Millisecond)},
+		{DedupRecords: new(1)},
+		{MaxDeliveries: new(1), DeadLetterTopic: new("dead")},
+	} {
+		tracked, err = patch.apply(plain)
+		require.NoError(t, err)
+		require.True(t, tracked.Tracked)
+		require.NoError(t, tracked.Retry.Validate("t"))
+	}
+	for i, patch := range []TopicPatch{
+		{Tracked: new(false)},
+		{Backoff: &[]time.Duration{time.Microsecond}},
+		{DedupWindow: new(time.Microsecond)},
+		{DedupRecords: new(-1)},
+		{MaxDeliveries: new(0)},
+		{Visibility: new(-time.Second)},
+	} {
+		_, err = patch.apply(tracked)
+		require.ErrorIs(t, err, ErrInvalid, "case %d", i)
+	}
+	_, err = TopicPatch{Visibility: new(time.Minute)}.apply(plain)
+	require.ErrorIs(t, err, ErrInvalid)
+
+	tracked.Backoff = metastore.NewBackoff(1, 2)
+	same, err := TopicPatch{RetentionMs: new(int64(0))}.apply(tracked)
+	require.NoError(t, err)
+	require.Equal(t, tracked, same)
+	cleared, err := TopicPatch{Backoff: new([]time.Duration), MaxDeliveries: new(0), DeadLetterTopic: new("")}.apply(tracked)
+	require.NoError(t, err)
+	require.Equal(t, metastore.Retry{Tracked: true, DedupWindowMs: 600_000, DedupRecords: 100_000}, cleared.Retry)
+}
+
+// A change reaches the other topics that it alters before it returns, downstream topics first.
+func TestRetrySettingsReachOtherTopics(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "dead"})
+		l.topic(TopicSpec{Name: "dead2"})
+		requireAltered := func(change func(e *Engine) error, want ...string) {
+			t.Helper()
+			l.events = nil
+			l.call(func(e *Engine) {
+				require.NoError(t, change(e))
+				for _, stored := range e.Topics("", 0) {
+					served, _ := e.Topic(stored.Name)
+					require.Equal(t, stored, served)
+				}
+			})
+			var altered []string
+			for _, v := range l.events {
+				if v, ok := v.(event.TopicAltered); ok {
+					altered = append(altered, v.Topic.Name)
+				}
+			}
+			require.Equal(t, want, altered)
+		}
+		requireAltered(func(e *Engine) error {
+			parent, _ := e.Topic("dead")
+			link := metastore.Link{Child: "mirror", Epoch: string(parent.ID)}
+			tie := &metastore.ParentLink{Parent: "dead", ParentID: parent.ID, Link: link}
+			_, err := e.CreateTopic(TopicSpec{Name: "mirror", Tie: tie})
+			return err
+		})
+		requireAltered(func(e *Engine) error {
+			_, err := e.CreateTopic(TopicSpec{Name: "jobs", MaxDeliveries: 2, DeadLetterTopic: "dead"})
+			return err
+		}, "mirror", "dead")
+		requireAltered(func(e *Engine) error {
+			_, err := e.AlterTopic("jobs", TopicPatch{DeadLetterTopic: new("dead2")})
+			return err
+		}, "dead2", "jobs")
+		requireAltered(func(e *Engine) error { _, err := e.PurgeTopic("dead2"); return err })
+		requireAltered(func(e *Engine) error { return e.DeleteTopic("dead2") }, "jobs")
+		requireAltered(func(e *Engine) error {
+			_, err := e.CreateTopic(TopicSpec{Name: "new", MaxDeliveries: 2, DeadLetterTopic: "dead2"})
+			require.ErrorIs(t, err, ErrRetryConflict)
+			return nil
+		})
+	})
+}
+
+func TestVisibilityChangeAppliesToLaterLeases(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Hour))
+		l.produce("t", "long", "short")
+		long := l.mustConsume("t")
+		l.call(func(e *Engine) {
+			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true), Visibility: new(time.Second)})
+			require.NoError(t, err)
+		})
+		short := l.mustConsume("t")
+		l.sleep(3 * time.Second)
+		require.ErrorIs(t, l.ack(short), ErrLeaseGone)
+		require.NoError(t, l.ack(long))
+	})
+}

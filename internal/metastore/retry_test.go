@@ -1,0 +1,133 @@
+package metastore
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"narad/env/vfs"
+)
+
+func trackedTopic(name, target string) Topic {
+	t := linkableTopic(name)
+	if t.Tracked, t.DeadLetterTopic = true, target; target != "" {
+		t.MaxDeliveries = 3
+	}
+	t.Retry = t.Retry.WithDefaults()
+	return t
+}
+
+// M13 holds after any sequence of changes, and linkFixture checks that each state survives storage.
+func TestRetryLinksStayValid(t *testing.T) {
+	names := rapid.SampledFrom([]string{"a", "b", "c", "d"})
+	rapid.Check(t, func(rt *rapid.T) {
+		h := newLinkFixture(t)
+		for range 40 {
+			before := h.State()
+			name, other := names.Draw(rt, "name"), names.Draw(rt, "other")
+			now, _ := h.Get(name)
+			parent, _ := h.Get(other)
+			tie := ParentLink{other, parent.ID, Link{Child: name, Epoch: relativeID}}
+			wanted := trackedTopic(name, rapid.SampledFrom([]string{other, other, ""}).Draw(rt, "target"))
+			changes := []func() error{
+				func() error { return h.Create(linkableTopic(name)) },
+				func() error { return h.Create(wanted) },
+				func() error { return h.Propose(Change{Op: opUpdate, Topic: &wanted}.always) },
+				func() error { return h.Propose(Attach(tie, now.ID)) },
+				func() error { return h.Propose(CreateChild(tie, linkableTopic(name), nil)) },
+				func() error { return h.Propose(CreateChild(tie, wanted, nil)) },
+				func() error { return h.Propose(Detach(other, tie.Link)) },
+				func() error { return h.Delete(name, now.ID) },
+				func() error { _, err := h.AppendSchema(name, now.ID, 0, json.RawMessage(`true`)); return err },
+			}
+			_ = changes[rapid.IntRange(0, len(changes)-1).Draw(rt, "change")]()
+			requireValidLinks(rt, before, h.State())
+		}
+	})
+}
+
+// requireValidLinks checks M13 without the code that enforces it.
+func requireValidLinks(t require.TestingT, before, s *State) {
+	feeds := func(from, to *entry) bool { return to.Parent == from.Name || from.DeadLetterTopic == to.Name }
+	for _, e := range s.entries {
+		was, _ := before.Topic(e.Name)
+		require.True(t, e.Tracked || !was.Tracked, "%s is no longer tracked", e.Name)
+		require.Equal(t, e.MaxDeliveries == 0, e.DeadLetterTopic == "")
+		if e.DeadLetterTopic != "" {
+			target := s.entry(e.DeadLetterTopic)
+			require.NotNil(t, target)
+			require.Empty(t, target.Parent)
+			require.Empty(t, target.Schemas)
+		}
+		reached := []*entry{e}
+		for i := 0; i < len(reached); i++ {
+			for _, next := range s.entries {
+				if feeds(reached[i], next) && !slices.Contains(reached[1:], next) {
+					require.NotEqual(t, e.Name, next.Name, "a cycle")
+					require.True(t, next.Tracked || !e.Tracked, "%s is not tracked", next.Name)
+					reached = append(reached, next)
+				}
+			}
+		}
+	}
+}
+
+func TestRetryLinksAreCheckedOnLoad(t *testing.T) {
+	for _, entries := range [][]*entry{
+		{{Topic: trackedTopic("a", "b")}},
+		{{Topic: trackedTopic("a", "b")}, {Topic: linkableTopic("b")}},
+		{{Topic: trackedTopic("a", "b")}, {Topic: trackedTopic("b", "a")}},
+	} {
+		_, err := (&State{entries: entries}).checked()
+		require.ErrorIs(t, err, ErrRetryConflict)
+	}
+}
+
+func TestRemoteChildIsNoDeadLetterTopic(t *testing.T) {
+	parent := &entry{Topic: linkableTopic("parent"), Children: []Link{{Child: "far", Remote: &RemoteLink{}}}}
+	s := &State{entries: []*entry{parent}}
+	_, err := s.Apply(Change{Op: opCreate, Topic: new(trackedTopic("a", "far"))})
+	require.ErrorContains(t, err, "far cannot be both a child and a dead-letter topic")
+}
+
+func TestTrackingNeedsEveryMember(t *testing.T) {
+	h := &history{&State{}, t}
+	create := Change{Op: opCreate, Topic: new(trackedTopic("a", ""))}
+	old := Member{ID: "old", Volume: "1", Level: LevelTracked - 1, Dead: true}
+	h.put(Member{ID: "new", Volume: "1", Level: Level})
+	h.put(old)
+	require.ErrorIs(t, h.try(create), ErrOlderMember)
+	h.put(Member{ID: "old", Volume: "1", Level: Level})
+	require.NoError(t, h.try(create))
+	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember, "a downgrade")
+	old.ID = "joiner"
+	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember)
+}
+
+// Older binaries read versions up to 2. Other files may hold tracked messages after the last
+// tracked topic is gone, so the journal keeps its version.
+func TestTrackingRaisesTheFormat(t *testing.T) {
+	l, err := openFiles(t, nil, nil)
+	require.NoError(t, err)
+	requireVersions := func(snapshot, journal byte) {
+		t.Helper()
+		s, err := vfs.ReadFile(l.dir, snapshotName, 1<<20)
+		require.NoError(t, err)
+		j, err := vfs.ReadFile(l.dir, journalName, 1<<20)
+		require.NoError(t, err)
+		require.Equal(t, []byte{snapshot, journal}, []byte{s[8], j[8]})
+		l, err = openFiles(t, s, j)
+		require.NoError(t, err)
+	}
+	require.NoError(t, l.Create(linkableTopic("plain")))
+	require.Error(t, l.Create(trackedTopic("a", "absent")))
+	requireVersions(2, 2)
+	require.NoError(t, l.Create(trackedTopic("a", "")))
+	requireVersions(2, 3)
+	require.NoError(t, l.Delete("a", relativeID))
+	requireVersions(3, 3)
+	requireVersions(2, 3)
+}
