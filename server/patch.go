@@ -27,8 +27,8 @@ var (
 )
 
 // patchTopic updates retention, caps, partitions and schema, in that order. It is not atomic: if
-// one step fails, the earlier ones remain applied. Because tracking cannot be undone, a request with
-// retry settings makes all its changes but the schema in one step.
+// one step fails, the earlier ones remain applied. Because tracking cannot be undone, a request
+// with retry settings makes all its changes but the schema in one step.
 func (s *Server) patchTopic(x *exchange) error {
 	body, err := x.body(maxBody)
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 
 const (
 	formatVersion = 2 // format 1 has no checksums
-	// trackedFormat is written once a topic has been tracked, so that older binaries refuse the file.
+	// trackedFormat is written once a topic has been tracked, so that older binaries refuse the
+	// file.
 	trackedFormat = 3
 	metaBucket    = "meta"
 )
