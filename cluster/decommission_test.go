@@ -103,6 +103,75 @@ func withBacklog(t *testing.T, scenario func(c *simcluster.Cluster, m, owner *si
 	})
 }
 
+// RTY-03: a dead letter that has not reached its topic keeps its node in the cluster, after the
+// partition that it came from has moved away.
+func TestDecommissionWaitsForDeadLetters(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1, MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		m, owner := c.Owner("a", 0), c.Owner("dead", 0)
+		require.NotEqual(t, m.ID, owner.ID)
+		m.Produce("a", 0, "x")
+		d, err := m.Consume("a", 0, time.Second)
+		require.NoError(t, err)
+		owner.Stop()
+		require.NoError(t, m.Try(func(n *node.Node) error { return n.Engine.Reject("a", d.Handle) }))
+		c.Sleep(5 * time.Second)
+		require.NoError(t, decommission(c, m.ID))
+		c.Sleep(2 * time.Minute)
+		require.NotEqual(t, m.ID, c.Owner("a", 0).ID)
+		require.False(t, memberRecord(c, m).Removed)
+		owner.Start()
+		c.Await("the removal", time.Minute, func() bool { return memberRecord(c, m).Removed })
+		m.Kill()
+		letter, err := owner.Consume("dead", 0, time.Second)
+		require.NoError(t, err)
+		require.Equal(t, d.ID, letter.ID)
+	})
+}
+
+// RTY-12: two nodes accept the same ID while its partition is away. Both copies wait for it, through
+// a power loss and a decommission, and later messages overtake them.
+func TestIdempotentProducesWaitForTheirPartition(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 5}, func(c *simcluster.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 2, Tracked: true})
+		owner, sibling := c.Owner("a", 0), c.Owner("a", 1)
+		owner.Stop()
+		c.Sleep(5 * time.Second)
+		senders := c.Others(owner, sibling, c.Leader())[:2]
+		for _, m := range senders {
+			require.NoError(t, m.Try(func(n *node.Node) error {
+				return n.Produce(engine.Message{Topic: "a", Partition: engine.Pin(0), ID: "once", Payload: []byte("x")})
+			}))
+			m.Produce("a", 0, "rerouted")
+			d, err := sibling.Consume("a", 1, 10*time.Second)
+			require.NoError(t, err)
+			require.Equal(t, "rerouted", string(d.Payload))
+			require.NoError(t, sibling.Ack(d))
+		}
+		m := senders[0]
+		m.Machine.PowerLoss()
+		m.Machine.Process().Wait()
+		m.Start()
+		m.AwaitReady()
+		require.NoError(t, decommission(c, m.ID))
+		c.Sleep(time.Minute)
+		c.Leader().Do(func(n *node.Node) {
+			view := n.AskMembers(false)[slices.Index(c.Members, m)]
+			require.ErrorContains(t, cluster.Refusal(n.Blocked(view)), "wait for a/0")
+		})
+		owner.Start()
+		c.Await("the removal", time.Minute, func() bool { return memberRecord(c, m).Removed })
+		c.Sleep(5 * time.Second)
+		d, err := owner.Consume("a", 0, time.Second)
+		require.NoError(t, err)
+		require.Equal(t, "once", d.ID)
+		_, err = owner.Consume("a", engine.AnyPartition, time.Second)
+		require.ErrorIs(t, err, engine.ErrEmpty)
+		require.NoError(t, owner.Try(func(n *node.Node) error { _, err := n.Replay("a", 0, 1); return err }), "both are stored")
+	})
+}
+
 func TestDecommissionWaitsForTheBacklog(t *testing.T) {
 	withBacklog(t, func(c *simcluster.Cluster, m, owner *simcluster.Member) {
 		require.NoError(t, decommission(c, m.ID))

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"time"
 
 	"narad/internal/metastore"
@@ -18,6 +19,8 @@ type Status struct {
 	Leaving   bool   // it has reached the last step of its decommission
 	Producing int64  // produces in progress
 	Backlog   uint64 // accepted messages that may not be in their partitions yet
+	// Awaits names some of the unavailable partitions for which it holds idempotent messages.
+	Awaits []string `json:",omitempty"`
 	// Silence is the time since each member's last heartbeat. It is set only on the leader.
 	Silence map[string]time.Duration
 	Stuck   []StuckMove // set only on the leader
@@ -52,6 +55,7 @@ func (n *Node) Status() Status {
 	}
 	status.Producing = n.producing.Load()
 	status.Backlog = uint64(n.Backlog())
+	status.Awaits = n.awaitedPartitions()
 	if !n.SingleNode() {
 		status.Silence = n.controller.silences()
 		if stuck := n.controller.stuck.Load(); stuck != nil {
@@ -61,6 +65,19 @@ func (n *Node) Status() Status {
 		status.VerdictRefused = status.Silence != nil && n.controller.refused.Load()
 	}
 	return status
+}
+
+// maxAwaits bounds [Status.Awaits].
+const maxAwaits = 5
+
+// awaitedPartitions lists partitions with a dedup log. No sibling can take their messages.
+func (n *Node) awaitedPartitions() (names []string) {
+	for _, p := range n.SpillLogs() {
+		if p.Dedup && len(names) < maxAwaits {
+			names = append(names, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
+		}
+	}
+	return names
 }
 
 func (c *controller) silences() map[string]time.Duration {

@@ -166,6 +166,10 @@ func (e *Engine) Describe(name string) (TopicView, error) {
 	}
 	for _, spill := range e.Internals().SpillLogs() {
 		if p := int(spill.Partition); spill.Topic == name && spill.Incarnation == t.info.ID && p < len(parts) {
+			if other := v.Partitions[p].Spilled; other != nil { // it has a dedup log as well
+				other.Messages += spill.Messages
+				continue
+			}
 			v.Partitions[p].Spilled = &spill
 		}
 	}

@@ -27,7 +27,7 @@ type Options struct {
 	Authority Authority
 	// Window limits the number of queued records. If 0, it scales with the number of destinations.
 	Window int
-	// Bytes limits the total size of queued keys and payloads. One destination may use a quarter.
+	// Bytes limits the total size of queued records. One destination may use a quarter.
 	Bytes int
 	// SegmentBytes is the segment size for spill logs.
 	SegmentBytes int64

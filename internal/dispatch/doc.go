@@ -22,13 +22,14 @@
 //	fails, hangs or has a full queue   are skipped ─► reread from the WAL, in order
 //	fails for 3 s, or is marked dead   ─► a live sibling ─► done
 //	… and has no live sibling          ─► spill log ─► done ─► destination, once it recovers
+//	… and the record has a dedup hash  ─► dedup log ─► done ─► destination, once it recovers
 //
 // A queue that is full, or whose destination is failing or hung, skips new records: it keeps only
 // their sequence numbers and rereads them when there is room (queue.go). The dispatcher reads only
 // a bounded distance past the checkpoint, so a destination that accepts nothing would eventually
 // block all the others. Its records are therefore rerouted to a sibling, another partition of the
 // same topic, after [RerouteAfter] (outage.go). If there is no sibling, they move to a spill log
-// after [SpillAfter] (spill.go).
+// after [SpillAfter] (spill.go). A record with a dedup hash is never rerouted (dedup.go).
 //
 // A queue has at most one commit in flight, and its records are never resent while it runs. A
 // commit that takes longer than a second gives up its slot so that others can run, but the
@@ -75,7 +76,7 @@
 //
 //	interface  destination.go events.go
 //	tasks      dispatcher.go (reads, and starts commits) commit.go hung.go
-//	routing    send.go outage.go reroute.go provisional.go spill.go
+//	routing    send.go outage.go reroute.go provisional.go spill.go dedup.go
 //	reading    reader.go unplaced.go (addresses without a destination) window.go
 //	queues     queues.go (all of them) queue.go (one) slab.go (its memory) pacing.go
 package dispatch

@@ -137,6 +137,7 @@ type (
 		Incarnation base.Incarnation
 		Dir         string // relative to the data directory
 		Err         error
+		Dedup       bool // the log holds only idempotent messages, which cannot be rerouted
 	}
 	// Spilled reports messages, by WAL sequence number, that are durable in a spill log and no
 	// longer needed in the WAL.
@@ -144,6 +145,7 @@ type (
 		Key         Key
 		Incarnation base.Incarnation
 		Seqs        []uint64
+		Dedup       bool // as in SpillBegan; the messages may come from the partition's other spill log
 	}
 	// SpillDelivered reports spilled messages that the partition has confirmed.
 	SpillDelivered struct {
@@ -155,6 +157,7 @@ type (
 	SpillEnded struct {
 		Key         Key
 		Incarnation base.Incarnation
+		Dedup       bool // as in SpillBegan
 	}
 	// SpillDamaged reports corruption in the spill log in Dir. The affected messages are lost. The
 	// file that holds their bytes is renamed to <Dir>.<Kept> when the spill log is removed.

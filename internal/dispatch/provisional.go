@@ -26,6 +26,8 @@ type Authority interface {
 	// Ended reports whether the incarnation is unknown to the node, which is conclusive only after
 	// Confirm. successor is a partition of the topic that now has the name, or zero.
 	Ended(Address) (successor Address, ended bool)
+	// Tracked reports whether the address belongs to a tracked topic.
+	Tracked(Address) bool
 }
 
 // provisionalSpan is the WAL range [from, to) that contains an address's provisional records.
@@ -106,6 +108,7 @@ func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
 		start := d.now()
 		s, err := d.readProvisional(reader, &span)
 		if err == nil && len(s.records) > 0 {
+			d.adapt(&s, successor)
 			d.emit(Redirected{span.at, successor, s.seqs()})
 			err = d.sendInTopic(dest, &s)
 		}
@@ -116,6 +119,16 @@ func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
 		d.release(span.at, span.from)
 	}
 	return nil
+}
+
+// adapt strips the fields from records that go to a plain successor. It cannot honor them, and its
+// partition would take them as evidence that the topic is tracked.
+func (d *Dispatcher) adapt(s *commitBatch, successor Address) {
+	if !d.opts.Authority.Tracked(successor) {
+		for i := range s.records {
+			s.records[i].Fields = nil
+		}
+	}
 }
 
 // readProvisional consumes one batch of records from the front of a span.

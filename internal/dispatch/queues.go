@@ -83,6 +83,9 @@ func (q *sendQueue) unlist() {
 func (d *Dispatcher) Retire(gone []Destination) {
 	d.mu.Lock()
 	for _, dest := range gone {
+		if d.opts.Authority == nil {
+			d.abandonDedupLog(dest.Address())
+		}
 		switch q := d.queues[dest]; {
 		case q == nil:
 		case d.opts.Authority == nil:

@@ -60,12 +60,16 @@ func (d *Dispatcher) openReroute(from, to Address, next uint64) (*reroute, error
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t.marked = true
-	why := errOwnerDead
-	if o := d.outages[from]; o != nil {
-		why = o.why
-	}
-	d.emit(RerouteBegan{from.key(), to.Partition, why})
+	d.emit(RerouteBegan{from.key(), to.Partition, d.whyRerouted(from)})
 	return t, nil
+}
+
+// whyRerouted returns why a partition is unavailable. d.mu must be held.
+func (d *Dispatcher) whyRerouted(at Address) error {
+	if o := d.outages[at]; o != nil {
+		return o.why
+	}
+	return errOwnerDead
 }
 
 func (d *Dispatcher) useReroute(from, to Address, next uint64) (t *reroute, marked bool) {

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"narad/internal/record"
@@ -13,11 +14,13 @@ import (
 type commitBatch struct {
 	records []segment.Record // not placed yet
 	queue   *sendQueue       // holds the in-flight records; nil when draining a spill log
+	direct  bool             // it comes from a dedup log, and goes only to its own partition
 
 	// The outcome, valid only if the whole batch succeeds.
 	placed  []placement
 	dropped []uint64 // their topic was deleted
 	spilled bool     // all records went to the spill log
+	hashed  int      // how many went to the dedup log
 }
 
 // placement lists the records of a batch that one partition holds.
@@ -65,6 +68,9 @@ func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 	d.mu.Lock()
 	to := d.choose(home)
 	inDoubt := d.inDoubt(home, to, s)
+	if s.direct {
+		to, inDoubt = home, nil
+	}
 	if d.detailed() {
 		d.emit(Routed{home.Address(), to.Address(), originsOf(s.records)})
 	}
@@ -73,6 +79,9 @@ func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 		if err := d.findAt(dest, s); err != nil || len(s.records) == 0 {
 			return err
 		}
+	}
+	if to != home && slices.ContainsFunc(s.records, hasHash) {
+		return d.splitHashed(home, to, s)
 	}
 	if to != home && len(s.records) > 0 {
 		return d.reroute(home.Address(), to, s)

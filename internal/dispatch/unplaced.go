@@ -45,6 +45,11 @@ func (d *Dispatcher) tryPlace(n unplaced) (Destination, error) {
 	defer d.mu.Unlock()
 	q := d.queues[n]
 	dest, err := d.route(n.at)
+	if p := d.spillOf(spillID{n.at, true}); p != nil && err == nil {
+		p.queue.dest = dest
+	} else if errors.Is(err, ErrDiscard) {
+		d.abandonDedupLog(n.at)
+	}
 	switch {
 	case q == nil:
 	case err == nil:

@@ -14,14 +14,20 @@ import (
 
 // spillShadow tracks a node's spilled messages.
 type spillShadow struct {
-	dirs map[incKey]string // spill log directories
-	left map[uint64]incKey // spilled records that are not committed yet
-	ever map[uint64]bool   // every record that was ever spilled
-	done map[uint64]bool   // records committed in any run since the first spill
+	dirs map[spillKey]string // spill log directories
+	left map[uint64]spillKey // spilled records that are not committed yet
+	ever map[uint64]bool     // every record that was ever spilled
+	done map[uint64]bool     // records committed in any run since the first spill
+}
+
+// spillKey identifies one of a partition's two spill logs.
+type spillKey struct {
+	incKey
+	dedup bool
 }
 
 func newSpillShadow() spillShadow {
-	return spillShadow{map[incKey]string{}, map[uint64]incKey{}, map[uint64]bool{}, map[uint64]bool{}}
+	return spillShadow{map[spillKey]string{}, map[uint64]spillKey{}, map[uint64]bool{}, map[uint64]bool{}}
 }
 
 // seeSpill handles spill log events.
@@ -29,9 +35,9 @@ func (n *Node) seeSpill(v engine.Event) {
 	s := &n.spill
 	switch v := v.(type) {
 	case dispatch.SpillBegan:
-		s.dirs[incKey{v.Key, v.Incarnation}] = dataDir + "/" + v.Dir
+		s.dirs[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = dataDir + "/" + v.Dir
 	case dispatch.Spilled:
-		n.messagesSpilled(incKey{v.Key, v.Incarnation}, v.Seqs)
+		n.messagesSpilled(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}, v.Seqs)
 	case dispatch.Dispatched:
 		s.committed(v.Seq)
 	case dispatch.Recognised:
@@ -41,7 +47,7 @@ func (n *Node) seeSpill(v engine.Event) {
 	case dispatch.SpillDelivered:
 		n.Goals["spilled and delivered"] += v.Records
 	case dispatch.SpillEnded:
-		if left := s.count(incKey{v.Key, v.Incarnation}); left > 0 {
+		if left := s.count(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}); left > 0 {
 			n.fail(model.Violate("INV-02", "the spill log for %s/%d was removed with %d uncommitted messages", v.Key.Topic, v.Key.Partition, left))
 		}
 	case dispatch.SpillDiscarded:
@@ -54,15 +60,15 @@ func (n *Node) seeSpill(v engine.Event) {
 
 // messagesSpilled handles messages that moved from the WAL to a spill log, where they must be
 // durable.
-func (n *Node) messagesSpilled(at incKey, seqs []uint64) {
+func (n *Node) messagesSpilled(at spillKey, seqs []uint64) {
 	path, size := n.newest(n.spill.dirs[at], walSuffix, math.MaxUint64)
 	n.survives("INV-03", "messages spilled", path, 0, size)
 	for _, seq := range seqs {
 		n.log.dispatched(seq)
 		n.spill.ever[seq] = true
 		// The spill log may deliver a message, in any run, before the event that reports its
-		// spilling.
-		if !n.log.sent[seq] && !n.spill.done[seq] {
+		// spilling, or pass it on to the dedup log.
+		if !n.log.sent[seq] && !n.spill.done[seq] && !n.spill.left[seq].dedup {
 			n.spill.left[seq] = at
 		}
 	}
@@ -76,7 +82,7 @@ func (s *spillShadow) committed(seq uint64) {
 }
 
 // count returns how many of a partition's messages are spilled.
-func (s *spillShadow) count(at incKey) (left int) {
+func (s *spillShadow) count(at spillKey) (left int) {
 	for _, key := range s.left { // order-free: counting
 		if key == at {
 			left++

@@ -1,0 +1,106 @@
+package dispatch
+
+import (
+	"fmt"
+	"slices"
+
+	"narad/segment"
+)
+
+// A record with a dedup hash is recognized as a duplicate only by its own partition, so it is never
+// rerouted (RTY-12). It shares the partition's queue and spill log with all other records. When a
+// batch from either goes to a sibling, its hashed records go to a second spill log, the dedup log,
+// which delivers only to the partition itself:
+//
+//	queue or spill log ─┬─ no hash ─► sibling
+//	                    └─ hash ────► dedup log ─► the partition, once it recovers
+//
+// A dedup log has a queue only for its lifecycle; that queue is not registered and has no records.
+// New records do not wait for the log to drain, because a reroute has broken their order anyway.
+
+var errDedupLogEnding = fmt.Errorf("%w: its dedup log is being removed", ErrLater)
+
+func hasHash(r segment.Record) bool {
+	_, ok := r.Fields.Hash()
+	return ok
+}
+
+// splitHashed reroutes the records of a batch that have no hash, and spills the others. The spill
+// comes last, so that a failing sibling does not make each retry append them again.
+func (d *Dispatcher) splitHashed(home, to Destination, s *commitBatch) error {
+	hashed := commitBatch{records: slices.DeleteFunc(slices.Clone(s.records), func(r segment.Record) bool { return !hasHash(r) })}
+	s.records = slices.DeleteFunc(slices.Clone(s.records), hasHash)
+	if len(s.records) > 0 {
+		if err := d.reroute(home.Address(), to, s); err != nil {
+			return err
+		}
+	}
+	d.call(nil, s) // a slow local disk is not the sibling's failure
+	err := d.spillHashed(home, &hashed)
+	if err == nil {
+		s.hashed = len(hashed.records)
+		return nil
+	}
+	d.emit(SpillFailed{home.Address().key(), err})
+	if _, next := s.span(); len(s.records) > 0 {
+		// The whole batch is retried, perhaps elsewhere, and the sibling must be checked first.
+		t, _ := d.useReroute(home.Address(), to.Address(), next)
+		d.mu.Lock()
+		t.doubtBelow = max(t.doubtBelow, next)
+		d.mu.Unlock()
+	}
+	s.records = slices.Concat(s.records, hashed.records) // send drops them if the topic is gone
+	return err
+}
+
+// spillHashed durably appends a batch to home's dedup log.
+func (d *Dispatcher) spillHashed(home Destination, s *commitBatch) error {
+	p, err := d.enterDedupLog(home)
+	if err != nil {
+		return err
+	}
+	if err = p.take(s.records); err == nil {
+		d.emit(Spilled{p.at.key(), p.at.Incarnation, s.seqs(), true})
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p.writers--; p.queue.returning {
+		p.wake.Unpark()
+	}
+	return err
+}
+
+// enterDedupLog registers a writer of home's dedup log, which it starts if necessary.
+func (d *Dispatcher) enterDedupLog(home Destination) (*spillLog, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	id := spillID{home.Address(), true}
+	p := d.spillOf(id)
+	switch {
+	case p == nil:
+		why := d.whyRerouted(id.Address)
+		if err := d.checkSpillLimit(why); err != nil {
+			return nil, err
+		}
+		p = d.newDedupLog(home, id)
+		p.why = why
+		d.startSpill(p, firstDrainDelay)
+	case p.queue.spill != p, p.queue.returning, p.queue.retired:
+		return nil, errDedupLogEnding
+	}
+	p.writers++
+	return p, nil
+}
+
+func (d *Dispatcher) newDedupLog(dest Destination, id spillID) *spillLog {
+	q := &sendQueue{key: id.key(), dest: dest}
+	q.spill = newSpillLog(d, q, id)
+	return q.spill
+}
+
+// abandonDedupLog discards a deleted topic's dedup log, if there is one. d.mu must be held.
+func (d *Dispatcher) abandonDedupLog(at Address) {
+	if p := d.spillOf(spillID{at, true}); p != nil {
+		d.abandon(p.queue)
+	}
+}

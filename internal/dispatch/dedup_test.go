@@ -1,0 +1,144 @@
+package dispatch
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/record"
+	"narad/segment"
+)
+
+func (r *rig) sendHashed(at Address, payload string) {
+	p := at.produce()
+	p.Payload, p.Fields = []byte(payload), (&record.Attributes{Hash: record.HashID("", payload)}).Append(nil)
+	_, err := r.log.Append(record.AppendProduce(nil, p))
+	require.NoError(r.t, err)
+}
+
+func (r *rig) restart() {
+	r.d.Stop()
+	require.NoError(r.t, r.log.Close())
+	r.start()
+}
+
+// RTY-12: a hashed record waits for its partition, and holds back neither the checkpoint nor the
+// records around it.
+func TestHashedRecordsAreNotRerouted(t *testing.T) {
+	for _, viaSpill := range []bool{false, true} {
+		withSiblings(t, func(r *rig, p []*target) {
+			p[0].reach, p[0].failing = Dead, ErrNotStored
+			if viaSpill {
+				p[1].reach, p[2].reach, p[3].reach = Unreachable, Unreachable, Unreachable
+			}
+			r.sendHashed(to(0), "A")
+			r.send(to(0), "b")
+			r.sendHashed(to(0), "C")
+			require.True(t, r.d.Flush(r.env.Now().Add(10*time.Second)))
+			p[1].reach = Remote
+			r.env.Sleep(10 * time.Second)
+			require.EqualValues(t, 2, r.d.Backlog(nil))
+			r.restart()
+			r.sendHashed(to(0), "D")
+			r.send(to(0), "e")
+			require.True(t, r.d.Flush(r.env.Now().Add(time.Second)))
+			r.env.Sleep(time.Minute)
+			require.Equal(t, []string{"b", "e"}, p[1].payloads())
+			require.EqualValues(t, 3, r.d.Backlog(nil))
+
+			p[0].reach, p[0].failing = Remote, nil
+			r.env.Sleep(2 * time.Second)
+			require.Equal(t, []string{"A", "C", "D"}, p[0].payloads())
+			require.Zero(t, r.d.Backlog(nil))
+			logs, err := r.d.dirs.list()
+			require.NoError(t, err)
+			require.Empty(t, logs)
+		})
+	}
+}
+
+// E11: while a partition works, hashed records keep their place.
+func TestHashedRecordsKeepTheirOrder(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].failing = errBroken
+		r.send(to(0), "a")
+		r.sendHashed(to(0), "B")
+		r.send(to(0), "c")
+		r.env.Sleep(time.Second)
+		p[0].failing = nil
+		r.env.Sleep(2 * time.Second)
+		require.Equal(t, []string{"a", "B", "c"}, p[0].payloads())
+	})
+}
+
+// E12: the sibling has stored its part of a batch whose spill then fails.
+func TestFailedDedupSpillRepeatsNothing(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		r.d.opts.WithSpace = func([]segment.Record, func() error) error {
+			p[0].reach = Remote
+			return errBroken
+		}
+		p[0].takes = 500 * time.Millisecond // so that the next two records share a batch
+		r.send(to(0), "first")
+		r.env.Sleep(100 * time.Millisecond)
+		r.send(to(0), "a")
+		r.sendHashed(to(0), "B")
+		p[0].reach = Dead
+		r.env.Sleep(10 * time.Second)
+		require.Equal(t, []string{"first", "B"}, p[0].payloads())
+		require.Equal(t, []string{"a"}, p[1].payloads())
+		require.Zero(t, r.d.Backlog(nil))
+	})
+}
+
+// E9
+func TestDedupLogEndsWithItsTopic(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		withSiblings(t, func(r *rig, p []*target) {
+			p[0].reach, p[0].failing = Dead, ErrNotStored
+			r.sendHashed(to(0), "A")
+			r.env.Sleep(time.Second)
+			require.True(t, r.d.SpillLogs()[0].Dedup)
+			clear(r.targets)
+			if r.deleted["1"] = true; restart {
+				r.restart()
+			} else {
+				r.d.Retire([]Destination{p[0]})
+			}
+			r.env.Sleep(2 * time.Second)
+			logs, err := r.d.dirs.list()
+			require.NoError(t, err)
+			require.Empty(t, logs)
+		})
+	}
+}
+
+// successor is an authority for which incarnation 0 has been replaced by incarnation 1.
+type successor struct{ tracked bool }
+
+func (successor) Confirm() error         { return nil }
+func (s successor) Tracked(Address) bool { return s.tracked }
+
+func (successor) Ended(at Address) (Address, bool) {
+	if at.Incarnation != "0" {
+		return Address{}, false
+	}
+	return to(at.Partition), true
+}
+
+func TestOnlyATrackedSuccessorGetsFields(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		withSiblings(t, func(r *rig, p []*target) {
+			r.d.opts.Authority = successor{tracked}
+			_, err := r.log.Append(record.AppendProduce(nil, record.Produce{
+				Topic: "t", Incarnation: "0", Payload: []byte("a"), Provisional: true,
+				Fields: (&record.Attributes{ID: "a"}).Append(nil),
+			}))
+			require.NoError(t, err)
+			r.env.Sleep(time.Second)
+			require.Equal(t, []string{"a"}, p[0].payloads())
+			require.Equal(t, tracked, len(p[0].got[0].Fields) > 0)
+		})
+	}
+}
