@@ -32,6 +32,8 @@
 //	    they still lack is reported.
 //	F10 No cursor is past the end of a log that accepts commits. The engine clamps the file when it
 //	    opens the log, and a feed reads the file only after that.
+//	F11 A copy has the fields of its record. A redriven record is not copied, because the child
+//	    got the message when it was first produced.
 //
 // # Files
 //

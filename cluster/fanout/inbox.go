@@ -76,8 +76,8 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 		if _, damaged := errors.AsType[*segment.CorruptError](err); err != nil && !damaged {
 			return err
 		}
-		if err != nil || !bytes.Equal(stored.Key, r.Key) || !bytes.Equal(stored.Payload, r.Payload) {
-			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload)) | 1<<31)
+		if err != nil || !sameContent(&stored, &r) {
+			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, r.Fields)) | 1<<31)
 			fresh = append(fresh, r)
 		}
 	}
@@ -85,6 +85,13 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 		_, err = in.fanout.engine.CommitHere(routing.Commit{At: at, Records: fresh})
 	}
 	return err
+}
+
+// sameContent ignores the fields if one record has none, because the child may have become tracked
+// between two attempts at the same record.
+func sameContent(a, b *segment.Record) bool {
+	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) &&
+		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(a.Fields, b.Fields))
 }
 
 func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {

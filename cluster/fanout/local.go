@@ -53,13 +53,17 @@ func (s *localSink) origin(offset base.Offset, committedMs int64) record.Origin 
 	return record.Origin{Log: uint64(s.source)<<32 | uint64(second), Seq: uint64(offset)}
 }
 
-// partitionOf deterministically maps a record to a child partition.
-func (s *localSink) partitionOf(l metastore.Layout, offset base.Offset, key []byte) int32 {
+// partitionOf deterministically maps a record to a child partition. Records that are duplicates in
+// the parent meet in one partition, where the child recognizes them too.
+func (s *localSink) partitionOf(l metastore.Layout, offset base.Offset, r *segment.Record) int32 {
+	hash, idempotent := r.Fields.Hash()
 	switch own := s.name.Parent.Partition; {
-	case len(key) > 0:
-		return engine.PartitionOfKey(key, l.Partitions)
+	case len(r.Key) > 0:
+		return engine.PartitionOfKey(r.Key, l.Partitions)
 	case l.Aligned && own < l.Partitions:
 		return own
+	case idempotent:
+		return hash.Partition(l.Partitions)
 	default:
 		return int32((offset + int64(own)) % int64(l.Partitions))
 	}
@@ -103,12 +107,12 @@ func (s *localSink) split(b Batch) []*bucket {
 	s.has = append(s.has, make([]base.Offset, max(len(buckets)-len(s.has), 0))...)
 	homes, sizes := make([]int32, len(b.Records)), make([]int, len(buckets))
 	for i := range b.Records {
-		homes[i] = s.partitionOf(b.Layout, b.First+int64(i), b.Records[i].Key)
+		homes[i] = s.partitionOf(b.Layout, b.First+int64(i), &b.Records[i])
 		sizes[homes[i]]++
 	}
 	for i, r := range b.Records {
 		p, offset := homes[i], b.First+int64(i)
-		if offset < s.has[p] {
+		if offset < s.has[p] || r.Fields.Redriven() {
 			continue
 		}
 		if buckets[p] == nil {

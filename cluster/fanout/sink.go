@@ -28,7 +28,8 @@ type Sink interface {
 // cluster.
 type NewSink func(parent engine.Address, link metastore.Link) Sink
 
-// Batch holds consecutive parent records, which a sink must not modify.
+// Batch holds consecutive parent records, which a sink must not modify. A sink takes a redriven
+// record without sending it (F11).
 type Batch struct {
 	Link    metastore.Link // the link's current state
 	Layout  metastore.Layout

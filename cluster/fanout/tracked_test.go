@@ -1,0 +1,104 @@
+package fanout_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/node"
+	"narad/engine"
+	"narad/segment"
+)
+
+var track = engine.TopicPatch{Tracked: new(true)}
+
+func (f *rig) send(m engine.Message) {
+	m.Topic, m.Payload = "parent", []byte("0")
+	f.must(func(n *node.Node) error { return n.Produce(m) })
+}
+
+// drain consumes and acks each partition of a topic at its owner.
+func (f *rig) drain(topic string) (all []*engine.Delivery) {
+	t, _ := f.at.Node.State().Topic(topic)
+	for p := int32(0); p < t.Partitions; {
+		owner := f.at
+		if len(f.Members) > 1 {
+			owner = f.Owner(topic, p)
+		}
+		d, err := owner.Consume(topic, p, 2*time.Second)
+		if err != nil {
+			require.ErrorIs(f.T, err, engine.ErrEmpty)
+			p++
+			continue
+		}
+		require.NoError(f.T, owner.Ack(d))
+		all = append(all, d)
+	}
+	return all
+}
+
+func attributesOf(all []*engine.Delivery) (texts []string) {
+	for _, d := range all {
+		texts = append(texts, fmt.Sprint(d.ID, d.Headers, d.SentAtMs))
+	}
+	return texts
+}
+
+// RTY-04, RTY-10, RTY-12: a child delivers what its parent does, except for redriven messages.
+func TestChildGetsFields(t *testing.T) {
+	for _, partitions := range []int{3, 4} {
+		runBoth(t, func(f *rig) {
+			f.createChild(partitions, 0)
+			f.pause(true)
+			f.produce(0, 2) // from before the switch
+			f.Sleep(time.Second)
+			f.alter("parent", track)
+			for i := range 12 {
+				f.send(engine.Message{ID: fmt.Sprint(i / 2), Headers: map[string]string{"try": fmt.Sprint(i)}})
+			}
+			want := attributesOf(f.drain("parent"))
+			require.Len(t, want, 2+6)
+			redriven := engine.Message{Fields: (&segment.Attributes{ID: "r", Redriven: true}).Append(nil)}
+			f.send(redriven)
+			f.pause(false)
+			require.ElementsMatch(t, want, attributesOf(f.drain("child")))
+			f.send(redriven) // alone in its batch
+			require.Empty(t, f.drain("child"))
+			f.awaitLevel()
+		})
+	}
+}
+
+// RTY-10: in a delay child, the message's delay follows the link's.
+func TestDelaysAddUp(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.alter("parent", track)
+		f.createChild(2, 10*time.Second)
+		took := f.Took(func() {
+			f.send(engine.Message{Delay: 5 * time.Second})
+			_, err := f.at.Consume("child", engine.AnyPartition, 30*time.Second)
+			require.NoError(t, err)
+		})
+		require.InDelta(t, 15.5, took.Seconds(), 0.5)
+	})
+}
+
+// F3: a record that is sent again after the switch has fields, but is still the same record.
+func TestResendAcrossTheSwitch(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(1, 0)
+		f.Sleep(10 * time.Second)
+		numbers := f.produce(0, 4)
+		f.Sleep(time.Second)
+		f.alter("parent", track)
+		f.at.Stop()
+		d := f.at.Machine.Disk()
+		require.NoError(t, d.Remove(d.Root(), "data/topics/parent/p00000/fanout.cursors"))
+		f.restart(f.at)
+		f.awaitLevel()
+		require.EqualValues(t, 4, sent(f.at), "since the restart")
+		f.requireChild(numbers)
+	})
+}
