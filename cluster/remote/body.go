@@ -39,11 +39,24 @@ func appendMessage(b []byte, r *segment.Record) []byte {
 		b = base64.StdEncoding.AppendEncode(append(b, `"key_encoding":"base64","key":"`...), r.Key)
 		b = append(b, `",`...)
 	}
+	if len(r.Fields) > 0 {
+		b = appendAttributes(b, r.Fields.Attributes())
+	}
 	if travelsAsJSON(r.Payload) {
 		return append(append(append(b, `"payload":`...), r.Payload...), '}')
 	}
 	b = append(b, `"payload_encoding":"base64","payload":"`...)
 	return append(base64.StdEncoding.AppendEncode(b, r.Payload), `"}`...)
+}
+
+// appendAttributes appends the attributes that a client can set, each followed by a comma.
+func appendAttributes(b []byte, a segment.Attributes) []byte {
+	object := must(json.Marshal(struct {
+		ID      string            `json:"id"`
+		Headers map[string]string `json:"headers,omitempty"`
+		DelayMs int64             `json:"delay_ms,omitempty"`
+	}{a.ID, a.Headers, a.DelayMs}))
+	return append(append(b, object[1:len(object)-1]...), ',')
 }
 
 // travelsAsJSON reports whether a payload survives byte for byte without base64. Servers strip

@@ -17,6 +17,10 @@ func TestBody(t *testing.T) {
 		var records []segment.Record
 		for _, p := range rapid.SliceOfN(payloads, 1, 9).Draw(t, "payloads") {
 			records = append(records, segment.Record{Key: []byte(p[1:]), Payload: []byte(p)})
+			if rapid.Bool().Draw(t, "tracked") {
+				a := segment.Attributes{ID: p, Headers: map[string]string{"h": p}}
+				records[len(records)-1].Fields = a.Append(nil)
+			}
 		}
 		limit := rapid.IntRange(0, 900).Draw(t, "limit")
 		body, n := encode(records, limit)
@@ -25,6 +29,8 @@ func TestBody(t *testing.T) {
 			Messages []struct {
 				Key      []byte
 				Payload  json.RawMessage
+				ID       string
+				Headers  map[string]string
 				Encoding string `json:"payload_encoding"`
 			}
 		}
@@ -37,6 +43,7 @@ func TestBody(t *testing.T) {
 			}
 			require.Equal(t, string(records[i].Key), string(m.Key))
 			require.Equal(t, records[i].Payload, payload)
+			require.Equal(t, records[i].Fields.Attributes(), segment.Attributes{ID: m.ID, Headers: m.Headers})
 		}
 	})
 }

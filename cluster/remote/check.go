@@ -24,16 +24,18 @@ type Verdict struct {
 
 // check queries a remote cluster about itself and one topic. It stores nothing there.
 type check struct {
-	peer  *peer
-	scope *scope
-	topic string
-	Can   Capabilities // zero if not known yet
-	found struct {
+	peer    *peer
+	scope   *scope
+	topic   string
+	tracked bool         // the parent is tracked
+	Can     Capabilities // zero if not known yet
+	found   struct {
 		ID       string
 		Children []string
 		DelayMs  int64 `json:"fanout_delay_ms"`
 		Remote   any
 		Schema   any
+		Tracked  bool
 	}
 }
 
@@ -55,7 +57,7 @@ func (c *check) routine(targetID string) *Failure {
 		}
 		return nil
 	}
-	return firstFailure(c.describe, same, c.noLoop, c.produces)
+	return firstFailure(c.describe, same, c.keepsFields, c.noLoop, c.produces)
 }
 
 // fullCheck is the check before an attach. source and the topic may be empty.
@@ -63,8 +65,10 @@ func (c *check) fullCheck(store metastore.Store, source string) *Failure {
 	if f := firstFailure(c.requiresAuth, c.nonAdmin); f != nil || c.topic == "" {
 		return f
 	}
+	parent, _ := store.Get(source)
+	c.tracked = parent.Tracked
 	fits := func() *Failure { return c.fits(store, source) }
-	return firstFailure(c.describe, fits, c.noLoop, c.produces)
+	return firstFailure(c.describe, fits, c.keepsFields, c.noLoop, c.produces)
 }
 
 // get sends a GET and decodes its 200 response.
@@ -139,6 +143,20 @@ func (c *check) fits(store metastore.Store, source string) *Failure {
 		return Failf(SchemaMismatch, "the remote topic %s has a different schema from the local topic %s", c.topic, source)
 	}
 	return nil
+}
+
+// keepsFields checks that a tracked parent has a tracked target. An older server reports no topic as
+// tracked, and would silently ignore IDs, headers and delays.
+func (c *check) keepsFields() *Failure {
+	if c.tracked && !c.found.Tracked {
+		return notTracked(c.topic)
+	}
+	return nil
+}
+
+func notTracked(topic string) *Failure {
+	return Failf(TargetNotTracked, "the parent is tracked, so %s must be too: set tracked on it, "+
+		"after upgrading the remote if necessary", topic)
 }
 
 // noLoop rejects a target that forwards its records, because they could loop forever.

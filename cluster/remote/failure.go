@@ -18,6 +18,7 @@ const (
 	DestinationRefused   Class = "destination_refused"
 	TargetHasRemotes     Class = "target_has_remote_children"
 	TargetReplaced       Class = "target_replaced"
+	TargetNotTracked     Class = "target_not_tracked"
 	AuthFailed           Class = "auth_failed"
 	Forbidden            Class = "forbidden"
 	TargetMissing        Class = "target_missing"
@@ -50,8 +51,8 @@ const (
 
 var worstFirst = []Class{
 	RemoteMissing, CredentialUnreadable, NodeInsecure, DestinationRefused, TargetHasRemotes,
-	TargetReplaced, AuthFailed, Forbidden, TargetMissing, NoBatchProduce, RedirectRefused, TLSFailed,
-	RejectedRecord, RecordTooLarge, Unavailable, Throttled, Unknown, Paused, Running,
+	TargetReplaced, TargetNotTracked, AuthFailed, Forbidden, TargetMissing, NoBatchProduce,
+	RedirectRefused, TLSFailed, RejectedRecord, RecordTooLarge, Unavailable, Throttled, Unknown, Paused, Running,
 }
 
 func worse(a, b Class) Class {

@@ -29,6 +29,9 @@ const (
 type message struct {
 	Key     []byte
 	Payload json.RawMessage
+	ID      string
+	Headers map[string]string
+	DelayMs int64 `json:"delay_ms"`
 }
 
 // other models a remote cluster with one topic.
@@ -70,6 +73,9 @@ func (o *other) serve(q remote.Request) remote.Response {
 	}
 	if o.stored = append(o.stored, batch...); q.Zstd {
 		o.packed++
+	}
+	if strings.Contains(o.topic, "tracked") && strings.HasSuffix(q.Path, "?dedup=false") {
+		return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d,"ids":[%q]}`, len(batch), batch[0].ID)}
 	}
 	return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d}`, len(batch))}
 }

@@ -16,8 +16,9 @@ type target struct {
 	epoch string
 	sinks int
 
-	link *metastore.RemoteLink
-	peer *peer // nil: the remote is missing
+	link    *metastore.RemoteLink
+	peer    *peer // nil: the remote is missing
+	tracked bool  // the parent is tracked
 
 	verified   bool     // records may be sent
 	failure    *Failure // specific to this link
@@ -28,13 +29,16 @@ type target struct {
 	waiters    []*env.Event // sinks waiting for a check
 }
 
-// followLocked schedules a new check if the link or its remote has changed.
+// followLocked schedules a new check if the link or its remote has changed, or the parent has become
+// tracked.
 func (t *target) followLocked() {
 	link := t.link
 	if l, _ := t.m.state.Link(t.name.Parent, t.name.Child); l.Epoch == t.epoch {
 		link = l.Remote
 	}
-	if p := t.m.peerLocked(link.Name); p != t.peer || link != t.link {
+	parent, _ := t.m.state.Topic(t.name.Parent)
+	if p := t.m.peerLocked(link.Name); p != t.peer || link != t.link || parent.Tracked && !t.tracked {
+		t.tracked = t.tracked || parent.Tracked
 		t.peer, t.link, t.verified, t.failure, t.checkAt = p, link, false, nil, 0
 		t.wakeLocked()
 	}
@@ -68,7 +72,7 @@ func (t *target) dueLocked() env.Instant {
 // beginCheckLocked returns a check to be run in its own task.
 func (t *target) beginCheckLocked() func() {
 	p, link := t.peer, t.link
-	c := &check{peer: p, scope: &t.m.scope, topic: link.Topic}
+	c := &check{peer: p, scope: &t.m.scope, topic: link.Topic, tracked: t.tracked}
 	if t.verified {
 		c.Can = t.can
 	}
@@ -80,7 +84,7 @@ func (t *target) beginCheckLocked() func() {
 		defer t.m.mu.Unlock()
 		t.checking, p.gate.probing = false, p.gate.probing && !probe
 		// A check that began before an outage proves nothing about the time after it.
-		if t.peer == p && t.link == link && f != errStopping && (probe || p.gate.closedBy == nil) {
+		if t.peer == p && t.link == link && t.tracked == c.tracked && f != errStopping && (probe || p.gate.closedBy == nil) {
 			t.endCheckLocked(c.Can, f)
 		}
 		t.m.wakeAllLocked()
@@ -177,7 +181,8 @@ func (t *target) tryAwait() (_ *peer, _ *Failure, checked *env.Event) {
 }
 
 // requestLimits returns the limits for the next request, or a failure if p can no longer be used.
-func (t *target) requestLimits(p *peer) (can Capabilities, bytes int, f *Failure) {
+// tracked says whether the records have fields.
+func (t *target) requestLimits(p *peer, tracked bool) (can Capabilities, bytes int, f *Failure) {
 	t.m.mu.Lock()
 	defer t.m.mu.Unlock()
 	t.m.followLocked()
@@ -185,7 +190,7 @@ func (t *target) requestLimits(p *peer) (can Capabilities, bytes int, f *Failure
 	switch {
 	case l.Epoch != t.epoch || l.Pause.Paused:
 		f = errStopping
-	case !t.verified || t.peer != p:
+	case !t.verified || t.peer != p || tracked && !t.tracked:
 		f = cmp.Or(t.obstacleLocked(), errUnverified)
 	}
 	return t.can, p.chunkBytes, f

@@ -1,0 +1,71 @@
+package remote_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/node"
+	"narad/cluster/remote"
+	"narad/engine"
+	"narad/segment"
+)
+
+const trackedTopic = `{"id":"one","tracked":true}`
+
+func (r *rig) track() {
+	require.NoError(r.T, r.first.Try(func(n *node.Node) error {
+		_, err := n.AlterTopic("orders", engine.TopicPatch{Tracked: new(true)})
+		return err
+	}))
+}
+
+func (r *rig) send(messages ...engine.Message) {
+	for i := range messages {
+		messages[i].Partition, messages[i].Payload = engine.Pin(0), []byte("{}")
+	}
+	require.NoError(r.T, r.first.Try(func(n *node.Node) error { return n.ProduceBatch("orders", messages) }))
+}
+
+// RTY-04, RTY-10: a link whose parent becomes tracked sends nothing until its target is tracked too.
+func TestLinkHaltsAtAPlainTarget(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		r.track()
+		headers := map[string]string{"a": `"<b>"`}
+		redriven := engine.Message{Fields: (&segment.Attributes{ID: "redriven", Redriven: true}).Append(nil)}
+		r.send(redriven, engine.Message{ID: "x", Headers: headers, Delay: time.Minute}, redriven)
+		r.awaitState(remote.TargetNotTracked)
+		r.Sleep(2 * time.Minute)
+		require.Empty(t, r.stored)
+
+		r.topic = trackedTopic
+		r.catchUp()
+		r.send(redriven)
+		r.catchUp()
+		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x", Headers: headers, DelayMs: 60_000}}, r.stored)
+
+		r.topic = `{"id":"one"}` // a server that ignores the fields responds between two checks
+		r.send(engine.Message{ID: "y"})
+		r.Sleep(time.Second)
+		child, status := r.status()
+		require.Equal(t, remote.TargetNotTracked, status.State)
+		require.EqualValues(t, 1, child.Lag)
+	})
+}
+
+func TestTrackedParentNeedsATrackedTarget(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.send(engine.Message{})
+		r.Sleep(time.Second)
+		r.track()
+		require.ErrorContains(t, r.tryAttach(1, ""), "set tracked on it")
+		r.topic = trackedTopic
+		require.NoError(t, r.tryAttach(1, remote.FromUnconsumed))
+		r.catchUp()
+		d, err := r.first.Consume("orders", 0, time.Second)
+		require.NoError(t, err)
+		require.Equal(t, d.ID, r.stored[0].ID, "a record from before the switch")
+	})
+}
