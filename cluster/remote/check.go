@@ -145,8 +145,8 @@ func (c *check) fits(store metastore.Store, source string) *Failure {
 	return nil
 }
 
-// keepsFields checks that a tracked parent has a tracked target. An older server reports no topic as
-// tracked, and would silently ignore IDs, headers and delays.
+// keepsFields checks that a tracked parent has a tracked target. An older server reports no topic
+// as tracked, and would silently ignore IDs, headers and delays.
 func (c *check) keepsFields() *Failure {
 	if c.tracked && !c.found.Tracked {
 		return notTracked(c.topic)

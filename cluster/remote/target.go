@@ -29,8 +29,8 @@ type target struct {
 	waiters    []*env.Event // sinks waiting for a check
 }
 
-// followLocked schedules a new check if the link or its remote has changed, or the parent has become
-// tracked.
+// followLocked schedules a new check if the link or its remote has changed, or the parent has
+// become tracked.
 func (t *target) followLocked() {
 	link := t.link
 	if l, _ := t.m.state.Link(t.name.Parent, t.name.Child); l.Epoch == t.epoch {

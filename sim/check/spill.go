@@ -81,7 +81,12 @@ func (s *spillShadow) committed(seq uint64) {
 	}
 }
 
-// count returns how many of a partition's messages are spilled.
+// countBoth returns how many of a partition's messages are spilled.
+func (s *spillShadow) countBoth(at incKey) int {
+	return s.count(spillKey{at, false}) + s.count(spillKey{at, true})
+}
+
+// count returns how many messages one spill log has.
 func (s *spillShadow) count(at spillKey) (left int) {
 	for _, key := range s.left { // order-free: counting
 		if key == at {
