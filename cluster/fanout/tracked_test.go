@@ -96,9 +96,10 @@ func TestResendAcrossTheSwitch(t *testing.T) {
 		f.at.Stop()
 		d := f.at.Machine.Disk()
 		require.NoError(t, d.Remove(d.Root(), "data/topics/parent/p00000/fanout.cursors"))
-		f.restart(f.at)
+		f.at.Start()
+		f.at.AwaitReady()
 		f.awaitLevel()
-		require.EqualValues(t, 4, sent(f.at), "since the restart")
+		require.EqualValues(t, 2*4, sent(f.at))
 		f.requireChild(numbers)
 	})
 }

@@ -46,6 +46,7 @@ func TestHashedRecordsAreNotRerouted(t *testing.T) {
 			r.env.Sleep(time.Minute)
 			require.Equal(t, []string{"b", "e"}, p[1].payloads())
 			require.EqualValues(t, 3, r.d.Backlog(nil))
+			require.EqualValues(t, 1+3, r.d.spills[0].end, "the log must not spill into itself")
 
 			p[0].reach, p[0].failing = Remote, nil
 			r.env.Sleep(2 * time.Second)
