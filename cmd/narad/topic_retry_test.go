@@ -1,10 +1,16 @@
 package main
 
 import (
+	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/engine"
+	"narad/internal/schema"
+	"narad/server"
 )
 
 func TestTopicRetryFlags(t *testing.T) {
@@ -48,7 +54,13 @@ func TestTopicRetryFlags(t *testing.T) {
 
 // The schema is changed last, so a rejected edit may already be using the new dead-letter topic.
 func TestDeadLetterTopicInUseIsKept(t *testing.T) {
-	s := served(t)
+	e, err := engine.Open(t.TempDir(), engine.Options{})
+	require.NoError(t, err)
+	defer e.Close()
+	schemas := server.NewSchemas(e.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
+	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{Schemas: schemas}))
+	defer web.Close()
+	s := "--server=" + web.URL
 	require.Zero(t, narad("", s, "topic", "add", "jobs").status)
 	r := narad("", s, "topic", "edit", "jobs", "--max-deliveries=1", "--dead-letter=dead", `--schema={"type":7}`)
 	require.Equal(t, result{1, "created dead-letter topic dead\n", r.stderr}, r)
