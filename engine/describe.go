@@ -48,6 +48,8 @@ type PartitionView struct {
 	Tracked                 bool  `json:",omitzero"`
 	Waiting, Delayed, Dying int64 `json:",omitzero"`
 	OverdueMs               int64 `json:",omitzero"` // how long the first waiting message has been due
+	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
+	LedgerFailing bool `json:",omitzero"`
 	// Written reports that the lease table is open and fully written to its files, though not
 	// necessarily synced.
 	Written bool
@@ -91,6 +93,7 @@ type cachedState struct {
 	ahead     int
 	tracked   bool
 	open      ledger.Stats
+	openAt    env.Instant // when open was counted
 
 	head   int64 // the lowest unsettled offset when LoadStats ran
 	headMs int64 // its commit time, 0 if not known
@@ -104,7 +107,7 @@ func (s *cachedState) noteLog(log *segment.Log) {
 func (s *cachedState) noteTable(q *queueState) {
 	s.consumer, s.committed, s.ahead = true, q.table.Committed(), q.table.AckedAhead()
 	if s.tracked = q.tracker != nil; s.tracked {
-		s.open = q.tracker.ledger.Stats(s.hw)
+		s.open, s.openAt = q.tracker.ledger.Stats(s.hw), q.holder.topic.engine.env.Now()
 	}
 }
 
@@ -114,7 +117,6 @@ func (s *cachedState) fill(v *PartitionView) {
 	v.Segments, v.Bytes, v.FirstMs = s.extent.Segments, s.extent.Bytes, s.extent.FirstMs
 	v.ConsumerKnown, v.Committed, v.AckedAhead = s.consumer, s.committed, s.ahead
 	v.Tracked, v.Waiting, v.Delayed, v.Dying = s.tracked, s.open.Waiting, s.open.Delayed, s.open.Dying
-	v.OverdueMs = s.open.OverdueMs
 }
 
 // noteFiles caches consumer state read from disk. headMs is the commit time of head, the lowest
@@ -190,8 +192,14 @@ func (p *partition) view() PartitionView {
 	if p.queue.table != nil && p.queue.holder == p {
 		s.noteTable(p.queue)
 		v.Leases, v.Written = p.queue.table.Leases(), p.queue.table.Version() == p.queue.stored
+		if t := p.queue.tracker; t != nil {
+			v.LedgerFailing = t.journalRetry.failing.Load() || t.spillRetry.failing.Load()
+		}
 	}
 	s.fill(&v)
+	if v.Waiting > 0 { // messages keep waiting while the partition is closed
+		v.OverdueMs = s.open.OverdueMs + p.topic.engine.env.Now().Sub(s.openAt).Milliseconds()
+	}
 	return v
 }
 
@@ -254,20 +262,26 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 	if err != nil {
 		return err
 	}
+	head, headMs := max(state.Committed+1, log.Oldest(), stored.Mark), int64(0)
+	if rec, err := log.View(head); err == nil { // there may be no record, or it may be unreadable
+		headMs = rec.CommittedMs
+	}
 	var open ledger.Stats
 	tracked := p.tracked()
 	if tracked {
-		settled := inflight.State{Committed: state.Committed, Ahead: state.Ahead}
-		open = p.newLedger(stored.State, settled, nil).Stats(log.HighWatermark())
-	}
-	head, headMs := max(state.Committed+1, log.Oldest()), int64(0)
-	if rec, err := log.View(head); err == nil { // there may be no record, or it may be unreadable
-		headMs = rec.CommittedMs
+		l := p.newLedger(stored.State, inflight.State{Committed: state.Committed, Ahead: state.Ahead}, nil)
+		l.DropBelow(log.Oldest())
+		open = l.Stats(log.HighWatermark())
 	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	p.cached.noteFiles(state, head, headMs)
-	p.cached.tracked, p.cached.open = tracked, open
+	if e := p.topic.engine.env; tracked {
+		if headMs != 0 { // the ledger does not know the age of the record at its mark
+			open.OverdueMs = max(open.OverdueMs, e.Wall().UnixMilli()-p.shift.Local(headMs))
+		}
+		p.cached.tracked, p.cached.open, p.cached.openAt = true, open, e.Now()
+	}
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"narad/engine/event"
@@ -226,14 +227,14 @@ func (s *trackers) writeRounds() func() env.Instant {
 
 // retryState paces the retries of one kind of background work. It is owned by that work's task.
 type retryState struct {
-	failing bool
+	failing atomic.Bool // Describe reads it
 	at      env.Instant
 }
 
 // try runs do unless it has failed within the backoff, and reports the first of a run of failures.
 func (r *retryState) try(t *tracker, op event.LedgerOp, backoff time.Duration, do func() error) {
 	e := t.p.topic.engine
-	if r.failing && e.env.Now() < r.at {
+	if r.failing.Load() && e.env.Now() < r.at {
 		return
 	}
 	err := do()
@@ -242,8 +243,8 @@ func (r *retryState) try(t *tracker, op event.LedgerOp, backoff time.Duration, d
 	}
 	// The other errors are those of a partition that is closing or a topic that is changing.
 	report := isRefusal(err) && t.p.phase().HasFiles() && !errors.Is(err, ErrTopicChanged) && !errors.Is(err, ErrTopicNotFound)
-	if report && !r.failing {
+	if was := r.failing.Swap(report); report && !was {
 		e.emit(event.LedgerFailed{Key: t.p.key, Op: op, Err: err})
 	}
-	r.failing, r.at = report, e.env.Now().Add(backoff)
+	r.at = e.env.Now().Add(backoff)
 }

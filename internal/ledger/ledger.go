@@ -418,6 +418,8 @@ func (l *Ledger) Stats(hw int64) Stats {
 		Waiting: int64(len(l.ready)) + max(hw-l.mark, 0), Delayed: int64(len(l.delayed)),
 		Dying: int64(len(l.dying)), Runs: len(l.runs),
 	}
+	passed, _ := slices.BinarySearch(l.inherited, l.mark)
+	s.Waiting = max(s.Waiting-int64(len(l.inherited)-passed), 0)
 	if len(l.ready) > 0 {
 		s.OverdueMs = l.nowMs - max(l.ready[0].dueMs, l.open[l.ready[0].offset].ArrivedMs)
 	}
