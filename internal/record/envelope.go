@@ -167,6 +167,10 @@ func (f Fields) check() (err error) {
 
 // cut splits f after its first field.
 func (f Fields) cut() (kind uint64, value []byte, rest Fields, err error) {
+	if len(f) >= 2 && f[0]|f[1] < 0x80 && int(f[1]) <= len(f)-2 { // the usual case: one-byte varints
+		end := 2 + int(f[1])
+		return uint64(f[0]), f[2:end:end], f[end:], nil
+	}
 	kind, b, err := cutUvarint(f)
 	if err != nil {
 		return 0, nil, nil, err
