@@ -99,6 +99,9 @@ type Topic struct {
 	Consumers      int              `json:"waiting_consumers,omitempty"`
 	PartitionStats []PartitionStats `json:"partition_stats,omitempty"`
 	Partial        bool             `json:"partial,omitempty"` // some partitions are unavailable
+	// Delayed and Dying are the sums of the fields of [Backlog] over PartitionStats.
+	Delayed int64 `json:"delayed_messages,omitempty"`
+	Dying   int64 `json:"dying_messages,omitempty"`
 }
 
 // PartitionStats describes one partition.
@@ -126,8 +129,12 @@ type Backlog struct {
 	// FirstUnconsumed is the lowest unacked offset.
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
 	// OldestAgeMs is the age of the message at FirstUnconsumed; 0 if there is none or the age is
-	// unknown.
+	// unknown. In a tracked topic it is how long the first waiting message has been due.
 	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
+	// Delayed messages are waiting for a delay or a backoff to end, and Dying ones for the
+	// dead-letter topic. Only tracked topics have them, and Waiting includes neither.
+	Delayed int64 `json:"delayed_messages,omitempty"`
+	Dying   int64 `json:"dying_messages,omitempty"`
 }
 
 // Schemas is a topic's schema history.

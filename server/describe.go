@@ -34,6 +34,7 @@ type describedBody struct {
 	PartitionStats []partitionBody `json:"partition_stats"`
 	Partial        bool            `json:"partial,omitempty"` // some partitions could not be read
 	Consumers      int             `json:"waiting_consumers"` // consumers parked in a long poll
+	*retriesBody                   // summed over PartitionStats; nil unless the topic is tracked
 }
 
 // partitionBody is the wire form of a partition's statistics.
@@ -60,8 +61,15 @@ type backlogBody struct {
 	AckedAhead      int   `json:"acked_ahead_messages"` // acked beyond the frontier
 	FirstUnconsumed int64 `json:"first_unconsumed_offset"`
 	// OldestAgeMs is the age of the first unconsumed message, or 0 if there is none or it is
-	// unknown.
-	OldestAgeMs int64 `json:"oldest_unconsumed_age_ms,omitempty"`
+	// unknown. See [cluster.PartitionStats] for tracked topics.
+	OldestAgeMs  int64 `json:"oldest_unconsumed_age_ms,omitempty"`
+	*retriesBody       // nil unless the topic is tracked
+}
+
+// retriesBody counts the messages of a tracked topic that are neither waiting nor leased.
+type retriesBody struct {
+	Delayed int64 `json:"delayed_messages"` // waiting for a delay or a backoff to end
+	Dying   int64 `json:"dying_messages"`   // waiting to be forwarded to the dead-letter topic
 }
 
 func (x *exchange) topicBodyOf(t *engine.Topic) topicBody {
@@ -90,8 +98,16 @@ func (s *Server) getTopic(x *exchange) error {
 		return err
 	}
 	body := describedBody{topicBody: x.topicBodyOf(&view.Topic), Consumers: view.Waiting}
+	if view.Topic.Tracked {
+		body.retriesBody = &retriesBody{}
+	}
 	for i := range view.Partitions {
-		stat := s.statOf(&view.Partitions[i])
+		p := &view.Partitions[i]
+		stat := s.statOf(p)
+		if view.Topic.Tracked && stat.backlogBody != nil {
+			stat.retriesBody = &retriesBody{Delayed: p.Delayed, Dying: p.Dying}
+			body.Delayed, body.Dying = body.Delayed+p.Delayed, body.Dying+p.Dying
+		}
 		body.Partial = body.Partial || stat.Status != statusOK
 		body.PartitionStats = append(body.PartitionStats, stat)
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,11 +18,15 @@ type backlog struct {
 	Waiting  int64 `json:"waiting_messages"`
 	Leased   int64 `json:"leased_messages"`
 	OldestMs int64 `json:"oldest_unconsumed_age_ms"` // 0: all messages are settled
+	Delayed  int64 `json:"delayed_messages,omitempty"`
+	Dying    int64 `json:"dying_messages,omitempty"`
 }
 
 func (b *backlog) add(more backlog) {
 	b.Waiting += more.Waiting
 	b.Leased += more.Leased
+	b.Delayed += more.Delayed
+	b.Dying += more.Dying
 	b.OldestMs = max(b.OldestMs, more.OldestMs)
 }
 
@@ -36,7 +41,7 @@ func backlogIn(p client.PartitionStats) backlog {
 	if p.Backlog == nil {
 		return backlog{}
 	}
-	return backlog{p.Waiting, int64(p.Leased), p.OldestAgeMs}
+	return backlog{p.Waiting, int64(p.Leased), p.OldestAgeMs, p.Delayed, p.Dying}
 }
 
 func backlogOf(t client.Topic) (sum backlog) {
@@ -44,6 +49,32 @@ func backlogOf(t client.Topic) (sum backlog) {
 		sum.add(backlogIn(p))
 	}
 	return sum
+}
+
+// backlogTable is a table that has the columns of a backlog after its first one.
+type backlogTable struct {
+	table
+	retries bool // include DELAYED and DYING
+}
+
+func (a *app) backlogTable(retries bool, first string, rest ...string) backlogTable {
+	head := []string{first, "WAITING", "LEASED", "OLDEST"}
+	if retries {
+		head = slices.Insert(head, 3, "DELAYED", "DYING")
+	}
+	return backlogTable{a.table(append(head, rest...)...), retries}
+}
+
+// row adds a row. b is nil if the backlog is unknown.
+func (t backlogTable) row(first any, b *backlog, rest ...any) {
+	cells := []any{first, "-", "-", "-", "-", "-"}
+	if b != nil {
+		cells = []any{first, b.Waiting, b.Leased, b.Delayed, b.Dying, b.oldestText()}
+	}
+	if !t.retries {
+		cells = slices.Delete(cells, 3, 5)
+	}
+	t.table.row(append(cells, rest...)...)
 }
 
 // noteOn explains why a topic has a backlog, or returns "" if the reason is unknown.
@@ -72,7 +103,7 @@ func noteOnPartition(t client.Topic, p client.PartitionStats) string {
 		return fmt.Sprintf("is unavailable (%d spilled)", p.Spilled)
 	case p.Backlog == nil || p.Waiting == 0 || p.Leased == 0:
 		return ""
-	case t.MaxAckedAhead > 0 && p.AckedAhead >= t.MaxAckedAhead:
+	case !t.Tracked && t.MaxAckedAhead > 0 && p.AckedAhead >= t.MaxAckedAhead:
 		return fmt.Sprintf("is waiting for the ack of message %d", p.FirstUnconsumed)
 	case t.MaxInFlight > 0 && p.Leased >= t.MaxInFlight:
 		return fmt.Sprintf("is at its in-flight limit (%d)", p.Leased)

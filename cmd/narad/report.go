@@ -36,7 +36,9 @@ const reportLong = `Print a line for each topic:
 
   WAITING    messages that no consumer has leased yet
   LEASED     messages that are leased to a consumer and not acked yet
-  OLDEST     age of the oldest unacked message
+  DELAYED    messages that are waiting for a delay or a backoff to end; shown if there are any
+  DYING      messages that are waiting for their dead-letter topic; shown with DELAYED
+  OLDEST     age of the oldest unacked message; if tracked, how long the first has been due
   CONSUMERS  consume requests currently waiting for a message
   MESSAGES   all stored messages, including acked ones
   NOTE       reason for the backlog, if known`
@@ -129,15 +131,15 @@ func reportOf(t client.Topic) topicReport {
 }
 
 func (a *app) printReport(lines []topicReport) error {
-	t := a.table("TOPIC", "WAITING", "LEASED", "OLDEST", "CONSUMERS", "PARTS", "MESSAGES", "SIZE",
-		"OWNERS", "ROLE", "NOTE")
+	retries := slices.ContainsFunc(lines, func(l topicReport) bool { return l.Delayed+l.Dying > 0 })
+	t := a.backlogTable(retries, "TOPIC", "CONSUMERS", "PARTS", "MESSAGES", "SIZE", "OWNERS", "ROLE", "NOTE")
 	var total topicReport
 	for _, l := range lines {
 		name := l.Topic
 		if l.Unavailable > 0 {
 			name += fmt.Sprintf(" [%d of %d partitions unavailable]", l.Unavailable, l.Partitions)
 		}
-		t.row(name, l.Waiting, l.Leased, l.oldestText(), l.Consumers, l.Partitions, l.Messages,
+		t.row(name, &l.backlog, l.Consumers, l.Partitions, l.Messages,
 			sizeText(l.Size), strings.Join(l.Owners, ","), l.Role, l.Note)
 		total.backlog.add(l.backlog)
 		total.Consumers += l.Consumers
@@ -145,7 +147,7 @@ func (a *app) printReport(lines []topicReport) error {
 		total.Messages += l.Messages
 		total.Size += l.Size
 	}
-	t.row(fmt.Sprintf("TOTAL (%s)", english.Plural(len(lines), "topic", "")), total.Waiting, total.Leased,
-		total.oldestText(), total.Consumers, total.Partitions, total.Messages, sizeText(total.Size))
+	t.row(fmt.Sprintf("TOTAL (%s)", english.Plural(len(lines), "topic", "")), &total.backlog,
+		total.Consumers, total.Partitions, total.Messages, sizeText(total.Size))
 	return t.flush()
 }

@@ -284,6 +284,10 @@ func (a *app) printTopic(t client.Topic) error {
 	b := backlogOf(t)
 	w.row("waiting", english.Plural(int(b.Waiting), "message", ""))
 	w.row("leased", english.Plural(int(b.Leased), "message", ""))
+	if t.Tracked {
+		w.row("delayed", english.Plural(int(b.Delayed), "message", ""))
+		w.row("dying", english.Plural(int(b.Dying), "message", ""))
+	}
 	w.row("oldest", b.oldestText())
 	w.row("consumers", fmt.Sprintf("%d waiting", t.Consumers))
 	if note := noteOn(t); note != "" {
@@ -299,10 +303,10 @@ func (a *app) printTopic(t client.Topic) error {
 }
 
 func (a *app) printPartitions(t client.Topic) error {
-	w := a.table("PARTITION", "WAITING", "LEASED", "OLDEST", "OFFSETS", "SIZE", "OWNER", "STATUS")
+	w := a.backlogTable(t.Tracked, "PARTITION", "OFFSETS", "SIZE", "OWNER", "STATUS")
 	for _, p := range t.PartitionStats {
 		if p.Status != "ok" {
-			w.row(p.Index, "-", "-", "-", "-", "-", p.Owner, p.Status)
+			w.row(p.Index, nil, "-", "-", p.Owner, p.Status)
 			continue
 		}
 		offsets := "-"
@@ -317,7 +321,7 @@ func (a *app) printPartitions(t client.Topic) error {
 		if note := noteOnPartition(t, p); note != "" {
 			status += ", " + note
 		}
-		w.row(p.Index, b.Waiting, b.Leased, b.oldestText(), offsets, sizeText(p.Size), p.Owner, status)
+		w.row(p.Index, &b, offsets, sizeText(p.Size), p.Owner, status)
 	}
 	return w.flush()
 }
