@@ -97,6 +97,21 @@ groups:
         for: 0s
         labels: {severity: ticket}
         annotations: {summary: 'Increase retention, or add consumers. Retention removed unconsumed messages, and consumers continued after the gap. Ignore this for the first consumers of a topic that is older than its retention.'}
+      - alert: Dead letters are arriving
+        expr: 'sum by (topic, reason) (increase(narad_dead_letters_total[15m])) > 0'
+        for: 0s
+        labels: {severity: ticket}
+        annotations: {summary: 'Read the messages in the topic''s dead-letter topic, fix the consumer or the producer, and run `narad redrive`. Do so before that topic''s retention removes them.'}
+      - alert: Dying messages are stuck
+        expr: 'min_over_time(narad_dying_messages[5m]) > 0 unless on (instance, topic) increase(narad_dead_letters_total[5m]) > 0'
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: 'The log gives the reason, such as a full disk or a node that is cut off from the cluster. The messages are kept until retention removes them, and others are unaffected.'}
+      - alert: A ledger cannot be written
+        expr: 'narad_ledger_failing == 1'
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: 'Free space or repair the disk; the log names the file. If it is damaged, repair the ledger (docs/recovery.md#a-damaged-ledger). Until then a crash undoes acks and failure counts, and new messages may wait. No message is lost.'}
       - alert: The WAL backlog is growing
         expr: 'narad_ingress_dispatch_backlog_records > 50000'
         for: 5m

@@ -44,8 +44,8 @@ var (
 	descAckBad   = describe("ack_rejected_total", "Acks, extends and nacks whose handle matched no live lease.", "topic", "reason")
 	descUnstored = describe("dispatch_failed_total", "Partition commits that were not confirmed. They are retried.", "topic")
 
-	descLag      = describe("consumer_lag_messages", "High watermark minus frontier, including messages acked ahead.", byPartition...)
-	descAge      = describe("oldest_unconsumed_message_age_seconds", "Age of the first unsettled message; 0 if there is none.", byPartition...)
+	descLag      = describe("consumer_lag_messages", "High watermark minus frontier, including messages acked ahead. If tracked: waiting and leased messages.", byPartition...)
+	descAge      = describe("oldest_unconsumed_message_age_seconds", "Age of the first unsettled message; 0 if there is none. If tracked: how long the first waiting message has been due.", byPartition...)
 	descDropped  = describe("consumer_dropped_messages", "Unconsumed messages removed by retention: the gap between the frontier and the start of the log.", byPartition...)
 	descInflight = describe("inflight_size", "Leased messages.", byPartition...)
 	descAhead    = describe("acked_ahead_size", "Messages acked ahead of the first unacked one.", byPartition...)
@@ -69,6 +69,7 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		descExpiredBytes, descFlushBytes, descFsync, descFlush, descExtended, descNack, descEnded, descWithheld, descRejected, descWait,
 		descEmpty, descAckBad, descUnstored, descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier, descSize, descSegments,
 		descTopicBytes, descParked,
+		descDelayed, descDying, descLedgerFailing, descFailures, descDuplicates, descDeadLetters, descLedgerErrors,
 	} {
 		to <- d
 	}
@@ -128,6 +129,7 @@ func (t *topicSeries) collect(to chan<- prometheus.Metric) {
 	count(to, descEmpty, t.empty.Load(), t.name)
 	count(to, descAckBad, t.handles.Load(), t.name, "lease_gone")
 	count(to, descUnstored, t.failedCommits.Load(), t.name)
+	t.tracked.collect(to, t.name)
 }
 
 func (p *partSeries) collect(to chan<- prometheus.Metric, topic, partition string) {
@@ -171,6 +173,9 @@ func collectView(to chan<- prometheus.Metric, v *engine.TopicView, heads map[eng
 			continue
 		}
 		gauge(to, descLag, float64(p.Lag()), name, partition)
+		if v.Topic.Tracked {
+			collectLedger(to, p, name, partition)
+		}
 		gauge(to, descDropped, float64(p.Missed()), name, partition)
 		if seconds, ok := ageOf(p, heads[engine.Key{Topic: name, Partition: p.Partition}], nowMs); ok {
 			gauge(to, descAge, seconds, name, partition)
@@ -187,8 +192,12 @@ func spilledMessages(p *engine.PartitionView) int64 {
 	return p.Spilled.Messages
 }
 
-// ageOf returns the age of the lowest unsettled message of a partition.
+// ageOf returns the age of the lowest unsettled message of a partition. In a tracked one that may
+// be a delayed message, so it returns how long the first waiting message has been due.
 func ageOf(p *engine.PartitionView, h head, nowMs int64) (seconds float64, ok bool) {
+	if p.Tracked {
+		return float64(p.OverdueMs) / 1000, true
+	}
 	if p.Lag() == 0 {
 		return 0, true
 	}

@@ -39,6 +39,7 @@
 //	cluster.go, calls.go   members, moves and calls; collect_cluster.go has their series
 //	children.go            fan-out series; remotes.go covers remote children
 //	log*.go, repeat.go     log lines; output.go buffers them
+//	tracked.go             series and log lines of tracked topics
 //	trace.go, otlp.go      traces
 //	status*.go, rates.go   the status page, with waiting.go and web/
 //

@@ -47,7 +47,7 @@ func (o *Observer) count(v engine.Event) (loud bool) {
 			t.withheld[v.Outcome-inflight.InFlightCap].Add(1)
 		}
 	case event.LeaseEnded:
-		o.ended(v.Key.Topic, int(v.Cause), 1)
+		o.ended(v.Key.Topic, endingOf(v.Cause), 1)
 	case event.LeasesExpired:
 		o.ended(v.Key.Topic, endedExpired, v.Count)
 	case event.LeaseExtended:
@@ -58,6 +58,8 @@ func (o *Observer) count(v engine.Event) (loud bool) {
 		if t := o.topics.topic(v.Key.Topic); t != nil {
 			t.handles.Add(1)
 		}
+	case event.LedgerChanged:
+		o.countTracked(v.Key.Topic, v)
 	case event.Accepted, dispatch.Dispatched, dispatch.Recognised, event.Leased, event.ConsumerSnapshot, event.WaiterJoined, event.WaiterLeft, event.WaiterServed,
 		event.PumpPass, event.PumpPutBack, event.Replayed:
 	default:
@@ -101,13 +103,13 @@ func (o *Observer) stored(v dispatch.Stored) {
 func (o *Observer) countRare(v engine.Event) {
 	switch v := v.(type) {
 	case event.TopicOpened:
-		o.topics.add(v.Topic.Name, v.Topic.Partitions)
+		o.topics.add(&v.Topic)
 	case event.TopicCreated:
-		o.topics.add(v.Topic.Name, v.Topic.Partitions)
+		o.topics.add(&v.Topic)
 	case event.TopicAltered:
-		o.topics.add(v.Topic.Name, v.Topic.Partitions)
+		o.topics.add(&v.Topic)
 	case event.TopicPurged:
-		o.topics.add(v.Topic.Name, v.Topic.Partitions)
+		o.topics.add(&v.Topic)
 	case event.TopicDeleted:
 		o.topics.remove(v.Name)
 	case event.CorruptSkipped:
@@ -115,10 +117,20 @@ func (o *Observer) countRare(v engine.Event) {
 			p.corrupt.Add(1)
 		}
 	case event.FrontierJumped:
-		if p := o.topics.part(v.Key); p != nil {
+		// In a tracked topic most of the gap may have been acked, so OpenExpired counts instead.
+		if p := o.topics.part(v.Key); p != nil && !v.Tracked {
 			p.jumps.Add(1)
 			p.jumped.Add(uint64(max(v.Oldest-v.From-1, 0)))
 		}
+	case event.OpenExpired:
+		if p := o.topics.part(v.Key); p != nil {
+			p.jumps.Add(1)
+			p.jumped.Add(uint64(v.Count))
+		}
+	case event.DeadLettered:
+		o.countTracked(v.Key.Topic, v)
+	case event.LedgerFailed:
+		o.countTracked(v.Key.Topic, v)
 	case event.RetentionRemoved:
 		if p := o.topics.part(v.Key); p != nil {
 			p.expired.Add(uint64(v.Records))
@@ -167,7 +179,7 @@ func (o *Observer) countProblem(v engine.Event) {
 		o.node.fail(errUnlink)
 	case event.TidyFailed, event.RetireFailed:
 		o.node.fail(errTidy)
-	case event.FrontierClamped:
+	case event.FrontierClamped, event.LedgerCut:
 		o.node.fail(errClamped)
 	case event.PartitionRefused, event.TopicRefused:
 		o.node.fail(errRefused)

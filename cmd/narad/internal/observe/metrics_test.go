@@ -55,6 +55,8 @@ func workload(t *testing.T) *rig {
 	ahead := r.consume("orders", 1)
 	require.NoError(t, r.e.Ack("orders", ahead.Handle))
 	r.dispatched("orders", 1, 5)
+	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
+	require.NoError(t, err)
 
 	// Inject the events that would take too long or need a broken disk.
 	key, ckey := engine.Key{Topic: "orders", Partition: 1}, base.Key{Topic: "orders", Partition: 1}
@@ -184,8 +186,8 @@ func TestMetricsMatchDocs(t *testing.T) {
 		{"narad_high_watermark", "partition=1 topic=orders", 5},
 		{"narad_ingress_wal_failed", "", 0},
 		{"narad_ingress_dispatch_backlog_records", "", 0},
-		{"narad_topics_total", "", 1},
-		{"narad_partitions_total", "", 3},
+		{"narad_topics_total", "", 2},
+		{"narad_partitions_total", "", 4},
 		{"narad_errors_total", "component=http kind=5xx", 1},
 		{"narad_errors_total", "component=storage kind=fsync_poisoned", 1},
 		{"narad_consume_empty_total", "topic=orders", 2},

@@ -77,7 +77,7 @@ func (o *Observer) reconcile(e *engine.Engine) {
 		}
 		views = append(views, view)
 		known[t.Name] = true
-		o.topics.add(t.Name, t.Partitions)
+		o.topics.add(&view.Topic)
 		o.topics.place(&view)
 	}
 	for _, s := range o.topics.all() {
@@ -157,7 +157,7 @@ func (v *vitals) ages(ctx context.Context, e *engine.Engine) error {
 	for _, t := range v.current() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
-			if p.Lag() == 0 {
+			if p.Lag() == 0 || p.Tracked {
 				continue
 			}
 			key := engine.Key{Topic: t.Topic.Name, Partition: p.Partition}

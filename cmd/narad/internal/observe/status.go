@@ -185,6 +185,8 @@ type (
 		Parked     int   `json:"parked"`
 		Bytes      int64 `json:"bytes"`
 		Missed     int64 `json:"missed"`
+
+		failingLedgers int
 	}
 	topicsStatus struct {
 		Found int           `json:"found"` // number of matching topics
@@ -203,6 +205,8 @@ type (
 		Parked     int       `json:"parked"`
 		Bytes      int64     `json:"bytes"`
 		Missed     int64     `json:"missed"`
+		Delayed    int64     `json:"delayed,omitempty"`
+		Dying      int64     `json:"dying,omitempty"`
 		Notes      []string  `json:"notes"` // reasons for the backlog, if known
 		In         float64   `json:"in"`
 		Out        float64   `json:"out"`
@@ -218,6 +222,7 @@ type (
 		VisibilityMs int64             `json:"visibility_timeout_ms"`
 		MaxInFlight  int32             `json:"max_in_flight_per_partition"`
 		MaxAhead     int32             `json:"max_acked_ahead_per_partition"`
+		Tracked      bool              `json:"tracked,omitempty"`
 		Parts        []partitionStatus `json:"parts"`
 	}
 	partitionStatus struct {
@@ -234,6 +239,9 @@ type (
 		Ahead     int     `json:"ahead"`
 		Bytes     int64   `json:"bytes"`
 		Segments  int     `json:"segments"`
+		Tracked   bool    `json:"tracked,omitempty"`
+		Delayed   int64   `json:"delayed,omitempty"`
+		Dying     int64   `json:"dying,omitempty"`
 		Note      string  `json:"note,omitempty"`
 		Elsewhere bool    `json:"elsewhere,omitempty"`
 		Owner     string  `json:"owner,omitempty"`
@@ -324,6 +332,11 @@ func (s *totalStatus) add(t *topicStatus) {
 	s.Parked += t.Parked
 	s.Bytes += t.Bytes
 	s.Missed += t.Missed
+	for i := range t.view.Partitions {
+		if t.view.Partitions[i].LedgerFailing {
+			s.failingLedgers++
+		}
+	}
 }
 
 func summary(v *engine.TopicView, heads map[engine.Key]head, nowMs int64) topicStatus {
@@ -335,6 +348,8 @@ func summary(v *engine.TopicView, heads map[engine.Key]head, nowMs int64) topicS
 		}
 		t.Lag += p.Lag()
 		t.Missed += p.Missed()
+		t.Delayed += p.Delayed
+		t.Dying += p.Dying
 		t.Leases += p.Leases
 		t.Ahead += p.AckedAhead
 		t.Bytes += p.Bytes
@@ -349,7 +364,7 @@ func detail(t topicStatus, heads map[engine.Key]head, nowMs int64) *topicDetail 
 	info := t.view.Topic
 	d := &topicDetail{
 		topicStatus: t, ID: string(info.ID), RetentionMs: info.RetentionMs, VisibilityMs: info.VisibilityMs,
-		MaxInFlight: info.MaxInFlight, MaxAhead: info.MaxAckedAhead, Parts: []partitionStatus{},
+		MaxInFlight: info.MaxInFlight, MaxAhead: info.MaxAckedAhead, Tracked: info.Tracked, Parts: []partitionStatus{},
 	}
 	for i := range t.view.Partitions {
 		p := &t.view.Partitions[i]
@@ -357,7 +372,7 @@ func detail(t topicStatus, heads map[engine.Key]head, nowMs int64) *topicDetail 
 		d.Parts = append(d.Parts, partitionStatus{
 			Partition: p.Partition, Open: p.Open, Known: p.LogKnown && p.ConsumerKnown, Oldest: p.Oldest, High: p.HighWatermark,
 			Frontier: p.Committed, Lag: p.Lag(), Missed: p.Missed(), AgeS: age, Leases: p.Leases, Ahead: p.AckedAhead, Bytes: p.Bytes, Segments: p.Segments, Note: heldBack(&info, p),
-			Elsewhere: p.Elsewhere,
+			Elsewhere: p.Elsewhere, Tracked: p.Tracked, Delayed: p.Delayed, Dying: p.Dying,
 		})
 	}
 	return d

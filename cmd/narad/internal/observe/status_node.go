@@ -73,6 +73,9 @@ func (n *nodeStatus) check(totals *totalStatus) {
 	if n.DiskS > 3*n.IntervalS+1 {
 		report(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
 	}
+	if n := totals.failingLedgers; n > 0 {
+		report(true, "Ledgers that cannot be written: %d. A crash would undo their recent acks. The log gives the reason.", n)
+	}
 	if totals.Missed > 0 {
 		report(false, "Retention has removed %d unconsumed messages.", totals.Missed)
 	}

@@ -27,6 +27,7 @@ type topicSeries struct {
 	waits         [server.WaitNone + 1]*hist
 	handles       atomic.Uint64 // handles without a live lease
 	failedCommits atomic.Uint64 // failed commits
+	tracked       trackedSeries
 }
 
 // endings is the number of ways a lease can end without an ack: each event.Cause, plus expiry.
@@ -39,6 +40,14 @@ const (
 var endingNames = [endings]string{
 	event.CauseNack: "nack", event.CauseCancel: "client_left", event.CauseReadFail: "read_failed", event.CauseCut: "batch_cut",
 	endedExpired: "expired",
+}
+
+// endingOf returns the index of a cause in endingNames.
+func endingOf(c event.Cause) int {
+	if c == event.CauseUnsent {
+		c = event.CauseCancel // either way, the client has left
+	}
+	return int(c)
 }
 
 // produceRefusals are the values of the reason label on rejected produces. Unknown reasons count as
@@ -80,16 +89,18 @@ func (t *topicSeries) grow(partitions int32) {
 }
 
 // add creates the counters of a topic, or adds partitions to them.
-func (t *topicTable) add(name string, partitions int32) {
+func (t *topicTable) add(topic *engine.Topic) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := t.byName[name]
+	s := t.byName[topic.Name]
 	switch {
 	case s == nil:
-		t.byName[name] = newTopicSeries(name, partitions)
-	case int32(len(*s.parts.Load())) < partitions:
-		s.grow(partitions)
+		s = newTopicSeries(topic.Name, topic.Partitions)
+		t.byName[topic.Name] = s
+	case int32(len(*s.parts.Load())) < topic.Partitions:
+		s.grow(topic.Partitions)
 	}
+	s.tracked.exported.Store(topic.Tracked)
 }
 
 func (t *topicTable) remove(name string) {

@@ -15,6 +15,7 @@ import (
 	"narad/engine/event"
 	"narad/internal/base"
 	"narad/internal/dispatch"
+	"narad/internal/ledger"
 )
 
 // Limits of the tracer.
@@ -86,7 +87,7 @@ func startTracer(provider *sdktrace.TracerProvider) *tracer {
 // listen receives an event without blocking.
 func (t *tracer) listen(v engine.Event) {
 	switch v.(type) {
-	case event.Accepted, dispatch.Dispatched, event.Delivered, event.Acked, event.LeaseEnded:
+	case event.Accepted, dispatch.Dispatched, event.Delivered, event.Acked, event.LeaseEnded, event.LedgerChanged, event.DeadLettered:
 	default:
 		return
 	}
@@ -146,16 +147,39 @@ func (t *tracer) follow(v engine.Event, at time.Time) {
 	case event.Delivered:
 		t.delivered(v, at)
 	case event.Acked:
-		if m := t.stored[messageID{v.Key, v.Offset}]; m != nil {
-			m.end("ack", at)
-			delete(t.stored, m.at)
-		}
+		t.settled(messageID{v.Key, v.Offset}, "ack", at)
+	case event.DeadLettered:
+		t.settled(messageID{v.Key, v.Entry.Offset}, "dead_letter", at)
+	case event.LedgerChanged:
+		t.changed(v, at)
 	case event.LeaseEnded:
 		if m := t.stored[messageID{v.Key, v.Offset}]; m != nil && m.leased && m.nonce == v.Nonce {
-			m.endStep(endingNames[v.Cause], at)
+			m.endStep(endingNames[endingOf(v.Cause)], at)
 			m.step = t.child(m, "wait", at)
 		}
 	}
+}
+
+func (t *tracer) settled(id messageID, outcome string, at time.Time) {
+	if m := t.stored[id]; m != nil {
+		m.end(outcome, at)
+		delete(t.stored, id)
+	}
+}
+
+// changed ends the trace of a duplicate, and adds a ledger's other decisions to it as span events.
+func (t *tracer) changed(v event.LedgerChanged, at time.Time) {
+	id := messageID{v.Key, v.Offset}
+	if v.Kind == ledger.Duplicate {
+		t.settled(id, "duplicate", at)
+	} else if m := t.stored[id]; m != nil {
+		m.root.AddEvent(changeNames[v.Kind], trace.WithTimestamp(at), trace.WithAttributes(
+			attribute.Int("narad.failures", int(v.Failures)), attribute.Int64("narad.due_in_ms", max(v.DueMs-v.NowMs, 0))))
+	}
+}
+
+var changeNames = map[ledger.Kind]string{
+	ledger.Delayed: "delayed", ledger.Failed: "failed", ledger.Died: "dying", ledger.Revived: "revived",
 }
 
 func (t *tracer) dispatched(v dispatch.Dispatched, at time.Time) {

@@ -18,11 +18,15 @@ const waitingNamed = 5
 // heldBack names the topic limit that is blocking deliveries from a partition, or returns "".
 func heldBack(t *engine.Topic, p *engine.PartitionView) string {
 	first := max(p.Committed+1, p.Oldest)
-	if p.Leases == 0 || p.HighWatermark-first <= int64(p.AckedAhead+p.Leases) {
+	waiting := p.HighWatermark - first - int64(p.AckedAhead+p.Leases)
+	if p.Tracked {
+		waiting = p.Waiting
+	}
+	if p.Leases == 0 || waiting <= 0 {
 		return ""
 	}
 	switch {
-	case int64(p.AckedAhead) >= int64(t.MaxAckedAhead):
+	case !p.Tracked && int64(p.AckedAhead) >= int64(t.MaxAckedAhead):
 		return fmt.Sprintf("is waiting for the ack of message %d", first)
 	case int64(p.Leases) >= int64(t.MaxInFlight):
 		return fmt.Sprintf("is at its in-flight limit (%d)", p.Leases)

@@ -159,9 +159,16 @@ function showCluster(s) {
   at("moves").textContent = moves.length ? "Moving: " + moves.join(" · ") : "";
 }
 
+// retryTags returns tags for the delayed and dying messages of a topic or partition.
+function retryTags(x) {
+  return [["delayed", "tag quiet"], ["dying", "tag"]].filter(([kind]) => x[kind])
+    .map(([kind, style]) => make("span", { class: style }, number(x[kind]) + " " + kind));
+}
+
 function row(t) {
   const name = make("th", { scope: "row" }, make("button", { type: "button", class: "name", title: t.name, "aria-expanded": String(t.name === ask.topic), onclick: () => choose(t.name) }, t.name));
   if (t.missed) name.append(make("span", { class: "tag" }, number(t.missed) + " lost to retention"));
+  name.append(...retryTags(t));
   for (const note of t.notes) name.append(make("span", { class: "tag" }, note));
   if (t.unknown === t.partitions) name.append(make("span", { class: "tag quiet" }, "not loaded yet"));
   return make("tr", { class: t.name === ask.topic ? "chosen" : "" },
@@ -199,12 +206,15 @@ function showTopics(s) {
 
 // extent draws a partition from its first offset, or from its frontier if that is lower, to its high watermark.
 function extent(p) {
-  const from = Math.min(p.oldest, p.frontier + 1);
+  // In a tracked partition, whatever is not open is settled, wherever the frontier is.
+  const from = p.tracked ? p.oldest : Math.min(p.oldest, p.frontier + 1);
   const all = Math.max(p.high_watermark - from, 1);
-  const done = Math.max(p.frontier + 1 - from, 0);
-  const parts = [["done", done], ["lost", p.missed], ["ahead", p.ahead], ["leased", p.leases], ["todo", Math.max(p.lag - p.missed - p.ahead - p.leases, 0)]];
+  const later = (p.delayed ?? 0) + (p.dying ?? 0);
+  const ahead = p.tracked ? 0 : p.ahead;
+  const done = Math.max(p.tracked ? p.high_watermark - from - p.lag - later : p.frontier + 1 - from, 0);
+  const parts = [["done", done], ["lost", p.missed], ["ahead", ahead], ["leased", p.leases], ["todo", Math.max(p.lag - p.missed - ahead - p.leases, 0)], ["later", later]];
   const svg = draw("svg", { class: "extent", viewBox: "0 0 220 14", role: "img",
-    "aria-label": number(done) + " settled, " + number(p.ahead) + " acked ahead, " + number(p.leases) + " leased, " + number(p.lag) + " lag" });
+    "aria-label": number(done) + " settled, " + number(ahead) + " acked ahead, " + number(p.leases) + " leased, " + number(p.lag) + " lag" });
   let x = 0;
   for (const [kind, n] of parts) {
     if (n <= 0) continue;
@@ -219,6 +229,7 @@ function part(p) {
   const place = p.elsewhere ? "at " + p.owner : p.open ? "open" : "closed";
   const name = make("th", { scope: "row" }, "p" + p.partition, make("span", { class: "tag quiet" }, place));
   if (p.target) name.append(make("span", { class: "tag quiet" }, "moving to " + p.target));
+  name.append(...retryTags(p));
   if (p.note) name.append(make("span", { class: "tag" }, p.note));
   if (p.elsewhere || !p.known) {
     const why = p.elsewhere ? "see its owner for details" : "not loaded since startup";
@@ -236,7 +247,7 @@ function showDetail(s) {
   at("h-detail").textContent = t.name;
   at("detail-about").textContent = ["incarnation " + t.id, t.retention_ms ? "kept for " + span(t.retention_ms / 1000) : "kept forever",
     "lease " + span(t.visibility_timeout_ms / 1000), "in flight ≤ " + number(t.max_in_flight_per_partition),
-    "ahead ≤ " + number(t.max_acked_ahead_per_partition)].join(" · ");
+    t.tracked ? "tracked" : "ahead ≤ " + number(t.max_acked_ahead_per_partition)].join(" · ");
   at("parts").replaceChildren(...t.parts.map(part));
 }
 

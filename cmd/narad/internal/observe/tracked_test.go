@@ -1,0 +1,143 @@
+package observe
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/dispatch"
+	"narad/internal/ledger"
+)
+
+// trackedRig has a tracked topic "jobs" whose frontier is pinned by a delayed message at offset 0.
+func trackedRig(t *testing.T) *rig {
+	r := newRig(t, Config{})
+	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+	require.NoError(t, err)
+	_, err = r.e.CreateTopic(engine.TopicSpec{
+		Name: "jobs", Partitions: 1, MaxInFlight: 1, MaxDeliveries: 2, DeadLetterTopic: "dead",
+	})
+	require.NoError(t, err)
+	require.NoError(t, r.e.Produce(engine.Message{Topic: "jobs", Payload: []byte("x"), Delay: time.Hour}))
+	return r
+}
+
+// await polls until a series has a value.
+func (r *rig) await(name, labels string, want float64) {
+	r.t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		r.poll()
+		r.poll() // the first round loads the stats
+		if got := value(r.t, gather(r.t, r), name, labels); got == want || time.Now().After(deadline) {
+			require.Equal(r.t, want, got, name)
+			return
+		}
+	}
+}
+
+func TestTrackedSeries(t *testing.T) {
+	r := trackedRig(t)
+	r.topic("plain", 1)
+	for _, id := range []string{"good", "good", "poison", "held"} {
+		require.NoError(t, r.e.Produce(engine.Message{Topic: "jobs", Payload: []byte(id), ID: id}))
+	}
+	require.NoError(t, r.e.Ack("jobs", r.consume("jobs", 0).Handle))
+	for range 2 {
+		require.NoError(t, r.e.Nack("jobs", r.consume("jobs", 0).Handle))
+	}
+	r.consume("jobs", 0)
+	key, partition := engine.Key{Topic: "jobs"}, "partition=0 topic=jobs"
+	r.o.Listen(event.FrontierJumped{Key: key, From: -1, Oldest: 1000, Tracked: true})
+	r.o.Listen(event.OpenExpired{Key: key, Count: 3})
+	r.o.Listen(event.LedgerCut{Key: key, Mark: 9, HW: 5})
+	r.o.Listen(event.LeaseEnded{Key: key, Cause: event.CauseUnsent})
+	r.await("narad_dead_letters_total", "reason=max_deliveries topic=jobs", 1)
+	r.await("narad_message_failures_total", "topic=jobs", 2)
+	r.await("narad_duplicates_dropped_total", "topic=jobs", 1)
+	r.await("narad_delayed_messages", partition, 1)
+	r.await("narad_dying_messages", partition, 0)
+	r.await("narad_consumer_lag_messages", partition, 1)
+	r.await("narad_oldest_unconsumed_message_age_seconds", partition, 0)
+	r.await("narad_consumer_retention_skipped_messages_total", partition, 3)
+	r.await("narad_leases_ended_total", "cause=client_left topic=jobs", 1)
+	r.await("narad_errors_total", "component=storage kind=frontier_clamped", 1)
+
+	s := askData(t, r, "topic=jobs", everything)
+	require.EqualValues(t, 1, s.Topic.Delayed)
+	require.Empty(t, s.Topic.Notes, "the partition is at its in-flight limit, but nothing is waiting")
+
+	require.NoError(t, r.e.DeleteTopic("jobs"))
+	require.NoError(t, r.e.DeleteTopic("dead"))
+	r.poll()
+	families := gather(t, r)
+	for _, name := range []string{"delayed_messages", "dead_letters_total", "ledger_failing", "ledger_errors_total"} {
+		require.NotContains(t, families, "narad_"+name, "only a plain topic is left")
+	}
+	r.close()
+	for _, text := range []string{"moved to the dead-letter topic", "that were not acked", "was cut"} {
+		require.Equal(t, 1, strings.Count(r.log.String(), text), text)
+	}
+	require.NotContains(t, r.log.String(), "fell behind retention")
+}
+
+// A backlog keeps ageing while its partition is closed, whether or not it has a journal.
+func TestAgeOfClosedTrackedPartition(t *testing.T) {
+	for _, keepJournal := range []bool{true, false} {
+		r := newRig(t, Config{})
+		_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
+		require.NoError(t, err)
+		r.produce("jobs", 0, 2)
+		r.consume("jobs", 0)
+		require.NoError(t, r.e.Close())
+		if !keepJournal {
+			require.NoError(t, os.Remove(filepath.Join(r.dir, "topics/jobs/p00000", ledger.JournalName)))
+		}
+		time.Sleep(30 * time.Millisecond)
+		r.open(engine.Options{})
+		r.await("narad_consumer_lag_messages", "partition=0 topic=jobs", 2)
+		age := func() float64 {
+			r.poll()
+			return value(t, gather(t, r), "narad_oldest_unconsumed_message_age_seconds", "partition=0 topic=jobs")
+		}
+		before := age()
+		require.Greater(t, before, 0.025)
+		time.Sleep(5 * time.Millisecond)
+		require.Greater(t, age(), before)
+	}
+}
+
+func TestLedgerFailing(t *testing.T) {
+	r := trackedRig(t)
+	r.await("narad_delayed_messages", "partition=0 topic=jobs", 1)
+	require.NoError(t, r.e.Close())
+	obstacle := filepath.Join(r.dir, "topics/jobs/p00000", ledger.JournalName+".tmp")
+	require.NoError(t, os.MkdirAll(filepath.Join(obstacle, "x"), 0o700)) // fails each checkpoint
+	r.open(engine.Options{})
+	r.produce("jobs", 0, 1)
+	r.consume("jobs", 0)
+	r.await("narad_ledger_failing", "partition=0 topic=jobs", 1)
+	r.await("narad_ledger_errors_total", "op=journal topic=jobs", 1)
+	require.Contains(t, askData(t, r, "", everything).Node.Problems[0].Text, "Ledgers that cannot be written: 1")
+	require.NoError(t, os.RemoveAll(obstacle))
+	r.await("narad_ledger_failing", "partition=0 topic=jobs", 0)
+}
+
+func TestTrackedTraceOutcomes(t *testing.T) {
+	key := engine.Key{Topic: "jobs"}
+	lines := traced(t,
+		dispatch.Dispatched{Key: key, Seq: 1, Offset: 0},
+		dispatch.Dispatched{Key: key, Seq: 2, Offset: 1},
+		event.LedgerChanged{Key: key, Change: ledger.Change{Kind: ledger.Duplicate, Entry: ledger.Entry{Offset: 1}}},
+		event.Delivered{Key: key, Offset: 0},
+		event.LeaseEnded{Key: key, Cause: event.CauseUnsent},
+		event.DeadLettered{Key: key})
+	require.Subset(t, lines, []string{
+		"0 message jobs 0-5 0 dead_letter", "0 process 3-4 0 client_left", "1 message jobs 1-2 1 duplicate",
+	})
+}
