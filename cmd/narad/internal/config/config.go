@@ -69,6 +69,7 @@ type Storage struct {
 	WALPrealloc      bool          // preallocate WAL segments
 	MinFree          int64         // free space floor in bytes; 0: the engine's default
 	StallTimeout     time.Duration // 0 disables stall detection
+	LedgerEntries    int           // 0: derived from the memory limit
 }
 
 // Topic holds the defaults and limits for new topics.

@@ -15,6 +15,7 @@ type memoryShares struct {
 	bodies   int64 // request and response bodies
 	dispatch int   // messages in transit from the WAL to partition logs
 	cache    int64 // block cache for partition logs
+	ledger   int   // ledger entries, not bytes
 	ballast  int64 // see tuneRuntime
 }
 
@@ -25,6 +26,9 @@ const (
 	dispatchFraction = 24
 	maxDispatch      = 64 << 20
 	cacheFraction    = 16
+	ledgerFraction   = 24
+	ledgerEntryBytes = 100
+	maxLedgerEntries = 1 << 20
 	ballastFraction  = 24
 	maxBallast       = 64 << 20
 )
@@ -34,6 +38,7 @@ func sharesOf(memory int64) memoryShares {
 		bodies:   max(memory/bodiesFraction, 1),
 		dispatch: int(max(min(memory/dispatchFraction, maxDispatch), 1)),
 		cache:    max(memory/cacheFraction, 1),
+		ledger:   int(max(min(memory/ledgerFraction/ledgerEntryBytes, maxLedgerEntries), 1)),
 		ballast:  min(memory/ballastFraction, maxBallast),
 	}
 }
