@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/internal/testsize"
 )
 
 // The report tracks messages as they are queued, leased and settled, and shows waiting consumers.
@@ -40,6 +41,41 @@ func TestBacklog(t *testing.T) {
 	require.Equal(t, backlog{}, line().backlog)
 	go c.Consume(t.Context(), "orders", client.ConsumeOptions{Wait: time.Minute})
 	require.Eventually(t, func() bool { return line().Consumers == 1 }, waitTimeout, pollEvery)
+}
+
+// A delayed message pins the frontier of a tracked partition, but is no backlog.
+func TestTrackedBacklog(t *testing.T) {
+	s := served(t)
+	require.Equal(t, 0, narad("", s, "topic", "add", "jobs", "--tracked").status)
+	require.Equal(t, 0, narad("", s, "pub", "jobs", "x", "--partition=0", "--delay=1h").status)
+	require.Equal(t, 0, narad("", s, "pub", "jobs", "x", "--partition=0", "--count=3").status)
+	require.Equal(t, 0, narad("", s, "sub", "jobs", "--count=3").status)
+	c, err := client.New(s[len("--server="):], client.Options{})
+	require.NoError(t, err)
+	awaitDelayed(t, c, 1)
+	topic, err := c.Topic(t.Context(), "jobs")
+	require.NoError(t, err)
+	require.Equal(t, client.Backlog{Delayed: 1}, *topic.PartitionStats[0].Backlog)
+	info := narad("", s, "topic", "info", "jobs").stdout
+	require.Regexp(t, `\ndelayed +1 message\ndying +0 messages\noldest +-\n`, info)
+	require.Regexp(t, `DELAYED +DYING +OLDEST.*\n0 +0 +0 +1 +0 +- `, info)
+	require.Regexp(t, `DELAYED +DYING +OLDEST.*\njobs +0 +0 +1 +0 +- `, narad("", s, "server", "report").stdout)
+}
+
+// Every node reports the counts of partitions that other nodes own.
+func TestDelayedCountsAcrossNodes(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newProcesses(t, 3)
+	c.start(c.Nodes...)
+	c.healthy(c.Nodes[0])
+	c.command(c.Nodes[0], "topic add jobs --partitions=3 --tracked", exitOK, "")
+	for partition := range 3 {
+		m := client.Outgoing{Topic: "jobs", Partition: &partition, Payload: []byte("x"), Delay: time.Hour}
+		c.until(func() error { return c.at(c.Nodes[0]).Produce(t.Context(), m) })
+	}
+	for _, n := range c.Nodes {
+		awaitDelayed(t, c.at(n), 3)
+	}
 }
 
 func TestNotes(t *testing.T) {

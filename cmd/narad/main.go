@@ -152,7 +152,7 @@ func (a *app) root() *cobra.Command {
 		a.topicCommand(), a.pubCommand(), a.subCommand(), a.replayCommand(), a.redriveCommand(),
 		a.benchCommand(),
 		a.userCommand(), a.contextCommand(), a.clusterCommand(), a.remoteCommand(),
-		a.inspectCommand(), a.versionCommand(),
+		a.inspectCommand(), a.repairLedgerCommand(), a.versionCommand(),
 	)
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout) // InitDefaultCompletionCmd copies it

@@ -48,4 +48,5 @@
 //   - dedup.go: recognizing duplicates by message ID
 //   - state.go: the persistent state, and the changes since the last batch
 //   - journal.go, run.go: the files
+//   - repair.go: verifying and quarantining them offline
 package ledger

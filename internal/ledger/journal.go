@@ -105,8 +105,8 @@ type Report struct {
 	Torn    int64 // bytes after the last intact batch
 }
 
-// Decode replays a journal. The entries of the result are sorted by offset. Any error is a
-// [*DamageError].
+// Decode replays a journal. The entries of the result are sorted by offset. An identity of 0
+// matches any journal. Any error is a [*DamageError].
 func Decode(identity uint64, b []byte) (State, Report, error) {
 	damaged := func(at int, why string) (State, Report, error) {
 		return State{}, Report{Found: true}, &DamageError{JournalName, int64(at), why}
@@ -114,7 +114,7 @@ func Decode(identity uint64, b []byte) (State, Report, error) {
 	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(journalMagic)) {
 		return damaged(0, "it is not a ledger of version 1")
 	}
-	if binary.LittleEndian.Uint64(b[8:]) != identity {
+	if identity != 0 && binary.LittleEndian.Uint64(b[8:]) != identity {
 		return damaged(8, "it belongs to another partition")
 	}
 	r, report := replay{entries: make(map[int64]Entry)}, Report{Found: true, Batches: -1}

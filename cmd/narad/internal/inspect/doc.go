@@ -6,10 +6,12 @@
 //	N1  Inspection changes nothing. Every file and directory is opened through [vfs.ReadOnly].
 //	    The data directory's lock is taken but never created.
 //	N2  Any input yields a report, never a panic. Memory is bounded by a few read windows, one
-//	    frame (16 MiB) and the bytes after the WAL's last good frame (32 MiB). The search for
-//	    frames after damage has a budget, so crafted contents cannot make it run forever.
+//	    frame (16 MiB) and the bytes after the WAL's last good frame (32 MiB), or by one ledger
+//	    journal. The search for frames after damage has a budget, so crafted contents cannot make
+//	    it run forever.
 //	N3  Verdicts match the broker's: a finding describes what the broker would truncate, reject or
-//	    skip on its next start. The codecs come from record, wal, committer and metastore.
+//	    skip on its next start. The codecs come from record, wal, committer, ledger and
+//	    metastore.
 //	N4  The report is sorted by name, so identical files give identical reports.
 //
 // # Depth
@@ -39,6 +41,7 @@
 //   - walk.go, findings.go, source.go: traversal, findings, windowed reads and progress
 //   - wal.go, walscan.go, spill.go: the WAL, its segments, spill logs
 //   - log.go, partition.go, consumer.go, hints.go: partitions, consumer state, indexes, bounds
+//   - ledger.go: the journal and runs of a tracked partition
 //   - topics.go, cluster.go, meta.go, raft.go: topics, partition copies, the metastore
 //   - text.go, format.go: the human-readable report
 package inspect

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"narad/env/vfs"
+	"narad/internal/ledger"
 )
 
 // add records a finding for n. At most maxFindings are kept per file, but the totals count all.
@@ -97,6 +98,11 @@ func (x *inspector) orphan(d vfs.Dir, n *Node) {
 }
 
 func (x *inspector) leftover(n *Node) {
+	if strings.HasSuffix(n.Name, ledger.QuarantineSuffix) {
+		n.Summary = "quarantined by repair-ledger; not read"
+		x.note(n, -1, "ledger-quarantined", "a file of a ledger that was repaired", "None: it is kept for investigation. Remove it when you are done.")
+		return
+	}
 	n.Summary = "left by an interrupted write"
 	x.note(n, -1, "leftover", "a temporary file left by an interrupted write", "None: it was never part of the data.")
 }

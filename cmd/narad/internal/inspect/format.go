@@ -3,6 +3,8 @@ package inspect
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -27,8 +29,47 @@ const (
 // maxPreview is how many bytes of a key or payload a report shows.
 const maxPreview = 64
 
-func message(key, payload []byte) Message {
-	return Message{Key: preview(key), KeyBytes: len(key), Payload: preview(payload), PayloadBytes: len(payload)}
+func message(key, payload []byte, fields record.Fields) Message {
+	m := Message{Key: preview(key), KeyBytes: len(key), Payload: preview(payload), PayloadBytes: len(payload)}
+	if len(fields.OfMessage()) == 0 {
+		return m
+	}
+	a := fields.Attributes()
+	m.Attributes = &Attributes{
+		ID: preview([]byte(a.ID)), SentMs: a.SentMs, DelayMs: a.DelayMs, Idempotent: a.Hash != record.Hash{}, Redriven: a.Redriven,
+	}
+	names := slices.Sorted(maps.Keys(a.Headers))
+	for _, name := range names[:min(len(names), maxHeaders)] {
+		m.Attributes.Headers = append(m.Attributes.Headers, preview([]byte(name+"="+a.Headers[name])))
+	}
+	if d := a.DeadLetter; d != nil {
+		m.Attributes.DeadLetter = &DeadLetter{preview([]byte(d.Topic)), d.Reason.String(), d.Failures}
+	}
+	return m
+}
+
+// maxHeaders is how many headers a message may have. It bounds the report if a file has more.
+const maxHeaders = 32
+
+// attributesText returns the suffix of a record's line, which is empty in a plain topic.
+func attributesText(a *Attributes) string {
+	if a == nil {
+		return ""
+	}
+	words := []string{"id " + a.ID}
+	if a.Idempotent {
+		words = append(words, "idempotent")
+	}
+	if a.DelayMs != 0 {
+		words = append(words, fmt.Sprint("delay ", time.Duration(a.DelayMs)*time.Millisecond))
+	}
+	if a.Redriven {
+		words = append(words, "redriven")
+	}
+	if d := a.DeadLetter; d != nil {
+		words = append(words, fmt.Sprintf("dead letter of %s (%s, %s)", d.Topic, d.Reason, plural(int64(d.Failures), "failure", "failures")))
+	}
+	return "\t[" + strings.Join(append(words, a.Headers...), ", ") + "]"
 }
 
 // preview returns the start of b as a Go string literal without its quotes.

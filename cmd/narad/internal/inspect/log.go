@@ -167,7 +167,7 @@ func (l *logScan) records(f record.Frame) {
 		}
 		l.time(offset, r.CommittedMs)
 		if l.x.room(len(l.n.Records)) {
-			rec := LogRecord{Offset: offset, At: l.at, CommittedMs: r.CommittedMs, Message: message(r.Key, r.Payload)}
+			rec := LogRecord{Offset: offset, At: l.at, CommittedMs: r.CommittedMs, Message: message(r.Key, r.Payload, r.Fields)}
 			if o := origins.At(i); !o.IsZero() {
 				rec.OriginLog, rec.OriginSeq = fmt.Sprintf("%016x", o.Log), o.Seq
 			}

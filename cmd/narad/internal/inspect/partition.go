@@ -6,6 +6,7 @@ import (
 
 	"narad/committer"
 	"narad/env/vfs"
+	"narad/internal/ledger"
 	"narad/internal/topicdir"
 	"narad/segment"
 )
@@ -25,7 +26,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		newest = bases[len(bases)-1]
 		p.Oldest, p.HighWatermark = bases[0], newest
 	}
-	var ahead, offset *Node
+	var ahead, offset, journal *Node
+	var tracked *ledger.State
 	var bounds *segment.StoredBounds
 	var indexes []*segment.Index
 	stamp := int64(math.MinInt64)
@@ -53,6 +55,10 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			c.Kind, c.Summary = KindMoveNote, "move state; not read"
 		case c.Kind == KindCursors:
 			x.cursorFile(d, c)
+		case c.Kind == KindLedger:
+			journal, tracked = c, x.ledgerFile(d, c, o)
+		case c.Kind == KindLedgerRun: // listed after the journal
+			x.runFile(d, c, tracked)
 		case c.Kind == KindOffset:
 			offset = c
 			x.offsetFile(d, c)
@@ -67,7 +73,10 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 	if x.report.Totals.Unread == unread {
 		x.checkBounds(n, bounds, p)
 		x.checkIndexes(n, indexes)
-		x.checkConsumerState(d, n, ahead, offset, o)
+		x.checkConsumerState(d, n, ahead, offset, o, tracked)
+		if tracked != nil {
+			x.checkLedger(n, journal, tracked)
+		}
 	}
 	x.partitionSummary(n)
 }
@@ -86,8 +95,8 @@ func (x *inspector) partitionLog(d vfs.Dir, n *Node, bases []int64, at int, stam
 }
 
 // checkConsumerState recovers the consumer state as the broker would, and checks it against the
-// log.
-func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owner) {
+// log. tracked is nil unless the partition has a usable ledger.
+func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owner, tracked *ledger.State) {
 	p := n.Partition
 	read := committer.Recover
 	if x.clean {
@@ -101,6 +110,9 @@ func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owne
 	p.Consumer = c
 	p.LostUnsettled = p.Lost - settledOf(n.Children, s)
 	c.Waiting = max(0, p.HighWatermark-1-max(s.Committed, p.Oldest-1)-int64(len(s.Ahead))-p.LostUnsettled)
+	if tracked != nil {
+		countOpen(d, n, *tracked, s)
+	}
 	if w := r.Slots.Newest; w >= 0 {
 		frontier := r.Slots.Slot[w].State.Committed
 		c.AheadFrontier, c.Wins = &frontier, aheadName
@@ -186,5 +198,8 @@ func (x *inspector) partitionSummary(n *Node) {
 	if c := p.Consumer; c != nil && p.HighWatermark > p.Oldest {
 		n.Summary += "; " + settledText(c.Frontier, c.Ahead, "")
 		n.Summary += fmt.Sprintf("; %d to deliver", c.Waiting)
+		if c.Tracked {
+			n.Summary += fmt.Sprintf(", %d delayed, %d dying", c.Delayed, c.Dying)
+		}
 	}
 }

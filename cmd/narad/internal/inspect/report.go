@@ -101,6 +101,8 @@ const (
 	KindBounds       Kind = "log_bounds"
 	KindAhead        Kind = "consumer_ahead"
 	KindOffset       Kind = "consumer_offset"
+	KindLedger       Kind = "ledger"
+	KindLedgerRun    Kind = "ledger_run"
 	KindListDir      Kind = "partition_lists"
 	KindList         Kind = "partition_list"
 	KindCopyDir      Kind = "partition_copy"
@@ -133,6 +135,7 @@ type Node struct {
 	Bounds    *LogBounds  `json:"log_bounds,omitempty"`
 	Partition *Partition  `json:"partition,omitempty"`
 	Ahead     *AheadFile  `json:"consumer_ahead,omitempty"`
+	Ledger    *Ledger     `json:"ledger,omitempty"`
 	// Frontier is set for a usable consumer.offset.
 	Frontier   *int64           `json:"frontier,omitempty"`
 	Checkpoint *uint64          `json:"checkpoint,omitempty"`
@@ -143,7 +146,8 @@ type Node struct {
 	WALRecords []WALRecord       `json:"wal_records,omitempty"`
 	Records    []LogRecord       `json:"records,omitempty"`
 	Changes    []Change          `json:"changes,omitempty"`
-	// Withheld counts records or changes beyond Options.Limit.
+	Entries    []LedgerEntry     `json:"ledger_entries,omitempty"`
+	// Withheld counts records, changes or entries beyond Options.Limit.
 	Withheld int64 `json:"withheld,omitempty"`
 
 	Children []*Node `json:"children,omitempty"`
@@ -225,6 +229,29 @@ type Consumers struct {
 	OffsetFrontier *int64 `json:"offset_frontier,omitempty"`
 	Wins           string `json:"wins"` // the file with the higher frontier, "both" or "none"
 	Waiting        int64  `json:"waiting"`
+	// Tracked is set if the counts come from a ledger. They are then as of its last write, and
+	// Waiting includes neither Delayed nor Dying.
+	Tracked bool  `json:"tracked,omitempty"`
+	Delayed int64 `json:"delayed,omitempty"`
+	Dying   int64 `json:"dying,omitempty"`
+}
+
+// Ledger describes the journal of a tracked partition.
+type Ledger struct {
+	Mark      int64    `json:"mark"` // each offset below it is settled or has an entry
+	WrittenMs int64    `json:"written_ms"`
+	Batches   int      `json:"batches"`        // intact ones after the checkpoint
+	Torn      int64    `json:"torn,omitempty"` // bytes after the last intact batch
+	Entries   int      `json:"entries"`        // those that are not in a run
+	Runs      []string `json:"runs,omitempty"` // file names
+}
+
+// LedgerEntry is an open message in a ledger's journal or run.
+type LedgerEntry struct {
+	Offset   int64  `json:"offset"`
+	DueMs    int64  `json:"due_ms"`
+	Failures int32  `json:"failures"`
+	Dying    string `json:"dying,omitempty"` // the reason, if it is waiting for the dead-letter topic
 }
 
 // AheadFile is a consumer.ahead.
@@ -291,10 +318,30 @@ type LogRecord struct {
 // Message is a message whose key and payload are truncated.
 type Message struct {
 	// Key is a Go string literal without its quotes, truncated to maxPreview bytes.
-	Key          string `json:"key,omitempty"`
-	KeyBytes     int    `json:"key_bytes,omitempty"`
-	Payload      string `json:"payload"` // formatted like Key
-	PayloadBytes int    `json:"payload_bytes"`
+	Key          string      `json:"key,omitempty"`
+	KeyBytes     int         `json:"key_bytes,omitempty"`
+	Payload      string      `json:"payload"` // formatted like Key
+	PayloadBytes int         `json:"payload_bytes"`
+	Attributes   *Attributes `json:"attributes,omitempty"` // only in a tracked topic
+}
+
+// Attributes are the fields of a message in a tracked topic. Strings are formatted like
+// [Message.Key].
+type Attributes struct {
+	ID         string      `json:"id,omitempty"`
+	SentMs     int64       `json:"sent_ms,omitempty"`
+	Headers    []string    `json:"headers,omitempty"` // name=value, sorted
+	DelayMs    int64       `json:"delay_ms,omitempty"`
+	Idempotent bool        `json:"idempotent,omitempty"`
+	Redriven   bool        `json:"redriven,omitempty"`
+	DeadLetter *DeadLetter `json:"dead_letter,omitempty"`
+}
+
+// DeadLetter says where a dead letter came from and why.
+type DeadLetter struct {
+	Topic    string `json:"topic"`
+	Reason   string `json:"reason"`
+	Failures int    `json:"failures"`
 }
 
 // Change is a change in the metastore's journal.

@@ -45,6 +45,10 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 		x.aheadFile(alias{d, aheadName, n.Name}, n, x.ownerAbove())
 	case KindOffset:
 		x.offsetFile(alias{d, offsetName, n.Name}, n)
+	case KindLedger:
+		x.ledgerFile(d, n, x.ownerAbove())
+	case KindLedgerRun:
+		x.singleRun(d, n)
 	case KindIncarnation:
 		x.incarnationFile(d, n, "")
 	case KindSnapshot:
@@ -88,6 +92,8 @@ func sniff(f vfs.File) Kind {
 		return KindLog
 	case bytes.HasPrefix(b, []byte("NAAH")):
 		return KindAhead
+	case bytes.HasPrefix(b, []byte("NLDG")):
+		return KindLedger
 	case bytes.HasPrefix(b, []byte("NARADMSS")):
 		return KindSnapshot
 	case bytes.HasPrefix(b, []byte("NARADMSJ")):

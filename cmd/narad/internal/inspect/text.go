@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -81,6 +82,7 @@ var kindText = map[Kind]string{
 	KindWAL: "WAL segment", KindCheckpoint: "WAL checkpoint", KindNames: "WAL names",
 	KindLog: "partition log segment", KindIndex: "segment index", KindBounds: "partition log bounds",
 	KindAhead: "consumer state", KindOffset: "consumer frontier, for operators and older releases",
+	KindLedger: "ledger journal", KindLedgerRun: "ledger run",
 	KindCursors: "child cursors", KindIncarnation: "topic incarnation",
 	KindSnapshot: "metastore snapshot", KindJournal: "metastore journal",
 	KindClean: "clean-shutdown marker", KindClock: "wall clock state", KindLock: "data directory lock",
@@ -115,6 +117,13 @@ func facts(n *Node) (list [][2]string) {
 			say("committed", "%s to %s", timeText(n.Log.OldestMs), timeText(n.Log.NewestMs))
 		}
 		say("state", "%s", segmentState(n.Log.Sealed))
+	case n.Ledger != nil:
+		say("holds", "%s", n.Summary)
+		say("intact", "the checkpoint and %s", plural(int64(n.Ledger.Batches), "batch", "batches"))
+		say("written", "%s", timeText(n.Ledger.WrittenMs))
+		for _, run := range n.Ledger.Runs {
+			say("run", "%s", run)
+		}
 	case n.Metastore != nil:
 		say("holds", "%s", n.Summary)
 		say("store", "%s", n.Metastore.Store)
@@ -162,13 +171,19 @@ func (t *textWriter) records(n *Node, indent string) {
 		fmt.Fprintf(table, "%sRECORD\tBYTE\tTOPIC/PARTITION\tCREATED\tKEY\tSIZE\tPAYLOAD\n", indent)
 	}
 	for _, r := range n.WALRecords {
-		fmt.Fprintf(table, "%s%d\t%d\t%s/%d\t%s\t%s\t%d\t%s\n", indent, r.Seq, r.At, preview([]byte(r.Topic)), r.Partition, timeText(r.CreatedMs), r.Key, r.PayloadBytes, r.Payload)
+		fmt.Fprintf(table, "%s%d\t%d\t%s/%d\t%s\t%s\t%d\t%s\n", indent, r.Seq, r.At, preview([]byte(r.Topic)), r.Partition, timeText(r.CreatedMs), r.Key, r.PayloadBytes, r.Payload+attributesText(r.Attributes))
 	}
 	if len(n.Records) > 0 {
 		fmt.Fprintf(table, "%sOFFSET\tBYTE\tCOMMITTED\tKEY\tSIZE\tPAYLOAD\n", indent)
 	}
 	for _, r := range n.Records {
-		fmt.Fprintf(table, "%s%d\t%d\t%s\t%s\t%d\t%s\n", indent, r.Offset, r.At, timeText(r.CommittedMs), r.Key, r.PayloadBytes, r.Payload)
+		fmt.Fprintf(table, "%s%d\t%d\t%s\t%s\t%d\t%s\n", indent, r.Offset, r.At, timeText(r.CommittedMs), r.Key, r.PayloadBytes, r.Payload+attributesText(r.Attributes))
+	}
+	if len(n.Entries) > 0 {
+		fmt.Fprintf(table, "%sOFFSET\tDUE\tFAILURES\tDYING\n", indent)
+	}
+	for _, e := range n.Entries {
+		fmt.Fprintf(table, "%s%d\t%s\t%d\t%s\n", indent, e.Offset, timeText(e.DueMs), e.Failures, cmp.Or(e.Dying, "-"))
 	}
 	if len(n.Changes) > 0 {
 		fmt.Fprintf(table, "%sCHANGE\tBYTE\tOPERATION\tTOPIC\tINCARNATION\n", indent)

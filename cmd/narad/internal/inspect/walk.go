@@ -13,6 +13,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/age"
 	"narad/internal/base"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
 	"narad/internal/topicdir"
@@ -85,7 +86,12 @@ func kindOfFile(name string) Kind {
 	_, isWAL := wal.ParseSegmentName(name)
 	_, isLog := parseLogName(name)
 	_, isIndex := parseIndexName(name)
+	_, isRun := ledger.ParseRunName(name)
 	switch {
+	case isRun:
+		return KindLedgerRun
+	case strings.HasPrefix(name, ledger.JournalName) && strings.HasSuffix(name, ledger.QuarantineSuffix):
+		return KindLeftover
 	case isWAL:
 		return KindWAL
 	case isLog:
@@ -104,6 +110,8 @@ func kindOfFile(name string) Kind {
 		return KindNames
 	case segment.BoundsFile:
 		return KindBounds
+	case ledger.JournalName:
+		return KindLedger
 	case aheadName:
 		return KindAhead
 	case offsetName:

@@ -161,7 +161,7 @@ func (w *walScan) record(payload []byte) {
 	if w.x.room(len(w.n.WALRecords)) {
 		w.n.WALRecords = append(w.n.WALRecords, WALRecord{
 			Seq: w.seq, At: w.at, Topic: p.Topic, Incarnation: p.Incarnation, Partition: p.Partition,
-			CreatedMs: p.CreatedMs, Message: message(p.Key, p.Payload),
+			CreatedMs: p.CreatedMs, Message: message(p.Key, p.Payload, p.Fields),
 		})
 	} else if w.x.o.Records {
 		w.n.Withheld++

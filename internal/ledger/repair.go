@@ -1,0 +1,45 @@
+package ledger
+
+import "narad/env/vfs"
+
+// QuarantineSuffix is appended to the names of the files that [Quarantine] takes out of use.
+const QuarantineSuffix = ".quarantined"
+
+// Verify reads the journal in dir and every entry that it still needs from its runs. Errors are as
+// for [Read].
+func Verify(dir vfs.Dir, identity uint64) (Report, error) {
+	s, report, err := Read(dir, identity)
+	if err != nil {
+		return report, err
+	}
+	for _, err := range s.All(dir) {
+		if err != nil {
+			return report, err
+		}
+	}
+	return report, nil
+}
+
+// Quarantine durably renames the journal in dir and then its runs, replacing any files from an
+// earlier quarantine. The journal goes first, so a crash leaves either the whole ledger or runs
+// that are garbage. No engine may be using dir.
+func Quarantine(dir vfs.Dir) error {
+	files, err := dir.List()
+	if err != nil {
+		return err
+	}
+	if err := dir.Rename(JournalName, JournalName+QuarantineSuffix); err != nil {
+		return err
+	}
+	if err := dir.Sync(); err != nil {
+		return err
+	}
+	for _, f := range files {
+		if _, isRun := ParseRunName(f.Name); isRun {
+			if err := dir.Rename(f.Name, f.Name+QuarantineSuffix); err != nil {
+				return err
+			}
+		}
+	}
+	return dir.Sync()
+}
