@@ -29,8 +29,8 @@ func openEmbedded(dir string, prepared bool) (*embedded, error) {
 	return &embedded{engine: e, files: files}, err
 }
 
-func (t *embedded) createTopic(name string, partitions int) error {
-	_, err := t.engine.CreateTopic(engine.TopicSpec{Name: name, Partitions: partitions, MaxInFlight: 1 << 16})
+func (t *embedded) createTopic(name string, partitions int, tracked bool) error {
+	_, err := t.engine.CreateTopic(engine.TopicSpec{Name: name, Partitions: partitions, MaxInFlight: 1 << 16, Tracked: tracked})
 	return err
 }
 
@@ -144,7 +144,7 @@ func (t *embedded) ack(topic string, handles []inflight.Handle) []error {
 // park starts n consumers that long-poll idle topics.
 func (t *embedded) park(n int) (stop func(), err error) {
 	for i := range min(n, idleTopics) {
-		if err := t.createTopic(idleTopic(i), 3); err != nil && !errors.Is(err, engine.ErrTopicExists) {
+		if err := t.createTopic(idleTopic(i), 3, false); err != nil && !errors.Is(err, engine.ErrTopicExists) {
 			return nil, err
 		}
 	}

@@ -44,8 +44,8 @@ func (t *remote) batches() bool {
 	return t.supportsBatches
 }
 
-func (t *remote) createTopic(name string, partitions int) error {
-	return t.server.CreateTopic(name, partitions)
+func (t *remote) createTopic(name string, partitions int, tracked bool) error {
+	return t.server.createTopic(name, partitions, tracked)
 }
 
 func (t *remote) cpu() time.Duration {
@@ -82,7 +82,7 @@ func (t *remote) park(n int) (func(), error) { return t.parkAt(slices.Repeat(t.h
 func (t *remote) parkAt(hosts []string) (func(), error) {
 	n := len(hosts)
 	for i := range min(n, idleTopics) {
-		err := t.createTopic(idleTopic(i), 3)
+		err := t.createTopic(idleTopic(i), 3, false)
 		if err != nil && !isTaken(err) {
 			return nil, err
 		}

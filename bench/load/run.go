@@ -13,7 +13,7 @@ import (
 
 // target is the system under load: a server or an embedded engine.
 type target interface {
-	createTopic(name string, partitions int) error
+	createTopic(name string, partitions int, tracked bool) error
 	// start starts the clients. wait returns when all of them have exited, and abandon cancels
 	// waiting consumers.
 	start(
@@ -74,7 +74,7 @@ func Background(
 	s Spec, e *engine.Engine, topic string, onAck func(*engine.Delivery),
 ) (wait func() error, stop func(), err error) {
 	r := &runner{s: s.withDefaults(), t: &inProcess{&embedded{engine: e, onAck: onAck}}, topic: topic}
-	if err := r.t.createTopic(topic, r.s.Partitions); err != nil {
+	if err := r.t.createTopic(topic, r.s.Partitions, s.Tracked); err != nil {
 		return nil, nil, err
 	}
 	wait, abandon, err := r.startFull()
@@ -93,10 +93,12 @@ func run(s Spec, t target) (Result, error) {
 	if s.Batch > 1 && !t.batches() {
 		return Result{}, errors.New("load: this server does not support batches")
 	}
-	topic := fmt.Sprintf("load-%d-%d", time.Now().UnixNano(), topicNumber.Add(1))
-	r := &runner{s: s, t: t, topic: topic}
-	if err := t.createTopic(r.topic, s.Partitions); err != nil {
-		return Result{}, err
+	r := &runner{s: s, t: t, topic: s.topic}
+	if r.topic == "" {
+		r.topic = fmt.Sprintf("load-%d-%d", time.Now().UnixNano(), topicNumber.Add(1))
+		if err := t.createTopic(r.topic, s.Partitions, s.Tracked); err != nil {
+			return Result{}, err
+		}
 	}
 	unpark, err := t.park(s.Elsewhere)
 	if err != nil {

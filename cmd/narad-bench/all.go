@@ -24,6 +24,7 @@ var parts = []struct {
 }{
 	{"floor", []string{"floor"}},
 	{"load", []string{"load", "--matrix"}},
+	{"retries", []string{"retries"}},
 	{"cadence", []string{"cadence"}},
 	{"engine", []string{"engine"}},
 	{"sim", []string{"sim"}},
@@ -124,7 +125,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 	if a.quick {
 		args = append(args, "--quick")
 	}
-	if narad != "" && (name == "floor" || name == "load") {
+	if narad != "" && (name == "floor" || name == "load" || name == "retries") {
 		args = append(args, "--narad", narad)
 	}
 	cmd := exec.CommandContext(ctx, self, args...)

@@ -71,6 +71,7 @@ are scheduled at a constant rate, and latency is measured from the scheduled tim
 	f.Float64Var(&s.Rate, "rate", 0, "messages per second; 0 for as fast as possible")
 	f.DurationVar(&s.Duration, "duration", 3*time.Second, "measurement time")
 	f.IntVar(&s.Messages, "messages", 0, "number of messages in drain mode (default: automatic)")
+	f.BoolVar(&s.Tracked, "tracked", false, "use a tracked topic")
 	f.BoolVar(&s.Prepared, "prepared", false, "with --embedded: preallocate the WAL files")
 	return c
 }

@@ -3,6 +3,7 @@
 //	narad-bench cadence   cost of persisting consumer state, and acks that a crash undoes
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench cluster   three nodes compared with one; consumers that wait at another node
+//	narad-bench retries   tracked topics compared with plain ones; many delayed messages
 //	narad-bench floor     produces, compared with a minimal server
 //	narad-bench engine    figures in the specification, compared with this machine
 //	narad-bench sim       speed of the simulator
@@ -12,8 +13,8 @@
 // Each command prints tables. It can also write JSON and an HTML page with plots.
 //
 // Files: main.go (shared code), cadence.go, load.go, cluster.go, floor.go, engine.go, sim.go,
-// isolation.go and attacks.go, all.go (the full report), targets.go (comparison with the project's
-// targets).
+// retries.go, isolation.go and attacks.go, all.go (the full report), targets.go (comparison with
+// the project's targets).
 package main
 
 import (
@@ -98,7 +99,7 @@ func (a *app) root() *cobra.Command {
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
 		a.floorCommand(), a.floorServeCommand(), a.engineCommand(), a.simCommand(),
-		a.isolationCommand(), a.attackCommand(), a.allCommand())
+		a.retriesCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand())
 	return root
 }
 

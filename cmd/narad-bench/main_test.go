@@ -59,6 +59,14 @@ func TestSim(t *testing.T) {
 	require.Contains(t, text, "seeds/min")
 }
 
+func TestRetries(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	text, err := execute(t, "retries", "--quick", "--dir", t.TempDir())
+	require.NoError(t, err)
+	require.Contains(t, text, "tracked ÷ plain, embedded, 64 clients")
+	require.Contains(t, text, "restart with delayed messages ÷ without")
+}
+
 func TestVersionFlag(t *testing.T) {
 	text, err := execute(t, "--version")
 	require.NoError(t, err)
@@ -67,7 +75,7 @@ func TestVersionFlag(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	for _, args := range [][]string{
-		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"all"}, {"nothing"},
+		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"retries", "--rounds", "0"}, {"all"}, {"nothing"},
 		{"engine", "--dir", filepath.Join(t.TempDir(), "missing")},
 	} {
 		_, err := execute(t, args...)

@@ -10,6 +10,12 @@ import (
 // targetTable compares measured numbers with their targets.
 type targetTable struct{ report.Section }
 
+func newTargetTable() *targetTable {
+	return &targetTable{report.Section{Title: "Targets", Table: report.Table{
+		Columns: []string{"", "target", "measured", "met"},
+	}}}
+}
+
 // atLeast adds a row for a figure that should be at least want.
 func (t *targetTable) atLeast(name string, want, got float64) {
 	t.row(name, "≥ ", want, got, got >= want)
@@ -27,12 +33,11 @@ func (t *targetTable) row(name, sign string, want, got float64, met bool) {
 // targets compares all results with the project's performance targets, which assume a two-core
 // machine that also runs the client.
 func targets(reports []*report.Report) *report.Report {
-	t := &targetTable{report.Section{Title: "Targets", Table: report.Table{
-		Columns: []string{"", "target", "measured", "met"},
-	}}}
+	t := newTargetTable()
 	t.produce(reports)
 	t.flow(reports)
 	t.wait(reports)
+	t.retries(reports)
 	r := &report.Report{
 		Name: "targets", Command: commandLine(), Started: reports[0].Started,
 		Machine: reports[0].Machine, Sections: []report.Section{t.Section},
@@ -79,6 +84,24 @@ func (t *targetTable) wait(reports []*report.Report) {
 	for _, r := range data[load.Result](reports, "load", load.IdleTitle) {
 		if r.Spec.Elsewhere > 0 {
 			t.atMost(fmt.Sprintf("cores used while %d consumers wait", r.Spec.Elsewhere), 0.01, r.CoresUsed)
+		}
+	}
+}
+
+func (t *targetTable) retries(reports []*report.Report) {
+	for _, c := range data[load.Comparison](reports, "retries", load.TrackedTitle) {
+		if c.Figure == load.Throughput {
+			t.atLeast("tracked ÷ plain, "+c.Of, 0.85, float64(c.Ratio))
+		}
+	}
+	for _, c := range data[load.Comparison](reports, "retries", load.DelayedTitle) {
+		switch c.Figure {
+		case load.Throughput:
+			t.atLeast("with delayed messages ÷ without, "+c.Of, 0.9, float64(c.Ratio))
+		case load.Memory:
+			t.atMost("extra memory for the delayed messages, MB", 100, float64(c.Other-c.Base))
+		case load.RestartTime:
+			t.atMost("restart with delayed messages ÷ without", 2, float64(c.Ratio))
 		}
 	}
 }

@@ -92,7 +92,9 @@ func (p *Process) Serving() (string, error) {
 
 // Await polls ready until it returns nil. It fails if the process exits or Timeout passes first.
 func (p *Process) Await(ready func() error) error {
-	for deadline := time.Now().Add(Timeout); ; time.Sleep(25 * time.Millisecond) {
+	// The pause grows from 1 to 25 ms, so that benchmarks can time a short start.
+	begin := time.Now()
+	for deadline := begin.Add(Timeout); ; time.Sleep(time.Millisecond + min(time.Since(begin)/50, 24*time.Millisecond)) {
 		err := ready()
 		if err == nil {
 			return nil

@@ -1,0 +1,281 @@
+package load
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"narad/bench/report"
+)
+
+// RetriesOptions configure Retries.
+type RetriesOptions struct {
+	Dir      string        // for data directories
+	Narad    string        // path of the narad binary
+	Args     []string      // additional arguments for it
+	Rounds   int           // how often each arm runs
+	Duration time.Duration // of one run
+	Delayed  int           // number of delayed messages; 0 skips that comparison
+	Progress func(format string, args ...any)
+}
+
+// Titles of the sections that Retries returns. The data of each is a list of [Comparison].
+const (
+	TrackedTitle = "Tracked topics compared with plain ones"
+	DelayedTitle = "Delayed messages compared with none"
+)
+
+// Comparison is one figure of two arms that ran alternately. All values are medians over the
+// rounds.
+type Comparison struct {
+	Figure Figure       `json:"figure"`
+	Of     string       `json:"of"` // the load or the moment
+	Base   report.Ratio `json:"base"`
+	Other  report.Ratio `json:"other"`
+	Ratio  report.Ratio `json:"ratio"` // the median of each round's Other ÷ Base
+}
+
+// Figure names what a [Comparison] measures.
+type Figure string
+
+// The figures.
+const (
+	Throughput   Figure = "messages a second"
+	CPU          Figure = "CPU µs per message"
+	RestartTime  Figure = "ms until the first delivery"
+	Memory       Figure = "resident MB"
+	LoadedMemory Figure = "resident MB with a warm cache"
+)
+
+// figures collects the measurements of two arms.
+type figures struct {
+	order  []Comparison // only Figure and Of are set
+	values map[Comparison]*[2][]float64
+}
+
+func (s *figures) add(arm int, f Figure, of string, value float64) {
+	key := Comparison{Figure: f, Of: of}
+	if s.values[key] == nil {
+		s.order, s.values[key] = append(s.order, key), new([2][]float64)
+	}
+	s.values[key][arm] = append(s.values[key][arm], value)
+}
+
+func (s *figures) addResult(arm int, r Result) {
+	of := fmt.Sprintf("HTTP, %d clients", r.Spec.Clients)
+	if r.Embedded {
+		of = fmt.Sprintf("embedded, %d clients", r.Spec.Clients)
+	}
+	if r.Spec.Batch > 1 {
+		of += fmt.Sprintf(", batches of %d", r.Spec.Batch)
+	}
+	s.add(arm, Throughput, of, r.Acked)
+	s.add(arm, CPU, of, r.CPU)
+}
+
+// compare runs two arms alternately. Each goes first in every other round.
+func (o RetriesOptions) compare(title string, arms [2]string, run func(arm int, s *figures) error) (report.Section, error) {
+	section := report.Section{Title: title, Table: report.Table{Columns: []string{"", "figure", arms[0], arms[1], "ratio"}}}
+	s := figures{values: map[Comparison]*[2][]float64{}}
+	for round := range o.Rounds {
+		for _, arm := range []int{round % 2, 1 - round%2} {
+			o.Progress("round %d of %d: %s", round+1, o.Rounds, arms[arm])
+			if err := run(arm, &s); err != nil {
+				return section, err
+			}
+		}
+	}
+	var all []Comparison
+	for _, c := range s.order {
+		v, ratios := s.values[c], make([]float64, o.Rounds)
+		for i := range ratios {
+			ratios[i] = v[1][i] / v[0][i]
+		}
+		c.Base, c.Other, c.Ratio = median(v[0]), median(v[1]), median(ratios)
+		section.Table.Add(c.Of, string(c.Figure), c.Base, c.Other, c.Ratio)
+		all = append(all, c)
+	}
+	section.Data = all
+	return section, nil
+}
+
+func median(values []float64) report.Ratio { return report.Ratio(report.Median(values)) }
+
+// flows returns the produce-consume-ack loads that are compared.
+func (o RetriesOptions) flows() []Spec {
+	return []Spec{
+		{Mode: Full, Clients: 64, Duration: o.Duration},
+		{Mode: Full, Clients: 16, Batch: 100, Size: 256, Duration: o.Duration},
+	}
+}
+
+// Retries measures what tracking costs, and what a large number of delayed messages costs.
+func Retries(o RetriesOptions) ([]report.Section, error) {
+	tracked, err := o.compare(TrackedTitle, [2]string{"plain", "tracked"}, o.trackedArm)
+	if err != nil || o.Delayed == 0 {
+		return []report.Section{tracked}, err
+	}
+	delayed, err := o.delayed()
+	return []report.Section{tracked, delayed}, err
+}
+
+// trackedArm runs each flow on a new engine and a new server.
+func (o RetriesOptions) trackedArm(arm int, s *figures) error {
+	dir := filepath.Join(o.Dir, "flow")
+	for _, spec := range o.flows() {
+		spec.Tracked = arm == 1
+		r, err := RunEmbedded(spec, dir)
+		if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
+			return err
+		}
+		s.addResult(arm, r)
+		err = o.serve(dir, func(server *Server) (err error) {
+			r, err = RunServer(spec, server)
+			return err
+		})
+		if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
+			return err
+		}
+		s.addResult(arm, r)
+	}
+	return nil
+}
+
+// serve runs a server on dir while use runs.
+func (o RetriesOptions) serve(dir string, use func(*Server) error) error {
+	server, err := StartNarad(o.Narad, dir, o.Args...)
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(server), server.Stop())
+}
+
+const (
+	delayedTopic = "jobs"
+	delayedPath  = "/v1/topics/" + delayedTopic
+)
+
+// delayed compares two servers with one tracked topic each, of which one holds delayed messages.
+func (o RetriesOptions) delayed() (report.Section, error) {
+	dirs := [2]string{filepath.Join(o.Dir, "none"), filepath.Join(o.Dir, "delayed")}
+	for arm, dir := range dirs {
+		if err := o.serve(dir, func(s *Server) error { return o.prepare(s, arm*o.Delayed) }); err != nil {
+			return report.Section{Title: DelayedTitle}, err
+		}
+	}
+	arms := [2]string{"none", report.Number(float64(o.Delayed)) + " delayed"}
+	section, err := o.compare(DelayedTitle, arms, func(arm int, s *figures) error {
+		begin := time.Now()
+		return o.serve(dirs[arm], func(server *Server) error {
+			if err := server.takeProbe(); err != nil {
+				return err
+			}
+			s.add(arm, RestartTime, "restart", report.Milliseconds(time.Since(begin)))
+			if err := server.awaitDelayed(arm * o.Delayed); err != nil {
+				return err
+			}
+			server.AwaitIdle(idleLimit)
+			s.add(arm, Memory, "after the restart", server.residentMB())
+			for _, spec := range o.flows() {
+				spec.topic = delayedTopic
+				r, err := RunServer(spec, server)
+				if err != nil {
+					return err
+				}
+				s.addResult(arm, r)
+			}
+			s.add(arm, LoadedMemory, "after the load", server.residentMB())
+			return server.putProbe()
+		})
+	})
+	section.Notes = []string{
+		"The delayed messages are in the topic under load, with random delays of one to three days.",
+		"A restart is timed from the start of the process, after a graceful stop.",
+	}
+	return section, err
+}
+
+// prepare creates the topic with n delayed messages and a probe.
+func (o RetriesOptions) prepare(s *Server, n int) error {
+	const batch, producers, dayMs = 1000, 4, 24 * 3600 * 1000
+	if err := s.createTopic(delayedTopic, Spec{}.withDefaults().Partitions, true); err != nil {
+		return err
+	}
+	if n > 0 {
+		o.Progress("producing %d delayed messages", n)
+	}
+	var group clients
+	for p := range producers {
+		group.Go(func() {
+			for first := p * batch; first < n; first += producers * batch {
+				body := []byte(`{"messages":[`)
+				for i := first; i < min(first+batch, n); i++ {
+					body = fmt.Appendf(body, `{"payload":%d,"delay_ms":%d},`, i, dayMs+rand.N(2*dayMs))
+				}
+				body = append(body[:len(body)-1], "]}"...)
+				if _, _, err := s.call(http.MethodPost, delayedPath+"/produce/batch", body); err != nil {
+					group.fail(err)
+					return
+				}
+			}
+		})
+	}
+	if err := group.wait(); err != nil {
+		return err
+	}
+	if err := s.awaitDelayed(n); err != nil {
+		return err
+	}
+	return s.putProbe()
+}
+
+// awaitDelayed waits until the topic reports n delayed messages.
+func (s *Server) awaitDelayed(n int) error {
+	for last, since := -1, time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		var topic struct {
+			Delayed int `json:"delayed_messages"`
+		}
+		_, reply, err := s.call(http.MethodGet, delayedPath, nil)
+		if err == nil {
+			err = json.Unmarshal(reply, &topic)
+		}
+		switch {
+		case err != nil || topic.Delayed == n:
+			return err
+		case topic.Delayed != last:
+			last, since = topic.Delayed, time.Now()
+		case time.Since(since) > stuckLimit:
+			return fmt.Errorf("load: %d messages are delayed instead of %d", last, n)
+		}
+	}
+}
+
+// putProbe produces the message that the next start delivers first.
+func (s *Server) putProbe() error {
+	_, _, err := s.call(http.MethodPost, delayedPath+"/produce", newPayload(0))
+	return err
+}
+
+// takeProbe consumes and acks the probe, as soon as a server that is starting delivers it.
+func (s *Server) takeProbe() error {
+	for begin := time.Now(); time.Since(begin) < stuckLimit; time.Sleep(time.Millisecond) {
+		status, reply, err := s.call(http.MethodGet, delayedPath+"/consume?wait=1s", nil)
+		if status == http.StatusServiceUnavailable || status == http.StatusNoContent {
+			continue
+		} else if err != nil {
+			return err
+		}
+		got, err := messages(nil, reply)
+		if err != nil || len(got) != 1 {
+			return fmt.Errorf("load: expected the probe, but got %.500s", reply)
+		}
+		_, _, err = s.call(http.MethodPost, delayedPath+"/ack?receipt_handle="+string(got[0].handle), nil)
+		return err
+	}
+	return errors.New("load: the probe was not delivered after a restart")
+}
