@@ -515,3 +515,16 @@ func TestDamagedLedger(t *testing.T) {
 	require.EqualValues(t, 20, d.Offset)
 	require.NoError(t, e.Close())
 }
+
+// Retention reports the open messages that it removes from a closed partition without consumers.
+func TestRetentionOfClosedLedger(t *testing.T) {
+	inHours(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		spec := hourly(0)
+		spec.Tracked = true
+		l.topic(spec)
+		l.send(delayed(30, 0)...)
+		l.sleep(80 * time.Minute)
+		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 30})
+	})
+}
