@@ -211,8 +211,9 @@ func (c *Nodes) unconfirmed(call *call, err error) Cause {
 		return ""
 	}
 	owner := call.path[1]
-	if p := owner.cycle.all[homeAt(call.At)]; p != nil && p.hereIn == owner.run ||
-		c.StableLeader(call.began.Add(-aftermath)) != "" {
+	p := owner.cycle.all[homeAt(call.At)]
+	hasDirectory := p != nil && p.hereIn != 0 && !p.left // one from an earlier run must be served
+	if hasDirectory || c.StableLeader(call.began.Add(-aftermath)) != "" {
 		return ""
 	}
 	// An owner that was confirmed before the quorum was lost needs none to create a directory.
