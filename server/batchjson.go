@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/go-json-experiment/json/jsontext"
 
@@ -285,7 +286,7 @@ func decodeHeaders(raw []byte) (headers map[string]string, err error) {
 		value, ok := exactString(v)
 		_, repeated := headers[name]
 		switch size += len(name) + len(value); {
-		case !ok:
+		case !ok || strings.ContainsRune(name, utf8.RuneError):
 			return errHeaderSyntax
 		case repeated:
 			return badf("header %.64q must not be repeated", name)

@@ -51,6 +51,7 @@ func TestDirectRespondsAsNetHTTP(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)
 	s.topic(`"name":"none"`)
+	s.topic(`"name":"jobs","tracked":true`)
 	s.produceTo("orders", "?partition=2", `{"a":1}`)
 	replay := "/v1/topics/orders/consume?partition=2&offset=0"
 	require.Eventually(t, func() bool { return s.get(replay).status == 200 }, testTimeout, time.Millisecond)
@@ -95,6 +96,11 @@ func TestDirectRespondsAsNetHTTP(t *testing.T) {
 		post("/v1/topics/nowhere/produce", strings.Repeat("y", 3000)),
 		post("/v1/topics/orders/produce/batch", `{"messages":[{"payload":1},{"payload":"b"}]}`),
 		post("/v1/topics/orders/produce/batch", `{"messages":[`),
+		post("/v1/topics/jobs/produce?id=a%20b&delay=1h", "x"),
+		post("/v1/topics/jobs/produce?id=", "x"),
+		post("/v1/topics/jobs/produce/batch", `{"messages":[{"payload":1,"id":"a"}]}`),
+		post("/v1/topics/orders/produce?id=a", "x"),
+		"POST /v1/topics/jobs/produce?id=a" + plainTail + "X-Narad-Header-A: 1\r\nx-narad-header-a: 2\r\nContent-Length: 1\r\n\r\nx",
 		get(replay),
 		get("/v1/topics/none/consume"),
 		get("/v1/topics/none/consume?wait=10ms"),

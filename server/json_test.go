@@ -6,10 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
+	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
@@ -65,7 +68,46 @@ type jsonBatch struct {
 		Payload         json.RawMessage `json:"payload"`
 		PayloadEncoding string          `json:"payload_encoding"`
 		Partition       *int32          `json:"partition"`
+		ID              lastValue       `json:"id"`
+		Headers         lastValue       `json:"headers"`
+		DelayMs         lastValue       `json:"delay_ms"`
 	} `json:"messages"`
+}
+
+// lastValue is the last value of a field that is not null.
+type lastValue []byte
+
+func (v *lastValue) UnmarshalJSON(b []byte) error {
+	if string(b) != "null" {
+		*v = bytes.Clone(b)
+	}
+	return nil
+}
+
+// expectAttributes decodes the fields of a message in a tracked topic into e.
+func expectAttributes(e *engine.Message, id, headers, delayMs lastValue) bool {
+	if id != nil && (jsonv2.Unmarshal(id, &e.ID) != nil || e.ID == "" || len(e.ID) > engine.MaxID) {
+		return false
+	}
+	var ms int64
+	if delayMs != nil && (json.Unmarshal(delayMs, &ms) != nil || ms < 0 || ms > engine.MaxDelay.Milliseconds()) {
+		return false
+	}
+	e.Delay = time.Duration(ms) * time.Millisecond
+	var all map[string]*string
+	if headers != nil && jsonv2.Unmarshal(headers, &all) != nil {
+		return false
+	}
+	e.Headers = map[string]string{}
+	size := 0
+	for name, value := range all {
+		if value == nil || strings.ContainsRune(name, utf8.RuneError) {
+			return false
+		}
+		name = strings.ToLower(name)
+		e.Headers[name], size = *value, size+len(name)+len(*value)
+	}
+	return len(e.Headers) == len(all) && len(all) <= engine.MaxHeaders && size <= engine.MaxHeaderBytes
 }
 
 // expectBatch is a slow but obviously correct parseBatch, built on encoding/json.
@@ -82,13 +124,13 @@ func expectBatch(body []byte) ([]engine.Message, bool) {
 	var out []engine.Message
 	for _, m := range b.Messages {
 		e := engine.Message{Key: []byte(m.Key), Payload: m.Payload}
-		ok := true
+		ok := expectAttributes(&e, m.ID, m.Headers, m.DelayMs)
 		switch m.KeyEncoding {
 		case "":
 		case "base64":
 			var err error
 			e.Key, err = base64.StdEncoding.DecodeString(m.Key)
-			ok = err == nil
+			ok = ok && err == nil
 		default:
 			ok = false
 		}
@@ -116,6 +158,10 @@ func expectBatch(body []byte) ([]engine.Message, bool) {
 }
 
 var batchBodies = []string{
+	`{"messages":[{"payload":1,"id":"a\u00e9","headers":{ "A" : "b", "c":"" },"delay_ms":5},{"payload":1,"ID":null,"Headers":{},"DELAY_MS":0}]}`,
+	`{"messages":[{"payload":1,"id":""}]}`, `{"messages":[{"payload":1,"id":1}]}`, `{"messages":[{"payload":1,"id":"\ud83d"}]}`, "{\"messages\":[{\"payload\":1,\"id\":\"\xff\"}]}",
+	`{"messages":[{"payload":1,"headers":{"a":"1","A":"2"}}]}`, `{"messages":[{"payload":1,"headers":{"a":null}}]}`, `{"messages":[{"payload":1,"headers":{"\ud83d":""}}]}`, `{"messages":[{"payload":1,"headers":"a"}]}`,
+	`{"messages":[{"payload":1,"delay_ms":1.5}]}`, `{"messages":[{"payload":1,"delay_ms":-1}]}`, `{"messages":[{"payload":1,"delay_ms":9223372036854775807}]}`,
 	`{"messages":[{"payload":1}]}`,
 	` { "messages" : [ { "payload" : {"a": [1, 2.50]} , "key":"k", "partition":2 } , {"payload":"AP8=","payload_encoding":"base64"} ] } `,
 	`{"messages":[{"payload":"text"},{"payload":null},{"payload":[],"key":null,"partition":null,"key_encoding":null,"payload_encoding":null}]}`,
@@ -148,6 +194,8 @@ func requireSameBatch(t *testing.T, body []byte) {
 		require.Equal(t, want[i].Partition.Index(), got[i].Partition.Index(), "%.200q", body)
 		require.Equal(t, string(want[i].Key), string(got[i].Key), "%.200q", body)
 		require.Equal(t, string(want[i].Payload), string(got[i].Payload), "%.200q", body)
+		require.Equal(t, []any{want[i].ID, want[i].Delay}, []any{got[i].ID, got[i].Delay}, "%.200q", body)
+		require.True(t, maps.Equal(want[i].Headers, got[i].Headers), "%.200q", body)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"narad/client"
@@ -49,7 +48,7 @@ again. It is safe to interrupt and to repeat. It exits with status 1 if a messag
 				return err
 			}
 			sum, err := a.redrive(ctx, c, t, to, limit)
-			printed := a.print("moved %s, refused %d\n", english.Plural(sum.Moved, "message", ""), sum.Refused)
+			printed := a.print("moved %d, refused %d\n", sum.Moved, sum.Refused)
 			if err == nil && sum.Refused > 0 {
 				err = errRedriveRefused
 			}

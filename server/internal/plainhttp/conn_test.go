@@ -171,6 +171,7 @@ func FuzzPlain(f *testing.F) {
 		post("/v1/topics/orders/produce?partition=2&key=a%20b", `{"a":1}`),
 		post("/v1/topics/orders/produce/batch", "x") + get("/v1/topics/o/consume"),
 		get("/v1/topics/none/consume?wait=10ms"),
+		"POST /v1/topics/jobs/produce?id=a1&delay=1.5s" + plainTail + "x-narad-header-a_b:  1 \r\nContent-Length: 1\r\nX-Narad-Header-A_b: 1\r\nX-Narad-Header-E:\r\n\r\nx",
 		"POST /v1/topics/none/ack" + plainTail + "content-length:  007 \r\nAuthorization: Basic eA==\r\nx-a: b\r\nX-A: c:d\r\nConnection: keep-alive\r\n\r\nabcdefg",
 		"POST /v1/topics/none/ack HTTP/1.1\r\nHost: [::1]:80\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n",
 		"POST /v1/topics/none/ack HTTP/1.1\rxA: b\r\nHost: y\r\n\r\n",

@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestProduceToATrackedTopic(t *testing.T) {
+	old := false
+	respond := func(request) reply {
+		if old {
+			return reply{status: 202, body: `{"accepted":1}`}
+		}
+		return reply{status: 202, body: `{"accepted":1,"ids":["a"]}`, header: http.Header{"X-Narad-Id": {"a"}}}
+	}
+	virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+		for want, m := range map[string]Outgoing{
+			"id=a+b x":           {ID: "a b"},
+			"id=a&dedup=false x": {ID: "a", NoDedup: true},
+			"delay=1m0s x":       {Delay: time.Minute},
+			`dedup=false {"messages":[{"payload":"eA==","payload_encoding":"base64","id":"\"","delay_ms":1,"headers":{"a":" \u0009","b":""}}]}`: {
+				ID: `"`, NoDedup: true, Delay: time.Microsecond, Headers: map[string]string{"b": "", "a": " \t"},
+			},
+		} {
+			m.Topic, m.Payload, old = "t", []byte("x"), false
+			require.NoError(t, c.Produce(t.Context(), m))
+			sent := tr.requests[len(tr.requests)-1]
+			require.Equal(t, want, sent.query+" "+sent.body)
+			old = true
+			require.ErrorIs(t, c.Produce(t.Context(), m), ErrIgnored)
+		}
+
+		mixed := []Outgoing{{ID: "a"}, {ID: "b", NoDedup: true}}
+		require.ErrorIs(t, c.ProduceBatch(t.Context(), "t", mixed), ErrBadRequest)
+		old = false
+		b := c.NewBatcher(BatcherOptions{})
+		for _, m := range mixed {
+			require.NoError(t, b.Send(t.Context(), m, func(err error) { require.NoError(t, err) }))
+		}
+		require.NoError(t, b.Close(t.Context()))
+	})
+}
+
+func TestWorkInATrackedTopic(t *testing.T) {
+	for want, handled := range map[string]error{
+		"extend=0&delay=1m0s":         fmt.Errorf("busy: %w", RetryAfter(time.Minute)),
+		"extend=0&dead=true extend=0": ErrReject, // the topic has no dead-letter topic
+	} {
+		var acks []string
+		respond := func(r request) reply {
+			switch {
+			case strings.HasSuffix(r.path, "/ack"):
+				acks = append(acks, strings.TrimPrefix(r.query, "receipt_handle=h&"))
+				if strings.Contains(r.query, "dead") {
+					return reply{status: 409}
+				}
+				return reply{status: 204}
+			case strings.Contains(r.query, "visibility=30s"):
+				return reply{status: 204, after: time.Minute}
+			}
+			return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`, after: time.Second}
+		}
+		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			ctx, stop := context.WithTimeout(t.Context(), 5*time.Second)
+			defer stop()
+			o := WorkOptions{Workers: 1, Visibility: 30 * time.Second}
+			require.NoError(t, c.Work(ctx, "t", o, func(context.Context, *Message) error { return handled }))
+			require.Equal(t, want, strings.Join(acks, " "))
+		})
+	}
+	require.True(t, errors.Is(RetryAfter(0), ErrNack))
+}

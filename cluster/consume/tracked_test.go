@@ -1,0 +1,137 @@
+package consume_test
+
+import (
+	"testing"
+	"time"
+
+	"narad/cluster/consume"
+	"narad/cluster/node"
+	"narad/engine"
+	"narad/inflight"
+	"narad/internal/transport/wire"
+)
+
+func (s *stage) alter(m *member, patch engine.TopicPatch) {
+	s.NoError(m.Try(func(n *node.Node) error {
+		_, err := n.AlterTopic("t", patch)
+		return err
+	}))
+}
+
+func (s *stage) apply(m *member, d *engine.Delivery, a engine.Action) error {
+	return m.Try(func(n *node.Node) error { return n.Apply(d.Topic, d.Handle, a) })
+}
+
+// RTY-04, RTY-06, RTY-09: a gateway can do all that the owner can.
+func TestTrackedTopicThroughAGateway(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		c := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Visibility: 3 * time.Second}, 5).parked()
+		headers := map[string]string{"trace": "abc"}
+		s.NoError(s.b1.Try(func(n *node.Node) error {
+			return n.Produce(engine.Message{Topic: "t", ID: "a", Headers: headers, Payload: []byte("p")})
+		}))
+		d := c.gets(1)[0]
+		s.Equal([]any{"a", headers, 1}, []any{d.ID, d.Headers, d.DeliveryCount})
+		s.NotZero(d.SentAtMs)
+		replayed, err := s.replay(s.a2, 0)
+		s.NoError(err)
+		s.Equal([]any{"a", headers, 0, d.SentAtMs}, []any{replayed.ID, replayed.Headers, replayed.DeliveryCount, replayed.SentAtMs})
+
+		next := func(after time.Duration) {
+			took := s.Took(func() { d = s.ask(s.a1, long, 5).gets(1)[0] })
+			s.InDelta(after.Seconds()+0.4, took.Seconds(), 0.8)
+		}
+		next(3 * time.Second) // the claim carried the visibility
+		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpExtend, For: 5 * time.Second}))
+		next(5 * time.Second)
+		s.a2.Do(func(n *node.Node) {
+			errs := n.ApplyBatch("t", []inflight.Handle{d.Handle, d.Handle}, engine.Action{Op: engine.OpNackAfter, For: 7 * time.Second})
+			s.NoError(errs[0])
+			s.ErrorIs(errs[1], engine.ErrLeaseGone)
+		})
+		next(7 * time.Second)
+		s.ErrorIs(s.apply(s.a2, d, engine.Action{Op: engine.OpReject}), engine.ErrNoDeadLetterTopic)
+
+		s.a1.Create(engine.TopicSpec{Name: "dead", Partitions: 4})
+		s.alter(s.a1, engine.TopicPatch{MaxDeliveries: new(5), DeadLetterTopic: new("dead")})
+		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpNack}))
+		next(0)
+		s.True(d.Isolated)
+		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpReject}))
+		s.Sleep(2 * time.Second)
+		gateway := s.Others(s.b1, s.Owner("dead", 0), s.Owner("dead", 1))[0]
+		letter := s.start(gateway, &engine.ConsumeRequest{Topic: "dead", Wait: long}, 1).gets(1)[0]
+		s.Equal(&engine.DeadLetter{Topic: "t", Reason: engine.ReasonRejected, Failures: 5}, letter.DeadLetter)
+		gateway.Do(func(n *node.Node) {
+			s.NoError(n.GiveBack(letter))
+			result, err := n.Redrive(engine.RedriveRequest{Topic: "dead"})
+			s.NoError(err)
+			s.Equal(engine.RedriveResult{Moved: 1}, result)
+		})
+		next(0)
+		s.Equal([]any{"a", headers, 1}, []any{d.ID, d.Headers, d.DeliveryCount})
+	})
+}
+
+// RTY-01, RTY-08: a message that reaches nobody is released, with a nack only in a plain topic.
+func TestGivingBackIsNoFailure(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		runOn(t, engine.TopicSpec{Partitions: 1, Tracked: tracked}, func(s *stage) {
+			s.store(0, 3)
+			noRoom := func(*engine.Delivery) bool { return false }
+			d := s.start(s.a1, &engine.ConsumeRequest{Fit: noRoom}, 10).gets(1)[0]
+			s.Equal(2, atHome(s.a1, consume.GivenBack))
+			s.NoError(s.a1.Try(func(n *node.Node) error { return n.GiveBack(d) }))
+			s.Equal(tracked, s.calls[wire.OpNack] == 0)
+			s.Equal(tracked, s.calls[wire.OpApply] > 0)
+
+			c := s.ask(s.a1, 0, 10) // the owner undoes this one
+			s.Sleep(hop / 2)
+			s.a1.Do(func(*node.Node) { c.Cancel() })
+			c.fails(engine.ErrCancelled)
+			s.Sleep(time.Second)
+			for _, d := range s.ask(s.b1, 0, 10).gets(3) {
+				s.LessOrEqual(d.DeliveryCount, 1)
+			}
+		})
+	}
+}
+
+// A node whose replica has missed the switch does not call the topic plain.
+func TestLaggingReplicaWaits(t *testing.T) {
+	pause := engine.Action{Op: engine.OpNackAfter, For: time.Minute}
+	for name, request := range map[string]func(*stage, *engine.Delivery) error{
+		"consume": func(s *stage, _ *engine.Delivery) error {
+			c := s.start(s.a1, &engine.ConsumeRequest{Partition: engine.Pin(0), Visibility: time.Minute}, 1)
+			c.wait()
+			return c.err
+		},
+		"ack": func(s *stage, d *engine.Delivery) error { return s.apply(s.a1, d, pause) },
+		"batch": func(s *stage, d *engine.Delivery) error {
+			return s.a1.Try(func(n *node.Node) error { return n.ApplyBatch("t", []inflight.Handle{d.Handle, {}}, pause)[0] })
+		},
+	} {
+		for _, owner := range []bool{true, false} {
+			t.Run(name, func(t *testing.T) {
+				run(t, 1, func(s *stage) {
+					s.store(0, 2)
+					d := s.ask(s.a1, 0, 1).gets(1)[0]
+					s.ErrorIs(request(s, d), engine.ErrNotTracked)
+					slow, fast := s.b1, s.a1
+					if !owner {
+						slow, fast = fast, slow
+					}
+					s.Quorum.Stall(slow.Machine, 20*hop)
+					defer fast.Go(func(n *node.Node) {
+						_, err := n.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
+						s.NoError(err)
+					})()
+					s.Sleep(10 * hop)
+					fast.Do(func(n *node.Node) { s.True(n.IsTracked("t")) })
+					slow.Do(func(n *node.Node) { s.False(n.IsTracked("t")) })
+					s.NoError(request(s, d))
+				})
+			})
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package engine
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func (l *lab) redrive(r RedriveRequest) (result RedriveResult, err error) {
+	r.Topic = "dead"
+	l.call(func(e *Engine) { result, err = e.Redrive(r) })
+	return result, err
+}
+
+// kill produces messages to t and rejects them.
+func (l *lab) kill(messages ...Message) (last *Delivery) {
+	l.t.Helper()
+	l.send(messages...)
+	for range messages {
+		last = l.mustConsume("t")
+		l.apply(last, Action{Op: OpReject})
+	}
+	l.requireEmpty("t", 2*time.Second)
+	return last
+}
+
+// RTY-04, RTY-10: a redriven message is no duplicate of its original, and only its source's
+// children skip it.
+func TestRedrive(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(5)
+		l.topic(TopicSpec{Name: "other", Partitions: 1, Tracked: true})
+		for to, redriven := range []bool{true, false} {
+			name := []string{"t", "other"}[to]
+			was := l.kill(Message{ID: name, Key: []byte("k"), Payload: []byte("p"), Headers: map[string]string{"a": "b"}})
+			q := &recordedProduces{}
+			l.call(func(e *Engine) {
+				q.Engine = e
+				result, err := e.Internals().RedriveThrough(q, RedriveRequest{Topic: "dead", To: []string{"", "other"}[to]})
+				require.NoError(t, err)
+				require.Equal(t, RedriveResult{Moved: 1}, result)
+			})
+			require.Equal(t, redriven, q.last.Fields.Redriven())
+			d := l.mustConsume(name)
+			was.Topic, was.Offset, was.Handle, was.TimestampMs = name, d.Offset, d.Handle, d.TimestampMs
+			require.Equal(t, was, d)
+			l.apply(d, Action{Op: OpAck})
+		}
+		l.requireEmpty("dead", 2*redriveLease)
+	})
+}
+
+// recordedProduces remembers the last message produced, and fails with err if that is set.
+type recordedProduces struct {
+	*Engine
+	last Message
+	err  error
+}
+
+func (q *recordedProduces) ProduceBatch(topic string, messages []Message) error {
+	if q.last = messages[len(messages)-1]; q.err != nil {
+		return q.err
+	}
+	return q.Engine.ProduceBatch(topic, messages)
+}
+
+// RTY-03, RTY-08: refused messages are counted once per call, starve no others, and do not fail.
+// Neither do those of a redrive that ends in an error.
+func TestRedriveKeepsWhatItCannotMove(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(5)
+		l.call(func(e *Engine) { require.NoError(t, e.ProduceBatch("dead", delayed(3, 0))) })
+		l.kill(delayed(2, 0)...)
+		for _, want := range []RedriveResult{{Refused: 2}, {Moved: 1, Refused: 1}} {
+			result, err := l.redrive(RedriveRequest{Max: 2})
+			require.NoError(t, err)
+			require.Equal(t, want, result)
+		}
+
+		l.call(func(e *Engine) {
+			_, err := e.Internals().RedriveThrough(&recordedProduces{Engine: e, err: ErrDiskFull}, RedriveRequest{Topic: "dead"})
+			require.ErrorIs(t, err, ErrDiskFull)
+		})
+		stop := errors.New("stop")
+		_, err := l.redrive(RedriveRequest{Allow: func(*Topic, *Delivery) (bool, error) { return false, stop }})
+		require.ErrorIs(t, err, stop)
+
+		// The source disappears between the check and the produce.
+		l.call(func(e *Engine) {
+			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(*Topic, *Delivery) (bool, error) {
+				return true, e.DeleteTopic("t")
+			}})
+			require.NoError(t, err)
+			require.Equal(t, RedriveResult{Refused: 4}, result)
+		})
+		l.topic(TopicSpec{Name: "t"})
+		result, err := l.redrive(RedriveRequest{})
+		require.NoError(t, err)
+		require.Equal(t, RedriveResult{Refused: 4}, result, "the new t is not tracked")
+		for range 4 {
+			require.Equal(t, 1, l.mustConsume("dead").DeliveryCount)
+		}
+	})
+}

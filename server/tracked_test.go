@@ -1,0 +1,64 @@
+package server
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+)
+
+// RTY-04: the fast path caches header blocks, and must not give one request another's headers.
+func TestDirectKeepsMessageHeaders(t *testing.T) {
+	s := newServed(t, Options{})
+	s.topic(`"name":"jobs","tracked":true`)
+	c, from := s.dialDirect()
+	produce := func(headers string) (status int, id string) {
+		resp, _ := ask(t, c, from, "POST /v1/topics/jobs/produce"+plainTail+"Content-Length: 1\r\n"+headers+"\r\nx")
+		return resp.StatusCode, resp.Header.Get(idHeader)
+	}
+	status, id := produce("X-Narad-Header-A: 1\r\nx-narad-header-a: 1\r\n")
+	require.Equal(t, []any{400, ""}, []any{status, id})
+	for _, value := range []string{"1", "2", "1", "", "é", strings.Repeat("v", 4000)} { // the last two are handed over
+		status, id := produce("x-narad-header-N_1: " + value + "\r\n")
+		require.Equal(t, 202, status)
+		d, err := s.engine.Consume(&engine.ConsumeRequest{Topic: "jobs", Wait: testTimeout, Visibility: engine.MaxVisibility})
+		require.NoError(t, err)
+		require.Equal(t, []any{id, map[string]string{"n_1": value}}, []any{d.ID, d.Headers})
+	}
+	require.Positive(t, s.plain.Load())
+}
+
+// unreachable is a client whose response cannot be sent.
+type unreachable struct{ *httptest.ResponseRecorder }
+
+func (unreachable) FlushError() error { return errClientLeft }
+
+// RTY-08
+func TestUnsentResponseIsNoFailure(t *testing.T) {
+	n := newNode(t, Options{})
+	n.topic(`"name":"jobs","tracked":true`)
+	n.produceTo("jobs", "", "x")
+	for _, query := range []string{"", "&max=5"} {
+		r := httptest.NewRequest("GET", "/v1/topics/jobs/consume?wait=10s"+query, nil)
+		r.Header.Set(clientHeader, "test")
+		w := unreachable{httptest.NewRecorder()}
+		n.server.ServeHTTP(w, r)
+		require.Contains(t, w.Body.String(), `"delivery_count":1,`)
+	}
+	require.Contains(t, n.get("/v1/topics/jobs/consume").body, `"delivery_count":1,`)
+}
+
+func TestMessageRoomCountsAttributes(t *testing.T) {
+	d := &engine.Delivery{
+		ID: strings.Repeat(`"`, engine.MaxID), Headers: map[string]string{}, SentAtMs: 1 << 50, DeliveryCount: 1000,
+		DeadLetter: &engine.DeadLetter{Topic: strings.Repeat("t", 200), Reason: engine.ReasonMaxDeliveries},
+	}
+	for i := range engine.MaxHeaders {
+		d.Headers[fmt.Sprint(i)] = strings.Repeat(`"`, 500)
+	}
+	require.LessOrEqual(t, int64(len(appendMessage(nil, d))), messageRoom(d))
+}
