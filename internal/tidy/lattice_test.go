@@ -79,6 +79,7 @@ NONE < internal/faultdisk, internal/testcluster # they work with any process
 client, sim/model, internal/faultdisk, internal/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
 sim/realfs, internal/faultdisk < sim/crash # it treats the program under test as a black box
 client < sim/crash/serve # it treats the server as a black box
+client < docs/examples/worker # an example uses only the supported API
 sim/workload, sim/crash, internal/webstyle < sim/report # no run depends on its report
 NONE < sim/mutants # mutants are text patches, built as overlays
 sim/report, sim/mutants, sim/realfs, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
