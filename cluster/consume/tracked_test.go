@@ -102,7 +102,7 @@ func TestLaggingReplicaWaits(t *testing.T) {
 	pause := engine.Action{Op: engine.OpNackAfter, For: time.Minute}
 	for name, request := range map[string]func(*stage, *engine.Delivery) error{
 		"consume": func(s *stage, _ *engine.Delivery) error {
-			c := s.start(s.a1, &engine.ConsumeRequest{Partition: engine.Pin(0), Visibility: time.Minute}, 1)
+			c := s.start(s.a1, &engine.ConsumeRequest{Visibility: time.Minute}, 1)
 			c.wait()
 			return c.err
 		},
