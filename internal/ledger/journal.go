@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"maps"
 	"math"
 	"slices"
 
@@ -39,6 +38,7 @@ const (
 	journalMagic = "NLDG\x01\x00\x00\x00"
 	headerSize   = 16
 	batchHead    = 8
+	minEntrySize = 5
 	// maxJournal bounds what Read allocates. It is far above the size of a journal that is
 	// checkpointed on time.
 	maxJournal = 1 << 30
@@ -117,7 +117,7 @@ func Decode(identity uint64, b []byte) (State, Report, error) {
 	if identity != 0 && binary.LittleEndian.Uint64(b[8:]) != identity {
 		return damaged(8, "it belongs to another partition")
 	}
-	r, report := replay{entries: make(map[int64]Entry)}, Report{Found: true, Batches: -1}
+	r, report := replay{changed: make(map[int64]Entry)}, Report{Found: true, Batches: -1}
 	at, sum := headerSize, crc32.Checksum(b[:headerSize], castagnoli)
 	for ; len(b)-at >= batchHead; report.Batches++ {
 		size, rest := int64(binary.LittleEndian.Uint32(b[at:])), b[at+batchHead:]
@@ -136,14 +136,14 @@ func Decode(identity uint64, b []byte) (State, Report, error) {
 		return damaged(at, "the checkpoint does not match its checksum")
 	}
 	report.Torn = int64(len(b) - at)
-	r.Entries = slices.SortedFunc(maps.Values(r.entries), byOffset)
-	return r.State, report, nil
+	return r.finish(), report, nil
 }
 
-// replay applies batches to a state.
+// replay applies batches to a state. A checkpoint is large and sorted, so its entries go straight
+// into Entries, and only later changes go through a map.
 type replay struct {
 	State
-	entries map[int64]Entry
+	changed map[int64]Entry // overrides Entries; a settled offset has an Offset of -1
 	body    []byte // what is left of the current batch
 	bad     bool
 }
@@ -155,18 +155,47 @@ func (r *replay) apply(body []byte) bool {
 	for n := r.count(); n > 0 && !r.bad; n-- {
 		r.applyRun()
 	}
-	for n, offset := r.count(), int64(0); n > 0 && !r.bad; n-- {
+	n := r.count()
+	if len(r.Entries) == 0 && !r.bad {
+		r.Entries = slices.Grow(r.Entries, min(int(n), len(r.body)/minEntrySize))
+	}
+	for offset := int64(0); n > 0 && !r.bad; n-- {
 		offset += r.within(0, r.Mark-1-offset)
-		r.entries[offset] = Entry{
+		r.put(Entry{
 			Offset: offset, DueMs: r.ClockMs - r.varint(), ArrivedMs: r.ClockMs - r.varint(),
 			Failures: int32(r.within(0, math.MaxInt32)), Dying: record.Reason(r.within(0, math.MaxUint8)),
-		}
+		})
 	}
 	for n, offset := r.count(), int64(0); n > 0 && !r.bad; n-- {
 		offset += r.within(0, r.Mark-1-offset)
-		delete(r.entries, offset)
+		r.changed[offset] = Entry{Offset: -1}
 	}
 	return !r.bad && len(r.body) == 0
+}
+
+func (r *replay) put(e Entry) {
+	if n := len(r.Entries); len(r.changed) == 0 && (n == 0 || r.Entries[n-1].Offset < e.Offset) {
+		r.Entries = append(r.Entries, e)
+	} else {
+		r.changed[e.Offset] = e
+	}
+}
+
+// finish merges the changes into the entries.
+func (r *replay) finish() State {
+	r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool {
+		_, changed := r.changed[e.Offset]
+		return changed
+	})
+	for _, e := range r.changed { // order-free: sorted below
+		if e.Offset >= 0 {
+			r.Entries = append(r.Entries, e)
+		}
+	}
+	if slices.SortFunc(r.Entries, byOffset); len(r.Entries) == 0 {
+		r.Entries = nil
+	}
+	return r.State
 }
 
 func (r *replay) applyRun() {

@@ -122,7 +122,7 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		openedMs:  s.ClockMs + max(o.WallMs-s.WallMs-1, 0), // less the rounding
 		mark:      max(s.Mark, settled.Committed+1),
 		arrivedMs: math.MinInt64, low: settled.Committed + 1, inherited: slices.Clone(settled.Ahead),
-		open: make(map[int64]openEntry, len(s.Entries)),
+		open: make(map[int64]openEntry, len(s.Entries)), delayed: make(queue, 0, len(s.Entries)),
 	}
 	if l.observe == nil {
 		l.observe = func(Change) {}
