@@ -63,7 +63,7 @@ type Options struct {
 	CacheBytes int64
 	// LedgerEntries is how many delayed and waiting messages of tracked topics are indexed in
 	// memory, at about 100 bytes each. The open partitions share it, with at least 8 and at most
-	// 32,768 each. The rest are indexed on disk. Default 1,048,576.
+	// 8192 each. The rest are indexed on disk. Default 1,048,576.
 	LedgerEntries int
 	// IdleAfter is how long a partition may go unused before its log and lease table are closed.
 	// The next use reopens them. Default 30 minutes; minimum 1 s.

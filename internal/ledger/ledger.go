@@ -32,10 +32,11 @@ type Policy struct {
 	RetentionMs   int64 // 0 means forever
 }
 
-// Bounds of [Options.Capacity]. A full ledger takes about 3 MB, and its checkpoint 400 kB.
+// Bounds of [Options.Capacity]. A full ledger takes about 1 MB, and its checkpoint 100 kB. A start
+// reads the checkpoint, so a higher maximum makes restarts slower.
 const (
 	MinCapacity = 8
-	MaxCapacity = 1 << 15
+	MaxCapacity = 1 << 13
 )
 
 // Change reports a transition of one entry, other than a lease or an ack.

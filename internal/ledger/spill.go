@@ -26,8 +26,8 @@ func (l *Ledger) waiting() int {
 }
 
 // maxRuns bounds the memory for run descriptors (RTY-13). It is 1024 at the full capacity, which
-// holds 16 million entries before the first merge.
-func (l *Ledger) maxRuns() int { return max(l.capacity/32, 4) }
+// holds 4 million entries before the first merge.
+func (l *Ledger) maxRuns() int { return max(l.capacity/8, 4) }
 
 // NeedsSpill reports whether BeginSpill would return a spill.
 func (l *Ledger) NeedsSpill() bool { return l.spill == nil && l.waiting() > l.capacity }
