@@ -27,7 +27,14 @@ type RetriesOptions struct {
 // Titles of the sections that Retries returns. The data of each is a list of [Comparison].
 const (
 	TrackedTitle = "Tracked topics compared with plain ones"
-	DelayedTitle = "Delayed messages compared with none"
+	RestartTitle = "A restart with delayed messages compared with none"
+	DelayedTitle = "Throughput with delayed messages compared with none"
+)
+
+// What a restart is compared with, as [Comparison.Of].
+const (
+	EmptyLog = "against an empty topic"
+	AckedLog = "against as many acked messages"
 )
 
 // Comparison is one figure of two arms that ran alternately. All values are medians over the
@@ -45,11 +52,10 @@ type Figure string
 
 // The figures.
 const (
-	Throughput   Figure = "messages a second"
-	CPU          Figure = "CPU µs per message"
-	RestartTime  Figure = "ms until the first delivery"
-	Memory       Figure = "resident MB"
-	LoadedMemory Figure = "resident MB with a warm cache"
+	Throughput  Figure = "messages a second"
+	CPU         Figure = "CPU µs per message"
+	RestartTime Figure = "ms until the first delivery"
+	Memory      Figure = "resident MB"
 )
 
 // figures collects the measurements of two arms.
@@ -121,7 +127,7 @@ func Retries(o RetriesOptions) ([]report.Section, error) {
 		return []report.Section{tracked}, err
 	}
 	delayed, err := o.delayed()
-	return []report.Section{tracked, delayed}, err
+	return append([]report.Section{tracked}, delayed...), err
 }
 
 // trackedArm runs each flow on a new engine and a new server.
@@ -160,27 +166,43 @@ const (
 	delayedPath  = "/v1/topics/" + delayedTopic
 )
 
-// delayed compares two servers with one tracked topic each, of which one holds delayed messages.
-func (o RetriesOptions) delayed() (report.Section, error) {
-	dirs := [2]string{filepath.Join(o.Dir, "none"), filepath.Join(o.Dir, "delayed")}
-	for arm, dir := range dirs {
-		if err := o.serve(dir, func(s *Server) error { return o.prepare(s, arm*o.Delayed) }); err != nil {
-			return report.Section{Title: DelayedTitle}, err
+// delayed compares servers with one tracked topic each. It is empty, or has the same number of
+// messages either acked or delayed.
+func (o RetriesOptions) delayed() ([]report.Section, error) {
+	empty, acked, delayed := filepath.Join(o.Dir, "empty"), filepath.Join(o.Dir, "acked"), filepath.Join(o.Dir, "delayed")
+	for dir, fill := range map[string]func(*Server) error{
+		empty: func(*Server) error { return nil }, acked: o.fillAcked, delayed: o.fillDelayed,
+	} {
+		err := o.serve(dir, func(s *Server) error {
+			if err := s.createTopic(delayedTopic, Spec{}.withDefaults().Partitions, true); err != nil {
+				return err
+			}
+			return errors.Join(fill(s), s.putProbe())
+		})
+		if err != nil {
+			return nil, err
 		}
 	}
 	arms := [2]string{"none", report.Number(float64(o.Delayed)) + " delayed"}
-	section, err := o.compare(DelayedTitle, arms, func(arm int, s *figures) error {
-		begin := time.Now()
-		return o.serve(dirs[arm], func(server *Server) error {
-			if err := server.takeProbe(); err != nil {
+	// Restarts come first, because the load changes how much of the log a start reads.
+	restarts, err := o.compare(RestartTitle, arms, func(arm int, s *figures) error {
+		if arm == 1 {
+			return o.restart(delayed, arm, s, EmptyLog, AckedLog)
+		}
+		return errors.Join(o.restart(empty, arm, s, EmptyLog), o.restart(acked, arm, s, AckedLog))
+	})
+	restarts.Notes = []string{
+		"A restart is timed from the start of the process, after a graceful stop.",
+		"Opening any partition verifies its newest segment, whether its messages are acked or delayed.",
+	}
+	if err != nil {
+		return nil, err
+	}
+	flows, err := o.compare(DelayedTitle, arms, func(arm int, s *figures) error {
+		return o.serve([]string{empty, delayed}[arm], func(server *Server) error {
+			if err := errors.Join(server.takeProbe(), server.awaitDelayed(arm*o.Delayed)); err != nil {
 				return err
 			}
-			s.add(arm, RestartTime, "restart", report.Milliseconds(time.Since(begin)))
-			if err := server.awaitDelayed(arm * o.Delayed); err != nil {
-				return err
-			}
-			server.AwaitIdle(idleLimit)
-			s.add(arm, Memory, "after the restart", server.residentMB())
 			for _, spec := range o.flows() {
 				spec.topic = delayedTopic
 				r, err := RunServer(spec, server)
@@ -189,33 +211,61 @@ func (o RetriesOptions) delayed() (report.Section, error) {
 				}
 				s.addResult(arm, r)
 			}
-			s.add(arm, LoadedMemory, "after the load", server.residentMB())
+			s.add(arm, Memory, "after the load", server.residentMB())
 			return server.putProbe()
 		})
 	})
-	section.Notes = []string{
-		"The delayed messages are in the topic under load, with random delays of one to three days.",
-		"A restart is timed from the start of the process, after a graceful stop.",
-	}
-	return section, err
+	flows.Notes = []string{"The delayed messages are in the topic under load, with random delays of one to three days."}
+	return []report.Section{restarts, flows}, err
 }
 
-// prepare creates the topic with n delayed messages and a probe.
-func (o RetriesOptions) prepare(s *Server, n int) error {
+// restart measures one start on dir, and adds the figures to each of the comparisons.
+func (o RetriesOptions) restart(dir string, arm int, s *figures, comparisons ...string) error {
+	begin := time.Now()
+	return o.serve(dir, func(server *Server) error {
+		if err := server.takeProbe(); err != nil {
+			return err
+		}
+		took := time.Since(begin)
+		if err := server.awaitDelayed(arm * o.Delayed); err != nil {
+			return err
+		}
+		server.AwaitIdle(idleLimit)
+		for _, of := range comparisons {
+			s.add(arm, RestartTime, of, report.Milliseconds(took))
+			s.add(arm, Memory, of, server.residentMB())
+		}
+		return server.putProbe()
+	})
+}
+
+// fillAcked produces and acks as many messages as fillDelayed produces.
+func (o RetriesOptions) fillAcked(s *Server) error {
+	o.Progress("producing and acking %d messages", o.Delayed)
+	for left := int64(o.Delayed); left > 0; {
+		r, err := RunServer(Spec{
+			Mode: Drain, Clients: drainers, Batch: drainBatch, Size: MinSize, Messages: int(min(left, 1<<20)), topic: delayedTopic,
+		}, s)
+		if err != nil {
+			return err
+		}
+		left -= r.Account.Accepted
+	}
+	return nil
+}
+
+// fillDelayed produces the delayed messages.
+func (o RetriesOptions) fillDelayed(s *Server) error {
 	const batch, producers, dayMs = 1000, 4, 24 * 3600 * 1000
-	if err := s.createTopic(delayedTopic, Spec{}.withDefaults().Partitions, true); err != nil {
-		return err
-	}
-	if n > 0 {
-		o.Progress("producing %d delayed messages", n)
-	}
+	n, payload := o.Delayed, newPayload(MinSize)
+	o.Progress("producing %d delayed messages", n)
 	var group clients
 	for p := range producers {
 		group.Go(func() {
 			for first := p * batch; first < n; first += producers * batch {
 				body := []byte(`{"messages":[`)
-				for i := first; i < min(first+batch, n); i++ {
-					body = fmt.Appendf(body, `{"payload":%d,"delay_ms":%d},`, i, dayMs+rand.N(2*dayMs))
+				for range min(batch, n-first) {
+					body = fmt.Appendf(body, `{"payload":%s,"delay_ms":%d},`, payload, dayMs+rand.N(2*dayMs))
 				}
 				body = append(body[:len(body)-1], "]}"...)
 				if _, _, err := s.call(http.MethodPost, delayedPath+"/produce/batch", body); err != nil {
@@ -228,10 +278,7 @@ func (o RetriesOptions) prepare(s *Server, n int) error {
 	if err := group.wait(); err != nil {
 		return err
 	}
-	if err := s.awaitDelayed(n); err != nil {
-		return err
-	}
-	return s.putProbe()
+	return s.awaitDelayed(n)
 }
 
 // awaitDelayed waits until the topic reports n delayed messages.

@@ -19,8 +19,8 @@ func (a *app) retriesCommand() *cobra.Command {
 HTTP. Then compare a server that holds many delayed messages with one that holds none: throughput,
 memory, and the time from a restart to the first delivery.
 
-The arms run alternately, and each ratio is the median over the rounds. The defaults take about five
-minutes and 8 GB of disk.`,
+The arms run alternately, and each ratio is the median over the rounds. The defaults take about six
+minutes and 6 GB of disk.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Rounds < 1 || o.Duration <= 0 || o.Delayed < 0 {
 				return errors.New("--rounds and --duration must be positive, and --delayed must not be negative")

@@ -95,13 +95,16 @@ func (t *targetTable) retries(reports []*report.Report) {
 		}
 	}
 	for _, c := range data[load.Comparison](reports, "retries", load.DelayedTitle) {
-		switch c.Figure {
-		case load.Throughput:
+		if c.Figure == load.Throughput {
 			t.atLeast("with delayed messages ÷ without, "+c.Of, 0.9, float64(c.Ratio))
+		}
+	}
+	for _, c := range data[load.Comparison](reports, "retries", load.RestartTitle) {
+		switch c.Figure {
 		case load.Memory:
-			t.atMost("extra memory for the delayed messages, MB", 100, float64(c.Other-c.Base))
+			t.atMost("extra MB for delayed messages, "+c.Of, 100, float64(c.Other-c.Base))
 		case load.RestartTime:
-			t.atMost("restart with delayed messages ÷ without", 2, float64(c.Ratio))
+			t.atMost("restart with delayed messages ÷ without, "+c.Of, 2, float64(c.Ratio))
 		}
 	}
 }
