@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"cmp"
-	"container/heap"
 	"maps"
 	"math"
 	"slices"
@@ -449,30 +448,40 @@ func (s slot) compare(t slot) int {
 	return cmp.Compare(s.offset, t.offset)
 }
 
-// queue is a min-heap of slots. push and pop go through heap.Fix, which does not allocate.
-type queue []slot
+func (s slot) before(t slot) bool {
+	return s.dueMs < t.dueMs || s.dueMs == t.dueMs && s.offset < t.offset
+}
 
-func (q *queue) Len() int           { return len(*q) }
-func (q *queue) Less(i, j int) bool { return (*q)[i].compare((*q)[j]) < 0 }
-func (q *queue) Swap(i, j int)      { (*q)[i], (*q)[j] = (*q)[j], (*q)[i] }
-func (q *queue) Push(any)           { panic("ledger: use push") }
-func (q *queue) Pop() any           { panic("ledger: use pop") }
+// queue is a min-heap of slots. Every delivery passes through it, so it avoids the indirect calls
+// of container/heap.
+type queue []slot
 
 func (q *queue) push(s slot) {
 	*q = append(*q, s)
-	heap.Fix(q, len(*q)-1)
+	h, i := *q, len(*q)-1
+	for ; i > 0 && s.before(h[(i-1)/2]); i = (i - 1) / 2 {
+		h[i] = h[(i-1)/2]
+	}
+	h[i] = s
 }
 
 func (q *queue) pop() slot {
-	first, last := (*q)[0], len(*q)-1
-	(*q)[0] = (*q)[last]
-	if *q = (*q)[:last]; last > 0 {
-		heap.Fix(q, 0)
+	h, n, i := *q, len(*q)-1, 0
+	first, last := h[0], h[n]
+	for child := 1; child < n; i, child = child, 2*child+1 {
+		if child+1 < n && h[child+1].before(h[child]) {
+			child++
+		}
+		if !h[child].before(last) {
+			break
+		}
+		h[i] = h[child]
 	}
+	h[i], *q = last, h[:n]
 	return first
 }
 
 func (q *queue) dropBelow(offset int64) {
 	*q = slices.DeleteFunc(*q, func(s slot) bool { return s.offset < offset })
-	heap.Init(q)
+	slices.SortFunc(*q, slot.compare) // a sorted slice is a heap
 }
