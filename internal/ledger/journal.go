@@ -144,7 +144,7 @@ func Decode(identity uint64, b []byte) (State, Report, error) {
 type replay struct {
 	State
 	changed map[int64]Entry // overrides Entries; a settled offset has an Offset of -1
-	body    []byte // what is left of the current batch
+	body    []byte          // what is left of the current batch
 	bad     bool
 }
 
