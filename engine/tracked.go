@@ -146,7 +146,34 @@ func (p *partition) track(stored storedLedger) {
 	t.unsynced = t.rewrite
 	p.queue.table.Track(t.ledger)
 	p.queue.tracker = t
+	p.hadLedger.Store(true)
 	e.trackers.add(t)
+}
+
+// syncInheritedJournal makes the journal of a process that crashed durable, if this one stops
+// without having opened it. The next start will take the files to be durable.
+func (p *partition) syncInheritedJournal() error {
+	e := p.topic.engine
+	if !e.unclean || !p.tracked() {
+		return nil
+	}
+	dir, err := e.root.OpenDir(p.path())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer dir.Close()
+	stored, err := p.readLedger(dir)
+	if _, damaged := errors.AsType[*CorruptError](err); damaged || err == nil && stored.Batches == 0 {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	p.queue.naming.Lock()
+	defer p.queue.naming.Unlock()
+	journal := ledger.Journal{Identity: p.identity()}
+	return journal.Checkpoint(dir, stored.State)
 }
 
 // trackIfDue attaches a ledger to an open lease table whose topic has become tracked. It requires

@@ -467,6 +467,27 @@ func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 	return crashed
 }
 
+// a graceful stop syncs the journal of a killed process, even one that it has not opened.
+func TestStopSyncsInheritedJournal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(1, 0)...)
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), Action{Op: OpNack})
+		l.sleep(200 * time.Millisecond)
+		l.m.CrashProcess()
+		const journal = "data/topics/t/p00000/" + ledger.JournalName
+		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		require.NoError(t, l.boot(Options{}))
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		l.close()
+		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+	})
+}
+
 // closedWithRuns returns a data directory whose topic t has delayed messages in runs.
 func closedWithRuns(t *testing.T) (dir, partition string) {
 	dir = t.TempDir()
