@@ -50,7 +50,10 @@ func (t *tracker) forward() (more bool, err error) {
 		letters[i].Incarnation = target.ID
 	}
 	if e.detailed() {
-		e.emit(event.Forwarding{Key: p.key, Incarnation: source.ID, Offsets: slices.Clone(offsets), Target: target.Name})
+		e.emit(event.Forwarding{
+			Key: p.key, Incarnation: source.ID, Offsets: slices.Clone(offsets),
+			Target: target.Name, TargetIncarnation: target.ID,
+		})
 	}
 	if err := e.produceBatch(target.Name, letters, false); err != nil {
 		return false, err

@@ -34,9 +34,12 @@ func (t *tracker) writeLocked(sync bool) error {
 	default:
 		batch, t.unsynced = new(l.Batch(now, e.env.Wall().UnixMilli())), true
 	}
-	unsynced := t.unsynced
+	needed := checkpoint != nil || batch != nil || sync && t.unsynced
+	if needed && e.detailed() {
+		t.emitRead(checkpoint, batch)
+	}
 	p.queue.mu.Unlock()
-	if checkpoint == nil && batch == nil && !(sync && unsynced) {
+	if !needed {
 		return nil
 	}
 	e.env.Point("engine: ledger read, not written")
@@ -61,9 +64,20 @@ func (t *tracker) writeLocked(sync bool) error {
 		t.syncAt = t.nextSync()
 	}
 	if e.detailed() {
-		e.emit(event.LedgerWritten{Key: p.key, Checkpoint: checkpoint != nil, Synced: sync})
+		e.emit(event.LedgerWritten{Key: p.key, Incarnation: p.topic.info.ID, Checkpoint: checkpoint != nil, Synced: sync})
 	}
 	return nil
+}
+
+// emitRead requires p.queue.mu.
+func (t *tracker) emitRead(checkpoint *ledger.State, batch *ledger.Batch) {
+	v := event.LedgerRead{Key: t.p.key, Incarnation: t.p.topic.info.ID, Entries: t.ledger.InMemory()}
+	if checkpoint != nil {
+		v.Runs = checkpoint.Runs
+	} else if batch != nil {
+		v.Runs = batch.Runs
+	}
+	t.p.topic.engine.emit(v)
 }
 
 // nextSync returns the partition's next turn to sync, early enough for the tick that notices it to

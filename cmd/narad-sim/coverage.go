@@ -28,7 +28,7 @@ func goalsRequired(how string, c workload.Campaign) bool {
 
 // scopeOf returns which goals apply to a campaign.
 func scopeOf(c workload.Campaign) check.Scope {
-	if c.Profile == workload.ClusterProfile {
+	if c.Profile.Base() == workload.ClusterProfile {
 		return check.Cluster
 	}
 	return check.OneNode

@@ -22,11 +22,20 @@ type (
 		Incarnation base.Incarnation
 		ledger.Change
 	}
-	// LedgerWritten reports a successful write to a partition's journal.
+	// LedgerRead reports that a ledger's changes are about to be written to its journal, or that
+	// the journal is about to be synced.
+	LedgerRead struct {
+		Key         base.Key
+		Incarnation base.Incarnation
+		Entries     int          // in memory
+		Runs        []ledger.Run // those that the write names
+	}
+	// LedgerWritten reports the success of that write.
 	LedgerWritten struct {
-		Key        base.Key
-		Checkpoint bool // the journal was replaced
-		Synced     bool // everything written so far is durable
+		Key         base.Key
+		Incarnation base.Incarnation
+		Checkpoint  bool // the journal was replaced
+		Synced      bool // everything written so far is durable
 	}
 	// LedgerSpilled reports that entries were moved from memory to a run, which also absorbed
 	// Merged older runs.
@@ -50,10 +59,11 @@ type (
 	// Forwarding reports that dying messages are about to be appended to the WAL, in this order,
 	// for the dead-letter topic Target.
 	Forwarding struct {
-		Key         base.Key
-		Incarnation base.Incarnation
-		Offsets     []base.Offset
-		Target      string
+		Key               base.Key
+		Incarnation       base.Incarnation
+		Offsets           []base.Offset
+		Target            string
+		TargetIncarnation base.Incarnation
 	}
 	// DeadLettered reports a message that was settled because its dead letter is durable.
 	DeadLettered struct {
@@ -81,6 +91,7 @@ const (
 
 func (LedgerOpened) IsEvent()  {}
 func (LedgerChanged) IsEvent() {}
+func (LedgerRead) IsEvent()    {}
 func (LedgerWritten) IsEvent() {}
 func (LedgerSpilled) IsEvent() {}
 func (LedgerCut) IsEvent()     {}

@@ -25,6 +25,9 @@ func (l *Ledger) waiting() int {
 	return n
 }
 
+// InMemory returns the number of entries that are not in a run.
+func (l *Ledger) InMemory() int { return len(l.open) }
+
 // maxRuns bounds the memory for run descriptors (RTY-13). It is 1024 at the full capacity, which
 // holds 4 million entries before the first merge.
 func (l *Ledger) maxRuns() int { return max(l.capacity/8, 4) }

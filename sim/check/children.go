@@ -116,7 +116,7 @@ func (c *Children) stored(k *Copy) {
 		child.copies[k.Message] = append(child.copies[k.Message], k)
 	}
 	for _, l := range c.links {
-		if k.Key.Topic == c.parent && !l.ended {
+		if k.Key.Topic == c.parent && !l.ended && !k.Redriven {
 			l.owed, c.visibleAt[k] = append(l.owed, k), c.nodes.now()
 		}
 	}
@@ -134,7 +134,7 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 		c.fail("%v was not produced by any client", k)
 		return
 	}
-	twins, originals := child.copies[k.Message], c.nodes.Messages.list[k.Message].stored
+	twins, originals := child.copies[k.Message], c.nodes.Messages.list[k.Message].originals(c.parent)
 	if k.Behind || child.again[k.Message] || slices.ContainsFunc(twins, func(t *Copy) bool { return t.Behind }) {
 		return // re-ingested by its former owner (FAIL-27)
 	}
@@ -170,7 +170,7 @@ func (c *Children) see(n *Node, event any) {
 		}
 	case fanout.Copied:
 		for _, k := range recordsAt(n, v.Cursor, v.From, v.Below) {
-			if l := c.link(v.Epoch); l != nil && !l.ended && !c.has(l, k) { // FAN-14
+			if l := c.link(v.Epoch); l != nil && !l.ended && !k.Redriven && !c.has(l, k) { // FAN-14
 				c.fail("the cursor for %s advanced past %v, which the child does not have", v.Child, k)
 			}
 		}
@@ -220,7 +220,7 @@ func (c *Children) has(l *link, of *Copy) bool {
 
 // isStoredAgain reports whether the parent has a later record of the same message.
 func (c *Children) isStoredAgain(k *Copy) bool {
-	all := c.nodes.Messages.list[k.Message].stored
+	all := c.nodes.Messages.list[k.Message].originals(c.parent)
 	return all[len(all)-1] != k
 }
 

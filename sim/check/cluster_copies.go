@@ -28,9 +28,12 @@ type Copy struct {
 	Node        *Node // the volume that currently holds it
 	Acked       bool  // an owner has accepted an ack
 	// Behind is set if a promotion left the record behind. Its node re-ingests it on returning.
-	Behind bool
+	Behind   bool
+	Redriven bool // it has returned from a dead-letter topic
 
-	since uint64 // Assignment.Since of the owner that stored it
+	since  uint64 // Assignment.Since of the owner that stored it
+	hashed bool
+	sentMs int64
 }
 
 func (k *Copy) home() incKey { return incKey{k.Key, k.Incarnation} }
@@ -55,13 +58,7 @@ func homeAt(a dispatch.Address) incKey {
 func (c *Nodes) seeStored(n *Node, v engine.Event) {
 	switch v := v.(type) {
 	case event.Log:
-		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
-		switch v := v.Event.(type) {
-		case segment.Committed:
-			n.readCopies(p, v.Next, v.Bytes)
-		case segment.Recovered:
-			n.readCopies(p, v.Next, wholeFile)
-		}
+		n.readLog(v)
 	case dispatch.Dispatched:
 		n.confirmed(incKey{v.Key, v.Incarnation}, v.Offset, v.Seq)
 	case dispatch.Recognised:
@@ -81,6 +78,17 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 	}
 }
 
+// readLog reads the records that an event makes visible.
+func (n *Node) readLog(v event.Log) {
+	p := n.cycle.all[incKey{v.Key, v.Incarnation}]
+	switch v := v.Event.(type) {
+	case segment.Committed:
+		n.readCopies(p, v.Next, v.Bytes)
+	case segment.Recovered:
+		n.readCopies(p, v.Next, wholeFile)
+	}
+}
+
 // readCopies reads the not yet seen records below next from the tail of the log.
 func (n *Node) readCopies(p *partition, next, last int64) {
 	for have := int64(len(p.records)); have < next && !p.gone; have = int64(len(p.records)) {
@@ -90,7 +98,9 @@ func (n *Node) readCopies(p *partition, next, last int64) {
 			b = b[:last]
 		}
 		n.readFrames(p, b[:n.peek(path, size-int64(len(b)), b)], next)
-		if int64(len(p.records)) == have {
+		if int64(len(p.records)) == have && (len(p.rotten)+len(p.garbage) > 0 || p.garbled || n.tamperedKeys[p.key]) {
+			p.records = append(p.records, nil)
+		} else if int64(len(p.records)) == have {
 			n.failPart(p, model.Violate("INV-04", "offset %d is visible but not on disk", have))
 			return
 		}
@@ -112,7 +122,7 @@ func (n *Node) readFrames(p *partition, b []byte, next int64) {
 				origins, _ = r.Fields.Get(record.FieldOrigins)
 			}
 			if offset == int64(len(p.records)) && offset < next {
-				n.cluster.stored(p, &Copy{
+				n.stored(p, &Copy{
 					Key: p.key, Incarnation: p.topic.ID, Offset: offset, Node: n, Message: -1, Behind: p.left, since: p.since,
 					Record: r, Origin: record.OriginAt(origins, int(offset-frame.Base)),
 				})
@@ -122,11 +132,22 @@ func (n *Node) readFrames(p *partition, b []byte, next int64) {
 	}
 }
 
-// stored registers a new record. Observers check records in topics that no client produces to.
-func (c *Nodes) stored(p *partition, k *Copy) {
-	if id, err := MessageID(k.Record.Payload); err == nil && id < len(c.Messages.list) {
+// stored registers a new record.
+func (n *Node) stored(p *partition, k *Copy) {
+	if id, err := MessageID(k.Record.Payload); err == nil && id < len(n.Messages.list) {
 		k.Message = id
-		if e := &c.Messages.list[id]; e.topic == k.Key.Topic {
+	}
+	if n.storedTracked(p, k); n.cluster != nil {
+		n.cluster.stored(p, k)
+	} else {
+		p.records = append(p.records, k)
+	}
+}
+
+// stored checks a new record. Observers check records in topics that no client produces to.
+func (c *Nodes) stored(p *partition, k *Copy) {
+	if k.Message >= 0 {
+		if e := &c.Messages.list[k.Message]; e.topic == k.Key.Topic || e.hopsTo(k.Key.Topic) > 0 {
 			k.Node.failPart(p, c.causeOf(k, e, p))
 			c.overtakes(k, e)
 			e.stored = append(e.stored, k)
@@ -165,9 +186,10 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 		records[other.Origin] = true
 	}
 	switch {
-	case len(records) > e.attempts+e.again:
+	case len(records) > e.attempts+e.again+len(e.tracked.hops):
 		return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", k.Message, e.attempts, len(records))
 	case e.again > 0: // it keeps the partition of its old copy
+	case k.Redriven || k.Key.Topic != e.topic:
 	case !rerouted && !e.address.leadsTo(k.Key.Partition):
 		return model.Violate("INV-01", "message %d is in the wrong partition and was not rerouted (WAL-24)", k.Message)
 	case e.attempts == 1 && e.receipt != nil && e.receipt.sure && e.receipt.Incarnation != k.Incarnation:
@@ -184,6 +206,9 @@ func (c *Nodes) wasRerouted(k *Copy) bool {
 func (c *Nodes) wasRedirected(k *Copy) bool {
 	return c.reroutes[attempt{record.Origin{Seq: k.Origin.Seq}, k.home()}]
 }
+
+// fedByFanOut reports whether a topic has ever been a child.
+func (c *Nodes) fedByFanOut(topic string) bool { return c.name(topic).child }
 
 // Exists reports whether the partition's current owner has the record.
 func (c *Nodes) Exists(k *Copy) bool {

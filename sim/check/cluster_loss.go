@@ -79,7 +79,7 @@ func (c *Nodes) lossCause(e *message) Cause {
 	case slices.ContainsFunc(e.stored, c.Expired):
 		return "retention"
 	}
-	return ""
+	return e.hopCause()
 }
 
 // CountLosses counts the excuses for undelivered messages. Call it once, after the last drain.

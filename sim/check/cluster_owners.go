@@ -1,6 +1,7 @@
 package check
 
 import (
+	"maps"
 	"slices"
 
 	"narad/cluster/move"
@@ -85,6 +86,9 @@ func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) 
 	successor := newPart(old.key, old.topic)
 	successor.since, successor.records = a.Since, slices.Clone(old.records[:end])
 	successor.model = old.model.Successor(end, old.flipped)
+	successor.dedup, successor.forwards = old.dedup, maps.Clone(old.forwards)
+	maps.DeleteFunc(successor.forwards, func(offset int64, _ forwarded) bool { return offset >= end })
+	successor.excuseForwards(Move)
 	successor.ages = old.ages.movedTo(c.withVolume(a.Volume), end)
 	for _, k := range successor.records {
 		k.Node = c.withVolume(a.Volume)
@@ -161,7 +165,7 @@ func (n *Node) reingests(v move.Reingesting) {
 			// It was handed over and then lost with the new owner's volume.
 			k.Behind = k.Behind || k.Message == id && k.Node.destroyed
 		}
-		if err != nil || n.Messages.list[id].topic != v.Place.Topic {
+		if err != nil || n.Messages.list[id].topic != v.Place.Topic && n.Messages.list[id].hopsTo(v.Place.Topic) == 0 {
 			continue // checked by an observer
 		}
 		e := &n.Messages.list[id]

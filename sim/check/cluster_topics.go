@@ -23,6 +23,7 @@ type nameShadow struct {
 	taken        env.Instant // when the name came into use; Forever while it is free
 	// the latest incarnation returned by a create or purge
 	announced *topicIncarnation
+	child     bool // it has had a parent
 }
 
 func (c *Nodes) name(name string) *nameShadow {
@@ -50,7 +51,8 @@ func (c *Nodes) followTopics(before *metastore.State) {
 			c.incarnations[key] = &topicIncarnation{createdIn: c.state.Sequence(), outdated: env.Forever}
 			s.incarnations, s.taken = append(s.incarnations, c.incarnations[key]), min(s.taken, c.now())
 		}
-		c.incarnations[key].topic = t
+		c.incarnations[key].topic, s.child = t, s.child || c.state.Parent(name) != ""
+		c.Messages.notePartitions(t)
 	}
 }
 

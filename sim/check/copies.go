@@ -138,7 +138,7 @@ func (m *Messages) Copies() error {
 			if c.p.succeeds || c.p.gone {
 				continue
 			}
-			if !c.mayBeGone() && !m.wasRerouted(e, c.p.key.Partition) {
+			if !c.mayBeGone() && !m.wasRerouted(e, c.p.key.Partition) && !m.mayBeRerouted(e, c.p.key) {
 				whole++
 			}
 			seq, confirmed := c.p.stored.seqs[c.offset]
@@ -149,11 +149,12 @@ func (m *Messages) Copies() error {
 				return model.Violate("INV-15", "message %d is stored at %s/%d offset %d, but no commit wrote it there", id, c.p.key.Topic, c.p.key.Partition, c.offset)
 			}
 		}
-		if whole > e.attempts {
-			return model.Violate("INV-15", "message %d was produced %d times and is stored %d times: %v", id, e.attempts, whole, e.where())
+		produced := e.attempts + len(e.tracked.hops)
+		if whole > produced {
+			return model.Violate("INV-15", "message %d was produced %d times and is stored %d times: %v", id, produced, whole, e.where())
 		}
-		if len(seqs) > e.attempts {
-			return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", id, e.attempts, len(seqs))
+		if len(seqs) > produced {
+			return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", id, produced, len(seqs))
 		}
 	}
 	return nil

@@ -70,6 +70,9 @@
 //	INF-23                  nonces cannot be guessed                       promises.go
 //	REC-07                  no clean start after a crash                   promises.go
 //
+// Tracked topics (RTY-02 to RTY-14) have their own model of what may be leased. retries.go follows
+// their messages, tracked.go their partitions, and ledger.go their files and memory.
+//
 // A corrupt frame may lose its own records and no others (corruption.go, LOG-12).
 //
 // A failing disk excuses exactly two things (faults.go). After a failed prime, window write or

@@ -314,6 +314,7 @@ func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error
 // Unlinked checks that the log's new start offset is durable before a segment file is removed.
 // Otherwise a crash would leave a log whose oldest file is missing (RET-04).
 func (n *Node) Unlinked(file string) {
+	n.runUnlinked(file)
 	var base uint64
 	dir, name := path.Dir(file), path.Base(file)
 	key, ok := partitionAt(dir)
@@ -469,6 +470,7 @@ func (n *Node) durableAtStop() {
 		p.slots.levelled = false
 		if n.parts[p.key] == p && !n.tampered(p) {
 			n.durablySettled(p)
+			n.checkSaved(p, "engine stopped")
 		}
 	}
 	n.survives("INV-10", "engine stopped", dataDir+"/clean", 0, wholeFile)

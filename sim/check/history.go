@@ -82,7 +82,11 @@ func (n *Node) Client(client int, topic string, h inflight.Handle, op model.Copy
 		ret = math.MaxInt64 / 4 // the request may be delayed by a network partition
 	}
 	in := model.CopyInput{Op: op, Nonce: int64(h.Nonce), Call: call, Ret: ret}
-	in.ExpiryLow, in.ExpiryHigh = leaseEnd(call, ret, p.model.Visibility)
+	length := p.model.Visibility
+	if t := n.Messages.terms[h.Nonce]; t != nil {
+		length = cmp.Or(t.extension, t.action.For, t.length)
+	}
+	in.ExpiryLow, in.ExpiryHigh = leaseEnd(call, ret, length)
 	p.copyOf(h.Offset).add(client, in, out)
 }
 
@@ -146,8 +150,8 @@ func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
 			// holding an old log.
 			return c.ops
 		}
-		if _, rotten := p.rotten[c.offset]; rotten || p.garbage[c.offset] {
-			return c.ops // acked or skipped, and a skip is not a client operation
+		if _, rotten := p.rotten[c.offset]; rotten || p.garbage[c.offset] || p.model.WasDiscarded(c.offset) {
+			return c.ops // a skip or a forward is not a client operation
 		}
 		return c.final(now)
 	}

@@ -78,7 +78,13 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 		if p.gone || !open && p.openLogs == 0 || p.model.Leases() > 0 || p.model.Skips() > 0 {
 			continue
 		}
-		from := max(int64(since), p.movedAt, p.expiredAt, n.waitedAt, int64(n.booted), int64(n.pausedUntil))
+		var busy int64
+		if dying := false; p.model.Tracked() {
+			if busy, dying = p.model.Busy(n.time()); dying {
+				continue
+			}
+		}
+		from := max(int64(since), busy, p.movedAt, p.expiredAt, n.waitedAt, int64(n.booted), int64(n.pausedUntil))
 		if unused := time.Duration(n.now() - from); unused > limit+limit/1_000_000*driftPPM {
 			n.failPart(p, model.Violate("INV-32", "the partition has been idle for %v but is not closed (lease table open: %t, logs open: %d); the limit is %v",
 				unused, open, p.openLogs, after))

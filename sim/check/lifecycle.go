@@ -73,6 +73,7 @@ func (n *Node) topic(t engine.Topic, createdAt int64) *topicShadow {
 	c := &n.cycle
 	key := topicKey{t.Name, t.ID}
 	n.absence(t.Name).end(n.now())
+	n.Messages.notePartitions(t)
 	s := c.known[key]
 	if s == nil {
 		s = &topicShadow{key: key, createdAt: createdAt, topic: t}
@@ -480,7 +481,7 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 	}
 	n.Messages.list[id].storedAt(location{p, d.Offset})
 	createdAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].createdAt
-	if end, known := n.Messages.respondedBy(id); known && createdAt >= 0 && end < createdAt {
+	if end, known := n.Messages.respondedBy(id); known && createdAt >= 0 && end < createdAt && n.Messages.list[id].hopsTo(d.Topic) == 0 {
 		return model.Violate("INV-01", "message %d was accepted at %d but delivered from incarnation %s of %s, created at %d", id, end, p.topic.ID, d.Topic, createdAt)
 	}
 	return n.holds(p, d.Offset, id)

@@ -20,6 +20,7 @@ type Messages struct {
 	// Now returns the true time. If nil, the time is always 0.
 	Now  func() int64
 	gone map[topicOf]int64 // true time at which the newest deleted incarnation was gone
+	retries
 }
 
 // topicOf identifies a topic of a node.
@@ -64,6 +65,7 @@ type message struct {
 	corrupt    bool // a stored copy was skipped as corrupt
 	ackUnknown bool // an ack got no response
 	copies     map[location]bool
+	tracked    attributes
 
 	// in a cluster
 	stored  []*Copy
@@ -197,13 +199,14 @@ func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 	switch {
 	case e.attempts == 0:
 		return 0, model.Violate("INV-01", "message %d was delivered before it was produced", id)
-	case e.topic != d.Topic || e.node != node:
+	case e.topic != d.Topic && e.hopsTo(d.Topic) == 0 || e.node != node:
 		return 0, model.Violate("INV-01", "message %d of %s on %s was delivered from %s on %s", id, e.topic, e.node, d.Topic, node)
 	case !bytes.Equal(e.payload, d.Payload):
 		return 0, model.Violate("INV-01", "message %d was delivered with a different payload", id)
 	case !bytes.Equal(e.address.Key, d.Key):
 		return 0, model.Violate("INV-01", "message %d was produced with key %q but delivered with %q", id, e.address.Key, d.Key)
 	case len(e.stored) > 0: // the cluster checks have verified its location
+	case e.hopsTo(d.Topic) > 0: // the node that passed it on has chosen the partition
 	case !e.address.leadsTo(d.Partition) && !m.wasRerouted(e, d.Partition):
 		return 0, model.Violate("INV-01", "message %d, key %q, was sent to partition %d but delivered from %d; the topic has %d to %d partitions (WAL-24)",
 			id, e.address.Key, e.address.Partition, d.Partition, e.address.MinPartitions, e.address.MaxPartitions)
@@ -228,7 +231,7 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 		if _, seen := last[d.Partition]; seen && i > 1 && responses[i-1].Partition != d.Partition && responses[0].Partition != d.Partition {
 			return model.Violate("INV-28", "a batch returns to partition %d after partition %d", d.Partition, responses[i-1].Partition)
 		}
-		if before, seen := last[d.Partition]; seen && d.Offset <= before {
+		if before, seen := last[d.Partition]; seen && d.Offset <= before && d.DeliveryCount == 0 {
 			return model.Violate("INV-28", "a batch has offset %d of partition %d after offset %d", d.Offset, d.Partition, before)
 		}
 		last[d.Partition] = d.Offset
@@ -269,6 +272,9 @@ func (m *Messages) Lost() error {
 			continue
 		}
 		if e.accepted && !e.acked && !e.ackUnknown {
+			if cause := e.hopCause(); cause != "" && e.tracked.hops[0].node.Excuse("lost message", cause) {
+				continue
+			}
 			return model.Violate("INV-02", "message %d of %s, first sent at %v, got a 202 at %v but was never acked; it was delivered %d times and stored at %v",
 				id, e.topic, time.Duration(e.first), time.Duration(e.responded), e.deliveries, e.where())
 		}
@@ -298,5 +304,10 @@ func (m *Messages) Produced(topic string, key, payload []byte) (id, copies int, 
 	if e.topic != topic || !bytes.Equal(e.payload, payload) || !bytes.Equal(e.address.Key, key) {
 		return 0, 0, model.Violate("INV-01", "message %d arrived with a different topic, key or payload", id)
 	}
-	return id, len(e.stored), nil
+	return id, len(e.originals(topic)), nil
+}
+
+// originals returns the records of a message that a topic must pass on to its children (RTY-10).
+func (e *message) originals(topic string) []*Copy {
+	return slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool { return k.Redriven || k.Key.Topic != topic })
 }

@@ -30,6 +30,8 @@ type Config struct {
 	Messages *Messages // shared by all nodes
 	// reports whether an error is explained by an injected disk fault in this run; may be nil
 	Excused func(error) bool
+	// opening a partition's directory may fail at any time
+	LookupErrors bool
 }
 
 // Node checks one machine's engine across restarts.
@@ -63,6 +65,11 @@ type Node struct {
 	expected    expected
 	inert       map[int64]inert   // by task
 	taken       map[int64][]taken // leases taken by consumes in progress, by task
+
+	settling   []int64    // tasks
+	forwarding forwarding // the latest
+	lastWall   int64      // see time
+	sawWall    bool
 
 	age      retention
 	cadence  cadence
@@ -195,6 +202,7 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 		p.garbled = p.garbled || report.Garbage > 0
 		n.safeAtCrash(p, power)
 		p.model.Crash(power)
+		p.excuseForwards(Down)
 		p.crashCopies(n.now())
 	}
 	n.endGone()
@@ -245,6 +253,7 @@ func (n *Node) now() int64 { return int64(n.World.Now()) }
 
 func (n *Node) see(v engine.Event) {
 	n.seePromises(v)
+	n.seeTracked(v)
 	n.seeDurable(v)
 	n.closedLog(v)
 	n.seeRetention(v)

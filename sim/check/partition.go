@@ -23,6 +23,7 @@ type partition struct {
 	slots   slotShadow
 	handed  orderShadow
 	ownership
+	tracking
 
 	undelivered map[int64]int64 // nonces of undelivered leases, by offset
 	// the last ack brought the lease count below the cap, and nothing has been leased since
@@ -71,7 +72,7 @@ func newPart(key engine.Key, t engine.Topic) *partition {
 // inOrder checks that, within a run, no record overtakes an earlier one of the same partition
 // (ORD-02).
 func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
-	if n.wasRerouted(v.Seq) {
+	if n.wasRerouted(v.Seq) || n.spill.hashed[v.Seq] {
 		return
 	}
 	if v.Seq <= p.dispatched && n.Incarnation(v.Key.Topic) == p.topic.ID && !p.succeeds {
@@ -133,7 +134,7 @@ func (n *Node) seeTable(v engine.Event) {
 			n.failPart(p, model.Violate("INV-01", "offset %d was acked with a handle from a consume on an old incarnation", v.Offset))
 		}
 		p.freedByAck = p.model.Leases() == int(p.topic.MaxInFlight)
-		if v.Offset > v.Committed && int(p.topic.MaxAckedAhead) <= p.model.Ahead() {
+		if v.Offset > v.Committed && int(p.topic.MaxAckedAhead) <= p.model.Ahead() && !p.model.Tracked() {
 			n.Goal("S-09") // acked-ahead above its cap
 		}
 		n.failPart(p, p.model.Ack(v.Offset, int64(v.Nonce), v.Committed, int64(v.At)))
@@ -143,7 +144,10 @@ func (n *Node) seeTable(v engine.Event) {
 		n.withheld(n.parts[v.Key], v)
 	case event.LeaseExtended:
 		p := n.parts[v.Key]
-		p.superseded(v)
+		if p.superseded(v); p.model.Tracked() {
+			n.failPart(p, n.extendedTracked(p, v))
+			break
+		}
 		n.failPart(p, p.model.Extend(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At)))
 	case event.LeaseEnded:
 		n.leaseEnded(n.parts[v.Key], v)
@@ -241,10 +245,17 @@ func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 		if n.cluster == nil || !n.cluster.givenBack(v.Nonce) {
 			how = model.Nacked
 		}
+	case event.CauseUnsent:
+		if n.cluster != nil {
+			n.cluster.givenBack(v.Nonce)
+		}
 	case event.CauseCancel:
 		n.Goal("S-02") // a cancellation raced with a delivery by the pump
 	case event.CauseCut:
 		n.Goal("a batch was cut")
+	}
+	if how == model.Nacked && p.model.Tracked() {
+		n.nacked(p, v)
 	}
 	n.failPart(p, p.model.End(v.Offset, int64(v.Nonce), int64(v.At), how))
 	if how == model.GivenBack {

@@ -62,6 +62,12 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 		if !open || committed+1 >= p.model.HW || !n.serves(p) {
 			continue
 		}
+		if p.model.Tracked() {
+			if err := n.emptyTracked(p, int64(asked)); err != nil {
+				return err
+			}
+			continue
+		}
 		limit := p.model.Visibility + time.Second + n.slack()
 		since := max(p.movedAt, int64(n.booted), int64(n.pausedUntil))
 		if quiet := time.Duration(int64(asked) - since); quiet > limit+limit/1_000_000*driftPPM {

@@ -64,7 +64,8 @@ func (n *Node) Altered(patch engine.TopicPatch, t engine.Topic) {
 func (n *Node) altered(t engine.Topic) {
 	n.Topic(t)
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
-	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful {
+	// A change of only the retry settings is not the one that Altering has announced.
+	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !(t.Tracked && settingsOf(t) == settingsOf(s.topic)) {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {
 			n.fail(model.Violate("AVL-01", "topic %s was altered from %+v to %+v, but the request was %s", t.Name, settingsOf(s.topic), settingsOf(t), describePatch(a.patch)))
 		}

@@ -14,10 +14,11 @@ import (
 
 // spillShadow tracks a node's spilled messages.
 type spillShadow struct {
-	dirs map[spillKey]string // spill log directories
-	left map[uint64]spillKey // spilled records that are not committed yet
-	ever map[uint64]bool     // every record that was ever spilled
-	done map[uint64]bool     // records committed in any run since the first spill
+	dirs   map[spillKey]string // spill log directories
+	left   map[uint64]spillKey // spilled records that are not committed yet
+	ever   map[uint64]bool     // every record that was ever spilled
+	hashed map[uint64]bool     // those that went to a dedup log instead of being rerouted
+	done   map[uint64]bool     // records committed in any run since the first spill
 }
 
 // spillKey identifies one of a partition's two spill logs.
@@ -27,7 +28,7 @@ type spillKey struct {
 }
 
 func newSpillShadow() spillShadow {
-	return spillShadow{map[spillKey]string{}, map[uint64]spillKey{}, map[uint64]bool{}, map[uint64]bool{}}
+	return spillShadow{map[spillKey]string{}, map[uint64]spillKey{}, map[uint64]bool{}, map[uint64]bool{}, map[uint64]bool{}}
 }
 
 // seeSpill handles spill log events.
@@ -38,6 +39,12 @@ func (n *Node) seeSpill(v engine.Event) {
 		s.dirs[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = dataDir + "/" + v.Dir
 	case dispatch.Spilled:
 		n.messagesSpilled(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}, v.Seqs)
+		for _, seq := range v.Seqs {
+			if v.Dedup {
+				s.hashed[seq] = true
+				n.Goal("RTY-12 waited")
+			}
+		}
 	case dispatch.Dispatched:
 		s.committed(v.Seq)
 	case dispatch.Recognised:

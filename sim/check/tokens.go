@@ -122,7 +122,11 @@ func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
 	v, available := token.Event, 0
 	for _, p := range n.order {
 		if p.key.Topic == token.Topic && p.topic.ID == token.Incarnation && !p.left {
-			available += p.model.Available(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
+			if p.model.Tracked() {
+				available += p.model.MayOffer(int(p.topic.MaxInFlight), n.time())
+			} else {
+				available += p.model.Available(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
+			}
 		}
 	}
 	h := s.holder(v.Holder)

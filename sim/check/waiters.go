@@ -143,7 +143,12 @@ func (n *Node) Quiet(monotonic env.Instant) {
 	n.checkDescriptors()
 	n.checkTokensPresent(monotonic)
 	for _, p := range n.order {
-		n.orphans(p, int64(monotonic))
+		if n.orphans(p, int64(monotonic)); n.Messages != nil && n.Messages.tracking {
+			n.checkJournal(p)
+		}
+		if p.model.Tracked() {
+			n.checkOnTime(p, n.waiters[topicKey{p.key.Topic, p.topic.ID}].waitsFor(p.key.Partition))
+		}
 	}
 	for _, topic := range n.topics {
 		s := n.waiters[topic]
@@ -155,13 +160,19 @@ func (n *Node) Quiet(monotonic env.Instant) {
 				continue
 			}
 			offset, ok := p.model.Reservable(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
-			if ok && n.serves(p) && (len(s.holds) == 0 || len(s.live[p.key.Partition]) > 0) {
+			if ok && !p.model.Tracked() && n.serves(p) && (len(s.holds) == 0 || len(s.live[p.key.Partition]) > 0) {
 				n.failPart(p, model.Violate("INV-17", "at quiescence, offset %d is available but %d waiters are parked (%d of them pinned)",
 					offset, len(s.live[engine.AnyPartition])+len(s.live[p.key.Partition]), len(s.live[p.key.Partition])))
 			}
 			n.withheldWhileParked(p)
 		}
 	}
+}
+
+// waitsFor reports whether a request or token is parked that a message of the partition must go to.
+// s may be nil.
+func (s *waitShadow) waitsFor(partition int32) bool {
+	return s != nil && (len(s.live[partition]) > 0 || len(s.live[engine.AnyPartition]) > 0 && len(s.holds) == 0)
 }
 
 // QuietClosing runs the quiescence checks while the engine is closing. No request may be parked,

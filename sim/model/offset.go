@@ -35,6 +35,8 @@ type offset struct {
 	acked    bool   // acked in some process run
 	skipped  bool   // never acked: the message is corrupt or below the retention floor
 	settled  bool   // settled in the current process run, above the frontier
+	// in a tracked partition: settled, or ever leased, in the current lease table
+	closed, leased bool
 }
 
 // maxOffsets is more than any run stores in one partition. A higher offset is an engine bug, and
@@ -75,7 +77,7 @@ func (p *Partition) above(o int64) iter.Seq2[int64, *offset] {
 // windows start here.
 func (p *Partition) Returned(offset, trueTime int64) {
 	e := p.at(offset)
-	e.returned, e.known = trueTime, true
+	e.returned, e.known = trueTime, !e.closed // a ledger has its own windows
 }
 
 // WasAcked reports whether an ack of the offset was ever accepted.

@@ -37,6 +37,8 @@ type Partition struct {
 	Cached  *Snapshot // the newest snapshot known to be in the page cache
 	Durable *Snapshot // the newest snapshot known to be on the disk
 	exact   *Snapshot // after a graceful stop: the snapshot that the next start must find
+
+	ledger
 }
 
 // NewPartition returns the model of an empty partition.
@@ -53,7 +55,7 @@ func (p *Partition) Committed() (int64, bool) { return p.committed, p.open }
 
 // IsSettled reports whether the offset is settled in the current process.
 func (p *Partition) IsSettled(offset int64) bool {
-	return offset <= p.committed || p.of(offset).settled || p.skips[offset]
+	return offset <= p.committed || p.of(offset).settled || p.of(offset).closed || p.skips[offset]
 }
 
 // Lease returns the live lease of an offset.
@@ -129,7 +131,7 @@ func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight,
 	p.leases[offset] = l
 	e := p.at(offset)
 	why := e.last
-	e.last = Live
+	e.last, e.leased = Live, true
 	if why == Live || why == Acked { // DEL-02, DEL-03
 		return why, Violate("INV-15", "offset %d leased again without a cause, its last lease was %s", offset, why)
 	}
@@ -141,6 +143,9 @@ func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight,
 func (p *Partition) capped(offset int64, maxInFlight, maxAhead int) error {
 	if len(p.leases) >= maxInFlight {
 		return Violate("INV-16", "offset %d leased beyond the cap of %d leases", offset, maxInFlight)
+	}
+	if p.tracked {
+		return nil
 	}
 	hole := p.lowest()
 	if offset != hole { // ORD-08, CON-17
@@ -166,7 +171,10 @@ func (p *Partition) Ack(offset, nonce, committed, now int64) error {
 	}
 	delete(p.leases, offset)
 	e := p.at(offset)
-	e.last, e.acked = Acked, true
+	if e.last, e.acked = Acked, true; p.tracked {
+		e.closed, e.known = true, false
+		return p.Follow(committed)
+	}
 	p.settle(offset)
 	if p.committed != committed { // INV-07: the frontier covers exactly the contiguous settled run
 		return Violate("INV-07", "after the ack of %d the frontier is %d, expected %d", offset, committed, p.committed)
@@ -203,10 +211,15 @@ func (p *Partition) holds(op string, offset, nonce, now int64) error {
 
 // Extend records an accepted extend (INF-16).
 func (p *Partition) Extend(offset, nonce, expiry, now int64) error {
+	return p.ExtendFor(offset, nonce, expiry, now, p.Visibility)
+}
+
+// ExtendFor is like Extend, for a lease that must now last for d.
+func (p *Partition) ExtendFor(offset, nonce, expiry, now int64, d time.Duration) error {
 	if err := p.holds("extend", offset, nonce, now); err != nil {
 		return err
 	}
-	if want := now + int64(p.Visibility); expiry != want {
+	if want := now + int64(d); expiry != want {
 		return Violate("INV-06", "extend of offset %d at %d re-armed the lease to %d, expected %d", offset, now, expiry, want)
 	}
 	p.leases[offset] = Lease{Nonce: nonce, Expiry: expiry}
@@ -252,12 +265,15 @@ func (p *Partition) Refuse(offset, nonce, now int64) error {
 
 // Skip records an offset that can never be read, and checks the frontier after it (LOG-11, INF-35).
 func (p *Partition) Skip(offset, committed int64) error {
-	if _, leased := p.leases[offset]; !leased {
+	if _, leased := p.leases[offset]; !leased && !(p.tracked && p.Message(offset).mayDie()) {
 		return Violate("INV-05", "offset %d was skipped without a reservation", offset)
 	}
 	e := p.at(offset)
 	e.skipped, e.last = true, Skipped
-	delete(p.leases, offset)
+	if delete(p.leases, offset); p.tracked {
+		e.closed = true
+		return p.Follow(committed)
+	}
 	p.skips[offset] = true
 	p.advance()
 	if p.committed != committed {
@@ -311,6 +327,11 @@ type Dropped struct {
 // Jump records that the frontier moved from `from` to oldest-1 because retention removed everything
 // below oldest. It returns the leases that this ended (INF-32, INF-33).
 func (p *Partition) Jump(from, oldest int64) ([]Dropped, error) {
+	if p.tracked {
+		if err := p.Follow(from); err != nil {
+			return nil, err
+		}
+	}
 	switch {
 	case !p.open:
 		return nil, Violate("INV-29", "the frontier jumped without a lease table")
@@ -343,8 +364,9 @@ func (p *Partition) Jump(from, oldest int64) ([]Dropped, error) {
 func (p *Partition) Successor(hw int64, whole bool) *Partition {
 	next := NewPartition(p.Visibility)
 	next.HW, next.offsets = hw, slices.Clone(p.offsets[:min(hw, int64(len(p.offsets)))])
+	next.ledger = p.successor(hw, whole)
 	for _, e := range next.above(-1) {
-		if e.known = false; e.last == Live {
+		if e.known, e.closed, e.leased = false, false, false; e.last == Live {
 			e.last = Moved
 		}
 	}

@@ -45,7 +45,7 @@ func (p *Partition) OpenTable(s *Snapshot) error {
 // forgetSettled empties the set of settled offsets above the frontier.
 func (p *Partition) forgetSettled() {
 	for _, e := range p.above(-1) {
-		e.settled = false
+		e.settled, e.closed, e.leased = false, false, false
 	}
 	p.settled = 0
 }
@@ -128,6 +128,11 @@ func (p *Partition) Truncate(n int) {
 
 // Take records that the committer read the settled offsets. They must equal those of the model.
 func (p *Partition) Take(s *Snapshot) error {
+	if p.tracked {
+		if err := p.Follow(s.Committed); err != nil {
+			return err
+		}
+	}
 	same := s.Committed == p.committed && len(s.Ahead) == p.settled
 	for i := 0; same && i < len(s.Ahead); i++ {
 		same = p.of(s.Ahead[i]).settled
@@ -165,6 +170,7 @@ func (p *Partition) WroteOut() { p.Durable = p.Cached }
 // Crash records a process crash or, if power is set, a power loss, which also loses the page cache.
 func (p *Partition) Crash(power bool) {
 	p.endProcess()
+	p.undoChanges(power)
 	if power {
 		p.Cached = p.Durable
 	}
@@ -195,7 +201,7 @@ func (p *Partition) endProcess() {
 		p.at(o).last = CrashedLeased
 	}
 	p.leases, p.skips = map[int64]Lease{}, map[int64]bool{}
-	p.open = false
+	p.open, p.tracked = false, false
 	p.taken, p.cut, p.whole = nil, false, nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/dispatch"
+	"narad/internal/ledger"
 	"narad/segment"
 	"narad/wal"
 )
@@ -100,6 +101,29 @@ func (e Event) words() string {
 		return fmt.Sprintf("the lease of offset %d of %s is extended until %v", v.Lease.Offset, part(v.Key), e.instant(v.Lease.Expiry))
 	case event.HandleRefused:
 		return fmt.Sprintf("the handle for offset %d of %s with nonce %s is rejected", v.Handle.Offset, part(v.Key), nonce(v.Handle.Nonce))
+	case event.LedgerOpened:
+		return fmt.Sprintf("the ledger of %s is opened: mark %d, %d entries and %d runs", part(v.Key), v.State.Mark, len(v.State.Entries), len(v.State.Runs))
+	case event.LedgerChanged:
+		return fmt.Sprintf("offset %d of %s %s", v.Offset, part(v.Key), changeWords(v.Change))
+	case event.LedgerRead:
+		return fmt.Sprintf("the ledger of %s is read for its journal: %d entries are in memory", part(v.Key), v.Entries)
+	case event.LedgerWritten:
+		if v.Synced {
+			return fmt.Sprintf("the journal of %s is durable", part(v.Key))
+		}
+		return fmt.Sprintf("the journal of %s is written to the page cache", part(v.Key))
+	case event.LedgerSpilled:
+		return fmt.Sprintf("the ledger of %s moves %d entries and %d older runs to a new run", part(v.Key), v.Entries, v.Merged)
+	case event.LedgerCut:
+		return fmt.Sprintf("the ledger of %s is cut from mark %d to the end of its log, %d", part(v.Key), v.Mark, v.HW)
+	case event.LedgerFailed:
+		return fmt.Sprintf("the ledger of %s fails in its %s: %v", part(v.Key), v.Op, v.Err)
+	case event.Forwarding:
+		return fmt.Sprintf("offsets %v of %s are about to be produced to %s as dead letters", v.Offsets, part(v.Key), v.Target)
+	case event.DeadLettered:
+		return fmt.Sprintf("offset %d of %s is settled: its dead letter for %s is durable", v.Entry.Offset, part(v.Key), v.Target)
+	case event.OpenExpired:
+		return fmt.Sprintf("retention removes %s of %s", english.Plural(int(v.Count), "open message", ""), part(v.Key))
 	case event.WAL:
 		return walWords(v.Event)
 	case event.Log:
@@ -108,6 +132,20 @@ func (e Event) words() string {
 		return consumerWords(v.Event)
 	}
 	return plain(e.Event.Event)
+}
+
+func changeWords(c ledger.Change) string {
+	switch c.Kind {
+	case ledger.Delayed:
+		return fmt.Sprintf("is due in %d ms", c.DueMs-c.NowMs)
+	case ledger.Duplicate:
+		return fmt.Sprintf("is dropped as a duplicate of offset %d", c.Original)
+	case ledger.Failed:
+		return fmt.Sprintf("has failed %s and is due in %d ms", english.Plural(int(c.Failures), "time", ""), max(c.DueMs-c.NowMs, 0))
+	case ledger.Died:
+		return fmt.Sprintf("waits for the dead-letter topic: %v", c.Dying)
+	}
+	return "is deliverable again, because there is no dead-letter topic"
 }
 
 // instant formats the true time at which the process's clock shows t. Events outside a process have

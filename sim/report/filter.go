@@ -19,7 +19,8 @@ import (
 // minor reports whether an event is routine, occurring at every start or pump pass.
 func minor(v engine.Event) bool {
 	switch v := v.(type) {
-	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened, event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet:
+	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened, event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet,
+		event.LedgerOpened, event.LedgerRead:
 		return true
 	case event.Log:
 		_, recovered := v.Event.(segment.Recovered)
@@ -83,6 +84,18 @@ func (f *Focus) concerns(e Event) bool {
 		return f.Key == v.Key && f.ofLeases()
 	case event.LeasesExpired:
 		return f.isPart(v.Key)
+	case event.LedgerOpened:
+		return f.isPart(v.Key)
+	case event.LedgerFailed:
+		return f.isPart(v.Key)
+	case event.LedgerSpilled:
+		return f.Key == v.Key && f.ofLedger()
+	case event.LedgerRead:
+		return f.Key == v.Key && f.ofLedger()
+	case event.LedgerWritten:
+		return f.Key == v.Key && f.ofLedger()
+	case event.Forwarding:
+		return f.isPart(v.Key) && (whole || slices.ContainsFunc(v.Offsets, func(o int64) bool { return f.hasOffset(o, o+1) }))
 	case event.TopicCreated:
 		return whole && (f.Key.Topic == "" || f.Key.Topic == v.Topic.Name)
 	case event.TopicOpened:
@@ -244,6 +257,10 @@ func about(v engine.Event) (engine.Key, int64, bool) {
 		return v.Key, v.Handle.Offset, true
 	case event.CorruptSkipped:
 		return v.Key, v.Offset, true
+	case event.LedgerChanged:
+		return v.Key, v.Offset, true
+	case event.DeadLettered:
+		return v.Key, v.Entry.Offset, true
 	}
 	return engine.Key{}, 0, false
 }
@@ -306,6 +323,11 @@ func (f *Focus) ofLeases() bool {
 		return true
 	}
 	return false
+}
+
+// ofLedger reports whether the failed check is about a ledger's files or memory.
+func (f *Focus) ofLedger() bool {
+	return slices.Contains([]string{"RTY-03", "RTY-08", "RTY-13", "RTY-14"}, f.Invariant)
 }
 
 // ofCommitter reports whether the failed check is about the consumer state on the disk.

@@ -48,7 +48,7 @@ var (
 // Focus extracts the failure's subject from the error text, then uses the events to link messages,
 // WAL records and offsets.
 func (r *Recording) Focus() Focus {
-	f := Focus{cluster: r.Case.Profile == workload.ClusterProfile}
+	f := Focus{cluster: r.Case.Profile.Base() == workload.ClusterProfile}
 	err := r.Result.Err
 	if err == nil {
 		return f

@@ -129,6 +129,7 @@ func (f *clusterRun) startTraffic() {
 			f.clients.Go("actor", p.traffic)
 		}
 	}
+	f.nodes[0].startTracked()
 	f.clients.Go("watch", f.watchNodes)
 }
 

@@ -146,10 +146,11 @@ func (y *fanoutOperator) drainChild(child string) {
 		if c.node.call("consume", time.Minute, q.ask) != responded || q.err != nil {
 			continue
 		}
+		c.node.check.Received(q.deliveries, 0)
 		var got []held
 		for _, d := range q.deliveries {
 			id, _ := check.MessageID(d.Payload)
-			got = append(got, held{id, d.Handle, d})
+			got = append(got, held{message: id, handle: d.Handle, delivery: d})
 		}
 		c.settleBatch(got, model.OpAck, engine.OpAck)
 	}

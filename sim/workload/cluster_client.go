@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -27,6 +28,7 @@ type queue interface {
 	Ack(topic string, h inflight.Handle) error
 	Nack(topic string, h inflight.Handle) error
 	Extend(topic string, h inflight.Handle) error
+	Apply(topic string, h inflight.Handle, a engine.Action) error
 	AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error
 }
 
@@ -71,15 +73,15 @@ func (c *consumer) sweep(wait time.Duration) bool {
 }
 
 // knows returns a function that reports whether the member can serve the topic without a leader: it
-// knew the topic when knows was called and has seen no change since. Call it from the node's
-// process.
-func (n *node) knows(topic string) (still func() bool) {
+// knew the topic when knows was called and has seen no change since. If tracked is set, it also
+// knew the topic to be tracked. Call it from the node's process.
+func (n *node) knows(topic string, tracked bool) (still func() bool) {
 	if n.member == nil {
 		return func() bool { return false }
 	}
 	state := n.member.State()
-	_, known := state.Topic(topic)
-	known = known && n.member.AppliedVersion() == state.Sequence()
+	t, known := state.Topic(topic)
+	known = known && (t.Tracked || !tracked) && n.member.AppliedVersion() == state.Sequence()
 	return func() bool { return known && n.member.State() == state }
 }
 
@@ -120,7 +122,7 @@ func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) 
 	if f == nil {
 		return send(eng, messages)
 	}
-	start, sure, knew, sending := f.e.Now(), n.member.MembershipValid(), n.knows(topic), n.check.Sending(topic)
+	start, sure, knew, sending := f.e.Now(), n.member.MembershipValid(), n.knows(topic, slices.ContainsFunc(messages, hasAttributes)), n.check.Sending(topic)
 	rolls, before := f.rollTime(messages), n.rollsEnded
 	n.rollsBegun += rolls
 	confirmed := n.confirms()
@@ -170,7 +172,7 @@ const ackBudget = 2*time.Second + 10*time.Millisecond
 // inBudget starts timing an ack. Call it from the node's process.
 func (n *node) inBudget(topic string) (end func()) {
 	r := n.run
-	start, knew := r.e.Now(), n.knows(topic)
+	start, knew := r.e.Now(), n.knows(topic, false)
 	return func() {
 		n.check.Responds()
 		// An ack for an unknown partition may wait for the leader.

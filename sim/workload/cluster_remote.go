@@ -39,6 +39,12 @@ type arrival struct {
 	from  []*check.Node
 }
 
+type remoteMessage struct {
+	Key, Payload []byte // simulated payloads travel as base64
+	ID           string
+	Headers      map[string]string
+}
+
 const remoteName, remotePassword = "far", "a password of enough length"
 
 func withRemoteChild(f *clusterRun) part {
@@ -52,7 +58,7 @@ func withRemoteChild(f *clusterRun) part {
 	f.far = c
 	f.w.Logf("remote cluster: batches of %d, %d%% of requests fail", c.batchMax, c.failures)
 	stored := func(k *check.Copy) {
-		if k.Key.Topic == c.parent {
+		if k.Key.Topic == c.parent && !k.Redriven {
 			c.owed = append(c.owed, k)
 		}
 	}
@@ -125,14 +131,14 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 	case strings.HasPrefix(q.Path, "/v1/users"):
 		return reject(403, "forbidden")
 	case q.Body == nil:
-		return remote.Response{Status: 200, Body: []byte(`{"id":"one"}`)}
+		return remote.Response{Status: 200, Body: fmt.Appendf(nil, `{"id":"one","tracked":%t}`, c.plan.Tracked.Entries > 0)}
 	case q.Zstd && c.batchMax == 100:
 		return reject(415, "unsupported encoding")
 	case q.Zstd:
 		q.Body, _ = decoder.DecodeAll(q.Body, nil)
 	}
 	var batch struct {
-		Messages []struct{ Key, Payload []byte } // simulated payloads travel as base64
+		Messages []remoteMessage
 	}
 	if err := json.Unmarshal(q.Body, &batch); err != nil || len(batch.Messages) > c.batchMax {
 		c.fail("INV-33", "the remote cluster got an invalid batch of %d messages: %v", len(batch.Messages), err)
@@ -141,13 +147,16 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 		return reject(400, "the batch is empty")
 	}
 	for _, m := range batch.Messages {
-		c.store(from, m.Key, m.Payload, responseLost)
+		c.store(from, m, responseLost)
 	}
-	return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d}`, len(batch.Messages))}
+	return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d,"ids":["any"]}`, len(batch.Messages))}
 }
 
-func (c *remoteCluster) store(from *check.Node, key, payload []byte, responseLost bool) {
-	id, copies, err := c.messages.Produced(c.parent, key, payload)
+func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bool) {
+	id, copies, err := c.messages.Produced(c.parent, m.Key, m.Payload)
+	if err == nil {
+		err = c.messages.Unchanged(id, m.ID, m.Headers)
+	}
 	if err != nil {
 		c.w.Fail(err)
 		return

@@ -109,6 +109,9 @@ func (f *clusterRun) lostNotification() {
 
 // olderOwner makes an owner reject a claim's optional fields (S-33).
 func (f *clusterRun) olderOwner() {
+	if f.plan.Tracked.Entries > 0 {
+		return // such an owner cannot be a member of a cluster with tracked topics
+	}
 	calm := f.stopFaults()
 	_, served := f.parkAt(f.other(f.ownerOf(0)), engine.MaxConsumeBatch)
 	defer f.intercept(f.ownerOf(0), wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {

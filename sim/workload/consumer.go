@@ -25,6 +25,9 @@ type held struct {
 	message  int
 	handle   inflight.Handle
 	delivery *engine.Delivery
+	// the next call needs a setting of the topic, which a member may have to ask the leader for
+	needsSetting bool
+	passedOn     bool // a redrive has produced it again, so its ack does not end the message
 }
 
 func (n *node) newConsumer(topic int) *consumer {
@@ -39,7 +42,7 @@ func (n *node) newConsumer(topic int) *consumer {
 func (n *node) consumeLoop() {
 	r := n.run
 	n.createTopics()
-	c := n.newConsumer(r.w.Choose(len(r.plan.Topics)))
+	c := n.newConsumer(r.w.Choose(r.plan.consumed()))
 	if percent(r.w, r.plan.Clients.Pinned) {
 		c.partition = int32(r.w.Choose(c.spec.Partitions))
 	}
@@ -73,6 +76,9 @@ func (c *consumer) receive(wait time.Duration) []held {
 		if r.w.Choose(3) == 0 {
 			q.limit(r.w.Choose(10))
 		}
+	}
+	if r.isTracked(c.spec) && r.w.Chance(1, 4) {
+		q.req.Visibility = c.drawVisibility()
 	}
 	timeout := wait + 20*time.Second
 	leaves := percent(r.w, r.plan.Clients.Cancel)
@@ -131,7 +137,7 @@ func (q *consumeCall) ask(eng *engine.Engine) {
 		return
 	}
 	n.check.ConsumeBegins()
-	knew, confirmed := n.knows(q.req.Topic), n.confirms()
+	knew, confirmed := n.knows(q.req.Topic, q.req.Visibility > 0), n.confirms()
 	q.put(n.front(eng))
 	confirmed(q.err)
 	// This is not deferred, because the call never returns in a dead process.
@@ -163,7 +169,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 			}
 			c.checkWait(q)
 		}
-		c.checkError(q.req.Partition.Index(), q.err, q.asked)
+		c.checkError(partitionOrAny(q.req.Partition.Index(), q.req.Visibility > 0), q.err, q.asked)
 		return nil
 	}
 	if q.count > 0 {
@@ -172,6 +178,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 			return nil
 		}
 	}
+	c.node.check.Received(q.deliveries, q.req.Visibility)
 	for _, d := range q.deliveries {
 		id, err := r.messages.Delivered(c.node.site(), d)
 		if err != nil {
@@ -187,7 +194,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 			r.w.Fail(err)
 			return nil
 		}
-		got = append(got, held{id, d.Handle, d})
+		got = append(got, held{message: id, handle: d.Handle, delivery: d})
 	}
 	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
 		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition, r.plan.Parked); err != nil {
@@ -217,6 +224,7 @@ func (c *consumer) checkWait(q *consumeCall) {
 func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 	switch {
 	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrCancelled):
+	case c.node.run.stillPlain(c.spec.Name, err):
 	case errors.Is(err, engine.ErrTopicNotFound) && c.node.run.plan.changes():
 		c.node.notFound(c.spec.Name, asked)
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):

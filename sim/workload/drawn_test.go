@@ -36,7 +36,8 @@ func TestPlanFieldsAreDocumented(t *testing.T) {
 		}
 	}
 	p := plan{}
-	add("", p, "Clients", "Policy", "Latency", "Topics", "Cluster")
+	add("", p, "Clients", "Policy", "Latency", "Topics", "Cluster", "Tracked")
+	add("Tracked.", trackedPlan{})
 	add("Cluster.", clusterPlan{})
 	add("Clients.", p.Clients)
 	add("Policy.", p.Policy, "ChangeGap")

@@ -191,6 +191,9 @@ func (n *node) faultWindows() {
 			continue
 		}
 		kind := faultKinds[r.plan.Faults[r.w.Choose(len(r.plan.Faults))]]
+		if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 3) {
+			kind = ledgerFaults
+		}
 		plan := kind.plan(pick(r.w, 30_000, 300_000, 1_000_000))
 		active := func(string) bool { return starts || n.engine != nil && !n.stopping }
 		plan.Only = func(path string) bool { return active(path) && kind.only(path) }

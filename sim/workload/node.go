@@ -78,7 +78,7 @@ func (n *node) newChecker() {
 	r := n.run
 	n.check = check.New(check.Config{
 		World: r.w, Machine: n.m, Interval: r.plan.Interval, Tick: r.plan.Tick, Starve: starve(r.plan.Policy), Files: files(r.plan), Messages: r.messages,
-		Excused: func(err error) bool { return n.faulted && ioError(err) },
+		Excused: func(err error) bool { return n.faulted && ioError(err) }, LookupErrors: r.plan.LookupErrors,
 	})
 	n.m.OnRemove = n.check.Unlinked
 	r.checkers = append(r.checkers, n.check)
@@ -177,6 +177,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		Env: e, CommitInterval: p.Interval, WriteoutInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
 		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
+		LedgerEntries: p.Tracked.Entries,
 	}
 	if n.store != nil {
 		o.Metastore = n.store

@@ -71,6 +71,7 @@ type plan struct {
 	Evict         int    // ppm of reads before which the pages of the file are evicted
 	Variant       string // the profile that adjusted the plan
 	Clients       clientMix
+	Tracked       trackedPlan
 	Cluster       *clusterPlan // nil in single-node mode
 }
 
@@ -94,7 +95,7 @@ type clientMix struct {
 // String implements fmt.Stringer.
 func (p plan) String() string {
 	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v variant=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t linger=%q habits=%+v",
-		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Clients) + p.Cluster.describe()
+		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe()
 }
 
 // policyOf derives the scheduling policy directly from the seed, because it is needed before the
@@ -109,7 +110,7 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	if h>>40%3 == 0 {
 		p.Kind = sim.Priority
 	}
-	if profile == ClusterProfile && h>>56%3 == 0 {
+	if profile.Base() == ClusterProfile && h>>56%3 == 0 {
 		return p // more runs in which time bounds can be checked
 	}
 	p.Starve = h>>50%4 == 0

@@ -4,7 +4,7 @@ import "slices"
 
 // Points lists the named points in production code (env.Env.Point), where the scheduler may preempt
 // a task or inject a crash. A test compares the list with the source.
-func Points() []string { return slices.Concat(points, clusterPoints) }
+func Points() []string { return slices.Concat(points, trackedPoints, clusterPoints) }
 
 // clusterPoints are only reached by cluster runs.
 var clusterPoints = []string{

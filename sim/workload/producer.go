@@ -23,9 +23,12 @@ func (n *node) produceLoop() {
 		}
 		ids, messages := make([]int, count), make([]engine.Message, count)
 		for i := range count {
-			ids[i], messages[i] = n.newMessage(spec)
+			if ids[i], messages[i] = n.newMessage(spec); r.isTracked(spec) {
+				n.addAttributes(ids[i], &messages[i])
+			}
 		}
 		n.produce(ids, messages)
+		n.repeat(ids, messages)
 	}
 }
 
@@ -89,7 +92,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			return
 		case errors.Is(err, engine.ErrClosed):
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		case isUnavailable(err) && r.cluster.explains(n, messages[0].Topic, engine.AnyPartition, err, asked):
+		case r.stillPlain(messages[0].Topic, err),
+			isUnavailable(err) && r.cluster.explains(n, messages[0].Topic, engine.AnyPartition, err, asked):
 			for _, id := range ids {
 				r.messages.Unsent(id)
 			}

@@ -54,6 +54,14 @@ const (
 // planFor generates a plan for a profile. Most runs of the node profile borrow the adjustments of
 // another profile.
 func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
+	p := plainPlan(w, seed, policy, profile.Base())
+	if profile.tracks(seed) {
+		track(w, &p)
+	}
+	return p
+}
+
+func plainPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	p := drawPlan(w, policy)
 	roll := 0
 	if profile == NodeProfile {

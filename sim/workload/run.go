@@ -51,7 +51,7 @@ func Profiles() []Profile {
 	for _, f := range profileSpecs {
 		list = append(list, f.profile)
 	}
-	return list
+	return append(list, TrackedProfile, TrackedClusterProfile)
 }
 
 // Options configure a run. The zero value runs seed 0 of NodeProfile.
@@ -119,7 +119,8 @@ type run struct {
 	clients  *env.Group
 	stops    int
 	crashes  int
-	nextID   int // number of clients so far
+	switched bool // the first topic began plain, and has been made tracked
+	nextID   int  // number of clients so far
 
 	limits     *Limits
 	watch      *Watch
@@ -167,6 +168,9 @@ func Run(o Options) Result {
 		r.plan = planFor(w, o.Seed, policy, cmp.Or(o.Profile, NodeProfile))
 	}
 	r.plan = o.Limits.cut(r.plan)
+	if r.plan.Tracked.Entries > 0 {
+		r.messages.Track(r.plan.Tracked.Entries)
+	}
 	w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 	r.planned = w.Drawn()
 	r.watch.begin(r)
@@ -280,6 +284,7 @@ func (r *run) script() {
 		if r.plan.Parked > 0 {
 			r.clients.Go(n.name+" parked", n.parkLoop)
 		}
+		n.startTracked()
 	}
 	r.e.Sleep(r.plan.Traffic)
 	r.stopping = true

@@ -15,6 +15,9 @@ import (
 // handle processes a message according to a behaviour drawn from the client mix.
 func (c *consumer) handle(h held) {
 	r := c.node.run
+	if h.delivery.DeliveryCount > 0 && c.retry(h) {
+		return
+	}
 	mix := r.plan.Clients
 	roll := r.w.Choose(100)
 	under := func(share int) bool {
@@ -108,8 +111,11 @@ func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(queue, string, 
 	boot := n.boots
 	got := n.call("settle", 20*time.Second, func(eng *engine.Engine) {
 		end := n.inBudget(c.spec.Name)
+		returned := n.check.SettleBegins()
 		errs = do(n.front(eng), c.spec.Name, handles)
-		end()
+		if returned(); !slices.ContainsFunc(hs, func(h held) bool { return h.needsSetting }) {
+			end()
+		}
 		for i, err := range errs {
 			if err == nil && op == model.OpAck && boot == n.boots {
 				n.check.AckReturned(c.spec.Name, handles[i])
@@ -135,12 +141,14 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		return // the operation certainly did not happen
 	case got == unknown:
 		out = model.Unknown
+	case errors.Is(err, engine.ErrNoDeadLetterTopic), r.stillPlain(c.spec.Name, err):
+		return
 	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 		n.notFound(c.spec.Name, env.Instant(call))
 		out = model.Gone
 	case errors.Is(err, engine.ErrLeaseGone):
 		out = model.Gone
-	case r.cluster.explains(n, c.spec.Name, h.handle.Partition, err, env.Instant(call)):
+	case r.cluster.explains(n, c.spec.Name, partitionOrAny(h.handle.Partition, h.needsSetting), err, env.Instant(call)):
 		if out = model.Unknown; isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}
@@ -151,7 +159,7 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		return
 	}
 	n.check.Client(c.id, c.spec.Name, h.handle, op, call, ret, out)
-	if op == model.OpAck && out != model.Gone {
+	if op == model.OpAck && out != model.Gone && !h.passedOn {
 		r.messages.Acked(h.message, out == model.OK)
 	}
 }
@@ -165,20 +173,21 @@ type localAck struct {
 
 // ackLocally acks from inside the node's process. If the process dies first, the outcome is
 // unknown.
-func (c *consumer) ackLocally(eng *engine.Engine, h held) {
+func (c *consumer) ackLocally(eng *engine.Engine, h held) error {
 	n, call := c.node, int64(c.node.run.w.Now())
 	a := &localAck{c, h, call}
 	n.localAcks = append(n.localAcks, a)
 	err := n.front(eng).Ack(c.spec.Name, h.handle)
 	at := slices.Index(n.localAcks, a)
 	if at < 0 {
-		return // the process has died
+		return err // the process has died
 	}
 	n.localAcks = slices.Delete(n.localAcks, at, at+1)
 	if err == nil {
 		c.node.check.AckReturned(c.spec.Name, h.handle)
 	}
 	c.settled(h, model.OpAck, responded, err, call, int64(c.node.run.w.Now()))
+	return err
 }
 
 // abandonLocalAcks records a dead process's outstanding acks as unknown.

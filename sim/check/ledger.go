@@ -1,0 +1,185 @@
+package check
+
+import (
+	"errors"
+	"path"
+	"slices"
+	"syscall"
+	"time"
+
+	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/ledger"
+	"narad/sim/model"
+)
+
+// This file checks the files and the memory of ledgers. The model undoes exactly the steps that no
+// reported write covers. The ack window of RTY-08 follows from two more checks: reports are true,
+// and writes and syncs are never overdue while the process has nothing else to do.
+
+// journalShadow tracks the files of one open ledger.
+type journalShadow struct {
+	runs    []ledger.Run // named by the last checkpoint
+	reading []ledger.Run // named by the write in progress
+	spills  int          // since that write began
+	failing bool
+}
+
+// maxRuns is the most runs that a ledger with up to 128 entries in memory may have.
+const maxRuns = 4
+
+func (p *partition) journalPath() string { return p.directory() + "/" + ledger.JournalName }
+
+func (n *Node) seeJournal(v engine.Event) {
+	switch v := v.(type) {
+	case event.LedgerRead:
+		n.ledgerRead(n.cycle.all[incKey{v.Key, v.Incarnation}], v)
+	case event.LedgerWritten:
+		n.ledgerWritten(n.cycle.all[incKey{v.Key, v.Incarnation}], v)
+	case event.LedgerSpilled:
+		p := n.parts[v.Key]
+		p.journal.spills++
+		p.movedAt, p.stuckAt, p.spillFails = n.now(), 0, false
+		if n.Goal("RTY-13 spill"); v.Merged > 0 {
+			n.Goal("RTY-13 merge")
+		}
+	case event.LedgerCut:
+		p := n.parts[v.Key]
+		if n.Goal("RTY-03 cut"); !n.tamperedKeys[v.Key] {
+			n.failPart(p, model.Violate("RTY-03", "the ledger's mark %d is beyond the end of the log, %d", v.Mark, v.HW))
+		}
+	case event.LedgerFailed:
+		n.ledgerFailed(n.parts[v.Key], v)
+	case event.LeaseTableDropped:
+		if p := n.parts[v.Key]; v.Why == event.DropIdle {
+			n.checkSaved(p, "an idle ledger was closed")
+		}
+	}
+}
+
+// SettleBegins records that the current task acks, extends or nacks until returned is called.
+func (n *Node) SettleBegins() (returned func()) {
+	task := n.World.Current().ID()
+	n.settling = append(n.settling, task)
+	return func() { n.settling = slices.DeleteFunc(n.settling, func(t int64) bool { return t == task }) }
+}
+
+func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
+	p.model.BeginWrite()
+	p.journal.reading, p.journal.spills = v.Runs, 0
+	task := n.World.Current().ID()
+	if _, consuming := n.taken[task]; consuming || slices.Contains(n.settling, task) {
+		n.failPart(p, model.Violate("RTY-02", "a consume, ack or nack writes the journal"))
+	}
+	if n.tampered(p) || !p.model.Tracked() {
+		return
+	}
+	for _, r := range v.Runs {
+		if !slices.ContainsFunc(p.journal.runs, func(old ledger.Run) bool { return old.ID == r.ID }) {
+			n.survives("RTY-03", "the journal names a run", p.directory()+"/"+r.Name(), 0, wholeFile)
+		}
+		if r.Cursor > 0 {
+			n.Goal("RTY-13 load")
+		}
+	}
+	// Twice its capacity, and one more refill.
+	limit := max(n.Messages.entries, 8) * 17 / 8
+	if v.Entries > limit && v.Entries > limit+p.model.Touched() || len(v.Runs) > maxRuns {
+		n.failPart(p, model.Violate("RTY-13", "the ledger has %d runs and %d entries in memory, of which at most %d were ever leased; the limits are %d and %d",
+			len(v.Runs), v.Entries, p.model.Touched(), maxRuns, limit))
+	}
+}
+
+func (n *Node) ledgerWritten(p *partition, v event.LedgerWritten) {
+	p.model.EndWrite(v.Synced, n.now())
+	if p.journal.failing = false; n.tampered(p) {
+		return
+	}
+	if v.Synced {
+		n.survives("RTY-08", "journal synced", p.journalPath(), 0, wholeFile)
+	}
+	if v.Checkpoint {
+		p.journal.runs = p.journal.reading
+		n.checkRunFiles(p)
+	}
+}
+
+// checkRunFiles checks after a checkpoint that the directory has the runs that it names. Others may
+// be there only because of a spill or a move.
+func (n *Node) checkRunFiles(p *partition) {
+	files := slices.DeleteFunc(n.list(p.directory()), func(name string) bool { return path.Ext(name) != ".run" })
+	for _, r := range p.journal.runs {
+		if !slices.Contains(files, r.Name()) {
+			n.failPart(p, model.Violate("RTY-03", "the journal names %s, which is missing", r.Name()))
+		}
+	}
+	if extra := len(files) - len(p.journal.runs); extra > p.journal.spills+1 &&
+		!(p.moving && n.Excuse("leftover run", Move)) && !n.excused("leftover run", syscall.EIO) &&
+		!(n.LookupErrors && n.Excuse("leftover run", DiskFault)) {
+		n.failPart(p, model.Violate("INV-32", "%d run files are left that the journal does not name", extra))
+	}
+}
+
+// runUnlinked checks that no journal which a power loss could leave names a removed run (RTY-03).
+func (n *Node) runUnlinked(file string) {
+	id, isRun := ledger.ParseRunName(path.Base(file))
+	key, ok := partitionAt(path.Dir(file))
+	p := n.parts[key]
+	if !isRun || !ok || p == nil || n.tampered(p) {
+		return
+	}
+	named := func(r ledger.Run) bool { return r.ID == id }
+	b, _ := n.Machine.Disk().DurableFile(p.journalPath())
+	durable, _, _ := ledger.Decode(p.identity(), b)
+	if slices.ContainsFunc(durable.Runs, named) ||
+		slices.ContainsFunc(p.journal.runs, named) && n.Machine.Disk().AtRisk(p.journalPath(), 0, 0) != "" {
+		n.failPart(p, model.Violate("RTY-03", "%s was removed while a power loss could leave a journal that names it", path.Base(file)))
+	}
+}
+
+func (n *Node) ledgerFailed(p *partition, v event.LedgerFailed) {
+	what := "failed " + string(v.Op) + " of a ledger"
+	switch {
+	case p.gone || n.excused(what, v.Err):
+	case n.LookupErrors && failedAt(v.Err, "open") && n.Excuse(what, DiskFault):
+	case (errors.Is(v.Err, engine.ErrDiskFull) || v.Op == event.OpForward) && n.excused(what, syscall.EIO):
+	case v.Op == event.OpForward && n.cluster != nil && n.Excuse(what, n.cluster.CauseOrLag(n.World.Now().Add(-deadAfter))):
+	default:
+		n.failPart(p, model.Violate("RTY-03", "%s without a fault: %v", what, v.Err))
+	}
+	p.journal.failing = p.journal.failing || v.Op == event.OpJournal
+	p.spillFails = p.spillFails || v.Op == event.OpSpill
+}
+
+// checkJournal checks at quiescence that no write or sync is overdue (RTY-08, Q-08).
+func (n *Node) checkJournal(p *partition) {
+	if p.gone || p.left || n.World.Now() < n.pausedUntil.Add(time.Second) {
+		return
+	}
+	overdue := func(since int64, limit time.Duration) bool {
+		return since > 0 && time.Duration(n.now()-since) > limit+limit/1_000_000*driftPPM+time.Millisecond &&
+			!(p.journal.failing && n.Excuse("longer ack window", DiskFault))
+	}
+	switch unwritten, unsynced := p.model.Unsaved(); {
+	case overdue(unwritten, n.tick):
+		n.failPart(p, model.Violate("RTY-08", "at quiescence, an ack or a failure has not been written for %v", time.Duration(n.now()-unwritten)))
+	case overdue(unsynced, n.Interval):
+		n.failPart(p, model.Violate("RTY-08", "at quiescence, the journal has not been synced for %v", time.Duration(n.now()-unsynced)))
+	case !p.model.Inherits():
+	case n.Machine.Disk().AtRisk(p.journalPath(), 0, wholeFile) == "":
+		p.model.InheritanceSynced()
+	case n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) && !n.excused("longer ack window", syscall.EIO):
+		n.failPart(p, model.Violate("Q-08", "at quiescence, the journal that a killed process wrote has not been synced"))
+	}
+}
+
+// checkSaved checks that a closed ledger's whole state is durable (RTY-08).
+func (n *Node) checkSaved(p *partition, what string) {
+	if unwritten, unsynced := p.model.Unsaved(); unwritten > 0 || unsynced > 0 {
+		n.failPart(p, model.Violate("RTY-08", "%s, but an ack or a failure is not durable", what))
+	}
+	if n.isThere(p.journalPath()) {
+		n.survives("RTY-08", what, p.journalPath(), 0, wholeFile)
+	}
+	p.model.InheritanceSynced()
+}

@@ -1,0 +1,306 @@
+package check
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/internal/base"
+	"narad/internal/record"
+	"narad/sim/model"
+)
+
+// This file follows the messages of tracked topics from producer to consumer, through children,
+// dead-letter topics and redrives. It rests on what clients send and receive, and on the records on
+// the disks. tracked.go checks the partitions, and ledger.go their files.
+
+// retries is the part of [Messages] that only runs with tracked topics need.
+type retries struct {
+	tracking bool
+	entries  int // the engines' Options.LedgerEntries
+	terms    map[base.Nonce]*terms
+	// the sums of all steps that wall clocks have made, in nanoseconds
+	forward, backward int64
+	// each incarnation's number of partitions, or 0 if it has changed
+	partitions map[topicKey]int32
+}
+
+// Track enables the checks of tracked topics, for engines with the given Options.LedgerEntries.
+func (m *Messages) Track(entries int) {
+	m.retries = retries{tracking: true, entries: entries, terms: map[base.Nonce]*terms{}, partitions: map[topicKey]int32{}}
+}
+
+// attributes is the part of a message that only a tracked topic needs.
+type attributes struct {
+	id         string // chosen by the producer
+	idempotent bool
+	headers    map[string]string
+	delay      time.Duration
+
+	sent   model.Time // no later than the first attempt
+	ids    []string   // under which it has been stored or delivered
+	copies []*Copy    // in all topics
+	// copies that fan-out or a reingestion made while the topic was plain, and so had no ID to keep
+	plainCopies int
+	hops        []hop
+}
+
+// hop is an attempt to pass a message on to another topic: a forward or a redrive.
+type hop struct {
+	node *Node
+	from string
+	to   topicKey
+	// the bounds on the failures, and the possible reasons, in the note of a dead letter
+	least, most int
+	reasons     []record.Reason // empty for a redrive
+}
+
+// terms is what a lease promises its consumer, and what the consumer has asked of it.
+type terms struct {
+	tracked     bool // it was granted from a ledger
+	least, most int  // bounds on the message's failures
+	undone      Cause
+	limit       int // max_deliveries, or 0 if that has changed since
+	delivered   bool
+	interrupted bool          // its partition was sealed, so that it could not be acked
+	standard    time.Duration // the topic's visibility timeout
+	length      time.Duration
+	extension   time.Duration // the length that an extension has set, if any
+	action      engine.Action
+}
+
+// Sends records the attributes of a message that is about to be produced.
+func (n *Node) Sends(id int, m engine.Message) {
+	a := &n.Messages.list[id].tracked
+	a.id, a.idempotent, a.headers, a.delay, a.sent = m.ID, m.ID != "" && !m.NoDedup, m.Headers, m.Delay, n.time()
+}
+
+// Intends records what a client is about to ask for. It may ask for one extension and one nack.
+func (m *Messages) Intends(nonce base.Nonce, a engine.Action) {
+	if t := m.terms[nonce]; t != nil {
+		t.action = a
+	}
+}
+
+// IsIdempotent reports whether a message's retries must be dropped.
+func (m *Messages) IsIdempotent(id int) bool { return m.list[id].tracked.idempotent }
+
+// Redriving records that a node is about to produce a dead letter of topic from to its source.
+func (n *Node) Redriving(id int, from string, to string, incarnation base.Incarnation) {
+	a := &n.Messages.list[id].tracked
+	a.hops = append(a.hops, hop{node: n, from: from, to: topicKey{to, incarnation}})
+}
+
+// hopsTo counts the attempts to pass a message on to a topic.
+func (e *message) hopsTo(topic string) (n int) {
+	for _, h := range e.tracked.hops {
+		if h.to.name == topic {
+			n++
+		}
+	}
+	return n
+}
+
+// time returns the current time, and notes any step of the node's wall clock.
+func (n *Node) time() model.Time {
+	m, offset := n.Messages, n.wallOffset()
+	if step := offset - n.lastWall; n.sawWall {
+		m.forward, m.backward = m.forward+max(step, 0), m.backward+max(-step, 0)
+	}
+	n.lastWall, n.sawWall = offset, true
+	return model.Time{True: n.now(), Forward: m.forward, Backward: m.backward}
+}
+
+// unchanged checks the ID and headers with which a message is stored or delivered (RTY-04). Without
+// an ID from the producer, each attempt gets its own.
+func (e *message) unchanged(message int, id string, headers map[string]string) error {
+	a := &e.tracked
+	if !slices.Contains(a.ids, id) {
+		a.ids = append(a.ids, id)
+	}
+	switch {
+	case id == "" || a.id != "" && id != a.id:
+		return model.Violate("RTY-04", "message %d has ID %q instead of %q", message, id, a.id)
+	case len(a.ids) > e.attempts+a.plainCopies:
+		return model.Violate("RTY-04", "message %d was produced %d times, but has had the IDs %v", message, e.attempts, a.ids)
+	case !maps.Equal(headers, a.headers):
+		return model.Violate("RTY-04", "message %d has the headers %v instead of %v", message, headers, a.headers)
+	}
+	return nil
+}
+
+// Unchanged checks the ID and headers with which a remote cluster got a message.
+func (m *Messages) Unchanged(message int, id string, headers map[string]string) error {
+	return m.list[message].checkSent(message, id, headers)
+}
+
+// checkSent is like unchanged, but allows for a message of a plain topic.
+func (e *message) checkSent(message int, id string, headers map[string]string) error {
+	if id == "" && e.tracked.id == "" && e.tracked.headers == nil {
+		return nil
+	}
+	return e.unchanged(message, id, headers)
+}
+
+// checkNote checks that a dead letter's note describes a real death (RTY-09).
+func (e *message) checkNote(message int, topic string, note *record.DeadLetter) error {
+	if note == nil || slices.ContainsFunc(e.tracked.hops, func(h hop) bool {
+		return h.from == note.Topic && h.to.name == topic && slices.Contains(h.reasons, note.Reason) &&
+			h.least <= note.Failures && note.Failures <= h.most
+	}) {
+		return nil
+	}
+	return model.Violate("RTY-09", "message %d is in %s with the note %+v, which matches none of its deaths", message, topic, *note)
+}
+
+// Received checks the deliveries of one response against their leases. visibility is what the
+// consumer asked for.
+func (n *Node) Received(ds []*engine.Delivery, visibility time.Duration) {
+	for _, d := range ds {
+		if id, err := MessageID(d.Payload); err == nil && n.Messages.tracking {
+			n.fail(n.received(id, d, visibility, len(ds)))
+		}
+	}
+}
+
+func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, batch int) error {
+	e, t := &n.Messages.list[id], n.Messages.terms[d.Handle.Nonce]
+	if t == nil || !t.tracked {
+		if a := e.tracked; a.id != "" || a.headers != nil || a.delay > 0 {
+			return model.Violate("RTY-04", "message %d has attributes, but was delivered from a plain partition", id)
+		}
+		return nil
+	}
+	switch failures := d.DeliveryCount - 1; {
+	case failures > t.most:
+		return model.Violate("RTY-08", "message %d has delivery count %d after only %d failures", id, d.DeliveryCount, t.most)
+	case failures < t.least, failures < t.most && !n.Excuse("lower delivery count", t.undone):
+		return model.Violate("RTY-08", "message %d has delivery count %d, but %d of its %d failures were before the ack window", id, d.DeliveryCount, t.least, t.most)
+	case t.limit > 0 && failures >= t.limit:
+		return model.Violate("RTY-09", "message %d has delivery count %d, but max_deliveries is %d", id, d.DeliveryCount, t.limit)
+	case t.limit >= 3 && d.DeliveryCount == t.limit && batch > 1:
+		return model.Violate("RTY-09", "the last delivery of message %d shares its batch with %d others", id, batch-1)
+	case visibility > 0 && t.length != visibility, visibility == 0 && t.length != t.standard:
+		return model.Violate("INV-05", "message %d was leased for %v, but the consumer asked for %v and the topic has %v", id, t.length, visibility, t.standard)
+	case d.Isolated:
+		n.Goal("RTY-09 isolated")
+	}
+	if err := e.unchanged(id, d.ID, d.Headers); err != nil {
+		return err
+	}
+	return e.checkNote(id, d.Topic, d.DeadLetter)
+}
+
+// storedTracked checks a new record and adds it to the model. In a cluster it runs before the
+// record is added to its message.
+func (n *Node) storedTracked(p *partition, k *Copy) {
+	if !n.Messages.tracking || k.Message < 0 {
+		return
+	}
+	e, a := &n.Messages.list[k.Message], k.Record.Fields.Attributes()
+	k.Redriven, k.hashed, k.sentMs = a.Redriven, a.Hash != record.Hash{}, a.SentMs
+	n.failPart(p, n.checkFields(p, k, e, a))
+	e.tracked.copies = append(e.tracked.copies, k)
+
+	// The record was committed when the wall clock showed its timestamp, which may have been
+	// raised.
+	now, delay := n.time(), time.Duration(a.DelayMs)*time.Millisecond
+	stamped := k.Record.CommittedMs*int64(time.Millisecond) - n.wallOffset()
+	from, early := now, delay
+	if from.True = stamped; stamped > now.True {
+		from.True = e.first
+	}
+	if !a.Redriven && a.DeadLetter == nil && delay < e.tracked.delay { // the rest of its delay
+		from.Forward, early = e.tracked.sent.Forward, e.tracked.delay-time.Duration(from.True-e.tracked.sent.True)
+	}
+	p.model.Store(k.Offset, from, early, max(stamped, now.True), delay)
+}
+
+// checkFields checks a record's attributes (RTY-04, RTY-10, RTY-12).
+func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attributes) error {
+	sent, topic := &e.tracked, k.Key.Topic
+	hopped := a.Redriven || a.DeadLetter != nil
+	if err := e.checkSent(k.Message, a.ID, a.Headers); err != nil {
+		return err
+	}
+	child := n.cluster != nil && n.cluster.fedByFanOut(topic)
+	reingested := e.again > 0 || child && slices.ContainsFunc(sent.copies, func(c *Copy) bool { return c.Behind })
+	if a.ID == "" && (child || reingested) {
+		sent.plainCopies++
+	}
+	switch delay := time.Duration(a.DelayMs) * time.Millisecond; {
+	case child && hopped:
+		return model.Violate("RTY-10", "%v is a redriven message or a dead letter in a child", k)
+	case hopped && (k.hashed || delay > 0):
+		return model.Violate("RTY-03", "%v is a dead letter or was redriven, but has a hash or a delay", k)
+	case hopped && e.hopsTo(topic) == 0, !hopped && !child && topic != e.topic:
+		return model.Violate("RTY-09", "%v is message %d of %s, which nothing has passed on to it", k, k.Message, e.topic)
+	case hopped:
+		return e.checkNote(k.Message, topic, a.DeadLetter)
+	case k.hashed != sent.idempotent:
+		return model.Violate("RTY-12", "%v has a hash: %t, but its produce was idempotent: %t", k, k.hashed, sent.idempotent)
+	case delay > sent.delay, delay < sent.delay && !reingested:
+		return model.Violate("RTY-05", "%v has a delay of %v instead of %v", k, delay, sent.delay)
+	case k.hashed && (!child || e.address.Partition == engine.AnyPartition):
+		return n.checkSamePartition(k, e)
+	}
+	return nil
+}
+
+// checkSamePartition checks that a record with a hash is where its retries will be (RTY-12).
+func (n *Node) checkSamePartition(k *Copy, e *message) error {
+	if k.Key.Topic == e.topic && e.again == 0 && !e.address.leadsTo(k.Key.Partition) && !n.wasRedirected(k) {
+		return model.Violate("RTY-12", "%v has a hash, but was rerouted", k)
+	}
+	for _, twin := range e.tracked.copies {
+		if !twin.hashed || twin.Key.Topic != k.Key.Topic || twin.Incarnation != k.Incarnation || twin.Key == k.Key {
+			continue
+		}
+		var cause Cause
+		switch {
+		case n.Messages.partitions[topicKey{k.Key.Topic, k.Incarnation}] == 0:
+			cause = "partitions added"
+		case n.wasRedirected(k) || n.wasRedirected(twin):
+			cause = "provisional message, topic replaced"
+		}
+		if !n.Excuse("duplicate with one ID", cause) {
+			return model.Violate("RTY-12", "%v and %v have one ID, but are in different partitions", twin, k)
+		}
+	}
+	return nil
+}
+
+func (n *Node) wasRedirected(k *Copy) bool { return n.cluster != nil && n.cluster.wasRedirected(k) }
+
+// notePartitions notes whether an incarnation has grown.
+func (m *Messages) notePartitions(t engine.Topic) {
+	key := topicKey{t.Name, t.ID}
+	if first, seen := m.partitions[key]; m.tracking && !seen {
+		m.partitions[key] = t.Partitions
+	} else if seen && first != t.Partitions {
+		m.partitions[key] = 0
+	}
+}
+
+// hopCause returns why a message that was passed on to another topic may be lost, or "" (RTY-03).
+func (e *message) hopCause() Cause {
+	for _, h := range e.tracked.hops {
+		switch {
+		case h.node.isGone(h.to):
+			return "dead-letter or redrive target deleted or purged"
+		case h.node.destroyed:
+			return "volume destroyed"
+		}
+	}
+	for _, k := range e.tracked.copies {
+		switch {
+		case e.hopsTo(k.Key.Topic) == 0:
+		case k.Node.destroyed:
+			return "volume destroyed"
+		case k.Node.cluster != nil && k.Node.cluster.Expired(k), k.Node.cluster == nil && k.Offset < k.Node.cycle.all[k.home()].ages.highest:
+			return "retention"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,415 @@
+package check
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/base"
+	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/internal/record"
+	"narad/sim/model"
+)
+
+// This file feeds the model of a tracked partition. The model counts failures and computes due
+// times itself. The ledger's own reports are only claims, which are checked against it.
+
+// tracking is the part of a partition's shadow that only a tracked topic needs.
+type tracking struct {
+	dedup        []metastore.Retry // all settings that its ledgers may have applied
+	sealed       bool
+	forwards     map[int64]forwarded // the latest durable one, by offset
+	interruption Cause               // the latest excuse for another forward since one began
+	journal      journalShadow
+	// true time since which a message has been due while a consumer waits; 0 if none has
+	stuckAt     int64
+	stuckOffset int64
+	spillFails  bool
+}
+
+// forwarded is a dead letter that has reached the WAL.
+type forwarded struct {
+	to    topicKey
+	again Cause // what has happened since that excuses another one
+}
+
+// forwarding is a batch of dead letters on its way to the WAL.
+type forwarding struct {
+	task     int64
+	p        *partition
+	offsets  []int64
+	accepted int
+}
+
+// onTime is how late a waiting consumer may get a message that has become due (RTY-05, RTY-06).
+const onTime = time.Second
+
+// seeTracked gets every event before the lease table's model does.
+func (n *Node) seeTracked(v engine.Event) {
+	if n.Messages == nil || !n.Messages.tracking {
+		return
+	}
+	now := n.time()
+	switch v := v.(type) {
+	case event.Log:
+		if n.cluster == nil { // otherwise Nodes does this
+			n.readLog(v)
+		}
+	case event.LedgerOpened:
+		n.ledgerOpened(n.parts[v.Key], v)
+	case event.LimitsSet:
+		n.applySettings(n.parts[v.Key])
+	case event.PhaseChanged:
+		n.phaseChanged(n.cycle.all[incKey{v.Key, v.Incarnation}], v.To)
+	case event.Leased:
+		n.leasedTracked(n.parts[v.Key], v, now)
+	case event.Delivered:
+		n.Messages.terms[v.Nonce].delivered = true
+	case event.Acked:
+		if p := n.parts[v.Key]; p.model.Tracked() {
+			p.model.Settled(v.Offset, now.True)
+		}
+	case event.LeasesExpired:
+		n.expiredTracked(n.parts[v.Key], int64(v.At), now)
+	case event.LedgerChanged:
+		n.ledgerChanged(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Change)
+	case event.Forwarding:
+		n.beginForward(n.cycle.all[incKey{v.Key, v.Incarnation}], v)
+	case event.Accepted:
+		n.acceptedLetter(v)
+	case event.DeadLettered:
+		n.deadLettered(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Entry)
+	case event.OpenExpired:
+		n.Goal("RTY-03 retention")
+	default:
+		n.seeJournal(v)
+	}
+}
+
+func (n *Node) topicOf(p *partition) engine.Topic {
+	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
+}
+
+func (n *Node) ledgerOpened(p *partition, v event.LedgerOpened) {
+	p.model.Track(model.Policy{})
+	n.applySettings(p)
+	p.movedAt, p.stuckAt, p.spillFails, p.sealed = n.now(), 0, false, false
+	p.journal = journalShadow{runs: v.State.Runs}
+	if p.since > 0 && !p.ownState { // a new owner need not know how long its messages have waited
+		for o := range p.model.HW {
+			p.model.Restart(o, n.now())
+		}
+	}
+	switch {
+	case p.model.Leases() > 0:
+		n.Goal("RTY-14 switched")
+	case len(v.State.Runs) > 0 && p.since > 0 && !p.ownState:
+		n.Goal("RTY-13 moved")
+	case len(v.State.Runs) > 0:
+		n.Goal("RTY-13 recovered")
+	}
+	if v.Report.Torn > 0 {
+		n.Goal("a journal was torn")
+	}
+}
+
+// applySettings passes the topic's settings to the model.
+func (n *Node) applySettings(p *partition) {
+	t := n.topicOf(p)
+	if p.model.Visibility = time.Duration(t.VisibilityMs) * time.Millisecond; !p.model.Tracked() {
+		return
+	}
+	policy := model.Policy{MaxDeliveries: int(t.MaxDeliveries), Retention: time.Duration(t.RetentionMs) * time.Millisecond}
+	for _, ms := range t.Backoff.PausesMs() {
+		policy.Backoff = append(policy.Backoff, time.Duration(ms)*time.Millisecond)
+	}
+	if policy.MaxDeliveries != p.model.Policy().MaxDeliveries {
+		for _, o := range p.model.Leased() {
+			if t := n.termsOf(p, o); !t.delivered {
+				t.limit = 0
+			}
+		}
+	}
+	if policy.MaxDeliveries == 0 {
+		p.excuseForwards("dead-letter topic unlinked")
+	}
+	p.model.SetPolicy(policy)
+	p.movedAt, p.stuckAt = n.now(), 0
+	n.dedupSettings(p)
+}
+
+// dedupSettings returns all deduplication settings that a partition may have applied.
+func (n *Node) dedupSettings(p *partition) []metastore.Retry {
+	t := n.topicOf(p)
+	now := metastore.Retry{DedupWindowMs: cmp.Or(t.DedupWindowMs, 600_000), DedupRecords: cmp.Or(t.DedupRecords, 100_000)}
+	if !slices.Contains(p.dedup, now) {
+		p.dedup = append(slices.Clip(p.dedup), now)
+	}
+	return p.dedup
+}
+
+func (n *Node) phaseChanged(p *partition, to event.Phase) {
+	if p.sealed = to == event.Sealed; !p.sealed {
+		return
+	}
+	p.excuseForwards(Move)
+	for _, o := range p.model.Leased() {
+		n.termsOf(p, o).interrupted = true
+	}
+}
+
+func (n *Node) termsOf(p *partition, offset int64) *terms {
+	lease, _ := p.model.Lease(offset)
+	return n.Messages.terms[base.Nonce(lease.Nonce)]
+}
+
+// leasedTracked checks that a message may be delivered.
+func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
+	o, length := v.Lease.Offset, v.Lease.Expiry.Sub(v.At)
+	m := p.model.Message(o)
+	t := &terms{tracked: p.model.Tracked(), undone: Cause(m.Undone), limit: p.model.Policy().MaxDeliveries, standard: length, length: length}
+	t.least, t.most = m.Failures()
+	n.Messages.terms[v.Lease.Nonce], p.stuckAt = t, 0
+	if p.isDamaged(o) {
+		return // the ledger could not read its fields, and the consume will skip it
+	}
+	forward, err := p.model.Early(o, now)
+	if n.failPart(p, err); forward {
+		n.Excuse("early delivery", "wall clock set forward")
+	}
+	if p.model.WasAcked(o) && t.tracked {
+		n.Excuse("acked message delivered again", cmp.Or(t.undone, "ack undone before the switch"))
+	}
+	if o < int64(len(p.records)) && p.records[o] != nil && p.records[o].hashed {
+		n.checkNotDuplicate(p, p.records[o])
+	}
+}
+
+func (p *partition) isDamaged(offset int64) bool {
+	_, rotten := p.rotten[offset]
+	return rotten || p.garbage[offset]
+}
+
+// within reports whether k is within the limits of deduplication after the earlier record.
+func (k *Copy) within(earlier *Copy, s metastore.Retry) bool {
+	apart := k.sentMs - earlier.sentMs
+	return k.Offset-earlier.Offset <= int64(s.DedupRecords) && max(apart, -apart) <= s.DedupWindowMs
+}
+
+// earlier returns the records before k in its log that come from the same idempotent produce.
+func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
+	for _, twin := range n.Messages.list[k.Message].tracked.copies {
+		if k.hashed && twin.hashed && twin.Offset < k.Offset && p.records[twin.Offset] == twin {
+			twins = append(twins, twin)
+		}
+	}
+	return twins
+}
+
+// checkNotDuplicate checks that a leased record did not have to be dropped (RTY-12).
+func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
+	for _, twin := range n.earlier(p, k) {
+		var cause Cause
+		switch {
+		case slices.ContainsFunc(n.dedupSettings(p), func(s metastore.Retry) bool { return !k.within(twin, s) }):
+			cause = "beyond the limits of deduplication"
+			n.Goal("RTY-12 beyond")
+		case p.isDamaged(twin.Offset) || twin.Offset < p.ages.highest:
+			cause = "first copy damaged or removed"
+		}
+		if !n.Excuse("duplicate with one ID", cause) {
+			n.failPart(p, model.Violate("RTY-12", "offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
+		}
+	}
+}
+
+// extendedTracked checks an extension, or the start of a lease of the length that a consume asked
+// for. [Node.Received] checks the latter's length.
+func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
+	t, length := n.Messages.terms[v.Lease.Nonce], v.Lease.Expiry.Sub(v.At)
+	want := cmp.Or(t.action.For, t.length)
+	switch {
+	case !t.delivered:
+		t.length, want = length, length
+		ops := p.copyOf(v.Lease.Offset).ops
+		for i := range ops {
+			if op := &ops[i]; op.Op == model.OpReserve && op.Nonce == int64(v.Lease.Nonce) {
+				op.ExpiryLow, op.ExpiryHigh = leaseEnd(n.now(), n.now(), length)
+			}
+		}
+	case t.action.For == 0 && length == p.model.Visibility && (!t.tracked || t.interrupted):
+		want = length // the ledger does not know the length of such a lease
+	}
+	t.extension = length
+	return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), want)
+}
+
+// nacked counts a failure.
+func (n *Node) nacked(p *partition, v event.LeaseEnded) {
+	a := n.Messages.terms[v.Nonce].action
+	r := model.Retry{HasPause: a.Op == engine.OpNackAfter, Reject: a.Op == engine.OpReject}
+	if r.HasPause {
+		r.Pause = a.For
+	}
+	p.model.Fail(v.Offset, r, true, n.time())
+}
+
+// expiredTracked counts a failure for each expired lease that a consumer could have acked (RTY-08).
+func (n *Node) expiredTracked(p *partition, at int64, now model.Time) {
+	for _, o := range p.model.Leased() {
+		lease, _ := p.model.Lease(o)
+		switch t := n.termsOf(p, o); {
+		case !p.model.Tracked() || at < lease.Expiry || t.interrupted:
+		case !t.tracked:
+			p.model.Fail(o, model.Retry{}, false, now)
+			p.model.Message(o).Undone = "leased before the switch"
+		case t.delivered:
+			p.model.Fail(o, model.Retry{}, true, now)
+		default:
+			n.Goal("a lease expired before its delivery")
+		}
+	}
+}
+
+func (n *Node) ledgerChanged(p *partition, c ledger.Change) {
+	switch c.Kind {
+	case ledger.Delayed:
+		if p.since > 0 {
+			p.model.Restart(c.Offset, n.now())
+		}
+	case ledger.Revived:
+		n.Goal("RTY-09 revived")
+	case ledger.Duplicate:
+		n.dropped(p, c.Offset)
+	}
+}
+
+// dropped checks that a duplicate has an original, which is durable like all that is visible
+// (RTY-11).
+func (n *Node) dropped(p *partition, offset int64) {
+	if p.model.Discard(offset); p.gone {
+		return
+	}
+	k := p.records[offset]
+	if k == nil {
+		n.Excuse("unchecked duplicate", "bit rot or garbage")
+		return
+	}
+	for _, twin := range n.earlier(p, k) {
+		if slices.ContainsFunc(n.dedupSettings(p), func(s metastore.Retry) bool { return k.within(twin, s) }) {
+			if n.Goal("RTY-11 dropped"); twin.Origin.Source() != k.Origin.Source() {
+				n.Goal("RTY-12 nodes")
+			}
+			return
+		}
+	}
+	if !slices.Contains(p.records[:offset], nil) || !n.Excuse("unchecked duplicate", "bit rot or garbage") {
+		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but message %d has no earlier record in this log within the limits", offset, k.Message))
+	}
+}
+
+// beginForward checks that each message has a cause to be dead-lettered, and to be so again
+// (RTY-09).
+func (n *Node) beginForward(p *partition, v event.Forwarding) {
+	to := topicKey{v.Target, v.TargetIncarnation}
+	n.forwarding, p.interruption = forwarding{task: n.World.Current().ID(), p: p, offsets: v.Offsets}, ""
+	if n.cluster != nil && n.node != nil && !n.node.MembershipValid() {
+		n.failPart(p, model.Violate("RTY-03", "dead letters are forwarded without a valid membership lease"))
+	}
+	for _, o := range v.Offsets {
+		m, h := p.model.Message(o), hop{node: n, from: p.key.Topic, to: to}
+		h.least, h.most = m.Failures()
+		exhausted, rejected, outlasting := m.MayDie()
+		for reason, may := range [...]bool{record.MaxDeliveries: exhausted, record.Rejected: rejected, record.Retention: outlasting} {
+			if may {
+				h.reasons = append(h.reasons, record.Reason(reason))
+			}
+		}
+		before, again := p.forwards[o]
+		if before.to != to {
+			before.again = "dead-letter topic replaced"
+		}
+		switch {
+		case len(h.reasons) == 0:
+			n.failPart(p, model.Violate("RTY-09", "offset %d is dead-lettered after %d failures, without a cause", o, h.most))
+		case p.model.IsSettledForGood(o), again && !n.Excuse("second dead letter", before.again):
+			n.failPart(p, model.Violate("RTY-09", "offset %d is dead-lettered, although it was acked or dead-lettered before", o))
+		case again:
+			n.Goal("RTY-09 twice")
+		}
+		if o < int64(len(p.records)) && p.records[o] != nil {
+			a := &n.Messages.list[p.records[o].Message].tracked
+			a.hops = append(a.hops, h)
+		}
+	}
+}
+
+// acceptedLetter notes a dead letter that is durable in the WAL.
+func (n *Node) acceptedLetter(v event.Accepted) {
+	f := &n.forwarding
+	if f.p == nil || f.task != n.World.Current().ID() {
+		return
+	}
+	if f.p.forwards == nil {
+		f.p.forwards = map[int64]forwarded{}
+	}
+	letter := forwarded{topicKey{v.Key.Topic, v.Incarnation}, f.p.interruption}
+	if f.p.sealed || f.p.left {
+		letter.again = Move
+	}
+	f.p.forwards[f.offsets[f.accepted]] = letter
+	f.accepted++
+}
+
+// excuseForwards records an event after which a message that is not settled for good may be
+// dead-lettered again.
+func (p *partition) excuseForwards(cause Cause) {
+	for o, f := range p.forwards { // order-free: each on its own
+		p.forwards[o] = forwarded{f.to, cmp.Or(f.again, cause)}
+	}
+	p.interruption = cause
+}
+
+// deadLettered checks that a message is settled only once its dead letter is durable (RTY-03).
+func (n *Node) deadLettered(p *partition, e ledger.Entry) {
+	f := &n.forwarding
+	if at := slices.Index(f.offsets, e.Offset); f.p != p || at < 0 || at >= f.accepted {
+		n.failPart(p, model.Violate("RTY-03", "offset %d was settled, but its dead letter is not durable", e.Offset))
+	}
+	n.Goal("RTY-09 " + e.Dying.String())
+	p.model.Discard(e.Offset)
+	p.model.Settled(e.Offset, n.now())
+	p.movedAt = n.now()
+}
+
+// checkOnTime checks at quiescence that no message stays due while a consumer waits for it (RTY-05,
+// RTY-06, RTY-07). A backlog shows as leases or spills, each of which restarts the clock.
+func (n *Node) checkOnTime(p *partition, waits bool) {
+	offset, _, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
+	switch {
+	case !due || !waits || !n.serves(p) || p.gone:
+		p.stuckAt = 0
+	case p.stuckAt == 0 || p.stuckOffset != offset || p.stuckAt < int64(n.pausedUntil):
+		p.stuckAt, p.stuckOffset = n.now(), offset
+	case n.now()-p.stuckAt > int64(onTime) && !n.excusedLate(p):
+		n.failPart(p, model.Violate("RTY-05", "at quiescence, offset %d has been due for more than %v while a consumer waits", offset, time.Duration(n.now()-p.stuckAt)))
+	}
+}
+
+func (n *Node) excusedLate(p *partition) bool {
+	return p.spillFails && n.Excuse("late delivery", "spill failed")
+}
+
+// emptyTracked checks that an empty response to a consume sent at true time asked has not passed
+// over a message that was due (RTY-07).
+func (n *Node) emptyTracked(p *partition, asked int64) error {
+	offset, since, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
+	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
+	if late := time.Duration(asked - since); due && late > onTime+n.slack() && !n.excusedLate(p) {
+		return model.Violate("RTY-07", "%s %s/%d: a consume found nothing, although offset %d had been due for %v", n.name, p.key.Topic, p.key.Partition, offset, late)
+	}
+	return nil
+}

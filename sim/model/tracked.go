@@ -1,0 +1,365 @@
+package model
+
+import (
+	"slices"
+	"time"
+)
+
+// A tracked partition has the same leases as a plain one, but may lease its offsets in any order.
+// This file models which of them it may lease, and which it must. The model knows nothing of marks,
+// queues or runs. It keeps bounds for each message: what the owner certainly remembers, which a
+// crash lowers, and what it may remember.
+
+// Policy holds a topic's retry settings.
+type Policy struct {
+	Backoff       []time.Duration
+	MaxDeliveries int // 0 without a dead-letter topic
+	Retention     time.Duration
+}
+
+// Time is an instant of true time, with the sums of all steps that wall clocks have made until
+// then in each direction. All are in nanoseconds.
+type Time struct{ True, Forward, Backward int64 }
+
+// Retry is what a consumer asks for with a nack. The zero value is the topic's backoff.
+type Retry struct {
+	Pause            time.Duration
+	HasPause, Reject bool
+}
+
+// wait is a delay or a pause.
+type wait struct {
+	from   Time
+	length time.Duration
+}
+
+// driftPPM bounds how much faster or slower than true time a machine's clock runs.
+const driftPPM = 500
+
+func drift(d time.Duration) time.Duration { return d/1_000_000*driftPPM + time.Microsecond }
+
+// left returns how much of the wait remains at now.
+func (w wait) left(now Time) time.Duration {
+	return w.length - drift(w.length) - time.Duration(now.True-w.from.True)
+}
+
+// runs reports whether the wait is certainly not over, even for a clock that was set forward.
+func (w wait) runs(now Time) bool { return w.left(now) > time.Duration(now.Forward-w.from.Forward) }
+
+// progress is what has happened to a message.
+type progress struct {
+	failures int
+	pause    wait // after the last failure
+	doomed   bool // it must go to the dead-letter topic, whatever its failures
+	settled  bool
+}
+
+// Message is the model of one offset of a tracked partition.
+type Message struct {
+	known  bool // its record could be read
+	stored Time
+	delay  wait
+
+	least    progress // what the owner certainly remembers
+	failures int      // all that it ever had
+	longest  time.Duration
+	dueBy    int64 // true time at which all its waits are over, unless a wall clock was set back
+	// why it may be waiting for the dead-letter topic
+	exhausted, rejected, outlasting bool
+
+	// Undone is the cause of the latest loss of an ack or a failure, or "".
+	Undone string
+}
+
+// Failures returns the bounds on the number of failures that the owner has counted.
+func (m *Message) Failures() (least, most int) { return m.least.failures, m.failures }
+
+// MayDie reports the reasons for which the message may be dead-lettered.
+func (m *Message) MayDie() (exhausted, rejected, outlasting bool) {
+	return m.exhausted, m.rejected, m.outlasting
+}
+
+func (m *Message) mayDie() bool { return m.exhausted || m.rejected || m.outlasting }
+
+// waitsFor records that a wait of at most d begins at the true time from.
+func (m *Message) waitsFor(from int64, d time.Duration) {
+	m.longest, m.dueBy = max(m.longest, d), max(m.dueBy, from+int64(d+drift(d)))
+}
+
+// change is a step of a message's progress that a crash may still undo.
+type change struct {
+	offset  int64
+	before  progress
+	at      int64 // true time of the step, and later of its write; 0 if an earlier process made it
+	written bool
+}
+
+// ledger is the part of a [Partition] that only a tracked topic needs.
+type ledger struct {
+	tracked  bool // the current lease table has a ledger
+	policy   Policy
+	messages []Message
+	changes  []change // oldest first
+	reading  int      // how many of them the write in progress covers
+	// a write has begun and not succeeded, so the page cache may have lost earlier ones
+	writing bool
+}
+
+// Tracked reports whether the current lease table has a ledger.
+func (p *Partition) Tracked() bool { return p.tracked }
+
+// Track records that the lease table now has a ledger.
+func (p *Partition) Track(policy Policy) {
+	p.tracked = true
+	p.SetPolicy(policy)
+}
+
+// Policy returns the settings in effect.
+func (p *Partition) Policy() Policy { return p.policy }
+
+// SetPolicy changes the settings. They apply to earlier failures too.
+func (p *Partition) SetPolicy(policy Policy) {
+	p.policy = policy
+	for i := range p.messages {
+		m := &p.messages[i]
+		m.exhausted = m.exhausted || policy.MaxDeliveries > 0 && m.failures >= policy.MaxDeliveries
+		m.least.doomed = m.least.doomed && policy.MaxDeliveries > 0
+	}
+	for i := range p.changes {
+		before := &p.changes[i].before
+		before.doomed = before.doomed && policy.MaxDeliveries > 0
+	}
+}
+
+// Message returns the model of an offset. It is valid until the next call.
+func (p *Partition) Message(offset int64) *Message {
+	if offset < 0 || offset >= maxOffsets {
+		return new(Message)
+	}
+	if more := offset + 1 - int64(len(p.messages)); more > 0 {
+		p.messages = append(p.messages, make([]Message, more)...)
+	}
+	return &p.messages[offset]
+}
+
+// Store records a new record. Its delay lasts at least until early has passed since from, and at
+// most until delay has passed since the true time latest.
+func (p *Partition) Store(offset int64, from Time, early time.Duration, latest int64, delay time.Duration) {
+	m := p.Message(offset)
+	m.known, m.stored, m.delay = true, from, wait{from, early}
+	m.waitsFor(latest, delay)
+}
+
+// Restart records that a message's waits may begin anew at the true time now.
+func (p *Partition) Restart(offset, now int64) {
+	m := p.Message(offset)
+	m.waitsFor(now, m.longest)
+}
+
+// Early checks that an offset may be leased now (RTY-05, RTY-06, RTY-09). It reports whether that
+// is so only because a wall clock was set forward.
+func (p *Partition) Early(offset int64, now Time) (forward bool, err error) {
+	m := p.Message(offset)
+	switch limit := p.policy.MaxDeliveries; {
+	case m.least.settled:
+		return false, Violate("RTY-08", "offset %d is leased again, although it was settled before the ack window", offset)
+	case m.delay.runs(now):
+		return false, Violate("RTY-05", "offset %d is leased %v before the end of its delay", offset, m.delay.left(now))
+	case m.least.pause.runs(now):
+		return false, Violate("RTY-06", "offset %d is leased %v before the end of its pause of %v", offset, m.least.pause.left(now), m.least.pause.length)
+	case limit > 0 && m.least.failures >= limit:
+		return false, Violate("RTY-09", "offset %d is leased after %d failures, but max_deliveries is %d", offset, m.least.failures, limit)
+	case m.least.doomed:
+		return false, Violate("RTY-09", "offset %d is leased, although it must go to the dead-letter topic", offset)
+	}
+	return m.delay.left(now) > 0 || m.least.pause.left(now) > 0, nil
+}
+
+// step records a step of a message's progress, and returns the message.
+func (p *Partition) step(offset, now int64) *Message {
+	m := p.Message(offset)
+	p.changes = append(p.changes, change{offset: offset, before: m.least, at: max(now, 1)})
+	return m
+}
+
+// Fail records a nack, or the expiry of a lease that had reached its consumer. If certain is not
+// set, the owner need not count it.
+func (p *Partition) Fail(offset int64, r Retry, certain bool, now Time) {
+	m := p.Message(offset)
+	m.failures++
+	low, high := r.Pause, r.Pause
+	if n := len(p.policy.Backoff); !r.HasPause && n > 0 {
+		possible := p.policy.Backoff[min(m.least.failures, n-1):min(m.failures, n)]
+		low, high = slices.Min(possible), slices.Max(possible)*11/10
+	}
+	m.waitsFor(now.True, high)
+	doomed := false
+	if limit, keep := p.policy.MaxDeliveries, p.policy.Retention; limit > 0 {
+		age := time.Duration(now.True - m.stored.True + now.Forward - m.stored.Forward)
+		m.exhausted, m.rejected = m.exhausted || m.failures >= limit, m.rejected || r.Reject
+		m.outlasting = m.outlasting || keep > 0 && high > 0 && age+high+time.Second >= keep-drift(keep)
+		doomed = r.Reject || keep > 0 && low >= keep
+	}
+	if r.Reject || p.policy.MaxDeliveries > 0 && m.mayDie() {
+		low = 0 // a dying message has no pause, should it be revived
+	}
+	if certain {
+		p.step(offset, now.True)
+		m.least = progress{failures: m.least.failures + 1, pause: wait{now, low}, doomed: doomed}
+	}
+}
+
+// Settled records that an offset was acked or dead-lettered at the true time now.
+func (p *Partition) Settled(offset, now int64) { p.step(offset, now).least.settled = true }
+
+// IsSettledForGood reports whether the owner certainly remembers that an offset is settled.
+func (p *Partition) IsSettledForGood(offset int64) bool { return p.Message(offset).least.settled }
+
+// Discard records that an offset was settled without a lease: it was a duplicate or unreadable, or
+// it has been dead-lettered.
+func (p *Partition) Discard(offset int64) {
+	e := p.at(offset)
+	e.skipped, e.closed = true, true
+}
+
+// WasDiscarded reports whether an offset was ever settled without an ack.
+func (p *Partition) WasDiscarded(offset int64) bool { return p.of(offset).skipped }
+
+// isOpen reports whether an offset is certainly not settled.
+func (p *Partition) isOpen(offset int64) bool {
+	e := p.of(offset)
+	return !p.IsSettled(offset) && (e.leased || !e.acked && !e.skipped)
+}
+
+// Follow records the frontier that the owner reports. It may lag, but everything up to it must be
+// settled (RTY-14).
+func (p *Partition) Follow(committed int64) error {
+	if committed < p.committed {
+		return Violate("INV-07", "the frontier went from %d back to %d", p.committed, committed)
+	}
+	for ; p.committed < committed; p.committed++ {
+		if p.isOpen(p.committed + 1) {
+			return Violate("RTY-14", "the frontier is %d, but offset %d is open", committed, p.committed+1)
+		}
+		p.pass(p.committed + 1)
+	}
+	return nil
+}
+
+// Due returns the offset that has certainly been available for the longest time, and the true time
+// since which it has been. It returns false if there is none, or the leases are at their cap.
+func (p *Partition) Due(maxInFlight int, now Time) (offset, since int64, ok bool) {
+	since = now.True
+	for o := p.committed + 1; o < min(p.HW, int64(len(p.messages))) && len(p.leases) < maxInFlight; o++ {
+		m := &p.messages[o]
+		at := m.dueBy
+		if m.longest > 0 {
+			at += now.Backward - m.stored.Backward
+		}
+		if at < since && m.known && p.isOpen(o) && !p.occupied(o) && (p.policy.MaxDeliveries == 0 || !m.mayDie()) {
+			offset, since, ok = o, at, true
+		}
+	}
+	return offset, since, ok
+}
+
+// MayOffer returns an upper bound on the number of offsets that could be leased in succession.
+func (p *Partition) MayOffer(maxInFlight int, now Time) (n int) {
+	for o := p.committed + 1; o < p.HW; o++ {
+		if _, err := p.Early(o, now); err == nil && !p.occupied(o) {
+			n++
+		}
+	}
+	return max(min(n, maxInFlight-len(p.leases)), 0)
+}
+
+// Busy returns the true time until which some message may be waiting for a timer, and whether one
+// may be waiting for the dead-letter topic.
+func (p *Partition) Busy(now Time) (until int64, dying bool) {
+	for o := p.committed + 1; o < int64(len(p.messages)); o++ {
+		if m := &p.messages[o]; !p.IsSettled(o) {
+			until, dying = max(until, m.dueBy+now.Backward-m.stored.Backward), dying || m.mayDie()
+		}
+	}
+	return until, dying
+}
+
+// Touched counts the offsets that may be open and have been leased.
+func (p *Partition) Touched() (n int) {
+	for o, e := range p.above(p.committed) {
+		if e.last != NeverLeased && !p.IsSettled(o) {
+			n++
+		}
+	}
+	return n
+}
+
+// BeginWrite records that the owner has read its ledger in order to write it.
+func (p *Partition) BeginWrite() { p.reading, p.writing = len(p.changes), true }
+
+// EndWrite records the success of that write at the true time now.
+func (p *Partition) EndWrite(synced bool, now int64) {
+	for i := range p.changes[:p.reading] {
+		if c := &p.changes[i]; !c.written {
+			c.written, c.at = true, now
+		}
+	}
+	if synced {
+		p.changes = p.changes[p.reading:]
+	}
+	p.reading, p.writing = 0, false
+}
+
+// Unsaved returns the true times of the current process's oldest step that is not written, and of
+// its oldest write that is not synced. Each is 0 if there is none.
+func (p *Partition) Unsaved() (unwritten, unsynced int64) {
+	for _, c := range slices.Backward(p.changes) {
+		if !c.written {
+			unwritten = c.at
+		} else if c.at > 0 {
+			unsynced = c.at
+		}
+	}
+	return unwritten, unsynced
+}
+
+// Inherits reports whether steps that an earlier process wrote are not known to be durable.
+func (p *Partition) Inherits() bool { return len(p.changes) > 0 && p.changes[0].at == 0 }
+
+// InheritanceSynced records that those steps are durable.
+func (p *Partition) InheritanceSynced() {
+	for ; p.Inherits(); p.reading = max(p.reading-1, 0) {
+		p.changes = p.changes[1:]
+	}
+}
+
+// undoChanges undoes the steps that a crash may have lost (RTY-08).
+func (p *Partition) undoChanges(power bool) {
+	for i, c := range slices.Backward(p.changes) {
+		cause := "crash within the ack window"
+		switch {
+		case power:
+			cause = "power loss within the ack window"
+		case c.written && p.writing:
+			cause = "crash during a write of the journal"
+		case c.written:
+			p.changes[i].at = 0
+			continue
+		}
+		m := p.Message(c.offset)
+		m.least, m.Undone, p.changes = c.before, cause, p.changes[:i]
+	}
+	p.reading, p.writing = 0, false
+}
+
+// successor returns the ledger of the next owner, which has the records below hw. Unless whole is
+// set, it may have an arbitrarily old one.
+func (l *ledger) successor(hw int64, whole bool) ledger {
+	next := ledger{messages: slices.Clone(l.messages[:min(hw, int64(len(l.messages)))])}
+	for i := range next.messages {
+		if m := &next.messages[i]; !whole {
+			m.least, m.Undone = progress{}, "copy promoted"
+		}
+	}
+	return next
+}

@@ -1,0 +1,417 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/engine"
+	"narad/env/vfs"
+	"narad/inflight"
+	"narad/internal/ledger"
+	"narad/sim"
+	"narad/sim/check"
+	"narad/sim/model"
+)
+
+// A third of the seeds of the node and cluster profiles have tracked topics. They keep their plan,
+// clients and faults, and add what this file has. Each topic may send its dead letters to a later
+// one, so dead-letter topics see the same traffic and changes as any other.
+
+// These profiles are NodeProfile and ClusterProfile with tracked topics in every seed.
+const (
+	TrackedProfile        Profile = "tracked"
+	TrackedClusterProfile Profile = "tracked-cluster"
+)
+
+// Base returns the profile that p adds tracked topics to, or else p.
+func (p Profile) Base() Profile {
+	switch p {
+	case TrackedProfile, "":
+		return NodeProfile
+	case TrackedClusterProfile:
+		return ClusterProfile
+	}
+	return p
+}
+
+// tracks reports whether a seed has tracked topics. It makes no choice, so that other seeds are not
+// affected.
+func (p Profile) tracks(seed uint64) bool {
+	mixed := p == "" || p == NodeProfile || p == ClusterProfile
+	return p == TrackedProfile || p == TrackedClusterProfile || mixed && seed*0xbf58476d1ce4e5b9>>44%3 == 0
+}
+
+// trackedPlan holds the parts of a plan that only tracked topics need.
+type trackedPlan struct {
+	Entries int           // Options.LedgerEntries; 0 in a run without tracked topics
+	Switch  time.Duration // when the first topic becomes tracked; 0: from the start
+	Horizon time.Duration // maximum delay or pause
+	Changes time.Duration // maximum time between changes of the retry settings
+	Redrive time.Duration // maximum time between redrives; 0 disables them
+	// percentages of messages
+	Delayed, Named, Poison int
+}
+
+func (t trackedPlan) describe() string {
+	if t.Entries == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" tracked=%+v", t)
+}
+
+// trackedPoints are only reached by runs with tracked topics.
+var trackedPoints = []string{
+	"engine: dead letters durable, not settled",
+	"engine: ledger checkpointed, runs not removed",
+	"engine: ledger read, not written",
+	"engine: redriven, not acked",
+	"engine: run written, not in the ledger",
+}
+
+// track adds tracked topics to a plan.
+func track(w *sim.World, p *plan) {
+	if p.Wide > 0 || p.Lies > 0 { // one is about acks ahead, and the other would damage ledgers
+		return
+	}
+	t := &p.Tracked
+	*t = trackedPlan{
+		Entries: pick(w, 8, 8, 16, 64), Switch: pick(w, 0, 0, 1+w.Duration(0, p.Traffic/2)),
+		Horizon: min(p.Traffic/pick[time.Duration](w, 20, 4, 2), 25*time.Minute),
+		Changes: p.Traffic / pick[time.Duration](w, 1, 3, 12), Redrive: p.Traffic / 16 * pick[time.Duration](w, 0, 1, 4),
+		Delayed: pick(w, 10, 50, 90), Named: pick(w, 10, 60), Poison: pick(w, 0, 3, 15),
+	}
+	if p.Cluster != nil {
+		t.Horizon = min(t.Horizon, 30*time.Second)
+	}
+	if len(p.Topics) == 1 || len(p.Topics) == 2 && w.Chance(1, 4) {
+		p.Topics = append(p.Topics, p.Topics[len(p.Topics)-1])
+		last := &p.Topics[len(p.Topics)-1]
+		last.Name, last.Partitions = "dead", 1+w.Choose(2)
+	}
+	for i := range p.Topics {
+		if spec := &p.Topics[i]; i > 0 || t.Switch == 0 {
+			spec.Tracked, spec.Backoff = true, drawBackoff(w, t.Horizon)
+			spec.DedupWindow, spec.DedupRecords = drawDedup(w)
+		}
+	}
+	if p.Policy.Linger != "" && w.Chance(1, 2) && p.Policy.Linger != idlePoint {
+		p.Policy.Linger = pick(w, trackedPoints...)
+	}
+}
+
+func drawPause(w *sim.World, horizon time.Duration) time.Duration {
+	return w.Duration(0, pick(w, horizon, horizon, horizon/20)).Truncate(time.Millisecond)
+}
+
+func drawBackoff(w *sim.World, horizon time.Duration) (pauses []time.Duration) {
+	for range w.Choose(4) {
+		pauses = append(pauses, drawPause(w, horizon/2))
+	}
+	return pauses
+}
+
+func drawDedup(w *sim.World) (window time.Duration, records int) {
+	return pick(w, 0, 0, 200*time.Millisecond, 2*time.Second), pick(w, 0, 0, 2, 20)
+}
+
+// consumed returns the number of topics that have consumers during the traffic. The last topic may
+// be left to redrives.
+func (p *plan) consumed() int {
+	if n := len(p.Topics); n > 1 && p.Tracked.Redrive > 0 {
+		return n - 1
+	}
+	return len(p.Topics)
+}
+
+// isTracked reports whether clients may take a topic to be tracked.
+func (r *run) isTracked(spec engine.TopicSpec) bool {
+	return spec.Tracked || r.switched && spec.Name == r.plan.Topics[0].Name
+}
+
+// stillPlain reports whether err says that a topic which began plain is not tracked: the node has
+// not heard of the switch, or the topic was recreated.
+func (r *run) stillPlain(topic string, err error) bool {
+	return errors.Is(err, engine.ErrNotTracked) && r.plan.Tracked.Switch > 0 && topic == r.plan.Topics[0].Name
+}
+
+func hasAttributes(m engine.Message) bool { return m.ID != "" || m.Headers != nil || m.Delay > 0 }
+
+// partitionOrAny returns the partition whose owner a request depends on. One that needs a setting
+// may also depend on the leader, which can be any node.
+func partitionOrAny(partition int32, needsSetting bool) int32 {
+	if needsSetting {
+		return engine.AnyPartition
+	}
+	return partition
+}
+
+// addAttributes gives a message an ID, headers and a delay, each by chance.
+func (n *node) addAttributes(id int, m *engine.Message) {
+	w, t := n.run.w, n.run.plan.Tracked
+	if percent(w, t.Named) {
+		// Neighbours share an ID, which only their users tell apart.
+		m.ID, m.User, m.NoDedup = fmt.Sprint("id", id/2), fmt.Sprint("user", id%2), w.Chance(1, 8)
+	}
+	if w.Chance(1, 3) {
+		m.Headers = map[string]string{"message": fmt.Sprint(id), pick(w, "a", "trace-id"): pick(w, "", "é")}
+	}
+	if percent(w, t.Delayed) {
+		m.Delay = drawPause(w, t.Horizon)
+	}
+	n.check.Sends(id, *m)
+}
+
+// repeat sometimes sends the idempotent ones of the messages again, like a producer that has missed
+// the response.
+func (n *node) repeat(ids []int, messages []engine.Message) {
+	r := n.run
+	messages = slices.DeleteFunc(slices.Clone(messages), func(m engine.Message) bool { return m.ID == "" || m.NoDedup })
+	if len(messages) == 0 || !r.w.Chance(1, 3) {
+		return
+	}
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id int) bool { return !r.messages.IsIdempotent(id) })
+	r.clients.Go(n.name+" repeater", func() {
+		r.e.Sleep(pick(r.w, 0, r.duration(0, 300*time.Millisecond), r.duration(0, 3*time.Second)))
+		n.produce(ids, messages)
+	})
+}
+
+// drawVisibility returns the length of a lease that a consumer asks for.
+func (c *consumer) drawVisibility() time.Duration {
+	r := c.node.run
+	if r.cluster != nil { // a lease must outlast the response
+		return pick(r.w, 300*time.Millisecond, 2*c.spec.Visibility)
+	}
+	return pick(r.w, 5*time.Millisecond, 300*time.Millisecond, 2*c.spec.Visibility)
+}
+
+// poisonLimit is the delivery after which consumers give up on a poison message and ack it.
+const poisonLimit = 8
+
+// retry fails every delivery of a poison message, and sometimes uses the other operations of a
+// tracked topic. It reports whether it has dealt with the message.
+func (c *consumer) retry(h held) bool {
+	r := c.node.run
+	poison := h.message*37%100 < r.plan.Tracked.Poison && h.delivery.DeliveryCount < poisonLimit
+	if !poison && !r.w.Chance(1, 8) {
+		return false
+	}
+	pause := drawPause(r.w, r.plan.Tracked.Horizon)
+	if r.plan.Retention > 0 && r.w.Chance(1, 2) {
+		pause = r.plan.Retention + time.Minute
+	}
+	switch r.w.Choose(6) {
+	case 0, 1:
+		c.apply(h, engine.Action{Op: engine.OpNack})
+	case 2:
+		c.apply(h, engine.Action{Op: engine.OpNackAfter, For: pause})
+	case 3:
+		c.apply(h, engine.Action{Op: engine.OpReject})
+	case 4:
+		c.apply(h, engine.Action{Op: engine.OpExtend, For: c.drawVisibility()})
+		if r.e.Sleep(r.duration(0, 400*time.Millisecond)); !poison {
+			c.ack(h)
+		}
+	}
+	return true
+}
+
+func (c *consumer) apply(h held, a engine.Action) {
+	op := model.OpNack
+	if a.Op == engine.OpExtend {
+		op = model.OpExtend
+	}
+	h.needsSetting = a.For > 0 || a.Op == engine.OpNackAfter || a.Op == engine.OpReject
+	c.node.run.messages.Intends(h.handle.Nonce, a)
+	c.settleAll([]held{h}, op, func(q queue, topic string, handles []inflight.Handle) []error {
+		return []error{q.Apply(topic, handles[0], a)}
+	})
+}
+
+// startTracked starts the tasks that only a run with tracked topics has. In a cluster they roam.
+func (n *node) startTracked() {
+	r, t := n.run, n.run.plan.Tracked
+	if t.Entries == 0 {
+		return
+	}
+	r.clients.Go(n.name+" retry operator", n.retuneLoop)
+	r.clients.Go(n.name+" delayer", n.delayLoop)
+	if t.Redrive > 0 {
+		r.clients.Go(n.name+" redriver", n.redriveLoop)
+	}
+}
+
+// rest pauses for up to d, and reports whether the traffic goes on.
+func (r *run) rest(d time.Duration) bool {
+	for end := r.e.Now().Add(r.pause(d)); r.e.Now() < end && !r.stopping; {
+		r.e.Sleep(min(end.Sub(r.e.Now()), r.plan.Traffic/20+time.Millisecond))
+	}
+	return !r.stopping
+}
+
+// retuneLoop links the topics to dead-letter topics, and then keeps changing their retry settings.
+func (n *node) retuneLoop() {
+	r, t := n.run, n.run.plan.Tracked
+	n.createTopics()
+	for i, spec := range r.plan.Topics {
+		if spec.Tracked {
+			n.retune(spec, r.drawLink(i))
+		}
+	}
+	for r.rest(min(t.Changes, r.plan.Traffic/3)) {
+		i := pick(r.w, 0, r.w.Choose(len(r.plan.Topics)))
+		spec, patch := r.plan.Topics[i], r.drawLink(i)
+		if !spec.Tracked && r.e.Now().Sub(0) < t.Switch {
+			continue
+		}
+		switch r.w.Choose(8) {
+		case 0, 1: // messages that have failed before die, and some are revived
+			if patch.MaxDeliveries != nil {
+				n.retune(spec, engine.TopicPatch{MaxDeliveries: new(1), DeadLetterTopic: patch.DeadLetterTopic})
+				r.e.Sleep(r.duration(0, 100*time.Millisecond))
+			}
+			patch = engine.TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")}
+		case 2:
+			patch = engine.TopicPatch{Backoff: new(drawBackoff(r.w, t.Horizon))}
+		case 3:
+			window, records := drawDedup(r.w)
+			patch = engine.TopicPatch{DedupWindow: &window, DedupRecords: &records}
+		case 4:
+			if spec.Tracked {
+				patch = engine.TopicPatch{Visibility: new(pick(r.w, spec.Visibility, 2*spec.Visibility))}
+			}
+		}
+		if n.retune(spec, patch) && i == 0 {
+			r.switched = true
+		}
+		if r.plan.Crashes > 0 && !r.stopping && r.w.Chance(1, 3) && r.mayStrike() {
+			n.next().m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, trackedPoints...), 1+r.w.Choose(3))
+		}
+	}
+}
+
+// drawLink returns a patch that makes one of the later topics the dead-letter topic, if there is
+// one.
+func (r *run) drawLink(topic int) (patch engine.TopicPatch) {
+	if later := r.plan.Topics[topic+1:]; len(later) > 0 {
+		patch.MaxDeliveries, patch.DeadLetterTopic = new(pick(r.w, 1, 2, 3, 3, 5)), new(pick(r.w, later...).Name)
+	}
+	return patch
+}
+
+// retune changes a topic's retry settings, and reports whether that succeeded. The checkers follow
+// the settings that the engine announces, so the cause of a failure does not matter here.
+func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
+	n, patch.Tracked = n.next(), new(true)
+	var err error
+	got := n.call("alter topic", changeTimeout, func(eng *engine.Engine) {
+		if n.member != nil {
+			_, err = n.member.AlterTopic(spec.Name, patch)
+		} else {
+			_, err = eng.AlterTopic(spec.Name, patch)
+		}
+	})
+	if got == responded && n.member == nil {
+		n.failedChange(err)
+	}
+	return got == responded && err == nil
+}
+
+// delayLoop sends batches of delayed messages to one partition, so that its ledger spills.
+func (n *node) delayLoop() {
+	r, t := n.run, n.run.plan.Tracked
+	n.createTopics()
+	for r.rest(r.plan.Traffic / 2) {
+		spec := r.plan.Topics[0]
+		if !r.isTracked(spec) {
+			continue
+		}
+		var ids []int
+		var messages []engine.Message
+		for range r.batchOf(10 + r.w.Choose(40)) {
+			id, payload := r.messages.New(n.site(), spec.Name, 0)
+			m := engine.Message{Topic: spec.Name, Partition: engine.Pin(0), Payload: payload, Delay: drawPause(r.w, t.Horizon)}
+			n.check.Sends(id, m)
+			ids, messages = append(ids, id), append(messages, m)
+		}
+		n.produce(ids, messages)
+	}
+}
+
+// redriveLoop redrives the messages of a dead-letter topic from time to time.
+func (n *node) redriveLoop() {
+	r := n.run
+	n.createTopics()
+	for len(r.plan.Topics) > 1 && r.rest(r.plan.Tracked.Redrive) {
+		n := n.next()
+		c := n.newConsumer(1 + r.w.Choose(len(r.plan.Topics)-1))
+		request := engine.RedriveRequest{Topic: c.spec.Name, Max: r.batchOf(1 + r.w.Choose(30))}
+		n.call("redrive", time.Minute, func(eng *engine.Engine) {
+			if result, _ := eng.Internals().RedriveThrough(&redriver{consumer: c, eng: eng}, request); result.Moved > 0 {
+				n.check.Goal("RTY-10 redriven")
+			}
+		})
+	}
+}
+
+// redriver is the data path of one redrive. It reports to the checkers like any other client.
+type redriver struct {
+	*consumer
+	eng *engine.Engine
+}
+
+func (d *redriver) ConsumeBatch(request *engine.ConsumeRequest, count int) ([]*engine.Delivery, error) {
+	q := d.newCall(0)
+	q.req.Visibility, q.count = request.Visibility, count
+	q.ask(d.eng)
+	d.held = append(d.held, d.accept(q)...)
+	return q.deliveries, q.err
+}
+
+func (d *redriver) ProduceBatch(topic string, messages []engine.Message) error {
+	for _, m := range messages {
+		id, _ := check.MessageID(m.Payload)
+		d.node.check.Redriving(id, d.spec.Name, topic, m.Incarnation)
+	}
+	return d.node.front(d.eng).ProduceBatch(topic, messages)
+}
+
+func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error {
+	if op != engine.OpAck {
+		return d.node.front(d.eng).AckBatch(topic, handles, op)
+	}
+	errs := make([]error, len(handles))
+	for i, h := range handles {
+		h := d.held[slices.IndexFunc(d.held, func(have held) bool { return have.handle == h })]
+		h.passedOn = true
+		errs[i] = d.ackLocally(d.eng, h)
+	}
+	return errs
+}
+
+// ledgerBeyondLog checks that a ledger whose log has lost records is cut, so that it neither hides
+// nor delays the messages that reuse their offsets (RTY-03, RTY-05).
+func ledgerBeyondLog(s *stage) {
+	s.put(0)
+	s.ack(s.must("INV-02", 0))
+	now := s.node.m.Wall().UnixMilli()
+	stale := ledger.State{
+		Mark: 3 + int64(s.run.w.Choose(5)), ClockMs: now, WallMs: now,
+		Entries: []ledger.Entry{{Offset: 2, DueMs: now + time.Hour.Milliseconds(), ArrivedMs: now, Failures: 1}},
+	}
+	s.node.check.Tampered(s.key(0))
+	s.restart(func() {
+		b := ledger.Encode(s.node.check.Identity(s.key(0)), stale)
+		s.byHand(s.dir(0), func(d vfs.Dir) error { return vfs.ReplaceFile(d, ledger.JournalName, b) })
+	})
+	for range 3 {
+		s.put(0)
+		s.ack(s.must("RTY-03", 0))
+	}
+}
+
+// ledgerFaults is an additional kind of disk fault for runs with tracked topics.
+var ledgerFaults = faultKind{"ledgers", func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName) }, updateFaults}
