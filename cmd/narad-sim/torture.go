@@ -28,6 +28,7 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 	c := &f.config
 	set.IntVar(&c.Kills, "kills", 200, "number of kills while serving; some recoveries are killed as well")
 	set.IntVar(&c.Topics, "topics", 3, "number of topics")
+	set.IntVar(&c.Tracked, "tracked", 1, "how many of the topics are tracked, with delays, retries and a dead-letter topic")
 	set.IntVar(&c.Partitions, "partitions", 6, "partitions per topic")
 	set.IntVar(&c.Producers, "producers", 64, "number of producers")
 	set.IntVar(&c.Consumers, "consumers", 64, "number of consumers")
@@ -43,7 +44,7 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.report, "report", "", "write an HTML report to `file`")
 	set.StringVar(&f.mutant, "mutant", "", "inject the mutant `name` into the server; the run should then report a violation")
 	set.IntVar(&c.Nodes, "nodes", 1, "number of nodes: 1, or 3 to 9; in a cluster --kills counts all faults")
-	set.StringVar((*string)(&c.Plan), "plan", "storm", "cluster fault plan: storm, calm, rolling, outage or replace")
+	set.StringVar((*string)(&c.Plan), "plan", "storm", "cluster fault plan: storm, calm, rolling, outage, replace or churn")
 	set.Int64Var(&c.Ballast, "ballast", 0, "bytes to preload into the cluster's partitions, for --plan replace")
 	set.BoolVar(&c.Prompt, "prompt", false, "ack every message immediately, instead of nacking, dropping or holding some")
 	set.BoolVar(&f.proxy, "proxy", false, "partition the network with proxies even if network namespaces are available")
@@ -57,12 +58,14 @@ func (f *tortureFlags) validate(set *pflag.FlagSet) error {
 	switch {
 	case min(c.Kills, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate) < 1 || c.Window <= 0:
 		return errors.New("--kills, --topics, --partitions, --producers, --consumers, --rate and --window must be positive")
+	case c.Tracked < 0 || c.Tracked > c.Topics:
+		return fmt.Errorf("--tracked must be between 0 and --topics, not %d", c.Tracked)
 	case c.Visibility < 100*time.Millisecond || c.Visibility > time.Minute:
 		return fmt.Errorf("--visibility must be between 100ms and 1m, not %v", c.Visibility)
 	case c.Nodes != 1 && (c.Nodes < 3 || c.Nodes > 9):
 		return fmt.Errorf("--nodes must be 1, or 3 to 9, not %d", c.Nodes)
 	case !c.Plan.Valid():
-		return fmt.Errorf("--plan must be storm, calm, rolling, outage or replace, not %q", c.Plan)
+		return fmt.Errorf("--plan must be storm, calm, rolling, outage, replace or churn, not %q", c.Plan)
 	case c.Nodes == 1 && (c.Plan != torture.Storm || c.Ballast != 0 || f.proxy):
 		return errors.New("--plan, --ballast and --proxy require --nodes")
 	case c.Nodes > 1 && (c.FaultyDisk || c.Partitions < c.Nodes):

@@ -19,7 +19,7 @@ func TestTortureFlags(t *testing.T) {
 	require.Equal(t, 64, f.config.Consumers)
 	for _, wrong := range [][]string{
 		{"-kills", "0"}, {"-visibility", "1ms"}, {"more"}, {"-nothing"}, {"-mutant", "x", "-binary", "y"}, {"-mutant", "there-is-none"}, {"-window", "0s"},
-		{"-nodes", "2"}, {"-plan", "calm"}, {"-nodes", "3", "-plan", "x"}, {"-nodes", "3", "-disk"},
+		{"-tracked", "4"}, {"-nodes", "2"}, {"-plan", "calm"}, {"-nodes", "3", "-plan", "x"}, {"-nodes", "3", "-disk"},
 	} {
 		require.Equal(t, 2, runTorture(wrong), "%v", wrong)
 	}

@@ -19,6 +19,7 @@ func suite(t *testing.T, c torture.Config) *torture.Report {
 	path := buildBinary(t)
 	c.Binary, c.Dir, c.Seed = path, t.TempDir(), uint64(time.Now().UnixNano())
 	c.Nodes, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate = 3, 2, 3, 4, 8, 150
+	c.Tracked = max(c.Tracked, 1)
 	c.Window = 10 * time.Second // TestKill enforces the tight bound on undone acks
 	v, err := torture.Run(t.Context(), c)
 	require.NoError(t, err)
@@ -30,7 +31,7 @@ func suite(t *testing.T, c torture.Config) *torture.Report {
 // CHK-01, Q-54: without faults, each message is delivered exactly once.
 func TestSuiteNothingBroken(t *testing.T) {
 	v := suite(t, torture.Config{Plan: torture.Calm})
-	require.Equal(t, v.Produced.OK, v.Deliveries)
+	require.Equal(t, v.Produced.OK-v.Tracked.Repeats.Min, v.Deliveries)
 }
 
 // CHK-02, FAIL-30, FAIL-31: a rolling restart under load redelivers no acked message.
@@ -54,6 +55,18 @@ func TestSuiteNodeReplaced(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	v := suite(t, torture.Config{Plan: torture.Replace, Kills: 1})
 	require.Zero(t, v.Undone+v.Duplicates)
+}
+
+// RTY-03, RTY-09: each node is killed, and then one is replaced and decommissioned. The 1% of
+// messages that are poison all end in the dead-letter topic, and all others are acked.
+func TestSuitePoison(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	// A healthy message dies only if three of its leases expire, so they are long.
+	v := suite(t, torture.Config{Plan: torture.Churn, Kills: 1, Tracked: 2, Prompt: true, Visibility: 5 * time.Second})
+	require.Equal(t, 3, v.Kills)
+	require.Positive(t, v.Tracked.Poison)
+	require.Equal(t, v.Tracked.Poison, v.Tracked.DeadPoison)
+	require.Zero(t, v.Tracked.DeadOthers)
 }
 
 func TestSuiteStorm(t *testing.T) {

@@ -24,15 +24,25 @@ func (r *run) produceLoop(rng *rand.Rand) {
 		if r.batches && rng.IntN(8) == 0 {
 			r.sendBatch(rng)
 		} else {
-			r.send(r.newMessage(rng))
+			m, number := r.newMessage(rng)
+			r.repeat(m, number, r.send(m, number), rng)
 		}
 		time.Sleep(time.Duration(rng.Int64N(int64(pause) + 1)))
 	}
 }
 
 func (r *run) send(m client.Outgoing, number int) outcome {
-	l := r.now()
-	return r.noteProduce(l, l.client.Produce(context.Background(), m), number)
+	l, call := r.now(), r.clock()
+	return r.noteProduce(l, call, l.client.Produce(context.Background(), m), number)
+}
+
+// repeat sends an idempotent message again, to any node, until it is accepted. Sometimes it goes on
+// after that, like a producer that has lost the response.
+func (r *run) repeat(m client.Outgoing, number int, last outcome, rng *rand.Rand) {
+	for n := 1; isIdempotent(m) && n < maxAttempts && (last != ok || rng.IntN(4) == 0); n++ {
+		time.Sleep(time.Duration(rng.Int64N(int64(4 * r.retryPause))))
+		last = r.send(m, number)
+	}
 }
 
 // sendBatch produces a few messages to one topic in one request.
@@ -43,17 +53,17 @@ func (r *run) sendBatch(rng *rand.Rand) {
 	for i := range batch {
 		batch[i], numbers[i] = r.newMessageTo(topic, rng)
 	}
-	l := r.now()
-	r.noteProduce(l, l.client.ProduceBatch(context.Background(), topic, batch), numbers...)
+	l, call := r.now(), r.clock()
+	result := r.noteProduce(l, call, l.client.ProduceBatch(context.Background(), topic, batch), numbers...)
+	for i, m := range batch {
+		r.repeat(m, numbers[i], result, rng)
+	}
 }
 
 // noteProduce records the result of a request that carried the given messages.
-func (r *run) noteProduce(l *server, err error, numbers ...int) outcome {
+func (r *run) noteProduce(l *server, call time.Duration, err error, numbers ...int) outcome {
 	result := outcomeOf(err)
-	switch result {
-	case ok:
-		r.backlog.Add(int64(len(numbers)))
-	case refused:
+	if result == refused {
 		time.Sleep(r.retryPause)
 	}
 	r.mu.Lock()
@@ -63,10 +73,13 @@ func (r *run) noteProduce(l *server, err error, numbers ...int) outcome {
 	}
 	for _, number := range numbers {
 		r.history.produced = append(r.history.produced, produceOp{number, result})
-		r.messages[number].node, r.messages[number].returned = l.name, r.clock()
-	}
-	if result == ok {
-		r.accepted += len(numbers)
+		s := &r.messages[number]
+		s.nodes = append(s.nodes, l.name)
+		if s.attempts.add(result); result == ok && s.attempts.OK == 1 {
+			s.called, s.returned = call, r.clock()
+			r.backlog.Add(1)
+			r.accepted++
+		}
 	}
 	r.noteStatus(l, "produce", err)
 	return result
@@ -106,6 +119,9 @@ func (r *run) newMessageTo(topic string, rng *rand.Rand) (client.Outgoing, int) 
 	r.payloads[string(m.Payload)] = number
 	r.messages = append(r.messages, sent{topic: m.Topic, key: string(m.Key)})
 	r.history.sentAt = append(r.history.sentAt, r.clock())
+	if r.isTracked(topic) {
+		r.addFields(&m, number, rng)
+	}
 	return m, number
 }
 
@@ -180,7 +196,11 @@ func (c *consumer) loop() {
 		if c.rng.IntN(30) == 0 && !r.Prompt {
 			ctx, cancel = context.WithTimeout(ctx, c.below(30*time.Millisecond))
 		}
-		d, got := c.consume(ctx, topicName(c.rng.IntN(r.Topics)), 500*time.Millisecond)
+		topic, wait := topicName(c.rng.IntN(r.Topics)), 500*time.Millisecond
+		if r.Tracked > 0 && c.rng.IntN(16) == 0 { // seldom, so that redrives find some
+			topic, wait = DeadLetterTopic, 0
+		}
+		d, got := c.consume(ctx, topic, wait)
 		cancel()
 		if got {
 			c.handle(d)
@@ -195,10 +215,10 @@ func (c *consumer) handle(d delivery) {
 	r := c.run
 	switch n := c.rng.IntN(100); {
 	case r.Prompt:
-		r.ackWithRetry(d)
-	case n < 8:
-		r.settle(d, nack)
-	case n < 14: // forgotten
+		r.finish(d)
+	case n < 8 || d.poison && n >= 25:
+		r.settle(d, r.failure(d))
+	case n < 14 || d.poison: // forgotten
 	case n < 22:
 		c.held = append(c.held, holding{d, r.clock() + c.below(2*r.Visibility)})
 	case n < 30:
@@ -223,13 +243,19 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 	if err != nil {
 		r.mu.Lock()
 		r.noteStatus(l, "consume", err)
+		if !errors.Is(err, client.ErrEmpty) && outcomeOf(err) == unknown {
+			r.history.lostConsumes = append(r.history.lostConsumes, lostConsume{topic, call, r.clock()})
+		}
 		r.mu.Unlock()
 		if !errors.Is(err, client.ErrEmpty) {
 			time.Sleep(r.retryPause)
 		}
 		return delivery{}, false
 	}
-	d := delivery{copyID{topic, m.Partition, m.Offset}, m.Handle, -1, l.number, call, ret}
+	d := delivery{
+		copy: copyID{topic, m.Partition, m.Offset}, handle: m.Handle, process: l.number, call: call, ret: ret,
+		count: m.DeliveryCount, dead: m.DeadLetter,
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	number, known := r.payloads[string(m.Payload)]
@@ -237,7 +263,17 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		r.violations = append(r.violations, fmt.Sprintf("%v: no client produced %.200q", d.copy, m.Payload))
 		return delivery{}, false
 	}
-	if s := r.messages[number]; s.topic != m.Topic || s.topic != topic || s.key != string(m.Key) {
+	s, source := r.messages[number], topic
+	if topic == DeadLetterTopic && m.DeadLetter != nil {
+		source = m.DeadLetter.Topic
+	} else {
+		d.poison, d.due = s.poison, r.history.sentAt[number]+s.delay
+	}
+	if s.tracked && d.count == 0 {
+		r.violations = append(r.violations, fmt.Sprintf("RTY-08: %v has no delivery count", d.copy))
+	}
+	r.checkFields(m, number)
+	if s.topic != source || m.Topic != topic || s.key != string(m.Key) {
 		r.violations = append(r.violations, fmt.Sprintf("%v: message %d has topic %q and key %q, but was produced to %q with %q", d.copy, number, m.Topic, m.Key, s.topic, s.key))
 	}
 	if !strings.HasPrefix(m.Handle, fmt.Sprintf("%d:%d:", m.Partition, m.Offset)) {
@@ -248,18 +284,28 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 	return d, true
 }
 
-// ackWithRetry retries an ack until its outcome is known or the lease has expired.
-func (r *run) ackWithRetry(d delivery) {
-	for r.settle(d, ack) == unknown && r.clock() < d.ret+r.Visibility {
+// finish acks a delivery, or fails it if it is poison. It retries until the outcome is known or the
+// lease has expired.
+func (r *run) finish(d delivery) {
+	what := ack
+	if d.poison {
+		what = r.failure(d)
+	}
+	for r.settle(d, what) == unknown && r.clock() < d.ret+r.Visibility {
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// settle sends an ack, nack or extend to the current server, even if an earlier process issued the
+// settle sends a request for a lease to the current server, even if an earlier process issued the
 // handle.
 func (r *run) settle(d delivery, what verb) outcome {
 	l := r.now()
-	do := [...]func(context.Context, string, string) error{ack: l.client.Ack, nack: l.client.Nack, extend: l.client.Extend}[what]
+	do := [...]func(context.Context, string, string) error{
+		ack: l.client.Ack, nack: l.client.Nack, extend: l.client.Extend, reject: l.client.Reject,
+		postpone: func(ctx context.Context, topic, handle string) error {
+			return l.client.NackAfter(ctx, topic, handle, postponement)
+		},
+	}[what]
 	call := r.clock()
 	err := do(context.Background(), d.copy.topic, d.handle)
 	s := settleOp{d.copy, d.handle, what, l.number, call, r.clock(), unknown}

@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -143,8 +144,8 @@ func await(what string, timeout time.Duration, check func() error) error {
 
 // eachPartition fetches every topic's partition statistics from a random node.
 func (c *clusterRun) eachPartition(visit func(topic string, p client.PartitionStats) error) error {
-	for i := range c.Topics {
-		t, err := c.now().client.Topic(context.Background(), topicName(i))
+	for _, topic := range c.topics() {
+		t, err := c.now().client.Topic(context.Background(), topic)
 		for _, p := range t.PartitionStats {
 			err = errors.Join(err, visit(t.Name, p))
 		}
@@ -161,8 +162,10 @@ func (c *clusterRun) spreadTopics() error {
 	return await("the topics", testcluster.Timeout, func() error {
 		err := c.createTopics()
 		for _, l := range c.servers {
-			for i := 0; i < c.Topics && err == nil; i++ {
-				_, err = l.client.Topic(context.Background(), topicName(i))
+			for _, topic := range c.topics() {
+				if err == nil {
+					_, err = l.client.Topic(context.Background(), topic)
+				}
 			}
 		}
 		return err
@@ -206,20 +209,24 @@ func (c *clusterRun) drainTwice() error {
 // drain consumes until the nodes report that no messages are left.
 func (c *clusterRun) drain() error {
 	return c.draining(drainWait, func() error {
-		return await("an empty queue", testcluster.Timeout+c.Visibility, c.isEmpty)
+		return await("an empty queue", testcluster.Timeout+c.Visibility, func() error {
+			// Twice, because a dead letter can leave its source after the check of the WALs.
+			return cmp.Or(c.isEmpty(), c.isEmpty())
+		})
 	})
 }
 
-// draining runs consumers that ack everything, until done returns.
+// draining runs consumers that ack everything but poison, until done returns.
 func (r *run) draining(wait time.Duration, done func() error) error {
 	r.halt.Store(false)
 	defer r.clients.Wait()
 	defer r.halt.Store(true)
-	for i := range max(r.Consumers, r.Topics) {
+	topics := r.topics()
+	for i := range max(r.Consumers, len(topics)) {
 		r.clients.Go(func() {
 			for drainer := (consumer{run: r}); !r.halt.Load(); {
-				if d, got := drainer.consume(context.Background(), topicName(i%r.Topics), wait); got {
-					r.ackWithRetry(d)
+				if d, got := drainer.consume(context.Background(), topics[i%len(topics)], wait); got {
+					r.finish(d)
 				}
 			}
 		})

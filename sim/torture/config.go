@@ -28,8 +28,14 @@ type Config struct {
 	Stops      bool
 	FaultyDisk bool // inject disk faults; needs FUSE (package faultdisk)
 
-	// Prompt makes consumers ack every message immediately. Otherwise they nack, forget or hold
-	// some.
+	// Tracked is how many of the topics are tracked, with the settings of [Retry]. Their messages
+	// have IDs, headers and delays, and producers repeat those with an ID.
+	Tracked int
+	// One in Poison of their messages fails at every delivery; default 100, negative for none.
+	Poison int
+
+	// Prompt makes consumers ack every message but the poison immediately. Otherwise they nack,
+	// forget or hold some.
 	Prompt bool
 
 	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk only apply to a single node, and the
@@ -58,7 +64,9 @@ type Progress struct {
 func (c Config) withDefaults() Config {
 	if c.Plan = cmp.Or(c.Plan, Storm); c.Plan == Calm {
 		c.Prompt, c.Visibility = true, max(c.Visibility, testcluster.Timeout) // so that no lease expires
+		c.Poison = -1
 	}
+	c.Poison = cmp.Or(c.Poison, 100)
 	c.Kills, c.Topics, c.Partitions = cmp.Or(c.Kills, 200), cmp.Or(c.Topics, 3), cmp.Or(c.Partitions, 6)
 	c.Producers, c.Consumers, c.Visibility = cmp.Or(c.Producers, 64), cmp.Or(c.Consumers, 64), cmp.Or(c.Visibility, 1500*time.Millisecond)
 	c.Rate, c.Backlog, c.Window = cmp.Or(c.Rate, 800), cmp.Or(c.Backlog, 2000), cmp.Or(c.Window, 2100*time.Millisecond)

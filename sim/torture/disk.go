@@ -68,9 +68,10 @@ func (r *run) awaitProduce() {
 	l := r.now()
 	for deadline := time.Now().Add(testcluster.Timeout); ; time.Sleep(20 * time.Millisecond) {
 		m, number := r.newMessage(r.rng)
+		call := r.clock()
 		err := l.client.Produce(context.Background(), m)
+		r.noteProduce(l, call, err, number)
 		r.mu.Lock()
-		r.history.produced = append(r.history.produced, produceOp{number, outcomeOf(err)})
 		if err != nil && time.Now().After(deadline) {
 			r.violations = append(r.violations, fmt.Sprintf("produces still fail %v after disk space was freed: %v",
 				testcluster.Timeout, err))

@@ -13,6 +13,7 @@
 //	disk.go     disk faults
 //	clients.go  producers and consumers
 //	history.go  what the clients observed, and interval-based checks on it
+//	tracked.go  what clients do in tracked topics; retries.go checks it
 //	linear.go   the same history checked by porcupine, one stored copy at a time
 //	cluster.go  a cluster's nodes; plans.go and replace.go inject its faults
 //	faults.go   the checks that differ in a cluster

@@ -26,6 +26,10 @@ const (
 	// Diverges: the log or its consumer state may be replaced by an older one. Offsets may be
 	// reused, and a message in the partition or accepted by Fault.Node may be stored again.
 	Diverges
+	// RepeatsForwards: a dead letter may be stored without its source being settled.
+	RepeatsForwards
+	// SkewsClock: a wall clock jumps, which may shorten a delay or a pause in any partition.
+	SkewsClock
 )
 
 // Partition names a partition of a topic.
@@ -99,21 +103,56 @@ func (e *evidence) explainsRedelivery(s *settleOp, d *delivery) bool {
 
 // explainsCopies applies "When a message is stored twice" in docs/produce-anywhere.md.
 func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyID][]*lease) bool {
-	sent, seen, siblings := e.run.history.sentAt[message], time.Duration(0), true
-	for i, c := range copies {
+	if e == nil {
+		return false
+	}
+	sent, seen := e.run.history.sentAt[message], time.Duration(0)
+	for _, c := range copies {
 		first := slices.IndexFunc(leases[c], func(l *lease) bool { return l.delivery.message == message })
 		seen = max(seen, leases[c][first].delivery.ret)
-		siblings = siblings && (i == 0 || c.partition != copies[i-1].partition)
+	}
+	atSender := func(f *Fault) bool { return slices.Contains(e.run.messages[message].nodes, f.Node) }
+	return e.explainsStores(sent, seen, copies, atSender, !e.run.history.idempotent[message])
+}
+
+// explainsStores is explainsCopies for any sender.
+func (e *evidence) explainsStores(sent, seen time.Duration, copies []copyID, atSender func(*Fault) bool, reroutable bool) bool {
+	for i := 1; i < len(copies); i++ {
+		reroutable = reroutable && copies[i].partition != copies[i-1].partition
 	}
 	atOwner := func(f *Fault) bool { return slices.ContainsFunc(copies, f.hits) }
-	atSender := func(f *Fault) bool { return f.Node == e.run.messages[message].node }
 	atEitherEnd := func(f *Fault) bool { return atOwner(f) || atSender(f) }
 	hidden := cmp.Or(e.find(HidesCommits, sent, seen, atEitherEnd), e.find(ForgetsCommits, sent, seen, atSender))
 	away := e.find(Unavailable, sent, seen, atOwner)
-	if siblings && hidden != "" && away != "" {
+	if reroutable && hidden != "" && away != "" {
 		return e.excuse("rerouted after a commit", hidden+"+"+away)
 	}
 	return e.excuse("stored again", e.find(Diverges, sent, seen, atEitherEnd))
+}
+
+// explainsLetters reports whether a fault explains more dead letters than deaths.
+func (e *evidence) explainsLetters(sent, seen time.Duration, sources, letters []copyID) bool {
+	atSource := func(f *Fault) bool { return slices.ContainsFunc(sources, f.hits) }
+	return e.excuse("forwarded again", e.find(UndoesAcks|RepeatsForwards, sent, seen, atSource)) ||
+		e.explainsStores(sent, seen, letters, atSource, true)
+}
+
+func anywhere(*Fault) bool { return true }
+
+// explainsRedriven reports whether a fault can have duplicated a message on one of its ways to the
+// dead-letter topic and back. Clients do not know which nodes those involved.
+func (e *evidence) explainsRedriven(sent, seen time.Duration) bool {
+	return e != nil && e.excuse("redriven twice", e.find(^SkewsClock, sent, seen, anywhere))
+}
+
+// explainsHaste reports whether a clock jumped during a delay or a pause.
+func (e *evidence) explainsHaste(from, to time.Duration) bool {
+	return e != nil && e.excuse("delivered early", e.find(SkewsClock, from, to, anywhere))
+}
+
+// losesResponses reports whether a response from one node to another may have been lost.
+func (e *evidence) losesResponses(from, to time.Duration) bool {
+	return e != nil && e.find(HidesCommits, from, to, anywhere) != ""
 }
 
 // diverged reports whether a position's log was replaced while or after it was leased.

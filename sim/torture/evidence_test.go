@@ -39,8 +39,8 @@ func TestEvidence(t *testing.T) {
 	} {
 		traffic := NewTraffic(Config{Visibility: time.Minute}, false)
 		r, h := traffic.r, &traffic.r.history
-		r.messages, h.produced, h.sentAt = []sent{{node: "a"}}, []produceOp{{0, ok}}, []time.Duration{8 * s}
-		h.deliveries = []delivery{{first, "0:0:1", 0, 0, 10 * s, 10 * s}, {c.again, "0:0:2", 0, 0, 20 * s, 20 * s}}
+		r.messages, h.produced, h.sentAt = []sent{{nodes: []string{"a"}}}, []produceOp{{0, ok}}, []time.Duration{8 * s}
+		h.deliveries = []delivery{deliveryAt(first, "0:0:1", 10*s), deliveryAt(c.again, "0:0:2", 20*s)}
 		h.settled = []settleOp{
 			{first, "0:0:1", ack, 0, 10*s + 1, 10*s + 2, ok}, {c.again, "0:0:2", ack, 0, 21 * s, 21 * s, ok},
 		}

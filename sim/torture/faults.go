@@ -64,26 +64,24 @@ func (h *clusterHistory) movedBefore(f fault) bool {
 	return slices.ContainsFunc(h.faults, func(m fault) bool { return m.kind == moving && m.from <= f.from })
 }
 
-// redeliveredInCluster requires a kill of the owner between an ack and the next delivery.
-func (c *checker) redeliveredInCluster(s *settleOp, d *delivery) {
+// undoneInCluster reports whether the owner was killed between a request and the next delivery.
+func (c *checker) undoneInCluster(s *settleOp, d *delivery) bool {
 	for _, f := range c.cluster.faults {
 		between := f.to >= s.call && f.from <= d.ret
 		age := f.from - s.ret
 		if f.kind == killed && f.node == c.cluster.ownerOf(d.copy) && between && age <= c.maxLostAckAge {
-			c.findings.undone++
-			c.findings.oldest = max(c.findings.oldest, age)
-			return
+			c.noteUndone(age)
+			return true
 		}
 	}
-	c.violation("%v: acknowledged at %v and delivered again at %v, and no kill of %s explains it",
-		d.copy, s.ret, d.ret, c.cluster.ownerOf(d.copy))
+	return false
 }
 
 // mayBeRerouted reports whether a reroute explains a message's copies (WAL-20). They must be in
 // different partitions, and a fault must have hidden a commit's outcome before all were delivered.
-func (c *checker) mayBeRerouted(message int, copies []copyID, leases map[copyID][]*lease) bool {
+func (c *checker) mayBeRerouted(message int, copies []copyID) bool {
 	if c.evidence != nil {
-		return c.evidence.explainsCopies(message, copies, leases)
+		return c.evidence.explainsCopies(message, copies, c.byCopy)
 	}
 	if c.cluster == nil {
 		return false
@@ -93,7 +91,7 @@ func (c *checker) mayBeRerouted(message int, copies []copyID, leases map[copyID]
 		if i > 0 && copy.partition == copies[i-1].partition {
 			return false
 		}
-		seen = max(seen, leases[copy][0].delivery.ret)
+		seen = max(seen, c.byCopy[copy][0].delivery.ret)
 	}
 	sent := c.sentAt[message]
 	return slices.ContainsFunc(c.cluster.faults, func(f fault) bool {

@@ -33,11 +33,9 @@ func TestFaultsExplainRedeliveries(t *testing.T) {
 		h := history{
 			visibility: time.Minute, maxLostAckAge: 2 * s,
 			produced: []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
-			deliveries: []delivery{
-				{first, "0:0:1", 0, 0, 10 * s, 10 * s}, {c.again, "0:0:2", 0, 0, 20 * s, 20 * s},
-			},
-			settled: []settleOp{{c.again, "0:0:2", ack, 0, 21 * s, 21 * s, ok}},
-			cluster: &clusterHistory{owners: map[copyID]string{first: "a"}, faults: []fault{c.fault}},
+			deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s), deliveryAt(c.again, "0:0:2", 20*s)},
+			settled:    []settleOp{{c.again, "0:0:2", ack, 0, 21 * s, 21 * s, ok}},
+			cluster:    &clusterHistory{owners: map[copyID]string{first: "a"}, faults: []fault{c.fault}},
 		}
 		if c.acked {
 			h.settled = append(h.settled, settleOp{first, "0:0:1", ack, 0, 10*s + 1, 10*s + 2, ok})

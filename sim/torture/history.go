@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"narad/client"
 )
 
 // copyID names one stored copy of a message.
@@ -40,6 +42,12 @@ type (
 		message   int
 		process   int
 		call, ret time.Duration
+
+		// The fields below are zero in a plain topic.
+		count  int
+		dead   *client.DeadLetter
+		due    time.Duration // when the message was sent, plus its delay
+		poison bool          // consumers never ack it
 	}
 	settleOp struct {
 		copy      copyID
@@ -55,7 +63,8 @@ type (
 		over     time.Duration // when the process had exited
 		graceful bool
 		// total time paused by SIGSTOP, which delayed its ticks
-		stopped time.Duration
+		stopped    time.Duration
+		diskFailed bool // during the last part of that time
 	}
 )
 
@@ -65,7 +74,12 @@ const (
 	ack verb = iota
 	nack
 	extend
+	postpone // a nack with a delay
+	reject
 )
+
+// fails reports whether v ends a lease without settling its message.
+func (v verb) fails() bool { return v != ack && v != extend }
 
 // history is everything that clients observed across restarts, from an empty queue to a drained
 // one.
@@ -79,6 +93,11 @@ type history struct {
 	sentAt        []time.Duration // by message
 	cluster       *clusterHistory // nil in single-node mode
 	evidence      *evidence       // replaces cluster and deaths in the history of a [Traffic]
+
+	hasLimit     map[string]bool // the topics that have a dead-letter topic, at least in the end
+	idempotent   map[int]bool    // by message
+	lostConsumes []lostConsume   // in the order of ret
+	redrives     []redriveOp
 }
 
 // findings is the result of checking a history.
@@ -95,32 +114,25 @@ type findings struct {
 //   - INV-02, FAIL-12: a message that got a 202 has a copy whose ack got a 204 or no response.
 //   - DEL-17: no message is delivered whose produce never reached the server. A copy always holds
 //     the same message.
-//   - INV-15: a message is stored once, however the server died. These clients never resend.
+//   - INV-15: a message is stored once, however the server died. These clients resend only
+//     messages with an ID, which must be delivered from one copy (RTY-12).
 //   - INV-05: no copy is leased while another lease on it is definitely live. No handle is issued
 //     twice.
 //   - INV-06, API-04, FAIL-37: 204 only for a lease that may be live, and never for one from an
 //     earlier process; 410 only for a lease that may have ended.
 //   - INV-08, DEL-07, REC-05: a copy whose ack got a 204 is redelivered only if a kill followed
 //     within maxLostAckAge, and never after a graceful stop (REC-07).
-func (h *history) check() (f findings) {
-	c := checker{history: h, findings: &f, leases: map[string]*lease{}}
-	for i := range h.deliveries {
-		c.deliver(&h.deliveries[i])
-	}
-	for i := range h.settled {
-		c.attach(&h.settled[i])
-	}
-	byCopy := map[copyID][]*lease{}
-	for _, l := range c.order {
-		byCopy[l.delivery.copy] = append(byCopy[l.delivery.copy], l)
-	}
+//   - RTY-03: in a tracked topic, that copy may be a dead letter. See also retries.go.
+func (h *history) check() findings {
+	c := h.newChecker()
 	owners := map[int]map[copyID]bool{} // by message
 	acked := map[int]bool{}
-	for _, copy := range sorted(byCopy) {
-		leases := byCopy[copy]
+	for _, copy := range sorted(c.byCopy) {
+		leases := c.byCopy[copy]
 		c.sameMessage(leases)
 		c.leasing(leases)
 		c.staysSettled(leases)
+		c.retries(leases)
 		for _, l := range leases {
 			m := l.delivery.message
 			if owners[m] == nil {
@@ -130,24 +142,54 @@ func (h *history) check() (f findings) {
 			acked[m] = acked[m] || l.mayBeAcked()
 		}
 	}
-	f.copies = len(byCopy)
+	c.findings.copies = len(c.byCopy)
 	for _, m := range slices.Sorted(maps.Keys(owners)) {
-		if len(owners[m]) > 1 {
-			f.doubles++
-		}
-		if len(owners[m]) > 1 && !c.mayBeRerouted(m, sorted(owners[m]), byCopy) {
-			c.violation("message %d was produced once and is stored %d times: %v", m, len(owners[m]), sorted(owners[m]))
-		}
+		c.storedOnce(m, sorted(owners[m]))
 	}
+	attempts := map[int]Outcomes{}
 	for _, p := range h.produced {
-		if p.outcome == ok && !acked[p.message] && !c.evidence.explainsLoss(p.message) {
-			c.violation("message %d got 202 and was never acknowledged (%d copies delivered)", p.message, len(owners[p.message]))
+		o := attempts[p.message]
+		o.add(p.outcome)
+		attempts[p.message] = o
+	}
+	for _, m := range slices.Sorted(maps.Keys(attempts)) {
+		o := attempts[m]
+		if o.OK > 0 && !acked[m] && !c.evidence.explainsLoss(m) {
+			c.violation("message %d got 202 and was never acknowledged (%d copies delivered)", m, len(owners[m]))
 		}
-		if p.outcome == refused && owners[p.message] != nil {
-			c.violation("message %d was delivered though its produce never reached the server", p.message)
+		if o.OK+o.Unknown == 0 && owners[m] != nil {
+			c.violation("message %d was delivered though its produce never reached the server", m)
 		}
 	}
-	return f
+	return *c.findings
+}
+
+// storedOnce checks that each copy of a message but the first has a cause.
+func (c *checker) storedOnce(message int, copies []copyID) {
+	var sources, letters []copyID
+	for _, copy := range copies {
+		if copy.topic == DeadLetterTopic {
+			letters = append(letters, copy)
+		} else {
+			sources = append(sources, copy)
+		}
+	}
+	if len(letters) > 0 {
+		c.deadLetters(message, sources, letters)
+	}
+	switch {
+	case len(sources) < 2:
+	case c.mayBeRedriven(message, sources):
+		c.endsOnce(message, copies)
+	case c.idempotent[message]:
+		if c.findings.doubles++; !c.evidence.explainsCopies(message, sources, c.byCopy) {
+			c.violation("RTY-12: message %d has an ID and was delivered from %d copies: %v", message, len(sources), sources)
+		}
+	default:
+		if c.findings.doubles++; !c.mayBeRerouted(message, sources) {
+			c.violation("message %d was produced once and is stored %d times: %v", message, len(sources), sources)
+		}
+	}
 }
 
 func sorted[V any](m map[copyID]V) []copyID {
@@ -177,6 +219,19 @@ type checker struct {
 	findings *findings
 	leases   map[string]*lease
 	order    []*lease
+	byCopy   map[copyID][]*lease
+}
+
+// newChecker groups the history's requests by lease, and the leases by copy.
+func (h *history) newChecker() *checker {
+	c := &checker{history: h, findings: &findings{}, leases: map[string]*lease{}, byCopy: map[copyID][]*lease{}}
+	for i := range h.deliveries {
+		c.deliver(&h.deliveries[i])
+	}
+	for i := range h.settled {
+		c.attach(&h.settled[i])
+	}
+	return c
 }
 
 func (c *checker) violation(format string, args ...any) {
@@ -190,7 +245,7 @@ func (c *checker) deliver(d *delivery) {
 	}
 	l := &lease{delivery: d}
 	c.leases[d.handle] = l
-	c.order = append(c.order, l)
+	c.order, c.byCopy[d.copy] = append(c.order, l), append(c.byCopy[d.copy], l)
 }
 
 func (c *checker) attach(s *settleOp) {
@@ -314,29 +369,40 @@ func (c *checker) staysSettled(leases []*lease) {
 			}
 			for _, b := range leases {
 				if b.delivery.call >= s.ret && b.delivery.message == a.delivery.message {
-					c.redelivered(s, b.delivery)
+					c.redelivered(s, b.delivery, "INV-08", "acknowledged")
 				}
 			}
 		}
 	}
 }
 
-func (c *checker) redelivered(s *settleOp, d *delivery) {
+// redelivered requires a fault that undid s, which should have ruled out d.
+func (c *checker) redelivered(s *settleOp, d *delivery, rule, what string) {
+	var why string
 	switch age := c.deathOf(s.process) - s.ret; {
 	case c.evidence != nil:
 		if !c.evidence.explainsRedelivery(s, d) {
-			c.violation("%v: acknowledged at %v and delivered again at %v without a cause", d.copy, s.ret, d.ret)
+			why = "without a cause"
 		}
 	case c.cluster != nil:
-		c.redeliveredInCluster(s, d)
+		if !c.undoneInCluster(s, d) {
+			why = fmt.Sprintf("though no kill of %s explains it", c.cluster.ownerOf(d.copy))
+		}
 	case d.process == s.process:
-		c.violation("%v: acknowledged at %v and delivered again at %v by the same process", d.copy, s.ret, d.ret)
+		why = "by the same process"
 	case c.deaths[s.process].graceful:
-		c.violation("%v: acknowledged at %v and delivered again at %v after a graceful stop", d.copy, s.ret, d.ret)
+		why = "after a graceful stop"
 	case age > c.maxLostAckAge+c.deaths[s.process].stopped:
-		c.violation("%v: acknowledged at %v, %v before the kill, and delivered again at %v", d.copy, s.ret, age, d.ret)
+		why = fmt.Sprintf("though that was %v before the kill", age)
 	default:
-		c.findings.undone++
-		c.findings.oldest = max(c.findings.oldest, age)
+		c.noteUndone(age)
 	}
+	if why != "" {
+		c.violation("%s: %v: %s at %v and delivered again at %v %s", rule, d.copy, what, s.ret, d.ret, why)
+	}
+}
+
+func (c *checker) noteUndone(age time.Duration) {
+	c.findings.undone++
+	c.findings.oldest = max(c.findings.oldest, age)
 }

@@ -26,6 +26,10 @@ func newBuilder() *builder {
 // handleFor makes a receipt handle from a letter.
 func handleFor(letter string) string { return fmt.Sprintf("0:0:%d", letter[0]) }
 
+func deliveryAt(c copyID, handle string, at time.Duration) delivery {
+	return delivery{copy: c, handle: handle, call: at, ret: at}
+}
+
 func (s *builder) tick() time.Duration {
 	s.clock += time.Millisecond
 	return s.clock
@@ -38,7 +42,9 @@ func (s *builder) produce(message int, o outcome) {
 }
 
 func (s *builder) deliver(message int, offset int64, handle string) {
-	s.h.deliveries = append(s.h.deliveries, delivery{copyID{"t", 0, offset}, handleFor(handle), message, s.process, s.tick(), s.tick()})
+	s.h.deliveries = append(s.h.deliveries, delivery{
+		copy: copyID{"t", 0, offset}, handle: handleFor(handle), message: message, process: s.process, call: s.tick(), ret: s.tick(),
+	})
 }
 
 func (s *builder) settle(handle string, v verb, o outcome) {
@@ -197,7 +203,7 @@ func TestHistoryCheck(t *testing.T) {
 			s.wait(300 * time.Millisecond)
 			s.restart(false)
 			s.deliver(1, 0, "b")
-		}, "before the kill, and delivered again"},
+		}, "before the kill"},
 		"windows do not add up over crashes": {func(s *builder) { // REC-17
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)
@@ -205,7 +211,7 @@ func TestHistoryCheck(t *testing.T) {
 			s.restart(false)
 			s.restart(false)
 			s.deliver(1, 0, "b")
-		}, "before the kill, and delivered again"},
+		}, "before the kill"},
 		"a graceful stop undoes an ack": {func(s *builder) {
 			s.deliver(1, 0, "a")
 			s.settle("a", ack, ok)

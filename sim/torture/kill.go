@@ -52,7 +52,7 @@ func (r *run) end(stopped time.Duration) error {
 	if p.Ended() {
 		return fmt.Errorf("torture: process %d exited unexpectedly:\n%s", r.now().number, p.Log())
 	}
-	d := death{at: r.clock(), stopped: stopped}
+	d := death{at: r.clock(), stopped: stopped, diskFailed: r.diskFailed.Load()}
 	if r.Stops && r.rng.IntN(3) == 0 {
 		code, err := r.terminate()
 		if err != nil {

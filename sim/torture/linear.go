@@ -19,6 +19,10 @@ const copyBudget = 5 * time.Second
 // never is the return time of a request that got no response from a process that is still running.
 const never = int64(1) << 62
 
+var modelOps = [...]model.CopyOp{
+	ack: model.OpAck, nack: model.OpNack, extend: model.OpExtend, postpone: model.OpNack, reject: model.OpNack,
+}
+
 // linear is porcupine's verdict on all stored copies.
 type linear struct {
 	checked int
@@ -30,20 +34,11 @@ type linear struct {
 // linearize checks the history of every stored copy against the sequential specification (INV-06).
 // The queue was drained at end, so every copy must end settled.
 func (h *history) linearize(end time.Duration) (v linear) {
-	byCopy := map[copyID][]*lease{}
-	c := checker{history: h, findings: &findings{}, leases: map[string]*lease{}}
-	for i := range h.deliveries {
-		c.deliver(&h.deliveries[i])
-	}
-	for i := range h.settled {
-		c.attach(&h.settled[i])
-	}
-	for _, l := range c.order {
-		byCopy[l.delivery.copy] = append(byCopy[l.delivery.copy], l)
-	}
+	c := h.newChecker()
+	byCopy := c.byCopy
 	spec := model.Copy()
 	for _, copy := range sorted(byCopy) {
-		ops := h.operations(byCopy[copy], end)
+		ops := c.operations(byCopy[copy], end)
 		switch verdict, info := porcupine.CheckOperationsVerbose(spec, ops, copyBudget); verdict {
 		case porcupine.Ok:
 			v.checked++
@@ -71,8 +66,8 @@ func draw(spec porcupine.Model, info porcupine.LinearizationInfo) []byte {
 
 // operations returns one copy's history. It has a single crash between any two processes that
 // touched the copy, because consecutive crashes are equivalent to one.
-func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupine.Operation) {
-	processes := map[int]bool{}
+func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupine.Operation) {
+	h, processes := c.history, map[int]bool{}
 	add := func(in model.CopyInput, out model.CopyOutput) {
 		ops = append(ops, porcupine.Operation{Input: in, Call: in.Call, Output: out, Return: in.Ret})
 	}
@@ -83,7 +78,7 @@ func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupin
 		add(in, model.OK)
 		for _, s := range l.settles {
 			processes[s.process] = true
-			in := h.input([...]model.CopyOp{ack: model.OpAck, nack: model.OpNack, extend: model.OpExtend}[s.verb], s.handle, s.call, s.ret)
+			in := h.input(modelOps[s.verb], s.handle, s.call, s.ret)
 			// The operation took effect before the receiving process exited, or not at all.
 			if s.outcome == unknown {
 				in.Ret = never
@@ -111,7 +106,9 @@ func (h *history) operations(leases []*lease, end time.Duration) (ops []porcupin
 		}
 		last = process
 	}
-	add(model.CopyInput{Op: model.OpFinal, Call: max(int64(end), latest(ops)+1), Ret: never + 1}, model.OK)
+	if !c.mayLeaveUnacked(leases, end) {
+		add(model.CopyInput{Op: model.OpFinal, Call: max(int64(end), latest(ops)+1), Ret: never + 1}, model.OK)
+	}
 	slices.SortStableFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
 	return ops
 }

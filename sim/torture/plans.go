@@ -20,11 +20,12 @@ const (
 	Outage  Plan = "outage"  // all nodes but one are killed in turn, then all return
 	Storm   Plan = "storm"   // Config.Kills random kills, stops and network partitions
 	Replace Plan = "replace" // each original node is replaced by a new one and decommissioned
+	Churn   Plan = "churn"   // each node in turn is killed, and then as for Replace
 )
 
 var plans = map[Plan]func(*clusterRun) error{
 	Calm: (*clusterRun).calm, Rolling: (*clusterRun).rolling, Outage: (*clusterRun).outage,
-	Storm: (*clusterRun).storm, Replace: (*clusterRun).replace,
+	Storm: (*clusterRun).storm, Replace: (*clusterRun).replace, Churn: (*clusterRun).churn,
 }
 
 // Valid reports whether there is such a plan.
@@ -56,6 +57,15 @@ func (c *clusterRun) rolling() error {
 		}
 	}
 	return c.flow(0.5)
+}
+
+func (c *clusterRun) churn() error {
+	for _, n := range c.shuffled() {
+		if err := errors.Join(c.flow(1), c.bounce(killed, c.below(time.Second), n)); err != nil {
+			return err
+		}
+	}
+	return c.replace()
 }
 
 // bounce stops or kills nodes, and restarts them after a delay.
@@ -94,6 +104,10 @@ func (c *clusterRun) outage() error {
 // sendTo produces a new message to a partition of a node.
 func (c *clusterRun) sendTo(down *testcluster.Node) (number int, result outcome) {
 	m, number := c.newMessage(c.rng)
+	m.NoDedup = true // or else it would wait for that node
+	c.mu.Lock()
+	c.history.idempotent[number] = false
+	c.mu.Unlock()
 	for p := range c.Partitions {
 		if c.known.ownerOf(copyID{topic: m.Topic, partition: p}) == down.ID {
 			m.Partition = &p

@@ -29,10 +29,11 @@ type Report struct {
 	Visibility, Window   time.Duration
 	Produced             Outcomes
 	Acks, Nacks, Extends Outcomes
+	Tracked              Tracking
 	Deliveries           int
 	Copies               int // stored copies that were delivered
 	Duplicates           int // messages delivered from more than one stored copy
-	Undone               int // deliveries after an ack with 204, each explained by a kill
+	Undone               int // deliveries after an ack or nack with 204, each explained by a kill
 	OldestUndone         time.Duration
 	Linearizable         int // copies with a linearizable history
 	// copies whose linearizability check timed out; they do not count as passed
@@ -65,7 +66,7 @@ func (v *Report) check(h *history, drained time.Duration) {
 		v.Produced.add(p.outcome)
 	}
 	for _, s := range h.settled {
-		[...]*Outcomes{ack: &v.Acks, nack: &v.Nacks, extend: &v.Extends}[s.verb].add(s.outcome)
+		[...]*Outcomes{ack: &v.Acks, nack: &v.Nacks, extend: &v.Extends, postpone: &v.Nacks, reject: &v.Nacks}[s.verb].add(s.outcome)
 	}
 	f := h.check()
 	v.Deliveries, v.Copies, v.Duplicates, v.Undone, v.OldestUndone, v.Violations = len(h.deliveries), f.copies, f.doubles, f.undone, f.oldest, f.violations
@@ -94,6 +95,8 @@ func (v *Report) lines() [][2]string {
 		{"produced", fmt.Sprintf("%d got 202, %d unknown, %d never sent", v.Produced.OK, v.Produced.Unknown, v.Produced.Refused)},
 		{"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy", v.Deliveries, v.Copies, v.Duplicates)},
 		{"acks", responses(v.Acks)}, {"nacks", responses(v.Nacks)}, {"extends", responses(v.Extends)},
+		{"tracked", fmt.Sprintf("%d messages, %d repeated produces; dead letters: %d of %d poison messages, %d others",
+			v.Tracked.Messages, v.Tracked.Repeats.Min, v.Tracked.DeadPoison, v.Tracked.Poison, v.Tracked.DeadOthers)},
 		{"acks undone by a kill", fmt.Sprintf("%d, at most %s old (limit %s)", v.Undone, rounded(v.OldestUndone), rounded(v.Window))},
 		{"porcupine", fmt.Sprintf("%d copies linearizable, %d timed out", v.Linearizable, v.Undecided)},
 	}, v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})

@@ -38,16 +38,18 @@ type run struct {
 	backlog atomic.Int64
 	// retryPause follows a request that found no server.
 	retryPause time.Duration
-	batches    bool // some produces are batches
+	batches    bool        // some produces are batches
+	tracking   atomic.Bool // the topics that will be tracked are so by now
 
-	mu         sync.Mutex // guards the fields below
-	history    history
-	payloads   map[string]int // message numbers by payload
-	messages   []sent         // by message number
-	violations []string       // violations that clients detected directly
-	statuses   map[string]int // unexpected responses
-	acked      int
-	accepted   int
+	mu          sync.Mutex // guards the fields below
+	history     history
+	payloads    map[string]int // message numbers by payload
+	messages    []sent         // by message number
+	violations  []string       // violations that clients detected directly
+	statuses    map[string]int // unexpected responses
+	acked       int
+	accepted    int
+	trackedSent int // messages sent to tracked topics
 
 	disk       *faultdisk.Disk // nil: the disk does not fail
 	diskFailed atomic.Bool     // the disk has failed under this process, so responses may report it
@@ -63,13 +65,23 @@ type run struct {
 	ports      map[string]bool
 }
 
-// sent is the destination and the key of a produced message.
+// sent describes a produced message.
 type sent struct {
 	topic    string
 	key      string
-	node     string        // where it was sent; only set by a [Traffic]
-	returned time.Duration // when its produce returned
+	attempts Outcomes
+	nodes    []string // where it was sent; only named by a [Traffic]
+	// the first produce that was accepted
+	called, returned time.Duration
+
+	tracked, poison bool // tracked: its producer knew that the topic is
+	id              string
+	headers         map[string]string
+	delay           time.Duration
 }
+
+// repeats returns how many records beyond the first its produces may have stored.
+func (s sent) repeats() int { return max(s.attempts.OK+s.attempts.Unknown-1, 0) }
 
 // Run injects the configured faults and returns a report of what the clients observed, including
 // any violations. It returns an error if the run could not be checked, for example because a server
@@ -105,21 +117,30 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 }
 
 func newRun(ctx context.Context, c Config) *run {
-	return &run{
+	r := &run{
 		Config: c.withDefaults(), ctx: ctx, rng: rand.New(rand.NewPCG(c.Seed, 0)), started: time.Now(),
 		payloads: map[string]int{}, statuses: map[string]int{}, ports: map[string]bool{},
 		diskFaults: map[string]int{}, retryPause: 2 * time.Millisecond,
+		history: history{hasLimit: map[string]bool{}, idempotent: map[int]bool{}},
 	}
+	for i := range r.Tracked {
+		r.history.hasLimit[topicName(i)] = true
+	}
+	return r
 }
 
 func (r *run) createTopics() error {
-	for i := range r.Topics {
-		spec := client.TopicSpec{Name: topicName(i), Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
+	for _, name := range slices.Backward(r.topics()) { // the dead-letter topic must exist first
+		spec := client.TopicSpec{Name: name, Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
+		if spec.Tracked = name == DeadLetterTopic; r.history.hasLimit[name] {
+			spec.Retry = Retry()
+		}
 		_, err := r.now().client.CreateTopic(context.Background(), spec)
 		if again := r.Nodes > 1 && errors.Is(err, client.ErrExists); err != nil && !again {
 			return fmt.Errorf("torture: %w", err)
 		}
 	}
+	r.tracking.Store(true)
 	return nil
 }
 
@@ -226,15 +247,15 @@ func (r *run) underLoad(faults func() error) error {
 // drain consumes until every accepted message is acked and nothing has arrived for longer than any
 // lease can last, or until it times out.
 func (r *run) drain() {
-	quietFor := r.Visibility + 2*time.Second
+	quietFor, topics := r.Visibility+2*time.Second, r.topics()
 	for deadline := time.Now().Add(testcluster.Timeout); ; {
 		var drainers sync.WaitGroup
-		for i := range r.Consumers {
+		for i := range max(r.Consumers, len(topics)) {
 			c := consumer{run: r, rng: rand.New(rand.NewPCG(r.Seed, uint64(1<<20+i)))}
 			drainers.Go(func() {
 				for quiet := time.Now(); time.Since(quiet) < quietFor; {
-					if d, got := c.consume(context.Background(), topicName(i%r.Topics), quietFor); got {
-						r.settle(d, ack)
+					if d, got := c.consume(context.Background(), topics[i%len(topics)], quietFor); got {
+						r.finish(d)
 						quiet = time.Now()
 					}
 				}
@@ -283,9 +304,9 @@ func (r *run) restartAndConsume() error {
 		return err
 	}
 	c := consumer{run: r, rng: r.rng}
-	for i := range r.Topics {
+	for _, topic := range r.topics() {
 		for got := true; got; {
-			_, got = c.consume(context.Background(), topicName(i), time.Second)
+			_, got = c.consume(context.Background(), topic, time.Second)
 		}
 	}
 	return nil
@@ -296,9 +317,10 @@ func (r *run) check(drained time.Duration) *Report {
 	r.history.visibility, r.history.maxLostAckAge = r.Visibility, r.Window
 	v := &Report{
 		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, DiskFaults: r.diskFaults, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
-		Window: r.Window, Visibility: r.Visibility, Seed: r.Seed, Shape: fmt.Sprintf("%d topics × %d partitions, %d producers, %d consumers", r.Topics, r.Partitions, r.Producers, r.Consumers),
+		Window: r.Window, Visibility: r.Visibility, Seed: r.Seed, Shape: fmt.Sprintf("%d topics (%d tracked) × %d partitions, %d producers, %d consumers", r.Topics, r.Tracked, r.Partitions, r.Producers, r.Consumers),
 	}
 	v.check(&r.history, drained)
+	v.Tracked = r.countTracked()
 	v.Violations = append(v.Violations, r.violations...)
 	for what, n := range r.statuses {
 		v.Violations = append(v.Violations, fmt.Sprintf("unexpected response (%d times): %s", n, what))

@@ -26,12 +26,25 @@ func NewTraffic(c Config, batches bool) *Traffic {
 // Now returns the time since NewTraffic. All times in the history and in a [Fault] use this clock.
 func (t *Traffic) Now() time.Duration { return t.r.clock() }
 
-// Topics returns the names of the topics that the clients use.
-func (t *Traffic) Topics() (names []string) {
-	for i := range t.r.Topics {
-		names = append(names, topicName(i))
+// Topics returns the names of the topics that the clients use. The first Config.Tracked are to be
+// tracked; if there are any, the last is [DeadLetterTopic].
+func (t *Traffic) Topics() []string { return t.r.topics() }
+
+// Track tells the clients that every node knows those topics as tracked, with the settings of
+// [Retry]. Until then they treat them as plain.
+func (t *Traffic) Track() { t.r.tracking.Store(true) }
+
+// Redrive moves up to limit dead letters back to their sources.
+func (t *Traffic) Redrive(limit int) { t.r.redrive(limit) }
+
+// CheckCopy makes Check fail if m, which comes from a child of one of the topics, lacks the ID or
+// the headers of its original.
+func (t *Traffic) CheckCopy(m *client.Message) {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	if number, known := t.r.payloads[string(m.Payload)]; known && t.r.messages[number].tracked {
+		t.r.checkFields(m, number)
 	}
-	return names
 }
 
 // SetNodes sets the nodes that get requests, by name. There must be at least one, and their clients
@@ -58,9 +71,13 @@ func (t *Traffic) Draining(wait func()) {
 type Message struct {
 	Topic, Payload string
 	Sent           time.Duration
-	Accepted       bool          // it got a 202
-	AcceptedAt     time.Duration // when the 202 arrived
-	Copies         int           // positions that it was delivered from
+	Accepted       bool // it got a 202
+	// Resent and AcceptedAt are when the first produce that got one was sent, and when it returned.
+	Resent, AcceptedAt time.Duration
+	Repeats            int // further produces with its ID that may have been stored
+	Copies             int // positions in Topic that it was delivered from
+	// Redriven is how many of those certainly came from the dead-letter topic.
+	Redriven int
 }
 
 // Messages returns every message that a producer has sent.
@@ -70,16 +87,28 @@ func (t *Traffic) Messages() []Message {
 	defer r.mu.Unlock()
 	all := make([]Message, len(r.messages))
 	for payload, i := range r.payloads {
-		all[i] = Message{Topic: r.messages[i].topic, Payload: payload, Sent: r.history.sentAt[i]}
+		s := r.messages[i]
+		all[i] = Message{
+			Topic: s.topic, Payload: payload, Sent: r.history.sentAt[i],
+			Accepted: s.attempts.OK > 0, Resent: s.called, AcceptedAt: s.returned, Repeats: s.repeats(),
+		}
 	}
-	for _, p := range r.history.produced {
-		all[p.message].Accepted, all[p.message].AcceptedAt = p.outcome == ok, r.messages[p.message].returned
-	}
-	seen := map[delivery]bool{}
-	for _, d := range r.history.deliveries {
-		if key := (delivery{copy: d.copy, message: d.message}); !seen[key] {
-			seen[key] = true
+	seen, acked := map[delivery]bool{}, map[delivery]bool{}
+	ends := make([]int, len(all))
+	for _, l := range r.history.newChecker().order {
+		d := l.delivery
+		key := delivery{copy: d.copy, message: d.message}
+		if !seen[key] && d.copy.topic != DeadLetterTopic {
 			all[d.message].Copies++
+		}
+		if seen[key] = true; !acked[key] && l.mayBeAcked() {
+			acked[key] = true
+			ends[d.message]++
+		}
+	}
+	for i := range all { // each original ends with an ack of its own, wherever that is
+		if len(r.history.redrives) > 0 && r.history.hasLimit[all[i].Topic] {
+			all[i].Redriven = max(all[i].Copies-max(ends[i], 1), 0)
 		}
 	}
 	return all
@@ -91,6 +120,7 @@ func (t *Traffic) Check(e Evidence) *Report {
 	r.history.visibility, r.history.evidence.Evidence = r.Visibility, e
 	v := &Report{Seed: r.Seed, Visibility: r.Visibility, Took: r.clock()}
 	v.check(&r.history, r.clock())
+	v.Tracked = r.countTracked()
 	v.Violations = append(v.Violations, r.violations...)
 	return v
 }
@@ -101,13 +131,20 @@ func (t *Traffic) WriteHistory(w io.Writer) {
 	for _, p := range h.produced {
 		m := t.r.messages[p.message]
 		fmt.Fprintf(w, "%v produce message %d to %s at %s: %s\n",
-			h.sentAt[p.message], p.message, m.topic, m.node, outcomes[p.outcome])
+			h.sentAt[p.message], p.message, m.topic, m.nodes, outcomes[p.outcome])
 	}
 	for _, d := range h.deliveries {
-		fmt.Fprintf(w, "%v..%v deliver message %d from %v as %s\n", d.call, d.ret, d.message, d.copy, d.handle)
+		fmt.Fprintf(w, "%v..%v deliver message %d from %v as %s, count %d, dead letter %v\n",
+			d.call, d.ret, d.message, d.copy, d.handle, d.count, d.dead)
+	}
+	for _, l := range h.lostConsumes {
+		fmt.Fprintf(w, "%v..%v consume from %s: unknown\n", l.call, l.ret, l.topic)
+	}
+	for _, op := range h.redrives {
+		fmt.Fprintf(w, "%v..%v redrive %d: %s\n", op.call, op.ret, op.moved, outcomes[op.outcome])
 	}
 	for _, s := range h.settled {
 		fmt.Fprintf(w, "%v..%v %s %v as %s: %s\n", s.call, s.ret,
-			[...]string{ack: "ack", nack: "nack", extend: "extend"}[s.verb], s.copy, s.handle, outcomes[s.outcome])
+			[...]string{ack: "ack", nack: "nack", extend: "extend", postpone: "postpone", reject: "reject"}[s.verb], s.copy, s.handle, outcomes[s.outcome])
 	}
 }

@@ -1,0 +1,267 @@
+package torture
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"narad/client"
+)
+
+// These rules check the deliveries of tracked topics. None relies on the order in which clients
+// recorded them, which a slow client can change.
+
+type (
+	// lostConsume is a consume that may have leased a message without its client learning so.
+	lostConsume struct {
+		topic     string
+		call, ret time.Duration
+	}
+	redriveOp struct {
+		call, ret time.Duration
+		outcome   outcome
+		moved     int
+	}
+)
+
+// retries checks the delivery counts, delays and pauses of one copy.
+func (c *checker) retries(leases []*lease) {
+	for _, l := range leases {
+		d := l.delivery
+		if d.count == 0 {
+			continue
+		}
+		leases := leasesOf(leases, d.message)
+		if d.ret < d.due && !c.evidence.explainsHaste(c.sentAt[d.message], d.ret) {
+			c.violation("RTY-05: %v was delivered at %v, %v before its delay had passed", d.copy, d.ret, d.due-d.ret)
+		}
+		if d.count > maxDeliveries && d.copy.topic != DeadLetterTopic {
+			c.violation("RTY-09: %v has delivery count %d, above the limit of %d", d.copy, d.count, maxDeliveries)
+		}
+		if d.count > 1 && !c.mayHaveFailed(leases, d.count-1, d.ret) && !c.evidence.diverged(leases, "count too high") {
+			c.violation("RTY-08: %v has delivery count %d at %v, but cannot have failed so often", d.copy, d.count, d.ret)
+		}
+		for _, other := range leases {
+			if other != l && other.delivery.count > 0 {
+				c.follows(other, d)
+			}
+		}
+	}
+}
+
+// leasesOf returns the leases of a message. An offset holds several only after a divergence.
+func leasesOf(leases []*lease, message int) []*lease {
+	return slices.DeleteFunc(slices.Clone(leases), func(l *lease) bool { return l.delivery.message != message })
+}
+
+// follows checks that d reflects the failure of another lease of its copy, if that came first.
+func (c *checker) follows(l *lease, d *delivery) {
+	p := l.delivery
+	calm := !c.disturbed(d.copy, min(p.call, d.call), max(p.ret, d.ret))
+	if calm && d.count == p.count && p.handle < d.handle {
+		c.violation("RTY-08: %v has delivery count %d at both %v and %v", d.copy, d.count, p.ret, d.ret)
+	}
+	for _, s := range l.settles {
+		if later := d.call >= s.ret || calm && d.count > p.count; !later || !s.verb.fails() || s.outcome != ok {
+			continue
+		}
+		early := s.call + pauseAfter(p, s.verb) - d.ret
+		switch {
+		case s.verb == reject:
+			c.redelivered(s, d, "RTY-09", "rejected")
+		case d.count <= p.count:
+			c.redelivered(s, d, "RTY-08", fmt.Sprintf("count %d follows count %d: nacked", d.count, p.count))
+		case early > 0 && !c.evidence.explainsHaste(s.call, d.ret):
+			c.redelivered(s, d, "RTY-06", fmt.Sprintf("the pause is %v short: nacked", early))
+		}
+	}
+}
+
+// pauseAfter returns the shortest pause after a delivery has failed in the given way.
+func pauseAfter(d *delivery, how verb) time.Duration {
+	switch {
+	case how == postpone:
+		return postponement
+	case d.copy.topic == DeadLetterTopic:
+		return 0
+	case d.count == 1:
+		return firstBackoff
+	}
+	return laterBackoff
+}
+
+// mayHaveFailed reports whether a copy can have failed n times by the given time. It starts from
+// the highest delivery count that leaves a failure to explain.
+func (c *checker) mayHaveFailed(leases []*lease, n int, by time.Duration) bool {
+	d, highest, possible := leases[0].delivery, 0, 0
+	for _, l := range leases {
+		count := max(l.delivery.count, 1) // 0 before the topic became tracked
+		if count > n || count < highest || l.delivery.call > by {
+			continue
+		}
+		if count > highest {
+			highest, possible = count, 0
+		}
+		possible = max(possible, count-1+c.failuresFrom(l, by))
+	}
+	if highest == 0 {
+		possible = c.expiries(d.copy.topic, 0, c.sentAt[d.message], by)
+	}
+	return possible >= n
+}
+
+// failuresFrom returns the most failures that a lease and unseen later ones can have caused.
+func (c *checker) failuresFrom(l *lease, by time.Duration) int {
+	d := l.delivery
+	switch {
+	case l.acked() && !c.disturbed(d.copy, d.call, by):
+		return 0
+	case l.acked():
+		return c.expiries(d.copy.topic, 0, d.call, by)
+	case slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb.fails() && s.outcome != refused && s.call <= by }):
+		return 1 + c.expiries(d.copy.topic, 0, d.call, by)
+	case c.cluster == nil && d.process < len(c.deaths) && c.deaths[d.process].over < d.call+c.visibility:
+		return c.expiries(d.copy.topic, 0, d.call, by) // a restart ended it
+	}
+	return c.expiries(d.copy.topic, 1, d.call, by)
+}
+
+// expiries returns how many leases of one copy can have expired in an interval, given the number
+// that clients saw. Each takes a visibility timeout, and each unseen one a lost response.
+func (c *checker) expiries(topic string, seen int, from, to time.Duration) int {
+	limit := int((to - from) / c.visibility)
+	// Real nodes can time out on each other whenever the machine is busy.
+	if c.cluster != nil || c.evidence.losesResponses(from, to) {
+		return limit
+	}
+	// A server may still serve a consume after its client has left.
+	first, _ := slices.BinarySearchFunc(c.lostConsumes, from-c.visibility, func(l lostConsume, at time.Duration) int {
+		return cmp.Compare(l.ret, at)
+	})
+	for rest := c.lostConsumes[first:]; len(rest) > 0 && seen < limit; rest = rest[1:] {
+		if rest[0].topic == topic && rest[0].call <= to {
+			seen++
+		}
+	}
+	return min(seen, limit)
+}
+
+// disturbed reports whether a fault in an interval may have ended a copy's lease or undone a
+// change.
+func (c *checker) disturbed(copy copyID, from, to time.Duration) bool {
+	switch {
+	case c.evidence != nil:
+		return c.evidence.find(EndsLeases|UndoesAcks|Diverges, from, to, func(f *Fault) bool { return f.hits(copy) }) != ""
+	case c.cluster != nil:
+		return slices.ContainsFunc(c.cluster.faults, func(f fault) bool {
+			hits := f.kind == moving || f.node == c.cluster.ownerOf(copy) || c.cluster.movedBefore(f)
+			return hits && f.kind != cutOff && f.to >= from && f.from <= to
+		})
+	}
+	return slices.ContainsFunc(c.deaths, func(d death) bool { return d.over >= from && d.at <= to })
+}
+
+func mayBeRejected(leases []*lease, by time.Duration) bool {
+	return slices.ContainsFunc(leases, func(l *lease) bool {
+		return slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb == reject && s.outcome != refused && s.call <= by })
+	})
+}
+
+// mayHaveDied reports whether a copy in a source topic can have become a dead letter by a time.
+func (c *checker) mayHaveDied(leases []*lease, by time.Duration) bool {
+	return c.hasLimit[leases[0].delivery.copy.topic] && (mayBeRejected(leases, by) || c.mayHaveFailed(leases, maxDeliveries, by))
+}
+
+// mayBeRedriven reports whether a redrive can have seen a dead letter of one of the copies.
+func (c *checker) mayBeRedriven(message int, copies []copyID) bool {
+	return slices.ContainsFunc(c.redrives, func(op redriveOp) bool {
+		if op.outcome == unknown {
+			op.ret = math.MaxInt64 / 2
+		} else if op.moved == 0 {
+			return false
+		}
+		return slices.ContainsFunc(copies, func(copy copyID) bool { return c.mayHaveDied(leasesOf(c.byCopy[copy], message), op.ret) })
+	})
+}
+
+// mayLeaveUnacked reports whether a copy can have been settled by a forward or a redrive. That the
+// message arrived at the other end is checked separately.
+func (c *checker) mayLeaveUnacked(leases []*lease, end time.Duration) bool {
+	if leases[0].delivery.copy.topic == DeadLetterTopic {
+		return slices.ContainsFunc(c.redrives, func(op redriveOp) bool {
+			return op.outcome == unknown || op.moved > 0 && op.ret >= leases[0].delivery.call
+		})
+	}
+	return c.mayHaveDied(leases, end)
+}
+
+// deadLetters checks that a message's dead letters have a cause (RTY-09).
+func (c *checker) deadLetters(message int, sources, letters []copyID) {
+	var seen time.Duration
+	for _, letter := range letters {
+		d := leasesOf(c.byCopy[letter], message)[0].delivery
+		seen = max(seen, d.ret)
+		if !c.explainsDeath(d.dead, message, sources, d.ret) {
+			c.violation("RTY-09: message %d is the dead letter %v with %+v, but did not fail like that", message, letter, d.dead)
+		}
+	}
+	died := 0
+	for _, source := range sources {
+		if c.mayHaveDied(leasesOf(c.byCopy[source], message), seen) {
+			died++
+		}
+	}
+	if len(letters) > max(died, 1) && !c.mayBeForwardedAgain(message, sources, letters, seen) {
+		c.violation("RTY-09: message %d died at most %d times, but has the dead letters %v", message, died, letters)
+	}
+}
+
+func (c *checker) explainsDeath(note *client.DeadLetter, message int, sources []copyID, by time.Duration) bool {
+	if note == nil {
+		return false
+	}
+	exhausted := note.Reason == "max_deliveries" && note.Failures == maxDeliveries
+	if len(sources) == 0 {
+		return exhausted && c.expiries(note.Topic, 0, c.sentAt[message], by) >= maxDeliveries
+	}
+	return slices.ContainsFunc(sources, func(source copyID) bool {
+		leases := leasesOf(c.byCopy[source], message)
+		return exhausted && c.mayHaveFailed(leases, maxDeliveries, by) || note.Reason == "rejected" && mayBeRejected(leases, by)
+	})
+}
+
+// mayBeForwardedAgain reports whether a crash, a failed append or a move explains a second dead
+// letter. On its way a dead letter can also be stored twice, like any message.
+func (c *checker) mayBeForwardedAgain(message int, sources, letters []copyID, seen time.Duration) bool {
+	sent := c.sentAt[message]
+	switch {
+	case c.evidence != nil:
+		return c.evidence.explainsLetters(sent, seen, sources, letters)
+	case c.cluster != nil:
+		return c.mayBeRerouted(message, letters) || slices.ContainsFunc(c.cluster.faults, func(f fault) bool {
+			atOwner := slices.ContainsFunc(sources, func(source copyID) bool { return c.cluster.ownerOf(source) == f.node })
+			return (f.kind == moving || f.kind == killed && atOwner) && f.to >= sent && f.from <= seen
+		})
+	}
+	return slices.ContainsFunc(c.deaths, func(d death) bool {
+		return d.over >= sent && (!d.graceful && d.at <= seen || d.diskFailed && d.at-d.stopped <= seen)
+	})
+}
+
+// endsOnce checks a message that may have been redriven. Clients cannot tell which copy led to
+// which, but each passes the message on to one other, so only the last one can be acked.
+func (c *checker) endsOnce(message int, copies []copyID) {
+	var acked []copyID
+	var seen time.Duration
+	for _, copy := range copies {
+		leases := leasesOf(c.byCopy[copy], message)
+		if seen = max(seen, leases[0].delivery.ret); slices.ContainsFunc(leases, (*lease).acked) {
+			acked = append(acked, copy)
+		}
+	}
+	if len(acked) > 1 && !c.evidence.explainsRedriven(c.sentAt[message], seen) {
+		c.violation("message %d was redriven, and then acked %d times: %v", message, len(acked), acked)
+	}
+}

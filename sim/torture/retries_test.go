@@ -1,0 +1,111 @@
+package torture
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+)
+
+// counted delivers message 0 from a tracked topic.
+func (s *builder) counted(offset int64, handle string, count int) *delivery {
+	s.deliver(0, offset, handle)
+	d := &s.h.deliveries[len(s.h.deliveries)-1]
+	d.count = count
+	return d
+}
+
+// failed delivers and nacks a copy with the counts 1 to n, and waits out each backoff.
+func (s *builder) failed(n int) {
+	for i := range n {
+		s.counted(0, "abcd"[i:i+1], i+1)
+		s.settle("abcd"[i:i+1], nack, ok)
+		s.wait(laterBackoff + 10*time.Millisecond)
+	}
+}
+
+func (s *builder) acked(offset int64, handle string, count int) {
+	s.counted(offset, handle, count)
+	s.settle(handle, ack, ok)
+}
+
+// letter delivers and acks a dead letter.
+func (s *builder) letter(offset int64, handle, reason string) {
+	d := s.counted(offset, handle, 1)
+	d.copy.topic, d.dead = DeadLetterTopic, &client.DeadLetter{Topic: "t", Reason: reason, Failures: maxDeliveries}
+	s.settle(handle, ack, ok)
+}
+
+func (s *builder) redrive() {
+	s.h.redrives = append(s.h.redrives, redriveOp{s.tick(), s.tick(), ok, 1})
+}
+
+func TestRetryChecks(t *testing.T) {
+	const exhausted = "max_deliveries"
+	for name, c := range map[string]struct {
+		build func(*builder)
+		want  string // text of the only expected violation, or "" for none
+	}{
+		"two failures":         {func(s *builder) { s.failed(2); s.acked(0, "x", 3) }, ""},
+		"a dead letter":        {func(s *builder) { s.failed(3); s.letter(0, "x", exhausted) }, ""},
+		"no dead letter":       {func(s *builder) { s.failed(3) }, "never acknowledged"},
+		"an early dead letter": {func(s *builder) { s.failed(2); s.letter(0, "x", exhausted) }, "did not fail like that"},
+		"nobody rejected it":   {func(s *builder) { s.failed(3); s.letter(0, "x", "rejected") }, "did not fail like that"},
+		"a fourth delivery":    {func(s *builder) { s.failed(3); s.acked(0, "x", 4) }, "above the limit"},
+		"a count that jumps":   {func(s *builder) { s.failed(1); s.wait(time.Minute); s.acked(0, "x", 3) }, "cannot have failed"},
+		"after a lost response": {func(s *builder) {
+			s.failed(1)
+			s.h.lostConsumes = []lostConsume{{"t", s.tick(), s.tick()}}
+			s.wait(time.Second)
+			s.acked(0, "x", 3)
+		}, ""},
+		"a restart counts": {func(s *builder) {
+			s.counted(0, "a", 1)
+			s.restart(true)
+			s.wait(time.Minute)
+			s.acked(0, "x", 2)
+		}, "cannot have failed"},
+		"an expiry does not count": {func(s *builder) { s.counted(0, "a", 1); s.wait(time.Second); s.acked(0, "x", 1) }, "at both"},
+		"a kill undoes a new nack": {func(s *builder) {
+			s.counted(0, "a", 1)
+			s.settle("a", nack, ok)
+			s.restart(false)
+			s.acked(0, "x", 1)
+		}, ""},
+		"a kill undoes an old nack": {func(s *builder) { s.failed(1); s.restart(false); s.acked(0, "x", 1) }, "count 1 follows count 1"},
+		"no backoff":                {func(s *builder) { s.counted(0, "a", 1); s.settle("a", nack, ok); s.acked(0, "x", 2) }, "RTY-06"},
+		"no delay":                  {func(s *builder) { s.counted(0, "a", 1).due = time.Second; s.settle("a", ack, ok) }, "RTY-05"},
+		"a rejection is ignored":    {func(s *builder) { s.counted(0, "a", 1); s.settle("a", reject, ok); s.acked(0, "x", 2) }, "rejected at"},
+		"a duplicate":               {func(s *builder) { s.acked(0, "a", 1); s.acked(1, "b", 1) }, "RTY-12"},
+		"two dead letters": {func(s *builder) {
+			s.failed(3)
+			s.letter(0, "x", exhausted)
+			s.restart(true)
+			s.letter(1, "y", exhausted)
+		}, "has the dead letters"},
+		"two dead letters and a kill": {func(s *builder) {
+			s.failed(3)
+			s.letter(0, "x", exhausted)
+			s.restart(false)
+			s.letter(1, "y", exhausted)
+		}, ""},
+		"a redrive":      {func(s *builder) { s.failed(3); s.redrive(); s.acked(1, "x", 1) }, ""},
+		"redriven twice": {func(s *builder) { s.failed(3); s.redrive(); s.acked(1, "x", 1); s.acked(2, "y", 1) }, "acked 2 times"},
+	} {
+		s := newBuilder()
+		s.h.sentAt, s.h.hasLimit, s.h.idempotent = []time.Duration{0}, map[string]bool{"t": true}, map[int]bool{0: true}
+		s.produce(0, refused)
+		s.produce(0, ok)
+		c.build(s)
+		f := s.h.check()
+		if c.want == "" {
+			require.Empty(t, f.violations, name)
+			require.Empty(t, s.h.linearize(s.clock).illegal, name)
+			continue
+		}
+		require.Len(t, f.violations, 1, name)
+		require.Contains(t, f.violations[0], c.want, name)
+	}
+}

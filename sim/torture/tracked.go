@@ -1,0 +1,157 @@
+package torture
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"narad/client"
+)
+
+// The settings of the tracked topics, and the pauses that their clients ask for.
+const (
+	// DeadLetterTopic is the dead-letter topic of all tracked topics.
+	DeadLetterTopic = "torture-dead"
+
+	maxDeliveries = 3
+	firstBackoff  = 50 * time.Millisecond
+	laterBackoff  = 200 * time.Millisecond
+	postponement  = 400 * time.Millisecond // of a nack with a delay
+	maxAttempts   = 4                      // to produce a message with an ID
+)
+
+// Retry returns the settings of the tracked topics.
+func Retry() client.Retry {
+	return client.Retry{
+		BackoffMs:     []int64{firstBackoff.Milliseconds(), laterBackoff.Milliseconds()},
+		MaxDeliveries: maxDeliveries, DeadLetterTopic: DeadLetterTopic,
+		DedupWindowMs: (24 * time.Hour).Milliseconds(), // more than any clock skew
+	}
+}
+
+// topics returns the topics that consumers read: those that producers write, and then the
+// dead-letter topic if there is one.
+func (r *run) topics() (names []string) {
+	for i := range r.Topics {
+		names = append(names, topicName(i))
+	}
+	if r.Tracked > 0 {
+		names = append(names, DeadLetterTopic)
+	}
+	return names
+}
+
+// isTracked reports whether clients may use the features of a tracked topic.
+func (r *run) isTracked(topic string) bool {
+	return r.tracking.Load() && slices.Contains(r.topics()[:r.Tracked], topic)
+}
+
+// addFields gives some messages of a tracked topic an ID, headers or a delay. The caller must hold
+// mu.
+func (r *run) addFields(m *client.Outgoing, number int, rng *rand.Rand) {
+	if rng.IntN(2) == 0 {
+		m.ID = fmt.Sprintf("id %d/é", number)
+		m.NoDedup = !r.batches && rng.IntN(8) == 0 // the messages of a batch must agree
+	}
+	if rng.IntN(3) == 0 {
+		m.Headers = map[string]string{"number": fmt.Sprint(number), "x.y_z": ` "é" `, "empty": ""}
+	}
+	if rng.IntN(4) == 0 {
+		m.Delay = time.Duration(rng.Int64N(int64(min(r.Visibility, 3*time.Second))))
+	}
+	r.trackedSent++
+	s := &r.messages[number]
+	s.tracked, s.id, s.headers, s.delay = true, m.ID, m.Headers, m.Delay
+	s.poison = r.Poison > 0 && r.trackedSent%r.Poison == 0
+	r.history.idempotent[number] = isIdempotent(*m)
+}
+
+func isIdempotent(m client.Outgoing) bool { return m.ID != "" && !m.NoDedup }
+
+// checkFields checks that a message has the ID and headers that it was produced with (RTY-04). An
+// ID that the server chose must be the one that was seen first. The caller must hold mu.
+func (r *run) checkFields(m *client.Message, number int) {
+	s := &r.messages[number]
+	if s.id == "" {
+		s.id = m.ID
+	}
+	if m.ID != s.id && (s.tracked || m.ID != "") || s.tracked && m.ID == "" || !maps.Equal(m.Headers, s.headers) {
+		r.violations = append(r.violations, fmt.Sprintf("RTY-04: %v: message %d has ID %q and headers %q, not %q and %q",
+			copyID{m.Topic, m.Partition, m.Offset}, number, m.ID, m.Headers, s.id, s.headers))
+	}
+}
+
+// failure returns one of the ways to fail a delivery.
+func (r *run) failure(d delivery) verb {
+	if r.isTracked(d.copy.topic) && d.count > 0 {
+		return []verb{nack, nack, nack, nack, nack, nack, postpone, reject}[rand.IntN(8)]
+	}
+	return nack
+}
+
+// redrive moves dead letters back to their sources.
+func (r *run) redrive(limit int) {
+	op := redriveOp{call: r.clock()}
+	result, err := r.now().client.Redrive(context.Background(), DeadLetterTopic, client.RedriveOptions{Max: limit})
+	op.ret, op.outcome, op.moved = r.clock(), outcomeOf(err), result.Moved
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if result.Refused > 0 {
+		r.violations = append(r.violations, fmt.Sprintf("a redrive at %v refused %d messages", op.call, result.Refused))
+	}
+	r.history.redrives = append(r.history.redrives, op)
+}
+
+// Tracking counts what the clients observed in tracked topics.
+type Tracking struct {
+	Messages int // accepted
+	Poison   int // of those, the ones that consumers never ack outside the dead-letter topic
+	// DeadPoison and DeadOthers count the accepted messages that came from the dead-letter topic.
+	DeadPoison, DeadOthers int
+	Redriven               int   // as reported by the redrives
+	Repeats                Range // records stored by repeated produces
+	Failures               Range // nacks and expired leases, provided that no node lost a response
+}
+
+// Range is an inclusive range of counts.
+type Range struct{ Min, Max int }
+
+// Contains reports whether n is in the range.
+func (r Range) Contains(n int64) bool { return int64(r.Min) <= n && n <= int64(r.Max) }
+
+func (r *run) countTracked() (t Tracking) {
+	h, dead := &r.history, map[int]bool{}
+	t.Failures.Max = len(h.lostConsumes)
+	for _, l := range h.newChecker().order {
+		d := l.delivery
+		dead[d.message] = dead[d.message] || d.dead != nil
+		if d.count > 0 && slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb.fails() && s.outcome == ok }) {
+			t.Failures.Min++
+		}
+		if !l.acked() && (d.count > 0 || r.isTracked(d.copy.topic)) { // a lease may predate the switch
+			t.Failures.Max++
+		}
+	}
+	for _, op := range h.redrives {
+		t.Redriven += op.moved
+	}
+	for number, s := range r.messages {
+		t.Repeats.Min += max(s.attempts.OK-1, 0)
+		t.Repeats.Max += s.repeats()
+		if !s.tracked || s.attempts.OK == 0 {
+			continue
+		}
+		if t.Messages++; s.poison {
+			t.Poison++
+		}
+		if dead[number] && s.poison {
+			t.DeadPoison++
+		} else if dead[number] {
+			t.DeadOthers++
+		}
+	}
+	return t
+}
