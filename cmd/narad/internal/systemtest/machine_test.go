@@ -352,7 +352,8 @@ func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
 		r.tenures = append(r.tenures, tenure{m, at, a.Owner, now, forever})
 	}
 	f := torture.Fault{
-		Cause: "move", Effects: torture.EndsLeases, Partitions: []torture.Partition{at}, From: now, To: now,
+		Cause: "move", Effects: torture.EndsLeases | torture.RepeatsForwards,
+		Partitions: []torture.Partition{at}, From: now, To: now,
 	}
 	switch {
 	case !known:

@@ -20,6 +20,7 @@ import (
 	"narad/client"
 	"narad/cluster"
 	"narad/internal/metastore"
+	"narad/sim/torture"
 )
 
 // probeTopic receives the monitor's produces. Nobody consumes it.
@@ -493,10 +494,12 @@ func sum(metrics []byte, series string) (total int64) {
 }
 
 // checkCounters compares metrics and statistics with what the clients observed.
-func (r *run) checkCounters() {
-	var committed, stored, delivered int64
+func (r *run) checkCounters(history *torture.Report) {
+	var committed, stored, delivered, letters int64
+	var all []byte
 	for _, p := range r.latest() {
 		metrics := p.get("/metrics")
+		all = append(all, metrics...)
 		counted := sum(metrics, `narad_http_requests_total\{.*/produce",status="202"\}`)
 		if low := p.accepted.Load(); counted < low || counted > low+p.unanswered.Load() {
 			r.violation("%s counts %d accepted produces; clients saw %d, and %d without a response",
@@ -507,19 +510,28 @@ func (r *run) checkCounters() {
 	for _, topic := range r.traffic.Topics() {
 		t, _ := r.any().client.Topic(context.Background(), topic) // an error shows in the totals
 		for _, p := range t.PartitionStats {
-			stored += p.HighWatermark
+			if topic == torture.DeadLetterTopic {
+				letters += p.HighWatermark
+			} else {
+				stored += p.HighWatermark
+			}
 		}
 	}
 	for _, m := range r.traffic.Messages() {
 		delivered += int64(m.Copies)
 	}
-	if stored != delivered && !r.excuse("high watermarks differ", r.cause("", 0, divergences)) {
-		r.violation("the high watermarks add up to %d, but clients received %d stored messages", stored, delivered)
+	repeats := history.Tracked.Repeats
+	if !repeats.Contains(stored-delivered) && !r.excuse("high watermarks differ", r.cause("", 0, divergences)) {
+		r.violation("the high watermarks add up to %d, but clients received %d stored messages and repeated %v",
+			stored, delivered, repeats)
 	}
 	// A node counts only its own process's commits, and drops the series of a partition that leaves.
 	resets := append([]string{"crash", "power-loss", "stop", "move", "disk-errors"}, divergences...)
 	if committed != stored && !r.excuse("commit counters differ", r.cause("", r.loaded, resets)) {
 		r.violation("the nodes count %d commits, but the high watermarks add up to %d", committed, stored)
+	}
+	if r.plan.has("tracked") {
+		r.checkRetryCounters(all, history.Tracked, stored-delivered, letters, r.cause("", r.loaded, resets))
 	}
 }
 

@@ -146,6 +146,16 @@ func newPlan(seed uint64) plan {
 			})
 		}
 	}
+	// These are drawn last, so that the seeds that mutants name keep their steps.
+	if rng.IntN(3) > 0 {
+		p.Features = append(p.Features, "tracked") // the parent is a tracked topic
+		if rng.IntN(3) == 0 {
+			p.Features = append(p.Features, "switch") // but only from some time under load
+		}
+		if rng.IntN(2) == 0 {
+			p.Features = append(p.Features, "redrive") // its dead letters are redriven now and then
+		}
+	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p

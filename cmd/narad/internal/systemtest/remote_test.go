@@ -81,7 +81,7 @@ func (r *run) setUpRemote() {
 
 	rng := r.rng(2)
 	if err := errors.Join(
-		target.call("POST", "/v1/topics", object{"name": remoteTopic}),
+		target.call("POST", "/v1/topics", object{"name": remoteTopic, "tracked": r.startsTracked()}),
 		target.call("POST", "/v1/users", object{
 			"username": "copier", "password": copierPassword,
 			"grants": []client.Grant{{Action: "produce", Patterns: []string{remoteTopic}}},
@@ -256,14 +256,15 @@ func (r *run) checkRemote() {
 		}
 		got, name := copies[m.Payload], fmt.Sprintf("%.20q, sent at %v,", m.Payload, m.Sent)
 		delete(copies, m.Payload)
+		stored := m.Copies - m.Redriven + m.Repeats // the target does not deduplicate
 		switch {
-		case got > m.Copies:
+		case got > stored:
 			resends := r.resends(m.Payload)
-			extra := got - m.Copies - resends
+			extra := got - stored - resends
 			// No consumer of the parent may have seen a copy that was shipped and then destroyed.
 			if extra > 1 || extra == 1 && !r.excuse("shipped, never delivered", r.destroyer(m.Payload)) {
 				r.violation("%s was shipped %d times, but is in the parent %d times and had cause for %d resends",
-					name, got, m.Copies, resends)
+					name, got, stored, resends)
 			}
 		case got == 0 && m.Accepted && m.AcceptedAt < r.remote.detaching:
 			if !r.excuse("never shipped", r.destroyer(m.Payload)) {

@@ -91,14 +91,18 @@ type destruction struct {
 
 // execute runs a plan in the current bubble, and returns the violations and the excuses used.
 func execute(p plan, scratch, out string) ([]string, map[string]int) {
+	load := torture.Config{
+		Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
+		Backlog: 500, Visibility: visibility, Poison: 8,
+	}
+	if p.has("tracked") {
+		load.Tracked = 1
+	}
 	r := &run{
 		plan: p, scratch: scratch, out: out, net: newNetwork(p.Latency), excuses: map[string]int{},
 		cert: newCertificate(scratch), stuckFrom: map[metastore.PartitionEpoch]time.Duration{},
 		operating: newLock(), waiting: newLock(), single: p.Nodes == 1 || p.has("grown"),
-		traffic: torture.NewTraffic(torture.Config{
-			Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
-			Backlog: 500, Visibility: visibility,
-		}, p.has("batches")),
+		traffic: torture.NewTraffic(load, p.has("batches")),
 	}
 	logs := must(os.Create(filepath.Join(out, "log.txt")))
 	defer logs.Close()
@@ -116,8 +120,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 			r.drain()
 			r.checkRemote()
 			r.checkStored()
-			r.checkCounters()
-			r.checkHistories()
+			r.checkCounters(r.checkHistories())
 			r.checkConformance()
 		}
 	}
@@ -151,8 +154,13 @@ func (r *run) setUp() bool {
 	if !r.await("the first start", time.Minute, r.settled) {
 		return false
 	}
-	for _, name := range r.traffic.Topics() {
-		r.create(client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()})
+	for _, name := range slices.Backward(r.traffic.Topics()) { // the dead-letter topic comes first
+		spec := client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()}
+		if name == parent && r.startsTracked() {
+			spec.Retry = torture.Retry()
+			r.traffic.Track()
+		}
+		r.create(spec)
 	}
 	r.create(client.TopicSpec{Name: probeTopic})
 	r.create(client.TopicSpec{Name: emptyTopic})
@@ -185,6 +193,7 @@ func (r *run) injectFaults() {
 	r.startMetadata(&clients)
 	r.startStored(&clients)
 	clients.Go(r.operateRemote)
+	clients.Go(r.switchToTracked)
 	r.traffic.During(func() {
 		for _, s := range r.plan.Steps {
 			steps.Go(func() { r.perform(s) })
@@ -201,26 +210,34 @@ func (r *run) injectFaults() {
 func (r *run) drain() {
 	r.traffic.Draining(func() {
 		r.await("an empty queue", healTimeout, func() error {
-			err := r.settled()
-			for _, topic := range r.traffic.Topics() {
-				err = errors.Join(err, r.any().isEmpty(topic))
+			err := r.isDrained()
+			if err == nil && r.plan.has("tracked") { // a dead letter may have been between two topics
+				err = r.isDrained()
 			}
 			return err
 		})
 	})
 }
 
+func (r *run) isDrained() error {
+	err := r.settled()
+	for _, topic := range r.traffic.Topics() {
+		err = errors.Join(err, r.any().isEmpty(topic))
+	}
+	return err
+}
+
 func (p *process) isEmpty(topic string) error {
 	t, err := p.client.Topic(context.Background(), topic)
 	for _, s := range t.PartitionStats {
-		if s.Backlog == nil || s.Waiting+int64(s.Leased)+s.Spilled > 0 {
+		if s.Backlog == nil || s.Waiting+int64(s.Leased)+s.Spilled > 0 || t.Tracked && s.FirstUnconsumed < s.HighWatermark {
 			return fmt.Errorf("%s has messages: %+v %+v", topic, s, s.Backlog)
 		}
 	}
 	return err
 }
 
-func (r *run) checkHistories() {
+func (r *run) checkHistories() *torture.Report {
 	report := r.traffic.Check(torture.Evidence{
 		Faults: r.evidence(), Destroyed: r.destroyer,
 		Excused: func(anomaly, cause string) { r.excuse(anomaly, cause) },
@@ -239,6 +256,7 @@ func (r *run) checkHistories() {
 	}
 	r.checkFailures()
 	r.checkMetadata()
+	return report
 }
 
 // checkConformance runs some of the HTTP API's test cases against the cluster that the faults left.

@@ -115,6 +115,8 @@ func (r *run) restart(s step)   { r.outage(s, r.terminate) }
 func (r *run) skewClock(s step) {
 	m, by := r.victim(s), int64(s.Variant-30)*int64(3*time.Minute)
 	r.note("%s: the clock jumps by %v", m.name, time.Duration(by))
+	// The fault names no node, because it excuses nothing that a node's faults do.
+	defer r.end(r.begin("clock-skew", &machine{}, torture.SkewsClock))
 	m.skew.Add(by)
 	time.Sleep(s.For)
 	m.skew.Add(-by)
@@ -152,7 +154,7 @@ func (r *run) hangDisk(s step) {
 func (r *run) failDisk(s step) {
 	m := r.victim(s)
 	release := m.diskBusy.hold()
-	defer r.end(r.begin("disk-errors", m, lostCommits|torture.EndsLeases))
+	defer r.end(r.begin("disk-errors", m, lostCommits|torture.EndsLeases|torture.RepeatsForwards))
 	m.failing.Store(true)
 	time.Sleep(min(s.For, 20*time.Second))
 	m.failing.Store(false)

@@ -82,6 +82,7 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 			r.evolveParent(i, pause)
 		}
 	})
+	repeat("redrive", func(i int, _ func()) { r.traffic.Redrive(1 + i%3) })
 	repeat("users", func(i int, _ func()) { r.revokeDuringPoll(i) })
 }
 
@@ -128,6 +129,7 @@ func (r *run) consumeAll(at func() *process, topic string) (copies map[string]in
 				if at := [2]int64{int64(m.Partition), m.Offset}; !seen[at] {
 					seen[at] = true
 					copies[string(m.Payload)]++
+					r.traffic.CheckCopy(&m)
 				}
 				handles = append(handles, m.Handle)
 			}
@@ -208,20 +210,24 @@ func (r *run) checkChild(c child) {
 	for _, m := range r.traffic.Messages() {
 		got, name := copies[m.Payload], fmt.Sprintf("%.20q, sent at %v,", m.Payload, m.Sent)
 		delete(copies, m.Payload)
+		originals := m.Copies - m.Redriven // RTY-10
 		switch {
 		case m.Topic != parent:
 			if got > 0 {
 				r.violation("%s is in %s, but was not produced to its parent", name, c.name)
 			}
-		case got > m.Copies:
-			if !r.excuse("copied again", r.cause("", m.Sent, divergences)) {
-				r.violation("%s is in %s %d times, and in the parent %d times", name, c.name, got, m.Copies)
+		case got > originals:
+			// A child has the default deduplication window, which a clock's jump can exceed.
+			skewed := causeAmong(r.during(m.Sent, m.Sent+time.Minute), "", []string{"clock-skew"})
+			if !r.excuse("copied again", r.cause("", m.Sent, divergences)) &&
+				(got > originals+m.Repeats || !r.excuse("repeat not recognized", skewed)) {
+				r.violation("%s is in %s %d times, and in the parent %d times", name, c.name, got, originals)
 			}
 		case got > 0 && m.Sent > c.unlinked:
 			if !r.excuse("copied after a detach", causeAmong(r.during(c.detaching-rejoinTime, m.Sent), "", outages)) {
 				r.violation("%s is in %s, which was detached at %v", name, c.name, c.unlinked)
 			}
-		case got == 0 && m.Accepted && m.Sent > c.linked && m.Sent < c.detaching-acceptTime:
+		case got == 0 && m.Accepted && m.Sent > c.linked && m.Resent < c.detaching-acceptTime:
 			// A detach waits only for a child that makes progress.
 			stuck := causeAmong(r.during(c.detaching-rejoinTime, c.unlinked), "", outages)
 			if !r.excuse("copy lost", r.destroyer(m.Payload)) && !r.excuse("detached with lag", stuck) &&
