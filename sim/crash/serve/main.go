@@ -39,17 +39,25 @@ func main() {
 // The facts that the workload prints, as "ack FACT SUBJECT". A destructive request is announced
 // before it is sent, because it may take effect without being acknowledged.
 const (
-	created  = "created"  // topic/NAME or user/NAME
-	changed  = "changed"  // the topic has newInFlight, or the user has a grant
-	deleting = "deleting" // announced
-	deleted  = "deleted"
-	sending  = "sending" // announced; the subject is the payload, TOPIC/ID/PADDING
-	produced = "produced"
-	acking   = "acking"  // announced
-	settled  = "settled" // acked before a graceful stop
+	created   = "created"  // topic/NAME or user/NAME
+	changed   = "changed"  // the topic has newInFlight, or the user has a grant
+	deleting  = "deleting" // announced
+	deleted   = "deleted"
+	sending   = "sending" // announced; the subject is the payload, TOPIC/ID/PADDING
+	produced  = "produced"
+	acking    = "acking"    // announced
+	settled   = "settled"   // acked before a graceful stop
+	rejecting = "rejecting" // announced
 )
 
 const newInFlight = 777
+
+// The second run's kept topic is tracked. Its dead-letter topic sorts after it, and so is verified
+// after it.
+const (
+	trackedTopic = "b-kept"
+	deadLetters  = "b-letters"
+)
 
 func ack(fact, subject string) { fmt.Println("ack", fact, subject) }
 
@@ -98,7 +106,15 @@ func users(ctx context.Context, c *client.Client, prefix string) error {
 func topics(ctx context.Context, c *client.Client, prefix string) (acked []string, err error) {
 	kept, gone := prefix+"-kept", prefix+"-gone"
 	for _, topic := range []string{kept, gone} {
-		if _, err := c.CreateTopic(ctx, client.TopicSpec{Name: topic}); err != nil {
+		spec := client.TopicSpec{Name: topic}
+		if topic == trackedTopic {
+			if _, err := c.CreateTopic(ctx, client.TopicSpec{Name: deadLetters}); err != nil {
+				return nil, err
+			}
+			ack(created, "topic/"+deadLetters)
+			spec.MaxDeliveries, spec.DeadLetterTopic = 3, deadLetters
+		}
+		if _, err := c.CreateTopic(ctx, spec); err != nil {
 			return nil, err
 		}
 		ack(created, "topic/"+topic)
@@ -110,6 +126,12 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 		m, err := c.Consume(ctx, kept, client.ConsumeOptions{Wait: 10 * time.Second})
 		if err != nil {
 			return nil, err
+		}
+		if i == 0 && kept == trackedTopic {
+			ack(rejecting, string(m.Payload))
+			if err := c.Reject(ctx, kept, m.Handle); err != nil {
+				return nil, err
+			}
 		}
 		if i%3 == 0 {
 			continue // leave a gap, so that later acks are ahead of the frontier
@@ -132,7 +154,8 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 	return acked, nil
 }
 
-// produce sends messages of up to three sectors from concurrent producers.
+// produce sends messages of up to three sectors from concurrent producers. In the tracked topic it
+// sends each twice with the same ID, and adds one that is never due.
 func produce(ctx context.Context, c *client.Client, topic string) error {
 	var g errgroup.Group
 	g.SetLimit(3)
@@ -140,15 +163,28 @@ func produce(ctx context.Context, c *client.Client, topic string) error {
 		g.Go(func() error {
 			payload := fmt.Sprintf("%s/%d/%s", topic, i, strings.Repeat("x", i*150))
 			ack(sending, payload)
-			err := c.Produce(ctx, client.Outgoing{Topic: topic, Payload: []byte(payload)})
-			if err == nil {
-				ack(produced, payload)
+			m := client.Outgoing{Topic: topic, Payload: []byte(payload)}
+			if topic == trackedTopic {
+				m.ID = idOf(payload)
 			}
-			return err
+			if err := c.Produce(ctx, m); err != nil {
+				return err
+			}
+			if ack(produced, payload); m.ID == "" {
+				return nil
+			}
+			return c.Produce(ctx, m)
+		})
+	}
+	if topic == trackedTopic {
+		g.Go(func() error {
+			return c.Produce(ctx, client.Outgoing{Topic: topic, Payload: []byte("delayed"), Delay: 24 * time.Hour})
 		})
 	}
 	return g.Wait()
 }
+
+func idOf(payload string) string { return strings.TrimRight(payload, "x") }
 
 // awaitSnapshot makes sure that the recording includes a Raft snapshot, and with it a compaction.
 func awaitSnapshot() error {
@@ -207,8 +243,9 @@ func (f facts) verify(ctx context.Context, c *client.Client) error {
 			return fmt.Errorf("%s was changed, but has its old settings", subject)
 		}
 	}
+	delivered := map[string]string{} // the latest topic, by payload
 	for _, t := range topics {
-		if err := f.verifyMessages(ctx, c, t.Name); err != nil {
+		if err := f.verifyMessages(ctx, c, t.Name, delivered); err != nil {
 			return err
 		}
 	}
@@ -216,15 +253,17 @@ func (f facts) verify(ctx context.Context, c *client.Client) error {
 }
 
 // verifyMessages drains a topic. Every produced message must be delivered unless it was being
-// acked, and the topic must accept and deliver a new one.
-func (f facts) verifyMessages(ctx context.Context, c *client.Client, topic string) error {
+// acked, and the topic must accept and deliver a new one. One that was being rejected may come from
+// the dead-letter topic instead.
+func (f facts) verifyMessages(ctx context.Context, c *client.Client, topic string, delivered map[string]string) error {
 	probe := topic + "/probe"
 	if err := c.Produce(ctx, client.Outgoing{Topic: topic, Payload: []byte(probe)}); err != nil {
 		return err
 	}
 	missing := []string{probe}
 	for _, payload := range f[produced] {
-		if strings.HasPrefix(payload, topic+"/") && !f.has(acking, payload) {
+		if strings.HasPrefix(payload, topic+"/") && !f.has(acking, payload) && !f.has(rejecting, payload) ||
+			topic == deadLetters && f.has(rejecting, payload) && delivered[payload] == "" {
 			missing = append(missing, payload)
 		}
 	}
@@ -245,11 +284,18 @@ func (f facts) verifyMessages(ctx context.Context, c *client.Client, topic strin
 		for _, m := range batch {
 			payload := string(m.Payload)
 			if payload != probe && !f.has(sending, payload) {
-				return fmt.Errorf("%.40q was delivered, but never produced", payload)
+				return fmt.Errorf("%.40q was delivered, but never produced or not due", payload)
 			}
 			if f.has(settled, payload) {
 				return fmt.Errorf("%.20s was acked before a graceful stop, but delivered again", payload)
 			}
+			if payload != probe && strings.HasPrefix(payload, trackedTopic) && m.ID != idOf(payload) {
+				return fmt.Errorf("%.20s has the ID %q", payload, m.ID)
+			}
+			if topic == trackedTopic && delivered[payload] == topic {
+				return fmt.Errorf("%.20s has an ID, but was delivered twice", payload)
+			}
+			delivered[payload] = topic
 			missing = slices.DeleteFunc(missing, func(p string) bool { return p == payload })
 		}
 	}
