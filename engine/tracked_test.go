@@ -265,6 +265,22 @@ func TestSwitchToTracked(t *testing.T) {
 	})
 }
 
+// RTY-08: a lease from before the switch may never have reached a consumer that could ack it.
+func TestAdoptedLeaseIsNoFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Visibility: time.Second})
+		l.produce("t", "leased")
+		l.mustConsume("t")
+		l.call(func(e *Engine) {
+			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			require.NoError(t, err)
+		})
+		l.sleep(2 * time.Second)
+		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+	})
+}
+
 // RTY-01: a plain topic refuses everything that needs tracking, and has no ledger and no task for
 // one.
 func TestPlainTopicStaysPlain(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 // has taken or adopted as leased with exactly one of Settle, Release, Expire, Fail and DropBelow.
 type Ledger interface {
 	// Adopt adds an unsettled offset that was handed out before the table became tracked. Offsets
-	// are adopted in ascending order. leased is the length of the offset's lease, or 0 for none.
-	Adopt(offset int64, leased time.Duration)
+	// are adopted in ascending order.
+	Adopt(offset int64, leased bool)
 	// Advance sets the time for the following calls, and reports whether an offset became due.
 	Advance(now env.Instant) (due bool)
 	// Available returns how many calls to Take would succeed.
@@ -49,9 +49,9 @@ func (s *Table) Track(l Ledger) {
 	for offset := s.committed + 1; offset < s.next; offset++ {
 		switch {
 		case s.leases.get(offset) != nil:
-			l.Adopt(offset, s.opts.Visibility)
+			l.Adopt(offset, true)
 		case s.returned.clear(offset):
-			l.Adopt(offset, 0)
+			l.Adopt(offset, false)
 		}
 	}
 	s.ledger = l

@@ -209,11 +209,12 @@ func (l *Ledger) Advance(now env.Instant) (due bool) {
 	return due
 }
 
-// Adopt implements [inflight.Ledger]. Adopted messages go out before all others.
-func (l *Ledger) Adopt(offset int64, leased time.Duration) {
+// Adopt implements [inflight.Ledger]. Adopted messages go out before all others. An adopted lease
+// is not confirmed, because it may never have reached a consumer that could ack it (RTY-08).
+func (l *Ledger) Adopt(offset int64, leased bool) {
 	e := Entry{Offset: offset, ArrivedMs: l.nowMs}
-	if l.mark = offset + 1; leased > 0 {
-		l.open[offset] = openEntry{Entry: e, visibility: leased}
+	if l.mark = offset + 1; leased {
+		l.open[offset] = openEntry{Entry: e}
 	} else {
 		l.add(e)
 	}
