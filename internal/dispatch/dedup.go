@@ -28,10 +28,12 @@ func hasHash(r segment.Record) bool {
 // splitHashed reroutes the records of a batch that have no hash, and spills the others. The spill
 // comes last, so that a failing sibling does not make each retry append them again.
 func (d *Dispatcher) splitHashed(home, to Destination, s *commitBatch) error {
+	all := s.records
 	hashed := commitBatch{records: slices.DeleteFunc(slices.Clone(s.records), func(r segment.Record) bool { return !hasHash(r) })}
 	s.records = slices.DeleteFunc(slices.Clone(s.records), hasHash)
 	if len(s.records) > 0 {
 		if err := d.reroute(home.Address(), to, s); err != nil {
+			s.records = all
 			return err
 		}
 	}
@@ -49,7 +51,7 @@ func (d *Dispatcher) splitHashed(home, to Destination, s *commitBatch) error {
 		t.doubtBelow = max(t.doubtBelow, next)
 		d.mu.Unlock()
 	}
-	s.records = slices.Concat(s.records, hashed.records) // send drops them if the topic is gone
+	s.records = all // the caller drops or redirects them if the topic is gone
 	return err
 }
 

@@ -93,6 +93,17 @@ func TestFailedDedupSpillRepeatsNothing(t *testing.T) {
 	})
 }
 
+// The caller reports the whole batch as discarded if the topic turns out to be gone.
+func TestFailedRerouteKeepsHashedRecords(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[1].failing = errBroken
+		hashed := (&record.Attributes{Hash: record.HashID("", "A")}).Append(nil)
+		s := commitBatch{records: []segment.Record{{Fields: hashed}, {}}}
+		require.ErrorIs(t, r.d.splitHashed(p[0], p[1], &s), errBroken)
+		require.Len(t, s.records, 2)
+	})
+}
+
 // E9
 func TestDedupLogEndsWithItsTopic(t *testing.T) {
 	for _, restart := range []bool{false, true} {
