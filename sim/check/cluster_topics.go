@@ -11,10 +11,11 @@ import (
 
 // topicIncarnation is the ground truth for one incarnation of a topic. Replicas may lag behind it.
 type topicIncarnation struct {
-	topic     engine.Topic // latest settings
-	createdIn uint64       // metastore version at creation
-	gone      bool
-	outdated  env.Instant // when a client first learned that it is gone; Forever until then
+	topic      engine.Topic // latest settings
+	createdIn  uint64       // metastore version at creation
+	gone       bool
+	beganPlain bool
+	outdated   env.Instant // when a client first learned that it is gone; Forever until then
 }
 
 // nameShadow is the ground truth for one topic name.
@@ -48,7 +49,7 @@ func (c *Nodes) followTopics(before *metastore.State) {
 		t, _ := c.state.Topic(name)
 		key, s := topicKey{name, t.ID}, c.name(name)
 		if c.incarnations[key] == nil {
-			c.incarnations[key] = &topicIncarnation{createdIn: c.state.Sequence(), outdated: env.Forever}
+			c.incarnations[key] = &topicIncarnation{createdIn: c.state.Sequence(), beganPlain: !t.Tracked, outdated: env.Forever}
 			s.incarnations, s.taken = append(s.incarnations, c.incarnations[key]), min(s.taken, c.now())
 		}
 		c.incarnations[key].topic, s.child = t, s.child || c.state.Parent(name) != ""

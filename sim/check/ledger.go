@@ -25,9 +25,6 @@ type journalShadow struct {
 	failing bool
 }
 
-// maxRuns is the most runs that a ledger with up to 128 entries in memory may have.
-const maxRuns = 4
-
 func (p *partition) journalPath() string { return p.directory() + "/" + ledger.JournalName }
 
 func (n *Node) seeJournal(v engine.Event) {
@@ -82,8 +79,8 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 			n.Goal("RTY-13 load")
 		}
 	}
-	// Twice its capacity, and one more refill.
-	limit := max(n.Messages.entries, 8) * 17 / 8
+	capacity := max(n.Messages.entries, 8)
+	limit, maxRuns := 2*capacity+capacity/8, max(capacity/8, 4) // a refill may exceed L6
 	if v.Entries > limit && v.Entries > limit+p.model.Touched() || len(v.Runs) > maxRuns {
 		n.failPart(p, model.Violate("RTY-13", "the ledger has %d runs and %d entries in memory, of which at most %d were ever leased; the limits are %d and %d",
 			len(v.Runs), v.Entries, p.model.Touched(), maxRuns, limit))
@@ -141,7 +138,7 @@ func (n *Node) ledgerFailed(p *partition, v event.LedgerFailed) {
 	what := "failed " + string(v.Op) + " of a ledger"
 	switch {
 	case p.gone || n.excused(what, v.Err):
-	case n.LookupErrors && failedAt(v.Err, "open") && n.Excuse(what, DiskFault):
+	case (n.LookupErrors && failedAt(v.Err, "open") || n.ReadErrors && failedAt(v.Err, "read")) && n.Excuse(what, DiskFault):
 	case (errors.Is(v.Err, engine.ErrDiskFull) || v.Op == event.OpForward) && n.excused(what, syscall.EIO):
 	case v.Op == event.OpForward && n.cluster != nil && n.Excuse(what, n.cluster.CauseOrLag(n.World.Now().Add(-deadAfter))):
 	default:

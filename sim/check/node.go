@@ -30,8 +30,8 @@ type Config struct {
 	Messages *Messages // shared by all nodes
 	// reports whether an error is explained by an injected disk fault in this run; may be nil
 	Excused func(error) bool
-	// opening a partition's directory may fail at any time
-	LookupErrors bool
+	// opening a partition's directory, or reading its log, may fail at any time
+	LookupErrors, ReadErrors bool
 }
 
 // Node checks one machine's engine across restarts.

@@ -43,6 +43,7 @@ type attributes struct {
 	copies []*Copy    // in all topics
 	// copies that fan-out or a reingestion made while the topic was plain, and so had no ID to keep
 	plainCopies int
+	stripped    bool // a copy went to a plain successor of its topic, which cannot keep attributes
 	hops        []hop
 }
 
@@ -120,6 +121,7 @@ func (e *message) unchanged(message int, id string, headers map[string]string) e
 		a.ids = append(a.ids, id)
 	}
 	switch {
+	case a.stripped:
 	case id == "" || a.id != "" && id != a.id:
 		return model.Violate("RTY-04", "message %d has ID %q instead of %q", message, id, a.id)
 	case len(a.ids) > e.attempts+a.plainCopies:
@@ -167,7 +169,7 @@ func (n *Node) Received(ds []*engine.Delivery, visibility time.Duration) {
 func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, batch int) error {
 	e, t := &n.Messages.list[id], n.Messages.terms[d.Handle.Nonce]
 	if t == nil || !t.tracked {
-		if a := e.tracked; a.id != "" || a.headers != nil || a.delay > 0 {
+		if a := e.tracked; !a.stripped && (a.id != "" || a.headers != nil || a.delay > 0) {
 			return model.Violate("RTY-04", "message %d has attributes, but was delivered from a plain partition", id)
 		}
 		return nil
@@ -211,7 +213,7 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 	if from.True = stamped; stamped > now.True {
 		from.True = e.first
 	}
-	if !a.Redriven && a.DeadLetter == nil && delay < e.tracked.delay { // the rest of its delay
+	if !a.Redriven && a.DeadLetter == nil && !e.tracked.stripped && delay < e.tracked.delay { // the rest of its delay
 		from.Forward, early = e.tracked.sent.Forward, e.tracked.delay-time.Duration(from.True-e.tracked.sent.True)
 	}
 	p.model.Store(k.Offset, from, early, max(stamped, now.True), delay)
@@ -221,7 +223,11 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attributes) error {
 	sent, topic := &e.tracked, k.Key.Topic
 	hopped := a.Redriven || a.DeadLetter != nil
-	if err := e.checkSent(k.Message, a.ID, a.Headers); err != nil {
+	if a.ID == "" && n.wasRedirected(k) && n.cluster.incarnations[topicKey{topic, k.Incarnation}].beganPlain &&
+		(sent.id != "" || sent.headers != nil || sent.delay > 0 || len(sent.ids) > 0) {
+		sent.stripped = n.Excuse("attributes dropped", "provisional message, topic replaced by a plain one")
+	}
+	if err := e.checkSent(k.Message, a.ID, a.Headers); err != nil || sent.stripped && a.ID == "" {
 		return err
 	}
 	child := n.cluster != nil && n.cluster.fedByFanOut(topic)
@@ -232,15 +238,16 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 	switch delay := time.Duration(a.DelayMs) * time.Millisecond; {
 	case child && hopped:
 		return model.Violate("RTY-10", "%v is a redriven message or a dead letter in a child", k)
-	case hopped && (k.hashed || delay > 0):
+	case hopped && (k.hashed || delay > 0 && !reingested):
 		return model.Violate("RTY-03", "%v is a dead letter or was redriven, but has a hash or a delay", k)
 	case hopped && e.hopsTo(topic) == 0, !hopped && !child && topic != e.topic:
 		return model.Violate("RTY-09", "%v is message %d of %s, which nothing has passed on to it", k, k.Message, e.topic)
 	case hopped:
 		return e.checkNote(k.Message, topic, a.DeadLetter)
+	case sent.stripped:
 	case k.hashed != sent.idempotent:
 		return model.Violate("RTY-12", "%v has a hash: %t, but its produce was idempotent: %t", k, k.hashed, sent.idempotent)
-	case delay > sent.delay, delay < sent.delay && !reingested:
+	case delay != sent.delay && !reingested: // that keeps the rest of its delay or pause
 		return model.Violate("RTY-05", "%v has a delay of %v instead of %v", k, delay, sent.delay)
 	case k.hashed && (!child || e.address.Partition == engine.AnyPartition):
 		return n.checkSamePartition(k, e)

@@ -254,7 +254,7 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 	if r.HasPause {
 		r.Pause = a.For
 	}
-	p.model.Fail(v.Offset, r, true, n.time())
+	p.model.Fail(v.Offset, r, n.time())
 }
 
 // expiredTracked counts a failure for each expired lease that a consumer could have acked (RTY-08).
@@ -262,12 +262,9 @@ func (n *Node) expiredTracked(p *partition, at int64, now model.Time) {
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
 		switch t := n.termsOf(p, o); {
-		case !p.model.Tracked() || at < lease.Expiry || t.interrupted:
-		case !t.tracked:
-			p.model.Fail(o, model.Retry{}, false, now)
-			p.model.Message(o).Undone = "leased before the switch"
+		case !t.tracked || at < lease.Expiry || t.interrupted:
 		case t.delivered:
-			p.model.Fail(o, model.Retry{}, true, now)
+			p.model.Fail(o, model.Retry{}, now)
 		default:
 			n.Goal("a lease expired before its delivery")
 		}

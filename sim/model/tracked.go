@@ -182,9 +182,8 @@ func (p *Partition) step(offset, now int64) *Message {
 	return m
 }
 
-// Fail records a nack, or the expiry of a lease that had reached its consumer. If certain is not
-// set, the owner need not count it.
-func (p *Partition) Fail(offset int64, r Retry, certain bool, now Time) {
+// Fail records a nack, or the expiry of a lease that had reached its consumer.
+func (p *Partition) Fail(offset int64, r Retry, now Time) {
 	m := p.Message(offset)
 	m.failures++
 	low, high := r.Pause, r.Pause
@@ -203,10 +202,8 @@ func (p *Partition) Fail(offset int64, r Retry, certain bool, now Time) {
 	if r.Reject || p.policy.MaxDeliveries > 0 && m.mayDie() {
 		low = 0 // a dying message has no pause, should it be revived
 	}
-	if certain {
-		p.step(offset, now.True)
-		m.least = progress{failures: m.least.failures + 1, pause: wait{now, low}, doomed: doomed}
-	}
+	p.step(offset, now.True)
+	m.least = progress{failures: m.least.failures + 1, pause: wait{now, low}, doomed: doomed}
 }
 
 // Settled records that an offset was acked or dead-lettered at the true time now.

@@ -192,7 +192,7 @@ func (n *node) faultWindows() {
 		}
 		kind := faultKinds[r.plan.Faults[r.w.Choose(len(r.plan.Faults))]]
 		if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 3) {
-			kind = ledgerFaults
+			kind = pick(r.w, ledgerFaults, ledgerFaults, faultKinds[faultsNamed("a full disk")[0]])
 		}
 		plan := kind.plan(pick(r.w, 30_000, 300_000, 1_000_000))
 		active := func(string) bool { return starts || n.engine != nil && !n.stopping }

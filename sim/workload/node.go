@@ -78,7 +78,8 @@ func (n *node) newChecker() {
 	r := n.run
 	n.check = check.New(check.Config{
 		World: r.w, Machine: n.m, Interval: r.plan.Interval, Tick: r.plan.Tick, Starve: starve(r.plan.Policy), Files: files(r.plan), Messages: r.messages,
-		Excused: func(err error) bool { return n.faulted && ioError(err) }, LookupErrors: r.plan.LookupErrors,
+		Excused:      func(err error) bool { return n.faulted && ioError(err) },
+		LookupErrors: r.plan.LookupErrors, ReadErrors: r.plan.ReadErrors > 0,
 	})
 	n.m.OnRemove = n.check.Unlinked
 	r.checkers = append(r.checkers, n.check)
