@@ -531,7 +531,7 @@ func (r *run) checkCounters(history *torture.Report) {
 		r.violation("the nodes count %d commits, but the high watermarks add up to %d", committed, stored)
 	}
 	if r.plan.has("tracked") {
-		r.checkRetryCounters(all, history.Tracked, stored-delivered, letters, r.cause("", r.loaded, resets))
+		r.checkRetryCounters(all, history.Tracked, stored-delivered, letters)
 	}
 }
 

@@ -146,7 +146,7 @@ func newPlan(seed uint64) plan {
 			})
 		}
 	}
-	// These are drawn last, so that the seeds that mutants name keep their steps.
+	// These features have odds of their own.
 	if rng.IntN(3) > 0 {
 		p.Features = append(p.Features, "tracked") // the parent is a tracked topic
 		if rng.IntN(3) == 0 {

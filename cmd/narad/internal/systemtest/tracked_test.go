@@ -1,9 +1,9 @@
 package systemtest
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/client"
@@ -48,17 +48,21 @@ func (r *run) switchToTracked() {
 }
 
 // checkRetryCounters compares the metrics of all nodes with the history, and with the numbers of
-// duplicates and dead letters in the logs. reset is a fault that has reset counters, or "".
-func (r *run) checkRetryCounters(metrics []byte, t torture.Tracking, duplicates, letters int64, reset string) {
-	check := func(name string, want torture.Range, cause string) {
-		got := sum(metrics, name+`\{.*topic="torture-.*"\}`)
-		if !want.Contains(got) && !r.excuse(name+" differs", cause) {
+// duplicates and dead letters in the logs. A restart resets counters, so it explains a low count.
+func (r *run) checkRetryCounters(metrics []byte, t torture.Tracking, duplicates, letters int64) {
+	check := func(name string, want torture.Range, tooLow, tooHigh []string) {
+		got, causes := sum(metrics, name+`\{.*topic="torture-.*"\}`), tooHigh
+		if got < int64(want.Min) {
+			causes = append(tooLow, "crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors")
+		}
+		if !want.Contains(got) && !r.excuse(name+" differs", r.cause("", r.loaded, slices.Concat(causes, divergences))) {
 			r.violation("%s adds up to %d, but should be in %+v", name, got, want)
 		}
 	}
 	exactly := func(n int64) torture.Range { return torture.Range{Min: int(n), Max: int(n)} }
-	outage := r.cause("", r.loaded, outages) // hides leases from clients, and reroutes dead letters
-	check("narad_duplicates_dropped_total", exactly(duplicates), reset)
-	check("narad_dead_letters_total", exactly(letters), cmp.Or(reset, outage))
-	check("narad_message_failures_total", t.Failures, cmp.Or(reset, outage))
+	check("narad_duplicates_dropped_total", exactly(duplicates), nil, nil)
+	// A dead letter that is forwarded or stored again counts once.
+	check("narad_dead_letters_total", exactly(letters), slices.Concat(outages, []string{"move"}), nil)
+	// A lease whose response was lost between two nodes expires without a client knowing.
+	check("narad_message_failures_total", t.Failures, nil, outages)
 }
