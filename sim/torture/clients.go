@@ -53,6 +53,10 @@ func (r *run) sendBatch(rng *rand.Rand) {
 	for i := range batch {
 		batch[i], numbers[i] = r.newMessageTo(topic, rng)
 	}
+	r.sendAll(topic, batch, numbers, rng)
+}
+
+func (r *run) sendAll(topic string, batch []client.Outgoing, numbers []int, rng *rand.Rand) {
 	l, call := r.now(), r.clock()
 	result := r.noteProduce(l, call, l.client.ProduceBatch(context.Background(), topic, batch), numbers...)
 	for i, m := range batch {

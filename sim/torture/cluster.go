@@ -31,7 +31,9 @@ func (r *run) runCluster() (*Report, error) {
 	if plan == nil {
 		return nil, fmt.Errorf("torture: unknown plan %q", r.Plan)
 	}
-	nodes, err := testcluster.New(testcluster.Config{Binary: r.Binary, Dir: r.Dir, Nodes: r.Nodes, Network: r.Network})
+	nodes, err := testcluster.New(testcluster.Config{
+		Binary: r.Binary, Dir: r.Dir, Nodes: r.Nodes, Network: r.Network, Env: []string{smallLedgers},
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -184,7 +184,7 @@ func (r *run) reportProgress(phase string) {
 }
 
 func (r *run) start() (*testcluster.Process, error) {
-	return testcluster.Start(r.Binary, r.Dir, []string{"NARAD_SECURITY_ENABLED=false"})
+	return testcluster.Start(r.Binary, r.Dir, []string{"NARAD_SECURITY_ENABLED=false", smallLedgers})
 }
 
 // boot starts a server and makes it the current one.

@@ -23,6 +23,9 @@ const (
 	maxAttempts   = 4                      // to produce a message with an ID
 )
 
+// smallLedgers makes a few delayed messages enough to be spilled to disk.
+const smallLedgers = "NARAD_LEDGER_ENTRIES=8"
+
 // Retry returns the settings of the tracked topics.
 func Retry() client.Retry {
 	return client.Retry{
@@ -70,6 +73,20 @@ func (r *run) addFields(m *client.Outgoing, number int, rng *rand.Rand) {
 }
 
 func isIdempotent(m client.Outgoing) bool { return m.ID != "" && !m.NoDedup }
+
+// sendDelayed produces n messages with random delays to one partition of the first tracked topic.
+func (r *run) sendDelayed(n int, longest time.Duration, rng *rand.Rand) {
+	batch, numbers, partition := make([]client.Outgoing, n), make([]int, n), rng.IntN(r.Partitions)
+	for i := range batch {
+		batch[i], numbers[i] = r.newMessageTo(topicName(0), rng)
+		batch[i].Partition, batch[i].Delay = &partition, time.Duration(rng.Int64N(int64(longest)))
+		batch[i].NoDedup = false
+		r.mu.Lock()
+		r.messages[numbers[i]].delay, r.history.idempotent[numbers[i]] = batch[i].Delay, isIdempotent(batch[i])
+		r.mu.Unlock()
+	}
+	r.sendAll(topicName(0), batch, numbers, rng)
+}
 
 // checkFields checks that a message has the ID and headers that it was produced with (RTY-04). An
 // ID that the server chose must be the one that was seen first. The caller must hold mu.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"time"
 
 	"narad/client"
@@ -33,6 +34,12 @@ func (t *Traffic) Topics() []string { return t.r.topics() }
 // Track tells the clients that every node knows those topics as tracked, with the settings of
 // [Retry]. Until then they treat them as plain.
 func (t *Traffic) Track() { t.r.tracking.Store(true) }
+
+// SendDelayed produces n messages with delays of up to longest to one partition of a tracked topic.
+// It requires Track.
+func (t *Traffic) SendDelayed(n int, longest time.Duration, rng *rand.Rand) {
+	t.r.sendDelayed(n, longest, rng)
+}
 
 // Redrive moves up to limit dead letters back to their sources.
 func (t *Traffic) Redrive(limit int) { t.r.redrive(limit) }

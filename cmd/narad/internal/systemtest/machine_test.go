@@ -122,15 +122,17 @@ func (r *run) configure(m *machine) *config.Loaded {
 	if r.plan.has("linger") {
 		fanout["linger_ms"] = 2000
 	}
+	storage := map[string]any{"data_dir": m.volume.dir, "min_free_bytes": floor, "ingress_wal_prealloc": false}
+	if r.plan.has("spills") {
+		storage["ledger_entries"] = 8
+	}
 	return must(config.Load(config.Sources{
 		Hostname: m.name,
 		Environ:  []string{"NARAD_CLUSTER_SECRET=" + clusterSecret, "NARAD_ADMIN_PASSWORD=" + rootPassword},
 		File: must(json.Marshal(map[string]any{
 			"cluster": cluster, "fanout": fanout, "security": security, "remotes": remotes,
-			"http": map[string]any{"addr": m.ip + ":7942", "direct": !r.plan.has("net-http")},
-			"storage": map[string]any{
-				"data_dir": m.volume.dir, "min_free_bytes": floor, "ingress_wal_prealloc": false,
-			},
+			"http":    map[string]any{"addr": m.ip + ":7942", "direct": !r.plan.has("net-http")},
+			"storage": storage,
 		})),
 	}))
 }

@@ -155,6 +155,9 @@ func newPlan(seed uint64) plan {
 		if rng.IntN(2) == 0 {
 			p.Features = append(p.Features, "redrive") // its dead letters are redriven now and then
 		}
+		if rng.IntN(2) == 0 {
+			p.Features = append(p.Features, "spills") // its ledgers are small, and one gets many delays
+		}
 	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })

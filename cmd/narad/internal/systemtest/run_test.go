@@ -193,7 +193,7 @@ func (r *run) injectFaults() {
 	r.startMetadata(&clients)
 	r.startStored(&clients)
 	clients.Go(r.operateRemote)
-	clients.Go(r.switchToTracked)
+	clients.Go(r.operateTracked)
 	r.traffic.During(func() {
 		for _, s := range r.plan.Steps {
 			steps.Go(func() { r.perform(s) })

@@ -12,12 +12,18 @@ import (
 
 func (r *run) startsTracked() bool { return r.plan.has("tracked") && !r.plan.has("switch") }
 
+func (r *run) operateTracked() {
+	if r.plan.has("switch") {
+		r.switchToTracked()
+	}
+	if r.plan.has("spills") && r.now() < r.loaded+faultPeriod && !r.gaveUp.Load() {
+		r.traffic.SendDelayed(32, r.loaded+faultPeriod+10*time.Second-r.now(), r.rng(5))
+	}
+}
+
 // switchToTracked makes the parent a tracked topic under load. It counts as an operator action, so
 // that no recovery rolls it back after the clients have begun to rely on it.
 func (r *run) switchToTracked() {
-	if !r.plan.has("switch") {
-		return
-	}
 	time.Sleep(time.Duration(r.rng(4).Int64N(int64(faultPeriod / 2))))
 	defer r.operating.hold()()
 	s := torture.Retry()
