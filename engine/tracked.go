@@ -144,10 +144,18 @@ func (p *partition) track(stored storedLedger) {
 	// The last batches of a process that crashed may be only in the page cache.
 	t.rewrite = e.unclean && stored.Batches > 0
 	t.unsynced = t.rewrite
-	p.queue.table.Track(t.ledger)
+	p.queue.table.Track(t.ledger, p.highWatermark())
 	p.queue.tracker = t
 	p.hadLedger.Store(true)
 	e.trackers.add(t)
+}
+
+// highWatermark returns the end of the log, open or closed. It requires p.queue.mu.
+func (p *partition) highWatermark() int64 {
+	if p.log == nil {
+		return p.end
+	}
+	return p.log.HighWatermark()
 }
 
 // syncInheritedJournal makes the journal of a process that crashed durable, if this one stops

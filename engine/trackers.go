@@ -111,9 +111,8 @@ func (s *trackers) tick() {
 		var wake, refill, forward bool
 		t.onLedger(func(l *ledger.Ledger) {
 			l.SetCapacity(capacity)
-			hw := p.end
+			hw := p.highWatermark()
 			if p.log != nil {
-				hw = p.log.HighWatermark()
 				if oldest = p.log.Oldest(); oldest <= l.Frontier()+1 {
 					oldest = 0
 				}

@@ -45,13 +45,17 @@ type Retry struct {
 // Track hands the choice of offsets to l for good. l must have been created from the table's
 // current Snapshot. Leases stay valid. From now on MaxAckedAhead has no effect, Reserve ignores the
 // high watermark, and the acked-ahead set only shrinks.
-func (s *Table) Track(l Ledger) {
+//
+// Offsets at or above hw are forgotten, leased or not. They were reserved against the high
+// watermark of another log (LOG-19), and must not hide the records that will get them.
+func (s *Table) Track(l Ledger, hw int64) {
 	for offset := s.committed + 1; offset < s.next; offset++ {
+		leased, returned := s.leases.get(offset) != nil, s.returned.clear(offset)
 		switch {
-		case s.leases.get(offset) != nil:
-			l.Adopt(offset, true)
-		case s.returned.clear(offset):
-			l.Adopt(offset, false)
+		case offset < hw && (leased || returned):
+			l.Adopt(offset, leased)
+		case leased:
+			s.leases.remove(offset)
 		}
 	}
 	s.ledger = l

@@ -153,3 +153,17 @@ func TestClockAcrossRestarts(t *testing.T) {
 		require.True(t, l.Advance(env.Instant(77).Add(left)))
 	}
 }
+
+// RTY-03: a consume that holds the log of a purged topic can reserve offsets that the successor's
+// log does not have yet (LOG-19). The intake must still see the records that get them.
+func TestOffsetsBeyondTheLogAreNotAdopted(t *testing.T) {
+	table := inflight.Restore(inflight.Options{Visibility: time.Minute, MaxInFlight: 8, MaxAckedAhead: 8}, inflight.State{Committed: -1})
+	returned, _, _ := table.Reserve(0, 2)
+	leased, _, _ := table.Reserve(0, 2)
+	table.Release(returned.Offset, returned.Nonce)
+	l := New(Options{}, State{}, table.Snapshot(nil))
+	table.Track(l, 0)
+	table.Release(leased.Offset, leased.Nonce)
+	require.Zero(t, l.Snapshot(0, 0).Mark)
+	require.Zero(t, l.Available())
+}

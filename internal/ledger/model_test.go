@@ -3,6 +3,7 @@ package ledger
 import (
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"syscall"
@@ -110,7 +111,7 @@ func (m *machine) start() {
 		Policy: m.policy, Capacity: MinCapacity, Now: m.now(), WallMs: 1e12 + m.nowMs,
 		Seed: [32]byte{byte(m.disk.Generation()), 1},
 	}, state, m.table.Snapshot(nil))
-	m.table.Track(m.ledger)
+	m.table.Track(m.ledger, math.MaxInt64)
 	m.table.JumpTo(m.oldest)
 	m.journal, m.leases, m.spill, m.refill = Journal{Identity: identity}, nil, nil, nil
 }

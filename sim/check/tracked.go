@@ -94,6 +94,11 @@ func (n *Node) topicOf(p *partition) engine.Topic {
 }
 
 func (n *Node) ledgerOpened(p *partition, v event.LedgerOpened) {
+	for _, o := range p.model.Leased() {
+		if lease, _ := p.model.Lease(o); o >= p.model.HW { // taken by a consume on a predecessor
+			n.leaseEnded(p, event.LeaseEnded{Offset: o, Nonce: base.Nonce(lease.Nonce), Cause: event.CauseReadFail})
+		}
+	}
 	p.model.Track(model.Policy{})
 	n.applySettings(p)
 	p.movedAt, p.stuckAt, p.spillFails, p.sealed = n.now(), 0, false, false
