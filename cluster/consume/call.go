@@ -25,7 +25,7 @@ type call struct {
 // call sends the request to an owner. body carries the wait or claim, if any.
 func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
 	body.Topic, body.Partition, body.Max = r.topic, r.client.Partition.Index(), int32(r.count)
-	if r.engine.IsTracked(r.topic) {
+	if r.client.Visibility > 0 || r.engine.IsTracked(r.topic) { // it may have been deleted here since
 		body.Version, body.Visibility = r.opts.Store.Version(), r.client.Visibility
 	}
 	if body.Max > 1 && r.calls.Refuses(owner, featureMax) {
