@@ -73,7 +73,8 @@ func (n *node) playScenario() {
 	sc := scenarios[roll-1]
 	s := &stage{r, n, engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility}}
 	if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 4) {
-		sc, s.spec = scenario{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog}, engine.TopicSpec{Name: "scene", Partitions: 1, Tracked: true}
+		sc = pick(r.w, trackedScenarios...)
+		s.spec = engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility, Tracked: true}
 	}
 	n.check.Goal("scenario: " + sc.name)
 	if r.w.Logging() {

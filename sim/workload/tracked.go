@@ -392,6 +392,33 @@ func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op engine.A
 	return errs
 }
 
+// trackedScenarios sometimes replace the scenario of a run with tracked topics.
+var trackedScenarios = []scenario{
+	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
+	{"the WAL fails under a dead letter", 1, time.Minute, failedForward},
+}
+
+// failedForward checks that a dying message waits until its dead letter can be appended (RTY-03).
+func failedForward(s *stage) {
+	n, r := s.node, s.run
+	dead := &stage{r, n, engine.TopicSpec{Name: "scene-dead", Partitions: 1, Tracked: true}}
+	n.createTopic(dead.spec)
+	n.retune(s.spec, engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name})
+	s.put(0)
+	h := s.must("INV-02", 0)
+	faults := pick(r.w, sim.FaultPlan{NoSpace: 1e6}, sim.FaultPlan{WriteEIO: 1e6}, sim.FaultPlan{SyncLost: 1e6})
+	faults.Only = isWAL
+	s.fails(faults)
+	s.client().apply(h, engine.Action{Op: engine.OpReject})
+	r.e.Sleep(stepTimeout)
+	if n.m.ClearFaults(); n.check.Latched() {
+		n.m.CrashProcess()
+		s.boot()
+	}
+	dead.ack(dead.must("RTY-03", 0))
+	(&operator{node: n}).delete(dead.spec.Name)
+}
+
 // ledgerBeyondLog checks that a ledger whose log has lost records is cut, so that it neither hides
 // nor delays the messages that reuse their offsets (RTY-03, RTY-05).
 func ledgerBeyondLog(s *stage) {
