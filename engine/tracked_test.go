@@ -1,11 +1,14 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -564,4 +567,73 @@ func TestRetentionOfClosedLedger(t *testing.T) {
 		l.sleep(80 * time.Minute)
 		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 30})
 	})
+}
+
+// The background tasks of tracked partitions on the real file system and scheduler, for the race
+// detector. Close comes while the clients are still running.
+func TestTrackedRacesOnRealFiles(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	o := tiny
+	o.IdleAfter = time.Second
+	e, err := Open(t.TempDir(), o)
+	require.NoError(t, err)
+	specs := []TopicSpec{{Name: "dead", Partitions: 1, Tracked: true}, {Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}}
+	for _, spec := range specs {
+		_, err := e.CreateTopic(spec)
+		require.NoError(t, err)
+	}
+	expected := []error{
+		ErrTopicNotFound, ErrTopicChanged, ErrEmpty, ErrLeaseGone, ErrNotTracked, ErrNoDeadLetterTopic,
+		ErrRetryConflict, ErrUnavailable,
+	}
+	var clients sync.WaitGroup
+	client := func(pause time.Duration, step func(i int) error) {
+		clients.Go(func() {
+			for i := 0; ; i++ {
+				err := step(i)
+				if errors.Is(err, ErrClosed) {
+					return
+				} else if err != nil && !slices.ContainsFunc(expected, func(kind error) bool { return errors.Is(err, kind) }) {
+					t.Error(err)
+					return
+				}
+				time.Sleep(pause)
+			}
+		})
+	}
+	client(time.Millisecond, func(i int) error { return e.Produce(Message{Topic: "t", Payload: fmt.Append(nil, i)}) })
+	client(5*time.Millisecond, func(i int) error {
+		messages := delayed(20, time.Duration(i%8)*30*time.Millisecond)
+		messages[0].ID = fmt.Sprint(i / 2)
+		return e.ProduceBatch("t", messages)
+	})
+	actions := []Action{{Op: OpAck}, {Op: OpNack}, {Op: OpNackAfter, For: 20 * time.Millisecond}, {Op: OpReject}, {Op: OpExtend}}
+	for pin := range int32(3) {
+		client(time.Millisecond, func(i int) error {
+			ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond}, 5)
+			for j, d := range ds {
+				err = cmp.Or(err, e.Apply("t", d.Handle, actions[(i+j)%len(actions)]))
+			}
+			return err
+		})
+	}
+	client(10*time.Millisecond, func(int) error { _, err := e.Stats("t"); return err })
+	client(10*time.Millisecond, func(int) error { _, err := e.Describe("t"); return err })
+	client(30*time.Millisecond, func(int) error { _, err := e.Redrive(RedriveRequest{Topic: "dead", Max: 20}); return err })
+	client(40*time.Millisecond, func(i int) error {
+		_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(1 + i%4), DeadLetterTopic: new("dead"), DedupRecords: new(10 + i%3)})
+		return err
+	})
+	client(250*time.Millisecond, func(i int) (err error) {
+		spec := specs[i%2]
+		if i/2%2 == 0 {
+			_, err = e.PurgeTopic(spec.Name)
+		} else if err = e.DeleteTopic(spec.Name); err == nil {
+			_, err = e.CreateTopic(spec)
+		}
+		return err
+	})
+	time.Sleep(1500 * time.Millisecond)
+	require.NoError(t, e.Close())
+	clients.Wait()
 }
