@@ -7,7 +7,7 @@ import (
 
 // Dedup recognizes duplicates among the records of one log. Whether a record is a duplicate depends
 // only on the records before it, which are durable (RTY-11), so a Dedup is never persisted: it is
-// rebuilt by showing it those records again. It takes about 80 bytes per record with a hash. The
+// rebuilt by showing it those records again. It takes about 100 bytes per record with a hash. The
 // zero value is empty. It is not safe for concurrent use.
 type Dedup struct {
 	seen   fifo.Queue[Sighting] // by offset
@@ -22,6 +22,7 @@ type Sighting struct {
 	SentMs int64
 
 	previous int64 // the sequence number of the last earlier sighting with this hash, or -1
+	newestMs int64 // the highest SentMs of this sighting and those before it with this hash
 }
 
 // Forget drops the records below an offset.
@@ -46,6 +47,9 @@ func (d *Dedup) Add(s Sighting) {
 		d.latest = make(map[record.Hash]int64)
 	}
 	s.previous, d.latest[s.Hash] = d.lookup(s.Hash), d.first+int64(d.seen.Len())
+	if s.newestMs = s.SentMs; s.previous >= 0 {
+		s.newestMs = max(s.SentMs, d.seen.Items()[s.previous-d.first].newestMs)
+	}
 	d.seen.Push(s)
 }
 
@@ -54,6 +58,9 @@ func (d *Dedup) Add(s Sighting) {
 func (d *Dedup) Original(s Sighting, windowMs int64) (offset int64, found bool) {
 	for at := d.lookup(s.Hash); at >= d.first; {
 		earlier := d.seen.Items()[at-d.first]
+		if s.SentMs-earlier.newestMs > windowMs {
+			break // an ID that is reused after each window would otherwise take quadratic time
+		}
 		if apart := s.SentMs - earlier.SentMs; earlier.Offset < s.Offset && max(apart, -apart) <= windowMs {
 			return earlier.Offset, true
 		}

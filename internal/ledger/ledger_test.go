@@ -124,6 +124,17 @@ func TestDedupAgainstDefinition(t *testing.T) {
 	})
 }
 
+// A search ends at the first sighting that is too old, however often the ID was used before it.
+func TestDedupSkipsOldSightings(t *testing.T) {
+	var d Dedup
+	for i := range int64(3) {
+		d.Add(Sighting{Offset: i, SentMs: 10 * i})
+	}
+	d.seen.Items()[0].SentMs = 30 // a search that got this far would find it
+	_, found := d.Original(Sighting{Offset: 3, SentMs: 30}, 1)
+	require.False(t, found)
+}
+
 // RTY-07: however many messages keep failing without a pause, the backlog behind them is delivered.
 func TestFailingMessagesDoNotStarveTheBacklog(t *testing.T) {
 	const poison, hw = 20, 200 // more than the lookahead
