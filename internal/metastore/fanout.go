@@ -106,7 +106,7 @@ func (s *State) attach(c *Change) error {
 	if err := s.adoptSchemas(parent, child); err != nil {
 		return err
 	}
-	return cmp.Or(s.propagateRetry(parent.Name), s.propagateRetry(child.Name))
+	return cmp.Or(s.propagateRetry(parent.Name, nil), s.propagateRetry(child.Name, nil))
 }
 
 // checkParent returns an error if the parent cannot take another link.

@@ -113,8 +113,8 @@ func (s *State) Downstream(name string) (names []string) {
 
 // propagateRetry completes a change to the named topic that is already applied to s: it makes
 // everything downstream of a tracked topic tracked, or removes the links to a deleted one. It
-// rejects a change that breaks M13.
-func (s *State) propagateRetry(name string) error {
+// rejects a change that breaks M13. before is the topic as it was, or nil.
+func (s *State) propagateRetry(name string, before *entry) error {
 	switch e := s.entry(name); {
 	case e == nil:
 		for _, source := range s.entries {
@@ -127,18 +127,34 @@ func (s *State) propagateRetry(name string) error {
 	case !e.Tracked:
 		return nil // nothing tracked leads here, so no dead letter does
 	}
-	s.trackDownstream(name)
+	s.trackDownstream(name, before)
 	return cmp.Or(s.Knows(LevelTracked), s.checkRetry())
 }
 
-func (s *State) trackDownstream(name string) {
+// trackDownstream makes the topics downstream of a tracked one tracked. A child that has no
+// deduplication settings of its own follows its parent's, because with a longer window it would
+// drop messages that the parent delivers.
+func (s *State) trackDownstream(name string, before *entry) {
+	from := s.entry(name).Retry
 	for _, next := range s.Downstream(name) {
-		if e := s.entry(next); e != nil && !e.Tracked {
-			s.editEntry(next).Retry = Retry{Tracked: true}.WithDefaults()
-			s.trackDownstream(next)
+		e := s.entry(next)
+		if e == nil {
+			continue
+		}
+		r, tracked := e.Retry, e.Tracked
+		if e.Parent == name && (!tracked || before != nil && r.dedup() == before.dedup()) {
+			r.DedupWindowMs, r.DedupRecords = from.DedupWindowMs, from.DedupRecords
+		}
+		if r.Tracked = true; r != e.Retry {
+			s.editEntry(next).Retry = r.WithDefaults()
+		}
+		if !tracked {
+			s.trackDownstream(next, nil)
 		}
 	}
 }
+
+func (r Retry) dedup() [2]int64 { return [2]int64{r.DedupWindowMs, int64(r.DedupRecords)} }
 
 // checkRetry returns an error wrapping ErrRetryConflict unless s satisfies M13.
 func (s *State) checkRetry() error {

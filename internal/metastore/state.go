@@ -195,7 +195,7 @@ func (s *State) applyTopic(c *Change) error {
 	if err := s.propagateToLinks(c.Op, before); err != nil {
 		return err
 	}
-	return s.propagateRetry(c.Topic.Name)
+	return s.propagateRetry(c.Topic.Name, before)
 }
 
 // applyUser applies a validated user change.

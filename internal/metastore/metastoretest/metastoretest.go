@@ -91,6 +91,7 @@ func Run(t *testing.T, start Open) {
 		{"owners", storeOwners},
 		{"retry limits", storeRetryLimits},
 		{"dead-letter topics", storeDeadLetters},
+		{"deduplication in children", storeChildDedup},
 		{"racing dead-letter links", storeDeadLetterRaces},
 		{"results are not aliased", storeHeld},
 		{"racing changes", storeRaces},

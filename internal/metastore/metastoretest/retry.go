@@ -123,6 +123,22 @@ func storeDeadLetters(t *testing.T, reopen func() metastore.Store) {
 	requireRetry(t, reopen(), none, tracked, tracked, tracked)
 }
 
+// RTY-10: a child has its parent's deduplication settings, unless it was given others.
+func storeChildDedup(t *testing.T, reopen func() metastore.Store) {
+	window := func(ms int64) metastore.Retry {
+		return metastore.Retry{DedupWindowMs: ms, DedupRecords: int32(ms)}.WithDefaults()
+	}
+	s := reopen()
+	createAll(t, s, "early", "late", "own", "parent")
+	require.NoError(t, attach(s, "parent", "early"))
+	require.NoError(t, setRetry(s, "parent", window(1)))
+	require.NoError(t, setRetry(s, "own", window(2)))
+	require.NoError(t, errors.Join(attach(s, "parent", "late"), attach(s, "parent", "own")))
+	requireRetry(t, s, window(1), window(1), window(2), window(1))
+	require.NoError(t, setRetry(s, "parent", window(3)))
+	requireRetry(t, reopen(), window(3), window(3), window(2), window(3))
+}
+
 // Of concurrent changes that would close a cycle together, exactly one is rejected.
 func storeDeadLetterRaces(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
