@@ -112,8 +112,10 @@ func (x *exchange) mayRedrive(to *engine.Topic, d *engine.Delivery) (bool, error
 	if x.may(ActionProduce, to.Name, "") != nil {
 		return false, nil
 	}
-	if x.s.opts.Schemas == nil || d.DeadLetter != nil && d.DeadLetter.Topic == to.Name {
-		return true, nil // its source has accepted it before
+	// Its source has accepted the message before. A later topic of the same name has not.
+	accepted := d.DeadLetter != nil && d.DeadLetter.Topic == to.Name && d.SentAtMs/1000 >= to.CreatedAt
+	if x.s.opts.Schemas == nil || accepted {
+		return true, nil
 	}
 	if err := x.takeCPU(len(d.Payload)); err != nil {
 		return false, err

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/schema"
+	"narad/segment"
 )
 
 // RTY-04: the fast path caches header blocks, and must not give one request another's headers.
@@ -61,4 +63,26 @@ func TestMessageRoomCountsAttributes(t *testing.T) {
 		d.Headers[fmt.Sprint(i)] = strings.Repeat(`"`, 500)
 	}
 	require.LessOrEqual(t, int64(len(appendMessage(nil, d))), messageRoom(d))
+}
+
+// A dead letter is exempt from its source's schema, but not from that of a successor.
+func TestRedriveToARecreatedSource(t *testing.T) {
+	n := newNode(t, Options{})
+	n.server.opts.Schemas = newSchemas(n, schema.CheckerOptions{})
+	n.topic(`"name":"dead","tracked":true`)
+	n.topic(`"name":"jobs","tracked":true,"schema":{"type":"object"}`)
+	jobs, err := n.engine.Topic("jobs")
+	require.NoError(t, err)
+	for want, sent := range map[string]int64{
+		`{"moved":0,"refused":1}`: jobs.CreatedAt - 1, `{"moved":1,"refused":0}`: jobs.CreatedAt,
+	} {
+		partition := int32(sent % 2)
+		a := segment.Attributes{ID: "a", SentMs: 1000 * sent, DeadLetter: &engine.DeadLetter{Topic: "jobs"}}
+		m := engine.Message{Topic: "dead", Partition: engine.Pin(partition), Payload: []byte("text"), Fields: a.Append(nil)}
+		require.NoError(t, n.engine.Produce(m))
+		d, err := n.engine.Consume(&engine.ConsumeRequest{Topic: "dead", Partition: m.Partition, Wait: testTimeout})
+		require.NoError(t, err)
+		require.NoError(t, n.engine.Nack("dead", d.Handle))
+		require.JSONEq(t, want, n.post("/v1/topics/dead/redrive", fmt.Sprintf(`{"partition":%d}`, partition)).body)
+	}
 }
