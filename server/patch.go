@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"net/http"
 
 	"narad/engine"
@@ -28,7 +29,7 @@ var (
 
 // patchTopic updates retention, caps, partitions and schema, in that order. It is not atomic: if
 // one step fails, the earlier ones remain applied. Because tracking cannot be undone, a request
-// with retry settings makes all its changes but the schema in one step.
+// with retry settings makes all its changes but the schema in one step, after checking the schema.
 func (s *Server) patchTopic(x *exchange) error {
 	body, err := x.body(maxBody)
 	if err != nil {
@@ -59,6 +60,11 @@ func (s *Server) patchTopic(x *exchange) error {
 			return err
 		}
 	}
+	if req.Schema != nil && req.retryRequest != (retryRequest{}) {
+		if err := s.precheckSchema(x, &t, &req); err != nil {
+			return err
+		}
+	}
 	for _, patch := range steps {
 		if t, err = s.queue.AlterTopic(x.topic, patch, x.guard); err != nil {
 			return err
@@ -77,6 +83,20 @@ func (s *Server) patchTopic(x *exchange) error {
 		}
 	}
 	return x.value(http.StatusOK, x.topicBodyOf(&t))
+}
+
+// precheckSchema returns the error that appending the request's schema would return now.
+func (s *Server) precheckSchema(x *exchange, t *engine.Topic, req *patchRequest) error {
+	if s.opts.Schemas == nil {
+		return errNoSchemas
+	}
+	acceptable := errors.New("acceptable")
+	veto := func(*metastore.State) error { return acceptable }
+	err := s.opts.Schemas.Append(x.r.Context(), x.tenant(), t, req.SchemaBase, req.Schema, veto)
+	if errors.Is(err, acceptable) {
+		return nil
+	}
+	return err
 }
 
 // steps validates all fields and returns the patches to apply before the schema change.

@@ -20,6 +20,7 @@ const defaultDedup = `"dedup_window_ms":600000,"dedup_records":100000`
 
 func TestRetrySettings(t *testing.T) {
 	n := newNode(t, Options{})
+	n.server.opts.Schemas = newSchemas(n, schema.CheckerOptions{})
 	patch := func(topic, fields string) reply {
 		return n.do("PATCH", "/v1/topics/"+topic, []byte("{"+fields+"}"), asClient)
 	}
@@ -48,6 +49,7 @@ func TestRetrySettings(t *testing.T) {
 		{`"dedup_window_ms":86400001`, 400, "dedup_window_ms must be"},
 		{`"dedup_records":-1`, 400, "dedup_records must be"},
 		{`"tracked":false,"dedup_records":1`, 400, "leave it out"},
+		{`"tracked":true,"schema":{"type":7}`, 400, "schema"},
 		{`"tracked":true,"partitions":2`, 400, "partitions"},
 		{`"tracked":true,"visibility_timeout_ms":0`, 400, "visibility_timeout_ms"},
 	} {
@@ -64,7 +66,8 @@ func TestRetrySettings(t *testing.T) {
 	require.Equal(t, version, n.engine.Metastore().Version())
 
 	r := patch("jobs", `"retention_ms":0,"partitions":4,"max_in_flight_per_partition":7,"max_acked_ahead_per_partition":8,
-		"visibility_timeout_ms":5,"backoff_ms":[],"max_deliveries":0,"dead_letter_topic":"","dedup_records":9`)
+		"visibility_timeout_ms":5,"backoff_ms":[],"max_deliveries":0,"dead_letter_topic":"","dedup_records":9,
+		"schema":{"type":"object"}`)
 	require.Contains(t, r.body, `"partitions":4,"retention_ms":0,"visibility_timeout_ms":5,`+
 		`"max_in_flight_per_partition":7,"max_acked_ahead_per_partition":8`)
 	require.Contains(t, r.body, `"tracked":true,"dedup_window_ms":600000,"dedup_records":9`)
