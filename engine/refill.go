@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"slices"
 
@@ -180,7 +181,8 @@ func (t *tracker) rebuildDedup(log *segment.Log, from, to int64) error {
 		}
 		bytes += rec.Size()
 	}
-	t.dedup = ledger.Dedup{}
+	seed := t.p.topic.engine.env.Seed("dedup")
+	t.dedup = ledger.Dedup{Seed: binary.LittleEndian.Uint64(seed[:])}
 	for _, s := range slices.Backward(seen) {
 		t.dedup.Add(s)
 	}

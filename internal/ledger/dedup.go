@@ -1,18 +1,28 @@
 package ledger
 
 import (
-	"narad/internal/fifo"
+	"encoding/binary"
+	"math/bits"
+
 	"narad/internal/record"
 )
 
 // Dedup recognizes duplicates among the records of one log. Whether a record is a duplicate depends
 // only on the records before it, which are durable (RTY-11), so a Dedup is never persisted: it is
-// rebuilt by showing it those records again. It takes about 100 bytes per record with a hash. The
-// zero value is empty. It is not safe for concurrent use.
+// rebuilt by showing it those records again. The zero value is empty. It is not safe for concurrent
+// use.
+//
+// It is a chained hash table over a ring, which takes half the memory of a map and a queue: 56
+// bytes for each record with a hash, their number rounded up to a power of two. A chain leads from
+// newer sightings to older ones, so forgetting the oldest needs no unlinking.
 type Dedup struct {
-	seen   fifo.Queue[Sighting] // by offset
-	first  int64                // the sequence number of seen's first item
-	latest map[record.Hash]int64
+	// Seed keeps a producer from choosing IDs that share a chain. It does not affect any result, and
+	// must not change after the first Add.
+	Seed uint64
+
+	ring        []sighting // by sequence number, modulo its length
+	heads       []int64    // for each chain, the sequence number of its newest sighting
+	first, next int64      // the sequence numbers in the ring; any below first ends a chain
 }
 
 // Sighting is a record that has a hash.
@@ -20,58 +30,72 @@ type Sighting struct {
 	Hash   record.Hash
 	Offset int64
 	SentMs int64
+}
 
-	previous int64 // the sequence number of the last earlier sighting with this hash, or -1
-	newestMs int64 // the highest SentMs of this sighting and those before it with this hash
+type sighting struct {
+	Sighting
+	previous int64 // the sequence number of the next one in the chain
+	newestMs int64 // the highest SentMs from here to the end of the chain
+}
+
+func (d *Dedup) at(seq int64) *sighting { return &d.ring[seq&int64(len(d.ring)-1)] }
+
+// head returns the head of h's chain. The first half of h has chosen the partition.
+func (d *Dedup) head(h record.Hash) *int64 {
+	i, _ := bits.Mul64(binary.BigEndian.Uint64(h[8:])*(d.Seed|1), uint64(len(d.heads)))
+	return &d.heads[i]
 }
 
 // Forget drops the records below an offset.
 func (d *Dedup) Forget(below int64) {
-	for d.seen.Len() > 0 && d.seen.Items()[0].Offset < below {
-		if s := d.seen.Pop(); d.latest[s.Hash] == d.first {
-			delete(d.latest, s.Hash)
-		}
+	for d.first < d.next && d.at(d.first).Offset < below {
 		d.first++
 	}
-	if d.seen.Len() == 0 {
-		*d = Dedup{} // free the memory
+	if d.first == d.next {
+		*d = Dedup{Seed: d.Seed} // free the memory
 	}
 }
 
 // Add remembers s. Offsets must not decrease, except to repeat records that were added before.
 func (d *Dedup) Add(s Sighting) {
-	if n := d.seen.Len(); n > 0 && s.Offset <= d.seen.Items()[n-1].Offset {
+	if d.first < d.next && s.Offset <= d.at(d.next-1).Offset {
 		return
 	}
-	if d.latest == nil {
-		d.latest = make(map[record.Hash]int64)
+	if d.next-d.first == int64(len(d.ring)) {
+		d.grow()
 	}
-	s.previous, d.latest[s.Hash] = d.lookup(s.Hash), d.first+int64(d.seen.Len())
-	if s.newestMs = s.SentMs; s.previous >= 0 {
-		s.newestMs = max(s.SentMs, d.seen.Items()[s.previous-d.first].newestMs)
+	head := d.head(s.Hash)
+	added := sighting{s, *head, s.SentMs}
+	if *head >= d.first {
+		added.newestMs = max(s.SentMs, d.at(*head).newestMs)
 	}
-	d.seen.Push(s)
+	*d.at(d.next), *head = added, d.next
+	d.next++
+}
+
+func (d *Dedup) grow() {
+	old, n := *d, max(2*len(d.ring), 4)
+	*d = Dedup{Seed: d.Seed, ring: make([]sighting, n), heads: make([]int64, n), first: 1, next: 1}
+	for seq := old.first; seq < old.next; seq++ {
+		d.Add(old.at(seq).Sighting)
+	}
 }
 
 // Original returns the offset of an earlier record that has s's hash and was sent within windowMs
 // of it, before or after.
 func (d *Dedup) Original(s Sighting, windowMs int64) (offset int64, found bool) {
-	for at := d.lookup(s.Hash); at >= d.first; {
-		earlier := d.seen.Items()[at-d.first]
+	if d.first == d.next {
+		return 0, false
+	}
+	for seq := *d.head(s.Hash); seq >= d.first; seq = d.at(seq).previous {
+		earlier := d.at(seq)
 		if s.SentMs-earlier.newestMs > windowMs {
 			break // an ID that is reused after each window would otherwise take quadratic time
 		}
-		if apart := s.SentMs - earlier.SentMs; earlier.Offset < s.Offset && max(apart, -apart) <= windowMs {
+		apart := s.SentMs - earlier.SentMs
+		if earlier.Hash == s.Hash && earlier.Offset < s.Offset && max(apart, -apart) <= windowMs {
 			return earlier.Offset, true
 		}
-		at = earlier.previous
 	}
 	return 0, false
-}
-
-func (d *Dedup) lookup(h record.Hash) int64 {
-	if at, found := d.latest[h]; found {
-		return at
-	}
-	return -1
 }

@@ -104,10 +104,10 @@ func FuzzRun(f *testing.F) {
 func TestDedupAgainstDefinition(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		records, window := rapid.Int64Range(1, 8).Draw(t, "records"), rapid.Int64Range(0, 5).Draw(t, "window")
-		var d Dedup
+		d := Dedup{Seed: rapid.Uint64().Draw(t, "seed")}
 		var log []Sighting
 		for offset := range rapid.Int64Range(1, 40).Draw(t, "length") {
-			s := Sighting{Hash: record.Hash{rapid.ByteRange(1, 3).Draw(t, "hash")}, Offset: offset, SentMs: rapid.Int64Range(0, 20).Draw(t, "sent")}
+			s := Sighting{Hash: record.Hash{15: rapid.ByteRange(1, 3).Draw(t, "hash")}, Offset: offset, SentMs: rapid.Int64Range(0, 20).Draw(t, "sent")}
 			want := slices.ContainsFunc(log, func(e Sighting) bool {
 				return e.Hash == s.Hash && e.Offset >= offset-records && max(e.SentMs-s.SentMs, s.SentMs-e.SentMs) <= window
 			})
@@ -119,7 +119,7 @@ func TestDedupAgainstDefinition(t *testing.T) {
 				d.Add(s)
 			}
 			log = append(log, s)
-			require.LessOrEqual(t, int64(len(d.latest)), records+1)
+			require.LessOrEqual(t, int64(len(d.ring)), 2*(records+1))
 		}
 	})
 }
@@ -130,7 +130,7 @@ func TestDedupSkipsOldSightings(t *testing.T) {
 	for i := range int64(3) {
 		d.Add(Sighting{Offset: i, SentMs: 10 * i})
 	}
-	d.seen.Items()[0].SentMs = 30 // a search that got this far would find it
+	d.at(d.first).SentMs = 30 // a search that got this far would find it
 	_, found := d.Original(Sighting{Offset: 3, SentMs: 30}, 1)
 	require.False(t, found)
 }
