@@ -16,8 +16,8 @@ import (
 // bytes for each record with a hash, their number rounded up to a power of two. A chain leads from
 // newer sightings to older ones, so forgetting the oldest needs no unlinking.
 type Dedup struct {
-	// Seed keeps a producer from choosing IDs that share a chain. It does not affect any result, and
-	// must not change after the first Add.
+	// Seed keeps a producer from choosing IDs that share a chain. It does not affect any result,
+	// and must not change after the first Add.
 	Seed uint64
 
 	ring        []sighting // by sequence number, modulo its length
