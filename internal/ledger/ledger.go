@@ -331,18 +331,22 @@ func (l *Ledger) causeOfDeath(e Entry, rejected bool) record.Reason {
 	return 0
 }
 
+// MaxDying is the most entries that Dying returns.
+const MaxDying = 1000
+
 // Dying returns up to limit entries that wait for the dead-letter topic, oldest first.
 func (l *Ledger) Dying(limit int) (entries []Entry) {
-	for _, offset := range l.dying[:min(limit, len(l.dying))] {
+	for _, offset := range l.dying[:min(limit, MaxDying, len(l.dying))] {
 		entries = append(entries, l.open[offset].Entry)
 	}
 	return entries
 }
 
 // Forwarded settles those of the offsets that are still dying, and returns them. offsets must be
-// sorted.
+// sorted, and come from Dying.
 func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
-	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool {
+	n := min(MaxDying, len(l.dying)) // there may be millions behind them
+	kept := slices.DeleteFunc(l.dying[:n], func(offset int64) bool {
 		_, found := slices.BinarySearch(offsets, offset)
 		if found {
 			settled = append(settled, l.open[offset].Entry)
@@ -350,6 +354,8 @@ func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
 		}
 		return found
 	})
+	copy(l.dying[len(settled):], kept)
+	l.dying = l.dying[len(settled):]
 	return settled
 }
 
