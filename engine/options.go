@@ -65,6 +65,10 @@ type Options struct {
 	// memory, at about 100 bytes each. The open partitions share it, with at least 8 and at most
 	// 8192 each. The rest are indexed on disk. Default 1,048,576.
 	LedgerEntries int
+	// DedupEntries is how many message IDs the partitions of tracked topics remember in total, at
+	// 56 bytes each. Near this limit the partitions with the most forget their oldest, whatever
+	// their topic's DedupRecords, and emit [event.DedupLimited]. Default 16,777,216.
+	DedupEntries int
 	// IdleAfter is how long a partition may go unused before its log and lease table are closed.
 	// The next use reopens them. Default 30 minutes; minimum 1 s.
 	IdleAfter time.Duration
@@ -116,6 +120,7 @@ func (o Options) withDefaults() Options {
 	o.WALSegmentBytes = cmp.Or(o.WALSegmentBytes, 64<<20)
 	o.DispatchBytes = cmp.Or(o.DispatchBytes, 64<<20)
 	o.LedgerEntries = cmp.Or(o.LedgerEntries, 1<<20)
+	o.DedupEntries = cmp.Or(o.DedupEntries, 1<<24)
 	o.IdleAfter = cmp.Or(o.IdleAfter, 30*time.Minute)
 	o.RetentionInterval = cmp.Or(o.RetentionInterval, time.Minute)
 	o.ColdRetentionInterval = cmp.Or(o.ColdRetentionInterval, coldRounds*o.RetentionInterval)
@@ -156,6 +161,8 @@ func (o Options) Validate() error {
 		return outOfRange("DispatchBytes", o.DispatchBytes, "at least 1, or 0 for the default")
 	case o.LedgerEntries < 1:
 		return outOfRange("LedgerEntries", o.LedgerEntries, "at least 1, or 0 for the default")
+	case o.DedupEntries < 1:
+		return outOfRange("DedupEntries", o.DedupEntries, "at least 1, or 0 for the default")
 	case o.CacheBytes < 0:
 		return outOfRange("CacheBytes", o.CacheBytes, "at least 1, or 0 for the default")
 	}

@@ -108,6 +108,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err err
 	shift := p.shift
 	p.queue.mu.Unlock()
 	wallMs := p.topic.engine.env.Wall().UnixMilli()
+	t.limitDedup()
 	arrivals := make([]ledger.Arrival, 0, r.Limit)
 	for bytes := 0; len(arrivals) < r.Limit && bytes < maxRefillBytes; {
 		offset := r.From + int64(len(arrivals))
@@ -126,6 +127,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err err
 		arrivals, bytes = append(arrivals, a), bytes+rec.Size()
 	}
 	t.dedup.Forget(r.From - t.dedupRecords)
+	t.dedupSize.Store(int64(t.dedup.Size()))
 	t.onLedger(func(l *ledger.Ledger) { l.Intake(r, arrivals) })
 	if below, ok := errors.AsType[*segment.FloorError](err); ok {
 		p.jump(below.Oldest)
@@ -168,6 +170,19 @@ func (t *tracker) findOriginal(log *segment.Log, offset int64, f segment.Fields,
 	return original, found, nil
 }
 
+// limitDedup keeps the deduplication table within its share of [Options.DedupEntries]. It requires
+// t.refilling.
+func (t *tracker) limitDedup() {
+	e := t.p.topic.engine
+	limit := e.trackers.dedupLimit.Load()
+	t.dedup.Limit(int(limit))
+	t.dedupSize.Store(int64(t.dedup.Size()))
+	if t.dedup.AtLimit() && limit < t.dedupRecords && limit != t.dedupReported {
+		t.dedupReported = limit
+		e.emit(event.DedupLimited{Key: t.p.key, Records: limit})
+	}
+}
+
 // rebuildDedup fills the deduplication table from the records in [from, to), newest first.
 func (t *tracker) rebuildDedup(log *segment.Log, from, to int64) error {
 	var seen []ledger.Sighting
@@ -183,6 +198,7 @@ func (t *tracker) rebuildDedup(log *segment.Log, from, to int64) error {
 	}
 	seed := t.p.topic.engine.env.Seed("dedup")
 	t.dedup = ledger.Dedup{Seed: binary.LittleEndian.Uint64(seed[:])}
+	t.limitDedup()
 	for _, s := range slices.Backward(seen) {
 		t.dedup.Add(s)
 	}

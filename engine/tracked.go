@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"narad/committer"
@@ -33,9 +34,11 @@ type tracker struct {
 	ledger   *ledger.Ledger // guarded by p.queue.mu, like unsynced
 	unsynced bool           // the journal is behind what has been taken from the ledger
 
-	refilling    *env.Mutex // guards the two fields below
-	dedup        ledger.Dedup
-	dedupRecords int64 // the setting that dedup was built for, or 0
+	refilling     *env.Mutex // guards the three fields below
+	dedup         ledger.Dedup
+	dedupReported int64        // the limit that was last reported
+	dedupRecords  int64        // the setting that dedup was built for, or 0
+	dedupSize     atomic.Int64 // dedup.Size()
 
 	writing *env.Mutex // guards the fields below
 	journal ledger.Journal

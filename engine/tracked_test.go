@@ -239,6 +239,34 @@ func TestIdempotentProduce(t *testing.T) {
 	})
 }
 
+// RTY-13: IDs share a budget. The partition with the most forgets its oldest, and says so.
+func TestDedupBudget(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{DedupEntries: 1024}))
+		l.topic(TopicSpec{Name: "t", Partitions: 2, Tracked: true})
+		send := func(partition int32, from, to int) {
+			messages := delayed(to, time.Hour)[from:]
+			for i := range messages {
+				messages[i].ID, messages[i].Partition = string(messages[i].Payload), Pin(partition)
+			}
+			l.send(messages...)
+			l.sleep(time.Second)
+		}
+		send(0, 0, 1000)
+		require.Zero(t, count[event.DedupLimited](l))
+		send(1, 0, 100)
+		require.Contains(t, l.events, Event(event.DedupLimited{Key: Key{Topic: "t"}, Records: 512}))
+		send(1, 0, 100)
+		send(0, 900, 1000)
+		send(0, 0, 10)
+		l.call(func(e *Engine) {
+			s, err := e.Stats("t")
+			require.NoError(t, err)
+			require.Equal(t, []int64{1010, 100}, []int64{s[0].Delayed, s[1].Delayed})
+		})
+	})
+}
+
 // A topic becomes tracked under live leases and acks ahead, and loses neither.
 func TestSwitchToTracked(t *testing.T) {
 	inWorld(t, func(l *lab) {

@@ -24,6 +24,7 @@ import (
 type trackers struct {
 	engine                             *Engine
 	timer, refiller, forwarder, writer *env.Loop
+	dedupLimit                         atomic.Int64 // for each deduplication table; set by the timer
 
 	mu      sync.Mutex // guards the fields below; ordered after queueState.mu
 	open    []*tracker // replaced, never modified
@@ -47,6 +48,7 @@ const (
 
 func (s *trackers) init(e *Engine) {
 	s.engine = e
+	s.shareDedup()
 	s.timer, s.refiller = e.env.NewLoop(), e.env.NewLoop()
 	s.forwarder, s.writer = e.env.NewLoop(), e.env.NewLoop()
 }
@@ -93,6 +95,25 @@ func (s *trackers) all() []*tracker {
 // capacity returns each ledger's share of [Options.LedgerEntries].
 func (s *trackers) capacity() int { return s.engine.opts.LedgerEntries / max(len(s.all()), 1) }
 
+// shareDedup divides [Options.DedupEntries] among the deduplication tables, and shrinks those that
+// are too large. One that is in use shrinks with its next refill.
+func (s *trackers) shareDedup() {
+	var sizes []int
+	for _, t := range s.all() {
+		if size := t.dedupSize.Load(); size > 0 {
+			sizes = append(sizes, int(size))
+		}
+	}
+	limit := int64(ledger.DedupLimit(sizes, s.engine.opts.DedupEntries))
+	s.dedupLimit.Store(limit)
+	for _, t := range s.all() {
+		if t.dedupSize.Load() > limit && t.refilling.TryLock() {
+			t.limitDedup()
+			t.refilling.Unlock()
+		}
+	}
+}
+
 // want asks the refiller to open p's ledger, if it is tracked and closed. It does not block.
 func (s *trackers) want(p *partition, ifBusy bool) {
 	if !p.tracked() || p.tracker() != nil || !ifBusy && p.wanted.Swap(true) {
@@ -104,6 +125,7 @@ func (s *trackers) want(p *partition, ifBusy bool) {
 
 // tick is one round of the timer.
 func (s *trackers) tick() {
+	s.shareDedup()
 	capacity := s.capacity()
 	for _, t := range s.all() {
 		p := t.p

@@ -49,6 +49,12 @@ type (
 		Key      base.Key
 		Mark, HW int64
 	}
+	// DedupLimited reports that a partition remembers only its last Records message IDs, fewer than
+	// its topic asks for, because the node's memory for them is used up.
+	DedupLimited struct {
+		Key     base.Key
+		Records int64
+	}
 	// LedgerFailed reports a failure of a partition's background work, which the engine retries. It
 	// is reported once until that work succeeds again.
 	LedgerFailed struct {
@@ -94,6 +100,7 @@ func (LedgerChanged) IsEvent() {}
 func (LedgerRead) IsEvent()    {}
 func (LedgerWritten) IsEvent() {}
 func (LedgerSpilled) IsEvent() {}
+func (DedupLimited) IsEvent()  {}
 func (LedgerCut) IsEvent()     {}
 func (LedgerFailed) IsEvent()  {}
 func (Forwarding) IsEvent()    {}

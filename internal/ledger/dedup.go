@@ -20,6 +20,7 @@ type Dedup struct {
 	// and must not change after the first Add.
 	Seed uint64
 
+	limit       int        // the maximum length of ring, or 0 for none
 	ring        []sighting // by sequence number, modulo its length
 	heads       []int64    // for each chain, the sequence number of its newest sighting
 	first, next int64      // the sequence numbers in the ring; any below first ends a chain
@@ -52,7 +53,7 @@ func (d *Dedup) Forget(below int64) {
 		d.first++
 	}
 	if d.first == d.next {
-		*d = Dedup{Seed: d.Seed} // free the memory
+		*d = Dedup{Seed: d.Seed, limit: d.limit} // free the memory
 	}
 }
 
@@ -61,8 +62,10 @@ func (d *Dedup) Add(s Sighting) {
 	if d.first < d.next && s.Offset <= d.at(d.next-1).Offset {
 		return
 	}
-	if d.next-d.first == int64(len(d.ring)) {
-		d.grow()
+	if d.AtLimit() {
+		d.first++
+	} else if d.next-d.first == int64(len(d.ring)) {
+		d.resize(max(2*len(d.ring), 4))
 	}
 	head := d.head(s.Hash)
 	added := sighting{s, *head, s.SentMs}
@@ -73,9 +76,39 @@ func (d *Dedup) Add(s Sighting) {
 	d.next++
 }
 
-func (d *Dedup) grow() {
-	old, n := *d, max(2*len(d.ring), 4)
-	*d = Dedup{Seed: d.Seed, ring: make([]sighting, n), heads: make([]int64, n), first: 1, next: 1}
+// Size returns the number of records that d has memory for.
+func (d *Dedup) Size() int { return len(d.ring) }
+
+// Limit bounds Size by n, a result of [DedupLimit]. At the limit, the oldest records are forgotten.
+func (d *Dedup) Limit(n int) {
+	if d.limit = n; len(d.ring) > n {
+		d.resize(n)
+	}
+}
+
+// AtLimit reports whether the next Add will forget a record.
+func (d *Dedup) AtLimit() bool { return d.limit > 0 && d.next-d.first == int64(d.limit) }
+
+// DedupLimit returns the highest limit at which tables of the given sizes stay within a total of
+// budget even if each doubles. Only the largest tables are held back by it.
+func DedupLimit(sizes []int, budget int) int {
+	const lowest, highest = 1 << 6, 1 << 20 // the highest holds the largest dedup_records
+	limit := highest
+	for ; limit > lowest; limit /= 2 {
+		total := 0
+		for _, size := range sizes {
+			total += min(2*size, limit)
+		}
+		if max(total, limit) <= budget {
+			break
+		}
+	}
+	return limit
+}
+
+func (d *Dedup) resize(n int) {
+	old := *d
+	*d = Dedup{Seed: d.Seed, limit: d.limit, ring: make([]sighting, n), heads: make([]int64, n), first: 1, next: 1}
 	for seq := old.first; seq < old.next; seq++ {
 		d.Add(old.at(seq).Sighting)
 	}

@@ -16,6 +16,7 @@ type memoryShares struct {
 	dispatch int   // messages in transit from the WAL to partition logs
 	cache    int64 // block cache for partition logs
 	ledger   int   // ledger entries, not bytes
+	dedup    int   // message IDs, not bytes
 	ballast  int64 // see tuneRuntime
 }
 
@@ -29,6 +30,8 @@ const (
 	ledgerFraction   = 24
 	ledgerEntryBytes = 100
 	maxLedgerEntries = 1 << 20
+	dedupFraction    = 8
+	dedupEntryBytes  = 56
 	ballastFraction  = 24
 	maxBallast       = 64 << 20
 )
@@ -39,6 +42,7 @@ func sharesOf(memory int64) memoryShares {
 		dispatch: int(max(min(memory/dispatchFraction, maxDispatch), 1)),
 		cache:    max(memory/cacheFraction, 1),
 		ledger:   int(max(min(memory/ledgerFraction/ledgerEntryBytes, maxLedgerEntries), 1)),
+		dedup:    int(max(memory/dedupFraction/dedupEntryBytes, 1)),
 		ballast:  min(memory/ballastFraction, maxBallast),
 	}
 }

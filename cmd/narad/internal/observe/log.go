@@ -232,7 +232,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelInfo, "disk space recovered: accepting produces again", []any{"free_bytes", v.Free, "floor_bytes", v.Floor}
 	case event.ReserveRemoved:
 		return slog.LevelWarn, "disk is full: released the reserved space", []any{"bytes", v.Bytes}
-	case event.DeadLettered, event.OpenExpired, event.LedgerFailed, event.LedgerCut:
+	case event.DeadLettered, event.OpenExpired, event.LedgerFailed, event.LedgerCut, event.DedupLimited:
 		return trackedLine(v)
 	case event.FrontierJumped:
 		if v.Tracked {

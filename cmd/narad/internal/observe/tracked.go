@@ -106,6 +106,9 @@ func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelWarn, "retention removed messages that were not acked", partitionAttrs(v.Key, "messages", v.Count)
 	case event.LedgerFailed:
 		return slog.LevelWarn, ledgerFailures[v.Op], partitionAttrs(v.Key, "error", v.Err)
+	case event.DedupLimited:
+		return slog.LevelWarn, "too little memory for dedup_records: late retries may be delivered twice; add memory or lower the setting",
+			partitionAttrs(v.Key, "remembered", v.Records)
 	case event.LedgerCut:
 		return slog.LevelError, "ledger was ahead of its partition log and was cut: the disk lost synced data",
 			partitionAttrs(v.Key, "mark", v.Mark, "high_watermark", v.HW)
