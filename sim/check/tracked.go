@@ -248,7 +248,9 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	case t.action.For == 0 && length == p.model.Visibility && (!t.tracked || t.interrupted):
 		want = length // the ledger does not know the length of such a lease
 	}
-	t.extension = length
+	if t.delivered {
+		t.extension = length
+	}
 	return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), want)
 }
 
