@@ -33,7 +33,9 @@ func (t *tracker) forward() (more bool, err error) {
 		return false, nil
 	}
 	offsets, letters, err := t.readDying(dying)
-	if err != nil || len(letters) == 0 {
+	unchanged := false // during a slow read, a message can be revived and even acked
+	t.onLedger(func(l *ledger.Ledger) { unchanged = slices.Equal(l.Dying(len(dying)), dying) })
+	if err != nil || len(letters) == 0 || !unchanged {
 		return err == nil, err
 	}
 	if e.isProvisional() {
