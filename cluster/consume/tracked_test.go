@@ -97,6 +97,24 @@ func TestGivingBackIsNoFailure(t *testing.T) {
 	}
 }
 
+// RTY-09: an owner that has missed the switch takes no tracked message, because it would deliver it
+// without the topic's limit and backoff.
+func TestLaggingOwnerTakesNoTrackedMessage(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.Quorum.Stall(s.b1.Machine, 5*time.Second)
+		defer s.a1.Go(func(n *node.Node) {
+			_, err := n.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
+			s.NoError(err)
+		})()
+		s.Sleep(10 * hop)
+		s.NoError(s.a1.Try(func(n *node.Node) error {
+			return n.Produce(engine.Message{Topic: "t", ID: "a", Payload: []byte("p")})
+		}))
+		s.ask(s.b1, 20*time.Second, 1).gets(1)
+		s.b1.Do(func(n *node.Node) { s.True(n.IsTracked("t")) })
+	})
+}
+
 // A node whose replica has missed the switch does not call the topic plain.
 func TestLaggingReplicaWaits(t *testing.T) {
 	pause := engine.Action{Op: engine.OpNackAfter, For: time.Minute}
