@@ -257,7 +257,10 @@ func (c *checker) endsOnce(message int, copies []copyID) {
 	var seen time.Duration
 	for _, copy := range copies {
 		leases := leasesOf(c.byCopy[copy], message)
-		if seen = max(seen, leases[0].delivery.ret); slices.ContainsFunc(leases, (*lease).acked) {
+		// A copy that was dead-lettered can come back, so its first delivery is not the one to
+		// explain.
+		i := slices.IndexFunc(leases, (*lease).acked)
+		if seen = max(seen, leases[max(i, 0)].delivery.ret); i >= 0 {
 			acked = append(acked, copy)
 		}
 	}
