@@ -129,6 +129,7 @@ func (f *clusterRun) switchOff(n *node, volume string) {
 		f.faultEverywhere(check.Membership)()
 		n.gone = true
 		n.m.PowerLoss()
+		n.abandonLocalAcks() // there is no next boot to do it
 		n.check.Retire()
 	}
 }
