@@ -104,7 +104,7 @@ func (a *app) withDeadLetterTopic(
 }
 
 // usesTarget reports whether a topic may be sending its dead letters to target. A rejected edit can
-// leave it so, because the schema is changed last.
+// leave it so if it loses a race for the schema, which is changed last.
 func usesTarget(ctx context.Context, c *client.Client, target string) bool {
 	topics, err := c.Topics(ctx)
 	return err != nil || slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeadLetterTopic == target })

@@ -52,8 +52,8 @@ func TestTopicRetryFlags(t *testing.T) {
 	require.Contains(t, info("plain"), "visibility 1m0s max in flight 1024 per partition tracked yes")
 }
 
-// The schema is changed last, so a rejected edit may already be using the new dead-letter topic.
-func TestDeadLetterTopicInUseIsKept(t *testing.T) {
+// An edit that is rejected for its schema creates no dead-letter topic.
+func TestRejectedEditCreatesNothing(t *testing.T) {
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	defer e.Close()
@@ -63,6 +63,6 @@ func TestDeadLetterTopicInUseIsKept(t *testing.T) {
 	s := "--server=" + web.URL
 	require.Zero(t, narad("", s, "topic", "add", "jobs").status)
 	r := narad("", s, "topic", "edit", "jobs", "--max-deliveries=1", "--dead-letter=dead", `--schema={"type":7}`)
-	require.Equal(t, result{1, "created dead-letter topic dead\n", r.stderr}, r)
-	require.Regexp(t, `dead-letter topic +dead\n`, narad("", s, "topic", "info", "jobs").stdout)
+	require.Equal(t, result{1, "", r.stderr}, r)
+	require.Len(t, e.Topics("", 0), 1)
 }

@@ -19,6 +19,8 @@ func TestWorkloadSetsBrokerOptions(t *testing.T) {
 	delete(broker, "MinFreeBytes")
 	// Never true in simulation, because a call stalls for at most 3 s, which is below the timeout.
 	delete(broker, "Stalled")
+	// Never reached in simulation, where a partition has far fewer IDs; see engine.TestDedupBudget.
+	delete(broker, "DedupEntries")
 	for name := range broker { // order-free: each on its own
 		require.Contains(t, drawn, name, "the broker sets engine.Options.%s, and the workload does not", name)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/ledger"
 )
@@ -25,6 +26,9 @@ func trackedRig(t *testing.T) *rig {
 	})
 	require.NoError(t, err)
 	require.NoError(t, r.e.Produce(engine.Message{Topic: "jobs", Payload: []byte("x"), Delay: time.Hour}))
+	require.True(t, r.e.Internals().AwaitDispatched(env.Forever))
+	_, err = r.e.Stats("jobs") // the series exist once the partition is open
+	require.NoError(t, err)
 	return r
 }
 
