@@ -312,6 +312,25 @@ func TestAdoptedLeaseIsNoFailure(t *testing.T) {
 	})
 }
 
+// RTY-08: nor does it count if the switch comes before the consume returns.
+func TestSwitchDuringAConsume(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Second))
+		l.produce("t", "leased")
+		l.sleep(time.Second)
+		l.call(func(e *Engine) {
+			_, err := e.Consume(&ConsumeRequest{Topic: "t", Holding: func(int) {
+				_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+				require.NoError(t, err)
+			}})
+			require.NoError(t, err)
+		})
+		l.sleep(2 * time.Second)
+		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+	})
+}
+
 // RTY-01: a plain topic refuses everything that needs tracking, and has no ledger and no task for
 // one.
 func TestPlainTopicStaysPlain(t *testing.T) {

@@ -112,6 +112,7 @@ type openEntry struct {
 	// visibility is the length of the current lease once it has reached its consumer, and 0
 	// otherwise.
 	visibility time.Duration
+	adopted    bool // the current lease is older than the ledger
 }
 
 // New returns a ledger with the entries of s that are not in settled, the state from
@@ -210,11 +211,11 @@ func (l *Ledger) Advance(now env.Instant) (due bool) {
 }
 
 // Adopt implements [inflight.Ledger]. Adopted messages go out before all others. An adopted lease
-// is not confirmed, because it may never have reached a consumer that could ack it (RTY-08).
+// is never confirmed, because it may never have reached a consumer that could ack it (RTY-08).
 func (l *Ledger) Adopt(offset int64, leased bool) {
 	e := Entry{Offset: offset, ArrivedMs: l.nowMs}
 	if l.mark = offset + 1; leased {
-		l.open[offset] = openEntry{Entry: e}
+		l.open[offset] = openEntry{Entry: e, adopted: true}
 	} else {
 		l.add(e)
 	}
@@ -243,9 +244,10 @@ func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
 // Confirm records that a lease of the given length is about to reach its consumer. Only then does
 // its expiry count as a failure (RTY-08).
 func (l *Ledger) Confirm(offset int64, visibility time.Duration) {
-	e := l.open[offset]
-	e.visibility = visibility
-	l.open[offset] = e
+	if e := l.open[offset]; !e.adopted {
+		e.visibility = visibility
+		l.open[offset] = e
+	}
 }
 
 // Visibility returns the length of an offset's confirmed lease, or 0.
