@@ -18,7 +18,7 @@ type spillShadow struct {
 	left   map[uint64]spillKey // spilled records that are not committed yet
 	ever   map[uint64]bool     // every record that was ever spilled
 	hashed map[uint64]bool     // those that went to a dedup log instead of being rerouted
-	done   map[uint64]bool     // records committed in any run since the first spill
+	done   map[uint64]bool     // records committed or discarded in any run since the first spill
 }
 
 // spillKey identifies one of a partition's two spill logs.
@@ -46,11 +46,11 @@ func (n *Node) seeSpill(v engine.Event) {
 			}
 		}
 	case dispatch.Dispatched:
-		s.committed(v.Seq)
+		s.finish(v.Seq)
 	case dispatch.Recognised:
-		s.committed(v.Seq)
+		s.finish(v.Seq)
 	case dispatch.RecordDiscarded:
-		delete(s.left, v.Seq)
+		s.finish(v.Seq) // other checks require that its topic is gone
 	case dispatch.SpillDelivered:
 		n.Goals["spilled and delivered"] += v.Records
 	case dispatch.SpillEnded:
@@ -73,15 +73,15 @@ func (n *Node) messagesSpilled(at spillKey, seqs []uint64) {
 	for _, seq := range seqs {
 		n.log.dispatched(seq)
 		n.spill.ever[seq] = true
-		// The spill log may deliver a message, in any run, before the event that reports its
-		// spilling, or pass it on to the dedup log.
+		// The spill log may deliver or discard a message, in any run, before the event that reports
+		// its spilling, or pass it on to the dedup log.
 		if !n.log.sent[seq] && !n.spill.done[seq] && !n.spill.left[seq].dedup {
 			n.spill.left[seq] = at
 		}
 	}
 }
 
-func (s *spillShadow) committed(seq uint64) {
+func (s *spillShadow) finish(seq uint64) {
 	delete(s.left, seq)
 	if len(s.dirs) > 0 {
 		s.done[seq] = true
