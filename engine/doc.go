@@ -60,6 +60,13 @@
 //  6. After a restart, a partition's first consume seeds its lease table from those files. Leases
 //     are not persisted, so messages that were leased are redelivered.
 //  7. If the topic has a retention period, old segments are removed, acked or not.
+//
+// # Tracked topics
+//
+// Any retry setting in a [TopicSpec] makes a topic tracked. Its messages have IDs, headers, delays
+// and delivery counts, back off after a failure, and can end in a dead-letter topic; see [Message],
+// [Engine.Nack] and [Engine.Redrive]. In step 3, a ledger then chooses the message that has been
+// due the longest, and it is persisted on the schedule of step 5.
 package engine
 
 // Implementation notes
