@@ -54,23 +54,36 @@ func survivors(leader int, dir string) (pids []int) {
 // command. A daemon has left the session, but still has the command's environment or, if it has
 // overwritten that with a process title, its working directory.
 func startedBy(proc string, leader int, dir string) bool {
+	for deadline := time.Now().Add(2 * time.Second); ; time.Sleep(100 * time.Microsecond) {
+		if belongs, sure := examine(proc, leader, dir); sure || time.Now().After(deadline) {
+			return belongs
+		}
+	}
+}
+
+// examine is one attempt of startedBy. It is not sure if the process is in execve, which makes its
+// environment read as empty or cut short. The fields are those of proc_pid_stat(5), from the third.
+func examine(proc string, leader int, dir string) (belongs, sure bool) {
 	stat, _ := os.ReadFile(proc + "/stat")
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	const state, session, terminal, threads = 0, 3, 4, 17
-	if len(fields) <= threads || fields[state] == "Z" && fields[threads] == "1" {
-		return false
+	const state, session, terminal, threads, code, envStart, envEnd = 0, 3, 4, 17, 23, 47, 48
+	if len(fields) <= envEnd || fields[state] == "Z" && fields[threads] == "1" {
+		return false, true
 	}
 	if fields[session] == strconv.Itoa(leader) {
-		return true
+		return true, true
 	}
-	if fields[terminal] != "0" {
-		return false // perhaps a user who is looking at the directory
+	if fields[terminal] != "0" || fields[session] == "0" {
+		return false, true // perhaps a user who is looking at the directory, or a kernel thread
 	}
 	if cwd, _ := os.Readlink(proc + "/cwd"); strings.HasPrefix(cwd+"/", dir+"/") {
-		return true
+		return true, true
 	}
-	environ, _ := os.ReadFile(proc + "/environ")
-	return bytes.Contains(environ, []byte("CRASH_DIR="+dir+"\x00"))
+	environ, err := os.ReadFile(proc + "/environ")
+	belongs = bytes.Contains(environ, []byte("CRASH_DIR="+dir+"\x00"))
+	from, _ := strconv.Atoi(fields[envStart])
+	to, _ := strconv.Atoi(fields[envEnd])
+	return belongs, belongs || err != nil || fields[code] != "0" && len(environ) == to-from
 }
 
 // watchdog cleans up the scratch directory $1 if its input ends without a line, which means that we

@@ -259,6 +259,19 @@ func TestDaemonsAreKilled(t *testing.T) {
 	}
 }
 
+// A process has no environment to read while it is in execve.
+func TestDaemonIsRecognizedDuringExec(t *testing.T) {
+	const again = `exec sh -c "$0" "$0"`
+	cmd := exec.Command("sh", "-c", again, again)
+	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "CRASH_DIR=/nowhere"), &unix.SysProcAttr{Setsid: true}
+	require.NoError(t, cmd.Start())
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+	for range 500 {
+		require.True(t, startedBy(fmt.Sprint("/proc/", cmd.Process.Pid), -1, "/nowhere"))
+	}
+}
+
 func TestKillLeavesNothingBehind(t *testing.T) {
 	_, err := run(t.Context(), t, Config{Workload: "touch f", Check: "true"}) // skips without FUSE
 	require.NoError(t, err)
