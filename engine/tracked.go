@@ -144,12 +144,11 @@ func (p *partition) track(stored storedLedger) {
 		refilling: e.env.NewMutex(), writing: e.env.NewMutex(), spilling: e.env.NewMutex(),
 		journal: ledger.Journal{Identity: p.identity()}, syncAt: env.Forever,
 	}
-	// The last batches of a process that crashed may be only in the page cache.
-	t.rewrite = e.unclean && stored.Batches > 0
+	t.rewrite = stored.Found && p.inheritsJournal()
 	t.unsynced = t.rewrite
 	p.queue.table.Track(t.ledger, p.highWatermark())
 	p.queue.tracker = t
-	p.hadLedger.Store(true)
+	p.ownsJournal.Store(true)
 	e.trackers.add(t)
 }
 
@@ -161,11 +160,17 @@ func (p *partition) highWatermark() int64 {
 	return p.log.HighWatermark()
 }
 
-// syncInheritedJournal makes the journal of a process that crashed durable, if this one stops
-// without having opened it. The next start will take the files to be durable.
+// inheritsJournal reports whether the journal, if there is one, is that of a process that crashed.
+// Its last batches, or the name of its checkpoint, may then be only in the page cache.
+func (p *partition) inheritsJournal() bool {
+	return p.topic.engine.unclean && p.tracked() && !p.ownsJournal.Load()
+}
+
+// syncInheritedJournal makes such a journal durable without opening the partition. It requires
+// p.queue.fence.
 func (p *partition) syncInheritedJournal() error {
 	e := p.topic.engine
-	if !e.unclean || !p.tracked() {
+	if !p.inheritsJournal() {
 		return nil
 	}
 	dir, err := e.root.OpenDir(p.path())
@@ -176,7 +181,7 @@ func (p *partition) syncInheritedJournal() error {
 	}
 	defer dir.Close()
 	stored, err := p.readLedger(dir)
-	if _, damaged := errors.AsType[*CorruptError](err); damaged || err == nil && stored.Batches == 0 {
+	if _, damaged := errors.AsType[*CorruptError](err); damaged || err == nil && !stored.Found {
 		return nil
 	} else if err != nil {
 		return err
@@ -184,7 +189,9 @@ func (p *partition) syncInheritedJournal() error {
 	p.queue.naming.Lock()
 	defer p.queue.naming.Unlock()
 	journal := ledger.Journal{Identity: p.identity()}
-	return journal.Checkpoint(dir, stored.State)
+	err = journal.Checkpoint(dir, stored.State)
+	p.ownsJournal.Store(err == nil)
+	return err
 }
 
 // trackIfDue attaches a ledger to an open lease table whose topic has become tracked. It requires

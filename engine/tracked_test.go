@@ -134,10 +134,7 @@ func TestDelaysSurviveRestarts(t *testing.T) {
 				l.requireEmpty("t", time.Second)
 				require.Equal(t, PartitionStats{HighWatermark: 105, Committed: 104}, l.stats())
 				l.close()
-				_, dir, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/topics/t/p00000")
-				require.NoError(t, err)
-				files, _ := l.m.Disk().List(dir)
-				require.NotContains(t, fmt.Sprint(files), ".run")
+				require.NotContains(t, fmt.Sprint(l.partitionFiles()), ".run")
 			})
 		})
 	}
@@ -359,8 +356,7 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 			require.False(t, e.trackers.started)
 		})
 		l.close()
-		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/topics/t/p00000/"+ledger.JournalName)
-		require.Error(t, err)
+		require.NotContains(t, l.partitionFiles(), ledger.JournalName)
 	})
 }
 
@@ -552,6 +548,39 @@ func TestStopSyncsInheritedJournal(t *testing.T) {
 		l.close()
 		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
 	})
+}
+
+// RTY-08: so may the name of its checkpoint, even if the next process has no use for the partition.
+func TestInheritedCheckpointBecomesDurable(t *testing.T) {
+	for _, stop := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			const journal = "data/topics/t/p00000/" + ledger.JournalName
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.produce("t", "a")
+			for !slices.Contains(l.partitionFiles(), ledger.JournalName) {
+				l.sleep(10 * time.Microsecond)
+			}
+			l.m.CrashProcess()
+			require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+			if l.mustBoot(); stop {
+				l.close()
+			} else {
+				l.sleep(time.Second)
+			}
+			require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		})
+	}
+}
+
+func (l *lab) partitionFiles() (names []string) {
+	_, dir, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/topics/t/p00000")
+	require.NoError(l.t, err)
+	files, _ := l.m.Disk().List(dir)
+	for _, f := range files {
+		names = append(names, f.Name)
+	}
+	return names
 }
 
 // closedWithRuns returns a data directory whose topic t has delayed messages in runs.

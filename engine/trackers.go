@@ -197,7 +197,7 @@ func (s *trackers) refill() env.Instant {
 func (w wantedLedger) open() {
 	p := w.p
 	p.wanted.Store(false)
-	if w.ifBusy && !p.ledgerIsBusy() {
+	if w.ifBusy && !p.ledgerIsBusy() && p.leaveClosed() {
 		return
 	}
 	if err := p.openFilled(false); err != nil {
@@ -205,8 +205,16 @@ func (w wantedLedger) open() {
 	}
 }
 
-// ledgerIsBusy reports whether a closed partition has delayed or dying messages, or a journal that
-// may not be durable. It does not open the log.
+// leaveClosed makes the journal of a partition that needs no ledger durable, and reports whether
+// that worked.
+func (p *partition) leaveClosed() bool {
+	p.queue.fence.Lock()
+	defer p.queue.fence.Unlock()
+	return !p.phase().HasFiles() || p.syncInheritedJournal() == nil
+}
+
+// ledgerIsBusy reports whether a closed partition has delayed or dying messages, or was in use at a
+// crash. It does not open the log.
 func (p *partition) ledgerIsBusy() bool {
 	dir, err := p.topic.engine.root.OpenDir(p.path())
 	if err != nil {
