@@ -558,10 +558,12 @@ func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 			l.mustBoot()
 			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 			l.produce("t", "a")
-			for !slices.Contains(l.partitionFiles(), ledger.JournalName) {
-				l.sleep(10 * time.Microsecond)
-			}
+			l.mustConsume("t")
+			l.m.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6})
+			l.sleep(time.Second)
 			l.m.CrashProcess()
+			l.m.ClearFaults()
+			require.Contains(t, l.partitionFiles(), ledger.JournalName)
 			require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
 			if l.mustBoot(); stop {
 				l.close()
