@@ -70,10 +70,12 @@ func (e *message) done() bool {
 
 // lossCause returns why an accepted message may remain undelivered, or "".
 func (c *Nodes) lossCause(e *message) Cause {
+	// An earlier attempt may have left a copy in an incarnation that has been purged since.
+	isOwed := func(k *Copy) bool { return k.Incarnation == e.receipt.owed.topic.ID }
 	switch r := e.receipt; {
 	case r.owed.gone:
 		return "topic deleted or purged"
-	case r.node.destroyed && len(e.stored) == 0,
+	case r.node.destroyed && !slices.ContainsFunc(e.stored, isOwed),
 		slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Node.destroyed }):
 		return "volume destroyed"
 	case slices.ContainsFunc(e.stored, c.Expired):
