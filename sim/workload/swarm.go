@@ -133,9 +133,12 @@ func crowd(w *sim.World, p *plan) {
 	p.Parked, p.Traffic = 70+w.Choose(300), min(p.Traffic, 10*time.Second)
 }
 
+// hugeMessage is a payload size at which three messages fill a frame.
+const hugeMessage = 400_000
+
 // largeBatches makes single produces span several WAL files, and single commits several frames.
 func largeBatches(w *sim.World, p *plan) {
-	p.Size, p.Clients.Batch = pick(w, 20_000, 400_000), 80
+	p.Size, p.Clients.Batch = pick(w, 20_000, hugeMessage), 80
 	p.Traffic, p.Producers, p.Think = min(p.Traffic, 5*time.Second), 1, 500*time.Millisecond
 	p.DispatchBytes, p.Codec = 0, record.CodecNone
 	p.Topics = []engine.TopicSpec{p.Topics[0]}
