@@ -1,4 +1,4 @@
-# Prometheus alerting rules, generated from the table in docs/observability.md by TestAlerts.
+# Prometheus alerting rules, generated from the table in docs/operations/observability.md by TestAlerts.
 groups:
   - name: narad
     rules:
@@ -6,17 +6,17 @@ groups:
         expr: 'narad_ingress_wal_failed == 1'
         for: 0s
         labels: {severity: page}
-        annotations: {summary: 'Repair the disk (`dmesg`, free space), then restart the node (docs/operators.md#the-ingress-wal-has-failed). Until then every produce gets 500. Consumers keep working, and accepted messages are safe.'}
+        annotations: {summary: 'Repair the disk (`dmesg`, free space), then restart the node (docs/operations/operators.md#the-ingress-wal-has-failed). Until then every produce gets 500. Consumers keep working, and accepted messages are safe.'}
       - alert: The disk is full
         expr: 'narad_produce_refused_disk_full == 1'
         for: 0s
         labels: {severity: page}
-        annotations: {summary: 'Free some space (docs/operators.md#the-disk-is-full). Produces get 503 and resume automatically once space is freed. Consumers keep working.'}
+        annotations: {summary: 'Free some space (docs/operations/operators.md#the-disk-is-full). Produces get 503 and resume automatically once space is freed. Consumers keep working.'}
       - alert: The disk is stalled
         expr: 'narad_disk_stalled == 1'
         for: 0s
         labels: {severity: page}
-        annotations: {summary: 'Check the disk (docs/operators.md#the-disk-is-stalled). Produces get 503, and the node recovers when the disk does.'}
+        annotations: {summary: 'Check the disk (docs/operations/operators.md#the-disk-is-stalled). Produces get 503, and the node recovers when the disk does.'}
       - alert: A partition cannot be served
         expr: 'narad_partitions_refused > 0'
         for: 1m
@@ -26,7 +26,7 @@ groups:
         expr: 'increase(narad_errors_total{component="ingress",kind="damaged"}[15m]) > 0'
         for: 0s
         labels: {severity: page}
-        annotations: {summary: 'The log names each corrupt WAL region and the file where its bytes were saved. See WAL corruption (docs/operators.md#the-ingress-wal-is-damaged).'}
+        annotations: {summary: 'The log names each corrupt WAL region and the file where its bytes were saved. See WAL corruption (docs/operations/operators.md#the-ingress-wal-is-damaged).'}
       - alert: The metastore has no leader
         expr: 'narad_raft_has_leader == 0'
         for: 1m
@@ -36,7 +36,7 @@ groups:
         expr: 'min by (node) (narad_member_alive) == 0'
         for: 2m
         labels: {severity: page}
-        annotations: {summary: 'Start the node (docs/cluster.md#when-nodes-fail). Messages in its partitions are unavailable until it returns. New messages go to other nodes.'}
+        annotations: {summary: 'Start the node (docs/operations/cluster.md#when-nodes-fail). Messages in its partitions are unavailable until it returns. New messages go to other nodes.'}
       - alert: The leader is missing most heartbeats
         expr: 'narad_dead_marking_refused == 1'
         for: 1m
@@ -61,7 +61,7 @@ groups:
         expr: 'narad_raft_tls_cert_not_after_seconds - time() < 14*24*3600'
         for: 1h
         labels: {severity: ticket}
-        annotations: {summary: 'Replace the files and restart the nodes one at a time (docs/cluster.md#restart-and-upgrade). A node with an expired certificate cannot open new connections.'}
+        annotations: {summary: 'Replace the files and restart the nodes one at a time (docs/operations/cluster.md#restart-and-upgrade). A node with an expired certificate cannot open new connections.'}
       - alert: The metastore has stopped applying changes
         expr: 'narad_metastore_apply_stopped == 1'
         for: 1m
@@ -111,7 +111,7 @@ groups:
         expr: 'narad_ledger_failing == 1'
         for: 1m
         labels: {severity: page}
-        annotations: {summary: 'Free space or repair the disk; the log names the file. If it is damaged, repair the ledger (docs/recovery.md#a-damaged-ledger). Until then a crash undoes acks and failure counts, and new messages may wait. No message is lost.'}
+        annotations: {summary: 'Free space or repair the disk; the log names the file. If it is damaged, repair the ledger (docs/operations/recovery.md#a-damaged-ledger). Until then a crash undoes acks and failure counts, and new messages may wait. No message is lost.'}
       - alert: The WAL backlog is growing
         expr: 'narad_ingress_dispatch_backlog_records > 50000'
         for: 5m
@@ -121,7 +121,7 @@ groups:
         expr: 'narad_parked_logs > 0'
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: 'Repair the partition (docs/operators.md#a-partition-takes-no-messages). The log and the status page show which one, since when and why. Its messages wait in a spill log, and other partitions are unaffected.'}
+        annotations: {summary: 'Repair the partition (docs/operations/operators.md#a-partition-takes-no-messages). The log and the status page show which one, since when and why. Its messages wait in a spill log, and other partitions are unaffected.'}
       - alert: A message matches no topic
         expr: 'increase(narad_dispatch_held_records_total[15m]) > 0'
         for: 0s
@@ -141,7 +141,7 @@ groups:
         expr: 'sum by (topic) (rate(narad_reserve_withheld_total{outcome="ahead_full"}[10m])) > 0 and sum by (topic) (rate(narad_messages_consumed_total[10m])) == 0'
         for: 10m
         labels: {severity: ticket}
-        annotations: {summary: 'Find the message (docs/operators.md#a-partition-delivers-nothing-and-messages-wait) that keeps being redelivered. Everything after it has been acked.'}
+        annotations: {summary: 'Find the message (docs/operations/operators.md#a-partition-delivers-nothing-and-messages-wait) that keeps being redelivered. Everything after it has been acked.'}
       - alert: A poller is stuck
         expr: 'time() - narad_poller_last_success_timestamp_seconds > 30'
         for: 1m
@@ -161,7 +161,7 @@ groups:
         expr: 'narad_fanout_remote_retention_headroom_seconds < 43200'
         for: 5m
         labels: {severity: page}
-        annotations: {summary: 'Check its state (docs/remotes.md#states), or increase its parent''s retention.'}
+        annotations: {summary: 'Check its state (docs/operations/remotes.md#states), or increase its parent''s retention.'}
       - alert: A child is lagging
         expr: 'narad_fanout_due_lag_seconds > 600'
         for: 5m

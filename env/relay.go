@@ -12,8 +12,8 @@ import "sync/atomic"
 //
 // In production the tasks then run back to back on one processor, because the Go scheduler runs a
 // newly woken goroutine next, and so they do not contend for locks. On two processors, waking 64
-// tasks at once takes nearly twice as long until all have returned (docs/performance.md). In
-// simulation all tasks are woken at once and run in any order, which covers every order that a
+// tasks at once takes nearly twice as long until all have returned (docs/internals/performance.md).
+// In simulation all tasks are woken at once and run in any order, which covers every order that a
 // relay can produce.
 //
 // Add and Start must not be called concurrently, or while the relay is under way. Do not use a

@@ -13,7 +13,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// Names of the limits, as they appear in responses, in metrics and in docs/security.md.
+// Names of the limits, as they appear in responses, in metrics and in docs/operations/security.md.
 const (
 	limitConnections = "connections"
 	limitConsumes    = "consumes"

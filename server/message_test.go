@@ -14,7 +14,7 @@ import (
 	"narad/inflight"
 )
 
-// Payloads and keys are encoded as docs/http.md describes.
+// Payloads and keys are encoded as docs/reference/http.md describes.
 func TestMessageForm(t *testing.T) {
 	const head, tail = `{"topic":"t","partition":7,"offset":41`, `,"timestamp":1700000000,"receipt_handle":"7:41:99"}`
 	for _, c := range []struct{ key, payload, want string }{

@@ -1,5 +1,5 @@
-// Package fanout copies a parent topic's records to its children. docs/children.md is the user
-// guide.
+// Package fanout copies a parent topic's records to its children. docs/guides/children.md is the
+// user guide.
 //
 // This package is not a stable API.
 //

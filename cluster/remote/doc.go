@@ -1,6 +1,6 @@
 // Package remote copies a parent's records to a topic in another cluster. It is a sink for package
-// fanout, and an ordinary producer to the other cluster. docs/remotes.md is the user guide. The
-// simulator replaces only the sockets (package https).
+// fanout, and an ordinary producer to the other cluster. docs/operations/remotes.md is the user
+// guide. The simulator replaces only the sockets (package https).
 //
 // This package is not a stable API.
 //

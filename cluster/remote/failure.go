@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Class is the state of a link, or the result of a check. docs/remotes.md explains each.
+// Class is the state of a link, or the result of a check. docs/operations/remotes.md explains each.
 type Class string
 
 // Link states.

@@ -40,7 +40,7 @@ its standard input, and in the file $CRASH_ACKS.
 
 Needs Linux and FUSE. The exit status is 0 if no state fails, 1 if one does, 2 if
 the test could not run, and 130 if interrupted before any failure.
-The guide is docs/crash.md.`,
+The guide is docs/guides/crash.md.`,
 		Example: `  narad-sim crash --workload './app load' --check './app verify'
 
   # Finds the missing fsync:

@@ -9,8 +9,8 @@
 //	narad-sim realfs      crash-test engines on a real file system
 //	narad-sim torture     kill real servers under client load
 //
-// See "narad-sim --help" and docs/simulator.md for shrinking and explaining failures. Flags may be
-// written with one dash or two.
+// See "narad-sim --help" and docs/internals/simulator.md for shrinking and explaining failures.
+// Flags may be written with one dash or two.
 //
 // Every command ends with a verdict, ok or FAIL, and after a failure the command to run next.
 // Ctrl-C prints the results so far. The exit status is 0 on success, 1 after a violation, 2 for a

@@ -19,7 +19,7 @@ import (
 	"narad/server"
 )
 
-// FAIL-36, FAN-03: the steps of "When a volume of the parent is lost" in docs/children.md, with
+// FAIL-36, FAN-03: the steps of "When a volume of the parent is lost" in docs/guides/children.md, with
 // three real processes.
 func TestConsumersMoveToTheReplica(t *testing.T) {
 	binary := buildBinary(t)

@@ -42,7 +42,7 @@ func (a *app) restoredCommand() *cobra.Command {
 		Use: "restored", Short: "Mark a stopped node's data directory as restored from a backup",
 		Long: `Mark a stopped node's data directory as restored from a backup, or its metadata as corrupt. On its
 next start the node rejoins as a new server and fetches the metadata from its peers. Its messages
-are kept. See docs/recovery.md.`,
+are kept. See docs/operations/recovery.md.`,
 	}, func(dir string) error {
 		if err := raft.Restored(dir); err != nil {
 			return err
@@ -58,7 +58,7 @@ func (a *app) recoverCommand() *cobra.Command {
 		Long: `Make a stopped node the only voter after a majority of the cluster's volumes are permanently lost.
 Topic and user changes that this node has not seen are lost. Stop all nodes first and compare them
 with --dry-run, then recover the one with the highest term, breaking ties by the highest entry. See
-docs/recovery.md.`,
+docs/operations/recovery.md.`,
 	}, func(dir string) error {
 		s, err := raft.Describe(dir)
 		if err != nil {

@@ -70,7 +70,7 @@ func TestRecoverFromQuorumLoss(t *testing.T) {
 	persist(t, "", "--server="+c.Nodes[0].URL(), "topic", "add", "after")
 }
 
-// Follows "A fenced volume" in docs/recovery.md, after a node starts with its disk unmounted.
+// Follows "A fenced volume" in docs/operations/recovery.md, after a node starts with its disk unmounted.
 func TestSalvageOfFencedVolume(t *testing.T) {
 	t.Parallel()
 	c := newProcesses(t, 4)

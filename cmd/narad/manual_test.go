@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var update = flag.Bool("update", false, "update the reference in docs/cli.md")
+var update = flag.Bool("update", false, "update the reference in docs/reference/cli.md")
 
-const manual, reference = "../../docs/cli.md", "\n## Reference\n"
+const manual, reference = "../../docs/reference/cli.md", "\n## Reference\n"
 
 // The manual's reference lists every command and flag with its help text.
 func TestManual(t *testing.T) {

@@ -23,7 +23,7 @@ the node that owns the partition, with that node stopped. Its next start builds 
 
 No message is lost, and delays given at produce still hold. But every retained message after the
 oldest open one is delivered again, even if it was acked, and failure counts and backoffs start
-over. See docs/recovery.md.`
+over. See docs/operations/recovery.md.`
 
 // ledgerRepair is one run of repair-ledger.
 type ledgerRepair struct {

@@ -10,7 +10,7 @@ import (
 	"narad/internal/testsize"
 )
 
-// An external module can use the engine, client and simulator as docs/library.md describes.
+// An external module can use the engine, client and simulator as docs/guides/library.md describes.
 func TestExternalModule(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	for _, args := range [][]string{{"vet", "./..."}, {"test", "-count=1", "./..."}, {"run", "."}} {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Each row of docs/delivery.md states a guarantee and cites its evidence: tests, and invariants
+// Each row of docs/reference/delivery.md states a guarantee and cites its evidence: tests, and invariants
 // that every simulation checks.
 
 var (
@@ -64,7 +64,7 @@ func contains(t *testing.T, pattern, text string) bool {
 
 func TestDeliveryContract(t *testing.T) {
 	const root = "../.."
-	text, err := os.ReadFile(filepath.Join(root, "docs", "delivery.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs", "reference", "delivery.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,10 +9,11 @@
 //   - maps_test.go: no observable map iteration order; needs type information.
 //   - text_test.go: package comments, formatting, unfinished-work markers, skipped tests,
 //     machine-specific paths.
-//   - references_test.go: files, tests and headings mentioned in prose must exist.
+//   - references_test.go: files, tests and headings mentioned in prose must exist, and
+//     docs/README.md lists every page.
 //   - cited_test.go: which lines of docs/requirements.md a test, checker or mutant cites; -v prints
 //     the table.
-//   - delivery_test.go: the tests, invariants and profiles cited in docs/delivery.md must exist.
+//   - delivery_test.go: the tests, invariants and profiles that delivery.md cites must exist.
 //   - width_test.go: prose wraps at 100 columns.
 //   - module_test.go: loads the sources.
 package tidy

@@ -98,3 +98,30 @@ func TestReferencesAreSeenBroken(t *testing.T) {
 		{"a heading", inFile("docs/a.md", "# 1. It is\n[x](#1-it-is) [y](a.md#no)"), []string{"a.md#no"}},
 	})
 }
+
+// isIndexed requires the index to link to every page under docs.
+func isIndexed(m *module) (broken []string) {
+	const index = "docs/README.md"
+	listed := map[string]bool{index: true}
+	for _, f := range m.files {
+		if f.path == index {
+			for _, link := range pageLink.FindAllStringSubmatch(f.prose(), -1) {
+				listed[path.Join("docs", link[1])] = true
+			}
+		}
+	}
+	for _, f := range m.files {
+		if strings.HasPrefix(f.path, "docs/") && path.Ext(f.path) == ".md" && !listed[f.path] {
+			broken = append(broken, fmt.Sprintf("%s is hard to find: link to it from %s", f.path, index))
+		}
+	}
+	return broken
+}
+
+func TestIndex(t *testing.T) { hold(t, isIndexed) }
+
+func TestIndexIsSeenBroken(t *testing.T) {
+	rule(isIndexed).check(t, []planted{
+		{"a page", inFile("docs/guides/a.md", "# A\n"), []string{"docs/guides/a.md"}},
+	})
+}

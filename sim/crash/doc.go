@@ -1,5 +1,5 @@
 // Package crash tests how any program recovers from a power loss. It is the implementation of
-// "narad-sim crash"; docs/crash.md is the user's guide.
+// "narad-sim crash"; docs/guides/crash.md is the user's guide.
 //
 //	record    The workload runs on a FUSE passthrough (internal/faultdisk). Its changes, syncs and
 //	          "ack" lines form one ordered trace (record.go).

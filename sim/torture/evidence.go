@@ -101,7 +101,7 @@ func (e *evidence) explainsRedelivery(s *settleOp, d *delivery) bool {
 	return e.excuse("ack undone", e.find(UndoesAcks, s.call, d.ret, undoes))
 }
 
-// explainsCopies applies "When a message is stored twice" in docs/produce-anywhere.md.
+// explainsCopies applies "When a message is stored twice" in docs/reference/produce-anywhere.md.
 func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyID][]*lease) bool {
 	if e == nil {
 		return false

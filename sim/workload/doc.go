@@ -13,6 +13,6 @@
 // scenario*.go, campaign.go (many seeds in parallel), limits.go, shrink.go and fingerprint.go
 // (minimizing failures), case.go (plan files) and watch.go (observing a run).
 //
-// The files cluster*.go hold the cluster profile (docs/simulated-cluster.md), and tracked.go what
-// tracked topics add to a run.
+// The files cluster*.go hold the cluster profile (docs/internals/simulated-cluster.md), and
+// tracked.go what tracked topics add to a run.
 package workload

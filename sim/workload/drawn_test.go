@@ -12,10 +12,10 @@ import (
 	"narad/sim/disk"
 )
 
-// docs/simulator.md lists exactly what a seed generates: every field of a plan, its clients,
+// docs/internals/simulator.md lists exactly what a seed generates: every field of a plan, its clients,
 // topics, scheduling and disk.
 func TestPlanFieldsAreDocumented(t *testing.T) {
-	text, err := os.ReadFile("../../docs/simulator.md")
+	text, err := os.ReadFile("../../docs/internals/simulator.md")
 	require.NoError(t, err)
 	listed := map[string]bool{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `([A-Z][A-Za-z.]+)` \\|").FindAllStringSubmatch(string(text), -1) {
@@ -44,10 +44,10 @@ func TestPlanFieldsAreDocumented(t *testing.T) {
 	add("Latency.", p.Latency, "Meta")
 	names = append(names, "Topics", "Topics.Partitions", "Topics.Visibility", "Topics.MaxInFlight", "Topics.MaxAckedAhead", "Topics.RetentionMs")
 	for _, name := range names {
-		require.True(t, listed[name], "docs/simulator.md does not describe how %s is generated", name)
+		require.True(t, listed[name], "docs/internals/simulator.md does not describe how %s is generated", name)
 		delete(listed, name)
 	}
-	require.Empty(t, listed, "docs/simulator.md lists a field that is not generated")
+	require.Empty(t, listed, "docs/internals/simulator.md lists a field that is not generated")
 }
 
 // Each seed generates its own mix: plans differ in nearly every field.

@@ -10,8 +10,8 @@ import (
 	"narad/sim/disk"
 )
 
-// plan holds the decisions that a seed makes before the simulation starts. docs/simulator.md lists
-// its fields.
+// plan holds the decisions that a seed makes before the simulation starts.
+// docs/internals/simulator.md lists its fields.
 type plan struct {
 	Machines    int
 	Personality disk.Personality

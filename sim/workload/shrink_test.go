@@ -27,7 +27,7 @@ func planted(o Options) Result {
 }
 
 // A failing run shrinks substantially, keeps its fingerprint, and replays from its plan. The factor
-// varies by seed; see docs/simulator.md.
+// varies by seed; see docs/internals/simulator.md.
 func TestShrinkFailingRun(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	var first Result

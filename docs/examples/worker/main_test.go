@@ -19,7 +19,7 @@ import (
 func TestGuideShowsTheWorker(t *testing.T) {
 	source, err := os.ReadFile("main.go")
 	require.NoError(t, err)
-	guide, err := os.ReadFile("../../retries.md")
+	guide, err := os.ReadFile("../../guides/retries.md")
 	require.NoError(t, err)
 	require.Contains(t, string(guide), "```go\n"+string(source[strings.Index(string(source), "func main"):])+"```\n")
 }

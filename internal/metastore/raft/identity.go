@@ -36,7 +36,7 @@ const (
 var ErrFenced = errors.New("this data directory is fenced")
 
 func fencedError(reason string) error {
-	return fmt.Errorf("%w: %s; its messages are kept, see \"A fenced volume\" in docs/recovery.md",
+	return fmt.Errorf("%w: %s; its messages are kept, see \"A fenced volume\" in docs/operations/recovery.md",
 		ErrFenced, reason)
 }
 

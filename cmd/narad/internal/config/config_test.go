@@ -290,16 +290,16 @@ func TestSecrets(t *testing.T) {
 	require.NotContains(t, err.Error(), long)
 }
 
-var update = flag.Bool("update", false, "regenerate the config table in docs/operators.md")
+var update = flag.Bool("update", false, "regenerate the config table in docs/operations/operators.md")
 
-// docs/operators.md contains the current table of config keys.
+// docs/operations/operators.md contains the current table of config keys.
 func TestDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/operators.md")
+	page, err := os.ReadFile("../../../../docs/operations/operators.md")
 	require.NoError(t, err)
 	if *update {
 		table := regexp.MustCompile(`\| key \| variable .*\n(\|.*\n)*`)
 		page = table.ReplaceAllLiteral(page, []byte(Table()))
-		require.NoError(t, os.WriteFile("../../../../docs/operators.md", page, 0o644))
+		require.NoError(t, os.WriteFile("../../../../docs/operations/operators.md", page, 0o644))
 	}
 	require.True(t, strings.Contains(string(page), Table()), "run this test with -update")
 }

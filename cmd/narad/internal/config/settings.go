@@ -160,7 +160,7 @@ var settings = []setting{
 		func(c *Config) *int { return &c.Storage.LedgerEntries },
 		0, 8, 1<<30, "1/24 of the memory, at most 1048576 entries").
 		means("How many delayed and waiting messages of tracked topics are indexed in memory, at " +
-			"about 100 bytes each. The rest are indexed on disk. See [memory](memory.md#tracked-topics)."),
+			"about 100 bytes each. The rest are indexed on disk. See [memory](../internals/memory.md#tracked-topics)."),
 	millis("storage.stall_timeout_ms", "NARAD_STALL_TIMEOUT_MS",
 		func(c *Config) *time.Duration { return &c.Storage.StallTimeout }, 5000, 1000, 600_000, "never").
 		means("How long a disk operation may take before the node reports unready, rejects writes " +

@@ -43,5 +43,5 @@
 //	trace.go, otlp.go      traces
 //	status*.go, rates.go   the status page, with waiting.go and web/
 //
-// docs/observability.md lists all metrics. A test compares the list with the code.
+// docs/operations/observability.md lists all metrics. A test compares the list with the code.
 package observe

@@ -113,7 +113,7 @@ func gather(t *testing.T, r *rig) map[string]*dto.MetricFamily {
 	return all
 }
 
-// documented is a row of the metrics table in docs/observability.md.
+// documented is a row of the metrics table in docs/operations/observability.md.
 type documented struct {
 	kind   string
 	labels []string
@@ -123,7 +123,7 @@ type documented struct {
 func metricTable(t *testing.T) map[string]documented { return metricsOn(t, "observability.md") }
 
 func metricsOn(t *testing.T, page string) map[string]documented {
-	text, err := os.ReadFile("../../../../docs/" + page)
+	text, err := os.ReadFile("../../../../docs/operations/" + page)
 	require.NoError(t, err)
 	line := regexp.MustCompile("(?m)^\\| `(narad_[a-z_]+)` \\| ([a-z]+) \\| ([^|]*) \\|")
 	all := map[string]documented{}
@@ -337,7 +337,7 @@ func TestDashboard(t *testing.T) {
 	files, err := filepath.Glob("../../../../deploy/grafana/*.json")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	for _, file := range append(files, "../../../../docs/observability.md") {
+	for _, file := range append(files, "../../../../docs/operations/observability.md") {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		used := 0
@@ -370,11 +370,11 @@ var update = flag.Bool("update", false, "regenerate deploy/alerts.yml")
 // deploy/alerts.yml matches the table in the documentation.
 func TestAlerts(t *testing.T) {
 	const file = "../../../../deploy/alerts.yml"
-	doc, err := os.ReadFile("../../../../docs/observability.md")
+	doc, err := os.ReadFile("../../../../docs/operations/observability.md")
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| ([^|]+) \\| `(.+?)` \\| (\\w+) \\| (page|ticket) \\| (.*) \\|$").FindAllStringSubmatch(string(doc), -1)
 	require.Greater(t, len(rows), 10)
-	want := "# Prometheus alerting rules, generated from the table in docs/observability.md by TestAlerts.\ngroups:\n  - name: narad\n    rules:\n"
+	want := "# Prometheus alerting rules, generated from the table in docs/operations/observability.md by TestAlerts.\ngroups:\n  - name: narad\n    rules:\n"
 	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 	link := regexp.MustCompile(`\[([^]]+)\]\(([^)]+)\)`) // links cannot be followed from an alert
 	for _, r := range rows {
@@ -387,7 +387,7 @@ func TestAlerts(t *testing.T) {
         for: %s
         labels: {severity: %s}
         annotations: {summary: %s}
-`, r[1], quote(r[2]), wait, r[4], quote(link.ReplaceAllString(r[5], "$1 (docs/$2)")))
+`, r[1], quote(r[2]), wait, r[4], quote(link.ReplaceAllString(r[5], "$1 (docs/operations/$2)")))
 	}
 	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(want), 0o644))

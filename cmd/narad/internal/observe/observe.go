@@ -74,7 +74,7 @@ type Observer struct {
 }
 
 // New returns an observer that is ready for events. Tracing is configured by the environment
-// (docs/observability.md); New fails if that configuration is unsupported.
+// (docs/operations/observability.md); New fails if that configuration is unsupported.
 func New(c Config) (*Observer, error) {
 	if c.CommitInterval == 0 {
 		c.CommitInterval = time.Second

@@ -48,7 +48,7 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 	return n
 }
 
-// Thresholds for the page's warnings. docs/observability.md has similar alerts.
+// Thresholds for the page's warnings. docs/operations/observability.md has similar alerts.
 const (
 	backlogProblem = 50_000  // messages
 	spaceProblem   = 1 << 30 // bytes

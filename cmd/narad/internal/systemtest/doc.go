@@ -3,7 +3,7 @@
 // Each run starts the shipped daemon several times in a testing/synctest bubble, on a simulated
 // network and simulated disks, and drives it through the client while a seeded plan injects faults.
 // The seed fixes the plan but not the goroutine schedule, so a run does not replay exactly. See
-// docs/system-test.md.
+// docs/internals/system-test.md.
 //
 //	system_test.go    TestSystem: one process per run, and what a failure leaves behind
 //	plan_test.go      features, faults and their schedule

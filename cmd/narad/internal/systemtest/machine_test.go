@@ -30,7 +30,7 @@ const (
 	rootPassword  = "root password"
 	clusterSecret = "a secret that is long enough to seal passwords"
 	diskLatency   = 2 * time.Millisecond // at most, for an operation that changes something
-	// The ack windows of docs/delivery.md, plus the disk operations of one tick.
+	// The ack windows of docs/reference/delivery.md, plus the disk operations of one tick.
 	crashWindow     = 100*time.Millisecond + 50*diskLatency
 	powerLossWindow = time.Second + crashWindow
 )

@@ -66,7 +66,7 @@ func statusOf(err error) int {
 	return 0
 }
 
-// setUpRemote follows "Setting it up" in docs/remotes.md.
+// setUpRemote follows "Setting it up" in docs/operations/remotes.md.
 func (r *run) setUpRemote() {
 	if !r.plan.has("remote") {
 		return
@@ -233,7 +233,7 @@ func (r *run) detachRemote(p *process) error {
 	return err
 }
 
-// checkRemote ends the link, and checks "Guarantees" in docs/remotes.md.
+// checkRemote ends the link, and checks "Guarantees" in docs/operations/remotes.md.
 func (r *run) checkRemote() {
 	if r.remote == nil {
 		return

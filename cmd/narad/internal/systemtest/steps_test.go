@@ -219,7 +219,7 @@ func (r *run) rottedIn(path string) string {
 	return ""
 }
 
-// acceptLoss follows "A partition is refused" in docs/operators.md. Only bit rot in that partition's
+// acceptLoss follows "A partition is refused" in docs/operations/operators.md. Only bit rot in that partition's
 // last frame may make it necessary.
 func (r *run) acceptLoss(p *process, at torture.Partition) {
 	dir := fmt.Sprintf("topics/%s/p%05d", at.Topic, at.Index)
@@ -289,7 +289,7 @@ func (r *run) abortMoves(s step) {
 	}
 }
 
-// awaitMember waits until a node is ready, as docs/recovery.md requires after replacing a volume.
+// awaitMember waits until a node is ready, as docs/operations/recovery.md requires after replacing a volume.
 func (r *run) awaitMember(m *machine) bool {
 	return r.await(m.name+" to become ready", healTimeout, func() error { return m.process.Load().ready() })
 }
@@ -418,7 +418,7 @@ func (r *run) readdress(s step) {
 	r.awaitMember(m)
 }
 
-// recoverCluster follows "A lost majority" in docs/recovery.md. One node goes down before the
+// recoverCluster follows "A lost majority" in docs/operations/recovery.md. One node goes down before the
 // others, so its metadata may be behind. Each of the others then loses its volume, or returns late.
 func (r *run) recoverCluster(s step) {
 	all := r.members()

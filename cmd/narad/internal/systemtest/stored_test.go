@@ -197,7 +197,7 @@ func (r *run) isQuarantined(m unconsumed) bool {
 	})
 }
 
-// checkChild checks "What a child gets" in docs/children.md.
+// checkChild checks "What a child gets" in docs/guides/children.md.
 func (r *run) checkChild(c child) {
 	copies, found := r.consumeAll(r.any, c.name)
 	rolledBack := r.cause("", c.requested, []string{"recover"})
