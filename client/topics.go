@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// endWait is how long an unresponsive node can delay deleting a topic, or recreating one with the
-// same name.
+// endWait is how long an unresponsive node can delay deleting or purging a topic, or recreating one
+// with the same name.
 const endWait = 40 * time.Second
 
 // TopicSpec describes a topic to create. Zero fields take the server's defaults.
@@ -170,6 +170,31 @@ func (c *Client) PatchTopic(ctx context.Context, name string, patch TopicPatch) 
 // DeleteTopic deletes a topic and its messages.
 func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	return c.delete(ctx, topicPath(name, ""), endWait)
+}
+
+// PurgeOptions configures [Client.PurgeTopic].
+type PurgeOptions struct {
+	// Abandon purges the topic even if a remote child has not received all its messages. Otherwise
+	// that fails with [ErrExists].
+	Abandon bool
+}
+
+// PurgeTopic discards all of a topic's messages, including leased and delayed ones, and returns the
+// topic with its new ID. Its settings, schema and links remain, and offsets restart at 0. It needs
+// ownership or the purge grant.
+//
+// An attempt with an unknown outcome is not retried, because it could take effect after the retry
+// has returned, and discard newer messages. See [Error.NotDone].
+func (c *Client) PurgeTopic(ctx context.Context, name string, o PurgeOptions) (t Topic, err error) {
+	op := call{
+		method: http.MethodPost, path: topicPath(name, "/purge"), want: http.StatusOK, wait: endWait,
+		atMostOnce: true,
+	}
+	if o.Abandon {
+		op.query = "force=true"
+	}
+	err = c.change(ctx, op, nil, &t)
+	return t, err
 }
 
 // Topic describes a topic, including its partitions. It returns [ErrNotFound] if there is none.

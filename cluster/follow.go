@@ -148,7 +148,7 @@ func (n *Node) AwaitMembers(version uint64) error {
 		rest = append(rest, n.ID())
 	}
 	if len(rest) > 0 {
-		text := fmt.Sprintf("the members %v have not applied the topic's deletion yet; "+
+		text := fmt.Sprintf("the members %v have not applied the topic's deletion or purge yet; "+
 			"the change may still be applied", rest)
 		return &textError{text, metastore.ErrUncertain}
 	}

@@ -68,7 +68,7 @@ func (s *Server) login(users *auth.Authenticator, r *http.Request, name, passwor
 // authActions maps each Action to its equivalent in package auth.
 var authActions = [...]auth.Action{
 	ActionProduce: auth.Produce, ActionConsume: auth.Consume, ActionCreate: auth.Create, ActionRead: auth.Read,
-	ActionManage: auth.Manage, ActionAdmin: auth.Admin,
+	ActionManage: auth.Manage, ActionPurge: auth.Purge, ActionAdmin: auth.Admin,
 }
 
 // May implements [Auth].

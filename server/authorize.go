@@ -112,11 +112,11 @@ func (x *exchange) forbidden(a Action, topic string) error {
 	var why string
 	switch a {
 	case ActionAdmin:
-		why = "is not an admin"
+		why = "lacks the admin grant"
 	case ActionManage: // the topic may be a parent whose name the user is not allowed to see
-		why = "is neither the topic's owner nor an admin"
+		why = "is not the topic's owner and lacks the admin grant"
 	case ActionRead:
-		why = fmt.Sprintf("has no grant on topic %.255q", topic)
+		why = fmt.Sprintf("has no grant on topic %.255q; any grant, such as consume, allows this", topic)
 	default:
 		why = fmt.Sprintf("lacks the %s grant on topic %.255q", grantNames[a], topic)
 	}
@@ -124,7 +124,7 @@ func (x *exchange) forbidden(a Action, topic string) error {
 }
 
 var grantNames = [...]string{
-	ActionProduce: "produce", ActionConsume: "consume", ActionCreate: "create",
+	ActionProduce: "produce", ActionConsume: "consume", ActionCreate: "create", ActionPurge: "purge",
 }
 
 func (x *exchange) mayIn(s *metastore.State, a Action, topic string) bool {
@@ -142,6 +142,11 @@ func (x *exchange) requireRight(a Action, topic string) error {
 
 // managed returns a topic if the user may manage it, and ties the request to that incarnation.
 func (x *exchange) managed(name string) (engine.Topic, error) {
+	return x.topicFor(ActionManage, name)
+}
+
+// topicFor is managed for any action that ownership allows.
+func (x *exchange) topicFor(a Action, name string) (engine.Topic, error) {
 	x.named = append(x.named, name)
 	t, err := x.s.queue.Topic(name)
 	if err != nil {
@@ -151,8 +156,8 @@ func (x *exchange) managed(name string) (engine.Topic, error) {
 		switch now, found := s.Topic(name); {
 		case !found:
 			return metastore.ErrNotFound
-		case !x.mayIn(s, ActionManage, name):
-			return x.forbidden(ActionManage, name)
+		case !x.mayIn(s, a, name):
+			return x.forbidden(a, name)
 		case now.ID != t.ID:
 			return metastore.ErrTopicChanged
 		}

@@ -116,6 +116,7 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("DELETE /topics/t/children/c", "")
 		check("POST /topics/t/children", `{"child":"c"}`)
 		check("PATCH /topics/c", `{"partitions":4}`)
+		check("POST /topics/c/purge", "")
 		check("DELETE /topics/c", "")
 
 		check("POST /remotes", `{"name":"r","url":"https://r","username":"u","password":"`+remotes.Secret+`"}`)

@@ -47,7 +47,7 @@ func statusOf(err error) int {
 	case errors.Is(err, engine.ErrTooLarge), errors.Is(err, errBodyTooLarge):
 		return http.StatusRequestEntityTooLarge
 	case errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrDiskFull),
-		errors.Is(err, engine.ErrUnavailable):
+		errors.Is(err, engine.ErrUnavailable), errors.Is(err, engine.ErrNotPlaced):
 		return http.StatusServiceUnavailable
 	case errors.Is(err, engine.ErrElsewhere):
 		return http.StatusMisdirectedRequest

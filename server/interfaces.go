@@ -27,6 +27,7 @@ const (
 	// ActionRead describes a topic. Ownership or any grant matching the name allows it.
 	ActionRead
 	ActionManage // alter, delete, attach, detach; allowed by ownership
+	ActionPurge  // discard all messages; allowed by ownership or a grant
 	ActionAdmin  // users, cluster and remotes; takes no topic
 )
 
@@ -159,6 +160,7 @@ type Topics interface {
 	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (engine.Topic, error)
 	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (engine.Topic, error)
 	DeleteTopic(name string, guards ...metastore.Guard) error
+	PurgeTopic(name string, guards ...metastore.Guard) (engine.Topic, error)
 	TopicStats(topic string, partition int32) (cluster.TopicStats, error)
 }
 

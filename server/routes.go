@@ -124,6 +124,7 @@ func (s *Server) topicRoutes() []route {
 		{patternDescribe, s.getTopic},
 		{"PATCH /v1/topics/{topic}", s.patchTopic},
 		{patternDelete, s.withLongDeadline(s.deleteTopic)},
+		{"POST /v1/topics/{topic}/purge", s.withLongDeadline(s.purgeTopic)},
 	}
 }
 

@@ -260,23 +260,58 @@ func (s *Server) listTopics(x *exchange) error {
 	return x.value(http.StatusOK, page)
 }
 
-// deleteTopic deletes a topic and its messages. Unless force is set, its remote children must have
-// received all of them.
+// deleteTopic deletes a topic and its messages.
 func (s *Server) deleteTopic(x *exchange) error {
-	force, err := x.flagParam("force")
-	if err != nil {
+	if err := x.mayDiscard(ActionManage); err != nil {
 		return err
-	}
-	if _, err := x.managed(x.topic); err != nil {
-		return err
-	}
-	if !force && s.opts.Remotes != nil {
-		if err := s.opts.Remotes.Shipped(x.topic, ""); err != nil {
-			return remoteError(err)
-		}
 	}
 	if err := s.queue.DeleteTopic(x.topic, x.guard); err != nil {
 		return err
 	}
 	return x.noContent()
+}
+
+// purgeTopic discards a topic's messages, and responds with its new incarnation.
+func (s *Server) purgeTopic(x *exchange) error {
+	q, err := x.query()
+	if err != nil {
+		return err
+	}
+	for _, p := range q { // ignoring ?partition=1 would discard more than the client meant to
+		if p.name != "force" {
+			return badf("unknown parameter %.64q; a purge discards all of the topic's messages", p.name)
+		}
+	}
+	body, err := x.body(maxAckBody)
+	if err == nil && len(body) > 0 {
+		err = decodeStrict(body, &struct{}{})
+	}
+	if err == nil {
+		err = x.mayDiscard(ActionPurge)
+	}
+	if err != nil {
+		return err
+	}
+	t, err := s.queue.PurgeTopic(x.topic, x.guard)
+	if err != nil {
+		return err
+	}
+	s.opts.Logger.Info("topic purged on request", "topic", t.Name, "id", t.ID, "user", x.user)
+	return x.value(http.StatusOK, x.topicBodyOf(&t))
+}
+
+// mayDiscard checks a request that discards the messages of the topic in the path. Unless force is
+// set, the topic's remote children must have received all of them.
+func (x *exchange) mayDiscard(a Action) error {
+	force, err := x.flagParam("force")
+	if err != nil {
+		return err
+	}
+	if _, err := x.topicFor(a, x.topic); err != nil {
+		return err
+	}
+	if force || x.s.opts.Remotes == nil {
+		return nil
+	}
+	return remoteError(x.s.opts.Remotes.Shipped(x.topic, ""))
 }

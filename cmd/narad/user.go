@@ -18,8 +18,8 @@ func (a *app) userCommand() *cobra.Command {
 		a.userPasswordCommand())
 }
 
-const grantUsage = "permission as ACTION:TOPIC,TOPIC…, or admin; ACTION is produce, consume or create, " +
-	"and TOPIC may end in *; can be repeated"
+const grantUsage = "permission as ACTION:TOPIC,TOPIC…, or admin; ACTION is produce, consume, " +
+	"create or purge, and TOPIC may end in *; can be repeated"
 
 // parseGrants parses grants such as "produce:orders,billing-*" and "admin".
 func parseGrants(texts []string) ([]client.Grant, error) {
@@ -31,9 +31,9 @@ func parseGrants(texts []string) ([]client.Grant, error) {
 		case action == "admin" && patterns != "":
 			return nil, usagef("--grant is %q, but admin takes no topics", text)
 		case action == "admin":
-		case !slices.Contains([]string{"produce", "consume", "create"}, action):
+		case !slices.Contains([]string{"produce", "consume", "create", "purge"}, action):
 			return nil, usagef("--grant is %q, but must be produce:TOPICS, consume:TOPICS, "+
-				"create:TOPICS or admin",
+				"create:TOPICS, purge:TOPICS or admin",
 				text)
 		case patterns == "":
 			return nil, usagef("--grant is %q, but %s needs topics, for example %[2]s:orders or %[2]s:*",

@@ -16,12 +16,14 @@ const (
 	Create                // create a topic of this name
 	Read                  // describe a topic
 	Manage                // alter, delete, attach, detach
+	Purge                 // discard a topic's messages
 	Admin                 // manage users, the cluster and remotes; not per topic
 )
 
 // granted maps each grantable action to its name in a grant.
 var granted = map[Action]string{
 	Produce: metastore.ActionProduce, Consume: metastore.ActionConsume, Create: metastore.ActionCreate,
+	Purge: metastore.ActionPurge,
 }
 
 // May reports whether a user may perform an action on a topic. owner is the topic's owner, or
@@ -32,6 +34,7 @@ var granted = map[Action]string{
 //     of the topic.
 //   - Read needs ownership or any grant with a matching pattern.
 //   - Manage needs ownership. Ownership alone permits neither Produce nor Consume.
+//   - Purge needs ownership, because an owner could delete the topic, or a grant.
 //
 // May does no I/O.
 func (a *Authenticator) May(user string, action Action, topic, owner string) bool {
@@ -56,6 +59,8 @@ func may(u *metastore.User, action Action, topic, owner string) bool {
 		return matches(u.Grants, granted[action], topic)
 	case Read:
 		return owns || matches(u.Grants, "", topic)
+	case Purge:
+		return owns || matches(u.Grants, granted[action], topic)
 	case Manage:
 		return owns
 	default:

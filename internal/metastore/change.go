@@ -41,6 +41,10 @@ type Change struct {
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
 	// of the change so that entries from older releases replay as before.
 	AvoidTargets bool `json:"avoid_targets,omitempty"`
+
+	// Level is the feature level that a user change needs, if any. Without it, an older binary
+	// would reject the change and diverge instead of stopping.
+	Level int `json:"level,omitempty"`
 }
 
 // UnknownChangeError reports a change from a newer release. Skipping it would make this replica

@@ -13,9 +13,10 @@ const (
 	LevelChildren   = 3 // children and remotes
 	LevelOperations = 4 // Change.AvoidTargets
 	LevelTracked    = 5 // Retry
+	LevelPurge      = 6 // ActionPurge
 
 	// Level is this binary's feature level.
-	Level = LevelTracked
+	Level = LevelPurge
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -220,7 +220,7 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 // CreateUser implements [Store].
 func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
-	c := Change{Op: opCreateUser, User: &record}
+	c := Change{Op: opCreateUser, User: &record, Level: grantsLevel(u.Grants)}
 	return annotate("create user", u.Name, r.propose(c.always))
 }
 
@@ -233,6 +233,7 @@ func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
 // SetGrants implements [Store].
 func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
 	c := Change{Op: opSetGrants, User: &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}}
+	c.Level = grantsLevel(grants)
 	return annotate("set grants of user", name, r.propose(c.always))
 }
 

@@ -165,6 +165,9 @@ func (s *State) apply(c *Change) error {
 		return err
 	}
 	if c.aboutUser() {
+		if err := s.Knows(c.Level); err != nil {
+			return err
+		}
 		s.applyUser(c)
 		return nil
 	}

@@ -12,6 +12,7 @@ const (
 	ActionProduce = "produce"
 	ActionConsume = "consume"
 	ActionCreate  = "create"
+	ActionPurge   = "purge"
 	ActionAdmin   = "admin" // allows everything; takes no patterns
 )
 
@@ -105,13 +106,13 @@ func checkHash(hash []byte) error {
 func ValidateGrants(grants []Grant) error {
 	for _, g := range grants {
 		switch g.Action {
-		case ActionProduce, ActionConsume, ActionCreate:
+		case ActionProduce, ActionConsume, ActionCreate, ActionPurge:
 		case ActionAdmin:
 			if len(g.Patterns) > 0 {
 				return fmt.Errorf("%w grant: admin takes no patterns", ErrInvalid)
 			}
 		default:
-			return fmt.Errorf("%w grant: action %q is not produce, consume, create or admin", ErrInvalid, g.Action)
+			return fmt.Errorf("%w grant: action %q is not produce, consume, create, purge or admin", ErrInvalid, g.Action)
 		}
 		for _, p := range g.Patterns {
 			if err := checkPattern(p); err != nil {
@@ -120,6 +121,14 @@ func ValidateGrants(grants []Grant) error {
 		}
 	}
 	return nil
+}
+
+// grantsLevel returns the value of [Change.Level] for a change that sets grants.
+func grantsLevel(grants []Grant) int {
+	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Action == ActionPurge }) {
+		return LevelPurge
+	}
+	return 0
 }
 
 func checkPattern(p string) error {
