@@ -70,18 +70,25 @@ func (e *message) done() bool {
 
 // lossCause returns why an accepted message may remain undelivered, or "".
 func (c *Nodes) lossCause(e *message) Cause {
-	// An earlier attempt may have left a copy in an incarnation that has been purged since.
-	isOwed := func(k *Copy) bool { return k.Incarnation == e.receipt.owed.topic.ID }
-	switch r := e.receipt; {
+	r := e.receipt
+	// A copy in an earlier incarnation neither discharges the 202 nor explains a loss.
+	owed := slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool { return k.Incarnation != r.owed.topic.ID })
+	switch {
 	case r.owed.gone:
 		return "topic deleted or purged"
-	case r.node.destroyed && !slices.ContainsFunc(e.stored, isOwed),
-		slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Node.destroyed }):
+	case r.node.destroyed && r.node.retains(r.Seq) && len(owed) == 0,
+		slices.ContainsFunc(owed, func(k *Copy) bool { return k.Node.destroyed }):
 		return "volume destroyed"
-	case slices.ContainsFunc(e.stored, c.Expired):
+	case slices.ContainsFunc(owed, c.Expired):
 		return "retention"
 	}
 	return e.hopCause()
+}
+
+// retains reports whether a restart could still dispatch a record from the WAL or a spill log.
+func (n *Node) retains(seq uint64) bool {
+	_, spilled := n.spill.left[seq]
+	return spilled || seq >= n.log.synced
 }
 
 // CountLosses counts the excuses for undelivered messages. Call it once, after the last drain.

@@ -50,7 +50,7 @@ func (n *Node) seeSpill(v engine.Event) {
 	case dispatch.Recognised:
 		s.finish(v.Seq)
 	case dispatch.RecordDiscarded:
-		s.finish(v.Seq) // other checks require that its topic is gone
+		s.finish(v.Seq) // mayDiscard requires that its topic is gone
 	case dispatch.SpillDelivered:
 		n.Goals["spilled and delivered"] += v.Records
 	case dispatch.SpillEnded:

@@ -145,6 +145,13 @@ func (e *evidence) explainsRedriven(sent, seen time.Duration) bool {
 	return e != nil && e.excuse("redriven twice", e.find(^SkewsClock, sent, seen, anywhere))
 }
 
+// explainsRevival reports whether a fault on a copy's partition can have undone its death between
+// two of its deliveries.
+func (e *evidence) explainsRevival(first, last *delivery) bool {
+	hits := func(f *Fault) bool { return f.hits(last.copy) }
+	return e != nil && e.excuse("death undone", e.find(UndoesAcks|Diverges, first.call, last.ret, hits))
+}
+
 // explainsHaste reports whether a clock jumped during a delay or a pause.
 func (e *evidence) explainsHaste(from, to time.Duration) bool {
 	return e != nil && e.excuse("delivered early", e.find(SkewsClock, from, to, anywhere))

@@ -255,16 +255,23 @@ func (c *checker) mayBeForwardedAgain(message int, sources, letters []copyID, se
 func (c *checker) endsOnce(message int, copies []copyID) {
 	var acked []copyID
 	var seen time.Duration
+	var returned [][2]*delivery // the first and the acked delivery of copies that may have died
 	for _, copy := range copies {
 		leases := leasesOf(c.byCopy[copy], message)
-		// A copy that was dead-lettered can come back, so its first delivery is not the one to
-		// explain.
+		seen = max(seen, leases[0].delivery.ret)
 		i := slices.IndexFunc(leases, (*lease).acked)
-		if seen = max(seen, leases[max(i, 0)].delivery.ret); i >= 0 {
-			acked = append(acked, copy)
+		if i < 0 {
+			continue
+		}
+		acked = append(acked, copy)
+		if last := leases[i].delivery; copy.topic == DeadLetterTopic {
+			seen = max(seen, last.ret) // a redrive may have passed it on and failed to ack it
+		} else if c.mayHaveDied(leases, last.ret) {
+			returned = append(returned, [2]*delivery{leases[0].delivery, last})
 		}
 	}
-	if len(acked) > 1 && !c.evidence.explainsRedriven(c.sentAt[message], seen) {
+	revived := func(d [2]*delivery) bool { return c.evidence.explainsRevival(d[0], d[1]) }
+	if len(acked) > 1 && !c.evidence.explainsRedriven(c.sentAt[message], seen) && !slices.ContainsFunc(returned, revived) {
 		c.violation("message %d was redriven, and then acked %d times: %v", message, len(acked), acked)
 	}
 }

@@ -109,3 +109,31 @@ func TestRetryChecks(t *testing.T) {
 		require.Contains(t, f.violations[0], c.want, name)
 	}
 }
+
+// A copy is delivered, its message is redriven and acked, and then the copy itself is acked. Only a
+// fault that can have undone the copy's death explains that.
+func TestRevivalNeedsAFaultOnItsPartition(t *testing.T) {
+	for name, c := range map[string]struct {
+		ended     verb
+		effects   Effect
+		partition int
+		legal     bool
+	}{
+		"a restore":              {reject, Diverges | UndoesAcks, 0, true},
+		"a restore elsewhere":    {reject, Diverges | UndoesAcks, 1, false},
+		"a stop":                 {reject, EndsLeases | Unavailable, 0, false},
+		"a copy that never died": {nack, Diverges | UndoesAcks, 0, false},
+	} {
+		s := newBuilder()
+		s.h.sentAt, s.h.hasLimit = []time.Duration{0}, map[string]bool{"t": true}
+		s.counted(0, "a", 1)
+		s.settle("a", c.ended, ok)
+		s.acked(1, "b", 1)
+		fault := Fault{Cause: "fault", Effects: c.effects, Partitions: []Partition{{"t", c.partition}}, From: s.tick(), To: s.tick()}
+		s.acked(0, "c", 1)
+		s.h.evidence = &evidence{Evidence: Evidence{Faults: []Fault{fault}, Excused: func(string, string) {}}}
+		checker := s.h.newChecker()
+		checker.endsOnce(0, sorted(checker.byCopy))
+		require.Equal(t, c.legal, len(checker.findings.violations) == 0, name)
+	}
+}
