@@ -27,7 +27,7 @@ func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) 
 	for failed, refills := 0, maxRefills; ; log = nil {
 		if log == nil {
 			clock.forget()
-			if log, err = p.open(); err == ErrFrozen {
+			if log, err = p.open(); errors.Is(err, ErrFrozen) {
 				return nil, ErrEmpty
 			} else if err != nil {
 				return nil, err
