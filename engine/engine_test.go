@@ -364,7 +364,7 @@ func TestOpenTwice(t *testing.T) {
 func TestOptions(t *testing.T) {
 	for _, bad := range []Options{
 		{CommitInterval: time.Millisecond}, {CommitInterval: time.Hour}, {SegmentBytes: 1}, {WALSegmentBytes: 1},
-		{MaxConsumerFiles: -1}, {DispatchWindow: -1}, {IdleAfter: time.Millisecond},
+		{MaxConsumerFiles: -1}, {DispatchWindow: -1}, {IdleAfter: time.Millisecond}, {FrameBytes: -1},
 	} {
 		_, err := Open(t.TempDir(), bad)
 		require.ErrorIs(t, err, ErrInvalid, "%+v", bad)

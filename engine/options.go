@@ -33,6 +33,9 @@ type Options struct {
 	// SegmentBytes is the size at which a partition log starts a new segment. Default 64 MiB;
 	// minimum 4096.
 	SegmentBytes int64
+	// FrameBytes is the target size of a frame in a partition log. A larger commit is split into
+	// several frames, each with its own sync. Default 1 MiB; maximum 128 MiB.
+	FrameBytes int
 	// WALSegmentBytes is the size at which the WAL starts a new segment. Default 64 MiB; minimum
 	// 4096.
 	WALSegmentBytes int64
@@ -141,6 +144,8 @@ func (o Options) Validate() error {
 		return outOfRange("WriteoutInterval", o.WriteoutInterval, "10ms to 100ms")
 	case o.SegmentBytes < 4096:
 		return outOfRange("SegmentBytes", o.SegmentBytes, "at least 4096")
+	case o.FrameBytes < 0 || o.FrameBytes > record.MaxFrame/2:
+		return outOfRange("FrameBytes", o.FrameBytes, "at most 128 MiB, or 0 for the default")
 	case o.WALSegmentBytes < 4096:
 		return outOfRange("WALSegmentBytes", o.WALSegmentBytes, "at least 4096")
 	case o.MaxConsumerFiles < 1:

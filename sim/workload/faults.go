@@ -203,13 +203,17 @@ func (n *node) faultWindows() {
 		for range r.plan.Aimed {
 			n.aim()
 		}
+		if r.plan.Frame > 0 { // let a commit store its first frames, and fail a later one
+			n.aimAt(kindLog, sim.OpWrite, 1+r.w.Choose(3))
+			n.aimAt(kindLog, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpRead), 1+r.w.Choose(12))
+		}
 		if percent(r.w, 30) {
 			n.failAndDie(func(path string) bool { return active(path) && kind.only(path) })
 		}
 		// consumer.offset is written mainly when a node stops
 		if starts && (kind.name == kindOffset || r.w.Choose(3) == 0) {
 			for range 2 {
-				n.aimAt(kindOffset, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpCreate, sim.OpRename, sim.OpRemove))
+				n.aimAt(kindOffset, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpCreate, sim.OpRename, sim.OpRemove), 0)
 			}
 			n.stopGracefully()
 		}
@@ -260,14 +264,22 @@ func (n *node) aim() {
 	if n.m.Armed() < 40 {
 		kind := aimKinds[w.Choose(len(aimKinds))]
 		ops := opsOn(kind)
-		n.aimAt(kind, ops[w.Choose(len(ops))])
+		n.aimAt(kind, ops[w.Choose(len(ops))], 0)
 	}
 }
 
-func (n *node) aimAt(kind string, op sim.Op) {
+// aimAt arms a fault or crash for an operation on a kind of file, after letting skip of them pass.
+func (n *node) aimAt(kind string, op sim.Op, skip int) {
 	w := n.run.w
+	due := func(path string) bool {
+		if FileKind(path) != kind {
+			return false
+		}
+		skip--
+		return skip < 0
+	}
 	if percent(w, 15) && n.run.mayStrike() {
-		n.m.AimCrash(sim.CrashKind(w.Choose(2)), op, func(path string) bool { return FileKind(path) == kind })
+		n.m.AimCrash(sim.CrashKind(w.Choose(2)), op, due)
 		return
 	}
 	var ways []sim.Fault
@@ -280,7 +292,7 @@ func (n *node) aimAt(kind string, op sim.Op) {
 	// The next process must detect the effects of the failed sync.
 	dies := (way == sim.SyncLost || way == sim.SyncVisible) && percent(w, 50)
 	n.m.AimFault(way, op, func(path string) bool {
-		hit := (n.run.plan.FaultyStarts || n.engine != nil && !n.stopping) && FileKind(path) == kind
+		hit := (n.run.plan.FaultyStarts || n.engine != nil && !n.stopping) && due(path)
 		if hit && dies && n.run.mayStrike() {
 			n.m.ArmCrash(sim.ProcessCrash, 1)
 		}

@@ -178,7 +178,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		Env: e, CommitInterval: p.Interval, WriteoutInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
 		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
-		LedgerEntries: p.Tracked.Entries,
+		LedgerEntries: p.Tracked.Entries, FrameBytes: p.Frame,
 	}
 	if n.store != nil {
 		o.Metastore = n.store

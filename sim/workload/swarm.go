@@ -133,13 +133,16 @@ func crowd(w *sim.World, p *plan) {
 	p.Parked, p.Traffic = 70+w.Choose(300), min(p.Traffic, 10*time.Second)
 }
 
-// hugeMessage is a payload size at which three messages fill a frame.
-const hugeMessage = 400_000
-
 // largeBatches makes single produces span several WAL files, and single commits several frames.
+// Frames scale with the messages, and reach about the default size with the largest.
 func largeBatches(w *sim.World, p *plan) {
-	p.Size, p.Clients.Batch = pick(w, 20_000, hugeMessage), 80
-	p.Traffic, p.Producers, p.Think = min(p.Traffic, 5*time.Second), 1, 500*time.Millisecond
+	p.Size, p.Clients.Batch = pick(w, 3000, 3000, 20_000, 20_000, 400_000), 80
+	p.Frame = pick(w, p.Size/2, p.Size*5/2)
+	p.Traffic, p.Producers, p.Think = min(p.Traffic, 15*time.Second), 1, 300*time.Millisecond
+	if p.Size > 100_000 { // costly to simulate
+		p.Traffic, p.Think = 5*time.Second, 500*time.Millisecond
+	}
+	p.Crashes = min(p.Crashes, 2) // more would keep the node down for most of the traffic
 	p.DispatchBytes, p.Codec = 0, record.CodecNone
 	p.Topics = []engine.TopicSpec{p.Topics[0]}
 	p.Topics[0].Partitions = 1 + w.Choose(2)

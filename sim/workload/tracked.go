@@ -73,9 +73,8 @@ var trackedPoints = []string{
 
 // track adds tracked topics to a plan.
 func track(w *sim.World, p *plan) {
-	// The first is about acks ahead, the second would damage ledgers, and the third needs all of
-	// its traffic in one topic, so that commits span several frames.
-	if p.Wide > 0 || p.Lies > 0 || p.Size >= hugeMessage {
+	// The first is about acks ahead, and the second would damage ledgers.
+	if p.Wide > 0 || p.Lies > 0 {
 		return
 	}
 	t := &p.Tracked
