@@ -19,6 +19,26 @@ func decommission(c *simcluster.Cluster, id string) error {
 	return c.Leader().Try(func(n *node.Node) error { return n.Decommission(id) })
 }
 
+// A dry run agrees with the decommission, even with a repeated one that is blocked by now.
+func TestDecommissionDryRunAgrees(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 4})
+		others := c.Others(c.Leader())
+		both := func(id string) error {
+			dry := c.Leader().Try(func(n *node.Node) error { return n.MayDecommission(id) })
+			err := decommission(c, id)
+			require.Equal(t, dry == nil, err == nil, "%v, but %v", dry, err)
+			return dry
+		}
+		require.ErrorIs(t, both("nobody"), metastore.ErrMemberNotFound)
+		others[0].Kill()
+		require.NoError(t, both(others[0].ID))
+		requireRefusal(t, "below_min_voters", both(others[1].ID))
+		c.Sleep(time.Minute)
+		require.NoError(t, both(others[0].ID))
+	})
+}
+
 func forget(c *simcluster.Cluster, id string) error {
 	return c.Leader().Try(func(n *node.Node) error {
 		_, err := n.Forget(id)
