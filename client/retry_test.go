@@ -378,3 +378,19 @@ func TestNotDoneCoversEveryAttempt(t *testing.T) {
 		})
 	}
 }
+
+// An attempt that may have purged the topic is the last. One that was refused is retried.
+func TestPurgeIsNotRepeated(t *testing.T) {
+	purged := text(200, `{"name":"t","id":"new"}`)
+	for _, first := range []func(http.ResponseWriter, *http.Request){hangUp, status(502), status(503)} {
+		f := newFake(t, Options{}, first, purged)
+		_, err := f.client.PurgeTopic(t.Context(), "t", PurgeOptions{})
+		require.False(t, asError(err).NotDone())
+		require.EqualValues(t, 1, f.calls.Load())
+	}
+	f := newFake(t, Options{}, status(429), purged)
+	topic, err := f.client.PurgeTopic(t.Context(), "t", PurgeOptions{Abandon: true})
+	require.NoError(t, err)
+	require.Equal(t, "new", topic.ID)
+	require.Equal(t, "/v1/topics/t/purge?force=true", f.last.URL.RequestURI())
+}

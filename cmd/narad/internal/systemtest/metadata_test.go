@@ -30,6 +30,7 @@ type verb string
 const (
 	createTopic verb = "create topic"
 	deleteTopic verb = "delete topic"
+	purgeTopic  verb = "purge topic"
 	setLimit    verb = "set limit"
 	setSchema   verb = "set schema" // compare-and-set on the version
 	createUser  verb = "create user"
@@ -46,7 +47,7 @@ type change struct {
 	value     int  // the new limit, or the schema's base version
 	node      string
 	status    int // 200 for any success; 0 if the outcome is unknown
-	limit     int // in the response to setSchema
+	limit     int // in the response to setSchema or purgeTopic
 	call, ret time.Duration
 }
 
@@ -75,6 +76,8 @@ func (t tenant) apply(c change) (int, tenant) {
 		t.user, t.granted, t.owned = false, false, false
 	case onUser:
 		t.granted = c.verb == grant
+	case c.verb == purgeTopic && (!c.asUser || t.owned || t.granted):
+		t.lives = min(t.lives+1, 2)
 	case c.asUser && !t.owned:
 		return http.StatusForbidden, t
 	case c.verb == deleteTopic:
@@ -116,7 +119,7 @@ const beat = 600 * time.Millisecond
 func (r *run) startMetadata(clients *sync.WaitGroup) {
 	var verbs []verb
 	if r.plan.has("metadata") || r.plan.has("users") {
-		verbs = []verb{createTopic, createTopic, deleteTopic, setLimit}
+		verbs = []verb{createTopic, createTopic, deleteTopic, purgeTopic, setLimit}
 	}
 	if r.plan.has("schemas") {
 		verbs = append(verbs, setSchema, setSchema)
@@ -141,7 +144,8 @@ func (r *run) changeMetadata(v verb, rng *rand.Rand) {
 		value: 1 + rng.IntN(1000), call: r.now(),
 	}
 	api, ctx := p.client, context.Background()
-	if r.plan.has("users") && slices.Contains([]verb{createTopic, deleteTopic, setLimit, setSchema}, v) && rng.IntN(4) > 0 {
+	onTopic := slices.Contains([]verb{createTopic, deleteTopic, purgeTopic, setLimit, setSchema}, v)
+	if r.plan.has("users") && onTopic && rng.IntN(4) > 0 {
 		c.asUser, api = true, r.clientOf(p, c.key, "password")
 	}
 	// A change cannot take effect before its body has been sent.
@@ -179,12 +183,16 @@ func (r *run) changeMetadata(v verb, rng *rand.Rand) {
 }
 
 func (c *change) send(ctx context.Context, api *client.Client, rng *rand.Rand) (err error) {
-	grants := []client.Grant{{Action: "create", Patterns: []string{c.key}}}
+	grants := []client.Grant{{Action: "create", Patterns: []string{c.key}}, {Action: "purge", Patterns: []string{c.key}}}
 	switch c.verb {
 	case createTopic:
 		_, err = api.CreateTopic(ctx, client.TopicSpec{Name: c.key, MaxInFlight: c.value})
 	case deleteTopic:
 		err = api.DeleteTopic(ctx, c.key)
+	case purgeTopic:
+		var t client.Topic
+		t, err = api.PurgeTopic(ctx, c.key, client.PurgeOptions{})
+		c.limit = t.MaxInFlight
 	case setLimit:
 		_, err = api.PatchTopic(ctx, c.key, client.TopicPatch{MaxInFlight: &c.value})
 	case setSchema:

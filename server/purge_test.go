@@ -1,0 +1,81 @@
+package server
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/sim/simcluster"
+)
+
+// A node that owns a partition is down during a purge, with leased, delayed and waiting messages
+// there and undispatched ones in its WAL. All nodes lose power some time after the response.
+func TestPurgeWithAnOwnerDown(t *testing.T) {
+	for _, pause := range []time.Duration{0, 5 * time.Millisecond, time.Second} {
+		simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {
+			send := func(m *simcluster.Member, request, body string, status int) {
+				method, path, _ := strings.Cut(request, " ")
+				w := httptest.NewRecorder()
+				r := httptest.NewRequest(method, "http://localhost/v1/topics"+path, strings.NewReader(body))
+				r.Header.Set(clientHeader, "test")
+				m.Do(func(n *broker.Node) { New(n, Options{Cluster: n}).ServeHTTP(w, r) })
+				require.Equal(t, status, w.Code, "%s: %s", request, w.Body)
+			}
+			at := c.Leader()
+			down := c.Others(at)[0]
+			send(at, "POST ", `{"name":"t","tracked":true}`, 201)
+			for p := range int32(3) {
+				at.Produce("t", p, "leased")
+				d, err := at.Consume("t", p, time.Second)
+				require.NoError(t, err)
+				require.NotNil(t, d)
+				send(at, fmt.Sprintf("POST /t/produce?partition=%d&delay=2m", p), "delayed", 202)
+				down.Produce("t", p, "waiting")
+			}
+			down.Produce("t", 0, "undispatched")
+			down.Kill()
+			send(at, fmt.Sprint("POST /t/produce?id=a&partition=", ownedBy(c, down)), "spilled", 202)
+			send(at, "POST /t/purge", "", 200)
+			var want, got []string
+			for p := range int32(3) {
+				want = append(want, fmt.Sprint("new ", p))
+				at.Produce("t", p, want[p])
+			}
+			c.Sleep(pause)
+			for _, m := range c.Members {
+				m.Machine.PowerLoss()
+			}
+			for _, m := range c.Members {
+				m.Start()
+			}
+			c.Sleep(3 * time.Minute)
+			for p := range int32(3) {
+				for {
+					d, err := down.Consume("t", p, time.Second)
+					if d == nil {
+						require.ErrorIs(t, err, engine.ErrEmpty)
+						break
+					}
+					got = append(got, string(d.Payload))
+					require.NoError(t, down.Ack(d))
+				}
+			}
+			slices.Sort(got)
+			require.Equal(t, want, slices.Compact(got)) // a rerouted message may be stored twice
+		})
+	}
+}
+
+func ownedBy(c *simcluster.Cluster, m *simcluster.Member) (partition int32) {
+	for c.Owner("t", partition) != m {
+		partition++
+	}
+	return partition
+}
