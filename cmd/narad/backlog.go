@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/cluster"
 )
 
 // idleFor is how long a message must have waited before the report says "no consumers". It allows
@@ -111,6 +112,27 @@ func noteOnPartition(t client.Topic, p client.PartitionStats) string {
 	return ""
 }
 
+// whyUnavailable words a partition's owner_liveness as "cluster members" does.
+var whyUnavailable = map[string]string{
+	cluster.OwnerDead:        ": its owner is dead",
+	cluster.OwnerUnreachable: ": its owner is silent",
+	cluster.OwnerUnknown:     ": its owner cannot read it",
+	cluster.OwnerUnassigned:  ": it has no owner",
+}
+
+// partitionState returns "ok", "blocked" or "unavailable", with the reason.
+func partitionState(t client.Topic, p client.PartitionStats) string {
+	switch note := noteOnPartition(t, p); {
+	case p.Spilled > 0:
+		return strings.TrimPrefix(note, "is ")
+	case p.Status != "ok":
+		return "unavailable" + whyUnavailable[p.Liveness]
+	case note != "":
+		return "blocked: " + strings.TrimPrefix(note, "is ")
+	}
+	return "ok"
+}
+
 // ageText formats a duration in its largest unit: "12m".
 func ageText(d time.Duration) string {
 	switch {
@@ -123,5 +145,5 @@ func ageText(d time.Duration) string {
 	case d < 48*time.Hour:
 		return fmt.Sprintf("%dh", d/time.Hour)
 	}
-	return fmt.Sprintf("%dd", d/(24*time.Hour))
+	return fmt.Sprintf("%dd", d/day)
 }

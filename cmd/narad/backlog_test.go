@@ -34,7 +34,7 @@ func TestBacklog(t *testing.T) {
 	require.Equal(t, "partition 0 is waiting for the ack of message 0", line().Note, "acked-ahead is at its limit")
 	info := narad("", s, "topic", "info", "orders").stdout
 	require.Contains(t, info, "waiting          2 messages\nleased           1 message\n")
-	require.Contains(t, info, "ok, is waiting for the ack of message 0\n")
+	require.Contains(t, info, "blocked: waiting for the ack of message 0\n")
 
 	require.NoError(t, c.Ack(t.Context(), "orders", first.Handle))
 	require.Equal(t, 0, narad("", s, "sub", "orders", "--count=2").status)
@@ -100,4 +100,23 @@ func TestAgeText(t *testing.T) {
 	} {
 		require.Equal(t, want, ageText(d))
 	}
+}
+
+func TestStateWords(t *testing.T) {
+	full := &client.Backlog{Waiting: 5, Leased: 2}
+	for want, p := range map[string]client.PartitionStats{
+		"ok":                                  {Status: "ok"},
+		"blocked: at its in-flight limit (2)": {Status: "ok", Backlog: full},
+		"unavailable (3 spilled)":             {Status: "ok", Spilled: 3},
+		"unavailable: its owner is silent":    {Status: "owner_unavailable", Liveness: "unreachable"},
+	} {
+		require.Equal(t, want, partitionState(client.Topic{MaxInFlight: 2}, p))
+	}
+	r := newRecorder(t, always(200, `{"members":[
+		{"id":"a","status":"alive","heartbeat_age_seconds":3},
+		{"id":"b","status":"alive","heartbeat_age_seconds":12,"status_error":"refused"},
+		{"id":"c","status":"dead","heartbeat_age_seconds":300,"draining":true}]}`))
+	out := narad("", "-s", r.url, "cluster", "members").stdout
+	require.Contains(t, r.last(), "detail=true")
+	require.Regexp(t, `(?s)alive  .*silent, no heartbeat for 12s .*dead, no heartbeat for 5m, draining `, out)
 }

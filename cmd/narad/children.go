@@ -83,9 +83,9 @@ func (a *app) attachCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.DurationVar(&delay, "delay", 0, "delay before each message is copied")
+	durationVar(f, &delay, "delay", 0, "delay before each message is copied")
 	f.StringVar(&remote, "remote", "", "name of the remote cluster to copy to")
-	f.StringVar(&remoteTopic, "remote-topic", "", "name of the topic on the remote")
+	f.StringVar(&remoteTopic, "remote-topic", "", "name of the topic on the remote (default: the parent's name)")
 	f.StringVar(&from, "from", "attach", "first message to copy: attach (from now on), "+
 		"unconsumed or earliest")
 	f.IntVar(&lanes, "lanes", 1, "number of concurrent requests, 1 to 8")
@@ -146,7 +146,7 @@ func (a *app) childrenCommand() *cobra.Command {
 				if !child.LagComplete {
 					lag += " or more"
 				}
-				t.row(child.Name, millis(child.DelayMs), lag, fmt.Sprint(child.Dropped), child.State)
+				t.row(child.Name, millisText(child.DelayMs), lag, fmt.Sprint(child.Dropped), child.State)
 			}
 			return t.flush()
 		},
@@ -188,7 +188,7 @@ func (a *app) skipCommand() *cobra.Command {
 	var partition int
 	var offset int64
 	cmd := &cobra.Command{
-		Use: "skip PARENT CHILD", Short: "Skip the record that is blocking a remote child",
+		Use: "skip PARENT CHILD", Short: "Skip the message that is blocking a remote child",
 		Args: args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if !cmd.Flags().Changed("partition") || !cmd.Flags().Changed("offset") {
@@ -198,8 +198,8 @@ func (a *app) skipCommand() *cobra.Command {
 			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], names[1], "/skip"), nil, body)
 		},
 	}
-	cmd.Flags().IntVar(&partition, "partition", 0, "partition of the record")
-	cmd.Flags().Int64Var(&offset, "offset", 0, "offset of the record")
+	cmd.Flags().IntVar(&partition, "partition", 0, "partition of the message (required)")
+	cmd.Flags().Int64Var(&offset, "offset", 0, "offset of the message (required)")
 	return cmd
 }
 
@@ -252,9 +252,9 @@ Exit status:
 	f := cmd.Flags()
 	f.BoolVar(&w.lagZero, "lag-zero", false, "wait until the child has every message of its parent")
 	f.BoolVar(&w.drained, "source-drained", false, "wait until all messages that predate the attach are acked")
-	f.DurationVar(&w.stable, "stable", 0, "how long the condition must hold continuously")
-	f.DurationVar(&w.timeout, "timeout", 30*time.Minute, "give up after this long")
-	f.DurationVar(&w.interval, "interval", 2*time.Second, "polling interval")
+	durationVar(f, &w.stable, "stable", 0, "how long the condition must hold continuously")
+	durationVar(f, &w.timeout, "timeout", 30*time.Minute, "give up after this long")
+	durationVar(f, &w.interval, "interval", 2*time.Second, "polling interval")
 	return cmd
 }
 
@@ -284,7 +284,7 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 		}
 		if now.Sub(began) >= w.timeout {
 			return fmt.Errorf("%s did not catch up within %s: it is %d messages behind",
-				w.child, w.timeout, s.Lag)
+				w.child, durationText(w.timeout), s.Lag)
 		}
 		time.Sleep(w.interval)
 	}

@@ -60,7 +60,7 @@ func TestTopicCommands(t *testing.T) {
 	require.Equal(t, result{0, "created topic kept with 5 partitions\n", ""}, r)
 	require.Equal(t, result{0, "TOPIC   PARTS  RETENTION  VISIBILITY\n" +
 		"kept    5      forever    1.5s\n" +
-		"orders  3      168h0m0s   30s\n", ""}, narad("", s, "topics", "ls"))
+		"orders  3      7d         30s\n", ""}, narad("", s, "topics", "ls"))
 
 	var topics []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(narad("", s, "topic", "ls", "--json").stdout), &topics))
@@ -70,7 +70,7 @@ func TestTopicCommands(t *testing.T) {
 
 	r = narad("", s, "topic", "info", "orders")
 	require.Equal(t, 0, r.status, r.stderr)
-	require.Contains(t, r.stdout, "retention        168h0m0s\n")
+	require.Contains(t, r.stdout, "retention        7d\n")
 	require.Contains(t, r.stdout, "PARTITION  WAITING  LEASED  OLDEST  OFFSETS  SIZE  OWNER  STATUS\n0          0        0       -       -        0 B   narad  ok\n")
 
 	r = narad("", s, "topic", "add", "ORDERS")

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -41,6 +42,7 @@ type listedMember struct {
 	Outbound    int                 `json:"outbound_moves"`
 	Voter       bool                `json:"voter"`
 	Leader      bool                `json:"leader"`
+	SilenceS    int                 `json:"heartbeat_age_seconds"` // 0 if unknown
 	Blocked     []reason            `json:"decommission_blocked"`
 	Stuck       []cluster.StuckMove `json:"stuck_moves"`
 	StatusError string              `json:"status_error"`
@@ -73,6 +75,9 @@ func (m listedMember) state() string {
 	state := m.Status
 	if state == "alive" && m.StatusError != "" {
 		state = "silent"
+	}
+	if state != "alive" && m.SilenceS > 0 {
+		state += ", no heartbeat for " + ageText(time.Duration(m.SilenceS)*time.Second)
 	}
 	if m.Draining {
 		state += ", draining"
@@ -117,9 +122,16 @@ func (a *app) membersCommand() *cobra.Command {
 	var detail, asJSON bool
 	cmd := &cobra.Command{
 		Use: "members", Short: "List the nodes", Args: noArgs,
+		Long: `List the nodes. The server asks each one for its status, which is one of:
+
+  alive     it responds
+  silent    it does not respond, but the leader has not marked it dead yet
+  dead      the leader has had no heartbeat from it for 30 seconds
+  joining   it is not a member yet
+  draining  it is being decommissioned; shown after one of the others`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list memberList
-			resp, err := a.getCluster(cmd.Context(), membersPath, detail, &list)
+			resp, err := a.getCluster(cmd.Context(), membersPath, detail || !asJSON, &list)
 			if err != nil {
 				return err
 			}

@@ -37,6 +37,9 @@ partitions and can reach every other member. Otherwise the exit status is 1.`,
 	}
 }
 
+// degradedWords turns a code from /readyz into words. Only the wire format says "parked".
+var degradedWords = strings.NewReplacer("_", " ", "parked", "spilled")
+
 // problems returns one sentence per problem.
 func (l memberList) problems() (lines []string) {
 	if !slices.ContainsFunc(l.Members, func(m listedMember) bool { return m.Leader }) {
@@ -59,7 +62,7 @@ func (l memberList) problems() (lines []string) {
 			lines = append(lines, m.ID+" is not a voter yet.")
 		}
 		for _, code := range m.Report.Degraded {
-			lines = append(lines, fmt.Sprintf("%s is degraded: %s.", m.ID, strings.ReplaceAll(code, "_", " ")))
+			lines = append(lines, fmt.Sprintf("%s is degraded: %s.", m.ID, degradedWords.Replace(code)))
 		}
 		if n := m.Report.Refused; n > 0 {
 			lines = append(lines, fmt.Sprintf("%s cannot serve %d of its partitions; see its log.", m.ID, n))

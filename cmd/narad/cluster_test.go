@@ -158,7 +158,7 @@ func TestJoinAndDecommission(t *testing.T) {
 	c.create(first, "orders", 4)
 	c.produce(first, "orders", 0, 1, 2, 3)
 	c.command(first, "cluster decommission n2", exitFailed, "add a node first")
-	c.command(first, "cluster decommission n2 --dry-run", exitOK, "below_min_voters")
+	c.command(first, "cluster decommission n2 --dry-run", exitFailed, "add a node first")
 	c.command(first, "cluster decommission nobody --forget", exitFailed, "no such member")
 
 	fourth := c.add()
@@ -266,4 +266,14 @@ func TestRollingUpgrade(t *testing.T) {
 		n.Binary, upgraded = newer, n
 	})
 	c.command(upgraded, attach, exitOK, "")
+}
+
+func TestDecommissionDryRun(t *testing.T) {
+	r := narad("", served(t), "cluster", "decommission", "narad", "--dry-run")
+	require.Equal(t, exitFailed, r.status)
+	require.Contains(t, r.stderr, "narad cannot be decommissioned: the cluster would have no voters left")
+	s := newRecorder(t, always(200, `{"would_decommission":true,"reasons":[],"owned_partitions":4}`))
+	r = narad("", "-s", s.url, "cluster", "decommission", "n4", "--dry-run")
+	require.Equal(t, result{0, "n4 can be decommissioned; 4 partitions would move\n", ""}, r)
+	require.Contains(t, s.last(), "dry_run=true")
 }

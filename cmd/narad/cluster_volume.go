@@ -77,11 +77,9 @@ docs/operations/recovery.md.`,
 }
 
 func (a *app) recoverVolume(dir string, force bool) error {
-	if !force {
-		yes, err := a.confirm("All other nodes must be stopped. Replace their metadata with this node's?")
-		if !yes {
-			return cmp.Or(err, errors.New("nothing was changed"))
-		}
+	const question = "All other nodes must be stopped. Replace their metadata with this node's?"
+	if err := a.confirmOr(force, question, "nothing was changed"); err != nil {
+		return err
 	}
 	if _, err := raft.Recover(dir); err != nil {
 		return err

@@ -145,7 +145,7 @@ func TestReplayGaps(t *testing.T) {
 	require.Contains(t, got.stderr, "1 record could not be read")
 
 	r.respond = always(200, `{"name":"t","partitions":1,"partition_stats":[{"index":0,"status":"owner_unavailable"}]}`)
-	require.Contains(t, narad("", "-s", r.url, "replay", "t", "--partition=0").stderr, "partition 0 of t is not available: owner_unavailable")
+	require.Contains(t, narad("", "-s", r.url, "replay", "t", "--partition=0").stderr, "partition 0 of t is unavailable")
 	require.Contains(t, narad("", "-s", r.url, "server", "report").stdout+"", "TOTAL")
 }
 

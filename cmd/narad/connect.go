@@ -185,6 +185,8 @@ func withAdvice(err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED) && errors.As(err, &dial):
 		return fmt.Errorf("no server is listening on %v: start one with \"narad server start --dev\", "+
 			"or choose another server with --server", dial.Addr)
+	case errors.Is(err, client.ErrNotFound) && strings.HasSuffix(err.Error(), "404 page not found"):
+		return fmt.Errorf("%w; it may run an older release, or --server may be wrong", err)
 	case errors.Is(err, client.ErrUnauthorized):
 		return fmt.Errorf("%w; log in with --user and enter the password at the prompt, "+
 			"or pass it with --password-stdin or %s", err, envPassword)

@@ -8,9 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"narad/client"
+	"narad/cluster"
 )
 
 const decommissionPoll = 500 * time.Millisecond
@@ -29,7 +31,7 @@ func (a *app) decommissionCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, names []string) error { return d.run(cmd.Context(), names[0]) },
 	}
 	f := cmd.Flags()
-	f.BoolVar(&d.dryRun, "dry-run", false, "only list what would block the decommission")
+	f.BoolVar(&d.dryRun, "dry-run", false, "change nothing, but fail if the decommission would")
 	f.BoolVar(&d.cancel, "cancel", false, "cancel a decommission in progress")
 	f.BoolVar(&d.wait, "wait", false, "show progress until the node has left")
 	f.BoolVar(&d.forget, "forget", false, "immediately remove a dead node that owns no partitions")
@@ -42,8 +44,6 @@ func (d *decommission) run(ctx context.Context, node string) error {
 	switch {
 	case len(slices.DeleteFunc(modes, func(set bool) bool { return !set })) > 1:
 		return usagef("use only one of --dry-run, --cancel, --forget and --wait")
-	case d.dryRun:
-		return d.send(ctx, http.MethodPost, path, url.Values{"dry_run": {"true"}}, nil)
 	case d.cancel:
 		return d.send(ctx, http.MethodDelete, path, nil, nil)
 	case d.forget:
@@ -53,6 +53,9 @@ func (d *decommission) run(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
+	if d.dryRun {
+		return d.try(ctx, c, node, path)
+	}
 	if err := c.Call(ctx, http.MethodPost, path, nil, nil, nil); err != nil {
 		return err
 	}
@@ -61,6 +64,23 @@ func (d *decommission) run(ctx context.Context, node string) error {
 	}
 	d.note(`%s is draining; keep it running while "narad cluster status" lists it`, node)
 	return nil
+}
+
+// try returns the reasons for which the server would refuse the decommission.
+func (d *decommission) try(ctx context.Context, c *client.Client, node, path string) error {
+	var verdict struct {
+		Would      bool            `json:"would_decommission"`
+		Reasons    cluster.Refusal `json:"reasons"`
+		Partitions int             `json:"owned_partitions"`
+	}
+	if err := c.Call(ctx, http.MethodPost, path, url.Values{"dry_run": {"true"}}, nil, &verdict); err != nil {
+		return err
+	}
+	if !verdict.Would {
+		return fmt.Errorf("%s cannot be decommissioned: %w", node, verdict.Reasons)
+	}
+	return d.print("%s can be decommissioned; %s would move\n", node,
+		english.Plural(verdict.Partitions, "partition", ""))
 }
 
 // follow prints each change of a draining node until the node has left.

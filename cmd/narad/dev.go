@@ -66,6 +66,7 @@ you kill a node, the others keep running; restart it with the same command plus 
 			f.String(flag.name, "", flag.usage)
 		}
 	}
+	showServeDefaults(f)
 	return cmd
 }
 

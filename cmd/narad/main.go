@@ -27,7 +27,10 @@
 //
 //	connect.go, contexts.go  server and credential selection
 //	topic.go, schema.go, children.go, report.go, backlog.go, pub.go, sub.go, replay.go, bench.go,
-//	redrive.go, user.go, cluster*.go, moves.go, decommission.go, remote.go, inspect.go  the commands
+//	redrive.go, purge.go, user.go, cluster*.go, moves.go, decommission.go, remote.go, inspect.go
+//	                         the commands
+//	help.go, complete.go     examples and synonyms; shell completion
+//	duration.go              durations with days
 //	interrupt.go             signal handling
 //	terminal.go              output, prompts and progress
 //	printable.go             escaping of untrusted text for terminals
@@ -166,6 +169,7 @@ func (a *app) root() *cobra.Command {
 		// Make an unknown shell a usage error.
 		completion.Args, completion.RunE = noArgs, showHelp
 	}
+	a.finish(root)
 	return root
 }
 

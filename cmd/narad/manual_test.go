@@ -45,6 +45,7 @@ func referenceOf(root *cobra.Command) string {
 				continue
 			}
 			fmt.Fprintf(&b, "\n### %s\n\n%s.\n", c.CommandPath()+strings.TrimPrefix(c.Use, c.Name()), c.Short)
+			fmt.Fprintf(&b, "\n  %s\n", strings.ReplaceAll(c.Example, "\n", "\n  "))
 			writeFlags(&b, c.LocalFlags())
 			walk(c)
 		}

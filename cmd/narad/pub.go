@@ -78,7 +78,7 @@ func (a *app) pubCommand() *cobra.Command {
 	f.Float64Var(&rate, "rate", 0, "maximum messages per second; 0 for unlimited")
 	f.StringVar(&id, "id", "", "message ID; repeating the command with it adds no second message (tracked topics)")
 	f.StringArrayVar(&headers, "header", nil, "a header as `NAME=VALUE`; may be repeated (tracked topics)")
-	f.DurationVar(&delay, "delay", 0, "postpone the first delivery by this long (tracked topics)")
+	durationVar(f, &delay, "delay", 0, "postpone the first delivery by this long (tracked topics)")
 	return cmd
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"narad/internal/metastore"
 )
 
 // remoteFlags are the flags that describe a remote cluster.
@@ -27,10 +29,10 @@ func (r *remoteFlags) add(cmd *cobra.Command) {
 	f.BoolVar(&r.passwordStdin, "remote-password-stdin", false,
 		"read the remote's password from standard input"+stdinOrder)
 	f.IntVar(&r.maxInFlight, "max-in-flight", 0, "maximum number of concurrent requests")
-	f.DurationVar(&r.requestTimeout, "request-timeout", 0, "timeout for each request")
-	f.DurationVar(&r.idle, "idle-conn-timeout", 0, "how long an idle connection stays open")
-	f.DurationVar(&r.maxAge, "conn-max-age", 0, "maximum lifetime of a connection")
-	f.DurationVar(&r.check, "check-interval", 0, "interval between health checks of the remote")
+	durationVar(f, &r.requestTimeout, "request-timeout", 0, "timeout for each request")
+	durationVar(f, &r.idle, "idle-conn-timeout", 0, "how long an idle connection stays open")
+	durationVar(f, &r.maxAge, "conn-max-age", 0, "maximum lifetime of a connection")
+	durationVar(f, &r.check, "check-interval", 0, "interval between health checks of the remote")
 	f.StringVar(&r.compression, "compression", "", "request compression: none or zstd")
 }
 
@@ -126,8 +128,17 @@ func (a *app) remoteCommand() *cobra.Command {
 	set := func(name string, _ map[string]any) (method, path string) {
 		return http.MethodPatch, remotePath(name, "")
 	}
+	create := a.remoteChangeCommand("add NAME", "Add a remote", add)
+	f, d := create.Flags(), metastore.DefaultRemoteLimits
+	showDefault(f, "max-in-flight", d.MaxInFlight)
+	showDefault(f, "request-timeout", millisText(d.RequestTimeoutMs))
+	showDefault(f, "idle-conn-timeout", millisText(d.IdleConnTimeoutMs))
+	showDefault(f, "conn-max-age", millisText(d.ConnMaxAgeMs))
+	showDefault(f, "check-interval", millisText(d.CheckIntervalMs))
+	showDefault(f, "compression", d.Compression)
+	showDefault(f, "ca-file", "the system's")
 	return group("remote", "Manage remote clusters that receive copies of messages",
-		a.remoteChangeCommand("add NAME", "Add a remote", add),
+		create,
 		a.remoteChangeCommand("set NAME", "Change a remote's settings", set),
 		list, remove, test,
 		&cobra.Command{

@@ -54,9 +54,9 @@ func (a *app) replayCommand() *cobra.Command {
 	var to int64
 	var raw bool
 	cmd := &cobra.Command{
-		Use: "replay TOPIC --partition N", Short: "Read a partition's records without consuming them",
-		Long: `Read a partition's records from --from up to --to without consuming them. Records removed by
-retention are skipped. Unreadable records are reported and skipped, and the exit status is then 1.`,
+		Use: "replay TOPIC --partition N", Short: "Read a partition's messages without consuming them",
+		Long: `Read a partition's messages from --from up to --to without consuming them. Messages removed by
+retention are skipped. Unreadable ones are reported and skipped, and the exit status is then 1.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if !cmd.Flags().Changed("partition") {
@@ -77,8 +77,8 @@ retention are skipped. Unreadable records are reported and skipped, and the exit
 		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&partition, "partition", 0, "partition to read")
-	f.StringVar(&from, "from", "oldest", "first record: oldest, newest or an offset")
+	f.IntVar(&partition, "partition", 0, "partition to read (required)")
+	f.StringVar(&from, "from", "oldest", "first message: oldest, newest or an offset")
 	f.Int64Var(&to, "to", 0, "stop before this offset (default: the current end of the partition)")
 	f.BoolVar(&raw, "raw", false, rawUsage)
 	return cmd
@@ -105,7 +105,7 @@ func (r *reading) partition(ctx context.Context, index int) (client.PartitionSta
 		switch {
 		case p.Index != index:
 		case p.Status != "ok":
-			return p, fmt.Errorf("partition %d of %s is not available: %s", index, r.topic, p.Status)
+			return p, fmt.Errorf("partition %d of %s is %s", index, r.topic, partitionState(t, p))
 		default:
 			return p, nil
 		}
@@ -182,15 +182,21 @@ func (r *reading) limitReached() bool { return r.limit > 0 && r.printed >= r.lim
 // peek prints existing and newly arriving records without consuming them.
 func (s *subscription) peek(ctx context.Context, start startPoint) error {
 	r := reading{app: s.app, client: s.client, topic: s.topic, raw: s.raw, limit: s.count}
-	next := map[int]int64{}
-	for !r.limitReached() && ctx.Err() == nil {
+	id, next := "", map[int]int64{}
+	round := func() error {
 		t, err := s.client.Topic(ctx, s.topic)
 		if err != nil {
-			return untilDone(ctx, err)
+			return err
 		}
+		s.reached = true
 		if s.partition != nil && *s.partition >= t.Partitions {
 			return noPartition(t, *s.partition)
 		}
+		if id != "" && id != t.ID {
+			s.app.note("topic %s was purged or recreated; continuing from its first message", s.topic)
+			start, next = startPoint{}, map[int]int64{}
+		}
+		id = t.ID
 		for _, p := range t.PartitionStats {
 			if s.partition != nil && p.Index != *s.partition || p.Status != "ok" {
 				continue
@@ -199,13 +205,15 @@ func (s *subscription) peek(ctx context.Context, start startPoint) error {
 			if !known {
 				offset = start.in(p)
 			}
-			next[p.Index], err = r.read(ctx, p, max(offset, p.Oldest), p.HighWatermark)
-			if err != nil {
-				return untilDone(ctx, err)
+			if next[p.Index], err = r.read(ctx, p, max(offset, p.Oldest), p.HighWatermark); err != nil {
+				return err
 			}
 		}
-		if !r.limitReached() {
-			pause(ctx, peekEvery)
+		return nil
+	}
+	for ; ctx.Err() == nil; pause(ctx, peekEvery) {
+		if err := s.persist(ctx, round); err != nil || r.limitReached() {
+			return untilDone(ctx, err)
 		}
 	}
 	return nil

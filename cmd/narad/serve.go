@@ -74,13 +74,29 @@ func (r *serveRun) allFlags(flags *pflag.FlagSet) {
 	for _, f := range serveFlags {
 		flags.String(f.name, "", f.usage)
 	}
+	showServeDefaults(flags)
+}
+
+// showServeDefaults adds the configuration's defaults to the help of those serveFlags that exist.
+func showServeDefaults(flags *pflag.FlagSet) {
+	d := config.Defaults()
+	for name, value := range map[string]string{
+		"addr": d.HTTP.Addr, "port": strings.TrimPrefix(d.HTTP.Addr, ":"),
+		"cluster-port": strings.TrimPrefix(d.Cluster.Addr, ":"), "node-id": "the host name",
+		"data-dir": d.Storage.DataDir, "log-level": d.Log.Level, "log-format": d.Log.Format,
+		"pprof-addr": "none", "consumer-offset-commit-interval": durationText(d.Storage.CommitInterval),
+	} {
+		if flags.Lookup(name) != nil {
+			showDefault(flags, name, value)
+		}
+	}
 }
 
 func (r *serveRun) commonFlags(f *pflag.FlagSet) {
 	f.StringVar(&r.file, "config", "", "JSON config file")
 	f.BoolVar(&r.print, "print-config", false, "print each effective config value and its source, then exit")
 	f.BoolVar(&r.check, "check-config", false, "validate the configuration and exit")
-	f.DurationVar(&r.interval, "consumer-offset-commit-interval", 0,
+	durationVar(f, &r.interval, "consumer-offset-commit-interval", 0,
 		"how often consumer state is synced to disk, 10ms to 1m")
 }
 

@@ -21,6 +21,9 @@ import (
 // subWait is the long-poll duration of a consume request.
 const subWait = 10 * time.Second
 
+// reconnectEvery is the pause between attempts to reach a server that has gone away.
+const reconnectEvery = 500 * time.Millisecond
+
 // subscription is one run of the sub command.
 type subscription struct {
 	app        *app
@@ -31,6 +34,9 @@ type subscription struct {
 	noAck      bool
 	raw        bool
 	count      int
+
+	reached bool // a request has succeeded, so the address and the credentials are right
+	down    bool // the last request failed, and is being retried
 }
 
 func (a *app) subCommand() *cobra.Command {
@@ -52,7 +58,9 @@ In a terminal, control characters appear as escapes such as \x1b. Pipes and file
 unchanged, as does a terminal with --raw.
 
 With --peek the command reads messages without consuming them. It starts at --from and continues
-with new messages as they arrive.`,
+with new messages as they arrive.
+
+Once it has reached the server, the command waits out restarts and outages.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
 			switch {
@@ -84,7 +92,7 @@ with new messages as they arrive.`,
 	f := cmd.Flags()
 	f.IntVar(&partition, "partition", 0, "consume only this partition (default: all)")
 	f.BoolVar(&s.noAck, "no-ack", false, "do not ack; messages are redelivered when their leases expire")
-	f.DurationVar(&s.visibility, "visibility", 0, "how long each lease lasts, in a tracked topic (default: the topic's timeout)")
+	durationVar(f, &s.visibility, "visibility", 0, "how long each lease lasts, in a tracked topic (default: the topic's timeout)")
 	f.BoolVar(&s.raw, "raw", false, rawUsage)
 	f.IntVar(&s.count, "count", 0, "exit after this many messages (default: unlimited)")
 	f.BoolVar(&peek, "peek", false, "read messages without consuming them")
@@ -98,17 +106,24 @@ const rawUsage = "print only the raw payloads, each followed by a newline"
 // run consumes messages until s.count is reached or ctx is done.
 func (s *subscription) run(ctx context.Context) error {
 	for n := 0; s.count == 0 || n < s.count; {
-		o := client.ConsumeOptions{Wait: subWait, Partition: s.partition, Visibility: s.visibility}
-		m, err := s.client.Consume(ctx, s.topic, o)
-		switch {
-		case ctx.Err() != nil && err != nil:
-			return nil
-		case errors.Is(err, client.ErrEmpty):
-			continue
-		case err != nil:
+		var m *client.Message
+		err := s.persist(ctx, func() (err error) {
+			o := client.ConsumeOptions{Partition: s.partition, Visibility: s.visibility}
+			if s.reached && !s.down { // a long poll would delay the proof that the server is up
+				o.Wait = subWait
+			}
+			if m, err = s.client.Consume(ctx, s.topic, o); errors.Is(err, client.ErrEmpty) {
+				return nil
+			}
 			return err
+		})
+		if err != nil {
+			return untilDone(ctx, err)
 		}
-		if err := s.handle(m); err != nil {
+		if m == nil {
+			continue
+		}
+		if err := s.handle(ctx, m); err != nil {
 			return err
 		}
 		n++
@@ -116,9 +131,38 @@ func (s *subscription) run(ctx context.Context) error {
 	return nil
 }
 
+// persist repeats a request until it succeeds or is rejected, or ctx is done. It does not repeat
+// the first one, whose failure more likely means a wrong address.
+func (s *subscription) persist(ctx context.Context, request func() error) error {
+	for {
+		err := request()
+		if !s.reached && err != nil || isTemporary(err) && ctx.Err() != nil {
+			return err
+		}
+		s.reached = true
+		if !isTemporary(err) {
+			if s.down {
+				s.app.note("reconnected")
+			}
+			s.down = false
+			return err
+		}
+		if !s.down {
+			s.app.note("%v; retrying until interrupted", err)
+		}
+		s.down = true
+		pause(ctx, reconnectEvery)
+	}
+}
+
+func isTemporary(err error) bool {
+	return errors.Is(err, client.ErrNoResponse) || errors.Is(err, client.ErrUnavailable) ||
+		errors.Is(err, client.ErrServer) || errors.Is(err, client.ErrTooMany)
+}
+
 // handle prints a message and acks it, even after an interrupt. If printing fails, it nacks the
 // message.
-func (s *subscription) handle(m *client.Message) error {
+func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 	if err := s.app.printMessage(m, s.raw); err != nil {
 		if nack := s.client.Nack(context.Background(), s.topic, m.Handle); nack != nil {
 			s.app.note("cannot nack [p%d @%d]; it will be redelivered when its lease expires: %v",
@@ -129,7 +173,7 @@ func (s *subscription) handle(m *client.Message) error {
 	if s.noAck {
 		return nil
 	}
-	err := s.client.Ack(context.Background(), s.topic, m.Handle)
+	err := s.persist(ctx, func() error { return s.client.Ack(context.Background(), s.topic, m.Handle) })
 	if errors.Is(err, client.ErrLeaseLost) {
 		s.app.note("the lease on [p%d @%d] ended before the ack; the message may be redelivered",
 			m.Partition, m.Offset)

@@ -123,16 +123,22 @@ func (a *app) keepEcho(fd int) (done func()) {
 	}
 }
 
-// confirm asks a yes/no question. Only "y" and "yes" count as yes.
-func (a *app) confirm(question string) (bool, error) {
+// confirmOr asks a yes/no question unless force is set. If the answer is not "y" or "yes", it
+// returns an error that begins with declined.
+func (a *app) confirmOr(force bool, question, declined string) error {
+	if force {
+		return nil
+	}
 	fmt.Fprint(a.stderr, printable(question)+" [y/N] ")
 	resp, err := a.readLine()
 	if err != nil {
 		fmt.Fprintln(a.stderr)
-		return false, errors.New("no confirmation received; use --force to skip the prompt")
+		return fmt.Errorf("%s: no confirmation received; use --force to skip the prompt", declined)
 	}
-	resp = strings.ToLower(strings.TrimSpace(resp))
-	return resp == "y" || resp == "yes", nil
+	if resp = strings.ToLower(strings.TrimSpace(resp)); resp != "y" && resp != "yes" {
+		return errors.New(declined)
+	}
+	return nil
 }
 
 // progressAfter is how long an operation runs before its progress bar appears.

@@ -12,12 +12,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
+	"narad/cmd/narad/internal/config"
 )
 
 func (a *app) topicCommand() *cobra.Command {
-	cmd := group("topic", "Create, list, change and delete topics",
+	cmd := group("topic", "Create, list, change, purge and delete topics",
 		a.topicAddCommand(), a.topicListCommand(), a.topicInfoCommand(), a.topicEditCommand(),
-		a.topicSchemaCommand(), a.topicRemoveCommand())
+		a.topicSchemaCommand(), a.topicPurgeCommand(), a.topicRemoveCommand())
 	cmd.AddCommand(a.childCommands()...)
 	cmd.Aliases = []string{"topics"}
 	return cmd
@@ -36,8 +37,8 @@ type topicFlags struct {
 func (t *topicFlags) add(f *pflag.FlagSet) {
 	t.flags = f
 	f.IntVar(&t.partitions, "partitions", 0, "number of partitions")
-	f.DurationVar(&t.retention, "retention", 0, "how long messages are kept, at least 1h; 0 means forever")
-	f.DurationVar(&t.visibility, "visibility", 0, "how long a message is leased to a consumer")
+	durationVar(f, &t.retention, "retention", 0, "how long messages are kept, such as 12h or 7d; at least 1h; 0 means forever")
+	durationVar(f, &t.visibility, "visibility", 0, "how long a message is leased to a consumer")
 	f.IntVar(&t.maxInFlight, "max-in-flight", 0,
 		"maximum leased messages per partition; 0 for the server's default")
 	f.IntVar(&t.maxAckedAhead, "max-acked-ahead", 0,
@@ -75,7 +76,8 @@ func (a *app) topicAddCommand() *cobra.Command {
 	var delay time.Duration
 	cmd := &cobra.Command{
 		Use: "add TOPIC", Short: "Create a topic", Args: args(1, 1, "the name of one topic"),
-		Example: "  narad topic add jobs --max-deliveries 5 --backoff 1s,10s,1m --dead-letter jobs-dead",
+		Long: `Create a topic. The defaults shown are those of a server whose configuration sets no others. A
+topic with --parent has as many partitions as its parent by default.`,
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
 			if err := t.checkVisibility(); err != nil {
 				return err
@@ -111,8 +113,14 @@ func (a *app) topicAddCommand() *cobra.Command {
 		},
 	}
 	t.add(cmd.Flags())
+	d := config.Defaults().Topic
+	showDefault(t.flags, "partitions", d.DefaultPartitions)
+	showDefault(t.flags, "retention", retentionText(d.DefaultRetentionMs))
+	showDefault(t.flags, "visibility", millisText(d.DefaultVisibilityMs))
+	showDefault(t.flags, "max-in-flight", d.DefaultMaxInFlight)
+	showDefault(t.flags, "max-acked-ahead", d.DefaultMaxAckedAhead)
 	cmd.Flags().StringVar(&parent, "parent", "", "topic whose messages are copied into this one")
-	cmd.Flags().DurationVar(&delay, "delay", 0, "delay before each message is copied from --parent")
+	durationVar(cmd.Flags(), &delay, "delay", 0, "delay before each message is copied from --parent")
 	return cmd
 }
 
@@ -125,8 +133,8 @@ func (a *app) topicEditCommand() *cobra.Command {
 order. If it rejects one change, the earlier ones remain in effect. With a retry flag, it applies
 everything but the schema in one step.
 
-The partition count can only grow. A new schema must accept everything that the old one accepts.
-The visibility timeout can be changed only on a tracked topic.`,
+Settings without a flag are unchanged. The partition count can only grow. A new schema must accept
+everything that the old one accepts. The visibility timeout can be changed only on a tracked topic.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
 			if err := t.checkVisibility(); err != nil {
@@ -181,14 +189,9 @@ func (a *app) topicRemoveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !force {
-				yes, err := a.confirm(fmt.Sprintf("Delete topic %s and all its messages?", names[0]))
-				if err != nil {
-					return fmt.Errorf("topic %s was not deleted: %w", names[0], err)
-				}
-				if !yes {
-					return fmt.Errorf("topic %s was not deleted", names[0])
-				}
+			question := fmt.Sprintf("Delete topic %s and all its messages?", names[0])
+			if err := a.confirmOr(force, question, "topic "+names[0]+" was not deleted"); err != nil {
+				return err
 			}
 			if err := c.DeleteTopic(cmd.Context(), names[0]); err != nil {
 				return err
@@ -226,7 +229,7 @@ func (a *app) topicListCommand() *cobra.Command {
 func (a *app) printTopics(topics []client.Topic) error {
 	w := a.table("TOPIC", "PARTS", "RETENTION", "VISIBILITY")
 	for _, t := range topics {
-		w.row(t.Name, t.Partitions, retentionText(t.RetentionMs), millis(t.VisibilityMs))
+		w.row(t.Name, t.Partitions, retentionText(t.RetentionMs), millisText(t.VisibilityMs))
 	}
 	return w.flush()
 }
@@ -264,7 +267,7 @@ func (a *app) printTopic(t client.Topic) error {
 		w.row("owner", t.Owner)
 	}
 	w.row("retention", retentionText(t.RetentionMs))
-	w.row("visibility", millis(t.VisibilityMs))
+	w.row("visibility", millisText(t.VisibilityMs))
 	w.row("max in flight", fmt.Sprintf("%d per partition", t.MaxInFlight))
 	if t.Tracked {
 		printRetry(w, t.Retry)
@@ -273,7 +276,7 @@ func (a *app) printTopic(t client.Topic) error {
 	}
 	if t.Parent != "" {
 		w.row("parent", t.Parent)
-		w.row("delay", millis(t.FanoutDelayMs))
+		w.row("delay", millisText(t.FanoutDelayMs))
 	}
 	if len(t.Children) > 0 {
 		w.row("children", strings.Join(t.Children, ", "))
@@ -290,6 +293,9 @@ func (a *app) printTopic(t client.Topic) error {
 	}
 	w.row("oldest", b.oldestText())
 	w.row("consumers", fmt.Sprintf("%d waiting", t.Consumers))
+	if n := reportOf(t).Unavailable; n > 0 {
+		w.row("unavailable", fmt.Sprintf("%d of %d partitions, which the counts leave out", n, t.Partitions))
+	}
 	if note := noteOn(t); note != "" {
 		w.row("note", note)
 	}
@@ -306,7 +312,7 @@ func (a *app) printPartitions(t client.Topic) error {
 	w := a.backlogTable(t.Tracked, "PARTITION", "OFFSETS", "SIZE", "OWNER", "STATUS")
 	for _, p := range t.PartitionStats {
 		if p.Status != "ok" {
-			w.row(p.Index, nil, "-", "-", p.Owner, p.Status)
+			w.row(p.Index, nil, "-", "-", p.Owner, partitionState(t, p))
 			continue
 		}
 		offsets := "-"
@@ -317,11 +323,7 @@ func (a *app) printPartitions(t client.Topic) error {
 		default:
 			offsets = fmt.Sprintf("%d-%d", p.Oldest, p.Next-1)
 		}
-		b, status := backlogIn(p), p.Status
-		if note := noteOnPartition(t, p); note != "" {
-			status += ", " + note
-		}
-		w.row(p.Index, &b, offsets, sizeText(p.Size), p.Owner, status)
+		w.row(p.Index, new(backlogIn(p)), offsets, sizeText(p.Size), p.Owner, partitionState(t, p))
 	}
 	return w.flush()
 }
@@ -330,9 +332,7 @@ func retentionText(ms int64) string {
 	if ms == 0 {
 		return "forever"
 	}
-	return millis(ms).String()
+	return millisText(ms)
 }
-
-func millis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 func sizeText(n int64) string { return humanize.IBytes(uint64(n)) }

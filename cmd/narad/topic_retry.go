@@ -31,7 +31,7 @@ func (r *retryFlags) add(f *pflag.FlagSet) {
 		"failures after which a message goes to --dead-letter, 1 to 1000")
 	f.StringVar(&r.deadLetter, "dead-letter", "",
 		`topic for messages that reach --max-deliveries, created if missing; "" for neither`)
-	f.DurationVar(&r.dedupWindow, "dedup-window", 0,
+	durationVar(f, &r.dedupWindow, "dedup-window", 0,
 		"how long a message ID suppresses duplicates, at most 24h; 0 for the default, 10m")
 	f.IntVar(&r.dedupRecords, "dedup-records", 0,
 		"recent messages per partition that are checked for duplicates; 0 for the default, 100000")
@@ -49,7 +49,7 @@ func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 		s.BackoffMs = []int64{} // in a patch, this removes the backoff
 	}
 	for text := range strings.FieldsFuncSeq(r.backoff, func(c rune) bool { return c == ',' }) {
-		d, err := time.ParseDuration(strings.TrimSpace(text))
+		d, err := parseDuration(strings.TrimSpace(text))
 		if err != nil || d < 0 || d%time.Millisecond != 0 {
 			return s, usagef("--backoff has %q, but must list whole milliseconds with units, such as 1s,10s,1m", text)
 		}
@@ -114,7 +114,7 @@ func usesTarget(ctx context.Context, c *client.Client, target string) bool {
 func printRetry(w table, r client.Retry) {
 	var pauses []string
 	for _, ms := range r.BackoffMs {
-		pauses = append(pauses, millis(ms).String())
+		pauses = append(pauses, millisText(ms))
 	}
 	w.row("tracked", "yes")
 	w.row("backoff", cmp.Or(strings.Join(pauses, ", "), "none"))
@@ -122,5 +122,5 @@ func printRetry(w table, r client.Retry) {
 		w.row("max deliveries", r.MaxDeliveries)
 		w.row("dead-letter topic", cmp.Or(r.DeadLetterTopic, "(hidden)"))
 	}
-	w.row("dedup window", fmt.Sprintf("%s, %d messages per partition", millis(r.DedupWindowMs), r.DedupRecords))
+	w.row("dedup window", fmt.Sprintf("%s, %d messages per partition", millisText(r.DedupWindowMs), r.DedupRecords))
 }

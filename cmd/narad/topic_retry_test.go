@@ -20,8 +20,8 @@ func TestTopicRetryFlags(t *testing.T) {
 
 	require.Equal(t, result{0, "created dead-letter topic jobs-dead\ncreated topic jobs with 3 partitions\n", ""},
 		topic("add jobs --max-deliveries 5 --backoff 1s,10s,1m --dead-letter jobs-dead"))
-	require.Contains(t, info("jobs"), "tracked yes backoff 1s, 10s, 1m0s max deliveries 5 dead-letter topic jobs-dead "+
-		"dedup window 10m0s, 100000 messages per partition")
+	require.Contains(t, info("jobs"), "tracked yes backoff 1s, 10s, 1m max deliveries 5 dead-letter topic jobs-dead "+
+		"dedup window 10m, 100000 messages per partition")
 	require.Contains(t, info("jobs-dead"), "tracked yes backoff none dedup window")
 	require.Zero(t, topic("add plain").status)
 	require.NotContains(t, info("plain"), "tracked")
@@ -45,11 +45,11 @@ func TestTopicRetryFlags(t *testing.T) {
 	}
 
 	require.Equal(t, result{0, "created dead-letter topic dead\nchanged topic jobs\n", ""}, topic("edit jobs --dead-letter dead"))
-	require.Contains(t, info("jobs"), "backoff 1s, 10s, 1m0s max deliveries 5 dead-letter topic dead ")
+	require.Contains(t, info("jobs"), "backoff 1s, 10s, 1m max deliveries 5 dead-letter topic dead ")
 	require.Zero(t, topic("edit jobs --dead-letter= --backoff= --dedup-window 1h --dedup-records 7").status)
-	require.Contains(t, info("jobs"), "backoff none dedup window 1h0m0s, 7 messages")
+	require.Contains(t, info("jobs"), "backoff none dedup window 1h, 7 messages")
 	require.Zero(t, topic("edit plain --tracked --visibility 1m").status)
-	require.Contains(t, info("plain"), "visibility 1m0s max in flight 1024 per partition tracked yes")
+	require.Contains(t, info("plain"), "visibility 1m max in flight 1024 per partition tracked yes")
 }
 
 // An edit that is rejected for its schema creates no dead-letter topic.

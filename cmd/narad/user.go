@@ -184,14 +184,9 @@ func (a *app) userRemoveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !force {
-				yes, err := a.confirm(fmt.Sprintf("Delete user %s?", names[0]))
-				if err != nil {
-					return fmt.Errorf("user %s was not deleted: %w", names[0], err)
-				}
-				if !yes {
-					return fmt.Errorf("user %s was not deleted", names[0])
-				}
+			question := fmt.Sprintf("Delete user %s?", names[0])
+			if err := a.confirmOr(force, question, "user "+names[0]+" was not deleted"); err != nil {
+				return err
 			}
 			if err := c.DeleteUser(cmd.Context(), names[0]); err != nil {
 				return err

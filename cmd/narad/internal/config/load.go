@@ -76,17 +76,24 @@ type loader struct {
 	byEnv    map[string]setting
 }
 
+// Defaults returns the value that each key has if no source sets it.
+func Defaults() (c Config) {
+	for _, s := range settings {
+		// A default may be invalid, as the empty node ID is; rules checks that later.
+		s.set(&c, s.initial)
+	}
+	return c
+}
+
 // Load merges the sources and validates the result. The error is an [*Error] that lists all
 // problems.
 func Load(from Sources) (*Loaded, error) {
 	l := &loader{
-		loaded: &Loaded{origins: map[string]string{}},
+		loaded: &Loaded{Config: Defaults(), origins: map[string]string{}},
 		byKey:  map[string]setting{}, byEnv: map[string]setting{},
 	}
 	for _, s := range settings {
 		l.byKey[s.key], l.byEnv[s.env] = s, s
-		// A default may be invalid, as the empty node ID is; rules checks that later.
-		s.set(&l.loaded.Config, s.initial)
 	}
 	delete(l.byKey, "")
 	delete(l.byEnv, "")

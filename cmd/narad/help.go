@@ -1,0 +1,132 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// synonyms are the other names that every command with one of these names has.
+var synonyms = map[string]string{"add": "create", "ls": "list", "rm": "delete"}
+
+// finish gives cmd and its subcommands their synonyms, examples and completions.
+func (a *app) finish(cmd *cobra.Command) {
+	path := strings.TrimPrefix(cmd.CommandPath(), "narad ")
+	if other, ok := synonyms[cmd.Name()]; ok {
+		cmd.Aliases = append(cmd.Aliases, other)
+	}
+	if lines := examples[path]; lines != nil {
+		cmd.Example = "  " + strings.Join(lines, "\n  ")
+	}
+	a.addCompletions(cmd, path)
+	for _, sub := range cmd.Commands() {
+		a.finish(sub)
+	}
+}
+
+// showDefault adds a default to the help of a flag that is sent or applied only if it is set.
+func showDefault(f *pflag.FlagSet, name string, value any) {
+	f.Lookup(name).Usage += fmt.Sprintf(" (default: %v)", value)
+}
+
+// examples has the examples of each command. TestExamples checks that they parse.
+var examples = map[string][]string{
+	"serve": {
+		"narad serve --data-dir /var/lib/narad",
+		"narad serve --config narad.json --check-config",
+	},
+	"server": {"narad server start --dev", "narad server report"},
+	"server start": {
+		"narad server start --dev",
+		"narad server start --dev --nodes 3",
+		"narad server start --dev --nodes 3 --node 2    # restarts the second node",
+	},
+	"server report": {"narad server report", "narad server report --json"},
+
+	"topic": {"narad topic add orders", "narad topic ls", "narad topic info orders"},
+	"topic add": {
+		"narad topic add orders --partitions 6 --retention 7d",
+		"narad topic add jobs --max-deliveries 5 --backoff 1s,10s,1m --dead-letter jobs-dead",
+		"narad topic add audit --parent orders",
+	},
+	"topic edit": {
+		"narad topic edit orders --retention 30d --partitions 12",
+		"narad topic edit orders --schema @orders.schema.json",
+	},
+	"topic ls":     {"narad topic ls", "narad topic ls --json"},
+	"topic info":   {"narad topic info orders"},
+	"topic schema": {"narad topic schema orders --current"},
+	"topic purge":  {"narad topic purge orders", "narad topic purge jobs-dead --force"},
+	"topic rm":     {"narad topic rm orders", "narad topic rm orders --force"},
+	"topic attach": {
+		"narad topic attach orders audit",
+		"narad topic attach orders reminders --delay 1d",
+		"narad topic attach orders orders-dr --remote dr --remote-topic orders",
+	},
+	"topic detach":   {"narad topic detach orders audit"},
+	"topic children": {"narad topic children orders"},
+	"topic pause":    {"narad topic pause orders audit --reason maintenance"},
+	"topic resume":   {"narad topic resume orders audit"},
+	"topic skip":     {"narad topic skip orders orders-dr --partition 2 --offset 17"},
+	"topic wait":     {"narad topic wait orders audit --lag-zero --timeout 5m"},
+
+	"pub": {
+		`narad pub orders '{"item":"coffee"}' --key customer-42`,
+		"narad pub orders --file order.json --count 1000 --rate 100",
+		"narad pub jobs remind --id reminder-17 --delay 1d",
+	},
+	"sub": {
+		"narad sub orders",
+		"narad sub orders --count 1 --raw",
+		"narad sub jobs-dead --peek    # consumes nothing",
+	},
+	"replay":  {"narad replay orders --partition 0 --from 100 --to 200"},
+	"redrive": {"narad redrive jobs-dead", "narad redrive jobs-dead --to jobs-v2 --max 10"},
+	"bench":   {"narad bench --count 100000 --batch 100 --consume"},
+
+	"user": {"narad -u admin user add billing --grant produce:invoices", "narad -u admin user ls"},
+	"user add": {
+		"narad -u admin user add billing --grant produce:invoices --grant 'consume:orders-*'",
+	},
+	"user grant":  {"narad -u admin user grant billing --grant consume:orders --grant purge:orders"},
+	"user ls":     {"narad -u admin user ls"},
+	"user rm":     {"narad -u admin user rm billing"},
+	"user passwd": {"narad -u billing user passwd", "narad -u admin user passwd billing"},
+
+	"ctx":        {"narad ctx add prod -s https://narad.example -u me", "narad --ctx prod topic ls"},
+	"ctx add":    {"narad ctx add prod -s https://narad.example -u me --password-stdin < password"},
+	"ctx select": {"narad ctx select prod"},
+	"ctx ls":     {"narad ctx ls"},
+	"ctx rm":     {"narad ctx rm prod"},
+
+	"cluster":                {"narad cluster status", "narad cluster moves"},
+	"cluster status":         {"narad cluster status"},
+	"cluster members":        {"narad cluster members", "narad cluster members --detail"},
+	"cluster members forget": {"narad cluster members forget n4"},
+	"cluster join":           {"narad cluster join -s https://narad.example -u admin --node-id n4"},
+	"cluster moves":          {"narad cluster moves"},
+	"cluster moves abort":    {"narad cluster moves abort orders 2"},
+	"cluster decommission": {
+		"narad cluster decommission n4 --dry-run",
+		"narad cluster decommission n4 --wait",
+	},
+	"cluster restored": {"narad cluster restored --data-dir /var/lib/narad"},
+	"cluster recover":  {"narad cluster recover --data-dir /var/lib/narad --dry-run"},
+
+	"remote": {"narad remote ls", "narad remote test dr"},
+	"remote add": {
+		"narad remote add dr --url https://dr.example --username copier --remote-password-stdin",
+	},
+	"remote set":       {"narad remote set dr --compression zstd"},
+	"remote ls":        {"narad remote ls"},
+	"remote rm":        {"narad remote rm dr"},
+	"remote test":      {"narad remote test dr --source orders --topic orders"},
+	"remote reencrypt": {"narad remote reencrypt"},
+
+	"inspect":       {"narad inspect /var/lib/narad", "narad inspect /var/lib/narad --verify"},
+	"repair-ledger": {"narad repair-ledger jobs 2 --data-dir /var/lib/narad --dry-run"},
+	"version":       {"narad version"},
+	"completion":    {"narad completion bash > ~/.local/share/bash-completion/completions/narad"},
+}

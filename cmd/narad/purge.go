@@ -1,0 +1,47 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"narad/client"
+)
+
+func (a *app) topicPurgeCommand() *cobra.Command {
+	var force bool
+	var o client.PurgeOptions
+	cmd := &cobra.Command{
+		Use: "purge TOPIC", Short: "Discard all of a topic's messages, and keep the topic",
+		Long: `Discard all of a topic's messages, including leased and delayed ones. The topic keeps its settings,
+schema and links, and gets a new ID. Its children and its dead-letter topic keep their messages.
+
+You must own the topic or have the purge grant. With a node down, a purge can take 40 seconds.`,
+		Args: args(1, 1, "the name of one topic"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			question := fmt.Sprintf("Discard all messages of topic %s?", names[0])
+			if err := a.confirmOr(force, question, "topic "+names[0]+" was not purged"); err != nil {
+				return err
+			}
+			t, err := c.PurgeTopic(cmd.Context(), names[0], o)
+			switch e, _ := errors.AsType[*client.Error](err); {
+			case err == nil:
+				return a.print("purged topic %s\n", t.Name)
+			case e != nil && !e.NotDone():
+				return fmt.Errorf("%w; the topic may have been purged, in which case it has a new id", err)
+			case e != nil && bytes.Contains(e.Body, []byte(`"lag_messages"`)):
+				return fmt.Errorf("%w (--abandon)", err)
+			}
+			return err
+		},
+	}
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
+	cmd.Flags().BoolVar(&o.Abandon, "abandon", false, "purge even if a remote child lacks some of the messages")
+	return cmd
+}

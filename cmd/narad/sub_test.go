@@ -1,0 +1,76 @@
+package main
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// outage drops the connections of requests whose path ends in a suffix, more often than the client
+// retries by itself.
+func outage(t *testing.T, h http.Handler, suffix string, after int32) string {
+	var n atomic.Int32
+	web := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, suffix) {
+			if i := n.Add(1) - after; i > 0 && i <= 4 {
+				panic(http.ErrAbortHandler)
+			}
+		}
+		h.ServeHTTP(w, r)
+	}))
+	web.Config.SetKeepAlivesEnabled(false) // net/http would retry on a reused connection
+	web.Start()
+	t.Cleanup(web.Close)
+	return "--server=" + web.URL
+}
+
+func TestSubSurvivesAnOutage(t *testing.T) {
+	for name, flag := range map[string]string{"consume": "--raw", "ack": "--raw", "peek": "--peek"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := outage(t, newHandler(t), strings.Replace(name, "peek", "consume", 1), 1)
+			require.Equal(t, 0, narad("", s, "topic", "add", "t").status)
+			require.Equal(t, 0, narad("", s, "pub", "t", "m", "--count=2").status)
+			r := narad("", s, "sub", "t", "--raw", "--count=2", flag)
+			require.Equal(t, exitOK, r.status, r.stderr)
+			require.Equal(t, "m\nm\n", r.stdout)
+			require.Regexp(t, "^narad: no response.*; retrying until interrupted\nnarad: reconnected\n$", r.stderr)
+		})
+	}
+	t.Run("never reached", func(t *testing.T) {
+		t.Parallel()
+		require.Equal(t, exitFailed, narad("", outage(t, newHandler(t), "consume", 0), "sub", "t").status)
+	})
+}
+
+// writerFunc is an io.Writer that passes each write to a function.
+type writerFunc func(string)
+
+func (f writerFunc) Write(p []byte) (int, error) {
+	f(string(p))
+	return len(p), nil
+}
+
+// A purge restarts the offsets, so the second message is below the position that --peek had.
+func TestPeekFollowsAPurge(t *testing.T) {
+	s := served(t)
+	require.Equal(t, 0, narad("", s, "topic", "add", "t").status)
+	require.Equal(t, 0, narad("", s, "pub", "t", "old", "--partition=0").status)
+	lines := make(chan string, 2)
+	out := writerFunc(func(line string) { lines <- line })
+	go run([]string{s, "sub", "t", "--peek", "--raw", "--count=2"}, nil, out, writerFunc(func(string) {}))
+	require.Equal(t, "old\n", <-lines)
+	require.Equal(t, 0, narad("", s, "topic", "purge", "t", "-f").status)
+	require.Equal(t, 0, narad("", s, "pub", "t", "new", "--partition=0").status)
+	select {
+	case line := <-lines:
+		require.Equal(t, "new\n", line)
+	case <-time.After(waitTimeout):
+		t.Fatal("the new message was not printed")
+	}
+}
