@@ -1,0 +1,10 @@
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "narad.name" . }}
+  labels: {{- include "narad.labels" . | nindent 4 }}
+spec:
+  # One at any size, because a stopped node's messages wait for its return.
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "narad.selector" . | nindent 6 }}

@@ -1,0 +1,116 @@
+{{- if lt (int .Values.replicas) 3 }}
+{{- fail "set replicas to 3 or more: a smaller cluster has no majority while a node restarts" }}
+{{- end }}
+{{- $name := include "narad.name" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "narad.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-headless
+  # No node is ready without its peers, so an ordered start would wait forever for the first.
+  podManagementPolicy: Parallel
+  # Lets a restarted node catch up before an upgrade stops the next one.
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{- include "narad.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "narad.selector" . | nindent 8 }}
+      annotations:
+        # A node reads its configuration only at startup.
+        checksum/config: {{ toJson .Values.config | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "narad.pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "narad.selector" . | nindent 20 }}
+        {{- end }}
+      containers:
+        - {{- include "narad.container" . | nindent 10 }}
+          args: [serve, --config, /etc/narad/narad.json]
+          env:
+            - name: NARAD_NODE_ID
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - {name: NARAD_DATA_DIR, value: {{ include "narad.dataDir" . }}}
+            - {name: NARAD_HTTP_ADDR, value: ":7942"}
+            - {name: NARAD_CLUSTER_ADDR, value: ":7943"}
+            - name: NARAD_CLUSTER_ADVERTISE_ADDR
+              value: $(NARAD_NODE_ID).{{ include "narad.domain" . }}:7943
+            - name: NARAD_CLUSTER_PEERS
+              value: {{ include "narad.peers" . }}
+            - name: NARAD_ADMIN_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ include "narad.secret" . }}, key: admin-password}
+            - name: NARAD_CLUSTER_SECRET
+              valueFrom:
+                secretKeyRef: {name: {{ include "narad.secret" . }}, key: cluster-secret}
+            - name: NARAD_CLUSTER_SECRET_PREVIOUS
+              valueFrom:
+                secretKeyRef: {name: {{ include "narad.secret" . }}, key: cluster-secret-previous, optional: true}
+            {{- if .Values.clusterTLSSecret }}
+            - {name: NARAD_CLUSTER_TLS_CERT_FILE, value: /etc/narad-tls/tls.crt}
+            - {name: NARAD_CLUSTER_TLS_KEY_FILE, value: /etc/narad-tls/tls.key}
+            - {name: NARAD_CLUSTER_TLS_CA_FILE, value: /etc/narad-tls/ca.crt}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: 7942}
+            - {name: cluster, containerPort: 7943}
+          # /healthz responds during recovery, so a long one needs no startup probe. It ignores the
+          # quorum and the disk, which a restart would not bring back.
+          livenessProbe:
+            httpGet: {path: /healthz, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          lifecycle:
+            # Keep serving until the Service has stopped sending new connections here.
+            preStop:
+              sleep: {seconds: 5}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/narad}
+            - {name: config, mountPath: /etc/narad, readOnly: true}
+            {{- if .Values.clusterTLSSecret }}
+            - {name: tls, mountPath: /etc/narad-tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ $name }}}
+        {{- with .Values.clusterTLSSecret }}
+        - name: tls
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

@@ -1,0 +1,62 @@
+# Required. No image is published: build deploy/Dockerfile and push it to your registry.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# At least 3. Decommission the last node before lowering this, or its messages stay on its volume.
+replicas: 3
+
+# Required: either an existing Secret, or the two values from which the chart creates one.
+auth:
+  # Its keys are admin-password, cluster-secret and, during a rotation, cluster-secret-previous.
+  existingSecret: ""
+  adminPassword: "" # used only by the first start
+  clusterSecret: ""
+
+# A Secret with tls.crt, tls.key and ca.crt, for mutual TLS between nodes. Without it the nodes still
+# use TLS, and authenticate each other with the cluster secret.
+clusterTLSSecret: ""
+
+# The configuration file; deploy/narad.json lists every key. The chart sets the node ID, the
+# addresses, the peers and the data directory itself.
+config:
+  http:
+    metrics_users: [prometheus]
+  topic:
+    default_retention_age_ms: 43200000 # 12 hours
+
+# More environment variables, such as OTEL_EXPORTER_OTLP_ENDPOINT: a list of {name, value}.
+extraEnv: []
+
+# A volume holds the only copy of its messages, so choose storage that survives its machine.
+# Kubernetes does not let an upgrade change these values.
+storage:
+  size: 50Gi
+  className: "" # the cluster's default
+
+# A node sizes its buffers and caches from the memory limit.
+resources:
+  requests: {cpu: "1", memory: 1Gi}
+  limits: {memory: 1Gi}
+
+# Must exceed http.shutdown_grace by more than the 5 seconds of the preStop hook.
+terminationGracePeriodSeconds: 30
+
+service:
+  type: ClusterIP # the API is plain HTTP, so expose it only behind TLS
+  annotations: {}
+
+# Closes the cluster port to everything but the nodes.
+networkPolicy: true
+
+clusterDomain: cluster.local
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# Replaces the default, which prefers a different machine for each node.
+affinity: {}
+
+# For templates/offline.yaml only. Never set it in a release.
+offline:
+  node: 0
+  args: []
