@@ -32,6 +32,11 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations: {summary: 'On a single node, read its log. In a cluster, check which nodes are running and can reach each other on the cluster port. Topics and users cannot be changed, but messages keep flowing.'}
+      - alert: A node cannot be scraped
+        expr: 'up{job="narad"} == 0'
+        for: 2m
+        labels: {severity: page}
+        annotations: {summary: 'Start the node. If it is running, Prometheus''s target page shows the error, such as a wrong password. No other alert can report this node''s problems in the meantime.'}
       - alert: A member is dead
         expr: 'min by (node) (narad_member_alive) == 0'
         for: 2m
@@ -61,7 +66,7 @@ groups:
         expr: 'narad_raft_tls_cert_not_after_seconds - time() < 14*24*3600'
         for: 1h
         labels: {severity: ticket}
-        annotations: {summary: 'Replace the files and restart the nodes one at a time (docs/operations/cluster.md#restart-and-upgrade). A node with an expired certificate cannot open new connections.'}
+        annotations: {summary: 'Replace the files and restart the nodes one at a time (docs/operations/production.md#upgrade). A node with an expired certificate cannot open new connections.'}
       - alert: The metastore has stopped applying changes
         expr: 'narad_metastore_apply_stopped == 1'
         for: 1m
@@ -138,7 +143,7 @@ groups:
         labels: {severity: page}
         annotations: {summary: 'A partition''s directory was removed or replaced while the node was running, so its acks are not being stored. Restart the node, and find out what is modifying its files.'}
       - alert: A partition is blocked by one message
-        expr: 'sum by (topic) (rate(narad_reserve_withheld_total{outcome="ahead_full"}[10m])) > 0 and sum by (topic) (rate(narad_messages_consumed_total[10m])) == 0'
+        expr: 'sum by (topic) (rate(narad_reserve_withheld_total{outcome="ahead_full"}[10m])) > 0 and on (topic) (narad_acked_ahead_size > 0 and rate(narad_messages_acked_total[10m]) == 0)'
         for: 10m
         labels: {severity: ticket}
         annotations: {summary: 'Find the message (docs/operations/operators.md#a-partition-delivers-nothing-and-messages-wait) that keeps being redelivered. Everything after it has been acked.'}
