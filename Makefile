@@ -26,7 +26,7 @@ ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Fli
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
 .PHONY: help build short test long soak lint race race-long sim determinism crash mutants \
-	refresh-mutants fuzz system-test sim-coverage bench bench-smoke isolation dist
+	refresh-mutants fuzz system-test sim-coverage bench bench-smoke deploy-test isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -109,6 +109,11 @@ bench-smoke: build ## run every benchmark once, without looking at the results
 
 isolation: build ## measure a bystander's p99 under each kind of attack; needs an idle machine
 	bin/narad-bench isolation
+
+# The tests mostly wait, so they all run at once. Debian installs haproxy in /usr/sbin.
+deploy-test: ## run deploy/ with helm, docker-compose, haproxy and prometheus; QUICK=1 skips the slow parts
+	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
+		go test -v -count 1 -parallel 16 ./deploy/test -deploy $(if $(QUICK),-short)
 
 dist: ## cross-compile release archives into dist/
 	.ci/dist $(VERSION) $(PLATFORMS)

@@ -22,11 +22,14 @@ jobs:
           - fuzz TARGETS=all FUZZTIME=5m
           - race-long
           - soak
+          - deploy-test
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
+      - if: matrix.target == 'deploy-test'
+        run: sudo apt-get update && sudo apt-get install -y --no-install-recommends haproxy prometheus
       - run: make ${{ matrix.target }}
 
   # Every shard must run the same binary, because a seed's run depends on the code.

@@ -91,6 +91,7 @@ engine, bench/report, bench/internal/tap, internal/testcluster < bench/load # it
 bench/load < bench # it measures the engine without HTTP
 bench, bench/floor, sim/workload, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
+NONE < deploy/test # it has only tests, which treat the server as a black box
 NONE < internal/testsize # only tests import it
 NONE < internal/tidy # it reads source files
 `

@@ -1,0 +1,144 @@
+package test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+)
+
+// series maps a Prometheus series to its samples, one per minute, in promtool's notation: "0x4" is
+// five zeros, and "1+2x2" is 1 3 5.
+type series = map[string]string
+
+// Most faults begin at minute 5.
+const (
+	raised   = "0x4 1x70"
+	lowered  = "1x4 0x70"
+	counting = "0x4 60+60x70"
+)
+
+// alertCases gives, for each alert, a fault and the minute at which the alert must begin to fire.
+var alertCases = map[string]struct {
+	minute int
+	input  series
+}{
+	"The WAL has failed":           {5, series{`narad_ingress_wal_failed`: raised}},
+	"The disk is full":             {5, series{`narad_produce_refused_disk_full`: raised}},
+	"The disk is stalled":          {5, series{`narad_disk_stalled`: raised}},
+	"A partition cannot be served": {6, series{`narad_partitions_refused`: raised}},
+	"Accepted messages are lost": {5, series{
+		`narad_errors_total{component="ingress",kind="damaged"}`: raised,
+		`narad_errors_total{component="http",kind="5xx"}`:        "0+1x9",
+	}},
+	"The metastore has no leader": {6, series{`narad_raft_has_leader`: lowered}},
+	"A node cannot be scraped": {7, series{
+		`up{job="narad",instance="a"}`:         lowered,
+		`up{job="narad",instance="restarted"}`: "1 0 0 1x9",
+		`up{job="other"}`:                      "0x9",
+	}},
+	"A member is dead": {7, series{
+		`narad_member_alive{instance="a",node="c"}`: lowered,
+		`narad_member_alive{instance="b",node="c"}`: lowered,
+		`narad_member_alive{instance="a",node="b"}`: "1x9",
+	}},
+	"The leader is missing most heartbeats": {6, series{`narad_dead_marking_refused`: raised}},
+	"A move is blocked":                     {15, series{`narad_moves_blocked{reason="source_dead"}`: raised}},
+	"A decommission is blocked":             {65, series{`narad_decommission_blocked{node="c",reason="no_leader"}`: raised}},
+	"A partition copy is quarantined":       {15, series{`narad_quarantined_copies`: raised}},
+	// It expires 14 days and 270 seconds after the start.
+	"A certificate expires soon":                 {65, series{`narad_raft_tls_cert_not_after_seconds{kind="leaf"}`: "1209870x70"}},
+	"The metastore has stopped applying changes": {6, series{`narad_metastore_apply_stopped`: raised}},
+	"A message was lost to corruption":           {5, series{`narad_consumer_corrupt_skipped_total{topic="t",partition="0"}`: raised}},
+	"The disk is nearly full": {15, series{
+		`narad_data_dir_available_bytes{instance="a"}`:     "6e9x4 4e9x20",
+		`narad_data_dir_capacity_bytes{instance="a"}`:      "1e11x20",
+		`narad_data_dir_available_bytes{instance="small"}`: "4e9x20",
+		`narad_data_dir_capacity_bytes{instance="small"}`:  "8e9x20",
+	}},
+	// It loses 100 MB a minute, and is ignored for the first six hours.
+	"The disk will be full in a day": {390, series{`narad_data_dir_available_bytes`: "100000000000-100000000x400"}},
+	"Consumers are behind":           {21, series{`narad_oldest_unconsumed_message_age_seconds{topic="t",partition="0"}`: "0+60x30"}},
+	"Retention is removing unconsumed messages": {15, series{
+		`narad_consumer_dropped_messages{topic="t",partition="0"}`:      raised,
+		`narad_consumer_frontier{topic="t",partition="0"}`:              "7x20",
+		`narad_consumer_dropped_messages{topic="unread",partition="0"}`: "9x20",
+		`narad_consumer_frontier{topic="unread",partition="0"}`:         "-1x20",
+	}},
+	"Consumers have skipped removed messages": {5, series{`narad_consumer_retention_skipped_messages_total{topic="t",partition="0"}`: raised}},
+	"Dead letters are arriving":               {5, series{`narad_dead_letters_total{topic="t",reason="rejected"}`: raised}},
+	"Dying messages are stuck": {10, series{
+		`narad_dying_messages{instance="a",topic="t",partition="0"}`:         "_x5 1x20",
+		`narad_dead_letters_total{instance="a",topic="t",reason="rejected"}`: "3x20",
+	}},
+	"A ledger cannot be written": {6, series{`narad_ledger_failing{topic="t",partition="0"}`: raised}},
+	"The WAL backlog is growing": {10, series{`narad_ingress_dispatch_backlog_records`: "0+12000x20"}},
+	"A partition is unavailable": {10, series{`narad_parked_logs`: raised}},
+	"A message matches no topic": {5, series{`narad_dispatch_held_records_total`: raised}},
+	"Consumer state syncs are lagging": {10, series{
+		`narad_committer_oldest_unpersisted_ack_seconds{instance="a",stage="disk"}`: "1x4 11x20",
+	}},
+	"Consumer state is not being written": {5, series{`narad_committer_stranded_partitions_total`: raised}},
+	// The blocking message keeps being redelivered, and the topic's other partition keeps working.
+	"A partition is blocked by one message": {15, series{
+		`narad_reserve_withheld_total{topic="t",outcome="ahead_full"}`:    counting,
+		`narad_acked_ahead_size{topic="t",partition="0"}`:                 "1024x20",
+		`narad_messages_consumed_total{topic="t",partition="0"}`:          "1025+2x20",
+		`narad_messages_acked_total{topic="t",partition="0"}`:             "1024x20",
+		`narad_messages_acked_total{topic="t",partition="1"}`:             "0+60x20",
+		`narad_reserve_withheld_total{topic="busy",outcome="ahead_full"}`: "0+60x20",
+		`narad_acked_ahead_size{topic="busy",partition="0"}`:              "1024x20",
+		`narad_messages_acked_total{topic="busy",partition="0"}`:          "0+60x20",
+	}},
+	"A poller is stuck": {6, series{`narad_poller_last_success_timestamp_seconds{loop="vitals"}`: "0+60x4 240x9"}},
+	"High HTTP error rate": {15, series{
+		`narad_http_requests_total{status="500"}`: counting,
+		`narad_http_requests_total{status="503"}`: "0+60x20",
+		`narad_http_requests_total{status="202"}`: "0+60x20",
+	}},
+	"A child has lost messages": {5, series{`narad_fanout_child_dropped_messages{parent="p",child="c"}`: raised}},
+	"A remote child is about to lose messages": {10, series{
+		`narad_fanout_remote_retention_headroom_seconds{parent="p",child="c",partition="0"}`: "43440-60x20",
+	}},
+	"A child is lagging":          {16, series{`narad_fanout_due_lag_seconds{parent="p",child="c",partition="0"}`: "0+60x20"}},
+	"Log lines are being dropped": {5, series{`narad_log_lines_dropped_total`: raised}},
+}
+
+// Each alert fires once for its fault, not a minute early, and alone.
+func TestAlertRules(t *testing.T) {
+	needs(t, "promtool")
+	type doc = map[string]any
+	text := shipped(t, "alerts.yml")
+	var rules struct {
+		Groups []struct{ Rules []struct{ Alert string } }
+	}
+	require.NoError(t, yaml.Unmarshal([]byte(text), &rules))
+	require.Len(t, rules.Groups, 1)
+
+	var tests []doc
+	for _, rule := range rules.Groups[0].Rules {
+		c, ok := alertCases[rule.Alert]
+		require.True(t, ok, "add a case for the alert %q", rule.Alert)
+		var input []doc
+		for name, values := range c.input {
+			input = append(input, doc{"series": name, "values": values})
+		}
+		const firing = `count by (alertname) (ALERTS{alertstate="firing"})`
+		tests = append(tests, doc{"name": rule.Alert, "interval": "1m", "input_series": input, "promql_expr_test": []doc{
+			{"expr": firing, "eval_time": fmt.Sprint(c.minute-1, "m")},
+			{"expr": firing, "eval_time": fmt.Sprint(c.minute, "m"), "exp_samples": []doc{
+				{"labels": fmt.Sprintf("{alertname=%q}", rule.Alert), "value": 1},
+			}},
+		}})
+	}
+	require.Len(t, alertCases, len(tests), "a case names no alert")
+
+	file, err := yaml.Marshal(doc{"rule_files": []string{"alerts.yml"}, "evaluation_interval": "1m", "tests": tests})
+	require.NoError(t, err)
+	dir := t.TempDir()
+	write(t, dir+"/alerts.yml", text)
+	write(t, dir+"/cases.yml", string(file))
+	_, err = run(dir, nil, "promtool", "test", "rules", "cases.yml")
+	require.NoError(t, err)
+}

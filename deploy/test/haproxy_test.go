@@ -1,0 +1,157 @@
+package test
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+	"narad/internal/testcluster"
+)
+
+// A rolling restart behind haproxy.cfg fails no produce and loses no message. (AVL-02)
+func TestRollingRestart(t *testing.T) {
+	needs(t, "haproxy")
+	require.Empty(t, rollingRestart(t))
+}
+
+// The same restart fails produces with a weaker configuration, so the test above can fail.
+func TestRollingRestartNeedsRedispatch(t *testing.T) {
+	needs(t, "haproxy")
+	if testing.Short() {
+		t.Skip("waits for HAProxy's retries to run out")
+	}
+	require.NotEmpty(t, rollingRestart(t, "option redispatch 1", ""))
+}
+
+// rollingRestart restarts each node under load, and returns the errors of the produces that failed.
+// The clients do not retry. edits are pairs of strings to replace in haproxy.cfg.
+func rollingRestart(t *testing.T, edits ...string) (failures []error) {
+	c := boot(t, composeNodes(t))
+	// A consume whose response is lost leaves a lease, so keep those short.
+	_, err := c.nodes[0].admin().CreateTopic(t.Context(), client.TopicSpec{Name: "orders", VisibilityMs: 2000})
+	require.NoError(t, err)
+	clients := c.haproxy(edits...)
+	received := receive(t, clients[0])
+
+	var (
+		producers sync.WaitGroup
+		mu        sync.Mutex
+		accepted  []string
+		attempts  [8]atomic.Int64
+	)
+	load, stop := context.WithCancel(t.Context())
+	defer producers.Wait()
+	defer stop()
+	for i := range attempts {
+		producers.Go(func() {
+			for ; load.Err() == nil; time.Sleep(10 * time.Millisecond) {
+				payload := fmt.Sprint("message ", i, "-", attempts[i].Add(1))
+				err := clients[i%2].Produce(t.Context(), client.Outgoing{Topic: "orders", Payload: []byte(payload)})
+				mu.Lock()
+				if err == nil {
+					accepted = append(accepted, payload)
+				} else {
+					failures = append(failures, err)
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	// Waiting for every producer keeps a node down until the requests sent to it have ended.
+	progress := func() {
+		var goals [len(attempts)]int64
+		for i := range goals {
+			goals[i] = attempts[i].Load() + 50
+		}
+		for i, goal := range goals {
+			require.Eventually(t, func() bool { return attempts[i].Load() >= goal }, testcluster.Timeout, 10*time.Millisecond)
+		}
+	}
+	for _, n := range c.nodes {
+		progress()
+		require.NoError(t, n.Stop())
+		progress()
+		c.start(n)
+	}
+	progress()
+	stop()
+	producers.Wait()
+	received.await(t, accepted)
+	t.Logf("%d produces accepted, %d failed", len(accepted), len(failures))
+	return failures
+}
+
+// haproxy starts HAProxy in front of the nodes. It returns an HTTP/1.1 and an HTTP/2 client.
+func (c *cluster) haproxy(edits ...string) (clients [2]*client.Client) {
+	t, dir, addr := c.t, c.t.TempDir(), c.endpoint().API
+	cert, key := selfSigned(t)
+	write(t, dir+"/narad.pem", cert+key)
+	edits = append(edits, "bind :8443", "bind "+addr, "/etc/haproxy", dir, "log stdout", "log stderr")
+	write(t, dir+"/haproxy.cfg", c.dns.Replace(shipped(t, "haproxy.cfg", edits...)))
+	_, err := run(dir, nil, "haproxy", "-c", "-dW", "-f", "haproxy.cfg") // -dW: fail on a warning
+	require.NoError(t, err)
+	proxy := launch(t, dir, nil, "haproxy", "-db", "-f", "haproxy.cfg")
+
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(cert))
+	for i := range clients {
+		clients[i], err = client.New("https://"+addr, client.Options{
+			Username: "admin", Password: adminPassword, Attempts: 1,
+			HTTP: &http.Client{Transport: &http.Transport{
+				TLSClientConfig:   &tls.Config{RootCAs: roots, ServerName: "narad"},
+				ForceAttemptHTTP2: i == 1, MaxIdleConnsPerHost: 16,
+			}},
+		})
+		require.NoError(t, err)
+		require.NoError(t, proxy.Await(func() error { _, err := clients[i].Topics(t.Context()); return err }))
+	}
+	return clients
+}
+
+// inbox holds the payloads that have been delivered.
+type inbox struct{ sync.Map }
+
+// receive consumes and acks the topic "orders" until the test ends.
+func receive(t *testing.T, c *client.Client) *inbox {
+	var (
+		in       inbox
+		consumer sync.WaitGroup
+	)
+	t.Cleanup(consumer.Wait)
+	consumer.Go(func() {
+		for ctx := t.Context(); ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			// Errors are expected while an owner is down. Its messages are delivered later.
+			messages, _ := c.ConsumeBatch(ctx, "orders", client.ConsumeOptions{Wait: time.Second})
+			var handles []string
+			for _, m := range messages {
+				in.Store(string(m.Payload), true)
+				handles = append(handles, m.Handle)
+			}
+			c.Settle(ctx, "orders", client.VerbAck, handles)
+		}
+	})
+	return &in
+}
+
+func (in *inbox) has(payload string) bool {
+	_, ok := in.Load(payload)
+	return ok
+}
+
+func (in *inbox) await(t *testing.T, payloads []string) {
+	t.Helper()
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		assert.Empty(t, slices.DeleteFunc(slices.Clone(payloads), in.has), "accepted, but never delivered")
+	}, testcluster.Timeout, 50*time.Millisecond)
+}
