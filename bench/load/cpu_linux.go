@@ -1,8 +1,10 @@
 package load
 
 import (
+	"slices"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -16,6 +18,26 @@ func processCPU(pid int) (time.Duration, bool) {
 		return 0, false
 	}
 	return time.Duration(t.Nano()), true
+}
+
+// TreeCPU returns the CPU time of the given processes and all their descendants, including those
+// that have exited.
+func TreeCPU(pids ...int) (sum time.Duration) {
+	const tick = 10 * time.Millisecond // USER_HZ is 100 on every architecture that Go supports
+	all, _ := procfs.AllProcs()
+	children, exited := map[int][]int{}, map[int]time.Duration{}
+	for _, p := range all {
+		if s, err := p.Stat(); err == nil {
+			children[s.PPID] = append(children[s.PPID], s.PID)
+			exited[s.PID] = time.Duration(s.CUTime+s.CSTime) * tick
+		}
+	}
+	for todo := slices.Clone(pids); len(todo) > 0; todo = todo[1:] {
+		own, _ := processCPU(todo[0])
+		sum += own + exited[todo[0]]
+		todo = append(todo, children[todo[0]]...)
+	}
+	return sum
 }
 
 // OwnCPU returns the CPU time of this process.

@@ -27,6 +27,7 @@
 //	loop*.go                  connections
 //	remote.go, embedded.go    runs against a server, and against an engine in this process
 //	cluster.go                runs against several nodes
+//	queue.go                  runs against any system, through its client library
 //	server.go, cpu*.go        a server process and its CPU time
 //	single.go, raw.go         a single connection; requests to a server that is not Narad
 //	matrix.go                 the runs for the benchmark report

@@ -11,7 +11,7 @@ import (
 	"narad/engine"
 )
 
-// target is the system under load: a server or an embedded engine.
+// target is the system under load: a server, an embedded engine or a Queue.
 type target interface {
 	createTopic(name string, partitions int, tracked bool) error
 	// start starts the clients. wait returns when all of them have exited, and abandon cancels
@@ -50,6 +50,20 @@ type runner struct {
 	phase  phase
 	ps     []*producer
 	cs     []*consumer
+	// aborted, if not nil, is closed to end the run early.
+	aborted <-chan struct{}
+}
+
+var errAborted = errors.New("load: the run was aborted")
+
+// sleep pauses for d. It returns false if the run is aborted.
+func (r *runner) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-r.aborted:
+		return false
+	}
 }
 
 // RunServer runs a load against a server.
@@ -144,24 +158,35 @@ type reading struct {
 }
 
 func (r *runner) read() reading {
+	// Reading the CPU time can be slow, so it must not come between the clock and the counters.
 	return reading{
-		now(), r.t.cpu(), OwnCPU(), r.t.counts(), r.ledger.accepted.Load(), r.ledger.settled.Load(),
+		at: now(), accepted: r.ledger.accepted.Load(), settled: r.ledger.settled.Load(),
+		own: OwnCPU(), cpu: r.t.cpu(), counts: r.t.counts(),
 	}
 }
 
 // measure lets the clients run for the measured duration, and returns the readings before and
 // after.
 func (r *runner) measure() (begin, end reading) {
-	time.Sleep(min(warmUp, r.s.Duration))
+	r.sleep(r.s.WarmUp)
 	r.phase.measuring.Store(true)
 	begin = r.read()
-	time.Sleep(r.s.Duration)
+	r.sleep(r.s.Duration)
 	r.phase.measuring.Store(false)
 	return begin, r.read()
 }
 
 // produce runs Produce mode.
 func (r *runner) produce() (Result, error) {
+	res, err := r.produceOnly()
+	if err == nil {
+		err = r.empty(drainers, drainBatch)
+	}
+	return r.checked(res, err)
+}
+
+// produceOnly measures the producers and leaves their messages in the queue.
+func (r *runner) produceOnly() (Result, error) {
 	r.ps = r.producers(r.s.Clients)
 	r.phase.produce.Store(true)
 	wait, _, err := r.t.start(r.topic, r.s, r.ps, nil, r.s.Batch)
@@ -171,11 +196,7 @@ func (r *runner) produce() (Result, error) {
 	begin, end := r.measure()
 	r.phase.produce.Store(false)
 	err = wait()
-	res := r.result(begin, end)
-	if err == nil {
-		err = r.empty(drainers, drainBatch)
-	}
-	return r.checked(res, err)
+	return r.result(begin, end), err
 }
 
 // empty consumes and acks all accepted messages.
@@ -209,7 +230,9 @@ func (r *runner) drained() error {
 			return fmt.Errorf("load: %d of %d accepted messages were not delivered",
 				r.ledger.accepted.Load()-settled, r.ledger.accepted.Load())
 		}
-		time.Sleep(time.Millisecond)
+		if !r.sleep(time.Millisecond) {
+			return errAborted
+		}
 	}
 }
 

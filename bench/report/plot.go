@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"html"
+	"io"
 	"math"
 	"strings"
 )
@@ -125,6 +126,40 @@ func tickText(v float64) string {
 	return fmt.Sprintf("%.4g", v)
 }
 
+// imageStyle styles a standalone image, which has its own background and so needs no dark theme.
+const imageStyle = `text { fill:#444; font:11px system-ui,sans-serif } .label { font-size:12px }
+.title { font-size:14px; font-weight:600 } .grid { stroke:#e4e4e4 } .axis,.tick { stroke:#666 }
+polyline { fill:none; stroke-width:2 }
+.s0 { stroke:#1f5fbf; fill:#1f5fbf } .s1 { stroke:#b4450f; fill:#b4450f } .s2 { stroke:#1a7f37; fill:#1a7f37 }
+.s3 { stroke:#8438a8; fill:#8438a8 } .s4 { stroke:#8a6a00; fill:#8a6a00 } .s5 { stroke:#00798a; fill:#00798a }`
+
+// WriteSVG writes the report's plots side by side, as one standalone image.
+func (r *Report) WriteSVG(w io.Writer) error {
+	const header = 46.0 // height of the title and the legend
+	var b strings.Builder
+	width := 0.0
+	for _, s := range r.Sections {
+		for _, p := range s.Plots {
+			fmt.Fprintf(&b, `<g transform="translate(%g %g)"><text class="title" x="%g" y="-26">%s</text>`,
+				width, header, marginLeft, html.EscapeString(p.Title))
+			x := marginLeft
+			for i, s := range p.Series {
+				fmt.Fprintf(&b, `<circle class="s%d" cx="%g" cy="-8" r="3.5"/><text class="label" x="%g" y="-4">%s</text>`,
+					i%colours, x+4, x+12, html.EscapeString(s.Name))
+				x += 32 + 7*float64(len(s.Name))
+			}
+			b.WriteString(p.svg() + "</g>\n")
+			width += plotWidth
+		}
+	}
+	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %g %g">
+<style>%s</style>
+<rect width="100%%" height="100%%" fill="#fff"/>
+%s</svg>
+`, width, header+plotHeight, imageStyle, b.String())
+	return err
+}
+
 // svg renders the plot. The page's style sheet defines the colours.
 func (p *Plot) svg() string {
 	var xs, ys []float64
@@ -138,7 +173,7 @@ func (p *Plot) svg() string {
 	x := newAxis(p.LogX, xs, marginLeft, plotWidth-marginRight)
 	y := newAxis(p.LogY, ys, plotHeight-marginBottom, marginTop)
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg viewBox="0 0 %g %g" role="img" aria-label="%s">`,
+	fmt.Fprintf(&b, `<svg viewBox="0 0 %[1]g %[2]g" width="%[1]g" height="%[2]g" role="img" aria-label="%[3]s">`,
 		plotWidth, plotHeight, html.EscapeString(p.Title))
 	p.drawGrid(&b, x, y)
 	for i, s := range p.Series {

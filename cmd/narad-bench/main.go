@@ -1,5 +1,6 @@
 // Command narad-bench measures Narad on this machine.
 //
+//	narad-bench compare   Narad beside Redis, NATS, RabbitMQ and PostgreSQL
 //	narad-bench cadence   cost of persisting consumer state, and acks that a crash undoes
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench cluster   three nodes compared with one; consumers that wait at another node
@@ -13,8 +14,8 @@
 // Each command prints tables. It can also write JSON and an HTML page with plots.
 //
 // Files: main.go (shared code), cadence.go, load.go, cluster.go, floor.go, engine.go, sim.go,
-// retries.go, isolation.go and attacks.go, all.go (the full report), targets.go (comparison with
-// the project's targets).
+// retries.go, compare.go, isolation.go and attacks.go, all.go (the full report), targets.go
+// (comparison with the project's targets).
 package main
 
 import (
@@ -76,6 +77,7 @@ type app struct {
 	dir            string
 	quick          bool
 	json, html     string
+	markdown, svg  string // set by the commands that write these formats
 	profile        string
 	measured       string    // the running command; empty before the measurement starts
 	began          time.Time // start of the measurement
@@ -99,7 +101,8 @@ func (a *app) root() *cobra.Command {
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
 		a.floorCommand(), a.floorServeCommand(), a.engineCommand(), a.simCommand(),
-		a.retriesCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand())
+		a.retriesCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand(),
+		a.compareCommand())
 	return root
 }
 
@@ -150,7 +153,9 @@ func (a *app) report(
 	}
 	r.WriteText(a.stdout)
 	page := func(w io.Writer) error { return report.WriteHTML(w, r) }
-	err = errors.Join(err, toFile(a.json, r.WriteJSON), toFile(a.html, page))
+	markdown := func(w io.Writer) error { r.WriteMarkdown(w); return nil }
+	err = errors.Join(err, toFile(a.json, r.WriteJSON), toFile(a.html, page),
+		toFile(a.markdown, markdown), toFile(a.svg, r.WriteSVG))
 	if err == nil {
 		a.passed()
 	}

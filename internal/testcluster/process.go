@@ -39,8 +39,9 @@ func Start(binary, dir string, environ []string, more ...string) (*Process, erro
 	return Run(dir, environ, append(command, more...))
 }
 
-// Run starts any command in dir. environ extends a minimal environment.
-func Run(dir string, environ, command []string) (*Process, error) {
+// Run starts any command in dir. environ extends a minimal environment. adjust may change the
+// command just before it starts.
+func Run(dir string, environ, command []string, adjust ...func(*exec.Cmd)) (*Process, error) {
 	p := &Process{up: make(chan struct{}), gone: make(chan struct{})}
 	p.cmd = exec.Command(command[0], command[1:]...)
 	p.cmd.Dir = dir
@@ -48,6 +49,9 @@ func Run(dir string, environ, command []string) (*Process, error) {
 	p.cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}, environ...)
 	pipe, err := p.cmd.StderrPipe()
 	if err == nil {
+		for _, f := range adjust {
+			f(p.cmd)
+		}
 		err = p.cmd.Start()
 	}
 	if err != nil {

@@ -89,7 +89,8 @@ sim/recorder < bench/internal/tap # it counts file operations, whoever issues th
 NONE < bench/floor # the baseline server shares no code with Narad
 engine, bench/report, bench/internal/tap, internal/testcluster < bench/load # it drives the engine, or any server over HTTP
 bench/load < bench # it measures the engine without HTTP
-bench, bench/floor, sim/workload, internal/version < cmd/narad-bench # it shares no code with the server that it starts
+bench/load, client < bench/compare # it treats every server as a black box
+bench, bench/compare, bench/floor, sim/workload, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < deploy/test # it has only tests, which treat the server as a black box
 NONE < internal/testsize # only tests import it
@@ -105,7 +106,7 @@ internal/schema # net/url decodes references; nothing is opened
 internal/metastore/raft # bbolt files and sockets
 cluster/remote/https, internal/transport/tcp # sockets to other clusters and nodes
 cmd # flags, signals, sockets
-bench, bench/report, bench/load, bench/floor # measure real disks, processes and sockets
+bench, bench/report, bench/load, bench/floor, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
 sim/mutants # builds and runs mutated binaries
 sim/realfs # real directories

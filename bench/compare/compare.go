@@ -1,0 +1,257 @@
+// Package compare runs the same workloads against Narad and other queues on this machine.
+//
+// Each run starts a new server in an empty directory and removes it afterwards, so that no system
+// pays for another's background work. Package load generates the messages and checks them; this
+// package starts the servers and adapts their standard Go clients. Only narad-bench links those
+// clients.
+//
+// This package is not a stable API.
+//
+// Files: compare.go (the rounds), table.go (the results), process.go (server processes), and one
+// file per system.
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"narad/bench/load"
+	"narad/bench/report"
+)
+
+// Options select what Run measures. There are no defaults.
+type Options struct {
+	Systems   []string      // from [Systems]; ratios refer to the first that is installed
+	Workloads []string      // from [Workloads]
+	Clients   []int         // numbers of producers
+	Duration  time.Duration // measured time of a run
+	Rounds    int
+	Nodes     int      // 1 or 3
+	Narad     []string // narad binaries; if empty, see [load.FindServer]
+	Progress  func(format string, args ...any)
+}
+
+// Systems returns the names of the supported systems.
+func Systems() []string { return []string{"narad", "redis", "nats", "rabbitmq", "postgres"} }
+
+// The workloads.
+const (
+	produce = "produce"
+	flow    = "flow"
+	paced   = "paced"
+)
+
+// Workloads returns the names of the workloads.
+func Workloads() []string { return []string{produce, flow, paced} }
+
+const (
+	pacedRate    = 100 // messages per second
+	pacedClients = 4
+	maxClients   = 1000
+)
+
+// Validate returns an error for the first invalid option, named as its flag.
+func (o Options) Validate() error {
+	switch {
+	case len(o.Clients) == 0 || slices.Min(o.Clients) < 1 || slices.Max(o.Clients) > maxClients:
+		return fmt.Errorf("--clients is %v, but must list numbers from 1 to %d", o.Clients, maxClients)
+	case o.Duration <= 0:
+		return fmt.Errorf("--duration is %v, but must be positive", o.Duration)
+	case o.Rounds < 1:
+		return fmt.Errorf("--rounds is %d, but must be at least 1", o.Rounds)
+	case o.Nodes != 1 && o.Nodes != 3:
+		return fmt.Errorf("--nodes is %d, but must be 1 or 3", o.Nodes)
+	}
+	return errors.Join(subset("--systems", o.Systems, Systems()), subset("--workloads", o.Workloads, Workloads()))
+}
+
+func subset(flag string, given, known []string) error {
+	ok := len(given) > 0
+	for i, name := range given {
+		ok = ok && slices.Contains(known, name) && !slices.Contains(given[:i], name)
+	}
+	if !ok {
+		return fmt.Errorf("%s is %q, but must list some of %s, each once",
+			flag, strings.Join(given, ","), strings.Join(known, ","))
+	}
+	return nil
+}
+
+// system is an installed queue server.
+type system struct {
+	name, version string
+	settings      string // how the server and its client are set up
+	produce, ack  string // what a confirmed produce and an ack guarantee
+	clusters      bool   // it can run on several nodes
+	// overhead is roughly how long it takes to start and stop, for the estimate.
+	overhead time.Duration
+	// start starts the servers and waits until they are ready.
+	start func(*servers) (connect, error)
+}
+
+// connect creates a queue and connects the clients for a run. It disconnects when ctx is done.
+type connect func(ctx context.Context, s load.Spec) (load.Queue, error)
+
+// row is a workload at one level of concurrency.
+type row struct {
+	workload string
+	clients  int // producers; flow and paced have as many consumers
+}
+
+func (r row) String() string {
+	if r.workload == paced {
+		return fmt.Sprintf("%s %d/s", paced, pacedRate)
+	}
+	return fmt.Sprintf("%s %d", r.workload, r.clients)
+}
+
+func (o Options) rows() (rows []row) {
+	for _, w := range o.Workloads {
+		if w == paced {
+			rows = append(rows, row{w, pacedClients})
+			continue
+		}
+		for _, n := range slices.Compact(slices.Sorted(slices.Values(o.Clients))) {
+			rows = append(rows, row{w, n})
+		}
+	}
+	return rows
+}
+
+func (o Options) warmUp() time.Duration { return min(time.Second, o.Duration/4) }
+
+func (o Options) spec(r row) load.Spec {
+	s := load.Spec{Mode: load.Full, Clients: 2 * r.clients, Duration: o.Duration, WarmUp: o.warmUp()}
+	switch r.workload {
+	case produce:
+		s.Mode, s.Clients = load.Produce, r.clients
+	case paced:
+		s.Rate = pacedRate
+	}
+	return s
+}
+
+// Sample is the result of one run.
+type Sample struct {
+	System string `json:"system"`
+	Row    string `json:"row"`
+	Round  int    `json:"round"` // from 1
+	load.Result
+}
+
+// Run measures the systems in turns, with their data in dir. A system that is not installed is
+// skipped and named in the notes. A run that fails is left out of the table and reported in the
+// error. If ctx is done, Run stops its servers and returns the results so far.
+func Run(ctx context.Context, dir string, o Options) (report.Section, error) {
+	if err := o.Validate(); err != nil {
+		return report.Section{}, err
+	}
+	systems, skipped, err := o.find(dir)
+	if err != nil {
+		return report.Section{}, err
+	}
+	for _, line := range skipped {
+		o.Progress("%s", line)
+	}
+	if len(systems) == 0 {
+		return report.Section{}, errors.New("none of the selected systems can run here")
+	}
+	samples, failed := o.rounds(ctx, dir, systems)
+	s := o.section(systems, samples)
+	s.Notes = append(s.Notes, skipped...)
+	for _, err := range failed {
+		first, _, _ := strings.Cut(err.Error(), "\n")
+		s.Notes = append(s.Notes, "Failed, and left out: "+first)
+	}
+	return s, errors.Join(append(failed, ctx.Err())...)
+}
+
+// find returns the selected systems that can run here, and a sentence about each of the others.
+func (o Options) find(dir string) (found []system, skipped []string, err error) {
+	others := map[string]func(dir string) (system, error){
+		"redis": findRedis, "nats": findNATS, "rabbitmq": findRabbitMQ, "postgres": findPostgres,
+	}
+	for _, name := range o.Systems {
+		if name == "narad" {
+			builds, err := findNarad(dir, o.Narad)
+			if err != nil {
+				return nil, nil, err
+			}
+			found = append(found, builds...)
+			continue
+		}
+		s, err := others[name](dir)
+		if err == nil && o.Nodes > 1 && !s.clusters {
+			err = errors.New("this command runs it on one node only")
+		}
+		if err != nil {
+			skipped = append(skipped, fmt.Sprintf("Skipped %s: %v.", name, err))
+			continue
+		}
+		found = append(found, s)
+	}
+	return found, skipped, nil
+}
+
+func (o Options) rounds(ctx context.Context, dir string, systems []system) (samples []Sample, failed []error) {
+	rows := o.rows()
+	var turn time.Duration // of all systems
+	var names []string
+	for _, s := range systems {
+		turn += o.warmUp() + o.Duration + s.overhead*time.Duration(o.Nodes)
+		names = append(names, s.name+" "+s.version)
+	}
+	turns := o.Rounds * len(rows)
+	total, done := turns*len(systems), 0
+	o.Progress("%s: %d runs, about %v", strings.Join(names, ", "), total,
+		(time.Duration(turns) * turn).Round(time.Second))
+	for round := range o.Rounds {
+		for _, r := range rows {
+			for i := range systems {
+				s := systems[(i+round)%len(systems)] // each round starts with another system
+				res, err := o.measure(ctx, dir, s, r)
+				if ctx.Err() != nil {
+					return samples, failed
+				}
+				done++
+				if err != nil {
+					failed = append(failed, fmt.Errorf("%s, %v, round %d: %w", s.name, r, round+1, err))
+					o.Progress("%d/%d  %v", done, total, failed[len(failed)-1])
+					continue
+				}
+				samples = append(samples, Sample{s.name, r.String(), round + 1, res})
+				o.Progress("%d/%d  %-11v  %-10s  %7s/s  p50 %s", done, total, r, s.name,
+					report.Number(res.Messages()), report.Duration(latency(res).P50))
+			}
+		}
+	}
+	return samples, failed
+}
+
+// measure executes one run on new servers.
+func (o Options) measure(ctx context.Context, dir string, s system, r row) (res load.Result, err error) {
+	group := &servers{ctx: ctx, dir: filepath.Join(dir, "run"), nodes: o.Nodes}
+	if err := os.Mkdir(group.dir, 0o700); err != nil {
+		return res, err
+	}
+	defer func() { err = errors.Join(err, group.stop(), os.RemoveAll(group.dir)) }()
+	connect, err := s.start(group)
+	if err != nil {
+		return res, err
+	}
+	syscall.Sync() // finish writing the new files and removing those of the previous run
+	spec := o.spec(r)
+	open := func(ctx context.Context) (load.Queue, error) { return connect(ctx, spec) }
+	res, err = load.RunQueue(ctx, spec, open, group.cpu)
+	if err == nil && res.Account.Duplicates > 0 {
+		err = fmt.Errorf("%d messages were delivered again", res.Account.Duplicates)
+	}
+	return res, err
+}

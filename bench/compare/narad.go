@@ -1,0 +1,103 @@
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/bench/load"
+	"narad/client"
+	"narad/internal/testcluster"
+)
+
+// findNarad returns one system per binary. Several binaries are named after their files.
+func findNarad(dir string, binaries []string) (builds []system, err error) {
+	if len(binaries) == 0 {
+		path, err := load.FindServer("", dir)
+		if err != nil {
+			return nil, err
+		}
+		binaries = []string{path}
+	}
+	for i, path := range binaries {
+		out, err := exec.Command(path, "--version").Output()
+		if err != nil {
+			return nil, fmt.Errorf("--narad: %w", err)
+		}
+		name := "Narad"
+		if len(binaries) > 1 {
+			name = filepath.Base(path)
+		}
+		if slices.ContainsFunc(builds, func(s system) bool { return s.name == name }) {
+			name = fmt.Sprintf("%s #%d", name, i+1)
+		}
+		version, _, _ := strings.Cut(strings.TrimPrefix(string(out), "narad "), " go1")
+		builds = append(builds, system{
+			name: name, version: strings.TrimSpace(version), clusters: true, overhead: 700 * time.Millisecond,
+			settings: "narad serve and a topic with default settings, without authentication; package " +
+				"client, one HTTP request per produce, consume and ack.",
+			produce: "synced before the response.",
+			ack: "confirmed but not yet durable. It is written within about 100 ms and synced within " +
+				"about 1 s; a crash before that redelivers the message.",
+			start: func(g *servers) (connect, error) { return startNarad(g, path) },
+		})
+	}
+	return builds, nil
+}
+
+func startNarad(g *servers, path string) (connect, error) {
+	cluster, err := testcluster.Launch(testcluster.Config{Binary: path, Dir: g.dir, Nodes: g.nodes})
+	if err != nil {
+		return nil, err
+	}
+	g.stops = append(g.stops, func() error { cluster.Close(); return nil })
+	var urls []string
+	for _, n := range cluster.Nodes {
+		g.pids, urls = append(g.pids, n.Process().Pid()), append(urls, n.URL())
+	}
+	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
+		// A retry would hide an error.
+		c, err := client.New(strings.Join(urls, ","), client.Options{Connections: s.Clients, Attempts: 1})
+		if err != nil {
+			return nil, err
+		}
+		context.AfterFunc(ctx, c.Close)
+		if _, err := c.CreateTopic(ctx, client.TopicSpec{Name: queueName}); err != nil {
+			return nil, err
+		}
+		for _, n := range cluster.Nodes {
+			err := g.await(n.Process(), func() error {
+				_, err := n.Get("/v1/topics/" + queueName)
+				return err
+			})
+			if err != nil {
+				return nil, err
+			}
+		}
+		return naradQueue{c}, nil
+	}, nil
+}
+
+type naradQueue struct{ client *client.Client }
+
+func (q naradQueue) Produce(ctx context.Context, payload []byte) error {
+	return q.client.Produce(ctx, client.Outgoing{Topic: queueName, Payload: payload})
+}
+
+func (q naradQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
+	for {
+		m, err := q.client.Consume(ctx, queueName, client.ConsumeOptions{Wait: 10 * time.Second})
+		if errors.Is(err, client.ErrEmpty) {
+			continue
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		return m.Payload, func() error { return q.client.Ack(ctx, queueName, m.Handle) }, nil
+	}
+}

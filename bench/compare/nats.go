@@ -1,0 +1,134 @@
+package compare
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"narad/bench/load"
+	"narad/internal/testcluster"
+)
+
+func findNATS(string) (system, error) {
+	path, version, err := findProgram("nats-server", "/usr/sbin")
+	if err == nil && olderThan(version, 2, 10) {
+		err = fmt.Errorf("sync_interval needs NATS 2.10 or later, but %s is %s", path, version)
+	}
+	return system{
+		name: "NATS", version: version, clusters: true, overhead: 400 * time.Millisecond,
+		settings: "a JetStream file stream with one replica and a durable pull consumer; sync_interval " +
+			"always (the default is 2 minutes); " + library("nats.go", "github.com/nats-io/nats.go") +
+			", a shared connection per node, Publish, Consume with its default prefetch, DoubleAck.",
+		produce: "synced before the response.",
+		ack: "confirmed but not yet durable. Consumer state is written in the background; a crash " +
+			"before that redelivers the message.",
+		start: func(g *servers) (connect, error) { return startNATS(g, path) },
+	}, err
+}
+
+func startNATS(g *servers, path string) (connect, error) {
+	ports, err := freePorts(2 * g.nodes)
+	if err != nil {
+		return nil, err
+	}
+	ports, peerPorts := ports[:g.nodes], ports[g.nodes:]
+	var routes []string
+	for _, port := range peerPorts {
+		routes = append(routes, "nats://"+loopback(port))
+	}
+	var p *testcluster.Process
+	for i, port := range ports {
+		name := fmt.Sprintf("n%d", i+1)
+		config := fmt.Sprintf("server_name: %s\nlisten: %q\njetstream { store_dir: %q, sync_interval: always }\n",
+			name, loopback(port), filepath.Join(g.dir, name))
+		if g.nodes > 1 {
+			config += fmt.Sprintf("cluster { name: bench, listen: %q, routes: [\"%s\"] }\n",
+				loopback(peerPorts[i]), strings.Join(routes, `", "`))
+		}
+		if err := os.WriteFile(filepath.Join(g.dir, name+".conf"), []byte(config), 0o600); err != nil {
+			return nil, err
+		}
+		if p, err = g.run(syscall.SIGKILL, nil, path, "--config", name+".conf"); err != nil {
+			return nil, err
+		}
+		if err := g.awaitPort(p, port); err != nil {
+			return nil, err
+		}
+	}
+	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
+		q := &natsQueue{messages: make(chan jetstream.Msg)}
+		for _, port := range ports {
+			conn, err := nats.Connect(loopback(port), nats.NoReconnect())
+			if err != nil {
+				return nil, err
+			}
+			context.AfterFunc(ctx, conn.Close)
+			js, err := jetstream.New(conn)
+			if err != nil {
+				return nil, err
+			}
+			q.nodes = append(q.nodes, js)
+			// A cluster refuses or ignores requests until it has elected a leader.
+			if err := g.await(p, func() error { return q.join(ctx, js, s) }); err != nil {
+				return nil, err
+			}
+		}
+		return q, nil
+	}, nil
+}
+
+type natsQueue struct {
+	nodes    []jetstream.JetStream
+	turn     atomic.Uint32 // round-robin counter
+	messages chan jetstream.Msg
+}
+
+// join creates the stream and the consumer unless they exist, and subscribes through js.
+func (q *natsQueue) join(ctx context.Context, js jetstream.JetStream, s load.Spec) error {
+	attempt, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	// As in Narad and Redis, an ack does not delete the message. Work-queue retention would add a
+	// write to each ack.
+	stream, err := js.CreateStream(attempt, jetstream.StreamConfig{Name: queueName, Storage: jetstream.FileStorage})
+	if err != nil || s.Mode == load.Produce {
+		return err
+	}
+	consumer, err := stream.CreateOrUpdateConsumer(attempt, jetstream.ConsumerConfig{
+		Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1,
+	})
+	if err != nil {
+		return err
+	}
+	subscription, err := consumer.Consume(func(m jetstream.Msg) {
+		select {
+		case q.messages <- m:
+		case <-ctx.Done():
+		}
+	})
+	if err == nil {
+		context.AfterFunc(ctx, subscription.Stop)
+	}
+	return err
+}
+
+func (q *natsQueue) Produce(ctx context.Context, payload []byte) error {
+	_, err := q.nodes[q.turn.Add(1)%uint32(len(q.nodes))].Publish(ctx, queueName, payload)
+	return err
+}
+
+func (q *natsQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
+	select {
+	case m := <-q.messages:
+		return m.Data(), func() error { return m.DoubleAck(ctx) }, nil
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+}

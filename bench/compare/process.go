@@ -1,0 +1,151 @@
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"syscall"
+	"time"
+
+	"narad/bench/load"
+	"narad/internal/testcluster"
+)
+
+// queueName is the name of the topic, stream, queue or table.
+const queueName = "jobs"
+
+// servers holds the processes of one run.
+type servers struct {
+	ctx   context.Context // done after an interrupt
+	dir   string          // working directory, initially empty
+	nodes int
+	user  *syscall.Credential // nil: the current user
+	pids  []int
+	stops []func() error
+}
+
+// run starts a process that stop ends with the given signal.
+func (g *servers) run(stop syscall.Signal, environ []string, command ...string) (*testcluster.Process, error) {
+	p, err := testcluster.Run(g.dir, environ, command, func(c *exec.Cmd) {
+		c.Stdout, c.SysProcAttr.Credential = c.Stderr, g.user
+	})
+	if err != nil {
+		return nil, err
+	}
+	g.pids = append(g.pids, p.Pid())
+	g.stops = append(g.stops, func() error {
+		if !p.Ended() {
+			syscall.Kill(-p.Pid(), stop) // the whole process group
+		}
+		_, err := p.Wait() // also waits for its children, because they share its log
+		return err
+	})
+	return p, nil
+}
+
+// await polls until ready returns nil. It fails if p exits first, or after an interrupt.
+func (g *servers) await(p *testcluster.Process, ready func() error) error {
+	err := p.Await(func() error {
+		if g.ctx.Err() != nil {
+			return nil
+		}
+		return ready()
+	})
+	return errors.Join(err, g.ctx.Err())
+}
+
+// awaitPort waits until p accepts connections on a loopback port.
+func (g *servers) awaitPort(p *testcluster.Process, port string) error {
+	return g.await(p, func() error {
+		c, err := net.Dial("tcp", loopback(port))
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
+}
+
+// stop ends all processes, the newest first, and waits for them.
+func (g *servers) stop() (err error) {
+	for _, stop := range slices.Backward(g.stops) {
+		err = errors.Join(err, stop())
+	}
+	return err
+}
+
+func (g *servers) cpu() time.Duration { return load.TreeCPU(g.pids...) }
+
+func loopback(port string) string { return "127.0.0.1:" + port }
+
+// freePorts returns n distinct loopback ports that are not in use.
+func freePorts(n int) (ports []string, err error) {
+	for len(ports) < n {
+		addr, err := load.FreePort()
+		if err != nil {
+			return nil, err
+		}
+		if _, port, _ := net.SplitHostPort(addr); !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	}
+	return ports, nil
+}
+
+// lookPath returns the absolute path of a program, without symbolic links. It searches PATH and
+// then the directories that match the patterns, the last match first.
+func lookPath(name string, patterns ...string) (string, error) {
+	candidates := []string{name}
+	for _, pattern := range patterns {
+		matches, _ := filepath.Glob(filepath.Join(pattern, name))
+		slices.Reverse(matches)
+		candidates = append(candidates, matches...)
+	}
+	for _, c := range candidates {
+		if path, err := exec.LookPath(c); err == nil {
+			if path, err = filepath.Abs(path); err != nil {
+				return "", err
+			}
+			return filepath.EvalSymlinks(path)
+		}
+	}
+	return "", fmt.Errorf("%s is not in PATH", name)
+}
+
+var versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)
+
+// findProgram returns the path of a program and the version that it prints.
+func findProgram(name string, patterns ...string) (path, version string, err error) {
+	if path, err = lookPath(name, patterns...); err != nil {
+		return "", "", err
+	}
+	out, err := exec.Command(path, "--version").Output()
+	if err != nil {
+		return "", "", fmt.Errorf("%s --version: %w", path, err)
+	}
+	return path, versionNumber.FindString(string(out)), nil
+}
+
+// olderThan reports whether a version number precedes major.minor.
+func olderThan(version string, major, minor int) bool {
+	var a, b int
+	fmt.Sscanf(version, "%d.%d", &a, &b) // an unreadable version counts as 0.0
+	return a < major || a == major && b < minor
+}
+
+// library returns a client library's name and, if it is known, the version in this binary.
+func library(name, module string) string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range info.Deps {
+			if m.Path == module {
+				return name + " " + m.Version
+			}
+		}
+	}
+	return name
+}

@@ -1,0 +1,153 @@
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"narad/bench/load"
+)
+
+// rabbitPrefetch is the top of the range that RabbitMQ's guide recommends for throughput.
+const rabbitPrefetch = 300
+
+func findRabbitMQ(string) (system, error) {
+	// Linux packages put a wrapper in PATH that switches to the system's user and directories, so
+	// look for their real script first.
+	path, err := lookPath("/usr/lib/rabbitmq/bin/rabbitmq-server")
+	if err != nil {
+		if path, err = lookPath("rabbitmq-server"); err != nil {
+			return system{}, err
+		}
+	}
+	// The script has no flag that prints the version, but the plugins are named after it.
+	apps, _ := filepath.Glob(filepath.Join(path, "../../plugins/rabbit_common-*"))
+	if len(apps) == 0 {
+		return system{}, fmt.Errorf("%s is a wrapper; put the sbin directory of RabbitMQ itself in PATH", path)
+	}
+	version := versionNumber.FindString(filepath.Base(apps[0]))
+	epmd, err := lookPath("epmd")
+	return system{
+		name: "RabbitMQ", version: version, overhead: 6 * time.Second,
+		settings: "a quorum queue with one member and publisher confirms; " +
+			library("amqp091-go", "github.com/rabbitmq/amqp091-go") + fmt.Sprintf(", one connection with "+
+			"a channel per producer, another for the consumers with a prefetch of %d.", rabbitPrefetch),
+		produce: "synced before the confirmation.",
+		ack: "not confirmed, because AMQP has no response to an ack. It is synced shortly afterwards; " +
+			"a crash before that redelivers the message.",
+		start: func(g *servers) (connect, error) { return startRabbitMQ(g, path, epmd) },
+	}, err
+}
+
+func startRabbitMQ(g *servers, path, epmd string) (connect, error) {
+	ports, err := freePorts(3)
+	if err != nil {
+		return nil, err
+	}
+	port, peerPort, epmdPort := ports[0], ports[1], ports[2]
+	// Erlang would otherwise start its port mapper as a daemon, which outlives the server.
+	p, err := g.run(syscall.SIGKILL, nil, epmd, "-address", "127.0.0.1", "-port", epmdPort)
+	if err != nil {
+		return nil, err
+	}
+	if err := g.awaitPort(p, epmdPort); err != nil {
+		return nil, err
+	}
+	config := filepath.Join(g.dir, "rabbitmq.conf")
+	if err := os.WriteFile(config, []byte("listeners.tcp.1 = "+loopback(port)+"\n"), 0o600); err != nil {
+		return nil, err
+	}
+	p, err = g.run(syscall.SIGKILL, []string{
+		"RUNNING_UNDER_SYSTEMD=true", // the script execs the server instead of forking it
+		"LANG=C.UTF-8", "ERL_EPMD_PORT=" + epmdPort, "RABBITMQ_DIST_PORT=" + peerPort,
+		"RABBITMQ_NODENAME=narad-bench@localhost", "RABBITMQ_LOGS=-", "RABBITMQ_CONFIG_FILE=" + config,
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+		"RABBITMQ_MNESIA_BASE=" + filepath.Join(g.dir, "data"), "RABBITMQ_LOG_BASE=" + g.dir,
+		// These files do not exist. Naming them keeps the system's configuration out.
+		"RABBITMQ_CONF_ENV_FILE=" + filepath.Join(g.dir, "env.conf"),
+		"RABBITMQ_ADVANCED_CONFIG_FILE=" + filepath.Join(g.dir, "advanced.config"),
+		"RABBITMQ_ENABLED_PLUGINS_FILE=" + filepath.Join(g.dir, "enabled_plugins"),
+	}, path)
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
+		return connectRabbitMQ(ctx, "amqp://guest:guest@"+loopback(port), s)
+	}, g.awaitPort(p, port)
+}
+
+type rabbitQueue struct {
+	channels   chan *amqp.Channel // idle publishing channels
+	deliveries <-chan amqp.Delivery
+}
+
+func connectRabbitMQ(ctx context.Context, url string, s load.Spec) (load.Queue, error) {
+	// Flow control of the publishers must not hold up the acks, so each side has a connection.
+	var conns [2]*amqp.Connection
+	for i := range conns {
+		conn, err := amqp.Dial(url)
+		if err != nil {
+			return nil, err
+		}
+		context.AfterFunc(ctx, func() { conn.CloseDeadline(time.Now().Add(time.Second)) })
+		conns[i] = conn
+	}
+	producers := s.Clients
+	if s.Mode == load.Full {
+		producers /= 2
+	}
+	q := rabbitQueue{channels: make(chan *amqp.Channel, producers)}
+	for range producers {
+		ch, err := conns[0].Channel()
+		if err != nil {
+			return nil, err
+		}
+		if err := ch.Confirm(false); err != nil {
+			return nil, err
+		}
+		q.channels <- ch
+	}
+	ch, err := conns[1].Channel()
+	if err != nil {
+		return nil, err
+	}
+	const durable = true
+	_, err = ch.QueueDeclare(queueName, durable, false, false, false, amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum})
+	if err != nil || s.Mode == load.Produce {
+		return q, err
+	}
+	if err := ch.Qos(rabbitPrefetch, 0, false); err != nil {
+		return nil, err
+	}
+	q.deliveries, err = ch.Consume(queueName, "", false, false, false, false, nil)
+	return q, err
+}
+
+func (q rabbitQueue) Produce(ctx context.Context, payload []byte) error {
+	ch := <-q.channels
+	defer func() { q.channels <- ch }()
+	confirmation, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", queueName, false, false,
+		amqp.Publishing{DeliveryMode: amqp.Persistent, Body: payload})
+	if err != nil {
+		return err
+	}
+	ok, err := confirmation.WaitContext(ctx)
+	if err == nil && !ok {
+		err = errors.New("the server did not confirm the message")
+	}
+	return err
+}
+
+func (q rabbitQueue) Consume(context.Context) ([]byte, func() error, error) {
+	d, ok := <-q.deliveries
+	if !ok {
+		return nil, nil, amqp.ErrClosed
+	}
+	return d.Body, func() error { return d.Ack(false) }, nil
+}

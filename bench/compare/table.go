@@ -1,0 +1,132 @@
+package compare
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/bench/load"
+	"narad/bench/report"
+)
+
+// latency returns the distribution that the table shows for a run.
+func latency(r load.Result) report.Latency {
+	if r.Spec.Mode == load.Produce {
+		return r.Produce
+	}
+	return r.Through
+}
+
+// cell holds the samples of one system in one row.
+type cell []Sample
+
+func cellOf(samples []Sample, s system, r row) cell {
+	return slices.DeleteFunc(slices.Clone(samples), func(x Sample) bool {
+		return x.System != s.name || x.Row != r.String()
+	})
+}
+
+func (c cell) values(of func(Sample) float64) (list []float64) {
+	for _, s := range c {
+		list = append(list, of(s))
+	}
+	return list
+}
+
+func (c cell) median(of func(Sample) float64) float64 { return report.Median(c.values(of)) }
+
+// leads returns how many times as fast as c base was, in each round that both have. At a fixed
+// rate that is the ratio of the median latencies.
+func (c cell) leads(base cell) (list []float64) {
+	for _, s := range c {
+		i := slices.IndexFunc(base, func(b Sample) bool { return b.Round == s.Round })
+		switch {
+		case i < 0:
+		case s.Spec.Rate > 0:
+			list = append(list, float64(s.Through.P50)/float64(base[i].Through.P50))
+		default:
+			list = append(list, base[i].Messages()/s.Messages())
+		}
+	}
+	return list
+}
+
+// spread formats the median of list, followed by its range if it has several values.
+func spread(list []float64, format func(float64) string) string {
+	switch len(list) {
+	case 0:
+		return ""
+	case 1:
+		return format(list[0])
+	}
+	return fmt.Sprintf("%s (%s–%s)", format(report.Median(list)), format(slices.Min(list)), format(slices.Max(list)))
+}
+
+func ratio(v float64) string {
+	if v >= 1 {
+		return report.Number(v)
+	}
+	return fmt.Sprintf("%.2f", v)
+}
+
+func (o Options) section(systems []system, samples []Sample) report.Section {
+	s := report.Section{Title: "One node, 1 KiB messages, synced before the confirmation", Data: samples}
+	if o.Nodes > 1 {
+		s.Title = "Three nodes, one copy of each 1 KiB message, synced before the confirmation"
+	}
+	s.Table.Columns = []string{"run", "messages/s", "ratio", "p50", "p99", "CPU µs", "cores", "client µs"}
+	plots := map[string]*report.Plot{
+		produce: {Title: "Produce", X: "producers"},
+		flow:    {Title: "Produce, consume and ack", X: "producers, and as many consumers"},
+	}
+	for _, r := range o.rows() {
+		if !slices.ContainsFunc(samples, func(x Sample) bool { return x.Row == r.String() }) {
+			continue
+		}
+		s.Table.Add(r, "", "", "", "", "", "", "")
+		base := cellOf(samples, systems[0], r)
+		for i, sys := range systems {
+			c := cellOf(samples, sys, r)
+			if len(c) == 0 {
+				continue
+			}
+			var leads []float64
+			if i > 0 {
+				leads = c.leads(base)
+			}
+			s.Table.Add("· "+sys.name, spread(c.values(Sample.Messages), report.Number), spread(leads, ratio),
+				time.Duration(c.median(func(x Sample) float64 { return float64(latency(x.Result).P50) })),
+				time.Duration(c.median(func(x Sample) float64 { return float64(latency(x.Result).P99) })),
+				c.median(func(x Sample) float64 { return x.CPU }),
+				fmt.Sprintf("%.2f", c.median(func(x Sample) float64 { return x.CoresUsed })),
+				c.median(func(x Sample) float64 { return x.ClientCPU }))
+			if p := plots[r.workload]; p != nil {
+				p.Add(sys.name, float64(r.clients), c.median(Sample.Messages))
+			}
+		}
+	}
+	for _, w := range o.Workloads {
+		if p := plots[w]; p != nil && len(p.Series) > 0 {
+			p.Y, p.LogX = "messages per second", true
+			s.Plots = append(s.Plots, *p)
+		}
+	}
+	s.Notes = []string{
+		fmt.Sprintf("Median (range) over the rounds. Rounds: %d; each run lasts %v after a warm-up of %v. "+
+			"“produce N” has N producers that each wait for their confirmation. “flow N” adds N consumers "+
+			"that ack each message. “paced” is a flow with %d of each at a fixed rate.",
+			o.Rounds, o.Duration, o.warmUp(), pacedClients),
+		fmt.Sprintf("A ratio above 1 means that %s was faster within a round: by throughput, or by p50 "+
+			"when paced. p50 and p99 are the time until the confirmation in produce, and otherwise until "+
+			"the delivery, which in a flow includes a backlog of up to 1,024 messages or 8 per producer.",
+			systems[0].name),
+		"CPU µs (per message) and cores are those of the servers; client µs is that of the client " +
+			"library and the load generator, on the same machine. In every flow and paced run in the " +
+			"table, each confirmed message was delivered exactly once.",
+	}
+	for _, sys := range systems {
+		s.Notes = append(s.Notes, fmt.Sprintf("%s %s: %s Produce: %s Ack: %s",
+			sys.name, sys.version, sys.settings, sys.produce, sys.ack))
+	}
+	return s
+}

@@ -1,0 +1,153 @@
+package load
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"narad/bench/internal/tap"
+)
+
+// Queue is an empty queue of any system, reached through that system's client library. Its methods
+// are called concurrently, and must return soon after their context is done.
+type Queue interface {
+	// Produce stores a message and returns when the system has confirmed it. It must not keep
+	// payload.
+	Produce(ctx context.Context, payload []byte) error
+	// Consume waits for a message. The payload is valid until ack is called.
+	Consume(ctx context.Context) (payload []byte, ack func() error, err error)
+}
+
+// RunQueue runs a Produce or Full load against the queue that open returns, with one goroutine per
+// client. The context given to open is done when the run ends. cpu returns the CPU time of the
+// servers.
+//
+// Unlike the other runs, Produce mode does not read the messages back, because that takes some
+// systems many times as long as the run itself.
+func RunQueue(
+	ctx context.Context, s Spec, open func(context.Context) (Queue, error), cpu func() time.Duration,
+) (Result, error) {
+	if err := s.Validate(); err != nil {
+		return Result{}, err
+	}
+	if s.Mode != Produce && s.Mode != Full || s.Batch > 1 {
+		return Result{}, fmt.Errorf("load: a Queue supports only single messages in modes %s and %s",
+			Produce, Full)
+	}
+	t := &library{serverCPU: cpu}
+	t.ctx, t.cancel = context.WithCancel(ctx)
+	defer t.cancel()
+	var err error
+	if t.queue, err = open(t.ctx); err != nil {
+		return Result{}, err
+	}
+	r := &runner{s: s.withDefaults(), t: t, aborted: t.ctx.Done()}
+	if s.Mode == Full {
+		return r.full()
+	}
+	res, err := r.produceOnly()
+	res.Account = r.ledger.account(false)
+	return res, err
+}
+
+// library is the target for a Queue.
+type library struct {
+	queue     Queue
+	serverCPU func() time.Duration
+	ctx       context.Context // done after the first error, or when the consumers are abandoned
+	cancel    context.CancelFunc
+	// backlog has one element per unacked message, so that producers wait for the ledger's window
+	// without polling. It is nil if there is no window.
+	backlog chan struct{}
+}
+
+func (t *library) createTopic(string, int, bool) error { return nil }
+func (t *library) park(int) (func(), error)            { return func() {}, nil }
+func (t *library) cpu() time.Duration                  { return t.serverCPU() }
+func (t *library) awaitIdle() time.Duration            { return awaitIdle(t.cpu, idleLimit) }
+func (t *library) counts() tap.Counts                  { return tap.Counts{} }
+func (t *library) batches() bool                       { return false }
+func (t *library) local() bool                         { return false }
+
+func (t *library) start(
+	_ string, s Spec, ps []*producer, cs []*consumer, _ int,
+) (wait func() error, abandon func(), err error) {
+	if window := ps[0].ledger.window; window > 0 {
+		t.backlog = make(chan struct{}, window)
+	}
+	var group clients
+	start := func(op string, client func() error) {
+		group.Go(func() {
+			if err := client(); err != nil && t.ctx.Err() == nil {
+				t.cancel()
+				group.fail(fmt.Errorf("load: %s: %w", op, err))
+			}
+		})
+	}
+	for _, p := range ps {
+		start("produce", func() error { return t.produce(p, newPayload(s.Size)) })
+	}
+	for _, c := range cs {
+		start("consume", func() error { return t.consume(c) })
+	}
+	wait = func() error {
+		// In Produce mode nothing else interrupts a request that gets no response.
+		stuck := time.AfterFunc(stuckLimit, func() {
+			group.fail(fmt.Errorf("load: no response within %v", stuckLimit))
+			t.cancel()
+		})
+		defer stuck.Stop()
+		return group.wait()
+	}
+	return wait, t.cancel, nil
+}
+
+func (t *library) produce(p *producer, payload []byte) error {
+	for {
+		if t.backlog != nil {
+			select {
+			case t.backlog <- struct{}{}:
+			case <-t.ctx.Done():
+				return nil
+			}
+		}
+		for again, ok := p.may(); !ok; again, ok = p.may() {
+			if again == never {
+				return nil
+			}
+			time.Sleep(max(time.Duration(again-now()), 100*time.Microsecond))
+			if again != soon {
+				// Go's timers fire up to a millisecond late, which is not the server's doing.
+				p.due = now()
+			}
+		}
+		putID(payload[len(payloadFront):], p.first)
+		if err := t.queue.Produce(t.ctx, payload); err != nil {
+			p.failed()
+			return err
+		}
+		p.done()
+	}
+}
+
+func (t *library) consume(c *consumer) error {
+	for c.phase.consume.Load() {
+		c.sent = now()
+		payload, ack, err := t.queue.Consume(t.ctx)
+		if err != nil {
+			return err
+		}
+		c.leased = append(c.leased, received{id: payloadID(payload)})
+		c.record(now())
+		c.sent = now()
+		if err := ack(); err != nil {
+			return fmt.Errorf("ack: %w", err)
+		}
+		c.recordAcks(func(int) bool { return true })
+		select {
+		case <-t.backlog:
+		default:
+		}
+	}
+	return nil
+}

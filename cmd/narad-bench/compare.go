@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"narad/bench/compare"
+	"narad/bench/report"
+)
+
+func (a *app) compareCommand() *cobra.Command {
+	o := compare.Options{Progress: a.progress}
+	var out string
+	c := &cobra.Command{
+		Use: "compare", Short: "Compare Narad with Redis, NATS, RabbitMQ and PostgreSQL", Args: cobra.NoArgs,
+		Long: `Run the same workloads against Narad and against each of Redis, NATS JetStream, RabbitMQ and
+PostgreSQL that is installed. Every system syncs a message to disk before confirming it, and is used
+through its standard Go client. The systems take turns, each run on a new server under --dir.
+
+Workloads, all with 1 KiB messages:
+  produce  each client sends a message and waits for the confirmation
+  flow     as many consumers as producers; each message is produced, consumed and acked
+  paced    the same at 100 messages per second, with 4 producers and 4 consumers
+
+The command looks for redis-server, nats-server, rabbitmq-server and postgres in PATH and where
+Debian installs them. It does not touch servers that are already running.`,
+		Example: `  narad-bench compare
+  narad-bench compare --systems narad,redis --workloads produce --clients 16,64 --duration 3s
+  narad-bench compare --systems narad --narad ./new --narad ./old
+  narad-bench compare --nodes 3`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if a.quick {
+				o.Rounds, o.Duration = 1, 200*time.Millisecond
+			}
+			if err := o.Validate(); err != nil {
+				return err
+			}
+			if out != "" {
+				if err := os.MkdirAll(out, 0o777); err != nil {
+					return fmt.Errorf("--out: %w", err)
+				}
+				base := filepath.Join(out, "compare")
+				a.markdown, a.svg, a.json = base+".md", base+".svg", cmp.Or(a.json, base+".json")
+				a.progress("the results go to %s.md, .svg and .json", base)
+			}
+			// After an interrupt the command must not exit until Run has stopped its servers.
+			ctx := cmd.Context()
+			return a.report(context.WithoutCancel(ctx), "compare", func(dir string) ([]report.Section, error) {
+				s, err := compare.Run(ctx, dir, o)
+				if ctx.Err() != nil {
+					err = errStopped
+				}
+				return []report.Section{s}, err
+			})
+		},
+	}
+	f := c.Flags()
+	f.StringSliceVar(&o.Systems, "systems", compare.Systems(), "systems to run; the ratios refer to the first")
+	f.StringSliceVar(&o.Workloads, "workloads", compare.Workloads(), "workloads to run")
+	f.IntSliceVar(&o.Clients, "clients", []int{1, 16, 64, 256}, "numbers of producers, in produce and flow")
+	f.DurationVar(&o.Duration, "duration", 4*time.Second, "measured time of each run")
+	f.IntVar(&o.Rounds, "rounds", 3, "number of runs behind each median")
+	f.IntVar(&o.Nodes, "nodes", 1, "number of servers, 1 or 3; only Narad and NATS run with 3")
+	f.StringArrayVar(&o.Narad, "narad", nil,
+		strings.Replace(naradUsage, ";", "; repeat it to compare builds;", 1))
+	f.StringVar(&out, "out", "figures", `directory for the table and the plot; "" writes no files`)
+	return c
+}
