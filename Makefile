@@ -26,7 +26,7 @@ ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Fli
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
 .PHONY: help build short test long soak lint race race-long sim determinism crash mutants \
-	refresh-mutants fuzz system-test sim-coverage bench bench-smoke deploy-test isolation dist
+	refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -74,6 +74,9 @@ sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET
 	go test -v -count 1 -timeout 0 ./cmd/narad/internal/systemtest -run '^TestSystem$$' \
 		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going
+
+browser-test: ## test the console in Chromium, against three real nodes
+	NARAD_TEST_SIZE=soak go test -v -count 1 ./cmd/narad/internal/observe -run 'ClusterInABrowser'
 
 sim-coverage: ## report what the simulator and the whole-node tier execute, with SEEDS and RUNS
 	.ci/coverage $(SEEDS) $(RUNS)

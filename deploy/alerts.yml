@@ -126,7 +126,7 @@ groups:
         expr: 'narad_parked_logs > 0'
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: 'Repair the partition (docs/operations/operators.md#a-partition-takes-no-messages). The log and the status page show which one, since when and why. Its messages wait in a spill log, and other partitions are unaffected.'}
+        annotations: {summary: 'Repair the partition (docs/operations/operators.md#a-partition-takes-no-messages). The log and the console show which one, since when and why. Its messages wait in a spill log, and other partitions are unaffected.'}
       - alert: A message matches no topic
         expr: 'increase(narad_dispatch_held_records_total[15m]) > 0'
         for: 0s

@@ -55,5 +55,5 @@
 //	remotes.go, remotechild.go              remote clusters and remote children
 //	cluster.go, members.go, moves.go        cluster administration
 //	singlenode.go                           the cluster view of a node without peers
-//	health.go                               health, metrics and the status page
+//	health.go                               health, metrics and the console
 package server

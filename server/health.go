@@ -3,6 +3,7 @@ package server
 import (
 	"net/http"
 	"slices"
+	"strings"
 )
 
 func (s *Server) nodeRoutes() []route {
@@ -64,8 +65,19 @@ func (s *Server) statusPage(x *exchange) error {
 		return err
 	}
 	x.Header()["X-Content-Type-Options"] = headerNosniff
-	s.opts.StatusPage(x, x.r, func(topic, owner string) bool { return x.may(ActionRead, topic, owner) == nil })
+	s.opts.StatusPage(x, x.r, func(a Action, topic, owner string) bool { return x.may(a, topic, owner) == nil })
 	return nil
+}
+
+// root leads a browser to the console. For any other client, / is an unknown route.
+func root(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodGet || !strings.Contains(r.Header.Get("Accept"), "text/html") {
+		r.Pattern = "" // counted as unmatched
+		http.NotFound(w, r)
+		return
+	}
+	w.Header().Set("Location", "status") // relative, because a proxy may add a prefix
+	w.WriteHeader(http.StatusFound)
 }
 
 // OpsHandler serves the health routes and /metrics without authentication, for use on a separate

@@ -104,8 +104,11 @@ func (o WaitOutcome) String() string {
 	return [...]string{"hit", "timeout", "cancelled", "no_wait"}[o]
 }
 
-// StatusPage serves the pages under /status. mayRead reports whether the user may read a topic.
-type StatusPage func(w http.ResponseWriter, r *http.Request, mayRead func(topic, owner string) bool)
+// StatusPage serves the console, under /status.
+type StatusPage func(w http.ResponseWriter, r *http.Request, may Rights)
+
+// Rights is [Auth.May] for the user of one request.
+type Rights func(action Action, topic, owner string) bool
 
 // Error is an HTTP error response.
 type Error struct {

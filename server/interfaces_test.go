@@ -378,13 +378,26 @@ func TestReadiness(t *testing.T) {
 
 // The status page shows only what the user may read.
 func TestStatusPage(t *testing.T) {
-	page := func(w http.ResponseWriter, r *http.Request, mayRead func(topic, owner string) bool) {
-		fmt.Fprintf(w, "%s %v %v", r.URL.Path, mayRead("orders", ""), mayRead("mine", "rea"))
+	page := func(w http.ResponseWriter, r *http.Request, may Rights) {
+		fmt.Fprintf(w, "%s %v %v", r.URL.Path, may(ActionRead, "orders", ""), may(ActionRead, "mine", "rea"))
 	}
 	n := newNode(t, Options{StatusPage: page, Auth: wordAuth{}})
 	require.Equal(t, 401, n.get("/status").status)
 	require.Equal(t, "/status false true", n.do("GET", "/status", nil, as("rea")).body)
 	require.Equal(t, "/status/data true true", n.do("GET", "/status/data", nil, as("root")).body)
+}
+
+func TestRootLeadsOnlyBrowsersToTheConsole(t *testing.T) {
+	const browser = "Accept: text/html,application/xhtml+xml,*/*;q=0.8"
+	n := newNode(t, Options{StatusPage: func(http.ResponseWriter, *http.Request, Rights) {}})
+	r := n.do("GET", "/", nil, browser)
+	require.Equal(t, []any{302, "status"}, []any{r.status, r.header.Get("Location")})
+	unknown := n.do("GET", "/nothing", nil, browser)
+	require.Equal(t, 404, unknown.status)
+	for _, r := range []reply{n.get("/"), n.do("GET", "/", nil, "Accept: */*"), n.do("POST", "/", nil, browser, asClient)} {
+		require.Equal(t, []any{404, unknown.body}, []any{r.status, r.body})
+	}
+	require.Equal(t, 404, newNode(t, Options{}).do("GET", "/", nil, browser).status)
 }
 
 // API-09: each metastore error maps to the right status.

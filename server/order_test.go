@@ -52,7 +52,7 @@ func TestValidationComesFirst(t *testing.T) {
 
 // Exactly the methods listed in Allow are accepted.
 func TestAllowHeader(t *testing.T) {
-	n := newNode(t, Options{Metrics: http.NotFoundHandler(), StatusPage: func(http.ResponseWriter, *http.Request, func(string, string) bool) {}})
+	n := newNode(t, Options{Metrics: http.NotFoundHandler(), StatusPage: func(http.ResponseWriter, *http.Request, Rights) {}})
 	seen := map[string]bool{}
 	for _, r := range n.server.table() {
 		_, path, _ := strings.Cut(r.pattern, " ")

@@ -27,6 +27,9 @@ func (s *Server) newMux() *http.ServeMux {
 	}
 	_, consume, _ := strings.Cut(patternConsume, " ")
 	mux.Handle(consume, handler(rejectConsumeMethod)) // otherwise the mux would list HEAD as allowed
+	if s.opts.StatusPage != nil {
+		mux.HandleFunc("/{$}", root)
+	}
 	return mux
 }
 

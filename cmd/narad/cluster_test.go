@@ -40,6 +40,14 @@ func TestThreeProcesses(t *testing.T) {
 		}
 	}
 	c.create(c.Nodes[0], "local", 3)
+	c.until(func() error { // the console has figures from every owner
+		var s struct {
+			Totals struct{ Partitions, Unknown, Unavailable int }
+		}
+		body, err := c.Nodes[0].Get("/status/data")
+		err = errors.Join(err, json.Unmarshal([]byte(body), &s))
+		return errors.Join(err, unless(s.Totals.Partitions-s.Totals.Unknown-s.Totals.Unavailable == 12, body))
+	})
 	nodes := c.leaderFirst()
 	c.killOne(nodes[0], nodes[2])
 	c.killAnother(nodes[1], nodes[2])

@@ -1,4 +1,4 @@
-// Package webstyle holds the style sheet that the status page and the HTML reports share.
+// Package webstyle holds the style sheet that the console and the HTML reports share.
 package webstyle
 
 import _ "embed"

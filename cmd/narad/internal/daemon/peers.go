@@ -12,7 +12,9 @@ import (
 	"narad/cluster/remote/https"
 	"narad/cmd/narad/internal/observe"
 	"narad/internal/metastore/raft"
+	"narad/internal/transport/rpc"
 	"narad/internal/transport/tcp"
+	"narad/internal/transport/wire"
 )
 
 // openPort starts serving the cluster port. A single node has none.
@@ -102,17 +104,18 @@ func (n *daemon) nodeOptions() node.Options {
 	return o
 }
 
-// observePeers connects the cluster metrics to the observer.
+// observePeers connects the cluster metrics and the console to the observer.
 func (n *daemon) observePeers() {
 	if n.broker.SingleNode() {
 		return
 	}
-	c := observe.Cluster{Member: n.broker, Refused: n.port.Refused}
+	c := observe.Cluster{Member: n.broker, Calls: n.broker.Calls(), Refused: n.port.Refused}
 	if certs := n.certificates; certs != nil {
 		c.CertNotAfter, c.AuthorityNotAfter = certs.NotAfter, certs.AuthorityNotAfter
 	}
 	n.observer.SetCluster(c)
 	n.broker.Calls().Observe(n.observer.Called)
+	n.broker.Calls().Handle(wire.OpConsole, rpc.Unbounded, n.observer.ServeReport)
 }
 
 func (n *daemon) remoteSettings() remote.Settings {

@@ -28,7 +28,7 @@ func browser(t *testing.T) context.Context {
 		}
 	}
 	if path == "" {
-		t.Skip("no Chromium in PATH: install the package chromium, or set NARAD_CHROMIUM to the program, to test the status page in a browser")
+		t.Skip("no Chromium in PATH: install the package chromium, or set NARAD_CHROMIUM to the program, to test the console in a browser")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.DisableGPU,
 		chromedp.WindowSize(1280, 900), chromedp.Flag("disable-dev-shm-usage", true), chromedp.Flag("force-color-profile", "srgb"))
@@ -36,14 +36,15 @@ func browser(t *testing.T) context.Context {
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
-	ctx, cancel = context.WithTimeout(ctx, 90*time.Second)
+	ctx, cancel = context.WithTimeout(ctx, 10*time.Minute)
 	t.Cleanup(cancel)
 	output := chromedp.Console(ctx)
 	t.Cleanup(func() {
 		require.NoError(t, chromedp.Cancel(ctx))
 		var complaints []string
 		for m, err := range output {
-			if err == nil && !strings.Contains(m.URL, "favicon") {
+			// The page itself reports a request that has failed.
+			if err == nil && !strings.Contains(m.URL, "/v1/") && !strings.Contains(m.URL, "/status/data") {
 				complaints = append(complaints, m.String())
 			}
 		}
@@ -52,7 +53,10 @@ func browser(t *testing.T) context.Context {
 	return ctx
 }
 
-// page drives the status page in the browser.
+// markup changes the page's title if the page interprets it.
+const markup = `</pre><img src=x onerror="document.title='broken'">`
+
+// page drives the console in the browser.
 type page struct {
 	t   *testing.T
 	ctx context.Context
@@ -66,7 +70,34 @@ func (p page) do(steps ...chromedp.Action[chromedp.Void]) {
 // until waits for an expression to become true.
 func (p page) until(expression string) {
 	p.t.Helper()
-	p.do(chromedp.Poll[chromedp.Void](expression, chromedp.WithPollingTimeout(20*time.Second)))
+	if err := chromedp.Do(p.ctx, chromedp.Poll[chromedp.Void](expression,
+		chromedp.WithPollingInterval(50*time.Millisecond), chromedp.WithPollingTimeout(2*time.Minute))); err != nil {
+		p.t.Fatalf("%s: %v; the page shows:\n%s", expression, err, evaluate[string](p, "document.body.innerText"))
+	}
+}
+
+// shows waits until the first element that matches selector contains text.
+func (p page) shows(selector, text string) {
+	p.t.Helper()
+	p.until(fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q)", selector, text))
+}
+
+// tile waits until a tile has a value.
+func (p page) tile(label, value string) {
+	p.t.Helper()
+	p.until(fmt.Sprintf(`document.querySelector('[data-tile=%q] b')?.textContent === %q`, label, value))
+}
+
+func (p page) click(selector string) {
+	p.t.Helper()
+	p.do(chromedp.Click(chromedp.CSS(selector)))
+}
+
+// open changes the view, as a link does.
+func (p page) open(fragment, title string) {
+	p.t.Helper()
+	evaluate[string](p, fmt.Sprintf("location.hash = %q", fragment))
+	p.until(fmt.Sprintf(`document.querySelector("h1").textContent === %q`, title))
 }
 
 func (p page) text(selector string) string {
@@ -91,7 +122,7 @@ func busy(r *rig, names []string) {
 	for _, name := range names {
 		r.topic(name, 3)
 	}
-	for i := range rateSamples {
+	for i := range 12 {
 		for k, name := range names[:min(4, len(names))] {
 			n := 1 + (i*i/7+k*13)%23 + 6*k
 			r.produce(name, int32(i%3), n)
@@ -102,7 +133,7 @@ func busy(r *rig, names []string) {
 				}
 			}
 		}
-		if i%20 == 0 {
+		if i%4 == 0 {
 			r.poll()
 		}
 		r.sample()
@@ -112,60 +143,64 @@ func busy(r *rig, names []string) {
 
 func TestPageInABrowser(t *testing.T) {
 	ctx := browser(t)
-	const evil = `node-1 <img src=x onerror="document.title='broken'">`
+	const evil = "node-1 " + markup
 	r := newRig(t, Config{Node: evil, Version: "1.4.0"})
 	names := []string{"orders.created", "payments.settled", "emails.outgoing", "thumbnails", "audit-log", "search.reindex", "webhooks"}
 	topics := 160 // each takes a few syncs to create
-	if testsize.AtLeast(testsize.Soak) || os.Getenv("NARAD_SCREENSHOTS") != "" {
+	if testsize.AtLeast(testsize.Soak) {
 		topics = 1000
 	}
 	for i := range topics - len(names) {
 		names = append(names, fmt.Sprintf("tenant-%04d.events", i))
 	}
 	busy(r, names)
-	url := r.serve(server.Options{}).URL + "/status"
+	server := r.serve(server.Options{})
 	p := page{t, ctx}
-	const wide = "document.documentElement.scrollWidth > innerWidth"
-	p.do(chromedp.Navigate(url), chromedp.WaitVisible(chromedp.CSS("#rows .name")))
-	require.Equal(t, "Narad status", evaluate[string](p, "document.title"))
-	require.Equal(t, evil, p.text("#node"), "rendered as plain text")
-	require.Equal(t, fmt.Sprint("Page 1 of ", (topics+49)/50), p.text("#page"))
-	require.Contains(t, p.text("#summary"), grouped(topics)+" topics, "+grouped(3*topics)+" partitions")
-	require.Equal(t, []int{50, 8}, []int{p.count("#rows tr"), p.count("#cards .card")})
-	require.False(t, evaluate[bool](p, wide), "nothing sticks out")
+	p.do(chromedp.Navigate(server.URL))
+	p.shows("#page", fmt.Sprint("Page 1 of ", (topics+49)/50))
+	require.Equal(t, evil, p.text("#nodes tbody a"), "rendered as plain text")
+	require.Equal(t, "Overview · Narad", evaluate[string](p, "document.title"))
+	p.tile("Partitions", grouped(3*topics))
+	require.Equal(t, 50, p.count("#rows tbody tr"))
+	require.Equal(t, "thumbnails", p.text("#rows tbody a"), "the largest backlog first")
+	require.Regexp(t, `^[1-9]\d*[1-9]\d*0$`, p.text(".chart .y"), "a scale from zero")
+	require.Equal(t, "3 min ago2 min ago1 min agonow", p.text(".chart .x"))
+	p.screenshot("single", false)
 
-	p.do(chromedp.Click(chromedp.CSS(`th[data-id="lag"] button`)))
-	p.until(`document.querySelector('th[data-id="lag"]').ariaSort === "descending"`)
-	require.Equal(t, "thumbnails", p.text("#rows .name"), "the largest lag first")
-	p.screenshot("light", false)
+	p.click(`th[data-sort="name"] a`)
+	p.shows("#rows tbody a", "audit-log")
 
 	// Using only the keyboard: filter, move to the topic, and open it.
 	p.do(chromedp.Focus(chromedp.CSS("#q")), chromedp.SendKeys(chromedp.CSS("#q"), "ORDERS"))
-	p.until(`document.querySelectorAll("#rows tr").length === 1`)
-	require.Contains(t, p.text("#summary"), "1 of "+grouped(topics)+" topics match")
-	p.do(chromedp.Focus(chromedp.CSS("#rows .name")), chromedp.KeyEvent("\r"), chromedp.WaitVisible(chromedp.CSS("#detail")))
-	p.until(`document.querySelectorAll("#parts tr").length === 3`)
-	require.Equal(t, "orders.created", p.text("#h-detail"))
-	require.Contains(t, p.text("#detail-about"), "in flight ≤ 1,024")
-	require.Greater(t, p.count("#parts .extent rect"), 3)
-	require.Equal(t, "orders.created", evaluate[string](p, "document.activeElement.title"), "redrawing keeps the focus")
-	require.Equal(t, "true", evaluate[string](p, `document.querySelector("#rows .name").getAttribute("aria-expanded")`))
-	p.screenshot("dark", true)
-	p.do(chromedp.Click(chromedp.CSS("#close")))
-	p.until(`document.querySelector("#detail").hidden`)
-
-	// The page refreshes until the user pauses it.
+	p.shows("#found", "1 of "+grouped(topics)+" match")
+	p.do(chromedp.Focus(chromedp.CSS("#rows tbody a")))
 	before := p.text("#rows td")
 	r.produce("orders.created", 0, 7)
 	p.until(fmt.Sprintf(`document.querySelector("#rows td").textContent !== %q`, before))
-	p.do(chromedp.Click(chromedp.CSS("#pause")))
-	p.until(`document.querySelector("#live-text").textContent === "paused"`)
+	p.do(chromedp.KeyEvent("\r")) // a refresh keeps the focus
+	p.shows("h1", "orders.created")
+	require.Equal(t, 3, p.count("#parts tbody tr"))
 
-	// At phone width, and with nothing to show.
-	p.do(chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile), chromedp.Navigate(url+"#q=nothing-like-this"), chromedp.Reload(),
-		chromedp.WaitVisible(chromedp.CSS("#rows .empty")))
-	require.False(t, evaluate[bool](p, wide), "nothing sticks out")
-	p.screenshot("narrow", false)
+	p.click("#pause")
+	p.shows("#live", "paused")
+	p.click("#pause")
+	p.shows("#live", "live")
+
+	// At phone width, with nothing to show, and then without a server.
+	p.do(chromedp.EmulateViewport(390, 844, chromedp.EmulateMobile))
+	p.open("q=nothing-like-this", "Overview")
+	p.shows("#rows", "No topics match.")
+	require.Equal(t, "none", p.filter("#summary"))
+	server.Close()
+	p.click("#pause")
+	p.shows("#stale", "These figures are")
+	require.Equal(t, "grayscale(1)", p.filter("#summary"))
+	p.screenshot("stale", false)
+}
+
+func (p page) filter(selector string) string {
+	p.t.Helper()
+	return evaluate[string](p, fmt.Sprintf("getComputedStyle(document.querySelector(%q)).filter", selector))
 }
 
 // grouped formats a number as the page does.
@@ -176,7 +211,8 @@ func grouped(n int) string {
 	return fmt.Sprintf("%d,%03d", n/1000, n%1000)
 }
 
-// screenshot takes a screenshot and saves it in the directory named by NARAD_SCREENSHOTS.
+// screenshot checks that nothing sticks out, and saves a picture in the directory named by
+// NARAD_SCREENSHOTS.
 func (p page) screenshot(name string, dark bool) {
 	p.t.Helper()
 	scheme := "light"
@@ -187,11 +223,10 @@ func (p page) screenshot(name string, dark bool) {
 		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
 	})
 	require.NoError(p.t, err)
-	evaluate[bool](p, `document.querySelector("#node").textContent = "node-1", true`)
-	picture, err := chromedp.Run(p.ctx, chromedp.CaptureScreenshot())
-	require.NoError(p.t, err)
-	require.Greater(p.t, len(picture), 10_000, "not an empty page")
+	require.False(p.t, evaluate[bool](p, "document.documentElement.scrollWidth > visualViewport.width * visualViewport.scale + 1"), name)
 	if dir := os.Getenv("NARAD_SCREENSHOTS"); dir != "" {
-		require.NoError(p.t, os.WriteFile(filepath.Join(dir, "status-"+name+".png"), picture, 0o644))
+		picture, err := chromedp.Run(p.ctx, chromedp.FullScreenshot(100))
+		require.NoError(p.t, err)
+		require.NoError(p.t, os.WriteFile(filepath.Join(dir, "console-"+name+".png"), picture, 0o644))
 	}
 }

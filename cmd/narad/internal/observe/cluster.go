@@ -12,6 +12,8 @@ import (
 	"narad/cluster/move"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
 // Member is the subset of [*cluster.Node] that the observer reads.
@@ -25,9 +27,15 @@ type Member interface {
 	Confirmed() (at env.Instant, ok bool)
 }
 
-// Cluster holds the sources of the cluster-only series.
+// Caller is the subset of [*rpc.Endpoint] with which the console asks peers for their reports.
+type Caller interface {
+	Call(c rpc.Call, response wire.Message) error
+}
+
+// Cluster holds the sources of the cluster-only series and of the console's cluster totals.
 type Cluster struct {
 	Member
+	Calls   Caller
 	Refused func() uint64 // counts the connections that failed their handshake
 	// Expiry times of the mutual TLS certificates; zero without mutual TLS.
 	CertNotAfter, AuthorityNotAfter time.Time

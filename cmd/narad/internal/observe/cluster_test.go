@@ -1,7 +1,9 @@
 package observe
 
 import (
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -11,6 +13,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
+	"narad/server"
 )
 
 // leader fakes the leader of a cluster in which node b died during its decommission.
@@ -27,9 +30,15 @@ func (l leader) Members() []cluster.MemberView {
 	}
 }
 
-func (l leader) AskMembers(bool) []cluster.MemberView { return l.Members() }
-func (l leader) Moves() []cluster.Move                { return []cluster.Move{{From: deadMember, To: l.self}} }
-func (leader) Confirmed() (env.Instant, bool)         { return env.OS().Now().Add(-time.Hour), true }
+func (l leader) AskMembers(bool) []cluster.MemberView {
+	views := l.Members()
+	views[1].StatusErr = rpc.ErrNotSent
+	return views
+}
+
+func (leader) Call(rpc.Call, wire.Message) error { return rpc.ErrNotSent }
+func (l leader) Moves() []cluster.Move           { return []cluster.Move{{From: deadMember, To: l.self}} }
+func (leader) Confirmed() (env.Instant, bool)    { return env.OS().Now().Add(-time.Hour), true }
 
 func (leader) Status() cluster.Status {
 	return cluster.Status{
@@ -48,8 +57,8 @@ func (leader) Blocked(v cluster.MemberView) []cluster.Reason {
 // join gives the rig's node some peers and records activity with them.
 func (r *rig) join() {
 	r.o.SetCluster(Cluster{
-		Member:  leader{r.e.Metastore(), metastore.Member{ID: r.o.config.Node, Volume: "va"}},
-		Refused: func() uint64 { return 5 }, CertNotAfter: time.Unix(77, 0),
+		Member: leader{r.e.Metastore(), metastore.Member{ID: r.o.config.Node, Volume: "va"}},
+		Calls:  leader{}, Refused: func() uint64 { return 5 }, CertNotAfter: time.Unix(77, 0),
 	})
 	for _, err := range []error{nil, nil, wire.Errorf(wire.Gone, ""), rpc.ErrNotSent} {
 		r.o.Called(wire.OpAck, time.Millisecond, err)
@@ -91,9 +100,49 @@ func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
 	r.join()
 	q, err := readQuery(nil)
 	require.NoError(t, err)
-	require.Nil(t, r.o.statusFor(q, func(topic, _ string) bool { return topic != "" }).Cluster)
-	s := r.o.statusFor(q, func(_, _ string) bool { return true })
-	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Cluster.Moves)
-	require.Contains(t, s.Node.Problems, problem{true, "Node b is dead. Its messages are unavailable until it returns."})
-	require.Contains(t, s.Node.Problems, problem{false, "Decommissioning b is blocked: it is dead."})
+	s := r.o.statusFor(q, func(a server.Action, _, _ string) bool { return a != server.ActionAdmin })
+	require.Equal(t, []int{0, 0, 0}, []int{len(s.Nodes), len(s.Moves), len(s.Problems)})
+	s = r.o.statusFor(q, everything)
+	require.Equal(t, []string{"b", "dead"}, []string{s.Nodes[0].ID, s.Nodes[0].Status})
+	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Moves)
+	require.Equal(t, problem{Severe: true, Node: "b", Text: "b is not responding; its messages are unavailable until it returns."}, s.Problems[0])
+	require.Contains(t, s.Problems, problem{Node: "b", Text: "Decommissioning b is blocked: it is dead."})
+}
+
+// slowPeer responds to its first call at once, and lets later ones time out.
+type slowPeer struct{ calls atomic.Int64 }
+
+func (p *slowPeer) Call(c rpc.Call, _ wire.Message) error {
+	if p.calls.Add(1) == 1 {
+		return nil
+	}
+	time.Sleep(c.Budget)
+	return rpc.ErrNotSent
+}
+
+// Requests share rounds, and do not wait for an unresponsive member.
+func TestRounds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r rounds
+		peer := &slowPeer{}
+		c := &Cluster{Member: leader{self: metastore.Member{ID: "a"}}, Calls: peer}
+		require.True(t, r.get(c, "a")[1].current)
+		r.get(c, "a")
+		require.EqualValues(t, 1, peer.calls.Load())
+
+		time.Sleep(freshFor)
+		began := time.Now()
+		r.get(c, "a")
+		r.get(c, "a")
+		require.Equal(t, 2*roundWait, time.Since(began))
+		time.Sleep(reportWait)
+		b := r.get(c, "a")[1]
+		require.True(t, b.down() && b.report != nil, "it keeps its last report")
+		require.EqualValues(t, 2, peer.calls.Load())
+
+		time.Sleep(roundUsable)
+		began = time.Now()
+		r.get(c, "a")
+		require.Equal(t, reportWait, time.Since(began), "an old round is not shown")
+	})
 }

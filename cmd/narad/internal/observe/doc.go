@@ -1,4 +1,4 @@
-// Package observe provides a node's Prometheus metrics, event log, status page and optional
+// Package observe provides a node's Prometheus metrics, event log, console and optional
 // OpenTelemetry traces.
 //
 // The observer receives typed events from the engine and request reports from the server, and polls
@@ -27,6 +27,14 @@
 // Each source has a two-second timeout. When it expires, the observer counts an error, keeps the
 // last value, and does not poll the source again until the call returns.
 //
+// # The console
+//
+// Each node can report on its own partitions and vitals. While a console is open, the node that
+// serves it asks its peers for their reports, at most once a second however many users there are.
+// That is one call per peer, where describing each topic would take one per topic and give no
+// history. For each request it adds up the topics that the user may read. To peek, send, redrive
+// and purge, the page calls the public API, which checks the grants.
+//
 // # Files
 //
 //	observe.go             New, Start, Close
@@ -41,7 +49,7 @@
 //	log*.go, repeat.go     log lines; output.go buffers them
 //	tracked.go             series and log lines of tracked topics
 //	trace.go, otlp.go      traces
-//	status*.go, rates.go   the status page, with waiting.go and web/
+//	status*.go, rates.go   the console, with web/
 //
 // docs/operations/observability.md lists all metrics. A test compares the list with the code.
 package observe

@@ -197,8 +197,8 @@ func TestFailedWALIsReported(t *testing.T) {
 	require.Equal(t, 1.0, value(t, families, "narad_ingress_wal_failed", ""))
 	require.Equal(t, 1.0, value(t, families, "narad_errors_total", "component=ingress kind=wal_failed"))
 	page := r.o.statusFor(statusQuery{order: "name", page: 1, size: 1}, everything)
-	require.Contains(t, page.Node.WALFailed, "planted")
-	require.True(t, page.Node.Problems[0].Severe)
+	require.Contains(t, page.Nodes[0].Vitals.WALFailed, "planted")
+	require.True(t, page.Problems[0].Severe)
 	_ = r.e.Close() // a clean close is impossible
 	r.open(engine.Options{})
 	r.poll()
@@ -225,7 +225,7 @@ func TestWritesFailing(t *testing.T) {
 	})
 }
 
-func everything(string, string) bool { return true }
+func everything(server.Action, string, string) bool { return true }
 
 // failingDisk fails WAL syncs while fails is set.
 type failingDisk struct {

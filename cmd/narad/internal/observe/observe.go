@@ -26,7 +26,7 @@ type Config struct {
 	WriteoutInterval time.Duration
 	// Logger receives the event log. Default: discard.
 	Logger *slog.Logger
-	// Version and Node are shown on the status page.
+	// Version and Node are shown on the console.
 	Version, Node string
 	// Raft returns the metastore's Raft state without blocking. If nil, the Raft series are
 	// omitted.
@@ -64,6 +64,7 @@ type Observer struct {
 	children *childCollector
 	remotes  *remoteCollector
 	fresh    freshViews
+	rounds   rounds
 
 	engine   atomic.Pointer[engine.Engine]
 	vitals   vitals

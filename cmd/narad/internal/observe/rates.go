@@ -1,12 +1,13 @@
 package observe
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// The status page charts the last rateSamples samples, taken every rateStep.
+// The console charts the last rateSamples samples, taken every rateStep.
 const (
 	rateStep    = 2 * time.Second
 	rateSamples = 90
@@ -36,13 +37,6 @@ func (r *ring) samples() []float32 {
 	return out
 }
 
-func (r *ring) latest() float64 {
-	if r.n == 0 {
-		return 0
-	}
-	return float64(r.values[(r.at+r.n-1)%rateSamples])
-}
-
 // meter turns a counter into a ring of rates per second.
 type meter struct {
 	ring
@@ -54,16 +48,19 @@ type meter struct {
 func (m *meter) sample(value uint64, seconds float64) {
 	rate := 0.0
 	if value > m.last {
-		rate = float64(value-m.last) / seconds
+		rate = math.Round(10*float64(value-m.last)/seconds) / 10 // short in JSON
 	}
 	m.last = value
 	m.push(rate)
 }
 
 // topicRates are the rates of one topic.
-type topicRates struct{ in, out, acked meter }
+type topicRates struct {
+	in, acked meter
+	waiting   ring
+}
 
-// rates samples the counters for the status page's charts.
+// rates samples the counters for the console's charts.
 type rates struct {
 	o *Observer
 
@@ -73,9 +70,9 @@ type rates struct {
 
 	mu                         sync.Mutex // guards the fields below
 	last                       time.Time
-	in, stored, out, acked     meter
+	in, out                    meter
 	syncing                    ring // mean sync time in milliseconds
-	backlog, lag, late         ring
+	backlog                    ring
 	batch                      ring // messages per sync
 	lastSyncs, lastNanos, seen uint64
 	topics                     map[*topicSeries]*topicRates
@@ -102,7 +99,6 @@ func (r *rates) sample(now time.Time) {
 	if e := r.o.engine.Load(); e != nil {
 		r.o.vitals.ingress(e)
 	}
-	_, disk := r.o.unpersisted()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	seconds := now.Sub(r.last).Seconds()
@@ -117,47 +113,42 @@ func (r *rates) sample(now time.Time) {
 		r.syncing.push(ratio(nanos-r.lastNanos, syncs-r.lastSyncs) / 1e6)
 		r.batch.push(ratio(accepted-r.seen, syncs-r.lastSyncs))
 		r.backlog.push(float64(r.o.vitals.backlog.Load()))
-		r.late.push(disk.Seconds())
-		lag := int64(0)
-		for _, t := range r.o.vitals.current() {
-			for i := range t.Partitions {
-				lag += t.Partitions[i].Lag()
-			}
-		}
-		r.lag.push(float64(lag))
 	}
 	r.lastSyncs, r.lastNanos, r.seen = syncs, nanos, accepted
 }
 
 // sampleTopics samples each topic. The caller holds r.mu.
 func (r *rates) sampleTopics(seconds float64, first bool) {
-	var stored, out, acked uint64
+	waiting := map[string]int64{}
+	for _, t := range r.o.vitals.current() {
+		for i := range t.Partitions {
+			waiting[t.Topic.Name] += waitingIn(&t.Partitions[i])
+		}
+	}
+	var out uint64
 	live := make(map[*topicSeries]*topicRates, len(r.topics))
 	for _, s := range r.o.topics.all() {
-		var in, delivered, settled uint64
+		var in, acked uint64
 		for _, p := range *s.parts.Load() {
-			in, delivered, settled = in+p.produced.Load(), delivered+p.consumed.Load(), settled+p.acked.Load()
+			in, out, acked = in+p.produced.Load(), out+p.consumed.Load(), acked+p.acked.Load()
 		}
-		stored, out, acked = stored+in, out+delivered, acked+settled
 		t := r.topics[s]
 		if t == nil {
 			t = &topicRates{}
-			t.in.last, t.out.last, t.acked.last = in, delivered, settled
+			t.in.last, t.acked.last = in, acked
 		} else {
 			t.in.sample(in, seconds)
-			t.out.sample(delivered, seconds)
-			t.acked.sample(settled, seconds)
+			t.acked.sample(acked, seconds)
+			t.waiting.push(float64(waiting[s.name]))
 		}
 		live[s] = t
 	}
 	r.topics = live
 	if first {
-		r.stored.last, r.out.last, r.acked.last = stored, out, acked
+		r.out.last = out
 		return
 	}
-	r.stored.sample(stored, seconds)
 	r.out.sample(out, seconds)
-	r.acked.sample(acked, seconds)
 }
 
 func ratio(sum, n uint64) float64 {

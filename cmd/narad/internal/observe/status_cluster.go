@@ -1,28 +1,187 @@
 package observe
 
 import (
-	"fmt"
 	"slices"
+	"strings"
+	"sync"
+	"time"
 
 	"narad/cluster"
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 )
 
-// clusterStatus is the cluster-only part of the status page.
-type clusterStatus struct {
-	Members []memberStatus `json:"members"`
-	Moves   []moveStatus   `json:"moves"`
+const (
+	reportWait = 2 * time.Second // for a peer's report, as for its status
+	// An unresponsive member makes each round take reportWait. To keep the page quick, a request
+	// waits only roundWait if it can fall back on a round that is younger than roundUsable.
+	roundWait   = 300 * time.Millisecond
+	roundUsable = 5 * time.Second
+)
+
+// member is a node, with its latest report.
+type member struct {
+	cluster.MemberView
+	report  *nodeReport // immutable; nil if it has never reported
+	at      time.Time   // of the report
+	current bool        // it reported in the latest round
+	err     error       // why it did not
 }
 
-type memberStatus struct {
+// down reports whether the member is not responding at all.
+func (m *member) down() bool { return !m.current && m.StatusErr != nil }
+
+// status returns the word that narad cluster status uses.
+func (m *member) status() string {
+	switch {
+	case m.Dead:
+		return "dead"
+	case m.down():
+		return "silent"
+	}
+	return "alive"
+}
+
+func (m *member) staleS() float64 { return max(time.Since(m.at).Seconds(), 1) }
+
+// topic returns the member's report on this incarnation of a topic, which may be empty.
+func (m *member) topic(t *engine.Topic) topicReport {
+	if m.report == nil || m.report.Topics[t.Name].ID != t.ID {
+		return topicReport{}
+	}
+	return m.report.Topics[t.Name]
+}
+
+// round is the immutable result of asking all members.
+type round struct {
+	members []member
+	at      time.Time
+}
+
+// rounds shares rounds between requests.
+type rounds struct {
+	mu      sync.Mutex // guards the fields below
+	last    round
+	running chan struct{} // closed when the round in progress ends; nil without one
+}
+
+// get returns the members, asking them again if the last round is older than freshFor.
+func (r *rounds) get(c *Cluster, self string) []member {
+	r.mu.Lock()
+	last := r.last
+	if r.running == nil && time.Since(last.at) >= freshFor {
+		r.running = make(chan struct{})
+		go func() {
+			next := c.ask(self, last)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			close(r.running)
+			r.last, r.running = next, nil
+		}()
+	}
+	running := r.running
+	r.mu.Unlock()
+	if running == nil {
+		return last.members
+	}
+	var fallBack <-chan time.Time
+	if time.Since(last.at) < roundUsable {
+		fallBack = time.After(roundWait)
+	}
+	select {
+	case <-running:
+	case <-fallBack:
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.last.members
+}
+
+// ask runs a round. A member that does not report keeps its report from the last one.
+func (c *Cluster) ask(self string, last round) round {
+	var asking sync.WaitGroup
+	var views []cluster.MemberView
+	asking.Go(func() { views = c.AskMembers(true) })
+	reports := map[string]*member{}
+	for _, v := range c.Members() {
+		m := &member{}
+		if i := slices.IndexFunc(last.members, func(m member) bool { return m.ID == v.ID }); i >= 0 {
+			m.report, m.at = last.members[i].report, last.members[i].at
+		}
+		if reports[v.ID] = m; v.ID == self {
+			continue
+		}
+		asking.Go(func() {
+			report := &nodeReport{}
+			call := rpc.Call{Peer: v.ID, Op: wire.OpConsole, Budget: reportWait}
+			if m.err = c.Calls.Call(call, &wire.Report{Value: report}); m.err == nil {
+				m.report, m.at, m.current = report, time.Now(), true
+			}
+		})
+	}
+	asking.Wait()
+	next := round{at: time.Now()}
+	for _, v := range views {
+		if m := reports[v.ID]; m != nil { // or it has just joined
+			m.MemberView = v
+			next.members = append(next.members, *m)
+		}
+	}
+	return next
+}
+
+// ServeReport is the [rpc.Handler] for [wire.OpConsole].
+func (o *Observer) ServeReport(*rpc.Request) (wire.Message, error) {
+	return &wire.Report{Value: o.nodeReport()}, nil
+}
+
+// clusterView is what one request knows about the cluster, which may be a single node.
+type clusterView struct {
+	peers       *Cluster // nil on a single node
+	soleOwner   string   // set on a single node
+	members     []member
+	moves       []moveStatus
+	views       []engine.TopicView
+	samples     int
+	assignments func(topic string) []metastore.Assignment
+}
+
+func (o *Observer) clusterView() *clusterView {
+	self := o.config.Node
+	c := &clusterView{peers: o.peers.source.Load()}
+	if c.peers == nil {
+		c.soleOwner, c.assignments = self, func(string) []metastore.Assignment { return nil }
+		leads := o.config.Raft == nil || o.config.Raft().HasLeader
+		c.members = []member{{MemberView: cluster.MemberView{Member: metastore.Member{ID: self}, Leader: leads}}}
+	} else {
+		c.members, c.assignments = slices.Clone(o.rounds.get(c.peers, self)), c.peers.State().Assignments
+		for _, m := range c.peers.Moves() {
+			c.moves = append(c.moves, moveStatus{m.Topic, m.Partition, m.From.ID, m.To.ID, m.Blocked()})
+		}
+	}
+	own := o.nodeReport()
+	for i := range c.members {
+		if m := &c.members[i]; m.ID == self {
+			m.report, m.current = own, true
+		}
+	}
+	c.views, c.samples = o.vitals.current(), len(own.Vitals.History.Accepted)
+	return c
+}
+
+type nodeStatus struct {
 	ID       string `json:"id"`
-	APIAddr  string `json:"api_addr"`
+	APIAddr  string `json:"api_addr,omitempty"`
 	Status   string `json:"status"` // alive, silent or dead
-	Draining bool   `json:"draining"`
-	Voter    bool   `json:"voter"`
-	Leader   bool   `json:"leader"`
-	Owned    int    `json:"partitions"`
-	Inbound  int    `json:"inbound"`
-	Outbound int    `json:"outbound"`
+	Draining bool   `json:"draining,omitzero"`
+	Role     string `json:"role"` // leader, voter or non-voter
+	figures
+	In     float32      `json:"in"`
+	Acked  float32      `json:"acked"`
+	Vitals *vitalStatus `json:"vitals,omitempty"`
+	StaleS float64      `json:"stale_s,omitzero"` // the age of Vitals, if they are not current
 }
 
 type moveStatus struct {
@@ -33,64 +192,102 @@ type moveStatus struct {
 	Blocked   string `json:"blocked,omitempty"`
 }
 
-// addCluster adds the owners of the chosen topic, and for administrators the members and moves.
-func (p *peerMetrics) addCluster(s *status) {
-	c := p.source.Load()
-	if c == nil {
-		return
-	}
-	if s.Topic != nil {
-		assignments := c.State().Assignments(s.Topic.Name)
-		for i, a := range assignments[:min(len(assignments), len(s.Topic.Parts))] {
-			s.Topic.Parts[i].Owner, s.Topic.Parts[i].Target = a.Owner, a.Target
+// nodes describes each member and its share of the topics, the unresponsive ones first.
+func (c *clusterView) nodes(topics []*engine.Topic) []nodeStatus {
+	var down, up []nodeStatus
+	for _, m := range c.members {
+		n := nodeStatus{ID: m.ID, APIAddr: m.APIAddr, Status: m.status(), Draining: m.Draining, Role: "non-voter"}
+		if m.Leader {
+			n.Role = "leader"
+		} else if m.Voter {
+			n.Role = "voter"
+		}
+		for _, info := range topics {
+			t := c.topic(info, m.ID)
+			n.add(t.figures)
+			n.In, n.Acked = n.In+t.History.In.latest(), n.Acked+t.History.Acked.latest()
+		}
+		if m.report != nil {
+			if n.Vitals = &m.report.Vitals; !m.current {
+				n.StaleS = m.staleS()
+			}
+		}
+		if n.Status == "alive" {
+			up = append(up, n)
+		} else {
+			down = append(down, n)
 		}
 	}
-	if s.Node != nil {
-		s.Cluster = c.status()
-		s.Node.checkCluster(s.Cluster.Members, p.polled.Load())
-	}
+	return append(down, up...)
 }
 
-func (c *Cluster) status() *clusterStatus {
-	s := &clusterStatus{Members: []memberStatus{}, Moves: []moveStatus{}}
-	for _, v := range c.Members() {
-		s.Members = append(s.Members, memberStatus{
-			v.ID, v.APIAddr, livenessOf(v), v.Draining, v.Voter, v.Leader,
-			v.Owned, v.Inbound, v.Outbound,
-		})
+// problems lists the problems of the cluster and its members, in the words of narad cluster status.
+func (c *clusterView) problems() (all problems) {
+	if len(c.members) == 0 {
+		all.add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
+	} else if !slices.ContainsFunc(c.members, func(m member) bool { return m.Leader }) {
+		all.add(true, "There is no leader, so topics and users cannot be changed.")
 	}
-	for _, m := range c.Moves() {
-		s.Moves = append(s.Moves, moveStatus{m.Topic, m.Partition, m.From.ID, m.To.ID, m.Blocked()})
+	for i := range c.members {
+		m := &c.members[i]
+		var own problems
+		if c.peers != nil {
+			own = c.memberProblems(m)
+		}
+		if m.current {
+			for _, p := range m.report.Problems {
+				if c.peers != nil {
+					p.Text = m.ID + ": " + p.Text
+				}
+				own = append(own, p)
+			}
+		}
+		for _, p := range own {
+			p.Node = m.ID
+			all = append(all, p)
+		}
 	}
-	return s
+	if len(c.members) == 2 {
+		all.add(false, "A two-member cluster loses quorum if either fails: add a node.")
+	}
+	return all
 }
 
-func livenessOf(v cluster.MemberView) string {
+func (c *clusterView) memberProblems(m *member) (all problems) {
+	var status cluster.Status
+	if m.Status != nil {
+		status = *m.Status
+	}
 	switch {
-	case v.Dead:
-		return "dead"
-	case v.Unreachable:
-		return "silent"
+	case m.down():
+		all.add(true, "%s is not responding; its messages are unavailable until it returns.", m.ID)
+	case m.Dead:
+		all.add(true, "%s is responding, but its heartbeats are not reaching the leader.", m.ID)
+	case m.Draining && !status.Faulty: // expected to be unready and lose its vote
+	case status.NotReady != "":
+		all.add(true, "%s is not ready: %s.", m.ID, status.NotReady)
+	case !m.Voter:
+		all.add(false, "%s is not a voter yet.", m.ID)
 	}
-	return "alive"
-}
-
-func (n *nodeStatus) checkCluster(members []memberStatus, polled *polledCluster) {
-	report := func(severe bool, text string, args ...any) {
-		n.Problems = append(n.Problems, problem{severe, fmt.Sprintf(text, args...)})
+	if !m.current && !m.down() {
+		all.add(false, "%s sends no figures, so totals leave it out; it may run an older release (%v).", m.ID, m.err)
 	}
-	if !slices.ContainsFunc(members, func(m memberStatus) bool { return m.Leader }) {
-		report(true, "There is no known leader: topics and users cannot be changed.")
+	for _, code := range status.Degraded {
+		all.add(false, "%s is degraded: %s.", m.ID, strings.NewReplacer("_", " ", "parked", "spilled").Replace(code))
 	}
-	for _, m := range members {
-		if m.Status != "alive" {
-			report(m.Status == "dead", "Node %s is %s. Its messages are unavailable until it returns.", m.ID, m.Status)
-		}
-		for _, r := range polled.blocked[m.ID] {
-			report(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
+	for _, link := range m.BrokenLinks {
+		if !slices.ContainsFunc(c.members, func(peer member) bool { return peer.ID == link.Peer && peer.down() }) {
+			all.add(true, "%s cannot reach %s: %s.", m.ID, link.Peer, link.Error)
 		}
 	}
-	if len(polled.Work.Quarantined) > 0 {
-		report(false, "This node has quarantined partition copies; narad cluster members --detail lists them.")
+	for _, move := range m.Stuck {
+		all.add(false, "A move is stuck: %v.", move)
 	}
+	for _, r := range c.peers.Blocked(m.MemberView) {
+		all.add(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
+	}
+	if len(status.Work.Quarantined) > 0 {
+		all.add(false, "%s has quarantined partition copies; narad cluster members --detail lists them.", m.ID)
+	}
+	return all
 }

@@ -2,25 +2,154 @@ package observe
 
 import (
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
+	"narad/cluster"
 	"narad/engine"
+	"narad/internal/base"
 )
 
-// nodeStatus describes the node itself.
-func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
+// A node's report on itself. It crosses the network as JSON, between different releases too.
+type (
+	nodeReport struct {
+		Vitals   vitalStatus            `json:"vitals"`
+		Problems problems               `json:"problems,omitempty"`
+		Topics   map[string]topicReport `json:"topics"`
+	}
+	topicReport struct {
+		ID        base.Incarnation          `json:"id"`
+		Consumers int                       `json:"consumers,omitzero"`
+		History   history                   `json:"history,omitzero"`
+		Parts     map[int32]partitionStatus `json:"parts,omitempty"`   // those that it owns
+		Spilled   map[int32]int64           `json:"spilled,omitempty"` // for any partition
+	}
+	vitalStatus struct {
+		Version   string  `json:"version"`
+		UptimeS   float64 `json:"uptime_s"`
+		WALFailed string  `json:"wal_failed,omitempty"`
+		Backlog   uint64  `json:"backlog"`
+		DiskS     float64 `json:"unpersisted_disk_s"`
+		IntervalS float64 `json:"durability_interval_s"`
+		Available uint64  `json:"disk_available,omitempty"`
+		Total     uint64  `json:"disk_total,omitempty"`
+		DataBytes int64   `json:"data_bytes,omitempty"`
+		History   struct {
+			Accepted  series `json:"accepted"`
+			Delivered series `json:"delivered"`
+			SyncMs    series `json:"sync_ms"`
+			Batch     series `json:"batch"`
+			Backlog   series `json:"backlog"`
+		} `json:"history"`
+	}
+)
+
+// freshFor limits the age of the figures in the console.
+const freshFor = time.Second
+
+// freshViews records when the topics were last described for the console.
+type freshViews struct {
+	// The mutex guards at. It is held while describing the topics, so that concurrent requests
+	// share the result.
+	sync.Mutex
+	at time.Time
+}
+
+func (o *Observer) refresh() {
+	o.fresh.Lock()
+	defer o.fresh.Unlock()
+	e := o.engine.Load()
+	if e == nil || time.Since(o.fresh.at) < freshFor {
+		return
+	}
+	o.reconcile(e)
+	o.fresh.at = time.Now()
+}
+
+func (o *Observer) nodeReport() *nodeReport {
+	o.refresh()
+	r := &nodeReport{Vitals: o.vitalStatus(), Topics: map[string]topicReport{}}
+	heads, nowMs, failingLedgers := o.vitals.headsNow(), time.Now().UnixMilli(), 0
+	for _, v := range o.vitals.current() {
+		name := v.Topic.Name
+		t := topicReport{ID: v.Topic.ID, Consumers: v.Parked, Parts: map[int32]partitionStatus{}, Spilled: map[int32]int64{}}
+		if v.Refused != "" {
+			r.Problems.add(true, "A topic cannot be served. %s", v.Refused)
+		}
+		for i := range v.Partitions {
+			p := &v.Partitions[i]
+			if p.Spilled != nil {
+				t.Spilled[p.Partition] = p.Spilled.Messages
+			}
+			if p.Elsewhere {
+				continue
+			}
+			age, _ := ageOf(p, heads[engine.Key{Topic: name, Partition: p.Partition}], nowMs)
+			t.Parts[p.Partition] = describePartition(&v, p, age)
+			if p.LedgerFailing {
+				failingLedgers++
+			}
+			if p.Refused != "" && v.Refused == "" {
+				r.Problems.add(true, "Partition %d of topic %s cannot be served. %s", p.Partition, name, p.Refused)
+			}
+		}
+		r.Topics[name] = t
+	}
+	o.rates.addHistory(r)
+	r.Problems.addVitals(&r.Vitals, o.vitals.diskFull.Load())
+	if o.config.Stalled != nil && o.config.Stalled() {
+		r.Problems.add(true, "The disk is stalled: every produce gets 503 until it recovers.")
+	}
+	if failingLedgers > 0 {
+		r.Problems.add(true, "Ledgers that cannot be written: %d. A crash would undo their recent acks. "+
+			"The log gives the reason.", failingLedgers)
+	}
+	r.Problems.addSpills(o.vitals.spillLogs())
+	return r
+}
+
+// waitingIn counts as the API's waiting_messages does. It returns 0 if the number is unknown.
+func waitingIn(p *engine.PartitionView) int64 {
+	if !p.LogKnown || !p.ConsumerKnown {
+		return 0
+	}
+	stats := cluster.PartitionStats{PartitionView: *p}
+	return max(stats.Unsettled()-int64(p.Leases), 0)
+}
+
+// describePartition describes a local partition. Any reader of the topic sees the note, so it
+// leaves the cause of a fault, which names files, to the node's problems.
+func describePartition(t *engine.TopicView, p *engine.PartitionView, ageS float64) partitionStatus {
+	s := partitionStatus{
+		figures: figures{
+			Waiting: waitingIn(p), Leased: p.Leases, Delayed: p.Delayed, Dying: p.Dying, Ahead: p.AckedAhead,
+			Missed: p.Missed(), Bytes: p.Bytes, AgeS: ageS,
+		},
+		Oldest: p.Oldest, First: max(p.Committed+1, p.Oldest), High: p.HighWatermark,
+	}
+	switch {
+	case t.Refused != "" || p.Refused != "":
+		s.Unavailable, s.Note = 1, "its owner cannot read it"
+	case p.Spilled != nil && p.Spilled.Messages > 0:
+		s.Unavailable = 1
+	case !p.LogKnown || !p.ConsumerKnown:
+		s.Unknown = 1
+	default:
+		s.Note = heldBack(&t.Topic, &s)
+	}
+	return s
+}
+
+func (o *Observer) vitalStatus() vitalStatus {
 	v := &o.vitals
-	n := &nodeStatus{
-		Name: o.config.Node, Version: o.config.Version, UptimeS: now.Sub(o.config.Started).Seconds(), Backlog: v.backlog.Load(),
-		IntervalS: o.config.CommitInterval.Seconds(), Rates: o.rates.status(), Problems: []problem{},
+	_, disk := o.unpersisted()
+	n := vitalStatus{
+		Version: o.config.Version, UptimeS: time.Since(o.config.Started).Seconds(), Backlog: v.backlog.Load(),
+		DiskS: disk.Seconds(), IntervalS: o.config.CommitInterval.Seconds(),
 	}
 	if cause := v.walCause.Load(); cause != nil && v.walFailed.Load() {
 		n.WALFailed = *cause
-	}
-	cache, disk := o.unpersisted()
-	n.CacheS, n.DiskS = cache.Seconds(), disk.Seconds()
-	if o.config.Raft != nil {
-		n.Metastore = o.config.Raft().State
 	}
 	v.space.Lock()
 	n.Available, n.Total = v.space.available, v.space.total
@@ -28,56 +157,29 @@ func (o *Observer) nodeStatus(now time.Time, totals *totalStatus) *nodeStatus {
 	v.tree.Lock()
 	n.DataBytes = v.tree.bytes
 	v.tree.Unlock()
-	for _, t := range v.current() {
-		if t.Refused != "" {
-			n.Problems = append(n.Problems, problem{true, "A topic cannot be served. " + t.Refused})
-		}
-		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			if p.Open {
-				n.OpenLogs++
-			}
-			if p.Refused != "" && t.Refused == "" {
-				n.Problems = append(n.Problems, problem{true, fmt.Sprintf("Partition %d of topic %s cannot be served. %s", p.Partition, t.Topic.Name, p.Refused)})
-			}
-		}
-	}
-	n.Full = v.diskFull.Load()
-	n.check(totals)
-	n.checkSpills(v.spillLogs())
 	return n
 }
 
-// Thresholds for the page's warnings. docs/operations/observability.md has similar alerts.
+// Thresholds for the console's warnings. deploy/alerts.yml has similar ones.
 const (
 	backlogProblem = 50_000  // messages
 	spaceProblem   = 1 << 30 // bytes
 )
 
-// check lists the problems that an operator should look at.
-func (n *nodeStatus) check(totals *totalStatus) {
-	report := func(severe bool, text string, args ...any) {
-		n.Problems = append(n.Problems, problem{severe, fmt.Sprintf(text, args...)})
-	}
+func (all *problems) addVitals(n *vitalStatus, full bool) {
 	if n.WALFailed != "" {
-		report(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
+		all.add(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
 	}
-	if n.Full {
-		report(true, "The disk is nearly full: every produce gets 503 until space is freed.")
+	if full {
+		all.add(true, "The disk is nearly full: every produce gets 503 until space is freed.")
 	} else if n.Total > 0 && (n.Available < spaceProblem || n.Available < n.Total/20) {
-		report(n.Available < spaceProblem/4, "The disk is nearly full.")
+		all.add(n.Available < spaceProblem/4, "The disk is nearly full.")
 	}
 	if n.Backlog > backlogProblem {
-		report(false, "Messages are backing up in the WAL: partitions are not keeping up.")
+		all.add(false, "Messages are backing up in the WAL: partitions are not keeping up.")
 	}
 	if n.DiskS > 3*n.IntervalS+1 {
-		report(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
-	}
-	if n := totals.failingLedgers; n > 0 {
-		report(true, "Ledgers that cannot be written: %d. A crash would undo their recent acks. The log gives the reason.", n)
-	}
-	if totals.Missed > 0 {
-		report(false, "Retention has removed %d unconsumed messages.", totals.Missed)
+		all.add(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
 	}
 }
 
@@ -85,10 +187,10 @@ func (n *nodeStatus) check(totals *totalStatus) {
 const maxSpillsShown = 5
 
 // checkSpills lists the unavailable partitions.
-func (n *nodeStatus) checkSpills(spills []engine.SpillLog) {
+func (all *problems) addSpills(spills []engine.SpillLog) {
 	for i, p := range spills {
 		if i == maxSpillsShown {
-			n.Problems = append(n.Problems, problem{true, fmt.Sprintf("%d more partitions are unavailable.", len(spills)-i)})
+			all.add(true, "%d more partitions are unavailable.", len(spills)-i)
 			return
 		}
 		text := fmt.Sprintf("Partition %d of %s is unavailable. %d spilled to %s", p.Partition, p.Topic, p.Messages, p.Dir)
@@ -101,16 +203,34 @@ func (n *nodeStatus) checkSpills(spills []engine.SpillLog) {
 		if p.Err != nil {
 			text += ": " + p.Err.Error()
 		}
-		n.Problems = append(n.Problems, problem{true, text + "."})
+		all.add(true, "%s.", text)
 	}
 }
 
-// status returns the samples of the node.
-func (r *rates) status() rateStatus {
+// maxReportSamples keeps a report well below the size limit of a peer message: beyond 2,000 topics,
+// their history is shorter.
+const maxReportSamples = 2000 * rateSamples
+
+// addHistory adds the samples of the node and its topics.
+func (r *rates) addHistory(report *nodeReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return rateStatus{
-		StepS: rateStep.Seconds(), Accepted: r.in.samples(), Stored: r.stored.samples(), Delivered: r.out.samples(), Acked: r.acked.samples(),
-		SyncMs: r.syncing.samples(), Batch: r.batch.samples(), Backlog: r.backlog.samples(), Lag: r.lag.samples(), Late: r.late.samples(),
+	h := &report.Vitals.History
+	h.Accepted, h.Delivered, h.SyncMs = r.in.samples(), r.out.samples(), r.syncing.samples()
+	h.Batch, h.Backlog = r.batch.samples(), r.backlog.samples()
+	keep := max(maxReportSamples/max(len(report.Topics), 1), 1)
+	recent := func(from *ring) series {
+		s := from.samples()
+		s = s[max(len(s)-keep, 0):]
+		if first := slices.IndexFunc(s, func(v float32) bool { return v != 0 }); first >= 0 {
+			return s[first:]
+		}
+		return nil
+	}
+	for name, t := range report.Topics {
+		if at := r.topics[r.o.topics.topic(name)]; at != nil {
+			t.History = history{recent(&at.in.ring), recent(&at.acked.ring), recent(&at.waiting)}
+			report.Topics[name] = t
+		}
 	}
 }

@@ -16,15 +16,15 @@ import (
 	"narad/server"
 )
 
-// ask requests a status path as a user who can read the topics in mayRead.
-func ask(t *testing.T, r *rig, path string, mayRead func(topic, owner string) bool) *http.Response {
+// ask requests a status path as a user with these rights.
+func ask(t *testing.T, r *rig, path string, may server.Rights) *http.Response {
 	w := httptest.NewRecorder()
-	r.o.ServeStatus(w, httptest.NewRequest("GET", path, nil), mayRead)
+	r.o.ServeStatus(w, httptest.NewRequest("GET", path, nil), may)
 	return w.Result()
 }
 
-func askData(t *testing.T, r *rig, query string, mayRead func(topic, owner string) bool) (s status) {
-	resp := ask(t, r, "/status/data?"+query, mayRead)
+func askData(t *testing.T, r *rig, query string, may server.Rights) (s status) {
+	resp := ask(t, r, "/status/data?"+query, may)
 	require.Equal(t, 200, resp.StatusCode)
 	require.NoError(t, json.NewDecoder(resp.Body).Decode(&s))
 	return s
@@ -52,25 +52,31 @@ func TestStatusData(t *testing.T) {
 	r.poll()
 	r.sample()
 
-	s := askData(t, r, "size=3", everything)
+	s := askData(t, r, "size=3&sort=name", everything)
 	require.Equal(t, []string{"topic-0", "topic-1", "topic-2"}, names(s))
 	require.Equal(t, []int{7, 1, 3}, []int{s.Topics.Found, s.Topics.Page, s.Topics.Pages})
-	require.Equal(t, totalStatus{Topics: 7, Partitions: 21, Lag: 13, Leases: 1, Bytes: s.Totals.Bytes}, s.Totals)
-	require.Equal(t, "n1", s.Node.Name)
-	require.Positive(t, s.Node.Available)
-	require.Equal(t, []string{"topic-6"}, names(askData(t, r, "size=3&page=99", everything)), "the last page")
-	require.Equal(t, []string{"topic-2", "topic-4"}, names(askData(t, r, "sort=-lag&size=2", everything)))
+	require.Equal(t, figures{Partitions: 21, Waiting: 12, Leased: 1, Bytes: s.Totals.Bytes, AgeS: s.Totals.AgeS}, s.Totals.figures)
+	require.Equal(t, s.Totals.figures, s.Nodes[0].figures)
+	require.Equal(t, "n1", s.Nodes[0].ID)
+	require.Positive(t, s.Nodes[0].Vitals.Available)
+	require.Equal(t, []string{"topic-6"}, names(askData(t, r, "size=3&page=99&sort=name", everything)), "the last page")
+	require.Equal(t, []string{"topic-2", "topic-4"}, names(askData(t, r, "sort=-waiting&size=2", everything)))
 	require.Equal(t, []string{"topic-6", "topic-5"}, names(askData(t, r, "sort=-name&size=2", everything)))
 	require.Equal(t, []string{"topic-3"}, names(askData(t, r, "q=PIC-3", everything)))
 	require.Empty(t, names(askData(t, r, "q=%3Cscript", everything)))
 
 	d := askData(t, r, "topic=topic-4", everything).Topic
-	require.Equal(t, []int64{0, 5, 0, 4, 1}, []int64{d.Parts[1].Oldest, d.Parts[1].High, d.Parts[1].Frontier, d.Parts[1].Lag, int64(d.Parts[1].Leases)})
-	require.True(t, d.Parts[1].Known && d.Parts[1].Open && d.Parts[0].Known)
-	require.False(t, d.Parts[0].Open)
+	p := d.Parts[1]
+	require.Equal(t, []int64{0, 1, 5, 3, 1}, []int64{p.Oldest, p.First, p.High, p.Waiting, int64(p.Leased)})
+	r.produce("topic-4", 1, 6)
+	r.dispatched("topic-4", 1, 11)
+	r.poll()
+	r.sample()
+	h := askData(t, r, "topic=topic-4", everything).Topic.History
+	require.Equal(t, history{In: series{3}, Waiting: series{9}}, h)
 	require.Nil(t, askData(t, r, "topic=none", everything).Topic)
 
-	for _, bad := range []string{"sort=secret", "page=0", "page=x", "size=0", "size=201", "size=-1", "sort=--lag"} {
+	for _, bad := range []string{"sort=secret", "page=0", "page=x", "size=0", "size=201", "size=-1", "sort=--waiting"} {
 		resp := ask(t, r, "/status/data?"+bad, everything)
 		require.Equal(t, 400, resp.StatusCode, bad)
 		var e struct{ Error string }
@@ -79,26 +85,43 @@ func TestStatusData(t *testing.T) {
 	}
 }
 
-// Topics that a user cannot read are hidden, even from totals.
+// Topics that a user cannot read are hidden, even from totals, charts, problems and links.
 func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	r := newRig(t, Config{Node: "n1"})
-	r.topic("mine", 3)
-	r.topic("secret", 4)
-	r.produce("secret", 0, 3)
-	r.dispatched("secret", 0, 3)
-	mine := func(topic, owner string) bool { return topic == "mine" }
-	for _, query := range []string{"", "topic=secret", "q=secret", "sort=-lag"} {
+	r.topic("secret-dead", 3)
+	for _, link := range [][2]string{{"mine", "secret-dead"}, {"secret", "mine"}} {
+		_, err := r.e.CreateTopic(engine.TopicSpec{Name: link[0], Partitions: 3, MaxDeliveries: 1, DeadLetterTopic: link[1]})
+		require.NoError(t, err)
+	}
+	r.sample()
+	r.produce("secret-dead", 0, 3)
+	r.dispatched("secret-dead", 0, 3)
+	r.poll()
+	r.poll()
+	r.sample()
+	s := askData(t, r, "topic=mine", everything)
+	require.Equal(t, []any{"secret-dead", []string{"secret"}}, []any{s.Topic.DeadLetterTopic, s.Topic.Sources})
+	require.Equal(t, []problem{{Text: "secret-dead: 3 dead letters.", Topic: "secret-dead"}}, s.Problems)
+	require.EqualValues(t, 3, s.Totals.DeadLetters)
+	require.NotEmpty(t, s.Totals.History.Waiting)
+	require.Equal(t, map[string]bool{"peek": true, "send": true, "redrive": true, "purge": true}, s.Topic.May)
+
+	mine := func(a server.Action, topic, _ string) bool {
+		return topic == "mine" && (a == server.ActionRead || a == server.ActionConsume)
+	}
+	for _, query := range []string{"", "topic=secret", "topic=mine", "q=secret", "sort=-waiting"} {
 		resp := ask(t, r, "/status/data?"+query, mine)
 		body, err := io.ReadAll(resp.Body)
 		require.NoError(t, err)
 		require.NotContains(t, string(body), "secret", query)
 		var s status
 		require.NoError(t, json.Unmarshal(body, &s))
-		require.Nil(t, s.Node, "node statistics require read access to all topics")
-		require.Nil(t, s.Topic)
-		require.Equal(t, totalStatus{Topics: 1, Partitions: 3}, s.Totals)
+		require.Empty(t, s.Nodes)
+		require.Equal(t, totalStatus{Topics: 1, figures: figures{Partitions: 3}}, s.Totals)
 	}
-	require.Empty(t, names(askData(t, r, "", func(string, string) bool { return false })))
+	require.Equal(t, map[string]bool{"peek": true, "send": false, "redrive": false, "purge": false},
+		askData(t, r, "topic=mine", mine).Topic.May)
+	require.Equal(t, 403, ask(t, r, "/status/data?node=n1", mine).StatusCode)
 }
 
 // The server's access rules apply to the page.
@@ -144,10 +167,14 @@ func (onlyAnn) May(user string, _ server.Action, topic, _ string) bool {
 	return user == "ann" && topic == "hers"
 }
 
-// The page consists of three files, whose headers forbid requests to other origins.
+// The page's files have headers that forbid requests to other origins.
 func TestStatusFiles(t *testing.T) {
 	r := newRig(t, Config{})
-	for path, kind := range map[string]string{"/status": "text/html", "/status/app.js": "text/javascript", "/status/style.css": "text/css", "/status/data": "application/json"} {
+	kinds := map[string]string{"/status/data": "application/json"}
+	for path, asset := range assets {
+		kinds[path] = asset.kind
+	}
+	for path, kind := range kinds {
 		resp := ask(t, r, path, everything)
 		require.Equal(t, 200, resp.StatusCode, path)
 		h := resp.Header
@@ -168,7 +195,7 @@ func TestStatusFiles(t *testing.T) {
 
 // FuzzStatus checks that any query yields JSON and never panics.
 func FuzzStatus(f *testing.F) {
-	for _, q := range []string{"", "q=a&sort=-lag&page=2&size=200&topic=t", "page=999999999999999999999", "size=%00", "sort=%2d%2d", "q=%ff%fe"} {
+	for _, q := range []string{"", "q=a&sort=-waiting&page=2&size=200&topic=t", "page=999999999999999999999", "size=%00", "sort=%2d%2d", "q=%ff%fe"} {
 		f.Add(q)
 	}
 	o, err := New(Config{})
@@ -188,22 +215,22 @@ func FuzzStatus(f *testing.F) {
 
 // The page lists an unavailable partition with its spill directory, start time and cause.
 func TestStatusNamesUnavailablePartitions(t *testing.T) {
-	n := &nodeStatus{}
+	var all problems
 	spills := []engine.SpillLog{
 		{Topic: "orders", Partition: 3, Dir: "ingress/parked/orders.x.p00003", Messages: 17, SinceMs: 1_000, Err: planted},
 		{Dir: "ingress/parked/unreadable", Messages: 1},
 	}
-	n.checkSpills(spills)
-	require.Len(t, n.Problems, 2)
-	require.Equal(t, "Partition 3 of orders is unavailable. 17 spilled to ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", n.Problems[0].Text)
-	require.Contains(t, n.Problems[1].Text, "cannot be read")
-	n.Problems = nil
+	all.addSpills(spills)
+	require.Len(t, all, 2)
+	require.Equal(t, "Partition 3 of orders is unavailable. 17 spilled to ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", all[0].Text)
+	require.Contains(t, all[1].Text, "cannot be read")
+	all = nil
 	for range maxSpillsShown {
 		spills = append(spills, spills[0])
 	}
-	n.checkSpills(spills)
-	require.Len(t, n.Problems, maxSpillsShown+1)
-	require.Equal(t, "2 more partitions are unavailable.", n.Problems[maxSpillsShown].Text)
+	all.addSpills(spills)
+	require.Len(t, all, maxSpillsShown+1)
+	require.Equal(t, "2 more partitions are unavailable.", all[maxSpillsShown].Text)
 }
 
 // The page shows no age until a poller has read the oldest message's timestamp.
@@ -213,8 +240,8 @@ func TestAnUnknownAgeIsNotShown(t *testing.T) {
 	r.produce("t", 0, 1)
 	r.consume("t", 0)
 	q := statusQuery{order: "name", page: 1, size: 1, topic: "t"}
-	p := r.o.statusFor(q, func(_, _ string) bool { return true }).Topic.Parts[0]
-	require.EqualValues(t, 1, p.Lag)
+	p := r.o.statusFor(q, everything).Topic.Parts[0]
+	require.EqualValues(t, 1, p.Leased)
 	require.Zero(t, p.AgeS)
 }
 

@@ -127,7 +127,7 @@ func TestLedgerFailing(t *testing.T) {
 	r.consume("jobs", 0)
 	r.await("narad_ledger_failing", "partition=0 topic=jobs", 1)
 	r.await("narad_ledger_errors_total", "op=journal topic=jobs", 1)
-	require.Contains(t, askData(t, r, "", everything).Node.Problems[0].Text, "Ledgers that cannot be written: 1")
+	require.Contains(t, askData(t, r, "", everything).Problems[0].Text, "Ledgers that cannot be written: 1")
 	require.NoError(t, os.RemoveAll(obstacle))
 	r.await("narad_ledger_failing", "partition=0 topic=jobs", 0)
 }

@@ -1,367 +1,337 @@
-// The status page of a node. It polls status/data every two seconds and renders the response. Everything from the server
-// becomes text nodes and attributes, never markup.
-"use strict";
+// The console. It polls status/data and renders one of three views, which the URL's fragment
+// selects: the cluster, a topic or a node.
+import { at, chart, draw, last, make, number, plural, point, rate, render, request, size, span, tag } from "./ui.js";
+import { forgetPeek, partitionOptions, peek, purge, redrive, send } from "./messages.js";
 
-const every = 2000;
-const columns = [
-  { id: "name", label: "Topic" },
-  { id: "lag", label: "Lag", about: "messages above the frontier" },
-  { id: "age", label: "Oldest", about: "age of the oldest message that is not settled" },
-  { id: "leases", label: "Leased" },
-  { id: "ahead", label: "Acked ahead" },
-  { id: "parked", label: "Waiting consumers" },
-  { id: "in", label: "In /s" },
-  { id: "out", label: "Acked /s" },
-  { id: "", label: "3 minutes" },
-  { id: "bytes", label: "Size" },
-];
-const partColumns = ["Partition", "Oldest", "Frontier", "High watermark", "", "Lag", "Age", "Leased", "Acked ahead", "Segments", "Size"];
-const memberColumns = ["Node", "Server", "Status", "Role", "Partitions", "Moving in", "Moving out"];
+const everyMs = 2000;
+const staleAfterMs = 7000; // allows for the wait on an unresponsive member
+const defaults = { topic: "", node: "", q: "", sort: "trouble", page: "1" };
 
-const ask = { q: "", sort: "name", page: 1, topic: "" };
+let view = defaults; // what the URL asks for
+let shown = null; // the latest response, with its view and time
+let failure = "";
 let paused = false;
 let timer = 0;
-let asking = null;
+let updates = 0;
 
-const at = (id) => document.getElementById(id);
+const href = (to) => "#" + new URLSearchParams(Object.entries(to).filter(([key, value]) => String(value) !== defaults[key]));
+const link = (to, text) => make("a", { href: href(to), title: text }, text);
+const topicLink = (topic) => link({ topic }, topic);
+const nodeLink = (s, node) => (s.nodes && node ? link({ node }, node) : node);
+const state = (text, kind) => make("span", { class: "state " + kind }, text);
+const age = (x) => (x.age_s ? span(Math.max(x.age_s, 1)) : "–");
 
-function make(tag, attributes = {}, ...children) {
-  const e = document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) {
-    if (name === "class") e.className = value;
-    else if (name.startsWith("on")) e.addEventListener(name.slice(2), value);
-    else e.setAttribute(name, value);
+// A column is {label, cell, text, wide, sort}. Figures align right and text left. A phone hides the
+// wide ones.
+function table(label, columns, rows, rowClass = () => false) {
+  const kind = (c) => (c.text ? "text" : "figure") + (c.wide ? " wide" : "");
+  const head = (c) => {
+    if (!c.sort) return make("th", { scope: "col", class: kind(c) }, c.label);
+    // Each click moves on: the usual direction, the other one, then trouble first again.
+    const orders = c.text ? [c.sort, "-" + c.sort] : ["-" + c.sort, c.sort], now = orders.indexOf(view.sort);
+    return make("th", { scope: "col", class: kind(c), "data-sort": c.sort, "aria-sort": now >= 0 && (view.sort[0] === "-" ? "descending" : "ascending") },
+      link({ ...view, page: 1, sort: orders[now + 1] ?? defaults.sort }, c.label));
+  };
+  const cell = (row) => (c, i) => {
+    const content = c.cell(row), zero = ["0", "0 B", "–"].includes(content);
+    return make(i ? "td" : "th", { scope: !i && "row", class: kind(c) + (zero ? " zero" : "") }, content);
+  };
+  return make("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": label },
+    make("table", {}, make("thead", {}, make("tr", {}, columns.map(head))),
+      make("tbody", {}, rows.map((row) => make("tr", { class: rowClass(row) }, columns.map(cell(row)))))));
+}
+
+const panel = (id, title, about, ...body) => make("section", { id, class: "panel" },
+  make("div", { class: "bar" }, make("h2", {}, title), make("p", { class: "dim" }, about)), body);
+
+// figure shows a dash, not 0, for something of which no partition could be counted.
+const figure = (format) => (x) => (x.partitions && (x.unavailable ?? 0) + (x.unknown ?? 0) >= x.partitions && !x.bytes ? "–" : format(x));
+const waiting = { label: "Waiting", cell: figure((x) => number(x.waiting)) };
+const leased = { label: "Leased", cell: figure((x) => number(x.leased)), wide: true };
+const oldest = { label: "Oldest", cell: age };
+const bytes = { label: "Size", cell: figure((x) => size(x.bytes)), wide: true };
+
+const countTags = (x) => [
+  x.spilled && tag(number(x.spilled) + " spilled", "bad"), x.dying && tag(number(x.dying) + " dying", "warn"),
+  x.delayed && tag(number(x.delayed) + " delayed"), x.unknown && tag("not loaded yet"),
+];
+const unavailable = (x) => `${x.unavailable} of ${plural(x.partitions, "partition")} unavailable`;
+const named = (name, ...tags) => make("div", { class: "named" }, name, tags);
+
+function tile(label, value, note, kind = "") {
+  return make("div", { class: "tile " + kind, "data-tile": label }, make("dt", {}, label), make("dd", {}, make("b", {}, value), make("span", {}, note)));
+}
+
+function backlogTiles(x) {
+  const partial = x.unavailable || x.unknown;
+  return [
+    tile("Waiting", waiting.cell(x), partial ? "in available partitions" : x.delayed ? `and ${number(x.delayed)} delayed` : "not leased yet"),
+    tile("Leased", leased.cell(x), plural(x.consumers ?? 0, "consumer") + " waiting"),
+    tile("Oldest", age(x), "unacked message"),
+    tile("Partitions", x.unavailable ? `${number(x.partitions - x.unavailable)} of ${number(x.partitions)}` : number(x.partitions),
+      x.unavailable ? number(x.unavailable) + " unavailable" : size(x.bytes) + " stored", x.unavailable ? "bad" : ""),
+  ];
+}
+
+const tiles = (...all) => make("dl", { class: "panel tiles" }, all);
+const charts = (...all) => make("div", { class: "charts" }, all);
+
+function flowCharts(s, { history: h, waiting }) {
+  const backlog = [...(h.waiting ?? []).slice(0, -1), waiting]; // ends with the figure in the tile
+  return [chart("Throughput", "messages/s", s, [["in", h.in], ["acked", h.acked]]),
+    chart("Backlog", "messages", s, [["waiting", backlog]], number)];
+}
+
+function topicTable(s) {
+  const { items, found, page, pages } = s.topics;
+  at("found").textContent = s.view.q ? `${number(found)} of ${number(s.totals.topics)} match`
+    : number(found) + " in all" + (s.view.sort === defaults.sort && found > 1 ? ", trouble first" : "");
+  if (!items.length) {
+    return make("p", { class: "foot empty" }, s.totals.topics ? "No topics match."
+      : s.nodes ? ["There are no topics yet. Create one with ", make("code", {}, "narad topic create orders"), "."] : "You have no grant on any topic.");
   }
-  e.append(...children);
-  return e;
+  const turn = (to, text) => (to >= 1 && to <= pages ? link({ ...view, page: to }, text) : make("span", {}, text));
+  return [
+    table("Topics", [
+      { label: "Topic", sort: "name", text: true, cell: (t) => named(topicLink(t.name), t.unavailable && tag(unavailable(t), "bad"),
+        t.notes?.map((n) => tag(n.text, n.severe ? "bad" : "warn")), countTags(t)) },
+      { ...waiting, sort: "waiting" }, { ...leased, sort: "leased" }, { ...oldest, sort: "age" },
+      { label: "Consumers", sort: "consumers", wide: true, cell: (t) => number(t.consumers) },
+      { label: "In/s", sort: "in", wide: true, cell: figure((t) => rate(last(t.history.in))) },
+      { label: "Acked/s", sort: "acked", wide: true, cell: figure((t) => rate(last(t.history.acked))) },
+      { ...bytes, sort: "bytes" },
+    ], items),
+    pages > 1 && make("nav", { class: "foot pager", "aria-label": "Pages of topics" },
+      turn(page - 1, "Previous"), make("span", { id: "page" }, `Page ${number(page)} of ${number(pages)}`), turn(page + 1, "Next")),
+  ];
 }
 
-function draw(tag, attributes = {}, ...children) {
-  const e = document.createElementNS("http://www.w3.org/2000/svg", tag);
-  for (const [name, value] of Object.entries(attributes)) e.setAttribute(name, value);
-  e.append(...children);
-  return e;
+const nodeState = (n) => state(n.status + (n.draining ? ", draining" : ""), n.status !== "alive" ? "bad" : n.draining ? "warn" : "good");
+
+function nodeTable(s) {
+  const live = (format) => (n) => (n.vitals && !n.stale_s ? format(n) : "–");
+  return panel("nodes", "Nodes", "Each counts the partitions that it owns.",
+    table("Nodes", [
+      { label: "Node", text: true, cell: (n) => named(nodeLink(s, n.id), n.role !== "voter" && s.nodes.length > 1 && tag(n.role)) },
+      { label: "Status", text: true, cell: nodeState },
+      { label: "Server", text: true, wide: true, cell: (n) => n.api_addr ?? location.host },
+      { label: "Partitions", cell: (n) => number(n.partitions) }, waiting, leased,
+      { label: "In/s", wide: true, cell: live((n) => rate(n.in)) }, { label: "Acked/s", wide: true, cell: live((n) => rate(n.acked)) },
+      { label: "Disk free", wide: true, cell: live((n) => size(n.vitals.disk_available)) },
+      { label: "Version", wide: true, cell: live((n) => n.vitals.version) },
+    ], s.nodes, (n) => !!n.stale_s && "stale"),
+    s.moves && make("p", { class: "foot dim" }, "Moving: ", s.moves.map((m) =>
+      `${m.topic}/${m.partition} from ${m.from} to ${m.to}` + (m.blocked ? ` (${m.blocked.replaceAll("_", " ")})` : "")).join(" · ")));
 }
 
-const whole = new Intl.NumberFormat("en");
-const number = (n) => whole.format(Math.round(n));
-
-function rate(n) {
-  return n >= 100 || n === 0 ? number(n) : n >= 10 ? n.toFixed(1) : n.toFixed(2);
+function clusterView(s) {
+  const t = s.totals, alive = s.nodes?.filter((n) => n.status === "alive").length;
+  return {
+    title: !s.nodes ? "Your topics" : s.nodes.length > 1 ? "Cluster" : "Overview",
+    problems: s.problems ?? [], topics: true,
+    summary: [
+      tiles(backlogTiles(t), tile("Dead letters", number(t.dead_letters), "among the waiting", t.dead_letters ? "warn" : ""),
+        s.nodes && tile("Nodes", `${alive} of ${s.nodes.length}`, "alive", alive < s.nodes.length ? "bad" : "")),
+      charts(flowCharts(s, t)),
+    ],
+    details: s.nodes && nodeTable(s),
+  };
 }
 
-function size(n) {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  let i = 0;
-  for (; n >= 1024 && i < units.length - 1; i++) n /= 1024;
-  return (i === 0 || n >= 100 ? Math.round(n) : n.toFixed(1)) + " " + units[i];
+function nodeView(s) {
+  const n = s.nodes?.find((n) => n.id === s.view.node), v = n?.vitals;
+  if (!n) return { title: s.view.node, about: "There is no such node." };
+  const h = v?.history, scale = { ...s, samples: h?.accepted.length };
+  return {
+    title: n.id, state: nodeState(n), topics: true, problems: s.problems?.filter((p) => p.node === n.id) ?? [],
+    about: [n.role, n.api_addr, v?.version, v && !n.stale_s && "up " + span(v.uptime_s)].filter((x) => x).join(" · "),
+    summary: [
+      n.stale_s && make("p", { class: "dim aside" }, `The grey figures are from its last report, ${span(n.stale_s)} ago, where the charts end.`),
+      tiles(backlogTiles(s.totals), v && [
+        tile("Disk free", size(v.disk_available), `${size(v.data_bytes)} of data`, n.stale_s ? "stale" : ""),
+        tile("Unsynced acks", span(v.unpersisted_disk_s), "synced every " + span(v.durability_interval_s), n.stale_s ? "stale" : "")]),
+      v && !n.stale_s && charts(flowCharts(s, s.totals)),
+    ],
+    details: v && make("div", { class: !!n.stale_s && "stale" }, charts(
+      chart("Accepted and delivered", "messages/s", scale, [["accepted", h.accepted], ["delivered", h.delivered]]),
+      chart("WAL backlog", "messages", scale, [["not in a partition yet", h.backlog]], number),
+      chart("WAL sync time", "ms", scale, [["mean", h.sync_ms]], (ms) => ms.toFixed(2)),
+      chart("WAL batch size", "messages", scale, [["per sync", h.batch]]))),
+  };
 }
 
-function span(s) {
-  if (s < 1) return Math.round(s * 1000) + " ms";
-  if (s < 10 && s % 1) return s.toFixed(1) + " s";
-  if (s < 120) return Math.round(s) + " s";
-  if (s < 7200) return Math.round(s / 60) + " min";
-  if (s < 172800) return Math.round(s / 3600) + " h";
-  return Math.round(s / 86400) + " d";
-}
+// extent draws a partition's unsettled messages, on a scale that all of the topic's partitions share.
+const states = [["waiting", (p) => p.waiting], ["leased", (p) => p.leased ?? 0], ["delayed or dying", (p) => (p.delayed ?? 0) + (p.dying ?? 0)]];
+const unsettled = (p) => states.reduce((sum, [, count]) => sum + count(p), 0);
 
-// spark draws one or two series in a box of 90 by 30, on one scale.
-function spark(label, ...runs) {
-  const top = Math.max(...runs.flat(), 1e-9);
-  const svg = draw("svg", { class: "spark", viewBox: "0 0 90 30", preserveAspectRatio: "none", role: "img", "aria-label": label });
-  runs.forEach((run, k) => {
-    if (run.length < 2) return;
-    const x = (i) => (90 - (run.length - 1 - i) * (90 / 89)).toFixed(2);
-    const y = (v) => (28 - (v / top) * 24).toFixed(2);
-    const line = run.map((v, i) => (i ? "L" : "M") + x(i) + " " + y(v)).join("");
-    if (k === 0) svg.append(draw("path", { class: "area", d: line + "L90 30L" + x(0) + " 30Z" }));
-    svg.append(draw("path", { class: k ? "run second" : "run", d: line }));
-  });
-  return svg;
-}
-
-function card(title, value, unit, note, runs, state = "") {
-  const label = title + " over the last three minutes";
-  return make("article", { class: "card " + state },
-    make("h3", {}, title),
-    make("p", { class: "value" }, value, " ", make("small", {}, unit)),
-    make("p", { class: "note" }, note),
-    spark(label, ...runs));
-}
-
-const last = (run) => (run.length ? run[run.length - 1] : 0);
-
-function showNode(s) {
-  const n = s.node;
-  at("node-section").hidden = !n;
-  if (!n) {
-    at("about").textContent = "Topics you have access to.";
-    return;
-  }
-  at("node").textContent = n.name;
-  at("about").textContent = [n.version, "up " + span(n.uptime_s), n.metastore && "metastore " + n.metastore].filter(Boolean).join(" · ");
-  const r = n.rates;
-  const free = n.disk_total ? n.disk_available / n.disk_total : 1;
-  const late = n.unpersisted_disk_s > 3 * n.durability_interval_s + 1;
-  at("cards").replaceChildren(
-    card("Accepted", rate(last(r.accepted)), "messages/s", number(last(r.batch)) + " per WAL sync", [r.accepted]),
-    card("Delivered and acked", rate(last(r.delivered)), "messages/s", rate(last(r.acked)) + " acked/s, the green line", [r.delivered, r.acked]),
-    card("Lag", number(s.totals.lag), "messages", number(s.totals.leases) + " leased · " + number(s.totals.parked) + " consumers waiting", [r.lag]),
-    card("Ingress backlog", number(n.backlog), "messages", n.wal_failed ? "the WAL has failed" : "accepted, not yet in their partition", [r.backlog], n.wal_failed ? "bad" : ""),
-    card("WAL sync time", last(r.sync_ms).toFixed(2), "ms", "average of the last two seconds", [r.sync_ms]),
-    card("Unsynced acks", span(n.unpersisted_disk_s), "old", "due every " + span(n.durability_interval_s) + " · page cache " + span(n.unpersisted_cache_s), [r.late_s], late ? "warn" : ""),
-    card("Stored", rate(last(r.stored)), "messages/s", number(n.open_logs) + " of " + number(s.totals.partitions) + " partition logs open", [r.stored]),
-    disk(n, free));
-}
-
-// disk renders the disk card, with a bar instead of a sparkline.
-function disk(n, free) {
-  const used = Math.min(Math.max(1 - free, 0), 1);
-  const svg = draw("svg", { viewBox: "0 0 100 44", preserveAspectRatio: "none", role: "img", "aria-label": Math.round(used * 100) + " percent of the disk is in use" },
-    draw("rect", { class: "done", x: "5", y: "16", width: "90", height: "10", opacity: "0.35" }),
-    draw("rect", { class: free < 0.05 ? "lost" : "todo", x: "5", y: "16", width: (90 * used).toFixed(2), height: "10" }));
-  return make("article", { class: "card " + (free < 0.05 ? "bad" : "") },
-    make("h3", {}, "Disk space"),
-    make("p", { class: "value" }, n.disk_total ? size(n.disk_available) : "unknown", " ", make("small", {}, "free")),
-    make("p", { class: "note" }, size(n.data_bytes || 0) + " of data" + (n.disk_total ? " · disk of " + size(n.disk_total) : "")),
-    svg);
-}
-
-function showTroubles(s) {
-  const troubles = s.node ? s.node.troubles : [];
-  const texts = troubles.map((t) => t.text).join("\n");
-  if (at("troubles").dataset.texts === texts) return; // unchanged: do not make a screen reader repeat it
-  at("troubles").dataset.texts = texts;
-  at("troubles").replaceChildren(...troubles.map((t) => make("p", { class: "trouble" + (t.severe ? " severe" : "") }, t.text)));
-}
-
-function figure(n, text = number(n), late = false) {
-  return make("td", { class: late ? "late" : n === 0 ? "zero" : "" }, text);
-}
-
-function member(m, self) {
-  const name = make("th", { scope: "row" }, m.id);
-  if (m.id === self) name.append(make("span", { class: "tag quiet" }, "this node"));
-  if (m.draining) name.append(make("span", { class: "tag" }, "draining"));
-  return make("tr", {}, name, make("td", {}, m.api_addr),
-    make("td", { class: m.status === "alive" ? "" : "late" }, m.status),
-    make("td", {}, m.leader ? "leader" : m.voter ? "voter" : "no vote"),
-    figure(m.partitions), figure(m.inbound), figure(m.outbound));
-}
-
-function showCluster(s) {
-  at("cluster").hidden = !s.cluster;
-  if (!s.cluster) return;
-  at("members").replaceChildren(...s.cluster.members.map((m) => member(m, s.node.name)));
-  const moves = s.cluster.moves.map((m) =>
-    `${m.topic} p${m.partition} from ${m.from} to ${m.to}` + (m.blocked ? ` (${m.blocked})` : ""));
-  at("moves").textContent = moves.length ? "Moving: " + moves.join(" · ") : "";
-}
-
-// retryTags returns tags for the delayed and dying messages of a topic or partition.
-function retryTags(x) {
-  return [["delayed", "tag quiet"], ["dying", "tag"]].filter(([kind]) => x[kind])
-    .map(([kind, style]) => make("span", { class: style }, number(x[kind]) + " " + kind));
-}
-
-function row(t) {
-  const name = make("th", { scope: "row" }, make("button", { type: "button", class: "name", title: t.name, "aria-expanded": String(t.name === ask.topic), onclick: () => choose(t.name) }, t.name));
-  if (t.missed) name.append(make("span", { class: "tag" }, number(t.missed) + " lost to retention"));
-  name.append(...retryTags(t));
-  for (const note of t.notes) name.append(make("span", { class: "tag" }, note));
-  if (t.unknown === t.partitions) name.append(make("span", { class: "tag quiet" }, "not loaded yet"));
-  return make("tr", { class: t.name === ask.topic ? "chosen" : "" },
-    name, figure(t.lag), figure(t.age_s, t.age_s ? span(t.age_s) : "–", t.age_s > 300), figure(t.leases), figure(t.ahead), figure(t.parked),
-    figure(t.in, rate(t.in)), figure(t.out, rate(t.out)),
-    make("td", {}, spark("messages in and acked over the last three minutes", t.in_run, t.out_run)), figure(t.bytes, size(t.bytes)));
-}
-
-// replaceRows redraws the rows, preserving keyboard focus.
-function replaceRows(body, rows) {
-  const focused = document.activeElement;
-  const name = body.contains(focused) ? focused.title : "";
-  body.replaceChildren(...rows);
-  if (name) [...body.querySelectorAll("button.name")].find((b) => b.title === name)?.focus();
-}
-
-function showTopics(s) {
-  const t = s.topics;
-  const sum = s.totals;
-  at("summary").textContent = ask.q
-    ? number(t.found) + " of " + number(sum.topics) + " topics match"
-    : number(sum.topics) + (sum.topics === 1 ? " topic, " : " topics, ") + number(sum.partitions) + " partitions, " + size(sum.bytes);
-  ask.page = t.page;
-  at("page").textContent = "Page " + number(t.page) + " of " + number(t.pages);
-  at("prev").disabled = t.page <= 1;
-  at("next").disabled = t.page >= t.pages;
-  const none = sum.topics === 0 ? "There are no topics yet." : "No topics match.";
-  replaceRows(at("rows"), t.items.length ? t.items.map(row) : [make("tr", {}, make("td", { class: "empty", colspan: String(columns.length) }, none))]);
-  for (const th of at("head").children) {
-    if (!th.dataset.id) continue;
-    const by = ask.sort.replace("-", "") === th.dataset.id;
-    th.setAttribute("aria-sort", by ? (ask.sort.startsWith("-") ? "descending" : "ascending") : "none");
-  }
-}
-
-// extent draws a partition from its first offset, or from its frontier if that is lower, to its high watermark.
-function extent(p) {
-  // In a tracked partition, whatever is not open is settled, wherever the frontier is.
-  const from = p.tracked ? p.oldest : Math.min(p.oldest, p.frontier + 1);
-  const all = Math.max(p.high_watermark - from, 1);
-  const later = (p.delayed ?? 0) + (p.dying ?? 0);
-  const ahead = p.tracked ? 0 : p.ahead;
-  const done = Math.max(p.tracked ? p.high_watermark - from - p.lag - later : p.frontier + 1 - from, 0);
-  const parts = [["done", done], ["lost", p.missed], ["ahead", ahead], ["leased", p.leases], ["todo", Math.max(p.lag - p.missed - ahead - p.leases, 0)], ["later", later]];
-  const svg = draw("svg", { class: "extent", viewBox: "0 0 220 14", role: "img",
-    "aria-label": number(done) + " settled, " + number(ahead) + " acked ahead, " + number(p.leases) + " leased, " + number(p.lag) + " lag" });
+function extent(p, most) {
   let x = 0;
-  for (const [kind, n] of parts) {
-    if (n <= 0) continue;
-    const width = Math.max((n / all) * 220, 2);
-    svg.append(draw("rect", { class: kind, x: Math.min(x, 218).toFixed(1), y: "1", width: width.toFixed(1), height: "12", rx: "2" }));
-    x += width;
-  }
-  return svg;
+  return draw("svg", { class: "extent", viewBox: "0 0 160 8", "aria-hidden": "true" }, draw("rect", { width: 160, height: 8 }),
+    states.map(([, count], k) => {
+      const width = count(p) && Math.max((160 * count(p)) / most, 1.5);
+      return width && draw("rect", { class: "b" + k, x: ((x += width) - width).toFixed(1), width: width.toFixed(1), height: 8 });
+    }));
 }
 
-function part(p) {
-  const place = p.elsewhere ? "at " + p.owner : p.open ? "open" : "closed";
-  const name = make("th", { scope: "row" }, "p" + p.partition, make("span", { class: "tag quiet" }, place));
-  if (p.target) name.append(make("span", { class: "tag quiet" }, "moving to " + p.target));
-  name.append(...retryTags(p));
-  if (p.note) name.append(make("span", { class: "tag" }, p.note));
-  if (p.elsewhere || !p.known) {
-    const why = p.elsewhere ? "see its owner for details" : "not loaded since startup";
-    return make("tr", {}, name, make("td", { class: "empty", colspan: String(partColumns.length - 1) }, why));
-  }
-  return make("tr", {}, name, figure(p.oldest), figure(p.frontier < 0 ? 0 : p.frontier, p.frontier < 0 ? "none" : number(p.frontier)), figure(p.high_watermark),
-    make("td", {}, extent(p)), figure(p.lag), figure(p.age_s, p.lag && p.age_s ? span(p.age_s) : "–", p.age_s > 300),
-    figure(p.leases), figure(p.ahead), figure(p.segments), figure(p.bytes, size(p.bytes)));
+function partitionTable(s, t) {
+  const most = Math.max(...t.parts.map(unsettled), 1), trouble = (p) => (p.unavailable ? 2 : p.note ? 1 : 0);
+  const offset = (name) => figure((p) => number(p[name]));
+  return panel("parts", "Partitions", make("span", { class: "wide" }, states.map(([label], k) => make("span", { class: "key b" + k }, label))),
+    table("Partitions", [
+      { label: "Partition", text: true, cell: (p) => named(String(p.partition),
+        p.unavailable ? tag("unavailable" + (p.note ? ": " + p.note : ""), "bad") : p.note && tag(p.note.replace(/^is/, "blocked:"), "warn"),
+        p.stale_s && tag(`as of ${span(p.stale_s)} ago`), p.target && tag("moving to " + p.target), countTags(p)) },
+      { label: "Owner", text: true, cell: (p) => nodeLink(s, p.owner) || "–" },
+      { label: `0 to ${number(most)} messages`, text: true, wide: true, cell: (p) => extent(p, most) }, waiting, leased, oldest,
+      { label: "First unacked", wide: true, cell: offset("first_unconsumed_offset") },
+      { label: "Next offset", wide: true, cell: offset("high_watermark") }, bytes,
+    ], [...t.parts].sort((a, b) => trouble(b) - trouble(a)), (p) => !!p.stale_s && "stale"));
 }
 
-function showDetail(s) {
+// The buttons of a topic: what each does, and what the user lacks if it is disabled.
+const actions = {
+  redrive: { run: redrive, label: "Redrive", needs: "the consume grant, and the produce grant on a source" },
+  send: { run: send, label: "Send a message", needs: "the produce grant" },
+  purge: { run: purge, label: "Purge", needs: "the purge grant, or ownership of the topic" },
+};
+
+function topicView(s) {
   const t = s.topic;
-  at("detail").hidden = !t;
-  if (!t) return;
-  at("h-detail").textContent = t.name;
-  at("detail-about").textContent = ["incarnation " + t.id, t.retention_ms ? "kept for " + span(t.retention_ms / 1000) : "kept forever",
-    "lease " + span(t.visibility_timeout_ms / 1000), "in flight ≤ " + number(t.max_in_flight_per_partition),
-    t.tracked ? "tracked" : "ahead ≤ " + number(t.max_acked_ahead_per_partition)].join(" · ");
-  at("parts").replaceChildren(...t.parts.map(part));
+  if (!t) return { title: s.view.topic, about: "There is no such topic, or you have no grant on it." };
+  const sources = t.dead_letter_sources;
+  return {
+    title: t.name,
+    about: [
+      t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever", " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
+      t.tracked && " · tracked", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
+      t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
+      sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
+    ],
+    actions: Object.entries(actions).filter(([id]) => id !== "redrive" || sources).map(([id, a]) =>
+      make("button", { type: "button", id, class: id === "redrive" && "primary", disabled: !t.may[id] && "", title: !t.may[id] && "This needs " + a.needs }, a.label)),
+    problems: [...(t.unavailable ? [{ severe: true, text: unavailable(t) }] : []), ...(t.notes ?? [])]
+      .map((p) => ({ ...p, text: p.text[0].toUpperCase() + p.text.slice(1) + "." })),
+    summary: [tiles(backlogTiles(t)), charts(flowCharts(s, t))],
+    details: partitionTable(s, t),
+  };
 }
 
-function say(state, text) {
-  at("live").className = "live " + state;
-  if (at("live-text").textContent !== text) at("live-text").textContent = text;
+function problem(s, p) {
+  const to = p.topic ? { topic: p.topic } : p.node && !s.view.node && { node: p.node };
+  return make("li", { class: p.severe ? "bad" : "warn" }, make("b", {}, p.severe ? "Severe" : "Warning"), make("span", {}, p.text),
+    to && make("a", { href: href(to), "aria-label": "Open " + (p.topic ?? p.node) }, "Open"));
+}
+
+function show() {
+  const s = shown, inner = s.view.topic || s.view.node;
+  const v = s.view.topic ? topicView(s) : s.view.node ? nodeView(s) : clusterView(s);
+  const health = v.problems && (v.problems.some((p) => p.severe) ? state("needs attention", "bad")
+    : v.problems.length ? state(plural(v.problems.length, "warning"), "warn") : state("healthy", "good"));
+  document.title = v.title + " · Narad";
+  at("about").textContent = "served by " + s.self;
+  render(at("heading"),
+    make("div", { class: "named" }, inner && make("span", { class: "crumb" }, link({}, s.view.topic ? "Topics" : "Cluster")),
+      make("h1", {}, v.title), make("span", { class: "data" }, v.state ?? health)),
+    v.about && make("p", { class: "dim" }, v.about));
+  render(at("actions"), v.actions);
+  render(at("problems"), v.problems?.length && make("ul", { class: "panel" }, v.problems.map((p) => problem(s, p))));
+  render(at("summary"), v.summary);
+  render(at("details"), v.details);
+  at("topics").hidden = !v.topics;
+  render(at("rows"), v.topics && topicTable(s));
+  at("messages").hidden = !s.topic;
+  if (s.topic) {
+    at("h-messages").textContent = s.topic.dead_letter_sources ? "Dead letters" : "Messages";
+    at("peek-go").disabled = !s.topic.may.peek;
+    at("peek").querySelector("p").textContent = s.topic.may.peek ? "Peeking leases nothing." : "Peeking needs the consume grant.";
+    render(at("peek-partition"), partitionOptions(s.topic, "All partitions"));
+  }
+}
+
+// showFreshness greys out the page once its figures are old, whatever the reason.
+function showFreshness() {
+  const ms = shown ? Date.now() - shown.time : 0, stale = Boolean(failure) || ms > staleAfterMs;
+  document.body.classList.toggle("outdated", stale);
+  const [text, kind] = paused ? ["paused", ""] : stale ? ["stale", "bad"] : shown ? ["live", "good"] : ["loading", ""];
+  at("live").className = "state " + kind;
+  render(at("live"), text);
+  at("stale").hidden = !stale;
+  render(at("stale"), shown && `These figures are ${span(Math.max(ms / 1000, 1))} old. `,
+    paused ? "Updates are paused." : failure ? `Cannot update: ${failure}.` : "Waiting for the server.");
 }
 
 async function update() {
   clearTimeout(timer);
-  asking?.abort();
-  const mine = (asking = new AbortController());
+  const mine = ++updates, asked = view;
+  let s;
   try {
-    const answer = await fetch("status/data?" + new URLSearchParams({ ...ask, size: 50 }), { signal: mine.signal, headers: { Accept: "application/json" } });
-    if (!answer.ok) throw new Error(answer.status === 401 || answer.status === 403 ? "not allowed" : "answer " + answer.status);
-    const s = await answer.json();
-    if (mine !== asking) return;
-    showNode(s);
-    showCluster(s);
-    showTroubles(s);
-    showTopics(s);
-    showDetail(s);
-    say(paused ? "paused" : "", paused ? "paused" : "live");
+    s = JSON.parse(await request("status/data", asked, { signal: AbortSignal.timeout(15000) }));
   } catch (err) {
-    if (mine !== asking) return; // superseded by a newer request
-    say("stale", err.name === "TypeError" ? "no connection" : err.message);
+    if (mine === updates) failure = err.message;
   }
-  schedule();
+  if (mine !== updates) return;
+  if (!paused && !document.hidden) timer = setTimeout(update, everyMs);
+  if (s) {
+    const moved = shown?.view.topic !== asked.topic || shown.view.node !== asked.node;
+    if (moved && shown) at("heading").focus({ preventScroll: true });
+    shown = { ...s, view: asked, time: Date.now() };
+    failure = "";
+    show();
+    if (moved) arrive();
+  }
+  showFreshness();
 }
 
-function schedule() {
-  clearTimeout(timer);
-  if (!paused && !document.hidden) timer = setTimeout(update, every);
+// arrive resets what belongs to the previous view.
+function arrive() {
+  scrollTo(0, 0);
+  forgetPeek();
+  at("peek").reset();
+  at("peek-offset").hidden = true;
+  if (shown.topic?.dead_letter_sources && shown.topic.may.peek) peek(shown.topic);
 }
 
-function choose(topic) {
-  ask.topic = ask.topic === topic ? "" : topic;
-  remember();
-  update().then(() => ask.topic && at("detail").scrollIntoView({ block: "nearest" }));
-}
-
-function sortBy(id) {
-  const first = id === "name" ? id : "-" + id; // numbers sort descending first
-  const other = id === "name" ? "-" + id : id;
-  ask.sort = ask.sort === first ? other : first;
-  ask.page = 1;
-  remember();
-  update();
-}
-
-// remember stores the view in the URL, so that it can be shared.
-function remember() {
-  const shown = Object.entries(ask).filter(([k, v]) => v && !(k === "page" && v === 1) && !(k === "sort" && v === "name"));
-  history.replaceState(null, "", shown.length ? "#" + new URLSearchParams(shown) : location.pathname);
-}
-
-function recall() {
+function navigate() {
   const from = new URLSearchParams(location.hash.slice(1));
-  ask.q = from.get("q") ?? "";
-  ask.topic = from.get("topic") ?? "";
-  ask.page = Math.max(parseInt(from.get("page") ?? "1", 10) || 1, 1);
-  const sort = from.get("sort") ?? "name";
-  ask.sort = columns.some((c) => c.id && c.id === sort.replace("-", "")) ? sort : "name";
-  at("q").value = ask.q;
-}
-
-function start() {
-  for (const c of columns) {
-    at("head").append(c.id
-      ? make("th", { scope: "col", "data-id": c.id, "aria-sort": "none" }, make("button", { type: "button", title: c.about ?? "", onclick: () => sortBy(c.id) }, c.label))
-      : make("th", { scope: "col", class: "plain" }, c.label));
-  }
-  for (const label of partColumns) at("part-head").append(make("th", { scope: "col", class: "plain" }, label));
-  for (const label of memberColumns) at("member-head").append(make("th", { scope: "col", class: "plain" }, label));
-  const theme = localStorage.getItem("narad-theme");
-  if (theme === "light" || theme === "dark") document.documentElement.dataset.theme = theme;
-  at("theme").addEventListener("click", () => {
-    const dark = getComputedStyle(document.documentElement).colorScheme === "dark";
-    document.documentElement.dataset.theme = dark ? "light" : "dark";
-    localStorage.setItem("narad-theme", dark ? "light" : "dark");
-  });
-  at("pause").addEventListener("click", () => {
-    paused = !paused;
-    at("pause").textContent = paused ? "Resume" : "Pause";
-    at("pause").setAttribute("aria-pressed", String(paused));
-    if (paused) say("paused", "paused");
-    else update();
-  });
-  let typed = 0;
-  at("q").addEventListener("input", () => {
-    clearTimeout(typed);
-    typed = setTimeout(() => {
-      ask.q = at("q").value.trim();
-      ask.page = 1;
-      remember();
-      update();
-    }, 150);
-  });
-  for (const [id, by] of [["prev", -1], ["next", 1]]) {
-    at(id).addEventListener("click", () => {
-      ask.page += by;
-      remember();
-      update();
-    });
-  }
-  at("close").addEventListener("click", () => {
-    const topic = ask.topic;
-    choose(topic);
-    [...document.querySelectorAll("button.name")].find((b) => b.title === topic)?.focus();
-  });
-  document.addEventListener("visibilitychange", () => (document.hidden ? clearTimeout(timer) : paused || update()));
-  window.addEventListener("hashchange", () => { recall(); update(); });
-  recall();
+  view = Object.fromEntries(Object.entries(defaults).map(([key, value]) => [key, from.get(key) ?? value]));
+  if (at("q").value.trim() !== view.q) at("q").value = view.q;
   update();
 }
 
-start();
+async function act(event) {
+  const topic = shown?.topic, result = await actions[event.target.id]?.run(topic);
+  if (!result) return;
+  at("toast").textContent = result;
+  setTimeout(() => at("toast").textContent === result && at("toast").replaceChildren(), 10000);
+  if (at("peeked").hasChildNodes() && shown.topic?.name === topic.name) peek(topic);
+  update();
+}
+
+function setTheme(theme) {
+  if (theme === "light" || theme === "dark") localStorage.setItem("narad-theme", (document.documentElement.dataset.theme = theme));
+}
+
+setTheme(localStorage.getItem("narad-theme"));
+at("theme").onclick = () => setTheme(getComputedStyle(document.documentElement).colorScheme === "dark" ? "light" : "dark");
+at("pause").onclick = () => {
+  paused = !paused;
+  at("pause").textContent = paused ? "Resume" : "Pause";
+  update();
+};
+at("q").oninput = () => {
+  history.replaceState(null, "", href({ ...view, q: at("q").value.trim(), page: 1 }));
+  clearTimeout(timer);
+  timer = setTimeout(navigate, 150);
+  updates++;
+};
+at("actions").onclick = act;
+at("peek-from").onchange = () => (at("peek-offset").hidden = at("peek-from").value !== "offset");
+at("peek").onsubmit = (event) => {
+  event.preventDefault();
+  peek(shown.topic);
+};
+document.onpointermove = (event) => point(event) && show();
+document.onvisibilitychange = () => document.hidden || paused || update();
+window.onhashchange = navigate;
+setInterval(showFreshness, 1000);
+navigate();

@@ -1,0 +1,229 @@
+// Peeking, sending, redriving and purging. All of them use the public API, which checks the grants.
+import { at, make, number, plural, request, size, span, tag } from "./ui.js";
+
+const peekCount = 20;
+const maxShown = 64 * 1024; // characters of a payload
+
+const path = (topic, action = "") => "v1/topics/" + encodeURIComponent(topic.name) + action;
+const partitionsOf = async (topic) => JSON.parse(await request(path(topic))).partition_stats;
+
+// visible escapes control characters and the invisible ones that could reorder or hide text.
+const visible = (text) => text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\u2028\u2029]/gu,
+  (c) => "\\u" + c.codePointAt(0).toString(16).padStart(4, "0"));
+
+const tokens = (json) => json.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g);
+
+// payloadText cuts the payload out of a response. JSON.parse would round large numbers, and drop
+// repeated keys.
+function payloadText(response) {
+  let depth = 0, from = 0, before = "";
+  for (const { 0: token, index } of tokens(response)) {
+    if (depth === 1 && from && (token === "," || token === "}")) return response.slice(from, index);
+    if (depth === 1 && token === ":" && before === '"payload"') from = index + 1;
+    depth += token === "{" || token === "[" ? 1 : token === "}" || token === "]" ? -1 : 0;
+    before = token;
+  }
+  return "";
+}
+
+function indent(json) {
+  let text = "", depth = 0, before = "";
+  for (const [token] of tokens(json)) {
+    const opened = before === "{" || before === "[", closes = token === "}" || token === "]";
+    depth += opened - closes;
+    if (opened !== closes || before === ",") text += "\n" + "  ".repeat(Math.min(depth, 20));
+    text += token === ":" ? ": " : token;
+    before = token;
+    if (text.length > maxShown) break;
+  }
+  return text;
+}
+
+function hexDump(bytes) {
+  const lines = [];
+  for (let i = 0; i < bytes.length && i <= maxShown / 4; i += 16) {
+    const row = bytes.slice(i, i + 16);
+    const hex = [...row].map((c) => c.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
+    lines.push(`${i.toString(16).padStart(6, "0")}  ${hex.padEnd(47)}  ${row.replace(/[^ -~]/g, ".")}`);
+  }
+  return lines.join("\n");
+}
+
+// payloadOf returns a payload's kind, a line that sums it up, and its full text.
+function payloadOf(m) {
+  if (m.payload_encoding === "base64") {
+    const bytes = atob(m.payload);
+    return ["binary", size(bytes.length) + " of binary data", hexDump(bytes)];
+  }
+  if (typeof m.payload === "string") return ["text", m.payload, m.payload];
+  const json = payloadText(m.response);
+  return ["JSON", json, indent(json)];
+}
+
+function message(m) {
+  const [kind, line, text] = payloadOf(m);
+  const dead = m.dead_letter;
+  const fields = [
+    ["Stored", new Date(m.timestamp * 1000).toISOString().replace(".000", "")],
+    [m.key_encoding ? "Key (base64)" : "Key", m.key], ["ID", m.id],
+    ["Failed in", dead?.topic], ["Reason", dead && `${dead.reason}, after ${plural(dead.failures, "failure")}`],
+    ...Object.entries(m.headers ?? {}).map(([name, value]) => ["Header " + name, value]),
+  ].filter(([, value]) => value !== undefined);
+  return make("details", { class: "message" },
+    make("summary", {},
+      make("span", { class: "place" }, `partition ${m.partition} · offset ${m.offset}`),
+      make("code", {}, visible(line.slice(0, 300))),
+      dead && tag(dead.reason.replaceAll("_", " "), "warn"), m.acked && tag("acked"),
+      make("span", { class: "dim" }, span(Math.max(Date.now() / 1000 - m.timestamp, 1)) + " ago")),
+    make("dl", {}, fields.map(([name, value]) => [make("dt", {}, visible(name)), make("dd", {}, visible(value))]),
+      make("dt", {}, `Payload (${kind})`),
+      make("dd", {}, text.length > maxShown && make("p", { class: "dim" }, "This is only the beginning; narad replay prints all of it."),
+        make("pre", { class: kind, tabindex: "0" }, visible(text.slice(0, maxShown))))));
+}
+
+// positions picks up to peekCount messages, taking from each partition in turn.
+function positions(partitions, from, offset) {
+  const start = (p) => (from === "newest" ? p.high_watermark - 1
+    : Math.max(from === "offset" ? offset : p.first_unconsumed_offset ?? 0, p.oldest_offset));
+  const all = [];
+  for (let i = 0; i < peekCount; i++) {
+    for (const p of partitions) {
+      const offset = start(p) + (from === "newest" ? -i : i);
+      if (offset >= p.oldest_offset && offset < p.high_watermark) all.push([p, offset]);
+    }
+  }
+  return all.slice(0, peekCount);
+}
+
+let peeks = 0; // the response to an earlier peek is dropped
+const note = (text, kind = "dim") => make("p", { class: "foot " + kind }, text);
+
+export function forgetPeek() {
+  peeks++;
+  at("peeked").replaceChildren();
+}
+
+export async function peek(topic) {
+  const mine = ++peeks, only = at("peek-partition").value, from = at("peek-from").value;
+  const notes = new Set();
+  let found = [];
+  try {
+    const chosen = (await partitionsOf(topic)).filter((p) => only === "" || p.index === Number(only));
+    for (const p of chosen) if (p.status !== "ok") notes.add(`Partition ${p.index} is unavailable.`);
+    const wanted = positions(chosen.filter((p) => p.status === "ok"), from, Number(at("peek-offset").value));
+    found = await Promise.all(wanted.map(async ([p, offset]) => {
+      try {
+        // With an offset, a consume is a replay.
+        const response = await request(path(topic, "/consume"), { partition: p.index, offset });
+        return response && { ...JSON.parse(response), response, acked: offset < p.first_unconsumed_offset };
+      } catch (err) {
+        notes.add(`Partition ${p.index}: ${err.message}.`);
+      }
+    }));
+  } catch (err) {
+    notes.add(`Cannot peek: ${err.message}.`);
+  }
+  if (mine !== peeks) return;
+  found = found.filter((m) => m).sort((a, b) => (a.timestamp - b.timestamp) * (from === "newest" ? -1 : 1));
+  at("peeked").replaceChildren(...found.map(message), ...[...notes].map((text) => note(text, "bad")),
+    note(`${plural(found.length, "message")} as of ${new Date().toLocaleTimeString()}.` +
+      (found.length ? " Some may be leased, or acked out of order." : "")));
+}
+
+// dialog asks for confirmation, and resolves to the result of act, or to nothing if the user
+// cancels. An error stays in the dialog, with what the user has typed.
+function dialog({ title, text, fields = [], verb, danger, ready = () => true, act }) {
+  const error = make("p", { class: "bad", role: "alert" });
+  const cancel = make("button", { type: "button" }, "Cancel");
+  const go = make("button", { class: danger ? "danger" : "primary", type: "submit" }, verb);
+  const form = make("form", {}, make("h2", { id: "h-dialog" }, title), make("p", { class: "dim" }, text),
+    fields.map(([label, input]) => make("label", {}, label, input)), error, make("div", { class: "buttons" }, cancel, go));
+  const box = make("dialog", { "aria-labelledby": "h-dialog" }, form);
+  const stop = new AbortController();
+  let busy = false;
+  (form.oninput = () => (go.disabled = busy || !ready()))();
+  cancel.onclick = () => box.close();
+  box.onclose = () => {
+    stop.abort();
+    box.remove();
+  };
+  document.body.append(box);
+  box.showModal();
+  return new Promise((resolve) => {
+    stop.signal.onabort = () => busy || resolve();
+    form.onsubmit = async (event) => {
+      event.preventDefault();
+      busy = go.disabled = true;
+      error.textContent = "";
+      try {
+        resolve(await act(stop.signal, (progress) => (go.textContent = progress)));
+        box.close();
+      } catch (err) {
+        error.textContent = visible(err.message);
+        if (!box.open) resolve(`${verb} failed: ${error.textContent}`);
+      }
+      busy = false;
+      go.textContent = verb;
+      form.oninput();
+    };
+  });
+}
+
+export const partitionOptions = (topic, any) =>
+  [make("option", { value: "" }, any), topic.parts.map((p) => make("option", { value: p.partition }, "Partition " + p.partition))];
+
+export function send(topic) {
+  const payload = make("textarea", { rows: "6", spellcheck: "false" }, '{"test": true}');
+  const key = make("input", { placeholder: "none", autocomplete: "off", spellcheck: "false" });
+  const partition = make("select", {}, partitionOptions(topic, "Any"));
+  return dialog({
+    title: `Send a message to ${topic.name}`, text: "Consumers receive it like any other message.", verb: "Send",
+    fields: [["Payload", payload], ["Key", key], ["Partition", partition]], ready: () => payload.value !== "",
+    async act() {
+      await request(path(topic, "/produce"), { key: key.value, partition: partition.value }, { method: "POST", body: payload.value });
+      return `Sent 1 message to ${topic.name}.`;
+    },
+  });
+}
+
+// redrive handles each partition's waiting messages once, as narad redrive does, so it ends even if
+// they are refused or fail again.
+export function redrive(topic) {
+  let moved = 0, refused = 0;
+  const counts = () => `Moved ${number(moved)}, refused ${number(refused)}.`;
+  return dialog({
+    title: `Redrive ${plural(topic.waiting, "dead letter")}`, verb: "Redrive",
+    text: "Each goes back to the topic that it failed in, and its delivery count begins anew. Fix the cause of the failures first.",
+    async act(cancelled, progress) {
+      const partitions = await partitionsOf(topic);
+      for (const p of partitions) {
+        for (let left = p.waiting_messages; left > 0 && !cancelled.aborted;) {
+          const r = await request(path(topic, "/redrive"), { partition: p.index, max: Math.min(left, 1000) }, { method: "POST" })
+            .then(JSON.parse, (err) => Promise.reject(new Error(`${counts()} Then: ${err.message}`)));
+          left = r.moved + r.refused ? left - r.moved - r.refused : 0;
+          moved += r.moved;
+          refused += r.refused;
+          progress(`Moved ${number(moved)}…`);
+        }
+      }
+      const skipped = partitions.filter((p) => p.waiting_messages === undefined).length;
+      return counts() + (refused ? " Refused messages stay here; narad redrive --help lists the causes." : "") +
+        (skipped ? ` ${plural(skipped, "partition")} unavailable; repeat this later.` : "");
+    },
+  });
+}
+
+export function purge(topic) {
+  const name = make("input", { autocomplete: "off", spellcheck: "false", autocapitalize: "off" });
+  return dialog({
+    title: `Purge ${topic.name}`, verb: "Purge", danger: true,
+    text: `This discards every message of the topic, including ${number(topic.waiting)} waiting and ${number(topic.leased)} leased` +
+      `${topic.unavailable ? ", and those in its unavailable partitions" : ""}. Its settings stay. This cannot be undone.`,
+    fields: [["Type the topic's name to confirm", name]], ready: () => name.value === topic.name,
+    async act(_, progress) {
+      progress("Purging…");
+      await request(path(topic, "/purge"), {}, { method: "POST" });
+      return `Purged ${topic.name}.`;
+    },
+  });
+}

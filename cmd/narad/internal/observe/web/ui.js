@@ -1,0 +1,119 @@
+// Elements, formats, charts and requests. Whatever comes from the server becomes a text node or an
+// attribute, never markup.
+
+export const at = (id) => document.getElementById(id);
+
+const shown = (children) => children.flat(Infinity).filter((c) => c);
+
+function build(e, attributes, children) {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (value !== false && value !== undefined) e.setAttribute(name, value);
+  }
+  e.append(...shown(children));
+  return e;
+}
+
+// make creates an element. It skips children that are false, 0 or "".
+export const make = (tag, attributes = {}, ...children) => build(document.createElement(tag), attributes, children);
+
+export const draw = (tag, attributes = {}, ...children) =>
+  build(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+
+// render gives parent these children. It changes only what differs, so that a refresh keeps the
+// focus, the selection and the scroll position. It copies no event listeners.
+export function render(parent, ...children) {
+  const next = shown(children).map((c) => (typeof c === "string" ? new Text(c) : c));
+  next.forEach((to, i) => {
+    const from = parent.childNodes[i];
+    if (!from) return parent.append(to);
+    if (from.nodeName !== to.nodeName) return from.replaceWith(to);
+    if (from instanceof Text) return from.data === to.data || (from.data = to.data);
+    for (const name of from.getAttributeNames()) if (!to.hasAttribute(name)) from.removeAttribute(name);
+    for (const { name, value } of to.attributes) if (from.getAttribute(name) !== value) from.setAttribute(name, value);
+    render(from, [...to.childNodes]);
+  });
+  while (parent.childNodes.length > next.length) parent.lastChild.remove();
+}
+
+export const tag = (text, kind = "") => make("span", { class: "tag " + kind }, text);
+
+const whole = new Intl.NumberFormat("en");
+const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+export const number = (n = 0) => whole.format(Math.round(n));
+export const rate = (n = 0) => (n >= 100 || n === 0 ? number(n) : n.toFixed(1));
+export const plural = (n, noun) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
+export const last = (series) => series?.at(-1) ?? 0;
+
+export function size(n = 0) {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  let i = 0;
+  for (; n >= 1024 && i < units.length - 1; i++) n /= 1024;
+  return (i === 0 || n >= 100 ? Math.round(n) : n.toFixed(1)) + " " + units[i];
+}
+
+export function span(s) {
+  if (s < 1) return Math.round(s * 1000) + " ms";
+  if (s < 120) return Math.floor(s) + " s";
+  if (s < 7200) return Math.floor(s / 60) + " min";
+  if (s < 172800) return Math.floor(s / 3600) + " h";
+  return Math.floor(s / 86400) + " d";
+}
+
+const steps = 90; // from one side of a chart to the other
+
+// pointer is the chart under the mouse, and how many samples ago it points.
+export const pointer = { chart: "", ago: 0 };
+
+export function point(event) {
+  const plot = event.target.closest?.("[data-chart]");
+  const box = plot?.getBoundingClientRect();
+  const ago = plot ? Math.round(Math.max((box.right - event.clientX) / box.width, 0) * steps) : 0;
+  const moved = pointer.chart !== (plot?.dataset.chart ?? "") || pointer.ago !== ago;
+  Object.assign(pointer, { chart: plot?.dataset.chart ?? "", ago });
+  return moved;
+}
+
+// ceiling returns a round number, at least n, whose half is whole.
+function ceiling(n) {
+  const unit = 10 ** Math.floor(Math.log10(n));
+  return unit * [1, 1.2, 1.6, 2, 3, 4, 5, 6, 8, 10].find((step) => step * unit >= n && Math.round(step * unit * 10) % 20 === 0);
+}
+
+// chart draws lines, each a label and a series, on one scale from zero. A series with fewer
+// samples than were taken has lost its leading zeros.
+export function chart(title, unit, { samples, step_s }, lines, format = rate) {
+  const length = Math.max(samples, ...lines.map(([, series]) => series?.length ?? 0));
+  const value = (series, ago) => series?.[series.length - 1 - ago] ?? 0;
+  const top = ceiling(Math.max(2, ...lines.flatMap(([, series]) => series ?? [])));
+  const ago = pointer.chart === title && pointer.ago < length ? pointer.ago : 0;
+  const paths = lines.map(([, series], k) => {
+    const d = Array.from({ length }, (_, i) => `${i ? "L" : "M"}${steps - i} ${(100 - (100 * value(series, i)) / top).toFixed(1)}`).join("");
+    return length > 1 && [draw("path", { class: "area s" + k, d: `${d}V100H${steps}Z` }), draw("path", { class: "line s" + k, d })];
+  });
+  return make("figure", { class: "panel chart" },
+    make("figcaption", {},
+      make("h2", {}, title, " ", make("small", {}, unit, ago && `, ${ago * step_s} s ago`)),
+      make("p", {}, lines.map(([label, series], k) => make("span", { class: "key s" + k }, label, " ", make("b", {}, format(value(series, ago))))))),
+    make("div", { class: "y" }, [top, top / 2, 0].map((v) => make("span", {}, compact.format(v)))),
+    draw("svg", { viewBox: `0 0 ${steps} 100`, preserveAspectRatio: "none", role: "img", "data-chart": title, "aria-label": `${title}, from 0 to ${top} ${unit}` },
+      draw("path", { class: "grid", d: `M0 0H${steps}M0 50H${steps}M0 100H${steps}` }), paths,
+      ago && draw("path", { class: "cursor", d: `M${steps - ago} 0V100` })),
+    make("div", { class: "x" }, [3, 2, 1, 0].map((i) => make("span", {}, i ? `${(i * steps * step_s) / 180} min ago` : "now"))));
+}
+
+// request calls the server, and throws its error text if it refuses.
+export async function request(path, query = {}, options = {}) {
+  // Not relative to the document, whose URL may hold credentials, which fetch rejects.
+  const url = new URL(path, location.origin + location.pathname);
+  url.search = new URLSearchParams(Object.entries(query).filter(([, value]) => value !== ""));
+  let response, text;
+  try {
+    response = await fetch(url, { ...options, headers: { "X-Narad-Client": "console" } });
+    text = await response.text();
+  } catch {
+    throw new Error("the server is not responding");
+  }
+  if (response.ok) return text;
+  if (response.headers.get("Content-Type")?.includes("json")) text = JSON.parse(text).error;
+  throw Object.assign(new Error(`${String(text).trim().slice(0, 500)} (${response.status})`), { status: response.status });
+}
