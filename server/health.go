@@ -10,6 +10,7 @@ func (s *Server) nodeRoutes() []route {
 	routes := []route{
 		{"GET /healthz", s.health},
 		{"GET /readyz", s.ready},
+		{"GET /v1/openapi.yaml", serveOpenAPI},
 	}
 	if s.opts.Metrics != nil && !s.opts.MetricsAway {
 		routes = append(routes, route{"GET /metrics", s.metrics})

@@ -42,7 +42,7 @@ func TestCluster(t *testing.T) {
 	t.Parallel()
 	nodes := launch(t)
 	for i, s := range loadCases(t) {
-		target := Target{URL: nodes[i%len(nodes)].URL(), Features: []string{"open"}, Cluster: true}
+		target := Target{URL: nodes[i%len(nodes)].URL(), Features: []string{"open"}, Cluster: true, Client: described(t)}
 		if err := runUndisturbed(t, nodes, target, s); !errors.Is(err, ErrSkipped) {
 			require.NoError(t, err)
 		}

@@ -76,12 +76,14 @@ func TestProcess(t *testing.T) {
 		{"open", []string{"NARAD_SECURITY_ENABLED=false"}, "", []string{"open"}},
 		{"small caps", []string{"NARAD_SECURITY_ENABLED=false", "NARAD_HTTP_MAX_CONSUME_IN_FLIGHT_PER_IDENTITY=2",
 			"NARAD_HTTP_MAX_PRODUCE_IN_FLIGHT_PER_IDENTITY=2", "NARAD_HTTP_MAX_BATCH_BODY_BYTES_IN_FLIGHT=1"}, "", []string{"open", "small-caps"}},
-		{"secured", []string{"NARAD_ADMIN_PASSWORD=" + adminPassword}, "admin", []string{"secured"}},
+		{"secured", []string{"NARAD_ADMIN_PASSWORD=" + adminPassword, "NARAD_CLUSTER_SECRET=a cluster secret of enough length",
+			"NARAD_REMOTES_API_HOP_ENCRYPTED=true", "NARAD_REMOTES_ALLOW_ADDRESSES=127.0.0.1", "NARAD_REMOTES_ALLOWED_PORTS=1"},
+			"admin", []string{"secured", "remotes"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			p := start(t, c.env...)
-			target := Target{URL: "http://" + p.addr, Features: c.features}
+			target := Target{URL: "http://" + p.addr, Features: c.features, Client: described(t)}
 			if c.user != "" {
 				target.User, target.Password = c.user, adminPassword
 			}

@@ -7,7 +7,7 @@
 //
 // The second command tests a running server. If it requires authentication, set
 // NARAD_CONFORMANCE_USER and NARAD_CONFORMANCE_PASSWORD to an admin's credentials. Each run uses
-// fresh topic names.
+// fresh topic names. The first command also checks each exchange against the OpenAPI description.
 //
 // # Test cases
 //
@@ -29,6 +29,7 @@
 //	single-node  the server has no peers; set NARAD_CONFORMANCE_CLUSTER=1 if it has any
 //	open         security is off
 //	secured      security is on, and the test has an admin's credentials
+//	remotes      a remote may be added at https://127.0.0.1:1, where nothing listens
 //	small-caps   each client is limited to two concurrent consumes and two concurrent produces,
 //	             and the node has no memory for batch bodies over 1 MiB
 //

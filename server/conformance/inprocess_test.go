@@ -53,20 +53,20 @@ func serveNode(t *testing.T, o server.Options, secured bool) string {
 }
 
 func TestInProcess(t *testing.T) {
-	require.NotZero(t, runAll(t, Target{URL: serve(t, server.Options{}), Features: []string{"open"}}))
+	require.NotZero(t, runAll(t, Target{URL: serve(t, server.Options{}), Features: []string{"open"}, Client: described(t)}))
 }
 
 // The children-rights case checks Q-85.
 func TestInProcessSecured(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	url := serveNode(t, server.Options{}, true)
-	require.NotZero(t, runAll(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}}))
+	require.NotZero(t, runAll(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}, Client: described(t)}))
 }
 
 func TestInProcessSmallCaps(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	url := serve(t, server.Options{MaxConsumesPerIdentity: 2, MaxProducesPerIdentity: 2, MaxBatchBodyBytes: 1})
-	require.NoError(t, Run(t.Context(), Target{URL: url, Features: []string{"small-caps"}}, caseNamed(t, "caps")))
+	require.NoError(t, Run(t.Context(), Target{URL: url, Features: []string{"small-caps"}, Client: described(t)}, caseNamed(t, "caps")))
 }
 
 // The cases cover every route and every documented status, except those that need another node

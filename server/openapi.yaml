@@ -1,0 +1,1220 @@
+openapi: 3.0.3
+info:
+  title: Narad
+  version: "1"
+  license: {name: Apache-2.0, url: "https://www.apache.org/licenses/LICENSE-2.0"}
+  description: |
+    A durable at-least-once work queue. docs/reference/http.md has the limits, the status codes and
+    the rules for retries.
+
+    POST, PUT and PATCH need a JSON or octet-stream `Content-Type`, or the header `X-Narad-Client`
+    with any value; send it with every request. Request bodies must not have unknown fields.
+    Responses may gain fields. Times are Unix seconds, or milliseconds if the name ends in `_ms`.
+servers:
+  - url: http://127.0.0.1:7942
+security:
+  - basic: []
+  - {} # a development server needs no credentials
+tags: [{name: messages}, {name: topics}, {name: children}, {name: users}, {name: cluster}, {name: remotes}, {name: node}]
+
+paths:
+  /v1/topics/{topic}/produce:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: produce
+      tags: [messages]
+      summary: Store a message
+      description: In a tracked topic, a request header X-Narad-Header-NAME sets the message's header NAME.
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: Messages with the same key go to the same partition.}
+        - {$ref: "#/components/parameters/partition"}
+        - {name: id, in: query, schema: {type: string}, description: Makes the produce idempotent. Tracked topics only.}
+        - {$ref: "#/components/parameters/dedup"}
+        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: The pause before the first delivery. Tracked topics only.}
+      requestBody:
+        required: true
+        description: 1 byte to 1 MiB, stored unchanged.
+        content:
+          application/octet-stream: {schema: {type: string, format: binary}}
+          application/json: {schema: {}}
+      responses:
+        "202":
+          description: The message is on disk.
+          headers:
+            X-Narad-Id: {schema: {type: string}, description: "The message's ID, in a tracked topic."}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/produce/batch:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: produceBatch
+      tags: [messages]
+      summary: Store up to 1000 messages with one fsync
+      parameters:
+        - {$ref: "#/components/parameters/dedup"}
+        - {name: Content-Encoding, in: header, schema: {type: string}, description: zstd or gzip.}
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Batch"}}}
+      responses:
+        "202":
+          description: All messages are on disk.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Accepted"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/consume:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: consume
+      tags: [messages]
+      summary: Lease messages, or replay one
+      parameters:
+        - {name: wait, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "How long to wait for a message; by default at most 10s."}
+        - {$ref: "#/components/parameters/partition"}
+        - {name: max, in: query, schema: {type: integer, minimum: 1, maximum: 100}, description: Returns a batch. Needs X-Narad-Client.}
+        - {$ref: "#/components/parameters/visibility"}
+        - {name: offset, in: query, schema: {type: integer, format: int64}, description: Reads this message of the partition without a lease.}
+        - {$ref: "#/components/parameters/client"}
+      responses:
+        "200":
+          description: A message or, with max, a batch.
+          headers:
+            X-Narad-Wait-Clamped: {schema: {type: string}, description: "The wait that was used, if it is shorter than requested."}
+          content:
+            application/json:
+              schema:
+                oneOf: [{$ref: "#/components/schemas/Message"}, {$ref: "#/components/schemas/Messages"}]
+        "204": {description: No message is available.}
+        "410":
+          description: The message at this offset is gone.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/ack:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: ack
+      tags: [messages]
+      summary: Ack, extend or nack leases
+      description: Give one handle in receipt_handle, or several in the body.
+      parameters:
+        - {name: receipt_handle, in: query, schema: {type: string}}
+        - name: extend
+          in: query
+          allowEmptyValue: true
+          schema: {type: string, enum: ["", "false", "true", "1", "0"]}
+          description: Absent or false acks. true or 1 extends the lease. 0 nacks.
+        - {$ref: "#/components/parameters/visibility"}
+        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack, the pause before the next delivery. Tracked topics only."}
+        - {name: dead, in: query, schema: {type: boolean}, description: "With a nack, dead-letters the message. Tracked topics only."}
+        - {$ref: "#/components/parameters/client"}
+      requestBody:
+        content: {application/json: {schema: {$ref: "#/components/schemas/Handles"}}}
+      responses:
+        "200":
+          description: A result for each handle in the body.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AckResults"}}}
+        "204": {description: Done.}
+        "410":
+          description: The lease is gone.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/redrive:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: redrive
+      tags: [messages]
+      summary: Move dead letters back to the topics that they failed in
+      description: The parameters may also be a JSON object in the body.
+      parameters:
+        - {name: max, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
+        - {name: to, in: query, schema: {type: string}, description: Sends all messages to this tracked topic.}
+        - {$ref: "#/components/parameters/partition"}
+        - {$ref: "#/components/parameters/client"}
+      responses:
+        "200":
+          description: How many messages were moved and refused.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics:
+    post:
+      operationId: createTopic
+      tags: [topics]
+      summary: Create a topic
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/NewTopic"}}}
+      responses:
+        "201":
+          description: The topic.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        "409":
+          description: The name is taken, or the settings conflict with another topic.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+    get:
+      operationId: listTopics
+      tags: [topics]
+      summary: List the topics that you may read
+      parameters:
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, default: 100}, description: Clamped to 1000.}
+        - {name: page_token, in: query, allowEmptyValue: true, schema: {type: string}}
+      responses:
+        "200":
+          description: Topics, sorted by name.
+          content: {application/json: {schema: {$ref: "#/components/schemas/TopicPage"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: describeTopic
+      tags: [topics]
+      summary: Get a topic's settings and backlog
+      parameters: [{$ref: "#/components/parameters/partition"}]
+      responses:
+        "200":
+          description: The topic.
+          content: {application/json: {schema: {$ref: "#/components/schemas/TopicDescription"}}}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      operationId: changeTopic
+      tags: [topics]
+      summary: Change a topic's settings or schema
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/TopicChange"}}}
+      responses:
+        "200":
+          description: The topic.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteTopic
+      tags: [topics]
+      summary: Delete a topic and its messages
+      parameters: [{$ref: "#/components/parameters/force"}]
+      responses:
+        "204": {description: The topic is gone.}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/purge:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: purgeTopic
+      tags: [topics]
+      summary: Discard all of a topic's messages
+      parameters: [{$ref: "#/components/parameters/force"}, {$ref: "#/components/parameters/client"}]
+      responses:
+        "200":
+          description: The topic, with a new id.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/schema:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: listSchemas
+      tags: [topics]
+      summary: List the versions of a topic's schema
+      responses:
+        "200":
+          description: All versions, oldest first.
+          content: {application/json: {schema: {$ref: "#/components/schemas/SchemaHistory"}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}/children:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: attachChild
+      tags: [children]
+      summary: Attach a topic, or a remote child
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Attach"}}}
+      responses:
+        "200":
+          description: The parent or, with dry_run, the checks of a remote child.
+          content:
+            application/json:
+              schema:
+                oneOf: [{$ref: "#/components/schemas/Topic"}, {$ref: "#/components/schemas/AttachDryRun"}]
+        "201":
+          description: The remote child.
+          content: {application/json: {schema: {$ref: "#/components/schemas/RemoteChild"}}}
+        default: {$ref: "#/components/responses/Error"}
+    get:
+      operationId: listChildren
+      tags: [children]
+      summary: List a topic's children and their lag
+      parameters:
+        - {name: partitions, in: query, schema: {type: boolean}, description: Adds the cursor of each partition.}
+      responses:
+        "200":
+          description: The children.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Children"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/children/{child}:
+    parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/child"}]
+    delete:
+      operationId: detachChild
+      tags: [children]
+      summary: Detach a child
+      parameters: [{$ref: "#/components/parameters/force"}]
+      responses:
+        "204": {description: The child is detached.}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/children/{child}/pause:
+    parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/child"}]
+    post:
+      operationId: pauseChild
+      tags: [children]
+      summary: Stop copying to a child
+      parameters: [{$ref: "#/components/parameters/client"}]
+      requestBody:
+        content: {application/json: {schema: {$ref: "#/components/schemas/Pause"}}}
+      responses:
+        "200":
+          description: The child.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/children/{child}/resume:
+    parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/child"}]
+    post:
+      operationId: resumeChild
+      tags: [children]
+      summary: Resume copying to a child
+      parameters: [{$ref: "#/components/parameters/client"}]
+      requestBody:
+        content: {application/json: {schema: {$ref: "#/components/schemas/Resume"}}}
+      responses:
+        "200":
+          description: The child.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/children/{child}/skip:
+    parameters: [{$ref: "#/components/parameters/topic"}, {$ref: "#/components/parameters/child"}]
+    post:
+      operationId: skipRecord
+      tags: [children]
+      summary: Skip the record that blocks a remote child
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Position"}}}
+      responses:
+        "200":
+          description: The child.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/users:
+    post:
+      operationId: createUser
+      tags: [users]
+      summary: Create a user
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/NewUser"}}}
+      responses:
+        "201":
+          description: The user.
+          content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}
+        "409":
+          description: The name is taken.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+    get:
+      operationId: listUsers
+      tags: [users]
+      summary: List the users
+      responses:
+        "200":
+          description: The users, sorted by name.
+          content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/User"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    get:
+      operationId: getUser
+      tags: [users]
+      summary: Get a user
+      responses:
+        "200":
+          description: The user.
+          content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteUser
+      tags: [users]
+      summary: Delete a user
+      responses:
+        "204": {description: The user is gone.}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}/grants:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    put:
+      operationId: setGrants
+      tags: [users]
+      summary: Replace a user's grants
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Grants"}}}
+      responses:
+        "200":
+          description: The user.
+          content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}/password:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    put:
+      operationId: setPassword
+      tags: [users]
+      summary: Change a password
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/PasswordChange"}}}
+      responses:
+        "204": {description: The password is changed.}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/cluster/members:
+    get:
+      operationId: listMembers
+      tags: [cluster]
+      summary: List the members
+      parameters: [{$ref: "#/components/parameters/detail"}]
+      responses:
+        "200":
+          description: The members.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Members"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/members/{id}/decommission:
+    parameters: [{$ref: "#/components/parameters/member"}]
+    post:
+      operationId: decommission
+      tags: [cluster]
+      summary: Move a member's partitions away, then remove it
+      parameters:
+        - {name: dry_run, in: query, schema: {type: boolean}}
+        - {$ref: "#/components/parameters/client"}
+      responses:
+        "200":
+          description: The result of a dry run.
+          content: {application/json: {schema: {$ref: "#/components/schemas/DecommissionDryRun"}}}
+        "204": {description: The member is draining.}
+        "409":
+          description: Refused; see reasons.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: cancelDecommission
+      tags: [cluster]
+      summary: Cancel a decommission
+      responses:
+        "204": {description: The decommission is cancelled.}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/members/{id}/forget:
+    parameters: [{$ref: "#/components/parameters/member"}]
+    post:
+      operationId: forgetMember
+      tags: [cluster]
+      summary: Remove a dead member that owns no partitions
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "200":
+          description: The member is removed.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Forgotten"}}}
+        "409":
+          description: Refused; see reasons.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/moves:
+    get:
+      operationId: listMoves
+      tags: [cluster]
+      summary: List the partition moves in progress
+      parameters: [{$ref: "#/components/parameters/detail"}]
+      responses:
+        "200":
+          description: The moves.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Moves"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/moves/{topic}/{partition}/abort:
+    parameters:
+      - {$ref: "#/components/parameters/topic"}
+      - {name: partition, in: path, required: true, schema: {type: integer}}
+    post:
+      operationId: abortMove
+      tags: [cluster]
+      summary: Abort a partition move
+      parameters:
+        - {name: target, in: query, schema: {type: string}, description: Aborts only a move to this member.}
+        - {$ref: "#/components/parameters/client"}
+      responses:
+        "202":
+          description: The move is being aborted.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AbortedMove"}}}
+        "409":
+          description: Refused; see reasons.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/remotes:
+    post:
+      operationId: createRemote
+      tags: [remotes]
+      summary: Register another cluster
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/NewRemote"}}}
+      responses:
+        "201":
+          description: The remote.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Remote"}}}
+        default: {$ref: "#/components/responses/Error"}
+    get:
+      operationId: listRemotes
+      tags: [remotes]
+      summary: List the remotes
+      parameters: [{$ref: "#/components/parameters/nodes"}]
+      responses:
+        "200":
+          description: The remotes.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Remotes"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/remotes/{name}:
+    parameters: [{$ref: "#/components/parameters/remote"}]
+    get:
+      operationId: getRemote
+      tags: [remotes]
+      summary: Get a remote
+      parameters: [{$ref: "#/components/parameters/nodes"}]
+      responses:
+        "200":
+          description: The remote.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Remote"}}}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      operationId: changeRemote
+      tags: [remotes]
+      summary: Change a remote
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/RemoteChange"}}}
+      responses:
+        "200":
+          description: The remote.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Remote"}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteRemote
+      tags: [remotes]
+      summary: Delete a remote
+      parameters:
+        - {name: force, in: query, schema: {type: boolean}, description: Deletes it even if it has links.}
+      responses:
+        "204": {description: The remote is gone.}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/remotes/{name}/test:
+    parameters: [{$ref: "#/components/parameters/remote"}]
+    post:
+      operationId: testRemote
+      tags: [remotes]
+      summary: Check from every node that a remote's topic accepts copies
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/RemoteProbe"}}}
+      responses:
+        "200":
+          description: The result of each node's check.
+          content: {application/json: {schema: {$ref: "#/components/schemas/RemoteTest"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/reencrypt-remotes:
+    post:
+      operationId: reencryptRemotes
+      tags: [remotes]
+      summary: Encrypt the remotes' passwords with the current cluster secret
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "200":
+          description: The outcome for each remote.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Reencryption"}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /healthz:
+    get:
+      operationId: health
+      tags: [node]
+      summary: Check that the node is running
+      security: []
+      responses:
+        "200":
+          description: The node is running.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Health"}}}
+        "503":
+          description: The node is stopping.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+  /readyz:
+    get:
+      operationId: readiness
+      tags: [node]
+      summary: Check that the node should get traffic
+      security: []
+      responses:
+        "200":
+          description: The node is ready.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Health"}}}
+        "503":
+          description: The node is not ready.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+  /metrics:
+    get:
+      operationId: metrics
+      tags: [node]
+      summary: Get Prometheus metrics, unless they have their own listener
+      responses:
+        "200": {description: The metrics., content: {text/plain: {schema: {type: string}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/openapi.yaml:
+    get:
+      operationId: openAPI
+      tags: [node]
+      summary: Get this description
+      responses:
+        "200": {description: The description., content: {application/yaml: {}}}
+        default: {$ref: "#/components/responses/Error"}
+
+components:
+  securitySchemes:
+    basic: {type: http, scheme: basic}
+
+  parameters:
+    topic: {name: topic, in: path, required: true, schema: {type: string}}
+    child: {name: child, in: path, required: true, schema: {type: string}}
+    user: {name: user, in: path, required: true, schema: {type: string}}
+    member: {name: id, in: path, required: true, schema: {type: string}}
+    remote: {name: name, in: path, required: true, schema: {type: string}}
+    partition: {name: partition, in: query, schema: {type: integer, minimum: 0}, description: Uses only this partition.}
+    dedup: {name: dedup, in: query, schema: {type: boolean, default: true}, description: "If false, an id only names the message."}
+    visibility: {name: visibility, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "The length of the lease, 1ms to 12h. Tracked topics only."}
+    force: {name: force, in: query, schema: {type: boolean}, description: Proceeds even if a remote child lacks messages.}
+    detail: {name: detail, in: query, schema: {type: boolean}, description: Also asks the other members.}
+    nodes: {name: nodes, in: query, schema: {type: boolean, default: true}, description: "If false, the other members are not asked."}
+    client:
+      name: X-Narad-Client
+      in: header
+      required: true
+      schema: {type: string, default: openapi}
+      description: Any value. The server insists on it in a POST without a Content-Type, and in a consume with max.
+
+  responses:
+    Error:
+      description: The request failed. Branch on the status, never on the text.
+      headers:
+        Retry-After: {schema: {type: integer}, description: Seconds to wait before a retry.}
+      content:
+        application/json: {schema: {$ref: "#/components/schemas/Error"}}
+        text/plain: {schema: {type: string}}
+
+  schemas:
+    Duration: {type: string, example: 10s, description: "A number and a unit, such as 500ms, 10s or 1h30m."}
+    JSON: {nullable: true, description: Any JSON value.}
+    Encoding: {type: string, enum: [base64, ""]}
+    Error:
+      type: object
+      required: [error]
+      properties:
+        error: {type: string}
+        limit: {type: string, description: The limit that refused the request.}
+        reasons: {type: array, items: {$ref: "#/components/schemas/Reason"}, description: Why a change to the cluster was refused.}
+        class: {type: string, description: How a check of a remote failed.}
+        checks: {type: array, items: {$ref: "#/components/schemas/RemoteCheck"}}
+        lag_messages: {type: integer, format: int64, description: Messages that a remote child lacks.}
+        lag_complete: {type: boolean}
+        dispatch_backlog: {type: object, additionalProperties: {type: integer, format: int64}, description: By node.}
+        not_answering: {type: array, items: {type: string}}
+    Reason:
+      type: object
+      required: [code, message]
+      properties:
+        code: {type: string}
+        message: {type: string}
+    Health:
+      type: object
+      required: [status]
+      properties:
+        status: {type: string, enum: [ok, ready]}
+        topics_refused: {type: integer}
+        degraded: {type: array, items: {type: string}}
+
+    Message:
+      type: object
+      required: [topic, partition, offset, payload, timestamp]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        key: {type: string}
+        key_encoding: {$ref: "#/components/schemas/Encoding"}
+        payload: {nullable: true, description: "The message itself if it is JSON, a string if it is other text, and otherwise base64."}
+        payload_encoding: {$ref: "#/components/schemas/Encoding"}
+        timestamp: {type: integer, format: int64, description: When the message was committed to its partition.}
+        receipt_handle: {type: string, description: Identifies the lease. Absent in a replay.}
+        id: {type: string, description: "Tracked topics only, like the remaining fields."}
+        sent_at_ms: {type: integer, format: int64}
+        headers: {type: object, additionalProperties: {type: string}}
+        delivery_count: {type: integer, description: 1 plus the message's nacks and expired leases.}
+        dead_letter: {$ref: "#/components/schemas/DeadLetter"}
+    DeadLetter:
+      type: object
+      required: [topic, reason, failures]
+      properties:
+        topic: {type: string, description: The topic that the message failed in.}
+        reason: {type: string, enum: [max_deliveries, rejected, retention]}
+        failures: {type: integer}
+    Messages:
+      type: object
+      required: [messages]
+      properties:
+        messages: {type: array, items: {$ref: "#/components/schemas/Message"}}
+    Batch:
+      type: object
+      required: [messages]
+      properties:
+        messages: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/NewMessage"}}
+    NewMessage:
+      type: object
+      required: [payload]
+      properties:
+        payload: {nullable: true, description: "Any JSON value, stored exactly as written, or a base64 string."}
+        payload_encoding: {$ref: "#/components/schemas/Encoding"}
+        key: {type: string, nullable: true}
+        key_encoding: {$ref: "#/components/schemas/Encoding"}
+        partition: {type: integer, minimum: 0, nullable: true}
+        id: {type: string, description: "Tracked topics only, like the remaining fields."}
+        headers: {type: object, additionalProperties: {type: string}}
+        delay_ms: {type: integer, format: int64}
+    Accepted:
+      type: object
+      required: [accepted]
+      properties:
+        accepted: {type: integer}
+        ids: {type: array, items: {type: string}, description: "In a tracked topic, the IDs of the messages, in order."}
+    Handles:
+      type: object
+      required: [receipt_handles]
+      properties:
+        receipt_handles: {type: array, minItems: 1, maxItems: 100, items: {type: string}}
+    AckResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: "#/components/schemas/AckResult"}}
+    AckResult:
+      type: object
+      required: [status]
+      properties:
+        status: {type: integer, description: "204 or the status of an error, such as 410."}
+        error: {type: string}
+    Redriven:
+      type: object
+      required: [moved, refused]
+      properties:
+        moved: {type: integer}
+        refused: {type: integer}
+
+    TopicSettings:
+      type: object
+      properties:
+        partitions: {type: integer, description: 3 to 108. It can only grow.}
+        retention_ms: {type: integer, format: int64, description: "0 is forever, and otherwise at least an hour. Applies to unacked messages too."}
+        visibility_timeout_ms: {type: integer, format: int64, description: The length of a lease.}
+        max_in_flight_per_partition: {type: integer}
+        max_acked_ahead_per_partition: {type: integer}
+        tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, for good."}
+        backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The pauses after the first, second and later failures."}
+        max_deliveries: {type: integer, description: Failures after which a message moves to dead_letter_topic.}
+        dead_letter_topic: {type: string}
+        dedup_window_ms: {type: integer, format: int64}
+        dedup_records: {type: integer}
+    NewTopic:
+      allOf:
+        - {$ref: "#/components/schemas/TopicSettings"}
+        - type: object
+          required: [name]
+          properties:
+            name: {type: string, pattern: "^[A-Za-z0-9._-]{1,200}$"}
+            schema: {$ref: "#/components/schemas/JSON"}
+            parent: {type: string, description: Creates the topic as a child of this one.}
+            fanout_delay_ms: {type: integer, format: int64}
+            owner: {nullable: true, description: Ignored.}
+    TopicChange:
+      allOf:
+        - {$ref: "#/components/schemas/TopicSettings"}
+        - type: object
+          properties:
+            schema: {$ref: "#/components/schemas/JSON"}
+            schema_base_version: {type: integer, description: Fails with 409 unless this is the newest version.}
+    Topic:
+      allOf:
+        - {$ref: "#/components/schemas/TopicSettings"}
+        - type: object
+          required: [name, id, created_at]
+          properties:
+            name: {type: string}
+            id: {type: string, description: Changes when the topic is purged or recreated.}
+            created_at: {type: integer, format: int64}
+            owner: {type: string}
+            role: {type: string, enum: [standalone, parent, child]}
+            children: {type: array, items: {type: string}}
+            parent: {type: string}
+            attach_epoch: {type: string}
+            attach_offsets: {type: array, items: {type: integer, format: int64}}
+            fanout_delay_ms: {type: integer, format: int64}
+            paused: {type: boolean}
+            remote: {$ref: "#/components/schemas/RemoteLink"}
+    TopicPage:
+      type: object
+      required: [topics, next_page_token]
+      properties:
+        topics: {type: array, items: {$ref: "#/components/schemas/Topic"}}
+        next_page_token: {type: string, description: Empty on the last page.}
+    TopicDescription:
+      allOf:
+        - {$ref: "#/components/schemas/Topic"}
+        - type: object
+          required: [schema_version, partition_stats, waiting_consumers]
+          properties:
+            schema_version: {type: integer, description: 0 without a schema.}
+            schema: {$ref: "#/components/schemas/JSON"}
+            partition_stats: {type: array, items: {$ref: "#/components/schemas/Partition"}}
+            partial: {type: boolean, description: Some partitions are unavailable.}
+            waiting_consumers: {type: integer}
+            delayed_messages: {type: integer, format: int64}
+            dying_messages: {type: integer, format: int64}
+    Partition:
+      type: object
+      required: [index, status, owner_node, segments, size_bytes, oldest_offset, next_offset, high_watermark]
+      properties:
+        index: {type: integer}
+        status: {type: string, description: ok or owner_unavailable. In the second case the numbers are meaningless.}
+        owner_node: {type: string}
+        owner_liveness: {type: string}
+        segments: {type: integer}
+        size_bytes: {type: integer, format: int64}
+        oldest_offset: {type: integer, format: int64}
+        oldest_segment_at: {type: integer, format: int64}
+        next_offset: {type: integer, format: int64}
+        high_watermark: {type: integer, format: int64, description: The offset after the last consumable message.}
+        waiting_messages: {type: integer, format: int64, description: Neither leased nor acked.}
+        leased_messages: {type: integer}
+        acked_ahead_messages: {type: integer}
+        first_unconsumed_offset: {type: integer, format: int64}
+        oldest_unconsumed_age_ms: {type: integer, format: int64}
+        delayed_messages: {type: integer, format: int64, description: Waiting for a delay or a backoff to end.}
+        dying_messages: {type: integer, format: int64, description: On their way to the dead-letter topic.}
+        parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}
+    SchemaHistory:
+      type: object
+      required: [topic, version, versions]
+      properties:
+        topic: {type: string}
+        version: {type: integer}
+        versions: {type: array, items: {$ref: "#/components/schemas/SchemaVersion"}}
+    SchemaVersion:
+      type: object
+      required: [version, schema]
+      properties:
+        version: {type: integer}
+        schema: {$ref: "#/components/schemas/JSON"}
+
+    Attach:
+      type: object
+      required: [child]
+      properties:
+        child: {type: string}
+        delay_ms: {type: integer, format: int64}
+        remote: {type: string, description: Makes a remote child. The remaining fields need it.}
+        remote_topic: {type: string}
+        from: {type: string}
+        lanes: {type: integer}
+        dry_run: {type: boolean}
+    AttachDryRun:
+      type: object
+      required: [dry_run, checks]
+      properties:
+        dry_run: {type: boolean}
+        attach_offsets: {type: array, items: {type: integer, format: int64}, nullable: true}
+        checks: {type: array, items: {$ref: "#/components/schemas/RemoteCheck"}}
+        warnings: {type: array, items: {type: string}, nullable: true}
+        capabilities: {$ref: "#/components/schemas/Capabilities"}
+    RemoteChild:
+      allOf:
+        - {$ref: "#/components/schemas/Topic"}
+        - type: object
+          properties:
+            warnings: {type: array, items: {type: string}}
+    RemoteLink:
+      type: object
+      required: [name, topic, target_id, from, lanes, paused]
+      properties:
+        name: {type: string}
+        topic: {type: string}
+        target_id: {type: string}
+        from: {type: string}
+        lanes: {type: integer}
+        paused: {type: boolean}
+        pause_reason: {type: string}
+        paused_by: {type: string}
+        paused_at_ms: {type: integer, format: int64}
+        skip: {type: object, additionalProperties: {type: array, items: {type: integer, format: int64}}, description: "Skipped offsets, by partition."}
+        created_by: {type: string}
+    Children:
+      type: object
+      required: [parent, parent_id, children]
+      properties:
+        parent: {type: string}
+        parent_id: {type: string}
+        children: {type: array, items: {$ref: "#/components/schemas/Child"}}
+    Progress:
+      type: object
+      required: [state]
+      properties:
+        state: {type: string, description: "running, paused or unavailable; a remote child has more states."}
+        blocked_at: {type: object, nullable: true, properties: {partition: {type: integer}, offset: {type: integer, format: int64}, state: {type: string}}}
+        last_success_at: {type: integer, format: int64}
+        target_verified_at: {type: integer, format: int64}
+    Child:
+      allOf:
+        - {$ref: "#/components/schemas/Progress"}
+        - type: object
+          required: [name, delay_ms, lag_messages, lag_complete]
+          properties:
+            name: {type: string}
+            delay_ms: {type: integer, format: int64}
+            lag_messages: {type: integer, format: int64, description: Parent records that are not copied yet.}
+            lag_complete: {type: boolean, description: "If false, the lag may be larger."}
+            dropped_messages: {type: integer, format: int64}
+            paused: {type: boolean}
+            pause_reason: {type: string}
+            partitions: {type: array, items: {$ref: "#/components/schemas/Cursor"}}
+            remote: {$ref: "#/components/schemas/RemoteLink"}
+            lag_seconds: {type: number, description: "Remote children only, like the remaining fields."}
+            retention_headroom_seconds: {type: number, nullable: true}
+            source_drained: {type: boolean}
+            unverified: {type: boolean}
+    Cursor:
+      allOf:
+        - {$ref: "#/components/schemas/Progress"}
+        - type: object
+          required: [partition, node, start_offset, next_offset, high_watermark, ack_frontier]
+          properties:
+            partition: {type: integer}
+            node: {type: string}
+            start_offset: {type: integer, format: int64}
+            next_offset: {type: integer, format: int64}
+            high_watermark: {type: integer, format: int64}
+            ack_frontier: {type: integer, format: int64}
+    Pause:
+      type: object
+      properties:
+        reason: {type: string}
+    Resume:
+      type: object
+      properties:
+        accept_target: {type: boolean, description: Accepts that a remote child's target topic was recreated.}
+    Position:
+      type: object
+      required: [partition, offset]
+      properties:
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+
+    Grant:
+      type: object
+      required: [action]
+      properties:
+        action: {type: string, enum: [produce, consume, create, purge, admin]}
+        patterns: {type: array, items: {type: string}, description: "Topic names, or prefixes followed by *. The admin grant has none."}
+    Grants:
+      type: object
+      required: [grants]
+      properties:
+        grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+    NewUser:
+      type: object
+      required: [username, password]
+      properties:
+        username: {type: string}
+        password: {type: string, format: password}
+        grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+    User:
+      type: object
+      required: [username, created_at_ms, updated_at_ms]
+      properties:
+        username: {type: string}
+        grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+        root: {type: boolean}
+        created_at_ms: {type: integer, format: int64}
+        updated_at_ms: {type: integer, format: int64}
+    PasswordChange:
+      type: object
+      required: [new_password]
+      properties:
+        new_password: {type: string, format: password}
+        current_password: {type: string, format: password, description: Required unless you are an administrator.}
+
+    Members:
+      type: object
+      required: [members]
+      properties:
+        members: {type: array, items: {$ref: "#/components/schemas/Member"}}
+        joining: {type: array, items: {$ref: "#/components/schemas/JoiningMember"}}
+    JoiningMember:
+      type: object
+      required: [id, addr, status, voter]
+      properties:
+        id: {type: string}
+        addr: {type: string}
+        status: {type: string}
+        voter: {type: boolean}
+    Member:
+      allOf:
+        - {$ref: "#/components/schemas/JoiningMember"}
+        - type: object
+          required: [draining, leader, owned_partitions, outbound_moves, heartbeat_age_seconds, decommission_blocked]
+          properties:
+            api_addr: {type: string}
+            draining: {type: boolean}
+            leader: {type: boolean}
+            level: {type: integer, description: The metadata changes that its binary supports.}
+            owned_partitions: {type: integer}
+            outbound_moves: {type: integer}
+            heartbeat_age_seconds: {type: integer, format: int64}
+            decommission_blocked: {type: array, items: {$ref: "#/components/schemas/Reason"}}
+            stuck_moves: {type: array, items: {$ref: "#/components/schemas/StuckMove"}}
+            node_status: {$ref: "#/components/schemas/NodeStatus"}
+            status_error: {type: string}
+    StuckMove:
+      allOf:
+        - {$ref: "#/components/schemas/Reason"}
+        - type: object
+          required: [topic, partition, from, to]
+          properties:
+            topic: {type: string}
+            partition: {type: integer}
+            from: {type: string}
+            to: {type: string}
+    NodeStatus:
+      type: object
+      required: [node, draining, produce_in_flight, dispatch_backlog, quarantine, moves]
+      properties:
+        node: {type: string}
+        draining: {type: boolean}
+        not_ready: {type: string}
+        faulty: {type: boolean}
+        degraded: {type: array, items: {type: string}}
+        partitions_refused: {type: integer}
+        broken_links: {type: array, items: {$ref: "#/components/schemas/BrokenLink"}}
+        produce_in_flight: {type: integer, format: int64}
+        dispatch_backlog: {type: integer, format: int64}
+        quarantine: {$ref: "#/components/schemas/Quarantine"}
+        moves: {type: array, items: {$ref: "#/components/schemas/MoveProgress"}}
+    BrokenLink:
+      type: object
+      required: [peer, error]
+      properties:
+        peer: {type: string}
+        error: {type: string}
+    Quarantine:
+      type: object
+      required: [copies, bytes, list]
+      properties:
+        copies: {type: integer}
+        bytes: {type: integer, format: int64}
+        list: {type: array, items: {$ref: "#/components/schemas/QuarantinedCopy"}}
+    QuarantinedCopy:
+      type: object
+      required: [kind, topic, partition, dir, bytes]
+      properties:
+        kind: {type: string}
+        topic: {type: string}
+        partition: {type: integer, description: "-1 for the whole topic."}
+        dir: {type: string}
+        bytes: {type: integer, format: int64}
+        mod_time: {type: string, format: date-time}
+    DecommissionDryRun:
+      type: object
+      required: [member, would_decommission, reasons, voter, owned_partitions, inbound_moves]
+      properties:
+        member: {type: string}
+        would_decommission: {type: boolean}
+        reasons: {type: array, items: {$ref: "#/components/schemas/Reason"}}
+        voter: {type: boolean}
+        owned_partitions: {type: integer}
+        inbound_moves: {type: integer}
+    Forgotten:
+      type: object
+      required: [id, voter]
+      properties:
+        id: {type: string}
+        voter: {type: boolean}
+    Moves:
+      type: object
+      required: [moves]
+      properties:
+        moves: {type: array, items: {$ref: "#/components/schemas/Move"}}
+    Move:
+      type: object
+      required: [topic, partition, from, to, from_status, to_status]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        from: {type: string}
+        to: {type: string}
+        from_status: {type: string}
+        to_status: {type: string}
+        blocked: {type: string}
+        worker: {$ref: "#/components/schemas/MoveProgress"}
+        worker_error: {type: string}
+    MoveProgress:
+      type: object
+      required: [topic, partition, source, target, started_at, phase, attempts, copied_bytes, total_bytes, bytes_per_second]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        source: {type: string}
+        target: {type: string}
+        started_at: {type: string, format: date-time}
+        phase: {type: string}
+        attempts: {type: integer}
+        last_error: {type: string}
+        copied_bytes: {type: integer, format: int64}
+        total_bytes: {type: integer, format: int64}
+        bytes_per_second: {type: integer, format: int64}
+        blocked: {type: string}
+        failures: {type: integer}
+        failure: {type: string}
+    AbortedMove:
+      type: object
+      required: [move, note]
+      properties:
+        move: {$ref: "#/components/schemas/Move"}
+        note: {type: string}
+
+    RemoteChange:
+      type: object
+      properties:
+        url: {type: string}
+        username: {type: string}
+        password: {type: string, format: password}
+        ca_pem: {type: string}
+        limits: {$ref: "#/components/schemas/RemoteLimits"}
+    NewRemote:
+      allOf:
+        - {$ref: "#/components/schemas/RemoteChange"}
+        - type: object
+          required: [name]
+          properties:
+            name: {type: string}
+    RemoteLimits:
+      type: object
+      properties:
+        max_in_flight: {type: integer, format: int64}
+        request_timeout_ms: {type: integer, format: int64}
+        idle_conn_timeout_ms: {type: integer, format: int64}
+        conn_max_age_ms: {type: integer, format: int64}
+        check_interval_ms: {type: integer, format: int64}
+        compression: {type: string, description: none or zstd.}
+    Remote:
+      type: object
+      required: [name, id, url, username, password, credential_version, limits, revision, created_at, created_by, links]
+      properties:
+        name: {type: string}
+        id: {type: string}
+        url: {type: string}
+        username: {type: string}
+        password: {$ref: "#/components/schemas/StoredPassword"}
+        credential_version: {type: integer, format: int64}
+        ca_pem_sha512: {type: string}
+        limits: {$ref: "#/components/schemas/RemoteLimits"}
+        revision: {type: integer, format: int64}
+        created_at: {type: integer, format: int64}
+        created_by: {type: string}
+        links: {type: array, items: {type: string}, description: Each is parent/child.}
+        nodes: {type: array, items: {$ref: "#/components/schemas/RemoteCredential"}}
+    StoredPassword:
+      type: object
+      required: [fingerprint, set_at, set_by, key_version]
+      properties:
+        fingerprint: {type: string}
+        set_at: {type: integer, format: int64}
+        set_by: {type: string}
+        key_version: {type: string}
+    RemoteCredential:
+      type: object
+      required: [node, state]
+      properties:
+        node: {type: string}
+        state: {type: string}
+        credential_version: {type: integer, format: int64}
+        key_version: {type: string}
+        fingerprint: {type: string}
+        last_ok_at: {type: integer, format: int64}
+        last_error: {type: string}
+        server_cert_not_after: {type: integer, format: int64}
+        rtt_ms: {type: number}
+    Remotes:
+      type: object
+      required: [remotes, allowlist, key, lingering, not_answering]
+      properties:
+        remotes: {type: array, items: {$ref: "#/components/schemas/Remote"}}
+        allowlist: {type: string, enum: [none, set]}
+        key: {$ref: "#/components/schemas/RemoteKey"}
+        lingering: {type: array, items: {type: string}, description: "Each is node/remote, deleted but still in use."}
+        not_answering: {type: array, items: {type: string}}
+    RemoteKey:
+      type: object
+      required: [key_version, age_seconds]
+      properties:
+        key_version: {type: string}
+        first_sealed_at: {type: integer, format: int64}
+        age_seconds: {type: integer, format: int64}
+    RemoteProbe:
+      type: object
+      properties:
+        topic: {type: string, description: In the remote cluster.}
+        source: {type: string, description: In this cluster.}
+    RemoteTest:
+      type: object
+      required: [remote, result, checks]
+      properties:
+        remote: {type: string}
+        result: {type: string, enum: [pass, fail]}
+        class: {type: string}
+        checks: {type: array, items: {$ref: "#/components/schemas/RemoteCheck"}}
+    RemoteCheck:
+      type: object
+      required: [node, result]
+      properties:
+        node: {type: string}
+        result: {type: string, enum: [pass, fail]}
+        target_id: {type: string}
+        capabilities: {$ref: "#/components/schemas/Capabilities"}
+        class: {type: string}
+        message: {type: string}
+    Capabilities:
+      type: object
+      required: [max_messages, zstd]
+      properties:
+        max_messages: {type: integer}
+        zstd: {type: boolean}
+    Reencryption:
+      type: object
+      required: [key_version, reencrypted, already_current, failed]
+      properties:
+        key_version: {type: string}
+        reencrypted: {type: array, items: {type: string}}
+        already_current: {type: array, items: {type: string}}
+        failed: {type: array, items: {$ref: "#/components/schemas/ReencryptionFailure"}}
+    ReencryptionFailure:
+      type: object
+      required: [name, reason]
+      properties:
+        name: {type: string}
+        reason: {type: string}
