@@ -58,8 +58,8 @@ gracefully, finishing in-flight requests and syncing consumer state. A second si
 immediately.
 
 Configuration comes from defaults, the --config file, the environment and flags, in increasing order
-of precedence. docs/operations/operators.md describes every key. --print-config shows the effective values and
-their sources.
+of precedence. docs/operations/operators.md describes every key. --print-config shows the effective
+values and their sources.
 
 ` + exitSection,
 		Args: noArgs,

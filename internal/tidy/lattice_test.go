@@ -94,6 +94,7 @@ bench, bench/compare, bench/floor, sim/workload, internal/version < cmd/narad-be
 engine < fuzz # cross-package targets, without HTTP
 NONE < deploy/test # it has only tests, which treat the server as a black box
 NONE < internal/testsize # only tests import it
+NONE < docs # its tests run the commands in the pages
 NONE < internal/tidy # it reads source files
 `
 
