@@ -109,6 +109,7 @@ bench: ## write the benchmark report to figures/; needs an idle machine
 bench-smoke: build ## run every benchmark once, without looking at the results
 	go test -short -run '^$$' -bench . -benchtime 1x $(PKG) >/dev/null
 	bin/narad-bench all --quick --out bin/figures >/dev/null
+	bin/narad-bench compare --quick --systems narad --clients 4 --out bin/figures >/dev/null
 
 isolation: build ## measure a bystander's p99 under each kind of attack; needs an idle machine
 	bin/narad-bench isolation

@@ -167,10 +167,15 @@ func Run(ctx context.Context, dir string, o Options) (report.Section, error) {
 	s := o.section(systems, samples)
 	s.Notes = append(s.Notes, skipped...)
 	for _, err := range failed {
-		first, _, _ := strings.Cut(err.Error(), "\n")
-		s.Notes = append(s.Notes, "Failed, and left out: "+first)
+		s.Notes = append(s.Notes, "Failed, and left out: "+firstLine(err))
 	}
 	return s, errors.Join(append(failed, ctx.Err())...)
+}
+
+// firstLine returns an error's message without the server's log.
+func firstLine(err error) string {
+	line, _, _ := strings.Cut(err.Error(), "\n")
+	return line
 }
 
 // find returns the selected systems that can run here, and a sentence about each of the others.
@@ -223,7 +228,7 @@ func (o Options) rounds(ctx context.Context, dir string, systems []system) (samp
 				done++
 				if err != nil {
 					failed = append(failed, fmt.Errorf("%s, %v, round %d: %w", s.name, r, round+1, err))
-					o.Progress("%d/%d  %v", done, total, failed[len(failed)-1])
+					o.Progress("%d/%d  %s", done, total, firstLine(failed[len(failed)-1]))
 					continue
 				}
 				samples = append(samples, Sample{s.name, r.String(), round + 1, res})

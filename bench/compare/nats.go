@@ -28,8 +28,8 @@ func findNATS(string) (system, error) {
 			"always (the default is 2 minutes); " + library("nats.go", "github.com/nats-io/nats.go") +
 			", a shared connection per node, Publish, Consume with its default prefetch, DoubleAck.",
 		produce: "synced before the response.",
-		ack: "confirmed but not yet durable. Consumer state is written in the background; a crash " +
-			"before that redelivers the message.",
+		ack: "confirmed but not yet durable. Consumer state is synced in the background, about " +
+			"every 100 ms; a crash before that redelivers the message.",
 		start: func(g *servers) (connect, error) { return startNATS(g, path) },
 	}, err
 }

@@ -20,6 +20,9 @@ import (
 // queueName is the name of the topic, stream, queue or table.
 const queueName = "jobs"
 
+// startLimit is generous because RabbitMQ needs over a minute to start on a busy machine.
+const startLimit = 3 * time.Minute
+
 // servers holds the processes of one run.
 type servers struct {
 	ctx   context.Context // done after an interrupt
@@ -51,13 +54,15 @@ func (g *servers) run(stop syscall.Signal, environ []string, command ...string) 
 
 // await polls until ready returns nil. It fails if p exits first, or after an interrupt.
 func (g *servers) await(p *testcluster.Process, ready func() error) error {
-	err := p.Await(func() error {
-		if g.ctx.Err() != nil {
-			return nil
+	for begin := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+		err := ready()
+		switch {
+		case err == nil || g.ctx.Err() != nil:
+			return g.ctx.Err()
+		case p.Ended() || time.Since(begin) > startLimit:
+			return fmt.Errorf("the server is not ready: %w\n%s", err, p.Log())
 		}
-		return ready()
-	})
-	return errors.Join(err, g.ctx.Err())
+	}
 }
 
 // awaitPort waits until p accepts connections on a loopback port.

@@ -2,6 +2,7 @@ package load
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -42,12 +43,14 @@ func RunQueue(
 		return Result{}, err
 	}
 	r := &runner{s: s.withDefaults(), t: t, aborted: t.ctx.Done()}
+	var res Result
 	if s.Mode == Full {
-		return r.full()
+		res, err = r.full()
+	} else {
+		res, err = r.produceOnly()
+		res.Account = r.ledger.account(false)
 	}
-	res, err := r.produceOnly()
-	res.Account = r.ledger.account(false)
-	return res, err
+	return res, errors.Join(err, ctx.Err())
 }
 
 // library is the target for a Queue.

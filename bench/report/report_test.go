@@ -49,6 +49,21 @@ func TestText(t *testing.T) {
 	require.Contains(t, b.String(), "| what      |  figure |\n|---|---:|\n| x & y     |   1,230 |\n")
 }
 
+func TestWrap(t *testing.T) {
+	word := strings.Repeat("µ", 48)
+	require.Equal(t, word+" "+word+"\n  "+word, wrap(word+" "+word+" "+word, "  "))
+}
+
+func TestSVG(t *testing.T) {
+	var b bytes.Buffer
+	require.NoError(t, sample().WriteSVG(&b))
+	var image struct {
+		Texts []string `xml:"g>text"`
+	}
+	require.NoError(t, xml.Unmarshal(b.Bytes(), &image))
+	require.Equal(t, []string{"a <plot> & more", "one", "two <b>"}, image.Texts)
+}
+
 func TestJSON(t *testing.T) {
 	var b bytes.Buffer
 	require.NoError(t, sample().WriteJSON(&b))

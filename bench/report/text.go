@@ -58,13 +58,13 @@ func Bytes(n float64) string {
 func (r *Report) WriteText(w io.Writer) {
 	fmt.Fprintf(w, "%s: %s\n", r.Name, r.Command)
 	for _, line := range r.Machine.lines() {
-		fmt.Fprintf(w, "  %s\n", line)
+		fmt.Fprintf(w, "  %s\n", wrap(line, "    "))
 	}
 	for _, s := range r.Sections {
 		fmt.Fprintf(w, "\n%s\n", s.Title)
 		s.Table.write(w, "  ", "")
 		for _, n := range s.Notes {
-			fmt.Fprintf(w, "  %s\n", n)
+			fmt.Fprintf(w, "  %s\n", wrap(n, "    "))
 		}
 	}
 	fmt.Fprintf(w, "\n%s took %s\n", r.Name, Duration(time.Duration(r.Seconds*1e9)))
@@ -74,16 +74,38 @@ func (r *Report) WriteText(w io.Writer) {
 func (r *Report) WriteMarkdown(w io.Writer) {
 	fmt.Fprintf(w, "## %s\n\n`%s`\n\n", r.Name, r.Command)
 	for _, line := range r.Machine.lines() {
-		fmt.Fprintf(w, "- %s\n", line)
+		fmt.Fprintf(w, "- %s\n", wrap(line, "  "))
 	}
 	for _, s := range r.Sections {
 		fmt.Fprintf(w, "\n### %s\n\n", s.Title)
 		s.Table.write(w, "| ", "|")
 		for _, n := range s.Notes {
-			fmt.Fprintf(w, "\n%s\n", n)
+			fmt.Fprintf(w, "\n%s\n", wrap(n, ""))
 		}
 	}
 	fmt.Fprintln(w)
+}
+
+// wrap breaks text into lines that fit 100 columns, and indents all but the first.
+func wrap(text, indent string) string {
+	var b strings.Builder
+	width := 0
+	for i, word := range strings.Fields(text) {
+		n := utf8.RuneCountInString(word)
+		switch {
+		case i == 0:
+			width = len(indent)
+		case width+1+n > 100:
+			b.WriteString("\n" + indent)
+			width = len(indent)
+		default:
+			b.WriteByte(' ')
+			width++
+		}
+		b.WriteString(word)
+		width += n
+	}
+	return b.String()
 }
 
 // write writes the table with aligned columns, separated by rule, as in Markdown, or by two spaces

@@ -1,0 +1,118 @@
+package compare
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/bench/load"
+	"narad/bench/report"
+	"narad/internal/testcluster"
+)
+
+func options(t *testing.T) Options {
+	return Options{
+		Systems: Systems(), Workloads: Workloads(), Clients: []int{16}, Duration: time.Second,
+		Rounds: 3, Nodes: 1, Progress: t.Logf,
+	}
+}
+
+func TestOnlyNaradBenchLinksTheClients(t *testing.T) {
+	deps := func(commands ...string) string {
+		out, err := exec.Command("go", append([]string{"list", "-deps"}, commands...)...).Output()
+		require.NoError(t, err)
+		return string(out)
+	}
+	with, without := deps("narad/cmd/narad-bench"), deps("narad/cmd/narad", "narad/cmd/narad-sim")
+	for _, owner := range []string{"redis", "nats-io", "rabbitmq", "jackc"} {
+		prefix := "github.com/" + owner + "/"
+		require.True(t, strings.Contains(with, prefix), "narad-bench does not link %s", prefix)
+		require.False(t, strings.Contains(without, prefix), "narad or narad-sim links %s", prefix)
+	}
+}
+
+func TestValidate(t *testing.T) {
+	require.NoError(t, options(t).Validate())
+	for flag, spoil := range map[string]func(*Options){
+		"--systems":   func(o *Options) { o.Systems = []string{"kafka"} },
+		"--workloads": func(o *Options) { o.Workloads = []string{flow, flow} },
+		"--clients":   func(o *Options) { o.Clients = []int{1, 0} },
+		"--duration":  func(o *Options) { o.Duration = 0 },
+		"--rounds":    func(o *Options) { o.Rounds = 0 },
+		"--nodes":     func(o *Options) { o.Nodes = 2 },
+	} {
+		o := options(t)
+		spoil(&o)
+		require.ErrorContains(t, o.Validate(), flag)
+	}
+}
+
+func TestFindNamesSkippedSystems(t *testing.T) {
+	bin := t.TempDir()
+	t.Setenv("PATH", bin)
+	script := "#!/bin/sh\necho nats-server: v2.9.10\n"
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "nats-server"), []byte(script), 0o700))
+	o := options(t)
+	o.Systems = []string{"redis", "nats"}
+	found, skipped, err := o.find(t.TempDir())
+	require.NoError(t, err)
+	require.Empty(t, found)
+	require.Len(t, skipped, 2)
+	require.Equal(t, "Skipped redis: redis-server is not in PATH.", skipped[0])
+	require.Contains(t, skipped[1], "needs NATS 2.10 or later")
+}
+
+// Ratios pair the runs of one round, so a round in which either system failed has none.
+func TestSectionPairsRounds(t *testing.T) {
+	o := options(t)
+	var samples []Sample
+	add := func(system string, r row, round int, rate float64, p50 time.Duration) {
+		res := load.Result{Spec: o.spec(r), Acked: rate, Through: report.Latency{P50: p50}}
+		samples = append(samples, Sample{system, r.String(), round, res})
+	}
+	add("A", row{flow, 16}, 2, 200, time.Second)
+	add("A", row{flow, 16}, 3, 900, time.Second)
+	for round, rate := range []float64{100, 400, 300} {
+		add("B", row{flow, 16}, round+1, rate, time.Second)
+	}
+	add("A", row{paced, pacedClients}, 1, 100, 4*time.Millisecond)
+	add("B", row{paced, pacedClients}, 1, 100, time.Millisecond)
+	var got []string
+	for _, cells := range o.section([]system{{name: "A"}, {name: "B"}}, samples).Table.Rows {
+		got = append(got, strings.Join(cells[:4], "|"))
+	}
+	require.Equal(t, []string{
+		"flow 16|||", "· A|900 (200–900)||1.00 s", "· B|300 (100–400)|3.00 (0.50–3.00)|1.00 s",
+		"paced 100/s|||", "· A|100||4.00 ms", "· B|100|0.25|1.00 ms",
+	}, got)
+}
+
+// An interrupt during the start ends the server and its children, and removes their files.
+func TestMeasureCleansUpAfterInterrupt(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var p *testcluster.Process
+	s := system{start: func(g *servers) (_ connect, err error) {
+		p, err = g.run(syscall.SIGKILL, nil, "sh", "-c", "sleep 100 & echo forked; wait")
+		require.NoError(t, err)
+		return nil, g.await(p, func() error {
+			if strings.Contains(p.Log(), "forked") {
+				cancel()
+			}
+			return errors.New("not ready")
+		})
+	}}
+	dir := t.TempDir()
+	_, err := options(t).measure(ctx, dir, s, row{produce, 1})
+	require.ErrorIs(t, err, context.Canceled)
+	require.True(t, p.Ended()) // only once the child has closed the log too
+	require.NoDirExists(t, filepath.Join(dir, "run"))
+}
