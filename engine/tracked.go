@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -58,7 +57,7 @@ func (p *partition) tracked() bool {
 
 // noteFields must run before records are committed, so that no plain lease table delivers them.
 func (p *partition) noteFields(records []segment.Record) {
-	if !p.tracked() && slices.ContainsFunc(records, func(r segment.Record) bool { return len(r.Fields) > 0 }) {
+	if !p.tracked() && segment.HasFields(records) {
 		p.seenTracked.Store(true)
 	}
 }
