@@ -110,7 +110,7 @@ func history(t *rapid.T) *generator {
 	return g
 }
 
-func both(t *rapid.T, ops []porcupine.Operation) (byPorcupine, byIntervals bool) {
+func both(t require.TestingT, ops []porcupine.Operation) (byPorcupine, byIntervals bool) {
 	ordered := Ordered(ops)
 	verdict := porcupine.CheckOperationsTimeout(Copy(), ordered, 20*time.Second)
 	require.NotEqual(t, porcupine.Unknown, verdict)
@@ -211,53 +211,61 @@ func TestOraclesDetect(t *testing.T) {
 	}
 }
 
+// mutated returns a history with random changes, which may or may not make it illegal.
+func mutated(t *rapid.T) []porcupine.Operation {
+	g := history(t)
+	if len(g.ops) == 0 {
+		return nil
+	}
+	for range rapid.IntRange(1, 3).Draw(t, "changes") {
+		op := &g.ops[rapid.IntRange(0, len(g.ops)-1).Draw(t, "op")]
+		in := op.Input.(CopyInput)
+		switch rapid.IntRange(0, 3).Draw(t, "change") {
+		case 0:
+			if in.Op == OpAck || in.Op == OpExtend || in.Op == OpNack {
+				op.Output = CopyOutput(rapid.IntRange(0, 1).Draw(t, "out"))
+				if op.Return > math.MaxInt64/4 {
+					op.Return = in.Call + 3
+					in.Ret = op.Return
+				}
+			}
+		case 1:
+			if in.Op != OpReserve {
+				in.Nonce = rapid.Int64Range(1, g.nonce+1).Draw(t, "nonce")
+			}
+		case 2:
+			if in.Op == OpAck || in.Op == OpExtend || in.Op == OpNack {
+				d := rapid.Int64Range(0, 20).Draw(t, "later")
+				in.Call, op.Call = in.Call+d, op.Call+d
+				if op.Return < math.MaxInt64/4 {
+					in.Ret, op.Return = in.Ret+d, op.Return+d
+				}
+			}
+		case 3:
+			in.ExpiryLow += 5
+			in.ExpiryHigh += 5
+		}
+		op.Input = in
+	}
+	return g.ops
+}
+
 // The two checkers agree on random histories, both legal and illegal.
 func TestOraclesAgree(t *testing.T) {
-	legal, illegal := 0, 0
-	rapid.Check(t, func(t *rapid.T) {
-		g := history(t)
-		if len(g.ops) == 0 {
-			return
+	agree := func(t require.TestingT, ops []porcupine.Operation) (legal bool) {
+		p, i := both(t, ops)
+		require.Equal(t, p, i, "porcupine %t, intervals %t:\n%s", p, i, text(ops))
+		return p
+	}
+	rapid.Check(t, func(t *rapid.T) { agree(t, mutated(t)) })
+
+	// A small random sample may have only one verdict, so fixed seeds show that both occur.
+	verdicts := map[bool]int{}
+	for seed := range 200 {
+		if ops := rapid.Custom(mutated).Example(seed); len(ops) > 0 {
+			verdicts[agree(t, ops)]++
 		}
-		// Apply mutations, which may or may not make the history illegal.
-		for range rapid.IntRange(1, 3).Draw(t, "changes") {
-			op := &g.ops[rapid.IntRange(0, len(g.ops)-1).Draw(t, "op")]
-			in := op.Input.(CopyInput)
-			switch rapid.IntRange(0, 3).Draw(t, "change") {
-			case 0:
-				if in.Op == OpAck || in.Op == OpExtend || in.Op == OpNack {
-					op.Output = CopyOutput(rapid.IntRange(0, 1).Draw(t, "out"))
-					if op.Return > math.MaxInt64/4 {
-						op.Return = in.Call + 3
-						in.Ret = op.Return
-					}
-				}
-			case 1:
-				if in.Op != OpReserve {
-					in.Nonce = rapid.Int64Range(1, g.nonce+1).Draw(t, "nonce")
-				}
-			case 2:
-				if in.Op == OpAck || in.Op == OpExtend || in.Op == OpNack {
-					d := rapid.Int64Range(0, 20).Draw(t, "later")
-					in.Call, op.Call = in.Call+d, op.Call+d
-					if op.Return < math.MaxInt64/4 {
-						in.Ret, op.Return = in.Ret+d, op.Return+d
-					}
-				}
-			case 3:
-				in.ExpiryLow += 5
-				in.ExpiryHigh += 5
-			}
-			op.Input = in
-		}
-		p, i := both(t, g.ops)
-		require.Equal(t, p, i, "porcupine %t, intervals %t:\n%s", p, i, text(g.ops))
-		if p {
-			legal++
-		} else {
-			illegal++
-		}
-	})
-	require.Positive(t, legal)
-	require.Positive(t, illegal)
+	}
+	require.Positive(t, verdicts[true])
+	require.Positive(t, verdicts[false])
 }
