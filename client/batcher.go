@@ -77,7 +77,7 @@ func (c *Client) NewBatcher(o BatcherOptions) *Batcher {
 
 // Produce adds a message to a batch and waits for the result, which is as for [Client.Produce]. If
 // ctx is cancelled first, the message may still be stored, and the batcher may still be reading its
-// key and payload.
+// key, headers and payload.
 func (b *Batcher) Produce(ctx context.Context, m Outgoing) error {
 	result := make(chan error, 1)
 	if err := b.Send(ctx, m, func(err error) { result <- err }); err != nil {
@@ -92,8 +92,8 @@ func (b *Batcher) Produce(ctx context.Context, m Outgoing) error {
 }
 
 // Send adds a message to a batch without waiting for the result. The batcher later calls done,
-// unless it is nil, from another goroutine; done must not block. The key and payload must not be
-// modified until then.
+// unless it is nil, from another goroutine; done must not block. The key, headers and payload must
+// not be modified until then.
 //
 // Send blocks only if its message fills a batch while BatcherOptions.InFlight requests are running.
 // Cancelling ctx unblocks it but does not withdraw the message. If Send returns an error, the

@@ -77,3 +77,22 @@ func TestWorkInATrackedTopic(t *testing.T) {
 	}
 	require.True(t, errors.Is(RetryAfter(0), ErrNack))
 }
+
+// The topic's timeout may be lowered while Work waits for its first message. That lease must still
+// last until Work renews it.
+func TestWorkAsksForItsFirstLease(t *testing.T) {
+	var consumes []string
+	respond := func(r request) reply {
+		if !strings.HasSuffix(r.path, "/consume") {
+			return reply{status: 200, body: `{"name":"t","visibility_timeout_ms":30000,"tracked":true}`}
+		}
+		consumes = append(consumes, r.query)
+		return reply{status: 204, after: time.Second}
+	}
+	virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		ctx, stop := context.WithTimeout(t.Context(), 5*time.Second)
+		defer stop()
+		require.NoError(t, c.Work(ctx, "t", WorkOptions{}, func(context.Context, *Message) error { return nil }))
+		require.Contains(t, consumes[0], "visibility=30s")
+	})
+}
