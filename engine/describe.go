@@ -206,7 +206,7 @@ func (p *partition) view() PartitionView {
 // LoadStats reads a partition's state from disk if Describe does not have it, which is needed at
 // most once per run. It opens the log, and closes it again unless another task has used it in the
 // meantime. If another task is using the partition, LoadStats returns without waiting. It never
-// changes consumer state.
+// changes consumer state, but has the ledger opened if it finds delayed or dying messages.
 func (e Internals) LoadStats(topic string, partition int32) error {
 	if !e.gate.enter() {
 		return ErrClosed
@@ -272,6 +272,9 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 		l := p.newLedger(stored.State, inflight.State{Committed: state.Committed, Ahead: state.Ahead}, nil)
 		l.DropBelow(log.Oldest())
 		open = l.Stats(log.HighWatermark())
+	}
+	if open.Delayed+open.Dying > 0 { // these change with time, but only in an open ledger
+		p.topic.engine.trackers.want(p, false)
 	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()

@@ -183,16 +183,19 @@ func (t *tracker) limitDedup() {
 	}
 }
 
-// rebuildDedup fills the deduplication table from the records in [from, to), newest first.
+// rebuildDedup fills the deduplication table from the records in [from, to), newest first, until
+// it has its share of the budget.
 func (t *tracker) rebuildDedup(log *segment.Log, from, to int64) error {
 	var seen []ledger.Sighting
-	for offset, bytes := to-1, 0; offset >= from && bytes < maxDedupBytes; offset-- {
+	limit := &t.p.topic.engine.trackers.dedupLimit
+	for offset, bytes := to-1, 0; offset >= from && bytes < maxDedupBytes && int64(len(seen)) < limit.Load(); offset-- {
 		rec, err := log.View(offset)
 		if err != nil && !isCorrupt(err) && offset >= log.Oldest() {
 			return err
 		}
 		if hash, ok := rec.Fields.Hash(); ok {
 			seen = append(seen, ledger.Sighting{Hash: hash, Offset: offset, SentMs: rec.Fields.SentMs()})
+			t.dedupSize.Store(int64(len(seen))) // after a restart, many tables grow at once
 		}
 		bytes += rec.Size()
 	}

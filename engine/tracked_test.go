@@ -140,6 +140,68 @@ func TestDelaysSurviveRestarts(t *testing.T) {
 	}
 }
 
+// readAtStart returns how many bytes a new process reads to start and to run use.
+func (l *lab) readAtStart(o Options, use func()) int64 {
+	l.t.Helper()
+	before := l.w.Stats().BytesRead
+	require.NoError(l.t, l.boot(o))
+	use()
+	l.sleep(time.Second)
+	return l.w.Stats().BytesRead - before
+}
+
+// RTY-13: a start reads neither the delayed messages nor their entries, so each further one adds
+// far less than the 32 bytes of its entry. Small segments bound the tails that recovery scans.
+func TestStartDoesNotReadDelayedMessages(t *testing.T) {
+	o := Options{LedgerEntries: 256, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
+	for name, restart := range map[string]func(*lab){"stop": (*lab).close, "power loss": func(l *lab) { l.m.PowerLoss() }} {
+		read := func(messages int) (bytes int64) {
+			inWorld(t, func(l *lab) {
+				require.NoError(t, l.boot(o))
+				l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+				for range messages / 1000 {
+					l.send(delayed(1000, time.Hour)...)
+					l.sleep(time.Second)
+				}
+				l.sleep(time.Minute)
+				restart(l)
+				bytes = l.readAtStart(o, func() {
+					l.produce("t", "due")
+					require.NoError(t, l.ack(l.mustConsume("t")))
+				})
+				require.EqualValues(t, messages, l.stats().Delayed)
+			})
+			return bytes
+		}
+		const few, many = 2000, 20_000
+		require.Less(t, read(many)-read(few), int64(many-few)*4, name)
+	}
+}
+
+// A ledger that failed to open at the start must not leave its delayed messages counted for ever.
+func TestLoadStatsOpensABusyLedger(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(3, time.Minute)...)
+		l.sleep(time.Second)
+		l.close()
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return filepath.Base(path) == ledger.JournalName }})
+		l.mustBoot()
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		for _, want := range [][2]int64{{3, 0}, {0, 3}} {
+			l.call(func(e *Engine) {
+				require.NoError(t, e.Internals().LoadStats("t", 0))
+				v, err := e.Describe("t")
+				require.NoError(t, err)
+				require.Equal(t, want, [2]int64{v.Partitions[0].Delayed, v.Partitions[0].Waiting})
+			})
+			l.sleep(time.Minute)
+		}
+	})
+}
+
 // RTY-08: a lease that ends without its consumer's fault is no failure.
 func TestWhatIsNoFailure(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -234,6 +296,30 @@ func TestIdempotentProduce(t *testing.T) {
 		l.sleep(time.Minute)
 		requireDelivered(Message{ID: "a"}, true)
 	})
+}
+
+// RTY-13: a restart reads no more IDs than the budget can hold.
+func TestDedupRebuildKeepsToBudget(t *testing.T) {
+	read := func(budget int) (bytes int64) {
+		inWorld(t, func(l *lab) {
+			o := Options{DedupEntries: budget, SegmentBytes: 4 << 10, WALSegmentBytes: 4 << 10}
+			require.NoError(t, l.boot(o))
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			messages := delayed(100, time.Hour)
+			for batch := range 40 {
+				for i := range messages {
+					messages[i].ID = fmt.Sprint(batch, "-", i)
+				}
+				l.send(messages...)
+				l.sleep(time.Second)
+			}
+			l.close()
+			bytes = l.readAtStart(o, func() { l.send(messages[99]) })
+			require.EqualValues(t, 4000, l.stats().Delayed)
+		})
+		return bytes
+	}
+	require.Less(t, read(64), read(1<<20)/2)
 }
 
 // RTY-13: IDs share a budget. The partition with the most forgets its oldest, and says so.

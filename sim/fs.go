@@ -220,6 +220,7 @@ func (f *file) ReadAt(b []byte, off int64) (n int, err error) {
 	if !early {
 		n, err = f.inner.ReadAt(b, off)
 	}
+	a.p.w.stats.BytesRead += int64(n)
 	if a.p.w.Logging() {
 		a.log("[%d,+%d) %d %v", off, len(b), n, outcome(err))
 	}

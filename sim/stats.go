@@ -22,6 +22,7 @@ type Stats struct {
 	PartialWrites int         // interrupted writes that were partly or fully applied
 	Losses        disk.Report // sums over all power losses
 	DiskOps       int64
+	BytesRead     int64          // from files
 	Stalls        int            // stalled calls
 	CrashPhases   map[string]int // crashes by the phase that Machine.Mark set
 	CrashPlaces   map[string]int // armed crashes by the call or point where they happened

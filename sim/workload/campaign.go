@@ -214,6 +214,7 @@ func (t *Result) sum(r Result) {
 	t.Stats.Losses.TornWrites += r.Stats.Losses.TornWrites
 	t.Stats.Losses.NamesLost += r.Stats.Losses.NamesLost
 	t.Stats.DiskOps += r.Stats.DiskOps
+	t.Stats.BytesRead += r.Stats.BytesRead
 	t.Stats.Stalls += r.Stats.Stalls
 	t.Stats.Starved += r.Stats.Starved
 	for p, n := range r.Stats.Points { // order-free: sums

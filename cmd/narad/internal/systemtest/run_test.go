@@ -121,6 +121,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 			r.checkRemote()
 			r.checkStored()
 			r.checkCounters(r.checkHistories())
+			r.awaitNoDelays()
 			r.checkConformance()
 		}
 	}

@@ -72,3 +72,16 @@ func (r *run) checkRetryCounters(metrics []byte, t torture.Tracking, duplicates,
 	// A lease whose response was lost between two nodes expires without a client knowing.
 	check("narad_message_failures_total", t.Failures, nil, outages)
 }
+
+// awaitNoDelays checks that the gauge of delayed messages returns to 0. An empty queue is not
+// enough for that: the gauge is sampled, and the copy in a child waits for its whole delay again.
+func (r *run) awaitNoDelays() {
+	r.await("the delayed messages to become due", healTimeout, func() error {
+		for _, p := range r.latest() {
+			if n := sum(p.get("/metrics"), `narad_delayed_messages\{.*\}`); n != 0 {
+				return fmt.Errorf("%s still counts %d", p.name, n)
+			}
+		}
+		return nil
+	})
+}
