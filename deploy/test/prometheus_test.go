@@ -21,7 +21,7 @@ import (
 )
 
 // A real Prometheus scrapes the cluster with prometheus.yml, every dashboard query returns data,
-// and killing a node fires the alerts for it and no others.
+// and killing a node fires its two alerts and no other page.
 func TestPrometheus(t *testing.T) {
 	needs(t, "prometheus", "promtool", "openssl")
 	c := boot(t, composeNodes(t))
@@ -49,7 +49,7 @@ func TestPrometheus(t *testing.T) {
 	}
 	p.await(t, 5*time.Minute, down+`,alertstate="firing"}`,
 		`ALERTS{alertname="A member is dead",node="`+victim.host+`",alertstate="firing"}`)
-	require.NoError(t, p.hasData(`count(ALERTS{severity="page"}) == 2`))
+	require.NoError(t, p.hasData(`count(ALERTS{severity="page",alertstate="firing"}) == 2`))
 }
 
 // dashboardQueries returns the dashboard's queries as Grafana sends them with "All" selected.
