@@ -114,10 +114,10 @@ bench-smoke: build ## run every benchmark once, without looking at the results
 isolation: build ## measure a bystander's p99 under each kind of attack; needs an idle machine
 	bin/narad-bench isolation
 
-# The tests mostly wait, so they all run at once. Debian installs haproxy in /usr/sbin.
+# The tests mostly wait, so several run at once. Debian installs haproxy in /usr/sbin.
 deploy-test: ## run deploy/ with helm, docker-compose, haproxy and prometheus; QUICK=1 skips the slow parts
 	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
-		go test -v -count 1 -parallel 16 ./deploy/test -deploy $(if $(QUICK),-short)
+		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy $(if $(QUICK),-short)
 
 dist: ## cross-compile release archives into dist/
 	.ci/dist $(VERSION) $(PLATFORMS)
