@@ -134,7 +134,7 @@ func (l *loop) pollLocked() {
 	default:
 		l.polls = maxPolls
 	}
-	if len(l.queue) > 0 && !l.watched {
+	if len(l.queue)+len(l.deferred) > 0 && !l.watched {
 		l.watched, l.progress = true, 0
 		l.watchdog.Reset(watchdogInterval)
 	}

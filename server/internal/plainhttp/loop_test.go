@@ -213,6 +213,34 @@ func TestSlowCommitsLeaveTheLoop(t *testing.T) {
 	})
 }
 
+// slowPoller takes long over the polls within a round, as if the thread had lost its processor.
+type slowPoller struct{ poller }
+
+func (p slowPoller) wait(dst []event, block bool) []event {
+	if !block {
+		time.Sleep(3 * watchdogInterval)
+	}
+	return p.poller.wait(dst, block)
+}
+
+// The watchdog stands down if it finds the loop polling. It must be back for the round's commit.
+func TestCommitAfterSlowPollIsWatched(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		synctest.Wait()
+		l := e.listener.(*listener).loops[0]
+		l.socketsMu.Lock()
+		l.poller = slowPoller{l.poller}
+		l.socketsMu.Unlock()
+		e.commitTime.Store(int64(time.Hour))
+		hung := e.send(t, post("/defer", "a"))
+		time.Sleep(time.Second)
+		began := time.Now()
+		require.Equal(t, "b", e.send(t, post("/", "b")).receive())
+		require.Zero(t, time.Since(began))
+		require.Equal(t, "a", hung.receive())
+	})
+}
+
 // The timeouts of the first request start when the connection opens, as with net/http, even if
 // net/http reads the rest of the head.
 func TestTimeoutsBeginWithTheConnection(t *testing.T) {
