@@ -89,8 +89,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// slowPages wait for ten seconds or build the simulator, so they run with "make long".
-var slowPages = []string{"children.md", "crash.md"}
+// slowPages take about ten seconds each, so they run with "make long", as in CI.
+var slowPages = []string{"README.md", "children.md", "crash.md"}
 
 func read(t *testing.T, name string) string {
 	text, err := os.ReadFile(name)
