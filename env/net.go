@@ -26,3 +26,12 @@ type Session interface {
 	// Peer returns the name of the node at the other end.
 	Peer() string
 }
+
+// ReadySession is a [Session] that can tell when a write will not have to wait. Simulated sessions
+// do not implement it.
+type ReadySession interface {
+	Session
+	// Ready reports whether the next Write can take n bytes immediately. It never blocks, and
+	// counts as a write for the purpose of concurrency.
+	Ready(n int) bool
+}

@@ -201,3 +201,47 @@ func TestDrainFinishesRunningRequestsAndRejectsNewOnes(t *testing.T) {
 		r.requireFailure(r.echo(), ErrNotSent, ErrClosed)
 	})
 }
+
+func TestOnlySoleCallsOnQuietSessionsAreWrittenDirectly(t *testing.T) {
+	inWorld(t, 2, func(r *rig) {
+		require.NoError(r, errors.Join(r.echo(), r.echo())) // the first may share the hello's write
+		s := r.a.findLink(route{peer: "b"}).conn.session.(*readySession)
+		direct := func(calls int) (written []bool) {
+			var started []*Pending
+			for range calls {
+				s.asked = 0
+				before := s.written
+				started = append(started, r.a.Start(Call{Peer: "b", Op: opEcho, Body: &wire.Raw{7}}))
+				written = append(written, s.written > before)
+			}
+			for _, p := range started {
+				require.NoError(r, p.Wait(nil))
+			}
+			return written
+		}
+		require.Equal(r, []bool{true, false, false}, direct(3))
+		require.Equal(r, []bool{false}, direct(1), "the last write was shared")
+		require.Equal(r, []bool{true}, direct(1))
+	})
+}
+
+// Frames that are queued during another task's write must neither overlap it nor be forgotten.
+func TestDirectWritesAndTheWriterTakeTurns(t *testing.T) {
+	for seed := range uint64(10) {
+		inWorld(t, 2*seed, func(r *rig) {
+			r.writeTime = time.Millisecond
+			r.slow(opTest, Messaging, time.Millisecond)
+			callers := r.NewGroup()
+			for i := range 3 {
+				callers.Go("caller", func() {
+					for k := range 30 {
+						r.Sleep(time.Duration((i+1)*k%17) * 300 * time.Microsecond)
+						call := Call{Peer: "b", Op: opEcho + wire.Op(k%2), Body: &wire.Raw{7}, Budget: busyPing / 2}
+						require.NoError(r, r.a.Call(call, nil))
+					}
+				})
+			}
+			callers.Wait()
+		})
+	}
+}

@@ -41,6 +41,7 @@ var (
 type conn struct {
 	e       *Endpoint
 	session env.Session
+	ready   env.ReadySession // the session, or nil if only the writer may write to it
 	dialled bool
 	in      *bufio.Reader
 	header  [wire.HeaderSize]byte
@@ -52,6 +53,10 @@ type conn struct {
 
 	mu        sync.Mutex // guards the fields below
 	out       []byte     // frames queued for the writer
+	spare     []byte     // the buffer of the last write
+	frames    int        // in out
+	busy      bool       // the last write carried several frames, so it pays to collect them
+	held      bool       // the writer has not been woken for out, because a flush is due
 	taken     *env.Event // if not nil, it is set when out is next emptied
 	err       error      // why the session has ended
 	finishing bool       // the writer closes the session when out is empty
@@ -60,7 +65,7 @@ type conn struct {
 	// Each of these is the start of a wait, or env.Forever.
 	expecting env.Instant // for replies
 	pinged    env.Instant // for any byte after a ping
-	writing   env.Instant // for the write of a chunk
+	writing   env.Instant // for the write of a chunk; no other write may start meanwhile
 }
 
 // open starts a session's writer and watcher. The caller must read until it gets an error.
@@ -71,6 +76,7 @@ func (e *Endpoint) open(s env.Session, dialled bool) *conn {
 		turn:     e.env.NewMutex(),
 		lastRead: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
 	}
+	c.ready, _ = s.(env.ReadySession)
 	c.in = bufio.NewReaderSize(c, readBuffer)
 	e.mu.Lock()
 	c.finishing = e.closed
@@ -109,8 +115,9 @@ func (c *conn) finish() {
 	c.writer.Unpark()
 }
 
-// send queues a frame without blocking. On error, no part of the frame is sent.
-func (c *conn) send(h wire.Header, body []byte) error {
+// send queues a frame without blocking. On error, no part of the frame is sent. If hold is set, the
+// frame may wait for [conn.flush].
+func (c *conn) send(h wire.Header, body []byte, hold bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -121,7 +128,7 @@ func (c *conn) send(h wire.Header, body []byte) error {
 	case len(c.out) > maxBacklog && h.Kind != wire.FrameCancel: // at most one cancel per call
 		return errStalled
 	}
-	c.appendLocked(h, body)
+	c.appendLocked(h, body, hold)
 	return nil
 }
 
@@ -149,49 +156,78 @@ func (c *conn) noteTakenLocked() {
 	}
 }
 
-func (c *conn) appendLocked(h wire.Header, body []byte) {
-	if len(c.out) == 0 {
-		c.writer.Unpark()
+func (c *conn) appendLocked(h wire.Header, body []byte, hold bool) {
+	if len(c.out) == 0 || c.held {
+		if c.held = hold && c.ready != nil && !c.busy; !c.held {
+			c.writer.Unpark()
+		}
 	}
 	c.out = wire.AppendFrame(c.out, h, body)
+	c.frames++
 }
 
 // signal sends a frame with no body, ignoring errors.
 func (c *conn) signal(kind wire.FrameKind, call uint64) {
-	_ = c.send(wire.Header{Kind: kind, Call: call}, nil)
+	_ = c.send(wire.Header{Kind: kind, Call: call}, nil, false)
 }
 
+// flush writes the held frames in the calling task, or wakes the writer if that could block. On a
+// quiet node, waking a task also wakes a thread, which costs more than the write.
+func (c *conn) flush() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.held {
+		return
+	}
+	if c.held = false; c.writing == env.Forever && c.ready.Ready(len(c.out)) {
+		c.writeLocked()
+	}
+	if len(c.out) > 0 || c.finishing || c.err != nil {
+		c.writer.Unpark()
+	}
+}
+
+// write is the writer task.
 func (c *conn) write() {
-	var batch []byte
 	for {
 		c.mu.Lock()
-		batch, c.out, c.writing = c.out, reusable(batch), env.Forever
-		c.noteTakenLocked()
-		over := c.err != nil || c.finishing
-		c.mu.Unlock()
-		for part := range slices.Chunk(batch, chunk) {
-			c.beginWrite()
-			if _, err := c.session.Write(part); err != nil {
-				c.close(err)
-				return
-			}
+		flushing := c.writing != env.Forever // flush wakes the writer if it leaves any work
+		over, idle := c.err != nil || c.finishing && !flushing, flushing || len(c.out) == 0
+		if !idle {
+			c.writeLocked()
 		}
+		c.mu.Unlock()
 		if over {
 			c.close(ErrClosed)
 			return
 		}
-		if len(batch) == 0 {
+		if idle {
 			c.writer.Park()
 			c.e.env.Yield() // let runnable tasks add their frames to this write
 		}
 	}
 }
 
-func (c *conn) beginWrite() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.writing = c.e.env.Now()
-	c.checkByLocked(c.writing.Add(ioTimeout))
+// writeLocked writes the queued frames, and closes the session if that fails. It releases c.mu
+// during each write.
+func (c *conn) writeLocked() {
+	batch := c.out
+	c.out, c.spare, c.held = c.spare, nil, false
+	c.busy, c.frames = c.frames > 1, 0
+	c.noteTakenLocked()
+	for part := range slices.Chunk(batch, chunk) {
+		c.writing = c.e.env.Now()
+		c.checkByLocked(c.writing.Add(ioTimeout))
+		c.mu.Unlock()
+		_, err := c.session.Write(part)
+		if err != nil {
+			c.close(err)
+		}
+		if c.mu.Lock(); err != nil {
+			break
+		}
+	}
+	c.spare, c.writing = reusable(batch), env.Forever
 }
 
 // reusable returns b emptied, unless it is too large to keep.
@@ -202,8 +238,12 @@ func reusable(b []byte) []byte {
 	return b[:0]
 }
 
-// Read fills the read buffer and records that the peer is alive.
+// Read fills the read buffer and records that the peer is alive. It first sends the replies to the
+// requests that were in the buffer.
 func (c *conn) Read(p []byte) (int, error) {
+	if !c.dialled {
+		c.flush()
+	}
 	n, err := c.session.Read(p)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -316,7 +356,7 @@ func (c *conn) pingLocked(now env.Instant) env.Instant {
 	}
 	if c.pinged == env.Forever {
 		c.pinged = now
-		c.appendLocked(wire.Header{Kind: wire.FramePing}, nil)
+		c.appendLocked(wire.Header{Kind: wire.FramePing}, nil, false)
 	}
 	return now.Add(busyPing)
 }

@@ -4,6 +4,7 @@
 // A node dials each peer for its own calls, so two nodes have one session in each direction. Bulk
 // calls use a separate session, so that a copy never delays an ack. Each session has three tasks: a
 // reader, a writer that sends all queued frames at once, and a watcher that detects a silent peer.
+// On a quiet session, the task that queues a frame writes it too, provided that it cannot block.
 //
 // Invariants:
 //

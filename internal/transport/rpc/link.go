@@ -37,23 +37,30 @@ type link struct {
 	retryAt env.Instant         // until then, calls fail immediately with failure
 }
 
+// submit sends or queues a call. A sole call is written by its own task, whereas concurrent calls
+// go through the writer so that they can share a write.
 func (l *link) submit(p *Pending) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	c := l.conn
+	sole := c != nil && len(l.sent) == 0
 	switch {
 	case l.stopped:
 		p.fail(ErrNotSent, ErrClosed)
-	case l.conn != nil:
-		l.sendLocked(p, p.started)
+	case c != nil:
+		l.sendLocked(p, p.started, sole)
 	case l.failure != nil && p.started < l.retryAt:
 		p.fail(ErrNotSent, l.failure)
 	default:
 		l.queued = append(l.queued, p)
 		l.wake.Unpark()
 	}
+	l.mu.Unlock()
+	if sole {
+		c.flush()
+	}
 }
 
-func (l *link) sendLocked(p *Pending, now env.Instant) {
+func (l *link) sendLocked(p *Pending, now env.Instant, hold bool) {
 	if p.deadline <= now {
 		p.fail(ErrNotSent, ErrTimeout)
 		return
@@ -62,7 +69,7 @@ func (l *link) sendLocked(p *Pending, now env.Instant) {
 		Kind: wire.FrameRequest, Code: uint16(p.op),
 		Call: l.e.lastCall.Add(1), Budget: p.deadline.Sub(now),
 	}
-	if err := l.conn.send(h, p.body); err != nil {
+	if err := l.conn.send(h, p.body, hold); err != nil {
 		p.fail(ErrNotSent, err)
 		return
 	}
@@ -193,12 +200,12 @@ func (l *link) attach(c *conn) {
 	if l.bulk {
 		hello.Code = bulkLane
 	}
-	_ = c.send(hello, nil) // the reader sees any failure
+	_ = c.send(hello, nil, false) // the reader sees any failure
 	for _, number := range l.orphans {
 		c.signal(wire.FrameCancel, number)
 	}
 	for _, p := range l.queued {
-		l.sendLocked(p, l.e.env.Now())
+		l.sendLocked(p, l.e.env.Now(), false)
 	}
 	l.orphans, l.queued = nil, nil
 }

@@ -69,7 +69,8 @@ func (r *Request) reply(m wire.Message, err error) {
 	if err == nil {
 		r.out = wire.Append(r.out, m)
 	}
-	large := len(r.out) > readBuffer && r.handler.class != Inline
+	inline := r == &r.from.inline
+	large := len(r.out) > readBuffer && !inline
 	// No gate limits how many long polls complete at once, so their replies could fill the memory.
 	c := r.from.conn
 	shed := large && r.undo != nil && c.pending.Load() > maxPending
@@ -78,7 +79,8 @@ func (r *Request) reply(m wire.Message, err error) {
 		defer c.turn.Unlock()
 	}
 	lost := false
-	switch cancelled := r.retire(); {
+	cancelled, last := r.retire()
+	switch {
 	case len(r.out) > wire.MaxBody:
 		lost, err = true, wire.ErrTooLarge
 	case shed:
@@ -86,14 +88,17 @@ func (r *Request) reply(m wire.Message, err error) {
 	case cancelled && (r.undo != nil || large):
 		lost, err = true, wire.Errorf(wire.Undone, "%v", ErrCancelled)
 	}
-	if sent := r.send(err); r.undo != nil && (lost || !sent) {
+	if sent := r.send(err, inline || last); r.undo != nil && (lost || !sent) {
 		r.from.e.undos.run(callID{r.Peer, r.number}, 0)
+	}
+	if last && !inline { // the reader flushes before its next read
+		c.flush()
 	}
 }
 
 // retire atomically moves a request from running to undoable, so that a cancel finds it in one or
-// the other.
-func (r *Request) retire() (cancelled bool) {
+// the other. last reports that no running request is left whose reply could share a write.
+func (r *Request) retire() (cancelled, last bool) {
 	in := r.from
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -101,18 +106,18 @@ func (r *Request) retire() (cancelled bool) {
 	if r.undo != nil {
 		in.e.undos.add(callID{r.Peer, r.number}, r.undo, in.e.env.Now())
 	}
-	return r.cancelled
+	return r.cancelled, len(in.running) == 0
 }
 
 // send queues the reply and reports whether the session accepted it.
-func (r *Request) send(failure error) bool {
+func (r *Request) send(failure error, hold bool) bool {
 	if failure != nil {
 		r.out = append(r.out[:0], failure.Error()...)
 		r.out = r.out[:min(len(r.out), wire.MaxBody)]
 	}
 	status := cmp.Or(wire.StatusOf(failure), wire.Failed)
 	h := wire.Header{Kind: wire.FrameReply, Code: uint16(status), Call: r.number}
-	err := r.from.conn.send(h, r.out)
+	err := r.from.conn.send(h, r.out, hold)
 	if errors.Is(err, errStalled) {
 		r.from.conn.close(err) // the caller must not wait for this reply
 	}

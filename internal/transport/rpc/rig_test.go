@@ -20,15 +20,66 @@ const (
 // rig is a simulation with two nodes. The test runs on a, and b serves.
 type rig struct {
 	*testing.T
-	*env.Env // a's environment
-	w        *sim.World
-	client   *sim.Machine
-	server   *sim.Machine
-	a, b     *Endpoint
+	*env.Env  // a's environment
+	w         *sim.World
+	client    *sim.Machine
+	server    *sim.Machine
+	a, b      *Endpoint
+	ready     bool          // sessions allow direct writes; set for even seeds
+	writeTime time.Duration // how long a write to such a session takes
 }
 
-func endpoint(e *env.Env, m *sim.Machine) *Endpoint {
-	ep := New(Options{Env: e, Net: m.Net(), Addr: func(node string) string { return node }})
+// readyNet makes simulated sessions implement [env.ReadySession].
+type readyNet struct {
+	env.Net
+	env *env.Env
+	rig *rig
+}
+
+func (n readyNet) Dial(node, addr string, until env.Instant) (env.Session, error) {
+	return n.wrap(n.Net.Dial(node, addr, until))
+}
+
+func (n readyNet) Accept() (env.Session, error) { return n.wrap(n.Net.Accept()) }
+
+func (n readyNet) wrap(s env.Session, err error) (env.Session, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &readySession{Session: s, net: n}, nil
+}
+
+// readySession is ready three times out of four, until it could have filled the send window.
+type readySession struct {
+	env.Session
+	net            readyNet
+	asked, written int
+	writing        bool
+}
+
+func (s *readySession) Ready(n int) bool {
+	s.asked++
+	return s.asked%4 != 0 && s.written+n < 32<<10
+}
+
+func (s *readySession) Write(p []byte) (int, error) {
+	if s.writing {
+		panic("concurrent writes")
+	}
+	s.writing, s.written = true, s.written+len(p)
+	defer func() { s.writing = false }()
+	if d := s.net.rig.writeTime; d > 0 {
+		s.net.env.Sleep(d)
+	}
+	return s.Session.Write(p)
+}
+
+func (r *rig) endpoint(e *env.Env, m *sim.Machine) *Endpoint {
+	net := m.Net()
+	if r.ready {
+		net = readyNet{net, e, r}
+	}
+	ep := New(Options{Env: e, Net: net, Addr: func(node string) string { return node }})
 	ep.Handle(opEcho, Inline, echo)
 	ep.Serve()
 	return ep
@@ -42,10 +93,10 @@ func echo(r *Request) (wire.Message, error) {
 // inWorld runs a test in a simulation. It fails if any task outlives the endpoints' Close.
 func inWorld(t *testing.T, seed uint64, test func(r *rig)) *sim.World {
 	w := sim.New(sim.Options{Seed: seed, Policy: sim.Policy{Kind: sim.Uniform}})
-	r := &rig{T: t, w: w, client: w.Machine("a", sim.MachineConfig{})}
+	r := &rig{T: t, w: w, ready: seed%2 == 0, client: w.Machine("a", sim.MachineConfig{})}
 	r.server = w.Machine("b", sim.MachineConfig{WallOffset: time.Hour})
 	r.client.Boot(func(e *env.Env) {
-		r.Env, r.a = e, endpoint(e, r.client)
+		r.Env, r.a = e, r.endpoint(e, r.client)
 		r.bootServer()
 		test(r)
 		r.a.Close()
@@ -62,7 +113,7 @@ func inWorlds(t *testing.T, test func(r *rig)) {
 }
 
 func (r *rig) bootServer() {
-	r.server.Boot(func(e *env.Env) { r.b = endpoint(e, r.server) })
+	r.server.Boot(func(e *env.Env) { r.b = r.endpoint(e, r.server) })
 	r.Sleep(time.Millisecond)
 }
 

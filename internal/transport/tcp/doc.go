@@ -20,5 +20,5 @@
 // are limited and the oldest is evicted, so idle clients cannot lock a member out.
 //
 // Files: port.go (listening and dialling), handshake.go (proofs), certs.go (TLS), net.go (the two
-// views of a port), resolver.go (DNS).
+// views of a port), resolver.go (DNS), socket_linux.go (system calls).
 package tcp

@@ -35,6 +35,12 @@ func (s *service) verify(c *conn, addr string) (err error) {
 // Peer implements [env.Session].
 func (c *conn) Peer() string { return c.peer }
 
+// Ready implements [env.ReadySession].
+func (c *conn) Ready(n int) bool {
+	s, ok := c.NetConn().(interface{ ready(n int) bool })
+	return ok && s.ready(n)
+}
+
 // Close closes the socket. It skips TLS close_notify, which would block on a stalled peer.
 func (c *conn) Close() error {
 	if c.verified != nil {

@@ -130,7 +130,7 @@ func (p *Port) dropHandshakes() {
 // admit passes a connection to its service, or closes it.
 func (p *Port) admit(raw net.Conn) {
 	raw.SetDeadline(time.Now().Add(handshakeTimeout))
-	c := &conn{Conn: tls.Server(raw, p.tls)}
+	c := &conn{Conn: tls.Server(newSocket(raw), p.tls)}
 	s, err := p.serverHandshake(c)
 	p.endHandshake(raw)
 	if err != nil {
@@ -152,7 +152,7 @@ func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*con
 		return nil, p.diagnose(addr, err)
 	}
 	inTime := context.AfterFunc(ctx, func() { raw.Close() })
-	c := &conn{Conn: tls.Client(raw, p.tls), peer: node}
+	c := &conn{Conn: tls.Client(newSocket(raw), p.tls), peer: node}
 	if err = p.diagnose(addr, p.clientHandshake(c, use)); err == nil {
 		err = p.services[use].verify(c, addr)
 	}
