@@ -84,7 +84,7 @@ func (r *devRun) start(flags *pflag.FlagSet) error {
 	if r.only > 0 {
 		return r.runNode(flags)
 	}
-	if _, err := r.secret(); err != nil { // create it before the nodes race to do so
+	if _, err := r.secret(); err != nil { // report a bad directory once, not per node
 		return err
 	}
 	return r.supervise(flags)
@@ -164,8 +164,28 @@ func (r *devRun) secret() (string, error) {
 	defer dir.Close()
 	text, err := vfs.ReadFile(dir, devSecretFile, 1<<10)
 	if errors.Is(err, fs.ErrNotExist) {
-		text = []byte(rand.Text() + rand.Text() + "\n")
-		err = vfs.ReplaceFile(dir, devSecretFile, text)
+		if err = createDevSecret(r.dir); err == nil {
+			text, err = vfs.ReadFile(dir, devSecretFile, 1<<10)
+		}
 	}
 	return strings.TrimSpace(string(text)), err
+}
+
+// createDevSecret creates the secret file in dir, unless another node does so first. It links a
+// complete file into place because a link, unlike a rename, never replaces a secret in use.
+func createDevSecret(dir string) error {
+	f, err := os.CreateTemp(dir, devSecretFile+".*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.WriteString(rand.Text() + rand.Text() + "\n")
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	path := filepath.Join(dir, devSecretFile)
+	if err := os.Link(f.Name(), path); err == nil || errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return os.Rename(f.Name(), path) // the file system has no hard links
 }
