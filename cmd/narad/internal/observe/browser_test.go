@@ -167,6 +167,16 @@ func TestPageInABrowser(t *testing.T) {
 	require.Equal(t, "3 min ago2 min ago1 min agonow", p.text(".chart .x"))
 	p.screenshot("single", false)
 
+	// The size of a new topic is known a few seconds before its backlog.
+	evaluate[bool](p, `window.realFetch = fetch, window.fetch = async (...args) => {
+		const s = await (await realFetch(...args)).json();
+		Object.assign(s.totals, { unknown: s.totals.partitions, waiting: 0 });
+		return Response.json(s);
+	}, true`)
+	p.shows(`[data-tile="Waiting"]`, "in available partitions")
+	require.Equal(t, "–", p.text(`[data-tile="Waiting"] b`))
+	evaluate[bool](p, "window.fetch = realFetch, true")
+
 	p.click(`th[data-sort="name"] a`)
 	p.shows("#rows tbody a", "audit-log")
 
@@ -192,7 +202,7 @@ func TestPageInABrowser(t *testing.T) {
 	p.shows("#rows", "No topics match.")
 	require.Equal(t, "none", p.filter("#summary"))
 	server.Close()
-	p.click("#pause")
+	p.until(`!document.querySelector("#stale").hidden`) // it has its text even while hidden
 	p.shows("#stale", "These figures are")
 	require.Equal(t, "grayscale(1)", p.filter("#summary"))
 	p.screenshot("stale", false)

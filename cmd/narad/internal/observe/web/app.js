@@ -46,7 +46,8 @@ const panel = (id, title, about, ...body) => make("section", { id, class: "panel
 
 // figure shows a dash, not 0, for something of which no partition could be counted.
 const figure = (format) => (x) => (x.partitions && (x.unavailable ?? 0) + (x.unknown ?? 0) >= x.partitions && !x.bytes ? "–" : format(x));
-const waiting = { label: "Waiting", cell: figure((x) => number(x.waiting)) };
+// A partition's size can be known before its backlog is.
+const waiting = { label: "Waiting", cell: figure((x) => (x.unknown && !x.waiting ? "–" : number(x.waiting))) };
 const leased = { label: "Leased", cell: figure((x) => number(x.leased)), wide: true };
 const oldest = { label: "Oldest", cell: age };
 const bytes = { label: "Size", cell: figure((x) => size(x.bytes)), wide: true };
