@@ -110,7 +110,10 @@ func (n *Node) readCopies(p *partition, next, last int64) {
 func (n *Node) readFrames(p *partition, b []byte, next int64) {
 	for {
 		frame, size, err := record.ParseFrame(b)
-		if err != nil {
+		if err != nil && len(b) > 0 && len(p.rotten) > 0 {
+			b = b[1:] // the frames behind a rotten one are intact, and the engine serves them
+			continue
+		} else if err != nil {
 			return
 		}
 		b = b[size:]
