@@ -95,7 +95,7 @@ func (fd rawSocket) write(p []byte) (int, error) { return syscall.Write(int(fd),
 func (fd rawSocket) closeWrite() error           { return unix.Shutdown(int(fd), unix.SHUT_WR) }
 func (fd rawSocket) close()                      { unix.Close(int(fd)) }
 
-func (fd rawSocket) atEOF() bool {
+func (fd rawSocket) peek() (int, error) {
 	n, _, err := unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_PEEK)
-	return n <= 0 && err != unix.EAGAIN
+	return n, err
 }

@@ -35,6 +35,7 @@ const (
 //
 //	/defer    after the round's commit
 //	/detach   after it has detached and slept
+//	/wait     after it has waited on the request's context
 //	/slow     after it has slept without detaching
 //	/other    through net/http
 type echo struct {
@@ -71,6 +72,11 @@ func (e *echo) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/detach":
 		a.Detach()
 		time.Sleep(e.sleep)
+	case r.URL.Path == "/wait":
+		select {
+		case <-r.Context().Done():
+		case <-time.After(e.sleep):
+		}
 	case r.URL.Path == "/slow":
 		time.Sleep(e.sleep)
 	}
@@ -173,7 +179,7 @@ func TestRoundSharesOneCommit(t *testing.T) {
 // A bystander waits for the watchdog at most once, however many slow requests are ahead of it.
 func TestSlowRequestsDoNotBlockOthers(t *testing.T) {
 	for path, limit := range map[string]time.Duration{
-		"/detach": 0, "/slow": 2 * watchdogInterval, "/defer": 2 * watchdogInterval,
+		"/detach": 0, "/wait": 0, "/slow": 2 * watchdogInterval, "/defer": 2 * watchdogInterval,
 	} {
 		inVirtualTime(t, func(t *testing.T, e *echo) {
 			e.commitTime.Store(int64(time.Hour))
@@ -188,6 +194,29 @@ func TestSlowRequestsDoNotBlockOthers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A handler that waits on its context gives up the loop at once.
+func TestDoneDetaches(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		e.send(t, post("/wait", "a"))
+		began := time.Now()
+		require.Equal(t, "b", e.send(t, post("/", "b")).receive())
+		require.Zero(t, time.Since(began))
+	})
+}
+
+// A body that ends exactly with a read does not keep its connection off the loop.
+func TestLargeBodiesJoinRounds(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		c, body := e.send(t, ""), strings.Repeat("x", 2*bufferSize)
+		for range 3 {
+			io.WriteString(c, post("/defer", body))
+			require.Equal(t, body, c.receive())
+			synctest.Wait()
+		}
+		require.Len(t, e.rounds, 3)
+	})
 }
 
 // Once a commit has been slow, the loop does not wait for the next ones, until one is fast again.

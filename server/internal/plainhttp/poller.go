@@ -25,7 +25,7 @@ type poller interface {
 type descriptor interface {
 	read(p []byte) (int, error)
 	write(p []byte) (int, error)
-	atEOF() bool // the next read would return EOF or an error
+	peek() (int, error) // like a read of one byte, which it leaves unread
 	closeWrite() error
 	close()
 }
@@ -117,6 +117,11 @@ func (d *emulated) read(p []byte) (int, error) {
 		go d.fill(d.buf)
 		d.buf = nil
 	}
+	return d.result(n)
+}
+
+// result returns what a read of n bytes returns.
+func (d *emulated) result(n int) (int, error) {
 	switch {
 	case n > 0, d.readErr == io.EOF:
 		return n, nil
@@ -145,10 +150,10 @@ func (d *emulated) flush(p []byte) {
 	d.poller.post(event{id: d.id, writable: true}, func() { d.writing, d.written, d.writeErr = false, n, err })
 }
 
-func (d *emulated) atEOF() bool {
+func (d *emulated) peek() (int, error) {
 	d.poller.mu.Lock()
 	defer d.poller.mu.Unlock()
-	return len(d.unread) == 0 && d.readErr != nil
+	return d.result(min(len(d.unread), 1))
 }
 
 func (d *emulated) closeWrite() error { return closeWrite(d.Conn) }

@@ -112,6 +112,10 @@ func (s *socket) recheckLocked(d *direction) {
 func (s *socket) park(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.in.ready && !s.closed { // a read that filled its buffer may have left nothing
+		_, err := s.fd.peek()
+		s.in.ready = err != syscall.EAGAIN
+	}
 	if !s.blocksLocked(&s.in) {
 		return false
 	}
@@ -129,10 +133,16 @@ func (s *socket) watch(fn func()) {
 }
 
 func (s *socket) checkEOFLocked() {
-	if s.onEOF != nil && (s.closed || s.hungUp && s.fd.atEOF()) {
+	if s.onEOF != nil && (s.closed || s.hungUp && s.atEOFLocked()) {
 		s.onEOF()
 		s.onEOF = nil
 	}
+}
+
+// atEOFLocked reports whether the next read would return EOF or an error.
+func (s *socket) atEOFLocked() bool {
+	n, err := s.fd.peek()
+	return n <= 0 && err != syscall.EAGAIN
 }
 
 // begin waits until a system call may make progress. Unless it fails, end must follow.

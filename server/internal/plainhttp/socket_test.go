@@ -14,8 +14,14 @@ type scripted struct {
 }
 
 func (d *scripted) read([]byte) (int, error) { d.during(); return 1, nil }
-func (d *scripted) atEOF() bool              { return d.eof }
 func (d *scripted) close()                   { d.closed = true }
+
+func (d *scripted) peek() (int, error) {
+	if d.eof {
+		return 0, nil
+	}
+	return 1, nil
+}
 
 func readableSocket() (*socket, *scripted) {
 	d := new(scripted)
