@@ -47,10 +47,17 @@ losses, stalls and disk faults, and check every invariant. The same seed always
 produces the same run. Without flags, narad-sim runs the node profile over the
 default seeds, and a sample of every other profile, on all cores.
 
-Ctrl-C prints the results so far. The exit status is 0 on success, 1 after a
-violation, 2 for a usage error, and 130 if interrupted before any violation.
-Flags may be written with one dash or two: -seed 42 is --seed 42.`,
-		Example: `  narad-sim --profile cluster --seeds 10000 --resume FILE
+To see a failure, plant a known bug with --mutant; "narad-sim mutants --list"
+names them. This needs the go command and a checkout, which it leaves unchanged.
+
+Every run ends with a verdict. Ctrl-C prints the results so far. The exit status
+is 0 without a violation, 1 after one (also with --mutant), 2 if the command
+could not run, and 130 if interrupted before any violation.
+Flags may be written with one dash or two: -seed 42 is --seed 42.
+
+Profiles:` + profileHelp(),
+		Example: `  narad-sim --mutant ` + exampleMutant + ` --report failure.html
+  narad-sim --profile cluster --seeds 10000 --resume FILE
   narad-sim --seeds 99999 --shard 3/16     # one machine's part; see "merge"
   narad-sim --twice                        # check determinism
   narad-sim --seed 42                      # replay a seed with its event log
@@ -60,6 +67,7 @@ Flags may be written with one dash or two: -seed 42 is --seed 42.`,
 		SilenceUsage:  true,
 		Version:       version.String(),
 	})
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
 	root.SetVersionTemplate("narad-sim {{.Version}}\n")
 	root.AddCommand(bind(&mergeFlags{}, &cobra.Command{
 		Use:   "merge DIR|FILE...",

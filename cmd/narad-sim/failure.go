@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"narad/sim"
 	"narad/sim/workload"
 )
 
@@ -32,13 +34,13 @@ func (f *failureFlags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.plan, "plan", "", "replay the plan in `file` instead of a seed")
 	set.BoolVar(&f.shrink, "shrink", false, "with --seed or --plan: search for a smaller run with the same failure")
 	set.StringVarP(&f.out, "output", "o", "", "with --shrink: write the plan to `file` (default: seed-N.json)")
-	set.DurationVar(&f.budget, "budget", 5*time.Minute, "with --shrink: time limit for the search")
+	set.DurationVar(&f.budget, "budget", 5*time.Minute, "with --shrink: time limit; 30s when --mutant searches")
 	set.IntVar(&f.runs, "runs", 20_000, "with --shrink: maximum number of runs")
 	set.StringVar(&f.regression, "regression", "", "with --shrink or --plan: add the plan and a regression test to the package in `dir`")
 	set.DurationVar(&f.until, "until", 0, "with --seed or --plan: stop at this virtual time and print every node's and task's state")
 	set.BoolVar(&f.explain, "explain", false, "with --seed or --plan: print the events that led to the failure")
 	set.IntVar(&f.neighbours, "neighbours", 0, "with --seed or --plan: vary `n` decisions one at a time and print those the failure depends on")
-	set.StringVar(&f.report, "report", "", "with --seed or --plan: write an HTML report to `file`")
+	set.StringVar(&f.report, "report", "", "with --seed, --plan or --mutant: write an HTML report to `file`")
 }
 
 // check rejects invalid flag combinations.
@@ -52,11 +54,16 @@ func (f *failureFlags) check(single bool) error {
 	wants := f.shrink || f.regression != "" || f.until != 0 || f.explain || f.neighbours != 0 || f.report != "" || f.out != ""
 	switch {
 	case wants && !single:
-		return errors.New("--shrink, -o, --regression, --until, --explain, --neighbours and --report require --seed or --plan")
+		return errors.New("--shrink, -o, --regression, --until, --explain, --neighbours and --report require --seed, --plan or --mutant")
 	case f.out != "" && !f.shrink:
 		return errors.New("-o requires --shrink")
 	case f.budget <= 0 || f.runs < 1 || f.until < 0 || f.neighbours < 0:
 		return errors.New("--budget and --runs must be positive, and --until and --neighbours must not be negative")
+	}
+	for _, path := range []string{f.report, f.out} { // find out now, not after the search
+		if info, err := os.Stat(filepath.Dir(path)); err != nil || !info.IsDir() {
+			return fmt.Errorf("cannot write %s: there is no directory %s", path, filepath.Dir(path))
+		}
 	}
 	return nil
 }
@@ -79,31 +86,54 @@ func (f *flags) loadCase() (workload.Case, error) {
 
 // single runs and analyses one case, and returns the exit status.
 func single(f flags) int {
+	start, a := time.Now(), f.failure
 	c, err := f.loadCase()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "narad-sim:", err)
-		return 2
+		return cannotRun(err)
 	}
-	a := f.failure
+	if c.Mutant != "" && c.Mutant != planted {
+		fmt.Fprintf(os.Stderr, "note: this plan failed with -mutant %s; without that, it is a different run\n", c.Mutant)
+	}
+	c.Mutant = planted
+	shows := a.report != "" || a.explain || a.until != 0
+	next := f.replayLine()
 	switch {
 	case a.shrink:
 		err = shrinkCase(&c, a)
+		next = replayPlan(planPath(c, a))
 	case a.neighbours > 0:
 		err = neighbours(c, a.neighbours)
-	case a.report == "" && !a.explain && a.until == 0 && a.regression == "":
+	case !shows && a.regression == "":
 		return replay(f, c)
 	}
 	if err == nil && a.regression != "" {
 		err = writeRegression(c, a.regression)
 	}
-	if err == nil && (a.report != "" || a.explain || a.until != 0) {
-		err = show(c, a)
+	var r workload.Result
+	switch {
+	case err != nil:
+	case shows:
+		r, err = show(c, a, f.mutant.String())
+	default:
+		r = workload.Run(c.Options())
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "narad-sim:", err)
-		return 2
+		return cannotRun(err)
 	}
-	return 0
+	v := verdict{what: fmt.Sprintf("seed %d", c.Seed), took: f.searched + time.Since(start)}
+	if a.until != 0 && errors.Is(r.Err, sim.ErrTime) {
+		v.what, r.Err = fmt.Sprintf("%s until %v", v.what, a.until), nil
+	}
+	if r.Err == nil {
+		fmt.Print(checkTable(r.Checks.All()))
+		return v.write(os.Stdout)
+	}
+	kind := kindOf(r.Err)
+	if f.hunt {
+		kind += " caught " + planted
+	}
+	v.fail(next+" -explain", kind)
+	return v.write(os.Stdout)
 }
 
 func writeCase(c workload.Case, path string) error {

@@ -3,6 +3,7 @@
 //
 //	narad-sim             run the node profile and a sample of the others, on all cores
 //	narad-sim --seed 42   replay one seed with its event log
+//	narad-sim --mutant M  plant a known bug, then find, shrink and explain it
 //	narad-sim merge DIR   combine the results of a campaign that ran with --shard
 //	narad-sim crash       crash-test any program
 //	narad-sim mutants     inject known bugs and report which check catches each
@@ -12,9 +13,9 @@
 // See "narad-sim --help" and docs/internals/simulator.md for shrinking and explaining failures.
 // Flags may be written with one dash or two.
 //
-// Every command ends with a verdict, ok or FAIL, and after a failure the command to run next.
-// Ctrl-C prints the results so far. The exit status is 0 on success, 1 after a violation, 2 for a
-// usage error, and 130 if the command was interrupted before any violation.
+// Every command ends with a verdict, such as ok or FAIL, and after a failure the command to run
+// next. Ctrl-C prints the results so far. The exit status is 0 on success, 1 after a violation, 2
+// for a usage error, and 130 if the command was interrupted before any violation.
 package main
 
 import (
@@ -32,6 +33,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/sim/check"
+	"narad/sim/mutants"
+	"narad/sim/report"
 	"narad/sim/workload"
 )
 
@@ -56,10 +59,17 @@ type flags struct {
 	shard    shard
 	out      string
 	failure  failureFlags
+
+	mutantName string
+	mutant     mutants.Mutant // zero without --mutant
+	forward    []string       // the flags to pass on to the mutated binary
+	hunt       bool           // --mutant without --seed or --plan
+	searched   time.Duration  // the time that the hunt took to find the seed
 }
 
 func (f *flags) register(set *pflag.FlagSet) {
-	set.StringVar((*string)(&f.campaign.Profile), "profile", string(workload.NodeProfile), "workload profile: "+profiles())
+	set.StringVar((*string)(&f.campaign.Profile), "profile", string(workload.NodeProfile), "workload profile; see the list above")
+	set.StringVar(&f.mutantName, "mutant", "", "plant the bug `name`; without --seed or --plan, also find, shrink and explain it")
 	set.IntVar(&f.campaign.Seeds, "seeds", defaultSeeds, "number of seeds to run")
 	set.Uint64Var(&f.campaign.First, "first", 1, "first seed")
 	set.IntVar(&f.campaign.Workers, "workers", 0, "seeds to run in parallel (default: all cores)")
@@ -79,7 +89,12 @@ func (f *flags) register(set *pflag.FlagSet) {
 }
 
 func (f *flags) validate(set *pflag.FlagSet) error {
-	if err := f.failure.check(set.Changed("seed")); err != nil {
+	if set.Changed("mutant") {
+		if err := f.selectMutant(set); err != nil {
+			return err
+		}
+	}
+	if err := f.failure.check(set.Changed("seed") || f.hunt); err != nil {
 		return err
 	}
 	f.single = set.Changed("seed") || f.failure.plan != ""
@@ -96,21 +111,18 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 	case f.goals != goalsAuto && f.goals != goalsRequire && f.goals != goalsIgnore:
 		return fmt.Errorf("--goals must be %s, %s or %s, not %q", goalsAuto, goalsRequire, goalsIgnore, f.goals)
 	case !slices.Contains(workload.Profiles(), f.campaign.Profile):
-		return fmt.Errorf("unknown profile %q; choose from %s", f.campaign.Profile, profiles())
+		return fmt.Errorf("unknown profile %q; choose from:%s", f.campaign.Profile, profileHelp())
 	}
 	return nil
 }
 
-func profiles() string {
-	var names []string
-	for _, p := range workload.Profiles() {
-		names = append(names, string(p))
-	}
-	return strings.Join(names, ", ")
-}
-
 func (f *flags) run() int {
-	if f.single {
+	switch {
+	case f.mutant.Name != planted:
+		return runMutated(f.mutant, f.forward)
+	case f.hunt:
+		return hunt(*f)
+	case f.single:
 		return single(*f)
 	}
 	return campaign(*f)
@@ -129,23 +141,26 @@ func replay(f flags, c workload.Case) int {
 	fmt.Fprintf(out, "\nseed %d, hash %016x, %v simulated in %v, %d steps\n", r.Seed, r.Hash, r.Simulated.Round(time.Millisecond), r.Real.Round(time.Millisecond), r.Stats.Steps)
 	v := verdict{what: fmt.Sprintf("seed %d", r.Seed), took: r.Real}
 	if r.Err != nil {
-		v.failures, v.next = []string{r.Err.Error()}, explainLine(f)
+		v.failures, v.next = []string{r.Err.Error()}, f.replayLine()+" -explain"
+	} else {
+		fmt.Fprint(out, checkTable(r.Checks.All()))
 	}
 	code := v.write(out)
 	if err := out.Flush(); err != nil {
-		fmt.Fprintln(os.Stderr, "narad-sim:", err)
-		return exitUsage
+		return cannotRun(err)
 	}
 	return code
 }
 
-// explainLine returns the command that explains a failure of the selected seed or plan.
-func explainLine(f flags) string {
+// replayLine returns the command that replays the selected seed or plan.
+func (f *flags) replayLine() string {
 	if f.failure.plan != "" {
-		return "go run ./cmd/narad-sim -plan " + f.failure.plan + " -explain"
+		return replayPlan(f.failure.plan)
 	}
-	return reproduce(f.seed, f.campaign.Profile) + " -explain"
+	return reproduce(f.seed, f.campaign.Profile)
 }
+
+func replayPlan(path string) string { return command("-plan " + report.ShellQuote(path)) }
 
 // memoryPerWorker is each worker's share of the soft memory limit. Without a limit, 100,000 seeds
 // on two cores used 18 GB.
@@ -167,8 +182,7 @@ func campaign(f flags) int {
 	if f.cpu != "" {
 		stop, err := profileCPU(f.cpu)
 		if err != nil {
-			fmt.Fprintln(os.Stderr, "narad-sim:", err)
-			return 2
+			return cannotRun(err)
 		}
 		defer stop()
 	}
@@ -241,6 +255,9 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 	default:
 		fmt.Print(summaryLine(s))
 	}
+	if len(v.failures) == 0 {
+		fmt.Print(checkTable(s.Total.Checks.All()))
+	}
 	return v.write(os.Stdout)
 }
 
@@ -271,9 +288,8 @@ func reproduce(seed uint64, p workload.Profile) string {
 }
 
 func reproduceIn(args string, p workload.Profile) string {
-	line := "go run ./cmd/narad-sim " + args
 	if p != workload.NodeProfile {
-		line += " -profile " + string(p)
+		args += " -profile " + string(p)
 	}
-	return line
+	return command(args)
 }

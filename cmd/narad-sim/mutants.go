@@ -56,8 +56,13 @@ func (f *mutantFlags) run() int {
 	all := f.selected
 	if f.list {
 		for _, m := range all {
-			fmt.Printf("%-40s %s (%s)\n", m.Name, m.Title, m.Rule)
+			by := "sim"
+			if len(m.Tests) > 0 {
+				by = "test"
+			}
+			fmt.Printf("%-44s %-4s  %s (%s)\n", m.Name, by, m.Title, m.Rule)
 		}
+		fmt.Fprintln(os.Stderr, `To watch the simulator find one that is marked "sim":`, command("--mutant NAME"))
 		return exitOK
 	}
 	root, err := moduleRoot()

@@ -5,15 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/pflag"
 
+	"narad/sim/check"
 	"narad/sim/disk"
+	"narad/sim/mutants"
 	"narad/sim/realfs"
+	"narad/sim/report"
 )
 
 // realfsFlags are the options of narad-sim realfs. See package realfs.
@@ -22,7 +24,8 @@ type realfsFlags struct {
 	rounds      int
 	personality string
 	image       string
-	mutant      string
+	mutantName  string
+	mutant      mutants.Mutant // zero without --mutant
 	json        bool
 	forward     []string // the flags to pass on to a mutated binary
 }
@@ -40,31 +43,30 @@ func (f *realfsFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.config.Enumerate, "enumerate", 16, "check a crash point exhaustively if it has at most `n` power-loss images")
 	set.StringVar(&f.config.Dir, "dir", "", "parent directory on the file system under test (default: a temporary directory)")
 	set.StringVar(&f.image, "image", "", "recheck the saved image in `dir`, then exit")
-	set.StringVar(&f.mutant, "mutant", "", "inject the mutant `name` first; the run should then report a violation")
+	set.StringVar(&f.mutantName, "mutant", "", "inject the mutant `name` first; the run should then report a violation")
 	set.BoolVar(&f.json, "json", false, "print the counts as JSON")
 }
 
-func (f *realfsFlags) validate(set *pflag.FlagSet) error {
+func (f *realfsFlags) validate(set *pflag.FlagSet) (err error) {
 	switch c := f.config; {
 	case f.rounds < 1 || c.Sessions < 1 || c.Cuts < 1 || c.Draws < 1 || c.Enumerate < 1 || c.Run <= 0:
 		return errors.New("--rounds, --sessions, --cuts, --draws, --enumerate and --run must be positive")
 	case f.personality != "both" && f.personality != "adversarial" && f.personality != "ordered":
 		return fmt.Errorf("--disk must be adversarial, ordered or both, not %q", f.personality)
 	}
-	set.Visit(func(flag *pflag.Flag) {
-		if flag.Name != "mutant" {
-			f.forward = append(f.forward, "--"+flag.Name+"="+flag.Value.String())
-		}
-	})
-	return nil
+	if set.Changed("mutant") {
+		f.mutant, err = findMutant(f.mutantName)
+		f.forward = append([]string{"realfs"}, changedFlags(set)...)
+	}
+	return err
 }
 
 func (f *realfsFlags) run() int {
 	switch {
+	case f.mutant.Name != planted: // also with --image, because the bug may be in recovery
+		return runMutated(f.mutant, f.forward)
 	case f.image != "":
 		return f.recheck()
-	case f.mutant != "":
-		return f.runMutant()
 	}
 	return f.runRounds()
 }
@@ -96,7 +98,7 @@ func (f realfsFlags) runRounds() int {
 	p := newProgress(f.rounds, "rounds")
 	defer announceInterrupt(ctx, p, "the current round")()
 	start, seed := time.Now(), f.config.Seed
-	v := verdict{}
+	v := verdict{missed: planted != ""}
 	done := 0
 	// An interrupt lets the current round finish.
 	for ; done < f.rounds && ctx.Err() == nil && len(v.failures) == 0; done++ {
@@ -115,6 +117,14 @@ func (f realfsFlags) runRounds() int {
 	if f.json {
 		return v.write(os.Stderr)
 	}
+	if len(v.failures) == 0 {
+		fmt.Print(checkTable(slices.Values([]check.Count{
+			{Rules: "INV-02, 04, 11", Runs: counts.Images, What: "images recovered: no accepted message is missing"},
+			{Rules: "INV-08", Runs: counts.Killed, What: "after a kill: only recent acks were undone"},
+			{Rules: "INV-09", Runs: counts.Power, What: "after a power loss: only recent acks were undone"},
+			{Rules: "INV-10", Runs: counts.Graceful, What: "after a graceful stop: no ack was undone"},
+		})))
+	}
 	return v.write(os.Stdout)
 }
 
@@ -130,10 +140,10 @@ func (f realfsFlags) disk(seed uint64) disk.Personality {
 func (f realfsFlags) next(err error) string {
 	var failure *realfs.Failure
 	if errors.As(err, &failure) {
-		return "go run ./cmd/narad-sim realfs -image " + failure.Dir
+		return command("realfs -image " + report.ShellQuote(failure.Dir))
 	}
 	// The failure came before any crash, so there is no image.
-	return fmt.Sprintf("go run ./cmd/narad-sim realfs -rounds 20 -seed %d -disk %s", f.config.Seed, f.personality)
+	return command(fmt.Sprintf("realfs -rounds 20 -seed %d -disk %s", f.config.Seed, f.personality))
 }
 
 func (f realfsFlags) print(c realfs.Counts, took time.Duration) {
@@ -150,37 +160,4 @@ func (f realfsFlags) print(c realfs.Counts, took time.Duration) {
 `, english.Plural(c.Rounds, "round", ""), c.Sessions, took.Round(time.Millisecond), c.Changes, c.Cuts, c.Enumerated, c.Messages, c.Accepted, c.Acks,
 		c.Images, c.Killed, c.Power, c.Graceful, c.Delivered, c.Settled, c.Back,
 		c.OldestKilled.Round(time.Millisecond), c.OldestPower.Round(time.Millisecond))
-}
-
-// runMutant runs the same command in a build that contains the mutant.
-func (f realfsFlags) runMutant() int {
-	code, err := runMutated(f.mutant, append([]string{"realfs"}, f.forward...))
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "narad-sim realfs:", err)
-		return 2
-	}
-	if code == 1 {
-		fmt.Printf("caught: %s; pass --mutant %s when rechecking the image, because the bug may be in recovery\n", f.mutant, f.mutant)
-	}
-	return code
-}
-
-// runMutated builds narad-sim with a mutant and runs it.
-func runMutated(name string, args []string) (code int, err error) {
-	dir, err := os.MkdirTemp("", "narad-mutant-")
-	if err != nil {
-		return 0, err
-	}
-	defer os.RemoveAll(dir)
-	binary := filepath.Join(dir, "narad-sim")
-	if err := build(name, "./cmd/narad-sim", binary, dir); err != nil {
-		return 0, err
-	}
-	run := exec.Command(binary, args...)
-	run.Stdout, run.Stderr = os.Stdout, os.Stderr
-	var exit *exec.ExitError
-	if err := run.Run(); err != nil && !errors.As(err, &exit) {
-		return 0, err
-	}
-	return run.ProcessState.ExitCode(), nil
 }

@@ -21,10 +21,10 @@ func TestRealfs(t *testing.T) {
 	require.Equal(t, 1, runRealfs([]string{"-image", dir}), "nothing was kept there")
 }
 
-func TestRealfsForwardsFlagsExceptMutant(t *testing.T) {
+func TestRealfsForwardsFlags(t *testing.T) {
 	var f realfsFlags
-	require.NoError(t, parseInto(&f, []string{"-rounds", "3", "-mutant", "x", "-json", "--run=1s"}))
-	require.ElementsMatch(t, []string{"--rounds=3", "--json=true", "--run=1s"}, f.forward)
+	require.NoError(t, parseInto(&f, []string{"-rounds", "3", "-mutant", exampleMutant, "-json", "--run=1s"}))
+	require.ElementsMatch(t, []string{"realfs", "--rounds=3", "--mutant=" + exampleMutant, "--json=true", "--run=1s"}, f.forward)
 }
 
 // A mutant that only a power loss exposes is caught on real files.

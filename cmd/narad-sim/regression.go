@@ -54,7 +54,7 @@ func writeRegression(c workload.Case, dir string) error {
 			return errors.New("this run passes, so it cannot be saved as a regression")
 		}
 		c = workload.NewCase(c.Options(), r)
-		c.Commit = commit()
+		c.Commit, c.Mutant = commit(), planted
 	}
 	folder := filepath.Join(dir, "testdata", "regressions")
 	if err := os.MkdirAll(folder, 0o755); err != nil {

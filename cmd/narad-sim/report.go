@@ -13,38 +13,40 @@ import (
 	"narad/sim/workload"
 )
 
-// show runs the case and produces the output selected by --until, --explain and --report.
-func show(c workload.Case, a failureFlags) error {
+// show runs the case and produces the output selected by --until, --explain and --report. patch is
+// that of the planted mutant, if any.
+func show(c workload.Case, a failureFlags, patch string) (workload.Result, error) {
 	o := c.Options()
 	o.Watch = &workload.Watch{Until: a.until}
 	r := report.Record(c, o)
-	r.PlanFile = a.plan
+	r.PlanFile, r.Patch = a.plan, patch
 	if a.shrink {
 		r.PlanFile = planPath(c, a)
 	}
-	if a.until == 0 {
-		if err := r.Explore(); err != nil {
-			return err
-		}
-	}
 	if a.until != 0 {
 		fmt.Print(r.State)
+	} else if r.Result.Err != nil {
+		step("explaining the failure")
+		if err := r.Explore(); err != nil {
+			return r.Result, err
+		}
 	}
 	if a.explain {
 		r.Explain(os.Stdout)
+		fmt.Println()
 	}
 	if a.report == "" {
-		return nil
+		return r.Result, nil
 	}
 	var page bytes.Buffer
 	if err := r.HTML(&page); err != nil {
-		return err
+		return r.Result, err
 	}
 	if err := os.WriteFile(a.report, page.Bytes(), 0o644); err != nil {
-		return err
+		return r.Result, err
 	}
-	fmt.Printf("wrote %s, %s\n", a.report, humanize.IBytes(uint64(page.Len())))
-	return nil
+	fmt.Printf("wrote %s, %s; open it in a browser\n", a.report, humanize.IBytes(uint64(page.Len())))
+	return r.Result, nil
 }
 
 // divergence runs a seed twice in lockstep and describes the first difference.

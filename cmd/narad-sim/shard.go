@@ -77,6 +77,7 @@ type shardFile struct {
 	Seconds  float64        `json:"real_seconds"`
 	Failures []shardFailure `json:"failures"`
 	Goals    map[string]int `json:"goals"`
+	Checks   check.Counts   `json:"checks"`
 	// Problems lists the failures of a merged campaign that belong to no seed.
 	Problems []string `json:"problems,omitempty"`
 }
@@ -129,7 +130,7 @@ func (s *shardFile) write(dir string, sum workload.Summary) error {
 		return nil
 	}
 	s.Ran, s.Seconds, s.Goals = sum.Seeds, sum.Real.Seconds(), sum.Total.Goals
-	s.Problems = s.incomplete()
+	s.Checks, s.Problems = sum.Total.Checks, s.incomplete()
 	return errors.Join(s.writeJUnit(s.path(dir)+".xml"), s.writeJSON(s.path(dir)+".json"))
 }
 
@@ -260,6 +261,7 @@ func mergeShards(shards map[int]*shardFile) *shardFile {
 		}
 		all.Ran, all.Seconds = all.Ran+s.Ran, max(all.Seconds, s.Seconds)
 		all.Failures, all.Problems = append(all.Failures, s.Failures...), append(all.Problems, s.incomplete()...)
+		all.Checks.Add(s.Checks)
 		for goal, count := range s.Goals { // order-free: sums
 			all.Goals[goal] += count
 		}
@@ -289,6 +291,9 @@ func (s *shardFile) report(to io.Writer) int {
 		text, _, _ := strings.Cut(f.Error, "\n")
 		fmt.Fprintf(to, "%s, first %d: %s\n  replay: %s\n", seeds, f.Seed, text, f.Replay)
 		v.fail(f.Replay, kindOf(errors.New(f.Error))+" in "+seeds)
+	}
+	if len(v.failures) == 0 {
+		fmt.Fprint(to, checkTable(s.Checks.All()))
 	}
 	return v.write(to)
 }

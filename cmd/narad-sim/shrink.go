@@ -2,11 +2,8 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/signal"
 	"runtime"
 	"time"
 
@@ -21,7 +18,8 @@ func shrinkCase(c *workload.Case, a failureFlags) error {
 	if before.Err == nil {
 		return errors.New("this run passes, so there is nothing to shrink")
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	step("shrinking seed %d for up to %v; Ctrl-C keeps the smallest run so far", c.Seed, a.budget)
+	ctx, stop := untilInterrupt()
 	defer stop()
 	bar := newProgress(a.runs, "runs")
 	report := func(p shrink.Progress) {
@@ -45,7 +43,7 @@ func shrinkCase(c *workload.Case, a failureFlags) error {
 		end = "budget exhausted"
 	}
 	fmt.Printf("\n%d runs in %v, %d reductions; %s\n", found.Runs, found.Elapsed.Round(time.Millisecond), found.Accepted, end)
-	fmt.Printf("still fails: %v\nwritten to %s; replay it with\n  narad-sim -plan %s\n", after.Err, path, path)
+	fmt.Printf("still fails: %v\nwrote %s\n", after.Err, path)
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"narad/sim/check"
 	"narad/sim/workload"
 )
 
@@ -99,6 +100,7 @@ type campaignJSON struct {
 	Acked    int            `json:"acked"`
 	Causes   map[string]int `json:"redeliveries"`
 	Goals    map[string]int `json:"goals"`
+	Checks   []check.Count  `json:"checks"`
 }
 
 type failureJSON struct {
@@ -113,6 +115,7 @@ func summaryJSON(s workload.Summary) campaignJSON {
 		Seeds: s.Seeds, Failures: []failureJSON{}, RealS: s.Real.Seconds(), SimS: s.Simulated.Seconds(),
 		Steps: x.Stats.Steps, Crashes: x.Stats.ProcessCrashes, Power: x.Stats.PowerLosses, Recovery: x.RecoveryCrashes,
 		Torn: x.Stats.Losses.TornWrites, Accepted: x.Accepted, Acked: x.Acked, Causes: x.Causes, Goals: x.Goals,
+		Checks: slices.Collect(x.Checks.All()),
 	}
 	for _, d := range s.Diverged {
 		r.Diverged = append(r.Diverged, d.Seed)

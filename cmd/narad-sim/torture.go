@@ -7,12 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"narad/internal/testcluster"
-	"narad/sim/mutants"
+	"narad/sim/check"
 	"narad/sim/torture"
 )
 
@@ -166,6 +167,9 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 	if c := f.config; c.Nodes > 1 {
 		v.next += fmt.Sprintf(" -nodes %d -plan %s", c.Nodes, c.Plan)
 	}
+	if v.missed = f.mutant != ""; v.missed {
+		v.next += " -mutant " + f.mutant
+	}
 	if err != nil {
 		v.failures = []string{err.Error()}
 		return v
@@ -183,6 +187,15 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 	if r.Undecided > 0 {
 		v.failures = append(v.failures, fmt.Sprintf("%d history checks timed out", r.Undecided))
 	}
+	if len(v.failures) == 0 {
+		fmt.Print(checkTable(slices.Values([]check.Count{
+			{Rules: "INV-01", Runs: r.Deliveries, What: "deliveries: the message was produced"},
+			{Rules: "INV-02", Runs: r.Produced.OK, What: "accepted messages: none is lost"},
+			{Rules: "INV-06", Runs: r.Linearizable, What: "message histories: linearizable"},
+			{Rules: "INV-08", Runs: r.Undone, What: "undone acks and nacks: each shortly before a kill"},
+			{Rules: "INV-15", Runs: r.Duplicates, What: "messages stored more than once: each copy has a cause"},
+		})))
+	}
 	return v
 }
 
@@ -196,44 +209,4 @@ func (f *tortureFlags) writeReport(r *torture.Report) error {
 		return err
 	}
 	return errors.Join(r.HTML(out), out.Close())
-}
-
-// build compiles a command in this module, applying the named mutant if there is one. Temporary
-// files go in work.
-func build(mutant, command, binary, work string) error {
-	root, err := moduleRoot()
-	if err != nil {
-		return err
-	}
-	args := []string{"build", "-o", binary}
-	if mutant != "" {
-		m, err := findMutant(mutant)
-		if err != nil {
-			return err
-		}
-		overlay, err := m.Overlay(root, work)
-		if err != nil {
-			return err
-		}
-		args = append(args, "-overlay", overlay)
-	}
-	compile := exec.Command("go", append(args, command)...)
-	compile.Dir = root
-	if out, err := compile.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s does not build: %w\n%s", command, err, out)
-	}
-	return nil
-}
-
-func findMutant(name string) (mutants.Mutant, error) {
-	all, err := mutants.Load()
-	if err != nil {
-		return mutants.Mutant{}, err
-	}
-	for _, m := range all {
-		if m.Name == name {
-			return m, nil
-		}
-	}
-	return mutants.Mutant{}, fmt.Errorf("unknown mutant %q; see narad-sim mutants --list", name)
 }

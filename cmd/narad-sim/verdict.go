@@ -33,6 +33,7 @@ type verdict struct {
 	failures    []string // a few words per failure; empty on success
 	next        string   // the command that explains the first failure
 	interrupted bool
+	missed      bool // a planted bug was expected to cause a failure
 }
 
 // write prints the verdict and returns the exit status.
@@ -48,6 +49,12 @@ func (v verdict) write(to io.Writer) int {
 	case v.interrupted:
 		fmt.Fprintf(to, "stopped  %s in %v: nothing failed so far\n", v.what, took)
 		return exitInterrupted
+	case v.missed:
+		fmt.Fprintf(to, "missed  %s in %v: no check caught the planted bug\n", v.what, took)
+		if v.next != "" {
+			fmt.Fprintf(to, "next  %s\n", v.next)
+		}
+		return exitOK
 	}
 	fmt.Fprintf(to, "ok    %s in %v\n", v.what, took)
 	return exitOK
@@ -97,6 +104,12 @@ func announceInterrupt(ctx context.Context, p *progress, what string) (stop func
 // usageError prints err with a pointer to the help, and returns exitUsage.
 func usageError(command string, err error) int {
 	fmt.Fprintf(os.Stderr, "%s: %v\nRun \"%[1]s --help\" for usage.\n", command, err)
+	return exitUsage
+}
+
+// cannotRun prints an error that prevents a verdict, and returns exitUsage.
+func cannotRun(err error) int {
+	fmt.Fprintln(os.Stderr, "narad-sim:", err)
 	return exitUsage
 }
 

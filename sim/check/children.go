@@ -130,6 +130,7 @@ func (k *Copy) isCopyOf(of *Copy) bool {
 
 // storedInChild checks that a record comes from the parent once, in order, and while attached.
 func (c *Children) storedInChild(child *childShadow, k *Copy) {
+	c.nodes.Messages.checked[childCheck]++
 	if k.Message < 0 {
 		c.fail("%v was not produced by any client", k)
 		return

@@ -250,6 +250,7 @@ func (c *Nodes) followMembers(before *metastore.State) {
 }
 
 func (c *Nodes) markedDead(n *Node) {
+	n.checked[deadMarkCheck]++
 	c.Goal("a member was marked dead")
 	since := c.now().Add(-deadAfter)
 	switch silence := c.now().Sub(n.heardAt); {

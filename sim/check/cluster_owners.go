@@ -131,6 +131,7 @@ func (n *Node) serves(p *partition) bool {
 func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 	switch v := v.(type) {
 	case event.Leased:
+		n.checked[ownerCheck]++
 		if p := n.parts[v.Key]; !c.owns(n, p) {
 			n.failPart(p, model.Violate("INV-30", "offset %d was leased although another volume owns the partition", v.Lease.Offset))
 		}

@@ -99,6 +99,7 @@ func (n *Node) primed(p *partition, v committer.Primed) {
 }
 
 func (n *Node) windowWritten(p *partition, v committer.WindowWritten) {
+	n.checked[slotCheck]++
 	n.writesState(v)
 	if !p.slots.primed {
 		n.failPart(p, model.Violate("INV-12", "slot %d was written before the file was primed (COM-23)", v.Slot))
@@ -171,6 +172,7 @@ func (n *Node) slack() time.Duration { return n.Starve + 5*time.Millisecond }
 
 // openTable compares the recovered state with everything that must have survived.
 func (n *Node) openTable(p *partition, v event.LeaseTableOpened) error {
+	n.checked[recoveryCheck]++
 	recovered := snapshot(v.State, n.now())
 	n.reachRecovery(p, v)
 	if err := p.onlyRecent(recovered); err != nil {

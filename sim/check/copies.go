@@ -132,6 +132,7 @@ func (m *Messages) Copies() error {
 		if len(e.copies) < 2 {
 			continue
 		}
+		m.checked[copyCheck]++
 		seqs, whole := map[uint64]bool{}, 0
 		for c := range e.copies { // order-free: every violation is reported in the same way
 			// a commit of the old incarnation may be confirmed after the new one exists

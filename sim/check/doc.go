@@ -79,5 +79,6 @@
 // writeout, that partition's INV-08 and INV-09 windows start at the last successful write or sync.
 // After a WAL failure, produces may fail until a restart (WAL-11).
 //
-// The checks themselves are tested by this package and by sim/mutants.
+// counts.go counts how often the main checks run. The checks themselves are tested by this
+// package and by sim/mutants.
 package check

@@ -115,6 +115,7 @@ func (n *Node) seeDurable(v engine.Event) {
 // survives checks that a power loss could lose neither bytes [from, to) of a file nor a directory
 // entry on its path.
 func (n *Node) survives(invariant, what, path string, from, to int64) {
+	n.checked[durableCheck]++
 	if lost := n.Machine.Disk().AtRisk(path, from, to); lost != "" {
 		n.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s", what, path, lost))
 	}

@@ -109,6 +109,7 @@ type Verdict struct {
 // time per history; one that times out is counted in Unknown. A sequential history is checked
 // directly.
 func (n *Node) Histories(budget time.Duration) (v Verdict) {
+	defer func() { n.checked[historyCheck] = v.Checked }()
 	spec := model.Copy()
 	for _, p := range n.order {
 		for _, c := range p.order {

@@ -17,6 +17,7 @@ import (
 type Messages struct {
 	list     []message
 	reroutes []reroute
+	checked  Counts
 	// Now returns the true time. If nil, the time is always 0.
 	Now  func() int64
 	gone map[topicOf]int64 // true time at which the newest deleted incarnation was gone
@@ -191,6 +192,7 @@ func (m *Messages) Replayed(node string, d *engine.Delivery) (int, error) {
 }
 
 func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
+	m.checked[provenanceCheck]++
 	id, err := MessageID(d.Payload)
 	if err != nil || id >= len(m.list) {
 		return 0, model.Violate("INV-01", "delivered a message that no client produced: %q", d.Payload[:min(len(d.Payload), 40)])
@@ -263,6 +265,7 @@ func (m *Messages) Acked(id int, known bool) {
 // every other dropped record. A message whose produce got no response may be lost (DEL-19). One
 // that got a 202 may not, whatever failed since (DEL-16, FAIL-35).
 func (m *Messages) Lost() error {
+	m.checked[lossCheck] = 0 // callers may poll
 	for id := range m.list {
 		e := &m.list[id]
 		if e.expired || e.corrupt {
@@ -270,6 +273,9 @@ func (m *Messages) Lost() error {
 		}
 		if at, deleted := m.gone[topicOf{e.node, e.topic}]; deleted && at >= e.first {
 			continue
+		}
+		if e.accepted {
+			m.checked[lossCheck]++
 		}
 		if e.accepted && !e.acked && !e.ackUnknown {
 			if cause := e.hopCause(); cause != "" && e.tracked.hops[0].node.Excuse("lost message", cause) {

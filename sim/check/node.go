@@ -81,6 +81,8 @@ type Node struct {
 	lastNonce    base.Nonce
 	tamperedKeys map[engine.Key]bool
 
+	checked Counts // see Checks
+
 	// Removed counts the effects of retention.
 	Removed RetentionStats
 	// Causes counts redeliveries by the end of the previous lease.
@@ -267,6 +269,7 @@ func (n *Node) see(v engine.Event) {
 		n.serving, n.booted = true, n.World.Now()
 		n.opened()
 	case event.Accepted:
+		n.checked[acceptCheck]++
 		n.fail(n.log.accepted(v.Seq))
 		n.accepted = append(n.accepted, v)
 		n.acceptedFor(v)

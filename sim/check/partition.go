@@ -264,6 +264,7 @@ func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 }
 
 func (n *Node) refused(p *partition, v event.HandleRefused) {
+	n.checked[refusalCheck]++
 	n.failPart(p, p.model.Refuse(v.Handle.Offset, int64(v.Handle.Nonce), int64(v.At)))
 	if !p.model.KnowsNonce(int64(v.Handle.Nonce)) {
 		return // forged

@@ -174,6 +174,7 @@ func (k *recordAges) write(next int64, s written) {
 // checkOldEnough checks that the newest removed record had reached the retention age (RET-03). The
 // engine cannot know about clock jumps that happened before its process started.
 func (n *Node) checkOldEnough(p *partition, newest int64) error {
+	n.checked[retentionCheck]++
 	if newest >= int64(len(p.ages.records)) {
 		return model.Violate("INV-29", "offset %d was removed but never written", newest)
 	}

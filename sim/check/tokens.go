@@ -119,6 +119,7 @@ func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 
 // tokenSpent checks that a notification has a live token (INV-21) and a message (INV-20).
 func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
+	n.checked[tokenCheck]++
 	v, available := token.Event, 0
 	for _, p := range n.order {
 		if p.key.Topic == token.Topic && p.topic.ID == token.Incarnation && !p.left {

@@ -181,6 +181,9 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	if p.isDamaged(o) {
 		return // the ledger could not read its fields, and the consume will skip it
 	}
+	if t.tracked {
+		n.checked[delayCheck]++
+	}
 	forward, err := p.model.Early(o, now)
 	if n.failPart(p, err); forward {
 		n.Excuse("early delivery", "wall clock set forward")
@@ -297,6 +300,7 @@ func (n *Node) dropped(p *partition, offset int64) {
 	if p.model.Discard(offset); p.gone {
 		return
 	}
+	n.checked[duplicateCheck]++
 	k := p.records[offset]
 	if k == nil {
 		n.Excuse("unchecked duplicate", "bit rot or garbage")
@@ -379,6 +383,7 @@ func (p *partition) excuseForwards(cause Cause) {
 
 // deadLettered checks that a message is settled only once its dead letter is durable (RTY-03).
 func (n *Node) deadLettered(p *partition, e ledger.Entry) {
+	n.checked[deadLetterCheck]++
 	f := &n.forwarding
 	if at := slices.Index(f.offsets, e.Offset); f.p != p || at < 0 || at >= f.accepted {
 		n.failPart(p, model.Violate("RTY-03", "offset %d was settled, but its dead letter is not durable", e.Offset))

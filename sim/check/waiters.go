@@ -59,6 +59,7 @@ func (n *Node) seeWaiter(v engine.Event) {
 	case event.WaiterLeft:
 		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).leave(v.Waiter))
 	case event.WaiterServed:
+		n.checked[waiterCheck]++
 		n.fail(n.waitersOf(v.Waiter.Topic, v.Waiter.Incarnation).serve(v.Waiter, v.Err))
 	case event.PumpPass:
 		s := n.waitersOf(v.Topic, v.Incarnation)
@@ -119,6 +120,7 @@ func (s *waitShadow) leave(w event.WaiterID) error {
 
 // delivered checks that a message leaves the engine once, under a live lease (INV-18, CON-19).
 func (n *Node) delivered(p *partition, v event.Delivered) {
+	n.checked[handoffCheck]++
 	nonce, reserved := p.undelivered[v.Offset]
 	lease, live := p.model.Lease(v.Offset)
 	switch {

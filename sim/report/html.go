@@ -32,39 +32,43 @@ var pageTemplate = template.Must(template.New("page").Parse(pageHTML))
 
 // page is the data of the template.
 type page struct {
-	Title     string
-	Failed    bool
-	Focus     Focus
-	About     string
-	Topic     string // the topic's settings
-	Lead      string // the first line of the detail
-	Rest      string // the other lines of the detail
-	Expected  string
-	Missing   string
-	Summary   string
-	Decisive  string
-	Needed    *Needed
-	NeedText  string
-	Reproduce string
-	PlanName  string // the file that Reproduce reads, "" when it needs none
-	PlanData  template.URL
-	Facts     [][2]string
-	Steps     []step
-	Sequence  sequence
-	Decisions []step
-	EndAt     string
-	Crashes   []crashRow
-	Copies    []copyPage
-	State     string
-	Data      template.JS
-	Script    template.JS
-	Style     template.CSS
+	Title         string
+	Failed        bool
+	Focus         Focus
+	About         string
+	Topic         string // the topic's settings
+	Lead          string // the first line of the detail
+	Rest          string // the other lines of the detail
+	Expected      string
+	Missing       string
+	Summary       string
+	Decisive      string
+	Needed        *Needed
+	NeedText      string
+	Mutant, Patch string
+	Checks        []checkRow
+	Reproduce     string
+	PlanName      string // the file that Reproduce reads, "" when it needs none
+	PlanData      template.URL
+	Facts         [][2]string
+	Steps         []step
+	Sequence      sequence
+	Decisions     []step
+	EndAt         string
+	Crashes       []crashRow
+	Copies        []copyPage
+	State         string
+	Data          template.JS
+	Script        template.JS
+	Style         template.CSS
 }
 
 type crashRow struct {
 	At, Node, Kind, Text string
 	Boot                 int
 }
+
+type checkRow struct{ Rules, Runs, What string }
 
 type copyPage struct {
 	Name string
@@ -97,7 +101,13 @@ func (r *Recording) HTML(w io.Writer) error {
 		p.Lead, p.Rest, _ = strings.Cut(f.Detail, "\n")
 		p.Rest, p.Topic = inSeconds(p.Rest), r.topicWords(f)
 	}
+	for c := range r.Result.Checks.All() {
+		p.Checks = append(p.Checks, checkRow{c.Rules, humanize.Comma(int64(c.Runs)), c.What})
+	}
 	p.Reproduce, p.PlanName = r.reproduce()
+	if p.Mutant, p.Patch = r.Case.Mutant, r.Patch; p.Mutant != "" {
+		p.Reproduce += " -mutant " + p.Mutant
+	}
 	if p.PlanName != "" {
 		plan, err := r.planFile()
 		if err != nil {
@@ -150,7 +160,17 @@ func (r *Recording) reproduce() (line, plan string) {
 	if r.PlanFile != "" {
 		plan = r.PlanFile
 	}
-	return "go run ./cmd/narad-sim -plan " + plan, filepath.Base(plan)
+	return "go run ./cmd/narad-sim -plan " + ShellQuote(plan), filepath.Base(plan)
+}
+
+var plainWord = regexp.MustCompile(`^[\w./-]+$`)
+
+// ShellQuote quotes a path for a command that the user will paste, if necessary.
+func ShellQuote(path string) string {
+	if plainWord.MatchString(path) {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
 // planFile returns the plan in the format of narad-sim.

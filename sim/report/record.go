@@ -21,6 +21,7 @@ type Recording struct {
 	Lines    []Line  // kernel log: boots, faults, pauses
 	State    string  // the state at the end, as text
 	PlanFile string  // the file that the case was read from or written to; "": none
+	Patch    string  // the patch of Case.Mutant, with its header
 	Needed   *Needed // what the failure requires; nil if not explored
 	End      env.Instant
 

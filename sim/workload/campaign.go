@@ -230,6 +230,7 @@ func (t *Result) sum(r Result) {
 	for f, n := range r.Stats.Faults { // order-free: sums
 		t.Stats.Faults[f] += n
 	}
+	t.Checks.Add(r.Checks)
 	t.Corrupt += r.Corrupt
 	t.Tried += r.Tried
 	t.Accepted += r.Accepted

@@ -27,6 +27,7 @@ type Case struct {
 	Fingerprint string  `json:"fingerprint"`
 	Error       string  `json:"error"`
 	Commit      string  `json:"commit,omitempty"` // git commit on which it failed
+	Mutant      string  `json:"mutant,omitempty"` // the bug that was planted, if any
 	Hash        string  `json:"hash,omitempty"`   // trace hash of the failing run
 	Plan        string  `json:"plan,omitempty"`   // human-readable description
 	Choices     Choices `json:"choices"`          // null: derive them from the seed

@@ -88,6 +88,7 @@ type Result struct {
 	Goals       map[string]int
 	Causes      map[string]int // redeliveries by their cause
 	Excuses     map[check.Excuse]int
+	Checks      check.Counts
 	Budgets     map[string]float64 // the largest share of each budget that was used
 
 	Tried, Accepted, Acked, Delivered int
@@ -315,7 +316,9 @@ func (r *run) result(o Options, err error) Result {
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
 	res.Histories, res.UnknownHistories = r.verdict.Checked, r.verdict.Unknown
+	res.Checks = r.messages.Checks()
 	for _, n := range r.checkers {
+		res.Checks.Add(n.Checks())
 		res.Leases += n.Leases
 		res.Commits += n.Commits
 		res.QuiescenceChecks += n.QuiescenceChecks

@@ -1,0 +1,30 @@
+package main
+
+import (
+	"fmt"
+	"iter"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	"narad/sim/check"
+)
+
+// checkTable lists the checks that ran and how often, so that a pass can be judged by what it
+// examined.
+func checkTable(checks iter.Seq[check.Count]) string {
+	var b strings.Builder
+	b.WriteString("checks that ran (rules are in docs/requirements.md)\n")
+	never := 0
+	for c := range checks {
+		if c.Runs == 0 {
+			never++
+			continue
+		}
+		fmt.Fprintf(&b, "  %-14s %11s %s\n", c.Rules, humanize.Comma(int64(c.Runs)), c.What)
+	}
+	if never > 0 {
+		fmt.Fprintf(&b, "  %d more had nothing to check\n", never)
+	}
+	return b.String()
+}

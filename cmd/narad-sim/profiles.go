@@ -1,0 +1,49 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"narad/sim/workload"
+)
+
+// profiles describes every profile, in the order of the help.
+var profiles = []struct {
+	name workload.Profile
+	what string
+}{
+	{workload.NodeProfile, "one node; each seed borrows from the single-node profiles"},
+	{workload.ClusterProfile, "three to five nodes, network partitions and partition moves"},
+	{workload.TrackedProfile, "node, with delays, retries and dead letters in every seed"},
+	{workload.TrackedClusterProfile, "cluster, with the same"},
+	{workload.CancelProfile, "consumers that disconnect early"},
+	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},
+	{workload.SparseProfile, "seconds between messages, so that every consumer waits"},
+	{workload.CapsProfile, "in-flight caps that withhold messages most of the time"},
+	{workload.ParkedProfile, "ten thousand waiting consumers"},
+	{workload.BigProfile, "messages of up to 1 MiB"},
+	{workload.LockstepProfile, "simultaneous events: everything takes whole milliseconds"},
+	{workload.ChurnProfile, "topics that are deleted, recreated, purged and altered"},
+	{workload.ReplicatedProfile, "churn, with metadata changes that fail or commit late"},
+	{workload.SwarmProfile, "a random combination of single-node profiles"},
+	{workload.GapProfile, "consumers that race over messages that retention has deleted"},
+	{workload.WideProfile, "thousands of messages acked out of order"},
+	{workload.RetentionProfile, "hours of traffic with a one-hour retention"},
+	{workload.SlowDiskProfile, "slow and stalled file operations"},
+	{workload.ReadErrorProfile, "intermittent read errors in partition logs"},
+	{workload.DiskFaultProfile, "writes and syncs that fail for a while; full disks"},
+	{workload.FewFilesProfile, "many partitions and few file descriptors"},
+	{workload.StuckProfile, "one partition that keeps failing, next to healthy ones"},
+	{workload.RotProfile, "bit flips in stored messages"},
+	{workload.GarbageProfile, "power losses that leave garbage in new sectors"},
+	{workload.LyingProfile, "a disk that loses or misplaces writes that it has confirmed"},
+	{workload.LongProfile, "ten minutes without faults, to measure the simulator's speed"},
+}
+
+func profileHelp() string {
+	var b strings.Builder
+	for _, p := range profiles {
+		fmt.Fprintf(&b, "\n  %-16s %s", p.name, p.what)
+	}
+	return b.String()
+}
