@@ -70,7 +70,7 @@ const ackEvery = 50 * time.Millisecond
 
 // measure runs the benchmark for one combination of parameters.
 func (o Options) measure(c Cell) (Cell, error) {
-	o.Progress("%s, T %v, D %v: %d partitions, %d B, %d writers",
+	o.Progress("%s, writeout %v, commit %v: %d partitions, %d B, %d writers",
 		c.Design.Name, c.Design.T, c.Design.D, c.Dirty, c.Payload, c.Writers)
 	path, err := os.MkdirTemp(o.Dir, "cadence-")
 	if err != nil {
@@ -222,7 +222,7 @@ func baseline(d Design) Cell { return Cell{Design: d, Dirty: 64, Payload: 1024, 
 // compareDesigns compares the designs for several numbers of partitions (PERF-07, PERF-09).
 func (o Options) compareDesigns() (report.Section, error) {
 	const x = "partitions with acks"
-	s := cellSection("Designs, by the number of partitions with acks")
+	s := cellSection("Designs, by the number of partitions with acks", "partitions")
 	var cells []Cell
 	produce := report.Plot{Title: "Produce rate with acks, relative to without", X: x, Y: "ratio", LogX: true}
 	tick := report.Plot{Title: "Longest tick", X: x, Y: "ms", LogX: true, LogY: true}
@@ -237,7 +237,7 @@ func (o Options) compareDesigns() (report.Section, error) {
 				return s, err
 			}
 			cells = append(cells, c)
-			addCell(&s.Table, c)
+			addCell(&s.Table, c, n)
 			produce.Add(d.Name, float64(n), c.OfIdle())
 			tick.Add(d.Name, float64(n), report.Milliseconds(c.Tick.Max))
 			tail.Add(d.Name, float64(n), report.Milliseconds(c.Produce.P99))
@@ -245,43 +245,47 @@ func (o Options) compareDesigns() (report.Section, error) {
 		}
 	}
 	s.Data, s.Plots = cells, []report.Plot{produce, tick, tail, syncs}
-	s.Notes = append(s.Notes, "“8 syncs at a time” is a model with the same writes and syncs as the "+
-		"committer. The other two designs are the committer itself.")
+	s.Notes = []string{
+		"“8 syncs at a time” is a model of “sync every tick”. The other two designs are the committer itself.",
+		"fsyncs/s counts those of consumer state. p99 is that of a produce. “to cache” and “to disk” are the " +
+			"p99 of the time until an ack survives a process crash and a power loss. --json has more figures.",
+		"Config keys begin with storage." + keyPrefix + ".",
+	}
 	return s, nil
 }
 
 const lateTitle = "Time from an ack until it is persisted, 99th percentile"
 
 func (o Options) sweepInterval() (report.Section, error) {
-	s := cellSection("Durability interval D (T is the smaller of D and 100 ms)")
-	late := report.Plot{Title: lateTitle, X: "D, ms", Y: "ms", LogX: true, LogY: true}
+	s := cellSection("Commit interval", commitKey)
+	late := report.Plot{Title: lateTitle, X: commitKey, Y: "ms", LogX: true, LogY: true}
 	var designs []Design
 	for _, ms := range pick(o, []int{100}, []int{10, 100, 300, 1000, 5000}) {
 		d := time.Duration(ms) * time.Millisecond
 		t := min(d, 100*time.Millisecond)
 		designs = append(designs, Design{Name: "committer", T: t, D: d, Parallel: 1, Real: true})
 	}
-	cells, err := o.sweep(&s, designs, func(c *Cell, d Design) { c.Design = d })
+	cells, err := o.sweep(&s, designs, func(c *Cell) any { return c.Design.D.Milliseconds() })
 	for _, c := range cells {
 		late.Add("page cache (process crash)", report.Milliseconds(c.Design.D), report.Milliseconds(c.LatePage.P99))
 		late.Add("disk (power loss)", report.Milliseconds(c.Design.D), report.Milliseconds(c.LateDisk.P99))
 	}
-	s.Plots = []report.Plot{late, ofIdle("D, ms", cells, func(c Cell) float64 {
+	s.Plots = []report.Plot{late, ofIdle(commitKey, cells, func(c Cell) float64 {
 		return report.Milliseconds(c.Design.D)
 	})}
 	return s, err
 }
 
-// sweepTick varies T. It uses the model, because the committer has no setting for T.
+// sweepTick varies T. It uses the model, because the committer's T is at most 100 ms.
 func (o Options) sweepTick() (report.Section, error) {
-	s := cellSection("Tick T, with D = 1 s (model)")
+	s := cellSection("Writeout interval, with a commit interval of 1 s", writeoutKey)
 	var designs []Design
 	for _, ms := range pick(o, []int{100}, []int{10, 50, 100, 250, 1000}) {
 		t, d := time.Duration(ms)*time.Millisecond, pick(o, 200*time.Millisecond, time.Second)
 		designs = append(designs, Design{Name: "model", T: t, D: d, Parallel: 1})
 	}
-	cells, err := o.sweep(&s, designs, func(c *Cell, d Design) { c.Design = d })
-	late := report.Plot{Title: lateTitle, X: "T, ms", Y: "ms", LogX: true, LogY: true}
+	cells, err := o.sweep(&s, designs, func(c *Cell) any { return c.Design.T.Milliseconds() })
+	late := report.Plot{Title: lateTitle, X: writeoutKey, Y: "ms", LogX: true, LogY: true}
 	for _, c := range cells {
 		late.Add("page cache (process crash)", report.Milliseconds(c.Design.T), report.Milliseconds(c.LatePage.P99))
 		late.Add("disk (power loss)", report.Milliseconds(c.Design.T), report.Milliseconds(c.LateDisk.P99))
@@ -291,14 +295,14 @@ func (o Options) sweepTick() (report.Section, error) {
 }
 
 func (o Options) sweepPayload() (report.Section, error) {
-	s := cellSection("Size of the produced messages")
+	s := cellSection("Size of the produced messages", "bytes")
 	sizes := pick(o, []int{1024}, []int{100, 1024, 16 << 10})
 	_, err := o.sweep2(&s, sizes, func(c *Cell, n int) { c.Payload = n })
 	return s, err
 }
 
 func (o Options) sweepWriters() (report.Section, error) {
-	s := cellSection("Number of concurrent producers")
+	s := cellSection("Number of concurrent producers", "producers")
 	cells, err := o.sweep2(&s, pick(o, []int{16}, []int{1, 16, 64}), func(c *Cell, n int) { c.Writers = n })
 	s.Plots = []report.Plot{ofIdle("producers", cells, func(c Cell) float64 { return float64(c.Writers) })}
 	return s, err
@@ -309,7 +313,10 @@ func (o Options) sweep2(
 	s *report.Section, values []int, set func(*Cell, int),
 ) (all []Cell, err error) {
 	for _, v := range values {
-		cells, err := o.sweep(s, []Design{twoCadences, eachTick}, func(c *Cell, d Design) { set(c, v) })
+		cells, err := o.sweep(s, []Design{twoCadences, eachTick}, func(c *Cell) any {
+			set(c, v)
+			return v
+		})
 		if err != nil {
 			return all, err
 		}
@@ -319,18 +326,19 @@ func (o Options) sweep2(
 	return all, nil
 }
 
-// sweep measures a cell for each design and adds it to the table.
+// sweep measures a cell for each design and adds it to the table. vary may change the cell, and
+// returns the value of the parameter that the table varies.
 func (o Options) sweep(
-	s *report.Section, designs []Design, set func(*Cell, Design),
+	s *report.Section, designs []Design, vary func(*Cell) any,
 ) (cells []Cell, err error) {
 	for _, d := range designs {
 		c := baseline(d)
-		set(&c, d)
+		value := vary(&c)
 		if c, err = o.measure(c); err != nil {
 			return cells, err
 		}
 		cells = append(cells, c)
-		addCell(&s.Table, c)
+		addCell(&s.Table, c, value)
 	}
 	s.Data = cells
 	return cells, nil
@@ -346,17 +354,12 @@ func ofIdle(x string, cells []Cell, at func(Cell) float64) report.Plot {
 	return p
 }
 
-func cellSection(title string) report.Section {
+func cellSection(title, varied string) report.Section {
 	return report.Section{Title: title, Table: report.Table{Columns: []string{
-		"design", "T", "D", "partitions", "bytes", "writers", "tick p50", "tick max", "writeout p50",
-		"ack to page cache p99", "ack to disk p99", "produces/s", "relative to no acks", "produce p50",
-		"p99", "syncs/s", "state syncs/s", "written/s", "state written/s",
+		"design", varied, "produces/s", "÷ no acks", "p99", "fsyncs/s", "to cache", "to disk",
 	}}}
 }
 
-func addCell(t *report.Table, c Cell) {
-	t.Add(c.Design.Name, c.Design.T, c.Design.D, c.Dirty, c.Payload, c.Writers,
-		c.Tick.P50, c.Tick.Max, c.Writeout.P50, c.LatePage.P99, c.LateDisk.P99,
-		c.Commits, c.OfIdle(), c.Produce.P50, c.Produce.P99, c.Syncs, c.OwnSyncs,
-		report.Bytes(c.Bytes), report.Bytes(c.OwnBytes))
+func addCell(t *report.Table, c Cell, varied any) {
+	t.Add(c.Design.Name, varied, c.Commits, c.OfIdle(), c.Produce.P99, c.OwnSyncs, c.LatePage.P99, c.LateDisk.P99)
 }

@@ -33,9 +33,9 @@ var (
 		Name: "two cadences", T: tickTime, D: time.Second, Parallel: 1, Real: true,
 	}
 	eachTick = Design{
-		Name: "sync each changed partition each tick", T: tickTime, D: tickTime, Parallel: 1, Real: true,
+		Name: "sync every tick", T: tickTime, D: tickTime, Parallel: 1, Real: true,
 	}
-	parallelTick = Design{Name: "the same, 8 syncs at a time", T: tickTime, D: tickTime, Parallel: 8}
+	parallelTick = Design{Name: "8 syncs at a time", T: tickTime, D: tickTime, Parallel: 8}
 )
 
 // persister is a running design.

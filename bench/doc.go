@@ -1,6 +1,7 @@
 // Package bench measures the engine and its parts on the machine's own disk, without HTTP. It
 // answers these questions:
 //
+//	Choose   Which commit interval suits a given load?
 //	Cadence  What does it cost to persist consumer state, and which acks does a crash undo?
 //	Claims   Does this machine reproduce the figures in the specification?
 //
@@ -18,6 +19,7 @@
 //
 // Files:
 //
+//	choose.go                                       the commit interval for a user's load
 //	cadence.go, designs.go, meter.go, producers.go  consumer state: measurements, compared designs,
 //	                                                delays, and the effect on produces
 //	returned.go, traffic.go                         acks that a crash undoes

@@ -67,9 +67,9 @@ func (r *Returned) judge(acks map[messageID]int64, crash int64, again map[messag
 // returnedAcks measures a process kill and a power loss under load, for several intervals D.
 func (o Options) returnedAcks() (report.Section, error) {
 	s := report.Section{Title: "Acks that a crash undoes", Table: report.Table{
-		Columns: []string{"crash", "D", "acks", "undone, at most", "on average", "images", "oldest undone ack", "promised", "kept"},
+		Columns: []string{"crash", commitKey, "acks", "most undone", "mean", "oldest undone", "promised", "kept"},
 	}}
-	plot := report.Plot{Title: "Age of the oldest undone ack", X: "D, ms", Y: "ms", LogX: true, LogY: true}
+	plot := report.Plot{Title: "Age of the oldest undone ack", X: commitKey, Y: "ms", LogX: true, LogY: true}
 	var all []Returned
 	for _, ms := range pick(o, []int{100}, []int{10, 100, 1000, 3000}) {
 		d := time.Duration(ms) * time.Millisecond
@@ -80,7 +80,7 @@ func (o Options) returnedAcks() (report.Section, error) {
 			}
 			all = append(all, r)
 			kept := map[bool]string{true: "yes", false: "NO"}[r.Kept()]
-			s.Table.Add(r.Crash, d, r.Acks, r.Back, r.Mean, r.Images, r.Oldest, r.Promised, kept)
+			s.Table.Add(r.Crash, ms, r.Acks, r.Back, r.Mean, r.Oldest, r.Promised, kept)
 			plot.Add(r.Crash, report.Milliseconds(d), report.Milliseconds(r.Oldest))
 			plot.Add(r.Crash+", promised", report.Milliseconds(d), report.Milliseconds(r.Promised))
 		}
@@ -89,7 +89,7 @@ func (o Options) returnedAcks() (report.Section, error) {
 	s.Notes = []string{
 		"Guarantee: a kill undoes at most the acks since the last complete tick began, which is " +
 			"two ticks plus the duration of one. A power loss undoes at most the acks of the " +
-			"last D + T plus the duration of a sync and a tick.",
+			"last commit interval and writeout interval, plus the duration of a sync and a tick.",
 		"A power loss is simulated from a record of all writes and syncs to the real files. " +
 			"One image contains only synced data; in the others a random part of the unsynced " +
 			"data survives.",
@@ -105,7 +105,7 @@ func (o Options) crashRun(d time.Duration) time.Duration {
 
 // killed runs traffic in another process, kills it with SIGKILL, and counts the undone acks.
 func (o Options) killed(d time.Duration) (r Returned, err error) {
-	o.Progress("kill a process, D %v", d)
+	o.Progress("kill a process, commit %v", d)
 	r = Returned{Crash: "kill", Interval: d}
 	if o.Child == nil {
 		return r, errors.New("bench: Options.Child is not set, so there is no process to kill")
@@ -173,7 +173,7 @@ func tickOf(d time.Duration) time.Duration { return min(d, 100*time.Millisecond)
 // powerCut records an engine's file operations, then examines the disk images that a power loss
 // could leave.
 func (o Options) powerCut(d time.Duration) (r Returned, err error) {
-	o.Progress("cut the power, D %v", d)
+	o.Progress("cut the power, commit %v", d)
 	r = Returned{Crash: "power loss", Interval: d}
 	dir, err := os.MkdirTemp(o.Dir, "power-")
 	if err != nil {

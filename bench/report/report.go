@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 )
 
@@ -24,11 +25,22 @@ type Report struct {
 
 // Section holds the results of one experiment.
 type Section struct {
-	Title string   `json:"title"`
-	Notes []string `json:"notes,omitempty"`
-	Table Table    `json:"table"`
-	Plots []Plot   `json:"plots,omitempty"`
-	Data  any      `json:"data,omitempty"` // unrounded values behind the table
+	Title string `json:"title"`
+	// Answer holds preformatted lines that are shown before the rest of the report.
+	Answer []string `json:"answer,omitempty"`
+	Notes  []string `json:"notes,omitempty"`
+	Table  Table    `json:"table"`
+	Plots  []Plot   `json:"plots,omitempty"`
+	Data   any      `json:"data,omitempty"` // unrounded values behind the table
+}
+
+// Answer returns the answers of all sections as text, or "" if there are none.
+func (r *Report) Answer() string {
+	var lines []string
+	for _, s := range r.Sections {
+		lines = append(lines, s.Answer...)
+	}
+	return strings.Join(lines, "\n")
 }
 
 // Table holds formatted rows.

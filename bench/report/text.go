@@ -56,6 +56,9 @@ func Bytes(n float64) string {
 
 // WriteText writes the report as text for a terminal.
 func (r *Report) WriteText(w io.Writer) {
+	if answer := r.Answer(); answer != "" {
+		fmt.Fprintf(w, "\n%s\n\n", answer)
+	}
 	fmt.Fprintf(w, "%s: %s\n", r.Name, r.Command)
 	for _, line := range r.Machine.lines() {
 		fmt.Fprintf(w, "  %s\n", wrap(line, "    "))
@@ -73,6 +76,9 @@ func (r *Report) WriteText(w io.Writer) {
 // WriteMarkdown writes the report as Markdown.
 func (r *Report) WriteMarkdown(w io.Writer) {
 	fmt.Fprintf(w, "## %s\n\n`%s`\n\n", r.Name, r.Command)
+	if answer := r.Answer(); answer != "" {
+		fmt.Fprintf(w, "```\n%s\n```\n\n", answer)
+	}
 	for _, line := range r.Machine.lines() {
 		fmt.Fprintf(w, "- %s\n", wrap(line, "  "))
 	}

@@ -25,7 +25,7 @@ var parts = []struct {
 	{"floor", []string{"floor"}},
 	{"load", []string{"load", "--matrix"}},
 	{"retries", []string{"retries"}},
-	{"cadence", []string{"cadence"}},
+	{"cadence", []string{"cadence", "--study"}},
 	{"engine", []string{"engine"}},
 	{"sim", []string{"sim"}},
 }

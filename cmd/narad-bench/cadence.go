@@ -12,21 +12,52 @@ import (
 )
 
 func (a *app) cadenceCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "cadence", Short: "Measure the cost and crash window of persisting acks",
+	var q bench.Question
+	var study bool
+	c := &cobra.Command{
+		Use: "cadence", Short: "Choose how often to fsync acks, for your load and disk",
 		Args: cobra.NoArgs,
-		Long: `Measure the cost of persisting consumer state. The server writes changed state to the page
-cache every tick T, and syncs it to disk every interval D.
+		Long: `Choose storage.consumer_offset_commit_interval_ms, which is how often the server syncs acks to
+disk. A shorter interval costs more fsyncs. A longer one lets a power loss undo more acks, whose
+messages are then delivered again. No interval loses a message.
 
-The benchmark varies T, D, the number of partitions with acks, and the size and concurrency of
-produces. It reports the time to persist an ack, the syncs and bytes written, and the effect on
-produce latency. It then counts the acks lost in a process kill and in simulated power losses.`,
+The command runs the engine under your load once per interval, on the disk of --dir. It recommends
+the shortest interval that keeps up and leaves the disk room to spare, and prints its fsyncs,
+throughput, acks at risk and config line. In a cluster, give one node's partitions and rate.
+The guide is docs/guides/cadence.md.`,
+		Example: `  narad-bench cadence --dir /var/lib/narad --partitions 200 --rate 3000
+  narad-bench cadence --intervals 250ms,1s,10s --rate 0 --batch 100`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if a.quick && !cmd.Flags().Changed("duration") {
+				q.Duration = 200 * time.Millisecond
+			}
+			if err := q.Validate(); err != nil {
+				return err
+			}
 			return a.report(cmd.Context(), "cadence", func(dir string) ([]report.Section, error) {
-				return bench.Cadence(a.options(dir))
+				if study {
+					a.progress("the study takes a few minutes, or less than one with --quick")
+					return bench.Cadence(a.options(dir))
+				}
+				a.progress("measuring %v; this takes about %v", q, (q.Estimate() + time.Second).Truncate(time.Second))
+				return bench.Choose(a.options(dir), q)
 			})
 		},
 	}
+	f := c.Flags()
+	f.SortFlags = false
+	const ms = time.Millisecond
+	f.DurationSliceVar(&q.Intervals, "intervals", []time.Duration{100 * ms, 300 * ms, 1000 * ms, 3000 * ms}, "commit `intervals` to compare")
+	f.IntVar(&q.Partitions, "partitions", 64, "partitions that receive acks, over all topics")
+	f.Float64Var(&q.Rate, "rate", 2000, "messages per second; 0 is as fast as possible")
+	f.IntVar(&q.Batch, "batch", 1, "messages per request")
+	f.IntVar(&q.Size, "size", 1024, "message size in bytes")
+	f.DurationVar(&q.Duration, "duration", 3*time.Second, "minimum time to measure each interval")
+	f.BoolVar(&study, "study", false, "instead, compare designs and real crashes under fixed loads")
+	for _, name := range []string{"intervals", "partitions", "rate", "batch", "size", "duration"} {
+		c.MarkFlagsMutuallyExclusive("study", name)
+	}
+	return c
 }
 
 // trafficCommand runs in the process that the cadence benchmark kills.

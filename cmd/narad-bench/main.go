@@ -1,7 +1,7 @@
 // Command narad-bench measures Narad on this machine.
 //
 //	narad-bench compare   Narad beside Redis, NATS, RabbitMQ and PostgreSQL
-//	narad-bench cadence   cost of persisting consumer state, and acks that a crash undoes
+//	narad-bench cadence   the commit interval for your load: its fsyncs and acks at risk
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench cluster   three nodes compared with one; consumers that wait at another node
 //	narad-bench retries   tracked topics compared with plain ones; many delayed messages

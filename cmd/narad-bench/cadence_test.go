@@ -1,0 +1,38 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
+)
+
+// The estimate precedes the measurement, the answer precedes the table, and all of it fits a
+// terminal. docs/guides/cadence.md gives the config line to the server.
+func TestCadenceAnswersFirst(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	text, err := execute(t, "cadence", "--intervals", "50ms,20ms,50ms", "--partitions", "2", "--rate", "300",
+		"--duration", "100ms", "--dir", t.TempDir())
+	require.NoError(t, err)
+	require.Regexp(t, `(?s)^[^\n]*about 2s.*1 of 2: commit_interval_ms 20\n.*Use a commit interval of [25]0ms for 300 messages/s on 2 partitions`+
+		`.*fsyncs.*throughput.*acks at risk.*"consumer_offset_commit_interval_ms": [25]0}}.*\n  commit_interval_ms .*\nok  `, text)
+	require.NotRegexp(t, regexp.MustCompile(`\b[TD]\b[ ,]`), text[strings.Index(text, "Commit intervals"):])
+	for line := range strings.Lines(text) {
+		require.LessOrEqual(t, utf8.RuneCountInString(strings.TrimSpace(line)), 100, line)
+	}
+}
+
+func TestCadenceRejectsBadInput(t *testing.T) {
+	for _, args := range []string{
+		"--intervals=5ms", "--intervals=1s,2m", "--intervals=10.5ms", "--intervals=100", "--partitions=0", "--rate=-1",
+		"--rate=NaN", "--rate=5 --batch=10", "--batch=0", "--size=0", "--duration=0s", "--rate=5 --study",
+	} {
+		_, err := execute(t, append([]string{"cadence", "--dir", t.TempDir()}, strings.Fields(args)...)...)
+		flag, _, _ := strings.Cut(args, "=")
+		require.ErrorContains(t, err, flag[2:], args)
+	}
+}
