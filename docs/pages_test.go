@@ -89,8 +89,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// slowPages take about ten seconds each, so they run with "make long", as in CI.
-var slowPages = []string{"README.md", "children.md", "crash.md"}
+// slowPages take ten seconds or more each, so they run with "make long", as in CI.
+var slowPages = []string{"README.md", "cadence.md", "children.md", "crash.md", "planted-bug.md"}
 
 func read(t *testing.T, name string) string {
 	text, err := os.ReadFile(name)
