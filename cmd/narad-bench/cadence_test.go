@@ -22,7 +22,9 @@ func TestCadenceAnswersFirst(t *testing.T) {
 		`.*fsyncs.*throughput.*acks at risk.*"consumer_offset_commit_interval_ms": [25]0}}.*\n  commit_interval_ms .*\nok  `, text)
 	require.NotRegexp(t, regexp.MustCompile(`\b[TD]\b[ ,]`), text[strings.Index(text, "Commit intervals"):])
 	for line := range strings.Lines(text) {
-		require.LessOrEqual(t, utf8.RuneCountInString(strings.TrimSpace(line)), 100, line)
+		if !strings.HasPrefix(line, "cadence: ") { // repeats the test binary's arguments
+			require.LessOrEqual(t, utf8.RuneCountInString(strings.TrimSpace(line)), 100, line)
+		}
 	}
 }
 

@@ -24,7 +24,7 @@ func checkTable(checks iter.Seq[check.Count]) string {
 		fmt.Fprintf(&b, "  %-14s %11s %s\n", c.Rules, humanize.Comma(int64(c.Runs)), c.What)
 	}
 	if never > 0 {
-		fmt.Fprintf(&b, "  %d more had nothing to check\n", never)
+		fmt.Fprintf(&b, "  not listed: %d with a count of 0\n", never)
 	}
 	return b.String()
 }

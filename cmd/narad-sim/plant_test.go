@@ -109,11 +109,14 @@ func TestChecksAreCounted(t *testing.T) {
 		what, _, _ := strings.Cut(c.What, ":")
 		runs[what] = c.Runs
 	}
-	require.Positive(t, r.Accepted)
-	require.Equal(t, r.Accepted, runs["accepted messages"])
+	require.Positive(t, runs["accepted messages"])
+	require.LessOrEqual(t, runs["accepted messages"], r.Accepted, "expired and deleted ones are exempt")
 	require.Equal(t, r.Leases, runs["leases"])
 	require.Equal(t, r.Histories, runs["message histories"])
 	require.NotContains(t, checkTable(r.Checks.All()), "INV-30")
+
+	r = workload.Run(workload.Options{Seed: 1, Profile: workload.ClusterProfile})
+	require.Regexp(t, `(?s)\n  INV-02 .*\n  INV-30 `, checkTable(r.Checks.All()))
 }
 
 func TestHelpDescribesEveryProfile(t *testing.T) {

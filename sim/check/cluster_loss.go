@@ -53,8 +53,12 @@ func (m *Messages) IsStored(id int) bool { return len(m.list[id].stored) > 0 }
 
 // lost describes the first accepted message that is neither acked nor excused (INV-02, FAIL-18).
 func (c *Nodes) lost() string {
+	c.Messages.checked[lossCheck] = 0 // the drain polls
 	for id := range c.Messages.list {
 		e := &c.Messages.list[id]
+		if e.receipt != nil {
+			c.Messages.checked[lossCheck]++
+		}
 		if e.receipt != nil && !e.done() && c.lossCause(e) == "" {
 			return fmt.Sprintf("message %d of %s got a 202 as record %d of %s but was never acked; it is stored at %v",
 				id, e.topic, e.receipt.Seq, e.receipt.node.name, e.stored)

@@ -41,7 +41,7 @@ type Count struct {
 
 var checks = [kinds]Count{
 	provenanceCheck: {Rules: "INV-01", What: "received messages: exactly as produced"},
-	lossCheck:       {Rules: "INV-02", What: "accepted messages: acked in the end"},
+	lossCheck:       {Rules: "INV-02", What: "accepted messages: none is lost"},
 	acceptCheck:     {Rules: "INV-03", What: "202s: sent after the fsync"},
 	durableCheck:    {Rules: "INV-03, 04, 10", What: "files reported durable: a power loss cannot undo them"},
 	commitCheck:     {Rules: "INV-04", What: "commits: no gap in the offsets"},
