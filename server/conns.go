@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -186,25 +187,18 @@ func (c *conn) Read(p []byte) (n int, err error) {
 	return n, io.EOF
 }
 
-// SetReadDeadline leaves the deadline of an evicted connection in the past. An idle connection
-// waits for its deadline without calling Read.
-func (c *conn) SetReadDeadline(at time.Time) error {
-	err := c.Conn.SetReadDeadline(at)
-	if c.evicted.Load() != nil {
-		err = c.Conn.SetReadDeadline(time.Unix(1, 0))
-	}
-	return err
-}
+var errEvicted = errors.New("the connection was evicted")
 
 func (c *conn) Write(p []byte) (int, error) {
 	if c.evicted.Load() != nil {
 		_ = c.SetWriteDeadline(time.Now().Add(lastResponse))
 	}
-	return c.Conn.Write(p)
+	n, err := c.Conn.Write(p)
+	if err != nil && c.evicted.Load() != nil {
+		err = errEvicted // plainhttp would retry after a premature timeout
+	}
+	return n, err
 }
-
-// NetConn returns the underlying connection; see [plainhttp.Options].
-func (c *conn) NetConn() net.Conn { return c.Conn }
 
 func (c *conn) Close() error {
 	err := c.Conn.Close()

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package plainhttp
-
-import "errors"
-
-func newEpoll() (poller, error) { return nil, errors.ErrUnsupported }
