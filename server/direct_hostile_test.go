@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -192,3 +193,31 @@ func TestNoDirect(t *testing.T) {
 	s.cancel()
 	require.NoError(t, s.stopped())
 }
+
+// FuzzTransports compares the responses of the fast path and of net/http to any input.
+func FuzzTransports(f *testing.F) {
+	ack, produce := post("/v1/topics/none/ack?receipt_handle=0:0:1", ""), post("/v1/topics/sink/produce", "x")
+	for _, script := range []string{produce + ack, produce + "\r\n" + produce + last, get("/v1/topics/none/consume") + produce} {
+		f.Add(script)
+	}
+	s := newServed(f, Options{MaxConsumeWait: time.Millisecond})
+	s.topic(`"name":"none"`)
+	s.topic(`"name":"sink"`)
+	// Other routes have state, which would make the second run differ.
+	s.server.routes = http.NotFoundHandler()
+	other := httptest.NewServer(s.server)
+	f.Cleanup(other.Close)
+	f.Fuzz(func(t *testing.T, script string) {
+		if strings.Contains(script, "none/produce") || strings.Contains(script, "sink/consume") {
+			t.Skip("the second run would see the first one's messages")
+		}
+		// The padding completes a short body, which is the one known difference, and ends in a 400.
+		script += strings.Repeat("\x00", 1000) + "\r\n\r\n"
+		if longBody.MatchString(script) {
+			t.Skip("the body may end early")
+		}
+		require.Equal(t, transcript(t, other.Listener.Addr().String(), script), transcript(t, s.addr, script))
+	})
+}
+
+var longBody = regexp.MustCompile(`(?i)content-length:\s*\d{4}`)
