@@ -163,7 +163,7 @@ func (r *run) launch(m *machine) *process {
 		Host: daemon.Host{
 			Listen: func(addr string) (net.Listener, error) { return r.net.listen(p.host, addr) },
 			Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return r.net.dial(ctx, p.host, addr) },
-			Lookup: lookUp,
+			Lookup: r.lookUp,
 			Env:    env.Simulated(&goroutines{skew: &m.skew}, mounted{disk.FS(m.volume.disk, p.beforeIO)}),
 			Opened: func(n *node.Node) { r.watch(p, n) }, IOProgress: p.ioProgress, PasswordCost: bcrypt.MinCost,
 		},

@@ -104,12 +104,13 @@ func hostName(ip string) string { return strings.ReplaceAll(ip, ".", "-") + doma
 
 func ipOf(host string) string { return strings.ReplaceAll(strings.TrimSuffix(host, domain), "-", ".") }
 
-// lookUp is a DNS that is sometimes slow, and sometimes fails.
-func lookUp(_ context.Context, host string) ([]string, error) {
-	switch rand.IntN(10) {
-	case 0:
+// lookUp is a DNS that is sometimes slow, and sometimes fails. A failure is a fault, so there is
+// none during the setup, whose requests are not retried.
+func (r *run) lookUp(_ context.Context, host string) ([]string, error) {
+	switch n := rand.IntN(10); {
+	case n == 0 && r.isSetUp.Load():
 		return nil, &net.DNSError{Name: host, Err: "server misbehaving", IsTemporary: true}
-	case 1:
+	case n == 1:
 		time.Sleep(rand.N(time.Second))
 	}
 	return []string{ipOf(host)}, nil

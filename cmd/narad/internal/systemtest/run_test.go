@@ -45,10 +45,11 @@ type run struct {
 	traffic   *torture.Traffic
 	processes sync.WaitGroup
 	addresses atomic.Int64
-	operating lock          // held by the operator, who does one thing at a time
-	waiting   lock          // held during synctest.Wait
-	era       atomic.Int64  // number of recoveries, each of which may roll metadata back
-	loading   atomic.Bool   // the clients are running
+	operating lock         // held by the operator, who does one thing at a time
+	waiting   lock         // held during synctest.Wait
+	era       atomic.Int64 // number of recoveries, each of which may roll metadata back
+	loading   atomic.Bool  // the clients are running
+	isSetUp   atomic.Bool
 	gaveUp    atomic.Bool   // a wait has timed out
 	loaded    time.Duration // when they started
 
@@ -189,6 +190,7 @@ func (r *run) create(spec client.TopicSpec) {
 func (r *run) injectFaults() {
 	var clients, steps sync.WaitGroup
 	r.loaded = r.now()
+	r.isSetUp.Store(true)
 	r.loading.Store(true)
 	clients.Go(r.monitor)
 	r.startMetadata(&clients)
