@@ -94,7 +94,8 @@ func TestAuthenticationComesFirst(t *testing.T) {
 // Each route requires exactly the right that it needs.
 func TestRights(t *testing.T) {
 	auth := wordAuth{map[string]bool{
-		"ann 2 orders": true, "pia 0 orders": true, "con 1 orders": true, "rea 3 orders": true, "adm 5 ": true,
+		"ann 2 orders": true, "pia 0 orders": true, "con 1 orders": true, "rea 3 orders": true,
+		fmt.Sprintf("adm %d ", ActionAdmin): true,
 	}}
 	n := newNode(t, Options{Auth: auth})
 	n.users("ann")
