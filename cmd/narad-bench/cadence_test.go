@@ -32,6 +32,7 @@ func TestCadenceRejectsBadInput(t *testing.T) {
 	for _, args := range []string{
 		"--intervals=5ms", "--intervals=1s,2m", "--intervals=10.5ms", "--intervals=100", "--partitions=0", "--rate=-1",
 		"--rate=NaN", "--rate=5 --batch=10", "--batch=0", "--size=0", "--duration=0s", "--rate=5 --study",
+		"--json=no/x --quick", "--html=no/x --quick",
 	} {
 		_, err := execute(t, append([]string{"cadence", "--dir", t.TempDir()}, strings.Fields(args)...)...)
 		flag, _, _ := strings.Cut(args, "=")

@@ -124,6 +124,13 @@ func (a *app) progress(format string, args ...any) {
 func (a *app) report(
 	ctx context.Context, name string, run func(dir string) ([]report.Section, error),
 ) error {
+	// Find out now, not after the measurement.
+	for _, out := range [][2]string{{"--json", a.json}, {"--html", a.html}} {
+		dir := filepath.Dir(out[1])
+		if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+			return fmt.Errorf("%s: there is no directory %s", out[0], dir)
+		}
+	}
 	dir, err := filepath.Abs(a.dir)
 	if err != nil {
 		return err
