@@ -201,6 +201,7 @@ func build(mutant, pkg, binary, work string) error {
 	}
 	compile := exec.Command("go", append(args, pkg)...)
 	compile.Dir = root
+	compile.Env = append(compile.Environ(), "GOTMPDIR="+work) // go leaves its files after Ctrl-C
 	if out, err := compile.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s does not build: %w\n%s", pkg, err, out)
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -12,7 +13,7 @@ import (
 	"narad/sim/workload"
 )
 
-// docs/guides/simulator.md plants a real bug and replays it. These tests build nothing.
+// docs/guides/planted-bug.md plants a real bug and replays it. These tests build nothing.
 
 // stdout runs a command line, and returns its standard output and exit status.
 func stdout(t *testing.T, args ...string) (string, int) {
@@ -69,6 +70,23 @@ func TestMutantFlag(t *testing.T) {
 		_, err := parse(strings.Fields("-mutant " + args))
 		require.ErrorContains(t, err, want)
 	}
+}
+
+// An interrupted go command leaves its work directory behind, so that must be inside ours.
+func TestInterruptedBuildLeavesNothing(t *testing.T) {
+	goTool, err := exec.LookPath("go")
+	if _, noShell := os.Stat("/bin/sh"); err != nil || noShell != nil {
+		t.Skip("needs go and /bin/sh")
+	}
+	bin, tmp, work := t.TempDir(), t.TempDir(), t.TempDir()
+	script := "#!/bin/sh\n[ $1 = build ] || exec '" + goTool + "' \"$@\"\n" +
+		"mkdir \"${GOTMPDIR:-$TMPDIR}/go-build1\"; exit 1\n"
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "go"), []byte(script), 0o700))
+	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))
+	t.Setenv("TMPDIR", tmp)
+	t.Setenv("GOTMPDIR", "")
+	require.ErrorContains(t, build("", "./cmd/narad-sim", filepath.Join(work, "x"), work), "does not build")
+	require.DirExists(t, filepath.Join(work, "go-build1"))
 }
 
 // A search that finds nothing does not say ok, and its next command continues with the same bug.
