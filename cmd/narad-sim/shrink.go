@@ -40,7 +40,7 @@ func shrinkCase(c *workload.Case, a failureFlags) error {
 	fmt.Print(beforeAfter(before, after, len(found.Input.Choices)))
 	end := "no smaller case found"
 	if !found.Done {
-		end = "budget exhausted"
+		end = "cut short, so more --budget or --runs may shrink it further"
 	}
 	fmt.Printf("\n%d runs in %v, %d reductions; %s\n", found.Runs, found.Elapsed.Round(time.Millisecond), found.Accepted, end)
 	fmt.Printf("still fails: %v\nwrote %s\n", after.Err, path)
