@@ -90,7 +90,7 @@ func TestSectionPairsRounds(t *testing.T) {
 		got = append(got, strings.Join(cells[:4], "|"))
 	}
 	require.Equal(t, []string{
-		"flow 16|||", "· A|900 (200–900)||1.00 s", "· B|300 (100–400)|3.00 (0.50–3.00)|1.00 s",
+		"flow 16|||", "· A|550 (200–900)||1.00 s", "· B|300 (100–400)|1.75 (0.50–3.00)|1.00 s",
 		"paced 100/s|||", "· A|100||4.00 ms", "· B|100|0.25|1.00 ms",
 	}, got)
 }

@@ -61,5 +61,5 @@ func Median(list []float64) float64 {
 		return math.NaN()
 	}
 	sorted := slices.Sorted(slices.Values(list))
-	return sorted[len(sorted)/2]
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }

@@ -161,6 +161,7 @@ func TestDistribution(t *testing.T) {
 	require.InEpsilon(t, float64(1999*time.Microsecond), float64(l.Max), 0.01)
 	require.Zero(t, Distribution())
 	require.Equal(t, 2.0, Median([]float64{3, 1, 2}))
+	require.Equal(t, 2.5, Median([]float64{4, 1, 3, 2}))
 	require.True(t, math.IsNaN(Median(nil)))
 }
 
