@@ -136,3 +136,17 @@ func message(t *testing.T, p *process) client.Outgoing {
 	}
 	return client.Outgoing{Topic: "orders", Payload: []byte("x")}
 }
+
+// awaitStored waits until the partitions of a topic have stored n messages in all. A produce
+// returns earlier, when the message is in the ingress WAL.
+func awaitStored(t *testing.T, c *client.Client, name string, n int64) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		topic, err := c.Topic(t.Context(), name)
+		var stored int64
+		for _, p := range topic.PartitionStats {
+			stored += p.HighWatermark
+		}
+		return err == nil && stored == n
+	}, waitTimeout, pollEvery)
+}

@@ -55,6 +55,7 @@ func TestRepairLedger(t *testing.T) {
 		}
 		require.NoError(t, c.Produce(t.Context(), m))
 	}
+	awaitStored(t, c, "jobs", delayedMessages+dueMessages)
 	m, err := c.Consume(t.Context(), "jobs", client.ConsumeOptions{Wait: 10 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, c.Ack(t.Context(), "jobs", m.Handle))

@@ -69,15 +69,15 @@ func Run(dir string, environ, command []string, adjust ...func(*exec.Cmd)) (*Pro
 	return p, nil
 }
 
-// read handles one log line.
+// read handles one log line. It is in the log by the time Serving returns.
 func (p *Process) read(line []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	var entry struct{ Msg, Addr string }
 	if json.Unmarshal(line, &entry) == nil && entry.Msg == "serving" {
 		p.addr = entry.Addr
 		close(p.up)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.stderr.Write(line)
 	p.stderr.WriteByte('\n')
 }
