@@ -25,6 +25,7 @@
 //	    next write is a checkpoint, which replaces the file.
 //	L5  If the log ends below the mark, the ledger is cut durably before an offset is reused.
 //	L6  At most twice [Options.Capacity] entries wait in memory, besides leased and dying ones.
+//	    No entry is added while 65,536 are dying.
 //
 // # Clock
 //

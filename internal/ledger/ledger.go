@@ -347,7 +347,7 @@ func (l *Ledger) Dying(limit int) (entries []Entry) {
 // Forwarded settles those of the offsets that are still dying, and returns them. offsets must be
 // sorted, and come from Dying.
 func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
-	n := min(MaxDying, len(l.dying)) // there may be millions behind them
+	n := min(MaxDying, len(l.dying)) // there may be many more behind them
 	kept := slices.DeleteFunc(l.dying[:n], func(offset int64) bool {
 		_, found := slices.BinarySearch(offsets, offset)
 		if found {

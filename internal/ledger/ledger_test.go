@@ -178,3 +178,21 @@ func TestOffsetsBeyondTheLogAreNotAdopted(t *testing.T) {
 	require.Zero(t, l.Snapshot(0, 0).Mark)
 	require.Zero(t, l.Available())
 }
+
+// L6: while nothing is forwarded, a backlog of failing messages does not fill the memory.
+func TestIntakePausesForDyingMessages(t *testing.T) {
+	const backlog = 2 * dyingLimit
+	l := New(Options{Policy: Policy{MaxDeliveries: 1}, Capacity: MaxCapacity}, State{}, inflight.State{Committed: -1})
+	for r, ok := l.NextRefill(backlog, true); ok; r, ok = l.NextRefill(backlog, true) {
+		l.Intake(r, make([]Arrival, r.Limit))
+		for offset, ok := l.Take(); ok; offset, ok = l.Take() {
+			l.Fail(offset, inflight.Retry{})
+		}
+	}
+	require.Equal(t, dyingLimit, l.InMemory())
+	require.EqualValues(t, backlog-dyingLimit, l.Stats(backlog).Waiting)
+
+	l.Forwarded([]int64{0})
+	_, resumed := l.NextRefill(backlog, false)
+	require.True(t, resumed)
+}

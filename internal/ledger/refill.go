@@ -27,6 +27,10 @@ func (l *Ledger) lookahead() int { return l.capacity / 8 }
 // they are delivered.
 func (l *Ledger) step() int { return min(l.lookahead(), 256) }
 
+// dyingLimit is the number of dying entries at which refills pause. They cannot be spilled, so
+// while forwarding fails they would otherwise grow with the backlog.
+const dyingLimit = 1 << 16
+
 // NextRefill returns the refill that should precede the next Take, if any. If eager is set, it also
 // asks for one whenever the ready queue is short. hw is the log's high watermark.
 func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
@@ -39,7 +43,7 @@ func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
 	}
 	short := len(l.ready) < l.lookahead()
 	switch {
-	case r.Limit == 0 || l.waiting() >= 2*l.capacity: // L6
+	case r.Limit == 0 || l.waiting() >= 2*l.capacity || len(l.dying) >= dyingLimit: // L6
 		return r, false
 	case len(l.ready) == 0 || eager && short:
 		return r, true
