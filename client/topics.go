@@ -174,8 +174,8 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 
 // PurgeOptions configures [Client.PurgeTopic].
 type PurgeOptions struct {
-	// Abandon purges the topic even if a remote child has not received all its messages. Otherwise
-	// that fails with [ErrExists].
+	// Abandon purges the topic even if a child has not received all its messages. Otherwise that
+	// fails with [ErrExists].
 	Abandon bool
 }
 

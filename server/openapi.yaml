@@ -592,7 +592,7 @@ components:
     partition: {name: partition, in: query, schema: {type: integer, minimum: 0}, description: Uses only this partition.}
     dedup: {name: dedup, in: query, schema: {type: boolean, default: true}, description: "If false, an id only names the message."}
     visibility: {name: visibility, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "The length of the lease, 1ms to 12h. Tracked topics only."}
-    force: {name: force, in: query, schema: {type: boolean}, description: Proceeds even if a remote child lacks messages.}
+    force: {name: force, in: query, schema: {type: boolean}, description: "Proceeds even if a remote child, or for a purge any child, lacks messages."}
     detail: {name: detail, in: query, schema: {type: boolean}, description: Also asks the other members.}
     nodes: {name: nodes, in: query, schema: {type: boolean, default: true}, description: "If false, the other members are not asked."}
     client:
@@ -624,7 +624,7 @@ components:
         reasons: {type: array, items: {$ref: "#/components/schemas/Reason"}, description: Why a change to the cluster was refused.}
         class: {type: string, description: How a check of a remote failed.}
         checks: {type: array, items: {$ref: "#/components/schemas/RemoteCheck"}}
-        lag_messages: {type: integer, format: int64, description: Messages that a remote child lacks.}
+        lag_messages: {type: integer, format: int64, description: Messages that a child lacks.}
         lag_complete: {type: boolean}
         dispatch_backlog: {type: object, additionalProperties: {type: integer, format: int64}, description: By node.}
         not_answering: {type: array, items: {type: string}}

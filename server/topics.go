@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/internal/metastore"
 )
@@ -262,7 +263,7 @@ func (s *Server) listTopics(x *exchange) error {
 
 // deleteTopic deletes a topic and its messages.
 func (s *Server) deleteTopic(x *exchange) error {
-	if err := x.mayDiscard(ActionManage); err != nil {
+	if _, err := x.mayDiscard(ActionManage); err != nil {
 		return err
 	}
 	if err := s.queue.DeleteTopic(x.topic, x.guard); err != nil {
@@ -286,8 +287,12 @@ func (s *Server) purgeTopic(x *exchange) error {
 	if err == nil && len(body) > 0 {
 		err = decodeStrict(body, &struct{}{})
 	}
-	if err == nil {
-		err = x.mayDiscard(ActionPurge)
+	if err != nil {
+		return err
+	}
+	force, err := x.mayDiscard(ActionPurge)
+	if err == nil && !force {
+		err = x.requireCopied()
 	}
 	if err != nil {
 		return err
@@ -302,16 +307,55 @@ func (s *Server) purgeTopic(x *exchange) error {
 
 // mayDiscard checks a request that discards the messages of the topic in the path. Unless force is
 // set, the topic's remote children must have received all of them.
-func (x *exchange) mayDiscard(a Action) error {
-	force, err := x.flagParam("force")
-	if err != nil {
-		return err
+func (x *exchange) mayDiscard(a Action) (force bool, err error) {
+	if force, err = x.flagParam("force"); err != nil {
+		return false, err
 	}
 	if _, err := x.topicFor(a, x.topic); err != nil {
-		return err
+		return false, err
 	}
 	if force || x.s.opts.Remotes == nil {
+		return force, nil
+	}
+	return false, remoteError(x.s.opts.Remotes.Shipped(x.topic, ""))
+}
+
+// requireCopied returns a 409 unless the local children of the topic in the path have all of its
+// messages. A purge keeps the links, so nothing would show afterwards that a child has a gap.
+func (x *exchange) requireCopied() error {
+	parent, err := x.s.queue.Topic(x.topic)
+	if err != nil || x.s.opts.Children == nil {
+		return err
+	}
+	var problems []string
+	lag, complete := int64(0), true
+	for _, c := range x.s.opts.Children.Behind(parent) {
+		lag, complete = lag+c.Lag, complete && c.Complete
+		child := "a child"
+		if x.maySee(x.s.users().State(), c.Child) {
+			child = "child " + c.Child
+		}
+		problems = append(problems, child+" "+describeLag(&c))
+	}
+	if problems == nil {
 		return nil
 	}
-	return remoteError(x.s.opts.Remotes.Shipped(x.topic, ""))
+	return &Error{
+		Status: http.StatusConflict, Fields: map[string]any{"lag_messages": lag, "lag_complete": complete},
+		Text: "nothing was purged: " + strings.Join(problems, ", ") + "; then retry, or use force to abandon them",
+	}
+}
+
+// describeLag says what a child lacks, and how it can catch up.
+func describeLag(c *fanout.Child) string {
+	remedy := "wait for it to catch up"
+	switch {
+	case !c.Complete:
+		return "may lack messages (a partition or node is unavailable; wait for it)"
+	case c.Pause.Paused:
+		remedy = "it is paused; resume it"
+	case c.DelayMs > 0:
+		remedy = "it is a delay child; wait until they are due"
+	}
+	return fmt.Sprintf("lacks %d of the messages (%s)", c.Lag, remedy)
 }

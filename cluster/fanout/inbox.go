@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/internal/routing"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -88,10 +89,11 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 }
 
 // sameContent ignores the fields if one record has none, because the child may have become tracked
-// between two attempts at the same record.
+// between two attempts at the same record. It ignores the hash, which older builds copied as is.
 func sameContent(a, b *segment.Record) bool {
+	var none record.Hash
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) &&
-		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(a.Fields, b.Fields))
+		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(a.Fields.WithHash(none), b.Fields.WithHash(none)))
 }
 
 func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -119,22 +120,31 @@ func (f *Fanout) EndParent(name string, end func() error) error {
 	return end()
 }
 
-// afterCatchUp makes a change that cuts children off from their parent's records (F9). It first
-// waits for them to copy the due messages that were accepted so far, as long as they make progress.
-func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, change func() error) error {
-	deadline := f.env.Now().Add(maxCatchUp)
-	flushed := f.Flush(parent, catchUpStall) == nil // the change must succeed even if nodes are down
-	stalled := f.env.Now().Add(catchUpStall)
-	goals := f.partitionStatus(parent)
-	now, least := goals, dueLag(links, goals, goals)
-	for lag := least; lag > 0 && f.env.Now() < min(stalled, deadline); {
-		_, _ = f.askAll(wire.OpHurry, parent, noLingerFor) // an older node lingers as usual
-		f.env.Sleep(catchUpPoll)
-		now = f.partitionStatus(parent)
-		if lag = dueLag(links, now, goals); lag < least {
-			least, stalled = lag, f.env.Now().Add(catchUpStall)
+// Behind lets a parent's local children catch up, as [Fanout.EndParent] does. It returns those that
+// still lack, or may lack, a message that was accepted before the call. Lag counts only those.
+func (f *Fanout) Behind(parent engine.Topic) (behind []Child) {
+	links := slices.DeleteFunc(slices.Clone(f.store.State().Children(parent.Name)),
+		func(l metastore.Link) bool { return l.Remote != nil })
+	if len(links) == 0 {
+		return nil
+	}
+	now, goals, flushed := f.catchUp(parent, links)
+	for i, goal := range goals[:min(len(now), len(goals))] {
+		if goal != nil && now[i] != nil {
+			now[i].End = goal.End // or else steady producers would keep every child behind
 		}
 	}
+	for _, c := range describe(parent.Name, links, now) {
+		if c.Complete = c.Complete && flushed; c.Lag > 0 || !c.Complete {
+			behind = append(behind, c)
+		}
+	}
+	return behind
+}
+
+// afterCatchUp makes a change that cuts children off from their parent's records (F9).
+func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, change func() error) error {
+	now, _, flushed := f.catchUp(parent, links)
 	if err := change(); err != nil {
 		return err
 	}
@@ -144,6 +154,26 @@ func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, chang
 		}
 	}
 	return nil
+}
+
+// catchUp waits for children to copy the due messages that were accepted so far, as long as they
+// make progress. It describes the parent after and before the wait, and reports whether all those
+// messages had reached it.
+func (f *Fanout) catchUp(parent engine.Topic, links []metastore.Link) (now, goals []*Partition, flushed bool) {
+	deadline := f.env.Now().Add(maxCatchUp)
+	flushed = f.Flush(parent, catchUpStall) == nil // nodes may be down
+	stalled := f.env.Now().Add(catchUpStall)
+	goals = f.partitionStatus(parent)
+	now, least := goals, dueLag(links, goals, goals)
+	for lag := least; lag > 0 && f.env.Now() < min(stalled, deadline); {
+		_, _ = f.askAll(wire.OpHurry, parent, noLingerFor) // an older node lingers as usual
+		f.env.Sleep(catchUpPoll)
+		now = f.partitionStatus(parent)
+		if lag = dueLag(links, now, goals); lag < least {
+			least, stalled = lag, f.env.Now().Add(catchUpStall)
+		}
+	}
+	return now, goals, flushed
 }
 
 // dueLag counts the records below goals for all cursors that are neither paused nor delayed.

@@ -119,6 +119,9 @@ func (s *localSink) split(b Batch) []*bucket {
 			buckets[p] = &bucket{partition: p, records: make([]segment.Record, 0, sizes[p])}
 		}
 		r.Origin = s.origin(offset, r.CommittedMs)
+		if hash, idempotent := r.Fields.Hash(); idempotent { // F12
+			r.Fields = r.Fields.WithHash(hash.Within(string(s.name.Parent.Incarnation)))
+		}
 		buckets[p].records = append(buckets[p].records, r)
 	}
 	return slices.DeleteFunc(buckets, func(k *bucket) bool { return k == nil })

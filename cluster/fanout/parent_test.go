@@ -173,3 +173,21 @@ func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 		})
 	}
 }
+
+// Messages that arrive during the call do not count, or a busy parent could never be purged.
+func TestBehindIgnoresLaterMessages(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.createChild(3, 0)
+		done := false
+		f.at.Go(func(n *node.Node) {
+			for ; !done; n.Env().Sleep(time.Millisecond) {
+				_ = n.Produce(engine.Message{Topic: "parent", Payload: []byte("x")})
+			}
+		})
+		f.Sleep(50 * time.Millisecond)
+		var behind []fanout.Child
+		f.at.Do(func(n *node.Node) { behind = n.Fanout.Behind(f.parent) })
+		done = true
+		require.Empty(t, behind)
+	})
+}

@@ -103,3 +103,23 @@ func TestResendAcrossTheSwitch(t *testing.T) {
 		f.requireChild(numbers)
 	})
 }
+
+// F12: the child drops what its parent drops, and not an ID that only an earlier parent had.
+func TestChildForgetsTheIDsOfAnEndedParent(t *testing.T) {
+	for _, name := range []string{"purge", "delete"} {
+		runBoth(t, func(f *rig) {
+			f.alter("parent", track)
+			f.createChild(1, 0)
+			for range 2 {
+				f.send(engine.Message{ID: "a"})
+				f.send(engine.Message{ID: "a"})
+				require.Len(t, f.drain("parent"), 1)
+				require.Len(t, f.drain("child"), 1, name)
+				if f.must(endings[name]); name == "delete" {
+					f.parent = f.at.Create(engine.TopicSpec{Name: "parent", Tracked: true})
+					f.must(f.attach)
+				}
+			}
+		})
+	}
+}

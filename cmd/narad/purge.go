@@ -17,6 +17,7 @@ func (a *app) topicPurgeCommand() *cobra.Command {
 		Use: "purge TOPIC", Short: "Discard all of a topic's messages, and keep the topic",
 		Long: `Discard all of a topic's messages, including leased and delayed ones. The topic keeps its settings,
 schema and links, and gets a new ID. Its children and its dead-letter topic keep their messages.
+The purge is refused if a child still lacks some of them, for example because it is paused.
 
 You must own the topic or have the purge grant. With a node down, a purge can take 40 seconds.`,
 		Args: args(1, 1, "the name of one topic"),
@@ -42,6 +43,6 @@ You must own the topic or have the purge grant. With a node down, a purge can ta
 		},
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
-	cmd.Flags().BoolVar(&o.Abandon, "abandon", false, "purge even if a remote child lacks some of the messages")
+	cmd.Flags().BoolVar(&o.Abandon, "abandon", false, "purge even if a child lacks some of the messages")
 	return cmd
 }

@@ -82,6 +82,12 @@ func HashID(user, id string) Hash {
 	return Hash(sum[:16])
 }
 
+// Within returns a hash that matches only that of an equal h within the same scope.
+func (h Hash) Within(scope string) Hash {
+	sum := sha256.Sum256(append(append(make([]byte, 0, 64), h[:]...), scope...))
+	return Hash(sum[:16])
+}
+
 // Partition returns the partition, out of n, for a message that has neither key nor partition.
 func (h Hash) Partition(n int32) int32 { return int32(binary.BigEndian.Uint64(h[:]) % uint64(n)) }
 
@@ -181,6 +187,14 @@ func (f Fields) Hash() (h Hash, ok bool) {
 		h = Hash(value)
 	}
 	return h, h != Hash{}
+}
+
+// WithHash returns a copy of f in which h replaces the hash, if there is one.
+func (f Fields) WithHash(h Hash) Fields {
+	f = slices.Clone(f)
+	value, _ := f.Get(fieldHash)
+	copy(value, h[:])
+	return f
 }
 
 // Redriven returns [Attributes.Redriven].

@@ -33,6 +33,8 @@ type Copy struct {
 
 	since  uint64 // Assignment.Since of the owner that stored it
 	hashed bool
+	// parent is the incarnation that a child's record with a hash was copied from.
+	parent base.Incarnation
 	sentMs int64
 }
 

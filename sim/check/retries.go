@@ -203,6 +203,9 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 	e, a := &n.Messages.list[k.Message], k.Record.Fields.Attributes()
 	k.Redriven, k.hashed, k.sentMs = a.Redriven, a.Hash != record.Hash{}, a.SentMs
 	n.failPart(p, n.checkFields(p, k, e, a))
+	if k.hashed && k.Key.Topic != e.topic {
+		n.failPart(p, findParent(k, e, a.Hash))
+	}
 	e.tracked.copies = append(e.tracked.copies, k)
 
 	// The record was committed when the wall clock showed its timestamp, which may have been
@@ -217,6 +220,18 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 		from.Forward, early = e.tracked.sent.Forward, e.tracked.delay-time.Duration(from.True-e.tracked.sent.True)
 	}
 	p.model.Store(k.Offset, from, early, max(stamped, now.True), delay)
+}
+
+// findParent sets k.parent, from a hash that must be scoped to it. Otherwise a child would drop an
+// ID that its purged parent has accepted again (RTY-10).
+func findParent(k *Copy, e *message, hash record.Hash) error {
+	for _, of := range e.tracked.copies {
+		if h, ok := of.Record.Fields.Hash(); ok && of.Key.Topic == e.topic && h.Within(string(of.Incarnation)) == hash {
+			k.parent = of.Incarnation
+			return nil
+		}
+	}
+	return model.Violate("RTY-10", "the hash of %v is not scoped to an incarnation of its parent", k)
 }
 
 // checkFields checks a record's attributes (RTY-04, RTY-10, RTY-12).

@@ -207,10 +207,11 @@ func (k *Copy) within(earlier *Copy, s metastore.Retry) bool {
 	return k.Offset-earlier.Offset <= int64(s.DedupRecords) && max(apart, -apart) <= s.DedupWindowMs
 }
 
-// earlier returns the records before k in its log that come from the same idempotent produce.
+// earlier returns the records before k in its log that come from the same idempotent produce,
+// and in a child from the same incarnation of its parent.
 func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
 	for _, twin := range n.Messages.list[k.Message].tracked.copies {
-		if k.hashed && twin.hashed && twin.Offset < k.Offset && p.records[twin.Offset] == twin {
+		if k.hashed && twin.hashed && twin.parent == k.parent && twin.Offset < k.Offset && p.records[twin.Offset] == twin {
 			twins = append(twins, twin)
 		}
 	}
