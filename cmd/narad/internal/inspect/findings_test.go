@@ -360,3 +360,9 @@ func TestLostAndSettled(t *testing.T) {
 		require.Equal(t, c.unsettled, r.Root.Partition.LostUnsettled)
 	}
 }
+
+// Deleting a topic whose directory is a mount point leaves that directory behind, empty.
+func TestVacatedMountPointIsNotDamage(t *testing.T) {
+	r := fixture(t).with("topics/gone/", nil).verify()
+	require.Zero(t, r.Totals.Damage, "%+v", r.Findings)
+}

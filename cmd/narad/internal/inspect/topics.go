@@ -199,7 +199,8 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 			n.ID = n.Children[0].ID
 		}
 	}
-	if n.ID == "" && !has(entries, incarnationName) {
+	vacated := x.known && t == nil && len(entries) == 0 // a deleted topic's mount point
+	if n.ID == "" && !has(entries, incarnationName) && !vacated {
 		x.damage(n, -1, 0, "incarnation-missing", "the file incarnation is missing", "The broker refuses the topic, because it cannot tell which incarnation the messages belong to; other topics are unaffected.", adviceIncarnation(t))
 	}
 	found := int32(0)
