@@ -15,6 +15,7 @@ const reportWait = 2 * time.Second
 // Status is a node's report on itself.
 type Status struct {
 	Volume    string
+	Release   string `json:",omitempty"` // see Options.Release
 	Version   uint64 // metastore version of its replica
 	Leaving   bool   // it has reached the last step of its decommission
 	Producing int64  // produces in progress
@@ -41,7 +42,7 @@ type Status struct {
 // through them, so a leaving node that reports zero Producing and Backlog holds no messages.
 func (n *Node) Status() Status {
 	s := n.State()
-	status := Status{Volume: n.Volume(), Version: s.Sequence(), Leaving: n.leaves(s)}
+	status := Status{Volume: n.Volume(), Release: n.opts.Release, Version: s.Sequence(), Leaving: n.leaves(s)}
 	if err := n.Ready(); err != nil {
 		status.NotReady = err.Error()
 		status.Faulty = err != errFull && err != errLeaving

@@ -39,6 +39,7 @@ type joiningBody struct {
 // nodeStatusBody is the status that a member reports.
 type nodeStatusBody struct {
 	Node            string                 `json:"node"`
+	Version         string                 `json:"version,omitempty"`
 	Draining        bool                   `json:"draining"`
 	NotReady        string                 `json:"not_ready,omitempty"`
 	Faulty          bool                   `json:"faulty,omitempty"`
@@ -98,7 +99,8 @@ func (s *Server) newMemberBody(v cluster.MemberView, detail bool) memberBody {
 func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 	work := v.Status.Work
 	return &nodeStatusBody{
-		Node: v.ID, Draining: v.Draining, NotReady: v.Status.NotReady, Moves: listOf(work.Moves),
+		Node: v.ID, Version: v.Status.Release, Draining: v.Draining,
+		NotReady: v.Status.NotReady, Moves: listOf(work.Moves),
 		Faulty: v.Status.Faulty, Degraded: v.Status.Degraded, Refused: v.Status.Refused,
 		BrokenLinks:     v.BrokenLinks,
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,

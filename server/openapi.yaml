@@ -1005,6 +1005,7 @@ components:
       required: [node, draining, produce_in_flight, dispatch_backlog, quarantine, moves]
       properties:
         node: {type: string}
+        version: {type: string}
         draining: {type: boolean}
         not_ready: {type: string}
         faulty: {type: boolean}

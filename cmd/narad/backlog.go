@@ -7,12 +7,8 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/cluster"
+	"narad/cmd/narad/internal/health"
 )
-
-// idleFor is how long a message must have waited before the report says "no consumers". It allows
-// for consumers that poll only occasionally.
-const idleFor = 10 * time.Second
 
 // backlog counts the unsettled messages of one or more partitions.
 type backlog struct {
@@ -80,55 +76,40 @@ func (t backlogTable) row(first any, b *backlog, rest ...any) {
 
 // noteOn explains why a topic has a backlog, or returns "" if the reason is unknown.
 func noteOn(t client.Topic) string {
-	var notes []string
+	var reasons []string
 	for _, p := range t.PartitionStats {
-		if note := noteOnPartition(t, p); note != "" {
-			notes = append(notes, fmt.Sprintf("partition %d %s", p.Index, note))
-		}
+		reasons = append(reasons, whyBlocked(t, p))
 	}
-	if len(notes) > 2 {
-		notes = append(notes[:1], fmt.Sprintf("%d more partitions are blocked", len(notes)-1))
-	}
-	b := backlogOf(t)
-	if b.Waiting > 0 && b.Leased == 0 && t.Consumers == 0 && millis(b.OldestMs) >= idleFor {
-		notes = append(notes, "no consumers")
+	notes, b := health.PartitionNotes(reasons), backlogOf(t)
+	all := health.Backlog{Waiting: b.Waiting, Leased: int(b.Leased), Age: millis(b.OldestMs), Consumers: t.Consumers}
+	if all.Idle() {
+		notes = append(notes, health.NoConsumers)
 	}
 	return strings.Join(notes, "; ")
 }
 
-// noteOnPartition explains why a partition is blocked: it has failed, or it has reached the topic's
+// whyBlocked explains why a partition is blocked: it has failed, or it has reached the topic's
 // in-flight or acked-ahead limit.
-func noteOnPartition(t client.Topic, p client.PartitionStats) string {
+func whyBlocked(t client.Topic, p client.PartitionStats) string {
 	switch {
 	case p.Spilled > 0:
-		return fmt.Sprintf("is unavailable (%d spilled)", p.Spilled)
-	case p.Backlog == nil || p.Waiting == 0 || p.Leased == 0:
+		return fmt.Sprintf("unavailable (%d spilled)", p.Spilled)
+	case p.Backlog == nil:
 		return ""
-	case !t.Tracked && t.MaxAckedAhead > 0 && p.AckedAhead >= t.MaxAckedAhead:
-		return fmt.Sprintf("is waiting for the ack of message %d", p.FirstUnconsumed)
-	case t.MaxInFlight > 0 && p.Leased >= t.MaxInFlight:
-		return fmt.Sprintf("is at its in-flight limit (%d)", p.Leased)
 	}
-	return ""
-}
-
-// whyUnavailable words a partition's owner_liveness as "cluster members" does.
-var whyUnavailable = map[string]string{
-	cluster.OwnerDead:        ": its owner is dead",
-	cluster.OwnerUnreachable: ": its owner is silent",
-	cluster.OwnerUnknown:     ": its owner cannot read it",
-	cluster.OwnerUnassigned:  ": it has no owner",
+	b := health.Backlog{Waiting: p.Waiting, Leased: p.Leased, AckedAhead: p.AckedAhead, First: p.FirstUnconsumed}
+	return b.Blocked(health.Limits{Tracked: t.Tracked, InFlight: t.MaxInFlight, AckedAhead: t.MaxAckedAhead})
 }
 
 // partitionState returns "ok", "blocked" or "unavailable", with the reason.
 func partitionState(t client.Topic, p client.PartitionStats) string {
-	switch note := noteOnPartition(t, p); {
+	switch why := whyBlocked(t, p); {
 	case p.Spilled > 0:
-		return strings.TrimPrefix(note, "is ")
+		return why
 	case p.Status != "ok":
-		return "unavailable" + whyUnavailable[p.Liveness]
-	case note != "":
-		return "blocked: " + strings.TrimPrefix(note, "is ")
+		return strings.TrimSuffix("unavailable: "+health.WhyUnavailable[p.Liveness], ": ")
+	case why != "":
+		return "blocked: " + why
 	}
 	return "ok"
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/cluster"
 	"narad/cmd/narad/internal/config"
+	"narad/cmd/narad/internal/health"
 )
 
 const membersPath = "/v1/cluster/members"
@@ -26,56 +26,9 @@ func (a *app) clusterCommand() *cobra.Command {
 		a.movesCommand(), a.decommissionCommand(), a.restoredCommand(), a.recoverCommand())
 }
 
-// memberList is the response of GET /v1/cluster/members.
-type memberList struct {
-	Members []listedMember `json:"members"`
-	Joining []listedMember `json:"joining"`
-}
-
-type listedMember struct {
-	ID          string              `json:"id"`
-	Addr        string              `json:"addr"`
-	APIAddr     string              `json:"api_addr"`
-	Status      string              `json:"status"`
-	Draining    bool                `json:"draining"`
-	Partitions  int                 `json:"owned_partitions"`
-	Outbound    int                 `json:"outbound_moves"`
-	Voter       bool                `json:"voter"`
-	Leader      bool                `json:"leader"`
-	SilenceS    int                 `json:"heartbeat_age_seconds"` // 0 if unknown
-	Blocked     []reason            `json:"decommission_blocked"`
-	Stuck       []cluster.StuckMove `json:"stuck_moves"`
-	StatusError string              `json:"status_error"`
-	Report      struct {
-		NotReady    string               `json:"not_ready"`
-		Faulty      bool                 `json:"faulty"`
-		Degraded    []string             `json:"degraded"`
-		Refused     int                  `json:"partitions_refused"`
-		BrokenLinks []cluster.BrokenLink `json:"broken_links"`
-	} `json:"node_status"`
-}
-
-// reason explains why a decommission is blocked.
-type reason struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
-}
-
-func (m listedMember) role() string {
-	switch {
-	case m.Leader:
-		return "leader"
-	case m.Voter:
-		return "voter"
-	}
-	return "non-voter"
-}
-
-func (m listedMember) state() string {
-	state := m.Status
-	if state == "alive" && m.StatusError != "" {
-		state = "silent"
-	}
+// stateText returns the STATUS column.
+func stateText(m health.Member) string {
+	state := m.State()
 	if state != "alive" && m.SilenceS > 0 {
 		state += ", no heartbeat for " + ageText(time.Duration(m.SilenceS)*time.Second)
 	}
@@ -106,10 +59,11 @@ func (a *app) getCluster(
 	return resp, nil
 }
 
-func (a *app) printMembers(list memberList) error {
-	t := a.table("NODE", "SERVER", "PEER ADDRESS", "STATUS", "ROLE", "PARTITIONS")
+func (a *app) printMembers(list health.Cluster) error {
+	t := a.table("NODE", "SERVER", "PEER ADDRESS", "STATUS", "ROLE", "PARTITIONS", "VERSION")
 	for _, m := range slices.Concat(list.Members, list.Joining) {
-		t.row(m.ID, cmp.Or(m.APIAddr, "-"), m.Addr, m.state(), m.role(), m.Partitions)
+		release, _, _ := strings.Cut(m.Report.Version, " ") // without the commit and Go version
+		t.row(m.ID, cmp.Or(m.APIAddr, "-"), m.Addr, stateText(m), m.Role(), m.Partitions, cmp.Or(release, "-"))
 	}
 	return t.flush()
 }
@@ -130,7 +84,7 @@ func (a *app) membersCommand() *cobra.Command {
   joining   it is not a member yet
   draining  it is being decommissioned; shown after one of the others`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var list memberList
+			var list health.Cluster
 			resp, err := a.getCluster(cmd.Context(), membersPath, detail || !asJSON, &list)
 			if err != nil {
 				return err
@@ -178,7 +132,7 @@ address that its peers can reach in cluster.advertise_addr or cluster.addr.
 
 // peersOfServer returns the members of a running cluster as a value for cluster.peers.
 func (a *app) peersOfServer(ctx context.Context) (string, error) {
-	var list memberList
+	var list health.Cluster
 	if _, err := a.getCluster(ctx, membersPath, false, &list); err != nil {
 		return "", err
 	}

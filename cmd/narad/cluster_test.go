@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/cmd/narad/internal/health"
 	"narad/internal/auth"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
@@ -133,6 +134,7 @@ func TestOneNodeBecomesThree(t *testing.T) {
 	c.start(old)
 	_, err := net.Dial("tcp", old.Peer)
 	require.Error(t, err, "a single node opens no cluster port")
+	require.Regexp(t, `VERSION\n.* leader +0 +[^-\s]\S*\n`, narad("", "cluster", "status", "-s", old.URL()).stdout)
 	c.command(old, "cluster join", exitFailed, "not a cluster member")
 	c.create(old, "orders", 3)
 	c.produce(old, "orders", 0, 1, 2)
@@ -151,8 +153,8 @@ func TestOneNodeBecomesThree(t *testing.T) {
 // balanced waits until the given number of voters each own the given number of partitions.
 func (c *processes) balanced(voters, partitions int) {
 	c.t.Helper()
-	c.members(c.Nodes[0], func(all []listedMember) bool {
-		return len(all) == voters && !slices.ContainsFunc(all, func(m listedMember) bool {
+	c.members(c.Nodes[0], func(all []health.Member) bool {
+		return len(all) == voters && !slices.ContainsFunc(all, func(m health.Member) bool {
 			return !m.Voter || m.Partitions != partitions || m.Outbound > 0
 		})
 	})

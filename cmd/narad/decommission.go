@@ -13,6 +13,7 @@ import (
 
 	"narad/client"
 	"narad/cluster"
+	"narad/cmd/narad/internal/health"
 )
 
 const decommissionPoll = 500 * time.Millisecond
@@ -86,11 +87,11 @@ func (d *decommission) try(ctx context.Context, c *client.Client, node, path str
 // follow prints each change of a draining node until the node has left.
 func (d *decommission) follow(ctx context.Context, c *client.Client, node string) error {
 	for shown := ""; ; time.Sleep(decommissionPoll) {
-		var list memberList
+		var list health.Cluster
 		if err := c.Call(ctx, http.MethodGet, membersPath, nil, nil, &list); err != nil {
 			return fmt.Errorf("the decommission continues, but its progress is unknown: %w", err)
 		}
-		at := slices.IndexFunc(list.Members, func(m listedMember) bool { return m.ID == node })
+		at := slices.IndexFunc(list.Members, func(m health.Member) bool { return m.ID == node })
 		if at < 0 {
 			return d.print("%s has left the cluster and can be stopped\n", node)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/cmd/narad/internal/health"
 	"narad/internal/testcluster"
 )
 
@@ -89,10 +90,10 @@ func (c *processes) healthy(n *testcluster.Node) {
 }
 
 // members waits until n's member list satisfies ok.
-func (c *processes) members(n *testcluster.Node, ok func([]listedMember) bool) {
+func (c *processes) members(n *testcluster.Node, ok func([]health.Member) bool) {
 	c.t.Helper()
 	c.until(func() error {
-		var list memberList
+		var list health.Cluster
 		body, err := n.Get(membersPath)
 		err = errors.Join(err, json.Unmarshal([]byte(body), &list))
 		return errors.Join(err, unless(ok(list.Members), body))
@@ -102,8 +103,8 @@ func (c *processes) members(n *testcluster.Node, ok func([]listedMember) bool) {
 // leaderFirst returns the nodes, starting with the leader.
 func (c *processes) leaderFirst() []*testcluster.Node {
 	at := 0
-	c.members(c.Nodes[0], func(all []listedMember) bool {
-		at = slices.IndexFunc(all, func(m listedMember) bool { return m.Leader })
+	c.members(c.Nodes[0], func(all []health.Member) bool {
+		at = slices.IndexFunc(all, func(m health.Member) bool { return m.Leader })
 		return at >= 0 && len(all) == len(c.Nodes)
 	})
 	return slices.Concat(c.Nodes[at:], c.Nodes[:at])

@@ -55,7 +55,8 @@ NONE < server/internal/plainhttp # a faster net/http, unaware of queues
 cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server # production links no simulator
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
-server, internal/webstyle < cmd/narad/internal/observe # the engine and the server do not know their listeners
+cluster < cmd/narad/internal/health # the CLI and the console share its words
+server, internal/webstyle, cmd/narad/internal/health < cmd/narad/internal/observe # the engine and the server do not know their listeners
 NONE < internal/version # all binaries report their build in the same way
 NONE < cmd/narad/internal/config # configuration is validated before anything starts
 internal/topicdir < cmd/narad/internal/inspect # it reads files without running a broker

@@ -95,7 +95,7 @@ func (n *daemon) nodeOptions() node.Options {
 	}
 	o.Remote = n.remoteSettings()
 	o.Store, o.Check, o.Degraded = n.meta, n.watchdog.filesErr, n.degraded
-	o.Listener = n.observer.ListenCluster
+	o.Listener, o.Release = n.observer.ListenCluster, n.version
 	if c := n.config.Cluster; !c.SingleNode() {
 		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())
 		o.Expected = cmp.Or(len(c.InitialMembers), len(c.Peers))

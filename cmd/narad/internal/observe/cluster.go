@@ -23,6 +23,7 @@ type Member interface {
 	Members() []cluster.MemberView
 	AskMembers(all bool) []cluster.MemberView
 	Blocked(v cluster.MemberView) []cluster.Reason
+	Joining() []metastore.Server
 	Moves() []cluster.Move
 	Confirmed() (at env.Instant, ok bool)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
+	"narad/cmd/narad/internal/health"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
@@ -39,6 +40,8 @@ func (l leader) AskMembers(bool) []cluster.MemberView {
 func (leader) Call(rpc.Call, wire.Message) error { return rpc.ErrNotSent }
 func (l leader) Moves() []cluster.Move           { return []cluster.Move{{From: deadMember, To: l.self}} }
 func (leader) Confirmed() (env.Instant, bool)    { return env.OS().Now().Add(-time.Hour), true }
+
+func (leader) Joining() []metastore.Server { return []metastore.Server{{Node: "c"}} }
 
 func (leader) Status() cluster.Status {
 	return cluster.Status{
@@ -105,8 +108,9 @@ func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
 	s = r.o.statusFor(q, everything)
 	require.Equal(t, []string{"b", "dead"}, []string{s.Nodes[0].ID, s.Nodes[0].Status})
 	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Moves)
-	require.Equal(t, problem{Severe: true, Node: "b", Text: "b is not responding; its messages are unavailable until it returns."}, s.Problems[0])
-	require.Contains(t, s.Problems, problem{Node: "b", Text: "Decommissioning b is blocked: it is dead."})
+	require.Equal(t, health.Problem{Severe: true, Node: "b", Text: "b is not responding; its messages are unavailable until it returns (" + rpc.ErrNotSent.Error() + ")."}, s.Problems[0])
+	require.Contains(t, s.Problems, health.Problem{Node: "b", Text: "Decommissioning b is blocked: it is dead."})
+	require.Contains(t, s.Problems, health.Problem{Text: "c is still joining."})
 }
 
 // slowPeer responds to its first call at once, and lets later ones time out.

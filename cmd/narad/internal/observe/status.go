@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"embed"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"narad/cmd/narad/internal/health"
 	"narad/internal/webstyle"
 	"narad/server"
 )
@@ -127,7 +129,7 @@ func readQuery(query url.Values) (q statusQuery, err error) {
 		q.order, q.descending = strings.CutPrefix(order, "-")
 	}
 	if _, ok := statusOrders[q.order]; !ok {
-		return q, fmt.Errorf("sort is not a column of the table")
+		return q, errors.New("sort is not a column of the table")
 	}
 	for _, number := range []struct {
 		name string
@@ -146,22 +148,16 @@ func readQuery(query url.Values) (q statusQuery, err error) {
 // The JSON served at /status/data.
 type (
 	status struct {
-		Self     string       `json:"self"`               // the node that responds
-		StepS    float64      `json:"step_s"`             // between samples
-		Samples  int          `json:"samples"`            // that this node has taken; a series omits its leading zeros
-		Problems []problem    `json:"problems,omitempty"` // severe ones first
-		Totals   totalStatus  `json:"totals"`
-		Topics   topicsStatus `json:"topics"`
-		Topic    *topicDetail `json:"topic,omitempty"` // the requested topic
+		Self     string          `json:"self"`               // the node that responds
+		StepS    float64         `json:"step_s"`             // between samples
+		Samples  int             `json:"samples"`            // that this node has taken; a series omits its leading zeros
+		Problems health.Problems `json:"problems,omitempty"` // severe ones first
+		Totals   totalStatus     `json:"totals"`
+		Topics   topicsStatus    `json:"topics"`
+		Topic    *topicDetail    `json:"topic,omitempty"` // the requested topic
 		// Only admins get these.
 		Nodes []nodeStatus `json:"nodes,omitempty"`
 		Moves []moveStatus `json:"moves,omitempty"`
-	}
-	problem struct {
-		Severe bool   `json:"severe,omitzero"`
-		Text   string `json:"text"`
-		Topic  string `json:"topic,omitempty"` // where to look
-		Node   string `json:"node,omitempty"`
 	}
 	totalStatus struct {
 		figures
@@ -176,13 +172,6 @@ type (
 		Items []topicStatus `json:"items"`
 	}
 )
-
-// problems collects what an operator should look at.
-type problems []problem
-
-func (p *problems) add(severe bool, text string, args ...any) {
-	*p = append(*p, problem{Severe: severe, Text: fmt.Sprintf(text, args...)})
-}
 
 // statusFor builds the response to q. Topics that the user may not read count nowhere.
 func (o *Observer) statusFor(q statusQuery, may server.Rights) *status {
@@ -210,14 +199,14 @@ func (o *Observer) statusFor(q statusQuery, may server.Rights) *status {
 		s.Nodes, s.Moves, s.Problems = c.nodes(readable.topics), c.moves, c.problems()
 	}
 	s.Problems = append(s.Problems, topicProblems(all)...)
-	slices.SortStableFunc(s.Problems, func(a, b problem) int { return cmp.Compare(b.severity(), a.severity()) })
+	slices.SortStableFunc(s.Problems, func(a, b health.Problem) int { return cmp.Compare(severity(b), severity(a)) })
 	s.Topics = pageOf(slices.DeleteFunc(all, func(t topicStatus) bool {
 		return !strings.Contains(strings.ToLower(t.Name), q.text)
 	}), q)
 	return s
 }
 
-func (p problem) severity() int {
+func severity(p health.Problem) int {
 	if p.Severe {
 		return 2
 	}

@@ -2,11 +2,11 @@ package observe
 
 import (
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"narad/cluster"
+	"narad/cmd/narad/internal/health"
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
@@ -33,15 +33,13 @@ type member struct {
 // down reports whether the member is not responding at all.
 func (m *member) down() bool { return !m.current && m.StatusErr != nil }
 
-// status returns the word that narad cluster status uses.
-func (m *member) status() string {
-	switch {
-	case m.Dead:
-		return "dead"
-	case m.down():
-		return "silent"
+// health describes the member as narad cluster status does.
+func (m *member) health() health.Member {
+	h := health.MemberOf(m.MemberView)
+	if m.current {
+		h.StatusError = "" // one of the two calls got through
 	}
-	return "alive"
+	return h
 }
 
 func (m *member) staleS() float64 { return max(time.Since(m.at).Seconds(), 1) }
@@ -154,7 +152,7 @@ func (o *Observer) clusterView() *clusterView {
 	if c.peers == nil {
 		c.soleOwner, c.assignments = self, func(string) []metastore.Assignment { return nil }
 		leads := o.config.Raft == nil || o.config.Raft().HasLeader
-		c.members = []member{{MemberView: cluster.MemberView{Member: metastore.Member{ID: self}, Leader: leads}}}
+		c.members = []member{{MemberView: cluster.MemberView{Member: metastore.Member{ID: self}, Voter: true, Leader: leads}}}
 	} else {
 		c.members, c.assignments = slices.Clone(o.rounds.get(c.peers, self)), c.peers.State().Assignments
 		for _, m := range c.peers.Moves() {
@@ -164,7 +162,7 @@ func (o *Observer) clusterView() *clusterView {
 	own := o.nodeReport()
 	for i := range c.members {
 		if m := &c.members[i]; m.ID == self {
-			m.report, m.current = own, true
+			m.report, m.at, m.current = own, time.Now(), true
 		}
 	}
 	c.views, c.samples = o.vitals.current(), len(own.Vitals.History.Accepted)
@@ -196,12 +194,8 @@ type moveStatus struct {
 func (c *clusterView) nodes(topics []*engine.Topic) []nodeStatus {
 	var down, up []nodeStatus
 	for _, m := range c.members {
-		n := nodeStatus{ID: m.ID, APIAddr: m.APIAddr, Status: m.status(), Draining: m.Draining, Role: "non-voter"}
-		if m.Leader {
-			n.Role = "leader"
-		} else if m.Voter {
-			n.Role = "voter"
-		}
+		h := m.health()
+		n := nodeStatus{ID: m.ID, APIAddr: m.APIAddr, Status: h.State(), Draining: m.Draining, Role: h.Role()}
 		for _, info := range topics {
 			t := c.topic(info, m.ID)
 			n.add(t.figures)
@@ -221,73 +215,39 @@ func (c *clusterView) nodes(topics []*engine.Topic) []nodeStatus {
 	return append(down, up...)
 }
 
-// problems lists the problems of the cluster and its members, in the words of narad cluster status.
-func (c *clusterView) problems() (all problems) {
-	if len(c.members) == 0 {
-		all.add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
-	} else if !slices.ContainsFunc(c.members, func(m member) bool { return m.Leader }) {
-		all.add(true, "There is no leader, so topics and users cannot be changed.")
-	}
+// problems returns what narad cluster status reports, followed by the members' own problems.
+func (c *clusterView) problems() health.Problems {
+	var members health.Cluster
+	var reported health.Problems
 	for i := range c.members {
 		m := &c.members[i]
-		var own problems
+		h := m.health()
 		if c.peers != nil {
-			own = c.memberProblems(m)
+			h.Blocked = c.peers.Blocked(m.MemberView)
 		}
-		if m.current {
-			for _, p := range m.report.Problems {
-				if c.peers != nil {
-					p.Text = m.ID + ": " + p.Text
-				}
-				own = append(own, p)
-			}
-		}
-		for _, p := range own {
-			p.Node = m.ID
-			all = append(all, p)
+		members.Members = append(members.Members, h)
+		reported.AddNode(m.ID, c.reportedBy(m))
+	}
+	if c.peers != nil {
+		for _, s := range c.peers.Joining() {
+			members.Joining = append(members.Joining, health.Member{ID: s.Node})
 		}
 	}
-	if len(c.members) == 2 {
-		all.add(false, "A two-member cluster loses quorum if either fails: add a node.")
-	}
-	return all
+	return slices.Concat(members.Problems(), members.Notices(), reported)
 }
 
-func (c *clusterView) memberProblems(m *member) (all problems) {
-	var status cluster.Status
-	if m.Status != nil {
-		status = *m.Status
-	}
+// reportedBy returns the problems in a member's report, or says that it sends none.
+func (c *clusterView) reportedBy(m *member) (all health.Problems) {
 	switch {
 	case m.down():
-		all.add(true, "%s is not responding; its messages are unavailable until it returns.", m.ID)
-	case m.Dead:
-		all.add(true, "%s is responding, but its heartbeats are not reaching the leader.", m.ID)
-	case m.Draining && !status.Faulty: // expected to be unready and lose its vote
-	case status.NotReady != "":
-		all.add(true, "%s is not ready: %s.", m.ID, status.NotReady)
-	case !m.Voter:
-		all.add(false, "%s is not a voter yet.", m.ID)
-	}
-	if !m.current && !m.down() {
-		all.add(false, "%s sends no figures, so totals leave it out; it may run an older release (%v).", m.ID, m.err)
-	}
-	for _, code := range status.Degraded {
-		all.add(false, "%s is degraded: %s.", m.ID, strings.NewReplacer("_", " ", "parked", "spilled").Replace(code))
-	}
-	for _, link := range m.BrokenLinks {
-		if !slices.ContainsFunc(c.members, func(peer member) bool { return peer.ID == link.Peer && peer.down() }) {
-			all.add(true, "%s cannot reach %s: %s.", m.ID, link.Peer, link.Error)
+	case !m.current:
+		all.Add(false, "%s sends no figures, so totals leave it out; it may run an older release (%v).", m.ID, m.err)
+	case c.peers == nil:
+		return m.report.Problems
+	default:
+		for _, p := range m.report.Problems {
+			all.Add(p.Severe, "%s: %s", m.ID, p.Text)
 		}
-	}
-	for _, move := range m.Stuck {
-		all.add(false, "A move is stuck: %v.", move)
-	}
-	for _, r := range c.peers.Blocked(m.MemberView) {
-		all.add(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
-	}
-	if len(status.Work.Quarantined) > 0 {
-		all.add(false, "%s has quarantined partition copies; narad cluster members --detail lists them.", m.ID)
 	}
 	return all
 }

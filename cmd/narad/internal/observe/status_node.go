@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cmd/narad/internal/health"
 	"narad/engine"
 	"narad/internal/base"
 )
@@ -15,7 +16,7 @@ import (
 type (
 	nodeReport struct {
 		Vitals   vitalStatus            `json:"vitals"`
-		Problems problems               `json:"problems,omitempty"`
+		Problems health.Problems        `json:"problems,omitempty"`
 		Topics   map[string]topicReport `json:"topics"`
 	}
 	topicReport struct {
@@ -75,7 +76,7 @@ func (o *Observer) nodeReport() *nodeReport {
 		name := v.Topic.Name
 		t := topicReport{ID: v.Topic.ID, Consumers: v.Parked, Parts: map[int32]partitionStatus{}, Spilled: map[int32]int64{}}
 		if v.Refused != "" {
-			r.Problems.add(true, "A topic cannot be served. %s", v.Refused)
+			r.Problems.Add(true, "A topic cannot be served. %s", v.Refused)
 		}
 		for i := range v.Partitions {
 			p := &v.Partitions[i]
@@ -91,21 +92,21 @@ func (o *Observer) nodeReport() *nodeReport {
 				failingLedgers++
 			}
 			if p.Refused != "" && v.Refused == "" {
-				r.Problems.add(true, "Partition %d of topic %s cannot be served. %s", p.Partition, name, p.Refused)
+				r.Problems.Add(true, "Partition %d of topic %s cannot be served. %s", p.Partition, name, p.Refused)
 			}
 		}
 		r.Topics[name] = t
 	}
 	o.rates.addHistory(r)
-	r.Problems.addVitals(&r.Vitals, o.vitals.diskFull.Load())
+	r.Problems = append(r.Problems, r.Vitals.problems(o.vitals.diskFull.Load())...)
 	if o.config.Stalled != nil && o.config.Stalled() {
-		r.Problems.add(true, "The disk is stalled: every produce gets 503 until it recovers.")
+		r.Problems.Add(true, "The disk is stalled: every produce gets 503 until it recovers.")
 	}
 	if failingLedgers > 0 {
-		r.Problems.add(true, "Ledgers that cannot be written: %d. A crash would undo their recent acks. "+
+		r.Problems.Add(true, "Ledgers that cannot be written: %d. A crash would undo their recent acks. "+
 			"The log gives the reason.", failingLedgers)
 	}
-	r.Problems.addSpills(o.vitals.spillLogs())
+	r.Problems = append(r.Problems, spillProblems(o.vitals.spillLogs())...)
 	return r
 }
 
@@ -130,13 +131,16 @@ func describePartition(t *engine.TopicView, p *engine.PartitionView, ageS float6
 	}
 	switch {
 	case t.Refused != "" || p.Refused != "":
-		s.Unavailable, s.Note = 1, "its owner cannot read it"
+		s.Unavailable, s.Note = 1, health.WhyUnavailable[cluster.OwnerUnknown]
 	case p.Spilled != nil && p.Spilled.Messages > 0:
 		s.Unavailable = 1
 	case !p.LogKnown || !p.ConsumerKnown:
 		s.Unknown = 1
 	default:
-		s.Note = heldBack(&t.Topic, &s)
+		b := health.Backlog{Waiting: s.Waiting, Leased: s.Leased, AckedAhead: s.Ahead, First: s.First}
+		s.Note = b.Blocked(health.Limits{
+			Tracked: t.Topic.Tracked, InFlight: int(t.Topic.MaxInFlight), AckedAhead: int(t.Topic.MaxAckedAhead),
+		})
 	}
 	return s
 }
@@ -166,32 +170,33 @@ const (
 	spaceProblem   = 1 << 30 // bytes
 )
 
-func (all *problems) addVitals(n *vitalStatus, full bool) {
+func (n *vitalStatus) problems(full bool) (all health.Problems) {
 	if n.WALFailed != "" {
-		all.add(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
+		all.Add(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
 	}
 	if full {
-		all.add(true, "The disk is nearly full: every produce gets 503 until space is freed.")
+		all.Add(true, "The disk is nearly full: every produce gets 503 until space is freed.")
 	} else if n.Total > 0 && (n.Available < spaceProblem || n.Available < n.Total/20) {
-		all.add(n.Available < spaceProblem/4, "The disk is nearly full.")
+		all.Add(n.Available < spaceProblem/4, "The disk is nearly full.")
 	}
 	if n.Backlog > backlogProblem {
-		all.add(false, "Messages are backing up in the WAL: partitions are not keeping up.")
+		all.Add(false, "Messages are backing up in the WAL: partitions are not keeping up.")
 	}
 	if n.DiskS > 3*n.IntervalS+1 {
-		all.add(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
+		all.Add(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
 	}
+	return all
 }
 
 // maxSpillsShown limits how many spill logs the page names.
 const maxSpillsShown = 5
 
-// checkSpills lists the unavailable partitions.
-func (all *problems) addSpills(spills []engine.SpillLog) {
+// spillProblems lists the unavailable partitions.
+func spillProblems(spills []engine.SpillLog) (all health.Problems) {
 	for i, p := range spills {
 		if i == maxSpillsShown {
-			all.add(true, "%d more partitions are unavailable.", len(spills)-i)
-			return
+			all.Add(true, "%d more partitions are unavailable.", len(spills)-i)
+			break
 		}
 		text := fmt.Sprintf("Partition %d of %s is unavailable. %d spilled to %s", p.Partition, p.Topic, p.Messages, p.Dir)
 		if p.Topic == "" {
@@ -203,8 +208,9 @@ func (all *problems) addSpills(spills []engine.SpillLog) {
 		if p.Err != nil {
 			text += ": " + p.Err.Error()
 		}
-		all.add(true, "%s.", text)
+		all.Add(true, "%s.", text)
 	}
+	return all
 }
 
 // maxReportSamples keeps a report well below the size limit of a peer message: beyond 2,000 topics,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cmd/narad/internal/health"
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/server"
@@ -101,7 +102,7 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	r.sample()
 	s := askData(t, r, "topic=mine", everything)
 	require.Equal(t, []any{"secret-dead", []string{"secret"}}, []any{s.Topic.DeadLetterTopic, s.Topic.Sources})
-	require.Equal(t, []problem{{Text: "secret-dead: 3 dead letters.", Topic: "secret-dead"}}, s.Problems)
+	require.Equal(t, health.Problems{{Text: "secret-dead: 3 dead letters.", Topic: "secret-dead"}}, s.Problems)
 	require.EqualValues(t, 3, s.Totals.DeadLetters)
 	require.NotEmpty(t, s.Totals.History.Waiting)
 	require.Equal(t, map[string]bool{"peek": true, "send": true, "redrive": true, "purge": true}, s.Topic.May)
@@ -215,20 +216,18 @@ func FuzzStatus(f *testing.F) {
 
 // The page lists an unavailable partition with its spill directory, start time and cause.
 func TestStatusNamesUnavailablePartitions(t *testing.T) {
-	var all problems
 	spills := []engine.SpillLog{
 		{Topic: "orders", Partition: 3, Dir: "ingress/parked/orders.x.p00003", Messages: 17, SinceMs: 1_000, Err: planted},
 		{Dir: "ingress/parked/unreadable", Messages: 1},
 	}
-	all.addSpills(spills)
+	all := spillProblems(spills)
 	require.Len(t, all, 2)
 	require.Equal(t, "Partition 3 of orders is unavailable. 17 spilled to ingress/parked/orders.x.p00003 since 1970-01-01T00:00:01Z: planted.", all[0].Text)
 	require.Contains(t, all[1].Text, "cannot be read")
-	all = nil
 	for range maxSpillsShown {
 		spills = append(spills, spills[0])
 	}
-	all.addSpills(spills)
+	all = spillProblems(spills)
 	require.Len(t, all, maxSpillsShown+1)
 	require.Equal(t, "2 more partitions are unavailable.", all[maxSpillsShown].Text)
 }

@@ -3,9 +3,12 @@ package observe
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/dustin/go-humanize/english"
 
+	"narad/cluster"
+	"narad/cmd/narad/internal/health"
 	"narad/engine"
 	"narad/server"
 )
@@ -81,11 +84,11 @@ type (
 	topicStatus struct {
 		Name string `json:"name"`
 		figures
-		History history  `json:"history"`
-		Sources []string `json:"dead_letter_sources,omitempty"` // those that the user may read
-		Notes   problems `json:"notes,omitempty"`               // other than unavailable partitions
+		History history         `json:"history"`
+		Sources []string        `json:"dead_letter_sources,omitempty"` // those that the user may read
+		Notes   health.Problems `json:"notes,omitempty"`               // other than unavailable partitions
 
-		blocked []string // partitions at a limit
+		blocked []string // by partition: the limit that it has reached, if any
 	}
 	topicDetail struct {
 		topicStatus
@@ -116,6 +119,7 @@ type (
 // topic adds up what the members report about a topic, or only what node reports if it is set.
 func (c *clusterView) topic(info *engine.Topic, node string) *topicDetail {
 	t := &topicDetail{topicStatus: topicStatus{Name: info.Name}, Parts: []partitionStatus{}}
+	t.blocked = make([]string, info.Partitions)
 	spilled := map[int32]int64{}
 	for _, m := range c.members {
 		r := m.topic(info)
@@ -146,8 +150,8 @@ func (c *clusterView) topic(info *engine.Topic, node string) *topicDetail {
 		} else {
 			t.add(p.figures)
 		}
-		if p.Note != "" && p.Unavailable == 0 {
-			t.blocked = append(t.blocked, fmt.Sprintf("partition %d %s", i, p.Note))
+		if p.Unavailable == 0 {
+			t.blocked[i] = p.Note
 		}
 		t.Parts = append(t.Parts, p)
 	}
@@ -158,13 +162,16 @@ func (c *clusterView) topic(info *engine.Topic, node string) *topicDetail {
 func (c *clusterView) partition(info *engine.Topic, i int32, owner string) partitionStatus {
 	at := slices.IndexFunc(c.members, func(m member) bool { return m.ID == owner })
 	if at < 0 {
-		return partitionStatus{figures: figures{Unavailable: 1}, Note: "it has no owner"}
+		return partitionStatus{figures: figures{Unavailable: 1}, Note: health.WhyUnavailable[cluster.OwnerUnassigned]}
 	}
 	m := &c.members[at]
 	p, found := m.topic(info).Parts[i]
 	switch {
-	case m.down():
-		p.Unavailable, p.Note = 1, "its owner is "+m.status()
+	case m.down() || m.Dead: // no request is sent to a dead member, even if it responds
+		p.Unavailable, p.Note = 1, health.WhyUnavailable[cluster.OwnerUnreachable]
+		if m.Dead {
+			p.Note = health.WhyUnavailable[cluster.OwnerDead]
+		}
 		if found {
 			p.StaleS = m.staleS()
 		}
@@ -210,28 +217,24 @@ func (r readableTopics) describe(t *topicDetail, info *engine.Topic) {
 	}
 }
 
-// idleAfterS is how old, in seconds, the oldest message of a topic without consumers must be before
-// the console flags it. The CLI waits as long.
-const idleAfterS = 10
-
 // explain notes what is wrong with the topic.
 func (t *topicStatus) explain() {
 	if t.Missed > 0 {
-		t.Notes.add(true, "%d lost to retention", t.Missed)
+		t.Notes.Add(true, "%d lost to retention", t.Missed)
 	}
-	if len(t.blocked) > 2 {
-		t.blocked = append(t.blocked[:1], fmt.Sprintf("%d more partitions are blocked", len(t.blocked)-1))
+	for _, why := range health.PartitionNotes(t.blocked) {
+		t.Notes.Add(false, "%s", why)
 	}
-	for _, why := range t.blocked {
-		t.Notes.add(false, "%s", why)
+	backlog := health.Backlog{
+		Waiting: t.Waiting, Leased: t.Leased, Consumers: t.Consumers, Age: time.Duration(t.AgeS * float64(time.Second)),
 	}
 	acked := slices.ContainsFunc(t.History.Acked, func(rate float32) bool { return rate > 0 })
 	switch {
 	case t.Waiting == 0:
 	case len(t.Sources) > 0:
-		t.Notes.add(false, "%s", english.Plural(int(t.Waiting), "dead letter", ""))
-	case t.AgeS >= idleAfterS && t.Leased == 0 && t.Consumers == 0 && !acked:
-		t.Notes.add(false, "no consumers")
+		t.Notes.Add(false, "%s", english.Plural(int(t.Waiting), "dead letter", ""))
+	case backlog.Idle() && !acked:
+		t.Notes.Add(false, health.NoConsumers)
 	}
 }
 
@@ -241,7 +244,7 @@ func (t *topicStatus) severity() int {
 	case t.Unavailable > 0:
 		return 3
 	case len(t.Notes) > 0:
-		return t.Notes[0].severity()
+		return severity(t.Notes[0])
 	}
 	return 0
 }
@@ -250,7 +253,7 @@ func (t *topicStatus) severity() int {
 const maxTopicsNamed = 3
 
 // topicProblems summarizes the problems of topics, which are sorted by severity.
-func topicProblems(topics []topicStatus) (all problems) {
+func topicProblems(topics []topicStatus) (all health.Problems) {
 	var sum figures
 	noted := 0
 	for i := range topics {
@@ -260,28 +263,16 @@ func topicProblems(topics []topicStatus) (all problems) {
 			continue
 		}
 		if noted++; noted <= maxTopicsNamed {
-			all = append(all, problem{Severe: t.Notes[0].Severe, Text: t.Name + ": " + t.Notes[0].Text + ".", Topic: t.Name})
+			all = append(all, health.Problem{Severe: t.Notes[0].Severe, Text: t.Name + ": " + t.Notes[0].Text + ".", Topic: t.Name})
 		}
 	}
 	if more := noted - maxTopicsNamed; more > 0 {
-		all.add(false, "The table marks %s.", english.Plural(more, "more topic", ""))
+		all.Add(false, "The table marks %s.", english.Plural(more, "more topic", ""))
 	}
 	if sum.Unavailable > 0 {
 		text := fmt.Sprintf("%d of %d partitions unavailable; totals may be incomplete.",
 			sum.Unavailable, sum.Partitions)
-		all = slices.Insert(all, 0, problem{Severe: true, Text: text})
+		all = slices.Insert(all, 0, health.Problem{Severe: true, Text: text})
 	}
 	return all
-}
-
-// heldBack names the topic limit that is blocking deliveries from a partition, or returns "".
-func heldBack(t *engine.Topic, p *partitionStatus) string {
-	switch {
-	case p.Leased == 0 || p.Waiting == 0:
-	case !t.Tracked && p.Ahead >= int(t.MaxAckedAhead):
-		return fmt.Sprintf("is waiting for the ack of message %d", p.First)
-	case p.Leased >= int(t.MaxInFlight):
-		return fmt.Sprintf("is at its in-flight limit (%d)", p.Leased)
-	}
-	return ""
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cmd/narad/internal/health"
 	"narad/engine"
 	"narad/internal/metastore"
 )
@@ -28,9 +29,9 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 
 	require.NoError(t, r.e.Ack("orders", second.Handle))
 	s := status()
-	require.Equal(t, problems{{Text: "partition 1 is waiting for the ack of message 0"}}, s.Topic.Notes)
-	require.Equal(t, "is waiting for the ack of message 0", s.Topic.Parts[1].Note)
-	require.Equal(t, []problem{{Text: "orders: partition 1 is waiting for the ack of message 0.", Topic: "orders"}}, s.Problems)
+	require.Equal(t, health.Problems{{Text: "partition 1 is waiting for the ack of message 0"}}, s.Topic.Notes)
+	require.Equal(t, "waiting for the ack of message 0", s.Topic.Parts[1].Note)
+	require.Equal(t, health.Problems{{Text: "orders: partition 1 is waiting for the ack of message 0.", Topic: "orders"}}, s.Problems)
 
 	require.NoError(t, r.e.Ack("orders", held.Handle))
 	require.Empty(t, status().Problems)
@@ -41,9 +42,9 @@ func TestNoConsumersNote(t *testing.T) {
 	for _, c := range []struct {
 		figures
 		acked series
-		want  problems
+		want  health.Problems
 	}{
-		{figures{Waiting: 3, AgeS: 61}, nil, problems{{Text: "no consumers"}}},
+		{figures{Waiting: 3, AgeS: 61}, nil, health.Problems{{Text: "no consumers"}}},
 		{figures{Waiting: 3, AgeS: 61, Consumers: 1}, nil, nil},
 		{figures{Waiting: 3, AgeS: 61, Leased: 1}, nil, nil},
 		{figures{Waiting: 3, AgeS: 61}, series{0.5, 0}, nil},
@@ -59,7 +60,7 @@ func TestNoConsumersNote(t *testing.T) {
 func TestTroubleComesFirst(t *testing.T) {
 	topics := []topicStatus{
 		{Name: "quiet"}, {Name: "busy", figures: figures{Waiting: 900}},
-		{Name: "idle", Notes: problems{{}}}, {Name: "lossy", Notes: problems{{Severe: true}}},
+		{Name: "idle", Notes: health.Problems{{}}}, {Name: "lossy", Notes: health.Problems{{Severe: true}}},
 		{Name: "down", figures: figures{Unavailable: 1}},
 	}
 	q, err := readQuery(nil)
@@ -100,4 +101,7 @@ func TestClusterTotals(t *testing.T) {
 		require.Equal(t, []any{"its owner is silent", int64(300), true}, []any{down.Note, down.Waiting, down.StaleS > 0})
 	}
 	require.Equal(t, figures{Partitions: 1, Waiting: 20, Consumers: 2}, c.topic(info, "b").figures)
+
+	c.members[1].Dead = true // but responding
+	require.Equal(t, "its owner is dead", c.topic(info, "").Parts[1].Note)
 }

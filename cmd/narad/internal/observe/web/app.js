@@ -119,7 +119,7 @@ function nodeTable(s) {
       { label: "Partitions", cell: (n) => number(n.partitions) }, waiting, leased,
       { label: "In/s", wide: true, cell: live((n) => rate(n.in)) }, { label: "Acked/s", wide: true, cell: live((n) => rate(n.acked)) },
       { label: "Disk free", wide: true, cell: live((n) => size(n.vitals.disk_available)) },
-      { label: "Version", wide: true, cell: live((n) => n.vitals.version) },
+      { label: "Version", wide: true, cell: live((n) => n.vitals.version.split(" ")[0]) },
     ], s.nodes, (n) => !!n.stale_s && "stale"),
     s.moves && make("p", { class: "foot dim" }, "Moving: ", s.moves.map((m) =>
       `${m.topic}/${m.partition} from ${m.from} to ${m.to}` + (m.blocked ? ` (${m.blocked.replaceAll("_", " ")})` : "")).join(" · ")));
@@ -180,7 +180,7 @@ function partitionTable(s, t) {
   return panel("parts", "Partitions", make("span", { class: "wide" }, states.map(([label], k) => make("span", { class: "key b" + k }, label))),
     table("Partitions", [
       { label: "Partition", text: true, cell: (p) => named(String(p.partition),
-        p.unavailable ? tag("unavailable" + (p.note ? ": " + p.note : ""), "bad") : p.note && tag(p.note.replace(/^is/, "blocked:"), "warn"),
+        p.unavailable ? tag("unavailable" + (p.note ? ": " + p.note : ""), "bad") : p.note && tag("blocked: " + p.note, "warn"),
         p.stale_s && tag(`as of ${span(p.stale_s)} ago`), p.target && tag("moving to " + p.target), countTags(p)) },
       { label: "Owner", text: true, cell: (p) => nodeLink(s, p.owner) || "–" },
       { label: `0 to ${number(most)} messages`, text: true, wide: true, cell: (p) => extent(p, most) }, waiting, leased, oldest,

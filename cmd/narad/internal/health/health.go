@@ -1,0 +1,174 @@
+// Package health describes the state of nodes and partitions for operators. The command line and
+// the console both use it, so that they have the same words for the same state. "States" in
+// docs/reference/cli.md lists those words.
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"narad/cluster"
+)
+
+// Cluster is the response of GET /v1/cluster/members.
+type Cluster struct {
+	Members []Member `json:"members"`
+	Joining []Member `json:"joining"`
+}
+
+// Member is a node. StatusError and Report are set only if the nodes were asked for details.
+type Member struct {
+	ID          string              `json:"id"`
+	Addr        string              `json:"addr"`
+	APIAddr     string              `json:"api_addr"`
+	Status      string              `json:"status"` // alive, dead or joining
+	Draining    bool                `json:"draining"`
+	Partitions  int                 `json:"owned_partitions"`
+	Outbound    int                 `json:"outbound_moves"`
+	Voter       bool                `json:"voter"`
+	Leader      bool                `json:"leader"`
+	SilenceS    int                 `json:"heartbeat_age_seconds"` // 0 if unknown
+	Blocked     []cluster.Reason    `json:"decommission_blocked"`
+	Stuck       []cluster.StuckMove `json:"stuck_moves"`
+	StatusError string              `json:"status_error"`
+	Report      struct {
+		Version     string               `json:"version"`
+		NotReady    string               `json:"not_ready"`
+		Faulty      bool                 `json:"faulty"`
+		Degraded    []string             `json:"degraded"`
+		Refused     int                  `json:"partitions_refused"`
+		BrokenLinks []cluster.BrokenLink `json:"broken_links"`
+		Quarantine  struct {
+			Copies int `json:"copies"`
+		} `json:"quarantine"`
+	} `json:"node_status"`
+}
+
+// MemberOf returns the fields of v that decide its state, role and problems.
+func MemberOf(v cluster.MemberView) Member {
+	m := Member{ID: v.ID, Status: "alive", Draining: v.Draining, Voter: v.Voter, Leader: v.Leader, Stuck: v.Stuck}
+	if v.Dead {
+		m.Status = "dead"
+	}
+	if v.StatusErr != nil {
+		m.StatusError = v.StatusErr.Error()
+	}
+	if s, r := v.Status, &m.Report; s != nil {
+		r.NotReady, r.Faulty, r.Degraded, r.Refused = s.NotReady, s.Faulty, s.Degraded, s.Refused
+		r.BrokenLinks, r.Quarantine.Copies = v.BrokenLinks, len(s.Work.Quarantined)
+	}
+	return m
+}
+
+// State returns "alive", "silent", "dead" or "joining".
+func (m Member) State() string {
+	if m.Status == "alive" && m.StatusError != "" {
+		return "silent"
+	}
+	return m.Status
+}
+
+// Role returns "leader", "voter" or "non-voter".
+func (m Member) Role() string {
+	switch {
+	case m.Leader:
+		return "leader"
+	case m.Voter:
+		return "voter"
+	}
+	return "non-voter"
+}
+
+// Problem is something that an operator should look at.
+type Problem struct {
+	Severe bool   `json:"severe,omitzero"`
+	Text   string `json:"text"`
+	Topic  string `json:"topic,omitempty"` // where to look
+	Node   string `json:"node,omitempty"`
+}
+
+// Problems is a list of problems.
+type Problems []Problem
+
+// Add appends a problem, formatting its text as [fmt.Sprintf] does.
+func (p *Problems) Add(severe bool, format string, args ...any) {
+	*p = append(*p, Problem{Severe: severe, Text: fmt.Sprintf(format, args...)})
+}
+
+// AddNode appends the problems of one node.
+func (p *Problems) AddNode(id string, own Problems) {
+	for _, problem := range own {
+		problem.Node = id
+		*p = append(*p, problem)
+	}
+}
+
+// Problems returns a sentence for each reason why the cluster is not healthy.
+func (c Cluster) Problems() (all Problems) {
+	if len(c.Members) == 0 {
+		all.Add(true, "This node has not joined a cluster yet; its /readyz gives the reason.")
+	} else if !slices.ContainsFunc(c.Members, func(m Member) bool { return m.Leader }) {
+		all.Add(true, "There is no leader, so topics and users cannot be changed.")
+	}
+	for _, m := range c.Members {
+		all.AddNode(m.ID, c.problemsOf(m))
+	}
+	if len(c.Members) == 2 {
+		all.Add(false, "A two-member cluster loses quorum if either fails: add a node.")
+	}
+	for _, m := range c.Joining {
+		all.Add(false, "%s is still joining.", m.ID)
+	}
+	return all
+}
+
+// degradedWords turns a code from /readyz into words. Only the wire format says "parked".
+var degradedWords = strings.NewReplacer("_", " ", "parked", "spilled")
+
+func (c Cluster) problemsOf(m Member) (all Problems) {
+	switch {
+	case m.StatusError != "":
+		all.Add(true, "%s is not responding; its messages are unavailable until it returns (%s).", m.ID, m.StatusError)
+	case m.Status != "alive":
+		all.Add(true, "%s is responding, but its heartbeats are not reaching the leader.", m.ID)
+	case m.Draining && !m.Report.Faulty: // expected to be unready and lose its vote
+	case m.Report.NotReady != "":
+		all.Add(true, "%s is not ready: %s.", m.ID, m.Report.NotReady)
+	case !m.Voter:
+		all.Add(false, "%s is not a voter yet.", m.ID)
+	}
+	for _, code := range m.Report.Degraded {
+		all.Add(false, "%s is degraded: %s.", m.ID, degradedWords.Replace(code))
+	}
+	if n := m.Report.Refused; n > 0 {
+		all.Add(true, "%s cannot serve %d of its partitions; see its log.", m.ID, n)
+	}
+	for _, move := range m.Stuck {
+		all.Add(false, "A move is stuck: %v.", move)
+	}
+	for _, link := range m.Report.BrokenLinks {
+		// A peer that is down has been reported already.
+		down := func(peer Member) bool { return peer.ID == link.Peer && peer.StatusError != "" }
+		if !slices.ContainsFunc(c.Members, down) {
+			all.Add(true, "%s cannot reach %s: %s.", m.ID, link.Peer, link.Error)
+		}
+	}
+	return all
+}
+
+// Notices returns a sentence for each condition that may need an operator, but that a healthy
+// cluster can have.
+func (c Cluster) Notices() (all Problems) {
+	for _, m := range c.Members {
+		var own Problems
+		for _, r := range m.Blocked {
+			own.Add(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
+		}
+		if m.Report.Quarantine.Copies > 0 {
+			own.Add(false, `%s has quarantined partition copies; "narad cluster members --detail" lists them.`, m.ID)
+		}
+		all.AddNode(m.ID, own)
+	}
+	return all
+}

@@ -1,0 +1,50 @@
+package health
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/internal/metastore"
+)
+
+func TestProblems(t *testing.T) {
+	refused := errors.New("refused")
+	toC := []cluster.BrokenLink{{Peer: "c", Error: "timeout"}}
+	for name, c := range map[string]struct {
+		change            func(a, c *cluster.MemberView)
+		state             string // of c
+		problems, notices Problems
+	}{
+		"healthy": {func(_, _ *cluster.MemberView) {}, "alive", nil, nil},
+		"no leader": {func(a, _ *cluster.MemberView) { a.Leader = false }, "alive",
+			Problems{{Severe: true, Text: "There is no leader, so topics and users cannot be changed."}}, nil},
+		"broken link": {func(a, _ *cluster.MemberView) { a.BrokenLinks = toC }, "alive",
+			Problems{{Severe: true, Node: "a", Text: "a cannot reach c: timeout."}}, nil},
+		"a node that is down is reported once": {
+			func(a, c *cluster.MemberView) { a.BrokenLinks, c.Status, c.StatusErr = toC, nil, refused }, "silent",
+			Problems{{Severe: true, Node: "c", Text: "c is not responding; its messages are unavailable until it returns (refused)."}}, nil},
+		"dead but responding": {func(_, c *cluster.MemberView) { c.Dead = true }, "dead",
+			Problems{{Severe: true, Node: "c", Text: "c is responding, but its heartbeats are not reaching the leader."}}, nil},
+		"draining": {func(_, c *cluster.MemberView) { c.Draining, c.Voter, c.Status.NotReady = true, false, "leaving" }, "alive", nil, nil},
+		"refused partitions": {func(_, c *cluster.MemberView) { c.Status.Refused = 2 }, "alive",
+			Problems{{Severe: true, Node: "c", Text: "c cannot serve 2 of its partitions; see its log."}}, nil},
+		"quarantine": {func(_, c *cluster.MemberView) { c.Status.Work.Quarantined = make([]cluster.QuarantinedCopy, 1) }, "alive",
+			nil, Problems{{Node: "c", Text: `c has quarantined partition copies; "narad cluster members --detail" lists them.`}}},
+	} {
+		var views []cluster.MemberView
+		for _, id := range []string{"a", "b", "c"} {
+			views = append(views, cluster.MemberView{Member: metastore.Member{ID: id}, Voter: true, Leader: id == "a", Status: &cluster.Status{}})
+		}
+		c.change(&views[0], &views[2])
+		var got Cluster
+		for _, v := range views {
+			got.Members = append(got.Members, MemberOf(v))
+		}
+		require.Equal(t, c.state, got.Members[2].State(), name)
+		require.Equal(t, c.problems, got.Problems(), name)
+		require.Equal(t, c.notices, got.Notices(), name)
+	}
+}

@@ -1,0 +1,69 @@
+package health
+
+import (
+	"fmt"
+	"time"
+
+	"narad/cluster"
+)
+
+// WhyUnavailable gives the reason for each owner_liveness of an unavailable partition.
+var WhyUnavailable = map[string]string{
+	cluster.OwnerDead:        "its owner is dead",
+	cluster.OwnerUnreachable: "its owner is silent",
+	cluster.OwnerUnknown:     "its owner cannot read it",
+	cluster.OwnerUnassigned:  "it has no owner",
+}
+
+// Backlog describes the unsettled messages of a partition or a topic.
+type Backlog struct {
+	Waiting    int64
+	Leased     int
+	AckedAhead int           // partitions only
+	First      int64         // partitions only: the first unacked offset
+	Age        time.Duration // of the oldest unacked message
+	Consumers  int           // topics only: consumers in a long poll
+}
+
+// Limits are a topic's limits per partition. 0 means none.
+type Limits struct {
+	Tracked              bool // a tracked topic ignores AckedAhead
+	InFlight, AckedAhead int
+}
+
+// Blocked completes "partition 1 is …" with the limit that stops its deliveries, or returns "".
+func (b Backlog) Blocked(l Limits) string {
+	switch {
+	case b.Waiting == 0 || b.Leased == 0:
+	case !l.Tracked && l.AckedAhead > 0 && b.AckedAhead >= l.AckedAhead:
+		return fmt.Sprintf("waiting for the ack of message %d", b.First)
+	case l.InFlight > 0 && b.Leased >= l.InFlight:
+		return fmt.Sprintf("at its in-flight limit (%d)", b.Leased)
+	}
+	return ""
+}
+
+// idleFor allows for consumers that poll only occasionally.
+const idleFor = 10 * time.Second
+
+// NoConsumers is the note on a topic that is [Backlog.Idle].
+const NoConsumers = "no consumers"
+
+// Idle reports whether a topic's messages have been waiting without a consumer.
+func (b Backlog) Idle() bool {
+	return b.Waiting > 0 && b.Leased == 0 && b.Consumers == 0 && b.Age >= idleFor
+}
+
+// PartitionNotes turns the reasons why partitions are blocked, indexed by partition and empty for
+// the others, into at most two notes on their topic.
+func PartitionNotes(reasons []string) (notes []string) {
+	for i, why := range reasons {
+		if why != "" {
+			notes = append(notes, fmt.Sprintf("partition %d is %s", i, why))
+		}
+	}
+	if len(notes) > 2 {
+		notes = append(notes[:1], fmt.Sprintf("%d more partitions are blocked", len(notes)-1))
+	}
+	return notes
+}
