@@ -2,7 +2,9 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
+	"strings"
 
 	"narad/cluster"
 	"narad/internal/metastore"
@@ -27,7 +29,7 @@ type Cluster interface {
 
 func (s *Server) clusterRoutes() []route {
 	admin := func(h handler) handler {
-		return s.adminOnly(func(x *exchange) error { return clusterError(h(x)) })
+		return s.adminOnly(func(x *exchange) error { return x.clusterError(h(x)) })
 	}
 	return []route{
 		{"GET /v1/cluster/members", admin(s.members)},
@@ -50,13 +52,18 @@ func (s *Server) adminOnly(h handler) handler {
 }
 
 // clusterError maps errors from a [Cluster] to HTTP statuses.
-func clusterError(err error) error {
+func (x *exchange) clusterError(err error) error {
 	if reasons, ok := errors.AsType[cluster.Refusal](err); ok {
 		fields := map[string]any{"reasons": reasons}
 		return &Error{Status: http.StatusConflict, Text: err.Error(), Fields: fields}
 	}
 	if errors.Is(err, metastore.ErrMemberNotFound) {
-		return &Error{Status: http.StatusNotFound, Text: "no such member"}
+		var ids []string
+		for _, m := range x.s.opts.Cluster.Members() {
+			ids = append(ids, m.ID)
+		}
+		text := fmt.Sprintf("no such member %.64q; the members are %s", x.r.PathValue("id"), strings.Join(ids, ", "))
+		return &Error{Status: http.StatusNotFound, Text: text}
 	}
 	return err
 }
@@ -68,6 +75,15 @@ func (x *exchange) flagParam(name string) (bool, error) {
 		return false, err
 	}
 	return q.flag(name)
+}
+
+// onlyParams applies [params.only] to the query.
+func (x *exchange) onlyParams(names ...string) error {
+	q, err := x.query()
+	if err != nil {
+		return err
+	}
+	return q.only(names...)
 }
 
 // findMember returns the view with the given ID, or the zero value.
@@ -84,6 +100,9 @@ func findMember(views []cluster.MemberView, id string) cluster.MemberView {
 func listOf[T any](items []T) []T { return append([]T{}, items...) }
 
 func (s *Server) decommission(x *exchange) error {
+	if err := x.onlyParams("dry_run"); err != nil {
+		return err
+	}
 	dry, err := x.flagParam("dry_run")
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -68,6 +69,20 @@ func (q params) first(name string) (value string, given bool) {
 func (q params) has(name string) bool {
 	_, given := q.first(name)
 	return given
+}
+
+// only rejects unknown, empty and repeated parameters. It is for destructive requests, where
+// ignoring one would do more than the client meant to.
+func (q params) only(names ...string) error {
+	for _, p := range q {
+		if !slices.Contains(names, p.name) {
+			return badf("unknown parameter %.64q; this request takes only %s", p.name, strings.Join(names, ", "))
+		}
+		if _, _, err := q.single(p.name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // single returns a parameter that may appear only once and must not be empty.

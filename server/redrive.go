@@ -64,10 +64,8 @@ func (x *exchange) redriveParams() (r engine.RedriveRequest, err error) {
 			return r, err
 		}
 	}
-	for _, p := range q { // ignoring a misspelled one would move the wrong messages
-		if p.name != "to" && p.name != "max" && p.name != "partition" {
-			return r, badf("unknown parameter %.64q; a redrive takes to, max and partition", p.name)
-		}
+	if err := q.only("to", "max", "partition"); err != nil {
+		return r, err
 	}
 	partition, err := q.partition()
 	if err != nil {

@@ -274,14 +274,8 @@ func (s *Server) deleteTopic(x *exchange) error {
 
 // purgeTopic discards a topic's messages, and responds with its new incarnation.
 func (s *Server) purgeTopic(x *exchange) error {
-	q, err := x.query()
-	if err != nil {
+	if err := x.onlyParams("force"); err != nil {
 		return err
-	}
-	for _, p := range q { // ignoring ?partition=1 would discard more than the client meant to
-		if p.name != "force" {
-			return badf("unknown parameter %.64q; a purge discards all of the topic's messages", p.name)
-		}
 	}
 	body, err := x.body(maxAckBody)
 	if err == nil && len(body) > 0 {

@@ -282,6 +282,8 @@ func TestDecommissionDryRun(t *testing.T) {
 	r := narad("", served(t), "cluster", "decommission", "narad", "--dry-run")
 	require.Equal(t, exitFailed, r.status)
 	require.Contains(t, r.stderr, "narad cannot be decommissioned: the cluster would have no voters left")
+	r = narad("", served(t), "cluster", "decommission", "nobody", "--dry-run")
+	require.Contains(t, r.stderr, `no such member "nobody"; the members are narad`)
 	s := newRecorder(t, always(200, `{"would_decommission":true,"reasons":[],"owned_partitions":4}`))
 	r = narad("", "-s", s.url, "cluster", "decommission", "n4", "--dry-run")
 	require.Equal(t, result{0, "n4 can be decommissioned; 4 partitions would move\n", ""}, r)
