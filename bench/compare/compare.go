@@ -57,13 +57,16 @@ const (
 	maxClients   = 1000
 )
 
+// MinDuration is the shortest run. In a shorter one, a few slow syncs leave nothing to measure.
+const MinDuration = 200 * time.Millisecond
+
 // Validate returns an error for the first invalid option, named as its flag.
 func (o Options) Validate() error {
 	switch {
 	case len(o.Clients) == 0 || slices.Min(o.Clients) < 1 || slices.Max(o.Clients) > maxClients:
 		return fmt.Errorf("--clients is %v, but must list numbers from 1 to %d", o.Clients, maxClients)
-	case o.Duration <= 0:
-		return fmt.Errorf("--duration is %v, but must be positive", o.Duration)
+	case o.Duration < MinDuration:
+		return fmt.Errorf("--duration is %v, but must be at least %v", o.Duration, MinDuration)
 	case o.Rounds < 1:
 		return fmt.Errorf("--rounds is %d, but must be at least 1", o.Rounds)
 	case o.Nodes != 1 && o.Nodes != 3:

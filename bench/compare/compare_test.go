@@ -45,7 +45,7 @@ func TestValidate(t *testing.T) {
 		"--systems":   func(o *Options) { o.Systems = []string{"kafka"} },
 		"--workloads": func(o *Options) { o.Workloads = []string{flow, flow} },
 		"--clients":   func(o *Options) { o.Clients = []int{1, 0} },
-		"--duration":  func(o *Options) { o.Duration = 0 },
+		"--duration":  func(o *Options) { o.Duration = time.Millisecond },
 		"--rounds":    func(o *Options) { o.Rounds = 0 },
 		"--nodes":     func(o *Options) { o.Nodes = 2 },
 	} {
@@ -68,6 +68,17 @@ func TestFindNamesSkippedSystems(t *testing.T) {
 	require.Len(t, skipped, 2)
 	require.Equal(t, "Skipped redis: redis-server is not in PATH.", skipped[0])
 	require.Contains(t, skipped[1], "needs NATS 2.10 or later")
+}
+
+// Debian's redis-server is a link to redis-check-rdb, which acts on the name that it is called by.
+func TestFindKeepsTheProgramName(t *testing.T) {
+	bin := t.TempDir()
+	t.Setenv("PATH", bin)
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "redis-check-rdb"), nil, 0o700))
+	require.NoError(t, os.Symlink("redis-check-rdb", filepath.Join(bin, "redis-server")))
+	path, err := lookPath("redis-server")
+	require.NoError(t, err)
+	require.Equal(t, filepath.Join(bin, "redis-server"), path)
 }
 
 // Ratios pair the runs of one round, so a round in which either system failed has none.

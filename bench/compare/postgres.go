@@ -33,6 +33,9 @@ const (
 
 func findPostgres(dir string) (system, error) {
 	path, version, err := findProgram("postgres", "/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin")
+	if err == nil {
+		path, err = filepath.EvalSymlinks(path) // initdb is next to the real file
+	}
 	if err != nil {
 		return system{}, err
 	}
@@ -49,9 +52,9 @@ func findPostgres(dir string) (system, error) {
 	return system{
 		name: "PostgreSQL", version: version, overhead: 2 * time.Second,
 		settings: "a table, with fsync and synchronous_commit on and 1 GB of shared buffers; " +
-			library("pgx", "github.com/jackc/pgx/v5") + fmt.Sprintf(", a pool of up to %d connections. "+
-			"A consumer deletes a row with SKIP LOCKED and acks by committing. One idle consumer polls "+
-			"every %v, or uses LISTEN when paced.", postgresPool, postgresPoll),
+			library("pgx", "github.com/jackc/pgx/v5") + fmt.Sprintf(", a pool of up to %d connections, "+
+			"for which any further clients wait. A consumer deletes a row with SKIP LOCKED and acks by "+
+			"committing. One idle consumer polls every %v, or uses LISTEN when paced.", postgresPool, postgresPoll),
 		produce: "synced before the response.",
 		ack:     "synced before the response, which is more than Narad promises.",
 		start: func(g *servers) (connect, error) {

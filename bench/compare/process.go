@@ -102,8 +102,9 @@ func freePorts(n int) (ports []string, err error) {
 	return ports, nil
 }
 
-// lookPath returns the absolute path of a program, without symbolic links. It searches PATH and
-// then the directories that match the patterns, the last match first.
+// lookPath returns the absolute path of a program. It searches PATH and then the directories that
+// match the patterns, the last match first. It does not follow a symbolic link, because Debian's
+// redis-server is one, and runs as a server only under that name.
 func lookPath(name string, patterns ...string) (string, error) {
 	candidates := []string{name}
 	for _, pattern := range patterns {
@@ -113,10 +114,7 @@ func lookPath(name string, patterns ...string) (string, error) {
 	}
 	for _, c := range candidates {
 		if path, err := exec.LookPath(c); err == nil {
-			if path, err = filepath.Abs(path); err != nil {
-				return "", err
-			}
-			return filepath.EvalSymlinks(path)
+			return filepath.Abs(path)
 		}
 	}
 	return "", fmt.Errorf("%s is not in PATH", name)

@@ -22,9 +22,13 @@ func findRabbitMQ(string) (system, error) {
 	// look for their real script first.
 	path, err := lookPath("/usr/lib/rabbitmq/bin/rabbitmq-server")
 	if err != nil {
-		if path, err = lookPath("rabbitmq-server"); err != nil {
-			return system{}, err
-		}
+		path, err = lookPath("rabbitmq-server")
+	}
+	if err == nil {
+		path, err = filepath.EvalSymlinks(path)
+	}
+	if err != nil {
+		return system{}, err
 	}
 	// The script has no flag that prints the version, but the plugins are named after it.
 	apps, _ := filepath.Glob(filepath.Join(path, "../../plugins/rabbit_common-*"))

@@ -41,7 +41,7 @@ func (c cell) leads(base cell) (list []float64) {
 	for _, s := range c {
 		i := slices.IndexFunc(base, func(b Sample) bool { return b.Round == s.Round })
 		switch {
-		case i < 0:
+		case i < 0 || s.Messages() == 0 || base[i].Messages() == 0:
 		case s.Spec.Rate > 0:
 			list = append(list, float64(s.Through.P50)/float64(base[i].Through.P50))
 		default:

@@ -37,7 +37,7 @@ Debian installs them. It does not touch servers that are already running.`,
   narad-bench compare --nodes 3`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.quick {
-				o.Rounds, o.Duration = 1, 200*time.Millisecond
+				o.Rounds, o.Duration = 1, compare.MinDuration
 			}
 			if err := o.Validate(); err != nil {
 				return err
