@@ -19,9 +19,11 @@ import (
 )
 
 const (
-	devPort     = 7942
-	devMinNodes = 3
-	devMaxNodes = 9
+	devPort      = 7942
+	devDataDir   = "~/.narad/data"
+	devLogFormat = "text"
+	devMinNodes  = 3
+	devMaxNodes  = 9
 	// devSecretFile lives in the cluster directory, next to the node directories.
 	devSecretFile = "cluster-secret"
 )
@@ -66,7 +68,7 @@ you kill a node, the others keep running; restart it with the same command plus 
 			f.String(flag.name, "", flag.usage)
 		}
 	}
-	showServeDefaults(f)
+	showServeDefaults(f, map[string]string{"data-dir": devDataDir, "log-format": devLogFormat})
 	return cmd
 }
 
@@ -98,7 +100,7 @@ func developmentMode(flags *pflag.FlagSet) config.Sources {
 	}
 	return config.Sources{ModeName: "server start --dev", Mode: map[string]string{
 		"http.addr": loopbackAddr(devPort), "cluster.addr": loopbackAddr(port + 1),
-		"storage.data_dir": "~/.narad/data", "log.format": "text", "security.enabled": "false",
+		"storage.data_dir": devDataDir, "log.format": devLogFormat, "security.enabled": "false",
 	}}
 }
 

@@ -57,7 +57,7 @@ func referenceOf(root *cobra.Command) string {
 func writeFlags(b *strings.Builder, flags *pflag.FlagSet) {
 	first := true
 	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Name == "help" {
+		if f.Name == "help" || f.Hidden {
 			return
 		}
 		if first {
@@ -75,6 +75,10 @@ func writeFlags(b *strings.Builder, flags *pflag.FlagSet) {
 		if initial != "" {
 			initial = "`" + initial + "`"
 		}
-		fmt.Fprintf(b, "| %s | %s | %s |\n", name, initial, strings.ReplaceAll(f.Usage, "|", "\\|"))
+		usage := f.Usage
+		if rest, value, ok := strings.Cut(usage, " (default: "); ok { // see showDefault
+			usage, initial = rest, strings.TrimSuffix(value, ")")
+		}
+		fmt.Fprintf(b, "| %s | %s | %s |\n", name, initial, strings.ReplaceAll(usage, "|", "\\|"))
 	})
 }

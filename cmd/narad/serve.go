@@ -74,11 +74,12 @@ func (r *serveRun) allFlags(flags *pflag.FlagSet) {
 	for _, f := range serveFlags {
 		flags.String(f.name, "", f.usage)
 	}
-	showServeDefaults(flags)
+	showServeDefaults(flags, nil)
 }
 
 // showServeDefaults adds the configuration's defaults to the help of those serveFlags that exist.
-func showServeDefaults(flags *pflag.FlagSet) {
+// dev has the values that --dev uses instead.
+func showServeDefaults(flags *pflag.FlagSet, dev map[string]string) {
 	d := config.Defaults()
 	for name, value := range map[string]string{
 		"addr": d.HTTP.Addr, "port": strings.TrimPrefix(d.HTTP.Addr, ":"),
@@ -86,6 +87,9 @@ func showServeDefaults(flags *pflag.FlagSet) {
 		"data-dir": d.Storage.DataDir, "log-level": d.Log.Level, "log-format": d.Log.Format,
 		"pprof-addr": "none", "consumer-offset-commit-interval": durationText(d.Storage.CommitInterval),
 	} {
+		if other, ok := dev[name]; ok {
+			value += "; with --dev, " + other
+		}
 		if flags.Lookup(name) != nil {
 			showDefault(flags, name, value)
 		}
