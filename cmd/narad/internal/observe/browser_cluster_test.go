@@ -78,7 +78,7 @@ func (c consoleTest) totals() {
 func (c consoleTest) deadLetters() {
 	const exact = `{"id":12345678901234567890,"payload":"<script>document.title='broken'</script>"}`
 	ctx := c.t.Context()
-	for _, payload := range []string{markup + "\u202e\x1b", exact, "\x00\xff<b>", strings.Repeat("W", 1<<20)} {
+	for _, payload := range []string{markup + "\u202e\x1b\U000e0041", exact, "\x00\xff<b>", strings.Repeat("W", 1<<20)} {
 		m := client.Outgoing{Topic: "jobs", Key: []byte(markup), Headers: map[string]string{"trace": markup}, Payload: []byte(payload)}
 		require.NoError(c.t, c.api.Produce(ctx, m))
 		got, err := c.api.Consume(ctx, "jobs", client.ConsumeOptions{Wait: 10 * time.Second})
@@ -91,7 +91,7 @@ func (c consoleTest) deadLetters() {
 	c.shows("#peeked", "4 messages")
 	evaluate[bool](c.page, `document.querySelectorAll("details").forEach((d) => d.open = true), true`)
 	for _, text := range []string{
-		"Key" + markup, "Header trace" + markup, "(text)" + markup + `\u202e\u001b`, exact, `"id": 12345678901234567890,`,
+		"Key" + markup, "Header trace" + markup, "(text)" + markup + `\u202e\u001b\udb40\udc41`, exact, `"id": 12345678901234567890,`,
 		"00 ff 3c 62 3e", "only the beginning", "Failed injobs", "rejected",
 	} {
 		require.Contains(c.t, c.text("#peeked"), text)

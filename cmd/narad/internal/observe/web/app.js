@@ -308,12 +308,22 @@ async function act(event) {
   update();
 }
 
-function setTheme(theme) {
-  if (theme === "light" || theme === "dark") localStorage.setItem("narad-theme", (document.documentElement.dataset.theme = theme));
+// rememberTheme stores a theme if it is given, and returns the stored one.
+function rememberTheme(theme) {
+  try {
+    if (theme) localStorage.setItem("narad-theme", theme);
+    return localStorage.getItem("narad-theme");
+  } catch {
+    return theme; // the browser blocks site data
+  }
 }
 
-setTheme(localStorage.getItem("narad-theme"));
-at("theme").onclick = () => setTheme(getComputedStyle(document.documentElement).colorScheme === "dark" ? "light" : "dark");
+function setTheme(theme) {
+  if (theme === "light" || theme === "dark") document.documentElement.dataset.theme = theme;
+}
+
+setTheme(rememberTheme());
+at("theme").onclick = () => setTheme(rememberTheme(getComputedStyle(document.documentElement).colorScheme === "dark" ? "light" : "dark"));
 at("pause").onclick = () => {
   paused = !paused;
   at("pause").textContent = paused ? "Resume" : "Pause";

@@ -7,9 +7,10 @@ const maxShown = 64 * 1024; // characters of a payload
 const path = (topic, action = "") => "v1/topics/" + encodeURIComponent(topic.name) + action;
 const partitionsOf = async (topic) => JSON.parse(await request(path(topic))).partition_stats;
 
-// visible escapes control characters and the invisible ones that could reorder or hide text.
+// visible escapes control characters and the invisible ones that could reorder or hide text. As in
+// JSON, one beyond U+FFFF takes two escapes.
 const visible = (text) => text.replace(/(?![\n\t])[\p{Cc}\p{Cf}\u2028\u2029]/gu,
-  (c) => "\\u" + c.codePointAt(0).toString(16).padStart(4, "0"));
+  (c) => c.replace(/./gs, (unit) => "\\u" + unit.charCodeAt(0).toString(16).padStart(4, "0")));
 
 const tokens = (json) => json.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g);
 
