@@ -146,7 +146,7 @@ func (c *cadence) out(k base.Key) *out {
 // checkNoOverlap checks that consumer state syncs never overlap (COM-09).
 func (n *Node) checkNoOverlap(k base.Key, start, end env.Instant) {
 	if start < n.cadence.lastEnd {
-		n.fail(model.Violate("COM-09", "overlapping syncs: the sync for %v began at %d, but the previous one ended at %d", k, start, n.cadence.lastEnd))
+		n.fail(model.Violate("COM-09", "overlapping syncs: the sync for %v began at %v, but the previous one ended at %v", k, time.Duration(start), time.Duration(n.cadence.lastEnd)))
 	}
 	n.cadence.lastEnd = max(n.cadence.lastEnd, end)
 }

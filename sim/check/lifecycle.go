@@ -482,7 +482,7 @@ func (n *Node) Belongs(id int, d *engine.Delivery) error {
 	n.Messages.list[id].storedAt(location{p, d.Offset})
 	createdAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].createdAt
 	if end, known := n.Messages.respondedBy(id); known && createdAt >= 0 && end < createdAt && n.Messages.list[id].hopsTo(d.Topic) == 0 {
-		return model.Violate("INV-01", "message %d was accepted at %d but delivered from incarnation %s of %s, created at %d", id, end, p.topic.ID, d.Topic, createdAt)
+		return model.Violate("INV-01", "message %d was accepted at %v but delivered from incarnation %s of %s, created at %v", id, time.Duration(end), p.topic.ID, d.Topic, time.Duration(createdAt))
 	}
 	return n.holds(p, d.Offset, id)
 }

@@ -161,7 +161,7 @@ func (h *TopicHistory) Operations() []porcupine.Operation {
 func (h *TopicHistory) String() string {
 	text := ""
 	for _, op := range h.ops {
-		text += fmt.Sprintf("  %d … %d  %s\n", op.Call, op.Return, describeTopic(op.Input.(TopicInput), op.Output.(TopicOutput)))
+		text += fmt.Sprintf("  %s … %s  %s\n", seconds(op.Call), seconds(op.Return), describeTopic(op.Input.(TopicInput), op.Output.(TopicOutput)))
 	}
 	return text
 }

@@ -99,7 +99,7 @@ func (r *Recording) HTML(w io.Writer) error {
 		p.Expected, p.Missing = r.expected(f), r.missing(f)
 		p.Title = f.Invariant
 		p.Lead, p.Rest, _ = strings.Cut(f.Detail, "\n")
-		p.Rest, p.Topic = inSeconds(p.Rest), r.topicWords(f)
+		p.Topic = r.topicWords(f)
 	}
 	for c := range r.Result.Checks.All() {
 		p.Checks = append(p.Checks, checkRow{c.Rules, humanize.Comma(int64(c.Runs)), c.What})
@@ -132,16 +132,6 @@ func (r *Recording) HTML(w io.Writer) error {
 		}
 	}
 	return pageTemplate.Execute(w, p)
-}
-
-var nanoseconds = regexp.MustCompile(`\b(\d+) … (\d+)\b`)
-
-// inSeconds converts the times in a history from nanoseconds to seconds.
-func inSeconds(text string) string {
-	return nanoseconds.ReplaceAllStringFunc(text, func(span string) string {
-		m := nanoseconds.FindStringSubmatch(span)
-		return fmt.Sprintf("%12s … %12s s", clock(env.Instant(number(m[1]))), clock(env.Instant(number(m[2]))))
-	})
 }
 
 func clock(at env.Instant) string { return fmt.Sprintf("%.6f", seconds(at)) }
