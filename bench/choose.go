@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 
 	"narad/bench/internal/tap"
 	"narad/bench/load"
@@ -98,7 +99,7 @@ func (q Question) String() string {
 	if q.Rate > 0 {
 		rate = report.Number(q.Rate) + " messages/s"
 	}
-	return fmt.Sprintf("%s on %d partitions", rate, q.Partitions)
+	return rate + " on " + english.Plural(q.Partitions, "partition", "")
 }
 
 // specs returns the load of each topic. A topic's partitions are limited, so there may be several.

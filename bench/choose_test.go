@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/testsize"
 )
 
 // An ack is at risk in a process crash until it is written, and in a power loss until it is synced.
@@ -35,6 +36,21 @@ func TestExposure(t *testing.T) {
 		x.see(v)
 	}
 	require.Equal(t, ackCounts{2, 3, 3}, x.take(), "the peak, not the last value")
+}
+
+// A trial runs the engine at its own interval. The default of one second would sync the partition
+// at most twice. A slow disk may need several attempts.
+func TestTrialUsesItsInterval(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	q := Question{Partitions: 1, Rate: 200, Batch: 1, Size: 100, Duration: 400 * time.Millisecond}
+	for attempt := 1; ; attempt++ {
+		got, err := Options{Dir: t.TempDir()}.try(q, 10*time.Millisecond)
+		require.NoError(t, err)
+		if got.StateSyncs*q.Duration.Seconds() > 3 && got.Acked > 0 && got.PowerLoss > 0 && got.Busy > 0 {
+			return
+		}
+		require.Less(t, attempt, 50, "%+v", got)
+	}
 }
 
 func TestAnswer(t *testing.T) {
