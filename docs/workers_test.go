@@ -32,8 +32,10 @@ func TestWorkersHandleErrors(t *testing.T) {
 			t.Parallel()
 			script := make(chan exchange, 10)
 			script <- exchange{consume, 0, ""}
+			script <- exchange{consume, 429, `{"error":"slow down"}`}
 			script <- exchange{consume, 204, ""}
 			script <- exchange{consume, 200, `{"payload":{"n":7},"receipt_handle":"0:0:1"}`}
+			script <- exchange{ack, 421, `{"error":"moved"}`}
 			script <- exchange{ack, 503, `{"error":"busy"}`}
 			script <- exchange{ack, 410, `{"error":"the lease is gone"}`}
 			script <- exchange{consume, 200, `{"payload":"not a job","receipt_handle":"0:0:1"}`}
@@ -46,6 +48,7 @@ func TestWorkersHandleErrors(t *testing.T) {
 				next := <-script
 				user, password, _ := r.BasicAuth()
 				assert.Equal(t, "ada:pässword", user+":"+password)
+				assert.Equal(t, file, r.Header.Get("X-Narad-Client"))
 				if !assert.Equal(t, next.request, r.Method+" "+r.RequestURI) {
 					cancel()
 				}
@@ -61,7 +64,7 @@ func TestWorkersHandleErrors(t *testing.T) {
 			worker.Env = append(cleanEnv(), "NARAD_ADDR="+web.URL, "NARAD_USER=ada", "NARAD_PASS=pässword")
 			out, err := worker.CombinedOutput()
 			require.EqualError(t, err, "exit status 1", "%s", out)
-			require.Regexp(t, `retrying: .*\njob 7 done\nretrying: 503 .*\nthe lease is gone.*\njob failed: .*\n403 .*no grant`, string(out))
+			require.Regexp(t, `retrying: .*\nretrying: 429 .*\njob 7 done\nretrying: 421 .*\nretrying: 503 .*\nthe lease is gone.*\njob failed: .*\n403 .*no grant`, string(out))
 		})
 	}
 }

@@ -39,6 +39,7 @@ func TestMutantFlag(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, f.hunt && f.failure.shrink && f.failure.explain)
 	require.Equal(t, "failure.plan.json", f.failure.out)
+	require.Equal(t, mutantBudget, f.failure.budget)
 	f, err = parse([]string{"-mutant", exampleMutant, "-seed", "3"})
 	require.NoError(t, err)
 	require.False(t, f.hunt || f.failure.shrink)
@@ -72,21 +73,35 @@ func TestMutantFlag(t *testing.T) {
 	}
 }
 
-// An interrupted go command leaves its work directory behind, so that must be inside ours.
-func TestInterruptedBuildLeavesNothing(t *testing.T) {
+// fakeGoBuild replaces "go build" with a shell script.
+func fakeGoBuild(t *testing.T, script string) {
 	goTool, err := exec.LookPath("go")
 	if _, noShell := os.Stat("/bin/sh"); err != nil || noShell != nil {
 		t.Skip("needs go and /bin/sh")
 	}
-	bin, tmp, work := t.TempDir(), t.TempDir(), t.TempDir()
-	script := "#!/bin/sh\n[ $1 = build ] || exec '" + goTool + "' \"$@\"\n" +
-		"mkdir \"${GOTMPDIR:-$TMPDIR}/go-build1\"; exit 1\n"
+	bin := t.TempDir()
+	script = "#!/bin/sh\n[ $1 = build ] || exec '" + goTool + "' \"$@\"\n" + script
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "go"), []byte(script), 0o700))
 	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))
+}
+
+// An interrupted go command leaves its work directory behind, so that must be inside ours.
+func TestInterruptedBuildLeavesNothing(t *testing.T) {
+	tmp, work := t.TempDir(), t.TempDir()
+	fakeGoBuild(t, `mkdir "${GOTMPDIR:-$TMPDIR}/go-build1"; exit 1`)
 	t.Setenv("TMPDIR", tmp)
 	t.Setenv("GOTMPDIR", "")
 	require.ErrorContains(t, build("", "./cmd/narad-sim", filepath.Join(work, "x"), work), "does not build")
 	require.DirExists(t, filepath.Join(work, "go-build1"))
+}
+
+// The second build gets the patch and the user's flags, and decides the exit status.
+func TestMutatedBuild(t *testing.T) {
+	fakeGoBuild(t, `printf '#!/bin/sh\necho "built with %s"; echo "run with $*"; exit 1' "$*" >"$3"; chmod +x "$3"`)
+	text, status := stdout(t, "-mutant", exampleMutant, "-seeds", "7")
+	require.Equal(t, 1, status)
+	require.Regexp(t, `built with .* -overlay .* main.planted=`+exampleMutant+` ./cmd/narad-sim\n`, text)
+	require.Contains(t, text, "run with --mutant="+exampleMutant+" --seeds=7\n")
 }
 
 // A search that finds nothing does not say ok, and its next command continues with the same bug.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -70,6 +71,11 @@ func TestPurgeOnThreeProcesses(t *testing.T) {
 	if r := <-purged; r.status != exitOK {
 		c.command(at, "topic purge t -f", exitOK, "purged topic t")
 	}
+	c.until(func() error { // before the next restart, which could hide a mistake
+		stats := c.describe(owner, "t").PartitionStats
+		used := func(p client.PartitionStats) bool { return p.Status != "ok" || p.Next > 0 }
+		return unless(!slices.ContainsFunc(stats, used), stats)
+	})
 
 	c.sent["t"] = nil
 	for _, n := range nodes {
