@@ -377,7 +377,7 @@ func TestReadiness(t *testing.T) {
 	require.Equal(t, 503, n.get("/readyz").status)
 }
 
-// The status page shows only what the user may read.
+// The console shows only what the user may read.
 func TestStatusPage(t *testing.T) {
 	page := func(w http.ResponseWriter, r *http.Request, may Rights) {
 		fmt.Fprintf(w, "%s %v %v", r.URL.Path, may(ActionRead, "orders", ""), may(ActionRead, "mine", "rea"))

@@ -157,6 +157,7 @@ func (a *app) report(
 	a.measured, a.began = "narad-bench "+name, time.Now()
 	r.Sections, err = untilDone(ctx, func() ([]report.Section, error) { return run(dir) })
 	err = errors.Join(err, stop())
+	removeAll(dir) // now, because writing to a closed pipe would end the process
 	r.Seconds = time.Since(r.Started).Seconds()
 	hasRows := func(s report.Section) bool { return len(s.Table.Rows) > 0 }
 	if !slices.ContainsFunc(r.Sections, hasRows) {
