@@ -35,7 +35,7 @@ func TestWorkersHandleErrors(t *testing.T) {
 			script <- exchange{consume, 429, `{"error":"slow down"}`}
 			script <- exchange{consume, 204, ""}
 			script <- exchange{consume, 200, `{"payload":{"n":7},"receipt_handle":"0:0:1"}`}
-			script <- exchange{ack, 421, `{"error":"moved"}`}
+			script <- exchange{ack, 421, `{"error":"moved"}`} // Node's fetch resends this itself
 			script <- exchange{ack, 503, `{"error":"busy"}`}
 			script <- exchange{ack, 410, `{"error":"the lease is gone"}`}
 			script <- exchange{consume, 200, `{"payload":"not a job","receipt_handle":"0:0:1"}`}
@@ -64,7 +64,7 @@ func TestWorkersHandleErrors(t *testing.T) {
 			worker.Env = append(cleanEnv(), "NARAD_ADDR="+web.URL, "NARAD_USER=ada", "NARAD_PASS=pässword")
 			out, err := worker.CombinedOutput()
 			require.EqualError(t, err, "exit status 1", "%s", out)
-			require.Regexp(t, `retrying: .*\nretrying: 429 .*\njob 7 done\nretrying: 421 .*\nretrying: 503 .*\nthe lease is gone.*\njob failed: .*\n403 .*no grant`, string(out))
+			require.Regexp(t, `retrying: .*\nretrying: 429 .*\njob 7 done\n(retrying: 421 .*\n)?retrying: 503 .*\nthe lease is gone.*\njob failed: .*\n403 .*no grant`, string(out))
 		})
 	}
 }
