@@ -13,6 +13,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/env"
 	"narad/server"
 )
 
@@ -89,12 +90,10 @@ func (r *rig) consume(topic string, partition int32) *engine.Delivery {
 	return d
 }
 
-// dispatched waits until a partition holds the given number of messages.
-func (r *rig) dispatched(topic string, partition int32, hw int64) {
-	require.Eventually(r.t, func() bool {
-		v, err := r.e.Describe(topic)
-		return err == nil && v.Partitions[partition].HighWatermark >= hw
-	}, 10*time.Second, time.Millisecond)
+// dispatched waits until every produced message is committed and counted. The high watermark is no
+// proof of that, because it moves before the commit's events are sent.
+func (r *rig) dispatched() {
+	require.True(r.t, r.e.Internals().AwaitDispatched(env.OS().Now().Add(time.Minute)))
 }
 
 // serve starts an HTTP server for the rig.

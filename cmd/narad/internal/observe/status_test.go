@@ -47,8 +47,7 @@ func TestStatusData(t *testing.T) {
 	r.produce("topic-2", 1, 9)
 	require.NoError(t, r.e.Ack("topic-4", r.consume("topic-4", 1).Handle))
 	r.consume("topic-4", 1)
-	r.dispatched("topic-2", 1, 9)
-	r.dispatched("topic-4", 1, 5)
+	r.dispatched()
 	r.poll()
 	r.poll()
 	r.sample()
@@ -70,7 +69,7 @@ func TestStatusData(t *testing.T) {
 	p := d.Parts[1]
 	require.Equal(t, []int64{0, 1, 5, 3, 1}, []int64{p.Oldest, p.First, p.High, p.Waiting, int64(p.Leased)})
 	r.produce("topic-4", 1, 6)
-	r.dispatched("topic-4", 1, 11)
+	r.dispatched()
 	r.poll()
 	r.sample()
 	h := askData(t, r, "topic=topic-4", everything).Topic.History
@@ -96,7 +95,7 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	}
 	r.sample()
 	r.produce("secret-dead", 0, 3)
-	r.dispatched("secret-dead", 0, 3)
+	r.dispatched()
 	r.poll()
 	r.poll()
 	r.sample()

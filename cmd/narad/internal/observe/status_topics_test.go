@@ -18,7 +18,7 @@ func TestStatusNamesAHeldPartition(t *testing.T) {
 	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "orders", Partitions: 2, MaxAckedAhead: 1})
 	require.NoError(t, err)
 	r.produce("orders", 1, 4)
-	r.dispatched("orders", 1, 4)
+	r.dispatched()
 	held := r.consume("orders", 1)
 	second := r.consume("orders", 1)
 	status := func() status {

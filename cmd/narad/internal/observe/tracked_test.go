@@ -11,7 +11,6 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
-	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/ledger"
 )
@@ -26,7 +25,7 @@ func trackedRig(t *testing.T) *rig {
 	})
 	require.NoError(t, err)
 	require.NoError(t, r.e.Produce(engine.Message{Topic: "jobs", Payload: []byte("x"), Delay: time.Hour}))
-	require.True(t, r.e.Internals().AwaitDispatched(env.Forever))
+	r.dispatched()
 	_, err = r.e.Stats("jobs") // the series exist once the partition is open
 	require.NoError(t, err)
 	return r
