@@ -223,7 +223,7 @@ func cleanEnv() []string {
 const defaultPort, portsPerPage = 7942, 6
 
 var (
-	firstPort = 10_000 + rand.IntN(20_000) // below the ephemeral range
+	firstPort = 20_000 + rand.IntN(10_000) // above cmd/narad's tests, below the ephemeral range
 	portsUsed atomic.Int32
 )
 

@@ -22,9 +22,10 @@ func listening(port int) bool {
 	return err == nil
 }
 
-// unusedPorts returns the first of six consecutive free ports below the ephemeral range.
+// unusedPorts returns the first of six consecutive free ports below the ephemeral range. The
+// tests of package docs, which may run at the same time, take theirs from 20,000 up.
 func unusedPorts() int {
-	first := 10_000 + rand.IntN(20_000)
+	first := 10_000 + rand.IntN(9_000)
 	for port := first; port < first+6; port++ {
 		if listening(port) {
 			first = port + 1
