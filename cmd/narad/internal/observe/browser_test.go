@@ -31,7 +31,8 @@ func browser(t *testing.T) context.Context {
 		t.Skip("no Chromium in PATH: install the package chromium, or set NARAD_CHROMIUM to the program, to test the console in a browser")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.DisableGPU,
-		chromedp.WindowSize(1280, 900), chromedp.Flag("disable-dev-shm-usage", true), chromedp.Flag("force-color-profile", "srgb"))
+		chromedp.WindowSize(1280, 900), chromedp.Flag("disable-dev-shm-usage", true), chromedp.Flag("force-color-profile", "srgb"),
+		chromedp.WSURLReadTimeout(5*time.Minute))
 	ctx, cancel := chromedp.NewExecAllocator(context.Background(), options...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
@@ -138,7 +139,8 @@ func busy(r *rig, names []string) {
 		}
 		r.sample()
 	}
-	r.poll()
+	r.dispatched()
+	r.learn()
 }
 
 func TestPageInABrowser(t *testing.T) {
@@ -173,8 +175,8 @@ func TestPageInABrowser(t *testing.T) {
 		Object.assign(s.totals, { unknown: s.totals.partitions, waiting: 0 });
 		return Response.json(s);
 	}, true`)
+	p.tile("Waiting", "–")
 	p.shows(`[data-tile="Waiting"]`, "in available partitions")
-	require.Equal(t, "–", p.text(`[data-tile="Waiting"] b`))
 	evaluate[bool](p, "window.fetch = realFetch, true")
 
 	p.click(`th[data-sort="name"] a`)

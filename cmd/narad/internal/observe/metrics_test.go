@@ -83,8 +83,7 @@ func workload(t *testing.T) *rig {
 		m := gather(t, r)["narad_committer_trail_seconds"]
 		return len(m.GetMetric()) == 2 && m.Metric[0].Histogram.GetSampleCount() > 0 && m.Metric[1].Histogram.GetSampleCount() > 0
 	}, 20*time.Second, 20*time.Millisecond)
-	r.poll()
-	r.poll() // the first round loads the stats
+	r.learn()
 	r.o.node.boot.Set(0.1)
 	childEvents(r.o)
 	return r
@@ -296,8 +295,7 @@ func TestLagOfClosedPartitions(t *testing.T) {
 	r.dispatched()
 	require.NoError(t, r.e.Close())
 	r.open(engine.Options{})
-	r.poll()
-	r.poll()
+	r.learn()
 	families := gather(t, r)
 	require.Equal(t, 4.0, value(t, families, "narad_consumer_lag_messages", "partition=2 topic=t"))
 	require.Equal(t, 0.0, value(t, families, "narad_open_partition_logs", ""))

@@ -65,6 +65,22 @@ func (r *rig) poll() {
 	}
 }
 
+// learn polls until the figures of every partition are known. A round loads only as many as fit
+// in learnBudget, and the next one shows them.
+func (r *rig) learn() {
+	require.Eventually(r.t, func() bool {
+		r.poll()
+		for _, t := range r.o.vitals.current() {
+			for _, p := range t.Partitions {
+				if !p.LogKnown || !p.ConsumerKnown {
+					return false
+				}
+			}
+		}
+		return true
+	}, time.Minute, time.Millisecond)
+}
+
 // sample advances the rates by one step.
 func (r *rig) sample() {
 	r.o.rates.sample(r.at)
