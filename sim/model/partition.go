@@ -1,7 +1,6 @@
 package model
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -12,10 +11,6 @@ type Lease struct {
 	Nonce  int64
 	Expiry int64
 }
-
-// seconds formats a time in a violation. It has the event log's unit, but keeps every digit,
-// because a lease can be wrong by one nanosecond.
-func seconds(ns int64) string { return fmt.Sprintf("%d.%09ds", ns/1e9, ns%1e9) }
 
 // Partition models one partition on one node, across restarts. Methods that record an event (Ack,
 // Extend, …) return a [Violation] if the event was not allowed.
@@ -121,13 +116,13 @@ func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight,
 		return 0, Violate("INV-07", "offset %d leased after it was settled (frontier %d)", offset, p.committed)
 	}
 	if held, ok := p.leases[offset]; ok {
-		return 0, Violate("INV-05", "offset %d leased under nonce %d while nonce %d holds it until %v, now %v", offset, l.Nonce, held.Nonce, seconds(held.Expiry), seconds(now))
+		return 0, Violate("INV-05", "offset %d leased under nonce %d while nonce %d holds it for another %v", offset, l.Nonce, held.Nonce, time.Duration(held.Expiry-now))
 	}
 	if p.nonces[l.Nonce] {
 		return 0, Violate("INV-05", "nonce %d of offset %d was used before on this partition", l.Nonce, offset)
 	}
-	if want := now + int64(p.Visibility); l.Expiry != want {
-		return 0, Violate("INV-05", "lease of offset %d expires at %v, expected %v", offset, seconds(l.Expiry), seconds(want))
+	if l.Expiry != now+int64(p.Visibility) {
+		return 0, Violate("INV-05", "lease of offset %d lasts %v, expected %v", offset, time.Duration(l.Expiry-now), p.Visibility)
 	}
 	if err := p.capped(offset, maxInFlight, maxAhead); err != nil {
 		return 0, err
@@ -209,7 +204,7 @@ func (p *Partition) holds(op string, offset, nonce, now int64) error {
 	case l.Nonce != nonce:
 		return Violate("INV-06", "%s of offset %d with nonce %d was accepted, the lease has nonce %d", op, offset, nonce, l.Nonce)
 	case now >= l.Expiry:
-		return Violate("INV-06", "%s of offset %d was accepted at %v, the lease expired at %v", op, offset, seconds(now), seconds(l.Expiry))
+		return Violate("INV-06", "%s of offset %d was accepted %v after its lease expired", op, offset, time.Duration(now-l.Expiry))
 	}
 	return nil
 }
@@ -224,8 +219,8 @@ func (p *Partition) ExtendFor(offset, nonce, expiry, now int64, d time.Duration)
 	if err := p.holds("extend", offset, nonce, now); err != nil {
 		return err
 	}
-	if want := now + int64(d); expiry != want {
-		return Violate("INV-06", "extend of offset %d at %v re-armed the lease to %v, expected %v", offset, seconds(now), seconds(expiry), seconds(want))
+	if expiry != now+int64(d) {
+		return Violate("INV-06", "extend of offset %d renewed the lease for %v, expected %v", offset, time.Duration(expiry-now), d)
 	}
 	p.leases[offset] = Lease{Nonce: nonce, Expiry: expiry}
 	return nil
@@ -255,7 +250,7 @@ func (p *Partition) Expire(count int, now int64) error {
 	}
 	// INV-06: a lease is released once, at its current expiry and never earlier
 	if released != count {
-		return Violate("INV-06", "a sweep at %v released %d leases, %d had expired", seconds(now), count, released)
+		return Violate("INV-06", "a lease sweep released %d leases, but %d had expired", count, released)
 	}
 	return nil
 }
@@ -263,7 +258,7 @@ func (p *Partition) Expire(count int, now int64) error {
 // Refuse records an ack, extend or nack that the engine rejected as "gone".
 func (p *Partition) Refuse(offset, nonce, now int64) error {
 	if l, ok := p.leases[offset]; ok && l.Nonce == nonce && now < l.Expiry {
-		return Violate("INV-06", "a handle of offset %d was refused at %v, its lease lives until %v", offset, seconds(now), seconds(l.Expiry))
+		return Violate("INV-06", "a handle of offset %d was refused %v before its lease expired", offset, time.Duration(l.Expiry-now))
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/anishathalye/porcupine"
 )
@@ -161,7 +162,7 @@ func (h *TopicHistory) Operations() []porcupine.Operation {
 func (h *TopicHistory) String() string {
 	text := ""
 	for _, op := range h.ops {
-		text += fmt.Sprintf("  %s … %s  %s\n", seconds(op.Call), seconds(op.Return), describeTopic(op.Input.(TopicInput), op.Output.(TopicOutput)))
+		text += fmt.Sprintf("  %12v … %-12v %s\n", time.Duration(op.Call), time.Duration(op.Return), describeTopic(op.Input.(TopicInput), op.Output.(TopicOutput)))
 	}
 	return text
 }
