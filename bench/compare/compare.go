@@ -22,6 +22,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"narad/bench/load"
 	"narad/bench/report"
 )
@@ -218,7 +220,7 @@ func (o Options) rounds(ctx context.Context, dir string, systems []system) (samp
 	}
 	turns := o.Rounds * len(rows)
 	total, done := turns*len(systems), 0
-	o.Progress("%s: %d runs, about %v", strings.Join(names, ", "), total,
+	o.Progress("%s: %s, about %v", strings.Join(names, ", "), english.Plural(total, "run", ""),
 		(time.Duration(turns) * turn).Round(time.Second))
 	for round := range o.Rounds {
 		for _, r := range rows {
