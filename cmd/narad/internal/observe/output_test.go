@@ -66,7 +66,7 @@ func TestOutputEndsWithoutItsReader(t *testing.T) {
 }
 
 func TestOutputOutlivesItsReader(t *testing.T) {
-	r := &gatedReader{asks: make(chan struct{}), err: errors.New("broken pipe")}
+	r := &gatedReader{asks: make(chan struct{}, 1), err: errors.New("broken pipe")}
 	o := NewOutput(r, reportDropped)
 	o.Write([]byte("one\ntwo\n"))
 	<-r.asks
