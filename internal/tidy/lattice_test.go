@@ -43,7 +43,8 @@ internal/routing, internal/topicdir, internal/openfiles < engine # it runs insid
 
 segment < internal/transport/wire # peer messages are fuzzed without an environment
 env, internal/transport/wire < internal/transport/rpc # it uses no socket, so the simulator runs it
-env < internal/transport/tcp # the simulator replaces only this layer of the transport
+NONE < internal/rawsock # two system calls
+env, internal/rawsock < internal/transport/tcp # the simulator replaces only this layer of the transport
 engine, internal/transport/rpc < cluster/consume, cluster/fanout # they need only the engine and RPCs
 cluster/fanout < cluster/remote # it uses no socket, so the simulator runs it
 cluster/remote < cluster/remote/https # sockets to other clusters; only binaries link it
@@ -51,7 +52,7 @@ cluster/consume < cluster # membership sits above the engine and below HTTP
 cluster < cluster/move # a member serves without knowing how partitions move
 cluster/move, cluster/remote < cluster/node # one assembly of a broker, for the binary and the simulator
 
-NONE < server/internal/plainhttp # a faster net/http, unaware of queues
+internal/rawsock < server/internal/plainhttp # a faster net/http, unaware of queues
 cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server # production links no simulator
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
@@ -106,6 +107,7 @@ env/vfs # the real file system
 server, client, server/internal/plainhttp, server/conformance # HTTP
 internal/schema # net/url decodes references; nothing is opened
 internal/metastore/raft # bbolt files and sockets
+internal/rawsock # reads and writes sockets
 cluster/remote/https, internal/transport/tcp # sockets to other clusters and nodes
 cmd # flags, signals, sockets
 bench, bench/report, bench/load, bench/floor, bench/compare # measure real disks, processes and sockets

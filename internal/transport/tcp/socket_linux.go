@@ -8,15 +8,15 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"narad/internal/rawsock"
 )
 
 // maxReady is the largest write that is assumed to fit in a writable socket. Linux reports a socket
 // as writable while a third of its send buffer is free, and by default that is at least 40 KiB.
 const maxReady = 8 << 10
 
-// socket is a TCP connection whose system calls bypass the Go scheduler, which is safe because they
-// never block. On a quiet node an ordinary system call wakes the runtime's monitor thread, which
-// then polls until the node is idle again.
+// socket is a TCP connection whose system calls bypass the Go scheduler; see package rawsock.
 type socket struct {
 	net.Conn
 	raw     syscall.RawConn
@@ -28,12 +28,12 @@ type socket struct {
 
 // transfer is the state of one direction. TLS never overlaps two reads or two writes.
 type transfer struct {
-	op    string
-	trap  uintptr
-	try   func(fd uintptr) bool // the call method, bound once
-	buf   []byte
-	n     int
-	errno syscall.Errno
+	op  string
+	do  func(fd int, p []byte) (int, error)
+	try func(fd uintptr) bool // the call method, bound once
+	buf []byte
+	n   int
+	err error
 }
 
 // newSocket returns c as a socket, or unchanged if it is not a TCP connection.
@@ -47,8 +47,8 @@ func newSocket(c net.Conn) net.Conn {
 		return c
 	}
 	s := &socket{Conn: c, raw: raw}
-	s.in = transfer{op: "read", trap: unix.SYS_READ, try: s.in.call}
-	s.out = transfer{op: "write", trap: unix.SYS_WRITE, try: s.out.call}
+	s.in = transfer{op: "read", do: rawsock.Read, try: s.in.call}
+	s.out = transfer{op: "write", do: rawsock.Write, try: s.out.call}
 	s.poll = func(fd uintptr) { s.writable = isWritable(fd) }
 	return s
 }
@@ -56,15 +56,14 @@ func newSocket(c net.Conn) net.Conn {
 // call makes the system call. It returns false to wait for the socket.
 func (t *transfer) call(fd uintptr) bool {
 	for {
-		n, _, errno := unix.RawSyscall(t.trap, fd, uintptr(unsafe.Pointer(&t.buf[0])), uintptr(len(t.buf)))
-		if t.n, t.errno = int(n), errno; errno != unix.EINTR {
-			return errno != unix.EAGAIN
+		if t.n, t.err = t.do(int(fd), t.buf); t.err != unix.EINTR {
+			return t.err != unix.EAGAIN
 		}
 	}
 }
 
 func (s *socket) Read(p []byte) (int, error) {
-	if raceEnabled || len(p) == 0 {
+	if len(p) == 0 {
 		return s.Conn.Read(p)
 	}
 	n, err := s.run(&s.in, s.raw.Read, p)
@@ -75,9 +74,6 @@ func (s *socket) Read(p []byte) (int, error) {
 }
 
 func (s *socket) Write(p []byte) (done int, err error) {
-	if raceEnabled {
-		return s.Conn.Write(p)
-	}
 	for n := 0; done < len(p) && err == nil; done += n {
 		n, err = s.run(&s.out, s.raw.Write, p[done:])
 	}
@@ -92,8 +88,8 @@ func (s *socket) run(t *transfer, await func(func(uintptr) bool) error, p []byte
 	t.buf = nil
 	if failed, ok := err.(*net.OpError); ok {
 		err = failed.Err
-	} else if err == nil && t.errno != 0 {
-		err = os.NewSyscallError(t.op, t.errno)
+	} else if err == nil && t.err != nil {
+		err = os.NewSyscallError(t.op, t.err)
 	}
 	if err != nil {
 		return 0, &net.OpError{Op: t.op, Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: err}
