@@ -63,13 +63,18 @@ func (n *Node) confirm() error {
 // needs, it catches up with the leader and retries once (C3).
 func (n *Node) withCatchUp(request func() error) error {
 	err := request()
-	if err == nil || n.SingleNode() || !errors.Is(err, engine.ErrTopicNotFound) && !lacksSetting(err) {
+	if !n.mayLag(err) {
 		return err
 	}
 	if err := n.CatchUp(); err != nil {
 		return err
 	}
 	return request()
+}
+
+// mayLag reports whether err may be due to a replica that is behind the leader.
+func (n *Node) mayLag(err error) bool {
+	return err != nil && !n.SingleNode() && (errors.Is(err, engine.ErrTopicNotFound) || lacksSetting(err))
 }
 
 // lacksSetting reports whether err may be due to a replica that has missed a change to the topic.

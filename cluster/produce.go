@@ -17,6 +17,21 @@ func (n *Node) Produce(m engine.Message) error {
 	return n.produce(func() error { return n.Engine.Produce(m) })
 }
 
+// ProduceEach is like [Node.Produce], for [engine.Engine.ProduceEach].
+func (n *Node) ProduceEach(messages []engine.Message, errs []error) {
+	refused := n.produce(func() error {
+		n.Engine.ProduceEach(messages, errs)
+		return nil
+	})
+	for i, m := range messages {
+		if refused != nil {
+			errs[i] = refused
+		} else if n.mayLag(errs[i]) {
+			errs[i] = n.Produce(m)
+		}
+	}
+}
+
 // ProduceBatch is like [Node.Produce], for [engine.Engine.ProduceBatch].
 func (n *Node) ProduceBatch(topic string, messages []engine.Message) error {
 	return n.produce(func() error { return n.Engine.ProduceBatch(topic, messages) })

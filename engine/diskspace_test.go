@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -223,4 +224,51 @@ func TestAcceptedMessagesFitTheirPartition(t *testing.T) {
 			}
 		})
 	}
+}
+
+// ProduceEach stores exactly the messages for which it reports success, also when some are rejected
+// and when the disk fills up between the WAL segments that one call spans.
+func TestProduceEachReportsWhatItStored(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{WALSegmentBytes: 8192}))
+		topics := []string{"a", "b", "absent"}
+		l.topic(TopicSpec{Name: "a", Partitions: 1})
+		l.topic(TopicSpec{Name: "b", Partitions: 1})
+		stored, split := map[string][]string{}, 0
+		l.m.SetFaults(sim.FaultPlan{NoSpace: 200_000})
+		for call := range 40 {
+			messages := make([]Message, 15)
+			for i := range messages {
+				messages[i] = Message{Topic: topics[i%3], Payload: fmt.Appendf(nil, "%d.%-900d", call, i)}
+			}
+			errs := make([]error, len(messages))
+			l.call(func(e *Engine) { e.ProduceEach(messages, errs) })
+			for i, m := range messages {
+				switch {
+				case m.Topic == "absent":
+					require.ErrorIs(t, errs[i], ErrTopicNotFound)
+				case errs[i] == nil:
+					stored[m.Topic] = append(stored[m.Topic], string(m.Payload))
+				default:
+					require.ErrorIs(t, errs[i], ErrDiskFull)
+				}
+			}
+			if errs[0] == nil && errs[13] != nil {
+				split++
+			}
+		}
+		require.Positive(t, split)
+		l.m.ClearFaults()
+		l.sleep(time.Minute)
+		for _, topic := range topics[:2] {
+			for _, want := range stored[topic] {
+				d := l.mustConsume(topic)
+				require.Equal(t, want, string(d.Payload))
+				require.NoError(t, l.ack(d))
+			}
+			_, err := l.consume(topic, time.Second)
+			require.ErrorIs(t, err, ErrEmpty)
+		}
+		l.close()
+	})
 }

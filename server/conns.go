@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -187,18 +186,25 @@ func (c *conn) Read(p []byte) (n int, err error) {
 	return n, io.EOF
 }
 
-var errEvicted = errors.New("the connection was evicted")
+// SetReadDeadline leaves the deadline of an evicted connection in the past. An idle connection
+// waits for its deadline without calling Read.
+func (c *conn) SetReadDeadline(at time.Time) error {
+	err := c.Conn.SetReadDeadline(at)
+	if c.evicted.Load() != nil {
+		err = c.Conn.SetReadDeadline(time.Unix(1, 0))
+	}
+	return err
+}
 
 func (c *conn) Write(p []byte) (int, error) {
 	if c.evicted.Load() != nil {
 		_ = c.SetWriteDeadline(time.Now().Add(lastResponse))
 	}
-	n, err := c.Conn.Write(p)
-	if err != nil && c.evicted.Load() != nil {
-		err = errEvicted // plainhttp would retry after a premature timeout
-	}
-	return n, err
+	return c.Conn.Write(p)
 }
+
+// NetConn returns the underlying connection; see [plainhttp.Options].
+func (c *conn) NetConn() net.Conn { return c.Conn }
 
 func (c *conn) Close() error {
 	err := c.Conn.Close()

@@ -194,7 +194,7 @@ func TestNoDirect(t *testing.T) {
 	require.NoError(t, s.stopped())
 }
 
-// FuzzTransports compares the responses of the fast path and of net/http to any input.
+// FuzzTransports compares the responses of the event loop and of net/http to any input.
 func FuzzTransports(f *testing.F) {
 	ack, produce := post("/v1/topics/none/ack?receipt_handle=0:0:1", ""), post("/v1/topics/sink/produce", "x")
 	for _, script := range []string{produce + ack, produce + "\r\n" + produce + last, get("/v1/topics/none/consume") + produce} {

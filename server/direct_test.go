@@ -233,8 +233,8 @@ func TestDirectDisconnectCancels(t *testing.T) {
 	require.Less(t, time.Since(began), 9*time.Second, "the consume kept waiting after its client disconnected")
 }
 
-// An idle connection is closed neither before the idle timeout nor long after it, however often the
-// lazy deadline was left unchanged.
+// An idle connection is closed neither before the idle timeout nor long after it, however often its
+// timer has fired early.
 func TestDirectIdleTimeout(t *testing.T) {
 	const idle = 400 * time.Millisecond
 	inVirtualTime(t, Options{IdleTimeout: idle, HeaderTimeout: idle}, func(t *testing.T, s *served) {

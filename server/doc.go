@@ -24,8 +24,9 @@
 //	errors.go    maps those errors to a status and a message
 //	body.go      manages request and response buffers, which live as long as the exchange
 //
-// Package plainhttp serves simple produce, consume and ack requests with less CPU than net/http,
-// using the same handlers. Any other request is handed to net/http along with its connection.
+// Package plainhttp serves simple produce, consume and ack requests on an event loop, using the
+// same handlers, and the produces of one round share one append. A handler calls exchange.detach
+// before slow work. Any other request is handed to net/http along with its connection.
 //
 // # Shutdown
 //

@@ -29,6 +29,7 @@ type exchange struct {
 	guards   []metastore.Guard // authorization checks passed so far
 
 	validation schema.Request // the budget that the request's messages share
+	produce    produceState
 
 	status  int
 	in, out int64
@@ -93,6 +94,14 @@ func (x *exchange) Write(p []byte) (int, error) {
 	n, err := x.ResponseWriter.Write(p)
 	x.out += int64(n)
 	return n, err
+}
+
+// detach moves the request off the event loop. Call it before anything that may wait or compute for
+// long, unless that reads the body, writes the response or waits on the request's context.
+func (x *exchange) detach() {
+	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
+		a.Detach()
+	}
 }
 
 // disconnected reports whether the client has disconnected.

@@ -143,6 +143,7 @@ type Queue interface {
 // Messages is the data path of a [Queue].
 type Messages interface {
 	Produce(m engine.Message) error
+	ProduceEach(messages []engine.Message, errs []error)
 	ProduceBatch(topic string, messages []engine.Message) error
 	Consume(r *engine.ConsumeRequest) (*engine.Delivery, error)
 	ConsumeBatch(r *engine.ConsumeRequest, count int) ([]*engine.Delivery, error)

@@ -194,7 +194,9 @@ func (s *Server) holdBack(r *http.Request, delay time.Duration) {
 	if delay == 0 {
 		return
 	}
-	// A client that half-closes its connection must not escape the delay, so ignore r's context.
+	// This takes the request off the event loop. A client that half-closes its connection must not
+	// escape the delay, so the result is ignored.
+	r.Context().Done()
 	var evicted <-chan struct{}
 	if c := connOf(r); c != nil {
 		evicted = c.open.Done()
@@ -231,6 +233,7 @@ func (x *exchange) takeCPU(size int) error {
 	if size < largeWork {
 		return nil
 	}
+	x.detach()
 	if x.noCPU == nil && !x.s.limits.activity.Alone(x.cpu.Tenant) {
 		x.noCPU = x.await(&x.cpu, 1)
 	}
@@ -242,6 +245,7 @@ func (x *exchange) await(c *admit.Claim, n int64) error {
 	if n <= 0 || c.Try(n) {
 		return nil
 	}
+	x.detach()
 	x.delayedBy = c.Pool
 	began, stalled := time.Now(), x.stalled.Swap(0) // the client is not to blame for this wait
 	ctx := context.Background()                     // the request's would make plainhttp start watching the connection

@@ -14,6 +14,7 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
+	"narad/internal/admit"
 	"narad/server/internal/plainhttp"
 )
 
@@ -55,7 +56,7 @@ type Options struct {
 	// AllowedHosts are the public host names that clients may use if security is off. A leading *
 	// matches any prefix.
 	AllowedHosts []string
-	// NoDirect disables the plainhttp fast path, so that net/http serves every request.
+	// NoDirect disables the event loop, so that net/http serves every request.
 	NoDirect bool
 	// Timeouts for reading the headers, reading the whole request, writing the response, and idling
 	// between requests. They default to 5 s, 10 s, 30 s and 60 s. WriteTimeout starts once the
@@ -125,6 +126,8 @@ type Server struct {
 	routes  http.Handler
 	hot     [hotRoutes]handler // method values, allocated once
 
+	loops         int // event loops
+	clustered     bool
 	started       time.Time
 	limits        limits
 	polls         polls
@@ -139,11 +142,15 @@ type Server struct {
 // New returns a server for q. The caller closes q after the server has stopped.
 func New(q Queue, o Options) *Server {
 	s := &Server{queue: q, opts: o.withDefaults(), started: time.Now()}
-	if o.Cluster == nil {
+	if !o.NoDirect {
+		// The kernel, the dispatcher and detached requests need the other half of the processors.
+		s.loops = max(admit.CPUs()/2, 1)
+	}
+	if s.clustered = o.Cluster != nil; !s.clustered {
 		s.opts.Cluster = singleNode{s}
 	}
 	s.stopping, s.stop = context.WithCancel(context.Background())
-	s.limits = newLimits(&s.opts, o.Cluster != nil)
+	s.limits = newLimits(&s.opts, s.clustered)
 	if o.Auth != nil {
 		s.useAuth(o.Auth)
 	}
@@ -165,7 +172,7 @@ func (s *Server) isStopping() bool { return s.stopping.Err() != nil }
 // Options.Grace and closes ln. It returns nil after a shutdown, even one that had to close busy
 // connections, and otherwise the error that stopped it. Call it only once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
-	front := s.newFront(s.limit(ln, s.limits.connections))
+	front := s.newFront(ln)
 	failed := make(chan error, 1)
 	go func() { failed <- front.Serve() }()
 	select {
@@ -180,10 +187,6 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 }
 
 func (s *Server) newFront(ln net.Listener) *plainhttp.Server {
-	isPlain := isHot
-	if s.opts.NoDirect {
-		isPlain = nil
-	}
 	return plainhttp.New(&http.Server{
 		Handler:           s.handler,
 		ConnContext:       withConn,
@@ -193,7 +196,10 @@ func (s *Server) newFront(ln net.Listener) *plainhttp.Server {
 		WriteTimeout:      s.opts.WriteTimeout,
 		IdleTimeout:       s.opts.IdleTimeout,
 		ErrorLog:          slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
-	}, ln, isPlain, s.opts.Logger)
+	}, ln, plainhttp.Options{
+		Loops: s.loops, IsPlain: isHot, Commit: s.storeRound, Logger: s.opts.Logger,
+		Wrap: func(ln net.Listener) net.Listener { return s.limit(ln, s.limits.connections) },
+	})
 }
 
 func (s *Server) shutDown(front *plainhttp.Server) error {

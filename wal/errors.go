@@ -59,6 +59,18 @@ func (e *FailedError) Error() string {
 
 func (e *FailedError) Unwrap() error { return e.Cause }
 
+// PartialError reports that the disk filled up partway through an append. The leading payloads are
+// durable and the rest were rolled back.
+type PartialError struct {
+	First   uint64 // sequence number of the first payload
+	Durable int    // number of durable payloads
+	Cause   error
+}
+
+func (e *PartialError) Error() string { return e.Cause.Error() }
+
+func (e *PartialError) Unwrap() error { return e.Cause }
+
 // syncError marks an error as coming from a sync.
 type syncError struct{ error }
 

@@ -1,20 +1,50 @@
-// Package plainhttp serves simple HTTP requests with less CPU than net/http, whose overhead on a
-// small request exceeds the handler's own work.
+// Package plainhttp serves simple HTTP requests on an event loop. For a small request, net/http's
+// parsing, system calls and goroutine wake-ups cost more than the handler's own work.
 //
 // A [Server] handles "plain" requests, as defined in head.go, itself. Any other request is handed
 // to net/http for good, along with its connection and the bytes already read. When in doubt a
 // request is not plain: this package must accept only requests that net/http would interpret
 // identically. FuzzPlain compares the two.
 //
-// The package knows only about an [http.Handler] and timeouts. The same handler serves all
-// requests; when its ResponseWriter is a [*Response], it can send JSON more cheaply.
+// The same [http.Handler] serves all requests. When its ResponseWriter is a [*Response], it is
+// running on a loop.
 //
-//	server.go     accepting connections; shutdown
-//	conn.go       the per-connection request loop
-//	head.go       request line and headers
-//	response.go   request body and response
-//	buffers.go    buffer pools
-//	watch.go      detecting client disconnects
-//	deadline.go   lazily updated deadlines
-//	handover.go   passing connections to net/http
+// # The loop
+//
+// A loop works in rounds:
+//
+//  1. Poll, and run the handler for each connection that has a request. A handler may respond, or
+//     call [Response.Defer]. Repeat a few times while more requests arrive.
+//  2. Pass the deferred requests to one call of [Options.Commit], which for Narad is one fsync.
+//  3. Respond to them.
+//
+// If steps 2 and 3 would hold up other requests, a committer runs them beside the loop.
+//
+// Handlers are ordinary blocking code. The loop is therefore not tied to a goroutine: one that has
+// to wait keeps its request, and another carries on with the loop. Known waits hand the loop over
+// at once (see [Response.Detach]). A watchdog does so for all others, such as a cold read or a
+// stalled fsync. A missing Detach thus costs others a few milliseconds, and never correctness.
+//
+// # Invariants
+//
+//	L1  At most one goroutine serves a connection. A connection that none serves is in exactly one
+//	    place: parked in its socket, in a runner's queue, or in a round that awaits its commit.
+//	L2  A deferred request is finished exactly once, after its commit has returned, even if its
+//	    connection was closed meanwhile.
+//	L3  A descriptor is closed only when no system call is using it, so a response cannot reach a
+//	    later connection with the same number.
+//
+// # Files
+//
+//	server.go, listener.go   accepting connections; shutdown
+//	loop.go                  rounds, handing the loop over, the watchdog
+//	placement.go             whether a commit runs on the loop or beside it
+//	workers.go               the goroutines that take turns at the loop
+//	socket.go                a net.Conn on top of the loop; deadlines; detecting disconnects
+//	poller.go, epoll_*.go    sources of events
+//	conn.go                  the life of a request
+//	head.go                  request line and headers
+//	response.go              request body and response
+//	buffers.go               buffer pools
+//	handover.go              passing connections to net/http
 package plainhttp

@@ -35,12 +35,8 @@ func (b *body) Read(p []byte) (n int, err error) {
 		n = copy(p, c.buf[c.at:c.at+int(b.buffered())])
 		c.at += n
 	default:
-		c.readBy.want(c.since, c.server.web.ReadTimeout)
-		p = p[:min(int64(len(p)), b.left)]
-		n, err = c.Read(p)
-		if n == 0 && c.readBy.early(err) {
-			n, err = c.Read(p)
-		}
+		c.SetReadDeadline(c.since.Add(c.server.web.ReadTimeout))
+		n, err = c.Read(p[:min(int64(len(p)), b.left)])
 		if errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
 		}
@@ -74,13 +70,6 @@ func (b *body) drain() bool {
 		}
 	}
 	return true
-}
-
-// bodyRead records that the whole body has arrived, so a further read can detect a disconnect.
-func (c *conn) bodyRead() {
-	c.mu.Lock()
-	c.inside = true
-	c.mu.Unlock()
 }
 
 // Response is the ResponseWriter for a plain request. It is sent when the handler returns, or
@@ -158,6 +147,28 @@ func (a *Response) NoStore() { a.noStore = true }
 
 // ExtendRead gives the client d more time to send the body.
 func (a *Response) ExtendRead(d time.Duration) { a.conn.since = a.conn.since.Add(d) }
+
+// Detach moves the request off the event loop, which would otherwise serve nobody else until the
+// handler returns or the watchdog steps in. Call it before anything that may wait or compute for
+// long. Reading the body, writing the response and the request context's Done do so themselves.
+func (a *Response) Detach() { a.conn.detach() }
+
+// Deferred is a request whose handler has returned without responding; see [Response.Defer].
+type Deferred interface {
+	// Finish responds, after the request's round has been committed. It runs like a handler.
+	Finish()
+}
+
+// Defer postpones the response, so that one call of [Options.Commit] can do the work of all the
+// requests in a round. The handler must then return. The request and the Response stay valid until
+// d.Finish has returned. Defer does nothing and returns false if the request is not on a loop.
+func (a *Response) Defer(d Deferred) bool {
+	if r := a.conn.runner.Load(); r == nil || r.isCommitter() {
+		return false
+	}
+	a.conn.deferred = d
+	return true
+}
 
 // finish sends the response if it has not been sent. After an error the client may have received
 // part of it, so the connection must not be reused.

@@ -11,6 +11,22 @@ import (
 	"time"
 )
 
+// Options configures a [Server].
+type Options struct {
+	// Loops is the number of event loops. If it is 0, net/http serves everything.
+	Loops int
+	// IsPlain reports whether a loop may serve a method and path. It is called only for GET and
+	// POST, and only for paths without escapes.
+	IsPlain func(method, path string) bool
+	// Commit does the work of the requests that were deferred in one round. It may block, and may
+	// be called concurrently.
+	Commit func([]Deferred)
+	// Wrap, if set, returns the listener to accept from. If it wraps the connections too, they must
+	// have a method NetConn that returns the original, like a tls.Conn.
+	Wrap   func(net.Listener) net.Listener
+	Logger *slog.Logger
+}
+
 // Server handles plain requests itself and hands all others to net/http.
 type Server struct {
 	web      *http.Server
@@ -27,12 +43,13 @@ type Server struct {
 
 // New returns a server for ln. It takes its handler, timeouts and limits from web, which also
 // serves the requests that are not plain. All of web's timeouts and MaxHeaderBytes must be set.
-//
-// isPlain reports whether this package may serve a method and path. It is called only for GET and
-// POST, and only for paths without escapes. If it is nil, net/http serves everything.
-func New(web *http.Server, ln net.Listener, isPlain func(method, path string) bool, logger *slog.Logger) *Server {
+// Except on Linux, net/http serves all TCP connections. The caller must call Shutdown or Close.
+func New(web *http.Server, ln net.Listener, o Options) *Server {
+	if ln = newListener(ln, o); o.Wrap != nil {
+		ln = o.Wrap(ln)
+	}
 	s := &Server{
-		web: web, isPlain: isPlain, logger: logger, listener: ln, others: newHandover(ln.Addr()), conns: map[*conn]struct{}{},
+		web: web, isPlain: o.IsPlain, logger: o.Logger, listener: ln, others: newHandover(ln.Addr()), conns: map[*conn]struct{}{},
 	}
 	s.empty.L = &s.mu
 	if given := web.ConnContext; given != nil { // it must see the connections that ln returned
@@ -97,18 +114,21 @@ func (s *Server) accept() error {
 }
 
 func (s *Server) begin(from net.Conn) {
-	if s.isPlain == nil {
+	under := socketOf(from)
+	if under == nil {
 		s.others.give(from)
 		return
 	}
-	c := newConn(s, from)
+	c := newConn(s, from, under)
 	s.mu.Lock()
 	s.conns[c] = struct{}{}
 	s.mu.Unlock()
 	if s.stopping.Load() { // stop may have missed this connection
 		c.closeIdle()
 	}
-	go c.serve()
+	if !under.park(c) {
+		go c.serve(nil)
+	}
 }
 
 func (s *Server) remove(c *conn) {

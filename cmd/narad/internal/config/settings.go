@@ -58,8 +58,8 @@ var settings = []setting{
 			"[security.md](security.md#browsers)."),
 	boolean("http.direct", "NARAD_HTTP_DIRECT", func(c *Config) *bool { return &c.HTTP.Direct },
 		true).
-		means("Serve simple produce, consume and ack requests on a fast path that bypasses `net/http`. " +
-			"Set it to `false` to rule the fast path out when debugging an HTTP incompatibility."),
+		means("Serve simple produce, consume and ack requests on an event loop instead of `net/http` (Linux only). " +
+			"Set it to `false` to rule the loop out when debugging an HTTP incompatibility."),
 	number("http.max_consume_in_flight_per_identity", "NARAD_HTTP_MAX_CONSUME_IN_FLIGHT_PER_IDENTITY",
 		func(c *Config) *int { return &c.HTTP.MaxConsumes }, 1024, 1, 1<<20, "no limit").
 		means("Maximum concurrent consumes per user, or per address if security is " +

@@ -23,7 +23,7 @@ var features = []string{
 	"slow-moves",  // more data, at the lowest move rate
 	"snapshots",   // frequent Raft snapshots, and a short log
 	"batches",     // batch produces
-	"net-http",    // the fast path is off
+	"net-http",    // the event loop is off
 	"conformance", // a sample of the HTTP conformance cases, after the faults
 	"grown",       // the cluster starts as a single node
 	"remote",      // a remote child, which copies to a second cluster

@@ -1,0 +1,103 @@
+package plainhttp
+
+import (
+	"errors"
+	"net"
+	"os"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"narad/internal/rawsock"
+)
+
+// epoll is the poller for TCP connections.
+type epoll struct {
+	fd, wake int
+	events   [maxEvents]unix.EpollEvent
+}
+
+// maxEvents limits the length of a round, which must normally end before the watchdog steps in.
+const maxEvents = 128
+
+func newEpoll() (poller, error) {
+	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
+		return nil, os.NewSyscallError("epoll_create1", err)
+	}
+	p := &epoll{fd: fd}
+	if p.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+		unix.Close(fd)
+		return nil, os.NewSyscallError("eventfd", err)
+	}
+	if err := p.watch(p.wake, unix.EPOLLIN); err != nil {
+		p.close()
+		return nil, err
+	}
+	return p, nil
+}
+
+func (p *epoll) watch(fd int, events uint32) error {
+	e := unix.EpollEvent{Events: events | unix.EPOLLET, Fd: int32(fd)}
+	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.fd, unix.EPOLL_CTL_ADD, fd, &e))
+}
+
+// add replaces c with a duplicate of its descriptor. Otherwise every packet would also wake the Go
+// runtime's poller.
+func (p *epoll) add(c net.Conn) (fd int, _ descriptor, err error) {
+	raw, err := c.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		return 0, nil, err
+	}
+	closed := raw.Control(func(from uintptr) { fd, err = unix.FcntlInt(from, unix.F_DUPFD_CLOEXEC, 0) })
+	if err := errors.Join(closed, err); err != nil {
+		return 0, nil, err
+	}
+	if err := p.watch(fd, unix.EPOLLIN|unix.EPOLLOUT|unix.EPOLLRDHUP); err != nil {
+		unix.Close(fd)
+		return 0, nil, err
+	}
+	c.Close()
+	return fd, rawSocket(fd), nil
+}
+
+func (p *epoll) wait(dst []event, block bool) []event {
+	// A busy loop never has to wait, and so never gives up its processor.
+	ready, _, _ := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.fd), uintptr(unsafe.Pointer(&p.events)), maxEvents, 0, 0, 0)
+	n := int(ready) // negative after an error
+	if n <= 0 && block {
+		var err error
+		if n, err = unix.EpollWait(p.fd, p.events[:], -1); err != nil && err != unix.EINTR {
+			panic(os.NewSyscallError("epoll_wait", err)) // only a closed descriptor causes this
+		}
+	}
+	for _, e := range p.events[:max(n, 0)] {
+		const broken = unix.EPOLLHUP | unix.EPOLLERR
+		hungUp := e.Events&(unix.EPOLLRDHUP|broken) != 0
+		dst = append(dst, event{
+			id: int(e.Fd), hungUp: hungUp, readable: hungUp || e.Events&unix.EPOLLIN != 0,
+			writable: e.Events&(unix.EPOLLOUT|broken) != 0,
+		})
+	}
+	return dst
+}
+
+func (p *epoll) interrupt() { unix.Write(p.wake, []byte{1, 0, 0, 0, 0, 0, 0, 0}) }
+
+func (p *epoll) close() {
+	unix.Close(p.wake)
+	unix.Close(p.fd)
+}
+
+// rawSocket is the descriptor of a non-blocking socket.
+type rawSocket int
+
+func (fd rawSocket) read(p []byte) (int, error)  { return rawsock.Read(int(fd), p) }
+func (fd rawSocket) write(p []byte) (int, error) { return rawsock.Write(int(fd), p) }
+func (fd rawSocket) closeWrite() error           { return unix.Shutdown(int(fd), unix.SHUT_WR) }
+func (fd rawSocket) close()                      { unix.Close(int(fd)) }
+
+func (fd rawSocket) peek() (int, error) {
+	n, _, err := unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_PEEK)
+	return n, err
+}

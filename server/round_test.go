@@ -1,0 +1,117 @@
+package server
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+)
+
+// hookedRounds is a queue that calls before ahead of each ProduceEach.
+type hookedRounds struct {
+	Queue
+	before func([]engine.Message)
+}
+
+func (q hookedRounds) ProduceEach(messages []engine.Message, errs []error) {
+	q.before(messages)
+	q.Queue.ProduceEach(messages, errs)
+}
+
+// sendUntil sends a request on new connections until reached has a value. A request misses the loop
+// if the watchdog happens to step in.
+func sendUntil(t *testing.T, s *served, request string, reached chan struct{}) *bufio.Reader {
+	for {
+		c, from := s.dialDirect()
+		_, err := io.WriteString(c, request)
+		require.NoError(t, err)
+		select {
+		case <-reached:
+			return from
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+// While a round's fsync hangs, its produces get no response, and everything else is served.
+func TestHungRound(t *testing.T) {
+	s := newServed(t, Options{})
+	s.topic(`"name":"orders"`)
+	s.produceTo("orders", "", "early")
+	reached, release := make(chan struct{}, 1), make(chan struct{})
+	var once sync.Once
+	s.server.queue = hookedRounds{s.server.queue, func([]engine.Message) {
+		once.Do(func() {
+			reached <- struct{}{}
+			<-release
+		})
+	}}
+	hung := sendUntil(t, s, post("/v1/topics/orders/produce", "late"), reached)
+
+	c, from := s.dialDirect()
+	resp, body := ask(t, c, from, get("/v1/topics/orders/consume?wait=10s"))
+	require.Equal(t, 200, resp.StatusCode)
+	resp, _ = ask(t, c, from, post("/v1/topics/orders/ack?receipt_handle="+parseMessage(t, body).Handle, ""))
+	require.Equal(t, 204, resp.StatusCode)
+	resp, _ = ask(t, c, from, get("/healthz"))
+	require.Equal(t, 200, resp.StatusCode)
+	require.Equal(t, int64(1), s.server.producing.Load())
+
+	close(release)
+	resp, _ = responded(t, hung, "POST")
+	require.Equal(t, 202, resp.StatusCode)
+	require.Zero(t, s.server.producing.Load())
+}
+
+// A produce whose topic is replaced before its round ends is validated and stored again.
+func TestRoundOutlivesTopic(t *testing.T) {
+	s := newServed(t, Options{})
+	s.topic(`"name":"orders"`)
+	reached := make(chan struct{}, 1)
+	var once sync.Once
+	s.server.queue = hookedRounds{s.server.queue, func([]engine.Message) {
+		once.Do(func() {
+			require.NoError(t, s.engine.DeleteTopic("orders"))
+			_, err := s.engine.CreateTopic(engine.TopicSpec{Name: "orders", Tracked: true})
+			require.NoError(t, err)
+			reached <- struct{}{}
+		})
+	}}
+	resp, _ := responded(t, sendUntil(t, s, post("/v1/topics/orders/produce", "1"), reached), "POST")
+	require.Equal(t, 202, resp.StatusCode)
+	require.NotEmpty(t, resp.Header.Get(idHeader), "the new topic is tracked")
+	require.Equal(t, 200, s.get("/v1/topics/orders/consume?wait=10s").status)
+}
+
+// Produces that share a round each get their own result.
+func TestRoundResults(t *testing.T) {
+	s := newServed(t, Options{})
+	s.topic(`"name":"jobs","tracked":true`)
+	conns := make([]net.Conn, 40)
+	for i := range conns {
+		conns[i] = s.dial()
+	}
+	for round := range 5 {
+		for i, c := range conns {
+			target := fmt.Sprintf("/v1/topics/jobs/produce?id=%d-%d&partition=%d", round, i, i%4)
+			_, err := io.WriteString(c, post(target, "x"))
+			require.NoError(t, err)
+		}
+		for i, c := range conns {
+			resp, _ := responded(t, bufio.NewReader(c), "POST")
+			if i%4 == 3 { // there are three partitions
+				require.Equal(t, 400, resp.StatusCode)
+				continue
+			}
+			require.Equal(t, 202, resp.StatusCode)
+			require.Equal(t, fmt.Sprintf("%d-%d", round, i), resp.Header.Get(idHeader))
+		}
+	}
+}
