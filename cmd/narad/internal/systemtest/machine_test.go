@@ -164,7 +164,7 @@ func (r *run) launch(m *machine) *process {
 			Listen: func(addr string) (net.Listener, error) { return r.net.listen(p.host, addr) },
 			Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return r.net.dial(ctx, p.host, addr) },
 			Lookup: r.lookUp,
-			Env:    env.Simulated(&goroutines{skew: &m.skew}, mounted{disk.FS(m.volume.disk, p.beforeIO)}),
+			Env:    env.Simulated(&goroutines{skew: &m.skew}, r.fileSystem(m.volume.disk, p.beforeIO)),
 			Opened: func(n *node.Node) { r.watch(p, n) }, IOProgress: p.ioProgress, PasswordCost: bcrypt.MinCost,
 		},
 	}
@@ -324,6 +324,7 @@ func (r *run) watch(p *process, n *node.Node) {
 		state := n.State()
 		r.checkOwners(last.Swap(state), state)
 		r.checkInheritance(state)
+		r.checkNoBadChange(state)
 		r.checkMoveCount(n.Moves())
 		r.mu.Lock()
 		defer r.mu.Unlock()

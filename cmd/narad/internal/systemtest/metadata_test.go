@@ -214,6 +214,42 @@ func (c *change) send(ctx context.Context, api *client.Client, rng *rand.Rand) (
 	return err
 }
 
+// badLimit is the valid part of each invalid change. No topic may ever have it.
+const badLimit = 4242
+
+// changeBadly sends topic changes that must be rejected as a whole.
+func (r *run) changeBadly(int, func()) {
+	deadLetter := func(target string) client.TopicPatch {
+		return client.TopicPatch{MaxDeliveries: new(3), DeadLetterTopic: &target}
+	}
+	patches := []client.TopicPatch{
+		{Partitions: new(1), Tracked: true}, // only a change with a retry setting is atomic
+		{VisibilityMs: new(int64(1234))},    // the topic is not tracked
+		{BackoffMs: make([]int64, metastore.MaxBackoffPauses+1)},
+		{BackoffMs: []int64{-1}},
+		{DedupWindowMs: new(int64(metastore.MaxDedupWindowMs + 1))},
+		{DedupRecords: new(metastore.MaxDedupRecords + 1)},
+		{MaxDeliveries: new(metastore.MaxMaxDeliveries + 1), DeadLetterTopic: new(emptyTopic)},
+		{MaxDeliveries: new(3)},
+		deadLetter(probeTopic), deadLetter("not a name"), deadLetter("absent"),
+		deadLetter("replica"), // a child, if it exists
+	}
+	for _, patch := range shuffled(patches)[:3] {
+		patch.MaxInFlight = new(badLimit)
+		_, err := r.any().client.PatchTopic(context.Background(), probeTopic, patch)
+		if err == nil {
+			r.violation("an invalid change was accepted: %s", must(json.Marshal(patch)))
+		}
+	}
+}
+
+// checkNoBadChange checks that no part of an invalid change has been applied.
+func (r *run) checkNoBadChange(s *metastore.State) {
+	if t, _ := s.Topic(probeTopic); t.MaxInFlight == badLimit || t.Tracked {
+		r.violation("in version %d, an invalid change has been applied: %+v", s.Sequence(), t)
+	}
+}
+
 // emptyTopic never has a message.
 const emptyTopic = "empty"
 

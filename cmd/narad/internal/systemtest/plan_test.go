@@ -31,6 +31,17 @@ var features = []string{
 	"dns",         // peers have host names, and lookups are slow or fail
 }
 
+// rarerFeatures each have probability 1/3.
+var rarerFeatures = []string{
+	"purges",       // a topic is purged between two produces
+	"bad-changes",  // topic changes with an invalid setting
+	"few-files",    // a low descriptor limit, so that files are opened for each use
+	"mount-points", // the directories of short-lived topics cannot be renamed or removed
+	"clock-rot",    // the clock file is damaged while a node is down
+	"imported",     // the first node's volume was written by an embedded engine
+	"intruder",     // garbage, idle connections and wrong credentials on the peer ports
+}
+
 // kind is a kind of fault or operator action.
 type kind struct {
 	name  string
@@ -157,6 +168,11 @@ func newPlan(seed uint64) plan {
 		}
 		if rng.IntN(2) == 0 {
 			p.Features = append(p.Features, "spills") // its ledgers are small, and one gets many delays
+		}
+	}
+	for _, f := range rarerFeatures {
+		if rng.IntN(3) == 0 && (f != "intruder" || p.Nodes > 1) && (f != "imported" || p.Nodes == 1 || p.has("grown")) {
+			p.Features = append(p.Features, f)
 		}
 	}
 	slices.Sort(p.Faults)

@@ -64,6 +64,7 @@ type run struct {
 	destroyed  []destruction
 	changes    []change
 	unconsumed []unconsumed
+	purged     []string // topics that had accepted stalePayload before
 	children   []child
 	failures   []failure
 	excuses    map[string]int
@@ -150,11 +151,18 @@ func (r *run) setUp() bool {
 	if r.single {
 		r.machines = all[:1]
 	}
+	var embedded *metastore.State
+	if r.plan.has("imported") {
+		embedded = r.embed(all[0])
+	}
 	for _, m := range r.machines {
 		r.start(m)
 	}
 	if !r.await("the first start", time.Minute, r.settled) {
 		return false
+	}
+	if embedded != nil {
+		r.checkImported(embedded)
 	}
 	for _, name := range slices.Backward(r.traffic.Topics()) { // the dead-letter topic comes first
 		spec := client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/internal/age"
 	"narad/internal/metastore/raft"
 	"narad/internal/record"
 	"narad/sim/torture"
@@ -105,7 +106,24 @@ func (r *run) anyEnd(s step) func(*machine) {
 }
 
 func (r *run) outage(s step, end func(*machine)) {
-	r.eachVictim(s, func(m *machine) { r.bounce(m, end, func() { time.Sleep(s.For) }) })
+	r.eachVictim(s, func(m *machine) {
+		r.bounce(m, end, func() {
+			if r.plan.has("clock-rot") {
+				r.rotClock(m)
+			}
+			time.Sleep(s.For)
+		})
+	})
+}
+
+// rotClock flips a bit in a stopped node's clock file. That excuses nothing: the node must start,
+// keep its messages and replace the file.
+func (r *run) rotClock(m *machine) {
+	d := r.volumeOf(m).disk
+	if info, ino, err := d.Lookup(d.Root(), "data/"+age.MarkName); err == nil && info.Size > 0 {
+		r.note("%s: a bit of the clock file flips", m.name)
+		d.FlipBit(ino, rand.Int64N(info.Size*8))
+	}
 }
 
 func (r *run) crash(s step)     { r.outage(s, r.sigkill) }

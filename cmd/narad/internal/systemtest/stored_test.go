@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
@@ -33,6 +34,8 @@ type unconsumed struct {
 	era            int64
 	outlived       int // how many entries of run.destroyed it is known to have survived
 }
+
+const stalePayload = "<sent before the purge>"
 
 func (r *run) setUpStored() {
 	if r.plan.has("children") {
@@ -76,6 +79,13 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 		}
 		pause()
 	})
+	repeat("purges", func(i int, pause func()) {
+		if i < 3 {
+			r.purgeAndRefill(fmt.Sprint("purged-", i), pause)
+		}
+	})
+	repeat("bad-changes", r.changeBadly)
+	repeat("intruder", r.intrude)
 	repeat("children", r.attachAndDetach)
 	repeat("schemas", func(i int, pause func()) {
 		if i < 2 { // each adds six partitions
@@ -84,6 +94,41 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 	})
 	repeat("redrive", func(i int, _ func()) { r.traffic.Redrive(1 + i%3) })
 	repeat("users", func(i int, _ func()) { r.revokeDuringPoll(i) })
+}
+
+// purgeAndRefill purges a new topic. Its earlier messages must be gone, and later ones must stay.
+func (r *run) purgeAndRefill(name string, pause func()) {
+	if slices.Contains(r.plan.Faults, "recover") {
+		return // that may roll a purge back
+	}
+	ctx := context.Background()
+	if _, err := r.any().client.CreateTopic(ctx, client.TopicSpec{Name: name}); err != nil {
+		return
+	}
+	for range 3 {
+		// A failed produce may still be on its way, and a provisional message survives a purge.
+		p, m := r.any(), client.Outgoing{Topic: name, Payload: []byte(stalePayload)}
+		if !p.holdsLease() || p.client.Produce(ctx, m) != nil || !p.holdsLease() {
+			return
+		}
+	}
+	if rand.IntN(2) == 0 { // or else the messages are not dispatched yet
+		pause()
+	}
+	if _, err := r.any().client.PurgeTopic(ctx, name, client.PurgeOptions{}); err != nil {
+		return
+	}
+	for range 3 {
+		r.store(name, 0)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.purged = append(r.purged, name)
+}
+
+// holdsLease reports whether a process is running, and has a valid membership lease.
+func (p *process) holdsLease() bool {
+	return p.serving.Load() && !p.ending.Load() && p.broker.Load().MembershipValid()
 }
 
 // attachAndDetach gives the parent a child for a while, and sometimes pauses it in between.
@@ -155,6 +200,11 @@ func (r *run) checkStored() {
 		r.checkChild(c)
 	}
 	topics := map[string]map[string]int{}
+	for _, name := range r.purged {
+		if topics[name], _ = r.consumeAll(r.any, name); topics[name][stalePayload] > 0 {
+			r.violation("%s has a message that was accepted before its purge", name)
+		}
+	}
 	for _, m := range r.unconsumed {
 		if topics[m.topic] == nil {
 			topics[m.topic], _ = r.consumeAll(r.any, m.topic)
@@ -241,11 +291,17 @@ func (r *run) checkChild(c child) {
 	}
 }
 
-// inspect runs "narad inspect --verify" on a stopped node. Only bit rot may leave damage behind,
-// and only in its partition.
+// inspect checks the files of a stopped node.
 func (r *run) inspect(m *machine) {
+	d := r.volumeOf(m).disk
+	must(d.Mkdir(d.Root(), "data/raft")) // stands for the real one
+	r.inspectFiles(m)
+}
+
+// inspectFiles runs "narad inspect --verify". Only bit rot may leave damage behind, and only in its
+// partition.
+func (r *run) inspectFiles(m *machine) {
 	v := r.volumeOf(m)
-	must(v.disk.Mkdir(v.disk.Root(), "data/raft")) // stands for the real one
 	e := env.Simulated(&goroutines{skew: &m.skew}, mounted{disk.FS(v.disk)})
 	report := must(inspect.Run(e, "data", inspect.Options{
 		Verify: true, Records: true,

@@ -7,8 +7,10 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"narad/env"
@@ -117,6 +119,78 @@ type mounted struct{ vfs.FS }
 
 func (m mounted) OpenRoot(_ string, create bool) (vfs.Dir, error) {
 	return m.FS.OpenRoot("data", create)
+}
+
+// fileSystem returns what a node sees of its disk.
+func (r *run) fileSystem(d *disk.Disk, hooks ...disk.Hook) vfs.FS {
+	if r.plan.has("mount-points") {
+		hooks = append(hooks, func(op disk.Op) error { return crossesMount(d, op) })
+	}
+	fsys := mounted{disk.FS(d, hooks...)}
+	if r.plan.has("few-files") {
+		return fewFiles{fsys}
+	}
+	return fsys
+}
+
+// mountPoint matches the directory of a short-lived topic at the start of a path.
+var mountPoint = regexp.MustCompile(`^topics/(key|purged)-[-\d]+(/|$)`)
+
+// crossesMount fails as Linux does if each such directory, once it exists, is a mount point.
+func crossesMount(d *disk.Disk, op disk.Op) error {
+	if op.Kind != disk.OpRename && op.Kind != disk.OpRemove {
+		return nil
+	}
+	if op.Kind == disk.OpRename && mountPoint.FindString(path.Dir(op.Path)+"/") != mountPoint.FindString(path.Dir(op.Target)+"/") {
+		return syscall.EXDEV
+	}
+	for _, name := range []string{op.Path, op.Target} {
+		if name != "" && mountPoint.FindString(name) == name {
+			if _, _, err := d.Lookup(d.Root(), "data/"+name); err == nil {
+				return syscall.EBUSY
+			}
+		}
+	}
+	return nil
+}
+
+// fewFiles reports a descriptor limit that leaves the engine almost none to keep open. Like a real
+// one on Linux, its root is a [vfs.Walker], which is how those files are then reached.
+type fewFiles struct{ vfs.FS }
+
+func (fewFiles) OpenFileLimit() int { return 16 }
+
+func (f fewFiles) OpenRoot(path string, create bool) (vfs.Dir, error) {
+	root, err := f.FS.OpenRoot(path, create)
+	if err != nil {
+		return nil, err
+	}
+	return walker{root, root.(vfs.SpaceReporter)}, nil
+}
+
+type walker struct {
+	vfs.Dir
+	vfs.SpaceReporter
+}
+
+func (w walker) StatWithin(dir, base string) (d, f vfs.ID, err error) {
+	in, err := w.OpenDir(dir)
+	if err != nil {
+		return d, f, err
+	}
+	defer in.Close()
+	info, err := in.Stat(base)
+	return in.ID(), info.ID, err
+}
+
+func (w walker) OpenWithin(dir, base string) (f vfs.File, d vfs.ID, err error) {
+	in, err := w.OpenDir(dir)
+	if err != nil {
+		return nil, d, err
+	}
+	defer in.Close()
+	f, err = in.Open(base)
+	return f, in.ID(), err
 }
 
 type chance struct{}
