@@ -184,9 +184,11 @@ func TestBehindIgnoresLaterMessages(t *testing.T) {
 				_ = n.Produce(engine.Message{Topic: "parent", Payload: []byte("x")})
 			}
 		})
-		f.Sleep(50 * time.Millisecond)
 		var behind []fanout.Child
-		f.at.Do(func(n *node.Node) { behind = n.Fanout.Behind(f.parent) })
+		for range 10 {
+			f.Sleep(20 * time.Millisecond)
+			f.at.Do(func(n *node.Node) { behind = append(behind, n.Fanout.Behind(f.parent)...) })
+		}
 		done = true
 		require.Empty(t, behind)
 	})
