@@ -171,13 +171,28 @@ func newPlan(seed uint64) plan {
 		}
 	}
 	for _, f := range rarerFeatures {
-		if rng.IntN(3) == 0 && (f != "intruder" || p.Nodes > 1) && (f != "imported" || p.Nodes == 1 || p.has("grown")) {
+		if rng.IntN(3) == 0 && p.admits(f) {
 			p.Features = append(p.Features, f)
 		}
 	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p
+}
+
+// admits reports whether one of rarerFeatures fits the rest of the plan.
+func (p plan) admits(feature string) bool {
+	switch feature {
+	case "intruder":
+		return p.Nodes > 1
+	case "imported":
+		return p.Nodes == 1 || p.has("grown")
+	case "purges":
+		// A recovery may undo a purge. A restored volume cannot tell one from a rollback, so it
+		// quarantines the purged messages, and is degraded until an operator removes them.
+		return !p.enables("recover") && !p.enables("restore") && !p.enables("raft-rot")
+	}
+	return true
 }
 
 func (p plan) has(feature string) bool { return slices.Contains(p.Features, feature) }

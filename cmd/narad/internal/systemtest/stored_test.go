@@ -98,9 +98,6 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 
 // purgeAndRefill purges a new topic. Its earlier messages must be gone, and later ones must stay.
 func (r *run) purgeAndRefill(name string, pause func()) {
-	if slices.Contains(r.plan.Faults, "recover") {
-		return // that may roll a purge back
-	}
 	ctx := context.Background()
 	if _, err := r.any().client.CreateTopic(ctx, client.TopicSpec{Name: name}); err != nil {
 		return
