@@ -18,6 +18,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
 	"narad/segment"
@@ -137,6 +138,24 @@ func TestPurgeTopic(t *testing.T) {
 		l.close()
 		l.mustBoot()
 		require.Empty(t, l.all("t"))
+	})
+}
+
+// Deleting a user changes the topics that it owns, and does not wait for a purge.
+func TestPurgeWhileItsOwnerIsDeleted(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.call(func(e *Engine) {
+			require.NoError(t, e.meta.CreateUser(metastore.User{Name: "ann", PasswordHash: []byte("x")}))
+			_, err := e.CreateTopic(TopicSpec{Name: "t", Owner: "ann"})
+			require.NoError(t, err)
+			others := e.env.NewGroup()
+			others.Go("delete the owner", func() { require.NoError(t, e.meta.DeleteUser("ann")) })
+			after, err := e.PurgeTopic("t")
+			others.Wait()
+			require.NoError(t, err)
+			require.Empty(t, after.Owner)
+		})
 	})
 }
 
