@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"runtime"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -14,6 +15,7 @@ import (
 // epoll is the poller for TCP connections.
 type epoll struct {
 	fd, wake int
+	yields   bool // there is only one processor
 	events   [maxEvents]unix.EpollEvent
 }
 
@@ -25,7 +27,7 @@ func newEpoll() (poller, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("epoll_create1", err)
 	}
-	p := &epoll{fd: fd}
+	p := &epoll{fd: fd, yields: runtime.GOMAXPROCS(0) == 1}
 	if p.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
 		unix.Close(fd)
 		return nil, os.NewSyscallError("eventfd", err)
@@ -62,7 +64,11 @@ func (p *epoll) add(c net.Conn) (fd int, _ descriptor, err error) {
 }
 
 func (p *epoll) wait(dst []event, block bool) []event {
-	// A busy loop never has to wait, and so never gives up its processor.
+	// A busy loop never has to wait, and so never gives up its processor. If there is no other,
+	// committers and all other goroutines would run only when the runtime preempts it.
+	if p.yields && block {
+		runtime.Gosched()
+	}
 	ready, _, _ := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.fd), uintptr(unsafe.Pointer(&p.events)), maxEvents, 0, 0, 0)
 	n := int(ready) // negative after an error
 	if n <= 0 && block {
