@@ -24,6 +24,7 @@
 // to wait keeps its request, and another carries on with the loop. Known waits hand the loop over
 // at once (see [Response.Detach]). A watchdog does so for all others, such as a cold read or a
 // stalled fsync. A missing Detach thus costs others a few milliseconds, and never correctness.
+// The exception is [Deferred.Finish]: the watchdog does not look at a committer's responses.
 //
 // # Invariants
 //

@@ -81,12 +81,13 @@ func (r *runner) run(turn uint64) {
 			if r.queue = round; round == nil {
 				return
 			}
-		case len(l.deferred) == 0 && l.isDone():
-			l.polling = true // for good, which stops the watchdog
-			l.poller.close()
-			l.workers.stop()
-			return
 		case len(l.deferred) == 0 || l.committers > 0 && l.placement.aside(len(l.deferred)):
+			if l.isDone() { // the committers take what is still deferred
+				l.polling = true // for good, which stops the watchdog
+				l.poller.close()
+				l.workers.stop()
+				return
+			}
 			l.pollLocked(true)
 		case l.polls < maxPolls:
 			l.pollLocked(false)
@@ -132,6 +133,7 @@ func (l *loop) pollLocked(block bool) {
 	l.polling = true
 	l.mu.Unlock()
 	l.events = l.poller.wait(l.events[:0], block)
+	others := false
 	for _, e := range l.events {
 		l.socketsMu.Lock()
 		s := l.sockets[e.id]
@@ -139,11 +141,16 @@ func (l *loop) pollLocked(block bool) {
 		if s == nil {
 			continue
 		}
-		if c := s.notify(e); c != nil {
+		c, woke := s.notify(e)
+		if c != nil {
 			l.queue = append(l.queue, c) // nobody else uses the queue during a poll
 		}
+		others = others || woke
 	}
 	l.mu.Lock()
+	if others { // such as net/http's requests, which depend on the polls just as much
+		l.placement.served()
+	}
 	l.polling, l.progress = false, minServed
 	switch {
 	case block:

@@ -34,6 +34,8 @@ const (
 // echo is a server that responds with the request's body. The path selects how:
 //
 //	/defer    after the round's commit
+//	/late     like /defer, after it has slept without detaching
+//	/linger   like /defer, but it then detaches and sleeps
 //	/detach   after it has detached and slept
 //	/wait     after it has waited on the request's context
 //	/slow     after it has slept without detaching
@@ -52,9 +54,14 @@ type deferredEcho struct {
 	w         http.ResponseWriter
 	body      []byte
 	committed bool
+	sleep     time.Duration
 }
 
 func (d *deferredEcho) Finish() {
+	if d.sleep > 0 {
+		d.w.(*Response).Detach()
+		time.Sleep(d.sleep)
+	}
 	if d.committed {
 		d.w.Write(d.body)
 	}
@@ -69,6 +76,12 @@ func (e *echo) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case a == nil:
 	case r.URL.Path == "/defer" && a.Defer(&deferredEcho{w: w, body: body}):
 		return
+	case r.URL.Path == "/linger" && a.Defer(&deferredEcho{w: w, body: body, sleep: e.sleep}):
+		return
+	case r.URL.Path == "/late":
+		if time.Sleep(e.sleep); a.Defer(&deferredEcho{w: w, body: body}) {
+			return
+		}
 	case r.URL.Path == "/detach":
 		a.Detach()
 		time.Sleep(e.sleep)
@@ -292,6 +305,57 @@ func TestStuckCommitterIsBypassed(t *testing.T) {
 	})
 }
 
+// The watchdog does not add a committer while one is making progress, and the loop starts one at
+// once when there is none.
+func TestOneCommitterAtATime(t *testing.T) {
+	const commitTime = slowCommit + fastCommit
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		e.delayBehind(t, commitTime, "/")
+		began := time.Now()
+		for range 100 {
+			e.send(t, post("/defer", "a"))
+			time.Sleep(commitTime / 7)
+		}
+		synctest.Wait()
+		require.Len(t, e.rounds, 2+int(time.Since(began)/commitTime))
+		time.Sleep(time.Second)
+		began = time.Now()
+		require.Equal(t, "b", e.send(t, post("/defer", "b")).receive())
+		require.Equal(t, commitTime, time.Since(began))
+	})
+}
+
+// A commit counts as slow as soon as it is stuck, not only once it has returned.
+func TestStuckCommitStopsTheLoopOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		e.commitTime.Store(int64(time.Hour))
+		e.send(t, post("/defer", "a"))
+		time.Sleep(time.Second)
+		require.Zero(t, e.delayBehind(t, time.Second, "/"))
+	})
+}
+
+// A handler may defer its request after the watchdog has replaced it, while the loop is idle (L2).
+func TestLateDeferIsCommitted(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		require.Equal(t, "a", e.send(t, post("/late", "a")).receive())
+		require.Equal(t, []int{1}, e.rounds)
+	})
+}
+
+// A request that waits after its commit does not hold up the rest of a committer's round.
+func TestDetachFromCommitter(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		e.delayBehind(t, slowCommit+fastCommit, "/")
+		e.send(t, post("/defer", "a"))
+		e.send(t, post("/linger", "b"))
+		began := time.Now()
+		require.Equal(t, "c", e.send(t, post("/defer", "c")).receive())
+		require.Less(t, time.Since(began), e.sleep)
+		require.Equal(t, []int{1, 1, 2}, e.rounds)
+	})
+}
+
 // slowPoller takes long over the polls within a round, as if the thread had lost its processor.
 type slowPoller struct{ poller }
 
@@ -336,6 +400,71 @@ func TestTimeoutsBeginWithTheConnection(t *testing.T) {
 			require.Equal(t, timeout, time.Since(opened), text)
 		})
 	}
+}
+
+// The loop ends even if its last connection is closed while it waits for a committer. Otherwise
+// synctest reports a deadlock.
+func TestCloseWithRequestsDeferred(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *echo) {
+		e.delayBehind(t, slowCommit+fastCommit, "/")
+		for range 2 {
+			e.send(t, post("/defer", "a"))
+			synctest.Wait()
+		}
+		e.Close()
+		time.Sleep(time.Second)
+		require.Equal(t, []int{1, 1, 1}, e.rounds, "L2")
+	})
+}
+
+// The placement learns of every request that a commit on the loop would delay. That includes those
+// of net/http, because the loop polls for them too.
+func TestPlacementSeesOtherRequests(t *testing.T) {
+	for path, want := range map[string]bool{"/defer": false, "/other": true} {
+		inVirtualTime(t, func(t *testing.T, e *echo) {
+			c := e.send(t, "")
+			for range 2 {
+				io.WriteString(c, post(path, "a"))
+				require.Equal(t, "a", c.receive())
+				synctest.Wait()
+			}
+			require.Equal(t, want, e.sawOthers(), path)
+		})
+	}
+	e, c := overTCP(t)
+	for began := time.Now(); !e.sawOthers(); { // the watchdog may take a request off the loop
+		require.Less(t, time.Since(began), hang)
+		io.WriteString(c, post("/", "a"))
+		require.Equal(t, "a", c.receive())
+	}
+}
+
+func (e *echo) sawOthers() bool {
+	l := e.listener.(*listener).loops[0]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.placement.others > 0
+}
+
+// overTCP starts one loop and connects to it. It is for tests in which a response must not detach
+// its connection, as every write to an emulated one does.
+func overTCP(t *testing.T) (*echo, client) {
+	ln, e := listenTCP(t), new(echo)
+	e.start(t, ln, 1, &http.Server{ReadHeaderTimeout: hang, ReadTimeout: hang})
+	c, err := net.Dial("tcp", ln.Addr().String())
+	require.NoError(t, err)
+	t.Cleanup(func() { c.Close() })
+	return e, client{c, bufio.NewReader(c)}
+}
+
+// A client that pipelines gets only its first request served on the loop.
+func TestPipeliningLeavesTheLoop(t *testing.T) {
+	e, c := overTCP(t)
+	for range 10 {
+		io.WriteString(c, post("/", "a")+post("/defer", "b"))
+		require.Equal(t, "ab", c.receive()+c.receive())
+	}
+	require.Empty(t, e.rounds)
 }
 
 // Under every mix of paths, sizes and pipelining, each client gets its own responses in order, and

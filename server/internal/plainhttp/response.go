@@ -155,7 +155,8 @@ func (a *Response) Detach() { a.conn.detach() }
 
 // Deferred is a request whose handler has returned without responding; see [Response.Defer].
 type Deferred interface {
-	// Finish responds, after the request's round has been committed. It runs like a handler.
+	// Finish responds, after the request's round has been committed. It runs like a handler, but must
+	// detach before it waits, or the rest of the round may wait with it.
 	Finish()
 }
 

@@ -43,8 +43,9 @@ type direction struct {
 	fires time.Time // zero if the timer is not set
 }
 
-// notify records an event. It returns the parked connection if the caller must now serve it.
-func (s *socket) notify(e event) *conn {
+// notify records an event. It returns the parked connection if the caller must now serve it, and
+// reports whether it woke a goroutine in Read instead.
+func (s *socket) notify(e event) (c *conn, woke bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e.readable {
@@ -54,7 +55,8 @@ func (s *socket) notify(e event) *conn {
 	s.hungUp = s.hungUp || e.hungUp
 	s.checkEOFLocked()
 	s.wakeLocked(&s.out)
-	return s.wakeLocked(&s.in)
+	woke = s.in.waiting && e.readable
+	return s.wakeLocked(&s.in), woke
 }
 
 // errLocked returns the error with which a call fails before it reaches the kernel, or nil.

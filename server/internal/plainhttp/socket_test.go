@@ -65,3 +65,20 @@ func TestNoPeekAfterEvent(t *testing.T) {
 	s.notify(event{readable: true})
 	require.False(t, s.park(new(conn)))
 }
+
+// After a read that filled its buffer, only a peek can tell whether there is more.
+func TestFullReadMayLeaveMore(t *testing.T) {
+	s, d := readableSocket()
+	d.during = func() {}
+	s.Read(make([]byte, 1))
+	require.False(t, s.park(new(conn)))
+}
+
+// An EOF that came with the data has no event of its own.
+func TestEOFAfterShortRead(t *testing.T) {
+	s, d := readableSocket()
+	d.during = func() { d.eof = true }
+	s.notify(event{readable: true, hungUp: true})
+	s.Read(make([]byte, 2))
+	require.False(t, s.park(new(conn)))
+}
