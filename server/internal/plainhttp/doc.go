@@ -18,7 +18,8 @@
 //  2. Pass the deferred requests to one call of [Options.Commit], which for Narad is one fsync.
 //  3. Respond to them.
 //
-// If steps 2 and 3 would hold up other requests, a committer runs them beside the loop.
+// If steps 2 and 3 would hold up other requests for too long, a committer runs them beside the
+// loop; see placement.
 //
 // Handlers are ordinary blocking code. The loop is therefore not tied to a goroutine: one that has
 // to wait keeps its request, and another carries on with the loop. Known waits hand the loop over

@@ -224,11 +224,15 @@ func (r *runner) detach(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.current == c {
-		if !r.isCommitter() {
-			r.loop.placement.detached()
-		}
 		r.replaceLocked()
 	}
+}
+
+// record applies one of placement's methods.
+func (l *loop) record(note func(*placement)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	note(&l.placement)
 }
 
 func (r *runner) replaceLocked() {

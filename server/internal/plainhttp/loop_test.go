@@ -264,7 +264,7 @@ func TestPlacement(t *testing.T) {
 	require.False(t, p.aside(largeRound), "there are only producers")
 	p.served()
 	require.True(t, p.aside(1), "consumers have a backlog")
-	p.detached()
+	p.waited()
 	require.False(t, p.aside(1), "consumers are waiting")
 	require.True(t, p.aside(largeRound))
 	p.begin(largeRound)
@@ -420,8 +420,9 @@ func TestCloseWithRequestsDeferred(t *testing.T) {
 // The placement learns of every request that a commit on the loop would delay. That includes those
 // of net/http, because the loop polls for them too.
 func TestPlacementSeesOtherRequests(t *testing.T) {
-	for path, want := range map[string]bool{"/defer": false, "/other": true} {
+	for path, want := range map[string]bool{"/defer": false, "/other": true, "/detach": true} {
 		inVirtualTime(t, func(t *testing.T, e *echo) {
+			e.sleep = time.Second
 			c := e.send(t, "")
 			for range 2 {
 				io.WriteString(c, post(path, "a"))

@@ -19,12 +19,13 @@ const (
 // The loop is cheaper: no other thread has to be woken, and the requests that arrive meanwhile make
 // a larger next round. But it serves nobody else during the commit. That is harmless if there are
 // only producers, or if consumers are waiting for messages anyway. Consumers with a backlog would
-// get one request per sync, need two per message, and fall ever further behind.
+// get one request per sync, need two per message, and fall ever further behind. They still do
+// while other consumers on the same loop have caught up and rounds are small.
 //
 // The loop's mutex guards all fields but slow.
 type placement struct {
 	// The number of rounds for which a request still counts as recent: one that needed no commit,
-	// and one that had to wait.
+	// and one that waited for a later commit.
 	others, waiters int
 	last            int         // size of the last round
 	slow            atomic.Bool // the last commit took longer than slowCommit, or is stuck
@@ -33,8 +34,8 @@ type placement struct {
 // served records a request that needed no commit.
 func (p *placement) served() { p.others = recentRounds }
 
-// detached records a request that left the loop to wait.
-func (p *placement) detached() { p.waiters = recentRounds }
+// waited records a request that waits for a later commit.
+func (p *placement) waited() { p.waiters = recentRounds }
 
 // begin records that a round of n requests is being committed.
 func (p *placement) begin(n int) {

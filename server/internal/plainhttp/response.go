@@ -151,7 +151,16 @@ func (a *Response) ExtendRead(d time.Duration) { a.conn.since = a.conn.since.Add
 // Detach moves the request off the event loop, which would otherwise serve nobody else until the
 // handler returns or the watchdog steps in. Call it before anything that may wait or compute for
 // long. Reading the body, writing the response and the request context's Done do so themselves.
-func (a *Response) Detach() { a.conn.detach() }
+func (a *Response) Detach() {
+	if c := a.conn; c.runner.Load() != nil {
+		c.socket.loop.record((*placement).served)
+		c.detach()
+	}
+}
+
+// AwaitCommit reports that the request is about to wait for what a later commit may bring, like a
+// consume that found no message. While there are such requests, commits tend to stay on the loop.
+func (a *Response) AwaitCommit() { a.conn.socket.loop.record((*placement).waited) }
 
 // Deferred is a request whose handler has returned without responding; see [Response.Defer].
 type Deferred interface {
