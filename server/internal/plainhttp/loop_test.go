@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -106,6 +107,12 @@ func (e *echo) commit(round []Deferred) {
 	}
 }
 
+func (e *echo) roundSizes() []int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Clone(e.rounds)
+}
+
 func (e *echo) start(t *testing.T, ln net.Listener, loops int, web *http.Server) {
 	web.Handler, web.MaxHeaderBytes, web.WriteTimeout, web.IdleTimeout = e, 64<<10, 2*time.Hour, 2*time.Hour
 	e.Server = New(web, ln, Options{
@@ -185,7 +192,7 @@ func TestRoundSharesOneCommit(t *testing.T) {
 		for i, c := range e.sendTogether(t, 20, "/defer") {
 			require.Equal(t, fmt.Sprint(i), c.receive())
 		}
-		require.Equal(t, []int{20}, e.rounds)
+		require.Equal(t, []int{20}, e.roundSizes())
 	})
 }
 
@@ -228,7 +235,7 @@ func TestLargeBodiesJoinRounds(t *testing.T) {
 			require.Equal(t, body, c.receive())
 			synctest.Wait()
 		}
-		require.Len(t, e.rounds, 3)
+		require.Len(t, e.roundSizes(), 3)
 	})
 }
 
@@ -286,7 +293,7 @@ func TestCommitterGathersTheNextRound(t *testing.T) {
 		for i, c := range clients {
 			require.Equal(t, fmt.Sprint(i), c.receive())
 		}
-		require.Equal(t, []int{1, 1, 4}, e.rounds)
+		require.Equal(t, []int{1, 1, 4}, e.roundSizes())
 	})
 }
 
@@ -317,7 +324,7 @@ func TestOneCommitterAtATime(t *testing.T) {
 			time.Sleep(commitTime / 7)
 		}
 		synctest.Wait()
-		require.Len(t, e.rounds, 2+int(time.Since(began)/commitTime))
+		require.Len(t, e.roundSizes(), 2+int(time.Since(began)/commitTime))
 		time.Sleep(time.Second)
 		began = time.Now()
 		require.Equal(t, "b", e.send(t, post("/defer", "b")).receive())
@@ -339,7 +346,7 @@ func TestStuckCommitStopsTheLoopOnce(t *testing.T) {
 func TestLateDeferIsCommitted(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *echo) {
 		require.Equal(t, "a", e.send(t, post("/late", "a")).receive())
-		require.Equal(t, []int{1}, e.rounds)
+		require.Equal(t, []int{1}, e.roundSizes())
 	})
 }
 
@@ -352,7 +359,7 @@ func TestDetachFromCommitter(t *testing.T) {
 		began := time.Now()
 		require.Equal(t, "c", e.send(t, post("/defer", "c")).receive())
 		require.Less(t, time.Since(began), e.sleep)
-		require.Equal(t, []int{1, 1, 2}, e.rounds)
+		require.Equal(t, []int{1, 1, 2}, e.roundSizes())
 	})
 }
 
@@ -413,7 +420,7 @@ func TestCloseWithRequestsDeferred(t *testing.T) {
 		}
 		e.Close()
 		time.Sleep(time.Second)
-		require.Equal(t, []int{1, 1, 1}, e.rounds, "L2")
+		require.Equal(t, []int{1, 1, 1}, e.roundSizes(), "L2")
 	})
 }
 
@@ -465,7 +472,7 @@ func TestPipeliningLeavesTheLoop(t *testing.T) {
 		io.WriteString(c, post("/", "a")+post("/defer", "b"))
 		require.Equal(t, "ab", c.receive()+c.receive())
 	}
-	require.Empty(t, e.rounds)
+	require.Empty(t, e.roundSizes())
 }
 
 // Under every mix of paths, sizes and pipelining, each client gets its own responses in order, and
@@ -511,7 +518,7 @@ func TestLoopsUnderLoad(t *testing.T) {
 		})
 	}
 	clients.Wait()
-	require.NotEmpty(t, e.rounds)
+	require.NotEmpty(t, e.roundSizes())
 	require.NoError(t, e.Shutdown(context.Background()))
 	require.Eventually(t, func() bool {
 		stacks := make([]byte, 1<<20)
