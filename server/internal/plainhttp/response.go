@@ -164,8 +164,8 @@ func (a *Response) AwaitCommit() { a.conn.socket.loop.record((*placement).waited
 
 // Deferred is a request whose handler has returned without responding; see [Response.Defer].
 type Deferred interface {
-	// Finish responds, after the request's round has been committed. It runs like a handler, but must
-	// detach before it waits, or the rest of the round may wait with it.
+	// Finish responds, after the request's round has been committed. It runs like a handler, but
+	// must detach before it waits, or the rest of the round may wait with it.
 	Finish()
 }
 
