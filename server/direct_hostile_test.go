@@ -182,7 +182,7 @@ func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	require.Equal(t, 202, resp.StatusCode, "the connection stays usable")
 }
 
-// NoDirect disables the fast path, so net/http serves every request.
+// NoDirect disables the event loop, so net/http serves every request.
 func TestNoDirect(t *testing.T) {
 	s := newServed(t, Options{NoDirect: true})
 	s.topic(`"name":"orders"`)

@@ -194,7 +194,7 @@ func TestDirectParkedClientSends(t *testing.T) {
 	})
 }
 
-// A connection stays on the fast path through long polls and acks.
+// A connection stays on the event loop through long polls and acks.
 func TestDirectStaysDirect(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"orders"`)

@@ -13,7 +13,7 @@ import (
 	"narad/segment"
 )
 
-// RTY-04: the fast path caches header blocks, and must not give one request another's headers.
+// RTY-04: the event loop caches header blocks, and must not give one request another's headers.
 func TestDirectKeepsMessageHeaders(t *testing.T) {
 	s := newServed(t, Options{})
 	s.topic(`"name":"jobs","tracked":true`)
