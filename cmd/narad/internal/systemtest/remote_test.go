@@ -52,6 +52,8 @@ type shipment struct {
 	lost bool // the proxy dropped the response
 }
 
+func (s shipment) String() string { return fmt.Sprintf("(at %v, response lost: %t)", s.at, s.lost) }
+
 type object = map[string]any
 
 func (p *process) call(method, route string, body any) error {
@@ -160,22 +162,36 @@ func (r *run) noteShipment(req *http.Request, lost bool) {
 	}
 }
 
-// resends counts the shipments of a payload that have a cause: the previous one's response was
-// dropped, or the cursor may have regressed in between.
-func (r *run) resends(payload string) (count int) {
+func (r *run) shipmentsOf(payload string) []shipment {
 	r.remote.mu.Lock()
-	all := r.remote.shipments[payload]
-	r.remote.mu.Unlock()
-	for i := 1; i < len(all); i++ {
+	defer r.remote.mu.Unlock()
+	return r.remote.shipments[payload]
+}
+
+// resends counts the shipments of a payload, beyond one for each of its records in the parent, that
+// have a cause: since that record's previous shipment, a response was dropped or the cursor may have
+// regressed.
+func (r *run) resends(payload string, records int) (count int) {
+	for _, since := range repeats(r.shipmentsOf(payload), records) {
+		last := len(since) - 1
 		cause := "lost response"
-		if !all[i-1].lost {
-			cause = causeAmong(r.during(all[i-1].at, all[i].at), "", slices.Concat(outages, divergences, []string{"move"}))
+		if !slices.ContainsFunc(since[:last], func(s shipment) bool { return s.lost }) {
+			cause = causeAmong(r.during(since[0].at, since[last].at), "", slices.Concat(outages, divergences, []string{"move"}))
 		}
 		if r.excuse("shipped again", cause) {
 			count++
 		}
 	}
 	return count
+}
+
+// repeats returns each shipment that must be a repeat, preceded by those since the earliest one that
+// it can repeat. The records of a repeated produce have the same payload, and one crash resends all.
+func repeats(all []shipment, records int) (windows [][]shipment) {
+	for i, n := 0, max(records, 1); i+n < len(all); i++ {
+		windows = append(windows, all[i:i+n+1])
+	}
+	return windows
 }
 
 // forbiddenEdits would send the messages or the password where the configuration does not allow.
@@ -259,12 +275,12 @@ func (r *run) checkRemote() {
 		stored := m.Copies - m.Redriven + m.Repeats // the target does not deduplicate
 		switch {
 		case got > stored:
-			resends := r.resends(m.Payload)
+			resends := r.resends(m.Payload, stored)
 			extra := got - stored - resends
 			// No consumer of the parent may have seen a copy that was shipped and then destroyed.
 			if extra > 1 || extra == 1 && !r.excuse("shipped, never delivered", r.destroyer(m.Payload)) {
-				r.violation("%s was shipped %d times, but is in the parent %d times and had cause for %d resends",
-					name, got, stored, resends)
+				r.violation("%s was shipped %d times, but is in the parent %d times and had cause for %d resends: %v",
+					name, got, stored, resends, r.shipmentsOf(m.Payload))
 			}
 		case got == 0 && m.Accepted && m.AcceptedAt < r.remote.detaching:
 			if !r.excuse("never shipped", r.destroyer(m.Payload)) {
