@@ -18,14 +18,14 @@
 //  2. Pass the deferred requests to one call of [Options.Commit], which for Narad is one fsync.
 //  3. Respond to them.
 //
-// If steps 2 and 3 would hold up other requests for too long, a committer runs them beside the
+// If steps 2 and 3 would hold up other requests for too long, a flusher runs them beside the
 // loop; see placement.
 //
 // Handlers are ordinary blocking code. The loop is therefore not tied to a goroutine: one that has
 // to wait keeps its request, and another carries on with the loop. Known waits hand the loop over
 // at once (see [Response.Detach]). A watchdog does so for all others, such as a cold read or a
 // stalled fsync. A missing Detach thus costs others a few milliseconds, and never correctness.
-// The exception is [Deferred.Finish]: the watchdog does not look at a committer's responses.
+// The exception is [Deferred.Finish]: the watchdog does not look at a flusher's responses.
 //
 // # Invariants
 //

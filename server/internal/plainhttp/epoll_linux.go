@@ -65,7 +65,7 @@ func (p *epoll) add(c net.Conn) (fd int, _ descriptor, err error) {
 
 func (p *epoll) wait(dst []event, block bool) []event {
 	// A busy loop never has to wait, and so never gives up its processor. If there is no other,
-	// committers and all other goroutines would run only when the runtime preempts it.
+	// flushers and all other goroutines would run only when the runtime preempts it.
 	if p.yields && block {
 		runtime.Gosched()
 	}

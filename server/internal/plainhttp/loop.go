@@ -18,7 +18,7 @@ const (
 // runner serves a queue of connections on one goroutine. If that goroutine has to wait, it keeps
 // its connection, and another takes over the runner.
 //
-// A loop's own runner refills its queue by polling. The others are committers, which refill theirs
+// A loop's own runner refills its queue by polling. The others are flushers, which refill theirs
 // by committing the loop's deferred requests, and end when there are none.
 type runner struct {
 	loop *loop
@@ -39,15 +39,15 @@ type loop struct {
 	events  []event // belongs to the goroutine that polls
 
 	// These are guarded by runner.mu.
-	deferred   []*conn // waiting for the round's commit
-	polls      int     // in this round
-	polling    bool
-	placement  placement
-	committers int
-	watchdog   *time.Timer
-	watched    bool // the watchdog is set
-	progress   int  // since its last check, in connections served
-	taken      bool // since its last check, a round has begun its commit
+	deferred  []*conn // waiting for the round's commit
+	polls     int     // in this round
+	polling   bool
+	placement placement
+	flushers  int
+	watchdog  *time.Timer
+	watched   bool // the watchdog is set
+	progress  int  // since its last check, in connections served
+	taken     bool // since its last check, a round has begun its commit
 
 	socketsMu sync.Mutex // guards the fields below
 	sockets   map[int]*socket
@@ -63,7 +63,7 @@ func newLoop(p poller, commit func([]Deferred)) *loop {
 	return l
 }
 
-func (r *runner) isCommitter() bool { return r != &r.loop.runner }
+func (r *runner) isFlusher() bool { return r != &r.loop.runner }
 
 // run works until the runner ends or another goroutine takes over. Each step releases r.mu while it
 // works.
@@ -74,15 +74,15 @@ func (r *runner) run(turn uint64) {
 		switch {
 		case r.next < len(r.queue):
 			r.serveNextLocked()
-		case r.isCommitter():
+		case r.isFlusher():
 			r.mu.Unlock()
 			round := l.commitNext()
 			r.mu.Lock()
 			if r.queue = round; round == nil {
 				return
 			}
-		case len(l.deferred) == 0 || l.committers > 0 && l.placement.aside(len(l.deferred)):
-			if l.isDone() { // the committers take what is still deferred
+		case len(l.deferred) == 0 || l.flushers > 0 && l.placement.aside(len(l.deferred)):
+			if l.isDone() { // the flushers take what is still deferred
 				l.polling = true // for good, which stops the watchdog
 				l.poller.close()
 				l.workers.stop()
@@ -92,7 +92,7 @@ func (r *runner) run(turn uint64) {
 		case l.polls < maxPolls:
 			l.pollLocked(false)
 		case l.placement.aside(len(l.deferred)):
-			l.startCommitterLocked(nil)
+			l.startFlusherLocked(nil)
 		default:
 			l.commitLocked()
 		}
@@ -110,17 +110,17 @@ func (r *runner) serveNextLocked() {
 	deferred := c.serve(r)
 	r.mu.Lock()
 	l := r.loop
-	if deferred { // so r is not a committer
+	if deferred { // so r is not a flusher
 		l.deferred = append(l.deferred, c)
 	}
 	if r.turn != turn {
 		if deferred { // the loop may be waiting for input
-			l.startCommitterLocked(nil)
+			l.startFlusherLocked(nil)
 		}
 		return
 	}
 	r.current = nil
-	if !r.isCommitter() {
+	if !r.isFlusher() {
 		if l.progress++; !deferred && !committed {
 			l.placement.served()
 		}
@@ -174,7 +174,7 @@ func (l *loop) commitLocked() {
 	l.commitRound(round)
 	l.mu.Lock()
 	if l.turn != turn {
-		l.startCommitterLocked(round)
+		l.startFlusherLocked(round)
 		return
 	}
 	l.queue = append(l.queue, round...)
@@ -197,19 +197,19 @@ func (l *loop) commitRound(round []*conn) {
 	l.placement.slow.Store(time.Since(began) > slowCommit)
 }
 
-// startCommitterLocked starts a committer, which first responds to the given requests.
-func (l *loop) startCommitterLocked(committed []*conn) {
-	l.committers++
+// startFlusherLocked starts a flusher, which first responds to the given requests.
+func (l *loop) startFlusherLocked(committed []*conn) {
+	l.flushers++
 	r := &runner{loop: l, queue: committed}
 	l.workers.start(func() { r.run(0) })
 }
 
-// commitNext commits a round for a committer and returns it. If it returns nil the committer must
+// commitNext commits a round for a flusher and returns it. If it returns nil the flusher must
 // end.
 func (l *loop) commitNext() []*conn {
 	l.mu.Lock()
 	if len(l.deferred) == 0 {
-		l.committers--
+		l.flushers--
 		l.mu.Unlock()
 		return nil
 	}
@@ -245,13 +245,13 @@ func (r *runner) replaceLocked() {
 // check is the watchdog. It replaces a goroutine that is slow without having said so. The rest of
 // the queue may be just as slow, so each of those connections gets a goroutine of its own.
 //
-// It also adds a committer if the others are stuck, so that Options.Commit gets to refuse requests
+// It also adds a flusher if the others are stuck, so that Options.Commit gets to refuse requests
 // while the disk hangs.
 func (l *loop) check() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.committers > 0 && len(l.deferred) > 0 && !l.taken {
-		l.startCommitterLocked(nil)
+	if l.flushers > 0 && len(l.deferred) > 0 && !l.taken {
+		l.startFlusherLocked(nil)
 	}
 	switch {
 	case l.progress >= minServed, l.polling && len(l.deferred) > 0:

@@ -282,8 +282,8 @@ func TestPlacement(t *testing.T) {
 	require.False(t, p.aside(1), "the consumers have left")
 }
 
-// The requests that arrive during a committer's commit share the next one.
-func TestCommitterGathersTheNextRound(t *testing.T) {
+// The requests that arrive during a flusher's commit share the next one.
+func TestFlusherGathersTheNextRound(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *echo) {
 		e.delayBehind(t, slowCommit+fastCommit, "/")
 		var clients []client
@@ -298,7 +298,7 @@ func TestCommitterGathersTheNextRound(t *testing.T) {
 }
 
 // A commit that hangs does not keep later requests from theirs, which may refuse them at once.
-func TestStuckCommitterIsBypassed(t *testing.T) {
+func TestStuckFlusherIsBypassed(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *echo) {
 		e.commitTime.Store(int64(time.Hour))
 		for range 3 { // on the loop, then beside it
@@ -312,9 +312,9 @@ func TestStuckCommitterIsBypassed(t *testing.T) {
 	})
 }
 
-// The watchdog does not add a committer while one is making progress, and the loop starts one at
+// The watchdog does not add a flusher while one is making progress, and the loop starts one at
 // once when there is none.
-func TestOneCommitterAtATime(t *testing.T) {
+func TestOneFlusherAtATime(t *testing.T) {
 	const commitTime = slowCommit + fastCommit
 	inVirtualTime(t, func(t *testing.T, e *echo) {
 		e.delayBehind(t, commitTime, "/")
@@ -350,8 +350,8 @@ func TestLateDeferIsCommitted(t *testing.T) {
 	})
 }
 
-// A request that waits after its commit does not hold up the rest of a committer's round.
-func TestDetachFromCommitter(t *testing.T) {
+// A request that waits after its commit does not hold up the rest of a flusher's round.
+func TestDetachFromFlusher(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *echo) {
 		e.delayBehind(t, slowCommit+fastCommit, "/")
 		e.send(t, post("/defer", "a"))
@@ -409,7 +409,7 @@ func TestTimeoutsBeginWithTheConnection(t *testing.T) {
 	}
 }
 
-// The loop ends even if its last connection is closed while it waits for a committer. Otherwise
+// The loop ends even if its last connection is closed while it waits for a flusher. Otherwise
 // synctest reports a deadlock.
 func TestCloseWithRequestsDeferred(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *echo) {

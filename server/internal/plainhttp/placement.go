@@ -14,7 +14,7 @@ const (
 	recentRounds = 4
 )
 
-// placement decides whether a round is committed on the loop or beside it, by a committer.
+// placement decides whether a round is committed on the loop or beside it, by a flusher.
 //
 // The loop is cheaper: no other thread has to be woken, and the requests that arrive meanwhile make
 // a larger next round. But it serves nobody else during the commit. That is harmless if there are
@@ -42,7 +42,7 @@ func (p *placement) begin(n int) {
 	p.others, p.waiters, p.last = max(p.others-1, 0), max(p.waiters-1, 0), n
 }
 
-// aside reports whether a round of n requests should go to a committer.
+// aside reports whether a round of n requests should go to a flusher.
 func (p *placement) aside(n int) bool {
 	return p.slow.Load() || p.others > 0 && (p.waiters == 0 || max(n, p.last) >= largeRound)
 }

@@ -173,7 +173,7 @@ type Deferred interface {
 // requests in a round. The handler must then return. The request and the Response stay valid until
 // d.Finish has returned. Defer does nothing and returns false if the request is not on a loop.
 func (a *Response) Defer(d Deferred) bool {
-	if r := a.conn.runner.Load(); r == nil || r.isCommitter() {
+	if r := a.conn.runner.Load(); r == nil || r.isFlusher() {
 		return false
 	}
 	a.conn.deferred = d
