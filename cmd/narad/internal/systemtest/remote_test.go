@@ -22,6 +22,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"narad/client"
+	"narad/sim/torture"
 )
 
 const (
@@ -194,6 +195,16 @@ func repeats(all []shipment, records int) (windows [][]shipment) {
 	return windows
 }
 
+// hiddenCopy returns the cause of a record that the parent held but never delivered: its volume was
+// destroyed, or a divergence stored the message again and the parent dropped it as a duplicate.
+func (r *run) hiddenCopy(m torture.Message) string {
+	cause, all := r.destroyer(m.Payload), r.shipmentsOf(m.Payload)
+	if cause == "" && r.plan.has("tracked") && len(all) > 0 {
+		return causeAmong(r.during(m.Sent, all[len(all)-1].at), "", divergences)
+	}
+	return cause
+}
+
 // forbiddenEdits would send the messages or the password where the configuration does not allow.
 var forbiddenEdits = []object{
 	{"url": "https://other" + domain},
@@ -277,8 +288,8 @@ func (r *run) checkRemote() {
 		case got > stored:
 			resends := r.resends(m.Payload, stored)
 			extra := got - stored - resends
-			// No consumer of the parent may have seen a copy that was shipped and then destroyed.
-			if extra > 1 || extra == 1 && !r.excuse("shipped, never delivered", r.destroyer(m.Payload)) {
+			// No consumer of the parent may have seen a copy that was shipped.
+			if extra > 1 || extra == 1 && !r.excuse("shipped, never delivered", r.hiddenCopy(m)) {
 				r.violation("%s was shipped %d times, but is in the parent %d times and had cause for %d resends: %v",
 					name, got, stored, resends, r.shipmentsOf(m.Payload))
 			}
