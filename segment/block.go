@@ -14,6 +14,7 @@ import (
 type block struct {
 	extent
 	file    string
+	raw     []byte // the extent's bytes in the file
 	frames  []decoded
 	records [][]byte // the records of all frames
 	damages []damage
@@ -113,7 +114,7 @@ func readExtent(file io.ReaderAt, x extent) ([]byte, error) {
 // newBlock returns an empty block sized for buf.
 func newBlock(buf []byte, name string, x extent) *block {
 	records := min(x.to-x.from, int64(len(buf))/typicalRecordSize)
-	return &block{extent: x, file: name, bytes: len(buf), records: make([][]byte, 0, records)}
+	return &block{extent: x, file: name, raw: buf, bytes: len(buf), records: make([][]byte, 0, records)}
 }
 
 // typicalRecordSize is the record size assumed when preallocating a block's record slice.
@@ -180,10 +181,15 @@ func (b *block) record(offset int64) (Record, error) {
 	if n >= int64(len(f.records)) {
 		return Record{}, ErrMissing
 	}
-	r, err := record.ParseRecord(f.records[n])
+	return parseRecord(f.records[n], f.origins, int(n))
+}
+
+// parseRecord decodes record n of a frame that has the given origins.
+func parseRecord(encoded, origins []byte, n int) (Record, error) {
+	r, err := record.ParseRecord(encoded)
 	return Record{
 		Key: r.Key, Payload: r.Payload, CommittedMs: r.CommittedMs, Fields: r.Fields.OfMessage(),
-		Origin: record.OriginAt(f.origins, int(n)),
+		Origin: record.OriginAt(origins, n),
 	}, err
 }
 

@@ -136,15 +136,16 @@
 // Segments are indexed as they grow, with one entry per 32 KiB. The first read of a sealed segment
 // loads its index file, or builds the index by scanning frame headers. Two sealed segments at a
 // time keep their index in memory. A read decodes and verifies the frames between two index entries
-// and puts them in a bounded cache, so a sequential reader decodes each frame once. The log's mutex
-// is never held during I/O.
+// and puts them in a bounded cache, so a sequential reader decodes each frame once. A block that is
+// read out of order also gets an outline, through which later reads fetch only a few kilobytes; see
+// outline.go. The log's mutex is never held during I/O.
 //
 // # Source layout
 //
 //   - log.go, event.go, errors.go: Log, its options, events and errors
 //   - commit.go, writer.go, create.go: the commit queue, frame writes and new segments
 //   - once.go, origins.go: deduplication by origin
-//   - read.go, block.go, cache.go, files.go: reads, the block cache and open files
+//   - read.go, block.go, cache.go, outline.go, files.go: reads, their caches and open files
 //   - index.go: indexes of sealed segments
 //   - recover.go, scan.go: Open, and scanning past corruption
 //   - bounds.go, keeper.go: the bounds file's format, checks and writer

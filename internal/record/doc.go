@@ -49,7 +49,7 @@
 //
 //   - wal.go: WAL frames, the prepared-segment trailer and the names file
 //   - produce.go: the payloads of WAL and spill log frames
-//   - frame.go, level.go: partition log frames and their compression
+//   - frame.go, level.go, piece.go: partition log frames, their compression and their parts
 //   - envelope.go, origin.go: the records in a frame, their optional fields and origins
 //   - attributes.go: the fields of a message in a tracked topic
 package record

@@ -247,7 +247,11 @@ func (f Frame) Records() iter.Seq2[int, []byte] {
 //	w.AddRecord(key, ms, payload) // or w.Add(record); at least once
 //	buf, err = w.Finish()
 type FrameWriter struct {
-	Level  Level // compression level
+	Level Level // compression level
+	// PieceBytes, if positive, compresses each run of records of at least this size by itself, so
+	// that it can be read by itself. See [Frame.Pieces].
+	PieceBytes int
+
 	buf    []byte
 	start  int // index of the frame in buf
 	base   int64
@@ -304,10 +308,9 @@ func (w *FrameWriter) Finish() ([]byte, error) {
 	h := FrameHeader{Count: w.count, Base: w.base, Uncompressed: int32(size), Compressed: int32(size)}
 	body := w.buf[w.start+FrameHeaderSize:]
 	if w.codec == CodecZstd {
-		w.packed = w.Level.encoder().EncodeAll(body, w.packed[:0])
-		if len(w.packed) < len(body) {
-			h.Codec, h.Compressed = CodecZstd, int32(len(w.packed))
-			body = body[:copy(body, w.packed)]
+		if packed := w.compress(body); len(packed) < len(body) {
+			h.Codec, h.Compressed = CodecZstd, int32(len(packed))
+			body = body[:copy(body, packed)]
 		}
 	}
 	if err := h.check(); err != nil {

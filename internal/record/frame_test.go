@@ -380,6 +380,44 @@ func checkParsed(t *testing.T, b []byte) {
 	if fr.Codec == CodecNone && !bytes.Equal(AppendFrame(nil, fr.Base, recs...), b[:n]) {
 		t.Fatal("a plain frame has more than one encoding")
 	}
+	checkPieces(t, fr, b[FrameHeaderSize:n])
+}
+
+// checkPieces checks that the pieces of a frame, decoded one by one, add up to its body. It returns
+// their number.
+func checkPieces(t *testing.T, f Frame, stored []byte) int {
+	var body []byte
+	pieces := f.Pieces(stored, 100)
+	for _, p := range pieces {
+		part, err := ParsePiece(stored[:p.Stored], p, f.Base, f.Codec)
+		require.NoError(t, err)
+		body, stored = append(body, part.Body...), stored[p.Stored:]
+	}
+	require.Equal(t, f.Body, body)
+	return len(pieces)
+}
+
+func TestPieces(t *testing.T) {
+	for _, tc := range []struct {
+		codec            Codec
+		pieceBytes, want int
+	}{
+		{CodecNone, 0, 10},
+		{CodecZstd, 0, 1},
+		{CodecZstd, 1500, 4},
+	} {
+		w := FrameWriter{PieceBytes: tc.pieceBytes}
+		w.Reset(nil, 3, tc.codec)
+		for range 10 {
+			w.Add(bytes.Repeat([]byte("narad "), 100))
+		}
+		b, err := w.Finish()
+		require.NoError(t, err)
+		f, _, err := ParseFrame(b)
+		require.NoError(t, err)
+		require.Equal(t, tc.codec, f.Codec)
+		require.Equal(t, tc.want, checkPieces(t, f, b[FrameHeaderSize:]))
+	}
 }
 
 func BenchmarkFrameWriter(b *testing.B) {
