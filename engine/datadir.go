@@ -121,14 +121,16 @@ func (e *Engine) expectLogEnds(m *statefile.CleanMark) error {
 	if err := checkWALEnd(m, e.wal.Next()); err != nil {
 		return err
 	}
-	ends := make(map[statefile.LogEnd]int64, len(m.Partitions))
+	ends := make(map[statefile.LogEnd]statefile.LogEnd, len(m.Partitions))
 	for _, p := range m.Partitions {
-		ends[statefile.LogEnd{ID: p.ID, Partition: p.Partition}] = p.HighWatermark
+		ends[statefile.LogEnd{ID: p.ID, Partition: p.Partition}] = p
 	}
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
+			end := ends[statefile.LogEnd{ID: t.info.ID, Partition: p.index}]
+			p.hadJournal.Store(end.Ledger)
 			p.queue.mu.Lock()
-			p.end = ends[statefile.LogEnd{ID: t.info.ID, Partition: p.index}]
+			p.end = end.HighWatermark
 			p.queue.mu.Unlock()
 		}
 	}
@@ -156,7 +158,9 @@ func (e *Engine) markClean() error {
 			end := p.end
 			p.queue.mu.Unlock()
 			if end > 0 {
-				m.Partitions = append(m.Partitions, statefile.LogEnd{ID: t.info.ID, Partition: p.index, HighWatermark: end})
+				m.Partitions = append(m.Partitions, statefile.LogEnd{
+					ID: t.info.ID, Partition: p.index, HighWatermark: end, Ledger: p.hasJournal(),
+				})
 			}
 		}
 	}

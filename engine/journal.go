@@ -2,6 +2,7 @@ package engine
 
 import (
 	"slices"
+	"time"
 
 	"narad/engine/event"
 	"narad/env"
@@ -9,75 +10,192 @@ import (
 	"narad/internal/ledger"
 )
 
-// write brings a tracked partition's journal up to date. It follows the committer's schedule: the
-// page cache at every tick, and the disk once per interval.
-func (t *tracker) write() error {
-	t.writing.Lock()
-	defer t.writing.Unlock()
-	if t.p.tracker() != t {
-		return nil
+// The journal follows the committer's schedule: the page cache at every tick, and the disk once per
+// interval. Appends, syncs and checkpoints are separate jobs in separate pools, so that an append
+// waits for no sync, and for no checkpoint but its own partition's.
+
+// append writes the ledger's changes to the page cache, and requests a checkpoint or a sync if one
+// is due.
+func (t *tracker) append() {
+	t.appendMissed.Store(true)
+	if !t.writing.TryLock() {
+		return
 	}
-	return t.writeLocked(t.p.topic.engine.env.Now() >= t.syncAt)
+	defer t.writing.Unlock()
+	t.appendMissed.Store(false)
+	if t.p.tracker() != t {
+		return
+	}
+	_ = t.appendLocked() // reported by noteWrite
+	now := t.p.topic.engine.env.Now()
+	if t.checkpointDue() {
+		t.checkpointJob.request()
+	} else if now >= t.syncAt {
+		t.syncJob.request()
+	}
 }
 
-// writeLocked writes what has changed, and makes everything durable if sync is set. It requires
-// t.writing.
-func (t *tracker) writeLocked(sync bool) error {
+// unlockWriting releases t.writing, and makes up for an append that found it locked.
+func (t *tracker) unlockWriting() {
+	t.writing.Unlock()
+	if t.appendMissed.Load() {
+		t.appendJob.request()
+	}
+}
+
+// appendLocked does nothing if the changes need a checkpoint. It requires t.writing.
+func (t *tracker) appendLocked() error {
 	p, e := t.p, t.p.topic.engine
-	var batch *ledger.Batch
-	var checkpoint *ledger.State
 	p.queue.mu.Lock()
-	switch now, l := e.env.Now(), t.ledger; {
-	case !t.rewrite && !l.Changed():
-	case t.rewrite || t.journal.NeedsCheckpoint() || l.NeedsCheckpoint():
-		checkpoint, t.unsynced = new(l.Checkpoint(now, e.env.Wall().UnixMilli())), true
-	default:
-		batch, t.unsynced = new(l.Batch(now, e.env.Wall().UnixMilli())), true
-	}
-	needed := checkpoint != nil || batch != nil || sync && t.unsynced
-	if needed && e.detailed() {
-		t.emitRead(checkpoint, batch)
-	}
-	p.queue.mu.Unlock()
-	if !needed {
+	if t.rewrite || !t.journal.CanAppend() || t.ledger.NeedsCheckpoint() || !t.ledger.Changed() {
+		p.queue.mu.Unlock()
 		return nil
 	}
+	batch := t.ledger.Batch(e.env.Now(), e.env.Wall().UnixMilli())
+	t.noteRead(batch.Runs)
+	p.queue.mu.Unlock()
 	e.env.Point("engine: ledger read, not written")
-	dir, err := t.openDir()
-	if err == nil {
-		defer dir.Close()
-		if checkpoint != nil {
-			sync, err = true, t.checkpoint(dir, *checkpoint)
-		} else {
-			err = t.journal.Append(dir, batch, sync)
-		}
-	}
-	if t.rewrite = err != nil; err != nil {
+	err := t.inDir(func(dir vfs.Dir) error { return t.journal.Append(dir, batch) })
+	t.noteWrite(err)
+	if err != nil {
 		return err
 	}
-	if sync {
-		t.syncAt = env.Forever
-		p.queue.mu.Lock()
-		t.unsynced = false
-		p.queue.mu.Unlock()
-	} else if t.syncAt == env.Forever {
+	if t.syncAt == env.Forever {
 		t.syncAt = t.nextSync()
 	}
+	p.queue.mu.Lock()
+	t.unwrittenAt = env.Forever
+	p.queue.mu.Unlock()
 	if e.detailed() {
-		e.emit(event.LedgerWritten{Key: p.key, Incarnation: p.topic.info.ID, Checkpoint: checkpoint != nil, Synced: sync})
+		e.emit(event.LedgerWritten{Key: p.key, Incarnation: p.topic.info.ID})
 	}
 	return nil
 }
 
-// emitRead requires p.queue.mu.
-func (t *tracker) emitRead(checkpoint *ledger.State, batch *ledger.Batch) {
-	v := event.LedgerRead{Key: t.p.key, Incarnation: t.p.topic.info.ID, Entries: t.ledger.InMemory()}
-	if checkpoint != nil {
-		v.Runs = checkpoint.Runs
-	} else if batch != nil {
-		v.Runs = batch.Runs
+// sync makes the appended batches durable if it is their turn. Appends continue meanwhile.
+func (t *tracker) sync() {
+	t.syncing.Lock()
+	defer t.syncing.Unlock()
+	if t.p.tracker() == t {
+		_ = t.syncLocked(t.p.topic.engine.env.Now()) // reported by noteWrite
 	}
-	t.p.topic.engine.emit(v)
+}
+
+// syncLocked syncs if that is due by the given time. It requires t.syncing.
+func (t *tracker) syncLocked(by env.Instant) error {
+	p, e := t.p, t.p.topic.engine
+	t.writing.Lock()
+	if t.rewrite || t.syncAt == env.Forever || t.syncAt > by {
+		t.unlockWriting()
+		return nil
+	}
+	end := t.journal.End()
+	t.syncAt = env.Forever
+	if e.detailed() {
+		e.emit(event.LedgerSyncing{Key: p.key, Incarnation: p.topic.info.ID})
+	}
+	t.unlockWriting()
+	err := t.inDir(end.Sync)
+	t.writing.Lock()
+	defer t.unlockWriting()
+	if err != nil {
+		t.noteWrite(err)
+		return err
+	}
+	p.queue.mu.Lock()
+	t.unsynced, t.unsyncedAt = t.rewrite || t.syncAt != env.Forever, env.Forever
+	p.queue.mu.Unlock()
+	if e.detailed() {
+		e.emit(event.LedgerSynced{Key: p.key, Incarnation: p.topic.info.ID, Bytes: end.Size})
+	}
+	return nil
+}
+
+// checkpointDue requires t.writing.
+func (t *tracker) checkpointDue() bool {
+	t.p.queue.mu.Lock()
+	defer t.p.queue.mu.Unlock()
+	cannotAppend := t.ledger.NeedsCheckpoint() || !t.journal.CanAppend()
+	return t.rewrite || t.journal.IsLong() || t.ledger.Changed() && cannotAppend
+}
+
+// checkpoint replaces the journal if that is due.
+func (t *tracker) checkpoint() {
+	t.syncing.Lock()
+	defer t.syncing.Unlock()
+	t.writing.Lock()
+	defer t.unlockWriting()
+	if t.p.tracker() == t && t.checkpointDue() && t.journalRetry.due(t) {
+		_ = t.checkpointLocked() // reported by noteWrite
+	}
+}
+
+// checkpointLocked requires t.syncing and t.writing.
+func (t *tracker) checkpointLocked() error {
+	p, e := t.p, t.p.topic.engine
+	p.queue.mu.Lock()
+	s := t.ledger.Checkpoint(e.env.Now(), e.env.Wall().UnixMilli())
+	t.noteRead(s.Runs)
+	p.queue.mu.Unlock()
+	e.env.Point("engine: ledger read, not written")
+	err := t.inDir(func(dir vfs.Dir) error { return t.replaceJournal(dir, s) })
+	t.noteWrite(err)
+	if err != nil {
+		t.journalRetry.postpone(t, overflowBackoff(len(s.Entries)))
+		return err
+	}
+	t.syncAt = env.Forever
+	p.queue.mu.Lock()
+	t.unsynced, t.unwrittenAt, t.unsyncedAt = false, env.Forever, env.Forever
+	p.queue.mu.Unlock()
+	if e.detailed() {
+		e.emit(event.LedgerWritten{Key: p.key, Incarnation: p.topic.info.ID, Checkpoint: true})
+	}
+	return nil
+}
+
+// flush makes the whole state of a detached tracker durable. It requires t.syncing.
+func (t *tracker) flush() error {
+	t.writing.Lock()
+	write := t.appendLocked
+	if t.checkpointDue() {
+		write = t.checkpointLocked
+	}
+	err := write()
+	t.writing.Unlock()
+	if err != nil {
+		return err
+	}
+	return t.syncLocked(env.Forever)
+}
+
+// noteWrite records the outcome of a write or sync. It requires t.writing.
+func (t *tracker) noteWrite(err error) {
+	t.rewrite = err != nil // L4
+	t.journalRetry.note(t, event.OpJournal, err)
+}
+
+// noteRead records that changes have been taken from the ledger. It requires p.queue.mu.
+func (t *tracker) noteRead(runs []ledger.Run) {
+	t.unsynced = true
+	if p := t.p; p.topic.engine.detailed() {
+		p.topic.engine.emit(event.LedgerRead{Key: p.key, Incarnation: p.topic.info.ID, Entries: t.ledger.InMemory(), Runs: runs})
+	}
+}
+
+// lag returns for how long ticks have found changes that are not written, and writes that are not
+// synced, and whether there are any.
+func (t *tracker) lag(now env.Instant) (unwritten, unsynced time.Duration, dirty bool) {
+	t.p.queue.mu.Lock()
+	defer t.p.queue.mu.Unlock()
+	changed := t.ledger.Changed()
+	if changed {
+		t.unwrittenAt = min(t.unwrittenAt, now)
+	}
+	if t.unsynced {
+		t.unsyncedAt = min(t.unsyncedAt, now)
+	}
+	return now.Sub(min(t.unwrittenAt, now)), now.Sub(min(t.unsyncedAt, now)), changed || t.unsynced
 }
 
 // nextSync returns the partition's next turn to sync, early enough for the tick that notices it to
@@ -88,8 +206,8 @@ func (t *tracker) nextSync() env.Instant {
 	return now + env.Instant(period-(uint64(now)+t.journal.Identity%period)%period)
 }
 
-// checkpoint replaces the journal, and then removes the runs that nothing needs any more (L3).
-func (t *tracker) checkpoint(dir vfs.Dir, s ledger.State) error {
+// replaceJournal writes a checkpoint, and then removes the runs that nothing needs any more (L3).
+func (t *tracker) replaceJournal(dir vfs.Dir, s ledger.State) error {
 	p := t.p
 	p.queue.naming.Lock()
 	defer p.queue.naming.Unlock()
@@ -108,12 +226,16 @@ func (t *tracker) checkpoint(dir vfs.Dir, s ledger.State) error {
 }
 
 // spill moves entries from memory to a new run if there are too many (RTY-13).
-func (t *tracker) spill() error {
+func (t *tracker) spill() {
+	if !t.spillRetry.due(t) {
+		return
+	}
 	t.spilling.Lock()
 	defer t.spilling.Unlock()
 	var s *ledger.Spill
 	if t.onLedger(func(l *ledger.Ledger) { s = l.BeginSpill() }); s == nil {
-		return nil
+		t.spillRetry.note(t, event.OpSpill, nil)
+		return
 	}
 	p, e := t.p, t.p.topic.engine
 	run, err := t.writeRun(s)
@@ -122,10 +244,19 @@ func (t *tracker) spill() error {
 	t.ledger.EndSpill(run)
 	p.queue.mu.Unlock()
 	p.wake()
+	t.refillJob.request()
 	if err == nil {
 		e.emit(event.LedgerSpilled{Key: p.key, Entries: len(s.Entries), Merged: len(s.Merge)})
 	}
-	return p.explainDamage(err)
+	t.spillRetry.note(t, event.OpSpill, p.explainDamage(err))
+	t.spillRetry.postpone(t, ledgerBackoff+overflowBackoff(len(s.Entries)))
+}
+
+// overflowBackoff returns the additional pause after a failure to write that many entries. Each
+// attempt copies them under the queue's lock, which consumers of a ledger that has outgrown its
+// capacity would otherwise rarely get.
+func overflowBackoff(entries int) time.Duration {
+	return time.Duration(max(entries-4*ledger.MaxCapacity, 0)) * 10 * time.Microsecond
 }
 
 func (t *tracker) writeRun(s *ledger.Spill) (ledger.Run, error) {

@@ -51,7 +51,7 @@ func (p *partition) refillFor(via event.Handout, left int) (int, error) {
 	}
 	_, err := t.refill(refillMode{quick: via == event.HandoutPump})
 	if err == errWouldBlock || left == 1 {
-		p.topic.engine.trackers.refiller.Wake()
+		t.refillJob.request()
 		left = 1
 	}
 	if err == errWouldBlock || transient(err) { // the next attempt reopens the log
@@ -92,7 +92,7 @@ func (t *tracker) refill(mode refillMode) (needed bool, err error) {
 	case needed && r.FromLog():
 		err = t.intake(log, r, mode.quick)
 	case needed:
-		err = t.load(r)
+		err = t.load(log, r)
 	}
 	t.refilling.Unlock()
 	if needed && err == nil || !mode.quick {
@@ -114,8 +114,8 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err err
 		offset := r.From + int64(len(arrivals))
 		var rec segment.Record
 		var a ledger.Arrival
-		if rec, err = log.View(offset); isCorrupt(err) {
-			arrivals, err = append(arrivals, a), nil // its consume reports and skips it
+		if rec, err = log.View(offset); isCorrupt(err) || isRefusal(err) && t.isAcked(offset) {
+			arrivals, err = append(arrivals, a), nil // unless it is acked, its consume reports and skips it
 			continue
 		} else if err == nil {
 			a.Original, a.Duplicate, err = t.findOriginal(log, offset, rec.Fields, quick)
@@ -137,6 +137,13 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err err
 		return nil // the next refill meets the error again
 	}
 	return err
+}
+
+// isAcked reports whether a record that the intake has not passed is known to be settled.
+func (t *tracker) isAcked(offset int64) bool {
+	t.p.queue.mu.Lock()
+	defer t.p.queue.mu.Unlock()
+	return t.ledger.Inherited(offset)
 }
 
 func isCorrupt(err error) bool {
@@ -209,12 +216,15 @@ func (t *tracker) rebuildDedup(log *segment.Log, from, to int64) error {
 }
 
 // load reads due entries from a run and hands them to the ledger.
-func (t *tracker) load(r ledger.Refill) error {
+func (t *tracker) load(log *segment.Log, r ledger.Refill) error {
 	var entries []ledger.Entry
 	dir, err := t.openDir()
 	if err == nil {
 		entries, err = ledger.ReadRun(dir, r.Run, r.Limit)
 		dir.Close()
+	}
+	if oldest := log.Oldest(); err != nil && r.Run.High <= oldest {
+		t.p.jump(oldest) // drops the run
 	}
 	current := false
 	t.onLedger(func(l *ledger.Ledger) {

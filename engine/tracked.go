@@ -25,13 +25,16 @@ import (
 // tracker is the open ledger of one partition, with the state of the work on it. It lives exactly
 // as long as the lease table that it is attached to.
 //
-// Lock order: queueState.fence → one of refilling, writing and spilling → naming → queueState.mu.
+// Lock order: queueState.fence → refilling or spilling → syncing → writing → naming →
+// queueState.mu.
 type tracker struct {
 	p     *partition
 	dirID vfs.ID
 
-	ledger   *ledger.Ledger // guarded by p.queue.mu, like unsynced
+	ledger   *ledger.Ledger // guarded by p.queue.mu, like the three fields below
 	unsynced bool           // the journal is behind what has been taken from the ledger
+	// the first ticks that found something unwritten and unsynced, or env.Forever
+	unwrittenAt, unsyncedAt env.Instant
 
 	refilling     *env.Mutex // guards the three fields below
 	dedup         ledger.Dedup
@@ -39,14 +42,19 @@ type tracker struct {
 	dedupRecords  int64        // the setting that dedup was built for, or 0
 	dedupSize     atomic.Int64 // dedup.Size()
 
-	writing *env.Mutex // guards the fields below
+	syncing      *env.Mutex  // held during a sync or a checkpoint
+	appendMissed atomic.Bool // an append has found writing locked
+
+	writing *env.Mutex // guards the three fields below
 	journal ledger.Journal
 	rewrite bool        // a checkpoint is due even if nothing has changed
-	syncAt  env.Instant // env.Forever if nothing is unsynced
+	syncAt  env.Instant // env.Forever unless a batch was appended since the last sync began
 
 	spilling *env.Mutex // held while a run is written
 
 	journalRetry, spillRetry, forwardRetry retryState
+
+	refillJob, spillJob, forwardJob, appendJob, syncJob, checkpointJob *job
 }
 
 // tracked reports whether the partition needs a ledger. In a cluster the partition can learn that
@@ -72,6 +80,7 @@ func (t *topic) policy() ledger.Policy {
 type storedLedger struct {
 	ledger.State
 	ledger.Report
+	incomplete bool // a loss has been reported, which a checkpoint keeps from being reported again
 }
 
 // readLedger reads the journal of a tracked partition. For a plain one it does nothing.
@@ -116,6 +125,7 @@ func (p *partition) clampLedger(dir vfs.Dir, hw int64) error {
 	p.queue.naming.Lock()
 	defer p.queue.naming.Unlock()
 	journal := ledger.Journal{Identity: p.identity()}
+	p.reportTorn(stored)
 	err = journal.Checkpoint(dir, stored.Cut(hw))
 	if p.recut = err != nil; err == nil {
 		e.emit(event.LedgerCut{Key: p.key, Mark: stored.Mark, HW: hw})
@@ -142,8 +152,9 @@ func (p *partition) track(stored storedLedger) {
 		p: p, dirID: p.queue.dirID, ledger: p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.emitChange),
 		refilling: e.env.NewMutex(), writing: e.env.NewMutex(), spilling: e.env.NewMutex(),
 		journal: ledger.Journal{Identity: p.identity()}, syncAt: env.Forever,
+		syncing: e.env.NewMutex(), unwrittenAt: env.Forever, unsyncedAt: env.Forever,
 	}
-	t.rewrite = stored.Found && p.inheritsJournal()
+	t.rewrite = stored.incomplete || stored.Found && p.inheritsJournal()
 	t.unsynced = t.rewrite
 	p.queue.table.Track(t.ledger, p.highWatermark())
 	p.queue.tracker = t
@@ -188,6 +199,7 @@ func (p *partition) syncInheritedJournal() error {
 	p.queue.naming.Lock()
 	defer p.queue.naming.Unlock()
 	journal := ledger.Journal{Identity: p.identity()}
+	p.reportTorn(stored)
 	err = journal.Checkpoint(dir, stored.State)
 	p.ownsJournal.Store(err == nil)
 	return err
@@ -246,12 +258,14 @@ func (t *tracker) close(flush bool) error {
 	t.p.topic.engine.trackers.remove(t)
 	t.spilling.Lock()
 	defer t.spilling.Unlock()
-	t.writing.Lock()
-	defer t.writing.Unlock()
-	if !flush {
-		return nil
+	t.syncing.Lock()
+	defer t.syncing.Unlock()
+	if flush {
+		return t.flush()
 	}
-	return t.writeLocked(true)
+	t.writing.Lock() // waits for an append
+	t.writing.Unlock()
+	return nil
 }
 
 // isIdle reports whether the files hold the whole state, and nothing is waiting for a timer. It
@@ -269,6 +283,16 @@ func (t *tracker) openDir() (vfs.Dir, error) {
 		return nil, fmt.Errorf("%s: %w", t.p.path(), committer.ErrAbandoned)
 	}
 	return dir, err
+}
+
+// inDir runs do on the result of openDir.
+func (t *tracker) inDir(do func(vfs.Dir) error) error {
+	dir, err := t.openDir()
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return do(dir)
 }
 
 // describe fills in what a tracked topic adds to a delivery.

@@ -13,27 +13,27 @@ import (
 	"narad/internal/ledger"
 )
 
-// trackers runs the background tasks for all open ledgers. They start with the first tracked
-// partition, so an engine with only plain topics has none of them (RTY-01). There are four, because
-// none may wait for another's disk operations:
+// trackers runs the background work of all open ledgers. It starts with the first tracked partition,
+// so an engine with only plain topics has no task for it (RTY-01).
 //
-//	timer      no I/O: expires leases, notices due messages, and wakes the pump and the next two
-//	refiller   opens ledgers, refills them ahead of consumers, and spills
-//	forwarder  forwards dying messages
-//	writer     writes the journals
+// Two loops find the work, and do no I/O. The timer expires leases, notices due messages and wakes
+// the pump. The ticker notices changes for the journals. Each kind of I/O has a pool, in which a
+// partition has one job, so neither a slow partition nor a slow kind of work holds up the others.
 type trackers struct {
-	engine                             *Engine
-	timer, refiller, forwarder, writer *env.Loop
-	dedupLimit                         atomic.Int64 // for each deduplication table; set by the timer
+	engine        *Engine
+	timer, ticker *env.Loop
+	dedupLimit    atomic.Int64 // for each deduplication table; set by the timer
+	lateReportAt  env.Instant  // the earliest time for the next LedgersLate; owned by the ticker
+
+	opens, refills, spills, forwards, appends, syncs, checkpoints *pool
 
 	mu      sync.Mutex // guards the fields below; ordered after queueState.mu
 	open    []*tracker // replaced, never modified
-	wanted  []wantedLedger
-	ready   bool // the engine has recovered and is not closing
+	ready   bool       // the engine has recovered and is not closing
 	started bool
 }
 
-// wantedLedger is a closed partition that the refiller should open.
+// wantedLedger is a closed partition whose ledger should be opened.
 type wantedLedger struct {
 	p      *partition
 	ifBusy bool // only if its journal shows work that needs no consumer
@@ -44,41 +44,67 @@ const (
 	timerInterval = 100 * time.Millisecond
 	// ledgerBackoff is the pause after a failed spill or forward.
 	ledgerBackoff = time.Second
+	// A journal is late if a write takes lateTicks ticks, or a sync lateIntervals intervals. That is
+	// reported once per lateReportInterval.
+	lateTicks, lateIntervals = 4, 2
+	lateReportInterval       = time.Minute
 )
 
 func (s *trackers) init(e *Engine) {
 	s.engine = e
 	s.shareDedup()
-	s.timer, s.refiller = e.env.NewLoop(), e.env.NewLoop()
-	s.forwarder, s.writer = e.env.NewLoop(), e.env.NewLoop()
+	s.timer, s.ticker = e.env.NewLoop(), e.env.NewLoop()
+	// The limits bound threads, open files and buffers. Jobs that only wait for the disk have the
+	// highest, because concurrent syncs share its flushes.
+	s.opens = newPool(e.env, "ledger opener", 8)
+	s.refills = newPool(e.env, "ledger refiller", 32)
+	s.spills = newPool(e.env, "ledger spiller", 16)
+	s.forwards = newPool(e.env, "dead-letter forwarder", 8)
+	s.appends = newPool(e.env, "ledger writer", 16)
+	s.syncs = newPool(e.env, "ledger syncer", 64)
+	s.checkpoints = newPool(e.env, "ledger checkpointer", 64)
 }
 
-// update runs change under s.mu, and starts the tasks if they have work for the first time.
+func (s *trackers) pools() []*pool {
+	return []*pool{s.opens, s.refills, s.spills, s.forwards, s.appends, s.syncs, s.checkpoints}
+}
+
+// update runs change under s.mu, and starts the loops if they have work for the first time.
 func (s *trackers) update(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
-	if s.started || !s.ready || len(s.open)+len(s.wanted) == 0 {
+	if s.started || !s.ready || len(s.open) == 0 {
 		return
 	}
 	s.started = true
 	s.timer.Every("ledger timer", timerInterval, s.tick)
-	s.refiller.Start("ledger refiller", s.refill)
-	s.forwarder.Start("dead-letter forwarder", s.forward)
-	s.writer.Start("ledger writer", s.writeRounds())
+	s.ticker.Start("ledger ticker", s.requestWrites)
 }
 
-func (s *trackers) start() { s.update(func() { s.ready = true }) }
+func (s *trackers) start() {
+	s.update(func() { s.ready = true })
+	for _, p := range s.pools() {
+		p.start()
+	}
+}
 
 // stop stops the tasks. Closing a partition then flushes its ledger.
 func (s *trackers) stop() {
 	s.update(func() { s.ready = false })
-	for _, l := range []*env.Loop{s.timer, s.refiller, s.forwarder, s.writer} {
-		l.Stop()
+	s.timer.Stop()
+	for _, p := range s.pools() { // the journals last, since the others may take a while
+		p.stop()
 	}
+	s.ticker.Stop()
 }
 
-func (s *trackers) add(t *tracker) { s.update(func() { s.open = append(slices.Clip(s.open), t) }) }
+func (s *trackers) add(t *tracker) {
+	t.refillJob, t.spillJob = s.refills.newJob(t.refillInBackground), s.spills.newJob(t.spill)
+	t.forwardJob, t.appendJob = s.forwards.newJob(t.forwardInBackground), s.appends.newJob(t.append)
+	t.syncJob, t.checkpointJob = s.syncs.newJob(t.sync), s.checkpoints.newJob(t.checkpoint)
+	s.update(func() { s.open = append(slices.Clip(s.open), t) })
+}
 
 func (s *trackers) remove(t *tracker) {
 	s.update(func() {
@@ -114,13 +140,12 @@ func (s *trackers) shareDedup() {
 	}
 }
 
-// want asks the refiller to open p's ledger, if it is tracked and closed. It does not block.
+// want has p's ledger opened in the background, if it is tracked and closed. It does not block.
 func (s *trackers) want(p *partition, ifBusy bool) {
 	if !p.tracked() || p.tracker() != nil || !ifBusy && p.wanted.Swap(true) {
 		return
 	}
-	s.update(func() { s.wanted = append(s.wanted, wantedLedger{p, ifBusy}) })
-	s.refiller.Wake()
+	s.opens.newJob(wantedLedger{p, ifBusy}.open).request()
 }
 
 // tick is one round of the timer.
@@ -130,7 +155,7 @@ func (s *trackers) tick() {
 	for _, t := range s.all() {
 		p := t.p
 		var oldest int64
-		var wake, refill, forward bool
+		var wake, refill, spill, forward bool
 		t.onLedger(func(l *ledger.Ledger) {
 			l.SetCapacity(capacity)
 			hw := p.highWatermark()
@@ -142,7 +167,7 @@ func (s *trackers) tick() {
 			if !p.halted() {
 				_, wake = l.NextRefill(hw, false)
 				_, refill = l.NextRefill(hw, true)
-				refill, forward = refill || l.NeedsSpill(), len(l.Dying(1)) > 0
+				spill, forward = l.NeedsSpill(), len(l.Dying(1)) > 0
 			}
 		})
 		if oldest > 0 {
@@ -152,46 +177,38 @@ func (s *trackers) tick() {
 			p.wake()
 		}
 		if refill {
-			s.refiller.Wake()
+			t.refillJob.request()
 		}
-		if forward {
-			s.forwarder.Wake()
+		// A job that finds nothing left to do ends the failure.
+		if spill || t.spillRetry.failing.Load() {
+			t.spillJob.request()
+		}
+		if forward || t.forwardRetry.failing.Load() {
+			t.forwardJob.request()
 		}
 	}
 }
 
-// refill is one round of the refiller.
-func (s *trackers) refill() env.Instant {
-	next := env.Forever
-	var w wantedLedger
-	s.update(func() {
-		if len(s.wanted) > 0 { // one per round, because opening a log can take long
-			w, s.wanted, next = s.wanted[0], s.wanted[1:], env.Again
-		}
-	})
-	if w.p != nil {
-		w.open()
+// refillInBackground is one turn of refilling ahead of the consumers.
+func (t *tracker) refillInBackground() {
+	if t.p.tracker() != t || t.p.refusedNow() != nil {
+		return
 	}
-	for _, t := range s.all() {
-		if s.refiller.Stopped() {
-			break
-		}
-		t.spillRetry.try(t, event.OpSpill, ledgerBackoff, t.spill)
-		if t.p.refusedNow() != nil {
-			continue
-		}
-		_, err := t.p.open() // a failed commit may have closed the log
-		more := false
-		if err == nil {
-			more, err = t.refillAhead(false)
-		}
-		if err != nil {
-			_ = t.p.noteOutcome(err) // records a refusal
-		} else if more {
-			next = env.Again
-		}
+	_, err := t.p.open() // a failed commit may have closed the log
+	more := false
+	if err == nil {
+		more, err = t.refillAhead(false)
 	}
-	return next
+	if err != nil {
+		_ = t.p.noteOutcome(err) // records a refusal
+	} else if more {
+		t.refillJob.request()
+	}
+	spill := false
+	t.onLedger(func(l *ledger.Ledger) { spill = l.NeedsSpill() })
+	if spill {
+		t.spillJob.request()
+	}
 }
 
 func (w wantedLedger) open() {
@@ -202,6 +219,8 @@ func (w wantedLedger) open() {
 	}
 	if err := p.openFilled(false); err != nil {
 		_ = p.noteOutcome(err) // records a refusal; the next commit or consume tries again
+	} else if t := p.tracker(); t != nil {
+		t.refillJob.request()
 	}
 }
 
@@ -213,8 +232,8 @@ func (p *partition) leaveClosed() bool {
 	return !p.phase().HasFiles() || p.syncInheritedJournal() == nil
 }
 
-// ledgerIsBusy reports whether a closed partition has delayed or dying messages, or was in use at a
-// crash. It does not open the log.
+// ledgerIsBusy reports whether a closed partition has delayed or dying messages, was in use at a
+// crash, or has a loss to report. It does not open the log.
 func (p *partition) ledgerIsBusy() bool {
 	dir, err := p.topic.engine.root.OpenDir(p.path())
 	if err != nil {
@@ -222,51 +241,67 @@ func (p *partition) ledgerIsBusy() bool {
 	}
 	defer dir.Close()
 	stored, err := p.readLedger(dir)
-	return err != nil || p.topic.engine.unclean && stored.Batches > 0 || len(stored.Runs) > 0 ||
+	if err != nil || stored.Torn > 0 || stored.Mark < stored.End.Mark || p.lacksJournal(stored) {
+		return true
+	}
+	return p.topic.engine.unclean && stored.Batches > 0 || len(stored.Runs) > 0 ||
 		slices.ContainsFunc(stored.Entries, func(e ledger.Entry) bool { return e.Dying != 0 || e.DueMs > stored.ClockMs })
 }
 
-// forward is one round of the forwarder.
-func (s *trackers) forward() env.Instant {
-	next := env.Forever
-	for _, t := range s.all() {
-		t.forwardRetry.try(t, event.OpForward, ledgerBackoff, func() error {
-			more, err := t.forward()
-			if more {
-				next = env.Again
-			}
-			return err
-		})
+// forwardInBackground is one turn of forwarding dying messages.
+func (t *tracker) forwardInBackground() {
+	if !t.forwardRetry.due(t) {
+		return
 	}
-	return next
+	more, err := t.forward()
+	t.forwardRetry.note(t, event.OpForward, err)
+	t.forwardRetry.postpone(t, ledgerBackoff)
+	if more {
+		t.forwardJob.request()
+	}
 }
 
-// writeRounds returns the writer's round function. Rounds start one tick apart, however long each
-// takes.
-func (s *trackers) writeRounds() func() env.Instant {
+// requestWrites is one round of the ticker.
+func (s *trackers) requestWrites() env.Instant {
 	e := s.engine
-	return func() env.Instant {
-		next := e.env.Now().Add(min(e.opts.WriteoutInterval, e.opts.CommitInterval))
-		for _, t := range s.all() {
-			t.journalRetry.try(t, event.OpJournal, 0, t.write)
+	now, tick := e.env.Now(), min(e.opts.WriteoutInterval, e.opts.CommitInterval)
+	var late event.LedgersLate
+	for _, t := range s.all() {
+		unwritten, unsynced, dirty := t.lag(now)
+		if dirty {
+			t.appendJob.request()
 		}
-		return next
+		isLate := unwritten >= lateTicks*tick || unsynced >= lateIntervals*e.opts.CommitInterval
+		if isLate && !t.journalRetry.failing.Load() { // LedgerFailed has reported the others
+			late.Partitions++
+			late.Unwritten, late.Unsynced = max(late.Unwritten, unwritten), max(late.Unsynced, unsynced)
+		}
 	}
+	if late.Partitions > 0 && now >= s.lateReportAt {
+		s.lateReportAt = now.Add(lateReportInterval)
+		e.emit(late)
+	}
+	return now.Add(tick)
 }
 
-// retryState paces the retries of one kind of background work. It is owned by that work's task.
+// retryState paces the retries of one kind of background work. Only failing may be used
+// concurrently.
 type retryState struct {
-	failing atomic.Bool // Describe reads it
+	failing atomic.Bool
 	at      env.Instant
 }
 
-// try runs do unless it has failed within the backoff, and reports the first of a run of failures.
-func (r *retryState) try(t *tracker, op event.LedgerOp, backoff time.Duration, do func() error) {
+// due reports whether the work may be attempted now.
+func (r *retryState) due(t *tracker) bool {
+	return !r.failing.Load() || t.p.topic.engine.env.Now() >= r.at
+}
+
+// postpone sets the time of the next attempt, if the last one has failed.
+func (r *retryState) postpone(t *tracker, d time.Duration) { r.at = t.p.topic.engine.env.Now().Add(d) }
+
+// note records the outcome of an attempt, and reports the first of a run of failures.
+func (r *retryState) note(t *tracker, op event.LedgerOp, err error) {
 	e := t.p.topic.engine
-	if r.failing.Load() && e.env.Now() < r.at {
-		return
-	}
-	err := do()
 	if vfs.IsNoSpace(err) {
 		e.space.requestRoom()
 	}
@@ -275,5 +310,4 @@ func (r *retryState) try(t *tracker, op event.LedgerOp, backoff time.Duration, d
 	if was := r.failing.Swap(report); report && !was {
 		e.emit(event.LedgerFailed{Key: t.p.key, Op: op, Err: err})
 	}
-	r.at = e.env.Now().Add(backoff)
 }

@@ -1,6 +1,8 @@
 package event
 
 import (
+	"time"
+
 	"narad/internal/base"
 	"narad/internal/ledger"
 )
@@ -22,8 +24,7 @@ type (
 		Incarnation base.Incarnation
 		ledger.Change
 	}
-	// LedgerRead reports that a ledger's changes are about to be written to its journal, or that
-	// the journal is about to be synced.
+	// LedgerRead reports that a ledger's changes are about to be written to its journal.
 	LedgerRead struct {
 		Key         base.Key
 		Incarnation base.Incarnation
@@ -34,8 +35,26 @@ type (
 	LedgerWritten struct {
 		Key         base.Key
 		Incarnation base.Incarnation
-		Checkpoint  bool // the journal was replaced
-		Synced      bool // everything written so far is durable
+		Checkpoint  bool // the journal was replaced, and is durable
+	}
+	// LedgerSyncing reports that the batches written so far are about to be synced. More may be
+	// written meanwhile.
+	LedgerSyncing struct {
+		Key         base.Key
+		Incarnation base.Incarnation
+	}
+	// LedgerSynced reports the success of that sync.
+	LedgerSynced struct {
+		Key         base.Key
+		Incarnation base.Incarnation
+		Bytes       int64 // the length of the journal's durable prefix
+	}
+	// LedgersLate warns, at most once a minute, that journals are behind their schedule, which
+	// lengthens the ack window.
+	LedgersLate struct {
+		Partitions int
+		Unwritten  time.Duration // the longest wait for a write, which a crash would undo
+		Unsynced   time.Duration // the longest wait for a sync, which a power loss would undo
 	}
 	// LedgerSpilled reports that entries were moved from memory to a run, which also absorbed
 	// Merged older runs.
@@ -48,6 +67,18 @@ type (
 	LedgerCut struct {
 		Key      base.Key
 		Mark, HW int64
+	}
+	// LedgerLost reports that a ledger is opened without a part of its files. No message is lost,
+	// but acks, failure counts and pauses may be.
+	LedgerLost struct {
+		Key    base.Key
+		File   string // relative to the data directory
+		Cause  LedgerLoss
+		Detail string
+		// The loss is either of what happened after the Unix millisecond AfterMs, or, if that is
+		// 0, of what is known about the offsets in [From, To).
+		AfterMs  int64
+		From, To int64
 	}
 	// DedupLimited reports that a partition remembers only its last Records message IDs, fewer than
 	// its topic asks for, because the node's memory for them is used up.
@@ -85,6 +116,19 @@ type (
 	}
 )
 
+// LedgerLoss is the cause of a [LedgerLost].
+type LedgerLoss string
+
+// Values of LedgerLoss.
+const (
+	LossTorn        LedgerLoss = "torn"         // a crash left the last batches incomplete
+	LossDamagedTail LedgerLoss = "damaged tail" // likewise without a crash, but not known to be synced
+	LossMissing     LedgerLoss = "missing"      // the journal is gone
+	LossOutdated    LedgerLoss = "outdated"     // the journal was replaced by an older one
+	LossSettled     LedgerLoss = "settled"      // the journal is damaged, but all it covered is settled
+	LossRun         LedgerLoss = "run"          // a run is gone; the partition is refused once it is due
+)
+
 // LedgerOp names background work on a ledger.
 type LedgerOp string
 
@@ -99,8 +143,12 @@ func (LedgerOpened) IsEvent()  {}
 func (LedgerChanged) IsEvent() {}
 func (LedgerRead) IsEvent()    {}
 func (LedgerWritten) IsEvent() {}
+func (LedgerSyncing) IsEvent() {}
+func (LedgerSynced) IsEvent()  {}
+func (LedgersLate) IsEvent()   {}
 func (LedgerSpilled) IsEvent() {}
 func (DedupLimited) IsEvent()  {}
+func (LedgerLost) IsEvent()    {}
 func (LedgerCut) IsEvent()     {}
 func (LedgerFailed) IsEvent()  {}
 func (Forwarding) IsEvent()    {}

@@ -30,7 +30,7 @@ import (
 //	  count, and for each settled offset, ascending: offset minus the previous one
 //
 // The checkpoint is synced before the file gets its name, so a bad one is corruption. A bad batch
-// may have been torn by a power loss, and ends the journal (L2).
+// ends the journal (L2) if a power loss may have torn it, which the end file decides; see end.go.
 const (
 	// JournalName is the journal's name in a partition's directory.
 	JournalName = "ledger"
@@ -103,6 +103,7 @@ type Report struct {
 	Found   bool
 	Batches int   // intact batches after the checkpoint
 	Torn    int64 // bytes after the last intact batch
+	End     End   // from the end file, if that was read; set even if the journal is damaged or missing
 }
 
 // Decode replays a journal. The entries of the result are sorted by offset. An identity of 0
@@ -231,13 +232,17 @@ func (r *replay) count() int64 { return r.within(0, int64(len(r.body))) }
 // Read returns the state in a partition's directory, or the zero State if it has no journal. It
 // does not read the runs. Errors are a [*DamageError] or I/O errors.
 func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
-	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
-	if errors.Is(err, fs.ErrNotExist) {
-		return State{}, Report{}, nil
-	} else if err != nil {
+	end, err := ReadEnd(dir)
+	if err != nil {
 		return State{}, Report{}, err
 	}
-	return Decode(identity, b)
+	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	if errors.Is(err, fs.ErrNotExist) {
+		return State{}, Report{End: end}, nil
+	} else if err != nil {
+		return State{}, Report{End: end}, err
+	}
+	return end.Decode(identity, b)
 }
 
 // Journal writes a partition's journal. It keeps no file open. The zero value, with Identity set,
@@ -245,31 +250,45 @@ func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
 type Journal struct {
 	Identity uint64
 
-	size  int64 // 0 if nothing may be appended (L4)
+	end   End   // zero if nothing may be appended (L4)
 	limit int64 // the size at which a checkpoint is due
 	sum   uint32
 }
 
-// NeedsCheckpoint reports whether the next write must be a Checkpoint.
-func (j *Journal) NeedsCheckpoint() bool { return j.size == 0 || j.size >= j.limit }
+// CanAppend reports whether Append may be called. Otherwise the next write must be a Checkpoint.
+func (j *Journal) CanAppend() bool { return j.end.Size > 0 }
+
+// IsLong reports whether the batches have outgrown the checkpoint, so that another one is due.
+func (j *Journal) IsLong() bool { return j.end.Size > j.limit }
+
+// End returns the end of what has been written. CanAppend must be true.
+func (j *Journal) End() End { return j.end }
 
 // Checkpoint durably replaces the journal with s, whose runs must be durable. The caller must hold
 // the directory's naming lock.
 func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 	b := Encode(j.Identity, s)
-	j.size = 0
+	j.end = End{}
 	if err := vfs.ReplaceFile(dir, JournalName, b); err != nil {
+		dir.Remove(JournalName + ".tmp") // on a full disk, consumer.ahead needs its space
 		return err
 	}
-	j.size, j.sum = int64(len(b)), binary.LittleEndian.Uint32(b[headerSize+4:])
-	j.limit = 4*j.size + 1<<20
+	j.sum, j.limit = checkpointSum(b), 4*int64(len(b))+1<<20
+	j.end = End{Checkpoint: j.sum, Size: int64(len(b)), Mark: s.Mark}
+	j.end.write(func(name string) (vfs.File, error) {
+		f, err := dir.Open(name)
+		if errors.Is(err, fs.ErrNotExist) {
+			return dir.Create(name)
+		}
+		return f, err
+	})
 	return nil
 }
 
-// Append writes b, if it is not nil, to the page cache, and then syncs the file if sync is set.
-func (j *Journal) Append(dir vfs.Dir, b *Batch, sync bool) (err error) {
-	size := j.size
-	j.size = 0
+// Append writes b to the page cache. [End.Sync] makes it durable.
+func (j *Journal) Append(dir vfs.Dir, b Batch) error {
+	end := j.end
+	j.end = End{}
 	f, err := dir.Open(JournalName)
 	if err != nil {
 		return err
@@ -277,20 +296,13 @@ func (j *Journal) Append(dir vfs.Dir, b *Batch, sync bool) (err error) {
 	defer f.Close()
 	if found, err := f.Size(); err != nil {
 		return err
-	} else if found != size {
-		return fmt.Errorf("%s has %d bytes instead of %d", JournalName, found, size)
+	} else if found != end.Size {
+		return fmt.Errorf("%s has %d bytes instead of %d", JournalName, found, end.Size)
 	}
-	if b != nil {
-		var data []byte
-		data, j.sum = appendBatch(nil, j.sum, *b)
-		_, err = f.WriteAt(data, size)
-		size += int64(len(data))
+	data, sum := appendBatch(nil, j.sum, b)
+	if _, err := f.WriteAt(data, end.Size); err != nil {
+		return err
 	}
-	if err == nil && sync {
-		err = f.Sync()
-	}
-	if err == nil {
-		j.size = size
-	}
-	return err
+	j.sum, j.end = sum, End{Checkpoint: end.Checkpoint, Size: end.Size + int64(len(data)), Mark: b.Mark}
+	return nil
 }

@@ -137,6 +137,9 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		}
 	}
 	for _, r := range s.Runs {
+		if r.High <= l.low {
+			r.Cursor = r.Count // all settled, so it need not be readable
+		}
 		l.runs = append(l.runs, &openRun{Run: r})
 	}
 	l.indexRuns()
@@ -148,6 +151,9 @@ func (l *Ledger) isSettled(offset int64) bool {
 	_, acked := slices.BinarySearch(l.inherited, offset)
 	return acked || offset < l.low
 }
+
+// Inherited reports whether consumer.ahead lists an offset at or above the mark as settled.
+func (l *Ledger) Inherited(offset int64) bool { return l.isSettled(offset) }
 
 // SetCapacity changes [Options.Capacity].
 func (l *Ledger) SetCapacity(n int) { l.capacity = min(max(n, MinCapacity), MaxCapacity) }

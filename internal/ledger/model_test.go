@@ -373,8 +373,11 @@ func (m *machine) write() {
 	sync := m.draw("sync", 0, 2) == 0
 	m.history = append(m.history, moment{maps.Clone(m.open), m.ledger.mark})
 	err := m.onDisk(func() error {
-		if !m.failed && !m.journal.NeedsCheckpoint() && !m.ledger.NeedsCheckpoint() {
-			return m.journal.Append(m.dir, new(m.ledger.Batch(m.now(), 1e12+m.nowMs)), sync)
+		if !m.failed && m.journal.CanAppend() && !m.ledger.NeedsCheckpoint() {
+			if err := m.journal.Append(m.dir, m.ledger.Batch(m.now(), 1e12+m.nowMs)); err != nil || !sync {
+				return err
+			}
+			return m.journal.End().Sync(m.dir)
 		}
 		sync = true
 		if err := m.journal.Checkpoint(m.dir, m.ledger.Checkpoint(m.now(), 1e12+m.nowMs)); err != nil {

@@ -22,7 +22,7 @@ import (
 //	    10     2  zero
 //	    12     4  CRC-32C over bytes [0, 12) and [16, end of the file)
 //	    16        JSON: {"wal_next":N,"metastore":V,
-//	                     "partitions":[{"id":"…","partition":P,"high_watermark":H},…],
+//	                     "partitions":[{"id":"…","partition":P,"high_watermark":H,"ledger":true},…],
 //	                     "parked":[{"log":"…","next":N},…]}
 //
 // The file is replaced atomically, so a mark that fails verification is corrupt, and the shutdown
@@ -54,6 +54,7 @@ type LogEnd struct {
 	ID            base.Incarnation `json:"id"` // incarnation of the topic
 	Partition     int32            `json:"partition"`
 	HighWatermark int64            `json:"high_watermark"`
+	Ledger        bool             `json:"ledger,omitempty"` // the partition had a ledger
 }
 
 const (

@@ -33,6 +33,16 @@ func (n *Node) seeJournal(v engine.Event) {
 		n.ledgerRead(n.cycle.all[incKey{v.Key, v.Incarnation}], v)
 	case event.LedgerWritten:
 		n.ledgerWritten(n.cycle.all[incKey{v.Key, v.Incarnation}], v)
+	case event.LedgerSyncing:
+		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
+		p.model.BeginSync()
+		n.checkJournalTask(p)
+	case event.LedgerSynced:
+		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
+		p.model.EndSync()
+		if !n.tampered(p) {
+			n.survives("RTY-08", "journal synced", p.journalPath(), 0, v.Bytes)
+		}
 	case event.LedgerSpilled:
 		p := n.parts[v.Key]
 		p.journal.spills++
@@ -61,13 +71,18 @@ func (n *Node) SettleBegins() (returned func()) {
 	return func() { n.settling = slices.DeleteFunc(n.settling, func(t int64) bool { return t == task }) }
 }
 
-func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
-	p.model.BeginWrite()
-	p.journal.reading, p.journal.spills = v.Runs, 0
+// checkJournalTask checks that no request waits for the journal (RTY-02).
+func (n *Node) checkJournalTask(p *partition) {
 	task := n.World.Current().ID()
 	if _, consuming := n.taken[task]; consuming || slices.Contains(n.settling, task) {
 		n.failPart(p, model.Violate("RTY-02", "a consume, ack or nack writes the journal"))
 	}
+}
+
+func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
+	p.model.BeginWrite()
+	p.journal.reading, p.journal.spills = v.Runs, 0
+	n.checkJournalTask(p)
 	if n.tampered(p) || !p.model.Tracked() {
 		return
 	}
@@ -88,14 +103,12 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 }
 
 func (n *Node) ledgerWritten(p *partition, v event.LedgerWritten) {
-	p.model.EndWrite(v.Synced, n.now())
+	p.model.EndWrite(v.Checkpoint, n.now())
 	if p.journal.failing = false; n.tampered(p) {
 		return
 	}
-	if v.Synced {
-		n.survives("RTY-08", "journal synced", p.journalPath(), 0, wholeFile)
-	}
 	if v.Checkpoint {
+		n.survives("RTY-08", "journal replaced", p.journalPath(), 0, wholeFile)
 		p.journal.runs = p.journal.reading
 		n.checkRunFiles(p)
 	}

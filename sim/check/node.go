@@ -66,9 +66,9 @@ type Node struct {
 	inert       map[int64]inert   // by task
 	taken       map[int64][]taken // leases taken by consumes in progress, by task
 
-	settling   []int64    // tasks
-	forwarding forwarding // the latest
-	lastWall   int64      // see time
+	settling   []int64               // tasks
+	forwarding map[int64]*forwarding // the latest of each task
+	lastWall   int64                 // see time
 	sawWall    bool
 
 	age      retention

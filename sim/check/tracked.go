@@ -38,7 +38,6 @@ type forwarded struct {
 
 // forwarding is a batch of dead letters on its way to the WAL.
 type forwarding struct {
-	task     int64
 	p        *partition
 	offsets  []int64
 	accepted int
@@ -324,7 +323,10 @@ func (n *Node) dropped(p *partition, offset int64) {
 // (RTY-09).
 func (n *Node) beginForward(p *partition, v event.Forwarding) {
 	to := topicKey{v.Target, v.TargetIncarnation}
-	n.forwarding, p.interruption = forwarding{task: n.World.Current().ID(), p: p, offsets: v.Offsets}, ""
+	if n.forwarding == nil {
+		n.forwarding = map[int64]*forwarding{}
+	}
+	n.forwarding[n.World.Current().ID()], p.interruption = &forwarding{p: p, offsets: v.Offsets}, ""
 	if n.cluster != nil && n.node != nil && !n.node.MembershipValid() {
 		n.failPart(p, model.Violate("RTY-03", "dead letters are forwarded without a valid membership lease"))
 	}
@@ -358,8 +360,8 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 
 // acceptedLetter notes a dead letter that is durable in the WAL.
 func (n *Node) acceptedLetter(v event.Accepted) {
-	f := &n.forwarding
-	if f.p == nil || f.task != n.World.Current().ID() {
+	f := n.forwarding[n.World.Current().ID()]
+	if f == nil {
 		return
 	}
 	if f.p.forwards == nil {
@@ -385,8 +387,8 @@ func (p *partition) excuseForwards(cause Cause) {
 // deadLettered checks that a message is settled only once its dead letter is durable (RTY-03).
 func (n *Node) deadLettered(p *partition, e ledger.Entry) {
 	n.checked[deadLetterCheck]++
-	f := &n.forwarding
-	if at := slices.Index(f.offsets, e.Offset); f.p != p || at < 0 || at >= f.accepted {
+	f := n.forwarding[n.World.Current().ID()]
+	if f == nil || f.p != p || !slices.Contains(f.offsets[:f.accepted], e.Offset) {
 		n.failPart(p, model.Violate("RTY-03", "offset %d was settled, but its dead letter is not durable", e.Offset))
 	}
 	n.Goal("RTY-09 " + e.Dying.String())

@@ -101,6 +101,8 @@ type ledger struct {
 	messages []Message
 	changes  []change // oldest first
 	reading  int      // how many of them the write in progress covers
+	flushing int      // how many of them the sync in progress covers
+	syncing  bool     // a sync is in progress, or has failed
 	// a write has begun and not succeeded, so the page cache may have lost earlier ones
 	writing bool
 }
@@ -302,9 +304,23 @@ func (p *Partition) EndWrite(synced bool, now int64) {
 		}
 	}
 	if synced {
-		p.changes = p.changes[p.reading:]
+		p.changes, p.flushing, p.syncing = p.changes[p.reading:], 0, false
 	}
 	p.reading, p.writing = 0, false
+}
+
+// BeginSync records that the owner is about to sync what it has written.
+func (p *Partition) BeginSync() {
+	p.flushing, p.syncing = 0, true
+	for p.flushing < len(p.changes) && p.changes[p.flushing].written {
+		p.flushing++
+	}
+}
+
+// EndSync records the success of that sync.
+func (p *Partition) EndSync() {
+	p.changes, p.reading = p.changes[p.flushing:], max(p.reading-p.flushing, 0)
+	p.flushing, p.syncing = 0, false
 }
 
 // Unsaved returns the true times of the current process's oldest step that is not written, and of
@@ -326,7 +342,7 @@ func (p *Partition) Inherits() bool { return len(p.changes) > 0 && p.changes[0].
 // InheritanceSynced records that those steps are durable.
 func (p *Partition) InheritanceSynced() {
 	for ; p.Inherits(); p.reading = max(p.reading-1, 0) {
-		p.changes = p.changes[1:]
+		p.changes, p.flushing = p.changes[1:], max(p.flushing-1, 0)
 	}
 }
 
@@ -337,7 +353,7 @@ func (p *Partition) undoChanges(power bool) {
 		switch {
 		case power:
 			cause = "power loss within the ack window"
-		case c.written && p.writing:
+		case c.written && (p.writing || p.syncing):
 			cause = "crash during a write of the journal"
 		case c.written:
 			p.changes[i].at = 0
@@ -346,7 +362,7 @@ func (p *Partition) undoChanges(power bool) {
 		m := p.Message(c.offset)
 		m.least, m.Undone, p.changes = c.before, cause, p.changes[:i]
 	}
-	p.reading, p.writing = 0, false
+	p.reading, p.writing, p.flushing, p.syncing = 0, false, 0, false
 }
 
 // successor returns the ledger of the next owner, which has the records below hw. Unless whole is

@@ -108,10 +108,16 @@ func (e Event) words() string {
 	case event.LedgerRead:
 		return fmt.Sprintf("the ledger of %s is read for its journal: %d entries are in memory", part(v.Key), v.Entries)
 	case event.LedgerWritten:
-		if v.Synced {
+		if v.Checkpoint {
 			return fmt.Sprintf("the journal of %s is durable", part(v.Key))
 		}
 		return fmt.Sprintf("the journal of %s is written to the page cache", part(v.Key))
+	case event.LedgerSyncing:
+		return fmt.Sprintf("the journal of %s is about to be synced", part(v.Key))
+	case event.LedgerSynced:
+		return fmt.Sprintf("the journal of %s is durable up to byte %d", part(v.Key), v.Bytes)
+	case event.LedgerLost:
+		return fmt.Sprintf("the ledger of %s is incomplete (%s): %s", part(v.Key), v.Cause, v.Detail)
 	case event.LedgerSpilled:
 		return fmt.Sprintf("the ledger of %s moves %d entries and %d older runs to a new run", part(v.Key), v.Entries, v.Merged)
 	case event.LedgerCut:

@@ -20,7 +20,7 @@ import (
 func minor(v engine.Event) bool {
 	switch v := v.(type) {
 	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened, event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet,
-		event.LedgerOpened, event.LedgerRead:
+		event.LedgerOpened, event.LedgerRead, event.LedgerSyncing:
 		return true
 	case event.Log:
 		_, recovered := v.Event.(segment.Recovered)
@@ -91,6 +91,8 @@ func (f *Focus) concerns(e Event) bool {
 	case event.LedgerSpilled:
 		return f.Key == v.Key && f.ofLedger()
 	case event.LedgerRead:
+		return f.Key == v.Key && f.ofLedger()
+	case event.LedgerSynced:
 		return f.Key == v.Key && f.ofLedger()
 	case event.LedgerWritten:
 		return f.Key == v.Key && f.ofLedger()

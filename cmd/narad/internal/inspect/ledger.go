@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	effectLedger = "The partition delivers nothing once the broker needs these bytes. No message is lost."
-	adviceLedger = `Stop the broker and run "narad repair-ledger TOPIC PARTITION". Messages that were acked above the frontier are then delivered again.`
+	effectLedger  = "The partition delivers nothing once the broker needs these bytes. No message is lost."
+	effectRebuilt = "The broker rebuilds it from the log. Messages that were acked above the frontier are delivered again, and failure counts and pauses start over. No message is lost."
+	adviceLedger  = `Stop the broker and run "narad repair-ledger TOPIC PARTITION". Messages that were acked above the frontier are then delivered again.`
 )
 
 // stopped reports whether no broker can be changing the files.
@@ -22,11 +23,15 @@ func (x *inspector) stopped() bool { return x.report.Locked || x.clean }
 
 // ledgerFile inspects a ledger's journal. It returns nil if the journal is unusable.
 func (x *inspector) ledgerFile(d vfs.Dir, n *Node, o owner) *ledger.State {
+	var end ledger.End
+	if n.Name == ledger.JournalName {
+		end, _ = ledger.ReadEnd(d) // endFile reports errors
+	}
 	b := x.slurp(d, n)
 	if b == nil {
 		return nil
 	}
-	s, report, err := ledger.Decode(o.identity(), b)
+	s, report, err := end.Decode(o.identity(), b)
 	if err != nil {
 		x.ledgerDamage(n, err)
 		return nil
@@ -54,6 +59,19 @@ func (x *inspector) ledgerFile(d vfs.Dir, n *Node, o owner) *ledger.State {
 		x.note(n, at, "ledger-torn-tail", "torn write: "+what, effect)
 	}
 	return &s
+}
+
+// endFile inspects the record of how much of the journal was synced.
+func (x *inspector) endFile(d vfs.Dir, n *Node) ledger.End {
+	b := x.slurp(d, n)
+	end := ledger.DecodeEnd(b)
+	if end.Size > 0 {
+		n.Summary = fmt.Sprintf("the journal was synced up to byte %d and offset %d", end.Size, end.Mark)
+	} else if b != nil {
+		n.Summary = "unusable"
+		x.note(n, 0, "ledger-end-ignored", "it is incomplete or does not match its checksum", "None: the broker rewrites it.")
+	}
+	return end
 }
 
 // ledgerDamage reports an error from package ledger.

@@ -15,6 +15,7 @@ import (
 
 const (
 	ledgerPath = "topics/orders/p00000/ledger"
+	endPath    = "topics/orders/p00000/ledger.end"
 	runPath    = "topics/orders/p00000/ledger-0000000000000007.run"
 )
 
@@ -36,7 +37,8 @@ func trackedFixture(t testing.TB, mark int64) *memory {
 	}}
 	require.NoError(t, j.Checkpoint(d, s))
 	s.Runs, s.Entries = nil, nil
-	require.NoError(t, j.Append(d, &ledger.Batch{State: s, Settled: []int64{14}}, true))
+	require.NoError(t, j.Append(d, ledger.Batch{State: s, Settled: []int64{14}}))
+	require.NoError(t, j.End().Sync(d))
 	require.NoError(t, os.Remove(filepath.Join(dir, levelPath)))
 	return load(t, dir)
 }
@@ -92,8 +94,12 @@ func TestLedgerFindings(t *testing.T) {
 		{"ledger_run", cut(m, runPath, 40), Damaged},
 		{"ledger-run-missing", m.without(runPath), Damaged},
 		{"ledger-above-log", trackedFixture(t, 17), Damaged},
-		{"ledger-tail-after-clean-stop", torn, Clean},
-		{"ledger-torn-tail", torn.without("clean"), Clean},
+		{"ledger", torn, Damaged},
+		{"ledger", torn.without("clean"), Damaged},
+		{"ledger-tail-after-clean-stop", torn.without(endPath), Clean},
+		{"ledger-torn-tail", torn.without(endPath).without("clean"), Clean},
+		{"ledger-missing", m.without(ledgerPath).without(runPath), Clean},
+		{"ledger-end-ignored", flipped(m, endPath, 9), Clean},
 		{"ledger-run-unused", m.with(ledgerPath+"-0000000000000008.run", []byte("x")), Clean},
 		{"leftover", m.with(ledgerPath+".tmp", []byte("x")), Clean},
 		{"ledger-quarantined", m.with(runPath+ledger.QuarantineSuffix, []byte("x")), Clean},

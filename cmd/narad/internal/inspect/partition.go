@@ -57,6 +57,10 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			x.cursorFile(d, c)
 		case c.Kind == KindLedger:
 			journal, tracked = c, x.ledgerFile(d, c, o)
+		case c.Kind == KindLedgerEnd: // listed after the journal
+			if end := x.endFile(d, c); journal == nil && end.Size > 0 {
+				x.warn(c, -1, "ledger-missing", "the journal is missing, or was quarantined by repair-ledger", effectRebuilt)
+			}
 		case c.Kind == KindLedgerRun: // listed after the journal
 			x.runFile(d, c, tracked)
 		case c.Kind == KindOffset:

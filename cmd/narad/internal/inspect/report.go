@@ -102,6 +102,7 @@ const (
 	KindAhead        Kind = "consumer_ahead"
 	KindOffset       Kind = "consumer_offset"
 	KindLedger       Kind = "ledger"
+	KindLedgerEnd    Kind = "ledger_end"
 	KindLedgerRun    Kind = "ledger_run"
 	KindListDir      Kind = "partition_lists"
 	KindList         Kind = "partition_list"

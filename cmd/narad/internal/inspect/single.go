@@ -47,6 +47,8 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 		x.offsetFile(alias{d, offsetName, n.Name}, n)
 	case KindLedger:
 		x.ledgerFile(d, n, x.ownerAbove())
+	case KindLedgerEnd:
+		x.endFile(d, n)
 	case KindLedgerRun:
 		x.singleRun(d, n)
 	case KindIncarnation:

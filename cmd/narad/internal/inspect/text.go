@@ -82,7 +82,7 @@ var kindText = map[Kind]string{
 	KindWAL: "WAL segment", KindCheckpoint: "WAL checkpoint", KindNames: "WAL names",
 	KindLog: "partition log segment", KindIndex: "segment index", KindBounds: "partition log bounds",
 	KindAhead: "consumer state", KindOffset: "consumer frontier, for operators and older releases",
-	KindLedger: "ledger journal", KindLedgerRun: "ledger run",
+	KindLedger: "ledger journal", KindLedgerRun: "ledger run", KindLedgerEnd: "ledger journal's synced end",
 	KindCursors: "child cursors", KindIncarnation: "topic incarnation",
 	KindSnapshot: "metastore snapshot", KindJournal: "metastore journal",
 	KindClean: "clean-shutdown marker", KindClock: "wall clock state", KindLock: "data directory lock",

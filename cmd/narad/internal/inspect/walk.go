@@ -112,6 +112,8 @@ func kindOfFile(name string) Kind {
 		return KindBounds
 	case ledger.JournalName:
 		return KindLedger
+	case ledger.EndName:
+		return KindLedgerEnd
 	case aheadName:
 		return KindAhead
 	case offsetName:

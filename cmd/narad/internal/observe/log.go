@@ -125,7 +125,7 @@ func neverSuppressed(v engine.Event) bool {
 		return true
 	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.SpillDamaged:
 		return true
-	case event.OffsetFileRepaired, event.LedgerCut, event.CursorClamped, event.PartitionKept:
+	case event.OffsetFileRepaired, event.LedgerCut, event.LedgerLost, event.CursorClamped, event.PartitionKept:
 		return true
 	case event.LeaseTableOpened:
 		return v.Report.OffsetAhead()
@@ -232,7 +232,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelInfo, "disk space recovered: accepting produces again", []any{"free_bytes", v.Free, "floor_bytes", v.Floor}
 	case event.ReserveRemoved:
 		return slog.LevelWarn, "disk is full: released the reserved space", []any{"bytes", v.Bytes}
-	case event.DeadLettered, event.OpenExpired, event.LedgerFailed, event.LedgerCut, event.DedupLimited:
+	case event.DeadLettered, event.OpenExpired, event.LedgerFailed, event.LedgerCut, event.LedgerLost, event.LedgersLate, event.DedupLimited:
 		return trackedLine(v)
 	case event.FrontierJumped:
 		if v.Tracked {

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -96,6 +97,30 @@ var ledgerFailures = map[event.LedgerOp]string{
 	event.OpForward: "could not forward dying messages to the dead-letter topic; they are kept and will be retried",
 }
 
+// ledgerLosses says what each loss means for messages.
+var ledgerLosses = map[event.LedgerLoss]string{
+	event.LossTorn:        "ledger journal was torn by a crash: the acks, failures and pauses after its last intact batch are undone",
+	event.LossDamagedTail: "ledger journal is damaged, although the last stop was graceful: the acks, failures and pauses after its last intact batch are undone",
+	event.LossMissing:     "ledger journal is missing and is rebuilt from the log: acked messages at these offsets are delivered again, and failure counts and pauses start over",
+	event.LossOutdated:    "ledger journal is older than the one last synced: acks, failures and pauses at these offsets may be undone",
+	event.LossSettled:     "quarantined a damaged ledger journal whose messages were all settled, and rebuilt it from the log",
+	event.LossRun:         `ledger run is missing: the partition stops delivering when its messages are due; stop the node and run "narad repair-ledger"`,
+}
+
+// lossLine returns the log line for a ledger that lacks a part of its files.
+func lossLine(v event.LedgerLost) (level slog.Level, text string, attrs []any) {
+	level, attrs = slog.LevelError, partitionAttrs(v.Key, "file", v.File, "detail", v.Detail)
+	if v.Cause == event.LossTorn || v.Cause == event.LossSettled || v.Cause == event.LossMissing {
+		level = slog.LevelWarn
+	}
+	if v.AfterMs != 0 {
+		attrs = append(attrs, "intact_until", time.UnixMilli(v.AfterMs).UTC())
+	} else {
+		attrs = append(attrs, "from", v.From, "offsets", max(v.To-v.From, 0))
+	}
+	return level, ledgerLosses[v.Cause], attrs
+}
+
 // trackedLine returns the log line for an event of a tracked topic.
 func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
@@ -109,6 +134,11 @@ func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.DedupLimited:
 		return slog.LevelWarn, "too little memory for dedup_records: late retries may be delivered twice; add memory or lower the setting",
 			partitionAttrs(v.Key, "remembered", v.Records)
+	case event.LedgersLate:
+		return slog.LevelWarn, "ledger journals are late: a crash would undo more acks, failures and pauses than the ack window",
+			[]any{"partitions", v.Partitions, "unwritten", v.Unwritten, "unsynced", v.Unsynced}
+	case event.LedgerLost:
+		return lossLine(v)
 	case event.LedgerCut:
 		return slog.LevelError, "ledger was ahead of its partition log and was cut: the disk lost synced data",
 			partitionAttrs(v.Key, "mark", v.Mark, "high_watermark", v.HW)

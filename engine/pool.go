@@ -1,0 +1,97 @@
+package engine
+
+import (
+	"sync"
+
+	"narad/env"
+)
+
+// pool runs jobs in the order of their requests, on tasks that exist only while there is work. A job
+// occupies at most one task, so a slow one delays no other until limit of them are slow at once.
+type pool struct {
+	name  string
+	limit int
+	tasks *env.Group
+
+	mu      sync.Mutex // guards the fields below, and the state of the pool's jobs
+	queue   []*job
+	workers int // tasks that have been started and have not ended
+	busy    int // those of them that are running a job
+	open    bool
+}
+
+// job is recurring work for a pool. It never runs concurrently with itself.
+type job struct {
+	pool *pool
+	run  func()
+
+	requested, running bool
+}
+
+// newPool returns a pool that runs nothing before start.
+func newPool(e *env.Env, name string, limit int) *pool {
+	return &pool{name: name, limit: limit, tasks: e.NewGroup()}
+}
+
+func (p *pool) newJob(run func()) *job { return &job{pool: p, run: run} }
+
+// request ensures that a run of j starts after this call, unless the pool stops. It never blocks.
+func (j *job) request() {
+	p := j.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !j.requested && !j.running {
+		p.queue = append(p.queue, j)
+		p.addWorkers()
+	}
+	j.requested = true
+}
+
+func (p *pool) start() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.open = true
+	p.addWorkers()
+}
+
+// stop waits for the running jobs. No others run afterwards.
+func (p *pool) stop() {
+	p.mu.Lock()
+	p.open = false
+	p.mu.Unlock()
+	p.tasks.Wait()
+}
+
+// addWorkers starts a task for each queued job that has none coming. It requires p.mu.
+func (p *pool) addWorkers() {
+	for p.open && p.workers < min(p.busy+len(p.queue), p.limit) {
+		p.workers++
+		p.tasks.Go(p.name, func() {
+			for j := p.next(nil); j != nil; j = p.next(j) {
+				j.run()
+			}
+		})
+	}
+}
+
+// next ends the run of finished, if any, and returns the worker's next job, or nil if it must exit.
+func (p *pool) next(finished *job) *job {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if finished != nil {
+		finished.running = false
+		p.busy--
+		if finished.requested {
+			p.queue = append(p.queue, finished)
+		}
+	}
+	if !p.open || len(p.queue) == 0 {
+		p.workers--
+		return nil
+	}
+	j := p.queue[0]
+	p.queue[0], p.queue = nil, p.queue[1:]
+	j.requested, j.running = false, true
+	p.busy++
+	return j
+}

@@ -1,0 +1,105 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/segment"
+)
+
+// A ledger that is opened from incomplete files loses no message, but it undoes acks and failures.
+// Each such case emits an [event.LedgerLost] before the next checkpoint replaces the evidence.
+// Damage that would undo them is left for an operator, and the partition is refused until then.
+
+// recoverLedger reads the journal for a new lease table whose frontier is committed, and reports
+// what it lacks. It requires p.queue.fence.
+func (p *partition) recoverLedger(dir vfs.Dir, log *segment.Log, committed int64) (storedLedger, error) {
+	stored, err := p.readLedger(dir)
+	open, mark := max(committed+1, log.Oldest()), log.HighWatermark()
+	if stored.End.Size > 0 {
+		mark = min(mark, stored.End.Mark)
+	}
+	lost := event.LedgerLost{Key: p.key, File: p.path() + "/" + ledger.JournalName, From: open, To: log.HighWatermark()}
+	damage, damaged := errors.AsType[*CorruptError](err)
+	switch {
+	case damaged && mark <= open:
+		p.queue.naming.Lock()
+		defer p.queue.naming.Unlock()
+		if err := ledger.Quarantine(dir); err != nil {
+			return storedLedger{}, err
+		}
+		lost.Cause, lost.Detail = event.LossSettled, fmt.Sprintf("damaged at byte %d", damage.Offset)
+		stored = storedLedger{}
+	case err != nil:
+		return storedLedger{}, err
+	case p.lacksJournal(stored):
+		lost.Cause, lost.Detail = event.LossMissing, "it was removed, or quarantined by repair-ledger"
+	case stored.Found && stored.Mark < mark && stored.End.Size > 0:
+		lost.Cause, lost.Detail = event.LossOutdated, fmt.Sprintf("it ends at offset %d, but had reached %d", stored.Mark, mark)
+	default:
+		p.reportTorn(stored)
+		stored.incomplete = stored.Torn > 0
+	}
+	if lost.Cause != "" {
+		p.topic.engine.emit(lost)
+		stored.incomplete = true
+	}
+	p.reportMissingRuns(dir, stored.Runs, open)
+	return stored, nil
+}
+
+// lacksJournal reports whether a journal is missing that is known to have existed.
+func (p *partition) lacksJournal(stored storedLedger) bool {
+	expected := stored.End.Size > 0 || p.hadJournal.Load() && !p.ownsJournal.Load()
+	return expected && !stored.Found && p.tracked()
+}
+
+// hasJournal reports whether the partition's directory has a journal, on a best-effort basis.
+func (p *partition) hasJournal() bool {
+	if !p.tracked() {
+		return false
+	}
+	_, err := p.topic.engine.root.Stat(p.path() + "/" + ledger.JournalName)
+	return err == nil
+}
+
+// reportTorn reports the unusable end of a journal that is about to be replaced, if it has one.
+func (p *partition) reportTorn(stored storedLedger) {
+	if stored.Torn == 0 {
+		return
+	}
+	e := p.topic.engine
+	lost := event.LedgerLost{
+		Key: p.key, File: p.path() + "/" + ledger.JournalName, Cause: event.LossTorn, AfterMs: stored.WallMs,
+		Detail: fmt.Sprintf("%d bytes after %d intact batches were dropped", stored.Torn, stored.Batches),
+	}
+	if !e.unclean {
+		lost.Cause = event.LossDamagedTail
+	}
+	e.emit(lost)
+}
+
+// reportMissingRuns warns of runs that the partition will need, which may be days from now.
+func (p *partition) reportMissingRuns(dir vfs.Dir, runs []ledger.Run, open int64) {
+	if len(runs) == 0 {
+		return
+	}
+	files, err := dir.List()
+	if err != nil {
+		return // the load reports it
+	}
+	for _, r := range runs {
+		_, found := slices.BinarySearchFunc(files, r.Name(), func(f vfs.Info, name string) int { return strings.Compare(f.Name, name) })
+		if !found && r.High > open {
+			p.topic.engine.emit(event.LedgerLost{
+				Key: p.key, File: p.path() + "/" + r.Name(), Cause: event.LossRun, From: max(r.Low, open), To: r.High,
+				Detail: fmt.Sprintf("it listed %d open messages", r.Count-r.Cursor),
+			})
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+
+	"narad/env/vfs"
+)
+
+// The end file tells damage from a torn write: no crash can affect the bytes that it covers (L7).
+// Like the bounds of a log, it is overwritten after each sync and never synced itself. One that is
+// missing, torn or stale proves nothing, and is not an error.
+//
+//	offset size  little-endian
+//	     0    4  magic "NLDE"
+//	     4    4  the checksum of the journal's checkpoint
+//	     8    8  size
+//	    16    8  mark
+//	    24    4  CRC-32C of bytes 0 to 23
+const (
+	// EndName is the end file's name in a partition's directory.
+	EndName = JournalName + ".end"
+
+	endMagic = "NLDE"
+	endSize  = 28
+)
+
+// End describes a prefix of a journal. The zero value describes none.
+type End struct {
+	Checkpoint uint32 // the checkpoint's checksum, which tells a journal from its successors
+	Size       int64  // in bytes
+	Mark       int64  // of the last batch
+}
+
+// DecodeEnd parses an end file. It returns the zero End for an unusable one.
+func DecodeEnd(b []byte) End {
+	le := binary.LittleEndian
+	if len(b) != endSize || string(b[:4]) != endMagic || le.Uint32(b[24:]) != crc32.Checksum(b[:24], castagnoli) {
+		return End{}
+	}
+	return End{Checkpoint: le.Uint32(b[4:]), Size: int64(le.Uint64(b[8:])), Mark: int64(le.Uint64(b[16:]))}
+}
+
+// ReadEnd returns the durable end of the journal in dir, or the zero End if none is recorded. If
+// the journal is being written, call it before reading the journal.
+func ReadEnd(dir vfs.Dir) (End, error) {
+	f, err := dir.Open(EndName)
+	if errors.Is(err, fs.ErrNotExist) {
+		return End{}, nil
+	} else if err != nil {
+		return End{}, err
+	}
+	defer f.Close()
+	b := make([]byte, endSize)
+	n, err := f.ReadAt(b, 0)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return End{}, err
+	}
+	return DecodeEnd(b[:n]), nil
+}
+
+// write records that e is durable. It ignores errors, which only leave a stale file.
+func (e End) write(open func(name string) (vfs.File, error)) {
+	f, err := open(EndName)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	le := binary.LittleEndian
+	b := le.AppendUint32([]byte(endMagic), e.Checkpoint)
+	b = le.AppendUint64(le.AppendUint64(b, uint64(e.Size)), uint64(e.Mark))
+	_, _ = f.WriteAt(le.AppendUint32(b, crc32.Checksum(b, castagnoli)), 0)
+}
+
+// Sync makes the journal in dir durable up to e, a result of [Journal.End]. It may run concurrently
+// with [Journal.Append], but not with [Journal.Checkpoint], which must follow a failure (L4).
+func (e End) Sync(dir vfs.Dir) error {
+	f, err := dir.Open(JournalName)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	e.write(dir.Open)
+	return nil
+}
+
+// Decode is like the function [Decode], for a journal that was durable up to e.
+func (e End) Decode(identity uint64, b []byte) (State, Report, error) {
+	s, report, err := Decode(identity, b)
+	report.End = e
+	intact := int64(len(b)) - report.Torn
+	if err != nil || intact >= e.Size || checkpointSum(b) != e.Checkpoint {
+		return s, report, err
+	}
+	why := "a batch that had been synced does not match its checksum"
+	if int64(len(b)) < e.Size {
+		why = fmt.Sprintf("the file has %d bytes, but %d had been synced", len(b), e.Size)
+	}
+	return State{}, Report{Found: true, End: e}, &DamageError{JournalName, intact, why}
+}
+
+func checkpointSum(journal []byte) uint32 { return binary.LittleEndian.Uint32(journal[headerSize+4:]) }
