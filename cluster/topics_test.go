@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -9,9 +10,11 @@ import (
 	"narad/cluster"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/sim"
+	"narad/sim/quorum"
 	"narad/sim/simcluster"
 )
 
@@ -130,4 +133,54 @@ func TestConsumeWaitsLongerThan30s(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A topic that leaves a replica without proof of its deletion keeps its stored messages, and those
+// still on their way to an owner, also across a restart and if its name is used again.
+func TestVanishedTopicIsQuarantined(t *testing.T) {
+	for _, reused := range []bool{false, true} {
+		var vanished []base.Incarnation
+		noteVanished := func(s metastore.Store) { s.(*quorum.Store).NoteVanished(vanished) }
+		stores := map[string]metastore.Store{}
+		config := simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {
+			stores[m.ID] = o.Store
+			noteVanished(o.Store)
+		}}
+		simcluster.Run(t, config, func(c *simcluster.Cluster) {
+			topic := c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
+			owner, down := c.Owner("t", 0), c.Owner("t", 1)
+			owner.Produce("t", 0, "stored")
+			down.Stop()
+			c.Sleep(time.Minute)
+			for _, m := range c.Others(down) { // so that no other partition can take the next message
+				m.Machine.SetFaults(sim.FaultPlan{
+					OpenEIO: 1_000_000, Only: func(path string) bool { return strings.Contains(path, "topics/t/p") },
+				})
+			}
+			owner.Stop()
+			owner.Start()
+			owner.AwaitReady()
+			owner.Produce("t", 1, "on its way")
+			c.Sleep(time.Minute)
+
+			vanished = append(vanished, topic.ID)
+			noteVanished(stores[owner.ID])
+			if reused {
+				require.NoError(t, owner.Try(func(n *node.Node) error { _, err := n.PurgeTopic("t"); return err }))
+			} else {
+				require.NoError(t, deleteAt(owner, "t"))
+			}
+			owner.Machine.ClearFaults()
+			for range 2 {
+				c.Sleep(time.Minute)
+				owner.Do(func(n *node.Node) {
+					require.Len(t, n.Quarantined(), 1)
+					require.NotZero(t, n.Quarantined()[0].Bytes)
+					require.NotEmpty(t, n.SpillLogs())
+				})
+				owner.Stop()
+				owner.Start()
+			}
+		})
+	}
 }

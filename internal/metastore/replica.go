@@ -29,8 +29,9 @@ type Replica struct {
 	proposer
 	initial atomic.Pointer[uint64] // version of the first published state
 
-	mu       sync.Mutex // guards watchers
+	mu       sync.Mutex // guards the fields below
 	watchers []*func()  // copy-on-write
+	vanished []base.Incarnation
 }
 
 // proposer implements the methods of a [Store] that make changes.
@@ -64,6 +65,21 @@ func (r *Replica) Publish(s *State) {
 
 // InitialVersion implements [Replicated].
 func (r *Replica) InitialVersion() uint64 { return *r.initial.Load() }
+
+// NoteVanished makes [Replica.Vanished] report these incarnations. Call it before publishing a
+// state that lacks them.
+func (r *Replica) NoteVanished(ids []base.Incarnation) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.vanished = append(r.vanished, ids...)
+}
+
+// Vanished implements [Replicated].
+func (r *Replica) Vanished(id base.Incarnation) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Contains(r.vanished, id)
+}
 
 // Watch implements [Store].
 func (r *Replica) Watch(fn func()) (cancel func()) {

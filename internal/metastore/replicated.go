@@ -1,5 +1,7 @@
 package metastore
 
+import "narad/internal/base"
+
 // Server is one replica in a replicated store's configuration. Each volume is a distinct server.
 type Server struct {
 	Node   string // member ID
@@ -30,6 +32,9 @@ type Replicated interface {
 	Ready() error
 	// InitialVersion returns the version that this replica had on disk when it was opened.
 	InitialVersion() uint64
+	// Vanished reports whether an incarnation left this replica without proof that it was deleted
+	// or purged. Its messages must be kept.
+	Vanished(base.Incarnation) bool
 	// Publish replaces the state that reads use, in memory only. It is for a removed server, which
 	// no longer receives entries.
 	Publish(*State)

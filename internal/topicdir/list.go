@@ -173,6 +173,13 @@ func (t *Tree) upToDate(l *list, count int) bool {
 // it was deleted.
 func (t *Tree) provesDeletion(l *list) bool { return l.Volume == t.volume && !l.RolledBack }
 
+// Vanished reports whether an incarnation left a cluster's metastore without proof that it was
+// deleted. It requires no lock.
+func (t *Tree) Vanished(id base.Incarnation) bool {
+	replica, ok := t.opts.Store.(metastore.Replicated)
+	return ok && replica.Vanished(id)
+}
+
 // writeList durably replaces the list of a topic with count partitions, if it has changed.
 func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding) error {
 	if l := t.lists[info.ID]; t.upToDate(l, count) && maps.Equal(l.Partitions, held) {
@@ -248,7 +255,7 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 	if l == nil || err != nil && !errors.Is(err, statefile.ErrDamaged) {
 		return err
 	}
-	if t.provesDeletion(l) {
+	if t.provesDeletion(l) && !t.Vanished(id) {
 		t.gone[id] = true
 	}
 	if l.Topic != "" {

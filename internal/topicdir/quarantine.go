@@ -154,6 +154,9 @@ func (t *Tree) postponed(name string) Addressed {
 // MayQuarantine reports whether an incarnation's directory is quarantined, or may be an
 // unidentified one. It requires no lock.
 func (t *Tree) MayQuarantine(topic string, id base.Incarnation) bool {
+	if t.Vanished(id) {
+		return true
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	next, kept := topic+nextMark+string(id), quarantineMark+string(id)

@@ -32,6 +32,10 @@ type contact struct {
 	process *process // the process holding the volume, or nil if unknown
 	seen    mark
 
+	lineage      *lineage  // from its last handshake; nil for an older release
+	forkedAt     time.Time // when it last showed another history
+	comparedTerm uint64    // see instance.compareOnce
+
 	// The last RPC in which it accepted this server as leader:
 	term   uint64
 	ticket uint64    // taken before the RPC was sent

@@ -53,6 +53,10 @@
 //	V8  A volume is fenced once its node's member record has moved on to another volume.
 //	V9  A new volume replaces a member's volume only at the same address, or after the member is
 //	    marked dead. A volume that has found its node name in use never joins.
+//	V10 Servers whose logs have different histories reject each other's connections. That happens
+//	    if a majority starts from older copies. Both sides keep running and keep their data.
+//	V11 A topic that is missing from a snapshot counts as deleted only if the snapshot provably
+//	    continues the replica's history. Otherwise it has vanished, and its messages are kept.
 //
 // # Disk failures
 //
@@ -69,7 +73,7 @@
 //
 // # Files
 //
-//	raft/raft.db     Raft's log, term and vote, in buckets "logs" and "conf" as in raft-boltdb
+//	raft/raft.db     Raft's log, term, vote and elections, in buckets "logs" and "conf"
 //	raft/fsm.db      the replica: the buckets of package metastore, and the bucket meta
 //	raft/snapshots/  the last two snapshots, which are copies of fsm.db
 //	raft/volume      cluster only: the node and volume names, as JSON
@@ -124,6 +128,7 @@
 //	volume.go, renew.go       server IDs; growing, restoring, recovering
 //	stream.go, contacts.go    connections to other servers; their progress
 //	identity.go               peer identity and fencing
+//	fork.go, elections.go     comparing histories; remembering how each term began
 //	transport.go              hashicorp/raft's RPCs
 //	status.go, logging.go     status; logs
 //	read.go                   offline access for tools

@@ -52,6 +52,7 @@ type fsm struct {
 	snapshots     *snapshotStore
 	moved         *signal
 	recentChanges *recentChanges
+	beforeRestore func(next replicaFile) error
 }
 
 // ApplyBatch applies entries in order, as many as possible in one transaction. For each entry it
@@ -219,6 +220,10 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 	}
 	if got.at.voters == 0 {
 		got.at.voters = f.at.Load().voters
+	}
+	if err := f.beforeRestore(got); err != nil {
+		f.fail(err)
+		return err
 	}
 	return f.replace(got)
 }

@@ -19,7 +19,8 @@ import (
 )
 
 // Every connection between nodes, whether for Raft or for calls, begins with a handshake that names
-// the cluster, the node, the volume and the process. instance.vet checks all of them (V6 to V8).
+// the cluster, the node, the volume and the process. instance.vet checks all of them (V6 to V8),
+// and the history of the log (V10).
 
 const (
 	// probeTimeout bounds a liveness probe, which runs while a peer waits for its handshake.
@@ -70,10 +71,14 @@ func (s *Store) identify(all configuration, state *metastore.State) handshake {
 // process, so that it is closed if the process is superseded.
 func (l *instance) vet(c *stream) *rejection {
 	g, state, cluster := c.peer, l.store.State(), l.configuration().cluster()
+	if g.From == "" || g.Instance == l.store.processID {
+		return nil // a probe, or this process under another of its addresses
+	}
+	if r := l.checkFork(g); r != nil {
+		return r
+	}
 	node, volume := splitID(g.From)
 	switch m, _ := state.Member(node); {
-	case g.From == "" || g.Instance == l.store.processID:
-		return nil // a probe, or this process under another of its addresses
 	case g.Cluster != "" && cluster != "" && g.Cluster != cluster:
 		if recoveredFrom(cluster, g.Cluster) && !g.HasLeader { // spare a cluster that still works
 			return &rejection{Fence: true, Reason: "its cluster was recovered without it; " +
@@ -90,6 +95,7 @@ func (l *instance) vet(c *stream) *rejection {
 	p, r := l.store.register(g)
 	if r == nil {
 		c.closeWith(p.ctx)
+		l.noteLineage(g)
 	}
 	return r
 }
@@ -101,6 +107,9 @@ func copyReason(id hraft.ServerID, addr string) string {
 // vetResponse is vet for the dialling end, which may itself have been rejected.
 func (l *instance) vetResponse(c *stream) error {
 	if r := c.peer.Rejection; r != nil {
+		if fork := l.checkFork(c.peer); fork != nil {
+			return fork
+		}
 		if r.Fence {
 			l.store.fenced.fail(r)
 		} else if r.Successor != "" {
@@ -148,6 +157,7 @@ func (s *Store) checkFenced(found *recoveryScan) error {
 		return nil
 	}
 	hello := s.identify(found.servers, found.replica.state)
+	hello.Lineage = found.lineage()
 	addresses := knownAddresses(s.config, found.servers, found.replica.state, s.config.Addr)
 	for began := time.Now(); ; {
 		retryFor := s.askPeers(hello, addresses)

@@ -81,6 +81,7 @@ func (s *Store) startInstance() (*instance, error) {
 	l.fsm = &fsm{
 		health: l.health, dir: s.dir, config: s.config, replica: s.Replica, disk: l.files.disk,
 		closing: l.closing, counts: s.counts, snapshots: snaps, moved: &l.moved, recentChanges: &s.recentChanges,
+		beforeRestore: l.noteVanished,
 	}
 	l.fsm.publish(found.replica.state)
 	l.fsm.at.Store(&found.replica.at)

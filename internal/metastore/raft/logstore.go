@@ -18,7 +18,7 @@ import (
 // Buckets in raft.db. The layout matches raft-boltdb.
 const (
 	entryBucket = "logs" // key: index, 8 bytes, big-endian. Value: the entry in MessagePack
-	voteBucket  = "conf" // term and vote
+	voteBucket  = "conf" // term, vote and elections
 )
 
 var logBuckets = []string{entryBucket, voteBucket}
@@ -33,6 +33,9 @@ type logStore struct {
 	failed atomic.Bool // blocks further writes
 	onFail func(error)
 	tests  forTests
+
+	elections knownElections
+	snapshots *snapshotStore // for the term of an entry that precedes the log
 
 	appended atomic.Int64  // bytes since trimLog last measured the log
 	grown    chan struct{} // wakes trimLog; may be nil
@@ -141,6 +144,7 @@ func (s *logStore) StoreLogs(entries []*hraft.Log) error {
 		default:
 		}
 	}()
+	s.noteElections(entries)
 	return s.write(func(c *changes) error {
 		for _, l := range entries {
 			payload, err := encodeEntry(l)
@@ -152,7 +156,7 @@ func (s *logStore) StoreLogs(entries []*hraft.Log) error {
 				return err
 			}
 		}
-		return nil
+		return s.elections.save(c)
 	})
 }
 

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -38,7 +39,12 @@ type logSummary struct {
 	term      uint64
 	servers   []hraft.Server
 	serversAt uint64 // index of the latest configuration entry; 0: none
+
+	savedElections  elections
+	loggedElections elections // from the entries, which an older release may have appended
 }
+
+func (f *logSummary) elections() elections { return f.loggedElections.with(f.savedElections) }
 
 func (s *recoveryScan) newest() hraft.SnapshotMeta {
 	if len(s.snapshots) == 0 {
@@ -98,11 +104,14 @@ func readLog(path string) (f logSummary, err error) {
 	if p == nil {
 		return f, &metastore.CorruptError{File: path, Why: "it is missing or empty"}
 	}
-	f.pages = p
+	f.pages, f.loggedElections = p, elections{}
 	err = p.records(logBuckets, func(bucket string, key, payload []byte) error {
 		if bucket != entryBucket {
 			if string(key) == string(termKey) && len(payload) == 8 {
 				f.term = binary.BigEndian.Uint64(payload)
+			}
+			if string(key) == string(electionsKey) && json.Unmarshal(payload, &f.savedElections) != nil {
+				return p.damaged("the elections cannot be decoded")
 			}
 			return nil
 		}
@@ -131,8 +140,12 @@ func (f *logSummary) entry(key, payload []byte) (err error) {
 	if len(key) != 8 || l.Index != binary.BigEndian.Uint64(key) {
 		return fmt.Errorf("it contains entry %d", l.Index)
 	}
+	prevTerm := f.lastTerm
 	if l.Index != f.last+1 {
-		f.from = l.Index
+		f.from, prevTerm = l.Index, 0
+	}
+	if l.Type == hraft.LogNoop {
+		f.loggedElections[l.Term] = electionOf(&l, prevTerm)
 	}
 	f.last, f.lastTerm = l.Index, l.Term
 	if l.Type == hraft.LogConfiguration {

@@ -69,11 +69,7 @@ type Status struct {
 // Status returns the store's status without blocking on Raft or the disk.
 func (s *Store) Status() Status {
 	l, c := s.current(), s.counts
-	stats := l.raft.Stats()
-	number := func(key string) uint64 {
-		n, _ := strconv.ParseUint(stats[key], 10, 64)
-		return n
-	}
+	number := l.stats()
 	_, id := l.raft.LeaderWithID()
 	v := Status{
 		State: stateName(l.raft.State()), Term: number("term"), LastLogIndex: number("last_log_index"), CommitIndex: number("commit_index"),
@@ -94,6 +90,15 @@ func (s *Store) Status() Status {
 		}
 	}
 	return v
+}
+
+// stats returns a function that looks up numbers in Raft's statistics as of this call.
+func (l *instance) stats() func(key string) uint64 {
+	stats := l.raft.Stats()
+	return func(key string) uint64 {
+		n, _ := strconv.ParseUint(stats[key], 10, 64)
+		return n
+	}
 }
 
 func stateName(state hraft.RaftState) string {

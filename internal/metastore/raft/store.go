@@ -114,6 +114,7 @@ func start(dataDir string, c Config) (*Store, error) {
 	s.settled.Store(s.volume.Settled || c.singleNode())
 	s.contacts.all = map[hraft.ServerID]contact{}
 	s.Replica = metastore.NewReplica(s.commit)
+	s.NoteVanished(s.volume.Vanished)
 	s.contacts.checked = s.State()
 	s.Watch(s.retireReplaced)
 	if s.lock, err = lockDir(root); err != nil {

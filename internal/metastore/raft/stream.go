@@ -47,6 +47,7 @@ type handshake struct {
 	// MemberAt is the version of the sender's replica if that lists its volume as a member, or 0.
 	MemberAt  uint64     `json:"member_at,omitempty"`
 	HasLeader bool       `json:"has_leader,omitempty"`
+	Lineage   *lineage   `json:"lineage,omitempty"`
 	Rejection *rejection `json:"rejection,omitempty"` // responses only; the stream then closes
 }
 
@@ -155,6 +156,7 @@ func (l *instance) handshake(use string, to hraft.ServerID) handshake {
 	_, leader := l.raft.LeaderWithID()
 	g.Use, g.To, g.Seen, g.Votes = use, to, l.contacts.get(to).seen, all.votes(to)
 	g.Restored, g.HasLeader = l.store.volume.Restored, leader != ""
+	g.Lineage = l.lineage()
 	return g
 }
 

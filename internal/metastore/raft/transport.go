@@ -80,6 +80,8 @@ type trackingTransport struct {
 	// so it does not reveal that this node is behind.
 	newest   atomic.Uint64
 	finished chan struct{}
+	// snapshotSender is the lineage of the server that sent the latest snapshot, or nil if unknown.
+	snapshotSender atomic.Pointer[lineage]
 }
 
 func (l *instance) newTransport() *trackingTransport {
@@ -95,8 +97,11 @@ func (w *trackingTransport) run() {
 	for {
 		select {
 		case rpc := <-w.transport.Consumer():
-			if a, ok := rpc.Command.(*hraft.AppendEntriesRequest); ok {
-				w.note(a)
+			switch q := rpc.Command.(type) {
+			case *hraft.AppendEntriesRequest:
+				w.note(q)
+			case *hraft.InstallSnapshotRequest:
+				w.snapshotSender.Store(w.instance.contacts.get(hraft.ServerID(q.ID)).lineage)
 			}
 			w.pass(rpc)
 		case <-w.instance.closing:
@@ -160,10 +165,14 @@ func (w *trackingTransport) AppendEntries(
 	id hraft.ServerID, _ hraft.ServerAddress, a *hraft.AppendEntriesRequest, r *hraft.AppendEntriesResponse,
 ) error {
 	err := w.appendOnce(id, a, r)
-	if heartbeat := a.PrevLogEntry == 0 && len(a.Entries) == 0; err != nil && !heartbeat {
+	if err != nil && !isHeartbeat(a) {
 		w.awaitReturn(id, a.Term)
 	}
 	return err
+}
+
+func isHeartbeat(a *hraft.AppendEntriesRequest) bool {
+	return a.PrevLogEntry == 0 && len(a.Entries) == 0
 }
 
 // InstallSnapshot sends a snapshot. After a failure it waits like AppendEntries.
@@ -171,7 +180,10 @@ func (w *trackingTransport) InstallSnapshot(
 	id hraft.ServerID, to hraft.ServerAddress,
 	q *hraft.InstallSnapshotRequest, r *hraft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	err := w.transport.InstallSnapshot(id, to, q, r, data)
+	err := w.instance.compareOnce(id, q.Term)
+	if err == nil {
+		err = w.transport.InstallSnapshot(id, to, q, r, data)
+	}
 	if err != nil {
 		w.awaitReturn(id, q.Term)
 	}
@@ -189,8 +201,14 @@ func (w *trackingTransport) awaitReturn(id hraft.ServerID, term uint64) {
 func (w *trackingTransport) appendOnce(
 	id hraft.ServerID, a *hraft.AppendEntriesRequest, r *hraft.AppendEntriesResponse,
 ) error {
+	var err error
+	if !isHeartbeat(a) {
+		err = w.instance.compareOnce(id, a.Term)
+	}
 	ticket := w.instance.contacts.tickets.Add(1)
-	err := retryStaleStreams(func() error { return w.transport.AppendEntries(id, "", a, r) })
+	if err == nil {
+		err = retryStaleStreams(func() error { return w.transport.AppendEntries(id, "", a, r) })
+	}
 	w.instance.contacts.update(id, func(c *contact) {
 		switch {
 		case err != nil:

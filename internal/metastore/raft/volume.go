@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"narad/env/vfs"
+	"narad/internal/base"
 	"narad/internal/metastore"
 
 	hraft "github.com/hashicorp/raft"
@@ -34,6 +35,8 @@ type volume struct {
 	Fenced string `json:"fenced,omitempty"`
 	// Duplicate is the reason why this volume must never join: its node name was in use (V9).
 	Duplicate string `json:"duplicate,omitempty"`
+	// Vanished lists the topics that left the replica without proof that they were deleted (V11).
+	Vanished []base.Incarnation `json:"vanished,omitempty"`
 }
 
 func randomName() string {

@@ -1,0 +1,248 @@
+package raft
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/internal/base"
+	"narad/internal/metastore"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// Raft assumes that no server forgets what it has acknowledged. If a majority starts from older
+// copies, it elects a leader that lacks committed entries, possibly in a term that was used before.
+// Raft would let that leader overwrite an intact log, or take two different entries for the same
+// one. So servers compare their lineages before they exchange entries (V10).
+
+// entryID identifies a log entry.
+type entryID struct {
+	Index uint64 `json:"index"`
+	Term  uint64 `json:"term"`
+}
+
+// lineage is what a server tells others about the history of its log.
+type lineage struct {
+	Committed entryID   `json:"committed"` // the newest entry that it knows to be committed
+	LastTerm  uint64    `json:"last_term"` // term of its last entry
+	Term      uint64    `json:"term"`      // its current term, read after Committed
+	Leads     bool      `json:"leads,omitempty"`
+	Elections elections `json:"elections,omitempty"`
+}
+
+// contains reports whether the log of a term's leader has an entry. known is false if an election
+// between the two has been forgotten.
+func (e elections) contains(term uint64, entry entryID) (contains, known bool) {
+	for term > entry.Term {
+		won := e[term]
+		switch {
+		case won.Index != 0 && won.Index <= entry.Index:
+			return false, true
+		case won.PrevTerm == 0 || won.PrevTerm >= term:
+			return false, false
+		}
+		term = won.PrevTerm
+	}
+	return term == entry.Term, true
+}
+
+// termAt returns the term of an entry in the log of a term's leader, or 0 if it is unknown.
+func (e elections) termAt(term, index uint64) uint64 {
+	for won, known := e[term]; known && won.PrevTerm < term; won, known = e[term] {
+		if won.Index <= index {
+			return term
+		}
+		term = won.PrevTerm
+	}
+	return 0
+}
+
+// lacks reports whether h provably lacks the other server's committed entry although Raft
+// guarantees that it has it.
+func (h *lineage) lacks(other *lineage) bool {
+	var term uint64
+	switch {
+	case other.Committed.Index == 0:
+		return false
+	case h.LastTerm >= other.Term: // a leader has all that was committed up to its term
+		term = h.LastTerm
+	case h.Committed.Index >= other.Committed.Index:
+		term = h.Committed.Term
+	default:
+		return false // it may just be behind
+	}
+	contains, known := h.Elections.contains(term, other.Committed)
+	return known && !contains
+}
+
+// forkedFrom reports whether two servers of one cluster provably have different histories.
+func (h *lineage) forkedFrom(other *lineage) bool {
+	for term, own := range h.Elections {
+		if theirs, known := other.Elections[term]; known && theirs.Stamp != own.Stamp {
+			return true // two leaders in one term
+		}
+	}
+	return h.lacks(other) || other.lacks(h)
+}
+
+// lineage describes this server's log. It does not touch the disk.
+func (l *instance) lineage() *lineage {
+	at, committed := l.fsm.at.Load(), l.raft.CommitIndex()
+	number := l.stats()
+	h := &lineage{
+		Committed: entryID{at.index, at.term}, LastTerm: number("last_log_term"),
+		Term: l.raft.CurrentTerm(), Leads: l.raft.State() == hraft.Leader,
+		Elections: l.files.logs.elections.get(),
+	}
+	snapshot := entryID{number("last_snapshot_index"), number("last_snapshot_term")}
+	h.addSnapshot(snapshot, number("last_log_index"))
+	// The replica's position omits entries without a change, which Raft never applies again either.
+	if term := h.Elections.termAt(h.LastTerm, committed); committed > h.Committed.Index && term != 0 {
+		h.Committed = entryID{committed, term}
+	}
+	return h
+}
+
+// lineage describes the log of a server that has not started yet.
+func (s *recoveryScan) lineage() *lineage {
+	h := &lineage{
+		Committed: entryID{s.replica.at.index, s.replica.at.term}, LastTerm: s.log.lastTerm,
+		Term: s.log.term, Elections: s.log.elections(),
+	}
+	h.addSnapshot(entryID{s.newest().Index, s.newest().Term}, s.log.last)
+	return h
+}
+
+// addSnapshot accounts for a snapshot, which may be ahead of both the replica and the log.
+func (h *lineage) addSnapshot(end entryID, lastLogIndex uint64) {
+	if end.Index > h.Committed.Index {
+		h.Committed = end
+	}
+	if end.Index > lastLogIndex {
+		h.LastTerm = end.Term
+	}
+}
+
+// checkFork compares this server's history with that in a peer's handshake. On a fork it closes all
+// connections to the peer. Neither side stops, because only the operator can choose between them.
+func (l *instance) checkFork(g handshake) *rejection {
+	sameCluster := g.Cluster != "" && g.Cluster == l.configuration().cluster()
+	if !sameCluster || g.Lineage == nil || !l.lineage().forkedFrom(g.Lineage) {
+		return nil
+	}
+	r := &rejection{Reason: fmt.Sprintf(
+		"the metadata of %s and %s has forked, because older copies of raft/ were started; "+
+			"no message was deleted; run `narad cluster restored` on the side that is to give way, "+
+			"see \"Forked metadata\" in docs/operations/recovery.md",
+		min(nodeOf(l.id), nodeOf(g.From)), max(nodeOf(l.id), nodeOf(g.From)))}
+	var isNew bool
+	l.contacts.update(g.From, func(c *contact) {
+		isNew = !c.forked()
+		c.forkedAt = time.Now()
+		c.retire()
+	})
+	if isNew {
+		l.config.Logger.Error("metastore: refusing a peer with another history", "error", r)
+	}
+	return r
+}
+
+// noteLineage records the history of a peer that has passed all checks.
+func (l *instance) noteLineage(g handshake) {
+	l.contacts.clearFork(nodeOf(g.From))
+	l.contacts.update(g.From, func(c *contact) { c.lineage = g.Lineage })
+	if g.Lineage == nil || !g.Lineage.Leads {
+		return
+	}
+	// A snapshot does not carry the elections that it covers, so they come from the leader.
+	if known := &l.files.logs.elections; l.raft.LastIndex() == 0 {
+		known.replace(g.Lineage.Elections) // the previous leader may have been of another cluster
+	} else {
+		known.learn(g.Lineage.Elections)
+	}
+}
+
+// forked reports whether the server has recently shown another history. A server that still runs
+// shows it again every second, so one that has been abandoned is forgotten.
+func (c contact) forked() bool { return time.Since(c.forkedAt) < silenceTimeout }
+
+// clearFork forgets the forks of all of a node's volumes.
+func (c *contacts) clearFork(node string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, one := range c.all {
+		if nodeOf(id) == node {
+			one.forkedAt = time.Time{}
+			c.all[id] = one
+		}
+	}
+}
+
+// Forked returns the names of the running nodes whose metadata has another history than this
+// node's, sorted. It does not block.
+func (s *Store) Forked() (nodes []string) {
+	s.contacts.mu.Lock()
+	defer s.contacts.mu.Unlock()
+	for id, c := range s.contacts.all {
+		if c.forked() {
+			nodes = append(nodes, nodeOf(id))
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
+// electionPoll is how often a new leader checks whether it has written its first entry.
+const electionPoll = 2 * time.Millisecond
+
+// compareOnce exchanges a handshake with a follower before the leader of a term first changes its
+// log. The handshakes of open streams do not suffice, because the election itself may be the fork.
+func (l *instance) compareOnce(id hraft.ServerID, term uint64) error {
+	if l.contacts.get(id).comparedTerm == term {
+		return nil
+	}
+	for l.lineage().LastTerm < term {
+		if !l.leads(term) || !sleep(l.ctx, electionPoll) {
+			return hraft.ErrLeadershipLost
+		}
+	}
+	if _, err := l.ask(id); err != nil {
+		return fmt.Errorf("%w: %w", errNoStream, err)
+	}
+	l.contacts.update(id, func(c *contact) { c.comparedTerm = term })
+	return nil
+}
+
+// noteVanished runs before a snapshot replaces the replica. Unless the snapshot provably continues
+// the replica's history, the absence of a topic from it does not show that the topic was deleted,
+// so such topics are durably recorded (V11).
+func (l *instance) noteVanished(next replicaFile) error {
+	if sender := l.trans.snapshotSender.Load(); sender != nil {
+		at := l.fsm.at.Load()
+		if continues, _ := sender.Elections.contains(next.at.term, entryID{at.index, at.term}); continues {
+			return nil
+		}
+	}
+	vanished := missingFrom(next.state, l.fsm.state)
+	if len(vanished) == 0 || l.config.singleNode() {
+		return nil
+	}
+	l.config.Logger.Warn("metastore: a snapshot lacks topics, and nothing shows that they were deleted; "+
+		"their messages will be quarantined", "incarnations", vanished)
+	err := l.store.updateVolume(func(v *volume) { v.Vanished = append(v.Vanished, vanished...) })
+	if err == nil {
+		l.store.NoteVanished(vanished)
+	}
+	return err
+}
+
+// missingFrom returns the incarnations that before has and next lacks.
+func missingFrom(next, before *metastore.State) (ids []base.Incarnation) {
+	for t := range before.AllTopics() {
+		if now, _ := next.Topic(t.Name); now.ID != t.ID {
+			ids = append(ids, t.ID)
+		}
+	}
+	return ids
+}
