@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -69,6 +70,14 @@ func (c *Client) pick(failed *node) *node {
 		return failed
 	}
 	return second
+}
+
+// pickExcept is pick, but never returns an excluded node. There must be another.
+func (c *Client) pickExcept(failed *node, excluded []*node) *node {
+	if n := c.pick(failed); !slices.Contains(excluded, n) {
+		return n
+	}
+	return c.nodes[slices.IndexFunc(c.nodes, func(n *node) bool { return !slices.Contains(excluded, n) })]
 }
 
 // usable reports whether n may be tried. Once its pause has elapsed, only one caller gets true and

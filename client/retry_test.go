@@ -394,3 +394,26 @@ func TestPurgeIsNotRepeated(t *testing.T) {
 	require.Equal(t, "new", topic.ID)
 	require.Equal(t, "/v1/topics/t/purge?force=true", f.last.URL.RequestURI())
 }
+
+// A query asks each frozen node once, even if there are more of them than attempts.
+func TestQueryTimeout(t *testing.T) {
+	const frozen = "http://a,http://b,http://c,http://d,http://e"
+	respond := func(q request) reply {
+		if q.node == "live" {
+			return reply{status: 200, body: "{}"}
+		}
+		return reply{status: 200, body: "{}", after: time.Hour}
+	}
+	o := Options{QueryTimeout: time.Second, Backoff: time.Nanosecond}
+	virtual(t, frozen, o, respond, func(t *testing.T, c *Client, tr *transport) {
+		_, err := c.Topic(t.Context(), "t")
+		require.ErrorIs(t, err, ErrNoResponse)
+		require.ErrorContains(t, err, "was silent for 1s")
+		require.Len(t, tr.paths(), 5)
+		require.Equal(t, 5*time.Second, time.Since(epoch).Round(time.Second))
+	})
+	virtual(t, "http://live,"+frozen, o, respond, func(t *testing.T, c *Client, tr *transport) {
+		require.NoError(t, c.Call(t.Context(), http.MethodGet, "/v1/cluster/members", nil, nil, nil))
+		require.Len(t, tr.paths(), 6)
+	})
+}

@@ -234,7 +234,7 @@ func (c *Client) Topics(ctx context.Context) ([]Topic, error) {
 
 // get sends a GET request and decodes the response.
 func (c *Client) get(ctx context.Context, path, query string, into any) error {
-	a, err := c.do(ctx, call{method: http.MethodGet, path: path, query: query, want: http.StatusOK})
+	a, err := c.do(ctx, call{method: http.MethodGet, path: path, query: query, want: http.StatusOK, readOnly: true})
 	if err != nil {
 		return err
 	}

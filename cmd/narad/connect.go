@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -20,6 +21,10 @@ const (
 	envUser     = "NARAD_USER"
 	envPassword = "NARAD_PASS"
 )
+
+// queryTimeout is how long a read-only request waits for one node. It leaves a healthy node time to
+// give up on a leader (4 s) and then on a frozen peer (3 s).
+const queryTimeout = 8 * time.Second
 
 // stdinOrder is appended to the help of flags that read a second password from standard input.
 const stdinOrder = " (first line, or second with --password-stdin)"
@@ -153,7 +158,7 @@ func (a *app) client() (*client.Client, error) {
 // clientOf returns a client for a server. It prints a warning if the credentials would be sent
 // unencrypted to another machine.
 func (a *app) clientOf(l login) (*client.Client, error) {
-	o := client.Options{Name: "narad-cli", Username: l.User, Password: l.Password}
+	o := client.Options{Name: "narad-cli", Username: l.User, Password: l.Password, QueryTimeout: queryTimeout}
 	c, err := client.New(l.Server, o)
 	if err != nil {
 		return nil, usageError{err}
