@@ -36,7 +36,16 @@ type Status struct {
 	FailedBeats    int64    // heartbeats since the last acknowledged one
 	VerdictRefused bool     // the condition behind the VerdictRefused event persists
 	Work           Work
+
+	Forked          []string       `json:",omitempty"` // see Options.Forked
+	StalledChildren []StalledChild `json:",omitempty"`
 }
+
+// StalledChild is a remote child that ships nothing from some of a node's partitions.
+type StalledChild = wire.StalledChild
+
+// ReportStalledChildren sets the source of [Status.StalledChildren]. Call it before [Node.Start].
+func (n *Node) ReportStalledChildren(read func() []StalledChild) { n.stalledChildren = read }
 
 // Status returns this node's report. It reads the counters in the order in which a message passes
 // through them, so a leaving node that reports zero Producing and Backlog holds no messages.
@@ -53,6 +62,12 @@ func (n *Node) Status() Status {
 		status.Work.Owes = true // unknown, because the report needs the disk
 	} else if n.work != nil {
 		status.Work = n.work()
+	}
+	if n.opts.Forked != nil {
+		status.Forked = n.opts.Forked()
+	}
+	if n.stalledChildren != nil {
+		status.StalledChildren = n.stalledChildren()
 	}
 	status.Producing = n.producing.Load()
 	status.Backlog = uint64(n.Backlog())

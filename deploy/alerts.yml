@@ -66,7 +66,7 @@ groups:
         expr: 'narad_raft_tls_cert_not_after_seconds - time() < 14*24*3600'
         for: 1h
         labels: {severity: ticket}
-        annotations: {summary: 'Replace the files and restart the nodes one at a time (docs/operations/production.md#upgrade). A node with an expired certificate cannot open new connections.'}
+        annotations: {summary: 'Replace the files; the node reloads them (docs/operations/cluster.md) without a restart. A node with an expired certificate cannot open new connections.'}
       - alert: The metastore has stopped applying changes
         expr: 'narad_metastore_apply_stopped == 1'
         for: 1m

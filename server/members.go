@@ -46,6 +46,8 @@ type nodeStatusBody struct {
 	Degraded        []string               `json:"degraded,omitempty"`
 	Refused         int                    `json:"partitions_refused,omitempty"`
 	BrokenLinks     []cluster.BrokenLink   `json:"broken_links,omitempty"`
+	Forked          []string               `json:"forked_from,omitempty"`
+	StalledChildren []cluster.StalledChild `json:"stalled_children,omitempty"`
 	ProduceInFlight int64                  `json:"produce_in_flight"`
 	DispatchBacklog uint64                 `json:"dispatch_backlog"`
 	Quarantine      quarantineBody         `json:"quarantine"`
@@ -102,7 +104,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		Node: v.ID, Version: v.Status.Release, Draining: v.Draining,
 		NotReady: v.Status.NotReady, Moves: listOf(work.Moves),
 		Faulty: v.Status.Faulty, Degraded: v.Status.Degraded, Refused: v.Status.Refused,
-		BrokenLinks:     v.BrokenLinks,
+		BrokenLinks: v.BrokenLinks, Forked: v.Status.Forked, StalledChildren: v.Status.StalledChildren,
 		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
 		Quarantine: quarantineBody{
 			Copies: len(work.Quarantined), Bytes: work.QuarantinedBytes(),

@@ -1012,10 +1012,21 @@ components:
         degraded: {type: array, items: {type: string}}
         partitions_refused: {type: integer}
         broken_links: {type: array, items: {$ref: "#/components/schemas/BrokenLink"}}
+        forked_from: {type: array, items: {type: string}}
+        stalled_children: {type: array, items: {$ref: "#/components/schemas/StalledChild"}}
         produce_in_flight: {type: integer, format: int64}
         dispatch_backlog: {type: integer, format: int64}
         quarantine: {$ref: "#/components/schemas/Quarantine"}
         moves: {type: array, items: {$ref: "#/components/schemas/MoveProgress"}}
+    StalledChild:
+      type: object
+      required: [parent, child, remote, state, stuck]
+      properties:
+        parent: {type: string}
+        child: {type: string}
+        remote: {type: string}
+        state: {type: string}
+        stuck: {type: boolean}
     BrokenLink:
       type: object
       required: [peer, error]

@@ -47,6 +47,7 @@ func Open(dir string, o Options) (*Node, error) {
 		Node: member.ID(), Volume: member.Volume(), CreateTopic: member.CreateTopic,
 	})
 	n.Remotes.Start(n.Fanout)
+	member.ReportStalledChildren(n.Remotes.Stalled)
 	if !member.SingleNode() {
 		o.Move.FinalCursors = n.Fanout.FinalCursors
 		n.mover = move.Start(member, o.Move)

@@ -35,6 +35,7 @@ type peer struct {
 
 	// Remotes.mu guards the rest.
 	gate       gate
+	outage     outage // lasts while the gate is closed
 	inFlight   int64
 	waiters    []*env.Event // lanes waiting for an in-flight slot
 	chunkBytes int
@@ -167,6 +168,7 @@ func (p *peer) shutLocked(f *Failure) {
 	if g.pause = min(max(2*g.pause, minBackoff), maxBackoff); f.Class == AuthFailed {
 		g.pause = maxBackoff // faster retries would lock the user out
 	}
+	p.outage.extend(f, p.m.env.Now())
 	g.closedBy, g.until = f, p.m.env.Now().Add(max(g.pause, f.after))
 	for _, t := range p.m.targets {
 		if t.peer == p {

@@ -14,7 +14,7 @@ type target struct {
 	m     *Remotes
 	name  LinkName
 	epoch string
-	sinks int
+	sinks []*sink
 
 	link    *metastore.RemoteLink
 	peer    *peer // nil: the remote is missing
@@ -22,6 +22,7 @@ type target struct {
 
 	verified   bool     // records may be sent
 	failure    *Failure // specific to this link
+	outage     outage   // of the checks that failed for this link alone
 	can        Capabilities
 	verifiedAt int64 // Unix seconds
 	checkAt    env.Instant
@@ -40,6 +41,7 @@ func (t *target) followLocked() {
 	if p := t.m.peerLocked(link.Name); p != t.peer || link != t.link || parent.Tracked && !t.tracked {
 		t.tracked = t.tracked || parent.Tracked
 		t.peer, t.link, t.verified, t.failure, t.checkAt = p, link, false, nil, 0
+		t.outage = outage{}
 		t.wakeLocked()
 	}
 }
@@ -112,10 +114,13 @@ func (t *target) endCheckLocked(can Capabilities, f *Failure) {
 		}
 		return
 	}
-	if p.gate.closedBy, p.gate.proven = nil, true; f != nil {
+	p.gate.closedBy, p.gate.proven, p.outage = nil, true, outage{} // the remote responded
+	if f != nil {
+		t.outage.extend(f, t.m.env.Now())
 		t.failLocked(f)
 		return
 	}
+	t.outage = outage{}
 	t.verified, t.failure, t.can, t.verifiedAt = true, nil, can, t.m.unixNow()
 	t.checkAt = t.m.env.Now().Add(time.Duration(p.Limits.CheckIntervalMs) * time.Millisecond)
 }

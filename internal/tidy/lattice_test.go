@@ -44,7 +44,8 @@ internal/routing, internal/topicdir, internal/openfiles < engine # it runs insid
 segment < internal/transport/wire # peer messages are fuzzed without an environment
 env, internal/transport/wire < internal/transport/rpc # it uses no socket, so the simulator runs it
 NONE < internal/rawsock # two system calls
-env, internal/rawsock < internal/transport/tcp # the simulator replaces only this layer of the transport
+NONE < internal/certs # any TLS listener or dialler can reload its files
+env, internal/rawsock, internal/certs < internal/transport/tcp # the simulator replaces only this layer of the transport
 engine, internal/transport/rpc < cluster/consume, cluster/fanout # they need only the engine and RPCs
 cluster/fanout < cluster/remote # it uses no socket, so the simulator runs it
 cluster/remote < cluster/remote/https # sockets to other clusters; only binaries link it
@@ -57,7 +58,7 @@ cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
 cluster < cmd/narad/internal/health # the CLI and the console share its words
-server, internal/webstyle, cmd/narad/internal/health < cmd/narad/internal/observe # the engine and the server do not know their listeners
+server, internal/certs, internal/webstyle, cmd/narad/internal/health < cmd/narad/internal/observe # the engine and the server do not know their listeners
 NONE < internal/version # all binaries report their build in the same way
 NONE < cmd/narad/internal/config # configuration is validated before anything starts
 internal/topicdir < cmd/narad/internal/inspect # it reads files without running a broker
@@ -107,6 +108,7 @@ env/vfs # the real file system
 server, client, server/internal/plainhttp, server/conformance # HTTP
 internal/schema # net/url decodes references; nothing is opened
 internal/metastore/raft # bbolt files and sockets
+internal/certs # reads PEM files
 internal/rawsock # reads and writes sockets
 cluster/remote/https, internal/transport/tcp # sockets to other clusters and nodes
 cmd # flags, signals, sockets

@@ -14,7 +14,7 @@ auth:
   clusterSecret: ""
 
 # A Secret with tls.crt, tls.key and ca.crt, for mutual TLS between nodes. Without it the nodes still
-# use TLS, and authenticate each other with the cluster secret.
+# use TLS, and authenticate each other with the cluster secret. A renewed Secret needs no restart.
 clusterTLSSecret: ""
 
 # The configuration file; deploy/narad.json lists every key. The chart sets the node ID, the

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/certs"
 )
 
 type issued struct {
@@ -48,7 +50,7 @@ func issue(t *testing.T, parent *issued, validity time.Duration) *issued {
 func TestMutualCertificates(t *testing.T) {
 	authority := issue(t, nil, time.Hour)
 	with := func(secret string, own *issued) Config {
-		certificates, err := LoadCertificates(own.certFile, own.keyFile, authority.certFile)
+		certificates, err := certs.Load(certs.Files{Cert: own.certFile, Key: own.keyFile, CA: authority.certFile})
 		require.NoError(t, err)
 		return Config{Secret: secret, Certificates: certificates}
 	}
@@ -66,10 +68,32 @@ func TestMutualCertificates(t *testing.T) {
 	require.ErrorContains(t, visit(t, good, startWelcomeNode(t, member).addr()), "has no certificate")
 }
 
-func TestUnusableFilesAreNamed(t *testing.T) {
-	a, b := issue(t, nil, time.Hour), issue(t, nil, time.Hour)
-	_, err := LoadCertificates(a.certFile, b.keyFile, a.certFile)
-	require.ErrorContains(t, err, b.keyFile)
-	_, err = LoadCertificates(a.certFile, a.keyFile, os.DevNull)
-	require.ErrorContains(t, err, os.DevNull+" holds no certificate")
+// An open port presents renewed files and trusts a new CA, both when it dials and when it accepts.
+func TestRenewedCertificates(t *testing.T) {
+	load := func(own, authority *issued) Config {
+		certificates, err := certs.Load(certs.Files{Cert: own.certFile, Key: own.keyFile, CA: authority.certFile})
+		require.NoError(t, err)
+		return Config{Secret: "secret", Certificates: certificates}
+	}
+	oldCA, newCA := issue(t, nil, time.Hour), issue(t, nil, time.Hour)
+	old, renewed := issue(t, oldCA, -time.Hour), issue(t, newCA, time.Hour)
+	config, peerConfig := load(old, oldCA), load(issue(t, newCA, time.Hour), newCA)
+	node, peer := startWelcomeNode(t, config), startWelcomeNode(t, peerConfig)
+	dial := func() error {
+		c, err := node.DialStream(peer.addr(), time.Minute)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	}
+	require.Error(t, visit(t, peerConfig, node.addr()))
+	require.Error(t, dial())
+
+	require.NoError(t, os.Rename(renewed.certFile, old.certFile))
+	require.NoError(t, os.Rename(renewed.keyFile, old.keyFile))
+	require.NoError(t, os.Rename(newCA.certFile, oldCA.certFile))
+	_, err := config.Certificates.Reload()
+	require.NoError(t, err)
+	require.NoError(t, visit(t, peerConfig, node.addr()))
+	require.NoError(t, dial())
 }

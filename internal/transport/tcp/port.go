@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"narad/internal/certs"
 )
 
 const (
@@ -31,8 +33,11 @@ type Config struct {
 	// PreviousSecret, if set, is also offered and accepted, so that the secret can be rotated one
 	// node at a time.
 	PreviousSecret string
-	Certificates   *Certificates // nil: no mutual TLS
-	Logger         *slog.Logger  // logs failed handshakes and lookups; may be nil
+	// Certificates enables mutual TLS unless it is nil. Each handshake uses the current files. Any
+	// certificate from the CA is accepted as a node's, so the CA should be dedicated to this
+	// cluster.
+	Certificates *certs.Reloader
+	Logger       *slog.Logger // logs failed handshakes and lookups; may be nil
 	// Dial and Lookup, if set, replace the operating system's outgoing sockets and DNS.
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	Lookup func(ctx context.Context, host string) ([]string, error)

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"runtime"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"narad/cluster/remote"
 	"narad/cluster/remote/https"
 	"narad/cmd/narad/internal/observe"
+	"narad/internal/certs"
 	"narad/internal/metastore/raft"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/tcp"
@@ -23,10 +25,13 @@ func (n *daemon) openPort() (err error) {
 		return nil
 	}
 	if s := n.config.Security; s.TLSCertFile != "" {
-		n.certificates, err = tcp.LoadCertificates(s.TLSCertFile, s.TLSKeyFile, s.TLSCAFile)
+		n.certificates, err = certs.Load(certs.Files{Cert: s.TLSCertFile, Key: s.TLSKeyFile, CA: s.TLSCAFile})
 		if err != nil {
 			return err
 		}
+		ctx, stop := context.WithCancel(context.Background())
+		go n.certificates.Watch(ctx, n.logger)
+		n.onClose("the certificates are still being watched", func() error { stop(); return nil })
 	}
 	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
 		Node: n.config.Cluster.NodeID, Certificates: n.certificates, Logger: n.logger,
@@ -95,6 +100,7 @@ func (n *daemon) nodeOptions() node.Options {
 	}
 	o.Remote = n.remoteSettings()
 	o.Store, o.Check, o.Degraded = n.meta, n.watchdog.filesErr, n.degraded
+	o.Forked = n.meta.Forked
 	o.Listener, o.Release = n.observer.ListenCluster, n.version
 	if c := n.config.Cluster; !c.SingleNode() {
 		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())
@@ -110,8 +116,8 @@ func (n *daemon) observePeers() {
 		return
 	}
 	c := observe.Cluster{Member: n.broker, Calls: n.broker.Calls(), Refused: n.port.Refused}
-	if certs := n.certificates; certs != nil {
-		c.CertNotAfter, c.AuthorityNotAfter = certs.NotAfter, certs.AuthorityNotAfter
+	if n.certificates != nil {
+		c.Certificate = n.certificates.Current
 	}
 	n.observer.SetCluster(c)
 	n.broker.Calls().Observe(n.observer.Called)
@@ -141,10 +147,11 @@ func (n *daemon) degraded() (reasons []string) {
 		return reasons
 	}
 	// Established connections survive certificate expiry, but new ones fail.
-	if time.Now().After(n.certificates.NotAfter) {
+	current := n.certificates.Current()
+	if time.Now().After(current.NotAfter) {
 		reasons = append(reasons, "raft_tls_certificate_expired")
 	}
-	if time.Now().After(n.certificates.AuthorityNotAfter) {
+	if time.Now().After(current.IssuerNotAfter) {
 		reasons = append(reasons, "raft_tls_ca_expired")
 	}
 	return reasons

@@ -33,12 +33,14 @@ type Member struct {
 	Stuck       []cluster.StuckMove `json:"stuck_moves"`
 	StatusError string              `json:"status_error"`
 	Report      struct {
-		Version     string               `json:"version"`
-		NotReady    string               `json:"not_ready"`
-		Faulty      bool                 `json:"faulty"`
-		Degraded    []string             `json:"degraded"`
-		Refused     int                  `json:"partitions_refused"`
-		BrokenLinks []cluster.BrokenLink `json:"broken_links"`
+		Version     string                 `json:"version"`
+		NotReady    string                 `json:"not_ready"`
+		Faulty      bool                   `json:"faulty"`
+		Degraded    []string               `json:"degraded"`
+		Refused     int                    `json:"partitions_refused"`
+		BrokenLinks []cluster.BrokenLink   `json:"broken_links"`
+		Forked      []string               `json:"forked_from"`
+		Stalled     []cluster.StalledChild `json:"stalled_children"`
 		Quarantine  struct {
 			Copies int `json:"copies"`
 		} `json:"quarantine"`
@@ -57,6 +59,7 @@ func MemberOf(v cluster.MemberView) Member {
 	if s, r := v.Status, &m.Report; s != nil {
 		r.NotReady, r.Faulty, r.Degraded, r.Refused = s.NotReady, s.Faulty, s.Degraded, s.Refused
 		r.BrokenLinks, r.Quarantine.Copies = v.BrokenLinks, len(s.Work.Quarantined)
+		r.Forked, r.Stalled = s.Forked, s.StalledChildren
 	}
 	return m
 }
@@ -114,6 +117,11 @@ func (c Cluster) Problems() (all Problems) {
 	for _, m := range c.Members {
 		all.AddNode(m.ID, c.problemsOf(m))
 	}
+	for _, child := range c.stalledChildren() {
+		if child.Stuck {
+			all = append(all, childProblem(child, "is stuck"))
+		}
+	}
 	if len(c.Members) == 2 {
 		all.Add(false, "A two-member cluster loses quorum if either fails: add a node.")
 	}
@@ -123,10 +131,36 @@ func (c Cluster) Problems() (all Problems) {
 	return all
 }
 
+// stalledChildren merges the members' reports into one for each child, preferring a stuck one.
+func (c Cluster) stalledChildren() (all []cluster.StalledChild) {
+	for _, m := range c.Members {
+		for _, child := range m.Report.Stalled {
+			same := func(o cluster.StalledChild) bool { return o.Parent == child.Parent && o.Child == child.Child }
+			if at := slices.IndexFunc(all, same); at < 0 {
+				all = append(all, child)
+			} else if !all[at].Stuck {
+				all[at] = child
+			}
+		}
+	}
+	return all
+}
+
+func childProblem(c cluster.StalledChild, verdict string) Problem {
+	return Problem{Severe: c.Stuck, Topic: c.Parent, Text: fmt.Sprintf(
+		`The remote child %s of %s %s: %s on remote %s; "narad topic children %s" shows its lag.`,
+		c.Child, c.Parent, verdict, c.State, c.Remote, c.Parent)}
+}
+
 // degradedWords turns a code from /readyz into words. Only the wire format says "parked".
 var degradedWords = strings.NewReplacer("_", " ", "parked", "spilled")
 
 func (c Cluster) problemsOf(m Member) (all Problems) {
+	if peers := strings.Join(m.Report.Forked, ", "); peers != "" {
+		all.Add(true, `The metadata of %s has forked from that of %s, because older copies of raft/ were `+
+			`started. Run "narad cluster restored" on the side that is to give way; `+
+			`see "Forked metadata" in docs/operations/recovery.md.`, m.ID, peers)
+	}
 	switch {
 	case m.StatusError != "":
 		all.Add(true, "%s is not responding; its messages are unavailable until it returns (%s).", m.ID, m.StatusError)
@@ -169,6 +203,11 @@ func (c Cluster) Notices() (all Problems) {
 			own.Add(false, `%s has quarantined partition copies; "narad cluster members --detail" lists them.`, m.ID)
 		}
 		all.AddNode(m.ID, own)
+	}
+	for _, child := range c.stalledChildren() {
+		if !child.Stuck {
+			all = append(all, childProblem(child, "is not shipping"))
+		}
 	}
 	return all
 }

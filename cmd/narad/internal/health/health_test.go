@@ -31,6 +31,20 @@ func TestProblems(t *testing.T) {
 		"draining": {func(_, c *cluster.MemberView) { c.Draining, c.Voter, c.Status.NotReady = true, false, "leaving" }, "alive", nil, nil},
 		"refused partitions": {func(_, c *cluster.MemberView) { c.Status.Refused = 2 }, "alive",
 			Problems{{Severe: true, Node: "c", Text: "c cannot serve 2 of its partitions; see its log."}}, nil},
+		"a stuck child is reported once": {
+			func(a, c *cluster.MemberView) {
+				a.Status.StalledChildren = []cluster.StalledChild{{Parent: "t", Child: "dr", Remote: "far", State: "unavailable"}}
+				c.Status.StalledChildren = []cluster.StalledChild{{Parent: "t", Child: "dr", Remote: "far", State: "forbidden", Stuck: true}}
+			}, "alive",
+			Problems{{Severe: true, Topic: "t", Text: `The remote child dr of t is stuck: forbidden on remote far; "narad topic children t" shows its lag.`}}, nil},
+		"paused child": {
+			func(a, _ *cluster.MemberView) {
+				a.Status.StalledChildren = []cluster.StalledChild{{Parent: "t", Child: "dr", Remote: "far", State: "paused"}}
+			}, "alive",
+			nil, Problems{{Topic: "t", Text: `The remote child dr of t is not shipping: paused on remote far; "narad topic children t" shows its lag.`}}},
+		"fork": {func(a, _ *cluster.MemberView) { a.Status.Forked = []string{"d"} }, "alive",
+			Problems{{Severe: true, Node: "a", Text: `The metadata of a has forked from that of d, because older copies of raft/ were started. ` +
+				`Run "narad cluster restored" on the side that is to give way; see "Forked metadata" in docs/operations/recovery.md.`}}, nil},
 		"quarantine": {func(_, c *cluster.MemberView) { c.Status.Work.Quarantined = make([]cluster.QuarantinedCopy, 1) }, "alive",
 			nil, Problems{{Node: "c", Text: `c has quarantined partition copies; "narad cluster members --detail" lists them.`}}},
 	} {

@@ -4,13 +4,13 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"narad/cluster"
 	"narad/cluster/move"
 	"narad/env"
+	"narad/internal/certs"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -38,8 +38,8 @@ type Cluster struct {
 	Member
 	Calls   Caller
 	Refused func() uint64 // counts the connections that failed their handshake
-	// Expiry times of the mutual TLS certificates; zero without mutual TLS.
-	CertNotAfter, AuthorityNotAfter time.Time
+	// Certificate returns the certificate in use. It is nil without mutual TLS.
+	Certificate func() *certs.Bundle
 }
 
 // peerMetrics are the series of a node with peers.

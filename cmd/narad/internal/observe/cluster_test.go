@@ -11,6 +11,7 @@ import (
 	"narad/cluster"
 	"narad/cmd/narad/internal/health"
 	"narad/env"
+	"narad/internal/certs"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -61,7 +62,8 @@ func (leader) Blocked(v cluster.MemberView) []cluster.Reason {
 func (r *rig) join() {
 	r.o.SetCluster(Cluster{
 		Member: leader{r.e.Metastore(), metastore.Member{ID: r.o.config.Node, Volume: "va"}},
-		Calls:  leader{}, Refused: func() uint64 { return 5 }, CertNotAfter: time.Unix(77, 0),
+		Calls:  leader{}, Refused: func() uint64 { return 5 },
+		Certificate: func() *certs.Bundle { return &certs.Bundle{NotAfter: time.Unix(77, 0)} },
 	})
 	for _, err := range []error{nil, nil, wire.Errorf(wire.Gone, ""), rpc.ErrNotSent} {
 		r.o.Called(wire.OpAck, time.Millisecond, err)

@@ -22,7 +22,7 @@ var (
 	descHandshakesRefused = describe("cluster_handshakes_refused_total",
 		"Connections to the cluster port that failed to authenticate.")
 	descCertEnd = describe("raft_tls_cert_not_after_seconds",
-		"Expiry of a mutual TLS certificate, as Unix time.", "kind")
+		"Expiry of this node's certificate, and the earliest among its issuers, as Unix time.", "kind")
 	descMoving           = describe("moves_inflight", "Partitions that are moving to this node.")
 	descMovesBlocked     = describe("moves_blocked", "Moves that cannot make progress.", "reason")
 	descQuarantined      = describe("quarantined_copies", "Quarantined partition copies.")
@@ -57,9 +57,10 @@ func (p *peerMetrics) Collect(to chan<- prometheus.Metric) {
 	gauge(to, descBeatFailures, float64(polled.FailedBeats))
 	gauge(to, descBeatSuccess, c.lastBeat())
 	count(to, descHandshakesRefused, c.Refused())
-	if !c.CertNotAfter.IsZero() {
-		gauge(to, descCertEnd, float64(c.CertNotAfter.Unix()), "leaf")
-		gauge(to, descCertEnd, float64(c.AuthorityNotAfter.Unix()), "ca")
+	if c.Certificate != nil {
+		current := c.Certificate()
+		gauge(to, descCertEnd, float64(current.NotAfter.Unix()), "leaf")
+		gauge(to, descCertEnd, float64(current.IssuerNotAfter.Unix()), "ca")
 	}
 	polled.collectMoves(to, c.Moves())
 	if polled.leads {

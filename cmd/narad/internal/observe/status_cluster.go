@@ -137,8 +137,9 @@ func (o *Observer) ServeReport(*rpc.Request) (wire.Message, error) {
 
 // clusterView is what one request knows about the cluster, which may be a single node.
 type clusterView struct {
-	peers       *Cluster // nil on a single node
-	soleOwner   string   // set on a single node
+	peers       *Cluster               // nil on a single node
+	soleOwner   string                 // set on a single node
+	stalled     []cluster.StalledChild // set on a single node, which has no member status
 	members     []member
 	moves       []moveStatus
 	views       []engine.TopicView
@@ -153,6 +154,9 @@ func (o *Observer) clusterView() *clusterView {
 		c.soleOwner, c.assignments = self, func(string) []metastore.Assignment { return nil }
 		leads := o.config.Raft == nil || o.config.Raft().HasLeader
 		c.members = []member{{MemberView: cluster.MemberView{Member: metastore.Member{ID: self}, Voter: true, Leader: leads}}}
+		if remotes := o.remotes.remotes.Load(); remotes != nil {
+			c.stalled = remotes.Stalled()
+		}
 	} else {
 		c.members, c.assignments = slices.Clone(o.rounds.get(c.peers, self)), c.peers.State().Assignments
 		for _, m := range c.peers.Moves() {
@@ -224,6 +228,9 @@ func (c *clusterView) problems() health.Problems {
 		h := m.health()
 		if c.peers != nil {
 			h.Blocked = c.peers.Blocked(m.MemberView)
+		}
+		if c.peers == nil {
+			h.Report.Stalled = c.stalled
 		}
 		members.Members = append(members.Members, h)
 		reported.AddNode(m.ID, c.reportedBy(m))

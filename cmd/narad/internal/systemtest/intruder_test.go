@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"narad/internal/certs"
 	"narad/internal/transport/tcp"
 )
 
@@ -49,7 +50,7 @@ func (r *run) intrude(i int, _ func()) {
 
 func (r *run) withCertificate(c tcp.Config, own certificate) tcp.Config {
 	if r.plan.has("mutual-tls") {
-		c.Certificates = must(tcp.LoadCertificates(own.file, own.keyFile, r.cert.file))
+		c.Certificates = must(certs.Load(certs.Files{Cert: own.file, Key: own.keyFile, CA: r.cert.file}))
 	}
 	return c
 }

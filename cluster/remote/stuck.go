@@ -1,0 +1,72 @@
+package remote
+
+import (
+	"time"
+
+	"narad/env"
+	"narad/internal/transport/wire"
+)
+
+// stuckAfter is how long a failure that can end by itself must last before a link counts as stuck.
+const stuckAfter = 10 * time.Second
+
+// outage is a run of failures without a success in between. The zero value means that there is
+// none.
+type outage struct {
+	state Class // of the latest failure
+	since env.Instant
+}
+
+func (o *outage) extend(f *Failure, now env.Instant) {
+	if o.state == "" {
+		o.since = now
+	}
+	o.state = f.Class.state()
+}
+
+// needsOperator reports whether a link in this state ships nothing until an operator acts.
+func (c Class) needsOperator() bool { return worse(Unavailable, c) != Unavailable }
+
+// Stalled describes the links that ship nothing from this node's partitions. It does not block.
+func (m *Remotes) Stalled() (all []wire.StalledChild) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.followLocked()
+	for _, t := range m.targets {
+		link, _ := m.state.Link(t.name.Parent, t.name.Child)
+		state, stuck := t.stallLocked()
+		if link.Pause.Paused {
+			state, stuck = Paused, false
+		}
+		if link.Epoch == t.epoch && state != Running {
+			all = append(all, wire.StalledChild{
+				Parent: t.name.Parent, Child: t.name.Child, Remote: t.link.Name, State: string(state), Stuck: stuck,
+			})
+		}
+	}
+	return all
+}
+
+// stallLocked returns the worst reason why the link ships nothing from some partition, or Running.
+func (t *target) stallLocked() (state Class, stuck bool) {
+	state = Running
+	if f := t.obstacleLocked(); f != nil {
+		state = f.Class.state()
+	}
+	outages := []outage{t.outage}
+	for _, s := range t.sinks {
+		outages = append(outages, s.outage)
+		if s.failure != nil {
+			state = worse(state, s.failure.Class.state())
+		}
+	}
+	if t.peer != nil {
+		outages = append(outages, t.peer.outage)
+	}
+	for _, o := range outages {
+		if o.state != "" && t.m.env.Now().Sub(o.since) >= stuckAfter {
+			state, stuck = worse(state, o.state), true
+		}
+	}
+	return state, stuck || state.needsOperator()
+}

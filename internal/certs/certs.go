@@ -1,0 +1,225 @@
+// Package certs loads a TLS certificate, its key and a CA file, and reloads them when they change.
+package certs
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// pollInterval is how often the files are read. Polling works with every way of replacing them,
+// including the symbolic links of a Kubernetes Secret.
+const pollInterval = time.Second
+
+// Files holds the paths of PEM files. CA is empty if peers present no certificates.
+type Files struct{ Cert, Key, CA string }
+
+// Reloader holds the latest usable content of the files. It is safe for concurrent use.
+type Reloader struct {
+	files   Files
+	current atomic.Pointer[Bundle]
+}
+
+// Load reads the files. It accepts an expired certificate, so that a server can start and report
+// it.
+func Load(files Files) (*Reloader, error) {
+	text, err := files.read()
+	if err != nil {
+		return nil, err
+	}
+	b, err := files.parse(text)
+	if err != nil {
+		return nil, err
+	}
+	r := &Reloader{files: files}
+	r.current.Store(b)
+	return r, nil
+}
+
+// Current returns the bundle for a new connection. It does not block.
+func (r *Reloader) Current() *Bundle { return r.current.Load() }
+
+// Reload switches to the files' content if it has changed. It keeps the previous bundle and returns
+// an error if a file is unreadable or incomplete, or if the certificate does not match the key, is
+// not valid now, or is no longer issued by the CA.
+func (r *Reloader) Reload() (changed bool, err error) {
+	before := r.Current()
+	text, err := r.files.read()
+	if err != nil || text == before.text {
+		return false, err
+	}
+	b, err := r.files.parse(text)
+	if err != nil {
+		return false, err
+	}
+	if err := r.files.checkReplacement(before, b); err != nil {
+		return false, err
+	}
+	return r.current.CompareAndSwap(before, b), nil
+}
+
+// Watch reloads the files every second until ctx is cancelled. It logs each change, and each error
+// once.
+func (r *Reloader) Watch(ctx context.Context, logger *slog.Logger) {
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	var logged string
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		changed, err := r.Reload()
+		switch {
+		case changed:
+			logged = ""
+			logger.Info("certificate reloaded", "file", r.files.Cert, "not_after", r.Current().NotAfter)
+		case err == nil:
+			logged = ""
+		case err.Error() != logged:
+			logged = err.Error()
+			logger.Error("certificate not reloaded; the previous one stays in use", "error", err)
+		}
+	}
+}
+
+// Bundle is one immutable version of the files.
+type Bundle struct {
+	Certificate tls.Certificate
+	Authorities *x509.CertPool // empty without a CA file
+
+	NotAfter time.Time // expiry of the certificate itself
+	// IssuerNotAfter is the earliest expiry among the intermediates and the root that issued the
+	// certificate. Of several chains, the one that lasts longest counts. It is zero if the files
+	// hold no issuer.
+	IssuerNotAfter time.Time
+
+	text   contents
+	issued bool // a chain leads from the certificate to the CA file
+}
+
+type contents struct{ cert, key, ca string }
+
+func (f Files) read() (contents, error) {
+	cert, certErr := os.ReadFile(f.Cert)
+	key, keyErr := os.ReadFile(f.Key)
+	if err := errors.Join(certErr, keyErr); err != nil {
+		return contents{}, f.pairError(err)
+	}
+	text := contents{cert: string(cert), key: string(key)}
+	if f.CA == "" {
+		return text, nil
+	}
+	ca, err := os.ReadFile(f.CA)
+	if err != nil {
+		return contents{}, fmt.Errorf("cannot read the certificate authority: %w", err)
+	}
+	text.ca = string(ca)
+	return text, nil
+}
+
+func (f Files) pairError(err error) error {
+	return fmt.Errorf("cannot use the certificate %s with the key %s: %w", f.Cert, f.Key, err)
+}
+
+func (f Files) parse(text contents) (*Bundle, error) {
+	own, err := tls.X509KeyPair([]byte(text.cert), []byte(text.key))
+	if err != nil {
+		return nil, f.pairError(err)
+	}
+	chain, err := parseCertificates(f.Cert, text.cert)
+	if err != nil {
+		return nil, err
+	}
+	var roots []*x509.Certificate
+	if f.CA != "" {
+		if roots, err = parseCertificates(f.CA, text.ca); err != nil {
+			return nil, err
+		}
+	}
+	b := &Bundle{Certificate: own, Authorities: x509.NewCertPool(), NotAfter: own.Leaf.NotAfter, text: text}
+	for _, root := range roots {
+		b.Authorities.AddCert(root)
+	}
+	b.IssuerNotAfter = issuersExpire(own.Leaf, chain[1:], roots)
+	b.issued = !b.IssuerNotAfter.IsZero()
+	if issuers := slices.Concat(chain[1:], roots); !b.issued && len(issuers) > 0 {
+		byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+		b.IssuerNotAfter = slices.MinFunc(issuers, byExpiry).NotAfter // any of them may matter
+	}
+	return b, nil
+}
+
+// parseCertificates returns the certificates in a PEM file, of which there must be at least one.
+func parseCertificates(path, text string) (all []*x509.Certificate, err error) {
+	block, rest := pem.Decode([]byte(text))
+	for ; block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" {
+			continue
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("cannot use a certificate in %s: %w", path, err)
+		}
+		all = append(all, cert)
+	}
+	switch {
+	case bytes.Contains(rest, []byte("-----BEGIN")):
+		return nil, fmt.Errorf("the file %s ends in an incomplete certificate", path)
+	case len(all) == 0:
+		return nil, fmt.Errorf("the file %s holds no certificate", path)
+	}
+	return all, nil
+}
+
+// issuersExpire returns the time until which some chain of unexpired issuers leads from cert to a
+// root, or zero if there is no chain. x509's own search ignores chains that have already expired.
+func issuersExpire(cert *x509.Certificate, intermediates, roots []*x509.Certificate) (latest time.Time) {
+	issuedBy := func(issuer *x509.Certificate) bool {
+		return bytes.Equal(cert.RawIssuer, issuer.RawSubject) && cert.CheckSignatureFrom(issuer) == nil
+	}
+	for _, root := range roots {
+		if (cert.Equal(root) || issuedBy(root)) && root.NotAfter.After(latest) {
+			latest = root.NotAfter
+		}
+	}
+	for i, issuer := range intermediates {
+		if !issuedBy(issuer) {
+			continue
+		}
+		end := issuersExpire(issuer, slices.Delete(slices.Clone(intermediates), i, i+1), roots)
+		if issuer.NotAfter.Before(end) {
+			end = issuer.NotAfter
+		}
+		if end.After(latest) {
+			latest = end
+		}
+	}
+	return latest
+}
+
+// checkReplacement returns an error if peers that accept before would reject next.
+func (f Files) checkReplacement(before, next *Bundle) error {
+	now, leaf := time.Now(), next.Certificate.Leaf
+	switch {
+	case now.After(leaf.NotAfter):
+		return fmt.Errorf("the certificate %s expired at %v", f.Cert, leaf.NotAfter)
+	case now.Before(leaf.NotBefore):
+		return fmt.Errorf("the certificate %s is not valid until %v", f.Cert, leaf.NotBefore)
+	case before.issued && !next.issued:
+		return fmt.Errorf("the certificate %s was not issued by any authority in %s", f.Cert, f.CA)
+	case next.issued && now.After(next.IssuerNotAfter):
+		return fmt.Errorf("an issuer of the certificate %s expired at %v", f.Cert, next.IssuerNotAfter)
+	}
+	return nil
+}
