@@ -42,7 +42,8 @@ type Retry struct {
 	MaxDeliveries   int    `json:"max_deliveries,omitempty"`
 	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
 	// A message is dropped as a duplicate if one of the DedupRecords records before it in its
-	// partition has the same ID and was sent within DedupWindowMs of it.
+	// partition has the same ID, user, key and partition parameter, was sent within DedupWindowMs
+	// of it, and is or will be delivered. The values at the message's produce apply.
 	DedupWindowMs int64 `json:"dedup_window_ms,omitempty"` // default 10 minutes, at most a day
 	DedupRecords  int   `json:"dedup_records,omitempty"`   // default 100,000, at most 1,000,000
 }

@@ -134,7 +134,8 @@ func isText(s string) bool {
 
 // appendFields appends the fields to store with a valid message. There are none in a plain topic.
 func (t *topic) appendFields(dst Fields, m *Message, nowMs int64) Fields {
-	if len(m.Fields) > 0 || !t.settings.Load().Tracked {
+	settings := t.settings.Load()
+	if len(m.Fields) > 0 || !settings.Tracked {
 		return append(dst, m.Fields...)
 	}
 	a := segment.Attributes{
@@ -145,6 +146,7 @@ func (t *topic) appendFields(dst Fields, m *Message, nowMs int64) Fields {
 		a.ID = t.engine.NewMessageID()
 	} else if !m.NoDedup {
 		a.Hash = record.HashID(m.User, m.ID)
+		a.Dedup = dedupOf(settings, m.Partition.Index())
 	}
 	return a.Append(dst)
 }

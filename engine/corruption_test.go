@@ -115,9 +115,13 @@ const firstSegment = "/00000000000000000001.wal"
 
 // rot corrupts payloads in the WAL or a spill log.
 func rot(t *testing.T, l *lab, dir string, payloads ...string) {
+	rotFile(t, l, dir+firstSegment, payloads...)
+}
+
+func rotFile(t *testing.T, l *lab, path string, payloads ...string) {
 	root := openData(l.m.Disk())
 	defer root.Close()
-	f, err := root.Open(dir + firstSegment)
+	f, err := root.Open(path)
 	require.NoError(t, err)
 	defer f.Close()
 	size, err := f.Size()

@@ -1,14 +1,10 @@
 package engine
 
 import (
-	"cmp"
-	"encoding/binary"
 	"errors"
-	"slices"
 
 	"narad/engine/event"
 	"narad/internal/ledger"
-	"narad/internal/metastore"
 	"narad/segment"
 )
 
@@ -22,8 +18,6 @@ const (
 	maxRefills = 16
 	// maxRefillBytes ends a refill early if its records are large.
 	maxRefillBytes = 1 << 20
-	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.
-	maxDedupBytes = 256 << 20
 )
 
 var (
@@ -37,8 +31,7 @@ var (
 // refillMode says who is refilling.
 type refillMode struct {
 	eager bool // see [ledger.Ledger.NextRefill]
-	// quick is for the pump, which serves all topics. It neither waits for another refill nor
-	// rebuilds the deduplication table.
+	// quick is for the pump, which serves all topics. It does not wait for another refill.
 	quick bool
 }
 
@@ -90,7 +83,7 @@ func (t *tracker) refill(mode refillMode) (needed bool, err error) {
 	})
 	switch {
 	case needed && r.FromLog():
-		err = t.intake(log, r, mode.quick)
+		err = t.intake(log, r)
 	case needed:
 		err = t.load(log, r)
 	}
@@ -102,13 +95,12 @@ func (t *tracker) refill(mode refillMode) (needed bool, err error) {
 }
 
 // intake reads the records at the mark and hands them to the ledger.
-func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err error) {
+func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	p := t.p
 	p.queue.mu.Lock()
 	shift := p.shift
 	p.queue.mu.Unlock()
 	wallMs := p.topic.engine.env.Wall().UnixMilli()
-	t.limitDedup()
 	arrivals := make([]ledger.Arrival, 0, r.Limit)
 	for bytes := 0; len(arrivals) < r.Limit && bytes < maxRefillBytes; {
 		offset := r.From + int64(len(arrivals))
@@ -118,7 +110,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err err
 			arrivals, err = append(arrivals, a), nil // unless it is acked, its consume reports and skips it
 			continue
 		} else if err == nil {
-			a.Original, a.Duplicate, err = t.findOriginal(log, offset, rec.Fields, quick)
+			a.Original, a.Duplicate, err = p.isDuplicate(log, offset, &rec)
 		}
 		if err != nil {
 			break
@@ -126,8 +118,6 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill, quick bool) (err err
 		a.AgeMs, a.DelayMs = wallMs-shift.Local(rec.CommittedMs), rec.Fields.DelayMs()
 		arrivals, bytes = append(arrivals, a), bytes+rec.Size()
 	}
-	t.dedup.Forget(r.From - t.dedupRecords)
-	t.dedupSize.Store(int64(t.dedup.Size()))
 	t.onLedger(func(l *ledger.Ledger) { l.Intake(r, arrivals) })
 	if below, ok := errors.AsType[*segment.FloorError](err); ok {
 		p.jump(below.Oldest)
@@ -149,70 +139,6 @@ func (t *tracker) isAcked(offset int64) bool {
 func isCorrupt(err error) bool {
 	_, corrupt := errors.AsType[*segment.CorruptError](err)
 	return corrupt
-}
-
-// findOriginal returns the offset of the record that the one at offset duplicates, if any (RTY-12).
-// It must be called for the records of a log in order.
-func (t *tracker) findOriginal(log *segment.Log, offset int64, f segment.Fields, quick bool) (int64, bool, error) {
-	hash, ok := f.Hash()
-	if !ok {
-		return 0, false, nil
-	}
-	settings := t.p.topic.settings.Load()
-	records := int64(cmp.Or(settings.DedupRecords, metastore.DefaultDedupRecords))
-	from := max(offset-records, log.Oldest())
-	if t.dedupRecords != records {
-		if quick && from < offset {
-			return 0, false, errWouldBlock
-		}
-		if err := t.rebuildDedup(log, from, offset); err != nil {
-			return 0, false, err
-		}
-		t.dedupRecords = records
-	}
-	t.dedup.Forget(from)
-	s := ledger.Sighting{Hash: hash, Offset: offset, SentMs: f.SentMs()}
-	original, found := t.dedup.Original(s, cmp.Or(settings.DedupWindowMs, metastore.DefaultDedupWindowMs))
-	t.dedup.Add(s)
-	return original, found, nil
-}
-
-// limitDedup keeps the deduplication table within its share of [Options.DedupEntries]. It requires
-// t.refilling.
-func (t *tracker) limitDedup() {
-	e := t.p.topic.engine
-	limit := e.trackers.dedupLimit.Load()
-	t.dedup.Limit(int(limit))
-	t.dedupSize.Store(int64(t.dedup.Size()))
-	if t.dedup.AtLimit() && limit < t.dedupRecords && limit != t.dedupReported {
-		t.dedupReported = limit
-		e.emit(event.DedupLimited{Key: t.p.key, Records: limit})
-	}
-}
-
-// rebuildDedup fills the deduplication table from the records in [from, to), newest first, until
-// it has its share of the budget.
-func (t *tracker) rebuildDedup(log *segment.Log, from, to int64) error {
-	var seen []ledger.Sighting
-	limit := &t.p.topic.engine.trackers.dedupLimit
-	for offset, bytes := to-1, 0; offset >= from && bytes < maxDedupBytes && int64(len(seen)) < limit.Load(); offset-- {
-		rec, err := log.View(offset)
-		if err != nil && !isCorrupt(err) && offset >= log.Oldest() {
-			return err
-		}
-		if hash, ok := rec.Fields.Hash(); ok {
-			seen = append(seen, ledger.Sighting{Hash: hash, Offset: offset, SentMs: rec.Fields.SentMs()})
-			t.dedupSize.Store(int64(len(seen))) // after a restart, many tables grow at once
-		}
-		bytes += rec.Size()
-	}
-	seed := t.p.topic.engine.env.Seed("dedup")
-	t.dedup = ledger.Dedup{Seed: binary.LittleEndian.Uint64(seed[:])}
-	t.limitDedup()
-	for _, s := range slices.Backward(seen) {
-		t.dedup.Add(s)
-	}
-	return nil
 }
 
 // load reads due entries from a run and hands them to the ledger.

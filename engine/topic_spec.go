@@ -40,7 +40,8 @@ type TopicSpec struct {
 	MaxDeliveries   int
 	DeadLetterTopic string
 	// A message is dropped as a duplicate if one of the DedupRecords records before it in its
-	// partition has the same ID and was sent within DedupWindow of it.
+	// partition has the same ID, user, key and partition parameter, was sent within DedupWindow
+	// of it, and is or will be delivered. The values at the message's produce apply.
 	DedupWindow  time.Duration // default 10 minutes, at most 24 hours, in whole milliseconds
 	DedupRecords int           // default 100,000, at most 1,000,000
 

@@ -36,11 +36,7 @@ type tracker struct {
 	// the first ticks that found something unwritten and unsynced, or env.Forever
 	unwrittenAt, unsyncedAt env.Instant
 
-	refilling     *env.Mutex // guards the three fields below
-	dedup         ledger.Dedup
-	dedupReported int64        // the limit that was last reported
-	dedupRecords  int64        // the setting that dedup was built for, or 0
-	dedupSize     atomic.Int64 // dedup.Size()
+	refilling *env.Mutex // held during a refill
 
 	syncing      *env.Mutex  // held during a sync or a checkpoint
 	appendMissed atomic.Bool // an append has found writing locked

@@ -338,7 +338,7 @@ func TestDedupBudget(t *testing.T) {
 		send(0, 0, 1000)
 		require.Zero(t, count[event.DedupLimited](l))
 		send(1, 0, 100)
-		require.Contains(t, l.events, Event(event.DedupLimited{Key: Key{Topic: "t"}, Records: 512}))
+		require.Contains(t, l.events, Event(event.DedupLimited{Key: Key{Topic: "t"}, Limit: event.LimitMemory, Records: 512}))
 		send(1, 0, 100)
 		send(0, 900, 1000)
 		send(0, 0, 10)

@@ -121,25 +121,6 @@ func (s *trackers) all() []*tracker {
 // capacity returns each ledger's share of [Options.LedgerEntries].
 func (s *trackers) capacity() int { return s.engine.opts.LedgerEntries / max(len(s.all()), 1) }
 
-// shareDedup divides [Options.DedupEntries] among the deduplication tables, and shrinks those that
-// are too large. One that is in use shrinks with its next refill.
-func (s *trackers) shareDedup() {
-	var sizes []int
-	for _, t := range s.all() {
-		if size := t.dedupSize.Load(); size > 0 {
-			sizes = append(sizes, int(size))
-		}
-	}
-	limit := int64(ledger.DedupLimit(sizes, s.engine.opts.DedupEntries))
-	s.dedupLimit.Store(limit)
-	for _, t := range s.all() {
-		if t.dedupSize.Load() > limit && t.refilling.TryLock() {
-			t.limitDedup()
-			t.refilling.Unlock()
-		}
-	}
-}
-
 // want has p's ledger opened in the background, if it is tracked and closed. It does not block.
 func (s *trackers) want(p *partition, ifBusy bool) {
 	if !p.tracked() || p.tracker() != nil || !ifBusy && p.wanted.Swap(true) {

@@ -34,8 +34,9 @@
 //	    opens the log, and a feed reads the file only after that.
 //	F11 A copy has the fields of its record. A redriven record is not copied, because the child
 //	    got the message when it was first produced.
-//	F12 A copy's hash is scoped to the parent's incarnation. A child therefore does not drop a
-//	    message for an ID that its parent has never seen, or has forgotten in a purge.
+//	F12 A copy's hash names the original of its record: the parent's incarnation, partition and
+//	    offset. A child therefore drops only what its parent drops, whatever its own settings, and
+//	    only if it has that original.
 //
 // # Files
 //

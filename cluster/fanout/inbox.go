@@ -10,7 +10,6 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
-	"narad/internal/record"
 	"narad/internal/routing"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -78,7 +77,7 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 			return err
 		}
 		if err != nil || !sameContent(&stored, &r) {
-			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, r.Fields)) | 1<<31)
+			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, r.Fields.WithoutDedup())) | 1<<31)
 			fresh = append(fresh, r)
 		}
 	}
@@ -89,11 +88,10 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 }
 
 // sameContent ignores the fields if one record has none, because the child may have become tracked
-// between two attempts at the same record. It ignores the hash, which older builds copied as is.
+// between two attempts at the same record. It ignores those for deduplication, which differ too.
 func sameContent(a, b *segment.Record) bool {
-	var none record.Hash
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) &&
-		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(a.Fields.WithHash(none), b.Fields.WithHash(none)))
+		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(a.Fields.WithoutDedup(), b.Fields.WithoutDedup()))
 }
 
 func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {

@@ -119,12 +119,34 @@ func (s *localSink) split(b Batch) []*bucket {
 			buckets[p] = &bucket{partition: p, records: make([]segment.Record, 0, sizes[p])}
 		}
 		r.Origin = s.origin(offset, r.CommittedMs)
-		if hash, idempotent := r.Fields.Hash(); idempotent { // F12
-			r.Fields = r.Fields.WithHash(hash.Within(string(s.name.Parent.Incarnation)))
-		}
+		r.Fields = s.fieldsOfCopy(b, offset, r.Fields)
 		buckets[p].records = append(buckets[p].records, r)
 	}
 	return slices.DeleteFunc(buckets, func(k *bucket) bool { return k == nil })
+}
+
+// fieldsOfCopy returns the fields for the copy of the record at offset. Its hash names the record's
+// original (F12), so the child drops it only if the parent does and the child has that original.
+func (s *localSink) fieldsOfCopy(b Batch, offset base.Offset, f segment.Fields) segment.Fields {
+	hash, idempotent := f.Hash()
+	if !idempotent {
+		return f
+	}
+	original, duplicate := b.Duplicates[offset]
+	if !duplicate {
+		original = engine.Original{Offset: offset, SentMs: f.SentMs()}
+	}
+	parent := s.name.Parent
+	hash = hash.Within([]byte(parent.Incarnation), int64(parent.Partition), original.Offset, original.SentMs)
+	limits, ok := f.Dedup()
+	if ok {
+		// The records of the parent's other partitions can come between the two copies.
+		t, _ := s.fanout.store.Get(parent.Topic)
+		sharing := int64((t.Partitions + b.Layout.Partitions - 1) / b.Layout.Partitions)
+		records := max(limits.Records*sharing, metastore.DefaultDedupRecords)
+		limits.Records = min(records, metastore.MaxDedupRecords)
+	}
+	return f.WithDedup(hash, limits)
 }
 
 func (s *localSink) sendBucket(k *bucket) {

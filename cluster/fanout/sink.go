@@ -35,6 +35,8 @@ type Batch struct {
 	Layout  metastore.Layout
 	First   base.Offset
 	Records []segment.Record
+	// Duplicates has the original of each record that the parent drops, by the record's offset.
+	Duplicates map[base.Offset]engine.Original
 }
 
 // RetryError lets a sink choose the backoff before the next attempt. A metastore change ends the

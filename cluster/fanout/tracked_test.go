@@ -123,3 +123,45 @@ func TestChildForgetsTheIDsOfAnEndedParent(t *testing.T) {
 		})
 	}
 }
+
+// RTY-10, F12: a child delivers what its parent delivers, whatever its own settings and partitions.
+func TestChildFollowsItsParentsVerdicts(t *testing.T) {
+	for _, window := range []time.Duration{time.Millisecond, time.Hour} {
+		runBoth(t, func(f *rig) {
+			f.alter("parent", engine.TopicPatch{DedupWindow: new(25 * time.Second)})
+			f.createChild(1, 0)
+			f.alter("child", engine.TopicPatch{DedupWindow: &window, DedupRecords: new(1)})
+			for range 5 {
+				for p := range int32(3) {
+					f.send(engine.Message{ID: "a", Partition: engine.Pin(p)})
+				}
+				f.Sleep(10 * time.Second)
+			}
+			want := attributesOf(f.drain("parent"))
+			require.Len(t, want, 2*3)
+			require.ElementsMatch(t, want, attributesOf(f.drain("child")))
+		})
+	}
+}
+
+// RTY-10, F12: a child that lacks the original delivers its first repeat, which does not shift the
+// window against the parent's.
+func TestChildAttachedAfterTheOriginal(t *testing.T) {
+	runBoth(t, func(f *rig) {
+		f.alter("parent", engine.TopicPatch{DedupWindow: new(25 * time.Second)})
+		for i := range 4 {
+			f.send(engine.Message{ID: "a", Headers: map[string]string{"try": fmt.Sprint(i)}})
+			if f.Sleep(9 * time.Second); i == 0 {
+				f.createChild(1, 0)
+			}
+		}
+		tries := func(topic string) (all []string) {
+			for _, d := range f.drain(topic) {
+				all = append(all, d.Headers["try"])
+			}
+			return all
+		}
+		require.Equal(t, []string{"0", "3"}, tries("parent"))
+		require.Equal(t, []string{"1", "3"}, tries("child"))
+	})
+}

@@ -69,3 +69,17 @@ func TestTrackedParentNeedsATrackedTarget(t *testing.T) {
 		require.Equal(t, d.ID, r.stored[0].ID, "a record from before the switch")
 	})
 }
+
+// RTY-10: a remote child gets a duplicate only if it was not sent the original.
+func TestDuplicatesAreNotSent(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.track()
+		r.topic = trackedTopic
+		r.send(engine.Message{ID: "before"})
+		r.Sleep(time.Second)
+		r.attach(1)
+		r.send(engine.Message{ID: "before"}, engine.Message{ID: "after"}, engine.Message{ID: "after"})
+		r.catchUp()
+		require.Equal(t, []message{{Payload: []byte("{}"), ID: "before"}, {Payload: []byte("{}"), ID: "after"}}, r.stored)
+	})
+}

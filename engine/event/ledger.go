@@ -80,10 +80,12 @@ type (
 		AfterMs  int64
 		From, To int64
 	}
-	// DedupLimited reports that a partition remembers only its last Records message IDs, fewer than
-	// its topic asks for, because the node's memory for them is used up.
+	// DedupLimited reports that a limit keeps a partition from recognizing some duplicates within
+	// the deduplication window. Records is how far back it remembers IDs, for the limits that have
+	// such a number. For LimitPartitions, which affects the whole topic, Key.Partition is -1.
 	DedupLimited struct {
 		Key     base.Key
+		Limit   DedupLimit
 		Records int64
 	}
 	// LedgerFailed reports a failure of a partition's background work, which the engine retries. It
@@ -127,6 +129,20 @@ const (
 	LossOutdated    LedgerLoss = "outdated"     // the journal was replaced by an older one
 	LossSettled     LedgerLoss = "settled"      // the journal is damaged, but all it covered is settled
 	LossRun         LedgerLoss = "run"          // a run is gone; the partition is refused once it is due
+)
+
+// DedupLimit names a limit on remembering message IDs.
+type DedupLimit string
+
+// Values of DedupLimit.
+const (
+	LimitRecords    DedupLimit = "records"    // the topic's dedup_records
+	LimitMemory     DedupLimit = "memory"     // the node's memory for IDs
+	LimitRebuild    DedupLimit = "rebuild"    // the bytes that are read after a log is opened
+	LimitRetention  DedupLimit = "retention"  // the original has expired, or may expire undelivered
+	LimitDamage     DedupLimit = "damage"     // the original is unreadable
+	LimitPartitions DedupLimit = "partitions" // the topic has grown, so a retry may go elsewhere
+	LimitUpgrade    DedupLimit = "upgrade"    // an older build committed records without a verdict
 )
 
 // LedgerOp names background work on a ledger.

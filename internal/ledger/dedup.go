@@ -7,13 +7,12 @@ import (
 	"narad/internal/record"
 )
 
-// Dedup recognizes duplicates among the records of one log. Whether a record is a duplicate depends
-// only on the records before it, which are durable (RTY-11), so a Dedup is never persisted: it is
-// rebuilt by showing it those records again. The zero value is empty. It is not safe for concurrent
-// use.
+// Dedup remembers the recent originals of one log: the idempotent records that are no duplicates.
+// Each record stores its verdict, so a Dedup is never persisted: it is rebuilt from the log. The
+// zero value is empty. It is not safe for concurrent use.
 //
 // It is a chained hash table over a ring, which takes half the memory of a map and a queue: 56
-// bytes for each record with a hash, their number rounded up to a power of two. A chain leads from
+// bytes for each original, their number rounded up to a power of two. A chain leads from
 // newer sightings to older ones, so forgetting the oldest needs no unlinking.
 type Dedup struct {
 	// Seed keeps a producer from choosing IDs that share a chain. It does not affect any result,
@@ -26,7 +25,7 @@ type Dedup struct {
 	first, next int64      // the sequence numbers in the ring; any below first ends a chain
 }
 
-// Sighting is a record that has a hash.
+// Sighting is an idempotent record. Hash covers its whole identity.
 type Sighting struct {
 	Hash   record.Hash
 	Offset int64
@@ -41,27 +40,33 @@ type sighting struct {
 
 func (d *Dedup) at(seq int64) *sighting { return &d.ring[seq&int64(len(d.ring)-1)] }
 
-// head returns the head of h's chain. The first half of h has chosen the partition.
+// head returns the head of h's chain.
 func (d *Dedup) head(h record.Hash) *int64 {
 	i, _ := bits.Mul64(binary.BigEndian.Uint64(h[8:])*(d.Seed|1), uint64(len(d.heads)))
 	return &d.heads[i]
 }
 
-// Forget drops the records below an offset.
-func (d *Dedup) Forget(below int64) {
-	for d.first < d.next && d.at(d.first).Offset < below {
-		d.first++
+// Forget drops the records below an offset, and returns the latest SentMs among them.
+func (d *Dedup) Forget(below int64) (sentMs int64, forgot bool) {
+	for ; d.first < d.next && d.at(d.first).Offset < below; d.first++ {
+		sentMs, forgot = max(sentMs, d.at(d.first).SentMs), true
 	}
 	if d.first == d.next {
 		*d = Dedup{Seed: d.Seed, limit: d.limit} // free the memory
 	}
+	return sentMs, forgot
 }
 
-// Add remembers s. Offsets must not decrease, except to repeat records that were added before.
-func (d *Dedup) Add(s Sighting) {
-	if d.first < d.next && s.Offset <= d.at(d.next-1).Offset {
-		return
+// Truncate drops the records at and above an offset, whose commit has failed.
+func (d *Dedup) Truncate(end int64) {
+	for ; d.first < d.next && d.at(d.next-1).Offset >= end; d.next-- {
+		last := d.at(d.next - 1)
+		*d.head(last.Hash) = last.previous
 	}
+}
+
+// Add remembers s. Offsets must not decrease.
+func (d *Dedup) Add(s Sighting) {
 	if d.AtLimit() {
 		d.first++
 	} else if d.next-d.first == int64(len(d.ring)) {
@@ -114,7 +119,7 @@ func (d *Dedup) resize(n int) {
 	}
 }
 
-// Original returns the offset of an earlier record that has s's hash and was sent within windowMs
+// Original returns the offset of the last record that has s's hash and was sent within windowMs
 // of it, before or after.
 func (d *Dedup) Original(s Sighting, windowMs int64) (offset int64, found bool) {
 	if d.first == d.next {
@@ -126,7 +131,7 @@ func (d *Dedup) Original(s Sighting, windowMs int64) (offset int64, found bool) 
 			break // an ID that is reused after each window would otherwise take quadratic time
 		}
 		apart := s.SentMs - earlier.SentMs
-		if earlier.Hash == s.Hash && earlier.Offset < s.Offset && max(apart, -apart) <= windowMs {
+		if earlier.Hash == s.Hash && max(apart, -apart) <= windowMs {
 			return earlier.Offset, true
 		}
 	}

@@ -46,7 +46,7 @@
 //   - ledger.go: entries and their transitions
 //   - refill.go: intake and load
 //   - spill.go: moving entries to runs
-//   - dedup.go: recognizing duplicates by message ID
+//   - dedup.go: the table of recent message IDs
 //   - state.go: the persistent state, and the changes since the last batch
 //   - journal.go, run.go: the files
 //   - repair.go: verifying and quarantining them offline

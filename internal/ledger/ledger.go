@@ -155,6 +155,13 @@ func (l *Ledger) isSettled(offset int64) bool {
 // Inherited reports whether consumer.ahead lists an offset at or above the mark as settled.
 func (l *Ledger) Inherited(offset int64) bool { return l.isSettled(offset) }
 
+// MayBeOpen reports whether an offset is open. It errs towards true for those that a run spans.
+func (l *Ledger) MayBeOpen(offset int64) bool {
+	_, inMemory := l.open[offset]
+	spans := func(r *openRun) bool { return r.Low <= offset && offset < r.High }
+	return inMemory || !l.isSettled(offset) && (offset >= l.mark || slices.ContainsFunc(l.runs, spans))
+}
+
 // SetCapacity changes [Options.Capacity].
 func (l *Ledger) SetCapacity(n int) { l.capacity = min(max(n, MinCapacity), MaxCapacity) }
 

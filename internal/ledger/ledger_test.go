@@ -111,8 +111,9 @@ func TestDedupAgainstDefinition(t *testing.T) {
 			want := slices.ContainsFunc(log, func(e Sighting) bool {
 				return e.Hash == s.Hash && e.Offset >= offset-records && max(e.SentMs-s.SentMs, s.SentMs-e.SentMs) <= window
 			})
-			for range 2 {
-				d.Forget(offset - records)
+			d.Forget(offset - records)
+			for range 2 { // the first commit fails
+				d.Truncate(offset)
 				original, got := d.Original(s, window)
 				require.Equal(t, want, got)
 				require.True(t, !got || original < offset && log[original].Hash == s.Hash)

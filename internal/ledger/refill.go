@@ -57,7 +57,7 @@ func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
 type Arrival struct {
 	AgeMs   int64 // time since its commit
 	DelayMs int64
-	// Duplicate is set if the record at the earlier offset Original has the same ID.
+	// Duplicate is set if the record repeats the one at the earlier offset Original.
 	Duplicate bool
 	Original  int64
 }

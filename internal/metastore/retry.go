@@ -19,7 +19,8 @@ type Retry struct {
 	MaxDeliveries   int32  `json:"max_deliveries,omitempty"`
 	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
 	// A message is dropped as a duplicate if one of the DedupRecords records before it in its
-	// partition has the same ID and was sent within DedupWindowMs of it.
+	// partition has the same ID, user, key and partition parameter, was sent within DedupWindowMs
+	// of it, and is or will be delivered. The values at the message's produce apply.
 	DedupWindowMs int64 `json:"dedup_window_ms,omitempty"`
 	DedupRecords  int32 `json:"dedup_records,omitempty"`
 }
@@ -132,8 +133,8 @@ func (s *State) propagateRetry(name string, before *entry) error {
 }
 
 // trackDownstream makes the topics downstream of a tracked one tracked. A child that has no
-// deduplication settings of its own follows its parent's, because with a longer window it would
-// drop messages that the parent delivers.
+// deduplication settings of its own follows its parent's. They apply to what is produced directly
+// to it.
 func (s *State) trackDownstream(name string, before *entry) {
 	from := s.entry(name).Retry
 	for _, next := range s.Downstream(name) {

@@ -1,7 +1,6 @@
 package record
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
@@ -18,6 +17,8 @@ import (
 //	hash         16 bytes; see HashID
 //	dead letter  u8 reason, uvarint failures, name of the source topic
 //	redriven     empty
+//	dedup        varints: window in milliseconds, records, partition parameter; see Dedup
+//	verdict      uvarint: how many offsets before this record its original is, or 0 if it is one
 const (
 	fieldID = iota + FieldOrigins + 1
 	fieldSent
@@ -26,6 +27,8 @@ const (
 	fieldHash
 	fieldDeadLetter
 	fieldRedriven
+	fieldDedup
+	fieldVerdict
 )
 
 const headerText = 0
@@ -37,6 +40,7 @@ type Attributes struct {
 	Headers    map[string]string
 	DelayMs    int64
 	Hash       Hash        // zero unless the produce was idempotent
+	Dedup      Dedup       // zero without a Hash, and if an older build accepted the message
 	DeadLetter *DeadLetter // nil unless the message is a dead letter
 	Redriven   bool        // it has returned from a dead-letter topic, and children must skip it
 }
@@ -71,26 +75,6 @@ func (r Reason) String() string {
 	return "unknown"
 }
 
-// Hash identifies an idempotent produce.
-type Hash [16]byte
-
-// HashID returns the first 128 bits of the SHA-256 of a user and a message ID. Including the user
-// keeps one tenant from suppressing another's messages.
-func HashID(user, id string) Hash {
-	b := binary.AppendUvarint(make([]byte, 0, 256), uint64(len(user)))
-	sum := sha256.Sum256(append(append(b, user...), id...))
-	return Hash(sum[:16])
-}
-
-// Within returns a hash that matches only that of an equal h within the same scope.
-func (h Hash) Within(scope string) Hash {
-	sum := sha256.Sum256(append(append(make([]byte, 0, 64), h[:]...), scope...))
-	return Hash(sum[:16])
-}
-
-// Partition returns the partition, out of n, for a message that has neither key nor partition.
-func (h Hash) Partition(n int32) int32 { return int32(binary.BigEndian.Uint64(h[:]) % uint64(n)) }
-
 // UUID formats 128 bits as a UUID.
 func UUID(hi, lo uint64) string {
 	var raw [16]byte
@@ -118,6 +102,7 @@ func (a *Attributes) Append(dst Fields) Fields {
 	if a.Hash != (Hash{}) {
 		dst = AppendField(dst, fieldHash, a.Hash[:])
 	}
+	dst = a.Dedup.append(dst)
 	if d := a.DeadLetter; d != nil {
 		head := binary.AppendUvarint(append(value, byte(d.Reason)), uint64(d.Failures))
 		dst = AppendField(dst, fieldDeadLetter, append(head, d.Topic...))
@@ -159,6 +144,8 @@ func (a *Attributes) set(kind uint64, value []byte) {
 		a.DelayMs, _ = binary.Varint(value)
 	case kind == fieldHash && len(value) == len(a.Hash):
 		a.Hash = Hash(value)
+	case kind == fieldDedup:
+		a.Dedup = parseDedup(value)
 	case kind == fieldRedriven:
 		a.Redriven = true
 	case kind == fieldDeadLetter && len(value) > 0:
@@ -187,14 +174,6 @@ func (f Fields) Hash() (h Hash, ok bool) {
 		h = Hash(value)
 	}
 	return h, h != Hash{}
-}
-
-// WithHash returns a copy of f in which h replaces the hash, if there is one.
-func (f Fields) WithHash(h Hash) Fields {
-	f = slices.Clone(f)
-	value, _ := f.Get(fieldHash)
-	copy(value, h[:])
-	return f
 }
 
 // Redriven returns [Attributes.Redriven].

@@ -22,6 +22,20 @@ func TestAttributesFormatIsFrozen(t *testing.T) {
 	require.Equal(t, "01234567-89ab-cdef-0000-000000000001", UUID(0x0123456789abcdef, 1))
 }
 
+func TestDedupFields(t *testing.T) {
+	a := Attributes{ID: "a", Dedup: Dedup{WindowMs: 2000, Records: 3, Partition: -1}}
+	f := a.Append(nil).WithVerdict(7).WithVerdict(300)
+	require.Equal(t, "0201610904a01f06010a02ac02", hex.EncodeToString(f), "the format is frozen")
+	require.Equal(t, a, f.Attributes())
+	distance, judged := f.Verdict()
+	require.True(t, judged)
+	require.EqualValues(t, 300, distance)
+
+	a.Hash, a.Dedup.Records = HashID("", "a"), 4
+	require.Equal(t, a.Append(nil), f.WithDedup(a.Hash, a.Dedup))
+	require.Equal(t, (&Attributes{ID: "a"}).Append(nil), f.WithoutDedup())
+}
+
 func TestProduceWithFields(t *testing.T) {
 	p := Produce{Topic: "t", Incarnation: "i", Key: []byte("k"), Payload: []byte("p"), Fields: sampleAttributes.Append(nil)}
 	for _, p.Provisional = range []bool{false, true} {

@@ -51,5 +51,5 @@
 //   - produce.go: the payloads of WAL and spill log frames
 //   - frame.go, level.go, piece.go: partition log frames, their compression and their parts
 //   - envelope.go, origin.go: the records in a frame, their optional fields and origins
-//   - attributes.go: the fields of a message in a tracked topic
+//   - attributes.go, dedup.go: the fields of a message in a tracked topic
 package record

@@ -33,9 +33,7 @@ type Copy struct {
 
 	since  uint64 // Assignment.Since of the owner that stored it
 	hashed bool
-	// parent is the incarnation that a child's record with a hash was copied from.
-	parent base.Incarnation
-	sentMs int64
+	idempotence
 }
 
 func (k *Copy) home() incKey { return incKey{k.Key, k.Incarnation} }

@@ -62,7 +62,7 @@ var checks = [kinds]Count{
 	deadMarkCheck:   {Rules: "AVL-09", What: "members marked dead: after 30 s of silence"},
 	delayCheck:      {Rules: "RTY-05, 06", What: "leases on tracked topics: not before the delay or pause"},
 	deadLetterCheck: {Rules: "RTY-03", What: "dead letters: durable before the message is settled"},
-	duplicateCheck:  {Rules: "RTY-11", What: "dropped duplicates: an earlier record is durable"},
+	duplicateCheck:  {Rules: "RTY-11", What: "dropped duplicates: the original is or will be delivered"},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check

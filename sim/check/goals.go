@@ -94,6 +94,8 @@ var goals = []Goal{
 	{"RTY-09 revived", "a dying message was revived, because its dead-letter topic was unlinked", OneNode},
 	{"RTY-09 twice", "a message was dead-lettered twice", OneNode},
 	{"RTY-10 redriven", "a dead letter was redriven", OneNode},
+	{"RTY-10 dropped", "a child dropped a duplicate", Cluster},
+	{"RTY-11 recurred", "a recurring ID was delivered within the window of a dropped duplicate", OneNode},
 	{"RTY-11 dropped", "a duplicate was dropped", OneNode},
 	{"RTY-12 beyond", "a duplicate beyond the limits was delivered", OneNode},
 	{"RTY-12 nodes", "a duplicate was dropped that another node had accepted", Cluster},

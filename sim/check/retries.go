@@ -24,11 +24,13 @@ type retries struct {
 	forward, backward int64
 	// each incarnation's number of partitions, or 0 if it has changed
 	partitions map[topicKey]int32
+	dedup      map[dedupSettings]bool // all that any topic has had
 }
 
 // Track enables the checks of tracked topics, for engines with the given Options.LedgerEntries.
 func (m *Messages) Track(entries int) {
 	m.retries = retries{tracking: true, entries: entries, terms: map[base.Nonce]*terms{}, partitions: map[topicKey]int32{}}
+	m.dedup = map[dedupSettings]bool{}
 }
 
 // attributes is the part of a message that only a tracked topic needs.
@@ -201,10 +203,10 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 		return
 	}
 	e, a := &n.Messages.list[k.Message], k.Record.Fields.Attributes()
-	k.Redriven, k.hashed, k.sentMs = a.Redriven, a.Hash != record.Hash{}, a.SentMs
+	k.Redriven, k.hashed = a.Redriven, a.Hash != record.Hash{}
 	n.failPart(p, n.checkFields(p, k, e, a))
-	if k.hashed && k.Key.Topic != e.topic {
-		n.failPart(p, findParent(k, e, a.Hash))
+	if k.hashed {
+		n.storedIdempotent(p, k, e, a)
 	}
 	e.tracked.copies = append(e.tracked.copies, k)
 
@@ -220,18 +222,6 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 		from.Forward, early = e.tracked.sent.Forward, e.tracked.delay-time.Duration(from.True-e.tracked.sent.True)
 	}
 	p.model.Store(k.Offset, from, early, max(stamped, now.True), delay)
-}
-
-// findParent sets k.parent, from a hash that must be scoped to it. Otherwise a child would drop an
-// ID that its purged parent has accepted again (RTY-10).
-func findParent(k *Copy, e *message, hash record.Hash) error {
-	for _, of := range e.tracked.copies {
-		if h, ok := of.Record.Fields.Hash(); ok && of.Key.Topic == e.topic && h.Within(string(of.Incarnation)) == hash {
-			k.parent = of.Incarnation
-			return nil
-		}
-	}
-	return model.Violate("RTY-10", "the hash of %v is not scoped to an incarnation of its parent", k)
 }
 
 // checkFields checks a record's attributes (RTY-04, RTY-10, RTY-12).
@@ -295,8 +285,11 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 
 func (n *Node) wasRedirected(k *Copy) bool { return n.cluster != nil && n.cluster.wasRedirected(k) }
 
-// notePartitions notes whether an incarnation has grown.
-func (m *Messages) notePartitions(t engine.Topic) {
+// noteTopic notes an incarnation's deduplication settings, and whether it has grown.
+func (m *Messages) noteTopic(t engine.Topic) {
+	if m.tracking {
+		m.dedup[dedupSettings{t.Name, t.DedupWindowMs, int64(t.DedupRecords)}] = true
+	}
 	key := topicKey{t.Name, t.ID}
 	if first, seen := m.partitions[key]; m.tracking && !seen {
 		m.partitions[key] = t.Partitions

@@ -9,7 +9,6 @@ import (
 	"narad/engine/event"
 	"narad/internal/base"
 	"narad/internal/ledger"
-	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim/model"
 )
@@ -19,7 +18,6 @@ import (
 
 // tracking is the part of a partition's shadow that only a tracked topic needs.
 type tracking struct {
-	dedup        []metastore.Retry // all settings that its ledgers may have applied
 	sealed       bool
 	forwards     map[int64]forwarded // the latest durable one, by offset
 	interruption Cause               // the latest excuse for another forward since one began
@@ -142,17 +140,6 @@ func (n *Node) applySettings(p *partition) {
 	}
 	p.model.SetPolicy(policy)
 	p.movedAt, p.stuckAt = n.now(), 0
-	n.dedupSettings(p)
-}
-
-// dedupSettings returns all deduplication settings that a partition may have applied.
-func (n *Node) dedupSettings(p *partition) []metastore.Retry {
-	t := n.topicOf(p)
-	now := metastore.Retry{DedupWindowMs: cmp.Or(t.DedupWindowMs, 600_000), DedupRecords: cmp.Or(t.DedupRecords, 100_000)}
-	if !slices.Contains(p.dedup, now) {
-		p.dedup = append(slices.Clip(p.dedup), now)
-	}
-	return p.dedup
 }
 
 func (n *Node) phaseChanged(p *partition, to event.Phase) {
@@ -198,40 +185,6 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 func (p *partition) isDamaged(offset int64) bool {
 	_, rotten := p.rotten[offset]
 	return rotten || p.garbage[offset]
-}
-
-// within reports whether k is within the limits of deduplication after the earlier record.
-func (k *Copy) within(earlier *Copy, s metastore.Retry) bool {
-	apart := k.sentMs - earlier.sentMs
-	return k.Offset-earlier.Offset <= int64(s.DedupRecords) && max(apart, -apart) <= s.DedupWindowMs
-}
-
-// earlier returns the records before k in its log that come from the same idempotent produce,
-// and in a child from the same incarnation of its parent.
-func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
-	for _, twin := range n.Messages.list[k.Message].tracked.copies {
-		if k.hashed && twin.hashed && twin.parent == k.parent && twin.Offset < k.Offset && p.records[twin.Offset] == twin {
-			twins = append(twins, twin)
-		}
-	}
-	return twins
-}
-
-// checkNotDuplicate checks that a leased record did not have to be dropped (RTY-12).
-func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
-	for _, twin := range n.earlier(p, k) {
-		var cause Cause
-		switch {
-		case slices.ContainsFunc(n.dedupSettings(p), func(s metastore.Retry) bool { return !k.within(twin, s) }):
-			cause = "beyond the limits of deduplication"
-			n.Goal("RTY-12 beyond")
-		case p.isDamaged(twin.Offset) || twin.Offset < p.ages.highest:
-			cause = "first copy damaged or removed"
-		}
-		if !n.Excuse("duplicate with one ID", cause) {
-			n.failPart(p, model.Violate("RTY-12", "offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
-		}
-	}
 }
 
 // extendedTracked checks an extension, or the start of a lease of the length that a consume asked
@@ -291,31 +244,6 @@ func (n *Node) ledgerChanged(p *partition, c ledger.Change) {
 		n.Goal("RTY-09 revived")
 	case ledger.Duplicate:
 		n.dropped(p, c.Offset)
-	}
-}
-
-// dropped checks that a duplicate has an original, which is durable like all that is visible
-// (RTY-11).
-func (n *Node) dropped(p *partition, offset int64) {
-	if p.model.Discard(offset); p.gone {
-		return
-	}
-	n.checked[duplicateCheck]++
-	k := p.records[offset]
-	if k == nil {
-		n.Excuse("unchecked duplicate", "bit rot or garbage")
-		return
-	}
-	for _, twin := range n.earlier(p, k) {
-		if slices.ContainsFunc(n.dedupSettings(p), func(s metastore.Retry) bool { return k.within(twin, s) }) {
-			if n.Goal("RTY-11 dropped"); twin.Origin.Source() != k.Origin.Source() {
-				n.Goal("RTY-12 nodes")
-			}
-			return
-		}
-	}
-	if !slices.Contains(p.records[:offset], nil) || !n.Excuse("unchecked duplicate", "bit rot or garbage") {
-		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but message %d has no earlier record in this log within the limits", offset, k.Message))
 	}
 }
 

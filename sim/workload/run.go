@@ -120,8 +120,9 @@ type run struct {
 	clients  *env.Group
 	stops    int
 	crashes  int
-	switched bool // the first topic began plain, and has been made tracked
-	nextID   int  // number of clients so far
+	switched bool       // the first topic began plain, and has been made tracked
+	sharing  []identity // of the messages that have the shared ID
+	nextID   int        // number of clients so far
 
 	limits     *Limits
 	watch      *Watch

@@ -3,6 +3,7 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -149,12 +150,24 @@ func partitionOrAny(partition int32, needsSetting bool) int32 {
 	return partition
 }
 
+// identity is what tells apart the messages that have the same ID and user.
+type identity struct {
+	topic, key string
+	partition  engine.PartitionSelector
+}
+
 // addAttributes gives a message an ID, headers and a delay, each by chance.
 func (n *node) addAttributes(id int, m *engine.Message) {
 	w, t := n.run.w, n.run.plan.Tracked
 	if percent(w, t.Named) {
 		// Neighbours share an ID, which only their users tell apart.
 		m.ID, m.User, m.NoDedup = fmt.Sprint("id", id/2), fmt.Sprint("user", id%2), w.Chance(1, 8)
+		// Others share ID and user, and differ in key or partition parameter.
+		shared := identity{m.Topic, string(m.Key), m.Partition}
+		if w.Chance(1, 4) && !slices.Contains(n.run.sharing, shared) {
+			m.ID, m.User = "shared", ""
+			n.run.sharing = append(n.run.sharing, shared)
+		}
 	}
 	if w.Chance(1, 3) {
 		m.Headers = map[string]string{"message": fmt.Sprint(id), pick(w, "a", "trace-id"): pick(w, "", "é")}
@@ -166,7 +179,7 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 }
 
 // repeat sometimes sends the idempotent ones of the messages again, like a producer that has missed
-// the response.
+// the response, or several times, like a scheduler whose IDs recur.
 func (n *node) repeat(ids []int, messages []engine.Message) {
 	r := n.run
 	messages = slices.DeleteFunc(slices.Clone(messages), func(m engine.Message) bool { return m.ID == "" || m.NoDedup })
@@ -177,6 +190,11 @@ func (n *node) repeat(ids []int, messages []engine.Message) {
 	r.clients.Go(n.name+" repeater", func() {
 		r.e.Sleep(pick(r.w, 0, r.duration(0, 300*time.Millisecond), r.duration(0, 3*time.Second)))
 		n.produce(ids, messages)
+		interval := pick(r.w, 120*time.Millisecond, 1200*time.Millisecond) // see drawDedup
+		for range pick(r.w, 0, 0, 0, 3) {
+			r.e.Sleep(interval)
+			n.produce(ids, messages)
+		}
 	})
 }
 
@@ -397,6 +415,53 @@ func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op engine.A
 var trackedScenarios = []scenario{
 	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
 	{"the WAL fails under a dead letter", 1, time.Minute, failedForward},
+	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},
+}
+
+// recurringID produces one message again and again behind a backlog, while the limits of
+// deduplication change, the node restarts and its ledger is repaired. The checkers decide which
+// records must be delivered (RTY-11, RTY-12).
+func recurringID(s *stage) {
+	n, r := s.node, s.run
+	retune := func(window time.Duration, records int) {
+		n.retune(s.spec, engine.TopicPatch{DedupWindow: &window, DedupRecords: &records})
+	}
+	retune(2*time.Second, pick(r.w, 0, 3))
+	s.putMany(0, pick(r.w, 0, 20))
+	id, m := n.newMessage(s.spec)
+	m.Key, m.Partition, m.ID = nil, engine.Pin(0), "recurring"
+	n.check.Sends(id, m)
+	for range 10 {
+		s.send([]int{id}, []engine.Message{m})
+		r.e.Sleep(700 * time.Millisecond)
+		switch r.w.Choose(8) {
+		case 0:
+			retune(drawDedup(r.w))
+		case 1, 2:
+			s.restart(nil)
+		}
+	}
+	retune(drawDedup(r.w))
+	if r.w.Chance(1, 2) {
+		r.e.Sleep(stepTimeout) // for the ledger to be opened and written
+		n.check.Tampered(s.key(0))
+		s.restart(func() { s.byHand(s.dir(0), quarantineIfAny) })
+	}
+	for {
+		h, err := s.take(0, stepTimeout)
+		if err != nil {
+			return
+		}
+		s.ack(h)
+	}
+}
+
+// quarantineIfAny does what narad repair-ledger does.
+func quarantineIfAny(dir vfs.Dir) error {
+	if err := ledger.Quarantine(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // failedForward checks that a dying message waits until its dead letter can be appended (RTY-03).

@@ -121,6 +121,17 @@ func lossLine(v event.LedgerLost) (level slog.Level, text string, attrs []any) {
 	return level, ledgerLosses[v.Cause], attrs
 }
 
+// dedupLimits says what each limit on remembering IDs means for producers.
+var dedupLimits = map[event.DedupLimit]string{
+	event.LimitRecords:    "dedup_records covers less than dedup_window_ms: late retries may be delivered twice; raise it or add partitions",
+	event.LimitMemory:     "too little memory for dedup_records: late retries may be delivered twice; add memory or lower the setting",
+	event.LimitRebuild:    "dedup reads only the last 256 MiB of a reopened partition: retries of older messages may be delivered twice",
+	event.LimitRetention:  "retention ends dedup before dedup_window_ms does: late retries may be delivered twice",
+	event.LimitDamage:     "dedup found the first message with an ID unreadable: its retries are delivered",
+	event.LimitPartitions: "partitions were added, so dedup may miss retries of earlier messages: they may be delivered twice",
+	event.LimitUpgrade:    "an older version stored these messages without a dedup verdict: their retries may be delivered twice",
+}
+
 // trackedLine returns the log line for an event of a tracked topic.
 func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
@@ -132,8 +143,14 @@ func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.LedgerFailed:
 		return slog.LevelWarn, ledgerFailures[v.Op], partitionAttrs(v.Key, "error", v.Err)
 	case event.DedupLimited:
-		return slog.LevelWarn, "too little memory for dedup_records: late retries may be delivered twice; add memory or lower the setting",
-			partitionAttrs(v.Key, "remembered", v.Records)
+		attrs = partitionAttrs(v.Key)
+		if v.Limit == event.LimitPartitions {
+			attrs = []any{"topic", v.Key.Topic}
+		}
+		if v.Records > 0 {
+			attrs = append(attrs, "remembered", v.Records)
+		}
+		return slog.LevelWarn, dedupLimits[v.Limit], attrs
 	case event.LedgersLate:
 		return slog.LevelWarn, "ledger journals are late: a crash would undo more acks, failures and pauses than the ack window",
 			[]any{"partitions", v.Partitions, "unwritten", v.Unwritten, "unsynced", v.Unsynced}

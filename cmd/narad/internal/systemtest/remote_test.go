@@ -36,8 +36,9 @@ const (
 
 // remoteCluster is the target of the parent's remote child, behind a TLS proxy.
 type remoteCluster struct {
-	node  *process
-	proxy *http.Server
+	node     *process
+	proxy    *http.Server
+	attached time.Duration // when the link was created
 
 	mu        sync.Mutex
 	shipments map[string][]shipment // by payload, in order
@@ -100,6 +101,7 @@ func (r *run) setUpRemote() {
 	); err != nil {
 		r.violation("cannot attach a remote child before any fault: %v", err)
 	}
+	r.remote.attached = r.now()
 }
 
 func remoteLimits(rng *rand.Rand) object {
@@ -283,7 +285,11 @@ func (r *run) checkRemote() {
 		}
 		got, name := copies[m.Payload], fmt.Sprintf("%.20q, sent at %v,", m.Payload, m.Sent)
 		delete(copies, m.Payload)
-		stored := m.Copies - m.Redriven + m.Repeats // the target does not deduplicate
+		stored := m.Copies - m.Redriven
+		// A repeat is shipped only if its original precedes the link or has become unreadable.
+		if m.Sent <= r.remote.attached || r.cause("", m.Sent, divergences) != "" {
+			stored += m.Repeats
+		}
 		switch {
 		case got > stored:
 			resends := r.resends(m.Payload, stored)

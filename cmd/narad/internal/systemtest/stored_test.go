@@ -264,10 +264,7 @@ func (r *run) checkChild(c child) {
 				r.violation("%s is in %s, but was not produced to its parent", name, c.name)
 			}
 		case got > originals:
-			// A child has the default deduplication window, which a clock's jump can exceed.
-			skewed := causeAmong(r.during(m.Sent, m.Sent+time.Minute), "", []string{"clock-skew"})
-			if !r.excuse("copied again", r.cause("", m.Sent, divergences)) &&
-				(got > originals+m.Repeats || !r.excuse("repeat not recognized", skewed)) {
+			if !r.excuse("copied again", r.cause("", m.Sent, divergences)) {
 				r.violation("%s is in %s %d times, and in the parent %d times", name, c.name, got, originals)
 			}
 		case got > 0 && m.Sent > c.unlinked:

@@ -1,0 +1,387 @@
+package engine
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/internal/record"
+	"narad/segment"
+)
+
+// A message is a duplicate only of one that is or will be delivered (RTY-11, RTY-12). That is
+// decided once, when its record is committed, with the settings that it was accepted under. The
+// verdict is stored in the record, so no restart, move, repair or later setting can change it, and
+// the intake and the children all read the same one. Both check that the original can still be
+// read. Every doubt is resolved by delivering.
+
+const (
+	// maxDedupBytes bounds how far back the log is read to rebuild the deduplication table.
+	maxDedupBytes = 256 << 20
+	// dedupReportInterval is how often a partition reports one limit on remembering IDs.
+	dedupReportInterval = 10 * time.Minute
+)
+
+// dedupOf returns what to store with an idempotent message that is accepted now.
+func dedupOf(settings *Topic, partition int32) record.Dedup {
+	return record.Dedup{
+		WindowMs:  cmp.Or(settings.DedupWindowMs, metastore.DefaultDedupWindowMs),
+		Records:   int64(cmp.Or(settings.DedupRecords, metastore.DefaultDedupRecords)),
+		Partition: int64(partition),
+	}
+}
+
+// dedupLimits returns the limits for an idempotent record. If an older build accepted it, the
+// current settings are the best guess.
+func (p *partition) dedupLimits(r *segment.Record) record.Dedup {
+	if d, ok := r.Fields.Dedup(); ok {
+		return d
+	}
+	return dedupOf(p.topic.settings.Load(), AnyPartition)
+}
+
+// appendSightings appends an idempotent record under its identity: user, ID, key and partition
+// parameter. An older build did not store that parameter, so its records have both identities that
+// are possible in this partition.
+func (p *partition) appendSightings(dst []ledger.Sighting, offset int64, r *segment.Record) []ledger.Sighting {
+	hash, _ := r.Fields.Hash()
+	with := func(parameter int64) ledger.Sighting {
+		return ledger.Sighting{Hash: hash.Within(r.Key, parameter), Offset: offset, SentMs: r.Fields.SentMs()}
+	}
+	if d, ok := r.Fields.Dedup(); ok {
+		return append(dst, with(d.Partition))
+	}
+	return append(dst, with(int64(AnyPartition)), with(int64(p.index)))
+}
+
+func isIdempotent(r segment.Record) bool {
+	_, ok := r.Fields.Hash()
+	return ok
+}
+
+// dedupTable holds the recent originals of one open log.
+type dedupTable struct {
+	p    *partition
+	log  *segment.Log
+	size atomic.Int64 // originals.Size()
+
+	mu        *env.Mutex // guards the fields below; held across reads of the log
+	originals ledger.Dedup
+	horizon   int64 // how many offsets back originals reaches; 0 until it is built
+	neededAt  int64 // the last offset whose record needed that horizon
+}
+
+// markDuplicates implements [segment.Options.Prepare]: it gives each idempotent record its verdict.
+func (p *partition) markDuplicates(log *segment.Log, records []segment.Record) error {
+	t := p.dedup.Load()
+	if t == nil || t.log != log {
+		if !slices.ContainsFunc(records, isIdempotent) {
+			return nil
+		}
+		t = &dedupTable{p: p, log: log, mu: p.topic.engine.env.NewMutex()}
+		p.dedup.Store(t)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer t.limit()
+	base := log.HighWatermark()
+	t.originals.Truncate(base)
+	if err := t.cover(base, records); err != nil {
+		return err
+	}
+	for i := range records {
+		if r := &records[i]; isIdempotent(*r) {
+			distance, err := t.admit(base+int64(i), r)
+			if err != nil {
+				return err
+			}
+			r.Fields = r.Fields.WithVerdict(distance)
+		}
+	}
+	return nil
+}
+
+// admit returns how many offsets before r its original is. If it has none, r becomes one.
+func (t *dedupTable) admit(offset int64, r *segment.Record) (distance int64, err error) {
+	limits := t.p.dedupLimits(r)
+	sightings := t.p.appendSightings(make([]ledger.Sighting, 0, 2), offset, r)
+	for _, s := range sightings {
+		original, found := t.originals.Original(s, limits.WindowMs)
+		if !found {
+			continue
+		}
+		if offset-original > limits.Records {
+			t.p.reportDedupLimit(event.LimitRecords, limits.Records)
+			continue
+		}
+		delivered, err := t.willBeDelivered(original)
+		if err != nil {
+			return 0, err
+		}
+		if delivered {
+			return offset - original, nil
+		}
+	}
+	for _, s := range sightings {
+		t.originals.Add(s)
+	}
+	return 0, nil
+}
+
+// willBeDelivered reports whether an original has been delivered, or can be expected to be. One
+// that is still open after half its retention cannot: its repeat would outlive it by too much.
+func (t *dedupTable) willBeDelivered(offset int64) (bool, error) {
+	p := t.p
+	if offset >= t.log.HighWatermark() {
+		return true, nil // it is in the same commit
+	}
+	original, err := t.log.View(offset)
+	if limit := limitOfRead(err); limit != "" {
+		p.reportDedupLimit(limit, 0)
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	p.queue.mu.Lock()
+	ageMs := p.topic.engine.env.Wall().UnixMilli() - p.shift.Local(original.CommittedMs)
+	open := p.queue.tracker == nil || p.queue.tracker.ledger.MayBeOpen(offset)
+	p.queue.mu.Unlock()
+	retentionMs := p.topic.settings.Load().RetentionMs
+	if expiring := retentionMs > 0 && ageMs > retentionMs/2; expiring && open {
+		p.reportDedupLimit(event.LimitRetention, 0)
+		return false, nil
+	}
+	return true, nil
+}
+
+// openForDedup opens the ledger before a commit that may ask it whether an original is open.
+func (p *partition) openForDedup(records []segment.Record) {
+	if slices.ContainsFunc(records, isIdempotent) && p.tracker() == nil {
+		_, _ = p.open() // a damaged ledger blocks no commit
+	}
+}
+
+// limitOfRead returns why a record is gone for good, or "" if err does not say that it is.
+func limitOfRead(err error) event.DedupLimit {
+	if _, expired := errors.AsType[*segment.FloorError](err); expired {
+		return event.LimitRetention
+	} else if isCorrupt(err) {
+		return event.LimitDamage
+	}
+	return ""
+}
+
+// cover makes the table reach as far back as records need, which are about to be written from base
+// on, and forgets the rest. Records with different limits can be interleaved, so the horizon falls
+// only once no record within it has needed it.
+func (t *dedupTable) cover(base int64, records []segment.Record) error {
+	needed, sinceMs := int64(0), int64(math.MaxInt64)
+	for i := range records {
+		r := &records[i]
+		limits := t.p.dedupLimits(r)
+		if sentMs := r.Fields.SentMs(); sentMs != 0 {
+			sinceMs = min(sinceMs, sentMs-limits.WindowMs)
+		}
+		if isIdempotent(*r) {
+			needed = max(needed, limits.Records)
+		}
+	}
+	if needed > t.horizon {
+		if err := t.rebuild(base, needed, sinceMs); err != nil {
+			return err
+		}
+	}
+	unneeded := needed > 0 && base-t.neededAt > t.horizon
+	if needed >= t.horizon || unneeded {
+		t.horizon, t.neededAt = needed, base
+	}
+	if sentMs, forgot := t.originals.Forget(base - t.horizon); forgot && sentMs >= sinceMs {
+		t.p.reportDedupLimit(event.LimitRecords, t.horizon)
+	}
+	return nil
+}
+
+// rebuild fills the table from the horizon records below end. It reports a limit that keeps it from
+// reading back to sinceMs.
+func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
+	p, e := t.p, t.p.topic.engine
+	var seen []ledger.Sighting // newest first
+	var unjudged unjudgedRecords
+	var limit event.DedupLimit
+	offset, bytes, reachedMs := end, 0, e.env.Wall().UnixMilli()
+	for ; offset > 0 && limit == ""; offset-- {
+		r, err := t.log.View(offset - 1)
+		if isCorrupt(err) {
+			p.reportDedupLimit(event.LimitDamage, 0)
+		} else if limit = limitOfRead(err); limit != "" {
+			break
+		} else if err != nil {
+			return err
+		}
+		if distance, judged := r.Fields.Verdict(); isIdempotent(r) && distance == 0 {
+			seen = p.appendSightings(seen, offset-1, &r)
+			unjudged.note(offset-1, &r, judged)
+			t.size.Store(int64(len(seen))) // after a restart, many tables grow at once
+		}
+		bytes, reachedMs = bytes+r.Size(), cmp.Or(r.Fields.SentMs(), r.CommittedMs, reachedMs)
+		switch {
+		case offset == 1: // nothing is left
+		case end-offset+1 >= horizon:
+			limit = event.LimitRecords
+		case bytes >= maxDedupBytes:
+			limit = event.LimitRebuild
+		case int64(len(seen)) >= e.trackers.dedupLimit.Load():
+			limit = event.LimitMemory
+		}
+	}
+	if limit != "" && reachedMs >= sinceMs && offset < end {
+		p.reportDedupLimit(limit, end-offset)
+	}
+	seed := e.env.Seed("dedup")
+	t.originals = ledger.Dedup{Seed: binary.LittleEndian.Uint64(seed[:])}
+	t.limit()
+	windowMs := dedupOf(p.topic.settings.Load(), AnyPartition).WindowMs
+	for _, s := range slices.Backward(seen) {
+		mayRepeatUnread := limit != "" && s.SentMs-reachedMs <= windowMs
+		if repeats, found := unjudged.repeats[s.Offset]; !found || !repeats && !mayRepeatUnread {
+			t.originals.Add(s)
+		} else if s.SentMs >= sinceMs {
+			p.reportDedupLimit(event.LimitUpgrade, 0)
+		}
+	}
+	return nil
+}
+
+// unjudgedRecords collects the idempotent records that an older build committed, during a rebuild.
+// That build may have dropped any of them whose hash occurs earlier in the log, so only the others
+// are originals.
+type unjudgedRecords struct {
+	repeats  map[int64]bool        // by offset: the hash occurs earlier
+	earliest map[record.Hash]int64 // the lowest offset so far
+}
+
+// note must be called in descending order of offsets.
+func (u *unjudgedRecords) note(offset int64, r *segment.Record, judged bool) {
+	hash, _ := r.Fields.Hash()
+	if later, found := u.earliest[hash]; found {
+		u.repeats[later] = true
+	}
+	if judged {
+		return
+	}
+	if u.repeats == nil {
+		u.repeats, u.earliest = map[int64]bool{}, map[record.Hash]int64{}
+	}
+	u.repeats[offset], u.earliest[hash] = false, offset
+}
+
+// limit keeps the table within its share of [Options.DedupEntries]. It requires t.mu.
+func (t *dedupTable) limit() {
+	limit := t.p.topic.engine.trackers.dedupLimit.Load()
+	t.originals.Limit(int(limit))
+	t.size.Store(int64(t.originals.Size()))
+	if t.originals.AtLimit() && limit < t.horizon {
+		t.p.reportDedupLimit(event.LimitMemory, limit)
+	}
+}
+
+// shareDedup divides [Options.DedupEntries] among the deduplication tables, and shrinks those that
+// are too large. One that is in use shrinks at the end of its commit.
+func (s *trackers) shareDedup() {
+	var tables []*dedupTable
+	var sizes []int
+	for _, t := range s.all() {
+		if table := t.p.dedup.Load(); table != nil {
+			tables, sizes = append(tables, table), append(sizes, int(table.size.Load()))
+		}
+	}
+	limit := int64(ledger.DedupLimit(sizes, s.engine.opts.DedupEntries))
+	s.dedupLimit.Store(limit)
+	for _, t := range tables {
+		if t.size.Load() > limit && t.mu.TryLock() {
+			t.limit()
+			t.mu.Unlock()
+		}
+	}
+}
+
+// dedupReports rate-limits a partition's [event.DedupLimited].
+type dedupReports struct {
+	mu         sync.Mutex
+	quietUntil map[event.DedupLimit]env.Instant
+}
+
+func (p *partition) reportDedupLimit(limit event.DedupLimit, records int64) {
+	e, r := p.topic.engine, &p.dedupReports
+	now := e.env.Now()
+	r.mu.Lock()
+	until, reported := r.quietUntil[limit]
+	due := !reported || now >= until
+	if due {
+		if r.quietUntil == nil {
+			r.quietUntil = map[event.DedupLimit]env.Instant{}
+		}
+		r.quietUntil[limit] = now.Add(dedupReportInterval)
+	}
+	r.mu.Unlock()
+	if due {
+		e.emit(event.DedupLimited{Key: p.key, Limit: limit, Records: records})
+	}
+}
+
+// isDuplicate reports whether the intake must drop r, the record at offset, and for which original.
+func (p *partition) isDuplicate(log *segment.Log, offset int64, r *segment.Record) (original int64, drop bool, err error) {
+	if _, judged := r.Fields.Verdict(); !judged && isIdempotent(*r) {
+		p.reportDedupLimit(event.LimitUpgrade, 0)
+	}
+	o, limit, err := originalOf(log, offset, r)
+	if limit != "" {
+		p.reportDedupLimit(limit, 0)
+	}
+	return o.Offset, o.Offset != offset, err
+}
+
+// Original identifies the record that stands for a message and its duplicates.
+type Original struct {
+	Offset int64
+	SentMs int64 // tells it from an earlier record at that offset, if the log has lost its tail
+}
+
+// OriginalOf returns the original of r, the record at offset. That is r itself unless the partition
+// drops r as a duplicate. It may read the log, and fails if that read can be retried.
+func (e Internals) OriginalOf(log *segment.Log, offset int64, r *segment.Record) (Original, error) {
+	o, _, err := originalOf(log, offset, r)
+	return o, err
+}
+
+// originalOf also returns the limit, if any, that has voided r's verdict.
+func originalOf(log *segment.Log, offset int64, r *segment.Record) (Original, event.DedupLimit, error) {
+	self := Original{offset, r.Fields.SentMs()}
+	distance, _ := r.Fields.Verdict()
+	if distance == 0 || distance > offset {
+		return self, "", nil
+	}
+	original, err := log.View(offset - distance)
+	if limit := limitOfRead(err); limit != "" {
+		return self, limit, nil
+	} else if err != nil {
+		return self, "", err
+	}
+	// An older build copies a verdict into another log, where it means nothing.
+	hash, _ := r.Fields.Hash()
+	theirs, _ := original.Fields.Hash()
+	if further, _ := original.Fields.Verdict(); further != 0 || theirs != hash || !bytes.Equal(original.Key, r.Key) {
+		return self, "", nil
+	}
+	return Original{offset - distance, original.Fields.SentMs()}, "", nil
+}

@@ -1,0 +1,220 @@
+package engine
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/internal/ledger"
+	"narad/internal/record"
+	"narad/segment"
+	"narad/sim"
+)
+
+// withID returns a message with an ID.
+func withID(id string, payload any) Message {
+	return Message{ID: id, Payload: fmt.Append(nil, payload)}
+}
+
+// delivered consumes and acks all of topic t, and returns the payloads other than the backlog's.
+func (l *lab) delivered() string {
+	l.t.Helper()
+	var payloads []string
+	for {
+		d, err := l.consume("t", 2*time.Second)
+		if err != nil {
+			require.ErrorIs(l.t, err, ErrEmpty)
+			return strings.Join(payloads, " ")
+		}
+		require.NoError(l.t, l.ack(d))
+		if string(d.Payload) != "backlog" {
+			payloads = append(payloads, string(d.Payload))
+		}
+	}
+}
+
+// backlog keeps the intake of a tiny ledger from reaching the next messages.
+func (l *lab) backlog() {
+	for range 10 {
+		l.send(Message{Payload: []byte("backlog")})
+	}
+}
+
+func (l *lab) setDedup(window time.Duration, records int) {
+	l.call(func(e *Engine) {
+		_, err := e.AlterTopic("t", TopicPatch{DedupWindow: &window, DedupRecords: &records})
+		require.NoError(l.t, err)
+	})
+}
+
+func (l *lab) dedupLimits() (limits []event.DedupLimit) {
+	for _, v := range l.events {
+		if v, ok := v.(event.DedupLimited); ok {
+			limits = append(limits, v.Limit)
+		}
+	}
+	return limits
+}
+
+// RTY-11, RTY-12: the window counts from the original. A rebuild that begins in the middle of the
+// repeats knows which of them were dropped.
+func TestDuplicateDoesNotRenewTheWindow(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 25 * time.Second, DedupRecords: 4})
+			for i := range 10 {
+				l.send(withID("refresh", i))
+				if l.sleep(10 * time.Second); restart {
+					l.close()
+					l.mustBoot()
+				}
+			}
+			require.Equal(t, "0 3 6 9", l.delivered())
+		})
+	}
+}
+
+// RTY-11: user, ID, key and partition parameter make the identity, even within one partition.
+func TestIdentityOfAMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		messages := []Message{{}, {User: "eve"}, {Key: []byte("a")}, {Key: []byte("b")}, {Partition: Pin(0)}, {Key: []byte("a"), Partition: Pin(0)}}
+		for i := range messages {
+			messages[i].ID, messages[i].Payload = "1", fmt.Append(nil, i)
+		}
+		l.send(append(messages, messages...)...)
+		require.Equal(t, "0 1 2 3 4 5", l.delivered())
+	})
+}
+
+// RTY-11, RTY-12: the settings at the 202 decide, whatever happens before the commit or the intake.
+func TestSettingsAtAcceptanceDecide(t *testing.T) {
+	for _, stage := range []string{"commit", "intake", "repair"} {
+		inWorld(t, func(l *lab) {
+			require.NoError(t, l.boot(tiny))
+			l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 100 * time.Millisecond})
+			l.backlog()
+			if stage == "commit" {
+				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+			}
+			l.send(withID("a", "a1"))
+			l.sleep(time.Second)
+			l.send(withID("a", "a2")) // beyond the window
+			l.setDedup(time.Minute, 1)
+			l.send(withID("b", "b1"), withID("c", "c1"), withID("b", "b2")) // beyond the records
+			l.setDedup(time.Minute, 100)
+			l.send(withID("a", "a3"), withID("c", "c2"))
+			if stage == "intake" {
+				l.setDedup(time.Millisecond, 1)
+			}
+			l.m.ClearFaults()
+			if l.sleep(time.Minute); stage == "repair" {
+				l.close()
+				d := l.m.Disk()
+				require.NoError(t, d.Remove(d.Root(), "data/topics/t/p00000/"+ledger.JournalName))
+				l.mustBoot()
+			}
+			require.Equal(t, "a1 a2 b1 c1 b2", l.delivered(), stage)
+			require.Equal(t, []event.DedupLimit{event.LimitRecords}, l.dedupLimits())
+		})
+	}
+}
+
+// RTY-11: an original that is corrupt suppresses nothing, whether the repeat is committed before or
+// after the damage. a and b share a frame.
+func TestCorruptOriginalSuppressesNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{LedgerEntries: ledger.MinCapacity, SegmentBytes: 4 << 10}
+		require.NoError(t, l.boot(o))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.backlog()
+		l.sleep(time.Second)
+		l.send(withID("a", "rotten"), withID("b", strings.Repeat("b", 4<<10)))
+		l.sleep(time.Second)
+		l.send(withID("a", "a2"))
+		l.sleep(time.Second)
+		l.close()
+		rotFile(t, l, "topics/t/p00000/00000000000000000000.log", "rotten")
+		require.NoError(t, l.boot(o))
+		l.send(withID("b", "b2"), withID("b", "b3"))
+		require.Equal(t, "a2 b2", l.delivered())
+		require.Contains(t, l.dedupLimits(), event.LimitDamage)
+	})
+}
+
+// RTY-11: an original that may expire undelivered suppresses nothing, unlike one that was acked.
+func TestExpiringOriginalSuppressesNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, RetentionMs: time.Hour.Milliseconds(), DedupWindow: 24 * time.Hour})
+		l.send(withID("acked", 1))
+		require.Equal(t, "1", l.delivered())
+		l.send(withID("open", 2))
+		l.sleep(31 * time.Minute)
+		l.close()
+		l.mustBoot()
+		l.send(withID("acked", 3), withID("open", 4), withID("open", 5))
+		require.Equal(t, "2 4", l.delivered())
+		require.Equal(t, []event.DedupLimit{event.LimitRetention}, l.dedupLimits())
+	})
+}
+
+// RTY-11: the records of an older build have only a hash. They are delivered, and only those that
+// it cannot have dropped suppress a repeat.
+func TestRecordsOfAnOlderBuild(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 25 * time.Second})
+		old := func(id, key, payload string, age time.Duration) segment.Record {
+			a := segment.Attributes{ID: id, SentMs: l.m.Wall().UnixMilli() - age.Milliseconds(), Hash: record.HashID("", id)}
+			return segment.Record{Key: []byte(key), Payload: []byte(payload), Fields: a.Append(nil)}
+		}
+		l.call(func(e *Engine) {
+			topic, _ := e.topic("t")
+			p := topic.partitions()[0]
+			dir, err := e.root.OpenDir(p.path())
+			require.NoError(t, err)
+			defer dir.Close()
+			log, err := segment.Open(e.env, dir, segment.Options{Identity: p.identity()})
+			require.NoError(t, err)
+			_, err = log.Commit([]segment.Record{
+				old("a", "", "a1", 30*time.Second), old("a", "", "a2", 10*time.Second),
+				old("b", "k", "b1", 0), old("b", "l", "b2", 0),
+			})
+			require.NoError(t, err)
+			require.NoError(t, log.Close())
+		})
+		retry := Message{ID: "b", Key: []byte("k"), Partition: Pin(0), Payload: []byte("b3")}
+		l.send(withID("a", "a3"), retry, Message{ID: "b", Key: []byte("l"), Payload: []byte("b4")})
+		require.Equal(t, "a1 a2 b1 b2 a3 b4", l.delivered())
+		require.Equal(t, []event.DedupLimit{event.LimitUpgrade}, l.dedupLimits())
+	})
+}
+
+// RTY-12: a limit is reported when it takes effect, and not again for a while.
+func TestDedupLimitsAreReported(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: 2})
+		send := func(pause time.Duration) {
+			for i := range 6 {
+				l.send(withID(fmt.Sprint(i), i))
+				l.sleep(pause)
+			}
+		}
+		send(time.Minute)
+		require.Empty(t, l.dedupLimits(), "the window ends first")
+		send(time.Second)
+		l.call(func(e *Engine) {
+			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(2)})
+			require.NoError(t, err)
+		})
+		require.Equal(t, []event.DedupLimit{event.LimitRecords, event.LimitPartitions}, l.dedupLimits())
+	})
+}

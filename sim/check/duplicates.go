@@ -1,0 +1,177 @@
+package check
+
+import (
+	"slices"
+	"time"
+
+	"narad/internal/record"
+	"narad/sim/model"
+)
+
+// This file checks what a producer is promised about IDs:
+//
+//	RTY-11  A record is dropped only if the same message is in the log before it, is or will be
+//	        delivered, and lies within the limits that held when the dropped one was accepted.
+//	RTY-12  Within those limits it is always dropped.
+//	RTY-10  A child drops a copy only if its parent drops the record, and then does so if it has
+//	        the original.
+//
+// The workload gives each message an identity of its own, and produces it again and again. So two
+// records are the same message if their payloads are. Neither their hashes nor the verdicts that
+// the engine stores are used here, only what is leased and what is reported as dropped.
+
+// dedupSettings are a topic's limits of deduplication at some time.
+type dedupSettings struct {
+	topic             string
+	windowMs, records int64
+}
+
+// idempotence is the part of a [Copy] that only a record with a hash needs.
+type idempotence struct {
+	sentMs int64
+	limits dedupSettings // when it was accepted
+
+	storedAt  model.Time
+	retention time.Duration // then
+	oldest    int64         // then, retention had removed the offsets below
+
+	dropped, leased bool
+	original        *Copy // the record that explains why it was dropped
+
+	// source is the parent's record that it is a copy of, and nil if that is not certain. mirrors
+	// is the inverse.
+	source  *Copy
+	mirrors []*Copy
+	inChild bool
+}
+
+// suppresses reports whether k is or will be delivered, as far as deduplication goes. Records are
+// dropped in the order of their log, so that is known when a later one is dropped or leased.
+func (k *Copy) suppresses() bool { return k.leased || !k.dropped }
+
+// within reports whether k is within its limits of deduplication after the earlier record.
+func (k *Copy) within(earlier *Copy) bool {
+	apart := k.sentMs - earlier.sentMs
+	return k.Offset-earlier.Offset <= k.limits.records && max(apart, -apart) <= k.limits.windowMs
+}
+
+// storedIdempotent notes a new record with a hash. It runs before k is added to its message.
+func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attributes) {
+	k.sentMs, k.limits = a.SentMs, dedupSettings{e.topic, a.Dedup.WindowMs, a.Dedup.Records}
+	k.storedAt, k.oldest = n.time(), p.ages.highest
+	k.retention = time.Duration(n.topicOf(p).RetentionMs) * time.Millisecond
+	if k.inChild = k.Key.Topic != e.topic; !k.inChild {
+		if !n.Messages.dedup[k.limits] {
+			n.failPart(p, model.Violate("RTY-11", "%v has the limits %+v, which its topic never had", k, k.limits))
+		}
+		return
+	}
+	sources := slices.DeleteFunc(slices.Clone(e.tracked.copies), func(of *Copy) bool {
+		return of.inChild || !of.hashed || of.sentMs != k.sentMs || !k.isCopyOf(of)
+	})
+	if len(sources) == 1 {
+		k.source = sources[0]
+		k.source.mirrors = append(k.source.mirrors, k)
+	}
+}
+
+// earlier returns the records of the same message before k in its log.
+func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
+	for _, twin := range n.Messages.list[k.Message].tracked.copies {
+		if k.hashed && twin.hashed && twin.Offset < k.Offset && p.records[twin.Offset] == twin {
+			twins = append(twins, twin)
+		}
+	}
+	return twins
+}
+
+// dropped checks that a duplicate has an original (RTY-10, RTY-11).
+func (n *Node) dropped(p *partition, offset int64) {
+	if p.model.Discard(offset); p.gone {
+		return
+	}
+	n.checked[duplicateCheck]++
+	k := p.records[offset]
+	if k == nil {
+		n.Excuse("unchecked duplicate", "bit rot or garbage")
+		return
+	}
+	k.dropped = true
+	if k.source != nil && k.source.leased && !n.mayHaveLostOriginal(k.source) {
+		n.failPart(p, model.Violate("RTY-10", "%v was dropped as a duplicate, but its parent has delivered %v", k, k.source))
+	}
+	for _, twin := range slices.Backward(n.earlier(p, k)) {
+		if twin.suppresses() && twin.Offset >= k.oldest && (k.inChild || k.within(twin)) {
+			k.original = twin
+			n.droppedFor(k, twin)
+			return
+		}
+	}
+	if !slices.Contains(p.records[:offset], nil) || !n.Excuse("unchecked duplicate", "bit rot or garbage") {
+		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but no record of message %d "+
+			"before it and within the limits %+v is or will be delivered", offset, k.Message, k.limits))
+	}
+}
+
+func (n *Node) droppedFor(k, original *Copy) {
+	n.Goal("RTY-11 dropped")
+	if k.inChild {
+		n.Goal("RTY-10 dropped")
+	} else if original.Origin.Source() != k.Origin.Source() {
+		n.Goal("RTY-12 nodes")
+	}
+}
+
+// checkNotDuplicate checks that a leased record did not have to be dropped (RTY-10, RTY-12).
+func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
+	k.leased = true
+	for _, mirror := range k.mirrors {
+		if mirror.dropped && !mirror.leased && !n.mayHaveLostOriginal(k) {
+			n.failPart(p, model.Violate("RTY-10", "%v is leased, but a child has dropped its copy %v", k, mirror))
+		}
+	}
+	twins := n.earlier(p, k)
+	for _, twin := range twins {
+		switch {
+		case k.inChild && (k.source == nil || k.source.original == nil || k.source.original != twin.source):
+			continue // the parent has not dropped it for this twin
+		case !k.inChild && !k.within(twin):
+			n.Goal("RTY-12 beyond")
+			continue
+		case !twin.suppresses():
+			n.Goal("RTY-11 recurred")
+			continue
+		}
+		var cause Cause
+		switch {
+		case p.lostAny(twins), k.inChild && n.mayHaveLostOriginal(k.source):
+			cause = "first copy damaged or removed"
+		case k.outlives(twin):
+			cause = "first copy older than half the retention"
+		}
+		if !n.Excuse("duplicate with one ID", cause) {
+			n.failPart(p, model.Violate("RTY-12", "offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
+		}
+	}
+}
+
+// outlives reports whether the earlier record may have had half its retention when k was stored.
+func (k *Copy) outlives(earlier *Copy) bool {
+	age := time.Duration(k.storedAt.True - earlier.storedAt.True + k.storedAt.Forward - earlier.storedAt.Forward)
+	byStamps := time.Duration(k.Record.CommittedMs-earlier.Record.CommittedMs) * time.Millisecond
+	return k.retention > 0 && max(age, byStamps) >= k.retention/2*99/100 // clocks may run fast
+}
+
+// lostAny reports whether one of the partition's records is damaged or has expired.
+func (p *partition) lostAny(records []*Copy) bool {
+	return slices.ContainsFunc(records, func(k *Copy) bool { return p.isDamaged(k.Offset) || k.Offset < p.ages.highest })
+}
+
+// mayHaveLostOriginal reports whether a parent's record follows a damaged or expired record of its
+// message. The parent then delivers it, while a child may still have the original, or the reverse.
+func (n *Node) mayHaveLostOriginal(k *Copy) bool {
+	p := k.Node.cycle.all[k.home()]
+	return p != nil && p.lostAny(slices.DeleteFunc(slices.Clone(n.Messages.list[k.Message].tracked.copies), func(twin *Copy) bool {
+		return twin.home() != k.home() || twin.Offset >= k.Offset
+	}))
+}
