@@ -230,6 +230,10 @@ func (t *tracker) spill() {
 	if !t.spillRetry.due(t) {
 		return
 	}
+	if t.spillRetry.failing.Load() && t.needsSpill() && t.p.topic.engine.space.checkHeadroom() != nil {
+		t.spillRetry.postpone(t, ledgerBackoff) // without sorting the entries first
+		return
+	}
 	t.spilling.Lock()
 	defer t.spilling.Unlock()
 	var s *ledger.Spill
@@ -250,6 +254,11 @@ func (t *tracker) spill() {
 	}
 	t.spillRetry.note(t, event.OpSpill, p.explainDamage(err))
 	t.spillRetry.postpone(t, ledgerBackoff+overflowBackoff(len(s.Entries)))
+}
+
+func (t *tracker) needsSpill() (needed bool) {
+	t.onLedger(func(l *ledger.Ledger) { needed = l.NeedsSpill() })
+	return needed
 }
 
 // overflowBackoff returns the additional pause after a failure to write that many entries. Each

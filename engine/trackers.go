@@ -11,6 +11,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/ledger"
+	"narad/internal/openfiles"
 )
 
 // trackers runs the background work of all open ledgers. It starts with the first tracked partition,
@@ -56,13 +57,14 @@ func (s *trackers) init(e *Engine) {
 	s.timer, s.ticker = e.env.NewLoop(), e.env.NewLoop()
 	// The limits bound threads, open files and buffers. Jobs that only wait for the disk have the
 	// highest, because concurrent syncs share its flushes.
-	s.opens = newPool(e.env, "ledger opener", 8)
-	s.refills = newPool(e.env, "ledger refiller", 32)
-	s.spills = newPool(e.env, "ledger spiller", 16)
-	s.forwards = newPool(e.env, "dead-letter forwarder", 8)
-	s.appends = newPool(e.env, "ledger writer", 16)
-	s.syncs = newPool(e.env, "ledger syncer", 64)
-	s.checkpoints = newPool(e.env, "ledger checkpointer", 64)
+	most := openfiles.Divide(e.opts.OpenFiles).LedgerJobs
+	s.syncs = newPool(e.env, "ledger syncer", most)
+	s.checkpoints = newPool(e.env, "ledger checkpointer", most)
+	s.refills = newPool(e.env, "ledger refiller", most/4)
+	s.spills = newPool(e.env, "ledger spiller", most/4)
+	s.appends = newPool(e.env, "ledger writer", most/4)
+	s.opens = newPool(e.env, "ledger opener", most/8)
+	s.forwards = newPool(e.env, "dead-letter forwarder", min(most/8, 8))
 }
 
 func (s *trackers) pools() []*pool {
@@ -118,8 +120,20 @@ func (s *trackers) all() []*tracker {
 	return s.open
 }
 
-// capacity returns each ledger's share of [Options.LedgerEntries].
+// capacity returns the share of [Options.LedgerEntries] that a ledger starts with.
 func (s *trackers) capacity() int { return s.engine.opts.LedgerEntries / max(len(s.all()), 1) }
+
+// shareEntries divides [Options.LedgerEntries] among the ledgers by their demand.
+func (s *trackers) shareEntries(all []*tracker) []ledger.Share {
+	demands := make([]ledger.Demand, len(all))
+	for i, t := range all {
+		t.p.queue.mu.Lock()
+		demands[i] = t.ledger.Demand()
+		t.p.queue.mu.Unlock()
+		demands[i].SpillFails = t.spillRetry.failing.Load()
+	}
+	return ledger.Divide(demands, s.engine.opts.LedgerEntries)
+}
 
 // want has p's ledger opened in the background, if it is tracked and closed. It does not block.
 func (s *trackers) want(p *partition, ifBusy bool) {
@@ -132,13 +146,14 @@ func (s *trackers) want(p *partition, ifBusy bool) {
 // tick is one round of the timer.
 func (s *trackers) tick() {
 	s.shareDedup()
-	capacity := s.capacity()
-	for _, t := range s.all() {
+	all := s.all()
+	shares := s.shareEntries(all)
+	for i, t := range all {
 		p := t.p
 		var oldest int64
 		var wake, refill, spill, forward bool
 		t.onLedger(func(l *ledger.Ledger) {
-			l.SetCapacity(capacity)
+			l.SetShare(shares[i])
 			hw := p.highWatermark()
 			if p.log != nil {
 				if oldest = p.log.Oldest(); oldest <= l.Frontier()+1 {
@@ -185,9 +200,7 @@ func (t *tracker) refillInBackground() {
 	} else if more {
 		t.refillJob.request()
 	}
-	spill := false
-	t.onLedger(func(l *ledger.Ledger) { spill = l.NeedsSpill() })
-	if spill {
+	if t.needsSpill() {
 		t.spillJob.request()
 	}
 }

@@ -24,8 +24,10 @@
 //	L4  Nothing is appended to a journal after a failed write or sync, or by a later process. The
 //	    next write is a checkpoint, which replaces the file.
 //	L5  If the log ends below the mark, the ledger is cut durably before an offset is reused.
-//	L6  At most twice [Options.Capacity] entries wait in memory, besides leased and dying ones.
-//	    No entry is added while 65,536 are dying.
+//	L6  At most twice [Options.Capacity] entries wait in memory, besides leased and dying ones,
+//	    or [Share.Overflow] while spills fail. No entry is added while 65,536 are dying.
+//	L7  The end file covers only bytes of the journal that were durable. If they are not intact,
+//	    the journal is damaged. A bad batch after them is a torn tail.
 //
 // # Clock
 //
@@ -36,6 +38,7 @@
 // # Files
 //
 //	ledger                   the journal: a checkpoint, then one batch per tick; see journal.go
+//	ledger.end               how much of the journal is durable; see end.go
 //	ledger-%016x.run         an immutable run; see run.go
 //
 // A run file that the journal does not name is garbage. Removing the journal is always safe: all
@@ -46,8 +49,9 @@
 //   - ledger.go: entries and their transitions
 //   - refill.go: intake and load
 //   - spill.go: moving entries to runs
+//   - share.go: dividing memory among ledgers
 //   - dedup.go: the table of recent message IDs
 //   - state.go: the persistent state, and the changes since the last batch
-//   - journal.go, run.go: the files
+//   - journal.go, end.go, run.go: the files
 //   - repair.go: verifying and quarantining them offline
 package ledger

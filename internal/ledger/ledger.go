@@ -77,6 +77,7 @@ type Options struct {
 type Ledger struct {
 	policy   Policy
 	capacity int
+	overflow int // see Share
 	observe  func(Change)
 	random   *env.Stream
 
@@ -96,6 +97,7 @@ type Ledger struct {
 	ready, delayed queue
 	dying          []int64
 	taken          int // calls to Take since the last refill
+	traffic        int // see Demand
 	lost           int64
 
 	runs     []*openRun
@@ -130,7 +132,7 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 	}
 	l.nowMs, l.journaled = l.openedMs, l.mark
 	l.SetPolicy(o.Policy)
-	l.SetCapacity(o.Capacity)
+	l.SetShare(Share{Capacity: o.Capacity})
 	for _, e := range s.Entries {
 		if !l.isSettled(e.Offset) {
 			l.add(e)
@@ -161,9 +163,6 @@ func (l *Ledger) MayBeOpen(offset int64) bool {
 	spans := func(r *openRun) bool { return r.Low <= offset && offset < r.High }
 	return inMemory || !l.isSettled(offset) && (offset >= l.mark || slices.ContainsFunc(l.runs, spans))
 }
-
-// SetCapacity changes [Options.Capacity].
-func (l *Ledger) SetCapacity(n int) { l.capacity = min(max(n, MinCapacity), MaxCapacity) }
 
 // SetPolicy changes the settings. Running pauses keep their length. A lower MaxDeliveries applies
 // to past failures too, and without one, dying messages become deliverable again.
@@ -240,6 +239,7 @@ func (l *Ledger) Take() (offset int64, ok bool) {
 		return 0, false
 	}
 	l.taken++
+	l.traffic++
 	return l.ready.pop().offset, true
 }
 

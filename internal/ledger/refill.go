@@ -21,7 +21,9 @@ func (r Refill) FromLog() bool { return r.Run.Count == 0 }
 
 // lookahead is the length of the ready queue at which an eager refill stops, so that an ordinary
 // backlog needs no entries.
-func (l *Ledger) lookahead() int { return l.capacity / 8 }
+func (l *Ledger) lookahead() int { return l.capacity / lookaheadPart }
+
+const lookaheadPart = 8
 
 // step is the size of a refill. It is small enough for the records to stay in the read cache until
 // they are delivered.
@@ -35,15 +37,21 @@ const dyingLimit = 1 << 16
 // asks for one whenever the ready queue is short. hw is the log's high watermark.
 func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
 	dueMs := int64(math.MaxInt64)
-	if l.mark < hw {
+	full := l.waiting() >= max(2*l.capacity, l.overflow) // L6
+	if l.mark < hw && !full {
 		r, dueMs = Refill{From: l.mark, Limit: int(min(int64(l.step()), hw-l.mark))}, l.arrivedMs
 	}
 	if run := l.earliest; run != nil && run.NextMs <= l.nowMs && run.NextMs < dueMs {
 		r, dueMs = Refill{Run: run.Run, Limit: l.step()}, run.NextMs
 	}
+	if full && len(l.ready) > 0 {
+		return r, false
+	} else if full {
+		r.Limit = min(r.Limit, 1) // a due entry leaves again with the next Take
+	}
 	short := len(l.ready) < l.lookahead()
 	switch {
-	case r.Limit == 0 || l.waiting() >= 2*l.capacity || len(l.dying) >= dyingLimit: // L6
+	case r.Limit == 0 || len(l.dying) >= dyingLimit: // L6
 		return r, false
 	case len(l.ready) == 0 || eager && short:
 		return r, true
@@ -69,6 +77,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 		return // retention has moved the mark
 	}
 	l.taken = 0
+	wasReady := len(l.ready)
 	for _, a := range arrivals {
 		l.arrivedMs = max(l.arrivedMs, l.nowMs-max(a.AgeMs, 0))
 		e := Entry{Offset: l.mark, DueMs: l.arrivedMs, ArrivedMs: l.arrivedMs}
@@ -86,6 +95,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 			}
 		}
 	}
+	l.traffic += len(arrivals) - (len(l.ready) - wasReady) // Take counts the others
 }
 
 // Load takes the due entries from the result of [ReadRun] for r, and advances the run's cursor.

@@ -20,6 +20,9 @@ type Budget struct {
 	Bounds    int // bounds files of partition logs
 	Dirs      int // partition directories
 	SpillLogs int // spill logs
+	// LedgerJobs is how many journals may be synced at once. All background work on ledgers holds
+	// at most six times as many descriptors, each only briefly.
+	LedgerJobs int
 }
 
 // Divide returns the budget for a descriptor limit. Zero or less means unlimited.
@@ -28,10 +31,11 @@ func Divide(limit int) Budget {
 		limit = math.MaxInt32
 	}
 	return Budget{
-		Consumers: max(1, min(maxConsumers, limit/4)),
-		Bounds:    limit / 16,
-		Dirs:      limit / 16,
-		SpillLogs: max(1, limit/16),
+		Consumers:  max(1, min(maxConsumers, limit/4)),
+		Bounds:     limit / 16,
+		Dirs:       limit / 16,
+		SpillLogs:  max(1, limit/16),
+		LedgerJobs: min(max(limit/64, 16), 128),
 	}
 }
 

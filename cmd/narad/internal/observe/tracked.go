@@ -93,7 +93,7 @@ func collectLedger(to chan<- prometheus.Metric, p *engine.PartitionView, labels 
 // ledgerFailures says what each failing operation means for messages.
 var ledgerFailures = map[event.LedgerOp]string{
 	event.OpJournal: "could not write the ledger; retrying, and until then a crash would undo recent acks and failures",
-	event.OpSpill:   "could not move ledger entries to disk; retrying, and new messages wait once its memory is full",
+	event.OpSpill:   "could not move ledger entries to disk; retrying, and messages behind them wait once twice storage.ledger_entries are in memory",
 	event.OpForward: "could not forward dying messages to the dead-letter topic; they are kept and will be retried",
 }
 

@@ -1,0 +1,165 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/sim"
+	"narad/sim/disk"
+)
+
+// editPartition changes the files of t's first partition while no engine runs.
+func (l *lab) editPartition(edit func(dir vfs.Dir) error) {
+	l.t.Helper()
+	dir, err := disk.FS(l.m.Disk()).OpenRoot("data/topics/t/p00000", false)
+	require.NoError(l.t, err)
+	defer dir.Close()
+	require.NoError(l.t, edit(dir))
+}
+
+func editJournal(edit func([]byte) []byte) func(vfs.Dir) error {
+	return func(dir vfs.Dir) error {
+		b, err := vfs.ReadFile(dir, ledger.JournalName, mib)
+		if err != nil {
+			return err
+		}
+		return vfs.ReplaceFile(dir, ledger.JournalName, edit(b))
+	}
+}
+
+var (
+	rotLastBatch = editJournal(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+	cutLastBatch = editJournal(func(b []byte) []byte { return b[:len(b)-1] })
+)
+
+// ackInBatches gives t a journal with several batches, and a pinned frontier if delay is positive.
+func (l *lab) ackInBatches(delay time.Duration) {
+	l.mustBoot()
+	l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+	l.send(delayed(1, delay)...)
+	l.send(delayed(3, 0)...)
+	for d, err := l.consume("t", time.Second); err == nil; d, err = l.consume("t", 2*time.Second) {
+		l.sleep(time.Second)
+		require.NoError(l.t, l.ack(d))
+	}
+}
+
+// losses returns the causes that the engine has reported.
+func (l *lab) losses() (causes []event.LedgerLoss) {
+	for _, v := range l.events {
+		if v, ok := v.(event.LedgerLost); ok {
+			causes = append(causes, v.Cause)
+		}
+	}
+	return causes
+}
+
+// RTY-08: a bad batch that had been synced is damage, and stays so through further restarts.
+func TestSyncedBatchIsDamaged(t *testing.T) {
+	for _, stop := range []func(*lab){(*lab).close, func(l *lab) { l.m.CrashProcess() }} {
+		for _, damage := range []func(vfs.Dir) error{rotLastBatch, cutLastBatch} {
+			inWorld(t, func(l *lab) {
+				l.ackInBatches(time.Hour)
+				stop(l)
+				l.editPartition(damage)
+				for range 2 {
+					l.mustBoot()
+					_, err := l.consume("t", 0)
+					require.ErrorContains(t, err, "narad repair-ledger t 0")
+					l.sleep(time.Second)
+					stop(l)
+				}
+			})
+		}
+	}
+}
+
+// Each loss is reported once, at the start and without a consumer, and the partition is served.
+func TestLedgerSaysWhatItLost(t *testing.T) {
+	removeEnd := func(dir vfs.Dir) error { return dir.Remove(ledger.EndName) }
+	removeJournal := func(dir vfs.Dir) error { return dir.Remove(ledger.JournalName) }
+	type edits = []func(vfs.Dir) error
+	for name, c := range map[string]struct {
+		crash, allAcked bool
+		edits           edits
+		want            event.LedgerLoss
+	}{
+		"torn":          {crash: true, edits: edits{removeEnd, cutLastBatch}, want: event.LossTorn},
+		"older build":   {edits: edits{removeEnd, rotLastBatch}, want: event.LossDamagedTail},
+		"removed":       {crash: true, edits: edits{removeJournal}, want: event.LossMissing},
+		"both removed":  {edits: edits{removeJournal, removeEnd}, want: event.LossMissing},
+		"repaired":      {edits: edits{ledger.Quarantine}, want: event.LossMissing},
+		"all are acked": {allAcked: true, edits: edits{rotLastBatch}, want: event.LossSettled},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				if c.allAcked {
+					l.ackInBatches(0)
+				} else {
+					l.ackInBatches(time.Hour)
+				}
+				if c.crash {
+					l.m.CrashProcess()
+				} else {
+					l.close()
+				}
+				for _, edit := range c.edits {
+					l.editPartition(edit)
+				}
+				for range 2 {
+					l.mustBoot()
+					l.sleep(time.Second)
+					require.Equal(t, []event.LedgerLoss{c.want}, l.losses())
+					l.produce("t", "new")
+					l.mustConsume("t")
+					l.close()
+				}
+			})
+		})
+	}
+}
+
+// A missing run is reported at the start, not only when it is due.
+func TestMissingRunIsReported(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(10, time.Hour)...)
+		l.sleep(time.Second)
+		l.close()
+		l.editPartition(func(dir vfs.Dir) error { return ledger.RemoveRuns(dir, func(uint64) bool { return false }) })
+		require.NoError(t, l.boot(tiny))
+		l.sleep(time.Second)
+		require.Equal(t, []event.LedgerLoss{event.LossRun}, l.losses())
+	})
+}
+
+// The intake passes records that consumer.ahead lists as acked, even if it cannot read them.
+func TestIntakePassesUnreadableAckedRecords(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{SegmentBytes: 4 << 10}
+		require.NoError(t, l.boot(o))
+		l.topic(one(time.Hour))
+		for i := range 3 {
+			l.produce("t", strings.Repeat("x", 5<<10))
+			if d := l.mustConsume("t"); i == 1 {
+				require.NoError(t, l.ack(d))
+			}
+		}
+		l.close()
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return strings.HasSuffix(path, "01.log") }})
+		require.NoError(t, l.boot(o))
+		l.call(func(e *Engine) {
+			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
+			require.NoError(t, err)
+		})
+		require.EqualValues(t, 0, l.mustConsume("t").Offset)
+		require.EqualValues(t, 2, l.mustConsume("t").Offset)
+	})
+}

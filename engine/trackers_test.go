@@ -1,0 +1,130 @@
+package engine
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/internal/ledger"
+	"narad/sim"
+)
+
+func (l *lab) setSyncTime(d time.Duration) {
+	l.m.SetLatency(sim.Latency{Sync: sim.Range{Min: d, Max: d}})
+}
+
+func pinned(messages []Message, partition int32) []Message {
+	for i := range messages {
+		messages[i].Partition = Pin(partition)
+	}
+	return messages
+}
+
+// RTY-06, RTY-08: a crash undoes one tick, however many journals are being synced and however long
+// that takes. Syncs that are late are reported.
+func TestSlowSyncsDoNotDelayWrites(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const partitions, rounds = 20, 12
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: partitions, Tracked: true})
+		for p := range int32(partitions) {
+			l.send(pinned(delayed(rounds, 0), p)...)
+		}
+		l.sleep(3 * time.Second)
+		require.Zero(t, count[event.LedgersLate](l))
+		l.setSyncTime(3 * time.Second)
+		for range rounds {
+			for range partitions {
+				l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: time.Hour})
+			}
+			l.sleep(250 * time.Millisecond)
+		}
+		require.Equal(t, 1, count[event.LedgersLate](l))
+		l.m.CrashProcess()
+		l.setSyncTime(time.Millisecond)
+		l.mustBoot()
+		l.requireEmpty("t", time.Second)
+	})
+}
+
+// A partition whose intake, spill, checkpoint and forwarding all hang holds up no other.
+func TestStuckLedgerStallsNoOther(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "dead", Partitions: 1, Tracked: true})
+		l.topic(TopicSpec{Name: "t", Partitions: 2, MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		l.send(pinned(delayed(3, 0), 0)...)
+		first := l.mustConsume("t")
+		l.sleep(time.Second)
+		var stuck *tracker
+		l.call(func(e *Engine) {
+			stuck = e.topics["t"].partitions()[0].tracker()
+			stuck.refilling.Lock()
+			stuck.spilling.Lock()
+			stuck.syncing.Lock()
+			stuck.p.queue.fence.Lock()
+			stuck.p.dropLog(stuck.p.log) // the forwarder has to reopen it
+			stuck.spillJob.request()
+		})
+		l.apply(first, Action{Op: OpNack})
+		l.send(pinned(append(delayed(50, time.Hour), Message{Payload: []byte("last")}), 1)...)
+		l.sleep(2 * time.Second)
+		l.call(func(e *Engine) {
+			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
+			require.NoError(t, err)
+			require.NoError(t, e.Nack("t", d.Handle))
+		})
+		require.Equal(t, "last", string(l.mustConsume("dead").Payload))
+	})
+}
+
+// A busy partition gets the memory that idle ones do not use, and so writes few runs.
+func TestBusyLedgerAmongIdleOnes(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const partitions = 100
+		require.NoError(t, l.boot(Options{LedgerEntries: partitions * 2 * ledger.MinCapacity}))
+		l.topic(TopicSpec{Name: "t", Partitions: partitions, Tracked: true})
+		for p := range int32(partitions) {
+			l.send(pinned(delayed(1, time.Hour), p)...)
+		}
+		for range 40 {
+			l.send(pinned(delayed(50, time.Hour), 0)...)
+			l.sleep(100 * time.Millisecond)
+		}
+		require.EqualValues(t, 2001, l.stats().Delayed)
+		require.Less(t, count[event.LedgerSpilled](l), 20)
+	})
+}
+
+// RTY-07: delayed messages hide no due ones while their entries cannot be spilled.
+func TestFullDiskHidesNoDueMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const due, later = ledger.MaxCapacity / 4, 3 * ledger.MaxCapacity
+		l.m.Disk().SetCapacity(64 * mib)
+		require.NoError(t, l.boot(Options{Coarse: true}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		for range 4 {
+			l.send(delayed(due/4, 0)...) // keeps the intake from the others
+		}
+		for range later / 512 {
+			l.send(delayed(512, time.Hour)...)
+		}
+		l.send(Message{Payload: []byte("last")})
+		l.sleep(2 * time.Second)
+		free := l.fill()
+		for i := range due {
+			d := l.mustConsume("t")
+			require.Equal(t, fmt.Sprint(i%(due/4)), string(d.Payload))
+			require.NoError(t, l.ack(d))
+		}
+		require.Equal(t, "last", string(l.mustConsume("t").Payload))
+		require.Zero(t, count[event.LedgerSpilled](l))
+		free()
+		l.sleep(3 * time.Second)
+		require.Positive(t, count[event.LedgerSpilled](l))
+		require.EqualValues(t, later, l.stats().Delayed)
+	})
+}

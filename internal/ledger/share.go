@@ -1,0 +1,76 @@
+package ledger
+
+import "sort"
+
+// Demand is what a ledger needs of the memory that it shares with others.
+type Demand struct {
+	Waiting int // entries in memory that are neither leased nor dying
+	// Traffic counts the recent deliveries, and the recent intake of records that were not due.
+	Traffic int
+	// SpillFails is set by the caller while the ledger cannot write runs.
+	SpillFails bool
+}
+
+// Demand returns the ledger's demand, and ages its traffic by an eighth. Call it at regular
+// intervals.
+func (l *Ledger) Demand() Demand {
+	d := Demand{Waiting: l.waiting(), Traffic: l.traffic}
+	l.traffic = l.traffic * 7 / 8
+	return d
+}
+
+// Share is a ledger's part of that memory, in entries.
+type Share struct {
+	Capacity int // see [Options.Capacity]
+	// Overflow is the number of waiting entries at which the intake stops, if it exceeds twice the
+	// capacity. It lets a ledger that cannot spill reach the due messages behind delayed ones.
+	Overflow int
+}
+
+// Divide returns a share of budget entries for each demand. Traffic is served first, from half of
+// the budget, and the rest goes to the entries that are already waiting. What a ledger does not use
+// is offered to all others, so the shares can add up to more than the budget. The next call takes
+// back what too many have accepted. Ledgers that cannot spill divide what is left of twice the
+// budget.
+func Divide(demands []Demand, budget int) []Share {
+	busy, waiting := make([]int, len(demands)), make([]int, len(demands))
+	unused, failing := 2*budget, 0
+	for i, d := range demands {
+		busy[i], waiting[i] = lookaheadPart*d.Traffic, d.Waiting
+		unused -= d.Waiting
+		if d.SpillFails {
+			failing++
+		}
+	}
+	busyLimit, left := fairLimit(busy, budget/2), budget
+	for i := range busy {
+		busy[i] = min(busy[i], busyLimit)
+		left -= busy[i]
+	}
+	waitingLimit := fairLimit(waiting, left)
+	shares := make([]Share, len(demands))
+	for i, d := range demands {
+		shares[i].Capacity = busy[i] + min(max(d.Waiting, budget/len(demands)), waitingLimit)
+		if d.SpillFails {
+			shares[i].Overflow = d.Waiting + unused/failing
+		}
+	}
+	return shares
+}
+
+// fairLimit returns the highest limit, up to the budget and MaxCapacity, at which the limited wants
+// fit the budget.
+func fairLimit(wants []int, budget int) int {
+	return sort.Search(min(budget, MaxCapacity), func(limit int) bool {
+		total := 0
+		for _, want := range wants {
+			total += min(want, limit+1)
+		}
+		return total > budget
+	})
+}
+
+// SetShare changes the ledger's limits.
+func (l *Ledger) SetShare(s Share) {
+	l.capacity, l.overflow = min(max(s.Capacity, MinCapacity), MaxCapacity), s.Overflow
+}
