@@ -102,6 +102,9 @@ func (r *ledgerRepair) check(dir vfs.Dir, id base.Incarnation) error {
 		return fmt.Errorf("%w; use --force if the file will never be readable again", err)
 	case !report.Found:
 		return errors.New("the partition has no ledger: it has been repaired already, or the topic is not tracked")
+	case !r.force && report.Torn > 0:
+		return fmt.Errorf("the journal's last %d bytes are unusable, which the node drops and logs by itself; "+
+			"nothing was changed, because replacing the ledger with --force undoes more acks", report.Torn)
 	case !r.force:
 		return errors.New("the ledger is intact, so nothing was changed; --force replaces it anyway, which undoes acks")
 	}

@@ -283,12 +283,12 @@ func (x *inspector) readMark(root vfs.Dir) {
 	}
 }
 
-// endOf returns a partition's high watermark at the last clean shutdown, or 0 if unknown.
-func (x *inspector) endOf(o owner) int64 {
+// endOf returns a partition's state at the last clean shutdown, or the zero value if unknown.
+func (x *inspector) endOf(o owner) statefile.LogEnd {
 	for _, p := range x.mark.Partitions {
 		if p.ID == o.incarnation && p.Partition == o.partition {
-			return p.HighWatermark
+			return p
 		}
 	}
-	return 0
+	return statefile.LogEnd{}
 }

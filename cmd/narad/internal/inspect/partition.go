@@ -28,6 +28,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 	}
 	var ahead, offset, journal *Node
 	var tracked *ledger.State
+	hadJournal := x.endOf(o).Ledger
 	var bounds *segment.StoredBounds
 	var indexes []*segment.Index
 	stamp := int64(math.MinInt64)
@@ -57,10 +58,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			x.cursorFile(d, c)
 		case c.Kind == KindLedger:
 			journal, tracked = c, x.ledgerFile(d, c, o)
-		case c.Kind == KindLedgerEnd: // listed after the journal
-			if end := x.endFile(d, c); journal == nil && end.Size > 0 {
-				x.warn(c, -1, "ledger-missing", "the journal is missing, or was quarantined by repair-ledger", effectRebuilt)
-			}
+		case c.Kind == KindLedgerEnd:
+			hadJournal = x.endFile(d, c).Size > 0 || hadJournal
 		case c.Kind == KindLedgerRun: // listed after the journal
 			x.runFile(d, c, tracked)
 		case c.Kind == KindOffset:
@@ -70,7 +69,7 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			x.orphan(d, c)
 		}
 	}
-	if end := x.endOf(o); p.HighWatermark < end && x.report.Totals.Unread == unread {
+	if end := x.endOf(o).HighWatermark; p.HighWatermark < end && x.report.Totals.Unread == unread {
 		x.damage(n, -1, 0, "log-shorter-than-it-was", fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d", end, p.HighWatermark),
 			"The broker refuses every call to this partition until the log is restored or the clean file is removed.", adviceLost)
 	}
@@ -81,6 +80,9 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		if tracked != nil {
 			x.checkLedger(n, journal, tracked)
 		}
+	}
+	if hadJournal && journal == nil {
+		x.warn(n, -1, "ledger-missing", "its ledger is missing, or was quarantined by repair-ledger", effectRebuilt)
 	}
 	x.partitionSummary(n)
 }
