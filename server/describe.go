@@ -90,7 +90,13 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if _, err := x.pathTopic(ActionRead); err != nil {
+	t, err := x.pathTopic(ActionRead)
+	if err != nil {
+		return err
+	}
+	schema, _ := s.users().State().LatestSchema(t.Name)
+	size := int64(t.Partitions)*partitionReadBytes + 2*int64(len(schema.Document))
+	if err := x.reserveRead(size); err != nil {
 		return err
 	}
 	view, err := s.queue.TopicStats(x.topic, one)

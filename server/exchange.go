@@ -40,11 +40,12 @@ type exchange struct {
 	named []string         // topics that the request names, besides the one in the path
 
 	claims
-	charged   int64       // bytes taken from the batch body budget
-	owed      int64       // the memory that a consume lacked; see errNoRoom
-	retried   bool        // it has waited for that memory
-	noCPU     error       // why the wait for a CPU slot failed
-	delayedBy *admit.Pool // the last pool that it waited for; see renew
+	charged      int64       // bytes taken from the batch body budget
+	owed         int64       // the memory that a consume lacked; see errNoRoom
+	retried      bool        // it has waited for that memory
+	readReserved bool        // see reserveRead
+	noCPU        error       // why the wait for a CPU slot failed
+	delayedBy    *admit.Pool // the last pool that it waited for; see renew
 	// The server's uptime when the exchange began to wait for its client, and when it got a
 	// forwarding slot. Zero if it has not.
 	stalled, forwarded atomic.Int64
@@ -158,17 +159,31 @@ func (x *exchange) json(status int, body []byte) error {
 	return err
 }
 
+// reserveRead reserves the memory for gathering and encoding a metadata response. A handler calls
+// it before it queries other nodes or builds a list, because any number of requests may be waiting
+// here. Only the first call counts: requests that waited for more could block each other.
+func (x *exchange) reserveRead(bytes int64) error {
+	if x.readReserved {
+		return nil
+	}
+	err := x.await(&x.read, bytes)
+	x.readReserved = err == nil
+	return err
+}
+
 // value sends v as JSON. It returns nil even if the client is unreachable.
 //
-// A read first reserves memory for the largest response, because its size is not known until it is
-// encoded. A change has been applied by now, so its response cannot be refused.
+// A read that has reserved no memory first does so for the largest response, because its size is
+// not known until it is encoded. A change has been applied by now, so its response cannot be
+// refused.
 func (x *exchange) value(status int, v any) error {
 	if !x.changing && x.r.URL.Path != "/readyz" {
-		if err := x.await(&x.read, largestRead); err != nil {
+		if err := x.reserveRead(largestRead); err != nil {
 			return err
 		}
 	}
 	body := encode(v)
+	x.cpu.Release()
 	x.read.Shrink(int64(len(body)))
 	_ = x.json(status, body) // an error means the client is gone
 	return nil

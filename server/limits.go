@@ -72,6 +72,11 @@ const (
 
 	maxReadBytes = 64 << 20 // for all metadata responses in transit
 	largestRead  = 4 << 20  // reserved while one is encoded; a full schema history is this large
+	// What gathering and encoding a response takes: for each partition of a topic, for each cursor
+	// of a parent, and for the reports of all nodes.
+	partitionReadBytes = 2 << 10
+	cursorReadBytes    = 384
+	clusterReadBytes   = 1 << 20
 
 	// forwardSlots limits the consumes and acks that a cluster node works on at once, which keeps
 	// the owners' first-come queues short. A request stops counting once it parks or after

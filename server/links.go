@@ -81,19 +81,29 @@ func (s *Server) listChildren(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	children := []childBody{}
+	// The cursors are gathered even if the response omits them.
+	cursors := int(parent.Partitions) * len(s.users().State().Children(parent.Name))
+	if err := x.reserveRead(partitionReadBytes + int64(cursors)*cursorReadBytes); err != nil {
+		return err
+	}
+	var all []fanout.Child
 	if s.opts.Children != nil {
-		for _, c := range s.opts.Children.Children(parent) {
-			if !x.maySee(s.users().State(), c.Child) {
-				continue
-			}
-			b := s.childBodyOf(&c)
-			x.addRemote(&b, &c)
-			if !partitions {
-				b.Partitions = nil
-			}
-			children = append(children, b)
+		all = s.opts.Children.Children(parent)
+	}
+	if err := x.takeCPU(cursors * cursorReadBytes); err != nil {
+		return err
+	}
+	children := []childBody{}
+	for _, c := range all {
+		if !x.maySee(s.users().State(), c.Child) {
+			continue
 		}
+		b := s.childBodyOf(&c)
+		x.addRemote(&b, &c)
+		if !partitions {
+			b.Partitions = nil
+		}
+		children = append(children, b)
 	}
 	return x.value(http.StatusOK, struct {
 		Parent   string           `json:"parent"`
@@ -107,6 +117,7 @@ func (s *Server) childBodyOf(c *fanout.Child) childBody {
 		Name: c.Child, DelayMs: c.DelayMs, Lag: c.Lag, LagComplete: c.Complete, Dropped: c.Dropped,
 		Paused: c.Pause.Paused, PauseReason: c.Pause.Reason,
 	}
+	b.Partitions = make([]cursorBody, 0, len(c.Partitions))
 	failing := !c.Complete
 	for _, p := range c.Partitions {
 		failing = failing || p.Failing

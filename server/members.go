@@ -65,6 +65,9 @@ func (s *Server) members(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	if err := x.reserveRead(clusterReadBytes); err != nil {
+		return err
+	}
 	body := struct {
 		Members []memberBody  `json:"members"`
 		Joining []joiningBody `json:"joining,omitempty"`

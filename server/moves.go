@@ -60,6 +60,9 @@ func (s *Server) moves(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	if err := x.reserveRead(clusterReadBytes); err != nil {
+		return err
+	}
 	moves := s.opts.Cluster.Moves()
 	var asked []cluster.MemberView
 	if detail && len(moves) > 0 {

@@ -208,6 +208,9 @@ func (s *Server) remoteNodes(x *exchange) ([]remote.Report, error) {
 	if wanted, err := q.flag("nodes"); err != nil || !wanted && q.has("nodes") {
 		return nil, err
 	}
+	if err := x.reserveRead(clusterReadBytes); err != nil {
+		return nil, err
+	}
 	return s.opts.Remotes.Nodes(), nil
 }
 

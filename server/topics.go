@@ -248,6 +248,9 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	limit = min(limit, maxPageSize)
 	after, _ := q.first("page_token")
+	if err := x.reserveRead(largestRead); err != nil {
+		return err
+	}
 	topics := x.topicsAfter(after, limit+1)
 	page := struct {
 		Topics []topicBody `json:"topics"`

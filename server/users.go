@@ -173,6 +173,9 @@ func (s *Server) listUsers(x *exchange) error {
 	if err := x.asAdmin(); err != nil {
 		return err
 	}
+	if err := x.reserveRead(largestRead); err != nil {
+		return err
+	}
 	all := s.users().Users()
 	if all == nil {
 		all = []metastore.User{}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -462,4 +463,32 @@ func TestConcurrentValidationsKeepTheirMeters(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+// A connection's goroutine outlives its checks, and no slot accounts for its stack.
+func TestDeepCheckLeavesNoStackBehind(t *testing.T) {
+	const callers = 8
+	document := `{"$ref":"#/$defs/0","$defs":{`
+	for i := range 10 {
+		document += fmt.Sprintf(`"%d":{"$ref":"#/$defs/%d"},`, i, i+1)
+	}
+	document += `"10":{"items":{"$ref":"#"}}}}`
+	stacks := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC() // frees unused stacks, but only halves the others
+		runtime.ReadMemStats(&stats)
+		return int64(stats.StackInuse)
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	c, before := NewChecker(CheckerOptions{}), stacks()
+	for range callers {
+		checked := make(chan error)
+		go func() {
+			checked <- c.Check(t.Context(), new(Request), Key{"t", "aa", 1}, []byte(document), []byte(within(250, "")))
+			<-t.Context().Done()
+		}()
+		require.NoError(t, <-checked)
+	}
+	require.Less(t, (stacks()-before)/callers, int64(512<<10))
+	require.Zero(t, c.heavy.Held())
 }

@@ -132,13 +132,16 @@ func (c *Checker) Check(
 	m := r.meter(ctx, len(message))
 	initial := *m
 	m.onHeavy = func() *Error {
-		heavy = &admit.Claim{Pool: c.heavy, Tenant: admit.Tenant{Name: r.User}}
+		if heavy == nil {
+			heavy = &admit.Claim{Pool: c.heavy, Tenant: admit.Tenant{Name: r.User}}
+		}
 		if !heavy.Try(1) {
 			return ErrBusy
 		}
 		return nil
 	}
-	if err = s.validate(m, message); err == ErrBusy {
+	err = s.validateShallow(m, message)
+	if err == ErrBusy {
 		// Start over after the wait. Nothing limits the number of waiting checks, so they must not
 		// hold a stack or a decoded message.
 		asked := time.Now()
@@ -146,12 +149,40 @@ func (c *Checker) Check(
 		began = began.Add(time.Since(asked))
 		if err = refused; refused == nil {
 			heavy, *m = slot, initial
-			err = s.validate(m, message)
+			err = s.validateShallow(m, message)
 		}
 	}
 	r.steps = m.steps
 	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err
+}
+
+// validateShallow validates a message without growing the caller's stack much. A stack keeps its
+// size long after the check and its slot are gone, and each connection has one. A deep check
+// therefore starts over on a goroutine of its own, whose stack is freed when it ends.
+func (s *Schema) validateShallow(m *meter, message []byte) error {
+	initial := *m
+	m.shallow = true
+	err := s.validate(m, message)
+	if err != errDeep {
+		return err
+	}
+	*m = initial
+	m.ctx.Done() // the server must learn from the caller's goroutine that the request will wait
+	onNewStack(func() { err = s.validate(m, message) })
+	return err
+}
+
+// onNewStack runs f on a new goroutine and waits for it. A panic continues in the caller.
+func onNewStack(f func()) {
+	panicked := make(chan any, 1)
+	go func() {
+		defer func() { panicked <- recover() }()
+		f()
+	}()
+	if p := <-panicked; p != nil {
+		panic(p)
+	}
 }
 
 // Document runs check, which validates a new document, in one of the user's slots for heavy checks.
@@ -163,7 +194,9 @@ func (c *Checker) Document(ctx context.Context, user string, check func() error)
 	defer slot.Release()
 	c.opts.Observer.SchemaStarted()
 	began := time.Now()
-	err := check()
+	var err error
+	ctx.Done() // as in validateShallow: a comparison may need megabytes of stack
+	onNewStack(func() { err = check() })
 	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err
 }

@@ -224,7 +224,9 @@ func (n *node) charge(m *meter, v any, depth int64) (scratch int64) {
 func (n *node) apply(m *meter, ctx *jsonschema.ValidatorContext, v any, path ...string) error {
 	held := m.held
 	scratch := n.charge(m, v, int64(len(ctx.ValueLocation())))
+	m.enter(n.frames)
 	err := ctx.Validate(n.schema, v, path)
+	m.frames -= n.frames
 	if err == nil {
 		m.held = held // only errors outlive the call
 	} else {

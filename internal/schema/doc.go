@@ -15,7 +15,7 @@
 //	S5  A validation report uses bounded memory while it is built. Each array or object contributes
 //	    only a few errors, fewer the deeper it is nested. Clients see at most 2 KiB.
 //	S6  Only a few large or heavy checks run concurrently, shared fairly among users. The rest wait
-//	    for up to 5 s. (BUSY)
+//	    for up to 5 s. (BUSY) A check leaves no large stack behind.
 //	S7  The cache of compiled schemas is limited by the memory that they retain.
 //
 // The validator is github.com/santhosh-tekuri/jsonschema. members.go replaces its checks for

@@ -22,6 +22,9 @@ const (
 	ordinaryMemory        = 256 << 10
 	ordinaryMemoryPerByte = 8
 
+	// shallowFrames is how many nested subschemas a check may apply on its caller's stack.
+	shallowFrames = 32
+
 	// Limits for compiling a new document and comparing it with the previous version.
 	documentSteps  = 2e9
 	documentMemory = 32 << 20
@@ -42,6 +45,9 @@ type meter struct {
 	steps, maxSteps int64
 	held, maxHeld   int64 // bytes
 	next            int64 // steps at which checkpoint runs
+
+	frames  int64 // nested subschemas that are being applied
+	shallow bool  // stop with errDeep beyond shallowFrames
 
 	// onHeavy, if set, is called once when steps exceeds heavy or held exceeds heavyHeld. An error
 	// stops the work.
@@ -119,6 +125,17 @@ func (m *meter) hold(bytes int64) {
 	}
 	if m.onHeavy != nil && m.held > m.heavyHeld {
 		m.turnHeavy()
+	}
+}
+
+// errDeep stops a check that needs a stack of its own. It never leaves this package.
+var errDeep = reject(ReasonBudget, "validation is nested too deeply for its caller's stack")
+
+// enter counts subschemas that are about to be applied. The caller subtracts them afterwards.
+func (m *meter) enter(frames int64) {
+	m.frames += frames
+	if m.shallow && m.frames > shallowFrames {
+		panic(stop{errDeep})
 	}
 }
 
