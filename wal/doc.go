@@ -156,6 +156,7 @@
 //   - batch.go, commit.go, groupwait.go, nospace.go: group commit and write failures
 //   - segment.go, prepare.go, scan.go: creating, preallocating and scanning segments
 //   - checkpoint.go, compact.go: the checkpoint and segment removal
+//   - suspend.go: closing a log and reopening it without recovery
 //   - load.go, verify.go, repair.go: recovery
 //   - tail.go, damage.go: torn writes and corruption
 //   - names.go: record origins

@@ -28,6 +28,9 @@ func (r *request) call(owner string, body wire.Consume, budget time.Duration) *c
 	if r.client.Visibility > 0 || r.engine.IsTracked(r.topic) { // it may have been deleted here since
 		body.Version, body.Visibility = r.opts.Store.Version(), r.client.Visibility
 	}
+	if body.Max > 1 {
+		body.Max = r.routes.of(r.topic).limits.apply(owner, body.Max)
+	}
 	if body.Max > 1 && r.calls.Refuses(owner, featureMax) {
 		body.Max = 1
 	}
@@ -64,6 +67,18 @@ func (c *call) await(until env.Instant) bool {
 	}
 }
 
+// awaitReply is like await, but a reply that has begun to arrive by until may finish.
+func (c *call) awaitReply(until env.Instant) bool {
+	if c.await(until) {
+		return true
+	}
+	if !c.pending.Receiving() {
+		return false
+	}
+	c.watchClient()
+	return c.await(env.Forever)
+}
+
 // downgrade drops the newest optional field if the owner rejected the request (CON-43, CON-44).
 func (c *call) downgrade() bool {
 	switch {
@@ -90,6 +105,9 @@ func (c *call) result() ([]*engine.Delivery, error) {
 		return nil, fromOwner(c.err)
 	case len(c.reply.Items) == 0:
 		return nil, engine.ErrEmpty
+	}
+	if c.count > 1 {
+		c.routes.of(c.topic).limits.note(c.owner, int32(len(c.reply.Items)), c.pending.TransferTime())
 	}
 	ds := fromWire(c.topic, c.reply.Items)
 	n := c.fitting(ds, 1)

@@ -26,7 +26,7 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 			return nil, engine.ErrCancelled
 		}
 		c := r.call(route.owners[(first+i)%n], wire.Consume{}, CallBudget)
-		if !c.await(r.env.Now().Add(ProbeTimeout)) {
+		if !c.awaitReply(r.env.Now().Add(ProbeTimeout)) {
 			slow = append(slow, c)
 			r.watchClient()
 		} else if ds, err := c.result(); route.final(err) {
@@ -37,7 +37,7 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 	if waitForSlow || route.single() {
 		until = env.Forever
 	}
-	for len(slow) > 0 && slow[0].await(until) {
+	for len(slow) > 0 && slow[0].awaitReply(until) {
 		ds, err := slow[0].result()
 		if slow = slow[1:]; route.final(err) {
 			return ds, err
@@ -80,8 +80,8 @@ func (s *Service) pass(owner, topic string, hold uint64) {
 	s.calls.Start(rpc.Call{Peer: owner, Op: wire.OpPass, Body: body, Budget: CallBudget})
 }
 
-// topUp adds local messages to the single message returned by an owner on an older release
-// (CON-35).
+// topUp adds local messages to a reply that was limited, by an owner on an older release (CON-35)
+// or by a narrow link.
 func (r *request) topUp(ds []*engine.Delivery) []*engine.Delivery {
 	local := r.local(0)
 	local.Fit = nil

@@ -16,10 +16,13 @@ const (
 	// closes.
 	maxStrikes = 3
 
-	// Requests shrink after a timeout, so that a slow link still makes progress.
+	// Requests get smaller and fewer after a timeout, so that a slow link still makes progress.
 	maxChunkBytes = 960 << 10
 	minChunkBytes = 64 << 10
 	growAfter     = 20 // accepted requests
+	// slowFailure is the time after which any failure counts as a timeout. A remote or a proxy that
+	// tires of reading a request responds with an error, or just closes the connection.
+	slowFailure = 5 * time.Second
 )
 
 // ErrInsecure is returned for any use of remotes on a node with security disabled.
@@ -37,6 +40,7 @@ type peer struct {
 	gate       gate
 	outage     outage // lasts while the gate is closed
 	inFlight   int64
+	window     int64        // the limit on inFlight, at most Limits.MaxInFlight
 	waiters    []*env.Event // lanes waiting for an in-flight slot
 	chunkBytes int
 	accepted   int // requests accepted since chunkBytes last changed
@@ -54,7 +58,7 @@ type gate struct {
 }
 
 func (m *Remotes) newPeer(r *metastore.Remote) *peer {
-	p := &peer{Remote: r, m: m, chunkBytes: maxChunkBytes, unusable: ErrInsecure}
+	p := &peer{Remote: r, m: m, window: r.Limits.MaxInFlight, chunkBytes: maxChunkBytes, unusable: ErrInsecure}
 	if m.opts.Connector == nil {
 		return p
 	}
@@ -126,23 +130,27 @@ func (p *peer) leave() {
 }
 
 func (p *peer) admitLocked() {
-	if len(p.waiters) > 0 && p.inFlight < p.Limits.MaxInFlight {
+	for len(p.waiters) > 0 && p.inFlight < p.window {
 		p.waiters[0].Set()
 		p.waiters, p.inFlight = p.waiters[1:], p.inFlight+1
 	}
 }
 
-// noteLocked records the outcome of a produce request.
-func (p *peer) noteLocked(f *Failure) {
+// noteLocked records the outcome of a produce request, and how long it took.
+func (p *peer) noteLocked(f *Failure, took time.Duration) {
 	p.touchLocked(f)
 	switch {
 	case f == nil:
 		if p.accepted++; p.accepted == growAfter {
 			p.chunkBytes, p.accepted = min(2*p.chunkBytes, maxChunkBytes), 0
+			p.window = min(2*p.window, p.Limits.MaxInFlight)
 		}
 		p.gate.strikes, p.gate.pause = 0, 0
 		return
-	case f.TimedOut, f.Class == RecordTooLarge && f.message == 0:
+	case f.TimedOut, took >= slowFailure:
+		p.window = max(p.window/2, 1)
+		fallthrough
+	case f.Class == RecordTooLarge && f.message == 0:
 		p.chunkBytes, p.accepted = max(p.chunkBytes/2, minChunkBytes), 0
 	}
 	if !f.Class.wide() || p.gate.closedBy != nil {

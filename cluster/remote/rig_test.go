@@ -127,13 +127,14 @@ type rig struct {
 	parent   engine.Topic
 	tie      metastore.ParentLink
 	produced int
+	env      *env.Env // of the node that started last
 }
 
 func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
 	r := &rig{other: other{topic: `{"id":"one"}`, password: password}}
 	r.settings = remote.Settings{Secret: secret, HopEncrypted: true}
 	config.Options = func(m *simcluster.Member, o *node.Options) {
-		o.Remote = r.settings
+		o.Remote, r.env = r.settings, o.Engine.Env
 		o.Remote.Connector = line{&r.other, o.Engine.Env}
 		o.Remote.Event = func(v remote.Event) { m.Events = append(m.Events, v) }
 	}

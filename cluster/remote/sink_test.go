@@ -244,3 +244,27 @@ func TestLinksFailIndependently(t *testing.T) {
 		})
 	}
 }
+
+// Requests of one message cannot shrink, and a remote that tires of reading them responds with 400.
+func TestRequestsTakeTurnsOnANarrowLink(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(8)
+		sharing := 0
+		r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+			if len(q.Body) < 100<<10 {
+				return serve()
+			}
+			sharing++
+			defer func() { sharing-- }()
+			r.env.Sleep(time.Second)
+			tooSlow := sharing > 2
+			r.env.Sleep(9 * time.Second)
+			if tooSlow {
+				return respond(400, "failed to read request body")
+			}
+			return serve()
+		}
+		r.produce(18, 100<<10)
+		require.Zero(t, r.level())
+	})
+}

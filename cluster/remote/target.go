@@ -129,14 +129,15 @@ func (t *target) failLocked(f *Failure) {
 	t.verified, t.failure, t.checkAt = false, f, t.m.env.Now().Add(maxBackoff)
 }
 
-// note records the outcome of a produce request.
-func (t *target) note(p *peer, f *Failure) {
+// note records the outcome of a produce request, and how long it took.
+func (t *target) note(p *peer, f *Failure, took time.Duration) {
 	if f == errStopping {
 		return
 	}
 	t.m.mu.Lock()
 	defer t.m.mu.Unlock()
-	if p.noteLocked(f); f == nil {
+	p.noteLocked(f, took)
+	if f == nil {
 		return
 	}
 	t.m.opts.Event(Failed{t.name, p.Name, f.Class, false})

@@ -80,12 +80,8 @@ func (d *Dispatcher) enterDedupLog(home Destination) (*spillLog, error) {
 	p := d.spillOf(id)
 	switch {
 	case p == nil:
-		why := d.whyRerouted(id.Address)
-		if err := d.checkSpillLimit(why); err != nil {
-			return nil, err
-		}
 		p = d.newDedupLog(home, id)
-		p.why = why
+		p.why = d.whyRerouted(id.Address)
 		d.startSpill(p, firstDrainDelay)
 	case p.queue.spill != p, p.queue.returning, p.queue.retired:
 		return nil, errDedupLogEnding

@@ -81,6 +81,8 @@ type Destination interface {
 	Find(records []segment.Record) ([]segment.Stored, error)
 	// Reach returns where the destination is now.
 	Reach() Reach
+	// Owner returns the node that has the destination, or "" if that is this node or unknown.
+	Owner() string
 	// Address returns the address that the destination serves.
 	Address() Address
 	// Awaited reports whether consumers are waiting for this destination's messages.

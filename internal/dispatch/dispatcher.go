@@ -49,6 +49,7 @@ type Dispatcher struct {
 	env     *env.Env
 	log     *wal.Log // the ingress WAL
 	dirs    spillDirs
+	permits spillPermits
 	wake    *env.Waiter // unparks run: records became durable, a commit ended, or Stop
 	tasks   *env.Group
 	markers rerouteMarkers
@@ -66,10 +67,10 @@ type Dispatcher struct {
 	waiting     []*sendQueue // with records and no commit in flight
 	inFlight    []*sendQueue // with a commit in flight
 	pacing      pacing
-	behind      int         // queues with skipped records
-	unplaced    int         // queues whose address has no destination
-	spills      []*spillLog // active spill logs and those being removed
-	draining    int         // spill logs with a batch in memory
+	behind      int            // queues with skipped records
+	unplaced    int            // queues whose address has no destination
+	spills      []*spillLog    // active spill logs and those being removed
+	hungAt      map[string]int // commits that have lost their slot, by the node that they wait for
 	provisional provisionalRecords
 	outages     map[Address]*outage
 	reroutes    map[Address][]*reroute // keyed by the original partition
@@ -87,6 +88,7 @@ func New(o Options) *Dispatcher {
 		dirs:    spillDirs{o.Root, o.Env.NewMutex()},
 		markers: rerouteMarkers{root: o.Root, names: o.Env.NewMutex()}, halted: o.Env.NewEvent(),
 		outages: make(map[Address]*outage), reroutes: make(map[Address][]*reroute),
+		permits: newSpillPermits(o.Env, o.Files), hungAt: make(map[string]int),
 		queues: make(map[Destination]*sendQueue), pacing: pacing{ended: always},
 	}
 }
@@ -170,7 +172,9 @@ func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 	}
 	awaited := len(d.waiting) == 0
 	for _, q := range d.waiting {
-		next = min(next, d.dueAt(q, now))
+		if due := d.dueAt(q, now); due < next && d.mayTakeSlot(q) {
+			next = due
+		}
 		awaited = awaited || q.dest.Awaited(now)
 	}
 	if !awaited {

@@ -43,6 +43,7 @@ type target struct {
 	mute      bool   // commits store their records but return an error
 	responded func() // if set, runs after each successful commit
 	reach     Reach
+	owner     string
 	offered   int // records across all attempts
 	gathering int
 	got       []segment.Record
@@ -51,6 +52,7 @@ type target struct {
 func (d *target) Address() Address         { return d.at }
 func (d *target) Awaited(env.Instant) bool { return d.awaited }
 func (d *target) Gathering(by int)         { d.gathering += by }
+func (d *target) Owner() string            { return d.owner }
 func (d *target) Reach() Reach             { return d.reach }
 
 func (d *target) Find(records []segment.Record) (had []segment.Stored, err error) {
@@ -98,6 +100,7 @@ func (d *target) payloads() (got []string) {
 type rig struct {
 	t       *testing.T
 	env     *env.Env
+	machine *sim.Machine
 	log     *wal.Log
 	d       *Dispatcher
 	targets map[Address]*target
@@ -106,6 +109,7 @@ type rig struct {
 	peak    int
 	// partitions is the count that the router reports. Zero disables rerouting.
 	partitions int32
+	files      int // Options.Files at the next start
 }
 
 func (r *rig) Partitions(Address) int32 { return r.partitions }
@@ -126,7 +130,7 @@ func withRig(t *testing.T, scenario func(r *rig)) {
 	w.Go("scenario", func() {
 		ended := w.Env().NewEvent()
 		m.Boot(func(e *env.Env) {
-			r := &rig{t: t, env: e, targets: map[Address]*target{}, deleted: map[string]bool{}}
+			r := &rig{t: t, env: e, machine: m, targets: map[Address]*target{}, deleted: map[string]bool{}}
 			r.start()
 			scenario(r)
 			r.d.Stop()
@@ -146,7 +150,7 @@ func (r *rig) start() {
 	require.NoError(r.t, vfs.MakeDir(root, "ingress/produce"))
 	dir, err := root.OpenDir("ingress/produce")
 	require.NoError(r.t, err)
-	r.d = New(Options{Env: r.env, Root: root, Router: r, Bytes: 64 << 20, SegmentBytes: 1 << 20})
+	r.d = New(Options{Env: r.env, Root: root, Router: r, Bytes: 64 << 20, SegmentBytes: 1 << 20, Files: r.files})
 	r.log, err = wal.Open(r.env, dir, wal.Options{OnDurable: r.d.Durable})
 	require.NoError(r.t, err)
 	require.NoError(r.t, r.d.FindSpillLogs(nil))

@@ -34,7 +34,8 @@
 // A queue has at most one commit in flight, and its records are never resent while it runs. A
 // commit that takes longer than a second gives up its slot so that others can run, but the
 // dispatcher still waits for its result. Later records may overtake a commit to an unresponsive
-// node (hung.go).
+// node (hung.go). Partitions that are failing, or whose node has a hung commit, leave some slots to
+// the others.
 //
 // Commits linger to form larger batches when that does not hurt consumers (pacing.go).
 //
@@ -76,7 +77,7 @@
 //
 //	interface  destination.go events.go
 //	tasks      dispatcher.go (reads, and starts commits) commit.go hung.go
-//	routing    send.go outage.go reroute.go provisional.go spill.go dedup.go
+//	routing    send.go outage.go reroute.go provisional.go spill.go spillfiles.go dedup.go
 //	reading    reader.go unplaced.go (addresses without a destination) window.go
 //	queues     queues.go (all of them) queue.go (one) slab.go (its memory) pacing.go
 package dispatch

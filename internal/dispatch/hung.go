@@ -52,8 +52,24 @@ func (d *Dispatcher) takeSlot(q *sendQueue) {
 		q.requeue(q.inFlight)
 		q.hung = true
 	})
-	d.pacing.running--
+	d.freeSlot(q)
+	if q.callee != nil {
+		q.hungAt = q.callee.Owner()
+	}
+	if q.hungAt != "" {
+		d.hungAt[q.hungAt]++
+	}
 	d.emit(DestinationHung{q.key, q.inFlight})
+}
+
+// endHang records that q's hung commit has returned. d.mu must be held.
+func (d *Dispatcher) endHang(q *sendQueue) {
+	if d.hungAt[q.hungAt] > 1 {
+		d.hungAt[q.hungAt]--
+	} else {
+		delete(d.hungAt, q.hungAt)
+	}
+	q.hungAt = ""
 }
 
 // overtake lets later records bypass a remote call that has had no response for RerouteAfter, by

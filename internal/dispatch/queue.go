@@ -38,8 +38,10 @@ type sendQueue struct {
 	callee   Destination // what the commit has been waiting for since calledAt, or nil
 	calledAt env.Instant
 
-	latency time.Duration // moving average of commit latency; 0 before the first success
-	hung    bool          // the commit in flight has lost its slot
+	latency  time.Duration // moving average of commit latency; 0 before the first success
+	hung     bool          // the commit in flight has lost its slot
+	hungAt   string        // the node that it was waiting for then, if any
+	troubled bool          // its slot counts against troubledSlots
 	// failing means that the last commit failed. One record is kept for the retry at retryAt.
 	failing   bool
 	retryAt   env.Instant

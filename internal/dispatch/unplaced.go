@@ -20,6 +20,7 @@ type unplaced struct {
 func (n unplaced) Address() Address         { return n.at }
 func (n unplaced) Awaited(env.Instant) bool { return false }
 func (n unplaced) Reach() Reach             { return Here }
+func (n unplaced) Owner() string            { return "" }
 func (n unplaced) Gathering(int)            {}
 
 func (n unplaced) Commit(records []segment.Record) (segment.Receipt, error) {

@@ -31,6 +31,8 @@ type Receipt struct {
 type Owners interface {
 	// Reach reports whether the owner of a partition can be reached. It must not block.
 	Reach(dispatch.Address) dispatch.Reach
+	// Owner returns the node that a partition is assigned to, or "". It must not block.
+	Owner(dispatch.Address) string
 	// Send passes a commit to the owner. Its errors are those of a [dispatch.Destination].
 	Send(Commit) (Receipt, error)
 }

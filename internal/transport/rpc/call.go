@@ -30,11 +30,13 @@ var (
 
 // Call describes a request to a peer.
 type Call struct {
-	Peer   string
-	Op     wire.Op
-	Body   wire.Message  // may be nil; may be modified once the call has started
-	Budget time.Duration // 0 means DefaultBudget; if negative, the call is not sent
-	Bulk   bool          // use the lane for large transfers
+	Peer string
+	Op   wire.Op
+	Body wire.Message // may be nil; may be modified once the call has started
+	// Budget is the timeout. It excludes the time that the call spends in or behind a transfer that
+	// is making progress. 0 means DefaultBudget; if negative, the call is not sent.
+	Budget time.Duration
+	Bulk   bool // use the lane for large transfers
 	// Late, if set, runs once if the caller abandons a request that was already sent. It receives
 	// the reply, or an error if the session ends first. It blocks the session while it runs.
 	Late func(Reply)
@@ -44,6 +46,7 @@ type Call struct {
 type Reply struct {
 	body []byte
 	err  error
+	took time.Duration // see [Pending.TransferTime]
 }
 
 // Decode returns the call's error, or decodes the body into m unless m is nil.
@@ -60,19 +63,26 @@ func (r Reply) Decode(m wire.Message) error {
 
 // Pending is an in-flight call. Only one task may wait for it, but any task may cancel it.
 type Pending struct {
-	link     *link
-	op       wire.Op
-	body     []byte
-	late     func(Reply)
-	started  env.Instant
-	deadline env.Instant
-	waiter   env.Waiter
+	link    *link
+	op      wire.Op
+	body    []byte
+	late    func(Reply)
+	started env.Instant
+	budget  time.Duration
+	waiter  env.Waiter
 
 	// Writes to these fields are guarded by link.mu.
 	number uint64 // 0 until the request is sent
 	reply  Reply  // valid once done is set
 	done   atomic.Bool
+	expiry atomic.Int64 // see deadline
+	asking bool         // it has expired, and its ping has had no response (progress.go)
 }
+
+// deadline returns when the call times out, unless it is extended.
+func (p *Pending) deadline() env.Instant { return env.Instant(p.expiry.Load()) }
+
+func (p *Pending) setDeadline(at env.Instant) { p.expiry.Store(int64(at)) }
 
 // Call sends a request, waits for the reply and decodes it into reply, which may be nil.
 func (e *Endpoint) Call(c Call, reply wire.Message) error {
@@ -107,8 +117,8 @@ func (e *Endpoint) newPending() *Pending {
 func (e *Endpoint) start(p *Pending, c Call) {
 	p.link, p.op, p.late = e.link(route{c.Peer, c.Bulk}), c.Op, c.Late
 	p.body = wire.Append(p.body, c.Body)
-	p.started = e.env.Now()
-	p.deadline = p.started.Add(cmp.Or(c.Budget, DefaultBudget))
+	p.started, p.budget, p.asking = e.env.Now(), cmp.Or(c.Budget, DefaultBudget), false
+	p.setDeadline(p.started.Add(p.budget))
 	if len(p.body) > wire.MaxBody {
 		p.fail(ErrNotSent, wire.ErrTooLarge)
 		return
@@ -121,29 +131,42 @@ func (p *Pending) Wait(reply wire.Message) error {
 	p.Await(env.Forever)
 	err := p.reply.Decode(reply)
 	e := p.link.e
+	if p.number != 0 && isTimeout(err) {
+		e.noteTimeout(p.link.peer, p.op)
+	}
 	if observe := e.observer.Load(); observe != nil {
 		(*observe)(p.op, e.env.Now().Sub(p.started), err)
 	}
 	return err
 }
 
+// isTimeout reports whether a call, or its whole session, failed for lack of a response.
+func isTimeout(err error) bool {
+	return errors.Is(err, ErrTimeout) || errors.Is(err, errSilent) || errors.Is(err, errStalled)
+}
+
 // Await reports whether the call finishes by until. If it does, Wait returns immediately.
 func (p *Pending) Await(until env.Instant) bool {
 	for !p.done.Load() {
-		if p.waiter.ParkUntil(min(until, p.deadline)) {
+		deadline := p.deadline()
+		if p.waiter.ParkUntil(min(until, deadline)) {
 			continue
 		}
-		if until < p.deadline {
+		if until < deadline {
 			break
 		}
-		p.link.giveUp(p, ErrTimeout)
+		p.link.expire(p)
 	}
 	return p.done.Load()
 }
 
 // Cancel abandons the call and notifies the peer, without blocking. If the reply has already
 // arrived, Cancel does nothing and Wait still returns it.
-func (p *Pending) Cancel() { p.link.giveUp(p, ErrCancelled) }
+func (p *Pending) Cancel() {
+	p.link.mu.Lock()
+	defer p.link.mu.Unlock()
+	p.link.giveUpLocked(p, ErrCancelled)
+}
 
 func (p *Pending) end(r Reply) {
 	p.reply = r

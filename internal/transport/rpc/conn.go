@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,7 +19,7 @@ const (
 	// The dialling node pings a silent peer: quickly while calls are pending, and rarely otherwise.
 	busyPing = time.Second
 	idlePing = 10 * time.Second
-	// ioTimeout bounds the wait for a pong, and the write of one chunk.
+	// ioTimeout bounds the wait for a pong, and the write of one chunk without a pong.
 	ioTimeout = 5 * time.Second
 	// idleLimit is how long the serving node keeps a silent session.
 	idleLimit = 30 * time.Second
@@ -51,6 +52,10 @@ type conn struct {
 	turn    *env.Mutex   // held from awaitTurn until the large reply is queued
 	pending atomic.Int64 // bytes of the large replies that wait for their turn
 
+	inflow    inflow
+	movedAt   atomic.Int64  // when a transfer last made progress, in either direction
+	receiving atomic.Uint64 // the call of the last large frame that has begun to arrive
+
 	mu        sync.Mutex // guards the fields below
 	out       []byte     // frames queued for the writer
 	spare     []byte     // the buffer of the last write
@@ -61,6 +66,7 @@ type conn struct {
 	err       error      // why the session has ended
 	finishing bool       // the writer closes the session when out is empty
 	lastRead  env.Instant
+	lastPong  env.Instant
 	nextCheck env.Instant // when the watcher next wakes
 	// Each of these is the start of a wait, or env.Forever.
 	expecting env.Instant // for replies
@@ -76,6 +82,8 @@ func (e *Endpoint) open(s env.Session, dialled bool) *conn {
 		turn:     e.env.NewMutex(),
 		lastRead: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
 	}
+	c.lastPong, c.inflow = c.lastRead, inflow{since: c.lastRead, reportAt: c.lastRead}
+	c.movedAt.Store(math.MinInt64)
 	c.ready, _ = s.(env.ReadySession)
 	c.in = bufio.NewReaderSize(c, readBuffer)
 	e.mu.Lock()
@@ -245,9 +253,11 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.flush()
 	}
 	n, err := c.session.Read(p)
+	now := c.e.env.Now()
+	c.noteInflow(n, now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lastRead, c.pinged = c.e.env.Now(), env.Forever
+	c.lastRead, c.pinged = now, env.Forever
 	return n, err
 }
 
@@ -259,16 +269,20 @@ func (c *conn) read() (h wire.Header, body []byte, err error) {
 	}
 	h, size, err := wire.ParseHeader(&c.header)
 	if err == nil {
-		body, err = c.readBody(size)
+		body, err = c.readBody(h, size)
 	}
 	if err != nil {
 		return h, nil, c.close(err)
 	}
+	if h.Kind == wire.FramePong {
+		c.notePong(h)
+	}
 	return h, body, nil
 }
 
-func (c *conn) readBody(size int) ([]byte, error) {
+func (c *conn) readBody(h wire.Header, size int) ([]byte, error) {
 	if size <= readBuffer {
+		c.inflow.took = 0
 		body, err := c.in.Peek(size)
 		if err == nil {
 			_, err = c.in.Discard(size)
@@ -276,18 +290,15 @@ func (c *conn) readBody(size int) ([]byte, error) {
 		return body, err
 	}
 	body := make([]byte, size)
-	lastPong := c.e.env.Now()
-	for part := range slices.Chunk(body, chunk) {
-		if _, err := io.ReadFull(c.in, part); err != nil {
-			return nil, err
-		}
-		// On a slow link the peer's ping is queued after this frame.
-		if now := c.e.env.Now(); now.Sub(lastPong) >= busyPing {
-			c.signal(wire.FramePong, 0)
-			lastPong = now
-		}
+	c.inflow.large = size >= transferBytes
+	c.receiving.Store(h.Call)
+	began := c.e.env.Now()
+	if c.inflow.large {
+		c.noteTransfer(began)
 	}
-	return body, nil
+	_, err := io.ReadFull(c.in, body)
+	c.inflow.large, c.inflow.took = false, c.e.env.Now().Sub(began)
+	return body, err
 }
 
 // keep returns a frame body that does not alias the read buffer.
@@ -328,7 +339,8 @@ func (c *conn) watch() {
 func (c *conn) check(now env.Instant) (env.Instant, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	silent, stalled := min(c.lastRead.Add(idleLimit), c.pinged.Add(ioTimeout)), c.writing.Add(ioTimeout)
+	silent := min(c.lastRead.Add(idleLimit), c.pinged.Add(ioTimeout))
+	stalled := max(c.writing, c.lastPong).Add(ioTimeout)
 	switch {
 	case c.err != nil:
 		return 0, c.err

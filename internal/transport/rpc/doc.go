@@ -14,11 +14,13 @@
 //   - A call that is late, cancelled or too large does not affect other calls.
 //   - Large replies from handlers with a task are sent one at a time, and small frames pass them.
 //   - Budgets are sent as durations, so the clocks of two nodes are never compared.
+//   - A call does not time out in or behind a transfer that is making progress.
 //   - An abandoned call is cancelled at the peer. A call that lost its session before the reply is
 //     cancelled on the next session.
 //   - User callbacks never run under this package's locks.
 //
 // Files: endpoint.go (lifecycle), call.go (one call), link.go (calls to one peer), conn.go (frames
 // on one session), inbound.go (calls from one peer), request.go (one request), gate.go (handler
-// limits), undo.go (cancels after the reply), features.go (features that older peers reject).
+// limits), undo.go (cancels after the reply), features.go (features that older peers reject),
+// progress.go (budgets on a narrow link), timeouts.go (peers that keep timing out).
 package rpc

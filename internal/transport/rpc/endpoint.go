@@ -22,6 +22,8 @@ type Options struct {
 	Addr func(node string) string
 	// Slots limits concurrent handlers in each of [Messaging] and [Commits]. The minimum is 64.
 	Slots int
+	// TimingOut, if set, receives reports of peers that keep timing out. It must not block.
+	TimingOut func(PeerTimingOut)
 }
 
 // Change reports that a non-bulk session started or ended. Up and down alternate for each peer and
@@ -43,16 +45,17 @@ type route struct {
 
 // Endpoint makes one node's calls and serves those of its peers.
 type Endpoint struct {
-	env      *env.Env
-	net      env.Net
-	addr     func(string) string
-	tasks    *env.Group
-	handlers [256]atomic.Pointer[handler]
-	gates    [classes]gate
-	undos    undos
-	lastCall atomic.Uint64
-	observer atomic.Pointer[Observer]
-	spare    sync.Pool // of *Pending
+	env       *env.Env
+	net       env.Net
+	addr      func(string) string
+	timingOut func(PeerTimingOut)
+	tasks     *env.Group
+	handlers  [256]atomic.Pointer[handler]
+	gates     [classes]gate
+	undos     undos
+	lastCall  atomic.Uint64
+	observer  atomic.Pointer[Observer]
+	spare     sync.Pool // of *Pending
 
 	mu       sync.Mutex // guards the fields below
 	closed   bool
@@ -62,14 +65,15 @@ type Endpoint struct {
 	conns    []*conn
 	watchers []func(Change)
 	refusals map[refusal]env.Instant // when each one expires
+	timeouts map[string]timeouts     // by peer
 }
 
 // New returns an endpoint that is ready to make calls. It serves peers after [Endpoint.Serve].
 func New(o Options) *Endpoint {
 	e := &Endpoint{
-		env: o.Env, net: o.Net, addr: o.Addr, tasks: o.Env.NewGroup(),
+		env: o.Env, net: o.Net, addr: o.Addr, timingOut: o.TimingOut, tasks: o.Env.NewGroup(),
 		links: map[route]*link{}, inbound: map[route]*inbound{},
-		refusals: map[refusal]env.Instant{},
+		refusals: map[refusal]env.Instant{}, timeouts: map[string]timeouts{},
 	}
 	for class := range classes {
 		e.gates[class].slots = class.slots(o.Slots)

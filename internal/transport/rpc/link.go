@@ -61,13 +61,13 @@ func (l *link) submit(p *Pending) {
 }
 
 func (l *link) sendLocked(p *Pending, now env.Instant, hold bool) {
-	if p.deadline <= now {
+	if p.deadline() <= now {
 		p.fail(ErrNotSent, ErrTimeout)
 		return
 	}
 	h := wire.Header{
 		Kind: wire.FrameRequest, Code: uint16(p.op),
-		Call: l.e.lastCall.Add(1), Budget: p.deadline.Sub(now),
+		Call: l.e.lastCall.Add(1), Budget: p.deadline().Sub(now),
 	}
 	if err := l.conn.send(h, p.body, hold); err != nil {
 		p.fail(ErrNotSent, err)
@@ -79,10 +79,8 @@ func (l *link) sendLocked(p *Pending, now env.Instant, hold bool) {
 	}
 }
 
-// giveUp abandons a call without affecting the session.
-func (l *link) giveUp(p *Pending, cause error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// giveUpLocked abandons a call without affecting the session.
+func (l *link) giveUpLocked(p *Pending, cause error) {
 	switch {
 	case p.done.Load():
 	case p.number == 0:
@@ -185,8 +183,11 @@ func (l *link) use(s env.Session) {
 			l.detach(err)
 			break
 		}
-		if h.Kind == wire.FrameReply {
+		switch h.Kind {
+		case wire.FrameReply:
 			l.replied(h, keep(body))
+		case wire.FramePong:
+			l.ponged(h)
 		}
 	}
 	l.e.announce(l.route, Change{})
@@ -221,6 +222,7 @@ func (l *link) replied(h wire.Header, body []byte) {
 		l.conn.expect(env.Forever)
 	}
 	reply, givenUp := p.parseReply(wire.Status(h.Code), body), p.done.Load()
+	reply.took = l.conn.inflow.took
 	if !givenUp {
 		p.end(reply)
 	}
@@ -230,11 +232,13 @@ func (l *link) replied(h wire.Header, body []byte) {
 	}
 }
 
+func (l *link) sentNumbersLocked() []uint64 { return slices.Sorted(maps.Keys(l.sent)) }
+
 // detach fails the calls of a session that has ended.
 func (l *link) detach(cause error) {
 	var late []*Pending
 	l.mu.Lock()
-	l.orphans = slices.Sorted(maps.Keys(l.sent))
+	l.orphans = l.sentNumbersLocked()
 	for _, number := range l.orphans {
 		if p := l.sent[number]; !p.done.Load() {
 			p.fail(ErrUnknown, cause)

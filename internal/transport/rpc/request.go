@@ -20,7 +20,7 @@ type handler struct {
 // Request is a call from a peer. An [Inline] handler must not retain it or any decoded bytes.
 type Request struct {
 	Peer     string
-	Deadline env.Instant // when the caller times out, on this node's clock
+	Deadline env.Instant // when the budget ends, counted from the request's arrival
 
 	from    *inbound
 	number  uint64
@@ -32,6 +32,7 @@ type Request struct {
 
 	// Guarded by from.mu.
 	cancelled bool
+	replying  bool // the handler has returned, and its large reply awaits its turn
 	onCancel  func()
 }
 
@@ -75,6 +76,9 @@ func (r *Request) reply(m wire.Message, err error) {
 	c := r.from.conn
 	shed := large && r.undo != nil && c.pending.Load() > maxPending
 	if large && !shed {
+		r.from.mu.Lock()
+		r.replying = true
+		r.from.mu.Unlock()
 		c.awaitTurn(len(r.out))
 		defer c.turn.Unlock()
 	}

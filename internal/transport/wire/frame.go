@@ -27,8 +27,15 @@ const (
 	// the code is a Status; the body is a message or an error text
 	FrameReply
 	FrameCancel // the caller has stopped waiting
-	FramePing
-	FramePong
+	FramePing   // with a call number, it asks how much of that call's budget is left
+	FramePong   // the code is one of those below
+)
+
+// Codes of a [FramePong].
+const (
+	PongPlain    = 0 // sent only by older releases, for any purpose
+	PongAnswer   = 1 // has the ping's call number, and the budget that is left
+	PongProgress = 2 // the node is receiving a transfer
 )
 
 // Header describes a frame.

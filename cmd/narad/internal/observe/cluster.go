@@ -48,8 +48,9 @@ type peerMetrics struct {
 	polled atomic.Pointer[polledCluster]
 
 	calls       callTable
-	counted     nodeMetrics // holds only the four collectors below
+	counted     nodeMetrics // holds only the collectors below
 	ackFailures *prometheus.CounterVec
+	timeouts    *prometheus.CounterVec
 	moves       *prometheus.CounterVec
 	moveSeconds *hist
 	moveBytes   prometheus.Counter
@@ -68,6 +69,8 @@ func newPeerMetrics() *peerMetrics {
 	m := &p.counted
 	p.ackFailures = m.counters("cluster_ack_forward_failures_total",
 		"Forwarded acks and ack batches that got no response from the owner.", "op", "outcome")
+	p.timeouts = m.counters("cluster_peer_timeouts_total",
+		"Calls that timed out at a peer that keeps timing out. Rises at most once a minute.", "peer")
 	p.moves = m.counters("moves_total", "Partitions that have moved to this node.", "outcome")
 	p.moveBytes = m.counter("moves_bytes_total", "Bytes copied to this node by completed moves.")
 	p.moveSeconds = m.hist("moves_duration_seconds", "Duration of a move to this node.",
@@ -120,6 +123,10 @@ func (o *Observer) ListenCluster(v cluster.Event) {
 	switch v := v.(type) {
 	case cluster.AckGivenUp:
 		o.peers.ackFailures.WithLabelValues("ack", "client_gone").Inc()
+	case rpc.PeerTimingOut:
+		o.peers.timeouts.WithLabelValues(v.Peer).Add(float64(v.Calls))
+		o.report(slog.LevelWarn, "calls to a peer keep timing out; check the node and the link to it",
+			"peer", v.Peer, "timeouts", v.Calls, "op", v.Op.String())
 	case cluster.MemberChanged:
 		level, text := memberLine(v.Before, v.After)
 		o.report(level, text, "member", v.After.ID, "addr", v.After.Addr)

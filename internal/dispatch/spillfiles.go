@@ -1,0 +1,101 @@
+package dispatch
+
+import (
+	"sync"
+
+	"narad/env"
+	"narad/internal/fifo"
+)
+
+// Any number of partitions may be unavailable at once, and one without a spill log would hold back
+// the WAL and with it every topic. The number of spill logs is therefore unlimited, and only the
+// open ones are counted. The first ones stay open. The others are suspended after each use, which
+// leaves them a task and the index of their segments.
+const (
+	maxOpenSpills = 256
+	minOpenSpills = 4
+	spillHandles  = 4  // open files per spill log
+	maxSpillUsers = 16 // logs that are opened for one write, and logs that are drained, at once
+)
+
+// spillPermits divides the limit on open spill logs among their uses.
+type spillPermits struct {
+	keep  *semaphore // staying open between uses
+	write *semaphore // being open for one write
+	drain *semaphore // being open, and holding a batch in memory, for a drain
+}
+
+// newSpillPermits returns the permits for so many open files. 0 means no limit.
+func newSpillPermits(e *env.Env, files int) spillPermits {
+	logs := maxOpenSpills
+	if files > 0 {
+		logs = min(max(files/spillHandles, minOpenSpills), maxOpenSpills)
+	}
+	writes := min(logs/4, maxSpillUsers)
+	drains := max(writes, 2) // one slow partition must not hold up all others
+	return spillPermits{
+		keep:  &semaphore{env: e, free: logs - writes - drains},
+		write: &semaphore{env: e, free: writes},
+		drain: &semaphore{env: e, free: drains},
+	}
+}
+
+// semaphore is a counting semaphore that serves its waiters in order.
+type semaphore struct {
+	env *env.Env
+
+	mu      sync.Mutex // guards the fields below
+	free    int
+	waiting fifo.Queue[*env.Event]
+}
+
+func (s *semaphore) tryAcquire() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.free == 0 {
+		return false
+	}
+	s.free--
+	return true
+}
+
+func (s *semaphore) acquire() {
+	s.mu.Lock()
+	if s.free > 0 {
+		s.free--
+		s.mu.Unlock()
+		return
+	}
+	granted := s.env.NewEvent()
+	s.waiting.Push(granted)
+	s.mu.Unlock()
+	granted.Wait()
+}
+
+func (s *semaphore) release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.waiting.Len() == 0 {
+		s.free++
+		return
+	}
+	s.waiting.Items()[0].Set()
+	s.waiting.Pop()
+}
+
+// staysOpen reports whether the log may stay open after its use. p.file must be held.
+func (p *spillLog) staysOpen() bool {
+	if !p.kept && !p.ended {
+		p.kept = p.d.permits.keep.tryAcquire()
+	}
+	return p.kept
+}
+
+// suspend closes the log until its next use, unless it may stay open. p.file must be held.
+func (p *spillLog) suspend() {
+	if p.log == nil || p.staysOpen() {
+		return
+	}
+	p.suspended, _ = p.log.Suspend() // after an error, the next use recovers the log
+	p.log = nil
+}
