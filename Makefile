@@ -5,6 +5,7 @@ MAKEFLAGS += --no-print-directory
 
 PKG ?= ./...
 # DAY selects the seeds and mutants that the sampled targets run, so coverage rotates daily.
+# .ci/run fixes it.
 DAY ?= $(shell echo $$(( $$(date +%s) / 86400 )))
 SEEDS ?= 1500
 PART ?= 0/1

@@ -17,6 +17,8 @@ jobs:
       matrix:
         target:
           - sim
+          - test
+          - system-test RUNS=500 FIRST=${{ github.run_number }}000
           - mutants PART=0/2
           - mutants PART=1/2
           - fuzz TARGETS=all FUZZTIME=5m

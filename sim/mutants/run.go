@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -40,6 +41,9 @@ type report struct {
 // invariant finds the name of the check in an error.
 var invariant = regexp.MustCompile(`\b(INV|AVL|API|ORD|COM|CON|INF|LOG|PUMP|REC|RTY|WAL|Q)-\d+\b`)
 
+// stackHeader matches the first line of a goroutine's stack trace.
+var stackHeader = regexp.MustCompile(`(?m)^goroutine \d+ `)
+
 // Run builds the simulator with the mutant and runs seeds until one fails. root is the module root,
 // and extra holds additional simulator arguments.
 func (m Mutant) Run(root string, seeds int, first uint64, extra ...string) (Outcome, error) {
@@ -70,7 +74,12 @@ func (o *Outcome) simulate(m Mutant, sim *exec.Cmd) error {
 		return runErr
 	}
 	var r report
-	if err := json.Unmarshal(out.Bytes(), &r); err != nil { // the simulator hung or crashed
+	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
+		// A panic, a fatal error and the watchdog all print stacks. Anything else, such as a
+		// misspelled profile, says nothing about the mutant.
+		if !stackHeader.Match(errs.Bytes()) {
+			return fmt.Errorf("narad-sim gave no report (%v): %s", runErr, firstLine(errs.String()))
+		}
 		o.Caught, o.By, o.Error = true, "crash of the simulator", firstLine(errs.String())
 		return nil
 	}
