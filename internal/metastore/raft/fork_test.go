@@ -2,9 +2,11 @@ package raft
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
+	hraft "github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/metastore/metastoretest"
@@ -104,7 +106,16 @@ func TestForkAfterHandshake(t *testing.T) {
 		restore0()
 		restore1()
 		c.start(2, 1, 0)
-		c.store(0).current().trans.campaign()
+		candidate, intact := c.store(0).current(), c.store(2).current()
+		var pooling sync.WaitGroup
+		for range idleStreams {
+			pooling.Go(func() {
+				q := &hraft.RequestPreVoteRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
+				require.NoError(t, candidate.trans.RequestPreVote(intact.id, "", q, new(hraft.RequestPreVoteResponse)))
+			})
+		}
+		pooling.Wait()
+		candidate.trans.campaign()
 		c.requireForked()
 	})
 }
