@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -10,20 +12,24 @@ import (
 type Verb int
 
 const (
-	VerbAck    Verb = iota // see [Client.Ack]
-	VerbExtend             // see [Client.Extend]
-	VerbNack               // see [Client.Nack]
-	VerbReject             // see [Client.Reject]
+	VerbAck     Verb = iota // see [Client.Ack]
+	VerbExtend              // see [Client.Extend]
+	VerbNack                // see [Client.Nack]
+	VerbReject              // see [Client.Reject]
+	VerbRelease             // see [Client.Release]
 )
 
-// action is a verb with its duration, if it has one.
+// action is a verb with its duration and its error text, if it has them.
 type action struct {
 	verb Verb
 	d    *time.Duration
+	text string
 }
 
 // extend maps each verb to its "extend" query parameter. Empty means omit it.
-var extend = [...]string{VerbAck: "", VerbExtend: "true", VerbNack: "0", VerbReject: "0"}
+var extend = [...]string{
+	VerbAck: "", VerbExtend: "true", VerbNack: "0", VerbReject: "0", VerbRelease: "release",
+}
 
 // Ack marks a message as processed, given its [Message.Handle]. It returns [ErrLeaseLost] if the
 // lease has expired, in which case the message is redelivered. Acks are persisted asynchronously,
@@ -41,7 +47,7 @@ func (c *Client) Extend(ctx context.Context, topic, handle string) error {
 // ExtendFor is like [Client.Extend], but the lease expires d from now: 1 ms to 12 h. It needs a
 // tracked topic.
 func (c *Client) ExtendFor(ctx context.Context, topic, handle string, d time.Duration) error {
-	return c.settle(ctx, topic, handle, action{VerbExtend, &d})
+	return c.settle(ctx, topic, handle, action{verb: VerbExtend, d: &d})
 }
 
 // Nack releases a lease so that the message is redelivered immediately. In a tracked topic it
@@ -54,13 +60,53 @@ func (c *Client) Nack(ctx context.Context, topic, handle string) error {
 // NackAfter is like [Client.Nack], but the message waits for d instead of the topic's backoff. It
 // needs a tracked topic.
 func (c *Client) NackAfter(ctx context.Context, topic, handle string, d time.Duration) error {
-	return c.settle(ctx, topic, handle, action{VerbNack, &d})
+	return c.settle(ctx, topic, handle, action{verb: VerbNack, d: &d})
 }
 
 // Reject sends a message to the dead-letter topic at once. If the topic has none, it returns
 // [ErrExists] and the lease stays live.
 func (c *Client) Reject(ctx context.Context, topic, handle string) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbReject})
+}
+
+// Fail is like [Client.Nack], and says why. If this failure is the message's last, the first 256
+// bytes of cause's text become its [DeadLetter.Error]. Fail is like [Client.Reject] if cause wraps
+// [ErrReject], and like [Client.NackAfter] if it wraps the result of [RetryAfter].
+func (c *Client) Fail(ctx context.Context, topic, handle string, cause error) error {
+	return c.settle(ctx, topic, handle, failure(cause))
+}
+
+// maxError is the size in bytes to which the server truncates an error text.
+const maxError = 256
+
+// failure returns the action for a message that has failed because of cause, which may be nil.
+func failure(cause error) action {
+	a := action{verb: VerbNack}
+	if cause != nil {
+		a.text = strings.ToValidUTF8(cause.Error(), "\uFFFD")
+		a.text = strings.ToValidUTF8(a.text[:min(len(a.text), maxError)], "") // drops a split character
+	}
+	switch pause, paused := errors.AsType[pauseError](cause); {
+	case errors.Is(cause, ErrReject):
+		a.verb = VerbReject
+	case paused:
+		a.d = new(max(time.Duration(pause), 0))
+	}
+	return a
+}
+
+// Release ends a lease without counting a failure, for a consumer that has not tried the message or
+// was interrupted. The message is available at once; in a tracked topic it goes behind those that
+// are already due. Release returns [ErrLeaseLost] if the lease is already gone. A server that is
+// too old for it responds with [ErrBadRequest], and the lease stays live.
+func (c *Client) Release(ctx context.Context, topic, handle string) error {
+	return c.settle(ctx, topic, handle, action{verb: VerbRelease})
+}
+
+// ReleaseAfter is like [Client.Release], but the message waits for d. It needs a tracked topic, and
+// d has the same limits as in [Client.NackAfter].
+func (c *Client) ReleaseAfter(ctx context.Context, topic, handle string, d time.Duration) error {
+	return c.settle(ctx, topic, handle, action{verb: VerbRelease, d: &d})
 }
 
 func (c *Client) settle(ctx context.Context, topic, handle string, v action) error {
@@ -88,11 +134,14 @@ func (v action) param(q *params) {
 	if v.verb == VerbReject {
 		q.add("dead", "true")
 	}
+	if v.text != "" {
+		q.add("error", v.text)
+	}
 	switch {
 	case v.d == nil:
 	case v.verb == VerbExtend:
 		q.add("visibility", v.d.String())
-	default: // the server rejects it unless the verb is VerbNack
+	default: // the server rejects it unless the verb is VerbNack or VerbRelease
 		q.add("delay", v.d.String())
 	}
 }

@@ -50,8 +50,11 @@ func TestProduceToATrackedTopic(t *testing.T) {
 
 func TestWorkInATrackedTopic(t *testing.T) {
 	for want, handled := range map[string]error{
-		"extend=0&delay=1m0s":         fmt.Errorf("busy: %w", RetryAfter(time.Minute)),
-		"extend=0&dead=true extend=0": ErrReject, // the topic has no dead-letter topic
+		"extend=0&error=busy%3A+message+nacked+for+1m0s&delay=1m0s": fmt.Errorf("busy: %w", RetryAfter(time.Minute)),
+		"extend=0&error=" + strings.Repeat("x", 255):                errors.New(strings.Repeat("x", 255) + "é"),
+		"extend=0&error=a%EF%BF%BDb":                                errors.New("a\xffb"),
+		// The topic has no dead-letter topic.
+		"extend=0&dead=true&error=message+rejected extend=0&error=message+rejected": ErrReject,
 	} {
 		var acks []string
 		respond := func(r request) reply {
@@ -95,4 +98,39 @@ func TestWorkAsksForItsFirstLease(t *testing.T) {
 		require.NoError(t, c.Work(ctx, "t", WorkOptions{}, func(context.Context, *Message) error { return nil }))
 		require.Contains(t, consumes[0], "visibility=30s")
 	})
+}
+
+// RTY-08: a job that Work interrupts has not failed.
+func TestWorkReleases(t *testing.T) {
+	for name, test := range map[string]struct {
+		status int   // of a release
+		result error // of the interrupted handler
+		want   string
+	}{
+		"interrupted": {204, context.Canceled, "extend=release"},
+		"old server":  {400, context.Canceled, "extend=release extend=0"},
+		"deliberate":  {204, ErrNack, "extend=0&error=message+nacked"},
+	} {
+		var acks []string
+		respond := func(r request) reply {
+			if !strings.HasSuffix(r.path, "/ack") {
+				return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`}
+			}
+			acks = append(acks, strings.TrimPrefix(r.query, "receipt_handle=h&"))
+			if strings.Contains(r.query, "release") {
+				return reply{status: test.status}
+			}
+			return reply{status: 204}
+		}
+		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			ctx, stop := context.WithTimeout(t.Context(), time.Second)
+			defer stop()
+			o := WorkOptions{Workers: 1, Visibility: time.Hour}
+			require.NoError(t, c.Work(ctx, "t", o, func(ctx context.Context, _ *Message) error {
+				<-ctx.Done()
+				return test.result
+			}))
+			require.Equal(t, test.want, strings.Join(acks, " "), name)
+		})
+	}
 }

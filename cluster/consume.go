@@ -39,6 +39,9 @@ func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.D
 		ds, err = n.consumers.Consume(r, count, deadline)
 		return err
 	})
+	if !r.Tentative {
+		n.Confirm(ds) // another owner's leases are always tentative
+	}
 	return ds, err
 }
 

@@ -21,10 +21,12 @@ const (
 	MaxDelay = 365 * 24 * time.Hour
 	// MaxVisibility is the longest lease that a consume or an extension can ask for.
 	MaxVisibility = 12 * time.Hour
+	// MaxError is the size in bytes to which [Action.Error] is truncated.
+	MaxError = record.MaxError
 )
 
 // DeadLetter describes a message in a dead-letter topic: the Topic that it failed in, the Reason,
-// and its number of Failures there.
+// its number of Failures there, and the Error text of the last one; see [Action].
 type DeadLetter = record.DeadLetter
 
 // DeadLetterReason is why a message was dead-lettered.

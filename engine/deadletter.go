@@ -24,15 +24,19 @@ var errUnconfirmedMember = fmt.Errorf("%w: this node's membership lease has expi
 func (t *tracker) forward() (more bool, err error) {
 	p, e := t.p, t.p.topic.engine
 	var dying []ledger.Entry
+	texts := map[int64]string{}
 	t.onLedger(func(l *ledger.Ledger) {
 		if !p.halted() {
 			dying = l.Dying(MaxProduceBatch)
+		}
+		for _, entry := range dying {
+			texts[entry.Offset] = l.LastError(entry.Offset)
 		}
 	})
 	if len(dying) == 0 {
 		return false, nil
 	}
-	offsets, letters, err := t.readDying(dying)
+	offsets, letters, err := t.readDying(dying, texts)
 	unchanged := false // during a slow read, a message can be revived and even acked
 	t.onLedger(func(l *ledger.Ledger) { unchanged = slices.Equal(l.Dying(len(dying)), dying) })
 	if err != nil || len(letters) == 0 || !unchanged {
@@ -71,9 +75,11 @@ func (t *tracker) forward() (more bool, err error) {
 	return true, nil
 }
 
-// readDying returns the dead letters for a prefix of entries, and their offsets. It settles the
-// entries whose records are gone.
-func (t *tracker) readDying(entries []ledger.Entry) (offsets []int64, letters []Message, err error) {
+// readDying returns the dead letters for a prefix of entries, and their offsets. texts has their
+// error texts by offset. It settles the entries whose records are gone.
+func (t *tracker) readDying(
+	entries []ledger.Entry, texts map[int64]string,
+) (offsets []int64, letters []Message, err error) {
 	p := t.p
 	log, err := p.open()
 	for bytes := 0; err == nil && len(entries) > 0 && bytes < maxForwardBytes; entries = entries[1:] {
@@ -94,6 +100,7 @@ func (t *tracker) readDying(entries []ledger.Entry) (offsets []int64, letters []
 		was := rec.Attributes()
 		now := segment.Attributes{ID: was.ID, SentMs: was.SentMs, Headers: was.Headers, DeadLetter: &DeadLetter{
 			Topic: p.key.Topic, Reason: entry.Dying, Failures: int(entry.Failures),
+			Error: texts[entry.Offset],
 		}}
 		offsets, bytes = append(offsets, entry.Offset), bytes+rec.Size()
 		letters = append(letters, Message{Key: rec.Key, Payload: rec.Payload, Fields: now.Append(nil)})

@@ -109,7 +109,9 @@ func (r *redrive) check() error {
 
 // batch consumes one batch, and moves or refuses its messages. After an error it releases the rest.
 func (r *redrive) batch() error {
-	ds, err := r.queue.ConsumeBatch(&ConsumeRequest{Topic: r.Topic, Partition: r.Partition, Visibility: redriveLease}, r.left())
+	// No consumer gets these messages, so their leases are never confirmed.
+	request := &ConsumeRequest{Topic: r.Topic, Partition: r.Partition, Visibility: redriveLease, Tentative: true}
+	ds, err := r.queue.ConsumeBatch(request, r.left())
 	for err == nil && len(ds) > 0 {
 		name := r.destination(ds[0])
 		var group []*Delivery
@@ -126,7 +128,7 @@ func (r *redrive) batch() error {
 	}
 	r.queue.AckBatch(r.Topic, slices.DeleteFunc(handlesOf(ds), func(h inflight.Handle) bool {
 		return slices.Contains(r.refused, h)
-	}), OpRelease)
+	}), OpGiveBack)
 	return err
 }
 

@@ -63,6 +63,9 @@ type ConsumeRequest struct {
 	// Visibility is how long the lease lasts, from 1 ms to [MaxVisibility]. It needs a tracked
 	// topic. Default: the topic's visibility timeout.
 	Visibility time.Duration
+	// Tentative is for a caller that passes the messages on to their consumer. In a tracked topic,
+	// the expiry of their leases then counts as a failure only after [OpConfirm].
+	Tentative bool
 	// Fit, if set, limits the size of an encoded response. ConsumeBatch calls it for each message
 	// in order, and it reports whether that message fits along with the previous ones. The first
 	// message that does not fit and all later ones are released before ConsumeBatch returns, so the

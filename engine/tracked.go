@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"sync/atomic"
-	"time"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -307,10 +306,10 @@ func (p *partition) describe(d *Delivery, rec *segment.Record) {
 	}
 }
 
-// confirm starts the lease that d's consumer has asked for, which lasts for the topic's visibility
-// timeout if visibility is 0. It requires p.queue.mu, and a lease that is live at now.
-func (p *partition) confirm(d *Delivery, visibility time.Duration, now env.Instant) (effect inflight.Effect) {
-	t := p.queue.tracker
+// offer starts the lease that r has asked for, and confirms it unless r is tentative. It requires
+// p.queue.mu, and a lease that is live at now.
+func (p *partition) offer(d *Delivery, r *ConsumeRequest, now env.Instant) (effect inflight.Effect) {
+	t, visibility := p.queue.tracker, r.Visibility
 	if t == nil {
 		return 0
 	}
@@ -323,7 +322,32 @@ func (p *partition) confirm(d *Delivery, visibility time.Duration, now env.Insta
 		}
 	}
 	if p.phase() != event.Sealed {
-		t.ledger.Confirm(d.Offset, cmp.Or(visibility, p.topic.leases().Visibility))
+		t.ledger.Offer(d.Offset, cmp.Or(visibility, p.topic.leases().Visibility))
+	}
+	if !r.Tentative {
+		p.confirmLocked(d.Handle)
 	}
 	return effect
+}
+
+// confirm applies [OpConfirm]. A lease that is gone is not reported as a refused handle, because
+// the consumer's ack may well come first.
+func (p *partition) confirm(h inflight.Handle) error {
+	effect, err := p.onLeases(func(_ *inflight.Table, now env.Instant) (bool, inflight.Effect) {
+		live := p.isLeased(inflight.Lease{Offset: h.Offset, Nonce: h.Nonce}, now)
+		if live && p.queue.tracker != nil {
+			p.confirmLocked(h)
+		}
+		return live, 0
+	})
+	p.act(effect)
+	return err
+}
+
+// confirmLocked requires p.queue.mu, a ledger and a live lease.
+func (p *partition) confirmLocked(h inflight.Handle) {
+	p.queue.tracker.ledger.Confirm(h.Offset)
+	if e := p.topic.engine; e.detailed() {
+		e.emit(event.LeaseConfirmed{Key: p.key, Offset: h.Offset, Nonce: h.Nonce})
+	}
 }

@@ -208,7 +208,7 @@ func TestWhatIsNoFailure(t *testing.T) {
 		l.mustBoot()
 		l.retrying(1)
 		l.produce("t", "a")
-		l.apply(l.mustConsume("t"), Action{Op: OpRelease})
+		l.apply(l.mustConsume("t"), Action{Op: OpGiveBack})
 		l.call(func(e *Engine) { // its lease expires before the call can return it
 			slow := true
 			d, err := e.Consume(&ConsumeRequest{Topic: "t", Holding: func(int) {

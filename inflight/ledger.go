@@ -37,8 +37,9 @@ type Ledger interface {
 type Retry struct {
 	Pause    time.Duration // replaces the backoff if HasPause is set
 	HasPause bool
-	Reject   bool // dead-letter the message now
-	// Requeue overrides the other fields: it counts no failure, and only makes the message due now.
+	Reject   bool   // dead-letter the message now
+	Error    string // what the consumer says went wrong
+	// Requeue counts no failure. The message is due after Pause, and the other fields are ignored.
 	Requeue bool
 }
 

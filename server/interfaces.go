@@ -151,6 +151,7 @@ type Messages interface {
 	CheckAction(topic string, a engine.Action) error
 	ApplyFor(client cluster.Client, topic string, h inflight.Handle, a engine.Action) error
 	ApplyBatch(topic string, handles []inflight.Handle, a engine.Action) []error
+	Confirm(ds []*engine.Delivery)
 	GiveBack(d *engine.Delivery) error
 	Redrive(r engine.RedriveRequest) (engine.RedriveResult, error)
 	NewMessageID() string

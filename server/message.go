@@ -23,7 +23,7 @@ import (
 //	id, sent_at_ms    only in a tracked topic, like the next three
 //	headers           omitted if there are none
 //	delivery_count    omitted in a replay
-//	dead_letter       topic, reason and failures; omitted unless the message is a dead letter
+//	dead_letter       topic, reason, failures and any error; only in a dead letter
 //	receipt_handle    partition:offset:nonce; omitted in a replay
 //
 // A stored JSON string is indistinguishable from stored text. Clients that need the distinction
@@ -57,6 +57,9 @@ func messageRoom(d *engine.Delivery) int64 {
 		headers := d.Size() - len(d.Key) - len(d.Payload)
 		room += 384 + 2*len(d.ID) + 2*headers + 6*len(d.Headers)
 	}
+	if d.DeadLetter != nil {
+		room += 16 + 2*len(d.DeadLetter.Error)
+	}
 	return int64(room)
 }
 
@@ -81,7 +84,11 @@ func appendAttributes(dst []byte, d *engine.Delivery) []byte {
 	if l := d.DeadLetter; l != nil {
 		dst = appendString(append(dst, `,"dead_letter":{"topic":`...), l.Topic)
 		dst = appendString(append(dst, `,"reason":`...), l.Reason.String())
-		dst = append(strconv.AppendInt(append(dst, `,"failures":`...), int64(l.Failures), 10), '}')
+		dst = strconv.AppendInt(append(dst, `,"failures":`...), int64(l.Failures), 10)
+		if l.Error != "" {
+			dst = appendString(append(dst, `,"error":`...), l.Error)
+		}
+		dst = append(dst, '}')
 	}
 	return dst
 }

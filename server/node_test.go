@@ -162,6 +162,8 @@ type served struct {
 	inside  atomic.Int32 // requests that the handler has started
 	plain   atomic.Int32 // of these, requests that bypassed net/http
 	ended   atomic.Int32 // requests that the handler has finished
+	// before, if set, runs before the handler.
+	before atomic.Pointer[http.HandlerFunc]
 }
 
 func newServed(t testing.TB, o Options) *served {
@@ -219,6 +221,9 @@ func serveOn(t testing.TB, o Options, ln net.Listener, dial func(network, addr s
 		s.inside.Add(1)
 		if _, ok := w.(*plainhttp.Response); ok {
 			s.plain.Add(1)
+		}
+		if before := s.before.Load(); before != nil {
+			(*before)(w, r)
 		}
 		next.ServeHTTP(w, r)
 		s.ended.Add(1)

@@ -92,18 +92,19 @@ paths:
     post:
       operationId: ack
       tags: [messages]
-      summary: Ack, extend or nack leases
+      summary: Ack, extend, nack or release leases
       description: Give one handle in receipt_handle, or several in the body.
       parameters:
         - {name: receipt_handle, in: query, schema: {type: string}}
         - name: extend
           in: query
           allowEmptyValue: true
-          schema: {type: string, enum: ["", "false", "true", "1", "0"]}
-          description: Absent or false acks. true or 1 extends the lease. 0 nacks.
+          schema: {type: string, enum: ["", "false", "true", "1", "0", release]}
+          description: Absent or false acks. true or 1 extends the lease. 0 nacks. release ends it without a failure.
         - {$ref: "#/components/parameters/visibility"}
-        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack, the pause before the next delivery. Tracked topics only."}
+        - {name: delay, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: "With a nack or a release, the pause before the next delivery. Tracked topics only."}
         - {name: dead, in: query, schema: {type: boolean}, description: "With a nack, dead-letters the message. Tracked topics only."}
+        - {name: error, in: query, allowEmptyValue: true, schema: {type: string}, description: "With a nack, what went wrong, for the dead letter. Truncated to 256 bytes. A plain topic ignores it."}
         - {$ref: "#/components/parameters/client"}
       requestBody:
         content: {application/json: {schema: {$ref: "#/components/schemas/Handles"}}}
@@ -667,6 +668,7 @@ components:
         topic: {type: string, description: The topic that the message failed in.}
         reason: {type: string, enum: [max_deliveries, rejected, retention]}
         failures: {type: integer}
+        error: {type: string, description: "The error text of the last failure, if it had one."}
     Messages:
       type: object
       required: [messages]

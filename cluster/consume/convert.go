@@ -57,10 +57,12 @@ func NewAck(topic string, h inflight.Handle, a engine.Action) wire.Ack {
 	switch {
 	case a.Op == engine.OpAck:
 		ack.Op = wire.OpAck
-	case a.Op == engine.OpNack:
+	case a.Op == engine.OpPlainNack:
 		ack.Op = wire.OpNack
 	case a.Op == engine.OpExtend && a.For == 0:
 		ack.Op = wire.OpExtend
+	case a.Error != "":
+		ack.Op, ack.Action, ack.For, ack.Error = wire.OpFail, uint8(a.Op), a.For, a.Error
 	default:
 		ack.Op, ack.Action, ack.For = wire.OpApply, uint8(a.Op), a.For
 	}
@@ -73,11 +75,11 @@ func ActionOf(ack wire.Ack) engine.Action {
 	case wire.OpAck:
 		return engine.Action{Op: engine.OpAck}
 	case wire.OpNack:
-		return engine.Action{Op: engine.OpNack}
+		return engine.Action{Op: engine.OpPlainNack}
 	case wire.OpExtend:
 		return engine.Action{Op: engine.OpExtend}
 	}
-	return engine.Action{Op: engine.AckOp(ack.Action), For: ack.For}
+	return engine.Action{Op: engine.AckOp(ack.Action), For: ack.For, Error: ack.Error}
 }
 
 func handles(ds []*engine.Delivery) []inflight.Handle {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
@@ -57,6 +58,9 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 	}
 	local := &engine.ConsumeRequest{
 		Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait, Visibility: m.Visibility,
+		// The reply may wait at the caller for longer than the lease. An older caller would not
+		// confirm, and its consumers' crashes would go uncounted.
+		Tentative: o.opts.Store.State().Knows(metastore.LevelRelease) == nil,
 	}
 	r.OnCancel(local.Cancel)
 	ds, err := take(o.engine, local, count)

@@ -153,3 +153,81 @@ func TestLaggingReplicaWaits(t *testing.T) {
 		}
 	}
 }
+
+func (s *stage) deadLetterAfter(deliveries int) {
+	s.a1.Create(engine.TopicSpec{Name: "dead", Partitions: 1})
+	s.alter(s.a1, engine.TopicPatch{MaxDeliveries: &deliveries, DeadLetterTopic: new("dead")})
+}
+
+// RTY-08: the owner counts an expiry only if the gateway has passed the message on.
+func TestReplyThatOutlastsItsLease(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		s.store(0, 1)
+		request := func(tentative bool) *engine.ConsumeRequest {
+			return &engine.ConsumeRequest{
+				Wait: long, Partition: engine.Pin(0), Visibility: time.Second, Tentative: tentative,
+			}
+		}
+		s.World.Net().Partition(s.b1.ID, s.a1.ID)
+		c := s.start(s.a1, request(false), 1)
+		s.Sleep(3 * time.Second)
+		s.World.Net().Heal()
+		c.gets(1)
+
+		s.Equal(1, s.start(s.a1, request(true), 1).gets(1)[0].DeliveryCount)
+		ds := s.start(s.a1, request(true), 1).gets(1)
+		s.Equal(1, ds[0].DeliveryCount)
+		s.a1.Do(func(n *node.Node) { n.Confirm(ds) })
+		s.Equal(2, s.start(s.a1, request(false), 1).gets(1)[0].DeliveryCount)
+		s.Equal(3, s.start(s.a1, request(false), 1).gets(1)[0].DeliveryCount)
+	})
+}
+
+// RTY-08: a gateway that has missed the switch gives messages back with nacks.
+func TestGiveBackDuringTheSwitch(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(0, 2)
+		ds := s.ask(s.a1, 0, 2).gets(2)
+		s.Quorum.Stall(s.a1.Machine, 40*hop)
+		switched := s.b1.Go(func(n *node.Node) {
+			_, err := n.AlterTopic("t", engine.TopicPatch{Tracked: new(true)})
+			s.NoError(err)
+		})
+		s.Sleep(10 * hop)
+		s.a1.Do(func(n *node.Node) {
+			s.False(n.IsTracked("t"))
+			s.NoError(n.GiveBack(ds[0]))
+		})
+		switched()
+		s.Sleep(40 * hop)
+		s.NoError(s.apply(s.a1, ds[1], engine.Action{Op: engine.OpNack}))
+		for _, d := range s.ask(s.b1, 0, 2).gets(2) {
+			s.EqualValues(1+d.Offset, d.DeliveryCount, "only the consumer's nack counts")
+		}
+	})
+}
+
+// RTY-08, RTY-09
+func TestReleaseAndErrorTextThroughAGateway(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		s.deadLetterAfter(1)
+		s.store(0, 3)
+		ds := s.ask(s.a1, 0, 3).gets(3)
+		s.NoError(s.apply(s.a2, ds[0], engine.Action{Op: engine.OpRelease}))
+		s.NoError(s.apply(s.a2, s.ask(s.a1, 0, 1).gets(1)[0], engine.Action{Op: engine.OpReleaseAfter, For: time.Second}))
+		s.ask(s.a1, 0, 1).fails(engine.ErrEmpty)
+		d := s.ask(s.a1, long, 1).gets(1)[0]
+		s.Equal(1, d.DeliveryCount)
+
+		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpNack, Error: "no"}))
+		s.a2.Do(func(n *node.Node) {
+			handles := []inflight.Handle{ds[1].Handle, ds[2].Handle}
+			s.Equal([]error{nil, nil}, n.ApplyBatch("t", handles, engine.Action{Op: engine.OpReject, Error: "no"}))
+		})
+		s.Sleep(2 * time.Second)
+		gateway := s.Others(s.Owner("dead", 0))[0]
+		for _, letter := range s.start(gateway, &engine.ConsumeRequest{Topic: "dead", Wait: long}, 3).gets(3) {
+			s.Equal("no", letter.DeadLetter.Error)
+		}
+	})
+}

@@ -33,7 +33,7 @@ func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 }
 
-// catchSIGPIPE turns SIGPIPE into a write error, so that a command can still nack a message it
+// catchSIGPIPE turns SIGPIPE into a write error, so that a command can still release a message it
 // failed to print.
 func catchSIGPIPE() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 

@@ -160,13 +160,17 @@ func isTemporary(err error) bool {
 		errors.Is(err, client.ErrServer) || errors.Is(err, client.ErrTooMany)
 }
 
-// handle prints a message and acks it, even after an interrupt. If printing fails, it nacks the
-// message.
+// handle prints a message and acks it, even after an interrupt. If printing fails, it releases
+// the message, which is not to blame.
 func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 	if err := s.app.printMessage(m, s.raw); err != nil {
-		if nack := s.client.Nack(context.Background(), s.topic, m.Handle); nack != nil {
-			s.app.note("cannot nack [p%d @%d]; it will be redelivered when its lease expires: %v",
-				m.Partition, m.Offset, nack)
+		giveBack := s.client.Release
+		if m.DeliveryCount == 0 { // the same in a plain topic, and every server knows it
+			giveBack = s.client.Nack
+		}
+		if failed := giveBack(context.Background(), s.topic, m.Handle); failed != nil {
+			s.app.note("cannot release [p%d @%d]; it will be redelivered when its lease expires: %v",
+				m.Partition, m.Offset, failed)
 		}
 		return err
 	}
@@ -211,6 +215,9 @@ func attributeText(m *client.Message) string {
 	}
 	if d := m.DeadLetter; d != nil {
 		add("dead", fmt.Sprintf("%s:%s:%d", d.Topic, d.Reason, d.Failures))
+		if d.Error != "" {
+			add("error", d.Error)
+		}
 	}
 	return b.String()
 }

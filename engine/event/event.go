@@ -248,15 +248,16 @@ type Cause uint8
 
 // Values of Cause.
 const (
-	CauseNack     Cause = iota // the consumer released it
+	CauseNack     Cause = iota // the consumer nacked or rejected it
 	CauseCancel                // handed over to a request that had been cancelled (INF-37)
 	CauseReadFail              // a transient read error (LOG-13, LOG-17)
 	CauseCut                   // reserved for a batch but left out of the response (CON-32)
-	CauseUnsent                // the response did not reach the consumer; see engine.OpRelease
+	CauseRelease               // the consumer released it, which is no failure
+	CauseUnsent                // the response did not reach the consumer; see engine.OpGiveBack
 )
 
 func (c Cause) String() string {
-	return [...]string{"nack", "cancelled hand-over", "read failed", "cut from a batch", "response not sent"}[c]
+	return [...]string{"nack", "cancelled hand-over", "read failed", "cut from a batch", "release", "response not sent"}[c]
 }
 
 func (Opened) IsEvent()           {}

@@ -170,3 +170,13 @@ func (LedgerFailed) IsEvent()  {}
 func (Forwarding) IsEvent()    {}
 func (DeadLettered) IsEvent()  {}
 func (OpenExpired) IsEvent()   {}
+
+// LeaseConfirmed reports that a live lease of a tracked topic has reached its consumer, so that its
+// expiry counts as a failure. It is a detailed event.
+type LeaseConfirmed struct {
+	Key    base.Key
+	Offset int64
+	Nonce  base.Nonce
+}
+
+func (LeaseConfirmed) IsEvent() {}

@@ -28,6 +28,8 @@
 //	    or [Share.Overflow] while spills fail. No entry is added while 65,536 are dying.
 //	L7  The end file covers only bytes of the journal that were durable. If they are not intact,
 //	    the journal is damaged. A bad batch after them is a torn tail.
+//	L8  An error text has at most 256 bytes. One is added only for a dying entry, or while there are
+//	    fewer than an eighth of [Options.Capacity]. Runs hold none.
 //
 // # Clock
 //

@@ -28,6 +28,7 @@ import (
 //	  count, and for each entry, by offset: offset minus the previous one, clock minus due, clock
 //	         minus arrived, failures, reason for dying
 //	  count, and for each settled offset, ascending: offset minus the previous one
+//	  to the end of the body, for each of the entries that has an error text: offset, size, text
 //
 // The checkpoint is synced before the file gets its name, so a bad one is corruption. A bad batch
 // ends the journal (L2) if a power loss may have torn it, which the end file decides; see end.go.
@@ -90,6 +91,12 @@ func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
 	for _, offset := range b.Settled {
 		put(offset - previous)
 		previous = offset
+	}
+	for _, e := range b.Entries {
+		if text := b.Errors[e.Offset]; text != "" {
+			put(e.Offset, int64(len(text)))
+			dst = append(dst, text...)
+		}
 	}
 	body := dst[head+batchHead:]
 	sum = crc32.Update(sum, castagnoli, body)
@@ -170,11 +177,25 @@ func (r *replay) apply(body []byte) bool {
 	for n, offset := r.count(), int64(0); n > 0 && !r.bad; n-- {
 		offset += r.within(0, r.Mark-1-offset)
 		r.changed[offset] = Entry{Offset: -1}
+		delete(r.Errors, offset)
 	}
-	return !r.bad && len(r.body) == 0
+	for len(r.body) > 0 && !r.bad {
+		r.applyError()
+	}
+	return !r.bad
+}
+
+func (r *replay) applyError() {
+	offset, size := r.within(0, r.Mark-1), r.within(1, record.MaxError)
+	r.bad = r.bad || size > int64(len(r.body))
+	if !r.bad {
+		r.setError(offset, string(r.body[:size]))
+		r.body = r.body[size:]
+	}
 }
 
 func (r *replay) put(e Entry) {
+	delete(r.Errors, e.Offset)
 	if n := len(r.Entries); len(r.changed) == 0 && (n == 0 || r.Entries[n-1].Offset < e.Offset) {
 		r.Entries = append(r.Entries, e)
 	} else {
@@ -195,6 +216,11 @@ func (r *replay) finish() State {
 	}
 	if slices.SortFunc(r.Entries, byOffset); len(r.Entries) == 0 {
 		r.Entries = nil
+	}
+	texts := r.Errors
+	r.Errors = nil
+	for _, e := range r.Entries {
+		r.setError(e.Offset, texts[e.Offset])
 	}
 	return r.State
 }

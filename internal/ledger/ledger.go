@@ -100,6 +100,9 @@ type Ledger struct {
 	traffic        int // see Demand
 	lost           int64
 
+	// errors has the text of an open message's last failure, if it had one and there was room (L8).
+	errors map[int64]string
+
 	runs     []*openRun
 	runsLow  int64    // the lowest Low of all runs
 	earliest *openRun // the loadable run with the lowest NextMs, or nil
@@ -111,9 +114,10 @@ type Ledger struct {
 // openEntry is an entry in memory.
 type openEntry struct {
 	Entry
-	// visibility is the length of the current lease once it has reached its consumer, and 0
+	// visibility is the length of the current lease once it is on its way to a consumer, and 0
 	// otherwise.
 	visibility time.Duration
+	confirmed  bool // the current lease has reached its consumer
 	adopted    bool // the current lease is older than the ledger
 }
 
@@ -126,6 +130,7 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		mark:      max(s.Mark, settled.Committed+1),
 		arrivedMs: math.MinInt64, low: settled.Committed + 1, inherited: slices.Clone(settled.Ahead),
 		open: make(map[int64]openEntry, len(s.Entries)), delayed: make(queue, 0, len(s.Entries)),
+		errors: map[int64]string{},
 	}
 	if l.observe == nil {
 		l.observe = func(Change) {}
@@ -134,8 +139,12 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 	l.SetPolicy(o.Policy)
 	l.SetShare(Share{Capacity: o.Capacity})
 	for _, e := range s.Entries {
-		if !l.isSettled(e.Offset) {
-			l.add(e)
+		if l.isSettled(e.Offset) {
+			continue
+		}
+		l.add(e)
+		if text := s.Errors[e.Offset]; text != "" {
+			l.errors[e.Offset] = text
 		}
 	}
 	for _, r := range s.Runs {
@@ -254,20 +263,31 @@ func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
 	return count, l.policy.MaxDeliveries >= 3 && count >= int(l.policy.MaxDeliveries)
 }
 
-// Confirm records that a lease of the given length is about to reach its consumer. Only then does
-// its expiry count as a failure (RTY-08).
-func (l *Ledger) Confirm(offset int64, visibility time.Duration) {
+// Offer records that a lease of the given length is on its way to a consumer.
+func (l *Ledger) Offer(offset int64, visibility time.Duration) {
 	if e := l.open[offset]; !e.adopted {
 		e.visibility = visibility
 		l.open[offset] = e
 	}
 }
 
-// Visibility returns the length of an offset's confirmed lease, or 0.
+// Confirm records that an offered lease has reached its consumer. Only then does its expiry count
+// as a failure (RTY-08).
+func (l *Ledger) Confirm(offset int64) {
+	if e := l.open[offset]; e.visibility != 0 {
+		e.confirmed = true
+		l.open[offset] = e
+	}
+}
+
+// Adopted reports whether an offset's lease is older than the ledger.
+func (l *Ledger) Adopted(offset int64) bool { return l.open[offset].adopted }
+
+// Visibility returns the length of an offset's offered lease, or 0.
 func (l *Ledger) Visibility(offset int64) time.Duration { return l.open[offset].visibility }
 
-// Unconfirm undoes Confirm for all leases. It is for a partition that has stopped accepting acks,
-// whose consumers are not to blame for what expires.
+// Unconfirm undoes Offer and Confirm for all leases. It is for a partition that has stopped
+// accepting acks, whose consumers are not to blame for what expires.
 func (l *Ledger) Unconfirm() {
 	for offset, e := range l.open { // order-free: each entry is updated on its own
 		if e.visibility != 0 {
@@ -279,6 +299,7 @@ func (l *Ledger) Unconfirm() {
 // Settle removes a leased offset's entry.
 func (l *Ledger) Settle(offset int64) {
 	delete(l.open, offset)
+	delete(l.errors, offset)
 	l.touch(offset)
 }
 
@@ -287,10 +308,10 @@ func (l *Ledger) Release(offset int64) { l.add(l.open[offset].Entry) }
 
 // Expire ends a lease that has run out.
 func (l *Ledger) Expire(offset int64) {
-	if l.open[offset].visibility == 0 {
-		l.Release(offset)
-	} else {
+	if l.open[offset].confirmed {
 		l.Fail(offset, inflight.Retry{})
+	} else {
+		l.Release(offset)
 	}
 }
 
@@ -299,6 +320,9 @@ func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 	e := l.open[offset].Entry
 	if r.Requeue {
 		e.DueMs = max(e.DueMs, l.nowMs)
+		if r.Pause > 0 {
+			e.DueMs = l.nowMs + (r.Pause + time.Millisecond - 1).Milliseconds() + 1 // nowMs is rounded down
+		}
 		l.touch(offset)
 		l.add(e)
 		return
@@ -320,8 +344,22 @@ func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 		e.DueMs = min(e.DueMs, l.nowMs)
 		l.changed(Died, e)
 	}
+	l.setError(e, r.Error)
 	l.add(e)
 }
+
+// setError replaces the text of an entry's last failure. A dying entry always keeps it. Any other
+// needs it only if a change of the settings kills it, so few of those do (L8).
+func (l *Ledger) setError(e Entry, text string) {
+	delete(l.errors, e.Offset)
+	hasRoom := e.Dying != 0 || len(l.errors) < l.capacity/8
+	if text != "" && hasRoom {
+		l.errors[e.Offset] = text
+	}
+}
+
+// LastError returns the text of an open message's last failure, or "".
+func (l *Ledger) LastError(offset int64) string { return l.errors[offset] }
 
 // backoff returns the pause after the given number of failures, with up to a tenth of jitter.
 func (l *Ledger) backoff(failures int32) (ms int64) {
@@ -382,6 +420,7 @@ func (l *Ledger) DropBelow(oldest int64) {
 	l.lost += max(oldest-l.mark, 0) + int64(len(l.open))
 	maps.DeleteFunc(l.open, func(offset int64, _ openEntry) bool { return offset < oldest })
 	l.lost -= int64(len(l.open))
+	maps.DeleteFunc(l.errors, func(offset int64, _ string) bool { return offset < oldest })
 	l.ready.dropBelow(oldest)
 	l.delayed.dropBelow(oldest)
 	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool { return offset < oldest })

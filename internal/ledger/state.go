@@ -14,6 +14,24 @@ type State struct {
 	WallMs  int64
 	Entries []Entry // those that are not in a run
 	Runs    []Run
+	// Errors has the texts of the last failures of Entries, by offset. Other offsets are ignored.
+	Errors map[int64]string
+}
+
+// addEntry appends an entry with its error text, if it has one.
+func (s *State) addEntry(e Entry, text string) {
+	s.Entries = append(s.Entries, e)
+	s.setError(e.Offset, text)
+}
+
+func (s *State) setError(offset int64, text string) {
+	if text == "" {
+		return
+	}
+	if s.Errors == nil {
+		s.Errors = map[int64]string{}
+	}
+	s.Errors[offset] = text
 }
 
 // Cut returns s without the offsets at or above end, for a log that ends there (L5). Run files stay
@@ -71,7 +89,7 @@ func (l *Ledger) Changed() bool {
 func (l *Ledger) Snapshot(now env.Instant, wallMs int64) State {
 	s := State{Mark: l.mark, ClockMs: l.clockAt(now), WallMs: wallMs, Entries: make([]Entry, 0, len(l.open))}
 	for _, e := range l.open { // order-free: sorted when encoded, outside the caller's lock
-		s.Entries = append(s.Entries, e.Entry)
+		s.addEntry(e.Entry, l.errors[e.Offset])
 	}
 	for _, r := range l.runs {
 		s.Runs = append(s.Runs, r.Run)
@@ -91,14 +109,14 @@ func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 	slices.Sort(l.touched)
 	for _, offset := range slices.Compact(l.touched) {
 		if e, open := l.open[offset]; open {
-			b.Entries = append(b.Entries, e.Entry)
+			b.addEntry(e.Entry, l.errors[offset])
 		} else {
 			b.Settled = append(b.Settled, offset)
 		}
 	}
 	for offset := max(l.journaled, l.low); offset < l.mark; offset++ {
 		if e, open := l.open[offset]; open {
-			b.Entries = append(b.Entries, e.Entry)
+			b.addEntry(e.Entry, l.errors[offset])
 		}
 	}
 	for _, r := range l.runs {

@@ -14,9 +14,10 @@ const (
 	LevelOperations = 4 // Change.AvoidTargets
 	LevelTracked    = 5 // Retry
 	LevelPurge      = 6 // ActionPurge
+	LevelRelease    = 7 // releases, error texts and confirmed deliveries
 
 	// Level is this binary's feature level.
-	Level = LevelPurge
+	Level = LevelRelease
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"unicode"
+	"unicode/utf8"
 )
 
 // The field types of a message in a tracked topic. Their values are:
@@ -19,6 +21,7 @@ import (
 //	redriven     empty
 //	dedup        varints: window in milliseconds, records, partition parameter; see Dedup
 //	verdict      uvarint: how many offsets before this record its original is, or 0 if it is one
+//	error        text; follows a dead letter field
 const (
 	fieldID = iota + FieldOrigins + 1
 	fieldSent
@@ -29,6 +32,7 @@ const (
 	fieldRedriven
 	fieldDedup
 	fieldVerdict
+	fieldError
 )
 
 const headerText = 0
@@ -50,6 +54,28 @@ type DeadLetter struct {
 	Topic    string
 	Reason   Reason
 	Failures int // nacks and expired leases in Topic
+	// Error is what the consumer said about the last failure. It is empty if that was an expired
+	// lease.
+	Error string
+}
+
+// MaxError is the maximum size of [DeadLetter.Error] in bytes.
+const MaxError = 256
+
+// ErrorText returns a copy of s that is safe to store and show. Control characters become spaces,
+// invalid UTF-8 becomes U+FFFD, and the characters that do not fit in MaxError bytes are dropped.
+func ErrorText(s string) string {
+	var text []byte
+	for _, r := range s {
+		if unicode.IsControl(r) {
+			r = ' '
+		}
+		if len(text)+utf8.RuneLen(r) > MaxError {
+			break
+		}
+		text = utf8.AppendRune(text, r)
+	}
+	return string(text)
 }
 
 // Reason is why a message was dead-lettered. The zero value means that it was not.
@@ -106,6 +132,9 @@ func (a *Attributes) Append(dst Fields) Fields {
 	if d := a.DeadLetter; d != nil {
 		head := binary.AppendUvarint(append(value, byte(d.Reason)), uint64(d.Failures))
 		dst = AppendField(dst, fieldDeadLetter, append(head, d.Topic...))
+		if d.Error != "" {
+			dst = AppendField(dst, fieldError, append(value, d.Error...))
+		}
 	}
 	if a.Redriven {
 		dst = AppendField(dst, fieldRedriven, nil)
@@ -150,8 +179,12 @@ func (a *Attributes) set(kind uint64, value []byte) {
 		a.Redriven = true
 	case kind == fieldDeadLetter && len(value) > 0:
 		if failures, topic, err := cutUvarint(value[1:]); err == nil {
-			a.DeadLetter = &DeadLetter{string(topic), Reason(value[0]), int(min(failures, 1<<31-1))}
+			a.DeadLetter = &DeadLetter{
+				Topic: string(topic), Reason: Reason(value[0]), Failures: int(min(failures, 1<<31-1)),
+			}
 		}
+	case kind == fieldError && a.DeadLetter != nil:
+		a.DeadLetter.Error = ErrorText(string(value))
 	case kind == fieldHeader:
 		if size, rest, err := cutUvarint(value); err == nil && size < uint64(len(rest)) {
 			if a.Headers == nil {

@@ -241,7 +241,7 @@ func (n *Node) withheld(p *partition, v event.Withheld) {
 func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 	how := model.GivenBack
 	switch v.Cause {
-	case event.CauseNack:
+	case event.CauseNack, event.CauseRelease:
 		if n.cluster == nil || !n.cluster.givenBack(v.Nonce) {
 			how = model.Nacked
 		}

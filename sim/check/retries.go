@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/env"
 	"narad/internal/base"
 	"narad/internal/record"
 	"narad/sim/model"
@@ -17,9 +18,10 @@ import (
 
 // retries is the part of [Messages] that only runs with tracked topics need.
 type retries struct {
-	tracking bool
-	entries  int // the engines' Options.LedgerEntries
-	terms    map[base.Nonce]*terms
+	tracking  bool
+	entries   int // the engines' Options.LedgerEntries
+	terms     map[base.Nonce]*terms
+	passingOn map[int64]bool // by task; see PassesOn
 	// the sums of all steps that wall clocks have made, in nanoseconds
 	forward, backward int64
 	// each incarnation's number of partitions, or 0 if it has changed
@@ -31,6 +33,7 @@ type retries struct {
 func (m *Messages) Track(entries int) {
 	m.retries = retries{tracking: true, entries: entries, terms: map[base.Nonce]*terms{}, partitions: map[topicKey]int32{}}
 	m.dedup = map[dedupSettings]bool{}
+	m.passingOn = map[int64]bool{}
 }
 
 // attributes is the part of a message that only a tracked topic needs.
@@ -57,6 +60,7 @@ type hop struct {
 	// the bounds on the failures, and the possible reasons, in the note of a dead letter
 	least, most int
 	reasons     []record.Reason // empty for a redrive
+	texts       []string        // the possible error texts
 }
 
 // terms is what a lease promises its consumer, and what the consumer has asked of it.
@@ -64,8 +68,11 @@ type terms struct {
 	tracked     bool // it was granted from a ledger
 	least, most int  // bounds on the message's failures
 	undone      Cause
-	limit       int // max_deliveries, or 0 if that has changed since
-	delivered   bool
+	limit       int           // max_deliveries, or 0 if that has changed since
+	delivered   bool          // its owner has passed it on
+	received    env.Instant   // when its consumer got it, or 0
+	confirmed   bool          // its owner knows that
+	via         *Node         // the node that the consumer asked
 	interrupted bool          // its partition was sealed, so that it could not be acked
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
@@ -83,6 +90,23 @@ func (n *Node) Sends(id int, m engine.Message) {
 func (m *Messages) Intends(nonce base.Nonce, a engine.Action) {
 	if t := m.terms[nonce]; t != nil {
 		t.action = a
+	}
+}
+
+// PassesOn records that the current task is about to consume messages that it may never pass on to
+// a consumer, like a server or a redrive. Call the result once the consume has returned.
+func (n *Node) PassesOn() (returned func()) {
+	task := n.World.Current().ID()
+	n.Messages.passingOn[task] = true
+	return func() { delete(n.Messages.passingOn, task) }
+}
+
+// Sent records that such a task has sent messages to their consumer.
+func (n *Node) Sent(ds []*engine.Delivery) {
+	for _, d := range ds {
+		if t := n.Messages.terms[d.Handle.Nonce]; t != nil {
+			t.received, t.via = env.Instant(n.now()), n
+		}
 	}
 }
 
@@ -151,7 +175,7 @@ func (e *message) checkSent(message int, id string, headers map[string]string) e
 func (e *message) checkNote(message int, topic string, note *record.DeadLetter) error {
 	if note == nil || slices.ContainsFunc(e.tracked.hops, func(h hop) bool {
 		return h.from == note.Topic && h.to.name == topic && slices.Contains(h.reasons, note.Reason) &&
-			h.least <= note.Failures && note.Failures <= h.most
+			h.least <= note.Failures && note.Failures <= h.most && slices.Contains(h.texts, note.Error)
 	}) {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/env"
 	"narad/internal/base"
 	"narad/internal/ledger"
 	"narad/internal/record"
@@ -64,7 +65,9 @@ func (n *Node) seeTracked(v engine.Event) {
 	case event.Leased:
 		n.leasedTracked(n.parts[v.Key], v, now)
 	case event.Delivered:
-		n.Messages.terms[v.Nonce].delivered = true
+		n.deliveredTracked(n.Messages.terms[v.Nonce])
+	case event.LeaseConfirmed:
+		n.Messages.terms[v.Nonce].confirmed = true
 	case event.Acked:
 		if p := n.parts[v.Key]; p.model.Tracked() {
 			p.model.Settled(v.Offset, now.True)
@@ -210,27 +213,68 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), want)
 }
 
-// nacked counts a failure.
+// deliveredTracked notes that a consume has returned. Its caller is the consumer only if that has
+// embedded the engine.
+func (n *Node) deliveredTracked(t *terms) {
+	t.delivered = true
+	if n.cluster == nil && !n.Messages.passingOn[n.World.Current().ID()] {
+		t.received, t.via = env.Instant(n.now()), n
+	}
+}
+
+// nacked counts a failure, unless the consumer has asked for a release (RTY-08).
 func (n *Node) nacked(p *partition, v event.LeaseEnded) {
-	a := n.Messages.terms[v.Nonce].action
-	r := model.Retry{HasPause: a.Op == engine.OpNackAfter, Reject: a.Op == engine.OpReject}
+	t := n.Messages.terms[v.Nonce]
+	a := t.action
+	switch {
+	case a.Op == engine.OpRelease:
+		return
+	case a.Op == engine.OpReleaseAfter:
+		p.model.Pause(v.Offset, a.For, n.time())
+		return
+	case v.Cause == event.CauseRelease && !t.tracked && n.cluster != nil:
+		n.Excuse("uncounted failure", "lease and nack of a plain topic")
+		return
+	}
+	r := model.Retry{HasPause: a.Op == engine.OpNackAfter, Reject: a.Op == engine.OpReject, Error: a.Error}
 	if r.HasPause {
 		r.Pause = a.For
 	}
 	p.model.Fail(v.Offset, r, n.time())
 }
 
-// expiredTracked counts a failure for each expired lease that a consumer could have acked (RTY-08).
+// expiredTracked counts a failure for each expired lease that a consumer received and could have
+// acked, and for no other (RTY-08).
 func (n *Node) expiredTracked(p *partition, at int64, now model.Time) {
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
 		switch t := n.termsOf(p, o); {
 		case !t.tracked || at < lease.Expiry || t.interrupted:
-		case t.delivered:
+		case t.received == 0:
+			n.Goal("a lease expired before its delivery")
+		case t.confirmed:
 			p.model.Fail(o, model.Retry{}, now)
 		default:
-			n.Goal("a lease expired before its delivery")
+			n.checkUncounted(p, o, t, env.Instant(now.True-(at-lease.Expiry)))
 		}
+	}
+}
+
+// confirmTime is how long an owner may take to learn that a consumer has received a message.
+const confirmTime = 250 * time.Millisecond
+
+// checkUncounted checks that an owner had no way to know that the consumer of a lease, which ended
+// at the true time expiry, had received it (RTY-08).
+func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.Instant) {
+	var cause Cause
+	switch {
+	case expiry.Sub(t.received) < confirmTime:
+		cause = "received at the end of its lease"
+	case n.cluster != nil:
+		cause = n.cluster.CauseOrLag(t.received, n, t.via)
+	}
+	if !n.Excuse("uncounted failure", cause) {
+		n.failPart(p, model.Violate("RTY-08", "a consumer held offset %d for %v, but the expiry of its lease is no failure", offset, expiry.Sub(t.received)))
 	}
 }
 
@@ -242,6 +286,7 @@ func (n *Node) ledgerChanged(p *partition, c ledger.Change) {
 		}
 	case ledger.Revived:
 		n.Goal("RTY-09 revived")
+		p.model.Message(c.Offset).MayLoseText()
 	case ledger.Duplicate:
 		n.dropped(p, c.Offset)
 	}
@@ -260,6 +305,7 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 	}
 	for _, o := range v.Offsets {
 		m, h := p.model.Message(o), hop{node: n, from: p.key.Topic, to: to}
+		h.texts = m.Texts()
 		h.least, h.most = m.Failures()
 		exhausted, rejected, outlasting := m.MayDie()
 		for reason, may := range [...]bool{record.MaxDeliveries: exhausted, record.Rejected: rejected, record.Retention: outlasting} {

@@ -25,6 +25,7 @@ type Time struct{ True, Forward, Backward int64 }
 type Retry struct {
 	Pause            time.Duration
 	HasPause, Reject bool
+	Error            string
 }
 
 // wait is a delay or a pause.
@@ -52,6 +53,7 @@ type progress struct {
 	pause    wait // after the last failure
 	doomed   bool // it must go to the dead-letter topic, whatever its failures
 	settled  bool
+	lastText int // index in Message.texts of the last failure's
 }
 
 // Message is the model of one offset of a tracked partition.
@@ -67,6 +69,8 @@ type Message struct {
 	// why it may be waiting for the dead-letter topic
 	exhausted, rejected, outlasting bool
 
+	texts []string // the error texts of its failures, and "" wherever the owner may have dropped one
+
 	// Undone is the cause of the latest loss of an ack or a failure, or "".
 	Undone string
 }
@@ -78,6 +82,12 @@ func (m *Message) Failures() (least, most int) { return m.least.failures, m.fail
 func (m *Message) MayDie() (exhausted, rejected, outlasting bool) {
 	return m.exhausted, m.rejected, m.outlasting
 }
+
+// Texts returns the error texts that the message's dead letter may have.
+func (m *Message) Texts() []string { return slices.Clone(m.texts[m.least.lastText:]) }
+
+// MayLoseText records that the message is not dying, so that its owner need not keep its text.
+func (m *Message) MayLoseText() { m.texts = append(slices.Clip(m.texts), "") }
 
 func (m *Message) mayDie() bool { return m.exhausted || m.rejected || m.outlasting }
 
@@ -206,6 +216,18 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 	}
 	p.step(offset, now.True)
 	m.least = progress{failures: m.least.failures + 1, pause: wait{now, low}, doomed: doomed}
+	m.least.lastText, m.texts = len(m.texts), append(slices.Clip(m.texts), r.Error)
+	limit := p.policy.MaxDeliveries
+	if dies := doomed || limit > 0 && m.least.failures >= limit; !dies {
+		m.MayLoseText()
+	}
+}
+
+// Pause records a release with a delay, which is no failure.
+func (p *Partition) Pause(offset int64, d time.Duration, now Time) {
+	m := p.step(offset, now.True)
+	m.waitsFor(now.True, d)
+	m.least.pause = wait{now, d}
 }
 
 // Settled records that an offset was acked or dead-lettered at the true time now.

@@ -277,6 +277,9 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		r.violations = append(r.violations, fmt.Sprintf("RTY-08: %v has no delivery count", d.copy))
 	}
 	r.checkFields(m, number)
+	if note := m.DeadLetter; note != nil && (note.Reason == "rejected") != (note.Error == client.ErrReject.Error()) {
+		r.violations = append(r.violations, fmt.Sprintf("RTY-09: %v has %+v, but only rejections have a text", d.copy, *note))
+	}
 	if s.topic != source || m.Topic != topic || s.key != string(m.Key) {
 		r.violations = append(r.violations, fmt.Sprintf("%v: message %d has topic %q and key %q, but was produced to %q with %q", d.copy, number, m.Topic, m.Key, s.topic, s.key))
 	}
@@ -305,7 +308,10 @@ func (r *run) finish(d delivery) {
 func (r *run) settle(d delivery, what verb) outcome {
 	l := r.now()
 	do := [...]func(context.Context, string, string) error{
-		ack: l.client.Ack, nack: l.client.Nack, extend: l.client.Extend, reject: l.client.Reject,
+		ack: l.client.Ack, nack: l.client.Nack, extend: l.client.Extend, release: l.client.Release,
+		reject: func(ctx context.Context, topic, handle string) error {
+			return l.client.Fail(ctx, topic, handle, client.ErrReject)
+		},
 		postpone: func(ctx context.Context, topic, handle string) error {
 			return l.client.NackAfter(ctx, topic, handle, postponement)
 		},

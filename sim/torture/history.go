@@ -76,10 +76,11 @@ const (
 	extend
 	postpone // a nack with a delay
 	reject
+	release
 )
 
-// fails reports whether v ends a lease without settling its message.
-func (v verb) fails() bool { return v != ack && v != extend }
+// fails reports whether v counts as a failure.
+func (v verb) fails() bool { return v == nack || v == postpone || v == reject }
 
 // history is everything that clients observed across restarts, from an empty queue to a drained
 // one.

@@ -21,6 +21,7 @@ const never = int64(1) << 62
 
 var modelOps = [...]model.CopyOp{
 	ack: model.OpAck, nack: model.OpNack, extend: model.OpExtend, postpone: model.OpNack, reject: model.OpNack,
+	release: model.OpNack,
 }
 
 // linear is porcupine's verdict on all stored copies.

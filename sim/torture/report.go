@@ -66,7 +66,7 @@ func (v *Report) check(h *history, drained time.Duration) {
 		v.Produced.add(p.outcome)
 	}
 	for _, s := range h.settled {
-		[...]*Outcomes{ack: &v.Acks, nack: &v.Nacks, extend: &v.Extends, postpone: &v.Nacks, reject: &v.Nacks}[s.verb].add(s.outcome)
+		[...]*Outcomes{ack: &v.Acks, nack: &v.Nacks, extend: &v.Extends, postpone: &v.Nacks, reject: &v.Nacks, release: &v.Nacks}[s.verb].add(s.outcome)
 	}
 	f := h.check()
 	v.Deliveries, v.Copies, v.Duplicates, v.Undone, v.OldestUndone, v.Violations = len(h.deliveries), f.copies, f.doubles, f.undone, f.oldest, f.violations

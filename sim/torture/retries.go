@@ -60,7 +60,8 @@ func leasesOf(leases []*lease, message int) []*lease {
 func (c *checker) follows(l *lease, d *delivery) {
 	p := l.delivery
 	calm := !c.disturbed(d.copy, min(p.call, d.call), max(p.ret, d.ret))
-	if calm && d.count == p.count && p.handle < d.handle {
+	repeats := calm && d.count == p.count && p.handle < d.handle
+	if repeats && !c.mayBeUncounted(l) && !c.mayBeUncounted(c.leases[d.handle]) {
 		c.violation("RTY-08: %v has delivery count %d at both %v and %v", d.copy, d.count, p.ret, d.ret)
 	}
 	for _, s := range l.settles {
@@ -77,6 +78,32 @@ func (c *checker) follows(l *lease, d *delivery) {
 			c.redelivered(s, d, "RTY-06", fmt.Sprintf("the pause is %v short: nacked", early))
 		}
 	}
+}
+
+func (l *lease) released() bool {
+	return slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb == release && s.outcome == ok })
+}
+
+// mayBeUncounted reports whether a lease can have ended without a failure on a calm partition: it
+// was released, or a fault kept its owner from learning that the response had been sent (RTY-08).
+func (c *checker) mayBeUncounted(l *lease) bool {
+	for _, s := range l.settles {
+		switch {
+		case s.verb == release && s.outcome != refused:
+			return true
+		case s.verb != extend && s.outcome == ok:
+			return false
+		}
+	}
+	d := l.delivery
+	from, to := d.call, d.ret+time.Second
+	switch {
+	case c.evidence != nil:
+		return c.evidence.excuse("expiry not counted", c.evidence.find(^SkewsClock, from, to, anywhere))
+	case c.cluster != nil:
+		return slices.ContainsFunc(c.cluster.faults, func(f fault) bool { return f.to >= from && f.from <= to })
+	}
+	return d.process < len(c.deaths) && c.deaths[d.process].stopped > c.visibility/2
 }
 
 // pauseAfter returns the shortest pause after a delivery has failed in the given way.
@@ -118,7 +145,7 @@ func (c *checker) failuresFrom(l *lease, by time.Duration) int {
 	switch {
 	case l.acked() && !c.disturbed(d.copy, d.call, by):
 		return 0
-	case l.acked():
+	case l.acked(), l.released():
 		return c.expiries(d.copy.topic, 0, d.call, by)
 	case slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb.fails() && s.outcome != refused && s.call <= by }):
 		return 1 + c.expiries(d.copy.topic, 0, d.call, by)

@@ -67,6 +67,8 @@ func TestRetryChecks(t *testing.T) {
 			s.wait(time.Minute)
 			s.acked(0, "x", 2)
 		}, "cannot have failed"},
+		"a release":                {func(s *builder) { s.counted(0, "a", 1); s.settle("a", release, ok); s.acked(0, "x", 1) }, ""},
+		"a release counts":         {func(s *builder) { s.counted(0, "a", 1); s.settle("a", release, ok); s.acked(0, "x", 2) }, "cannot have failed"},
 		"an expiry does not count": {func(s *builder) { s.counted(0, "a", 1); s.wait(time.Second); s.acked(0, "x", 1) }, "at both"},
 		"a kill undoes a new nack": {func(s *builder) {
 			s.counted(0, "a", 1)

@@ -101,10 +101,10 @@ func (r *run) checkFields(m *client.Message, number int) {
 	}
 }
 
-// failure returns one of the ways to fail a delivery.
+// failure returns one of the ways to end a delivery without an ack.
 func (r *run) failure(d delivery) verb {
 	if r.isTracked(d.copy.topic) && d.count > 0 {
-		return []verb{nack, nack, nack, nack, nack, nack, postpone, reject}[rand.IntN(8)]
+		return []verb{nack, nack, nack, nack, nack, nack, postpone, reject, release}[rand.IntN(9)]
 	}
 	return nack
 }
@@ -148,7 +148,7 @@ func (r *run) countTracked() (t Tracking) {
 		if d.count > 0 && slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb.fails() && s.outcome == ok }) {
 			t.Failures.Min++
 		}
-		if !l.acked() && (d.count > 0 || r.isTracked(d.copy.topic)) { // a lease may predate the switch
+		if !l.acked() && !l.released() && (d.count > 0 || r.isTracked(d.copy.topic)) { // a lease may predate the switch
 			t.Failures.Max++
 		}
 	}

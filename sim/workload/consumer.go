@@ -80,6 +80,7 @@ func (c *consumer) receive(wait time.Duration) []held {
 	if r.isTracked(c.spec) && r.w.Chance(1, 4) {
 		q.req.Visibility = c.drawVisibility()
 	}
+	q.abandoned = r.plan.Tracked.Entries > 0 && r.w.Chance(1, 12)
 	timeout := wait + 20*time.Second
 	leaves := percent(r.w, r.plan.Clients.Cancel)
 	if leaves {
@@ -108,6 +109,8 @@ type consumeCall struct {
 	deliveries []*engine.Delivery
 	err        error
 	node       *node // if not nil, its checker observes the call inside the process
+	internal   bool  // the messages are for a redrive, not for a consumer
+	abandoned  bool  // a response with tracked messages does not reach the consumer
 }
 
 // newCall prepares a consume request that is about to be sent.
@@ -138,6 +141,7 @@ func (q *consumeCall) ask(eng *engine.Engine) {
 	}
 	n.check.ConsumeBegins()
 	knew, confirmed := n.knows(q.req.Topic, q.req.Visibility > 0), n.confirms()
+	served := q.serve()
 	q.put(n.front(eng))
 	confirmed(q.err)
 	// This is not deferred, because the call never returns in a dead process.
@@ -145,6 +149,7 @@ func (q *consumeCall) ask(eng *engine.Engine) {
 	if f := n.run.cluster; f != nil {
 		f.consumed(q, knew())
 	}
+	served(eng)
 }
 
 func (q *consumeCall) put(to queue) {

@@ -207,6 +207,53 @@ func (c *consumer) drawVisibility() time.Duration {
 	return pick(r.w, 5*time.Millisecond, 300*time.Millisecond, 2*c.spec.Visibility)
 }
 
+// serve prepares a consume as the HTTP server does, and returns the function that responds once it
+// has returned. A single node also has consumers that call the engine themselves.
+func (q *consumeCall) serve() (respond func(*engine.Engine)) {
+	n, r := q.node, q.node.run
+	embedded := r.cluster == nil && !q.internal && !q.abandoned && r.plan.Tracked.Entries > 0 && r.w.Chance(1, 2)
+	if r.plan.Tracked.Entries == 0 || embedded {
+		return func(*engine.Engine) {}
+	}
+	q.req.Tentative = q.req.Tentative || !q.internal
+	returned := n.check.PassesOn()
+	return func(eng *engine.Engine) {
+		returned()
+		plain := func(d *engine.Delivery) bool { return d.DeliveryCount == 0 }
+		switch {
+		case q.err != nil || q.internal:
+		case q.abandoned && !slices.ContainsFunc(q.deliveries, plain):
+			q.abandon(eng)
+		default:
+			q.confirm(eng)
+		}
+	}
+}
+
+// abandon loses a response. The server either notices and gives its messages back, or cannot tell.
+func (q *consumeCall) abandon(eng *engine.Engine) {
+	n, ds := q.node, q.deliveries
+	q.deliveries, q.err = nil, engine.ErrCancelled
+	if n.run.w.Chance(1, 2) {
+		return
+	}
+	for _, d := range ds {
+		_ = n.front(eng).Apply(d.Topic, d.Handle, engine.Action{Op: engine.OpGiveBack}) // or it expires
+	}
+}
+
+func (q *consumeCall) confirm(eng *engine.Engine) {
+	n := q.node
+	n.check.Sent(q.deliveries)
+	if n.member != nil {
+		n.member.Confirm(q.deliveries)
+		return
+	}
+	for _, d := range q.deliveries {
+		_ = eng.Apply(d.Topic, d.Handle, engine.Action{Op: engine.OpConfirm}) // it may have expired
+	}
+}
+
 // poisonLimit is the delivery after which consumers give up on a poison message and ack it.
 const poisonLimit = 8
 
@@ -222,13 +269,18 @@ func (c *consumer) retry(h held) bool {
 	if r.plan.Retention > 0 && r.w.Chance(1, 2) {
 		pause = r.plan.Retention + time.Minute
 	}
-	switch r.w.Choose(6) {
+	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
+	switch r.w.Choose(8) {
 	case 0, 1:
-		c.apply(h, engine.Action{Op: engine.OpNack})
+		c.apply(h, engine.Action{Op: engine.OpNack, Error: text})
 	case 2:
-		c.apply(h, engine.Action{Op: engine.OpNackAfter, For: pause})
+		c.apply(h, engine.Action{Op: engine.OpNackAfter, For: pause, Error: text})
 	case 3:
-		c.apply(h, engine.Action{Op: engine.OpReject})
+		c.apply(h, engine.Action{Op: engine.OpReject, Error: text})
+	case 6:
+		c.apply(h, engine.Action{Op: engine.OpRelease})
+	case 7:
+		c.apply(h, engine.Action{Op: engine.OpReleaseAfter, For: drawPause(r.w, r.plan.Tracked.Horizon)})
 	case 4:
 		c.apply(h, engine.Action{Op: engine.OpExtend, For: c.drawVisibility()})
 		if r.e.Sleep(r.duration(0, 400*time.Millisecond)); !poison {
@@ -243,7 +295,7 @@ func (c *consumer) apply(h held, a engine.Action) {
 	if a.Op == engine.OpExtend {
 		op = model.OpExtend
 	}
-	h.needsSetting = a.For > 0 || a.Op == engine.OpNackAfter || a.Op == engine.OpReject
+	h.needsSetting = a.For > 0 || a.Op == engine.OpNackAfter || a.Op == engine.OpReleaseAfter || a.Op == engine.OpReject
 	c.node.run.messages.Intends(h.handle.Nonce, a)
 	c.settleAll([]held{h}, op, func(q queue, topic string, handles []inflight.Handle) []error {
 		return []error{q.Apply(topic, handles[0], a)}
@@ -385,6 +437,7 @@ type redriver struct {
 func (d *redriver) ConsumeBatch(request *engine.ConsumeRequest, count int) ([]*engine.Delivery, error) {
 	q := d.newCall(0)
 	q.req.Visibility, q.count = request.Visibility, count
+	q.req.Tentative, q.internal = request.Tentative, true
 	q.ask(d.eng)
 	d.held = append(d.held, d.accept(q)...)
 	return q.deliveries, q.err

@@ -56,8 +56,8 @@ func TestWorker(t *testing.T) {
 		}
 	}
 	require.Equal(t, map[string]client.DeadLetter{
-		"bad":  {Topic: "jobs", Reason: "max_deliveries", Failures: 3},
-		"junk": {Topic: "jobs", Reason: "rejected", Failures: 1},
+		"bad":  {Topic: "jobs", Reason: "max_deliveries", Failures: 3, Error: "negative job"},
+		"junk": {Topic: "jobs", Reason: "rejected", Failures: 1, Error: "message rejected: unexpected end of JSON input"},
 	}, dead)
 	require.Eventually(t, func() bool {
 		jobs, err := c.Topic(ctx, "jobs")

@@ -12,7 +12,8 @@ var (
 	OpExtend   = newOp(11, "extend_ack") // Lease → nothing
 	OpNack     = newOp(12, "nack")       // Lease → nothing
 	OpAckBatch = newOp(13, "ack_batch")  // AckBatch → AckResults
-	OpApply    = newOp(14, "apply")      // Ack → nothing; only in a tracked topic
+	OpApply    = newOp(14, "apply")      // Ack → nothing; only in a tracked topic, or for a release
+	OpFail     = newOp(15, "fail")       // Ack → nothing; OpApply with an error text
 )
 
 // MaxAcks is the largest number of records in an [AckBatch].
@@ -37,20 +38,24 @@ func (m *Lease) Fields(c *Codec) {
 
 // Ack is an operation on a lease.
 type Ack struct {
-	Op    Op // OpAck, OpExtend, OpNack or OpApply
+	Op    Op // OpAck, OpExtend, OpNack, OpApply or OpFail
 	Lease Lease
-	// Action and For are the two fields of an engine.Action. Only OpApply has them.
+	// The rest is an engine.Action. OpFail has all of it, and OpApply all but Error.
 	Action uint8
 	For    time.Duration
+	Error  string
 }
 
 // Fields implements [Message]. It omits Op, which travels in the frame or in the batch, so the
 // decoder must know it.
 func (m *Ack) Fields(c *Codec) {
 	m.Lease.Fields(c)
-	if m.Op == OpApply {
+	if m.Op == OpApply || m.Op == OpFail {
 		Int(c, &m.Action)
 		Int(c, &m.For)
+	}
+	if m.Op == OpFail {
+		String(c, &m.Error)
 	}
 }
 
@@ -61,7 +66,7 @@ type AckBatch struct{ Acks []Ack }
 func (m *AckBatch) Fields(c *Codec) {
 	List(c, &m.Acks, MaxAcks, func(c *Codec, a *Ack) {
 		Int(c, &a.Op)
-		c.Check(a.Op == OpAck || a.Op == OpExtend || a.Op == OpNack || a.Op == OpApply)
+		c.Check(a.Op == OpAck || a.Op == OpExtend || a.Op == OpNack || a.Op == OpApply || a.Op == OpFail)
 		a.Fields(c)
 	})
 }

@@ -43,6 +43,7 @@
 //	placement.go             whether a commit runs on the loop or beside it
 //	workers.go               the goroutines that take turns at the loop
 //	socket.go                a net.Conn on top of the loop; deadlines; detecting disconnects
+//	peer.go                  whether the client is still there, and what it has been sent
 //	poller.go, epoll_*.go    sources of events
 //	conn.go                  the life of a request
 //	head.go                  request line and headers

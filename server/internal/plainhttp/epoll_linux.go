@@ -107,3 +107,22 @@ func (fd rawSocket) peek() (int, error) {
 	n, _, err := unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_PEEK)
 	return n, err
 }
+
+func (fd rawSocket) peer() Peer { return peerOfSocket(int(fd)) }
+
+// TCP states, from the kernel's tcp_states.h.
+const tcpEstablished, tcpClose = 1, 7
+
+func peerOfSocket(fd int) Peer {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return Peer{}
+	}
+	p := Peer{HungUp: info.State != tcpEstablished, Reset: info.State == tcpClose}
+	if p.HungUp || info.Unacked > 0 || info.Notsent_bytes > 0 {
+		// Unlike the counts in info, these outlast a reset. They are 0 after an error.
+		p.Unacked, _ = unix.IoctlGetInt(fd, unix.SIOCOUTQ)
+		p.Unsent, _ = unix.IoctlGetInt(fd, unix.SIOCOUTQNSD)
+	}
+	return p
+}

@@ -26,6 +26,7 @@ type descriptor interface {
 	read(p []byte) (int, error)
 	write(p []byte) (int, error)
 	peek() (int, error) // like a read of one byte, which it leaves unread
+	peer() Peer
 	closeWrite() error
 	close()
 }
@@ -154,6 +155,12 @@ func (d *emulated) peek() (int, error) {
 	d.poller.mu.Lock()
 	defer d.poller.mu.Unlock()
 	return d.result(min(len(d.unread), 1))
+}
+
+func (d *emulated) peer() Peer {
+	d.poller.mu.Lock()
+	defer d.poller.mu.Unlock()
+	return Peer{HungUp: d.readErr != nil}
 }
 
 func (d *emulated) closeWrite() error { return closeWrite(d.Conn) }

@@ -43,7 +43,7 @@ func message(key, payload []byte, fields record.Fields) Message {
 		m.Attributes.Headers = append(m.Attributes.Headers, preview([]byte(name+"="+a.Headers[name])))
 	}
 	if d := a.DeadLetter; d != nil {
-		m.Attributes.DeadLetter = &DeadLetter{preview([]byte(d.Topic)), d.Reason.String(), d.Failures}
+		m.Attributes.DeadLetter = &DeadLetter{preview([]byte(d.Topic)), d.Reason.String(), d.Failures, d.Error}
 	}
 	return m
 }
@@ -68,6 +68,9 @@ func attributesText(a *Attributes) string {
 	}
 	if d := a.DeadLetter; d != nil {
 		words = append(words, fmt.Sprintf("dead letter of %s (%s, %s)", d.Topic, d.Reason, plural(int64(d.Failures), "failure", "failures")))
+		if d.Error != "" {
+			words = append(words, fmt.Sprintf("error %q", d.Error))
+		}
 	}
 	return "\t[" + strings.Join(append(words, a.Headers...), ", ") + "]"
 }

@@ -343,6 +343,7 @@ type DeadLetter struct {
 	Topic    string `json:"topic"`
 	Reason   string `json:"reason"`
 	Failures int    `json:"failures"`
+	Error    string `json:"error,omitempty"`
 }
 
 // Change is a change in the metastore's journal.

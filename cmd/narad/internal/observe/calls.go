@@ -2,6 +2,7 @@ package observe
 
 import (
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -45,8 +46,9 @@ func (o *Observer) Called(op wire.Op, took time.Duration, err error) {
 	series := slot.Load()
 	series.outcomes[outcomeOf(err)].Add(1)
 	series.seconds.took(took)
+	ackOps := []wire.Op{wire.OpAck, wire.OpExtend, wire.OpNack, wire.OpApply, wire.OpFail, wire.OpAckBatch}
 	switch {
-	case op != wire.OpAck && op != wire.OpExtend && op != wire.OpNack && op != wire.OpApply && op != wire.OpAckBatch:
+	case !slices.Contains(ackOps, op):
 	case errors.Is(err, rpc.ErrNotSent):
 		o.peers.ackFailures.WithLabelValues(op.String(), "not_sent").Inc()
 	case errors.Is(err, rpc.ErrUnknown):

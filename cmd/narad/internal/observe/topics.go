@@ -32,14 +32,14 @@ type topicSeries struct {
 
 // endings is the number of ways a lease can end without an ack: each event.Cause, plus expiry.
 const (
-	endedExpired = int(event.CauseCut) + 1
+	endedExpired = int(event.CauseRelease) + 1
 	endings      = endedExpired + 1
 )
 
 // endingNames are the values of the cause label.
 var endingNames = [endings]string{
 	event.CauseNack: "nack", event.CauseCancel: "client_left", event.CauseReadFail: "read_failed", event.CauseCut: "batch_cut",
-	endedExpired: "expired",
+	event.CauseRelease: "release", endedExpired: "expired",
 }
 
 // endingOf returns the index of a cause in endingNames.

@@ -60,6 +60,7 @@ func TestTrackedSeries(t *testing.T) {
 	r.o.Listen(event.OpenExpired{Key: key, Count: 3})
 	r.o.Listen(event.LedgerCut{Key: key, Mark: 9, HW: 5})
 	r.o.Listen(event.LeaseEnded{Key: key, Cause: event.CauseUnsent})
+	r.o.Listen(event.LeaseEnded{Key: key, Cause: event.CauseRelease})
 	r.await("narad_dead_letters_total", "reason=max_deliveries topic=jobs", 1)
 	r.await("narad_message_failures_total", "topic=jobs", 2)
 	r.await("narad_duplicates_dropped_total", "topic=jobs", 1)
@@ -69,6 +70,7 @@ func TestTrackedSeries(t *testing.T) {
 	r.await("narad_oldest_unconsumed_message_age_seconds", partition, 0)
 	r.await("narad_consumer_retention_skipped_messages_total", partition, 3)
 	r.await("narad_leases_ended_total", "cause=client_left topic=jobs", 1)
+	r.await("narad_leases_ended_total", "cause=release topic=jobs", 1)
 	r.await("narad_errors_total", "component=storage kind=frontier_clamped", 1)
 
 	s := askData(t, r, "topic=jobs", everything)

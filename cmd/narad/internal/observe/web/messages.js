@@ -68,6 +68,7 @@ function message(m) {
     ["Stored", new Date(m.timestamp * 1000).toISOString().replace(".000", "")],
     [m.key_encoding ? "Key (base64)" : "Key", m.key], ["ID", m.id],
     ["Failed in", dead?.topic], ["Reason", dead && `${dead.reason}, after ${plural(dead.failures, "failure")}`],
+    ["Last error", dead?.error],
     ...Object.entries(m.headers ?? {}).map(([name, value]) => ["Header " + name, value]),
   ].filter(([, value]) => value !== undefined);
   return make("details", { class: "message" },

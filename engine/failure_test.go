@@ -1,0 +1,131 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// RTY-08: a release is no failure, and its delay survives a restart.
+func TestRelease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(1)
+		l.produce("t", "a")
+		l.produce("t", "b")
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), Action{Op: OpRelease})
+		other := l.mustConsume("t")
+		require.Equal(t, "b", string(other.Payload), "a released message must not starve the others")
+		l.apply(other, Action{Op: OpAck})
+
+		d := l.mustConsume("t")
+		l.call(func(e *Engine) { require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, -1), ErrInvalid) })
+		start := l.w.Now()
+		l.apply(d, Action{Op: OpReleaseAfter, For: time.Minute})
+		l.close()
+		l.mustBoot()
+		require.Equal(t, 1, l.consumeAfter(start, time.Minute).DeliveryCount)
+		l.requireEmpty("dead", time.Second)
+	})
+}
+
+func TestReleaseInAPlainTopic(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.produce("t", "a")
+		d := l.mustConsume("t")
+		l.call(func(e *Engine) {
+			require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, time.Second), ErrNotTracked)
+			require.NoError(t, e.Release("t", d.Handle))
+			require.ErrorIs(t, e.Release("t", d.Handle), ErrLeaseGone)
+		})
+		require.Equal(t, d.Offset, l.mustConsume("t").Offset)
+	})
+}
+
+// RTY-08: a tentative lease counts only once it is confirmed.
+func TestTentativeLease(t *testing.T) {
+	for _, confirm := range []Action{{Op: OpConfirm}, {Op: OpExtend, For: time.Millisecond}} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.retrying(1)
+			l.produce("t", "a")
+			consume := func() (d *Delivery) {
+				l.call(func(e *Engine) {
+					var err error
+					d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute, Tentative: true})
+					require.NoError(t, err)
+				})
+				return d
+			}
+			expired, d := consume(), consume()
+			l.call(func(e *Engine) { require.ErrorIs(t, e.Apply("t", expired.Handle, confirm), ErrLeaseGone) })
+			l.apply(d, Action{Op: OpExtend})
+			l.apply(consume(), confirm)
+			l.sleep(time.Minute)
+			require.Equal(t, 1, l.mustConsume("dead").DeadLetter.Failures)
+		})
+	}
+}
+
+// RTY-08: a redrive's leases are no deliveries, however long it takes.
+func TestSlowRedriveIsNoFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(1)
+		l.produce("t", "a")
+		l.apply(l.mustConsume("t"), Action{Op: OpReject})
+		l.sleep(time.Second)
+		l.call(func(e *Engine) {
+			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(*Topic, *Delivery) (bool, error) {
+				e.env.Sleep(2 * redriveLease)
+				return false, nil
+			}})
+			require.NoError(t, err)
+			require.Equal(t, 1, result.Refused)
+		})
+		require.Equal(t, 1, l.mustConsume("dead").DeliveryCount)
+	})
+}
+
+// RTY-09: a dead letter has the text of its last failure, and of no other.
+func TestErrorText(t *testing.T) {
+	nack := func(text string) func(*lab) {
+		return func(l *lab) { l.apply(l.mustConsume("t"), Action{Op: OpNack, Error: text}) }
+	}
+	for name, test := range map[string]struct {
+		last func(*lab)
+		want string
+	}{
+		"nack":    {nack("second"), "second"},
+		"no text": {nack(""), ""},
+		"unsafe":  {nack("a\n\x1b[2J\xff\u009b"), "a  [2J\uFFFD "},
+		"long":    {nack("x" + strings.Repeat("é", MaxError)), "x" + strings.Repeat("é", MaxError/2-1)},
+		"expiry":  {func(l *lab) { l.mustConsume("t"); l.sleep(time.Minute) }, ""},
+		"reject":  {func(l *lab) { l.apply(l.mustConsume("t"), Action{Op: OpReject, Error: "bad"}) }, "bad"},
+		"restart, then a lower limit": {func(l *lab) {
+			l.close()
+			l.mustBoot()
+			l.apply(l.mustConsume("t"), Action{Op: OpRelease})
+			l.call(func(e *Engine) {
+				_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(1)})
+				require.NoError(l.t, err)
+			})
+		}, "first"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				l.retrying(2)
+				l.produce("t", "a")
+				nack("first")(l)
+				test.last(l)
+				require.Equal(t, test.want, l.mustConsume("dead").DeadLetter.Error)
+			})
+		})
+	}
+}

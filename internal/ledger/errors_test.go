@@ -1,0 +1,51 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/inflight"
+)
+
+// Error texts are bounded (L8), and pass through checkpoints and batches.
+func TestErrorTexts(t *testing.T) {
+	const messages, capacity = 8, 16
+	o := Options{Capacity: capacity, Policy: Policy{MaxDeliveries: 9}}
+	none := inflight.State{Committed: -1}
+	l := New(o, State{}, none)
+	l.Intake(Refill{}, make([]Arrival, messages))
+	fail := func(r inflight.Retry) {
+		offset, ok := l.Take()
+		require.True(t, ok)
+		l.Fail(offset, r)
+	}
+	for i := range messages {
+		fail(inflight.Retry{Error: fmt.Sprint("nack ", i), HasPause: true, Pause: 1e6})
+	}
+	require.Len(t, l.errors, capacity/8)
+	journal := Encode(1, l.Checkpoint(0, 0))
+
+	l.Advance(1e9)
+	fail(inflight.Retry{}) // forgets its text
+	l.Take()               // keeps it
+	want := map[int64]string{1: "nack 1"}
+	for offset := int64(2); offset < messages; offset++ {
+		want[offset] = fmt.Sprint("reject ", offset)
+		fail(inflight.Retry{Reject: true, Error: want[offset]})
+	}
+	l.Forwarded([]int64{2})
+	delete(want, 2)
+	require.Equal(t, want, l.errors)
+
+	sum := binary.LittleEndian.Uint32(journal[headerSize+4:])
+	journal, _ = appendBatch(journal, sum, l.Batch(1e9, 0))
+	s, _, err := Decode(1, journal)
+	require.NoError(t, err)
+	l = New(o, s, none)
+	require.Equal(t, want, l.errors)
+	l.DropBelow(messages)
+	require.Empty(t, l.errors)
+}

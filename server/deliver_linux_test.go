@@ -1,0 +1,121 @@
+package server
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"narad/server/internal/plainhttp"
+)
+
+// onBothPaths runs a test on the event loop and on net/http, with single and batch consumes.
+// consume is the target of a request for the one message of the topic jobs.
+func onBothPaths(t *testing.T, tracked bool, payload string, test func(t *testing.T, s *served, consume string)) {
+	for _, noDirect := range []bool{false, true} {
+		for _, query := range []string{"partition=0", "max=5", "wait=10s"} {
+			t.Run(fmt.Sprint("tracked=", tracked, ",noDirect=", noDirect, ",", query), func(t *testing.T) {
+				s := newServed(t, Options{NoDirect: noDirect})
+				s.topic(fmt.Sprintf(`"name":"jobs","visibility_timeout_ms":3600000,"tracked":%t`, tracked))
+				s.produceTo("jobs", "?partition=0", payload)
+				stored := func() bool { return s.get("/v1/topics/jobs/consume?partition=0&offset=0").status == 200 }
+				require.Eventually(t, stored, testTimeout, time.Millisecond)
+				test(t, s, "/v1/topics/jobs/consume?"+query)
+			})
+		}
+	}
+}
+
+// abandon sends a request that the server does not handle until it could know of leave's effect.
+func (s *served) abandon(request string, leave func(*net.TCPConn)) {
+	arrived, handled := make(chan struct{}), make(chan struct{})
+	s.before.Store(new(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer close(handled)
+		s.before.Store(nil)
+		close(arrived)
+		a, onLoop := w.(*plainhttp.Response)
+		assert.Eventually(s.t, func() bool {
+			return plainhttp.PeerOf(connOf(r).Conn).HungUp && (!onLoop || a.SawHangUp())
+		}, testTimeout, time.Millisecond)
+	})))
+	c := s.dial()
+	_, err := io.WriteString(c, request)
+	require.NoError(s.t, err)
+	<-arrived
+	leave(c.(*net.TCPConn))
+	<-handled
+	require.Eventually(s.t, func() bool { return s.ended.Load() == s.inside.Load() }, testTimeout, time.Millisecond)
+}
+
+func (s *served) requireDelivery(count int) {
+	s.t.Helper()
+	r := s.get("/v1/topics/jobs/consume?wait=10s")
+	require.Equal(s.t, 200, r.status)
+	if _, rest, tracked := strings.Cut(r.body, `"delivery_count":`); tracked {
+		require.Equal(s.t, fmt.Sprint(count), rest[:1])
+	}
+}
+
+// RTY-08: the lease of a closed connection is given back at once.
+func TestClosedConnectionGetsNoLease(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		onBothPaths(t, tracked, "x", func(t *testing.T, s *served, consume string) {
+			s.abandon(get(consume), func(c *net.TCPConn) { c.Close() })
+			s.abandon(get(consume), func(c *net.TCPConn) {
+				require.NoError(t, c.SetLinger(0))
+				c.Close()
+			})
+			s.requireDelivery(1)
+		})
+	}
+}
+
+// RTY-08: a proxy may pass a close on as a half-close.
+func TestHalfClosedConsumeIsNoFailure(t *testing.T) {
+	onBothPaths(t, true, "x", func(t *testing.T, s *served, consume string) {
+		s.abandon(get(consume+"&visibility=100ms"), func(c *net.TCPConn) { require.NoError(t, c.CloseWrite()) })
+		s.requireDelivery(1)
+	})
+}
+
+// RTY-08: the kernel may have taken all of a response that its client never gets.
+func TestPartOfAResponseIsNoFailure(t *testing.T) {
+	onBothPaths(t, true, strings.Repeat("x", 1<<20), func(t *testing.T, s *served, consume string) {
+		readPart := func(query string) net.Conn {
+			c, from := s.dialDirect()
+			_, err := io.WriteString(c, get(consume+query))
+			require.NoError(t, err)
+			resp, err := http.ReadResponse(from, nil)
+			require.NoError(t, err)
+			require.Equal(t, 200, resp.StatusCode)
+			return c
+		}
+		stalled := readPart("&visibility=300ms")
+		defer stalled.Close()
+		consume = "/v1/topics/jobs/consume?wait=10s"
+		readPart("").Close()
+		s.requireDelivery(1)
+	})
+}
+
+// RTY-08: a worker that crashes on a message has failed, however its connection ends.
+func TestWholeResponseCounts(t *testing.T) {
+	for _, size := range []int{1, 1 << 20} {
+		onBothPaths(t, true, strings.Repeat("x", size), func(t *testing.T, s *served, consume string) {
+			// On a busy machine a lease can end before its response has been sent.
+			require.Eventually(t, func() bool {
+				c, from := s.dialDirect()
+				defer c.Close()
+				_, body := ask(t, c, from, get(consume+"&visibility=50ms"))
+				assert.NoError(t, c.(*net.TCPConn).SetLinger(0))
+				return strings.Contains(body, `"delivery_count":2`)
+			}, testTimeout, time.Millisecond)
+		})
+	}
+}
