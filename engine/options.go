@@ -65,9 +65,9 @@ type Options struct {
 	// frame. Default: a separate 8 MiB cache per log.
 	CacheBytes int64
 	// LedgerEntries is how many delayed and waiting messages of tracked topics are indexed in
-	// memory, at about 100 bytes each. The open partitions share it by their demand, with at least 8
-	// and at most 8192 each. The rest are indexed on disk. While that fails, up to twice this many
-	// stay in memory, in any of the partitions. Default 1,048,576.
+	// memory, at about 100 bytes each. The open partitions share it by their demand, with at least
+	// 8 and at most 8192 each. The rest are indexed on disk. While that fails, up to twice this
+	// many stay in memory, in any of the partitions. Default 1,048,576.
 	LedgerEntries int
 	// DedupEntries is how many message IDs the partitions of tracked topics remember in total, at
 	// 56 bytes each. Near this limit the partitions with the most forget their oldest, whatever

@@ -6,8 +6,9 @@ import (
 	"narad/env"
 )
 
-// pool runs jobs in the order of their requests, on tasks that exist only while there is work. A job
-// occupies at most one task, so a slow one delays no other until limit of them are slow at once.
+// pool runs jobs in the order of their requests, on tasks that exist only while there is work. A
+// job occupies at most one task, so a slow one delays no other until limit of them are slow at
+// once.
 type pool struct {
 	name  string
 	limit int

@@ -14,8 +14,8 @@ import (
 	"narad/internal/openfiles"
 )
 
-// trackers runs the background work of all open ledgers. It starts with the first tracked partition,
-// so an engine with only plain topics has no task for it (RTY-01).
+// trackers runs the background work of all open ledgers. It starts with the first tracked
+// partition, so an engine with only plain topics has no task for it (RTY-01).
 //
 // Two loops find the work, and do no I/O. The timer expires leases, notices due messages and wakes
 // the pump. The ticker notices changes for the journals. Each kind of I/O has a pool, in which a
@@ -45,8 +45,8 @@ const (
 	timerInterval = 100 * time.Millisecond
 	// ledgerBackoff is the pause after a failed spill or forward.
 	ledgerBackoff = time.Second
-	// A journal is late if a write takes lateTicks ticks, or a sync lateIntervals intervals. That is
-	// reported once per lateReportInterval.
+	// A journal is late if a write takes lateTicks ticks, or a sync lateIntervals intervals. That
+	// is reported once per lateReportInterval.
 	lateTicks, lateIntervals = 4, 2
 	lateReportInterval       = time.Minute
 )
