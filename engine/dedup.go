@@ -5,10 +5,12 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"io/fs"
 	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"narad/engine/event"
@@ -175,10 +177,18 @@ func (p *partition) openForDedup(records []segment.Record) {
 func limitOfRead(err error) event.DedupLimit {
 	if _, expired := errors.AsType[*segment.FloorError](err); expired {
 		return event.LimitRetention
-	} else if isCorrupt(err) {
+	} else if isCorrupt(err) || needsOperator(err) {
 		return event.LimitDamage
 	}
 	return ""
+}
+
+// needsOperator reports whether a read failed in a way that no retry can cure. New messages must
+// not wait for that, since the unreadable ones may have been acked long ago.
+func needsOperator(err error) bool {
+	_, swapped := errors.AsType[*segment.DamageError](err)
+	return swapped || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) ||
+		errors.Is(err, syscall.EISDIR)
 }
 
 // cover makes the table reach as far back as records need, which are about to be written from base

@@ -163,3 +163,22 @@ func TestIntakePassesUnreadableAckedRecords(t *testing.T) {
 		require.EqualValues(t, 2, l.mustConsume("t").Offset)
 	})
 }
+
+// The rebuild of the ID table gives up on a segment of acked messages that cannot be opened.
+func TestUnreadableSegmentBlocksNoNewID(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{SegmentBytes: 4 << 10}
+		require.NoError(t, l.boot(o))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		for _, id := range []string{"a", "b", "c"} {
+			l.send(Message{ID: id, Payload: []byte(strings.Repeat("x", 5<<10))})
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.close()
+		require.NoError(t, l.boot(o))
+		l.requireEmpty("t", time.Second) // opens the log
+		l.editPartition(func(dir vfs.Dir) error { return dir.Remove("00000000000000000001.log") })
+		l.send(Message{ID: "d", Payload: []byte("new")})
+		require.Equal(t, "d", l.mustConsume("t").ID)
+	})
+}
