@@ -114,9 +114,9 @@ func TestLedgerFindings(t *testing.T) {
 func TestAttributesAreListed(t *testing.T) {
 	a := record.Attributes{
 		ID: "order-17", DelayMs: 30_000, Headers: map[string]string{"trace": "a\x1b"}, Hash: record.HashID("", "order-17"),
-		DeadLetter: &record.DeadLetter{Topic: "jobs", Reason: record.Rejected, Failures: 1},
+		DeadLetter: &record.DeadLetter{Topic: "jobs", Reason: record.Rejected, Failures: 1, Error: "no stock"},
 	}
-	const want = `[id order-17, idempotent, delay 30s, dead letter of jobs (rejected, 1 failure), trace=a\x1b]`
+	const want = `[id order-17, idempotent, delay 30s, dead letter of jobs (rejected, 1 failure), error "no stock", trace=a\x1b]`
 	m := fixture(t).with(wal2, record.AppendWALFrame(nil, 5, record.AppendProduce(nil, record.Produce{
 		Topic: "orders", Incarnation: fixtureID, Payload: []byte("x"), Fields: a.Append(nil),
 	})))
