@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"narad/engine/event"
@@ -187,8 +186,7 @@ func limitOfRead(err error) event.DedupLimit {
 // not wait for that, since the unreadable ones may have been acked long ago.
 func needsOperator(err error) bool {
 	_, swapped := errors.AsType[*segment.DamageError](err)
-	return swapped || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) ||
-		errors.Is(err, syscall.EISDIR)
+	return swapped || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
 }
 
 // cover makes the table reach as far back as records need, which are about to be written from base
