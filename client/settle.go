@@ -58,7 +58,8 @@ func (c *Client) Nack(ctx context.Context, topic, handle string) error {
 }
 
 // NackAfter is like [Client.Nack], but the message waits for d instead of the topic's backoff. It
-// needs a tracked topic.
+// needs a tracked topic. Without a dead-letter topic, the server refuses a pause that is not less
+// than the retention, and the lease stays.
 func (c *Client) NackAfter(ctx context.Context, topic, handle string, d time.Duration) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbNack, d: &d})
 }
@@ -104,7 +105,7 @@ func (c *Client) Release(ctx context.Context, topic, handle string) error {
 }
 
 // ReleaseAfter is like [Client.Release], but the message waits for d. It needs a tracked topic, and
-// d has the same limits as in [Client.NackAfter].
+// d must be at most a year and less than the retention. If d is refused, the lease stays.
 func (c *Client) ReleaseAfter(ctx context.Context, topic, handle string, d time.Duration) error {
 	return c.settle(ctx, topic, handle, action{verb: VerbRelease, d: &d})
 }

@@ -136,6 +136,9 @@ func isText(s string) bool {
 
 // appendFields appends the fields to store with a valid message. There are none in a plain topic.
 func (t *topic) appendFields(dst Fields, m *Message, nowMs int64) Fields {
+	if hasDelay(*m) {
+		dst = record.StartDelay(dst, nowMs)
+	}
 	settings := t.settings.Load()
 	if len(m.Fields) > 0 || !settings.Tracked {
 		return append(dst, m.Fields...)

@@ -125,6 +125,6 @@ package engine
 //	produce            produce.go ingress.go dispatch.go
 //	consume            consume.go batch.go scan.go take.go replay.go pump.go ack.go
 //	tracked topics     attributes.go tracked.go refill.go journal.go deadletter.go trackers.go
-//	                   pool.go rebuild.go dedup.go
+//	                   pool.go rebuild.go dedup.go delay.go schedule.go
 //	background         idle.go retention.go diskspace.go
 //	cluster            move.go tap.go

@@ -71,8 +71,9 @@ type Message struct {
 	// Headers holds at most [MaxHeaders] entries of [MaxHeaderBytes] in total. Names consist of
 	// [a-z0-9._-], and values are UTF-8 without control characters.
 	Headers map[string]string
-	// Delay postpones the first delivery, counted from the commit to the partition. It is at most
-	// [MaxDelay], and at most half the retention of the topic and of each of its children.
+	// Delay postpones the first delivery, counted from the return of the produce. It is at most
+	// [MaxDelay], and at most half the retention of the topic and of each of its children. The
+	// message's retention counts from the end of the delay.
 	Delay time.Duration
 	// Fields replaces the five fields above with those of a stored message. It is set by Narad's
 	// own packages; applications leave it nil.

@@ -18,7 +18,8 @@ type TopicSpec struct {
 	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
 	// RetentionMs is the minimum time that a message is stored, acked or not, in milliseconds. The
 	// message is removed after at most about twice that time. It must be at least an hour, or 0,
-	// the default, which keeps messages forever: acking alone frees no disk space.
+	// the default, which keeps messages forever: acking alone frees no disk space. For a message
+	// with a delay or a pause it counts from when that ends, and later messages stay as long.
 	RetentionMs int64
 	MaxInFlight int // maximum leases per partition; default 1024, at most MaxCap
 	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it
@@ -31,7 +32,8 @@ type TopicSpec struct {
 	Tracked bool
 	// Backoff lists the pauses after a message's first, second and later failures; the last one
 	// repeats. It has at most 16 pauses of 0 to a year, in whole milliseconds. By default a failed
-	// message is due again at once.
+	// message is due again at once. Without a dead-letter topic, each pause must be less than the
+	// retention.
 	Backoff []time.Duration
 	// After MaxDeliveries failures, 1 to 1000, a message goes to DeadLetterTopic. Set both or
 	// neither. That topic must exist, have no parent and no schema, and not lead back to this one
@@ -187,6 +189,12 @@ func (patch TopicPatch) apply(t Topic) (Topic, error) {
 		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out", ErrInvalid)
 	case patch.Visibility != nil && !after.Tracked:
 		return t, fmt.Errorf("%w: the visibility timeout of a plain topic cannot be changed; also set tracked", ErrInvalid)
+	}
+	// A topic from an older release may have such a backoff, and can still be changed otherwise.
+	if after.RetentionMs != t.RetentionMs || after.Backoff != t.Backoff {
+		if err := checkBackoff(&after); err != nil {
+			return t, err
+		}
 	}
 	after.ID, after.CreatedAt = t.ID, t.CreatedAt
 	return after, nil

@@ -498,7 +498,7 @@ func TestRetentionOfOpenMessages(t *testing.T) {
 		for range 20 {
 			l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: 50 * time.Minute})
 		}
-		l.sleep(70 * time.Minute)
+		l.sleep(120 * time.Minute)
 		l.requireEmpty("t", time.Second)
 		lost := int64(0)
 		for _, v := range l.events {

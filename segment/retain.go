@@ -37,7 +37,15 @@ const NeverMs = math.MaxInt64
 // A new segment is durable before its predecessor is removed, so offsets never restart (G2). Files
 // are unlinked oldest first, with a sync after each, so a crash leaves a contiguous suffix of the
 // log. A crash before Retain returns may undo some of the removals.
-func (l *Log) Retain(cutoffMs int64) (Retained, error) {
+func (l *Log) Retain(cutoffMs int64) (Retained, error) { return l.RetainUnless(cutoffMs, nil) }
+
+// Keep reports whether a record below the offset end must stay, although it has expired.
+type Keep func(end int64) (bool, error)
+
+// RetainUnless is like [Log.Retain], but calls keep with the end of each expired segment, oldest
+// first. If keep returns true, that segment and all later ones stay. If it fails, RetainUnless
+// returns its error. keep may be nil. It may read the log, but must not close it.
+func (l *Log) RetainUnless(cutoffMs int64, keep Keep) (Retained, error) {
 	l.retaining.Lock()
 	defer l.retaining.Unlock()
 	l.mu.Lock()
@@ -50,7 +58,7 @@ func (l *Log) Retain(cutoffMs int64) (Retained, error) {
 	defer l.leave()
 
 	var r Retained
-	err := l.retain(cutoffMs, &r)
+	err := l.retain(cutoffMs, keep, &r)
 	r.Oldest = l.oldest.Load()
 	if err != nil {
 		return r, fmt.Errorf("segment: retain: %w", err)
@@ -58,11 +66,11 @@ func (l *Log) Retain(cutoffMs int64) (Retained, error) {
 	return r, nil
 }
 
-func (l *Log) retain(cutoff int64, r *Retained) error {
+func (l *Log) retain(cutoff int64, keep Keep, r *Retained) error {
 	if err := l.unlink(); err != nil {
 		return err
 	}
-	if err := l.removeExpired(cutoff, r); err != nil {
+	if err := l.removeExpired(cutoff, keep, r); err != nil {
 		return err
 	}
 	first, err := l.firstOfActive()
@@ -74,7 +82,7 @@ func (l *Log) retain(cutoff int64, r *Retained) error {
 		if err := l.roll(cutoff); err != nil {
 			return err
 		}
-		if err := l.removeExpired(cutoff, r); err != nil {
+		if err := l.removeExpired(cutoff, keep, r); err != nil {
 			return err
 		}
 		if first, err = l.firstOfActive(); err != nil { // there may have been concurrent commits
@@ -110,7 +118,7 @@ func (l *Log) sealed() []*segment {
 
 // removeExpired removes the sealed segments whose last record is older than cutoff. A segment with
 // no readable record is removed along with its successor.
-func (l *Log) removeExpired(cutoff int64, r *Retained) error {
+func (l *Log) removeExpired(cutoff int64, keep Keep, r *Retained) error {
 	n, newest := 0, int64(unknownMs)
 	for i, s := range l.sealed() {
 		last, err := l.lastOf(s)
@@ -122,6 +130,13 @@ func (l *Log) removeExpired(cutoff int64, r *Retained) error {
 		}
 		if last >= cutoff || !l.neverResent(s) {
 			break
+		}
+		if keep != nil {
+			if kept, err := keep(s.end); err != nil {
+				return err
+			} else if kept {
+				break
+			}
 		}
 		n, newest = i+1, last
 	}

@@ -77,7 +77,7 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 			return err
 		}
 		if err != nil || !sameContent(&stored, &r) {
-			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, r.Fields.WithoutDedup())) | 1<<31)
+			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, stableFields(&r))) | 1<<31)
 			fresh = append(fresh, r)
 		}
 	}
@@ -88,11 +88,15 @@ func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had [
 }
 
 // sameContent ignores the fields if one record has none, because the child may have become tracked
-// between two attempts at the same record. It ignores those for deduplication, which differ too.
+// between two attempts at the same record.
 func sameContent(a, b *segment.Record) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) &&
-		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(a.Fields.WithoutDedup(), b.Fields.WithoutDedup()))
+		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(stableFields(a), stableFields(b)))
 }
+
+// stableFields returns the fields that are equal in all attempts at a record. Those for
+// deduplication may differ, and a later attempt has less of its delay left.
+func stableFields(r *segment.Record) []byte { return r.Fields.WithoutDedup().WithDelay(0) }
 
 func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {
 	at, err := in.addressOf(m.In)

@@ -165,3 +165,20 @@ func TestChildAttachedAfterTheOriginal(t *testing.T) {
 		require.Equal(t, []string{"1", "3"}, tries("child"))
 	})
 }
+
+// RTY-05, RTY-10: the time that a copy waits in the parent counts towards its delay.
+func TestLateCopyIsDueOnTime(t *testing.T) {
+	runBoth(t, func(f *rig) {
+		f.alter("parent", track)
+		f.createChild(2, 0)
+		f.pause(true)
+		took := f.Took(func() {
+			f.send(engine.Message{Delay: 20 * time.Second})
+			f.Sleep(15 * time.Second)
+			f.pause(false)
+			_, err := f.at.Consume("child", engine.AnyPartition, 30*time.Second)
+			require.NoError(t, err)
+		})
+		require.InDelta(t, 20.5, took.Seconds(), 0.5)
+	})
+}

@@ -35,7 +35,7 @@ func TestLinkHaltsAtAPlainTarget(t *testing.T) {
 		r.track()
 		headers := map[string]string{"a": `"<b>"`}
 		redriven := engine.Message{Fields: (&segment.Attributes{ID: "redriven", Redriven: true}).Append(nil)}
-		r.send(redriven, engine.Message{ID: "x", Headers: headers, Delay: time.Minute}, redriven)
+		r.send(redriven, engine.Message{ID: "x", Headers: headers, Delay: time.Hour}, redriven)
 		r.awaitState(remote.TargetNotTracked)
 		r.Sleep(2 * time.Minute)
 		require.Empty(t, r.stored)
@@ -44,7 +44,10 @@ func TestLinkHaltsAtAPlainTarget(t *testing.T) {
 		r.catchUp()
 		r.send(redriven)
 		r.catchUp()
-		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x", Headers: headers, DelayMs: 60_000}}, r.stored)
+		require.Len(t, r.stored, 1)
+		left := r.stored[0].DelayMs // RTY-05: the halt counts towards the delay
+		require.InDelta(t, 56*60_000, left, 2*60_000)
+		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x", Headers: headers, DelayMs: left}}, r.stored)
 
 		r.topic = `{"id":"one"}` // a server that ignores the fields responds between two checks
 		r.send(engine.Message{ID: "y"})

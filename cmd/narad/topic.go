@@ -172,6 +172,10 @@ everything that the old one accepts. The visibility timeout can be changed only 
 			if err != nil {
 				return err
 			}
+			if patch.RetentionMs != nil && changed.RetentionMs > 0 && changed.Tracked {
+				a.note("delayed and paused messages are kept: their retention counts from when they are due, " +
+					"and later messages of their partition stay on the disk with them")
+			}
 			return a.print("changed topic %s\n", changed.Name)
 		},
 	}

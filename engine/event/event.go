@@ -173,6 +173,12 @@ type (
 		Bytes       int64
 		Oldest      int64
 	}
+	// RetentionHeld reports that expired segments stay, because a message below the offset Below
+	// has a delay or a pause. It is not repeated while that lasts.
+	RetentionHeld struct {
+		Key   base.Key
+		Below int64
+	}
 	// RetentionFailed reports that expired segments of a partition could not be examined or
 	// removed. Retention retries.
 	RetentionFailed struct {
@@ -277,6 +283,7 @@ func (HandleRefused) IsEvent()    {}
 func (CorruptSkipped) IsEvent()   {}
 func (FrontierJumped) IsEvent()   {}
 func (RetentionRemoved) IsEvent() {}
+func (RetentionHeld) IsEvent()    {}
 func (RetentionFailed) IsEvent()  {}
 func (RetentionRun) IsEvent()     {}
 func (PumpPutBack) IsEvent()      {}

@@ -52,6 +52,7 @@
 //   - refill.go: intake and load
 //   - spill.go: moving entries to runs
 //   - share.go: dividing memory among ledgers
+//   - retention.go: the entries that retention waits for
 //   - dedup.go: the table of recent message IDs
 //   - state.go: the persistent state, and the changes since the last batch
 //   - journal.go, end.go, run.go: the files

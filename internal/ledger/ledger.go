@@ -16,7 +16,7 @@ import (
 type Entry struct {
 	Offset    int64
 	DueMs     int64
-	ArrivedMs int64 // when it was committed
+	ArrivedMs int64 // its commit, or the last millisecond of its delay; negated once it has lapsed
 	Failures  int32
 	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
 }
@@ -318,6 +318,7 @@ func (l *Ledger) Expire(offset int64) {
 // Fail counts a failure of a leased offset, unless r says Requeue, and schedules its next delivery.
 func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 	e := l.open[offset].Entry
+	e.setLapsed(l.IsOverdue(offset))
 	if r.Requeue {
 		e.DueMs = max(e.DueMs, l.nowMs)
 		if r.Pause > 0 {
@@ -378,7 +379,7 @@ func (l *Ledger) causeOfDeath(e Entry, rejected bool) record.Reason {
 		return record.Rejected
 	case e.Failures >= p.MaxDeliveries:
 		return record.MaxDeliveries
-	case p.RetentionMs > 0 && e.DueMs > l.nowMs && e.DueMs-e.ArrivedMs >= p.RetentionMs:
+	case p.RetentionMs > 0 && e.DueMs > l.nowMs && e.ageWhenDue() >= p.RetentionMs:
 		return record.Retention
 	}
 	return 0

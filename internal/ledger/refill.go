@@ -84,6 +84,7 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 		l.mark++
 		if a.DelayMs > 0 {
 			e.DueMs += a.DelayMs + 2 // the age and the clock are both rounded
+			e.ArrivedMs = e.DueMs - 1
 		}
 		switch {
 		case l.isSettled(e.Offset):

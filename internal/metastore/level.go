@@ -15,9 +15,12 @@ const (
 	LevelTracked    = 5 // Retry
 	LevelPurge      = 6 // ActionPurge
 	LevelRelease    = 7 // releases, error texts and confirmed deliveries
+	// LevelRemainingDelay has no change of its own. A child's owner recognizes a repeated copy
+	// whose delay has become shorter.
+	LevelRemainingDelay = 8
 
 	// Level is this binary's feature level.
-	Level = LevelRelease
+	Level = LevelRemainingDelay
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

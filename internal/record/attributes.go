@@ -15,7 +15,8 @@ import (
 //	id           1 to 128 bytes
 //	sent         varint: unix milliseconds on the accepting node's wall clock
 //	header       uvarint name length, name, u8 value type (0: text), value; one field per header
-//	delay        varint: milliseconds, counted from the commit
+//	delay        varint: milliseconds, counted from the commit unless there is a delay start
+//	delay start  varint: unix milliseconds on this node's wall clock; only in WALs and spill logs
 //	hash         16 bytes; see HashID
 //	dead letter  u8 reason, uvarint failures, name of the source topic
 //	redriven     empty
@@ -33,6 +34,7 @@ const (
 	fieldDedup
 	fieldVerdict
 	fieldError
+	fieldDelayStart
 )
 
 const headerText = 0
@@ -207,6 +209,38 @@ func (f Fields) Hash() (h Hash, ok bool) {
 		h = Hash(value)
 	}
 	return h, h != Hash{}
+}
+
+// StartDelay appends the time from which a delay counts, in Unix milliseconds, to dst.
+func StartDelay(dst Fields, nowMs int64) Fields {
+	return AppendField(dst, fieldDelayStart, binary.AppendVarint(make([]byte, 0, 16), nowMs))
+}
+
+// DelayStartMs returns the time that was passed to [StartDelay], and whether there is one.
+func (f Fields) DelayStartMs() (ms int64, ok bool) {
+	value, ok := f.Get(fieldDelayStart)
+	ms, _ = binary.Varint(value)
+	return ms, ok
+}
+
+// WithDelay returns a copy of f with no delay start, in which ms replaces the delay, if there is
+// one. A negative ms counts as 0.
+func (f Fields) WithDelay(ms int64) Fields {
+	changed := make(Fields, 0, len(f))
+	for len(f) > 0 {
+		kind, value, rest, err := f.cut()
+		if err != nil {
+			break
+		}
+		if kind == fieldDelay {
+			value = binary.AppendVarint(make([]byte, 0, 16), max(ms, 0))
+		}
+		if kind != fieldDelayStart {
+			changed = AppendField(changed, kind, value)
+		}
+		f = rest
+	}
+	return changed
 }
 
 // Redriven returns [Attributes.Redriven].

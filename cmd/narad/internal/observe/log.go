@@ -169,6 +169,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelError, "message lost: skipped a permanently unreadable record", partitionAttrs(v.Key, "offset", v.Offset, "error", v.Err)
 	case event.RetentionRemoved:
 		return slog.LevelInfo, "expired messages removed", partitionAttrs(v.Key, "messages", v.Records, "segments", v.Segments, "bytes", v.Bytes, "oldest", v.Oldest)
+	case event.RetentionHeld:
+		return slog.LevelWarn, "retention is waiting for a delayed or paused message; later messages stay on the disk too",
+			partitionAttrs(v.Key, "below_offset", v.Below)
 	case event.RetentionFailed:
 		return slog.LevelWarn, "could not remove expired messages; retrying", partitionAttrs(v.Key, "error", v.Err)
 	case event.FrontierClamped:

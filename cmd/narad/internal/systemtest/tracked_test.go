@@ -74,7 +74,7 @@ func (r *run) checkRetryCounters(metrics []byte, t torture.Tracking, duplicates,
 }
 
 // awaitNoDelays checks that the gauge of delayed messages returns to 0. An empty queue is not
-// enough for that: the gauge is sampled, and the copy in a child waits for its whole delay again.
+// enough for that: the gauge is sampled, and the copy in a child may be due a little later.
 func (r *run) awaitNoDelays() {
 	r.await("the delayed messages to become due", healTimeout, func() error {
 		for _, p := range r.latest() {

@@ -1,0 +1,158 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine/event"
+	"narad/inflight"
+	"narad/internal/ledger"
+	"narad/segment"
+)
+
+// Nothing is scheduled beyond its retention (RTY-03). A request that plainly asks for that is
+// refused. No such check can see every message, because the retention may be lowered while one is
+// in another node's WAL or in a parent. The promise is therefore kept by the owner, where segments
+// are removed: the retention of a delayed or paused message counts from when it falls due.
+
+// checkBackoff rejects a pause that outlasts the retention, unless it leads to a dead letter.
+func checkBackoff(t *Topic) error {
+	if t.RetentionMs == 0 || t.MaxDeliveries > 0 {
+		return nil
+	}
+	for _, ms := range t.Backoff.PausesMs() {
+		if ms >= t.RetentionMs {
+			return fmt.Errorf("%w: backoff_ms has a pause of %d, which outlasts retention_ms of %d; "+
+				"shorten the backoff, raise the retention or set a dead-letter topic", ErrInvalid, ms, t.RetentionMs)
+		}
+	}
+	return nil
+}
+
+// strandablePause returns the pause that an action asks for, or 0 if it has none, or if one that
+// outlasts the retention leads to a dead letter. A release never does, because it is no failure.
+func (t *topic) strandablePause(a Action) time.Duration {
+	if a.Op == OpReleaseAfter || a.Op == OpNackAfter && t.settings.Load().MaxDeliveries == 0 {
+		return a.For
+	}
+	return 0
+}
+
+// checkPause rejects an action whose pause outlasts the retention of any message.
+func (t *topic) checkPause(a Action) error {
+	retentionMs := t.settings.Load().RetentionMs
+	if retentionMs == 0 || t.strandablePause(a).Milliseconds() < retentionMs {
+		return nil
+	}
+	retention := time.Duration(retentionMs) * time.Millisecond
+	return outOfRange("delay", a.For, fmt.Sprintf("less than %v, the retention of topic %s", retention, t.info.Name))
+}
+
+// checkNotOverdue rejects a pause for a message that retention would not wait for again.
+func (p *partition) checkNotOverdue(h inflight.Handle, a Action) error {
+	if p.topic.strandablePause(a) == 0 {
+		return nil
+	}
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if t := p.queue.tracker; t == nil || !t.ledger.IsOverdue(h.Offset) {
+		return nil
+	}
+	return fmt.Errorf("%w: the message is older than the retention of topic %s and cannot be delayed again",
+		ErrInvalid, p.key.Topic)
+}
+
+// retentionWait is what the retention task remembers about a partition's scheduled messages.
+type retentionWait struct {
+	reported bool  // the current wait has been reported
+	delayed  int64 // the offset at which the last search beyond the mark found a delayed record
+}
+
+// keepScheduled returns the condition under which an expired segment stays: it has an open message
+// that falls due at cutoff or later. It returns nil for a plain topic.
+func (p *partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
+	if !p.tracked() {
+		return nil
+	}
+	return func(end int64) (bool, error) {
+		mark, kept, err := p.ledgerAwaits(end, cutoff)
+		if err == nil && !kept {
+			kept, err = p.logAwaits(log, max(mark, log.Oldest()), end, cutoff)
+		}
+		if kept && !p.retained.reported {
+			p.topic.engine.emit(event.RetentionHeld{Key: p.key, Below: end})
+		}
+		p.retained.reported = kept
+		return kept, err
+	}
+}
+
+// ledgerAwaits searches the ledger, open or closed, and returns its mark. A damaged ledger is an
+// error, so nothing is removed until it is repaired.
+func (p *partition) ledgerAwaits(end, cutoff int64) (mark int64, found bool, err error) {
+	e := p.topic.engine
+	dir, err := e.root.OpenDir(p.path())
+	if err != nil {
+		return 0, false, err
+	}
+	defer dir.Close()
+	var stored storedLedger
+	t := p.tracker()
+	open := t != nil && t.onLedger(func(l *ledger.Ledger) {
+		stored.State = l.Snapshot(e.env.Now(), e.env.Wall().UnixMilli())
+	})
+	if !open {
+		if stored, err = p.readLedger(dir); err != nil {
+			return 0, false, err
+		}
+	}
+	found, err = stored.Awaits(dir, end, cutoff)
+	if _, damaged := errors.AsType[*ledger.DamageError](err); damaged && p.hasDropped(stored.Runs) {
+		return 0, true, nil // the next round reads the current runs
+	}
+	return stored.Mark, found, p.explainDamage(err)
+}
+
+// hasDropped reports whether the open ledger no longer uses one of the runs, whose file may
+// therefore be gone.
+func (p *partition) hasDropped(runs []ledger.Run) (dropped bool) {
+	if t := p.tracker(); t != nil {
+		t.onLedger(func(l *ledger.Ledger) {
+			dropped = slices.ContainsFunc(runs, func(r ledger.Run) bool { return !l.Uses(r.ID) })
+		})
+	}
+	return dropped
+}
+
+// logAwaits searches the records in [from, end), which the intake has not reached because of a
+// backlog or because the ledger is closed.
+func (p *partition) logAwaits(log *segment.Log, from, end, cutoff int64) (bool, error) {
+	p.queue.mu.Lock()
+	shift := p.shift
+	p.queue.mu.Unlock()
+	awaited := func(offset int64) (bool, error) {
+		rec, err := log.View(offset)
+		if isCorrupt(err) {
+			return false, nil
+		}
+		delayMs := rec.Fields.DelayMs()
+		return delayMs > 0 && shift.Local(rec.CommittedMs)+delayMs >= cutoff, err
+	}
+	if last := p.retained.delayed; from <= last && last < end { // saves reading the segment every round
+		if found, err := awaited(last); found || err != nil {
+			return found, err
+		}
+	}
+	for offset := from; offset < end; offset++ {
+		if p.topic.engine.gate.isClosed() {
+			return false, segment.ErrClosed
+		}
+		if found, err := awaited(offset); found || err != nil {
+			p.retained.delayed = offset
+			return found, err
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,159 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/segment"
+)
+
+// trackedHourly creates the tracked topic t with a retention of one hour.
+func (l *lab) trackedHourly(backoff ...time.Duration) {
+	spec := hourly(0)
+	spec.Tracked, spec.Backoff = true, backoff
+	l.topic(spec)
+}
+
+func (l *lab) setRetention(d time.Duration) (err error) {
+	l.call(func(e *Engine) { _, err = e.AlterTopic("t", TopicPatch{RetentionMs: new(d.Milliseconds())}) })
+	return err
+}
+
+// RTY-03: a pause or backoff that no message could survive is refused, and the lease stays.
+func TestPauseBeyondRetentionIsRefused(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.trackedHourly()
+		l.produce("t", "a")
+		d, long := l.mustConsume("t"), []time.Duration{time.Second, 2 * time.Hour}
+		l.call(func(e *Engine) {
+			require.ErrorContains(t, e.NackAfter("t", d.Handle, time.Hour), "the retention of topic t")
+			require.ErrorContains(t, e.ReleaseAfter("t", d.Handle, time.Hour), "the retention of topic t")
+			_, err := e.CreateTopic(TopicSpec{Name: "u", RetentionMs: 3_600_000, Backoff: long})
+			require.ErrorIs(t, err, ErrInvalid)
+			_, err = e.AlterTopic("t", TopicPatch{Backoff: &long})
+			require.ErrorIs(t, err, ErrInvalid)
+			_, err = e.AlterTopic("t", TopicPatch{Backoff: &long, RetentionMs: new(int64(0))})
+			require.NoError(t, err)
+		})
+		require.ErrorContains(t, l.setRetention(time.Hour), "outlasts retention_ms")
+		require.NoError(t, l.ack(d))
+	})
+}
+
+// RTY-03: a release makes no dead letter, so a dead-letter topic allows it no longer pause.
+func TestReleaseBeyondRetentionIsRefused(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "dead", Tracked: true})
+		spec := hourly(0)
+		spec.MaxDeliveries, spec.DeadLetterTopic = 3, "dead"
+		l.topic(spec)
+		l.produce("t", "a")
+		d := l.mustConsume("t")
+		l.call(func(e *Engine) {
+			require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, time.Hour), ErrInvalid)
+			require.NoError(t, e.NackAfter("t", d.Handle, time.Hour))
+		})
+	})
+}
+
+// RTY-03: a shorter retention waits for delayed messages wherever they are, and then goes on.
+func TestRetentionWaitsForDelays(t *testing.T) {
+	const delay = 3 * time.Hour
+	for name, c := range map[string]struct {
+		backlog, delayed int
+		down             time.Duration
+	}{
+		"in memory":              {delayed: 1},
+		"in runs":                {delayed: 40},
+		"behind a backlog":       {backlog: 40, delayed: 1},
+		"stopped until long due": {delayed: 1, down: 10 * time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inHours(t, func(l *lab) {
+				require.NoError(t, l.boot(tiny))
+				l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+				l.send(append(delayed(c.backlog, 0), delayed(c.delayed, delay)...)...)
+				require.NoError(t, l.setRetention(time.Hour))
+				l.sleep(delay - time.Hour)
+				require.Equal(t, 1, count[event.RetentionHeld](l))
+				if c.down > 0 {
+					l.close()
+					l.sleep(c.down)
+					require.NoError(t, l.boot(tiny))
+				} else {
+					l.sleep(time.Hour)
+				}
+				l.sleep(50 * time.Minute)
+				require.Empty(t, l.reported(isRemoval))
+				for range c.backlog + c.delayed {
+					require.NoError(t, l.ack(l.mustConsume("t")))
+				}
+				l.sleep(6 * time.Minute)
+				require.NotEmpty(t, l.reported(isRemoval))
+			})
+		})
+	}
+}
+
+// RTY-03: a short pause on an old message is awaited, but a message that keeps failing does not pin
+// its log.
+func TestRetentionWaitsForOnePause(t *testing.T) {
+	inHours(t, func(l *lab) {
+		l.mustBoot()
+		l.trackedHourly(30 * time.Minute)
+		l.produce("t", "a")
+		l.sleep(55 * time.Minute)
+		l.mustConsume("t") // the lease expires
+		l.sleep(40 * time.Minute)
+		d := l.mustConsume("t")
+		require.Equal(t, 2, d.DeliveryCount)
+		l.call(func(e *Engine) {
+			require.ErrorContains(t, e.NackAfter("t", d.Handle, time.Minute), "cannot be delayed again")
+		})
+		l.apply(d, Action{Op: OpNack})
+		l.sleep(2 * time.Minute)
+		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1})
+	})
+}
+
+// RTY-05: the time in the WAL counts towards a delay, across a restart.
+func TestDelayCountsFromTheProduce(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.call(func(e *Engine) { e.dispatcher.Stop() })
+		l.send(delayed(1, 20*time.Second)...)
+		accepted := l.w.Now()
+		l.m.CrashProcess()
+		l.sleep(15 * time.Second)
+		l.mustBoot()
+		l.consumeAfter(accepted, 20*time.Second)
+	})
+}
+
+// RTY-05: the time that a slow sync takes comes before the 202, and does not count.
+func TestSlowAppendShortensNoDelay(t *testing.T) {
+	var s delayStarts
+	s.begin(1000)
+	require.Zero(t, s.waitedMs(1000, 9000))
+	s.end(1000, 9000)
+	require.Zero(t, s.waitedMs(1000, 9001))
+	require.EqualValues(t, 2000-responseMs, s.waitedMs(1000, 11_000))
+	require.EqualValues(t, 1000-responseMs, s.waitedMs(10_000, 11_000))
+}
+
+// RTY-05: the sending time of a message that is produced again may be from another node's clock.
+func TestDelayIgnoresTheSendingTime(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		a := segment.Attributes{ID: "a", SentMs: 1, DelayMs: 5000}
+		l.send(Message{Payload: []byte("a"), Fields: a.Append(nil)})
+		l.consumeAfter(l.w.Now(), 5*time.Second)
+	})
+}
