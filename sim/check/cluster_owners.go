@@ -171,6 +171,7 @@ func (n *Node) reingests(v move.Reingesting) {
 		}
 		e := &n.Messages.list[id]
 		e.again++
+		n.Messages.anyReingested = true
 		owned := n.cluster.shadow(at).records
 		if o := v.Offsets[i]; o < int64(len(owned)) && owned[o].since <= v.Place.Epoch && owned[o].Message == id {
 			n.fail(model.Violate("INV-30", "offset %d of %v was re-ingested although its owner has it", v.Offsets[i], v.Place.Key()))

@@ -87,6 +87,8 @@ var goals = []Goal{
 	{"INV-34 restart", "a message whose ack was lost in a crash was delivered after a newer one", OneNode},
 	{"RTY-03 cut", "a ledger was cut to the end of its log", OneNode},
 	{"RTY-03 retention", "retention removed an open message of a tracked topic", OneNode},
+	{"RTY-03 held", "retention waited for a delayed or paused message", OneNode},
+	{"RTY-05 waited", "a message was committed with only the rest of its delay", OneNode},
 	{"RTY-09 max_deliveries", "a message was dead-lettered after its last delivery", OneNode},
 	{"RTY-09 rejected", "a rejected message was dead-lettered", OneNode},
 	{"RTY-09 retention", "a message was dead-lettered because its pause would outlast the retention", OneNode},

@@ -58,6 +58,7 @@ type Node struct {
 	waiters     map[topicKey]*waitShadow // of the current run
 	topics      []topicKey               // the keys of waiters, in the order of their first event
 	waitedAt    int64                    // true time of the last event about a parked request
+	producing   []response               // the produces in progress, with the times at which they began
 	accepted    []event.Accepted         // accepted records that AcceptedAs has not matched yet
 	turns       map[topicKey]*turn
 	ticks       tickShadow

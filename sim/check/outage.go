@@ -143,6 +143,7 @@ func (n *Node) noteUnavailable() *send {
 func (n *Node) callBegan(v dispatch.CallBegan) {
 	c := &call{CallBegan: v, task: n.World.Current().ID(), began: n.World.Now()}
 	n.outages.open = append(n.outages.open, c)
+	n.commitBegan(c)
 	if n.cluster == nil {
 		return
 	}
@@ -177,6 +178,7 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 	i := slices.IndexFunc(o.open, func(c *call) bool { return c.task == task })
 	c := o.open[i]
 	o.open = slices.Delete(o.open, i, i+1)
+	n.commitFailed(c, v.Err)
 	at := homeAt(c.At)
 	h, probe := o.health[at], len(c.Origins) == 0
 	slow := lasted(n.World.Now().Sub(c.began), rerouteAfter)

@@ -159,7 +159,7 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 	case segment.Removed:
 		k.low = v.Oldest
 		k.highest = max(k.highest, v.Oldest)
-		return n.checkOldEnough(p, v.Oldest-1)
+		return n.checkOldEnough(p, v.Oldest-v.Records, v.Oldest-1)
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func (k *recordAges) write(next int64, s written) {
 
 // checkOldEnough checks that the newest removed record had reached the retention age (RET-03). The
 // engine cannot know about clock jumps that happened before its process started.
-func (n *Node) checkOldEnough(p *partition, newest int64) error {
+func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	n.checked[retentionCheck]++
 	if newest >= int64(len(p.ages.records)) {
 		return model.Violate("INV-29", "offset %d was removed but never written", newest)
@@ -190,7 +190,7 @@ func (n *Node) checkOldEnough(p *partition, newest int64) error {
 	if age := n.now() - s.earliest; age < need {
 		return model.Violate("INV-29", "offset %d was removed at age %v, but the retention is %v (RET-03)", newest, time.Duration(age), time.Duration(p.retention()))
 	}
-	return nil
+	return n.checkNotStranded(p, first, newest+1, time.Duration(need))
 }
 
 func (p *partition) retention() int64 { return p.topic.RetentionMs * int64(time.Millisecond) }
@@ -215,7 +215,7 @@ func (n *Node) Kept() {
 		if p.topic.RetentionMs == 0 || p.gone || p.left || k.low >= int64(len(k.records)) {
 			continue
 		}
-		age := n.now() - k.records[k.low].latest
+		age := n.now() - n.keptFrom(p, p.retention()+int64(settle)+n.age.moved+n.age.down+k.ahead)
 		if limit := 2*p.retention() + int64(settle) + n.age.moved + n.age.down + k.ahead; age > limit && n.now()-k.retentionChanged > limit {
 			n.failPart(p, model.Violate("INV-29", "offset %d still exists at age %v, but the retention is %v (RET-05)", k.low, time.Duration(age), time.Duration(p.retention())))
 		}

@@ -27,6 +27,7 @@ type retries struct {
 	// each incarnation's number of partitions, or 0 if it has changed
 	partitions map[topicKey]int32
 	dedup      map[dedupSettings]bool // all that any topic has had
+	schedules
 }
 
 // Track enables the checks of tracked topics, for engines with the given Options.LedgerEntries.
@@ -34,6 +35,7 @@ func (m *Messages) Track(entries int) {
 	m.retries = retries{tracking: true, entries: entries, terms: map[base.Nonce]*terms{}, partitions: map[topicKey]int32{}}
 	m.dedup = map[dedupSettings]bool{}
 	m.passingOn = map[int64]bool{}
+	m.commits = map[record.Origin]int64{}
 }
 
 // attributes is the part of a message that only a tracked topic needs.
@@ -43,9 +45,10 @@ type attributes struct {
 	headers    map[string]string
 	delay      time.Duration
 
-	sent   model.Time // no later than the first attempt
-	ids    []string   // under which it has been stored or delivered
-	copies []*Copy    // in all topics
+	sent     model.Time // no later than the first attempt
+	response response
+	ids      []string // under which it has been stored or delivered
+	copies   []*Copy  // in all topics
 	// copies that fan-out or a reingestion made while the topic was plain, and so had no ID to keep
 	plainCopies int
 	stripped    bool // a copy went to a plain successor of its topic, which cannot keep attributes
@@ -242,10 +245,18 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 	if from.True = stamped; stamped > now.True {
 		from.True = e.first
 	}
-	if !a.Redriven && a.DeadLetter == nil && !e.tracked.stripped && delay < e.tracked.delay { // the rest of its delay
-		from.Forward, early = e.tracked.sent.Forward, e.tracked.delay-time.Duration(from.True-e.tracked.sent.True)
+	latest := max(stamped, now.True)
+	if !a.Redriven && a.DeadLetter == nil && !e.tracked.stripped && e.tracked.delay > 0 {
+		if delay < e.tracked.delay { // the rest of its delay
+			waited := time.Duration(from.True - e.delayBegins(from.True))
+			from.Forward, early = e.tracked.sent.Forward, e.tracked.delay-waited-waited/1_000_000*driftPPM
+			n.Goal("RTY-05 waited")
+		}
+		if ends, known := n.delayEnds(k, e, stamped); known {
+			latest = min(latest, max(ends, latest)-int64(delay))
+		}
 	}
-	p.model.Store(k.Offset, from, early, max(stamped, now.True), delay)
+	p.model.Store(k.Offset, from, early, latest, delay)
 }
 
 // checkFields checks a record's attributes (RTY-04, RTY-10, RTY-12).
@@ -276,7 +287,7 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 	case sent.stripped:
 	case k.hashed != sent.idempotent:
 		return model.Violate("RTY-12", "%v has a hash: %t, but its produce was idempotent: %t", k, k.hashed, sent.idempotent)
-	case delay != sent.delay && !reingested: // that keeps the rest of its delay or pause
+	case delay > sent.delay && !reingested: // that keeps the rest of its pause
 		return model.Violate("RTY-05", "%v has a delay of %v instead of %v", k, delay, sent.delay)
 	case k.hashed && (!child || e.address.Partition == engine.AnyPartition):
 		return n.checkSamePartition(k, e)

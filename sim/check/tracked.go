@@ -82,6 +82,8 @@ func (n *Node) seeTracked(v engine.Event) {
 		n.acceptedLetter(v)
 	case event.DeadLettered:
 		n.deadLettered(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Entry)
+	case event.RetentionHeld:
+		n.Goal("RTY-03 held")
 	case event.OpenExpired:
 		n.Goal("RTY-03 retention")
 	default:
@@ -167,6 +169,7 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	t := &terms{tracked: p.model.Tracked(), undone: Cause(m.Undone), limit: p.model.Policy().MaxDeliveries, standard: length, length: length}
 	t.least, t.most = m.Failures()
 	n.Messages.terms[v.Lease.Nonce], p.stuckAt = t, 0
+	p.model.Offered(o, now.True)
 	if p.isDamaged(o) {
 		return // the ledger could not read its fields, and the consume will skip it
 	}

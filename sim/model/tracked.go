@@ -51,6 +51,7 @@ func (w wait) runs(now Time) bool { return w.left(now) > time.Duration(now.Forwa
 type progress struct {
 	failures int
 	pause    wait // after the last failure
+	lapsed   bool // an earlier wait may have ended beyond its retention, so this one is not awaited
 	doomed   bool // it must go to the dead-letter topic, whatever its failures
 	settled  bool
 	lastText int // index in Message.texts of the last failure's
@@ -66,6 +67,8 @@ type Message struct {
 	failures int      // all that it ever had
 	longest  time.Duration
 	dueBy    int64 // true time at which all its waits are over, unless a wall clock was set back
+	leases   int
+	leasedAt int64 // true time of its latest lease
 	// why it may be waiting for the dead-letter topic
 	exhausted, rejected, outlasting bool
 
@@ -203,6 +206,7 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 		possible := p.policy.Backoff[min(m.least.failures, n-1):min(m.failures, n)]
 		low, high = slices.Min(possible), slices.Max(possible)*11/10
 	}
+	lapsed := p.mayLapse(m, now)
 	m.waitsFor(now.True, high)
 	doomed := false
 	if limit, keep := p.policy.MaxDeliveries, p.policy.Retention; limit > 0 {
@@ -215,7 +219,7 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 		low = 0 // a dying message has no pause, should it be revived
 	}
 	p.step(offset, now.True)
-	m.least = progress{failures: m.least.failures + 1, pause: wait{now, low}, doomed: doomed}
+	m.least = progress{failures: m.least.failures + 1, pause: wait{now, low}, lapsed: lapsed, doomed: doomed}
 	m.least.lastText, m.texts = len(m.texts), append(slices.Clip(m.texts), r.Error)
 	limit := p.policy.MaxDeliveries
 	if dies := doomed || limit > 0 && m.least.failures >= limit; !dies {
@@ -227,7 +231,51 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 func (p *Partition) Pause(offset int64, d time.Duration, now Time) {
 	m := p.step(offset, now.True)
 	m.waitsFor(now.True, d)
-	m.least.pause = wait{now, d}
+	m.least.pause, m.least.lapsed = wait{now, d}, false
+}
+
+// mayLapse reports whether a message may have been rescheduled beyond its retention before now.
+func (p *Partition) mayLapse(m *Message, now Time) bool {
+	keep := p.policy.Retention
+	age := time.Duration(now.True - m.stored.True + now.Forward - m.stored.Forward)
+	return keep > 0 && m.leases > 1 && age+time.Second >= keep-drift(keep)
+}
+
+// Offered records that an offset was leased at the true time now.
+func (p *Partition) Offered(offset, now int64) {
+	m := p.Message(offset)
+	m.leasedAt = now
+	m.leases++
+}
+
+// Stranded checks that retention may remove an offset now (RTY-03). An open message must have been
+// leased since its delay or pause, or have been due for the time keep. Stranded reports whether the
+// removal is allowed only because the message has lapsed.
+func (p *Partition) Stranded(offset int64, keep time.Duration, now Time) (lapsed bool, err error) {
+	m := p.Message(offset)
+	w := m.delay
+	if m.least.pause.length > 0 {
+		w, lapsed = m.least.pause, m.least.lapsed
+	}
+	scheduled := m.known && p.isOpen(offset) && w.length > 0 && m.leasedAt <= w.from.True
+	if !scheduled || !(wait{w.from, w.length + keep}).runs(now) {
+		return false, nil
+	}
+	if lapsed {
+		return true, nil
+	}
+	return false, Violate("RTY-03", "retention removed offset %d, which was due %v from now and has not been delivered since",
+		offset, w.left(now))
+}
+
+// LastDue returns the latest true time at which an offset may have fallen due again after a delay
+// or a lease, or 0 if it has had neither.
+func (p *Partition) LastDue(offset int64) int64 {
+	m := p.Message(offset)
+	if m.longest == 0 && m.leases == 0 {
+		return 0
+	}
+	return max(m.dueBy, m.leasedAt)
 }
 
 // Settled records that an offset was acked or dead-lettered at the true time now.

@@ -42,7 +42,7 @@ var rules = map[string]string{
 	"INV-29": "Retention deletes only old messages, and the frontier jumps over them once.",
 
 	"RTY-02": "A consume, ack or nack waits for no write.",
-	"RTY-03": "A message of a tracked topic stays open until it is acked, is a duplicate, or is durable on its way to the dead-letter topic.",
+	"RTY-03": "A message of a tracked topic stays open until it is acked, is a duplicate, or is durable on its way to the dead-letter topic. Retention waits for its delay or pause.",
 	"RTY-04": "A message has the same ID and headers wherever it goes.",
 	"RTY-05": "A message is not delivered before its delay has passed, and a waiting consumer gets it within a second after that.",
 	"RTY-06": "A failed message is not delivered before its pause has passed.",

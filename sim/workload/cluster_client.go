@@ -119,14 +119,18 @@ func (f *clusterRun) rollTime(messages []engine.Message) (d time.Duration) {
 // promptly, whatever has happened to its peers (INV-31, AVL-02, AVL-03).
 func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) error {
 	f, topic := n.run.cluster, messages[0].Topic
+	responded := n.check.Producing(ids)
 	if f == nil {
-		return send(eng, messages)
+		err := send(eng, messages)
+		responded(err)
+		return err
 	}
 	start, sure, knew, sending := f.e.Now(), n.member.MembershipValid(), n.knows(topic, slices.ContainsFunc(messages, hasAttributes)), n.check.Sending(topic)
 	rolls, before := f.rollTime(messages), n.rollsEnded
 	n.rollsBegun += rolls
 	confirmed := n.confirms()
 	err := send(n.member, messages)
+	responded(err)
 	confirmed(err)
 	n.rollsEnded += rolls
 	took := f.e.Now().Sub(start)

@@ -144,7 +144,7 @@ func (s *stage) send(ids []int, messages []engine.Message) {
 		r.messages.Attempted(id)
 	}
 	var err error
-	if n.call("produce", time.Minute, func(eng *engine.Engine) { err = send(eng, messages) }) != responded || err != nil {
+	if n.call("produce", time.Minute, func(eng *engine.Engine) { err = n.accept(eng, ids, messages) }) != responded || err != nil {
 		r.fail("AVL-02", "%s: a scenario's produce failed: %v", n.name, err)
 	}
 	for _, id := range ids {

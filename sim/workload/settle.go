@@ -143,6 +143,8 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		out = model.Unknown
 	case errors.Is(err, engine.ErrNoDeadLetterTopic), r.stillPlain(c.spec.Name, err):
 		return
+	case errors.Is(err, engine.ErrInvalid) && h.needsSetting && r.plan.Retention > 0:
+		return // a pause beyond the retention was refused, and the lease stays
 	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 		n.notFound(c.spec.Name, env.Instant(call))
 		out = model.Gone

@@ -469,6 +469,8 @@ var trackedScenarios = []scenario{
 	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
 	{"the WAL fails under a dead letter", 1, time.Minute, failedForward},
 	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},
+	{"the retention is lowered under delayed messages", 1, time.Minute, loweredRetention},
+	{"a delayed message waits for its partition", 1, time.Minute, delayDuringOutage},
 }
 
 // recurringID produces one message again and again behind a backlog, while the limits of
@@ -515,6 +517,58 @@ func quarantineIfAny(dir vfs.Dir) error {
 		return err
 	}
 	return nil
+}
+
+// putDelayed produces n messages with a delay to partition 0.
+func (s *stage) putDelayed(n int, delay time.Duration) {
+	var ids []int
+	var messages []engine.Message
+	for range n {
+		id, payload := s.run.messages.New(s.node.name, s.spec.Name, 0)
+		m := engine.Message{Topic: s.spec.Name, Partition: engine.Pin(0), Payload: payload, Delay: delay}
+		s.node.check.Sends(id, m)
+		ids, messages = append(ids, id), append(messages, m)
+	}
+	s.send(ids, messages)
+}
+
+// loweredRetention checks that a shorter retention removes no delayed message, whether it is in the
+// ledger's memory, in a run or behind a backlog (RTY-03).
+func loweredRetention(s *stage) {
+	r := s.run
+	s.restart(func() { // shorter ticks over hours would be slow to simulate
+		r.plan.Tick = 100 * time.Millisecond
+		s.node.check.Ticks(r.plan.Tick)
+	})
+	backlog, delayed := pick(r.w, 0, 40), pick(r.w, 1, 80)
+	s.putMany(0, backlog)
+	s.putDelayed(delayed, 70*time.Minute)
+	s.stored(0, backlog+delayed)
+	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{RetentionMs: new(time.Hour.Milliseconds())}) {
+		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
+	}
+	s.maybeRestart()
+	r.e.Sleep(72 * time.Minute)
+	for range backlog + delayed {
+		s.ack(s.must("RTY-03", 0))
+	}
+}
+
+// delayDuringOutage lets most of a delay pass while the partition takes no commits. The checkers
+// require that the message is neither early nor late (RTY-05).
+func delayDuringOutage(s *stage) {
+	const delay = 25 * time.Second
+	s.breakFirst()
+	s.putDelayed(1, delay)
+	s.run.e.Sleep(12 * time.Second)
+	s.maybeRestart()
+	s.node.m.ClearFaults()
+	s.node.failing = false
+	h, err := s.take(0, delay)
+	if err != nil {
+		h = s.must("RTY-05", 0)
+	}
+	s.ack(h)
 }
 
 // failedForward checks that a dying message waits until its dead letter can be appended (RTY-03).

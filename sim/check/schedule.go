@@ -1,0 +1,147 @@
+package check
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"narad/internal/dispatch"
+	"narad/internal/record"
+)
+
+// This file checks two promises about messages that are scheduled for later. A delay counts from
+// the 202, wherever the message waits (RTY-05). And retention removes no message before it was due
+// and could be delivered (RTY-03).
+
+// schedules is the part of [Messages] that these checks need.
+type schedules struct {
+	// the true time at which the earliest commit began that may still store a record
+	commits map[record.Origin]int64
+	// A node cannot tell which of its messages a slow append has held up, or how slow that of a
+	// reingestion was.
+	slowestAppend int64
+	anyReingested bool
+}
+
+// response is the 202 for a message.
+type response struct {
+	at   int64 // true time; 0 if there has been none
+	node *Node
+	run  int
+}
+
+// responseTime is how long a node takes a 202 to be on its way. A delay may end that much later.
+const responseTime = 500 * time.Millisecond
+
+// Producing records that the node begins a produce. The node's process must call the result at the
+// instant of the response.
+func (n *Node) Producing(ids []int) (responded func(error)) {
+	m, began, run := n.Messages, n.now(), n.run
+	n.producing = append(n.producing, response{at: began, run: run})
+	return func(err error) {
+		i := slices.Index(n.producing, response{at: began, run: run})
+		n.producing = slices.Delete(n.producing, i, i+1)
+		m.slowestAppend = max(m.slowestAppend, n.now()-began)
+		for _, id := range ids {
+			if err == nil {
+				m.list[id].tracked.response = response{n.now(), n, run}
+			}
+		}
+	}
+}
+
+// longestAppend returns the duration of the slowest produce so far, including those in progress.
+func (n *Node) longestAppend() int64 {
+	longest := n.Messages.slowestAppend
+	for _, p := range n.producing {
+		if p.run == n.run {
+			longest = max(longest, n.now()-p.at)
+		}
+	}
+	return longest
+}
+
+func (n *Node) commitBegan(c *call) {
+	if n.Messages == nil || !n.Messages.tracking || c.Find {
+		return
+	}
+	for _, origin := range c.Origins {
+		if _, earlier := n.Messages.commits[origin]; !earlier {
+			n.Messages.commits[origin] = int64(c.began)
+		}
+	}
+}
+
+// commitFailed forgets a commit that cannot store its records any more.
+func (n *Node) commitFailed(c *call, err error) {
+	refused := errors.Is(err, dispatch.ErrNotStored) || errors.Is(err, dispatch.ErrLater)
+	over := refused || err != nil && n.cluster == nil
+	if n.Messages == nil || !over {
+		return
+	}
+	for _, origin := range c.Origins {
+		if n.Messages.commits[origin] == int64(c.began) {
+			delete(n.Messages.commits, origin)
+		}
+	}
+}
+
+// delayBegins returns the earliest true time from which the delay of a copy that was committed at
+// stamped may count. That is the 202, if this copy is known to have had one. A node that has
+// restarted only knows when the request came.
+func (e *message) delayBegins(stamped int64) int64 {
+	r := e.tracked.response
+	if r.at == 0 || e.attempts > 1 || r.node.run != r.run {
+		return e.tracked.sent.True
+	}
+	return min(r.at, stamped)
+}
+
+// delayEnds returns the true time by which the delay of a copy that was committed at stamped must
+// be over, if that is known. Only the time that its last commit was under way does not count.
+func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bool) {
+	m, r := n.Messages, e.tracked.response
+	began, dispatched := m.commits[k.Origin]
+	original := k.Key.Topic == e.topic && e.attempts == 1 && r.at > 0 && !m.anyReingested
+	if !original || !dispatched || stamped < began-int64(time.Millisecond) || m.backward > 0 {
+		return 0, false
+	}
+	delay := int64(e.tracked.delay)
+	drift := delay/1_000_000*driftPPM + int64(5*time.Millisecond)
+	return r.at + delay + drift + int64(responseTime) + r.node.longestAppend() + n.now() - began, true
+}
+
+// checkNotStranded checks the messages in [from, below), which retention has just removed.
+func (n *Node) checkNotStranded(p *partition, from, below int64, keep time.Duration) error {
+	if n.Messages == nil || !n.Messages.tracking {
+		return nil
+	}
+	now := n.time()
+	for o := from; o < below; o++ {
+		if p.isDamaged(o) {
+			continue
+		}
+		lapsed, err := p.model.Stranded(o, keep, now)
+		if err != nil {
+			return err
+		}
+		if lapsed {
+			n.Excuse("paused message removed", "it failed again after its retention")
+		}
+	}
+	return nil
+}
+
+// keptFrom returns the true time from which the age of the oldest record counts: the end of the
+// last delay or pause among the records that may share its segment.
+func (n *Node) keptFrom(p *partition, span int64) int64 {
+	k := &p.ages
+	from := k.records[k.low].latest
+	if n.Messages == nil || !n.Messages.tracking {
+		return from
+	}
+	for o, last := k.low, from+span; o < int64(len(k.records)) && k.records[o].earliest <= last; o++ {
+		from = max(from, p.model.LastDue(o)-p.retention())
+	}
+	return from
+}
