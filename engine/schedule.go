@@ -77,6 +77,10 @@ func (p *partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 		return nil
 	}
 	return func(end int64) (bool, error) {
+		if v := p.view(); v.ConsumerKnown && v.Committed+1 >= end { // whatever the ledger's state
+			p.retained.reported = false
+			return false, nil
+		}
 		mark, kept, err := p.ledgerAwaits(end, cutoff)
 		if err == nil && !kept {
 			kept, err = p.logAwaits(log, max(mark, log.Oldest()), end, cutoff)
@@ -105,6 +109,7 @@ func (p *partition) ledgerAwaits(end, cutoff int64) (mark int64, found bool, err
 	})
 	if !open {
 		if stored, err = p.readLedger(dir); err != nil {
+			e.trackers.want(p, false) // opening it discards a damaged ledger that has nothing open
 			return 0, false, err
 		}
 	}
