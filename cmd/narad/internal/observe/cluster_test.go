@@ -68,6 +68,7 @@ func (r *rig) join() {
 	for _, err := range []error{nil, nil, wire.Errorf(wire.Gone, ""), rpc.ErrNotSent} {
 		r.o.Called(wire.OpAck, time.Millisecond, err)
 	}
+	r.o.ListenCluster(rpc.PeerTimingOut{Peer: "b", Calls: 3, Op: wire.OpConsume})
 	r.o.ListenCluster(cluster.MoveEnded{MoveProgress: cluster.MoveProgress{Copied: 9}})
 	r.o.ListenCluster(cluster.MemberChanged{Before: metastore.Member{Volume: "vb"}, After: deadMember})
 	r.o.clusterLoops()[0].sources[0].read(r.t.Context())
