@@ -22,7 +22,7 @@ func (s *stage) narrow(n int) {
 }
 
 func TestLargeBatchesCrossANarrowLink(t *testing.T) {
-	for name, r := range map[string]engine.ConsumeRequest{
+	for name, r := range map[string]*engine.ConsumeRequest{
 		"probe": {}, "claim": {Wait: long}, "pinned": {Partition: engine.Pin(0)},
 	} {
 		run(t, 2, func(s *stage) {
