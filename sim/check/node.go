@@ -113,7 +113,11 @@ func New(c Config) *Node {
 }
 
 // Ticks sets the upper bound on T for the engine's next start.
-func (n *Node) Ticks(bound time.Duration) { n.tick = min(bound, n.Interval) }
+func (n *Node) Ticks(bound time.Duration) {
+	if tick := min(bound, n.Interval); tick != n.tick {
+		n.tick, n.cadence.phases = tick, nil // an interval now has a different number of turns
+	}
+}
 
 // Listen begins a new run and returns the listener for its engine.
 func (n *Node) Listen() func(engine.Event) {
