@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -33,16 +34,18 @@ func TestRetryCommands(t *testing.T) {
 	}
 	ok("pub", "jobs", "later", "--delay=1h")
 	ok("pub", "jobs", `{"n":1}`, "--delay=1ms", "--header=Trace=a=b c", "--id=order-17")
-	require.Regexp(t, `\] id=order-17 delivery=1 header.trace="a=b c" \S+ {"n":1}\n$`, ok("sub", "jobs", "--count=1", "--no-ack", "--visibility=1ms"))
+	m, err := c.Consume(t.Context(), "jobs", client.ConsumeOptions{Wait: 10 * time.Second})
+	require.NoError(t, err)
+	require.NoError(t, c.Fail(t.Context(), "jobs", m.Handle, errors.New("no stock")))
 	awaitDead(1)
-	require.Contains(t, ok("sub", "jobs-dead", "--peek", "--count=1"), ` dead=jobs:max_deliveries:1 `)
+	require.Contains(t, ok("sub", "jobs-dead", "--peek", "--count=1"), ` dead=jobs:max_deliveries:1 error="no stock" `)
 
 	// Messages that have no source are counted once, whichever partition they are in.
 	ok("pub", "jobs-dead", "stray", "--count=1200", "--partition=0")
 	awaitDead(1201)
 	r := narad("", s, "redrive", "jobs-dead")
 	require.Equal(t, []any{exitFailed, "moved 1, refused 1200\n"}, []any{r.status, r.stdout}, r.stderr)
-	require.Contains(t, ok("sub", "jobs", "--count=1"), "id=order-17 delivery=1 ")
+	require.Regexp(t, `\] id=order-17 delivery=1 header.trace="a=b c" \S+ {"n":1}\n$`, ok("sub", "jobs", "--count=1", "--no-ack", "--visibility=1h"))
 	require.Equal(t, "moved 7, refused 0\n", ok("redrive", "jobs-dead", "--to=jobs", "--max=7"))
 	require.Equal(t, "moved 1193, refused 0\n", ok("redrive", "jobs-dead", "--to=jobs"))
 	require.Equal(t, "moved 0, refused 0\n", ok("redrive", "jobs-dead"))
