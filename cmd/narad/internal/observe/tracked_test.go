@@ -37,7 +37,11 @@ func (r *rig) await(name, labels string, want float64) {
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		r.poll()
 		r.poll() // the first round loads the stats
-		if got := value(r.t, gather(r.t, r), name, labels); got == want || time.Now().After(deadline) {
+		families := gather(r.t, r)
+		if families[name] == nil && time.Now().Before(deadline) {
+			continue // the partition is being opened in the background
+		}
+		if got := value(r.t, families, name, labels); got == want || time.Now().After(deadline) {
 			require.Equal(r.t, want, got, name)
 			return
 		}
@@ -91,7 +95,8 @@ func TestTrackedSeries(t *testing.T) {
 	require.NotContains(t, r.log.String(), "fell behind retention")
 }
 
-// A backlog keeps ageing while its partition is closed, whether or not it has a journal.
+// A backlog keeps ageing while its partition is closed. One without a journal is opened in the
+// background to report the loss, and then ages with each round of the ledger's timer.
 func TestAgeOfClosedTrackedPartition(t *testing.T) {
 	for _, keepJournal := range []bool{true, false} {
 		r := newRig(t, Config{})
@@ -111,9 +116,12 @@ func TestAgeOfClosedTrackedPartition(t *testing.T) {
 			return value(t, gather(t, r), "narad_oldest_unconsumed_message_age_seconds", "partition=0 topic=jobs")
 		}
 		before := age()
-		require.Greater(t, before, 0.025)
-		time.Sleep(5 * time.Millisecond)
-		require.Greater(t, age(), before)
+		if keepJournal {
+			require.Greater(t, before, 0.025)
+		}
+		for deadline := time.Now().Add(time.Minute); age() <= before; time.Sleep(5 * time.Millisecond) {
+			require.True(t, time.Now().Before(deadline), "the age stays at %v", before)
+		}
 	}
 }
 
