@@ -134,3 +134,46 @@ func TestWorkReleases(t *testing.T) {
 		})
 	}
 }
+
+// A stop does not abandon a response that is on its way, whose leases would expire as failures.
+func TestWorkReleasesWhatArrivesAfterItsStop(t *testing.T) {
+	for latency, releases := range map[time.Duration]int{500 * time.Millisecond: 1, 5 * time.Second: 0} {
+		respond := func(r request) reply {
+			if strings.HasSuffix(r.path, "/ack") {
+				require.Contains(t, r.query, "extend=release")
+				return reply{status: 204}
+			}
+			body := `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`
+			return reply{status: 200, body: body, after: latency}
+		}
+		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+			ctx, stop := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			defer stop()
+			require.NoError(t, c.Work(ctx, "t", WorkOptions{Visibility: time.Hour}, nil))
+			require.Equal(t, releases, tr.count("/ack"))
+			require.Equal(t, min(latency, time.Second), time.Since(epoch))
+		})
+	}
+}
+
+// A pause that the retention does not allow becomes a plain nack, instead of a lease left to expire.
+func TestWorkNacksIfAPauseIsRefused(t *testing.T) {
+	respond := func(r request) reply {
+		switch {
+		case strings.Contains(r.query, "delay="):
+			return reply{status: 400}
+		case strings.HasSuffix(r.path, "/ack"):
+			return reply{status: 204}
+		}
+		return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`}
+	}
+	virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+		ctx, stop := context.WithCancel(t.Context())
+		o := WorkOptions{Workers: 1, Visibility: time.Hour}
+		require.NoError(t, c.Work(ctx, "t", o, func(context.Context, *Message) error {
+			stop()
+			return RetryAfter(time.Hour)
+		}))
+		require.Equal(t, 2, tr.count("/ack"))
+	})
+}

@@ -31,6 +31,8 @@ const (
 	maxDedupBytes = 256 << 20
 	// dedupReportInterval is how often a partition reports one limit on remembering IDs.
 	dedupReportInterval = 10 * time.Minute
+	// dedupReadTimeout is how long commits may fail because earlier records cannot be read.
+	dedupReadTimeout = 5 * time.Second
 )
 
 // dedupOf returns what to store with an idempotent message that is accepted now.
@@ -80,6 +82,8 @@ type dedupTable struct {
 	originals ledger.Dedup
 	horizon   int64 // how many offsets back originals reaches; 0 until it is built
 	neededAt  int64 // the last offset whose record needed that horizon
+
+	readFailed bool // an I/O error occurred during the current commit
 }
 
 // markDuplicates implements [segment.Options.Prepare]: it gives each idempotent record its verdict.
@@ -97,40 +101,73 @@ func (p *partition) markDuplicates(log *segment.Log, records []segment.Record) e
 	defer t.limit()
 	base := log.HighWatermark()
 	t.originals.Truncate(base)
+	t.readFailed = false
 	if err := t.cover(base, records); err != nil {
 		return err
 	}
 	for i := range records {
 		if r := &records[i]; isIdempotent(*r) {
-			distance, err := t.admit(base+int64(i), r)
+			distance, err := t.admit(base, records, i)
 			if err != nil {
 				return err
 			}
 			r.Fields = r.Fields.WithVerdict(distance)
 		}
 	}
+	if !t.readFailed && slices.ContainsFunc(records, isIdempotent) {
+		p.dedupGivesUpAt.Store(0)
+	}
 	return nil
 }
 
-// admit returns how many offsets before r its original is. If it has none, r becomes one.
-func (t *dedupTable) admit(offset int64, r *segment.Record) (distance int64, err error) {
+// read returns an earlier record, or the limit that makes it unavailable. An I/O error may pass, so
+// it fails the commit. If it persists it counts as damage: a bad sector among messages that were
+// acked long ago must not keep out new ones.
+func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error) {
+	r, err := t.log.View(offset)
+	if limit := limitOfRead(err); limit != "" || err == nil || transient(err) {
+		return r, limit, err
+	}
+	t.readFailed = true
+	now := t.p.topic.engine.env.Now()
+	t.p.dedupGivesUpAt.CompareAndSwap(0, int64(now.Add(dedupReadTimeout)))
+	if int64(now) >= t.p.dedupGivesUpAt.Load() {
+		return r, event.LimitDamage, err
+	}
+	return r, "", err
+}
+
+// admit returns how many offsets before records[i] its original is. If it has none, it becomes one.
+// The records are about to be written from base on.
+func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distance int64, err error) {
+	r, offset := &records[i], base+int64(i)
 	limits := t.p.dedupLimits(r)
 	sightings := t.p.appendSightings(make([]ledger.Sighting, 0, 2), offset, r)
 	for _, s := range sightings {
-		original, found := t.originals.Original(s, limits.WindowMs)
+		at, found := t.originals.Original(s, limits.WindowMs)
 		if !found {
 			continue
 		}
-		if offset-original > limits.Records {
+		if offset-at > limits.Records {
 			t.p.reportDedupLimit(event.LimitRecords, limits.Records)
 			continue
 		}
-		delivered, err := t.willBeDelivered(original)
-		if err != nil {
-			return 0, err
+		var original segment.Record
+		if at >= base {
+			original = records[at-base]
+		} else {
+			var limit event.DedupLimit
+			if original, limit, err = t.read(at); limit != "" {
+				t.p.reportDedupLimit(limit, 0)
+				continue
+			} else if err != nil {
+				return 0, err
+			}
 		}
-		if delivered {
-			return offset - original, nil
+		// A later message may have overtaken r. If it was distinct from r at its own 202, it stays so.
+		wasDistinct := original.Fields.SentMs()-s.SentMs > t.p.dedupLimits(&original).WindowMs
+		if !wasDistinct && (at >= base || t.willBeDelivered(at, &original)) {
+			return offset - at, nil
 		}
 	}
 	for _, s := range sightings {
@@ -141,18 +178,8 @@ func (t *dedupTable) admit(offset int64, r *segment.Record) (distance int64, err
 
 // willBeDelivered reports whether an original has been delivered, or can be expected to be. One
 // that is still open after half its retention cannot: its repeat would outlive it by too much.
-func (t *dedupTable) willBeDelivered(offset int64) (bool, error) {
+func (t *dedupTable) willBeDelivered(offset int64, original *segment.Record) bool {
 	p := t.p
-	if offset >= t.log.HighWatermark() {
-		return true, nil // it is in the same commit
-	}
-	original, err := t.log.View(offset)
-	if limit := limitOfRead(err); limit != "" {
-		p.reportDedupLimit(limit, 0)
-		return false, nil
-	} else if err != nil {
-		return false, err
-	}
 	p.queue.mu.Lock()
 	ageMs := p.topic.engine.env.Wall().UnixMilli() - p.shift.Local(original.CommittedMs)
 	open := p.queue.tracker == nil || p.queue.tracker.ledger.MayBeOpen(offset)
@@ -160,9 +187,9 @@ func (t *dedupTable) willBeDelivered(offset int64) (bool, error) {
 	retentionMs := p.topic.settings.Load().RetentionMs
 	if expiring := retentionMs > 0 && ageMs > retentionMs/2; expiring && open {
 		p.reportDedupLimit(event.LimitRetention, 0)
-		return false, nil
+		return false
 	}
-	return true, nil
+	return true
 }
 
 // openForDedup opens the ledger before a commit that may ask it whether an original is open.
@@ -228,10 +255,11 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	var limit event.DedupLimit
 	offset, bytes, reachedMs := end, 0, e.env.Wall().UnixMilli()
 	for ; offset > 0 && limit == ""; offset-- {
-		r, err := t.log.View(offset - 1)
+		r, gone, err := t.read(offset - 1)
 		if isCorrupt(err) {
 			p.reportDedupLimit(event.LimitDamage, 0)
-		} else if limit = limitOfRead(err); limit != "" {
+		} else if gone != "" {
+			limit = gone
 			break
 		} else if err != nil {
 			return err

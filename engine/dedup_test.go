@@ -218,3 +218,49 @@ func TestDedupLimitsAreReported(t *testing.T) {
 		require.Equal(t, []event.DedupLimit{event.LimitRecords, event.LimitPartitions}, l.dedupLimits())
 	})
 }
+
+// A bad sector among acked messages delays a new ID by seconds, not until retention removes it.
+func TestBadSectorBlocksNoNewID(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{SegmentBytes: 4 << 10}
+		require.NoError(t, l.boot(o))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		for _, id := range []string{"a", "b", "c"} {
+			l.send(withID(id, strings.Repeat("x", 5<<10)))
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.close()
+		require.NoError(t, l.boot(o))
+		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: named("00000000000000000001.log")})
+		l.call(func(e *Engine) {
+			require.NoError(t, e.Produce(Message{Topic: "t", ID: "d", Payload: []byte("new")}))
+		})
+		l.sleep(30 * time.Second)
+		require.Equal(t, "new", l.delivered())
+		require.Contains(t, l.dedupLimits(), event.LimitDamage)
+	})
+}
+
+// RTY-11: a message that was distinct at its 202 does not suppress an earlier one that it overtook.
+func TestOvertakenMessageStaysDistinct(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		accepted := func(payload string, sentMs, windowMs int64) segment.Record {
+			a := record.Attributes{
+				ID: "x", SentMs: sentMs, Hash: record.HashID("", "x"),
+				Dedup: record.Dedup{WindowMs: windowMs, Records: 100, Partition: int64(AnyPartition)},
+			}
+			return segment.Record{Payload: []byte(payload), Fields: a.Append(nil)}
+		}
+		l.call(func(e *Engine) {
+			topic, err := e.topic("t")
+			require.NoError(t, err)
+			log, err := topic.partitions()[0].open()
+			require.NoError(t, err)
+			_, err = log.Commit([]segment.Record{accepted("second", 3500, 500), accepted("first", 1000, 600_000)})
+			require.NoError(t, err)
+		})
+		require.Equal(t, "second first", l.delivered())
+	})
+}

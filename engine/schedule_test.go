@@ -157,3 +157,36 @@ func TestDelayIgnoresTheSendingTime(t *testing.T) {
 		l.consumeAfter(l.w.Now(), 5*time.Second)
 	})
 }
+
+// RTY-03: retention still waits for an overdue message that was released, or that has deliveries
+// left before its dead-letter topic.
+func TestRetentionWaitsForAnOverdueMessage(t *testing.T) {
+	for _, op := range []AckOp{OpRelease, OpNack} {
+		inHours(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "dead", Tracked: true})
+			l.topic(TopicSpec{Name: "t", Partitions: 1, MaxDeliveries: 10, DeadLetterTopic: "dead"})
+			l.produce("t", "a")
+			l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: 2 * time.Hour})
+			require.NoError(t, l.setRetention(time.Hour))
+			l.sleep(2*time.Hour + time.Minute)
+			l.apply(l.mustConsume("t"), Action{Op: op})
+			l.sleep(10 * time.Minute)
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		})
+	}
+}
+
+func TestRemovingTheDeadLetterTopicChecksTheBackoff(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "dead", Tracked: true})
+		spec := hourly(0)
+		spec.MaxDeliveries, spec.DeadLetterTopic, spec.Backoff = 3, "dead", []time.Duration{6 * time.Hour}
+		l.topic(spec)
+		l.call(func(e *Engine) {
+			_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")})
+			require.ErrorContains(t, err, "outlasts retention_ms")
+		})
+	})
+}

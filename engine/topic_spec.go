@@ -191,7 +191,8 @@ func (patch TopicPatch) apply(t Topic) (Topic, error) {
 		return t, fmt.Errorf("%w: the visibility timeout of a plain topic cannot be changed; also set tracked", ErrInvalid)
 	}
 	// A topic from an older release may have such a backoff, and can still be changed otherwise.
-	if after.RetentionMs != t.RetentionMs || after.Backoff != t.Backoff {
+	losesTarget := t.MaxDeliveries > 0 && after.MaxDeliveries == 0
+	if after.RetentionMs != t.RetentionMs || after.Backoff != t.Backoff || losesTarget {
 		if err := checkBackoff(&after); err != nil {
 			return t, err
 		}

@@ -25,6 +25,7 @@ type trackers struct {
 	timer, ticker *env.Loop
 	dedupLimit    atomic.Int64 // for each deduplication table; set by the timer
 	lateReportAt  env.Instant  // the earliest time for the next LedgersLate; owned by the ticker
+	stalls        stallDetector
 
 	opens, refills, spills, forwards, appends, syncs, checkpoints *pool
 
@@ -80,6 +81,7 @@ func (s *trackers) update(change func()) {
 		return
 	}
 	s.started = true
+	s.stalls.beat(s.engine.env.Now())
 	s.timer.Every("ledger timer", timerInterval, s.tick)
 	s.ticker.Start("ledger ticker", s.requestWrites)
 }
@@ -95,6 +97,7 @@ func (s *trackers) start() {
 func (s *trackers) stop() {
 	s.update(func() { s.ready = false })
 	s.timer.Stop()
+	s.stalls.stop()
 	for _, p := range s.pools() { // the journals last, since the others may take a while
 		p.stop()
 	}
@@ -145,6 +148,7 @@ func (s *trackers) want(p *partition, ifBusy bool) {
 
 // tick is one round of the timer.
 func (s *trackers) tick() {
+	s.stalls.beat(s.engine.env.Now())
 	s.shareDedup()
 	all := s.all()
 	shares := s.shareEntries(all)

@@ -108,7 +108,7 @@ func (s *subscription) run(ctx context.Context) error {
 	for n := 0; s.count == 0 || n < s.count; {
 		var m *client.Message
 		err := s.persist(ctx, func() (err error) {
-			o := client.ConsumeOptions{Partition: s.partition, Visibility: s.visibility}
+			o := client.ConsumeOptions{Partition: s.partition, Visibility: s.visibility, Grace: time.Second}
 			if s.reached && !s.down { // a long poll would delay the proof that the server is up
 				o.Wait = subWait
 			}

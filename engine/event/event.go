@@ -142,6 +142,9 @@ type (
 		Key   base.Key
 		Count int
 		At    env.Instant
+		// Stalled is set in a tracked partition if the process has just been stalled. The expiries
+		// are then no failures.
+		Stalled bool
 	}
 	// LeaseExtended reports a lease with a new expiry.
 	LeaseExtended struct {

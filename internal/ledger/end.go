@@ -13,7 +13,8 @@ import (
 
 // The end file tells damage from a torn write: no crash can affect the bytes that it covers (L7).
 // Like the bounds of a log, it is overwritten after each sync and never synced itself. One that is
-// missing, torn or stale proves nothing, and is not an error.
+// missing, torn or stale proves nothing, and is not an error. A stale one is recognized by
+// its checkpoint's checksum, which covers the time: journals are written at most once per tick.
 //
 //	offset size  little-endian
 //	     0    4  magic "NLDE"

@@ -109,6 +109,8 @@ type Ledger struct {
 	spill    *Spill
 
 	changes
+
+	stalled bool // see SetStalled
 }
 
 // openEntry is an entry in memory.
@@ -306,9 +308,13 @@ func (l *Ledger) Settle(offset int64) {
 // Release returns a leased offset to its place in the queue, without counting a failure.
 func (l *Ledger) Release(offset int64) { l.add(l.open[offset].Entry) }
 
+// SetStalled says whether the process has just been stalled. An expiry is then no failure, because
+// its ack may have been sent in time and not yet been read.
+func (l *Ledger) SetStalled(stalled bool) { l.stalled = stalled }
+
 // Expire ends a lease that has run out.
 func (l *Ledger) Expire(offset int64) {
-	if l.open[offset].confirmed {
+	if l.open[offset].confirmed && !l.stalled {
 		l.Fail(offset, inflight.Retry{})
 	} else {
 		l.Release(offset)
@@ -318,7 +324,13 @@ func (l *Ledger) Expire(offset int64) {
 // Fail counts a failure of a leased offset, unless r says Requeue, and schedules its next delivery.
 func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 	e := l.open[offset].Entry
-	e.setLapsed(l.IsOverdue(offset))
+	overdue := l.IsOverdue(offset)
+	if overdue && r.Requeue && r.Pause == 0 {
+		l.Release(offset) // its due time says how long retention waits for it, so that stays
+		return
+	}
+	// A dead-letter topic bounds the failures, so retention can wait for all of them.
+	e.setLapsed(overdue && l.policy.MaxDeliveries == 0)
 	if r.Requeue {
 		e.DueMs = max(e.DueMs, l.nowMs)
 		if r.Pause > 0 {

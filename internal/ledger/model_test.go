@@ -220,8 +220,10 @@ func (m *machine) commit() {
 	}
 }
 
-func (m *machine) wait() {
-	m.nowMs += rapid.SampledFrom([]int64{1, 400, 1000, 5000}).Draw(m.t, "ms")
+func (m *machine) wait() { m.advance(rapid.SampledFrom([]int64{1, 400, 1000, 5000}).Draw(m.t, "ms")) }
+
+func (m *machine) advance(ms int64) {
+	m.nowMs += ms
 	m.leases = slices.DeleteFunc(m.leases, func(l inflight.Lease) bool {
 		if l.Expiry > m.now() {
 			return false
@@ -371,6 +373,7 @@ func (m *machine) forward() {
 }
 
 func (m *machine) write() {
+	m.advance(1) // the end file relies on successive checkpoints having different times
 	sync := m.draw("sync", 0, 2) == 0
 	m.history = append(m.history, moment{maps.Clone(m.open), m.ledger.mark})
 	err := m.onDisk(func() error {

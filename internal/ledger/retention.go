@@ -7,9 +7,9 @@ import (
 )
 
 // The retention of a message that has a delay or a pause counts from when it falls due (RTY-03).
-// Without a limit, one message that keeps failing would then pin its log forever. So only one of a
-// message's deliveries is awaited beyond the retention since its arrival. If that one fails too,
-// the entry has lapsed. The sign of ArrivedMs records this, which keeps the formats unchanged.
+// Without a dead-letter topic, one message that keeps failing would then pin its log forever. So
+// only one of its deliveries is awaited beyond the retention since its arrival. If that one fails
+// too, the entry has lapsed. The sign of ArrivedMs records this, which keeps the formats unchanged.
 
 func (e Entry) arrival() (ms int64) { return max(e.ArrivedMs, -e.ArrivedMs) }
 

@@ -49,9 +49,13 @@ type idempotence struct {
 // dropped in the order of their log, so that is known when a later one is dropped or leased.
 func (k *Copy) suppresses() bool { return k.leased || !k.dropped }
 
-// within reports whether k is within its limits of deduplication after the earlier record.
+// within reports whether k is within its limits of deduplication after the earlier record. If that
+// was accepted later and has overtaken k, its own window counts too.
 func (k *Copy) within(earlier *Copy) bool {
 	apart := k.sentMs - earlier.sentMs
+	if -apart > earlier.limits.windowMs {
+		return false
+	}
 	return k.Offset-earlier.Offset <= k.limits.records && max(apart, -apart) <= k.limits.windowMs
 }
 

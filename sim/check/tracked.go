@@ -73,7 +73,7 @@ func (n *Node) seeTracked(v engine.Event) {
 			p.model.Settled(v.Offset, now.True)
 		}
 	case event.LeasesExpired:
-		n.expiredTracked(n.parts[v.Key], int64(v.At), now)
+		n.expiredTracked(n.parts[v.Key], int64(v.At), v.Stalled, now)
 	case event.LedgerChanged:
 		n.ledgerChanged(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Change)
 	case event.Forwarding:
@@ -248,18 +248,31 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 
 // expiredTracked counts a failure for each expired lease that a consumer received and could have
 // acked, and for no other (RTY-08).
-func (n *Node) expiredTracked(p *partition, at int64, now model.Time) {
+func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Time) {
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
 		switch t := n.termsOf(p, o); {
 		case !t.tracked || at < lease.Expiry || t.interrupted:
 		case t.received == 0:
 			n.Goal("a lease expired before its delivery")
+		case stalled:
+			n.checkStalled(p, o)
 		case t.confirmed:
 			p.model.Fail(o, model.Retry{}, now)
 		default:
 			n.checkUncounted(p, o, t, env.Instant(now.True-(at-lease.Expiry)))
 		}
+	}
+}
+
+// checkStalled checks that an owner that blames a stall for an expiry was really paused (RTY-08).
+func (n *Node) checkStalled(p *partition, offset int64) {
+	var cause Cause
+	if n.pausedUntil > 0 && n.World.Now() < n.pausedUntil.Add(time.Second) {
+		cause = "its owner was paused"
+	}
+	if !n.Excuse("uncounted failure", cause) {
+		n.failPart(p, model.Violate("RTY-08", "the expiry of offset %d is no failure, although its owner was running", offset))
 	}
 }
 

@@ -1,0 +1,23 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// RTY-08: a lease that expires while its owner is frozen is no failure, but the next one is.
+func TestExpiryDuringAStallIsNoFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: 2 * time.Second})
+		l.produce("t", "a")
+		l.mustConsume("t")
+		l.sleep(1500 * time.Millisecond)
+		l.m.Pause(time.Second)
+		l.sleep(time.Second)
+		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
+		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+	})
+}
