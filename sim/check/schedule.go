@@ -103,12 +103,16 @@ func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bo
 	m, r := n.Messages, e.tracked.response
 	began, dispatched := m.commits[k.Origin]
 	original := k.Key.Topic == e.topic && e.attempts == 1 && r.at > 0 && !m.anyReingested
-	if !original || !dispatched || stamped < began-int64(time.Millisecond) || m.backward > 0 {
+	if !original || !dispatched || stamped < began-int64(time.Millisecond) {
 		return 0, false
 	}
 	delay := int64(e.tracked.delay)
 	drift := delay/1_000_000*driftPPM + int64(5*time.Millisecond)
-	return r.at + delay + drift + int64(responseTime) + r.node.longestAppend() + n.now() - began, true
+	// A clock that was set back hides that much of the wait, and may raise the record's timestamp.
+	// Giving up instead would blind the scenarios: they come last, when most runs have had a step.
+	setBack := m.backward + min(max(stamped-n.now(), 0), m.backward)
+	underWay := int64(responseTime) + r.node.longestAppend() + n.now() - began
+	return r.at + delay + drift + setBack + underWay, true
 }
 
 // checkNotStranded checks the messages in [from, below), which retention has just removed.

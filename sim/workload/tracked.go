@@ -564,11 +564,22 @@ func delayDuringOutage(s *stage) {
 	s.maybeRestart()
 	s.node.m.ClearFaults()
 	s.node.failing = false
-	h, err := s.take(0, delay)
-	if err != nil {
-		h = s.must("RTY-05", 0)
+	// The quiescence checks end with the traffic, so only an empty response to a consume that began
+	// after the delay shows that the message is late (RTY-07). One long wait would hide it.
+	for range delay / time.Second {
+		asked := s.run.w.Now()
+		h, err := s.take(0, time.Second)
+		if err == nil {
+			s.ack(h)
+			return
+		}
+		if errors.Is(err, engine.ErrEmpty) { // take shows the checkers only deliveries
+			if err := s.node.check.Empty(s.spec.Name, 0, asked); err != nil {
+				s.run.w.Fail(err)
+			}
+		}
 	}
-	s.ack(h)
+	s.ack(s.must("RTY-05", 0))
 }
 
 // failedForward checks that a dying message waits until its dead letter can be appended (RTY-03).
