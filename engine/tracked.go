@@ -261,7 +261,7 @@ func (t *tracker) close(flush bool) error {
 		return t.flush()
 	}
 	t.writing.Lock() // waits for an append
-	t.writing.Unlock()
+	defer t.writing.Unlock()
 	return nil
 }
 
