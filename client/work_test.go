@@ -126,7 +126,7 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 				b.mu.Unlock()
 				<-ctx.Done()
 				cause = context.Cause(ctx)
-				time.Sleep(time.Minute)
+				time.Sleep(65 * time.Second) // stop in mid-poll: a new poll would get its grace
 				stop()
 				return nil
 			}))
@@ -134,7 +134,7 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 		require.Len(t, reports, 1)
 		require.ErrorIs(t, reports[0], ErrLeaseLost)
 		require.Equal(t, 1, tr.count("/ack"), "no renewals after a rejected one")
-		require.Equal(t, 70*time.Second, time.Since(epoch))
+		require.Equal(t, 75*time.Second, time.Since(epoch))
 	})
 }
 

@@ -164,7 +164,7 @@ func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distanc
 				return 0, err
 			}
 		}
-		// A later message may have overtaken r. If it was distinct from r at its own 202, it stays so.
+		// A later message may have overtaken r. If it was distinct at its own 202, it stays so.
 		wasDistinct := original.Fields.SentMs()-s.SentMs > t.p.dedupLimits(&original).WindowMs
 		if !wasDistinct && (at >= base || t.willBeDelivered(at, &original)) {
 			return offset - at, nil
