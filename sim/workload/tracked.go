@@ -266,10 +266,12 @@ func (c *consumer) retry(h held) bool {
 		return false
 	}
 	pause := drawPause(r.w, r.plan.Tracked.Horizon)
-	if r.plan.Retention > 0 && r.w.Chance(1, 2) {
-		pause = r.plan.Retention + time.Minute
-	}
 	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
+	// Few runs have both a retention and a dead-letter topic, so those try this often.
+	if r.plan.Retention > 0 && r.w.Chance(1, 3) {
+		c.apply(h, engine.Action{Op: engine.OpNackAfter, For: r.plan.Retention + time.Minute, Error: text})
+		return true
+	}
 	switch r.w.Choose(8) {
 	case 0, 1:
 		c.apply(h, engine.Action{Op: engine.OpNack, Error: text})
