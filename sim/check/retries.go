@@ -300,14 +300,18 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 	if k.Key.Topic == e.topic && e.again == 0 && !e.address.leadsTo(k.Key.Partition) && !n.wasRedirected(k) {
 		return model.Violate("RTY-12", "%v has a hash, but was rerouted", k)
 	}
+	inGrownParent := func(c *Copy) bool { return c.Key.Topic == e.topic && c.Key.Topic != k.Key.Topic && n.hasGrown(c) }
 	for _, twin := range e.tracked.copies {
 		if !twin.hashed || twin.Key.Topic != k.Key.Topic || twin.Incarnation != k.Incarnation || twin.Key == k.Key {
 			continue
 		}
 		var cause Cause
 		switch {
-		case n.Messages.partitions[topicKey{k.Key.Topic, k.Incarnation}] == 0:
+		case n.hasGrown(k):
 			cause = "partitions added"
+		case len(k.Record.Key) == 0 && slices.ContainsFunc(e.tracked.copies, inGrownParent):
+			// Without a key, a copy's partition depends on whether parent and child are aligned.
+			cause = "partitions added to the parent"
 		case n.wasRedirected(k) || n.wasRedirected(twin):
 			cause = "provisional message, topic replaced"
 		}
@@ -316,6 +320,11 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 		}
 	}
 	return nil
+}
+
+// hasGrown reports whether the topic of a record has gained partitions.
+func (n *Node) hasGrown(k *Copy) bool {
+	return n.Messages.partitions[topicKey{k.Key.Topic, k.Incarnation}] == 0
 }
 
 func (n *Node) wasRedirected(k *Copy) bool { return n.cluster != nil && n.cluster.wasRedirected(k) }
