@@ -144,36 +144,49 @@ func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distanc
 	limits := t.p.dedupLimits(r)
 	sightings := t.p.appendSightings(make([]ledger.Sighting, 0, 2), offset, r)
 	for _, s := range sightings {
-		at, found := t.originals.Original(s, limits.WindowMs)
-		if !found {
-			continue
-		}
-		if offset-at > limits.Records {
-			t.p.reportDedupLimit(event.LimitRecords, limits.Records)
-			continue
-		}
-		var original segment.Record
-		if at >= base {
-			original = records[at-base]
-		} else {
-			var limit event.DedupLimit
-			if original, limit, err = t.read(at); limit != "" {
-				t.p.reportDedupLimit(limit, 0)
-				continue
-			} else if err != nil {
+		// The latest candidate may not qualify although an earlier one does.
+		for at := range t.originals.Originals(s, limits.WindowMs) {
+			if offset-at > limits.Records {
+				t.p.reportDedupLimit(event.LimitRecords, limits.Records)
+				break
+			}
+			suppresses, err := t.suppresses(base, records, at, s.SentMs)
+			if err != nil {
 				return 0, err
 			}
-		}
-		// A later message may have overtaken r. If it was distinct at its own 202, it stays so.
-		wasDistinct := original.Fields.SentMs()-s.SentMs > t.p.dedupLimits(&original).WindowMs
-		if !wasDistinct && (at >= base || t.willBeDelivered(at, &original)) {
-			return offset - at, nil
+			if suppresses {
+				return offset - at, nil
+			}
 		}
 	}
 	for _, s := range sightings {
 		t.originals.Add(s)
 	}
 	return 0, nil
+}
+
+// suppresses reports whether the original at offset stands for a repeat that was sent at sentMs.
+func (t *dedupTable) suppresses(base int64, records []segment.Record, offset, sentMs int64) (bool, error) {
+	var original segment.Record
+	inThisCommit := offset >= base
+	if inThisCommit {
+		original = records[offset-base]
+	} else {
+		r, limit, err := t.read(offset)
+		if limit != "" {
+			t.p.reportDedupLimit(limit, 0)
+			return false, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		original = r
+	}
+	// A later message may have overtaken the repeat. If it was distinct at its own 202, it stays so.
+	if original.Fields.SentMs()-sentMs > t.p.dedupLimits(&original).WindowMs {
+		return false, nil
+	}
+	return inThisCommit || t.willBeDelivered(offset, &original), nil
 }
 
 // willBeDelivered reports whether an original has been delivered, or can be expected to be. One

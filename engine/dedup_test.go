@@ -241,26 +241,57 @@ func TestBadSectorBlocksNoNewID(t *testing.T) {
 	})
 }
 
-// RTY-11: a message that was distinct at its 202 does not suppress an earlier one that it overtook.
+// RTY-11, RTY-12: a message that was distinct at its 202 does not suppress an earlier one that it
+// overtook, and does not hide that one's original.
 func TestOvertakenMessageStaysDistinct(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		accepted := func(payload string, sentMs, windowMs int64) segment.Record {
-			a := record.Attributes{
-				ID: "x", SentMs: sentMs, Hash: record.HashID("", "x"),
-				Dedup: record.Dedup{WindowMs: windowMs, Records: 100, Partition: int64(AnyPartition)},
-			}
-			return segment.Record{Payload: []byte(payload), Fields: a.Append(nil)}
-		}
 		l.call(func(e *Engine) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			log, err := topic.partitions()[0].open()
 			require.NoError(t, err)
-			_, err = log.Commit([]segment.Record{accepted("second", 3500, 500), accepted("first", 1000, 600_000)})
+			_, err = log.Commit([]segment.Record{acceptedAt("second", 3500, 500), acceptedAt("first", 1000, 600_000)})
+			require.NoError(t, err)
+			_, err = log.Commit([]segment.Record{acceptedAt("third", 9000, 500), acceptedAt("repeat", 1100, 600_000)})
 			require.NoError(t, err)
 		})
-		require.Equal(t, "second first", l.delivered())
+		require.Equal(t, "second first third", l.delivered())
 	})
+}
+
+// RTY-12: a record whose write failed is no original, whatever takes its offset.
+func TestFailedCommitLeavesNoOriginal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(Message{Payload: []byte("backlog")})
+		l.sleep(time.Second)
+		l.m.AimFault(sim.FailEIO, sim.OpWrite, named("00000000000000000000.log"))
+		l.call(func(e *Engine) {
+			topic, err := e.topic("t")
+			require.NoError(t, err)
+			log, err := topic.partitions()[0].open()
+			require.NoError(t, err)
+			commit := func(r segment.Record) error {
+				_, err := log.Commit([]segment.Record{r})
+				return err
+			}
+			require.Error(t, commit(acceptedAt("first", 1000, 600_000)))
+			require.NoError(t, commit(segment.Record{Payload: []byte("plain")}))
+			require.NoError(t, commit(acceptedAt("first", 1000, 600_000)))
+			require.NoError(t, commit(acceptedAt("repeat", 1100, 600_000)))
+		})
+		require.Equal(t, "plain first", l.delivered())
+	})
+}
+
+// acceptedAt returns the record of a message with the ID x.
+func acceptedAt(payload string, sentMs, windowMs int64) segment.Record {
+	a := record.Attributes{
+		ID: "x", SentMs: sentMs, Hash: record.HashID("", "x"),
+		Dedup: record.Dedup{WindowMs: windowMs, Records: 100, Partition: int64(AnyPartition)},
+	}
+	return segment.Record{Payload: []byte(payload), Fields: a.Append(nil)}
 }

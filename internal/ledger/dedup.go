@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"encoding/binary"
+	"iter"
 	"math/bits"
 
 	"narad/internal/record"
@@ -119,21 +120,23 @@ func (d *Dedup) resize(n int) {
 	}
 }
 
-// Original returns the offset of the last record that has s's hash and was sent within windowMs
-// of it, before or after.
-func (d *Dedup) Original(s Sighting, windowMs int64) (offset int64, found bool) {
-	if d.first == d.next {
-		return 0, false
-	}
-	for seq := *d.head(s.Hash); seq >= d.first; seq = d.at(seq).previous {
-		earlier := d.at(seq)
-		if s.SentMs-earlier.newestMs > windowMs {
-			break // an ID that is reused after each window would otherwise take quadratic time
+// Originals returns the offsets of the records that have s's hash and were sent within windowMs of
+// it, before or after, in descending order. d must not change during the iteration.
+func (d *Dedup) Originals(s Sighting, windowMs int64) iter.Seq[int64] {
+	return func(yield func(int64) bool) {
+		if d.first == d.next {
+			return
 		}
-		apart := s.SentMs - earlier.SentMs
-		if earlier.Hash == s.Hash && max(apart, -apart) <= windowMs {
-			return earlier.Offset, true
+		for seq := *d.head(s.Hash); seq >= d.first; seq = d.at(seq).previous {
+			earlier := d.at(seq)
+			if s.SentMs-earlier.newestMs > windowMs {
+				return // an ID that is reused after each window would otherwise take quadratic time
+			}
+			apart := s.SentMs - earlier.SentMs
+			matches := earlier.Hash == s.Hash && max(apart, -apart) <= windowMs
+			if matches && !yield(earlier.Offset) {
+				return
+			}
 		}
 	}
-	return 0, false
 }

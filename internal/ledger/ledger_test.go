@@ -108,15 +108,16 @@ func TestDedupAgainstDefinition(t *testing.T) {
 		var log []Sighting
 		for offset := range rapid.Int64Range(1, 40).Draw(t, "length") {
 			s := Sighting{Hash: record.Hash{15: rapid.ByteRange(1, 3).Draw(t, "hash")}, Offset: offset, SentMs: rapid.Int64Range(0, 20).Draw(t, "sent")}
-			want := slices.ContainsFunc(log, func(e Sighting) bool {
-				return e.Hash == s.Hash && e.Offset >= offset-records && max(e.SentMs-s.SentMs, s.SentMs-e.SentMs) <= window
-			})
+			var want []int64
+			for _, e := range slices.Backward(log) {
+				if e.Hash == s.Hash && e.Offset >= offset-records && max(e.SentMs-s.SentMs, s.SentMs-e.SentMs) <= window {
+					want = append(want, e.Offset)
+				}
+			}
 			d.Forget(offset - records)
 			for range 2 { // the first commit fails
 				d.Truncate(offset)
-				original, got := d.Original(s, window)
-				require.Equal(t, want, got)
-				require.True(t, !got || original < offset && log[original].Hash == s.Hash)
+				require.Equal(t, want, slices.Collect(d.Originals(s, window)))
 				d.Add(s)
 			}
 			log = append(log, s)
@@ -132,8 +133,7 @@ func TestDedupSkipsOldSightings(t *testing.T) {
 		d.Add(Sighting{Offset: i, SentMs: 10 * i})
 	}
 	d.at(d.first).SentMs = 30 // a search that got this far would find it
-	_, found := d.Original(Sighting{Offset: 3, SentMs: 30}, 1)
-	require.False(t, found)
+	require.Empty(t, slices.Collect(d.Originals(Sighting{Offset: 3, SentMs: 30}, 1)))
 }
 
 // RTY-07: however many messages keep failing without a pause, the backlog behind them is delivered.
