@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -156,24 +157,31 @@ func TestWorkReleasesWhatArrivesAfterItsStop(t *testing.T) {
 	}
 }
 
-// A pause that the retention does not allow becomes a plain nack, instead of a lease left to expire.
-func TestWorkNacksIfAPauseIsRefused(t *testing.T) {
-	respond := func(r request) reply {
-		switch {
-		case strings.Contains(r.query, "delay="):
-			return reply{status: 400}
-		case strings.HasSuffix(r.path, "/ack"):
+// A pause that the retention does not allow is shortened, or else becomes a plain nack. The job is
+// neither retried at once nor left to expire.
+func TestWorkShortensARefusedPause(t *testing.T) {
+	for limit, want := range map[time.Duration]time.Duration{20 * time.Minute: 15 * time.Minute, 0: 0} {
+		var accepted []time.Duration
+		respond := func(r request) reply {
+			if !strings.HasSuffix(r.path, "/ack") {
+				return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`}
+			}
+			query, _ := url.ParseQuery(r.query)
+			pause, _ := time.ParseDuration(query.Get("delay"))
+			if pause > limit {
+				return reply{status: 400}
+			}
+			accepted = append(accepted, pause)
 			return reply{status: 204}
 		}
-		return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`}
+		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			ctx, stop := context.WithCancel(t.Context())
+			o := WorkOptions{Workers: 1, Visibility: time.Hour}
+			require.NoError(t, c.Work(ctx, "t", o, func(context.Context, *Message) error {
+				stop()
+				return RetryAfter(time.Hour)
+			}))
+			require.Equal(t, []time.Duration{want}, accepted)
+		})
 	}
-	virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
-		ctx, stop := context.WithCancel(t.Context())
-		o := WorkOptions{Workers: 1, Visibility: time.Hour}
-		require.NoError(t, c.Work(ctx, "t", o, func(context.Context, *Message) error {
-			stop()
-			return RetryAfter(time.Hour)
-		}))
-		require.Equal(t, 2, tr.count("/ack"))
-	})
 }
