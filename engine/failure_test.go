@@ -129,3 +129,22 @@ func TestErrorText(t *testing.T) {
 		})
 	}
 }
+
+// RTY-08: the time that a slow response takes is not taken from the consumer's lease.
+func TestLateConfirmationRestartsTheLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(Message{Payload: []byte("job")})
+		var d *Delivery
+		l.call(func(e *Engine) {
+			var err error
+			d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: 10 * time.Second, Tentative: true})
+			require.NoError(t, err)
+		})
+		l.sleep(8 * time.Second)
+		l.apply(d, Action{Op: OpConfirm})
+		l.sleep(9 * time.Second)
+		require.NoError(t, l.ack(d))
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"sync/atomic"
+	"time"
 
 	"narad/committer"
 	"narad/engine/event"
@@ -335,13 +336,37 @@ func (p *partition) offer(d *Delivery, r *ConsumeRequest, now env.Instant) (effe
 func (p *partition) confirm(h inflight.Handle) error {
 	effect, err := p.onLeases(func(_ *inflight.Table, now env.Instant) (bool, inflight.Effect) {
 		live := p.isLeased(inflight.Lease{Offset: h.Offset, Nonce: h.Nonce}, now)
-		if live && p.queue.tracker != nil {
-			p.confirmLocked(h)
+		if !live || p.queue.tracker == nil {
+			return live, 0
 		}
-		return live, 0
+		effect := p.restartIfLate(h, now)
+		p.confirmLocked(h)
+		return true, effect
 	})
 	p.act(effect)
 	return err
+}
+
+// minLateTransit is the shortest time on the way for which a lease is restarted.
+const minLateTransit = time.Second
+
+// restartIfLate restarts a lease that has spent a third of its length on the way to its consumer.
+// The consumer counts from the arrival, and would be blamed for an expiry that it cannot foresee.
+// It requires p.queue.mu, a ledger and a lease that is live at now.
+func (p *partition) restartIfLate(h inflight.Handle, now env.Instant) inflight.Effect {
+	l := p.queue.tracker.ledger
+	lease, _ := p.queue.table.Lookup(h.Offset)
+	length := l.Visibility(h.Offset)
+	transit := length - lease.Expiry.Sub(now)
+	if l.Confirmed(h.Offset) || transit < max(length/3, minLateTransit) {
+		return 0
+	}
+	expiry, _, effect := p.queue.table.ExtendFor(now, h.Offset, h.Nonce, length)
+	if e := p.topic.engine; e.detailed() {
+		lease.Expiry = expiry
+		e.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now, Restarted: true})
+	}
+	return effect
 }
 
 // confirmLocked requires p.queue.mu, a ledger and a live lease.

@@ -151,6 +151,8 @@ type (
 		Key   base.Key
 		Lease inflight.Lease
 		At    env.Instant
+		// Restarted is set if no consumer asked for it: the lease's response was slow to be sent.
+		Restarted bool
 	}
 	// HandleRefused reports an ack, extend or nack whose handle has no live lease.
 	HandleRefused struct {

@@ -282,6 +282,9 @@ func (l *Ledger) Confirm(offset int64) {
 	}
 }
 
+// Confirmed reports whether [Ledger.Confirm] has taken effect for an offset's lease.
+func (l *Ledger) Confirmed(offset int64) bool { return l.open[offset].confirmed }
+
 // Adopted reports whether an offset's lease is older than the ledger.
 func (l *Ledger) Adopted(offset int64) bool { return l.open[offset].adopted }
 

@@ -199,6 +199,14 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	t, length := n.Messages.terms[v.Lease.Nonce], v.Lease.Expiry.Sub(v.At)
 	want := cmp.Or(t.action.For, t.length)
 	switch {
+	case v.Restarted: // its response was slow, and no consumer has asked for this
+		ops := p.copyOf(v.Lease.Offset).ops
+		for i := range ops {
+			if op := &ops[i]; op.Op == model.OpReserve && op.Nonce == int64(v.Lease.Nonce) {
+				_, op.ExpiryHigh = leaseEnd(n.now(), n.now(), t.length)
+			}
+		}
+		return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), t.length)
 	case !t.delivered:
 		t.length, want = length, length
 		ops := p.copyOf(v.Lease.Offset).ops
