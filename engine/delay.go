@@ -1,9 +1,14 @@
 package engine
 
 import (
+	"errors"
+	"io/fs"
 	"slices"
 	"sync"
 
+	"narad/env"
+	"narad/internal/record"
+	"narad/internal/statefile"
 	"narad/segment"
 )
 
@@ -11,18 +16,18 @@ import (
 // be on different machines. The accepting node therefore notes the time in its WAL record, and
 // commits the message with what is left of the delay. It compares only readings of its own clock.
 
-// responseMs is how long the response to a produce may take after the start of its append without
-// the delay ending early. A message that is committed within that time keeps its whole delay.
-const responseMs = 500
+// slowAppendMs is the duration beyond which an append is remembered. A faster one leaves the
+// response at least as long again within [record.ResponseMs].
+const slowAppendMs = record.ResponseMs / 2
 
-// delayStarts knows about the appends of delayed messages that took longer than usual. A WAL record
-// holds a time from before its sync, and the 202 comes after it. A restart forgets them, so a
-// message that is still in the WAL then counts its delay from responseMs after its request.
+// delayStarts knows when the delays of the messages in the WAL began. A record holds a time from
+// before its sync, and the 202 comes after that sync, which matters if it was slow.
 type delayStarts struct {
-	mu          sync.Mutex
-	pending     []int64 // the start of each append in progress, in Unix milliseconds
-	slowestMs   int64   // the longest append so far
-	slowUntilMs int64   // when the latest slow one ended
+	saving *env.Mutex // serializes writes of the file
+
+	mu      sync.Mutex
+	pending []int64 // the start of each append in progress, in Unix milliseconds
+	slow    statefile.SlowAppends
 }
 
 // begin records that messages whose delay starts at startMs are about to be appended.
@@ -32,15 +37,26 @@ func (s *delayStarts) begin(startMs int64) {
 	s.pending = append(s.pending, startMs)
 }
 
+// observe records how long that append has taken so far, and reports whether it is slow.
+func (s *delayStarts) observe(startMs, nowMs int64) (slow bool) {
+	tookMs := nowMs - startMs
+	if tookMs <= slowAppendMs {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.slow.LongestMs = max(s.slow.LongestMs, tookMs)
+	s.slow.LastEndMs = max(s.slow.LastEndMs, nowMs)
+	return true
+}
+
 // end records the end of that append.
 func (s *delayStarts) end(startMs, nowMs int64) {
+	s.observe(startMs, nowMs)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := slices.Index(s.pending, startMs)
 	s.pending = slices.Delete(s.pending, i, i+1)
-	if took := nowMs - startMs; took > responseMs/2 {
-		s.slowestMs, s.slowUntilMs = max(s.slowestMs, took), max(s.slowUntilMs, nowMs)
-	}
 }
 
 // waitedMs returns a lower bound on the time since the 202 of a message.
@@ -50,20 +66,53 @@ func (s *delayStarts) waitedMs(startMs, nowMs int64) int64 {
 	if slices.Contains(s.pending, startMs) {
 		return 0
 	}
-	if startMs <= s.slowUntilMs {
-		startMs = min(startMs+s.slowestMs, s.slowUntilMs)
+	if startMs <= s.slow.LastEndMs {
+		startMs = min(startMs+s.slow.LongestMs, s.slow.LastEndMs)
 	}
-	return max(nowMs-startMs-responseMs, 0)
+	return max(nowMs-startMs-record.ResponseMs, 0)
+}
+
+// loadSlowAppends reads what earlier runs knew about slow appends. A power loss may have torn it.
+func (e *Engine) loadSlowAppends() error {
+	e.delays.saving = e.env.NewMutex()
+	name := ingressDirName + "/" + statefile.SlowAppendsName
+	err := statefile.SlowAppendsFile.Read(e.root, name, &e.delays.slow)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, statefile.ErrDamaged) {
+		return nil
+	}
+	return err
+}
+
+// saveSlowAppends ignores errors: the message is stored, and its producer must be told so.
+func (e *Engine) saveSlowAppends() {
+	s := &e.delays
+	s.saving.Lock()
+	defer s.saving.Unlock()
+	dir, err := e.root.OpenDir(ingressDirName)
+	if err != nil {
+		return
+	}
+	defer dir.Close()
+	s.mu.Lock()
+	slow := s.slow
+	s.mu.Unlock()
+	_ = slow.Write(dir)
 }
 
 // appendDelayed is like e.wal.Append. If delayed is set, some of the records have a delay that
 // starts at startMs.
 func (e *Engine) appendDelayed(records [][]byte, delayed bool, startMs int64) (uint64, error) {
-	if delayed {
-		e.delays.begin(startMs)
-		defer func() { e.delays.end(startMs, e.env.Wall().UnixMilli()) }()
+	if !delayed {
+		return e.wal.Append(records...)
 	}
-	return e.wal.Append(records...)
+	e.delays.begin(startMs)
+	first, err := e.wal.Append(records...)
+	slow := e.delays.observe(startMs, e.env.Wall().UnixMilli())
+	if slow {
+		e.saveSlowAppends()
+	}
+	e.delays.end(startMs, e.env.Wall().UnixMilli())
+	return first, err
 }
 
 // hasDelay reports whether a message is produced with a delay.

@@ -7,7 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/internal/record"
 	"narad/segment"
+	"narad/sim"
 )
 
 // trackedHourly creates the tracked topic t with a retention of one hour.
@@ -143,8 +145,25 @@ func TestSlowAppendShortensNoDelay(t *testing.T) {
 	require.Zero(t, s.waitedMs(1000, 9000))
 	s.end(1000, 9000)
 	require.Zero(t, s.waitedMs(1000, 9001))
-	require.EqualValues(t, 2000-responseMs, s.waitedMs(1000, 11_000))
-	require.EqualValues(t, 1000-responseMs, s.waitedMs(10_000, 11_000))
+	require.EqualValues(t, 2000-record.ResponseMs, s.waitedMs(1000, 11_000))
+	require.EqualValues(t, 1000-record.ResponseMs, s.waitedMs(10_000, 11_000))
+}
+
+// RTY-05: nor does it count after a restart before the message was dispatched.
+func TestSlowAppendIsRememberedAcrossRestarts(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.call(func(e *Engine) { e.dispatcher.Stop() })
+		l.m.SetLatency(sim.Latency{Sync: sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}})
+		l.send(delayed(1, 20*time.Second)...)
+		accepted := l.w.Now()
+		l.m.CrashProcess()
+		l.m.SetLatency(sim.Latency{})
+		l.sleep(15 * time.Second)
+		l.mustBoot()
+		l.consumeAfter(accepted, 20*time.Second)
+	})
 }
 
 // RTY-05: the sending time of a message that is produced again may be from another node's clock.

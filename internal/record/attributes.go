@@ -216,6 +216,10 @@ func StartDelay(dst Fields, nowMs int64) Fields {
 	return AppendField(dst, fieldDelayStart, binary.AppendVarint(make([]byte, 0, 16), nowMs))
 }
 
+// ResponseMs is how long a 202 may take to reach the producer without a delay ending early. Whoever
+// shortens a delay by the time that a message has waited leaves this much of that time uncounted.
+const ResponseMs = 500
+
 // DelayStartMs returns the time that was passed to [StartDelay], and whether there is one.
 func (f Fields) DelayStartMs() (ms int64, ok bool) {
 	value, ok := f.Get(fieldDelayStart)

@@ -35,12 +35,21 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // Write durably replaces the file's contents with v. After an error the file holds either v or its
 // previous value.
 func (k Kind) Write(dir vfs.Dir, name string, v any) error {
-	payload, err := json.Marshal(v)
+	b, err := k.Encode(v)
 	if err != nil {
 		return err
 	}
+	return vfs.ReplaceFile(dir, name, b)
+}
+
+// Encode returns the contents of a file that holds v.
+func (k Kind) Encode(v any) ([]byte, error) {
+	payload, err := json.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
 	b := binary.LittleEndian.AppendUint32([]byte(k), crc32.Checksum(payload, castagnoli))
-	return vfs.ReplaceFile(dir, name, append(b, payload...))
+	return append(b, payload...), nil
 }
 
 // Read decodes the file into v. It returns ErrDamaged or a file system error on failure.

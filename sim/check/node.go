@@ -42,6 +42,7 @@ type Node struct {
 	tick time.Duration // T
 
 	run         int // identifies the current run; events from earlier runs are ignored
+	cacheLosses int // power losses so far
 	serving     bool
 	closing     bool
 	latchedIn   int         // the newest run in which the WAL failed; 0: none
@@ -202,6 +203,9 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	power := kind == sim.PowerFailure
 	if power && n.cluster != nil {
 		n.cluster.Fault(PowerLoss, n.name)()
+	}
+	if power {
+		n.cacheLosses++
 	}
 	n.run++
 	n.serving = false

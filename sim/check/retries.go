@@ -49,6 +49,8 @@ type attributes struct {
 	response response
 	ids      []string // under which it has been stored or delivered
 	copies   []*Copy  // in all topics
+	// firstStored is the true time at which the first of them was stored.
+	firstStored int64
 	// copies that fan-out or a reingestion made while the topic was plain, and so had no ID to keep
 	plainCopies int
 	stripped    bool // a copy went to a plain successor of its topic, which cannot keep attributes
@@ -234,6 +236,9 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 	n.failPart(p, n.checkFields(p, k, e, a))
 	if k.hashed {
 		n.storedIdempotent(p, k, e, a)
+	}
+	if len(e.tracked.copies) == 0 {
+		e.tracked.firstStored = n.now()
 	}
 	e.tracked.copies = append(e.tracked.copies, k)
 

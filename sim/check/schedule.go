@@ -28,6 +28,8 @@ type response struct {
 	at   int64 // true time; 0 if there has been none
 	node *Node
 	run  int
+
+	cacheLosses int // the node's, until then
 }
 
 // responseTime is how long a node takes a 202 to be on its way. A delay may end that much later.
@@ -44,7 +46,7 @@ func (n *Node) Producing(ids []int) (responded func(error)) {
 		m.slowestAppend = max(m.slowestAppend, n.now()-began)
 		for _, id := range ids {
 			if err == nil {
-				m.list[id].tracked.response = response{n.now(), n, run}
+				m.list[id].tracked.response = response{n.now(), n, run, n.cacheLosses}
 			}
 		}
 	}
@@ -87,14 +89,15 @@ func (n *Node) commitFailed(c *call, err error) {
 }
 
 // delayBegins returns the earliest true time from which the delay of a copy that was committed at
-// stamped may count. That is the 202, if this copy is known to have had one. A node that has
-// restarted only knows when the request came.
+// stamped may count. That is the 202, if this copy is known to have had one, or the message's
+// first commit if that overtook the 202. A node that has lost its page cache may only know when the
+// request came.
 func (e *message) delayBegins(stamped int64) int64 {
 	r := e.tracked.response
-	if r.at == 0 || e.attempts > 1 || r.node.run != r.run {
+	if r.at == 0 || e.attempts > 1 || r.node.cacheLosses != r.cacheLosses {
 		return e.tracked.sent.True
 	}
-	return min(r.at, stamped)
+	return min(r.at, stamped, e.tracked.firstStored)
 }
 
 // delayEnds returns the true time by which the delay of a copy that was committed at stamped must

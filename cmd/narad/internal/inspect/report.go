@@ -114,6 +114,7 @@ const (
 	KindJournal      Kind = "metastore_journal"
 	KindVersion      Kind = "metastore_version"
 	KindClean        Kind = "clean_mark"
+	KindSlowAppends  Kind = "slow_appends"
 	KindClock        Kind = "clock"
 	KindLock         Kind = "lock"
 	KindPassword     Kind = "password"

@@ -92,6 +92,21 @@ func (x *inspector) versionFile(d vfs.Dir, n *Node) {
 	}
 }
 
+// slowAppendsFile inspects the file that keeps a slow sync from shortening a delay. It is never
+// synced, so a bad checksum is no damage.
+func (x *inspector) slowAppendsFile(d vfs.Dir, n *Node) {
+	n.Kind = KindSlowAppends
+	var slow statefile.SlowAppends
+	switch err := statefile.SlowAppendsFile.Read(d, statefile.SlowAppendsName, &slow); {
+	case errors.Is(err, statefile.ErrDamaged):
+		n.Summary = "torn by a power loss, and ignored"
+	case err != nil:
+		x.unread(n, err)
+	default:
+		n.Summary = fmt.Sprintf("the slowest append of a delayed message took %d ms", slow.LongestMs)
+	}
+}
+
 // ingressParent inspects the WAL's parent directory.
 func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindIngressDir
@@ -104,6 +119,10 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 		}
 		if !e.Dir && e.Name == statefile.VersionName {
 			x.versionFile(d, c)
+			continue
+		}
+		if !e.Dir && e.Name == statefile.SlowAppendsName {
+			x.slowAppendsFile(d, c)
 			continue
 		}
 		if e.Dir && e.Name == reroutesName {
