@@ -53,7 +53,7 @@ func (c *Nodes) followTopics(before *metastore.State) {
 			s.incarnations, s.taken = append(s.incarnations, c.incarnations[key]), min(s.taken, c.now())
 		}
 		c.incarnations[key].topic, s.child = t, s.child || c.state.Parent(name) != ""
-		c.Messages.noteTopic(t)
+		c.Messages.noteTopic(t, int64(c.now()))
 	}
 }
 

@@ -35,6 +35,9 @@ type idempotence struct {
 	retention time.Duration // then
 	oldest    int64         // then, retention had removed the offsets below
 
+	ackedAt int64   // true time of its latest ack, or 0
+	acked   []*Copy // the earlier records of its message that were acked well before it was stored
+
 	dropped, leased bool
 	original        *Copy // the record that explains why it was dropped
 
@@ -59,11 +62,20 @@ func (k *Copy) within(earlier *Copy) bool {
 	return k.Offset-earlier.Offset <= k.limits.records && max(apart, -apart) <= k.limits.windowMs
 }
 
+// commitTime is how long before it is stored a record may have been compared with its original.
+const commitTime = time.Minute
+
 // storedIdempotent notes a new record with a hash. It runs before k is added to its message.
 func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attributes) {
 	k.sentMs, k.limits = a.SentMs, dedupSettings{e.topic, a.Dedup.WindowMs, a.Dedup.Records}
 	k.storedAt, k.oldest = n.time(), p.ages.highest
 	k.retention = time.Duration(n.topicOf(p).RetentionMs) * time.Millisecond
+	for _, twin := range n.earlier(p, k) {
+		longAgo := twin.ackedAt > 0 && twin.ackedAt < n.now()-int64(commitTime)
+		if longAgo && p.model.IsSettledForGood(twin.Offset) {
+			k.acked = append(k.acked, twin)
+		}
+	}
 	if k.inChild = k.Key.Topic != e.topic; !k.inChild {
 		if !n.Messages.dedup[k.limits] {
 			n.failPart(p, model.Violate("RTY-11", "%v has the limits %+v, which its topic never had", k, k.limits))
@@ -148,15 +160,24 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 		}
 		var cause Cause
 		switch {
-		case p.lostAny(twins), k.inChild && n.mayHaveLostOriginal(k.source):
+		case p.lostAny(k.possibleOriginals(twin, twins)),
+			k.inChild && n.mayHaveLostOriginal(k.source):
 			cause = "first copy damaged or removed"
-		case k.outlives(twin):
-			cause = "first copy older than half the retention"
+		case k.outlives(twin) && !slices.Contains(k.acked, twin):
+			cause = "first copy unacked after half the retention"
 		}
 		if !n.Excuse("duplicate with one ID", cause) {
 			n.failPart(p, model.Violate("RTY-12", "offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
 		}
 	}
+}
+
+// possibleOriginals returns those of the earlier records that can be the original of k or of twin.
+func (k *Copy) possibleOriginals(twin *Copy, earlier []*Copy) []*Copy {
+	return slices.DeleteFunc(slices.Clone(earlier), func(c *Copy) bool {
+		near := k.inChild || k.within(c) || c.Offset < twin.Offset && twin.within(c)
+		return !near || !c.suppresses()
+	})
 }
 
 // outlives reports whether the earlier record may have had half its retention when k was stored.

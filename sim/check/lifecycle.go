@@ -73,7 +73,7 @@ func (n *Node) topic(t engine.Topic, createdAt int64) *topicShadow {
 	c := &n.cycle
 	key := topicKey{t.Name, t.ID}
 	n.absence(t.Name).end(n.now())
-	n.Messages.noteTopic(t)
+	n.Messages.noteTopic(t, n.now())
 	s := c.known[key]
 	if s == nil {
 		s = &topicShadow{key: key, createdAt: createdAt, topic: t}

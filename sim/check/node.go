@@ -49,6 +49,7 @@ type Node struct {
 	booted      env.Instant // when the current run started, and later when it began serving
 	pausedFrom  env.Instant // start of the last pause, or of the first of several close ones
 	pausedUntil env.Instant // end of the last pause
+	frozenUntil env.Instant // end of the last one of at least minFreeze
 	parts       map[engine.Key]*partition
 	order       []*partition
 	log         walShadow
@@ -255,6 +256,9 @@ func (n *Node) Paused(until env.Instant) {
 		n.pausedFrom = n.World.Now()
 	}
 	n.pausedUntil = max(n.pausedUntil, until)
+	if n.pausedUntil.Sub(n.pausedFrom) >= minFreeze {
+		n.frozenUntil = n.pausedUntil
+	}
 }
 
 // pauseSpacing is the minimum gap between two pauses that count as separate.

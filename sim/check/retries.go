@@ -26,14 +26,22 @@ type retries struct {
 	forward, backward int64
 	// each incarnation's number of partitions, or 0 if it has changed
 	partitions map[topicKey]int32
+	counts     map[topicKey][]count   // all that it has had
 	dedup      map[dedupSettings]bool // all that any topic has had
 	schedules
+}
+
+// count is a topic's number of partitions from a true time on.
+type count struct {
+	partitions int32
+	since      int64
 }
 
 // Track enables the checks of tracked topics, for engines with the given Options.LedgerEntries.
 func (m *Messages) Track(entries int) {
 	m.retries = retries{tracking: true, entries: entries, terms: map[base.Nonce]*terms{}, partitions: map[topicKey]int32{}}
 	m.dedup = map[dedupSettings]bool{}
+	m.counts = map[topicKey][]count{}
 	m.passingOn = map[int64]bool{}
 	m.commits = map[record.Origin]int64{}
 }
@@ -305,7 +313,9 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 	if k.Key.Topic == e.topic && e.again == 0 && !e.address.leadsTo(k.Key.Partition) && !n.wasRedirected(k) {
 		return model.Violate("RTY-12", "%v has a hash, but was rerouted", k)
 	}
-	inGrownParent := func(c *Copy) bool { return c.Key.Topic == e.topic && c.Key.Topic != k.Key.Topic && n.hasGrown(c) }
+	realigned := func(c *Copy) bool {
+		return c.Key.Topic == e.topic && n.wasRealigned(c, k, e.first)
+	}
 	for _, twin := range e.tracked.copies {
 		if !twin.hashed || twin.Key.Topic != k.Key.Topic || twin.Incarnation != k.Incarnation || twin.Key == k.Key {
 			continue
@@ -314,7 +324,7 @@ func (n *Node) checkSamePartition(k *Copy, e *message) error {
 		switch {
 		case n.hasGrown(k):
 			cause = "partitions added"
-		case len(k.Record.Key) == 0 && slices.ContainsFunc(e.tracked.copies, inGrownParent):
+		case len(k.Record.Key) == 0 && slices.ContainsFunc(e.tracked.copies, realigned):
 			// Without a key, a copy's partition depends on whether parent and child are aligned.
 			cause = "partitions added to the parent"
 		case n.wasRedirected(k) || n.wasRedirected(twin):
@@ -332,14 +342,33 @@ func (n *Node) hasGrown(k *Copy) bool {
 	return n.Messages.partitions[topicKey{k.Key.Topic, k.Incarnation}] == 0
 }
 
+// wasRealigned reports whether the topic of source has grown to or from the partition count of the
+// child that holds k, after the true time since or unknown to some node then.
+func (n *Node) wasRealigned(source, k *Copy, since int64) bool {
+	child := n.Messages.partitions[topicKey{k.Key.Topic, k.Incarnation}]
+	counts := n.Messages.counts[topicKey{source.Key.Topic, source.Incarnation}]
+	for i := 1; i < len(counts) && n.cluster != nil && source.Key.Topic != k.Key.Topic; i++ {
+		if counts[i-1].partitions != child && counts[i].partitions != child {
+			continue
+		}
+		if counts[i].since >= since || n.cluster.CauseOrLag(env.Instant(since)) != "" {
+			return true
+		}
+	}
+	return false
+}
+
 func (n *Node) wasRedirected(k *Copy) bool { return n.cluster != nil && n.cluster.wasRedirected(k) }
 
 // noteTopic notes an incarnation's deduplication settings, and whether it has grown.
-func (m *Messages) noteTopic(t engine.Topic) {
+func (m *Messages) noteTopic(t engine.Topic, now int64) {
+	key := topicKey{t.Name, t.ID}
 	if m.tracking {
 		m.dedup[dedupSettings{t.Name, t.DedupWindowMs, int64(t.DedupRecords)}] = true
+		if c := m.counts[key]; len(c) == 0 || c[len(c)-1].partitions < t.Partitions {
+			m.counts[key] = append(c, count{t.Partitions, now})
+		}
 	}
-	key := topicKey{t.Name, t.ID}
 	if first, seen := m.partitions[key]; m.tracking && !seen {
 		m.partitions[key] = t.Partitions
 	} else if seen && first != t.Partitions {

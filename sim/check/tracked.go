@@ -71,6 +71,9 @@ func (n *Node) seeTracked(v engine.Event) {
 	case event.Acked:
 		if p := n.parts[v.Key]; p.model.Tracked() {
 			p.model.Settled(v.Offset, now.True)
+			if v.Offset < int64(len(p.records)) && p.records[v.Offset] != nil {
+				p.records[v.Offset].ackedAt = now.True
+			}
 		}
 	case event.LeasesExpired:
 		n.expiredTracked(n.parts[v.Key], int64(v.At), v.Stalled, now)
@@ -273,10 +276,14 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 	}
 }
 
+// minFreeze is the shortest pause that an owner can take for a stall of 750 ms. It measures from
+// the last round of a timer.
+const minFreeze = 600 * time.Millisecond
+
 // checkStalled checks that an owner that blames a stall for an expiry was really paused (RTY-08).
 func (n *Node) checkStalled(p *partition, offset int64) {
 	var cause Cause
-	if n.pausedUntil > 0 && n.World.Now() < n.pausedUntil.Add(time.Second) {
+	if n.frozenUntil > 0 && n.World.Now() < n.frozenUntil.Add(time.Second) {
 		cause = "its owner was paused"
 	}
 	if !n.Excuse("uncounted failure", cause) {
@@ -294,8 +301,11 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 	switch {
 	case expiry.Sub(t.received) < confirmTime:
 		cause = "received at the end of its lease"
-	case n.cluster != nil:
+	case n.cluster == nil:
+	case t.via != n:
 		cause = n.cluster.CauseOrLag(t.received, n, t.via)
+	case n.pausedUntil > t.received: // the report crosses no network
+		cause = Paused
 	}
 	if !n.Excuse("uncounted failure", cause) {
 		n.failPart(p, model.Violate("RTY-08", "a consumer held offset %d for %v, but the expiry of its lease is no failure", offset, expiry.Sub(t.received)))

@@ -235,10 +235,12 @@ func (p *Partition) Pause(offset int64, d time.Duration, now Time) {
 }
 
 // mayLapse reports whether a message may have been rescheduled beyond its retention before now.
+// With a dead-letter topic, retention waits for it all the same.
 func (p *Partition) mayLapse(m *Message, now Time) bool {
 	keep := p.policy.Retention
 	age := time.Duration(now.True - m.stored.True + now.Forward - m.stored.Forward)
-	return keep > 0 && m.leases > 1 && age+time.Second >= keep-drift(keep)
+	lapses := p.policy.MaxDeliveries == 0 && keep > 0
+	return lapses && m.leases > 1 && age+time.Second >= keep-drift(keep)
 }
 
 // Offered records that an offset was leased at the true time now.
