@@ -473,6 +473,7 @@ var trackedScenarios = []scenario{
 	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},
 	{"the retention is lowered under delayed messages", 1, time.Minute, loweredRetention},
 	{"a delayed message waits for its partition", 1, time.Minute, delayDuringOutage},
+	{"a message grows old", 1, time.Minute, oldMessage},
 }
 
 // recurringID produces one message again and again behind a backlog, while the limits of
@@ -554,6 +555,41 @@ func loweredRetention(s *stage) {
 	for range backlog + delayed {
 		s.ack(s.must("RTY-03", 0))
 	}
+}
+
+// oldMessage takes a message past half its retention. Either it is acked and must still suppress a
+// repeat (RTY-12), or it pauses twice and must be kept beyond the retention (RTY-03).
+func oldMessage(s *stage) {
+	n, r := s.node, s.run
+	s.restart(func() { // shorter ticks over hours would be slow to simulate
+		r.plan.Tick = 100 * time.Millisecond
+		n.check.Ticks(r.plan.Tick)
+	})
+	n.retune(s.spec, engine.TopicPatch{
+		RetentionMs: new(time.Hour.Milliseconds()), DedupWindow: new(time.Hour),
+		MaxDeliveries: new(0), DeadLetterTopic: new(""),
+	})
+	id, m := n.newMessage(s.spec)
+	m.Key, m.Partition, m.ID, m.Delay = nil, engine.Pin(0), "old", 0
+	n.check.Sends(id, m)
+	s.send([]int{id}, []engine.Message{m})
+	if r.w.Chance(1, 2) {
+		s.ack(s.must("INV-02", 0))
+		r.e.Sleep(35 * time.Minute)
+		s.maybeRestart()
+		s.send([]int{id}, []engine.Message{m})
+		if h, err := s.take(0, stepTimeout); err == nil {
+			s.ack(h)
+		}
+		return
+	}
+	for range 2 {
+		pause := engine.Action{Op: engine.OpNackAfter, For: 50 * time.Minute}
+		s.client().apply(s.must("RTY-03", 0), pause)
+		r.e.Sleep(pause.For + time.Minute)
+	}
+	r.e.Sleep(30 * time.Minute)
+	s.ack(s.must("RTY-03", 0))
 }
 
 // delayDuringOutage lets most of a delay pass while the partition takes no commits. The checkers
