@@ -23,6 +23,7 @@
 //	fails for 3 s, or is marked dead   ─► a live sibling ─► done
 //	… and has no live sibling          ─► spill log ─► done ─► destination, once it recovers
 //	… and the record has a dedup hash  ─► dedup log ─► done ─► destination, once it recovers
+//	is remote, slow and delays others  ─► spill log ─► done ─► destination, at its own pace
 //
 // A queue that is full, or whose destination is failing or hung, skips new records: it keeps only
 // their sequence numbers and rereads them when there is room (queue.go). The dispatcher reads only
@@ -30,6 +31,9 @@
 // block all the others. Its records are therefore rerouted to a sibling, another partition of the
 // same topic, after [RerouteAfter] (outage.go). If there is no sibling, they move to a spill log
 // after [SpillAfter] (spill.go). A record with a dedup hash is never rerouted (dedup.go).
+//
+// A remote destination that is merely slow can fill that distance too. It is spilled only if an
+// idle destination's records are waiting beyond it, so ordinary overload is not (laggard.go).
 //
 // A queue has at most one commit in flight, and its records are never resent while it runs. A
 // commit that takes longer than a second gives up its slot so that others can run, but the
@@ -78,6 +82,6 @@
 //	interface  destination.go events.go
 //	tasks      dispatcher.go (reads, and starts commits) commit.go hung.go
 //	routing    send.go outage.go reroute.go provisional.go spill.go spillfiles.go dedup.go
-//	reading    reader.go unplaced.go (addresses without a destination) window.go
+//	reading    reader.go unplaced.go (addresses without a destination) window.go laggard.go
 //	queues     queues.go (all of them) queue.go (one) slab.go (its memory) pacing.go
 package dispatch

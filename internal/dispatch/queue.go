@@ -56,6 +56,8 @@ type sendQueue struct {
 	// spill, if set, receives the records instead of dest until it has been drained.
 	spill     *spillLog
 	returning bool // no commit may start, because the spill log is almost drained
+
+	lag lag
 }
 
 // pending is a message between its 202 and its commit.

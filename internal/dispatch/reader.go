@@ -21,6 +21,7 @@ const (
 type logReader struct {
 	fresh *wal.Reader
 	again *wal.Reader
+	ahead *wal.Reader    // the scout's, or nil (laggard.go)
 	pos   uint64         // the next record that again reads
 	like  record.Produce // topic and incarnation of the last new record
 }
@@ -32,6 +33,7 @@ func (in *logReader) open(log *wal.Log, from uint64) {
 func (in *logReader) close() {
 	in.fresh.Close()
 	in.again.Close()
+	in.closeAhead()
 }
 
 // read queues durable records: first skipped ones that now fit, because they are older, then new
@@ -42,7 +44,11 @@ func (d *Dispatcher) read() (more bool, err error) {
 		return false, err
 	}
 	freshMore, err := d.readFresh()
-	return skippedMore || freshMore, err
+	if err != nil {
+		return skippedMore, err
+	}
+	scoutMore := d.scout()
+	return skippedMore || freshMore || scoutMore, nil
 }
 
 // readFresh reads new records until it reaches the end of the WAL, readChunk or the window limit.
@@ -95,8 +101,7 @@ func (d *Dispatcher) placeRun(seq uint64, payload []byte, limit int) (placed int
 
 // mayRead reports whether a new record may be read. d.mu must be held.
 func (d *Dispatcher) mayRead() bool {
-	window, _ := d.limits()
-	return d.hasRoom() && d.window.size() < lookAhead*window
+	return d.hasRoom() && !d.isLookAheadFull()
 }
 
 // place decides where a new record goes. d.mu must be held.
