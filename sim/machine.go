@@ -63,8 +63,9 @@ type Machine struct {
 	disk        *disk.Disk
 	process     *Process // the latest; nil before the first boot
 	boots       int
-	mono        clock // restarts after a power loss
-	wall        clock // nanoseconds since epoch
+	starved     map[string]Starvation // by task name
+	mono        clock                 // restarts after a power loss
+	wall        clock                 // nanoseconds since epoch
 	pausedUntil int64
 	stalled     []*task // tasks that could run if the machine were not paused
 	pause       timer
@@ -82,7 +83,7 @@ func (w *World) Machine(name string, config MachineConfig) *Machine {
 	if config.Latency == (Latency{}) {
 		config.Latency = DefaultLatency()
 	}
-	m := &Machine{w: w, id: len(w.machines) + 1, name: name, config: config}
+	m := &Machine{w: w, id: len(w.machines) + 1, name: name, config: config, starved: map[string]Starvation{}}
 	m.mono = clock{trueAnchor: w.now, ppm: int64(config.RatePPM)}
 	m.wall = clock{trueAnchor: w.now, anchor: w.now + int64(config.WallOffset), ppm: int64(config.RatePPM)}
 	m.pause = timer{kind: timerResume, m: m}

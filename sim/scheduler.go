@@ -1,6 +1,10 @@
 package sim
 
-import "time"
+import (
+	"time"
+
+	"narad/env"
+)
 
 // PolicyKind selects how the scheduler picks the next runnable task.
 type PolicyKind uint8
@@ -148,6 +152,9 @@ func (w *World) Linger(point string, limit time.Duration) {
 
 func (w *World) delay(t *task, d time.Duration) {
 	w.stats.Starved++
+	if t.proc != nil && t.proc.machine != nil {
+		t.proc.machine.starved[t.name] = Starvation{For: d, Until: w.Now().Add(d)}
+	}
 	t.state = stateStarved
 	t.timer.kind = timerRelease
 	w.timers.arm(&t.timer, w.now+int64(d))
@@ -155,6 +162,15 @@ func (w *World) delay(t *task, d time.Duration) {
 		w.Logf("starve %s for %v", t, d)
 	}
 }
+
+// Starvation is a period in which the scheduler kept a runnable task from running.
+type Starvation struct {
+	For   time.Duration
+	Until env.Instant // in true time
+}
+
+// LastStarvation returns the latest starvation of the machine's tasks with a name, or the zero value.
+func (m *Machine) LastStarvation(name string) Starvation { return m.starved[name] }
 
 // readyQueue is a ring of runnable tasks in arrival order. Taking the first task preserves that
 // order; taking any other moves the first task into its slot.

@@ -115,6 +115,8 @@ func (n *Node) arrived(v event.PartitionArrived) {
 		p = successor
 	}
 	p.hereIn, p.movedAt = n.run, n.now()
+	// A purge during a move gives the new incarnation a target before it has a shadow.
+	p.moving = p.moving || v.Assignment.Target != ""
 }
 
 // serves reports whether the node is required to grant leases on the partition.

@@ -39,6 +39,7 @@ type idempotence struct {
 	acked   []*Copy // the earlier records of its message that were acked well before it was stored
 
 	dropped, leased bool
+	spare           bool  // when it was dropped, its log had another copy of the same parent record
 	original        *Copy // the record that explains why it was dropped
 
 	// source is the parent's record that it is a copy of, and nil if that is not certain. mirrors
@@ -113,7 +114,8 @@ func (n *Node) dropped(p *partition, offset int64) {
 		return
 	}
 	k.dropped = true
-	if k.source != nil && k.source.leased && !n.mayHaveLostOriginal(k.source) {
+	k.spare = n.isSecondCopy(p, k)
+	if k.source != nil && k.source.leased && !k.spare && !n.mayHaveLostOriginal(k.source) {
 		n.failPart(p, model.Violate("RTY-10", "%v was dropped as a duplicate, but its parent has delivered %v", k, k.source))
 	}
 	for _, twin := range slices.Backward(n.earlier(p, k)) {
@@ -129,6 +131,18 @@ func (n *Node) dropped(p *partition, offset int64) {
 	}
 }
 
+// isSecondCopy reports whether a child will deliver k's source through an earlier record. A former
+// owner of the child's partition can bring back a copy that the parent then sends again (FAIL-27).
+func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
+	leftBehind := func(c *Copy) bool { return c.Behind }
+	if k.source == nil || !slices.ContainsFunc(k.source.mirrors, leftBehind) {
+		return false
+	}
+	return slices.ContainsFunc(n.earlier(p, k), func(twin *Copy) bool {
+		return twin.sentMs == k.sentMs && twin.suppresses()
+	})
+}
+
 func (n *Node) droppedFor(k, original *Copy) {
 	n.Goal("RTY-11 dropped")
 	if k.inChild {
@@ -142,7 +156,7 @@ func (n *Node) droppedFor(k, original *Copy) {
 func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 	k.leased = true
 	for _, mirror := range k.mirrors {
-		if mirror.dropped && !mirror.leased && !n.mayHaveLostOriginal(k) {
+		if mirror.dropped && !mirror.leased && !mirror.spare && !n.mayHaveLostOriginal(k) {
 			n.failPart(p, model.Violate("RTY-10", "%v is leased, but a child has dropped its copy %v", k, mirror))
 		}
 	}

@@ -286,6 +286,11 @@ func (n *Node) checkStalled(p *partition, offset int64) {
 	if n.frozenUntil > 0 && n.World.Now() < n.frozenUntil.Add(time.Second) {
 		cause = "its owner was paused"
 	}
+	// A timer that the scheduler withholds cannot tell that the other tasks are running.
+	starved := n.Machine.LastStarvation("ledger timer")
+	if starved.For >= minFreeze && n.World.Now() < starved.Until.Add(time.Second) {
+		cause = "its owner's timer was starved"
+	}
 	if !n.Excuse("uncounted failure", cause) {
 		n.failPart(p, model.Violate("RTY-08", "the expiry of offset %d is no failure, although its owner was running", offset))
 	}
