@@ -73,11 +73,11 @@ sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
 	$(SIM) realfs -rounds 5 -seed $(DAY)000
 
 system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET
-	go test -v -count 1 -timeout 0 ./cmd/narad/internal/systemtest -run '^TestSystem$$' \
+	go test -v -count 1 -timeout 0 ./sim/systemtest -run '^TestSystem$$' \
 		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going
 
 browser-test: ## test the console in Chromium, against three real nodes
-	NARAD_TEST_SIZE=soak go test -v -count 1 ./cmd/narad/internal/observe -run 'ClusterInABrowser'
+	NARAD_TEST_SIZE=soak go test -v -count 1 ./internal/observe -run 'ClusterInABrowser'
 
 sim-coverage: ## report what the simulator and the whole-node tier execute, with SEEDS and RUNS
 	.ci/coverage $(SEEDS) $(RUNS)

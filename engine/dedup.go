@@ -182,7 +182,7 @@ func (t *dedupTable) suppresses(base int64, records []segment.Record, offset, se
 		}
 		original = r
 	}
-	// A later message may have overtaken the repeat. If it was distinct at its own 202, it stays so.
+	// A later message may have overtaken the repeat. If it was distinct at its 202, it stays so.
 	if original.Fields.SentMs()-sentMs > t.p.dedupLimits(&original).WindowMs {
 		return false, nil
 	}

@@ -169,7 +169,7 @@ type Starvation struct {
 	Until env.Instant // in true time
 }
 
-// LastStarvation returns the latest starvation of the machine's tasks with a name, or the zero value.
+// LastStarvation returns the latest starvation of the machine's tasks with a name, if any.
 func (m *Machine) LastStarvation(name string) Starvation { return m.starved[name] }
 
 // readyQueue is a ring of runnable tasks in arrival order. Taking the first task preserves that

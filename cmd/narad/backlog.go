@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/cmd/narad/internal/health"
+	"narad/internal/health"
 )
 
 // backlog counts the unsettled messages of one or more partitions.

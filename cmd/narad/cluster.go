@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/cmd/narad/internal/config"
-	"narad/cmd/narad/internal/health"
+	"narad/internal/config"
+	"narad/internal/health"
 )
 
 const membersPath = "/v1/cluster/members"

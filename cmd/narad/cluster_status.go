@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/cmd/narad/internal/health"
+	"narad/internal/health"
 )
 
 func (a *app) clusterStatusCommand() *cobra.Command {

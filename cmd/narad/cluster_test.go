@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/cmd/narad/internal/health"
 	"narad/internal/auth"
+	"narad/internal/health"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
 )

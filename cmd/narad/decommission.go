@@ -13,7 +13,7 @@ import (
 
 	"narad/client"
 	"narad/cluster"
-	"narad/cmd/narad/internal/health"
+	"narad/internal/health"
 )
 
 const decommissionPoll = 500 * time.Millisecond

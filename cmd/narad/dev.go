@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"narad/cmd/narad/internal/config"
 	"narad/env/vfs"
+	"narad/internal/config"
 )
 
 const (

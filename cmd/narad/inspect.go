@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/cmd/narad/internal/inspect"
 	worldenv "narad/env"
+	"narad/internal/inspect"
 	"narad/internal/metastore/raft"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cmd/narad/internal/inspect"
 	"narad/engine"
+	"narad/internal/inspect"
 )
 
 func TestInspectCommand(t *testing.T) {

@@ -46,7 +46,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/cmd/narad/internal/observe"
+	"narad/internal/observe"
 	"narad/internal/version"
 )
 

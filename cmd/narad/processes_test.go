@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/cmd/narad/internal/health"
+	"narad/internal/health"
 	"narad/internal/testcluster"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/cmd/narad/internal/inspect"
 	worldenv "narad/env"
 	"narad/env/vfs"
 	"narad/internal/base"
+	"narad/internal/inspect"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/topicdir"

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"narad/cmd/narad/internal/config"
-	"narad/cmd/narad/internal/daemon"
-	"narad/cmd/narad/internal/observe"
+	"narad/internal/config"
+	"narad/internal/daemon"
+	"narad/internal/observe"
 	"narad/internal/version"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"narad/cmd/narad/internal/observe"
+	"narad/internal/observe"
 )
 
 const readyPoll = 50 * time.Millisecond

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
-	"narad/cmd/narad/internal/config"
+	"narad/internal/config"
 )
 
 func (a *app) topicCommand() *cobra.Command {

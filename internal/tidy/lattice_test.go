@@ -57,14 +57,14 @@ internal/rawsock < server/internal/plainhttp # a faster net/http, unaware of que
 cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server # production links no simulator
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
-cluster < cmd/narad/internal/health # the CLI and the console share its words
-server, internal/certs, internal/webstyle, cmd/narad/internal/health < cmd/narad/internal/observe # the engine and the server do not know their listeners
+cluster < internal/health # the CLI and the console share its words
+server, internal/certs, internal/webstyle, internal/health < internal/observe # the engine and the server do not know their listeners
 NONE < internal/version # all binaries report their build in the same way
-NONE < cmd/narad/internal/config # configuration is validated before anything starts
-internal/topicdir < cmd/narad/internal/inspect # it reads files without running a broker
-cmd/narad/internal/config, cmd/narad/internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < cmd/narad/internal/daemon # the server does not depend on the CLI
-NONE < cmd/narad/internal/systemtest # it has only tests, so no binary links the simulator through it
-client, cmd/narad/internal/inspect, cmd/narad/internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
+NONE < internal/config # configuration is validated before anything starts
+internal/topicdir < internal/inspect # it reads files without running a broker
+internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < internal/daemon # the server does not depend on the CLI
+NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
+client, internal/inspect, internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
 env/vfs < sim/disk # a simulated disk is only a disk
 sim/disk < sim/recorder # it mirrors real file operations, whoever issues them
@@ -112,6 +112,9 @@ internal/certs # reads PEM files
 internal/rawsock # reads and writes sockets
 cluster/remote/https, internal/transport/tcp # sockets to other clusters and nodes
 cmd # flags, signals, sockets
+internal/config, internal/daemon # the process: its environment, files, signals and listeners
+internal/inspect # its reports name real paths
+internal/observe # serves and sends metrics, logs and traces
 bench, bench/report, bench/load, bench/floor, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
 sim/mutants # builds and runs mutated binaries

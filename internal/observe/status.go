@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"narad/cmd/narad/internal/health"
+	"narad/internal/health"
 	"narad/internal/webstyle"
 	"narad/server"
 )

@@ -18,9 +18,9 @@ import (
 
 	"narad/client"
 	"narad/cluster/node"
-	"narad/cmd/narad/internal/config"
-	"narad/cmd/narad/internal/daemon"
 	"narad/env"
+	"narad/internal/config"
+	"narad/internal/daemon"
 	"narad/internal/metastore"
 	"narad/sim/disk"
 	"narad/sim/torture"

@@ -294,19 +294,19 @@ var update = flag.Bool("update", false, "regenerate the config table in docs/ope
 
 // docs/operations/operators.md contains the current table of config keys.
 func TestDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/operations/operators.md")
+	page, err := os.ReadFile("../../docs/operations/operators.md")
 	require.NoError(t, err)
 	if *update {
 		table := regexp.MustCompile(`\| key \| variable .*\n(\|.*\n)*`)
 		page = table.ReplaceAllLiteral(page, []byte(Table()))
-		require.NoError(t, os.WriteFile("../../../../docs/operations/operators.md", page, 0o644))
+		require.NoError(t, os.WriteFile("../../docs/operations/operators.md", page, 0o644))
 	}
 	require.True(t, strings.Contains(string(page), Table()), "run this test with -update")
 }
 
 // The example file is valid and contains every supported key.
 func TestExample(t *testing.T) {
-	text, err := os.ReadFile("../../../../deploy/narad.json")
+	text, err := os.ReadFile("../../deploy/narad.json")
 	require.NoError(t, err)
 	l, err := load(Sources{File: text})
 	require.NoError(t, err)

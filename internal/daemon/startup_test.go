@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"narad/cmd/narad/internal/config"
+	"narad/internal/config"
 
 	"github.com/stretchr/testify/require"
 )

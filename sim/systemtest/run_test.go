@@ -275,7 +275,7 @@ func (r *run) checkConformance() {
 	if !r.plan.has("conformance") {
 		return
 	}
-	cases, rng := must(conformance.Load(os.DirFS("../../../../server/conformance/testdata"))), r.rng(1)
+	cases, rng := must(conformance.Load(os.DirFS("../../server/conformance/testdata"))), r.rng(1)
 	for _, i := range rng.Perm(len(cases))[:5] {
 		p := r.any()
 		target := conformance.Target{URL: p.url, Client: p.http, Cluster: r.plan.Nodes > 1, Features: []string{"open"}}

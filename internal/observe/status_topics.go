@@ -8,8 +8,8 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"narad/cluster"
-	"narad/cmd/narad/internal/health"
 	"narad/engine"
+	"narad/internal/health"
 	"narad/server"
 )
 

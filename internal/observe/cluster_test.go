@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
-	"narad/cmd/narad/internal/health"
 	"narad/env"
 	"narad/internal/certs"
+	"narad/internal/health"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"

@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cmd/narad/internal/health"
 	"narad/engine"
+	"narad/internal/health"
 	"narad/internal/metastore"
 	"narad/server"
 )

@@ -122,7 +122,7 @@ type documented struct {
 func metricTable(t *testing.T) map[string]documented { return metricsOn(t, "observability.md") }
 
 func metricsOn(t *testing.T, page string) map[string]documented {
-	text, err := os.ReadFile("../../../../docs/operations/" + page)
+	text, err := os.ReadFile("../../docs/operations/" + page)
 	require.NoError(t, err)
 	line := regexp.MustCompile("(?m)^\\| `(narad_[a-z_]+)` \\| ([a-z]+) \\| ([^|]*) \\|")
 	all := map[string]documented{}
@@ -332,10 +332,10 @@ func TestLint(t *testing.T) {
 func TestDashboard(t *testing.T) {
 	metrics := metricTable(t)
 	maps.Copy(metrics, metricsOn(t, "remotes.md"))
-	files, err := filepath.Glob("../../../../deploy/grafana/*.json")
+	files, err := filepath.Glob("../../deploy/grafana/*.json")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	for _, file := range append(files, "../../../../docs/operations/observability.md") {
+	for _, file := range append(files, "../../docs/operations/observability.md") {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		used := 0
@@ -367,8 +367,8 @@ var update = flag.Bool("update", false, "regenerate deploy/alerts.yml")
 
 // deploy/alerts.yml matches the table in the documentation.
 func TestAlerts(t *testing.T) {
-	const file = "../../../../deploy/alerts.yml"
-	doc, err := os.ReadFile("../../../../docs/operations/observability.md")
+	const file = "../../deploy/alerts.yml"
+	doc, err := os.ReadFile("../../docs/operations/observability.md")
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| ([^|]+) \\| `(.+?)` \\| (\\w+) \\| (page|ticket) \\| (.*) \\|$").FindAllStringSubmatch(string(doc), -1)
 	require.Greater(t, len(rows), 10)

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"narad/client"
-	"narad/cmd/narad/internal/inspect"
 	"narad/env"
+	"narad/internal/inspect"
 	"narad/internal/metastore"
 	"narad/internal/metastore/raft"
 	"narad/sim/disk"

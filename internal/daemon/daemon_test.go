@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
-	"narad/cmd/narad/internal/config"
-	"narad/cmd/narad/internal/observe"
 	"narad/engine"
+	"narad/internal/config"
+	"narad/internal/observe"
 	"narad/internal/record"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/cmd/narad/internal/health"
 	"narad/engine"
+	"narad/internal/health"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/cmd/narad/internal/health"
 	"narad/engine"
 	"narad/internal/base"
+	"narad/internal/health"
 )
 
 // A node's report on itself. It crosses the network as JSON, between different releases too.
