@@ -73,6 +73,7 @@ func TestDefaultBudgetAndLateReply(t *testing.T) {
 	})
 }
 
+// API-13: a cancellation affects its own call, and no other on the session.
 func TestCancelWakesOnlyItsHandler(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		woken := 0
@@ -166,6 +167,7 @@ func TestLargeOrLateCallIsIsolated(t *testing.T) {
 	})
 }
 
+// each class of handlers has its own concurrency limit.
 func TestHandlerClassesHaveSeparateLimits(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		commits := r.slow(opTest, Commits, time.Second)
