@@ -129,7 +129,7 @@ func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 8})
 		c.Members[3].Do(func(n *node.Node) {
 			require.NoError(t, n.Decommission(n.ID()))
-			require.True(t, n.State().Names(n.ID()))
+			require.True(t, n.State().Involves(n.ID()))
 			require.ErrorIs(t, n.Ready(), engine.ErrUnavailable)
 			require.ErrorIs(t, n.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}), engine.ErrUnavailable)
 		})

@@ -115,7 +115,7 @@ func TestWipedMemberTakesOverItsPartitions(t *testing.T) {
 		m.Machine.Wipe()
 		m.Start()
 		m.AwaitReady()
-		require.EqualValues(t, 2, c.Quorum.State().Assignments("a")[1].Epoch)
+		require.EqualValues(t, 2, c.Quorum.State().Placement("a").Of(1).Epoch)
 		m.Produce("a", 1, "new")
 		d, err := m.Consume("a", 1, time.Second)
 		require.NoError(t, err)

@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"cmp"
-	"iter"
 	"slices"
 
 	"narad/env"
@@ -132,8 +130,8 @@ func newPlanner(s *metastore.State, t *moveTracker) *planner {
 		moveTracker: t, state: s, moves: movesOf(s), weight: map[string]int{},
 		topicFailures: map[string]int{}, targetFailures: map[string]int{},
 	}
-	for _, a := range places(s) {
-		p.weight[home(a)]++
+	for _, a := range s.Partitions() {
+		p.weight[a.FinalOwner()]++
 	}
 	for _, h := range t.routes { // order-free: it only counts
 		if t.now < h.retryAt {
@@ -149,24 +147,6 @@ func newPlanner(s *metastore.State, t *moveTracker) *planner {
 	slices.SortStableFunc(p.receivers, func(a, b metastore.Member) int { return p.weight[a.ID] - p.weight[b.ID] })
 	return p
 }
-
-// places yields each partition with its assignment.
-func places(s *metastore.State) iter.Seq2[metastore.PartitionEpoch, metastore.Assignment] {
-	return func(yield func(metastore.PartitionEpoch, metastore.Assignment) bool) {
-		for _, name := range s.TopicNames() {
-			t, _ := s.Topic(name)
-			for i, a := range s.Assignments(name) {
-				at := metastore.PartitionEpoch{Topic: name, Incarnation: t.ID, Partition: int32(i), Epoch: a.Epoch}
-				if !yield(at, a) {
-					return
-				}
-			}
-		}
-	}
-}
-
-// home returns a partition's owner once any current move finishes.
-func home(a metastore.Assignment) string { return cmp.Or(a.Target, a.Owner) }
 
 func (p *planner) member(id string) metastore.Member {
 	m, _ := p.state.Member(id)
@@ -229,9 +209,9 @@ func (p *planner) bestTarget(at metastore.PartitionEpoch) string {
 // move is expected to fail.
 func (p *planner) drain() (change metastore.Change, retry bool) {
 	var least []int
-	for at, a := range places(p.state) {
+	for at, a := range p.state.Partitions() {
 		owner := p.member(a.Owner)
-		if a.Target != "" || !owner.Draining || !owner.Alive() || p.down(a.Owner) {
+		if a.Moving() || !owner.Draining || !owner.Alive() || p.down(a.Owner) {
 			continue
 		}
 		to, failures := p.bestTarget(at), 0
@@ -280,8 +260,8 @@ func (p *planner) fill() metastore.Change {
 // one that has not failed, and then one whose copy can resume.
 func (p *planner) choose(from, to string) (best metastore.PartitionEpoch, found bool) {
 	excess := map[string]int{}
-	for at, a := range places(p.state) {
-		switch home(a) {
+	for at, a := range p.state.Partitions() {
+		switch a.FinalOwner() {
 		case from:
 			excess[at.Topic]++
 		case to:
@@ -294,8 +274,8 @@ func (p *planner) choose(from, to string) (best metastore.PartitionEpoch, found 
 			p.topicFailures[at.Topic], -excess[at.Topic],
 		}
 	}
-	for at, a := range places(p.state) {
-		if a.Owner != from || a.Target != "" || p.hasTwin(to, at) {
+	for at, a := range p.state.Partitions() {
+		if a.Owner != from || a.Moving() || p.hasTwin(to, at) {
 			continue
 		}
 		if !found || slices.Compare(cost(at), cost(best)) < 0 {
@@ -310,9 +290,8 @@ func (p *planner) choose(from, to string) (best metastore.PartitionEpoch, found 
 // because it may be cancelled.
 func (p *planner) hasTwin(member string, at metastore.PartitionEpoch) bool {
 	has := func(topic string) bool {
-		all := p.state.Assignments(topic)
-		return int(at.Partition) < len(all) &&
-			(all[at.Partition].Owner == member || all[at.Partition].Target == member)
+		a := p.state.Placement(topic).Of(at.Partition)
+		return a.Involves(member)
 	}
 	return has(p.state.Parent(at.Topic)) ||
 		slices.ContainsFunc(p.state.Children(at.Topic), func(l metastore.Link) bool { return has(l.Child) })

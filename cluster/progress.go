@@ -214,7 +214,7 @@ func (t *moveTracker) stuckReason(m Move) string {
 // stuckMoves returns the latest failure of each partition that is not advancing on another route.
 // It leaves out moves with a dead member, which [Move.Blocked] reports.
 func (t *moveTracker) stuckMoves(s *metastore.State) (all []StuckMove) {
-	for at, a := range places(s) {
+	for at, a := range s.Partitions() {
 		var last *routeHistory
 		for _, m := range s.Members() {
 			h := t.routes[routeOf(at, m.ID)]

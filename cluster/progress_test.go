@@ -77,7 +77,7 @@ func TestDecommissionFindsTheTargetWithRoom(t *testing.T) {
 			require.Equal(t, []string{cluster.TargetFull}, blockers(c, source))
 		}
 		require.NotEmpty(t, simcluster.EventsOf[cluster.StuckMove](c.Leader()))
-		largeBuffer := c.Others(source, c.Member(c.Quorum.State().Assignments("a")[0].Target))[0]
+		largeBuffer := c.Others(source, c.Member(c.Quorum.State().Placement("a").Of(0).Target))[0]
 		largeBuffer.Machine.Disk().SetCapacity(1 << 30)
 		c.Await("the move", 10*time.Second, func() bool { return c.Owner("a", 0) == largeBuffer })
 		awaitServers(c, 3)
@@ -218,7 +218,7 @@ func TestInterruptedCopyResumes(t *testing.T) {
 			source := c.Owner("a", 0)
 			require.NoError(t, decommission(c, source.ID))
 			c.Sleep(80 * time.Second)
-			target := c.Member(c.Quorum.State().Assignments("a")[0].Target)
+			target := c.Member(c.Quorum.State().Placement("a").Of(0).Target)
 			restart := func(m *simcluster.Member) { m.Kill(); c.Sleep(10 * time.Second); m.Start() }
 			switch how {
 			case "abort":

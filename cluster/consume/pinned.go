@@ -72,11 +72,10 @@ func (s *Service) atOwner(
 
 func (s *Service) forward(topic string, partition int32, there func(owner string) error) error {
 	state := s.opts.Store.State()
-	all := state.Assignments(topic)
-	if int(partition) >= len(all) || all[partition].Owner == s.opts.Self {
+	owner, found := state.Placement(topic).Owner(partition)
+	if !found || owner == s.opts.Self {
 		return engine.ErrElsewhere // the engine has not applied this state yet
 	}
-	owner := all[partition].Owner
 	if m, _ := state.Member(owner); !m.Alive() {
 		return fmt.Errorf("%w: node %s has partition %d", engine.ErrOwnerDead, owner, partition)
 	}

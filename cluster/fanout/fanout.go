@@ -190,15 +190,12 @@ func (f *Fanout) partitionsHere(state *metastore.State, name string) (all []engi
 }
 
 func (f *Fanout) isHere(a metastore.Assignment) bool {
-	return f.opts.Calls == nil || a.Volume == f.opts.Volume
+	return f.opts.Calls == nil || a.HeldBy(f.opts.Volume)
 }
 
 // assignmentOf returns a partition's assignment, which is zero in single-node mode.
 func assignmentOf(state *metastore.State, k base.Key) metastore.Assignment {
-	if all := state.Assignments(k.Topic); int(k.Partition) < len(all) {
-		return all[k.Partition]
-	}
-	return metastore.Assignment{}
+	return state.Placement(k.Topic).Of(k.Partition)
 }
 
 func keyOf(at engine.Address) base.Key {

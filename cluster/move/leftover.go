@@ -52,7 +52,7 @@ type leftovers struct {
 
 // visit is the result of the last scan of a topic's directory.
 type visit struct {
-	epochs      uint64 // sum over all partitions; only a new epoch creates a leftover
+	generation  uint64 // of the topic's placement; only a new epoch creates a leftover
 	again       env.Instant
 	retry       time.Duration
 	owes        bool // records may still have to be reingested
@@ -74,14 +74,9 @@ func (sum *summary) outdated(s *metastore.State) bool {
 		return true
 	}
 	return sum.state != s && slices.ContainsFunc(s.TopicNames(), func(name string) bool {
-		now := s.Assignments(name)
-		return everMoved(now) && !slices.Equal(now, sum.state.Assignments(name))
+		now := s.Placement(name)
+		return now.EverMoved() && !now.Equal(sum.state.Placement(name))
 	})
-}
-
-// everMoved reports whether any partition is past its first epoch.
-func everMoved(all []metastore.Assignment) bool {
-	return slices.ContainsFunc(all, func(a metastore.Assignment) bool { return a.Epoch > 1 })
 }
 
 func newLeftovers(m *Mover) *leftovers {
@@ -114,12 +109,10 @@ func (l *leftovers) round() env.Instant {
 	topics := make(map[base.Incarnation]*visit, state.Topics())
 	for _, name := range state.TopicNames() {
 		topic, _ := state.Topic(name)
-		v, epochs := l.topics[topic.ID], uint64(0)
-		for _, a := range state.Assignments(name) {
-			epochs += a.Epoch
-		}
-		if v == nil || v.epochs != epochs {
-			v = &visit{epochs: epochs, again: e.Now(), retry: minLeftoverRetry, owes: true}
+		v := l.topics[topic.ID]
+		generation := state.Placement(name).Generation()
+		if v == nil || v.generation != generation {
+			v = &visit{generation: generation, again: e.Now(), retry: minLeftoverRetry, owes: true}
 		}
 		if e.Now() >= v.again && !l.loop.Stopped() {
 			l.visit(metastore.PartitionEpoch{Topic: name, Incarnation: topic.ID}, v)
@@ -141,7 +134,7 @@ func (l *leftovers) visit(topic metastore.PartitionEpoch, v *visit) {
 	copies, err := l.list(topic)
 	view, _ := l.node.Engine.Describe(topic.Topic)
 	v.quarantined, v.partial, v.err = nil, nil, err
-	v.owes = err != nil && view.Refused == "" && everMoved(l.node.State().Assignments(topic.Topic))
+	v.owes = err != nil && view.Refused == "" && l.node.State().Placement(topic.Topic).EverMoved()
 	for _, c := range copies {
 		topic.Partition, topic.Epoch = c.Partition, c.Epoch
 		left := &leftover{leftovers: l, Copy: c, at: topic}
@@ -217,7 +210,9 @@ func (l *leftover) settle() error {
 	case l.Kind == topicdir.Quarantined, !found:
 		return nil
 	case l.Kind != topicdir.Incoming:
-	case a.TargetVolume == me && a.Epoch == l.Epoch, a.Volume == me && a.Copied && a.Since == l.Epoch+1:
+	case a.MovingTo(me) && a.Epoch == l.Epoch: // the move is in progress
+		return nil
+	case a.HeldBy(me) && a.CopiedIn(l.Epoch): // the engine is about to install the copy
 		return nil
 	case l.resumable(state, a):
 		return errResumable
@@ -282,7 +277,7 @@ func (l *leftover) ownerDiffers(a metastore.Assignment, last int64) (bool, error
 func (l *leftover) askOwner(a metastore.Assignment) (end int64, err error) {
 	at := l.at
 	at.Epoch = a.Epoch
-	if a.Volume == l.node.Volume() {
+	if a.HeldBy(l.node.Volume()) {
 		m, _, err := l.node.Manifest(at)
 		return m.End, err
 	}

@@ -174,7 +174,7 @@ func TestFlipWithAnUnknownOutcome(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(9)
 		s.Quorum.OnCommit = func(_, after *metastore.State) {
-			if after.Assignments("t")[0].Copied {
+			if after.Placement("t").Of(0).Copied {
 				s.Quorum.OnCommit = nil
 				s.Quorum.Stall(s.target.Machine, 20*time.Second)
 			}

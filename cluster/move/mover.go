@@ -147,13 +147,17 @@ func (m *Mover) locked(do func()) {
 }
 
 func (m *Mover) begin(found metastore.Move) *move {
-	mv := &move{Mover: m, at: found.PartitionEpoch, from: found.Assignment.Owner, ended: m.env.NewEvent(), deadSince: env.Forever}
-	var run func()
-	switch m.node.Volume() {
-	case found.Assignment.Volume:
-		mv.source = &source{move: mv, to: found.Assignment.Target}
+	a := found.Assignment
+	mv := &move{
+		Mover: m, at: found.PartitionEpoch, from: a.Owner,
+		ended: m.env.NewEvent(), deadSince: env.Forever,
+	}
+	var run func() // stays nil on a bystander, which only times the source's silence
+	switch volume := m.node.Volume(); {
+	case a.HeldBy(volume):
+		mv.source = &source{move: mv, to: a.Target}
 		run = mv.source.run
-	case found.Assignment.TargetVolume:
+	case a.MovingTo(volume):
 		mv.target = newTarget(mv)
 		run = mv.target.run
 	}

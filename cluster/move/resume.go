@@ -82,7 +82,8 @@ func logBytes(topic vfs.Dir, name string) (size int64) {
 func (l *leftover) resumable(s *metastore.State, a metastore.Assignment) (keep bool) {
 	me, _ := s.Member(l.node.ID())
 	owner, _ := s.Member(a.Owner)
-	expected := a.Target == me.ID || a.Target == "" && me.Receives() && (owner.Draining || me.Filling)
+	likelyTarget := !a.Moving() && me.Receives() && (owner.Draining || me.Filling)
+	expected := a.Target == me.ID || likelyTarget
 	if !expected || a.Since > l.Epoch || l.mover.needsRoom() {
 		return false
 	}

@@ -74,7 +74,7 @@ func (s *stage) options(m *member, o *node.Options) {
 
 func (s *stage) owner() *member { return s.Owner("t", 0) }
 
-func (s *stage) assignment() metastore.Assignment { return s.Quorum.State().Assignments("t")[0] }
+func (s *stage) assignment() metastore.Assignment { return s.Quorum.State().Placement("t").Of(0) }
 
 func (s *stage) place() metastore.PartitionEpoch {
 	t, _ := s.Quorum.State().Topic("t")

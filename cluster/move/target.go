@@ -80,7 +80,7 @@ func (t *target) run() {
 	}
 	state := t.node.State()
 	a, _ := state.Assignment(t.at)
-	if a.Since != t.at.Epoch+1 || !a.Copied {
+	if !a.CopiedIn(t.at.Epoch) {
 		return
 	}
 	t.node.AwaitApplied(state.Sequence(), t.env.Now().Add(installWait))

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// Assignment records which member owns a partition.
+// Assignment records where a partition is. Only this package changes one; placement.go has the
+// queries.
 type Assignment struct {
 	Owner  string `json:"owner"`  // member ID
 	Volume string `json:"volume"` // the owner's volume
@@ -25,40 +26,6 @@ type Assignment struct {
 
 // ErrNoReceiver means that partitions cannot be assigned because every member is dead or draining.
 var ErrNoReceiver = errors.New("no live member can take partitions")
-
-// Assignments returns a topic's assignments by partition, or nil if the topic does not exist or the
-// state has no members. The caller must not modify the result.
-func (s *State) Assignments(topic string) []Assignment {
-	if e := s.entry(topic); e != nil {
-		return e.Assignments
-	}
-	return nil
-}
-
-// Load counts one member's partitions.
-type Load struct {
-	Owned    int // includes Outbound
-	Outbound int
-	Inbound  int
-}
-
-// Load counts the assignments that refer to a member. It is linear in the number of partitions.
-func (s *State) Load(member string) (l Load) {
-	for _, e := range s.entries {
-		for _, a := range e.Assignments {
-			switch {
-			case a.Target == member:
-				l.Inbound++
-			case a.Owner == member && a.Target != "":
-				l.Owned++
-				l.Outbound++
-			case a.Owner == member:
-				l.Owned++
-			}
-		}
-	}
-	return l
-}
 
 // receivers returns the members eligible for partitions in ID order, rotated to start at the least
 // loaded so that small topics do not pile up on one node.
@@ -154,16 +121,4 @@ func renewed(before []Assignment) (after []Assignment) {
 		after = append(after, Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: a.Epoch + 1})
 	}
 	return after
-}
-
-// Names reports whether any assignment has the member as its owner or target.
-func (s *State) Names(member string) bool {
-	for _, e := range s.entries {
-		for i := range e.Assignments {
-			if a := &e.Assignments[i]; a.Owner == member || a.Target == member {
-				return true
-			}
-		}
-	}
-	return false
 }

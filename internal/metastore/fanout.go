@@ -263,14 +263,13 @@ func (s *State) awayFromParent(child *entry, candidates []Member, usual Member) 
 
 // hasTargetsToAvoid returns the value of [Change.AvoidTargets] for a child of parent.
 func (s *State) hasTargetsToAvoid(parent string) bool {
-	moving := func(a Assignment) bool { return a.Target != "" }
-	return slices.ContainsFunc(s.Assignments(parent), moving) && s.Knows(LevelOperations) == nil
+	return slices.ContainsFunc(s.Placement(parent).assignments, Assignment.Moving) && s.Knows(LevelOperations) == nil
 }
 
 // awayFromTarget replaces the owner chosen for a child's next partition if the parent's partition
 // is moving there. It avoids the source too if it can, because the move may be cancelled.
 func (s *State) awayFromTarget(child *entry, candidates []Member, chosen Member) Member {
-	parent, partition := s.Assignments(child.Parent), len(child.Assignments)
+	parent, partition := s.Placement(child.Parent).assignments, len(child.Assignments)
 	if partition >= len(parent) || parent[partition].Target != chosen.ID {
 		return chosen
 	}

@@ -128,9 +128,9 @@ func TestChildrenAvoidTheOwnersOfTheirParent(t *testing.T) {
 		for _, child := range []string{"a", "b", "c", "d", "e"} {
 			require.NoError(t, h.createChild(child, 0))
 			owners := map[string]bool{}
-			for p, a := range h.State().Assignments(child) {
+			for p, a := range h.State().Placement(child).All() {
 				owners[a.Owner] = true
-				require.Equal(t, members == 1, a.Owner == h.State().Assignments("parent")[p].Owner)
+				require.Equal(t, members == 1, a.Owner == h.State().Placement("parent").Of(p).Owner)
 			}
 			require.Len(t, owners, members)
 		}

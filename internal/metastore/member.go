@@ -75,7 +75,7 @@ func (s *State) putMember(c *Change) error {
 		return fmt.Errorf("%w member: it needs an id and a volume", ErrInvalid)
 	case before.Removed && !m.Removed && before.Volume == m.Volume:
 		return ErrMemberRemoved
-	case m.Removed && s.Names(m.ID):
+	case m.Removed && s.Involves(m.ID):
 		return ErrMemberOwns
 	case m.Level < LevelTracked && (!found || m.Level < before.Level) && s.Tracks():
 		return fmt.Errorf("%w: %s cannot serve tracked topics; upgrade it", ErrOlderMember, m.ID)

@@ -43,7 +43,7 @@ func (h *history) topic(op, name string, partitions int32) error {
 }
 
 func (h *history) owners(topic string) (ids string) {
-	for _, a := range h.Assignments(topic) {
+	for _, a := range h.Placement(topic).All() {
 		ids += a.Owner
 	}
 	return ids
@@ -69,9 +69,9 @@ func TestAssignments(t *testing.T) {
 
 	before := h.State
 	h.put(Member{ID: "a", Volume: "2"})
-	require.Equal(t, "2", h.Assignments("new")[0].Volume)
-	require.EqualValues(t, 2, h.Assignments("new")[0].Epoch)
-	require.EqualValues(t, 1, before.Assignments("new")[0].Epoch)
+	require.Equal(t, "2", h.Placement("new").Of(0).Volume)
+	require.EqualValues(t, 2, h.Placement("new").Of(0).Epoch)
+	require.EqualValues(t, 1, before.Placement("new").Of(0).Epoch)
 
 	require.ErrorIs(t, h.try(PutMember(Member{ID: "c", Volume: "1", Removed: true})), ErrMemberOwns)
 	require.NoError(t, h.topic(opDelete, "new", 0))

@@ -85,27 +85,6 @@ func Promote(at PartitionEpoch, end int64) Change {
 	return Change{Op: opPromote, Move: &moveStep{PartitionEpoch: at, End: end}}
 }
 
-// Assignment returns a partition's current assignment, ignoring at.Epoch.
-func (s *State) Assignment(at PartitionEpoch) (Assignment, bool) {
-	e := s.entry(at.Topic)
-	if e == nil || e.ID != at.Incarnation || at.Partition < 0 || int(at.Partition) >= len(e.Assignments) {
-		return Assignment{}, false
-	}
-	return e.Assignments[at.Partition], true
-}
-
-// Moves returns all moves, by topic and partition.
-func (s *State) Moves() (moves []Move) {
-	for _, e := range s.entries {
-		for p := range e.Assignments {
-			if a := &e.Assignments[p]; a.Target != "" {
-				moves = append(moves, Move{PartitionEpoch{e.Name, e.ID, int32(p), a.Epoch}, *a})
-			}
-		}
-	}
-	return moves
-}
-
 // Common returns the offset below which a copy from an earlier epoch matches the current owner's
 // log: the lowest end of any takeover since then, or NoEnd.
 func (s *State) Common(at PartitionEpoch) int64 {
@@ -125,10 +104,11 @@ func (s *State) stepMove(c *Change) error {
 		return fmt.Errorf("%w: %s is missing its partition or end offset", ErrInvalid, c.Op)
 	}
 	a, found := s.Assignment(c.Move.PartitionEpoch)
-	switch {
-	case !found:
+	if !found {
 		return ErrNotFound
-	case a.Epoch != c.Move.Epoch, (a.Target == "") != (c.Op == opSetTarget):
+	}
+	expectsMove := c.Op != opSetTarget
+	if a.Epoch != c.Move.Epoch || a.Moving() != expectsMove {
 		return ErrAssignmentChanged
 	}
 	if err := s.step(&a, c); err != nil {
@@ -185,7 +165,7 @@ func (a *Assignment) endMove() {
 // dead.
 func (s *State) revive(member string) {
 	s.reassign(func(_ *entry, a *Assignment) {
-		if a.Owner == member && a.Target != "" {
+		if a.Owner == member && a.Moving() {
 			a.endMove()
 		}
 	})

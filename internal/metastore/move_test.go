@@ -47,7 +47,7 @@ func TestMoveChanges(t *testing.T) {
 	require.NoError(t, err)
 	s, err = LoadState(s.Sequence(), slices.Values(records))
 	require.NoError(t, err)
-	require.Equal(t, Assignment{Owner: "b", Volume: "b", Epoch: 5, Since: 5, Copied: true, Lineage: 4}, s.Assignments("t")[0])
+	require.Equal(t, Assignment{Owner: "b", Volume: "b", Epoch: 5, Since: 5, Copied: true, Lineage: 4}, s.Placement("t").Of(0))
 	require.Equal(t, []int64{5, 9, NoEnd}, []int64{s.Common(at(0)), s.Common(at(3)), s.Common(at(4))})
 
 	s, err = s.Apply(PutMember(Member{ID: "b", Volume: "new", Level: Level}))
@@ -58,12 +58,12 @@ func TestMoveChanges(t *testing.T) {
 	// The lost cluster had advanced to epoch 1000, or had itself been recovered from this state.
 	const nowMs = 1_800_000_000_000
 	require.Zero(t, s.Recovered(0).Common(at(1000)))
-	earlier := s.Recovered(nowMs).Assignments("t")[0].Epoch
+	earlier := s.Recovered(nowMs).Placement("t").Of(0).Epoch
 	require.Zero(t, s.Recovered(nowMs+60_000).Common(at(earlier+1000)))
 	require.EqualValues(t, NoEnd, s.Recovered(nowMs).Common(at(earlier)))
 
 	// The same holds for a backup of a cluster that was recovered a moment ago.
 	s = s.Recovered(nowMs)
-	earlier = s.Recovered(nowMs + 60_000).Assignments("t")[0].Epoch
+	earlier = s.Recovered(nowMs + 60_000).Placement("t").Of(0).Epoch
 	require.Zero(t, s.Recovered(nowMs+120_000).Common(at(earlier+1000)))
 }

@@ -104,20 +104,5 @@ func (p *polledCluster) collectLeader(to chan<- prometheus.Metric, s *metastore.
 		}
 	}
 	gauge(to, descVerdict, boolValue(p.VerdictRefused))
-	gauge(to, descColocated, float64(colocated(s)))
-}
-
-// colocated counts child partitions that share a node, and so a disk, with their parent partition.
-func colocated(s *metastore.State) (n int) {
-	for _, parent := range s.TopicNames() {
-		originals := s.Assignments(parent)
-		for _, link := range s.Children(parent) {
-			for i, a := range s.Assignments(link.Child) {
-				if i < len(originals) && a.Owner == originals[i].Owner {
-					n++
-				}
-			}
-		}
-	}
-	return n
+	gauge(to, descColocated, float64(s.Colocated()))
 }

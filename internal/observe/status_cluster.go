@@ -137,28 +137,33 @@ func (o *Observer) ServeReport(*rpc.Request) (wire.Message, error) {
 
 // clusterView is what one request knows about the cluster, which may be a single node.
 type clusterView struct {
-	peers       *Cluster               // nil on a single node
-	soleOwner   string                 // set on a single node
-	stalled     []cluster.StalledChild // set on a single node, which has no member status
-	members     []member
-	moves       []moveStatus
-	views       []engine.TopicView
-	samples     int
-	assignments func(topic string) []metastore.Assignment
+	peers      *Cluster               // nil on a single node
+	soleOwner  string                 // set on a single node
+	stalled    []cluster.StalledChild // set on a single node, which has no member status
+	members    []member
+	moves      []moveStatus
+	views      []engine.TopicView
+	samples    int
+	assignment func(topic string, partition int32) metastore.Assignment
 }
 
 func (o *Observer) clusterView() *clusterView {
 	self := o.config.Node
 	c := &clusterView{peers: o.peers.source.Load()}
 	if c.peers == nil {
-		c.soleOwner, c.assignments = self, func(string) []metastore.Assignment { return nil }
+		c.soleOwner = self
+		c.assignment = func(string, int32) metastore.Assignment { return metastore.Assignment{} }
 		leads := o.config.Raft == nil || o.config.Raft().HasLeader
 		c.members = []member{{MemberView: cluster.MemberView{Member: metastore.Member{ID: self}, Voter: true, Leader: leads}}}
 		if remotes := o.remotes.remotes.Load(); remotes != nil {
 			c.stalled = remotes.Stalled()
 		}
 	} else {
-		c.members, c.assignments = slices.Clone(o.rounds.get(c.peers, self)), c.peers.State().Assignments
+		c.members = slices.Clone(o.rounds.get(c.peers, self))
+		state := c.peers.State()
+		c.assignment = func(topic string, partition int32) metastore.Assignment {
+			return state.Placement(topic).Of(partition)
+		}
 		for _, m := range c.peers.Moves() {
 			c.moves = append(c.moves, moveStatus{m.Topic, m.Partition, m.From.ID, m.To.ID, m.Blocked()})
 		}

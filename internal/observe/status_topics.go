@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -134,12 +135,9 @@ func (c *clusterView) topic(info *engine.Topic, node string) *topicDetail {
 			t.History.add(r.History)
 		}
 	}
-	assignments := c.assignments(info.Name)
 	for i := range info.Partitions {
-		owner, target := c.soleOwner, ""
-		if int(i) < len(assignments) {
-			owner, target = assignments[i].Owner, assignments[i].Target
-		}
+		a := c.assignment(info.Name, i)
+		owner, target := cmp.Or(a.Owner, c.soleOwner), a.Target
 		if node != "" && node != owner {
 			continue
 		}

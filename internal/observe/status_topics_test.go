@@ -88,8 +88,8 @@ func TestClusterTotals(t *testing.T) {
 			node("c", topicReport{ID: "new", Consumers: 4, History: history{In: series{500}}}, map[int32]int64{2: 300}),
 			node("d", topicReport{ID: "purged"}, map[int32]int64{3: 4000}),
 		},
-		assignments: func(string) []metastore.Assignment {
-			return []metastore.Assignment{{Owner: "a"}, {Owner: "b"}, {Owner: "c"}, {Owner: "d"}}
+		assignment: func(_ string, partition int32) metastore.Assignment {
+			return metastore.Assignment{Owner: []string{"a", "b", "c", "d", ""}[partition]}
 		},
 	}
 	c.members[2].current, c.members[2].StatusErr = false, planted

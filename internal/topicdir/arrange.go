@@ -49,19 +49,21 @@ func (t *Tree) Provide(info metastore.Topic) error {
 // Arranged reports whether the list has exactly the partitions assigned to this volume. A topic
 // that has grown needs a round even if none of the new partitions is local: it may have had them
 // before a recovery, and their unlisted directories must be handed over.
-func (t *Tree) Arranged(id base.Incarnation, all []metastore.Assignment) bool {
-	for p, a := range all {
-		if _, listed := t.Holding(id, int32(p)); (listed || a.Volume == t.volume) && !t.Holds(id, int32(p), a) {
+func (t *Tree) Arranged(id base.Incarnation, placement metastore.Placement) bool {
+	for p, a := range placement.All() {
+		_, listed := t.Holding(id, p)
+		concernsVolume := listed || a.HeldBy(t.volume)
+		if concernsVolume && !t.Holds(id, p, a) {
 			return false
 		}
 	}
-	return t.upToDate(t.lists[id], len(all))
+	return t.upToDate(t.lists[id], placement.Len())
 }
 
 // Arrange adds and removes partitions until the topic is [Tree.Arranged]. The caller must have
 // closed all partitions that the tree does not hold. A failure in one partition does not stop the
 // others.
-func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
+func (t *Tree) Arrange(info metastore.Topic, placement metastore.Placement) error {
 	return t.In(info.Name, func(dir vfs.Dir) error {
 		entries, err := dir.List()
 		if err != nil {
@@ -69,13 +71,12 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 		}
 		r := arrangement{info.Name, dir, entries, t.entriesOf(info.ID)}
 		// A recovered metastore may have fewer partitions. If they return, their epochs restart.
-		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= len(all) })
+		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= placement.Len() })
 		var failed error
-		for i, a := range all {
-			p := int32(i)
+		for p, a := range placement.All() {
 			switch h, inDoubt := t.inDoubt[info.ID][p]; {
 			case t.Holds(info.ID, p, a):
-			case a.Volume != t.volume:
+			case !a.HeldBy(t.volume):
 				failed = errors.Join(failed, r.leave(p))
 			case inDoubt && h.Since == a.Since:
 				r.held[p] = h
@@ -88,7 +89,7 @@ func (t *Tree) Arrange(info metastore.Topic, all []metastore.Assignment) error {
 		if err := dir.Sync(); err != nil {
 			return err
 		}
-		if err := t.writeList(info, len(all), r.held); err != nil {
+		if err := t.writeList(info, placement.Len(), r.held); err != nil {
 			t.inDoubt[info.ID] = r.held
 			return errors.Join(failed, err)
 		}

@@ -210,7 +210,7 @@ func (t *Tree) Holding(id base.Incarnation, partition int32) (h Holding, listed 
 // Holds reports whether the list has the partition under exactly this assignment.
 func (t *Tree) Holds(id base.Incarnation, partition int32, a metastore.Assignment) bool {
 	h, listed := t.Holding(id, partition)
-	return listed && a.Volume == t.volume && h.Since == a.Since && !t.restored(t.lists[id])
+	return listed && a.HeldBy(t.volume) && h.Since == a.Since && !t.restored(t.lists[id])
 }
 
 // restored reports whether a list was written under an earlier name of this volume.

@@ -101,7 +101,7 @@ func (c *Children) committed(_, state *metastore.State) {
 			}
 		}
 	}
-	for _, a := range state.Assignments(c.parent) {
+	for _, a := range state.Placement(c.parent).All() {
 		c.moved = c.moved || a.Copied
 		c.promoted = c.promoted || a.Copied && a.Lineage == a.Since
 	}

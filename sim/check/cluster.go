@@ -192,7 +192,7 @@ func (c *Nodes) Pending() string {
 		}
 	}
 	for _, topic := range c.state.TopicNames() {
-		for i, a := range c.state.Assignments(topic) {
+		for i, a := range c.state.Placement(topic).All() {
 			if a.Target != "" {
 				left = append(left, fmt.Sprintf("%s/%d is moving from %s to %s", topic, i, a.Owner, a.Target))
 			}

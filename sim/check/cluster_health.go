@@ -222,11 +222,11 @@ func (c *Nodes) named(name string) *Node {
 // owner. It returns nil, meaning any node, if the partition does not exist or the receiver does not
 // know its owner, because the request may then need the leader.
 func (c *Nodes) Path(from *Node, topic string, partition int32) []*Node {
-	all := c.state.Assignments(topic)
-	if partition < 0 || int(partition) >= len(all) || from.replica == nil || from.replica.State() != c.state {
+	all := c.state.Placement(topic)
+	if partition < 0 || int(partition) >= all.Len() || from.replica == nil || from.replica.State() != c.state {
 		return nil
 	}
-	return []*Node{from, c.withVolume(all[partition].Volume)}
+	return []*Node{from, c.withVolume(all.Of(partition).Volume)}
 }
 
 // Follows tells the checker which metastore replica the node's new process uses.

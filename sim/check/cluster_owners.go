@@ -51,8 +51,8 @@ func (c *Nodes) shadow(at incKey) *partition {
 func (c *Nodes) followOwners() {
 	for _, name := range c.state.TopicNames() {
 		t, _ := c.state.Topic(name)
-		for i, a := range c.state.Assignments(name) {
-			at := incKey{engine.Key{Topic: name, Partition: int32(i)}, t.ID}
+		for i, a := range c.state.Placement(name).All() {
+			at := incKey{engine.Key{Topic: name, Partition: i}, t.ID}
 			if c.homes[at] == nil {
 				c.homes[at] = &home{Assignment: a, successors: map[uint64]*partition{}, ever: map[int64][]*Copy{}}
 			}

@@ -32,7 +32,7 @@ func (c *Nodes) hasShare(member string) bool {
 	own, movable := 0, map[string]int{}
 	for _, topic := range c.state.TopicNames() {
 		linked := c.state.Parent(topic) != "" || len(c.state.Children(topic)) > 0
-		for _, a := range c.state.Assignments(topic) {
+		for _, a := range c.state.Placement(topic).All() {
 			if a.Target == member || a.Target == "" && a.Owner == member {
 				own++
 			} else if a.Target == "" && !linked {

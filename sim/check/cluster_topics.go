@@ -119,13 +119,13 @@ func (c *Nodes) Residue() string {
 			continue
 		}
 		for _, topic := range n.list(topicsPath) {
-			all := c.state.Assignments(topic)
-			if all == nil {
+			all := c.state.Placement(topic)
+			if all.Len() == 0 {
 				return n.name + " has topics/" + topic
 			}
 			for _, name := range n.list(topicsPath + "/" + topic) {
 				key, plain := partitionAt(topicsPath + "/" + topic + "/" + name)
-				owned := plain && int(key.Partition) < len(all) && all[key.Partition].Volume == n.volume
+				owned := plain && int(key.Partition) < all.Len() && all.Of(key.Partition).Volume == n.volume
 				if strings.HasPrefix(name, "p0") && !owned && !strings.Contains(name, ".aside-") {
 					return n.name + " has topics/" + topic + "/" + name
 				}

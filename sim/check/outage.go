@@ -97,11 +97,11 @@ func (n *Node) seesDeadOwner(at incKey) bool {
 		return false
 	}
 	state := n.replica.State()
-	all := state.Assignments(at.Topic)
-	if t, _ := state.Topic(at.Topic); t.ID != at.incarnation || int(at.Partition) >= len(all) {
+	all := state.Placement(at.Topic)
+	if t, _ := state.Topic(at.Topic); t.ID != at.incarnation || int(at.Partition) >= all.Len() {
 		return false
 	}
-	owner, _ := state.Member(all[at.Partition].Owner)
+	owner, _ := state.Member(all.Of(at.Partition).Owner)
 	return !owner.Alive() && owner.ID != n.name
 }
 

@@ -103,7 +103,7 @@ func (c *Cluster) Leader() *Member {
 
 // Owner returns the owner of a partition.
 func (c *Cluster) Owner(topic string, partition int32) *Member {
-	return c.Member(c.Quorum.State().Assignments(topic)[partition].Owner)
+	return c.Member(c.Quorum.State().Placement(topic).Of(partition).Owner)
 }
 
 // Sleep lets virtual time pass. Call it only from the outer world's tasks, not inside Do.

@@ -332,8 +332,8 @@ func (r *run) watch(p *process, n *node.Node) {
 			return
 		}
 		for _, topic := range r.traffic.Topics() {
-			for i, a := range state.Assignments(topic) {
-				r.assign(p.machine, torture.Partition{Topic: topic, Index: i}, a)
+			for i, a := range state.Placement(topic).All() {
+				r.assign(p.machine, torture.Partition{Topic: topic, Index: int(i)}, a)
 			}
 		}
 	}

@@ -159,9 +159,9 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 		return
 	}
 	topic := pick(f.w, names...)
-	all := f.quorum.State().Assignments(topic)
-	partition := int32(f.w.Choose(len(all)))
-	from := f.named(all[partition].Owner)
+	all := f.quorum.State().Placement(topic)
+	partition := int32(f.w.Choose(all.Len()))
+	from := f.named(all.Of(partition).Owner)
 	to := f.other(from)
 	f.beginMove(topic, partition, to)
 	f.intoTheMove()
@@ -252,7 +252,7 @@ func (f *clusterRun) sourceAway() {
 		f.wipe(from)
 		fate = "S-44 lost"
 	}
-	if a := f.quorum.State().Assignments(c.spec.Name)[0]; a.Owner == to.name && a.Lineage == a.Epoch {
+	if a := f.quorum.State().Placement(c.spec.Name).Of(0); a.Owner == to.name && a.Lineage == a.Epoch {
 		f.check.Goal(fate)
 	}
 }
@@ -271,7 +271,7 @@ func (f *clusterRun) leaverWithBacklog() {
 
 // awaitFirstCopy waits, for a limited time, until the target has a promotable copy of partition 0.
 func (f *clusterRun) awaitFirstCopy(to *node, topic string) {
-	a, d := f.quorum.State().Assignments(topic)[0], to.m.Disk()
+	a, d := f.quorum.State().Placement(topic).Of(0), to.m.Disk()
 	manifest := fmt.Sprintf("data/topics/%s/p00000.incoming-%d/manifest", topic, a.Epoch)
 	for range 1000 {
 		if _, _, err := d.Lookup(d.Root(), manifest); err == nil {

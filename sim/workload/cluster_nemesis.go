@@ -278,7 +278,7 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 	topic := f.plan.Topics[0].Name
 	var ends []func()
 	if f.w.Chance(1, 4) {
-		for _, a := range f.quorum.State().Assignments(topic) {
+		for _, a := range f.quorum.State().Placement(topic).All() {
 			ends = append(ends, f.separate([]*node{n}, []*node{f.named(a.Owner)}))
 		}
 	} else {

@@ -184,10 +184,19 @@ func (n *node) watchAdoptions(store metastore.Store) {
 	}
 	store.Watch(func() {
 		for _, topic := range before.TopicNames() {
-			if !slices.ContainsFunc(before.Assignments(topic), served) && slices.ContainsFunc(store.State().Assignments(topic), here) {
+			if !anyPartition(before.Placement(topic), served) && anyPartition(store.State().Placement(topic), here) {
 				n.adopted[topic] = n.run.e.Now()
 			}
 		}
 		before = store.State()
 	})
+}
+
+func anyPartition(p metastore.Placement, match func(metastore.Assignment) bool) bool {
+	for _, a := range p.All() {
+		if match(a) {
+			return true
+		}
+	}
+	return false
 }

@@ -63,9 +63,9 @@ func withRemoteChild(f *clusterRun) part {
 		}
 	}
 	committed := func(before, after *metastore.State) {
-		was, is := before.Assignments(c.parent), after.Assignments(c.parent)
-		for i := range min(len(was), len(is)) {
-			if was[i].Lineage != is[i].Lineage {
+		was, is := before.Placement(c.parent), after.Placement(c.parent)
+		for i := range int32(min(was.Len(), is.Len())) {
+			if was.Of(i).Lineage != is.Of(i).Lineage {
 				c.takeoverAt = c.e.Now()
 			}
 		}

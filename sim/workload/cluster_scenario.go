@@ -51,7 +51,7 @@ func (f *clusterRun) playScenario() bool {
 
 // ownerOf returns the owner of a partition of the first topic.
 func (f *clusterRun) ownerOf(partition int32) *node {
-	return f.named(f.quorum.State().Assignments(f.plan.Topics[0].Name)[partition].Owner)
+	return f.named(f.quorum.State().Placement(f.plan.Topics[0].Name).Of(partition).Owner)
 }
 
 // send produces messages to a partition of the first topic, in one call.

@@ -90,7 +90,7 @@ func (f *clusterRun) sparseStream() {
 func (f *clusterRun) lostNotification() {
 	calm := f.stopFaults()
 	at, goal, lose := f.other(f.ownerOf(0)), "S-34 probe", 1000
-	for _, a := range f.quorum.State().Assignments(f.plan.Topics[0].Name) {
+	for _, a := range f.quorum.State().Placement(f.plan.Topics[0].Name).All() {
 		if a.Owner == at.name {
 			goal, lose = "S-34 keeper", 1
 		}

@@ -154,7 +154,7 @@ func TestSingleNodeGrowsToThree(t *testing.T) {
 		c.runSingleNode(1)
 		c.start(0, 2, 1)
 		c.agree("a", "b")
-		require.Equal(t, "n1", c.store(0).State().Assignments("b")[8].Owner)
+		require.Equal(t, "n1", c.store(0).State().Placement("b").Of(8).Owner)
 		c.crash(1)
 		c.create(0, "c")
 
