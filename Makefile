@@ -77,7 +77,7 @@ system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at m
 		-runs $(RUNS) -first $(FIRST) -repeat $(REPEAT) -budget $(BUDGET) -keep-going
 
 browser-test: ## test the console in Chromium, against three real nodes
-	NARAD_TEST_SIZE=soak go test -v -count 1 ./internal/observe -run 'ClusterInABrowser'
+	NARAD_TEST_SIZE=soak go test -v -count 1 ./internal/observe/console -run 'ClusterInABrowser'
 
 sim-coverage: ## report what the simulator and the whole-node tier execute, with SEEDS and RUNS
 	.ci/coverage $(SEEDS) $(RUNS)

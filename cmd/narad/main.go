@@ -46,7 +46,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"narad/internal/observe"
+	"narad/internal/observe/eventlog"
 	"narad/internal/version"
 )
 
@@ -123,7 +123,7 @@ type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	rawOut         io.Writer       // stdout without escaping of control characters
-	log            *observe.Output // a server's log, which also replaces stderr; nil for clients
+	log            *eventlog.Output // a server's log, which also replaces stderr; nil for clients
 	global         globalFlags
 	supervised     bool // stop the server when stdin is closed
 }

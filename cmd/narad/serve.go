@@ -18,7 +18,7 @@ import (
 
 	"narad/internal/config"
 	"narad/internal/daemon"
-	"narad/internal/observe"
+	"narad/internal/observe/eventlog"
 	"narad/internal/version"
 )
 
@@ -155,7 +155,7 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 // serve runs a server until it receives a signal. It replaces a.stderr with a lossy buffer, so that
 // a slow log reader never blocks the server.
 func (a *app) serve(c *config.Loaded, shownDir string) error {
-	a.log = observe.NewOutput(a.stderr, func(to io.Writer, lines uint64) {
+	a.log = eventlog.NewOutput(a.stderr, func(to io.Writer, lines uint64) {
 		newLogger(to, c.Log).Warn("dropped log lines: the log reader is gone or too slow",
 			"lines", lines)
 	})

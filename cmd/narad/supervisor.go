@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"narad/internal/observe"
+	"narad/internal/observe/eventlog"
 )
 
 const readyPoll = 50 * time.Millisecond
@@ -41,7 +41,7 @@ type devNode struct {
 // supervise runs all nodes until a signal.
 func (r *devRun) supervise(flags *pflag.FlagSet) (err error) {
 	a := r.app
-	a.log = observe.NewOutput(a.stderr, func(to io.Writer, lines uint64) {
+	a.log = eventlog.NewOutput(a.stderr, func(to io.Writer, lines uint64) {
 		fmt.Fprintf(to, "narad: dropped %d log lines\n", lines)
 	})
 	a.stderr = a.log

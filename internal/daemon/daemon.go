@@ -35,6 +35,7 @@ import (
 	"narad/internal/config"
 	"narad/internal/metastore/raft"
 	"narad/internal/observe"
+	"narad/internal/observe/metrics"
 	"narad/internal/record"
 	"narad/internal/schema"
 	"narad/internal/transport/tcp"
@@ -199,13 +200,13 @@ func (n *daemon) startBlocker() error {
 // openObserver starts metrics, event logging and the console. It opens before the engine and
 // closes after it, so that it sees every event.
 func (n *daemon) openObserver() (err error) {
-	n.observer, err = observe.New(observe.Config{
+	n.observer, err = observe.New(observe.Config{Version: n.version, Config: metrics.Config{
 		DataDir: n.config.Storage.DataDir, CommitInterval: n.config.Storage.CommitInterval,
 		WriteoutInterval: n.config.Storage.WriteoutInterval, Logger: n.logger,
-		Version: n.version, Node: n.config.Cluster.NodeID, Started: n.started,
+		Node: n.config.Cluster.NodeID, Started: n.started,
 		Raft: n.raftStatus, AuthQueued: n.authQueued, LogDropped: n.logDropped,
 		Stalled: n.watchdog.stalled.Load,
-	})
+	}})
 	if err != nil {
 		return err
 	}
@@ -271,7 +272,7 @@ func (n *daemon) openBroker() (err error) {
 		n.broker.Close)
 	n.observePeers()
 	n.observer.WatchRemotes(n.broker.Remotes)
-	n.observer.WatchChildren(n.broker.Fanout)
+	n.observer.Metrics.WatchChildren(n.broker.Fanout)
 	n.observer.Start(n.broker.Engine)
 	n.recovered.Store(true)
 	n.host.Opened(n.broker)
@@ -281,7 +282,7 @@ func (n *daemon) openBroker() (err error) {
 func (n *daemon) openServer() error {
 	o := n.serverOptions()
 	o.Children, o.Remotes = n.broker.Fanout, n.broker.Remotes
-	checker := schema.NewChecker(schema.CheckerOptions{Observer: n.observer, Refused: n.observer.Refused})
+	checker := schema.NewChecker(schema.CheckerOptions{Observer: n.observer.Metrics, Refused: n.observer.Metrics.Refused})
 	o.Schemas = server.NewSchemas(n.broker.Metastore(), checker) // schema changes wait for the peers
 	if n.users != nil {
 		o.Auth = server.NewAuth(n.users)
@@ -381,11 +382,11 @@ func (n *daemon) serverOptions() server.Options {
 		WriteTimeout:           h.WriteTimeout,
 		IdleTimeout:            h.IdleTimeout,
 		Grace:                  h.ShutdownGrace,
-		Observer:               n.observer,
-		Metrics:                n.observer.Handler(),
+		Observer:               n.observer.Metrics,
+		Metrics:                n.observer.Metrics.Handler(),
 		MetricsOpen:            h.MetricsOpen,
 		MetricsAway:            h.MetricsAddr != "",
-		StatusPage:             n.observer.ServeStatus,
+		StatusPage:             n.observer.Console.ServeStatus,
 		Logger:                 n.logger,
 	}
 }
@@ -417,12 +418,12 @@ func (n *daemon) authQueued() int {
 
 // raftStatus returns the metastore's state for metrics. It may be called before the metastore is
 // open.
-func (n *daemon) raftStatus() observe.RaftStatus {
+func (n *daemon) raftStatus() metrics.RaftStatus {
 	if n.meta == nil {
-		return observe.RaftStatus{State: "shutdown"}
+		return metrics.RaftStatus{State: "shutdown"}
 	}
 	s := n.meta.Status()
-	return observe.RaftStatus{
+	return metrics.RaftStatus{
 		State: s.State, Term: s.Term, HasLeader: s.HasLeader, LastContact: s.LastContact,
 		Voters: s.Voters, Nonvoters: s.NonVoters,
 		LastIndex: s.LastLogIndex, CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,

@@ -13,7 +13,8 @@ import (
 	"narad/cluster/remote/https"
 	"narad/internal/certs"
 	"narad/internal/metastore/raft"
-	"narad/internal/observe"
+	"narad/internal/observe/console"
+	"narad/internal/observe/metrics"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/tcp"
 	"narad/internal/transport/wire"
@@ -115,13 +116,14 @@ func (n *daemon) observePeers() {
 	if n.broker.SingleNode() {
 		return
 	}
-	c := observe.Cluster{Member: n.broker, Calls: n.broker.Calls(), Refused: n.port.Refused}
+	c := metrics.Cluster{Member: n.broker, Refused: n.port.Refused}
 	if n.certificates != nil {
 		c.Certificate = n.certificates.Current
 	}
-	n.observer.SetCluster(c)
-	n.broker.Calls().Observe(n.observer.Called)
-	n.broker.Calls().Handle(wire.OpConsole, rpc.Unbounded, n.observer.ServeReport)
+	n.observer.Metrics.SetCluster(c)
+	n.observer.Console.SetCluster(console.Cluster{Member: n.broker, Calls: n.broker.Calls()})
+	n.broker.Calls().Observe(n.observer.Metrics.Called)
+	n.broker.Calls().Handle(wire.OpConsole, rpc.Unbounded, n.observer.Console.ServeReport)
 }
 
 func (n *daemon) remoteSettings() remote.Settings {
@@ -140,7 +142,7 @@ func (n *daemon) remoteSettings() remote.Settings {
 
 // degraded returns the faults that are visible only at the process level.
 func (n *daemon) degraded() (reasons []string) {
-	if n.observer.WritesFailing() {
+	if n.observer.Metrics.WritesFailing() {
 		reasons = append(reasons, "writes_failing")
 	}
 	if n.certificates == nil {

@@ -1,129 +1,76 @@
+// Package observe connects a node's events to everything that reports on them: its metrics, its
+// event log, its console and its optional traces, each of which has a package below this one.
+//
+// Nothing depends on the observer: a node behaves the same without it.
 package observe
 
 import (
-	"log/slog"
-	"net/http"
-	"sync"
-	"sync/atomic"
-	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
+	"narad/cluster"
+	"narad/cluster/fanout"
+	"narad/cluster/remote"
 	"narad/engine"
+	"narad/internal/observe/console"
+	"narad/internal/observe/eventlog"
+	"narad/internal/observe/metrics"
+	"narad/internal/observe/tracing"
 )
 
 // Config configures an observer. Zero values select defaults.
 type Config struct {
-	// DataDir is the engine's data directory, whose size and free space are reported. If empty,
-	// neither is.
-	DataDir string
-	// CommitInterval is the interval at which the engine syncs consumer state. Default 1 s.
-	CommitInterval time.Duration
-	// WriteoutInterval is the interval at which the engine writes consumer state to the page cache.
-	// Default 100 ms.
-	WriteoutInterval time.Duration
-	// Logger receives the event log. Default: discard.
-	Logger *slog.Logger
-	// Version and Node are shown on the console.
-	Version, Node string
-	// Raft returns the metastore's Raft state without blocking. If nil, the Raft series are
-	// omitted.
-	Raft func() RaftStatus
-	// AuthQueued returns the number of logins awaiting verification. It may be nil.
-	AuthQueued func() int
-	// Stalled reports, without blocking, whether the disk is stalled. It may be nil.
-	Stalled func() bool
-	// LogDropped returns the number of lines that the log's output has dropped, for
-	// log_lines_dropped_total. It may be nil.
-	LogDropped func() uint64
-	// Started is the process start time, for boot_duration_seconds. Default: when New is called.
-	Started time.Time
-
-	poll time.Duration // interval of both loops; 0: pollEvery
+	// Config.Logger also receives the event log.
+	metrics.Config
+	// Version is shown on the console and attached to traces.
+	Version string
 }
 
-// Observer collects the metrics, log lines and traces of one node. It implements server.Observer.
-// All methods may be called concurrently.
+// Observer reports on one node. All methods may be called concurrently.
 //
-// Pass Listen, Coarse and Counters to the engine's options. Call Start with the opened engine. Then
-// pass the observer, Handler and ServeStatus to the server's options.
+// Pass Listen, Coarse and Counters to the engine's options, and call Start with the opened engine.
+// The server talks to Metrics and Console directly. Events must come through the observer's Listen
+// methods instead, or the log and the traces would miss them.
 type Observer struct {
-	config   Config
-	registry *prometheus.Registry
-	handler  http.Handler
-	node     *nodeMetrics
-	peers    *peerMetrics
-	topics   topicTable
-	requests requestTable
-	log      *EventLog
-	debug    bool    // per-message events are logged
-	trace    *tracer // nil: off
-	rates    *rates
-	children *childCollector
-	remotes  *remoteCollector
-	fresh    freshViews
-	rounds   rounds
+	Metrics *metrics.Metrics
+	Console *console.Console
 
-	engine   atomic.Pointer[engine.Engine]
-	vitals   vitals
-	loops    []*loop
-	stopping chan struct{}
-	stop     sync.Once
-	running  sync.WaitGroup
+	log    *eventlog.Log
+	debug  bool            // per-message events are logged
+	tracer *tracing.Tracer // nil if tracing is off
 }
 
 // New returns an observer that is ready for events. Tracing is configured by the environment
 // (docs/operations/observability.md); New fails if that configuration is unsupported.
 func New(c Config) (*Observer, error) {
-	if c.CommitInterval == 0 {
-		c.CommitInterval = time.Second
-	}
-	if c.WriteoutInterval == 0 {
-		c.WriteoutInterval = 100 * time.Millisecond
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
-	if c.Started.IsZero() {
-		c.Started = time.Now()
-	}
-	if c.poll == 0 {
-		c.poll = pollEvery
-	}
-	trace, err := newTracer(c)
+	c.SetDefaults()
+	tracer, err := tracing.New(c.Version, c.Node)
 	if err != nil {
 		return nil, err
 	}
-	o := &Observer{config: c, registry: prometheus.NewRegistry(), trace: trace, stopping: make(chan struct{})}
-	o.node = newNodeMetrics(c.LogDropped)
-	o.peers = newPeerMetrics()
-	o.topics.byName = map[string]*topicSeries{}
-	o.requests.byKey = map[requestKey]*requestSeries{}
-	o.log = NewEventLog(c.Logger,
-		func(n int64) { o.node.logSuppressed.Add(float64(n)) }, func(n int64) { o.node.logDropped.Add(uint64(n)) })
-	o.debug = o.log.debug()
-	o.rates = newRates(o)
-	o.vitals.o = o
-	o.children = newChildCollector()
-	o.remotes = newRemoteCollector(o.children)
-	o.registry.MustRegister(o.children, o.remotes)
-	o.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	o.registry.MustRegister(o.node.collectors...)
-	o.registry.MustRegister(&topicCollector{o}, &vitalsCollector{o}, &requestCollector{&o.requests})
-	if c.Raft != nil {
-		o.registry.MustRegister(&raftCollector{c.Raft})
-	}
-	o.handler = promhttp.HandlerFor(o.registry, promhttp.HandlerOpts{ErrorLog: promLog{c.Logger}, MaxRequestsInFlight: 4, EnableOpenMetrics: true})
-	return o, nil
+
+	m := metrics.New(c.Config)
+	log := eventlog.New(c.Logger, m.LogSuppressed, m.LogDropped)
+	page := console.New(m, console.Config{
+		Version:        c.Version,
+		Node:           c.Node,
+		Started:        c.Started,
+		CommitInterval: c.CommitInterval,
+		HasLeader:      func() bool { return c.Raft == nil || c.Raft().HasLeader },
+	})
+	return &Observer{Metrics: m, Console: page, log: log, debug: log.Debug(), tracer: tracer}, nil
 }
 
-// Handler serves the metrics in Prometheus format.
-func (o *Observer) Handler() http.Handler { return o.handler }
+// Listen is the value for engine.Options.Listener. It never blocks.
+func (o *Observer) Listen(v engine.Event) {
+	loud := o.Metrics.Listen(v)
+	if loud || o.debug {
+		o.log.Listen(v)
+	}
+	if o.tracer != nil {
+		o.tracer.Listen(v)
+	}
+}
 
 // Coarse is the value for engine.Options.Coarse. Only debug lines and traces need detailed events.
-func (o *Observer) Coarse() bool { return o.trace == nil && !o.debug }
+func (o *Observer) Coarse() bool { return o.tracer == nil && !o.debug }
 
 // Counters is the value for engine.Options.Counters. It is nil if Listen receives an event for each
 // message.
@@ -131,32 +78,48 @@ func (o *Observer) Counters() engine.Counters {
 	if !o.Coarse() {
 		return nil
 	}
-	return counters{o}
+	return o.Metrics.Counters()
+}
+
+// ListenCluster is the value for cluster.Options.Listener.
+func (o *Observer) ListenCluster(v cluster.Event) {
+	o.Metrics.ListenCluster(v)
+	o.log.ListenCluster(v)
+}
+
+// ListenChildren is the value for fanout.Settings.Event.
+func (o *Observer) ListenChildren(v fanout.Event) {
+	o.Metrics.ListenChildren(v)
+	o.log.Listen(v)
+}
+
+// ListenRemotes is the value for remote.Settings.Event.
+func (o *Observer) ListenRemotes(v remote.Event) {
+	o.Metrics.ListenRemotes(v)
+	if skipped, ok := v.(remote.Skipped); ok {
+		o.log.Listen(skipped)
+	}
+}
+
+// WatchRemotes makes the metrics and the console report the state of remotes.
+func (o *Observer) WatchRemotes(r *remote.Remotes) {
+	o.Metrics.WatchRemotes(r)
+	o.Console.WatchRemotes(r)
 }
 
 // Start begins polling the engine, which must be open.
 func (o *Observer) Start(e *engine.Engine) {
-	o.engine.Store(e)
-	o.node.boot.Set(time.Since(o.config.Started).Seconds())
-	o.reconcile(e)
-	o.loops = append(o.newLoops(e), o.clusterLoops()...)
-	for _, l := range o.loops {
-		o.running.Go(func() { l.run(o.stopping) })
-	}
-	o.running.Go(func() { o.rates.run(o.stopping) })
+	o.Metrics.Watch(e)
+	o.Metrics.Start()
+	o.Console.Start()
 }
 
-// Close stops the loops and flushes log lines and traces. Close the engine first, so that its final
+// Close stops polling and flushes log lines and traces. Close the engine first, so that its final
 // events are included.
 func (o *Observer) Close() error {
-	o.stop.Do(func() { close(o.stopping) })
-	o.running.Wait()
-	err := o.trace.close()
+	o.Console.Close()
+	o.Metrics.Close()
+	err := o.tracer.Close()
 	o.log.Close()
 	return err
 }
-
-// promLog logs errors of the metrics handler.
-type promLog struct{ logger *slog.Logger }
-
-func (l promLog) Println(v ...any) { l.logger.Warn("metrics could not be collected", "error", v) }

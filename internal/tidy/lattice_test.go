@@ -58,7 +58,11 @@ cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
 cluster < internal/health # the CLI and the console share its words
-server, internal/certs, internal/webstyle, internal/health < internal/observe # the engine and the server do not know their listeners
+cluster/node < internal/observe/eventlog # it words events, and counts nothing
+server, internal/certs < internal/observe/metrics # the engine and the server do not know their listeners
+internal/observe/metrics, internal/webstyle, internal/health < internal/observe/console # no series depends on the console
+internal/observe/metrics < internal/observe/tracing # only it links the trace exporter
+internal/observe/eventlog, internal/observe/console, internal/observe/tracing < internal/observe # it only connects them
 NONE < internal/version # all binaries report their build in the same way
 NONE < internal/config # configuration is validated before anything starts
 internal/topicdir < internal/inspect # it reads files without running a broker
@@ -114,7 +118,7 @@ cluster/remote/https, internal/transport/tcp # sockets to other clusters and nod
 cmd # flags, signals, sockets
 internal/config, internal/daemon # the process: its environment, files, signals and listeners
 internal/inspect # its reports name real paths
-internal/observe # serves and sends metrics, logs and traces
+internal/observe/metrics, internal/observe/console, internal/observe/tracing # serve pages, measure the disk, send traces
 bench, bench/report, bench/load, bench/floor, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
 sim/mutants # builds and runs mutated binaries

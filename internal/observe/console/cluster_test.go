@@ -1,0 +1,103 @@
+package console
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/internal/health"
+	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/server"
+)
+
+// leader fakes the leader of a cluster in which node b died during its decommission.
+type leader struct {
+	metastore.Store
+	self metastore.Member
+}
+
+var deadMember = metastore.Member{ID: "b", Volume: "vb", Dead: true, Draining: true}
+
+func (l leader) Members() []cluster.MemberView {
+	return []cluster.MemberView{
+		{Member: l.self, Leader: true}, {Member: deadMember, Load: metastore.Load{Owned: 2}},
+	}
+}
+
+func (l leader) AskMembers(bool) []cluster.MemberView {
+	views := l.Members()
+	views[1].StatusErr = rpc.ErrNotSent
+	return views
+}
+
+func (leader) Call(rpc.Call, wire.Message) error { return rpc.ErrNotSent }
+func (l leader) Moves() []cluster.Move           { return []cluster.Move{{From: deadMember, To: l.self}} }
+
+func (leader) Joining() []metastore.Server { return []metastore.Server{{Node: "c"}} }
+
+func (leader) Blocked(v cluster.MemberView) []cluster.Reason {
+	if !v.Draining {
+		return nil
+	}
+	return []cluster.Reason{{Code: "owner_dead", Message: "it is dead"}}
+}
+
+func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
+	r := newRig(t, Config{Node: "a"})
+	self := metastore.Member{ID: "a", Volume: "va"}
+	r.console.SetCluster(Cluster{Member: leader{r.e.Metastore(), self}, Calls: leader{}})
+	q, err := readQuery(nil)
+	require.NoError(t, err)
+	s := r.console.statusFor(q, func(a server.Action, _, _ string) bool { return a != server.ActionAdmin })
+	require.Equal(t, []int{0, 0, 0}, []int{len(s.Nodes), len(s.Moves), len(s.Problems)})
+	s = r.console.statusFor(q, everything)
+	require.Equal(t, []string{"b", "dead"}, []string{s.Nodes[0].ID, s.Nodes[0].Status})
+	require.Equal(t, []moveStatus{{From: "b", To: "a", Blocked: "source_dead"}}, s.Moves)
+	require.Equal(t, health.Problem{Severe: true, Node: "b", Text: "b is not responding; its messages are unavailable until it returns (" + rpc.ErrNotSent.Error() + ")."}, s.Problems[0])
+	require.Contains(t, s.Problems, health.Problem{Node: "b", Text: "Decommissioning b is blocked: it is dead."})
+	require.Contains(t, s.Problems, health.Problem{Text: "c is still joining."})
+}
+
+// slowPeer responds to its first call at once, and lets later ones time out.
+type slowPeer struct{ calls atomic.Int64 }
+
+func (p *slowPeer) Call(c rpc.Call, _ wire.Message) error {
+	if p.calls.Add(1) == 1 {
+		return nil
+	}
+	time.Sleep(c.Budget)
+	return rpc.ErrNotSent
+}
+
+// Requests share rounds, and do not wait for an unresponsive member.
+func TestRounds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r rounds
+		peer := &slowPeer{}
+		c := &Cluster{Member: leader{self: metastore.Member{ID: "a"}}, Calls: peer}
+		require.True(t, r.get(c, "a")[1].current)
+		r.get(c, "a")
+		require.EqualValues(t, 1, peer.calls.Load())
+
+		time.Sleep(freshFor)
+		began := time.Now()
+		r.get(c, "a")
+		r.get(c, "a")
+		require.Equal(t, 2*roundWait, time.Since(began))
+		time.Sleep(reportWait)
+		b := r.get(c, "a")[1]
+		require.True(t, b.down() && b.report != nil, "it keeps its last report")
+		require.EqualValues(t, 2, peer.calls.Load())
+
+		time.Sleep(roundUsable)
+		began = time.Now()
+		r.get(c, "a")
+		require.Equal(t, reportWait, time.Since(began), "an old round is not shown")
+	})
+}

@@ -1,0 +1,86 @@
+package metrics
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+)
+
+var (
+	descCalls = describe("cluster_rpc_requests_total", "Calls to other nodes.", "op", "outcome")
+	descCall  = describe("cluster_rpc_request_seconds", "Duration of a call to another node.", "op")
+)
+
+// The outcomes of a call.
+const (
+	callOK       = iota
+	callRejected // the peer responded with 4xx
+	callFailed   // the peer responded with 5xx
+	callTimeout
+	callCancelled
+	callError // the session failed, or there was none
+)
+
+var callOutcomes = [...]string{"ok", "rejected", "failed", "timeout", "cancelled", "error"}
+
+// callTable holds the series for each RPC operation that this node has called. It is lock-free.
+type callTable [256]atomic.Pointer[callSeries]
+
+type callSeries struct {
+	outcomes [len(callOutcomes)]atomic.Uint64
+	seconds  *hist
+}
+
+// Called is an [rpc.Observer].
+func (m *Metrics) Called(op wire.Op, took time.Duration, err error) {
+	slot := &m.peers.calls[op]
+	if slot.Load() == nil {
+		slot.CompareAndSwap(nil, &callSeries{seconds: newSeconds(diskBounds)})
+	}
+	series := slot.Load()
+	series.outcomes[outcomeOf(err)].Add(1)
+	series.seconds.took(took)
+	ackOps := []wire.Op{wire.OpAck, wire.OpExtend, wire.OpNack, wire.OpApply, wire.OpFail, wire.OpAckBatch}
+	switch {
+	case !slices.Contains(ackOps, op):
+	case errors.Is(err, rpc.ErrNotSent):
+		m.peers.ackFailures.WithLabelValues(op.String(), "not_sent").Inc()
+	case errors.Is(err, rpc.ErrUnknown):
+		m.peers.ackFailures.WithLabelValues(op.String(), "unknown").Inc()
+	}
+}
+
+func outcomeOf(err error) int {
+	switch status := wire.StatusOf(err); {
+	case status == wire.OK:
+		return callOK
+	case status >= wire.Failed:
+		return callFailed
+	case status != 0:
+		return callRejected
+	case errors.Is(err, rpc.ErrTimeout):
+		return callTimeout
+	case errors.Is(err, rpc.ErrCancelled):
+		return callCancelled
+	}
+	return callError
+}
+
+func (t *callTable) collect(to chan<- prometheus.Metric) {
+	for op := range t {
+		series, name := t[op].Load(), wire.Op(op).String()
+		if series == nil {
+			continue
+		}
+		for i, outcome := range callOutcomes {
+			count(to, descCalls, series.outcomes[i].Load(), name, outcome)
+		}
+		histogram(to, descCall, series.seconds, name)
+	}
+}

@@ -1,0 +1,120 @@
+package metrics
+
+import (
+	"maps"
+	"strconv"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"narad/cluster/fanout"
+)
+
+var (
+	descChildLag = describe("fanout_lag_messages",
+		"Records in the parent partition not yet copied to the child.", "parent", "child", "partition")
+	descChildDue = describe("fanout_due_lag_seconds",
+		"How long the oldest uncopied record has been due, excluding the child's delay.", "parent", "child", "partition")
+	descChildCopied = describe("fanout_committed_total",
+		"Records copied from this node to the child.", "parent", "child")
+	descChildDropped = describe("fanout_child_dropped_messages",
+		"Records that the parent lost, to retention or corruption, before they were copied.", "parent", "child")
+	descChildRecords = describe("fanout_batch_records", "Records per fan-out batch.")
+	descChildBytes   = describe("fanout_batch_bytes", "Key and payload bytes per fan-out batch.")
+)
+
+// childCollector exports the fan-out series.
+type childCollector struct {
+	records, bytes *hist
+	fanout         *fanout.Fanout // nil if the node has no fan-out
+
+	mu     sync.Mutex                 // guards the fields below
+	counts map[[2]string]*childCounts // by parent and child
+	polled []fanout.Child
+}
+
+type childCounts struct {
+	copied, dropped uint64
+	fresh           bool // used since the last poll
+}
+
+func newChildCollector() *childCollector {
+	return &childCollector{
+		records: newCounts([]float64{1, 8, 64, 256, 1024, 4096, 16384}),
+		bytes:   newCounts(prometheus.ExponentialBuckets(1024, 4, 8)),
+		counts:  map[[2]string]*childCounts{},
+	}
+}
+
+// WatchChildren makes the inventory loop read each child's lag. Call it before Start.
+func (m *Metrics) WatchChildren(f *fanout.Fanout) { m.children.fanout = f }
+
+// ListenChildren counts a fan-out event.
+func (m *Metrics) ListenChildren(v fanout.Event) {
+	switch v := v.(type) {
+	case fanout.Copied:
+		m.children.records.observe(v.Below - v.From)
+		m.children.bytes.observe(int64(v.Bytes))
+		m.children.add(v.Parent.Topic, v.Child, v.Below-v.From, 0)
+	case fanout.Dropped:
+		m.children.add(v.Parent.Topic, v.Child, 0, v.Records)
+	}
+}
+
+func (c *childCollector) add(parent, child string, copied, dropped int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	key := [2]string{parent, child}
+	if c.counts[key] == nil {
+		c.counts[key] = &childCounts{}
+	}
+	n := c.counts[key]
+	n.copied, n.dropped, n.fresh = n.copied+uint64(copied), n.dropped+uint64(dropped), true
+}
+
+// poll reads the lag and drops the series of links that no longer exist.
+func (c *childCollector) poll() {
+	if c.fanout == nil {
+		return
+	}
+	all := c.fanout.Here()
+	for _, child := range all {
+		c.add(child.Parent, child.Child, 0, 0)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.polled = all
+	maps.DeleteFunc(c.counts, func(_ [2]string, n *childCounts) (ended bool) {
+		ended, n.fresh = !n.fresh, false
+		return ended
+	})
+}
+
+// Describe implements prometheus.Collector.
+func (c *childCollector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		descChildLag, descChildDue, descChildCopied, descChildDropped, descChildRecords, descChildBytes,
+	} {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *childCollector) Collect(to chan<- prometheus.Metric) {
+	histogram(to, descChildRecords, c.records)
+	histogram(to, descChildBytes, c.bytes)
+	c.mu.Lock()
+	polled := c.polled
+	for key, n := range c.counts {
+		count(to, descChildCopied, n.copied, key[:]...)
+		count(to, descChildDropped, n.dropped, key[:]...)
+	}
+	c.mu.Unlock()
+	for _, child := range polled {
+		for _, p := range child.Partitions {
+			labels := []string{child.Parent, child.Child, strconv.Itoa(int(p.Of.Partition))}
+			gauge(to, descChildLag, float64(p.Lag()), labels...)
+			gauge(to, descChildDue, float64(max(p.AgeMs-child.DelayMs, 0))/1000, labels...)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package metrics
+
+import (
+	"sync/atomic"
+	"time"
+
+	"narad/committer"
+	"narad/env"
+)
+
+// lateness measures how far a partition's files lag behind its acks. An ack reaches the page cache
+// with the committer's next write, and the disk with its next sync. Each step reports the age of
+// the oldest ack that it covers. Times come from the engine's clock; 0 means none.
+type lateness struct {
+	first    atomic.Int64 // oldest ack that is in memory only
+	last     atomic.Int64 // newest ack
+	unsynced atomic.Int64 // oldest ack that is not on disk
+	snapshot atomic.Int64 // time of the state in the page cache
+}
+
+// acked records an ack. Calls for one partition never overlap.
+func (l *lateness) acked(at env.Instant) {
+	l.last.Store(int64(at))
+	if l.first.Load() == 0 {
+		l.first.Store(int64(at))
+	}
+	if l.unsynced.Load() == 0 {
+		l.unsynced.Store(int64(at))
+	}
+}
+
+// written records a write to the page cache, and returns the age of the oldest ack that it added.
+func (l *lateness) written(v committer.WindowWritten) (late time.Duration, ok bool) {
+	l.snapshot.Store(int64(v.SnapshotAt))
+	return takeOldest(&l.first, &l.last, v.SnapshotAt, v.End)
+}
+
+// writtenOut records a sync, and returns the age of the oldest ack that it covered.
+func (l *lateness) writtenOut(v committer.WrittenOut) (late time.Duration, ok bool) {
+	return takeOldest(&l.unsynced, &l.last, env.Instant(l.snapshot.Load()), v.End)
+}
+
+// takeOldest removes the acks up to upTo and returns the age of the oldest one.
+func takeOldest(oldest, newest *atomic.Int64, upTo, now env.Instant) (late time.Duration, ok bool) {
+	at := oldest.Load()
+	if at == 0 || at > int64(upTo) {
+		return 0, false
+	}
+	rest := int64(0)
+	if newest.Load() > int64(upTo) {
+		rest = int64(upTo) + 1 // a lower bound on the time of the next ack
+	}
+	oldest.CompareAndSwap(at, rest)
+	return now.Sub(env.Instant(at)), true
+}
+
+// waiting returns how long the oldest ack has waited for the page cache, and for the disk.
+func (l *lateness) waiting(now env.Instant) (cache, disk time.Duration) {
+	return since(&l.first, now), since(&l.unsynced, now)
+}
+
+func since(oldest *atomic.Int64, now env.Instant) time.Duration {
+	if at := oldest.Load(); at != 0 {
+		return max(now.Sub(env.Instant(at)), 0)
+	}
+	return 0
+}

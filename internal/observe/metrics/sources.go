@@ -1,0 +1,237 @@
+package metrics
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"narad/engine"
+)
+
+// vitals holds the most recently polled values.
+type vitals struct {
+	m *Metrics
+
+	walFailed atomic.Bool
+	diskFull  atomic.Bool // produces are refused
+	backlog   atomic.Uint64
+	walCause  atomic.Pointer[string]
+	views     atomic.Pointer[[]engine.TopicView] // sorted by name
+	spills    atomic.Pointer[[]engine.SpillLog]
+
+	space struct {
+		sync.Mutex // guards the fields below
+		known      bool
+		available  uint64 // free bytes for this process
+		total      uint64
+	}
+	tree struct {
+		sync.Mutex // guards the fields below
+		known      bool
+		bytes      int64
+		orphans    int
+		next       time.Time // time of the next walk
+	}
+	heads struct {
+		sync.Mutex // guards at
+		at         map[engine.Key]head
+	}
+}
+
+// head is the first unsettled message of a partition.
+type head struct {
+	offset int64
+	ms     int64 // commit time in Unix milliseconds; 0: not known
+}
+
+// ingress reads the WAL's state without blocking.
+func (v *vitals) ingress(e *engine.Engine) {
+	in := e.Internals().Ingress()
+	v.walFailed.Store(in.Failed != nil)
+	v.diskFull.Store(in.Full)
+	if in.Failed != nil {
+		cause := in.Failed.Error()
+		v.walCause.Store(&cause)
+	}
+	v.backlog.Store(in.Next - min(in.Checkpoint, in.Next))
+}
+
+// reconcile describes all topics. It also adds and removes counters, so that they match the
+// existing topics.
+func (m *Metrics) reconcile(e *engine.Engine) {
+	topics := e.Topics("", 0)
+	views := make([]engine.TopicView, 0, len(topics))
+	known := make(map[string]bool, len(topics))
+	for _, t := range topics {
+		view, err := e.Describe(t.Name)
+		if errors.Is(err, engine.ErrClosed) {
+			return
+		}
+		if err != nil {
+			continue // deleted in the meantime
+		}
+		views = append(views, view)
+		known[t.Name] = true
+		m.topics.add(&view.Topic)
+		m.topics.place(&view)
+	}
+	for _, s := range m.topics.all() {
+		if known[s.name] {
+			continue
+		}
+		if _, err := e.Topic(s.name); errors.Is(err, engine.ErrTopicNotFound) {
+			m.topics.remove(s.name)
+		}
+	}
+	m.vitals.views.Store(&views)
+	spills := e.Internals().SpillLogs()
+	m.vitals.spills.Store(&spills)
+}
+
+// spillLogs returns the latest description of the spill logs.
+func (v *vitals) spillLogs() []engine.SpillLog {
+	if spills := v.spills.Load(); spills != nil {
+		return *spills
+	}
+	return nil
+}
+
+// current returns the last description of all topics.
+func (v *vitals) current() []engine.TopicView {
+	if views := v.views.Load(); views != nil {
+		return *views
+	}
+	return nil
+}
+
+func (v *vitals) disk() error {
+	if v.m.config.DataDir == "" {
+		return nil
+	}
+	available, total, err := diskSpace(v.m.config.DataDir)
+	if err != nil {
+		return err
+	}
+	v.space.Lock()
+	defer v.space.Unlock()
+	v.space.known, v.space.available, v.space.total = true, available, total
+	return nil
+}
+
+// learnBudget limits the time per round spent on closed partitions, so after a start with many
+// partitions their series appear gradually.
+const learnBudget = 250 * time.Millisecond
+
+// learn loads the missing statistics of closed partitions.
+func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
+	until := time.Now().Add(learnBudget)
+	for _, t := range v.current() {
+		for _, p := range t.Partitions {
+			if p.Elsewhere || p.LogKnown && p.ConsumerKnown {
+				continue
+			}
+			if time.Now().After(until) || ctx.Err() != nil {
+				return err
+			}
+			failed := e.Internals().LoadStats(t.Topic.Name, p.Partition)
+			if errors.Is(failed, engine.ErrClosed) {
+				return nil
+			}
+			if failed != nil && !errors.Is(failed, engine.ErrTopicNotFound) && err == nil {
+				err = failed
+			}
+		}
+	}
+	return err
+}
+
+// ages looks up the commit time of the first unsettled message of each partition.
+func (v *vitals) ages(ctx context.Context, e *engine.Engine) error {
+	old := v.headsNow()
+	fresh := make(map[engine.Key]head, len(old))
+	for _, t := range v.current() {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if p.Lag() == 0 || p.Tracked {
+				continue
+			}
+			key := engine.Key{Topic: t.Topic.Name, Partition: p.Partition}
+			h := head{offset: max(p.Committed+1, p.Oldest)}
+			switch was := old[key]; {
+			case was.offset == h.offset && was.ms != 0 || ctx.Err() != nil:
+				h.ms = was.ms
+			default:
+				h.ms, _ = e.Internals().CommittedAt(key.Topic, key.Partition, h.offset)
+			}
+			fresh[key] = h
+		}
+	}
+	v.heads.Lock()
+	defer v.heads.Unlock()
+	v.heads.at = fresh
+	return ctx.Err()
+}
+
+// headsNow returns the current map of heads, which is immutable once published.
+func (v *vitals) headsNow() map[engine.Key]head {
+	v.heads.Lock()
+	defer v.heads.Unlock()
+	return v.heads.at
+}
+
+// walk measures the data directory every walkEvery, or less often if that would take more than 0.1%
+// of the time.
+func (v *vitals) walk() error {
+	v.tree.Lock()
+	begin := time.Now()
+	skip := v.m.config.DataDir == "" || begin.Before(v.tree.next)
+	v.tree.Unlock()
+	if skip {
+		return nil
+	}
+	bytes, orphans, err := measureTree(v.m.config.DataDir)
+	took := time.Since(begin)
+	v.tree.Lock()
+	defer v.tree.Unlock()
+	v.tree.next = begin.Add(max(walkEvery, 1000*took))
+	if err != nil {
+		return err
+	}
+	v.tree.known, v.tree.bytes, v.tree.orphans = true, bytes, orphans
+	return nil
+}
+
+// measureTree returns the total file size under dir and the number of orphan directories awaiting
+// removal. It ignores files that disappear while it runs.
+func measureTree(dir string) (bytes int64, orphans int, err error) {
+	topics := filepath.Join(dir, "topics")
+	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) && path != dir {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if d.IsDir() {
+			if filepath.Dir(path) == topics && strings.Contains(d.Name(), ".stale-") {
+				orphans++
+			}
+			return nil
+		}
+		info, err := d.Info()
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		bytes += info.Size()
+		return nil
+	})
+	return bytes, orphans, err
+}
