@@ -31,6 +31,15 @@ func (u *users) User(name string) (metastore.User, bool) {
 	return found, ok
 }
 
+func (u *users) Users() (all []metastore.User) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, user := range u.all {
+		all = append(all, user)
+	}
+	return all
+}
+
 func (u *users) Version() uint64 {
 	u.mu.Lock()
 	defer u.mu.Unlock()

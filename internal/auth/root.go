@@ -18,34 +18,22 @@ import (
 )
 
 // RootName is the name of the root user, which is created first, may do everything and cannot be
-// deleted. In data directories from older releases it keeps the name formerRootName.
-const (
-	RootName       = "admin"
-	formerRootName = "root"
-)
+// deleted.
+const RootName = "admin"
 
-// Root returns the name of the root user, or false if there is none yet.
-func Root(users Users) (name string, exists bool) {
-	for _, name := range [...]string{RootName, formerRootName} {
-		if u, ok := users.User(name); ok && u.Root {
-			return name, true
+// Root returns the name of the root user, or false if there is none yet. The user's flag decides,
+// not its name, so that a data directory never gets a second root user.
+func Root(store Store) (name string, exists bool) {
+	for _, u := range store.Users() {
+		if u.Root {
+			return u.Name, true
 		}
 	}
 	return "", false
 }
 
-// freeRootName returns an unused name for a new root user. Older releases allowed an ordinary user
-// called RootName.
-func freeRootName(users Users) (string, error) {
-	for _, name := range [...]string{RootName, formerRootName} {
-		if _, taken := users.User(name); !taken {
-			return name, nil
-		}
-	}
-	return "", fmt.Errorf("auth: there is no root user, and both %s and %s are ordinary users; "+
-		"disable security and delete one of them",
-		RootName, formerRootName)
-}
+var errRootNameTaken = errors.New("auth: there is no root user, and " + RootName +
+	" is an ordinary user; disable security and delete that user")
 
 // PasswordFile is the file in the data directory that holds the root user's generated password. The
 // operator deletes it after reading it.
@@ -66,7 +54,8 @@ const (
 
 // Store is the part of the metastore that SeedRoot needs.
 type Store interface {
-	Users
+	User(name string) (metastore.User, bool)
+	Users() []metastore.User
 	CreateUser(metastore.User) error
 	Confirm() error
 }
@@ -98,28 +87,32 @@ func (a *Authenticator) SeedRoot(
 	if _, exists := Root(store); exists {
 		return RootExists, removeStalePassword(store, dir)
 	}
-	name, err := freeRootName(store)
-	if err != nil {
-		return 0, err
+	// Another node may create the root user at any moment, so only an ordinary user is an error.
+	if u, taken := store.User(RootName); taken && !u.Root {
+		return 0, errRootNameTaken
 	}
+
 	password, done := given, RootFromGiven
 	if given == "" {
+		var err error
 		if password, err = loadOrCreatePassword(dir, random); err != nil {
 			return 0, err
 		}
 		done = RootFromFile
 	}
-	hash, err := a.Hash(ctx, name, password)
+	hash, err := a.Hash(ctx, RootName, password)
 	if err != nil {
 		return 0, fmt.Errorf("auth: root password: %w", err)
 	}
 	ms := now.UnixMilli()
-	root := metastore.User{Name: name, PasswordHash: hash, Root: true, CreatedAtMs: ms, UpdatedAtMs: ms}
+	root := metastore.User{
+		Name: RootName, PasswordHash: hash, Root: true, CreatedAtMs: ms, UpdatedAtMs: ms,
+	}
 	err = retryUntilRoot(ctx, store, func() error { return store.CreateUser(root) })
 	if err != nil && !errors.Is(err, metastore.ErrUserExists) {
 		return 0, err
 	}
-	if stored, _ := store.User(name); !bytes.Equal(stored.PasswordHash, hash) {
+	if stored, _ := store.User(RootName); !bytes.Equal(stored.PasswordHash, hash) {
 		return RootExists, removeStalePassword(store, dir)
 	}
 	return done, nil
@@ -148,12 +141,17 @@ func retryUntilRoot(ctx context.Context, store Store, call func() error) error {
 
 // removeStalePassword removes PasswordFile if the root user never had that password, which means
 // that another node created the user.
-func removeStalePassword(users Users, dir vfs.Dir) error {
-	name, exists := Root(users)
-	root, _ := users.User(name)
+func removeStalePassword(store Store, dir vfs.Dir) error {
+	name, exists := Root(store)
+	root, _ := store.User(name)
 	password, err := readPassword(dir)
-	if err != nil || !exists || root.UpdatedAtMs != root.CreatedAtMs ||
-		bcrypt.CompareHashAndPassword(root.PasswordHash, []byte(password)) == nil {
+	if err != nil || !exists {
+		return nil
+	}
+	if root.UpdatedAtMs != root.CreatedAtMs {
+		return nil // the password has been changed, so the file may hold the original one
+	}
+	if bcrypt.CompareHashAndPassword(root.PasswordHash, []byte(password)) == nil {
 		return nil
 	}
 	if err := dir.Remove(PasswordFile); err != nil {

@@ -97,8 +97,8 @@ func TestSeedRootRefusesAnotherFile(t *testing.T) {
 	require.NoError(t, a.Verify(t.Context(), RootName, "mine", here))
 }
 
-// Older releases gave the root user a different name. Seeding must not create a second one.
-func TestSeedRootKeepsTheFormerOne(t *testing.T) {
+// Seeding must not create a second root user, whatever the first is called.
+func TestSeedRootKeepsOneOfAnotherName(t *testing.T) {
 	path, dir := rootDir(t)
 	a, u := newTest(t)
 	require.NoError(t, u.CreateUser(metastore.User{Name: "root", PasswordHash: []byte("x"), Root: true}))
@@ -112,22 +112,13 @@ func TestSeedRootKeepsTheFormerOne(t *testing.T) {
 	require.Equal(t, "root", name)
 }
 
-// Older releases allowed an ordinary user called "admin" while security was off.
 func TestSeedRootWhenNameIsTaken(t *testing.T) {
 	_, dir := rootDir(t)
 	a, u := newTest(t)
 	u.put(t, "admin", "secret")
 	_, err := a.SeedRoot(t.Context(), u, dir, "given", time.Now(), rand.Reader)
-	require.NoError(t, err)
-	name, _ := Root(u)
-	require.Equal(t, "root", name)
-	require.NoError(t, a.Verify(t.Context(), "root", "given", here))
-	require.NoError(t, a.Verify(t.Context(), "admin", "secret", here))
-
-	u.remove("root")
-	u.put(t, "root", "secret")
-	_, err = a.SeedRoot(t.Context(), u, dir, "", time.Now(), rand.Reader)
-	require.ErrorContains(t, err, "delete one of them")
+	require.ErrorIs(t, err, errRootNameTaken)
+	require.Len(t, u.all, 1)
 }
 
 func TestSeedRootNeedsRandomness(t *testing.T) {
