@@ -14,6 +14,13 @@ import (
 // value ([node.apply]). Keywords whose work does not follow from the size of the value are taken
 // out of the validator and charge as they run (members.go).
 
+// validatorVersion is the only version of the validator that this package is known to work with.
+// The package rewrites compiled schemas, relies on the order in which keywords run, passes a
+// pointer through the value's location ([meter.token]), and has weights that were measured against
+// this version. An upgrade could break any of that without a compile error, so TestValidatorVersion
+// fails on any other version.
+const validatorVersion = "v6.0.3"
+
 // Steps and bytes for the validator's operations.
 const (
 	visitSteps    = 150 // applying a subschema
