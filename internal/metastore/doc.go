@@ -45,7 +45,7 @@
 //
 //	offset  size
 //	     0     8  magic, "NARADMSS" (snapshot) or "NARADMSJ" (journal)
-//	     8     2  version, 2 or 3; 1 is read
+//	     8     2  version, 2 or 3
 //	    10     2  zero
 //	    12     4  checksum over bytes [0, 12) and [16, end of the checksummed part)
 //	    16    16  identity of the store, random, the same in both files
@@ -55,8 +55,8 @@
 //	    48    16  two cells (journal; zero in the snapshot)
 //
 // The snapshot, topics.snapshot, is a header and its payload. The payload is the JSON object
-// {"topics":[…],"users":[…]}, both sorted by name. A topic includes its schemas. In version 1 the
-// payload is the array of topics. The checksum covers the whole file.
+// {"topics":[…],"users":[…]}, both sorted by name. A topic includes its schemas. The checksum covers
+// the whole file.
 //
 // The journal, topics.journal, is a header followed by one entry per change. The header checksum
 // covers its first 48 bytes and 16 zeros.
@@ -83,8 +83,8 @@
 //	update, replace, delete                              "topic":{…}
 //	create-user, set-password, set-grants, delete-user   "user":{…}
 //
-// Version 1 has no schemas and no users. Version 3 adds the fields of [Retry]. A snapshot has it if
-// a topic is tracked. The journal has it from just before the first such change, and keeps it.
+// Version 3 adds the fields of [Retry]. A snapshot has it if a topic is tracked. The journal has it
+// from just before the first such change, and keeps it. Version 1 is an [OldFormatError].
 //
 // Journal entries up to the snapshot's sequence are skipped, because the snapshot contains them.
 //

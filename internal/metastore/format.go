@@ -14,7 +14,7 @@ const (
 	cellsAt         = 48 // offset of the two cells in a journal header
 	cellSize        = 8
 	entryHeaderSize = 16
-	// the version written; version 1, without users and schemas, is still read
+	// the version written, and the oldest one that is read
 	formatVersion = 2
 	// written instead once a topic is tracked, so that older binaries refuse the store
 	trackedVersion  = 3
@@ -69,10 +69,14 @@ func parseHeader(file, magic string, b []byte) (header, error) {
 	}
 	version := binary.LittleEndian.Uint16(b[8:])
 	if version < 1 || version > trackedVersion {
-		return corrupt(8, "version %d, this binary supports 1 to %d", version, trackedVersion)
+		return corrupt(8, "version %d, this binary supports %d to %d",
+			version, formatVersion, trackedVersion)
 	}
 	if got, want := headerSum(b), binary.LittleEndian.Uint32(b[12:]); got != want {
 		return corrupt(12, "checksum %08x, expected %08x", got, want)
+	}
+	if version < formatVersion { // after the checksum, so that a flipped bit counts as corruption
+		return header{}, &OldFormatError{File: file, Format: int(version), Oldest: formatVersion}
 	}
 	h := header{
 		version:  version,
@@ -119,7 +123,7 @@ func missing(at int64, last, confirmed uint64) error {
 	return &CorruptError{journalName, at, fmt.Sprintf("no entry here, and changes up to %d were confirmed", confirmed)}
 }
 
-// snapshotPayload is the payload of a snapshot from version 2 on.
+// snapshotPayload is the payload of a snapshot.
 type snapshotPayload struct {
 	Topics  []*entry      `json:"topics"`
 	Users   []*userRecord `json:"users"`
@@ -157,19 +161,7 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 		return corrupt(44, fmt.Sprintf("payload of %d bytes, but the header has %d", len(b)-headerSize, h.payload))
 	}
 	var p snapshotPayload
-	if h.version == 1 { // only topics
-		var topics []*Topic
-		err = decodeStrict(b[headerSize:], &topics)
-		for _, t := range topics {
-			if t == nil {
-				t = &Topic{}
-			}
-			p.Topics = append(p.Topics, &entry{Topic: *t})
-		}
-	} else {
-		err = decodeStrict(b[headerSize:], &p)
-	}
-	if err != nil {
+	if err := decodeStrict(b[headerSize:], &p); err != nil {
 		return corrupt(headerSize, err.Error())
 	}
 	if len(p.Topics) != int(h.topics) {

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"flag"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"narad/env/vfs"
@@ -127,36 +127,20 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestVersion1 checks that version 1 files are read, and rewritten in the current version.
-func TestVersion1(t *testing.T) {
-	golden := func(name string) []byte {
-		text, err := os.ReadFile(filepath.Join("testdata", name+".v1.golden"))
-		require.NoError(t, err)
-		var b []byte
-		for line := range strings.Lines(string(text)) {
-			digits, _, _ := strings.Cut(line[8:], "|")
-			part, err := hex.DecodeString(strings.Join(strings.Fields(digits), ""))
-			require.NoError(t, err)
-			b = append(b, part...)
-		}
+func TestUnsupportedVersions(t *testing.T) {
+	journal, _ := sampleJournal(t)
+	asVersion1 := func(b []byte, checksummed int) []byte {
+		b = slices.Clone(b)
+		b[8] = 1
+		binary.LittleEndian.PutUint32(b[12:], headerSum(b[:checksummed]))
 		return b
 	}
-	journal, _ := sampleJournal(t)
-	for _, old := range []string{"journal", "confirmed"} {
-		// A crash during the first open may leave the new snapshot with the old journal.
-		for _, snapshot := range [][]byte{golden("snapshot"), sampleSnapshot(t)} {
-			l, err := openFiles(t, snapshot, golden(old))
-			require.NoError(t, err)
-			now, err := openFiles(t, sampleSnapshot(t), journal)
-			require.NoError(t, err)
-			require.Equal(t, now.List("", 0), l.List("", 0))
-			require.Equal(t, now.Recovery(), l.Recovery())
-			b, err := vfs.ReadFile(l.dir, snapshotName, 1<<20)
-			require.NoError(t, err)
-			require.EqualValues(t, formatVersion, b[8])
-			require.NoError(t, l.CreateUser(User{Name: "u", PasswordHash: []byte("h")}))
-		}
-	}
+	snapshot := sampleSnapshot(t)
+	_, err := openFiles(t, asVersion1(snapshot, len(snapshot)), journal)
+	require.Equal(t, &OldFormatError{snapshotName, 1, 2}, asOldFormat(err))
+	_, err = openFiles(t, snapshot, asVersion1(journal, headerSize))
+	require.Equal(t, &OldFormatError{journalName, 1, 2}, asOldFormat(err))
+
 	// Files from a newer release are left untouched.
 	for _, file := range []string{"snapshot", "journal"} {
 		newer := map[string][]byte{"snapshot": sampleSnapshot(t), "journal": journal}
@@ -165,6 +149,11 @@ func TestVersion1(t *testing.T) {
 		_, err := openFiles(t, newer["snapshot"], newer["journal"])
 		require.EqualValues(t, 8, requireCorrupt(t, err, "topics."+file).Offset)
 	}
+}
+
+func asOldFormat(err error) *OldFormatError {
+	old, _ := errors.AsType[*OldFormatError](err)
+	return old
 }
 
 // openFiles opens a store consisting of these two files. A nil file is not created.

@@ -140,6 +140,22 @@ func (e *CaseClashError) Error() string {
 		e.Name, e.Existing)
 }
 
+// OldFormatError reports a file in a format that this binary no longer reads. The file is intact,
+// so it must not be rebuilt or replaced.
+type OldFormatError struct {
+	File           string
+	Format, Oldest int // the file's format, and the oldest supported one
+}
+
+func (e *OldFormatError) Error() string {
+	return fmt.Sprintf("metastore: %s has format %d, but the oldest supported format is %d: "+
+		"open the data directory once with the build of commit %s, which upgrades it",
+		e.File, e.Format, e.Oldest, upgradingCommit)
+}
+
+// upgradingCommit is a build that reads every earlier format, and writes supported ones.
+const upgradingCommit = "6ac57af7"
+
 // CorruptError reports corruption that a crash cannot explain.
 type CorruptError struct {
 	File   string

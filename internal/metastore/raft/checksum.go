@@ -68,23 +68,23 @@ func payloadOf(bucket string, key, value []byte) (payload []byte, ok bool) {
 }
 
 // records calls visit for each record and verifies all checksums. The file must have exactly the
-// given buckets. Files from older releases have no checksums, and leave p.checksummed false.
+// given buckets. A file of format 1, which has no checksums, is a *metastore.OldFormatError.
 func (p *pages) records(
 	buckets []string, visit func(bucket string, key, payload []byte) error,
 ) error {
 	var all totals
 	var want []byte
-	p.checksummed = false
 	err := p.each("", func(bucket string, key, value []byte) error {
-		if bucket == sumBucket {
-			p.checksummed = true
-		} else if !slices.Contains(buckets, bucket) {
+		if bucket != sumBucket && !slices.Contains(buckets, bucket) {
 			return p.damaged("unexpected bucket %.40q", bucket)
 		}
-		if !p.checksummed {
-			return visit(bucket, key, value)
-		}
 		payload, ok := payloadOf(bucket, key, value)
+		// sumBucket comes first. A file that has neither that bucket nor a checksum on its first
+		// record never had checksums.
+		isFirst := want == nil && all.count == 0
+		if !ok && isFirst && bucket != sumBucket {
+			return &metastore.OldFormatError{File: p.path, Format: 1, Oldest: oldestFormat}
+		}
 		if !ok {
 			return p.damaged("record %.40q of %s fails its checksum", key, bucket)
 		}
@@ -95,7 +95,7 @@ func (p *pages) records(
 		all.add(value)
 		return visit(bucket, key, payload)
 	})
-	if err == nil && p.checksummed && string(want) != string(all.bytes()) {
+	if err == nil && string(want) != string(all.bytes()) {
 		err = p.damaged("records are missing: found only %d", all.count)
 	}
 	return err
@@ -117,8 +117,7 @@ type checksummedDB struct {
 // have been called, or nil for an empty file.
 //
 // After a failed fsync the content may exist only in the page cache, so it must be rewritten before
-// use. Rewriting also adds checksums to files from older releases. If the disk is full, the file is
-// left as it is, which is an error only if it has no checksums.
+// use. If the disk is full, the file is left as it is.
 func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) error {
 	fresh := path + freshSuffix
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -132,7 +131,7 @@ func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) 
 		return syncDir(filepath.Dir(path))
 	}
 	os.Remove(fresh)
-	if vfs.IsNoSpace(err) && p != nil && p.path == path && p.checksummed {
+	if vfs.IsNoSpace(err) && p != nil && p.path == path {
 		return unlock(p.file) // attach needs the exclusive lock on this same file
 	}
 	return fmt.Errorf("rewrite %s: %w", path, err)

@@ -63,7 +63,7 @@ func TestNewerFormat(t *testing.T) {
 	s, err := attach(filepath.Join(raft, fsmFile), true)
 	require.NoError(t, err)
 	require.NoError(t, s.update(func(c *changes) error {
-		return c.put(metastore.Record{Bucket: metaBucket, Key: []byte("format"), Value: indexKey(trackedFormat + 1)})
+		return c.put(metastore.Record{Bucket: metaBucket, Key: []byte("format"), Value: indexKey(currentFormat + 1)})
 	}))
 	require.NoError(t, s.close())
 	_, err = Open(dir, Config{})
@@ -71,23 +71,17 @@ func TestNewerFormat(t *testing.T) {
 	require.ErrorAs(t, err, &newer)
 }
 
-// Older binaries read formats up to 2.
-func TestTrackingRaisesTheFormat(t *testing.T) {
+func TestOldestFormat(t *testing.T) {
 	dir := t.TempDir()
-	topic := metastoretest.Topic("t", 1)
-	topic.Retry = metastore.Retry{Tracked: true}.WithDefaults()
-	formatAfter := func(change func(s *Store) error) byte {
-		s := open(t, dir, Config{})
-		require.NoError(t, change(s))
-		require.NoError(t, s.Close())
-		r, err := readReplica(filepath.Join(dir, raftDir, fsmFile))
-		require.NoError(t, err)
-		require.NoError(t, r.close())
-		return r.at.records()[0].Value[7]
-	}
-	require.EqualValues(t, 2, formatAfter(func(s *Store) error { return s.Create(metastoretest.Topic("plain", 2)) }))
-	require.EqualValues(t, 3, formatAfter(func(s *Store) error { return s.Create(topic) }))
-	require.EqualValues(t, 3, formatAfter(func(s *Store) error { return s.Delete("t", topic.ID) }))
+	raft, want := runTwice(t, dir)
+	s, err := attach(filepath.Join(raft, fsmFile), true)
+	require.NoError(t, err)
+	require.NoError(t, s.update(func(c *changes) error {
+		return c.put(metastore.Record{Bucket: metaBucket, Key: []byte("format"), Value: indexKey(oldestFormat)})
+	}))
+	require.NoError(t, s.close())
+	require.Equal(t, want, contents(open(t, dir, Config{})))
+	require.NoFileExists(t, filepath.Join(raft, fsmFile+damagedSuffix))
 }
 
 // A corrupt file is rebuilt from the others, and a copy of it is quarantined.

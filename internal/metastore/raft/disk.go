@@ -14,11 +14,14 @@ import (
 )
 
 const (
-	formatVersion = 2 // format 1 has no checksums
-	// trackedFormat is written once a topic has been tracked, so that older binaries refuse the
-	// file.
-	trackedFormat = 3
-	metaBucket    = "meta"
+	// currentFormat is the format that is written.
+	currentFormat = 3
+	// oldestFormat is the oldest format that is read. It differs from currentFormat only in having
+	// no tracked topics.
+	oldestFormat = 2
+
+	metaBucket = "meta"
+	metaValues = 5 // records in metaBucket; see position.records
 )
 
 var replicaBuckets = append([]string{metaBucket}, metastore.Buckets...)
@@ -27,11 +30,8 @@ var replicaBuckets = append([]string{metaBucket}, metastore.Buckets...)
 type position struct {
 	index, term, sequence uint64
 
-	// voters is the number of servers in the latest known configuration, or 0 in files written by
-	// older releases.
+	// voters is the number of servers in the latest known configuration, or 0 if there is none.
 	voters uint64
-	// tracked is set for good by the first entry that makes a topic tracked.
-	tracked bool
 }
 
 // records returns the records that store the position.
@@ -41,12 +41,8 @@ func (p position) records() []metastore.Record {
 			Bucket: metaBucket, Key: []byte(key), Value: binary.BigEndian.AppendUint64(nil, value),
 		}
 	}
-	format := uint64(formatVersion)
-	if p.tracked {
-		format = trackedFormat
-	}
 	return []metastore.Record{
-		record("format", format), record("index", p.index), record("term", p.term),
+		record("format", currentFormat), record("index", p.index), record("term", p.term),
 		record("sequence", p.sequence), record("voters", p.voters),
 	}
 }
@@ -87,7 +83,7 @@ func readReplica(path string) (r replicaFile, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.at, err = positionOf(meta, r.pages.checksummed); err == nil {
+	if r.at, err = positionOf(meta); err == nil {
 		r.state, err = r.pages.loadState(r.at.sequence)
 	}
 	var newer *newerError
@@ -105,7 +101,7 @@ type newerError struct{ format uint64 }
 
 func (e *newerError) Error() string {
 	return fmt.Sprintf("it has format %d, but this binary supports formats up to %d: use a newer release",
-		e.format, trackedFormat)
+		e.format, currentFormat)
 }
 
 // loadState loads the state from a file whose checksums have been verified. It streams the records
@@ -115,10 +111,8 @@ func (p *pages) loadState(sequence uint64) (*metastore.State, error) {
 	s, err := metastore.LoadState(sequence, func(yield func(metastore.Record) bool) {
 		for _, bucket := range metastore.Buckets {
 			failed = errors.Join(failed, p.each(bucket, func(_ string, key, value []byte) error {
-				if p.checksummed {
-					value = value[:len(value)-sumBytes]
-				}
-				if !yield(metastore.Record{Bucket: bucket, Key: key, Value: value}) {
+				payload := value[:len(value)-sumBytes]
+				if !yield(metastore.Record{Bucket: bucket, Key: key, Value: payload}) {
 					return errStopIteration
 				}
 				return nil
@@ -136,7 +130,8 @@ func (p *pages) loadState(sequence uint64) (*metastore.State, error) {
 
 var errStopIteration = errors.New("iteration stopped")
 
-func positionOf(meta []metastore.Record, sealed bool) (position, error) {
+// positionOf decodes the records of metaBucket.
+func positionOf(meta []metastore.Record) (position, error) {
 	values := map[string]uint64{}
 	for _, r := range meta {
 		if len(r.Value) != 8 {
@@ -144,20 +139,19 @@ func positionOf(meta []metastore.Record, sealed bool) (position, error) {
 		}
 		values[string(r.Key)] = binary.BigEndian.Uint64(r.Value)
 	}
-	format, count := uint64(formatVersion), 5
-	if !sealed {
-		format, count = 1, 4
-	} else if values["format"] == trackedFormat {
-		format = trackedFormat
+
+	format := values["format"]
+	if format > currentFormat && len(values) >= metaValues {
+		return position{}, &newerError{format}
 	}
-	if sealed && values["format"] > trackedFormat && len(values) >= count {
-		return position{}, &newerError{values["format"]}
-	}
-	if values["format"] != format || len(values) != count {
+	if format < oldestFormat || len(values) != metaValues {
 		return position{}, fmt.Errorf("format %d with %d values, expected %d with %d",
-			values["format"], len(values), format, count)
+			format, len(values), currentFormat, metaValues)
 	}
-	return position{values["index"], values["term"], values["sequence"], values["voters"], format == trackedFormat}, nil
+	return position{
+		index: values["index"], term: values["term"],
+		sequence: values["sequence"], voters: values["voters"],
+	}, nil
 }
 
 // disk is the on-disk replica, fsm.db.

@@ -249,11 +249,11 @@ func TestDamageWhileRunning(t *testing.T) {
 	}
 }
 
-// Files without checksums are read and upgraded.
-func TestOlderFormat(t *testing.T) {
-	dir := t.TempDir()
-	raft, want := runTwice(t, dir)
+// A file without checksums is not mistaken for a corrupt one and rebuilt.
+func TestOlderFormatIsRefused(t *testing.T) {
 	for name, buckets := range map[string][]string{logFile: logBuckets, fsmFile: replicaBuckets} {
+		dir := t.TempDir()
+		raft, _ := runTwice(t, dir)
 		path := filepath.Join(raft, name)
 		p, err := openPages(path)
 		require.NoError(t, err)
@@ -271,29 +271,17 @@ func TestOlderFormat(t *testing.T) {
 				return errors.Join(err, b.Put(key, payload))
 			})
 		}))
-		if name == fsmFile { // empty buckets exist too
-			require.NoError(t, db.Update(func(tx *bbolt.Tx) error {
-				for _, bucket := range buckets {
-					if _, err := tx.CreateBucketIfNotExists([]byte(bucket)); err != nil {
-						return err
-					}
-				}
-				return nil
-			}))
-		}
 		require.NoError(t, errors.Join(db.Close(), p.close(), os.Rename(path+".old", path)))
-	}
-	for _, sealed := range []bool{false, true} {
-		for _, name := range []string{logFile, fsmFile} {
-			p, err := openPages(filepath.Join(raft, name))
-			require.NoError(t, err)
-			require.NoError(t, p.records(append(logBuckets, replicaBuckets...), func(string, []byte, []byte) error { return nil }))
-			require.Equal(t, sealed, p.checksummed)
-			require.NoError(t, p.close())
+
+		both := func() []byte {
+			return append(copyFile(t, filepath.Join(raft, logFile)), copyFile(t, filepath.Join(raft, fsmFile))...)
 		}
-		s := open(t, dir, Config{})
-		require.Equal(t, want, contents(s))
-		require.NoError(t, s.Close())
+		before := both()
+		_, err = Open(dir, Config{})
+		var old *metastore.OldFormatError
+		require.ErrorAs(t, err, &old)
+		require.Equal(t, path, old.File)
+		require.True(t, bytes.Equal(before, both()))
 	}
 }
 

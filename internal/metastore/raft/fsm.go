@@ -151,7 +151,6 @@ func (b *batch) apply(c metastore.Change, author uint64) (refused any, err error
 		return nil, err
 	}
 	b.state, b.at.sequence = next, next.Sequence()
-	b.at.tracked = b.at.tracked || next.Tracks()
 	b.changed = append(b.changed, changed...)
 	b.recentChanges = append(b.recentChanges, authorship{next.Sequence(), author})
 	return nil, nil
@@ -217,9 +216,6 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 	defer got.close()
 	if got.at.index < f.at.Load().index {
 		return nil
-	}
-	if got.at.voters == 0 {
-		got.at.voters = f.at.Load().voters
 	}
 	if err := f.beforeRestore(got); err != nil {
 		f.fail(err)

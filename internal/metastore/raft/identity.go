@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -260,7 +259,6 @@ func (s *Store) maySucceed(known, next *process) *rejection {
 	}
 	reason := copyReason(known.id, known.addr)
 	switch {
-	case known.instance == "" || next.instance == "": // an older release
 	case known.outlived == next.instance:
 		return &rejection{Reason: reason, Fence: true}
 	case next.outlived == known.instance:
@@ -358,20 +356,16 @@ func (s *Store) retireReplaced() {
 
 // VerifySession checks that an authenticated RPC connection leads to the named node's current
 // volume in this cluster. Both ends must call it before using conn, and it may block until conn's
-// deadline. addr is the dialled address, or "" at the accepting end. legacy marks a peer whose
-// release sends no handshake on such connections.
+// deadline. addr is the dialled address, or "" at the accepting end.
 //
 // The store closes conn if the peer is later superseded. The caller must close it through the
 // returned Closer. VerifySession keeps working while Raft is down after a disk failure, and is safe
 // for concurrent use.
-func (s *Store) VerifySession(conn net.Conn, node, addr string, legacy bool) (_ io.Closer, err error) {
+func (s *Store) VerifySession(conn net.Conn, node, addr string) (_ io.Closer, err error) {
 	l, c := s.current(), newStream(s.ctx, conn)
-	switch {
-	case legacy:
-		err = l.verifyLegacy(c, node, addr)
-	case addr != "":
+	if addr != "" {
 		err = l.verifyDialled(c, node)
-	default:
+	} else {
 		err = l.verifyAccepted(c, node)
 	}
 	if err != nil {
@@ -402,28 +396,6 @@ func (l *instance) verifyAccepted(c *stream, node string) error {
 		return l.reject(c, &rejection{Reason: err.Error()})
 	}
 	return c.send(l.handshake("", ""))
-}
-
-// verifyLegacy fetches the missing handshake from the node's Raft port.
-func (l *instance) verifyLegacy(c *stream, node, addr string) error {
-	if addr == "" {
-		m, _ := l.store.State().Member(node)
-		server, _ := l.configuration().ofNode(node)
-		addr = l.publicAddr(cmp.Or(server.ID, volume{Node: node, Name: m.Volume}.id()))
-	}
-	ctx, cancel := context.WithTimeout(l.store.ctx, handshakeTimeout)
-	defer cancel()
-	probe, err := connect(ctx, l.config, addr, handshake{Use: useProbe})
-	if err != nil {
-		return err
-	}
-	if c.peer = probe.peer; c.peer.Instance != "" {
-		return fmt.Errorf("node %s runs a newer release than this connection's other end", node)
-	}
-	if err := l.vetResponse(c); err != nil {
-		return err
-	}
-	return l.checkCurrent(c.peer, node)
 }
 
 // checkCurrent returns nil if a vetted peer may act as the node. Calls are addressed by node name,

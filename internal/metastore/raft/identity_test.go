@@ -42,8 +42,8 @@ func (c *cluster) replaceN2() {
 // session connects two stores as the cluster port does, and returns the dialling end.
 func session(from, to *Store) (net.Conn, error) {
 	near, far := net.Pipe()
-	go to.VerifySession(far, from.Self().Node, "", false)
-	_, err := from.VerifySession(near, to.Self().Node, to.Self().Addr, false)
+	go to.VerifySession(far, from.Self().Node, "")
+	_, err := from.VerifySession(near, to.Self().Node, to.Self().Addr)
 	return near, err
 }
 

@@ -21,8 +21,6 @@ type pages struct {
 	size int64  // page size in bytes
 	root uint64 // page of the root bucket, which contains the other buckets
 	end  uint64 // number of pages
-
-	checksummed bool // the records have checksums; set by records
 }
 
 const (

@@ -37,8 +37,6 @@ type handshake struct {
 	// Restored means that the sender holds messages from a cluster, even if it has no entries.
 	Restored bool `json:"restored,omitempty"`
 
-	// Older releases send none of the fields below.
-
 	Instance string `json:"instance,omitempty"` // random for each process
 	// DirBirth is the creation time of raft/ in Unix nanoseconds, or 0. A file copy changes it.
 	DirBirth int64 `json:"dir_birth,omitempty"`
@@ -47,7 +45,7 @@ type handshake struct {
 	// MemberAt is the version of the sender's replica if that lists its volume as a member, or 0.
 	MemberAt  uint64     `json:"member_at,omitempty"`
 	HasLeader bool       `json:"has_leader,omitempty"`
-	Lineage   *lineage   `json:"lineage,omitempty"`
+	Lineage   *lineage   `json:"lineage,omitempty"`   // older releases send none
 	Rejection *rejection `json:"rejection,omitempty"` // responses only; the stream then closes
 }
 

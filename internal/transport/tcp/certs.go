@@ -9,11 +9,8 @@ import (
 	"narad/internal/certs"
 )
 
-// ALPN protocol names. Version 2 adds the [Verifier] exchange to sessions.
-const (
-	protocol       = "narad-cluster-2"
-	legacyProtocol = "narad-cluster-1"
-)
+// protocol is the ALPN name. TLS itself refuses a peer that only offers another version.
+const protocol = "narad-cluster-2"
 
 // verifyPeer checks that the CA issued the peer's certificate, whatever host it names.
 func verifyPeer(authorities *x509.CertPool, state tls.ConnectionState) error {
@@ -37,7 +34,7 @@ func verifyPeer(authorities *x509.CertPool, state tls.ConnectionState) error {
 // tlsConfig returns the settings for both ends of a connection.
 func tlsConfig(c *certs.Reloader) (*tls.Config, error) {
 	config := &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol, legacyProtocol},
+		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol},
 		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 		InsecureSkipVerify: true, // replaced by the proof of the secret, and by verifyPeer
 	}

@@ -19,15 +19,14 @@ type conn struct {
 }
 
 // Verifier checks a peer's identity beyond its name. It runs at both ends of a new session and may
-// exchange messages on conn, unless legacy is set. addr is the dialled address, or "" at the
-// accepting end. The session closes the result when it ends.
-type Verifier func(conn net.Conn, node, addr string, legacy bool) (io.Closer, error)
+// exchange messages on conn. addr is the dialled address, or "" at the accepting end. The session
+// closes the result when it ends.
+type Verifier func(conn net.Conn, node, addr string) (io.Closer, error)
 
 // verify runs the service's verifier, if it has one.
 func (s *service) verify(c *conn, addr string) (err error) {
 	if s.verifier != nil {
-		legacy := c.ConnectionState().NegotiatedProtocol != protocol
-		c.verified, err = s.verifier(&conn{Conn: c.Conn}, c.peer, addr, legacy)
+		c.verified, err = s.verifier(&conn{Conn: c.Conn}, c.peer, addr)
 	}
 	return err
 }

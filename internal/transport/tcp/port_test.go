@@ -188,22 +188,25 @@ func TestOnlyPersistentHangUpsBlameTheSecret(t *testing.T) {
 }
 
 func TestVerifierDecidesOnSessions(t *testing.T) {
-	for _, older := range []bool{false, true} {
-		a, b := open(t, "a", member), open(t, "b", member)
-		if older {
-			a.tls.NextProtos = []string{legacyProtocol}
-		}
-		verified := make(chan string, 1)
-		b.Verify(func(_ net.Conn, node, _ string, legacy bool) (io.Closer, error) {
-			verified <- fmt.Sprint(node, legacy)
-			return nil, os.ErrPermission
-		})
-		b.services[forCalls].started.Store(true)
-		s, err := a.Net().Dial("b", b.addr(), env.Forever)
-		require.NoError(t, err)
-		require.Empty(t, rest(t, s.(net.Conn)))
-		require.Equal(t, fmt.Sprint("a", older), <-verified)
-	}
+	a, b := open(t, "a", member), open(t, "b", member)
+	verified := make(chan string, 1)
+	b.Verify(func(_ net.Conn, node, _ string) (io.Closer, error) {
+		verified <- node
+		return nil, os.ErrPermission
+	})
+	b.services[forCalls].started.Store(true)
+	s, err := a.Net().Dial("b", b.addr(), env.Forever)
+	require.NoError(t, err)
+	require.Empty(t, rest(t, s.(net.Conn)))
+	require.Equal(t, "a", <-verified)
+}
+
+func TestOlderProtocolIsRefused(t *testing.T) {
+	a, b := open(t, "a", member), open(t, "b", member)
+	a.tls.NextProtos = []string{"narad-cluster-1"}
+	b.services[forCalls].started.Store(true)
+	_, err := a.Net().Dial("b", b.addr(), env.Forever)
+	require.ErrorContains(t, err, "no application protocol")
 }
 
 func TestResolverOutlastsDialTimeout(t *testing.T) {
