@@ -1,5 +1,5 @@
 // Package consume lets a consumer on any node receive messages from all nodes. DESIGN.md explains
-// the protocol, and package sim/internal/modelcheck/token checks every interleaving of it.
+// the protocol, and package sim/check verifies it in simulated clusters (INV-20 to INV-22).
 //
 // This package is not a stable API.
 //

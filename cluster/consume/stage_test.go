@@ -25,8 +25,8 @@ const (
 
 type member = simcluster.Member
 
-// stage is a four-node cluster with the topic "t". Node names follow sim/internal/modelcheck/token:
-// b1 owns partition 0, b2 owns partition 1 if there is one, and a1 and a2 are gateways.
+// stage is a four-node cluster with the topic "t". Node b1 owns partition 0, b2 owns partition 1
+// if there is one, and a1 and a2 are gateways.
 type stage struct {
 	*simcluster.Cluster
 	*require.Assertions

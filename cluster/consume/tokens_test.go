@@ -12,8 +12,8 @@ import (
 	"narad/internal/waitqueue"
 )
 
-// These tests replay the traces of sim/internal/modelcheck/token on real nodes. "Rule X" names a
-// rule of that model. A notification, a claim and its response take three hops.
+// These tests script the token protocol on real nodes. "Rule X" labels a rule of the protocol
+// without which the test fails. A notification, a claim and its response take three hops.
 
 // CON-16, CON-23, TOK-01, TOK-10, TOK-13, TOK-20, TOK-21, TOK-42.
 // Rule ClaimEndsHold, Rule ForgetSpent, Rule ForgetOnlyThat, Rule RenewOnNotify, Rule ReleasePumps.

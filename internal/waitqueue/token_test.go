@@ -23,7 +23,7 @@ func queueOf(messages fixedSource) *Queue {
 	return q
 }
 
-// Rule LapsedToBack of sim/internal/modelcheck/token.
+// Rule LapsedToBack of the token protocol; package cluster/consume tests the others.
 func TestLapsedHolderGoesToTheBack(t *testing.T) {
 	q := queueOf(1)
 	var hold *Hold

@@ -1,12 +1,11 @@
 // Package modelcheck is an explicit-state model checker for small protocol models. It searches
 // breadth first, so the first violation it finds has the shortest trace. The models are in the
-// subpackages token, move, topic and voter.
+// subpackages move and voter.
 package modelcheck
 
 import (
 	"fmt"
 	"hash/maphash"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -143,83 +142,4 @@ func (p Protocol[S]) Next(s S, describe bool, emit func(next S, wrong, desc stri
 		}
 		emit(next, p.Wrong(next), desc)
 	})
-}
-
-// Terminates explores like All and then checks that the state graph has no cycle.
-func Terminates[S comparable](m Model[S], limit int) Result {
-	s := visit(m, limit)
-	if !s.Complete {
-		return s.Result
-	}
-	// Repeatedly remove the states without predecessors. Every state that remains is on a cycle or
-	// reachable from one.
-	into, before := make([]int32, len(s.states)), make([]int32, len(s.states))
-	next := func(at int, each func(to int32)) {
-		m.Next(s.states[at], false, func(to S, _, _ string) { each(s.find(to)) })
-	}
-	for at := range s.states {
-		next(at, func(to int32) { into[to]++ })
-	}
-	free := []int32{0}
-	for len(free) > 0 {
-		at := free[len(free)-1]
-		free = free[:len(free)-1]
-		into[at] = -1
-		next(int(at), func(to int32) {
-			if into[to]--; into[to] == 0 {
-				free = append(free, to)
-			}
-		})
-	}
-	last := int32(slices.IndexFunc(into, func(n int32) bool { return n > 0 }))
-	if last < 0 {
-		return s.Result
-	}
-	for at := range s.states {
-		if into[at] > 0 {
-			next(at, func(to int32) { before[to] = int32(at) })
-		}
-	}
-	for range s.states { // walk back far enough to be on the cycle
-		last = before[last]
-	}
-	s.Violation = "this can repeat forever"
-	s.Trace = append(s.trace(last, ""), "The following steps repeat:")
-	var cycle []string
-	for at := last; len(cycle) == 0 || at != last; at = before[at] {
-		cycle = append(cycle, s.step(before[at], s.states[at], ""))
-	}
-	slices.Reverse(cycle)
-	s.Trace = append(s.Trace, cycle...)
-	return s.Result
-}
-
-// Walk takes random walks, for models too large to explore exhaustively.
-func Walk[S comparable](m Model[S], seed uint64, walks, length int) Result {
-	began, random := time.Now(), rand.New(rand.NewPCG(seed, 1))
-	var result Result
-	for range walks {
-		s := &search[S]{model: m, states: []S{m.Start()}, parent: []int32{-1}}
-		for at := int32(0); at < int32(length) && s.Violation == ""; at++ {
-			var to S
-			count := 0
-			m.Next(s.states[at], false, func(next S, wrong, _ string) {
-				if count++; s.Violation == "" && (wrong != "" || random.IntN(count) == 0) {
-					to, s.Violation = next, wrong
-				}
-			})
-			if count == 0 {
-				break
-			}
-			s.states, s.parent = append(s.states, to), append(s.parent, at)
-		}
-		result.States += len(s.states)
-		result.Depth = max(result.Depth, len(s.states)-1)
-		if s.Violation != "" {
-			result.Violation, result.Trace = s.Violation, s.trace(int32(len(s.states)-1), s.Violation)
-			break
-		}
-	}
-	result.Took = time.Since(began)
-	return result
 }
