@@ -144,23 +144,3 @@ func TestPowerCut(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, r.Kept(), "%+v", r)
 }
-
-func TestParseBench(t *testing.T) {
-	ns, allocs := parseBench([]byte(`goos: linux
-BenchmarkPERF02/scan-2    100   600 ns/op   8 B/op   3 allocs/op
-BenchmarkPERF02/scan-2    100   550.1 ns/op   8 B/op   4 allocs/op
-BenchmarkPERF13/10000 5 1 ns/op
-BenchmarkPERF14 5 fast ns/op
-PASS
-`))
-	require.InDeltaMapValues(t, map[string]float64{"02/scan": 550.1, "13/10000": 1}, ns, 1e-6)
-	require.Equal(t, map[string]float64{"02/scan": 3}, allocs)
-}
-
-func TestJudge(t *testing.T) {
-	require.Equal(t, reproduced, judge(4.5, 5.5))
-	require.Equal(t, direction, judge(2, 5.5))
-	require.Equal(t, refuted, judge(1, 5.5))
-	require.Equal(t, reproduced, judgeFlat(1.1, 1.2))
-	require.Equal(t, refuted, judgeFlat(1.3, 1.2))
-}

@@ -55,8 +55,8 @@ type Cell struct {
 	Idle     float64        `json:"commits_beside_idle"` // produce rate without acks, before and after
 	Syncs    float64        `json:"syncs_per_second"`
 	OwnSyncs float64        `json:"committer_syncs_per_second"` // syncs of consumer state
-	First    time.Duration  `json:"first_tick_ns"`              // longest tick while priming
-	// Close is the time to shut down with pending acks in every partition.
+	First    time.Duration  `json:"first_tick_ns"`              // longest tick while priming (PERF-05)
+	// Close is the time to shut down with pending acks in every partition (PERF-08).
 	Close    time.Duration `json:"close_ns"`
 	Bytes    float64       `json:"bytes_per_second"`
 	OwnBytes float64       `json:"committer_bytes_per_second"` // consumer state bytes
@@ -219,7 +219,8 @@ func (o Options) dirtyCounts() []int { return pick(o, []int{12, 64}, []int{12, 6
 // baseline returns the default parameters. Each measurement varies one of them.
 func baseline(d Design) Cell { return Cell{Design: d, Dirty: 64, Payload: 1024, Writers: 1} }
 
-// compareDesigns compares the designs for several numbers of partitions (PERF-07, PERF-09).
+// compareDesigns compares the designs for several numbers of partitions (PERF-06, PERF-07,
+// PERF-09).
 func (o Options) compareDesigns() (report.Section, error) {
 	const x = "partitions with acks"
 	s := cellSection("Designs, by the number of partitions with acks", "partitions")

@@ -3,7 +3,6 @@
 //
 //	Choose   Which commit interval suits a given load?
 //	Cadence  What does it cost to persist consumer state, and which acks does a crash undo?
-//	Claims   Does this machine reproduce the figures in the specification?
 //
 // Its Go benchmarks compare produces with bare writes and syncs, and measure how costs grow with
 // the number of topics, partitions, consumers, children and messages.
@@ -13,15 +12,6 @@
 //
 // This package is not a stable API.
 //
-// Related packages: bench/load sends messages through an engine or a server, bench/floor is a
-// minimal server for comparison, bench/internal/tap counts file operations, and bench/report prints
-// the results.
-//
-// Files:
-//
-//	choose.go                                       the commit interval for a user's load
-//	cadence.go, designs.go, meter.go, producers.go  consumer state: measurements, compared designs,
-//	                                                delays, and the effect on produces
-//	returned.go, traffic.go                         acks that a crash undoes
-//	claims.go, gobench.go                           figures in the specification
+// Related packages: bench/load sends messages through an engine or a server, bench/internal/tap
+// counts file operations, and bench/report prints the results.
 package bench

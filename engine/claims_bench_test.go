@@ -15,8 +15,7 @@ import (
 )
 
 // Benchmarks for the specification's performance claims, each paired with the design it replaced.
-// `narad-bench engine` runs them and compares the ratios. Names consist of BenchmarkPERF, the
-// requirement number and the variant.
+// Names consist of BenchmarkPERF, the requirement number and the variant.
 
 // PERF-14: notifying a topic without waiters does not allocate.
 func TestNotifyDoesNotAllocate(t *testing.T) {

@@ -20,10 +20,10 @@ type MatrixOptions struct {
 
 // Titles of the sections that Matrix returns. The data of each is a list of [Result].
 const (
-	EmbeddedTitle = "Embedded engine, closed loop"
-	HTTPTitle     = "Over HTTP, closed loop"
-	LatencyTitle  = "End to end to a parked consumer, open loop over HTTP"
-	IdleTitle     = "Idle, with parked consumers"
+	embeddedTitle = "Embedded engine, closed loop"
+	httpTitle     = "Over HTTP, closed loop"
+	latencyTitle  = "End to end to a parked consumer, open loop over HTTP"
+	idleTitle     = "Idle, with parked consumers"
 )
 
 // Matrix runs every configuration in the benchmark report.
@@ -34,7 +34,7 @@ func Matrix(o MatrixOptions) ([]report.Section, error) {
 		if len(s.Table.Rows) > 0 {
 			all = append(all, s)
 		}
-		if s.Title == EmbeddedTitle {
+		if s.Title == embeddedTitle {
 			all = append(all, syncSection(s.Data.([]Result)))
 		}
 		if err != nil {
@@ -68,7 +68,7 @@ func (o MatrixOptions) scaled(specs []Spec) []Spec {
 }
 
 func (o MatrixOptions) embedded() (report.Section, error) {
-	s := NewSection(EmbeddedTitle)
+	s := NewSection(embeddedTitle)
 	var specs []Spec
 	for _, n := range []int{1, 16, 64, 256} {
 		specs = append(specs, Spec{Mode: Produce, Clients: n})
@@ -95,7 +95,7 @@ func (o MatrixOptions) embedded() (report.Section, error) {
 
 // overHTTP starts a fresh server for each group of runs, so that earlier data cannot skew them.
 func (o MatrixOptions) overHTTP() (report.Section, error) {
-	s := NewSection(HTTPTitle)
+	s := NewSection(httpTitle)
 	for _, specs := range [][]Spec{
 		{
 			{Mode: Produce, Clients: 1}, {Mode: Produce, Clients: 16},
@@ -123,7 +123,7 @@ func (o MatrixOptions) overHTTP() (report.Section, error) {
 
 // latency measures end-to-end latencies in open loops.
 func (o MatrixOptions) latency() (report.Section, error) {
-	s := NewSection(LatencyTitle)
+	s := NewSection(latencyTitle)
 	wait := 3 * o.duration()
 	specs := []Spec{
 		{Mode: Full, Clients: 8, Rate: 100, Duration: wait},
@@ -160,7 +160,7 @@ func (o MatrixOptions) latency() (report.Section, error) {
 }
 
 func (o MatrixOptions) idle() (report.Section, error) {
-	s := NewSection(IdleTitle)
+	s := NewSection(idleTitle)
 	idle := 5 * o.duration() // idle CPU usage is too low to measure in a short run
 	err := o.served(&s, []Spec{
 		{Mode: Idle, Clients: 1, Duration: idle},

@@ -26,9 +26,9 @@ type RetriesOptions struct {
 
 // Titles of the sections that Retries returns. The data of each is a list of [Comparison].
 const (
-	TrackedTitle = "Tracked topics compared with plain ones"
-	RestartTitle = "A restart with delayed messages compared with none"
-	DelayedTitle = "Throughput with delayed messages compared with none"
+	trackedTitle = "Tracked topics compared with plain ones"
+	restartTitle = "A restart with delayed messages compared with none"
+	delayedTitle = "Throughput with delayed messages compared with none"
 )
 
 // What a restart is compared with, as [Comparison.Of].
@@ -122,7 +122,7 @@ func (o RetriesOptions) flows() []Spec {
 
 // Retries measures what tracking costs, and what a large number of delayed messages costs.
 func Retries(o RetriesOptions) ([]report.Section, error) {
-	tracked, err := o.compare(TrackedTitle, [2]string{"plain", "tracked"}, o.trackedArm)
+	tracked, err := o.compare(trackedTitle, [2]string{"plain", "tracked"}, o.trackedArm)
 	if err != nil || o.Delayed == 0 {
 		return []report.Section{tracked}, err
 	}
@@ -185,7 +185,7 @@ func (o RetriesOptions) delayed() ([]report.Section, error) {
 	}
 	arms := [2]string{"none", report.Number(float64(o.Delayed)) + " delayed"}
 	// Restarts come first, because the load changes how much of the log a start reads.
-	restarts, err := o.compare(RestartTitle, arms, func(arm int, s *figures) error {
+	restarts, err := o.compare(restartTitle, arms, func(arm int, s *figures) error {
 		if arm == 1 {
 			return o.restart(delayed, arm, s, EmptyLog, AckedLog)
 		}
@@ -198,7 +198,7 @@ func (o RetriesOptions) delayed() ([]report.Section, error) {
 	if err != nil {
 		return nil, err
 	}
-	flows, err := o.compare(DelayedTitle, arms, func(arm int, s *figures) error {
+	flows, err := o.compare(delayedTitle, arms, func(arm int, s *figures) error {
 		return o.serve([]string{empty, delayed}[arm], func(server *Server) error {
 			if err := errors.Join(server.takeProbe(), server.awaitDelayed(arm*o.Delayed)); err != nil {
 				return err

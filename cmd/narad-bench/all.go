@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -22,22 +21,20 @@ var parts = []struct {
 	name string
 	args []string
 }{
-	{"floor", []string{"floor"}},
 	{"load", []string{"load", "--matrix"}},
 	{"retries", []string{"retries"}},
 	{"cadence", []string{"cadence", "--study"}},
-	{"engine", []string{"engine"}},
-	{"sim", []string{"sim"}},
 }
 
 func (a *app) allCommand() *cobra.Command {
 	var out, narad string
 	var fresh bool
 	c := &cobra.Command{
-		Use: "all --out DIR", Short: "Run all benchmarks and write the results to a directory",
+		Use: "all --out DIR", Short: "Run the benchmarks of the full report",
 		Args: cobra.NoArgs,
-		Long: `Run all benchmarks and write the results to DIR: one JSON file per benchmark, plots in
-report.html and tables in report.md. This takes several minutes and needs an idle machine.
+		Long: `Run "load --matrix", "retries" and "cadence --study", and write the results to DIR: one
+JSON file per benchmark, plots in report.html and tables in report.md. This takes several minutes
+and needs an idle machine.
 
 To resume after an interrupt, run the same command again; results from the same binary are kept.
 If a benchmark fails, the report includes its partial results.`,
@@ -85,10 +82,7 @@ func (a *app) all(ctx context.Context, out, dir, narad string, fresh bool) error
 			reports = append(reports, r)
 		}
 	}
-	if len(reports) > 0 {
-		reports = append([]*report.Report{targets(reports)}, reports...)
-	}
-	for _, r := range reports[:min(1, len(reports))] {
+	for _, r := range reports {
 		r.WriteText(a.stdout)
 	}
 	page, tables := filepath.Join(out, "report.html"), filepath.Join(out, "report.md")
@@ -125,7 +119,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 	if a.quick {
 		args = append(args, "--quick")
 	}
-	if narad != "" && (name == "floor" || name == "load" || name == "retries") {
+	if narad != "" && (name == "load" || name == "retries") {
 		args = append(args, "--narad", narad)
 	}
 	cmd := exec.CommandContext(ctx, self, args...)
@@ -176,21 +170,4 @@ func readReport(file string) (*report.Report, error) {
 func isCurrent(file, program string, quick bool) bool {
 	r, err := readReport(file)
 	return err == nil && r.Program == program && strings.Contains(r.Command, "--quick") == quick
-}
-
-// data returns a section's unrounded values, given the report name and section title.
-func data[T any](reports []*report.Report, name, title string) (all []T) {
-	for _, r := range reports {
-		for _, s := range r.Sections {
-			if r.Name != name || s.Title != title {
-				continue
-			}
-			b, err := json.Marshal(s.Data)
-			var part []T
-			if err == nil && json.Unmarshal(b, &part) == nil {
-				all = append(all, part...)
-			}
-		}
-	}
-	return all
 }

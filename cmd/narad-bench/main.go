@@ -5,17 +5,10 @@
 //	narad-bench load      throughput and latency, over HTTP or embedded
 //	narad-bench cluster   three nodes compared with one; consumers that wait at another node
 //	narad-bench retries   tracked topics compared with plain ones; many delayed messages
-//	narad-bench floor     produces, compared with a minimal server
-//	narad-bench engine    figures in the specification, compared with this machine
-//	narad-bench sim       speed of the simulator
 //	narad-bench isolation a bystander's latency under each kind of attack
-//	narad-bench all       everything, into one directory
+//	narad-bench all       load, retries and cadence, into one directory
 //
 // Each command prints tables. It can also write JSON and an HTML page with plots.
-//
-// Files: main.go (shared code), cadence.go, load.go, cluster.go, floor.go, engine.go, sim.go,
-// retries.go, compare.go, isolation.go and attacks.go, all.go (the full report), targets.go
-// (comparison with the project's targets).
 package main
 
 import (
@@ -104,7 +97,6 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.profile, "cpuprofile", "",
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
-		a.floorCommand(), a.floorServeCommand(), a.engineCommand(), a.simCommand(),
 		a.retriesCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand(),
 		a.compareCommand())
 	return root

@@ -5,16 +5,13 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"narad/bench/load"
 	"narad/bench/report"
 	"narad/internal/testsize"
 	"narad/internal/version"
@@ -46,17 +43,10 @@ func TestOutputs(t *testing.T) {
 	r, err := readReport(filepath.Join(out, "r.json"))
 	require.NoError(t, err)
 	require.Equal(t, "load", r.Name)
-	require.Len(t, data[load.Result]([]*report.Report{r}, "load", "Load"), 1)
+	require.Len(t, r.Sections[0].Data, 1)
 	page, err := os.ReadFile(filepath.Join(out, "r.html"))
 	require.NoError(t, err)
 	require.Contains(t, string(page), "embedded: full")
-}
-
-func TestSim(t *testing.T) {
-	testsize.Require(t, testsize.Default)
-	text, err := execute(t, "sim", "--quick", "--dir", t.TempDir())
-	require.NoError(t, err)
-	require.Contains(t, text, "seeds/min")
 }
 
 func TestRetries(t *testing.T) {
@@ -76,28 +66,11 @@ func TestVersionFlag(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	for _, args := range [][]string{
 		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"retries", "--rounds", "0"}, {"all"}, {"nothing"},
-		{"engine", "--dir", filepath.Join(t.TempDir(), "missing")},
+		{"load", "--dir", filepath.Join(t.TempDir(), "missing")},
 	} {
 		_, err := execute(t, args...)
 		require.Error(t, err, args)
 	}
-}
-
-// The floor server listens on the given address and stops when its context is cancelled.
-func TestServeFloor(t *testing.T) {
-	host, err := load.FreePort()
-	require.NoError(t, err)
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- serveFloor(ctx, host, filepath.Join(t.TempDir(), "f")) }()
-	require.Eventually(t, func() bool {
-		server, err := load.Remote("http://" + host)
-		require.NoError(t, err)
-		stats, err := load.Raw(server, 2, 100, 20*time.Millisecond)
-		return err == nil && stats.Rate > 0
-	}, time.Minute, 20*time.Millisecond)
-	stop()
-	require.NoError(t, <-ended)
 }
 
 // Results are reused only if they come from the same binary and --quick setting.
@@ -156,25 +129,6 @@ func TestStopped(t *testing.T) {
 	left, err := os.ReadDir(a.dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
-}
-
-// The table compares the results of all benchmarks with the targets.
-func TestTargets(t *testing.T) {
-	full := func(clients int, rate float64) load.Result {
-		return load.Result{Spec: load.Spec{Mode: load.Full, Clients: clients, Batch: 1}, Acked: rate}
-	}
-	rs := []*report.Report{
-		{Name: "floor", Sections: []report.Section{{Title: floorTitle, Data: []contest{{Clients: 1, Ratio: 0.95}, {Clients: 64, Ratio: 0.5}, {Clients: 256, Ratio: report.Ratio(math.NaN())}}}}},
-		{Name: "load", Sections: []report.Section{{Title: load.HTTPTitle, Data: []load.Result{full(2, 1), full(64, 20_000), full(256, 12_000)}}}},
-		{Name: "load", Sections: []report.Section{{Title: load.IdleTitle, Data: []load.Result{{Spec: load.Spec{Elsewhere: 600}, CoresUsed: 1.5}}}}},
-	}
-	table := targets(rs).Sections[0].Table
-	var got []string
-	for _, row := range table.Rows {
-		got = append(got, row[2]+" "+row[3])
-	}
-	require.Equal(t, []string{"0.950 yes", "0.500 no", "– no", "20,000 yes", "12,000 no", "1.50 no"}, got)
-	require.True(t, strings.HasPrefix(table.Rows[5][1], "≤"))
 }
 
 // The last line of a run states its outcome.

@@ -33,13 +33,7 @@ minutes and 6 GB of disk.`,
 				if o.Narad, err = load.FindServer(server.narad, dir); err != nil {
 					return nil, err
 				}
-				sections, err := load.Retries(o)
-				if err == nil {
-					t := newTargetTable()
-					t.retries([]*report.Report{{Name: "retries", Sections: sections}})
-					sections = append(sections, t.Section)
-				}
-				return sections, err
+				return load.Retries(o)
 			})
 		},
 	}

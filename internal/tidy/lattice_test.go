@@ -93,11 +93,10 @@ sim/report, sim/mutants, sim/realfs, sim/torture, internal/version < cmd/narad-s
 
 env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
-NONE < bench/floor # the baseline server shares no code with Narad
 engine, bench/report, bench/internal/tap, internal/testcluster < bench/load # it drives the engine, or any server over HTTP
 bench/load < bench # it measures the engine without HTTP
 bench/load, client < bench/compare # it treats every server as a black box
-bench, bench/compare, bench/floor, sim/workload, internal/version < cmd/narad-bench # it shares no code with the server that it starts
+bench, bench/compare, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
 NONE < deploy/test # it has only tests, which treat the server as a black box
 NONE < internal/testsize # only tests import it
@@ -119,7 +118,7 @@ cmd # flags, signals, sockets
 internal/config, internal/daemon # the process: its environment, files, signals and listeners
 internal/inspect # its reports name real paths
 internal/observe/metrics, internal/observe/console, internal/observe/tracing # serve pages, measure the disk, send traces
-bench, bench/report, bench/load, bench/floor, bench/compare # measure real disks, processes and sockets
+bench, bench/report, bench/load, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
 sim/mutants # builds and runs mutated binaries
 sim/realfs # real directories
