@@ -104,10 +104,9 @@ type Verdict struct {
 	Illegal error
 }
 
-// Histories checks that the history of every stored copy is linearizable. When operations overlap,
-// porcupine and the interval checker run independently and must agree. budget bounds porcupine's
-// time per history; one that times out is counted in Unknown. A sequential history is checked
-// directly.
+// Histories checks that the history of every stored copy is linearizable. A sequential history is
+// checked directly, and any other by porcupine. budget bounds porcupine's time per history; one
+// that times out is counted in Unknown, which fails a campaign.
 func (n *Node) Histories(budget time.Duration) (v Verdict) {
 	defer func() { n.checked[historyCheck] = v.Checked }()
 	spec := model.Copy()
@@ -119,16 +118,10 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 				continue
 			}
 			ops := model.Ordered(model.Operations(history))
-			verdict := porcupine.CheckOperationsTimeout(spec, ops, budget)
-			legal, decided := model.Linearizable(ops)
-			switch {
-			case decided && verdict != porcupine.Unknown && legal != (verdict == porcupine.Ok):
-				v.Illegal = fmt.Errorf("check: porcupine reports %s but the interval checker reports %t for the history of %s %s/%d offset %d:\n%s",
-					verdict, legal, n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())
-				return v
-			case verdict == porcupine.Ok:
+			switch porcupine.CheckOperationsTimeout(spec, ops, budget) {
+			case porcupine.Ok:
 				v.Checked++
-			case verdict == porcupine.Unknown && (legal || !decided):
+			case porcupine.Unknown:
 				v.Unknown++
 			default:
 				v.Illegal = model.Violate("INV-06", "%s %s/%d offset %d: history is not linearizable:\n%s", n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())

@@ -152,7 +152,7 @@ type CopyOperation struct {
 	Output CopyOutput
 }
 
-// Operations converts a history for porcupine and [Linearizable].
+// Operations converts a history for porcupine.
 func Operations(history []CopyOperation) []porcupine.Operation {
 	ops := make([]porcupine.Operation, len(history))
 	for i, op := range history {

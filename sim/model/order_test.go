@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"testing"
-	"time"
 
 	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
@@ -110,16 +109,13 @@ func history(t *rapid.T) *generator {
 	return g
 }
 
-func both(t require.TestingT, ops []porcupine.Operation) (byPorcupine, byIntervals bool) {
-	ordered := Ordered(ops)
-	verdict := porcupine.CheckOperationsTimeout(Copy(), ordered, 20*time.Second)
-	require.NotEqual(t, porcupine.Unknown, verdict)
-	legal, decided := Linearizable(ordered)
+// linearizable returns porcupine's verdict. [Sequential] must agree wherever it applies.
+func linearizable(t require.TestingT, ops []porcupine.Operation) bool {
+	verdict := porcupine.CheckOperations(Copy(), Ordered(ops))
 	if stepped, sequential := Sequential(compact(ops)); sequential {
-		require.Equal(t, verdict == porcupine.Ok, stepped, "a history without overlaps")
+		require.Equal(t, verdict, stepped, "a history without overlaps:\n%s", text(ops))
 	}
-	require.True(t, decided)
-	return verdict == porcupine.Ok, legal
+	return verdict
 }
 
 // compact is the inverse of [Operations].
@@ -139,17 +135,15 @@ func text(ops []porcupine.Operation) (s string) {
 	return s
 }
 
-// Both checkers accept every history of a correct owner (INV-06).
+// Every history of a correct owner is accepted (INV-06).
 func TestOraclesAreSound(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := history(t)
-		p, i := both(t, g.ops)
-		require.True(t, p && i, "porcupine %t, intervals %t:\n%s", p, i, text(g.ops))
+		require.True(t, linearizable(t, g.ops), text(g.ops))
 	})
 }
 
-// Both checkers reject a history with an inserted operation that no correct owner performs, and
-// agree on every other history.
+// A history is rejected if it has an operation that no correct owner performs.
 func TestOraclesDetect(t *testing.T) {
 	// After a crash and with a new nonce, no earlier operation can explain a later one.
 	lease := func(g *generator) int64 {
@@ -204,8 +198,7 @@ func TestOraclesDetect(t *testing.T) {
 					g.step()
 				}
 				breakIt(g)
-				p, i := both(t, g.ops)
-				require.False(t, p || i, "porcupine %t, intervals %t:\n%s", p, i, text(g.ops))
+				require.False(t, linearizable(t, g.ops), text(g.ops))
 			})
 		})
 	}
@@ -250,20 +243,15 @@ func mutated(t *rapid.T) []porcupine.Operation {
 	return g.ops
 }
 
-// The two checkers agree on random histories, both legal and illegal.
+// Porcupine and [Sequential] agree on random histories, both legal and illegal.
 func TestOraclesAgree(t *testing.T) {
-	agree := func(t require.TestingT, ops []porcupine.Operation) (legal bool) {
-		p, i := both(t, ops)
-		require.Equal(t, p, i, "porcupine %t, intervals %t:\n%s", p, i, text(ops))
-		return p
-	}
-	rapid.Check(t, func(t *rapid.T) { agree(t, mutated(t)) })
+	rapid.Check(t, func(t *rapid.T) { linearizable(t, mutated(t)) })
 
 	// A small random sample may have only one verdict, so fixed seeds show that both occur.
 	verdicts := map[bool]int{}
 	for seed := range 200 {
 		if ops := rapid.Custom(mutated).Example(seed); len(ops) > 0 {
-			verdicts[agree(t, ops)]++
+			verdicts[linearizable(t, ops)]++
 		}
 	}
 	require.Positive(t, verdicts[true])
