@@ -47,8 +47,13 @@ const (
 	produced  = "produced"
 	acking    = "acking"    // announced
 	settled   = "settled"   // acked before a graceful stop
+	aged      = "aged"      // acked more than ackWindow ago
 	rejecting = "rejecting" // announced
 )
+
+// ackWindow is the age beyond which a power loss must not undo an ack (INV-09): the default commit
+// interval, one tick, and an allowance for slow syncs on a busy machine.
+const ackWindow = time.Second + 100*time.Millisecond + 2*time.Second
 
 const newInFlight = 777
 
@@ -142,6 +147,13 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 		}
 		acked = append(acked, string(m.Payload))
 	}
+	// The changes below provide crash points at which only the committer's regular writeout can
+	// have made these acks durable.
+	sleepAwake(ackWindow)
+	for _, payload := range acked {
+		ack(aged, payload)
+	}
+
 	if _, err := c.PatchTopic(ctx, kept, client.TopicPatch{MaxInFlight: new(newInFlight)}); err != nil {
 		return nil, err
 	}
@@ -152,6 +164,15 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 	}
 	ack(deleted, "topic/"+gone)
 	return acked, nil
+}
+
+// sleepAwake sleeps for d in short steps. Time in which the machine is stalled, and the server with
+// it, therefore hardly counts.
+func sleepAwake(d time.Duration) {
+	const step = 10 * time.Millisecond
+	for range d / step {
+		time.Sleep(step)
+	}
 }
 
 // produce sends messages of up to three sectors from concurrent producers. In the tracked topic it
@@ -170,7 +191,8 @@ func produce(ctx context.Context, c *client.Client, topic string) error {
 			if err := c.Produce(ctx, m); err != nil {
 				return err
 			}
-			if ack(produced, payload); m.ID == "" {
+			ack(produced, payload)
+			if m.ID == "" {
 				return nil
 			}
 			return c.Produce(ctx, m)
@@ -262,8 +284,9 @@ func (f facts) verifyMessages(ctx context.Context, c *client.Client, topic strin
 	}
 	missing := []string{probe}
 	for _, payload := range f[produced] {
-		if strings.HasPrefix(payload, topic+"/") && !f.has(acking, payload) && !f.has(rejecting, payload) ||
-			topic == deadLetters && f.has(rejecting, payload) && delivered[payload] == "" {
+		untouched := strings.HasPrefix(payload, topic+"/") && !f.has(acking, payload) && !f.has(rejecting, payload)
+		deadLettered := topic == deadLetters && f.has(rejecting, payload) && delivered[payload] == ""
+		if untouched || deadLettered {
 			missing = append(missing, payload)
 		}
 	}
@@ -288,6 +311,9 @@ func (f facts) verifyMessages(ctx context.Context, c *client.Client, topic strin
 			}
 			if f.has(settled, payload) {
 				return fmt.Errorf("%.20s was acked before a graceful stop, but delivered again", payload)
+			}
+			if f.has(aged, payload) {
+				return fmt.Errorf("%.20s was acked over %v before the power loss, but delivered again", payload, ackWindow)
 			}
 			if payload != probe && strings.HasPrefix(payload, trackedTopic) && m.ID != idOf(payload) {
 				return fmt.Errorf("%.20s has the ID %q", payload, m.ID)
