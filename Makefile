@@ -66,11 +66,10 @@ race-long: ## the same, one test size larger
 	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
 	go test -race -timeout 30m ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
 
-sim: build ## simulate SEEDS new seeds, clusters, and crashes on real files
+sim: build ## simulate SEEDS new seeds, and a third as many clusters
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
 	$(SIM) -profile cluster
 	$(SIM) -profile cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 3 ))
-	$(SIM) realfs -rounds 5 -seed $(DAY)000
 
 system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET
 	go test -v -count 1 -timeout 0 ./sim/systemtest -run '^TestSystem$$' \

@@ -25,7 +25,7 @@ const (
 // FuzzEngine runs programs on a real engine in a real directory: produce, consume, settle, wait,
 // kill, lose power, stop. After a kill or a power loss, the recorded state of the files becomes a
 // new directory. At the end the process is killed once more. The states after that kill and after a
-// power loss are checked as in narad-sim realfs.
+// power loss are checked by package realfs.
 func FuzzEngine(f *testing.F) {
 	testsize.Require(f, testsize.Default) // the corpus syncs real files
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -91,7 +91,7 @@ func (p *program) dir() string {
 }
 
 func (p *program) begin(from *realfs.Image) (err error) {
-	p.session, err = realfs.BeginThrough(p.dir(), from, p.personality, p.options, p.between)
+	p.session, err = realfs.Begin(p.dir(), from, p.personality, p.options, p.between)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (p *program) end(err error) error {
 		return err
 	}
 	for _, image := range []*realfs.Image{cut.Kill(), cut.Least(), cut.Draw(p)} {
-		if _, err := image.Judge(p.dir()); err != nil {
+		if _, err := image.Check(p.dir()); err != nil {
 			return fmt.Errorf("%s at the end: %w", image.Crash, err)
 		}
 	}

@@ -90,14 +90,6 @@ that survives is a failure. Run this inside the module; it needs the go command.
   narad-sim mutants --only ack-by-offset
   narad-sim mutants --part 0/4    # the first of four shards
   narad-sim mutants --refresh     # update the patches after a refactoring`,
-	}), bind(&realfsFlags{}, &cobra.Command{
-		Use:   "realfs",
-		Short: "Crash-test engines on a real file system",
-		Long: `Run an engine under load on a real file system, capture the disk images that a
-kill or a power loss could leave at random crash points, and check that each one
-recovers correctly. A failing image is kept and can be rechecked with --image.`,
-		Example: `  narad-sim realfs --rounds 100 --dir /mnt/xfs
-  narad-sim realfs --image DIR`,
 	}), bind(&tortureFlags{}, &cobra.Command{
 		Use:   "torture",
 		Short: "Kill real servers under client load",

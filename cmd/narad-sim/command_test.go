@@ -28,7 +28,6 @@ func parse(args []string) (f flags, err error) {
 	return f, err
 }
 
-func runRealfs(args []string) int  { return execute(append([]string{"realfs"}, args...)) }
 func runTorture(args []string) int { return execute(append([]string{"torture"}, args...)) }
 
 func TestDoubleDashes(t *testing.T) {
@@ -41,7 +40,7 @@ func TestDoubleDashes(t *testing.T) {
 		"-o -seed -until -1s -quiet":  "-o -seed --until -1s --quiet",
 		"-plan mutants -json":         "--plan mutants --json",
 		"mutants -only -ack -list":    "mutants --only -ack --list",
-		"realfs -disk -x":             "realfs --disk -x",
+		"crash -check -x":             "crash --check -x",
 		"torture -disk -pauses=false": "torture --disk --pauses=false",
 		"-h -help - -- -seed":         "-h --help - -- -seed",
 		"__complete -se":              "__complete -se",

@@ -84,12 +84,12 @@ sim/quorum, sim/check, sim/shrink < sim/workload # production never imports work
 engine, sim/model, sim/recorder < sim/realfs # it runs engines on real files, without workloads
 NONE < internal/faultdisk, internal/testcluster # they work with any process
 client, sim/model, internal/faultdisk, internal/testcluster, internal/webstyle < sim/torture # it treats the server as a black box
-sim/realfs, internal/faultdisk < sim/crash # it treats the program under test as a black box
+sim/disk, internal/faultdisk < sim/crash # it treats the program under test as a black box
 client < sim/crash/serve # it treats the server as a black box
 client < docs/examples/worker # an example uses only the supported API
 sim/workload, sim/crash, internal/webstyle < sim/report # no run depends on its report
 NONE < sim/mutants # mutants are text patches, built as overlays
-sim/report, sim/mutants, sim/realfs, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
+sim/report, sim/mutants, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
 
 env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
 sim/recorder < bench/internal/tap # it counts file operations, whoever issues them
@@ -121,7 +121,7 @@ internal/observe/metrics, internal/observe/console, internal/observe/tracing # s
 bench, bench/report, bench/load, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
 sim/mutants # builds and runs mutated binaries
-sim/realfs # real directories
+sim/disk # Export writes an image to a real directory
 internal/faultdisk # mounts a file system
 internal/testcluster, sim/torture, sim/crash, sim/crash/serve # start, load and kill processes
 internal/testsize # reads the environment

@@ -14,8 +14,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"narad/sim/realfs"
 )
 
 // Model selects what a power loss may undo.
@@ -284,7 +282,7 @@ type saved struct {
 
 // write stores the state's files and acks in dir.
 func (st *state) write(dir string) error {
-	err := realfs.Export(st.image, st.image.Root(), filepath.Join(dir, stateDir), st.attrs())
+	err := st.image.Export(st.image.Root(), filepath.Join(dir, stateDir), st.attrs())
 	if err != nil {
 		return err
 	}

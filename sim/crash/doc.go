@@ -6,7 +6,7 @@
 //	replay    Any prefix of the trace can be applied to a sim/disk, which then knows what is
 //	          unsynced (trace.go).
 //	search    A state is a prefix and a set of lost changes. States are generated in rounds, the
-//	          simplest first, written to real directories by sim/realfs, and checked (search.go).
+//	          simplest first, written to real directories, and checked (search.go).
 //	diagnose  A failing state is reduced to the shortest prefix and the fewest lost changes, which
 //	          identify the missing call (diagnose.go).
 //

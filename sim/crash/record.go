@@ -17,7 +17,6 @@ import (
 
 	"narad/internal/faultdisk"
 	"narad/sim/disk"
-	"narad/sim/realfs"
 )
 
 // Limits on a recording, which is kept in memory.
@@ -69,7 +68,7 @@ func newRecorder(inject injection) *recorder {
 		names: map[disk.Ino][]entry{}, candidates: map[Fault]int{},
 	}
 	r.inodes = map[uint64]disk.Ino{faultdisk.Root: r.disk.Root()}
-	r.trace.attrs = map[disk.Ino]realfs.Attr{}
+	r.trace.attrs = map[disk.Ino]disk.Attr{}
 	return r
 }
 
@@ -220,7 +219,7 @@ func (r *recorder) created(c *faultdisk.Call) {
 	_, ino, _ := r.disk.Lookup(o.dir, o.name)
 	r.trace.ops[len(r.trace.ops)-1].file = ino
 	r.inodes[c.File], r.names[ino] = ino, []entry{{o.dir, o.name}}
-	r.trace.attrs[ino] = realfs.Attr{Mode: fs.FileMode(c.Mode).Perm(), Target: string(c.Data)}
+	r.trace.attrs[ino] = disk.Attr{Mode: fs.FileMode(c.Mode).Perm(), Target: string(c.Data)}
 	r.trace.symlinks = r.trace.symlinks || c.Kind == faultdisk.CallSymlink
 }
 

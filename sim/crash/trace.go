@@ -12,7 +12,6 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"narad/sim/disk"
-	"narad/sim/realfs"
 )
 
 type opKind int
@@ -152,8 +151,8 @@ type trace struct {
 	dir      string // where the workload ran
 	ops      []op
 	acks     []string
-	bytes    int64                    // written or printed
-	attrs    map[disk.Ino]realfs.Attr // at creation
+	bytes    int64                  // written or printed
+	attrs    map[disk.Ino]disk.Attr // at creation
 	chmods   []chmod
 	symlinks bool
 
@@ -263,7 +262,7 @@ func (t *trace) state(d *disk.Disk, point int, lost []disk.Change) *state {
 	if t.symlinks || len(t.chmods) > 0 {
 		type file struct {
 			path string
-			realfs.Attr
+			disk.Attr
 		}
 		attrs := s.attrs()
 		walk(s.image, s.image.Root(), "", func(p string, ino disk.Ino) {
@@ -278,7 +277,7 @@ func (t *trace) state(d *disk.Disk, point int, lost []disk.Change) *state {
 
 // attrs returns the attributes of the files. Absolute symbolic links into the directory under test
 // become relative, because the state is checked under another path.
-func (s *state) attrs() map[disk.Ino]realfs.Attr {
+func (s *state) attrs() map[disk.Ino]disk.Attr {
 	t := s.trace
 	attrs := maps.Clone(t.attrs)
 	for _, c := range t.chmods {
@@ -291,7 +290,7 @@ func (s *state) attrs() map[disk.Ino]realfs.Attr {
 		walk(s.image, s.image.Root(), "", func(p string, ino disk.Ino) {
 			if rest, ok := strings.CutPrefix(attrs[ino].Target+"/", t.dir+"/"); ok {
 				up := strings.Repeat("../", strings.Count(p, "/"))
-				attrs[ino] = realfs.Attr{Target: path.Clean("./" + up + rest)}
+				attrs[ino] = disk.Attr{Target: path.Clean("./" + up + rest)}
 			}
 		})
 	}

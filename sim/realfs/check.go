@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -29,27 +28,28 @@ type Verdict struct {
 	Oldest    time.Duration // age of the oldest of them at the cut
 }
 
-// Judge writes the image to dir, which must be empty or missing, opens it with a real engine and
+// Check writes the image to dir, which must be empty or missing, opens it with a real engine and
 // compares the engine's responses with the facts. The error names the violated invariant.
-func (i *Image) Judge(dir string) (Verdict, error) {
-	if err := Materialise(i.disk, dir); err != nil {
+func (i *Image) Check(dir string) (Verdict, error) {
+	if err := materialize(i.disk, dir); err != nil {
 		return Verdict{}, err
 	}
-	return Judge(dir, i.Facts, i.Crash)
-}
-
-// Judge is like [Image.Judge] for an image that is already in dir. It modifies the directory.
-func Judge(dir string, f *Facts, c Crash) (Verdict, error) {
-	// The checker adds its observations to the facts. It needs its own copy because another image
-	// of the same cut may hold a different message at the same offset.
-	j := judge{facts: f.clone(), crash: c, recovered: map[engine.Key]event.LeaseTableOpened{}, delivered: map[engine.Key]map[int64]int{}}
-	if err := j.first(dir); err != nil {
-		return j.verdict, err
+	c := checker{
+		// The checker adds its observations to the facts. It needs its own copy because another
+		// image of the same cut may hold a different message at the same offset.
+		facts:     i.Facts.clone(),
+		crash:     i.Crash,
+		recovered: map[engine.Key]event.LeaseTableOpened{},
+		delivered: map[engine.Key]map[int64]int{},
 	}
-	return j.verdict, j.second(dir)
+	if err := c.first(dir); err != nil {
+		return c.verdict, err
+	}
+	return c.verdict, c.second(dir)
 }
 
-type judge struct {
+// checker compares one image with its facts.
+type checker struct {
 	facts     *Facts
 	crash     Crash
 	verdict   Verdict
@@ -60,71 +60,71 @@ type judge struct {
 	wrong     error
 }
 
-func (j *judge) onEvent(v engine.Event) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.wrong == nil {
-		j.wrong = unhealthy(v)
+func (c *checker) onEvent(v engine.Event) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.wrong == nil {
+		c.wrong = unhealthy(v)
 	}
 	if v, ok := v.(event.LeaseTableOpened); ok {
-		j.recovered[v.Key] = v
+		c.recovered[v.Key] = v
 	}
 }
 
-func (j *judge) fault() error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.wrong
+func (c *checker) fault() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.wrong
 }
 
 // first opens the directory that the crash left, drains it and checks the result.
-func (j *judge) first(dir string) error {
-	e, err := engine.Open(dir, engine.Options{Listener: j.onEvent})
+func (c *checker) first(dir string) error {
+	e, err := engine.Open(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-11", "opening the engine failed: %v", err)
 	}
-	err = j.drain(e)
+	err = c.drain(e)
 	if closeErr := e.Close(); err == nil && closeErr != nil {
 		err = violate("INV-10", "closing the engine failed: %v", closeErr)
 	}
 	if err == nil {
-		err = j.fault()
+		err = c.fault()
 	}
 	if err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(j.facts.Topics)) {
-		for p := range j.facts.Topics[name] {
-			if err := j.partition(engine.Key{Topic: name, Partition: int32(p)}); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(c.facts.Topics)) {
+		for p := range c.facts.Topics[name] {
+			if err := c.partition(engine.Key{Topic: name, Partition: int32(p)}); err != nil {
 				return err
 			}
 		}
 	}
-	if err := j.once(); err != nil {
+	if err := c.once(); err != nil {
 		return err
 	}
-	return j.owed()
+	return c.owed()
 }
 
 // second reopens the directory after a graceful stop. Nothing may be left to deliver (REC-07), and
 // the delivered messages must be replayable.
-func (j *judge) second(dir string) error {
-	e, err := engine.Open(dir, engine.Options{Listener: j.onEvent})
+func (c *checker) second(dir string) error {
+	e, err := engine.Open(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-10", "opening the engine after a graceful stop failed: %v", err)
 	}
-	err = j.nothingLeft(e)
+	err = c.nothingLeft(e)
 	if closeErr := e.Close(); err == nil && closeErr != nil {
 		err = violate("INV-10", "closing the engine failed: %v", closeErr)
 	}
 	if err == nil {
-		err = j.fault()
+		err = c.fault()
 	}
 	return err
 }
 
-func (j *judge) nothingLeft(e *engine.Engine) error {
-	for name := range j.facts.Topics {
+func (c *checker) nothingLeft(e *engine.Engine) error {
+	for name := range c.facts.Topics {
 		ds, err := e.ConsumeBatch(&engine.ConsumeRequest{Topic: name}, 1)
 		if err == nil {
 			return violate("INV-10", "%s/%d offset %d is delivered again after it was acked and the engine stopped gracefully", name, ds[0].Partition, ds[0].Offset)
@@ -133,13 +133,13 @@ func (j *judge) nothingLeft(e *engine.Engine) error {
 			return violate("INV-10", "consume: %v", err)
 		}
 	}
-	for k, copies := range j.delivered {
+	for k, copies := range c.delivered {
 		for _, o := range slices.Sorted(maps.Keys(copies))[:min(len(copies), replayed)] {
 			d, err := e.Replay(k.Topic, k.Partition, o)
 			if err != nil {
 				return violate("INV-04", "%v offset %d was delivered and cannot be replayed: %v", k, o, err)
 			}
-			if id, err := j.facts.identify(d); err != nil || id != copies[o] {
+			if id, err := c.facts.messageOf(d); err != nil || id != copies[o] {
 				return violate("INV-04", "%v offset %d was message %d and is replayed as %d: %v", k, o, copies[o], id, err)
 			}
 		}
@@ -148,17 +148,17 @@ func (j *judge) nothingLeft(e *engine.Engine) error {
 }
 
 // drain consumes and acks messages until the WAL is dispatched and every partition is settled.
-func (j *judge) drain(e *engine.Engine) error {
+func (c *checker) drain(e *engine.Engine) error {
 	for deadline := time.Now().Add(drainTimeout); ; {
 		took := 0
-		for _, name := range slices.Sorted(maps.Keys(j.facts.Topics)) {
-			n, err := j.take(e, name)
+		for _, name := range slices.Sorted(maps.Keys(c.facts.Topics)) {
+			n, err := c.take(e, name)
 			if err != nil {
 				return err
 			}
 			took += n
 		}
-		left := j.left(e)
+		left := c.left(e)
 		if left == "" {
 			return nil
 		}
@@ -171,7 +171,7 @@ func (j *judge) drain(e *engine.Engine) error {
 	}
 }
 
-func (j *judge) take(e *engine.Engine, topic string) (int, error) {
+func (c *checker) take(e *engine.Engine, topic string) (int, error) {
 	if _, err := e.Topic(topic); err != nil {
 		return 0, violate("INV-02", "topic %s, whose creation was acknowledged: %v", topic, err)
 	}
@@ -180,18 +180,18 @@ func (j *judge) take(e *engine.Engine, topic string) (int, error) {
 		return 0, violate("INV-02", "consume: %v", err)
 	}
 	for _, d := range ds {
-		id, err := j.facts.identify(d)
+		id, err := c.facts.messageOf(d)
 		if err == nil {
-			err = j.facts.holds(d, id)
+			err = c.facts.holds(d, id)
 		}
 		if err != nil {
 			return 0, err
 		}
 		k := engine.Key{Topic: d.Topic, Partition: d.Partition}
-		if j.delivered[k] == nil {
-			j.delivered[k] = map[int64]int{}
+		if c.delivered[k] == nil {
+			c.delivered[k] = map[int64]int{}
 		}
-		j.delivered[k][d.Offset] = id
+		c.delivered[k][d.Offset] = id
 		// the machine may stall for longer than a lease
 		if err := e.Ack(topic, d.Handle); err != nil && !errors.Is(err, engine.ErrLeaseGone) {
 			return 0, violate("INV-06", "ack of %v offset %d: %v", k, d.Offset, err)
@@ -201,11 +201,11 @@ func (j *judge) take(e *engine.Engine, topic string) (int, error) {
 }
 
 // left describes the messages not yet delivered and acked, or returns "" if there are none.
-func (j *judge) left(e *engine.Engine) string {
+func (c *checker) left(e *engine.Engine) string {
 	if in := e.Internals().Ingress(); in.Checkpoint < in.Next {
 		return fmt.Sprintf("%d WAL records are undispatched, starting at %d", in.Next-in.Checkpoint, in.Checkpoint)
 	}
-	for name := range j.facts.Topics {
+	for name := range c.facts.Topics {
 		view, err := e.Describe(name)
 		if err != nil {
 			return err.Error()
@@ -219,30 +219,22 @@ func (j *judge) left(e *engine.Engine) string {
 	return ""
 }
 
-// remove deletes a directory that this package created.
-func remove(dir string) error {
-	if err := os.RemoveAll(dir); err != nil {
-		return fmt.Errorf("realfs: %w", err)
-	}
-	return nil
-}
-
 // partition checks one partition's recovered state.
-func (j *judge) partition(k engine.Key) error {
-	opened, ok := j.recovered[k]
-	p := j.facts.part(k)
+func (c *checker) partition(k engine.Key) error {
+	opened, ok := c.recovered[k]
+	p := c.facts.part(k)
 	if !ok {
 		return violate("INV-11", "%v was drained but its consumer state was never opened", k)
 	}
-	last := int64(len(j.delivered[k]))
-	for o := range j.delivered[k] {
+	last := int64(len(c.delivered[k]))
+	for o := range c.delivered[k] {
 		last = max(last, o+1)
 	}
 	if n := max(last, opened.HW); n < p.Next {
 		return violate("INV-04", "%v: offset %d was confirmed, but the log ends at %d", k, p.Next-1, n)
 	}
 	floor, invariant := p.Durable, "INV-09"
-	switch j.crash {
+	switch c.crash {
 	case Killed:
 		floor, invariant = union(p.Durable, p.Written), "INV-08"
 	case Graceful:
@@ -252,23 +244,23 @@ func (j *judge) partition(k engine.Key) error {
 		return violate(invariant, "%v: offset %d was settled on the disk (frontier %d), the recovered frontier is %d", k, o, floor.Committed, opened.State.Committed)
 	}
 	for o := range max(last, p.Next) {
-		if err := j.offset(k, p, opened.State, o); err != nil {
+		if err := c.offset(k, p, opened.State, o); err != nil {
 			return err
 		}
 	}
-	return j.windows(k, p, opened.State)
+	return c.windows(k, p, opened.State)
 }
 
 // offset checks that an offset is either delivered, or settled after a client tried to ack it.
-func (j *judge) offset(k engine.Key, p *Part, recovered inflight.State, o int64) error {
-	_, again := j.delivered[k][o]
+func (c *checker) offset(k engine.Key, p *Part, recovered inflight.State, o int64) error {
+	_, again := c.delivered[k][o]
 	if !settled(recovered, o) {
 		if !again {
 			return violate("INV-02", "%v: offset %d was not settled and is not delivered", k, o)
 		}
 		return nil
 	}
-	j.verdict.Settled++
+	c.verdict.Settled++
 	if again {
 		return violate("INV-07", "%v: offset %d was settled in the recovered state but is delivered", k, o)
 	}
@@ -281,18 +273,18 @@ func (j *judge) offset(k engine.Key, p *Part, recovered inflight.State, o int64)
 // windows checks the age of the acks that the crash undid, using the same rules as package check. A
 // kill may undo only acks since the start of the last completed tick. A power loss may undo only
 // acks younger than about D + T plus the measured delays.
-func (j *judge) windows(k engine.Key, p *Part, recovered inflight.State) error {
-	f, invariant := j.facts, "INV-09"
-	safe, known := f.safe(j.crash)
-	if j.crash == Killed {
+func (c *checker) windows(k engine.Key, p *Part, recovered inflight.State) error {
+	f, invariant := c.facts, "INV-09"
+	safe, known := f.safe(c.crash)
+	if c.crash == Killed {
 		invariant = "INV-08"
 	}
 	for o, at := range p.Acked {
 		if settled(recovered, o) {
 			continue
 		}
-		j.verdict.Back++
-		j.verdict.Oldest = max(j.verdict.Oldest, f.At-at)
+		c.verdict.Back++
+		c.verdict.Oldest = max(c.verdict.Oldest, f.At-at)
 		if known && at < safe {
 			return violate(invariant, "%v: the ack of offset %d was lost; it was %v old, %v older than a crash may undo (D %v, longest tick or writeout %v, timer latency %v)",
 				k, o, f.At-at, safe-at, f.Interval, f.Longest, f.Late)
@@ -317,7 +309,7 @@ func (f *Facts) safe(c Crash) (at time.Duration, known bool) {
 
 // once checks that each message, having been produced once, is stored at most once, wherever the
 // crash hit (INV-15).
-func (j *judge) once() error {
+func (c *checker) once() error {
 	type place struct {
 		part   string
 		offset int64
@@ -331,14 +323,14 @@ func (j *judge) once() error {
 		at[id] = here
 		return nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(j.facts.Parts)) {
-		for _, o := range slices.Sorted(maps.Keys(j.facts.Parts[name].Copies)) {
-			if err := see(name, o, j.facts.Parts[name].Copies[o]); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(c.facts.Parts)) {
+		for _, o := range slices.Sorted(maps.Keys(c.facts.Parts[name].Copies)) {
+			if err := see(name, o, c.facts.Parts[name].Copies[o]); err != nil {
 				return err
 			}
 		}
 	}
-	for k, copies := range j.delivered { // order-free: every violation is reported in the same way
+	for k, copies := range c.delivered { // order-free: every violation is reported in the same way
 		for o, id := range copies {
 			if err := see(partName(k.Topic, k.Partition), o, id); err != nil {
 				return err
@@ -349,15 +341,15 @@ func (j *judge) once() error {
 }
 
 // owed checks that every accepted, unacked message is delivered (INV-02).
-func (j *judge) owed() error {
+func (c *checker) owed() error {
 	got := map[int]bool{}
-	for _, copies := range j.delivered {
+	for _, copies := range c.delivered {
 		for _, id := range copies {
 			got[id] = true
-			j.verdict.Delivered++
+			c.verdict.Delivered++
 		}
 	}
-	for id, m := range j.facts.Messages {
+	for id, m := range c.facts.Messages {
 		if m.Accepted && !m.AckTried && !got[id] {
 			return violate("INV-02", "message %d to %s was accepted, never acked, and is not delivered", id, m.Topic)
 		}

@@ -48,10 +48,6 @@ func (f *Facts) withAttemptsOf(later *Facts) *Facts {
 	return f
 }
 
-// Outcomes returns the number of possible outcomes of a power loss at the cut, or math.MaxUint64 if
-// there are too many to count.
-func (c *Cut) Outcomes() uint64 { return c.disk.CrashCount() }
-
 // Kill returns the image left by a process crash.
 func (c *Cut) Kill() *Image { return c.image(c.disk.Clone(), Killed) }
 
@@ -66,16 +62,6 @@ func (c *Cut) Draw(choose disk.Chooser) *Image {
 	d := c.disk.Clone()
 	d.PowerLoss(choose)
 	return c.image(d, PowerLoss)
-}
-
-// Enumerate calls yield with every distinct image that a power loss may leave, until yield returns
-// false.
-func (c *Cut) Enumerate(yield func(*Image) bool) {
-	for d := range c.disk.Crashes(0) {
-		if !yield(c.image(d, PowerLoss)) {
-			return
-		}
-	}
 }
 
 func (c *Cut) image(d *disk.Disk, crash Crash) *Image {

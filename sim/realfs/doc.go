@@ -1,16 +1,14 @@
 // Package realfs crash-tests the engine with real goroutines, the real clock and the operating
-// system's file system.
+// system's file system. FuzzEngine in package fuzz drives it.
 //
-//	session  A real engine runs in a real directory, with goroutines as clients. Package recorder
-//	         mirrors every change to a simulated disk. A [Ledger] records the clients' responses
-//	         and the engine's events.
-//	cut      At some changes, the recorded disk and the ledger are copied atomically.
+//	session  A real engine runs in a real directory. Package recorder mirrors every change to a
+//	         simulated disk, and a history records the clients' responses and the engine's events.
+//	cut      The recorded disk and the facts in the history are copied.
 //	image    A state that a crash at the cut may leave: the page cache after a process crash, or
-//	         an admissible subset of the unsynced data after a power loss. All such states are
-//	         checked if there are few, and otherwise a sample.
+//	         an admissible subset of the unsynced data after a power loss.
 //	check    The image is written to a real directory and opened by a real engine, whose
-//	         responses are compared with the ledger.
-//	restart  The next session starts from one of the images and its ledger.
+//	         responses are compared with the facts.
+//	restart  The next session starts from an image and its facts.
 //
 // Unlike in the simulator, goroutines and disks run freely here, so a failure may not be
 // reproducible. Both check the same invariants after a crash:

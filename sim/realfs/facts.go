@@ -11,46 +11,45 @@ import (
 	"narad/sim/model"
 )
 
-// Facts are what is known at one instant about messages (by number) and partitions (by name). They
-// are saved next to a failing image so that it can be checked again.
+// Facts are what is known at one instant about messages (by number) and partitions (by name).
 type Facts struct {
 	// partition count of each topic whose creation was acknowledged
-	Topics   map[string]int   `json:"topics"`
-	Messages []Message        `json:"messages"`
-	Parts    map[string]*Part `json:"partitions"` // by topic/partition
+	Topics   map[string]int
+	Messages []Message
+	Parts    map[string]*Part // by topic/partition
 
-	At       time.Duration `json:"at"` // time of the cut since the session started
-	Interval time.Duration `json:"interval"`
-	Longest  time.Duration `json:"longest"` // the session's longest tick or writeout
+	At       time.Duration // time of the cut since the session started
+	Interval time.Duration
+	Longest  time.Duration // the session's longest tick or writeout
 	// the session's worst timer latency
-	Late  time.Duration `json:"late"`
-	Ticks *Ticks        `json:"ticks"` // nil until a tick has completed
+	Late  time.Duration
+	Ticks *Ticks // nil until a tick has completed
 }
 
 // Ticks holds the times of the committer's last successful tick, relative to the session's start.
 type Ticks struct {
-	Began time.Duration `json:"began"`
-	Ended time.Duration `json:"ended"`
+	Began time.Duration
+	Ended time.Duration
 }
 
 // Message is a message that a client tried to produce.
 type Message struct {
-	Topic    string `json:"topic"`
-	Size     int    `json:"size"`
-	Accepted bool   `json:"accepted,omitempty"`
-	AckTried bool   `json:"ack_tried,omitempty"` // a client tried to ack some copy of it
+	Topic    string
+	Size     int
+	Accepted bool
+	AckTried bool // a client tried to ack some copy of it
 }
 
 // Part holds the facts about a partition, by offset.
 type Part struct {
-	Copies   map[int64]int  `json:"copies"`    // the delivered messages
-	AckTried map[int64]bool `json:"ack_tried"` // in any session
+	Copies   map[int64]int  // the delivered messages
+	AckTried map[int64]bool // in any session
 	// when each ack of this session returned
-	Acked map[int64]time.Duration `json:"acked"`
+	Acked map[int64]time.Duration
 	// the highest confirmed offset plus one
-	Next    int64          `json:"next"`
-	Written inflight.State `json:"written"` // known to be in the page cache
-	Durable inflight.State `json:"durable"` // known to be on disk
+	Next    int64
+	Written inflight.State // known to be in the page cache
+	Durable inflight.State // known to be on disk
 
 	taken inflight.State // the state that the committer read last
 }

@@ -32,9 +32,9 @@ func key(id int) []byte {
 	return fmt.Appendf(nil, "key-%d", id%7)
 }
 
-// identify returns the number of the delivered message. It fails unless the delivery equals that
+// messageOf returns the number of the delivered message. It fails unless the delivery equals that
 // message exactly.
-func (f *Facts) identify(d *engine.Delivery) (int, error) {
+func (f *Facts) messageOf(d *engine.Delivery) (int, error) {
 	var id int
 	if _, err := fmt.Sscanf(string(d.Payload[:min(len(d.Payload), 24)]), "%d:", &id); err != nil || id < 0 || id >= len(f.Messages) {
 		return 0, violate("INV-01", "%s/%d offset %d holds a message that was never produced: %.60q", d.Topic, d.Partition, d.Offset, d.Payload)

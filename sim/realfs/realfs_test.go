@@ -1,7 +1,6 @@
 package realfs
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,28 +12,9 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/inflight"
-	"narad/internal/testsize"
 	"narad/sim/disk"
 	"narad/sim/model"
 )
-
-// Real files recover from crashes under both disk personalities (INV-01, INV-02, INV-04,
-// INV-07…INV-11).
-func TestRounds(t *testing.T) {
-	var c Counts
-	for seed := range uint64(2) {
-		config := Config{Dir: t.TempDir(), Seed: seed, Personality: disk.Personality(seed), Run: 150 * time.Millisecond, Cuts: 2, Draws: 2, Enumerate: 4}
-		require.NoError(t, Round(config, &c))
-		left, err := os.ReadDir(config.Dir)
-		require.NoError(t, err)
-		require.Empty(t, left)
-	}
-	require.Equal(t, 4, c.Sessions)
-	require.Positive(t, c.Killed)
-	require.Positive(t, c.Power)
-	require.Positive(t, c.Delivered)
-	t.Logf("%+v", c)
-}
 
 // noSync is a file system that skips syncs of the files that forget selects.
 type noSync struct {
@@ -79,47 +59,33 @@ type noSyncFile struct{ vfs.File }
 
 func (noSyncFile) Sync() error { return nil }
 
-// A missing sync is detected. The failing image is saved and fails again when rechecked.
+// A missing sync is detected. TestCanary in package fuzz covers the WAL's.
 func TestPlanted(t *testing.T) {
-	testsize.Require(t, testsize.Default)
 	for name, c := range map[string]struct {
 		forget func(name string) bool
 		want   string
 	}{
-		"WAL":           {func(name string) bool { return strings.HasSuffix(name, ".wal") }, "INV-02 INV-11"},
 		"directories":   {func(name string) bool { return name == "." }, "INV-02 INV-04 INV-09 INV-11"},
 		"partition log": {func(name string) bool { return strings.HasSuffix(name, ".log") }, "INV-02 INV-04 INV-11"},
 		"acks":          {func(name string) bool { return name == "consumer.ahead" }, "INV-09"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wrap := func(files vfs.FS) vfs.FS { return noSync{files, c.forget} }
-			var counts Counts
-			var failure *Failure
-			for seed := uint64(1); seed < 20; seed++ {
-				err := Round(Config{Dir: t.TempDir(), Seed: seed, Sessions: 1, Run: 300 * time.Millisecond, Cuts: 12, Draws: 4, Enumerate: 1, wrapFS: wrap}, &counts)
-				if errors.As(err, &failure) {
-					break
-				}
-				require.NoError(t, err)
-			}
-			require.NotNil(t, failure, "%+v", counts)
+			end := stopped(t, func(files vfs.FS) vfs.FS { return noSync{files, c.forget} })
+			_, err := end.Least().Check(t.TempDir())
 			var violation *model.Violation
-			require.ErrorAs(t, failure, &violation)
-			require.Contains(t, c.want, violation.Invariant, failure)
-			for range 2 { // checking does not modify the saved image
-				_, err := Recheck(failure.Dir)
-				require.ErrorAs(t, err, &violation)
-				require.Contains(t, c.want, violation.Invariant, err)
-			}
+			require.ErrorAs(t, err, &violation)
+			require.Contains(t, c.want, violation.Invariant, err)
 		})
 	}
+	_, err := stopped(t, nil).Least().Check(t.TempDir())
+	require.NoError(t, err, "with every sync")
 }
 
-// stopped returns the image of a short session that stops gracefully. Of four messages, three are
+// stopped returns the last cut of a short session that stops gracefully. Of four messages, three are
 // delivered and two of those acked.
-func stopped(t *testing.T) *Image {
+func stopped(t *testing.T, between func(vfs.FS) vfs.FS) *Cut {
 	t.Helper()
-	s, err := Begin(t.TempDir(), nil, disk.Adversarial, engine.Options{})
+	s, err := Begin(t.TempDir(), nil, disk.Adversarial, engine.Options{}, between)
 	require.NoError(t, err)
 	require.NoError(t, s.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1}))
 	for range 4 {
@@ -138,13 +104,13 @@ func stopped(t *testing.T) *Image {
 	require.NoError(t, s.Ack(leases[2]), "the second one finds no lease")
 	end, err := s.Stop()
 	require.NoError(t, err)
-	return end.Stopped()
+	return end
 }
 
-// Judge detects each kind of mismatch between an image and the facts.
-func TestJudge(t *testing.T) {
-	image := stopped(t)
-	v, err := image.Judge(t.TempDir())
+// Check detects each kind of mismatch between an image and the facts.
+func TestCheck(t *testing.T) {
+	image := stopped(t, nil).Stopped()
+	v, err := image.Check(t.TempDir())
 	require.NoError(t, err)
 	require.Equal(t, Verdict{Delivered: 2, Settled: 2}, v)
 	for name, c := range map[string]struct {
@@ -167,7 +133,7 @@ func TestJudge(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			changed := &Image{image.disk, image.Crash, image.Facts.clone()}
 			c.change(changed.Facts, changed.Facts.Parts["t/0"])
-			_, err := changed.Judge(t.TempDir())
+			_, err := changed.Check(t.TempDir())
 			var violation *model.Violation
 			require.ErrorAs(t, err, &violation)
 			require.Equal(t, c.want, violation.Invariant, err)
@@ -175,17 +141,15 @@ func TestJudge(t *testing.T) {
 	}
 	killed := &Image{image.disk, Killed, image.Facts.clone()}
 	killed.Facts.Ticks, killed.Facts.Parts["t/0"].Acked[1] = &Ticks{Began: 2}, 1
-	_, err = killed.Judge(t.TempDir())
+	_, err = killed.Check(t.TempDir())
 	require.ErrorContains(t, err, "INV-08: t/0: the ack of offset 1 was lost")
 	killed.Facts.Parts["t/0"].Acked[1] = 2
-	_, err = killed.Judge(t.TempDir())
+	_, err = killed.Check(t.TempDir())
 	require.NoError(t, err, "since that tick began")
 	full := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(full, "x"), nil, 0o600))
-	_, err = image.Judge(full)
+	_, err = image.Check(full)
 	require.ErrorContains(t, err, "not empty")
-	_, err = Recheck(t.TempDir())
-	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
 func TestStates(t *testing.T) {

@@ -17,12 +17,23 @@ import (
 // recordRoot is the directory on the recorded disk that corresponds to the real data directory.
 const recordRoot = "data"
 
+// materialize writes d's data directory to the real directory dir, which must be empty or missing.
+func materialize(d *disk.Disk, dir string) error {
+	_, root, err := d.Lookup(d.Root(), recordRoot)
+	if err != nil {
+		// The crash came before the data directory was created.
+		d = disk.New(disk.Adversarial)
+		root = d.Root()
+	}
+	return d.Export(root, dir, nil)
+}
+
 // Session is one run of a real engine in a real directory, with a recorded disk. It is safe for
 // concurrent use.
 type Session struct {
-	engine *engine.Engine
-	record *recorder.FS
-	ledger *Ledger
+	engine  *engine.Engine
+	record  *recorder.FS
+	history *history
 
 	end  chan struct{} // closed when the session ends
 	done sync.WaitGroup
@@ -39,29 +50,24 @@ func (t Lease) key() engine.Key { return engine.Key{Topic: t.Topic, Partition: t
 
 // Begin starts a session in dir, which must be empty or missing, from an image and its facts. A nil
 // image means an empty disk with personality p. Begin overrides o.Env and o.Listener.
-func Begin(dir string, from *Image, p disk.Personality, o engine.Options) (*Session, error) {
-	return BeginThrough(dir, from, p, o, nil)
-}
-
-// BeginThrough is like Begin but inserts a file system between the engine and the recorder. Tests
-// use it to inject bugs.
-func BeginThrough(dir string, from *Image, p disk.Personality, o engine.Options, between func(vfs.FS) vfs.FS) (*Session, error) {
-	d, l := disk.New(p), newLedger(newFacts(), true)
+// Tests inject bugs with between, which may be nil: it wraps the files that the engine sees.
+func Begin(dir string, from *Image, p disk.Personality, o engine.Options, between func(vfs.FS) vfs.FS) (*Session, error) {
+	d, h := disk.New(p), newHistory(newFacts(), true)
 	if from != nil {
-		d, l = from.disk.Clone(), newLedger(from.Facts.after(from.Crash), from.Crash == PowerLoss)
+		d, h = from.disk.Clone(), newHistory(from.Facts.after(from.Crash), from.Crash == PowerLoss)
 	}
-	if err := Materialise(d, dir); err != nil {
+	if err := materialize(d, dir); err != nil {
 		return nil, err
 	}
-	l.facts.Interval, l.facts.Longest, l.facts.Late, l.facts.Ticks = cmp.Or(o.CommitInterval, time.Second), 0, 0, nil
-	s := &Session{ledger: l, end: make(chan struct{})}
+	h.facts.Interval, h.facts.Longest, h.facts.Late, h.facts.Ticks = cmp.Or(o.CommitInterval, time.Second), 0, 0, nil
+	s := &Session{history: h, end: make(chan struct{})}
 	s.record = recorder.New(vfs.OS{}, d, func(string) string { return recordRoot })
 	files := vfs.FS(s.record)
 	if between != nil {
 		files = between(files)
 	}
-	o.Env, o.Listener = l.world.WithFS(files), l.onEvent
-	l.do(func(*Facts) { l.began = l.world.Now(); l.probeStart = 0 })
+	o.Env, o.Listener = h.world.WithFS(files), h.onEvent
+	h.do(func(*Facts) { h.began = h.world.Now(); h.probeStart = 0 })
 	var err error
 	s.done.Go(s.watchSleep)
 	if s.engine, err = engine.Open(dir, o); err != nil {
@@ -79,7 +85,7 @@ func (s *Session) watchSleep() {
 			return
 		case <-t.C:
 		}
-		s.ledger.do(func(*Facts) { s.ledger.slept(true) })
+		s.history.do(func(*Facts) { s.history.slept(true) })
 	}
 }
 
@@ -88,29 +94,15 @@ func (s *Session) over() {
 	s.done.Wait()
 }
 
-// OnChange calls cut, atomically with a file change, whenever pick accepts the change's number. For
-// a multi-page write, pick is also consulted about the half-written state.
-func (s *Session) OnChange(pick func(n int) bool, cut func(*Cut)) {
-	s.record.OnChange(func(n int) {
-		if pick(n) {
-			cut(&Cut{s.record.Record().Clone(), s.ledger.snapshot()})
-		}
-	})
-	s.record.OnHalfway(pick, func(half *disk.Disk) { cut(&Cut{half, s.ledger.snapshot()}) })
-}
-
 // Cut returns the recorded disk and the facts at this instant.
 func (s *Session) Cut() *Cut {
 	// Read the guarantees before the disk, so that the disk backs all of them, and the attempts
 	// after it, so that none is missing.
-	before := s.ledger.snapshot()
+	before := s.history.snapshot()
 	d := s.record.Cut()
-	after := s.ledger.snapshot()
+	after := s.history.snapshot()
 	return &Cut{d, before.withAttemptsOf(after)}
 }
-
-// Changes returns the number of file changes and syncs so far.
-func (s *Session) Changes() int { return s.record.Changes() }
 
 // CreateTopic creates a topic unless it already exists.
 func (s *Session) CreateTopic(spec engine.TopicSpec) error {
@@ -121,13 +113,13 @@ func (s *Session) CreateTopic(spec engine.TopicSpec) error {
 	if err != nil {
 		return violate("INV-02", "creating topic %s failed: %v", spec.Name, err)
 	}
-	s.ledger.do(func(f *Facts) { f.Topics[spec.Name] = int(t.Partitions) })
+	s.history.do(func(f *Facts) { f.Topics[spec.Name] = int(t.Partitions) })
 	return nil
 }
 
 // Produce sends messages of the given sizes, as a batch if there are several.
 func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
-	first := s.ledger.trying(topic, sizes)
+	first := s.history.trying(topic, sizes)
 	batch := make([]engine.Message, len(sizes))
 	for i, size := range sizes {
 		batch[i] = engine.Message{Topic: topic, Partition: engine.Pin(partition), Key: key(first + i), Payload: payload(first+i, size)}
@@ -141,7 +133,7 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 	if err != nil {
 		return violate("INV-03", "produce failed on a healthy disk: %v", err)
 	}
-	s.ledger.accepted(first, len(sizes))
+	s.history.accepted(first, len(sizes))
 	return nil
 }
 
@@ -152,7 +144,7 @@ func (s *Session) Consume(topic string, partition int32, wait time.Duration, cou
 		return nil, violate("INV-02", "consume failed on a healthy disk: %v", err)
 	}
 	for _, d := range ds {
-		id, err := s.ledger.delivered(d)
+		id, err := s.history.delivered(d)
 		if err != nil {
 			return nil, err
 		}
@@ -163,10 +155,10 @@ func (s *Session) Consume(topic string, partition int32, wait time.Duration, cou
 
 // Ack acknowledges a message. It returns no error when the lease is gone.
 func (s *Session) Ack(t Lease) error {
-	s.ledger.ackTried(t)
+	s.history.ackTried(t)
 	err := s.engine.Ack(t.Topic, t.Handle)
 	if err == nil {
-		s.ledger.acked(t)
+		s.history.acked(t)
 	}
 	return settleError(t, err)
 }
@@ -200,8 +192,8 @@ func (s *Session) Stop() (*Cut, error) {
 	if err != nil {
 		return nil, violate("INV-10", "graceful stop failed on a healthy disk: %v", err)
 	}
-	s.ledger.stopped()
-	return s.Cut(), s.ledger.fault()
+	s.history.stopped()
+	return s.Cut(), s.history.fault()
 }
 
 // Abandon ends the session without recording its final state. Earlier cuts remain valid.
@@ -211,5 +203,5 @@ func (s *Session) Abandon() error {
 	if err != nil {
 		return fmt.Errorf("realfs: %w", err)
 	}
-	return s.ledger.fault()
+	return s.history.fault()
 }

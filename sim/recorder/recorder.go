@@ -30,13 +30,9 @@ type FS struct {
 	// Held shared by name changes and exclusively by directory syncs. Taken before mu.
 	names sync.RWMutex
 
-	mu      sync.Mutex // makes a change and its mirror atomic; guards the fields below
-	disk    *disk.Disk
-	twin    vfs.FS
-	changed func(n int)
-	wants   func(n int) bool
-	halfway func(half *disk.Disk)
-	n       int
+	mu   sync.Mutex // makes a change and its mirror atomic; guards the fields below
+	disk *disk.Disk
+	twin vfs.FS
 	// Per-file locks, keyed by real identity, held shared by writes and exclusively by syncs. Taken
 	// before mu.
 	syncing map[vfs.ID]*sync.RWMutex
@@ -52,42 +48,11 @@ func New(below vfs.FS, d *disk.Disk, place func(name string) string) *FS {
 	return &FS{below: below, place: place, disk: d, twin: disk.FS(d), syncing: map[vfs.ID]*sync.RWMutex{}}
 }
 
-// OnChange sets a callback that runs after each change or sync with its sequence number, starting
-// at 1. It runs atomically with the change, so it sees the record exactly as the change left it. It
-// may clone [FS.Record] but must not do I/O.
-func (r *FS) OnChange(changed func(n int)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.changed = changed
-}
-
-// pageSize is the granularity at which writes enter the Linux page cache.
-const pageSize = 4096
-
-// OnHalfway sets a callback that observes large writes half done, as a process crash during the
-// write would leave them. When a multi-page write is about to become change n and wants(n) is true,
-// halfway receives a copy of the record with only the write's first pages; n determines how many.
-func (r *FS) OnHalfway(wants func(n int) bool, halfway func(half *disk.Disk)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.wants, r.halfway = wants, halfway
-}
-
 // Cut returns a copy of the record at this moment.
 func (r *FS) Cut() *disk.Disk {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.disk.Clone()
-}
-
-// Record returns the record itself. It is stable only during the OnChange callback.
-func (r *FS) Record() *disk.Disk { return r.disk }
-
-// Changes returns the number of changes and syncs so far.
-func (r *FS) Changes() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.n
 }
 
 // syncLock returns the lock that excludes writes to a file while it is being synced.
@@ -109,7 +74,7 @@ func (r *FS) step(onReal, onRecord func() error) error {
 	if err := onReal(); err != nil {
 		return err
 	}
-	return r.mirror(onRecord)
+	return onRecord()
 }
 
 // rename is step for a name change.
@@ -117,16 +82,6 @@ func (r *FS) rename(onReal, onRecord func() error) error {
 	r.names.RLock()
 	defer r.names.RUnlock()
 	return r.step(onReal, onRecord)
-}
-
-// mirror applies a change to the record and reports it. The caller holds mu.
-func (r *FS) mirror(onRecord func() error) error {
-	err := onRecord()
-	r.n++
-	if r.changed != nil {
-		r.changed(r.n)
-	}
-	return err
 }
 
 // OpenRoot implements vfs.FS.
@@ -235,7 +190,7 @@ func (d *dir) Sync() error {
 	}
 	d.rec.mu.Lock()
 	defer d.rec.mu.Unlock()
-	return d.rec.mirror(d.twin.Sync)
+	return d.twin.Sync()
 }
 
 // Lock implements vfs.Dir.
@@ -291,32 +246,12 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	defer f.syncing.RUnlock()
 	f.rec.mu.Lock()
 	defer f.rec.mu.Unlock()
-	if err := f.showHalfway(p, off); err != nil {
-		return 0, err
-	}
 	n, err := f.real.WriteAt(p, off)
 	if n == 0 {
 		return n, err
 	}
-	twinErr := f.rec.mirror(func() error { _, err := f.twin.WriteAt(p[:n], off); return err })
+	_, twinErr := f.twin.WriteAt(p[:n], off)
 	return n, cmp.Or(err, twinErr)
-}
-
-// showHalfway passes a half-done copy of a multi-page write to halfway, if wants asks for it.
-func (f *file) showHalfway(p []byte, off int64) error {
-	r := f.rec
-	// page boundaries within the write or at its end
-	borders := int((off+int64(len(p)))/pageSize - off/pageSize)
-	if borders == 0 || r.wants == nil || !r.wants(r.n+1) {
-		return nil
-	}
-	done := (off/pageSize+1+int64(r.n%borders))*pageSize - off
-	half := r.disk.Clone()
-	if _, err := disk.Twin(disk.FS(half), f.twin).WriteAt(p[:done], off); err != nil {
-		return err
-	}
-	r.halfway(half)
-	return nil
 }
 
 // Truncate implements vfs.File.
@@ -344,7 +279,7 @@ func (f *file) Sync() error {
 	}
 	f.rec.mu.Lock()
 	defer f.rec.mu.Unlock()
-	return f.rec.mirror(f.twin.Sync)
+	return f.twin.Sync()
 }
 
 // Close implements vfs.File.

@@ -1,7 +1,6 @@
 package recorder
 
 import (
-	"bytes"
 	"sync"
 	"testing"
 
@@ -60,13 +59,10 @@ func (f slowFile) Sync() error {
 	return f.File.Sync()
 }
 
-// A write waits for a concurrent sync of its file. Every change is reported once, after it reaches
-// the record.
+// A write waits for a concurrent sync of its file. The sync therefore does not cover it.
 func TestWriteWaitsForSync(t *testing.T) {
 	var during func()
 	files := New(slowSync{vfs.OS{}, &during}, disk.New(disk.Adversarial), func(string) string { return "here" })
-	var reported, at []int // number of changes at the end of each write
-	files.OnChange(func(n int) { reported = append(reported, n) })
 	d := open(t, files)
 	f, err := d.Create("a")
 	require.NoError(t, err)
@@ -82,49 +78,15 @@ func TestWriteWaitsForSync(t *testing.T) {
 		beside.Go(func() {
 			close(began)
 			write("y")
-			at = append(at, files.Changes())
 		})
 		<-began
 	}
 	require.NoError(t, f.Sync())
 	beside.Wait()
-	require.Equal(t, []int{5}, at, "root, create, write, sync, and only then the write")
 	require.NoError(t, d.Sync())
-	require.Equal(t, []int{1, 2, 3, 4, 5, 6}, reported)
 	content, ok := files.Cut().DurableFile("here/a")
 	require.True(t, ok, "the directory has the name that it was given")
 	require.Equal(t, "x", string(content))
-}
-
-// A multi-page write is first exposed half done, and then applied in full.
-func TestHalfway(t *testing.T) {
-	files := New(vfs.OS{}, disk.New(disk.Adversarial), func(string) string { return "here" })
-	var sizes []int
-	files.OnHalfway(func(int) bool { return true }, func(half *disk.Disk) {
-		d, err := disk.FS(half).OpenRoot("here", false)
-		require.NoError(t, err)
-		b, err := vfs.ReadFile(d, "a", 1<<20)
-		require.NoError(t, err)
-		require.Equal(t, bytes.Repeat([]byte{1}, len(b)), b)
-		sizes = append(sizes, len(b))
-	})
-	d := open(t, files)
-	f, err := d.Create("a")
-	require.NoError(t, err)
-	defer f.Close()
-	for _, size := range []int{100, 5000, 100, 20000} {
-		at, err := f.Size()
-		require.NoError(t, err)
-		_, err = f.WriteAt(bytes.Repeat([]byte{1}, size), at)
-		require.NoError(t, err)
-	}
-	require.Len(t, sizes, 2, "writes within a page are whole or not there")
-	require.Equal(t, 4096, sizes[0])
-	require.Zero(t, sizes[1]%4096)
-	require.Greater(t, sizes[1], 5200)
-	size, err := f.Size()
-	require.NoError(t, err)
-	require.EqualValues(t, 25200, size)
 }
 
 // The record matches the real directory after any sequence of operations.

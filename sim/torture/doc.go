@@ -6,7 +6,7 @@
 // A cluster follows a [Plan] that kills, stops, partitions or replaces its nodes.
 //
 // SIGKILL leaves all written data in the page cache. Power losses are covered by the simulator and
-// by sim/realfs.
+// by sim/crash.
 //
 //	config.go   load and faults
 //	run.go      starting, draining and stopping a single node; kill.go kills it

@@ -14,10 +14,10 @@ import (
 	"narad/internal/dispatch"
 )
 
-// Ledger records the facts during a session. An attempt is recorded before the client makes it and
-// a response after the client receives it, so at any instant the ledger contains every attempt and
+// history records the facts during a session. An attempt is recorded before the client makes it and
+// a response after the client receives it, so at any instant it contains every attempt and
 // only guarantees that were actually given.
-type Ledger struct {
+type history struct {
 	world *env.Env // the engine's clock
 	began env.Instant
 	power bool // the session's initial state is durable
@@ -28,52 +28,52 @@ type Ledger struct {
 	probeStart time.Duration // when the latency probe's current sleep began
 }
 
-func newLedger(f *Facts, power bool) *Ledger {
+func newHistory(f *Facts, power bool) *history {
 	world := env.OS()
-	return &Ledger{world: world, began: world.Now(), power: power, facts: f}
+	return &history{world: world, began: world.Now(), power: power, facts: f}
 }
 
-func (l *Ledger) clock() time.Duration { return l.world.Now().Sub(l.began) }
+func (h *history) clock() time.Duration { return h.world.Now().Sub(h.began) }
 
 // probeInterval is how long the timer-latency probe asks to sleep.
 const probeInterval = 5 * time.Millisecond
 
 // slept records how late the probe is, or was, woken. If again is set, a new sleep begins.
-func (l *Ledger) slept(again bool) {
-	now := l.clock()
-	l.facts.Late = max(l.facts.Late, now-l.probeStart-probeInterval)
+func (h *history) slept(again bool) {
+	now := h.clock()
+	h.facts.Late = max(h.facts.Late, now-h.probeStart-probeInterval)
 	if again {
-		l.probeStart = now
+		h.probeStart = now
 	}
 }
 
 // snapshot returns the facts at this instant.
-func (l *Ledger) snapshot() *Facts {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.slept(false) // the probe may be overdue right now
-	f := l.facts.clone()
-	f.At = l.clock()
+func (h *history) snapshot() *Facts {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.slept(false) // the probe may be overdue right now
+	f := h.facts.clone()
+	f.At = h.clock()
 	return f
 }
 
 // do changes the facts.
-func (l *Ledger) do(change func(*Facts)) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	change(l.facts)
+func (h *history) do(change func(*Facts)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	change(h.facts)
 }
 
 // fault returns the first event that the engine must not report, as an error.
-func (l *Ledger) fault() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.wrong
+func (h *history) fault() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.wrong
 }
 
 // trying records messages that a client is about to send. It returns the number of the first.
-func (l *Ledger) trying(topic string, sizes []int) (first int) {
-	l.do(func(f *Facts) {
+func (h *history) trying(topic string, sizes []int) (first int) {
+	h.do(func(f *Facts) {
 		first = len(f.Messages)
 		for _, size := range sizes {
 			f.Messages = append(f.Messages, Message{Topic: topic, Size: size})
@@ -82,8 +82,8 @@ func (l *Ledger) trying(topic string, sizes []int) (first int) {
 	return first
 }
 
-func (l *Ledger) accepted(first, count int) {
-	l.do(func(f *Facts) {
+func (h *history) accepted(first, count int) {
+	h.do(func(f *Facts) {
 		for i := range count {
 			f.Messages[first+i].Accepted = true
 		}
@@ -91,9 +91,9 @@ func (l *Ledger) accepted(first, count int) {
 }
 
 // delivered records a delivery and returns the number of the message.
-func (l *Ledger) delivered(d *engine.Delivery) (id int, err error) {
-	l.do(func(f *Facts) {
-		if id, err = f.identify(d); err == nil {
+func (h *history) delivered(d *engine.Delivery) (id int, err error) {
+	h.do(func(f *Facts) {
+		if id, err = f.messageOf(d); err == nil {
 			err = f.holds(d, id)
 		}
 	})
@@ -110,21 +110,21 @@ func (f *Facts) holds(d *engine.Delivery, id int) error {
 	return nil
 }
 
-func (l *Ledger) ackTried(t Lease) {
-	l.do(func(f *Facts) {
+func (h *history) ackTried(t Lease) {
+	h.do(func(f *Facts) {
 		f.Messages[t.Message].AckTried = true
 		f.part(t.key()).AckTried[t.Handle.Offset] = true
 	})
 }
 
 // acked records an accepted ack after it has returned.
-func (l *Ledger) acked(t Lease) {
-	l.do(func(f *Facts) { f.part(t.key()).Acked[t.Handle.Offset] = l.clock() })
+func (h *history) acked(t Lease) {
+	h.do(func(f *Facts) { f.part(t.key()).Acked[t.Handle.Offset] = h.clock() })
 }
 
 // stopped records a graceful stop: every acked message is durable.
-func (l *Ledger) stopped() {
-	l.do(func(f *Facts) {
+func (h *history) stopped() {
+	h.do(func(f *Facts) {
 		for _, p := range f.Parts {
 			acked := inflight.State{Committed: -1}
 			for o := range p.Acked {
@@ -138,35 +138,35 @@ func (l *Ledger) stopped() {
 }
 
 // onEvent is the engine's listener.
-func (l *Ledger) onEvent(v engine.Event) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.wrong == nil {
-		l.wrong = unhealthy(v)
+func (h *history) onEvent(v engine.Event) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.wrong == nil {
+		h.wrong = unhealthy(v)
 	}
 	switch v := v.(type) {
 	case dispatch.Dispatched:
-		p := l.facts.part(v.Key)
+		p := h.facts.part(v.Key)
 		p.Next = max(p.Next, v.Offset+1)
 	case dispatch.Recognised:
-		p := l.facts.part(v.Key)
+		p := h.facts.part(v.Key)
 		p.Next = max(p.Next, v.Offset+1)
 	case event.LeaseTableOpened:
-		p := l.facts.part(v.Key)
+		p := h.facts.part(v.Key)
 		p.Written = union(p.Written, v.State)
-		if l.power {
+		if h.power {
 			p.Durable = p.Written
 		}
 	case event.ConsumerSnapshot:
-		l.facts.part(v.Key).taken = inflight.State{Committed: v.State.Committed, Ahead: slices.Clone(v.State.Ahead)}
+		h.facts.part(v.Key).taken = inflight.State{Committed: v.State.Committed, Ahead: slices.Clone(v.State.Ahead)}
 	case event.Consumer:
-		l.onCommitterEvent(v.Event)
+		h.onCommitterEvent(v.Event)
 	}
 }
 
-func (l *Ledger) onCommitterEvent(v committer.Event) {
+func (h *history) onCommitterEvent(v committer.Event) {
 	part := func(k base.Key) *Part {
-		return l.facts.part(k)
+		return h.facts.part(k)
 	}
 	switch v := v.(type) {
 	case committer.Primed:
@@ -180,12 +180,12 @@ func (l *Ledger) onCommitterEvent(v committer.Event) {
 	case committer.WrittenOut:
 		if p := part(v.Key); v.Err == nil {
 			p.Durable = p.Written
-			l.facts.Longest = max(l.facts.Longest, v.End.Sub(v.Start))
+			h.facts.Longest = max(h.facts.Longest, v.End.Sub(v.Start))
 		}
 	case committer.TickDone:
-		l.facts.Longest = max(l.facts.Longest, v.Took)
-		if began := v.Start.Sub(l.began); v.Failed == 0 {
-			l.facts.Ticks = &Ticks{began, began + v.Took}
+		h.facts.Longest = max(h.facts.Longest, v.Took)
+		if began := v.Start.Sub(h.began); v.Failed == 0 {
+			h.facts.Ticks = &Ticks{began, began + v.Took}
 		}
 	}
 }
