@@ -54,9 +54,7 @@ type search[S comparable] struct {
 
 // All explores breadth first until it finds a violation, exhausts the state space or reaches limit
 // states.
-func All[S comparable](m Model[S], limit int) Result { return visit(m, limit).Result }
-
-func visit[S comparable](m Model[S], limit int) *search[S] {
+func All[S comparable](m Model[S], limit int) Result {
 	began := time.Now()
 	s := &search[S]{model: m, slots: make([]int32, 1<<16), seed: maphash.MakeSeed()}
 	s.add(m.Start(), -1)
@@ -77,7 +75,7 @@ func visit[S comparable](m Model[S], limit int) *search[S] {
 	}
 	s.Complete = s.Violation == "" && len(s.states) < limit
 	s.States, s.Took = len(s.states), time.Since(began)
-	return s
+	return s.Result
 }
 
 // trace walks back from a state and describes each step that led to it.
