@@ -24,6 +24,7 @@ import (
 
 // BenchmarkForwardedAck forwards acks for live leases over TLS, with both ends in this process. A
 // window of 4 is the rejected design (PERF-10). The widest window makes one call per ack (PERF-11).
+// The benchmark counts the calls that acks cost (PERF-12).
 func BenchmarkForwardedAck(b *testing.B) {
 	for _, callers := range []int{1, 16, 512} {
 		for _, window := range []int{4, 128, 1 << 20} {

@@ -148,7 +148,8 @@ func TestNotificationOvertakesTheResponse(t *testing.T) {
 	})
 }
 
-// TOK-17, TOK-24, TOK-25, Q-30. Rule WindowInTTL, Rule ShareOnlyIfLong, Rule LongestTTL.
+// TOK-17, TOK-24, TOK-25, Q-30. Rule WindowInTTL, Rule ShareOnlyIfLong, Rule LongestTTL. Consumers
+// that park together cost one registration (PERF-15).
 func TestSharing(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		free := s.addMessages(0, 2)
