@@ -133,7 +133,7 @@ func (r *run) newMessageTo(topic string, rng *rand.Rand) (client.Outgoing, int) 
 // is not counted. The caller must hold mu.
 func (r *run) noteStatus(l *server, what string, err error) {
 	var e *client.Error
-	if !errors.As(err, &e) || r.history.evidence != nil { // the owner of a Traffic judges statuses
+	if !errors.As(err, &e) || r.callerChecksStatuses {
 		return
 	}
 	expected := r.expects(e.Status)

@@ -20,9 +20,12 @@ type clusterRun struct {
 	*run
 	cluster *testcluster.Cluster
 	servers map[*testcluster.Node]*server // the running nodes
-	known   clusterHistory
-	figures [][2]string
-	logs    []*testcluster.Process // every process ever started
+	// partitions lists every partition, and owned those of each node. owned is emptied when moves
+	// begin, because the owners are unknown from then on.
+	partitions []Partition
+	owned      map[string][]Partition
+	figures    [][2]string
+	logs       []*testcluster.Process // every process ever started
 }
 
 // runCluster is Run for more than one node.
@@ -38,7 +41,7 @@ func (r *run) runCluster() (*Report, error) {
 		return nil, err
 	}
 	c := &clusterRun{run: r, cluster: nodes, servers: map[*testcluster.Node]*server{}}
-	c.known.once, r.history.cluster = r.Plan == Calm, &c.known
+	r.history.evidence = &evidence{run: r, realTime: true, exactlyOnce: r.Plan == Calm}
 	defer c.cleanUp()
 	if err := c.boot(nodes.Nodes...); err != nil {
 		return nil, err
@@ -110,7 +113,8 @@ func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
 	if !n.Running() {
 		return fmt.Errorf("torture: %s exited unexpectedly:\n%s", n.ID, l.process.Log())
 	}
-	if l.ending.Store(true); how == killed {
+	l.ending.Store(true)
+	if how == killed {
 		c.killed++
 		err = n.Kill()
 	} else {
@@ -127,10 +131,51 @@ func (c *clusterRun) end(n *testcluster.Node, how faultKind) (err error) {
 	return err
 }
 
+// faultKind is a fault that a plan injects.
+type faultKind string
+
+const (
+	killed  faultKind = "kill"
+	stopped faultKind = "stop"
+	moving  faultKind = "moves"
+	cutOff  faultKind = "network partition"
+)
+
+// cutLinger is how long a link may stay silent after a network partition heals, while TCP backs
+// off.
+const cutLinger = 10 * time.Second
+
 // noteFault records a fault that ends now.
 func (c *clusterRun) noteFault(kind faultKind, node string, from time.Duration) {
-	c.known.faults = append(c.known.faults, fault{kind, node, from, c.clock()})
+	e := c.history.evidence
+	e.Faults = append(e.Faults, c.effectsOf(kind, node, from, c.clock())...)
 	c.reportProgress("under load")
+}
+
+// effectsOf returns what the delivery contract allows after a fault.
+func (c *clusterRun) effectsOf(kind faultKind, node string, from, to time.Duration) []Fault {
+	onOwned := Fault{Cause: string(kind), Partitions: c.owned[node], From: from, To: to, certain: true}
+	onAll := onOwned
+	onAll.Partitions = c.partitions
+
+	switch kind {
+	case stopped:
+		onOwned.Effects = EndsLeases
+		return []Fault{onOwned}
+	case killed:
+		onOwned.Effects = EndsLeases | UndoesAcks
+		onOwned.Since = from - c.Window
+		// The node was also committing the messages that it had accepted, to any partition.
+		onAll.Effects = HidesCommits | Unavailable
+		return []Fault{onOwned, onAll}
+	case cutOff:
+		onAll.Effects = HidesCommits | Unavailable
+		onAll.linger = cutLinger
+	case moving:
+		onAll.Effects = EndsLeases | RepeatsForwards
+		onAll.repeated = true
+	}
+	return []Fault{onAll}
 }
 
 // await waits until check returns nil.
@@ -179,10 +224,13 @@ func (c *clusterRun) learnOwners() error {
 	if err := c.awaitBalance(); err != nil {
 		return err
 	}
-	c.known.owners = map[copyID]string{}
 	return await("the owners", testcluster.Timeout, func() error {
+		c.partitions = nil
+		c.owned = map[string][]Partition{}
 		return c.eachPartition(func(topic string, p client.PartitionStats) error {
-			c.known.owners[copyID{topic: topic, partition: p.Index}] = p.Owner
+			partition := Partition{topic, p.Index}
+			c.partitions = append(c.partitions, partition)
+			c.owned[p.Owner] = append(c.owned[p.Owner], partition)
 			return nil
 		})
 	})

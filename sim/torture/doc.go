@@ -8,15 +8,8 @@
 // SIGKILL leaves all written data in the page cache. Power losses are covered by the simulator and
 // by sim/crash.
 //
-//	config.go   load and faults
-//	run.go      starting, draining and stopping a single node; kill.go kills it
-//	disk.go     disk faults
-//	clients.go  producers and consumers
-//	history.go  what the clients observed, and interval-based checks on it
-//	tracked.go  what clients do in tracked topics; retries.go checks it
-//	linear.go   the same history checked by porcupine, one stored copy at a time
-//	cluster.go  a cluster's nodes; plans.go and replace.go inject its faults
-//	faults.go   the checks that differ in a cluster
-//	traffic.go  the clients and checks for a cluster that the caller runs; evidence.go has its rules
-//	report.go   results as text and HTML
+// A run records a history of requests and responses (history.go), which is checked by time
+// intervals and, one stored copy at a time, by porcupine. In a cluster, an anomaly is excused only
+// by a recorded [Fault] whose effects allow it (evidence.go). [Traffic] offers the same clients and
+// checks to a caller that runs its own cluster.
 package torture

@@ -45,6 +45,23 @@ type Fault struct {
 	Node            string
 	Partitions      []Partition
 	Since, From, To time.Duration
+
+	// The remaining fields describe the faults of this package's own cluster runs.
+
+	// certain: the leases did end, so that a lease that outlives the fault is a violation.
+	certain bool
+	// repeated: the fault may have ended any number of a copy's leases, not just one.
+	repeated bool
+	// linger is how long after To commits may still fail or go unconfirmed.
+	linger time.Duration
+}
+
+// end returns the last time at which the fault can have had the effect.
+func (f *Fault) end(effect Effect) time.Duration {
+	if effect == HidesCommits || effect == Unavailable {
+		return f.To + f.linger
+	}
+	return f.To
 }
 
 func (f *Fault) hits(c copyID) bool {
@@ -55,37 +72,56 @@ func (f *Fault) hits(c copyID) bool {
 // anomaly.
 type Evidence struct {
 	Faults []Fault
-	// Destroyed returns the fault that destroyed a stored copy of the payload, or "".
+	// Destroyed returns the fault that destroyed a stored copy of the payload, or "". It may be nil.
 	Destroyed func(payload string) (cause string)
-	// Excused is called for each anomaly that a fault explains.
+	// Excused is called for each anomaly that a fault explains. It may be nil.
 	Excused func(anomaly, cause string)
 }
 
 // evidence applies the contract to an Evidence. The nil value explains nothing.
+//
+// A cluster's client does not know which process granted a lease. The history is therefore treated
+// as coming from one process, and redeliveries are explained by faults on the partition's owner.
+// Leases and ack responses are checked only by porcupine.
 type evidence struct {
 	Evidence
 	run *run
+	// realTime is set for real processes, which can time out on each other without any fault
+	// whenever the machine is busy.
+	realTime bool
+	// exactlyOnce is set if there are no faults or nacks, so that no copy may be delivered twice.
+	exactlyOnce bool
 }
 
-// find returns the cause of the first matching fault that has the effect and overlaps the interval.
-func (e *evidence) find(effect Effect, from, to time.Duration, matches func(*Fault) bool) string {
+// first returns the first matching fault that has the effect and overlaps the interval, or nil.
+func (e *evidence) first(effect Effect, from, to time.Duration, matches func(*Fault) bool) *Fault {
 	for i := range e.Faults {
-		if f := &e.Faults[i]; f.Effects&effect != 0 && f.To >= from && f.From <= to && matches(f) {
-			return f.Cause
+		f := &e.Faults[i]
+		overlaps := f.end(effect) >= from && f.From <= to
+		if f.Effects&effect != 0 && overlaps && matches(f) {
+			return f
 		}
+	}
+	return nil
+}
+
+// find is like first, but returns the fault's cause, or "".
+func (e *evidence) find(effect Effect, from, to time.Duration, matches func(*Fault) bool) string {
+	if f := e.first(effect, from, to, matches); f != nil {
+		return f.Cause
 	}
 	return ""
 }
 
 func (e *evidence) excuse(anomaly, cause string) bool {
-	if cause != "" {
+	if cause != "" && e.Excused != nil {
 		e.Excused(anomaly, cause)
 	}
 	return cause != ""
 }
 
 func (e *evidence) explainsLoss(message int) bool {
-	if e == nil {
+	if e == nil || e.Destroyed == nil {
 		return false
 	}
 	for payload, number := range e.run.payloads {
@@ -96,9 +132,14 @@ func (e *evidence) explainsLoss(message int) bool {
 	return false
 }
 
-func (e *evidence) explainsRedelivery(s *settleOp, d *delivery) bool {
+// undoing returns a fault that can have undone request s before delivery d, or nil.
+func (e *evidence) undoing(s *settleOp, d *delivery) *Fault {
 	undoes := func(f *Fault) bool { return f.hits(d.copy) && s.ret >= f.Since }
-	return e.excuse("ack undone", e.find(UndoesAcks, s.call, d.ret, undoes))
+	f := e.first(UndoesAcks, s.call, d.ret, undoes)
+	if f != nil {
+		e.excuse("ack undone", f.Cause)
+	}
+	return f
 }
 
 // explainsCopies applies "When a message is stored twice" in docs/reference/produce-anywhere.md.
@@ -159,7 +200,10 @@ func (e *evidence) explainsHaste(from, to time.Duration) bool {
 
 // losesResponses reports whether a response from one node to another may have been lost.
 func (e *evidence) losesResponses(from, to time.Duration) bool {
-	return e != nil && e.find(HidesCommits, from, to, anywhere) != ""
+	if e == nil {
+		return false
+	}
+	return e.realTime || e.find(HidesCommits, from, to, anywhere) != ""
 }
 
 // diverged reports whether a position's log was replaced while or after it was leased.
@@ -194,11 +238,16 @@ func (e *evidence) leaseEnds(leases []*lease, until time.Duration) (ends []Fault
 	for _, l := range leases {
 		from = min(from, l.delivery.call)
 	}
-	e.find(EndsLeases, from, until, func(f *Fault) bool {
-		if f.hits(leases[0].delivery.copy) {
-			ends = append(ends, *f)
+	for _, f := range e.Faults {
+		overlaps := f.To >= from && f.From <= until
+		if f.Effects&EndsLeases == 0 || !overlaps || !f.hits(leases[0].delivery.copy) {
+			continue
 		}
-		return false
-	})
+		times := 1
+		if f.repeated {
+			times = len(leases)
+		}
+		ends = append(ends, slices.Repeat([]Fault{f}, times)...)
+	}
 	return ends
 }

@@ -92,8 +92,7 @@ type history struct {
 	settled       []settleOp
 	deaths        []death         // by process; no entry for one that is still running
 	sentAt        []time.Duration // by message
-	cluster       *clusterHistory // nil in single-node mode
-	evidence      *evidence       // replaces cluster and deaths in the history of a [Traffic]
+	evidence      *evidence       // replaces deaths in a cluster; nil for a single node
 
 	hasLimit     map[string]bool // the topics that have a dead-letter topic, at least in the end
 	idempotent   map[int]bool    // by message
@@ -182,12 +181,13 @@ func (c *checker) storedOnce(message int, copies []copyID) {
 	case len(sources) < 2:
 	case c.mayBeRedriven(message, sources):
 		c.endsOnce(message, copies)
-	case c.idempotent[message]:
-		if c.findings.doubles++; !c.evidence.explainsCopies(message, sources, c.byCopy) {
-			c.violation("RTY-12: message %d has an ID and was delivered from %d copies: %v", message, len(sources), sources)
-		}
 	default:
-		if c.findings.doubles++; !c.mayBeRerouted(message, sources) {
+		c.findings.doubles++
+		switch {
+		case c.evidence.explainsCopies(message, sources, c.byCopy):
+		case c.idempotent[message]:
+			c.violation("RTY-12: message %d has an ID and was delivered from %d copies: %v", message, len(sources), sources)
+		default:
 			c.violation("message %d was produced once and is stored %d times: %v", message, len(sources), sources)
 		}
 	}
@@ -303,16 +303,15 @@ func (c *checker) possiblyLiveUntil(l *lease, before *settleOp) time.Duration {
 	return end
 }
 
-// leasing checks the leases of one copy.
+// leasing checks the leases of one copy. In a cluster that is mostly left to porcupine.
 func (c *checker) leasing(leases []*lease) {
 	switch {
-	case c.evidence != nil: // left to porcupine
-	case c.cluster == nil:
+	case c.evidence == nil:
 		for _, l := range leases {
 			c.settles(l)
 		}
 		c.exclusive(leases)
-	case c.cluster.once && len(leases) > 1:
+	case c.evidence.exactlyOnce && len(leases) > 1:
 		c.violation("%v was delivered %d times without a cause", leases[0].delivery.copy, len(leases))
 	}
 }
@@ -382,12 +381,10 @@ func (c *checker) redelivered(s *settleOp, d *delivery, rule, what string) {
 	var why string
 	switch age := c.deathOf(s.process) - s.ret; {
 	case c.evidence != nil:
-		if !c.evidence.explainsRedelivery(s, d) {
+		if f := c.evidence.undoing(s, d); f != nil {
+			c.noteUndone(f.From - s.ret)
+		} else {
 			why = "without a cause"
-		}
-	case c.cluster != nil:
-		if !c.undoneInCluster(s, d) {
-			why = fmt.Sprintf("though no kill of %s explains it", c.cluster.ownerOf(d.copy))
 		}
 	case d.process == s.process:
 		why = "by the same process"

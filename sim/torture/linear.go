@@ -91,13 +91,12 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 			add(in, [...]model.CopyOutput{unknown: model.Unknown, ok: model.OK, refused: model.Gone}[s.outcome])
 		}
 	}
-	if h.cluster != nil {
-		for _, f := range h.cluster.leaseEnds(leases, time.Duration(latest(ops))) {
-			add(model.CopyInput{Op: model.OpCrash, Call: int64(f.from), Ret: int64(f.to)}, model.OK)
-		}
-	}
 	for _, f := range h.evidence.leaseEnds(leases, time.Duration(latest(ops))) {
-		add(model.CopyInput{Op: model.OpCrash, Call: int64(f.From), Ret: int64(f.To)}, model.Unknown)
+		out := model.Unknown
+		if f.certain {
+			out = model.OK
+		}
+		add(model.CopyInput{Op: model.OpCrash, Call: int64(f.From), Ret: int64(f.To)}, out)
 	}
 	last := -1
 	for _, process := range sortedProcesses(processes) {

@@ -109,7 +109,7 @@ func (c *clusterRun) sendTo(down *testcluster.Node) (number int, result outcome)
 	c.history.idempotent[number] = false
 	c.mu.Unlock()
 	for p := range c.Partitions {
-		if c.known.ownerOf(copyID{topic: m.Topic, partition: p}) == down.ID {
+		if slices.Contains(c.owned[down.ID], Partition{m.Topic, p}) {
 			m.Partition = &p
 		}
 	}

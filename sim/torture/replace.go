@@ -21,6 +21,7 @@ const (
 
 // replace swaps each original node for a new one, up to Config.Kills of them.
 func (c *clusterRun) replace() error {
+	c.owned = nil // a node that has handed over its partitions takes no leases with it when it stops
 	defer c.noteFault(moving, "", c.clock())
 	for _, old := range c.running()[:min(c.Kills, c.Nodes)] {
 		began := time.Now()

@@ -97,11 +97,8 @@ func (c *checker) mayBeUncounted(l *lease) bool {
 	}
 	d := l.delivery
 	from, to := d.call, d.ret+time.Second
-	switch {
-	case c.evidence != nil:
+	if c.evidence != nil {
 		return c.evidence.excuse("expiry not counted", c.evidence.find(^SkewsClock, from, to, anywhere))
-	case c.cluster != nil:
-		return slices.ContainsFunc(c.cluster.faults, func(f fault) bool { return f.to >= from && f.from <= to })
 	}
 	return d.process < len(c.deaths) && c.deaths[d.process].stopped > c.visibility/2
 }
@@ -149,7 +146,7 @@ func (c *checker) failuresFrom(l *lease, by time.Duration) int {
 		return c.expiries(d.copy.topic, 0, d.call, by)
 	case slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb.fails() && s.outcome != refused && s.call <= by }):
 		return 1 + c.expiries(d.copy.topic, 0, d.call, by)
-	case c.cluster == nil && d.process < len(c.deaths) && c.deaths[d.process].over < d.call+c.visibility:
+	case d.process < len(c.deaths) && c.deaths[d.process].over < d.call+c.visibility:
 		return c.expiries(d.copy.topic, 0, d.call, by) // a restart ended it
 	}
 	return c.expiries(d.copy.topic, 1, d.call, by)
@@ -159,8 +156,7 @@ func (c *checker) failuresFrom(l *lease, by time.Duration) int {
 // that clients saw. Each takes a visibility timeout, and each unseen one a lost response.
 func (c *checker) expiries(topic string, seen int, from, to time.Duration) int {
 	limit := int((to - from) / c.visibility)
-	// Real nodes can time out on each other whenever the machine is busy.
-	if c.cluster != nil || c.evidence.losesResponses(from, to) {
+	if c.evidence.losesResponses(from, to) {
 		return limit
 	}
 	// A server may still serve a consume after its client has left.
@@ -178,14 +174,9 @@ func (c *checker) expiries(topic string, seen int, from, to time.Duration) int {
 // disturbed reports whether a fault in an interval may have ended a copy's lease or undone a
 // change.
 func (c *checker) disturbed(copy copyID, from, to time.Duration) bool {
-	switch {
-	case c.evidence != nil:
-		return c.evidence.find(EndsLeases|UndoesAcks|Diverges, from, to, func(f *Fault) bool { return f.hits(copy) }) != ""
-	case c.cluster != nil:
-		return slices.ContainsFunc(c.cluster.faults, func(f fault) bool {
-			hits := f.kind == moving || f.node == c.cluster.ownerOf(copy) || c.cluster.movedBefore(f)
-			return hits && f.kind != cutOff && f.to >= from && f.from <= to
-		})
+	if c.evidence != nil {
+		hits := func(f *Fault) bool { return f.hits(copy) }
+		return c.evidence.first(EndsLeases|UndoesAcks|Diverges, from, to, hits) != nil
 	}
 	return slices.ContainsFunc(c.deaths, func(d death) bool { return d.over >= from && d.at <= to })
 }
@@ -231,7 +222,8 @@ func (c *checker) deadLetters(message int, sources, letters []copyID) {
 		d := leasesOf(c.byCopy[letter], message)[0].delivery
 		seen = max(seen, d.ret)
 		if !c.explainsDeath(d.dead, message, sources, d.ret) {
-			c.violation("RTY-09: message %d is the dead letter %v with %+v, but did not fail like that", message, letter, d.dead)
+			c.violation("RTY-09: message %d was dead-lettered to %v as %+v, but the history has no such failures",
+				message, letter, d.dead)
 		}
 	}
 	died := 0
@@ -263,17 +255,13 @@ func (c *checker) explainsDeath(note *client.DeadLetter, message int, sources []
 // letter. On its way a dead letter can also be stored twice, like any message.
 func (c *checker) mayBeForwardedAgain(message int, sources, letters []copyID, seen time.Duration) bool {
 	sent := c.sentAt[message]
-	switch {
-	case c.evidence != nil:
+	if c.evidence != nil {
 		return c.evidence.explainsLetters(sent, seen, sources, letters)
-	case c.cluster != nil:
-		return c.mayBeRerouted(message, letters) || slices.ContainsFunc(c.cluster.faults, func(f fault) bool {
-			atOwner := slices.ContainsFunc(sources, func(source copyID) bool { return c.cluster.ownerOf(source) == f.node })
-			return (f.kind == moving || f.kind == killed && atOwner) && f.to >= sent && f.from <= seen
-		})
 	}
 	return slices.ContainsFunc(c.deaths, func(d death) bool {
-		return d.over >= sent && (!d.graceful && d.at <= seen || d.diskFailed && d.at-d.stopped <= seen)
+		killed := !d.graceful && d.at <= seen
+		diskFailed := d.diskFailed && d.at-d.stopped <= seen
+		return d.over >= sent && (killed || diskFailed)
 	})
 }
 

@@ -37,9 +37,10 @@ type run struct {
 	clients sync.WaitGroup
 	backlog atomic.Int64
 	// retryPause follows a request that found no server.
-	retryPause time.Duration
-	batches    bool        // some produces are batches
-	tracking   atomic.Bool // the topics that will be tracked are so by now
+	retryPause           time.Duration
+	batches              bool        // some produces are batches
+	callerChecksStatuses bool        // set for a Traffic
+	tracking             atomic.Bool // the topics that will be tracked are so by now
 
 	mu          sync.Mutex // guards the fields below
 	history     history

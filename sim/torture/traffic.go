@@ -11,7 +11,7 @@ import (
 )
 
 // Traffic is torture's producers, consumers and checks, for a cluster that the caller runs and
-// injects faults into. The caller creates the topics and judges HTTP statuses. Traffic is safe for
+// injects faults into. The caller creates the topics and checks HTTP statuses. Traffic is safe for
 // concurrent use, and works in a testing/synctest bubble.
 type Traffic struct{ r *run }
 
@@ -20,7 +20,10 @@ type Traffic struct{ r *run }
 func NewTraffic(c Config, batches bool) *Traffic {
 	c.Nodes = 3 // any cluster
 	r := newRun(context.Background(), c)
-	r.batches, r.retryPause, r.history.evidence = batches, 100*time.Millisecond, &evidence{run: r}
+	r.batches = batches
+	r.retryPause = 100 * time.Millisecond
+	r.callerChecksStatuses = true
+	r.history.evidence = &evidence{run: r}
 	return &Traffic{r}
 }
 

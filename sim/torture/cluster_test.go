@@ -1,0 +1,89 @@
+package torture
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A message is delivered at 10 s and again at 20 s. Only a matching fault excuses the redelivery.
+func TestFaultsExplainRedeliveries(t *testing.T) {
+	const s = time.Second
+	type fault struct {
+		kind     faultKind
+		node     string
+		from, to time.Duration
+	}
+	first, behind, beside := copyID{"t", 0, 0}, copyID{"t", 0, 1}, copyID{"t", 1, 0}
+	for name, c := range map[string]struct {
+		acked bool // whether the first delivery was acked
+		again copyID
+		fault fault
+		legal bool
+	}{
+		"an ack, the owner is killed":       {true, first, fault{killed, "a", 11 * s, 11 * s}, true},
+		"an ack, long before the kill":      {true, first, fault{killed, "a", 15 * s, 15 * s}, false},
+		"an ack, another node is killed":    {true, first, fault{killed, "b", 11 * s, 11 * s}, false},
+		"an ack, the owner stops":           {true, first, fault{stopped, "a", 11 * s, 11 * s}, false},
+		"an ack, a move":                    {true, first, fault{moving, "", 0, 30 * s}, false},
+		"a lease, the owner stops":          {false, first, fault{stopped, "a", 11 * s, 11 * s}, true},
+		"a lease, another node stops":       {false, first, fault{stopped, "b", 11 * s, 11 * s}, false},
+		"a lease, a cut":                    {false, first, fault{cutOff, "a", 11 * s, 15 * s}, false},
+		"a copy in a sibling, a cut":        {true, beside, fault{cutOff, "a", 9 * s, 15 * s}, true},
+		"a copy in a sibling, a recent cut": {true, beside, fault{cutOff, "a", s, 2 * s}, true},
+		"a copy in a sibling, a stop":       {true, beside, fault{stopped, "a", 9 * s, 9 * s}, false},
+		"a copy in a sibling, an old kill":  {true, beside, fault{killed, "a", s, s}, false},
+		"a copy in the same partition":      {true, behind, fault{killed, "a", 9 * s, 9 * s}, false},
+	} {
+		r := twoOwners(2 * s)
+		r.messages = []sent{{}}
+		faults := r.effectsOf(c.fault.kind, c.fault.node, c.fault.from, c.fault.to)
+		r.history = history{
+			visibility: time.Minute,
+			produced:   []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
+			deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s), deliveryAt(c.again, "0:0:2", 20*s)},
+			settled:    []settleOp{{c.again, "0:0:2", ack, 0, 21 * s, 21 * s, ok}},
+			evidence:   &evidence{Evidence: Evidence{Faults: faults}, run: r.run, realTime: true},
+		}
+		h := &r.history
+		if c.acked {
+			h.settled = append(h.settled, settleOp{first, "0:0:1", ack, 0, 10*s + 1, 10*s + 2, ok})
+		}
+		var v Report
+		v.check(h, time.Minute)
+		require.Equal(t, c.legal, v.Passed(), "%s: %v", name, v.Violations)
+	}
+}
+
+// twoOwners returns a run in which nodes a and b own partitions 0 and 1.
+func twoOwners(window time.Duration) *clusterRun {
+	all := []Partition{{"t", 0}, {"t", 1}}
+	return &clusterRun{
+		run:        &run{Config: Config{Window: window}},
+		partitions: all,
+		owned:      map[string][]Partition{"a": all[:1], "b": all[1:]},
+	}
+}
+
+// A lease cannot outlive its owner's process. It can outlive that of a node that may have handed
+// over its partitions.
+func TestStopEndsLeases(t *testing.T) {
+	const s = time.Second
+	for _, moved := range []bool{false, true} {
+		r, first := twoOwners(0), copyID{"t", 0, 0}
+		if moved {
+			r.owned = nil
+		}
+		r.history = history{
+			visibility: time.Minute,
+			produced:   []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
+			deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s)},
+			settled:    []settleOp{{first, "0:0:1", ack, 0, 21 * s, 21 * s, ok}},
+			evidence:   &evidence{Evidence: Evidence{Faults: r.effectsOf(stopped, "a", 11*s, 12*s)}, run: r.run},
+		}
+		var v Report
+		v.check(&r.history, time.Minute)
+		require.Equal(t, moved, v.Passed(), v.Violations)
+	}
+}
