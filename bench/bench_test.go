@@ -76,16 +76,16 @@ func TestMeasure(t *testing.T) {
 	require.Positive(t, c.Close)
 }
 
-// judge reports undone acks with their age, and detects one outside the guaranteed window.
-func TestReturnedJudge(t *testing.T) {
+// countUndone reports undone acks with their age, and detects one outside the guaranteed window.
+func TestCountUndone(t *testing.T) {
 	r := Returned{Promised: 100}
 	acks := map[messageID]int64{{0, 1}: 1000, {0, 2}: 1900, {1, 1}: 1950}
-	r.judge(acks, 2000, map[messageID]bool{{0, 2}: true, {1, 1}: true, {1, 2}: true})
+	r.countUndone(acks, 2000, map[messageID]bool{{0, 2}: true, {1, 1}: true, {1, 2}: true})
 	require.Equal(t, 2, r.Back)
 	require.Equal(t, 3, r.Acks)
 	require.EqualValues(t, 100, r.Oldest)
 	require.True(t, r.Kept())
-	r.judge(acks, 2000, map[messageID]bool{{0, 1}: true})
+	r.countUndone(acks, 2000, map[messageID]bool{{0, 1}: true})
 	require.EqualValues(t, 1000, r.Oldest)
 	require.False(t, r.Kept())
 	require.Equal(t, 1.5, r.Mean)

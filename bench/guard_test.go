@@ -18,13 +18,13 @@ import (
 // These tests bound the engine's sync count. They run in the simulator, where the count is
 // deterministic, so any change that adds syncs fails them.
 
-// ledger counts engine events.
-type ledger struct {
+// eventCounts counts engine events.
+type eventCounts struct {
 	batches, records int // WAL syncs, and the records that they covered
 	writeouts        int // consumer state syncs
 }
 
-func (l *ledger) listen(v engine.Event) {
+func (l *eventCounts) listen(v engine.Event) {
 	switch v := v.(type) {
 	case event.WAL:
 		if b, ok := v.Event.(wal.BatchSynced); ok {
@@ -39,7 +39,7 @@ func (l *ledger) listen(v engine.Event) {
 }
 
 // inWorld calls test with an engine on a simulated machine.
-func inWorld(t *testing.T, partitions int, test func(w *sim.World, call func(func(*engine.Engine)), l *ledger)) {
+func inWorld(t *testing.T, partitions int, test func(w *sim.World, call func(func(*engine.Engine)), l *eventCounts)) {
 	t.Helper()
 	w := sim.New(sim.Options{Seed: 1})
 	latency := sim.DefaultLatency()
@@ -47,7 +47,7 @@ func inWorld(t *testing.T, partitions int, test func(w *sim.World, call func(fun
 	m := w.Machine("n1", sim.MachineConfig{Latency: latency})
 	w.Go("test", func() {
 		defer w.Stop()
-		l := &ledger{}
+		l := &eventCounts{}
 		var e *engine.Engine
 		var err error
 		opened := w.Env().NewEvent()
@@ -75,7 +75,7 @@ func produce(t *testing.T, e *engine.Engine, partition int32) {
 
 // A single writer costs one WAL sync per message or batch.
 func TestSyncsOfOneWriter(t *testing.T) {
-	inWorld(t, 3, func(w *sim.World, call func(func(*engine.Engine)), l *ledger) {
+	inWorld(t, 3, func(w *sim.World, call func(func(*engine.Engine)), l *eventCounts) {
 		for i := range 50 {
 			call(func(e *engine.Engine) { produce(t, e, 0) })
 			require.Equal(t, i+1, l.batches)
@@ -95,7 +95,7 @@ func TestSyncsOfOneWriter(t *testing.T) {
 // With 64 writers, group commit averages at least 16 messages per sync.
 func TestSyncsOfManyWriters(t *testing.T) {
 	const writers, each = 64, 20
-	inWorld(t, 3, func(w *sim.World, call func(func(*engine.Engine)), l *ledger) {
+	inWorld(t, 3, func(w *sim.World, call func(func(*engine.Engine)), l *eventCounts) {
 		group := w.Env().NewGroup()
 		for i := range writers {
 			group.Go(fmt.Sprint("writer ", i), func() {
@@ -114,7 +114,7 @@ func TestSyncsOfManyWriters(t *testing.T) {
 // A partition's state is synced once per interval, regardless of the ack rate (COM-05, COM-06).
 func TestSyncsOfAcks(t *testing.T) {
 	const partitions, seconds, pause = 8, 5, 20 * time.Millisecond
-	inWorld(t, partitions, func(w *sim.World, call func(func(*engine.Engine)), l *ledger) {
+	inWorld(t, partitions, func(w *sim.World, call func(func(*engine.Engine)), l *eventCounts) {
 		begin, acks := w.Now(), 0
 		for w.Now().Sub(begin) < seconds*time.Second {
 			call(func(e *engine.Engine) {

@@ -50,8 +50,8 @@ func (a *acksSeen) add(p messageID, at int64) {
 	a.acks[p] = at
 }
 
-// judge compares the messages delivered after a crash with those acked before it.
-func (r *Returned) judge(acks map[messageID]int64, crash int64, again map[messageID]bool) {
+// countUndone compares the messages delivered after a crash with those acked before it.
+func (r *Returned) countUndone(acks map[messageID]int64, crash int64, again map[messageID]bool) {
 	back := 0
 	for p, at := range acks {
 		if again[p] {
@@ -158,7 +158,7 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 	if err != nil {
 		return r, err
 	}
-	r.judge(seen.acks, crash, again)
+	r.countUndone(seen.acks, crash, again)
 	r.TookPart = tickAllowance
 	r.Promised = 2*tickOf(d) + r.TookPart
 	return r, nil
@@ -233,7 +233,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 		if err != nil {
 			return r, fmt.Errorf("after a power loss: %w", err)
 		}
-		r.judge(acks, crash, again)
+		r.countUndone(acks, crash, again)
 	}
 	return r, nil
 }

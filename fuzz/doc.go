@@ -2,8 +2,7 @@
 // complete engines on real files. Targets for formats and parsers live in their own packages;
 // docs/internals/fuzz.md lists them all. This package is not a stable API.
 //
-//	FuzzWorld   the input drives a simulation's clients, faults and schedule (world_test.go)
+//	FuzzWorld   the input drives a simulation's clients, faults and schedule
 //	FuzzEngine  the input is a sequence of operations and crashes on a real engine
-//	            (engine_test.go)
-//	FuzzCanary  FuzzEngine with a planted bug; TestCanary checks that it fails (canary_test.go)
+//	FuzzCanary  FuzzEngine with a planted bug; TestCanary checks that it fails
 package fuzz

@@ -6,9 +6,6 @@
 // clients.
 //
 // This package is not a stable API.
-//
-// Files: compare.go (the rounds), table.go (the results), process.go (server processes), and one
-// file per system.
 package compare
 
 import (

@@ -15,20 +15,7 @@
 // no goroutine switch (loop_linux.go). Elsewhere each connection has a goroutine (loop_other.go).
 // Both run the same sessions (session.go), which also measure latency.
 //
+// To read the package, start with [Spec] and [Result], then follow a run in run.go.
+//
 // This package is not a stable API.
-//
-// Files:
-//
-//	load.go                   Spec and Result
-//	run.go                    the runs
-//	ledger.go                 tracks every message
-//	session.go                clients as state machines
-//	wire.go                   requests and responses
-//	loop*.go                  connections
-//	remote.go, embedded.go    runs against a server, and against an engine in this process
-//	cluster.go                runs against several nodes
-//	queue.go                  runs against any system, through its client library
-//	server.go, cpu*.go        a server process and its CPU time
-//	single.go, raw.go         a single connection; requests to a server that is not Narad
-//	matrix.go                 the runs for the benchmark report
 package load

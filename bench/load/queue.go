@@ -48,7 +48,7 @@ func RunQueue(
 		res, err = r.full()
 	} else {
 		res, err = r.produceOnly()
-		res.Account = r.ledger.account(false)
+		res.Account = r.history.account(false)
 	}
 	return res, errors.Join(err, ctx.Err())
 }
@@ -59,7 +59,7 @@ type library struct {
 	serverCPU func() time.Duration
 	ctx       context.Context // done after the first error, or when the consumers are abandoned
 	cancel    context.CancelFunc
-	// backlog has one element per unacked message, so that producers wait for the ledger's window
+	// backlog has one element per unacked message, so that producers wait for the history's window
 	// without polling. It is nil if there is no window.
 	backlog chan struct{}
 }
@@ -75,7 +75,7 @@ func (t *library) local() bool                         { return false }
 func (t *library) start(
 	_ string, s Spec, ps []*producer, cs []*consumer, _ int,
 ) (wait func() error, abandon func(), err error) {
-	if window := ps[0].ledger.window; window > 0 {
+	if window := ps[0].history.window; window > 0 {
 		t.backlog = make(chan struct{}, window)
 	}
 	var group clients

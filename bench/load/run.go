@@ -43,13 +43,13 @@ var topicNumber atomic.Int64
 
 // runner holds the state of one run.
 type runner struct {
-	s      Spec
-	t      target
-	topic  string
-	ledger ledger
-	phase  phase
-	ps     []*producer
-	cs     []*consumer
+	s       Spec
+	t       target
+	topic   string
+	history history
+	phase   phase
+	ps      []*producer
+	cs      []*consumer
 	// aborted, if not nil, is closed to end the run early.
 	aborted <-chan struct{}
 }
@@ -135,7 +135,7 @@ func (r *runner) producers(n int) []*producer {
 	plan := newSchedule(r.s.Rate, r.s.Batch)
 	list := make([]*producer, n)
 	for i := range list {
-		list[i] = &producer{ledger: &r.ledger, phase: &r.phase, schedule: plan, batch: r.s.Batch}
+		list[i] = &producer{history: &r.history, phase: &r.phase, schedule: plan, batch: r.s.Batch}
 	}
 	return list
 }
@@ -143,7 +143,7 @@ func (r *runner) producers(n int) []*producer {
 func (r *runner) consumers(n int) []*consumer {
 	list := make([]*consumer, n)
 	for i := range list {
-		list[i] = &consumer{ledger: &r.ledger, phase: &r.phase, topic: r.topic}
+		list[i] = &consumer{history: &r.history, phase: &r.phase, topic: r.topic}
 	}
 	return list
 }
@@ -160,7 +160,7 @@ type reading struct {
 func (r *runner) read() reading {
 	// Reading the CPU time can be slow, so it must not come between the clock and the counters.
 	return reading{
-		at: now(), accepted: r.ledger.accepted.Load(), settled: r.ledger.settled.Load(),
+		at: now(), accepted: r.history.accepted.Load(), settled: r.history.settled.Load(),
 		own: OwnCPU(), cpu: r.t.cpu(), counts: r.t.counts(),
 	}
 }
@@ -219,8 +219,8 @@ func (r *runner) empty(clients, batch int) error {
 func (r *runner) drained() error {
 	last, since := int64(-1), time.Now()
 	for {
-		sending, settled := r.ledger.sending.Load(), r.ledger.settled.Load()
-		if sending == 0 && settled >= r.ledger.accepted.Load() {
+		sending, settled := r.history.sending.Load(), r.history.settled.Load()
+		if sending == 0 && settled >= r.history.accepted.Load() {
 			return nil
 		}
 		if settled != last {
@@ -228,7 +228,7 @@ func (r *runner) drained() error {
 		}
 		if time.Since(since) > stuckLimit {
 			return fmt.Errorf("load: %d of %d accepted messages were not delivered",
-				r.ledger.accepted.Load()-settled, r.ledger.accepted.Load())
+				r.history.accepted.Load()-settled, r.history.accepted.Load())
 		}
 		if !r.sleep(time.Millisecond) {
 			return errAborted
@@ -275,7 +275,7 @@ func (r *runner) fill(s Spec) error {
 		return err
 	}
 	begin := time.Now()
-	for r.ledger.accepted.Load() < int64(r.s.Messages) && time.Since(begin) < stuckLimit {
+	for r.history.accepted.Load() < int64(r.s.Messages) && time.Since(begin) < stuckLimit {
 		time.Sleep(time.Millisecond)
 	}
 	r.phase.produce.Store(false)
@@ -285,7 +285,7 @@ func (r *runner) fill(s Spec) error {
 // startFull starts the clients of Full mode.
 func (r *runner) startFull() (wait func() error, abandon func(), err error) {
 	if r.s.Rate == 0 {
-		r.ledger.window = int64(max(1024, 4*r.s.Clients*r.s.Batch))
+		r.history.window = int64(max(1024, 4*r.s.Clients*r.s.Batch))
 	}
 	producing := r.s.Clients / 2
 	r.ps, r.cs = r.producers(producing), r.consumers(r.s.Clients-producing+r.s.Parked)
@@ -355,6 +355,6 @@ func (r *runner) result(begin, end reading) Result {
 
 // checked adds the message accounting to a result. Lost messages are an error.
 func (r *runner) checked(res Result, err error) (Result, error) {
-	res.Account = r.ledger.account(err == nil)
+	res.Account = r.history.account(err == nil)
 	return res, errors.Join(err, res.Account.err())
 }

@@ -60,7 +60,7 @@ type samples struct {
 // producer is a session that produces messages. In a closed loop it sends as soon as it gets a
 // response; in an open loop, when messages are due.
 type producer struct {
-	ledger   *ledger
+	history  *history
 	phase    *phase
 	schedule *schedule // nil: closed loop
 	template template
@@ -83,13 +83,13 @@ func (p *producer) next() ([]byte, int64) {
 }
 
 // may starts the next request if it is allowed now, and otherwise returns when to retry. It
-// increments ledger.sending before checking the phase, so once the runner has finished the phase
+// increments history.sending before checking the phase, so once the runner has finished the phase
 // and sees sending at 0, no producer can start another request.
 func (p *producer) may() (again int64, ok bool) {
-	p.ledger.sending.Add(1)
+	p.history.sending.Add(1)
 	defer func() {
 		if !ok {
-			p.ledger.sending.Add(-1)
+			p.history.sending.Add(-1)
 		}
 	}()
 	if !p.phase.produce.Load() {
@@ -103,7 +103,7 @@ func (p *producer) may() (again int64, ok bool) {
 		if p.due > at {
 			return p.due, false
 		}
-	} else if p.ledger.full() {
+	} else if p.history.full() {
 		return soon, false
 	}
 	p.begin(at)
@@ -121,7 +121,7 @@ func (p *producer) begin(at int64) {
 		}
 		p.sent, p.due = due, 0
 	}
-	p.first = p.ledger.take(p.batch, due)
+	p.first = p.history.take(p.batch, due)
 }
 
 func (p *producer) reply(a response) error {
@@ -135,14 +135,14 @@ func (p *producer) reply(a response) error {
 
 // failed records a failed produce, whose messages may or may not have been stored.
 func (p *producer) failed() {
-	p.ledger.unanswered.Add(int64(p.batch))
-	p.ledger.sending.Add(-1)
+	p.history.unanswered.Add(int64(p.batch))
+	p.history.sending.Add(-1)
 }
 
 // done records that the messages were accepted.
 func (p *producer) done() {
-	p.ledger.accept(p.first, p.batch)
-	p.ledger.sending.Add(-1)
+	p.history.accept(p.first, p.batch)
+	p.history.sending.Add(-1)
 	if p.counted && p.phase.measuring.Load() {
 		p.samples.produce = append(p.samples.produce, now()-p.sent)
 	}
@@ -150,13 +150,13 @@ func (p *producer) done() {
 
 // consumer is a session that consumes and acks messages.
 type consumer struct {
-	ledger *ledger
-	phase  *phase
-	host   string
-	topic  string
-	ask    []byte                                // consume request for a server
-	asked  atomic.Pointer[engine.ConsumeRequest] // current request to an embedded engine
-	seen   func([]received)                      // if set, called with each delivery from a server
+	history *history
+	phase   *phase
+	host    string
+	topic   string
+	ask     []byte                                // consume request for a server
+	asked   atomic.Pointer[engine.ConsumeRequest] // current request to an embedded engine
+	seen    func([]received)                      // if set, called with each delivery from a server
 
 	samples samples
 	leased  []received // messages not yet acked
@@ -216,7 +216,7 @@ func (c *consumer) reply(a response) error {
 func (c *consumer) record(at int64) {
 	counted := c.phase.measuring.Load()
 	for _, m := range c.leased {
-		due, ok := c.ledger.deliver(m.id)
+		due, ok := c.history.deliver(m.id)
 		if ok && counted {
 			c.samples.through = append(c.samples.through, at-due)
 		}
@@ -257,11 +257,11 @@ func (c *consumer) recordAcks(done func(i int) bool) {
 	n := int64(0)
 	for i, m := range c.leased {
 		if done(i) {
-			c.ledger.ack(m.id)
+			c.history.ack(m.id)
 			n++
 		}
 	}
-	c.ledger.refused.Add(int64(len(c.leased)) - n)
+	c.history.refused.Add(int64(len(c.leased)) - n)
 	c.leased = c.leased[:0]
 	if c.phase.measuring.Load() {
 		c.samples.ack = append(c.samples.ack, now()-c.sent)

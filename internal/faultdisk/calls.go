@@ -15,7 +15,7 @@ type faulty struct {
 func (f *faulty) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	fuse.ReadResult, fuse.Status,
 ) {
-	if s := f.disk.judge(Read, false); !s.Ok() {
+	if s := f.disk.injectFault(Read, false); !s.Ok() {
 		return nil, s
 	}
 	return f.RawFileSystem.Read(cancel, in, buf)
@@ -31,7 +31,7 @@ func (f *faulty) Writev(cancel <-chan struct{}, in *fuse.WriteIn, data [][]byte)
 		end += uint64(len(piece))
 	}
 	grows := f.disk.isFull() && f.size(cancel, in) < end
-	if s := f.disk.judge(Write, grows); !s.Ok() {
+	if s := f.disk.injectFault(Write, grows); !s.Ok() {
 		return 0, s
 	}
 	return f.RawFileSystem.Writev(cancel, in, data)
@@ -47,7 +47,7 @@ func (f *faulty) size(cancel <-chan struct{}, in *fuse.WriteIn) uint64 {
 }
 
 func (f *faulty) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
-	if s := f.disk.judge(Write, true); !s.Ok() {
+	if s := f.disk.injectFault(Write, true); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Fallocate(cancel, in)
@@ -55,7 +55,7 @@ func (f *faulty) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.St
 
 func (f *faulty) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if _, resized := in.GetSize(); resized {
-		if s := f.disk.judge(Write, false); !s.Ok() {
+		if s := f.disk.injectFault(Write, false); !s.Ok() {
 			return s
 		}
 	}
@@ -63,49 +63,49 @@ func (f *faulty) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.A
 }
 
 func (f *faulty) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	if s := f.disk.judge(Sync, false); !s.Ok() {
+	if s := f.disk.injectFault(Sync, false); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Fsync(cancel, in)
 }
 
 func (f *faulty) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	if s := f.disk.judge(Sync, false); !s.Ok() {
+	if s := f.disk.injectFault(Sync, false); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.FsyncDir(cancel, in)
 }
 
 func (f *faulty) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
-	if s := f.disk.judge(Create, true); !s.Ok() {
+	if s := f.disk.injectFault(Create, true); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Create(cancel, in, name, out)
 }
 
 func (f *faulty) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
-	if s := f.disk.judge(Create, true); !s.Ok() {
+	if s := f.disk.injectFault(Create, true); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Mkdir(cancel, in, name, out)
 }
 
 func (f *faulty) Rename(cancel <-chan struct{}, in *fuse.RenameIn, from, to string) fuse.Status {
-	if s := f.disk.judge(Rename, false); !s.Ok() {
+	if s := f.disk.injectFault(Rename, false); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Rename(cancel, in, from, to)
 }
 
 func (f *faulty) Unlink(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	if s := f.disk.judge(Remove, false); !s.Ok() {
+	if s := f.disk.injectFault(Remove, false); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Unlink(cancel, in, name)
 }
 
 func (f *faulty) Rmdir(cancel <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	if s := f.disk.judge(Remove, false); !s.Ok() {
+	if s := f.disk.injectFault(Remove, false); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Rmdir(cancel, in, name)

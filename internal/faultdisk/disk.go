@@ -157,9 +157,9 @@ func (d *Disk) isFull() bool {
 	return d.full
 }
 
-// judge returns the error to inject into a call, or fuse.OK. needsSpace is set for calls that fail
+// injectFault returns the error to inject into a call, or fuse.OK. needsSpace is set for calls that fail
 // on a full disk.
-func (d *Disk) judge(op Op, needsSpace bool) fuse.Status {
+func (d *Disk) injectFault(op Op, needsSpace bool) fuse.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if hung := d.hung; hung != nil && op == Sync {

@@ -90,7 +90,7 @@ func (p *Process) Serving() (string, error) {
 	case <-p.gone:
 		return "", fmt.Errorf("testcluster: the server did not start:\n%s", p.Log())
 	case <-time.After(Timeout):
-		return "", fmt.Errorf("testcluster: the server does not serve after %v:\n%s", Timeout, p.Log())
+		return "", fmt.Errorf("testcluster: the server was not serving after %v:\n%s", Timeout, p.Log())
 	}
 }
 
@@ -142,7 +142,7 @@ func (p *Process) Wait() (int, error) {
 	case <-p.gone:
 		return p.cmd.ProcessState.ExitCode(), nil
 	case <-time.After(Timeout):
-		return 0, fmt.Errorf("testcluster: the server does not end within %v:\n%s", Timeout, p.stacks())
+		return 0, fmt.Errorf("testcluster: the server did not exit within %v:\n%s", Timeout, p.stacks())
 	}
 }
 

@@ -67,7 +67,7 @@ var goals = []Goal{
 	{"S-34 probe", "a gateway's probe repaired a lost notification", Cluster},
 	{"S-35", "an AckBatch with mixed results", Cluster},
 	{"S-36", "a batch requester gave up before its slot", Cluster},
-	{"S-37", "a former owner rejected an AckBatch", Cluster},
+	{"S-37", "an owner on an older release rejected an AckBatch", Cluster},
 	{"S-38", "a cancel raced a forwarded batch reply", Cluster},
 	{"S-39 resent", "a commit was stored but reported as failed, and was resent to the same partition", OneNode},
 	{"S-39 rerouted", "the same, sent to another partition after 3 s", Cluster},

@@ -125,14 +125,14 @@ func legalHistory(seed uint64) []porcupine.Operation {
 	return o.ops
 }
 
-func judge(ops []porcupine.Operation) porcupine.CheckResult {
+func linearize(ops []porcupine.Operation) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(Copy(), ops, 10*time.Second)
 }
 
 // The history of a correct owner is always legal.
 func TestLegalHistoriesPass(t *testing.T) {
 	for seed := range uint64(3000) {
-		require.Equal(t, porcupine.Ok, judge(legalHistory(seed)), "seed %d", seed)
+		require.Equal(t, porcupine.Ok, linearize(legalHistory(seed)), "seed %d", seed)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestIllegalHistoriesFail(t *testing.T) {
 				corrupt(o)
 				o.now += 10
 				o.add(CopyInput{Op: OpFinal, Call: o.now}, OK, o.now)
-				require.Equal(t, porcupine.Illegal, judge(o.ops), "seed %d", seed)
+				require.Equal(t, porcupine.Illegal, linearize(o.ops), "seed %d", seed)
 			}
 		})
 	}

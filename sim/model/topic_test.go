@@ -66,7 +66,7 @@ func (r *registry) do(op TopicOp, out TopicOutput) {
 	r.add(op, out, r.now, ret)
 }
 
-func judgeTopic(h *TopicHistory) porcupine.CheckResult {
+func linearizeTopic(h *TopicHistory) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(Topic(), h.Operations(), 10*time.Second)
 }
 
@@ -77,7 +77,7 @@ func TestLegalTopicHistoriesPass(t *testing.T) {
 		for range 5 + r.rng.IntN(40) {
 			r.step()
 		}
-		require.Equal(t, porcupine.Ok, judgeTopic(&r.h), "seed %d\n%v", seed, &r.h)
+		require.Equal(t, porcupine.Ok, linearizeTopic(&r.h), "seed %d\n%v", seed, &r.h)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestIllegalTopicHistoriesFail(t *testing.T) {
 				}
 				r.finish()
 				corrupt(r)
-				require.Equal(t, porcupine.Illegal, judgeTopic(&r.h), "seed %d\n%v", seed, &r.h)
+				require.Equal(t, porcupine.Illegal, linearizeTopic(&r.h), "seed %d\n%v", seed, &r.h)
 			}
 		})
 	}

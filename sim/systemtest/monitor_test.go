@@ -246,7 +246,7 @@ func (r *run) watchStatus(p *process) {
 	for i := 0; r.loading.Load() && !p.ending.Load(); i++ {
 		time.Sleep(2 * time.Second)
 		if pages := []string{"/metrics", "/status", "/healthz", "/v1/topics", "/v1/topics/torture-0"}; i%10 == 3 {
-			p.get(shuffled(pages)[0]) // the transport judges the status
+			p.get(shuffled(pages)[0]) // the transport checks the status
 		}
 		if !p.leads() {
 			continue

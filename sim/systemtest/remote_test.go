@@ -217,7 +217,7 @@ var forbiddenEdits = []object{
 	{"ca_pem": "not a certificate", "password": copierPassword},
 }
 
-// operateRemote manages the link during the faults. The transport judges the responses.
+// operateRemote manages the link during the faults. The transport checks the responses.
 func (r *run) operateRemote() {
 	for rng := r.rng(3); r.remote != nil && r.loading.Load(); {
 		time.Sleep(time.Duration(rng.IntN(4000)) * time.Millisecond)

@@ -7,12 +7,7 @@
 // must be delivered and acked; a graceful restart, after which nothing may be redelivered; and
 // usually a scenario, which scripts a rare situation.
 //
-// Files: run.go (Options, Run, Result), plan.go (what a seed decides), profile.go (what each
-// profile stresses), node.go (a node and its restarts), producer.go, consumer.go, operator.go
-// (topic changes), nemesis.go, faults.go (transient disk faults), lyingdisk.go, drain.go,
-// scenario*.go, campaign.go (many seeds in parallel), limits.go, shrink.go and fingerprint.go
-// (minimizing failures), case.go (plan files) and watch.go (observing a run).
-//
-// The files cluster*.go hold the cluster profile (docs/internals/simulated-cluster.md), and
-// tracked.go what tracked topics add to a run.
+// To read the package, start with plan.go, which shows what a seed decides, and follow the phases
+// in run.go. The files cluster*.go do the same for the cluster profile
+// (docs/internals/simulated-cluster.md).
 package workload

@@ -1,7 +1,5 @@
 // Package tap wraps a file system to count reads, writes, bytes, syncs and sync time per kind of
 // file. It can also record calls in order to simulate a power loss (see [FS.CutPower]).
-//
-// Files: tap.go (counting), record.go (power loss).
 package tap
 
 import (

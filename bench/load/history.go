@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// ledger tracks every message in a run by the ID embedded in its payload.
-type ledger struct {
+// history tracks every message in a run by the ID embedded in its payload.
+type history struct {
 	next     atomic.Int64 // next message ID
 	accepted atomic.Int64 // messages that the server has accepted
 	settled  atomic.Int64 // distinct messages acked
@@ -36,63 +36,63 @@ type page struct {
 const pageSize = 1 << 14
 
 // page returns the page that holds message id, allocating it if necessary.
-func (b *ledger) page(id int64) *page {
+func (h *history) page(id int64) *page {
 	at := int(id / pageSize)
-	if list := b.pages.Load(); list != nil && at < len(*list) {
+	if list := h.pages.Load(); list != nil && at < len(*list) {
 		return (*list)[at]
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	var list []*page
-	if old := b.pages.Load(); old != nil {
+	if old := h.pages.Load(); old != nil {
 		list = *old
 	}
 	for len(list) <= at {
 		list = append(list[:len(list):len(list)], new(page)) // copy: readers may hold the old list
 	}
-	b.pages.Store(&list)
+	h.pages.Store(&list)
 	return list[at]
 }
 
 // take reserves IDs for n messages that are due at the given time, and returns the first.
-func (b *ledger) take(n int, due int64) int64 {
-	first := b.next.Add(int64(n)) - int64(n)
+func (h *history) take(n int, due int64) int64 {
+	first := h.next.Add(int64(n)) - int64(n)
 	for i := range int64(n) {
-		b.page(first + i).due[(first+i)%pageSize] = due
+		h.page(first + i).due[(first+i)%pageSize] = due
 	}
 	return first
 }
 
 // accept records that the server has accepted n messages.
-func (b *ledger) accept(first int64, n int) {
+func (h *history) accept(first int64, n int) {
 	for i := range int64(n) {
-		b.page(first + i).ok[(first+i)%pageSize].Store(true)
+		h.page(first + i).ok[(first+i)%pageSize].Store(true)
 	}
-	b.accepted.Add(int64(n))
+	h.accepted.Add(int64(n))
 }
 
 // deliver records a delivery and returns the message's due time. ok is false if the message was
 // never produced.
-func (b *ledger) deliver(id int64) (due int64, ok bool) {
-	if id < 0 || id >= b.next.Load() {
-		b.unknown.Add(1)
+func (h *history) deliver(id int64) (due int64, ok bool) {
+	if id < 0 || id >= h.next.Load() {
+		h.unknown.Add(1)
 		return 0, false
 	}
-	p := b.page(id)
+	p := h.page(id)
 	p.got[id%pageSize].Add(1)
 	return p.due[id%pageSize], true
 }
 
 // ack records an ack.
-func (b *ledger) ack(id int64) {
-	if id >= 0 && id < b.next.Load() && !b.page(id).end[id%pageSize].Swap(true) {
-		b.settled.Add(1)
+func (h *history) ack(id int64) {
+	if id >= 0 && id < h.next.Load() && !h.page(id).end[id%pageSize].Swap(true) {
+		h.settled.Add(1)
 	}
 }
 
 // full reports whether producers must wait.
-func (b *ledger) full() bool {
-	return b.window > 0 && b.accepted.Load()-b.settled.Load() >= b.window
+func (h *history) full() bool {
+	return h.window > 0 && h.accepted.Load()-h.settled.Load() >= h.window
 }
 
 // Account summarises the messages of a run.
@@ -111,12 +111,12 @@ type Account struct {
 
 // account summarizes the run. If drained is true the queue is empty, so undelivered messages are
 // lost.
-func (b *ledger) account(drained bool) (a Account) {
-	a.Accepted, a.Unanswered = b.accepted.Load(), b.unanswered.Load()
-	a.Refused, a.Strange = b.refused.Load(), b.unknown.Load()
+func (h *history) account(drained bool) (a Account) {
+	a.Accepted, a.Unanswered = h.accepted.Load(), h.unanswered.Load()
+	a.Refused, a.Strange = h.refused.Load(), h.unknown.Load()
 	var missing int64
-	for id := range b.next.Load() {
-		p := b.page(id)
+	for id := range h.next.Load() {
+		p := h.page(id)
 		got := int64(p.got[id%pageSize].Load())
 		if got > 0 {
 			a.Delivered++
