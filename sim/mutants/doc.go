@@ -11,8 +11,9 @@
 //	expect: INV-12 INV-09 INV-11
 //	profile: big (optional: the profile that exposes the bug soonest)
 //
-// Some bugs cannot appear in simulation, such as one in another operating system's disk access, or
-// in a warning. Their headers name the tests that must fail instead:
+// A patch is kept only if it plants a BUG-nn of docs/requirements.md, or if a randomized tier
+// catches it. When that tier is not the simulator, or the bug cannot appear in simulation, the
+// header names the tests that must fail instead:
 //
 //	test: ./committer TestFlipWaitsForTheFlush
 //
