@@ -12,6 +12,9 @@ jobs:
   campaign:
     runs-on: ubuntu-latest
     timeout-minutes: 350
+    env:
+      NARAD_TEST_SEED: ${{ github.run_id }}
+      GOFLAGS: -count=1 # the test cache does not know that the seed has changed
     strategy:
       fail-fast: false
       matrix:

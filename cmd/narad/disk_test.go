@@ -35,7 +35,7 @@ func TestDiskFails(t *testing.T) {
 	require.NoError(t, disk.Close())
 	path := buildBinary(t)
 	v, err := torture.Run(t.Context(), torture.Config{
-		Binary: path, Dir: t.TempDir(), Seed: uint64(time.Now().UnixNano()), Kills: 6, Topics: 2, Tracked: 1,
+		Binary: path, Dir: t.TempDir(), Seed: testsize.Seed(), Kills: 6, Topics: 2, Tracked: 1,
 		Partitions: 3, Producers: 3, Consumers: 5, Window: killUndone, Stops: true, FaultyDisk: true,
 	})
 	require.NoError(t, err)

@@ -37,7 +37,7 @@ func TestKill(t *testing.T) {
 	}
 	path := buildBinary(t)
 	v, err := torture.Run(t.Context(), torture.Config{
-		Binary: path, Dir: t.TempDir(), Seed: uint64(time.Now().UnixNano()), Kills: kills, Stops: true, Topics: 2, Tracked: 1, Partitions: 3, Producers: 3, Consumers: 5, Window: killUndone,
+		Binary: path, Dir: t.TempDir(), Seed: testsize.Seed(), Kills: kills, Stops: true, Topics: 2, Tracked: 1, Partitions: 3, Producers: 3, Consumers: 5, Window: killUndone,
 	})
 	require.NoError(t, err)
 	t.Log("\n" + v.Text())

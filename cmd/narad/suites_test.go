@@ -17,7 +17,7 @@ import (
 func suite(t *testing.T, c torture.Config) *torture.Report {
 	t.Parallel()
 	path := buildBinary(t)
-	c.Binary, c.Dir, c.Seed = path, t.TempDir(), uint64(time.Now().UnixNano())
+	c.Binary, c.Dir, c.Seed = path, t.TempDir(), testsize.Seed()
 	c.Nodes, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate = 3, 2, 3, 4, 8, 150
 	c.Tracked = max(c.Tracked, 1)
 	c.Window = 10 * time.Second // TestKill enforces the tight bound on undone acks

@@ -1,4 +1,5 @@
-// Package testsize scales enumerations and randomized tests to the time available.
+// Package testsize scales enumerations and randomized tests to the time available, and fixes
+// their [Seed].
 //
 //	Short    go test -short          seconds per package
 //	Default  go test                 a few minutes in all

@@ -49,7 +49,12 @@ func TestSystem(t *testing.T) {
 		return
 	}
 	if *runs == 0 {
-		*runs = testsize.Pick(1, 2, 100, 500)
+		// A run does not replay, so it stays out of the gate. Mutants run at the long size.
+		testsize.Require(t, testsize.Long)
+		*runs = 100
+		if testsize.AtLeast(testsize.Soak) {
+			*runs = 500
+		}
 	}
 	var (
 		workers   sync.WaitGroup

@@ -148,13 +148,14 @@ func TestEveryByte(t *testing.T) {
 	raft := filepath.Join(dir, raftDir)
 	metas, err := filepath.Glob(filepath.Join(raft, snapshotsDir, "*", metaFile))
 	require.NoError(t, err)
+	rng := rand.New(rand.NewPCG(testsize.Seed(), 0))
 	results, stride := map[string]int{}, testsize.Pick(6000, 800, 60) // a stride of 1 takes minutes
 	for _, path := range append(metas, filepath.Join(raft, logFile), filepath.Join(raft, fsmFile)) {
 		good := copyFile(t, path)
 		f, err := os.OpenFile(path, os.O_RDWR, 0)
 		require.NoError(t, err)
-		for at := 0; at < len(good); at += 1 + rand.IntN(stride) {
-			_, err := f.WriteAt([]byte{good[at] ^ 1<<rand.IntN(8)}, int64(at))
+		for at := 0; at < len(good); at += 1 + rng.IntN(stride) {
+			_, err := f.WriteAt([]byte{good[at] ^ 1<<rng.IntN(8)}, int64(at))
 			require.NoError(t, err)
 			result := scanOutcome(t, raft, want)
 			results[filepath.Base(path)+": "+result]++

@@ -134,9 +134,11 @@ func stress(t *testing.T, plant func(*client)) *history {
 // Whatever happens to three nodes, the history is linearizable and the replicas converge. For a
 // long run: go test ./internal/metastore/raft -run 'TestStress$' -stress 1000 (AVL-13)
 func TestStress(t *testing.T) {
-	testsize.Require(t, testsize.Default)
+	if *stressRuns == 0 {
+		testsize.Require(t, testsize.Long) // a run does not replay, so a plain go test skips it
+	}
 	total := map[string]int{}
-	for range cmp.Or(*stressRuns, testsize.Pick(1, 1, 6)) {
+	for range cmp.Or(*stressRuns, 6) {
 		t.Run("", func(t *testing.T) {
 			h := stress(t, func(*client) {})
 			require.Equal(t, porcupine.Ok, h.judge())
@@ -146,9 +148,6 @@ func TestStress(t *testing.T) {
 		})
 	}
 	t.Log(total)
-	if *stressRuns == 0 && !testsize.AtLeast(testsize.Long) {
-		return // one run may miss an outcome
-	}
 	for _, result := range []string{"ok", "exists", "absent"} {
 		require.NotZero(t, total[result], "%s never happened", result)
 	}

@@ -1,0 +1,3 @@
+package cluster
+
+import _ "narad/internal/testsize" // fixes rapid's seed

@@ -1,0 +1,3 @@
+package fifo
+
+import _ "narad/internal/testsize" // fixes rapid's seed

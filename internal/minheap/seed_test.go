@@ -1,0 +1,3 @@
+package minheap
+
+import _ "narad/internal/testsize" // fixes rapid's seed

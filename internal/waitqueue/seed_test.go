@@ -1,0 +1,3 @@
+package waitqueue
+
+import _ "narad/internal/testsize" // fixes rapid's seed

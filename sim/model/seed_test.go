@@ -1,0 +1,3 @@
+package model
+
+import _ "narad/internal/testsize" // fixes rapid's seed
