@@ -255,7 +255,7 @@ func TestOutsideIsSeenBroken(t *testing.T) {
 	rule(staysInside).check(t, []planted{
 		{"files", inFile("sim/check/a.go", "package check\nimport _ \"os\"\n"), []string{`may not import "os"`}},
 		{"sockets", inFile("engine/a.go", "package engine\nimport _ \"net/http\"\n"), []string{`may not import "net/http"`}},
-		{"processes", inFile("sim/disk/a.go", "package disk\nimport _ \"os/exec\"\n"), []string{`may not import "os/exec"`}},
+		{"processes", inFile("sim/model/a.go", "package model\nimport _ \"os/exec\"\n"), []string{`may not import "os/exec"`}},
 		{"a program", inFile("cmd/narad/a.go", "package main\nimport _ \"os\"\nimport _ \"net\"\n"), nil},
 		{"the disk", inFile("env/vfs/a.go", "package vfs\nimport _ \"os\"\n"), nil},
 		{"below the disk", inFile("env/vfs/vfstest/a.go", "package vfstest\nimport _ \"os\"\n"), []string{`may not import "os"`}},
