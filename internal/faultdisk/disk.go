@@ -157,8 +157,8 @@ func (d *Disk) isFull() bool {
 	return d.full
 }
 
-// injectFault returns the error to inject into a call, or fuse.OK. needsSpace is set for calls that fail
-// on a full disk.
+// injectFault returns the error to inject into a call, or fuse.OK. needsSpace is set for calls that
+// fail on a full disk.
 func (d *Disk) injectFault(op Op, needsSpace bool) fuse.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -72,7 +72,8 @@ func (f *Fault) hits(c copyID) bool {
 // anomaly.
 type Evidence struct {
 	Faults []Fault
-	// Destroyed returns the fault that destroyed a stored copy of the payload, or "". It may be nil.
+	// Destroyed returns the fault that destroyed a stored copy of the payload, or "". It may be
+	// nil.
 	Destroyed func(payload string) (cause string)
 	// Excused is called for each anomaly that a fault explains. It may be nil.
 	Excused func(anomaly, cause string)

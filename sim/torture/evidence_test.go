@@ -13,7 +13,10 @@ func TestEvidence(t *testing.T) {
 	const s = time.Second
 	first, behind, beside := copyID{"t", 0, 0}, copyID{"t", 0, 1}, copyID{"t", 1, 0}
 	on := func(node string, partition int, effects Effect, since, at time.Duration) Fault {
-		return Fault{"fault", effects, node, []Partition{{"t", partition}}, since, at, at + s}
+		return Fault{
+			Cause: "fault", Effects: effects, Node: node, Partitions: []Partition{{"t", partition}},
+			Since: since, From: at, To: at + s,
+		}
 	}
 	const crash = EndsLeases | UndoesAcks
 	for name, c := range map[string]struct {
