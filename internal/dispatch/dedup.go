@@ -20,6 +20,7 @@ import (
 
 var errDedupLogEnding = fmt.Errorf("%w: its dedup log is being removed", ErrLater)
 
+// hasHash reports whether r has a dedup hash.
 func hasHash(r segment.Record) bool {
 	_, ok := r.Fields.Hash()
 	return ok
@@ -29,23 +30,27 @@ func hasHash(r segment.Record) bool {
 // comes last, so that a failing sibling does not make each retry append them again.
 func (d *Dispatcher) splitHashed(home, to Destination, s *commitBatch) error {
 	all := s.records
-	hashed := commitBatch{records: slices.DeleteFunc(slices.Clone(s.records), func(r segment.Record) bool { return !hasHash(r) })}
-	s.records = slices.DeleteFunc(slices.Clone(s.records), hasHash)
+	lacksHash := func(r segment.Record) bool { return !hasHash(r) }
+	hashed := commitBatch{records: slices.DeleteFunc(slices.Clone(all), lacksHash)}
+	s.records = slices.DeleteFunc(slices.Clone(all), hasHash)
 	if len(s.records) > 0 {
 		if err := d.reroute(home.Address(), to, s); err != nil {
 			s.records = all
 			return err
 		}
 	}
-	d.call(nil, s) // a slow local disk is not the sibling's failure
+
+	d.noteCall(nil, s) // a slow local disk is not the sibling's failure
 	err := d.spillHashed(home, &hashed)
 	if err == nil {
 		s.hashed = len(hashed.records)
 		return nil
 	}
+
 	d.emit(SpillFailed{home.Address().key(), err})
-	if _, next := s.span(); len(s.records) > 0 {
+	if len(s.records) > 0 {
 		// The whole batch is retried, perhaps elsewhere, and the sibling must be checked first.
+		_, next := s.span()
 		t, _ := d.useReroute(home.Address(), to.Address(), next)
 		d.mu.Lock()
 		t.doubtBelow = max(t.doubtBelow, next)
@@ -61,35 +66,40 @@ func (d *Dispatcher) spillHashed(home Destination, s *commitBatch) error {
 	if err != nil {
 		return err
 	}
-	if err = p.take(s.records); err == nil {
+	err = p.append(s.records)
+	if err == nil {
 		d.emit(Spilled{p.at.key(), p.at.Incarnation, s.seqs(), true})
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if p.writers--; p.queue.returning {
-		p.wake.Unpark()
+	p.writers--
+	if p.queue.paused {
+		p.wake.Unpark() // the spill log is waiting for its writers in pauseQueue
 	}
 	return err
 }
 
-// enterDedupLog registers a writer of home's dedup log, which it starts if necessary.
+// enterDedupLog registers a writer of home's dedup log, which it starts if necessary. The caller
+// must decrement the log's writers afterwards. A log that is almost drained, or is being removed,
+// accepts no new writer.
 func (d *Dispatcher) enterDedupLog(home Destination) (*spillLog, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	id := spillID{home.Address(), true}
+	id := spillID{Address: home.Address(), dedup: true}
 	p := d.spillOf(id)
 	switch {
 	case p == nil:
 		p = d.newDedupLog(home, id)
 		p.why = d.whyRerouted(id.Address)
 		d.startSpill(p, firstDrainDelay)
-	case p.queue.spill != p, p.queue.returning, p.queue.retired:
+	case p.queue.spill != p, p.queue.paused, p.queue.retired:
 		return nil, errDedupLogEnding
 	}
 	p.writers++
 	return p, nil
 }
 
+// newDedupLog returns a dedup log with a private, unregistered queue.
 func (d *Dispatcher) newDedupLog(dest Destination, id spillID) *spillLog {
 	q := &sendQueue{key: id.key(), dest: dest}
 	q.spill = newSpillLog(d, q, id)
@@ -98,7 +108,7 @@ func (d *Dispatcher) newDedupLog(dest Destination, id spillID) *spillLog {
 
 // abandonDedupLog discards a deleted topic's dedup log, if there is one. d.mu must be held.
 func (d *Dispatcher) abandonDedupLog(at Address) {
-	if p := d.spillOf(spillID{at, true}); p != nil {
+	if p := d.spillOf(spillID{Address: at, dedup: true}); p != nil {
 		d.abandon(p.queue)
 	}
 }

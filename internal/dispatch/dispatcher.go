@@ -60,23 +60,31 @@ type Dispatcher struct {
 	// not wake it.
 	polling atomic.Bool
 
-	mu          sync.Mutex // guards the fields below; taken before any Router lock
-	stopping    bool
-	queues      map[Destination]*sendQueue
-	all         []*sendQueue
-	waiting     []*sendQueue // with records and no commit in flight
-	inFlight    []*sendQueue // with a commit in flight
-	pacing      pacing
-	behind      int            // queues with skipped records
-	unplaced    int            // queues whose address has no destination
+	mu       sync.Mutex // guards the fields below; taken before any Router lock
+	stopping bool
+
+	// Every queue is in all, whose order is deterministic, unlike a map's. An overtaken queue is no
+	// longer in queues (hung.go). No queue is in both waiting and inFlight.
+	queues   map[Destination]*sendQueue // where each destination's new records go
+	all      []*sendQueue
+	waiting  []*sendQueue // with records and no commit in flight
+	inFlight []*sendQueue // with a commit in flight
+	unplaced int          // queues whose address has no destination
+
+	// Totals over all queues, which only the method change updates.
+	behind int // queues with skipped records
+	queued int // queued records, excluding queues with a hung commit
+	bytes  int // size of those records
+
+	window window
+	pacing pacing
+
+	// The state of failures.
 	spills      []*spillLog    // active spill logs and those being removed
 	hungAt      map[string]int // commits that have lost their slot, by the node that they wait for
 	provisional provisionalRecords
 	outages     map[Address]*outage
 	reroutes    map[Address][]*reroute // keyed by the original partition
-	window      window
-	queued      int // queued records, excluding queues with a hung commit
-	bytes       int // size of those records
 
 	reader logReader // used by run only
 }
@@ -84,21 +92,30 @@ type Dispatcher struct {
 // New returns an idle dispatcher. Durable, Wake and Polling may be called before Start.
 func New(o Options) *Dispatcher {
 	return &Dispatcher{
-		opts: o, env: o.Env, wake: o.Env.NewWaiter(), tasks: o.Env.NewGroup(),
-		dirs:    spillDirs{o.Root, o.Env.NewMutex()},
-		markers: rerouteMarkers{root: o.Root, names: o.Env.NewMutex()}, halted: o.Env.NewEvent(),
-		outages: make(map[Address]*outage), reroutes: make(map[Address][]*reroute),
-		permits: newSpillPermits(o.Env, o.Files), hungAt: make(map[string]int),
-		queues: make(map[Destination]*sendQueue), pacing: pacing{ended: always},
+		opts:     o,
+		env:      o.Env,
+		wake:     o.Env.NewWaiter(),
+		tasks:    o.Env.NewGroup(),
+		dirs:     spillDirs{root: o.Root, names: o.Env.NewMutex()},
+		markers:  rerouteMarkers{root: o.Root, names: o.Env.NewMutex()},
+		halted:   o.Env.NewEvent(),
+		outages:  make(map[Address]*outage),
+		reroutes: make(map[Address][]*reroute),
+		permits:  newSpillPermits(o.Env, o.Files),
+		hungAt:   make(map[string]int),
+		queues:   make(map[Destination]*sendQueue),
+		pacing:   pacing{ended: always},
 	}
 }
 
 // Start begins dispatching from the WAL's checkpoint.
 func (d *Dispatcher) Start(ingress *wal.Log) {
-	d.log, d.startSeq = ingress, ingress.Next()
+	d.log = ingress
+	d.startSeq = ingress.Next()
 	stored, _ := ingress.Checkpoint()
 	d.window.base = stored
 	d.reader.open(ingress, stored)
+
 	d.startReroutes()
 	d.startSpills()
 	d.tasks.Go("dispatcher", d.run)
@@ -133,6 +150,9 @@ func (d *Dispatcher) Stop() {
 	d.storeCheckpoint()
 }
 
+// run is the main loop. Each round reads the WAL into the queues, stores the checkpoint, and starts
+// the commits that are due. After a WAL error it stops reading for walRetry, but still commits the
+// records that are already queued.
 func (d *Dispatcher) run() {
 	defer d.reader.close()
 	failedUntil := always
@@ -140,15 +160,13 @@ func (d *Dispatcher) run() {
 		more := false
 		if d.now() >= failedUntil {
 			var err error
-			more, err = d.read()
-			if cerr := d.storeCheckpoint(); err == nil {
-				err = cerr
-			}
+			more, err = d.readAndCheckpoint()
 			if err != nil { // a WAL error blocks all progress
 				d.emit(DispatchStalled{err})
 				failedUntil = d.now().Add(walRetry)
 			}
 		}
+
 		d.findHung()
 		d.launch()
 		if !more {
@@ -158,26 +176,39 @@ func (d *Dispatcher) run() {
 	}
 }
 
+// readAndCheckpoint reads the WAL and stores the checkpoint, the latter even if the read fails.
+func (d *Dispatcher) readAndCheckpoint() (more bool, err error) {
+	more, readErr := d.read()
+	checkpointErr := d.storeCheckpoint()
+	if readErr != nil {
+		return more, readErr
+	}
+	return more, checkpointErr
+}
+
 // nextDeadline returns when run must wake up by itself, or env.Forever if the dispatcher is idle.
 // It enables polling if no consumer is waiting on any queue.
 func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	next, now := env.Forever, d.now()
+	now := d.now()
+	next := env.Forever
 	if now < failedUntil {
 		next = failedUntil
 	}
 	for _, q := range d.inFlight {
 		next = min(next, q.checkAt)
 	}
-	awaited := len(d.waiting) == 0
+
+	// With no queue waiting there is nothing to poll for, so the next record must wake run.
+	wakeAtOnce := len(d.waiting) == 0
 	for _, q := range d.waiting {
 		if due := d.dueAt(q, now); due < next && d.mayTakeSlot(q) {
 			next = due
 		}
-		awaited = awaited || q.dest.Awaited(now)
+		wakeAtOnce = wakeAtOnce || q.dest.Awaited(now)
 	}
-	if !awaited {
+	if !wakeAtOnce {
 		d.polling.Store(true)
 		next = min(next, now.Add(pollInterval))
 	}
@@ -201,7 +232,7 @@ func (d *Dispatcher) checkpoint() uint64 {
 
 // storeCheckpoint advances the WAL's checkpoint to the lowest record that is still needed.
 func (d *Dispatcher) storeCheckpoint() error {
-	seq := d.needed()
+	seq := d.lowestNeeded()
 	if stored, _ := d.log.Checkpoint(); seq == stored {
 		return nil
 	}
@@ -239,8 +270,12 @@ func (d *Dispatcher) State() State {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return State{
-		Checkpoint: d.window.base, Next: d.window.base + uint64(d.window.size()),
-		Queues: len(d.all), Unplaced: d.unplaced, Queued: d.queued, Running: d.pacing.running,
+		Checkpoint: d.window.base,
+		Next:       d.window.end(),
+		Queues:     len(d.all),
+		Unplaced:   d.unplaced,
+		Queued:     d.queued,
+		Running:    d.pacing.running,
 	}
 }
 
@@ -250,8 +285,13 @@ const flushPoll = 5 * time.Millisecond
 // Flush waits until every record that was durable when it was called has been committed, spilled or
 // discarded. It returns false if the deadline passes or the dispatcher stops first.
 func (d *Dispatcher) Flush(until env.Instant) bool {
-	for end := d.log.Next(); d.checkpoint() < end; {
-		if now := d.now(); now >= until || d.halted.WaitUntil(min(until, now.Add(flushPoll))) {
+	end := d.log.Next()
+	for d.checkpoint() < end {
+		now := d.now()
+		if now >= until {
+			return false
+		}
+		if halted := d.halted.WaitUntil(min(until, now.Add(flushPoll))); halted {
 			return false
 		}
 	}
@@ -262,7 +302,7 @@ func (d *Dispatcher) Flush(until env.Instant) bool {
 // and those in spill logs for which ignore, if not nil, returns false. It returns 0 only if there
 // are none. Backlog does no I/O.
 func (d *Dispatcher) Backlog(ignore func(SpillLog) bool) int64 {
-	done := d.needed() // read first, because a message is spilled before it is marked done
+	done := d.lowestNeeded() // read first, because a message is spilled before it is marked done
 	n := int64(d.log.Next() - done)
 	for _, p := range d.SpillLogs() {
 		if ignore == nil || !ignore(p) {

@@ -61,7 +61,7 @@
 //
 // # Invariants
 //
-// These are part of package engine's list and share its numbering.
+// These belong to package engine's list of invariants, and share its numbering.
 //
 //	E2  The checkpoint never passes a message that neither its partition nor that partition's
 //	    spill log has confirmed (WAL-19). A spill log's checkpoint passes only messages that the
@@ -77,11 +77,9 @@
 //	    leads to a duplicate within a partition. A sibling gets a duplicate only if the partition
 //	    with the first copy is unavailable (WAL-20).
 //
-// # Files
+// # Reading order
 //
-//	interface  destination.go events.go
-//	tasks      dispatcher.go (reads, and starts commits) commit.go hung.go
-//	routing    send.go outage.go reroute.go provisional.go spill.go spillfiles.go dedup.go
-//	reading    reader.go unplaced.go (addresses without a destination) window.go laggard.go
-//	queues     queues.go (all of them) queue.go (one) slab.go (its memory) pacing.go
+// Start with destination.go, the contract with the engine. Then follow a record: dispatcher.go has
+// the main loop, reader.go queues the record (queue.go), commit.go starts its commit, and send.go
+// chooses the partition. The files cited above each handle one kind of failure.
 package dispatch

@@ -7,11 +7,16 @@ import (
 	"narad/env"
 )
 
+// A commit that does not return is handled in two steps. After commitHung it loses its slot, so
+// that other destinations can commit (markHung). If it is waiting for another node, then after
+// RerouteAfter the later records may go elsewhere without it (overtake). The call itself is never
+// abandoned, because it may still store its records.
+
 // errSilent is the cause of an outage that began with a call that got no response.
 var errSilent = errors.New("the owner of the partition is not responding")
 
-// call records that a batch has started waiting for dest, and returns the current time.
-func (d *Dispatcher) call(dest Destination, s *commitBatch) env.Instant {
+// noteCall records that a batch has started waiting for dest, and returns the current time.
+func (d *Dispatcher) noteCall(dest Destination, s *commitBatch) env.Instant {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.now()
@@ -24,7 +29,10 @@ func (d *Dispatcher) call(dest Destination, s *commitBatch) env.Instant {
 // hasOverdueCall reports whether a call to a remote dest has been waiting for RerouteAfter. d.mu
 // must be held.
 func (d *Dispatcher) hasOverdueCall(dest Destination) bool {
-	return dest.Reach() != Here && slices.ContainsFunc(d.inFlight, func(q *sendQueue) bool {
+	if dest.Reach() == Here {
+		return false
+	}
+	return slices.ContainsFunc(d.inFlight, func(q *sendQueue) bool {
 		return q.callee == dest && d.now() >= q.calledAt.Add(RerouteAfter)
 	})
 }
@@ -39,17 +47,17 @@ func (d *Dispatcher) findHung() {
 			continue
 		}
 		if !q.hung {
-			d.takeSlot(q)
+			d.markHung(q)
 		}
 		q.checkAt = d.overtake(q, now)
 	}
 }
 
-// takeSlot reclaims a hung commit's slot, and evicts the records queued after it to make room for
+// markHung reclaims a hung commit's slot, and evicts the records queued after it to make room for
 // other destinations. d.mu must be held.
-func (d *Dispatcher) takeSlot(q *sendQueue) {
+func (d *Dispatcher) markHung(q *sendQueue) {
 	d.change(q, func() {
-		q.requeue(q.inFlight)
+		q.evictFrom(q.inFlight)
 		q.hung = true
 	})
 	d.freeSlot(q)
@@ -83,14 +91,25 @@ func (d *Dispatcher) overtake(q *sendQueue, now env.Instant) env.Instant {
 		return due
 	}
 	d.noteFailure(q.callee.Address(), q.calledAt, errSilent)
-	if q.transient || !d.isUnavailable(q.callee) || d.choose(q.dest) == q.callee {
+	if !d.mayOvertake(q) {
 		return now.Add(commitHung)
 	}
+
 	d.unregister(q)
-	q.overtaken, q.transient = true, true
+	q.overtaken = true
+	q.transient = true
 	d.handOff(q)
 	d.Wake()
 	return env.Forever
+}
+
+// mayOvertake reports whether a new queue would send q's later records somewhere other than the
+// partition that is not responding. d.mu must be held.
+func (d *Dispatcher) mayOvertake(q *sendQueue) bool {
+	if q.transient {
+		return false // already overtaken, or its topic is being deleted
+	}
+	return d.isUnavailable(q.callee) && d.choose(q.dest) != q.callee
 }
 
 // handOff moves an overtaken queue's records, except those in flight, to its destination's current
@@ -98,11 +117,12 @@ func (d *Dispatcher) overtake(q *sendQueue, now env.Instant) env.Instant {
 func (d *Dispatcher) handOff(q *sendQueue) {
 	var seqs []uint64
 	d.change(q, func() {
-		q.requeue(q.inFlight)
-		seqs, q.skipped = q.skipped, nil
+		q.evictFrom(q.inFlight)
+		seqs = q.skipped
+		q.skipped = nil
 	})
 	if len(seqs) > 0 {
-		present := d.queueFor(q.key, q.dest)
-		d.change(present, func() { present.skipAll(seqs) })
+		current := d.queueFor(q.key, q.dest)
+		d.change(current, func() { current.skipAll(seqs) })
 	}
 }

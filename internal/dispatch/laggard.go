@@ -28,7 +28,7 @@ const (
 // errLagging is the cause of a laggard's spill.
 var errLagging = fmt.Errorf("%w: it is so far behind that it delays other partitions", ErrLater)
 
-// lag is a queue's part in finding laggards. Dispatcher.mu guards it.
+// lag is the per-queue state for finding laggards. Dispatcher.mu guards it.
 type lag struct {
 	unreadBelow uint64      // just past the queue's last record that the scout has seen
 	unreadSince env.Instant // since when it has had records beyond the look-ahead
@@ -40,7 +40,7 @@ type lag struct {
 func (d *Dispatcher) scout() (more bool) {
 	in := &d.reader
 	if in.ahead != nil && in.ahead.Position() < in.fresh.Position() {
-		in.closeAhead()
+		in.closeAhead() // the main reader has passed the scout
 	}
 	if !d.needsScout() {
 		return false
@@ -48,7 +48,8 @@ func (d *Dispatcher) scout() (more bool) {
 	if in.ahead == nil {
 		in.ahead = d.log.NewReader(in.fresh.Position())
 	}
-	var like record.Produce
+
+	var like record.Produce // the previous record's topic, which the parser reuses
 	for range readChunk {
 		seq, payload, ok, err := in.ahead.Next()
 		if err != nil || !ok {
@@ -103,7 +104,7 @@ func (d *Dispatcher) noteUnread(seq uint64, p record.Produce) {
 
 // hasUnread reports whether q has scouted records that are not read yet. d.mu must be held.
 func (d *Dispatcher) hasUnread(q *sendQueue) bool {
-	return q.lag.unreadBelow > d.window.base+uint64(d.window.size())
+	return q.lag.unreadBelow > d.window.end()
 }
 
 // isLookAheadFull reports whether reading has to wait for the checkpoint. d.mu must be held.
@@ -115,9 +116,10 @@ func (d *Dispatcher) isLookAheadFull() bool {
 // isLaggard reports whether q, which has a commit in flight, pins the checkpoint with a backlog
 // that could be spilled. d.mu must be held.
 func (d *Dispatcher) isLaggard(q *sendQueue, now env.Instant) bool {
-	pins := q.batch()[0].seq == d.window.base
+	pinsCheckpoint := q.batch()[0].seq == d.window.base
+	hasBacklog := len(q.skipped) > 0
 	maySpill := q.spill == nil && !q.transient && !q.retired && now >= q.lag.spareUntil
-	return pins && maySpill && len(q.skipped) > 0 && q.dest.Reach() == Remote
+	return pinsCheckpoint && hasBacklog && maySpill && q.dest.Reach() == Remote
 }
 
 // holdsBackOthers reports whether q, which has a commit in flight, keeps an idle destination from

@@ -11,6 +11,7 @@ import (
 const RerouteAfter = 3 * time.Second
 
 const (
+	// probeEvery is the interval between the empty commits that probe a failing partition.
 	probeEvery = time.Second
 	// probation is how long probes must succeed before an outage ends without a real commit.
 	probation = 5 * time.Second
@@ -33,8 +34,20 @@ type outage struct {
 	doubtBelow uint64
 }
 
+// fail records a failed commit or probe, which ends any probation.
 func (o *outage) fail(now env.Instant, why error) {
-	o.failedAt, o.why, o.probedAt = now, why, env.Forever
+	o.failedAt = now
+	o.why = why
+	o.probedAt = env.Forever
+}
+
+// onProbation reports whether a probe has succeeded since the last failure.
+func (o *outage) onProbation() bool { return o.probedAt != env.Forever }
+
+// hasLasted reports whether the partition was still failing RerouteAfter into the outage. Time
+// alone does not count, since the next attempt may succeed.
+func (o *outage) hasLasted() bool {
+	return o.failedAt >= o.since.Add(RerouteAfter)
 }
 
 // noteFailure starts or extends an outage. It returns nil if the error does not justify a reroute
@@ -65,15 +78,22 @@ func (d *Dispatcher) hasSiblings(at Address) bool {
 // isUnavailable reports whether dest's messages should be rerouted (WAL-21). d.mu must be held.
 func (d *Dispatcher) isUnavailable(dest Destination) bool {
 	o := d.outages[dest.Address()]
-	return dest.Reach() == Dead ||
-		o != nil && o.probedAt == env.Forever && o.failedAt >= o.since.Add(RerouteAfter)
+	if dest.Reach() == Dead {
+		return true
+	}
+	return o != nil && !o.onProbation() && o.hasLasted()
 }
 
 // isLive reports whether dest may receive rerouted messages (WAL-22). d.mu must be held.
 func (d *Dispatcher) isLive(dest Destination) bool {
-	o, q, reach := d.outages[dest.Address()], d.queues[dest], dest.Reach()
-	return (reach == Here || reach == Remote) &&
-		(o == nil || o.probedAt != env.Forever) && (q == nil || !q.hung && !q.postponed)
+	o := d.outages[dest.Address()]
+	q := d.queues[dest]
+	reach := dest.Reach()
+
+	reachable := reach == Here || reach == Remote
+	failing := o != nil && !o.onProbation()
+	stalled := q != nil && (q.hung || q.postponed)
+	return reachable && !failing && !stalled
 }
 
 // choose returns the next live sibling if home is unavailable and has one, and otherwise home. d.mu
@@ -97,22 +117,29 @@ func (d *Dispatcher) choose(home Destination) Destination {
 // for the response.
 func (d *Dispatcher) probe(at Address, o *outage) {
 	// The first reroute comes before the first probe.
-	for next := o.since.Add(RerouteAfter); !d.halted.WaitUntil(next.Add(probeEvery)); next = d.now() {
+	next := o.since.Add(RerouteAfter + probeEvery)
+	for !d.halted.WaitUntil(next) {
 		dest := d.toProbe(at, o)
 		if dest == nil {
 			return
 		}
 		_, err := d.traced(dest).Commit(nil)
-		d.mu.Lock()
-		if err == nil && d.hasOverdueCall(dest) {
-			err = errSilent // the probe needs no disk, so it proves nothing while a commit hangs
-		}
-		if err == nil {
-			o.probedAt = min(o.probedAt, d.now())
-		} else {
-			o.fail(d.now(), err)
-		}
-		d.mu.Unlock()
+		d.noteProbe(dest, o, err)
+		next = d.now().Add(probeEvery)
+	}
+}
+
+// noteProbe records the result of a probe in its outage.
+func (d *Dispatcher) noteProbe(dest Destination, o *outage, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil && d.hasOverdueCall(dest) {
+		err = errSilent // the probe needs no disk, so it proves nothing while a commit hangs
+	}
+	if err == nil {
+		o.probedAt = min(o.probedAt, d.now())
+	} else {
+		o.fail(d.now(), err)
 	}
 }
 
@@ -124,6 +151,7 @@ func (d *Dispatcher) toProbe(at Address, o *outage) Destination {
 		return nil
 	}
 	dest, err := d.route(at)
+	// The subtraction is on the left because probedAt may be env.Forever.
 	if err != nil || d.now().Add(-probation) >= o.probedAt {
 		d.endOutage(at)
 		return nil

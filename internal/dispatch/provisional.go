@@ -52,18 +52,24 @@ func (d *Dispatcher) keepProvisional(at Address, seq uint64) {
 	span := u.byAddress[at]
 	if span == nil {
 		span = &provisionalSpan{at: at, from: seq}
-		u.spans, u.byAddress[at] = append(u.spans, span), span
+		u.spans = append(u.spans, span)
+		u.byAddress[at] = span
 	}
 	span.to = seq + 1
 }
 
 // resolveProvisional is the task that runs while there are provisional records.
 func (d *Dispatcher) resolveProvisional() {
-	// A confirmation covers only records accepted before it was requested.
-	for spans := d.provisionalSpans(); len(spans) > 0; spans = d.provisionalSpans() {
+	for {
+		// Copy the spans first: a confirmation covers only records accepted before it was
+		// requested.
+		spans := d.provisionalSpans()
+		if len(spans) == 0 {
+			return
+		}
 		if d.opts.Authority.Confirm() == nil {
 			for _, span := range spans {
-				d.decide(span)
+				d.resolveSpan(span)
 			}
 		}
 		if d.halted.WaitUntil(d.now().Add(provisionalRetry)) {
@@ -72,7 +78,8 @@ func (d *Dispatcher) resolveProvisional() {
 	}
 }
 
-// provisionalSpans returns copies of the spans. If there are none, the task must exit.
+// provisionalSpans returns copies of the spans. If there are none, it resets the state so that the
+// next provisional record starts a new task, and the calling task must exit.
 func (d *Dispatcher) provisionalSpans() (spans []provisionalSpan) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -85,12 +92,14 @@ func (d *Dispatcher) provisionalSpans() (spans []provisionalSpan) {
 	return spans
 }
 
-// decide releases a span, first redirecting its records to the successor if there is one.
-func (d *Dispatcher) decide(span provisionalSpan) {
+// resolveSpan releases a span, first redirecting its records to the successor if there is one.
+func (d *Dispatcher) resolveSpan(span provisionalSpan) {
 	successor, _ := d.opts.Authority.Ended(span.at)
 	if successor == (Address{}) {
 		d.release(span.at, span.to)
-	} else if err := d.redirect(span, successor); err != nil {
+		return
+	}
+	if err := d.redirect(span, successor); err != nil {
 		d.emit(RedirectFailed{successor.key(), err})
 	}
 }
@@ -108,7 +117,7 @@ func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
 		start := d.now()
 		s, err := d.readProvisional(reader, &span)
 		if err == nil && len(s.records) > 0 {
-			d.adapt(&s, successor)
+			d.stripFieldsIfPlain(&s, successor)
 			d.emit(Redirected{span.at, successor, s.seqs()})
 			err = d.sendInTopic(dest, &s)
 		}
@@ -121,9 +130,9 @@ func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
 	return nil
 }
 
-// adapt strips the fields from records that go to a plain successor. It cannot honor them, and its
-// partition would take them as evidence that the topic is tracked.
-func (d *Dispatcher) adapt(s *commitBatch, successor Address) {
+// stripFieldsIfPlain strips the fields from records that go to a plain successor. It cannot honor
+// them, and its partition would take them as evidence that the topic is tracked.
+func (d *Dispatcher) stripFieldsIfPlain(s *commitBatch, successor Address) {
 	if !d.opts.Authority.Tracked(successor) {
 		for i := range s.records {
 			s.records[i].Fields = nil
@@ -132,21 +141,28 @@ func (d *Dispatcher) adapt(s *commitBatch, successor Address) {
 }
 
 // readProvisional consumes one batch of records from the front of a span.
-func (d *Dispatcher) readProvisional(reader *wal.Reader, span *provisionalSpan) (s commitBatch, err error) {
-	for bytes := 0; len(s.records) < drainRecords && bytes < drainBytes; {
+func (d *Dispatcher) readProvisional(reader *wal.Reader, span *provisionalSpan) (commitBatch, error) {
+	var s commitBatch
+	bytes := 0
+	for len(s.records) < drainRecords && bytes < drainBytes {
 		seq, payload, ok, err := reader.Next()
 		if err != nil || !ok || seq >= span.to {
 			span.from = span.to
 			return s, err
 		}
 		span.from = seq + 1
-		if p, err := record.ParseProduce(payload); err == nil && p.Provisional && addressOf(p) == span.at {
-			s.records = append(s.records, segment.Record{
-				Key: slices.Clone(p.Key), Payload: slices.Clone(p.Payload), Fields: slices.Clone(p.Fields),
-				Origin: d.log.Origin(seq),
-			})
-			bytes += len(payload)
+
+		p, err := record.ParseProduce(payload)
+		if err != nil || !p.Provisional || addressOf(p) != span.at {
+			continue // a span also covers the other records in its range
 		}
+		s.records = append(s.records, segment.Record{
+			Key:     slices.Clone(p.Key), // the reader reuses its buffer
+			Payload: slices.Clone(p.Payload),
+			Fields:  slices.Clone(p.Fields),
+			Origin:  d.log.Origin(seq),
+		})
+		bytes += len(payload)
 	}
 	return s, nil
 }
@@ -158,14 +174,15 @@ func (d *Dispatcher) release(at Address, below uint64) {
 	defer d.mu.Unlock()
 	u := &d.provisional
 	span := u.byAddress[at]
-	if span.from = below; span.from >= span.to {
+	span.from = below
+	if span.from >= span.to {
 		delete(u.byAddress, at)
 		u.spans = slices.DeleteFunc(u.spans, func(s *provisionalSpan) bool { return s == span })
 	}
 }
 
-// needed returns the lowest record that the WAL must keep.
-func (d *Dispatcher) needed() uint64 {
+// lowestNeeded returns the lowest record that the WAL must keep.
+func (d *Dispatcher) lowestNeeded() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	seq := d.window.base
@@ -186,7 +203,13 @@ func (d *Dispatcher) mayDiscard(at Address) bool {
 	if a == nil || at.Topic == "" || undecided {
 		return false
 	}
-	if _, ended := a.Ended(at); !ended || a.Confirm() != nil {
+
+	// Check the replica first, so that a failing commit to a live topic does not query the leader.
+	// Only the second answer, after Confirm, is conclusive.
+	if _, ended := a.Ended(at); !ended {
+		return false
+	}
+	if a.Confirm() != nil {
 		return false
 	}
 	_, ended := a.Ended(at)

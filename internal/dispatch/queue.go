@@ -33,34 +33,38 @@ type sendQueue struct {
 	slab     *slab    // memory for the next records; may be nil
 	skipped  []uint64 // ascending
 
-	started  env.Instant // start of the in-flight commit
-	checkAt  env.Instant // when findHung next checks that commit
-	callee   Destination // what the commit has been waiting for since calledAt, or nil
-	calledAt env.Instant
+	latency time.Duration // moving average of commit latency; 0 before the first success
+	listed  bool          // in Dispatcher.waiting
 
-	latency  time.Duration // moving average of commit latency; 0 before the first success
-	hung     bool          // the commit in flight has lost its slot
-	hungAt   string        // the node that it was waiting for then, if any
-	troubled bool          // its slot counts against troubledSlots
+	// The commit in flight, if inFlight is not 0.
+	started  env.Instant
+	checkAt  env.Instant // when findHung next checks it
+	callee   Destination // what it has been waiting for since calledAt, or nil
+	calledAt env.Instant
+	troubled bool   // its slot counts against troubledSlots
+	hung     bool   // it has lost its slot
+	hungAt   string // the node that it was waiting for then, if any
+
 	// failing means that the last commit failed. One record is kept for the retry at retryAt.
 	failing   bool
+	since     env.Instant // while failing: when the first commit failed
 	retryAt   env.Instant
-	pause     time.Duration
-	listed    bool // in Dispatcher.waiting
+	backoff   time.Duration // doubles with each failure
+	postponed bool          // the last commit ended with ErrLater
+
+	// The end of the queue's life. An overtaken queue is also transient.
 	retired   bool // the topic is gone, and the records are discarded
-	postponed bool // the last commit ended with ErrLater
 	overtaken bool // a new queue takes the later records for dest (hung.go)
 	transient bool // the queue is removed as soon as it is empty
 
-	since env.Instant // while failing: when the first commit failed
 	// spill, if set, receives the records instead of dest until it has been drained.
-	spill     *spillLog
-	returning bool // no commit may start, because the spill log is almost drained
+	spill  *spillLog
+	paused bool // no commit may start, because the spill log is almost drained
 
 	lag lag
 }
 
-// pending is a message between its 202 and its commit.
+// pending is a queued record: a message that was accepted but is not committed yet.
 type pending struct {
 	seq          uint64
 	at           env.Instant // when it was queued
@@ -83,7 +87,8 @@ func (q *sendQueue) load() (records, bytes int) {
 	return q.size(), q.bytes
 }
 
-// accepts reports whether the queue can take another record within the given limits.
+// accepts reports whether the queue can take another record within the given limits. The byte limit
+// may be exceeded by one record, so that a record of any size fits in an empty queue.
 func (q *sendQueue) accepts(records, bytes int) bool {
 	return !q.hung && !q.failing && q.size() < records && q.bytes < max(bytes, 1)
 }
@@ -112,18 +117,20 @@ func (q *sendQueue) pop(n int) {
 // begin marks as many records in flight as fit in one commit.
 func (q *sendQueue) begin(now env.Instant) {
 	n, size := 0, 0
-	for n < q.size() && n < commitRecords && (n == 0 || size < commitBytes) {
+	for n < q.size() && n < commitRecords && size < commitBytes {
 		size += q.records.Items()[n].bytes()
 		n++
 	}
-	q.inFlight, q.started, q.checkAt = n, now, now.Add(commitHung)
+	q.inFlight = n
+	q.started = now
+	q.checkAt = now.Add(commitHung)
 }
 
 // batch returns the records in flight. The slice is valid while the lock is held.
 func (q *sendQueue) batch() []pending { return q.records.Items()[:q.inFlight] }
 
-// requeue evicts the records from index n onwards, to be reread from the WAL.
-func (q *sendQueue) requeue(n int) {
+// evictFrom evicts the records from index n onwards, to be reread from the WAL.
+func (q *sendQueue) evictFrom(n int) {
 	back := q.records.Items()[n:]
 	if len(back) == 0 {
 		return
@@ -144,8 +151,8 @@ func (q *sendQueue) skipAll(seqs []uint64) {
 	slices.Sort(q.skipped)
 }
 
-// isOver reports whether a transient queue has nothing left to do.
-func (q *sendQueue) isOver() bool {
+// isFinished reports whether a transient queue has nothing left to do.
+func (q *sendQueue) isFinished() bool {
 	return q.transient && q.size() == 0 && len(q.skipped) == 0 && q.spill == nil
 }
 
@@ -157,8 +164,10 @@ func (q *sendQueue) skip(seq uint64) {
 
 // succeeded resets the backoff and updates the latency estimate.
 func (q *sendQueue) succeeded(took time.Duration) {
-	q.failing, q.pause = false, 0
-	took = max(took, 1)
+	q.failing = false
+	q.backoff = 0
+
+	took = max(took, 1) // a latency of 0 means unknown
 	if q.latency == 0 {
 		q.latency = took
 	}
@@ -172,7 +181,7 @@ func (q *sendQueue) failed(now env.Instant) {
 		q.since = now
 	}
 	q.failing = true
-	q.pause = min(max(2*q.pause, minCommitRetry), maxCommitRetry)
-	q.retryAt = now.Add(q.pause)
-	q.requeue(1)
+	q.backoff = min(max(2*q.backoff, minCommitRetry), maxCommitRetry)
+	q.retryAt = now.Add(q.backoff)
+	q.evictFrom(1)
 }

@@ -19,7 +19,7 @@ func TestSendQueue(t *testing.T) {
 	q.begin(0)
 	require.Len(t, q.batch(), 10)
 	q.inFlight = 4
-	q.requeue(4)
+	q.evictFrom(4)
 	require.Equal(t, []uint64{4, 5, 6, 7, 8, 9, 20, 21}, q.skipped)
 	require.Equal(t, 4, q.size())
 	require.Equal(t, 8, q.bytes)
@@ -74,10 +74,10 @@ func TestQueueCopiesRecords(t *testing.T) {
 			case 1:
 				q.pop(n / 2)
 			case 2:
-				q.requeue(n - n/3)
+				q.evictFrom(n - n/3)
 			case 3:
 				q.pop(n / 3)
-				q.requeue(1)
+				q.evictFrom(1)
 			}
 			require.Equal(t, q.size() == 0, q.bytes == 0)
 		}

@@ -4,17 +4,19 @@ import "slices"
 
 // Limits on queued and skipped records.
 const (
-	minWindow = 4096
-	maxWindow = 65536
-	lookAhead = 16 // windows that the dispatcher reads past the checkpoint
+	minWindow      = 4096 // queued records, unless Options.Window is set
+	maxWindow      = 65536
+	windowPerQueue = 64 // between those bounds, the window grows by this much per queue
+	lookAhead      = 16 // windows that the dispatcher reads past the checkpoint
 )
 
-// limits returns how many records may be queued in total and per destination. d.mu must be held.
+// limits returns how many records may be queued in total and per destination. One destination gets
+// a quarter of the total, so that a slow one leaves room for the others. d.mu must be held.
 func (d *Dispatcher) limits() (window, each int) {
 	if n := d.opts.Window; n > 0 {
 		return n, max(1, n/4)
 	}
-	window = min(max(64*len(d.all), minWindow), maxWindow)
+	window = min(max(windowPerQueue*len(d.all), minWindow), maxWindow)
 	each = max(minWindow, window/4)
 	return max(window, 4*each), each
 }
@@ -25,8 +27,8 @@ func (d *Dispatcher) hasRoom() bool {
 	return !d.stopping && d.queued < window && d.bytes < d.opts.Bytes
 }
 
-// takes reports whether a queue has room for another record. d.mu must be held.
-func (d *Dispatcher) takes(q *sendQueue) bool {
+// hasRoomIn reports whether a queue has room for another record. d.mu must be held.
+func (d *Dispatcher) hasRoomIn(q *sendQueue) bool {
 	_, each := d.limits()
 	return q.accepts(each, d.opts.Bytes/4)
 }
@@ -36,7 +38,7 @@ func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 	q := d.queues[dest]
 	if q == nil {
 		q = &sendQueue{key: key, dest: dest}
-		if _, is := dest.(unplaced); is {
+		if _, ok := dest.(unplaced); ok {
 			d.unplaced++
 		}
 		d.queues[dest] = q
@@ -47,20 +49,25 @@ func (d *Dispatcher) queueFor(key Key, dest Destination) *sendQueue {
 
 // change calls fn, which modifies q, and then updates the totals and d.waiting. d.mu must be held.
 func (d *Dispatcher) change(q *sendQueue, fn func()) {
-	records, bytes := q.load()
-	behind := len(q.skipped) > 0
+	oldRecords, oldBytes := q.load()
+	wasBehind := len(q.skipped) > 0
+
 	fn()
+
+	isBehind := len(q.skipped) > 0
 	switch {
-	case !behind && len(q.skipped) > 0:
+	case isBehind && !wasBehind:
 		d.behind++
 		d.emit(DestinationBehind{q.key, q.skipped[0]})
-	case behind && len(q.skipped) == 0:
+	case wasBehind && !isBehind:
 		d.behind--
 		d.emit(DestinationCaughtUp{q.key})
 	}
-	r, b := q.load()
-	d.queued += r - records
-	d.bytes += b - bytes
+
+	records, bytes := q.load()
+	d.queued += records - oldRecords
+	d.bytes += bytes - oldBytes
+
 	if q.inFlight == 0 && q.size() > 0 && !q.listed {
 		q.listed = true
 		d.waiting = append(d.waiting, q)
@@ -83,21 +90,30 @@ func (q *sendQueue) unlist() {
 func (d *Dispatcher) Retire(gone []Destination) {
 	d.mu.Lock()
 	for _, dest := range gone {
-		if d.opts.Authority == nil {
-			d.abandonDedupLog(dest.Address())
-		}
-		switch q := d.queues[dest]; {
-		case q == nil:
-		case d.opts.Authority == nil:
-			d.abandon(q)
-		default:
-			if q.transient = true; q.isOver() {
-				d.forget(q)
-			}
-		}
+		d.retire(dest)
 	}
 	d.mu.Unlock()
 	d.Wake()
+}
+
+// retire implements Retire for one destination. d.mu must be held.
+func (d *Dispatcher) retire(dest Destination) {
+	q := d.queues[dest]
+	if d.opts.Authority == nil {
+		d.abandonDedupLog(dest.Address())
+		if q != nil {
+			d.abandon(q)
+		}
+		return
+	}
+
+	// Only the leader can confirm the deletion (E9), so any records stay until send asks it.
+	if q != nil {
+		q.transient = true
+		if q.isFinished() {
+			d.forget(q)
+		}
+	}
 }
 
 // abandon retires a deleted topic's queue and spill log. d.mu must be held.
@@ -113,15 +129,16 @@ func (d *Dispatcher) abandon(q *sendQueue) {
 // flight. d.mu must be held.
 func (d *Dispatcher) forget(q *sendQueue) {
 	d.change(q, func() {
-		q.requeue(q.inFlight)
+		q.evictFrom(q.inFlight)
 		for _, seq := range q.skipped {
 			d.drop(seq)
 		}
 		q.skipped = nil
 	})
 	if q.inFlight > 0 {
-		return
+		return // commitDone calls forget again
 	}
+
 	if q.listed {
 		d.waiting = slices.DeleteFunc(d.waiting, func(w *sendQueue) bool { return w == q })
 		q.unlist()
@@ -136,7 +153,7 @@ func (d *Dispatcher) unregister(q *sendQueue) {
 		return
 	}
 	delete(d.queues, q.dest)
-	if _, is := q.dest.(unplaced); is {
+	if _, ok := q.dest.(unplaced); ok {
 		d.unplaced--
 	}
 }

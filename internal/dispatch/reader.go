@@ -19,15 +19,17 @@ const (
 
 // logReader reads new WAL records and rereads skipped ones.
 type logReader struct {
-	fresh *wal.Reader
-	again *wal.Reader
+	fresh *wal.Reader    // reads each record for the first time
+	again *wal.Reader    // rereads skipped records
 	ahead *wal.Reader    // the scout's, or nil (laggard.go)
 	pos   uint64         // the next record that again reads
 	like  record.Produce // topic and incarnation of the last new record
 }
 
 func (in *logReader) open(log *wal.Log, from uint64) {
-	in.fresh, in.again, in.pos = log.NewReader(from), log.NewReader(from), from
+	in.fresh = log.NewReader(from)
+	in.again = log.NewReader(from)
+	in.pos = from
 }
 
 func (in *logReader) close() {
@@ -92,7 +94,8 @@ func (d *Dispatcher) placeRun(seq uint64, payload []byte, limit int) (placed int
 	for ok := true; ok; seq, payload, ok = d.reader.fresh.Buffered() {
 		d.place(seq, payload, now)
 		placed++
-		if room = d.mayRead(); !room || placed == limit {
+		room = d.mayRead()
+		if !room || placed == limit {
 			return placed, room
 		}
 	}
@@ -104,7 +107,9 @@ func (d *Dispatcher) mayRead() bool {
 	return d.hasRoom() && !d.isLookAheadFull()
 }
 
-// place decides where a new record goes. d.mu must be held.
+// place queues or discards a new record. If earlier records for its address are still unplaced, it
+// joins them even though it has a destination, so that it cannot overtake them (E11). d.mu must be
+// held.
 func (d *Dispatcher) place(seq uint64, payload []byte, now env.Instant) {
 	p, dest, err := d.resolve(payload)
 	d.window.add(seq)
@@ -147,12 +152,17 @@ func (d *Dispatcher) resolve(payload []byte) (record.Produce, Destination, error
 // must be held.
 func (d *Dispatcher) admit(q *sendQueue, seq uint64, rec record.Produce, now env.Instant) {
 	d.change(q, func() {
-		if len(q.skipped) == 0 && d.takes(q) {
-			q.push(pending{seq: seq, at: now, key: rec.Key, payload: rec.Payload, fields: rec.Fields})
+		if len(q.skipped) == 0 && d.hasRoomIn(q) {
+			q.push(newPending(seq, rec, now))
 		} else {
 			q.skip(seq)
 		}
 	})
+}
+
+// newPending returns a queue entry that still refers to rec's memory.
+func newPending(seq uint64, rec record.Produce, now env.Instant) pending {
+	return pending{seq: seq, at: now, key: rec.Key, payload: rec.Payload, fields: rec.Fields}
 }
 
 // readSkipped rereads, in WAL order, the skipped records that now fit in their queues.
@@ -164,7 +174,7 @@ func (d *Dispatcher) readSkipped() (more bool, err error) {
 		}
 		payload, err := d.reader.reread(seq, d.checkpoint())
 		if err == errCorrupt {
-			d.lose(seq)
+			d.dropCorrupt(seq)
 			continue
 		}
 		if err != nil {
@@ -190,7 +200,10 @@ func (d *Dispatcher) nextSkipped() (lowest uint64, ok bool) {
 		return 0, false
 	}
 	for _, q := range d.all {
-		if len(q.skipped) > 0 && d.takes(q) && (!ok || q.skipped[0] < lowest) {
+		if len(q.skipped) == 0 || !d.hasRoomIn(q) {
+			continue
+		}
+		if !ok || q.skipped[0] < lowest {
 			lowest, ok = q.skipped[0], true
 		}
 	}
@@ -203,7 +216,7 @@ func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, q := range d.all {
-		if len(q.skipped) == 0 || q.skipped[0] != seq || !d.takes(q) {
+		if len(q.skipped) == 0 || q.skipped[0] != seq || !d.hasRoomIn(q) {
 			continue
 		}
 		if q.dest.Address().Topic != rec.Topic {
@@ -211,7 +224,7 @@ func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 		}
 		d.change(q, func() {
 			q.skipped = q.skipped[1:]
-			q.push(pending{seq: seq, at: d.now(), key: rec.Key, payload: rec.Payload, fields: rec.Fields})
+			q.push(newPending(seq, rec, d.now()))
 		})
 		return true
 	}
@@ -222,8 +235,8 @@ func (d *Dispatcher) readmit(seq uint64, rec record.Produce) bool {
 // reported it.
 var errCorrupt = errors.New("dispatch: the ingress record is permanently corrupt")
 
-// lose drops a skipped record that can no longer be read.
-func (d *Dispatcher) lose(seq uint64) {
+// dropCorrupt drops a skipped record that can no longer be read.
+func (d *Dispatcher) dropCorrupt(seq uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, q := range d.all {
@@ -238,7 +251,9 @@ func (d *Dispatcher) lose(seq uint64) {
 // reread reads a skipped record, which the WAL retains because it is not below the checkpoint. The
 // payload is valid until the next call.
 func (in *logReader) reread(seq, checkpoint uint64) ([]byte, error) {
-	if seq < in.pos || seq > in.pos+readNear || in.pos < checkpoint {
+	near := in.pos <= seq && seq <= in.pos+readNear
+	retained := in.pos >= checkpoint // the WAL may have removed anything below
+	if !near || !retained {
 		in.again.Seek(seq)
 		in.pos = seq
 	}
@@ -247,7 +262,8 @@ func (in *logReader) reread(seq, checkpoint uint64) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if in.again.Position() > seq && (!ok || got != seq) {
+		found := ok && got == seq
+		if !found && in.again.Position() > seq { // the reader skipped seq as corrupt
 			in.pos = in.again.Position()
 			return nil, errCorrupt
 		}
@@ -255,7 +271,7 @@ func (in *logReader) reread(seq, checkpoint uint64) ([]byte, error) {
 			return nil, fmt.Errorf("dispatch: ingress record %d no longer exists", seq)
 		}
 		in.pos = got + 1
-		if got == seq {
+		if found {
 			return payload, nil
 		}
 	}

@@ -38,7 +38,8 @@ func (d *Dispatcher) reroute(from Address, to Destination, s *commitBatch) error
 		return fmt.Errorf("write reroute marker in %s: %w", rerouteDir, err)
 	}
 	d.emit(Rerouted{from, t.to, s.seqs()})
-	if err = d.commitAt(to, s); mayBeStored(err) {
+	err = d.commitAt(to, s)
+	if mayBeStored(err) {
 		d.mu.Lock()
 		t.doubtBelow = max(t.doubtBelow, next)
 		d.mu.Unlock()
@@ -72,16 +73,20 @@ func (d *Dispatcher) whyRerouted(at Address) error {
 	return errOwnerDead
 }
 
+// useReroute finds or creates a reroute and extends it to the records below next. It reports
+// whether the reroute's marker is already durable.
 func (d *Dispatcher) useReroute(from, to Address, next uint64) (t *reroute, marked bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if i := slices.IndexFunc(d.reroutes[from], func(t *reroute) bool { return t.to == to }); i >= 0 {
+	i := slices.IndexFunc(d.reroutes[from], func(t *reroute) bool { return t.to == to })
+	if i >= 0 {
 		t = d.reroutes[from][i]
 	} else {
 		t = &reroute{from: from, to: to}
 		d.addReroute(t)
 	}
-	t.usedAt, t.sentBelow = d.now(), max(t.sentBelow, next)
+	t.usedAt = d.now()
+	t.sentBelow = max(t.sentBelow, next)
 	return t, t.marked
 }
 
@@ -89,7 +94,10 @@ func (d *Dispatcher) useReroute(from, to Address, next uint64) (t *reroute, mark
 func (d *Dispatcher) addReroute(t *reroute) {
 	d.reroutes[t.from] = append(d.reroutes[t.from], t)
 	d.tasks.Go("reroute", func() {
-		for !d.halted.WaitUntil(d.now().Add(rerouteIdle)) && !d.closeReroute(t) {
+		for !d.halted.WaitUntil(d.now().Add(rerouteIdle)) {
+			if d.closeReroute(t) {
+				return
+			}
 		}
 	})
 }
@@ -100,7 +108,9 @@ func (d *Dispatcher) startReroutes() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, t := range d.markers.found {
-		t.usedAt, t.sentBelow, t.doubtBelow = d.now(), d.startSeq, d.startSeq
+		t.usedAt = d.now()
+		t.sentBelow = d.startSeq
+		t.doubtBelow = d.startSeq
 		d.addReroute(t)
 	}
 	d.markers.found = nil
@@ -117,14 +127,18 @@ func (d *Dispatcher) closeReroute(t *reroute) bool {
 	return true
 }
 
+// forgetReroute unregisters t if it is idle and none of its records can be sent again, even after a
+// crash. It reports whether it did.
 func (d *Dispatcher) forgetReroute(t *reroute) bool {
 	_, durable := d.log.Checkpoint()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	spill := d.isSpilling(t.from) // a spill log sends records from below the checkpoint
-	if spill || durable < t.sentBelow || d.now() < t.usedAt.Add(rerouteIdle) {
+	// A spill log sends records from below the checkpoint.
+	mayResend := d.isSpilling(t.from) || durable < t.sentBelow
+	if mayResend || d.now() < t.usedAt.Add(rerouteIdle) {
 		return false
 	}
+
 	d.reroutes[t.from] = slices.DeleteFunc(d.reroutes[t.from], func(o *reroute) bool { return o == t })
 	if len(d.reroutes[t.from]) == 0 {
 		delete(d.reroutes, t.from)
@@ -142,6 +156,7 @@ func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) (all []Destin
 	if to == home && len(d.reroutes[at]) == 0 {
 		return nil
 	}
+
 	lowest, _ := s.span()
 	if o := d.outages[at]; o != nil && lowest < o.doubtBelow {
 		all = append(all, home)
@@ -151,8 +166,12 @@ func (d *Dispatcher) inDoubt(home, to Destination, s *commitBatch) (all []Destin
 			all = append(all, sibling)
 		}
 	}
+
 	return slices.DeleteFunc(all, func(dest Destination) bool {
-		return dest == to || dest.Reach() != Here && d.isUnavailable(dest)
+		if dest == to {
+			return true // Commit itself skips the records that it already has
+		}
+		return dest.Reach() != Here && d.isUnavailable(dest)
 	})
 }
 

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -27,14 +28,15 @@ type commitBatch struct {
 type placement struct {
 	at Address
 	segment.Receipt
-	stored []segment.Record // starting at offset Base
+	stored []segment.Record // those newly stored, starting at offset Base
 }
 
 // span returns the half-open range of the batch's sequence numbers.
 func (s *commitBatch) span() (lowest, next uint64) {
-	lowest = ^uint64(0)
+	lowest = math.MaxUint64
 	for _, r := range s.records {
-		lowest, next = min(lowest, r.Origin.Seq), max(next, r.Origin.Seq+1)
+		lowest = min(lowest, r.Origin.Seq)
+		next = max(next, r.Origin.Seq+1)
 	}
 	return lowest, next
 }
@@ -54,6 +56,7 @@ func (d *Dispatcher) send(home Destination, s *commitBatch) error {
 	if err == nil || !d.mayDiscard(home.Address()) {
 		return err
 	}
+
 	s.dropped = s.seqs()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -75,11 +78,13 @@ func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 		d.emit(Routed{home.Address(), to.Address(), originsOf(s.records)})
 	}
 	d.mu.Unlock()
+
 	for _, dest := range inDoubt {
 		if err := d.findAt(dest, s); err != nil || len(s.records) == 0 {
 			return err
 		}
 	}
+
 	if to != home && slices.ContainsFunc(s.records, hasHash) {
 		return d.splitHashed(home, to, s)
 	}
@@ -92,16 +97,18 @@ func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 // findAt removes the records that dest already has from the batch. It does not wait for an
 // unavailable destination, whose records may then be stored twice (WAL-20).
 func (d *Dispatcher) findAt(dest Destination, s *commitBatch) error {
-	began := d.call(dest, s)
+	began := d.noteCall(dest, s)
 	had, err := d.traced(dest).Find(s.records)
 	if err == nil {
-		s.placed = append(s.placed, placement{at: dest.Address(), Receipt: segment.Receipt{Had: had}})
+		receipt := segment.Receipt{Had: had}
+		s.placed = append(s.placed, placement{at: dest.Address(), Receipt: receipt})
 		s.records = segment.Without(s.records, had)
 		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.noteFailure(dest.Address(), began, err); d.isUnavailable(dest) {
+	d.noteFailure(dest.Address(), began, err)
+	if d.isUnavailable(dest) {
 		return nil
 	}
 	return err
@@ -109,17 +116,21 @@ func (d *Dispatcher) findAt(dest Destination, s *commitBatch) error {
 
 // commitAt makes one commit attempt and updates the destination's health.
 func (d *Dispatcher) commitAt(dest Destination, s *commitBatch) error {
-	at, began := dest.Address(), d.call(dest, s)
+	at := dest.Address()
+	began := d.noteCall(dest, s)
 	receipt, err := d.traced(dest).Commit(s.records)
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err != nil {
-		if o := d.noteFailure(at, began, err); o != nil && mayBeStored(err) {
+		o := d.noteFailure(at, began, err)
+		if o != nil && mayBeStored(err) {
 			_, next := s.span()
 			o.doubtBelow = max(o.doubtBelow, next)
 		}
 		return err
 	}
+
 	if len(s.records) > 0 {
 		d.endOutage(at)
 	} else if o := d.outages[at]; o != nil && !d.hasOverdueCall(dest) {
@@ -137,6 +148,7 @@ func (d *Dispatcher) traced(dest Destination) Destination {
 	return dest
 }
 
+// tracedDestination emits CallBegan and CallEnded around each call to a destination.
 type tracedDestination struct {
 	Destination
 	d *Dispatcher
@@ -164,6 +176,7 @@ func originsOf(records []segment.Record) []record.Origin {
 	return origins
 }
 
+// mayBeStored reports whether a commit failed with an unknown outcome.
 func mayBeStored(err error) bool {
 	return err != nil && !errors.Is(err, ErrNotStored) && !errors.Is(err, ErrLater)
 }
@@ -177,7 +190,7 @@ func (d *Dispatcher) report(s *commitBatch, took time.Duration) {
 		d.emit(RecordDiscarded{seq})
 	}
 	for _, p := range s.placed {
-		key, bytes := p.at.key(), int64(0)
+		key := p.at.key()
 		if d.detailed() {
 			for _, r := range p.Had {
 				d.emit(Recognised{key, r.Origin.Seq, r.Offset, p.at.Incarnation})
@@ -186,6 +199,8 @@ func (d *Dispatcher) report(s *commitBatch, took time.Duration) {
 				d.emit(Dispatched{key, r.Origin.Seq, p.Base + int64(i), p.at.Incarnation})
 			}
 		}
+
+		var bytes int64
 		for _, r := range p.stored {
 			bytes += int64(len(r.Key) + len(r.Payload))
 		}

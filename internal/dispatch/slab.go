@@ -31,6 +31,15 @@ func newSlab(size int) *slab {
 	return &slab{buf: make([]byte, 0, size)}
 }
 
+// add copies b into the slab, which must have room for it. The result has no spare capacity, so
+// appending to it cannot overwrite the next record.
+func (s *slab) add(b []byte) []byte {
+	begin := len(s.buf)
+	s.buf = append(s.buf, b...)
+	return s.buf[begin:len(s.buf):len(s.buf)]
+}
+
+// free returns the slab to the pool if it has the pooled size. No record may still use it.
 func (s *slab) free() {
 	if cap(s.buf) == slabSize {
 		s.buf = s.buf[:0]
@@ -45,12 +54,12 @@ func (q *sendQueue) copyIn(r *pending) {
 		q.leaveSlab()
 		q.slab = newSlab(max(size, slabFor(q.bytes)))
 	}
-	s, begin, middle := q.slab, len(q.slab.buf), len(q.slab.buf)+len(r.key)
-	s.buf = append(append(s.buf, r.key...), r.payload...)
-	r.key, r.payload = s.buf[begin:middle:middle], s.buf[middle:len(s.buf):len(s.buf)]
-	if end := len(s.buf); len(r.fields) > 0 {
-		s.buf = append(s.buf, r.fields...)
-		r.fields = s.buf[end:len(s.buf):len(s.buf)]
+
+	s := q.slab
+	r.key = s.add(r.key)
+	r.payload = s.add(r.payload)
+	if len(r.fields) > 0 {
+		r.fields = s.add(r.fields)
 	}
 	s.records++
 	r.slab = s

@@ -15,7 +15,7 @@ const (
 	maxOpenSpills = 256
 	minOpenSpills = 4
 	spillHandles  = 4  // open files per spill log
-	maxSpillUsers = 16 // logs that are opened for one write, and logs that are drained, at once
+	maxSpillUsers = 16 // bounds the permits to write, and separately the permits to drain
 )
 
 // spillPermits divides the limit on open spill logs among their uses.
@@ -25,7 +25,7 @@ type spillPermits struct {
 	drain *semaphore // being open, and holding a batch in memory, for a drain
 }
 
-// newSpillPermits returns the permits for so many open files. 0 means no limit.
+// newSpillPermits returns the permits that fit in the given number of open files. 0 means no limit.
 func newSpillPermits(e *env.Env, files int) spillPermits {
 	logs := maxOpenSpills
 	if files > 0 {
@@ -79,6 +79,7 @@ func (s *semaphore) release() {
 		s.free++
 		return
 	}
+	// Hand the permit straight to the first waiter, so that no later caller can take it.
 	s.waiting.Items()[0].Set()
 	s.waiting.Pop()
 }

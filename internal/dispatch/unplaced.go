@@ -17,22 +17,22 @@ type unplaced struct {
 	at Address
 }
 
-func (n unplaced) Address() Address         { return n.at }
-func (n unplaced) Awaited(env.Instant) bool { return false }
-func (n unplaced) Reach() Reach             { return Here }
-func (n unplaced) Owner() string            { return "" }
-func (n unplaced) Gathering(int)            {}
+func (u unplaced) Address() Address         { return u.at }
+func (u unplaced) Awaited(env.Instant) bool { return false }
+func (u unplaced) Reach() Reach             { return Here }
+func (u unplaced) Owner() string            { return "" }
+func (u unplaced) Gathering(int)            {}
 
-func (n unplaced) Commit(records []segment.Record) (segment.Receipt, error) {
-	dest, err := n.d.tryPlace(n)
+func (u unplaced) Commit(records []segment.Record) (segment.Receipt, error) {
+	dest, err := u.d.tryPlace(u)
 	if err != nil {
 		return segment.Receipt{}, err
 	}
 	return dest.Commit(records)
 }
 
-func (n unplaced) Find(records []segment.Record) ([]segment.Stored, error) {
-	dest, err := n.d.tryPlace(n)
+func (u unplaced) Find(records []segment.Record) ([]segment.Stored, error) {
+	dest, err := u.d.tryPlace(u)
 	if err != nil {
 		return nil, err
 	}
@@ -41,28 +41,30 @@ func (n unplaced) Find(records []segment.Record) ([]segment.Stored, error) {
 
 // tryPlace retries routing an address. On success the destination takes over the address's queue.
 // If the topic was deleted, the queue is retired.
-func (d *Dispatcher) tryPlace(n unplaced) (Destination, error) {
+func (d *Dispatcher) tryPlace(u unplaced) (Destination, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	q := d.queues[n]
-	dest, err := d.route(n.at)
-	if p := d.spillOf(spillID{n.at, true}); p != nil && err == nil {
-		p.queue.dest = dest
-	} else if errors.Is(err, ErrDiscard) {
-		d.abandonDedupLog(n.at)
-	}
+	q := d.queues[u]
+	dest, err := d.route(u.at)
 	switch {
-	case q == nil:
 	case err == nil:
-		d.rename(q, dest)
+		if p := d.spillOf(spillID{Address: u.at, dedup: true}); p != nil {
+			p.queue.dest = dest
+		}
+		if q != nil {
+			d.reassign(q, dest)
+		}
 	case errors.Is(err, ErrDiscard):
-		d.abandon(q)
+		d.abandonDedupLog(u.at)
+		if q != nil {
+			d.abandon(q)
+		}
 	}
 	return dest, err
 }
 
-// rename reassigns q to a destination that has no queue. d.mu must be held.
-func (d *Dispatcher) rename(q *sendQueue, to Destination) {
+// reassign hands q over to a destination that has no queue. d.mu must be held.
+func (d *Dispatcher) reassign(q *sendQueue, to Destination) {
 	d.unregister(q)
 	if q.listed {
 		q.dest.Gathering(-1)

@@ -17,6 +17,9 @@ type window struct {
 
 func (w *window) size() int { return w.committed.Len() }
 
+// end returns the first record that has not been read.
+func (w *window) end() uint64 { return w.base + uint64(w.size()) }
+
 // add notes that a record was read.
 func (w *window) add(seq uint64) {
 	w.passTo(seq)
@@ -26,14 +29,14 @@ func (w *window) add(seq uint64) {
 // passTo advances the window so that seq is the next record. Any gap consists of permanently
 // corrupt records, which the WAL has already reported and which count as done.
 func (w *window) passTo(seq uint64) {
-	if seq < w.base+uint64(w.size()) {
-		panic(fmt.Sprintf("dispatch: ingress record %d follows %d", seq, w.base+uint64(w.size())-1))
+	if seq < w.end() {
+		panic(fmt.Sprintf("dispatch: ingress record %d follows %d", seq, w.end()-1))
 	}
-	for next := w.base + uint64(w.size()); next < seq; next++ {
-		if w.size() == 0 {
-			w.base = seq
-			break
-		}
+	if w.size() == 0 {
+		w.base = seq
+		return
+	}
+	for w.end() < seq {
 		w.committed.Push(true)
 	}
 }
