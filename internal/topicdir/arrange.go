@@ -29,10 +29,14 @@ func (t *Tree) Provide(info metastore.Topic) error {
 		return err
 	}
 	if l != nil && len(l.Partitions) > 0 && !t.restored(l) {
-		return t.Locate(info)
+		return t.Locate(info) // a missing directory was lost, and must not be recreated (T3)
 	}
+
 	r, err := t.examine(info.Name)
-	if ignoreMissing(err) != nil || r.id == info.ID && r.holds {
+	if ignoreMissing(err) != nil {
+		return err
+	}
+	if r.id == info.ID && r.mayHaveMessages {
 		return err
 	}
 	if found, err := t.findMoved(info); found || err != nil {
@@ -42,7 +46,7 @@ func (t *Tree) Provide(info metastore.Topic) error {
 	if err := t.Tidy(info.Name, NoneAddressed); err != nil {
 		return err
 	}
-	info.Partitions = 0
+	info.Partitions = 0 // Arrange creates the partitions that are assigned here
 	return t.Make(info.Name, info)
 }
 
@@ -69,23 +73,17 @@ func (t *Tree) Arrange(info metastore.Topic, placement metastore.Placement) erro
 		if err != nil {
 			return err
 		}
-		r := arrangement{info.Name, dir, entries, t.entriesOf(info.ID)}
+		r := arrangement{topic: info.Name, dir: dir, entries: entries, held: t.entriesOf(info.ID)}
 		// A recovered metastore may have fewer partitions. If they return, their epochs restart.
 		maps.DeleteFunc(r.held, func(p int32, _ Holding) bool { return int(p) >= placement.Len() })
+
 		var failed error
 		for p, a := range placement.All() {
-			switch h, inDoubt := t.inDoubt[info.ID][p]; {
-			case t.Holds(info.ID, p, a):
-			case !a.HeldBy(t.volume):
-				failed = errors.Join(failed, r.leave(p))
-			case inDoubt && h.Since == a.Since:
-				r.held[p] = h
-			case a.Copied:
-				failed = errors.Join(failed, r.install(p, a.Since))
-			default:
-				failed = errors.Join(failed, r.make(p, a.Since))
-			}
+			failed = errors.Join(failed, t.arrangePartition(&r, info.ID, p, a))
 		}
+
+		// The directories must be durable before the list names them, or a crash would leave a
+		// partition that is listed but missing, and so counts as lost.
 		if err := dir.Sync(); err != nil {
 			return err
 		}
@@ -98,6 +96,26 @@ func (t *Tree) Arrange(info metastore.Topic, placement metastore.Placement) erro
 	})
 }
 
+// arrangePartition brings one partition's directory and list entry in line with its assignment.
+func (t *Tree) arrangePartition(
+	r *arrangement, id base.Incarnation, p int32, a metastore.Assignment,
+) error {
+	h, inDoubt := t.inDoubt[id][p]
+	switch {
+	case t.Holds(id, p, a):
+		return nil
+	case !a.HeldBy(t.volume):
+		return r.leave(p)
+	case inDoubt && h.Since == a.Since:
+		r.held[p] = h // an earlier round did everything but write the list
+		return nil
+	case a.Copied:
+		return r.install(p, a.Since)
+	default:
+		return r.create(p, a.Since)
+	}
+}
+
 // arrangement is one round of changes to a topic's directory.
 type arrangement struct {
 	topic   string
@@ -106,12 +124,13 @@ type arrangement struct {
 	held    map[int32]Holding // the list after the round
 }
 
+// had reports whether the directory had an entry of that name before the round.
 func (r *arrangement) had(name string) bool {
 	return slices.ContainsFunc(r.entries, func(e vfs.Info) bool { return e.Name == name })
 }
 
-// make creates a new partition. A successor volume keeps any files it finds there.
-func (r *arrangement) make(p int32, since uint64) error {
+// create creates a new partition. A successor volume keeps any files it finds there.
+func (r *arrangement) create(p int32, since uint64) error {
 	if err := vfs.MakeDir(r.dir, partitionName(p)); err != nil {
 		return err
 	}
@@ -123,7 +142,7 @@ func (r *arrangement) make(p int32, since uint64) error {
 func (r *arrangement) leave(p int32) error {
 	if r.had(partitionName(p)) {
 		old := Copy{Partition: p, Kind: Old, Epoch: r.held[p].Since}
-		if err := old.take(r.dir, partitionName(p)); err != nil {
+		if err := old.renameFrom(r.dir, partitionName(p)); err != nil {
 			return err
 		}
 	}
@@ -133,10 +152,12 @@ func (r *arrangement) leave(p int32) error {
 
 // install renames a move's incoming copy to the partition's name. It never replaces a directory.
 func (r *arrangement) install(p int32, since uint64) (err error) {
-	name, incoming := partitionName(p), Copy{Partition: p, Kind: Incoming, Epoch: since - 1}.Name()
-	switch _, listed := r.held[p]; {
+	name := partitionName(p)
+	incoming := Copy{Partition: p, Kind: Incoming, Epoch: since - 1}.Name()
+	_, listed := r.held[p]
+	switch {
 	case r.had(incoming):
-		err = r.leave(p)
+		err = r.leave(p) // frees the name, if an older directory has it
 	case r.had(name) && !listed:
 		// An earlier attempt's sync may have failed, so redo the rename (vfs D4).
 		err = r.dir.Rename(name, incoming)
@@ -147,6 +168,7 @@ func (r *arrangement) install(p int32, since uint64) (err error) {
 	if err != nil {
 		return err
 	}
+
 	var m Manifest
 	if err := ignoreMissing(ManifestFile.Read(r.dir, incoming+"/"+ManifestName, &m)); err != nil {
 		return fmt.Errorf("%s/%s/%s: %w", Path(r.topic), incoming, ManifestName, err)

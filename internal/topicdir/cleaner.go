@@ -20,8 +20,8 @@ var ErrClosed = errors.New("the engine is closed")
 // cleaner is the background task that removes directories, one at a time. It sets no timer while
 // idle. Work left at shutdown is rediscovered at the next startup.
 type cleaner struct {
-	loop  *env.Loop
-	pause env.Instant // the earliest time of the next attempt
+	loop    *env.Loop
+	retryAt env.Instant // no job runs before then; used only by the loop
 
 	mu   sync.Mutex // guards jobs
 	jobs []job
@@ -65,34 +65,40 @@ func (c *cleaner) next() (j job, found bool) {
 	return j, true
 }
 
+// clean runs one job and returns when the loop should call it again.
 func (t *Tree) clean() env.Instant {
 	c := &t.cleaner
-	if t.opts.Env.Now() < c.pause {
-		return c.pause
+	if t.opts.Env.Now() < c.retryAt {
+		return c.retryAt
 	}
 	j, found := c.next()
 	if !found {
 		return env.Forever
 	}
-	switch err := j.do(j.name); {
+
+	err := j.do(j.name)
+	switch {
 	case t.stopped():
+		// The job may be incomplete. The next startup finds it again.
 	case err == nil:
 		t.opts.Emit(event.Tidied{Name: j.name})
 	case vfs.IsFixed(err): // a partition is a mount point, which the engine cannot remove
 		t.opts.Emit(event.TidyFailed{Name: j.name, Err: err})
-	case errors.Is(err, fs.ErrExist) && !j.sawNewFile: // a move of the deleted topic is still running
-		j.sawNewFile, c.pause = true, t.opts.Env.Now().Add(Retry)
+	case errors.Is(err, fs.ErrExist) && !j.sawNewFile:
+		// A move of the deleted topic is still running. Retry once without reporting a failure.
+		j.sawNewFile = true
+		c.retryAt = t.opts.Env.Now().Add(Retry)
 		c.add(j)
 	default:
 		t.opts.Emit(event.TidyFailed{Name: j.name, Err: err})
-		c.pause = t.opts.Env.Now().Add(Retry)
+		c.retryAt = t.opts.Env.Now().Add(Retry)
 		c.add(j)
 	}
 	return env.Again
 }
 
-// tryTidy does nothing if a topic has the name or might have it. In that case the directory is
-// examined once the outcome of the change is known, or at the next startup.
+// tryTidy tidies an orphan, unless a topic has the name or might have it. In that case the
+// directory is examined once the outcome of the change is known, or at the next startup.
 func (t *Tree) tryTidy(name string) error {
 	t.opts.Changing.Lock()
 	defer t.opts.Changing.Unlock()
@@ -145,7 +151,8 @@ func (t *Tree) empty(dir vfs.Dir) error {
 	if err != nil {
 		return err
 	}
-	inner := 0
+
+	removedDir := false
 	for _, entry := range entries {
 		if t.stopped() {
 			return nil
@@ -156,12 +163,12 @@ func (t *Tree) empty(dir vfs.Dir) error {
 		if err := t.emptySub(dir, entry.Name); err != nil || t.stopped() {
 			return err
 		}
-		if err := dir.Remove(entry.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := ignoreMissing(dir.Remove(entry.Name)); err != nil {
 			return err
 		}
-		inner++
+		removedDir = true
 	}
-	if inner > 0 {
+	if removedDir {
 		if err := dir.Sync(); err != nil {
 			return err
 		}
@@ -169,12 +176,13 @@ func (t *Tree) empty(dir vfs.Dir) error {
 	return t.emptyFiles(dir, entries)
 }
 
+// emptyFiles removes the entries of dir that are not directories.
 func (t *Tree) emptyFiles(dir vfs.Dir, entries []vfs.Info) error {
 	for _, entry := range entries {
 		if entry.Dir || t.stopped() {
 			continue
 		}
-		if err := dir.Remove(entry.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := ignoreMissing(dir.Remove(entry.Name)); err != nil {
 			return err
 		}
 	}
@@ -195,7 +203,8 @@ func (t *Tree) removeEmpty(name string, id vfs.ID) error {
 	t.opts.Changing.Lock()
 	defer t.opts.Changing.Unlock()
 	info, err := t.root.Stat(Path(name))
-	if errors.Is(err, fs.ErrNotExist) || err == nil && info.ID != id {
+	replaced := err == nil && info.ID != id
+	if replaced || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
@@ -204,5 +213,6 @@ func (t *Tree) removeEmpty(name string, id vfs.ID) error {
 	if err != nil {
 		return err
 	}
-	return t.Sync() // if a sync in empty failed, messages could otherwise reappear without their owner
+	// If a sync in empty failed, messages could otherwise reappear without their owner.
+	return t.Sync()
 }

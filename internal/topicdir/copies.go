@@ -39,11 +39,13 @@ type Copy struct {
 	duplicate int // distinguishes copies whose other fields are equal
 }
 
+// copyName matches pNNNNN.KIND-EPOCH, followed by one plus sign per duplicate.
 var copyName = regexp.MustCompile(`^p(\d{5})\.(incoming|old|spare|aside)-(0|[1-9]\d{0,17})(\+*)$`)
 
 // Name returns the copy's directory name.
 func (c Copy) Name() string {
-	return fmt.Sprintf("%s.%s-%d%s", partitionName(c.Partition), c.Kind, c.Epoch, strings.Repeat("+", c.duplicate))
+	suffix := strings.Repeat("+", c.duplicate)
+	return fmt.Sprintf("%s.%s-%d%s", partitionName(c.Partition), c.Kind, c.Epoch, suffix)
 }
 
 // ParseCopy is the inverse of [Copy.Name].
@@ -54,21 +56,22 @@ func ParseCopy(name string) (c Copy, ok bool) {
 	}
 	partition, _ := strconv.Atoi(m[1]) // the pattern admits only numbers that fit
 	epoch, _ := strconv.ParseUint(m[3], 10, 64)
-	return Copy{int32(partition), Kind(m[2]), epoch, len(m[4])}, true
+	return Copy{Partition: int32(partition), Kind: Kind(m[2]), Epoch: epoch, duplicate: len(m[4])}, true
 }
 
 // Become durably changes the copy's kind by renaming it within its topic's directory.
 func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 	to := Copy{Partition: c.Partition, Kind: kind, Epoch: c.Epoch}
-	if err := to.take(topic, c.Name()); err != nil {
+	if err := to.renameFrom(topic, c.Name()); err != nil {
 		return err
 	}
 	*c = to
 	return topic.Sync()
 }
 
-// take renames a directory to c. A restored volume may already have a copy of that name.
-func (c *Copy) take(topic vfs.Dir, from string) error {
+// renameFrom renames a directory to c. A restored volume may already have a copy of that name, in
+// which case c becomes the first duplicate whose name is free.
+func (c *Copy) renameFrom(topic vfs.Dir, from string) error {
 	for ; ; c.duplicate++ {
 		if err := topic.Rename(from, c.Name()); !errors.Is(err, fs.ErrExist) {
 			return err

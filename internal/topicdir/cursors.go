@@ -40,6 +40,11 @@ type Cursor struct {
 	GrownFrom base.Offset      `json:"grown_from,omitempty"`
 }
 
+func (c Cursor) hasNegativeField() bool {
+	return c.Next < 0 || c.Dropped < 0 || c.GrownFrom < 0 ||
+		c.Layout.Partitions < 0 || c.Grown.Partitions < 0
+}
+
 // InitialCursor returns the cursor of a link that has not copied anything from the partition yet.
 func InitialCursor(l metastore.Link, partition int32) Cursor {
 	return Cursor{Child: l.Child, Epoch: l.Epoch, Next: l.Start(partition).Offset, Layout: l.Layout}
@@ -55,7 +60,7 @@ func ReadCursors(dir vfs.Dir) (f Cursors, err error) {
 		return Cursors{}, err
 	}
 	for _, c := range f.Cursors {
-		if min(c.Next, c.Dropped, c.GrownFrom) < 0 || min(c.Layout.Partitions, c.Grown.Partitions) < 0 {
+		if c.hasNegativeField() {
 			return Cursors{}, ErrDamaged
 		}
 	}

@@ -24,18 +24,22 @@ func Identity(incarnation base.Incarnation, index int32) uint64 {
 // was restored to the wrong place. It checks the identity in the bounds file; a missing or corrupt
 // file proves nothing. It requires no lock.
 func (t *Tree) Belongs(dir vfs.Dir, key base.Key, id base.Incarnation) error {
-	b, err := vfs.ReadFile(dir, segment.BoundsFile, 1<<20)
+	b, err := vfs.ReadFile(dir, segment.BoundsFile, maxSmallFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	other, at := uint64(0), int64(0)
+
+	// The file has two cells. One that names this partition is proof enough.
+	var other uint64 // the identity found instead
+	var at int64
 	for i := 0; i <= segment.BoundsCellAt && i < len(b); i += segment.BoundsCellAt {
 		cell, err := segment.ParseBounds(b[i:])
 		switch {
 		case err != nil:
+			continue
 		case cell.Identity == Identity(id, key.Partition):
 			return nil
 		default:
@@ -45,8 +49,13 @@ func (t *Tree) Belongs(dir vfs.Dir, key base.Key, id base.Incarnation) error {
 	if other == 0 {
 		return nil
 	}
-	return &CorruptError{PartitionPath(key) + "/" + segment.BoundsFile, at, fmt.Errorf("the directory belongs to %s, not to partition %d of topic %s: "+
-		"put the correct directory in its place or, if this is the correct one, remove this file", t.ownerOf(other), key.Partition, key.Topic)}
+	return &CorruptError{
+		File:   PartitionPath(key) + "/" + segment.BoundsFile,
+		Offset: at,
+		Cause: fmt.Errorf("the directory belongs to %s, not to partition %d of topic %s: "+
+			"put the correct directory in its place or, if this is the correct one, "+
+			"remove this file", t.ownerOf(other), key.Partition, key.Topic),
+	}
 }
 
 // ownerOf describes the partition that has the given identity.

@@ -47,8 +47,10 @@ type Holding struct {
 
 // Join reads a cluster node's ownership lists, creating them on its first startup in a cluster.
 func (t *Tree) Join(volume string) error {
-	t.volume, t.lists = volume, map[base.Incarnation]*list{}
+	t.volume = volume
+	t.lists = map[base.Incarnation]*list{}
 	t.inDoubt = map[base.Incarnation]map[int32]Holding{}
+
 	_, err := t.root.Stat(ListDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = t.listSingleNode()
@@ -76,7 +78,11 @@ func (t *Tree) Join(volume string) error {
 // block startup.
 func (t *Tree) checkRollback(id base.Incarnation) {
 	replica, ok := t.opts.Store.(metastore.Replicated)
-	if l := t.lists[id]; ok && l != nil && !l.RolledBack && l.Version > replica.InitialVersion() {
+	l := t.lists[id]
+	if !ok || l == nil || l.RolledBack {
+		return
+	}
+	if l.Version > replica.InitialVersion() {
 		l.RolledBack = true
 		_ = t.writeIn(ListDir, id, l)
 	}
@@ -89,7 +95,8 @@ func (t *Tree) listSingleNode() error {
 		return err
 	}
 	const temp = ListDir + ".tmp"
-	if err := errors.Join(vfs.RemoveAll(t.root, temp), t.root.Mkdir(temp)); err != nil {
+	removeErr := vfs.RemoveAll(t.root, temp) // left by an interrupted attempt
+	if err := errors.Join(removeErr, t.root.Mkdir(temp)); err != nil {
 		return err
 	}
 	for _, id := range slices.Sorted(maps.Keys(lists)) {
@@ -103,6 +110,8 @@ func (t *Tree) listSingleNode() error {
 	return t.root.Sync()
 }
 
+// singleNodeLists returns a list for each topic directory. If the metastore is still a single
+// node's, which has no members, all the partitions of its topics are listed.
 func (t *Tree) singleNodeLists() (map[base.Incarnation]*list, error) {
 	names, err := t.directories()
 	if err != nil || len(names) == 0 {
@@ -114,6 +123,7 @@ func (t *Tree) singleNodeLists() (map[base.Incarnation]*list, error) {
 			lists[id] = &list{Topic: name}
 		}
 	}
+
 	state := t.opts.Store.State()
 	if len(state.Members()) > 0 {
 		return lists, nil
@@ -135,9 +145,13 @@ func ReadList(dir vfs.Dir, name string) (topic string, held map[int32]Holding, e
 	return l.Topic, l.Partitions, err
 }
 
+// readList loads an incarnation's list into t.lists. A file that cannot be read leaves an entry
+// with readErr set, so that it is not mistaken for a missing list.
 func (t *Tree) readList(id base.Incarnation) {
-	l, path := &list{}, ListDir+"/"+string(id)
-	switch err := listFile.Read(t.root, path, l); {
+	path := ListDir + "/" + string(id)
+	l := &list{}
+	err := listFile.Read(t.root, path, l)
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		delete(t.lists, id)
 		return
@@ -150,6 +164,7 @@ func (t *Tree) readList(id base.Incarnation) {
 	t.lists[id] = l
 }
 
+// writeIn durably writes an incarnation's list in the directory at path.
 func (t *Tree) writeIn(path string, id base.Incarnation, l *list) error {
 	return t.in(path, func(dir vfs.Dir) error { return listFile.Write(dir, string(id), l) })
 }
@@ -186,8 +201,11 @@ func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding
 		return nil
 	}
 	l := &list{
-		Topic: info.Name, Volume: t.volume, Partitions: held,
-		Count: count, Version: t.opts.Store.Version(),
+		Topic:      info.Name,
+		Volume:     t.volume,
+		Partitions: held,
+		Count:      count,
+		Version:    t.opts.Store.Version(),
 	}
 	if err := t.writeIn(ListDir, info.ID, l); err != nil {
 		return err
@@ -250,11 +268,15 @@ func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
 	return err
 }
 
+// forget implements Forget for one incarnation. The list is removed last, because it is the proof
+// of the deletion that a retry would need.
 func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 	l, err := t.list(id)
-	if l == nil || err != nil && !errors.Is(err, statefile.ErrDamaged) {
+	unreadable := err != nil && !errors.Is(err, statefile.ErrDamaged)
+	if l == nil || unreadable {
 		return err
 	}
+
 	if t.provesDeletion(l) && !t.Vanished(id) {
 		t.gone[id] = true
 	}
@@ -267,6 +289,7 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 			return err
 		}
 	}
+
 	// No sync is needed: a list that reappears is removed again.
 	if err := ignoreMissing(t.root.Remove(ListDir + "/" + string(id))); err != nil {
 		return err
@@ -288,6 +311,7 @@ func (t *Tree) list(id base.Incarnation) (*list, error) {
 	return nil, nil
 }
 
+// ignoreMissing returns err, unless it reports a missing file.
 func ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

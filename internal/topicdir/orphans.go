@@ -46,32 +46,38 @@ var (
 )
 
 // isOurs reports whether an engine could have created a directory of this name in topics/.
-func isOurs(name string) bool { return metastore.ValidateName(marks.ReplaceAllString(name, "")) == nil }
+func isOurs(name string) bool {
+	return metastore.ValidateName(marks.ReplaceAllString(name, "")) == nil
+}
 
 // orphan describes a directory that belongs to no topic.
 type orphan struct {
 	id base.Incarnation // empty if unknown
-	// a partition has a file, or the directory is foreign or already quarantined
-	holds   bool
-	made    bool // an engine created it
-	foreign bool // no engine created it, and it is not empty
-	decided bool // its incarnation is known to be gone
+	// mayHaveMessages is set if a partition has a file, or the directory is foreign or already
+	// quarantined.
+	mayHaveMessages bool
+	ours            bool // an engine created it
+	foreign         bool // no engine created it, and it is not empty
+	ended           bool // its incarnation is known to be gone
 }
 
+// examine gathers the facts that decide what happens to topics/name. It changes nothing.
 func (t *Tree) examine(name string) (r orphan, err error) {
 	dir, err := t.root.OpenDir(Path(name))
 	if err != nil {
 		return r, err
 	}
 	defer dir.Close()
-	id, err := vfs.ReadFile(dir, incarnationFile, 1<<20)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+
+	id, err := vfs.ReadFile(dir, incarnationFile, maxSmallFile)
+	if ignoreMissing(err) != nil {
 		return r, err
 	}
 	if incarnationID.Match(id) {
 		r.id = base.Incarnation(id)
-		r.decided = t.gone[r.id] || strings.HasSuffix(name, staleMark+string(r.id))
-		r.holds = strings.HasSuffix(name, quarantineMark+string(r.id)) // its messages may be in a spill log
+		r.ended = t.gone[r.id] || strings.HasSuffix(name, staleMark+string(r.id))
+		// A quarantined directory is kept even if empty: its messages may be in a spill log.
+		r.mayHaveMessages = strings.HasSuffix(name, quarantineMark+string(r.id))
 	}
 	entries, err := dir.List()
 	if err != nil {
@@ -82,29 +88,42 @@ func (t *Tree) examine(name string) (r orphan, err error) {
 		// file.
 		id := base.Incarnation(strings.TrimPrefix(suffix, quarantineMark))
 		if info, _ := t.opts.Store.Get(strings.TrimSuffix(name, suffix)); info.ID != id {
-			r.id, r.holds = id, true
+			r.id = id
+			r.mayHaveMessages = true
 		}
 	}
+
+	hasEntries := false
 	for _, entry := range entries {
-		if entry.Dir && entry.Name != vfs.LostFound {
+		if entry.Name == vfs.LostFound {
+			continue
+		}
+		hasEntries = true
+		if entry.Dir {
 			empty, err := vfs.IsEmptyDir(dir, entry.Name)
 			if err != nil {
 				return r, err
 			}
-			r.holds = r.holds || !empty
+			if !empty {
+				r.mayHaveMessages = true
+			}
 		}
-		r.decided = r.decided || t.outlived(entry.Name) && !quarantineName.MatchString(name)
-		r.foreign = r.foreign || entry.Name != vfs.LostFound
+		if !r.ended && t.provesRemoval(entry.Name) && !quarantineName.MatchString(name) {
+			r.ended = true
+		}
 	}
-	r.made = metastore.IsTopicDir(entries)
-	r.foreign = r.foreign && !r.made
-	r.holds = r.holds || r.foreign
+
+	r.ours = metastore.IsTopicDir(entries)
+	r.foreign = hasEntries && !r.ours
+	if r.foreign {
+		r.mayHaveMessages = true
+	}
 	return r, nil
 }
 
-// outlived reports whether file is a removal marker that proves the metastore has advanced since it
-// had the topic.
-func (t *Tree) outlived(file string) bool {
+// provesRemoval reports whether file is a removal marker that proves the metastore has advanced
+// since it had the topic.
+func (t *Tree) provesRemoval(file string) bool {
 	n, found := strings.CutPrefix(file, removalMark)
 	if !found {
 		return false
@@ -116,15 +135,17 @@ func (t *Tree) outlived(file string) bool {
 // MarkForRemoval durably writes the removal marker in topics/name before its topic is deleted. On a
 // full disk the deletion proceeds without it, and a crash at that point quarantines the directory.
 func (t *Tree) MarkForRemoval(name string) error {
-	if err := t.markRemoval(Path(name)); !vfs.IsNoSpace(err) {
-		return ignoreMissing(err)
+	err := t.markRemoval(Path(name))
+	if vfs.IsNoSpace(err) {
+		return nil
 	}
-	return nil
+	return ignoreMissing(err)
 }
 
 // Ended records that an incarnation has ended although its directory could not be marked stale.
 func (t *Tree) Ended(id base.Incarnation) { t.gone[id] = true }
 
+// markRemoval durably creates the removal marker for the current metastore version.
 func (t *Tree) markRemoval(path string) error {
 	dir, err := t.root.OpenDir(path)
 	if err != nil {
@@ -133,7 +154,7 @@ func (t *Tree) markRemoval(path string) error {
 	defer dir.Close()
 	mark := removalMark + strconv.FormatUint(t.opts.Store.Version(), 10)
 	// Remove a marker left by an attempt whose sync failed (vfs D4).
-	if err := dir.Remove(mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := ignoreMissing(dir.Remove(mark)); err != nil {
 		return err
 	}
 	f, err := dir.Create(mark)
@@ -144,7 +165,8 @@ func (t *Tree) markRemoval(path string) error {
 	return dir.Sync()
 }
 
-// freeName returns an unused name in topics/. The preferred name may be taken by a topic.
+// freeName returns an unused name in topics/. It prefers name+mark+id, but a topic may have that
+// name, in which case it draws a random ID.
 func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) (string, error) {
 	for {
 		if !incarnationID.MatchString(string(id)) {
@@ -191,10 +213,8 @@ func (t *Tree) moveAway(name, mark string, id base.Incarnation) (moved string, e
 	if err != nil {
 		return "", err
 	}
-	if err := topics.Rename(name, to); errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	} else if err != nil {
-		return "", err
+	if err := topics.Rename(name, to); err != nil {
+		return "", ignoreMissing(err)
 	}
 	return to, topics.Sync()
 }
@@ -218,7 +238,10 @@ func (t *Tree) emptyInPlace(name string) error {
 	if err != nil {
 		return err
 	}
-	if err := t.root.Remove(Path(name)); err != nil && !vfs.IsFixed(err) && !errors.Is(err, fs.ErrExist) {
+
+	err = t.root.Remove(Path(name))
+	mustStay := vfs.IsFixed(err) || errors.Is(err, fs.ErrExist) // a mount point, or not empty
+	if err != nil && !mustStay {
 		return err
 	}
 	t.opts.Emit(event.StaleRemoved{Stale: name})
@@ -231,7 +254,8 @@ func (t *Tree) quarantineDir(name string, id base.Incarnation) (err error) {
 	kept := name
 	if !quarantineName.MatchString(name) {
 		var moved string
-		switch moved, err = t.moveAway(name, quarantineMark, id); {
+		moved, err = t.moveAway(name, quarantineMark, id)
+		switch {
 		case moved != "": // even if the sync failed, because a retry will not find the old name
 			kept = moved
 		case vfs.IsFixed(err):
@@ -241,7 +265,8 @@ func (t *Tree) quarantineDir(name string, id base.Incarnation) (err error) {
 		}
 	}
 	t.mu.Lock()
-	if t.quarantinedNames[kept] = true; id != "" {
+	t.quarantinedNames[kept] = true
+	if id != "" {
 		t.quarantined[id] = true
 	}
 	t.mu.Unlock()
@@ -255,7 +280,7 @@ func (t *Tree) Tidy(name string, addressed Addressed) error {
 	switch {
 	case err != nil:
 		err = ignoreMissing(err)
-	case !r.decided && (r.holds || addressed(r.id) || t.postponed(name)(r.id)):
+	case t.mustKeep(name, r, addressed):
 		err = t.quarantineDir(name, r.id)
 	default:
 		t.Identified(name)
@@ -265,6 +290,19 @@ func (t *Tree) Tidy(name string, addressed Addressed) error {
 		t.Identified(name)
 	}
 	return err
+}
+
+// mustKeep reports whether an orphan may hold or receive messages that are not known to be deleted
+// (T2).
+func (t *Tree) mustKeep(name string, r orphan, addressed Addressed) bool {
+	if r.ended {
+		return false
+	}
+	if r.mayHaveMessages || addressed(r.id) {
+		return true
+	}
+	addressedEarlier := t.postponed(name)
+	return addressedEarlier(r.id)
 }
 
 // Addressed reports whether accepted messages may still be in transit to an incarnation.
@@ -284,7 +322,8 @@ func AddressedIn(log *wal.Log) Addressed {
 		if topics == nil {
 			topics, err = Addressees(log)
 		}
-		return topics[id] != "" || err != nil // the unread remainder could be for any incarnation
+		// After an error, the unread remainder could be for any incarnation.
+		return topics[id] != "" || err != nil
 	}
 }
 
@@ -342,7 +381,7 @@ func (t *Tree) Clear(addressed Addressed) error {
 			t.postpone(name, addressed)
 			t.opts.Emit(event.TidyFailed{Name: name, Err: err})
 			continue
-		case err == nil && r.decided && staleName.MatchString(name):
+		case err == nil && r.ended && staleName.MatchString(name):
 			t.RemoveLater(name)
 			continue
 		}
@@ -365,8 +404,9 @@ func (t *Tree) RejectOrphans(metastoreDir string) error {
 		if err != nil {
 			return err
 		}
-		if r.made {
-			return &CorruptError{File: metastoreDir, Cause: fmt.Errorf("there is no metastore, but topics/%s exists: restore both from the same snapshot", name)}
+		if r.ours {
+			return &CorruptError{File: metastoreDir, Cause: fmt.Errorf("there is no metastore, but "+
+				"topics/%s exists: restore both from the same snapshot", name)}
 		}
 	}
 	return err

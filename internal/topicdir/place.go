@@ -80,7 +80,7 @@ func (t *Tree) IncarnationAt(name string) (base.Incarnation, error) {
 		return "", err
 	}
 	defer dir.Close()
-	id, err := vfs.ReadFile(dir, incarnationFile, 1<<20) // any other content is just a wrong ID
+	id, err := vfs.ReadFile(dir, incarnationFile, maxSmallFile) // corrupt content is just a wrong ID
 	return base.Incarnation(id), err
 }
 
@@ -104,6 +104,7 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 	if err != nil {
 		return err
 	}
+
 	t.opts.Env.Point("engine: old directory quarantined, new one not in place")
 	err = t.root.Rename(Path(from), Path(info.Name))
 	if vfs.IsFixed(err) {
@@ -118,8 +119,9 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 // buildInPlace creates a purged topic's tree inside an empty directory that cannot be replaced. The
 // incarnation file is written last, because without it the next startup repeats every step.
 func (t *Tree) buildInPlace(info metastore.Topic, from string) error {
-	if r, err := t.examine(from); err != nil || r.holds {
-		return errors.Join(err, fmt.Errorf("topics/%s is a mount point: move the contents of topics/%s there manually", info.Name, from))
+	if r, err := t.examine(from); err != nil || r.mayHaveMessages {
+		return errors.Join(err, fmt.Errorf("topics/%s is a mount point: move the contents of "+
+			"topics/%s there manually", info.Name, from))
 	}
 	dir, err := t.root.OpenDir(Path(info.Name))
 	if err != nil {
@@ -147,24 +149,25 @@ func (t *Tree) Locate(info metastore.Topic) error {
 	return t.locateOnce(info)
 }
 
-// locateOnce also completes a purge that crashed after its commit point, and restores a quarantined
-// directory.
+// locateOnce makes one attempt at Locate. It also completes a purge that crashed after its commit
+// point, and restores a quarantined directory.
 func (t *Tree) locateOnce(info metastore.Topic) error {
 	id, err := t.IncarnationAt(info.Name)
 	if err == nil && id == info.ID {
 		return nil
 	}
-	found, ferr := t.findMoved(info)
+	found, findErr := t.findMoved(info)
 	switch {
-	case found || ferr != nil:
-		return ferr
+	case found || findErr != nil:
+		return findErr
 	case errors.Is(err, fs.ErrNotExist):
 		return t.missing(info, err)
 	case err != nil:
 		return fmt.Errorf("%s/%s cannot be read: %w", Path(info.Name), incarnationFile, err)
 	}
-	return damagedTopic(info, fmt.Errorf("the directory belongs to incarnation %.40q, but the topic is incarnation %q: "+
-		"restore the correct directory from a snapshot, or delete the topic; if the directory is correct, write %s into the file", id, info.ID, info.ID))
+	return damagedTopic(info, fmt.Errorf("the directory belongs to incarnation %.40q, but the "+
+		"topic is incarnation %q: restore the correct directory from a snapshot, or delete the "+
+		"topic; if the directory is correct, write %s into the file", id, info.ID, info.ID))
 }
 
 // findMoved renames a topic's directory into place if a purge or quarantine left it under another
@@ -193,14 +196,16 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 
 // missing returns an error that says whether the directory or only its incarnation file is missing.
 func (t *Tree) missing(info metastore.Topic, err error) error {
-	if _, serr := t.root.Stat(Path(info.Name)); errors.Is(serr, fs.ErrNotExist) {
+	if _, statErr := t.root.Stat(Path(info.Name)); errors.Is(statErr, fs.ErrNotExist) {
 		return &CorruptError{File: Path(info.Name), Cause: fmt.Errorf("the directory is missing: "+
 			"restore it from a snapshot, or delete the topic to abandon its messages: %w", err)}
 	}
-	return damagedTopic(info, fmt.Errorf("the file is missing: restore the directory from a snapshot, or delete the topic; "+
-		"if the directory is correct, write %s into the file: %w", info.ID, err))
+	return damagedTopic(info, fmt.Errorf("the file is missing: restore the directory from a "+
+		"snapshot, or delete the topic; if the directory is correct, write %s into the file: %w",
+		info.ID, err))
 }
 
+// damagedTopic returns a CorruptError for a topic's incarnation file.
 func damagedTopic(info metastore.Topic, cause error) error {
 	return &CorruptError{File: Path(info.Name) + "/" + incarnationFile, Cause: cause}
 }

@@ -28,14 +28,18 @@ func (t *Tree) Quarantined() (all []QuarantinedDir) {
 	names := slices.Sorted(maps.Keys(t.quarantinedNames))
 	extra := t.extra
 	t.mu.Unlock()
+
 	for _, k := range extra {
-		info, _ := t.opts.Store.Get(k.Topic)
-		if k.Partition >= info.Partitions && !errors.Is(t.measure(k.Path, &k), fs.ErrNotExist) {
+		if info, _ := t.opts.Store.Get(k.Topic); k.Partition < info.Partitions {
+			continue // the topic has grown again, and uses the directory
+		}
+		if err := t.measure(k.Path, &k); !errors.Is(err, fs.ErrNotExist) {
 			all = append(all, k)
 		}
 	}
 	for _, name := range slices.DeleteFunc(names, t.opts.Taken) {
-		k := QuarantinedDir{Topic: quarantineName.ReplaceAllString(name, ""), Partition: -1, Path: Path(name)}
+		topic := quarantineName.ReplaceAllString(name, "")
+		k := QuarantinedDir{Topic: topic, Partition: -1, Path: Path(name)}
 		if err := t.measure(k.Path, &k); !errors.Is(err, fs.ErrNotExist) {
 			all = append(all, k)
 		}
@@ -51,7 +55,8 @@ func (t *Tree) measure(path string, k *QuarantinedDir) error {
 			if entry.Dir {
 				_ = t.measure(path+"/"+entry.Name, k)
 			} else {
-				k.Bytes, k.MTime = k.Bytes+entry.Size, max(k.MTime, entry.MTime)
+				k.Bytes += entry.Size
+				k.MTime = max(k.MTime, entry.MTime)
 			}
 		}
 		return err
@@ -87,6 +92,7 @@ func (t *Tree) Quarantine(topics map[base.Incarnation]string) error {
 	})
 }
 
+// partitionDir matches the directory of a partition or of one of its copies.
 var partitionDir = regexp.MustCompile(`^p(\d{5})($|\.)`)
 
 // findExtraPartitions reports non-empty directories beyond their topic's partition count, which
@@ -100,6 +106,7 @@ func (t *Tree) findExtraPartitions() {
 			entries, err := dir.List()
 			for _, entry := range entries {
 				m := partitionDir.FindStringSubmatch(entry.Name)
+				// Partition numbers are zero-padded, so their names sort numerically.
 				if m == nil || entry.Name < partitionName(info.Partitions) {
 					continue
 				}
@@ -142,6 +149,7 @@ func (t *Tree) postpone(name string, addressed Addressed) {
 	t.unidentified[name] = addressed
 }
 
+// postponed returns the predicate that postpone recorded for a directory, or NoneAddressed.
 func (t *Tree) postponed(name string) Addressed {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,7 +167,13 @@ func (t *Tree) MayQuarantine(topic string, id base.Incarnation) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	next, kept := topic+nextMark+string(id), quarantineMark+string(id)
-	return t.quarantined[id] || t.unidentified[topic] != nil || t.unidentified[topic+kept] != nil ||
+	if t.quarantined[id] {
+		return true
+	}
+
+	// These are all the names that the incarnation's directory can have.
+	next := topic + nextMark + string(id)
+	kept := quarantineMark + string(id)
+	return t.unidentified[topic] != nil || t.unidentified[topic+kept] != nil ||
 		t.unidentified[next] != nil || t.unidentified[next+kept] != nil
 }

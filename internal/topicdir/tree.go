@@ -15,6 +15,10 @@ import (
 // Name is the directory that holds all topics, relative to the data directory.
 const Name = "topics"
 
+// maxSmallFile limits the reads of incarnation and bounds files, which are far smaller unless they
+// are corrupt.
+const maxSmallFile = 1 << 20
+
 // Options connect a tree to its engine. All fields are required.
 type Options struct {
 	Env   *env.Env
@@ -35,9 +39,11 @@ type Tree struct {
 	opts    Options
 	root    vfs.Dir
 	cleaner cleaner
-	// incarnations known to have ended whose directories are not yet marked stale
-	gone map[base.Incarnation]bool
 
+	// Options.Changing guards the fields from here to mu.
+
+	// gone holds the incarnations that have ended but whose directories are not marked stale yet.
+	gone   map[base.Incarnation]bool
 	volume string // empty in single-node mode
 	lists  map[base.Incarnation]*list
 	// inDoubt holds the entries of lists whose write failed. Their directories are durable and
@@ -45,20 +51,27 @@ type Tree struct {
 	inDoubt map[base.Incarnation]map[int32]Holding
 
 	mu sync.Mutex // guards the fields below
-	// incarnations unknown to the metastore whose directories are quarantined
+	// quarantined holds the incarnations, unknown to the metastore, whose directories are
+	// quarantined.
 	quarantined      map[base.Incarnation]bool
 	quarantinedNames map[string]bool  // in topics/
 	extra            []QuarantinedDir // partitions that the metastore does not know
-	// by name in topics/, with the predicate that decides whether to quarantine the directory
+	// unidentified maps a name in topics/ to the predicate that decides whether to quarantine the
+	// directory (quarantine.go).
 	unidentified map[string]Addressed
 }
 
 // New returns a tree. It removes nothing in the background before [Tree.Start].
 func New(o Options) *Tree {
-	t := &Tree{opts: o, root: o.Root, gone: map[base.Incarnation]bool{}, quarantined: map[base.Incarnation]bool{}}
-	t.cleaner.loop, t.quarantinedNames = o.Env.NewLoop(), map[string]bool{}
-	t.unidentified = map[string]Addressed{}
-	return t
+	return &Tree{
+		opts:             o,
+		root:             o.Root,
+		cleaner:          cleaner{loop: o.Env.NewLoop()},
+		gone:             map[base.Incarnation]bool{},
+		quarantined:      map[base.Incarnation]bool{},
+		quarantinedNames: map[string]bool{},
+		unidentified:     map[string]Addressed{},
+	}
 }
 
 // Path returns a topic's directory, relative to the data directory.
