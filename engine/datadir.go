@@ -32,8 +32,11 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return false, err
 		}
-		fresh = fresh || err == nil && name == walDirName
+		if err == nil && name == walDirName {
+			fresh = true
+		}
 	}
+
 	ingress, err := root.OpenDir(ingressDirName)
 	if err != nil {
 		return false, err
@@ -49,11 +52,13 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 // at shutdown. It may be longer, because records written before a failed write are retained
 // (WAL-10).
 func checkWALEnd(m *statefile.CleanMark, next base.Seq) error {
-	if next < m.WALNext {
-		return &topicdir.CorruptError{File: walDirName, Offset: 0, Cause: fmt.Errorf("the WAL ended before record %d at shutdown but now ends before %d; "+
-			"restore it, or remove the file %s to continue without the missing records", m.WALNext, next, statefile.CleanMarkName)}
+	if next >= m.WALNext {
+		return nil
 	}
-	return nil
+	return &topicdir.CorruptError{File: walDirName, Cause: fmt.Errorf(
+		"the WAL ended before record %d at shutdown but now ends before %d; "+
+			"restore it, or remove the file %s to continue without the missing records",
+		m.WALNext, next, statefile.CleanMarkName)}
 }
 
 // checkMetastoreVersion returns an error if the metastore is older than it was at shutdown. The
@@ -63,10 +68,14 @@ func checkMetastoreVersion(m *statefile.CleanMark, version uint64) error {
 		return nil
 	}
 	if version == 0 {
-		return &topicdir.CorruptError{File: metastoreDirName, Offset: 0, Cause: fmt.Errorf("there is no metastore, but it was at version %d at shutdown; restore it", m.Metastore)}
+		return &topicdir.CorruptError{File: metastoreDirName, Cause: fmt.Errorf(
+			"there is no metastore, but it was at version %d at shutdown; restore it", m.Metastore)}
 	}
-	return &topicdir.CorruptError{File: metastoreDirName, Offset: 0, Cause: fmt.Errorf("the metastore was at version %d at shutdown but is now at version %d, so it is older than the "+
-		"messages; restore it, or remove the file %s to continue without the topics it lacks (their directories are quarantined)", m.Metastore, version, statefile.CleanMarkName)}
+	return &topicdir.CorruptError{File: metastoreDirName, Cause: fmt.Errorf(
+		"the metastore was at version %d at shutdown but is now at version %d, so it is older "+
+			"than the messages; restore it, or remove the file %s to continue without the topics "+
+			"it lacks (their directories are quarantined)",
+		m.Metastore, version, statefile.CleanMarkName)}
 }
 
 // checkLogEnd returns an error if the partition log at path is shorter than when it was closed.
@@ -75,8 +84,10 @@ func checkLogEnd(dir vfs.Dir, path string, hw, end base.Offset) error {
 		return nil
 	}
 	file, size := newestSegment(dir)
-	return &topicdir.CorruptError{File: path + "/" + file, Offset: size,
-		Cause: fmt.Errorf("the log ended before offset %d when it was closed but now ends before %d; restore it, or stop the engine and remove the file %s to continue without the missing records", end, hw, statefile.CleanMarkName)}
+	return &topicdir.CorruptError{File: path + "/" + file, Offset: size, Cause: fmt.Errorf(
+		"the log ended before offset %d when it was closed but now ends before %d; restore it, "+
+			"or stop the engine and remove the file %s to continue without the missing records",
+		end, hw, statefile.CleanMarkName)}
 }
 
 // newestSegment returns the name and size of a partition's last segment file, on a best-effort
@@ -121,6 +132,8 @@ func (e *Engine) expectLogEnds(m *statefile.CleanMark) error {
 	if err := checkWALEnd(m, e.wal.Next()); err != nil {
 		return err
 	}
+
+	// The key is a LogEnd with only its identifying fields set.
 	ends := make(map[statefile.LogEnd]statefile.LogEnd, len(m.Partitions))
 	for _, p := range m.Partitions {
 		ends[statefile.LogEnd{ID: p.ID, Partition: p.Partition}] = p
@@ -178,7 +191,9 @@ func (e *Engine) checkRollback() error {
 	version, err := readVersionFile(e.root)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
+	// There is no recorded version to compare with.
 	case errors.Is(err, statefile.ErrDamaged), err == nil && version > e.meta.Version():
+		// A damaged file cannot rule out a rollback.
 		if err := e.quarantineUnknown(); err != nil {
 			return err
 		}
@@ -191,8 +206,9 @@ func (e *Engine) checkRollback() error {
 	return nil
 }
 
-// recordVersion ignores errors, because a full disk must not block startup or a purge. The topic's
-// directory still protects its messages, and the next startup retries.
+// recordVersion stores a single node's metastore version next to its WAL. It ignores errors,
+// because a full disk must not block startup or a purge. The topic's directory still protects its
+// messages, and the next startup retries.
 func (e *Engine) recordVersion() {
 	if e.opts.Cluster == nil {
 		_ = writeVersionFile(e.root, e.meta.Version())

@@ -23,6 +23,7 @@ var errUnconfirmedMember = fmt.Errorf("%w: this node's membership lease has expi
 // forward forwards one batch of dying messages, and reports whether there may be more.
 func (t *tracker) forward() (more bool, err error) {
 	p, e := t.p, t.p.topic.engine
+
 	var dying []ledger.Entry
 	texts := map[int64]string{}
 	t.onLedger(func(l *ledger.Ledger) {
@@ -36,15 +37,21 @@ func (t *tracker) forward() (more bool, err error) {
 	if len(dying) == 0 {
 		return false, nil
 	}
+
 	offsets, letters, err := t.readDying(dying, texts)
-	unchanged := false // during a slow read, a message can be revived and even acked
+	// During a slow read, a message can be revived and even acked.
+	unchanged := false
 	t.onLedger(func(l *ledger.Ledger) { unchanged = slices.Equal(l.Dying(len(dying)), dying) })
-	if err != nil || len(letters) == 0 || !unchanged {
-		return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	if len(letters) == 0 || !unchanged {
+		return true, nil // start again with the messages that are dying now
 	}
 	if e.isProvisional() {
 		return false, errUnconfirmedMember
 	}
+
 	// Both topics come from one state, so the name cannot mean a successor that is not linked.
 	state := e.meta.State()
 	source, _ := state.Topic(p.key.Topic)
@@ -55,6 +62,7 @@ func (t *tracker) forward() (more bool, err error) {
 	for i := range letters {
 		letters[i].Incarnation = target.ID
 	}
+
 	if e.detailed() {
 		e.emit(event.Forwarding{
 			Key: p.key, Incarnation: source.ID, Offsets: slices.Clone(offsets),
@@ -66,8 +74,9 @@ func (t *tracker) forward() (more bool, err error) {
 	}
 	e.env.Point("engine: dead letters durable, not settled")
 	if now, _ := e.meta.Get(target.Name); now.ID != target.ID {
-		return true, nil // they went with that incarnation
+		return true, nil // the dead letters were deleted with that incarnation; forward them again
 	}
+
 	slices.Sort(offsets)
 	t.settleDying(offsets, func(entry ledger.Entry) Event {
 		return event.DeadLettered{Key: p.key, Incarnation: source.ID, Entry: entry, Target: target.Name}
@@ -82,30 +91,56 @@ func (t *tracker) readDying(
 ) (offsets []int64, letters []Message, err error) {
 	p := t.p
 	log, err := p.open()
-	for bytes := 0; err == nil && len(entries) > 0 && bytes < maxForwardBytes; entries = entries[1:] {
-		entry := entries[0]
+	if err != nil {
+		return nil, nil, err
+	}
+	bytes := 0
+	for _, entry := range entries {
+		if bytes >= maxForwardBytes {
+			break
+		}
 		rec, err := log.View(entry.Offset)
 		if below, ok := errors.AsType[*segment.FloorError](err); ok {
 			p.jump(below.Oldest)
 			continue
-		} else if isCorrupt(err) {
+		}
+		if isCorrupt(err) {
 			t.settleDying([]int64{entry.Offset}, func(ledger.Entry) Event {
-				return event.CorruptSkipped{Key: p.key, Offset: entry.Offset, Committed: p.queue.table.Committed(), Err: err}
+				return event.CorruptSkipped{
+					Key:       p.key,
+					Offset:    entry.Offset,
+					Committed: p.queue.table.Committed(),
+					Err:       err,
+				}
 			})
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, nil, err
 		}
-		// Without a hash, a message that was redriven and dies again is not taken for a duplicate.
-		was := rec.Attributes()
-		now := segment.Attributes{ID: was.ID, SentMs: was.SentMs, Headers: was.Headers, DeadLetter: &DeadLetter{
-			Topic: p.key.Topic, Reason: entry.Dying, Failures: int(entry.Failures),
-			Error: texts[entry.Offset],
-		}}
-		offsets, bytes = append(offsets, entry.Offset), bytes+rec.Size()
-		letters = append(letters, Message{Key: rec.Key, Payload: rec.Payload, Fields: now.Append(nil)})
+		offsets = append(offsets, entry.Offset)
+		letters = append(letters, p.deadLetter(&rec, entry, texts[entry.Offset]))
+		bytes += rec.Size()
 	}
-	return offsets, letters, err
+	return offsets, letters, nil
+}
+
+// deadLetter returns the message that carries rec to the dead-letter topic. It omits the dedup
+// hash, so that a message that was redriven and dies again is not taken for a duplicate.
+func (p *partition) deadLetter(rec *segment.Record, entry ledger.Entry, lastError string) Message {
+	original := rec.Attributes()
+	attributes := segment.Attributes{
+		ID:      original.ID,
+		SentMs:  original.SentMs,
+		Headers: original.Headers,
+		DeadLetter: &DeadLetter{
+			Topic:    p.key.Topic,
+			Reason:   entry.Dying,
+			Failures: int(entry.Failures),
+			Error:    lastError,
+		},
+	}
+	return Message{Key: rec.Key, Payload: rec.Payload, Fields: attributes.Append(nil)}
 }
 
 // settleDying settles those of the sorted offsets that are still dying, and emits an event for

@@ -56,10 +56,16 @@ func (p *partition) dedupLimits(r *segment.Record) record.Dedup {
 // appendSightings appends an idempotent record under its identity: user, ID, key and partition
 // parameter. An older build did not store that parameter, so its records have both identities that
 // are possible in this partition.
-func (p *partition) appendSightings(dst []ledger.Sighting, offset int64, r *segment.Record) []ledger.Sighting {
+func (p *partition) appendSightings(
+	dst []ledger.Sighting, offset int64, r *segment.Record,
+) []ledger.Sighting {
 	hash, _ := r.Fields.Hash()
 	with := func(parameter int64) ledger.Sighting {
-		return ledger.Sighting{Hash: hash.Within(r.Key, parameter), Offset: offset, SentMs: r.Fields.SentMs()}
+		return ledger.Sighting{
+			Hash:   hash.Within(r.Key, parameter),
+			Offset: offset,
+			SentMs: r.Fields.SentMs(),
+		}
 	}
 	if d, ok := r.Fields.Dedup(); ok {
 		return append(dst, with(d.Partition))
@@ -67,6 +73,7 @@ func (p *partition) appendSightings(dst []ledger.Sighting, offset int64, r *segm
 	return append(dst, with(int64(AnyPartition)), with(int64(p.index)))
 }
 
+// isIdempotent reports whether r takes part in deduplication.
 func isIdempotent(r segment.Record) bool {
 	_, ok := r.Fields.Hash()
 	return ok
@@ -99,8 +106,9 @@ func (p *partition) markDuplicates(log *segment.Log, records []segment.Record) e
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer t.limit()
+
 	base := log.HighWatermark()
-	t.originals.Truncate(base)
+	t.originals.Truncate(base) // forget the records of a commit that failed
 	t.readFailed = false
 	if err := t.cover(base, records); err != nil {
 		return err
@@ -140,7 +148,8 @@ func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error
 // admit returns how many offsets before records[i] its original is. If it has none, it becomes one.
 // The records are about to be written from base on.
 func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distance int64, err error) {
-	r, offset := &records[i], base+int64(i)
+	r := &records[i]
+	offset := base + int64(i)
 	limits := t.p.dedupLimits(r)
 	sightings := t.p.appendSightings(make([]ledger.Sighting, 0, 2), offset, r)
 	for _, s := range sightings {
@@ -166,7 +175,9 @@ func (t *dedupTable) admit(base int64, records []segment.Record, i int) (distanc
 }
 
 // suppresses reports whether the original at offset stands for a repeat that was sent at sentMs.
-func (t *dedupTable) suppresses(base int64, records []segment.Record, offset, sentMs int64) (bool, error) {
+func (t *dedupTable) suppresses(
+	base int64, records []segment.Record, offset, sentMs int64,
+) (bool, error) {
 	var original segment.Record
 	inThisCommit := offset >= base
 	if inThisCommit {
@@ -182,15 +193,17 @@ func (t *dedupTable) suppresses(base int64, records []segment.Record, offset, se
 		}
 		original = r
 	}
-	// A later message may have overtaken the repeat. If it was distinct at its 202, it stays so.
+	// A later message may have overtaken the repeat. A message that was distinct when it was
+	// accepted stays distinct.
 	if original.Fields.SentMs()-sentMs > t.p.dedupLimits(&original).WindowMs {
 		return false, nil
 	}
 	return inThisCommit || t.willBeDelivered(offset, &original), nil
 }
 
-// willBeDelivered reports whether an original has been delivered, or can be expected to be. One
-// that is still open after half its retention cannot: its repeat would outlive it by too much.
+// willBeDelivered reports whether an original has been delivered, or can be expected to be. An
+// original that is still open after half its retention does not count, because it might expire long
+// before the repeat would have.
 func (t *dedupTable) willBeDelivered(offset int64, original *segment.Record) bool {
 	p := t.p
 	p.queue.mu.Lock()
@@ -216,7 +229,8 @@ func (p *partition) openForDedup(records []segment.Record) {
 func limitOfRead(err error) event.DedupLimit {
 	if _, expired := errors.AsType[*segment.FloorError](err); expired {
 		return event.LimitRetention
-	} else if isCorrupt(err) || needsOperator(err) {
+	}
+	if isCorrupt(err) || needsOperator(err) {
 		return event.LimitDamage
 	}
 	return ""
@@ -229,11 +243,12 @@ func needsOperator(err error) bool {
 	return swapped || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
 }
 
-// cover makes the table reach as far back as records need, which are about to be written from base
-// on, and forgets the rest. Records with different limits can be interleaved, so the horizon falls
-// only once no record within it has needed it.
+// cover extends the table as far back as the given records need, and forgets older originals. The
+// records are about to be written from base on. Records with different limits can be interleaved,
+// so the horizon shrinks only once no record within it has needed all of it.
 func (t *dedupTable) cover(base int64, records []segment.Record) error {
-	needed, sinceMs := int64(0), int64(math.MaxInt64)
+	var needed int64                // the largest record limit
+	sinceMs := int64(math.MaxInt64) // the earliest time at which an original could have been sent
 	for i := range records {
 		r := &records[i]
 		limits := t.p.dedupLimits(r)
@@ -244,6 +259,7 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 			needed = max(needed, limits.Records)
 		}
 	}
+
 	if needed > t.horizon {
 		if err := t.rebuild(base, needed, sinceMs); err != nil {
 			return err
@@ -251,9 +267,11 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 	}
 	unneeded := needed > 0 && base-t.neededAt > t.horizon
 	if needed >= t.horizon || unneeded {
-		t.horizon, t.neededAt = needed, base
+		t.horizon = needed
+		t.neededAt = base
 	}
-	if sentMs, forgot := t.originals.Forget(base - t.horizon); forgot && sentMs >= sinceMs {
+	sentMs, forgot := t.originals.Forget(base - t.horizon)
+	if forgot && sentMs >= sinceMs {
 		t.p.reportDedupLimit(event.LimitRecords, t.horizon)
 	}
 	return nil
@@ -264,9 +282,11 @@ func (t *dedupTable) cover(base int64, records []segment.Record) error {
 func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	p, e := t.p, t.p.topic.engine
 	var seen []ledger.Sighting // newest first
-	var unjudged unjudgedRecords
+	var noVerdict recordsWithoutVerdict
 	var limit event.DedupLimit
-	offset, bytes, reachedMs := end, 0, e.env.Wall().UnixMilli()
+	offset := end // the records from here to end have been read
+	bytes := 0
+	reachedMs := e.env.Wall().UnixMilli() // when the oldest of them was sent
 	for ; offset > 0 && limit == ""; offset-- {
 		r, gone, err := t.read(offset - 1)
 		if isCorrupt(err) {
@@ -277,12 +297,13 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 		} else if err != nil {
 			return err
 		}
-		if distance, judged := r.Fields.Verdict(); isIdempotent(r) && distance == 0 {
+		if distance, hasVerdict := r.Fields.Verdict(); isIdempotent(r) && distance == 0 {
 			seen = p.appendSightings(seen, offset-1, &r)
-			unjudged.note(offset-1, &r, judged)
+			noVerdict.note(offset-1, &r, hasVerdict)
 			t.size.Store(int64(len(seen))) // after a restart, many tables grow at once
 		}
-		bytes, reachedMs = bytes+r.Size(), cmp.Or(r.Fields.SentMs(), r.CommittedMs, reachedMs)
+		bytes += r.Size()
+		reachedMs = cmp.Or(r.Fields.SentMs(), r.CommittedMs, reachedMs)
 		switch {
 		case offset == 1: // nothing is left
 		case end-offset+1 >= horizon:
@@ -296,13 +317,18 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	if limit != "" && reachedMs >= sinceMs && offset < end {
 		p.reportDedupLimit(limit, end-offset)
 	}
+
 	seed := e.env.Seed("dedup")
 	t.originals = ledger.Dedup{Seed: binary.LittleEndian.Uint64(seed[:])}
 	t.limit()
 	windowMs := dedupOf(p.topic.settings.Load(), AnyPartition).WindowMs
 	for _, s := range slices.Backward(seen) {
+		// A record with a verdict is certainly an original. One without is only if it repeats
+		// neither a record that was read nor, possibly, one beyond the limit.
+		repeats, lacksVerdict := noVerdict.repeats[s.Offset]
 		mayRepeatUnread := limit != "" && s.SentMs-reachedMs <= windowMs
-		if repeats, found := unjudged.repeats[s.Offset]; !found || !repeats && !mayRepeatUnread {
+		doubtful := lacksVerdict && (repeats || mayRepeatUnread)
+		if !doubtful {
 			t.originals.Add(s)
 		} else if s.SentMs >= sinceMs {
 			p.reportDedupLimit(event.LimitUpgrade, 0)
@@ -311,27 +337,29 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 	return nil
 }
 
-// unjudgedRecords collects the idempotent records that an older build committed, during a rebuild.
-// That build may have dropped any of them whose hash occurs earlier in the log, so only the others
-// are originals.
-type unjudgedRecords struct {
+// recordsWithoutVerdict collects the idempotent records that an older build committed, during a
+// rebuild. That build may have dropped any of them whose hash occurs earlier in the log, so only
+// the others are originals.
+type recordsWithoutVerdict struct {
 	repeats  map[int64]bool        // by offset: the hash occurs earlier
 	earliest map[record.Hash]int64 // the lowest offset so far
 }
 
-// note must be called in descending order of offsets.
-func (u *unjudgedRecords) note(offset int64, r *segment.Record, judged bool) {
+// note records an idempotent record. It must be called in descending order of offsets.
+func (u *recordsWithoutVerdict) note(offset int64, r *segment.Record, hasVerdict bool) {
 	hash, _ := r.Fields.Hash()
 	if later, found := u.earliest[hash]; found {
 		u.repeats[later] = true
 	}
-	if judged {
+	if hasVerdict {
 		return
 	}
 	if u.repeats == nil {
-		u.repeats, u.earliest = map[int64]bool{}, map[record.Hash]int64{}
+		u.repeats = map[int64]bool{}
+		u.earliest = map[record.Hash]int64{}
 	}
-	u.repeats[offset], u.earliest[hash] = false, offset
+	u.repeats[offset] = false
+	u.earliest[hash] = offset
 }
 
 // limit keeps the table within its share of [Options.DedupEntries]. It requires t.mu.
@@ -351,7 +379,8 @@ func (s *trackers) shareDedup() {
 	var sizes []int
 	for _, t := range s.all() {
 		if table := t.p.dedup.Load(); table != nil {
-			tables, sizes = append(tables, table), append(sizes, int(table.size.Load()))
+			tables = append(tables, table)
+			sizes = append(sizes, int(table.size.Load()))
 		}
 	}
 	limit := int64(ledger.DedupLimit(sizes, s.engine.opts.DedupEntries))
@@ -370,6 +399,8 @@ type dedupReports struct {
 	quietUntil map[event.DedupLimit]env.Instant
 }
 
+// reportDedupLimit reports that a limit may have let a duplicate through, at most once per
+// dedupReportInterval for each limit.
 func (p *partition) reportDedupLimit(limit event.DedupLimit, records int64) {
 	e, r := p.topic.engine, &p.dedupReports
 	now := e.env.Now()
@@ -389,8 +420,10 @@ func (p *partition) reportDedupLimit(limit event.DedupLimit, records int64) {
 }
 
 // isDuplicate reports whether the intake must drop r, the record at offset, and for which original.
-func (p *partition) isDuplicate(log *segment.Log, offset int64, r *segment.Record) (original int64, drop bool, err error) {
-	if _, judged := r.Fields.Verdict(); !judged && isIdempotent(*r) {
+func (p *partition) isDuplicate(
+	log *segment.Log, offset int64, r *segment.Record,
+) (original int64, drop bool, err error) {
+	if _, hasVerdict := r.Fields.Verdict(); !hasVerdict && isIdempotent(*r) {
 		p.reportDedupLimit(event.LimitUpgrade, 0)
 	}
 	o, limit, err := originalOf(log, offset, r)
@@ -413,8 +446,10 @@ func (e Internals) OriginalOf(log *segment.Log, offset int64, r *segment.Record)
 	return o, err
 }
 
-// originalOf also returns the limit, if any, that has voided r's verdict.
-func originalOf(log *segment.Log, offset int64, r *segment.Record) (Original, event.DedupLimit, error) {
+// originalOf implements OriginalOf. It also returns the limit, if any, that has voided r's verdict.
+func originalOf(
+	log *segment.Log, offset int64, r *segment.Record,
+) (Original, event.DedupLimit, error) {
 	self := Original{offset, r.Fields.SentMs()}
 	distance, _ := r.Fields.Verdict()
 	if distance == 0 || distance > offset {
@@ -423,13 +458,16 @@ func originalOf(log *segment.Log, offset int64, r *segment.Record) (Original, ev
 	original, err := log.View(offset - distance)
 	if limit := limitOfRead(err); limit != "" {
 		return self, limit, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return self, "", err
 	}
 	// An older build copies a verdict into another log, where it means nothing.
 	hash, _ := r.Fields.Hash()
-	theirs, _ := original.Fields.Hash()
-	if further, _ := original.Fields.Verdict(); further != 0 || theirs != hash || !bytes.Equal(original.Key, r.Key) {
+	originalHash, _ := original.Fields.Hash()
+	originalDistance, _ := original.Fields.Verdict()
+	sameMessage := originalHash == hash && bytes.Equal(original.Key, r.Key)
+	if !sameMessage || originalDistance != 0 {
 		return self, "", nil
 	}
 	return Original{offset - distance, original.Fields.SentMs()}, "", nil

@@ -30,13 +30,15 @@ const (
 	spaceInterval   = time.Second
 	// A move leaves a tenth of the disk free, capped at maxSpare: twice the default floor.
 	maxSpare = 2 * maxDefaultFloor
-	// how often free space is rechecked while producers write one headroom's worth of bytes
+	// refreshesPerHeadroom is how often free space is measured while producers write one headroom's
+	// worth of bytes.
 	refreshesPerHeadroom = 8
-	recordOverhead       = 128
+	recordOverhead       = 128  // estimated bytes on disk per record, beyond its key and payload
 	minInodes            = 1024 // or 1/floorPart of all inodes, if that is less
 
-	// The reserve is released in steps. Consumer state leaves some for deletions, which leave some
-	// for a graceful shutdown.
+	// The reserve is released in reserveSteps steps. Writes of consumer state leave keptFromAcks
+	// steps for deletions, and metadata changes leave keptFromChanges steps for a graceful
+	// shutdown.
 	reserveSteps    = 16
 	keptFromAcks    = 12
 	keptFromChanges = 6
@@ -63,8 +65,17 @@ type spaceMonitor struct {
 
 // newSpaceMonitor returns a monitor for the disk that holds root. minFree is the floor in bytes: 0
 // for the default, negative for none.
-func newSpaceMonitor(e *env.Env, root vfs.Dir, minFree int64, emit func(event.Event)) *spaceMonitor {
-	return &spaceMonitor{env: e, root: root, minFree: minFree, emit: emit, loop: e.NewLoop(), io: e.NewMutex()}
+func newSpaceMonitor(
+	e *env.Env, root vfs.Dir, minFree int64, emit func(event.Event),
+) *spaceMonitor {
+	return &spaceMonitor{
+		env:     e,
+		root:    root,
+		minFree: minFree,
+		emit:    emit,
+		loop:    e.NewLoop(),
+		io:      e.NewMutex(),
+	}
 }
 
 // floorOf returns how many bytes must stay free.
@@ -102,7 +113,7 @@ func (w *spaceMonitor) stop() { w.loop.Stop() }
 // spare returns how many bytes a moving partition must leave free on a disk of the given size.
 func (w *spaceMonitor) spare(total int64) int64 {
 	floor := w.floor.Load()
-	return max(min(total/10, maxSpare), floor+floor/8)
+	return max(min(total/10, maxSpare), resumeAt(floor))
 }
 
 // room returns the free bytes above spare at the last refresh, which may be negative. It returns 0
@@ -128,17 +139,23 @@ func (w *spaceMonitor) refresh() {
 	w.free.Store(now.Free)
 	w.total.Store(now.Total)
 	w.floor.Store(floor)
-	switch noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart); {
+
+	noInodes := floor > 0 && now.FreeInodes < min(minInodes, now.Inodes/floorPart)
+	switch {
 	case now.Free < floor, noInodes:
 		if !w.low.Swap(true) {
 			w.emit(event.DiskFull{Free: now.Free, Floor: floor, NoInodes: noInodes})
 		}
-	case now.Free >= floor+floor/8: // hysteresis, so that the state does not flip with every segment
+	case now.Free >= resumeAt(floor):
 		if w.low.Swap(false) {
 			w.emit(event.DiskHasRoom{Free: now.Free, Floor: floor})
 		}
 	}
 }
+
+// resumeAt returns the free space at which produces are accepted again. It is above the floor, so
+// that the state does not flip with every segment.
+func resumeAt(floor int64) int64 { return floor + floor/8 }
 
 // headroom returns the number of bytes that messages may never use.
 func headroom(floor int64) int64 { return min(maxReserve, floor/2) }
@@ -150,22 +167,31 @@ func spaceFor(records, bytes int) int64 { return int64(bytes + records*recordOve
 // accepted for messages that are already on this disk, which may use the space below the floor. On
 // success the caller must call release when the write completes.
 func (w *spaceMonitor) acquire(size int64, accepted bool) error {
-	held, floor := w.held.Add(size), w.floor.Load()
+	// Claim the space before checking it, so that concurrent writes count each other.
+	held := w.held.Add(size)
+	floor := w.floor.Load()
 	if floor == 0 {
 		return nil
 	}
 	if w.taken.Load()+size >= headroom(floor)/refreshesPerHeadroom {
 		w.refresh()
 	}
+
 	free := w.free.Load()
 	left := free - held - headroom(floor)
-	// New data leaves a margin for estimation error.
-	if accepted && left >= 0 || !w.low.Load() && left-w.owed.Load() >= headroom(floor)/4 {
+	if accepted && left >= 0 {
 		return nil
 	}
+	// New data must also leave room to dispatch what has been accepted, and a margin for estimation
+	// error.
+	margin := headroom(floor) / 4
+	if !w.low.Load() && left-w.owed.Load() >= margin {
+		return nil
+	}
+
 	w.held.Add(-size)
-	return fmt.Errorf("%w: %d MiB free, minimum %d MiB; writes resume automatically once space is freed",
-		ErrDiskFull, free>>20, floor>>20)
+	return fmt.Errorf("%w: %d MiB free, minimum %d MiB; writes resume automatically once space "+
+		"is freed", ErrDiskFull, free>>20, floor>>20)
 }
 
 // release ends a write admitted by acquire.
@@ -176,8 +202,9 @@ func (w *spaceMonitor) release(size int64) {
 
 // reserveForDispatch adds size, which may be negative, to the space reserved for dispatching.
 func (w *spaceMonitor) reserveForDispatch(size int64) {
-	if now := w.owed.Add(size); now < 0 { // messages from a previous run or a spill log
-		w.owed.CompareAndSwap(now, 0)
+	owed := w.owed.Add(size)
+	if owed < 0 { // nothing was reserved for messages from a previous run or a spill log
+		w.owed.CompareAndSwap(owed, 0)
 	}
 }
 
@@ -220,6 +247,7 @@ func (w *spaceMonitor) makeRoom() { w.releaseStep(keptFromChanges) }
 // requestRoom schedules the release of one step for consumer state. It does not block.
 func (w *spaceMonitor) requestRoom() { w.wanted.Store(true) }
 
+// releaseStep shrinks the reserve by one step if less than a step is free, but not below keptSteps.
 func (w *spaceMonitor) releaseStep(keptSteps int64) {
 	w.resizeReserve(func(size, free, step int64) int64 {
 		if free >= step || size-step < keptSteps*step {
@@ -246,9 +274,11 @@ func (w *spaceMonitor) reclaim() {
 	})
 }
 
-// resizeReserve sets the size of an existing reserve file while the disk is below the floor.
+// resizeReserve sets the size of an existing reserve file while the disk is below the floor. choose
+// returns the new size, given the current size, the free space and the size of a step.
 func (w *spaceMonitor) resizeReserve(choose func(size, free, step int64) int64) {
-	if w.refresh(); !w.low.Load() {
+	w.refresh()
+	if !w.low.Load() {
 		return
 	}
 	w.io.Lock()
@@ -259,11 +289,18 @@ func (w *spaceMonitor) resizeReserve(choose func(size, free, step int64) int64) 
 	}
 	defer file.Close()
 	size, err := file.Size()
-	switch want := choose(size, w.free.Load(), headroom(w.floor.Load())/reserveSteps); {
-	case err != nil:
+	if err != nil {
+		return
+	}
+
+	step := headroom(w.floor.Load()) / reserveSteps
+	want := choose(size, w.free.Load(), step)
+	switch {
 	case want > size:
 		_ = file.Preallocate(want) // the task refills it once there is room
-	case want < size && file.Truncate(want) == nil:
-		w.emit(event.ReserveRemoved{Bytes: size - want})
+	case want < size:
+		if err := file.Truncate(want); err == nil {
+			w.emit(event.ReserveRemoved{Bytes: size - want})
+		}
 	}
 }

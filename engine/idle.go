@@ -11,8 +11,10 @@ func (e *Engine) closeIdle() env.Instant {
 	since := e.env.Now().Add(-e.opts.IdleAfter)
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
-			// Closing would wake the waiting requests, which would reopen the partition.
-			if t.waiting.Present() || env.Instant(p.used.Load()) >= since || e.closer.Stopped() {
+			if t.waiting.Present() {
+				continue // closing would wake the waiting requests, which would reopen it
+			}
+			if env.Instant(p.used.Load()) >= since || e.closer.Stopped() {
 				continue
 			}
 			if log, table, _ := p.opened(); log != nil || table != nil {
@@ -38,18 +40,25 @@ func (p *partition) closeIdle() {
 		return
 	}
 	log, dir := p.detach()
-	had, tracker := p.queue.table != nil, p.queue.tracker
-	if had {
+	hadTable := p.queue.table != nil
+	tracker := p.queue.tracker
+	if hadTable {
 		p.cached.noteTable(p.queue)
 		p.queue.clear()
 		if e.listening() {
-			e.emit(event.LeaseTableDropped{Key: p.key, Incarnation: p.topic.info.ID, Why: event.DropIdle})
+			e.emit(event.LeaseTableDropped{
+				Key:         p.key,
+				Incarnation: p.topic.info.ID,
+				Why:         event.DropIdle,
+			})
 		}
 	}
 	p.queue.mu.Unlock()
+
 	e.env.Point("engine: idle partition closed, not forgotten")
 	_ = tracker.close(false) // only a flush can fail
-	if had {                 // without a lease table the committer has nothing to forget
+	// Without a lease table the committer has nothing to forget.
+	if hadTable {
 		e.committer.Forget(p.key)
 	}
 	if log != nil {
@@ -58,7 +67,8 @@ func (p *partition) closeIdle() {
 	}
 }
 
-// isIdle requires p.queue.mu.
+// isIdle reports whether the partition has been unused for long enough, and closing it would lose
+// nothing. It requires p.queue.mu.
 func (p *partition) isIdle() bool {
 	e := p.topic.engine
 	if env.Instant(p.used.Load()).Add(e.opts.IdleAfter) > e.env.Now() {
@@ -70,5 +80,9 @@ func (p *partition) isIdle() bool {
 	if t := p.queue.tracker; t != nil && !t.isIdle() {
 		return false
 	}
-	return p.queue.table.Leases() == 0 && p.queue.table.Skipped() == 0 && p.queue.table.Version() == p.queue.stored && e.committer.Exact(p.key)
+	table := p.queue.table
+	if table.Leases() > 0 || table.Skipped() > 0 {
+		return false // these exist only in memory
+	}
+	return table.Version() == p.queue.stored && e.committer.Exact(p.key)
 }

@@ -57,7 +57,10 @@ func (e *Engine) isProvisional() bool {
 // the checkpoint might never reach it.
 func (e *Engine) mayResend(c record.Ceiling) bool {
 	_, durable := e.wal.Checkpoint()
-	return e.wal.Origin(durable).Source() == c.Source && durable < c.Next && c.Next <= e.wal.Next()
+	if e.wal.Origin(durable).Source() != c.Source {
+		return false // the ceiling is for another WAL
+	}
+	return durable < c.Next && c.Next <= e.wal.Next()
 }
 
 // isFull reports whether err is an out-of-space or quota error that does not require a restart.
@@ -78,6 +81,7 @@ func (e *Engine) acquire(size int64) error {
 	return e.space.acquire(size, false)
 }
 
+// diskSize estimates the disk space that records need.
 func diskSize(records []segment.Record) int64 {
 	bytes := 0
 	for i := range records {

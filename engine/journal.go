@@ -17,6 +17,7 @@ import (
 // append writes the ledger's changes to the page cache, and requests a checkpoint or a sync if one
 // is due.
 func (t *tracker) append() {
+	// Set the flag before trying the lock, so that its holder is sure to see it in unlockWriting.
 	t.appendMissed.Store(true)
 	if !t.writing.TryLock() {
 		return
@@ -24,7 +25,7 @@ func (t *tracker) append() {
 	defer t.writing.Unlock()
 	t.appendMissed.Store(false)
 	if t.p.tracker() != t {
-		return
+		return // detached
 	}
 	_ = t.appendLocked() // reported by noteWrite
 	now := t.p.topic.engine.env.Now()
@@ -43,11 +44,13 @@ func (t *tracker) unlockWriting() {
 	}
 }
 
-// appendLocked does nothing if the changes need a checkpoint. It requires t.writing.
+// appendLocked appends the ledger's changes to the journal. It does nothing if they need a
+// checkpoint instead. It requires t.writing.
 func (t *tracker) appendLocked() error {
 	p, e := t.p, t.p.topic.engine
 	p.queue.mu.Lock()
-	if t.rewrite || !t.journal.CanAppend() || t.ledger.NeedsCheckpoint() || !t.ledger.Changed() {
+	needsCheckpoint := t.rewrite || !t.journal.CanAppend() || t.ledger.NeedsCheckpoint()
+	if needsCheckpoint || !t.ledger.Changed() {
 		p.queue.mu.Unlock()
 		return nil
 	}
@@ -60,6 +63,7 @@ func (t *tracker) appendLocked() error {
 	if err != nil {
 		return err
 	}
+
 	if t.syncAt == env.Forever {
 		t.syncAt = t.nextSync()
 	}
@@ -95,6 +99,7 @@ func (t *tracker) syncLocked(by env.Instant) error {
 		e.emit(event.LedgerSyncing{Key: p.key, Incarnation: p.topic.info.ID})
 	}
 	t.unlockWriting()
+
 	err := t.inDir(end.Sync)
 	t.writing.Lock()
 	defer t.unlockWriting()
@@ -103,7 +108,8 @@ func (t *tracker) syncLocked(by env.Instant) error {
 		return err
 	}
 	p.queue.mu.Lock()
-	t.unsynced, t.unsyncedAt = t.rewrite || t.syncAt != env.Forever, env.Forever
+	t.unsynced = t.rewrite || t.syncAt != env.Forever // an append may have run during the sync
+	t.unsyncedAt = env.Forever
 	p.queue.mu.Unlock()
 	if e.detailed() {
 		e.emit(event.LedgerSynced{Key: p.key, Incarnation: p.topic.info.ID, Bytes: end.Size})
@@ -111,12 +117,14 @@ func (t *tracker) syncLocked(by env.Instant) error {
 	return nil
 }
 
-// checkpointDue requires t.writing.
+// checkpointDue reports whether the journal must be replaced instead of appended to. It requires
+// t.writing.
 func (t *tracker) checkpointDue() bool {
 	t.p.queue.mu.Lock()
 	defer t.p.queue.mu.Unlock()
 	cannotAppend := t.ledger.NeedsCheckpoint() || !t.journal.CanAppend()
-	return t.rewrite || t.journal.IsLong() || t.ledger.Changed() && cannotAppend
+	changesBlocked := t.ledger.Changed() && cannotAppend
+	return t.rewrite || t.journal.IsLong() || changesBlocked
 }
 
 // checkpoint replaces the journal if that is due.
@@ -130,7 +138,8 @@ func (t *tracker) checkpoint() {
 	}
 }
 
-// checkpointLocked requires t.syncing and t.writing.
+// checkpointLocked durably replaces the journal with the ledger's whole state. It requires
+// t.syncing and t.writing.
 func (t *tracker) checkpointLocked() error {
 	p, e := t.p, t.p.topic.engine
 	p.queue.mu.Lock()
@@ -146,7 +155,9 @@ func (t *tracker) checkpointLocked() error {
 	}
 	t.syncAt = env.Forever
 	p.queue.mu.Lock()
-	t.unsynced, t.unwrittenAt, t.unsyncedAt = false, env.Forever, env.Forever
+	t.unsynced = false
+	t.unwrittenAt = env.Forever
+	t.unsyncedAt = env.Forever
 	p.queue.mu.Unlock()
 	if e.detailed() {
 		e.emit(event.LedgerWritten{Key: p.key, Incarnation: p.topic.info.ID, Checkpoint: true})
@@ -171,7 +182,7 @@ func (t *tracker) flush() error {
 
 // noteWrite records the outcome of a write or sync. It requires t.writing.
 func (t *tracker) noteWrite(err error) {
-	t.rewrite = err != nil // L4
+	t.rewrite = err != nil // ledger L4
 	t.journalRetry.note(t, event.OpJournal, err)
 }
 
@@ -179,7 +190,12 @@ func (t *tracker) noteWrite(err error) {
 func (t *tracker) noteRead(runs []ledger.Run) {
 	t.unsynced = true
 	if p := t.p; p.topic.engine.detailed() {
-		p.topic.engine.emit(event.LedgerRead{Key: p.key, Incarnation: p.topic.info.ID, Entries: t.ledger.InMemory(), Runs: runs})
+		p.topic.engine.emit(event.LedgerRead{
+			Key:         p.key,
+			Incarnation: p.topic.info.ID,
+			Entries:     t.ledger.InMemory(),
+			Runs:        runs,
+		})
 	}
 }
 
@@ -195,18 +211,24 @@ func (t *tracker) lag(now env.Instant) (unwritten, unsynced time.Duration, dirty
 	if t.unsynced {
 		t.unsyncedAt = min(t.unsyncedAt, now)
 	}
-	return now.Sub(min(t.unwrittenAt, now)), now.Sub(min(t.unsyncedAt, now)), changed || t.unsynced
+	unwritten = now.Sub(min(t.unwrittenAt, now))
+	unsynced = now.Sub(min(t.unsyncedAt, now))
+	return unwritten, unsynced, changed || t.unsynced
 }
 
 // nextSync returns the partition's next turn to sync, early enough for the tick that notices it to
 // be within one interval. Turns are spread over the interval by the partition's identity.
 func (t *tracker) nextSync() env.Instant {
 	e := t.p.topic.engine
-	now, period := e.env.Now(), uint64(max(e.opts.CommitInterval-e.opts.WriteoutInterval, 1))
-	return now + env.Instant(period-(uint64(now)+t.journal.Identity%period)%period)
+	now := e.env.Now()
+	period := uint64(max(e.opts.CommitInterval-e.opts.WriteoutInterval, 1))
+	stagger := t.journal.Identity % period
+	sinceLastTurn := (uint64(now) + stagger) % period
+	return now + env.Instant(period-sinceLastTurn)
 }
 
-// replaceJournal writes a checkpoint, and then removes the runs that nothing needs any more (L3).
+// replaceJournal writes a checkpoint, and then removes the runs that nothing needs any more (ledger
+// L3).
 func (t *tracker) replaceJournal(dir vfs.Dir, s ledger.State) error {
 	p := t.p
 	p.queue.naming.Lock()
@@ -220,7 +242,8 @@ func (t *tracker) replaceJournal(dir vfs.Dir, s ledger.State) error {
 		p.queue.mu.Lock()
 		defer p.queue.mu.Unlock()
 		moving := p.permit != env.Forever || p.halted() // the target may be copying the run
-		return moving || t.ledger.Uses(id) || slices.ContainsFunc(s.Runs, func(r ledger.Run) bool { return r.ID == id })
+		inCheckpoint := slices.ContainsFunc(s.Runs, func(r ledger.Run) bool { return r.ID == id })
+		return moving || t.ledger.Uses(id) || inCheckpoint
 	})
 	return nil
 }
@@ -230,18 +253,22 @@ func (t *tracker) spill() {
 	if !t.spillRetry.due(t) {
 		return
 	}
-	if t.spillRetry.failing.Load() && t.needsSpill() && t.p.topic.engine.space.checkHeadroom() != nil {
-		t.spillRetry.postpone(t, ledgerBackoff) // without sorting the entries first
+	p, e := t.p, t.p.topic.engine
+	isRetry := t.spillRetry.failing.Load() && t.needsSpill()
+	if isRetry && e.space.checkHeadroom() != nil {
+		t.spillRetry.postpone(t, ledgerBackoff) // the disk is still full, so do not sort the entries
 		return
 	}
+
 	t.spilling.Lock()
 	defer t.spilling.Unlock()
 	var s *ledger.Spill
-	if t.onLedger(func(l *ledger.Ledger) { s = l.BeginSpill() }); s == nil {
+	t.onLedger(func(l *ledger.Ledger) { s = l.BeginSpill() })
+	if s == nil {
 		t.spillRetry.note(t, event.OpSpill, nil)
 		return
 	}
-	p, e := t.p, t.p.topic.engine
+
 	run, err := t.writeRun(s)
 	e.env.Point("engine: run written, not in the ledger")
 	p.queue.mu.Lock() // not onLedger: a tracker that was detached meanwhile may still be flushed
@@ -268,6 +295,8 @@ func overflowBackoff(entries int) time.Duration {
 	return time.Duration(max(entries-4*ledger.MaxCapacity, 0)) * 10 * time.Microsecond
 }
 
+// writeRun writes a spill's entries to a new run file. It may use the space below the floor, as
+// accepted messages do.
 func (t *tracker) writeRun(s *ledger.Spill) (ledger.Run, error) {
 	p, space := t.p, t.p.topic.engine.space
 	if err := space.acquire(s.Bytes(), true); err != nil {

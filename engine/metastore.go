@@ -19,7 +19,8 @@ func (e *Engine) Metastore() Metastore { return e.meta }
 // serving its topics.
 func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 	fresh := false
-	if e.meta = e.opts.Metastore; e.meta == nil {
+	e.meta = e.opts.Metastore
+	if e.meta == nil {
 		var err error
 		if e.metaDir, err = e.root.OpenDir(metastoreDirName); err != nil {
 			return err
@@ -30,18 +31,29 @@ func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 		l, local := e.meta.(*metastore.Local)
 		fresh = local && l.Recovery().Created
 	}
+
 	// In a cluster the replica may lag, and will catch up.
 	if err := checkMetastoreVersion(mark, e.meta.Version()); err != nil && e.opts.Cluster == nil {
 		return err
 	}
+
 	e.dirs = topicdir.New(topicdir.Options{
-		Env: e.env, Root: e.root, Store: e.meta, Changing: e.changing, Emit: e.emit, Undecided: e.undecided,
-		Taken: func(name string) bool { _, err := e.topic(name); return err == nil },
+		Env:       e.env,
+		Root:      e.root,
+		Store:     e.meta,
+		Changing:  e.changing,
+		Emit:      e.emit,
+		Undecided: e.undecided,
+		Taken: func(name string) bool {
+			_, err := e.topic(name)
+			return err == nil
+		},
 	})
 	// A previous process may have died before syncing its directory entries.
 	if err := e.dirs.Sync(); err != nil {
 		return err
 	}
+
 	for _, t := range e.meta.List("", 0) {
 		e.adoptTopic(t, event.TopicOpened{Topic: t})
 	}
@@ -49,7 +61,8 @@ func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 	case e.opts.Cluster != nil:
 		return e.dirs.Join(e.opts.Cluster.Volume())
 	case len(e.meta.State().Members()) > 1:
-		return errors.New("the data directory belongs to a cluster and cannot be opened in single-node mode")
+		return errors.New("the data directory belongs to a cluster and cannot be opened in " +
+			"single-node mode")
 	case fresh:
 		return e.dirs.RejectOrphans(metastoreDirName)
 	}

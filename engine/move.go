@@ -52,7 +52,9 @@ func (e Internals) Offer(at metastore.PartitionEpoch, permit env.Instant) error 
 
 // Halted reports whether a partition has stopped serving for the rest of this epoch.
 func (e Internals) Halted(at metastore.PartitionEpoch) (halted bool) {
-	e.at(routing.AddressOf(at), func(p *partition) error { return p.inEpoch(at.Epoch, func() { halted = p.halted() }) })
+	e.at(routing.AddressOf(at), func(p *partition) error {
+		return p.inEpoch(at.Epoch, func() { halted = p.halted() })
+	})
 	return halted
 }
 
@@ -61,20 +63,28 @@ func (e Internals) Halted(at metastore.PartitionEpoch) (halted bool) {
 func (e Internals) Seal(at metastore.PartitionEpoch, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
-		for ; !e.gate.isClosed(); e.env.Sleep(drainPoll) {
-			err := p.inEpoch(at.Epoch, func() {
-				p.enter(max(p.phase(), event.Frozen))
-				leased := p.queue.table != nil && p.queue.table.Leases() > 0
-				if p.commits.Load() == 0 && (!leased || e.env.Now() >= until) {
-					p.enter(event.Sealed)
-				}
-			})
+		for !e.gate.isClosed() {
+			err := p.inEpoch(at.Epoch, func() { p.trySeal(until) })
 			if err != nil || p.phase() == event.Sealed {
 				return err
 			}
+			e.env.Sleep(drainPoll)
 		}
 		return ErrClosed
 	})
+}
+
+// trySeal freezes the partition, and seals it if it has drained. Leases count only until the end of
+// the grace period. It requires p.queue.mu.
+func (p *partition) trySeal(graceEnd env.Instant) {
+	p.enter(max(p.phase(), event.Frozen)) // a sealed partition stays sealed
+	if p.commits.Load() > 0 {
+		return
+	}
+	leased := p.queue.table != nil && p.queue.table.Leases() > 0
+	if !leased || p.topic.engine.env.Now() >= graceEnd {
+		p.enter(event.Sealed)
+	}
 }
 
 // Manifest describes a partition for copying. The consumer state is taken from the lease table at
@@ -84,21 +94,26 @@ func (e Internals) Manifest(at metastore.PartitionEpoch) (m topicdir.Manifest, p
 	clock := e.retention.clock()
 	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
 		var open *ledger.State
+		// The partition may be closed again before inEpoch takes the lock.
 		for read := false; !read && err == nil; {
 			p.stamp(e.env.Now())
 			if _, err := p.open(); err != nil {
 				return err
 			}
 			err = p.inEpoch(at.Epoch, func() {
-				if read = p.log != nil && p.queue.table != nil; read {
-					s := p.queue.table.Snapshot(nil)
-					m.Committed, m.Ahead, m.Sealed = s.Committed, s.Ahead, p.phase() == event.Sealed
-					m.Files, m.End = p.log.Files()
-					if t := p.queue.tracker; t != nil {
-						open = new(t.ledger.Snapshot(e.env.Now(), e.env.Wall().UnixMilli()))
-					}
-					presentMs = clock.Present(p.topic.settings.Load().RetentionMs, p.shift)
+				read = p.log != nil && p.queue.table != nil
+				if !read {
+					return
 				}
+				s := p.queue.table.Snapshot(nil)
+				m.Committed = s.Committed
+				m.Ahead = s.Ahead
+				m.Sealed = p.phase() == event.Sealed
+				m.Files, m.End = p.log.Files()
+				if t := p.queue.tracker; t != nil {
+					open = new(t.ledger.Snapshot(e.env.Now(), e.env.Wall().UnixMilli()))
+				}
+				presentMs = clock.Present(p.topic.settings.Load().RetentionMs, p.shift)
 			})
 		}
 		if open != nil {

@@ -16,9 +16,9 @@ type pool struct {
 
 	mu      sync.Mutex // guards the fields below, and the state of the pool's jobs
 	queue   []*job
-	workers int // tasks that have been started and have not ended
-	busy    int // those of them that are running a job
-	open    bool
+	workers int  // tasks that have been started and have not ended
+	busy    int  // workers that are running a job
+	open    bool // between start and stop
 }
 
 // job is recurring work for a pool. It never runs concurrently with itself.
@@ -26,7 +26,10 @@ type job struct {
 	pool *pool
 	run  func()
 
-	requested, running bool
+	// A job is in the pool's queue exactly when it is requested and not running. A request during a
+	// run queues it again when that run ends.
+	requested bool
+	running   bool
 }
 
 // newPool returns a pool that runs nothing before start.
@@ -48,6 +51,7 @@ func (j *job) request() {
 	j.requested = true
 }
 
+// start runs the jobs requested so far, and later ones as they come.
 func (p *pool) start() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,13 +90,16 @@ func (p *pool) next(finished *job) *job {
 			p.queue = append(p.queue, finished)
 		}
 	}
+
 	if !p.open || len(p.queue) == 0 {
 		p.workers--
 		return nil
 	}
 	j := p.queue[0]
-	p.queue[0], p.queue = nil, p.queue[1:]
-	j.requested, j.running = false, true
+	p.queue[0] = nil // the backing array must not keep the job alive
+	p.queue = p.queue[1:]
+	j.requested = false
+	j.running = true
 	p.busy++
 	return j
 }

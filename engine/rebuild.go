@@ -20,27 +20,40 @@ import (
 // what it lacks. It requires p.queue.fence.
 func (p *partition) recoverLedger(dir vfs.Dir, log *segment.Log, committed int64) (storedLedger, error) {
 	stored, err := p.readLedger(dir)
-	open, mark := max(committed+1, log.Oldest()), log.HighWatermark()
+
+	// The ledger matters for the offsets in [open, mark): those that it had reached and that may
+	// not be settled.
+	open := max(committed+1, log.Oldest())
+	mark := log.HighWatermark()
 	if stored.End.Size > 0 {
 		mark = min(mark, stored.End.Mark)
 	}
-	lost := event.LedgerLost{Key: p.key, File: p.path() + "/" + ledger.JournalName, From: open, To: log.HighWatermark()}
+
+	lost := event.LedgerLost{
+		Key:  p.key,
+		File: p.path() + "/" + ledger.JournalName,
+		From: open,
+		To:   log.HighWatermark(),
+	}
 	damage, damaged := errors.AsType[*CorruptError](err)
 	switch {
-	case damaged && mark <= open:
+	case damaged && mark <= open: // nothing in the damaged ledger is still needed
 		p.queue.naming.Lock()
 		defer p.queue.naming.Unlock()
 		if err := ledger.Quarantine(dir); err != nil {
 			return storedLedger{}, err
 		}
-		lost.Cause, lost.Detail = event.LossSettled, fmt.Sprintf("damaged at byte %d", damage.Offset)
+		lost.Cause = event.LossSettled
+		lost.Detail = fmt.Sprintf("damaged at byte %d", damage.Offset)
 		stored = storedLedger{}
 	case err != nil:
 		return storedLedger{}, err
 	case p.lacksJournal(stored):
-		lost.Cause, lost.Detail = event.LossMissing, "it was removed, or quarantined by repair-ledger"
+		lost.Cause = event.LossMissing
+		lost.Detail = "it was removed, or quarantined by repair-ledger"
 	case stored.Found && stored.Mark < mark && stored.End.Size > 0:
-		lost.Cause, lost.Detail = event.LossOutdated, fmt.Sprintf("it ends at offset %d, but had reached %d", stored.Mark, mark)
+		lost.Cause = event.LossOutdated
+		lost.Detail = fmt.Sprintf("it ends at offset %d, but had reached %d", stored.Mark, mark)
 	default:
 		p.reportTorn(stored)
 		stored.incomplete = stored.Torn > 0
@@ -55,7 +68,8 @@ func (p *partition) recoverLedger(dir vfs.Dir, log *segment.Log, committed int64
 
 // lacksJournal reports whether a journal is missing that is known to have existed.
 func (p *partition) lacksJournal(stored storedLedger) bool {
-	expected := stored.End.Size > 0 || p.hadJournal.Load() && !p.ownsJournal.Load()
+	inCleanMark := p.hadJournal.Load() && !p.ownsJournal.Load()
+	expected := stored.End.Size > 0 || inCleanMark
 	return expected && !stored.Found && p.tracked()
 }
 
@@ -75,11 +89,15 @@ func (p *partition) reportTorn(stored storedLedger) {
 	}
 	e := p.topic.engine
 	lost := event.LedgerLost{
-		Key: p.key, File: p.path() + "/" + ledger.JournalName, Cause: event.LossTorn, AfterMs: stored.WallMs,
-		Detail: fmt.Sprintf("%d bytes after %d intact batches were dropped", stored.Torn, stored.Batches),
+		Key:     p.key,
+		File:    p.path() + "/" + ledger.JournalName,
+		Cause:   event.LossTorn,
+		AfterMs: stored.WallMs,
+		Detail: fmt.Sprintf("%d bytes after %d intact batches were dropped",
+			stored.Torn, stored.Batches),
 	}
 	if !e.unclean {
-		lost.Cause = event.LossDamagedTail
+		lost.Cause = event.LossDamagedTail // only a crash can tear a write
 	}
 	e.emit(lost)
 }
@@ -93,11 +111,16 @@ func (p *partition) reportMissingRuns(dir vfs.Dir, runs []ledger.Run, open int64
 	if err != nil {
 		return // the load reports it
 	}
+	byName := func(f vfs.Info, name string) int { return strings.Compare(f.Name, name) }
 	for _, r := range runs {
-		_, found := slices.BinarySearchFunc(files, r.Name(), func(f vfs.Info, name string) int { return strings.Compare(f.Name, name) })
+		_, found := slices.BinarySearchFunc(files, r.Name(), byName)
 		if !found && r.High > open {
 			p.topic.engine.emit(event.LedgerLost{
-				Key: p.key, File: p.path() + "/" + r.Name(), Cause: event.LossRun, From: max(r.Low, open), To: r.High,
+				Key:    p.key,
+				File:   p.path() + "/" + r.Name(),
+				Cause:  event.LossRun,
+				From:   max(r.Low, open),
+				To:     r.High,
 				Detail: fmt.Sprintf("it listed %d open messages", r.Count-r.Cursor),
 			})
 		}

@@ -43,21 +43,25 @@ func (p *partition) refillFor(via event.Handout, left int) (int, error) {
 		return left - 1, nil
 	}
 	_, err := t.refill(refillMode{quick: via == event.HandoutPump})
-	if err == errWouldBlock || left == 1 {
-		t.refillJob.request()
-		left = 1
+	left--
+	if err == errWouldBlock {
+		left = 0
+	}
+	if left == 0 {
+		t.refillJob.request() // the background task finishes what this consume cannot
 	}
 	if err == errWouldBlock || transient(err) { // the next attempt reopens the log
-		err = nil
+		return left, nil
 	}
-	return left - 1, err
+	return left, err
 }
 
 // refillAhead refills until the ledger has enough due entries, and reports whether it gave up
 // before that.
 func (t *tracker) refillAhead(quick bool) (more bool, err error) {
 	for range maxRefills {
-		if more, err = t.refill(refillMode{eager: true, quick: quick}); !more || err != nil {
+		more, err = t.refill(refillMode{eager: true, quick: quick})
+		if !more || err != nil {
 			break
 		}
 	}
@@ -74,10 +78,12 @@ func (t *tracker) refill(mode refillMode) (needed bool, err error) {
 	} else if !t.refilling.TryLock() {
 		return false, errWouldBlock
 	}
+
 	var log *segment.Log
 	var r ledger.Refill
 	t.onLedger(func(l *ledger.Ledger) {
-		if log = t.p.log; log != nil && !t.p.halted() {
+		log = t.p.log
+		if log != nil && !t.p.halted() {
 			r, needed = l.NextRefill(log.HighWatermark(), mode.eager)
 		}
 	})
@@ -88,7 +94,9 @@ func (t *tracker) refill(mode refillMode) (needed bool, err error) {
 		err = t.load(log, r)
 	}
 	t.refilling.Unlock()
-	if needed && err == nil || !mode.quick {
+
+	refilled := needed && err == nil
+	if refilled || !mode.quick {
 		t.p.wake() // the pump may have found the lock taken
 	}
 	return needed, err
@@ -102,22 +110,30 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	p.queue.mu.Unlock()
 	wallMs := p.topic.engine.env.Wall().UnixMilli()
 	arrivals := make([]ledger.Arrival, 0, r.Limit)
-	for bytes := 0; len(arrivals) < r.Limit && bytes < maxRefillBytes; {
+	bytes := 0
+	for len(arrivals) < r.Limit && bytes < maxRefillBytes {
 		offset := r.From + int64(len(arrivals))
 		var rec segment.Record
 		var a ledger.Arrival
-		if rec, err = log.View(offset); isCorrupt(err) || isRefusal(err) && t.isAcked(offset) {
-			arrivals, err = append(arrivals, a), nil // unless it is acked, its consume reports and skips it
+		rec, err = log.View(offset)
+		if t.mayPassUnread(offset, err) {
+			arrivals = append(arrivals, a)
+			err = nil
 			continue
-		} else if err == nil {
-			a.Original, a.Duplicate, err = p.isDuplicate(log, offset, &rec)
 		}
 		if err != nil {
 			break
 		}
-		a.AgeMs, a.DelayMs = wallMs-shift.Local(rec.CommittedMs), rec.Fields.DelayMs()
-		arrivals, bytes = append(arrivals, a), bytes+rec.Size()
+		a.Original, a.Duplicate, err = p.isDuplicate(log, offset, &rec)
+		if err != nil {
+			break
+		}
+		a.AgeMs = wallMs - shift.Local(rec.CommittedMs)
+		a.DelayMs = rec.Fields.DelayMs()
+		arrivals = append(arrivals, a)
+		bytes += rec.Size()
 	}
+
 	t.onLedger(func(l *ledger.Ledger) { l.Intake(r, arrivals) })
 	if below, ok := errors.AsType[*segment.FloorError](err); ok {
 		p.jump(below.Oldest)
@@ -129,6 +145,16 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	return err
 }
 
+// mayPassUnread reports whether the intake may pass a record whose read failed with err. A corrupt
+// record is reported and skipped by the consume that reaches it, and an acked one is never read
+// again.
+func (t *tracker) mayPassUnread(offset int64, err error) bool {
+	if isCorrupt(err) {
+		return true
+	}
+	return isRefusal(err) && t.isAcked(offset)
+}
+
 // isAcked reports whether a record that the intake has not passed is known to be settled.
 func (t *tracker) isAcked(offset int64) bool {
 	t.p.queue.mu.Lock()
@@ -136,6 +162,7 @@ func (t *tracker) isAcked(offset int64) bool {
 	return t.ledger.Inherited(offset)
 }
 
+// isCorrupt reports whether err reports a permanently unreadable record.
 func isCorrupt(err error) bool {
 	_, corrupt := errors.AsType[*segment.CorruptError](err)
 	return corrupt
@@ -152,9 +179,13 @@ func (t *tracker) load(log *segment.Log, r ledger.Refill) error {
 	if oldest := log.Oldest(); err != nil && r.Run.High <= oldest {
 		t.p.jump(oldest) // drops the run
 	}
+
+	// The ledger or the partition may have moved on during the read. Its result, or its error, then
+	// no longer matters.
 	current := false
 	t.onLedger(func(l *ledger.Ledger) {
-		if current = !l.Obsolete(r) && t.p.phase().HasFiles(); current && err == nil {
+		current = !l.Obsolete(r) && t.p.phase().HasFiles()
+		if current && err == nil {
 			l.Load(r, entries)
 		}
 	})

@@ -25,16 +25,21 @@ func checkBackoff(t *Topic) error {
 	for _, ms := range t.Backoff.PausesMs() {
 		if ms >= t.RetentionMs {
 			return fmt.Errorf("%w: backoff_ms has a pause of %d, which outlasts retention_ms of %d; "+
-				"shorten the backoff, raise the retention or set a dead-letter topic", ErrInvalid, ms, t.RetentionMs)
+				"shorten the backoff, raise the retention or set a dead-letter topic",
+				ErrInvalid, ms, t.RetentionMs)
 		}
 	}
 	return nil
 }
 
-// strandablePause returns the pause that an action asks for, or 0 if it has none, or if one that
-// outlasts the retention leads to a dead letter. A release never does, because it is no failure.
+// strandablePause returns the pause that an action asks for, if retention could remove the message
+// during it. It returns 0 for a nack in a topic with a delivery limit, where a pause that outlasts
+// the retention leads to a dead letter. A release never leads to one, because it is not a failure.
 func (t *topic) strandablePause(a Action) time.Duration {
-	if a.Op == OpReleaseAfter || a.Op == OpNackAfter && t.settings.Load().MaxDeliveries == 0 {
+	switch {
+	case a.Op == OpReleaseAfter:
+		return a.For
+	case a.Op == OpNackAfter && t.settings.Load().MaxDeliveries == 0:
 		return a.For
 	}
 	return 0
@@ -47,7 +52,8 @@ func (t *topic) checkPause(a Action) error {
 		return nil
 	}
 	retention := time.Duration(retentionMs) * time.Millisecond
-	return outOfRange("delay", a.For, fmt.Sprintf("less than %v, the retention of topic %s", retention, t.info.Name))
+	allowed := fmt.Sprintf("less than %v, the retention of topic %s", retention, t.info.Name)
+	return outOfRange("delay", a.For, allowed)
 }
 
 // checkNotOverdue rejects a pause for a message that retention would not wait for again.
@@ -60,8 +66,8 @@ func (p *partition) checkNotOverdue(h inflight.Handle, a Action) error {
 	if t := p.queue.tracker; t == nil || !t.ledger.IsOverdue(h.Offset) {
 		return nil
 	}
-	return fmt.Errorf("%w: the message is older than the retention of topic %s and cannot be delayed again",
-		ErrInvalid, p.key.Topic)
+	return fmt.Errorf("%w: the message is older than the retention of topic %s and cannot be "+
+		"delayed again", ErrInvalid, p.key.Topic)
 }
 
 // retentionWait is what the retention task remembers about a partition's scheduled messages.
@@ -77,7 +83,8 @@ func (p *partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 		return nil
 	}
 	return func(end int64) (bool, error) {
-		if v := p.view(); v.ConsumerKnown && v.Committed+1 >= end { // whatever the ledger's state
+		// If all of the segment is settled, the ledger's state does not matter.
+		if v := p.view(); v.ConsumerKnown && v.Committed+1 >= end {
 			p.retained.reported = false
 			return false, nil
 		}
@@ -103,10 +110,12 @@ func (p *partition) ledgerAwaits(end, cutoff int64) (mark int64, found bool, err
 	}
 	defer dir.Close()
 	var stored storedLedger
-	t := p.tracker()
-	open := t != nil && t.onLedger(func(l *ledger.Ledger) {
-		stored.State = l.Snapshot(e.env.Now(), e.env.Wall().UnixMilli())
-	})
+	open := false
+	if t := p.tracker(); t != nil {
+		open = t.onLedger(func(l *ledger.Ledger) {
+			stored.State = l.Snapshot(e.env.Now(), e.env.Wall().UnixMilli())
+		})
+	}
 	if !open {
 		if stored, err = p.readLedger(dir); err != nil {
 			e.trackers.want(p, false) // opening it discards a damaged ledger that has nothing open
@@ -145,7 +154,9 @@ func (p *partition) logAwaits(log *segment.Log, from, end, cutoff int64) (bool, 
 		delayMs := rec.Fields.DelayMs()
 		return delayMs > 0 && shift.Local(rec.CommittedMs)+delayMs >= cutoff, err
 	}
-	if last := p.retained.delayed; from <= last && last < end { // saves reading the segment every round
+
+	// Try the record that the last round found, which saves reading the segment every round.
+	if last := p.retained.delayed; from <= last && last < end {
 		if found, err := awaited(last); found || err != nil {
 			return found, err
 		}

@@ -22,7 +22,8 @@ type stallDetector struct {
 	recentUntil atomic.Int64 // the end of the last stall's aftermath
 }
 
-// beat is called by a timer that does no I/O.
+// beat records that the process is running. Its caller must be a timer that does no I/O, or a slow
+// disk would count as a stall.
 func (d *stallDetector) beat(now env.Instant) {
 	if d.isOverdue(now) {
 		d.recentUntil.Store(int64(now.Add(stallAftermath)))

@@ -20,55 +20,117 @@ func transient(err error) bool { return errors.Is(err, segment.ErrClosed) }
 // errNoTable reports that the partition's lease table is not in memory.
 var errNoTable = errors.New("no consumer state")
 
-// take reserves the lowest available offset and then reads its record, never the other way round
-// (INF-09, INF-10). Pass an open log, or nil to let take open the log.
-func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) (_ *Delivery, err error) {
-	e := p.topic.engine
-	for failed, refills := 0, maxRefills; ; log = nil {
-		if log == nil {
-			clock.forget()
-			if log, err = p.open(); errors.Is(err, ErrFrozen) {
-				return nil, ErrEmpty
-			} else if err != nil {
-				return nil, err
-			}
-			e.env.Point("engine: log resolved, nothing reserved")
+// take leases the lowest available offset and returns its message, or ErrEmpty if there is none.
+// Pass an open log, or nil to let take open the log.
+func (p *partition) take(log *segment.Log, clock *scanClock, via event.Handout) (*Delivery, error) {
+	policy := takePolicy{refillsLeft: maxRefills}
+	for {
+		d, retry, err := p.tryTake(log, clock, via, policy.mayRefill())
+		if retry == retryNever {
+			return d, err
 		}
-		now := clock.now(e.env)
-		p.stamp(now)
-		lease, err := p.reserve(log, now, via, refills > 0)
-		if err == errRefill {
-			if refills, err = p.refillFor(via, refills); err == nil {
-				continue
-			}
-		}
-		if errors.Is(err, errNoTable) {
-			continue
-		}
-		if err != nil {
+		if err := policy.beforeRetry(p, via, retry, err); err != nil {
 			return nil, err
 		}
-		clock.forget()
-		e.env.Point("engine: reserved, not read")
-		rec, err := p.read(log, lease, via)
-		if err == nil && p.stillLeased(lease) {
-			return p.delivery(lease, rec), nil
+		log = nil // it may have been closed, so look it up again
+	}
+}
+
+// takeRetry says whether and how a failed attempt to take a message may be repeated.
+type takeRetry uint8
+
+const (
+	// retryNever: the attempt's result is final.
+	retryNever takeRetry = iota
+	// retryFreely: the obstacle is gone. The next attempt seeds the missing lease table, or
+	// reserves an offset beyond the unreadable one.
+	retryFreely
+	// retryAfterRefill: the ledger cannot choose an offset until it is refilled.
+	retryAfterRefill
+	// retryLimited: the attempt lost a race with its lease's expiry or the closing of its log,
+	// which could happen every time.
+	retryLimited
+)
+
+// takePolicy bounds the retries of one take.
+type takePolicy struct {
+	failures    int // attempts that ended with retryLimited
+	refillsLeft int
+}
+
+// mayRefill reports whether the next attempt may ask for a refill. Otherwise it takes what the
+// ledger already has.
+func (t *takePolicy) mayRefill() bool { return t.refillsLeft > 0 }
+
+// beforeRetry prepares the next attempt after one that failed with cause. If there must be no next
+// attempt, it returns the error for take's caller.
+func (t *takePolicy) beforeRetry(p *partition, via event.Handout, retry takeRetry, cause error) error {
+	switch retry {
+	case retryAfterRefill:
+		var err error
+		t.refillsLeft, err = p.refillFor(via, t.refillsLeft)
+		return err
+	case retryLimited:
+		t.failures++
+		if t.failures == takeAttempts {
+			return cause
 		}
-		// The lease expired during the read. Whoever holds the offset now does its own read.
-		slow := err == nil || errors.Is(err, errLeaseExpired)
-		if slow {
-			p.release(lease, event.CauseReadFail)
-			err = ErrEmpty
-		} else if p.handleReadError(lease, err) {
-			continue
-		}
-		if failed++; !slow && !transient(err) || failed == takeAttempts {
-			return nil, err
-		}
-		if e.gate.isClosed() {
-			return nil, ErrClosed
+		if p.topic.engine.gate.isClosed() {
+			return ErrClosed
 		}
 	}
+	return nil
+}
+
+// tryTake makes one attempt. It reserves an offset and then reads its record, never the other way
+// round (INF-09, INF-10). If it fails, it leaves no reservation behind (E4).
+func (p *partition) tryTake(
+	log *segment.Log, clock *scanClock, via event.Handout, mayRefill bool,
+) (*Delivery, takeRetry, error) {
+	e := p.topic.engine
+	if log == nil {
+		clock.forget()
+		var err error
+		log, err = p.open()
+		if errors.Is(err, ErrFrozen) {
+			return nil, retryNever, ErrEmpty // a moving partition has nothing to offer
+		}
+		if err != nil {
+			return nil, retryNever, err
+		}
+		e.env.Point("engine: log resolved, nothing reserved")
+	}
+
+	now := clock.now(e.env)
+	p.stamp(now)
+	lease, err := p.reserve(log, now, via, mayRefill)
+	switch {
+	case err == errRefill:
+		return nil, retryAfterRefill, err
+	case err == errNoTable:
+		return nil, retryFreely, err
+	case err != nil:
+		return nil, retryNever, err
+	}
+
+	clock.forget()
+	e.env.Point("engine: reserved, not read")
+	rec, err := p.read(log, lease, via)
+	if err == nil && p.stillLeased(lease) {
+		return p.delivery(lease, rec), retryNever, nil
+	}
+	if err == nil || errors.Is(err, errLeaseExpired) {
+		// The lease expired during the read. Whoever holds the offset now does its own read.
+		p.release(lease, event.CauseReadFail)
+		return nil, retryLimited, ErrEmpty
+	}
+	if settled := p.handleReadError(lease, err); settled {
+		return nil, retryFreely, err
+	}
+	if transient(err) {
+		return nil, retryLimited, err
+	}
+	return nil, retryNever, err
 }
 
 // A read's size is not known in advance, and nothing accounts for its buffer. Partitions that have
@@ -93,8 +155,11 @@ func (r *readTurns) init(e *env.Env) {
 
 // read returns a lease's record, or errLeaseExpired if the lease ends before the read starts. The
 // pump reads one message at a time for all topics, so it does not wait for a turn.
-func (p *partition) read(log *segment.Log, lease inflight.Lease, via event.Handout) (rec segment.Record, err error) {
-	e, large := p.topic.engine, p.hasLarge.Load()
+func (p *partition) read(
+	log *segment.Log, lease inflight.Lease, via event.Handout,
+) (rec segment.Record, err error) {
+	e := p.topic.engine
+	large := p.hasLarge.Load()
 	if large && via == event.HandoutScan {
 		turn := e.reads.turns[e.reads.next.Add(1)%largeReaders]
 		turn.Lock()
@@ -103,6 +168,7 @@ func (p *partition) read(log *segment.Log, lease inflight.Lease, via event.Hando
 			return rec, errLeaseExpired
 		}
 	}
+
 	if e.opts.SharedReads {
 		rec, err = log.View(lease.Offset)
 	} else {
@@ -116,16 +182,20 @@ func (p *partition) read(log *segment.Log, lease inflight.Lease, via event.Hando
 
 // reserve leases the lowest available offset. Reading the high watermark before locking is safe
 // because it only grows. If mayRefill is set, it returns errRefill for a ledger that needs one.
-func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout, mayRefill bool) (lease inflight.Lease, err error) {
+func (p *partition) reserve(
+	log *segment.Log, now env.Instant, via event.Handout, mayRefill bool,
+) (lease inflight.Lease, err error) {
 	hw, oldest := log.HighWatermark(), log.Oldest()
-	outcome, refill := inflight.Empty, false
+	outcome := inflight.Empty
+	refill := false
 	effect, found := p.onTable(func(table *inflight.Table) (effect inflight.Effect) {
 		if p.halted() {
 			return 0 // MOV-02
 		}
 		expired := p.sweepLocked(now)
 		if t := p.queue.tracker; t != nil && mayRefill {
-			if _, refill = t.ledger.NextRefill(hw, false); refill {
+			_, refill = t.ledger.NextRefill(hw, false)
+			if refill {
 				return expired
 			}
 		}
@@ -150,26 +220,38 @@ func (p *partition) reserve(log *segment.Log, now env.Instant, via event.Handout
 
 // emitReserve reports a reservation, or the cap that withheld one despite available records
 // (OBS-09).
-func (p *partition) emitReserve(lease inflight.Lease, outcome inflight.Outcome, now env.Instant, hw, oldest int64, via event.Handout) {
+func (p *partition) emitReserve(
+	lease inflight.Lease, outcome inflight.Outcome, now env.Instant, hw, oldest int64,
+	via event.Handout,
+) {
 	switch outcome {
 	case inflight.Reserved:
 		if !p.topic.engine.detailed() {
 			return
 		}
-		p.topic.engine.emit(event.Leased{Key: p.key, Incarnation: p.topic.info.ID, Lease: lease, At: now, HW: hw, Oldest: oldest, Handout: via})
+		p.topic.engine.emit(event.Leased{
+			Key:         p.key,
+			Incarnation: p.topic.info.ID,
+			Lease:       lease,
+			At:          now,
+			HW:          hw,
+			Oldest:      oldest,
+			Handout:     via,
+		})
 	case inflight.Empty:
 	default:
 		p.topic.engine.emit(event.Withheld{Key: p.key, Outcome: outcome})
 	}
 }
 
+// stillLeased reports whether a lease is live now.
 func (p *partition) stillLeased(lease inflight.Lease) bool {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	return p.isLeased(lease, p.topic.engine.env.Now())
 }
 
-// isLeased requires p.queue.mu.
+// isLeased reports whether a lease is live at now. It requires p.queue.mu.
 func (p *partition) isLeased(lease inflight.Lease, now env.Instant) bool {
 	if p.queue.table == nil {
 		return false
@@ -180,7 +262,7 @@ func (p *partition) isLeased(lease inflight.Lease, now env.Instant) bool {
 
 // handleReadError handles a reservation whose record could not be read. It reports whether the
 // offset is now settled, in which case the next reservation gets a different one.
-func (p *partition) handleReadError(lease inflight.Lease, err error) (resolved bool) {
+func (p *partition) handleReadError(lease inflight.Lease, err error) (settled bool) {
 	var below *segment.FloorError
 	var corrupt *segment.CorruptError
 	switch {
@@ -210,7 +292,12 @@ func (p *partition) jump(oldest int64) {
 		switch {
 		case !e.listening():
 		case jumped:
-			e.emit(event.FrontierJumped{Key: p.key, From: from, Oldest: oldest, Tracked: p.queue.tracker != nil})
+			e.emit(event.FrontierJumped{
+				Key:     p.key,
+				From:    from,
+				Oldest:  oldest,
+				Tracked: p.queue.tracker != nil,
+			})
 		default:
 			e.emit(event.JumpLost{Key: p.key, Oldest: oldest})
 		}
@@ -229,7 +316,12 @@ func (p *partition) skip(lease inflight.Lease, cause error) {
 		}
 		skipped, effect := table.SkipCorrupt(lease.Offset, lease.Nonce)
 		if skipped && e.listening() {
-			e.emit(event.CorruptSkipped{Key: p.key, Offset: lease.Offset, Committed: table.Committed(), Err: cause})
+			e.emit(event.CorruptSkipped{
+				Key:       p.key,
+				Offset:    lease.Offset,
+				Committed: table.Committed(),
+				Err:       cause,
+			})
 		}
 		return effect
 	})
@@ -242,16 +334,27 @@ func (p *partition) release(lease inflight.Lease, cause event.Cause) {
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
 		released, effect := table.Release(lease.Offset, lease.Nonce)
 		if released && e.listening() {
-			e.emit(event.LeaseEnded{Key: p.key, Offset: lease.Offset, Nonce: lease.Nonce, Cause: cause, At: e.env.Now()})
+			e.emit(event.LeaseEnded{
+				Key:    p.key,
+				Offset: lease.Offset,
+				Nonce:  lease.Nonce,
+				Cause:  cause,
+				At:     e.env.Now(),
+			})
 		}
 		return effect
 	})
 	p.act(effect)
 }
 
+// delivery builds the consumer's view of a leased record.
 func (p *partition) delivery(lease inflight.Lease, rec segment.Record) *Delivery {
 	d := &Delivery{
-		Topic: p.key.Topic, Partition: p.index, Offset: lease.Offset, Key: rec.Key, Payload: rec.Payload,
+		Topic:       p.key.Topic,
+		Partition:   p.index,
+		Offset:      lease.Offset,
+		Key:         rec.Key,
+		Payload:     rec.Payload,
 		TimestampMs: rec.CommittedMs,
 		Handle:      inflight.Handle{Partition: p.index, Offset: lease.Offset, Nonce: lease.Nonce},
 	}

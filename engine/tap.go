@@ -18,11 +18,13 @@ func (p *partition) notifyWatcher() {
 	}
 }
 
+// advanced is the log's callback for a higher high watermark.
 func (p *partition) advanced() {
 	p.topic.notify()
 	p.notifyWatcher()
 }
 
+// at runs fn on the partition that a names, and keeps the engine open meanwhile.
 func (e *Engine) at(a Address, fn func(*partition) error) error {
 	if !e.gate.enter() {
 		return ErrClosed
@@ -49,8 +51,10 @@ func (e Internals) LogAt(a Address) (log *segment.Log, err error) {
 func (e Internals) PartitionStatus(a Address) (v PartitionView, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		_, _, err = p.opened()
-		for v = p.view(); err == nil && !v.LogKnown; v = p.view() {
+		v = p.view()
+		for err == nil && !v.LogKnown {
 			_, err = p.openLog()
+			v = p.view()
 		}
 		return err
 	})

@@ -33,7 +33,7 @@ type tracker struct {
 
 	ledger   *ledger.Ledger // guarded by p.queue.mu, like the three fields below
 	unsynced bool           // the journal is behind what has been taken from the ledger
-	// the first ticks that found something unwritten and unsynced, or env.Forever
+	// The first ticks that found something unwritten and unsynced, or env.Forever; see lag.
 	unwrittenAt, unsyncedAt env.Instant
 
 	refilling *env.Mutex // held during a refill
@@ -59,7 +59,8 @@ func (p *partition) tracked() bool {
 	return p.topic.settings.Load().Tracked || p.seenTracked.Load()
 }
 
-// noteFields must run before records are committed, so that no plain lease table delivers them.
+// noteFields marks the partition as tracked if any of the records has fields. It must run before
+// they are committed, so that no plain lease table delivers them.
 func (p *partition) noteFields(records []segment.Record) {
 	if !p.tracked() && segment.HasFields(records) {
 		p.seenTracked.Store(true)
@@ -69,7 +70,11 @@ func (p *partition) noteFields(records []segment.Record) {
 // policy returns the topic's current settings for its ledgers.
 func (t *topic) policy() ledger.Policy {
 	s := t.settings.Load()
-	return ledger.Policy{BackoffMs: s.Backoff.PausesMs(), MaxDeliveries: s.MaxDeliveries, RetentionMs: s.RetentionMs}
+	return ledger.Policy{
+		BackoffMs:     s.Backoff.PausesMs(),
+		MaxDeliveries: s.MaxDeliveries,
+		RetentionMs:   s.RetentionMs,
+	}
 }
 
 // storedLedger is what a partition's journal holds.
@@ -99,7 +104,7 @@ func (p *partition) explainDamage(err error) error {
 		d.Why, p.key.Topic, p.index)}
 }
 
-// clampLedger durably cuts the ledger to the end of a log that has lost records (L5), like
+// clampLedger durably cuts the ledger to the end of a log that has lost records (ledger L5), like
 // clampConsumerState. p.queue.fence must be held.
 func (p *partition) clampLedger(dir vfs.Dir, hw int64) error {
 	e := p.topic.engine
@@ -117,27 +122,38 @@ func (p *partition) clampLedger(dir vfs.Dir, hw int64) error {
 	if _, damaged := errors.AsType[*CorruptError](err); damaged {
 		return nil // it blocks consumers, not commits, and its repair forgets the mark
 	}
-	if err != nil || !stored.Found || stored.Mark <= hw && !p.recut {
+	if err != nil || !stored.Found {
 		return err
 	}
+	if stored.Mark <= hw && !p.recut {
+		return nil
+	}
+
 	p.queue.naming.Lock()
 	defer p.queue.naming.Unlock()
 	journal := ledger.Journal{Identity: p.identity()}
 	p.reportTorn(stored)
 	err = journal.Checkpoint(dir, stored.Cut(hw))
-	if p.recut = err != nil; err == nil {
+	p.recut = err != nil
+	if err == nil {
 		e.emit(event.LedgerCut{Key: p.key, Mark: stored.Mark, HW: hw})
 	}
 	return err
 }
 
 // newLedger returns a ledger that starts from a journal and from the state in consumer.ahead.
-func (p *partition) newLedger(stored ledger.State, settled inflight.State, observe func(ledger.Change)) *ledger.Ledger {
+func (p *partition) newLedger(
+	stored ledger.State, settled inflight.State, observe func(ledger.Change),
+) *ledger.Ledger {
 	e := p.topic.engine
 	wallMs := e.env.Wall().UnixMilli() // first, so that a pause in between can only delay messages
 	return ledger.New(ledger.Options{
-		Policy: p.topic.policy(), Capacity: e.trackers.capacity(), Now: e.env.Now(), WallMs: wallMs,
-		Seed: e.env.Seed("ledger"), Observe: observe,
+		Policy:   p.topic.policy(),
+		Capacity: e.trackers.capacity(),
+		Now:      e.env.Now(),
+		WallMs:   wallMs,
+		Seed:     e.env.Seed("ledger"),
+		Observe:  observe,
 	}, stored, settled)
 }
 
@@ -145,14 +161,27 @@ func (p *partition) newLedger(stored ledger.State, settled inflight.State, obser
 // live leases. It requires p.queue.mu.
 func (p *partition) track(stored storedLedger) {
 	e := p.topic.engine
-	e.emit(event.LedgerOpened{Key: p.key, Incarnation: p.topic.info.ID, State: stored.State, Report: stored.Report})
+	e.emit(event.LedgerOpened{
+		Key:         p.key,
+		Incarnation: p.topic.info.ID,
+		State:       stored.State,
+		Report:      stored.Report,
+	})
 	t := &tracker{
-		p: p, dirID: p.queue.dirID, ledger: p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.emitChange),
-		refilling: e.env.NewMutex(), writing: e.env.NewMutex(), spilling: e.env.NewMutex(),
-		journal: ledger.Journal{Identity: p.identity()}, syncAt: env.Forever,
-		syncing: e.env.NewMutex(), unwrittenAt: env.Forever, unsyncedAt: env.Forever,
+		p:           p,
+		dirID:       p.queue.dirID,
+		ledger:      p.newLedger(stored.State, p.queue.table.Snapshot(nil), p.emitChange),
+		refilling:   e.env.NewMutex(),
+		writing:     e.env.NewMutex(),
+		spilling:    e.env.NewMutex(),
+		syncing:     e.env.NewMutex(),
+		journal:     ledger.Journal{Identity: p.identity()},
+		syncAt:      env.Forever,
+		unwrittenAt: env.Forever,
+		unsyncedAt:  env.Forever,
 	}
-	t.rewrite = stored.incomplete || stored.Found && p.inheritsJournal()
+	mayBeUnsynced := stored.Found && p.inheritsJournal()
+	t.rewrite = stored.incomplete || mayBeUnsynced
 	t.unsynced = t.rewrite
 	p.queue.table.Track(t.ledger, p.highWatermark())
 	p.queue.tracker = t
@@ -168,14 +197,14 @@ func (p *partition) highWatermark() int64 {
 	return p.log.HighWatermark()
 }
 
-// inheritsJournal reports whether the journal, if there is one, is that of a process that crashed.
+// inheritsJournal reports whether the journal, if there is one, was left by a process that crashed.
 // Its last batches, or the name of its checkpoint, may then be only in the page cache.
 func (p *partition) inheritsJournal() bool {
 	return p.topic.engine.unclean && p.tracked() && !p.ownsJournal.Load()
 }
 
-// syncInheritedJournal makes such a journal durable without opening the partition. It requires
-// p.queue.fence.
+// syncInheritedJournal makes an inherited journal durable without opening the partition. It
+// requires p.queue.fence.
 func (p *partition) syncInheritedJournal() error {
 	e := p.topic.engine
 	if !p.inheritsJournal() {
@@ -184,16 +213,20 @@ func (p *partition) syncInheritedJournal() error {
 	dir, err := e.root.OpenDir(p.path())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	defer dir.Close()
+
 	stored, err := p.readLedger(dir)
-	if _, damaged := errors.AsType[*CorruptError](err); damaged || err == nil && !stored.Found {
-		return nil
-	} else if err != nil {
+	if _, damaged := errors.AsType[*CorruptError](err); damaged {
+		return nil // it is left for an operator
+	}
+	if err != nil || !stored.Found {
 		return err
 	}
+
 	p.queue.naming.Lock()
 	defer p.queue.naming.Unlock()
 	journal := ledger.Journal{Identity: p.identity()}
@@ -211,8 +244,10 @@ func (q *queueState) trackIfDue() {
 	}
 }
 
+// emitChange reports a change in the ledger. Delays are reported only to a detailed listener.
 func (p *partition) emitChange(c ledger.Change) {
-	if e := p.topic.engine; e.detailed() || e.listening() && c.Kind != ledger.Delayed {
+	e := p.topic.engine
+	if e.detailed() || (e.listening() && c.Kind != ledger.Delayed) {
 		e.emit(event.LedgerChanged{Key: p.key, Incarnation: p.topic.info.ID, Change: c})
 	}
 }
@@ -232,7 +267,8 @@ func (p *partition) tracker() *tracker {
 func (t *tracker) onLedger(fn func(*ledger.Ledger)) (attached bool) {
 	p := t.p
 	effect, _ := p.onTable(func(*inflight.Table) inflight.Effect {
-		if attached = p.queue.tracker == t; !attached {
+		attached = p.queue.tracker == t
+		if !attached {
 			return 0
 		}
 		now := p.topic.engine.env.Now()
@@ -296,7 +332,10 @@ func (t *tracker) inDir(do func(vfs.Dir) error) error {
 // describe fills in what a tracked topic adds to a delivery.
 func (p *partition) describe(d *Delivery, rec *segment.Record) {
 	a := rec.Attributes()
-	d.ID, d.Headers, d.SentAtMs, d.DeadLetter = a.ID, a.Headers, a.SentMs, a.DeadLetter
+	d.ID = a.ID
+	d.Headers = a.Headers
+	d.SentAtMs = a.SentMs
+	d.DeadLetter = a.DeadLetter
 	if d.Handle.Nonce == 0 {
 		return // a replay
 	}
@@ -347,7 +386,7 @@ func (p *partition) confirm(h inflight.Handle) error {
 	return err
 }
 
-// minLateTransit is the shortest time on the way for which a lease is restarted.
+// minLateTransit is the shortest transit time for which restartIfLate restarts a lease.
 const minLateTransit = time.Second
 
 // restartIfLate restarts a lease that has spent a third of its length on the way to its consumer.
@@ -369,7 +408,8 @@ func (p *partition) restartIfLate(h inflight.Handle, now env.Instant) inflight.E
 	return effect
 }
 
-// confirmLocked requires p.queue.mu, a ledger and a live lease.
+// confirmLocked records that a delivery has reached its consumer. It requires p.queue.mu, a ledger
+// and a live lease.
 func (p *partition) confirmLocked(h inflight.Handle) {
 	p.queue.tracker.ledger.Confirm(h.Offset)
 	if e := p.topic.engine; e.detailed() {

@@ -48,8 +48,9 @@ const (
 	ledgerBackoff = time.Second
 	// A journal is late if a write takes lateTicks ticks, or a sync lateIntervals intervals. That
 	// is reported once per lateReportInterval.
-	lateTicks, lateIntervals = 4, 2
-	lateReportInterval       = time.Minute
+	lateTicks          = 4
+	lateIntervals      = 2
+	lateReportInterval = time.Minute
 )
 
 func (s *trackers) init(e *Engine) {
@@ -104,19 +105,25 @@ func (s *trackers) stop() {
 	s.ticker.Stop()
 }
 
+// add gives a new tracker its jobs and includes it in the loops' rounds.
 func (s *trackers) add(t *tracker) {
-	t.refillJob, t.spillJob = s.refills.newJob(t.refillInBackground), s.spills.newJob(t.spill)
-	t.forwardJob, t.appendJob = s.forwards.newJob(t.forwardInBackground), s.appends.newJob(t.append)
-	t.syncJob, t.checkpointJob = s.syncs.newJob(t.sync), s.checkpoints.newJob(t.checkpoint)
+	t.refillJob = s.refills.newJob(t.refillInBackground)
+	t.spillJob = s.spills.newJob(t.spill)
+	t.forwardJob = s.forwards.newJob(t.forwardInBackground)
+	t.appendJob = s.appends.newJob(t.append)
+	t.syncJob = s.syncs.newJob(t.sync)
+	t.checkpointJob = s.checkpoints.newJob(t.checkpoint)
 	s.update(func() { s.open = append(slices.Clip(s.open), t) })
 }
 
 func (s *trackers) remove(t *tracker) {
 	s.update(func() {
-		s.open = slices.DeleteFunc(slices.Clone(s.open), func(other *tracker) bool { return other == t })
+		isT := func(other *tracker) bool { return other == t }
+		s.open = slices.DeleteFunc(slices.Clone(s.open), isT)
 	})
 }
 
+// all returns the open trackers. The caller must not modify the slice.
 func (s *trackers) all() []*tracker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,8 +147,13 @@ func (s *trackers) shareEntries(all []*tracker) []ledger.Share {
 
 // want has p's ledger opened in the background, if it is tracked and closed. It does not block.
 func (s *trackers) want(p *partition, ifBusy bool) {
-	if !p.tracked() || p.tracker() != nil || !ifBusy && p.wanted.Swap(true) {
+	if !p.tracked() || p.tracker() != nil {
 		return
+	}
+	if !ifBusy {
+		if alreadyWanted := p.wanted.Swap(true); alreadyWanted {
+			return
+		}
 	}
 	s.opens.newJob(wantedLedger{p, ifBusy}.open).request()
 }
@@ -153,39 +165,47 @@ func (s *trackers) tick() {
 	all := s.all()
 	shares := s.shareEntries(all)
 	for i, t := range all {
-		p := t.p
-		var oldest int64
-		var wake, refill, spill, forward bool
-		t.onLedger(func(l *ledger.Ledger) {
-			l.SetShare(shares[i])
-			hw := p.highWatermark()
-			if p.log != nil {
-				if oldest = p.log.Oldest(); oldest <= l.Frontier()+1 {
-					oldest = 0
-				}
+		t.tick(shares[i])
+	}
+}
+
+// tick gives a ledger its share of the memory and requests the work that is due. onLedger expires
+// its leases along the way.
+func (t *tracker) tick(share ledger.Share) {
+	p := t.p
+	var jumpTo int64 // the log's oldest offset, if retention has removed open messages
+	var wake, refill, spill, forward bool
+	t.onLedger(func(l *ledger.Ledger) {
+		l.SetShare(share)
+		hw := p.highWatermark()
+		if p.log != nil {
+			if oldest := p.log.Oldest(); oldest > l.Frontier()+1 {
+				jumpTo = oldest
 			}
-			if !p.halted() {
-				_, wake = l.NextRefill(hw, false)
-				_, refill = l.NextRefill(hw, true)
-				spill, forward = l.NeedsSpill(), len(l.Dying(1)) > 0
-			}
-		})
-		if oldest > 0 {
-			p.jump(oldest)
 		}
-		if wake && p.refusedNow() == nil {
-			p.wake()
+		if !p.halted() {
+			_, wake = l.NextRefill(hw, false)
+			_, refill = l.NextRefill(hw, true)
+			spill = l.NeedsSpill()
+			forward = len(l.Dying(1)) > 0
 		}
-		if refill {
-			t.refillJob.request()
-		}
-		// A job that finds nothing left to do ends the failure.
-		if spill || t.spillRetry.failing.Load() {
-			t.spillJob.request()
-		}
-		if forward || t.forwardRetry.failing.Load() {
-			t.forwardJob.request()
-		}
+	})
+
+	if jumpTo > 0 {
+		p.jump(jumpTo)
+	}
+	if wake && p.refusedNow() == nil {
+		p.wake()
+	}
+	if refill {
+		t.refillJob.request()
+	}
+	// A job that finds nothing left to do ends the failure.
+	if spill || t.spillRetry.failing.Load() {
+		t.spillJob.request()
+	}
+	if forward || t.forwardRetry.failing.Load() {
+		t.forwardJob.request()
 	}
 }
 
@@ -209,6 +229,7 @@ func (t *tracker) refillInBackground() {
 	}
 }
 
+// open is the job that want requests.
 func (w wantedLedger) open() {
 	p := w.p
 	p.wanted.Store(false)
@@ -242,8 +263,13 @@ func (p *partition) ledgerIsBusy() bool {
 	if err != nil || stored.Torn > 0 || stored.Mark < stored.End.Mark || p.lacksJournal(stored) {
 		return true
 	}
-	return p.topic.engine.unclean && stored.Batches > 0 || len(stored.Runs) > 0 ||
-		slices.ContainsFunc(stored.Entries, func(e ledger.Entry) bool { return e.Dying != 0 || e.DueMs > stored.ClockMs })
+	inUseAtCrash := p.topic.engine.unclean && stored.Batches > 0
+	if inUseAtCrash || len(stored.Runs) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(stored.Entries, func(e ledger.Entry) bool {
+		return e.Dying != 0 || e.DueMs > stored.ClockMs
+	})
 }
 
 // forwardInBackground is one turn of forwarding dying messages.
@@ -262,7 +288,8 @@ func (t *tracker) forwardInBackground() {
 // requestWrites is one round of the ticker.
 func (s *trackers) requestWrites() env.Instant {
 	e := s.engine
-	now, tick := e.env.Now(), min(e.opts.WriteoutInterval, e.opts.CommitInterval)
+	now := e.env.Now()
+	tick := min(e.opts.WriteoutInterval, e.opts.CommitInterval)
 	var late event.LedgersLate
 	for _, t := range s.all() {
 		unwritten, unsynced, dirty := t.lag(now)
@@ -272,7 +299,8 @@ func (s *trackers) requestWrites() env.Instant {
 		isLate := unwritten >= lateTicks*tick || unsynced >= lateIntervals*e.opts.CommitInterval
 		if isLate && !t.journalRetry.failing.Load() { // LedgerFailed has reported the others
 			late.Partitions++
-			late.Unwritten, late.Unsynced = max(late.Unwritten, unwritten), max(late.Unsynced, unsynced)
+			late.Unwritten = max(late.Unwritten, unwritten)
+			late.Unsynced = max(late.Unsynced, unsynced)
 		}
 	}
 	if late.Partitions > 0 && now >= s.lateReportAt {
@@ -295,7 +323,9 @@ func (r *retryState) due(t *tracker) bool {
 }
 
 // postpone sets the time of the next attempt, if the last one has failed.
-func (r *retryState) postpone(t *tracker, d time.Duration) { r.at = t.p.topic.engine.env.Now().Add(d) }
+func (r *retryState) postpone(t *tracker, d time.Duration) {
+	r.at = t.p.topic.engine.env.Now().Add(d)
+}
 
 // note records the outcome of an attempt, and reports the first of a run of failures.
 func (r *retryState) note(t *tracker, op event.LedgerOp, err error) {
@@ -303,9 +333,12 @@ func (r *retryState) note(t *tracker, op event.LedgerOp, err error) {
 	if vfs.IsNoSpace(err) {
 		e.space.requestRoom()
 	}
-	// The other errors are those of a partition that is closing or a topic that is changing.
-	report := isRefusal(err) && t.p.phase().HasFiles() && !errors.Is(err, ErrTopicChanged) && !errors.Is(err, ErrTopicNotFound)
-	if was := r.failing.Swap(report); report && !was {
+
+	// Errors from a partition that is closing or a topic that is changing are not failures.
+	topicChanged := errors.Is(err, ErrTopicChanged) || errors.Is(err, ErrTopicNotFound)
+	failed := isRefusal(err) && t.p.phase().HasFiles() && !topicChanged
+	wasFailing := r.failing.Swap(failed)
+	if failed && !wasFailing {
 		e.emit(event.LedgerFailed{Key: t.p.key, Op: op, Err: err})
 	}
 }
