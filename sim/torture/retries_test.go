@@ -51,8 +51,8 @@ func TestRetryChecks(t *testing.T) {
 		"two failures":         {func(s *builder) { s.failed(2); s.acked(0, "x", 3) }, ""},
 		"a dead letter":        {func(s *builder) { s.failed(3); s.letter(0, "x", exhausted) }, ""},
 		"no dead letter":       {func(s *builder) { s.failed(3) }, "never acknowledged"},
-		"an early dead letter": {func(s *builder) { s.failed(2); s.letter(0, "x", exhausted) }, "did not fail like that"},
-		"nobody rejected it":   {func(s *builder) { s.failed(3); s.letter(0, "x", "rejected") }, "did not fail like that"},
+		"an early dead letter": {func(s *builder) { s.failed(2); s.letter(0, "x", exhausted) }, "the history has no such failures"},
+		"nobody rejected it":   {func(s *builder) { s.failed(3); s.letter(0, "x", "rejected") }, "the history has no such failures"},
 		"a fourth delivery":    {func(s *builder) { s.failed(3); s.acked(0, "x", 4) }, "above the limit"},
 		"a count that jumps":   {func(s *builder) { s.failed(1); s.wait(time.Minute); s.acked(0, "x", 3) }, "cannot have failed"},
 		"after a lost response": {func(s *builder) {
