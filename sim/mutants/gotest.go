@@ -1,14 +1,12 @@
 package mutants
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
-	"time"
 )
 
 // Hunt tries to catch the bug with the tests that the mutant names, or else with [Mutant.Run].
@@ -30,9 +28,9 @@ func parseTests(value string) (pkg string, tests []string, err error) {
 
 var (
 	failedTest = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
-	// why matches the first line of a test failure that gives the reason, skipping testify's stack
+	// failureReason matches the first line of a test failure that gives the reason, skipping testify's stack
 	// frames.
-	why = regexp.MustCompile(`(?m)^\s+(?:Error:|Messages:)?\s*((?:[A-Z]+-\d+|Not equal|"?\S).*)$`)
+	failureReason = regexp.MustCompile(`(?m)^\s+(?:Error:|Messages:)?\s*((?:[A-Z]+-\d+|Not equal|"?\S).*)$`)
 )
 
 // runTests runs the mutant's tests with the bug in place. A failing test has caught the bug; a
@@ -45,41 +43,47 @@ func (m Mutant) runTests(root string) (Outcome, error) {
 		if out, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)
 		}
-		test := exec.Command(binary, "-test.timeout=5m", "-test.run", "^("+strings.Join(m.Tests, "|")+")$")
+
+		pattern := "^(" + strings.Join(m.Tests, "|") + ")$"
+		test := exec.Command(binary, "-test.timeout=5m", "-test.run", pattern)
 		test.Dir = filepath.Join(root, m.Package)
 		test.Env = append(test.Environ(), "NARAD_TEST_SIZE=long",
 			// A test that builds the server must get the bug too.
 			"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
 		out, err := test.CombinedOutput()
-		if test.ProcessState != nil {
-			o.CPUSeconds = (test.ProcessState.UserTime() + test.ProcessState.SystemTime()).Round(time.Millisecond).Seconds()
-		}
-		return o.judge(m, string(out), err)
+		o.CPUSeconds = cpuSeconds(test)
+		return o.recordTests(m, string(out), err)
 	})
 	return o, err
 }
 
-// judge interprets the output of a test binary.
-func (o *Outcome) judge(m Mutant, out string, err error) error {
-	var exit *exec.ExitError
+// recordTests records in o whether a test binary caught the mutant, given its output and the error
+// from running it.
+func (o *Outcome) recordTests(m Mutant, out string, err error) error {
 	switch {
-	case err != nil && !errors.As(err, &exit):
+	case failedToRun(err):
 		return err
 	case err == nil && strings.Contains(out, "no tests to run"):
 		return fmt.Errorf("mutants: %s names no test of %s: %s", m.Name, m.Package, strings.Join(m.Tests, " "))
 	case err == nil:
 		return nil
 	}
-	o.Caught, o.Expected, o.By = true, true, m.Tests[0]
-	if failed := failedTest.FindStringSubmatch(out); failed != nil {
-		o.By = failed[1]
-	} else { // a panic or a hang ends the test process before it prints a verdict
+
+	o.Caught = true
+	o.Expected = true
+	failed := failedTest.FindStringSubmatch(out)
+	if failed == nil {
+		// A panic or a hang ended the test process before it printed a verdict.
+		o.By = m.Tests[0]
 		o.Error = firstLine(out)
 		return nil
 	}
-	// The reason follows the innermost verdict: that of a subtest, or of a test's child process.
-	if text := why.FindStringSubmatch(out[strings.LastIndex(out, "--- FAIL: "+o.By):]); text != nil {
-		o.Error = text[1]
+
+	// The reason follows the innermost verdict, which belongs to a subtest or a child process.
+	o.By = failed[1]
+	innermost := out[strings.LastIndex(out, "--- FAIL: "+o.By):]
+	if reason := failureReason.FindStringSubmatch(innermost); reason != nil {
+		o.Error = reason[1]
 	}
 	return nil
 }

@@ -62,11 +62,11 @@ expect: INV-03
 }
 
 // A failing test catches a mutant. A name that matches no test does not.
-func TestJudgeOfTests(t *testing.T) {
+func TestRecordTests(t *testing.T) {
 	m := Mutant{Name: "m", Package: "./wal", Tests: []string{"TestX", "TestY"}}
 	run := func(script string) (o Outcome, err error) {
 		out, runErr := exec.Command("sh", "-c", script).CombinedOutput()
-		return o, o.judge(m, string(out), runErr)
+		return o, o.recordTests(m, string(out), runErr)
 	}
 	o, err := run(`printf -- '--- FAIL: TestY (0.00s)\n    x_test.go:1: INV-12: no\nFAIL\n'; exit 1`)
 	require.NoError(t, err)
