@@ -46,6 +46,7 @@ func (w *World) Duration(min, max time.Duration) time.Duration {
 	if max <= min {
 		return min
 	}
+	// A choice has only 32 bits, so a span above about four seconds is sampled more coarsely.
 	if span := uint64(max-min) + 1; span <= 1<<32 {
 		return min + time.Duration(w.draw(span))
 	}
@@ -57,16 +58,19 @@ func (w *World) draw(n uint64) uint32 {
 	e := &w.entropy
 	var v uint32
 	switch {
-	case e.replay == nil || e.tail && e.next >= len(e.replay):
-		e.state += 0x9e3779b97f4a7c15
-		v = uint32((scramble(e.state) >> 32) * n >> 32)
 	case e.next < len(e.replay):
+		// An edited sequence may offer the choice to a call with a smaller range.
 		v = e.replay[e.next]
 		if uint64(v) >= n {
 			v = uint32(uint64(v) % n)
 		}
 		e.next++
+	case e.replay == nil || e.tail:
+		// Multiplying and shifting scales 32 random bits to [0,n) without a division.
+		e.state += goldenGamma
+		v = uint32((scramble(e.state) >> 32) * n >> 32)
 	}
+
 	e.drawn++
 	if e.record {
 		e.made = append(e.made, v)
@@ -81,8 +85,12 @@ func (w *World) draw(n uint64) uint32 {
 // mix feeds the trace hash.
 func (w *World) mix(x uint64) { w.hash = fold(w.hash, x) }
 
+// goldenGamma is 2^64 divided by the golden ratio, the increment of splitmix64.
+const goldenGamma = 0x9e3779b97f4a7c15
+
+// fold returns the hash h extended by x. The result depends on the order of the values.
 func fold(h, x uint64) uint64 {
-	h = (bits.RotateLeft64(h, 23) ^ x) * 0x9e3779b97f4a7c15
+	h = (bits.RotateLeft64(h, 23) ^ x) * goldenGamma
 	return h ^ h>>29
 }
 
@@ -93,6 +101,7 @@ func scramble(z uint64) uint64 {
 	return z ^ z>>31
 }
 
+// hashString is 64-bit FNV-1a. Unlike package maphash, it is the same in every process.
 func hashString(s string) uint64 {
 	h := uint64(0xcbf29ce484222325)
 	for i := range len(s) {
@@ -116,7 +125,8 @@ func odds(v uint32, ppm int) bool {
 	if ppm <= 0 {
 		return false
 	}
-	return uint64(v) >= (1<<32)-uint64(ppm)*(1<<32)/1_000_000
+	share := uint64(ppm) * (1 << 32) / 1_000_000 // the highest values of v count as true
+	return uint64(v) >= (1<<32)-share
 }
 
 // Range is an inclusive range of durations. If Max <= Min, it always yields Min.

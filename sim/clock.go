@@ -31,6 +31,7 @@ func (c *clock) when(reading int64) int64 {
 	if c.ppm == 0 {
 		return c.trueAnchor + d
 	}
+	// The product can exceed 64 bits.
 	hi, lo := bits.Mul64(uint64(max(d, -d)), 1_000_000)
 	q, rest := bits.Div64(hi, lo, uint64(1_000_000+c.ppm))
 	if d < 0 {
@@ -44,16 +45,19 @@ func (c *clock) when(reading int64) int64 {
 
 // setRate changes the rate from now on.
 func (c *clock) setRate(now, ppm int64) {
-	c.anchor, c.trueAnchor, c.ppm = c.read(now), now, ppm
+	c.anchor = c.read(now) // at the old rate, so that the reading does not jump
+	c.trueAnchor = now
+	c.ppm = ppm
 }
 
 // scale returns d*ppm/1e6 rounded down, without overflow.
 func scale(d, ppm int64) int64 {
 	const million = 1_000_000
-	whole, rest := d/million, d%million*ppm
+	whole := d / million
+	rest := d % million * ppm
 	q := whole*ppm + rest/million
 	if rest%million < 0 {
-		q--
+		q-- // Go's division rounds towards zero
 	}
 	return q
 }
@@ -115,6 +119,8 @@ func (m *Machine) SetRate(ppm int) {
 	if m.process == nil {
 		return
 	}
+	// Only deadlines are on the process's clock. A task without a waiter is in a file call, whose
+	// latency is in true time.
 	for t := m.process.tasks.first; t != nil; t = t.next {
 		if t.state == stateParked && t.waiter != nil && t.until != env.Forever {
 			w.timers.disarm(&t.timer)

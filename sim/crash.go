@@ -9,9 +9,10 @@ import (
 type CrashKind uint8
 
 const (
-	ProcessCrash CrashKind = iota // the process dies; the page cache survives
-	// the machine loses power; its disk keeps the durable state and a random subset of the unsynced
-	// state
+	// ProcessCrash kills the process. The page cache survives.
+	ProcessCrash CrashKind = iota
+	// PowerFailure also leaves the disk with only its durable state and a random subset of the
+	// unsynced state.
 	PowerFailure
 )
 
@@ -21,12 +22,24 @@ func (k CrashKind) String() string { return [...]string{"process crash", "power 
 // armedCrash is a crash scheduled for a future file call or named point.
 type armedCrash struct {
 	kind  CrashKind
-	after int
+	after int // matching calls and points left until the crash
 	// if set, only visits to this point count
 	point string
 	// if set, only calls of kind op on matching paths count
 	only func(path string) bool
 	op   Op
+}
+
+// matches reports whether a file call or point counts towards the crash. what is "point" or the
+// name of an [Op], and name is the point's name or the call's path.
+func (a *armedCrash) matches(what, name string) bool {
+	switch {
+	case a.point != "":
+		return what == "point" && name == a.point
+	case a.only != nil:
+		return what == a.op.String() && a.only(name)
+	}
+	return true
 }
 
 // CrashProcess kills the machine's process, if it has one. If the caller is a task of that process,
@@ -86,21 +99,22 @@ func (p *Process) strike(what, name string) bool {
 	}
 	due := -1
 	for i := range m.armed {
-		if at := m.armed[i].point; at != "" && (what != "point" || at != name) {
+		a := &m.armed[i]
+		if !a.matches(what, name) {
 			continue
 		}
-		if a := &m.armed[i]; a.only != nil && (what != a.op.String() || !a.only(name)) {
-			continue
-		}
-		m.armed[i].after--
-		if m.armed[i].after <= 0 && due < 0 {
+		// Every matching crash counts the call, but only the first that is due fires.
+		a.after--
+		if a.after <= 0 && due < 0 {
 			due = i
 		}
 	}
 	if due < 0 {
 		return false
 	}
-	kind, place := m.armed[due].kind, what+" "+name
+
+	kind := m.armed[due].kind
+	place := what + " " + name
 	m.armed = append(m.armed[:due], m.armed[due+1:]...)
 	m.w.stats.ArmedCrashes++
 	count(&m.w.stats.CrashPlaces, place)
@@ -111,6 +125,8 @@ func (p *Process) strike(what, name string) bool {
 	return true
 }
 
+// crash kills the machine's process and, for a power loss, drops unsynced state. The report is zero
+// for a process crash.
 func (m *Machine) crash(kind CrashKind) (report disk.Report) {
 	w := m.w
 	p := m.process
@@ -126,6 +142,8 @@ func (m *Machine) crash(kind CrashKind) (report disk.Report) {
 		if w.Logging() {
 			w.Logf("%s: %v, phase %q, %d tasks", p, kind, m.phase, p.tasks.n)
 		}
+		// Calls in progress must reach the page cache while their files are still open, and
+		// before a power loss chooses what survives of it.
 		m.interrupt(p, kind)
 		p.dropSessions(kind == ProcessCrash)
 		p.die()
@@ -154,6 +172,7 @@ func (m *Machine) interrupt(p *Process, kind CrashKind) {
 	}
 }
 
+// losePower applies a power loss to the disk and the clocks, and ends a pause.
 func (m *Machine) losePower() disk.Report {
 	w := m.w
 	w.stats.PowerLosses++
@@ -166,6 +185,7 @@ func (m *Machine) losePower() disk.Report {
 		w.options.Trace.Power(Power{env.Instant(w.now), m.name, before, m.disk.Clone()})
 	}
 	w.stats.lost(report)
+
 	m.mono = clock{trueAnchor: w.now, ppm: m.mono.ppm}
 	if shift := m.config.WallShift; shift > 0 {
 		d := w.Duration(0, 2*shift)

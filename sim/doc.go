@@ -48,4 +48,9 @@
 // A World and its machines, processes and network are not safe for concurrent use. Call their
 // methods from the world's tasks, or from one goroutine while Run is not running. Worlds share no
 // state, so many can run in parallel; see [RunParallel].
+//
+// # Reading order
+//
+// Start with the driver's loop in world.go, then see how a task is switched (task.go) and how it
+// waits (park.go). Machines, disks and the network are built on those three.
 package sim

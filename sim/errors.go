@@ -104,6 +104,7 @@ func (w *World) parked() []ParkedTask {
 	return list
 }
 
+// inspect describes where t is waiting.
 func (w *World) inspect(t *task, withStack bool) ParkedTask {
 	parked := ParkedTask{Name: t.String(), For: t.what, Until: t.until}
 	switch {
@@ -125,6 +126,8 @@ func (w *World) inspect(t *task, withStack bool) ParkedTask {
 		parked.For, parked.Until = "starved", env.Forever
 	}
 	if withStack {
+		// Only a goroutine itself can capture just its own stack, so resume the task briefly. It
+		// sees dump in suspend, and yields again without running any of its code.
 		state := t.state
 		t.dump = true
 		t.co.resume()
@@ -139,12 +142,21 @@ func (w *World) inspect(t *task, withStack bool) ParkedTask {
 func trimStack(s string) string {
 	lines := strings.Split(s, "\n")
 	var kept []string
+	// After the goroutine's header, each frame takes two lines.
 	for i := 1; i+1 < len(lines); i += 2 {
-		if strings.HasPrefix(lines[i], "narad/sim.(*") || strings.HasPrefix(lines[i], "iter.Pull") ||
-			strings.HasPrefix(lines[i], "runtime/debug.") || strings.HasPrefix(lines[i], "created by ") {
-			continue
+		function, position := lines[i], lines[i+1]
+		if !isKernelFrame(function) {
+			kept = append(kept, "    "+function, "    "+position)
 		}
-		kept = append(kept, "    "+lines[i], "    "+lines[i+1])
 	}
 	return strings.Join(kept, "\n")
+}
+
+func isKernelFrame(function string) bool {
+	for _, prefix := range []string{"narad/sim.(*", "iter.Pull", "runtime/debug.", "created by "} {
+		if strings.HasPrefix(function, prefix) {
+			return true
+		}
+	}
+	return false
 }

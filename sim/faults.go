@@ -108,12 +108,24 @@ type faults struct {
 	armed []armedFault
 }
 
+// armedFault is a fault scheduled for a future file call.
 type armedFault struct {
 	fault Fault
 	op    Op
 	path  string                 // "": any
 	only  func(path string) bool // nil: any
-	after int
+	after int                    // matching calls left until the fault
+}
+
+// matches reports whether a call counts towards the fault.
+func (a *armedFault) matches(op Op, path string) bool {
+	opMatches := a.op == OpAny || a.op == op
+	pathMatches := a.path == "" || a.path == path
+	if !opMatches || !pathMatches || !a.fault.Strikes(op) {
+		return false
+	}
+	// only may count its calls, so it is asked last.
+	return a.only == nil || a.only(path)
 }
 
 // SetFaults replaces the machine's fault plan. Armed faults are unaffected.
@@ -123,14 +135,14 @@ func (m *Machine) SetFaults(p FaultPlan) { m.faults.plan = p }
 // matches every path.
 func (m *Machine) ArmFault(fault Fault, op Op, path string, n int) {
 	if !m.w.fenced() {
-		m.faults.armed = append(m.faults.armed, armedFault{fault, op, path, nil, n})
+		m.faults.armed = append(m.faults.armed, armedFault{fault: fault, op: op, path: path, after: n})
 	}
 }
 
 // AimFault injects fault into the next call of kind op whose path satisfies only.
 func (m *Machine) AimFault(fault Fault, op Op, only func(path string) bool) {
 	if !m.w.fenced() {
-		m.faults.armed = append(m.faults.armed, armedFault{fault, op, "", only, 1})
+		m.faults.armed = append(m.faults.armed, armedFault{fault: fault, op: op, only: only, after: 1})
 	}
 }
 
@@ -140,13 +152,13 @@ func (m *Machine) Armed() int { return len(m.faults.armed) }
 // ClearFaults removes the plan and the armed faults.
 func (m *Machine) ClearFaults() { m.faults = faults{} }
 
-// next returns the fault to inject into a call, if any. It uses parts 8 and up of the call's
-// choice.
+// next returns the fault to inject into a call, if any. Armed faults take precedence over the
+// plan.
 func (f *faults) next(op Op, path string, choice uint32) Fault {
 	due := NoFault
 	for i := 0; i < len(f.armed); i++ {
 		a := &f.armed[i]
-		if a.op != OpAny && a.op != op || !a.fault.Strikes(op) || a.path != "" && a.path != path || a.only != nil && !a.only(path) {
+		if !a.matches(op, path) {
 			continue
 		}
 		a.after--
@@ -156,12 +168,17 @@ func (f *faults) next(op Op, path string, choice uint32) Fault {
 			i--
 		}
 	}
-	if due != NoFault || f.plan.Only != nil && !f.plan.Only(path) {
+	if due != NoFault {
 		return due
+	}
+
+	if f.plan.Only != nil && !f.plan.Only(path) {
+		return NoFault
 	}
 	return f.plan.draw(op, choice)
 }
 
+// draw returns the fault that a call's choice selects at the plan's rates, if any.
 func (p *FaultPlan) draw(op Op, choice uint32) Fault {
 	if choice == 0 {
 		return NoFault
@@ -173,14 +190,14 @@ func (p *FaultPlan) draw(op Op, choice uint32) Fault {
 		if f := oneOf(choice, FailEIO, p.WriteEIO, ShortWrite, p.ShortWrite); f != NoFault {
 			return f
 		}
-		if odds(part(choice, 10), p.NoSpace) {
+		if odds(part(choice, partFaultC), p.NoSpace) {
 			return FailNoSpace
 		}
-		return oneOf(part(choice, 11), LostWrite, p.LostWrite, Misdirected, p.Misdirected)
+		return oneOf(part(choice, partSilent), LostWrite, p.LostWrite, Misdirected, p.Misdirected)
 	case OpOpen:
 		return oneOf(choice, FailEIO, p.OpenEIO, NoFault, 0)
 	case OpSync:
-		if odds(part(choice, 10), p.SyncEIO) {
+		if odds(part(choice, partFaultC), p.SyncEIO) {
 			return FailEIO
 		}
 		return oneOf(choice, SyncLost, p.SyncLost, SyncVisible, p.SyncVisible)
@@ -194,12 +211,12 @@ func (p *FaultPlan) draw(op Op, choice uint32) Fault {
 	return NoFault
 }
 
-// oneOf draws one of two faults, or none, from parts 8 and 9 of a choice.
+// oneOf draws one of two faults, or none, from a choice.
 func oneOf(choice uint32, a Fault, ppmA int, b Fault, ppmB int) Fault {
 	switch {
-	case odds(part(choice, 8), ppmA):
+	case odds(part(choice, partFaultA), ppmA):
 		return a
-	case odds(part(choice, 9), ppmB):
+	case odds(part(choice, partFaultB), ppmB):
 		return b
 	}
 	return NoFault

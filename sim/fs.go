@@ -17,10 +17,6 @@ func (noDisk) OpenRoot(path string, create bool) (vfs.Dir, error) {
 
 // fileSystem is a process's view of its machine's disk. It wraps package disk, adding latency,
 // fault injection and interruption by crashes. Its handles die with the process.
-//
-// Each call consumes one choice, whose parts decide: 0 whether the call waits, 1 for how long, 2
-// whether it stalls, 3 for how long, 4 when it takes effect, 5 the write prefix, 6 writeback, 7
-// eviction, 8 to 11 faults.
 type fileSystem struct{ p *Process }
 
 // OpenRoot implements vfs.FS.
@@ -49,6 +45,7 @@ type dir struct {
 	inner vfs.Dir
 }
 
+// at returns the path of a name in the directory.
 func (d *dir) at(name string) string { return d.path + "/" + name }
 
 // named runs a call on a name in the directory.
@@ -178,6 +175,7 @@ func (p *Process) release(c io.Closer) error {
 	return c.Close()
 }
 
+// lock is a process's hold on a file lock.
 type lock struct {
 	p     *Process
 	inner io.Closer
@@ -201,12 +199,14 @@ func (f *file) ReadAt(b []byte, off int64) (n int, err error) {
 		return 0, err
 	}
 	m := f.p.machine
-	if a.t != nil && odds(part(a.choice, 7), m.config.Evict) {
+	if a.t != nil && odds(part(a.choice, partEvict), m.config.Evict) {
 		m.disk.Evict(f.ino())
 	}
 	if a.fault == BitRot && len(b) > 0 {
-		m.disk.FlipBit(f.ino(), off*8+int64(part(a.choice, 5))%(8*int64(len(b))))
+		bit := int64(part(a.choice, partPosition)) % (8 * int64(len(b)))
+		m.disk.FlipBit(f.ino(), off*8+bit)
 	}
+
 	early := a.early()
 	if early {
 		n, err = f.inner.ReadAt(b, off)
@@ -237,7 +237,7 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 	if a.p.w.Logging() {
 		a.log("[%d,+%d) %d %v", off, len(b), n, outcome(err))
 	}
-	if m := f.p.machine; a.t != nil && odds(part(a.choice, 6), m.config.Writeback) && !f.p.dead {
+	if m := f.p.machine; a.t != nil && odds(part(a.choice, partWriteback), m.config.Writeback) && !f.p.dead {
 		m.disk.Background(m.w)
 	}
 	return n, err
@@ -248,7 +248,7 @@ func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
 	if a.failing() {
 		n := 0
 		if a.fault != FailNoSpace {
-			n, _ = f.inner.WriteAt(b[:wholePages(off, prefix(part(a.choice, 5), len(b)), len(b))], off)
+			n, _ = f.inner.WriteAt(b[:a.writePrefix(off, len(b))], off)
 		}
 		if dead := a.wait(pendingOp{}); dead != nil {
 			return 0, dead
@@ -258,15 +258,18 @@ func (f *file) write(a *fsAccess, b []byte, off int64) (int, error) {
 	if a.fault == LostWrite || a.fault == Misdirected {
 		return f.writeNowhere(a, b, off)
 	}
+
+	// Other tasks can see the first part while this one waits, and a crash may cut the rest short.
 	first := 0
 	if a.early() {
-		first = wholePages(off, prefix(part(a.choice, 5), len(b)), len(b))
+		first = a.writePrefix(off, len(b))
 		if n, err := f.inner.WriteAt(b[:first], off); err != nil {
 			return n, err
 		}
 	}
 	rest := b[first:]
-	if dead := a.wait(pendingOp{kind: OpWrite, file: f.inner, data: rest, off: off + int64(first)}); dead != nil {
+	pending := pendingOp{kind: OpWrite, file: f.inner, data: rest, off: off + int64(first)}
+	if dead := a.wait(pending); dead != nil {
 		return 0, dead
 	}
 	if first > 0 && len(rest) == 0 {
@@ -282,18 +285,21 @@ func (f *file) writeNowhere(a *fsAccess, b []byte, off int64) (int, error) {
 	if dead := a.wait(pendingOp{}); dead != nil {
 		return 0, dead
 	}
-	d, err := f.p.machine.disk, error(nil)
+
+	d := f.p.machine.disk
+	var err error
 	if a.fault == LostWrite {
 		err = d.LoseWrite(f.ino(), b, off)
 	} else {
 		victim, size := f.ino(), int64(0)
-		if part(a.choice, 8)&1 == 1 {
-			victim, size = d.FileAt(part(a.choice, 9))
+		if part(a.choice, partFaultA)&1 == 1 {
+			victim, size = d.FileAt(part(a.choice, partFaultB))
 		} else {
 			size, _ = f.inner.Size()
 		}
 		sectors := size/vfs.SectorSize + 1
-		err = d.MisdirectWrite(f.ino(), b, off, victim, int64(part(a.choice, 5))%sectors*vfs.SectorSize)
+		sector := int64(part(a.choice, partPosition)) % sectors
+		err = d.MisdirectWrite(f.ino(), b, off, victim, sector*vfs.SectorSize)
 	}
 	if err != nil {
 		return 0, err

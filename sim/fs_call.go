@@ -19,6 +19,23 @@ type fsAccess struct {
 	start  int64 // true time
 }
 
+// Each file call consumes one choice, however many random properties it has, so that a shrunk
+// sequence stays short. These are the parts of that choice; see [part].
+const (
+	partWaits     = iota // whether the call takes any time
+	partLatency          // how long it takes
+	partStalls           // whether it stalls as well
+	partStallTime        // for how long
+	partEarly            // whether it takes effect before or after that time
+	partPosition         // the length of a partial write, or the place of a corruption
+	partWriteback        // whether the kernel writes back after a write
+	partEvict            // whether it evicts the file's pages before a read
+	partFaultA           // this and the next two select a fault independently of each other
+	partFaultB
+	partFaultC
+	partSilent // selects a fault that the call does not report
+)
+
 // pendingOp is the disk operation a parked task is waiting for. A crash may or may not apply it.
 type pendingOp struct {
 	kind Op // OpWrite, OpSync or OpSyncDir; OpAny: none
@@ -35,7 +52,9 @@ func (op *pendingOp) cut(m *Machine) {
 		}
 		return
 	}
-	if n := wholePages(op.off, prefix(m.w.draw(1<<32), len(op.data)), len(op.data)); n > 0 {
+	choice := m.w.draw(1 << 32)
+	n := wholePages(op.off, prefix(choice, len(op.data)), len(op.data))
+	if n > 0 {
 		m.w.stats.PartialWrites++
 		op.file.(vfs.File).WriteAt(op.data[:n], op.off)
 	}
@@ -66,6 +85,11 @@ func prefix(v uint32, n int) int {
 	return int(uint64(v>>2) * uint64(n+1) >> 30)
 }
 
+// writePrefix returns how many bytes of a write take effect early, or before it fails.
+func (a *fsAccess) writePrefix(off int64, size int) int {
+	return wholePages(off, prefix(part(a.choice, partPosition), size), size)
+}
+
 // enter begins a call. It fails only when the process is dead.
 func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess, error) {
 	a := fsAccess{p: p, op: op, path: path, kind: kind, start: p.w.now}
@@ -80,9 +104,11 @@ func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess,
 	w.stats.DiskOps++
 	kind.calls[op].Passed++
 	w.mix(uint64(op)<<56 ^ uint64(size))
+
 	a.choice = w.draw(1 << 32)
 	a.fault = p.machine.faults.next(op, path, a.choice)
-	if may := w.options.MayFail; may != nil && a.fault != NoFault && a.fault != Stall && !may() {
+	vetoable := a.fault != NoFault && a.fault != Stall
+	if vetoable && w.options.MayFail != nil && !w.options.MayFail() {
 		a.fault = NoFault
 	}
 	if a.fault != NoFault {
@@ -101,10 +127,12 @@ func (a *fsAccess) wait(pending pendingOp) error {
 		return nil
 	}
 	w := a.p.w
-	a.t.op, a.t.at = pending, &a.kind.calls[a.op]
+	// A crash looks at these two fields to find the calls that it interrupts.
+	a.t.op = pending
+	a.t.at = &a.kind.calls[a.op]
 	if a.p.strike(a.op.String(), a.path) {
 		a.t.op, a.t.at = pendingOp{}, nil
-		w.self(a.path)
+		w.self(a.path) // unwinds if the crash killed the caller
 		return a.fail(ErrDead)
 	}
 	w.sleep(a.t, a.latency(), a.op.String())
@@ -115,6 +143,8 @@ func (a *fsAccess) wait(pending pendingOp) error {
 	return nil
 }
 
+// latency returns the call's duration in true time. A sync always takes time; other calls usually
+// take none, as if the page cache had served them.
 func (a *fsAccess) latency() int64 {
 	l := &a.p.machine.config.Latency
 	var r Range
@@ -129,15 +159,15 @@ func (a *fsAccess) latency() int64 {
 		r = l.Meta
 	}
 	var d int64
-	if a.op == OpSync || a.op == OpSyncDir || odds(part(a.choice, 0), l.Waits) {
-		d = int64(r.at(part(a.choice, 1)))
+	if a.op == OpSync || a.op == OpSyncDir || odds(part(a.choice, partWaits), l.Waits) {
+		d = int64(r.at(part(a.choice, partLatency)))
 	}
-	if a.fault == Stall || odds(part(a.choice, 2), l.Stalls) {
+	if a.fault == Stall || odds(part(a.choice, partStalls), l.Stalls) {
 		a.p.w.stats.Stalls++
 		if a.fault != Stall { // injected stalls are already counted
 			a.p.w.stats.fault(Stall, CallPlace{a.kind.name, a.op})
 		}
-		d += int64(l.Stall.at(part(a.choice, 3)))
+		d += int64(l.Stall.at(part(a.choice, partStallTime)))
 	}
 	return d
 }
@@ -146,7 +176,7 @@ func (a *fsAccess) latency() int64 {
 func (a *fsAccess) failing() bool { return a.fault.fails() }
 
 // early reports whether the call takes effect before its latency elapses rather than after.
-func (a *fsAccess) early() bool { return a.t != nil && part(a.choice, 4)&1 == 1 }
+func (a *fsAccess) early() bool { return a.t != nil && part(a.choice, partEarly)&1 == 1 }
 
 func (a *fsAccess) fail(err error) error {
 	return &fs.PathError{Op: a.op.String(), Path: a.path, Err: err}
@@ -189,6 +219,7 @@ func (p *Process) do(op Op, path string, kind *fileKind, apply func() error) err
 	return err
 }
 
+// outcome formats a call's result for the event log.
 func outcome(err error) any {
 	if err == nil {
 		return "ok"

@@ -66,12 +66,12 @@ type Machine struct {
 	starved     map[string]Starvation // by task name
 	mono        clock                 // restarts after a power loss
 	wall        clock                 // nanoseconds since epoch
-	pausedUntil int64
-	stalled     []*task // tasks that could run if the machine were not paused
-	pause       timer
+	pausedUntil int64                 // true time; 0 if not paused
+	stalled     []*task               // tasks that could run if the machine were not paused
+	pause       timer                 // fires at pausedUntil
 	armed       []armedCrash
 	faults      faults
-	phase       string
+	phase       string // see Mark
 }
 
 // Machine adds a machine with an empty disk and no process. It panics if the name is taken; "world"
@@ -83,7 +83,11 @@ func (w *World) Machine(name string, config MachineConfig) *Machine {
 	if config.Latency == (Latency{}) {
 		config.Latency = DefaultLatency()
 	}
-	m := &Machine{w: w, id: len(w.machines) + 1, name: name, config: config, starved: map[string]Starvation{}}
+
+	m := &Machine{
+		w: w, id: len(w.machines) + 1, name: name, config: config,
+		starved: map[string]Starvation{},
+	}
 	m.mono = clock{trueAnchor: w.now, ppm: int64(config.RatePPM)}
 	m.wall = clock{trueAnchor: w.now, anchor: w.now + int64(config.WallOffset), ppm: int64(config.RatePPM)}
 	m.pause = timer{kind: timerResume, m: m}
@@ -146,6 +150,8 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	}
 	m.boots++
 	p := &Process{w: w, machine: m, name: m.name, boot: m.boots, mono: &m.mono}
+	// Every process gets its own origin, so that code which compares instants across processes
+	// fails in simulation too.
 	p.origin = int64(scramble(hashString(m.name)+uint64(m.boots)) % uint64(time.Hour))
 	p.env = env.Simulated((*backend)(p), &fileSystem{p})
 	if w.fenced() {
@@ -174,6 +180,8 @@ func (m *Machine) Pause(d time.Duration) {
 	m.pausedUntil = max(m.pausedUntil, w.now+int64(d))
 	w.timers.disarm(&m.pause)
 	w.timers.arm(&m.pause, m.pausedUntil)
+
+	// Tasks that become runnable later are stalled by enqueue.
 	w.ready.filter(func(t *task) bool {
 		if t.proc.machine != m {
 			return true

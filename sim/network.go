@@ -41,12 +41,13 @@ type link struct{ from, to string }
 
 type linkState struct {
 	cut    bool
-	config *NetConfig
+	config *NetConfig // points to the network's default unless overridden
 }
 
 func (n *Network) init(w *World) {
 	*n = Network{w: w, config: defaultNet}
-	n.machines, n.links = map[string]*Machine{}, map[link]*linkState{}
+	n.machines = map[string]*Machine{}
+	n.links = map[link]*linkState{}
 }
 
 // Configure sets the default configuration, used by all links without an override.
@@ -115,6 +116,7 @@ func (n *Network) Break(a, b string) {
 	}
 }
 
+// link returns the state of a link, creating it on first use.
 func (n *Network) link(from, to string) *linkState {
 	k := link{from, to}
 	l := n.links[k]
@@ -150,7 +152,7 @@ type port struct {
 	closed   bool
 	acceptor env.Waiter
 	backlog  []*session // waiting for Accept
-	dialling []*session
+	dialling []*session // waiting in Dial; Close must wake them
 }
 
 // Net starts listening on the machine's current process and returns its network endpoint. The
@@ -177,10 +179,13 @@ func (o *port) Dial(node, addr string, until env.Instant) (env.Session, error) {
 	s.adopt(o.p)
 	s.post(packet{kind: packetOpen})
 	o.dialling = append(o.dialling, s)
-	for inTime := true; inTime && !s.established && !s.peerClosed && !s.closed; {
-		inTime = w.park(o.p, &s.reader, until, "dial")
+	for !s.established && !s.peerClosed && !s.closed {
+		if !w.park(o.p, &s.reader, until, "dial") {
+			break
+		}
 	}
 	o.dialling = without(o.dialling, s)
+
 	if s.established && !s.closed {
 		return s, nil
 	}
@@ -194,7 +199,8 @@ func (o *port) Dial(node, addr string, until env.Instant) (env.Session, error) {
 // admit handles an incoming connection on s's machine.
 func (n *Network) admit(s *session) {
 	p := n.machines[s.local].process
-	if p == nil || p.dead || p.port == nil || p.port.closed {
+	listening := p != nil && !p.dead && p.port != nil && !p.port.closed
+	if !listening {
 		s.closed = true
 		s.hangUp()
 		return
@@ -232,7 +238,8 @@ func (o *port) Close() error {
 // dropSessions closes a dying process's sessions. Peers are not notified after a power loss.
 func (p *Process) dropSessions(powered bool) {
 	for _, s := range p.sessions {
-		s.closed, s.unread = true, nil
+		s.closed = true
+		s.unread = nil
 		if p.w.draining {
 			continue
 		}

@@ -12,9 +12,12 @@ type backend Process
 
 var _ env.Backend = (*backend)(nil)
 
-// fenced reports whether the running code must have no effect because it is being unwound.
+// fenced reports whether the running code must have no effect because it is being unwound. A killed
+// task still runs its deferred functions, which a real crash would not, so every operation with an
+// effect checks this first (K2).
 func (w *World) fenced() bool {
-	return w.draining || w.current != nil && w.current.killed
+	killed := w.current != nil && w.current.killed
+	return w.draining || killed
 }
 
 // self returns the running task, for an operation that may park. It unwinds a killed task.
@@ -62,6 +65,9 @@ func (b *backend) Park(waiter *env.Waiter, until env.Instant) bool {
 	return p.w.park(p, waiter, until, "park")
 }
 
+// park blocks the running task until waiter has a permit or p's clock reaches until, and reports
+// whether it took a permit. It yields even if it need not block, so that every park is a chance for
+// another task to run. what names the blocking call in reports.
 func (w *World) park(p *Process, waiter *env.Waiter, until env.Instant, what string) bool {
 	t := w.self("Park")
 	if waiter.Sim.Permit {
@@ -84,11 +90,18 @@ func (w *World) park(p *Process, waiter *env.Waiter, until env.Instant, what str
 		t.timer.kind = timerWake
 		w.timers.arm(&t.timer, at)
 	}
+
 	waiter.Sim.Task = t
-	t.waiter, t.granted, t.until, t.what = waiter, false, until, what
+	t.waiter = waiter
+	t.granted = false
+	t.until = until
+	t.what = what
 	t.state = stateParked
 	w.suspend(t)
-	return t.granted || w.takePermit(waiter)
+	if t.granted {
+		return true
+	}
+	return w.takePermit(waiter)
 }
 
 // takePermit handles a permit that arrived exactly at the deadline. Like a select with two ready
@@ -110,6 +123,7 @@ func (b *backend) Unpark(waiter *env.Waiter) {
 	w.unpark(waiter)
 }
 
+// unpark wakes the task that is parked on waiter, or else leaves a permit for the next one.
 func (w *World) unpark(waiter *env.Waiter) {
 	parked := waiter.Sim.Task
 	if parked == nil {
@@ -118,7 +132,8 @@ func (w *World) unpark(waiter *env.Waiter) {
 	}
 	t := parked.(*task)
 	waiter.Sim.Task = nil
-	t.waiter, t.granted = nil, true
+	t.waiter = nil
+	t.granted = true
 	w.timers.disarm(&t.timer)
 	w.enqueue(t)
 }
@@ -143,7 +158,8 @@ func (w *World) sleep(t *task, d int64, what string) {
 	}
 	t.timer.kind = timerWake
 	w.timers.arm(&t.timer, w.now+d)
-	t.until, t.what = env.Forever, what
+	t.until = env.Forever
+	t.what = what
 	t.state = stateParked
 	w.suspend(t)
 }
@@ -161,7 +177,10 @@ func (w *World) reschedule(t *task) {
 // fastForward advances true time directly to the running task's deadline if nothing else can happen
 // before then. This saves a round trip through the driver.
 func (w *World) fastForward(t *task, at int64) bool {
-	if !w.alone(t) || at > w.end || len(w.timers.items) > 0 && w.timers.items[0].at <= at {
+	if !w.alone(t) || at > w.end {
+		return false
+	}
+	if len(w.timers.items) > 0 && w.timers.items[0].at <= at {
 		return false
 	}
 	w.now = at

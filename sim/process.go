@@ -13,15 +13,15 @@ type Process struct {
 	machine *Machine // nil: the outer world
 	name    string   // machine name
 	boot    int      // the machine's boot count
-	// the machine's clock; a copy of it once the process is dead; nil means true time
+	// mono is the machine's clock, or a copy of it once the process is dead. nil means true time.
 	mono    *clock
 	origin  int64 // the reading of the process's clock when the machine's clock shows 0
 	env     *env.Env
 	tasks   taskList
-	dead    bool // crashed or exited: nothing that the process does has an effect
-	exited  bool
-	waiters []*env.Waiter // tasks waiting for the process to end
-	seeds   map[string]uint64
+	dead    bool              // crashed or exited: nothing that the process does has an effect
+	exited  bool              // all tasks returned; implies dead
+	waiters []*env.Waiter     // tasks waiting for the process to end
+	seeds   map[string]uint64 // how often each stream was requested
 
 	port     *port         // nil until the process listens
 	sessions []*session    // the open ones
@@ -79,6 +79,7 @@ func (p *Process) WaitUntil(deadline env.Instant) bool {
 // process ends, or a pause begins or ends. Protocol models use it in place of heartbeats.
 func (p *Process) WatchReach(waiter *env.Waiter) { p.reach = append(p.reach, waiter) }
 
+// reachChanged wakes every waiter that was passed to [Process.WatchReach].
 func (w *World) reachChanged() {
 	for _, m := range w.machines {
 		if p := m.process; p != nil && !p.dead && !w.draining {
@@ -109,6 +110,7 @@ func (p *Process) drained() {
 	p.end()
 }
 
+// end does what an operating system does when a process ends, whether it crashed or exited.
 func (p *Process) end() {
 	p.dead = true
 	// A power loss restarts the machine's clock, so copy it to keep the dead process's instants
@@ -144,7 +146,8 @@ type call struct {
 }
 
 func (c *call) end(w *World, died bool) {
-	c.ended, c.died = true, died
+	c.ended = true
+	c.died = died
 	w.unpark(&c.waiter)
 }
 

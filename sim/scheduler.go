@@ -42,6 +42,7 @@ type Policy struct {
 // a task that spins waiting for another could spin forever.
 const fairEvery = 1024
 
+// scheduler is a policy and its state.
 type scheduler struct {
 	Policy
 	nextChange int64 // the step of the next change
@@ -49,9 +50,10 @@ type scheduler struct {
 	lowest     int64 // the lowest priority so far; each change hands out a lower one
 }
 
+// setPolicy fills in p's defaults and installs it.
 func (w *World) setPolicy(p Policy) {
 	if p.Kind == Swarm {
-		drawn := w.Choose(4)
+		drawn := w.Choose(4) // Uniform or Priority, with or without starvation
 		p.Kind = PolicyKind(drawn % 2)
 		p.Starve = drawn >= 2
 	}
@@ -92,6 +94,7 @@ func (w *World) pick() *task {
 	default:
 		t = w.ready.take(w.Choose(n))
 	}
+
 	if w.sched.Starve && w.steps >= w.sched.nextStarve {
 		w.sched.nextStarve = w.steps + 1 + int64(w.Choose(w.sched.StarveGap))
 		switch {
@@ -106,6 +109,8 @@ func (w *World) pick() *task {
 	return t
 }
 
+// pickPriority removes the task with the highest priority from the n that are ready. At a change
+// point, that task then drops below all others.
 func (w *World) pickPriority(n int) *task {
 	if w.steps%fairEvery == fairEvery-1 {
 		return w.ready.take(0)
@@ -150,6 +155,7 @@ func (w *World) Linger(point string, limit time.Duration) {
 	}
 }
 
+// delay keeps a runnable task out of the ready queue for d of true time.
 func (w *World) delay(t *task, d time.Duration) {
 	w.stats.Starved++
 	if t.proc != nil && t.proc.machine != nil {
@@ -180,6 +186,7 @@ type readyQueue struct {
 	n    int
 }
 
+// slot returns the place of the i-th task.
 func (q *readyQueue) slot(i int) **task { return &q.ring[(q.head+i)&(len(q.ring)-1)] }
 
 func (q *readyQueue) push(t *task) {

@@ -13,10 +13,10 @@ const window = 1 << 20
 type packetKind uint8
 
 const (
-	packetData packetKind = iota
-	packetOpen
-	packetAccept
-	packetEnd
+	packetData   packetKind = iota
+	packetOpen              // a dial, like TCP's SYN
+	packetAccept            // the response to it
+	packetEnd               // the last packet in its direction
 )
 
 type packet struct {
@@ -58,6 +58,7 @@ func (n *Network) newSession(from, to string) *session {
 	return a
 }
 
+// adopt gives this end to p, so that it is closed when p ends.
 func (s *session) adopt(p *Process) {
 	s.p = p
 	p.sessions = append(p.sessions, s)
@@ -76,8 +77,10 @@ func (s *session) Read(b []byte) (int, error) {
 		s.w.park(s.p, &s.reader, env.Forever, "receive")
 	}
 	n := copy(b, s.unread[0])
-	if s.unread[0] = s.unread[0][n:]; len(s.unread[0]) == 0 {
-		s.unread[0], s.unread = nil, s.unread[1:]
+	s.unread[0] = s.unread[0][n:]
+	if len(s.unread[0]) == 0 {
+		s.unread[0] = nil // lets the buffer be collected
+		s.unread = s.unread[1:]
 	}
 	s.other.unacked -= n
 	s.wake(&s.other.writer)
@@ -104,7 +107,8 @@ func (s *session) Close() error {
 	if s.closed || s.w.fenced() {
 		return nil
 	}
-	s.closed, s.unread = true, nil
+	s.closed = true
+	s.unread = nil
 	s.p.sessions = without(s.p.sessions, s)
 	if s.held {
 		s.loseSuffix() // a real kernel eventually gives up retransmitting
@@ -115,6 +119,7 @@ func (s *session) Close() error {
 	return nil
 }
 
+// failure returns the reason why the session can carry no more data, or nil.
 func (s *session) failure() error {
 	switch {
 	case s.closed:
@@ -132,6 +137,7 @@ func (s *session) wake(waiter *env.Waiter) {
 	}
 }
 
+// delay returns a packet's travel time, from parts 0 to 2 of its choice. It is never 0.
 func (s *session) delay(choice uint32) int64 {
 	c := s.link.config
 	delay := c.Delay.at(part(choice, 0))
@@ -148,7 +154,7 @@ func (s *session) post(p packet) {
 	}
 	choice := s.w.draw(1 << 32)
 	p.at = s.w.now + s.delay(choice)
-	if len(s.inFlight) > 0 {
+	if len(s.inFlight) > 0 { // packets do not overtake each other
 		p.at = max(p.at, s.inFlight[len(s.inFlight)-1].at)
 	}
 	if rate := s.link.config.BytesPerSecond; rate > 0 {
@@ -168,6 +174,7 @@ func (s *session) schedule(earliest int64) {
 	}
 }
 
+// hangUp sends the final packet, unless that was done already.
 func (s *session) hangUp() {
 	s.post(packet{kind: packetEnd})
 	s.hungUp = true
@@ -194,11 +201,13 @@ func (s *session) loseSuffix() {
 	if kept == len(s.inFlight) {
 		return
 	}
+	// A byte stream can break anywhere, so keep a part of the first lost packet.
 	if torn := &s.inFlight[kept]; len(torn.data) > 1 {
 		torn.data = torn.data[:1+s.w.Choose(len(torn.data)-1)]
 		kept++
 	}
-	if s.inFlight = s.inFlight[:kept]; kept == 0 {
+	s.inFlight = s.inFlight[:kept]
+	if kept == 0 {
 		s.w.timers.disarm(&s.timer)
 	}
 }
@@ -211,12 +220,14 @@ func (s *session) arrive() {
 		return
 	}
 	p := s.inFlight[0]
-	s.inFlight[0], s.inFlight = packet{}, s.inFlight[1:]
+	s.inFlight[0] = packet{} // lets the buffer be collected
+	s.inFlight = s.inFlight[1:]
 	s.schedule(s.w.now)
 	s.w.mix(uint64(s.w.now) ^ uint64(len(p.data)))
 	s.other.receive(p)
 }
 
+// receive handles a packet that has arrived at this end.
 func (s *session) receive(p packet) {
 	switch {
 	case s.closed:

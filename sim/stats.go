@@ -56,6 +56,7 @@ func (w *World) Stats() Stats {
 
 func (s *Stats) fault(f Fault, at CallPlace) { count(&s.Faults, FaultCount{f, at}) }
 
+// count increments a counter, creating its map on first use.
 func count[K comparable, V int | int64](m *map[K]V, key K) {
 	if *m == nil {
 		*m = map[K]V{}
@@ -63,6 +64,7 @@ func count[K comparable, V int | int64](m *map[K]V, key K) {
 	(*m)[key]++
 }
 
+// lost adds a power loss to the totals.
 func (s *Stats) lost(r disk.Report) {
 	t := &s.Losses
 	t.SectorsKept += r.SectorsKept

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"runtime/debug"
+	"slices"
 
 	"narad/env"
 )
@@ -29,17 +30,17 @@ type task struct {
 	co       *coroutine  // nil before the first step
 	waiter   *env.Waiter // where it is parked, nil while it sleeps
 	state    taskState
-	granted  bool  // the park ended with a permit
-	killed   bool  // the task is unwinding, or will at its next park
-	dump     bool  // resumed only to record its stack
-	priority int64 // used by the Priority policy
-	until    env.Instant
-	what     string // the call that it is parked in, for reports
-	op       pendingOp
-	at       *place // the crash site it is at, if any
-	call     *call  // the Process.Call that waits for the task; nil: none
-	stack    []byte
-	prev     *task // neighbours in the process's task list
+	granted  bool        // the park ended with a permit
+	killed   bool        // the task is unwinding, or will at its next park
+	dump     bool        // resumed only to record its stack
+	priority int64       // used by the Priority policy
+	until    env.Instant // the deadline of the park, on the process's clock
+	what     string      // the call that it is parked in, for reports
+	op       pendingOp   // the file operation that a crash would interrupt
+	at       *place      // the crash site it is at, if any
+	call     *call       // the Process.Call that waits for the task; nil: none
+	stack    []byte      // the result of dump
+	prev     *task       // neighbours in the process's task list
 	next     *task
 }
 
@@ -49,7 +50,8 @@ func (t *task) String() string { return fmt.Sprintf("%s/%s#%d", t.proc, t.name, 
 // killSignal unwinds a killed task.
 type killSignal struct{}
 
-// coroutine runs tasks one after another.
+// coroutine runs tasks one after another. A finished task's coroutine goes to World.idle, so that
+// the next task reuses its goroutine and stack.
 type coroutine struct {
 	resume func() (struct{}, bool)
 	stop   func()
@@ -128,6 +130,7 @@ func (w *World) step(t *task) {
 		c = w.takeCoroutine()
 		c.task, t.co = t, c
 	}
+	// The caller is the driver, or a task that is unwinding t because it crashed t's process.
 	caller := w.current
 	w.current = t
 	t.state = stateRunning
@@ -156,7 +159,8 @@ func (w *World) finish(t *task) {
 			w.idle = append(w.idle, c)
 		}
 	}
-	t.fn, t.state = nil, stateDone
+	t.fn = nil
+	t.state = stateDone
 	p := t.proc
 	p.tasks.remove(t)
 	if t.call != nil {
@@ -213,17 +217,12 @@ func (w *World) killTasks(p *Process) {
 		}
 		t = next
 	}
+
+	// Runnable tasks were unwound without leaving their queues.
 	alive := func(t *task) bool { return t.state != stateDone }
 	w.ready.filter(alive)
 	if m := p.machine; m != nil {
-		kept := m.stalled[:0]
-		for _, t := range m.stalled {
-			if alive(t) {
-				kept = append(kept, t)
-			}
-		}
-		clear(m.stalled[len(kept):])
-		m.stalled = kept
+		m.stalled = slices.DeleteFunc(m.stalled, func(t *task) bool { return !alive(t) })
 	}
 }
 

@@ -34,21 +34,28 @@ type timerItem struct {
 }
 
 func (a *timerItem) before(b *timerItem) bool {
-	return a.at < b.at || a.at == b.at && a.seq < b.seq
+	if a.at != b.at {
+		return a.at < b.at
+	}
+	return a.seq < b.seq
 }
 
+// arm schedules t, which must not be armed, for a true time.
 func (h *timerHeap) arm(t *timer, at int64) {
 	h.seq++
 	h.items = append(h.items, timerItem{})
 	h.up(len(h.items)-1, timerItem{at, h.seq, t})
 }
 
+// disarm removes t from the heap, if it is armed.
 func (h *timerHeap) disarm(t *timer) {
 	if t.index == 0 {
 		return
 	}
 	i := t.index - 1
 	t.index = 0
+
+	// Fill the gap with the last item, which may belong above or below it.
 	last := len(h.items) - 1
 	item := h.items[last]
 	h.items[last] = timerItem{}

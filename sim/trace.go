@@ -17,7 +17,7 @@ type Trace struct {
 	Line   func(Line)     // a line for the event log
 	Disk   func(DiskCall) // a file or directory call returned
 	Power  func(Power)    // a machine lost power
-	// the run is over; World.Parked still lists the remaining tasks, which are unwound next
+	// End is called when the run is over. World.Parked still lists the remaining tasks.
 	End func()
 }
 
@@ -123,7 +123,10 @@ func (w *World) traceChoice(n uint64, v uint32) {
 func (a *fsAccess) trace(text string) {
 	w := a.p.w
 	if tr := w.options.Trace; tr != nil && tr.Disk != nil {
-		tr.Disk(DiskCall{env.Instant(a.start), env.Instant(w.now), Task{a.t}, a.p.name, a.op, a.path, text})
+		tr.Disk(DiskCall{
+			Start: env.Instant(a.start), End: env.Instant(w.now),
+			Task: Task{a.t}, Machine: a.p.name, Op: a.op, Path: a.path, Text: text,
+		})
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 type watchdog struct {
 	w       *World
 	limit   time.Duration
-	last    int64
+	last    int64 // World.beat at the previous check
 	stopped atomic.Bool
 	timer   *time.Timer
 }
@@ -30,6 +30,7 @@ func (w *World) watch() *watchdog {
 		limit = defaultWatchdog
 	}
 	d := &watchdog{w: w, limit: limit, last: w.beat.Add(1)}
+	// check uses d.timer, so it must not run before the assignment below.
 	ready := make(chan struct{})
 	d.timer = time.AfterFunc(limit, func() { <-ready; d.check() })
 	close(ready)
@@ -43,6 +44,7 @@ func (d *watchdog) stop() {
 	}
 }
 
+// check runs on its own goroutine once per limit, and reports a hang if no step was taken since.
 func (d *watchdog) check() {
 	if d.stopped.Load() {
 		return

@@ -13,8 +13,8 @@ import (
 // Options configure a world. The zero value runs seed 0 with uniform scheduling and no step limit.
 type Options struct {
 	Seed uint64 // seeds the choices
-	// if not nil, choices to replay instead of generating them from Seed; every choice past the end
-	// is 0. The slice is retained and must not be modified.
+	// Choices, if not nil, are replayed instead of being generated from Seed. Every choice past the
+	// end is 0. The slice is retained and must not be modified.
 	Choices  []uint32
 	Tail     bool      // past the end of Choices, generate from Seed instead of choosing 0
 	Record   bool      // keep the choices for World.Choices
@@ -23,10 +23,10 @@ type Options struct {
 	MaxSteps int64     // end the run with ErrSteps after this many steps; 0: no limit
 	MaxBurst int64     // likewise for the steps within one simulated millisecond
 	Policy   Policy    // task scheduling
-	// if not nil, consulted before a random or armed disk fault is injected, and may veto it by
-	// returning false. Stalls cannot be vetoed.
+	// MayFail, if not nil, is asked before a random or armed disk fault is injected, and may veto
+	// it by returning false. Stalls cannot be vetoed.
 	MayFail func() bool
-	// if not nil, classifies paths for the per-file counters in Stats
+	// FileKind, if not nil, classifies paths for the per-file counters in Stats.
 	FileKind func(path string) string
 	// Watchdog is how long a step may take in real time before the watchdog prints all stacks and
 	// exits the program. The default is 10 s; a negative value disables it.
@@ -42,33 +42,41 @@ const epoch = 1_767_225_600_000_000_000
 // World is a simulated environment: a scheduler, a clock, machines and a network. Create one with
 // [New]. It is not safe for concurrent use.
 type World struct {
-	options  Options
-	entropy  entropy
-	root     uint64 // seed of all named streams
-	sched    scheduler
+	options Options
+	entropy entropy
+	root    uint64 // seed of all named streams
+	hash    uint64 // see Hash
+
+	// Time and scheduling.
 	now      int64 // true time in nanoseconds
 	end      int64 // time limit of the current Run
+	sched    scheduler
 	ready    readyQueue
 	timers   timerHeap
-	current  *task // nil in the driver and outside Run
-	idle     []*coroutine
+	current  *task        // nil in the driver and outside Run
+	idle     []*coroutine // coroutines whose tasks have ended
+	lastTask int64        // id of the newest task
+	steps    int64
+	burst    struct{ ms, from int64 } // the current millisecond, and the steps before it
+	// beat is a copy of steps for the watchdog, the only other goroutine that reads the world.
+	beat atomic.Int64
+
 	outer    *Process
 	machines []*Machine
 	network  Network
+
+	// The state of Run.
+	running  bool  // in Run
+	stopped  bool  // the driver returns after the current step
+	draining bool  // Run is unwinding the remaining tasks
+	err      error // the first failure
+
+	// Counters and logging.
 	stats    Stats
 	points   map[string]*place
 	kinds    []*fileKind
-	steps    int64
-	burst    struct{ ms, from int64 } // the current millisecond, and the steps before it
-	previous int64                    // id of the task that ran last
-	hash     uint64
-	lastTask int64
-	running  bool // in Run
-	stopped  bool
-	draining bool
-	err      error
-	beat     atomic.Int64 // steps, read by the watchdog
-	line     []byte       // log line buffer
+	previous int64  // id of the task that ran last
+	line     []byte // log line buffer
 }
 
 // New returns a world at true time 0 without tasks or machines.
@@ -140,7 +148,8 @@ func (w *World) Run(limit time.Duration) error {
 	if w.err != nil {
 		return w.err
 	}
-	w.running, w.stopped = true, false
+	w.running = true
+	w.stopped = false
 	dog := w.watch()
 	defer func() {
 		if tr := w.options.Trace; tr != nil && tr.End != nil {
@@ -158,6 +167,8 @@ func (w *World) Run(limit time.Duration) error {
 	return w.err
 }
 
+// drive is the driver's loop. It runs one ready task at a time, and advances time only when none
+// is ready.
 func (w *World) drive() {
 	for !w.stopped {
 		if w.ready.n == 0 {
@@ -175,6 +186,7 @@ func (w *World) drive() {
 			w.advance()
 			continue
 		}
+
 		if w.exhausted() {
 			w.Fail(w.outOfSteps())
 			return
@@ -183,6 +195,7 @@ func (w *World) drive() {
 		if t == nil {
 			continue
 		}
+
 		w.steps++
 		if t.id != w.previous {
 			w.stats.Switches++
@@ -202,7 +215,9 @@ func (w *World) exhausted() bool {
 		w.burst.ms, w.burst.from = ms, w.steps
 	}
 	o := &w.options
-	return o.MaxSteps > 0 && w.steps >= o.MaxSteps || o.MaxBurst > 0 && w.steps-w.burst.from >= o.MaxBurst
+	overSteps := o.MaxSteps > 0 && w.steps >= o.MaxSteps
+	overBurst := o.MaxBurst > 0 && w.steps-w.burst.from >= o.MaxBurst
+	return overSteps || overBurst
 }
 
 // advance jumps to the next timer and fires all that are due then.
@@ -236,7 +251,8 @@ func (w *World) tasks() int {
 
 // drain unwinds every task and stops every coroutine.
 func (w *World) drain() {
-	w.draining, w.current = true, nil
+	w.draining = true
+	w.current = nil
 	for _, m := range w.machines {
 		if m.process != nil {
 			m.process.die()
@@ -256,7 +272,11 @@ func RunParallel(n int, fn func(i int)) {
 	var wait sync.WaitGroup
 	for range min(n, runtime.GOMAXPROCS(0)) {
 		wait.Go(func() {
-			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+			for {
+				i := int(next.Add(1)) - 1
+				if i >= n {
+					return
+				}
 				fn(i)
 			}
 		})
