@@ -13,6 +13,7 @@ type choice struct {
 	files []fileChoice // the reachable files with unsynced state, by number
 }
 
+// fileChoice is what survives of one file.
 type fileChoice struct {
 	node     *inode
 	sizes    int   // how many of the unsynced sizes survive
@@ -36,6 +37,8 @@ func (d *Disk) sizeWindow(n *inode, last uint64) (low, high int) {
 	if d.personality == Adversarial {
 		return 0, len(n.sizes)
 	}
+	// An explicit change is in the journal, so it survives exactly if the journal reaches it. Sizes
+	// survive in order, which leaves a choice only among the extending writes in between.
 	for i, op := range n.sizes {
 		if op.explicit && op.stamp > last {
 			return low, i
@@ -73,6 +76,7 @@ type sampler struct {
 	cut      uint64 // byTime: operations after this one are lost
 }
 
+// The strategies. loseAll is 0, so that a Chooser that returns only zeros loses everything.
 const (
 	loseAll  = iota // no unsynced state survives
 	keepAll         // all of it survives
@@ -91,11 +95,13 @@ func (d *Disk) choose(c Chooser) *choice {
 	if first == math.MaxUint64 {
 		clear(ch.ops)
 		d.spread(&ch.space, ch.ops)
-		d.phantomsOnly(ch)
+		d.cleanSectorsOnly(ch)
 		return ch
 	}
+
 	s := sampler{d: d, c: c, strategy: c.Choose(numStrategies)}
 	if s.strategy == byTime {
+		// The cut lies anywhere from just before the first pending operation to the last one.
 		s.cut = first - 1 + uint64(c.Choose(int(d.stamp-first)+2))
 	}
 	s.names(ch.ops)
@@ -109,9 +115,9 @@ func (d *Disk) choose(c Chooser) *choice {
 	return ch
 }
 
-// phantomsOnly fills in a choice's files when every dirty sector is marked clean, meaning that no
+// cleanSectorsOnly fills in a choice's files when every dirty sector is marked clean, meaning that no
 // sync will write its cached contents.
-func (d *Disk) phantomsOnly(ch *choice) {
+func (d *Disk) cleanSectorsOnly(ch *choice) {
 	for _, n := range ch.space.nodes {
 		if n.unsynced() {
 			f := ch.add(n)
@@ -134,7 +140,8 @@ func (ch *choice) add(n *inode) *fileChoice {
 	return f
 }
 
-// firstPending returns the stamp of the oldest operation that a power loss may undo.
+// firstPending returns the stamp of the oldest operation that a power loss may undo, or
+// math.MaxUint64 if there is none.
 func (d *Disk) firstPending() uint64 {
 	first := uint64(math.MaxUint64)
 	if len(d.pending) > 0 {
@@ -254,6 +261,7 @@ func (s *sampler) within(low, high int, stamp func(int) uint64) int {
 	return low + s.c.Choose(high-low+1)
 }
 
+// resized returns a slice of length n with arbitrary contents, reusing s if it is large enough.
 func resized[T any](s []T, n int) []T {
 	if cap(s) < n {
 		return make([]T, n, n+n/2)

@@ -25,6 +25,7 @@ type content struct {
 	leaves []*leaf
 }
 
+// leaf holds 32 KiB of a file.
 type leaf struct {
 	owner   *owner // the disk that may change the leaf in place
 	pages   uint8  // bit i: page i of the leaf has disk space
@@ -96,7 +97,8 @@ func (c *content) read(p []byte, off int64) {
 
 // read fills p from byte off of the leaf.
 func (l *leaf) read(p []byte, off int64) {
-	for s, in := off/sectorSize, off%sectorSize; len(p) > 0; s, in = s+1, 0 {
+	in := off % sectorSize // only the first sector is read from its middle
+	for s := off / sectorSize; len(p) > 0; s++ {
 		n := min(int64(len(p)), sectorSize-in)
 		if data := l.sectors[s]; data != nil {
 			copy(p[:n], data[in:])
@@ -104,12 +106,14 @@ func (l *leaf) read(p []byte, off int64) {
 			clear(p[:n])
 		}
 		p = p[n:]
+		in = 0
 	}
 }
 
 // cut drops all bytes from size on.
 func (c *content) cut(o *owner, size int64) {
-	sectors, pages := (size+sectorSize-1)/sectorSize, pagesOf(size)
+	sectors := (size + sectorSize - 1) / sectorSize
+	pages := pagesOf(size)
 	leaves := (pages + leafPages - 1) / leafPages
 	if leaves < int64(len(c.leaves)) {
 		clear(c.leaves[leaves:])
@@ -118,6 +122,8 @@ func (c *content) cut(o *owner, size int64) {
 	if leaves == 0 {
 		return
 	}
+
+	// Trim the last leaf, and then its last sector.
 	sectors -= (leaves - 1) * leafSectors
 	pages -= (leaves - 1) * leafPages
 	if l := c.at(leaves - 1); l != nil && l.beyond(sectors, pages) {
@@ -163,13 +169,14 @@ func (c *content) count(from int64) (n int64) {
 		}
 		pages := l.pages
 		if first := from - i*leafPages; first > 0 {
-			pages = pages >> first << first
+			pages = pages >> first << first // clears the bits of the pages before from
 		}
 		n += int64(bits.OnesCount8(pages))
 	}
 	return n
 }
 
+// pagesOf returns the number of pages that size bytes occupy.
 func pagesOf(size int64) int64 { return (size + pageSize - 1) / pageSize }
 
 var zeros sector

@@ -34,6 +34,9 @@ func (d *Disk) ProcessCrash() {
 	if len(held) == 0 {
 		return
 	}
+
+	// Free the removed files that only a handle kept alive. Go backwards, because reap deletes
+	// from the table.
 	for i := len(d.table) - 1; i >= 0; i-- {
 		if n := d.table[i].node; held[n.ino] > 0 && !n.linked {
 			d.usedPages -= n.pages
@@ -42,6 +45,7 @@ func (d *Disk) ProcessCrash() {
 	}
 }
 
+// endProcess closes every handle and releases every lock.
 func (d *Disk) endProcess() {
 	d.holds, d.locks = nil, nil
 	d.generation++
@@ -73,8 +77,12 @@ func (d *Disk) PowerLossWith(c Chooser, how Loss) Report {
 	ch := d.choose(c)
 	report := d.report(ch)
 	garbage := drawGarbage(c, how, ch)
+
+	// This changes the inodes in place, so everything that reads the unsynced state comes first.
 	img := d.image(ch, d.owner)
-	d.table, d.usedPages, d.recent = img.table, img.usedPages, 0
+	d.table = img.table
+	d.usedPages = img.usedPages
+	d.recent = 0
 	clear(d.pending)
 	d.pending = d.pending[:0]
 	for _, g := range garbage {
@@ -132,7 +140,7 @@ func (r *Report) sectors(f *fileChoice) {
 			at = len(recent) - 1
 		}
 		w := &recent[at]
-		was := w.kept && w.lost
+		wasTorn := w.kept && w.lost
 		if f.versions[i] == e.newest() && e.number*sectorSize < size {
 			r.SectorsKept++
 			w.kept = true
@@ -140,7 +148,7 @@ func (r *Report) sectors(f *fileChoice) {
 			r.SectorsLost++
 			w.lost = true
 		}
-		if !was && w.kept && w.lost {
+		if !wasTorn && w.kept && w.lost {
 			r.TornWrites++
 		}
 	}
@@ -162,7 +170,15 @@ func drawGarbage(c Chooser, how Loss, ch *choice) (out []garbage) {
 		f := &ch.files[i]
 		size := f.node.sizeAt(f.sizes)
 		for k := range f.node.dirty {
-			if e := &f.node.dirty[k]; !e.clean && e.number*sectorSize < size && (!how.Fresh || e.number*sectorSize >= f.node.durableSize) && c.Choose(4) == 1 {
+			e := &f.node.dirty[k]
+			start := e.number * sectorSize
+			if e.clean || start >= size {
+				continue // not being written, or not visible afterwards
+			}
+			if how.Fresh && start < f.node.durableSize {
+				continue
+			}
+			if c.Choose(4) == 1 {
 				out = append(out, garbage{f.node.ino, e.number, uint64(c.Choose(1 << 30))})
 			}
 		}
@@ -201,7 +217,7 @@ func (d *Disk) image(ch *choice, o *owner) *Disk {
 		table: make([]slot, 0, len(ch.space.nodes)), TargetSyncSuffices: d.TargetSyncSuffices,
 		AnyName: d.AnyName,
 	}
-	files := ch.files
+	files := ch.files // in inode order, like the nodes
 	for i, n := range ch.space.nodes {
 		switch {
 		case n.dir:
@@ -210,7 +226,7 @@ func (d *Disk) image(ch *choice, o *owner) *Disk {
 			n = n.survivingFile(o, &files[0])
 			files = files[1:]
 		default:
-			n = n.settled(o)
+			n = n.withDurableName(o)
 		}
 		if aliases := ch.space.aliases[n.ino]; n.aliases != aliases || n.durableAliases != aliases {
 			n = n.owned(o)
@@ -222,16 +238,18 @@ func (d *Disk) image(ch *choice, o *owner) *Disk {
 	return img
 }
 
-// settled returns the inode with equal visible and durable names.
-func (n *inode) settled(o *owner) *inode {
+// withDurableName returns the inode with equal visible and durable names.
+func (n *inode) withDurableName(o *owner) *inode {
 	if n.linked && n.durableLinked && n.refs == 0 {
 		return n
 	}
 	n = n.owned(o)
-	n.linked, n.durableLinked, n.refs = true, true, 0
+	n.linked, n.durableLinked = true, true
+	n.refs = 0
 	return n
 }
 
+// owned returns n if o may modify it, and otherwise a copy that o may.
 func (n *inode) owned(o *owner) *inode {
 	if n.owner == o {
 		return n
@@ -239,8 +257,10 @@ func (n *inode) owned(o *owner) *inode {
 	return n.copy(o)
 }
 
+// survivingDir returns the directory after a power loss, with the given entries both visible and
+// durable.
 func (n *inode) survivingDir(o *owner, entries []dirent, parent Ino) *inode {
-	n = n.settled(o)
+	n = n.withDurableName(o)
 	if n.parent == parent && slices.Equal(n.entries, entries) && slices.Equal(n.durable, entries) {
 		return n
 	}
@@ -251,9 +271,11 @@ func (n *inode) survivingDir(o *owner, entries []dirent, parent Ino) *inode {
 	return n
 }
 
+// survivingFile returns the file after a power loss, with the size and sectors that f chooses.
 func (n *inode) survivingFile(o *owner, f *fileChoice) *inode {
 	size, dirty := n.sizeAt(f.sizes), n.dirty
 	if n.owner != o {
+		// Cheaper than inode.copy, because the unsynced state is dropped below.
 		c := *n
 		c.owner = o
 		c.content.leaves = slices.Clone(n.content.leaves)
@@ -261,12 +283,16 @@ func (n *inode) survivingFile(o *owner, f *fileChoice) *inode {
 	}
 	for i := range dirty {
 		e := &dirty[i]
-		if v := f.versions[i]; e.number*sectorSize < size && (e.clean || v < e.newest()) {
+		v := f.versions[i]
+		differsFromCache := e.clean || v < e.newest()
+		if differsFromCache && e.number*sectorSize < size {
 			n.show(o, e.number, e.data(n, v))
 		}
 	}
 	n.content.cut(o, size)
-	n.linked, n.durableLinked, n.refs = true, true, 0
+
+	n.linked, n.durableLinked = true, true
+	n.refs = 0
 	n.dirty, n.sizes = nil, nil
 	n.size, n.durableSize = size, size
 	n.reserved = min(n.reserved, pagesOf(size))
@@ -302,7 +328,9 @@ func (d *Disk) advance(f *fileChoice) {
 	n := d.own(f.node.ino)
 	keep := n.dirty[:0]
 	for i := range n.dirty {
-		if e := n.dirty[i]; e.settle(n, f.versions[i]) {
+		e := n.dirty[i]
+		stillDirty := e.makeDurable(n, f.versions[i])
+		if stillDirty {
 			keep = append(keep, e)
 		}
 	}

@@ -68,15 +68,15 @@ func (s *dirtySector) upTo(stamp uint64) int {
 type sizeOp struct {
 	stamp      uint64
 	prev, size int64 // before and after
-	// set by Truncate and Preallocate, which an Ordered disk journals immediately, but not by an
-	// extending write
+	// explicit is set for Truncate and Preallocate, which an Ordered disk journals immediately,
+	// but not for an extending write.
 	explicit bool
 }
 
 // findDirty returns the index of the first dirty sector not below s.
 func (n *inode) findDirty(s int64) int {
 	if l := len(n.dirty); l == 0 || n.dirty[l-1].number < s {
-		return l
+		return l // the common case: an append
 	}
 	low, high := 0, len(n.dirty)
 	for low < high {
@@ -104,6 +104,7 @@ func (s *dirtySector) shorten(p Personality) {
 	if len(s.mid)+2 <= maxVersions {
 		return
 	}
+	// The oldest intermediate version is the last candidate.
 	for _, i := range [...]int{1, 2, 3, 0} {
 		if p == Adversarial || !s.mid[i+1].cut {
 			s.mid[i+1].stamp = s.mid[i].stamp
@@ -114,9 +115,9 @@ func (s *dirtySector) shorten(p Personality) {
 	}
 }
 
-// settle makes version v durable and drops the older ones. It reports whether the sector is still
+// makeDurable makes version v durable and drops the older ones. It reports whether the sector is still
 // dirty.
-func (s *dirtySector) settle(n *inode, v int) bool {
+func (s *dirtySector) makeDurable(n *inode, v int) bool {
 	switch {
 	case v == 0:
 		return true

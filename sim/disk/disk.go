@@ -64,22 +64,23 @@ type Disk struct {
 	mu          sync.Mutex // guards everything below
 	personality Personality
 	owner       *owner // identifies the inodes and leaves that no other disk shares
-	// every inode that is visible, open, durable or may come back after a power loss, by number
+	// table holds every inode that is visible, open, durable or may come back after a power loss,
+	// sorted by number.
 	table      []slot
 	recent     int // index into table of the last inode looked up
 	nextIno    Ino
-	stamp      uint64   // number of the last operation
-	clock      int64    // the last modification time when Now is nil
-	pending    []nameOp // unsynced operations on names (and journalled sizes), by stamp
-	moves      uint64   // stamp of the last rename of a directory to another parent
-	holds      map[Ino]int
+	stamp      uint64      // number of the last operation
+	clock      int64       // the last modification time when Now is nil
+	pending    []nameOp    // unsynced operations on names (and journalled sizes), by stamp
+	moves      uint64      // stamp of the last rename of a directory to another parent
+	holds      map[Ino]int // open handles by inode
 	locks      map[Ino]bool
 	generation uint64 // counts crashes; handles of an earlier generation are closed
 	capacity   int64  // bytes; 0 is unlimited
 	usedPages  int64
 	lied       bool     // the disk has lost, misdirected or corrupted data; see AtRisk
 	slab       []sector // room for new sectors
-	loss       choice   // scratch
+	loss       choice   // the result of choose, kept to reuse its memory
 }
 
 // New returns an empty disk.
@@ -110,7 +111,7 @@ func (d *Disk) Clone() *Disk {
 
 // share returns a disk with the settings of d and no contents. Every inode of d becomes shareable.
 func (d *Disk) share() *Disk {
-	d.owner = new(owner)
+	d.owner = new(owner) // from now on, d too must copy an inode before changing it
 	return &Disk{
 		Now: d.Now, Device: d.Device, personality: d.personality, owner: new(owner), nextIno: d.nextIno,
 		stamp: d.stamp, clock: d.clock, lied: d.lied, moves: d.moves, generation: d.generation, capacity: d.capacity,
@@ -118,6 +119,7 @@ func (d *Disk) share() *Disk {
 	}
 }
 
+// cloneMap is like maps.Clone, but does not allocate for an empty map.
 func cloneMap[V any](m map[Ino]V) map[Ino]V {
 	if len(m) == 0 {
 		return nil
@@ -239,6 +241,7 @@ func (d *Disk) freePages() int64 {
 	return max(0, d.capacity/pageSize-d.usedPages)
 }
 
+// now returns the modification time for a change.
 func (d *Disk) now() int64 {
 	if d.Now != nil {
 		return d.Now()

@@ -77,7 +77,7 @@
 //   - Space taken by directories and names; a removed file frees its space at once.
 //   - A write cache in the device that a sync does not reach, except through LoseWrite.
 //
-// To bound memory, some unsynced state is settled early. Beyond 256 name operations, the oldest
+// To bound memory, some unsynced state becomes durable early. Beyond 256 name operations, the oldest
 // become durable. Beyond 12 size changes of one file, adjacent extensions merge or the oldest
 // change becomes durable. Beyond 6 versions of a sector, intermediate ones are dropped. These
 // limits only remove outcomes; they never add any.
@@ -87,4 +87,9 @@
 // A file's contents are a table of 32 KiB leaves that point to immutable sectors. Inodes and leaves
 // are either owned by one disk or shared copy-on-write, so a clone or crash image copies only what
 // it changes and costs about a microsecond.
+//
+// Every operation that changes something gets a stamp, a number that orders it among all others.
+// To read the package, start with the unsynced state that stamps label (dirty.go for contents,
+// pending.go for names), then see how a power loss chooses from it (choice.go) and applies the
+// choice (crash.go).
 package disk

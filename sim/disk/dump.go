@@ -52,7 +52,8 @@ func (d *Disk) Durable() *Disk {
 func (d *Disk) Dump(w io.Writer) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	fmt.Fprintf(w, "%s disk, operation %d, generation %d, %d pages used\n", d.personality, d.stamp, d.generation, d.usedPages)
+	fmt.Fprintf(w, "%s disk, operation %d, generation %d, %d pages used\n",
+		d.personality, d.stamp, d.generation, d.usedPages)
 	for i := range d.table {
 		d.table[i].node.dump(w, d.holds[d.table[i].ino])
 	}
@@ -107,7 +108,8 @@ func (op *nameOp) String() string {
 	case opUnlink:
 		s = fmt.Sprintf("unlink %d:%q, was %d", op.dir, op.name, op.replaced)
 	case opRename:
-		s = fmt.Sprintf("rename %d:%q to %d:%q -> %d, replacing %d", op.dir, op.name, op.toDir, op.toName, op.ino, op.replaced)
+		s = fmt.Sprintf("rename %d:%q to %d:%q -> %d, replacing %d",
+			op.dir, op.name, op.toDir, op.toName, op.ino, op.replaced)
 	case opSize:
 		s = fmt.Sprintf("size of %d", op.ino)
 	}

@@ -26,10 +26,12 @@ func (d *Disk) AtRisk(path string, from, to int64) string {
 			return ""
 		}
 		// The process does not have to sync the name of the first directory.
-		if below && (get(n.durable, name) != child || d.lastOn(n.ino, name) != 0) {
+		durable := get(n.durable, name) == child && d.lastOn(n.ino, name) == 0
+		if below && !durable {
 			return fmt.Sprintf("the directory entry %s in %s", name, n.name)
 		}
-		n, below = d.node(child), true
+		n = d.node(child)
+		below = true
 	}
 	if n.dir {
 		return ""
@@ -43,6 +45,7 @@ func (d *Disk) AtRisk(path string, from, to int64) string {
 	return n.atRisk(from, to)
 }
 
+// atRisk is [Disk.AtRisk] for the size and contents of a file.
 func (n *inode) atRisk(from, to int64) string {
 	minSize := n.durableSize
 	for _, op := range n.sizes {
@@ -53,13 +56,15 @@ func (n *inode) atRisk(from, to int64) string {
 	}
 	for i := range n.dirty {
 		e := &n.dirty[i]
-		lo, hi := max(from, e.number*sectorSize), min(to, (e.number+1)*sectorSize)
+		start := e.number * sectorSize
+		lo, hi := max(from, start), min(to, start+sectorSize)
 		if lo >= hi {
 			continue
 		}
-		// Readers see the last contents, unless the sector counts as clean.
+		// The bytes are safe only if every version that may survive agrees with the cache.
+		cached := n.content.sector(e.number)
 		for v := range e.newest() + 1 {
-			if e.data(n, v).differs(n.content.sector(e.number), lo-e.number*sectorSize, hi-e.number*sectorSize) {
+			if e.data(n, v).differs(cached, lo-start, hi-start) {
 				return fmt.Sprintf("sector %d of %s", e.number, n.name)
 			}
 		}

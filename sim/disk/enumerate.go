@@ -40,6 +40,9 @@ func (d *Disk) CrashesCounted(limit int, count *Count) iter.Seq[*Disk] {
 // outcomesPerImage is how many outcomes an enumeration examines for each image that it may yield.
 const outcomesPerImage = 16
 
+// enumeration is a depth-first walk through the outcomes of a power loss: first which names
+// survive, then each file's size, then each of its sectors. The image's hash is a sum that is built
+// up on the way down, so a duplicate is recognized without building the image.
 type enumeration struct {
 	d     *Disk
 	seen  map[uint64]struct{} // hashes of the images yielded so far
@@ -54,18 +57,20 @@ type enumeration struct {
 
 // fileStates is the position in the walk through the states of one file.
 type fileStates struct {
-	path   uint64
+	path   uint64 // hash of the file's path
 	size   int64
 	clean  map[int64]uint64 // hash of the sectors that are not dirty, by size
-	base   uint64           // for the current size
+	base   uint64           // clean[size]
 	states [][]state        // for each dirty sector: the contents that it may have
 }
 
+// state is one version of a sector, and its contribution to the file's hash.
 type state struct {
 	version int
 	hash    uint64
 }
 
+// run visits every outcome if the budget allows, and otherwise a sample.
 func (e *enumeration) run() {
 	budget := uint64(math.MaxUint64)
 	if e.left != math.MaxInt {
@@ -91,6 +96,8 @@ func (e *enumeration) names(i int) bool {
 	if i == len(e.ch.ops) {
 		return e.space(e.visit)
 	}
+
+	// First the outcomes that lose operation i. A journal then loses all later ones too.
 	e.ch.ops[i] = false
 	if e.d.personality == Ordered {
 		clear(e.ch.ops[i:])
@@ -100,6 +107,8 @@ func (e *enumeration) names(i int) bool {
 	} else if !e.names(i + 1) {
 		return false
 	}
+
+	// Then those that keep it, provided that its dependencies survive.
 	if e.d.personality == Adversarial && !e.d.allowed(e.ch.ops[:i], &e.d.pending[i]) {
 		return true
 	}
@@ -211,7 +220,7 @@ func (s *fileStates) prepare(d *Disk, f *fileChoice) {
 		states := s.states[i][:0]
 		for v := low; v <= high; v++ {
 			h := hashSectorTo(e.number, e.data(n, v), s.size)
-			if !holds(states, h) {
+			if !containsHash(states, h) {
 				states = append(states, state{v, h})
 			}
 		}
@@ -219,7 +228,7 @@ func (s *fileStates) prepare(d *Disk, f *fileChoice) {
 	}
 }
 
-func holds(states []state, h uint64) bool {
+func containsHash(states []state, h uint64) bool {
 	for _, s := range states {
 		if s.hash == h {
 			return true
@@ -247,7 +256,8 @@ func (e *enumeration) image(h uint64) bool {
 func (e *enumeration) sample(budget uint64) {
 	first := e.d.firstPending()
 	cuts := e.d.stamp - first + 2
-	for step, cut := cuts/(budget/2)+1, uint64(0); cut < cuts; cut += step {
+	step := cuts/(budget/2) + 1 // in-order crashes get at most about half of the budget
+	for cut := uint64(0); cut < cuts; cut += step {
 		if !e.drawn(&script{byTime, int(cut)}) {
 			return
 		}
@@ -325,7 +335,9 @@ func (e *enumeration) total(budget uint64) uint64 {
 			product = saturatingMul(product, e.countFile(i))
 		}
 		sum += product
-		return sum >= product && product != math.MaxUint64 && (sum <= budget || spaces < maxNamespacesOverBudget)
+		overflowed := sum < product || product == math.MaxUint64
+		worthCounting := sum <= budget || spaces < maxNamespacesOverBudget
+		return !overflowed && worthCounting
 	})
 	if !full {
 		return math.MaxUint64
@@ -340,7 +352,8 @@ func (e *enumeration) countNames(i int, spaces *int, then func(uint64) bool) boo
 		clear(e.ch.ops)
 	}
 	if e.d.personality == Ordered || i == len(e.ch.ops) {
-		if *spaces++; *spaces > maxNamespaces || !e.space(then) {
+		*spaces++
+		if *spaces > maxNamespaces || !e.space(then) {
 			return false
 		}
 		if i == len(e.ch.ops) {
@@ -358,6 +371,7 @@ func (e *enumeration) countNames(i int, spaces *int, then func(uint64) bool) boo
 	return more
 }
 
+// countFile returns the number of states of file i, or math.MaxUint64 on overflow.
 func (e *enumeration) countFile(i int) (sum uint64) {
 	f := &e.ch.files[i]
 	low, high := e.d.sizeWindow(f.node, e.last)
@@ -367,7 +381,8 @@ func (e *enumeration) countFile(i int) (sum uint64) {
 		for _, states := range e.files[i].states {
 			product = saturatingMul(product, uint64(len(states)))
 		}
-		if sum += product; sum < product {
+		sum += product
+		if sum < product {
 			return math.MaxUint64
 		}
 	}

@@ -25,7 +25,8 @@ func (d *Disk) SyncFails(f Ino, keepVisible bool) {
 	n := d.own(f)
 	d.revert(n, func(e *dirtySector) bool {
 		show := !e.clean && !keepVisible
-		e.clean, e.mid = true, nil
+		e.clean = true
+		e.mid = nil
 		return show
 	})
 }
@@ -88,17 +89,17 @@ func (d *Disk) FlipBit(f Ino, bit int64) {
 	s := bit / 8 / sectorSize
 	var rotten sector
 	at := n.findDirty(s)
-	known := at < len(n.dirty) && n.dirty[at].number == s
+	isDirty := at < len(n.dirty) && n.dirty[at].number == s
 	was := n.content.sector(s)
-	if known {
+	if isDirty {
 		was = n.dirty[at].base
 	}
 	if was != nil {
 		rotten = *was
 	}
 	rotten[bit/8%sectorSize] ^= 1 << (bit % 8)
-	if known {
-		n.dirty[at].base = &rotten
+	if isDirty {
+		n.dirty[at].base = &rotten // the cache hides it
 		return
 	}
 	d.overwrite(n, s, &rotten)
@@ -122,12 +123,13 @@ func (d *Disk) MisdirectWrite(f Ino, p []byte, off int64, victim Ino, to int64) 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lied = true
-	if _, err := d.write(f, p, off, true); err != nil || len(p) == 0 {
+	_, err := d.write(f, p, off, true)
+	if err != nil || len(p) == 0 {
 		return err
 	}
 	v, err := d.file("write", victim)
 	if err != nil {
-		return nil
+		return nil // there is no such victim, so the write is merely lost
 	}
 	n := d.node(f)
 	v = d.own(v.ino)

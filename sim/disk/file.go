@@ -64,6 +64,7 @@ func (d *Disk) write(f Ino, p []byte, off int64, lost bool) (int, error) {
 	if room == 0 {
 		return 0, nameError("write", n.name, syscall.ENOSPC)
 	}
+
 	part := p[:room]
 	end := off + room
 	d.stamp++
@@ -103,10 +104,11 @@ func (d *Disk) put(n *inode, p []byte, off int64) {
 		s, in := off/sectorSize, int(off%sectorSize)
 		size := min(len(p), sectorSize-in)
 		old := n.content.sector(s)
-		switch {
-		case isZero(p[:size]) && (size == sectorSize || old == nil):
+		nothingElse := size == sectorSize || old == nil // no old bytes remain in the sector
+		if nothingElse && isZero(p[:size]) {
 			n.content.set(d.owner, s, nil)
-		default:
+		} else {
+			// Never change old: clones and past versions point to it.
 			data := d.newSector()
 			if size < sectorSize && old != nil {
 				*data = *old
@@ -118,7 +120,7 @@ func (d *Disk) put(n *inode, p []byte, off int64) {
 	}
 }
 
-// newSector returns a sector of zeros.
+// newSector returns a sector of zeros. Sectors are allocated in slabs, to save allocations.
 func (d *Disk) newSector() *sector {
 	if len(d.slab) == 0 {
 		d.slab = make([]sector, 32)
@@ -139,7 +141,9 @@ func (d *Disk) touch(n *inode, first, last int64, lost bool) {
 			e.shorten(d.personality)
 		}
 		e := &n.dirty[at]
-		e.stamp, e.cut, e.clean = d.stamp, false, lost
+		e.stamp = d.stamp
+		e.cut = false
+		e.clean = lost
 		if lost {
 			e.mid = nil
 		}
@@ -174,7 +178,7 @@ func (d *Disk) shortenSizes(n *inode) {
 		d.commit(n.sizes[0].stamp)
 		return
 	}
-	d.settleSizes(n, 1)
+	d.syncSizes(n, 1)
 }
 
 // Truncate sets a file's size. Bytes exposed by growth read as zeros.
@@ -211,8 +215,12 @@ func (d *Disk) cut(n *inode, size int64) {
 			e.mid = append(e.mid, version{stamp: e.stamp, cut: e.cut, data: n.content.sector(e.number)})
 			e.shorten(d.personality)
 		}
-		e.stamp, e.cut, e.clean = d.stamp, true, false
+		e.stamp = d.stamp
+		e.cut = true
+		e.clean = false
 	}
+
+	// Sectors that were durable become dirty, because a power loss can undo the truncation.
 	known := n.dirty[at:]
 	var fresh []dirtySector
 	for s := first; s*sectorSize < n.size && s/leafSectors < int64(len(n.content.leaves)); s++ {
@@ -231,6 +239,7 @@ func (d *Disk) cut(n *inode, size int64) {
 		n.dirty = append(n.dirty, fresh...)
 		slices.SortFunc(n.dirty[at:], func(a, b dirtySector) int { return cmp.Compare(a.number, b.number) })
 	}
+
 	n.content.cut(d.owner, size)
 	n.reserved = min(n.reserved, pagesOf(size))
 	d.recount(n)
@@ -256,7 +265,8 @@ func (d *Disk) Preallocate(f Ino, size int64) error {
 		return nameError("preallocate", n.name, syscall.EINVAL)
 	}
 	reserve := max(n.reserved, pagesOf(size))
-	if reserve+n.content.count(reserve)-n.pages > d.freePages() {
+	needed := reserve + n.content.count(reserve) - n.pages
+	if needed > d.freePages() {
 		return nameError("preallocate", n.name, syscall.ENOSPC)
 	}
 	n = d.own(f)
@@ -291,7 +301,7 @@ func (d *Disk) Sync(f Ino) error {
 		return err
 	}
 	if len(n.dirty) > 0 || len(n.sizes) > 0 {
-		d.settleFile(d.own(f))
+		d.syncFile(d.own(f))
 	}
 	if d.personality == Ordered {
 		d.commit(d.stamp)
@@ -299,9 +309,9 @@ func (d *Disk) Sync(f Ino) error {
 	return nil
 }
 
-// settleFile makes a file durable, except for the sectors that a failed sync or a lost write left
+// syncFile makes a file durable, except for the sectors that a failed sync or a lost write left
 // clean.
-func (d *Disk) settleFile(n *inode) {
+func (d *Disk) syncFile(n *inode) {
 	keep := n.dirty[:0]
 	for i := range n.dirty {
 		if e := &n.dirty[i]; e.clean && e.number*sectorSize < n.size {
@@ -314,9 +324,9 @@ func (d *Disk) settleFile(n *inode) {
 	n.durableSize = n.size
 }
 
-// settleSizes makes the oldest count sizes of a file durable. On an Ordered disk the data that
+// syncSizes makes the oldest count sizes of a file durable. On an Ordered disk the data that
 // belongs to these sizes becomes durable too.
-func (d *Disk) settleSizes(n *inode, count int) {
+func (d *Disk) syncSizes(n *inode, count int) {
 	if count == 0 {
 		return
 	}
@@ -324,7 +334,8 @@ func (d *Disk) settleSizes(n *inode, count int) {
 		keep := n.dirty[:0]
 		for i := range n.dirty {
 			e := n.dirty[i]
-			if e.settle(n, e.upTo(n.dataOf(count, e.number))) {
+			stillDirty := e.makeDurable(n, e.upTo(n.dataOf(count, e.number)))
+			if stillDirty {
 				keep = append(keep, e)
 			}
 		}

@@ -96,6 +96,7 @@ func (s *Short) Unwrap() error { return s.Err }
 // order before every call except Close and ID.
 func FS(d *Disk, hooks ...Hook) vfs.FS { return &fsys{disk: d, hooks: hooks} }
 
+// fsys implements vfs.FS on a Disk.
 type fsys struct {
 	disk  *Disk
 	hooks []Hook
@@ -169,8 +170,8 @@ func (d *Disk) makeDurable(parent Ino, name string) (*inode, error) {
 type handle struct {
 	fs         *fsys
 	ino        Ino
-	path       string // relative to the root that was opened
-	generation uint64
+	path       string     // relative to the root that was opened
+	generation uint64     // the disk's, when the handle was opened
 	mu         sync.Mutex // guards closed
 	closed     bool
 }
@@ -217,7 +218,7 @@ func (h *handle) close(op string) error {
 	d := h.fs.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.generation == h.generation {
+	if d.generation == h.generation { // otherwise a crash has released it already
 		d.release(h.ino)
 	}
 	return nil
@@ -232,7 +233,9 @@ func Twin(clone vfs.FS, f vfs.File) vfs.File {
 	h := f.(*fileHandle)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return &fileHandle{handle{fs: clone.(*fsys), ino: h.ino, path: h.path, generation: h.generation, closed: h.closed}}
+	return &fileHandle{handle{
+		fs: clone.(*fsys), ino: h.ino, path: h.path, generation: h.generation, closed: h.closed,
+	}}
 }
 
 type dirHandle struct{ handle }
@@ -407,6 +410,7 @@ func (h *lockHandle) Close() error {
 
 type fileHandle struct{ handle }
 
+// call checks the handle and runs the hooks for a call on the file.
 func (h *fileHandle) call(kind OpKind, off, length int64) error {
 	return h.begin(Op{Kind: kind, Path: h.path, Off: off, Len: length}, h.path)
 }

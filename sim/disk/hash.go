@@ -10,6 +10,7 @@ import (
 // A disk's hash is a sum over names and sectors, so it is order-independent and can be updated
 // incrementally when one sector changes.
 
+// Arbitrary odd constants that keep the hashes of different things apart.
 const (
 	hashKey  = 0x9e3779b97f4a7c15
 	dataKey  = 0xa0761d6478bd642f
@@ -17,6 +18,7 @@ const (
 	noiseKey = 0x8ebc6af09c88c6e3
 )
 
+// mix hashes two words by folding their 128-bit product.
 func mix(a, b uint64) uint64 {
 	high, low := bits.Mul64(a^hashKey, b^dataKey)
 	return high ^ low
@@ -64,6 +66,7 @@ func (c *content) hash(size int64) (h uint64) {
 	return h
 }
 
+// hashName returns the hash of a path, given the hash of its directory.
 func hashName(parent uint64, name string) uint64 {
 	h := mix(parent, nameKey)
 	for i := range len(name) {
@@ -99,7 +102,9 @@ func (d *Disk) DurableHash() uint64 {
 }
 
 // hashTree sums over every file and directory below dir.
-func (d *Disk) hashTree(dir *inode, path uint64, entries func(*inode) []dirent, file func(*inode) (int64, uint64)) (h uint64) {
+func (d *Disk) hashTree(
+	dir *inode, path uint64, entries func(*inode) []dirent, file func(*inode) (size int64, content uint64),
+) (h uint64) {
 	for _, e := range entries(dir) {
 		n, p := d.node(e.ino), hashName(path, e.name)
 		if n.dir {
@@ -123,6 +128,7 @@ func (n *inode) cleanContentHash(size int64) uint64 {
 	return h
 }
 
+// durableContentHash returns the hash of the contents on disk below size.
 func (n *inode) durableContentHash(size int64) uint64 {
 	h := n.cleanContentHash(size)
 	for i := range n.dirty {
@@ -150,16 +156,19 @@ func (d *Disk) StateHash() uint64 {
 	return h.sum
 }
 
+// stateHash computes [Disk.StateHash].
 type stateHash struct {
 	disk   *Disk
 	sum    uint64
 	stamps []uint64 // of all unsynced operations, in order
 }
 
+// rankStamps collects the stamps in use, so that each can be hashed by its rank among them.
 func (h *stateHash) rankStamps() {
 	d := h.disk
 	for i := range d.pending {
-		h.stamps = append(append(h.stamps, d.pending[i].stamp), d.pending[i].deps...)
+		h.stamps = append(h.stamps, d.pending[i].stamp)
+		h.stamps = append(h.stamps, d.pending[i].deps...)
 	}
 	for i := range d.table {
 		n := d.table[i].node

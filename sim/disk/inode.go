@@ -13,14 +13,16 @@ import (
 // owner is a copy-on-write token. A disk modifies inodes and leaves in place only if they carry its
 // owner. [Disk.Clone] gives both disks new owners, so that each copies a shared inode before
 // modifying it.
-type owner struct{ _ byte }
+type owner struct{ _ byte } // not empty, or distinct owners could have the same address
 
+// slot is an entry of Disk.table. It repeats the number so that a search need not load the inodes.
 type slot struct {
 	ino  Ino
 	node *inode
 }
 
-// inode is a file or a directory.
+// inode is a file or a directory. It stays in the table while it is linked, durably linked, open or
+// mentioned by a pending operation, because in each case somebody can still reach it.
 type inode struct {
 	owner *owner
 	ino   Ino
@@ -40,9 +42,9 @@ type inode struct {
 	durable []dirent // durable names, sorted
 
 	// file
-	content     content       // page cache: visible contents, zeros beyond size
-	size        int64         // visible
-	durableSize int64         //
+	content     content // page cache: visible contents, zeros beyond size
+	size        int64   // visible
+	durableSize int64
 	sizes       []sizeOp      // unsynced sizes, oldest first; the last is the visible one
 	dirty       []dirtySector // sectors whose durable contents differ from the cache, by number
 	// pages below this index are allocated even if never written
@@ -79,10 +81,10 @@ func (d *Disk) node(i Ino) *inode {
 // alive returns an inode that has a name or an open handle, or nil.
 func (d *Disk) alive(i Ino) *inode {
 	n := d.node(i)
-	if n == nil || !n.linked && d.holds[i] == 0 {
-		return nil
+	if n != nil && (n.linked || d.holds[i] > 0) {
+		return n
 	}
-	return n
+	return nil
 }
 
 // own returns an inode for writing, copying it first if it is shared.

@@ -85,7 +85,10 @@ func (d *Disk) makeLocked(op string, dir Ino, path string, isDir bool) (Ino, err
 		return 0, nameError(op, path, syscall.ENOENT) // the directory was removed while open
 	}
 	d.stamp++
-	n := &inode{owner: d.owner, ino: d.nextIno, dir: isDir, name: at.name, mtime: d.now(), linked: true, parent: at.dir.ino}
+	n := &inode{
+		owner: d.owner, ino: d.nextIno, dir: isDir, name: at.name,
+		mtime: d.now(), linked: true, parent: at.dir.ino,
+	}
 	d.nextIno++
 	d.table = append(d.table, slot{n.ino, n})
 	parent := d.own(at.dir.ino)
@@ -153,9 +156,11 @@ func (d *Disk) RenameAt(dir Ino, source string, toDir Ino, target string) error 
 	if from.ino == to.ino {
 		return nil
 	}
+
 	d.stamp++
 	moved := d.own(from.ino)
-	moved.name, moved.parent = to.name, to.dir.ino
+	moved.name = to.name
+	moved.parent = to.dir.ino
 	src := d.own(from.dir.ino)
 	src.mtime = d.now()
 	remove(&src.entries, from.name)
@@ -182,7 +187,7 @@ func (d *Disk) checkRename(from, to pathEntry) syscall.Errno {
 		return 0
 	}
 	if d.above(to.ino, from.dir) {
-		return syscall.ENOTEMPTY
+		return syscall.ENOTEMPTY // the target contains the source
 	}
 	switch there := d.node(to.ino); {
 	case there.dir && !moved.dir:

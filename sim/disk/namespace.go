@@ -75,24 +75,27 @@ func (s *namespace) visit(d *Disk) {
 	s.parent = resized(s.parent, len(d.table))
 	s.stack = append(s.stack[:0], d.node(rootIno))
 	at := d.find(rootIno)
-	s.reach[at], s.parent[at] = true, rootIno
+	s.reach[at] = true
+	s.parent[at] = rootIno
 	for len(s.stack) > 0 {
 		dir := s.stack[len(s.stack)-1]
 		s.stack = s.stack[:len(s.stack)-1]
 		for _, e := range s.entries(dir) {
 			at := d.find(e.ino)
-			if s.reach[at] {
+			if s.reach[at] { // a second name: a hard link
 				if s.aliases == nil {
 					s.aliases = map[Ino]int32{}
 				}
 				s.aliases[e.ino]++
 			}
-			s.reach[at], s.parent[at] = true, dir.ino
+			s.reach[at] = true
+			s.parent[at] = dir.ino
 			if n := d.table[at].node; n.dir {
 				s.stack = append(s.stack, n)
 			}
 		}
 	}
+
 	s.nodes, s.parents = s.nodes[:0], s.parents[:0]
 	for i := range d.table {
 		if s.reach[i] {

@@ -18,14 +18,14 @@ const (
 type nameOp struct {
 	stamp    uint64
 	kind     opKind
-	isDir    bool   // the inode is a directory
-	dir      Ino    // the directory of name
-	name     string //
-	ino      Ino    // the inode that has the name after the operation
-	toDir    Ino    // rename: the directory of toName
-	toName   string //
-	replaced Ino    // the inode that lost its name by removal or replacement
-	synced   uint8  // rename: bit 0 is set once dir was synced, bit 1 once toDir was
+	isDir    bool // the inode is a directory
+	dir      Ino  // the directory of name
+	name     string
+	ino      Ino // the inode that has the name after the operation
+	toDir    Ino // rename: the directory of toName
+	toName   string
+	replaced Ino   // the inode that lost its name by removal or replacement
+	synced   uint8 // which of its directories were synced: syncedDir, syncedToDir
 	// A sync of its directory failed: no later sync makes it durable, except as a dependency of
 	// another operation.
 	stuck bool
@@ -36,17 +36,37 @@ type nameOp struct {
 	hard int
 }
 
+// The bits of nameOp.synced.
+const (
+	syncedDir = 1 << iota
+	syncedToDir
+)
+
+// fullySynced reports whether every directory that the operation changes has been synced.
+func (op *nameOp) fullySynced() bool {
+	if op.kind == opRename {
+		return op.synced == syncedDir|syncedToDir
+	}
+	return op.synced == syncedDir
+}
+
 // touches reports whether the operation changes that name.
 func (op *nameOp) touches(dir Ino, name string) bool {
 	if op.kind == opSize {
 		return false
 	}
-	return op.dir == dir && op.name == name || op.kind == opRename && op.toDir == dir && op.toName == name
+	isSource := op.dir == dir && op.name == name
+	isTarget := op.kind == opRename && op.toDir == dir && op.toName == name
+	return isSource || isTarget
 }
 
 // inDir reports whether the operation changes a name in that directory.
 func (op *nameOp) inDir(dir Ino) bool {
-	return op.kind != opSize && (op.dir == dir || op.kind == opRename && op.toDir == dir)
+	if op.kind == opSize {
+		return false
+	}
+	renamesInto := op.kind == opRename && op.toDir == dir
+	return op.dir == dir || renamesInto
 }
 
 // mentions calls fn for each inode that must exist for the operation to be done or undone.
@@ -119,6 +139,7 @@ func (d *Disk) depend(op *nameOp) {
 		d.moves = op.stamp
 	}
 	op.hard = len(op.deps)
+
 	switch op.kind {
 	case opLink:
 		need(d.birth(op.dir))
@@ -170,32 +191,33 @@ func (d *Disk) syncNames(dir Ino) {
 		return
 	}
 	take := make([]bool, len(d.pending))
-	any := false
+	taken := false
+	// Go backwards, so that an operation is seen before those that it depends on.
 	for i := len(d.pending) - 1; i >= 0; i-- {
 		op := &d.pending[i]
 		if op.dir == dir {
-			op.synced |= 1
+			op.synced |= syncedDir
 		}
 		if op.toDir == dir {
-			op.synced |= 2
+			op.synced |= syncedToDir
 			if d.TargetSyncSuffices {
-				op.synced |= 1
+				op.synced |= syncedDir
 			}
 		}
-		if !op.stuck && (op.kind == opRename && op.synced == 3 || op.kind != opRename && op.synced == 1) {
+		if !op.stuck && op.fullySynced() {
 			take[i] = true
 		}
 		if !take[i] {
 			continue
 		}
-		any = true
+		taken = true
 		for _, s := range op.deps[:op.hard] {
 			if at, ok := d.pendingAt(s); ok {
 				take[at] = true
 			}
 		}
 	}
-	if any {
+	if taken {
 		d.applyDurable(take)
 	}
 }
@@ -229,6 +251,8 @@ func (d *Disk) applyDurable(take []bool) {
 	}
 	clear(d.pending[len(keep):])
 	d.pending = keep
+
+	// Reap only at the end: until then, a later operation may still need the inode.
 	for i := range done {
 		d.applyOne(&done[i])
 	}
@@ -240,6 +264,7 @@ func (d *Disk) applyDurable(take []bool) {
 	}
 }
 
+// dropDurableName records that one of the inode's names is durably gone.
 func (n *inode) dropDurableName() {
 	if n.durableAliases > 0 {
 		n.durableAliases--
@@ -248,6 +273,7 @@ func (n *inode) dropDurableName() {
 	}
 }
 
+// applyOne applies an operation to the durable state.
 func (d *Disk) applyOne(op *nameOp) {
 	switch op.kind {
 	case opLink:
@@ -273,6 +299,6 @@ func (d *Disk) applyOne(op *nameOp) {
 		for count < len(n.sizes) && n.sizes[count].stamp <= op.stamp {
 			count++
 		}
-		d.settleSizes(n, count)
+		d.syncSizes(n, count)
 	}
 }

@@ -14,8 +14,8 @@ type Tally struct {
 	images    atomic.Uint64
 	recovered atomic.Uint64
 	skipped   atomic.Uint64
-	uncounted atomic.Uint64
-	seen      sync.Map // keys of the images that were recovered
+	uncounted atomic.Uint64 // crashes that skipped too many outcomes to count
+	seen      sync.Map      // keys of the images that were recovered
 }
 
 // Crashes is like [Disk.Crashes] but counts the images and the outcomes skipped by the limit.
@@ -58,7 +58,8 @@ func (t *Tally) Images() uint64 { return t.images.Load() }
 
 // String returns the summary line.
 func (t *Tally) String() string {
-	s := fmt.Sprintf("crash images: %d checked, %d of them distinct and recovered, %d outcomes skipped", t.images.Load(), t.recovered.Load(), t.skipped.Load())
+	s := fmt.Sprintf("crash images: %d checked, %d of them distinct and recovered, %d outcomes skipped",
+		t.images.Load(), t.recovered.Load(), t.skipped.Load())
 	if n := t.uncounted.Load(); n > 0 {
 		s += fmt.Sprintf(" and those of %d crashes with more than can be counted", n)
 	}

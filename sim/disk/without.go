@@ -41,7 +41,7 @@ func (d *Disk) Unsynced() []Change {
 	for _, s := range d.table {
 		n := s.node
 		if !n.linked && !n.durableLinked && n.refs == 0 {
-			continue
+			continue // only a handle reaches it, and no power loss keeps handles
 		}
 		for _, op := range n.sizes {
 			out = append(out, Change{op.stamp, PartSize})
@@ -75,7 +75,8 @@ func (d *Disk) Without(lost func(Change) bool) *Disk {
 			c.Part = PartSize
 		}
 		if d.personality == Ordered {
-			ch.ops[i] = (i == 0 || ch.ops[i-1]) && !lost(c)
+			journalIntact := i == 0 || ch.ops[i-1]
+			ch.ops[i] = journalIntact && !lost(c)
 		} else {
 			ch.ops[i] = d.allowed(ch.ops[:i], op) && !lost(c)
 		}
@@ -109,8 +110,13 @@ func (d *Disk) fileWithout(f *fileChoice, last uint64, lost func(Change) bool) {
 		f.versions[i] = low
 		for v := low + 1; v <= high; v++ {
 			stamp := e.stampOf(v)
-			if e.isCut(v) && stamp < firstLostSize ||
-				!e.isCut(v) && e.changes(n, v) && !lost(Change{stamp, e.number}) {
+			var survives bool
+			if e.isCut(v) {
+				survives = stamp < firstLostSize // a truncation goes with its size
+			} else {
+				survives = e.changes(n, v) && !lost(Change{stamp, e.number})
+			}
+			if survives {
 				f.versions[i] = v
 			}
 		}
@@ -128,7 +134,8 @@ func (s *dirtySector) isCut(v int) bool {
 // changes reports whether version v ≥ 1 differs from the one before. A write after a truncation
 // always counts, because it can survive without the truncation.
 func (s *dirtySector) changes(n *inode, v int) bool {
-	return v > 1 && s.isCut(v-1) || s.data(n, v).differs(s.data(n, v-1), 0, sectorSize)
+	afterTruncation := v > 1 && s.isCut(v-1)
+	return afterTruncation || s.data(n, v).differs(s.data(n, v-1), 0, sectorSize)
 }
 
 // Extents calls visit with each range of the file that may hold bytes other than zero, in order,
@@ -163,7 +170,7 @@ func (d *Disk) SyncAll() {
 	d.commit(d.stamp)
 	for i := range d.table {
 		if n := d.table[i].node; n.unsynced() {
-			d.settleFile(d.own(n.ino))
+			d.syncFile(d.own(n.ino))
 		}
 	}
 }
