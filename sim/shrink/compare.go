@@ -64,16 +64,17 @@ func Compare(run func(*sim.Trace)) *Divergence {
 // event is a step or a choice of one side.
 type event struct {
 	what string // set for an event without numbers to compare, such as the end of a run
-	kind byte
+	kind byte   // 's' for a step, 'c' for a choice
 	task int64
 	at   int64
-	x, y uint64
+	x, y uint64 // a step's number, or a choice's range and value
 	hash uint64
-	name sim.Task
+	name sim.Task // only for reports; it points into one side's world
 }
 
 func (e event) equal(o event) bool {
-	return e.what == o.what && e.kind == o.kind && e.task == o.task && e.at == o.at && e.x == o.x && e.y == o.y && e.hash == o.hash
+	o.name = e.name
+	return e == o
 }
 
 // String implements fmt.Stringer.
@@ -89,19 +90,19 @@ func (e event) String() string {
 
 // lockstep synchronizes two runs at every event.
 type lockstep struct {
-	mu     sync.Mutex
+	mu     sync.Mutex // guards the fields below
 	turn   *sync.Cond
 	sides  [2]lockstepSide
 	rounds int64 // events that both runs have passed
-	left   int
+	left   int   // 1 once the side that waited has described itself in found
 	found  *Divergence
 }
 
 type lockstepSide struct {
-	here   bool
+	here   bool // the side is waiting at event
 	event  event
 	stack  func() string
-	ring   [historyLen]event
+	ring   [historyLen]event // the latest events that both sides passed
 	events int64
 }
 
@@ -147,9 +148,13 @@ func (l *lockstep) meet(side int, e event, stack func() string) {
 	if l.found != nil {
 		return
 	}
-	me.here, me.event, me.stack = true, e, stack
-	round := l.rounds
+	me.here = true
+	me.event = e
+	me.stack = stack
+
+	// The first side to arrive waits, and the second compares.
 	if !other.here {
+		round := l.rounds
 		for l.rounds == round && l.found == nil {
 			l.turn.Wait()
 		}
@@ -160,6 +165,7 @@ func (l *lockstep) meet(side int, e event, stack func() string) {
 		}
 		return
 	}
+
 	if e.equal(other.event) {
 		me.pass()
 		other.pass()
@@ -175,6 +181,7 @@ func (l *lockstep) meet(side int, e event, stack func() string) {
 	}
 }
 
+// pass moves the side beyond its current event.
 func (s *lockstepSide) pass() {
 	s.ring[s.events%historyLen] = s.event
 	s.events++

@@ -12,6 +12,8 @@ var sites sync.Map // uintptr to string
 // Site returns the name of the function making the current choice, such as
 // "workload.(*node).strike". It must be called from a [sim.Trace] Choice callback.
 func Site() string {
+	// Walk outwards: through the callback up to the kernel's traceChoice, and then past the
+	// functions that only draw for their callers.
 	var pcs [24]uintptr
 	inside := false
 	for _, pc := range pcs[:runtime.Callers(2, pcs[:])] {

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -43,7 +41,10 @@ type NeighbourOptions struct {
 }
 
 // routine lists the functions whose choices only decide latency, scheduling and background work.
-var routine = []string{"sim.(*World).pick", "sim.(*Process).enter", "sim.(*World).takePermit", "sim.(*World).spawn", "sim.New", "sim.(*World).setPolicy", ").latency"}
+var routine = []string{
+	"sim.(*World).pick", "sim.(*Process).enter", "sim.(*World).takePermit", "sim.(*World).spawn",
+	"sim.New", "sim.(*World).setPolicy", ").latency",
+}
 
 // Telling reports whether a choice concerns clients, faults or crashes rather than scheduling or
 // timing.
@@ -72,16 +73,7 @@ func Neighbours(o NeighbourOptions) ([]Decision, error) {
 		return nil, errors.New("shrink: replaying the run does not reproduce its failure")
 	}
 	decisions := pickDecisions(o)
-	var next atomic.Int64
-	var group sync.WaitGroup
-	for range max(o.Workers, 1) {
-		group.Go(func() {
-			for i := int(next.Add(1)) - 1; i < len(decisions); i = int(next.Add(1)) - 1 {
-				decisions[i].vary(choices, o)
-			}
-		})
-	}
-	group.Wait()
+	forEach(len(decisions), max(o.Workers, 1), func(i int) { decisions[i].vary(choices, o) })
 	slices.SortFunc(decisions, func(a, b Decision) int { return a.Index - b.Index })
 	return decisions, nil
 }
@@ -89,17 +81,12 @@ func Neighbours(o NeighbourOptions) ([]Decision, error) {
 // pickDecisions selects the decisions to vary, latest first within each class: telling and
 // non-zero, telling and zero, then the rest.
 func pickDecisions(o NeighbourOptions) (picked []Decision) {
-	for class := 0; class < 4; class++ {
+	classes := []struct{ telling, zero bool }{{true, false}, {true, true}, {false, false}, {false, true}}
+	for _, class := range classes {
 		for i := len(o.Drawn) - 1; i >= 0 && len(picked) < o.Count; i-- {
 			d := o.Drawn[i]
-			of := 0
-			if d.Value == 0 {
-				of++
-			}
-			if !Telling(d) {
-				of += 2
-			}
-			if of == class {
+			isZero := d.Value == 0
+			if Telling(d) == class.telling && isZero == class.zero {
 				picked = append(picked, Decision{Drawn: d, Index: i})
 			}
 		}

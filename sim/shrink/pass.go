@@ -8,28 +8,32 @@ import (
 // tailsPerCandidate is the number of fresh tails tried with each coarse candidate.
 const tailsPerCandidate = 6
 
+// fewVariants is the number of variants tried in passes that have many candidates.
+const fewVariants = 3
+
 // tailsPerRound is the number of fresh tails that otherTails tries at once.
 const tailsPerRound = 48
 
 // passes returns the shrinking passes, coarsest first. smallFirst searches for small runs before
 // lowering bounds, which takes many runs of a large input.
 func (s *search) passes(smallFirst bool) []pass {
-	list := []pass{{"truncate", s.cut}, {"small runs", s.small}, {"lower bounds", s.bounds}}
+	list := []pass{{"truncate", s.truncate}, {"small runs", s.small}, {"lower bounds", s.lowerBounds}}
 	if !smallFirst {
 		list[1], list[2] = list[2], list[1]
 	}
 	return append(list, []pass{
-		{"omit calls", s.leaveOut},
-		{"simplify plan", s.plan},
+		{"omit calls", s.omitCalls},
+		{"simplify plan", s.simplifyPlan},
 		{"other plans", s.otherPlans},
 		{"other tails", s.otherTails},
-		{"zero by kind", s.kinds},
+		{"zero by kind", s.zeroByKind},
 		{"zero blocks", s.zero},
 		{"delete blocks", s.remove},
 		{"lower choices", s.lower},
 	}...)
 }
 
+// pass is one way to look for smaller inputs. It returns an error only when the budget is spent.
 type pass struct {
 	name string
 	run  func() error
@@ -81,14 +85,14 @@ func (s *search) small() error {
 	return nil
 }
 
-// cut searches for the shortest prefix of the choices that still fails when zeros follow it.
-func (s *search) cut() error {
+// truncate searches for the shortest prefix of the choices that still fails when zeros follow it.
+func (s *search) truncate() error {
 	for {
 		n := len(s.best.Choices)
 		var candidates []Input
 		// The block passes do the fine-grained work.
-		for _, part := range []int{0, 1, 2, 4, 6, 7} {
-			candidates = append(candidates, s.with(s.best.Choices[:n*part/8]))
+		for _, eighths := range []int{0, 1, 2, 4, 6, 7} {
+			candidates = append(candidates, s.with(s.best.Choices[:n*eighths/8]))
 		}
 		if i, err := s.try(candidates); i < 0 || err != nil {
 			return err
@@ -110,10 +114,10 @@ func (s *search) variants(in Input) []Input {
 	return list
 }
 
-// leaveOut omits calls: first whole groups, such as one client's, then ranges of adjacent calls,
+// omitCalls omits calls: first whole groups, such as one client's, then ranges of adjacent calls,
 // from half of all calls down to single ones. The choices stay the same but are consumed by
 // different calls after the first omission, so fresh tails are tried as well.
-func (s *search) leaveOut() error {
+func (s *search) omitCalls() error {
 	tried := map[string]bool{}
 	for {
 		group := s.largestGroup(tried)
@@ -121,17 +125,21 @@ func (s *search) leaveOut() error {
 			break
 		}
 		tried[group] = true
-		if _, err := s.try(s.variants(s.without(func(c Call) bool { return slices.Contains(c.Groups, group) }))); err != nil {
+		in := s.without(func(c Call) bool { return slices.Contains(c.Groups, group) })
+		if _, err := s.try(s.variants(in)); err != nil {
 			return err
 		}
 	}
+
 	for length := len(s.outcome.Calls) / 2; length > 0; length /= 2 {
-		for end := len(s.left()); end > 0; {
-			left := s.left()
+		for end := len(s.remainingCalls()); end > 0; {
+			left := s.remainingCalls()
 			end = min(end, len(left))
 			part := left[max(0, end-length):end]
-			in := s.without(func(c Call) bool { return slices.ContainsFunc(part, func(p Call) bool { return p.Number == c.Number }) })
-			if _, err := s.try(s.variants(in)[:3]); err != nil {
+			in := s.without(func(c Call) bool {
+				return slices.ContainsFunc(part, func(p Call) bool { return p.Number == c.Number })
+			})
+			if _, err := s.try(s.variants(in)[:fewVariants]); err != nil {
 				return err
 			}
 			end -= length
@@ -140,8 +148,8 @@ func (s *search) leaveOut() error {
 	return nil
 }
 
-// left returns the calls that have not been omitted.
-func (s *search) left() (list []Call) {
+// remainingCalls returns the calls that have not been omitted.
+func (s *search) remainingCalls() (list []Call) {
 	for _, c := range s.outcome.Calls {
 		if !slices.Contains(s.best.Without, c.Number) {
 			list = append(list, c)
@@ -154,7 +162,7 @@ func (s *search) left() (list []Call) {
 func (s *search) without(gone func(Call) bool) Input {
 	in := s.with(s.best.Choices)
 	in.Without = slices.Clone(in.Without)
-	for _, c := range s.left() {
+	for _, c := range s.remainingCalls() {
 		if gone(c) {
 			in.Without = append(in.Without, c.Number)
 		}
@@ -166,7 +174,7 @@ func (s *search) without(gone func(Call) bool) Input {
 // largestGroup returns the untried group with the most calls, but never one that contains all
 // calls. It returns "" when there is none.
 func (s *search) largestGroup(tried map[string]bool) (name string) {
-	left := s.left()
+	left := s.remainingCalls()
 	size := map[string]int{}
 	for _, c := range left {
 		for _, g := range c.Groups {
@@ -181,8 +189,8 @@ func (s *search) largestGroup(tried map[string]bool) (name string) {
 	return name
 }
 
-// bounds lowers each bound as far as the run still fails.
-func (s *search) bounds() error {
+// lowerBounds lowers each bound as far as the run still fails.
+func (s *search) lowerBounds() error {
 	for k := range s.best.Bounds {
 		for {
 			least, now := int64(0), s.best.Bounds[k]
@@ -200,9 +208,11 @@ func (s *search) bounds() error {
 					candidates = append(candidates, s.variants(in)...)
 				}
 			}
-			if i, err := s.try(candidates); err != nil {
+			i, err := s.try(candidates)
+			if err != nil {
 				return err
-			} else if i < 0 || s.best.Bounds[k] >= now {
+			}
+			if i < 0 || s.best.Bounds[k] >= now {
 				break
 			}
 		}
@@ -213,8 +223,10 @@ func (s *search) bounds() error {
 // steps returns values in [least, now): first large steps down, which often succeed, then small
 // ones.
 func steps(least, now int64) (list []int64) {
-	for _, v := range []int64{least + (now-least)/8, least + (now-least)/4, least + (now-least)/2, least, now - (now-least)/8} {
-		if now-least <= 8 && v > least+(now-least)/2 {
+	span := now - least
+	middle := least + span/2
+	for _, v := range []int64{least + span/8, least + span/4, middle, least, now - span/8} {
+		if span <= 8 && v > middle {
 			v = now - 1 // only for narrow ranges; single steps would be too slow in wide ones
 		}
 		if v < now && v >= least && !slices.Contains(list, v) {
@@ -224,8 +236,8 @@ func steps(least, now int64) (list []int64) {
 	return list
 }
 
-// plan lowers the choices that determine the run's plan.
-func (s *search) plan() error {
+// simplifyPlan lowers the choices that determine the run's plan.
+func (s *search) simplifyPlan() error {
 	for i := 0; i < min(s.outcome.Plan, len(s.best.Choices)); i++ {
 		v := s.best.Choices[i]
 		var candidates []Input
@@ -252,12 +264,14 @@ func (s *search) otherPlans() error {
 		for up := uint32(1); up <= 3; up++ {
 			c := slices.Clone(s.best.Choices)
 			c[i] += up
-			candidates = append(candidates, s.variants(s.with(c))[:3]...)
+			candidates = append(candidates, s.variants(s.with(c))[:fewVariants]...)
 		}
-		if found, err := s.tryBest(candidates); err != nil {
+		found, err := s.tryBest(candidates)
+		if err != nil {
 			return err
-		} else if found {
-			i--
+		}
+		if found {
+			i-- // raise the same choice again
 		}
 	}
 	return nil
@@ -269,8 +283,10 @@ func (s *search) otherTails() error {
 		var candidates []Input
 		for i := range tailsPerRound {
 			from := min(s.outcome.Plan, len(s.best.Choices))
-			from += (len(s.best.Choices) - from) * (i % 4) / 4
-			candidates = append(candidates, Input{Choices: s.best.Choices[:from], Tail: s.tail(), Bounds: s.best.Bounds, Without: s.best.Without})
+			from += (len(s.best.Choices) - from) * (i % 4) / 4 // keep 0 to 3 quarters of the rest
+			in := s.with(s.best.Choices[:from])
+			in.Tail = s.tail()
+			candidates = append(candidates, in)
 		}
 		if found, err := s.tryBest(candidates); err != nil || !found {
 			return err
@@ -278,8 +294,8 @@ func (s *search) otherTails() error {
 	}
 }
 
-// kinds zeroes all choices made by one function, such as all sync latencies or all scheduler picks.
-func (s *search) kinds() error {
+// zeroByKind zeroes all choices made by one function, such as all sync latencies or all scheduler picks.
+func (s *search) zeroByKind() error {
 	if s.Label == nil {
 		return nil
 	}
@@ -327,7 +343,7 @@ func (s *search) remove() error {
 }
 
 // blocks applies a change to blocks of every power-of-two length, working backwards because a late
-// change shifts the fewest other choices.
+// change shifts the fewest other choices. change returns nil if it would change nothing.
 func (s *search) blocks(change func(c []uint32, from, to int) []uint32) error {
 	length := 1
 	for length < len(s.best.Choices)/2 {
@@ -339,7 +355,8 @@ func (s *search) blocks(change func(c []uint32, from, to int) []uint32) error {
 			var ends []int
 			for at := end; at > 0 && len(candidates) < 4*s.Workers; at -= length {
 				if c := change(s.best.Choices, max(0, at-length), at); c != nil {
-					candidates, ends = append(candidates, s.with(c)), append(ends, at)
+					candidates = append(candidates, s.with(c))
+					ends = append(ends, at)
 				}
 				end = at - length
 			}
@@ -348,6 +365,7 @@ func (s *search) blocks(change func(c []uint32, from, to int) []uint32) error {
 				return err
 			}
 			if i >= 0 {
+				// The later candidates were made from the old input, so make them again.
 				end = min(ends[i]-length, len(s.best.Choices))
 			}
 		}
@@ -355,23 +373,26 @@ func (s *search) blocks(change func(c []uint32, from, to int) []uint32) error {
 	return nil
 }
 
-// lower halves single choices.
+// lower reduces single choices, but not to 0, which the zero pass has tried.
 func (s *search) lower() error {
 	for i := len(s.best.Choices) - 1; i >= 0; i-- {
 		for i < len(s.best.Choices) && s.best.Choices[i] > 1 {
 			v := s.best.Choices[i]
 			var candidates []Input
 			for _, lower := range []uint32{1, v >> 16, v >> 4, v / 2, v - 1} {
-				if lower == 0 || lower >= v || lower == v-1 && v > 8 {
+				tinyStep := lower == v-1 && v > 8 // counting down would take too many runs
+				if lower == 0 || lower >= v || tinyStep {
 					continue
 				}
 				c := slices.Clone(s.best.Choices)
 				c[i] = lower
 				candidates = append(candidates, s.with(c))
 			}
-			if found, err := s.try(candidates); err != nil {
+			found, err := s.try(candidates)
+			if err != nil {
 				return err
-			} else if found < 0 {
+			}
+			if found < 0 {
 				break
 			}
 		}

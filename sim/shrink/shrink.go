@@ -86,14 +86,17 @@ var errBudget = errors.New("shrink: budget exhausted")
 // search is the state of one Shrink call.
 type search struct {
 	Options
-	ctx      context.Context
-	start    time.Time
-	best     Input
-	outcome  Outcome
-	size     size
-	pass     string
-	runs     int
-	accepted int
+	ctx   context.Context
+	start time.Time
+
+	// The smallest failing run so far. These three change together.
+	best    Input
+	outcome Outcome
+	size    size
+
+	pass     string // name of the current pass
+	runs     int    // runs charged to the budget
+	accepted int    // improvements
 	tails    uint64 // number of tails handed out
 }
 
@@ -118,7 +121,10 @@ func Shrink(ctx context.Context, in Input, o Options) (Result, error) {
 	s.adopt(first)
 	s.report()
 	err := s.twice()
-	return Result{s.best, s.outcome, s.runs, s.accepted, time.Since(s.start), err == nil}, nil
+	return Result{
+		Input: s.best, Outcome: s.outcome, Runs: s.runs, Accepted: s.accepted,
+		Elapsed: time.Since(s.start), Done: err == nil,
+	}, nil
 }
 
 // twice spends half the budget on one pass order. Unless the result is small enough, it then
@@ -128,24 +134,33 @@ func (s *search) twice() error {
 	if s.Small == nil {
 		return s.all(s.passes(false))
 	}
-	first := *s
+
+	original := *s
 	runs, limit := s.Runs, s.Time
 	s.Runs, s.Time = runs/2, limit/2
 	err := s.all(s.passes(true))
 	s.Runs, s.Time = runs, limit
 	if s.outcome.Weight <= s.Enough {
 		if errors.Is(err, errBudget) {
-			err = s.all(s.passes(true))
+			err = s.all(s.passes(true)) // continue with the other half
 		}
 		return err
 	}
+
 	found := *s
-	s.best, s.outcome, s.size = first.best, first.outcome, first.size
+	s.restore(&original)
 	err = s.all(s.passes(false))
 	if found.size.less(s.size) {
-		s.best, s.outcome, s.size = found.best, found.outcome, found.size
+		s.restore(&found)
 	}
 	return err
+}
+
+// restore returns to the best run of an earlier state of the search. The budget stays spent.
+func (s *search) restore(earlier *search) {
+	s.best = earlier.best
+	s.outcome = earlier.outcome
+	s.size = earlier.size
 }
 
 // adopt makes o the best run so far. The new input is what the run actually used: its choices
@@ -157,6 +172,7 @@ func (s *search) adopt(o Outcome) {
 	s.size = sizeOf(s.outcome)
 }
 
+// trim returns a copy of c without trailing zeros, which a replay supplies anyway.
 func trim(c []uint32) []uint32 {
 	n := len(c)
 	for n > 0 && c[n-1] == 0 {
@@ -170,7 +186,7 @@ func trim(c []uint32) []uint32 {
 type size [5]int64
 
 func sizeOf(o Outcome) size {
-	var bounds, nonzero, bits int64
+	var bounds, nonzero, sum int64
 	for _, b := range o.Bounds {
 		bounds += b
 	}
@@ -178,9 +194,9 @@ func sizeOf(o Outcome) size {
 		if c != 0 {
 			nonzero++
 		}
-		bits += int64(c)
+		sum += int64(c)
 	}
-	return size{o.Weight, nonzero, int64(len(o.Choices)), bounds, bits}
+	return size{o.Weight, nonzero, int64(len(o.Choices)), bounds, sum}
 }
 
 func (a size) less(b size) bool { return slices.Compare(a[:], b[:]) < 0 }
@@ -198,6 +214,8 @@ func (s *search) try(candidates []Input) (int, error) {
 	return -1, nil
 }
 
+// first is try for one batch of concurrent runs. Only the runs up to the adopted one are charged to
+// the budget, as if there were a single worker (S2).
 func (s *search) first(batch []Input) (int, error) {
 	outcomes, err := s.runAll(batch)
 	if err != nil {
@@ -230,6 +248,7 @@ func (s *search) tryBest(candidates []Input) (bool, error) {
 	return found, nil
 }
 
+// smaller reports whether o has the original failure and is smaller than the best run (S1).
 func (s *search) smaller(o Outcome) bool {
 	if o.Fingerprint != s.outcome.Fingerprint {
 		return false
@@ -246,30 +265,45 @@ func (s *search) accept(o Outcome) {
 
 // runAll runs the candidates on several workers.
 func (s *search) runAll(candidates []Input) ([]Outcome, error) {
-	if err := s.ctx.Err(); err != nil || s.runs >= s.Runs || s.Time > 0 && time.Since(s.start) > s.Time {
+	outOfTime := s.Time > 0 && time.Since(s.start) > s.Time
+	if s.ctx.Err() != nil || s.runs >= s.Runs || outOfTime {
 		return nil, errBudget
 	}
 	outcomes := make([]Outcome, len(candidates))
+	forEach(len(candidates), s.Workers, func(i int) { outcomes[i] = s.Run(candidates[i]) })
+	return outcomes, nil
+}
+
+// forEach calls fn(0) through fn(n-1) on up to the given number of goroutines, and waits for them.
+func forEach(n, workers int, fn func(i int)) {
 	var next atomic.Int64
 	var group sync.WaitGroup
-	for range min(s.Workers, len(candidates)) {
+	for range min(workers, n) {
 		group.Go(func() {
-			for i := int(next.Add(1)) - 1; i < len(candidates); i = int(next.Add(1)) - 1 {
-				outcomes[i] = s.Run(candidates[i])
+			for {
+				i := int(next.Add(1)) - 1
+				if i >= n {
+					return
+				}
+				fn(i)
 			}
 		})
 	}
 	group.Wait()
-	return outcomes, nil
 }
 
 func (s *search) report() {
 	if s.Progress != nil {
-		s.Progress(Progress{s.pass, s.runs, s.accepted, len(s.best.Choices), int(s.size[1]), s.outcome.Weight, time.Since(s.start)})
+		s.Progress(Progress{
+			Pass: s.pass, Runs: s.runs, Accepted: s.accepted,
+			Choices: len(s.best.Choices), NonZero: int(s.size[1]), Weight: s.outcome.Weight,
+			Elapsed: time.Since(s.start),
+		})
 	}
 }
 
-// tail returns the seed of a new tail, never 0.
+// tail returns the seed of a new tail, never 0. It scrambles a counter, so that the search is
+// repeatable (S2).
 func (s *search) tail() uint64 {
 	s.tails++
 	z := s.tails * 0x9e3779b97f4a7c15
