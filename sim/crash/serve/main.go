@@ -53,7 +53,10 @@ const (
 
 // ackWindow is the age beyond which a power loss must not undo an ack (INV-09): the default commit
 // interval, one tick, and an allowance for slow syncs on a busy machine.
-const ackWindow = time.Second + 100*time.Millisecond + 2*time.Second
+const ackWindow = time.Second + tick + 2*time.Second
+
+// tick is the default interval at which the server writes consumer state to the page cache.
+const tick = 100 * time.Millisecond
 
 const newInFlight = 777
 
@@ -146,6 +149,11 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 			return nil, err
 		}
 		acked = append(acked, string(m.Payload))
+		if len(acked) == 1 {
+			// A partition's first write of consumer state is synced at once. Let it pass, so that
+			// the other acks depend on a later writeout.
+			sleepAwake(3 * tick)
+		}
 	}
 	// The changes below provide crash points at which only the committer's regular writeout can
 	// have made these acks durable.
