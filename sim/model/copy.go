@@ -41,6 +41,7 @@ const (
 	Unknown // no response: the operation may or may not have taken effect
 )
 
+// copyState is a state of [Copy].
 type copyState struct {
 	phase     uint8
 	nonce     int64
@@ -89,7 +90,8 @@ func Copy() porcupine.Model {
 func stepCopy(next []copyState, s copyState, in *CopyInput, out CopyOutput) []copyState {
 	switch in.Op {
 	case OpReserve:
-		if s.phase == free || s.phase == leased && in.Ret >= s.low {
+		mayHaveExpired := s.phase == leased && in.Ret >= s.low
+		if s.phase == free || mayHaveExpired {
 			next = append(next, copyState{leased, in.Nonce, in.ExpiryLow, in.ExpiryHigh, s.was})
 		}
 	case OpRelease:
@@ -128,7 +130,8 @@ func stepHandle(next []copyState, s copyState, in *CopyInput, out CopyOutput) []
 			next = append(next, copyState{was: s.was})
 		}
 	}
-	if out == Unknown || out == Gone && (!holds || in.Ret >= s.low) {
+	mayBeGone := !holds || in.Ret >= s.low
+	if out == Unknown || (out == Gone && mayBeGone) {
 		next = append(next, s)
 	}
 	return next
@@ -167,10 +170,14 @@ func Operations(history []CopyOperation) []porcupine.Operation {
 func Sequential(ops []CopyOperation) (legal, ok bool) {
 	for i := 1; i < len(ops); i++ {
 		before, after := &ops[i-1], &ops[i]
-		if before.Ret > after.Call || before.Ret == after.Call && !(before.Op.byOwner() && after.Op.byOwner()) {
+		// Only the owner's events have a known order within one instant.
+		bothByOwner := before.Op.byOwner() && after.Op.byOwner()
+		unordered := before.Ret == after.Call && !bothByOwner
+		if before.Ret > after.Call || unordered {
 			return false, false
 		}
 	}
+
 	states := make([]copyState, 1, 4)
 	next := make([]copyState, 0, 4)
 	for i := range ops {
@@ -178,7 +185,8 @@ func Sequential(ops []CopyOperation) (legal, ok bool) {
 		for _, s := range states {
 			next = stepCopy(next, s, &ops[i].CopyInput, ops[i].Output)
 		}
-		if states, next = next, states; len(states) == 0 {
+		states, next = next, states
+		if len(states) == 0 {
 			return false, true
 		}
 	}

@@ -23,7 +23,10 @@ const (
 
 // String implements fmt.Stringer.
 func (e Ending) String() string {
-	return [...]string{"never leased", "live", "expired", "nacked", "given back", "acked", "leased at a crash", "ack undone by a crash", "skipped as corrupt before a crash", "leased at a move"}[e]
+	return [...]string{
+		"never leased", "live", "expired", "nacked", "given back", "acked", "leased at a crash",
+		"ack undone by a crash", "skipped as corrupt before a crash", "leased at a move",
+	}[e]
 }
 
 // offset is what the model knows about one offset. These are kept in a slice rather than a map
@@ -35,15 +38,17 @@ type offset struct {
 	acked    bool   // acked in some process run
 	skipped  bool   // never acked: the message is corrupt or below the retention floor
 	settled  bool   // settled in the current process run, above the frontier
-	// in a tracked partition: settled, or ever leased, in the current lease table
-	closed, leased bool
+
+	// These two are read only in a tracked partition, and concern the current lease table.
+	closed bool // settled
+	leased bool // leased at least once
 }
 
 // maxOffsets is more than any run stores in one partition. A higher offset is an engine bug, and
 // the model does not track it.
 const maxOffsets = 1 << 24
 
-// at returns an offset's state for modification.
+// at returns an offset's state for modification. The pointer is valid until the next call.
 func (p *Partition) at(o int64) *offset {
 	if o < 0 || o >= maxOffsets {
 		return new(offset)
@@ -77,7 +82,8 @@ func (p *Partition) above(o int64) iter.Seq2[int64, *offset] {
 // windows start here.
 func (p *Partition) Returned(offset, trueTime int64) {
 	e := p.at(offset)
-	e.returned, e.known = trueTime, !e.closed // a ledger has its own windows
+	e.returned = trueTime
+	e.known = !e.closed // a ledger has its own windows
 }
 
 // WasAcked reports whether an ack of the offset was ever accepted.
@@ -95,6 +101,7 @@ func (p *Partition) lowest() int64 {
 	return p.low
 }
 
+// occupied reports whether an offset is leased or settled.
 func (p *Partition) occupied(offset int64) bool {
 	_, leased := p.leases[offset]
 	return leased || p.IsSettled(offset)

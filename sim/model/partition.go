@@ -20,7 +20,7 @@ type Partition struct {
 	HW        int64 // the highest high watermark ever announced (exclusive)
 	open      bool  // the current process has a lease table
 	committed int64 // frontier of the lease table
-	settled   int   // how many offsets are above the frontier
+	settled   int   // how many offsets are settled above the frontier
 	// offsets above the frontier that the current process skipped as corrupt; they count towards no
 	// cap and are not stored
 	skips  map[int64]bool
@@ -45,7 +45,8 @@ type Partition struct {
 func NewPartition(visibility time.Duration) *Partition {
 	empty := func() *Snapshot { return &Snapshot{Committed: -1} }
 	return &Partition{
-		Visibility: visibility, committed: -1, leases: map[int64]Lease{}, nonces: map[int64]bool{}, skips: map[int64]bool{},
+		Visibility: visibility, committed: -1,
+		leases: map[int64]Lease{}, nonces: map[int64]bool{}, skips: map[int64]bool{},
 		Cached: empty(), Durable: empty(),
 	}
 }
@@ -101,7 +102,8 @@ func (p *Partition) Overdue(now, slack int64) (int64, bool) {
 // this is a redelivery.
 func (p *Partition) Reserve(offset int64, l Lease, now, low, hw int64, maxInFlight, maxAhead int) (Ending, error) {
 	if p.open && (offset < low || offset >= hw || hw > p.HW) {
-		return 0, Violate("INV-04", "offset %d leased, retained is [%d, %d), confirmed is %d", offset, low, hw, p.HW)
+		return 0, Violate("INV-04", "offset %d leased, retained is [%d, %d), confirmed is %d",
+			offset, low, hw, p.HW)
 	}
 	return p.ReserveUnseen(offset, l, now, maxInFlight, maxAhead)
 }
@@ -116,24 +118,29 @@ func (p *Partition) ReserveUnseen(offset int64, l Lease, now int64, maxInFlight,
 		return 0, Violate("INV-07", "offset %d leased after it was settled (frontier %d)", offset, p.committed)
 	}
 	if held, ok := p.leases[offset]; ok {
-		return 0, Violate("INV-05", "offset %d leased under nonce %d while nonce %d holds it for another %v", offset, l.Nonce, held.Nonce, time.Duration(held.Expiry-now))
+		return 0, Violate("INV-05", "offset %d leased under nonce %d while nonce %d holds it for another %v",
+			offset, l.Nonce, held.Nonce, time.Duration(held.Expiry-now))
 	}
 	if p.nonces[l.Nonce] {
 		return 0, Violate("INV-05", "nonce %d of offset %d was used before on this partition", l.Nonce, offset)
 	}
 	if l.Expiry != now+int64(p.Visibility) {
-		return 0, Violate("INV-05", "lease of offset %d lasts %v, expected %v", offset, time.Duration(l.Expiry-now), p.Visibility)
+		return 0, Violate("INV-05", "lease of offset %d lasts %v, expected %v",
+			offset, time.Duration(l.Expiry-now), p.Visibility)
 	}
 	if err := p.capped(offset, maxInFlight, maxAhead); err != nil {
 		return 0, err
 	}
+
 	p.nonces[l.Nonce] = true
 	p.leases[offset] = l
 	e := p.at(offset)
 	why := e.last
-	e.last, e.leased = Live, true
+	e.last = Live
+	e.leased = true
 	if why == Live || why == Acked { // DEL-02, DEL-03
-		return why, Violate("INV-15", "offset %d leased again without a cause, its last lease was %s", offset, why)
+		return why, Violate("INV-15", "offset %d leased again without a cause, its last lease was %s",
+			offset, why)
 	}
 	return why, nil
 }
@@ -152,7 +159,8 @@ func (p *Partition) capped(offset int64, maxInFlight, maxAhead int) error {
 		return Violate("INV-16", "offset %d leased, the lowest unresolved one is %d", offset, hole)
 	}
 	if p.settled >= maxAhead && offset != p.committed+1 {
-		return Violate("INV-16", "offset %d leased beyond the acked-ahead cap of %d, the hole is %d", offset, maxAhead, p.committed+1)
+		return Violate("INV-16", "offset %d leased beyond the acked-ahead cap of %d, the hole is %d",
+			offset, maxAhead, p.committed+1)
 	}
 	return nil
 }
@@ -171,17 +179,22 @@ func (p *Partition) Ack(offset, nonce, committed, now int64) error {
 	}
 	delete(p.leases, offset)
 	e := p.at(offset)
-	if e.last, e.acked = Acked, true; p.tracked {
-		e.closed, e.known = true, false
+	e.last = Acked
+	e.acked = true
+	if p.tracked {
+		e.closed = true
+		e.known = false // a ledger has its own windows
 		return p.Follow(committed)
 	}
 	p.settle(offset)
 	if p.committed != committed { // INV-07: the frontier covers exactly the contiguous settled run
-		return Violate("INV-07", "after the ack of %d the frontier is %d, expected %d", offset, committed, p.committed)
+		return Violate("INV-07", "after the ack of %d the frontier is %d, expected %d",
+			offset, committed, p.committed)
 	}
 	return nil
 }
 
+// settle marks an offset of a plain partition as settled, and moves the frontier.
 func (p *Partition) settle(offset int64) {
 	p.mark(offset)
 	p.advance()
@@ -200,11 +213,14 @@ func (p *Partition) holds(op string, offset, nonce, now int64) error {
 	l, ok := p.leases[offset]
 	switch {
 	case !ok:
-		return Violate("INV-06", "%s of offset %d was accepted, but the offset is not leased (%s)", op, offset, p.of(offset).last)
+		return Violate("INV-06", "%s of offset %d was accepted, but the offset is not leased (%s)",
+			op, offset, p.of(offset).last)
 	case l.Nonce != nonce:
-		return Violate("INV-06", "%s of offset %d with nonce %d was accepted, the lease has nonce %d", op, offset, nonce, l.Nonce)
+		return Violate("INV-06", "%s of offset %d with nonce %d was accepted, the lease has nonce %d",
+			op, offset, nonce, l.Nonce)
 	case now >= l.Expiry:
-		return Violate("INV-06", "%s of offset %d was accepted %v after its lease expired", op, offset, time.Duration(now-l.Expiry))
+		return Violate("INV-06", "%s of offset %d was accepted %v after its lease expired",
+			op, offset, time.Duration(now-l.Expiry))
 	}
 	return nil
 }
@@ -220,7 +236,8 @@ func (p *Partition) ExtendFor(offset, nonce, expiry, now int64, d time.Duration)
 		return err
 	}
 	if expiry != now+int64(d) {
-		return Violate("INV-06", "extend of offset %d renewed the lease for %v, expected %v", offset, time.Duration(expiry-now), d)
+		return Violate("INV-06", "extend of offset %d renewed the lease for %v, expected %v",
+			offset, time.Duration(expiry-now), d)
 	}
 	p.leases[offset] = Lease{Nonce: nonce, Expiry: expiry}
 	return nil
@@ -258,26 +275,32 @@ func (p *Partition) Expire(count int, now int64) error {
 // Refuse records an ack, extend or nack that the engine rejected as "gone".
 func (p *Partition) Refuse(offset, nonce, now int64) error {
 	if l, ok := p.leases[offset]; ok && l.Nonce == nonce && now < l.Expiry {
-		return Violate("INV-06", "a handle of offset %d was refused %v before its lease expired", offset, time.Duration(l.Expiry-now))
+		return Violate("INV-06", "a handle of offset %d was refused %v before its lease expired",
+			offset, time.Duration(l.Expiry-now))
 	}
 	return nil
 }
 
 // Skip records an offset that can never be read, and checks the frontier after it (LOG-11, INF-35).
 func (p *Partition) Skip(offset, committed int64) error {
-	if _, leased := p.leases[offset]; !leased && !(p.tracked && p.Message(offset).mayDie()) {
+	_, leased := p.leases[offset]
+	dying := !leased && p.tracked && p.Message(offset).mayDie() // read for its dead letter
+	if !leased && !dying {
 		return Violate("INV-05", "offset %d was skipped without a reservation", offset)
 	}
 	e := p.at(offset)
-	e.skipped, e.last = true, Skipped
-	if delete(p.leases, offset); p.tracked {
+	e.skipped = true
+	e.last = Skipped
+	delete(p.leases, offset)
+	if p.tracked {
 		e.closed = true
 		return p.Follow(committed)
 	}
 	p.skips[offset] = true
 	p.advance()
 	if p.committed != committed {
-		return Violate("INV-07", "after offset %d was skipped the frontier is %d, expected %d", offset, committed, p.committed)
+		return Violate("INV-07", "after offset %d was skipped the frontier is %d, expected %d",
+			offset, committed, p.committed)
 	}
 	return nil
 }
@@ -289,7 +312,9 @@ func (p *Partition) Reservable(maxInFlight, maxAhead int) (int64, bool) {
 		return 0, false
 	}
 	hole := p.lowest()
-	return hole, hole < p.HW && (p.settled < maxAhead || hole == p.committed+1)
+	// At the acked-ahead cap, only the offset that lets the frontier move may be leased.
+	belowCap := p.settled < maxAhead || hole == p.committed+1
+	return hole, hole < p.HW && belowCap
 }
 
 // Available returns how many offsets the engine could lease in succession.
@@ -338,8 +363,10 @@ func (p *Partition) Jump(from, oldest int64) ([]Dropped, error) {
 	case from != p.committed:
 		return nil, Violate("INV-29", "the frontier jumped from %d, it was %d", from, p.committed)
 	case oldest-1 <= from || oldest > p.HW:
-		return nil, Violate("INV-29", "the frontier jumped from %d to %d, the high watermark is %d", from, oldest-1, p.HW)
+		return nil, Violate("INV-29", "the frontier jumped from %d to %d, the high watermark is %d",
+			from, oldest-1, p.HW)
 	}
+
 	for o := from + 1; o < oldest; o++ {
 		if !p.IsSettled(o) {
 			p.at(o).skipped = true
@@ -363,10 +390,12 @@ func (p *Partition) Jump(from, oldest int64) ([]Dropped, error) {
 // Leases do not move. If whole is set, the successor must have every ack that the old owner has.
 func (p *Partition) Successor(hw int64, whole bool) *Partition {
 	next := NewPartition(p.Visibility)
-	next.HW, next.offsets = hw, slices.Clone(p.offsets[:min(hw, int64(len(p.offsets)))])
+	next.HW = hw
+	next.offsets = slices.Clone(p.offsets[:min(hw, int64(len(p.offsets)))])
 	next.ledger = p.successor(hw, whole)
 	for _, e := range next.above(-1) {
-		if e.known, e.closed, e.leased = false, false, false; e.last == Live {
+		e.known, e.closed, e.leased = false, false, false
+		if e.last == Live {
 			e.last = Moved
 		}
 	}

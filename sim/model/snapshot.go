@@ -32,13 +32,17 @@ func (p *Partition) OpenTable(s *Snapshot) error {
 	if err := p.keepsSnapshot(s); err != nil {
 		return err
 	}
+
 	p.undo(s)
 	p.forgetSettled()
-	p.open, p.committed, p.low = true, s.Committed, 0
+	p.open = true
+	p.committed = s.Committed
+	p.low = 0
 	for _, o := range s.Ahead {
 		p.mark(o)
 	}
-	p.exact, p.whole = nil, s
+	p.exact = nil
+	p.whole = s
 	return nil
 }
 
@@ -55,7 +59,8 @@ func (p *Partition) forgetSettled() {
 func (p *Partition) onlySettled(s *Snapshot) error {
 	for o := int64(0); o <= s.Committed; o++ {
 		if e := p.of(o); !e.acked && !e.skipped {
-			return Violate("INV-11", "recovered frontier %d covers offset %d, which no client acked", s.Committed, o)
+			return Violate("INV-11", "recovered frontier %d covers offset %d, which no client acked",
+				s.Committed, o)
 		}
 	}
 	for _, o := range s.Ahead {
@@ -75,7 +80,8 @@ func (p *Partition) keepsSnapshot(s *Snapshot) error {
 		invariant, floor = "INV-10", p.exact
 	}
 	if o, lost := p.Missing(floor, s); lost {
-		return Violate(invariant, "offset %d was settled in the persisted state (frontier %d), but the recovered frontier is %d", o, floor.Committed, s.Committed)
+		return Violate(invariant, "offset %d was settled in the persisted state (frontier %d), but the recovered frontier is %d",
+			o, floor.Committed, s.Committed)
 	}
 	return nil
 }
@@ -123,7 +129,8 @@ func (p *Partition) Truncate(n int) {
 	for _, o := range p.taken.Ahead[n:] {
 		p.at(o).known = false
 	}
-	p.taken, p.cut = &Snapshot{Committed: p.taken.Committed, Ahead: p.taken.Ahead[:n], At: p.taken.At}, true
+	p.taken = &Snapshot{Committed: p.taken.Committed, Ahead: p.taken.Ahead[:n], At: p.taken.At}
+	p.cut = true
 }
 
 // Take records that the committer read the settled offsets. They must equal those of the model.
@@ -138,9 +145,11 @@ func (p *Partition) Take(s *Snapshot) error {
 		same = p.of(s.Ahead[i]).settled
 	}
 	if !same {
-		return Violate("INV-07", "the committer took frontier %d with %d ahead, the lease table has %d with %d", s.Committed, len(s.Ahead), p.committed, p.settled)
+		return Violate("INV-07", "the committer took frontier %d with %d ahead, the lease table has %d with %d",
+			s.Committed, len(s.Ahead), p.committed, p.settled)
 	}
-	p.taken, p.cut = s, false
+	p.taken = s
+	p.cut = false
 	return nil
 }
 
@@ -196,13 +205,18 @@ func (p *Partition) Stopping() *Snapshot {
 	return s
 }
 
+// endProcess forgets what lives only in the owner's memory.
 func (p *Partition) endProcess() {
 	for o := range p.leases { // order-free: each offset is independent
 		p.at(o).last = CrashedLeased
 	}
-	p.leases, p.skips = map[int64]Lease{}, map[int64]bool{}
-	p.open, p.tracked = false, false
-	p.taken, p.cut, p.whole = nil, false, nil
+	p.leases = map[int64]Lease{}
+	p.skips = map[int64]bool{}
+	p.open = false
+	p.tracked = false
+	p.taken = nil
+	p.cut = false
+	p.whole = nil
 }
 
 // Drop records that the partition was permanently removed.
@@ -218,10 +232,12 @@ func (p *Partition) Idle() error {
 		return Violate("INV-07", "a lease table was closed with %d leases", len(p.leases))
 	}
 	if len(p.skips) > 0 { // they are not persisted, so the next table would skip them again
-		return Violate("INV-07", "a lease table was closed with %d skipped offsets above its frontier", len(p.skips))
+		return Violate("INV-07", "a lease table was closed with %d skipped offsets above its frontier",
+			len(p.skips))
 	}
 	if !p.IsWritten() {
-		return Violate("INV-10", "a lease table was closed whose frontier is %d with %d ahead, but its files do not hold them", p.committed, p.settled)
+		return Violate("INV-10", "a lease table was closed whose frontier is %d with %d ahead, but its files do not hold them",
+			p.committed, p.settled)
 	}
 	p.Stop()
 	return nil

@@ -71,6 +71,8 @@ func Topic() porcupine.Model {
 	}).ToModel()
 }
 
+// stepTopic returns the states that may follow an operation. Without a response, it may or may not
+// have taken effect.
 func stepTopic(s topicState, in TopicInput, out TopicOutput) (next []any) {
 	able := s.exists
 	if in.Op == TopicCreate {
@@ -81,7 +83,8 @@ func stepTopic(s topicState, in TopicInput, out TopicOutput) (next []any) {
 			next = append(next, to)
 		}
 	}
-	if out.Result == TopicUnknown || out.Result == TopicRefused && !able {
+	rightlyRefused := out.Result == TopicRefused && !able
+	if out.Result == TopicUnknown || rightlyRefused {
 		next = append(next, s)
 	}
 	return next
@@ -97,7 +100,8 @@ func (s topicState) after(in TopicInput, out TopicOutput) (to topicState, ok boo
 		if out.Result == TopicUnknown {
 			return s, true
 		}
-		return topicState{true, out.ID}, s.id == out.ID || s.id == "" && in.Fresh
+		firstSight := s.id == "" && in.Fresh
+		return topicState{true, out.ID}, s.id == out.ID || firstSight
 	}
 	return topicState{true, out.ID}, true
 }
@@ -135,7 +139,9 @@ func (h *TopicHistory) Add(client int, op TopicOp, out TopicOutput, call, ret in
 	if op == TopicCreate || op == TopicPurge {
 		h.returned[out.ID] = true
 	}
-	h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: TopicInput{Op: op}, Call: call, Output: out, Return: ret})
+	h.ops = append(h.ops, porcupine.Operation{
+		ClientId: client, Input: TopicInput{Op: op}, Call: call, Output: out, Return: ret,
+	})
 }
 
 // Crash records that the node crashed at now. Any operation in progress has taken effect by then or
@@ -162,7 +168,8 @@ func (h *TopicHistory) Operations() []porcupine.Operation {
 func (h *TopicHistory) String() string {
 	text := ""
 	for _, op := range h.ops {
-		text += fmt.Sprintf("  %12v … %-12v %s\n", time.Duration(op.Call), time.Duration(op.Return), describeTopic(op.Input.(TopicInput), op.Output.(TopicOutput)))
+		what := describeTopic(op.Input.(TopicInput), op.Output.(TopicOutput))
+		text += fmt.Sprintf("  %12v … %-12v %s\n", time.Duration(op.Call), time.Duration(op.Return), what)
 	}
 	return text
 }

@@ -17,6 +17,18 @@ type Policy struct {
 	Retention     time.Duration
 }
 
+// hasLimit reports whether the topic has a dead-letter topic.
+func (p Policy) hasLimit() bool { return p.MaxDeliveries > 0 }
+
+// exhausts reports whether that many failures send a message to the dead-letter topic.
+func (p Policy) exhausts(failures int) bool { return p.hasLimit() && failures >= p.MaxDeliveries }
+
+// mayExpire reports whether the owner may find a message of that age to be beyond its retention,
+// allowing for its clock's drift and a second of slack.
+func (p Policy) mayExpire(age time.Duration) bool {
+	return p.Retention > 0 && age+time.Second >= p.Retention-drift(p.Retention)
+}
+
 // Time is an instant of true time, with the sums of all steps that wall clocks have made until
 // then in each direction. All are in nanoseconds.
 type Time struct{ True, Forward, Backward int64 }
@@ -37,6 +49,7 @@ type wait struct {
 // driftPPM bounds how much faster or slower than true time a machine's clock runs.
 const driftPPM = 500
 
+// drift bounds the error of a machine's clock over d.
 func drift(d time.Duration) time.Duration { return d/1_000_000*driftPPM + time.Microsecond }
 
 // left returns how much of the wait remains at now.
@@ -63,10 +76,10 @@ type Message struct {
 	stored Time
 	delay  wait
 
-	least    progress // what the owner certainly remembers
-	failures int      // all that it ever had
-	longest  time.Duration
-	dueBy    int64 // true time at which all its waits are over, unless a wall clock was set back
+	least    progress      // what the owner certainly remembers
+	failures int           // all that it ever had
+	longest  time.Duration // its longest delay or pause
+	dueBy    int64         // true time at which all its waits are over, unless a wall clock was set back
 	leases   int
 	leasedAt int64 // true time of its latest lease
 	// why it may be waiting for the dead-letter topic
@@ -94,9 +107,15 @@ func (m *Message) MayLoseText() { m.texts = append(slices.Clip(m.texts), "") }
 
 func (m *Message) mayDie() bool { return m.exhausted || m.rejected || m.outlasting }
 
+// maxAge returns the greatest age that the owner's wall clock may give the message.
+func (m *Message) maxAge(now Time) time.Duration {
+	return time.Duration(now.True - m.stored.True + now.Forward - m.stored.Forward)
+}
+
 // waitsFor records that a wait of at most d begins at the true time from.
 func (m *Message) waitsFor(from int64, d time.Duration) {
-	m.longest, m.dueBy = max(m.longest, d), max(m.dueBy, from+int64(d+drift(d)))
+	m.longest = max(m.longest, d)
+	m.dueBy = max(m.dueBy, from+int64(d+drift(d)))
 }
 
 // change is a step of a message's progress that a crash may still undo.
@@ -137,12 +156,12 @@ func (p *Partition) SetPolicy(policy Policy) {
 	p.policy = policy
 	for i := range p.messages {
 		m := &p.messages[i]
-		m.exhausted = m.exhausted || policy.MaxDeliveries > 0 && m.failures >= policy.MaxDeliveries
-		m.least.doomed = m.least.doomed && policy.MaxDeliveries > 0
+		m.exhausted = m.exhausted || policy.exhausts(m.failures)
+		m.least.doomed = m.least.doomed && policy.hasLimit()
 	}
 	for i := range p.changes {
 		before := &p.changes[i].before
-		before.doomed = before.doomed && policy.MaxDeliveries > 0
+		before.doomed = before.doomed && policy.hasLimit()
 	}
 }
 
@@ -161,7 +180,9 @@ func (p *Partition) Message(offset int64) *Message {
 // most until delay has passed since the true time latest.
 func (p *Partition) Store(offset int64, from Time, early time.Duration, latest int64, delay time.Duration) {
 	m := p.Message(offset)
-	m.known, m.stored, m.delay = true, from, wait{from, early}
+	m.known = true
+	m.stored = from
+	m.delay = wait{from, early}
 	m.waitsFor(latest, delay)
 }
 
@@ -177,15 +198,20 @@ func (p *Partition) Early(offset int64, now Time) (forward bool, err error) {
 	m := p.Message(offset)
 	switch limit := p.policy.MaxDeliveries; {
 	case m.least.settled:
-		return false, Violate("RTY-08", "offset %d is leased again, although it was settled before the ack window", offset)
+		return false, Violate("RTY-08", "offset %d is leased again, although it was settled before the ack window",
+			offset)
 	case m.delay.runs(now):
-		return false, Violate("RTY-05", "offset %d is leased %v before the end of its delay", offset, m.delay.left(now))
+		return false, Violate("RTY-05", "offset %d is leased %v before the end of its delay",
+			offset, m.delay.left(now))
 	case m.least.pause.runs(now):
-		return false, Violate("RTY-06", "offset %d is leased %v before the end of its pause of %v", offset, m.least.pause.left(now), m.least.pause.length)
+		return false, Violate("RTY-06", "offset %d is leased %v before the end of its pause of %v",
+			offset, m.least.pause.left(now), m.least.pause.length)
 	case limit > 0 && m.least.failures >= limit:
-		return false, Violate("RTY-09", "offset %d is leased after %d failures, but max_deliveries is %d", offset, m.least.failures, limit)
+		return false, Violate("RTY-09", "offset %d is leased after %d failures, but max_deliveries is %d",
+			offset, m.least.failures, limit)
 	case m.least.doomed:
-		return false, Violate("RTY-09", "offset %d is leased, although it must go to the dead-letter topic", offset)
+		return false, Violate("RTY-09", "offset %d is leased, although it must go to the dead-letter topic",
+			offset)
 	}
 	return m.delay.left(now) > 0 || m.least.pause.left(now) > 0, nil
 }
@@ -201,46 +227,64 @@ func (p *Partition) step(offset, now int64) *Message {
 func (p *Partition) Fail(offset int64, r Retry, now Time) {
 	m := p.Message(offset)
 	m.failures++
-	low, high := r.Pause, r.Pause
-	if n := len(p.policy.Backoff); !r.HasPause && n > 0 {
-		possible := p.policy.Backoff[min(m.least.failures, n-1):min(m.failures, n)]
-		low, high = slices.Min(possible), slices.Max(possible)*11/10
-	}
+	shortest, longest := p.pauseBounds(m, r)
 	lapsed := p.mayLapse(m, now)
-	m.waitsFor(now.True, high)
+	m.waitsFor(now.True, longest)
+
+	// Without a dead-letter topic, a message never dies.
 	doomed := false
-	if limit, keep := p.policy.MaxDeliveries, p.policy.Retention; limit > 0 {
-		age := time.Duration(now.True - m.stored.True + now.Forward - m.stored.Forward)
-		m.exhausted, m.rejected = m.exhausted || m.failures >= limit, m.rejected || r.Reject
-		m.outlasting = m.outlasting || keep > 0 && high > 0 && age+high+time.Second >= keep-drift(keep)
-		doomed = r.Reject || keep > 0 && low >= keep
+	if p.policy.hasLimit() {
+		keep := p.policy.Retention
+		m.exhausted = m.exhausted || p.policy.exhausts(m.failures)
+		m.rejected = m.rejected || r.Reject
+		mayOutlast := longest > 0 && p.policy.mayExpire(m.maxAge(now)+longest)
+		m.outlasting = m.outlasting || mayOutlast
+		mustOutlast := keep > 0 && shortest >= keep
+		doomed = r.Reject || mustOutlast
 	}
-	if r.Reject || p.policy.MaxDeliveries > 0 && m.mayDie() {
-		low = 0 // a dying message has no pause, should it be revived
+	if r.Reject || (p.policy.hasLimit() && m.mayDie()) {
+		shortest = 0 // a dying message has no pause, should it be revived
 	}
+
 	p.step(offset, now.True)
-	m.least = progress{failures: m.least.failures + 1, pause: wait{now, low}, lapsed: lapsed, doomed: doomed}
-	m.least.lastText, m.texts = len(m.texts), append(slices.Clip(m.texts), r.Error)
-	limit := p.policy.MaxDeliveries
-	if dies := doomed || limit > 0 && m.least.failures >= limit; !dies {
+	m.least = progress{
+		failures: m.least.failures + 1,
+		pause:    wait{now, shortest},
+		lapsed:   lapsed,
+		doomed:   doomed,
+		lastText: len(m.texts),
+	}
+	// Clip, because a successor's model shares the array.
+	m.texts = append(slices.Clip(m.texts), r.Error)
+	if !doomed && !p.policy.exhausts(m.least.failures) {
 		m.MayLoseText()
 	}
+}
+
+// pauseBounds returns the bounds on the pause after m's latest failure. The owner's count of
+// failures is known only within bounds, so any of several backoff steps may apply, with up to a
+// tenth added.
+func (p *Partition) pauseBounds(m *Message, r Retry) (shortest, longest time.Duration) {
+	n := len(p.policy.Backoff)
+	if r.HasPause || n == 0 {
+		return r.Pause, r.Pause
+	}
+	possible := p.policy.Backoff[min(m.least.failures, n-1):min(m.failures, n)]
+	return slices.Min(possible), slices.Max(possible) * 11 / 10
 }
 
 // Pause records a release with a delay, which is no failure.
 func (p *Partition) Pause(offset int64, d time.Duration, now Time) {
 	m := p.step(offset, now.True)
 	m.waitsFor(now.True, d)
-	m.least.pause, m.least.lapsed = wait{now, d}, false
+	m.least.pause = wait{now, d}
+	m.least.lapsed = false
 }
 
 // mayLapse reports whether a message may have been rescheduled beyond its retention before now.
 // With a dead-letter topic, retention waits for it all the same.
 func (p *Partition) mayLapse(m *Message, now Time) bool {
-	keep := p.policy.Retention
-	age := time.Duration(now.True - m.stored.True + now.Forward - m.stored.Forward)
-	lapses := p.policy.MaxDeliveries == 0 && keep > 0
-	return lapses && m.leases > 1 && age+time.Second >= keep-drift(keep)
+	return !p.policy.hasLimit() && m.leases > 1 && p.policy.mayExpire(m.maxAge(now))
 }
 
 // Offered records that an offset was leased at the true time now.
@@ -266,7 +310,8 @@ func (p *Partition) Stranded(offset int64, keep time.Duration, now Time) (lapsed
 	if lapsed {
 		return true, nil
 	}
-	return false, Violate("RTY-03", "retention removed offset %d, which was due %v from now and has not been delivered since",
+	return false, Violate("RTY-03",
+		"retention removed offset %d, which was due %v from now and has not been delivered since",
 		offset, w.left(now))
 }
 
@@ -290,7 +335,8 @@ func (p *Partition) IsSettledForGood(offset int64) bool { return p.Message(offse
 // it has been dead-lettered.
 func (p *Partition) Discard(offset int64) {
 	e := p.at(offset)
-	e.skipped, e.closed = true, true
+	e.skipped = true
+	e.closed = true
 }
 
 // WasDiscarded reports whether an offset was ever settled without an ack.
@@ -299,7 +345,9 @@ func (p *Partition) WasDiscarded(offset int64) bool { return p.of(offset).skippe
 // isOpen reports whether an offset is certainly not settled.
 func (p *Partition) isOpen(offset int64) bool {
 	e := p.of(offset)
-	return !p.IsSettled(offset) && (e.leased || !e.acked && !e.skipped)
+	// A crash may or may not have undone an earlier settlement, unless a new lease shows that it did.
+	neverSettled := !e.acked && !e.skipped
+	return !p.IsSettled(offset) && (e.leased || neverSettled)
 }
 
 // Follow records the frontier that the owner reports. It may lag, but everything up to it must be
@@ -321,13 +369,21 @@ func (p *Partition) Follow(committed int64) error {
 // since which it has been. It returns false if there is none, or the leases are at their cap.
 func (p *Partition) Due(maxInFlight int, now Time) (offset, since int64, ok bool) {
 	since = now.True
-	for o := p.committed + 1; o < min(p.HW, int64(len(p.messages))) && len(p.leases) < maxInFlight; o++ {
+	if len(p.leases) >= maxInFlight {
+		return 0, since, false
+	}
+	for o := p.committed + 1; o < min(p.HW, int64(len(p.messages))); o++ {
 		m := &p.messages[o]
 		at := m.dueBy
 		if m.longest > 0 {
-			at += now.Backward - m.stored.Backward
+			at += now.Backward - m.stored.Backward // a clock that was set back prolongs a wait
 		}
-		if at < since && m.known && p.isOpen(o) && !p.occupied(o) && (p.policy.MaxDeliveries == 0 || !m.mayDie()) {
+		if at >= since {
+			continue
+		}
+		available := m.known && p.isOpen(o) && !p.occupied(o)
+		dying := p.policy.hasLimit() && m.mayDie()
+		if available && !dying {
 			offset, since, ok = o, at, true
 		}
 	}
@@ -349,7 +405,8 @@ func (p *Partition) MayOffer(maxInFlight int, now Time) (n int) {
 func (p *Partition) Busy(now Time) (until int64, dying bool) {
 	for o := p.committed + 1; o < int64(len(p.messages)); o++ {
 		if m := &p.messages[o]; !p.IsSettled(o) {
-			until, dying = max(until, m.dueBy+now.Backward-m.stored.Backward), dying || m.mayDie()
+			until = max(until, m.dueBy+now.Backward-m.stored.Backward)
+			dying = dying || m.mayDie()
 		}
 	}
 	return until, dying
@@ -366,17 +423,22 @@ func (p *Partition) Touched() (n int) {
 }
 
 // BeginWrite records that the owner has read its ledger in order to write it.
-func (p *Partition) BeginWrite() { p.reading, p.writing = len(p.changes), true }
+func (p *Partition) BeginWrite() {
+	p.reading = len(p.changes)
+	p.writing = true
+}
 
 // EndWrite records the success of that write at the true time now.
 func (p *Partition) EndWrite(synced bool, now int64) {
 	for i := range p.changes[:p.reading] {
 		if c := &p.changes[i]; !c.written {
-			c.written, c.at = true, now
+			c.written = true
+			c.at = now
 		}
 	}
 	if synced {
-		p.changes, p.flushing, p.syncing = p.changes[p.reading:], 0, false
+		p.changes = p.changes[p.reading:]
+		p.flushing, p.syncing = 0, false
 	}
 	p.reading, p.writing = 0, false
 }
@@ -391,8 +453,16 @@ func (p *Partition) BeginSync() {
 
 // EndSync records the success of that sync.
 func (p *Partition) EndSync() {
-	p.changes, p.reading = p.changes[p.flushing:], max(p.reading-p.flushing, 0)
+	p.dropDurable(p.flushing)
 	p.flushing, p.syncing = 0, false
+}
+
+// dropDurable forgets the oldest n changes, which no crash can undo any more, and adjusts the
+// counts that refer to the list.
+func (l *ledger) dropDurable(n int) {
+	l.changes = l.changes[n:]
+	l.reading = max(l.reading-n, 0)
+	l.flushing = max(l.flushing-n, 0)
 }
 
 // Unsaved returns the true times of the current process's oldest step that is not written, and of
@@ -413,8 +483,8 @@ func (p *Partition) Inherits() bool { return len(p.changes) > 0 && p.changes[0].
 
 // InheritanceSynced records that those steps are durable.
 func (p *Partition) InheritanceSynced() {
-	for ; p.Inherits(); p.reading = max(p.reading-1, 0) {
-		p.changes, p.flushing = p.changes[1:], max(p.flushing-1, 0)
+	for p.Inherits() {
+		p.dropDurable(1)
 	}
 }
 
@@ -428,22 +498,26 @@ func (p *Partition) undoChanges(power bool) {
 		case c.written && (p.writing || p.syncing):
 			cause = "crash during a write of the journal"
 		case c.written:
-			p.changes[i].at = 0
+			p.changes[i].at = 0 // it survives in the page cache, and the next process inherits it
 			continue
 		}
 		m := p.Message(c.offset)
-		m.least, m.Undone, p.changes = c.before, cause, p.changes[:i]
+		m.least = c.before
+		m.Undone = cause
+		p.changes = p.changes[:i]
 	}
-	p.reading, p.writing, p.flushing, p.syncing = 0, false, 0, false
+	p.reading, p.writing = 0, false
+	p.flushing, p.syncing = 0, false
 }
 
 // successor returns the ledger of the next owner, which has the records below hw. Unless whole is
 // set, it may have an arbitrarily old one.
 func (l *ledger) successor(hw int64, whole bool) ledger {
 	next := ledger{messages: slices.Clone(l.messages[:min(hw, int64(len(l.messages)))])}
-	for i := range next.messages {
-		if m := &next.messages[i]; !whole {
-			m.least, m.Undone = progress{}, "copy promoted"
+	if !whole {
+		for i := range next.messages {
+			next.messages[i].least = progress{}
+			next.messages[i].Undone = "copy promoted"
 		}
 	}
 	return next
