@@ -115,8 +115,8 @@ func (d *Disk) choose(c Chooser) *choice {
 	return ch
 }
 
-// cleanSectorsOnly fills in a choice's files when every dirty sector is marked clean, meaning that no
-// sync will write its cached contents.
+// cleanSectorsOnly fills in a choice's files when every dirty sector is marked clean, meaning that
+// no sync will write its cached contents.
 func (d *Disk) cleanSectorsOnly(ch *choice) {
 	for _, n := range ch.space.nodes {
 		if n.unsynced() {

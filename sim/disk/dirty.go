@@ -115,8 +115,8 @@ func (s *dirtySector) shorten(p Personality) {
 	}
 }
 
-// makeDurable makes version v durable and drops the older ones. It reports whether the sector is still
-// dirty.
+// makeDurable makes version v durable and drops the older ones. It reports whether the sector is
+// still dirty.
 func (s *dirtySector) makeDurable(n *inode, v int) bool {
 	switch {
 	case v == 0:

@@ -77,10 +77,10 @@
 //   - Space taken by directories and names; a removed file frees its space at once.
 //   - A write cache in the device that a sync does not reach, except through LoseWrite.
 //
-// To bound memory, some unsynced state becomes durable early. Beyond 256 name operations, the oldest
-// become durable. Beyond 12 size changes of one file, adjacent extensions merge or the oldest
-// change becomes durable. Beyond 6 versions of a sector, intermediate ones are dropped. These
-// limits only remove outcomes; they never add any.
+// To bound memory, some unsynced state becomes durable early. Beyond 256 name operations, the
+// oldest become durable. Beyond 12 size changes of one file, adjacent extensions merge or the
+// oldest change becomes durable. Beyond 6 versions of a sector, intermediate ones are dropped.
+// These limits only remove outcomes; they never add any.
 //
 // # Representation
 //

@@ -345,7 +345,8 @@ func (p *Partition) WasDiscarded(offset int64) bool { return p.of(offset).skippe
 // isOpen reports whether an offset is certainly not settled.
 func (p *Partition) isOpen(offset int64) bool {
 	e := p.of(offset)
-	// A crash may or may not have undone an earlier settlement, unless a new lease shows that it did.
+	// A crash may or may not have undone an earlier settlement, unless a new lease shows that it
+	// did.
 	neverSettled := !e.acked && !e.skipped
 	return !p.IsSettled(offset) && (e.leased || neverSettled)
 }

@@ -28,8 +28,8 @@ func parseTests(value string) (pkg string, tests []string, err error) {
 
 var (
 	failedTest = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
-	// failureReason matches the first line of a test failure that gives the reason, skipping testify's stack
-	// frames.
+	// failureReason matches the first line of a test failure that gives the reason, skipping
+	// testify's stack frames.
 	failureReason = regexp.MustCompile(`(?m)^\s+(?:Error:|Messages:)?\s*((?:[A-Z]+-\d+|Not equal|"?\S).*)$`)
 )
 

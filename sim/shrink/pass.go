@@ -294,7 +294,8 @@ func (s *search) otherTails() error {
 	}
 }
 
-// zeroByKind zeroes all choices made by one function, such as all sync latencies or all scheduler picks.
+// zeroByKind zeroes all choices made by one function, such as all sync latencies or all scheduler
+// picks.
 func (s *search) zeroByKind() error {
 	if s.Label == nil {
 		return nil
