@@ -114,7 +114,7 @@ func users(ctx context.Context, c *client.Client, prefix string) error {
 func topics(ctx context.Context, c *client.Client, prefix string) (acked []string, err error) {
 	kept, gone := prefix+"-kept", prefix+"-gone"
 	for _, topic := range []string{kept, gone} {
-		spec := client.TopicSpec{Name: topic}
+		spec := client.TopicSpec{Name: topic, Partitions: 3}
 		if topic == trackedTopic {
 			if _, err := c.CreateTopic(ctx, client.TopicSpec{Name: deadLetters}); err != nil {
 				return nil, err
@@ -149,11 +149,9 @@ func topics(ctx context.Context, c *client.Client, prefix string) (acked []strin
 			return nil, err
 		}
 		acked = append(acked, string(m.Payload))
-		if len(acked) == 1 {
-			// A partition's first write of consumer state is synced at once. Let it pass, so that
-			// the other acks depend on a later writeout.
-			sleepAwake(3 * tick)
-		}
+		// A partition's first write of consumer state is synced at once. Let each ack have its own
+		// write. There are more acks than partitions, so one depends on a later writeout.
+		sleepAwake(3 * tick)
 	}
 	// The changes below provide crash points at which only the committer's regular writeout can
 	// have made these acks durable.
