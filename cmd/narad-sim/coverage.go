@@ -118,7 +118,8 @@ func faultTable(s sim.Stats) string {
 		fmt.Fprintln(t)
 	}
 	t.Flush()
-	return fmt.Sprintf("\nfaults by file type and call: hit counts, blank where the fault cannot occur (%d of %d never)\n%s", never, cells, b.String())
+	return fmt.Sprintf("\nfaults by file type and call: hit counts, blank where the fault cannot occur (%d of %d never)\n%s",
+		never, cells, b.String())
 }
 
 // pointTable shows the events at each named point.
@@ -146,10 +147,12 @@ func pointTable(s sim.Stats) string {
 		} else if p.Switched == 0 || p.Crashed[sim.ProcessCrash]+p.Crashed[sim.PowerFailure] == 0 {
 			uncut++
 		}
-		fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t  %s\n", p.Passed, p.Switched, p.Lingered, p.Crashed[sim.ProcessCrash], p.Crashed[sim.PowerFailure], name)
+		fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t  %s\n",
+			p.Passed, p.Switched, p.Lingered, p.Crashed[sim.ProcessCrash], p.Crashed[sim.PowerFailure], name)
 	}
 	t.Flush()
-	return fmt.Sprintf("\nnamed points: preemptions, delays and crashes at each (%d of %d never reached, %d more unreachable here, %d never preempted or never crashed)\n%s", never, len(names), beyond, uncut, b.String())
+	return fmt.Sprintf("\nnamed points: preemptions, delays and crashes at each (%d of %d never reached, %d more unreachable here, %d never preempted or never crashed)\n%s",
+		never, len(names), beyond, uncut, b.String())
 }
 
 // excuseTable shows how often the checkers tolerated each deviation, and the closest call for each
@@ -178,7 +181,8 @@ func pairTable(s workload.Summary) string {
 	}
 	var b strings.Builder
 	all := workload.Pairs()
-	fmt.Fprintf(&b, "\nfeature × fault pairs in cluster runs: %d of %d never met\n", len(all)-len(s.Pairs), len(all))
+	fmt.Fprintf(&b, "\nfeature × fault pairs in cluster runs: %d of %d never met\n",
+		len(all)-len(s.Pairs), len(all))
 	last := ""
 	for _, p := range all {
 		switch {

@@ -62,19 +62,27 @@ func (f *crashFlags) register(set *pflag.FlagSet) {
 	c := &f.config
 	set.StringVar(&c.Workload, "workload", "", "`command` that writes to the store and exits")
 	set.StringVar(&c.Check, "check", "", "`command` that recovers the store and exits with 0 if it is intact")
-	set.StringVar(&c.Setup, "setup", "", "`command` that runs before the workload; what it writes is never lost")
-	set.StringVar((*string)(&c.Model), "model", string(crash.POSIX), "what a power loss can undo: posix (anything not synced) or ext4")
-	set.StringSliceVar(&f.faults, "faults", nil, "also run the workload with these `errors`: fsync (one fails), full (the disk fills up)")
-	set.IntVar(&c.FaultRuns, "fault-runs", crash.DefaultFaultRuns, "runs per fault, each failing a different call")
+	set.StringVar(&c.Setup, "setup", "",
+		"`command` that runs before the workload; what it writes is never lost")
+	set.StringVar((*string)(&c.Model), "model", string(crash.POSIX),
+		"what a power loss can undo: posix (anything not synced) or ext4")
+	set.StringSliceVar(&f.faults, "faults", nil,
+		"also run the workload with these `errors`: fsync (one fails), full (the disk fills up)")
+	set.IntVar(&c.FaultRuns, "fault-runs", crash.DefaultFaultRuns,
+		"runs per fault, each failing a different call")
 	set.DurationVar(&c.Budget, "time", crash.DefaultBudget, "time budget for checking states")
 	set.IntVar(&c.MaxStates, "states", 0, "stop after this many states (default: no limit)")
-	set.IntVar(&c.MaxFailures, "max-failures", crash.DefaultMaxFailures, "stop after this many distinct failures")
-	set.DurationVar(&c.CheckTimeout, "check-timeout", crash.DefaultCheckTimeout, "a check that takes longer has failed")
-	set.DurationVar(&c.WorkloadTimeout, "workload-timeout", crash.DefaultWorkloadTimeout, "give up if the workload takes longer")
+	set.IntVar(&c.MaxFailures, "max-failures", crash.DefaultMaxFailures,
+		"stop after this many distinct failures")
+	set.DurationVar(&c.CheckTimeout, "check-timeout", crash.DefaultCheckTimeout,
+		"a check that takes longer has failed")
+	set.DurationVar(&c.WorkloadTimeout, "workload-timeout", crash.DefaultWorkloadTimeout,
+		"give up if the workload takes longer")
 	set.IntVar(&c.Jobs, "jobs", 0, "checks to run in parallel, numbered by $CRASH_JOB (default: all cores)")
 	set.Uint64Var(&c.Seed, "seed", 0, "seed for the order and sampling of states")
 	set.StringVar(&c.Out, "out", "", "save failing states in `dir` (default: a new temporary directory)")
-	set.StringVar(&c.Scratch, "scratch", "", "run the commands below `dir` (default: /dev/shm if it has room, or $TMPDIR)")
+	set.StringVar(&c.Scratch, "scratch", "",
+		"run the commands below `dir` (default: /dev/shm if it has room, or $TMPDIR)")
 	set.BoolVar(&f.json, "json", false, "print the result as JSON")
 	set.StringVar(&f.report, "report", "", "write an HTML report to `file`")
 	set.StringVar(&f.replay, "replay", "", "run the check again on the failure saved in `dir`")

@@ -32,18 +32,25 @@ type failureFlags struct {
 
 func (f *failureFlags) register(set *pflag.FlagSet) {
 	set.StringVar(&f.plan, "plan", "", "replay the plan in `file` instead of a seed")
-	set.BoolVar(&f.shrink, "shrink", false, "with --seed or --plan: search for a smaller run with the same failure")
+	set.BoolVar(&f.shrink, "shrink", false,
+		"with --seed or --plan: search for a smaller run with the same failure")
 	set.StringVarP(&f.out, "output", "o", "", "with --shrink: write the plan to `file` (default: seed-N.json)")
 	set.DurationVar(&f.budget, "budget", 5*time.Minute, "with --shrink: time limit; 30s when --mutant searches")
 	set.IntVar(&f.runs, "runs", 20_000, "with --shrink: maximum number of runs")
-	set.StringVar(&f.regression, "regression", "", "with --shrink or --plan: add the plan and a regression test to the package in `dir`")
-	set.DurationVar(&f.until, "until", 0, "with --seed or --plan: stop at this virtual time and print every node's and task's state")
+	set.StringVar(&f.regression, "regression", "",
+		"with --shrink or --plan: add the plan and a regression test to the package in `dir`")
+	set.DurationVar(&f.until, "until", 0,
+		"with --seed or --plan: stop at this virtual time and print every node's and task's state")
 	set.BoolVar(&f.explain, "explain", false, "with --seed or --plan: print the events that led to the failure")
-	set.IntVar(&f.neighbours, "neighbours", 0, "with --seed or --plan: vary `n` decisions one at a time and print those the failure depends on")
+	set.IntVar(&f.neighbours, "neighbours", 0,
+		"with --seed or --plan: vary `n` decisions one at a time and print those the failure depends on")
 	set.StringVar(&f.report, "report", "", "with --seed, --plan or --mutant: write an HTML report to `file`")
 }
 
-// check rejects invalid flag combinations.
+// shows reports whether the flags ask for a view of the run: a report, an explanation or a state.
+func (f *failureFlags) shows() bool { return f.report != "" || f.explain || f.until != 0 }
+
+// check rejects invalid flag combinations. single reports whether other flags select one run.
 func (f *failureFlags) check(single bool) error {
 	if f.plan != "" {
 		if single {
@@ -51,9 +58,10 @@ func (f *failureFlags) check(single bool) error {
 		}
 		single = true
 	}
-	wants := f.shrink || f.regression != "" || f.until != 0 || f.explain || f.neighbours != 0 || f.report != "" || f.out != ""
+	writes := f.shrink || f.regression != "" || f.out != ""
+	analyses := writes || f.shows() || f.neighbours != 0
 	switch {
-	case wants && !single:
+	case analyses && !single:
 		return errors.New("--shrink, -o, --regression, --until, --explain, --neighbours and --report require --seed, --plan or --mutant")
 	case f.out != "" && !f.shrink:
 		return errors.New("-o requires --shrink")
@@ -86,16 +94,19 @@ func (f *flags) loadCase() (workload.Case, error) {
 
 // single runs and analyses one case, and returns the exit status.
 func single(f flags) int {
-	start, a := time.Now(), f.failure
+	start := time.Now()
+	a := f.failure
 	c, err := f.loadCase()
 	if err != nil {
 		return cannotRun(err)
 	}
 	if c.Mutant != "" && c.Mutant != planted {
-		fmt.Fprintf(os.Stderr, "note: this plan failed with -mutant %s; without that, it is a different run\n", c.Mutant)
+		fmt.Fprintf(os.Stderr, "note: this plan failed with -mutant %s; without that, it is a different run\n",
+			c.Mutant)
 	}
 	c.Mutant = planted
-	shows := a.report != "" || a.explain || a.until != 0
+
+	// First the steps that change the case or write files.
 	next := f.replayLine()
 	switch {
 	case a.shrink:
@@ -103,16 +114,18 @@ func single(f flags) int {
 		next = replayPlan(planPath(c, a))
 	case a.neighbours > 0:
 		err = neighbours(c, a.neighbours)
-	case !shows && a.regression == "":
+	case !a.shows() && a.regression == "":
 		return replay(f, c)
 	}
 	if err == nil && a.regression != "" {
 		err = writeRegression(c, a.regression)
 	}
+
+	// Then run the resulting case once more, for the view and the verdict.
 	var r workload.Result
 	switch {
 	case err != nil:
-	case shows:
+	case a.shows():
 		r, err = show(c, a, f.mutant.String())
 	default:
 		r = workload.Run(c.Options())
@@ -120,9 +133,11 @@ func single(f flags) int {
 	if err != nil {
 		return cannotRun(err)
 	}
+
 	v := verdict{what: fmt.Sprintf("seed %d", c.Seed), took: f.searched + time.Since(start)}
 	if a.until != 0 && errors.Is(r.Err, sim.ErrTime) {
-		v.what, r.Err = fmt.Sprintf("%s until %v", v.what, a.until), nil
+		v.what = fmt.Sprintf("%s until %v", v.what, a.until)
+		r.Err = nil // --until is implemented as the run's time limit
 	}
 	if r.Err == nil {
 		fmt.Print(checkTable(r.Checks.All()))

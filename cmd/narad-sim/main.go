@@ -47,12 +47,12 @@ func main() { os.Exit(execute(os.Args[1:])) }
 type flags struct {
 	campaign workload.Campaign
 	seed     uint64
-	single   bool
+	single   bool // --seed or --plan: one run instead of a campaign
 	quiet    bool
 	json     bool
 	hashes   bool
 	tables   bool
-	cpu      string
+	cpu      string // --cpuprofile
 	goals    string
 	resume   string
 	shard    shard
@@ -67,8 +67,10 @@ type flags struct {
 }
 
 func (f *flags) register(set *pflag.FlagSet) {
-	set.StringVar((*string)(&f.campaign.Profile), "profile", string(workload.NodeProfile), "workload profile; see the list above")
-	set.StringVar(&f.mutantName, "mutant", "", "plant the bug `name`; without --seed or --plan, also find, shrink and explain it")
+	set.StringVar((*string)(&f.campaign.Profile), "profile", string(workload.NodeProfile),
+		"workload profile; see the list above")
+	set.StringVar(&f.mutantName, "mutant", "",
+		"plant the bug `name`; without --seed or --plan, also find, shrink and explain it")
 	set.IntVar(&f.campaign.Seeds, "seeds", defaultSeeds, "number of seeds to run")
 	set.Uint64Var(&f.campaign.First, "first", 1, "first seed")
 	set.IntVar(&f.campaign.Workers, "workers", 0, "seeds to run in parallel (default: all cores)")
@@ -76,11 +78,14 @@ func (f *flags) register(set *pflag.FlagSet) {
 	set.BoolVar(&f.campaign.FailFast, "failfast", false, "start no new seeds after the first failure")
 	set.BoolVar(&f.hashes, "hashes", false, "print only each seed and its trace hash")
 	set.BoolVar(&f.json, "json", false, "print the summary as JSON")
-	set.BoolVar(&f.tables, "tables", false, "print all statistics: totals, coverage goals, faults and named points")
-	set.StringVar(&f.goals, "goals", goalsAuto, "fail on unreached coverage goals: auto (for the default seeds), require or ignore")
+	set.BoolVar(&f.tables, "tables", false,
+		"print all statistics: totals, coverage goals, faults and named points")
+	set.StringVar(&f.goals, "goals", goalsAuto,
+		"fail on unreached coverage goals: auto (for the default seeds), require or ignore")
 	set.StringVar(&f.cpu, "cpuprofile", "", "write a CPU profile of the campaign to `file`")
 	set.StringVar(&f.resume, "resume", "", "record passing seeds in `file`, and skip those already there")
-	set.Var(&f.shard, "shard", "run part `k/n` of the seeds, for k from 1 to n, and write JSON and JUnit XML for narad-sim merge")
+	set.Var(&f.shard, "shard",
+		"run part `k/n` of the seeds, for k from 1 to n, and write JSON and JUnit XML for narad-sim merge")
 	set.StringVar(&f.out, "out", "shards", "with --shard: the `directory` for the results")
 	set.Uint64Var(&f.seed, "seed", 0, "replay a single seed with its event log")
 	set.BoolVar(&f.quiet, "quiet", false, "with --seed: omit the event log")
@@ -97,7 +102,10 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 		return err
 	}
 	f.single = set.Changed("seed") || f.failure.plan != ""
-	f.campaign.Sample = !slices.ContainsFunc([]string{"profile", "seeds", "first", "shard", "resume", "hashes"}, set.Changed)
+	// Other profiles are sampled only if the user has not chosen what to run.
+	choosesRuns := []string{"profile", "seeds", "first", "shard", "resume", "hashes"}
+	f.campaign.Sample = !slices.ContainsFunc(choosesRuns, set.Changed)
+
 	switch {
 	case f.shard.Of > 0 && (f.single || f.resume != "" || f.hashes):
 		return errors.New("--shard cannot be combined with --seed, --plan, --resume or --hashes")
@@ -118,6 +126,7 @@ func (f *flags) validate(set *pflag.FlagSet) error {
 func (f *flags) run() int {
 	switch {
 	case f.mutant.Name != planted:
+		// The mutated binary gets the same flags. There the names are equal, so it does the work.
 		return runMutated(f.mutant, f.forward)
 	case f.hunt:
 		return hunt(*f)
@@ -137,10 +146,11 @@ func replay(f flags, c workload.Case) int {
 	start := time.Now()
 	r := workload.Run(o)
 	r.Real = time.Since(start)
-	fmt.Fprintf(out, "\nseed %d, hash %016x, %v simulated in %v, %d steps\n", r.Seed, r.Hash, r.Simulated.Round(time.Millisecond), r.Real.Round(time.Millisecond), r.Stats.Steps)
+	fmt.Fprintf(out, "\nseed %d, hash %016x, %v simulated in %v, %d steps\n",
+		r.Seed, r.Hash, r.Simulated.Round(time.Millisecond), r.Real.Round(time.Millisecond), r.Stats.Steps)
 	v := verdict{what: fmt.Sprintf("seed %d", r.Seed), took: r.Real}
 	if r.Err != nil {
-		v.failures, v.next = []string{r.Err.Error()}, f.replayLine()+" -explain"
+		v.fail(f.replayLine()+" -explain", r.Err.Error())
 	} else {
 		fmt.Fprint(out, checkTable(r.Checks.All()))
 	}
@@ -176,6 +186,7 @@ func tuneGC(workers int) {
 	}
 }
 
+// campaign runs many seeds and returns the exit status.
 func campaign(f flags) int {
 	tuneGC(workers(f.campaign))
 	if f.cpu != "" {
@@ -185,6 +196,8 @@ func campaign(f flags) int {
 		}
 		defer stop()
 	}
+
+	// The shard file, the journal and the progress bar are optional. Their methods accept nil.
 	var results *shardFile
 	if f.shard.Of > 0 {
 		var err error
@@ -205,6 +218,7 @@ func campaign(f flags) int {
 	if !f.json && !f.hashes {
 		p = newProgress(f.campaign.Runs()-f.campaign.Earlier(), "seeds")
 	}
+
 	var failed int
 	var simulated time.Duration
 	ctx, stop := untilInterrupt()
@@ -235,6 +249,8 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 	for _, r := range s.Diverged[:min(len(s.Diverged), 3)] {
 		fmt.Fprint(os.Stderr, divergence(r.Seed, r.Profile))
 	}
+
+	// Only a whole campaign can be expected to reach every goal.
 	var missed []string
 	if !s.Stopped && f.shard.Of == 0 && goalsRequired(f.goals, f.campaign) {
 		missed = ids(check.Unreached(s.Total.Goals, scopeOf(f.campaign)))
@@ -243,14 +259,20 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 	switch {
 	case f.json:
 		json.NewEncoder(os.Stdout).Encode(summaryJSON(s))
-		return v.write(os.Stderr)
+		return v.write(os.Stderr) // standard output is for programs to read
 	case f.hashes:
 		slices.Sort(hashes) // runs finish in any order
 		fmt.Println(strings.Join(hashes, "\n"))
 		return v.write(os.Stderr)
 	case f.tables:
-		fmt.Print(table(s, f.campaign), goalTable(s.Total.Goals, scopeOf(f.campaign)), faultTable(s.Total.Stats), pointTable(s.Total.Stats),
-			excuseTable(s.Total), pairTable(s), "\n")
+		fmt.Print(
+			table(s, f.campaign),
+			goalTable(s.Total.Goals, scopeOf(f.campaign)),
+			faultTable(s.Total.Stats),
+			pointTable(s.Total.Stats),
+			excuseTable(s.Total),
+			pairTable(s),
+			"\n")
 	default:
 		fmt.Print(summaryLine(s))
 	}
@@ -282,10 +304,12 @@ func failure(r workload.Result, p workload.Profile) string {
 	return fmt.Sprintf("seed %d FAILED: %v\nreproduce: %s\n", r.Seed, r.Err, reproduce(r.Seed, p))
 }
 
+// reproduce returns the command that replays a seed.
 func reproduce(seed uint64, p workload.Profile) string {
 	return reproduceIn(fmt.Sprintf("-seed %d", seed), p)
 }
 
+// reproduceIn returns the command that runs narad-sim with args in a profile.
 func reproduceIn(args string, p workload.Profile) string {
 	if p != workload.NodeProfile {
 		args += " -profile " + string(p)

@@ -39,7 +39,8 @@ func (f *mutantFlags) register(set *pflag.FlagSet) {
 	set.Uint64Var(&f.first, "first", 1, "first seed")
 	set.StringVar(&f.only, "only", "", "select the mutants whose name contains `text`")
 	set.StringVar(&f.part, "part", "", "select shard `k/n`: every n-th mutant, starting at index k")
-	set.BoolVar(&f.undetected, "undetected", false, "select the mutants that no check catches yet, instead of the others")
+	set.BoolVar(&f.undetected, "undetected", false,
+		"select the mutants that no check catches yet, instead of the others")
 	set.BoolVar(&f.refresh, "refresh", false, "adapt stale patches to moved and renamed code, then exit")
 	set.BoolVar(&f.list, "list", false, "list the selected mutants, then exit")
 	set.BoolVar(&f.json, "json", false, "print the results as JSON")
@@ -78,7 +79,8 @@ func (f *mutantFlags) run() int {
 	defer announceInterrupt(ctx, nil, "the current mutant")()
 	outcomes := runAll(ctx, all, root, f.seeds, f.first)
 	v := mutantVerdict(outcomes, len(all))
-	v.took, v.interrupted = time.Since(start), ctx.Err() != nil
+	v.took = time.Since(start)
+	v.interrupted = ctx.Err() != nil
 	switch {
 	case f.json:
 		json.NewEncoder(os.Stdout).Encode(outcomes)
@@ -95,7 +97,8 @@ func (f *mutantFlags) run() int {
 // refreshMutants rewrites and moves the stale patches whose name contains only. A patch that no
 // longer compiles is still written, because it usually needs just a small manual edit.
 func refreshMutants(root, only string) int {
-	start, dir := time.Now(), filepath.Join(root, mutants.Dir)
+	start := time.Now()
+	dir := filepath.Join(root, mutants.Dir)
 	tree, err := mutants.ReadTree(root)
 	if err != nil {
 		return usageError("narad-sim mutants", err)
@@ -111,7 +114,10 @@ func refreshMutants(root, only string) int {
 			fmt.Fprintln(os.Stderr, "refreshing", m.Path())
 			refreshed++
 			to := filepath.Join(dir, m.Path())
-			if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), os.Rename(filepath.Join(dir, file), to)); err != nil {
+			if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+				return err
+			}
+			if err := os.Rename(filepath.Join(dir, file), to); err != nil {
 				return err
 			}
 			if m.String() != old.String() {
@@ -127,7 +133,8 @@ func refreshMutants(root, only string) int {
 	if err != nil {
 		return usageError("narad-sim mutants", err)
 	}
-	v.what, v.took = english.Plural(refreshed, "mutant", "")+" refreshed", time.Since(start)
+	v.what = english.Plural(refreshed, "mutant", "") + " refreshed"
+	v.took = time.Since(start)
 	return v.write(os.Stdout)
 }
 
@@ -140,10 +147,7 @@ func mutantVerdict(outcomes []mutants.Outcome, all int) verdict {
 			caught++
 			continue
 		}
-		v.failures = append(v.failures, o.Name+" survived")
-		if v.next == "" {
-			v.next = "go run ./cmd/narad-sim mutants -only " + o.Name
-		}
+		v.fail("go run ./cmd/narad-sim mutants -only "+o.Name, o.Name+" survived")
 	}
 	v.what = fmt.Sprintf("%d of %s caught", caught, english.Plural(all, "mutant", ""))
 	return v
@@ -184,7 +188,9 @@ func moduleRoot() (string, error) {
 
 // runAll runs the mutants sequentially. After an interrupt it discards the current mutant's outcome
 // and returns.
-func runAll(ctx context.Context, all []mutants.Mutant, root string, seeds int, first uint64) (outcomes []mutants.Outcome) {
+func runAll(
+	ctx context.Context, all []mutants.Mutant, root string, seeds int, first uint64,
+) (outcomes []mutants.Outcome) {
 	for i, m := range all {
 		fmt.Fprintf(os.Stderr, "%d/%d %s … ", i+1, len(all), m.Name)
 		o, err := m.Hunt(root, seeds, first)
@@ -242,7 +248,8 @@ func mutantMarkdown(all []mutants.Mutant, outcomes []mutants.Outcome) string {
 		case o.Caught:
 			by, seed = o.By, fmt.Sprint(o.Seed)
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %.1f |\n", o.Name, o.Title, all[i].Rule, by, seed, seeds, o.CPUSeconds)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %.1f |\n",
+			o.Name, o.Title, all[i].Rule, by, seed, seeds, o.CPUSeconds)
 	}
 	return b.String()
 }

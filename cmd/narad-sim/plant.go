@@ -40,7 +40,8 @@ func command(args string) string {
 
 // selectMutant resolves --mutant, and fills in the defaults that depend on it.
 func (f *flags) selectMutant(set *pflag.FlagSet) (err error) {
-	if f.mutant, err = findMutant(f.mutantName); err != nil {
+	f.mutant, err = findMutant(f.mutantName)
+	if err != nil {
 		return err
 	}
 	m := f.mutant
@@ -48,6 +49,8 @@ func (f *flags) selectMutant(set *pflag.FlagSet) (err error) {
 	if set.Changed("seed") || f.failure.plan != "" {
 		return nil
 	}
+
+	// Without a run to replay, --mutant searches for one.
 	for _, name := range []string{"twice", "hashes", "json", "tables", "goals", "cpuprofile", "resume", "shard"} {
 		if set.Changed(name) {
 			return fmt.Errorf("--mutant cannot be combined with --%s", name)
@@ -74,7 +77,9 @@ func (f *flags) selectMutant(set *pflag.FlagSet) (err error) {
 	if a.out == "" {
 		a.out = cmp.Or(strings.TrimSuffix(a.report, filepath.Ext(a.report)), m.Name) + ".plan.json"
 	}
-	f.hunt, a.shrink, a.explain = true, true, true
+	f.hunt = true
+	a.shrink = true
+	a.explain = true
 	return nil
 }
 
@@ -109,7 +114,8 @@ func findMutant(name string) (mutants.Mutant, error) {
 	if name != "" && len(similar) > 0 {
 		hint = "Did you mean:\n  " + strings.Join(similar[:min(len(similar), 8)], "\n  ")
 	}
-	return mutants.Mutant{}, fmt.Errorf("unknown mutant %q. %s\nTo list all %d: %s", name, hint, len(all), command("mutants --list"))
+	return mutants.Mutant{}, fmt.Errorf("unknown mutant %q. %s\nTo list all %d: %s",
+		name, hint, len(all), command("mutants --list"))
 }
 
 // runMutated builds narad-sim with a mutant, runs it with args, and returns its exit status. The
@@ -124,7 +130,7 @@ func runMutated(m mutants.Mutant, args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 
-	v, start := verdict{what: "mutant " + m.Name, interrupted: true}, time.Now()
+	start := time.Now()
 	dir, err := os.MkdirTemp("", "narad-mutant-")
 	if err != nil {
 		return cannotRun(err)
@@ -133,16 +139,19 @@ func runMutated(m mutants.Mutant, args []string) int {
 	child := exec.CommandContext(ctx, filepath.Join(dir, "narad-sim"), args...)
 	child.Stdout, child.Stderr = os.Stdout, os.Stderr
 	child.Cancel = func() error { return child.Process.Signal(syscall.SIGTERM) }
-	if err = build(m.Name, "./cmd/narad-sim", child.Path, dir); err == nil && len(interrupts) == 0 {
+	err = build(m.Name, "./cmd/narad-sim", child.Path, dir)
+	if err == nil && len(interrupts) == 0 {
 		err = child.Run()
 	}
+
 	switch {
 	case child.ProcessState != nil && child.ProcessState.Exited():
 		return child.ProcessState.ExitCode()
 	case len(interrupts) == 0 && ctx.Err() == nil:
 		return cannotRun(err)
 	}
-	v.took = time.Since(start)
+	// A signal ended the build or the child before it could print a verdict.
+	v := verdict{what: "mutant " + m.Name, took: time.Since(start), interrupted: true}
 	return v.write(os.Stdout)
 }
 
@@ -155,8 +164,11 @@ func hunt(f flags) int {
 	tuneGC(workers(c))
 	step("searching up to %s of profile %s", english.Plural(c.Seeds, "seed", ""), c.Profile)
 	ctx, stop := untilInterrupt()
-	c.Sample, c.FailFast, c.Stop = false, true, ctx.Done()
-	p, done := newProgress(c.Seeds, "seeds"), 0
+	c.Sample = false
+	c.FailFast = true
+	c.Stop = ctx.Done()
+	p := newProgress(c.Seeds, "seeds")
+	done := 0
 	s := c.Run(func(workload.Result) {
 		done++
 		p.set(done, "searching")
@@ -170,14 +182,19 @@ func hunt(f flags) int {
 	// The lowest seed does not depend on the number of workers.
 	r := slices.MinFunc(s.Failures, func(a, b workload.Result) int { return cmp.Compare(a.Seed, b.Seed) })
 	fmt.Print(failure(r, r.Profile))
-	f.seed, f.searched = r.Seed, s.Real
+	f.seed = r.Seed
+	f.searched = s.Real
 	return single(f)
 }
 
 // missedVerdict describes a search that did not expose the planted bug.
 func missedVerdict(s workload.Summary, c workload.Campaign) verdict {
-	more := fmt.Sprintf("-first %d -seeds %d -profile %s", c.First+uint64(c.Seeds), max(c.Seeds, mutantSeeds), c.Profile)
-	return verdict{what: english.Plural(s.Seeds, "seed", ""), took: s.Real, interrupted: s.Stopped, missed: true, next: command(more)}
+	more := fmt.Sprintf("-first %d -seeds %d -profile %s",
+		c.First+uint64(c.Seeds), max(c.Seeds, mutantSeeds), c.Profile)
+	return verdict{
+		what: english.Plural(s.Seeds, "seed", ""), took: s.Real,
+		interrupted: s.Stopped, missed: true, next: command(more),
+	}
 }
 
 // build compiles a command in this module, applying the named mutant if there is one. Temporary

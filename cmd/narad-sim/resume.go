@@ -35,9 +35,11 @@ func openJournal(path string, c workload.Campaign) (*journal, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	seeds, ours := strings.CutPrefix(string(text), head)
 	if !ours {
-		return nil, fmt.Errorf("%s was written with a different binary, --profile or --twice; remove it to start over", path)
+		return nil, fmt.Errorf("%s was written with a different binary, --profile or --twice; remove it to start over",
+			path)
 	}
 	seeds = seeds[:strings.LastIndexByte(seeds, '\n')+1] // the last line may be torn
 	j := &journal{passed: map[uint64]bool{}}
@@ -48,6 +50,8 @@ func openJournal(path string, c workload.Campaign) (*journal, error) {
 		}
 		j.passed[seed] = true
 	}
+
+	// Drop the torn line, or the next seed would be appended to it.
 	if err := os.Truncate(path, int64(len(head)+len(seeds))); err != nil {
 		return nil, err
 	}
@@ -55,6 +59,7 @@ func openJournal(path string, c workload.Campaign) (*journal, error) {
 	return j, err
 }
 
+// journalHead returns the first line of a journal: everything that decides what a seed does.
 func journalHead(c workload.Campaign) (string, error) {
 	build, err := binaryHash()
 	return fmt.Sprintf("narad-sim %s profile=%s twice=%t\n", build, c.Profile, c.Twice), err
@@ -72,7 +77,8 @@ func binaryHash() (string, error) {
 
 // record appends the seed if it passed. It is a no-op on a nil journal.
 func (j *journal) record(r workload.Result) {
-	if j != nil && j.err == nil && r.Err == nil && !r.Diverged && r.UnknownHistories == 0 {
+	passed := r.Err == nil && !r.Diverged && r.UnknownHistories == 0
+	if j != nil && j.err == nil && passed {
 		_, j.err = fmt.Fprintln(j.file, r.Seed)
 	}
 }

@@ -233,7 +233,8 @@ func readShards(paths []string) (map[int]*shardFile, error) {
 			case err != nil || !s.Shard.valid() || s.Shard.Of > s.Campaign.Seeds:
 				return fmt.Errorf("%s is not the result of narad-sim --shard", path)
 			case s.Campaign != first.Campaign || s.Shard.Of != first.Shard.Of:
-				return fmt.Errorf("%s and %s come from different campaigns or binaries", source[first.Shard.Index], path)
+				return fmt.Errorf("%s and %s come from different campaigns or binaries",
+					source[first.Shard.Index], path)
 			case shards[s.Shard.Index] != nil:
 				return fmt.Errorf("%s and %s are both shard %v", source[s.Shard.Index], path, &s.Shard)
 			}

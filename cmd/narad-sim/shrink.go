@@ -25,24 +25,28 @@ func shrinkCase(c *workload.Case, a failureFlags) error {
 	report := func(p shrink.Progress) {
 		bar.set(p.Runs, "%s: %d choices, %d non-zero, weight %d", p.Pass, p.Choices, p.NonZero, p.Weight)
 	}
-	small, found, err := workload.Shrink(ctx, *c, shrink.Options{Runs: a.runs, Time: a.budget, Progress: report})
+	options := shrink.Options{Runs: a.runs, Time: a.budget, Progress: report}
+	small, found, err := workload.Shrink(ctx, *c, options)
 	bar.clear()
 	if err != nil {
 		return err
 	}
+
 	small.Commit = commit()
 	path := planPath(small, a)
 	if err := writeCase(small, path); err != nil {
 		return err
 	}
 	*c = small
+
 	after := workload.Run(recording(small))
 	fmt.Print(beforeAfter(before, after, len(found.Input.Choices)))
 	end := "no smaller case found"
 	if !found.Done {
 		end = "cut short, so more --budget or --runs may shrink it further"
 	}
-	fmt.Printf("\n%d runs in %v, %d reductions; %s\n", found.Runs, found.Elapsed.Round(time.Millisecond), found.Accepted, end)
+	fmt.Printf("\n%d runs in %v, %d reductions; %s\n",
+		found.Runs, found.Elapsed.Round(time.Millisecond), found.Accepted, end)
 	fmt.Printf("still fails: %v\nwrote %s\n", after.Err, path)
 	return nil
 }
@@ -52,6 +56,7 @@ func planPath(c workload.Case, a failureFlags) string {
 	return cmp.Or(a.out, fmt.Sprintf("seed-%d.json", c.Seed))
 }
 
+// recording returns the options that run c and record its choices.
 func recording(c workload.Case) workload.Options {
 	o := c.Options()
 	o.Record = true
@@ -107,7 +112,8 @@ func neighbours(c workload.Case, count int) error {
 			rest = append(rest, d)
 		}
 	}
-	fmt.Printf("%d decisions varied one at a time in %d runs and %v\n", len(decisions), runs, time.Since(start).Round(time.Millisecond))
+	fmt.Printf("%d decisions varied one at a time in %d runs and %v\n",
+		len(decisions), runs, time.Since(start).Round(time.Millisecond))
 	fmt.Printf("\ndecisive: every alternative avoided this failure\n")
 	printDecisions(decisive)
 	fmt.Printf("\nothers\n")
@@ -120,7 +126,8 @@ func printDecisions(list []shrink.Decision) {
 		fmt.Println("  none")
 	}
 	for _, d := range list {
-		fmt.Printf("  %14.9f  %-26s %-34s %d of %d; gone in %d of %d", d.At.Seconds(), d.Task, d.Site, d.Value, d.N, d.Gone, d.Tried)
+		fmt.Printf("  %14.9f  %-26s %-34s %d of %d; gone in %d of %d",
+			d.At.Seconds(), d.Task, d.Site, d.Value, d.N, d.Gone, d.Tried)
 		if d.Other > 0 {
 			fmt.Printf(", %d with another failure", d.Other)
 		}
@@ -131,6 +138,7 @@ func printDecisions(list []shrink.Decision) {
 	}
 }
 
+// shorten cuts s to n characters and marks the cut.
 func shorten(s string, n int) string {
 	if r := []rune(s); len(r) > n {
 		return string(r[:n]) + "…"

@@ -29,26 +29,34 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 	c := &f.config
 	set.IntVar(&c.Kills, "kills", 200, "number of kills while serving; some recoveries are killed as well")
 	set.IntVar(&c.Topics, "topics", 3, "number of topics")
-	set.IntVar(&c.Tracked, "tracked", 1, "how many of the topics are tracked, with delays, retries and a dead-letter topic")
+	set.IntVar(&c.Tracked, "tracked", 1,
+		"how many of the topics are tracked, with delays, retries and a dead-letter topic")
 	set.IntVar(&c.Partitions, "partitions", 6, "partitions per topic")
 	set.IntVar(&c.Producers, "producers", 64, "number of producers")
 	set.IntVar(&c.Consumers, "consumers", 64, "number of consumers")
 	set.IntVar(&c.Rate, "rate", 800, "target produce rate, in messages per second")
 	set.DurationVar(&c.Visibility, "visibility", 1500*time.Millisecond, "visibility timeout")
-	set.DurationVar(&c.Window, "window", 2100*time.Millisecond, "maximum age of an ack that a kill may lose: one 100ms tick plus slack for a busy machine")
+	set.DurationVar(&c.Window, "window", 2100*time.Millisecond,
+		"maximum age of an ack that a kill may lose: one 100ms tick plus slack for a busy machine")
 	set.BoolVar(&c.Pauses, "pauses", true, "occasionally pause the server with SIGSTOP")
 	set.BoolVar(&c.Stops, "stops", true, "end every third run with SIGTERM, under load")
 	set.BoolVar(&c.FaultyDisk, "disk", false, "inject I/O errors and full disks (needs /dev/fuse and root)")
-	set.Uint64Var(&c.Seed, "seed", 0, "seed for the clients and the fault schedule; timing stays random (default: from the clock)")
+	set.Uint64Var(&c.Seed, "seed", 0,
+		"seed for the clients and the fault schedule; timing stays random (default: from the clock)")
 	set.StringVar(&c.Binary, "binary", "", "narad binary to test (default: build it)")
-	set.StringVar(&c.Dir, "dir", "", "server directory on the file system under test (default: a temporary directory)")
+	set.StringVar(&c.Dir, "dir", "",
+		"server directory on the file system under test (default: a temporary directory)")
 	set.StringVar(&f.report, "report", "", "write an HTML report to `file`")
-	set.StringVar(&f.mutant, "mutant", "", "inject the mutant `name` into the server; the run should then report a violation")
+	set.StringVar(&f.mutant, "mutant", "",
+		"inject the mutant `name` into the server; the run should then report a violation")
 	set.IntVar(&c.Nodes, "nodes", 1, "number of nodes: 1, or 3 to 9; in a cluster --kills counts all faults")
-	set.StringVar((*string)(&c.Plan), "plan", "storm", "cluster fault plan: storm, calm, rolling, outage, replace or churn")
+	set.StringVar((*string)(&c.Plan), "plan", "storm",
+		"cluster fault plan: storm, calm, rolling, outage, replace or churn")
 	set.Int64Var(&c.Ballast, "ballast", 0, "bytes to preload into the cluster's partitions, for --plan replace")
-	set.BoolVar(&c.Prompt, "prompt", false, "ack every message immediately, instead of nacking, dropping or holding some")
-	set.BoolVar(&f.proxy, "proxy", false, "partition the network with proxies even if network namespaces are available")
+	set.BoolVar(&c.Prompt, "prompt", false,
+		"ack every message immediately, instead of nacking, dropping or holding some")
+	set.BoolVar(&f.proxy, "proxy", false,
+		"partition the network with proxies even if network namespaces are available")
 }
 
 func (f *tortureFlags) validate(set *pflag.FlagSet) error {
@@ -88,8 +96,9 @@ func (f *tortureFlags) run() int {
 	if err != nil {
 		os.RemoveAll(work)
 		fmt.Fprintln(os.Stderr, "narad-sim torture:", err)
-		return 2
+		return exitUsage
 	}
+
 	bar := newProgress(f.config.Kills, "kills")
 	f.config.Progress = func(p torture.Progress) {
 		bar.set(p.Kills, "+%d in recovery, %d accepted, %d acked, %s", p.Starting, p.Accepted, p.Acked, p.Phase)
@@ -101,7 +110,8 @@ func (f *tortureFlags) run() int {
 	r, err := torture.Run(ctx, f.config)
 	bar.clear()
 	v := f.verdict(r, err)
-	v.took, v.interrupted = time.Since(start), ctx.Err() != nil
+	v.took = time.Since(start)
+	v.interrupted = ctx.Err() != nil
 	if len(v.failures) == 0 {
 		os.RemoveAll(work)
 	} else {
@@ -120,7 +130,8 @@ func (f *tortureFlags) chooseNetwork() *exec.Cmd {
 	if f.config.Nodes == 1 || f.config.Plan != torture.Storm {
 		return nil
 	}
-	if f.config.Network = testcluster.Namespaces(); f.config.Network != nil {
+	f.config.Network = testcluster.Namespaces()
+	if f.config.Network != nil {
 		return nil
 	}
 	if hub, err := testcluster.InHub(); err == nil && !f.proxy {
@@ -167,7 +178,8 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 	if c := f.config; c.Nodes > 1 {
 		v.next += fmt.Sprintf(" -nodes %d -plan %s", c.Nodes, c.Plan)
 	}
-	if v.missed = f.mutant != ""; v.missed {
+	if f.mutant != "" {
+		v.missed = true // unless there are failures, which take precedence
 		v.next += " -mutant " + f.mutant
 	}
 	if err != nil {
@@ -177,7 +189,8 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 	fmt.Print(r.Text())
 	v.what = fmt.Sprintf("%d of %d server runs", r.Kills+r.Stops, f.config.Kills)
 	if f.config.Nodes > 1 {
-		v.what = fmt.Sprintf("%d kills, %d stops and %d network partitions on %d nodes", r.Kills, r.Stops, r.Cuts, f.config.Nodes)
+		v.what = fmt.Sprintf("%d kills, %d stops and %d network partitions on %d nodes",
+			r.Kills, r.Stops, r.Cuts, f.config.Nodes)
 	}
 	var kinds []string
 	for _, text := range r.Violations {
