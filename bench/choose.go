@@ -273,7 +273,8 @@ func (q Question) recommend(trials []Trial) (best int, why string) {
 		if !fast(t) {
 			continue
 		}
-		if best = i; t.Busy <= maxBusy {
+		best = i
+		if t.Busy <= maxBusy {
 			return best, why
 		}
 	}

@@ -37,7 +37,7 @@ func now() int64 { return int64(time.Since(epoch)) + 1 }
 
 // oldest returns the earlier of two times, where 0 means none.
 func oldest(a, b int64) int64 {
-	if a == 0 || b != 0 && b < a {
+	if a == 0 || (b != 0 && b < a) {
 		return b
 	}
 	return a

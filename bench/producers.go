@@ -59,7 +59,8 @@ func (p *producers) run(d time.Duration) (s slice, err error) {
 		group.Go(func() {
 			for !stop.Load() {
 				start := time.Now()
-				if _, errs[w] = p.log.Append(p.payload); errs[w] != nil {
+				_, errs[w] = p.log.Append(p.payload)
+				if errs[w] != nil {
 					return
 				}
 				s.latency[w] = append(s.latency[w], int64(time.Since(start)))

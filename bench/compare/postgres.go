@@ -167,7 +167,8 @@ func (q *postgresQueue) Consume(ctx context.Context) ([]byte, func() error, erro
 	q.idle.Lock()
 	defer q.idle.Unlock()
 	for {
-		if payload, ack, err = q.take(ctx); !errors.Is(err, pgx.ErrNoRows) {
+		payload, ack, err = q.take(ctx)
+		if !errors.Is(err, pgx.ErrNoRows) {
 			return payload, ack, err
 		}
 		if err := q.wait(ctx); err != nil {

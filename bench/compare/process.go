@@ -138,7 +138,7 @@ func findProgram(name string, patterns ...string) (path, version string, err err
 func olderThan(version string, major, minor int) bool {
 	var a, b int
 	fmt.Sscanf(version, "%d.%d", &a, &b) // an unreadable version counts as 0.0
-	return a < major || a == major && b < minor
+	return a < major || (a == major && b < minor)
 }
 
 // library returns a client library's name and, if it is known, the version in this binary.

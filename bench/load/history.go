@@ -141,7 +141,7 @@ func (a Account) lost() string {
 
 // err returns an error if messages were lost or delivered without being produced.
 func (a Account) err() error {
-	if a.Lost != nil && *a.Lost > 0 || a.Strange > 0 {
+	if (a.Lost != nil && *a.Lost > 0) || a.Strange > 0 {
 		return fmt.Errorf("load: messages lost: %s; delivered but never produced: %d",
 			a.lost(), a.Strange)
 	}

@@ -31,7 +31,7 @@ func RunQueue(
 	if err := s.Validate(); err != nil {
 		return Result{}, err
 	}
-	if s.Mode != Produce && s.Mode != Full || s.Batch > 1 {
+	if (s.Mode != Produce && s.Mode != Full) || s.Batch > 1 {
 		return Result{}, fmt.Errorf("load: a Queue supports only single messages in modes %s and %s",
 			Produce, Full)
 	}

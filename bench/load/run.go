@@ -239,7 +239,8 @@ func (r *runner) drained() error {
 // drain runs Drain mode: it fills the topic and measures how fast the clients empty it.
 func (r *runner) drain() (Result, error) {
 	fill := r.s
-	if fill.Batch = drainBatch; !r.t.batches() {
+	fill.Batch = drainBatch
+	if !r.t.batches() {
 		fill.Batch = 1
 	}
 	if err := r.fill(fill); err != nil {

@@ -174,7 +174,8 @@ func consumeRequest(host, topic string, wait time.Duration, batch int) []byte {
 }
 
 func (c *consumer) next() ([]byte, int64) {
-	if c.acking = len(c.leased) > 0; c.acking {
+	c.acking = len(c.leased) > 0
+	if c.acking {
 		c.sent = now()
 		return c.out, 0
 	}

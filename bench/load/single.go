@@ -73,7 +73,8 @@ func (c *Single) call(want int, request []byte) ([]byte, error) {
 	for {
 		a, n, err := parseResponse(c.in)
 		if err == nil && n == 0 {
-			if c.in, err = readMore(c.conn, c.in); err == nil {
+			c.in, err = readMore(c.conn, c.in)
+			if err == nil {
 				continue
 			}
 		}

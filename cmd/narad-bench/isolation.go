@@ -97,7 +97,7 @@ func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.
 			r.Strikes, r.Refusals)
 		all = append(all, r)
 		s.Data = all
-		if r.Failed > 0 || ratio >= maxSlowdown && !a.quick {
+		if r.Failed > 0 || (ratio >= maxSlowdown && !a.quick) {
 			harmful = append(harmful, at.name)
 		}
 	}
@@ -146,7 +146,8 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 	_ = exec.CommandContext(ctx, "sync").Run()
 	ann.work(ctx, min(each, time.Second)) // warm up
 	var failures []error
-	if r.Calm, failures = ann.work(ctx, each); len(failures) > 0 {
+	r.Calm, failures = ann.work(ctx, each)
+	if len(failures) > 0 {
 		return r, fmt.Errorf("before the attack: %w", failures[0])
 	}
 
@@ -160,7 +161,8 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 	if err := newUser(addr, "late").must(ctx, "GET", "/v1/topics", ""); err != nil {
 		failures = append(failures, err)
 	}
-	if r.Login, r.Failed = time.Since(began), len(failures); r.Failed > 0 {
+	r.Login, r.Failed = time.Since(began), len(failures)
+	if r.Failed > 0 {
 		r.Failure = failures[0].Error()
 	}
 	if r.Strikes, err = stop(); err != nil {

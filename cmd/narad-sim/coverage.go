@@ -23,7 +23,8 @@ const (
 // goalsRequired reports whether a campaign has to reach all goals.
 func goalsRequired(how string, c workload.Campaign) bool {
 	mixed := c.Profile == workload.NodeProfile || c.Profile == workload.ClusterProfile
-	return how == goalsRequire || how == goalsAuto && mixed && c.First == 1 && c.Seeds >= defaultSeeds && c.Earlier() == 0
+	runsDefaultSeeds := c.First == 1 && c.Seeds >= defaultSeeds && c.Earlier() == 0
+	return how == goalsRequire || (how == goalsAuto && mixed && runsDefaultSeeds)
 }
 
 // scopeOf returns which goals apply to a campaign.

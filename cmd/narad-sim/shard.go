@@ -52,8 +52,11 @@ func (s *shard) valid() bool { return 1 <= s.Index && s.Index <= s.Of }
 
 // part returns the shard's range of seeds. The ranges differ in size by at most one.
 func (s *shard) part(c campaignID) (first uint64, seeds int) {
-	size, extra, i := c.Seeds/s.Of, c.Seeds%s.Of, s.Index-1
-	if seeds = size; i < extra {
+	size := c.Seeds / s.Of
+	extra := c.Seeds % s.Of // this many shards get one seed more
+	i := s.Index - 1
+	seeds = size
+	if i < extra {
 		seeds++
 	}
 	return c.First + uint64(i*size+min(i, extra)), seeds
@@ -98,9 +101,13 @@ func (f *flags) beginShard() (*shardFile, error) {
 		build, c.Profile, c.First, c.Seeds, c.Twice, goalsRequired(f.goals, *c),
 	}}
 	c.First, c.Seeds = f.shard.part(s.Campaign)
-	return s, errors.Join(err, os.MkdirAll(f.out, 0o755), os.RemoveAll(s.path(f.out)+".json"), os.RemoveAll(s.path(f.out)+".xml"))
+	return s, errors.Join(err,
+		os.MkdirAll(f.out, 0o755),
+		os.RemoveAll(s.path(f.out)+".json"),
+		os.RemoveAll(s.path(f.out)+".xml"))
 }
 
+// path returns the name of the shard's files, without an extension.
 func (s *shardFile) path(dir string) string {
 	return filepath.Join(dir, fmt.Sprintf("shard-%d-of-%d", s.Shard.Index, s.Shard.Of))
 }
@@ -129,11 +136,15 @@ func (s *shardFile) write(dir string, sum workload.Summary) error {
 	if s == nil {
 		return nil
 	}
-	s.Ran, s.Seconds, s.Goals = sum.Seeds, sum.Real.Seconds(), sum.Total.Goals
-	s.Checks, s.Problems = sum.Total.Checks, s.incomplete()
+	s.Ran = sum.Seeds
+	s.Seconds = sum.Real.Seconds()
+	s.Goals = sum.Total.Goals
+	s.Checks = sum.Total.Checks
+	s.Problems = s.incomplete()
 	return errors.Join(s.writeJUnit(s.path(dir)+".xml"), s.writeJSON(s.path(dir)+".json"))
 }
 
+// incomplete returns a problem if the shard did not run all its seeds.
 func (s *shardFile) incomplete() []string {
 	if _, seeds := s.Shard.part(s.Campaign); s.Ran != seeds {
 		return []string{fmt.Sprintf("shard %v ran %d of %d seeds", &s.Shard, s.Ran, seeds)}
@@ -173,7 +184,10 @@ func (s *shardFile) writeJUnit(path string) error {
 		Failures int        `xml:"failures,attr"`
 		Time     float64    `xml:"time,attr"`
 		Cases    []testCase `xml:"testcase"`
-	}{Name: strings.TrimSpace(class + " " + s.Shard.String()), Tests: len(cases), Failures: len(cases) - 1, Time: s.Seconds, Cases: cases}, "", "  ")
+	}{
+		Name:  strings.TrimSpace(class + " " + s.Shard.String()),
+		Tests: len(cases), Failures: len(cases) - 1, Time: s.Seconds, Cases: cases,
+	}, "", "  ")
 	return errors.Join(err, os.WriteFile(path, fmt.Appendf(nil, "%s%s\n", xml.Header, text), 0o644))
 }
 
@@ -229,7 +243,8 @@ func readShards(paths []string) (map[int]*shardFile, error) {
 			}
 			s := new(shardFile)
 			err = json.Unmarshal(text, s)
-			switch first = cmp.Or(first, s); {
+			first = cmp.Or(first, s)
+			switch {
 			case err != nil || !s.Shard.valid() || s.Shard.Of > s.Campaign.Seeds:
 				return fmt.Errorf("%s is not the result of narad-sim --shard", path)
 			case s.Campaign != first.Campaign || s.Shard.Of != first.Shard.Of:
@@ -251,6 +266,8 @@ func readShards(paths []string) (map[int]*shardFile, error) {
 	return shards, nil
 }
 
+// mergeShards combines the shards of a campaign. Goals are required only of the whole, because no
+// shard need reach them all.
 func mergeShards(shards map[int]*shardFile) *shardFile {
 	first := shards[slices.Min(slices.Collect(maps.Keys(shards)))]
 	all := &shardFile{Campaign: first.Campaign, Failures: []shardFailure{}, Goals: map[string]int{}}
@@ -260,8 +277,10 @@ func mergeShards(shards map[int]*shardFile) *shardFile {
 			all.Problems = append(all.Problems, fmt.Sprintf("shard %d/%d is missing", i, first.Shard.Of))
 			continue
 		}
-		all.Ran, all.Seconds = all.Ran+s.Ran, max(all.Seconds, s.Seconds)
-		all.Failures, all.Problems = append(all.Failures, s.Failures...), append(all.Problems, s.incomplete()...)
+		all.Ran += s.Ran
+		all.Seconds = max(all.Seconds, s.Seconds) // shards run in parallel
+		all.Failures = append(all.Failures, s.Failures...)
+		all.Problems = append(all.Problems, s.incomplete()...)
 		all.Checks.Add(s.Checks)
 		for goal, count := range s.Goals { // order-free: sums
 			all.Goals[goal] += count
@@ -285,10 +304,12 @@ func (s *shardFile) report(to io.Writer) int {
 		what: fmt.Sprintf("%d of %d seeds", s.Ran, s.Campaign.Seeds), took: time.Duration(s.Seconds * float64(time.Second)),
 		failures: s.Problems,
 	}
-	for _, group := range slices.SortedFunc(maps.Values(byGroup), func(a, b []shardFailure) int {
+	groups := slices.SortedFunc(maps.Values(byGroup), func(a, b []shardFailure) int {
 		return cmp.Or(len(b)-len(a), cmp.Compare(a[0].Seed, b[0].Seed))
-	}) {
-		f, seeds := group[0], english.Plural(len(group), "seed", "")
+	})
+	for _, group := range groups {
+		f := group[0]
+		seeds := english.Plural(len(group), "seed", "")
 		text, _, _ := strings.Cut(f.Error, "\n")
 		fmt.Fprintf(to, "%s, first %d: %s\n  replay: %s\n", seeds, f.Seed, text, f.Replay)
 		v.fail(f.Replay, kindOf(errors.New(f.Error))+" in "+seeds)

@@ -108,7 +108,8 @@ func (d *Disk) FailOnce(op Op, n int, errno syscall.Errno) {
 		if called != op {
 			return 0
 		}
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			return errno
 		}
 		return 0

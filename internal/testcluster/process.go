@@ -195,7 +195,7 @@ func (p *Process) Ended() bool {
 func (p *Process) ErrorLines(expected bool) (lines []string) {
 	for line := range strings.Lines(p.Log()) {
 		failed := strings.Contains(line, `"level":"ERROR"`)
-		if failed && !expected || !strings.HasPrefix(line, "{") {
+		if (failed && !expected) || !strings.HasPrefix(line, "{") {
 			lines = append(lines, line)
 		}
 	}

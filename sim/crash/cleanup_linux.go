@@ -43,7 +43,7 @@ func survivors(leader int, dir string) (pids []int) {
 	newest, _ := strconv.Atoi(string(bytes.TrimSpace(loadavg[bytes.LastIndexByte(loadavg, ' ')+1:])))
 	for _, name := range names {
 		pid, err := strconv.Atoi(name)
-		if err == nil && (newest < leader || leader < pid && pid <= newest) && startedBy("/proc/"+name, leader, dir) {
+		if err == nil && (newest < leader || (leader < pid && pid <= newest)) && startedBy("/proc/"+name, leader, dir) {
 			pids = append(pids, pid)
 		}
 	}
@@ -67,7 +67,7 @@ func examine(proc string, leader int, dir string) (belongs, sure bool) {
 	stat, _ := os.ReadFile(proc + "/stat")
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	const state, session, terminal, threads, code, envStart, envEnd = 0, 3, 4, 17, 23, 47, 48
-	if len(fields) <= envEnd || fields[state] == "Z" && fields[threads] == "1" {
+	if len(fields) <= envEnd || (fields[state] == "Z" && fields[threads] == "1") {
 		return false, true
 	}
 	if fields[session] == strconv.Itoa(leader) {
@@ -83,7 +83,7 @@ func examine(proc string, leader int, dir string) (belongs, sure bool) {
 	belongs = bytes.Contains(environ, []byte("CRASH_DIR="+dir+"\x00"))
 	from, _ := strconv.Atoi(fields[envStart])
 	to, _ := strconv.Atoi(fields[envEnd])
-	return belongs, belongs || err != nil || fields[code] != "0" && len(environ) == to-from
+	return belongs, belongs || err != nil || (fields[code] != "0" && len(environ) == to-from)
 }
 
 // watchdog cleans up the scratch directory $1 if its input ends without a line, which means that we

@@ -96,7 +96,8 @@ const tailBytes = 800
 func (t *tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.text = append(t.text, p...); len(t.text) > 2*tailBytes {
+	t.text = append(t.text, p...)
+	if len(t.text) > 2*tailBytes {
 		t.text, t.elided = slices.Delete(t.text, tailBytes, len(t.text)-tailBytes), true
 	}
 	return len(p), nil

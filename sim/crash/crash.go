@@ -95,7 +95,8 @@ func (c *Config) setDefaults() (err error) {
 		}
 	}
 	// Paths below Scratch are compared with those that the kernel reports.
-	if c.Scratch, err = filepath.Abs(c.Scratch); err == nil {
+	c.Scratch, err = filepath.Abs(c.Scratch)
+	if err == nil {
 		c.Scratch, err = filepath.EvalSymlinks(c.Scratch)
 	}
 	if err != nil {
@@ -155,7 +156,8 @@ func Run(ctx context.Context, c Config) (*Result, error) {
 	}
 	defer remove()
 	s := newSearch(&c, scratch)
-	if err = s.recordAll(ctx); err == nil {
+	err = s.recordAll(ctx)
+	if err == nil {
 		err = s.run(ctx)
 	}
 	if ctx.Err() != nil {

@@ -24,7 +24,8 @@ type minimizer struct {
 
 // try adopts the given state if the check fails on it.
 func (m *minimizer) try(point int, lost []disk.Change) bool {
-	if m.incomplete = m.incomplete || m.expired(); m.incomplete || m.err != nil {
+	m.incomplete = m.incomplete || m.expired()
+	if m.incomplete || m.err != nil {
 		return false
 	}
 	t := m.state.trace
@@ -34,7 +35,8 @@ func (m *minimizer) try(point int, lost []disk.Change) bool {
 	lost = slices.DeleteFunc(slices.Clone(lost), func(c disk.Change) bool { return c.Stamp > stamp })
 	st := t.state(d, point, lost)
 	var o Outcome
-	if o, m.err = m.check(st); o.failed() {
+	o, m.err = m.check(st)
+	if o.failed() {
 		m.state = st
 	}
 	return o.failed()
@@ -45,7 +47,8 @@ func (m *minimizer) minimize() {
 	for {
 		m.reduce(t.byOp(m.state.lost))
 		point := m.state.point
-		if m.rewind(); m.state.point == point {
+		m.rewind()
+		if m.state.point == point {
 			break
 		}
 	}
@@ -101,7 +104,7 @@ func (m *minimizer) faultMatters() bool {
 	st, t := m.state, m.state.trace
 	var other *state
 	switch {
-	case m.err != nil || t.fault == "" || t.fault == FullDisk && len(st.lost) > 0:
+	case m.err != nil || t.fault == "" || (t.fault == FullDisk && len(st.lost) > 0):
 		return false
 	case t.fault == FullDisk && t.ops[st.point-1].kind == opAck:
 		return true
@@ -342,7 +345,8 @@ func steps(st *state, fates map[int]string) (out []Step) {
 		o := &t.ops[i]
 		switch {
 		case fates[i] != "":
-			if lost++; lost > maxLost {
+			lost++
+			if lost > maxLost {
 				continue
 			}
 		case i == last, o.kind == opSyncFailed:

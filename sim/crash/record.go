@@ -92,7 +92,8 @@ func (r *recorder) printed(p []byte) {
 	const maxLine = 1 << 20
 	for len(p) > 0 {
 		part, rest, complete := bytes.Cut(p, []byte("\n"))
-		if p = rest; len(r.line) < maxLine {
+		p = rest
+		if len(r.line) < maxLine {
 			r.line = append(r.line, part...)
 		}
 		if !complete {
@@ -148,7 +149,7 @@ func (r *recorder) Before(c *faultdisk.Call) syscall.Errno {
 	}
 	r.candidates[fault]++
 	n := r.candidates[fault]
-	if fault != r.inject.fault || n < r.inject.n || n > r.inject.n && fault == FailedSync {
+	if fault != r.inject.fault || n < r.inject.n || (n > r.inject.n && fault == FailedSync) {
 		return 0
 	}
 	errno := syscall.ENOSPC
@@ -193,10 +194,11 @@ func (r *recorder) After(c *faultdisk.Call) {
 			return
 		}
 	case faultdisk.CallTruncate, faultdisk.CallAllocate:
-		if c.Size == o.oldSize || c.Kind == faultdisk.CallAllocate && c.Size < o.oldSize {
+		if c.Size == o.oldSize || (c.Kind == faultdisk.CallAllocate && c.Size < o.oldSize) {
 			return
 		}
-		if o.kind = opTruncate; c.Kind == faultdisk.CallAllocate {
+		o.kind = opTruncate
+		if c.Kind == faultdisk.CallAllocate {
 			o.kind = opAllocate
 		}
 	case faultdisk.CallSync:
@@ -213,7 +215,8 @@ func (r *recorder) created(c *faultdisk.Call) {
 		o.kind = opMkdir
 	}
 	o.path = path.Join(r.path(o.dir), o.name)
-	if r.add(o); r.err != nil {
+	r.add(o)
+	if r.err != nil {
 		return
 	}
 	_, ino, _ := r.disk.Lookup(o.dir, o.name)

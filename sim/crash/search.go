@@ -248,7 +248,14 @@ func (l *losses) over(i int) bool {
 func (l *losses) get(i int, rng *rand.Rand) (lost []disk.Change) {
 	if !l.random(i) {
 		for k, c := range l.changes {
-			if i < len(l.simple) && l.simple[i](c) || i >= len(l.simple) && (i-len(l.simple))>>k&1 == 1 {
+			var isLost bool
+			if i < len(l.simple) {
+				isLost = l.simple[i](c)
+			} else {
+				subset := i - len(l.simple) // a bit mask
+				isLost = subset>>k&1 == 1
+			}
+			if isLost {
 				lost = append(lost, c)
 			}
 		}
@@ -261,7 +268,7 @@ func (l *losses) get(i int, rng *rand.Rand) (lost []disk.Change) {
 	for _, group := range l.ops {
 		whole, torn := rng.Float64() < p, rng.Float64() < tear
 		for _, c := range group {
-			if torn && rng.Float64() < p || !torn && whole {
+			if (torn && rng.Float64() < p) || (!torn && whole) {
 				lost = append(lost, c)
 			}
 		}
@@ -338,7 +345,7 @@ func (s *search) investigate(ctx, searching context.Context, st *state, job int)
 		known.Count++
 		return nil
 	}
-	if n := s.found(); n >= s.config.MaxFailures || n > 0 && !f.Minimal {
+	if n := s.found(); n >= s.config.MaxFailures || (n > 0 && !f.Minimal) {
 		return nil
 	}
 	if err := s.confirm(ctx, f, m.state, job); err != nil {
@@ -361,7 +368,8 @@ func (s *search) investigate(ctx, searching context.Context, st *state, job int)
 	s.signatures[f.signature] = f
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.result.Failures = append(s.result.Failures, f); len(s.result.Failures) == s.config.MaxFailures {
+	s.result.Failures = append(s.result.Failures, f)
+	if len(s.result.Failures) == s.config.MaxFailures {
 		s.stop()
 	}
 	return nil
@@ -385,14 +393,17 @@ func (s *search) found() int {
 func (s *search) confirm(ctx context.Context, f *Failure, st *state, job int) (err error) {
 	s.running.Lock()
 	defer s.running.Unlock()
-	if f.Outcome, err = s.check(ctx, st, job); err != nil || !f.failed() {
+	f.Outcome, err = s.check(ctx, st, job)
+	if err != nil || !f.failed() {
 		return err
 	}
-	if f.Ext4 = s.config.Model == Ext4; f.Ext4 {
+	f.Ext4 = s.config.Model == Ext4
+	if f.Ext4 {
 		return nil
 	}
 	ext4 := st.trace.state(st.trace.replay(newDisk(Ext4), 0, st.point), st.point, st.lost)
-	if f.Ext4 = ext4.key == st.key; f.Ext4 {
+	f.Ext4 = ext4.key == st.key
+	if f.Ext4 {
 		return nil
 	}
 	o, err := s.check(ctx, ext4, job)

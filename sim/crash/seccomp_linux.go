@@ -18,7 +18,8 @@ func startTrappingSync(cmd *exec.Cmd, onSync func()) (trapping bool, err error) 
 		// is not used again after this goroutine.
 		runtime.LockOSThread()
 		var listener int
-		if listener, trapping = installSyncFilter(); trapping {
+		listener, trapping = installSyncFilter()
+		if trapping {
 			go serveSyncs(listener, onSync)
 		}
 		err = cmd.Start()

@@ -103,7 +103,8 @@ func (o *op) apply(d *disk.Disk) (err error) {
 			create = d.Mkdir
 		}
 		var ino disk.Ino
-		if ino, err = create(o.dir, o.name); err == nil {
+		ino, err = create(o.dir, o.name)
+		if err == nil {
 			d.Hold(ino) // the workload may use it after removing it
 		}
 	case opLink:
@@ -134,7 +135,7 @@ func (o *op) write(d *disk.Disk) error {
 	off, end := o.off, o.off+o.size
 	first := (max(off, o.oldSize)/pageSize + 1) * pageSize
 	for _, to := range [...]int64{first, (end - 1) / pageSize * pageSize, end} {
-		if to <= off || to > end || to < first && to != end {
+		if to <= off || to > end || (to < first && to != end) {
 			continue
 		}
 		if err := d.WriteAt(o.file, o.data[off-o.off:to-o.off], off); err != nil {

@@ -160,7 +160,8 @@ func supervise(
 		return "", false, err
 	}
 	defer pipe.Close()
-	if cmd.Stderr = w; cmd.Stdout == nil {
+	cmd.Stderr = w
+	if cmd.Stdout == nil {
 		cmd.Stdout = w
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

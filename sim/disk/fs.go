@@ -376,7 +376,8 @@ func (h *dirHandle) Lock(name string) (io.Closer, error) {
 	n, err := d.lookup("lock", h.ino, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		var i Ino
-		if i, err = d.makeLocked("lock", h.ino, name, false); err == nil {
+		i, err = d.makeLocked("lock", h.ino, name, false)
+		if err == nil {
 			n = d.node(i)
 		}
 	}

@@ -80,7 +80,10 @@ func Parse(name string, text []byte) (Mutant, error) {
 	if err != nil {
 		return m, fmt.Errorf("mutants: %s: %w", name, err)
 	}
-	m.text, m.header, m.files = string(text), header, files
+	m.text = string(text)
+	m.header = header
+	m.files = files
+
 	for line := range strings.Lines(header) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		switch key {
@@ -91,7 +94,8 @@ func Parse(name string, text []byte) (Mutant, error) {
 		case "rule":
 			m.Rule = value
 		case "expect":
-			m.Expect, m.Undetected = strings.Fields(value), value == "undetected"
+			m.Expect = strings.Fields(value)
+			m.Undetected = value == "undetected"
 		case "profile":
 			m.Profile = value
 		case "test":
@@ -103,7 +107,10 @@ func Parse(name string, text []byte) (Mutant, error) {
 			return m, fmt.Errorf("mutants: %s: unknown header line %q", name, strings.TrimSpace(line))
 		}
 	}
-	if m.Title == "" || m.Symptom == "" || m.Rule == "" || len(m.Expect)+len(m.Tests) == 0 || len(files) == 0 {
+
+	described := m.Title != "" && m.Symptom != "" && m.Rule != ""
+	namesCatcher := len(m.Expect) > 0 || len(m.Tests) > 0
+	if !described || !namesCatcher || len(files) == 0 {
 		return m, fmt.Errorf("mutants: %s: the header needs mutant, symptom, rule, and expect or test; a patch must follow it", name)
 	}
 	return m, nil
@@ -212,6 +219,7 @@ func (m Mutant) withOverlay(root string, use func(overlay string) error) error {
 	return use(overlay)
 }
 
+// build runs "go build" with an overlay. The error includes the compiler's output.
 func (m Mutant) build(root, overlay string, args ...string) error {
 	if out, err := goCommand(root, "build", overlay, args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("mutants: %s does not build: %w\n%s", m.Name, err, out)

@@ -54,7 +54,7 @@ func tokenize(text []byte) source {
 		case kind == token.EOF:
 			return src
 		case kind == token.SEMICOLON && lit == "\n":
-			continue
+			continue // inserted by the scanner, so it depends on line breaks
 		case lit == "":
 			lit = kind.String()
 		}
@@ -103,6 +103,7 @@ func (t *Tree) Refresh(m Mutant) (Mutant, error) {
 		}
 		header = strings.Replace(header, "test: "+m.Package+" ", "test: "+packages[0]+" ", 1)
 	}
+
 	if _, err := m.Mutated(t.root); err != nil {
 		body = ""
 		for _, f := range m.files {
@@ -134,7 +135,7 @@ func (t *Tree) relocate(f *gitdiff.File) (diff string, ok bool) {
 			if !ok {
 				return 0
 			}
-			total += 2 * h.score(t.sources[names[i]], at)
+			total += 2 * h.score(t.sources[names[i]], at) // doubled, to outweigh the tie-break
 		}
 		if path.Base(names[i]) == path.Base(f.OldName) {
 			total++ // breaks ties
@@ -200,9 +201,12 @@ func (h hunk) align(src source, at int) (lo, hi int) {
 		return i >= 0 && i < len(h.old.tokens) && j >= 0 && j < len(src.tokens) &&
 			h.old.tokens[i].kind == src.tokens[j].kind
 	}
-	for lo = h.from; same(lo - 1); lo-- {
+	lo, hi = h.from, h.from
+	for same(lo - 1) {
+		lo--
 	}
-	for hi = h.from; same(hi); hi++ {
+	for same(hi) {
+		hi++
 	}
 	return lo, hi
 }
@@ -223,8 +227,11 @@ func (h hunk) score(src source, at int) (equal int) {
 
 // apply returns src with the hunk applied at a position.
 func (h hunk) apply(src source, at int) []byte {
+	// The aligned tokens show how identifiers were renamed. Rename them in the added lines too,
+	// from the end, so that the offsets of earlier tokens stay valid.
 	renamed := map[string]string{}
-	for i, hi := h.align(src, at); i < hi; i++ {
+	lo, hi := h.align(src, at)
+	for i := lo; i < hi; i++ {
 		renamed[h.old.tokens[i].text] = src.tokens[at+i-h.from].text
 	}
 	added := slices.Clone(h.replacement.text)
@@ -264,7 +271,7 @@ func formatHunk(before, after []byte) string {
 			continue
 		}
 		mark := func(op string, lines []string) string {
-			return strings.Join(append([]string{""}, lines...), op)
+			return strings.Join(append([]string{""}, lines...), op) // op before each line
 		}
 		return fmt.Sprintf("@@ -%d,%d +%[1]d,%[3]d @@\n", lo+1, hi-lo, hi-lo+len(b)-len(a)) +
 			mark(" ", a[lo:head]) + mark("-", a[head:len(a)-tail]) + mark("+", b[head:len(b)-tail]) +

@@ -32,7 +32,8 @@ type proposal struct {
 
 // settle commits a proposal if the state is still the one it was planned against.
 func (q *Quorum) settle(p *proposal) {
-	if p.overtaken = p.planned != q.State(); p.overtaken {
+	p.overtaken = p.planned != q.State()
+	if p.overtaken {
 		q.wakeAll()
 		return
 	}
@@ -107,7 +108,7 @@ func (s *Store) send(p *proposal) error {
 	q.pending = append(q.pending, p)
 	leader.wake.Unpark()
 	responded := func() bool {
-		return s.reaches(leader) && (p.overtaken || p.index > 0 && s.applied >= p.index)
+		return s.reaches(leader) && (p.overtaken || (p.index > 0 && s.applied >= p.index))
 	}
 	s.await(q.w.Now().Add(changeTimeout), func() bool { return responded() || s.leader != leader })
 	if !responded() {

@@ -68,7 +68,7 @@ func (s *Store) watchLeader() env.Instant {
 		q.outage = q.w.Now()
 	}
 	switch {
-	case s.canCommit() || q.leader != s && s.hearsLeader():
+	case s.canCommit() || (q.leader != s && s.hearsLeader()):
 		s.stored, s.giveUp = q.last(), env.Forever
 		if s.leader != q.leader || s.term != q.term {
 			s.follow(q.leader)
@@ -162,7 +162,7 @@ func (s *Store) admit() {
 		member, _ := q.State().Member(server.Node)
 		recorded := member.Volume == v.id
 		switch {
-		case recorded && (member.Removed || member.Draining && !listed):
+		case recorded && (member.Removed || (member.Draining && !listed)):
 		case !listed || recorded:
 			server.Voter = listed
 			s.configure(server.Node, server)

@@ -36,7 +36,8 @@ func (q *Quorum) Open(m *sim.Machine) *Store {
 	s.store, s.wake = s, q.w.Env().NewWaiter()
 	s.Replica = metastore.NewReplica(s.propose)
 	s.Publish(q.log[s.applied].state)
-	if s.ledAt = q.w.Now(); q.last() == 0 {
+	s.ledAt = q.w.Now()
+	if q.last() == 0 {
 		q.bootstrap(m)
 	}
 	s.process.WatchReach(s.wake)
@@ -115,10 +116,10 @@ func (s *Store) Ready() error {
 }
 
 func (s *Store) voteIsKnown() bool {
-	s.known = s.known || s.voteAt > 0 && !slices.ContainsFunc(s.q.volumes, func(v *volume) bool {
+	s.known = s.known || (s.voteAt > 0 && !slices.ContainsFunc(s.q.volumes, func(v *volume) bool {
 		member, _ := s.State().Member(v.machine.Name())
-		return (v == s.volume || member.Volume == v.id && member.Alive()) && v.applied < s.voteAt
-	})
+		return (v == s.volume || (member.Volume == v.id && member.Alive())) && v.applied < s.voteAt
+	}))
 	return s.known
 }
 

@@ -93,7 +93,8 @@ func (h *history) accepted(first, count int) {
 // delivered records a delivery and returns the number of the message.
 func (h *history) delivered(d *engine.Delivery) (id int, err error) {
 	h.do(func(f *Facts) {
-		if id, err = f.messageOf(d); err == nil {
+		id, err = f.messageOf(d)
+		if err == nil {
 			err = f.holds(d, id)
 		}
 	})

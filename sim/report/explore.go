@@ -124,7 +124,8 @@ func (x *explorer) faults() {
 	}
 	none := x.limits
 	none.Strikes, none.FaultsBelow = 0, 1
-	if x.found.Spared["fault"] = x.run(none, nil); x.found.Spared["fault"] == Same {
+	x.found.Spared["fault"] = x.run(none, nil)
+	if x.found.Spared["fault"] == Same {
 		return
 	}
 	for strikes := range x.limits.Strikes + 1 {

@@ -52,12 +52,12 @@ func (f *Focus) concerns(e Event) bool {
 	}
 	switch v := e.Event.Event.(type) {
 	case event.Accepted:
-		return f.hasSeq(v.Seq, v.Seq+1) || f.wide && f.Key == v.Key || whole && f.isPart(v.Key)
+		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) || (whole && f.isPart(v.Key))
 	case dispatch.Recognised:
-		return f.hasSeq(v.Seq, v.Seq+1) || f.wide && f.Key == v.Key || whole && f.isPart(v.Key)
+		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) || (whole && f.isPart(v.Key))
 	case dispatch.Dispatched:
 		// a checkpoint depends on the commits of all other records
-		return f.hasSeq(v.Seq, v.Seq+1) || f.wide && f.Key == v.Key || whole && f.isPart(v.Key) || f.Invariant == "INV-03"
+		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) || (whole && f.isPart(v.Key)) || f.Invariant == "INV-03"
 	case event.WAL:
 		return f.concernsWAL(v.Event)
 	case event.Log:
@@ -73,13 +73,13 @@ func (f *Focus) concerns(e Event) bool {
 	case event.LeaseTableOpened:
 		return f.isPart(v.Key)
 	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:
-		return f.Key.Topic == "" && whole || (f.Invariant == "INV-17" || f.Invariant == "INV-19") && f.Key.Topic == topicOf(v)
+		return (f.Key.Topic == "" && whole) || ((f.Invariant == "INV-17" || f.Invariant == "INV-19") && f.Key.Topic == topicOf(v))
 	case event.ConsumerSnapshot:
-		return f.Key.Topic == "" && whole || f.Key == v.Key && f.ofCommitter()
+		return (f.Key.Topic == "" && whole) || (f.Key == v.Key && f.ofCommitter())
 	case dispatch.Checkpointed:
 		return f.Key.Topic == "" && whole
 	case event.Withheld:
-		return f.Key.Topic == "" && whole || f.Key == v.Key && f.ofLeases()
+		return (f.Key.Topic == "" && whole) || (f.Key == v.Key && f.ofLeases())
 	case event.LimitsSet:
 		return f.Key == v.Key && f.ofLeases()
 	case event.LeasesExpired:
@@ -104,7 +104,10 @@ func (f *Focus) concerns(e Event) bool {
 		return false
 	}
 	key, offset, ok := about(e.Event.Event)
-	return ok && f.isPart(key) && (whole || f.wide && f.Key == key || f.hasOffset(offset, offset+1)) || !ok && whole
+	if !ok {
+		return whole
+	}
+	return f.isPart(key) && (whole || (f.wide && f.Key == key) || f.hasOffset(offset, offset+1))
 }
 
 // follows reports whether an event on another node concerns the failing partition.
@@ -156,7 +159,7 @@ func (f *Focus) core(v engine.Event) bool {
 			return f.Invariant == "INV-03"
 		}
 	}
-	return f.named(v) || f.whole() && !minor(v)
+	return f.named(v) || (f.whole() && !minor(v))
 }
 
 // whole reports whether the failure names no specific offset or record.
@@ -235,7 +238,9 @@ func (f *Focus) onPath(c DiskCall, file string) bool {
 		}
 	}
 	dir := file[:strings.LastIndexByte(file, '/')]
-	return c.Path == file || c.Op == sim.OpRename && strings.Contains(c.Text, baseName(file)) || c.Op == sim.OpSyncDir && c.Path == dir
+	renames := c.Op == sim.OpRename && strings.Contains(c.Text, baseName(file))
+	syncsDir := c.Op == sim.OpSyncDir && c.Path == dir
+	return c.Path == file || renames || syncsDir
 }
 
 func baseName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
@@ -280,7 +285,7 @@ func (f *Focus) hasSeq(from, to uint64) bool {
 func (f *Focus) concernsWAL(v wal.Event) bool {
 	switch v := v.(type) {
 	case wal.BatchSynced:
-		return len(f.Seqs) == 0 && f.Key.Topic == "" || f.hasSeq(v.First, v.Next)
+		return (len(f.Seqs) == 0 && f.Key.Topic == "") || f.hasSeq(v.First, v.Next)
 	case wal.SegmentRemoved:
 		return f.hasSeq(v.First, v.Next)
 	case wal.CheckpointStored, wal.CheckpointSynced:

@@ -105,7 +105,8 @@ func (r *Recording) HTML(w io.Writer) error {
 		p.Checks = append(p.Checks, checkRow{c.Rules, humanize.Comma(int64(c.Runs)), c.What})
 	}
 	p.Reproduce, p.PlanName = r.reproduce()
-	if p.Mutant, p.Patch = r.Case.Mutant, r.Patch; p.Mutant != "" {
+	p.Mutant, p.Patch = r.Case.Mutant, r.Patch
+	if p.Mutant != "" {
 		p.Reproduce += " -mutant " + p.Mutant
 	}
 	if p.PlanName != "" {
@@ -190,7 +191,7 @@ func (r *Recording) neededWords() string {
 func (r *Recording) topicWords(f Focus) string {
 	for _, e := range r.Events {
 		v, ok := e.Event.Event.(event.TopicCreated)
-		if !ok || v.Topic.Name != f.Key.Topic || f.Node != "" && e.Node != f.Node {
+		if !ok || v.Topic.Name != f.Key.Topic || (f.Node != "" && e.Node != f.Node) {
 			continue
 		}
 		t := v.Topic

@@ -198,7 +198,7 @@ func (s *sequencer) row(e Entry) seqRow {
 		if l.Name == name {
 			c.Dot, from = e.Kind, i
 		}
-		if e.Kind == "client" && e.task != 0 && (l.Name == "requests" || s.merged["requests"] == l.Name && l.Name != "") {
+		if e.Kind == "client" && e.task != 0 && (l.Name == "requests" || (s.merged["requests"] == l.Name && l.Name != "")) {
 			c.Dot, to = "served", i
 		}
 		row.Cells = append(row.Cells, c)
@@ -248,7 +248,7 @@ func (s *sequencer) activity(l seqLane, e Entry) string {
 func (s *sequencer) down(e Entry) bool {
 	down := false
 	for _, c := range s.r.Crashes {
-		if (c.Node == s.f.Node || s.f.Node == "") && (c.At < e.At || c.At == e.At && c.Order < e.order) {
+		if (c.Node == s.f.Node || s.f.Node == "") && (c.At < e.At || (c.At == e.At && c.Order < e.order)) {
 			down = !slices.ContainsFunc(s.r.Lines, func(l Line) bool {
 				return strings.HasSuffix(l.Text, ": boot") && strings.HasPrefix(l.Text, c.Node) && l.Order > c.Order && l.At <= e.At
 			})

@@ -33,7 +33,7 @@ const maxSteps = 14
 func (s *sequencer) steps(trace []Entry) (list []step) {
 	byCall := map[int64]int{} // for each task that serves a call: the step of that call
 	for _, e := range trace {
-		if e.minor && e.Kind != "fault" || e.Kind == "failure" {
+		if (e.minor && e.Kind != "fault") || e.Kind == "failure" {
 			continue
 		}
 		if at, ok := byCall[e.task]; ok && (e.Kind == "engine" || e.Kind == "disk") {

@@ -46,7 +46,7 @@ func (r *Recording) Trace() []Entry {
 	}
 	began := r.began()
 	for _, c := range r.Calls {
-		if tasks[c.Task] && c.Task != 0 || f.produced(c) || f.everything() && ofTopic(c) {
+		if (tasks[c.Task] && c.Task != 0) || f.produced(c) || (f.everything() && ofTopic(c)) {
 			list = append(list, Entry{At: c.Start, Who: c.Client, Kind: "client", Text: callWords(c), order: began[c.Task] - 1, core: cores[c.Task] || !f.ofCommitter(), task: c.Task})
 		}
 	}
@@ -90,7 +90,9 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		}
 	}
 	for _, l := range r.Lines {
-		if brief(l.Text) || f.Node != "" && !f.cluster && !strings.Contains(l.Text, f.Node) && !strings.HasPrefix(l.Text, "fault: ") {
+		otherNode := f.Node != "" && !f.cluster && !strings.Contains(l.Text, f.Node)
+		isFault := strings.HasPrefix(l.Text, "fault: ")
+		if brief(l.Text) || (otherNode && !isFault) {
 			continue
 		}
 		kind := "fault"

@@ -79,7 +79,8 @@ func (r *run) noteProduce(l *server, call time.Duration, err error, numbers ...i
 		r.history.produced = append(r.history.produced, produceOp{number, result})
 		s := &r.messages[number]
 		s.nodes = append(s.nodes, l.name)
-		if s.attempts.add(result); result == ok && s.attempts.OK == 1 {
+		s.attempts.add(result)
+		if result == ok && s.attempts.OK == 1 {
 			s.called, s.returned = call, r.clock()
 			r.backlog.Add(1)
 			r.accepted++
@@ -220,7 +221,7 @@ func (c *consumer) handle(d delivery) {
 	switch n := c.rng.IntN(100); {
 	case r.Prompt:
 		r.finish(d)
-	case n < 8 || d.poison && n >= 25:
+	case n < 8 || (d.poison && n >= 25):
 		r.settle(d, r.failure(d))
 	case n < 14 || d.poison: // forgotten
 	case n < 22:

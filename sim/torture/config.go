@@ -62,7 +62,8 @@ type Progress struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Plan = cmp.Or(c.Plan, Storm); c.Plan == Calm {
+	c.Plan = cmp.Or(c.Plan, Storm)
+	if c.Plan == Calm {
 		c.Prompt, c.Visibility = true, max(c.Visibility, testcluster.Timeout) // so that no lease expires
 		c.Poison = -1
 	}

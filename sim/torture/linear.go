@@ -49,7 +49,8 @@ func (h *history) linearize(end time.Duration) (v linear) {
 			if h.evidence.diverged(byCopy[copy], "not linearizable") {
 				continue
 			}
-			if v.illegal = append(v.illegal, copy); len(v.illegal) == 1 {
+			v.illegal = append(v.illegal, copy)
+			if len(v.illegal) == 1 {
 				v.page = draw(spec, info)
 			}
 		}
@@ -140,7 +141,8 @@ func sortedProcesses(set map[int]bool) (processes []int) {
 // latest returns the time of the last call or return.
 func latest(ops []porcupine.Operation) (at int64) {
 	for _, op := range ops {
-		if at = max(at, op.Call); op.Return < never {
+		at = max(at, op.Call)
+		if op.Return < never {
 			at = max(at, op.Return)
 		}
 	}

@@ -65,7 +65,8 @@ func (c *clusterRun) addBallast() error {
 		err := to.Produce(ctx, client.Outgoing{Topic: topic, Partition: &partition, Payload: payload})
 		for acked := false; err == nil && !acked; {
 			var m *client.Message
-			if m, err = to.Consume(ctx, topic, client.ConsumeOptions{Wait: 10 * time.Second}); err == nil {
+			m, err = to.Consume(ctx, topic, client.ConsumeOptions{Wait: 10 * time.Second})
+			if err == nil {
 				acked = to.Ack(ctx, topic, m.Handle) == nil
 			}
 		}

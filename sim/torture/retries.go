@@ -65,7 +65,10 @@ func (c *checker) follows(l *lease, d *delivery) {
 		c.violation("RTY-08: %v has delivery count %d at both %v and %v", d.copy, d.count, p.ret, d.ret)
 	}
 	for _, s := range l.settles {
-		if later := d.call >= s.ret || calm && d.count > p.count; !later || !s.verb.fails() || s.outcome != ok {
+		// Without a fault, a higher count shows the order even if the requests overlap.
+		later := d.call >= s.ret || (calm && d.count > p.count)
+		failed := s.verb.fails() && s.outcome == ok
+		if !later || !failed {
 			continue
 		}
 		early := s.call + pauseAfter(p, s.verb) - d.ret
@@ -209,7 +212,7 @@ func (c *checker) mayBeRedriven(message int, copies []copyID) bool {
 func (c *checker) mayLeaveUnacked(leases []*lease, end time.Duration) bool {
 	if leases[0].delivery.copy.topic == DeadLetterTopic {
 		return slices.ContainsFunc(c.redrives, func(op redriveOp) bool {
-			return op.outcome == unknown || op.moved > 0 && op.ret >= leases[0].delivery.call
+			return op.outcome == unknown || (op.moved > 0 && op.ret >= leases[0].delivery.call)
 		})
 	}
 	return c.mayHaveDied(leases, end)
@@ -247,7 +250,10 @@ func (c *checker) explainsDeath(note *client.DeadLetter, message int, sources []
 	}
 	return slices.ContainsFunc(sources, func(source copyID) bool {
 		leases := leasesOf(c.byCopy[source], message)
-		return exhausted && c.mayHaveFailed(leases, maxDeliveries, by) || note.Reason == "rejected" && mayBeRejected(leases, by)
+		if exhausted {
+			return c.mayHaveFailed(leases, maxDeliveries, by)
+		}
+		return note.Reason == "rejected" && mayBeRejected(leases, by)
 	})
 }
 

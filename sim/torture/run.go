@@ -133,7 +133,8 @@ func newRun(ctx context.Context, c Config) *run {
 func (r *run) createTopics() error {
 	for _, name := range slices.Backward(r.topics()) { // the dead-letter topic must exist first
 		spec := client.TopicSpec{Name: name, Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
-		if spec.Tracked = name == DeadLetterTopic; r.history.hasLimit[name] {
+		spec.Tracked = name == DeadLetterTopic
+		if r.history.hasLimit[name] {
 			spec.Retry = Retry()
 		}
 		_, err := r.now().client.CreateTopic(context.Background(), spec)

@@ -95,7 +95,9 @@ func (r *run) checkFields(m *client.Message, number int) {
 	if s.id == "" {
 		s.id = m.ID
 	}
-	if m.ID != s.id && (s.tracked || m.ID != "") || s.tracked && m.ID == "" || !maps.Equal(m.Headers, s.headers) {
+	wrongID := m.ID != "" && m.ID != s.id
+	missingID := s.tracked && m.ID == ""
+	if wrongID || missingID || !maps.Equal(m.Headers, s.headers) {
 		r.violations = append(r.violations, fmt.Sprintf("RTY-04: %v: message %d has ID %q and headers %q, not %q and %q",
 			copyID{m.Topic, m.Partition, m.Offset}, number, m.ID, m.Headers, s.id, s.headers))
 	}
@@ -161,7 +163,8 @@ func (r *run) countTracked() (t Tracking) {
 		if !s.tracked || s.attempts.OK == 0 {
 			continue
 		}
-		if t.Messages++; s.poison {
+		t.Messages++
+		if s.poison {
 			t.Poison++
 		}
 		if dead[number] && s.poison {

@@ -111,7 +111,8 @@ func (t *Traffic) Messages() []Message {
 		if !seen[key] && d.copy.topic != DeadLetterTopic {
 			all[d.message].Copies++
 		}
-		if seen[key] = true; !acked[key] && l.mayBeAcked() {
+		seen[key] = true
+		if !acked[key] && l.mayBeAcked() {
 			acked[key] = true
 			ends[d.message]++
 		}

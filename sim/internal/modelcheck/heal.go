@@ -45,7 +45,8 @@ func Heals[S comparable](m Healing[S]) (r Result) {
 			r.Depth, level = r.Depth+1, len(states)
 		}
 		r.States = at + 1
-		if r.Violation = m.Broken(states[at]); r.Violation != "" {
+		r.Violation = m.Broken(states[at])
+		if r.Violation != "" {
 			r.Trace = trace(uint32(at))
 			return r
 		}
@@ -108,8 +109,9 @@ func HealsOnWalks[S comparable](m Healing[S], seed uint64, walks int) (r Result)
 			var next S
 			choices, line := 0, ""
 			m.Steps(s, func(to S, fault bool, desc string) {
-				if to != s && (!fault || calm > 0 && random.IntN(4) == 0) {
-					if choices++; random.IntN(choices) == 0 {
+				if to != s && (!fault || (calm > 0 && random.IntN(4) == 0)) {
+					choices++
+					if random.IntN(choices) == 0 {
 						next, line = to, desc
 					}
 				}
@@ -121,7 +123,8 @@ func HealsOnWalks[S comparable](m Healing[S], seed uint64, walks int) (r Result)
 			r.States++
 			r.Trace = append(r.Trace, line)
 			r.Depth = max(r.Depth, len(r.Trace))
-			if r.Violation = m.Broken(s); r.Violation != "" {
+			r.Violation = m.Broken(s)
+			if r.Violation != "" {
 				return r
 			}
 		}

@@ -67,7 +67,8 @@ func All[S comparable](m Model[S], limit int) Result {
 		m.Next(s.states[at], false, func(next S, wrong, _ string) {
 			if s.Violation == "" && (s.find(next) < 0 || wrong != "") {
 				s.add(next, int32(at))
-				if s.Violation = wrong; wrong != "" {
+				s.Violation = wrong
+				if wrong != "" {
 					s.Trace = s.trace(int32(len(s.states)-1), wrong)
 				}
 			}

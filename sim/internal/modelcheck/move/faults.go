@@ -62,7 +62,7 @@ func (w World) silence(s State, out next) {
 		out(to, true, names[o]+" is cut off from the leader and its peers")
 	}
 	p := &s.nodes[o]
-	if s.dead || s.truth().target == nobody || s.linked(o, o) && p.volume == owner {
+	if s.dead || s.truth().target == nobody || (s.linked(o, o) && p.volume == owner) {
 		return
 	}
 	s.dead = true
@@ -146,7 +146,7 @@ func (s *State) lose(old store) {
 // or empty. A node with further records re-ingests them.
 func (w World) succeed(s State, n uint8, out next) {
 	p, v := &s.nodes[n], s.view(n)
-	if !s.linked(n, n) || s.nodes[home(v.owner)].volume == v.owner && w.NameVolumes {
+	if !s.linked(n, n) || (s.nodes[home(v.owner)].volume == v.owner && w.NameVolumes) {
 		return
 	}
 	if !w.SuccessorByEntry {
@@ -158,7 +158,7 @@ func (w World) succeed(s State, n uint8, out next) {
 		}
 		return
 	}
-	if p.seen == s.last && (w.NameVolumes || home(v.owner) == n && p.store.kind == nothing) {
+	if p.seen == s.last && (w.NameVolumes || (home(v.owner) == n && p.store.kind == nothing)) {
 		end := p.store.len()
 		if w.SuccessorProvesNothing {
 			end = 0

@@ -29,7 +29,7 @@ func (w World) commit(s State, owner uint8, out next) {
 		ingress := s.ingress
 		if from != I {
 			ingress = s.nodes[from].ingress
-			if s.nodes[from].down || from != owner && !s.linked(from, owner) {
+			if s.nodes[from].down || (from != owner && !s.linked(from, owner)) {
 				continue
 			}
 		}
@@ -141,7 +141,7 @@ func (w World) take(s State, n uint8, out next) {
 	theirs := s.view(o)
 	current := d.store.epoch == v.epoch || !w.CopyOfThisMove
 	if s.linked(n, o) && s.nodes[o].store.kind == live && s.owns(o) &&
-		(theirs.epoch == v.epoch && theirs.target == d.volume || !w.RequestNamesEpoch) {
+		((theirs.epoch == v.epoch && theirs.target == d.volume) || !w.RequestNamesEpoch) {
 		w.ask(s, n, o, current, out)
 	}
 	propose := func(p *proposal, desc string) {
@@ -154,7 +154,7 @@ func (w World) take(s State, n uint8, out next) {
 	if d.store.kind == ready {
 		propose(&s.flip, " proposes the flip")
 	}
-	if s.dead && (d.store.kind >= whole || d.store.kind == part && !w.WholeCopy) {
+	if s.dead && (d.store.kind >= whole || (d.store.kind == part && !w.WholeCopy)) {
 		propose(&s.force, " proposes to promote its copy")
 	}
 	if !w.KeepCopy && s.flip.made && d.store.kind == ready {
@@ -209,7 +209,7 @@ func (w World) decide(s State, out next) {
 		if forced {
 			p, desc = s.force, "Raft: the copy is promoted, the owner is "
 		}
-		if !p.made || w.FlipNamesEpoch && p.epoch != t.epoch {
+		if !p.made || (w.FlipNamesEpoch && p.epoch != t.epoch) {
 			continue
 		}
 		to := s
@@ -229,7 +229,7 @@ func (w World) decide(s State, out next) {
 func (w World) leave(s State, n uint8, out next) {
 	p, v := &s.nodes[n], s.view(n)
 	if p.down || p.store.kind == nothing || s.owns(n) ||
-		p.store.kind != live && v.target == p.volume && p.store.epoch >= v.since {
+		(p.store.kind != live && v.target == p.volume && p.store.epoch >= v.since) {
 		return
 	}
 	end := w.common(s, n)
@@ -255,7 +255,7 @@ func (w World) leave(s State, n uint8, out next) {
 		out(s, false, names[n]+desc)
 		return
 	}
-	if !w.AskBeforeDrop || s.linked(n, home(v.owner)) && s.holds(v) {
+	if !w.AskBeforeDrop || (s.linked(n, home(v.owner)) && s.holds(v)) {
 		p.store = store{}
 		p.mode, p.note = serving, 0
 		out(s, false, names[n]+" quarantines its copy")

@@ -76,13 +76,14 @@ func (w world) reaches(set uint8, at *volume, b int) bool {
 // recipient is. A server without a configuration votes for anybody.
 func (w world) grant(v, candidate *volume, a int) bool {
 	conf, known := v.members()
-	if known > 0 && !has(conf.voters, candidate.id) || v.term > candidate.term {
+	if (known > 0 && !has(conf.voters, candidate.id)) || v.term > candidate.term {
 		return false
 	}
 	if v.term == candidate.term && v.voted != 0 {
 		return v.voted == uint8(a)+1
 	}
-	if v.last() > candidate.last() || v.last() == candidate.last() && v.size > candidate.size {
+	longerLog := v.last() == candidate.last() && v.size > candidate.size
+	if v.last() > candidate.last() || longerLog {
 		return false
 	}
 	v.term, v.voted, v.leads = candidate.term, uint8(a)+1, 0

@@ -52,7 +52,7 @@ func (w world) askEmpty(s State, a, b int, emit modelcheck.Emit[State]) {
 // bootstrap: an empty machine writes the first entry of a new cluster.
 func (w world) bootstrap(s State, a int, emit modelcheck.Emit[State]) {
 	v := &s.at[a]
-	if v.size > 0 || v.term > 0 || w.OneBegins && a != 0 {
+	if v.size > 0 || v.term > 0 || (w.OneBegins && a != 0) {
 		return
 	}
 	conf := entry{term: 1, what: configuration, voters: 1 << v.id}
@@ -79,7 +79,7 @@ func (w world) fresh(s *State, a int) {
 // lose: a volume is lost and the machine restarts with an empty one. This happens at most once per
 // machine, and to one machine at a time, as when an operator replaces volumes or hosts in turn.
 func (w world) lose(s State, a int, emit modelcheck.Emit[State]) {
-	if count(s.lost) >= w.Lost || has(s.lost, uint8(a)) || s.lost != 0 && !w.ready(&s) {
+	if count(s.lost) >= w.Lost || has(s.lost, uint8(a)) || (s.lost != 0 && !w.ready(&s)) {
 		return
 	}
 	s.lost |= 1 << a
@@ -106,12 +106,12 @@ func (w world) ready(s *State) bool {
 	}
 	confirmed := volume{size: s.confirms, log: s.confirmed}
 	conf, _ := confirmed.members()
-	if s.confirms == 0 || w.Ready != HasData && conf.voters != all {
+	if s.confirms == 0 || (w.Ready != HasData && conf.voters != all) {
 		return false
 	}
 	for m := range s.at {
 		own, _ := s.at[m].members()
-		if w.Ready != HasVote && s.at[m].size < s.confirms || w.Ready == Known && own.voters != all {
+		if (w.Ready != HasVote && s.at[m].size < s.confirms) || (w.Ready == Known && own.voters != all) {
 			return false
 		}
 	}
@@ -134,12 +134,13 @@ func (w world) copy(s State, a int, emit modelcheck.Emit[State]) {
 
 // restore: the machine starts with that copy.
 func (w world) restore(s State, a int, emit modelcheck.Emit[State]) {
-	if w.Copies == 0 || int(s.owner) != a+1 || has(s.lost, uint8(a)) || s.lost != 0 && !w.ready(&s) {
+	if w.Copies == 0 || int(s.owner) != a+1 || has(s.lost, uint8(a)) || (s.lost != 0 && !w.ready(&s)) {
 		return
 	}
 	s.restores++
 	s.lost |= 1 << a
-	if s.at[a] = s.saved; w.Notified {
+	s.at[a] = s.saved
+	if w.Notified {
 		w.fresh(&s, a)
 	} else if w.Marks != None {
 		s.at[a].mark = mark{s.at[a].mark.count + 1, 100}
@@ -183,7 +184,7 @@ func (w world) meet(s *State, a, b int) bool {
 			continue
 		}
 		if v.mark.count < known.count ||
-			w.Marks != Lower && v.mark.count == known.count && v.mark.start != known.start {
+			(w.Marks != Lower && v.mark.count == known.count && v.mark.start != known.start) {
 			w.fresh(s, pair[0])
 			return false
 		}
