@@ -90,7 +90,9 @@ func (p *partition) trySeal(graceEnd env.Instant) {
 // Manifest describes a partition for copying. The consumer state is taken from the lease table at
 // the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that counts
 // as "now" when computing record ages.
-func (e Internals) Manifest(at metastore.PartitionEpoch) (m topicdir.Manifest, presentMs int64, err error) {
+func (e Internals) Manifest(
+	at metastore.PartitionEpoch,
+) (m topicdir.Manifest, presentMs int64, err error) {
 	clock := e.retention.clock()
 	err = e.at(routing.AddressOf(at), func(p *partition) (err error) {
 		var open *ledger.State

@@ -18,7 +18,9 @@ import (
 
 // recoverLedger reads the journal for a new lease table whose frontier is committed, and reports
 // what it lacks. It requires p.queue.fence.
-func (p *partition) recoverLedger(dir vfs.Dir, log *segment.Log, committed int64) (storedLedger, error) {
+func (p *partition) recoverLedger(
+	dir vfs.Dir, log *segment.Log, committed int64,
+) (storedLedger, error) {
 	stored, err := p.readLedger(dir)
 
 	// The ledger matters for the offsets in [open, mark): those that it had reached and that may

@@ -151,9 +151,8 @@ func (d *Dispatcher) toProbe(at Address, o *outage) Destination {
 		return nil
 	}
 	dest, err := d.route(at)
-	// The subtraction is on the left because probedAt may be env.Forever.
-	if err != nil || d.now().Add(-probation) >= o.probedAt {
-		d.endOutage(at)
+	if err != nil || d.now() >= o.probedAt.Add(probation) {
+		d.endOutage(at) // the partition is gone, or has passed its probation
 		return nil
 	}
 	return dest

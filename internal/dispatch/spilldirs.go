@@ -195,9 +195,11 @@ func (s spillDirs) removeLocked(a spillID) error {
 	if err != nil {
 		return err
 	}
-	if others, err = s.quarantineLost(a, others); err != nil {
+	others, err = s.quarantineLost(a, others)
+	if err != nil {
 		return err
 	}
+
 	last := max(len(segments)-1, 0)
 	for _, names := range [][]string{segments[:last], segments[last:], others} {
 		if err := removeAll(dir, names); err != nil {

@@ -96,7 +96,7 @@ type Manifest struct {
 	Committed int64          `json:"committed"` // the consumer state, below End
 	Ahead     []int64        `json:"ahead,omitempty"`
 	Cursors   []byte         `json:"cursors,omitempty"` // fan-out cursors, as JSON
-	Ledger    []byte         `json:"ledger,omitempty"`  // a tracked partition's journal, as one checkpoint
+	Ledger    []byte         `json:"ledger,omitempty"`  // the journal, as one checkpoint
 	Shift     age.Shift      `json:"shift,omitzero"`
 	// Whole is set once the copy has caught up with its source at least once.
 	Whole bool `json:"whole,omitempty"`

@@ -95,6 +95,16 @@ func (t *Tree) Quarantine(topics map[base.Incarnation]string) error {
 // partitionDir matches the directory of a partition or of one of its copies.
 var partitionDir = regexp.MustCompile(`^p(\d{5})($|\.)`)
 
+// partitionOf returns the partition that an entry in a topic's directory belongs to.
+func partitionOf(name string) (partition int32, ok bool) {
+	m := partitionDir.FindStringSubmatch(name)
+	if m == nil {
+		return 0, false
+	}
+	n, _ := strconv.Atoi(m[1]) // the pattern admits only numbers that fit
+	return int32(n), true
+}
+
 // findExtraPartitions reports non-empty directories beyond their topic's partition count, which
 // occur if the topic grew after the metastore was backed up. They stay in place, so growing the
 // topic again delivers their messages. Nothing depends on the report, so unreadable topics are
@@ -105,17 +115,16 @@ func (t *Tree) findExtraPartitions() {
 		_ = t.In(info.Name, func(dir vfs.Dir) error {
 			entries, err := dir.List()
 			for _, entry := range entries {
-				m := partitionDir.FindStringSubmatch(entry.Name)
-				// Partition numbers are zero-padded, so their names sort numerically.
-				if m == nil || entry.Name < partitionName(info.Partitions) {
+				p, ok := partitionOf(entry.Name)
+				if !ok || p < info.Partitions {
 					continue
 				}
-				if empty, err := vfs.IsEmptyDir(dir, entry.Name); err == nil && !empty {
-					p, _ := strconv.Atoi(m[1])
-					path := Path(info.Name) + "/" + entry.Name
-					extra = append(extra, QuarantinedDir{Topic: info.Name, Partition: int32(p), Path: path})
-					t.opts.Emit(event.PartitionKept{Path: path})
+				if empty, err := vfs.IsEmptyDir(dir, entry.Name); err != nil || empty {
+					continue
 				}
+				path := Path(info.Name) + "/" + entry.Name
+				extra = append(extra, QuarantinedDir{Topic: info.Name, Partition: p, Path: path})
+				t.opts.Emit(event.PartitionKept{Path: path})
 			}
 			return err
 		})
