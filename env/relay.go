@@ -20,11 +20,11 @@ import "sync/atomic"
 // relay for tasks with much work to do after waking: with idle processors, waking them all is
 // faster.
 type Relay struct {
-	first, last *Waiter
-	end         *Waiter
+	first, last *Waiter // the chain being built, linked by Waiter.next
+	added       int     // its length
+	end         *Waiter // as passed to Start
 	deadline    Instant
-	added       int
-	under       atomic.Bool
+	underWay    atomic.Bool
 }
 
 // relayCheckEvery is the number of tasks woken between deadline checks.
@@ -34,7 +34,7 @@ const relayCheckEvery = 8
 // because the next task depends on it. In simulation w is unparked immediately.
 func (r *Relay) Add(w *Waiter) {
 	switch {
-	case w.ch == nil:
+	case w.simulated():
 		w.Unpark()
 		return
 	case r.first == nil:
@@ -43,8 +43,9 @@ func (r *Relay) Add(w *Waiter) {
 		r.last.next = w
 	}
 	r.last = w
-	if r.added++; r.added%relayCheckEvery == 0 {
-		w.relay = r
+	r.added++
+	if r.added%relayCheckEvery == 0 {
+		w.relay = r // w's task checks the deadline
 	}
 }
 
@@ -56,14 +57,17 @@ func (r *Relay) Start(end *Waiter, deadline Instant) {
 	if first == nil {
 		return
 	}
-	r.last.relay = r
-	r.first, r.last, r.added, r.end, r.deadline = nil, nil, 0, end, deadline
-	r.under.Store(true)
+	r.last.relay = r // the last task ends the relay
+	r.first, r.last = nil, nil
+	r.added = 0
+	r.end = end
+	r.deadline = deadline
+	r.underWay.Store(true)
 	first.Unpark()
 }
 
 // UnderWay reports whether any task has yet to be woken. It is safe for concurrent use.
-func (r *Relay) UnderWay() bool { return r.under.Load() }
+func (r *Relay) UnderWay() bool { return r.underWay.Load() }
 
 // pass wakes the next task. w's task calls it on waking.
 func (w *Waiter) pass() {
@@ -72,11 +76,12 @@ func (w *Waiter) pass() {
 	var end *Waiter
 	// Read r before waking the next task, after which the relay may finish and be reused.
 	if r != nil {
-		end = r.end
-		if next == nil {
-			r.under.Store(false)
-		} else if w.env.Now() < r.deadline {
-			end = nil
+		isLast := next == nil
+		if isLast || w.env.Now() >= r.deadline {
+			end = r.end
+		}
+		if isLast {
+			r.underWay.Store(false)
 		}
 	}
 	if next != nil {

@@ -1,6 +1,9 @@
 package env
 
-import "sync"
+import (
+	"slices"
+	"sync"
+)
 
 // Mutex is a FIFO lock that may be held across calls that park, such as file I/O. Never acquire one
 // while holding a sync.Mutex.
@@ -103,13 +106,12 @@ func (v *Event) WaitUntil(deadline Instant) bool {
 	if w.ParkUntil(deadline) {
 		return true
 	}
+
+	// The deadline has passed, but Set may have run since.
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for i := range v.waiters {
-		if v.waiters[i] == w {
-			v.waiters = append(v.waiters[:i], v.waiters[i+1:]...)
-			break
-		}
+	if i := slices.Index(v.waiters, w); i >= 0 {
+		v.waiters = slices.Delete(v.waiters, i, i+1)
 	}
 	return v.set
 }
@@ -120,7 +122,7 @@ type Group struct {
 	env     *Env
 	mu      sync.Mutex // guards the fields below
 	running int
-	idle    []*Waiter
+	waiters []*Waiter // tasks blocked in Wait
 }
 
 // NewGroup returns an empty group.
@@ -144,10 +146,10 @@ func (g *Group) done() {
 	if g.running > 0 {
 		return
 	}
-	for _, w := range g.idle {
+	for _, w := range g.waiters {
 		w.Unpark()
 	}
-	g.idle = nil
+	g.waiters = nil
 }
 
 // Wait blocks until none of the group's tasks is running.
@@ -158,7 +160,7 @@ func (g *Group) Wait() {
 		return
 	}
 	w := g.env.NewWaiter()
-	g.idle = append(g.idle, w)
+	g.waiters = append(g.waiters, w)
 	g.mu.Unlock()
 	w.Park()
 }

@@ -14,17 +14,18 @@ const Forever Instant = math.MaxInt64
 
 // Add returns the instant d later, saturating at Forever.
 func (i Instant) Add(d time.Duration) Instant {
-	if s := i + Instant(d); d < 0 || s >= i {
-		return s
+	sum := i + Instant(d)
+	if overflowed := d > 0 && sum < i; overflowed {
+		return Forever
 	}
-	return Forever
+	return sum
 }
 
 // Sub returns i - j, saturating at the limits of time.Duration.
 func (i Instant) Sub(j Instant) time.Duration {
 	d := time.Duration(i - j)
 	switch {
-	case (d < 0) == (i < j):
+	case (d < 0) == (i < j): // the sign is right, so the subtraction did not overflow
 		return d
 	case i < j:
 		return math.MinInt64

@@ -40,9 +40,12 @@ func (w *Waiter) Init(e *Env) {
 	}
 }
 
+// simulated reports whether w belongs to a simulated Env, for which Init makes no channel.
+func (w *Waiter) simulated() bool { return w.ch == nil }
+
 // Park blocks until it can consume a permit.
 func (w *Waiter) Park() {
-	if w.ch == nil {
+	if w.simulated() {
 		w.env.sim.Park(w, Forever)
 		return
 	}
@@ -55,7 +58,7 @@ func (w *Waiter) Park() {
 // ParkUntil blocks until it can consume a permit or the clock reaches deadline, and reports whether
 // it consumed one. A deadline in the past makes it a non-blocking poll.
 func (w *Waiter) ParkUntil(deadline Instant) bool {
-	if w.ch == nil {
+	if w.simulated() {
 		return w.env.sim.Park(w, deadline)
 	}
 	if deadline == Forever {
@@ -67,6 +70,8 @@ func (w *Waiter) ParkUntil(deadline Instant) bool {
 		return true
 	default:
 	}
+
+	// No permit is ready, so the timer is needed after all.
 	d := deadline.Sub(w.env.Now())
 	if d <= 0 {
 		return false
@@ -87,7 +92,7 @@ func (w *Waiter) ParkUntil(deadline Instant) bool {
 
 // Unpark gives the waiter a permit, unless it already holds one. It never blocks.
 func (w *Waiter) Unpark() {
-	if w.ch == nil {
+	if w.simulated() {
 		w.env.sim.Unpark(w)
 		return
 	}

@@ -5,7 +5,7 @@ import "runtime"
 // YieldUntil is ParkUntil for waits so short that a timer, which can fire a millisecond late, would
 // overshoot. In production it spins, yielding the processor to other goroutines.
 func (w *Waiter) YieldUntil(deadline Instant) bool {
-	if w.ch == nil {
+	if w.simulated() {
 		return w.env.sim.Park(w, deadline)
 	}
 	for {

@@ -7,7 +7,9 @@ import (
 
 // IsFixed reports whether err means that a directory cannot be renamed or removed because it is a
 // mount point (EBUSY) or, for a rename, is in a lower layer of an overlay file system (EXDEV).
-func IsFixed(err error) bool { return errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV) }
+func IsFixed(err error) bool {
+	return errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV)
+}
 
 // IsOutOfFiles reports whether err means that the process (EMFILE) or the system (ENFILE) is out of
 // file descriptors.

@@ -20,9 +20,11 @@ func MakeDir(dir Dir, name string) error {
 	if empty, err := IsEmptyDir(dir, name); err != nil || !empty {
 		return err
 	}
-	if err := dir.Remove(name); IsFixed(err) { // a mount point, whose name is durable
-		return nil
-	} else if err != nil {
+	err = dir.Remove(name)
+	if IsFixed(err) {
+		return nil // a mount point, whose name is durable
+	}
+	if err != nil {
 		return err
 	}
 	return dir.Mkdir(name)
@@ -36,5 +38,6 @@ func IsEmptyDir(dir Dir, name string) (bool, error) {
 	}
 	defer sub.Close()
 	entries, err := sub.List()
-	return len(entries) == 0 || len(entries) == 1 && entries[0].Name == LostFound, err
+	onlyLostFound := len(entries) == 1 && entries[0].Name == LostFound
+	return len(entries) == 0 || onlyLostFound, err
 }

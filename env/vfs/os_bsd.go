@@ -21,7 +21,9 @@ func handleID(f *os.File) (ID, error) {
 func statAt(dir *os.File, name string) (Info, error) {
 	var st unix.Stat_t
 	err := control(dir, "stat", func(fd uintptr) error {
-		return retry(func() error { return unix.Fstatat(int(fd), name, &st, unix.AT_SYMLINK_NOFOLLOW) })
+		return retry(func() error {
+			return unix.Fstatat(int(fd), name, &st, unix.AT_SYMLINK_NOFOLLOW)
+		})
 	})
 	if err != nil {
 		return Info{}, renamed(err, name)

@@ -48,8 +48,8 @@ func (d *osDir) openNoFollow(name string) (*os.File, error) {
 	return onlyRegular(f, name)
 }
 
-// openFlags has O_NONBLOCK, so that a named pipe cannot block the call. It has no effect on a
-// regular file.
+// openFlags are the flags for opening an existing file. O_NONBLOCK keeps a named pipe from blocking
+// the call, and has no effect on a regular file.
 const openFlags = unix.O_RDWR | unix.O_NOFOLLOW | unix.O_NONBLOCK | unix.O_CLOEXEC
 
 // openIn opens an entry of a directory, of any type.
@@ -79,21 +79,28 @@ func onlyRegular(f *os.File, name string) (*os.File, error) {
 	return f, nil
 }
 
-// rename avoids os.Root.Rename, which will not replace an empty directory.
+// rename implements Rename. It avoids os.Root.Rename, which will not replace an empty directory.
 func (d *osDir) rename(source, target string) error {
-	err := d.atParent(source, func(from *os.File, old string) error {
-		return d.atParent(target, func(to *os.File, new string) error {
-			return control(from, "rename", func(fromFD uintptr) error {
-				return control(to, "rename", func(toFD uintptr) error {
-					return retry(func() error { return unix.Renameat(int(fromFD), old, int(toFD), new) })
-				})
-			})
+	err := d.atParent(source, func(from *os.File, oldName string) error {
+		return d.atParent(target, func(to *os.File, newName string) error {
+			return renameAt(from, oldName, to, newName)
 		})
 	})
 	if err == nil {
 		return nil
 	}
 	return &os.LinkError{Op: "rename", Old: source, New: target, Err: cause(escapeIsInvalid(err))}
+}
+
+// renameAt is renameat(2) between two open directories.
+func renameAt(from *os.File, oldName string, to *os.File, newName string) error {
+	return control(from, "rename", func(fromFD uintptr) error {
+		return control(to, "rename", func(toFD uintptr) error {
+			return retry(func() error {
+				return unix.Renameat(int(fromFD), oldName, int(toFD), newName)
+			})
+		})
+	})
 }
 
 // lockFile locks the whole file. The lock belongs to this open file, not to the process.

@@ -9,7 +9,9 @@ import (
 var ErrNoSpace error = syscall.ENOSPC
 
 // IsNoSpace reports whether err means that the disk or a quota is full.
-func IsNoSpace(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, syscall.EDQUOT) }
+func IsNoSpace(err error) bool {
+	return errors.Is(err, ErrNoSpace) || errors.Is(err, syscall.EDQUOT)
+}
 
 // Space is a file system's capacity and free space, in bytes.
 type Space struct {

@@ -30,7 +30,10 @@ func (op IO) End() { op.count.Add(-1) }
 // stalled operation, however many others complete meanwhile. It never blocks and is safe for
 // concurrent use.
 func IOProgress() uint64 {
-	if g := inFlight.generation.Load(); inFlight.count[(g+1)%2].Load() == 0 {
+	// The next generation reuses the previous one's counter, so it can begin only once all of the
+	// previous generation's operations have ended.
+	g := inFlight.generation.Load()
+	if previous := &inFlight.count[(g+1)%2]; previous.Load() == 0 {
 		inFlight.generation.CompareAndSwap(g, g+1)
 	}
 	return inFlight.generation.Load()
