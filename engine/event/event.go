@@ -54,6 +54,10 @@ type (
 	}
 	// TopicCreated reports that a topic has been durably created.
 	TopicCreated struct{ Topic metastore.Topic }
+)
+
+// Events about a partition's stored state.
+type (
 	// LeaseTableOpened reports that a partition's lease table was seeded from disk. Here and in
 	// other events, HW is the log's high watermark.
 	LeaseTableOpened struct {
@@ -90,6 +94,10 @@ type (
 		Key   base.Key
 		State inflight.State
 	}
+)
+
+// Events about leases.
+type (
 	// Leased reports a reservation. The record has not been read yet.
 	Leased struct {
 		Key base.Key
@@ -143,7 +151,7 @@ type (
 		Count int
 		At    env.Instant
 		// Stalled is set in a tracked partition if the process has just been stalled. The expiries
-		// are then no failures.
+		// then do not count as failures.
 		Stalled bool
 	}
 	// LeaseExtended reports a lease with a new expiry.
@@ -151,7 +159,8 @@ type (
 		Key   base.Key
 		Lease inflight.Lease
 		At    env.Instant
-		// Restarted is set if no consumer asked for it: the lease's response was slow to be sent.
+		// Restarted is set if the engine extended the lease by itself, because the response that
+		// carried it was slow to be sent.
 		Restarted bool
 	}
 	// HandleRefused reports an ack, extend or nack whose handle has no live lease.
@@ -168,6 +177,10 @@ type (
 		Committed int64 // the frontier after the skip
 		Err       error
 	}
+)
+
+// Retention events.
+type (
 	// RetentionRemoved reports that retention removed segments from a partition, acked or not.
 	// Oldest is the lowest remaining offset.
 	RetentionRemoved struct {
@@ -212,6 +225,10 @@ type (
 		Key    base.Key
 		Oldest int64
 	}
+)
+
+// Events about requests that wait for a message.
+type (
 	// WaiterJoined reports a request that found nothing and joined its queue.
 	WaiterJoined struct{ Waiter WaiterID }
 	// WaiterLeft reports a request that left its queue without a message, because it timed out or
@@ -233,6 +250,10 @@ type (
 		Waiter WaiterID
 		Again  bool
 	}
+)
+
+// Events of other packages, wrapped.
+type (
 	// WAL wraps an event from the write-ahead log.
 	WAL struct{ Event wal.Event }
 	// Log wraps an event from a partition log.
@@ -263,12 +284,19 @@ const (
 	CauseCancel                // handed over to a request that had been cancelled (INF-37)
 	CauseReadFail              // a transient read error (LOG-13, LOG-17)
 	CauseCut                   // reserved for a batch but left out of the response (CON-32)
-	CauseRelease               // the consumer released it, which is no failure
+	CauseRelease               // the consumer released it, which is not a failure
 	CauseUnsent                // the response did not reach the consumer; see engine.OpGiveBack
 )
 
 func (c Cause) String() string {
-	return [...]string{"nack", "cancelled hand-over", "read failed", "cut from a batch", "release", "response not sent"}[c]
+	return [...]string{
+		CauseNack:     "nack",
+		CauseCancel:   "cancelled hand-over",
+		CauseReadFail: "read failed",
+		CauseCut:      "cut from a batch",
+		CauseRelease:  "release",
+		CauseUnsent:   "response not sent",
+	}[c]
 }
 
 func (Opened) IsEvent()           {}

@@ -31,7 +31,7 @@ type (
 		Entries     int          // in memory
 		Runs        []ledger.Run // those that the write names
 	}
-	// LedgerWritten reports the success of that write.
+	// LedgerWritten reports that the write announced by [LedgerRead] has succeeded.
 	LedgerWritten struct {
 		Key         base.Key
 		Incarnation base.Incarnation
@@ -43,7 +43,7 @@ type (
 		Key         base.Key
 		Incarnation base.Incarnation
 	}
-	// LedgerSynced reports the success of that sync.
+	// LedgerSynced reports that the sync announced by [LedgerSyncing] has succeeded.
 	LedgerSynced struct {
 		Key         base.Key
 		Incarnation base.Incarnation
@@ -75,8 +75,8 @@ type (
 		File   string // relative to the data directory
 		Cause  LedgerLoss
 		Detail string
-		// The loss is either of what happened after the Unix millisecond AfterMs, or, if that is
-		// 0, of what is known about the offsets in [From, To).
+		// If AfterMs is not 0, everything that happened after that Unix millisecond is lost.
+		// Otherwise the loss is the state of the offsets in [From, To).
 		AfterMs  int64
 		From, To int64
 	}
@@ -124,11 +124,11 @@ type LedgerLoss string
 // Values of LedgerLoss.
 const (
 	LossTorn        LedgerLoss = "torn"         // a crash left the last batches incomplete
-	LossDamagedTail LedgerLoss = "damaged tail" // likewise without a crash, but not known to be synced
+	LossDamagedTail LedgerLoss = "damaged tail" // torn without a crash; not known to be synced
 	LossMissing     LedgerLoss = "missing"      // the journal is gone
 	LossOutdated    LedgerLoss = "outdated"     // the journal was replaced by an older one
 	LossSettled     LedgerLoss = "settled"      // the journal is damaged, but all it covered is settled
-	LossRun         LedgerLoss = "run"          // a run is gone; the partition is refused once it is due
+	LossRun         LedgerLoss = "run"          // a run is gone; refused once the run is due
 )
 
 // DedupLimit names a limit on remembering message IDs.

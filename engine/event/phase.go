@@ -8,7 +8,7 @@ import (
 // Phase is the state of a partition on this node. engine/phase.go has the transition diagram.
 type Phase uint32
 
-// Values of Phase.
+// Values of Phase. The engine relies on Serving < Frozen < Sealed.
 const (
 	Awaited   Phase = iota // assigned here, but its directory is not ready
 	Serving                // accepts commits and acks, and grants leases
@@ -20,7 +20,15 @@ const (
 )
 
 func (p Phase) String() string {
-	return [...]string{"awaited", "serving", "frozen", "sealed", "elsewhere", "retired", "closed"}[p]
+	return [...]string{
+		Awaited:   "awaited",
+		Serving:   "serving",
+		Frozen:    "frozen",
+		Sealed:    "sealed",
+		Elsewhere: "elsewhere",
+		Retired:   "retired",
+		Closed:    "closed",
+	}[p]
 }
 
 // HasFiles reports whether the log and the lease table may be open.
