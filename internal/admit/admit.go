@@ -71,12 +71,20 @@ func (l *Limit) count() {
 	}
 }
 
+// fits reports whether a tenant that holds held units may take n more (rules S1 and S2).
 func (l *Limit) fits(total, held, n int64) bool {
-	return !l.capped(held, n) && (l.Capacity <= 0 || total+n <= l.Capacity || l.inHeadroom(total, held, n))
+	if l.capped(held, n) {
+		return false
+	}
+	unlimited := l.Capacity <= 0
+	return unlimited || total+n <= l.Capacity || l.inHeadroom(total, held, n)
 }
 
+// capped reports whether n more units would exceed the cap for one tenant.
 func (l *Limit) capped(held, n int64) bool { return l.PerTenant > 0 && held+n > l.PerTenant }
 
+// inHeadroom reports whether n more units fit in the headroom, and the tenant holds little enough
+// to use it.
 func (l *Limit) inHeadroom(total, held, n int64) bool {
 	return held+n <= l.Headroom/4 && total+n <= l.Capacity+l.Headroom
 }
@@ -107,8 +115,8 @@ type Pool struct {
 type share struct {
 	tenant         Tenant
 	held           int64
-	oldest, newest *Claim // claims that hold something
-	waiting        []*Claim
+	oldest, newest *Claim   // the ends of a linked list of the claims that hold something
+	waiting        []*Claim // in order of arrival
 }
 
 // NewPool returns an empty pool.
@@ -152,11 +160,15 @@ type Claim struct {
 	// Replace lets the claim evict its own tenant's claims while it waits.
 	Replace bool
 
-	asked        bool // it may hold something; only the claim's user touches this
-	held, wanted int64
-	share        *share
-	older, newer *Claim
-	granted      chan struct{}
+	// asked means that the claim may hold something. Only the claim's user touches it, so that
+	// releasing an unused claim takes no lock.
+	asked bool
+
+	held         int64
+	wanted       int64         // what the claim is waiting to hold in total; 0 unless it is waiting
+	share        *share        // set while held is not 0
+	older, newer *Claim        // its neighbours in the share's list
+	wake         chan struct{} // signalled when the claim is served, or becomes its tenant's first
 }
 
 // Try raises the claim to n units, or to as many as one tenant can ever hold, and reports whether
@@ -194,11 +206,7 @@ func (c *Claim) Wait(ctx context.Context, n int64, timeout time.Duration) error 
 		p.mu.Unlock()
 		return nil
 	}
-	c.wanted, c.granted = p.clamp(n), make(chan struct{}, 1)
-	s := p.shareOf(c.Tenant)
-	if s.waiting = append(s.waiting, c); len(s.waiting) == 1 {
-		p.queued = append(p.queued, s)
-	}
+	s := p.enqueue(c, n)
 	p.evictFor(c, s)
 	first := s.isFirst(c)
 	p.mu.Unlock()
@@ -210,40 +218,50 @@ func (c *Claim) Wait(ctx context.Context, n int64, timeout time.Duration) error 
 		expired = timer.C
 	}
 	for {
-		var again <-chan time.Time
+		var evictAgain <-chan time.Time
 		if first { // one timer per tenant, however many of its claims wait
-			again = time.After(evictInterval)
+			evictAgain = time.After(evictInterval)
 		}
-		giveUp := true
 		select {
-		case <-c.granted:
-			giveUp = false
-		case <-again:
-			giveUp = false
+		case <-c.wake:
+		case <-evictAgain:
 		case <-expired:
+			return c.giveUp(ctx, s)
 		case <-ctx.Done():
+			return c.giveUp(ctx, s)
 		}
+
 		p.mu.Lock()
-		if c.wanted > 0 && giveUp {
-			p.dequeue(c, s)
-			p.drop(s)
-			p.serve()
-			p.mu.Unlock()
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			return p.Refuse()
-		}
 		if c.wanted > 0 {
 			p.evictFor(c, s)
 		}
-		done := c.wanted == 0
-		first = !done && s.isFirst(c)
+		served := c.wanted == 0
+		first = !served && s.isFirst(c)
 		p.mu.Unlock()
-		if done {
+		if served {
 			return nil
 		}
 	}
+}
+
+// giveUp ends a wait in share s, and returns Wait's result. That is nil if the claim was served at
+// the last moment.
+func (c *Claim) giveUp(ctx context.Context, s *share) error {
+	p := c.Pool
+	p.mu.Lock()
+	if c.wanted == 0 {
+		p.mu.Unlock()
+		return nil
+	}
+	p.dequeue(c, s)
+	p.drop(s)
+	p.serve() // the claim may have been blocking smaller ones
+	p.mu.Unlock()
+
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return p.Refuse()
 }
 
 // Entitled reports whether another tenant holds more than this one would with the claim at n units.
@@ -288,6 +306,7 @@ func (c *Claim) Transfer(to Tenant) {
 
 // The methods below require p.mu.
 
+// clamp lowers n to the most that one tenant can ever hold, so that no claim waits forever.
 func (p *Pool) clamp(n int64) int64 {
 	if p.Capacity > 0 {
 		n = min(n, p.Capacity)
@@ -298,6 +317,7 @@ func (p *Pool) clamp(n int64) int64 {
 	return n
 }
 
+// try raises c to n units if they fit and that is fair to the waiting claims.
 func (p *Pool) try(c *Claim, n int64) bool {
 	c.asked = true
 	more := p.clamp(n) - c.held
@@ -305,11 +325,7 @@ func (p *Pool) try(c *Claim, n int64) bool {
 		return true
 	}
 	s := p.shareOf(c.Tenant)
-	overtakes := len(s.waiting) > 0
-	if next := p.next(); next != nil && next.held <= s.held && !p.inHeadroom(p.total, s.held, more) {
-		overtakes = true
-	}
-	if overtakes || !p.fits(p.total, s.held, more) {
+	if p.wouldOvertake(s, more) || !p.fits(p.total, s.held, more) {
 		p.drop(s)
 		return false
 	}
@@ -317,13 +333,28 @@ func (p *Pool) try(c *Claim, n int64) bool {
 	return true
 }
 
+// wouldOvertake reports whether giving s more units now would pass a waiting claim that goes first
+// (rule S3). A tenant that uses the headroom waits only for its own claims (rule S2).
+func (p *Pool) wouldOvertake(s *share, more int64) bool {
+	if len(s.waiting) > 0 {
+		return true
+	}
+	next := p.next()
+	return next != nil && next.held <= s.held && !p.inHeadroom(p.total, s.held, more)
+}
+
+// shareOf returns a tenant's share, creating it if necessary. A caller that may leave the share
+// unused must call drop.
 func (p *Pool) shareOf(t Tenant) *share {
 	s := p.shares[t]
 	if s == nil {
-		if s, p.spare = p.spare, nil; s == nil {
+		s = p.spare
+		p.spare = nil
+		if s == nil {
 			s = new(share)
 		}
-		s.tenant, p.shares[t] = t, s
+		s.tenant = t
+		p.shares[t] = s
 	}
 	return s
 }
@@ -341,22 +372,32 @@ func (p *Pool) set(c *Claim, s *share, n int64) {
 	more := n - c.held
 	switch {
 	case c.held == 0:
-		if c.share, c.older = s, s.newest; s.newest != nil {
-			s.newest.newer = c
-		} else {
-			s.oldest = c
-		}
-		s.newest = c
+		s.link(c)
 	case n == 0:
 		s.unlink(c)
 	}
-	c.held, s.held, p.total = n, s.held+more, p.total+more
+	c.held = n
+	s.held += more
+	p.total += more
 	if s.tenant.Anonymous {
 		p.anonymous += more
 	}
 	p.drop(s)
 }
 
+// link adds c to the share's list as its newest claim.
+func (s *share) link(c *Claim) {
+	c.share = s
+	c.older = s.newest
+	if s.newest != nil {
+		s.newest.newer = c
+	} else {
+		s.oldest = c
+	}
+	s.newest = c
+}
+
+// unlink removes c from the share's list.
 func (s *share) unlink(c *Claim) {
 	if c.older != nil {
 		c.older.newer = c.newer
@@ -389,7 +430,11 @@ func (p *Pool) next() (next *share) {
 
 // serve grants waiting claims until the next one does not fit.
 func (p *Pool) serve() {
-	for s := p.next(); s != nil && p.fits(p.total, s.held, s.more()); s = p.next() {
+	for {
+		s := p.next()
+		if s == nil || !p.fits(p.total, s.held, s.more()) {
+			break
+		}
 		c := s.waiting[0]
 		p.set(c, s, c.wanted)
 		p.dequeue(c, s)
@@ -400,6 +445,18 @@ func (p *Pool) serve() {
 	}
 }
 
+// enqueue makes c wait until it can hold n units, and returns its share.
+func (p *Pool) enqueue(c *Claim, n int64) *share {
+	c.wanted = p.clamp(n)
+	c.wake = make(chan struct{}, 1)
+	s := p.shareOf(c.Tenant)
+	s.waiting = append(s.waiting, c)
+	if len(s.waiting) == 1 {
+		p.queued = append(p.queued, s)
+	}
+	return s
+}
+
 // dequeue ends c's wait. If it was first, its tenant goes to the back of the line.
 func (p *Pool) dequeue(c *Claim, s *share) {
 	c.wanted = 0
@@ -407,7 +464,8 @@ func (p *Pool) dequeue(c *Claim, s *share) {
 		s.waiting = slices.Delete(s.waiting, i, i+1)
 		return
 	}
-	s.waiting[0], s.waiting = nil, s.waiting[1:]
+	s.waiting[0] = nil
+	s.waiting = s.waiting[1:]
 	p.queued = slices.DeleteFunc(p.queued, func(o *share) bool { return o == s })
 	if len(s.waiting) > 0 {
 		p.queued = append(p.queued, s)
@@ -415,30 +473,49 @@ func (p *Pool) dequeue(c *Claim, s *share) {
 	}
 }
 
+// signal wakes c's Wait. It never blocks.
 func (c *Claim) signal() {
 	select {
-	case c.granted <- struct{}{}:
+	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
 // evictFor evicts claims until c is served or no more can be evicted (rule S4).
 func (p *Pool) evictFor(c *Claim, s *share) {
-	for p.serve(); c.wanted > 0 && s.isFirst(c) && !p.capped(s.held, s.more()); p.serve() {
+	for {
+		p.serve()
+		// Evicting others cannot help a claim that waits for its own tenant's claims or cap.
+		if c.wanted == 0 || !s.isFirst(c) || p.capped(s.held, s.more()) {
+			return
+		}
 		from := p.largest()
-		if from == nil || !c.Replace && !p.outweighs(from, s, s.more()) {
+		if from == nil {
 			return
 		}
-		victim := from.oldest
-		for victim != nil && (victim.wanted > 0 || victim.Holder == nil || !victim.Holder.Evict(p.Name)) {
-			victim = victim.newer
-		}
-		if victim == nil {
+		if !c.Replace && !p.outweighs(from, s, s.more()) {
 			return
 		}
-		p.set(victim, from, 0)
-		p.count()
+		if !p.evictOne(from) {
+			return
+		}
 	}
+}
+
+// evictOne evicts the oldest of a share's claims whose holder agrees, and reports whether there was
+// one. It spares claims that are waiting for more.
+func (p *Pool) evictOne(from *share) bool {
+	for victim := from.oldest; victim != nil; victim = victim.newer {
+		if victim.wanted > 0 || victim.Holder == nil {
+			continue
+		}
+		if victim.Holder.Evict(p.Name) {
+			p.set(victim, from, 0)
+			p.count()
+			return true
+		}
+	}
+	return false
 }
 
 // weight returns what s would count for with more units (rule S5).
@@ -451,10 +528,13 @@ func (p *Pool) weight(s *share, more int64) int64 {
 
 // outweighs reports whether a, which may be nil, holds more than b would with more units.
 func (p *Pool) outweighs(a, b *share, more int64) bool {
-	if a != nil && a.tenant.Anonymous && b.tenant.Anonymous {
-		return a.held > b.held+more
+	if a == nil {
+		return false
 	}
-	return a != nil && p.weight(a, 0) > p.weight(b, more)
+	if a.tenant.Anonymous && b.tenant.Anonymous {
+		return a.held > b.held+more // their weights are pooled, and would not tell them apart
+	}
+	return p.weight(a, 0) > p.weight(b, more)
 }
 
 // largest returns the share that holds the most, or nil.

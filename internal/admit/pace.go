@@ -6,6 +6,7 @@ import (
 	"time"
 )
 
+// minSweep is the number of tenants below which a Pacer does not look for idle ones.
 const minSweep = 1024
 
 // Pacer limits the rate at which each tenant does something. It is safe for concurrent use.
@@ -29,11 +30,14 @@ func (p *Pacer) Delay(t Tenant, cost time.Duration) time.Duration {
 	if p.paid == nil {
 		p.paid = map[Tenant]time.Time{}
 	}
+	// Sweeping only when the map has doubled keeps the cost per request constant.
 	if len(p.paid) >= p.sweep {
 		maps.DeleteFunc(p.paid, func(_ Tenant, paid time.Time) bool { return paid.Before(now) })
 		p.sweep = max(minSweep, 2*len(p.paid))
 	}
-	debt := min(max(p.paid[t].Sub(now), 0)+cost, p.Burst+p.MaxDelay)
+
+	owed := max(p.paid[t].Sub(now), 0)
+	debt := min(owed+cost, p.Burst+p.MaxDelay)
 	p.paid[t] = now.Add(debt)
 	return max(debt-p.Burst, 0)
 }
@@ -50,13 +54,14 @@ type Activity struct {
 	latestAt, otherAt time.Time
 }
 
-// Note records a request of t.
+// Note records a request by t.
 func (a *Activity) Note(t Tenant) {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if t != a.latest {
-		a.latest, a.otherAt = t, a.latestAt
+		a.latest = t
+		a.otherAt = a.latestAt
 	}
 	a.latestAt = now
 }

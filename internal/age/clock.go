@@ -19,35 +19,42 @@ import (
 // timestamps never decrease, so they are just retained longer. It also cancels a preceding forward
 // jump. Clock is not safe for concurrent use.
 type Clock struct {
-	seen   bool
-	now    env.Instant
-	wallMs int64
-	jumps  []wallJump // forward, oldest first
+	seen   bool        // there has been a reading
+	now    env.Instant // the last reading of the monotonic clock
+	wallMs int64       // the last reading of the wall clock
+	jumps  []wallJump  // forward, oldest first
 }
 
 // wallJump is a forward jump: timestamps below atMs came from a clock that was behind by byMs.
 type wallJump struct{ atMs, byMs int64 }
 
 const (
-	jumpToleranceMs = 1000
-	maxJumps        = 64
+	jumpToleranceMs = 1000 // a smaller difference between the clocks is not a jump
+	maxJumps        = 64   // see merge
 )
 
 // Observe records simultaneous readings of the monotonic and wall clocks.
 func (c *Clock) Observe(now env.Instant, wallMs int64) {
-	jumped := wallMs - c.wallMs - now.Sub(c.now).Milliseconds()
-	seen := c.seen
-	c.seen, c.now, c.wallMs = true, now, wallMs
+	jumpedMs := (wallMs - c.wallMs) - now.Sub(c.now).Milliseconds()
+	first := !c.seen
+	c.setReadings(now, wallMs)
 	switch {
-	case !seen:
-	case jumped > jumpToleranceMs:
+	case first:
+		// There is nothing to compare with.
+	case jumpedMs > jumpToleranceMs:
 		// The jump happened somewhere between the two readings, so only timestamps from wallMs on
 		// are certain to follow it.
-		c.jumps = append(c.jumps, wallJump{wallMs, jumped})
+		c.jumps = append(c.jumps, wallJump{atMs: wallMs, byMs: jumpedMs})
 		c.merge()
-	case jumped < -jumpToleranceMs:
-		c.cancelJumps(-jumped)
+	case jumpedMs < -jumpToleranceMs:
+		c.cancelJumps(-jumpedMs)
 	}
+}
+
+func (c *Clock) setReadings(now env.Instant, wallMs int64) {
+	c.seen = true
+	c.now = now
+	c.wallMs = wallMs
 }
 
 // merge combines two adjacent jumps when there are too many. Records written between the two then
@@ -58,7 +65,9 @@ func (c *Clock) merge() {
 	}
 	best, least := 0, math.Inf(1)
 	for i, j := range c.jumps[:len(c.jumps)-1] {
-		if cost := float64(j.byMs) * float64(c.jumps[i+1].atMs-j.atMs+1); cost < least {
+		// The error is the jump's size, for each millisecond of records that it newly applies to.
+		cost := float64(j.byMs) * float64(c.jumps[i+1].atMs-j.atMs+1)
+		if cost < least {
 			best, least = i, cost
 		}
 	}
@@ -83,8 +92,11 @@ func (c *Clock) cancelJumps(ms int64) {
 // Cutoff returns the commit time before which every record is older than the retention.
 func (c *Clock) Cutoff(retentionMs int64) int64 {
 	if retentionMs >= c.wallMs {
-		return math.MinInt64
+		return math.MinInt64 // nothing can be that old
 	}
+
+	// Each jump that the retention period spans is time that never passed, and moves the cutoff
+	// further back.
 	cutoff := c.wallMs - retentionMs
 	for i := len(c.jumps) - 1; i >= 0 && cutoff < c.jumps[i].atMs; i-- {
 		cutoff -= c.jumps[i].byMs

@@ -2,7 +2,6 @@ package age
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -63,8 +62,14 @@ func EncodeMark(m Mark) ([]byte, error) {
 
 // DecodeMark parses a clock file. The only error is ErrInvalidMark.
 func DecodeMark(b []byte) (m Mark, err error) {
-	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(magic)) ||
-		binary.LittleEndian.Uint32(b[8:]) != crc32.Checksum(b[headerSize:], castagnoli) || json.Unmarshal(b[headerSize:], &m) != nil {
+	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(magic)) {
+		return Mark{}, ErrInvalidMark
+	}
+	payload := b[headerSize:]
+	if binary.LittleEndian.Uint32(b[len(magic):]) != crc32.Checksum(payload, castagnoli) {
+		return Mark{}, ErrInvalidMark
+	}
+	if json.Unmarshal(payload, &m) != nil {
 		return Mark{}, ErrInvalidMark
 	}
 	return m, nil
@@ -79,9 +84,8 @@ func DecodeMark(b []byte) (m Mark, err error) {
 // Load restores the state saved by the previous run. After an error the clock is still usable, and
 // treats all stored messages as new.
 func (c *Clock) Load(root vfs.Dir, now env.Instant, wallMs int64) error {
-	b, err := vfs.ReadFile(root, MarkName, MaxMarkSize)
-	m, derr := DecodeMark(b)
-	switch err = cmp.Or(err, derr); {
+	m, err := readMark(root)
+	switch {
 	case errors.Is(err, fs.ErrNotExist): // no topic has had a retention yet
 		err = nil
 	case err != nil:
@@ -91,6 +95,14 @@ func (c *Clock) Load(root vfs.Dir, now env.Instant, wallMs int64) error {
 	}
 	c.Observe(now, wallMs)
 	return err
+}
+
+func readMark(root vfs.Dir) (Mark, error) {
+	b, err := vfs.ReadFile(root, MarkName, MaxMarkSize)
+	if err != nil {
+		return Mark{}, err
+	}
+	return DecodeMark(b)
 }
 
 // Save writes the clock file. Errors are ignored, because they only delay retention after the next
@@ -111,7 +123,8 @@ func (c *Clock) mark() Mark {
 
 // resume restores a previous run's state as if no time had passed since.
 func (c *Clock) resume(m Mark, now env.Instant) {
-	c.seen, c.now, c.wallMs, c.jumps = true, now, m.WallMs, nil
+	c.setReadings(now, m.WallMs)
+	c.jumps = nil
 	for _, j := range m.Jumps {
 		c.jumps = append(c.jumps, wallJump{j.AtMs, j.ByMs})
 	}
@@ -119,6 +132,7 @@ func (c *Clock) resume(m Mark, now env.Instant) {
 
 // forget discards all clock history, so that earlier records count as new.
 func (c *Clock) forget(now env.Instant, wallMs int64) {
-	c.seen, c.now, c.wallMs = true, now, wallMs
-	c.jumps = []wallJump{{wallMs, max(wallMs, 0)}}
+	c.setReadings(now, wallMs)
+	// A jump all the way from the Unix epoch hides the age of every earlier record.
+	c.jumps = []wallJump{{atMs: wallMs, byMs: max(wallMs, 0)}}
 }

@@ -23,7 +23,8 @@ func (s Shift) Cutoff(cutoff int64) int64 {
 
 // Local converts a commit time to this node's clock, erring on the late side.
 func (s Shift) Local(committedMs int64) int64 {
-	return max(committedMs, min(committedMs+s.ByMs, s.AtMs))
+	shifted := min(committedMs+s.ByMs, s.AtMs) // a moved record is no newer than its arrival
+	return max(committedMs, shifted)
 }
 
 // Clone returns a deep copy of c.
@@ -36,7 +37,8 @@ func (c *Clock) Clone() *Clock {
 // Present returns the commit time that counts as "now" when computing the ages of a partition's
 // records.
 func (c *Clock) Present(retentionMs int64, s Shift) int64 {
-	if retentionMs == 0 || retentionMs >= c.wallMs { // the topic may be given any retention later
+	// The topic may be given any retention later, so assume the longest, which spans every jump.
+	if retentionMs == 0 || retentionMs >= c.wallMs {
 		retentionMs = c.wallMs - 1
 	}
 	return s.Cutoff(c.Cutoff(retentionMs)) + retentionMs

@@ -16,10 +16,13 @@ func (q *Queue[T]) Items() []T { return q.items[q.head:] }
 
 // Push appends an item, in amortised constant time.
 func (q *Queue[T]) Push(item T) {
+	// Reclaim the popped prefix once it is half of the slice, so that each item that is copied is
+	// paid for by one that was popped.
 	if q.head > 0 && q.head >= len(q.items)/2 {
 		n := copy(q.items, q.Items())
 		clear(q.items[n:])
-		q.items, q.head = q.items[:n], 0
+		q.items = q.items[:n]
+		q.head = 0
 	}
 	q.items = append(q.items, item)
 }
@@ -33,7 +36,7 @@ func (q *Queue[T]) Pop() T {
 
 // Drop removes the n oldest items.
 func (q *Queue[T]) Drop(n int) {
-	clear(q.Items()[:n])
+	clear(q.Items()[:n]) // so that the slice keeps nothing alive
 	q.head += n
 }
 

@@ -23,21 +23,29 @@ func (h Heap[K, V]) Init() {
 
 // Push adds an entry.
 func (h *Heap[K, V]) Push(key K, value V) {
-	e := Entry[K, V]{key, value}
+	e := Entry[K, V]{Key: key, Value: value}
 	*h = append(*h, e)
-	s, i := *h, len(*h)-1
-	for i > 0 && key < s[(i-1)/2].Key {
-		s[i] = s[(i-1)/2]
-		i = (i - 1) / 2
+
+	// Move larger ancestors down, and write e only once its place is known.
+	s := *h
+	i := len(s) - 1
+	for i > 0 {
+		parent := (i - 1) / 2
+		if key >= s[parent].Key {
+			break
+		}
+		s[i] = s[parent]
+		i = parent
 	}
 	s[i] = e
 }
 
 // Pop removes and returns the first entry. The heap must not be empty.
 func (h *Heap[K, V]) Pop() Entry[K, V] {
-	s, n := *h, len(*h)-1
+	s := *h
+	n := len(s) - 1
 	first, last := s[0], s[n]
-	s[n] = Entry[K, V]{}
+	s[n] = Entry[K, V]{} // so that the slice keeps nothing alive
 	*h = s[:n]
 	if n > 0 {
 		h.down(0, last)
@@ -45,7 +53,7 @@ func (h *Heap[K, V]) Pop() Entry[K, V] {
 	return first
 }
 
-// down sifts e down from index i.
+// down places e at index i or below, moving smaller children up to make room. It overwrites h[i].
 func (h Heap[K, V]) down(i int, e Entry[K, V]) {
 	for child := 2*i + 1; child < len(h); child = 2*i + 1 {
 		if child+1 < len(h) && h[child+1].Key < h[child].Key {

@@ -37,7 +37,7 @@ func (d *Dirs) Open(path string) (vfs.Dir, error) {
 	if d.left.Add(-1) >= 0 {
 		return &pinnedDir{Dir: dir, dirs: d}, nil
 	}
-	d.left.Add(1)
+	d.left.Add(1) // the budget is exhausted
 	defer dir.Close()
 	return &byPath{root: d.root, path: path, id: dir.ID()}, nil
 }
@@ -49,11 +49,11 @@ type pinnedDir struct {
 	closed atomic.Bool
 }
 
-func (k *pinnedDir) Close() error {
-	if !k.closed.Swap(true) {
-		k.dirs.left.Add(1)
+func (p *pinnedDir) Close() error {
+	if !p.closed.Swap(true) {
+		p.dirs.left.Add(1)
 	}
-	return k.Dir.Close()
+	return p.Dir.Close()
 }
 
 // byPath is a directory that is open only for the duration of each call.
@@ -64,6 +64,7 @@ type byPath struct {
 	closed atomic.Bool
 }
 
+// with opens the directory for one call, and checks that the path still leads to it.
 func (d *byPath) with(call func(vfs.Dir) error) error {
 	if d.closed.Load() {
 		return &fs.PathError{Op: "open", Path: d.path, Err: fs.ErrClosed}
@@ -73,7 +74,8 @@ func (d *byPath) with(call func(vfs.Dir) error) error {
 		defer dir.Close()
 	}
 	// A missing directory must not look like a missing file: a log would count that file as lost.
-	if errors.Is(err, fs.ErrNotExist) || err == nil && dir.ID() != d.id {
+	replaced := err == nil && dir.ID() != d.id
+	if replaced || errors.Is(err, fs.ErrNotExist) {
 		return &fs.PathError{Op: "open", Path: d.path, Err: vfs.ErrElsewhere}
 	}
 	if err != nil {
@@ -82,6 +84,7 @@ func (d *byPath) with(call func(vfs.Dir) error) error {
 	return call(dir)
 }
 
+// get is with for a method of vfs.Dir that takes a name and returns a value.
 func get[T any](d *byPath, call func(vfs.Dir, string) (T, error), name string) (v T, err error) {
 	err = d.with(func(dir vfs.Dir) error {
 		v, err = call(dir, name)

@@ -60,6 +60,7 @@ type LogEnd struct {
 const (
 	cleanMagic      = "NARADCLN"
 	cleanVersion    = 1
+	cleanCRCAt      = 12
 	cleanHeaderSize = 16
 )
 
@@ -72,20 +73,32 @@ func EncodeCleanMark(m CleanMark) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := append([]byte(cleanMagic), cleanVersion, 0, 0, 0, 0, 0, 0, 0)
+	b := make([]byte, cleanHeaderSize, cleanHeaderSize+len(payload))
+	copy(b, cleanMagic)
+	binary.LittleEndian.PutUint16(b[len(cleanMagic):], cleanVersion)
 	b = append(b, payload...)
-	binary.LittleEndian.PutUint32(b[12:], sum(b))
+	binary.LittleEndian.PutUint32(b[cleanCRCAt:], cleanChecksum(b))
 	return b, nil
 }
 
-func sum(b []byte) uint32 {
-	return crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, b[cleanHeaderSize:])
+// cleanChecksum returns the CRC of a whole file, leaving out the field that stores it.
+func cleanChecksum(b []byte) uint32 {
+	header := crc32.Checksum(b[:cleanCRCAt], castagnoli)
+	return crc32.Update(header, castagnoli, b[cleanHeaderSize:])
 }
 
 // DecodeCleanMark parses a clean mark file. The only error is ErrInvalidCleanMark.
 func DecodeCleanMark(b []byte) (m CleanMark, err error) {
-	if len(b) < cleanHeaderSize || !bytes.HasPrefix(b, []byte(cleanMagic)) || b[8] != cleanVersion || b[9] != 0 || b[10] != 0 || b[11] != 0 ||
-		binary.LittleEndian.Uint32(b[12:]) != sum(b) || json.Unmarshal(b[cleanHeaderSize:], &m) != nil {
+	if len(b) < cleanHeaderSize || !bytes.HasPrefix(b, []byte(cleanMagic)) {
+		return CleanMark{}, ErrInvalidCleanMark
+	}
+	version := binary.LittleEndian.Uint16(b[8:])
+	zero := binary.LittleEndian.Uint16(b[10:])
+	crc := binary.LittleEndian.Uint32(b[cleanCRCAt:])
+	if version != cleanVersion || zero != 0 || crc != cleanChecksum(b) {
+		return CleanMark{}, ErrInvalidCleanMark
+	}
+	if json.Unmarshal(b[cleanHeaderSize:], &m) != nil {
 		return CleanMark{}, ErrInvalidCleanMark
 	}
 	return m, nil
@@ -116,11 +129,14 @@ func ReadCleanMark(root vfs.Dir, damaged func(error)) (*CleanMark, error) {
 // isOpaque reports whether the mark is unreadable because it is a directory or belongs to another
 // user, rather than because of a disk error.
 func isOpaque(root vfs.Dir, err error) bool {
-	if err == nil || errors.Is(err, fs.ErrPermission) {
-		return err != nil
+	if err == nil {
+		return false
 	}
-	info, serr := root.Stat(CleanMarkName)
-	return serr == nil && info.Dir
+	if errors.Is(err, fs.ErrPermission) {
+		return true
+	}
+	info, statErr := root.Stat(CleanMarkName)
+	return statErr == nil && info.Dir
 }
 
 // RemoveCleanMark durably removes the mark. The engine calls it before accepting anything, so that

@@ -14,15 +14,16 @@ const SlowAppendsName = "slow-appends"
 // SlowAppendsFile is the format of that file.
 const SlowAppendsFile Kind = "NARADSLO"
 
-// SlowAppends bounds how long after the time in its WAL record a delayed message had its 202.
+// SlowAppends bounds the time between the timestamp in a delayed message's WAL record and the
+// response to its producer.
 type SlowAppends struct {
 	LongestMs int64 `json:"longest_ms"`
 	LastEndMs int64 `json:"last_end_ms"` // in Unix milliseconds
 }
 
-// Write replaces the file without a sync, which would be as slow as the append and postpone the 202
-// beyond what the file says. Unlike other state files it may therefore be old or damaged after a
-// power loss. Calls must not overlap.
+// Write replaces the file without a sync, which would be as slow as the append and postpone the
+// response beyond what the file says. Unlike other state files it may therefore be old or damaged
+// after a power loss. Calls must not overlap.
 func (s SlowAppends) Write(dir vfs.Dir) error {
 	b, err := SlowAppendsFile.Encode(s)
 	if err != nil {
@@ -35,6 +36,7 @@ func (s SlowAppends) Write(dir vfs.Dir) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteAt(b, 0)
-	return errors.Join(err, f.Truncate(int64(len(b))), f.Close())
+	_, writeErr := f.WriteAt(b, 0)
+	truncateErr := f.Truncate(int64(len(b))) // the old contents may have been longer
+	return errors.Join(writeErr, truncateErr, f.Close())
 }

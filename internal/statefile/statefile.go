@@ -58,9 +58,14 @@ func (k Kind) Read(dir vfs.Dir, name string, v any) error {
 	if err != nil {
 		return err
 	}
-	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(k)) ||
-		binary.LittleEndian.Uint32(b[8:]) != crc32.Checksum(b[headerSize:], castagnoli) ||
-		json.Unmarshal(b[headerSize:], v) != nil {
+	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(k)) {
+		return ErrDamaged
+	}
+	payload := b[headerSize:]
+	if binary.LittleEndian.Uint32(b[8:]) != crc32.Checksum(payload, castagnoli) {
+		return ErrDamaged
+	}
+	if json.Unmarshal(payload, v) != nil {
 		return ErrDamaged
 	}
 	return nil
