@@ -3,24 +3,29 @@ package committer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sort"
 
 	"narad/env/vfs"
 )
 
-// finishRounds is the number of ticks that Close runs before giving up on failed operations.
+// finishRounds is the number of ticks that Close runs before giving up on failed operations. One
+// tick is enough if nothing fails; the others are retries.
 const finishRounds = 3
 
-// finish flushes all state on behalf of Close.
+// finish makes all state durable on behalf of Close, and closes the descriptors. Its error names
+// the partitions that could not be persisted.
 func (c *Committer) finish() error {
 	c.force = true
 	var failed error
 	for range finishRounds {
 		c.tick()
-		if failed = c.now.Err; failed == nil && !c.anyLeft() {
+		failed = c.stats.Err
+		if failed == nil && !c.anyLeft() {
 			break
 		}
 	}
+
 	left := c.leftovers()
 	handles := c.stop()
 	for _, f := range handles {
@@ -29,6 +34,7 @@ func (c *Committer) finish() error {
 	if len(left) == 0 {
 		return nil
 	}
+
 	err := errors.Join(failed, c.abandonedErr(left))
 	if err == nil {
 		err = errors.New("acks continued during shutdown")
@@ -47,7 +53,7 @@ func (c *Committer) anyLeft() bool {
 func (c *Committer) leftovers() []Key {
 	c.mu.Lock()
 	var left []Key
-	var unwritten []Key
+	var unwritten []Key // have acks that were never written
 	// State left by an unclean shutdown may exist only in the page cache.
 	for _, t := range c.schedule.resyncs {
 		left = append(left, t.key)
@@ -59,21 +65,26 @@ func (c *Committer) leftovers() []Key {
 		switch {
 		case p.abandoned:
 			unwritten = append(unwritten, k)
-		case p.unsynced || p.distrust || p.offsetFileBehind():
+		case p.unsynced || p.mustRewrite || p.offsetFileBehind():
 			left = append(left, k)
 		}
 	}
 	c.mu.Unlock()
+
+	// Unwritten acks are owed only while their lease table is live. Options.State must be called
+	// without the lock, and in an order that the simulator can replay.
 	sortKeys(unwritten)
 	for _, k := range unwritten {
 		if _, _, alive := c.o.State(k, c.ahead[:0]); alive {
 			left = append(left, k)
 		}
 	}
+
 	sortKeys(left)
-	return compactKeys(left)
+	return slices.Compact(left)
 }
 
+// abandonedErr returns ErrAbandoned if any of the partitions was abandoned.
 func (c *Committer) abandonedErr(keys []Key) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,6 +101,7 @@ func (c *Committer) stop() (handles []vfs.File) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stopped = true
+
 	keys := make([]Key, 0, len(c.schedule.files))
 	for k := range c.schedule.files { // order-free: sorted below
 		keys = append(keys, k)
@@ -110,14 +122,4 @@ func sortKeys(keys []Key) {
 		}
 		return keys[i].Partition < keys[j].Partition
 	})
-}
-
-func compactKeys(keys []Key) []Key {
-	kept := keys[:0]
-	for i, k := range keys {
-		if i == 0 || k != keys[i-1] {
-			kept = append(kept, k)
-		}
-	}
-	return kept
 }

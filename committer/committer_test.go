@@ -823,7 +823,7 @@ func TestFailedReopenIsRechecked(t *testing.T) {
 	r.failOn(disk.OpWrite, "p0/"+AheadFile, 1, errIO)
 	r.c.beginTick()
 	r.c.writeWindows()
-	require.ErrorIs(t, r.c.now.Err, errIO)
+	require.ErrorIs(t, r.c.stats.Err, errIO)
 	r.replaceDir(k)
 	r.ops = nil
 	r.c.beginTick()

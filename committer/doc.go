@@ -137,13 +137,9 @@
 // path to reappear could write one incarnation's acks into the next one's directory. If [State.Dir]
 // is set, a prime rejects any other directory.
 //
-// # Source layout
+// # Reading order
 //
-//   - committer.go, options.go, event.go, recover.go: the API
-//   - tick.go, close.go: the task's steps, and its exclusion with Forget
-//   - roles.go, schedule.go, eviction.go: I/O-free decisions about which slot to write, which
-//     partitions are due and which descriptor to close
-//   - prime.go, window.go, offsetfile.go, flush.go: the writes and device flushes
-//   - identity.go: verified access by path
-//   - slot.go, files.go: encoding and reading the state files
+// Start with tick.go, which lists the steps of a tick. The steps do their I/O in prime.go and
+// window.go. The decisions, which slot to write and which partitions are due, are made without I/O
+// in roles.go and schedule.go.
 package committer

@@ -15,16 +15,21 @@ type evictionHeap struct {
 
 type evictionEntry minheap.Entry[uint64, *consumerFile]
 
+// isValid reports whether the entry is current: its partition has not been written since, and can
+// still be evicted.
 func (v evictionEntry) isValid() bool { return v.Value.lastWrite == v.Key && v.Value.evictable() }
 
-// offer adds p unless it already has a current entry. held is the number of open descriptors.
-func (vs *evictionHeap) offer(p *consumerFile, held int) {
+// offer adds p unless it already has a current entry. open is the number of open descriptors.
+func (vs *evictionHeap) offer(p *consumerFile, open int) {
 	if p.offered == p.lastWrite {
 		return
 	}
 	p.offered = p.lastWrite
 	vs.entries.Push(p.lastWrite, p)
-	if len(vs.entries) > 2*held+minEvictions {
+
+	// Each open descriptor has at most one current entry, so a sweep removes at least half of the
+	// entries and its cost is amortized over the pushes.
+	if len(vs.entries) > 2*open+minEvictions {
 		vs.sweep()
 	}
 }

@@ -230,7 +230,7 @@ func tickThatFails(kind disk.OpKind, effect func(s *system, op disk.Op) error) f
 }
 
 func writeout(s *system) bool {
-	if p := s.part(); p == nil || !p.unsynced || p.distrust || p.abandoned {
+	if p := s.part(); p == nil || !p.unsynced || p.mustRewrite || p.abandoned {
 		return false
 	}
 	s.writeout(s.k)

@@ -235,7 +235,7 @@ func (s *system) fingerprint() uint64 {
 	h.add(uint64(len(r.dirty)), uint64(len(r.resyncs)), uint64(len(r.suspect)))
 	if p != nil {
 		h.add(c.index(p.anchor), c.rank(p.seq), uint64(p.durable), uint64(p.written), uint64(p.offsetFrontier))
-		h.flags(p.unsynced, p.distrust, p.recheck, p.flipped, p.offsetExact, p.abandoned, p.missed, p.handle != nil, p.dir == current)
+		h.flags(p.unsynced, p.mustRewrite, p.recheck, p.flipped, p.offsetExact, p.abandoned, p.missed, p.handle != nil, p.dir == current)
 	}
 	return uint64(h)
 }
@@ -346,7 +346,7 @@ func prime(s *system) bool {
 	}
 	r.turn = r.turnOf(s.k)
 	s.c.beginTick()
-	for _, k := range r.takeResyncs(nil, s.c.now.Start, false) {
+	for _, k := range r.takeResyncs(nil, s.c.stats.Start, false) {
 		s.c.resyncStep(k)
 	}
 	for _, k := range r.takeDirty(nil) {

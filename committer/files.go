@@ -86,11 +86,16 @@ func readSlots(f vfs.File, identity uint64) (Slots, error) {
 	}
 	data := make([]byte, min(size, aheadSize))
 	n, err := f.ReadAt(data, 0)
-	if err != nil && (err != io.EOF || n < len(data)) {
+	if err == io.EOF && n == len(data) {
+		err = nil // ReadAt may report EOF along with a full read
+	}
+	if err != nil {
 		return Slots{}, fmt.Errorf("committer: read %s: %w", AheadFile, err)
 	}
+
 	s := chooseSlots(data, identity)
-	s.Exists, s.Size = true, size
+	s.Exists = true
+	s.Size = size
 	return s, nil
 }
 
@@ -117,6 +122,8 @@ func chooseSlots(data []byte, identity uint64) Slots {
 	return s
 }
 
+// reportSlot decodes the slot with the given index, and checks its identity unless identity is
+// zero.
 func reportSlot(slot []byte, index int, identity uint64) SlotReport {
 	r, err := decodeSlot(slot)
 	report := SlotReport{Identity: r.identity, Sequence: r.seq, State: r.state}
@@ -127,8 +134,12 @@ func reportSlot(slot []byte, index int, identity uint64) SlotReport {
 		report.Err = &CorruptError{File: AheadFile, Offset: int64(index) * slotSize, Cause: err}
 		return report
 	}
-	length := headerSize + int(binary.LittleEndian.Uint32(slot[36:]))
-	report.raw = make([]byte, (length+vfs.SectorSize-1)/vfs.SectorSize*vfs.SectorSize)
+
+	// Keep the record as it was written, without the remains of older records, for the prime to
+	// write again.
+	length := headerSize + int(binary.LittleEndian.Uint32(slot[lengthAt:]))
+	sectors := (length + vfs.SectorSize - 1) / vfs.SectorSize
+	report.raw = make([]byte, sectors*vfs.SectorSize)
 	copy(report.raw, slot[:length])
 	return report
 }
@@ -141,6 +152,7 @@ func newer(a, b SlotReport) bool {
 	return a.State.Committed > b.State.Committed
 }
 
+// lostTo returns the text for SlotReport.Lost.
 func lostTo(loser, winner SlotReport) string {
 	if loser.Sequence == winner.Sequence {
 		return fmt.Sprintf("same sequence %d, lower or equal frontier", loser.Sequence)
@@ -172,8 +184,8 @@ func encodeOffset(frontier int64) []byte {
 }
 
 // readOffset reads consumer.offset in dir. The frontier is -1 if the file is missing or invalid; in
-// the latter case absent says why.
-func readOffset(dir vfs.Dir) (frontier int64, absent error, err error) {
+// the latter case invalid says why. err is an I/O error.
+func readOffset(dir vfs.Dir) (frontier int64, invalid, err error) {
 	f, err := dir.Open(OffsetFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return -1, nil, nil
@@ -182,17 +194,19 @@ func readOffset(dir vfs.Dir) (frontier int64, absent error, err error) {
 		return -1, nil, fmt.Errorf("committer: open %s: %w", OffsetFile, err)
 	}
 	defer f.Close()
+
 	data := make([]byte, offsetSize+1) // the extra byte detects an oversized file
 	n, err := f.ReadAt(data, 0)
 	if err != nil && err != io.EOF {
 		return -1, nil, fmt.Errorf("committer: read %s: %w", OffsetFile, err)
 	}
-	frontier, absent = decodeOffset(data[:n])
 	if n == 0 {
 		return -1, nil, nil // an empty file counts as missing
 	}
-	if absent != nil {
-		absent = &CorruptError{File: OffsetFile, Cause: absent}
+
+	frontier, cause := decodeOffset(data[:n])
+	if cause != nil {
+		return -1, &CorruptError{File: OffsetFile, Cause: cause}, nil
 	}
-	return frontier, absent, nil
+	return frontier, nil, nil
 }

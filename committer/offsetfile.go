@@ -24,16 +24,20 @@ func (c *Committer) offsetFileStep(p *consumerFile) {
 //
 // If p.offsetExact is set, the file already holds the frontier and only the sync is outstanding.
 func (c *Committer) writeOffsetFile(p *consumerFile) {
-	ev := OffsetFileWritten{Key: p.key, Frontier: p.durable, Durable: c.force || p.offsetExact}
-	done, err := c.overwriteQuickly(p, ev.Durable)
+	durably := c.force || p.offsetExact
+	ev := OffsetFileWritten{Key: p.key, Frontier: p.durable, Durable: durably}
+	done, err := c.overwriteQuickly(p, durably)
 	if !done {
-		ev.Created, err = c.writeOffsetFileByPath(p, ev.Durable)
-		ev.Durable = ev.Durable || ev.Created
+		ev.Created, err = c.writeOffsetFileByPath(p, durably)
+		if ev.Created {
+			ev.Durable = true // replacing a file always syncs it
+		}
 	}
 	if err == errElsewhere {
 		c.abandon(p)
 		return
 	}
+
 	ev.End = c.env.Now()
 	if err != nil {
 		ev.Err = fmt.Errorf("committer: write consumer.offset of %v: %w", p.key, err)
@@ -52,14 +56,16 @@ func (c *Committer) writeOffsetFile(p *consumerFile) {
 // system can open it and its directory in one call. If done is false, nothing was modified.
 func (c *Committer) overwriteQuickly(p *consumerFile, durably bool) (done bool, err error) {
 	w, ok := c.o.Root.(vfs.Walker)
-	if !ok || p.unnamed {
+	if !ok || p.offsetNameUnsynced {
 		return false, nil
 	}
+	// Anything unexpected is left to the slow path, which can tell the causes apart.
 	f, dir, err := w.OpenWithin(p.path, OffsetFile)
 	if err != nil {
 		return false, nil
 	}
 	defer f.Close()
+
 	if dir != p.dir || vfs.StillAt(c.o.Root, p.path, p.dir) != nil {
 		return false, nil
 	}
@@ -69,8 +75,9 @@ func (c *Committer) overwriteQuickly(p *consumerFile, durably bool) (done bool, 
 	return true, overwrite(f, p.durable, durably)
 }
 
+// writeOffsetFileByPath opens p's directory and writes consumer.offset in it.
 func (c *Committer) writeOffsetFileByPath(p *consumerFile, durably bool) (created bool, err error) {
-	dir, err := c.pin(p.path)
+	dir, err := c.openDir(p.path)
 	if err != nil {
 		return false, err
 	}
@@ -78,10 +85,13 @@ func (c *Committer) writeOffsetFileByPath(p *consumerFile, durably bool) (create
 	return c.writeOffsetFileIn(p, dir, durably)
 }
 
+// writeOffsetFileIn overwrites consumer.offset in dir, or replaces it if it cannot be overwritten
+// safely. It returns errElsewhere unless dir is the primed directory and is still at p's path (C4).
 func (c *Committer) writeOffsetFileIn(p *consumerFile, dir vfs.Dir, durably bool) (created bool, err error) {
 	if dir.ID() != p.dir {
 		return false, errElsewhere
 	}
+
 	f, err := dir.Open(OffsetFile)
 	exists := err == nil
 	if exists {
@@ -89,7 +99,7 @@ func (c *Committer) writeOffsetFileIn(p *consumerFile, dir vfs.Dir, durably bool
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
-	if err := c.same(p.path, p.dir); err != nil {
+	if err := c.checkDir(p.path, p.dir); err != nil {
 		return false, err
 	}
 	if exists {
@@ -97,17 +107,18 @@ func (c *Committer) writeOffsetFileIn(p *consumerFile, dir vfs.Dir, durably bool
 		if err != nil {
 			return false, err
 		}
-		if size == offsetSize && !p.unnamed {
+		if size == offsetSize && !p.offsetNameUnsynced {
 			return false, overwrite(f, p.durable, durably)
 		}
 	}
+
 	// Replace the file atomically. If a new file's size became durable before its contents, readers
 	// would see frontier 0.
-	turn := c.o.Naming(p.key)
-	turn.Lock()
-	defer turn.Unlock()
+	naming := c.o.Naming(p.key)
+	naming.Lock()
+	defer naming.Unlock()
 	err = vfs.ReplaceFile(dir, OffsetFile, encodeOffset(p.durable))
-	p.unnamed = err != nil
+	p.offsetNameUnsynced = err != nil
 	return true, err
 }
 

@@ -27,7 +27,7 @@ func encode(r record) []byte {
 
 // sealed recomputes the checksum of a hand-built record.
 func sealed(rec []byte) []byte {
-	length := binary.LittleEndian.Uint32(rec[36:])
+	length := binary.LittleEndian.Uint32(rec[lengthAt:])
 	binary.LittleEndian.PutUint32(rec[checksumAt:], checksum(rec[:headerSize+length]))
 	return rec
 }
