@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
 	"slices"
 	"strings"
 
@@ -45,13 +46,16 @@ type hole struct {
 	cause       error
 }
 
-// pass extends the segment over a hole at its current end.
-func (s *segment) pass(h hole) {
+// skipHole extends the segment over a hole at its current end.
+func (s *segment) skipHole(h hole) {
 	s.addHole(h)
-	s.next, s.size = h.next, h.to
+	s.next = h.next
+	s.size = h.to
 }
 
 // addHole records a hole. The caller must hold Log.mu or have exclusive access to the log.
+//
+// The slice is copied because readers use it without the lock.
 func (s *segment) addHole(h hole) {
 	holes := append(slices.Clone(s.damaged()), h)
 	slices.SortFunc(holes, func(a, b hole) int { return cmp.Compare(a.first, b.first) })
@@ -89,18 +93,18 @@ type run struct {
 // sequence number and starts where the corrupt frame's length or checksum says it ended.
 // Single-byte corruption leaves at least one of the two intact.
 func (s *frameSearch) resume(limit uint64) (best run, ok bool) {
-	end := s.frameEnd()
+	endsAt := s.frameEnd()
 	for at := s.magic(minFrame); at >= 0 && s.budget >= 0; {
-		if !s.isFrame(at, min(s.seq+uint64(at/minFrame), limit-1)) {
+		if !s.isFrame(at, min(s.highestAt(at), limit-1)) {
 			at = s.magic(at + 1)
 			continue
 		}
 		r, next := s.runFrom(at)
-		if r.first == s.seq+1 && end(at) {
+		if r.first == s.seq+1 && endsAt(at) {
 			return r, true
 		}
 		if !ok {
-			best, ok = r, true
+			best, ok = r, true // the fallback is the first plausible run
 		}
 		at = s.magic(next)
 	}
@@ -113,8 +117,12 @@ func (s *frameSearch) frameEnd() func(at int) bool {
 	if len(s.rest) < record.WALHeaderSize {
 		return func(int) bool { return false }
 	}
-	length, want := binary.BigEndian.Uint32(s.rest[4:]), binary.BigEndian.Uint32(s.rest[16:])
-	sum, summed := uint32(0), record.WALHeaderSize
+	// The header is read by hand because it may be too corrupt to parse.
+	length := binary.BigEndian.Uint32(s.rest[4:])
+	want := binary.BigEndian.Uint32(s.rest[16:])
+
+	var sum uint32
+	summed := record.WALHeaderSize // sum covers the payload up to here
 	return func(at int) bool {
 		sum = crc32.Update(sum, crc32.IEEETable, s.rest[summed:at])
 		summed = at
@@ -142,25 +150,34 @@ func findHole(seg *segment, rest []byte, written int64, end uint64, last bool, d
 	h := hole{first: seg.next, next: end, from: seg.size, to: seg.size + written, cause: damage}
 	limit := end
 	if last {
-		limit = ^uint64(0)
+		limit = math.MaxUint64
 	}
+
 	search := &frameSearch{rest: rest, seq: seg.next, budget: searchBudget}
 	r, found := search.resume(limit)
 	header, err := record.ParseWALHeader(rest)
 	switch {
 	case search.budget < 0:
-		return h, &CorruptError{File: seg.name(), Offset: seg.size, Cause: fmt.Errorf("%w: %w", errUndecided, damage)}
+		return h, seg.corruptAtEnd(fmt.Errorf("%w: %w", errUndecided, damage))
 	case found:
-		h.next, h.to = r.first, seg.size+int64(r.at)
+		h.next = r.first
+		h.to = seg.size + int64(r.at)
 	case last && err == nil && header.Size() <= len(rest):
 		// The bytes after this frame are examined separately.
-		h.next, h.to = seg.next+1, seg.size+int64(header.Size())
+		h.next = seg.next + 1
+		h.to = seg.size + int64(header.Size())
 	}
+
 	h.next = max(h.next, seg.next)
 	if lost := h.next - h.first; lost > maxLostRecords {
-		return h, &CorruptError{File: seg.name(), Offset: seg.size, Cause: fmt.Errorf("%w: implausible gap of %d records", errChain, lost)}
+		return h, seg.corruptAtEnd(fmt.Errorf("%w: implausible gap of %d records", errChain, lost))
 	}
 	return h, nil
+}
+
+// corruptAtEnd returns the error for corruption that follows the frames scanned so far.
+func (s *segment) corruptAtEnd(cause error) error {
+	return &CorruptError{File: s.name(), Offset: s.size, Cause: cause}
 }
 
 // startSegmentAt starts a new segment at record next. Any missing records below next count as lost
@@ -201,7 +218,14 @@ func (l *Log) reportDamage(inv *inventory) {
 
 // reportHole reports one hole. Records below point were already processed.
 func (l *Log) reportHole(seg *segment, h hole, point uint64) {
-	e := Damaged{File: seg.name(), Offset: h.from, Bytes: h.to - h.from, First: h.first, Next: h.next, Cause: h.cause}
+	e := Damaged{
+		File:   seg.name(),
+		Offset: h.from,
+		Bytes:  h.to - h.from,
+		First:  h.first,
+		Next:   h.next,
+		Cause:  h.cause,
+	}
 	if from := max(h.first, point); from < h.next {
 		e.Lost = h.next - from
 		e.Kept, e.Err = l.quarantine(seg, h)
@@ -220,6 +244,8 @@ func (r *Reader) skipCorrupt(seq uint64, damage error) error {
 	l.mu.Lock()
 	next, size := seg.next, seg.size
 	l.mu.Unlock()
+
+	// findHole expects a segment that ends at the corruption, as it does during recovery.
 	known := &segment{file: seg.file, first: seg.first, next: seq, size: at}
 	rest, err := readRest(r.file, known, size-at)
 	if err != nil {
@@ -229,6 +255,7 @@ func (r *Reader) skipCorrupt(seq uint64, damage error) error {
 		r.scan.skipTo(at)
 		return nil
 	}
+
 	h, err := findHole(known, rest, size-at, next, false, damage)
 	if l.isRemoved(seg) {
 		return ErrCompacted // the file may have been recycled
@@ -236,6 +263,7 @@ func (r *Reader) skipCorrupt(seq uint64, damage error) error {
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	_, reported := seg.holeAt(seq) // by another reader
 	if !reported {
@@ -259,6 +287,7 @@ func (l *Log) quarantine(seg *segment, h hole) (name string, err error) {
 		return "", err
 	}
 	defer file.Close()
+
 	b := make([]byte, h.to-h.from)
 	if _, err := file.ReadAt(b, h.from); err != nil && !errors.Is(err, io.EOF) {
 		return "", err

@@ -137,7 +137,7 @@
 //
 // Open first verifies everything from the checkpoint onward, skipping corrupt ranges. It rejects a
 // gap between segments and a checkpoint past the end of the log. The last segment may end in a torn
-// write; judgeTail explains how that is distinguished from corruption.
+// write; classifyTail explains how that is distinguished from corruption.
 //
 // A killed process can leave unsynced records in the page cache, so Open syncs the last segment
 // before treating them as durable. A sync alone is not enough: after a failed fsync the kernel may
@@ -150,15 +150,8 @@
 //   - An empty last segment is replaced by a new file, because the sync of its directory entry may
 //     have failed.
 //
-// # Source layout
+// # Reading order
 //
-//   - log.go, options.go, events.go, errors.go, reader.go: the API
-//   - batch.go, commit.go, groupwait.go, nospace.go: group commit and write failures
-//   - segment.go, prepare.go, scan.go: creating, preallocating and scanning segments
-//   - checkpoint.go, compact.go: the checkpoint and segment removal
-//   - suspend.go: closing a log and reopening it without recovery
-//   - load.go, verify.go, repair.go: recovery
-//   - tail.go, damage.go: torn writes and corruption
-//   - names.go: record origins
-//   - inspect.go: helpers for offline tools
+// For the write path, read [Log.Append] in log.go and then commit.go. For recovery, read load.go,
+// which lists the steps, and then tail.go and damage.go, which decide what a bad frame means.
 package wal

@@ -2,18 +2,18 @@ package wal
 
 import "errors"
 
-// JudgeTail classifies the end of the newest segment as [Open] would, for tools that inspect a log
-// without opening it. rest holds the bytes after the last valid frame, starting at offset, where
-// frame seq was expected. written is [Rest.Written].
+// ClassifyTail classifies the end of the newest segment as [Open] would, for tools that inspect a
+// log without opening it. rest holds the bytes after the last valid frame, starting at offset,
+// where frame seq was expected. written is [Rest.Written].
 //
 // A nil error means that rest is a torn write, which Open would truncate. Otherwise the error says
 // why truncating is unsafe. whole reports whether rest contains a valid frame.
-func JudgeTail(rest []byte, offset int64, seq uint64, written int64) (whole bool, refuse error) {
-	return judgeTail(rest, offset, seq, written)
+func ClassifyTail(rest []byte, offset int64, seq uint64, written int64) (whole bool, refuse error) {
+	return classifyTail(rest, offset, seq, written)
 }
 
-// Refuses reports whether an error from [JudgeTail] makes Open fail, unless the record is known to
-// have been durable. For any other error, Open skips the corrupt range.
+// Refuses reports whether an error from [ClassifyTail] makes Open fail, unless the record is known
+// to have been durable. For any other error, Open skips the corrupt range.
 func Refuses(err error) bool { return errors.Is(err, errDisproved) || errors.Is(err, errUndecided) }
 
 // ParseSegmentName returns the first sequence number of the named segment file. ok is false if name

@@ -49,6 +49,7 @@ func (l *Log) load() (Recovered, error) {
 	}
 }
 
+// loadOnce makes one attempt at the steps of load.
 func (l *Log) loadOnce() (Recovered, error) {
 	inv, err := l.takeInventory()
 	if err != nil {
@@ -58,22 +59,26 @@ func (l *Log) loadOnce() (Recovered, error) {
 	if len(inv.segments) == 0 {
 		return l.loadEmpty(inv)
 	}
+
 	tail, err := l.verify(inv)
 	if err != nil {
 		return Recovered{}, err
 	}
+
 	if err := l.repairTail(tail); err != nil {
 		return Recovered{}, err
 	}
 	l.reportDamage(inv)
-	inv.namesInDoubt = tail.emptyFile
-	if holes := l.tail.seg.damaged(); len(holes) > 0 && holes[len(holes)-1].to == tail.end {
-		inv.namesInDoubt = true
+	inv.entriesInDoubt = tail.emptyFile
+	holes := l.tail.seg.damaged()
+	endsInHole := len(holes) > 0 && holes[len(holes)-1].to == tail.end
+	if endsInHole {
+		inv.entriesInDoubt = true
 		if err := l.startSegmentAt(inv, l.tail.seg.next); err != nil {
 			return Recovered{}, err
 		}
 	}
-	if err := l.settleNames(inv); err != nil {
+	if err := l.finishRecovery(inv); err != nil {
 		return Recovered{}, err
 	}
 	return l.recovered(inv), nil
@@ -97,6 +102,7 @@ func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 	if first > 1 && first != l.options.End {
 		return Recovered{}, endMissing(inv.point, 1)
 	}
+
 	seg := newSegment(first)
 	inv.segments = []*segment{seg}
 	l.segments = inv.segments
@@ -105,8 +111,8 @@ func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 		return Recovered{}, err
 	}
 	l.tail.file, l.tail.seg = file, seg
-	inv.namesInDoubt = true
-	if err := l.settleNames(inv); err != nil {
+	inv.entriesInDoubt = true
+	if err := l.finishRecovery(inv); err != nil {
 		return Recovered{}, err
 	}
 	if first > 1 {
@@ -117,19 +123,21 @@ func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 
 // inventory lists the contents of a log's directory.
 type inventory struct {
-	segments []*segment // ascending
+	segments      []*segment // ascending
+	firstRequired int        // index of the oldest segment with records at or above the checkpoint
 	// quarantined holds the first record of each hole that an earlier Open quarantined.
-	quarantined  map[uint64]bool
-	orphans      []string // leftover temporary files
-	point        uint64   // stored checkpoint
-	hasPoint     bool
+	quarantined map[uint64]bool
+	orphans     []string         // leftover temporary files
+	names       []record.WALName // contents of NamesFile
+
+	point        uint64 // stored checkpoint, or 0
+	hasPoint     bool   // point is usable: it was stored, and is neither corrupt nor ignored
 	hasPointFile bool
 	plainPoint   bool  // the checkpoint is in the legacy format
 	pointDamage  error // why the stored checkpoint is ignored
-	// namesInDoubt is set if the directory may not have been synced since the files were created.
-	namesInDoubt  bool
-	names         []record.WALName
-	firstRequired int // index of the oldest segment with records at or above the checkpoint
+
+	// entriesInDoubt is set if the directory may not have been synced since the files were created.
+	entriesInDoubt bool
 }
 
 // takeInventory lists the directory and reads the checkpoint, without modifying anything.
@@ -138,27 +146,33 @@ func (l *Log) takeInventory() (*inventory, error) {
 	if err != nil {
 		return nil, err
 	}
-	inv, namesSize, hasNames := &inventory{quarantined: map[uint64]bool{}}, int64(0), false
+
+	inv := &inventory{quarantined: map[uint64]bool{}}
+	var namesSize int64
+	hasNames := false
 	for _, e := range entries {
 		first, isSegment := parseSegmentName(e.Name)
 		switch {
-		case isSegment && !e.Dir:
-			inv.segments = append(inv.segments, newSegment(first))
 		case e.Dir:
+		// Not ours.
+		case isSegment:
+			inv.segments = append(inv.segments, newSegment(first))
 		case IsLost(e.Name):
-			if seq, err := strconv.ParseUint(strings.TrimSuffix(e.Name, lostSuffix), 10, 64); err == nil {
+			digits := strings.TrimSuffix(e.Name, lostSuffix)
+			if seq, err := strconv.ParseUint(digits, 10, 64); err == nil {
 				inv.quarantined[seq] = true
 			}
 		case e.Name == checkpointName:
 			inv.hasPointFile = true
 		case e.Name == NamesFile:
 			namesSize, hasNames = e.Size, true
-		case e.Name == preparedName, e.Name == checkpointName+tmpSuffix, e.Name == NamesFile+tmpSuffix, strings.HasSuffix(e.Name, segmentSuffix+tmpSuffix):
+		case isOrphan(e.Name):
 			inv.orphans = append(inv.orphans, e.Name)
 		case strings.HasSuffix(e.Name, segmentSuffix):
 			return nil, &CorruptError{File: e.Name, Cause: errName}
 		}
 	}
+
 	if inv.hasPointFile {
 		if err := l.readCheckpoint(inv); err != nil {
 			return nil, err
@@ -177,6 +191,15 @@ func (l *Log) takeInventory() (*inventory, error) {
 	return inv, nil
 }
 
+// isOrphan reports whether name is a file that an earlier process was still preparing.
+func isOrphan(name string) bool {
+	switch name {
+	case preparedName, checkpointName + tmpSuffix, NamesFile + tmpSuffix:
+		return true
+	}
+	return strings.HasSuffix(name, segmentSuffix+tmpSuffix)
+}
+
 // readCheckpoint reads the stored checkpoint. A process that exited before storing one leaves the
 // file empty or zeroed.
 func (l *Log) readCheckpoint(inv *inventory) error {
@@ -190,16 +213,19 @@ func (l *Log) readCheckpoint(inv *inventory) error {
 		return err
 	}
 	inv.plainPoint = size == plainCheckpointSize
-	b := make([]byte, min(size, checkpointSize+1))
+	b := make([]byte, min(size, checkpointSize+1)) // the extra byte detects an oversized file
 	if _, err := file.ReadAt(b, 0); err != nil && err != io.EOF {
 		return err
 	}
+
 	if inv.point, err = ParseCheckpoint(b); err != nil {
 		inv.pointDamage = &CorruptError{File: checkpointName, Cause: err}
 		return nil
 	}
 	if l.options.End > 0 && inv.point > l.options.End {
-		inv.pointDamage = &CorruptError{File: checkpointName, Cause: fmt.Errorf("%w: checkpoint is %d, but the log was closed with next record %d", errAhead, inv.point, l.options.End)}
+		cause := fmt.Errorf("%w: checkpoint is %d, but the log was closed with next record %d",
+			errAhead, inv.point, l.options.End)
+		inv.pointDamage = &CorruptError{File: checkpointName, Cause: cause}
 		inv.point = 0
 	}
 	inv.hasPoint = inv.point != 0

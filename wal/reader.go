@@ -63,18 +63,24 @@ func (r *Reader) Next() (seq uint64, payload []byte, ok bool, err error) {
 			r.scan.skipTo(h.to)
 			continue
 		}
+
 		payload, damage, err := r.scanRecord(r.pos)
-		if err == nil && damage == nil {
+		switch {
+		case damage != nil:
+			err = r.skipCorrupt(r.pos, damage)
+			if err == nil {
+				continue
+			}
+		case err == nil:
 			r.pos++
 			return r.pos - 1, payload, true, nil
-		}
-		if err == io.EOF && r.extend() {
-			continue
-		}
-		if damage == nil {
+		case err == io.EOF:
+			if r.extend() {
+				continue
+			}
 			err = r.failure(err)
-		} else if err = r.skipCorrupt(r.pos, damage); err == nil {
-			continue
+		default:
+			err = r.failure(err)
 		}
 		r.leave()
 		return 0, nil, false, err
@@ -101,7 +107,8 @@ func (r *Reader) Buffered() (seq uint64, payload []byte, ok bool) {
 	if r.seg == nil {
 		return 0, nil, false
 	}
-	if payload, ok = r.scan.buffered(r.pos); !ok {
+	payload, ok = r.scan.buffered(r.pos)
+	if !ok {
 		return 0, nil, false
 	}
 	r.pos++
@@ -136,6 +143,8 @@ func (r *Reader) enter() error {
 	}
 	r.seg, r.file = seg, file
 	r.scan.reset(file, start.offset, size)
+
+	// The index is sparse, so scan forward from its mark.
 	seq := start.seq
 	for seq < r.pos {
 		if h, damaged := seg.holeAt(seq); damaged {
@@ -223,18 +232,21 @@ func (l *Log) missing(seg *segment) error {
 	err := &CorruptError{File: seg.name(), Cause: errMissing}
 	failed := &FailedError{Cause: err}
 	_, durable := l.Checkpoint()
+
 	l.mu.Lock()
-	active, done := seg == l.tail.seg, seg.next <= durable
+	active := seg == l.tail.seg
+	processed := seg.next <= durable
 	latches := active && l.err == nil && !l.closing
 	if latches {
 		l.err = failed
 	}
 	l.mu.Unlock()
+
 	if latches {
 		l.event(Failed{Err: failed})
 	}
-	if done && !active {
-		return ErrCompacted
+	if processed && !active {
+		return ErrCompacted // compaction removes the file before it drops the segment from the list
 	}
 	return err
 }

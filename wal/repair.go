@@ -20,7 +20,10 @@ func (l *Log) repairTail(tail *tailState) error {
 		}
 		l.env.Point("wal: torn tail cut, not synced")
 	}
-	if err := l.rewrite(max(tail.pointAt, tail.end-maxUnsynced), tail.end); err != nil {
+
+	// Only the last write can be unsynced, and records below the checkpoint are no longer needed.
+	from := max(tail.pointAt, tail.end-maxUnsynced)
+	if err := l.rewrite(from, tail.end); err != nil {
 		return fmt.Errorf("rewrite tail of %s: %w", name, err)
 	}
 	l.env.Point("wal: tail written again, not synced")
@@ -45,44 +48,51 @@ func (l *Log) rewrite(from, end int64) error {
 			return err
 		}
 	}
+
 	seg := l.tail.seg
-	start := mark{seq: seg.first}
-	for _, m := range seg.marks {
-		if m.offset <= from {
-			start = m
-		}
-	}
+	start := seg.markAtOrBefore(from)
 	scan := &scanner{chunk: loadChunk}
 	scan.reset(l.tail.file, start.offset, end)
-	run, runAt := make([]byte, 0, min(loadChunk, end-start.offset)), start.offset
-	for seq := start.seq; ; seq++ {
-		for h, damaged := seg.holeAt(seq); damaged; h, damaged = seg.holeAt(seq) {
-			if _, err := l.tail.file.WriteAt(run, runAt); err != nil {
+
+	// pending holds consecutive verified frames that belong at pendingAt.
+	pending := make([]byte, 0, min(loadChunk, end-start.offset))
+	pendingAt := start.offset
+	flush := func() error {
+		_, err := l.tail.file.WriteAt(pending, pendingAt)
+		pendingAt += int64(len(pending))
+		pending = pending[:0]
+		return err
+	}
+
+	for seq := start.seq; ; {
+		if h, damaged := seg.holeAt(seq); damaged {
+			if err := flush(); err != nil {
 				return err
 			}
-			run = run[:0]
-			seq, runAt = h.next, h.to
+			seq = h.next
+			pendingAt = h.to
 			scan.skipTo(h.to)
+			continue
 		}
+
 		frame, _, damage, err := scan.next(seq)
-		done := err == io.EOF
-		if damage != nil {
+		switch {
+		case damage != nil:
 			return &goneError{end: end, cause: damage}
-		}
-		if !done && err != nil {
+		case err == io.EOF && len(pending) == 0:
+			return nil
+		case err == io.EOF:
+			return flush()
+		case err != nil:
 			return err
 		}
-		if len(run) > 0 && (done || len(run)+len(frame) > loadChunk) {
-			if _, err := l.tail.file.WriteAt(run, runAt); err != nil {
+		if len(pending) > 0 && len(pending)+len(frame) > loadChunk {
+			if err := flush(); err != nil {
 				return err
 			}
-			runAt += int64(len(run))
-			run = run[:0]
 		}
-		if done {
-			return nil
-		}
-		run = append(run, frame...)
+		pending = append(pending, frame...)
+		seq++
 	}
 }
 
@@ -104,9 +114,9 @@ func (l *Log) replaceEmpty() error {
 	return l.dir.Rename(tmp, name)
 }
 
-// settleNames removes leftover files, stores the checkpoint and the log's names, and syncs the
+// finishRecovery removes leftover files, stores the checkpoint and the log's names, and syncs the
 // directory.
-func (l *Log) settleNames(inv *inventory) error {
+func (l *Log) finishRecovery(inv *inventory) error {
 	for _, name := range inv.orphans {
 		if err := l.dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -115,15 +125,17 @@ func (l *Log) settleNames(inv *inventory) error {
 	if inv.pointDamage != nil {
 		l.event(CheckpointIgnored{inv.pointDamage})
 	}
+
 	c := &l.point
 	c.stored = max(inv.point, inv.segments[inv.firstRequired].first)
-	if err := l.storeFirst(inv); err != nil {
+	if err := l.storeRecoveredCheckpoint(inv); err != nil {
 		return fmt.Errorf("store checkpoint %d: %w", c.stored, err)
 	}
 	l.names = l.newNames(inv.names, inv.segments[0].first, l.tail.seg.next)
 	if err := l.storeNames(); err != nil {
 		return fmt.Errorf("store %s: %w", NamesFile, err)
 	}
+
 	l.env.Point("wal: opened, names not synced")
 	if err := c.file.Sync(); err != nil {
 		return fmt.Errorf("sync checkpoint: %w", err)
@@ -135,9 +147,9 @@ func (l *Log) settleNames(inv *inventory) error {
 	return nil
 }
 
-// storeFirst writes the checkpoint during Open. It uses a new file if the existing one is corrupt,
-// is in the legacy format, or may not have a durable directory entry.
-func (l *Log) storeFirst(inv *inventory) error {
+// storeRecoveredCheckpoint writes the checkpoint during Open. It uses a new file if the existing
+// one is corrupt, is in the legacy format, or may not have a durable directory entry.
+func (l *Log) storeRecoveredCheckpoint(inv *inventory) error {
 	c := &l.point
 	switch {
 	case !inv.hasPointFile:
@@ -146,7 +158,7 @@ func (l *Log) storeFirst(inv *inventory) error {
 			return err
 		}
 		c.file = file
-	case inv.namesInDoubt, inv.plainPoint, inv.pointDamage != nil:
+	case inv.entriesInDoubt, inv.plainPoint, inv.pointDamage != nil:
 		return l.replaceCheckpoint()
 	}
 	return c.write(c.stored)

@@ -23,8 +23,11 @@ type scanner struct {
 
 // reset positions the scanner at offset in file.
 func (s *scanner) reset(file vfs.File, offset, end int64) {
-	s.file, s.base, s.end = file, offset, end
-	s.buf, s.pos = s.buf[:0], 0
+	s.file = file
+	s.base = offset
+	s.end = end
+	s.buf = s.buf[:0]
+	s.pos = 0
 }
 
 // skipTo moves to another offset in the same file.
@@ -44,6 +47,8 @@ func (s *scanner) next(seq uint64) (frame, payload []byte, damage, err error) {
 			s.pos += n
 			return frame, payload, nil, nil
 		}
+
+		// The frame is invalid or not fully buffered. Only a short frame is worth another read.
 		if s.base+int64(len(s.buf)) >= s.end {
 			if s.pos == len(s.buf) {
 				return nil, nil, nil, io.EOF
@@ -70,6 +75,8 @@ func (s *scanner) buffered(seq uint64) (payload []byte, ok bool) {
 }
 
 // fill reads enough for the next frame and at least one chunk, but never past end.
+//
+// It returns io.ErrUnexpectedEOF if the file is shorter than end.
 func (s *scanner) fill() error {
 	rest := s.buf[s.pos:]
 	need := record.WALHeaderSize
@@ -80,11 +87,16 @@ func (s *scanner) fill() error {
 	s.pos = 0
 	left := s.end - s.base
 	size := int(min(int64(max(s.chunk, need)), max(left, minBuffer)))
-	if size > cap(s.buf) || size <= s.chunk && cap(s.buf) > 8*s.chunk {
+
+	// Move the unread bytes to the front. A buffer that grew for one large frame is not kept.
+	tooSmall := size > cap(s.buf)
+	oversized := size <= s.chunk && cap(s.buf) > 8*s.chunk
+	if tooSmall || oversized {
 		s.buf = append(make([]byte, 0, size), rest...)
 	} else {
-		s.buf = s.buf[:copy(s.buf[:cap(s.buf)], rest)]
+		s.buf = append(s.buf[:0], rest...)
 	}
+
 	have := len(s.buf)
 	want := int(min(int64(cap(s.buf)), left))
 	n, err := s.file.ReadAt(s.buf[have:want], s.base+int64(have))

@@ -33,7 +33,13 @@ func (l *Log) Suspend() (*Suspended, error) {
 	if l.err != nil || l.tail.torn || l.tail.seg.prepared {
 		return nil, errNeedsRecovery
 	}
-	return &Suspended{l.env, l.options, l.names, l.segments, l.point.durable}, nil
+	return &Suspended{
+		env:        l.env,
+		options:    l.options,
+		names:      l.names,
+		segments:   l.segments,
+		checkpoint: l.point.durable,
+	}, nil
 }
 
 // Resume reopens the log in dir with its former options, without reading or syncing anything. It
@@ -41,8 +47,12 @@ func (l *Log) Suspend() (*Suspended, error) {
 // ownership of dir, even on failure. After an error, use [Open].
 func (s *Suspended) Resume(dir vfs.Dir) (*Log, error) {
 	l := newLog(s.env, dir, s.options)
-	l.names, l.segments, l.tail.seg = s.names, s.segments, s.segments[len(s.segments)-1]
-	l.point.stored, l.point.durable = s.checkpoint, s.checkpoint
+	l.names = s.names
+	l.segments = s.segments
+	l.tail.seg = s.segments[len(s.segments)-1]
+	l.point.stored = s.checkpoint
+	l.point.durable = s.checkpoint
+
 	if err := l.reopenFiles(); err != nil {
 		l.closeFiles()
 		return nil, fmt.Errorf("resume WAL: %w", err)

@@ -381,7 +381,7 @@ func TestSearchIsBounded(t *testing.T) {
 		binary.BigEndian.PutUint64(rest[at+8:], 2)
 	}
 	rest[0] = 'X' // the header of the damaged frame
-	_, err := judgeTail(rest, 0, 1, size)
+	_, err := classifyTail(rest, 0, 1, size)
 	require.ErrorIs(t, err, errUndecided)
 }
 

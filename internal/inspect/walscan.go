@@ -15,7 +15,7 @@ const (
 	searchBudget = 256 << 20
 	// searchDiscount is how many bytes can be scanned for a magic at the cost of checksumming one.
 	searchDiscount = 16
-	// judgedBytes bounds the bytes passed to wal.JudgeTail. It exceeds the largest possible torn
+	// judgedBytes bounds the bytes passed to wal.ClassifyTail. It exceeds the largest possible torn
 	// write, so the omitted bytes affect the verdict only if they contain a later frame.
 	judgedBytes = 2 * wal.MaxUnsynced
 	minWALFrame = record.WALHeaderSize + 1
@@ -352,7 +352,7 @@ func (w *walScan) judge() error {
 		return err
 	}
 	w.judged = true
-	w.whole, w.refused = wal.JudgeTail(b, w.at, w.seq, w.used-w.at)
+	w.whole, w.refused = wal.ClassifyTail(b, w.at, w.seq, w.used-w.at)
 	return nil
 }
 
