@@ -62,7 +62,7 @@ func BenchmarkBounds(b *testing.B) {
 	commit(b, l, 0, recs(0, 1, 1000)...)
 	b.ReportAllocs()
 	for end := int64(2); b.Loop(); end++ {
-		l.bounds.reach(end, true, 1)
+		l.bounds.advance(end, true, 1)
 	}
 	l.bounds.now.End, l.bounds.dirty = 1, false
 }

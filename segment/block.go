@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"sort"
 
 	"narad/env/vfs"
@@ -17,9 +18,9 @@ type block struct {
 	raw     []byte // the extent's bytes in the file
 	frames  []decoded
 	records [][]byte // the records of all frames
-	damages []damage
-	bytes   int
-	shared  bool // visible to other reads, so Read must copy
+	damages []damage // corrupt ranges within the extent
+	bytes   int      // approximate memory used, as charged to the cache
+	shared  bool     // visible to other reads, so Read must copy
 }
 
 // block reads and decodes the extent of s that holds offset.
@@ -58,15 +59,19 @@ func (l *Log) locate(s *segment, offset int64) located {
 	if i < len(s.index) {
 		x.endAt, x.to = s.index[i].At, s.index[i].Offset
 	}
+
 	for _, d := range s.lost {
-		if d.from <= offset && offset < d.to {
-			return located{extent: extent{from: d.from, to: d.to, at: d.at, endAt: d.at}, lost: true, damage: d}
+		if d.covers(offset) {
+			empty := extent{from: d.from, to: d.to, at: d.at, endAt: d.at}
+			return located{extent: empty, lost: true, damage: d}
 		}
-		if d.at >= x.at && d.from > offset && d.at < x.endAt {
+		inExtent := x.at <= d.at && d.at < x.endAt
+		if inExtent && d.from > offset {
 			x.endAt, x.to = d.at, d.from
 			break
 		}
 	}
+
 	if at, ok := l.cache.endOf(s.name(), offset); ok && offset > x.from {
 		x.at, x.from = at, offset
 	}
@@ -88,14 +93,16 @@ func readBlock(file io.ReaderAt, name string, x extent) (*block, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, whole := decode(buf, name, x)
-	if whole {
+	if b, intact := decode(buf, name, x); intact {
 		return b, nil
 	}
-	if buf, err = readExtent(file, x); err != nil {
+
+	// The fault may have been in the read rather than on the disk (G7).
+	buf, err = readExtent(file, x)
+	if err != nil {
 		return nil, err
 	}
-	if b, whole = decode(buf, name, x); whole {
+	if b, intact := decode(buf, name, x); intact {
 		return b, nil
 	}
 	return salvage(buf, name, x)
@@ -114,11 +121,20 @@ func readExtent(file io.ReaderAt, x extent) ([]byte, error) {
 // newBlock returns an empty block sized for buf.
 func newBlock(buf []byte, name string, x extent) *block {
 	records := min(x.to-x.from, int64(len(buf))/typicalRecordSize)
-	return &block{extent: x, file: name, raw: buf, bytes: len(buf), records: make([][]byte, 0, records)}
+	return &block{
+		extent:  x,
+		file:    name,
+		raw:     buf,
+		bytes:   len(buf),
+		records: make([][]byte, 0, records),
+	}
 }
 
 // typicalRecordSize is the record size assumed when preallocating a block's record slice.
 const typicalRecordSize = 32
+
+// sliceHeaderSize is the memory that each entry of block.records takes.
+const sliceHeaderSize = 24
 
 // decode decodes an extent. It returns false if any frame is corrupt.
 func decode(buf []byte, name string, x extent) (*block, bool) {
@@ -130,25 +146,29 @@ func decode(buf []byte, name string, x extent) (*block, bool) {
 			return nil, false
 		}
 		b.add(f)
-		buf, next = buf[n:], f.Next()
+		buf = buf[n:]
+		next = f.Next()
 	}
 	return b, next == x.to
 }
 
+// add appends a verified frame to the block.
 func (b *block) add(f record.Frame) {
 	from := len(b.records)
 	for _, r := range f.Records() {
 		b.records = append(b.records, r)
 	}
-	d := decoded{base: f.Base, records: b.records[from:len(b.records):len(b.records)]}
+	d := decoded{base: f.Base, records: slices.Clip(b.records[from:])}
+	// Only a frame's first record carries the origins.
 	if first, err := record.ParseRecord(d.records[0]); err == nil {
 		d.origins, _ = first.Fields.Get(record.FieldOrigins)
 	}
 	b.frames = append(b.frames, d)
+
 	if f.Codec != record.CodecNone {
-		b.bytes += len(f.Body)
+		b.bytes += len(f.Body) // decompressed, so not part of raw
 	}
-	b.bytes += 24 * len(d.records)
+	b.bytes += sliceHeaderSize * len(d.records)
 }
 
 // salvage decodes the intact frames of a corrupt extent.
@@ -158,13 +178,14 @@ func salvage(buf []byte, name string, x extent) (*block, error) {
 	_, _, lost, err := s.scan(x.from, func(found scanned) {
 		f, _, err := record.ParseFrame(buf[found.at:])
 		if err != nil {
-			b.damages = append(b.damages, damage{x.at + found.at, found.Base, found.Next(), err})
+			d := damage{at: x.at + found.at, from: found.Base, to: found.Next(), cause: err}
+			b.damages = append(b.damages, d)
 			return
 		}
 		b.add(f)
 	})
 	for _, d := range lost {
-		d.at += x.at
+		d.at += x.at // the scan's positions are relative to buf
 		b.damages = append(b.damages, d)
 	}
 	return b, err
@@ -188,8 +209,11 @@ func (b *block) record(offset int64) (Record, error) {
 func parseRecord(encoded, origins []byte, n int) (Record, error) {
 	r, err := record.ParseRecord(encoded)
 	return Record{
-		Key: r.Key, Payload: r.Payload, CommittedMs: r.CommittedMs, Fields: r.Fields.OfMessage(),
-		Origin: record.OriginAt(origins, n),
+		Key:         r.Key,
+		Payload:     r.Payload,
+		CommittedMs: r.CommittedMs,
+		Fields:      r.Fields.OfMessage(),
+		Origin:      record.OriginAt(origins, n),
 	}, err
 }
 
@@ -197,7 +221,7 @@ func parseRecord(encoded, origins []byte, n int) (Record, error) {
 func (b *block) corrupt(offset int64, cause error) *CorruptError {
 	at := b.at
 	for _, d := range b.damages {
-		if d.from <= offset && offset < d.to {
+		if d.covers(offset) {
 			at, cause = d.at, d.cause
 		}
 	}
@@ -206,10 +230,18 @@ func (b *block) corrupt(offset int64, cause error) *CorruptError {
 
 // cloneRecord copies a record's key, payload and fields into a single allocation.
 func cloneRecord(r Record) Record {
-	b := append(append(append(make([]byte, 0, r.Size()), r.Key...), r.Payload...), r.Fields...)
-	k, p := len(r.Key), len(r.Key)+len(r.Payload)
-	if r.Key, r.Payload = b[:k:k], b[k:p:p]; p < len(b) {
-		r.Fields = b[p:]
+	b := make([]byte, 0, r.Size())
+	b = append(b, r.Key...)
+	keyEnd := len(b)
+	b = append(b, r.Payload...)
+	payloadEnd := len(b)
+	b = append(b, r.Fields...)
+
+	// Limit the capacities, so that appending to one part cannot overwrite the next.
+	r.Key = b[:keyEnd:keyEnd]
+	r.Payload = b[keyEnd:payloadEnd:payloadEnd]
+	if len(r.Fields) > 0 {
+		r.Fields = b[payloadEnd:]
 	}
 	return r
 }

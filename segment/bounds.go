@@ -52,7 +52,8 @@ type Bounds struct {
 func PutBounds(dst []byte, b Bounds) {
 	copy(dst, boundsMagic)
 	binary.BigEndian.PutUint16(dst[8:], boundsVersion)
-	known, crc := uint16(0), uint32(0)
+	var known uint16
+	var crc uint32
 	if b.HasCRC {
 		known, crc = 1, b.CRC
 	}
@@ -72,10 +73,12 @@ func ParseBounds(src []byte) (b Bounds, err error) {
 	case string(src[:8]) != boundsMagic:
 		return b, fmt.Errorf("bounds: %w", record.ErrMagic)
 	case binary.BigEndian.Uint16(src[8:]) != boundsVersion:
-		return b, fmt.Errorf("bounds of version %d: %w", binary.BigEndian.Uint16(src[8:]), record.ErrFormat)
+		version := binary.BigEndian.Uint16(src[8:])
+		return b, fmt.Errorf("bounds of version %d: %w", version, record.ErrFormat)
 	case crc32.Checksum(src[:40], castagnoli) != binary.BigEndian.Uint32(src[40:]):
 		return b, fmt.Errorf("bounds: %w", record.ErrChecksum)
 	}
+
 	b = Bounds{
 		Identity: binary.BigEndian.Uint64(src[16:]),
 		Oldest:   int64(binary.BigEndian.Uint64(src[24:])),
@@ -84,7 +87,9 @@ func ParseBounds(src []byte) (b Bounds, err error) {
 		CRC:      binary.BigEndian.Uint32(src[12:]),
 	}
 	known := binary.BigEndian.Uint16(src[10:])
-	if known > 1 || known == 0 && b.CRC != 0 || b.Oldest < 0 || b.End < b.Oldest {
+	validCRC := known == 1 || (known == 0 && b.CRC == 0)
+	validRange := 0 <= b.Oldest && b.Oldest <= b.End
+	if !validCRC || !validRange {
 		return Bounds{}, fmt.Errorf("bounds [%d, %d): %w", b.Oldest, b.End, record.ErrSequence)
 	}
 	return b, nil
@@ -109,12 +114,16 @@ func CombineBounds(file []byte, identity uint64) (s StoredBounds) {
 		if err == nil && b.Identity != identity {
 			err = fmt.Errorf("%w: identity %016x", errOtherLog, b.Identity)
 		}
-		if s.Cells[i] = err; err != nil {
+		s.Cells[i] = err
+		if err != nil {
 			continue
 		}
+
 		s.Oldest = max(s.Oldest, b.Oldest)
 		if !s.Found || b.End > s.End {
-			s.End, s.HasCRC, s.CRC, s.Newest = b.End, b.HasCRC, b.CRC, i
+			s.Newest = i
+			s.End = b.End
+			s.HasCRC, s.CRC = b.HasCRC, b.CRC
 		}
 		s.Found = true
 	}
@@ -134,6 +143,13 @@ var (
 // acceptLoss is the remedy suggested by every bounds error.
 const acceptLoss = "restore it, or delete the " + BoundsFile + " file to accept the loss"
 
+// boundsError returns the DamageError for a log that contradicts its bounds. format and args say
+// how.
+func boundsError(file string, at int64, cause error, format string, args ...any) error {
+	detail := fmt.Sprintf(format, args...)
+	return &DamageError{File: file, At: at, Cause: fmt.Errorf("%w: %s; %s", cause, detail, acceptLoss)}
+}
+
 // checkOldest splits off the segments below oldest, which an interrupted removal left behind. A
 // segment starting at oldest must exist, unless the log never had one.
 func (l *Log) checkOldest(oldest int64) (leftovers []*segment, err error) {
@@ -141,11 +157,15 @@ func (l *Log) checkOldest(oldest int64) (leftovers []*segment, err error) {
 	for n < len(l.segs) && l.segs[n].base < oldest {
 		n++
 	}
-	if n < len(l.segs) && l.segs[n].base == oldest || len(l.segs) == 0 && oldest == 0 {
-		leftovers, l.segs = l.segs[:n:n], l.segs[n:]
-		return leftovers, nil
+	startsAtOldest := n < len(l.segs) && l.segs[n].base == oldest
+	neverWritten := len(l.segs) == 0 && oldest == 0
+	if !startsAtOldest && !neverWritten {
+		return nil, boundsError(fileName(oldest), 0, ErrOldestMissing,
+			"log should start at offset %d", oldest)
 	}
-	return nil, &DamageError{File: fileName(oldest), Cause: fmt.Errorf("%w: log should start at offset %d; %s", ErrOldestMissing, oldest, acceptLoss)}
+	leftovers = l.segs[:n:n]
+	l.segs = l.segs[n:]
+	return leftovers, nil
 }
 
 // boundary observes a scan of the newest segment to check it against the recorded end.
@@ -155,12 +175,13 @@ type boundary struct {
 	over  *scanned // a frame that straddles End
 }
 
+// frame observes the next frame of the scan.
 func (b *boundary) frame(f scanned) {
 	switch {
 	case f.Next() == b.End:
-		b.found = f.keep(b.found)
+		b.found = f.copyTo(b.found)
 	case f.Base < b.End && f.Next() > b.End:
-		b.over = f.keep(b.over)
+		b.over = f.copyTo(b.over)
 	}
 }
 
@@ -169,11 +190,13 @@ func (b *boundary) frame(f scanned) {
 func (b *boundary) check(name string, at, next int64) error {
 	switch {
 	case next < b.End:
-		return &DamageError{File: name, At: at, Cause: fmt.Errorf("%w: next offset was %d and is now %d; %s", ErrEndMissing, b.End, next, acceptLoss)}
+		return boundsError(name, at, ErrEndMissing, "next offset was %d and is now %d", b.End, next)
 	case b.over != nil:
-		return &DamageError{File: name, At: b.over.at, Cause: fmt.Errorf("%w: expected a frame boundary at offset %d; %s", ErrOtherFrame, b.End, acceptLoss)}
+		return boundsError(name, b.over.at, ErrOtherFrame,
+			"expected a frame boundary at offset %d", b.End)
 	case b.found != nil && b.HasCRC && b.found.CRC != b.CRC:
-		return &DamageError{File: name, At: b.found.at, Cause: fmt.Errorf("%w: checksum is %08x, expected %08x; %s", ErrOtherFrame, b.found.CRC, b.CRC, acceptLoss)}
+		return boundsError(name, b.found.at, ErrOtherFrame,
+			"checksum is %08x, expected %08x", b.found.CRC, b.CRC)
 	}
 	return nil
 }
@@ -190,8 +213,9 @@ func (l *Log) checkSealed(s *segment, b Bounds) error {
 	}
 	defer file.Close()
 	if x, _ := l.loadIndex(s, file); x != nil && x.LastCRC == b.CRC {
-		return nil
+		return nil // the index saves a scan
 	}
+
 	last := boundary{Bounds: b}
 	scan := scanner{file: file, name: s.name(), size: s.size, limit: s.end}
 	if _, _, _, err := scan.scan(s.base, last.frame); err != nil {

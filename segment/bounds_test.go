@@ -219,7 +219,7 @@ func TestSealedEndBounds(t *testing.T) {
 		o := Options{SegmentBytes: 100}
 		l := open(t, dir, o)
 		commit(t, l, 0, rec(0, 200))
-		_, err := l.begin()
+		_, err := l.startSegment()
 		require.NoError(t, err)
 		require.NoError(t, l.Close())
 		require.Equal(t, []int64{0, 1}, logFiles(t, dir))

@@ -140,14 +140,8 @@
 // read out of order also gets an outline, through which later reads fetch only a few kilobytes; see
 // outline.go. The log's mutex is never held during I/O.
 //
-// # Source layout
+// # Reading order
 //
-//   - log.go, event.go, errors.go: Log, its options, events and errors
-//   - commit.go, writer.go, create.go: the commit queue, frame writes and new segments
-//   - once.go, origins.go: deduplication by origin
-//   - read.go, block.go, cache.go, outline.go, files.go: reads, their caches and open files
-//   - index.go: indexes of sealed segments
-//   - recover.go, scan.go: Open, and scanning past corruption
-//   - bounds.go, keeper.go: the bounds file's format, checks and writer
-//   - retain.go, stamps.go: retention and commit times
+// log.go defines the state. From there, follow a commit through commit.go and writer.go, a read
+// through read.go and block.go, and recovery through recover.go and scan.go.
 package segment

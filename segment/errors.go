@@ -49,7 +49,8 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("segment: offset %d is unreadable: %s is corrupt at byte %d: %v", e.Offset, e.File, e.At, e.Cause)
+	return fmt.Sprintf("segment: offset %d is unreadable: %s is corrupt at byte %d: %v",
+		e.Offset, e.File, e.At, e.Cause)
 }
 
 // Unwrap returns the cause.
@@ -79,7 +80,8 @@ type goneError struct {
 }
 
 func (e *goneError) Error() string {
-	return fmt.Sprintf("frame at byte %d, ending at offset %d, became corrupt during recovery: %v", e.at, e.end, record.ErrChecksum)
+	return fmt.Sprintf("frame at byte %d, ending at offset %d, became corrupt during recovery: %v",
+		e.at, e.end, record.ErrChecksum)
 }
 
 // Unwrap returns record.ErrChecksum.

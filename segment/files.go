@@ -13,10 +13,13 @@ func (l *Log) pin(s *segment) (vfs.File, error) {
 		return s.file, nil
 	}
 	l.mu.Unlock()
+
+	// Open the file without the lock, which is never held across I/O.
 	file, err := l.dir.Open(s.name())
 	if err != nil {
 		return nil, err
 	}
+
 	l.mu.Lock()
 	var evicted []vfs.File
 	if s.file == nil {
@@ -27,7 +30,7 @@ func (l *Log) pin(s *segment) (vfs.File, error) {
 	} else {
 		evicted = append(evicted, file) // lost the race to another reader
 	}
-	s.users++
+	s.users++ // before evicting, so that s is not a victim
 	evicted = append(evicted, l.evictLocked()...)
 	file = s.file
 	l.mu.Unlock()
@@ -35,6 +38,7 @@ func (l *Log) pin(s *segment) (vfs.File, error) {
 	return file, nil
 }
 
+// unpin releases a pin. The last user of a removed segment closes its file.
 func (l *Log) unpin(s *segment) {
 	l.mu.Lock()
 	s.users--
@@ -47,10 +51,12 @@ func (l *Log) unpin(s *segment) {
 
 // abandonedLocked detaches and returns the file of a removed segment that has no users left.
 func (s *segment) abandonedLocked() (file vfs.File) {
-	if s.gone && s.users == 0 {
-		file, s.file = s.file, nil
-		s.forgetIndex()
+	if !s.gone || s.users > 0 {
+		return nil
 	}
+	file = s.file
+	s.file = nil
+	s.forgetIndex()
 	return file
 }
 

@@ -50,10 +50,10 @@ func raiseSource(sources []record.Ceiling, o Origin) []record.Ceiling {
 	}
 	c := record.Ceiling{Source: o.Source(), Next: o.Seq + 1}
 	switch {
-	case i >= 0:
+	case i >= 0: // a known source: move it to the end
 		c.Next = max(c.Next, sources[i].Next)
 		copy(sources[i:], sources[i+1:])
-	case len(sources) == maxSources:
+	case len(sources) == maxSources: // forget the least recently used
 		copy(sources, sources[1:])
 	default:
 		return append(sources, c)
@@ -88,9 +88,13 @@ func FindStored(all []Stored, o Origin) (offset int64, ok bool) {
 // returns [ErrClosed] or an I/O error.
 func (l *Log) Stored(from Origin) (all []Stored, err error) {
 	l.mu.Lock()
-	next, known := l.hw.Load(), record.CeilingOf(l.sources, from.Source())
+	next := l.hw.Load()
+	ceiling := record.CeilingOf(l.sources, from.Source())
 	l.mu.Unlock()
-	for known > from.Seq && next > l.oldest.Load() {
+
+	// The offsets from next onward have been searched. For new records the ceiling rules out a
+	// match, and nothing is read.
+	for ceiling > from.Seq && next > l.oldest.Load() {
 		b, err := l.blockAt(next - 1)
 		if err != nil {
 			return nil, fmt.Errorf("segment: find records by origin: %w", err)
@@ -99,7 +103,8 @@ func (l *Log) Stored(from Origin) (all []Stored, err error) {
 			break // removed by retention
 		}
 		var ended bool
-		if all, ended = b.stored(all, next, from); ended {
+		all, ended = b.stored(all, next, from)
+		if ended {
 			break
 		}
 		next = min(b.from, next-1)
@@ -112,22 +117,25 @@ func (l *Log) Stored(from Origin) (all []Stored, err error) {
 func (l *Log) blockAt(offset int64) (*block, error) {
 	b, s, err := l.enter(offset)
 	if err != nil {
-		if _, gone := err.(*FloorError); gone {
-			return nil, nil
-		}
-		return nil, err
+		return nil, ignoreFloor(err)
 	}
 	defer l.leave()
 	if b != nil {
 		return b, nil
 	}
-	if b, err = l.load(s, offset); err != nil {
-		err = l.readError(offset, err)
-		if _, gone := err.(*FloorError); gone {
-			return nil, nil
-		}
+	b, err = l.load(s, offset)
+	if err != nil {
+		return nil, ignoreFloor(l.readError(offset, err))
 	}
-	return b, err
+	return b, nil
+}
+
+// ignoreFloor returns nil for a FloorError, and any other error unchanged.
+func ignoreFloor(err error) error {
+	if _, removed := err.(*FloorError); removed {
+		return nil
+	}
+	return err
 }
 
 // stored appends the block's matching records below offset next to all. ended reports that earlier
@@ -149,7 +157,9 @@ func (b *block) stored(all []Stored, next int64, from Origin) (_ []Stored, ended
 			return all, true
 		}
 		for n := range f.records {
-			if r := o.At(n); !r.IsZero() && r.Source() == from.Source() && r.Seq >= from.Seq {
+			r := o.At(n)
+			sameWAL := !r.IsZero() && r.Source() == from.Source()
+			if sameWAL && r.Seq >= from.Seq {
 				all = append(all, Stored{r, f.base + int64(n)})
 			}
 		}

@@ -48,6 +48,9 @@ type piece struct {
 	crc          uint32 // of the stored bytes; 0 for a run of frames, which have their own
 }
 
+// isRun reports whether p is a run of whole frames, rather than part of a large one.
+func (p piece) isRun() bool { return p.uncompressed == 0 }
+
 // largeFrame holds what the pieces of a frame need from its header and first record.
 type largeFrame struct {
 	base    int64
@@ -81,17 +84,22 @@ func newOutline(b *block) *outline {
 func (o *outline) addSmall(base int64, at, size int) {
 	if len(o.pieces) > 0 {
 		last := &o.pieces[len(o.pieces)-1]
-		if last.uncompressed == 0 && last.size < pieceBytes && size <= pieceBytes {
+		if last.isRun() && last.size < pieceBytes && size <= pieceBytes {
 			last.size += uint32(size)
 			return
 		}
 	}
-	o.pieces = append(o.pieces, piece{first: uint32(base - o.from), at: uint32(at), size: uint32(size)})
+	o.pieces = append(o.pieces, piece{
+		first: uint32(base - o.from),
+		at:    uint32(at),
+		size:  uint32(size),
+	})
 }
 
 // addLarge adds the pieces of f, whose stored bytes start at position at.
 func (o *outline) addLarge(f record.Frame, origins []byte, at int, stored []byte) {
-	o.large = append(o.large, largeFrame{base: f.Base, codec: f.Codec, origins: bytes.Clone(origins)})
+	origins = bytes.Clone(origins) // or the outline would keep the whole block in memory
+	o.large = append(o.large, largeFrame{base: f.Base, codec: f.Codec, origins: origins})
 	o.bytes += int(unsafe.Sizeof(largeFrame{})) + len(origins)
 	first := int(f.Base - o.from)
 	for _, p := range f.Pieces(stored, pieceBytes) {
@@ -102,25 +110,21 @@ func (o *outline) addLarge(f record.Frame, origins []byte, at int, stored []byte
 			uncompressed: uint32(p.Uncompressed),
 			crc:          record.UpdateFrameCRC(0, stored[:p.Stored]),
 		})
-		first, at, stored = first+p.Count, at+p.Stored, stored[p.Stored:]
+		first += p.Count
+		at += p.Stored
+		stored = stored[p.Stored:]
 	}
 }
 
 // read returns the record at offset from its piece. It reports false if the piece cannot be read or
 // verified.
 func (o *outline) read(file io.ReaderAt, offset int64) (Record, bool) {
-	i := sort.Search(len(o.pieces), func(i int) bool { return o.from+int64(o.pieces[i].first) > offset })
-	p := o.pieces[i-1]
-	x := extent{at: o.at + int64(p.at), from: o.from + int64(p.first), to: o.to}
-	x.endAt = x.at + int64(p.size)
-	if i < len(o.pieces) {
-		x.to = o.from + int64(o.pieces[i].first)
-	}
+	p, x := o.pieceAt(offset)
 	stored, err := readExtent(file, x)
 	if err != nil {
 		return Record{}, false
 	}
-	if p.uncompressed == 0 {
+	if p.isRun() {
 		b, intact := decode(stored, "", x)
 		if !intact {
 			return Record{}, false
@@ -132,8 +136,12 @@ func (o *outline) read(file io.ReaderAt, offset int64) (Record, bool) {
 	if record.UpdateFrameCRC(0, stored) != p.crc {
 		return Record{}, false
 	}
-	frame := o.large[sort.Search(len(o.large), func(i int) bool { return o.large[i].base > offset })-1]
-	shape := record.Piece{Count: int(x.to - x.from), Stored: int(p.size), Uncompressed: int(p.uncompressed)}
+	frame := o.largeFrameAt(offset)
+	shape := record.Piece{
+		Count:        int(x.to - x.from),
+		Stored:       int(p.size),
+		Uncompressed: int(p.uncompressed),
+	}
 	f, err := record.ParsePiece(stored, shape, x.from, frame.codec)
 	if err != nil {
 		return Record{}, false
@@ -144,6 +152,26 @@ func (o *outline) read(file io.ReaderAt, offset int64) (Record, bool) {
 	}
 	r, err := parseRecord(encoded, frame.origins, int(offset-frame.base))
 	return r, err == nil
+}
+
+// pieceAt returns the piece that holds offset, and its extent in the segment.
+func (o *outline) pieceAt(offset int64) (piece, extent) {
+	next := sort.Search(len(o.pieces), func(i int) bool {
+		return o.from+int64(o.pieces[i].first) > offset
+	})
+	p := o.pieces[next-1]
+	x := extent{at: o.at + int64(p.at), from: o.from + int64(p.first), to: o.to}
+	x.endAt = x.at + int64(p.size)
+	if next < len(o.pieces) {
+		x.to = o.from + int64(o.pieces[next].first)
+	}
+	return p, x
+}
+
+// largeFrameAt returns the large frame that holds offset, which must lie in one.
+func (o *outline) largeFrameAt(offset int64) largeFrame {
+	next := sort.Search(len(o.large), func(i int) bool { return o.large[i].base > offset })
+	return o.large[next-1]
 }
 
 // outlines is one log's cache of outlines. It is guarded by Log.mu.
@@ -177,6 +205,7 @@ func (c *cache) outlineFor(offset int64) *outline {
 
 // noteLoad records that b was loaded for offset, and reports whether b deserves an outline.
 func (c *cache) noteLoad(b *block, offset int64) bool {
+	// A sequential reader enters a block at its start, and does not go back to an earlier block.
 	scattered := offset > b.from && b.to < c.outlines.loadedTo
 	c.outlines.loadedTo = max(c.outlines.loadedTo, b.to)
 	return scattered && len(b.damages) == 0

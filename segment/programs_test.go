@@ -146,8 +146,8 @@ func (l *Log) memory() uint64 {
 	h.add(k.next, int(k.kept), int(k.now.Oldest), int(k.now.End), int(k.now.CRC))
 	for _, s := range l.segs {
 		h.add(int(s.base), int(s.end), int(s.size))
-		if h.bools(s.usage != nil); s.usage != nil {
-			s.usage.addTo(&h)
+		if h.bools(s.warmState != nil); s.warmState != nil {
+			s.warmState.addTo(&h)
 		}
 	}
 	for _, s := range l.hot {
@@ -156,7 +156,7 @@ func (l *Log) memory() uint64 {
 	return h.hash()
 }
 
-func (u *usage) addTo(h *sum) {
+func (u *warmState) addTo(h *sum) {
 	h.bools(u.file != nil, u.indexed, u.hinted, u.scanOnly, u.named, u.refused != nil)
 	h.add(int(u.first), int(u.last), u.users, int(u.lastAt), len(u.index), len(u.lost))
 	for _, e := range u.index {

@@ -161,7 +161,7 @@ func TestSealedSegmentsStayCold(t *testing.T) {
 	l = reopen(t, l, dir, o)
 	warm := func() (n int) {
 		for _, s := range l.segs {
-			if s.usage != nil {
+			if s.warmState != nil {
 				n++
 			}
 		}

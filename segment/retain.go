@@ -66,13 +66,16 @@ func (l *Log) RetainUnless(cutoffMs int64, keep Keep) (Retained, error) {
 	return r, nil
 }
 
+// retain does the work of RetainUnless, and accumulates its results in r.
 func (l *Log) retain(cutoff int64, keep Keep, r *Retained) error {
+	// First complete a removal that an earlier call left unfinished.
 	if err := l.unlink(); err != nil {
 		return err
 	}
 	if err := l.removeExpired(cutoff, keep, r); err != nil {
 		return err
 	}
+
 	first, err := l.firstOfActive()
 	if err != nil {
 		return err
@@ -85,7 +88,8 @@ func (l *Log) retain(cutoff int64, keep Keep, r *Retained) error {
 		if err := l.removeExpired(cutoff, keep, r); err != nil {
 			return err
 		}
-		if first, err = l.firstOfActive(); err != nil { // there may have been concurrent commits
+		first, err = l.firstOfActive() // there may have been concurrent commits
+		if err != nil {
 			return err
 		}
 	}
@@ -119,7 +123,8 @@ func (l *Log) sealed() []*segment {
 // removeExpired removes the sealed segments whose last record is older than cutoff. A segment with
 // no readable record is removed along with its successor.
 func (l *Log) removeExpired(cutoff int64, keep Keep, r *Retained) error {
-	n, newest := 0, int64(unknownMs)
+	n := 0                     // segments to remove
+	newest := int64(unknownMs) // commit time of their last record
 	for i, s := range l.sealed() {
 		last, err := l.lastOf(s)
 		if err != nil {
@@ -132,17 +137,21 @@ func (l *Log) removeExpired(cutoff int64, keep Keep, r *Retained) error {
 			break
 		}
 		if keep != nil {
-			if kept, err := keep(s.end); err != nil {
+			kept, err := keep(s.end)
+			if err != nil {
 				return err
-			} else if kept {
+			}
+			if kept {
 				break
 			}
 		}
-		n, newest = i+1, last
+		n = i + 1
+		newest = last
 	}
 	if n == 0 {
 		return nil
 	}
+
 	v := l.detach(n, newest)
 	r.Segments += v.Segments
 	r.Records += v.Records
@@ -168,6 +177,7 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 		}
 	}
 	l.segs = append([]*segment(nil), l.segs[n:]...)
+
 	kept := l.hot[:0]
 	for _, s := range l.hot {
 		if !s.gone {
@@ -176,6 +186,7 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 	}
 	clear(l.hot[len(kept):])
 	l.hot = kept
+
 	l.cache.dropBelow(v.Oldest)
 	l.oldest.Store(v.Oldest)
 	l.mu.Unlock()
@@ -187,7 +198,7 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 // resumes where a failed call left off, always in order, so that a crash leaves a contiguous log.
 func (l *Log) unlink() error {
 	if len(l.obsolete) > 0 {
-		if err := l.nameLast(); err != nil {
+		if err := l.syncLastName(); err != nil {
 			return err
 		}
 		if err := l.raise(); err != nil {
@@ -205,20 +216,23 @@ func (l *Log) unlink() error {
 	return nil
 }
 
-// nameLast makes the directory entry of the only remaining segment durable, if it is empty and was
-// found by Open. Its original sync may have failed, and a power loss could then leave no segment
-// although the bounds promise one.
-func (l *Log) nameLast() error {
+// syncLastName makes the directory entry of the only remaining segment durable, if it is empty and
+// was found by Open. Its original sync may have failed, and a power loss could then leave no
+// segment although the bounds promise one.
+func (l *Log) syncLastName() error {
 	l.mu.Lock()
 	last := l.segs[len(l.segs)-1]
-	found := len(l.segs) == 1 && last.size == 0 && !last.named
+	inDoubt := len(l.segs) == 1 && last.size == 0 && !last.named
 	l.mu.Unlock()
-	if !found {
+	if !inDoubt {
 		return nil
 	}
+	// Only the leader may replace the file, so queue a roll. No record is older than unknownMs, so
+	// the roll does nothing if a commit gets there first.
 	return l.roll(unknownMs)
 }
 
+// raise makes the current oldest offset durable in the bounds file.
 func (l *Log) raise() error {
 	l.naming.Lock()
 	defer l.naming.Unlock()
@@ -271,15 +285,18 @@ func Peek(dir vfs.Dir) (next int64, known bool, err error) {
 			segs = append(segs, &segment{base: base, end: base, size: info.Size})
 		}
 	}
-	if len(segs) == 0 || len(segs) == 1 && segs[0].size == 0 {
-		return NeverMs, true, nil
-	}
-	if len(segs) > 1 {
+
+	switch {
+	case len(segs) == 0, len(segs) == 1 && segs[0].size == 0:
+		return NeverMs, true, nil // the log is empty
+	case len(segs) == 1:
+		// The active segment is rolled when its first record expires.
+		next, err = peekFirst(dir, segs[0])
+	default:
+		// A sealed segment is removed when its last record expires. readEnding uses only Log.dir.
 		var e ending
 		e, err = (&Log{dir: dir}).readEnding(segs[0])
 		next = e.stamp
-	} else {
-		next, err = peekFirst(dir, segs[0])
 	}
 	if err != nil {
 		return 0, false, fmt.Errorf("segment: peek: %w", err)
@@ -294,7 +311,7 @@ func peekFirst(dir vfs.Dir, s *segment) (int64, error) {
 		return 0, err
 	}
 	defer file.Close()
-	scan := scanner{file: file, size: s.size, limit: math.MaxInt64}
+	scan := scanner{file: file, size: s.size, limit: noLimit}
 	f, cause, err := scan.frameAt(0, s.base)
 	if err != nil || cause != nil {
 		return unknownMs, err

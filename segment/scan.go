@@ -18,6 +18,8 @@ type damage struct {
 	cause    error
 }
 
+func (d damage) covers(offset int64) bool { return d.from <= offset && offset < d.to }
+
 // scanned is a frame that a scan accepted.
 type scanned struct {
 	at int64
@@ -26,14 +28,21 @@ type scanned struct {
 
 func (f scanned) endAt() int64 { return f.at + f.Size() }
 
-// keep copies f into in, allocating it if nil, and returns it.
-func (f scanned) keep(in *scanned) *scanned {
-	if in == nil {
-		in = new(scanned)
+// follows reports whether f starts where previous ends. previous may be nil.
+func (f scanned) follows(previous *scanned) bool { return previous != nil && previous.endAt() == f.at }
+
+// copyTo copies f into dst, allocating it if nil, and returns it. Taking the address of f instead
+// would allocate for every frame of a scan.
+func (f scanned) copyTo(dst *scanned) *scanned {
+	if dst == nil {
+		dst = new(scanned)
 	}
-	*in = f
-	return in
+	*dst = f
+	return dst
 }
+
+// noLimit is the scanner.limit of the newest segment, which has no successor.
+const noLimit = math.MaxInt64
 
 // scanner reads the frames of a segment file sequentially through a fixed-size window, so its
 // memory use is independent of frame size.
@@ -41,7 +50,7 @@ type scanner struct {
 	file  io.ReaderAt
 	name  string // file name, for errors
 	size  int64  // bytes to scan
-	limit int64  // upper bound on offsets: the successor's base, or MaxInt64
+	limit int64  // upper bound on offsets: the successor's base, or noLimit
 	// sums verifies every checksum. Otherwise checksums are verified only where the chain of
 	// headers breaks.
 	sums bool
@@ -52,6 +61,9 @@ type scanner struct {
 	hashed    int64 // bytes of candidate frames checksummed by searches
 	exhausted bool  // a search gave up
 }
+
+// isNewest reports whether the file is the newest segment, the only one that can have a torn tail.
+func (s *scanner) isNewest() bool { return s.limit == noLimit }
 
 // minSearchBudget is the search budget for small files.
 const minSearchBudget = 64 << 20
@@ -93,16 +105,19 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 			end, next = f.endAt(), f.Next()
 			continue
 		}
-		if end == s.size && (s.limit == math.MaxInt64 || next == s.limit) {
+		hasAllOffsets := s.isNewest() || next == s.limit
+		if end == s.size && hasAllOffsets {
 			flush()
 			return end, next, lost, nil
 		}
-		if s.limit == math.MaxInt64 {
+
+		// The chain is broken. Find where the corruption starts.
+		if s.isNewest() {
 			if err := s.misplaced(f, cause); err != nil {
 				return 0, 0, nil, err
 			}
 		}
-		at, from := end, next
+		d := damage{at: end, from: next, cause: cause}
 		if hasPending && !s.sums {
 			// The header that led here was not verified, and may itself be corrupt.
 			intact, err := s.intact(pending)
@@ -110,37 +125,55 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 				return 0, 0, nil, err
 			}
 			if !intact {
-				at, from, cause = pending.at, pending.Base, record.ErrChecksum
+				d = damage{at: pending.at, from: pending.Base, cause: record.ErrChecksum}
 				hasPending = false
 			}
 		}
 		flush()
-		f, found, err := s.search(at, from)
+
+		// Find where it ends.
+		f, found, err := s.search(d.at, d.from)
 		if err != nil {
 			return 0, 0, nil, err
 		}
-		if s.exhausted && s.limit == math.MaxInt64 { // truncating could lose frames
-			return 0, 0, nil, &DamageError{File: s.name, At: at, Cause: errUndecided}
-		}
-		if !found && s.limit == math.MaxInt64 {
-			if rotten, err := Rotten(s.file, at, from, s.size); err != nil {
-				return 0, 0, nil, err
-			} else if rotten > 0 {
-				return s.size, from + rotten, append(lost, damage{at, from, from + rotten, cause}), nil
-			}
+		if s.exhausted && s.isNewest() { // truncating could lose frames
+			return 0, 0, nil, &DamageError{File: s.name, At: d.at, Cause: errUndecided}
 		}
 		if !found {
-			if s.limit != math.MaxInt64 && from < s.limit {
-				lost = append(lost, damage{at, from, s.limit, cause})
-			}
-			return at, from, lost, nil
+			return s.endInDamage(d, lost)
 		}
-		if f.Base > from {
-			lost = append(lost, damage{at, from, f.Base, cause})
+		if f.Base > d.from {
+			d.to = f.Base
+			lost = append(lost, d)
 		}
 		keep(f)
 		end, next = f.endAt(), f.Next()
 	}
+}
+
+// endInDamage returns the results of a scan that found no intact frame after the corruption that
+// starts at d. earlier holds the ranges lost before it.
+func (s *scanner) endInDamage(d damage, earlier []damage) (end, next int64, lost []damage, err error) {
+	lost = earlier
+	if !s.isNewest() {
+		// Every offset up to the successor's base existed.
+		if d.from < s.limit {
+			d.to = s.limit
+			lost = append(lost, d)
+		}
+		return d.at, d.from, lost, nil
+	}
+
+	rotten, err := Rotten(s.file, d.at, d.from, s.size)
+	if err != nil {
+		return 0, 0, nil, err
+	}
+	if rotten <= 0 {
+		return d.at, d.from, lost, nil // a torn write, which the caller truncates
+	}
+	// The frame's offsets may have been visible, so they must not be reassigned (G2).
+	d.to = d.from + rotten
+	return s.size, d.to, append(lost, d), nil
 }
 
 // Rotten distinguishes bit rot from a torn write in the last frame of the newest segment. It
@@ -155,7 +188,7 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 // since changed. If the lengths themselves are corrupt, the number of records is unknown and the
 // frame counts as torn.
 func Rotten(file io.ReaderAt, at, from, size int64) (offsets int64, err error) {
-	s := scanner{file: file, size: size, limit: math.MaxInt64}
+	s := scanner{file: file, size: size, limit: noLimit}
 	f, cause, err := s.header(at)
 	if err != nil || cause != nil || f.Base != from || f.endAt() != size {
 		return 0, err
@@ -164,15 +197,27 @@ func Rotten(file io.ReaderAt, at, from, size int64) (offsets int64, err error) {
 	if n, err := file.ReadAt(b, at); n < len(b) {
 		return 0, noEOF(err)
 	}
-	for sector := at - at%vfs.SectorSize; sector < size; sector += vfs.SectorSize {
-		if isZero(b[max(sector, at)-at : min(sector+vfs.SectorSize, size)-at]) {
-			return 0, nil
-		}
+	if hasZeroSector(b, at) {
+		return 0, nil
 	}
 	if _, _, err := record.ParseDamagedFrame(b); err != nil {
 		return 0, nil
 	}
 	return f.Next() - from, nil
+}
+
+// hasZeroSector reports whether b, which starts at byte at of its file, is all zeros within any one
+// of the sectors that it overlaps.
+func hasZeroSector(b []byte, at int64) bool {
+	end := at + int64(len(b))
+	for sector := at - at%vfs.SectorSize; sector < end; sector += vfs.SectorSize {
+		from := max(sector, at) - at
+		to := min(sector+vfs.SectorSize, end) - at
+		if isZero(b[from:to]) {
+			return true
+		}
+	}
+	return false
 }
 
 func isZero(b []byte) bool {
@@ -206,7 +251,8 @@ func (s *scanner) frameAt(at, next int64) (f scanned, cause, err error) {
 		return f, cause, err
 	}
 	if f.Base != next {
-		return f, fmt.Errorf("frame has offset %d, expected %d: %w", f.Base, next, record.ErrSequence), nil
+		cause = fmt.Errorf("frame has offset %d, expected %d: %w", f.Base, next, record.ErrSequence)
+		return f, cause, nil
 	}
 	if s.sums {
 		intact, err := s.intact(f)
@@ -229,10 +275,13 @@ func (s *scanner) header(at int64) (f scanned, cause, err error) {
 	}
 	f = scanned{at, h}
 	if f.endAt() > s.size {
-		return f, fmt.Errorf("frame of %d bytes, %d left: %w", h.Size(), s.size-at, record.ErrShort), nil
+		cause = fmt.Errorf("frame of %d bytes, %d left: %w", h.Size(), s.size-at, record.ErrShort)
+		return f, cause, nil
 	}
 	if h.Next() > s.limit {
-		return f, fmt.Errorf("frame ends at offset %d, but the next segment starts at %d: %w", h.Next(), s.limit, record.ErrSequence), nil
+		cause = fmt.Errorf("frame ends at offset %d, but the next segment starts at %d: %w",
+			h.Next(), s.limit, record.ErrSequence)
+		return f, cause, nil
 	}
 	return f, nil, nil
 }
@@ -243,9 +292,10 @@ func (s *scanner) intact(f scanned) (bool, error) {
 	if err != nil || len(b) < record.FrameHeaderSize {
 		return false, err
 	}
+
 	crc := record.HeaderFrameCRC(b)
 	for at := f.at + record.FrameHeaderSize; at < f.endAt(); {
-		b, err := s.some(at, 1)
+		b, err := s.buffered(at, 1)
 		if err != nil || len(b) == 0 {
 			return false, err
 		}
@@ -268,18 +318,20 @@ func (s *scanner) search(at, from int64) (scanned, bool, error) {
 	if err != nil {
 		return scanned{}, false, err
 	}
-	if h, cause := record.ParseFrameHeader(b); cause == nil && h.Codec == record.CodecNone && h.Base == from {
+	h, cause := record.ParseFrameHeader(b)
+	if cause == nil && h.Codec == record.CodecNone && h.Base == from {
 		end := at + h.Size()
-		// A sealed file cannot have a torn tail.
-		if end == s.size || end > s.size && s.limit == math.MaxInt64 {
+		torn := end > s.size && s.isNewest()
+		if end == s.size || torn {
 			return scanned{}, false, nil
 		}
 		if f, found, err := s.candidate(end, at, from); err != nil || found {
 			return f, found, err
 		}
 	}
+
 	for next := at + 1; next < s.size && !s.exhausted; next++ {
-		b, err := s.some(next, len(record.FrameMagic))
+		b, err := s.buffered(next, len(record.FrameMagic))
 		if err != nil {
 			return scanned{}, false, err
 		}
@@ -302,10 +354,13 @@ func (s *scanner) candidate(next, at, from int64) (scanned, bool, error) {
 	if cause != nil || err != nil {
 		return f, false, err
 	}
-	if f.Base < from || f.Base-from > (next-at)/record.FrameHeaderSize*maxFrameRecords {
+	// The bytes in between bound the number of frames, and so of offsets, that can have been lost.
+	maxFrames := (next - at) / record.FrameHeaderSize
+	if f.Base < from || f.Base-from > maxFrames*maxFrameRecords {
 		return f, false, nil
 	}
-	if s.hashed += f.Size(); s.hashed > s.searchBudget() {
+	s.hashed += f.Size()
+	if s.hashed > s.searchBudget() {
 		s.exhausted = true
 		return f, false, nil
 	}
@@ -316,12 +371,13 @@ func (s *scanner) candidate(next, at, from int64) (scanned, bool, error) {
 // read returns n bytes at a position, or fewer at the end of the file. n must not exceed the window
 // size. The slice is valid until the next call.
 func (s *scanner) read(at int64, n int) ([]byte, error) {
-	b, err := s.some(at, n)
+	b, err := s.buffered(at, n)
 	return b[:min(n, len(b))], err
 }
 
-// some returns the buffered bytes from a position onward: at least n, unless the file ends first.
-func (s *scanner) some(at int64, n int) ([]byte, error) {
+// buffered returns the buffered bytes from a position onward: at least n, unless the file ends
+// first.
+func (s *scanner) buffered(at int64, n int) ([]byte, error) {
 	n = int(min(int64(n), s.size-at))
 	if n <= 0 {
 		return nil, nil
@@ -334,12 +390,14 @@ func (s *scanner) some(at int64, n int) ([]byte, error) {
 	return s.window[at-s.start:], nil
 }
 
+// fill moves the window so that it starts at the given position.
 func (s *scanner) fill(at int64) error {
 	want := int(min(windowBytes, s.size-at))
 	if cap(s.window) < want {
 		s.window = make([]byte, want)
 	}
-	s.start, s.window = at, s.window[:want]
+	s.start = at
+	s.window = s.window[:want]
 	n, err := s.file.ReadAt(s.window, at)
 	if err != nil && !errors.Is(err, io.EOF) {
 		s.window = s.window[:0]

@@ -18,6 +18,7 @@ func (l *Log) readEnding(s *segment) (ending, error) {
 		return ending{}, err
 	}
 	defer file.Close()
+	// The index, if there is one, says where the last frame is.
 	if x, _ := l.loadIndex(s, file); x != nil {
 		if e, err := endingAt(file, x.LastAt, s.size); e.stamp != unknownMs || err != nil {
 			return e, err
@@ -41,13 +42,14 @@ func scanEnding(file vfs.File, base, end, size int64) (e ending, err error) {
 	for _, sums := range []bool{false, true} {
 		var found *scanned
 		scan := scanner{file: file, size: size, limit: end, sums: sums}
-		if _, _, _, err := scan.scan(base, func(f scanned) { found = f.keep(found) }); err != nil {
+		if _, _, _, err := scan.scan(base, func(f scanned) { found = f.copyTo(found) }); err != nil {
 			return e, err
 		}
 		if found == nil {
 			break
 		}
-		if e, err = endingAt(file, found.at, found.endAt()); e.stamp != unknownMs || err != nil {
+		e, err = endingAt(file, found.at, found.endAt())
+		if e.stamp != unknownMs || err != nil {
 			return e, err
 		}
 	}
@@ -81,8 +83,8 @@ func (l *Log) firstOfActive() (int64, error) {
 		return unknownMs, nil
 	}
 	active := l.segs[len(l.segs)-1]
-	first, base := active.first, active.base
-	next := active.end
+	first := active.first
+	base, next := active.base, active.end
 	file := active.file
 	active.users++ // it may be sealed and evicted concurrently
 	l.mu.Unlock()
@@ -90,12 +92,14 @@ func (l *Log) firstOfActive() (int64, error) {
 	if first != unknownMs {
 		return first, nil
 	}
+
 	for offset := base; offset < next; { // loops only if records are corrupt
 		b, err := l.block(active, file, offset)
 		if err != nil {
 			return 0, err
 		}
-		if first = b.firstStamp(); first != unknownMs {
+		first = b.firstStamp()
+		if first != unknownMs {
 			break
 		}
 		offset = max(b.to, offset+1)
@@ -128,12 +132,14 @@ func (l *Log) lastOf(s *segment) (int64, error) {
 	if last != unknownMs {
 		return last, nil
 	}
+
 	e, err := l.readEnding(s)
 	if err != nil {
 		return 0, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s.last, s.sources = e.stamp, e.sources
+	s.last = e.stamp
+	s.sources = e.sources
 	return e.stamp, nil
 }
