@@ -65,11 +65,4 @@
 // Nothing here is durable. Package committer persists the result of [Table.Snapshot], which is the
 // frontier and the acked-ahead offsets, and [Restore] loads it. A crash loses leases, nonces and
 // skips above the frontier, and those messages are redelivered.
-//
-// # Source layout
-//
-//   - table.go, reserve.go, settle.go: Table and its operations
-//   - handle.go: receipt handles
-//   - ledger.go: the interface to the ledger of a tracked topic
-//   - expiry.go, leasemap.go, bits.go: the deadline heap, the lease map and the offset sets
 package inflight

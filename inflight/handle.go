@@ -43,11 +43,12 @@ func (e *HandleError) Error() string { return fmt.Sprintf("receipt handle: %s %s
 
 // ParseHandle parses the text form of a [Handle]. Any error is a *[HandleError].
 func ParseHandle(text string) (Handle, error) {
-	partition, rest, ok := strings.Cut(text, ":")
-	offset, nonce, ok2 := strings.Cut(rest, ":")
-	if !ok || !ok2 {
+	partition, rest, hasOffset := strings.Cut(text, ":")
+	offset, nonce, hasNonce := strings.Cut(rest, ":")
+	if !hasOffset || !hasNonce {
 		return Handle{}, &HandleError{"handle", "is not partition:offset:nonce"}
 	}
+
 	p, err := parseNumber("partition", partition, math.MaxInt32)
 	if err != nil {
 		return Handle{}, err
@@ -67,6 +68,8 @@ func ParseHandle(text string) (Handle, error) {
 }
 
 // parseNumber parses a canonical decimal number no greater than limit.
+//
+// It does not use strconv, which accepts signs and leading zeros.
 func parseNumber(part, text string, limit int64) (int64, error) {
 	if text == "" {
 		return 0, &HandleError{part, "is missing"}

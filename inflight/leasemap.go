@@ -11,19 +11,25 @@ type leaseMap struct {
 
 const minLeaseSlots = 8
 
+// fibonacci is 2^64 divided by the golden ratio.
+const fibonacci = 0x9e3779b97f4a7c15
+
 // home returns the slot where probing for offset starts. Fibonacci hashing spreads out consecutive
 // offsets, which are the common case.
-func (t *leaseMap) home(offset int64) int {
-	return int(uint64(offset) * 0x9e3779b97f4a7c15 >> (64 - uint(mathbits.TrailingZeros(uint(len(t.slots))))))
+func (m *leaseMap) home(offset int64) int {
+	indexBits := uint(mathbits.TrailingZeros(uint(len(m.slots))))
+	hash := uint64(offset) * fibonacci
+	return int(hash >> (64 - indexBits)) // the top bits are the best mixed
 }
 
 // get returns the lease of an offset, or nil. The pointer is valid until the next put or remove.
-func (t *leaseMap) get(offset int64) *Lease {
-	if t.count == 0 {
+func (m *leaseMap) get(offset int64) *Lease {
+	if m.count == 0 {
 		return nil
 	}
-	for i := t.home(offset); ; i = (i + 1) & (len(t.slots) - 1) {
-		switch l := &t.slots[i]; {
+	for i := m.home(offset); ; i = (i + 1) & (len(m.slots) - 1) {
+		l := &m.slots[i]
+		switch {
 		case l.Nonce == 0:
 			return nil
 		case l.Offset == offset:
@@ -33,62 +39,67 @@ func (t *leaseMap) get(offset int64) *Lease {
 }
 
 // put adds a lease. Its offset must not already have one.
-func (t *leaseMap) put(l Lease) {
-	if 2*(t.count+1) > len(t.slots) {
-		t.resize(max(minLeaseSlots, 2*len(t.slots)))
+func (m *leaseMap) put(l Lease) {
+	if 2*(m.count+1) > len(m.slots) {
+		m.resize(max(minLeaseSlots, 2*len(m.slots)))
 	}
-	i := t.home(l.Offset)
-	for t.slots[i].Nonce != 0 {
-		i = (i + 1) & (len(t.slots) - 1)
+	i := m.home(l.Offset)
+	for m.slots[i].Nonce != 0 {
+		i = (i + 1) & (len(m.slots) - 1)
 	}
-	t.slots[i] = l
-	t.count++
+	m.slots[i] = l
+	m.count++
 }
 
 // remove deletes the lease of an offset, which must have one.
-func (t *leaseMap) remove(offset int64) {
-	mask := len(t.slots) - 1
-	hole := t.home(offset)
-	for t.slots[hole].Offset != offset || t.slots[hole].Nonce == 0 {
+func (m *leaseMap) remove(offset int64) {
+	mask := len(m.slots) - 1
+	hole := m.home(offset)
+	for m.slots[hole].Offset != offset || m.slots[hole].Nonce == 0 {
 		hole = (hole + 1) & mask
 	}
-	for i := (hole + 1) & mask; t.slots[i].Nonce != 0; i = (i + 1) & mask {
-		// The entry at i may fill the hole unless its probe begins after the hole.
-		if home := t.home(t.slots[i].Offset); (i-home)&mask >= (i-hole)&mask {
-			t.slots[hole] = t.slots[i]
+
+	// A lookup stops at the first free slot, so the hole must not cut off later entries from their
+	// home. An entry may move back into the hole unless its home lies after the hole.
+	for i := (hole + 1) & mask; m.slots[i].Nonce != 0; i = (i + 1) & mask {
+		fromHome := (i - m.home(m.slots[i].Offset)) & mask
+		fromHole := (i - hole) & mask
+		if fromHome >= fromHole {
+			m.slots[hole] = m.slots[i]
 			hole = i
 		}
 	}
-	t.slots[hole] = Lease{}
-	t.count--
+	m.slots[hole] = Lease{}
+	m.count--
 }
 
 // removeBelow deletes the leases of all offsets below bound.
-func (t *leaseMap) removeBelow(bound int64) {
-	for i := range t.slots {
+func (m *leaseMap) removeBelow(bound int64) {
+	for i := range m.slots {
 		// A removal may shift another entry into this slot.
-		for t.slots[i].Nonce != 0 && t.slots[i].Offset < bound {
-			t.remove(t.slots[i].Offset)
+		for m.slots[i].Nonce != 0 && m.slots[i].Offset < bound {
+			m.remove(m.slots[i].Offset)
 		}
 	}
 }
 
 // countFrom counts the leases of offsets at or above from.
-func (t *leaseMap) countFrom(from int64) (n int64) {
-	for i := range t.slots {
-		if t.slots[i].Nonce != 0 && t.slots[i].Offset >= from {
+func (m *leaseMap) countFrom(from int64) (n int64) {
+	for i := range m.slots {
+		if m.slots[i].Nonce != 0 && m.slots[i].Offset >= from {
 			n++
 		}
 	}
 	return n
 }
 
-func (t *leaseMap) resize(slots int) {
-	old := t.slots
-	t.slots, t.count = make([]Lease, slots), 0
+func (m *leaseMap) resize(slots int) {
+	old := m.slots
+	m.slots = make([]Lease, slots)
+	m.count = 0
 	for _, l := range old {
 		if l.Nonce != 0 {
-			t.put(l)
+			m.put(l)
 		}
 	}
 }

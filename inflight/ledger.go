@@ -49,43 +49,45 @@ type Retry struct {
 //
 // Offsets at or above hw are forgotten, leased or not. They were reserved against the high
 // watermark of another log (LOG-19), and must not hide the records that will get them.
-func (s *Table) Track(l Ledger, hw int64) {
-	for offset := s.committed + 1; offset < s.next; offset++ {
-		leased, returned := s.leases.get(offset) != nil, s.returned.clear(offset)
+func (t *Table) Track(l Ledger, hw int64) {
+	for offset := t.committed + 1; offset < t.next; offset++ {
+		leased := t.leases.get(offset) != nil
+		returned := t.returned.clear(offset)
 		switch {
 		case offset < hw && (leased || returned):
 			l.Adopt(offset, leased)
 		case leased:
-			s.leases.remove(offset)
+			t.leases.remove(offset)
 		}
 	}
-	s.ledger = l
+	t.ledger = l
 }
 
-// follow advances the frontier to the ledger's.
-func (s *Table) follow() Effect {
-	frontier := s.ledger.Frontier()
-	if frontier <= s.committed {
+// followLedger advances the frontier to the ledger's.
+func (t *Table) followLedger() Effect {
+	frontier := t.ledger.Frontier()
+	if frontier <= t.committed {
 		return 0
 	}
-	s.committed = frontier
-	s.closeGap()
-	s.version++
+	t.committed = frontier
+	t.closeGap()
+	t.version++
 	return Advanced
 }
 
 // advanceLedger passes the time to the ledger. It also picks up the offsets that the ledger has
 // settled on its own.
-func (s *Table) advanceLedger(now env.Instant) (effect Effect) {
-	if s.ledger.Advance(now) {
+func (t *Table) advanceLedger(now env.Instant) (effect Effect) {
+	due := t.ledger.Advance(now)
+	if due {
 		effect = Freed
 	}
-	return effect | s.follow()
+	return effect | t.followLedger()
 }
 
 // settleTracked settles a leased offset of a tracked table.
-func (s *Table) settleTracked(offset int64) Effect {
-	s.leases.remove(offset)
-	s.ledger.Settle(offset)
-	return s.follow()
+func (t *Table) settleTracked(offset int64) Effect {
+	t.leases.remove(offset)
+	t.ledger.Settle(offset)
+	return t.followLedger()
 }
