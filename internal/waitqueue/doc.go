@@ -16,12 +16,18 @@
 // The pump serves a request with a message, and a token with a [Hold]: a promise to keep one
 // message back until the holder claims it.
 //
-// Invariants:
+// # Tokens and holds
+//
+// A node whose consumers wait for a topic stored elsewhere is called a holder. It registers one
+// token with the owner, however many consumers it has, and the token waits its turn among the
+// owner's local requests. When the turn comes the token is spent: it leaves the queue, a hold
+// begins, and the holder is notified. The holder then claims a message or passes. If it does
+// neither within [HoldTime], the hold lapses.
+//
+// # Invariants
 //
 //   - An entry is served or leaves, never both.
 //   - A holder has at most one token per queue, and a token yields at most one hold (INV-21).
 //   - The pump serves the shared FIFO only while there are more messages than holds (INV-20).
 //   - Every new entry and every hold that ends schedules a pass over the queue.
-//
-// Files: queue.go (entries), ring.go (one FIFO), token.go, hold.go, pump.go, event.go.
 package waitqueue

@@ -32,7 +32,7 @@ const (
 	HoldDropped Step = "hold dropped" // the holder or the topic is gone
 )
 
-// observe requires q.mu.
+// observe timestamps v and passes it to the source. The caller must hold q.mu.
 func (q *Queue) observe(v Event) {
 	v.At = q.pump.env.Now()
 	q.source.Observe(v)

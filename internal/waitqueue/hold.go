@@ -19,11 +19,11 @@ type Hold struct {
 	Holder string
 
 	queue *Queue
-	until env.Instant
-	ended env.Waiter
+	until env.Instant // when the hold lapses
+	ended env.Waiter  // wakes Await
 }
 
-// addHold requires q.mu.
+// addHold begins a hold for holder. Only the pump calls it, with q.mu held.
 func (q *Queue) addHold(holder string, now env.Instant) *Hold {
 	q.pump.lastHold++
 	h := &Hold{ID: q.pump.lastHold, Holder: holder, queue: q, until: now.Add(HoldTime)}
@@ -74,6 +74,8 @@ func (h *Hold) end(step Step) {
 	h.endLocked(step)
 }
 
+// endLocked ends the hold for the given reason. A claim, a pass, the timeout and Drop can race to
+// end a hold, and only the first has any effect.
 func (h *Hold) endLocked(step Step) {
 	q := h.queue
 	if q.holds[h.ID] != h {
@@ -82,12 +84,14 @@ func (h *Hold) endLocked(step Step) {
 	delete(q.holds, h.ID)
 	q.held.Add(-1)
 	q.observe(Event{Step: step, Holder: h.Holder, Hold: h.ID, Until: h.until})
+
 	if t := q.tokens[h.Holder]; t != nil && step == HoldLapsed {
 		// The holder may be gone. Move its token to the back so that it does not delay others
 		// again.
 		q.removeToken(t)
 		q.addToken(t.holder, t.until, t.notify)
 	}
+
 	h.ended.Unpark()
-	q.Notify()
+	q.Notify() // the message may be available to others again
 }

@@ -44,6 +44,7 @@ func (p *Pump) Backlog() int {
 	return p.dirty.Len()
 }
 
+// round serves one queue, and returns when the loop should call it again.
 func (p *Pump) round() env.Instant {
 	q := p.next()
 	if q == nil {
@@ -80,13 +81,13 @@ func (q *Queue) Notify() {
 func (q *Queue) Mark() {
 	p := q.pump
 	p.mu.Lock()
-	fresh := !q.marked
-	if fresh {
+	newlyMarked := !q.marked
+	if newlyMarked {
 		q.marked = true
 		p.dirty.Push(q)
 	}
 	p.mu.Unlock()
-	if fresh {
+	if newlyMarked {
 		p.loop.Wake()
 	}
 }

@@ -35,6 +35,7 @@ func (e *Entry) Partition() int32 { return e.partition }
 // Seq returns the entry's position in join order, starting at 1. It is 0 before Join.
 func (e *Entry) Seq() uint64 { return e.seq }
 
+// state is an entry's place in the diagram in the package comment.
 type state uint8
 
 const (
@@ -58,14 +59,14 @@ type Queue struct {
 	present atomic.Bool  // an entry may be in a FIFO; read by Present without the lock (PUMP-08)
 
 	mu         sync.Mutex // guards the fields below and all entries
-	joined     uint64
-	live       int    // in all FIFOs
-	pinnedLive int    // live ones in the pinned FIFOs
-	pinned     []ring // by partition, up to the highest one that a request was ever pinned to
+	joined     uint64     // number of entries that ever joined; the source of Entry.seq
+	live       int        // queued entries in all FIFOs, including tokens
+	pinnedLive int        // queued entries in the pinned FIFOs
+	pinned     []ring     // by partition, up to the highest one that a request was ever pinned to
 	shared     ring
 	retired    bool              // the topic is gone, and no request may join
 	tokens     map[string]*token // by holder; queued or popped
-	holds      map[HoldID]*Hold
+	holds      map[HoldID]*Hold  // those that have not ended
 }
 
 // Present reports whether an entry may be in the queue. It takes no lock and allocates nothing
@@ -85,7 +86,7 @@ func (q *Queue) Live() int {
 	return n
 }
 
-// ringOf requires q.mu.
+// ringOf returns the FIFO for a partition, or for Any. The caller must hold q.mu.
 func (q *Queue) ringOf(partition int32) *ring {
 	if partition == Any {
 		return &q.shared
@@ -151,7 +152,8 @@ func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 	e.state = queued
 	q.ringOf(e.partition).pushFront(e)
 	q.count(e.partition, 1)
-	return true, !q.present.Swap(true)
+	wasPresent := q.present.Swap(true)
+	return true, !wasPresent
 }
 
 // Serve marks a popped entry as served and wakes its party, or returns false if the entry has left.
@@ -160,7 +162,7 @@ func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 func (q *Queue) Serve(e *Entry, onServed func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.present.Store(q.live > 0)
+	q.present.Store(q.live > 0) // Pop left it set, in case the entry was put back
 	if e.state == left {
 		return false
 	}
@@ -183,6 +185,8 @@ func (q *Queue) Leave(e *Entry, gone func()) bool {
 	return true
 }
 
+// leaveLocked marks e as left. A popped entry is in no FIFO, and the pump finds out when it tries
+// to serve it or put it back.
 func (q *Queue) leaveLocked(e *Entry) {
 	was := e.state
 	e.state = left
