@@ -8,7 +8,7 @@ import (
 	"narad/internal/record"
 )
 
-// Dedup remembers the recent originals of one log: the idempotent records that are no duplicates.
+// Dedup remembers the recent originals of one log: the idempotent records that are not duplicates.
 // Each record stores its verdict, so a Dedup is never persisted: it is rebuilt from the log. The
 // zero value is empty. It is not safe for concurrent use.
 //
@@ -20,10 +20,14 @@ type Dedup struct {
 	// and must not change after the first Add.
 	Seed uint64
 
-	limit       int        // the maximum length of ring, or 0 for none
-	ring        []sighting // by sequence number, modulo its length
+	limit int // the maximum length of ring, or 0 for none
+
+	// Sightings are numbered in the order they were added, and the ring holds those in [first,
+	// next). A chain ends at any number below first. Numbering starts at 1, so that a zero head is
+	// an empty chain.
+	ring        []sighting // indexed by sequence number, modulo its length
 	heads       []int64    // for each chain, the sequence number of its newest sighting
-	first, next int64      // the sequence numbers in the ring; any below first ends a chain
+	first, next int64
 }
 
 // Sighting is an idempotent record. Hash covers its whole identity.
@@ -33,6 +37,7 @@ type Sighting struct {
 	SentMs int64
 }
 
+// sighting is a Sighting linked into its chain.
 type sighting struct {
 	Sighting
 	previous int64 // the sequence number of the next one in the chain
@@ -43,14 +48,19 @@ func (d *Dedup) at(seq int64) *sighting { return &d.ring[seq&int64(len(d.ring)-1
 
 // head returns the head of h's chain.
 func (d *Dedup) head(h record.Hash) *int64 {
-	i, _ := bits.Mul64(binary.BigEndian.Uint64(h[8:])*(d.Seed|1), uint64(len(d.heads)))
+	// Multiplying by an odd seed permutes the hashes in a way that a producer cannot predict. The
+	// high word of the second product then scales the result to [0, len(d.heads)).
+	mixed := binary.BigEndian.Uint64(h[8:]) * (d.Seed | 1)
+	i, _ := bits.Mul64(mixed, uint64(len(d.heads)))
 	return &d.heads[i]
 }
 
 // Forget drops the records below an offset, and returns the latest SentMs among them.
 func (d *Dedup) Forget(below int64) (sentMs int64, forgot bool) {
-	for ; d.first < d.next && d.at(d.first).Offset < below; d.first++ {
-		sentMs, forgot = max(sentMs, d.at(d.first).SentMs), true
+	for d.first < d.next && d.at(d.first).Offset < below {
+		sentMs = max(sentMs, d.at(d.first).SentMs)
+		forgot = true
+		d.first++
 	}
 	if d.first == d.next {
 		*d = Dedup{Seed: d.Seed, limit: d.limit} // free the memory
@@ -60,25 +70,28 @@ func (d *Dedup) Forget(below int64) (sentMs int64, forgot bool) {
 
 // Truncate drops the records at and above an offset, whose commit has failed.
 func (d *Dedup) Truncate(end int64) {
-	for ; d.first < d.next && d.at(d.next-1).Offset >= end; d.next-- {
+	for d.first < d.next && d.at(d.next-1).Offset >= end {
 		last := d.at(d.next - 1)
 		*d.head(last.Hash) = last.previous
+		d.next--
 	}
 }
 
 // Add remembers s. Offsets must not decrease.
 func (d *Dedup) Add(s Sighting) {
 	if d.AtLimit() {
-		d.first++
+		d.first++ // forget the oldest
 	} else if d.next-d.first == int64(len(d.ring)) {
 		d.resize(max(2*len(d.ring), 4))
 	}
+
 	head := d.head(s.Hash)
-	added := sighting{s, *head, s.SentMs}
+	added := sighting{Sighting: s, previous: *head, newestMs: s.SentMs}
 	if *head >= d.first {
 		added.newestMs = max(s.SentMs, d.at(*head).newestMs)
 	}
-	*d.at(d.next), *head = added, d.next
+	*d.at(d.next) = added
+	*head = d.next
 	d.next++
 }
 
@@ -87,7 +100,8 @@ func (d *Dedup) Size() int { return len(d.ring) }
 
 // Limit bounds Size by n, a result of [DedupLimit]. At the limit, the oldest records are forgotten.
 func (d *Dedup) Limit(n int) {
-	if d.limit = n; len(d.ring) > n {
+	d.limit = n
+	if len(d.ring) > n {
 		d.resize(n)
 	}
 }
@@ -112,9 +126,18 @@ func DedupLimit(sizes []int, budget int) int {
 	return limit
 }
 
+// resize moves the sightings to a table of size n. If they do not fit the limit, Add forgets the
+// oldest.
 func (d *Dedup) resize(n int) {
 	old := *d
-	*d = Dedup{Seed: d.Seed, limit: d.limit, ring: make([]sighting, n), heads: make([]int64, n), first: 1, next: 1}
+	*d = Dedup{
+		Seed:  d.Seed,
+		limit: d.limit,
+		ring:  make([]sighting, n),
+		heads: make([]int64, n),
+		first: 1,
+		next:  1,
+	}
 	for seq := old.first; seq < old.next; seq++ {
 		d.Add(old.at(seq).Sighting)
 	}
@@ -130,7 +153,9 @@ func (d *Dedup) Originals(s Sighting, windowMs int64) iter.Seq[int64] {
 		for seq := *d.head(s.Hash); seq >= d.first; seq = d.at(seq).previous {
 			earlier := d.at(seq)
 			if s.SentMs-earlier.newestMs > windowMs {
-				return // an ID that is reused after each window would otherwise take quadratic time
+				// The rest of the chain is too old. Without this shortcut, an ID that is reused
+				// after each window would take quadratic time.
+				return
 			}
 			apart := s.SentMs - earlier.SentMs
 			matches := earlier.Hash == s.Hash && max(apart, -apart) <= windowMs

@@ -46,15 +46,8 @@
 // A run file that the journal does not name is garbage. Removing the journal is always safe: all
 // messages above the frontier in consumer.ahead become open again, with their original delays.
 //
-// # Source layout
+// # Reading order
 //
-//   - ledger.go: entries and their transitions
-//   - refill.go: intake and load
-//   - spill.go: moving entries to runs
-//   - share.go: dividing memory among ledgers
-//   - retention.go: the entries that retention waits for
-//   - dedup.go: the table of recent message IDs
-//   - state.go: the persistent state, and the changes since the last batch
-//   - journal.go, end.go, run.go: the files
-//   - repair.go: verifying and quarantining them offline
+// ledger.go has the entries and their transitions. refill.go and spill.go move entries into and out
+// of memory. state.go collects the changes that journal.go writes.
 package ledger

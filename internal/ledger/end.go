@@ -40,10 +40,17 @@ type End struct {
 // DecodeEnd parses an end file. It returns the zero End for an unusable one.
 func DecodeEnd(b []byte) End {
 	le := binary.LittleEndian
-	if len(b) != endSize || string(b[:4]) != endMagic || le.Uint32(b[24:]) != crc32.Checksum(b[:24], castagnoli) {
+	if len(b) != endSize || string(b[:4]) != endMagic {
 		return End{}
 	}
-	return End{Checkpoint: le.Uint32(b[4:]), Size: int64(le.Uint64(b[8:])), Mark: int64(le.Uint64(b[16:]))}
+	if le.Uint32(b[24:]) != crc32.Checksum(b[:24], castagnoli) {
+		return End{}
+	}
+	return End{
+		Checkpoint: le.Uint32(b[4:]),
+		Size:       int64(le.Uint64(b[8:])),
+		Mark:       int64(le.Uint64(b[16:])),
+	}
 }
 
 // ReadEnd returns the durable end of the journal in dir, or the zero End if none is recorded. If
@@ -52,7 +59,8 @@ func ReadEnd(dir vfs.Dir) (End, error) {
 	f, err := dir.Open(EndName)
 	if errors.Is(err, fs.ErrNotExist) {
 		return End{}, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return End{}, err
 	}
 	defer f.Close()
@@ -71,10 +79,15 @@ func (e End) write(open func(name string) (vfs.File, error)) {
 		return
 	}
 	defer f.Close()
+	_, _ = f.WriteAt(e.encode(), 0)
+}
+
+func (e End) encode() []byte {
 	le := binary.LittleEndian
 	b := le.AppendUint32([]byte(endMagic), e.Checkpoint)
-	b = le.AppendUint64(le.AppendUint64(b, uint64(e.Size)), uint64(e.Mark))
-	_, _ = f.WriteAt(le.AppendUint32(b, crc32.Checksum(b, castagnoli)), 0)
+	b = le.AppendUint64(b, uint64(e.Size))
+	b = le.AppendUint64(b, uint64(e.Mark))
+	return le.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 // Sync makes the journal in dir durable up to e, a result of [Journal.End]. It may run concurrently
@@ -96,10 +109,15 @@ func (e End) Sync(dir vfs.Dir) error {
 func (e End) Decode(identity uint64, b []byte) (State, Report, error) {
 	s, report, err := Decode(identity, b)
 	report.End = e
-	intact := int64(len(b)) - report.Torn
-	if err != nil || intact >= e.Size || checkpointSum(b) != e.Checkpoint {
+	if err != nil {
 		return s, report, err
 	}
+	intact := int64(len(b)) - report.Torn
+	stale := checkpointSum(b) != e.Checkpoint // e describes another journal
+	if stale || intact >= e.Size {
+		return s, report, nil
+	}
+
 	why := "a batch that had been synced does not match its checksum"
 	if int64(len(b)) < e.Size {
 		why = fmt.Sprintf("the file has %d bytes, but %d had been synced", len(b), e.Size)
@@ -107,4 +125,7 @@ func (e End) Decode(identity uint64, b []byte) (State, Report, error) {
 	return State{}, Report{Found: true, End: e}, &DamageError{JournalName, intact, why}
 }
 
-func checkpointSum(journal []byte) uint32 { return binary.LittleEndian.Uint32(journal[headerSize+4:]) }
+// checkpointSum returns the checksum in the head of a journal's first batch, the checkpoint.
+func checkpointSum(journal []byte) uint32 {
+	return binary.LittleEndian.Uint32(journal[headerSize+4:])
+}

@@ -36,10 +36,10 @@ const (
 	// JournalName is the journal's name in a partition's directory.
 	JournalName = "ledger"
 
-	journalMagic = "NLDG\x01\x00\x00\x00"
+	journalMagic = "NLDG\x01\x00\x00\x00" // includes the version
 	headerSize   = 16
-	batchHead    = 8
-	minEntrySize = 5
+	batchHead    = 8 // a batch's length and checksum
+	minEntrySize = 5 // five varints of one byte each
 	// maxJournal bounds what Read allocates. It is far above the size of a journal that is
 	// checkpointed on time.
 	maxJournal = 1 << 30
@@ -75,29 +75,36 @@ func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
 			dst = binary.AppendVarint(dst, v)
 		}
 	}
+
 	put(b.Mark, b.ClockMs, b.WallMs, int64(len(b.Runs)))
 	for _, r := range b.Runs {
 		dst = binary.LittleEndian.AppendUint64(dst, r.ID)
 		put(r.Count, r.Cursor, r.Low, r.High, r.NextMs, r.LastMs)
 	}
+
 	put(int64(len(b.Entries)))
 	previous := int64(0)
 	for _, e := range b.Entries {
-		put(e.Offset-previous, b.ClockMs-e.DueMs, b.ClockMs-e.ArrivedMs, int64(e.Failures), int64(e.Dying))
+		// Differences are small, so their varints are short.
+		put(e.Offset-previous, b.ClockMs-e.DueMs, b.ClockMs-e.ArrivedMs)
+		put(int64(e.Failures), int64(e.Dying))
 		previous = e.Offset
 	}
+
 	put(int64(len(b.Settled)))
 	previous = 0
 	for _, offset := range b.Settled {
 		put(offset - previous)
 		previous = offset
 	}
+
 	for _, e := range b.Entries {
 		if text := b.Errors[e.Offset]; text != "" {
 			put(e.Offset, int64(len(text)))
 			dst = append(dst, text...)
 		}
 	}
+
 	body := dst[head+batchHead:]
 	sum = crc32.Update(sum, castagnoli, body)
 	binary.LittleEndian.PutUint32(dst[head:], uint32(len(body)))
@@ -125,26 +132,44 @@ func Decode(identity uint64, b []byte) (State, Report, error) {
 	if identity != 0 && binary.LittleEndian.Uint64(b[8:]) != identity {
 		return damaged(8, "it belongs to another partition")
 	}
-	r, report := replay{changed: make(map[int64]Entry)}, Report{Found: true, Batches: -1}
-	at, sum := headerSize, crc32.Checksum(b[:headerSize], castagnoli)
-	for ; len(b)-at >= batchHead; report.Batches++ {
-		size, rest := int64(binary.LittleEndian.Uint32(b[at:])), b[at+batchHead:]
-		if size == 0 || size > int64(len(rest)) {
+
+	r := replay{changed: make(map[int64]Entry)}
+	at := headerSize
+	sum := crc32.Checksum(b[:headerSize], castagnoli)
+	batches := 0 // including the checkpoint
+	for {
+		body, next, ok := cutBatch(b[at:], sum)
+		if !ok {
 			break
 		}
-		if sum = crc32.Update(sum, castagnoli, rest[:size]); sum != binary.LittleEndian.Uint32(b[at+4:]) {
-			break
-		}
-		if !r.apply(rest[:size]) {
+		wellFormed := r.apply(body)
+		if !wellFormed {
 			return damaged(at, "a batch is malformed")
 		}
-		at += batchHead + int(size)
+		at += batchHead + len(body)
+		sum = next
+		batches++
 	}
-	if report.Batches < 0 {
+	if batches == 0 {
 		return damaged(at, "the checkpoint does not match its checksum")
 	}
-	report.Torn = int64(len(b) - at)
-	return r.finish(), report, nil
+	return r.finish(), Report{Found: true, Batches: batches - 1, Torn: int64(len(b) - at)}, nil
+}
+
+// cutBatch returns the body of the batch at the start of b, which follows bytes with the checksum
+// sum, and the checksum after it. ok is false if the batch is incomplete or fails its checksum.
+func cutBatch(b []byte, sum uint32) (body []byte, next uint32, ok bool) {
+	if len(b) < batchHead {
+		return nil, 0, false
+	}
+	size := int64(binary.LittleEndian.Uint32(b))
+	rest := b[batchHead:]
+	if size == 0 || size > int64(len(rest)) {
+		return nil, 0, false
+	}
+	body = rest[:size]
+	next = crc32.Update(sum, castagnoli, body)
+	return body, next, next == binary.LittleEndian.Uint32(b[4:])
 }
 
 // replay applies batches to a state. A checkpoint is large and sorted, so its entries go straight
@@ -153,50 +178,73 @@ type replay struct {
 	State
 	changed map[int64]Entry // overrides Entries; a settled offset has an Offset of -1
 	body    []byte          // what is left of the current batch
-	bad     bool
+	// bad is set for good once a value is missing or out of range, so that the decoding functions
+	// need not return errors. The state is then garbage.
+	bad bool
 }
 
-// apply reports whether the batch is well formed.
+// apply applies a batch, and reports whether it is well formed. Each call of varint, within or
+// count consumes a value, so their order is the order of the format.
 func (r *replay) apply(body []byte) bool {
 	r.body = body
-	r.Mark, r.ClockMs, r.WallMs = r.within(r.Mark, math.MaxInt64), r.varint(), r.varint()
+	r.Mark = r.within(r.Mark, math.MaxInt64) // the mark never decreases
+	r.ClockMs = r.varint()
+	r.WallMs = r.varint()
+
 	for n := r.count(); n > 0 && !r.bad; n-- {
 		r.applyRun()
 	}
-	n := r.count()
-	if len(r.Entries) == 0 && !r.bad {
-		r.Entries = slices.Grow(r.Entries, min(int(n), len(r.body)/minEntrySize))
-	}
-	for offset := int64(0); n > 0 && !r.bad; n-- {
-		offset += r.within(0, r.Mark-1-offset)
-		r.put(Entry{
-			Offset: offset, DueMs: r.ClockMs - r.varint(), ArrivedMs: r.ClockMs - r.varint(),
-			Failures: int32(r.within(0, math.MaxInt32)), Dying: record.Reason(r.within(0, math.MaxUint8)),
-		})
-	}
-	for n, offset := r.count(), int64(0); n > 0 && !r.bad; n-- {
-		offset += r.within(0, r.Mark-1-offset)
-		r.changed[offset] = Entry{Offset: -1}
-		delete(r.Errors, offset)
-	}
+	r.applyEntries()
+	r.applySettled()
 	for len(r.body) > 0 && !r.bad {
 		r.applyError()
 	}
 	return !r.bad
 }
 
-func (r *replay) applyError() {
-	offset, size := r.within(0, r.Mark-1), r.within(1, record.MaxError)
-	r.bad = r.bad || size > int64(len(r.body))
-	if !r.bad {
-		r.setError(offset, string(r.body[:size]))
-		r.body = r.body[size:]
+func (r *replay) applyEntries() {
+	n := r.count()
+	if len(r.Entries) == 0 && !r.bad {
+		r.Entries = slices.Grow(r.Entries, min(int(n), len(r.body)/minEntrySize))
+	}
+	var offset int64
+	for ; n > 0 && !r.bad; n-- {
+		offset = r.offsetAfter(offset)
+		e := Entry{Offset: offset}
+		e.DueMs = r.ClockMs - r.varint()
+		e.ArrivedMs = r.ClockMs - r.varint()
+		e.Failures = int32(r.within(0, math.MaxInt32))
+		e.Dying = record.Reason(r.within(0, math.MaxUint8))
+		r.put(e)
 	}
 }
 
+func (r *replay) applySettled() {
+	var offset int64
+	for n := r.count(); n > 0 && !r.bad; n-- {
+		offset = r.offsetAfter(offset)
+		r.changed[offset] = Entry{Offset: -1}
+		delete(r.Errors, offset)
+	}
+}
+
+func (r *replay) applyError() {
+	offset := r.within(0, r.Mark-1)
+	size := r.within(1, record.MaxError)
+	if r.bad || size > int64(len(r.body)) {
+		r.bad = true
+		return
+	}
+	r.setError(offset, string(r.body[:size]))
+	r.body = r.body[size:]
+}
+
+// put adds or replaces an entry. Its old error text is dropped; the batch has the new one, if any.
 func (r *replay) put(e Entry) {
 	delete(r.Errors, e.Offset)
-	if n := len(r.Entries); len(r.changed) == 0 && (n == 0 || r.Entries[n-1].Offset < e.Offset) {
+	n := len(r.Entries)
+	inOrder := n == 0 || r.Entries[n-1].Offset < e.Offset
+	if inOrder && len(r.changed) == 0 {
 		r.Entries = append(r.Entries, e)
 	} else {
 		r.changed[e.Offset] = e
@@ -214,9 +262,12 @@ func (r *replay) finish() State {
 			r.Entries = append(r.Entries, e)
 		}
 	}
-	if slices.SortFunc(r.Entries, byOffset); len(r.Entries) == 0 {
+	slices.SortFunc(r.Entries, byOffset)
+	if len(r.Entries) == 0 {
 		r.Entries = nil
 	}
+
+	// Keep only the texts that belong to an entry.
 	texts := r.Errors
 	r.Errors = nil
 	for _, e := range r.Entries {
@@ -226,14 +277,19 @@ func (r *replay) finish() State {
 }
 
 func (r *replay) applyRun() {
-	if r.bad = len(r.body) < 8; r.bad {
+	if len(r.body) < 8 {
+		r.bad = true
 		return
 	}
 	run := Run{ID: binary.LittleEndian.Uint64(r.body)}
 	r.body = r.body[8:]
 	run.Count = r.within(1, math.MaxInt64/runEntrySize)
-	run.Cursor, run.Low = r.within(0, run.Count-1), r.within(0, r.Mark-1)
-	run.High, run.NextMs, run.LastMs = r.within(run.Low+1, r.Mark), r.varint(), r.varint()
+	run.Cursor = r.within(0, run.Count-1)
+	run.Low = r.within(0, r.Mark-1)
+	run.High = r.within(run.Low+1, r.Mark)
+	run.NextMs = r.varint()
+	run.LastMs = r.varint()
+
 	if i := slices.IndexFunc(r.Runs, func(have Run) bool { return have.ID == run.ID }); i >= 0 {
 		r.Runs[i] = run
 	} else {
@@ -241,18 +297,33 @@ func (r *replay) applyRun() {
 	}
 }
 
+// varint consumes the next value.
 func (r *replay) varint() int64 {
 	v, n := binary.Varint(r.body)
-	r.bad, r.body = r.bad || n <= 0, r.body[max(n, 0):]
+	if n <= 0 {
+		r.bad = true
+		return 0
+	}
+	r.body = r.body[n:]
 	return v
 }
 
+// within consumes the next value, which must be in [low, high].
 func (r *replay) within(low, high int64) int64 {
 	v := r.varint()
-	r.bad = r.bad || v < low || v > high
+	if v < low || v > high {
+		r.bad = true
+	}
 	return v
 }
 
+// offsetAfter consumes an offset that is stored as its distance from previous. It must be below the
+// mark.
+func (r *replay) offsetAfter(previous int64) int64 {
+	return previous + r.within(0, r.Mark-1-previous)
+}
+
+// count consumes the length of a list. Each item takes at least a byte, which bounds it.
 func (r *replay) count() int64 { return r.within(0, int64(len(r.body))) }
 
 // Read returns the state in a partition's directory, or the zero State if it has no journal. It
@@ -265,7 +336,8 @@ func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
 	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
 	if errors.Is(err, fs.ErrNotExist) {
 		return State{}, Report{End: end}, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return State{}, Report{End: end}, err
 	}
 	return end.Decode(identity, b)
@@ -276,10 +348,18 @@ func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
 type Journal struct {
 	Identity uint64
 
-	end   End   // zero if nothing may be appended (L4)
-	limit int64 // the size at which a checkpoint is due
-	sum   uint32
+	end   End    // zero if nothing may be appended (L4)
+	limit int64  // the size at which a checkpoint is due
+	sum   uint32 // checksum of the last batch, which the next one continues
 }
+
+// A checkpoint is due once the journal is growthFactor times as large as its checkpoint, plus
+// minGrowth bytes. The factor amortizes the cost of rewriting a large state, and the constant
+// keeps a small one from being rewritten all the time.
+const (
+	growthFactor = 4
+	minGrowth    = 1 << 20
+)
 
 // CanAppend reports whether Append may be called. Otherwise the next write must be a Checkpoint.
 func (j *Journal) CanAppend() bool { return j.end.Size > 0 }
@@ -294,12 +374,14 @@ func (j *Journal) End() End { return j.end }
 // the directory's naming lock.
 func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 	b := Encode(j.Identity, s)
-	j.end = End{}
+	j.end = End{} // until the write has succeeded (L4)
 	if err := vfs.ReplaceFile(dir, JournalName, b); err != nil {
 		dir.Remove(JournalName + ".tmp") // on a full disk, consumer.ahead needs its space
 		return err
 	}
-	j.sum, j.limit = checkpointSum(b), 4*int64(len(b))+1<<20
+
+	j.sum = checkpointSum(b)
+	j.limit = growthFactor*int64(len(b)) + minGrowth
 	j.end = End{Checkpoint: j.sum, Size: int64(len(b)), Mark: s.Mark}
 	j.end.write(func(name string) (vfs.File, error) {
 		f, err := dir.Open(name)
@@ -314,21 +396,26 @@ func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 // Append writes b to the page cache. [End.Sync] makes it durable.
 func (j *Journal) Append(dir vfs.Dir, b Batch) error {
 	end := j.end
-	j.end = End{}
+	j.end = End{} // until the write has succeeded (L4)
 	f, err := dir.Open(JournalName)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if found, err := f.Size(); err != nil {
+
+	found, err := f.Size()
+	if err != nil {
 		return err
-	} else if found != end.Size {
+	}
+	if found != end.Size {
 		return fmt.Errorf("%s has %d bytes instead of %d", JournalName, found, end.Size)
 	}
+
 	data, sum := appendBatch(nil, j.sum, b)
 	if _, err := f.WriteAt(data, end.Size); err != nil {
 		return err
 	}
-	j.sum, j.end = sum, End{Checkpoint: end.Checkpoint, Size: end.Size + int64(len(data)), Mark: b.Mark}
+	j.sum = sum
+	j.end = End{Checkpoint: end.Checkpoint, Size: end.Size + int64(len(data)), Mark: b.Mark}
 	return nil
 }

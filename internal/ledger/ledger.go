@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -76,14 +75,15 @@ type Options struct {
 // blocks.
 type Ledger struct {
 	policy   Policy
-	capacity int
+	capacity int // see Options.Capacity
 	overflow int // see Share
 	observe  func(Change)
 	random   *env.Stream
 
-	opened   env.Instant
-	openedMs int64 // the clock at opened
-	nowMs    int64 // the clock at the last Advance
+	// The ledger's clock; see the package comment.
+	opened   env.Instant // when New was called
+	openedMs int64       // the clock at opened
+	nowMs    int64       // the clock at the last Advance
 
 	mark      int64   // the next offset for the intake
 	arrivedMs int64   // when the record before the mark arrived; the next one cannot be older
@@ -94,11 +94,11 @@ type Ledger struct {
 	// open holds every entry in memory. Each is also in ready, delayed, dying or the pending spill,
 	// or else leased.
 	open           map[int64]openEntry
-	ready, delayed queue
-	dying          []int64
-	taken          int // calls to Take since the last refill
-	traffic        int // see Demand
-	lost           int64
+	ready, delayed queue   // due by nowMs, and due later
+	dying          []int64 // in the order they died
+	taken          int     // calls to Take since the last refill
+	traffic        int     // see Demand
+	lost           int64   // see TakeLost
 
 	// errors has the text of an open message's last failure, if it had one and there was room (L8).
 	errors map[int64]string
@@ -106,7 +106,7 @@ type Ledger struct {
 	runs     []*openRun
 	runsLow  int64    // the lowest Low of all runs
 	earliest *openRun // the loadable run with the lowest NextMs, or nil
-	spill    *Spill
+	spill    *Spill   // between BeginSpill and EndSpill, and otherwise nil
 
 	changes
 
@@ -126,20 +126,30 @@ type openEntry struct {
 // New returns a ledger with the entries of s that are not in settled, the state from
 // consumer.ahead. The zero State describes a partition that has no journal yet.
 func New(o Options, s State, settled inflight.State) *Ledger {
+	// The clock resumes from the saved one, plus the wall time since. That is reduced by 1 ms, so
+	// that rounding cannot make a message due early.
+	downMs := max(o.WallMs-s.WallMs-1, 0)
 	l := &Ledger{
-		observe: o.Observe, random: env.NewStream(o.Seed), opened: o.Now,
-		openedMs:  s.ClockMs + max(o.WallMs-s.WallMs-1, 0), // less the rounding
+		observe:   o.Observe,
+		random:    env.NewStream(o.Seed),
+		opened:    o.Now,
+		openedMs:  s.ClockMs + downMs,
 		mark:      max(s.Mark, settled.Committed+1),
-		arrivedMs: math.MinInt64, low: settled.Committed + 1, inherited: slices.Clone(settled.Ahead),
-		open: make(map[int64]openEntry, len(s.Entries)), delayed: make(queue, 0, len(s.Entries)),
-		errors: map[int64]string{},
+		arrivedMs: math.MinInt64,
+		low:       settled.Committed + 1,
+		inherited: slices.Clone(settled.Ahead),
+		open:      make(map[int64]openEntry, len(s.Entries)),
+		delayed:   make(queue, 0, len(s.Entries)),
+		errors:    map[int64]string{},
 	}
 	if l.observe == nil {
 		l.observe = func(Change) {}
 	}
-	l.nowMs, l.journaled = l.openedMs, l.mark
+	l.nowMs = l.openedMs
+	l.journaled = l.mark
 	l.SetPolicy(o.Policy)
 	l.SetShare(Share{Capacity: o.Capacity})
+
 	for _, e := range s.Entries {
 		if l.isSettled(e.Offset) {
 			continue
@@ -170,19 +180,28 @@ func (l *Ledger) Inherited(offset int64) bool { return l.isSettled(offset) }
 
 // MayBeOpen reports whether an offset is open. It errs towards true for those that a run spans.
 func (l *Ledger) MayBeOpen(offset int64) bool {
-	_, inMemory := l.open[offset]
+	if _, inMemory := l.open[offset]; inMemory {
+		return true
+	}
+	if l.isSettled(offset) {
+		return false
+	}
 	spans := func(r *openRun) bool { return r.Low <= offset && offset < r.High }
-	return inMemory || !l.isSettled(offset) && (offset >= l.mark || slices.ContainsFunc(l.runs, spans))
+	return offset >= l.mark || slices.ContainsFunc(l.runs, spans)
 }
 
 // SetPolicy changes the settings. Running pauses keep their length. A lower MaxDeliveries applies
 // to past failures too, and without one, dying messages become deliverable again.
 func (l *Ledger) SetPolicy(p Policy) {
 	changed := p.MaxDeliveries != l.policy.MaxDeliveries
-	if l.policy = p; !changed {
+	l.policy = p
+	if !changed {
 		return
 	}
-	waiting, dying := slices.Concat(l.ready, l.delayed), l.dying
+
+	// Queue every entry that is not leased again, so that add applies the new limit to it.
+	waiting := slices.Concat(l.ready, l.delayed)
+	dying := l.dying
 	l.ready, l.delayed, l.dying = nil, nil, nil
 	for _, offset := range dying {
 		l.add(l.open[offset].Entry)
@@ -203,6 +222,7 @@ func (l *Ledger) add(e Entry) {
 		e.Dying = record.MaxDeliveries
 		l.changed(Died, e)
 	}
+
 	l.open[e.Offset] = openEntry{Entry: e}
 	switch {
 	case e.Dying != 0:
@@ -214,11 +234,13 @@ func (l *Ledger) add(e Entry) {
 	}
 }
 
+// changed reports a transition of e to the observer, and includes e in the next batch.
 func (l *Ledger) changed(kind Kind, e Entry) {
 	l.touch(e.Offset)
 	l.observe(Change{Kind: kind, Entry: e, NowMs: l.nowMs})
 }
 
+// clockAt converts a monotonic time to the ledger's clock, which never runs backwards.
 func (l *Ledger) clockAt(now env.Instant) (ms int64) {
 	return max(l.nowMs, l.openedMs+now.Sub(l.opened).Milliseconds())
 }
@@ -237,7 +259,8 @@ func (l *Ledger) Advance(now env.Instant) (due bool) {
 // is never confirmed, because it may never have reached a consumer that could ack it (RTY-08).
 func (l *Ledger) Adopt(offset int64, leased bool) {
 	e := Entry{Offset: offset, ArrivedMs: l.nowMs}
-	if l.mark = offset + 1; leased {
+	l.mark = offset + 1
+	if leased {
 		l.open[offset] = openEntry{Entry: e, adopted: true}
 	} else {
 		l.add(e)
@@ -257,12 +280,16 @@ func (l *Ledger) Take() (offset int64, ok bool) {
 // Available returns the number of offsets that Take would return without a refill.
 func (l *Ledger) Available() int64 { return int64(len(l.ready)) }
 
+// minIsolatingLimit is the lowest Policy.MaxDeliveries at which a last delivery is isolated.
+const minIsolatingLimit = 3
+
 // Delivery returns the number of the delivery that a leased offset is about to have, from 1, and
 // whether it must be alone in its batch. A message that kills its worker takes the rest of the
 // batch with it, so the last delivery is isolated unless MaxDeliveries is too low for batching.
 func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
 	count = int(l.open[offset].Failures) + 1
-	return count, l.policy.MaxDeliveries >= 3 && count >= int(l.policy.MaxDeliveries)
+	limit := int(l.policy.MaxDeliveries)
+	return count, limit >= minIsolatingLimit && count >= limit
 }
 
 // Offer records that a lease of the given length is on its way to a consumer.
@@ -332,31 +359,35 @@ func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 		l.Release(offset) // its due time says how long retention waits for it, so that stays
 		return
 	}
+
 	// A dead-letter topic bounds the failures, so retention can wait for all of them.
 	e.setLapsed(overdue && l.policy.MaxDeliveries == 0)
 	if r.Requeue {
-		e.DueMs = max(e.DueMs, l.nowMs)
-		if r.Pause > 0 {
-			e.DueMs = l.nowMs + (r.Pause + time.Millisecond - 1).Milliseconds() + 1 // nowMs is rounded down
-		}
-		l.touch(offset)
-		l.add(e)
+		l.requeue(e, r.Pause)
 		return
 	}
-	e.Failures = min(e.Failures, math.MaxInt32-1) + 1
+
+	if e.Failures < math.MaxInt32 {
+		e.Failures++
+	}
 	pauseMs := r.Pause.Milliseconds()
 	if !r.HasPause {
 		pauseMs = l.backoff(e.Failures)
 	}
 	switch {
 	case r.Reject:
+	// The due time stays as it is.
 	case pauseMs > 0:
-		e.DueMs = l.nowMs + pauseMs + 1 // nowMs is rounded down
+		e.DueMs = l.dueAfter(pauseMs)
 	case e.Failures > 1:
-		e.DueMs = l.nowMs // it kept its place once; again, and it could starve the others (RTY-07)
+		// After its first failure a message keeps its place in the queue. After later ones it goes
+		// to the back, or it could starve the others (RTY-07).
+		e.DueMs = l.nowMs
 	}
 	l.changed(Failed, e)
-	if e.Dying = l.causeOfDeath(e, r.Reject); e.Dying != 0 {
+
+	e.Dying = l.causeOfDeath(e, r.Reject)
+	if e.Dying != 0 {
 		e.DueMs = min(e.DueMs, l.nowMs)
 		l.changed(Died, e)
 	}
@@ -364,8 +395,24 @@ func (l *Ledger) Fail(offset int64, r inflight.Retry) {
 	l.add(e)
 }
 
-// setError replaces the text of an entry's last failure. A dying entry always keeps it. Any other
-// needs it only if a change of the settings kills it, so few of those do (L8).
+// requeue sends a leased entry to the back of the queue after pause, without counting a failure.
+func (l *Ledger) requeue(e Entry, pause time.Duration) {
+	e.DueMs = max(e.DueMs, l.nowMs)
+	if pause > 0 {
+		roundedUp := (pause + time.Millisecond - 1).Milliseconds()
+		e.DueMs = l.dueAfter(roundedUp)
+	}
+	l.touch(e.Offset)
+	l.add(e)
+}
+
+// dueAfter returns the due time for a pause that starts now. nowMs is rounded down, so the extra
+// millisecond keeps the pause from ending early.
+func (l *Ledger) dueAfter(pauseMs int64) int64 { return l.nowMs + pauseMs + 1 }
+
+// setError replaces the text of an entry's last failure. A dying entry always keeps its text, for
+// the dead letter. Any other entry needs it only if a change of the settings makes it die, so only
+// a few of them keep one (L8).
 func (l *Ledger) setError(e Entry, text string) {
 	delete(l.errors, e.Offset)
 	hasRoom := e.Dying != 0 || len(l.errors) < l.capacity/8
@@ -382,19 +429,22 @@ func (l *Ledger) backoff(failures int32) (ms int64) {
 	if n := len(l.policy.BackoffMs); n > 0 {
 		ms = l.policy.BackoffMs[min(int(failures), n)-1]
 	}
-	return ms + int64(l.random.Uint64()%uint64(ms/10+1))
+	jitter := l.random.Uint64() % uint64(ms/10+1)
+	return ms + int64(jitter)
 }
 
 // causeOfDeath returns why a message that has just failed must be dead-lettered, or 0.
 func (l *Ledger) causeOfDeath(e Entry, rejected bool) record.Reason {
-	switch p := l.policy; {
+	p := l.policy
+	outlastsRetention := p.RetentionMs > 0 && e.DueMs > l.nowMs && e.ageWhenDue() >= p.RetentionMs
+	switch {
 	case p.MaxDeliveries == 0:
 		return 0
 	case rejected:
 		return record.Rejected
 	case e.Failures >= p.MaxDeliveries:
 		return record.MaxDeliveries
-	case p.RetentionMs > 0 && e.DueMs > l.nowMs && e.ageWhenDue() >= p.RetentionMs:
+	case outlastsRetention:
 		return record.Retention
 	}
 	return 0
@@ -414,7 +464,9 @@ func (l *Ledger) Dying(limit int) (entries []Entry) {
 // Forwarded settles those of the offsets that are still dying, and returns them. offsets must be
 // sorted, and come from Dying.
 func (l *Ledger) Forwarded(offsets []int64) (settled []Entry) {
-	n := min(MaxDying, len(l.dying)) // there may be many more behind them
+	// Dying returns only the first MaxDying entries, and there may be many more behind them. So
+	// only those are searched, and the ones that stay are moved up against the rest.
+	n := min(MaxDying, len(l.dying))
 	kept := slices.DeleteFunc(l.dying[:n], func(offset int64) bool {
 		_, found := slices.BinarySearch(offsets, offset)
 		if found {
@@ -433,20 +485,27 @@ func (l *Ledger) DropBelow(oldest int64) {
 	if oldest <= l.low {
 		return
 	}
-	l.lost += max(oldest-l.mark, 0) + int64(len(l.open))
+
+	l.lost += max(oldest-l.mark, 0) // records that the intake never reached
+	before := len(l.open)
 	maps.DeleteFunc(l.open, func(offset int64, _ openEntry) bool { return offset < oldest })
-	l.lost -= int64(len(l.open))
+	l.lost += int64(before - len(l.open))
 	maps.DeleteFunc(l.errors, func(offset int64, _ string) bool { return offset < oldest })
 	l.ready.dropBelow(oldest)
 	l.delayed.dropBelow(oldest)
 	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool { return offset < oldest })
+
+	// A run that is only partly below oldest stays, and Load drops those entries as it meets them.
 	for _, r := range l.runs {
 		if r.High <= oldest && !r.merging {
 			l.lost += r.Count - r.Cursor
 			r.Cursor = r.Count
 		}
 	}
-	l.oldest, l.low, l.mark = oldest, oldest, max(l.mark, oldest)
+
+	l.oldest = oldest
+	l.low = oldest
+	l.mark = max(l.mark, oldest)
 	l.indexRuns()
 	l.needCheckpoint()
 }
@@ -454,7 +513,8 @@ func (l *Ledger) DropBelow(oldest int64) {
 // TakeLost returns how many open messages retention has removed since the last call. Those in a run
 // may be counted only when they become due.
 func (l *Ledger) TakeLost() (n int64) {
-	n, l.lost = l.lost, 0
+	n = l.lost
+	l.lost = 0
 	return n
 }
 
@@ -466,15 +526,23 @@ func (l *Ledger) Frontier() int64 {
 		if _, found := l.open[l.low]; found {
 			break
 		}
-		if l.low++; steps >= len(l.open) { // scanning the entries is cheaper than the offsets
-			l.low = limit
-			for offset := range l.open { // order-free: a minimum
-				l.low = min(l.low, offset)
-			}
+		l.low++
+		if steps >= len(l.open) {
+			// The gap is long, so scanning the entries is cheaper than stepping through it.
+			l.low = l.lowestOpen(limit)
 			break
 		}
 	}
 	return l.low - 1
+}
+
+// lowestOpen returns the lowest offset that has an entry in memory, or limit if that is lower.
+func (l *Ledger) lowestOpen(limit int64) int64 {
+	lowest := limit
+	for offset := range l.open { // order-free: a minimum
+		lowest = min(lowest, offset)
+	}
+	return lowest
 }
 
 // Stats counts a partition's open messages, except for the leased ones.
@@ -492,18 +560,24 @@ type Stats struct {
 // split between Waiting and Delayed as if its due times were evenly spread.
 func (l *Ledger) Stats(hw int64) Stats {
 	s := Stats{
-		Waiting: int64(len(l.ready)) + max(hw-l.mark, 0), Delayed: int64(len(l.delayed)),
-		Dying: int64(len(l.dying)), Runs: len(l.runs),
+		Waiting: int64(len(l.ready)) + max(hw-l.mark, 0),
+		Delayed: int64(len(l.delayed)),
+		Dying:   int64(len(l.dying)),
+		Runs:    len(l.runs),
 	}
+	// Inherited acks at or above the mark are settled, although the intake has not reached them.
 	passed, _ := slices.BinarySearch(l.inherited, l.mark)
 	s.Waiting = max(s.Waiting-int64(len(l.inherited)-passed), 0)
 	if len(l.ready) > 0 {
-		s.OverdueMs = l.nowMs - max(l.ready[0].dueMs, l.open[l.ready[0].offset].ArrivedMs)
+		first := l.ready[0]
+		s.OverdueMs = l.nowMs - max(first.dueMs, l.open[first.offset].ArrivedMs)
 	}
+
 	count := func(n, firstMs, lastMs int64) {
 		share := float64(l.nowMs-firstMs+1) / float64(lastMs-firstMs+1)
 		due := int64(math.Ceil(float64(n) * min(max(share, 0), 1)))
-		s.Waiting, s.Delayed = s.Waiting+due, s.Delayed+n-due
+		s.Waiting += due
+		s.Delayed += n - due
 	}
 	for _, r := range l.runs {
 		count(r.Count-r.Cursor, r.NextMs, r.LastMs)
@@ -513,52 +587,4 @@ func (l *Ledger) Stats(hw int64) Stats {
 		count(int64(len(entries)), entries[0].DueMs, entries[len(entries)-1].DueMs)
 	}
 	return s
-}
-
-// slot is an entry's place in a queue.
-type slot struct{ dueMs, offset int64 }
-
-func (s slot) compare(t slot) int {
-	if s.dueMs != t.dueMs {
-		return cmp.Compare(s.dueMs, t.dueMs)
-	}
-	return cmp.Compare(s.offset, t.offset)
-}
-
-func (s slot) before(t slot) bool {
-	return s.dueMs < t.dueMs || s.dueMs == t.dueMs && s.offset < t.offset
-}
-
-// queue is a min-heap of slots. Every delivery passes through it, so it avoids the indirect calls
-// of container/heap.
-type queue []slot
-
-func (q *queue) push(s slot) {
-	*q = append(*q, s)
-	h, i := *q, len(*q)-1
-	for ; i > 0 && s.before(h[(i-1)/2]); i = (i - 1) / 2 {
-		h[i] = h[(i-1)/2]
-	}
-	h[i] = s
-}
-
-func (q *queue) pop() slot {
-	h, n, i := *q, len(*q)-1, 0
-	first, last := h[0], h[n]
-	for child := 1; child < n; i, child = child, 2*child+1 {
-		if child+1 < n && h[child+1].before(h[child]) {
-			child++
-		}
-		if !h[child].before(last) {
-			break
-		}
-		h[i] = h[child]
-	}
-	h[i], *q = last, h[:n]
-	return first
-}
-
-func (q *queue) dropBelow(offset int64) {
-	*q = slices.DeleteFunc(*q, func(s slot) bool { return s.offset < offset })
-	slices.SortFunc(*q, slot.compare) // a sorted slice is a heap
 }

@@ -23,6 +23,7 @@ func (r Refill) FromLog() bool { return r.Run.Count == 0 }
 // backlog needs no entries.
 func (l *Ledger) lookahead() int { return l.capacity / lookaheadPart }
 
+// lookaheadPart is the ratio of a ledger's capacity to its lookahead.
 const lookaheadPart = 8
 
 // step is the size of a refill. It is small enough for the records to stay in the read cache until
@@ -36,29 +37,48 @@ const dyingLimit = 1 << 16
 // NextRefill returns the refill that should precede the next Take, if any. If eager is set, it also
 // asks for one whenever the ready queue is short. hw is the log's high watermark.
 func (l *Ledger) NextRefill(hw int64, eager bool) (r Refill, needed bool) {
-	dueMs := int64(math.MaxInt64)
 	full := l.waiting() >= max(2*l.capacity, l.overflow) // L6
-	if l.mark < hw && !full {
-		r, dueMs = Refill{From: l.mark, Limit: int(min(int64(l.step()), hw-l.mark))}, l.arrivedMs
+	r, dueMs := l.oldestSource(hw, full)
+	if full {
+		if len(l.ready) > 0 {
+			return r, false
+		}
+		// A due entry from a run leaves again with the next Take, so one at a time is allowed.
+		r.Limit = min(r.Limit, 1)
 	}
-	if run := l.earliest; run != nil && run.NextMs <= l.nowMs && run.NextMs < dueMs {
-		r, dueMs = Refill{Run: run.Run, Limit: l.step()}, run.NextMs
-	}
-	if full && len(l.ready) > 0 {
+	if r.Limit == 0 || len(l.dying) >= dyingLimit { // L6
 		return r, false
-	} else if full {
-		r.Limit = min(r.Limit, 1) // a due entry leaves again with the next Take
 	}
-	short := len(l.ready) < l.lookahead()
-	switch {
-	case r.Limit == 0 || len(l.dying) >= dyingLimit: // L6
-		return r, false
-	case len(l.ready) == 0 || eager && short:
+
+	if len(l.ready) == 0 {
 		return r, true
 	}
+	short := len(l.ready) < l.lookahead()
+	if eager && short {
+		return r, true
+	}
+
 	// Messages that keep failing can keep the queue long. Older ones then get in as fast as
 	// messages are taken, so they neither starve nor flood the memory.
-	return r, dueMs < l.ready[0].dueMs && (short || l.taken >= l.step())
+	older := dueMs < l.ready[0].dueMs
+	hasRoom := short || l.taken >= l.step()
+	return r, older && hasRoom
+}
+
+// oldestSource returns a refill from the source whose next entry is due first, and a lower bound on
+// that entry's due time. The refill is zero if no source has anything due. If full is set the log
+// is not considered, because its records may be delayed and would then stay in memory.
+func (l *Ledger) oldestSource(hw int64, full bool) (r Refill, dueMs int64) {
+	dueMs = math.MaxInt64
+	if l.mark < hw && !full {
+		r = Refill{From: l.mark, Limit: int(min(int64(l.step()), hw-l.mark))}
+		dueMs = l.arrivedMs
+	}
+	if run := l.earliest; run != nil && run.NextMs <= l.nowMs && run.NextMs < dueMs {
+		r = Refill{Run: run.Run, Limit: l.step()}
+		dueMs = run.NextMs
+	}
+	return r, dueMs
 }
 
 // Arrival is what the intake needs to know about a record.
@@ -88,15 +108,20 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 		}
 		switch {
 		case l.isSettled(e.Offset):
+			// An inherited ack needs no entry.
 		case a.Duplicate:
 			l.observe(Change{Kind: Duplicate, Entry: e, NowMs: l.nowMs, Original: a.Original})
 		default:
-			if l.add(e); e.DueMs > l.nowMs {
+			l.add(e)
+			if e.DueMs > l.nowMs {
 				l.changed(Delayed, e)
 			}
 		}
 	}
-	l.traffic += len(arrivals) - (len(l.ready) - wasReady) // Take counts the others
+
+	// Take counts the records that became ready, so count only the others here.
+	becameReady := len(l.ready) - wasReady
+	l.traffic += len(arrivals) - becameReady
 }
 
 // Load takes the due entries from the result of [ReadRun] for r, and advances the run's cursor.
@@ -106,15 +131,21 @@ func (l *Ledger) Load(r Refill, entries []Entry) {
 	if run == nil {
 		return
 	}
-	l.taken, run.moved = 0, true
+	l.taken = 0
+	run.moved = true
+
 	for i, e := range entries {
-		if run.NextMs = e.DueMs; i == r.Limit || e.DueMs > l.nowMs {
+		// ReadRun returns one entry beyond the limit, only so that NextMs can be set from it.
+		run.NextMs = e.DueMs
+		if i == r.Limit || e.DueMs > l.nowMs {
 			break
 		}
-		switch run.Cursor++; {
-		case e.Offset >= run.High: // cut off (L5)
+		run.Cursor++
+		switch {
+		case e.Offset >= run.High:
+			// The log was cut below it (L5).
 		case e.Offset < l.oldest:
-			l.lost++
+			l.lost++ // retention has removed it
 		case !l.isSettled(e.Offset):
 			l.touch(e.Offset)
 			l.add(e)
@@ -126,8 +157,12 @@ func (l *Ledger) Load(r Refill, entries []Entry) {
 // Obsolete reports whether r's run has been merged or dropped, which explains a failure to read it.
 func (l *Ledger) Obsolete(r Refill) bool { return l.loadable(r.Run) == nil }
 
+// loadable returns the open run that still matches r, cursor included, or nil if there is none or
+// it is being merged.
 func (l *Ledger) loadable(r Run) *openRun {
-	i := slices.IndexFunc(l.runs, func(have *openRun) bool { return have.Run == r && !have.merging })
+	i := slices.IndexFunc(l.runs, func(have *openRun) bool {
+		return have.Run == r && !have.merging
+	})
 	if i < 0 {
 		return nil
 	}
@@ -143,16 +178,21 @@ type openRun struct {
 
 // indexRuns drops the exhausted runs and recomputes what is cached about the others.
 func (l *Ledger) indexRuns() {
-	l.runsLow, l.earliest = math.MaxInt64, nil
-	l.runs = slices.DeleteFunc(l.runs, func(r *openRun) bool {
-		if r.Cursor >= r.Count {
-			l.needCheckpoint() // L3
-			return true
-		}
+	before := len(l.runs)
+	l.runs = slices.DeleteFunc(l.runs, func(r *openRun) bool { return r.Cursor >= r.Count })
+	if len(l.runs) < before {
+		l.needCheckpoint() // a batch cannot remove a run (L3)
+	}
+
+	l.runsLow = math.MaxInt64
+	l.earliest = nil
+	for _, r := range l.runs {
 		l.runsLow = min(l.runsLow, r.Low)
-		if !r.merging && (l.earliest == nil || r.NextMs < l.earliest.NextMs) {
+		if r.merging {
+			continue
+		}
+		if l.earliest == nil || r.NextMs < l.earliest.NextMs {
 			l.earliest = r
 		}
-		return false
-	})
+	}
 }

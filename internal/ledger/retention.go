@@ -8,11 +8,15 @@ import (
 
 // The retention of a message that has a delay or a pause counts from when it falls due (RTY-03).
 // Without a dead-letter topic, one message that keeps failing would then pin its log forever. So
-// only one of its deliveries is awaited beyond the retention since its arrival. If that one fails
-// too, the entry has lapsed. The sign of ArrivedMs records this, which keeps the formats unchanged.
+// retention waits for only one delivery that falls due after the message's original retention has
+// run out. If that delivery fails too, the entry has lapsed, and retention no longer waits for it.
+//
+// A lapsed entry has a negated ArrivedMs, which needs no room in the journal or the runs.
 
+// arrival returns when the entry arrived, whether or not it has lapsed.
 func (e Entry) arrival() (ms int64) { return max(e.ArrivedMs, -e.ArrivedMs) }
 
+// ageWhenDue returns the time from the entry's arrival to its due time.
 func (e Entry) ageWhenDue() (ms int64) { return e.DueMs - e.arrival() }
 
 func (e *Entry) setLapsed(lapsed bool) {
@@ -34,7 +38,12 @@ func (l *Ledger) IsOverdue(offset int64) bool {
 // Awaits reports whether s has a scheduled entry below the offset end that falls due at cutoffMs or
 // later, on the wall clock. It reads the runs that may have one. Errors are as for [ReadRun].
 func (s State) Awaits(dir vfs.Dir, end, cutoffMs int64) (bool, error) {
-	expired := func(dueMs int64) bool { return dueMs-s.ClockMs+s.WallMs < cutoffMs }
+	expired := func(dueMs int64) bool {
+		dueWallMs := s.WallMs + (dueMs - s.ClockMs)
+		return dueWallMs < cutoffMs
+	}
+
+	// Skip the runs that cannot hold such an entry. s is a copy, but shares its slices.
 	s.Runs = slices.DeleteFunc(slices.Clone(s.Runs), func(r Run) bool {
 		return r.Low >= end || expired(r.LastMs)
 	})

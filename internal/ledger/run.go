@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"iter"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,41 +54,58 @@ func (r Run) Size() int64 { return r.Count * runEntrySize }
 
 // ParseRunName is the inverse of [Run.Name].
 func ParseRunName(name string) (id uint64, ok bool) {
-	id, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(name, JournalName+"-"), ".run"), 16, 64)
+	digits := strings.TrimSuffix(strings.TrimPrefix(name, JournalName+"-"), ".run")
+	id, err := strconv.ParseUint(digits, 16, 64)
+	// The round trip rejects every spelling but the canonical one.
 	return id, err == nil && name == Run{ID: id}.Name()
 }
 
+// checksum returns the checksum of the entry at the start of b, which has the given index. The seed
+// makes an intact entry fail if it is in the wrong file or at the wrong position.
 func (r Run) checksum(index int64, b []byte) uint32 {
-	return crc32.Update(uint32(r.ID>>32)^uint32(r.ID)^uint32(index), castagnoli, b[:runEntrySize-4])
+	seed := uint32(r.ID>>32) ^ uint32(r.ID) ^ uint32(index)
+	return crc32.Update(seed, castagnoli, b[:runEntrySize-4])
 }
 
 // appendEntry appends the encoding of the next entry to dst, and updates r.
 func (r *Run) appendEntry(dst []byte, e Entry) []byte {
-	for _, v := range [...]int64{e.Offset, e.DueMs, e.ArrivedMs} {
-		dst = binary.LittleEndian.AppendUint64(dst, uint64(v))
+	le := binary.LittleEndian
+	start := len(dst)
+	dst = le.AppendUint64(dst, uint64(e.Offset))
+	dst = le.AppendUint64(dst, uint64(e.DueMs))
+	dst = le.AppendUint64(dst, uint64(e.ArrivedMs))
+	failures := uint32(min(e.Failures, maxRunFailures))
+	dst = le.AppendUint32(dst, runFormat<<24|failures)
+	dst = le.AppendUint32(dst, r.checksum(r.Count, dst[start:]))
+
+	if r.Count == 0 {
+		r.Low = e.Offset
+		r.NextMs = e.DueMs
 	}
-	dst = binary.LittleEndian.AppendUint32(dst, runFormat<<24|uint32(min(e.Failures, maxRunFailures)))
-	dst = binary.LittleEndian.AppendUint32(dst, r.checksum(r.Count, dst[len(dst)-(runEntrySize-4):]))
-	if r.Count++; r.Count == 1 {
-		r.Low, r.NextMs = math.MaxInt64, e.DueMs
-	}
-	r.Low, r.High, r.LastMs = min(r.Low, e.Offset), max(r.High, e.Offset+1), e.DueMs
+	r.Count++
+	r.Low = min(r.Low, e.Offset)
+	r.High = max(r.High, e.Offset+1)
+	r.LastMs = e.DueMs
 	return dst
 }
 
 // DecodeRun decodes the entries in b, the first of which is at r's cursor. Any error is a
 // [*DamageError].
 func DecodeRun(r Run, b []byte) ([]Entry, error) {
+	le := binary.LittleEndian
 	entries := make([]Entry, 0, len(b)/runEntrySize)
-	for i := r.Cursor; len(b) > 0; i, b = i+1, b[runEntrySize:] {
-		if len(b) < runEntrySize || b[27] != runFormat || binary.LittleEndian.Uint32(b[28:]) != r.checksum(i, b) {
+	for i := r.Cursor; len(b) > 0; i++ {
+		intact := len(b) >= runEntrySize && b[27] == runFormat && le.Uint32(b[28:]) == r.checksum(i, b)
+		if !intact {
 			return nil, &DamageError{r.Name(), i * runEntrySize, "an entry does not match its checksum"}
 		}
 		entries = append(entries, Entry{
-			Offset: int64(binary.LittleEndian.Uint64(b)), DueMs: int64(binary.LittleEndian.Uint64(b[8:])),
-			ArrivedMs: int64(binary.LittleEndian.Uint64(b[16:])),
-			Failures:  int32(binary.LittleEndian.Uint32(b[24:]) & maxRunFailures),
+			Offset:    int64(le.Uint64(b)),
+			DueMs:     int64(le.Uint64(b[8:])),
+			ArrivedMs: int64(le.Uint64(b[16:])),
+			Failures:  int32(le.Uint32(b[24:]) & maxRunFailures),
 		})
+		b = b[runEntrySize:]
 	}
 	return entries, nil
 }
@@ -100,11 +116,14 @@ func ReadRun(dir vfs.Dir, r Run, limit int) ([]Entry, error) {
 	f, err := dir.Open(r.Name())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, &DamageError{r.Name(), 0, "the file is missing"}
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	b := make([]byte, min(int64(limit)+1, r.Count-r.Cursor)*runEntrySize)
+
+	count := min(int64(limit)+1, r.Count-r.Cursor)
+	b := make([]byte, count*runEntrySize)
 	if n, err := f.ReadAt(b, r.Cursor*runEntrySize); n < len(b) {
 		if errors.Is(err, io.EOF) {
 			err = &DamageError{r.Name(), r.Cursor*runEntrySize + int64(n), "the file is too short"}
@@ -117,8 +136,20 @@ func ReadRun(dir vfs.Dir, r Run, limit int) ([]Entry, error) {
 // runReader reads the remaining entries of a run in order.
 type runReader struct {
 	run     Run
-	entries []Entry
+	entries []Entry // read but not yet consumed
 }
+
+// newReaders returns a reader for the entries in memory, followed by one for each run.
+func newReaders(inMemory []Entry, runs []Run) []runReader {
+	readers := []runReader{{entries: inMemory}}
+	for _, run := range runs {
+		readers = append(readers, runReader{run: run})
+	}
+	return readers
+}
+
+// head returns the place of the next entry, which must be available.
+func (r *runReader) head() slot { return slot{r.entries[0].DueMs, r.entries[0].Offset} }
 
 // fill makes the next entry available in entries, unless the run has ended.
 func (r *runReader) fill(dir vfs.Dir) (err error) {
@@ -127,7 +158,8 @@ func (r *runReader) fill(dir vfs.Dir) (err error) {
 			return err
 		}
 		r.run.Cursor += int64(len(r.entries))
-		r.entries = slices.DeleteFunc(r.entries, func(e Entry) bool { return e.Offset >= r.run.High })
+		cutOff := func(e Entry) bool { return e.Offset >= r.run.High } // see State.Cut
+		r.entries = slices.DeleteFunc(r.entries, cutOff)
 	}
 	return nil
 }
@@ -136,11 +168,7 @@ func (r *runReader) fill(dir vfs.Dir) (err error) {
 // the entries may be settled according to consumer.ahead (L2).
 func (s State) All(dir vfs.Dir) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		readers := []runReader{{entries: s.Entries}}
-		for _, run := range s.Runs {
-			readers = append(readers, runReader{run: run})
-		}
-		for _, r := range readers {
+		for _, r := range newReaders(s.Entries, s.Runs) {
 			for {
 				if err := r.fill(dir); err != nil {
 					yield(Entry{}, err)
@@ -169,6 +197,7 @@ func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
 			dir.Remove(run.Name())
 		}
 	}()
+
 	naming.Lock()
 	f, err := dir.Create(run.Name())
 	if err == nil {
@@ -179,8 +208,10 @@ func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
 	if err != nil {
 		return Run{}, err
 	}
+
 	w := bufio.NewWriterSize(io.NewOffsetWriter(f, 0), runChunk*runEntrySize)
-	if err := s.merge(dir, func(e Entry) { w.Write(run.appendEntry(w.AvailableBuffer(), e)) }); err != nil {
+	put := func(e Entry) { w.Write(run.appendEntry(w.AvailableBuffer(), e)) }
+	if err := s.merge(dir, put); err != nil {
 		return Run{}, err
 	}
 	if err := w.Flush(); err != nil { // reports the first failed Write
@@ -194,11 +225,7 @@ func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
 
 // merge passes the entries of the spill and of the runs that it absorbs to put, in order.
 func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
-	readers := []runReader{{entries: s.Entries}}
-	for _, run := range s.Merge {
-		readers = append(readers, runReader{run: run})
-	}
-	head := func(r *runReader) slot { return slot{r.entries[0].DueMs, r.entries[0].Offset} }
+	readers := newReaders(s.Entries, s.Merge)
 	for {
 		var first *runReader
 		for i := range readers {
@@ -206,7 +233,10 @@ func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
 			if err := r.fill(dir); err != nil {
 				return err
 			}
-			if len(r.entries) > 0 && (first == nil || head(r).compare(head(first)) < 0) {
+			if len(r.entries) == 0 {
+				continue
+			}
+			if first == nil || r.head().before(first.head()) {
 				first = r
 			}
 		}

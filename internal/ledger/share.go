@@ -33,24 +33,33 @@ type Share struct {
 // back what too many have accepted. Ledgers that cannot spill divide what is left of twice the
 // budget.
 func Divide(demands []Demand, budget int) []Share {
-	busy, waiting := make([]int, len(demands)), make([]int, len(demands))
-	unused, failing := 2*budget, 0
+	busy := make([]int, len(demands)) // capacity at which the lookahead covers the traffic
+	waiting := make([]int, len(demands))
+	unused := 2 * budget
+	failing := 0
 	for i, d := range demands {
-		busy[i], waiting[i] = lookaheadPart*d.Traffic, d.Waiting
+		busy[i] = lookaheadPart * d.Traffic
+		waiting[i] = d.Waiting
 		unused -= d.Waiting
 		if d.SpillFails {
 			failing++
 		}
 	}
-	busyLimit, left := fairLimit(busy, budget/2), budget
+
+	// Serve the traffic.
+	busyLimit := fairLimit(busy, budget/2)
+	left := budget
 	for i := range busy {
 		busy[i] = min(busy[i], busyLimit)
 		left -= busy[i]
 	}
+
+	// Serve the waiting entries. A ledger with few is still offered an equal part of the budget.
 	waitingLimit := fairLimit(waiting, left)
 	shares := make([]Share, len(demands))
 	for i, d := range demands {
-		shares[i].Capacity = busy[i] + min(max(d.Waiting, budget/len(demands)), waitingLimit)
+		offered := max(d.Waiting, budget/len(demands))
+		shares[i].Capacity = busy[i] + min(offered, waitingLimit)
 		if d.SpillFails {
 			shares[i].Overflow = d.Waiting + unused/failing
 		}
@@ -61,6 +70,7 @@ func Divide(demands []Demand, budget int) []Share {
 // fairLimit returns the highest limit, up to the budget and MaxCapacity, at which the limited wants
 // fit the budget.
 func fairLimit(wants []int, budget int) int {
+	// Find the first limit that cannot be raised by one.
 	return sort.Search(min(budget, MaxCapacity), func(limit int) bool {
 		total := 0
 		for _, want := range wants {
@@ -72,5 +82,6 @@ func fairLimit(wants []int, budget int) int {
 
 // SetShare changes the ledger's limits.
 func (l *Ledger) SetShare(s Share) {
-	l.capacity, l.overflow = min(max(s.Capacity, MinCapacity), MaxCapacity), s.Overflow
+	l.capacity = min(max(s.Capacity, MinCapacity), MaxCapacity)
+	l.overflow = s.Overflow
 }

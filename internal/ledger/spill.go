@@ -40,23 +40,37 @@ func (l *Ledger) BeginSpill() *Spill {
 	if !l.NeedsSpill() {
 		return nil
 	}
+
+	// Keep the first half of the capacity. Every ready slot sorts before every delayed one, and a
+	// sorted slice is a heap, so the two queues can be cut from the sorted slots.
 	slots := slices.Concat(l.ready, l.delayed)
 	slices.SortFunc(slots, slot.compare)
-	keep, due := l.capacity/2, min(len(l.ready), l.capacity/2)
-	// A sorted slice is a heap.
-	l.ready, l.delayed = append(l.ready[:0], slots[:due]...), append(l.delayed[:0], slots[due:keep]...)
+	keep := l.capacity / 2
+	due := min(len(l.ready), keep)
+	l.ready = append(l.ready[:0], slots[:due]...)
+	l.delayed = append(l.delayed[:0], slots[due:keep]...)
+
 	l.spill = &Spill{ID: l.random.Uint64(), Entries: make([]Entry, 0, len(slots)-keep)}
 	for _, s := range slots[keep:] {
 		l.spill.Entries = append(l.spill.Entries, l.open[s.offset].Entry)
 	}
 	if len(l.runs) >= l.maxRuns() {
-		slices.SortStableFunc(l.runs, func(a, b *openRun) int { return cmp.Compare(a.Count-a.Cursor, b.Count-b.Cursor) })
-		for _, r := range l.runs[:min(mergeWidth, len(l.runs)/2)] {
-			r.merging, l.spill.Merge = true, append(l.spill.Merge, r.Run)
-		}
-		l.indexRuns()
+		l.mergeSmallestRuns()
 	}
 	return l.spill
+}
+
+// mergeSmallestRuns adds the runs with the fewest remaining entries, which are the cheapest to
+// rewrite, to the pending spill.
+func (l *Ledger) mergeSmallestRuns() {
+	slices.SortStableFunc(l.runs, func(a, b *openRun) int {
+		return cmp.Compare(a.Count-a.Cursor, b.Count-b.Cursor)
+	})
+	for _, r := range l.runs[:min(mergeWidth, len(l.runs)/2)] {
+		r.merging = true
+		l.spill.Merge = append(l.spill.Merge, r.Run)
+	}
+	l.indexRuns()
 }
 
 // Bytes returns the size of the run that s will produce, at most.
@@ -71,10 +85,13 @@ func (s *Spill) Bytes() int64 {
 // EndSpill replaces the pending spill's entries and runs with the run that WriteRun returned. If
 // that failed, pass the zero Run, and they become available again.
 func (l *Ledger) EndSpill(written Run) {
-	spill, failed := l.spill, written.Count == 0
+	failed := written.Count == 0
+	spill := l.spill
 	l.spill = nil
+
 	for _, e := range spill.Entries {
-		if _, open := l.open[e.Offset]; open && failed { // retention may have dropped it
+		_, open := l.open[e.Offset] // retention may have dropped it
+		if open && failed {
 			l.add(e)
 		} else {
 			delete(l.open, e.Offset)
@@ -82,7 +99,7 @@ func (l *Ledger) EndSpill(written Run) {
 	}
 	for _, r := range l.runs {
 		if r.merging && !failed {
-			r.Cursor = r.Count
+			r.Cursor = r.Count // exhausted, so indexRuns drops it
 		}
 		r.merging = false
 	}
@@ -95,5 +112,8 @@ func (l *Ledger) EndSpill(written Run) {
 
 // Uses reports whether a run is part of the ledger or is being written.
 func (l *Ledger) Uses(id uint64) bool {
-	return l.spill != nil && l.spill.ID == id || slices.ContainsFunc(l.runs, func(r *openRun) bool { return r.ID == id })
+	if l.spill != nil && l.spill.ID == id {
+		return true
+	}
+	return slices.ContainsFunc(l.runs, func(r *openRun) bool { return r.ID == id })
 }

@@ -38,7 +38,8 @@ func (s *State) setError(offset int64, text string) {
 // as they are, because a lower [Run.High] hides their entries.
 func (s State) Cut(end int64) State {
 	s.Mark = min(s.Mark, end)
-	s.Entries = slices.DeleteFunc(slices.Clone(s.Entries), func(e Entry) bool { return e.Offset >= end })
+	isCut := func(e Entry) bool { return e.Offset >= end }
+	s.Entries = slices.DeleteFunc(slices.Clone(s.Entries), isCut)
 	s.Runs = slices.DeleteFunc(slices.Clone(s.Runs), func(r Run) bool { return r.Low >= end })
 	for i := range s.Runs {
 		s.Runs[i].High = min(s.Runs[i].High, end)
@@ -64,16 +65,23 @@ type changes struct {
 	stale     bool    // the changes cannot be expressed as a batch
 }
 
+// touch includes a changed or removed entry in the next batch. There is nothing to note for an
+// entry that is new anyway, or if the next write is a checkpoint.
 func (l *Ledger) touch(offset int64) {
 	if offset >= l.journaled || l.stale {
 		return
 	}
-	if l.touched = append(l.touched, offset); len(l.touched) > 4*l.capacity+len(l.open) {
+	l.touched = append(l.touched, offset)
+	if len(l.touched) > 4*l.capacity+len(l.open) {
 		l.needCheckpoint() // the journal has fallen behind, and the whole state is smaller
 	}
 }
 
-func (l *Ledger) needCheckpoint() { l.stale, l.touched = true, nil }
+// needCheckpoint makes the next write a checkpoint.
+func (l *Ledger) needCheckpoint() {
+	l.stale = true
+	l.touched = nil
+}
 
 // NeedsCheckpoint reports whether the changes must be taken with Checkpoint rather than Batch.
 func (l *Ledger) NeedsCheckpoint() bool { return l.stale }
@@ -87,7 +95,12 @@ func (l *Ledger) Changed() bool {
 // Snapshot returns the current state, with the entries in no particular order. wallMs must have
 // been read no earlier than now.
 func (l *Ledger) Snapshot(now env.Instant, wallMs int64) State {
-	s := State{Mark: l.mark, ClockMs: l.clockAt(now), WallMs: wallMs, Entries: make([]Entry, 0, len(l.open))}
+	s := State{
+		Mark:    l.mark,
+		ClockMs: l.clockAt(now),
+		WallMs:  wallMs,
+		Entries: make([]Entry, 0, len(l.open)),
+	}
 	for _, e := range l.open { // order-free: sorted when encoded, outside the caller's lock
 		s.addEntry(e.Entry, l.errors[e.Offset])
 	}
@@ -106,6 +119,8 @@ func (l *Ledger) Checkpoint(now env.Instant, wallMs int64) State {
 // Batch returns the changes since the last Batch or Checkpoint. NeedsCheckpoint must be false.
 func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 	b := Batch{State: State{Mark: l.mark, ClockMs: l.clockAt(now), WallMs: wallMs}}
+
+	// The entries that earlier batches cover, and that have changed since.
 	slices.Sort(l.touched)
 	for _, offset := range slices.Compact(l.touched) {
 		if e, open := l.open[offset]; open {
@@ -114,11 +129,14 @@ func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 			b.Settled = append(b.Settled, offset)
 		}
 	}
+
+	// The entries that the intake has made since.
 	for offset := max(l.journaled, l.low); offset < l.mark; offset++ {
 		if e, open := l.open[offset]; open {
 			b.addEntry(e.Entry, l.errors[offset])
 		}
 	}
+
 	for _, r := range l.runs {
 		if r.moved {
 			b.Runs = append(b.Runs, r.Run)
