@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"unicode"
 	"unicode/utf8"
@@ -37,6 +38,7 @@ const (
 	fieldDelayStart
 )
 
+// headerText is the value type of a header. It is the only type so far.
 const headerText = 0
 
 // Attributes are the decoded fields of a message in a tracked topic.
@@ -108,16 +110,22 @@ func UUID(hi, lo uint64) string {
 	var raw [16]byte
 	binary.BigEndian.PutUint64(raw[:], hi)
 	binary.BigEndian.PutUint64(raw[8:], lo)
-	text, from := make([]byte, 0, 37), 0
-	for _, to := range [...]int{4, 6, 8, 10, 16} {
-		text, from = append(hex.AppendEncode(text, raw[from:to]), '-'), to
+
+	text := make([]byte, 0, 36)
+	from := 0
+	for _, to := range [...]int{4, 6, 8, 10, 16} { // the ends of the five groups
+		if from > 0 {
+			text = append(text, '-')
+		}
+		text = hex.AppendEncode(text, raw[from:to])
+		from = to
 	}
-	return string(text[:36])
+	return string(text)
 }
 
 // Append appends the encoding of a to dst, omitting zero values. Headers are sorted by name.
 func (a *Attributes) Append(dst Fields) Fields {
-	value := make([]byte, 0, 256)
+	value := make([]byte, 0, 256) // scratch space: it stays empty, and each field appends to it
 	if a.ID != "" {
 		dst = AppendField(dst, fieldID, append(value, a.ID...))
 	}
@@ -145,8 +153,11 @@ func (a *Attributes) Append(dst Fields) Fields {
 		return dst
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.Headers)) {
-		head := append(append(binary.AppendUvarint(value, uint64(len(name))), name...), headerText)
-		dst = AppendField(dst, fieldHeader, append(head, a.Headers[name]...))
+		header := binary.AppendUvarint(value, uint64(len(name)))
+		header = append(header, name...)
+		header = append(header, headerText)
+		header = append(header, a.Headers[name]...)
+		dst = AppendField(dst, fieldHeader, header)
 	}
 	return dst
 }
@@ -165,6 +176,7 @@ func (f Fields) Attributes() (a Attributes) {
 	return a
 }
 
+// set decodes one field into a. It ignores a field that is unknown or malformed.
 func (a *Attributes) set(kind uint64, value []byte) {
 	switch {
 	case kind == fieldID:
@@ -180,21 +192,37 @@ func (a *Attributes) set(kind uint64, value []byte) {
 	case kind == fieldRedriven:
 		a.Redriven = true
 	case kind == fieldDeadLetter && len(value) > 0:
-		if failures, topic, err := cutUvarint(value[1:]); err == nil {
-			a.DeadLetter = &DeadLetter{
-				Topic: string(topic), Reason: Reason(value[0]), Failures: int(min(failures, 1<<31-1)),
-			}
-		}
+		a.setDeadLetter(value)
 	case kind == fieldError && a.DeadLetter != nil:
 		a.DeadLetter.Error = ErrorText(string(value))
 	case kind == fieldHeader:
-		if size, rest, err := cutUvarint(value); err == nil && size < uint64(len(rest)) {
-			if a.Headers == nil {
-				a.Headers = make(map[string]string)
-			}
-			a.Headers[string(rest[:size])] = string(rest[size+1:])
-		}
+		a.setHeader(value)
 	}
+}
+
+func (a *Attributes) setDeadLetter(value []byte) {
+	failures, topic, err := cutUvarint(value[1:])
+	if err != nil {
+		return
+	}
+	a.DeadLetter = &DeadLetter{
+		Topic:    string(topic),
+		Reason:   Reason(value[0]),
+		Failures: int(min(failures, math.MaxInt32)),
+	}
+}
+
+func (a *Attributes) setHeader(value []byte) {
+	nameSize, rest, err := cutUvarint(value)
+	if err != nil || nameSize >= uint64(len(rest)) {
+		return
+	}
+	if a.Headers == nil {
+		a.Headers = make(map[string]string)
+	}
+	name := rest[:nameSize]
+	text := rest[nameSize+1:] // after the value type
+	a.Headers[string(name)] = string(text)
 }
 
 // SentMs returns [Attributes.SentMs]. Like the three methods below, it does not allocate.
@@ -253,6 +281,7 @@ func (f Fields) Redriven() bool {
 	return ok
 }
 
+// varint returns the value of a field that holds a varint, or 0 if it is missing or malformed.
 func (f Fields) varint(kind uint64) int64 {
 	value, _ := f.Get(kind)
 	n, _ := binary.Varint(value)

@@ -16,16 +16,20 @@ type Hash [16]byte
 // HashID returns the first 128 bits of the SHA-256 of a user and a message ID. Including the user
 // keeps one tenant from suppressing another's messages.
 func HashID(user, id string) Hash {
+	// The length keeps ("ab", "c") apart from ("a", "bc").
 	b := binary.AppendUvarint(make([]byte, 0, 256), uint64(len(user)))
-	sum := sha256.Sum256(append(append(b, user...), id...))
+	b = append(b, user...)
+	b = append(b, id...)
+	sum := sha256.Sum256(b)
 	return Hash(sum[:16])
 }
 
-// Within returns a hash that matches only that of an equal h within the same scope, which consists
-// of a name and some numbers.
+// Within derives a hash that is specific to a scope, which consists of a name and some numbers. Two
+// results are equal only if both the hashes and the scopes are.
 func (h Hash) Within(name []byte, numbers ...int64) Hash {
 	b := append(make([]byte, 0, 256), h[:]...)
-	b = append(binary.AppendUvarint(b, uint64(len(name))), name...)
+	b = binary.AppendUvarint(b, uint64(len(name)))
+	b = append(b, name...)
 	for _, n := range numbers {
 		b = binary.AppendVarint(b, n)
 	}
@@ -62,7 +66,8 @@ func parseDedup(value []byte) Dedup {
 		if size <= 0 {
 			return Dedup{}
 		}
-		numbers[i], value = n, value[size:]
+		numbers[i] = n
+		value = value[size:]
 	}
 	return Dedup{WindowMs: numbers[0], Records: numbers[1], Partition: numbers[2]}
 }
@@ -74,8 +79,8 @@ func (f Fields) Dedup() (d Dedup, ok bool) {
 	return d, d != Dedup{}
 }
 
-// Verdict returns how many offsets before this record its original is, or 0 if it is no duplicate.
-// ok is false if the record has no hash, or if an older build committed it.
+// Verdict returns how many offsets before this record its original is, or 0 if it is not a
+// duplicate. ok is false if the record has no hash, or if an older build committed it.
 func (f Fields) Verdict() (distance int64, ok bool) {
 	value, _ := f.Get(fieldVerdict)
 	n, size := binary.Uvarint(value)
@@ -91,7 +96,8 @@ func (f Fields) WithVerdict(distance int64) Fields {
 
 // WithDedup returns a copy of f with another hash and [Dedup], and without a verdict.
 func (f Fields) WithDedup(h Hash, d Dedup) Fields {
-	return d.append(AppendField(f.WithoutDedup(), fieldHash, h[:]))
+	dst := AppendField(f.WithoutDedup(), fieldHash, h[:])
+	return d.append(dst)
 }
 
 // WithoutDedup returns a copy of f without the three fields for deduplication.

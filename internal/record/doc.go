@@ -44,12 +44,4 @@
 // Fields are encoded as type, length and value, and readers skip unknown types. The first record of
 // a frame has a field that gives the origin of every record in the frame: its WAL and sequence
 // number.
-//
-// # Source layout
-//
-//   - wal.go: WAL frames, the prepared-segment trailer and the names file
-//   - produce.go: the payloads of WAL and spill log frames
-//   - frame.go, level.go, piece.go: partition log frames, their compression and their parts
-//   - envelope.go, origin.go: the records in a frame, their optional fields and origins
-//   - attributes.go, dedup.go: the fields of a message in a tracked topic
 package record

@@ -45,6 +45,7 @@ func FieldsSize(fields int) int {
 	return uvarintSize(fields) + fields
 }
 
+// uvarintSize returns the encoded size of n: seven bits to a byte, and at least one byte.
 func uvarintSize(n int) int { return (bits.Len64(uint64(n)|1) + 6) / 7 }
 
 // AppendRecord appends an envelope without fields to dst.
@@ -79,13 +80,15 @@ func ParseRecord(b []byte) (Record, error) {
 	if b[0] != recordPlain && b[0] != recordFields {
 		return Record{}, fmt.Errorf("record format %#02x: %w", b[0], ErrFormat)
 	}
+
 	size, n := binary.Uvarint(b[1:])
 	switch {
 	case n == 0:
 		return Record{}, fmt.Errorf("record truncated in its key length: %w", ErrShort)
-	case n < 0 || n > 1 && b[n] == 0:
+	case n < 0 || isPadded(b[1:], n):
 		return Record{}, fmt.Errorf("non-minimal key length: %w", ErrFormat)
 	}
+
 	rest := b[1+n:]
 	if len(rest) < 8 {
 		return Record{}, fmt.Errorf("record of %d bytes: %w", len(b), ErrShort)
@@ -93,6 +96,7 @@ func ParseRecord(b []byte) (Record, error) {
 	if size > uint64(len(rest)-8) {
 		return Record{}, fmt.Errorf("key of %d bytes in a record of %d: %w", size, len(b), ErrLength)
 	}
+
 	r := Record{Key: rest[:size:size], CommittedMs: int64(binary.BigEndian.Uint64(rest[size:]))}
 	rest = rest[size+8:]
 	if b[0] == recordFields {
@@ -167,10 +171,12 @@ func (f Fields) check() (err error) {
 
 // cut splits f after its first field.
 func (f Fields) cut() (kind uint64, value []byte, rest Fields, err error) {
-	if len(f) >= 2 && f[0]|f[1] < 0x80 && int(f[1]) <= len(f)-2 { // the usual case: one-byte varints
+	// Usually the type and the length take one byte each: neither has the continuation bit set.
+	if len(f) >= 2 && (f[0]|f[1]) < 0x80 && int(f[1]) <= len(f)-2 {
 		end := 2 + int(f[1])
 		return uint64(f[0]), f[2:end:end], f[end:], nil
 	}
+
 	kind, b, err := cutUvarint(f)
 	if err != nil {
 		return 0, nil, nil, err

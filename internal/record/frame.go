@@ -100,7 +100,8 @@ func HeaderFrameCRC(b []byte) uint32 { return UpdateFrameCRC(0, b[2:23]) }
 // ErrLength or ErrCount.
 func ParseFrameHeader(b []byte) (FrameHeader, error) {
 	if len(b) < FrameHeaderSize {
-		return FrameHeader{}, fmt.Errorf("frame header of %d bytes, have %d: %w", FrameHeaderSize, len(b), ErrShort)
+		return FrameHeader{}, fmt.Errorf("frame header of %d bytes, have %d: %w",
+			FrameHeaderSize, len(b), ErrShort)
 	}
 	if b[0] != frameMagic0 || b[1] != frameMagic1 {
 		return FrameHeader{}, fmt.Errorf("frame begins %#02x %#02x: %w", b[0], b[1], ErrMagic)
@@ -119,13 +120,18 @@ func ParseFrameHeader(b []byte) (FrameHeader, error) {
 	return h, h.check()
 }
 
+// check verifies that the header's fields are in range and agree with each other.
 func (h FrameHeader) check() error {
+	storedInRange := 1 <= h.Compressed && h.Compressed <= MaxFrame-FrameHeaderSize
+	bodyInRange := lengthSize <= h.Uncompressed && h.Uncompressed <= MaxFrame
 	switch {
-	case h.Compressed < 1 || int64(h.Compressed) > MaxFrame-FrameHeaderSize || h.Uncompressed < lengthSize || h.Uncompressed > MaxFrame:
+	case !storedInRange || !bodyInRange:
 		return fmt.Errorf("frame of %d bytes stored as %d: %w", h.Uncompressed, h.Compressed, ErrLength)
 	case h.Codec == CodecNone && h.Uncompressed != h.Compressed:
-		return fmt.Errorf("plain frame of %d bytes stored as %d: %w", h.Uncompressed, h.Compressed, ErrLength)
+		return fmt.Errorf("plain frame of %d bytes stored as %d: %w",
+			h.Uncompressed, h.Compressed, ErrLength)
 	case int64(h.Uncompressed) > int64(h.Compressed)*maxZstdRatio:
+		// Decompressing allocates Uncompressed bytes, so a small frame must not claim too many.
 		return fmt.Errorf("frame of %d bytes stored as %d: %w", h.Uncompressed, h.Compressed, ErrLength)
 	case h.Count < 1 || h.Count > h.Uncompressed/lengthSize:
 		return fmt.Errorf("frame of %d records in %d bytes: %w", h.Count, h.Uncompressed, ErrCount)
@@ -161,11 +167,14 @@ func parseFrame(b []byte, verify bool) (f Frame, n int, err error) {
 	if int64(len(b)) < h.Size() {
 		return Frame{}, 0, fmt.Errorf("frame of %d bytes, have %d: %w", h.Size(), len(b), ErrShort)
 	}
+
 	n = int(h.Size())
 	stored := b[FrameHeaderSize:n:n]
 	if crc := UpdateFrameCRC(HeaderFrameCRC(b), stored); verify && crc != h.CRC {
-		return Frame{}, n, fmt.Errorf("frame checksum is %08x, header has %08x: %w", crc, h.CRC, ErrChecksum)
+		return Frame{}, n, fmt.Errorf("frame checksum is %08x, header has %08x: %w",
+			crc, h.CRC, ErrChecksum)
 	}
+
 	f = Frame{FrameHeader: h, Body: stored}
 	if h.Codec == CodecZstd {
 		if f.Body, err = unzstd(stored, int(h.Uncompressed)); err != nil {
@@ -178,6 +187,8 @@ func parseFrame(b []byte, verify bool) (f Frame, n int, err error) {
 	return f, n, nil
 }
 
+// checkBody verifies that the body consists of exactly Count records. [Frame.Records] relies on
+// that, and checks no lengths itself.
 func (f Frame) checkBody() error {
 	rest := f.Body
 	for i := range f.Count {
@@ -262,7 +273,12 @@ type FrameWriter struct {
 
 // Reset starts a new frame, which Finish will append to dst.
 func (w *FrameWriter) Reset(dst []byte, base int64, codec Codec) {
-	w.start, w.base, w.count, w.codec = len(dst), base, 0, codec
+	w.start = len(dst)
+	w.base = base
+	w.count = 0
+	w.codec = codec
+
+	// Leave room for the header, which Finish fills in.
 	var header [FrameHeaderSize]byte
 	w.buf = append(dst, header[:]...)
 }
@@ -305,17 +321,20 @@ func (w *FrameWriter) Finish() ([]byte, error) {
 	if size > MaxFrame-FrameHeaderSize {
 		return w.buf[:w.start], fmt.Errorf("frame of %d bytes: %w", size, ErrLength)
 	}
+
 	h := FrameHeader{Count: w.count, Base: w.base, Uncompressed: int32(size), Compressed: int32(size)}
 	body := w.buf[w.start+FrameHeaderSize:]
 	if w.codec == CodecZstd {
 		if packed := w.compress(body); len(packed) < len(body) {
-			h.Codec, h.Compressed = CodecZstd, int32(len(packed))
-			body = body[:copy(body, packed)]
+			h.Codec = CodecZstd
+			h.Compressed = int32(len(packed))
+			body = append(body[:0], packed...) // in place, since packed is shorter
 		}
 	}
 	if err := h.check(); err != nil {
 		return w.buf[:w.start], err
 	}
+
 	b := w.buf[w.start:]
 	b[0], b[1], b[2] = frameMagic0, frameMagic1, byte(h.Codec)
 	binary.BigEndian.PutUint32(b[3:], uint32(h.Count))
@@ -323,7 +342,7 @@ func (w *FrameWriter) Finish() ([]byte, error) {
 	binary.BigEndian.PutUint32(b[15:], uint32(h.Uncompressed))
 	binary.BigEndian.PutUint32(b[19:], uint32(h.Compressed))
 	binary.BigEndian.PutUint32(b[23:], UpdateFrameCRC(HeaderFrameCRC(b), body))
-	return w.buf[: w.start+FrameHeaderSize+len(body) : cap(w.buf)], nil
+	return w.buf[:w.start+FrameHeaderSize+len(body)], nil
 }
 
 // AppendFrame appends an uncompressed frame of records, starting at offset base, to dst. It panics
@@ -343,7 +362,11 @@ func AppendFrame(dst []byte, base int64, records ...[]byte) []byte {
 
 // zstdDecoder is stateless and safe to share.
 var zstdDecoder = sync.OnceValue(func() *zstd.Decoder {
-	d, err := zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxMemory(MaxFrame), zstd.WithDecoderLowmem(true))
+	d, err := zstd.NewReader(nil,
+		zstd.WithDecodeAllCapLimit(true), // never write more than the size in the frame's header
+		zstd.WithDecoderMaxMemory(MaxFrame),
+		zstd.WithDecoderLowmem(true),
+	)
 	if err != nil {
 		panic("record: zstd: " + err.Error())
 	}

@@ -23,7 +23,14 @@ func (l Level) String() string {
 	if l > LevelBest {
 		return fmt.Sprintf("level %d", uint8(l))
 	}
-	return [...]string{LevelFastest: "fastest", LevelDefault: "default", LevelBetter: "better", LevelBest: "best"}[l]
+	return levelNames[l]
+}
+
+var levelNames = [...]string{
+	LevelFastest: "fastest",
+	LevelDefault: "default",
+	LevelBetter:  "better",
+	LevelBest:    "best",
 }
 
 // encoders are created on first use. They are stateless and safe to share.
@@ -36,7 +43,11 @@ var encoders = [...]func() *zstd.Encoder{
 
 func newEncoder(level zstd.EncoderLevel) func() *zstd.Encoder {
 	return sync.OnceValue(func() *zstd.Encoder {
-		e, err := zstd.NewWriter(nil, zstd.WithEncoderCRC(false), zstd.WithEncoderLevel(level), zstd.WithLowerEncoderMem(true))
+		e, err := zstd.NewWriter(nil,
+			zstd.WithEncoderCRC(false), // the frame's checksum covers the stored bytes
+			zstd.WithEncoderLevel(level),
+			zstd.WithLowerEncoderMem(true),
+		)
 		if err != nil {
 			panic("record: zstd: " + err.Error()) // the options are constants
 		}

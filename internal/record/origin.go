@@ -90,17 +90,24 @@ func highest(origins []Origin, source uint32) (next uint64) {
 	return next
 }
 
+// appendRun encodes origins that share a WAL name.
 func appendRun(dst []byte, run []Origin) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(run)))
 	dst = binary.BigEndian.AppendUint64(dst, run[0].Log)
 	if run[0].IsZero() {
 		return dst
 	}
-	lowest, top, dense := run[0].Seq, run[0].Seq, true
+
+	lowest, top := run[0].Seq, run[0].Seq
+	dense := true
 	for i, o := range run {
-		lowest, top = min(lowest, o.Seq), max(top, o.Seq)
-		dense = dense && o.Seq == run[0].Seq+uint64(i)
+		lowest = min(lowest, o.Seq)
+		top = max(top, o.Seq)
+		if o.Seq != run[0].Seq+uint64(i) {
+			dense = false
+		}
 	}
+
 	dst = binary.AppendUvarint(dst, lowest)
 	width := widthOf(top-lowest, dense)
 	dst = append(dst, byte(width))
@@ -112,6 +119,8 @@ func appendRun(dst []byte, run []Origin) []byte {
 	return dst
 }
 
+// widthOf returns the bytes needed for each record of a run whose sequence numbers differ by at
+// most span. Dense numbers follow from their position, and need none.
 func widthOf(span uint64, dense bool) int {
 	switch {
 	case dense:
@@ -132,12 +141,13 @@ type Origins struct {
 	Ceilings []Ceiling // for every source, as of this frame
 }
 
+// originRun is a decoded run: consecutive records that share a WAL name.
 type originRun struct {
 	records int
-	log     uint64
-	lowest  uint64
-	width   int
-	above   []byte // width bytes per record; aliases the input
+	log     uint64 // the name, or 0 if the records have no origin
+	lowest  uint64 // sequence number
+	width   int    // see widthOf
+	above   []byte // each record's distance from lowest, in width bytes; aliases the input
 }
 
 // ParseOrigins decodes the origins of a frame with the given number of records. It returns
@@ -150,6 +160,7 @@ func ParseOrigins(b []byte, records int) (o Origins, err error) {
 	if n > uint64(records) {
 		return Origins{}, fmt.Errorf("origins in %d runs of %d records: %w", n, records, ErrCount)
 	}
+
 	o.runs = make([]originRun, n)
 	left := records
 	for i := range o.runs {
@@ -159,8 +170,10 @@ func ParseOrigins(b []byte, records int) (o Origins, err error) {
 		left -= o.runs[i].records
 	}
 	if left != 0 {
-		return Origins{}, fmt.Errorf("origins of %d records, the frame has %d: %w", records-left, records, ErrCount)
+		return Origins{}, fmt.Errorf("origins of %d records, the frame has %d: %w",
+			records-left, records, ErrCount)
 	}
+
 	for len(b) > 0 {
 		var c Ceiling
 		if len(b) < 4 {
@@ -183,9 +196,16 @@ func OriginAt(b []byte, i int) Origin {
 		return Origin{}
 	}
 	n, b, err := cutUvarint(b)
-	for ; n > 0 && err == nil; n-- {
+	if err != nil {
+		return Origin{}
+	}
+	for range n {
 		var r originRun
-		if r, b, err = parseRun(b, math.MaxInt32); err == nil && i < r.records {
+		r, b, err = parseRun(b, math.MaxInt32)
+		if err != nil {
+			break
+		}
+		if i < r.records {
 			return r.at(i)
 		}
 		i -= r.records
@@ -193,6 +213,7 @@ func OriginAt(b []byte, i int) Origin {
 	return Origin{}
 }
 
+// parseRun decodes the run at the start of b, which may have at most limit records.
 func parseRun(b []byte, limit int) (r originRun, rest []byte, err error) {
 	n, b, err := cutUvarint(b)
 	if err != nil {
@@ -204,17 +225,21 @@ func parseRun(b []byte, limit int) (r originRun, rest []byte, err error) {
 	if len(b) < 8 {
 		return r, nil, fmt.Errorf("origins end inside a run: %w", ErrShort)
 	}
-	r.records, r.log, b = int(n), binary.BigEndian.Uint64(b), b[8:]
+	r.records = int(n)
+	r.log = binary.BigEndian.Uint64(b)
+	b = b[8:]
 	if r.log == 0 {
 		return r, b, nil
 	}
+
 	if r.lowest, b, err = cutUvarint(b); err != nil {
 		return r, nil, err
 	}
 	if len(b) == 0 {
 		return r, nil, fmt.Errorf("origins end inside a run: %w", ErrShort)
 	}
-	r.width, b = int(b[0]), b[1:]
+	r.width = int(b[0])
+	b = b[1:]
 	if !slices.Contains([]int{0, 1, 2, 4, 8}, r.width) {
 		return r, nil, fmt.Errorf("origins of %d bytes each: %w", r.width, ErrFormat)
 	}
@@ -232,12 +257,17 @@ func cutUvarint(b []byte) (v uint64, rest []byte, err error) {
 	switch {
 	case n == 0:
 		return 0, nil, fmt.Errorf("truncated uvarint: %w", ErrShort)
-	case n < 0 || n > 1 && b[n-1] == 0:
+	case n < 0 || isPadded(b, n):
 		return 0, nil, fmt.Errorf("non-minimal uvarint: %w", ErrFormat)
 	}
 	return v, b[n:], nil
 }
 
+// isPadded reports whether the n-byte uvarint at the start of b is longer than it needs to be.
+// Rejecting those gives each value exactly one encoding.
+func isPadded(b []byte, n int) bool { return n > 1 && b[n-1] == 0 }
+
+// at returns the origin of the run's record i.
 func (r originRun) at(i int) Origin {
 	if r.log == 0 {
 		return Origin{}
@@ -266,11 +296,11 @@ func (o Origins) At(i int) Origin {
 // addCeilings adds the ceilings implied by the frame's own records.
 func (o *Origins) addCeilings() {
 	for _, r := range o.runs {
+		if r.log == 0 {
+			continue
+		}
 		next := uint64(0)
 		for i := range r.records {
-			if r.log == 0 {
-				break
-			}
 			next = max(next, r.at(i).Seq+1)
 		}
 		o.Ceilings = RaiseCeiling(o.Ceilings, uint32(r.log>>32), next)

@@ -26,25 +26,34 @@ func (f Frame) Pieces(stored []byte, size int) []Piece {
 			p.Count, p.Uncompressed = takeRecords(body, size)
 			p.Stored = p.Uncompressed
 		} else {
-			var content int
-			p.Stored, content = measureZstd(stored)
-			p.Count, p.Uncompressed = takeRecords(body, content)
-			if content == 0 || p.Uncompressed != content {
-				// No size is declared, or a record straddles the cut, so the rest stays together.
-				p.Count, p.Uncompressed = takeRecords(body, len(body))
-				p.Stored = len(stored)
-			}
+			p = compressedPiece(body, stored)
 		}
 		pieces = append(pieces, p)
-		body, stored = body[p.Uncompressed:], stored[p.Stored:]
+		body = body[p.Uncompressed:]
+		stored = stored[p.Stored:]
 	}
 	return pieces
+}
+
+// compressedPiece returns the piece that the first zstd frame in stored makes up. body is the
+// decompressed form of stored.
+func compressedPiece(body, stored []byte) (p Piece) {
+	var content int
+	p.Stored, content = measureZstd(stored)
+	p.Count, p.Uncompressed = takeRecords(body, content)
+	if content == 0 || p.Uncompressed != content {
+		// No size is declared, or a record straddles the cut, so the rest stays together.
+		p.Count, p.Uncompressed = takeRecords(body, len(body))
+		p.Stored = len(stored)
+	}
+	return p
 }
 
 // ParsePiece decodes the stored bytes of a piece, whose first record is at offset base, as a frame.
 // The caller must have verified the bytes. It returns ErrCodec or ErrCount if they do not match p.
 func ParsePiece(stored []byte, p Piece, base int64, codec Codec) (f Frame, err error) {
-	f.Codec, f.Base, f.Count, f.Body = codec, base, int32(p.Count), stored
+	f.FrameHeader = FrameHeader{Codec: codec, Base: base, Count: int32(p.Count)}
+	f.Body = stored
 	if codec == CodecZstd {
 		if f.Body, err = unzstd(stored, p.Uncompressed); err != nil {
 			return Frame{}, err
@@ -69,22 +78,31 @@ func takeRecords(body []byte, size int) (count, bytes int) {
 // measureZstd returns the length of the first zstd frame in b (RFC 8878, section 3.1.1) and the
 // size of its content. The size is 0 if the frame is malformed or does not declare one.
 func measureZstd(b []byte) (length, content int) {
-	const blockHeaderSize, blockRLE, checksumSize = 3, 1, 4
+	const (
+		blockHeaderSize = 3
+		blockRLE        = 1 // the type of a block that repeats one byte
+		checksumSize    = 4
+	)
 	var h zstd.Header
-	if h.Decode(b) != nil || !h.HasFCS || h.FrameContentSize > MaxFrame {
+	err := h.Decode(b)
+	if err != nil || !h.HasFCS || h.FrameContentSize > MaxFrame {
 		return 0, 0
 	}
+
 	length = h.HeaderSize
 	for last := false; !last; {
 		if len(b)-length < blockHeaderSize {
 			return 0, 0
 		}
+		// A block header is 24 bits, little-endian: a last-block flag, two bits of type and the
+		// size.
 		header := int(b[length]) | int(b[length+1])<<8 | int(b[length+2])<<16
-		kind, size := (header>>1)&3, header>>3
-		if kind == blockRLE {
-			size = 1
-		}
 		last = header&1 != 0
+		kind := (header >> 1) & 3
+		size := header >> 3
+		if kind == blockRLE {
+			size = 1 // only the repeated byte is stored
+		}
 		length += blockHeaderSize + size
 	}
 	if h.HasCheckSum {

@@ -34,6 +34,9 @@ const (
 	produceFormat4 = 4
 
 	flagProvisional = 1
+
+	// stringHead is the size of a string's length prefix.
+	stringHead = 4
 )
 
 // Errors returned by ParseProduce.
@@ -60,6 +63,7 @@ type Produce struct {
 	Provisional bool
 }
 
+// format returns the oldest format that can hold p.
 func (p *Produce) format() byte {
 	switch {
 	case len(p.Fields) > 0:
@@ -74,12 +78,14 @@ func (p *Produce) format() byte {
 
 // ProduceSize returns the number of bytes that AppendProduce appends for p.
 func ProduceSize(p Produce) int {
-	n := 1 + 4 + len(p.Topic) + 4 + len(p.Key) + 4 + 8 + 4 + len(p.Payload)
-	if p.format() != produceFormat1 {
-		n += 4 + len(p.Incarnation)
+	const fixed = 1 + 4 + 8 // format, partition and creation time
+	n := fixed + stringHead + len(p.Topic) + stringHead + len(p.Key) + stringHead + len(p.Payload)
+	format := p.format()
+	if format != produceFormat1 {
+		n += stringHead + len(p.Incarnation)
 	}
-	if p.format() == produceFormat4 {
-		n += 1 + 4 + len(p.Fields)
+	if format == produceFormat4 {
+		n += 1 + stringHead + len(p.Fields) // flags and fields
 	}
 	return n
 }
@@ -136,8 +142,10 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 		if b[0]&^flagProvisional != 0 {
 			return p, errProduceFormat
 		}
-		p.Provisional, b = b[0] == flagProvisional, b[1:]
+		p.Provisional = b[0] == flagProvisional
+		b = b[1:]
 	}
+
 	topic, b, ok := cutString(b)
 	var incarnation []byte
 	if ok && format != produceFormat1 {
@@ -151,17 +159,20 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 	}
 	partition := binary.BigEndian.Uint32(b)
 	p.CreatedMs = int64(binary.BigEndian.Uint64(b[4:]))
-	if p.Payload, b, ok = cutString(b[12:]); !ok {
+	p.Payload, b, ok = cutString(b[12:])
+	if !ok {
 		return Produce{}, errProduceShort
 	}
 	if format == produceFormat4 {
-		if p.Fields, b, ok = cutString(b); !ok {
+		p.Fields, b, ok = cutString(b)
+		if !ok {
 			return Produce{}, errProduceShort
 		}
 		if len(p.Fields) == 0 || p.Fields.CheckMessage() != nil {
 			return Produce{}, errProduceFormat
 		}
 	}
+
 	if partition > math.MaxInt32 {
 		return Produce{}, errProducePartition
 	}
@@ -169,7 +180,8 @@ func ParseProduceLike(b []byte, like Produce) (p Produce, err error) {
 		return Produce{}, errProduceTrailing
 	}
 	p.Partition = int32(partition)
-	p.Topic, p.Incarnation = sameString(topic, like.Topic), base.Incarnation(sameString(incarnation, string(like.Incarnation)))
+	p.Topic = sameString(topic, like.Topic)
+	p.Incarnation = base.Incarnation(sameString(incarnation, string(like.Incarnation)))
 	return p, nil
 }
 
@@ -193,15 +205,15 @@ func appendString[S ~string | []byte](dst []byte, s S) []byte {
 // cutString decodes the string at the start of b and returns the rest. ok is false if it is
 // truncated.
 func cutString(b []byte) (s, rest []byte, ok bool) {
-	if len(b) < 4 {
+	if len(b) < stringHead {
 		return nil, nil, false
 	}
 	n := binary.BigEndian.Uint32(b)
-	if uint64(n) > uint64(len(b)-4) {
+	if uint64(n) > uint64(len(b)-stringHead) {
 		return nil, nil, false
 	}
-	end := 4 + int(n)
-	return b[4:end:end], b[end:], true
+	end := stringHead + int(n)
+	return b[stringHead:end:end], b[end:], true
 }
 
 // A spill log uses the WAL format to hold messages whose partition is unavailable. Each frame's

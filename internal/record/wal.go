@@ -119,8 +119,11 @@ const (
 	WALTrailerSize  = 16
 )
 
-var errWALTrailer = fmt.Errorf("wal trailer: %w", ErrMagic)
-var errWALTrailerLimit = fmt.Errorf("wal trailer: %w", ErrLength)
+// Errors returned by ParseWALTrailer.
+var (
+	errWALTrailer      = fmt.Errorf("wal trailer: %w", ErrMagic)
+	errWALTrailerLimit = fmt.Errorf("wal trailer: %w", ErrLength)
+)
 
 // AppendWALTrailer appends the trailer that belongs at offset limit to dst.
 func AppendWALTrailer(dst []byte, limit int64) []byte {
@@ -150,6 +153,7 @@ func ParseWALTrailer(b []byte, fileSize int64) (limit int64, err error) {
 const (
 	walNamesMagic = "NWNAME01"
 	walNamesHead  = len(walNamesMagic) + 4
+	walNameSize   = 16
 )
 
 // WALName is one of a WAL's names, and the first record that it applies to.
@@ -179,18 +183,21 @@ func ParseWALNames(b []byte) ([]WALName, error) {
 	case string(b[:len(walNamesMagic)]) != walNamesMagic:
 		return nil, fmt.Errorf("WAL names file: %w", ErrMagic)
 	}
+
 	count := uint64(binary.BigEndian.Uint32(b[len(walNamesMagic):]))
-	if uint64(len(b)) != uint64(walNamesHead)+16*count+4 {
+	if uint64(len(b)) != uint64(walNamesHead)+walNameSize*count+4 {
 		return nil, fmt.Errorf("WAL names file has %d names in %d bytes: %w", count, len(b), ErrLength)
 	}
 	body := b[:len(b)-4]
 	if crc := crc32.Checksum(body, castagnoli); crc != binary.BigEndian.Uint32(b[len(body):]) {
 		return nil, fmt.Errorf("WAL names file: %w", ErrChecksum)
 	}
+
 	names := make([]WALName, 0, count)
-	for body = body[walNamesHead:]; len(body) > 0; body = body[16:] {
+	for body = body[walNamesHead:]; len(body) > 0; body = body[walNameSize:] {
 		n := WALName{First: binary.BigEndian.Uint64(body), Name: binary.BigEndian.Uint64(body[8:])}
-		if last := len(names) - 1; n.Name == 0 || last >= 0 && names[last].First >= n.First {
+		ascending := len(names) == 0 || names[len(names)-1].First < n.First
+		if n.Name == 0 || !ascending {
 			return nil, fmt.Errorf("WAL name %#x starting at record %d: %w", n.Name, n.First, ErrFormat)
 		}
 		names = append(names, n)
