@@ -38,6 +38,8 @@ func (b *backoff) note(now env.Instant, err error) (report bool) {
 		b.until = now.Add(retry.After)
 	}
 	report = !b.reported && now.Sub(b.since) >= reportAfter
-	b.reported = b.reported || report
+	if report {
+		b.reported = true
+	}
 	return report
 }

@@ -38,16 +38,6 @@
 //	    offset. A child therefore drops only what its parent drops, whatever its own settings, and
 //	    only if it has that original.
 //
-// # Files
-//
-//	fanout.go   options; which feeds run on this node
-//	feed.go     one parent partition: its workers and its cursor file
-//	worker.go   one cursor: read, send, advance
-//	delay.go    when a record is due
-//	sink.go     the interface to a child
-//	local.go    the sink for a topic of this cluster
-//	inbox.go    the receiving end of that sink
-//	turns.go    limits the workers that copy concurrently
-//	links.go    attach, detach, pause
-//	status.go   queries to all nodes: log ends, lag
+// Start with sink.go, the contract with a child, and worker.go, which moves one cursor. feed.go
+// runs a partition's workers, and links.go attaches and detaches children.
 package fanout

@@ -66,7 +66,8 @@ type Fanout struct {
 
 // Start begins feeding the children of the partitions that this node owns.
 func Start(o Options) *Fanout {
-	o.BatchRecords, o.BatchBytes = cmp.Or(o.BatchRecords, 4096), cmp.Or(o.BatchBytes, 4<<20)
+	o.BatchRecords = cmp.Or(o.BatchRecords, 4096)
+	o.BatchBytes = cmp.Or(o.BatchBytes, 4<<20)
 	o.Linger = max(cmp.Or(o.Linger, 25*time.Millisecond), 0)
 	if o.Event == nil {
 		o.Event = func(Event) {}
@@ -78,7 +79,9 @@ func Start(o Options) *Fanout {
 		opts: o, env: o.Env, engine: o.Engine.Internals(), store: o.Engine.Metastore(),
 		turns: newTurns(o.Env), loop: o.Env.NewLoop(), sealed: map[metastore.PartitionEpoch]bool{},
 	}
-	f.inbox.fanout, f.last, f.crashed = f, f.store.State(), f.engine.Unclean()
+	f.inbox.fanout = f
+	f.last = f.store.State()
+	f.crashed = f.engine.Unclean()
 	f.feeds.Store(new(map[base.Key]*feed))
 	if o.Calls != nil {
 		f.inbox.serve(o.Calls)
@@ -114,16 +117,19 @@ func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cur
 	return d.fileLocked(), len(d.workers) > 0
 }
 
+// isSealed reports whether a move has taken a feed's cursors.
 func (f *Fanout) isSealed(d *feed) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.sealed[metastore.PartitionEpoch{
-		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition, Epoch: d.assignment.Epoch,
+		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition,
+		Epoch: d.assignment.Epoch,
 	}]
 }
 
 func (f *Fanout) feedOf(k base.Key) *feed { return (*f.feeds.Load())[k] }
 
+// logAdvanced runs on the engine's commit path, so it only wakes the partition's feed.
 func (f *Fanout) logAdvanced(k base.Key) {
 	if d := f.feedOf(k); d != nil {
 		d.loop.Wake()
@@ -153,18 +159,21 @@ func (f *Fanout) follow() env.Instant {
 		for _, at := range f.partitionsHere(state, name) {
 			if feeds[keyOf(at)] == nil {
 				d := startFeed(f, at, assignmentOf(state, keyOf(at)))
-				f.running, feeds[keyOf(at)] = append(f.running, d), d
+				f.running = append(f.running, d)
+				feeds[keyOf(at)] = d
 			}
 		}
 	}
 	f.feeds.Store(&feeds)
-	f.last, f.crashed = state, false
+	f.last = state
+	f.crashed = false
 	for _, d := range f.running {
 		d.loop.Wake() // its links may have changed, and a new feed may have missed commits
 	}
 	return env.Forever
 }
 
+// stopFeeds stops the selected feeds concurrently, because each may have to drain and save.
 func (f *Fanout) stopFeeds(ended func(*feed) bool) {
 	stops := f.env.NewGroup()
 	f.running = slices.DeleteFunc(f.running, func(d *feed) bool {
@@ -189,6 +198,7 @@ func (f *Fanout) partitionsHere(state *metastore.State, name string) (all []engi
 	return all
 }
 
+// isHere reports whether this node has a partition's directory. A single node has them all.
 func (f *Fanout) isHere(a metastore.Assignment) bool {
 	return f.opts.Calls == nil || a.HeldBy(f.opts.Volume)
 }

@@ -53,8 +53,11 @@ type feed struct {
 }
 
 func startFeed(f *Fanout, at engine.Address, a metastore.Assignment) *feed {
-	d := &feed{fanout: f, at: at, assignment: a, loop: f.env.NewLoop(), saving: f.env.NewMutex()}
-	d.before, d.afterCrash = f.last, f.crashed
+	d := &feed{
+		fanout: f, at: at, assignment: a,
+		before: f.last, afterCrash: f.crashed,
+		loop: f.env.NewLoop(), saving: f.env.NewMutex(),
+	}
 	d.loop.Start("fan-out feed", d.round)
 	return d
 }
@@ -65,6 +68,9 @@ func (d *feed) current(state *metastore.State) bool {
 	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Epoch == d.assignment.Epoch
 }
 
+// round is the body of the feed's loop. It runs after each commit to the parent, each metastore
+// change and each cursor's first unsaved move. It wakes the workers even while it is backing off,
+// because they do not depend on the cursor file.
 func (d *feed) round() env.Instant {
 	now := d.fanout.env.Now()
 	var err error
@@ -117,14 +123,18 @@ func (d *feed) follow() error {
 			continue
 		}
 		w := newWorker(d, link, d.firstCursor(state, link, log))
-		workers, added = append(workers, w), append(added, w)
+		workers = append(workers, w)
+		added = append(added, w)
 	}
 	ended := slices.DeleteFunc(slices.Clone(d.workers), func(w *worker) bool {
 		return slices.Contains(workers, w)
 	})
 	d.mu.Lock()
-	d.workers, d.version, d.followed = workers, state.Sequence(), state
-	d.unsaved = d.unsaved || len(added)+len(ended) > 0
+	d.workers = workers
+	d.followed, d.version = state, state.Sequence()
+	if len(added) > 0 || len(ended) > 0 {
+		d.unsaved = true
+	}
 	d.mu.Unlock()
 	for _, w := range added {
 		w.loop.Start("fan-out worker", w.round)
@@ -133,10 +143,11 @@ func (d *feed) follow() error {
 	return nil
 }
 
-// load reads the cursor file.
+// load reads the cursor file into d.found. A damaged or foreign file is reported and counts as
+// empty, so its links restart at their attach points.
 func (d *feed) load() error {
-	if !d.fanout.followed(d.fanout.store.Version(), d.fanout.env.Now().Add(maxBackoff)) {
-		return errBehind // the directory may still be that of an earlier epoch
+	if !d.fanout.awaitApplied(d.fanout.store.Version(), d.fanout.env.Now().Add(maxBackoff)) {
+		return errBehind // the directory may still belong to an earlier epoch
 	}
 	// Opening the log clamps the file. Until it opens, the operator may replace the directory.
 	if _, err := d.fanout.engine.PartitionStatus(d.at); err != nil {
@@ -174,40 +185,60 @@ func (d *feed) read(dir vfs.Dir) (topicdir.Cursors, error) {
 
 // firstCursor returns a link's saved cursor, or else its attach point. A log that has lost its tail
 // reuses offsets, so the cursor is then rewound: duplicates are better than a gap.
-func (d *feed) firstCursor(s *metastore.State, l metastore.Link, log engine.PartitionView) topicdir.Cursor {
+func (d *feed) firstCursor(
+	s *metastore.State, l metastore.Link, log engine.PartitionView,
+) topicdir.Cursor {
 	c := topicdir.InitialCursor(l, d.at.Partition)
 	lineage, saved := l.Start(d.at.Partition).Lineage, false
 	for _, found := range d.found.Cursors {
 		if found.Epoch == l.Epoch {
-			c, lineage, saved = found, d.found.Lineage, true
+			c, lineage = found, d.found.Lineage
+			saved = true
 		}
 	}
+
+	// Below this offset, the log still has the records that the cursor was counting.
 	agreed := s.Common(metastore.PartitionEpoch{
 		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition, Epoch: lineage,
 	})
 	// The metastore does not know where a restored log ends, but its own cursor file matches it.
-	if restored := saved && agreed == 0 && !d.assignment.Copied; !restored {
+	restored := saved && agreed == 0 && !d.assignment.Copied
+	if !restored {
 		c.Next = min(c.Next, max(agreed, log.Oldest))
 	}
 	if c.Next > log.HighWatermark {
 		c.Next = log.Oldest
 	}
+
 	name := Cursor{d.at, l.Child, l.Epoch}
 	// An older metastore may lack partitions of the child, and copies for them would fail forever.
 	if now := layoutOf(s, name); max(c.Layout.Partitions, c.Grown.Partitions) > now.Partitions {
-		c.Layout, c.Grown, c.GrownFrom = now, metastore.Layout{}, 0
+		c.Layout = now
+		c.Grown, c.GrownFrom = metastore.Layout{}, 0
 	}
-	switch {
-	case c.Next == log.HighWatermark:
-	case lineage != d.assignment.Lineage:
-		d.fanout.opts.Event(Replaying{name, c.Next, "the partition was restored or promoted"})
-	case !d.ranBefore(l):
-	case !saved: // even a local child, if it has grown, was purged, or its copies have expired
-		d.fanout.opts.Event(Replaying{name, c.Next, "its cursor is missing"})
-	case d.afterCrash && l.Remote != nil:
-		d.fanout.opts.Event(Replaying{name, c.Next, "the node did not stop gracefully"})
+
+	if c.Next != log.HighWatermark {
+		if reason := d.replayReason(l, lineage, saved); reason != "" {
+			d.fanout.opts.Event(Replaying{name, c.Next, reason})
+		}
 	}
 	return c
+}
+
+// replayReason returns why a child may receive duplicates from a link's first cursor, or "".
+// lineage is the cursor's, and saved says whether it came from the file.
+func (d *feed) replayReason(l metastore.Link, lineage uint64, saved bool) string {
+	switch {
+	case lineage != d.assignment.Lineage:
+		return "the partition was restored or promoted"
+	case !d.ranBefore(l):
+		return ""
+	case !saved: // even a local child, if it has grown, was purged, or its copies have expired
+		return "its cursor is missing"
+	case d.afterCrash && l.Remote != nil: // a local child deduplicates (F3)
+		return "the node did not stop gracefully"
+	}
+	return ""
 }
 
 // ranBefore reports whether an earlier feed, on any node, served a link for this partition.
@@ -223,6 +254,7 @@ func (d *feed) isUnsaved() bool {
 	return d.unsaved
 }
 
+// fileLocked returns the current cursors in the form of their file. d.mu must be held.
 func (d *feed) fileLocked() topicdir.Cursors {
 	file := topicdir.Cursors{
 		Incarnation: d.at.Incarnation, Partition: d.at.Partition, Lineage: d.assignment.Lineage,
@@ -240,7 +272,7 @@ func (d *feed) save() error {
 	defer d.saving.Unlock()
 	d.mu.Lock()
 	file := d.fileLocked()
-	d.unsaved = false
+	d.unsaved = false // before the write, so that a cursor that moves during it is saved later
 	d.mu.Unlock()
 	err := d.fanout.engine.InDirectory(d.at, file.Write)
 	if err != nil {
@@ -284,7 +316,8 @@ func (d *feed) drain() {
 	e := d.fanout.env
 	for until := e.Now().Add(drainTimeout); ; e.Sleep(drainPoll) {
 		d.mu.Lock()
-		busy := slices.DeleteFunc(slices.Clone(d.workers), func(w *worker) bool { return !w.sending })
+		idle := func(w *worker) bool { return !w.sending }
+		busy := slices.DeleteFunc(slices.Clone(d.workers), idle)
 		d.mu.Unlock()
 		if len(busy) == 0 {
 			return
@@ -297,6 +330,7 @@ func (d *feed) drain() {
 	}
 }
 
+// stopWorkers closes all sinks first, because a worker's loop cannot stop while it is in Send.
 func stopWorkers(workers []*worker) {
 	for _, w := range workers {
 		w.sink.Close()

@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/internal/routing"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -30,93 +31,125 @@ func (in *inbox) serve(calls *rpc.Endpoint) {
 		if err := r.Decode(&m); err != nil {
 			return nil, err
 		}
-		had, err := in.store(&m)
-		return &had, err
+		duplicates, err := in.store(&m)
+		return &duplicates, err
 	})
 	calls.Handle(wire.OpCountCopies, rpc.Commits, func(r *rpc.Request) (wire.Message, error) {
 		var m wire.CountCopies
 		if err := r.Decode(&m); err != nil {
 			return nil, err
 		}
-		had, err := in.count(&m)
-		return &had, err
+		copies, err := in.count(&m)
+		return &copies, err
 	})
 }
 
-// store commits the records that the partition lacks. On success, all of them are durable.
-func (in *inbox) store(m *wire.Copy) (had wire.Copied, err error) {
-	defer in.leave(in.enter())
+// store commits the records that the partition lacks, and counts the others as duplicates. On
+// success, all of them are durable.
+func (in *inbox) store(m *wire.Copy) (wire.Copied, error) {
+	// Register before checking the link. A detach then either is seen here or waits for this commit
+	// (F7).
+	done := in.beginCommit()
+	defer in.endCommit(done)
+
 	at, err := in.addressOf(m.To)
 	if err != nil {
-		return had, err
+		return wire.Copied{}, err
 	}
 	receipt, err := in.fanout.engine.CommitHere(routing.Commit{At: at, Records: m.Records})
-	if err == nil && len(receipt.Had) > 0 {
-		err = in.storeCollisions(at, m.Records, receipt.Had)
+	duplicates := receipt.Had
+	if err == nil && len(duplicates) > 0 {
+		err = in.storeCollisions(at, m.Records, duplicates)
 	}
-	return wire.Copied{Count: int64(len(receipt.Had))}, err
+	return wire.Copied{Count: int64(len(duplicates))}, err
 }
 
 // storeCollisions stores the records that the partition mistook for duplicates. A parent that has
 // lost its tail reuses offsets, and after a quick repair or a clock step the timestamp in the
 // origin can repeat too. Such a record gets an origin derived from its content, so a retry still
 // stores it only once.
-func (in *inbox) storeCollisions(at engine.Address, sent []segment.Record, had []segment.Stored) error {
+func (in *inbox) storeCollisions(
+	at engine.Address, sent []segment.Record, duplicates []segment.Stored,
+) error {
 	log, err := in.fanout.engine.LogAt(at)
 	if err != nil {
 		return err
 	}
-	var fresh []segment.Record
+
+	var collisions []segment.Record
 	for _, r := range sent {
-		offset, found := segment.FindStored(had, r.Origin)
+		offset, found := segment.FindStored(duplicates, r.Origin)
 		if !found {
 			continue
 		}
 		stored, err := log.View(offset)
-		if _, damaged := errors.AsType[*segment.CorruptError](err); err != nil && !damaged {
+		_, damaged := errors.AsType[*segment.CorruptError](err)
+		if err != nil && !damaged {
 			return err
 		}
-		if err != nil || !sameContent(&stored, &r) {
-			r.Origin.Log ^= uint64(crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, stableFields(&r))) | 1<<31)
-			fresh = append(fresh, r)
+		// A damaged record cannot be compared, and a duplicate is better than a loss.
+		if damaged || !sameContent(&stored, &r) {
+			r.Origin = contentOrigin(&r)
+			collisions = append(collisions, r)
 		}
 	}
-	if len(fresh) > 0 {
-		_, err = in.fanout.engine.CommitHere(routing.Commit{At: at, Records: fresh})
+
+	if len(collisions) > 0 {
+		_, err = in.fanout.engine.CommitHere(routing.Commit{At: at, Records: collisions})
 	}
 	return err
+}
+
+// contentOrigin returns a second origin for a record whose own is taken. It mixes a checksum of the
+// content into the low half of Origin.Log, which holds the commit time (see localSink.origin). Bit
+// 31 of the checksum is forced on, so that the result always differs from the first origin, even if
+// the checksum is 0.
+func contentOrigin(r *segment.Record) record.Origin {
+	sum := crc32.ChecksumIEEE(slices.Concat(r.Key, r.Payload, stableFields(r)))
+	origin := r.Origin
+	origin.Log ^= uint64(sum | 1<<31)
+	return origin
 }
 
 // sameContent ignores the fields if one record has none, because the child may have become tracked
 // between two attempts at the same record.
 func sameContent(a, b *segment.Record) bool {
-	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Payload, b.Payload) &&
-		(len(a.Fields) == 0 || len(b.Fields) == 0 || bytes.Equal(stableFields(a), stableFields(b)))
+	if !bytes.Equal(a.Key, b.Key) || !bytes.Equal(a.Payload, b.Payload) {
+		return false
+	}
+	if len(a.Fields) == 0 || len(b.Fields) == 0 {
+		return true
+	}
+	return bytes.Equal(stableFields(a), stableFields(b))
 }
 
-// stableFields returns the fields that are equal in all attempts at a record. Those for
-// deduplication may differ, and a later attempt has less of its delay left.
+// stableFields returns the fields that are equal in all attempts at a record. It omits the
+// deduplication fields, which may differ, and the delay, which shrinks with each attempt.
 func stableFields(r *segment.Record) []byte { return r.Fields.WithoutDedup().WithDelay(0) }
 
-func (in *inbox) count(m *wire.CountCopies) (had wire.Copied, err error) {
+// count returns how many copies of a range of the parent the partition has. See [Sink.Holds].
+func (in *inbox) count(m *wire.CountCopies) (wire.Copied, error) {
 	at, err := in.addressOf(m.In)
 	if err != nil {
-		return had, err
+		return wire.Copied{}, err
 	}
 	log, err := in.fanout.engine.LogAt(at)
 	if err != nil {
-		return had, err
+		return wire.Copied{}, err
 	}
+
+	var copies wire.Copied
 	stored, err := log.Stored(m.From)
 	for _, s := range stored {
 		if offsetOf(s.Origin) < m.Below {
-			had.Count++
+			copies.Count++
 		}
 	}
-	return had, err
+	return copies, err
 }
 
-// addressOf rejects links that this node does not know, or does not know yet.
+// addressOf returns the address of a child partition. It rejects a link that has ended, or that
+// this node does not know yet (F7).
 func (in *inbox) addressOf(to wire.ChildPartition) (engine.Address, error) {
 	state := in.fanout.store.State()
 	if link, ok := state.Link(state.Parent(to.Child), to.Child); !ok || link.Epoch != to.Epoch {
@@ -126,7 +159,7 @@ func (in *inbox) addressOf(to wire.ChildPartition) (engine.Address, error) {
 	return engine.Address{Topic: child.Name, Incarnation: child.ID, Partition: to.Partition}, nil
 }
 
-func (in *inbox) enter() *env.Event {
+func (in *inbox) beginCommit() *env.Event {
 	done := in.fanout.env.NewEvent()
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -134,15 +167,15 @@ func (in *inbox) enter() *env.Event {
 	return done
 }
 
-func (in *inbox) leave(done *env.Event) {
+func (in *inbox) endCommit(done *env.Event) {
 	in.mu.Lock()
 	in.busy = slices.DeleteFunc(in.busy, func(v *env.Event) bool { return v == done })
 	in.mu.Unlock()
 	done.Set()
 }
 
-// settle waits for the in-flight commits or the deadline.
-func (in *inbox) settle(until env.Instant) {
+// waitForCommits waits until the commits that are in flight now have ended, or until the deadline.
+func (in *inbox) waitForCommits(until env.Instant) {
 	in.mu.Lock()
 	busy := slices.Clone(in.busy)
 	in.mu.Unlock()

@@ -60,7 +60,7 @@ func (f *Fanout) Create(
 	}
 	child, err := f.opts.CreateTopic(spec, guards...)
 	if err == nil {
-		f.settle()
+		f.waitForNodes()
 	}
 	return child, err
 }
@@ -72,6 +72,7 @@ func (f *Fanout) NewTie(parent engine.Topic, child string, delayMs int64) metast
 	return metastore.ParentLink{Parent: parent.Name, ParentID: parent.ID, Link: link}
 }
 
+// startAtEnds sets a new link's attach points to the ends of the parent's partitions.
 func (f *Fanout) startAtEnds(tie *metastore.ParentLink, parent engine.Topic) error {
 	ends, err := f.Ends(parent)
 	for _, p := range ends {
@@ -131,11 +132,12 @@ func (f *Fanout) Behind(parent engine.Topic) (behind []Child) {
 	now, goals, flushed := f.catchUp(parent, links)
 	for i, goal := range goals[:min(len(now), len(goals))] {
 		if goal != nil && now[i] != nil {
-			now[i].End = goal.End // or else steady producers would keep every child behind
+			now[i].End = goal.End // otherwise steady producers would keep every child behind
 		}
 	}
 	for _, c := range describe(parent.Name, links, now) {
-		if c.Complete = c.Complete && flushed; c.Lag > 0 || !c.Complete {
+		c.Complete = c.Complete && flushed
+		if c.Lag > 0 || !c.Complete {
 			behind = append(behind, c)
 		}
 	}
@@ -159,18 +161,25 @@ func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, chang
 // catchUp waits for children to copy the due messages that were accepted so far, as long as they
 // make progress. It describes the parent after and before the wait, and reports whether all those
 // messages had reached it.
-func (f *Fanout) catchUp(parent engine.Topic, links []metastore.Link) (now, goals []*Partition, flushed bool) {
+func (f *Fanout) catchUp(
+	parent engine.Topic, links []metastore.Link,
+) (now, goals []*Partition, flushed bool) {
 	deadline := f.env.Now().Add(maxCatchUp)
 	flushed = f.Flush(parent, catchUpStall) == nil // nodes may be down
-	stalled := f.env.Now().Add(catchUpStall)
+	stallsAt := f.env.Now().Add(catchUpStall)
 	goals = f.partitionStatus(parent)
-	now, least := goals, dueLag(links, goals, goals)
-	for lag := least; lag > 0 && f.env.Now() < min(stalled, deadline); {
+
+	now = goals
+	lag := dueLag(links, now, goals)
+	lowestLag := lag
+	for lag > 0 && f.env.Now() < min(stallsAt, deadline) {
 		_, _ = f.askAll(wire.OpHurry, parent, noLingerFor) // an older node lingers as usual
 		f.env.Sleep(catchUpPoll)
 		now = f.partitionStatus(parent)
-		if lag = dueLag(links, now, goals); lag < least {
-			least, stalled = lag, f.env.Now().Add(catchUpStall)
+		lag = dueLag(links, now, goals)
+		if lag < lowestLag {
+			lowestLag = lag
+			stallsAt = f.env.Now().Add(catchUpStall)
 		}
 	}
 	return now, goals, flushed
@@ -184,7 +193,8 @@ func dueLag(links []metastore.Link, now, goals []*Partition) (lag int64) {
 		}
 		for _, link := range links {
 			at := progressOf(link, cmp.Or(now[i], goal))
-			if early := at.AgeMs > 0 && at.AgeMs < link.DelayMs; !early && !link.Pause.Paused {
+			delayed := at.AgeMs > 0 && at.AgeMs < link.DelayMs
+			if !delayed && !link.Pause.Paused {
 				lag += max(goal.End-at.Next, 0)
 			}
 		}
@@ -204,6 +214,7 @@ func (f *Fanout) SetPause(
 	return f.Change(metastore.SetPause(parent.Name, link, pause), guards...)
 }
 
+// confirmedLink looks up a link in a state that the leader has confirmed to be current.
 func (f *Fanout) confirmedLink(parent engine.Topic, child string) (metastore.Link, error) {
 	if err := f.store.Confirm(); err != nil {
 		return metastore.Link{}, err
@@ -220,7 +231,7 @@ func (f *Fanout) confirmedLink(parent engine.Topic, child string) (metastore.Lin
 func (f *Fanout) Change(plan metastore.Plan, guards ...metastore.Guard) error {
 	err := metastore.Guarded(f.store, guards...).Propose(plan)
 	if err == nil {
-		f.settle()
+		f.waitForNodes()
 	}
 	return err
 }

@@ -29,9 +29,9 @@ type localSink struct {
 	fanout *Fanout
 	name   Cursor
 	source uint32 // identifies this sink in origins
-	// has holds, per child partition, the offset below which it has every record. After a failure,
-	// records are therefore resent only to the partitions that failed.
-	has []base.Offset
+	// storedBelow holds, per child partition, the offset below which it has every record. After a
+	// failure, records are therefore resent only to the partitions that failed.
+	storedBelow []base.Offset
 
 	mu     sync.Mutex // guards the fields below
 	calls  []*rpc.Pending
@@ -90,29 +90,39 @@ func (s *localSink) Send(b Batch) (taken int, err error) {
 		s.sendBucket(some[0])
 		senders.Wait()
 	}
+
+	// The cursor stops at the lowest record that any partition has not stored.
 	taken = len(b.Records)
 	for _, k := range buckets {
 		if k.err != nil {
-			taken, err = min(taken, int(offsetOf(k.records[0].Origin)-b.First)), cmp.Or(err, k.err)
+			firstMissing := offsetOf(k.records[0].Origin)
+			taken = min(taken, int(firstMissing-b.First))
+			err = cmp.Or(err, k.err)
 		}
 	}
 	return taken, err
 }
 
+// offsetOf returns the offset in the parent that a copy came from.
 func offsetOf(o record.Origin) base.Offset { return base.Offset(o.Seq) }
 
 // split returns a batch's non-empty buckets.
 func (s *localSink) split(b Batch) []*bucket {
 	buckets := make([]*bucket, b.Layout.Partitions)
-	s.has = append(s.has, make([]base.Offset, max(len(buckets)-len(s.has), 0))...)
-	homes, sizes := make([]int32, len(b.Records)), make([]int, len(buckets))
+	for len(s.storedBelow) < len(buckets) {
+		s.storedBelow = append(s.storedBelow, 0)
+	}
+
+	// The first pass sizes the buckets, so that each is allocated once.
+	homes := make([]int32, len(b.Records))
+	sizes := make([]int, len(buckets))
 	for i := range b.Records {
 		homes[i] = s.partitionOf(b.Layout, b.First+int64(i), &b.Records[i])
 		sizes[homes[i]]++
 	}
 	for i, r := range b.Records {
 		p, offset := homes[i], b.First+int64(i)
-		if offset < s.has[p] || r.Fields.Redriven() {
+		if offset < s.storedBelow[p] || r.Fields.Redriven() {
 			continue
 		}
 		if buckets[p] == nil {
@@ -149,12 +159,10 @@ func (s *localSink) fieldsOfCopy(b Batch, offset base.Offset, f segment.Fields) 
 	return f.WithDedup(hash, limits)
 }
 
+// sendBucket stores a bucket's records in order (F5). After a failure, k.records holds the rest.
 func (s *localSink) sendBucket(k *bucket) {
 	for len(k.records) > 0 {
-		n := 0
-		for bytes := 0; n < min(len(k.records), wire.MaxCopyRecords) && bytes < copyBytes; n++ {
-			bytes += sizeOf(k.records[n])
-		}
+		n := recordsPerCall(k.records)
 		m := &wire.Copy{To: s.target(k.partition), Records: k.records[:n]}
 		_, k.err = s.ask(m.To, wire.OpCopy, m, func() (wire.Copied, error) {
 			return s.fanout.inbox.store(m)
@@ -162,8 +170,19 @@ func (s *localSink) sendBucket(k *bucket) {
 		if k.err != nil {
 			return
 		}
-		s.has[k.partition], k.records = offsetOf(k.records[n-1].Origin)+1, k.records[n:]
+		s.storedBelow[k.partition] = offsetOf(k.records[n-1].Origin) + 1
+		k.records = k.records[n:]
 	}
+}
+
+// recordsPerCall returns how many of the leading records go into one call. It is at least one.
+func recordsPerCall(records []segment.Record) int {
+	n, bytes := 0, 0
+	for n < min(len(records), wire.MaxCopyRecords) && bytes < copyBytes {
+		bytes += sizeOf(records[n])
+		n++
+	}
+	return n
 }
 
 func (s *localSink) target(partition int32) wire.ChildPartition {
@@ -178,13 +197,13 @@ func (s *localSink) Holds(from, below base.Offset) (held int64, err error) {
 	}
 	for p := range child.Partitions {
 		m := &wire.CountCopies{In: s.target(p), From: s.origin(from, 0), Below: below}
-		had, err := s.ask(m.In, wire.OpCountCopies, m, func() (wire.Copied, error) {
+		reply, err := s.ask(m.In, wire.OpCountCopies, m, func() (wire.Copied, error) {
 			return s.fanout.inbox.count(m)
 		})
 		if err != nil {
 			return 0, err
 		}
-		held += had.Count
+		held += reply.Count
 	}
 	return held, nil
 }
@@ -192,17 +211,21 @@ func (s *localSink) Holds(from, below base.Offset) (held int64, err error) {
 // ask sends a request to a partition's owner, or calls here if that is this node.
 func (s *localSink) ask(
 	to wire.ChildPartition, op wire.Op, m wire.Message, here func() (wire.Copied, error),
-) (had wire.Copied, err error) {
+) (reply wire.Copied, err error) {
 	f := s.fanout
 	home := assignmentOf(f.store.State(), base.Key{Topic: to.Child, Partition: to.Partition})
 	if f.isHere(home) {
 		return here()
 	}
 	if home.Owner == "" {
-		return had, metastore.ErrNotAttached
+		return reply, metastore.ErrNotAttached
 	}
 	// The bulk lane keeps large batches out of the way of acks and consumes.
-	call := f.opts.Calls.Start(rpc.Call{Peer: home.Owner, Op: op, Body: m, Budget: copyBudget, Bulk: true})
+	call := f.opts.Calls.Start(rpc.Call{
+		Peer: home.Owner, Op: op, Body: m, Budget: copyBudget, Bulk: true,
+	})
+
+	// Register the call for Close to cancel, or cancel it here if Close has already run.
 	s.mu.Lock()
 	s.calls = append(s.calls, call)
 	closed := s.closed
@@ -210,11 +233,12 @@ func (s *localSink) ask(
 	if closed {
 		call.Cancel()
 	}
-	err = call.Wait(&had)
+
+	err = call.Wait(&reply)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.calls = slices.DeleteFunc(s.calls, func(c *rpc.Pending) bool { return c == call })
-	return had, err
+	return reply, err
 }
 
 // Detail implements [Sink].

@@ -16,9 +16,9 @@ import (
 
 // Timeouts for queries to all nodes. A stuck partition holds back the WAL for 3 s.
 const (
-	flushBudget  = 10 * time.Second
-	settleBudget = 5 * time.Second
-	statusBudget = 2 * time.Second
+	flushBudget   = 10 * time.Second
+	appliedBudget = 5 * time.Second
+	statusBudget  = 2 * time.Second
 )
 
 // Partition describes a parent partition and its running cursors.
@@ -79,19 +79,22 @@ func (f *Fanout) Here() (all []Child) {
 	for _, name := range state.TopicNames() {
 		if links := state.Children(name); len(links) > 0 {
 			parent, _ := state.Topic(name)
-			all = append(all, describe(name, links, inOrder(parent, f.partitionsOf(state, name)))...)
+			partitions := inOrder(parent, f.partitionsOf(state, name))
+			all = append(all, describe(name, links, partitions)...)
 		}
 	}
 	return all
 }
 
+// describe sums each link's progress over the partitions. A nil partition was not reported.
 func describe(parent string, links []metastore.Link, partitions []*Partition) (all []Child) {
 	for _, link := range links {
 		c := Child{Link: link, Parent: parent, Complete: !slices.Contains(partitions, nil)}
 		for _, p := range partitions {
 			if p != nil {
 				at := progressOf(link, p)
-				c.Lag, c.Dropped = c.Lag+at.Lag(), c.Dropped+at.Dropped
+				c.Lag += at.Lag()
+				c.Dropped += at.Dropped
 				c.Partitions = append(c.Partitions, at)
 			}
 		}
@@ -109,6 +112,7 @@ func (f *Fanout) partitionStatus(parent engine.Topic) []*Partition {
 	return inOrder(parent, found)
 }
 
+// inOrder indexes reports by partition, leaving nil where there is none.
 func inOrder(parent engine.Topic, found []Partition) []*Partition {
 	all := make([]*Partition, parent.Partitions)
 	for i, p := range found {
@@ -125,9 +129,12 @@ func (f *Fanout) Flush(parent engine.Topic, budget time.Duration) error {
 	return err
 }
 
-// settle waits until all nodes have applied the current links. The change is already committed, so
+// waitForNodes waits until all nodes have applied the current links. The change is already
+// committed, so
 // an unresponsive node is not an error.
-func (f *Fanout) settle() { _, _ = f.askAll(wire.OpSettle, engine.Topic{}, settleBudget) }
+func (f *Fanout) waitForNodes() {
+	_, _ = f.askAll(wire.OpSettle, engine.Topic{}, appliedBudget)
+}
 
 // askAll queries every live node. It returns all responses and the first error.
 func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) ([]Partition, error) {
@@ -136,11 +143,14 @@ func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) (
 	var peers []string
 	var calls []*rpc.Pending
 	for _, m := range state.Members() {
-		if f.opts.Calls != nil && m.ID != f.opts.Node && !m.Dead && !m.Removed {
+		isLivePeer := m.ID != f.opts.Node && !m.Dead && !m.Removed
+		if f.opts.Calls != nil && isLivePeer {
 			call := f.opts.Calls.Start(rpc.Call{Peer: m.ID, Op: op, Body: q, Budget: budget})
-			peers, calls = append(peers, m.ID), append(calls, call)
+			peers = append(peers, m.ID)
+			calls = append(calls, call)
 		}
 	}
+
 	found, failure := f.respond(op, q, f.env.Now().Add(budget))
 	for i, call := range calls {
 		var reply wire.ParentPartitions
@@ -171,20 +181,21 @@ var (
 	errUndispatched = errors.New("accepted messages have not reached their partitions yet")
 )
 
-// followed waits until the engine has applied a metastore version.
-func (f *Fanout) followed(version uint64, until env.Instant) bool {
+// awaitApplied waits until the engine has applied a metastore version.
+func (f *Fanout) awaitApplied(version uint64, until env.Instant) bool {
 	return f.opts.Calls == nil || f.engine.AwaitApplied(version, until)
 }
 
 // respond handles one node's part of askAll.
 func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]Partition, error) {
-	if !f.followed(q.Version, until) {
+	if !f.awaitApplied(q.Version, until) {
 		return nil, errBehind
 	}
 	switch op {
 	case wire.OpSettle:
-		f.inbox.settle(until)
+		f.inbox.waitForCommits(until)
 	case wire.OpFlush:
+		// A spilled message has left the ingress WAL, but is not in its partition yet.
 		ofParent := func(p engine.SpillLog) bool { return p.Incarnation == q.ID }
 		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.SpillLogs(), ofParent) {
 			return nil, errUndispatched
@@ -228,6 +239,7 @@ func (f *Fanout) partitionsOf(state *metastore.State, name string) (all []Partit
 	return all
 }
 
+// cursors describes the feed's running cursors.
 func (d *feed) cursors() (all []wire.ChildCursor) {
 	nowMs := d.fanout.env.Wall().UnixMilli()
 	d.mu.Lock()

@@ -25,6 +25,7 @@ type turns struct {
 	active []*turn    // oldest first
 }
 
+// turn is one worker's permission to copy. It lasts until it is ended or expires.
 type turn struct {
 	of    *turns
 	until env.Instant
