@@ -46,15 +46,6 @@
 //	M11 A copy adopts a ledger only together with the log up to its mark and all of its runs. Until
 //	    then it keeps the previous one.
 //
-// # Files
-//
-//	mover.go      starts a task for each move from or to this node
-//	source.go     the source: responses, the permit, cancellation
-//	target.go     the target: rounds, flip, promotion
-//	incoming.go   the files of the target's copy
-//	ledger.go     the ledger of a tracked partition
-//	resume.go     reusing the bytes of an interrupted copy
-//	throttle.go   the copy rate limit
-//	leftover.go   copies that no move needs any more
-//	reingest.go   producing their records again
+// Start with mover.go, which runs a task for each move, then read target.go and source.go.
+// leftover.go deals with the copies that remain afterwards.
 package move

@@ -54,7 +54,9 @@ type fetcher func(f file, at int64) (wire.Chunk, error)
 
 // openIncoming opens this epoch's copy, creating it if necessary.
 func (t *target) openIncoming() (*incoming, error) {
-	name := topicdir.Copy{Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch}.Name()
+	name := topicdir.Copy{
+		Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch,
+	}.Name()
 	c := &incoming{env: t.env, identity: topicdir.Identity(t.at.Incarnation, t.at.Partition)}
 	return c, t.node.InTopic(t.at, func(topic vfs.Dir) error {
 		if !t.active() { // the engine may have installed the copy
@@ -69,9 +71,14 @@ func (t *target) openIncoming() (*incoming, error) {
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		if c.dir, err = topic.OpenDir(name); err != nil || !c.Final && !fresh {
+		c.dir, err = topic.OpenDir(name)
+		if err != nil {
 			return err
 		}
+		if !fresh && !c.Final {
+			return nil
+		}
+
 		// An empty manifest keeps the next attempt from wiping the directory. A final one is saved
 		// again because its first sync may not have succeeded (M5).
 		if err = c.save(c.Manifest); err != nil {
@@ -81,6 +88,7 @@ func (t *target) openIncoming() (*incoming, error) {
 	})
 }
 
+// save durably replaces the manifest. After an error, c keeps the previous one.
 func (c *incoming) save(m topicdir.Manifest) error {
 	if err := topicdir.ManifestFile.Write(c.dir, topicdir.ManifestName, m); err != nil {
 		return err
@@ -91,7 +99,9 @@ func (c *incoming) save(m topicdir.Manifest) error {
 
 // has returns the durable size of a file.
 func (c *incoming) has(base int64) (size int64, found bool) {
-	i, found := slices.BinarySearchFunc(c.Files, base, func(f segment.File, base int64) int { return cmp.Compare(f.Base, base) })
+	i, found := slices.BinarySearchFunc(c.Files, base, func(f segment.File, base int64) int {
+		return cmp.Compare(f.Base, base)
+	})
 	if !found {
 		return 0, false
 	}
@@ -102,7 +112,8 @@ func (c *incoming) has(base int64) (size int64, found bool) {
 func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 	for _, f := range goal.Files {
 		size, _ := c.has(f.Base)
-		total, missing = total+f.Size, missing+f.Size-size
+		total += f.Size
+		missing += f.Size - size
 	}
 	for _, r := range c.runsOf(goal) {
 		total += r.Size()
@@ -132,6 +143,7 @@ func (c *incoming) trimWith(discard func(name string) error) error {
 	if err != nil {
 		return err
 	}
+	// Files are removed from sizes as they are found intact.
 	sizes := make(map[string]int64, len(c.Files))
 	for _, f := range c.Files {
 		sizes[f.Name()] = f.Size
@@ -140,9 +152,9 @@ func (c *incoming) trimWith(discard func(name string) error) error {
 		sizes[r.Name()] = r.Size()
 	}
 	for _, entry := range entries {
-		switch size, counted := sizes[entry.Name]; {
+		switch size, listed := sizes[entry.Name]; {
 		case entry.Name == topicdir.ManifestName, entry.Name == topicdir.ProgressName:
-		case !counted:
+		case !listed:
 			err = discard(entry.Name)
 		case entry.Size > size:
 			err = c.truncate(entry.Name, size)
@@ -182,7 +194,10 @@ func (c *incoming) reach(goal topicdir.Manifest, fetch fetcher) error {
 		if err := c.extend(file{File: f}, fetch); err != nil {
 			return err
 		}
-		if !found && i+1 < len(goal.Files) && !goal.Sealed {
+
+		// Saving takes syncs, which a sealed partition's consumers should not wait for.
+		isLast := i == len(goal.Files)-1
+		if !found && !isLast && !goal.Sealed {
 			part := cutAt(goal, goal.Files[:i+1], goal.Files[i+1].Base)
 			part.Whole, part.Ledger = c.Whole, c.Ledger // M11
 			if err := c.save(part); err != nil {
@@ -200,8 +215,10 @@ func (c *incoming) reach(goal topicdir.Manifest, fetch fetcher) error {
 // record that reuses its offset after a promotion (MOV-11).
 func cutAt(m topicdir.Manifest, files []segment.File, end int64) topicdir.Manifest {
 	below, _ := slices.BinarySearch(m.Ahead, end)
-	m.Files, m.End, m.Sealed = files, end, false
-	m.Committed, m.Ahead = min(m.Committed, end-1), m.Ahead[:below]
+	m.Files, m.End = files, end
+	m.Sealed = false
+	m.Committed = min(m.Committed, end-1)
+	m.Ahead = m.Ahead[:below]
 	return m
 }
 
@@ -217,22 +234,29 @@ func (c *incoming) extend(goal file, fetch fetcher) error {
 		return err
 	}
 	defer f.Close()
-	for synced := at; at < goal.Size; {
+
+	synced := at
+	for at < goal.Size {
 		chunk, err := fetch(goal, at)
-		if err == nil {
-			err = writeChunk(f, at, chunk)
-		}
-		if at += int64(len(chunk.Data)); err == nil && (at == goal.Size || at-synced >= syncEvery) {
-			synced, err = at, f.Sync()
-		}
 		if err != nil {
 			return err
 		}
+		if err := writeChunk(f, at, chunk); err != nil {
+			return err
+		}
+		at += int64(len(chunk.Data))
+		if at == goal.Size || at-synced >= syncEvery {
+			if err := f.Sync(); err != nil {
+				return err
+			}
+			synced = at
+		}
 	}
+
 	if found {
 		return nil
 	}
-	return c.dir.Sync()
+	return c.dir.Sync() // for the new file's directory entry
 }
 
 // writeChunk writes a chunk, reads it back and verifies it against the source's checksum.
@@ -262,9 +286,10 @@ func (c *incoming) recovered() (files []segment.File, end int64, err error) {
 	return files, end, log.Close()
 }
 
+// openLog opens a copy's log. It reports damage as errUnverifiable.
 func openLog(e *env.Env, dir vfs.Dir, identity uint64) (*segment.Log, error) {
 	log, err := segment.Open(e, dir, segment.Options{Identity: identity})
-	if damage := (*segment.DamageError)(nil); errors.As(err, &damage) {
+	if _, damaged := errors.AsType[*segment.DamageError](err); damaged {
 		err = fmt.Errorf("%w: %w", errUnverifiable, err)
 	}
 	return log, err
@@ -274,7 +299,8 @@ func openLog(e *env.Env, dir vfs.Dir, identity uint64) (*segment.Log, error) {
 func (c *incoming) verify() error {
 	_, end, err := c.recovered()
 	if err == nil && end != c.End {
-		return fmt.Errorf("%w: it ends before offset %d, its source before %d", errUnverifiable, end, c.End)
+		return fmt.Errorf("%w: it ends before offset %d, its source before %d",
+			errUnverifiable, end, c.End)
 	}
 	return err
 }
@@ -291,7 +317,8 @@ func (c *incoming) salvage() error {
 // finish writes the consumer state, the cursors and the ledger, making the directory a complete
 // partition (M5).
 func (c *incoming) finish(m topicdir.Manifest) error {
-	if err := committer.Seed(c.dir, c.identity, committer.State{Committed: m.Committed, Ahead: m.Ahead}); err != nil {
+	acks := committer.State{Committed: m.Committed, Ahead: m.Ahead}
+	if err := committer.Seed(c.dir, c.identity, acks); err != nil {
 		return err
 	}
 	if cursors, found := parseCursors(m.Cursors); found {

@@ -53,6 +53,7 @@ func (c *incoming) copyRuns(goal topicdir.Manifest, fetch fetcher) error {
 		if err := c.extend(f, fetch); err != nil {
 			return err
 		}
+		// Reading all entries verifies the run.
 		for _, err := range (ledger.State{Runs: []ledger.Run{r}}).All(c.dir) {
 			if err != nil {
 				return blameSource(err) // each chunk matched the source's checksum
@@ -81,8 +82,8 @@ func (c *incoming) writeLedger(m topicdir.Manifest) error {
 
 // openMessages is what a leftover's ledger knows. The zero value calls every message open.
 type openMessages struct {
-	mark            int64
-	clockMs, wallMs int64
+	mark            int64      // a message below it is settled unless it has an entry
+	clockMs, wallMs int64      // one moment, on the ledger's clock and on the wall clock
 	entries         []dueEntry // sorted by offset
 }
 
@@ -97,7 +98,8 @@ func (r *reingester) readLedger(c *incoming, from int64) (err error) {
 	}
 	open := openMessages{mark: s.Mark, clockMs: s.ClockMs, wallMs: s.WallMs}
 	for e, readErr := range s.All(r.dir) {
-		if err = cmp.Or(err, readErr); err == nil && e.Offset >= from {
+		err = cmp.Or(err, readErr)
+		if err == nil && e.Offset >= from {
 			open.entries = append(open.entries, dueEntry{e.Offset, e.DueMs})
 		}
 	}
@@ -110,7 +112,9 @@ func (r *reingester) readLedger(c *incoming, from int64) (err error) {
 }
 
 func (o *openMessages) find(offset int64) (int, bool) {
-	return slices.BinarySearchFunc(o.entries, offset, func(e dueEntry, offset int64) int { return cmp.Compare(e.offset, offset) })
+	return slices.BinarySearchFunc(o.entries, offset, func(e dueEntry, offset int64) int {
+		return cmp.Compare(e.offset, offset)
+	})
 }
 
 func (o *openMessages) settled(offset int64) bool {
@@ -124,9 +128,11 @@ func (r *reingester) fields(offset int64, rec *segment.Record) segment.Fields {
 	if topic, _ := r.node.State().Topic(r.at.Topic); !topic.Tracked && len(rec.Fields) == 0 {
 		return nil
 	}
-	a, since := rec.Attributes(), r.shift.Local(rec.CommittedMs)
+	a := rec.Attributes()
+	since := r.shift.Local(rec.CommittedMs) // when a.DelayMs began
 	if i, found := r.ledger.find(offset); found {
-		a.DelayMs, since = r.ledger.entries[i].dueMs-r.ledger.clockMs, r.ledger.wallMs
+		a.DelayMs = r.ledger.entries[i].dueMs - r.ledger.clockMs
+		since = r.ledger.wallMs
 	}
 	passed := max(r.mover.env.Wall().UnixMilli()-since-1, 0) // less the rounding
 	a.DelayMs = max(a.DelayMs-passed, 0)

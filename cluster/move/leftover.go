@@ -52,11 +52,11 @@ type leftovers struct {
 
 // visit is the result of the last scan of a topic's directory.
 type visit struct {
-	generation  uint64 // of the topic's placement; only a new epoch creates a leftover
-	again       env.Instant
-	retry       time.Duration
-	owes        bool // records may still have to be reingested
-	err         error
+	generation  uint64        // of the topic's placement; only a new epoch creates a leftover
+	again       env.Instant   // when the next scan is due
+	retry       time.Duration // the backoff after the next failure
+	owes        bool          // records may still have to be reingested
+	err         error         // why they have not been
 	quarantined []cluster.QuarantinedCopy
 	partial     []metastore.PartitionEpoch // copies kept for a move to resume from
 }
@@ -85,11 +85,15 @@ func newLeftovers(m *Mover) *leftovers {
 	return l
 }
 
+// work reports the last round's result, and the directories that the engine has quarantined.
 func (l *leftovers) work() cluster.Work {
 	last := l.last.Load()
 	w := last.work
 	w.Owes = w.Owes || last.outdated(l.node.State())
-	w.Quarantined, w.Partial = slices.Clip(w.Quarantined), slices.Clip(w.Partial) // other callers share the summary
+	// Other callers share the summary, so an append must copy these slices.
+	w.Quarantined = slices.Clip(w.Quarantined)
+	w.Partial = slices.Clip(w.Partial)
+
 	for _, k := range l.node.Quarantined() {
 		kind := "topic_incarnation"
 		if k.Partition >= 0 {
@@ -103,6 +107,7 @@ func (l *leftovers) work() cluster.Work {
 	return w
 }
 
+// round visits the topics that have a new epoch or a retry due, and publishes a summary.
 func (l *leftovers) round() env.Instant {
 	e, state := l.mover.env, l.node.State()
 	next, sum := env.Forever, &summary{state: state}
@@ -117,8 +122,11 @@ func (l *leftovers) round() env.Instant {
 		if e.Now() >= v.again && !l.loop.Stopped() {
 			l.visit(metastore.PartitionEpoch{Topic: name, Incarnation: topic.ID}, v)
 		}
-		topics[topic.ID], next = v, min(next, v.again)
-		sum.work.Quarantined, sum.work.Owes = append(sum.work.Quarantined, v.quarantined...), sum.work.Owes || v.owes
+		topics[topic.ID] = v
+		next = min(next, v.again)
+
+		sum.work.Owes = sum.work.Owes || v.owes
+		sum.work.Quarantined = append(sum.work.Quarantined, v.quarantined...)
 		sum.work.Partial = append(sum.work.Partial, v.partial...)
 		if v.owes && v.err != nil {
 			sum.work.OwesError = v.err.Error()
@@ -133,12 +141,16 @@ func (l *leftovers) round() env.Instant {
 func (l *leftovers) visit(topic metastore.PartitionEpoch, v *visit) {
 	copies, err := l.list(topic)
 	view, _ := l.node.Engine.Describe(topic.Topic)
-	v.quarantined, v.partial, v.err = nil, nil, err
-	v.owes = err != nil && view.Refused == "" && l.node.State().Placement(topic.Topic).EverMoved()
+	v.quarantined, v.partial = nil, nil
+	v.err = err
+	// A directory that cannot be listed may hide a leftover, but only if a partition has moved.
+	unlisted := err != nil && view.Refused == ""
+	v.owes = unlisted && l.node.State().Placement(topic.Topic).EverMoved()
+
 	for _, c := range copies {
 		topic.Partition, topic.Epoch = c.Partition, c.Epoch
 		left := &leftover{leftovers: l, Copy: c, at: topic}
-		result := left.settle()
+		result := left.removeOrQuarantine()
 		err = errors.Join(err, result)
 		if left.owes {
 			v.owes, v.err = true, result
@@ -151,7 +163,8 @@ func (l *leftovers) visit(topic metastore.PartitionEpoch, v *visit) {
 	}
 	switch now := l.mover.env.Now(); {
 	case err != nil:
-		v.again, v.retry = now.Add(v.retry), min(2*v.retry, maxLeftoverRetry)
+		v.again = now.Add(v.retry)
+		v.retry = min(2*v.retry, maxLeftoverRetry)
 	case len(v.quarantined) > 0:
 		v.again = now.Add(quarantinePoll)
 	default:
@@ -177,7 +190,7 @@ type leftover struct {
 	*leftovers
 	topicdir.Copy
 	at   metastore.PartitionEpoch
-	owes bool
+	owes bool // reingesting has failed, and must be retried
 
 	// Set by reingest.
 	tail   *segment.Record // the last record of the copy, if it was read
@@ -200,8 +213,9 @@ func (l *leftover) in(do func(vfs.Dir) error) error {
 	return do(dir)
 }
 
-// settle removes or quarantines the copy, unless a move needs it (M8, M9).
-func (l *leftover) settle() error {
+// removeOrQuarantine disposes of the copy, unless a move needs it (M8, M9). After an error the
+// topic is visited again.
+func (l *leftover) removeOrQuarantine() error {
 	state := l.node.State() // read after the listing, so it is no older than the copy
 	a, found := state.Assignment(l.at)
 	switch me := l.node.Volume(); {
@@ -209,7 +223,7 @@ func (l *leftover) settle() error {
 		return l.remove()
 	case l.Kind == topicdir.Quarantined, !found:
 		return nil
-	case l.Kind != topicdir.Incoming:
+	case l.Kind != topicdir.Incoming: // no move needs an old copy
 	case a.MovingTo(me) && a.Epoch == l.Epoch: // the move is in progress
 		return nil
 	case a.HeldBy(me) && a.CopiedIn(l.Epoch): // the engine is about to install the copy
@@ -223,31 +237,39 @@ func (l *leftover) settle() error {
 	if l.Epoch >= a.Epoch { // the metastore was recovered from an older replica
 		common = 0
 	}
-	return l.settleFrom(common, a)
+	return l.reingestAndDispose(common, a)
 }
 
-// settleFrom settles a copy whose records below common should be at the owner.
-func (l *leftover) settleFrom(common int64, a metastore.Assignment) error {
+// reingestAndDispose reingests the copy's records from offset common, below which the owner should
+// have them all. It removes the copy if the owner confirms that, and otherwise quarantines it.
+func (l *leftover) reingestAndDispose(common int64, a metastore.Assignment) error {
 	end, err := l.reingest(common)
 	if errors.Is(err, errUnverifiable) || errors.Is(err, statefile.ErrDamaged) {
 		return l.quarantine(err)
 	}
-	if l.owes = err != nil; l.owes {
+	l.owes = err != nil
+	if err != nil {
 		return err
 	}
-	theirs, err := l.askOwner(a)
-	switch {
-	case err != nil:
+
+	ownerEnd, err := l.askOwner(a)
+	if err != nil {
 		return err
-	case end > 0 && common != metastore.NoEnd:
+	}
+	takenOver := common != metastore.NoEnd
+	if takenOver && end > 0 {
 		return l.quarantine(l.damage)
 	}
-	switch differs, err := l.ownerDiffers(a, end-1); {
-	case err != nil:
+	differs, err := l.ownerDiffers(a, end-1)
+	if err != nil {
 		return err
-	case differs, theirs < end:
-		return l.settleFrom(0, a)
 	}
+	if differs || ownerEnd < end {
+		// The owner lacks records although the metastore shows no takeover, so trust none of them.
+		return l.reingestAndDispose(0, a)
+	}
+
+	// Rename first, so that a half-removed copy is not taken for a damaged one after a crash.
 	if err := l.become(topicdir.Spare); err != nil {
 		return err
 	}
@@ -295,18 +317,21 @@ func (m *Mover) serveHolds(r *rpc.Request) (wire.Message, error) {
 	return &wire.Holds{End: manifest.End}, err
 }
 
+// become renames the copy's directory to another kind.
 func (l *leftover) become(kind topicdir.Kind) error {
 	return l.node.InTopic(l.at, func(topic vfs.Dir) error { return l.Become(topic, kind) })
 }
 
 func (l *leftover) quarantine(damage error) error {
 	err := l.become(topicdir.Quarantined)
-	if l.Kind == topicdir.Quarantined {
+	if l.Kind == topicdir.Quarantined { // the rename may have succeeded despite an error
 		l.node.Emit(CopyQuarantined{l.path(), damage})
 	}
 	return err
 }
 
+// remove deletes the copy. It deletes the files outside InTopic, which holds a lock, and stops
+// early at shutdown.
 func (l *leftover) remove() error {
 	err := l.in(func(dir vfs.Dir) error {
 		entries, err := dir.List()

@@ -16,10 +16,12 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// Protocol timing (M6).
+// Protocol timing (M6). PromoteAfter must exceed Permit, or two nodes could serve at once.
 const (
-	Permit       = time.Minute
-	PromoteAfter = 2 * time.Minute // TIM-08
+	// Permit is how long a source may serve after a leader has confirmed that it is not dead.
+	Permit = time.Minute
+	// PromoteAfter is how long the source must be marked dead before a promotion (TIM-08).
+	PromoteAfter = 2 * time.Minute
 )
 
 // DefaultRate is the default of [Settings.Rate].
@@ -52,7 +54,8 @@ type Mover struct {
 	moves map[metastore.PartitionEpoch]*move
 }
 
-// move is this node's view of a move.
+// move is this node's view of a move. Every node has one, not only the source and the target,
+// because whichever node leads must know how long the source has been dead (M6).
 type move struct {
 	*Mover
 	at     metastore.PartitionEpoch
@@ -69,15 +72,21 @@ type move struct {
 // Start registers the move handlers on a node with peers. Call it before the node's own Start.
 func Start(n *cluster.Node, s Settings) *Mover {
 	e := n.Env()
-	m := &Mover{node: n, env: e, loop: e.NewLoop(), tasks: e.NewGroup(), moves: map[metastore.PartitionEpoch]*move{}}
+	m := &Mover{
+		node: n, env: e, loop: e.NewLoop(), tasks: e.NewGroup(),
+		cursors: s.FinalCursors,
+		moves:   map[metastore.PartitionEpoch]*move{},
+	}
 	m.throttle.rate = cmp.Or(max(s.Rate, 0), DefaultRate)
-	m.leftovers, m.cursors = newLeftovers(m), s.FinalCursors
+	m.leftovers = newLeftovers(m)
+
 	n.Calls().Handle(wire.OpManifest, rpc.Unbounded, m.serveManifest)
 	n.Calls().Handle(wire.OpSeal, rpc.Unbounded, m.serveSeal)
 	n.Calls().Handle(wire.OpChunk, rpc.Transfers, m.serveChunk)
 	n.Calls().Handle(wire.OpDigest, rpc.Transfers, m.serveDigest)
 	n.Calls().Handle(wire.OpHolds, rpc.Transfers, m.serveHolds)
 	n.Calls().Handle(wire.OpSilence, rpc.Inline, m.serveSilence)
+
 	n.ReportWork(m.Work)
 	m.unwatch = n.Store().Watch(m.loop.Wake)
 	m.loop.Start("mover", m.reconcile)
@@ -140,12 +149,14 @@ func (m *Mover) reconcile() env.Instant {
 	return env.Forever
 }
 
+// locked runs do with m.mu held.
 func (m *Mover) locked(do func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	do()
 }
 
+// begin registers a move, and starts this node's task in it, if it has one.
 func (m *Mover) begin(found metastore.Move) *move {
 	a := found.Assignment
 	mv := &move{
@@ -161,7 +172,11 @@ func (m *Mover) begin(found metastore.Move) *move {
 		mv.target = newTarget(mv)
 		run = mv.target.run
 	}
-	m.locked(func() { m.moves[mv.at], mv.running = mv, run != nil })
+
+	m.locked(func() {
+		m.moves[mv.at] = mv
+		mv.running = run != nil
+	})
 	if run != nil {
 		m.tasks.Go("move of "+mv.at.Key().String(), func() {
 			run()
@@ -193,7 +208,7 @@ func (mv *move) propose(c metastore.Change) error {
 	return mv.node.Store().Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
 }
 
-// silence returns how long ago this node first saw the source marked dead.
+// silence returns how long ago this node first saw the source marked dead, or 0 if it has not.
 func (mv *move) silence() time.Duration {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()

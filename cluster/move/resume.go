@@ -32,10 +32,12 @@ var errResumable = errors.New("a move may resume from the copy")
 
 // keepPartial keeps the longest unfinished version of a segment or run, and removes other files.
 func (c *incoming) keepPartial(name string) error {
-	switch partial := name + partialSuffix; {
-	case strings.HasSuffix(name, partialSuffix):
+	if strings.HasSuffix(name, partialSuffix) {
 		return nil
-	case (strings.HasSuffix(name, ".log") || strings.HasSuffix(name, ".run")) && sizeOf(c.dir, name) > sizeOf(c.dir, partial):
+	}
+	partial := name + partialSuffix
+	isData := strings.HasSuffix(name, ".log") || strings.HasSuffix(name, ".run")
+	if isData && sizeOf(c.dir, name) > sizeOf(c.dir, partial) {
 		return errors.Join(ignoreMissing(c.dir.Remove(partial)), c.dir.Rename(name, partial))
 	}
 	return c.dir.Remove(name)
@@ -62,6 +64,7 @@ func largestAborted(topic vfs.Dir, at metastore.PartitionEpoch) (name string) {
 	return name
 }
 
+// logBytes returns the size of a copy's segments, including partial ones, or 0 if it is unreadable.
 func logBytes(topic vfs.Dir, name string) (size int64) {
 	dir, err := topic.OpenDir(name)
 	if err != nil {
@@ -84,7 +87,8 @@ func (l *leftover) resumable(s *metastore.State, a metastore.Assignment) (keep b
 	owner, _ := s.Member(a.Owner)
 	likelyTarget := !a.Moving() && me.Receives() && (owner.Draining || me.Filling)
 	expected := a.Target == me.ID || likelyTarget
-	if !expected || a.Since > l.Epoch || l.mover.needsRoom() {
+	sameOwner := a.Since <= l.Epoch
+	if !expected || !sameOwner || l.mover.needsRoom() {
 		return false
 	}
 	now := l.at
@@ -96,6 +100,7 @@ func (l *leftover) resumable(s *metastore.State, a metastore.Assignment) (keep b
 	return keep
 }
 
+// needsRoom reports whether produces or an inbound move are short of disk space.
 func (m *Mover) needsRoom() bool {
 	return m.node.Ingress().Full || slices.ContainsFunc(m.all(), func(mv *move) bool {
 		return mv.target != nil && mv.target.report().Failure == cluster.TargetFull
@@ -135,8 +140,9 @@ func (c *chunkCache) fetch(f file, at int64) (wire.Chunk, error) {
 		return wire.Chunk{}, nil
 	}
 	t := c.target
-	c.skip = f.Base
-	data := c.read(f.Name(), at, min(f.Size-at, t.throttle.chunk()*cacheSpeedup, wire.MaxChunk))
+	c.skip = f.Base // every return below is a miss, except the last
+	size := min(f.Size-at, t.throttle.chunk()*cacheSpeedup, wire.MaxChunk)
+	data := c.read(f.Name(), at, size)
 	if data == nil {
 		return wire.Chunk{}, nil
 	}
@@ -144,7 +150,7 @@ func (c *chunkCache) fetch(f file, at int64) (wire.Chunk, error) {
 	t.ended.WaitUntil(t.throttle.turn(t.env.Now(), q.Size/cacheSpeedup))
 	var theirs wire.Raw
 	err := t.call(rpc.Call{Peer: t.from, Op: wire.OpDigest, Body: q, Budget: chunkBudget}, &theirs)
-	if wire.StatusOf(err) == 0 {
+	if wire.StatusOf(err) == 0 { // the source did not respond
 		return wire.Chunk{}, err
 	}
 	// An error response is a miss too, because an older release does not know the operation.
@@ -155,6 +161,7 @@ func (c *chunkCache) fetch(f file, at int64) (wire.Chunk, error) {
 	return wire.Chunk{Data: data, Sum: crc32.Checksum(data, castagnoli)}, nil
 }
 
+// read returns cached bytes of a file, from this copy or else from the aborted one, or nil.
 func (c *chunkCache) read(name string, at, size int64) []byte {
 	data := readUpTo(c.own, name+partialSuffix, at, size)
 	for _, name := range []string{name, name + partialSuffix} {
@@ -167,7 +174,8 @@ func (c *chunkCache) read(name string, at, size int64) []byte {
 
 // readUpTo returns 1 to size bytes of a file, or nil.
 func readUpTo(dir vfs.Dir, name string, at, size int64) []byte {
-	if size = min(size, sizeOf(dir, name)-at); size <= 0 {
+	size = min(size, sizeOf(dir, name)-at)
+	if size <= 0 {
 		return nil
 	}
 	f, err := dir.Open(name)

@@ -25,6 +25,7 @@ const (
 	// SealTimeout is how long a sealed source waits for its target before it cancels the move.
 	SealTimeout = 5 * time.Second
 
+	// The source checks its state every sourcePoll, and renews its permit long before it ends.
 	sourcePoll = 500 * time.Millisecond
 	renewEvery = Permit / 6
 )
@@ -38,7 +39,7 @@ type source struct {
 
 	offered atomic.Bool  // this process has offered the partition
 	sealed  atomic.Bool  // the target has asked to seal it
-	renewAt atomic.Int64 // env.Instant
+	renewAt atomic.Int64 // env.Instant at which to renew the permit
 	askedAt atomic.Int64 // env.Instant of the target's last request
 }
 
@@ -120,7 +121,8 @@ func (s *source) inDirectory(do func(vfs.Dir) error) error {
 	return s.node.InDirectory(routing.AddressOf(s.at), do)
 }
 
-// manifest reads the cursors first, so that none is above the end.
+// manifest describes the partition's files and state. It reads the cursors first, so that none is
+// above the end.
 func (s *source) manifest() (wire.Message, error) {
 	var cursors []byte
 	err := s.inDirectory(func(dir vfs.Dir) (err error) {
@@ -148,7 +150,7 @@ func (s *source) manifest() (wire.Message, error) {
 }
 
 // readCursors returns the children's cursors as JSON, or nil. Without them the next owner restarts
-// each link from its attach point, as this one would.
+// each link from its attach point, as this node would.
 func readCursors(dir vfs.Dir) ([]byte, error) {
 	cursors, err := topicdir.ReadCursors(dir)
 	switch {
@@ -203,6 +205,8 @@ func (s *source) readChunk(q *wire.ChunkRequest) (*wire.Chunk, error) {
 	if _, err := f.ReadAt(chunk.Data, q.At); err != nil {
 		return nil, err
 	}
+	// The checksum comes from the first read and the data from the second. The target compares
+	// them.
 	chunk.Sum = crc32.Checksum(chunk.Data, castagnoli)
 	_, err = f.ReadAt(chunk.Data, q.At)
 	return chunk, err

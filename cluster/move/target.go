@@ -53,7 +53,7 @@ type target struct {
 	began     env.Instant
 	sealedAt  env.Instant      // time of the first seal request, or Forever
 	badCopies int              // copies that could not be verified
-	whole     bool             // as in the manifest
+	whole     bool             // the copy has reached its source's end at least once (M7)
 	missed    int64            // base of the file whose chunk failed in the last round, or NoEnd
 	outrun    int              // how often retention had removed that file
 	reached   map[string]int64 // for each file, the furthest byte that any attempt has fetched
@@ -64,12 +64,20 @@ type target struct {
 }
 
 func newTarget(mv *move) *target {
-	return &target{move: mv, began: mv.env.Now(), sealedAt: env.Forever, missed: metastore.NoEnd, reached: map[string]int64{}, progress: cluster.MoveProgress{
-		Topic: mv.at.Topic, Partition: mv.at.Partition, Source: mv.from, Target: mv.node.ID(),
-		StartedAt: time.UnixMilli(mv.env.Wall().UnixMilli()).UTC(), Phase: copying,
-	}}
+	return &target{
+		move:     mv,
+		began:    mv.env.Now(),
+		sealedAt: env.Forever,
+		missed:   metastore.NoEnd,
+		reached:  map[string]int64{},
+		progress: cluster.MoveProgress{
+			Topic: mv.at.Topic, Partition: mv.at.Partition, Source: mv.from, Target: mv.node.ID(),
+			StartedAt: time.UnixMilli(mv.env.Wall().UnixMilli()).UTC(), Phase: copying,
+		},
+	}
 }
 
+// run makes attempts until the epoch ends, and reports the move if it made this node the owner.
 func (t *target) run() {
 	for retry := minRetry; t.active(); retry = min(2*retry, maxRetry) {
 		t.locked(func() { t.progress.Attempts++ })
@@ -78,6 +86,7 @@ func (t *target) run() {
 			t.pause(retry)
 		}
 	}
+
 	state := t.node.State()
 	a, _ := state.Assignment(t.at)
 	if !a.CopiedIn(t.at.Epoch) {
@@ -101,18 +110,23 @@ func (t *target) attempt() error {
 	if !c.Final {
 		err = t.complete(c)
 	}
+	// Start afresh by saving an empty manifest, but not while the source is dead: the copy may then
+	// be all that is left.
 	if errors.Is(err, errUnverifiable) && t.badCopies < maxCopies && t.silence() == 0 {
-		if t.badCopies++; t.badCopies < maxCopies {
+		t.badCopies++
+		if t.badCopies < maxCopies {
 			err = errors.Join(err, c.save(topicdir.Manifest{Committed: -1}))
 		}
 	}
 	if errors.Is(err, errNoRoom) {
 		_ = c.trim() // to free the partial files; the next attempt reports a failure
 	}
-	if t.whole = c.Whole; err != nil {
+	t.whole = c.Whole
+	if err != nil {
 		return err
 	}
-	t.enter(flipPending)
+
+	t.setPhase(flipPending)
 	if c.Sealed {
 		return t.propose(metastore.Flip(t.at))
 	}
@@ -135,7 +149,7 @@ func (t *target) complete(c *incoming) error {
 			return err
 		}
 		t.sealedAt = min(t.sealedAt, t.env.Now())
-		t.enter(frozen)
+		t.setPhase(frozen)
 		if _, err := t.round(c, wire.OpSeal, true); err != nil {
 			return err
 		}
@@ -152,8 +166,11 @@ func (t *target) sourceIsGone() bool {
 		return false
 	}
 	leader, _ := t.node.Store().Leader()
-	if leader == t.node.ID() || leader == "" {
-		return leader != ""
+	switch leader {
+	case "":
+		return false
+	case t.node.ID():
+		return true // this node's clock is the leader's
 	}
 	var theirs wire.Silence
 	err := t.call(rpc.Call{Peer: leader, Op: wire.OpSilence, Body: new(wire.Place(t.at))}, &theirs)
@@ -172,7 +189,10 @@ func (t *target) catchUp(c *incoming) error {
 		if err != nil || copied <= closeEnough {
 			return err
 		}
-		last, urgent = copied, urgent || copied > last/2
+		if copied > last/2 {
+			urgent = true
+		}
+		last = copied
 	}
 	return nil
 }
@@ -186,6 +206,7 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	if op == wire.OpSeal && !m.Sealed {
 		return 0, errors.New("the source has not sealed the partition")
 	}
+
 	wallMs := t.env.Wall().UnixMilli()
 	goal := topicdir.Manifest{
 		Files: m.Files, End: m.End, Committed: m.Committed, Ahead: m.Ahead, Cursors: m.Cursors,
@@ -194,22 +215,30 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	if goal.Ledger, err = c.receiveLedger(&m, wallMs); err != nil {
 		return 0, err
 	}
+
+	// If the file that failed last time is gone, retention is outrunning the throttled copy.
 	if len(m.Files) > 0 && m.Files[0].Base > t.missed {
 		t.outrun++
 	}
-	t.missed, urgent = metastore.NoEnd, urgent || t.outrun >= maxOutrun
+	t.missed = metastore.NoEnd
+	if t.outrun >= maxOutrun {
+		urgent = true
+	}
+
 	total, missing := c.lacks(goal)
 	t.locked(func() { t.progress.Total, t.progress.Copied = total, total-missing })
 	if !m.Sealed {
-		t.enter(copying)
+		t.setPhase(copying)
 	}
 	if err := t.fits(c, missing); err != nil {
 		return 0, err
 	}
+
 	cache := t.openCache(c)
 	defer cache.close()
-	return missing, c.reach(goal, func(f file, at int64) (chunk wire.Chunk, err error) {
-		if chunk, err = cache.fetch(f, at); err == nil && chunk.Data == nil {
+	return missing, c.reach(goal, func(f file, at int64) (wire.Chunk, error) {
+		chunk, err := cache.fetch(f, at)
+		if err == nil && chunk.Data == nil {
 			chunk, err = t.fetch(f, at, urgent || m.Sealed)
 		}
 		if err == nil {
@@ -233,13 +262,16 @@ func (t *target) advance(f file, at, size int64) {
 	}
 }
 
+// fetch requests a file's next chunk from the source. An urgent request ignores both throttles.
 func (t *target) fetch(f file, at int64, urgent bool) (chunk wire.Chunk, err error) {
 	q := f.request(t.at, at, min(f.Size-at, wire.MaxChunk))
 	q.Urgent = urgent
-	if t.awaitTurn(q); !t.active() {
+	t.awaitTurn(q)
+	if !t.active() {
 		return chunk, errEnded
 	}
-	if err := t.call(rpc.Call{Peer: t.from, Op: wire.OpChunk, Body: q, Budget: chunkBudget, Bulk: true}, &chunk); err != nil {
+	call := rpc.Call{Peer: t.from, Op: wire.OpChunk, Body: q, Budget: chunkBudget, Bulk: true}
+	if err := t.call(call, &chunk); err != nil {
 		t.missed = f.Base
 		return chunk, err
 	}
@@ -251,17 +283,20 @@ func (t *target) fetch(f file, at int64, urgent bool) (chunk wire.Chunk, err err
 	return chunk, nil
 }
 
-func (t *target) enter(phase string) {
+func (t *target) setPhase(phase string) {
 	t.locked(func() { t.progress.Phase, t.progress.Blocked = phase, "" })
 }
 
+// failed records a failed attempt in the progress that the planner and operators see.
 func (t *target) failed(err error) {
 	dead := t.silence() > 0
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := &t.progress
-	p.Failures, p.Failure = p.Failures+1, failureCode(err)
-	switch p.LastError = err.Error(); {
+	p.Failures++
+	p.Failure = failureCode(err)
+	p.LastError = err.Error()
+	switch {
 	case t.badCopies == maxCopies:
 		p.Phase, p.Blocked = blocked, cluster.CopyUnverifiable
 	case dead && !t.whole:

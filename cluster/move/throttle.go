@@ -17,7 +17,7 @@ type throttle struct {
 	free env.Instant // the end of the last turn
 }
 
-// turn returns the time at which a chunk may be copied.
+// turn books the time that a chunk takes at the throttle's rate, and returns when it may start.
 func (t *throttle) turn(now env.Instant, bytes int64) env.Instant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -27,4 +27,6 @@ func (t *throttle) turn(now env.Instant, bytes int64) env.Instant {
 }
 
 // chunk returns a chunk size small enough that no move waits more than a second for its turn.
-func (t *throttle) chunk() int64 { return min(max(t.rate/cluster.MaxMoves, 1), wire.MaxChunk) }
+func (t *throttle) chunk() int64 {
+	return min(max(t.rate/cluster.MaxMoves, 1), wire.MaxChunk)
+}
