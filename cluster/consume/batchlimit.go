@@ -12,7 +12,7 @@ const transferGoal = time.Second
 // batchLimits holds the most messages to request from each owner whose link is too narrow for a
 // topic's full batches.
 type batchLimits struct {
-	mu      sync.Mutex
+	mu      sync.Mutex // guards byOwner
 	byOwner map[string]int32
 }
 
@@ -26,7 +26,8 @@ func (b *batchLimits) apply(owner string, count int32) int32 {
 	return count
 }
 
-// note adjusts an owner's limit after a reply with n messages took so long to arrive.
+// note adjusts an owner's limit to the time that a reply with n messages took to arrive. A slow
+// reply lowers the limit to what would have met transferGoal, and a fast, full one doubles it.
 func (b *batchLimits) note(owner string, n int32, took time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

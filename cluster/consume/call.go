@@ -24,9 +24,13 @@ type call struct {
 
 // call sends the request to an owner. body carries the wait or claim, if any.
 func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
-	body.Topic, body.Partition, body.Max = r.topic, r.client.Partition.Index(), int32(r.count)
-	if r.client.Visibility > 0 || r.engine.IsTracked(r.topic) { // it may have been deleted here since
-		body.Version, body.Visibility = r.opts.Store.Version(), r.client.Visibility
+	body.Topic, body.Partition = r.topic, r.client.Partition.Index()
+	body.Max = int32(r.count)
+	// The owner must know that the topic is tracked before it leases, so it is told which version
+	// to wait for. A visibility implies a tracked topic, even if that has since been deleted here.
+	if r.client.Visibility > 0 || r.engine.IsTracked(r.topic) {
+		body.Version = r.opts.Store.Version()
+		body.Visibility = r.client.Visibility
 	}
 	if body.Max > 1 {
 		body.Max = r.routes.of(r.topic).limits.apply(owner, body.Max)
@@ -42,6 +46,8 @@ func (r *request) call(owner string, body wire.Consume, budget time.Duration) *c
 	return c
 }
 
+// send starts the RPC with what is left of the budget. A call that waits has its own operation, so
+// that it takes none of the owner's handler slots.
 func (c *call) send() {
 	op := wire.OpConsume
 	if c.body.Wait > 0 {
@@ -60,7 +66,8 @@ func (c *call) await(until env.Instant) bool {
 		if !c.pending.Await(until) {
 			return false
 		}
-		if c.err = c.pending.Wait(&c.reply); !c.downgrade() {
+		c.err = c.pending.Wait(&c.reply)
+		if !c.downgrade() {
 			return true
 		}
 		c.send()
@@ -79,7 +86,8 @@ func (c *call) awaitReply(until env.Instant) bool {
 	return c.await(env.Forever)
 }
 
-// downgrade drops the newest optional field if the owner rejected the request (CON-43, CON-44).
+// downgrade drops the newest optional field if the owner rejected the request, and reports whether
+// to send it again (CON-43, CON-44).
 func (c *call) downgrade() bool {
 	switch {
 	case c.body.Max > 1 && c.calls.NoteRefusal(c.owner, featureMax, c.err):
@@ -107,7 +115,8 @@ func (c *call) result() ([]*engine.Delivery, error) {
 		return nil, engine.ErrEmpty
 	}
 	if c.count > 1 {
-		c.routes.of(c.topic).limits.note(c.owner, int32(len(c.reply.Items)), c.pending.TransferTime())
+		limits := &c.routes.of(c.topic).limits
+		limits.note(c.owner, int32(len(c.reply.Items)), c.pending.TransferTime())
 	}
 	ds := fromWire(c.topic, c.reply.Items)
 	n := c.fitting(ds, 1)

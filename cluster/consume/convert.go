@@ -32,8 +32,10 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 	return &wire.Deliveries{Items: items}, nil
 }
 
+// fromWire converts a reply's messages. They share one allocation.
 func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
-	values, ds := make([]engine.Delivery, len(items)), make([]*engine.Delivery, len(items))
+	values := make([]engine.Delivery, len(items))
+	ds := make([]*engine.Delivery, len(items))
 	for i, d := range items {
 		a := d.Attributes.Attributes()
 		values[i] = engine.Delivery{
@@ -42,7 +44,7 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 			ID: a.ID, Headers: a.Headers, SentAtMs: a.SentMs, DeadLetter: a.DeadLetter,
 			DeliveryCount: d.Count, Isolated: d.Isolated,
 		}
-		if d.Nonce != 0 {
+		if d.Nonce != 0 { // a replayed message has no lease
 			values[i].Handle = inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
 		}
 		ds[i] = &values[i]
@@ -62,9 +64,11 @@ func NewAck(topic string, h inflight.Handle, a engine.Action) wire.Ack {
 	case a.Op == engine.OpExtend && a.For == 0:
 		ack.Op = wire.OpExtend
 	case a.Error != "":
-		ack.Op, ack.Action, ack.For, ack.Error = wire.OpFail, uint8(a.Op), a.For, a.Error
+		ack.Op = wire.OpFail
+		ack.Action, ack.For, ack.Error = uint8(a.Op), a.For, a.Error
 	default:
-		ack.Op, ack.Action, ack.For = wire.OpApply, uint8(a.Op), a.For
+		ack.Op = wire.OpApply
+		ack.Action, ack.For = uint8(a.Op), a.For
 	}
 	return ack
 }
@@ -110,7 +114,7 @@ func statusOf(err error) wire.Status {
 func fromOwner(err error) error {
 	kind := engine.ErrUnavailable
 	switch wire.StatusOf(err) {
-	case 0:
+	case 0: // no response
 		kind = engine.ErrOwnerSilent
 	case wire.Elsewhere:
 		kind = engine.ErrElsewhere

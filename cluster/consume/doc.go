@@ -18,7 +18,6 @@
 //   - Every lease that a call takes reaches the consumer or is returned to its owner (INV-18).
 //   - Tokens and holds end with the session that created them. Nothing here is durable.
 //
-// The consumer's side is in request.go (one consume), probe.go (probes and claims), call.go (one
-// call to an owner), pinned.go, waiters.go (one topic's parked consumers), keeper.go (all topics),
-// register.go and route.go (a topic's owners). The owner's side is in owner.go.
+// Start with request.go, which follows one consume. keeper.go maintains the tokens, and owner.go is
+// the other side of the protocol.
 package consume

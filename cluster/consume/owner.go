@@ -23,6 +23,8 @@ func (o owner) handle() {
 	o.calls.Handle(wire.OpReplay, rpc.Messaging, o.serveReplay)
 	o.calls.Handle(wire.OpRegister, rpc.Inline, o.serveRegister)
 	o.calls.Handle(wire.OpPass, rpc.Inline, o.servePass)
+
+	// Tokens end with the session that registered them. The peer registers again on its next one.
 	o.calls.Watch(func(c rpc.Change) {
 		if c.Inbound && !c.Up {
 			o.engine.DropTokens(func(holder string) bool { return holder == c.Peer })
@@ -45,8 +47,9 @@ func (o owner) consumeWithin(maxWait time.Duration) rpc.Handler {
 // lease leases messages for a peer. They are released if the reply does not reach the caller
 // (CON-46).
 func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error) {
-	if m.Version != 0 && !o.engine.IsTracked(m.Topic) &&
-		!o.engine.AwaitApplied(m.Version, min(r.Deadline, o.env.Now().Add(CallBudget))) {
+	// The caller knows that the topic is tracked. This node must not lease it as a plain one.
+	missedSwitch := m.Version != 0 && !o.engine.IsTracked(m.Topic)
+	if missedSwitch && !o.engine.AwaitApplied(m.Version, min(r.Deadline, o.env.Now().Add(CallBudget))) {
 		return nil, errLagging
 	}
 	count := max(int(m.Max), 1)
@@ -100,18 +103,19 @@ func (o owner) serveRegister(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&m); err != nil {
 		return nil, err
 	}
-	reply := &wire.Registered{Unreachable: o.calls.Unreachable(r.Peer) || o.opts.Addr(r.Peer) == ""}
+	cannotNotify := o.calls.Unreachable(r.Peer) || o.opts.Addr(r.Peer) == ""
+	reply := &wire.Registered{Unreachable: cannotNotify}
 	for _, t := range m.Tokens {
-		if !o.keep(r.Peer, t) {
+		if !o.registerToken(r.Peer, t) {
 			reply.Unknown = append(reply.Unknown, t.Topic)
 		}
 	}
 	return reply, nil
 }
 
-// keep registers a token in its topic's queue, even if no partition is local, because one may be
-// about to arrive.
-func (o owner) keep(peer string, t wire.Token) bool {
+// registerToken puts a token in its topic's queue, even if no partition is local, because one may
+// be about to arrive. It returns false if the token was not accepted.
+func (o owner) registerToken(peer string, t wire.Token) bool {
 	q, incarnation, err := o.engine.WaitQueue(t.Topic)
 	if err != nil || incarnation != t.Incarnation {
 		return false
@@ -129,7 +133,8 @@ func (o owner) keep(peer string, t wire.Token) bool {
 	})
 }
 
-// awaitClaim waits for a hold to end. A failed notification counts as a pass.
+// awaitClaim waits for a hold to end. A failed notification counts as a pass, except after a
+// timeout, when the peer may still claim.
 func awaitClaim(h *waitqueue.Hold, notify *rpc.Pending) {
 	var reply wire.Notified
 	if err := notify.Wait(&reply); !reply.Woken && !errors.Is(err, rpc.ErrTimeout) {

@@ -70,6 +70,7 @@ func (s *Service) atOwner(
 		engine.ErrUnavailable, partition, topic)
 }
 
+// forward calls there with the partition's owner, if that is another node and not marked dead.
 func (s *Service) forward(topic string, partition int32, there func(owner string) error) error {
 	state := s.opts.Store.State()
 	owner, found := state.Placement(topic).Owner(partition)

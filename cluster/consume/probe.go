@@ -20,6 +20,8 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 			c.abandon()
 		}
 	}()
+
+	// Rotate the first owner, so that consumers drain all of them evenly.
 	first, n := route.turn.Add(1), uint32(len(route.owners))
 	for i := range n {
 		if r.client.Cancelled() {
@@ -33,13 +35,16 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 			return ds, err
 		}
 	}
+
+	// Even without waiting, take any slow reply that has arrived by now.
 	until := r.env.Now()
 	if waitForSlow || route.single() {
 		until = env.Forever
 	}
 	for len(slow) > 0 && slow[0].awaitReply(until) {
 		ds, err := slow[0].result()
-		if slow = slow[1:]; route.final(err) {
+		slow = slow[1:]
+		if route.final(err) {
 			return ds, err
 		}
 	}
@@ -49,13 +54,16 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 // final reports whether a probe's result should be returned to the client. One owner's failure is
 // not, unless no other node could serve the topic (CON-18).
 func (r *route) final(err error) bool {
-	return err == nil || errors.Is(err, engine.ErrCancelled) ||
-		errors.Is(err, engine.ErrRefused) && r.single()
+	if err == nil || errors.Is(err, engine.ErrCancelled) {
+		return true
+	}
+	return errors.Is(err, engine.ErrRefused) && r.single()
 }
 
 // claim fetches the message that an owner holds for this node (TOK-42).
 func (r *request) claim(owner string, hold uint64) ([]*engine.Delivery, error) {
-	c := r.call(owner, wire.Consume{Claim: hold}, min(max(r.left(), ProbeTimeout), CallBudget))
+	budget := min(max(r.left(), ProbeTimeout), CallBudget)
+	c := r.call(owner, wire.Consume{Claim: hold}, budget)
 	c.await(env.Forever)
 	ds, err := c.result()
 	switch {

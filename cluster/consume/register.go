@@ -15,6 +15,7 @@ type frame struct {
 	body  wire.Register
 }
 
+// frames collects the registrations of one round, to be sent after keeper.mu is released.
 type frames []*frame
 
 func (fs *frames) add(owner string, t wire.Token) {
@@ -35,7 +36,8 @@ func (k *keeper) renew(l *topicWaiters, t *token, now env.Instant, out *frames) 
 		step = Refreshed
 	}
 	ttl := max(l.until.Sub(now), 0) + ShareWindow
-	t.registered, t.sent, t.until = true, now, now.Add(ttl)
+	t.registered = true
+	t.sent, t.until = now, now.Add(ttl)
 	if k.calls.Refuses(t.owner, featureTokens) {
 		t.unsupported = true
 		return
@@ -52,6 +54,7 @@ func (k *keeper) register(f *frame) {
 		var reply wire.Registered
 		err := c.Wait(&reply)
 		if k.calls.NoteRefusal(f.owner, featureTokens, err) {
+			// An owner without tokens is polled, like one that cannot call this node.
 			reply.Unreachable, err = true, nil
 		}
 		k.registered(f, reply, err)
@@ -66,12 +69,14 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 	for _, sent := range f.body.Tokens {
 		l := k.byTopic[sent.Topic]
 		switch t := l.token(f.owner); {
-		case t == nil:
+		case t == nil: // the topic or the owner was dropped in the meantime
 		case err != nil || slices.Contains(reply.Unknown, sent.Topic):
 			t.retry = min(max(2*t.retry, minRetry), maxRetry)
 			k.retryAfter(l, t, t.retry)
 		default:
-			if t.retry, t.unsupported = 0, reply.Unreachable; t.unsupported {
+			t.retry = 0
+			t.unsupported = reply.Unreachable
+			if t.unsupported {
 				k.mark(l)
 			}
 		}
@@ -80,7 +85,8 @@ func (k *keeper) registered(f *frame, reply wire.Registered, err error) {
 
 // retryAfter schedules t to be registered again after pause. k.mu must be held.
 func (k *keeper) retryAfter(l *topicWaiters, t *token, pause time.Duration) {
-	t.registered, t.notBefore = false, k.env.Now().Add(pause)
+	t.registered = false
+	t.notBefore = k.env.Now().Add(pause)
 	k.emit(CallFailed, l.topic, t.owner)
 	k.mark(l)
 }

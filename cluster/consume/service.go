@@ -20,8 +20,12 @@ const (
 	// ProbeTimeout is how long a consumer waits for one owner before it probes the next.
 	ProbeTimeout = 50 * time.Millisecond
 
-	minRetry, maxRetry = 25 * time.Millisecond, 500 * time.Millisecond // registration backoff
-	minPoll, maxPoll   = 100 * time.Millisecond, time.Second
+	// Backoff after a failed registration.
+	minRetry = 25 * time.Millisecond
+	maxRetry = 500 * time.Millisecond
+	// Intervals at which a waiter polls an owner that cannot notify this node.
+	minPoll = 100 * time.Millisecond
+	maxPoll = time.Second
 
 	forwardBudget = 2 * time.Second       // for a replay, or a pinned consume beyond its wait
 	ownerRetry    = 50 * time.Millisecond // retry interval while nodes disagree about an owner
@@ -58,8 +62,11 @@ type Service struct {
 
 // New starts a service and adds its handlers to the endpoint.
 func New(o Options) *Service {
-	s := &Service{opts: o, env: o.Env, engine: o.Engine.Internals(), calls: o.Calls, tasks: o.Env.NewGroup()}
-	s.routes.store, s.routes.self = o.Store, o.Self
+	s := &Service{
+		opts: o, env: o.Env, engine: o.Engine.Internals(), calls: o.Calls,
+		tasks:  o.Env.NewGroup(),
+		routes: routes{store: o.Store, self: o.Self},
+	}
 	s.keeper = startKeeper(s)
 	owner{s}.handle()
 	return s
@@ -92,7 +99,7 @@ const (
 	Scouted      Step = "scouted"   // a parked consumer found a message by probing again
 	MaxRefused   Step = "max refused"
 	ClaimRefused Step = "claim refused"
-	CallFailed   Step = "call failed" // a claim or registration failed; the next registration is delayed
+	CallFailed   Step = "call failed" // a failed claim or registration delays the next registration
 	GivenBack    Step = "given back"
 )
 

@@ -28,6 +28,7 @@ type waiter struct {
 	local    *engine.ConsumeRequest
 	deadline env.Instant
 
+	// keeper.mu guards the rest.
 	parent *topicWaiters
 	elem   *list.Element
 	woken  wakeUp
@@ -43,10 +44,10 @@ type wakeUp struct {
 type action uint8
 
 const (
-	wakeClaim action = iota + 1
-	wakeProbe        // a gateway's periodic fallback (CON-24)
-	wakePoll         // an owner cannot notify this node (CON-25, CON-26)
-	wakeEmpty        // respond that there are no messages (CON-06)
+	wakeClaim action = iota + 1 // an owner holds a message for this node
+	wakeProbe                   // a gateway's periodic fallback (CON-24)
+	wakePoll                    // an owner cannot notify this node (CON-25, CON-26)
+	wakeEmpty                   // respond that there are no messages (CON-06)
 )
 
 // token tracks one registration. It counts as registered from the moment it is sent, because the
@@ -88,7 +89,8 @@ func (l *topicWaiters) add(g *waiter, returns bool, now env.Instant) {
 	if l.waiters.Len() == 0 {
 		l.until = 0
 	}
-	g.parent, l.until = l, max(l.until, g.deadline)
+	g.parent = l
+	l.until = max(l.until, g.deadline)
 	if returns {
 		g.elem = l.waiters.PushFront(g)
 	} else {
@@ -108,20 +110,24 @@ func (l *topicWaiters) wake(w wakeUp) bool {
 	return true
 }
 
-// follow switches to the current route. Tokens do not carry over to a new topic incarnation.
-func (l *topicWaiters) follow(r *route) {
+// setRoute switches to the current route. Tokens do not carry over to a new topic incarnation.
+func (l *topicWaiters) setRoute(r *route) {
 	old := l.route
 	if r == old {
 		return
 	}
 	tokens := make([]*token, len(r.owners))
 	for i, owner := range r.owners {
-		if tokens[i] = l.token(owner); tokens[i] == nil || r.incarnation != old.incarnation {
+		tokens[i] = l.token(owner)
+		if tokens[i] == nil || r.incarnation != old.incarnation {
 			tokens[i] = &token{owner: owner}
 		}
 	}
 	l.route, l.tokens = r, tokens
-	if old != nil && old.ownerless() && r.local && old.incarnation == r.incarnation {
+
+	// The waiters parked while no node could serve the topic, and now this node does (CON-06).
+	becameOwner := old != nil && old.ownerless() && r.local
+	if becameOwner && old.incarnation == r.incarnation {
 		for l.waiters.Len() > 0 {
 			l.wake(wakeUp{action: wakeEmpty})
 		}
@@ -138,7 +144,8 @@ func (l *topicWaiters) wakeProber(now env.Instant) env.Instant {
 		return env.Forever
 	}
 	if now >= l.probed.Add(every) {
-		l.probed, l.pause = now, min(2*l.pause, maxPoll)
+		l.probed = now
+		l.pause = min(2*l.pause, maxPoll)
 		l.wake(wakeUp{action: order})
 	}
 	return l.probed.Add(every)
