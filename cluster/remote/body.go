@@ -25,7 +25,8 @@ func encode(records []segment.Record, limit int) (body []byte, n int) {
 		if n > 0 {
 			longer = append(longer, ',')
 		}
-		if longer = appendMessage(longer, &records[n]); n > 0 && len(longer)+len(end) > limit {
+		longer = appendMessage(longer, &records[n])
+		if n > 0 && len(longer)+len(end) > limit {
 			break
 		}
 		body = longer
@@ -33,20 +34,25 @@ func encode(records []segment.Record, limit int) (body []byte, n int) {
 	return append(body, end...), n
 }
 
+// appendMessage appends a record as one JSON message of a batch produce.
 func appendMessage(b []byte, r *segment.Record) []byte {
 	b = append(b, '{')
 	if len(r.Key) > 0 {
-		b = base64.StdEncoding.AppendEncode(append(b, `"key_encoding":"base64","key":"`...), r.Key)
+		b = append(b, `"key_encoding":"base64","key":"`...)
+		b = base64.StdEncoding.AppendEncode(b, r.Key)
 		b = append(b, `",`...)
 	}
 	if len(r.Fields) > 0 {
 		b = appendAttributes(b, r.Fields.Attributes())
 	}
 	if travelsAsJSON(r.Payload) {
-		return append(append(append(b, `"payload":`...), r.Payload...), '}')
+		b = append(b, `"payload":`...)
+		b = append(b, r.Payload...)
+		return append(b, '}')
 	}
 	b = append(b, `"payload_encoding":"base64","payload":"`...)
-	return append(base64.StdEncoding.AppendEncode(b, r.Payload), `"}`...)
+	b = base64.StdEncoding.AppendEncode(b, r.Payload)
+	return append(b, `"}`...)
 }
 
 // appendAttributes appends the attributes that a client can set, each followed by a comma.
@@ -56,15 +62,20 @@ func appendAttributes(b []byte, a segment.Attributes) []byte {
 		Headers map[string]string `json:"headers,omitempty"`
 		DelayMs int64             `json:"delay_ms,omitempty"`
 	}{a.ID, a.Headers, a.DelayMs}))
-	return append(append(b, object[1:len(object)-1]...), ',')
+	b = append(b, object[1:len(object)-1]...) // without the braces
+	return append(b, ',')
 }
 
 // travelsAsJSON reports whether a payload survives byte for byte without base64. Servers strip
 // whitespace around a JSON value and limit its depth.
 func travelsAsJSON(p []byte) bool {
 	const maxBrackets = 200
-	return len(p) > 1 && p[0] == '{' && p[len(p)-1] == '}' && utf8.Valid(p) && json.Valid(p) &&
-		bytes.Count(p, []byte("{"))+bytes.Count(p, []byte("[")) <= maxBrackets
+	looksLikeObject := len(p) > 1 && p[0] == '{' && p[len(p)-1] == '}'
+	if !looksLikeObject || !utf8.Valid(p) || !json.Valid(p) {
+		return false
+	}
+	// The number of brackets is a cheap upper bound on the depth.
+	return bytes.Count(p, []byte("{"))+bytes.Count(p, []byte("[")) <= maxBrackets
 }
 
 // Each caller gets its own encoder, which starts no goroutines and never blocks.

@@ -29,7 +29,8 @@ type check struct {
 	topic   string
 	tracked bool         // the parent is tracked
 	Can     Capabilities // zero if not known yet
-	found   struct {
+	// found is the remote's description of the topic. describe sets it.
+	found struct {
 		ID       string
 		Children []string
 		DelayMs  int64 `json:"fanout_delay_ms"`
@@ -51,13 +52,13 @@ func firstFailure(steps ...func() *Failure) *Failure {
 
 // routine is the periodic check of a running link.
 func (c *check) routine(targetID string) *Failure {
-	same := func() *Failure {
+	sameTopic := func() *Failure {
 		if c.found.ID != targetID {
 			return Failf(TargetReplaced, "%s was deleted and recreated; resume with accept_target", c.topic)
 		}
 		return nil
 	}
-	return firstFailure(c.describe, same, c.keepsFields, c.noLoop, c.produces)
+	return firstFailure(c.describe, sameTopic, c.keepsFields, c.noLoop, c.produces)
 }
 
 // fullCheck is the check before an attach. source and the topic may be empty.
@@ -114,6 +115,7 @@ func (c *check) nonAdmin() *Failure {
 	return f
 }
 
+// describe fetches the topic's description, and rejects a topic that cannot be produced to.
 func (c *check) describe() *Failure {
 	switch f := c.get(topicPath(c.topic), &c.found); {
 	case f != nil:
@@ -201,9 +203,9 @@ func (c *check) produces() *Failure {
 	case packed.Status != 400 && packed.Status != 415:
 		return packed.failure()
 	case packed.errorText() == plain.errorText():
-		c.Can = Capabilities{1000, true}
+		c.Can = Capabilities{MaxMessages: 1000, Zstd: true}
 	default:
-		c.Can = Capabilities{100, false}
+		c.Can = Capabilities{MaxMessages: 100}
 	}
 	return nil
 }

@@ -52,7 +52,8 @@ type scope struct {
 // run calls do, unless the scope is closed. It reports whether the scope is still open afterwards.
 func (s *scope) run(do, cancel func()) (open bool) {
 	s.mu.Lock()
-	open, s.cancels = !s.closed, append(s.cancels, &cancel)
+	open = !s.closed
+	s.cancels = append(s.cancels, &cancel) // a pointer, because functions cannot be compared
 	s.mu.Unlock()
 	if open {
 		do()
@@ -63,14 +64,15 @@ func (s *scope) run(do, cancel func()) (open bool) {
 	return !s.closed
 }
 
-// wait waits for an event that has no other waiter.
+// wait waits for an event. Cancelling sets the event, so it must have no other waiter.
 func (s *scope) wait(v *env.Event) (open bool) { return s.run(v.Wait, v.Set) }
 
 // close cancels everything in the scope. It returns false if the scope was already closed.
 func (s *scope) close() (first bool) {
 	s.mu.Lock()
 	cancels := slices.Clone(s.cancels)
-	first, s.closed = !s.closed, true
+	first = !s.closed
+	s.closed = true
 	s.mu.Unlock()
 	for _, cancel := range cancels {
 		(*cancel)()

@@ -18,19 +18,10 @@
 //	M4  Records go only to a target whose last check passed. While a remote is failing, a node
 //	    sends it one check at a time, and no records.
 //	M5  The metastore holds only encrypted passwords. Each decrypts only with the name, ID, URL,
-//	    user and CA certificates that it was sealed for.
+//	    user and CA certificates that it was encrypted for.
 //	M6  Unless forced, a link is removed only if every member has dispatched its messages and,
 //	    after that, no cursor lags.
 //
-// # Files
-//
-//	remotes.go             options; the task that starts checks
-//	conn.go, failure.go    the interface to HTTPS; classes of failures
-//	peer.go, target.go     state of a remote and of a link
-//	sink.go, body.go       sending records
-//	check.go               checks against the other cluster
-//	seal.go, registry.go   passwords; adding, changing and removing remotes
-//	links.go, status.go    attach, detach, resume, skip; the state of a link
-//	nodes.go, quota.go     queries to all nodes; rate limits for administrators
-//	events.go              events for metrics
+// Start with sink.go, then read target.go and peer.go. registry.go and links.go implement the
+// administrator's requests.
 package remote

@@ -49,10 +49,12 @@ const (
 	Edge               Class = "edge" // the response is not from a Narad server
 )
 
+// worstFirst ranks the link states. Those before Unavailable need an operator.
 var worstFirst = []Class{
 	RemoteMissing, CredentialUnreadable, NodeInsecure, DestinationRefused, TargetHasRemotes,
 	TargetReplaced, TargetNotTracked, AuthFailed, Forbidden, TargetMissing, NoBatchProduce,
-	RedirectRefused, TLSFailed, RejectedRecord, RecordTooLarge, Unavailable, Throttled, Unknown, Paused, Running,
+	RedirectRefused, TLSFailed, RejectedRecord, RecordTooLarge,
+	Unavailable, Throttled, Unknown, Paused, Running,
 }
 
 func worse(a, b Class) Class {
@@ -73,8 +75,8 @@ func (c Class) state() Class {
 	return c
 }
 
-// wide reports whether a failure affects all of a remote's links.
-func (c Class) wide() bool {
+// ofRemote reports whether a failure affects all of a remote's links.
+func (c Class) ofRemote() bool {
 	switch c.state() {
 	case DestinationRefused, AuthFailed, RedirectRefused, TLSFailed, Unavailable, Throttled:
 		return true
@@ -82,6 +84,7 @@ func (c Class) wide() bool {
 	return false
 }
 
+// ofRecord reports whether a failure is caused by one of the records sent.
 func (c Class) ofRecord() bool { return c == RejectedRecord || c == RecordTooLarge }
 
 // Failure explains why a remote cannot be used.
@@ -128,7 +131,7 @@ func (r *Response) failure() *Failure {
 		f.Class, f.after = Throttled, min(r.RetryAfter, time.Minute)
 	case r.Status >= 500, r.Status == 408, r.Status == 421:
 		f.Class = Unavailable
-	case text == "":
+	case text == "": // not from a Narad server, so the remaining statuses say nothing about the topic
 	case r.Status == 400 && f.message > 0:
 		f.Class = RejectedRecord
 	case r.Status == 403, r.Status == 409:

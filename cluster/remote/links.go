@@ -44,9 +44,13 @@ func (m *Remotes) Attach(
 	if !slices.Contains([]string{FromAttach, FromUnconsumed, FromEarliest}, spec.From) {
 		return a, fmt.Errorf("%w link: from must be attach, unconsumed or earliest", metastore.ErrInvalid)
 	}
-	a.ParentLink, a.Warnings = m.fanout.NewTie(parent, spec.Child, spec.DelayMs), m.warnings(parent)
+	a.ParentLink = m.fanout.NewTie(parent, spec.Child, spec.DelayMs)
+	a.Warnings = m.warnings(parent)
 	a.Remote = &spec.RemoteLink
-	plan := func(*metastore.State) (metastore.Change, error) { return metastore.AttachRemote(a.ParentLink), nil }
+	// The plan reads a when it runs, so the real change includes what is filled in below.
+	plan := func(*metastore.State) (metastore.Change, error) {
+		return metastore.AttachRemote(a.ParentLink), nil
+	}
 	if err := m.dryRun(plan); err != nil {
 		return a, err
 	}
@@ -57,10 +61,12 @@ func (m *Remotes) Attach(
 	if err := m.spend(limit); err != nil {
 		return a, err
 	}
-	if a.Checks = m.checkAll(Probe{spec.Name, spec.Topic, parent.Name}); a.Checks.Failure() != nil {
+	a.Checks = m.checkAll(Probe{spec.Name, spec.Topic, parent.Name})
+	if a.Checks.Failure() != nil {
 		return a, a.Checks
 	}
-	a.Remote.TargetID, a.Remote.CreatedAt = a.Checks[0].TargetID, m.unixNow()
+	a.Remote.TargetID = a.Checks[0].TargetID // all nodes agree
+	a.Remote.CreatedAt = m.unixNow()
 	ends, err := m.fanout.Ends(parent)
 	for _, p := range ends {
 		a.Starts = append(a.Starts, metastore.Start{Offset: startOf(p, spec.From), Lineage: p.Lineage})
@@ -71,6 +77,7 @@ func (m *Remotes) Attach(
 	return a, m.fanout.Change(plan, guards...)
 }
 
+// startOf returns the offset in a partition for a start position, such as [FromEarliest].
 func startOf(p *fanout.Partition, from string) base.Offset {
 	switch from {
 	case FromEarliest:
@@ -107,12 +114,14 @@ func (m *Remotes) Resume(tie metastore.ParentLink, acceptTarget bool, guards ...
 		if err := m.spend(childWrites); err != nil {
 			return err
 		}
-		if checks = m.checkAll(Probe{tie.Remote.Name, tie.Remote.Topic, tie.Parent}); checks.Failure() != nil {
+		checks = m.checkAll(Probe{tie.Remote.Name, tie.Remote.Topic, tie.Parent})
+		if checks.Failure() != nil {
 			return checks
 		}
 	}
 	return m.editChild(tie, func(p *metastore.Pause, l *metastore.RemoteLink) {
-		if *p = (metastore.Pause{}); acceptTarget {
+		*p = metastore.Pause{}
+		if acceptTarget {
 			l.TargetID = checks[0].TargetID
 		}
 	}, guards...)
@@ -134,7 +143,8 @@ func (m *Remotes) Skip(tie metastore.ParentLink, record metastore.Skip, guards .
 			continue
 		}
 		return m.editChild(tie, func(_ *metastore.Pause, l *metastore.RemoteLink) {
-			l.Skips = append(l.Skips[max(0, len(l.Skips)+1-metastore.MaxSkips):], record)
+			excess := max(0, len(l.Skips)+1-metastore.MaxSkips) // the oldest skips make room
+			l.Skips = append(l.Skips[excess:], record)
 		}, guards...)
 	}
 	return ErrNotBlocked
@@ -180,7 +190,9 @@ func (e *UnshippedError) Error() string {
 // call (M6). If child is empty, it checks all remote children. It may fail with *UnshippedError or
 // *QuotaError.
 func (m *Remotes) Shipped(parentName, child string) error {
-	selected := func(l metastore.Link) bool { return l.Remote != nil && (child == "" || l.Child == child) }
+	selected := func(l metastore.Link) bool {
+		return l.Remote != nil && (child == "" || l.Child == child)
+	}
 	if !slices.ContainsFunc(m.store.State().Children(parentName), selected) {
 		return nil
 	}
@@ -199,12 +211,13 @@ func (m *Remotes) Shipped(parentName, child string) error {
 	}
 	for _, c := range m.fanout.Children(parent) {
 		if selected(c.Link) {
-			e.Lag, e.Complete = e.Lag+c.Lag, e.Complete && c.Complete
+			e.Lag += c.Lag
+			e.Complete = e.Complete && c.Complete
 		}
 	}
 	if !flushed || len(e.Silent) > 0 || e.Lag > 0 || !e.Complete {
 		return e
 	}
-	m.refund(refusalsOf(parentName))
+	m.refund(refusalsOf(parentName)) // only refusals are rate-limited
 	return nil
 }

@@ -103,13 +103,15 @@ func (m *Remotes) Here() Report {
 
 func (p *peer) useLocked() Use {
 	u := Use{Remote: p.Name, ChunkBytes: p.chunkBytes, Credential: Credential{
-		p.m.opts.Node, "ready", p.CredentialVersion, p.Password.KeyVersion, p.Password.Fingerprint, p.contact,
+		Node: p.m.opts.Node, State: "ready", Version: p.CredentialVersion,
+		KeyVersion: p.Password.KeyVersion, Fingerprint: p.Password.Fingerprint, Contact: p.contact,
 	}}
 	if p.gate.closedBy != nil {
 		u.Backoff = p.gate.pause
 	}
 	if f := p.unusable; f != nil {
-		if u.LastError = f.Error(); f.Class != DestinationRefused {
+		u.LastError = f.Error()
+		if f.Class != DestinationRefused { // which is no fault of the credential
 			u.State = f.Class
 		}
 	}
@@ -119,29 +121,47 @@ func (p *peer) useLocked() Use {
 // Nodes returns each member's report, sorted by name.
 func (m *Remotes) Nodes() []Report { return m.askAll(nil) }
 
+// askAll returns a report for each member that has not been removed. If p is not nil, each node
+// also runs that check.
 func (m *Remotes) askAll(p *Probe) (all []Report) {
 	state := m.store.State()
 	q := query{state.Sequence(), p}
-	call := rpc.Call{Op: wire.OpRemotes, Body: &wire.AboutRemotes{JSON: must(json.Marshal(q))}, Budget: askTimeout}
+	body := &wire.AboutRemotes{JSON: must(json.Marshal(q))}
+	call := rpc.Call{Op: wire.OpRemotes, Body: body, Budget: askTimeout}
 	if p != nil {
 		call.Budget += checkTimeout
 	}
-	var calls []*rpc.Pending
+
+	var calls []*rpc.Pending // parallel to all; nil for a dead member
 	for _, member := range state.Members() {
-		if call.Peer = member.ID; m.opts.Calls != nil && member.ID != m.opts.Node && !member.Removed {
-			all, calls = append(all, Report{Node: member.ID, dead: member.Dead}), append(calls, nil)
-			if !member.Dead {
-				calls[len(calls)-1] = m.opts.Calls.Start(call)
-			}
+		if m.opts.Calls == nil || member.ID == m.opts.Node || member.Removed {
+			continue
 		}
+		var pending *rpc.Pending
+		if !member.Dead {
+			call.Peer = member.ID
+			pending = m.opts.Calls.Start(call)
+		}
+		all = append(all, Report{Node: member.ID, dead: member.Dead})
+		calls = append(calls, pending)
 	}
+
 	all = append(all, m.respond(q))
 	for i, pending := range calls {
-		var reply wire.AboutRemotes
-		all[i].Silent = pending == nil || pending.Wait(&reply) != nil || json.Unmarshal(reply.JSON, &all[i]) != nil
+		if pending == nil || receiveReport(pending, &all[i]) != nil {
+			all[i].Silent = true
+		}
 	}
 	slices.SortFunc(all, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
 	return all
+}
+
+func receiveReport(pending *rpc.Pending, into *Report) error {
+	var reply wire.AboutRemotes
+	if err := pending.Wait(&reply); err != nil {
+		return err
+	}
+	return json.Unmarshal(reply.JSON, into)
 }
 
 func (m *Remotes) serve() {
@@ -159,6 +179,7 @@ func (m *Remotes) serve() {
 	})
 }
 
+// respond is one node's part of askAll.
 func (m *Remotes) respond(q query) Report {
 	r := m.Here()
 	if m.store.Version() < q.Version {
@@ -181,7 +202,12 @@ func (m *Remotes) probe(q *Probe) (v Verdict) {
 	if p.unusable != nil {
 		return Verdict{Failure: p.unusable}
 	}
-	c, ended, running := &check{peer: p, scope: new(scope), topic: q.Topic}, m.env.NewEvent(), m.env.NewGroup()
+
+	// The check runs in a task of its own, so that this one can cancel it at the timeout or when
+	// the node stops.
+	c := &check{peer: p, scope: new(scope), topic: q.Topic}
+	ended := m.env.NewEvent()
+	running := m.env.NewGroup()
 	running.Go("remote probe", func() {
 		v.Failure = c.fullCheck(m.store, q.Source)
 		ended.Set()
@@ -189,7 +215,9 @@ func (m *Remotes) probe(q *Probe) (v Verdict) {
 	m.scope.run(func() { ended.WaitUntil(m.env.Now().Add(checkTimeout)) }, ended.Set)
 	c.scope.close()
 	running.Wait()
-	if v.TargetID, v.Can = c.found.ID, c.Can; v.Failure == errStopping {
+
+	v.TargetID, v.Can = c.found.ID, c.Can
+	if v.Failure == errStopping {
 		v.Failure = Failf(Unavailable, "the remote did not respond within %v", checkTimeout)
 	}
 	return v
@@ -215,17 +243,20 @@ func (all Checks) Error() string { return "a check of the remote failed: " + all
 func (m *Remotes) checkAll(p Probe) (all Checks) {
 	for _, r := range m.askAll(&p) {
 		v := r.Verdict
-		switch member, _ := m.store.State().Member(r.Node); {
+		member, _ := m.store.State().Member(r.Node)
+		bothPassed := v.Failure == nil && len(all) > 0 && all[0].Failure == nil
+		switch {
 		case r.dead:
 			continue
 		case r.Silent && member.Level < metastore.LevelChildren:
 			v.Failure = Failf(OldRelease, "node %s runs an older release", r.Node)
 		case r.Silent:
 			v.Failure = Failf(Unreachable, "node %s is not responding", r.Node)
-		case v.Failure == nil && len(all) > 0 && all[0].Failure == nil && v.TargetID != all[0].TargetID:
+		case bothPassed && v.TargetID != all[0].TargetID:
 			v.Failure = Failf(TargetDisagreement, "%s and %s reach different topics", all[0].Node, r.Node)
 		}
-		if v.Node, v.Result = r.Node, "pass"; v.Failure != nil {
+		v.Node, v.Result = r.Node, "pass"
+		if v.Failure != nil {
 			v.Result = "fail"
 		}
 		all = append(all, v)

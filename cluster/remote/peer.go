@@ -49,20 +49,27 @@ type peer struct {
 
 // gate is a circuit breaker that stops records from going to a failing remote (M4).
 type gate struct {
-	closedBy *Failure // nil while records may pass
-	until    env.Instant
-	pause    time.Duration
-	strikes  int
-	probing  bool
-	proven   bool // a check has passed; until then checks run serially, in case the password is wrong
+	closedBy *Failure      // nil while records may pass
+	until    env.Instant   // no check starts before then
+	pause    time.Duration // the current backoff
+	strikes  int           // failed requests since the last accepted one
+	probing  bool          // a check is running that no other may overlap
+	// proven is set once the remote has responded to a check. Until then checks run serially, in
+	// case the password is wrong.
+	proven bool
 }
 
+// newPeer decrypts a remote's password and prepares its connection. A failure is kept in unusable.
 func (m *Remotes) newPeer(r *metastore.Remote) *peer {
-	p := &peer{Remote: r, m: m, window: r.Limits.MaxInFlight, chunkBytes: maxChunkBytes, unusable: ErrInsecure}
+	p := &peer{
+		Remote: r, m: m, unusable: ErrInsecure,
+		window: r.Limits.MaxInFlight, chunkBytes: maxChunkBytes,
+	}
 	if m.opts.Connector == nil {
 		return p
 	}
-	if p.password, p.unusable = m.unseal(r); p.unusable != nil {
+	p.password, p.unusable = m.decrypt(r)
+	if p.unusable != nil {
 		return p
 	}
 	m.opts.Event(Opened{r.Name})
@@ -88,7 +95,7 @@ func (p *peer) request(path string, body []byte) Request {
 func (p *peer) do(in *scope, q Request) (r Response, f *Failure) {
 	do, cancel := p.conn.Prepare(q)
 	defer cancel()
-	var err error = errStopping
+	var err error = errStopping // remains if the scope is closed already
 	open := in.run(func() { r, err = do() }, cancel)
 	switch {
 	case err == nil:
@@ -101,8 +108,8 @@ func (p *peer) do(in *scope, q Request) (r Response, f *Failure) {
 	return r, Failf(Unavailable, "%v", err)
 }
 
-// enter waits for an in-flight slot. If it returns true, the caller must call leave.
-func (p *peer) enter(in *scope) bool {
+// acquireSlot waits for an in-flight slot. If it returns true, the caller must call releaseSlot.
+func (p *peer) acquireSlot(in *scope) bool {
 	mine := p.m.env.NewEvent()
 	p.m.mu.Lock()
 	p.waiters = append(p.waiters, mine)
@@ -115,53 +122,76 @@ func (p *peer) enter(in *scope) bool {
 	defer p.m.mu.Unlock()
 	if at := slices.Index(p.waiters, mine); at >= 0 {
 		p.waiters = slices.Delete(p.waiters, at, at+1)
-	} else {
+	} else { // the slot was granted in the meantime
 		p.inFlight--
 		p.admitLocked()
 	}
 	return false
 }
 
-func (p *peer) leave() {
+func (p *peer) releaseSlot() {
 	p.m.mu.Lock()
 	defer p.m.mu.Unlock()
 	p.inFlight--
 	p.admitLocked()
 }
 
+// admitLocked gives the free slots to the waiting lanes, in order.
 func (p *peer) admitLocked() {
 	for len(p.waiters) > 0 && p.inFlight < p.window {
 		p.waiters[0].Set()
-		p.waiters, p.inFlight = p.waiters[1:], p.inFlight+1
+		p.waiters = p.waiters[1:]
+		p.inFlight++
 	}
 }
 
 // noteLocked records the outcome of a produce request, and how long it took.
 func (p *peer) noteLocked(f *Failure, took time.Duration) {
-	p.touchLocked(f)
-	switch {
-	case f == nil:
-		if p.accepted++; p.accepted == growAfter {
-			p.chunkBytes, p.accepted = min(2*p.chunkBytes, maxChunkBytes), 0
-			p.window = min(2*p.window, p.Limits.MaxInFlight)
-		}
-		p.gate.strikes, p.gate.pause = 0, 0
+	p.noteContactLocked(f)
+	if f == nil {
+		p.noteAcceptedLocked()
 		return
-	case f.TimedOut, took >= slowFailure:
+	}
+
+	timedOut := f.TimedOut || took >= slowFailure
+	bodyTooLarge := f.Class == RecordTooLarge && f.message == 0 // the remote named no record
+	if timedOut {
 		p.window = max(p.window/2, 1)
-		fallthrough
-	case f.Class == RecordTooLarge && f.message == 0:
-		p.chunkBytes, p.accepted = max(p.chunkBytes/2, minChunkBytes), 0
 	}
-	if !f.Class.wide() || p.gate.closedBy != nil {
+	if timedOut || bodyTooLarge {
+		p.chunkBytes = max(p.chunkBytes/2, minChunkBytes)
+		p.accepted = 0
+	}
+
+	if !f.Class.ofRemote() || p.gate.closedBy != nil {
 		return
 	}
-	if p.gate.strikes++; f.Class.state() != Unavailable || p.gate.strikes >= maxStrikes {
-		p.shutLocked(f)
+	p.gate.strikes++
+	if f.Class.state() != Unavailable || p.gate.strikes >= maxStrikes {
+		p.closeGateLocked(f)
 	}
 }
 
-func (p *peer) touchLocked(f *Failure) {
+// noteAcceptedLocked resets the backoff, and gradually restores the size and number of requests.
+func (p *peer) noteAcceptedLocked() {
+	p.gate.strikes, p.gate.pause = 0, 0
+	p.accepted++
+	if p.accepted == growAfter {
+		p.accepted = 0
+		p.chunkBytes = min(2*p.chunkBytes, maxChunkBytes)
+		p.window = min(2*p.window, p.Limits.MaxInFlight)
+	}
+}
+
+// openGateLocked ends an outage. Each link still needs a check of its own before it sends.
+func (p *peer) openGateLocked() {
+	p.gate.closedBy = nil
+	p.gate.proven = true
+	p.outage = outage{}
+}
+
+// noteContactLocked records the outcome of a request or check for operators.
+func (p *peer) noteContactLocked(f *Failure) {
 	if f == nil {
 		p.contact.LastOKAt, p.contact.LastError = p.m.unixNow(), ""
 	} else {
@@ -169,15 +199,18 @@ func (p *peer) touchLocked(f *Failure) {
 	}
 }
 
-// shutLocked closes the gate. Only accepted records reset its backoff, because a remote may pass
+// closeGateLocked closes the gate. Only accepted records reset its backoff, because a remote may
+// pass
 // its checks and still reject them.
-func (p *peer) shutLocked(f *Failure) {
+func (p *peer) closeGateLocked(f *Failure) {
 	g := &p.gate
-	if g.pause = min(max(2*g.pause, minBackoff), maxBackoff); f.Class == AuthFailed {
+	g.pause = min(max(2*g.pause, minBackoff), maxBackoff)
+	if f.Class == AuthFailed {
 		g.pause = maxBackoff // faster retries would lock the user out
 	}
 	p.outage.extend(f, p.m.env.Now())
-	g.closedBy, g.until = f, p.m.env.Now().Add(max(g.pause, f.after))
+	g.closedBy = f
+	g.until = p.m.env.Now().Add(max(g.pause, f.after))
 	for _, t := range p.m.targets {
 		if t.peer == p {
 			t.verified, t.checkAt = false, 0 // the topic may have been replaced during the outage

@@ -35,6 +35,7 @@ type QuotaError struct {
 
 func (e *QuotaError) Error() string { return "too many " + e.What + "; try again later" }
 
+// use is one request, which counts against its quota until it expires.
 type use struct {
 	quota
 	until env.Instant

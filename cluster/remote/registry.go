@@ -76,6 +76,8 @@ func (m *Remotes) Update(name string, e Edit, by string, guards ...metastore.Gua
 	return m.put(e, by, current, guards...)
 }
 
+// put applies an edit to the remote that base returns, and stores the result. base is called for
+// each state that the change is planned on, and returns nil if the remote does not exist.
 func (m *Remotes) put(
 	e Edit, by string, base func(*metastore.State) *metastore.Remote, guards ...metastore.Guard,
 ) error {
@@ -85,7 +87,7 @@ func (m *Remotes) put(
 	case e.Password != nil && !m.opts.HopEncrypted:
 		return fmt.Errorf("%w: put TLS in front of the node, and set remotes.api_hop_encrypted", ErrPrecondition)
 	case e.Password != nil:
-		if err := m.maySeal(); err != nil {
+		if err := m.checkCanEncrypt(); err != nil {
 			return err
 		}
 	}
@@ -133,6 +135,7 @@ func setIfGiven(field, given *string) {
 	}
 }
 
+// edit applies e to r and validates the result. It encrypts the password, if one is given.
 func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 	before := binding(r)
 	setIfGiven(&r.URL, e.URL)
@@ -160,17 +163,17 @@ func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 	}
 	r.CredentialVersion++
 	r.Password.SetAt, r.Password.SetBy = m.unixNow(), by
-	m.seal(r, *e.Password)
+	m.encrypt(r, *e.Password)
 	return nil
 }
 
-func (m *Remotes) seal(r *metastore.Remote, password string) {
-	secret(m.opts.Secret).seal(r, password, m.env.Seed("remote salt"))
+func (m *Remotes) encrypt(r *metastore.Remote, password string) {
+	secret(m.opts.Secret).encrypt(r, password, m.env.Seed("remote salt"))
 	r.Password.SealedAt = m.unixNow()
 }
 
-// maySeal checks that the cluster secret is strong and that every responsive node has it.
-func (m *Remotes) maySeal() error {
+// checkCanEncrypt checks that the cluster secret is strong and that every responsive node has it.
+func (m *Remotes) checkCanEncrypt() error {
 	if len(m.opts.Secret) < minSecretBytes {
 		return fmt.Errorf("%w: NARAD_CLUSTER_SECRET must be at least %d random characters",
 			ErrPrecondition, minSecretBytes)
@@ -207,8 +210,10 @@ func (m *Remotes) Key() Key {
 		if r.Password.KeyVersion != k.Version {
 			continue
 		}
-		if k.Seals++; k.Seals == 1 || r.Password.SealedAt < k.FirstSealedAt {
-			k.FirstSealedAt, k.AgeSeconds = r.Password.SealedAt, max(m.unixNow()-r.Password.SealedAt, 0)
+		k.Seals++
+		if k.Seals == 1 || r.Password.SealedAt < k.FirstSealedAt {
+			k.FirstSealedAt = r.Password.SealedAt
+			k.AgeSeconds = max(m.unixNow()-r.Password.SealedAt, 0)
 		}
 	}
 	return k
@@ -228,16 +233,24 @@ type Unsealed struct {
 	Reason string `json:"reason"`
 }
 
-// Reencrypt seals every password with the current secret. It is idempotent. It may fail with
+// Reencrypt encrypts every password with the current secret. It is idempotent. It may fail with
 // ErrPrecondition, *QuotaError or metastore.ErrNoLeader.
 func (m *Remotes) Reencrypt(guards ...metastore.Guard) (Reencryption, error) {
-	done := Reencryption{m.Key().Version, []string{}, []string{}, []Unsealed{}}
+	done := Reencryption{
+		KeyVersion: m.Key().Version,
+		// Empty rather than nil, so that the JSON has arrays.
+		Reencrypted: []string{}, Current: []string{}, Failed: []Unsealed{},
+	}
 	if err := m.spend(remoteWrites); err != nil {
 		return done, err
 	}
-	if err := cmp.Or(m.maySeal(), m.store.Confirm()); err != nil {
+	keyErr := m.checkCanEncrypt()
+	confirmErr := m.store.Confirm()
+	if err := cmp.Or(keyErr, confirmErr); err != nil {
 		return done, err
 	}
+
+	// A guard's refusal ends the whole request, whereas other errors concern one remote.
 	var veto error
 	store := metastore.Guarded(m.store, func(s *metastore.State) error {
 		veto = s.Check(guards...)
@@ -246,11 +259,15 @@ func (m *Remotes) Reencrypt(guards ...metastore.Guard) (Reencryption, error) {
 	for _, r := range m.List() {
 		if r.Password.KeyVersion == done.KeyVersion {
 			done.Current = append(done.Current, r.Name)
-		} else if err := store.Propose(m.resealing(r.Name)); veto != nil {
+			continue
+		}
+		err := store.Propose(m.planReencryption(r.Name))
+		switch {
+		case veto != nil:
 			return done, veto
-		} else if err != nil {
+		case err != nil:
 			done.Failed = append(done.Failed, Unsealed{r.Name, err.Error()})
-		} else {
+		default:
 			done.Reencrypted = append(done.Reencrypted, r.Name)
 			m.opts.Event(Sealed{Again: true})
 		}
@@ -258,17 +275,17 @@ func (m *Remotes) Reencrypt(guards ...metastore.Guard) (Reencryption, error) {
 	return done, nil
 }
 
-func (m *Remotes) resealing(name string) metastore.Plan {
+func (m *Remotes) planReencryption(name string) metastore.Plan {
 	return func(s *metastore.State) (metastore.Change, error) {
 		if s.Remote(name) == nil {
 			return metastore.Change{}, metastore.ErrRemoteNotFound
 		}
 		r := *s.Remote(name)
-		password, f := m.unseal(&r)
+		password, f := m.decrypt(&r)
 		if f != nil {
 			return metastore.Change{}, f
 		}
-		m.seal(&r, password)
+		m.encrypt(&r, password)
 		return metastore.PutRemote(r), nil
 	}
 }

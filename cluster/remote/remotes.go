@@ -54,7 +54,7 @@ type Remotes struct {
 	state   *metastore.State // the state that peers and targets reflect
 	peers   []*peer
 	targets []*target
-	held    int64
+	held    int64 // bytes of records that sinks are sending
 }
 
 // New prepares remote children. Pass [Remotes.NewSink] to fan-out, and then call [Remotes.Start].
@@ -100,10 +100,11 @@ func (m *Remotes) followLocked() {
 	m.state = state
 	m.peers = slices.DeleteFunc(m.peers, func(p *peer) bool {
 		now := state.Remote(p.Name)
+		if now != nil && now.ID == p.ID && now.Revision == p.Revision {
+			return false
+		}
 		if now == nil {
 			m.opts.Event(Removed{p.Name})
-		} else if now.ID == p.ID && now.Revision == p.Revision {
-			return false
 		}
 		p.close()
 		return true
@@ -145,9 +146,9 @@ func (m *Remotes) round() env.Instant {
 	return next
 }
 
-// hold reserves memory for records. It fails if that exceeds the budget, unless nothing else is
-// held.
-func (m *Remotes) hold(bytes int64) bool {
+// reserveMemory reports whether a batch fits in the budget, and if so counts it. A batch always
+// fits if nothing else is reserved, so that one larger than the budget is not stuck forever.
+func (m *Remotes) reserveMemory(bytes int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if bytes > 0 && m.held > 0 && m.held+bytes > m.opts.HeldBytes {
@@ -157,8 +158,14 @@ func (m *Remotes) hold(bytes int64) bool {
 	return true
 }
 
+func (m *Remotes) releaseMemory(bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.held -= bytes
+}
+
 func (m *Remotes) unixNow() int64 { return m.env.Wall().UnixMilli() / 1000 }
 
-func (m *Remotes) unseal(r *metastore.Remote) (string, *Failure) {
-	return unseal(r, secret(m.opts.Secret), secret(m.opts.PreviousSecret))
+func (m *Remotes) decrypt(r *metastore.Remote) (string, *Failure) {
+	return decrypt(r, secret(m.opts.Secret), secret(m.opts.PreviousSecret))
 }

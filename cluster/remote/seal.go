@@ -31,6 +31,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
+// derive returns size bytes that are independent of those derived for any other purpose or salt.
 func (s secret) derive(purpose string, salt []byte, size int) []byte {
 	return must(hkdf.Key(sha512.New, []byte(s), salt, "narad remote "+purpose, size))
 }
@@ -56,14 +57,15 @@ func binding(r *metastore.Remote) (b []byte) {
 	return b
 }
 
-func (s secret) seal(r *metastore.Remote, password string, salt [saltBytes]byte) {
+// encrypt stores a password in r, bound to r's current fields. The salt must be random.
+func (s secret) encrypt(r *metastore.Remote, password string, salt [saltBytes]byte) {
 	r.Password.Box = s.cipher(salt[:]).Seal(salt[:], zeroNonce[:], []byte(password), binding(r))
 	r.Password.KeyVersion = s.version()
 	r.Password.Fingerprint = hex.EncodeToString(s.derive("fingerprint "+password, []byte(r.ID), 8))
 }
 
-// unseal decrypts a remote's password.
-func unseal(r *metastore.Remote, secrets ...secret) (string, *Failure) {
+// decrypt returns a remote's password, using whichever secret encrypted it.
+func decrypt(r *metastore.Remote, secrets ...secret) (string, *Failure) {
 	box := r.Password.Box
 	for _, s := range secrets {
 		if s == "" || s.version() != r.Password.KeyVersion || len(box) < saltBytes {

@@ -57,7 +57,8 @@ func (m *Remotes) StatusOf(child *fanout.Child) Status {
 	}
 	for i, p := range child.Partitions {
 		c := CursorOf(child, p)
-		s.State, s.BlockedAt = worse(s.State, c.State), cmp.Or(s.BlockedAt, c.BlockedAt)
+		s.State = worse(s.State, c.State)
+		s.BlockedAt = cmp.Or(s.BlockedAt, c.BlockedAt)
 		s.LastSuccessAt = max(s.LastSuccessAt, c.LastSuccessAt)
 		if i == 0 || c.VerifiedAt < s.VerifiedAt {
 			s.VerifiedAt = c.VerifiedAt

@@ -10,6 +10,10 @@ import (
 )
 
 // target is one link's state on this node, shared by all its sinks. Remotes.mu guards its fields.
+//
+// Records are sent only while verified is set. A passed check sets it. It is cleared by a failure
+// that concerns the link or the whole remote, and by a change to either. A routine check of a
+// verified target does not interrupt sending.
 type target struct {
 	m     *Remotes
 	name  LinkName
@@ -24,9 +28,9 @@ type target struct {
 	failure    *Failure // specific to this link
 	outage     outage   // of the checks that failed for this link alone
 	can        Capabilities
-	verifiedAt int64 // Unix seconds
-	checkAt    env.Instant
-	checking   bool
+	verifiedAt int64        // Unix seconds
+	checkAt    env.Instant  // when the next check is due; 0 means at once
+	checking   bool         // a check is running
 	waiters    []*env.Event // sinks waiting for a check
 }
 
@@ -38,12 +42,20 @@ func (t *target) followLocked() {
 		link = l.Remote
 	}
 	parent, _ := t.m.state.Topic(t.name.Parent)
-	if p := t.m.peerLocked(link.Name); p != t.peer || link != t.link || parent.Tracked && !t.tracked {
-		t.tracked = t.tracked || parent.Tracked
-		t.peer, t.link, t.verified, t.failure, t.checkAt = p, link, false, nil, 0
-		t.outage = outage{}
-		t.wakeLocked()
+	p := t.m.peerLocked(link.Name)
+	becameTracked := parent.Tracked && !t.tracked
+	if p == t.peer && link == t.link && !becameTracked {
+		return
 	}
+
+	t.peer, t.link = p, link
+	if becameTracked {
+		t.tracked = true
+	}
+	t.verified = false
+	t.failure, t.outage = nil, outage{}
+	t.checkAt = 0
+	t.wakeLocked()
 }
 
 func (t *target) wakeLocked() {
@@ -53,6 +65,7 @@ func (t *target) wakeLocked() {
 	t.waiters = nil
 }
 
+// usableLocked reports whether the remote exists and this node has a connection to it.
 func (t *target) usableLocked() bool { return t.peer != nil && t.peer.unusable == nil }
 
 // obstacleLocked returns the reason that records cannot be sent, or nil.
@@ -76,17 +89,26 @@ func (t *target) beginCheckLocked() func() {
 	p, link := t.peer, t.link
 	c := &check{peer: p, scope: &t.m.scope, topic: link.Topic, tracked: t.tracked}
 	if t.verified {
-		c.Can = t.can
+		c.Can = t.can // known capabilities are not tested again
 	}
+	// A probe is the only check that runs against a failing or unproven remote (M4).
 	probe := p.gate.closedBy != nil || !p.gate.proven
-	t.checking, p.gate.probing = true, probe
+	t.checking = true
+	p.gate.probing = probe
+
 	return func() {
 		f := c.routine(link.TargetID)
+
 		t.m.mu.Lock()
 		defer t.m.mu.Unlock()
-		t.checking, p.gate.probing = false, p.gate.probing && !probe
+		t.checking = false
+		if probe {
+			p.gate.probing = false
+		}
+		sameSubject := t.peer == p && t.link == link && t.tracked == c.tracked
 		// A check that began before an outage proves nothing about the time after it.
-		if t.peer == p && t.link == link && t.tracked == c.tracked && f != errStopping && (probe || p.gate.closedBy == nil) {
+		predatesOutage := !probe && p.gate.closedBy != nil
+		if sameSubject && !predatesOutage && f != errStopping {
 			t.endCheckLocked(c.Can, f)
 		}
 		t.m.wakeAllLocked()
@@ -101,32 +123,41 @@ func (m *Remotes) wakeAllLocked() {
 	m.loop.Wake()
 }
 
+// endCheckLocked applies a check's result to the link and its remote. f is nil if it passed.
 func (t *target) endCheckLocked(can Capabilities, f *Failure) {
 	p := t.peer
-	if p.touchLocked(f); f != nil {
+	p.noteContactLocked(f)
+	if f != nil {
 		t.m.opts.Event(Failed{t.name, p.Name, f.Class, true})
 	}
-	if f != nil && f.Class.wide() {
-		p.shutLocked(f)
+	if f != nil && f.Class.ofRemote() {
+		p.closeGateLocked(f)
 		// Let another link make the next probe, in case only this topic is affected.
 		if at := slices.Index(t.m.targets, t); at >= 0 {
 			t.m.targets = append(slices.Delete(t.m.targets, at, at+1), t)
 		}
 		return
 	}
-	p.gate.closedBy, p.gate.proven, p.outage = nil, true, outage{} // the remote responded
+
+	p.openGateLocked() // the remote responded, even if this topic failed
 	if f != nil {
 		t.outage.extend(f, t.m.env.Now())
 		t.failLocked(f)
 		return
 	}
 	t.outage = outage{}
-	t.verified, t.failure, t.can, t.verifiedAt = true, nil, can, t.m.unixNow()
+	t.verified, t.verifiedAt = true, t.m.unixNow()
+	t.failure = nil
+	t.can = can
 	t.checkAt = t.m.env.Now().Add(time.Duration(p.Limits.CheckIntervalMs) * time.Millisecond)
 }
 
+// failLocked stops the link until a check passes. Such a failure usually needs an operator, so that
+// check is not soon.
 func (t *target) failLocked(f *Failure) {
-	t.verified, t.failure, t.checkAt = false, f, t.m.env.Now().Add(maxBackoff)
+	t.verified = false
+	t.failure = f
+	t.checkAt = t.m.env.Now().Add(maxBackoff)
 }
 
 // note records the outcome of a produce request, and how long it took.
@@ -141,7 +172,8 @@ func (t *target) note(p *peer, f *Failure, took time.Duration) {
 		return
 	}
 	t.m.opts.Event(Failed{t.name, p.Name, f.Class, false})
-	if p == t.peer && !f.Class.wide() && !f.Class.ofRecord() {
+	ofLink := !f.Class.ofRemote() && !f.Class.ofRecord()
+	if p == t.peer && ofLink {
 		t.failLocked(f)
 	}
 	t.m.wakeAllLocked()
@@ -172,10 +204,12 @@ func (t *target) await(in *scope) (*peer, *Failure) {
 // errUnverified rejects records because the target must be checked first.
 var errUnverified = Failf(Unknown, "the target is being checked")
 
+// tryAwait returns the peer, a failure, or an event that is set when it is worth trying again.
 func (t *target) tryAwait() (_ *peer, _ *Failure, checked *env.Event) {
 	t.m.mu.Lock()
 	defer t.m.mu.Unlock()
-	switch t.m.followLocked(); {
+	t.m.followLocked()
+	switch {
 	case t.verified:
 		return t.peer, nil, nil
 	case t.pauseLocked() > 0:
@@ -194,9 +228,9 @@ func (t *target) requestLimits(p *peer, tracked bool) (can Capabilities, bytes i
 	t.m.followLocked()
 	l, _ := t.m.state.Link(t.name.Parent, t.name.Child)
 	switch {
-	case l.Epoch != t.epoch || l.Pause.Paused:
+	case l.Epoch != t.epoch, l.Pause.Paused:
 		f = errStopping
-	case !t.verified || t.peer != p || tracked && !t.tracked:
+	case !t.verified, t.peer != p, tracked && !t.tracked:
 		f = cmp.Or(t.obstacleLocked(), errUnverified)
 	}
 	return t.can, p.chunkBytes, f

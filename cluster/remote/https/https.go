@@ -65,10 +65,16 @@ func authorities(text string) (*x509.CertPool, error) {
 	}
 	bad := fmt.Errorf("ca_pem must contain only 1 to %d certificates and be at most %d bytes",
 		maxCertificates, maxPEMBytes)
+	if len(text) > maxPEMBytes {
+		return nil, bad
+	}
+
 	pool := x509.NewCertPool()
-	for n, rest := 0, []byte(text); n == 0 || len(bytes.TrimSpace(rest)) > 0; n++ {
+	rest := []byte(text)
+	for n := 0; n == 0 || len(bytes.TrimSpace(rest)) > 0; n++ {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil || n == maxCertificates || len(text) > maxPEMBytes {
+		block, rest = pem.Decode(rest)
+		if block == nil || n == maxCertificates {
 			return nil, bad
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
@@ -87,7 +93,7 @@ type conn struct {
 
 	mu    sync.Mutex // guards the fields below
 	pool  *http.Transport
-	since time.Time
+	since time.Time // when pool was created
 }
 
 // currentPool periodically replaces all connections, so that DNS changes take effect.
@@ -138,12 +144,14 @@ func (c *conn) send(ctx context.Context, q remote.Request) (r remote.Response, e
 	}
 	defer resp.Body.Close()
 	seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 16)
-	r.Status, r.RetryAfter = resp.StatusCode, time.Duration(seconds)*time.Second
+	r.Status = resp.StatusCode
+	r.RetryAfter = time.Duration(seconds) * time.Second
 	r.CertNotAfter = resp.TLS.PeerCertificates[0].NotAfter.Unix()
 	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	return r, err
 }
 
+// classify describes a request that got no response.
 func classify(err error) *remote.Failure {
 	f := remote.Failf(remote.Unavailable, "%.200v", err)
 	f.TimedOut = errors.Is(err, context.DeadlineExceeded)

@@ -31,7 +31,8 @@ type Policy struct {
 // Restricted implements [remote.Connector].
 func (p Policy) Restricted() bool { return len(p.Hosts) > 0 }
 
-// checkURL never repeats the URL in an error, because it may contain a password.
+// checkURL checks a URL's form, host and port. Its errors never repeat the URL, which may contain a
+// password.
 func (p Policy) checkURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || len(text) > maxURLBytes || u.Scheme != "https" || u.Hostname() == "" ||
@@ -67,7 +68,11 @@ func hostMatches(host, pattern string) bool {
 	}
 	canonical := func(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 	host, pattern = canonical(host), canonical(pattern)
-	return host == pattern || strings.HasPrefix(pattern, "*.") && strings.HasSuffix(host, pattern[1:])
+	if host == pattern {
+		return true
+	}
+	isWildcard := strings.HasPrefix(pattern, "*.")
+	return isWildcard && strings.HasSuffix(host, pattern[1:])
 }
 
 var errAddress = errors.New("the address is not public, and not in remotes.allow_addresses")
@@ -84,6 +89,7 @@ var special = func() (all []netip.Prefix) {
 	return all
 }()
 
+// checkAddress accepts an address that is public or explicitly allowed.
 func (p Policy) checkAddress(addr netip.Addr) error {
 	addr = addr.Unmap().WithZone("")
 	has := func(network netip.Prefix) bool { return network.Contains(addr) }
