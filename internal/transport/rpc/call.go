@@ -18,7 +18,8 @@ const DefaultBudget = 5 * time.Second
 var (
 	// ErrNotSent means that no handler has seen the request, and none will.
 	ErrNotSent = errors.New("the request was not delivered")
-	ErrUnknown = errors.New("the outcome is unknown") // a handler may have run, or may still
+	// ErrUnknown means that a handler may have run, or may still run.
+	ErrUnknown = errors.New("the outcome is unknown")
 )
 
 // Causes that accompany [ErrNotSent] and [ErrUnknown].
@@ -94,11 +95,19 @@ func (e *Endpoint) Call(c Call, reply wire.Message) error {
 	err := p.Wait(reply)
 	// A used waiter may hold a permit, so pooling would make a simulated run nondeterministic.
 	if err == nil && e.env.Real() {
-		p.number, p.reply, p.late, p.body = 0, Reply{}, nil, reusable(p.body)
-		p.done.Store(false)
+		p.reset()
 		e.spare.Put(p)
 	}
 	return err
+}
+
+// reset prepares a finished call for reuse, keeping its request buffer.
+func (p *Pending) reset() {
+	p.number = 0
+	p.reply = Reply{}
+	p.late = nil
+	p.body = reusable(p.body)
+	p.done.Store(false)
 }
 
 // Start begins a call without blocking. A caller that needs no reply may drop the result.
@@ -114,11 +123,16 @@ func (e *Endpoint) newPending() *Pending {
 	return p
 }
 
+// start encodes a call into p and hands it to its link.
 func (e *Endpoint) start(p *Pending, c Call) {
-	p.link, p.op, p.late = e.link(route{c.Peer, c.Bulk}), c.Op, c.Late
+	p.link = e.link(route{c.Peer, c.Bulk})
+	p.op, p.late = c.Op, c.Late
 	p.body = wire.Append(p.body, c.Body)
-	p.started, p.budget, p.asking = e.env.Now(), cmp.Or(c.Budget, DefaultBudget), false
+	p.asking = false
+	p.started = e.env.Now()
+	p.budget = cmp.Or(c.Budget, DefaultBudget)
 	p.setDeadline(p.started.Add(p.budget))
+
 	if len(p.body) > wire.MaxBody {
 		p.fail(ErrNotSent, wire.ErrTooLarge)
 		return
@@ -155,7 +169,7 @@ func (p *Pending) Await(until env.Instant) bool {
 		if until < deadline {
 			break
 		}
-		p.link.expire(p)
+		p.link.expire(p) // ends the call, or extends its deadline
 	}
 	return p.done.Load()
 }
@@ -168,12 +182,14 @@ func (p *Pending) Cancel() {
 	p.link.giveUpLocked(p, ErrCancelled)
 }
 
+// end publishes the call's result and wakes its waiter.
 func (p *Pending) end(r Reply) {
 	p.reply = r
 	p.done.Store(true)
 	p.waiter.Unpark()
 }
 
+// fail ends the call with an error. outcome is ErrNotSent or ErrUnknown.
 func (p *Pending) fail(outcome, cause error) { p.end(p.failure(outcome, cause)) }
 
 func (p *Pending) failure(outcome, cause error) Reply {

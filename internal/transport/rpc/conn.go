@@ -39,18 +39,22 @@ var (
 )
 
 // conn sends and receives frames on one session, and closes it if the peer appears to be gone.
+//
+// Frames are queued in out. Usually the writer task is woken to write them. A sender may instead
+// hold its frame and then call flush, which writes in the sender's own task. The writing field
+// keeps the two from writing at once.
 type conn struct {
 	e       *Endpoint
 	session env.Session
-	ready   env.ReadySession // the session, or nil if only the writer may write to it
-	dialled bool
-	in      *bufio.Reader
-	header  [wire.HeaderSize]byte
-	writer  *env.Waiter
-	watcher *env.Waiter
-	ended   *env.Event
-	turn    *env.Mutex   // held from awaitTurn until the large reply is queued
-	pending atomic.Int64 // bytes of the large replies that wait for their turn
+	ready   env.ReadySession      // the session, or nil if only the writer may write to it
+	dialled bool                  // this node opened the session, and sends the requests and pings
+	in      *bufio.Reader         // reads through conn.Read
+	header  [wire.HeaderSize]byte // the reader's scratch space
+	writer  *env.Waiter           // wakes the writer task
+	watcher *env.Waiter           // wakes the watcher task
+	ended   *env.Event            // set by close
+	turn    *env.Mutex            // held from awaitTurn until the large reply is queued
+	pending atomic.Int64          // bytes of the large replies that wait for their turn
 
 	inflow    inflow
 	movedAt   atomic.Int64  // when a transfer last made progress, in either direction
@@ -82,12 +86,13 @@ func (e *Endpoint) open(s env.Session, dialled bool) *conn {
 		turn:     e.env.NewMutex(),
 		lastRead: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
 	}
-	c.lastPong, c.inflow = c.lastRead, inflow{since: c.lastRead, reportAt: c.lastRead}
-	c.movedAt.Store(math.MinInt64)
+	c.lastPong = c.lastRead
+	c.inflow = inflow{since: c.lastRead, reportAt: c.lastRead}
+	c.movedAt.Store(math.MinInt64) // before any call's start
 	c.ready, _ = s.(env.ReadySession)
 	c.in = bufio.NewReaderSize(c, readBuffer)
 	e.mu.Lock()
-	c.finishing = e.closed
+	c.finishing = e.closed // Endpoint.Close has missed this session
 	e.conns = append(e.conns, c)
 	e.mu.Unlock()
 	e.tasks.Go("rpc write", c.write)
@@ -102,7 +107,8 @@ func (c *conn) close(cause error) error {
 		defer c.mu.Unlock()
 		return c.err
 	}
-	c.err, c.out = cause, nil
+	c.err = cause
+	c.out = nil
 	c.noteTakenLocked()
 	c.mu.Unlock()
 	c.session.Close()
@@ -157,6 +163,7 @@ func (c *conn) awaitTurn(size int) {
 	}
 }
 
+// noteTakenLocked wakes the reply that waits in awaitTurn, if there is one.
 func (c *conn) noteTakenLocked() {
 	if c.taken != nil {
 		c.taken.Set()
@@ -164,9 +171,12 @@ func (c *conn) noteTakenLocked() {
 	}
 }
 
+// appendLocked queues a frame, and wakes the writer unless the frame is held for a flush.
 func (c *conn) appendLocked(h wire.Header, body []byte, hold bool) {
-	if len(c.out) == 0 || c.held {
-		if c.held = hold && c.ready != nil && !c.busy; !c.held {
+	writerWoken := len(c.out) > 0 && !c.held // for an earlier frame
+	if !writerWoken {
+		c.held = hold && c.ready != nil && !c.busy
+		if !c.held {
 			c.writer.Unpark()
 		}
 	}
@@ -187,7 +197,8 @@ func (c *conn) flush() {
 	if !c.held {
 		return
 	}
-	if c.held = false; c.writing == env.Forever && c.ready.Ready(len(c.out)) {
+	c.held = false
+	if c.writing == env.Forever && c.ready.Ready(len(c.out)) {
 		c.writeLocked()
 	}
 	if len(c.out) > 0 || c.finishing || c.err != nil {
@@ -200,7 +211,9 @@ func (c *conn) write() {
 	for {
 		c.mu.Lock()
 		flushing := c.writing != env.Forever // flush wakes the writer if it leaves any work
-		over, idle := c.err != nil || c.finishing && !flushing, flushing || len(c.out) == 0
+		finished := c.finishing && !flushing
+		over := c.err != nil || finished
+		idle := flushing || len(c.out) == 0
 		if !idle {
 			c.writeLocked()
 		}
@@ -220,9 +233,13 @@ func (c *conn) write() {
 // during each write.
 func (c *conn) writeLocked() {
 	batch := c.out
-	c.out, c.spare, c.held = c.spare, nil, false
-	c.busy, c.frames = c.frames > 1, 0
+	c.out, c.spare = c.spare, nil
+	c.held = false
+	c.busy = c.frames > 1
+	c.frames = 0
 	c.noteTakenLocked()
+
+	// Each chunk has its own timeout, so that a slow link is not taken for a stalled one.
 	for part := range slices.Chunk(batch, chunk) {
 		c.writing = c.e.env.Now()
 		c.checkByLocked(c.writing.Add(ioTimeout))
@@ -231,11 +248,13 @@ func (c *conn) writeLocked() {
 		if err != nil {
 			c.close(err)
 		}
-		if c.mu.Lock(); err != nil {
+		c.mu.Lock()
+		if err != nil {
 			break
 		}
 	}
-	c.spare, c.writing = reusable(batch), env.Forever
+	c.spare = reusable(batch)
+	c.writing = env.Forever
 }
 
 // reusable returns b emptied, unless it is too large to keep.
@@ -257,7 +276,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	c.noteInflow(n, now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lastRead, c.pinged = now, env.Forever
+	c.lastRead = now
+	c.pinged = env.Forever // any byte shows that the peer is alive
 	return n, err
 }
 
@@ -280,6 +300,8 @@ func (c *conn) read() (h wire.Header, body []byte, err error) {
 	return h, body, nil
 }
 
+// readBody returns a small body in place, in the read buffer. A larger one gets its own allocation,
+// and is timed.
 func (c *conn) readBody(h wire.Header, size int) ([]byte, error) {
 	if size <= readBuffer {
 		c.inflow.took = 0
@@ -297,7 +319,8 @@ func (c *conn) readBody(h wire.Header, size int) ([]byte, error) {
 		c.noteTransfer(began)
 	}
 	_, err := io.ReadFull(c.in, body)
-	c.inflow.large, c.inflow.took = false, c.e.env.Now().Sub(began)
+	c.inflow.large = false
+	c.inflow.took = c.e.env.Now().Sub(began)
 	return body, err
 }
 
@@ -317,6 +340,7 @@ func (c *conn) expect(since env.Instant) {
 	c.checkByLocked(since.Add(busyPing))
 }
 
+// checkByLocked makes sure that the watcher runs no later than at.
 func (c *conn) checkByLocked(at env.Instant) {
 	if at < c.nextCheck {
 		c.nextCheck = at
@@ -324,6 +348,7 @@ func (c *conn) checkByLocked(at env.Instant) {
 	}
 }
 
+// watch is the watcher task.
 func (c *conn) watch() {
 	for {
 		next, err := c.check(c.e.env.Now())
@@ -339,17 +364,17 @@ func (c *conn) watch() {
 func (c *conn) check(now env.Instant) (env.Instant, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	silent := min(c.lastRead.Add(idleLimit), c.pinged.Add(ioTimeout))
-	stalled := max(c.writing, c.lastPong).Add(ioTimeout)
+	silentAt := min(c.lastRead.Add(idleLimit), c.pinged.Add(ioTimeout))
+	stalledAt := max(c.writing, c.lastPong).Add(ioTimeout)
 	switch {
 	case c.err != nil:
 		return 0, c.err
-	case now >= silent:
+	case now >= silentAt:
 		return 0, errSilent
-	case now >= stalled:
+	case now >= stalledAt:
 		return 0, errStalled
 	}
-	next := min(silent, stalled)
+	next := min(silentAt, stalledAt)
 	if c.dialled {
 		next = min(next, c.pingLocked(now))
 	}
@@ -362,7 +387,9 @@ func (c *conn) check(now env.Instant) (env.Instant, error) {
 
 // pingLocked sends a ping if one is due, and returns when to check again.
 func (c *conn) pingLocked(now env.Instant) env.Instant {
-	due := min(c.lastRead.Add(idlePing), max(c.lastRead, c.expecting).Add(busyPing))
+	idleDue := c.lastRead.Add(idlePing)
+	busyDue := max(c.lastRead, c.expecting).Add(busyPing) // Forever if no call is waiting
+	due := min(idleDue, busyDue)
 	if now < due {
 		return due
 	}

@@ -19,8 +19,6 @@
 //     cancelled on the next session.
 //   - User callbacks never run under this package's locks.
 //
-// Files: endpoint.go (lifecycle), call.go (one call), link.go (calls to one peer), conn.go (frames
-// on one session), inbound.go (calls from one peer), request.go (one request), gate.go (handler
-// limits), undo.go (cancels after the reply), features.go (features that older peers reject),
-// progress.go (budgets on a narrow link), timeouts.go (peers that keep timing out).
+// To follow a call, read call.go and link.go on the caller's side, conn.go for the session, and
+// inbound.go and request.go on the peer's side. progress.go explains budgets on a narrow link.
 package rpc

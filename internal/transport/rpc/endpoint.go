@@ -50,10 +50,10 @@ type Endpoint struct {
 	addr      func(string) string
 	timingOut func(PeerTimingOut)
 	tasks     *env.Group
-	handlers  [256]atomic.Pointer[handler]
+	handlers  [256]atomic.Pointer[handler] // by wire.Op
 	gates     [classes]gate
 	undos     undos
-	lastCall  atomic.Uint64
+	lastCall  atomic.Uint64 // the last call number used, on any link
 	observer  atomic.Pointer[Observer]
 	spare     sync.Pool // of *Pending
 
@@ -142,6 +142,8 @@ func (e *Endpoint) Close() {
 	for _, c := range conns {
 		c.finish()
 	}
+
+	// Give the queued replies and cancels a moment to be written.
 	until := e.env.Now().Add(flushTimeout)
 	for _, c := range conns {
 		c.ended.WaitUntil(until)
@@ -150,6 +152,7 @@ func (e *Endpoint) Close() {
 	e.tasks.Wait()
 }
 
+// announce reports a session's start or end to the watchers, unless it is on the bulk lane.
 func (e *Endpoint) announce(r route, c Change) {
 	if r.bulk {
 		return
@@ -176,7 +179,8 @@ func (e *Endpoint) link(r route) *link {
 	l := e.links[r]
 	if l == nil {
 		l = &link{e: e, route: r, wake: e.env.NewWaiter(), stopped: e.closed}
-		e.links[r], e.ordered = l, append(e.ordered, l)
+		e.links[r] = l
+		e.ordered = append(e.ordered, l)
 		if !e.closed {
 			e.tasks.Go("rpc link", l.run)
 		}

@@ -36,6 +36,7 @@ var (
 	errExpired  = wire.Errorf(wire.NotRun, "the request waited too long at the peer")
 )
 
+// slots returns the class's concurrency limit, given [Options.Slots].
 func (c Class) slots(configured int) int {
 	switch c {
 	case Transfers:
@@ -47,7 +48,7 @@ func (c Class) slots(configured int) int {
 }
 
 // gate limits one class's concurrent handlers. Further requests queue in order within a topic,
-// and topics take turns, so that one tenant's reads do not hold up those of the others.
+// and topics take turns, so that one tenant's reads do not delay other tenants' reads.
 type gate struct {
 	slots int
 
@@ -72,6 +73,8 @@ func (e *Endpoint) Drain(class Class, until env.Instant) bool {
 	return idle || g.drained.WaitUntil(until)
 }
 
+// enter starts a task for r if a slot is free, and otherwise queues or refuses it. It never blocks,
+// because it runs on the session's reader.
 func (g *gate) enter(r *Request) {
 	var refusal error
 	g.mu.Lock()
@@ -85,7 +88,8 @@ func (g *gate) enter(r *Request) {
 		refusal = errBusy
 	default:
 		topic := wire.TopicOf(r.op, r.body)
-		if g.waiting[topic] = append(g.waiting[topic], r); len(g.waiting[topic]) == 1 {
+		g.waiting[topic] = append(g.waiting[topic], r)
+		if len(g.waiting[topic]) == 1 {
 			g.turns = append(g.turns, topic)
 		}
 		g.cost += requestCost + len(r.body)
@@ -112,16 +116,21 @@ func (g *gate) next() *Request {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.waiting) == 0 {
-		if g.running--; g.running == 0 && g.drained != nil {
+		g.running--
+		if g.running == 0 && g.drained != nil {
 			g.drained.Set()
 		}
 		return nil
 	}
+
 	topic := g.turns[0]
+	g.turns = g.turns[1:]
 	queue := g.waiting[topic]
 	r := queue[0]
-	if queue[0], g.turns = nil, g.turns[1:]; len(queue) > 1 {
-		g.waiting[topic], g.turns = queue[1:], append(g.turns, topic)
+	queue[0] = nil // the queue's array must not keep the request alive
+	if len(queue) > 1 {
+		g.waiting[topic] = queue[1:]
+		g.turns = append(g.turns, topic)
 	} else {
 		delete(g.waiting, topic)
 	}

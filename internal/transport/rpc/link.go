@@ -60,6 +60,7 @@ func (l *link) submit(p *Pending) {
 	}
 }
 
+// sendLocked numbers a call and queues its request on the current session. See conn.send for hold.
 func (l *link) sendLocked(p *Pending, now env.Instant, hold bool) {
 	if p.deadline() <= now {
 		p.fail(ErrNotSent, ErrTimeout)
@@ -73,7 +74,8 @@ func (l *link) sendLocked(p *Pending, now env.Instant, hold bool) {
 		p.fail(ErrNotSent, err)
 		return
 	}
-	p.number, l.sent[h.Call] = h.Call, p
+	p.number = h.Call
+	l.sent[h.Call] = p
 	if len(l.sent) == 1 {
 		l.conn.expect(now)
 	}
@@ -132,7 +134,8 @@ func (l *link) failQueuedLocked(cause error) {
 // run keeps the link connected, so that watchers learn of a peer's return without a call.
 func (l *link) run() {
 	backoff := minBackoff
-	for l.wake.Park(); !l.isStopped(); {
+	l.wake.Park() // until the first call
+	for !l.isStopped() {
 		began := l.e.env.Now()
 		s, err := l.dial(began.Add(dialTimeout))
 		if err == nil {
@@ -141,11 +144,11 @@ func (l *link) run() {
 			l.dialFailed(err, began)
 		}
 		now := l.e.env.Now()
-		if now.Sub(began) >= maxBackoff {
+		if now.Sub(began) >= maxBackoff { // the session lasted, or the dial itself was a long pause
 			backoff = minBackoff
 		}
 		if l.bulk || errors.Is(err, errNoAddress) {
-			l.wake.Park()
+			l.wake.Park() // redial only when a call needs it
 		} else {
 			l.wake.ParkUntil(now.Add(backoff))
 		}
@@ -161,11 +164,13 @@ func (l *link) dial(until env.Instant) (env.Session, error) {
 	return l.e.net.Dial(l.peer, addr, until)
 }
 
+// dialFailed fails the queued calls, and decides for how long new ones fail without a dial.
 func (l *link) dialFailed(err error, began env.Instant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.e.env.Now()
-	l.failure, l.retryAt = err, now.Add(minBackoff)
+	l.failure = err
+	l.retryAt = now.Add(minBackoff)
 	if now.Sub(began) >= dialTimeout && !l.bulk {
 		l.retryAt = env.Forever // the peer is unresponsive, so a call would only time out
 	}
@@ -193,10 +198,15 @@ func (l *link) use(s env.Session) {
 	l.e.announce(l.route, Change{})
 }
 
+// attach makes c the link's session. It sends the hello, then the cancels that the last session
+// could not, then the queued calls.
 func (l *link) attach(c *conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conn, l.failure, l.sent = c, nil, map[uint64]*Pending{}
+	l.conn = c
+	l.failure = nil
+	l.sent = map[uint64]*Pending{}
+
 	hello := wire.Header{Kind: wire.FrameHello}
 	if l.bulk {
 		hello.Code = bulkLane
@@ -211,6 +221,7 @@ func (l *link) attach(c *conn) {
 	l.orphans, l.queued = nil, nil
 }
 
+// replied passes a reply to its caller, or to [Call.Late] if the caller has given up.
 func (l *link) replied(h wire.Header, body []byte) {
 	l.mu.Lock()
 	p := l.sent[h.Call]
@@ -218,11 +229,13 @@ func (l *link) replied(h wire.Header, body []byte) {
 		l.mu.Unlock()
 		return
 	}
-	if delete(l.sent, h.Call); len(l.sent) == 0 {
+	delete(l.sent, h.Call)
+	if len(l.sent) == 0 {
 		l.conn.expect(env.Forever)
 	}
-	reply, givenUp := p.parseReply(wire.Status(h.Code), body), p.done.Load()
+	reply := p.parseReply(wire.Status(h.Code), body)
 	reply.took = l.conn.inflow.took
+	givenUp := p.done.Load()
 	if !givenUp {
 		p.end(reply)
 	}
@@ -232,6 +245,7 @@ func (l *link) replied(h wire.Header, body []byte) {
 	}
 }
 
+// sentNumbersLocked returns the keys of l.sent in order, which keeps a simulation deterministic.
 func (l *link) sentNumbersLocked() []uint64 { return slices.Sorted(maps.Keys(l.sent)) }
 
 // detach fails the calls of a session that has ended.

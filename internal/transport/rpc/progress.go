@@ -33,9 +33,9 @@ const (
 type inflow struct {
 	large    bool          // the reader is in a frame of at least transferBytes
 	took     time.Duration // to read the body of the last frame, if it was large
-	since    env.Instant
-	bytes    int // received since then
-	reportAt env.Instant
+	since    env.Instant   // the start of the current period of transferGap
+	bytes    int           // received since then
+	reportAt env.Instant   // the earliest time for the next progress report
 }
 
 // add counts n received bytes, and reports whether they are part of a transfer.
@@ -103,7 +103,8 @@ func (l *link) expire(p *Pending) {
 	if len(p.body) >= transferBytes {
 		until = max(until, movedAt.Add(p.budget)) // the transfer may have been this request
 	}
-	if movedAt <= p.started || until <= now {
+	transferring := movedAt > p.started && until > now
+	if !transferring {
 		l.giveUpLocked(p, ErrTimeout)
 		return
 	}
@@ -146,7 +147,7 @@ func (in *inbound) pong(number uint64) {
 	h := wire.Header{Kind: wire.FramePong, Code: wire.PongAnswer, Call: number}
 	in.mu.Lock()
 	switch r := in.running[number]; {
-	case r == nil:
+	case r == nil: // any reply is already ahead of this pong
 	case r.replying:
 		h.Budget = transferGap
 	default:

@@ -65,11 +65,14 @@ func (r *Request) OnCancel(fn func()) {
 // arrives before it or within [UndoWindow] after it. fn blocks the session.
 func (r *Request) Undo(fn func()) { r.undo = fn }
 
-// reply completes the request.
+// reply sends the handler's result. If the caller certainly does not get it, reply runs the undo
+// function.
 func (r *Request) reply(m wire.Message, err error) {
 	if err == nil {
 		r.out = wire.Append(r.out, m)
 	}
+
+	// A large reply waits for its turn, unless it comes from the reader, which must not block.
 	inline := r == &r.from.inline
 	large := len(r.out) > readBuffer && !inline
 	// No gate limits how many long polls complete at once, so their replies could fill the memory.
@@ -82,26 +85,33 @@ func (r *Request) reply(m wire.Message, err error) {
 		c.awaitTurn(len(r.out))
 		defer c.turn.Unlock()
 	}
-	lost := false
+
+	var withheld error // why the caller gets an error in place of the result
 	cancelled, last := r.retire()
 	switch {
 	case len(r.out) > wire.MaxBody:
-		lost, err = true, wire.ErrTooLarge
+		withheld = wire.ErrTooLarge
 	case shed:
-		lost, err = true, wire.Errorf(wire.Unavailable, "too many large replies are queued at the peer")
+		withheld = wire.Errorf(wire.Unavailable, "too many large replies are queued at the peer")
 	case cancelled && (r.undo != nil || large):
-		lost, err = true, wire.Errorf(wire.Undone, "%v", ErrCancelled)
+		withheld = wire.Errorf(wire.Undone, "%v", ErrCancelled)
 	}
-	if sent := r.send(err, inline || last); r.undo != nil && (lost || !sent) {
-		r.from.e.undos.run(callID{r.Peer, r.number}, 0)
+	if withheld != nil {
+		err = withheld
+	}
+
+	sent := r.send(err, inline || last)
+	lost := withheld != nil || !sent
+	if lost && r.undo != nil {
+		r.from.e.undos.run(callID{r.Peer, r.number}, 0) // time 0 is within any window
 	}
 	if last && !inline { // the reader flushes before its next read
 		c.flush()
 	}
 }
 
-// retire atomically moves a request from running to undoable, so that a cancel finds it in one or
-// the other. last reports that no running request is left whose reply could share a write.
+// retire atomically moves a request from running to undoable, so that a cancel finds it in either
+// state. last reports that no running request is left whose reply could share a write.
 func (r *Request) retire() (cancelled, last bool) {
 	in := r.from
 	in.mu.Lock()

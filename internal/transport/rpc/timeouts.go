@@ -37,11 +37,13 @@ func (e *Endpoint) noteTimeout(peer string, op wire.Op) {
 	if !known || now.Sub(t.lastAt) >= timeoutMemory {
 		t = timeouts{reportAt: now}
 	}
-	t.calls, t.lastAt = t.calls+1, now
+	t.calls++
+	t.lastAt = now
 	report := PeerTimingOut{peer, t.calls, op}
 	due := t.calls >= minTimeouts && now >= t.reportAt
 	if due {
-		t.calls, t.reportAt = 0, now.Add(timeoutMemory)
+		t.calls = 0
+		t.reportAt = now.Add(timeoutMemory)
 	}
 	e.timeouts[peer] = t
 	e.mu.Unlock()

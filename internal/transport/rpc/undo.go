@@ -29,12 +29,15 @@ type undos struct {
 	turnAt     env.Instant // all entries of old have expired by then
 }
 
+// add makes a reply undoable for [UndoWindow].
 func (u *undos) add(id callID, run func(), now env.Instant) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	until := now.Add(UndoWindow)
 	if now >= u.turnAt {
-		u.young, u.old, u.turnAt = map[callID]undo{}, u.young, until
+		u.old = u.young
+		u.young = map[callID]undo{}
+		u.turnAt = until
 	}
 	u.young[id] = undo{run, until}
 }

@@ -31,7 +31,8 @@ func verifyPeer(authorities *x509.CertPool, state tls.ConnectionState) error {
 	return nil
 }
 
-// tlsConfig returns the settings for both ends of a connection.
+// tlsConfig returns the settings for both ends of a connection. If c is nil, it generates a
+// certificate, which serves only to set up encryption.
 func tlsConfig(c *certs.Reloader) (*tls.Config, error) {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol},

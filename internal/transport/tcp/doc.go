@@ -18,7 +18,4 @@
 //
 // An unauthenticated client costs one TLS handshake and one socket for a few seconds. Such sockets
 // are limited and the oldest is evicted, so idle clients cannot lock a member out.
-//
-// Files: port.go (listening and dialling), handshake.go (proofs), certs.go (TLS), net.go (the two
-// views of a port), resolver.go (DNS), socket_linux.go (system calls).
 package tcp

@@ -57,6 +57,7 @@ func (c *conn) sessionKey() ([]byte, error) {
 	return state.ExportKeyingMaterial(exportLabel, nil, proofSize)
 }
 
+// proof shows knowledge of a secret, for one role in one TLS session.
 func proof(secret, role string, sessionKey []byte) []byte {
 	mac := hmac.New(sha256.New, []byte(secret))
 	mac.Write([]byte(role))
@@ -79,7 +80,8 @@ func (p *Port) matchProof(proofs []byte, role string, sessionKey []byte) (secret
 // clientHello returns the dialler's first message. An empty wanted name matches any node.
 func (p *Port) clientHello(sessionKey []byte, use purpose, wanted string) []byte {
 	return slices.Concat(
-		proof(p.secrets[0], diallerRole, sessionKey), proof(p.secrets[1], diallerRole, sessionKey),
+		proof(p.secrets[0], diallerRole, sessionKey),
+		proof(p.secrets[1], diallerRole, sessionKey),
 		[]byte{byte(use), byte(len(p.config.Node)), byte(len(wanted))},
 		[]byte(p.config.Node), []byte(wanted))
 }
@@ -93,10 +95,11 @@ func (p *Port) clientHandshake(c *conn, use purpose) error {
 	if _, err := c.Write(p.clientHello(key, use, c.peer)); err != nil {
 		return err
 	}
-	reply, err := c.take(proofSize + 1)
+	reply, err := c.readFull(proofSize + 1)
 	if errors.Is(err, io.EOF) {
 		return errClosedEarly
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	if _, ok := p.matchProof(reply[:proofSize], listenerRole, key); !ok {
@@ -118,7 +121,7 @@ func (p *Port) serverHandshake(c *conn) (*service, error) {
 	if err != nil {
 		return nil, err
 	}
-	proofs, err := c.take(len(p.secrets) * proofSize)
+	proofs, err := c.readFull(len(p.secrets) * proofSize)
 	if err != nil {
 		return nil, err
 	}
@@ -126,22 +129,26 @@ func (p *Port) serverHandshake(c *conn) (*service, error) {
 	if !ok {
 		return nil, errWrongSecret
 	}
-	head, err := c.take(3)
+
+	// The rest of the hello is read only from a dialler that has the secret.
+	head, err := c.readFull(3)
 	if err != nil {
 		return nil, err
 	}
-	use, own, wanted := purpose(head[0]), int(head[1]), int(head[2])
-	names, err := c.take(own + wanted)
+	use := purpose(head[0])
+	peerLen, wantedLen := int(head[1]), int(head[2])
+	names, err := c.readFull(peerLen + wantedLen)
 	if err != nil {
 		return nil, err
 	}
-	c.peer = string(names[:own])
-	s, verdict := p.judge(use, string(names[own:]))
+	c.peer = string(names[:peerLen])
+	s, verdict := p.checkHandshake(use, string(names[peerLen:]))
 	_, err = c.Write(append(proof(secret, listenerRole, key), verdict))
 	return s, err
 }
 
-func (p *Port) judge(use purpose, wanted string) (_ *service, verdict byte) {
+// checkHandshake decides whether to admit a dialler that has proved the secret.
+func (p *Port) checkHandshake(use purpose, wanted string) (_ *service, verdict byte) {
 	switch {
 	case wanted != "" && wanted != p.config.Node:
 		return nil, otherNode
@@ -151,7 +158,7 @@ func (p *Port) judge(use purpose, wanted string) (_ *service, verdict byte) {
 	return p.services[use], admitted
 }
 
-func (c *conn) take(n int) ([]byte, error) {
+func (c *conn) readFull(n int) ([]byte, error) {
 	b := make([]byte, n)
 	_, err := io.ReadFull(c, b)
 	return b, err

@@ -52,7 +52,7 @@ func (c *conn) Close() error {
 type service struct {
 	open     context.Context // cancelled by Close
 	end      context.CancelFunc
-	started  atomic.Bool
+	started  atomic.Bool // the user has called Accept
 	arrivals chan *conn
 	verifier Verifier // set before the service is used
 }
@@ -67,6 +67,7 @@ func newService() *service {
 // rejects them, so callers know that their requests were not delivered.
 func (s *service) serving() bool { return s.started.Load() && s.open.Err() == nil }
 
+// offer waits for the user to accept c. It returns false if the service is closed first.
 func (s *service) offer(c *conn) bool {
 	select {
 	case s.arrivals <- c:
@@ -98,6 +99,7 @@ func (p *Port) Verify(v Verifier) { p.services[forCalls].verifier = v }
 // Net returns the port's sessions. Closing it does not affect the streams.
 func (p *Port) Net() env.Net { return sessions{p.services[forCalls], p} }
 
+// sessions is the view of a port that package rpc uses.
 type sessions struct {
 	*service
 	port *Port
@@ -131,6 +133,7 @@ func (p *Port) DialStream(addr string, timeout time.Duration) (net.Conn, error) 
 	return c, nil
 }
 
+// streams is the view of a port that Raft uses.
 type streams struct {
 	*service
 	port *Port

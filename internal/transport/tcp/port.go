@@ -46,7 +46,7 @@ type Config struct {
 // Port accepts and dials one node's connections.
 type Port struct {
 	config   Config
-	secrets  [2]string
+	secrets  [2]string // current and previous; equal if there is no previous one
 	tls      *tls.Config
 	listener net.Listener
 	services [purposes]*service
@@ -108,6 +108,8 @@ func (p *Port) accept() {
 	}
 }
 
+// beginHandshake counts a new connection. At the limit it evicts the oldest rather than refuse the
+// new one, so that idle clients cannot lock a member out.
 func (p *Port) beginHandshake(raw net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -144,11 +146,25 @@ func (p *Port) admit(raw net.Conn) {
 		raw.Close()
 		return
 	}
-	if s == nil || s.verify(c, "") != nil || raw.SetDeadline(time.Time{}) != nil || !s.offer(c) {
+	if s == nil || !s.takeOver(c) {
 		c.Close()
 	}
 }
 
+// takeOver verifies an admitted connection, lifts its handshake deadline and passes it to the
+// service's user. It reports whether the user has it.
+func (s *service) takeOver(c *conn) bool {
+	if err := s.verify(c, ""); err != nil {
+		return false
+	}
+	if err := c.SetDeadline(time.Time{}); err != nil {
+		return false
+	}
+	return s.offer(c)
+}
+
+// dial connects to a node, or to any node if the name is empty. The timeout covers the lookup, the
+// handshake and the verifier.
 func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*conn, error) {
 	ctx, cancel := context.WithTimeout(p.services[use].open, timeout)
 	defer cancel()
@@ -156,12 +172,15 @@ func (p *Port) dial(use purpose, node, addr string, timeout time.Duration) (*con
 	if err != nil {
 		return nil, p.diagnose(addr, err)
 	}
-	inTime := context.AfterFunc(ctx, func() { raw.Close() })
+
+	// Closing the socket interrupts the handshake at the timeout, or when the service closes.
+	disarm := context.AfterFunc(ctx, func() { raw.Close() })
 	c := &conn{Conn: tls.Client(newSocket(raw), p.tls), peer: node}
-	if err = p.diagnose(addr, p.clientHandshake(c, use)); err == nil {
+	err = p.diagnose(addr, p.clientHandshake(c, use))
+	if err == nil {
 		err = p.services[use].verify(c, addr)
 	}
-	if !inTime() {
+	if !disarm() { // too late: the socket is being closed
 		err = ctx.Err()
 	}
 	if err != nil {

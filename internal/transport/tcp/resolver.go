@@ -28,6 +28,7 @@ type resolver struct {
 	hosts map[string]*hostEntry
 }
 
+// hostEntry is what the resolver knows about one name.
 type hostEntry struct {
 	ips     []string      // from the last successful lookup
 	err     error         // of the last lookup
@@ -60,6 +61,7 @@ func (r *resolver) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ips, err := r.resolve(ctx, host)
 	deadline, _ := ctx.Deadline()
 	for i, ip := range ips {
+		// Divide the remaining time, so that an address that hangs leaves some for the others.
 		share, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(len(ips)-i))
 		c, failed := r.connect(share, net.JoinHostPort(ip, port))
 		cancel()
@@ -68,7 +70,10 @@ func (r *resolver) dial(ctx context.Context, addr string) (net.Conn, error) {
 		}
 		err = cmp.Or(err, failed)
 	}
-	return nil, cmp.Or[error](err, &net.DNSError{Name: host, Err: "no response yet", IsTimeout: true})
+	if err == nil { // the first lookup is still running
+		err = &net.DNSError{Name: host, Err: "no response yet", IsTimeout: true}
+	}
+	return nil, err
 }
 
 // resolve returns the newest known addresses of host, and the error of the last finished lookup.
@@ -80,7 +85,7 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]string, error) {
 		e.pending, e.began = make(chan struct{}), time.Now()
 		go r.refresh(host, e)
 	}
-	var fallBack <-chan time.Time
+	var fallBack <-chan time.Time // nil, and so never ready, if there is no previous result
 	if e.ips != nil || e.err != nil {
 		fallBack = time.After(refreshWait - time.Since(e.began))
 	}
@@ -97,6 +102,8 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]string, error) {
 	return e.ips, e.err
 }
 
+// refresh runs one lookup. A failure keeps the previous addresses, and is logged only if the
+// previous lookup did not fail too.
 func (r *resolver) refresh(host string, e *hostEntry) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()

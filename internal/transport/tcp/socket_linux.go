@@ -28,9 +28,10 @@ type socket struct {
 
 // transfer is the state of one direction. TLS never overlaps two reads or two writes.
 type transfer struct {
-	op  string
+	op  string // "read" or "write", for errors
 	do  func(fd int, p []byte) (int, error)
 	try func(fd uintptr) bool // the call method, bound once
+	// The argument and results of do. They are fields so that a transfer allocates no closure.
 	buf []byte
 	n   int
 	err error
@@ -56,7 +57,8 @@ func newSocket(c net.Conn) net.Conn {
 // call makes the system call. It returns false to wait for the socket.
 func (t *transfer) call(fd uintptr) bool {
 	for {
-		if t.n, t.err = t.do(int(fd), t.buf); t.err != unix.EINTR {
+		t.n, t.err = t.do(int(fd), t.buf)
+		if t.err != unix.EINTR {
 			return t.err != unix.EAGAIN
 		}
 	}
@@ -74,10 +76,14 @@ func (s *socket) Read(p []byte) (int, error) {
 }
 
 func (s *socket) Write(p []byte) (done int, err error) {
-	for n := 0; done < len(p) && err == nil; done += n {
-		n, err = s.run(&s.out, s.raw.Write, p[done:])
+	for done < len(p) {
+		n, err := s.run(&s.out, s.raw.Write, p[done:])
+		if err != nil {
+			return done, err
+		}
+		done += n
 	}
-	return done, err
+	return done, nil
 }
 
 // run transfers a prefix of p, using await to retry until the socket is ready. Its errors look like
@@ -102,9 +108,11 @@ func (s *socket) ready(n int) bool {
 	return n <= maxReady && s.raw.Control(s.poll) == nil && s.writable
 }
 
+// isWritable polls the socket without waiting.
 func isWritable(fd uintptr) bool {
 	var noWait unix.Timespec
 	p := unix.PollFd{Fd: int32(fd), Events: unix.POLLOUT}
-	unix.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&noWait)), 0, 0, 0)
+	unix.RawSyscall6(unix.SYS_PPOLL,
+		uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&noWait)), 0, 0, 0)
 	return p.Revents == unix.POLLOUT // 0 after an error
 }

@@ -66,9 +66,13 @@ type AckBatch struct{ Acks []Ack }
 func (m *AckBatch) Fields(c *Codec) {
 	List(c, &m.Acks, MaxAcks, func(c *Codec, a *Ack) {
 		Int(c, &a.Op)
-		c.Check(a.Op == OpAck || a.Op == OpExtend || a.Op == OpNack || a.Op == OpApply || a.Op == OpFail)
+		c.Check(isLeaseOp(a.Op))
 		a.Fields(c)
 	})
+}
+
+func isLeaseOp(op Op) bool {
+	return op == OpAck || op == OpExtend || op == OpNack || op == OpApply || op == OpFail
 }
 
 // AckResults has one result per record in a batch. Success is status OK.

@@ -24,6 +24,7 @@ type Codec struct {
 	failed   bool
 }
 
+// codecs are pooled because a Codec escapes to the heap through the [Message] interface.
 var codecs = sync.Pool{New: func() any { return new(Codec) }}
 
 // run passes m's fields to a codec initialized to start, and returns its final state.
@@ -60,7 +61,8 @@ func (c *Codec) Decoding() bool { return c.decoding }
 // Check makes decoding fail unless ok is true.
 func (c *Codec) Check(ok bool) {
 	if c.decoding && !ok {
-		c.failed, c.data = true, nil
+		c.failed = true
+		c.data = nil
 	}
 }
 
@@ -75,7 +77,8 @@ func (c *Codec) More(present bool) bool {
 
 // take returns the next n bytes of the input, or nil.
 func (c *Codec) take(n int) []byte {
-	if c.Check(n <= len(c.data)); c.failed || n == 0 {
+	c.Check(n <= len(c.data))
+	if c.failed || n == 0 {
 		return nil
 	}
 	b := c.data[:n:n]
@@ -95,8 +98,10 @@ func Int[T integer](c *Codec, v *T) {
 		return
 	}
 	x, n := binary.Varint(c.data)
-	if c.Check(n > 0 && int64(T(x)) == x); !c.failed {
-		*v, c.data = T(x), c.data[n:]
+	c.Check(n > 0 && int64(T(x)) == x)
+	if !c.failed {
+		*v = T(x)
+		c.data = c.data[n:]
 	}
 }
 
@@ -114,10 +119,12 @@ func Bool(c *Codec, v *bool) {
 	}
 }
 
-// length encodes or decodes an item count. Each item takes at least one byte.
+// length encodes or decodes an item count. Each item takes at least one byte, so the decoder
+// rejects a count above the remaining input. That bounds what a message can make it allocate.
 func (c *Codec) length(n int) int {
 	Int(c, &n)
-	if c.Check(n >= 0 && n <= len(c.data)); c.failed {
+	c.Check(n >= 0 && n <= len(c.data))
+	if c.failed {
 		return 0
 	}
 	return n
@@ -125,7 +132,8 @@ func (c *Codec) length(n int) int {
 
 // String encodes or decodes a length-prefixed string.
 func String[T ~string](c *Codec, v *T) {
-	if n := c.length(len(*v)); c.decoding {
+	n := c.length(len(*v))
+	if c.decoding {
 		*v = T(c.take(n))
 	} else {
 		c.data = append(c.data, *v...)
@@ -135,7 +143,8 @@ func String[T ~string](c *Codec, v *T) {
 // Bytes encodes or decodes a length-prefixed byte slice. The decoded slice aliases the input, and
 // is nil if empty.
 func Bytes[T ~[]byte](c *Codec, v *T) {
-	if n := c.length(len(*v)); c.decoding {
+	n := c.length(len(*v))
+	if c.decoding {
 		*v = c.take(n)
 	} else {
 		c.data = append(c.data, *v...)
@@ -154,7 +163,8 @@ func Fixed(c *Codec, v []byte) {
 // List encodes or decodes a count followed by each item. The decoder rejects more than limit items.
 func List[T any](c *Codec, v *[]T, limit int, item func(*Codec, *T)) {
 	n := c.length(len(*v))
-	if c.Check(n <= limit); c.decoding && !c.failed && n > 0 {
+	c.Check(n <= limit)
+	if c.decoding && !c.failed && n > 0 {
 		*v = make([]T, n)
 	}
 	for i := 0; i < n && !c.failed; i++ {

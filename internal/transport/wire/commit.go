@@ -49,7 +49,8 @@ func (m *Commit) Fields(c *Codec) {
 // recordFields ends a message with the fields of each record. Records without fields, as in a plain
 // topic, add no bytes.
 func recordFields(c *Codec, records []segment.Record) {
-	if !c.More(slices.ContainsFunc(records, func(r segment.Record) bool { return len(r.Fields) > 0 })) {
+	hasFields := func(r segment.Record) bool { return len(r.Fields) > 0 }
+	if !c.More(slices.ContainsFunc(records, hasFields)) {
 		return
 	}
 	for i := range records {
@@ -77,6 +78,7 @@ func (m *Committed) Fields(c *Codec) {
 
 // originAfter delta-encodes an origin against the previous one, which usually takes two bytes.
 func originAfter(c *Codec, last, o *record.Origin) {
+	// When decoding, Int overwrites these differences with those on the wire.
 	log, seq := o.Log-last.Log, o.Seq-last.Seq
 	Int(c, &log)
 	Int(c, &seq)

@@ -43,6 +43,8 @@ func (m *Consume) Fields(c *Codec) {
 	String(c, &m.Topic)
 	Int(c, &m.Partition)
 	Int(c, &m.Wait)
+
+	// An optional field is sent if it is set, or if any later one is.
 	if c.More(m.Claim != 0 || m.Max > 1 || m.Version != 0) {
 		Int(c, &m.Claim)
 	}

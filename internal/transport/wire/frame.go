@@ -24,11 +24,10 @@ type FrameKind uint8
 const (
 	FrameHello   FrameKind = iota + 1 // the first frame of the dialling node; the code is the lane
 	FrameRequest                      // the code is an Op
-	// the code is a Status; the body is a message or an error text
-	FrameReply
-	FrameCancel // the caller has stopped waiting
-	FramePing   // with a call number, it asks how much of that call's budget is left
-	FramePong   // the code is one of those below
+	FrameReply                        // the code is a Status; the body is a message or an error text
+	FrameCancel                       // the caller has stopped waiting
+	FramePing                         // with a call number, it asks how much of that call's budget is left
+	FramePong                         // the code is one of those below
 )
 
 // Codes of a [FramePong].

@@ -43,17 +43,18 @@ func (m *Place) Fields(c *Codec) {
 type Manifest struct {
 	Files     []segment.File
 	End       int64
-	Committed int64
-	Ahead     []int64
-	Cursors   []byte // of the children, as JSON
-	PresentMs int64  // the commit time that corresponds to age 0
-	Sealed    bool   // the partition no longer changes
-	Ledger    []byte // of a tracked partition: a journal that holds one checkpoint
+	Committed int64   // the consumers' frontier, or -1
+	Ahead     []int64 // the acked offsets above it, in order
+	Cursors   []byte  // of the children, as JSON
+	PresentMs int64   // the commit time that corresponds to age 0
+	Sealed    bool    // the partition no longer changes
+	Ledger    []byte  // of a tracked partition: a journal that holds one checkpoint
 }
 
 // Fields implements [Message].
 func (m *Manifest) Fields(c *Codec) {
 	Int(c, &m.End)
+	// The decoder checks that both lists ascend, because the target searches them.
 	base := int64(-1)
 	List(c, &m.Files, maxManifestItems, func(c *Codec, f *segment.File) {
 		Int(c, &f.Base)

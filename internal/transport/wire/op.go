@@ -16,7 +16,8 @@ type Op uint8
 
 var opNames [256]string
 
-// newOp declares an operation. The name appears in errors and metrics.
+// newOp declares an operation. The name appears in errors and metrics. A number that is used twice
+// panics at startup.
 func newOp(number Op, name string) Op {
 	if taken := opNames[number]; taken != "" {
 		panic("wire: " + name + " has the number of " + taken)
