@@ -55,7 +55,9 @@ func (s *State) assign(e *entry, avoidTargets bool) error {
 	if len(candidates) == 0 {
 		return ErrNoReceiver
 	}
-	e.Assignments = slices.Clip(e.Assignments)
+
+	// Deal the partitions round-robin, except that a child's avoid its parent's members.
+	e.Assignments = slices.Clip(e.Assignments) // so that append copies the shared array
 	for i := range missing {
 		m := s.awayFromParent(e, candidates, candidates[i%len(candidates)])
 		if avoidTargets {

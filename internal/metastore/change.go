@@ -90,6 +90,7 @@ func (c Change) Encode() ([]byte, error) {
 func DecodeChange(b []byte) (Change, error) {
 	var c Change
 	if strict := decodeStrict(b, &c); strict != nil {
+		// If a lenient decoder accepts it, it has a new field. Otherwise it is corrupt.
 		c = Change{}
 		if err := json.Unmarshal(b, &c); err != nil {
 			return Change{}, err
@@ -105,7 +106,7 @@ func DecodeChange(b []byte) (Change, error) {
 	return c, nil
 }
 
-func (c Change) known() bool { return c.aboutTopic() || c.aboutUser() || c.wide().apply != nil }
+func (c Change) known() bool { return c.aboutTopic() || c.aboutUser() || c.isWide() }
 
 func (c Change) aboutTopic() bool {
 	switch c.Op {
@@ -123,8 +124,9 @@ func (c Change) aboutUser() bool {
 	return false
 }
 
+// complete reports whether the change has the subject that its operation needs, and no other.
 func (c Change) complete() bool {
-	if c.wide().apply != nil {
+	if c.isWide() {
 		return true // it validates its own fields
 	}
 	return (c.Topic != nil) == c.aboutTopic() && (c.User != nil) == c.aboutUser()
@@ -141,7 +143,7 @@ func encodeJSON(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
 }
 
-// contents is the view of a state that a change needs.
+// contents is the view of a state that a change needs. Both State and builder provide it.
 type contents interface {
 	entry(name string) *entry // nil if not found
 	// clash finds a topic with the same name, ignoring case.
@@ -170,9 +172,10 @@ func (c *Change) checkCreate(in contents) error {
 	if err := c.Topic.check(); err != nil {
 		return err
 	}
-	if existing, clash := in.clash(c.Topic.Name); clash && existing == c.Topic.Name {
-		return ErrExists
-	} else if clash {
+	if existing, clash := in.clash(c.Topic.Name); clash {
+		if existing == c.Topic.Name {
+			return ErrExists
+		}
 		return &CaseClashError{Name: c.Topic.Name, Existing: existing}
 	}
 	if owner := c.Topic.Owner; owner != "" && in.user(owner) == nil {
@@ -207,21 +210,20 @@ func (c *Change) checkTopic(in contents) error {
 	if now == nil {
 		return ErrNotFound
 	}
-	switch c.Op {
-	case opUpdate:
-		if now.ID != c.Topic.ID {
-			return ErrOtherIncarnation
-		}
-		return now.checkChange(c.Topic)
-	case opReplace:
+	if c.Op == opReplace { // c.Topic has the ID of the next incarnation
 		return now.checkReplacement(c.Topic)
 	}
 	if now.ID != c.Topic.ID {
 		return ErrOtherIncarnation
 	}
-	if c.Op == opDelete {
+	switch c.Op {
+	case opUpdate:
+		return now.checkChange(c.Topic)
+	case opDelete:
 		return nil
 	}
+
+	// What remains is opSchema.
 	if c.Base != len(now.Schemas) {
 		return fmt.Errorf("%w: the latest version is %d, not %d", ErrSchemaConflict, len(now.Schemas), c.Base)
 	}
@@ -248,6 +250,8 @@ func (c *Change) checkUser(in contents) error {
 		}
 		return ValidateGrants(c.User.Grants)
 	}
+
+	// What remains is opDeleteUser.
 	if now.Root {
 		return fmt.Errorf("%w user: the root user cannot be deleted", ErrInvalid)
 	}
@@ -267,8 +271,10 @@ func (c *Change) topicAfter(before *entry) *entry {
 	case opSchema:
 		after.appendSchema(c.Schema)
 	case opReplace:
-		after.Topic, after.Assignments, after.Takeovers = *c.Topic, renewed(before.Assignments), nil
-	default:
+		after.Topic = *c.Topic
+		after.Assignments = renewed(before.Assignments)
+		after.Takeovers = nil // they refer to the old incarnation's offsets
+	default: // opCreate or opUpdate
 		after.Topic = *c.Topic
 		if c.Schema != nil {
 			after.appendSchema(c.Schema)

@@ -55,7 +55,8 @@
 //	    48    16  two cells (journal; zero in the snapshot)
 //
 // The snapshot, topics.snapshot, is a header and its payload. The payload is the JSON object
-// {"topics":[…],"users":[…]}, both sorted by name. A topic includes its schemas. The checksum covers
+// {"topics":[…],"users":[…]}, both sorted by name. A topic includes its schemas. The checksum
+// covers
 // the whole file.
 //
 // The journal, topics.journal, is a header followed by one entry per change. The header checksum
@@ -108,21 +109,8 @@
 // there. Anything else is corruption, as is a journal that ends before the last confirmed change.
 // Opening then fails with a [*CorruptError] rather than lose changes.
 //
-// # Source files
+// # Reading order
 //
-//	store.go, replicated.go         Store and its errors; Replicated
-//	name.go, topic.go               validating names and topics
-//	schema.go, user.go              schemas; users and grants
-//	change.go, level.go, guard.go   changes; feature levels; preconditions
-//	state.go, records.go            immutable states; their key-value form
-//	replica.go                      reads, and planning changes
-//	member.go, assignment.go        members; partition owners
-//	move.go                         partition moves and takeovers
-//	ended.go                        deletions that a member may not have applied yet
-//	link.go, fanout.go              fan-out links; the changes that affect them
-//	retry.go                        tracked topics and dead-letter links
-//	remote.go, remotechild.go       other clusters; links to their topics
-//	local.go, open.go, format.go    Local: commits; opening and compaction; file formats
-//	memory.go                       Memory
-//	inspect.go, topicdir.go         offline access for tools; recognizing topic directories
+// store.go has the contract, and state.go and change.go the state machine behind it. placement.go
+// answers where partitions are. local.go and open.go implement the crash safety described above.
 package metastore

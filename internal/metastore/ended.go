@@ -32,6 +32,7 @@ func (s *State) findEnd(topic string) (int, bool) {
 	})
 }
 
+// noteEnd adds a topic's tombstone, in place of any earlier one.
 func (s *State) noteEnd(topic string) {
 	if len(s.members) == 0 {
 		return
@@ -56,6 +57,7 @@ func EndsKnown(sequence uint64) Plan {
 }
 
 func (s *State) dropEnds(c *Change) error {
-	s.ends = slices.DeleteFunc(slices.Clone(s.ends), func(e End) bool { return e.Sequence <= c.UpTo })
+	known := func(e End) bool { return e.Sequence <= c.UpTo }
+	s.ends = slices.DeleteFunc(slices.Clone(s.ends), known)
 	return nil
 }

@@ -2,7 +2,6 @@ package metastore
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -86,8 +85,13 @@ func (s *State) createChild(c *Change) error {
 	return s.assign(child, c.AvoidTargets)
 }
 
+// attach links an existing topic to a parent. The child adopts the parent's schemas (M11) and, if
+// the parent is tracked, becomes tracked (M13).
 func (s *State) attach(c *Change) error {
-	if c.Topic == nil || c.ParentLink == nil || c.Topic.Name != c.ParentLink.Child || c.ParentLink.Remote != nil {
+	if c.Topic == nil || c.ParentLink == nil {
+		return errNoLink
+	}
+	if c.Topic.Name != c.ParentLink.Child || c.ParentLink.Remote != nil {
 		return errNoLink
 	}
 	if err := s.checkParent(c.ParentLink); err != nil {
@@ -102,11 +106,15 @@ func (s *State) attach(c *Change) error {
 	}
 	link := c.ParentLink.Link
 	link.Layout = LayoutOf(parent.Topic, child.Topic)
-	parent.Children, child.Parent = append(parent.Children, link), parent.Name
+	parent.Children = append(parent.Children, link)
+	child.Parent = parent.Name
 	if err := s.adoptSchemas(parent, child); err != nil {
 		return err
 	}
-	return cmp.Or(s.propagateRetry(parent.Name, nil), s.propagateRetry(child.Name, nil))
+	if err := s.propagateRetry(parent.Name, nil); err != nil {
+		return err
+	}
+	return s.propagateRetry(child.Name, nil)
 }
 
 // checkParent returns an error if the parent cannot take another link.
@@ -161,7 +169,8 @@ func sameSchema(a, b Schema) bool {
 func (s *State) adoptSchemas(parent, child *entry) error {
 	more := parent.Schemas[len(child.Schemas):]
 	child.Schemas = append(slices.Clip(child.Schemas), more...)
-	if s.schemas += schemaBytes(more); s.schemas > MaxTotalSchemaBytes {
+	s.schemas += schemaBytes(more)
+	if s.schemas > MaxTotalSchemaBytes {
 		return fmt.Errorf("%w: including the children's copies, all schemas would take more than %d bytes",
 			ErrSchemaBudget, MaxTotalSchemaBytes)
 	}
@@ -257,24 +266,26 @@ func (s *State) awayFromParent(child *entry, candidates []Member, usual Member) 
 	if at < 0 {
 		return usual
 	}
+	// The shift is never a full circle, and differs between siblings, which spreads them too.
 	shift := 1 + linkIndex(parent.Children, child.Name)%(len(candidates)-1)
 	return candidates[(at+shift)%len(candidates)]
 }
 
 // hasTargetsToAvoid returns the value of [Change.AvoidTargets] for a child of parent.
 func (s *State) hasTargetsToAvoid(parent string) bool {
-	return slices.ContainsFunc(s.Placement(parent).assignments, Assignment.Moving) && s.Knows(LevelOperations) == nil
+	moving := slices.ContainsFunc(s.Placement(parent).assignments, Assignment.Moving)
+	return moving && s.Knows(LevelOperations) == nil
 }
 
 // awayFromTarget replaces the owner chosen for a child's next partition if the parent's partition
 // is moving there. It avoids the source too if it can, because the move may be cancelled.
 func (s *State) awayFromTarget(child *entry, candidates []Member, chosen Member) Member {
-	parent, partition := s.Placement(child.Parent).assignments, len(child.Assignments)
-	if partition >= len(parent) || parent[partition].Target != chosen.ID {
+	parent := s.Placement(child.Parent).Of(int32(len(child.Assignments)))
+	if parent.Target != chosen.ID {
 		return chosen
 	}
 	next := slices.Index(candidates, chosen) + 1
-	if len(candidates) > 2 && candidates[next%len(candidates)].ID == parent[partition].Owner {
+	if len(candidates) > 2 && candidates[next%len(candidates)].ID == parent.Owner {
 		next++
 	}
 	return candidates[next%len(candidates)]

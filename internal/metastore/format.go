@@ -28,6 +28,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // identity ties together the files of one store.
 type identity [16]byte
 
+// header is the start of a snapshot or journal. The package comment has the layout.
 type header struct {
 	version  uint16 // formatVersion is written if this is lower
 	store    identity
@@ -41,7 +42,7 @@ func appendHeader(dst []byte, magic string, h header, payload []byte) []byte {
 	start := len(dst)
 	dst = append(dst, magic...)
 	dst = binary.LittleEndian.AppendUint16(dst, max(h.version, formatVersion))
-	dst = append(dst, 0, 0, 0, 0, 0, 0)
+	dst = append(dst, 0, 0, 0, 0, 0, 0) // two zeros, and room for the checksum
 	dst = append(dst, h.store[:]...)
 	dst = binary.LittleEndian.AppendUint64(dst, h.sequence)
 	dst = binary.LittleEndian.AppendUint32(dst, h.topics)
@@ -99,7 +100,10 @@ func parseJournalHeader(journal []byte) (h header, confirmed uint64, err error) 
 	}
 	confirmed = h.sequence
 	for i := range uint64(2) {
-		if last := h.sequence + uint64(binary.LittleEndian.Uint32(cells[i*cellSize:])); [cellSize]byte(cells[i*cellSize:]) == h.cell(last) && last%2 == i {
+		// A cell is valid if encoding its number again gives the same bytes, checksum included.
+		cell := [cellSize]byte(cells[i*cellSize:])
+		last := h.sequence + uint64(binary.LittleEndian.Uint32(cell[:]))
+		if cell == h.cell(last) && last%2 == i {
 			confirmed = max(confirmed, last)
 		}
 	}
@@ -109,18 +113,21 @@ func parseJournalHeader(journal []byte) (h header, confirmed uint64, err error) 
 // cell returns the bytes that confirm all changes up to last. They go in cell last%2.
 func (h header) cell(last uint64) (c [cellSize]byte) {
 	binary.LittleEndian.PutUint32(c[:], uint32(last-h.sequence))
-	sum := crc32.Update(crc32.Checksum(h.store[:], castagnoli), castagnoli, binary.LittleEndian.AppendUint64(nil, last))
+	sum := crc32.Checksum(h.store[:], castagnoli)
+	sum = crc32.Update(sum, castagnoli, binary.LittleEndian.AppendUint64(nil, last))
 	binary.LittleEndian.PutUint32(c[4:], sum)
 	return c
 }
 
-// missing returns an error if a change after last, the last one found, was confirmed. at is the
+// checkConfirmed returns an error if a change after last, the last one found, was confirmed. at is
+// the
 // offset where the journal ends.
-func missing(at int64, last, confirmed uint64) error {
+func checkConfirmed(at int64, last, confirmed uint64) error {
 	if last >= confirmed {
 		return nil
 	}
-	return &CorruptError{journalName, at, fmt.Sprintf("no entry here, and changes up to %d were confirmed", confirmed)}
+	why := fmt.Sprintf("no entry here, and changes up to %d were confirmed", confirmed)
+	return &CorruptError{journalName, at, why}
 }
 
 // snapshotPayload is the payload of a snapshot.
@@ -141,7 +148,10 @@ func encodeSnapshot(store identity, s *State) ([]byte, error) {
 	if len(payload) > maxSnapshotSize-headerSize {
 		return nil, fmt.Errorf("the snapshot of %d topics takes more than %d bytes", len(s.entries), maxSnapshotSize)
 	}
-	h := header{store: store, sequence: s.sequence, topics: uint32(len(s.entries)), payload: uint32(len(payload))}
+	h := header{
+		store: store, sequence: s.sequence,
+		topics: uint32(len(s.entries)), payload: uint32(len(payload)),
+	}
 	if s.Tracks() {
 		h.version = trackedVersion
 	}
@@ -196,13 +206,15 @@ func decodeStrict(b []byte, v any) error {
 func appendEntry(dst []byte, store identity, sequence uint64, payload []byte) []byte {
 	start := len(dst)
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(payload)))
-	dst = append(dst, 0, 0, 0, 0)
+	dst = append(dst, 0, 0, 0, 0) // room for the checksum
 	dst = binary.LittleEndian.AppendUint64(dst, sequence)
 	dst = append(dst, payload...)
 	binary.LittleEndian.PutUint32(dst[start+4:], entrySum(store, dst[start:]))
 	return dst
 }
 
+// entrySum returns an entry's checksum. It covers the store's identity, so that an entry from
+// another store is never accepted.
 func entrySum(store identity, entry []byte) uint32 {
 	sum := crc32.Checksum(store[:], castagnoli)
 	sum = crc32.Update(sum, castagnoli, entry[:4])

@@ -33,7 +33,9 @@ func Guarded(store Store, guards ...Guard) Store {
 
 // Intercept returns a view of store that makes every change through propose.
 func Intercept(store Store, propose Propose) Store {
-	type reader struct{ Store } // one level deeper, so that the methods of proposer win
+	// Both embedded fields have the methods that make changes. Wrapping the store puts its methods
+	// one level deeper, so that Go selects the proposer's.
+	type reader struct{ Store }
 	return struct {
 		proposer
 		reader

@@ -24,7 +24,9 @@ func DecodeSnapshot(b []byte) (SnapshotContents, error) {
 	if err != nil {
 		return SnapshotContents{}, err
 	}
-	return SnapshotContents{Store: store, Sequence: s.sequence, Topics: copyTopics(s), Users: len(s.users)}, nil
+	return SnapshotContents{
+		Store: store, Sequence: s.sequence, Topics: copyTopics(s), Users: len(s.users),
+	}, nil
 }
 
 func copyTopics(s *State) []Topic {
@@ -67,12 +69,14 @@ func DecodeJournal(b []byte, visit func(JournalChange)) (JournalContents, error)
 		sequence, payload, size, ok := parseEntry(h.store, b[j.End:])
 		if !ok {
 			if off, found := laterEntry(h.store, b[j.End:], j.Last+1); found {
-				return j, &CorruptError{journalName, j.End, fmt.Sprintf("no entry here, but one at byte %d", j.End+int64(off))}
+				why := fmt.Sprintf("no entry here, but one at byte %d", j.End+int64(off))
+				return j, &CorruptError{journalName, j.End, why}
 			}
 			break
 		}
 		if sequence != j.Last+1 {
-			return j, &CorruptError{journalName, j.End, fmt.Sprintf("change %d, expected %d", sequence, j.Last+1)}
+			why := fmt.Sprintf("change %d, expected %d", sequence, j.Last+1)
+			return j, &CorruptError{journalName, j.End, why}
 		}
 		c, err := DecodeChange(payload)
 		if err != nil {
@@ -90,7 +94,7 @@ func DecodeJournal(b []byte, visit func(JournalChange)) (JournalContents, error)
 		j.Changes++
 		j.End += int64(size)
 	}
-	return j, missing(j.End, j.Last, confirmed)
+	return j, checkConfirmed(j.End, j.Last, confirmed)
 }
 
 // Replay returns the topics that opening a store with these files would find, or the error it would
@@ -112,10 +116,7 @@ func ReplayState(snapshot, journal []byte) (*State, Recovery, error) {
 	case snapshot == nil && journal == nil:
 		l.recovery.Created = true
 	case snapshot == nil:
-		var confirmed uint64
-		if _, confirmed, err = parseJournalHeader(journal); err == nil && (len(journal) > headerSize || confirmed != 0) {
-			err = &CorruptError{snapshotName, 0, "there is a journal of changes and no snapshot"}
-		}
+		_, err = parseEmptyJournal(journal)
 		l.recovery.Created = true
 	case journal == nil:
 		err = &CorruptError{journalName, 0, "there is a snapshot and no journal"}

@@ -36,6 +36,8 @@ type wideChange struct {
 	apply func(next *State, c *Change) error
 }
 
+func (c *Change) isWide() bool { return c.wide().apply != nil }
+
 // wide returns the change's wideChange, whose apply is nil if the change is not wide.
 func (c *Change) wide() wideChange {
 	switch c.Op {

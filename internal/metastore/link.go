@@ -136,15 +136,19 @@ func (l *Link) fits(parent *Topic) error {
 // checkLinks checks that parents and children in a loaded state refer to each other.
 func (s *State) checkLinks() error {
 	for _, e := range s.entries {
-		if _, ok := s.Link(e.Parent, e.Name); e.Parent != "" && (!ok || len(e.Children) > 0) {
-			return fmt.Errorf("topic %s is not a proper child of %s", e.Name, e.Parent)
+		if e.Parent != "" {
+			_, linked := s.Link(e.Parent, e.Name)
+			if !linked || len(e.Children) > 0 {
+				return fmt.Errorf("topic %s is not a proper child of %s", e.Name, e.Parent)
+			}
 		}
 		for _, l := range e.Children {
 			if err := l.check(); err != nil {
 				return fmt.Errorf("topic %s: %w", e.Name, err)
 			}
 			remoteChild := l.Remote != nil && s.entry(l.Child) == nil
-			if !remoteChild && (s.Parent(l.Child) != e.Name || l.Layout.Partitions < 1) {
+			localChild := s.Parent(l.Child) == e.Name && l.Layout.Partitions >= 1
+			if !remoteChild && !localChild {
 				return fmt.Errorf("topic %s is not a proper parent of %s", e.Name, l.Child)
 			}
 		}

@@ -24,8 +24,8 @@ type Local struct {
 	version      uint16 // of the journal; it never decreases
 	snapshotSize int64
 	compactMin   int64
-	failure      error // sticky; rejects all further changes
-	buf          []byte
+	failure      error  // sticky; rejects all further changes
+	buf          []byte // reused for each entry
 }
 
 var _ Store = (*Local)(nil)
@@ -84,7 +84,8 @@ func (l *Local) appendLocked(now, next *State, payload []byte) error {
 	if upgrade {
 		l.version = trackedVersion
 	}
-	if upgrade || l.journalSize >= max(l.compactMin, l.snapshotSize) {
+	long := l.journalSize >= max(l.compactMin, l.snapshotSize)
+	if upgrade || long {
 		if err := l.compact(now); err != nil {
 			return err
 		}
@@ -107,7 +108,8 @@ func (l *Local) appendLocked(now, next *State, payload []byte) error {
 func (l *Local) confirmLocked(last uint64) error {
 	l.env.Point("metastore: change synced, not confirmed")
 	cell := header{store: l.store, sequence: l.journalStart}.cell(last)
-	if _, err := l.journal.WriteAt(cell[:], int64(cellsAt+last%2*cellSize)); err != nil {
+	at := int64(cellsAt + last%2*cellSize)
+	if _, err := l.journal.WriteAt(cell[:], at); err != nil {
 		return fmt.Errorf("confirm a change in %s: %w", journalName, err)
 	}
 	if err := l.journal.Sync(); err != nil {

@@ -70,6 +70,7 @@ func (s *State) putMember(c *Change) error {
 	}
 	m := *c.Member
 	before, found := s.Member(m.ID)
+	lowersLevel := !found || m.Level < before.Level // a member that was old already may stay so
 	switch {
 	case m.ID == "" || m.Volume == "":
 		return fmt.Errorf("%w member: it needs an id and a volume", ErrInvalid)
@@ -77,14 +78,14 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberRemoved
 	case m.Removed && s.Involves(m.ID):
 		return ErrMemberOwns
-	case m.Level < LevelTracked && (!found || m.Level < before.Level) && s.Tracks():
+	case m.Level < LevelTracked && lowersLevel && s.Tracks():
 		return fmt.Errorf("%w: %s cannot serve tracked topics; upgrade it", ErrOlderMember, m.ID)
 	}
 	at, _ := s.findMember(m.ID)
 	s.members = slices.Clone(s.members)
 	if !found {
 		s.members = slices.Insert(s.members, at, m)
-		return s.assignAll()
+		return s.assignAll() // has an effect only for the first member
 	}
 	s.members[at] = m
 	if before.Volume != m.Volume {
@@ -98,7 +99,7 @@ func (s *State) putMember(c *Change) error {
 // checkMembers validates the members and assignments of a loaded state.
 func (s *State) checkMembers() error {
 	for i, m := range s.members {
-		if m.ID == "" || i > 0 && s.members[i-1].ID >= m.ID {
+		if m.ID == "" || (i > 0 && s.members[i-1].ID >= m.ID) {
 			return fmt.Errorf("member %d is out of order", i)
 		}
 	}

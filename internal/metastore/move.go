@@ -77,7 +77,9 @@ func CancelMove(at PartitionEpoch) Change {
 
 // Flip returns a change that makes the target the owner. The target must durably hold everything
 // that the sealed owner has. Errors: ErrNotFound, ErrAssignmentChanged.
-func Flip(at PartitionEpoch) Change { return Change{Op: opFlip, Move: &moveStep{PartitionEpoch: at}} }
+func Flip(at PartitionEpoch) Change {
+	return Change{Op: opFlip, Move: &moveStep{PartitionEpoch: at}}
+}
 
 // Promote returns a change that makes the target the owner in place of a dead one. The target must
 // durably hold the records below end. Errors: those of Flip, and ErrSourceAlive.
@@ -99,6 +101,8 @@ func (s *State) Common(at PartitionEpoch) int64 {
 	return end
 }
 
+// stepMove applies a move operation. It is rejected unless the partition is still in the epoch that
+// it was planned for.
 func (s *State) stepMove(c *Change) error {
 	if c.Move == nil || c.Move.End < 0 {
 		return fmt.Errorf("%w: %s is missing its partition or end offset", ErrInvalid, c.Op)
@@ -144,7 +148,7 @@ func (s *State) step(a *Assignment, c *Change) error {
 			return ErrSourceDead
 		}
 		a.endMove()
-	default:
+	default: // opFlip or opPromote
 		if c.Op == opPromote && !owner.Dead {
 			return ErrSourceAlive
 		}
@@ -155,6 +159,7 @@ func (s *State) step(a *Assignment, c *Change) error {
 	return nil
 }
 
+// endMove starts a new epoch without a target, which invalidates every request of the old one.
 func (a *Assignment) endMove() {
 	a.Target, a.TargetVolume = "", ""
 	a.Epoch++

@@ -2,6 +2,7 @@ package metastore
 
 import (
 	"fmt"
+	"strings"
 
 	"narad/internal/base"
 )
@@ -35,14 +36,14 @@ func allNameBytes(s string) bool {
 }
 
 func nameByte(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
+	switch {
+	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
+		return true
+	}
+	return c == '.' || c == '_' || c == '-'
 }
 
+// validID reports whether id consists of 16 lower-case hexadecimal digits.
 func validID(id base.Incarnation) bool {
-	for i := range len(id) {
-		if c := id[i]; (c < '0' || c > '9') && (c < 'a' || c > 'f') {
-			return false
-		}
-	}
-	return len(id) == 16
+	return len(id) == 16 && strings.Trim(string(id), "0123456789abcdef") == ""
 }

@@ -59,14 +59,16 @@ func (s *State) Changed(before *State) ([]Record, error) {
 func compare[T comparable](was, now []T, key func(T) string, differs func(key string, was, now T)) {
 	var none T
 	for len(was) > 0 || len(now) > 0 {
+		removed := len(now) == 0 || (len(was) > 0 && key(was[0]) < key(now[0]))
 		switch {
-		case len(now) == 0 || len(was) > 0 && key(was[0]) < key(now[0]):
+		case removed:
 			differs(key(was[0]), was[0], none)
 			was = was[1:]
-		case len(was) == 0 || key(now[0]) < key(was[0]):
+		case len(was) == 0 || key(now[0]) < key(was[0]): // added
 			differs(key(now[0]), none, now[0])
 			now = now[1:]
 		default:
+			// An unchanged entry is shared between states, so comparing pointers is enough.
 			if was[0] != now[0] {
 				differs(key(now[0]), was[0], now[0])
 			}
@@ -83,13 +85,16 @@ type difference struct {
 
 func (d *difference) put(bucket, key string, v any) {
 	value, err := encodeJSON(v)
-	d.records, d.err = append(d.records, Record{bucket, []byte(key), value}), cmp.Or(d.err, err)
+	d.records = append(d.records, Record{bucket, []byte(key), value})
+	d.err = cmp.Or(d.err, err)
 }
 
 func (d *difference) remove(bucket string, key []byte) {
 	d.records = append(d.records, Record{bucket, key, nil})
 }
 
+// topic writes a topic's record. Each schema version has a record of its own, which is written
+// once, so that a change to the topic does not rewrite them all.
 func (d *difference) topic(name string, was, now *entry) {
 	versions := 0
 	if was != nil {
@@ -149,6 +154,7 @@ func LoadState(sequence uint64, records iter.Seq[Record]) (*State, error) {
 	return s.checked()
 }
 
+// load adds one record to a state that is being built.
 func (s *State) load(r Record) error {
 	switch r.Bucket {
 	case TopicBucket:
@@ -200,7 +206,7 @@ func sameKey(r Record, name string) error {
 }
 
 func (s *State) loadSchema(r Record) error {
-	at := len(r.Key) - 5
+	at := len(r.Key) - 5 // the end of the name; see schemaKey
 	if at < 0 || r.Key[at] != 0 {
 		return fmt.Errorf("the key is not a name and a version")
 	}

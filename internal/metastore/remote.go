@@ -53,7 +53,14 @@ type RemoteLimits struct {
 }
 
 // DefaultRemoteLimits are the limits of a new remote.
-var DefaultRemoteLimits = RemoteLimits{16, 30_000, 30_000, 300_000, 60_000, "none"}
+var DefaultRemoteLimits = RemoteLimits{
+	MaxInFlight:       16,
+	RequestTimeoutMs:  30_000,
+	IdleConnTimeoutMs: 30_000,
+	ConnMaxAgeMs:      300_000,
+	CheckIntervalMs:   60_000,
+	Compression:       "none",
+}
 
 var (
 	// ErrRemoteNotFound means that no remote has this name.
@@ -110,11 +117,13 @@ func (s *State) putRemote(c *Change) error {
 	case found && s.remotes[at].ID != r.ID:
 		return fmt.Errorf("%w: %s exists", ErrRemoteConflict, r.Name)
 	case found:
-		r.Revision, s.remotes[at] = s.remotes[at].Revision+1, &r
+		r.Revision = s.remotes[at].Revision + 1
+		s.remotes[at] = &r
 	case len(s.remotes) >= MaxRemotes:
 		return fmt.Errorf("%w: there are %d remotes already", ErrRemoteConflict, MaxRemotes)
 	default:
-		r.Revision, s.remotes = 1, slices.Insert(s.remotes, at, &r)
+		r.Revision = 1
+		s.remotes = slices.Insert(s.remotes, at, &r)
 	}
 	return nil
 }

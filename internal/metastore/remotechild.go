@@ -151,8 +151,9 @@ func (r *RemoteLink) check() error {
 
 // restart resets a link for a parent whose offsets restart at 0.
 func (l *Link) restart() {
-	if l.Starts = nil; l.Remote != nil {
-		l.Remote = new(*l.Remote)
+	l.Starts = nil
+	if l.Remote != nil {
+		l.Remote = new(*l.Remote) // earlier states share it
 		l.Remote.Skips = nil
 	}
 }

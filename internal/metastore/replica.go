@@ -34,7 +34,8 @@ type Replica struct {
 	vanished []base.Incarnation
 }
 
-// proposer implements the methods of a [Store] that make changes.
+// proposer implements the methods of a [Store] that make changes. It is separate from Replica so
+// that [Intercept] can route them through another function.
 type proposer struct{ propose Propose }
 
 // NewReplica returns a replica with an empty state.
@@ -89,7 +90,8 @@ func (r *Replica) Watch(fn func()) (cancel func()) {
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.watchers = slices.DeleteFunc(slices.Clone(r.watchers), func(w *func()) bool { return w == &fn })
+		isMine := func(w *func()) bool { return w == &fn }
+		r.watchers = slices.DeleteFunc(slices.Clone(r.watchers), isMine)
 	}
 }
 
@@ -182,7 +184,8 @@ func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error
 			return Change{}, ErrOtherIncarnation
 		}
 		after = now.Topic
-		if refused = fn(&after); refused != nil {
+		refused = fn(&after)
+		if refused != nil {
 			return Change{}, refused
 		}
 		if after == now.Topic {
@@ -191,7 +194,7 @@ func (r proposer) Update(name string, id base.Incarnation, fn func(*Topic) error
 		if err := now.checkChange(&after); err != nil {
 			return Change{}, err
 		}
-		proposed := after
+		proposed := after // the change is immutable, and this plan may run again
 		avoid := after.Partitions > now.Partitions && s.hasTargetsToAvoid(now.Parent)
 		return Change{Op: opUpdate, Topic: &proposed, AvoidTargets: avoid}, nil
 	})
@@ -242,14 +245,15 @@ func (r proposer) CreateUser(u User) error {
 
 // SetPassword implements [Store].
 func (r proposer) SetPassword(name string, hash []byte, atMs int64) error {
-	c := Change{Op: opSetPassword, User: &userRecord{Name: name, PasswordHash: bytes.Clone(hash), UpdatedAtMs: atMs}}
+	user := &userRecord{Name: name, PasswordHash: bytes.Clone(hash), UpdatedAtMs: atMs}
+	c := Change{Op: opSetPassword, User: user}
 	return annotate("set password of user", name, r.propose(c.always))
 }
 
 // SetGrants implements [Store].
 func (r proposer) SetGrants(name string, grants []Grant, atMs int64) error {
-	c := Change{Op: opSetGrants, User: &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}}
-	c.Level = grantsLevel(grants)
+	user := &userRecord{Name: name, Grants: cloneGrants(grants), UpdatedAtMs: atMs}
+	c := Change{Op: opSetGrants, User: user, Level: grantsLevel(grants)}
 	return annotate("set grants of user", name, r.propose(c.always))
 }
 

@@ -129,7 +129,10 @@ func (s *State) propagateRetry(name string, before *entry) error {
 		return nil // nothing tracked leads here, so no dead letter does
 	}
 	s.trackDownstream(name, before)
-	return cmp.Or(s.Knows(LevelTracked), s.checkRetry())
+	if err := s.Knows(LevelTracked); err != nil {
+		return err
+	}
+	return s.checkRetry()
 }
 
 // trackDownstream makes the topics downstream of a tracked one tracked. A child that has no
@@ -142,29 +145,35 @@ func (s *State) trackDownstream(name string, before *entry) {
 		if e == nil {
 			continue
 		}
-		r, tracked := e.Retry, e.Tracked
-		if e.Parent == name && (!tracked || before != nil && r.dedup() == before.dedup()) {
+		r, wasTracked := e.Retry, e.Tracked
+		inherited := before != nil && r.dedup() == before.dedup()
+		if e.Parent == name && (!wasTracked || inherited) {
 			r.DedupWindowMs, r.DedupRecords = from.DedupWindowMs, from.DedupRecords
 		}
-		if r.Tracked = true; r != e.Retry {
+		r.Tracked = true
+		if r != e.Retry {
 			s.editEntry(next).Retry = r.WithDefaults()
 		}
-		if !tracked {
+		if !wasTracked { // otherwise everything below it is tracked already
 			s.trackDownstream(next, nil)
 		}
 	}
 }
 
+// dedup returns the deduplication settings in a comparable form.
 func (r Retry) dedup() [2]int64 { return [2]int64{r.DedupWindowMs, int64(r.DedupRecords)} }
 
-// checkRetry returns an error wrapping ErrRetryConflict unless s satisfies M13.
+// checkRetry returns an error wrapping ErrRetryConflict unless s satisfies M13. It searches the
+// links depth first: meeting a topic whose search has not finished reveals a cycle.
 func (s *State) checkRetry() error {
 	finished := map[string]bool{} // false while the search is below the topic
 	var search func(e *entry) error
 	search = func(e *entry) error {
-		if done, seen := finished[e.Name]; done {
+		done, seen := finished[e.Name]
+		if done {
 			return nil
-		} else if seen {
+		}
+		if seen {
 			return fmt.Errorf("%w: dead letters would return to their source through dead-letter or "+
 				"fan-out links; use a dead-letter topic that does not lead back to it", ErrRetryConflict)
 		}
@@ -200,8 +209,10 @@ func (s *State) checkTarget(name string) error {
 		return nil
 	}
 	target := s.entry(name)
-	switch _, remote := s.RemoteChild(name); {
-	case remote || target != nil && target.Parent != "":
+	_, isRemoteChild := s.RemoteChild(name)
+	isLocalChild := target != nil && target.Parent != ""
+	switch {
+	case isRemoteChild || isLocalChild:
 		return fmt.Errorf("%w: %s cannot be both a child and a dead-letter topic; "+
 			"send dead letters to a topic without a parent", ErrRetryConflict, name)
 	case target == nil: // the CLI matches this text

@@ -24,16 +24,17 @@ type State struct {
 type entry struct {
 	Topic
 	Schemas []Schema `json:"schemas,omitempty"`
-	// one per partition; nil while the state has no members
+	// Assignments has one element per partition, or is nil while the state has no members.
 	Assignments []Assignment `json:"assignments,omitempty"`
-	Takeovers   []takeover   `json:"takeovers,omitempty"`
+	Takeovers   []takeover   `json:"takeovers,omitempty"` // see State.Common
 	Parent      string       `json:"parent,omitempty"`
 	Children    []Link       `json:"children,omitempty"` // oldest first
 }
 
 // appendSchema adds a version. It copies the slice, which other entries share.
 func (e *entry) appendSchema(document []byte) {
-	e.Schemas = append(slices.Clip(e.Schemas), Schema{Version: len(e.Schemas) + 1, Document: document})
+	next := Schema{Version: len(e.Schemas) + 1, Document: document}
+	e.Schemas = append(slices.Clip(e.Schemas), next)
 }
 
 // Sequence returns the number of changes that led to the state.
@@ -75,7 +76,7 @@ func (s *State) AllTopics() iter.Seq2[*Topic, []Link] {
 func (s *State) checked() (*State, error) {
 	entries, users := s.entries, s.users
 	for i, u := range users {
-		if u == nil || i > 0 && users[i-1].Name >= u.Name {
+		if u == nil || (i > 0 && users[i-1].Name >= u.Name) {
 			return nil, fmt.Errorf("user %d is out of order", i)
 		}
 		if err := u.check(); err != nil {
@@ -84,7 +85,7 @@ func (s *State) checked() (*State, error) {
 	}
 	folded := make(map[string]string, len(entries))
 	for i, e := range entries {
-		if e == nil || i > 0 && entries[i-1].Name >= e.Name {
+		if e == nil || (i > 0 && entries[i-1].Name >= e.Name) {
 			return nil, fmt.Errorf("topic %d is out of order", i)
 		}
 		if err := errors.Join(e.Topic.check(), checkHistory(e.Schemas)); err != nil {
@@ -108,12 +109,17 @@ func (s *State) checked() (*State, error) {
 	return s, nil
 }
 
+// find returns the index of a topic's entry, or else where it would be inserted.
 func (s *State) find(name string) (int, bool) {
-	return slices.BinarySearchFunc(s.entries, name, func(e *entry, name string) int { return strings.Compare(e.Name, name) })
+	return slices.BinarySearchFunc(s.entries, name, func(e *entry, name string) int {
+		return strings.Compare(e.Name, name)
+	})
 }
 
 func (s *State) findUser(name string) (int, bool) {
-	return slices.BinarySearchFunc(s.users, name, func(u *userRecord, name string) int { return strings.Compare(u.Name, name) })
+	return slices.BinarySearchFunc(s.users, name, func(u *userRecord, name string) int {
+		return strings.Compare(u.Name, name)
+	})
 }
 
 func (s *State) entry(name string) *entry {
@@ -130,6 +136,7 @@ func (s *State) user(name string) *userRecord {
 	return nil
 }
 
+// clash returns the topic or remote child whose name equals name, ignoring case (M4).
 func (s *State) clash(name string) (string, bool) {
 	for _, e := range s.entries {
 		if len(e.Name) == len(name) && strings.EqualFold(e.Name, name) {
@@ -153,7 +160,9 @@ func (s *State) Apply(c Change) (*State, error) {
 	return &next, nil
 }
 
-// apply validates a change and applies it to s, which is a shallow copy of a state.
+// apply validates a change and applies it to s, which is a shallow copy of a state. The copy shares
+// its slices and entries with the original, so they must be replaced rather than modified. After an
+// error s may be half changed, and is discarded.
 func (s *State) apply(c *Change) error {
 	if kind := c.wide(); kind.apply != nil {
 		if err := s.Knows(kind.level); err != nil {
@@ -177,14 +186,14 @@ func (s *State) apply(c *Change) error {
 // applyTopic applies a validated topic change.
 func (s *State) applyTopic(c *Change) error {
 	at, found := s.find(c.Topic.Name)
-	var before, after *entry
+	var before *entry
 	rest := s.entries[at:]
 	if found {
 		before, rest = rest[0], rest[1:]
 		s.schemas -= schemaBytes(before.Schemas)
 	}
 	entries := append(make([]*entry, 0, len(s.entries)+1), s.entries[:at]...)
-	if after = c.topicAfter(before); after != nil {
+	if after := c.topicAfter(before); after != nil {
 		if err := s.assign(after, c.AvoidTargets); err != nil {
 			return err
 		}
@@ -192,6 +201,7 @@ func (s *State) applyTopic(c *Change) error {
 		s.schemas += schemaBytes(after.Schemas)
 	}
 	s.entries = append(entries, rest...)
+
 	if c.Op == opDelete || c.Op == opReplace {
 		s.noteEnd(c.Topic.Name)
 	}
@@ -236,8 +246,9 @@ func (e *entry) without(owner string) *entry {
 	return &free
 }
 
-// builder applies a sequence of changes during replay. On a single node, a change to one topic or
-// user takes constant time.
+// builder applies a sequence of changes during replay. State.Apply copies the list of topics for
+// each change, which would make replay quadratic. The builder keeps topics and users in maps
+// instead, and falls back on State.Apply for a change that reaches beyond one of them.
 type builder struct {
 	rest     State // the parts that only wide changes touch
 	sequence uint64
@@ -248,8 +259,14 @@ type builder struct {
 }
 
 func newBuilder(s *State) *builder {
-	b := &builder{rest: *s, sequence: s.sequence, schemas: s.schemas, entries: make(map[string]*entry, len(s.entries)),
-		folded: make(map[string]string, len(s.entries)), users: make(map[string]*userRecord, len(s.users))}
+	b := &builder{
+		rest:     *s,
+		sequence: s.sequence,
+		entries:  make(map[string]*entry, len(s.entries)),
+		folded:   make(map[string]string, len(s.entries)),
+		users:    make(map[string]*userRecord, len(s.users)),
+		schemas:  s.schemas,
+	}
 	for _, e := range s.entries {
 		b.entries[e.Name] = e
 		b.folded[foldName(e.Name)] = e.Name
@@ -274,7 +291,8 @@ func (b *builder) clash(name string) (string, bool) {
 
 // apply applies a change, or returns why it is invalid.
 func (b *builder) apply(c Change) error {
-	if c.wide().apply != nil || len(b.rest.members) > 0 || b.involvesOthers(&c) {
+	clustered := len(b.rest.members) > 0 // partitions then need assignments
+	if c.isWide() || clustered || b.involvesOthers(&c) {
 		next, err := b.state().Apply(c)
 		if err == nil {
 			*b = *newBuilder(next)
@@ -301,7 +319,8 @@ func (b *builder) apply(c Change) error {
 		return nil
 	}
 	b.schemas += schemaBytes(after.Schemas)
-	b.entries[name], b.folded[foldName(name)] = after, name
+	b.entries[name] = after
+	b.folded[foldName(name)] = name
 	return nil
 }
 
@@ -311,8 +330,13 @@ func (b *builder) involvesOthers(c *Change) bool {
 		return false
 	}
 	e := b.entries[c.Topic.Name]
+	if e.isLinked() || c.Topic.DeadLetterTopic != "" {
+		return true
+	}
+	// Any tracked topic may be another's dead-letter topic, which must exist and have no schema
+	// (M13).
 	mayBeTarget := e != nil && e.Tracked
-	return e.isLinked() || c.Topic.DeadLetterTopic != "" || mayBeTarget && (c.Op == opDelete || c.Op == opSchema)
+	return mayBeTarget && (c.Op == opDelete || c.Op == opSchema)
 }
 
 func (b *builder) applyUser(c *Change) {
@@ -327,10 +351,12 @@ func (b *builder) applyUser(c *Change) {
 	}
 }
 
+// state returns the state after the changes so far.
 func (b *builder) state() *State {
 	s := new(b.rest)
 	s.sequence, s.schemas = b.sequence, b.schemas
-	s.entries, s.users = make([]*entry, 0, len(b.entries)), make([]*userRecord, 0, len(b.users))
+	s.entries = make([]*entry, 0, len(b.entries))
+	s.users = make([]*userRecord, 0, len(b.users))
 	for _, e := range b.entries { // order-free: the result is sorted below
 		s.entries = append(s.entries, e)
 	}

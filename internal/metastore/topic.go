@@ -19,8 +19,11 @@ func (t *Topic) check() error {
 	case t.MaxInFlight <= 0 || t.MaxAckedAhead <= 0:
 		return fmt.Errorf("%w topic: caps %d and %d", ErrInvalid, t.MaxInFlight, t.MaxAckedAhead)
 	}
-	if err := t.Retry.Validate(t.Name); err != nil || t.Owner == "" {
+	if err := t.Retry.Validate(t.Name); err != nil {
 		return err
+	}
+	if t.Owner == "" {
+		return nil
 	}
 	return ValidateUserName(t.Owner)
 }
@@ -35,7 +38,7 @@ func (t *Topic) checkReplacement(to *Topic) error {
 	return to.check()
 }
 
-// checkChange returns an error wrapping ErrInvalid if t's settings cannot change to those of to.
+// checkChange returns an error wrapping ErrInvalid if an update cannot turn t into to (M5).
 func (t *Topic) checkChange(to *Topic) error {
 	switch {
 	case to.Name != t.Name || to.ID != t.ID || to.CreatedAt != t.CreatedAt || to.Owner != t.Owner:

@@ -1,6 +1,7 @@
 package metastore
 
 import (
+	"slices"
 	"strings"
 
 	"narad/env/vfs"
@@ -15,13 +16,12 @@ const (
 // IsTopicDir reports whether a directory in topics/ with these entries was created by the engine.
 // The engine does not serve, move or remove any other directory there.
 func IsTopicDir(entries []vfs.Info) bool {
-	for _, e := range entries {
-		if e.Dir && isPartitionName(e.Name) ||
-			!e.Dir && (strings.HasPrefix(e.Name, IncarnationFile) || strings.HasPrefix(e.Name, RemovalPrefix)) {
-			return true
+	return slices.ContainsFunc(entries, func(e vfs.Info) bool {
+		if e.Dir {
+			return isPartitionName(e.Name)
 		}
-	}
-	return false
+		return strings.HasPrefix(e.Name, IncarnationFile) || strings.HasPrefix(e.Name, RemovalPrefix)
+	})
 }
 
 // isPartitionName reports whether name is "p" followed by at least five digits.

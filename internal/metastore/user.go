@@ -47,7 +47,8 @@ func (u User) String() string { return u.Name }
 // GoString returns the name.
 func (u User) GoString() string { return fmt.Sprintf("metastore.User(%q)", u.Name) }
 
-// userRecord is the stored form of a user.
+// userRecord is the stored form of a user. It has the fields of [User], so that the two convert,
+// but its JSON includes the password hash.
 type userRecord struct {
 	Name         string  `json:"name"`
 	PasswordHash []byte  `json:"password_hash,omitempty"`
@@ -133,7 +134,8 @@ func grantsLevel(grants []Grant) int {
 
 func checkPattern(p string) error {
 	if p == "" || len(p) > MaxPatternLength || !allNameBytes(strings.TrimSuffix(p, "*")) {
-		return fmt.Errorf("%w grant: pattern %q must be 1 to %d characters from A-Z a-z 0-9 . _ -, optionally ending in *", ErrInvalid, p, MaxPatternLength)
+		return fmt.Errorf("%w grant: pattern %q must be 1 to %d characters from A-Z a-z 0-9 . _ -, "+
+			"optionally ending in *", ErrInvalid, p, MaxPatternLength)
 	}
 	return nil
 }

@@ -43,7 +43,8 @@ func (s *memory) Close() error { return nil }
 // Topic returns a valid topic whose ID is derived from number.
 func Topic(name string, number int) metastore.Topic {
 	return metastore.Topic{
-		Name: name, ID: base.Incarnation(fmt.Sprintf("%016x", number)), Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
+		Name: name, ID: base.Incarnation(fmt.Sprintf("%016x", number)),
+		Partitions: 3, RetentionMs: 3_600_000, VisibilityMs: 30_000,
 		MaxInFlight: 1024, MaxAckedAhead: 1024, CreatedAt: 1_700_000_000,
 	}
 }
@@ -52,7 +53,10 @@ func Topic(name string, number int) metastore.Topic {
 func User(name string) metastore.User {
 	return metastore.User{
 		Name: name, PasswordHash: []byte("hash of " + name), CreatedAtMs: 1, UpdatedAtMs: 1,
-		Grants: []metastore.Grant{{Action: metastore.ActionProduce, Patterns: []string{name + "-*", "x"}}, {Action: metastore.ActionAdmin}},
+		Grants: []metastore.Grant{
+			{Action: metastore.ActionProduce, Patterns: []string{name + "-*", "x"}},
+			{Action: metastore.ActionAdmin},
+		},
 	}
 }
 

@@ -78,7 +78,10 @@ func storeRaces(t *testing.T, reopen func() metastore.Store) {
 		})
 	}
 	all.Wait()
-	a.RetentionMs, a.MaxInFlight, a.MaxAckedAhead, a.Partitions = a.RetentionMs+each, a.MaxInFlight+each, a.MaxAckedAhead+each, a.Partitions+each
+	a.RetentionMs += each
+	a.MaxInFlight += each
+	a.MaxAckedAhead += each
+	a.Partitions += each
 	for range 2 {
 		got, _ := s.Get("a")
 		require.Equal(t, a, got)

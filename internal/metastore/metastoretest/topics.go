@@ -92,7 +92,9 @@ func storeReplaces(t *testing.T, reopen func() metastore.Store) {
 	other.Name = "b"
 	require.ErrorIs(t, s.Replace(old.ID, other), metastore.ErrNotFound)
 	for _, illegal := range []func(*metastore.Topic){
-		func(t *metastore.Topic) { t.ID = "short" }, func(t *metastore.Topic) { t.CreatedAt++ }, func(t *metastore.Topic) { t.VisibilityMs++ },
+		func(t *metastore.Topic) { t.ID = "short" },
+		func(t *metastore.Topic) { t.CreatedAt++ },
+		func(t *metastore.Topic) { t.VisibilityMs++ },
 		func(t *metastore.Topic) { t.Partitions++ }, func(t *metastore.Topic) { t.MaxInFlight++ },
 	} {
 		bad := next
