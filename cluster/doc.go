@@ -21,12 +21,9 @@
 //	    all its messages.
 //	C7  No decision compares the clocks of two nodes.
 //
-// # Files
+// # Reading order
 //
-//	lifecycle  node.go health.go errors.go events.go
-//	members    heartbeat.go (every node) controller.go (the leader) status.go removed.go
-//	placement  planner.go (chooses moves) progress.go (detects stuck ones) moves.go
-//	           decommission.go work.go (reports from package move)
-//	topics     topics.go follow.go (waits for replicas) stats.go
-//	messages   produce.go commit.go consume.go ack.go ackqueue.go (forwards acks)
+// node.go assembles the parts. A message passes through produce.go, commit.go, consume.go and
+// ack.go. heartbeat.go and controller.go are the two sides of membership, and planner.go decides
+// which partitions move.
 package cluster

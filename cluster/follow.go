@@ -40,9 +40,11 @@ func (n *Node) CatchUp() error {
 		return nil
 	}
 	c := n.confirmer
-	earlier := c.asked.Load() // these may have started too early for this caller
+	// The round trips started so far may have missed a change that this caller must see.
+	earlier := c.asked.Load()
 	c.turn.Lock()
 	defer c.turn.Unlock()
+	// If another one has started since, it has finished by now, and its result will do.
 	if c.asked.CompareAndSwap(earlier, earlier+1) {
 		c.err = n.confirm()
 	}
@@ -74,7 +76,10 @@ func (n *Node) withCatchUp(request func() error) error {
 
 // mayLag reports whether err may be due to a replica that is behind the leader.
 func (n *Node) mayLag(err error) bool {
-	return err != nil && !n.SingleNode() && (errors.Is(err, engine.ErrTopicNotFound) || lacksSetting(err))
+	if err == nil || n.SingleNode() {
+		return false
+	}
+	return errors.Is(err, engine.ErrTopicNotFound) || lacksSetting(err)
 }
 
 // lacksSetting reports whether err may be due to a replica that has missed a change to the topic.
@@ -130,7 +135,8 @@ func (n *Node) lagging(ids []string, version uint64) (rest []string) {
 // the other members to apply the change, so that a client sees it on any node.
 func (n *Node) Spread(result error) error {
 	if result == nil && !n.SingleNode() {
-		n.lagging(slices.DeleteFunc(n.livePeers(), n.calls.Unreachable), n.store.Version())
+		reachable := slices.DeleteFunc(n.livePeers(), n.calls.Unreachable)
+		n.lagging(reachable, n.store.Version()) // the change stands even if some lag
 	}
 	return result
 }

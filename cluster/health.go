@@ -60,7 +60,7 @@ func (n *Node) fault() error {
 		return metastore.ErrMemberRemoved
 	}
 	switch err := n.store.Ready(); {
-	case vfs.IsNoSpace(err) && n.diskFull():
+	case vfs.IsNoSpace(err) && n.diskFull(): // Ready decides what a full disk means
 	case err != nil:
 		return err
 	case !n.MembershipValid():
@@ -86,6 +86,7 @@ func (n *Node) Degraded() (codes []string) {
 	return codes
 }
 
+// pollPeerSpace updates peerHasRoom in the background, because Ready must not block.
 func (n *Node) pollPeerSpace() {
 	hasRoom := func(s Status) bool { return s.NotReady == "" && s.HasRoom }
 	n.peerHasRoom.Store(n.diskFull() && n.anyPeer(hasRoom))
@@ -108,6 +109,7 @@ type BrokenLink struct {
 // checkLinks pings every live peer. Heartbeats only cover the links to the leader.
 func (n *Node) checkLinks() (broken []BrokenLink) {
 	peers := n.livePeers()
+	// Every node has applied version 0, so the request is a plain ping.
 	for i, err := range n.askToFollow(peers, 0, pingTimeout) {
 		if err != nil {
 			broken = append(broken, BrokenLink{peers[i], err.Error()})

@@ -49,6 +49,8 @@ func (h *heartbeater) stop() {
 	h.removalCheck.Stop()
 }
 
+// beat sends a heartbeat and returns when the next is due. The membership lease is renewed only
+// once the engine has applied the version in the response (C2).
 func (h *heartbeater) beat() env.Instant {
 	n := h.node
 	sent := n.env.Now() // the leader receives it later, so its timeout also expires later
@@ -63,10 +65,12 @@ func (h *heartbeater) beat() env.Instant {
 	return sent.Add(heartbeatEvery)
 }
 
+// send delivers a heartbeat to the leader, which may be this node.
 func (h *heartbeater) send() (version uint64, err error) {
 	n := h.node
 	beat := wire.Heartbeat{
-		Volume: n.Volume(), APIAddr: n.opts.APIAddr, Level: metastore.Level, Followed: n.AppliedVersion(),
+		Volume: n.Volume(), APIAddr: n.opts.APIAddr,
+		Level: metastore.Level, Followed: n.AppliedVersion(),
 	}
 	leader, _ := n.store.Leader()
 	switch leader {

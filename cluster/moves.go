@@ -38,6 +38,8 @@ func (n *Node) AbortMove(
 	if err != nil {
 		return Move{}, err
 	}
+
+	// Stop filling the target first, or the planner could start the same move again.
 	err = n.editMember(move.To.ID, func(s *metastore.State, m *metastore.Member) error {
 		m.Filling = false
 		_, err := abortable(s, topic, partition, move.To.ID)
@@ -53,13 +55,16 @@ func (n *Node) AbortMove(
 	})
 }
 
+// abortable returns a partition's move if an operator may cancel it.
 func abortable(s *metastore.State, topic string, partition int32, target string) (Move, error) {
 	if t, found := s.Topic(topic); !found || partition < 0 || partition >= t.Partitions {
 		return Move{}, fmt.Errorf("%w: %s with partition %d", engine.ErrTopicNotFound, topic, partition)
 	}
 	for _, m := range movesOf(s) {
+		if m.Topic != topic || m.Partition != partition {
+			continue
+		}
 		switch {
-		case m.Topic != topic || m.Partition != partition:
 		case target != "" && target != m.To.ID:
 			return Move{}, refusal("other_target", "the partition is moving to %s", m.To.ID)
 		case !m.From.Alive() && m.To.Alive():

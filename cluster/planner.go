@@ -37,6 +37,7 @@ func (c *controller) stepDownIfFaulty() {
 	}
 }
 
+// needsPlanning reports whether any partition is moving or may have to.
 func needsPlanning(s *metastore.State) bool {
 	changing := func(m metastore.Member) bool { return m.Alive() && (m.Draining || m.Filling) }
 	return slices.ContainsFunc(s.Members(), changing) || len(s.Moves()) > 0
@@ -87,7 +88,7 @@ type planner struct {
 	receivers []metastore.Member // lightest first
 	weight    map[string]int     // partitions per member once current moves finish
 	moves     []Move
-	// Routes in backoff, by topic and by the target that may be at fault.
+	// These count the routes in backoff, by topic and by the target that may be at fault.
 	topicFailures, targetFailures map[string]int
 }
 
@@ -95,10 +96,13 @@ type planner struct {
 // so a new leader continues where the old one stopped. The tracker only guides the choices.
 func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
 	p := newPlanner(s, t)
-	slots, evict := MaxMoves, metastore.Change{}
+
+	// A move whose source is down takes no slot. Any other stuck move does, but can be evicted.
+	slots := MaxMoves
+	var evict metastore.Change
 	for _, m := range p.moves {
 		switch {
-		case p.shouldCallOff(m):
+		case p.shouldCancel(m):
 			return metastore.CancelMove(m.PartitionEpoch)
 		case p.stuckReason(m) == "":
 			slots--
@@ -110,16 +114,20 @@ func nextStep(s *metastore.State, t *moveTracker) metastore.Change {
 	if len(p.receivers) == 0 || s.Knows(metastore.LevelMoves) != nil {
 		return metastore.Change{}
 	}
-	change, retry := p.drain()
-	if change.IsNone() || retry {
+
+	// Draining comes first, unless its best move is expected to fail.
+	change, doomed := p.drain()
+	if change.IsNone() || doomed {
 		if fill := p.fill(); !fill.IsNone() {
-			change, retry = fill, false
+			change, doomed = fill, false
 		}
 	}
+
+	needsSlot := change.Move != nil
 	switch {
-	case slots > 0, change.Move == nil:
+	case !needsSlot || slots > 0:
 		return change
-	case retry:
+	case doomed:
 		return metastore.Change{}
 	}
 	return evict // a stuck move keeps its slot only until a better move needs it
@@ -136,7 +144,9 @@ func newPlanner(s *metastore.State, t *moveTracker) *planner {
 	for _, h := range t.routes { // order-free: it only counts
 		if t.now < h.retryAt {
 			p.topicFailures[h.Topic]++
-			p.targetFailures[h.To] += rank(h.Code != SourceFailing && h.Code != CopyUnverifiable)
+			if h.Code != SourceFailing && h.Code != CopyUnverifiable {
+				p.targetFailures[h.To]++
+			}
 		}
 	}
 	for _, m := range s.Members() {
@@ -144,7 +154,9 @@ func newPlanner(s *metastore.State, t *moveTracker) *planner {
 			p.receivers = append(p.receivers, m)
 		}
 	}
-	slices.SortStableFunc(p.receivers, func(a, b metastore.Member) int { return p.weight[a.ID] - p.weight[b.ID] })
+	slices.SortStableFunc(p.receivers, func(a, b metastore.Member) int {
+		return p.weight[a.ID] - p.weight[b.ID]
+	})
 	return p
 }
 
@@ -153,22 +165,34 @@ func (p *planner) member(id string) metastore.Member {
 	return m
 }
 
-// shouldCallOff reports whether a move's target is gone, or is failing and can be replaced. A move
+// shouldCancel reports whether a move's target is gone, or is failing and can be replaced. A move
 // whose source is down is kept, because the target may have the only copy.
-func (p *planner) shouldCallOff(m Move) bool {
-	if !m.To.Receives() || !m.From.Alive() {
-		return m.From.Alive()
+func (p *planner) shouldCancel(m Move) bool {
+	if !m.From.Alive() {
+		return false
+	}
+	if !m.To.Receives() {
+		return true
 	}
 	reason := p.stuckReason(m)
 	if p.down(m.From.ID) || reason == SourceFailing {
+		return false // another target would fare no better
+	}
+
+	at := m.PartitionEpoch
+	stuck := reason != ""
+	colocates := p.hasTwin(m.To.ID, at) // the link may be newer than the move
+	if !m.From.Draining {
+		// The partition does not have to move at all.
+		return stuck || (colocates && m.To.Filling)
+	}
+
+	// The partition has to move, so cancel only in favour of a better target.
+	best := p.bestTarget(at)
+	if p.avoids(best, at) {
 		return false
 	}
-	colocates := p.hasTwin(m.To.ID, m.PartitionEpoch) // the link may be newer than the move
-	if !m.From.Draining {
-		return reason != "" || colocates && m.To.Filling
-	}
-	to := p.bestTarget(m.PartitionEpoch)
-	return !p.avoids(to, m.PartitionEpoch) && (reason != "" || colocates && !p.hasTwin(to, m.PartitionEpoch))
+	return stuck || (colocates && !p.hasTwin(best, at))
 }
 
 // avoids reports whether a move to a member is expected to fail.
@@ -176,9 +200,11 @@ func (p *planner) avoids(to string, at metastore.PartitionEpoch) bool {
 	return p.full(to) || p.now < p.history(at, to).retryAt
 }
 
+// unhealthy reports whether a member is down or reports a fault.
 func (p *planner) unhealthy(id string) bool { return p.down(id) || p.report(id).Faulty }
 
-// rank sorts false before true.
+// rank sorts false before true. The planner compares costs as lists, most important criterion
+// first.
 func rank(b bool) int {
 	if b {
 		return 1
@@ -205,13 +231,14 @@ func (p *planner) bestTarget(at metastore.PartitionEpoch) string {
 	}).ID
 }
 
-// drain moves the draining partition that is most likely to succeed. retry reports that even this
+// drain moves the draining partition that is most likely to succeed. doomed reports that even this
 // move is expected to fail.
-func (p *planner) drain() (change metastore.Change, retry bool) {
+func (p *planner) drain() (change metastore.Change, doomed bool) {
 	var least []int
 	for at, a := range p.state.Partitions() {
 		owner := p.member(a.Owner)
-		if a.Moving() || !owner.Draining || !owner.Alive() || p.down(a.Owner) {
+		canLeave := owner.Draining && owner.Alive() && !p.down(a.Owner)
+		if a.Moving() || !canLeave {
 			continue
 		}
 		to, failures := p.bestTarget(at), 0
@@ -219,27 +246,31 @@ func (p *planner) drain() (change metastore.Change, retry bool) {
 		for _, m := range p.receivers {
 			h := p.history(at, m.ID)
 			failures += h.failures
-			avoided = avoided || h.Code == SourceFailing && p.now < h.retryAt
+			if h.Code == SourceFailing && p.now < h.retryAt { // it would fail with any target
+				avoided = true
+			}
 		}
 		cost := []int{
 			rank(avoided), failures, rank(!p.hasPartialCopy(to, at)), p.topicFailures[at.Topic],
 		}
 		if least == nil || slices.Compare(cost, least) < 0 {
-			least, change, retry = cost, metastore.SetTarget(at, to), avoided
+			least = cost
+			change, doomed = metastore.SetTarget(at, to), avoided
 		}
 	}
-	return change, retry
+	return change, doomed
 }
 
 // fill moves a partition from the most loaded member to a filling one, if that narrows the gap.
+// Once no such move is left, it clears the member's Filling flag.
 func (p *planner) fill() metastore.Change {
 	for _, m := range p.receivers {
 		if !m.Filling {
 			continue
 		}
-		postponed := false
+		postponed := false // a useful move exists, but cannot start now
 		for _, from := range slices.Backward(p.receivers) {
-			if p.weight[from.ID]-p.weight[m.ID] < 2 {
+			if p.weight[from.ID]-p.weight[m.ID] < 2 { // a move would only reverse the imbalance
 				break
 			}
 			at, found := p.choose(from.ID, m.ID)

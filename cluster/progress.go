@@ -68,13 +68,14 @@ type routeHistory struct {
 
 	at       metastore.PartitionEpoch // epoch of the latest move
 	stuck    bool                     // the latest move is stuck now
-	restarts int
-	failures int // how often it became stuck while the source was up
-	copied   int64
-	needs    int64 // the bytes left to copy, if the target's reported room was too small for them
+	restarts int                      // consecutive moves that were cancelled without being stuck
+	failures int                      // how often it became stuck while the source was up
+	copied   int64                    // bytes, as last reported
+	needs    int64                    // the bytes left to copy, if the target's reported room was too small for them
 
-	progressAt, graceUntil env.Instant
-	retryAt                env.Instant // the planner avoids the route until then
+	progressAt env.Instant // when copied last changed, or the move began
+	graceUntil env.Instant // see sourceGrace
+	retryAt    env.Instant // the planner avoids the route until then
 }
 
 // moveTracker infers from status reports which moves and members are failing. It exists only in the
@@ -93,6 +94,35 @@ func (t *moveTracker) update(
 	if t.routes == nil {
 		t.routes = map[route]*routeHistory{}
 	}
+	t.dropObsoleteRoutes(s)
+
+	for _, m := range movesOf(s) {
+		h := t.track(m)
+		wasStuck := h.stuck
+		why := t.diagnose(m, h)
+		h.stuck = why.Code != ""
+		if !h.stuck {
+			continue
+		}
+		h.Reason = why
+		if !wasStuck {
+			stuck = append(stuck, h.StuckMove)
+		}
+		if !t.down(h.From) { // otherwise the route is not to blame
+			t.backOff(m, h, wasStuck)
+		}
+	}
+
+	for _, h := range t.routes { // order-free: each route changes only itself
+		if h.needs > 0 && h.needs <= t.report(h.To).MoveRoom { // space was freed
+			h.retryAt = now
+		}
+	}
+	return stuck
+}
+
+// dropObsoleteRoutes forgets the routes on which no further move is expected.
+func (t *moveTracker) dropObsoleteRoutes(s *metastore.State) {
 	maps.DeleteFunc(t.routes, func(_ route, h *routeHistory) bool {
 		a, _ := s.Assignment(h.at)
 		from, _ := s.Member(h.From)
@@ -100,29 +130,20 @@ func (t *moveTracker) update(
 		wanted := a.Target == h.To || from.Draining || to.Filling
 		return a.Owner != h.From || !wanted
 	})
-	for _, m := range movesOf(s) {
-		h := t.track(m)
-		wasStuck, why := h.stuck, t.diagnose(m, h)
-		if h.stuck = why.Code != ""; !h.stuck {
-			continue
-		}
-		if h.Reason = why; !wasStuck {
-			stuck = append(stuck, h.StuckMove)
-		}
-		if !t.down(h.From) { // otherwise the route is not to blame
-			h.failures = max(h.failures+rank(!wasStuck), 1)
-			h.retryAt = now.Add(moveBackoff << min(h.failures-1, maxDoublings))
-			if p := t.progressOf(m); p.Total-p.Copied > t.report(h.To).MoveRoom {
-				h.needs = p.Total - p.Copied
-			}
-		}
+}
+
+// backOff makes the planner avoid the route of a stuck move. A move that stays stuck counts as one
+// failure, but keeps extending the backoff.
+func (t *moveTracker) backOff(m Move, h *routeHistory, wasStuck bool) {
+	if !wasStuck || h.failures == 0 {
+		h.failures++
 	}
-	for _, h := range t.routes { // order-free: each route changes only itself
-		if h.needs > 0 && h.needs <= t.report(h.To).MoveRoom { // space was freed
-			h.retryAt = now
-		}
+	h.retryAt = t.now.Add(moveBackoff << min(h.failures-1, maxDoublings))
+
+	p := t.progressOf(m)
+	if left := p.Total - p.Copied; left > t.report(h.To).MoveRoom {
+		h.needs = left
 	}
-	return stuck
 }
 
 // track returns the history of a move's route, and notes a new epoch.
@@ -136,12 +157,15 @@ func (t *moveTracker) track(m Move) *routeHistory {
 		t.routes[key] = h
 	case h.at == m.PartitionEpoch:
 		return h
-	case h.stuck, t.now < h.graceUntil:
+	case h.stuck, t.now < h.graceUntil: // the previous move ended for a known reason
 		h.restarts = 0
 	default:
 		h.restarts++
 	}
-	h.at, h.stuck, h.copied, h.needs, h.progressAt = m.PartitionEpoch, false, 0, 0, t.now
+	h.at = m.PartitionEpoch
+	h.stuck = false
+	h.copied, h.needs = 0, 0
+	h.progressAt = t.now
 	return h
 }
 
@@ -155,13 +179,17 @@ func (t *moveTracker) diagnose(m Move, h *routeHistory) Reason {
 	stalled := t.now.Sub(h.progressAt) >= stallTimeout
 	switch {
 	case t.down(h.From):
-		if h.graceUntil = t.now.Add(sourceGrace); stalled || m.From.Dead {
+		h.graceUntil = t.now.Add(sourceGrace)
+		if stalled || m.From.Dead {
 			return Reason{SourceFailing, h.From + " is down"}
 		}
 	case t.now < h.graceUntil:
 		h.Reason = Reason{}
 	case stalled, p.Failures >= maxFailures && !advanced:
-		return Reason{cmp.Or(p.Failure, MoveStalled), cmp.Or(p.LastError, "the copy is making no progress")}
+		return Reason{
+			Code:    cmp.Or(p.Failure, MoveStalled),
+			Message: cmp.Or(p.LastError, "the copy is making no progress"),
+		}
 	case h.restarts >= maxRestarts:
 		h.restarts = 0
 		return Reason{MoveStalled, "the move keeps being cancelled"}
@@ -196,6 +224,7 @@ func (t *moveTracker) down(id string) bool {
 	return asked && (r == nil || r.failing())
 }
 
+// report returns a member's status, which is empty if the member did not respond.
 func (t *moveTracker) report(id string) *Status { return cmp.Or(t.reports[id], &Status{}) }
 
 // history returns a copy of a route's history, which is empty if the route was never tried.
@@ -218,7 +247,12 @@ func (t *moveTracker) stuckMoves(s *metastore.State) (all []StuckMove) {
 		var last *routeHistory
 		for _, m := range s.Members() {
 			h := t.routes[routeOf(at, m.ID)]
-			if h == nil || m.Dead || h.Code == "" && (h.at != at || h.copied == 0) {
+			if h == nil || m.Dead {
+				continue
+			}
+			failed := h.Code != ""
+			advancing := h.at == at && h.copied != 0
+			if !failed && !advancing {
 				continue
 			}
 			if last == nil || h.at.Epoch > last.at.Epoch {

@@ -34,6 +34,7 @@ func (r *replica) Confirm() error {
 	return r.Replicated.Confirm()
 }
 
+// isRemoved reports whether a member was removed with this volume. With another one it may rejoin.
 func isRemoved(s *metastore.State, id, volume string) bool {
 	m, _ := s.Member(id)
 	return m.Removed && m.Volume == volume
@@ -57,10 +58,11 @@ func (r *replica) copyState() error {
 		r.nextPeer.Store(turn + 1)
 		return errors.Join(metastore.ErrNoLeader, err)
 	}
-	return r.show(got)
+	return r.publishCopy(got)
 }
 
-func (r *replica) show(got wire.State) error {
+// publishCopy makes a fetched state visible, unless the replica has a newer one.
+func (r *replica) publishCopy(got wire.State) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if got.Sequence <= r.Version() {

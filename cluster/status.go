@@ -51,13 +51,20 @@ func (n *Node) ReportStalledChildren(read func() []StalledChild) { n.stalledChil
 // through them, so a leaving node that reports zero Producing and Backlog holds no messages.
 func (n *Node) Status() Status {
 	s := n.State()
-	status := Status{Volume: n.Volume(), Release: n.opts.Release, Version: s.Sequence(), Leaving: n.leaves(s)}
+	status := Status{
+		Volume: n.Volume(), Release: n.opts.Release,
+		Version: s.Sequence(), Leaving: n.leaves(s),
+	}
 	if err := n.Ready(); err != nil {
 		status.NotReady = err.Error()
 		status.Faulty = err != errFull && err != errLeaving
 	}
-	status.DiskFull, status.Degraded, status.Refused = n.diskFull(), n.Degraded(), n.RefusedPartitions()
-	status.HasRoom, status.MoveRoom = !status.DiskFull, n.MoveRoom()
+	status.DiskFull = n.diskFull()
+	status.HasRoom = !status.DiskFull
+	status.Degraded = n.Degraded()
+	status.Refused = n.RefusedPartitions()
+	status.MoveRoom = n.MoveRoom()
+
 	if n.Stalled() {
 		status.Work.Owes = true // unknown, because the report needs the disk
 	} else if n.work != nil {
@@ -96,6 +103,7 @@ func (n *Node) awaitedPartitions() (names []string) {
 	return names
 }
 
+// silences returns [Status.Silence], which is nil on a follower.
 func (c *controller) silences() map[string]time.Duration {
 	if _, ok := c.leading(); !ok {
 		return nil
@@ -149,8 +157,10 @@ func (n *Node) Members() (views []MemberView) {
 	s := n.State()
 	leader, _ := n.store.Leader()
 	for _, m := range s.Members() {
-		server, serves := n.server(m.ID)
-		if m.Removed && !m.Dead && serves && server.Volume == m.Volume && m.ID != n.ID() {
+		server, isServer := n.server(m.ID)
+		stillInRaft := isServer && server.Volume == m.Volume
+		decommissioned := m.Removed && !m.Dead // a forgotten member is dead
+		if decommissioned && stillInRaft && m.ID != n.ID() {
 			m.Draining = true
 		}
 		if !m.Removed || m.Draining {
@@ -166,7 +176,9 @@ func (n *Node) Members() (views []MemberView) {
 // Joining returns the Raft servers that are not members yet. The node must have peers.
 func (n *Node) Joining() (joining []metastore.Server) {
 	for _, s := range n.store.Servers() {
-		if m, found := n.State().Member(s.Node); !found || m.Removed && m.Volume != s.Volume {
+		m, found := n.State().Member(s.Node)
+		rejoins := m.Removed && m.Volume != s.Volume
+		if !found || rejoins {
 			joining = append(joining, s)
 		}
 	}
@@ -179,32 +191,41 @@ func (n *Node) AskMembers(all bool) []MemberView {
 	views := n.Members()
 	asking := n.env.NewGroup()
 	for i := range views {
-		if v := &views[i]; all || v.Leader || v.Draining {
+		v := &views[i]
+		if all || v.Leader || v.Draining {
 			asking.Go("status of "+v.ID, func() { n.ask(v) })
 		}
-		if v := &views[i]; all {
+		if all {
 			asking.Go("links of "+v.ID, func() { v.BrokenLinks = n.brokenLinksOf(v.ID) })
 		}
 	}
 	asking.Wait()
 	for _, v := range views {
 		if v.Leader && v.Status != nil {
-			for i := range views {
-				views[i].Silence = v.Status.Silence[views[i].ID]
-				for _, m := range v.Status.Stuck {
-					if m.From == views[i].ID {
-						views[i].Stuck = append(views[i].Stuck, m)
-					}
-				}
-			}
+			addLeaderReport(views, v.Status)
 		}
 	}
 	return views
 }
 
+// addLeaderReport fills in what only the leader knows about each member.
+func addLeaderReport(views []MemberView, leader *Status) {
+	for i := range views {
+		v := &views[i]
+		v.Silence = leader.Silence[v.ID]
+		for _, m := range leader.Stuck {
+			if m.From == v.ID {
+				v.Stuck = append(v.Stuck, m)
+			}
+		}
+	}
+}
+
+// ask fills in a member's Status or StatusErr.
 func (n *Node) ask(v *MemberView) {
 	status, err := n.StatusOf(v.ID)
-	if v.StatusErr = err; err == nil {
+	v.StatusErr = err
+	if err == nil {
 		v.Status = &status
 	}
 }

@@ -71,7 +71,7 @@ type MoveEnded struct {
 // Blocked returns a code that identifies the member blocking the move, or "".
 func (m Move) Blocked() string {
 	switch {
-	case present(m.To) != nil:
+	case checkIsMember(m.To) != nil:
 		return "target_not_member"
 	case m.To.Dead:
 		return "target_dead"
