@@ -35,11 +35,11 @@ type BatcherOptions struct {
 type Batcher struct {
 	client *Client
 	opts   BatcherOptions
-	slots  chan struct{} // semaphore for requests in flight
-	ctx    context.Context
+	slots  chan struct{}   // semaphore for requests in flight
+	ctx    context.Context // of all requests, since a batch belongs to no single caller
 	cancel context.CancelFunc
 
-	mu      sync.Mutex
+	mu      sync.Mutex          // guards the fields below, and the contents of open batches
 	open    map[batchKey]*batch // batches still accepting messages
 	pending map[*batch]struct{} // batches not yet finished, including the open ones
 	closed  bool
@@ -51,13 +51,14 @@ type batchKey struct {
 	noDedup bool
 }
 
-// batch holds the messages for one request to one topic.
+// batch holds the messages for one request to one topic. Once it has left Batcher.open, it belongs
+// to whoever took it from there, who must dispatch it.
 type batch struct {
 	batchKey
 	messages []Outgoing
-	done     []func(error)
-	bytes    int
-	timer    *time.Timer
+	done     []func(error) // one per message
+	bytes    int           // estimated by wireSize
+	timer    *time.Timer   // nil if Linger is negative
 	finished chan struct{} // closed once every done callback has returned
 }
 
@@ -102,30 +103,44 @@ func (b *Batcher) Send(ctx context.Context, m Outgoing, done func(error)) error 
 	if done == nil {
 		done = func(error) {}
 	}
-	key, size := batchKey{m.Topic, m.onlyNamed()}, wireSize(m)
+	key := batchKey{m.Topic, m.refusesDedup()}
+	size := wireSize(m)
+
 	b.mu.Lock()
 	if b.closed {
 		b.mu.Unlock()
 		return ErrBatcherClosed
 	}
-	var full []*batch
-	if open := b.open[key]; open != nil && open.bytes+size > b.opts.Bytes {
-		full = append(full, b.takeLocked(open))
-	}
-	open := b.open[key]
-	if open == nil {
-		open = b.newBatchLocked(key)
-	}
-	open.messages, open.done = append(open.messages, m), append(open.done, done)
-	open.bytes += size
-	if len(open.messages) >= b.opts.Messages || open.bytes >= b.opts.Bytes || b.opts.Linger < 0 {
-		full = append(full, b.takeLocked(open))
-	}
+	full := b.addLocked(key, m, size, done)
 	b.mu.Unlock()
+
+	// dispatch may block, so it runs without the lock.
 	for _, f := range full {
 		b.dispatch(ctx, f)
 	}
 	return nil
+}
+
+// addLocked adds a message to the open batch for key, and returns the batches that are now ready to
+// send. There can be two: the one that the message did not fit into, and the one that it filled.
+func (b *Batcher) addLocked(key batchKey, m Outgoing, size int, done func(error)) (full []*batch) {
+	if open := b.open[key]; open != nil && open.bytes+size > b.opts.Bytes {
+		full = append(full, b.takeLocked(open))
+	}
+
+	open := b.open[key]
+	if open == nil {
+		open = b.newBatchLocked(key)
+	}
+	open.messages = append(open.messages, m)
+	open.done = append(open.done, done)
+	open.bytes += size
+
+	filled := len(open.messages) >= b.opts.Messages || open.bytes >= b.opts.Bytes
+	if filled || b.opts.Linger < 0 {
+		full = append(full, b.takeLocked(open))
+	}
+	return full
 }
 
 // newBatchLocked opens a batch and starts its linger timer.
@@ -231,6 +246,7 @@ func (b *Batcher) Flush(ctx context.Context) error {
 	}
 	pending := slices.Collect(maps.Keys(b.pending))
 	b.mu.Unlock()
+
 	for _, f := range taken {
 		b.dispatch(ctx, f)
 	}
@@ -251,6 +267,7 @@ func (b *Batcher) Close(ctx context.Context) error {
 	b.mu.Lock()
 	b.closed = true
 	b.mu.Unlock()
+
 	stop := context.AfterFunc(ctx, b.cancel)
 	defer stop()
 	_ = b.Flush(context.Background()) // cannot fail; cancelling b.ctx ends the requests instead

@@ -33,7 +33,9 @@ func (c *Client) Children(ctx context.Context, name string) (k Children, err err
 // Attach links child to parent, so that it receives a copy of every message produced from now on,
 // after the given delay. It returns the parent. If an attempt with an unknown outcome is retried,
 // Attach may return [ErrExists] for the link it created.
-func (c *Client) Attach(ctx context.Context, parent, child string, delay time.Duration) (t Topic, err error) {
+func (c *Client) Attach(
+	ctx context.Context, parent, child string, delay time.Duration,
+) (t Topic, err error) {
 	op := call{method: http.MethodPost, path: topicPath(parent, "/children"), want: http.StatusOK}
 	err = c.change(ctx, op, map[string]any{"child": child, "delay_ms": delay.Milliseconds()}, &t)
 	return t, err

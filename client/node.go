@@ -19,21 +19,27 @@ const (
 
 // node is one server address.
 type node struct {
-	url      url.URL      // scheme, host and the path prefix of all routes
-	failures atomic.Int32 // consecutive failures
-	avoid    atomic.Int64 // breaker is open until this Unix time in ns; 0 if closed
+	url        url.URL      // scheme, host and the path prefix of all routes
+	failures   atomic.Int32 // consecutive failures
+	avoidUntil atomic.Int64 // breaker is open until this Unix time in ns; 0 if closed
 }
 
 func newNode(text string) (*node, error) {
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
-		u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+	if err != nil || !isServerURL(u) {
 		return nil, fmt.Errorf("client: %s is not a valid server URL (example: %s)",
 			redactURL(text, u), DefaultServer)
 	}
 	u.Path = strings.TrimRight(u.Path, "/")
 	u.RawPath = ""
 	return &node{url: *u}, nil
+}
+
+// isServerURL reports whether u is an HTTP URL with a host, and at most a path besides.
+func isServerURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasExtras := u.RawQuery != "" || u.Fragment != "" || u.User != nil
+	return isHTTP && u.Host != "" && !hasExtras
 }
 
 // redactURL formats a URL for an error message, redacting any password.
@@ -54,51 +60,54 @@ func (c *Client) pick(failed *node) *node {
 	if len(c.nodes) == 1 {
 		return c.nodes[0]
 	}
-	first, now := int(c.turn.Add(1)), time.Now().UnixNano()
-	var second *node
+
+	first := int(c.turn.Add(1))
+	now := time.Now().UnixNano()
+	var soonest *node // the node whose breaker closes first
 	for i := range c.nodes {
 		n := c.nodes[(first+i)%len(c.nodes)]
 		switch {
 		case n == failed:
 		case n.usable(now):
 			return n
-		case second == nil || n.avoid.Load() < second.avoid.Load():
-			second = n
+		case soonest == nil || n.avoidUntil.Load() < soonest.avoidUntil.Load():
+			soonest = n
 		}
 	}
 	if failed != nil && failed.usable(now) {
 		return failed
 	}
-	return second
+	return soonest
 }
 
-// pickExcept is pick, but never returns an excluded node. There must be another.
+// pickExcept is like pick, but never returns an excluded node. At least one node must remain.
 func (c *Client) pickExcept(failed *node, excluded []*node) *node {
-	if n := c.pick(failed); !slices.Contains(excluded, n) {
+	allowed := func(n *node) bool { return !slices.Contains(excluded, n) }
+	if n := c.pick(failed); allowed(n) {
 		return n
 	}
-	return c.nodes[slices.IndexFunc(c.nodes, func(n *node) bool { return !slices.Contains(excluded, n) })]
+	return c.nodes[slices.IndexFunc(c.nodes, allowed)]
 }
 
 // usable reports whether n may be tried. Once its pause has elapsed, only one caller gets true and
 // the pause restarts for the rest.
 func (n *node) usable(now int64) bool {
-	until := n.avoid.Load()
+	until := n.avoidUntil.Load()
 	if until == 0 {
 		return true
 	}
-	return now >= until && n.avoid.CompareAndSwap(until, now+int64(breakerPause))
+	return now >= until && n.avoidUntil.CompareAndSwap(until, now+int64(breakerPause))
 }
 
 // record updates the breaker with the result of an attempt.
 func (n *node) record(err error) {
 	if !isNodeFailure(err) {
 		n.failures.Store(0)
-		n.avoid.Store(0)
+		n.avoidUntil.Store(0)
 		return
 	}
 	if n.failures.Add(1) >= breakerFailures {
-		n.avoid.Store(time.Now().Add(breakerPause).UnixNano())
+		n.avoidUntil.Store(time.Now().Add(breakerPause).UnixNano())
 	}
 }
 

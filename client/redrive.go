@@ -34,7 +34,9 @@ type RedriveResult struct {
 //
 // No message is lost, but after a failure one can be in both topics. If a response is lost, the
 // retry moves further messages, and the result counts only those.
-func (c *Client) Redrive(ctx context.Context, topic string, o RedriveOptions) (result RedriveResult, err error) {
+func (c *Client) Redrive(
+	ctx context.Context, topic string, o RedriveOptions,
+) (result RedriveResult, err error) {
 	var q params
 	if o.To != "" {
 		q.add("to", o.To)

@@ -19,15 +19,17 @@ const (
 	VerbRelease             // see [Client.Release]
 )
 
-// action is a verb with its duration and its error text, if it has them.
+// action is a verb with its optional arguments.
 type action struct {
 	verb Verb
+	// d is the new lease length for VerbExtend, and otherwise the pause before the redelivery. If
+	// it is nil, the topic's settings apply.
 	d    *time.Duration
-	text string
+	text string // why the message failed
 }
 
-// extend maps each verb to its "extend" query parameter. Empty means omit it.
-var extend = [...]string{
+// extendParam maps each verb to its "extend" query parameter. Empty means omit it.
+var extendParam = [...]string{
 	VerbAck: "", VerbExtend: "true", VerbNack: "0", VerbReject: "0", VerbRelease: "release",
 }
 
@@ -87,7 +89,9 @@ func failure(cause error) action {
 		a.text = strings.ToValidUTF8(cause.Error(), "\uFFFD")
 		a.text = strings.ToValidUTF8(a.text[:min(len(a.text), maxError)], "") // drops a split character
 	}
-	switch pause, paused := errors.AsType[pauseError](cause); {
+
+	pause, paused := errors.AsType[pauseError](cause)
+	switch {
 	case errors.Is(cause, ErrReject):
 		a.verb = VerbReject
 	case paused:
@@ -110,16 +114,19 @@ func (c *Client) ReleaseAfter(ctx context.Context, topic, handle string, d time.
 	return c.settle(ctx, topic, handle, action{verb: VerbRelease, d: &d})
 }
 
+// settle applies an action to one lease.
 func (c *Client) settle(ctx context.Context, topic, handle string, v action) error {
 	var q params
 	q.add("receipt_handle", handle)
-	v.param(&q)
+	v.addParams(&q)
 	op := call{
 		method: http.MethodPost, path: topicPath(topic, "/ack"), query: q.String(),
 		want: http.StatusNoContent,
 	}
 	if v.ends() {
-		op.mayBeDone, op.provesDone = mayBeSettled, isGone
+		// If a retry finds the lease gone, the attempt whose outcome is unknown probably ended it.
+		op.mayBeDone = mayBeSettled
+		op.provesDone = isGone
 	}
 	_, err := c.do(ctx, op)
 	return err
@@ -128,9 +135,10 @@ func (c *Client) settle(ctx context.Context, topic, handle string, v action) err
 // ends reports whether v ends the lease.
 func (v action) ends() bool { return v.verb != VerbExtend }
 
-func (v action) param(q *params) {
-	if extend[v.verb] != "" {
-		q.add("extend", extend[v.verb])
+// addParams encodes v for the ack route, which serves all verbs.
+func (v action) addParams(q *params) {
+	if extendParam[v.verb] != "" {
+		q.add("extend", extendParam[v.verb])
 	}
 	if v.verb == VerbReject {
 		q.add("dead", "true")

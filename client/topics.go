@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
-	"strconv"
 	"time"
 )
 
@@ -213,9 +212,10 @@ func (c *Client) Schemas(ctx context.Context, name string) (s Schemas, err error
 // Topics returns all topics visible to the user, sorted by name and without PartitionStats.
 func (c *Client) Topics(ctx context.Context) ([]Topic, error) {
 	var all []Topic
-	for token := ""; ; {
+	token := ""
+	for {
 		var q params
-		q.add("limit", strconv.Itoa(1000))
+		q.add("limit", "1000")
 		if token != "" {
 			q.add("page_token", token)
 		}
@@ -227,15 +227,22 @@ func (c *Client) Topics(ctx context.Context) ([]Topic, error) {
 			return nil, err
 		}
 		all = append(all, page.Topics...)
-		if token = page.Next; token == "" {
+		if page.Next == "" {
 			return all, nil
 		}
+		token = page.Next
 	}
 }
 
 // get sends a GET request and decodes the response.
 func (c *Client) get(ctx context.Context, path, query string, into any) error {
-	a, err := c.do(ctx, call{method: http.MethodGet, path: path, query: query, want: http.StatusOK, readOnly: true})
+	a, err := c.do(ctx, call{
+		method:   http.MethodGet,
+		path:     path,
+		query:    query,
+		want:     http.StatusOK,
+		readOnly: true,
+	})
 	if err != nil {
 		return err
 	}

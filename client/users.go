@@ -23,7 +23,9 @@ type User struct {
 }
 
 // CreateUser creates a user, or returns [ErrExists] if the name is taken. It requires an admin.
-func (c *Client) CreateUser(ctx context.Context, name, password string, grants []Grant) (u User, err error) {
+func (c *Client) CreateUser(
+	ctx context.Context, name, password string, grants []Grant,
+) (u User, err error) {
 	body := struct {
 		Name     string  `json:"username"`
 		Password string  `json:"password"`
