@@ -20,6 +20,7 @@ var pools [maxBits - minBits + 1]sync.Pool
 // GetBuffer returns an empty buffer with a capacity of at least size bytes, which must not exceed
 // [MaxPooledBuffer]. Release it with [PutBuffer].
 func GetBuffer(size int64) *[]byte {
+	// The class is the exponent of the smallest power of two that holds size bytes.
 	class := max(bits.Len64(uint64(max(size, 1)-1)), minBits)
 	b, ok := pools[class-minBits].Get().(*[]byte)
 	if !ok {

@@ -36,18 +36,7 @@
 //	L3  A descriptor is closed only when no system call is using it, so a response cannot reach a
 //	    later connection with the same number.
 //
-// # Files
+// # Reading order
 //
-//	server.go, listener.go   accepting connections; shutdown
-//	loop.go                  rounds, handing the loop over, the watchdog
-//	placement.go             whether a commit runs on the loop or beside it
-//	workers.go               the goroutines that take turns at the loop
-//	socket.go                a net.Conn on top of the loop; deadlines; detecting disconnects
-//	peer.go                  whether the client is still there, and what it has been sent
-//	poller.go, epoll_*.go    sources of events
-//	conn.go                  the life of a request
-//	head.go                  request line and headers
-//	response.go              request body and response
-//	buffers.go               buffer pools
-//	handover.go              passing connections to net/http
+// conn.go has the life of a request, loop.go the rounds, and socket.go the net.Conn between them.
 package plainhttp

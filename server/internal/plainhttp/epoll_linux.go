@@ -14,9 +14,10 @@ import (
 
 // epoll is the poller for TCP connections.
 type epoll struct {
-	fd, wake int
-	yields   bool // there is only one processor
-	events   [maxEvents]unix.EpollEvent
+	fd     int
+	wake   int  // an eventfd, which interrupt writes to
+	yields bool // there is only one processor
+	events [maxEvents]unix.EpollEvent
 }
 
 // maxEvents limits the length of a round, which must normally end before the watchdog steps in.
@@ -28,7 +29,8 @@ func newEpoll() (poller, error) {
 		return nil, os.NewSyscallError("epoll_create1", err)
 	}
 	p := &epoll{fd: fd, yields: runtime.GOMAXPROCS(0) == 1}
-	if p.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+	p.wake, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+	if err != nil {
 		unix.Close(fd)
 		return nil, os.NewSyscallError("eventfd", err)
 	}
@@ -39,6 +41,7 @@ func newEpoll() (poller, error) {
 	return p, nil
 }
 
+// watch registers fd for edge-triggered events.
 func (p *epoll) watch(fd int, events uint32) error {
 	e := unix.EpollEvent{Events: events | unix.EPOLLET, Fd: int32(fd)}
 	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.fd, unix.EPOLL_CTL_ADD, fd, &e))
@@ -51,8 +54,10 @@ func (p *epoll) add(c net.Conn) (fd int, _ descriptor, err error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	closed := raw.Control(func(from uintptr) { fd, err = unix.FcntlInt(from, unix.F_DUPFD_CLOEXEC, 0) })
-	if err := errors.Join(closed, err); err != nil {
+	controlErr := raw.Control(func(from uintptr) {
+		fd, err = unix.FcntlInt(from, unix.F_DUPFD_CLOEXEC, 0)
+	})
+	if err := errors.Join(controlErr, err); err != nil {
 		return 0, nil, err
 	}
 	if err := p.watch(fd, unix.EPOLLIN|unix.EPOLLOUT|unix.EPOLLRDHUP); err != nil {
@@ -69,25 +74,34 @@ func (p *epoll) wait(dst []event, block bool) []event {
 	if p.yields && block {
 		runtime.Gosched()
 	}
-	ready, _, _ := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.fd), uintptr(unsafe.Pointer(&p.events)), maxEvents, 0, 0, 0)
+
+	// Poll with a zero timeout first. That cannot block, so it can be a raw system call, which
+	// bypasses the Go scheduler.
+	ready, _, _ := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.fd),
+		uintptr(unsafe.Pointer(&p.events)), maxEvents, 0, 0, 0)
 	n := int(ready) // negative after an error
 	if n <= 0 && block {
 		var err error
-		if n, err = unix.EpollWait(p.fd, p.events[:], -1); err != nil && err != unix.EINTR {
+		n, err = unix.EpollWait(p.fd, p.events[:], -1)
+		if err != nil && err != unix.EINTR {
 			panic(os.NewSyscallError("epoll_wait", err)) // only a closed descriptor causes this
 		}
 	}
+
 	for _, e := range p.events[:max(n, 0)] {
 		const broken = unix.EPOLLHUP | unix.EPOLLERR
 		hungUp := e.Events&(unix.EPOLLRDHUP|broken) != 0
 		dst = append(dst, event{
-			id: int(e.Fd), hungUp: hungUp, readable: hungUp || e.Events&unix.EPOLLIN != 0,
+			id:       int(e.Fd),
+			hungUp:   hungUp,
+			readable: hungUp || e.Events&unix.EPOLLIN != 0,
 			writable: e.Events&(unix.EPOLLOUT|broken) != 0,
 		})
 	}
 	return dst
 }
 
+// interrupt adds to the eventfd's counter, which takes an eight-byte write.
 func (p *epoll) interrupt() { unix.Write(p.wake, []byte{1, 0, 0, 0, 0, 0, 0, 0}) }
 
 func (p *epoll) close() {
@@ -113,6 +127,7 @@ func (fd rawSocket) peer() Peer { return peerOfSocket(int(fd)) }
 // TCP states, from the kernel's tcp_states.h.
 const tcpEstablished, tcpClose = 1, 7
 
+// peerOfSocket asks the kernel about a TCP socket. It returns the zero Peer if that fails.
 func peerOfSocket(fd int) Peer {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	if err != nil {

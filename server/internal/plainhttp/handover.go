@@ -65,8 +65,9 @@ func (c *replayed) Read(p []byte) (int, error) {
 		return c.Conn.Read(p)
 	}
 	n := copy(p, c.rest)
-	if c.rest = c.rest[n:]; len(c.rest) == 0 {
-		c.rest = nil
+	c.rest = c.rest[n:]
+	if len(c.rest) == 0 {
+		c.rest = nil // free the buffer
 	}
 	return n, nil
 }
@@ -74,6 +75,7 @@ func (c *replayed) Read(p []byte) (int, error) {
 // CloseWrite half-closes the connection. net/http calls it if it exists.
 func (c *replayed) CloseWrite() error { return closeWrite(c.Conn) }
 
+// closeWrite half-closes c, or does nothing if c does not support that.
 func closeWrite(c net.Conn) error {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()

@@ -25,7 +25,7 @@ import (
 // headCache caches parsed request heads. A connection's heads tend to repeat, so most requests need
 // only a comparison.
 type headCache struct {
-	line                string
+	line                string // the last plain request line
 	method, path, query string // parts of line
 
 	known [4]headerBlock
@@ -42,7 +42,7 @@ const (
 type headerBlock struct {
 	// The text around the Content-Length digits. Without a length, before holds the whole block.
 	before, after string
-	sized         bool
+	sized         bool        // it has a Content-Length
 	header        http.Header // as net/http would parse it, minus Content-Length
 	host          string
 }
@@ -55,30 +55,42 @@ const lengthDigits = 8
 func (c *conn) parse() bool {
 	b := c.buf[c.at:]
 	end := bytes.Index(b, []byte("\r\n\r\n"))
+	if end < 0 || end > c.server.web.MaxHeaderBytes {
+		return false
+	}
 	eol := bytes.IndexByte(b, '\r')
-	if end < 0 || eol == end || b[eol+1] != '\n' || end > c.server.web.MaxHeaderBytes {
-		return false
+	if eol == end || b[eol+1] != '\n' {
+		return false // there are no headers, or the request line has a bare CR
 	}
+
 	p := &c.heads
-	if !p.isLine(b[:eol], c.server.isPlain) {
+	if !p.parseLine(b[:eol], c.server.isPlain) {
 		return false
 	}
-	block := b[eol+2 : end+2]
+	block := b[eol+2 : end+2] // the header lines, each with its CRLF
 	h, length := p.find(block)
 	if h == nil {
-		if h, length = p.learn(block); h == nil {
-			return false
-		}
+		h, length = p.learn(block)
+	}
+	if h == nil {
+		return false
 	}
 	if p.method == http.MethodGet && h.sized {
 		return false
 	}
-	c.at += end + 4
-	c.url.Path, c.url.RawQuery = p.path, p.query
+
+	// The request is plain. Until here nothing was consumed, so that net/http could have it.
+	c.at += end + len("\r\n\r\n")
+	c.url.Path = p.path
+	c.url.RawQuery = p.query
 	r := &c.request
 	*r = c.base
-	r.Method, r.RequestURI, r.Host, r.Header = p.method, p.line[len(p.method)+1:len(p.line)-len(lineEnd)], h.host, h.header
-	r.ContentLength, r.Body = length, http.NoBody
+	r.Method = p.method
+	r.RequestURI = p.line[len(p.method)+1 : len(p.line)-len(lineEnd)]
+	r.Host = h.host
+	r.Header = h.header // shared with later requests
+	r.ContentLength = length
+	r.Body = http.NoBody
 	if length > 0 {
 		r.Body = &c.body
 	}
@@ -89,11 +101,12 @@ func (c *conn) parse() bool {
 
 const lineEnd = " HTTP/1.1"
 
-// isLine parses a request line and reports whether it is plain.
-func (p *headCache) isLine(b []byte, isPlain func(method, path string) bool) bool {
+// parseLine reports whether a request line is plain, and if so leaves its parts in p.
+func (p *headCache) parseLine(b []byte, isPlain func(method, path string) bool) bool {
 	if len(b) > 0 && string(b) == p.line {
 		return true
 	}
+
 	line := string(b)
 	method, rest, _ := strings.Cut(line, " ")
 	target, ok := strings.CutSuffix(rest, lineEnd)
@@ -101,13 +114,17 @@ func (p *headCache) isLine(b []byte, isPlain func(method, path string) bool) boo
 		return false
 	}
 	path, query, _ := strings.Cut(target, "?")
-	if method != http.MethodGet && method != http.MethodPost || !strings.HasPrefix(path, "/") {
+	plainMethod := method == http.MethodGet || method == http.MethodPost
+	if !plainMethod || !strings.HasPrefix(path, "/") {
 		return false
 	}
 	if !all(path, pathByte) || !all(query, queryByte) || !isPlain(method, path) {
 		return false
 	}
-	p.line, p.method, p.path, p.query = line, method, path, query
+	p.line = line
+	p.method = method
+	p.path = path
+	p.query = query
 	return true
 }
 
@@ -116,7 +133,7 @@ func (p *headCache) find(block []byte) (h *headerBlock, length int64) {
 	for i := range p.known {
 		h := &p.known[i]
 		if h.header == nil {
-			break
+			break // the remaining blocks are unused too
 		}
 		if !h.sized {
 			if string(block) == h.before {
@@ -124,17 +141,20 @@ func (p *headCache) find(block []byte) (h *headerBlock, length int64) {
 			}
 			continue
 		}
-		digits := len(block) - len(h.before) - len(h.after)
-		if digits < 1 || string(block[:len(h.before)]) != h.before || string(block[len(h.before)+digits:]) != h.after {
+
+		// Only the digits of the length may differ.
+		from, to := len(h.before), len(block)-len(h.after)
+		if from >= to || string(block[:from]) != h.before || string(block[to:]) != h.after {
 			continue
 		}
-		if length, ok := lengthOf(block[len(h.before) : len(h.before)+digits]); ok {
+		if length, ok := lengthOf(block[from:to]); ok {
 			return h, length
 		}
 	}
 	return nil, 0
 }
 
+// lengthOf parses a Content-Length. Unlike strconv, it accepts no sign.
 func lengthOf(digits []byte) (length int64, ok bool) {
 	for _, d := range digits {
 		if d < '0' || d > '9' {
@@ -153,6 +173,7 @@ func (p *headCache) learn(block []byte) (h *headerBlock, length int64) {
 	if len(block) > maxHeaderBytes || bytes.Count(block, []byte{'\n'}) > maxHeaderLines {
 		return nil, 0
 	}
+
 	l := headerBlock{before: string(block), header: http.Header{}}
 	for rest := l.before; rest != ""; {
 		line, more, ok := strings.Cut(rest, "\r\n")
@@ -160,30 +181,32 @@ func (p *headCache) learn(block []byte) (h *headerBlock, length int64) {
 		if !ok || !found || name == "" || !all(name, nameByte) || !all(value, valueByte) {
 			return nil, 0
 		}
+
 		trimmed := strings.Trim(value, " \t")
-		switch name = textproto.CanonicalMIMEHeaderKey(name); name {
+		name = textproto.CanonicalMIMEHeaderKey(name)
+		switch name {
 		case "Host":
 			if l.host != "" || trimmed == "" || !all(trimmed, hostByte) {
 				return nil, 0
 			}
 			l.host = trimmed
 		case "Content-Length":
-			if length, ok = lengthOf([]byte(trimmed)); !ok || l.sized {
+			length, ok = lengthOf([]byte(trimmed))
+			if !ok || l.sized {
 				return nil, 0
 			}
 			l.sized = true
 			// The header name has no digits, so the first match is the value.
 			at := len(l.before) - len(rest) + strings.Index(line, trimmed)
 			l.before, l.after = l.before[:at], l.before[at+len(trimmed):]
-			rest = more
-			continue
 		case "Connection":
 			if !strings.EqualFold(trimmed, "keep-alive") {
 				return nil, 0
 			}
 			l.header[name] = append(l.header[name], trimmed)
-		case "Transfer-Encoding", "Expect", "Upgrade", "Trailer", "Te", "Keep-Alive", "Proxy-Connection", "Http2-Settings", "Pragma":
-			return nil, 0
+		case "Transfer-Encoding", "Expect", "Upgrade", "Trailer", "Te", "Keep-Alive",
+			"Proxy-Connection", "Http2-Settings", "Pragma":
+			return nil, 0 // left to net/http, which may treat them specially
 		default:
 			l.header[name] = append(l.header[name], trimmed)
 		}
@@ -192,6 +215,7 @@ func (p *headCache) learn(block []byte) (h *headerBlock, length int64) {
 	if l.host == "" {
 		return nil, 0
 	}
+
 	h = &p.known[p.next]
 	p.next = (p.next + 1) % len(p.known)
 	*h = l
@@ -201,13 +225,17 @@ func (p *headCache) learn(block []byte) (h *headerBlock, length int64) {
 // byteSet is a set of bytes.
 type byteSet [256]bool
 
+// setOf returns the set of the ASCII letters and digits, plus the bytes in more.
 func setOf(more string) (t byteSet) {
 	for c := range t {
-		t[c] = c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || strings.IndexByte(more, byte(c)) >= 0
+		digit := c >= '0' && c <= '9'
+		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+		t[c] = digit || letter || strings.IndexByte(more, byte(c)) >= 0
 	}
 	return t
 }
 
+// The bytes that each part of a plain request may contain.
 var (
 	pathByte  = setOf("-._/")
 	queryByte = setOf("-._~%=&:+,")
@@ -222,6 +250,7 @@ var (
 	}()
 )
 
+// all reports whether every byte of s is in the set.
 func all(s string, of byteSet) bool {
 	for i := range len(s) {
 		if !of[s[i]] {

@@ -14,7 +14,8 @@ type listener struct {
 
 // newListener starts the loops. If it cannot start any, connections pass through unchanged.
 func newListener(ln net.Listener, o Options) *listener {
-	l, newPoller := &listener{Listener: ln}, newEmulator
+	l := &listener{Listener: ln}
+	newPoller := newEmulator
 	if _, ok := ln.(*net.TCPListener); ok {
 		newPoller = newEpoll
 	}

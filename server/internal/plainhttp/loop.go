@@ -23,8 +23,10 @@ const (
 type runner struct {
 	loop *loop
 
-	mu      sync.Mutex // guards the fields below
-	turn    uint64     // identifies the goroutine in charge
+	mu sync.Mutex // guards the fields below
+	// turn identifies the goroutine in charge. A goroutine that finds it changed after a blocking
+	// step has been replaced, and must leave the queue alone.
+	turn    uint64
 	queue   []*conn
 	next    int   // index in queue
 	current *conn // the connection being served, if any
@@ -41,13 +43,17 @@ type loop struct {
 	// These are guarded by runner.mu.
 	deferred  []*conn // waiting for the round's commit
 	polls     int     // in this round
-	polling   bool
+	polling   bool    // a poll is in progress, or the loop has ended
 	placement placement
-	flushers  int
-	watchdog  *time.Timer
-	watched   bool // the watchdog is set
-	progress  int  // since its last check, in connections served
-	taken     bool // since its last check, a round has begun its commit
+	flushers  int // how many are running
+
+	// The watchdog's state, also guarded by runner.mu; see check.
+	watchdog *time.Timer
+	watched  bool // the timer is set
+	// progress counts the connections served since the last check. A poll, or the start of a
+	// commit, counts as minServed.
+	progress int
+	taken    bool // since the last check, a round has begun its commit
 
 	socketsMu sync.Mutex // guards the fields below
 	sockets   map[int]*socket
@@ -57,12 +63,14 @@ type loop struct {
 func newLoop(p poller, commit func([]Deferred)) *loop {
 	l := &loop{commit: commit, poller: p, workers: newWorkers(), sockets: map[int]*socket{}}
 	l.loop = l
+	// The watchdog starts out stopped. pollLocked sets it when there is work.
 	l.watchdog = time.AfterFunc(time.Hour, l.check)
 	l.watchdog.Stop()
 	go l.run(0)
 	return l
 }
 
+// isFlusher reports whether r is a flusher rather than the loop's own runner.
 func (r *runner) isFlusher() bool { return r != &r.loop.runner }
 
 // run works until the runner ends or another goroutine takes over. Each step releases r.mu while it
@@ -70,7 +78,8 @@ func (r *runner) isFlusher() bool { return r != &r.loop.runner }
 func (r *runner) run(turn uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for l := r.loop; r.turn == turn; {
+	l := r.loop
+	for r.turn == turn {
 		switch {
 		case r.next < len(r.queue):
 			r.serveNextLocked()
@@ -78,10 +87,11 @@ func (r *runner) run(turn uint64) {
 			r.mu.Unlock()
 			round := l.commitNext()
 			r.mu.Lock()
-			if r.queue = round; round == nil {
+			r.queue = round
+			if round == nil {
 				return
 			}
-		case len(l.deferred) == 0 || l.flushers > 0 && l.placement.aside(len(l.deferred)):
+		case !l.mustCommitLocked():
 			if l.isDone() { // the flushers take what is still deferred
 				l.polling = true // for good, which stops the watchdog
 				l.poller.close()
@@ -90,7 +100,7 @@ func (r *runner) run(turn uint64) {
 			}
 			l.pollLocked(true)
 		case l.polls < maxPolls:
-			l.pollLocked(false)
+			l.pollLocked(false) // let more requests join the round
 		case l.placement.aside(len(l.deferred)):
 			l.startFlusherLocked(nil)
 		default:
@@ -99,29 +109,49 @@ func (r *runner) run(turn uint64) {
 	}
 }
 
-func (r *runner) serveNextLocked() {
-	c, turn := r.queue[r.next], r.turn
-	r.queue[r.next], r.current = nil, c
-	if r.next++; r.next == len(r.queue) {
-		r.queue, r.next = r.queue[:0], 0
+// mustCommitLocked reports whether the loop has to see to a commit before it may block in a poll.
+// It need not if nothing is deferred, or if a running flusher will take the deferred requests.
+func (l *loop) mustCommitLocked() bool {
+	if len(l.deferred) == 0 {
+		return false
 	}
-	committed := c.deferred != nil
+	return l.flushers == 0 || !l.placement.aside(len(l.deferred))
+}
+
+// serveNextLocked serves the first connection in the queue. It releases r.mu meanwhile, so the
+// calling goroutine may have been replaced by the time it returns.
+func (r *runner) serveNextLocked() {
+	c := r.queue[r.next]
+	turn := r.turn
+	r.queue[r.next] = nil
+	r.current = c
+	r.next++
+	if r.next == len(r.queue) {
+		r.queue = r.queue[:0]
+		r.next = 0
+	}
+	committed := c.deferred != nil // it is back from a commit
+
 	r.mu.Unlock()
 	deferred := c.serve(r)
 	r.mu.Lock()
+
 	l := r.loop
-	if deferred { // so r is not a flusher
+	if deferred {
+		// Defer refuses on a flusher, so r is the loop's runner and r.mu guards l.deferred.
 		l.deferred = append(l.deferred, c)
 	}
 	if r.turn != turn {
-		if deferred { // the loop may be waiting for input
+		// The replacement may be blocked in a poll, where it would not see this request.
+		if deferred {
 			l.startFlusherLocked(nil)
 		}
 		return
 	}
 	r.current = nil
 	if !r.isFlusher() {
-		if l.progress++; !deferred && !committed {
+		l.progress++
+		if !deferred && !committed {
 			l.placement.served()
 		}
 	}
@@ -133,60 +163,79 @@ func (l *loop) pollLocked(block bool) {
 	l.polling = true
 	l.mu.Unlock()
 	l.events = l.poller.wait(l.events[:0], block)
-	others := false
-	for _, e := range l.events {
-		l.socketsMu.Lock()
-		s := l.sockets[e.id]
-		l.socketsMu.Unlock()
-		if s == nil {
-			continue
-		}
-		c, woke := s.notify(e)
-		if c != nil {
-			l.queue = append(l.queue, c) // nobody else uses the queue during a poll
-		}
-		others = others || woke
-	}
+	wokeReader := l.deliverEvents()
 	l.mu.Lock()
-	if others { // such as net/http's requests, which depend on the polls just as much
+
+	// Goroutines blocked in Read, such as net/http's, depend on the polls just as much.
+	if wokeReader {
 		l.placement.served()
 	}
-	l.polling, l.progress = false, minServed
+	l.polling = false
+	l.progress = minServed
 	switch {
 	case block:
 		l.polls = 1
 	case len(l.queue) > 0:
 		l.polls++
 	default:
-		l.polls = maxPolls
+		l.polls = maxPolls // nothing more has arrived, so commit now
 	}
-	if len(l.queue)+len(l.deferred) > 0 && !l.watched {
-		l.watched, l.progress = true, 0
+
+	hasWork := len(l.queue) > 0 || len(l.deferred) > 0
+	if hasWork && !l.watched {
+		l.watched = true
+		l.progress = 0
 		l.watchdog.Reset(watchdogInterval)
 	}
 }
 
+// deliverEvents passes the polled events to their sockets, and queues the parked connections that
+// have input. It reports whether it woke a goroutine in Read. It runs without l.mu, because nobody
+// else uses the queue while l.polling is set.
+func (l *loop) deliverEvents() (wokeReader bool) {
+	for _, e := range l.events {
+		l.socketsMu.Lock()
+		s := l.sockets[e.id]
+		l.socketsMu.Unlock()
+		if s == nil {
+			continue // a closed socket, or an interrupt
+		}
+		c, woke := s.notify(e)
+		if c != nil {
+			l.queue = append(l.queue, c)
+		}
+		wokeReader = wokeReader || woke
+	}
+	return wokeReader
+}
+
 // commitLocked commits the round on the loop.
 func (l *loop) commitLocked() {
-	round, turn := l.takeRoundLocked(), l.turn
+	round := l.takeRoundLocked()
+	turn := l.turn
 	l.progress = minServed
 	l.mu.Unlock()
 	l.commitRound(round)
 	l.mu.Lock()
 	if l.turn != turn {
+		// The watchdog replaced this goroutine during the commit, so the queue is no longer its
+		// own.
 		l.startFlusherLocked(round)
 		return
 	}
 	l.queue = append(l.queue, round...)
 }
 
+// takeRoundLocked removes and returns the deferred requests, which the caller must commit.
 func (l *loop) takeRoundLocked() []*conn {
 	round := l.deferred
-	l.deferred, l.taken = make([]*conn, 0, len(round)), true
+	l.deferred = make([]*conn, 0, len(round))
+	l.taken = true
 	l.placement.begin(len(round))
 	return round
 }
 
+// commitRound calls Options.Commit and records whether it was slow. The caller must not hold l.mu.
 func (l *loop) commitRound(round []*conn) {
 	work := make([]Deferred, len(round))
 	for i, c := range round {
@@ -228,13 +277,15 @@ func (r *runner) detach(c *conn) {
 	}
 }
 
-// record applies one of placement's methods.
+// record calls a method of l.placement under the lock that guards it.
 func (l *loop) record(note func(*placement)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	note(&l.placement)
 }
 
+// replaceLocked puts another goroutine in charge of r. The previous one finishes its current step,
+// sees that the turn has changed, and leaves.
 func (r *runner) replaceLocked() {
 	r.turn++
 	r.current = nil
@@ -253,9 +304,14 @@ func (l *loop) check() {
 	if l.flushers > 0 && len(l.deferred) > 0 && !l.taken {
 		l.startFlusherLocked(nil)
 	}
+
 	switch {
-	case l.progress >= minServed, l.polling && len(l.deferred) > 0:
+	case l.progress >= minServed:
+		// The loop is keeping up.
+	case l.polling && len(l.deferred) > 0:
+		// The loop is idle, but the flushers still need watching.
 	case l.polling:
+		// The loop is idle. The next poll that finds work sets the timer again.
 		l.watched = false
 		return
 	default:
@@ -265,10 +321,12 @@ func (l *loop) check() {
 		for _, c := range l.queue[l.next:] {
 			go c.serve(nil)
 		}
-		l.queue, l.next = nil, 0
+		l.queue = nil
+		l.next = 0
 		l.replaceLocked()
 	}
-	l.progress, l.taken = 0, false
+	l.progress = 0
+	l.taken = false
 	l.watchdog.Reset(watchdogInterval)
 }
 
@@ -276,15 +334,19 @@ func (l *loop) check() {
 // stopping, it returns c.
 func (l *loop) add(c net.Conn) net.Conn {
 	s := &socket{loop: l, local: c.LocalAddr(), remote: c.RemoteAddr(), out: direction{ready: true}}
-	l.socketsMu.Lock() // holds back the first event
+
+	// The lock holds back the first event until the socket is in the map.
+	l.socketsMu.Lock()
 	defer l.socketsMu.Unlock()
 	if l.stopping {
 		return c
 	}
-	var err error
-	if s.id, s.fd, err = l.poller.add(c); err != nil {
+	id, fd, err := l.poller.add(c)
+	if err != nil {
 		return c
 	}
+	s.id = id
+	s.fd = fd
 	l.sockets[s.id] = s
 	return s
 }
@@ -310,6 +372,7 @@ func (l *loop) stop() {
 	l.stopping = true
 }
 
+// isDone reports whether the loop was stopped and has no sockets left.
 func (l *loop) isDone() bool {
 	l.socketsMu.Lock()
 	defer l.socketsMu.Unlock()

@@ -19,16 +19,17 @@ const (
 // The loop is cheaper: no other thread has to be woken, and the requests that arrive meanwhile make
 // a larger next round. But it serves nobody else during the commit. That is harmless if there are
 // only producers, or if consumers are waiting for messages anyway. Consumers with a backlog would
-// get one request per sync, need two per message, and fall ever further behind. They still do
-// while other consumers on the same loop have caught up and rounds are small.
+// get one request per sync, need two per message, and fall ever further behind. One case is
+// not detected: they still fall behind if rounds are small and other consumers on the same loop
+// have caught up.
 //
 // The loop's mutex guards all fields but slow.
 type placement struct {
-	// The number of rounds for which a request still counts as recent: one that needed no commit,
-	// and one that waited for a later commit.
-	others, waiters int
-	last            int         // size of the last round
-	slow            atomic.Bool // the last commit took longer than slowCommit, or is stuck
+	// others and waiters count down from recentRounds, once per round.
+	others  int         // positive if a recent request needed no commit
+	waiters int         // positive if a recent request waited for a later commit
+	last    int         // size of the last round
+	slow    atomic.Bool // the last commit took longer than slowCommit, or is stuck
 }
 
 // served records a request that needed no commit.
@@ -39,10 +40,20 @@ func (p *placement) waited() { p.waiters = recentRounds }
 
 // begin records that a round of n requests is being committed.
 func (p *placement) begin(n int) {
-	p.others, p.waiters, p.last = max(p.others-1, 0), max(p.waiters-1, 0), n
+	p.others = max(p.others-1, 0)
+	p.waiters = max(p.waiters-1, 0)
+	p.last = n
 }
 
 // aside reports whether a round of n requests should go to a flusher.
 func (p *placement) aside(n int) bool {
-	return p.slow.Load() || p.others > 0 && (p.waiters == 0 || max(n, p.last) >= largeRound)
+	if p.slow.Load() {
+		return true
+	}
+	if p.others == 0 {
+		return false // only producers, who wait for the commit anyway
+	}
+	consumersCaughtUp := p.waiters > 0
+	large := max(n, p.last) >= largeRound
+	return !consumersCaughtUp || large
 }

@@ -66,7 +66,8 @@ func (p *emulator) wait(dst []event, block bool) []event {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	dst, p.events = append(dst, p.events...), p.events[:0]
+	dst = append(dst, p.events...)
+	p.events = p.events[:0]
 	return dst
 }
 
@@ -94,18 +95,22 @@ type emulated struct {
 	poller *emulator
 	id     int
 
-	buf, unread []byte // unread is the end of what the last Read put into buf
-	readErr     error
+	buf     []byte // nil while a Read is in progress
+	unread  []byte // the part of buf that read has not returned yet
+	readErr error
 
-	writing  bool
-	written  int // by the last Write, and not yet reported
+	writing  bool // a Write is in progress
+	written  int  // by the last Write, and not yet reported
 	writeErr error
 }
 
+// fill makes one blocking Read and posts its result.
 func (d *emulated) fill(buf []byte) {
 	n, err := d.Read(buf)
 	d.poller.post(event{id: d.id, readable: true, hungUp: err != nil}, func() {
-		d.buf, d.unread, d.readErr = buf, buf[:n], err
+		d.buf = buf
+		d.unread = buf[:n]
+		d.readErr = err
 	})
 }
 
@@ -121,7 +126,8 @@ func (d *emulated) read(p []byte) (int, error) {
 	return d.result(n)
 }
 
-// result returns what a read of n bytes returns.
+// result returns what the read system call would, given that n bytes were available. An EOF is 0
+// bytes without an error.
 func (d *emulated) result(n int) (int, error) {
 	switch {
 	case n > 0, d.readErr == io.EOF:
@@ -136,7 +142,9 @@ func (d *emulated) result(n int) (int, error) {
 func (d *emulated) write(p []byte) (n int, err error) {
 	d.poller.mu.Lock()
 	defer d.poller.mu.Unlock()
-	if n, d.written = d.written, 0; n > 0 || d.writeErr != nil {
+	n = d.written
+	d.written = 0
+	if n > 0 || d.writeErr != nil {
 		return n, d.writeErr
 	}
 	if !d.writing {
@@ -146,9 +154,14 @@ func (d *emulated) write(p []byte) (n int, err error) {
 	return 0, syscall.EAGAIN
 }
 
+// flush makes one blocking Write and posts its result.
 func (d *emulated) flush(p []byte) {
 	n, err := d.Write(p)
-	d.poller.post(event{id: d.id, writable: true}, func() { d.writing, d.written, d.writeErr = false, n, err })
+	d.poller.post(event{id: d.id, writable: true}, func() {
+		d.writing = false
+		d.written = n
+		d.writeErr = err
+	})
 }
 
 func (d *emulated) peek() (int, error) {

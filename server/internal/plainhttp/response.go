@@ -28,19 +28,21 @@ func (b *body) skip() {
 }
 
 func (b *body) Read(p []byte) (n int, err error) {
-	switch c := b.conn; {
+	c := b.conn
+	switch {
 	case b.left == 0:
 		return 0, io.EOF
 	case b.buffered() > 0:
 		n = copy(p, c.buf[c.at:c.at+int(b.buffered())])
 		c.at += n
 	default:
-		c.SetReadDeadline(c.since.Add(c.server.web.ReadTimeout))
+		c.SetReadDeadline(c.readSince.Add(c.server.web.ReadTimeout))
 		n, err = c.Read(p[:min(int64(len(p)), b.left)])
 		if errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
 		}
 	}
+
 	b.left -= int64(n)
 	if b.left == 0 {
 		b.conn.bodyRead()
@@ -89,12 +91,19 @@ type Response struct {
 // maxRetainedResponse limits the size of the response buffer that an idle connection retains.
 const maxRetainedResponse = 4 << 10
 
+// reset prepares the Response for the next request on its connection.
 func (a *Response) reset() {
 	clear(a.header)
-	if a.body = a.body[:0]; cap(a.body) > maxRetainedResponse {
+	a.body = a.body[:0]
+	if cap(a.body) > maxRetainedResponse {
 		a.body = nil
 	}
-	a.status, a.isJSON, a.sent, a.failed, a.closes, a.noStore = 0, false, false, nil, false, false
+	a.status = 0
+	a.isJSON = false
+	a.sent = false
+	a.failed = nil
+	a.closes = false
+	a.noStore = false
 }
 
 // Header implements [http.ResponseWriter].
@@ -136,7 +145,8 @@ func (a *Response) JSON(status int, body []byte) error {
 	a.WriteHeader(status)
 	// Drain the request body after the handler has returned and released its memory.
 	if a.conn.body.missing() > 0 {
-		a.body, a.isJSON = append(a.body, body...), true
+		a.body = append(a.body, body...)
+		a.isJSON = true
 		return nil
 	}
 	return a.send(body, true)
@@ -146,7 +156,7 @@ func (a *Response) JSON(status int, body []byte) error {
 func (a *Response) NoStore() { a.noStore = true }
 
 // ExtendRead gives the client d more time to send the body.
-func (a *Response) ExtendRead(d time.Duration) { a.conn.since = a.conn.since.Add(d) }
+func (a *Response) ExtendRead(d time.Duration) { a.conn.readSince = a.conn.readSince.Add(d) }
 
 // Detach moves the request off the event loop, which would otherwise serve nobody else until the
 // handler returns or the watchdog steps in. Call it before anything that may wait or compute for
@@ -190,26 +200,33 @@ func (a *Response) finish() error {
 	return a.send(a.body, a.isJSON)
 }
 
-// oneWrite is the largest body that is copied after the head to send both in one write.
-const oneWrite = 32 << 10
+// maxCopiedBody is the largest body that is copied after the head to send both in one write.
+const maxCopiedBody = 32 << 10
 
+// send decides whether the connection stays open, and writes the response.
 func (a *Response) send(body []byte, isJSON bool) error {
 	a.sent = true
-	a.closes = len(a.header["Connection"]) > 0 || a.conn.server.stopping.Load() || !a.conn.body.drain()
+	// The handler's Connection header is taken to say close. Drain the request body only if the
+	// connection is otherwise reusable.
+	a.closes = len(a.header["Connection"]) > 0 || a.conn.server.stopping.Load()
+	if !a.closes {
+		a.closes = !a.conn.body.drain()
+	}
 	a.conn.unwatch()
-	a.failed = a.sendNow(body, isJSON)
+	a.failed = a.writeOut(body, isJSON)
 	return a.failed
 }
 
-func (a *Response) sendNow(body []byte, isJSON bool) error {
+// writeOut writes the head and the body, in one system call unless the body is large.
+func (a *Response) writeOut(body []byte, isJSON bool) error {
 	size := responseHeadSize
-	if len(body) <= oneWrite {
+	if len(body) <= maxCopiedBody {
 		size += len(body)
 	}
 	buf := GetBuffer(int64(size))
 	defer PutBuffer(buf)
 	out := a.appendHead((*buf)[:0], len(body), isJSON)
-	if len(body) <= oneWrite {
+	if len(body) <= maxCopiedBody {
 		return a.conn.write(append(out, body...))
 	}
 	if err := a.conn.write(out); err != nil {
@@ -225,14 +242,16 @@ const responseHeadSize = 512
 func (a *Response) appendHead(dst []byte, length int, isJSON bool) []byte {
 	dst = append(dst, "HTTP/1.1 "...)
 	dst = strconv.AppendInt(dst, int64(a.status), 10)
-	dst = append(append(dst, ' '), http.StatusText(a.status)...)
+	dst = append(dst, ' ')
+	dst = append(dst, http.StatusText(a.status)...)
 	dst = append(dst, "\r\nDate: "...)
 	dst = append(dst, dateOf(time.Now())...)
 	switch {
 	case isJSON:
 		dst = append(dst, "\r\nContent-Type: application/json\r\nX-Content-Type-Options: nosniff"...)
 	case length > 0 && a.header["Content-Type"] == nil:
-		dst = append(append(dst, "\r\nContent-Type: "...), http.DetectContentType(a.body)...)
+		dst = append(dst, "\r\nContent-Type: "...)
+		dst = append(dst, http.DetectContentType(a.body)...)
 	}
 	if a.noStore {
 		dst = append(dst, "\r\nCache-Control: no-store"...)
@@ -256,6 +275,7 @@ func (a *Response) appendHead(dst []byte, length int, isJSON bool) []byte {
 // headWritten lists the headers that appendHead writes itself.
 var headWritten = map[string]bool{"Content-Length": true, "Connection": true, "Date": true}
 
+// sliceWriter is an io.Writer that appends to a slice.
 type sliceWriter []byte
 
 func (w *sliceWriter) Write(p []byte) (int, error) {

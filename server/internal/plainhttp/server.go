@@ -33,26 +33,34 @@ type Server struct {
 	isPlain  func(method, path string) bool
 	logger   *slog.Logger
 	listener net.Listener
-	others   *handover
+	others   *handover // the listener that web serves
 	stopping atomic.Bool
 
-	mu    sync.Mutex // guards conns
-	conns map[*conn]struct{}
-	empty sync.Cond // signals that conns is empty
+	mu    sync.Mutex         // guards conns
+	conns map[*conn]struct{} // excludes those handed to net/http
+	empty sync.Cond          // signals that conns is empty
 }
 
 // New returns a server for ln. It takes its handler, timeouts and limits from web, which also
 // serves the requests that are not plain. All of web's timeouts and MaxHeaderBytes must be set.
 // Except on Linux, net/http serves all TCP connections. The caller must call Shutdown or Close.
 func New(web *http.Server, ln net.Listener, o Options) *Server {
-	if ln = newListener(ln, o); o.Wrap != nil {
+	ln = newListener(ln, o)
+	if o.Wrap != nil {
 		ln = o.Wrap(ln)
 	}
 	s := &Server{
-		web: web, isPlain: o.IsPlain, logger: o.Logger, listener: ln, others: newHandover(ln.Addr()), conns: map[*conn]struct{}{},
+		web:      web,
+		isPlain:  o.IsPlain,
+		logger:   o.Logger,
+		listener: ln,
+		others:   newHandover(ln.Addr()),
+		conns:    map[*conn]struct{}{},
 	}
 	s.empty.L = &s.mu
-	if given := web.ConnContext; given != nil { // it must see the connections that ln returned
+
+	// ConnContext must see the connections that ln returned, not the handover's wrappers.
+	if given := web.ConnContext; given != nil {
 		web.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 			if r, ok := c.(*replayed); ok {
 				c = r.Conn
@@ -113,12 +121,14 @@ func (s *Server) accept() error {
 	}
 }
 
+// begin takes charge of a new connection. If no loop polls it, net/http gets it at once.
 func (s *Server) begin(from net.Conn) {
 	under := socketOf(from)
 	if under == nil {
 		s.others.give(from)
 		return
 	}
+
 	c := newConn(s, from, under)
 	s.mu.Lock()
 	s.conns[c] = struct{}{}
@@ -150,11 +160,14 @@ func (s *Server) stop() {
 
 // wait blocks until all connections are closed or ctx is cancelled.
 func (s *Server) wait(ctx context.Context) error {
-	defer context.AfterFunc(ctx, func() {
+	// A sync.Cond cannot wait for a context, so a cancellation has to wake it.
+	stop := context.AfterFunc(ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.empty.Broadcast()
-	})()
+	})
+	defer stop()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(s.conns) > 0 && ctx.Err() == nil {
@@ -166,6 +179,7 @@ func (s *Server) wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// each calls do for every connection, with s.mu held.
 func (s *Server) each(do func(*conn)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 type socket struct {
 	loop          *loop
 	id            int
-	fd            descriptor
+	fd            descriptor // closed by loop.remove
 	local, remote net.Addr
 	beforeWait    func() // if set, Read and Write call it before they block
 
@@ -31,8 +31,13 @@ type socket struct {
 
 // direction is the state of a socket's reads or of its writes.
 type direction struct {
-	ready    bool // a system call may make progress
-	unsure   bool // ready only because the last call left open whether there is more
+	// ready means that a system call may make progress. Events are edge-triggered, so it must stay
+	// set until a call shows that the next one would block.
+	ready bool
+	// unsure means that ready was set by a call that may have exhausted the socket, rather than by
+	// an event.
+	unsure bool
+
 	deadline time.Time
 	waiting  bool // a goroutine is blocked on wake
 	wake     chan struct{}
@@ -49,7 +54,8 @@ func (s *socket) notify(e event) (c *conn, woke bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e.readable {
-		s.in.ready, s.in.unsure = true, false
+		s.in.ready = true
+		s.in.unsure = false
 	}
 	s.out.ready = s.out.ready || e.writable
 	s.hungUp = s.hungUp || e.hungUp
@@ -75,13 +81,23 @@ func (s *socket) blocksLocked(d *direction) bool {
 	if d.ready || s.errLocked(d) != nil {
 		return false
 	}
-	if d.deadline.IsZero() || !d.fires.IsZero() && !d.deadline.Before(d.fires) {
-		return true
+	s.setTimerLocked(d)
+	return true
+}
+
+// setTimerLocked makes sure that d is checked again no later than its deadline, if it has one.
+func (s *socket) setTimerLocked(d *direction) {
+	if d.deadline.IsZero() {
+		return
 	}
+	if !d.fires.IsZero() && !d.deadline.Before(d.fires) {
+		return // the timer fires soon enough, and the check then sets it again
+	}
+
 	d.fires = d.deadline
 	if d.timer != nil {
 		d.timer.Reset(time.Until(d.fires))
-		return true
+		return
 	}
 	d.timer = time.AfterFunc(time.Until(d.fires), func() {
 		s.mu.Lock()
@@ -89,7 +105,6 @@ func (s *socket) blocksLocked(d *direction) bool {
 		d.fires = time.Time{}
 		s.recheckLocked(d)
 	})
-	return true
 }
 
 // wakeLocked wakes the goroutine that waits for d, or returns the parked connection, unless d is
@@ -100,12 +115,14 @@ func (s *socket) wakeLocked(d *direction) (c *conn) {
 		d.waiting = false
 		d.wake <- struct{}{}
 	case d == &s.in && s.parked != nil && !s.blocksLocked(d):
-		c, s.parked = s.parked, nil
+		c = s.parked
+		s.parked = nil
 	}
 	return c
 }
 
-// recheckLocked is wakeLocked for callers other than the loop.
+// recheckLocked is wakeLocked for callers other than the loop. They have no queue, so a parked
+// connection gets a goroutine of its own.
 func (s *socket) recheckLocked(d *direction) {
 	if c := s.wakeLocked(d); c != nil {
 		go c.serve(nil)
@@ -119,7 +136,8 @@ func (s *socket) park(c *conn) bool {
 	defer s.mu.Unlock()
 	if s.in.unsure && !s.closed { // a read that filled its buffer may have left nothing
 		_, err := s.fd.peek()
-		s.in.ready, s.in.unsure = err != syscall.EAGAIN, false
+		s.in.ready = err != syscall.EAGAIN
+		s.in.unsure = false
 	}
 	if !s.blocksLocked(&s.in) {
 		return false
@@ -137,8 +155,13 @@ func (s *socket) watch(fn func()) {
 	s.checkEOFLocked()
 }
 
+// checkEOFLocked calls the function given to watch, at most once, if its condition holds.
 func (s *socket) checkEOFLocked() {
-	if s.onEOF != nil && (s.closed || s.hungUp && s.atEOFLocked()) {
+	if s.onEOF == nil {
+		return
+	}
+	// Peeking is a system call, so it waits until an event has reported a hang-up.
+	if s.closed || (s.hungUp && s.atEOFLocked()) {
 		s.onEOF()
 		s.onEOF = nil
 	}
@@ -155,7 +178,8 @@ func (s *socket) begin(d *direction) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.blocksLocked(d) {
-		if d.waiting = true; d.wake == nil {
+		d.waiting = true
+		if d.wake == nil {
 			d.wake = make(chan struct{}, 1)
 		}
 		s.mu.Unlock()
@@ -168,7 +192,10 @@ func (s *socket) begin(d *direction) error {
 	if err := s.errLocked(d); err != nil {
 		return err
 	}
-	d.ready, d.unsure = false, false // before the call, so that an event during it is not lost
+
+	// Clear the flags before the call, so that an event during it is not lost.
+	d.ready = false
+	d.unsure = false
 	s.calls++
 	return nil
 }
@@ -178,11 +205,15 @@ func (s *socket) begin(d *direction) error {
 func (s *socket) end(d *direction, err error, shortRead bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !d.ready && err != syscall.EAGAIN && (!shortRead || s.hungUp) {
-		d.ready, d.unsure = true, true
+	exhausted := err == syscall.EAGAIN || (shortRead && !s.hungUp)
+	if !d.ready && !exhausted {
+		d.ready = true
+		d.unsure = true
 	}
-	if s.calls--; s.calls == 0 && s.closed {
-		s.loop.remove(s)
+
+	s.calls--
+	if s.calls == 0 && s.closed {
+		s.loop.remove(s) // Close had to leave the descriptor open (L3)
 	}
 }
 
@@ -251,10 +282,12 @@ func (s *socket) Close() error {
 	s.closed = true
 	s.checkEOFLocked()
 	for _, d := range []*direction{&s.in, &s.out} {
-		if s.recheckLocked(d); d.timer != nil {
+		s.recheckLocked(d)
+		if d.timer != nil {
 			d.timer.Stop()
 		}
 	}
+	// If a system call is in progress, end closes the descriptor instead (L3).
 	if s.calls == 0 {
 		s.loop.remove(s)
 	}

@@ -25,21 +25,25 @@ func (w *workers) start(task func()) {
 }
 
 func (w *workers) work(task func()) {
-	for ; task != nil; task = w.next() {
+	for task != nil {
 		task()
+		task = w.next()
 	}
 }
 
 // next waits for a task. It returns nil if the worker should exit.
-func (w *workers) next() (task func()) {
+func (w *workers) next() func() {
+	idle := w.idle.Add(1)
 	defer w.idle.Add(-1)
-	if w.idle.Add(1) <= maxIdleWorkers {
-		select {
-		case task = <-w.tasks:
-		case <-w.stopped:
-		}
+	if idle > maxIdleWorkers {
+		return nil
 	}
-	return task
+	select {
+	case task := <-w.tasks:
+		return task
+	case <-w.stopped:
+		return nil
+	}
 }
 
 // stop ends the idle workers, and the others once they are idle.
