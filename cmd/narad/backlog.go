@@ -27,6 +27,7 @@ func (b *backlog) add(more backlog) {
 	b.OldestMs = max(b.OldestMs, more.OldestMs)
 }
 
+// oldestText returns the OLDEST column.
 func (b backlog) oldestText() string {
 	if b.OldestMs == 0 {
 		return "-"
@@ -34,6 +35,7 @@ func (b backlog) oldestText() string {
 	return ageText(millis(b.OldestMs))
 }
 
+// backlogIn returns the backlog of one partition, or zero if it is unknown.
 func backlogIn(p client.PartitionStats) backlog {
 	if p.Backlog == nil {
 		return backlog{}
@@ -41,6 +43,7 @@ func backlogIn(p client.PartitionStats) backlog {
 	return backlog{p.Waiting, int64(p.Leased), p.OldestAgeMs, p.Delayed, p.Dying}
 }
 
+// backlogOf adds up the known backlogs of a topic's partitions.
 func backlogOf(t client.Topic) (sum backlog) {
 	for _, p := range t.PartitionStats {
 		sum.add(backlogIn(p))
@@ -69,7 +72,7 @@ func (t backlogTable) row(first any, b *backlog, rest ...any) {
 		cells = []any{first, b.Waiting, b.Leased, b.Delayed, b.Dying, b.oldestText()}
 	}
 	if !t.retries {
-		cells = slices.Delete(cells, 3, 5)
+		cells = slices.Delete(cells, 3, 5) // DELAYED and DYING
 	}
 	t.table.row(append(cells, rest...)...)
 }
@@ -80,8 +83,15 @@ func noteOn(t client.Topic) string {
 	for _, p := range t.PartitionStats {
 		reasons = append(reasons, whyBlocked(t, p))
 	}
-	notes, b := health.PartitionNotes(reasons), backlogOf(t)
-	all := health.Backlog{Waiting: b.Waiting, Leased: int(b.Leased), Age: millis(b.OldestMs), Consumers: t.Consumers}
+	notes := health.PartitionNotes(reasons)
+
+	b := backlogOf(t)
+	all := health.Backlog{
+		Waiting:   b.Waiting,
+		Leased:    int(b.Leased),
+		Age:       millis(b.OldestMs),
+		Consumers: t.Consumers,
+	}
 	if all.Idle() {
 		notes = append(notes, health.NoConsumers)
 	}
@@ -97,8 +107,17 @@ func whyBlocked(t client.Topic, p client.PartitionStats) string {
 	case p.Backlog == nil:
 		return ""
 	}
-	b := health.Backlog{Waiting: p.Waiting, Leased: p.Leased, AckedAhead: p.AckedAhead, First: p.FirstUnconsumed}
-	return b.Blocked(health.Limits{Tracked: t.Tracked, InFlight: t.MaxInFlight, AckedAhead: t.MaxAckedAhead})
+	b := health.Backlog{
+		Waiting:    p.Waiting,
+		Leased:     p.Leased,
+		AckedAhead: p.AckedAhead,
+		First:      p.FirstUnconsumed,
+	}
+	return b.Blocked(health.Limits{
+		Tracked:    t.Tracked,
+		InFlight:   t.MaxInFlight,
+		AckedAhead: t.MaxAckedAhead,
+	})
 }
 
 // partitionState returns "ok", "blocked" or "unavailable", with the reason.
@@ -107,14 +126,17 @@ func partitionState(t client.Topic, p client.PartitionStats) string {
 	case p.Spilled > 0:
 		return why
 	case p.Status != "ok":
-		return strings.TrimSuffix("unavailable: "+health.WhyUnavailable[p.Liveness], ": ")
+		if reason := health.WhyUnavailable[p.Liveness]; reason != "" {
+			return "unavailable: " + reason
+		}
+		return "unavailable"
 	case why != "":
 		return "blocked: " + why
 	}
 	return "ok"
 }
 
-// ageText formats a duration in its largest unit: "12m".
+// ageText formats a duration roughly, in the largest unit of which it has at least two: "12m".
 func ageText(d time.Duration) string {
 	switch {
 	case d < time.Second:

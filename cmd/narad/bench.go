@@ -19,8 +19,8 @@ import (
 // its topic.
 const benchRetentionMs = 3600_000
 
-// load is one run of the bench command.
-type load struct {
+// benchRun is one run of the bench command.
+type benchRun struct {
 	app        *app
 	client     *client.Client
 	topic      string
@@ -34,9 +34,10 @@ type load struct {
 }
 
 func (a *app) benchCommand() *cobra.Command {
-	b := load{app: a}
+	b := benchRun{app: a}
 	cmd := &cobra.Command{
-		Use: "bench [TOPIC]", Short: "Measure produce and consume throughput and latency",
+		Use:   "bench [TOPIC]",
+		Short: "Measure produce and consume throughput and latency",
 		Long: `Produce messages as fast as possible and print the rate and the latencies. With --consume, also
 consume and ack them afterwards.
 
@@ -50,7 +51,8 @@ machine compete for CPU.`,
 			if err := b.check(); err != nil {
 				return err
 			}
-			if b.randomName = len(names) == 0; b.randomName {
+			b.randomName = len(names) == 0
+			if b.randomName {
 				b.topic = "bench-" + strings.ToLower(rand.Text()[:12])
 			} else {
 				b.topic = names[0]
@@ -73,7 +75,7 @@ machine compete for CPU.`,
 	return cmd
 }
 
-func (b *load) check() error {
+func (b *benchRun) check() error {
 	switch {
 	case b.count < 1:
 		return usagef("--count is %d, but must be at least 1", b.count)
@@ -90,7 +92,7 @@ func (b *load) check() error {
 }
 
 // runInTempTopic runs the benchmark in a temporary topic.
-func (b *load) runInTempTopic(ctx context.Context) error {
+func (b *benchRun) runInTempTopic(ctx context.Context) error {
 	if err := b.createTopic(ctx); err != nil {
 		return err
 	}
@@ -100,18 +102,19 @@ func (b *load) runInTempTopic(ctx context.Context) error {
 
 // createTopic creates the topic. It waits for the response even after an interrupt, because the
 // command must know whether there is a topic to delete.
-func (b *load) createTopic(ctx context.Context) error {
-	made, done := cleanupContext(ctx)
+func (b *benchRun) createTopic(ctx context.Context) error {
+	ctx, done := cleanupContext(ctx)
 	defer done()
-	if _, err := b.client.Topic(made, b.topic); err == nil {
+	if _, err := b.client.Topic(ctx, b.topic); err == nil {
 		return fmt.Errorf("topic %s already exists and may be in use: "+
 			"omit the name, or choose a new one", b.topic)
 	} else if !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
+
 	retention := int64(benchRetentionMs)
 	spec := client.TopicSpec{Name: b.topic, Partitions: b.partitions, RetentionMs: &retention}
-	_, err := b.client.CreateTopic(made, spec)
+	_, err := b.client.CreateTopic(ctx, spec)
 	switch {
 	case b.randomName && errors.Is(err, client.ErrExists):
 		// An earlier attempt created it and its response was lost; nobody else uses this random
@@ -123,17 +126,20 @@ func (b *load) createTopic(ctx context.Context) error {
 	return err
 }
 
-func (b *load) deleteTopic(ctx context.Context) error {
-	left, done := cleanupContext(ctx)
+// deleteTopic deletes the topic, even after an interrupt.
+func (b *benchRun) deleteTopic(ctx context.Context) error {
+	ctx, done := cleanupContext(ctx)
 	defer done()
-	err := b.client.DeleteTopic(left, b.topic)
+	err := b.client.DeleteTopic(ctx, b.topic)
 	if err == nil || errors.Is(err, client.ErrNotFound) {
 		return nil
 	}
-	return fmt.Errorf("cannot delete topic %s; delete it with \"narad topic rm %[1]s\": %w", b.topic, err)
+	return fmt.Errorf("cannot delete topic %s; delete it with \"narad topic rm %[1]s\": %w",
+		b.topic, err)
 }
 
-func (b *load) run(ctx context.Context) error {
+// run measures the produces, and then the consumes if they were asked for.
+func (b *benchRun) run(ctx context.Context) error {
 	payload := make([]byte, b.size)
 	rand.Read(payload)
 	err := b.measure(ctx, "produce", func(ctx context.Context, n int64) (int64, error) {
@@ -142,11 +148,11 @@ func (b *load) run(ctx context.Context) error {
 	if err != nil || !b.consume {
 		return err
 	}
-	return b.measure(ctx, "consume and ack", b.take)
+	return b.measure(ctx, "consume and ack", b.consumeAndAck)
 }
 
 // produce sends n messages in one request.
-func (b *load) produce(ctx context.Context, payload []byte, n int) error {
+func (b *benchRun) produce(ctx context.Context, payload []byte, n int) error {
 	m := client.Outgoing{Topic: b.topic, Payload: payload}
 	if n == 1 {
 		return b.client.Produce(ctx, m)
@@ -158,8 +164,8 @@ func (b *load) produce(ctx context.Context, payload []byte, n int) error {
 	return b.client.ProduceBatch(ctx, b.topic, messages)
 }
 
-// take consumes and acks up to n messages and returns how many it got.
-func (b *load) take(ctx context.Context, n int64) (int64, error) {
+// consumeAndAck consumes and acks up to n messages and returns how many it got.
+func (b *benchRun) consumeAndAck(ctx context.Context, n int64) (int64, error) {
 	if n == 1 {
 		m, err := b.client.Consume(ctx, b.topic, client.ConsumeOptions{Wait: subWait})
 		if err != nil {
@@ -180,69 +186,100 @@ func (b *load) take(ctx context.Context, n int64) (int64, error) {
 	return int64(len(messages)), errors.Join(errs...)
 }
 
-// measure runs the workers until b.count messages are done, then prints the rate and latencies.
-// request handles up to n messages and returns how many it handled.
-func (b *load) measure(
-	ctx context.Context, name string, request func(ctx context.Context, n int64) (int64, error),
-) error {
+// benchRequest handles up to n messages in one request, and returns how many it handled.
+type benchRequest func(ctx context.Context, n int64) (int64, error)
+
+// measure runs the workers until b.count messages are done or a request fails. It then prints the
+// rate and the latencies of what was done.
+func (b *benchRun) measure(ctx context.Context, name string, request benchRequest) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	progress := newProgress(b.app.stderr)
-	total := newHistogram()
-	var mu sync.Mutex // guards total, progress, left and done
-	left, done := b.count, int64(0)
-	took := func(want, got int64) { // a later request makes up any shortfall
-		mu.Lock()
-		defer mu.Unlock()
-		left, done = left+want-got, done+got
-		progress.set(done, b.count)
+	p := &benchPhase{
+		count:     b.count,
+		batch:     int64(b.batch),
+		unclaimed: b.count,
+		progress:  newProgress(b.app.stderr),
+		latencies: newHistogram(),
 	}
-	next := func() (want int64) {
-		mu.Lock()
-		defer mu.Unlock()
-		want = min(int64(b.batch), left)
-		left -= want
-		return want
-	}
+
 	var workers sync.WaitGroup
 	began := time.Now()
 	for range b.workers {
 		workers.Go(func() {
-			own := newHistogram()
-			for ctx.Err() == nil {
-				want := next()
-				if want == 0 {
-					break
-				}
-				start := time.Now()
-				got, err := request(ctx, want)
-				if err != nil {
-					stop(err)
-					break
-				}
-				own.RecordValue(int64(time.Since(start)))
-				took(want, got)
+			if err := p.work(ctx, request); err != nil {
+				stop(err)
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			total.Merge(own)
 		})
 	}
 	workers.Wait()
 	elapsed := time.Since(began)
-	progress.clear()
-	if done > 0 {
-		if err := b.print(name, done, elapsed, total); err != nil {
+	p.progress.clear()
+
+	if p.done > 0 {
+		if err := b.print(name, p.done, elapsed, p.latencies); err != nil {
 			return err
 		}
 	}
-	if ctx.Err() != nil {
-		if errors.Is(context.Cause(ctx), context.Canceled) {
-			return errInterrupted
+	err := context.Cause(ctx)
+	if errors.Is(err, context.Canceled) {
+		return errInterrupted
+	}
+	return err
+}
+
+// benchPhase shares the messages of one measurement between its workers.
+type benchPhase struct {
+	count, batch int64
+
+	mu        sync.Mutex // guards the fields below
+	unclaimed int64      // neither done nor in a request
+	done      int64
+	progress  *progress
+	latencies *hdrhistogram.Histogram // of the workers that have returned
+}
+
+// work sends one request after another until no message is left.
+func (p *benchPhase) work(ctx context.Context, request benchRequest) error {
+	latencies := newHistogram()
+	defer func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.latencies.Merge(latencies)
+	}()
+
+	for ctx.Err() == nil {
+		want := p.claim()
+		if want == 0 {
+			break
 		}
-		return context.Cause(ctx)
+		start := time.Now()
+		got, err := request(ctx, want)
+		if err != nil {
+			return err
+		}
+		latencies.RecordValue(int64(time.Since(start)))
+		p.complete(want, got)
 	}
 	return nil
+}
+
+// claim returns the number of messages for the next request, or 0 if none is left.
+func (p *benchPhase) claim() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := min(p.batch, p.unclaimed)
+	p.unclaimed -= n
+	return n
+}
+
+// complete records that a request handled got of the messages that it claimed. A later request
+// makes up any shortfall.
+func (p *benchPhase) complete(claimed, got int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.unclaimed += claimed - got
+	p.done += got
+	p.progress.set(p.done, p.count)
 }
 
 // newHistogram returns a histogram for durations from a microsecond to ten minutes, with three
@@ -251,7 +288,7 @@ func newHistogram() *hdrhistogram.Histogram {
 	return hdrhistogram.New(int64(time.Microsecond), int64(10*time.Minute), 3)
 }
 
-func (b *load) print(name string, n int64, elapsed time.Duration, h *hdrhistogram.Histogram) error {
+func (b *benchRun) print(name string, n int64, elapsed time.Duration, h *hdrhistogram.Histogram) error {
 	at := func(q float64) time.Duration {
 		return time.Duration(h.ValueAtQuantile(q)).Round(time.Microsecond)
 	}

@@ -22,6 +22,7 @@ func (a *app) childCommands() []*cobra.Command {
 	}
 }
 
+// childrenPath returns the route of a parent's children, or of one child, followed by verb.
 func childrenPath(parent, child, verb string) string {
 	path := "/v1/topics/" + url.PathEscape(parent) + "/children"
 	if child != "" {
@@ -30,62 +31,33 @@ func childrenPath(parent, child, verb string) string {
 	return path + verb
 }
 
-// send calls a route that the client has no method for, and prints the response.
-func (a *app) send(ctx context.Context, method, path string, query url.Values, body any) error {
-	l, err := a.login()
-	if err != nil {
-		return err
-	}
-	return a.sendAs(ctx, l, method, path, query, body)
-}
-
-func (a *app) sendAs(
-	ctx context.Context, l login, method, path string, query url.Values, body any,
-) error {
-	c, err := a.clientOf(l)
-	if err != nil {
-		return err
-	}
-	var resp json.RawMessage
-	if err := c.Call(ctx, method, path, query, body, &resp); err != nil {
-		return err
-	}
-	if len(resp) == 0 {
-		return a.print("done\n")
-	}
-	return a.printJSON(resp)
-}
-
 func (a *app) attachCommand() *cobra.Command {
 	var delay time.Duration
 	var remote, remoteTopic, from string
 	var lanes int
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "attach PARENT CHILD", Short: "Start copying a topic's messages to a child topic",
-		Args: args(2, 2, "a parent and a child"),
+		Use:   "attach PARENT CHILD",
+		Short: "Start copying a topic's messages to a child topic",
+		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{"child": names[1]}
-			f := cmd.Flags()
-			for _, field := range []struct {
-				flag, name string
-				value      any
-			}{
-				{"delay", "delay_ms", delay.Milliseconds()}, {"remote", "remote", remote},
-				{"remote-topic", "remote_topic", remoteTopic}, {"from", "from", from},
-				{"lanes", "lanes", lanes}, {"dry-run", "dry_run", dryRun},
-			} {
-				if f.Changed(field.flag) {
-					body[field.name] = field.value
-				}
-			}
+			addGiven(body, cmd.Flags(), []flagField{
+				{"delay", "delay_ms", delay.Milliseconds()},
+				{"remote", "remote", remote},
+				{"remote-topic", "remote_topic", remoteTopic},
+				{"from", "from", from},
+				{"lanes", "lanes", lanes},
+				{"dry-run", "dry_run", dryRun},
+			})
 			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], "", ""), nil, body)
 		},
 	}
 	f := cmd.Flags()
 	durationVar(f, &delay, "delay", 0, "delay before each message is copied")
 	f.StringVar(&remote, "remote", "", "name of the remote cluster to copy to")
-	f.StringVar(&remoteTopic, "remote-topic", "", "name of the topic on the remote (default: the parent's name)")
+	f.StringVar(&remoteTopic, "remote-topic", "",
+		"name of the topic on the remote (default: the parent's name)")
 	f.StringVar(&from, "from", "attach", "first message to copy: attach (from now on), "+
 		"unconsumed or earliest")
 	f.IntVar(&lanes, "lanes", 1, "number of concurrent requests, 1 to 8")
@@ -96,8 +68,9 @@ func (a *app) attachCommand() *cobra.Command {
 func (a *app) detachCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "detach PARENT CHILD", Short: "Stop copying messages to a child topic",
-		Args: args(2, 2, "a parent and a child"),
+		Use:   "detach PARENT CHILD",
+		Short: "Stop copying messages to a child topic",
+		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			path := childrenPath(names[0], names[1], "")
 			return a.send(cmd.Context(), http.MethodDelete, path, forced(force), nil)
@@ -107,6 +80,7 @@ func (a *app) detachCommand() *cobra.Command {
 	return cmd
 }
 
+// forced returns the query that passes a --force flag on to the server.
 func forced(force bool) url.Values {
 	if force {
 		return url.Values{"force": {"true"}}
@@ -117,8 +91,9 @@ func forced(force bool) url.Values {
 func (a *app) childrenCommand() *cobra.Command {
 	var asJSON, partitions bool
 	cmd := &cobra.Command{
-		Use: "children TOPIC", Short: "List a topic's children",
-		Args: args(1, 1, "the name of one topic"),
+		Use:   "children TOPIC",
+		Short: "List a topic's children",
+		Args:  args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -140,30 +115,37 @@ func (a *app) childrenCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t := a.table("CHILD", "DELAY", "LAG", "DROPPED", "STATE")
-			for _, child := range k.Children {
-				lag := fmt.Sprint(child.Lag)
-				if !child.LagComplete {
-					lag += " or more"
-				}
-				t.row(child.Name, millisText(child.DelayMs), lag, fmt.Sprint(child.Dropped), child.State)
-			}
-			return t.flush()
+			return a.printChildren(k.Children)
 		},
 	}
 	jsonFlag(cmd, &asJSON)
-	cmd.Flags().BoolVar(&partitions, "partitions", false, "include per-partition detail (implies --json)")
+	cmd.Flags().BoolVar(&partitions, "partitions", false,
+		"include per-partition detail (implies --json)")
 	return cmd
+}
+
+func (a *app) printChildren(children []client.Child) error {
+	t := a.table("CHILD", "DELAY", "LAG", "DROPPED", "STATE")
+	for _, child := range children {
+		lag := fmt.Sprint(child.Lag)
+		if !child.LagComplete {
+			lag += " or more"
+		}
+		t.row(child.Name, millisText(child.DelayMs), lag, fmt.Sprint(child.Dropped), child.State)
+	}
+	return t.flush()
 }
 
 func (a *app) pauseCommand() *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
-		Use: "pause PARENT CHILD", Short: "Pause copying to a child topic",
-		Args: args(2, 2, "a parent and a child"),
+		Use:   "pause PARENT CHILD",
+		Short: "Pause copying to a child topic",
+		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{"reason": reason}
-			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], names[1], "/pause"), nil, body)
+			path := childrenPath(names[0], names[1], "/pause")
+			return a.send(cmd.Context(), http.MethodPost, path, nil, body)
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason to show to other operators")
@@ -173,14 +155,17 @@ func (a *app) pauseCommand() *cobra.Command {
 func (a *app) resumeCommand() *cobra.Command {
 	var accept bool
 	cmd := &cobra.Command{
-		Use: "resume PARENT CHILD", Short: "Resume copying to a child topic",
-		Args: args(2, 2, "a parent and a child"),
+		Use:   "resume PARENT CHILD",
+		Short: "Resume copying to a child topic",
+		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{"accept_target": accept}
-			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], names[1], "/resume"), nil, body)
+			path := childrenPath(names[0], names[1], "/resume")
+			return a.send(cmd.Context(), http.MethodPost, path, nil, body)
 		},
 	}
-	cmd.Flags().BoolVar(&accept, "accept-target", false, "resume even if the remote topic was recreated")
+	cmd.Flags().BoolVar(&accept, "accept-target", false,
+		"resume even if the remote topic was recreated")
 	return cmd
 }
 
@@ -188,14 +173,16 @@ func (a *app) skipCommand() *cobra.Command {
 	var partition int
 	var offset int64
 	cmd := &cobra.Command{
-		Use: "skip PARENT CHILD", Short: "Skip the message that is blocking a remote child",
-		Args: args(2, 2, "a parent and a child"),
+		Use:   "skip PARENT CHILD",
+		Short: "Skip the message that is blocking a remote child",
+		Args:  args(2, 2, "a parent and a child"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if !cmd.Flags().Changed("partition") || !cmd.Flags().Changed("offset") {
 				return usagef("skip needs --partition and --offset")
 			}
 			body := map[string]any{"partition": partition, "offset": offset}
-			return a.send(cmd.Context(), http.MethodPost, childrenPath(names[0], names[1], "/skip"), nil, body)
+			path := childrenPath(names[0], names[1], "/skip")
+			return a.send(cmd.Context(), http.MethodPost, path, nil, body)
 		},
 	}
 	cmd.Flags().IntVar(&partition, "partition", 0, "partition of the message (required)")
@@ -224,7 +211,8 @@ var transientStates = []string{"", "running", "unknown", "throttled", "unavailab
 func (a *app) waitCommand() *cobra.Command {
 	var w childWait
 	cmd := &cobra.Command{
-		Use: "wait PARENT CHILD", Short: "Wait until a child has caught up with its parent",
+		Use:   "wait PARENT CHILD",
+		Short: "Wait until a child has caught up with its parent",
 		Long: `Wait until a child topic has every message of its parent (--lag-zero), or until the parent's
 consumers have acked all messages from before a remote child was attached (--source-drained).
 
@@ -241,7 +229,8 @@ Exit status:
 				return usagef("--interval must be at least 1ms; --timeout and --stable must " +
 					"not be negative")
 			}
-			w.parent, w.child = names[0], names[1]
+			w.parent = names[0]
+			w.child = names[1]
 			c, err := a.client()
 			if err != nil {
 				return err
@@ -251,15 +240,19 @@ Exit status:
 	}
 	f := cmd.Flags()
 	f.BoolVar(&w.lagZero, "lag-zero", false, "wait until the child has every message of its parent")
-	f.BoolVar(&w.drained, "source-drained", false, "wait until all messages that predate the attach are acked")
+	f.BoolVar(&w.drained, "source-drained", false,
+		"wait until all messages that predate the attach are acked")
 	durationVar(f, &w.stable, "stable", 0, "how long the condition must hold continuously")
 	durationVar(f, &w.timeout, "timeout", 30*time.Minute, "give up after this long")
 	durationVar(f, &w.interval, "interval", 2*time.Second, "polling interval")
 	return cmd
 }
 
+// run polls until the condition has held for w.stable. It gives up early on a child that cannot
+// catch up without an operator.
 func (w childWait) run(ctx context.Context, c *client.Client) error {
-	began, since := time.Now(), time.Time{}
+	began := time.Now()
+	var since time.Time // when the condition began to hold; zero while it does not
 	for {
 		s, err := w.poll(ctx, c)
 		switch {
@@ -272,6 +265,7 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 		case !slices.Contains(transientStates, s.State):
 			return exitError{fmt.Errorf("%s needs operator action: %s", w.child, s.State), exitUsage}
 		}
+
 		now := time.Now()
 		switch {
 		case !w.reached(s):
@@ -290,6 +284,7 @@ func (w childWait) run(ctx context.Context, c *client.Client) error {
 	}
 }
 
+// reached reports whether the condition that the flags chose holds.
 func (w childWait) reached(s childState) bool {
 	if w.lagZero {
 		return s.LagComplete && s.Lag == 0

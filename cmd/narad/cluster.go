@@ -38,7 +38,8 @@ func stateText(m health.Member) string {
 	return state
 }
 
-// getCluster fetches path, decodes the response into into, and also returns it raw.
+// getCluster fetches a cluster route and decodes the response. It also returns the raw JSON, for
+// --json. With detail, the server asks each node for its own report.
 func (a *app) getCluster(
 	ctx context.Context, path string, detail bool, into any,
 ) (resp json.RawMessage, err error) {
@@ -63,7 +64,8 @@ func (a *app) printMembers(list health.Cluster) error {
 	t := a.table("NODE", "SERVER", "PEER ADDRESS", "STATUS", "ROLE", "PARTITIONS", "VERSION")
 	for _, m := range slices.Concat(list.Members, list.Joining) {
 		release, _, _ := strings.Cut(m.Report.Version, " ") // without the commit and Go version
-		t.row(m.ID, cmp.Or(m.APIAddr, "-"), m.Addr, stateText(m), m.Role(), m.Partitions, cmp.Or(release, "-"))
+		t.row(m.ID, cmp.Or(m.APIAddr, "-"), m.Addr, stateText(m), m.Role(), m.Partitions,
+			cmp.Or(release, "-"))
 	}
 	return t.flush()
 }
@@ -75,7 +77,9 @@ func memberPath(node, verb string) string {
 func (a *app) membersCommand() *cobra.Command {
 	var detail, asJSON bool
 	cmd := &cobra.Command{
-		Use: "members", Short: "List the nodes", Args: noArgs,
+		Use:   "members",
+		Short: "List the nodes",
+		Args:  noArgs,
 		Long: `List the nodes. The server asks each one for its status, which is one of:
 
   alive     it responds
@@ -85,6 +89,7 @@ func (a *app) membersCommand() *cobra.Command {
   draining  it is being decommissioned; shown after one of the others`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list health.Cluster
+			// The table needs the detail too, for its STATUS and VERSION columns.
 			resp, err := a.getCluster(cmd.Context(), membersPath, detail || !asJSON, &list)
 			if err != nil {
 				return err
@@ -98,8 +103,9 @@ func (a *app) membersCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&detail, "detail", false, "include each node's own status (implies --json)")
 	jsonFlag(cmd, &asJSON)
 	cmd.AddCommand(&cobra.Command{
-		Use: "forget NODE", Short: "Remove a dead node that owns no partitions",
-		Args: args(1, 1, "the name of one node"),
+		Use:   "forget NODE",
+		Short: "Remove a dead node that owns no partitions",
+		Args:  args(1, 1, "the name of one node"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			return a.send(cmd.Context(), http.MethodPost, memberPath(names[0], "forget"), nil, nil)
 		},
@@ -110,7 +116,9 @@ func (a *app) membersCommand() *cobra.Command {
 func (a *app) joinCommand() *cobra.Command {
 	r := serveRun{app: a}
 	cmd := &cobra.Command{
-		Use: "join", Short: "Start a new node and join it to a running cluster", Args: noArgs,
+		Use:   "join",
+		Short: "Start a new node and join it to a running cluster",
+		Args:  noArgs,
 		Long: `Run a server like "narad serve", as a new member of an existing cluster. The command fetches the
 member list from --server and uses it as cluster.peers. The node needs NARAD_CLUSTER_SECRET, and an
 address that its peers can reach in cluster.advertise_addr or cluster.addr.
@@ -126,7 +134,7 @@ address that its peers can reach in cluster.advertise_addr or cluster.addr.
 			return r.run(cmd.Flags(), config.Sources{Joining: true})
 		},
 	}
-	r.allFlags(cmd.Flags())
+	r.addAllFlags(cmd.Flags())
 	return cmd
 }
 

@@ -12,7 +12,9 @@ import (
 
 func (a *app) clusterStatusCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Check the health of every node", Args: noArgs,
+		Use:   "status",
+		Short: "Check the health of every node",
+		Args:  noArgs,
 		Long: `Check the health of every node. The cluster is healthy if it has a leader, no move or remote
 child is stuck, and every member is a ready voter that has disk space, can store messages and acks,
 serves all its partitions and can reach every other member. Otherwise the exit status is 1.`,
@@ -24,25 +26,33 @@ serves all its partitions and can reach every other member. Otherwise the exit s
 			if err := a.printMembers(list); err != nil {
 				return err
 			}
-			var lines []string
-			for _, m := range list.Members {
-				if m.Outbound > 0 {
-					lines = append(lines, fmt.Sprintf("%s is handing off %d of its %d partitions.",
-						m.ID, m.Outbound, m.Partitions))
-				}
-			}
-			problems := list.Problems()
-			for _, p := range append(list.Notices(), problems...) {
-				lines = append(lines, p.Text)
-			}
-			if len(problems) == 0 {
-				lines = append(lines, "The cluster is healthy.")
-			}
-			err := a.print("\n%s\n", strings.Join(lines, "\n"))
-			if err == nil && len(problems) > 0 {
-				return errors.New("the cluster is not healthy")
-			}
-			return err
+			return a.printHealth(list)
 		},
 	}
+}
+
+// printHealth prints what is going on in the cluster, and returns an error if it is not healthy.
+func (a *app) printHealth(list health.Cluster) error {
+	var lines []string
+	for _, m := range list.Members {
+		if m.Outbound > 0 {
+			lines = append(lines, fmt.Sprintf("%s is handing off %d of its %d partitions.",
+				m.ID, m.Outbound, m.Partitions))
+		}
+	}
+	problems := list.Problems()
+	for _, p := range append(list.Notices(), problems...) {
+		lines = append(lines, p.Text)
+	}
+	if len(problems) == 0 {
+		lines = append(lines, "The cluster is healthy.")
+	}
+
+	if err := a.print("\n%s\n", strings.Join(lines, "\n")); err != nil {
+		return err
+	}
+	if len(problems) > 0 {
+		return errors.New("the cluster is not healthy")
+	}
+	return nil
 }

@@ -13,7 +13,8 @@ import (
 	"narad/internal/metastore/raft"
 )
 
-// onVolume wires up a command that operates on a stopped node's data directory.
+// onVolume completes a command that operates on a stopped node's data directory. It adds
+// --data-dir, and calls run with the directory.
 func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command {
 	given := cmd.Flags().String("data-dir", "", "data directory of the stopped node (NARAD_DATA_DIR)")
 	cmd.Args = noArgs
@@ -23,12 +24,14 @@ func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command
 			return usagef("specify the data directory with --data-dir")
 		}
 		dir, err := expandHome(shown)
-		if err == nil {
-			_, err = os.Stat(dir)
+		if err != nil {
+			return err
 		}
-		if err == nil {
-			err = run(dir)
+		if _, err := os.Stat(dir); err != nil {
+			return err
 		}
+
+		err = run(dir)
 		if errors.Is(err, vfs.ErrLocked) {
 			return fmt.Errorf("the data directory %s is in use: stop the node first", shown)
 		}
@@ -39,7 +42,8 @@ func onVolume(cmd *cobra.Command, run func(dataDir string) error) *cobra.Command
 
 func (a *app) restoredCommand() *cobra.Command {
 	return onVolume(&cobra.Command{
-		Use: "restored", Short: "Mark a stopped node's data directory as restored from a backup",
+		Use:   "restored",
+		Short: "Mark a stopped node's data directory as restored from a backup",
 		Long: `Mark a stopped node's data directory as restored from a backup, or its metadata as corrupt. On its
 next start the node rejoins as a new server and fetches the metadata from its peers. Its messages
 are kept. See docs/operations/recovery.md.`,
@@ -54,7 +58,8 @@ are kept. See docs/operations/recovery.md.`,
 func (a *app) recoverCommand() *cobra.Command {
 	var dryRun, force bool
 	cmd := onVolume(&cobra.Command{
-		Use: "recover", Short: "Rebuild the cluster from one stopped node after a permanent loss of quorum",
+		Use:   "recover",
+		Short: "Rebuild the cluster from one stopped node after a permanent loss of quorum",
 		Long: `Make a stopped node the only voter after a majority of the cluster's volumes are permanently lost.
 Topic and user changes that this node has not seen are lost. Stop all nodes first and compare them
 with --dry-run, then recover the one with the highest term, breaking ties by the highest entry. See
@@ -76,6 +81,7 @@ docs/operations/recovery.md.`,
 	return cmd
 }
 
+// recoverVolume makes the node in dir the only voter, once the user has confirmed.
 func (a *app) recoverVolume(dir string, force bool) error {
 	const question = "All other nodes must be stopped. Replace their metadata with this node's?"
 	if err := a.confirmOr(force, question, "nothing was changed"); err != nil {

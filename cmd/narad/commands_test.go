@@ -279,7 +279,7 @@ func TestUnencryptedCredentialsWarning(t *testing.T) {
 		"http://127.0.0.1:1": false, "http://localhost:1": false, "http://[::1]:1": false, "https://narad.example": false,
 		"http://narad.example": true, "http://10.0.0.1:7942": true, "http://127.0.0.1.evil.example": true,
 	} {
-		require.Equal(t, want, exposes(url), url)
+		require.Equal(t, want, isUnencryptedRemote(url), url)
 	}
 	t.Setenv("NARAD_CONFIG_DIR", t.TempDir())
 	a := &app{stderr: new(strings.Builder)}

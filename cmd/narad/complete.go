@@ -29,15 +29,17 @@ func (a *app) addCompletions(cmd *cobra.Command, path string) {
 	for _, name := range flagsWithTopic[path] {
 		_ = cmd.RegisterFlagCompletionFunc(name, a.completeTopic) // the flag exists
 	}
-	words := strings.Fields(cmd.Use)[1:]
+
+	words := strings.Fields(cmd.Use)[1:] // the placeholders after the command's name
 	if len(words) == 0 || !slices.Contains(topicArgs, words[0]) {
 		return
 	}
 	cmd.ValidArgsFunction = func(
 		cmd *cobra.Command, args []string, prefix string,
 	) ([]string, cobra.ShellCompDirective) {
-		at := len(args)
-		if at >= len(words) || !slices.Contains(topicArgs, words[at]) || slices.Contains(notOnServer, path) {
+		at := len(args) // the position being completed
+		wantsTopic := at < len(words) && slices.Contains(topicArgs, words[at])
+		if !wantsTopic || slices.Contains(notOnServer, path) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		return a.completeTopic(cmd, args, prefix)

@@ -57,8 +57,9 @@ type login struct {
 	Password string `json:"password,omitempty"`
 }
 
-// given returns the server and the credentials from flags and environment. Missing ones are empty.
-func (a *app) given() (l login, err error) {
+// givenLogin returns the server and the credentials from flags and the environment. Missing ones
+// are empty.
+func (a *app) givenLogin() (l login, err error) {
 	g := &a.global
 	l = login{os.Getenv(envServer), os.Getenv(envUser), os.Getenv(envPassword)}
 	if g.flags.Changed("server") {
@@ -68,6 +69,7 @@ func (a *app) given() (l login, err error) {
 		l.User = g.user
 	}
 	l.Server = withScheme(l.Server)
+
 	switch {
 	case g.flags.Changed("password") && g.passwordStdin:
 		return l, usagef("use --password or --password-stdin, not both")
@@ -84,7 +86,7 @@ func (a *app) given() (l login, err error) {
 // login resolves the server and credentials. A context's credentials are used only with that
 // context's server and user, so they never leak to a server named by a flag or variable.
 func (a *app) login() (login, error) {
-	l, err := a.given()
+	l, err := a.givenLogin()
 	if err != nil {
 		return l, err
 	}
@@ -93,11 +95,12 @@ func (a *app) login() (login, error) {
 		if err != nil {
 			return l, err
 		}
-		l = l.over(saved)
+		l = l.filledFrom(saved)
 	}
 	if l.Server == "" {
 		l.Server = client.DefaultServer
 	}
+
 	if l.User != "" && l.Password == "" {
 		if l.Password, err = a.askPassword(fmt.Sprintf("Password for %s: ", l.User)); err != nil {
 			return l, err
@@ -106,8 +109,8 @@ func (a *app) login() (login, error) {
 	return l, nil
 }
 
-// over fills the empty fields of l from a saved context for the same server.
-func (l login) over(saved login) login {
+// filledFrom fills the empty fields of l from a saved context for the same server.
+func (l login) filledFrom(saved login) login {
 	if l.Server != "" && l.Server != saved.Server {
 		return l
 	}
@@ -128,10 +131,12 @@ func (a *app) chosenContext() (login, error) {
 	if name != "" {
 		for _, v := range []string{envServer, envUser, envPassword} {
 			if os.Getenv(v) != "" {
-				return login{}, usagef("--ctx cannot be used while %s is set: unset it, or omit --ctx", v)
+				return login{}, usagef(
+					"--ctx cannot be used while %s is set: unset it, or omit --ctx", v)
 			}
 		}
 	}
+
 	saved, err := a.loadContexts()
 	if err != nil {
 		return login{}, err
@@ -158,14 +163,20 @@ func (a *app) client() (*client.Client, error) {
 // clientOf returns a client for a server. It prints a warning if the credentials would be sent
 // unencrypted to another machine.
 func (a *app) clientOf(l login) (*client.Client, error) {
-	o := client.Options{Name: "narad-cli", Username: l.User, Password: l.Password, QueryTimeout: queryTimeout}
+	o := client.Options{
+		Name:         "narad-cli",
+		Username:     l.User,
+		Password:     l.Password,
+		QueryTimeout: queryTimeout,
+	}
 	c, err := client.New(l.Server, o)
 	if err != nil {
 		return nil, usageError{err}
 	}
 	for node := range strings.SplitSeq(l.Server, ",") {
-		if l.Password != "" && exposes(strings.TrimSpace(node)) {
-			a.note("warning: sending credentials unencrypted to %s", strings.TrimSpace(node))
+		node = strings.TrimSpace(node)
+		if l.Password != "" && isUnencryptedRemote(node) {
+			a.note("warning: sending credentials unencrypted to %s", node)
 		}
 	}
 	return c, nil
@@ -176,6 +187,7 @@ func withScheme(servers string) string {
 	nodes := strings.Split(servers, ",")
 	for i, node := range nodes {
 		host, port, err := net.SplitHostPort(strings.TrimSpace(node))
+		// A URL such as http://host also splits, into a "port" that has slashes.
 		if err == nil && !strings.Contains(port, "/") {
 			nodes[i] = "http://" + net.JoinHostPort(host, port)
 		}
@@ -199,12 +211,13 @@ func withAdvice(err error) error {
 	return err
 }
 
-// exposes reports whether requests to a URL go unencrypted to another machine.
-func exposes(server string) bool {
+// isUnencryptedRemote reports whether requests to a URL go unencrypted to another machine.
+func isUnencryptedRemote(server string) bool {
 	u, err := url.Parse(server)
 	if err != nil || u.Scheme != "http" {
 		return false
 	}
 	ip := net.ParseIP(u.Hostname())
-	return u.Hostname() != "localhost" && (ip == nil || !ip.IsLoopback())
+	local := u.Hostname() == "localhost" || (ip != nil && ip.IsLoopback())
+	return !local
 }

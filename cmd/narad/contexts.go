@@ -43,7 +43,7 @@ func (a *app) loadContexts() (contexts, error) {
 	none := contexts{Contexts: map[string]login{}}
 	path, err := contextsPath()
 	if err != nil {
-		return none, nil
+		return none, nil // without a directory, no context can have been saved
 	}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -53,8 +53,10 @@ func (a *app) loadContexts() (contexts, error) {
 		return none, err
 	}
 	if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o077 != 0 {
-		a.note("warning: %s may contain passwords and is readable by other users; run chmod 600 on it", path)
+		a.note("warning: %s may contain passwords and is readable by other users; run chmod 600 on it",
+			path)
 	}
+
 	c := none
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
@@ -78,6 +80,7 @@ func (c contexts) save() error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(dir, contextsFile+".*") // mode 0600
 	if err != nil {
 		return err
@@ -96,7 +99,8 @@ func (c contexts) save() error {
 func (a *app) contextCommand() *cobra.Command {
 	return group("ctx", "Manage contexts (saved servers and credentials)",
 		&cobra.Command{
-			Use: "add NAME", Short: "Save a server and credentials as a context",
+			Use:   "add NAME",
+			Short: "Save a server and credentials as a context",
 			Long: `Save --server, --user and --password-stdin, or their environment variables, as a context, replacing
 any context of the same name. The first context saved becomes the default. The contexts file is
 readable only by you.`,
@@ -104,14 +108,18 @@ readable only by you.`,
 			RunE: func(_ *cobra.Command, names []string) error { return a.addContext(names[0]) },
 		},
 		&cobra.Command{
-			Use: "select NAME", Short: "Set the default context", Args: args(1, 1, "one name"),
+			Use:   "select NAME",
+			Short: "Set the default context",
+			Args:  args(1, 1, "one name"),
 			RunE: func(_ *cobra.Command, names []string) error {
 				return a.changeContexts(names[0], func(c *contexts) { c.Selected = names[0] })
 			},
 		},
 		a.contextListCommand(),
 		&cobra.Command{
-			Use: "rm NAME", Short: "Delete a context", Args: args(1, 1, "one name"),
+			Use:   "rm NAME",
+			Short: "Delete a context",
+			Args:  args(1, 1, "one name"),
 			RunE: func(_ *cobra.Command, names []string) error {
 				return a.changeContexts(names[0], func(c *contexts) {
 					delete(c.Contexts, names[0])
@@ -124,17 +132,19 @@ readable only by you.`,
 	)
 }
 
+// addContext saves the login that the flags and the environment give.
 func (a *app) addContext(name string) error {
 	if a.global.context != "" {
 		return usagef("ctx add does not accept --ctx")
 	}
-	l, err := a.given()
+	l, err := a.givenLogin()
 	if err != nil {
 		return err
 	}
 	if l.Server == "" {
 		return usagef("ctx add needs --server")
 	}
+	// New only validates; it does not connect.
 	if _, err := client.New(l.Server, client.Options{Username: l.User}); err != nil {
 		return usageError{err}
 	}
@@ -165,37 +175,45 @@ func (a *app) changeContexts(name string, change func(*contexts)) error {
 func (a *app) contextListCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List contexts, without passwords", Args: noArgs,
+		Use:   "ls",
+		Short: "List contexts, without passwords",
+		Args:  noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			c, err := a.loadContexts()
 			if err != nil {
 				return err
 			}
-			type line struct {
-				Name     string `json:"name"`
-				Selected bool   `json:"selected"`
-				Server   string `json:"server"`
-				User     string `json:"user,omitempty"`
-			}
-			lines := []line{}
-			for _, name := range slices.Sorted(maps.Keys(c.Contexts)) {
-				l := c.Contexts[name]
-				lines = append(lines, line{name, name == c.Selected, l.Server, l.User})
-			}
-			if asJSON {
-				return a.printJSON(lines)
-			}
-			t := a.table("", "CONTEXT", "SERVER", "USER")
-			for _, l := range lines {
-				mark := ""
-				if l.Selected {
-					mark = "*"
-				}
-				t.row(mark, l.Name, l.Server, l.User)
-			}
-			return t.flush()
+			return a.printContexts(c, asJSON)
 		},
 	}
 	jsonFlag(cmd, &asJSON)
 	return cmd
+}
+
+// printContexts lists the contexts. It copies their fields, so that JSON omits the passwords too.
+func (a *app) printContexts(c contexts, asJSON bool) error {
+	type line struct {
+		Name     string `json:"name"`
+		Selected bool   `json:"selected"`
+		Server   string `json:"server"`
+		User     string `json:"user,omitempty"`
+	}
+	lines := []line{}
+	for _, name := range slices.Sorted(maps.Keys(c.Contexts)) {
+		l := c.Contexts[name]
+		lines = append(lines, line{name, name == c.Selected, l.Server, l.User})
+	}
+	if asJSON {
+		return a.printJSON(lines)
+	}
+
+	t := a.table("", "CONTEXT", "SERVER", "USER")
+	for _, l := range lines {
+		mark := ""
+		if l.Selected {
+			mark = "*"
+		}
+		t.row(mark, l.Name, l.Server, l.User)
+	}
+	return t.flush()
 }

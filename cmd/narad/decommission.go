@@ -16,6 +16,7 @@ import (
 	"narad/internal/health"
 )
 
+// decommissionPoll is how often --wait asks for the progress.
 const decommissionPoll = 500 * time.Millisecond
 
 // decommission is one run of "cluster decommission".
@@ -27,9 +28,10 @@ type decommission struct {
 func (a *app) decommissionCommand() *cobra.Command {
 	d := decommission{app: a}
 	cmd := &cobra.Command{
-		Use: "decommission NODE", Short: "Move all partitions off a node and remove it",
-		Args: args(1, 1, "the name of one node"),
-		RunE: func(cmd *cobra.Command, names []string) error { return d.run(cmd.Context(), names[0]) },
+		Use:   "decommission NODE",
+		Short: "Move all partitions off a node and remove it",
+		Args:  args(1, 1, "the name of one node"),
+		RunE:  func(cmd *cobra.Command, names []string) error { return d.run(cmd.Context(), names[0]) },
 	}
 	f := cmd.Flags()
 	f.BoolVar(&d.dryRun, "dry-run", false, "change nothing, but fail if the decommission would")
@@ -41,21 +43,21 @@ func (a *app) decommissionCommand() *cobra.Command {
 
 func (d *decommission) run(ctx context.Context, node string) error {
 	path := memberPath(node, "decommission")
-	modes := []bool{d.dryRun, d.cancel, d.forget, d.wait}
 	switch {
-	case len(slices.DeleteFunc(modes, func(set bool) bool { return !set })) > 1:
+	case countSet(d.dryRun, d.cancel, d.forget, d.wait) > 1:
 		return usagef("use only one of --dry-run, --cancel, --forget and --wait")
 	case d.cancel:
 		return d.send(ctx, http.MethodDelete, path, nil, nil)
 	case d.forget:
 		return d.send(ctx, http.MethodPost, memberPath(node, "forget"), nil, nil)
 	}
+
 	c, err := d.client()
 	if err != nil {
 		return err
 	}
 	if d.dryRun {
-		return d.try(ctx, c, node, path)
+		return d.check(ctx, c, node, path)
 	}
 	if err := c.Call(ctx, http.MethodPost, path, nil, nil, nil); err != nil {
 		return err
@@ -67,14 +69,25 @@ func (d *decommission) run(ctx context.Context, node string) error {
 	return nil
 }
 
-// try returns the reasons for which the server would refuse the decommission.
-func (d *decommission) try(ctx context.Context, c *client.Client, node, path string) error {
+// countSet returns how many of the flags are set.
+func countSet(flags ...bool) (n int) {
+	for _, set := range flags {
+		if set {
+			n++
+		}
+	}
+	return n
+}
+
+// check does a dry run. If the server would refuse the decommission, the error gives its reasons.
+func (d *decommission) check(ctx context.Context, c *client.Client, node, path string) error {
 	var verdict struct {
 		Would      bool            `json:"would_decommission"`
 		Reasons    cluster.Refusal `json:"reasons"`
 		Partitions int             `json:"owned_partitions"`
 	}
-	if err := c.Call(ctx, http.MethodPost, path, url.Values{"dry_run": {"true"}}, nil, &verdict); err != nil {
+	query := url.Values{"dry_run": {"true"}}
+	if err := c.Call(ctx, http.MethodPost, path, query, nil, &verdict); err != nil {
 		return err
 	}
 	if !verdict.Would {
@@ -86,7 +99,8 @@ func (d *decommission) try(ctx context.Context, c *client.Client, node, path str
 
 // follow prints each change of a draining node until the node has left.
 func (d *decommission) follow(ctx context.Context, c *client.Client, node string) error {
-	for shown := ""; ; time.Sleep(decommissionPoll) {
+	shown := "" // the last line printed
+	for {
 		var list health.Cluster
 		if err := c.Call(ctx, http.MethodGet, membersPath, nil, nil, &list); err != nil {
 			return fmt.Errorf("the decommission continues, but its progress is unknown: %w", err)
@@ -99,6 +113,7 @@ func (d *decommission) follow(ctx context.Context, c *client.Client, node string
 		if !m.Draining && shown != "" { // the first response may come from a lagging replica
 			return fmt.Errorf("the decommission of %s was cancelled", node)
 		}
+
 		line := fmt.Sprintf("%s: partitions left: %d, moving: %d", node, m.Partitions, m.Outbound)
 		for _, r := range m.Blocked {
 			line += "; " + r.Message
@@ -107,5 +122,6 @@ func (d *decommission) follow(ctx context.Context, c *client.Client, node string
 			shown = line
 			d.note("%s", line)
 		}
+		time.Sleep(decommissionPoll)
 	}
 }

@@ -61,7 +61,7 @@ you kill a node, the others keep running; restart it with the same command plus 
 	f.IntVar(&r.only, "node", 0, "run only this node (1-based)")
 	f.BoolVar(&a.supervised, "supervised", false, "stop when standard input is closed")
 	f.Lookup("supervised").Hidden = true
-	r.commonFlags(f)
+	r.addCommonFlags(f)
 	for _, flag := range serveFlags {
 		switch flag.name {
 		case "port", "data-dir", "log-level", "log-format", "pprof-addr":
@@ -72,14 +72,18 @@ you kill a node, the others keep running; restart it with the same command plus 
 	return cmd
 }
 
+// start runs a single server, one node of a development cluster, or the supervisor of all its
+// nodes.
 func (r *devRun) start(flags *pflag.FlagSet) error {
 	r.loopback = r.dev
-	switch singleNode := r.nodes == 1 && r.only == 0; {
+	singleNode := r.nodes == 1 && r.only == 0
+	switch {
 	case singleNode && r.dev:
 		return r.run(flags, developmentMode(flags))
 	case singleNode:
 		return r.run(flags, config.Sources{})
 	}
+
 	if err := r.readClusterFlags(flags); err != nil {
 		return err
 	}
@@ -106,9 +110,11 @@ func developmentMode(flags *pflag.FlagSet) config.Sources {
 
 func loopbackAddr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
+// readClusterFlags validates the flags of a development cluster, and sets r.port and r.dir.
 func (r *devRun) readClusterFlags(flags *pflag.FlagSet) (err error) {
-	highest := 65536 - 2*r.nodes
+	highest := 65536 - 2*r.nodes // each node takes two ports
 	r.port, err = strconv.Atoi(cmp.Or(flags.Lookup("port").Value.String(), fmt.Sprint(devPort)))
+	hasNodeFlags := r.print || r.check || flags.Changed("pprof-addr")
 	switch {
 	case !r.dev:
 		return usagef("--nodes and --node need --dev; a real cluster needs cluster.peers")
@@ -118,9 +124,10 @@ func (r *devRun) readClusterFlags(flags *pflag.FlagSet) (err error) {
 		return usagef("--node is %d, but must be 1 to %d", r.only, r.nodes)
 	case err != nil || r.port < 1 || r.port > highest:
 		return usagef("--port must be 1 to %d for %d nodes", highest, r.nodes)
-	case r.only == 0 && (r.print || r.check || flags.Changed("pprof-addr")):
+	case r.only == 0 && hasNodeFlags:
 		return usagef("--print-config, --check-config and --pprof-addr apply to one node: add --node")
 	}
+
 	given := flags.Lookup("data-dir").Value.String()
 	r.dir, err = expandHome(cmp.Or(given, os.Getenv("NARAD_DATA_DIR"), "~/.narad/cluster"))
 	return err
@@ -141,17 +148,18 @@ func (r *devRun) runNode(flags *pflag.FlagSet) error {
 	for node := 1; node <= r.nodes; node++ {
 		peers = append(peers, devName(node)+"@"+loopbackAddr(r.portOf(node)+1))
 	}
+
 	from := developmentMode(flags)
 	from.Mode["log.level"] = "warn" // the nodes share one terminal
 	from.Mode["NARAD_CLUSTER_SECRET"] = secret
-	for _, set := range [][2]string{
+	for _, set := range []struct{ key, value string }{
 		{"cluster.node_id", devName(r.only)},
 		{"http.addr", loopbackAddr(r.portOf(r.only))},
 		{"cluster.addr", loopbackAddr(r.portOf(r.only) + 1)},
 		{"cluster.peers", strings.Join(peers, ",")},
 		{"storage.data_dir", filepath.Join(r.dir, devName(r.only))},
 	} {
-		r.fixed = append(r.fixed, config.Flag{Key: set[0], Name: "--nodes", Value: set[1]})
+		r.fixed = append(r.fixed, config.Flag{Key: set.key, Name: "--nodes", Value: set.value})
 	}
 	return r.run(flags, from)
 }
@@ -166,9 +174,11 @@ func (r *devRun) secret() (string, error) {
 	defer dir.Close()
 	text, err := vfs.ReadFile(dir, devSecretFile, 1<<10)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = createDevSecret(r.dir); err == nil {
-			text, err = vfs.ReadFile(dir, devSecretFile, 1<<10)
+		if err := createDevSecret(r.dir); err != nil {
+			return "", err
 		}
+		// Read it back, because another node may have created it first.
+		text, err = vfs.ReadFile(dir, devSecretFile, 1<<10)
 	}
 	return strings.TrimSpace(string(text)), err
 }
@@ -185,6 +195,7 @@ func createDevSecret(dir string) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
+
 	path := filepath.Join(dir, devSecretFile)
 	if err := os.Link(f.Name(), path); err == nil || errors.Is(err, fs.ErrExist) {
 		return nil

@@ -22,14 +22,22 @@ var (
 func parseDuration(text string) (time.Duration, error) {
 	days, rest := "0", text
 	if m := leadingDays.FindStringSubmatch(text); m != nil {
-		days, rest = m[1], "0s"+m[2]
+		days, rest = m[1], "0s"+m[2] // valid even if nothing follows the days
 	}
-	hourPerDay, err1 := time.ParseDuration(days + "h")
-	d, err2 := time.ParseDuration(rest)
-	if err1 != nil || err2 != nil || hourPerDay > (math.MaxInt64-max(d, 0))/24 {
+
+	// Parse the days as if they were hours, which handles fractions, and multiply afterwards.
+	daysAsHours, err := time.ParseDuration(days + "h")
+	if err != nil {
 		return 0, errDuration
 	}
-	return 24*hourPerDay + d, nil
+	d, err := time.ParseDuration(rest)
+	if err != nil {
+		return 0, errDuration
+	}
+	if daysAsHours > (math.MaxInt64-max(d, 0))/24 {
+		return 0, errDuration // the sum would overflow
+	}
+	return 24*daysAsHours + d, nil
 }
 
 // durationText formats a duration exactly, as parseDuration reads it: "7d", "1h30m".
@@ -60,6 +68,7 @@ func durationVar(f *pflag.FlagSet, p *time.Duration, name string, value time.Dur
 	f.Var((*durationValue)(p), name, usage)
 }
 
+// durationValue implements [pflag.Value].
 type durationValue time.Duration
 
 func (v *durationValue) Type() string { return "duration" }

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// synonyms are the other names that every command with one of these names has.
+// synonyms gives a second name to every command called add, ls or rm.
 var synonyms = map[string]string{"add": "create", "ls": "list", "rm": "delete"}
 
 // finish gives cmd and its subcommands their synonyms, examples and completions.

@@ -29,42 +29,52 @@ func (a *app) inspectCommand() *cobra.Command {
 	var o inspect.Options
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "inspect FILE|DIR", Short: "Examine a data directory or file and locate corruption", Long: inspectLong,
-		Args: args(1, 1, "one file or directory"),
+		Use:   "inspect FILE|DIR",
+		Short: "Examine a data directory or file and locate corruption",
+		Long:  inspectLong,
+		Args:  args(1, 1, "one file or directory"),
 		RunE: func(cmd *cobra.Command, paths []string) error {
-			if o.Limit < 1 {
-				return usagef("--limit is %d, but must be at least 1", o.Limit)
-			}
-			path, err := filepath.Abs(paths[0])
-			if err != nil {
-				return usageError{err}
-			}
-			progress := newProgress(a.stderr)
-			progress.bytes = true
-			o.Progress = func(done, total int64, _ string) { progress.set(done, total) }
-			o.Metastore = raft.Read
-			report, err := inspect.Run(worldenv.OS(), path, o)
-			progress.clear()
-			if err != nil {
-				return cannotInspect(path, err)
-			}
-			if asJSON {
-				err = a.printJSON(report)
-			} else {
-				err = report.WriteText(a.stdout)
-			}
-			if err != nil {
-				return err
-			}
-			return inspectOutcome(report)
+			return a.inspect(paths[0], o, asJSON)
 		},
 	}
 	f := cmd.Flags()
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
-	f.BoolVar(&o.Verify, "verify", false, "read every byte and cross-check the files (stop the server first)")
+	f.BoolVar(&o.Verify, "verify", false,
+		"read every byte and cross-check the files (stop the server first)")
 	f.BoolVar(&o.Records, "records", false, "list the records in each file")
 	f.IntVar(&o.Limit, "limit", 20, "maximum number of records to list per file")
 	return cmd
+}
+
+// inspect examines a file or a directory and prints the report.
+func (a *app) inspect(path string, o inspect.Options, asJSON bool) error {
+	if o.Limit < 1 {
+		return usagef("--limit is %d, but must be at least 1", o.Limit)
+	}
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return usageError{err}
+	}
+
+	progress := newProgress(a.stderr)
+	progress.bytes = true
+	o.Progress = func(done, total int64, _ string) { progress.set(done, total) }
+	o.Metastore = raft.Read
+	report, err := inspect.Run(worldenv.OS(), path, o)
+	progress.clear()
+	if err != nil {
+		return cannotInspect(path, err)
+	}
+
+	if asJSON {
+		err = a.printJSON(report)
+	} else {
+		err = report.WriteText(a.stdout)
+	}
+	if err != nil {
+		return err
+	}
+	return inspectOutcome(report)
 }
 
 // inspectOutcome maps a report's outcome to an error and exit status.

@@ -24,7 +24,7 @@ func untilInterrupt(parent context.Context) (context.Context, context.CancelFunc
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(parent, signals...)
-	context.AfterFunc(ctx, stop)
+	context.AfterFunc(ctx, stop) // restores the default handling for the second signal
 	return ctx, stop
 }
 

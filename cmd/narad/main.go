@@ -17,23 +17,12 @@
 // graceful shutdown. The inspect and topic wait commands also use 2 for other outcomes; see their
 // help.
 //
-// The server itself is in internal/daemon. These files start it:
+// The server itself is in internal/daemon, and serve.go starts it. Most other commands are thin
+// wrappers around package client: connect.go chooses their server and credentials, and topic.go is
+// a typical example.
 //
-//	serve.go    the serve command: flags, configuration and logging
-//	dev.go      the server start command; supervisor.go runs its development cluster
-//	signals.go  the server's signal handling
-//
-// The client commands:
-//
-//	connect.go, contexts.go  server and credential selection
-//	topic.go, schema.go, children.go, report.go, backlog.go, pub.go, sub.go, replay.go, bench.go,
-//	redrive.go, purge.go, user.go, cluster*.go, moves.go, decommission.go, remote.go, inspect.go
-//	                         the commands
-//	help.go, complete.go     examples and synonyms; shell completion
-//	duration.go              durations with days
-//	interrupt.go             signal handling
-//	terminal.go              output, prompts and progress
-//	printable.go             escaping of untrusted text for terminals
+// Payloads, keys and the server's error texts are untrusted. Commands therefore print through the
+// methods in terminal.go, which keep control characters from reaching a terminal.
 package main
 
 import (
@@ -52,11 +41,13 @@ import (
 
 // Exit statuses.
 const (
-	exitOK      = 0
-	exitFailed  = 1
-	exitUsage   = 2
-	exitSecond  = 3
-	exitPipe    = 128 + int(syscall.SIGPIPE)
+	exitOK     = 0
+	exitFailed = 1
+	exitUsage  = 2
+	exitSecond = 3
+	exitPipe   = 128 + int(syscall.SIGPIPE)
+
+	// exitSection ends the help of the root command, and of those that run a server.
 	exitSection = `Exit status:
   0  success
   1  the operation failed, or the server could not start or stop cleanly
@@ -76,6 +67,7 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root := a.root()
 	root.SetArgs(args)
 	ran, err := root.ExecuteC()
+
 	var usage usageError
 	var exit exitError
 	switch {
@@ -116,13 +108,14 @@ type exitError struct {
 
 func (e exitError) Unwrap() error { return e.error }
 
+// usagef formats a usageError.
 func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
 // app holds the state that all commands share.
 type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
-	rawOut         io.Writer       // stdout without escaping of control characters
+	rawOut         io.Writer        // stdout without escaping of control characters
 	log            *eventlog.Output // a server's log, which also replaces stderr; nil for clients
 	global         globalFlags
 	supervised     bool // stop the server when stdin is closed
@@ -135,6 +128,7 @@ const firstSteps = `  narad server start --dev              # in a separate term
   narad sub orders                      # press Ctrl-C to stop
   narad server report                   # shows each topic's backlog`
 
+// root returns the tree of all commands.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "narad",
@@ -150,6 +144,7 @@ func (a *app) root() *cobra.Command {
 	root.SetVersionTemplate("narad {{.Version}}\n")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	a.global.add(root.PersistentFlags())
+
 	root.AddCommand(
 		a.serveCommand(), a.serverCommand(),
 		a.topicCommand(), a.pubCommand(), a.subCommand(), a.replayCommand(), a.redriveCommand(),
@@ -157,17 +152,23 @@ func (a *app) root() *cobra.Command {
 		a.userCommand(), a.contextCommand(), a.clusterCommand(), a.remoteCommand(),
 		a.inspectCommand(), a.repairLedgerCommand(), a.versionCommand(),
 	)
+
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout) // InitDefaultCompletionCmd copies it
 	root.SetErr(a.stderr)
+
+	// Cobra would add these two commands only when it runs. Add them now, so as to adjust them.
 	root.InitDefaultCompletionCmd()
 	root.InitDefaultHelpCmd()
 	if help, _, err := root.Find([]string{"help"}); err == nil {
-		help.Run, help.RunE = nil, showHelpOf
+		// Make an unknown command a usage error.
+		help.Run = nil
+		help.RunE = showHelpOf
 	}
 	if completion, _, err := root.Find([]string{"completion"}); err == nil {
 		// Make an unknown shell a usage error.
-		completion.Args, completion.RunE = noArgs, showHelp
+		completion.Args = noArgs
+		completion.RunE = showHelp
 	}
 	a.finish(root)
 	return root
@@ -219,7 +220,9 @@ func args(minArgs, maxArgs int, names string) cobra.PositionalArgs {
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print the version", Args: noArgs,
+		Use:   "version",
+		Short: "Print the version",
+		Args:  noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, err := fmt.Fprintln(a.stdout, "narad", version.String())
 			return err

@@ -32,11 +32,14 @@ type listedMove struct {
 func (a *app) movesCommand() *cobra.Command {
 	var detail, asJSON bool
 	cmd := &cobra.Command{
-		Use: "moves", Short: "List partition moves in progress", Args: noArgs,
+		Use:   "moves",
+		Short: "List partition moves in progress",
+		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list struct {
 				Moves []listedMove `json:"moves"`
 			}
+			// The table needs the detail too, for the progress of each move.
 			resp, err := a.getCluster(cmd.Context(), movesPath, detail || !asJSON, &list)
 			if err != nil {
 				return err
@@ -59,12 +62,15 @@ func (a *app) printMoves(moves []listedMove) error {
 	}
 	t := a.table("TOPIC", "PARTITION", "FROM", "TO", "PHASE", "COPIED", "RATE", "LEFT", "PROBLEM")
 	for _, m := range moves {
-		w, left := m.Worker, "-"
+		w := m.Worker
+		left := "-"
 		if w.Rate > 0 && w.Total > w.Copied {
-			left = (time.Duration(1+(w.Total-w.Copied)/w.Rate) * time.Second).String()
+			seconds := 1 + (w.Total-w.Copied)/w.Rate // never 0 while bytes remain
+			left = (time.Duration(seconds) * time.Second).String()
 		}
+		problem := cmp.Or(w.Blocked, m.Blocked, m.WorkerError, w.LastError, "-")
 		t.row(m.Topic, m.Partition, m.From, m.To, cmp.Or(w.Phase, "-"), sizeText(w.Copied),
-			sizeText(w.Rate)+"/s", left, cmp.Or(w.Blocked, m.Blocked, m.WorkerError, w.LastError, "-"))
+			sizeText(w.Rate)+"/s", left, problem)
 	}
 	return t.flush()
 }
@@ -72,8 +78,9 @@ func (a *app) printMoves(moves []listedMove) error {
 func (a *app) abortCommand() *cobra.Command {
 	var target string
 	cmd := &cobra.Command{
-		Use: "abort TOPIC PARTITION", Short: "Abort a move",
-		Args: args(2, 2, "a topic and a partition"),
+		Use:   "abort TOPIC PARTITION",
+		Short: "Abort a move",
+		Args:  args(2, 2, "a topic and a partition"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			query := url.Values{}
 			if target != "" {

@@ -19,7 +19,7 @@ func appendPrintable(to, text []byte) []byte {
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
 		switch {
-		case r == utf8.RuneError && size == 1:
+		case r == utf8.RuneError && size == 1: // invalid UTF-8
 			to = fmt.Appendf(to, `\x%02x`, text[0])
 		case r == '\n' || r == '\t' || !isUnsafeRune(r):
 			to = append(to, text[:size]...)
@@ -33,9 +33,11 @@ func appendPrintable(to, text []byte) []byte {
 	return to
 }
 
-// isUnsafeRune reports whether r is a control character or a bidirectional override.
+// isUnsafeRune reports whether r is a control character or can reorder the text around it.
 func isUnsafeRune(r rune) bool {
-	return unicode.IsControl(r) || r >= 0x202a && r <= 0x202e || r >= 0x2066 && r <= 0x2069
+	bidiOverride := r >= 0x202a && r <= 0x202e // LRE, RLE, PDF, LRO and RLO
+	bidiIsolate := r >= 0x2066 && r <= 0x2069  // LRI, RLI, FSI and PDI
+	return unicode.IsControl(r) || bidiOverride || bidiIsolate
 }
 
 // printableWriter writes text to a terminal with control characters escaped. A character may be

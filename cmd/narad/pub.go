@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -29,9 +28,8 @@ func (a *app) pubCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pub TOPIC [MESSAGE]",
 		Short: "Produce a message, once or repeatedly",
-		Long: "Produce a message. Its payload is the argument MESSAGE, the file given with -f, " +
-			"or standard\n" +
-			"input, unchanged.",
+		Long: `Produce a message. Its payload is the argument MESSAGE, the file given with -f, or standard
+input, unchanged.`,
 		Args: args(1, 2, "a topic and at most one message"),
 		RunE: func(cmd *cobra.Command, words []string) error {
 			switch {
@@ -48,6 +46,7 @@ func (a *app) pubCommand() *cobra.Command {
 			case id != "" && count > 1:
 				return usagef("messages with the same --id are delivered once: omit --id or --count")
 			}
+
 			named, err := parseHeaders(headers)
 			if err != nil {
 				return err
@@ -56,28 +55,40 @@ func (a *app) pubCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			m := client.Outgoing{
-				Topic: words[0], Key: []byte(key), Partition: given(cmd.Flags(), "partition", partition),
-				ID: id, Headers: named, Delay: delay,
+				Topic:     words[0],
+				Key:       []byte(key),
+				Partition: given(cmd.Flags(), "partition", partition),
+				ID:        id,
+				Headers:   named,
+				Delay:     delay,
 			}
 			if len(words) == 2 {
 				m.Payload = []byte(words[1])
-			} else if m.Payload, err = a.read(file); err != nil {
-				return err
+			} else {
+				m.Payload, err = a.readPayload(file)
+				if err != nil {
+					return err
+				}
 			}
+
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
 			return a.publish(ctx, c, m, count, rate)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVarP(&key, "key", "k", "", "message key; messages with the same key go to the same partition")
+	f.StringVarP(&key, "key", "k", "",
+		"message key; messages with the same key go to the same partition")
 	f.IntVar(&partition, "partition", 0, "partition (default: by key, or round-robin)")
 	f.StringVarP(&file, "file", "f", "", "read the payload from this file; - for standard input")
 	f.Int64Var(&count, "count", 1, "how many times to produce the message")
 	f.Float64Var(&rate, "rate", 0, "maximum messages per second; 0 for unlimited")
-	f.StringVar(&id, "id", "", "message ID; repeating the command with it adds no second message (tracked topics)")
-	f.StringArrayVar(&headers, "header", nil, "a header as `NAME=VALUE`; may be repeated (tracked topics)")
+	f.StringVar(&id, "id", "",
+		"message ID; repeating the command with it adds no second message (tracked topics)")
+	f.StringArrayVar(&headers, "header", nil,
+		"a header as `NAME=VALUE`; may be repeated (tracked topics)")
 	durationVar(f, &delay, "delay", 0, "postpone the first delivery by this long (tracked topics)")
 	return cmd
 }
@@ -110,8 +121,10 @@ func (a *app) publish(
 		_, err := fmt.Fprintf(a.stderr, "accepted (%s)\n", english.Plural(len(m.Payload), "byte", ""))
 		return err
 	}
+
 	accepted, err := a.publishMany(ctx, c, m, count, rate)
-	fmt.Fprintf(a.stderr, "accepted %d messages (%s each)\n", accepted, english.Plural(len(m.Payload), "byte", ""))
+	fmt.Fprintf(a.stderr, "accepted %d messages (%s each)\n",
+		accepted, english.Plural(len(m.Payload), "byte", ""))
 	if err == nil && ctx.Err() != nil {
 		return errInterrupted
 	}
@@ -123,11 +136,12 @@ func (a *app) publish(
 func (a *app) publishMany(
 	ctx context.Context, c *client.Client, m client.Outgoing, count int64, rate float64,
 ) (int64, error) {
-	var mu sync.Mutex // guards the fields below
+	var mu sync.Mutex // guards accepted, failed and progress
 	var accepted int64
 	var failed error
 	progress := newProgress(a.stderr)
 	defer progress.clear()
+
 	b := c.NewBatcher(client.BatcherOptions{})
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -143,12 +157,18 @@ func (a *app) publishMany(
 			stop()
 		}
 	}
+
 	pace := newPace(rate)
 	for range count {
-		if !pace.wait(ctx) || b.Send(ctx, m, done) != nil {
+		if !pace.wait(ctx) {
+			break
+		}
+		if err := b.Send(ctx, m, done); err != nil {
 			break
 		}
 	}
+
+	// Even after an interrupt, wait for the messages already sent, so that the count is true.
 	err := b.Close(context.WithoutCancel(ctx))
 	mu.Lock()
 	defer mu.Unlock()
@@ -187,17 +207,11 @@ func (p *pace) wait(ctx context.Context) bool {
 	return true
 }
 
-// read returns the contents of a file or standard input. It reads at most one byte past the payload
-// limit, which is enough for the server to reject it.
-func (a *app) read(file string) ([]byte, error) {
-	in := a.stdin
-	if file != "" && file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		in = f
+// readPayload returns the contents of a file or standard input. It reads at most one byte past the
+// payload limit, which is enough for the server to reject it.
+func (a *app) readPayload(file string) ([]byte, error) {
+	if file == "" || file == "-" {
+		return io.ReadAll(io.LimitReader(a.stdin, maxPayload+1))
 	}
-	return io.ReadAll(io.LimitReader(in, maxPayload+1))
+	return readFileUpTo(file, maxPayload+1)
 }

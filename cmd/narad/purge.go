@@ -14,7 +14,8 @@ func (a *app) topicPurgeCommand() *cobra.Command {
 	var force bool
 	var o client.PurgeOptions
 	cmd := &cobra.Command{
-		Use: "purge TOPIC", Short: "Discard all of a topic's messages, and keep the topic",
+		Use:   "purge TOPIC",
+		Short: "Discard all of a topic's messages, and keep the topic",
 		Long: `Discard all of a topic's messages, including leased and delayed ones. The topic keeps its settings,
 schema and links, and gets a new ID. Its children and its dead-letter topic keep their messages.
 The purge is refused if a child still lacks some of them, for example because it is paused.
@@ -31,18 +32,28 @@ You must own the topic or have the purge grant. With a node down, a purge can ta
 				return err
 			}
 			t, err := c.PurgeTopic(cmd.Context(), names[0], o)
-			switch e, _ := errors.AsType[*client.Error](err); {
-			case err == nil:
-				return a.print("purged topic %s\n", t.Name)
-			case e != nil && !e.NotDone():
-				return fmt.Errorf("%w; the topic may have been purged, in which case it has a new id", err)
-			case e != nil && bytes.Contains(e.Body, []byte(`"lag_messages"`)):
-				return fmt.Errorf("%w (--abandon)", err)
+			if err != nil {
+				return withPurgeAdvice(err)
 			}
-			return err
+			return a.print("purged topic %s\n", t.Name)
 		},
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
-	cmd.Flags().BoolVar(&o.Abandon, "abandon", false, "purge even if a child lacks some of the messages")
+	cmd.Flags().BoolVar(&o.Abandon, "abandon", false,
+		"purge even if a child lacks some of the messages")
 	return cmd
+}
+
+// withPurgeAdvice says what the user can do after a failed purge.
+func withPurgeAdvice(err error) error {
+	e, ok := errors.AsType[*client.Error](err)
+	switch {
+	case !ok:
+		return err
+	case !e.NotDone():
+		return fmt.Errorf("%w; the topic may have been purged, in which case it has a new id", err)
+	case bytes.Contains(e.Body, []byte(`"lag_messages"`)): // a child has not caught up
+		return fmt.Errorf("%w (--abandon)", err)
+	}
+	return err
 }

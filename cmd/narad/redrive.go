@@ -37,6 +37,7 @@ again. It is safe to interrupt and to repeat. It exits with status 1 if a messag
 			if cmd.Flags().Changed("to") && to == "" {
 				return usagef("--to must not be empty")
 			}
+
 			c, err := a.client()
 			if err != nil {
 				return err
@@ -47,21 +48,24 @@ again. It is safe to interrupt and to repeat. It exits with status 1 if a messag
 			if err != nil {
 				return err
 			}
+
 			sum, err := a.redrive(ctx, c, t, to, limit)
-			printed := a.print("moved %d, refused %d\n", sum.Moved, sum.Refused)
+			printErr := a.print("moved %d, refused %d\n", sum.Moved, sum.Refused)
 			if err == nil && sum.Refused > 0 {
 				err = errRedriveRefused
 			}
-			return errors.Join(err, printed)
+			return errors.Join(err, printErr)
 		},
 	}
-	cmd.Flags().StringVar(&to, "to", "", "the tracked topic that gets the messages (default: each one's source)")
+	cmd.Flags().StringVar(&to, "to", "",
+		"the tracked topic that gets the messages (default: each one's source)")
 	cmd.Flags().IntVar(&limit, "max", 0, "move at most this many messages (default: all)")
 	return cmd
 }
 
-// redrive moves up to limit of t's waiting messages. It takes the partitions one by one, because a
-// refused message goes to the back of its partition: counting there, it sees each message once.
+// redrive moves up to limit of t's waiting messages. A refused message goes to the back of its
+// partition. To see each message only once, redrive therefore takes the partitions one by one, and
+// stops in each after as many messages as were waiting there at the start.
 func (a *app) redrive(
 	ctx context.Context, c *client.Client, t client.Topic, to string, limit int,
 ) (sum client.RedriveResult, skipped error) {
@@ -70,14 +74,20 @@ func (a *app) redrive(
 	total := min(backlogOf(t).Waiting, int64(limit))
 	for _, p := range t.PartitionStats {
 		if p.Backlog == nil {
-			skipped = errors.Join(skipped, fmt.Errorf("partition %d is unavailable; repeat the command later", p.Index))
+			err := fmt.Errorf("partition %d is unavailable; repeat the command later", p.Index)
+			skipped = errors.Join(skipped, err)
 		}
-		for left := int(backlogIn(p).Waiting); left > 0 && sum.Moved < limit; {
+		left := int(backlogIn(p).Waiting)
+		for left > 0 && sum.Moved < limit {
 			if ctx.Err() != nil {
 				return sum, errInterrupted
 			}
 			// An interrupt lets the request finish, so that the counts are true.
-			o := client.RedriveOptions{To: to, Partition: &p.Index, Max: min(left, limit-sum.Moved, client.MaxRedrive)}
+			o := client.RedriveOptions{
+				To:        to,
+				Partition: &p.Index,
+				Max:       min(left, limit-sum.Moved, client.MaxRedrive),
+			}
 			r, err := c.Redrive(context.WithoutCancel(ctx), t.Name, o)
 			if err != nil {
 				return sum, err
@@ -85,7 +95,10 @@ func (a *app) redrive(
 			if r == (client.RedriveResult{}) {
 				break // another consumer has taken the rest
 			}
-			sum.Moved, sum.Refused, left = sum.Moved+r.Moved, sum.Refused+r.Refused, left-r.Moved-r.Refused
+
+			sum.Moved += r.Moved
+			sum.Refused += r.Refused
+			left -= r.Moved + r.Refused
 			progress.set(min(int64(sum.Moved+sum.Refused), total), total)
 		}
 	}

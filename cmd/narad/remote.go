@@ -38,14 +38,10 @@ func (r *remoteFlags) add(cmd *cobra.Command) {
 
 // body builds the request body from the flags that were set.
 func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
-	body, limits := map[string]any{}, map[string]any{}
+	body := map[string]any{}
 	f := cmd.Flags()
-	if f.Changed("url") {
-		body["url"] = r.url
-	}
-	if f.Changed("username") {
-		body["username"] = r.username
-	}
+	addGiven(body, f, []flagField{{"url", "url", r.url}, {"username", "username", r.username}})
+
 	switch {
 	case r.caFile != "" && r.noCA:
 		return nil, usagef("use --ca-file or --no-ca, not both")
@@ -58,24 +54,20 @@ func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
 	case r.noCA:
 		body["ca_pem"] = ""
 	}
-	for _, l := range []struct {
-		flag, name string
-		value      any
-	}{
+
+	limits := map[string]any{}
+	addGiven(limits, f, []flagField{
 		{"max-in-flight", "max_in_flight", r.maxInFlight},
 		{"request-timeout", "request_timeout_ms", r.requestTimeout.Milliseconds()},
 		{"idle-conn-timeout", "idle_conn_timeout_ms", r.idle.Milliseconds()},
 		{"conn-max-age", "conn_max_age_ms", r.maxAge.Milliseconds()},
 		{"check-interval", "check_interval_ms", r.check.Milliseconds()},
 		{"compression", "compression", r.compression},
-	} {
-		if f.Changed(l.flag) {
-			limits[l.name] = l.value
-		}
-	}
+	})
 	if len(limits) > 0 {
 		body["limits"] = limits
 	}
+
 	if r.passwordStdin {
 		password, err := a.readLine()
 		if err != nil {
@@ -89,25 +81,73 @@ func (r *remoteFlags) body(a *app, cmd *cobra.Command) (map[string]any, error) {
 func remotePath(name, verb string) string { return "/v1/remotes/" + url.PathEscape(name) + verb }
 
 func (a *app) remoteCommand() *cobra.Command {
-	var noNodes, force bool
-	var topic, source string
-	list := &cobra.Command{
-		Use: "ls", Short: "List remotes as JSON", Args: noArgs,
+	return group("remote", "Manage remote clusters that receive copies of messages",
+		a.remoteAddCommand(), a.remoteSetCommand(), a.remoteListCommand(), a.remoteRemoveCommand(),
+		a.remoteTestCommand(), a.remoteReencryptCommand())
+}
+
+func (a *app) remoteAddCommand() *cobra.Command {
+	route := func(name string, body map[string]any) (method, path string) {
+		body["name"] = name
+		return http.MethodPost, "/v1/remotes"
+	}
+	cmd := a.remoteChangeCommand("add NAME", "Add a remote", route)
+
+	f := cmd.Flags()
+	d := metastore.DefaultRemoteLimits
+	showDefault(f, "max-in-flight", d.MaxInFlight)
+	showDefault(f, "request-timeout", millisText(d.RequestTimeoutMs))
+	showDefault(f, "idle-conn-timeout", millisText(d.IdleConnTimeoutMs))
+	showDefault(f, "conn-max-age", millisText(d.ConnMaxAgeMs))
+	showDefault(f, "check-interval", millisText(d.CheckIntervalMs))
+	showDefault(f, "compression", d.Compression)
+	showDefault(f, "ca-file", "the system's")
+	return cmd
+}
+
+func (a *app) remoteSetCommand() *cobra.Command {
+	route := func(name string, _ map[string]any) (method, path string) {
+		return http.MethodPatch, remotePath(name, "")
+	}
+	return a.remoteChangeCommand("set NAME", "Change a remote's settings", route)
+}
+
+func (a *app) remoteListCommand() *cobra.Command {
+	var noNodes bool
+	cmd := &cobra.Command{
+		Use:   "ls",
+		Short: "List remotes as JSON",
+		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			query := url.Values{"nodes": {fmt.Sprint(!noNodes)}}
 			return a.send(cmd.Context(), http.MethodGet, "/v1/remotes", query, nil)
 		},
 	}
-	list.Flags().BoolVar(&noNodes, "no-nodes", false, "omit per-node status")
-	remove := &cobra.Command{
-		Use: "rm NAME", Short: "Remove a remote", Args: args(1, 1, "one name"),
+	cmd.Flags().BoolVar(&noNodes, "no-nodes", false, "omit per-node status")
+	return cmd
+}
+
+func (a *app) remoteRemoveCommand() *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "rm NAME",
+		Short: "Remove a remote",
+		Args:  args(1, 1, "one name"),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			return a.send(cmd.Context(), http.MethodDelete, remotePath(names[0], ""), forced(force), nil)
+			return a.send(cmd.Context(), http.MethodDelete, remotePath(names[0], ""), forced(force),
+				nil)
 		},
 	}
-	remove.Flags().BoolVar(&force, "force", false, "remove it even if it has attached children")
-	test := &cobra.Command{
-		Use: "test NAME", Short: "Test the connection to a remote", Args: args(1, 1, "one name"),
+	cmd.Flags().BoolVar(&force, "force", false, "remove it even if it has attached children")
+	return cmd
+}
+
+func (a *app) remoteTestCommand() *cobra.Command {
+	var topic, source string
+	cmd := &cobra.Command{
+		Use:   "test NAME",
+		Short: "Test the connection to a remote",
+		Args:  args(1, 1, "one name"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			body := map[string]any{}
 			if topic != "" {
@@ -119,34 +159,20 @@ func (a *app) remoteCommand() *cobra.Command {
 			return a.send(cmd.Context(), http.MethodPost, remotePath(names[0], "/test"), nil, body)
 		},
 	}
-	test.Flags().StringVar(&topic, "topic", "", "also check this topic on the remote")
-	test.Flags().StringVar(&source, "source", "", "local topic that would be copied")
-	add := func(name string, body map[string]any) (method, path string) {
-		body["name"] = name
-		return http.MethodPost, "/v1/remotes"
+	cmd.Flags().StringVar(&topic, "topic", "", "also check this topic on the remote")
+	cmd.Flags().StringVar(&source, "source", "", "local topic that would be copied")
+	return cmd
+}
+
+func (a *app) remoteReencryptCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "reencrypt",
+		Short: "Re-encrypt stored passwords with the current cluster secret",
+		Args:  noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.send(cmd.Context(), http.MethodPost, "/v1/cluster/reencrypt-remotes", nil, nil)
+		},
 	}
-	set := func(name string, _ map[string]any) (method, path string) {
-		return http.MethodPatch, remotePath(name, "")
-	}
-	create := a.remoteChangeCommand("add NAME", "Add a remote", add)
-	f, d := create.Flags(), metastore.DefaultRemoteLimits
-	showDefault(f, "max-in-flight", d.MaxInFlight)
-	showDefault(f, "request-timeout", millisText(d.RequestTimeoutMs))
-	showDefault(f, "idle-conn-timeout", millisText(d.IdleConnTimeoutMs))
-	showDefault(f, "conn-max-age", millisText(d.ConnMaxAgeMs))
-	showDefault(f, "check-interval", millisText(d.CheckIntervalMs))
-	showDefault(f, "compression", d.Compression)
-	showDefault(f, "ca-file", "the system's")
-	return group("remote", "Manage remote clusters that receive copies of messages",
-		create,
-		a.remoteChangeCommand("set NAME", "Change a remote's settings", set),
-		list, remove, test,
-		&cobra.Command{
-			Use: "reencrypt", Short: "Re-encrypt stored passwords with the current cluster secret", Args: noArgs,
-			RunE: func(cmd *cobra.Command, _ []string) error {
-				return a.send(cmd.Context(), http.MethodPost, "/v1/cluster/reencrypt-remotes", nil, nil)
-			},
-		})
 }
 
 // remoteChangeCommand returns a command that sends the remoteFlags to the given route.
@@ -155,7 +181,9 @@ func (a *app) remoteChangeCommand(
 ) *cobra.Command {
 	var r remoteFlags
 	cmd := &cobra.Command{
-		Use: use, Short: short, Args: args(1, 1, "one name"),
+		Use:   use,
+		Short: short,
+		Args:  args(1, 1, "one name"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			// If both passwords come from standard input, login reads the first line.
 			l, err := a.login()

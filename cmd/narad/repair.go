@@ -36,8 +36,9 @@ type ledgerRepair struct {
 func (a *app) repairLedgerCommand() *cobra.Command {
 	r := ledgerRepair{app: a}
 	cmd := onVolume(&cobra.Command{
-		Use: "repair-ledger TOPIC PARTITION", Short: "Replace the damaged ledger of a stopped node's partition",
-		Long: repairLedgerLong,
+		Use:   "repair-ledger TOPIC PARTITION",
+		Short: "Replace the damaged ledger of a stopped node's partition",
+		Long:  repairLedgerLong,
 	}, r.run)
 	cmd.Args = args(2, 2, "a topic and a partition")
 	cmd.PreRunE = func(_ *cobra.Command, words []string) error {
@@ -48,7 +49,8 @@ func (a *app) repairLedgerCommand() *cobra.Command {
 		if err := metastore.ValidateName(words[0]); err != nil {
 			return usageError{err}
 		}
-		r.topic, r.partition = words[0], int32(partition)
+		r.topic = words[0]
+		r.partition = int32(partition)
 		return nil
 	}
 	cmd.Flags().BoolVar(&r.dryRun, "dry-run", false, "only say what would be delivered again")
@@ -56,6 +58,7 @@ func (a *app) repairLedgerCommand() *cobra.Command {
 	return cmd
 }
 
+// run quarantines the ledger, after saying what that will deliver again.
 func (r *ledgerRepair) run(dataDir string) error {
 	root, err := vfs.OS{}.OpenRoot(dataDir, false)
 	if err != nil {
@@ -65,11 +68,15 @@ func (r *ledgerRepair) run(dataDir string) error {
 	path := fmt.Sprintf("topics/%s/p%05d", r.topic, r.partition)
 	dir, err := root.OpenDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s has no %s: check the names, and run this on the node that owns the partition", dataDir, path)
-	} else if err != nil {
+		return fmt.Errorf("%s has no %s: check the names, and run this on the node that owns the partition",
+			dataDir, path)
+	}
+	if err != nil {
 		return err
 	}
 	defer dir.Close()
+
+	// A running node holds this lock. onVolume turns the error into advice.
 	lock, err := root.Lock("lock")
 	if err != nil {
 		return err
@@ -79,24 +86,27 @@ func (r *ledgerRepair) run(dataDir string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := r.check(dir, base.Incarnation(id)); err != nil {
 		return err
 	}
 	if err := r.printEffect(filepath.Join(dataDir, path)); err != nil || r.dryRun {
 		return err
 	}
+
 	if err := ledger.Quarantine(dir); err != nil {
 		return err
 	}
-	return r.print("The ledger is quarantined as %s/ledger*%s. Start the node now.\n", path, ledger.QuarantineSuffix)
+	return r.print("The ledger is quarantined as %s/ledger*%s. Start the node now.\n", path,
+		ledger.QuarantineSuffix)
 }
 
-// check returns an error unless the ledger in dir is to be replaced.
+// check returns nil if the ledger in dir should be replaced: it is damaged, or --force is set.
 func (r *ledgerRepair) check(dir vfs.Dir, id base.Incarnation) error {
 	report, err := ledger.Verify(dir, topicdir.Identity(id, r.partition))
 	_, damaged := errors.AsType[*ledger.DamageError](err)
 	switch {
-	case damaged, err != nil && r.force:
+	case damaged || (err != nil && r.force):
 		return r.print("%v.\n", err)
 	case err != nil:
 		return fmt.Errorf("%w; use --force if the file will never be readable again", err)
@@ -104,7 +114,8 @@ func (r *ledgerRepair) check(dir vfs.Dir, id base.Incarnation) error {
 		return errors.New("the partition has no ledger: it has been repaired already, or the topic is not tracked")
 	case !r.force && report.Torn > 0:
 		return fmt.Errorf("the journal's last %d bytes are unusable, which the node drops and logs by itself; "+
-			"nothing was changed, because replacing the ledger with --force undoes more acks", report.Torn)
+			"nothing was changed, because replacing the ledger with --force undoes more acks",
+			report.Torn)
 	case !r.force:
 		return errors.New("the ledger is intact, so nothing was changed; --force replaces it anyway, which undoes acks")
 	}
@@ -121,6 +132,7 @@ func (r *ledgerRepair) printEffect(path string) error {
 	if err != nil {
 		return err
 	}
+
 	p := report.Root.Partition
 	from, ahead := p.Oldest, 0
 	if c := p.Consumer; c != nil { // nil if a file is unreadable

@@ -54,7 +54,8 @@ func (a *app) replayCommand() *cobra.Command {
 	var to int64
 	var raw bool
 	cmd := &cobra.Command{
-		Use: "replay TOPIC --partition N", Short: "Read a partition's messages without consuming them",
+		Use:   "replay TOPIC --partition N",
+		Short: "Read a partition's messages without consuming them",
 		Long: `Read a partition's messages from --from up to --to without consuming them. Messages removed by
 retention are skipped. Unreadable ones are reported and skipped, and the exit status is then 1.`,
 		Args: args(1, 1, "the name of one topic"),
@@ -72,7 +73,7 @@ retention are skipped. Unreadable ones are reported and skipped, and the exit st
 			}
 			ctx, stop := untilInterrupt(cmd.Context())
 			defer stop()
-			r := reading{app: a, client: c, topic: names[0], raw: raw}
+			r := replayer{app: a, client: c, topic: names[0], raw: raw}
 			return r.replay(ctx, partition, start, given(cmd.Flags(), "to", to))
 		},
 	}
@@ -84,8 +85,8 @@ retention are skipped. Unreadable ones are reported and skipped, and the exit st
 	return cmd
 }
 
-// reading reads records of a topic without consuming them.
-type reading struct {
+// replayer reads records of a topic without consuming them.
+type replayer struct {
 	app        *app
 	client     *client.Client
 	topic      string
@@ -96,19 +97,19 @@ type reading struct {
 }
 
 // partition returns the state of a partition, or an error if it is unavailable.
-func (r *reading) partition(ctx context.Context, index int) (client.PartitionStats, error) {
+func (r *replayer) partition(ctx context.Context, index int) (client.PartitionStats, error) {
 	t, err := r.client.Topic(ctx, r.topic)
 	if err != nil {
 		return client.PartitionStats{}, err
 	}
 	for _, p := range t.PartitionStats {
-		switch {
-		case p.Index != index:
-		case p.Status != "ok":
-			return p, fmt.Errorf("partition %d of %s is %s", index, r.topic, partitionState(t, p))
-		default:
-			return p, nil
+		if p.Index != index {
+			continue
 		}
+		if p.Status != "ok" {
+			return p, fmt.Errorf("partition %d of %s is %s", index, r.topic, partitionState(t, p))
+		}
+		return p, nil
 	}
 	return client.PartitionStats{}, noPartition(t, index)
 }
@@ -118,7 +119,8 @@ func noPartition(t client.Topic, index int) error {
 		t.Name, index, t.Partitions-1)
 }
 
-func (r *reading) replay(ctx context.Context, index int, start startPoint, to *int64) error {
+// replay prints a partition from start up to the offset to, or to its current end if to is nil.
+func (r *replayer) replay(ctx context.Context, index int, start startPoint, to *int64) error {
 	p, err := r.partition(ctx, index)
 	if err != nil {
 		return err
@@ -137,7 +139,9 @@ func (r *reading) replay(ctx context.Context, index int, start startPoint, to *i
 }
 
 // read prints the records in [offset, end) and returns the next offset to read.
-func (r *reading) read(ctx context.Context, p client.PartitionStats, offset, end int64) (int64, error) {
+func (r *replayer) read(
+	ctx context.Context, p client.PartitionStats, offset, end int64,
+) (int64, error) {
 	for offset < end && !r.limitReached() {
 		m, err := r.client.Replay(ctx, r.topic, p.Index, offset)
 		switch {
@@ -164,7 +168,7 @@ func (r *reading) read(ctx context.Context, p client.PartitionStats, offset, end
 
 // skipUnreadable returns where to continue after an unreadable offset: the oldest record if
 // retention removed it, otherwise the next offset.
-func (r *reading) skipUnreadable(ctx context.Context, index int, offset int64) (int64, error) {
+func (r *replayer) skipUnreadable(ctx context.Context, index int, offset int64) (int64, error) {
 	p, err := r.partition(ctx, index)
 	if err != nil {
 		return offset, err
@@ -177,43 +181,68 @@ func (r *reading) skipUnreadable(ctx context.Context, index int, offset int64) (
 	return offset + 1, nil
 }
 
-func (r *reading) limitReached() bool { return r.limit > 0 && r.printed >= r.limit }
+func (r *replayer) limitReached() bool { return r.limit > 0 && r.printed >= r.limit }
 
 // peek prints existing and newly arriving records without consuming them.
 func (s *subscription) peek(ctx context.Context, start startPoint) error {
-	r := reading{app: s.app, client: s.client, topic: s.topic, raw: s.raw, limit: s.count}
-	id, next := "", map[int]int64{}
-	round := func() error {
-		t, err := s.client.Topic(ctx, s.topic)
+	k := &peeker{
+		replayer: replayer{app: s.app, client: s.client, topic: s.topic, raw: s.raw, limit: s.count},
+		sub:      s,
+		start:    start,
+		next:     map[int]int64{},
+	}
+	for ctx.Err() == nil {
+		err := s.retry(ctx, func() error { return k.round(ctx) })
+		if err != nil || k.limitReached() {
+			return untilDone(ctx, err)
+		}
+		pause(ctx, peekEvery)
+	}
+	return nil
+}
+
+// peeker follows a topic's partitions for sub --peek.
+type peeker struct {
+	replayer
+	sub     *subscription
+	start   startPoint    // for a partition that is not in next yet
+	topicID string        // the incarnation that next refers to
+	next    map[int]int64 // by partition: the next offset to read
+}
+
+// round prints the records that have arrived since the last round.
+func (k *peeker) round(ctx context.Context) error {
+	t, err := k.client.Topic(ctx, k.topic)
+	if err != nil {
+		return err
+	}
+	k.sub.reached = true
+	only := k.sub.partition
+	if only != nil && *only >= t.Partitions {
+		return noPartition(t, *only)
+	}
+
+	// Offsets restart at 0 in a new incarnation.
+	if k.topicID != "" && k.topicID != t.ID {
+		k.app.note("topic %s was purged or recreated; continuing from its first message", k.topic)
+		k.start = startPoint{}
+		clear(k.next)
+	}
+	k.topicID = t.ID
+
+	for _, p := range t.PartitionStats {
+		wanted := only == nil || p.Index == *only
+		if !wanted || p.Status != "ok" {
+			continue
+		}
+		offset, known := k.next[p.Index]
+		if !known {
+			offset = k.start.in(p)
+		}
+		// Keep the position even after an error, so that a retry prints nothing twice.
+		k.next[p.Index], err = k.read(ctx, p, max(offset, p.Oldest), p.HighWatermark)
 		if err != nil {
 			return err
-		}
-		s.reached = true
-		if s.partition != nil && *s.partition >= t.Partitions {
-			return noPartition(t, *s.partition)
-		}
-		if id != "" && id != t.ID {
-			s.app.note("topic %s was purged or recreated; continuing from its first message", s.topic)
-			start, next = startPoint{}, map[int]int64{}
-		}
-		id = t.ID
-		for _, p := range t.PartitionStats {
-			if s.partition != nil && p.Index != *s.partition || p.Status != "ok" {
-				continue
-			}
-			offset, known := next[p.Index]
-			if !known {
-				offset = start.in(p)
-			}
-			if next[p.Index], err = r.read(ctx, p, max(offset, p.Oldest), p.HighWatermark); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	for ; ctx.Err() == nil; pause(ctx, peekEvery) {
-		if err := s.persist(ctx, round); err != nil || r.limitReached() {
-			return untilDone(ctx, err)
 		}
 	}
 	return nil
@@ -227,6 +256,7 @@ func untilDone(ctx context.Context, err error) error {
 	return err
 }
 
+// pause sleeps for d, or until ctx is done.
 func pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

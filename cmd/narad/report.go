@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -46,8 +45,10 @@ const reportLong = `Print a line for each topic:
 func (a *app) serverReportCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "report", Short: "Show each topic's backlog and size", Args: noArgs,
-		Long: reportLong,
+		Use:   "report",
+		Short: "Show each topic's backlog and size",
+		Args:  noArgs,
+		Long:  reportLong,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -73,10 +74,29 @@ func (a *app) report(ctx context.Context, c *client.Client) ([]topicReport, erro
 	if err != nil {
 		return nil, err
 	}
+	lines, errs := a.reportEach(ctx, c, topics)
+	out := []topicReport{}
+	for i, err := range errs {
+		switch {
+		case err == nil:
+			out = append(out, lines[i])
+		case errors.Is(err, client.ErrNotFound): // deleted since it was listed
+		default:
+			return nil, fmt.Errorf("topic %s: %w", topics[i].Name, err)
+		}
+	}
+	return out, nil
+}
+
+// reportEach describes the topics concurrently. It returns a line or an error for each.
+func (a *app) reportEach(
+	ctx context.Context, c *client.Client, topics []client.Topic,
+) ([]topicReport, []error) {
 	lines := make([]topicReport, len(topics))
 	errs := make([]error, len(topics))
 	progress := newProgress(a.stderr)
 	defer progress.clear()
+
 	var asked sync.WaitGroup
 	var mu sync.Mutex // guards done and progress
 	var done int64
@@ -85,10 +105,12 @@ func (a *app) report(ctx context.Context, c *client.Client) ([]topicReport, erro
 		slots <- struct{}{}
 		asked.Go(func() {
 			defer func() { <-slots }()
-			var full client.Topic
-			if full, errs[i] = c.Topic(ctx, t.Name); errs[i] == nil {
+			full, err := c.Topic(ctx, t.Name)
+			if err == nil {
 				lines[i] = reportOf(full)
 			}
+			errs[i] = err
+
 			mu.Lock()
 			defer mu.Unlock()
 			done++
@@ -96,20 +118,10 @@ func (a *app) report(ctx context.Context, c *client.Client) ([]topicReport, erro
 		})
 	}
 	asked.Wait()
-	out := []topicReport{}
-	for i, err := range errs {
-		var e *client.Error
-		switch {
-		case err == nil:
-			out = append(out, lines[i])
-		case errors.As(err, &e) && e.Status == http.StatusNotFound:
-		default:
-			return nil, fmt.Errorf("topic %s: %w", topics[i].Name, err)
-		}
-	}
-	return out, nil
+	return lines, errs
 }
 
+// reportOf sums up a topic. Unavailable partitions add nothing to its messages, size and owners.
 func reportOf(t client.Topic) topicReport {
 	r := topicReport{
 		Topic: t.Name, Partitions: t.Partitions, Role: t.Role, Owners: []string{},
@@ -132,7 +144,8 @@ func reportOf(t client.Topic) topicReport {
 
 func (a *app) printReport(lines []topicReport) error {
 	retries := slices.ContainsFunc(lines, func(l topicReport) bool { return l.Delayed+l.Dying > 0 })
-	t := a.backlogTable(retries, "TOPIC", "CONSUMERS", "PARTS", "MESSAGES", "SIZE", "OWNERS", "ROLE", "NOTE")
+	t := a.backlogTable(retries, "TOPIC", "CONSUMERS", "PARTS", "MESSAGES", "SIZE", "OWNERS",
+		"ROLE", "NOTE")
 	var total topicReport
 	for _, l := range lines {
 		name := l.Topic

@@ -29,15 +29,11 @@ func (a *app) document(from string) (json.RawMessage, error) {
 	case from == "-":
 		text, err = io.ReadAll(io.LimitReader(a.stdin, maxDocument+1))
 	case isFile:
-		var f *os.File
-		if f, err = os.Open(name); err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		text, err = io.ReadAll(io.LimitReader(f, maxDocument+1))
+		text, err = readFileUpTo(name, maxDocument+1)
 	default:
 		text = []byte(from)
 	}
+
 	switch {
 	case err != nil:
 		return nil, err
@@ -49,11 +45,22 @@ func (a *app) document(from string) (json.RawMessage, error) {
 	return text, nil
 }
 
+// readFileUpTo returns at most the first n bytes of a file, which may be an endless device.
+func readFileUpTo(name string, n int64) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, n))
+}
+
 func (a *app) topicSchemaCommand() *cobra.Command {
 	var current, asJSON bool
 	cmd := &cobra.Command{
-		Use: "schema TOPIC", Short: "Print all versions of a topic's schema, oldest first",
-		Args: args(1, 1, "the name of one topic"),
+		Use:   "schema TOPIC",
+		Short: "Print all versions of a topic's schema, oldest first",
+		Args:  args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
 			if err != nil {

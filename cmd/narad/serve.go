@@ -65,12 +65,13 @@ values and their sources.
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd.Flags(), config.Sources{}) },
 	}
-	r.allFlags(cmd.Flags())
+	r.addAllFlags(cmd.Flags())
 	return cmd
 }
 
-func (r *serveRun) allFlags(flags *pflag.FlagSet) {
-	r.commonFlags(flags)
+// addAllFlags adds the flags of "serve" and "cluster join".
+func (r *serveRun) addAllFlags(flags *pflag.FlagSet) {
+	r.addCommonFlags(flags)
 	for _, f := range serveFlags {
 		flags.String(f.name, "", f.usage)
 	}
@@ -96,9 +97,11 @@ func showServeDefaults(flags *pflag.FlagSet, dev map[string]string) {
 	}
 }
 
-func (r *serveRun) commonFlags(f *pflag.FlagSet) {
+// addCommonFlags adds the flags that "server start" has too.
+func (r *serveRun) addCommonFlags(f *pflag.FlagSet) {
 	f.StringVar(&r.file, "config", "", "JSON config file")
-	f.BoolVar(&r.print, "print-config", false, "print each effective config value and its source, then exit")
+	f.BoolVar(&r.print, "print-config", false,
+		"print each effective config value and its source, then exit")
 	f.BoolVar(&r.check, "check-config", false, "validate the configuration and exit")
 	durationVar(f, &r.interval, "consumer-offset-commit-interval", 0,
 		"how often consumer state is synced to disk, 10ms to 1m")
@@ -106,8 +109,36 @@ func (r *serveRun) commonFlags(f *pflag.FlagSet) {
 
 // run loads the configuration, then prints it, validates it or runs the server.
 func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
+	if err := r.addSources(flags, &from); err != nil {
+		return err
+	}
+	c, err := config.Load(from)
+	if err != nil {
+		return usageError{err}
+	}
+	if r.loopback && !config.Loopback(c.HTTP.Addr) {
+		return usagef("http.addr is %s (from %s), but a development server may only listen on "+
+			"a loopback address", c.HTTP.Addr, c.Origin("http.addr"))
+	}
+	shown := c.Storage.DataDir // messages name the directory as the user wrote it
+	if c.Storage.DataDir, err = expandHome(shown); err != nil {
+		return err
+	}
+
+	switch {
+	case r.print:
+		return r.app.printConfig(c)
+	case r.check:
+		return r.app.printWarnings(c)
+	}
+	return r.app.serve(c, shown)
+}
+
+// addSources adds the environment, the flags and the config file to from.
+func (r *serveRun) addSources(flags *pflag.FlagSet, from *config.Sources) (err error) {
 	from.Environ = os.Environ()
 	from.Hostname, _ = os.Hostname() // validated by config.Load
+
 	for _, f := range serveFlags {
 		if flag := flags.Lookup(f.name); flag != nil && flag.Changed {
 			set := config.Flag{Key: f.key, Name: "--" + f.name, Value: flag.Value.String()}
@@ -117,39 +148,18 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	if flags.Changed("consumer-offset-commit-interval") {
 		if r.interval%time.Millisecond != 0 {
 			return usagef("--consumer-offset-commit-interval is %s, but must be whole "+
-				"milliseconds, 10ms to 1m",
-				r.interval)
+				"milliseconds, 10ms to 1m", r.interval)
 		}
 		from.Flags = append(from.Flags, config.Flag{
-			Key: "storage.consumer_offset_commit_interval_ms", Name: "--consumer-offset-commit-interval",
+			Key:   "storage.consumer_offset_commit_interval_ms",
+			Name:  "--consumer-offset-commit-interval",
 			Value: fmt.Sprint(r.interval.Milliseconds()),
 		})
 	}
 	from.Flags = append(from.Flags, r.fixed...)
-	var err error
-	if from.FileName, from.File, err = readConfigFile(r.file); err != nil {
-		return err
-	}
-	c, err := config.Load(from)
-	if err != nil {
-		return usageError{err}
-	}
-	if r.loopback && !config.Loopback(c.HTTP.Addr) {
-		return usagef("http.addr is %s (from %s), but a development server may only listen on "+
-			"a loopback address",
-			c.HTTP.Addr, c.Origin("http.addr"))
-	}
-	shown := c.Storage.DataDir
-	if c.Storage.DataDir, err = expandHome(shown); err != nil {
-		return err
-	}
-	switch {
-	case r.print:
-		return r.app.printConfig(c)
-	case r.check:
-		return r.app.checkedConfig(c)
-	}
-	return r.app.serve(c, shown)
+
+	from.FileName, from.File, err = readConfigFile(r.file)
+	return err
 }
 
 // serve runs a server until it receives a signal. It replaces a.stderr with a lossy buffer, so that
@@ -165,6 +175,7 @@ func (a *app) serve(c *config.Loaded, shownDir string) error {
 	for _, w := range c.Warnings {
 		logger.Warn("configuration: " + w)
 	}
+
 	restrictUmask()
 	ctx, stop := a.untilSignal(logger)
 	defer stop()
@@ -191,16 +202,13 @@ func newLogger(to io.Writer, c config.Log) *slog.Logger {
 	return slog.New(slog.NewJSONHandler(to, options))
 }
 
+// readConfigFile returns the name and the content for config.Sources. The content is nil only if
+// name is empty.
 func readConfigFile(name string) (string, []byte, error) {
 	if name == "" {
 		return "", nil, nil
 	}
-	f, err := os.Open(name)
-	if err != nil {
-		return "", nil, usagef("cannot read the configuration file %s: %w", name, cause(err))
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxConfigFile+1))
+	text, err := readFileUpTo(name, maxConfigFile+1)
 	switch {
 	case err != nil:
 		return "", nil, usagef("cannot read the configuration file %s: %w", name, cause(err))
@@ -219,11 +227,11 @@ func (a *app) printConfig(c *config.Loaded) error {
 	for _, l := range c.Lines() {
 		fmt.Fprintf(w, "%s\t%s\t%s\n", l.Key, l.Value, l.Origin)
 	}
-	return errors.Join(w.Flush(), a.checkedConfig(c))
+	return errors.Join(w.Flush(), a.printWarnings(c))
 }
 
-// checkedConfig prints the warnings for a valid configuration.
-func (a *app) checkedConfig(c *config.Loaded) error {
+// printWarnings prints the warnings for a valid configuration.
+func (a *app) printWarnings(c *config.Loaded) error {
 	for _, w := range c.Warnings {
 		if _, err := fmt.Fprintf(a.stderr, "warning: %s\n", w); err != nil {
 			return err

@@ -27,21 +27,10 @@ func (a *app) untilSignal(logger *slog.Logger) (context.Context, context.CancelF
 	if !signal.Ignored(syscall.SIGHUP) { // ignored under nohup(1)
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
+
 	done := make(chan struct{})
-	go func() {
-		for hasTerminal := isAtTerminal(); ; {
-			select {
-			case <-hangups:
-				if hasTerminal {
-					signals <- syscall.SIGHUP
-					return
-				}
-				logger.Info("SIGHUP has no effect: the configuration is only read at startup")
-			case <-done:
-				return
-			}
-		}
-	}()
+	go forwardHangup(hangups, signals, done, logger)
+	// A supervisor stops its nodes by closing their standard input.
 	if a.supervised {
 		go func() {
 			_, _ = io.Copy(io.Discard, a.stdin)
@@ -49,11 +38,32 @@ func (a *app) untilSignal(logger *slog.Logger) (context.Context, context.CancelF
 		}()
 	}
 	go a.stopOnSignal(signals, done, cancel)
+
 	return ctx, func() {
 		signal.Stop(signals)
 		signal.Stop(hangups)
 		close(done)
 		cancel()
+	}
+}
+
+// forwardHangup treats SIGHUP as a signal to stop if the process has a terminal, which it then has
+// lost. Without one, the sender presumably expects a reload, and must not stop the server.
+func forwardHangup(
+	hangups <-chan os.Signal, signals chan<- os.Signal, done <-chan struct{}, logger *slog.Logger,
+) {
+	hasTerminal := isAtTerminal() // ask now: after a hangup the terminal is gone
+	for {
+		select {
+		case <-hangups:
+			if hasTerminal {
+				signals <- syscall.SIGHUP
+				return
+			}
+			logger.Info("SIGHUP has no effect: the configuration is only read at startup")
+		case <-done:
+			return
+		}
 	}
 }
 
@@ -65,15 +75,18 @@ func (a *app) stopOnSignal(signals <-chan os.Signal, done <-chan struct{}, stop 
 	case <-done:
 		return
 	}
-	for echo := time.After(signalDebounce); echo != nil; {
+
+	debounce := time.After(signalDebounce)
+	for debounce != nil {
 		select {
-		case <-signals:
-		case <-echo:
-			echo = nil
+		case <-signals: // a duplicate of the first
+		case <-debounce:
+			debounce = nil
 		case <-done:
 			return
 		}
 	}
+
 	select {
 	case <-signals:
 		fmt.Fprintln(a.stderr, "narad: received a second signal; exiting immediately")
@@ -110,12 +123,13 @@ func ignoreWriteErrors(f *os.File) io.Writer {
 	if term.IsTerminal(int(f.Fd())) {
 		return f // newProgress must recognise the terminal
 	}
-	return notes{f}
+	return bestEffortWriter{f}
 }
 
-type notes struct{ to io.Writer }
+// bestEffortWriter reports every write as successful.
+type bestEffortWriter struct{ to io.Writer }
 
-func (n notes) Write(p []byte) (int, error) {
-	_, _ = n.to.Write(p)
+func (w bestEffortWriter) Write(p []byte) (int, error) {
+	_, _ = w.to.Write(p)
 	return len(p), nil
 }

@@ -73,7 +73,9 @@ Once it has reached the server, the command waits out restarts and outages.`,
 			case peek && s.visibility != 0:
 				return usagef("--peek takes no leases: omit --visibility")
 			}
-			s.topic, s.partition = names[0], given(cmd.Flags(), "partition", partition)
+
+			s.topic = names[0]
+			s.partition = given(cmd.Flags(), "partition", partition)
 			start, err := startOf(from, s.partition != nil)
 			if err != nil {
 				return err
@@ -91,12 +93,15 @@ Once it has reached the server, the command waits out restarts and outages.`,
 	}
 	f := cmd.Flags()
 	f.IntVar(&partition, "partition", 0, "consume only this partition (default: all)")
-	f.BoolVar(&s.noAck, "no-ack", false, "do not ack; messages are redelivered when their leases expire")
-	durationVar(f, &s.visibility, "visibility", 0, "how long each lease lasts, in a tracked topic (default: the topic's timeout)")
+	f.BoolVar(&s.noAck, "no-ack", false,
+		"do not ack; messages are redelivered when their leases expire")
+	durationVar(f, &s.visibility, "visibility", 0,
+		"how long each lease lasts, in a tracked topic (default: the topic's timeout)")
 	f.BoolVar(&s.raw, "raw", false, rawUsage)
 	f.IntVar(&s.count, "count", 0, "exit after this many messages (default: unlimited)")
 	f.BoolVar(&peek, "peek", false, "read messages without consuming them")
-	f.StringVar(&from, "from", "oldest", "where --peek starts: oldest, newest, or an offset in --partition")
+	f.StringVar(&from, "from", "oldest",
+		"where --peek starts: oldest, newest, or an offset in --partition")
 	return cmd
 }
 
@@ -105,16 +110,11 @@ const rawUsage = "print only the raw payloads, each followed by a newline"
 
 // run consumes messages until s.count is reached or ctx is done.
 func (s *subscription) run(ctx context.Context) error {
-	for n := 0; s.count == 0 || n < s.count; {
+	handled := 0
+	for s.count == 0 || handled < s.count {
 		var m *client.Message
-		err := s.persist(ctx, func() (err error) {
-			o := client.ConsumeOptions{Partition: s.partition, Visibility: s.visibility, Grace: time.Second}
-			if s.reached && !s.down { // a long poll would delay the proof that the server is up
-				o.Wait = subWait
-			}
-			if m, err = s.client.Consume(ctx, s.topic, o); errors.Is(err, client.ErrEmpty) {
-				return nil
-			}
+		err := s.retry(ctx, func() (err error) {
+			m, err = s.consume(ctx)
 			return err
 		})
 		if err != nil {
@@ -126,19 +126,35 @@ func (s *subscription) run(ctx context.Context) error {
 		if err := s.handle(ctx, m); err != nil {
 			return err
 		}
-		n++
+		handled++
 	}
 	return nil
 }
 
-// persist repeats a request until it succeeds or is rejected, or ctx is done. It does not repeat
-// the first one, whose failure more likely means a wrong address.
-func (s *subscription) persist(ctx context.Context, request func() error) error {
+// consume leases one message. It returns nil if there is none.
+func (s *subscription) consume(ctx context.Context) (*client.Message, error) {
+	o := client.ConsumeOptions{Partition: s.partition, Visibility: s.visibility, Grace: time.Second}
+	if s.reached && !s.down { // a long poll would delay the proof that the server is up
+		o.Wait = subWait
+	}
+	m, err := s.client.Consume(ctx, s.topic, o)
+	if errors.Is(err, client.ErrEmpty) {
+		return nil, nil
+	}
+	return m, err
+}
+
+// retry repeats a request until it succeeds or is rejected, or ctx is done. It does not repeat the
+// command's first request, whose failure more likely means a wrong address.
+func (s *subscription) retry(ctx context.Context, request func() error) error {
 	for {
 		err := request()
-		if !s.reached && err != nil || isTemporary(err) && ctx.Err() != nil {
+		neverReached := err != nil && !s.reached
+		interrupted := isTemporary(err) && ctx.Err() != nil
+		if neverReached || interrupted {
 			return err
 		}
+
 		s.reached = true
 		if !isTemporary(err) {
 			if s.down {
@@ -147,6 +163,7 @@ func (s *subscription) persist(ctx context.Context, request func() error) error 
 			s.down = false
 			return err
 		}
+
 		if !s.down {
 			s.app.note("%v; retrying until interrupted", err)
 		}
@@ -155,6 +172,7 @@ func (s *subscription) persist(ctx context.Context, request func() error) error 
 	}
 }
 
+// isTemporary reports whether a request may succeed later, for example after a restart.
 func isTemporary(err error) bool {
 	return errors.Is(err, client.ErrNoResponse) || errors.Is(err, client.ErrUnavailable) ||
 		errors.Is(err, client.ErrServer) || errors.Is(err, client.ErrTooMany)
@@ -165,7 +183,8 @@ func isTemporary(err error) bool {
 func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 	if err := s.app.printMessage(m, s.raw); err != nil {
 		giveBack := s.client.Release
-		if m.DeliveryCount == 0 { // the same in a plain topic, and every server knows it
+		// In a plain topic a nack has the same effect, and even an old server supports it.
+		if m.DeliveryCount == 0 {
 			giveBack = s.client.Nack
 		}
 		if failed := giveBack(context.Background(), s.topic, m.Handle); failed != nil {
@@ -177,7 +196,7 @@ func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 	if s.noAck {
 		return nil
 	}
-	err := s.persist(ctx, func() error { return s.client.Ack(context.Background(), s.topic, m.Handle) })
+	err := s.retry(ctx, func() error { return s.client.Ack(context.Background(), s.topic, m.Handle) })
 	if errors.Is(err, client.ErrLeaseLost) {
 		s.app.note("the lease on [p%d @%d] ended before the ack; the message may be redelivered",
 			m.Partition, m.Offset)
@@ -186,23 +205,22 @@ func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 	return err
 }
 
+// printMessage prints a message in the format that the help of sub describes.
 func (a *app) printMessage(m *client.Message, raw bool) error {
 	if raw {
 		_, err := a.rawOut.Write(append(m.Payload, '\n'))
 		return err
 	}
 	at := m.Time.UTC().Format(time.RFC3339)
-	return a.print("[p%d @%d] %s%s%s %s\n", m.Partition, m.Offset, keyText(m.Key), attributeText(m), at, m.Payload)
+	return a.print("[p%d @%d] %s%s%s %s\n", m.Partition, m.Offset, keyText(m.Key), attributeText(m),
+		at, m.Payload)
 }
 
 // attributeText formats what a tracked topic adds to a message, with a space after each word.
 func attributeText(m *client.Message) string {
 	var b strings.Builder
 	add := func(name, value string) {
-		if quoted := strconv.Quote(value); value == "" || strings.Contains(value, " ") || quoted[1:len(quoted)-1] != value {
-			value = quoted
-		}
-		fmt.Fprintf(&b, "%s=%s ", name, value)
+		fmt.Fprintf(&b, "%s=%s ", name, quoteIfNeeded(value))
 	}
 	if m.ID != "" {
 		add("id", m.ID)
@@ -222,6 +240,17 @@ func attributeText(m *client.Message) string {
 	return b.String()
 }
 
+// quoteIfNeeded quotes a value unless it can be read back as one word.
+func quoteIfNeeded(value string) string {
+	quoted := strconv.Quote(value)
+	hasEscapes := quoted != `"`+value+`"`
+	if value == "" || hasEscapes || strings.Contains(value, " ") {
+		return quoted
+	}
+	return value
+}
+
+// keyText formats a key, followed by a space. It uses hexadecimal if the key is not printable text.
 func keyText(key []byte) string {
 	switch {
 	case len(key) == 0:

@@ -18,6 +18,7 @@ import (
 	"narad/internal/observe/eventlog"
 )
 
+// readyPoll is how often the supervisor checks whether the starting nodes are ready.
 const readyPoll = 50 * time.Millisecond
 
 // supervisor runs the processes of a development cluster. A node stops when its standard input is
@@ -25,8 +26,8 @@ const readyPoll = 50 * time.Millisecond
 type supervisor struct {
 	app     *app
 	nodes   []*devNode
-	running int
-	ended   chan *devNode
+	running int           // nodes that have not been received from ended
+	ended   chan *devNode // has room for all nodes
 }
 
 // devNode is the process of one node.
@@ -34,8 +35,8 @@ type devNode struct {
 	name, url string
 	args      []string // arguments that run this node on its own
 	pid       int
-	input     io.Closer
-	err       error // result of Wait, once the process has exited
+	input     io.Closer // closing it stops the node
+	err       error     // result of Wait, once the process has exited
 }
 
 // supervise runs all nodes until a signal.
@@ -47,16 +48,11 @@ func (r *devRun) supervise(flags *pflag.FlagSet) (err error) {
 	a.stderr = a.log
 	ctx, stop := a.untilSignal(slog.New(slog.DiscardHandler))
 	defer stop()
+
 	s := &supervisor{app: a, ended: make(chan *devNode, r.nodes)}
 	defer func() { err = errors.Join(err, s.stopAll()) }()
 	for i := 1; i <= r.nodes; i++ {
-		n := &devNode{name: devName(i), url: "http://" + loopbackAddr(r.portOf(i))}
-		n.args = []string{"server", "start", fmt.Sprintf("--node=%d", i)}
-		flags.Visit(func(f *pflag.Flag) {
-			if f.Name != "node" {
-				n.args = append(n.args, fmt.Sprintf("--%s=%s", f.Name, f.Value))
-			}
-		})
+		n := r.newNode(i, flags)
 		if err := s.start(n); err != nil {
 			return fmt.Errorf("cannot start %s: %w", n.name, err)
 		}
@@ -67,6 +63,19 @@ func (r *devRun) supervise(flags *pflag.FlagSet) (err error) {
 	return s.watch(ctx, r.dir)
 }
 
+// newNode describes node i, which gets the supervisor's own flags plus --node.
+func (r *devRun) newNode(i int, flags *pflag.FlagSet) *devNode {
+	n := &devNode{name: devName(i), url: "http://" + loopbackAddr(r.portOf(i))}
+	n.args = []string{"server", "start", fmt.Sprintf("--node=%d", i)}
+	flags.Visit(func(f *pflag.Flag) {
+		if f.Name != "node" {
+			n.args = append(n.args, fmt.Sprintf("--%s=%s", f.Name, f.Value))
+		}
+	})
+	return n
+}
+
+// start starts a node's process, and sends the node to s.ended once it has exited.
 func (s *supervisor) start(n *devNode) error {
 	program, err := os.Executable()
 	if err != nil {
@@ -83,9 +92,12 @@ func (s *supervisor) start(n *devNode) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	n.pid, s.nodes = cmd.Process.Pid, append(s.nodes, n)
+
+	n.pid = cmd.Process.Pid
+	s.nodes = append(s.nodes, n)
 	s.running++
 	go func() {
+		// Wait closes the pipe, so read it to its end first.
 		s.relay(n, bufio.NewReader(log))
 		n.err = cmd.Wait()
 		s.ended <- n
@@ -115,7 +127,8 @@ func (s *supervisor) printNodes() error {
 // watch reports when the cluster becomes ready and when a node exits. If a node fails before the
 // cluster is ready, watch returns an error, which stops them all.
 func (s *supervisor) watch(ctx context.Context, dir string) error {
-	for starting := time.Tick(readyPoll); s.running > 0; {
+	starting := time.Tick(readyPoll) // nil once the cluster is ready
+	for s.running > 0 {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -126,7 +139,9 @@ func (s *supervisor) watch(ctx context.Context, dir string) error {
 			}
 		case n := <-s.ended:
 			s.running--
-			if exit, ok := errors.AsType[*exec.ExitError](n.err); ok && exit.Exited() && starting != nil {
+			exit, ok := errors.AsType[*exec.ExitError](n.err)
+			failed := ok && exit.Exited() // rather than killed by a signal
+			if failed && starting != nil {
 				return fmt.Errorf("%s did not start: %w", n.name, n.err)
 			}
 			s.app.note("%s exited; to restart it: narad %s", n.name, strings.Join(n.args, " "))
@@ -138,6 +153,7 @@ func (s *supervisor) watch(ctx context.Context, dir string) error {
 	return errors.New("all nodes have exited")
 }
 
+// ready reports whether every node passes its readiness check.
 func (s *supervisor) ready() bool {
 	web := http.Client{Timeout: time.Second}
 	for _, n := range s.nodes {
@@ -145,7 +161,8 @@ func (s *supervisor) ready() bool {
 		if err != nil {
 			return false
 		}
-		if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
 			return false
 		}
 	}

@@ -40,6 +40,7 @@ func jsonFlag(cmd *cobra.Command, asJSON *bool) {
 // table prints aligned columns.
 type table struct{ w *tabwriter.Writer }
 
+// table starts a table on standard output. Nothing is printed until flush.
 func (a *app) table(heads ...string) table {
 	t := table{tabwriter.NewWriter(a.stdout, 0, 8, 2, ' ', 0)}
 	if len(heads) > 0 {
@@ -73,7 +74,8 @@ const maxLine = 4096
 // for a second password or a payload.
 func (a *app) readLine() (string, error) {
 	var line []byte
-	for b := make([]byte, 1); len(line) <= maxLine; {
+	b := make([]byte, 1)
+	for len(line) <= maxLine {
 		n, err := a.stdin.Read(b)
 		if n == 1 && b[0] == '\n' {
 			return strings.TrimSuffix(string(line), "\r"), nil
@@ -97,7 +99,8 @@ func (a *app) askPassword(prompt string) (string, error) {
 	}
 	fmt.Fprint(a.stderr, printable(prompt))
 	fd := int(a.stdin.(*os.File).Fd())
-	defer a.keepEcho(fd)()
+	done := a.keepEcho(fd)
+	defer done()
 	password, err := term.ReadPassword(fd)
 	fmt.Fprintln(a.stderr)
 	return string(password), err
@@ -135,7 +138,8 @@ func (a *app) confirmOr(force bool, question, declined string) error {
 		fmt.Fprintln(a.stderr)
 		return fmt.Errorf("%s: no confirmation received; use --force to skip the prompt", declined)
 	}
-	if resp = strings.ToLower(strings.TrimSpace(resp)); resp != "y" && resp != "yes" {
+	answer := strings.ToLower(strings.TrimSpace(resp))
+	if answer != "y" && answer != "yes" {
 		return errors.New(declined)
 	}
 	return nil
@@ -154,6 +158,7 @@ type progress struct {
 
 func newProgress(w io.Writer) *progress { return &progress{w: w, began: time.Now()} }
 
+// set updates the bar. The caller must serialize calls.
 func (p *progress) set(done, total int64) {
 	if p.bar == nil {
 		if time.Since(p.began) < progressAfter || !isTerminal(p.w) {
@@ -167,6 +172,7 @@ func (p *progress) set(done, total int64) {
 	p.bar.Set64(done)
 }
 
+// clear removes the bar, if it was drawn.
 func (p *progress) clear() {
 	if p.bar != nil {
 		p.bar.Finish()

@@ -37,7 +37,8 @@ type topicFlags struct {
 func (t *topicFlags) add(f *pflag.FlagSet) {
 	t.flags = f
 	f.IntVar(&t.partitions, "partitions", 0, "number of partitions")
-	durationVar(f, &t.retention, "retention", 0, "how long messages are kept, such as 12h or 7d; at least 1h; 0 means forever")
+	durationVar(f, &t.retention, "retention", 0,
+		"how long messages are kept, such as 12h or 7d; at least 1h; 0 means forever")
 	durationVar(f, &t.visibility, "visibility", 0, "how long a message is leased to a consumer")
 	f.IntVar(&t.maxInFlight, "max-in-flight", 0,
 		"maximum leased messages per partition; 0 for the server's default")
@@ -48,14 +49,7 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 	t.retry.add(f)
 }
 
-// given returns a pointer to the value of a flag, or nil if the user has not set the flag.
-func given[T any](f *pflag.FlagSet, name string, value T) *T {
-	if f.Changed(name) {
-		return &value
-	}
-	return nil
-}
-
+// retentionMs returns nil without --retention, because 0 means forever.
 func (t *topicFlags) retentionMs() (*int64, error) {
 	if t.retention%time.Millisecond != 0 {
 		return nil, usagef("--retention is %s, but must be whole milliseconds", t.retention)
@@ -64,7 +58,8 @@ func (t *topicFlags) retentionMs() (*int64, error) {
 }
 
 func (t *topicFlags) checkVisibility() error {
-	if t.flags.Changed("visibility") && (t.visibility < time.Millisecond || t.visibility%time.Millisecond != 0) {
+	valid := t.visibility >= time.Millisecond && t.visibility%time.Millisecond == 0
+	if t.flags.Changed("visibility") && !valid {
 		return usagef("--visibility is %s, but must be whole milliseconds, at least 1ms", t.visibility)
 	}
 	return nil
@@ -75,37 +70,27 @@ func (a *app) topicAddCommand() *cobra.Command {
 	var parent string
 	var delay time.Duration
 	cmd := &cobra.Command{
-		Use: "add TOPIC", Short: "Create a topic", Args: args(1, 1, "the name of one topic"),
+		Use:   "add TOPIC",
+		Short: "Create a topic",
+		Args:  args(1, 1, "the name of one topic"),
 		Long: `Create a topic. The defaults shown are those of a server whose configuration sets no others. A
 topic with --parent has as many partitions as its parent by default.`,
-		RunE: func(cmd *cobra.Command, names []string) (err error) {
-			if err := t.checkVisibility(); err != nil {
+		RunE: func(cmd *cobra.Command, names []string) error {
+			spec, err := a.topicSpec(names[0], &t)
+			if err != nil {
 				return err
 			}
-			spec := client.TopicSpec{
-				Name: names[0], Partitions: t.partitions, VisibilityMs: t.visibility.Milliseconds(),
-				MaxInFlight: t.maxInFlight, MaxAckedAhead: t.maxAckedAhead,
-				Parent: parent, FanoutDelayMs: delay.Milliseconds(),
-			}
-			if spec.Retry, err = t.retry.settings(t.flags); err != nil {
-				return err
-			}
-			if (spec.MaxDeliveries == 0) != (spec.DeadLetterTopic == "") {
-				return usagef("set both --max-deliveries (1 to 1000) and --dead-letter, or neither")
-			}
-			if spec.RetentionMs, err = t.retentionMs(); err != nil {
-				return err
-			}
-			if spec.Schema, err = a.document(t.schema); err != nil {
-				return err
-			}
+			spec.Parent = parent
+			spec.FanoutDelayMs = delay.Milliseconds()
+
 			c, err := a.client()
 			if err != nil {
 				return err
 			}
-			made, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, func() (client.Topic, error) {
+			create := func() (client.Topic, error) {
 				return c.CreateTopic(cmd.Context(), spec)
-			})
+			}
+			made, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, create)
 			if err != nil {
 				return err
 			}
@@ -124,11 +109,39 @@ topic with --parent has as many partitions as its parent by default.`,
 	return cmd
 }
 
+// topicSpec validates the flags of "topic add" and converts them.
+func (a *app) topicSpec(name string, t *topicFlags) (spec client.TopicSpec, err error) {
+	if err := t.checkVisibility(); err != nil {
+		return spec, err
+	}
+	spec = client.TopicSpec{
+		Name:          name,
+		Partitions:    t.partitions,
+		VisibilityMs:  t.visibility.Milliseconds(),
+		MaxInFlight:   t.maxInFlight,
+		MaxAckedAhead: t.maxAckedAhead,
+	}
+	if spec.Retry, err = t.retry.settings(t.flags); err != nil {
+		return spec, err
+	}
+	hasLimit := spec.MaxDeliveries != 0
+	hasTarget := spec.DeadLetterTopic != ""
+	if hasLimit != hasTarget {
+		return spec, usagef("set both --max-deliveries (1 to 1000) and --dead-letter, or neither")
+	}
+	if spec.RetentionMs, err = t.retentionMs(); err != nil {
+		return spec, err
+	}
+	spec.Schema, err = a.document(t.schema)
+	return spec, err
+}
+
 func (a *app) topicEditCommand() *cobra.Command {
 	var t topicFlags
 	var base int
 	cmd := &cobra.Command{
-		Use: "edit TOPIC", Short: "Change a topic's settings",
+		Use:   "edit TOPIC",
+		Short: "Change a topic's settings",
 		Long: `Change a topic's settings. The server applies retention, limits, partition count and schema in that
 order. If it rejects one change, the earlier ones remain in effect. With a retry flag, it applies
 everything but the schema in one step.
@@ -136,39 +149,19 @@ everything but the schema in one step.
 Settings without a flag are unchanged. The partition count can only grow. A new schema must accept
 everything that the old one accepts. The visibility timeout can be changed only on a tracked topic.`,
 		Args: args(1, 1, "the name of one topic"),
-		RunE: func(cmd *cobra.Command, names []string) (err error) {
-			if err := t.checkVisibility(); err != nil {
+		RunE: func(cmd *cobra.Command, names []string) error {
+			patch, err := a.topicPatch(&t, base)
+			if err != nil {
 				return err
-			}
-			patch := client.TopicPatch{
-				Partitions:        given(t.flags, "partitions", t.partitions),
-				MaxInFlight:       given(t.flags, "max-in-flight", t.maxInFlight),
-				MaxAckedAhead:     given(t.flags, "max-acked-ahead", t.maxAckedAhead),
-				SchemaBaseVersion: given(t.flags, "schema-base-version", base),
-				VisibilityMs:      given(t.flags, "visibility", t.visibility.Milliseconds()),
-			}
-			if err := t.retry.addTo(&patch, t.flags); err != nil {
-				return err
-			}
-			if patch.RetentionMs, err = t.retentionMs(); err != nil {
-				return err
-			}
-			if patch.Schema, err = a.document(t.schema); err != nil {
-				return err
-			}
-			if patch.SchemaBaseVersion != nil && patch.Schema == nil {
-				return usagef("--schema-base-version needs --schema")
-			}
-			if text, _ := json.Marshal(patch); string(text) == "{}" {
-				return usagef("nothing to change: set at least one flag")
 			}
 			c, err := a.client()
 			if err != nil {
 				return err
 			}
-			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, func() (client.Topic, error) {
+			edit := func() (client.Topic, error) {
 				return c.PatchTopic(cmd.Context(), names[0], patch)
-			})
+			}
+			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, edit)
 			if err != nil {
 				return err
 			}
@@ -180,14 +173,49 @@ everything that the old one accepts. The visibility timeout can be changed only 
 		},
 	}
 	t.add(cmd.Flags())
-	cmd.Flags().IntVar(&base, "schema-base-version", 0, "change the schema only if this is its latest version")
+	cmd.Flags().IntVar(&base, "schema-base-version", 0,
+		"change the schema only if this is its latest version")
 	return cmd
+}
+
+// topicPatch validates the flags of "topic edit" and converts those that the user has set.
+func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatch, err error) {
+	if err := t.checkVisibility(); err != nil {
+		return patch, err
+	}
+	patch = client.TopicPatch{
+		Partitions:        given(t.flags, "partitions", t.partitions),
+		MaxInFlight:       given(t.flags, "max-in-flight", t.maxInFlight),
+		MaxAckedAhead:     given(t.flags, "max-acked-ahead", t.maxAckedAhead),
+		SchemaBaseVersion: given(t.flags, "schema-base-version", baseVersion),
+		VisibilityMs:      given(t.flags, "visibility", t.visibility.Milliseconds()),
+	}
+	if err := t.retry.addTo(&patch, t.flags); err != nil {
+		return patch, err
+	}
+	if patch.RetentionMs, err = t.retentionMs(); err != nil {
+		return patch, err
+	}
+	if patch.Schema, err = a.document(t.schema); err != nil {
+		return patch, err
+	}
+
+	if patch.SchemaBaseVersion != nil && patch.Schema == nil {
+		return patch, usagef("--schema-base-version needs --schema")
+	}
+	// A patch omits its unset fields, so its encoding shows whether it has any.
+	if text, _ := json.Marshal(patch); string(text) == "{}" {
+		return patch, usagef("nothing to change: set at least one flag")
+	}
+	return patch, nil
 }
 
 func (a *app) topicRemoveCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "rm TOPIC", Short: "Delete a topic and its messages", Args: args(1, 1, "the name of one topic"),
+		Use:   "rm TOPIC",
+		Short: "Delete a topic and its messages",
+		Args:  args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -210,7 +238,9 @@ func (a *app) topicRemoveCommand() *cobra.Command {
 func (a *app) topicListCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List topics", Args: noArgs,
+		Use:   "ls",
+		Short: "List topics",
+		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -221,7 +251,7 @@ func (a *app) topicListCommand() *cobra.Command {
 				return err
 			}
 			if asJSON {
-				return a.printJSON(append([]client.Topic{}, topics...))
+				return a.printJSON(append([]client.Topic{}, topics...)) // [] rather than null
 			}
 			return a.printTopics(topics)
 		},
@@ -241,8 +271,9 @@ func (a *app) printTopics(topics []client.Topic) error {
 func (a *app) topicInfoCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "info TOPIC", Short: "Show a topic's settings and partitions",
-		Args: args(1, 1, "the name of one topic"),
+		Use:   "info TOPIC",
+		Short: "Show a topic's settings and partitions",
+		Args:  args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -262,8 +293,21 @@ func (a *app) topicInfoCommand() *cobra.Command {
 	return cmd
 }
 
+// printTopic prints the output of "topic info".
 func (a *app) printTopic(t client.Topic) error {
 	w := a.table()
+	addSettingRows(w, t)
+	addBacklogRows(w, t)
+	if err := w.flush(); err != nil {
+		return err
+	}
+	if err := a.print("\n"); err != nil {
+		return err
+	}
+	return a.printPartitions(t)
+}
+
+func addSettingRows(w table, t client.Topic) {
 	w.row("topic", t.Name)
 	w.row("id", t.ID)
 	w.row("created", time.Unix(t.CreatedAt, 0).UTC().Format(time.RFC3339))
@@ -274,7 +318,7 @@ func (a *app) printTopic(t client.Topic) error {
 	w.row("visibility", millisText(t.VisibilityMs))
 	w.row("max in flight", fmt.Sprintf("%d per partition", t.MaxInFlight))
 	if t.Tracked {
-		printRetry(w, t.Retry)
+		addRetryRows(w, t.Retry)
 	} else {
 		w.row("max acked ahead", fmt.Sprintf("%d per partition", t.MaxAckedAhead))
 	}
@@ -288,6 +332,9 @@ func (a *app) printTopic(t client.Topic) error {
 	if t.SchemaVersion > 0 {
 		w.row("schema", fmt.Sprintf("version %d", t.SchemaVersion))
 	}
+}
+
+func addBacklogRows(w table, t client.Topic) {
 	b := backlogOf(t)
 	w.row("waiting", english.Plural(int(b.Waiting), "message", ""))
 	w.row("leased", english.Plural(int(b.Leased), "message", ""))
@@ -298,18 +345,12 @@ func (a *app) printTopic(t client.Topic) error {
 	w.row("oldest", b.oldestText())
 	w.row("consumers", fmt.Sprintf("%d waiting", t.Consumers))
 	if n := reportOf(t).Unavailable; n > 0 {
-		w.row("unavailable", fmt.Sprintf("%d of %d partitions, which the counts leave out", n, t.Partitions))
+		w.row("unavailable",
+			fmt.Sprintf("%d of %d partitions, which the counts leave out", n, t.Partitions))
 	}
 	if note := noteOn(t); note != "" {
 		w.row("note", note)
 	}
-	if err := w.flush(); err != nil {
-		return err
-	}
-	if err := a.print("\n"); err != nil {
-		return err
-	}
-	return a.printPartitions(t)
 }
 
 func (a *app) printPartitions(t client.Topic) error {
@@ -319,17 +360,21 @@ func (a *app) printPartitions(t client.Topic) error {
 			w.row(p.Index, nil, "-", "-", p.Owner, partitionState(t, p))
 			continue
 		}
-		offsets := "-"
-		switch p.Next - p.Oldest {
-		case 0:
-		case 1:
-			offsets = fmt.Sprint(p.Oldest)
-		default:
-			offsets = fmt.Sprintf("%d-%d", p.Oldest, p.Next-1)
-		}
-		w.row(p.Index, new(backlogIn(p)), offsets, sizeText(p.Size), p.Owner, partitionState(t, p))
+		w.row(p.Index, new(backlogIn(p)), offsetsText(p), sizeText(p.Size), p.Owner,
+			partitionState(t, p))
 	}
 	return w.flush()
+}
+
+// offsetsText formats the range of offsets that a partition stores, including its last one.
+func offsetsText(p client.PartitionStats) string {
+	switch p.Next - p.Oldest {
+	case 0:
+		return "-"
+	case 1:
+		return fmt.Sprint(p.Oldest)
+	}
+	return fmt.Sprintf("%d-%d", p.Oldest, p.Next-1)
 }
 
 func retentionText(ms int64) string {

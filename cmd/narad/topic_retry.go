@@ -40,22 +40,29 @@ func (r *retryFlags) add(f *pflag.FlagSet) {
 // settings returns the retry settings that the user gave.
 func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 	s = client.Retry{
-		Tracked: r.tracked, MaxDeliveries: r.maxDeliveries, DeadLetterTopic: r.deadLetter, DedupRecords: r.dedupRecords,
+		Tracked:         r.tracked,
+		MaxDeliveries:   r.maxDeliveries,
+		DeadLetterTopic: r.deadLetter,
+		DedupRecords:    r.dedupRecords,
 	}
 	if f.Changed("tracked") && !r.tracked {
 		return s, usagef("--tracked cannot be turned off: leave it out")
 	}
+
 	if f.Changed("backoff") {
 		s.BackoffMs = []int64{} // in a patch, this removes the backoff
 	}
 	for text := range strings.FieldsFuncSeq(r.backoff, func(c rune) bool { return c == ',' }) {
 		d, err := parseDuration(strings.TrimSpace(text))
 		if err != nil || d < 0 || d%time.Millisecond != 0 {
-			return s, usagef("--backoff has %q, but must list whole milliseconds with units, such as 1s,10s,1m", text)
+			return s, usagef(
+				"--backoff has %q, but must list whole milliseconds with units, such as 1s,10s,1m", text)
 		}
 		s.BackoffMs = append(s.BackoffMs, d.Milliseconds())
 	}
-	if s.DedupWindowMs = r.dedupWindow.Milliseconds(); r.dedupWindow%time.Millisecond != 0 {
+
+	s.DedupWindowMs = r.dedupWindow.Milliseconds()
+	if r.dedupWindow%time.Millisecond != 0 {
 		return s, usagef("--dedup-window is %s, but must be whole milliseconds", r.dedupWindow)
 	}
 	return s, nil
@@ -64,7 +71,8 @@ func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 // addTo adds the retry settings that the user gave to a patch.
 func (r *retryFlags) addTo(p *client.TopicPatch, f *pflag.FlagSet) error {
 	s, err := r.settings(f)
-	p.Tracked, p.BackoffMs = s.Tracked, s.BackoffMs
+	p.Tracked = s.Tracked
+	p.BackoffMs = s.BackoffMs
 	p.MaxDeliveries = given(f, "max-deliveries", s.MaxDeliveries)
 	p.DeadLetterTopic = given(f, "dead-letter", s.DeadLetterTopic)
 	p.DedupWindowMs = given(f, "dedup-window", s.DedupWindowMs)
@@ -82,36 +90,54 @@ func (a *app) withDeadLetterTopic(
 	ctx context.Context, c *client.Client, target string, change func() (client.Topic, error),
 ) (client.Topic, error) {
 	t, err := change()
-	if e, ok := errors.AsType[*client.Error](err); !ok || !strings.Contains(e.Text, target+" does not exist") {
+	if !isMissingTopic(err, target) {
 		return t, err
 	}
-	_, createErr := c.CreateTopic(ctx, client.TopicSpec{Name: target, Retry: client.Retry{Tracked: true}})
-	if createErr != nil {
-		createErr = fmt.Errorf("create the dead-letter topic %s: %w", target, createErr)
-	}
+
+	spec := client.TopicSpec{Name: target, Retry: client.Retry{Tracked: true}}
+	_, createErr := c.CreateTopic(ctx, spec)
 	t, err = change() // even after an error, because someone else may have created target
-	if createErr != nil && err == nil {
-		return t, nil
-	} else if createErr != nil {
-		return t, createErr
+	if createErr != nil {
+		if err == nil {
+			return t, nil
+		}
+		return t, fmt.Errorf("create the dead-letter topic %s: %w", target, createErr)
 	}
-	if e, ok := errors.AsType[*client.Error](err); ok && e.NotDone() && !usesTarget(ctx, c, target) {
-		if c.DeleteTopic(ctx, target) == nil {
+
+	e, ok := errors.AsType[*client.Error](err)
+	rejected := ok && e.NotDone()
+	if rejected && !usesTarget(ctx, c, target) {
+		if deleteErr := c.DeleteTopic(ctx, target); deleteErr == nil {
 			return t, err
 		}
 	}
-	return t, cmp.Or(a.print("created dead-letter topic %s\n", target), err)
+
+	// target stays, so say so even if the change has failed.
+	if printErr := a.print("created dead-letter topic %s\n", target); printErr != nil {
+		return t, printErr
+	}
+	return t, err
+}
+
+// isMissingTopic reports whether the server rejected a change because a topic that it names does
+// not exist.
+func isMissingTopic(err error, topic string) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && strings.Contains(e.Text, topic+" does not exist")
 }
 
 // usesTarget reports whether a topic may be sending its dead letters to target. A rejected edit can
 // leave it so if it loses a race for the schema, which is changed last.
 func usesTarget(ctx context.Context, c *client.Client, target string) bool {
 	topics, err := c.Topics(ctx)
-	return err != nil || slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeadLetterTopic == target })
+	if err != nil {
+		return true
+	}
+	return slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeadLetterTopic == target })
 }
 
-// printRetry adds a tracked topic's settings to the output of `topic info`.
-func printRetry(w table, r client.Retry) {
+// addRetryRows adds a tracked topic's settings to the output of `topic info`.
+func addRetryRows(w table, r client.Retry) {
 	var pauses []string
 	for _, ms := range r.BackoffMs {
 		pauses = append(pauses, millisText(ms))
@@ -122,5 +148,6 @@ func printRetry(w table, r client.Retry) {
 		w.row("max deliveries", r.MaxDeliveries)
 		w.row("dead-letter topic", cmp.Or(r.DeadLetterTopic, "(hidden)"))
 	}
-	w.row("dedup window", fmt.Sprintf("%s, %d messages per partition", millisText(r.DedupWindowMs), r.DedupRecords))
+	w.row("dedup window",
+		fmt.Sprintf("%s, %d messages per partition", millisText(r.DedupWindowMs), r.DedupRecords))
 }

@@ -33,11 +33,10 @@ func parseGrants(texts []string) ([]client.Grant, error) {
 		case action == "admin":
 		case !slices.Contains([]string{"produce", "consume", "create", "purge"}, action):
 			return nil, usagef("--grant is %q, but must be produce:TOPICS, consume:TOPICS, "+
-				"create:TOPICS, purge:TOPICS or admin",
-				text)
+				"create:TOPICS, purge:TOPICS or admin", text)
 		case patterns == "":
-			return nil, usagef("--grant is %q, but %s needs topics, for example %[2]s:orders or %[2]s:*",
-				text, action)
+			return nil, usagef(
+				"--grant is %q, but %s needs topics, for example %[2]s:orders or %[2]s:*", text, action)
 		default:
 			g.Patterns = strings.Split(patterns, ",")
 		}
@@ -46,6 +45,7 @@ func parseGrants(texts []string) ([]client.Grant, error) {
 	return grants, nil
 }
 
+// grantsText formats a user's grants as parseGrants reads them.
 func grantsText(u client.User) string {
 	if u.Root {
 		return "root"
@@ -73,6 +73,7 @@ func (a *app) newPassword(cmd *cobra.Command, flag string, fromStdin bool) (stri
 	case fromStdin:
 		return a.readLine()
 	}
+
 	first, err := a.askPassword("New password: ")
 	if err != nil {
 		return "", err
@@ -91,7 +92,9 @@ func (a *app) userAddCommand() *cobra.Command {
 	var grants []string
 	var fromStdin bool
 	cmd := &cobra.Command{
-		Use: "add USER", Short: "Create a user", Args: args(1, 1, "the name of one user"),
+		Use:   "add USER",
+		Short: "Create a user",
+		Args:  args(1, 1, "the name of one user"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			parsed, err := parseGrants(grants)
 			if err != nil {
@@ -125,8 +128,9 @@ func (a *app) userAddCommand() *cobra.Command {
 func (a *app) userGrantCommand() *cobra.Command {
 	var grants []string
 	cmd := &cobra.Command{
-		Use: "grant USER", Short: "Replace a user's grants; without --grant, revoke them all",
-		Args: args(1, 1, "the name of one user, and the grants as --grant"),
+		Use:   "grant USER",
+		Short: "Replace a user's grants; without --grant, revoke them all",
+		Args:  args(1, 1, "the name of one user, and the grants as --grant"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			parsed, err := parseGrants(grants)
 			if err != nil {
@@ -150,7 +154,9 @@ func (a *app) userGrantCommand() *cobra.Command {
 func (a *app) userListCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List users", Args: noArgs,
+		Use:   "ls",
+		Short: "List users",
+		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -161,7 +167,7 @@ func (a *app) userListCommand() *cobra.Command {
 				return err
 			}
 			if asJSON {
-				return a.printJSON(append([]client.User{}, users...))
+				return a.printJSON(append([]client.User{}, users...)) // [] rather than null
 			}
 			t := a.table("USER", "CREATED", "GRANTS")
 			for _, u := range users {
@@ -177,8 +183,9 @@ func (a *app) userListCommand() *cobra.Command {
 func (a *app) userRemoveCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "rm USER", Short: "Delete a user, leaving their topics without an owner",
-		Args: args(1, 1, "the name of one user"),
+		Use:   "rm USER",
+		Short: "Delete a user, leaving their topics without an owner",
+		Args:  args(1, 1, "the name of one user"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			c, err := a.client()
 			if err != nil {
@@ -201,8 +208,9 @@ func (a *app) userRemoveCommand() *cobra.Command {
 func (a *app) userPasswordCommand() *cobra.Command {
 	var fromStdin bool
 	cmd := &cobra.Command{
-		Use: "passwd [USER]", Short: "Change a password, by default your own",
-		Args: args(0, 1, "at most one user"),
+		Use:   "passwd [USER]",
+		Short: "Change a password, by default your own",
+		Args:  args(0, 1, "at most one user"),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			l, err := a.login()
 			if err != nil {
@@ -212,6 +220,7 @@ func (a *app) userPasswordCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			name := l.User
 			if len(names) == 1 {
 				name = names[0]
@@ -219,11 +228,12 @@ func (a *app) userPasswordCommand() *cobra.Command {
 			if name == "" {
 				return usagef("user passwd needs a user name")
 			}
+
 			password, err := a.newPassword(cmd, "new-password", fromStdin)
 			if err != nil {
 				return err
 			}
-			current := ""
+			current := "" // needed only for one's own password
 			if name == l.User {
 				current = l.Password
 			}
