@@ -109,6 +109,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	shift := p.shift
 	p.queue.mu.Unlock()
 	wallMs := p.topic.engine.env.Wall().UnixMilli()
+	began := p.topic.engine.env.Now()
 	arrivals := make([]ledger.Arrival, 0, r.Limit)
 	bytes := 0
 	for len(arrivals) < r.Limit && bytes < maxRefillBytes {
@@ -134,6 +135,11 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 		bytes += rec.Size()
 	}
 
+	// The ledger subtracts the ages from its current time, so a slow read would add to every delay.
+	readMs := p.topic.engine.env.Now().Sub(began).Milliseconds()
+	for i := range arrivals {
+		arrivals[i].AgeMs += readMs
+	}
 	t.onLedger(func(l *ledger.Ledger) { l.Intake(r, arrivals) })
 	if below, ok := errors.AsType[*segment.FloorError](err); ok {
 		p.jump(below.Oldest)

@@ -166,6 +166,23 @@ func TestSlowAppendIsRememberedAcrossRestarts(t *testing.T) {
 	})
 }
 
+// RTY-05: a disk that is slow to read a delayed message does not postpone it.
+func TestSlowReadLengthensNoDelay(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		// Messages that fill several frames, and no cache, make the ledger read from the disk.
+		require.NoError(t, l.boot(Options{CacheBytes: 1}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		slow := sim.Range{Min: 2 * time.Second, Max: 2 * time.Second}
+		l.m.SetLatency(sim.Latency{Read: slow, Waits: 1_000_000})
+		large := Message{Payload: make([]byte, 512<<10), Delay: 2 * time.Minute}
+		l.send(large, large, large)
+		accepted := l.w.Now()
+		l.sleep(100 * time.Second)
+		l.m.SetLatency(sim.Latency{})
+		l.consumeAfter(accepted, 2*time.Minute)
+	})
+}
+
 // RTY-05: the sending time of a message that is produced again may be from another node's clock.
 func TestDelayIgnoresTheSendingTime(t *testing.T) {
 	inWorld(t, func(l *lab) {
