@@ -179,6 +179,15 @@ func (n *Node) seeTable(v engine.Event) {
 	}
 }
 
+// leasableBelow returns the bound on the offset of a lease. A ledger chooses among the records that
+// it has read itself, which may be newer than the high watermark that the consume saw.
+func (p *partition) leasableBelow(v event.Leased) int64 {
+	if p.model.Tracked() {
+		return max(v.HW, p.model.HW)
+	}
+	return v.HW
+}
+
 func (n *Node) leased(p *partition, v event.Leased) {
 	n.Leases++
 	p.passed = 0
@@ -188,7 +197,7 @@ func (n *Node) leased(p *partition, v event.Leased) {
 	var why model.Ending
 	var err error
 	if v.Incarnation == p.topic.ID {
-		why, err = p.model.Reserve(v.Lease.Offset, lease, int64(v.At), p.lowest(v), v.HW, inFlight, ahead)
+		why, err = p.model.Reserve(v.Lease.Offset, lease, int64(v.At), p.lowest(v), p.leasableBelow(v), inFlight, ahead)
 	} else {
 		n.foreign(p, v)
 		why, err = p.model.ReserveUnseen(v.Lease.Offset, lease, int64(v.At), inFlight, ahead)

@@ -89,8 +89,13 @@ type terms struct {
 	interrupted bool          // its partition was sealed, so that it could not be acked
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
-	extension   time.Duration // the length that an extension has set, if any
-	action      engine.Action
+	// offered is the topic's visibility timeout at the delivery, unless the consumer chose a length.
+	// If it has changed since the reservation, a renewal may use either value.
+	offered time.Duration
+	// ownerClosing: when the consumer got the message, its owner had stopped accepting requests.
+	ownerClosing bool
+	extension    time.Duration // the length that an extension has set, if any
+	action       engine.Action
 }
 
 // Sends records the attributes of a message that is about to be produced.
@@ -119,6 +124,7 @@ func (n *Node) Sent(ds []*engine.Delivery) {
 	for _, d := range ds {
 		if t := n.Messages.terms[d.Handle.Nonce]; t != nil {
 			t.received, t.via = env.Instant(n.now()), n
+			t.ownerClosing = n.cluster == nil && n.closing
 		}
 	}
 }

@@ -65,7 +65,7 @@ func (n *Node) seeTracked(v engine.Event) {
 	case event.Leased:
 		n.leasedTracked(n.parts[v.Key], v, now)
 	case event.Delivered:
-		n.deliveredTracked(n.Messages.terms[v.Nonce])
+		n.deliveredTracked(n.parts[v.Key], n.Messages.terms[v.Nonce])
 	case event.LeaseConfirmed:
 		n.Messages.terms[v.Nonce].confirmed = true
 	case event.Acked:
@@ -200,6 +200,9 @@ func (p *partition) isDamaged(offset int64) bool {
 // for. [Node.Received] checks the latter's length.
 func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	t, length := n.Messages.terms[v.Lease.Nonce], v.Lease.Expiry.Sub(v.At)
+	if length == t.offered && (v.Restarted || t.action.For == 0) {
+		t.standard, t.length = length, length
+	}
 	want := cmp.Or(t.action.For, t.length)
 	switch {
 	case v.Restarted: // its response was slow, and no consumer has asked for this
@@ -229,8 +232,11 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 
 // deliveredTracked notes that a consume has returned. Its caller is the consumer only if that has
 // embedded the engine.
-func (n *Node) deliveredTracked(t *terms) {
+func (n *Node) deliveredTracked(p *partition, t *terms) {
 	t.delivered = true
+	if t.length == t.standard {
+		t.offered = p.model.Visibility
+	}
 	if n.cluster == nil && !n.Messages.passingOn[n.World.Current().ID()] {
 		t.received, t.via = env.Instant(n.now()), n
 	}
@@ -306,6 +312,8 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 	switch {
 	case expiry.Sub(t.received) < confirmTime:
 		cause = "received at the end of its lease"
+	case t.ownerClosing:
+		cause = "its owner was stopping"
 	case n.cluster == nil:
 	case t.via != n:
 		cause = n.cluster.CauseOrLag(t.received, n, t.via)
