@@ -154,7 +154,7 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 	}
 	defer os.RemoveAll(dir)
 	files, acks := tap.New(vfs.OS{}), newExposure()
-	e, err := engine.Open(dir, engine.Options{Env: env.OS().WithFS(files), CommitInterval: interval, Listener: acks.see})
+	e, err := engine.OpenInternals(dir, engine.Options{Env: env.OS().WithFS(files), CommitInterval: interval, Listener: acks.see})
 	if err != nil {
 		return t, err
 	}

@@ -22,6 +22,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/openfiles"
+	"narad/internal/private"
 	"narad/sim/disk"
 )
 
@@ -109,13 +110,13 @@ func (s subject) cost(b *testing.B, d time.Duration) float64 {
 
 // memoryEngine returns an engine on a simulated disk without latency, so that only the engine's own
 // work is measured. Its file budget covers all partitions.
-func memoryEngine(b *testing.B) *engine.Engine {
+func memoryEngine(b *testing.B) *engine.Internals {
 	world := env.OS().WithFS(disk.FS(disk.New(disk.Ordered)))
 	return openEngine(b, "data", engine.Options{Env: world, MaxConsumerFiles: 20_000})
 }
 
 // through produces a message to a partition, then consumes and acks one.
-func through(e *engine.Engine, topic string, partition int32) error {
+func through(e *engine.Internals, topic string, partition int32) error {
 	m := engine.Message{Topic: topic, Partition: engine.Pin(partition), Payload: payload}
 	if err := e.Produce(m); err != nil {
 		return err
@@ -124,8 +125,8 @@ func through(e *engine.Engine, topic string, partition int32) error {
 }
 
 // takeOne consumes and acks a message.
-func takeOne(e *engine.Engine, topic string, partition int32) error {
-	d, err := e.Consume(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 20 * time.Second})
+func takeOne(e *engine.Internals, topic string, partition int32) error {
+	d, err := e.Consume(&private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 20 * time.Second})
 	if err != nil {
 		return err
 	}
@@ -160,10 +161,10 @@ func manyParked(b *testing.B, n int, topic string) subject {
 
 // park starts n consumers that long-poll and ack until the benchmark ends. The returned channel
 // receives the result of each ack.
-func park(b *testing.B, e *engine.Engine, topic string, n int) <-chan error {
+func park(b *testing.B, e *engine.Internals, topic string, n int) <-chan error {
 	acked := make(chan error, 1)
 	for range n {
-		r, done := &engine.ConsumeRequest{Topic: topic, Wait: engine.MaxWait}, make(chan struct{})
+		r, done := &private.ConsumeRequest{Topic: topic, Wait: engine.MaxWait}, make(chan struct{})
 		b.Cleanup(func() { r.Cancel(); <-done })
 		go func() {
 			defer close(done)
@@ -201,7 +202,7 @@ func openPartitions(
 	}
 }
 
-func roundRobin(b *testing.B, e *engine.Engine, n, used int) subject {
+func roundRobin(b *testing.B, e *engine.Internals, n, used int) subject {
 	create := func(topic string, partitions int) { createTopic(b, e, topic, partitions) }
 	send := func(topic string, p int) error { return through(e, topic, int32(p)) }
 	return subject{openPartitions(b, n, used, create, send), load.OwnCPU}
@@ -271,7 +272,7 @@ func eachBacklog(b *testing.B, run func(b *testing.B, dir string)) {
 	for _, n := range []int{scaled(1000), scaled(1_000_000)} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			dir := b.TempDir()
-			e, err := engine.Open(dir, engine.Options{})
+			e, err := engine.OpenInternals(dir, engine.Options{})
 			require.NoError(b, err)
 			createTopic(b, e, "t", 12)
 			for batch := range slices.Chunk(messages(n), 1000) {
@@ -299,9 +300,9 @@ func BenchmarkStartup(b *testing.B) {
 	eachBacklog(b, func(b *testing.B, dir string) {
 		start := func() float64 {
 			begin := time.Now()
-			e, err := engine.Open(dir, engine.Options{})
+			e, err := engine.OpenInternals(dir, engine.Options{})
 			require.NoError(b, err)
-			_, err = e.Consume(&engine.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
+			_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 			took := time.Since(begin)
 			require.NoError(b, errors.Join(err, e.Close()))
 			return report.Milliseconds(took)
@@ -328,7 +329,7 @@ func BenchmarkAckedAhead(b *testing.B) {
 				_, err := e.CreateTopic(engine.TopicSpec{Name: topic, MaxInFlight: 8192, MaxAckedAhead: 8192})
 				require.NoError(b, err)
 				require.NoError(b, e.Produce(engine.Message{Topic: topic, Partition: engine.Pin(0), Payload: payload}))
-				_, err = e.Consume(&engine.ConsumeRequest{Topic: topic, Wait: 20 * time.Second})
+				_, err = e.Consume(&private.ConsumeRequest{Topic: topic, Wait: 20 * time.Second})
 				require.NoError(b, err)
 				send := func(count int) (micros float64) {
 					begin := time.Now()

@@ -188,7 +188,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	}
 	var slow delays
 	promised := func() time.Duration { return d + tickOf(d) + 2*slow.longest() + time.Millisecond }
-	e, err := engine.Open(data, engine.Options{
+	e, err := engine.OpenInternals(data, engine.Options{
 		Env: world, CommitInterval: d,
 		Listener: func(v engine.Event) { slow.add(persistTime(v)) },
 	})

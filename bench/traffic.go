@@ -9,6 +9,7 @@ import (
 
 	"narad/bench/load"
 	"narad/engine"
+	"narad/internal/private"
 )
 
 const trafficTopic = "acks"
@@ -25,7 +26,7 @@ type messageID struct {
 // Traffic runs an engine under load in dir until the process is killed. For each ack it writes a
 // line with the partition, the offset and the time in Unix nanoseconds.
 func Traffic(dir string, interval time.Duration, w io.Writer) error {
-	e, err := engine.Open(dir, engine.Options{CommitInterval: interval})
+	e, err := engine.OpenInternals(dir, engine.Options{CommitInterval: interval})
 	if err != nil {
 		return err
 	}
@@ -43,15 +44,15 @@ func Traffic(dir string, interval time.Duration, w io.Writer) error {
 
 // delivered reopens dir after a crash and returns every message that the engine delivers.
 func delivered(dir string, o engine.Options) (map[messageID]bool, error) {
-	e, err := engine.Open(dir, o)
+	e, err := engine.OpenInternals(dir, o)
 	if err != nil {
 		return nil, err
 	}
 	all := map[messageID]bool{}
 	for {
 		// Wait briefly for messages that were accepted but not dispatched before the crash.
-		r := &engine.ConsumeRequest{Topic: trafficTopic, Wait: 200 * time.Millisecond}
-		ds, err := e.ConsumeBatch(r, 1000)
+		r := &private.ConsumeRequest{Topic: trafficTopic, Wait: 200 * time.Millisecond}
+		ds, err := e.ConsumeBatch(r, 1000, nil)
 		if errors.Is(err, engine.ErrEmpty) {
 			return all, e.Close()
 		}

@@ -17,6 +17,7 @@ import (
 	"narad/cluster/consume"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/tcp"
 	"narad/internal/transport/wire"
@@ -81,7 +82,7 @@ func nodeOnLoopback(b *testing.B, name, peer string) (n *Node, addr string) {
 
 // leaseForAcks gives the node an engine with at least b.N leases.
 func leaseForAcks(b *testing.B, n *Node) (acks []wire.Ack) {
-	e, err := engine.Open(b.TempDir(), engine.Options{})
+	e, err := engine.OpenInternals(b.TempDir(), engine.Options{})
 	require.NoError(b, err)
 	b.Cleanup(func() { e.Close() })
 	n.Engine = e
@@ -92,9 +93,9 @@ func leaseForAcks(b *testing.B, n *Node) (acks []wire.Ack) {
 		require.NoError(b, e.ProduceBatch("a", batch))
 	}
 	for len(acks) < b.N {
-		d, err := e.Consume(&engine.ConsumeRequest{Topic: "a", Wait: 10 * time.Second})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "a", Wait: 10 * time.Second})
 		require.NoError(b, err)
-		acks = append(acks, consume.NewAck("a", d.Handle, engine.Action{}))
+		acks = append(acks, consume.NewAck("a", d.Handle, private.Action{}))
 	}
 	return acks
 }

@@ -12,6 +12,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim"
@@ -55,15 +56,15 @@ func (s *ackScenario) leases(partition int32, count int) (handles []inflight.Han
 }
 
 // start starts an operation in the background, ordered after those already started.
-func (s *ackScenario) start(client cluster.Client, h inflight.Handle, op engine.AckOp) (result func() error) {
+func (s *ackScenario) start(client cluster.Client, h inflight.Handle, op private.AckOp) (result func() error) {
 	var err error
-	wait := s.front.Go(func(n *node.Node) { err = n.ApplyFor(client, "a", h, engine.Action{Op: op}) })
+	wait := s.front.Go(func(n *node.Node) { err = n.ApplyFor(client, "a", h, private.Action{Op: op}) })
 	s.Sleep(10 * time.Microsecond)
 	return func() error { wait(); return err }
 }
 
 func (s *ackScenario) ack(h inflight.Handle) (result func() error) {
-	return s.start(nil, h, engine.OpAck)
+	return s.start(nil, h, private.OpAck)
 }
 
 func (s *ackScenario) ackAll(handles []inflight.Handle) time.Duration {
@@ -79,7 +80,7 @@ func (s *ackScenario) ackAll(handles []inflight.Handle) time.Duration {
 }
 
 func (s *ackScenario) batch(handles ...inflight.Handle) (results []error) {
-	s.front.Do(func(n *node.Node) { results = n.AckBatch("a", handles, engine.OpAck) })
+	s.front.Do(func(n *node.Node) { results = n.AckBatch("a", handles, private.OpAck) })
 	return results
 }
 
@@ -108,8 +109,8 @@ func TestAckBatchKeepsOrderAndResults(t *testing.T) {
 	withAcks(t, 1, func(s *ackScenario) {
 		h := s.leases(1, 3)
 		s.ack(h[0])
-		extend, ack, again := s.start(nil, h[1], engine.OpExtend), s.ack(h[1]), s.ack(h[1])
-		nack := s.start(nil, h[2], engine.OpNack)
+		extend, ack, again := s.start(nil, h[1], private.OpExtend), s.ack(h[1]), s.ack(h[1])
+		nack := s.start(nil, h[2], private.OpNack)
 		require.NoError(t, errors.Join(extend(), ack(), nack()))
 		require.ErrorIs(t, again(), engine.ErrLeaseGone)
 		require.Equal(t, s.ack(h[1])(), again())
@@ -128,7 +129,7 @@ func TestAckBudget(t *testing.T) {
 		first, sent := s.ack(h[0]), s.ack(h[1])
 		s.Sleep(time.Second)
 		late := s.ack(h[2])
-		took := s.Took(func() { require.ErrorIs(t, sent(), engine.ErrOwnerSilent) })
+		took := s.Took(func() { require.ErrorIs(t, sent(), private.ErrOwnerSilent) })
 		require.InDelta(t, 1, took.Seconds(), 0.01)
 		require.NoError(t, errors.Join(first(), late()))
 		require.ErrorIs(t, s.ack(h[1])(), engine.ErrLeaseGone, "it was applied")
@@ -147,7 +148,7 @@ func TestAckFromDisconnectedClient(t *testing.T) {
 	withAcks(t, 1, func(s *ackScenario) {
 		h, client := s.leases(1, 2), &leavingClient{}
 		s.ack(h[0])
-		queued := s.start(client, h[1], engine.OpAck)
+		queued := s.start(client, h[1], private.OpAck)
 		s.front.Do(func(*node.Node) { client.leave() })
 		require.ErrorIs(t, queued(), engine.ErrUnavailable)
 		s.Sleep(time.Second)
@@ -190,15 +191,15 @@ func TestAckToUnavailableOwner(t *testing.T) {
 		s.World.Net().Isolate(s.Owner("a", 1).ID)
 		hanging := s.ack(away[0])
 		require.Less(t, s.ackAll(healthy[:1]), ackTrip*11/10)
-		require.ErrorIs(t, hanging(), engine.ErrOwnerSilent)
+		require.ErrorIs(t, hanging(), private.ErrOwnerSilent)
 		results := s.batch(away[0], healthy[1], away[1])
-		require.ErrorIs(t, results[0], engine.ErrOwnerSilent)
+		require.ErrorIs(t, results[0], private.ErrOwnerSilent)
 		require.NoError(t, results[1])
 
 		awaitDead(s.Cluster, s.Owner("a", 1))
 		s.Sleep(time.Second)
 		clear(s.calls)
-		require.Equal(t, []error{engine.ErrOwnerDead, nil}, s.batch(away[0], healthy[2]))
+		require.Equal(t, []error{private.ErrOwnerDead, nil}, s.batch(away[0], healthy[2]))
 		require.ErrorIs(t, s.ack(away[1])(), engine.ErrUnavailable)
 		require.Equal(t, 1, s.calls[wire.OpAck])
 	})

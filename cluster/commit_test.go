@@ -10,6 +10,8 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -20,7 +22,7 @@ import (
 // commitScenario has a topic t. Partition 0 is on owner, and sender is a follower.
 type commitScenario struct {
 	*simcluster.Cluster
-	topic         engine.Topic
+	topic         metastore.Topic
 	owner, sender *simcluster.Member
 }
 
@@ -55,7 +57,7 @@ func (s commitScenario) awaitStored(partition int32, n int) time.Duration {
 func (s commitScenario) awaitNoBacklog() {
 	s.T.Helper()
 	s.Await("an empty ingress log", time.Minute, func() (empty bool) {
-		s.sender.Do(func(n *node.Node) { empty = n.Backlog() == 0 })
+		s.sender.Do(func(n *node.Node) { empty = n.Engine.Backlog() == 0 })
 		return empty
 	})
 }
@@ -181,7 +183,7 @@ func TestOwnerReportsWaitingConsumers(t *testing.T) {
 		}
 		for range messages {
 			s.Others(s.owner, s.sender)[0].Go(func(n *node.Node) {
-				n.Consume(&engine.ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
+				n.Consume(&private.ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
 			})
 		}
 		s.Sleep(time.Second)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"narad/cluster/consume"
 	"narad/engine"
+	"narad/internal/private"
 )
 
 func newConsumers(n *Node) *consume.Service {
@@ -14,11 +15,11 @@ func newConsumers(n *Node) *consume.Service {
 
 // Consume is [engine.Engine.Consume] across all nodes. A request pinned to a remote partition may
 // fail with ErrOwnerSilent, ErrOwnerDead or ErrUnavailable.
-func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
+func (n *Node) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
 	if n.SingleNode() && !n.Stalled() {
 		return n.Engine.Consume(r)
 	}
-	ds, err := n.ConsumeBatch(r, 1)
+	ds, err := n.ConsumeBatch(r, 1, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -27,16 +28,16 @@ func (n *Node) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
 
 // ConsumeBatch is like [Node.Consume] for up to count messages. A batch never combines messages
 // from several remote nodes.
-func (n *Node) ConsumeBatch(r *engine.ConsumeRequest, count int) (ds []*engine.Delivery, err error) {
+func (n *Node) ConsumeBatch(r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) (ds []*engine.Delivery, err error) {
 	if n.Stalled() { // the scan could hang, and the client should use another node
 		return nil, engine.ErrDiskStalled
 	}
 	if n.SingleNode() {
-		return n.Engine.ConsumeBatch(r, count)
+		return n.Engine.ConsumeBatch(r, count, fit)
 	}
 	deadline := n.env.Now().Add(min(max(r.Wait, 0), engine.MaxWait))
 	err = n.withCatchUp(func() (err error) {
-		ds, err = n.consumers.Consume(r, count, deadline)
+		ds, err = n.consumers.Consume(r, count, fit, deadline)
 		return err
 	})
 	if !r.Tentative {

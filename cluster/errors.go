@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"narad/engine"
+	"narad/internal/private"
 	"narad/internal/transport/wire"
 )
 
@@ -18,7 +19,7 @@ var statuses = []struct {
 	{engine.ErrInvalid, wire.Invalid},
 	{engine.ErrNotTracked, wire.NotTracked},
 	{engine.ErrNoDeadLetterTopic, wire.NoTarget},
-	{engine.ErrElsewhere, wire.Elsewhere},
+	{private.ErrElsewhere, wire.Elsewhere},
 	{engine.ErrUnavailable, wire.Unavailable},
 	{engine.ErrClosed, wire.Unavailable},
 }
@@ -49,7 +50,7 @@ func fromOwner(err error) error {
 	case wire.OK:
 		return nil
 	case 0:
-		return fmt.Errorf("%w: %w", engine.ErrOwnerSilent, err)
+		return fmt.Errorf("%w: %w", private.ErrOwnerSilent, err)
 	}
 	for _, s := range statuses {
 		if s.status == status {

@@ -55,7 +55,7 @@ func (n *Node) confirm() error {
 	if err := n.store.Confirm(); err != nil {
 		return fmt.Errorf("%w: %w", engine.ErrUnavailable, err)
 	}
-	if !n.AwaitApplied(n.store.Version(), n.env.Now().Add(followWait)) {
+	if !n.Engine.AwaitApplied(n.store.Version(), n.env.Now().Add(followWait)) {
 		return errLagging
 	}
 	return nil
@@ -92,7 +92,7 @@ func (n *Node) serveFollow(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&want); err != nil {
 		return nil, err
 	}
-	if !n.AwaitApplied(want.Sequence, r.Deadline) {
+	if !n.Engine.AwaitApplied(want.Sequence, r.Deadline) {
 		return nil, toPeer(errLagging)
 	}
 	return nil, nil
@@ -155,7 +155,7 @@ func (n *Node) AwaitMembers(version uint64) error {
 		rest = slices.DeleteFunc(rest, func(id string) bool { return !slices.Contains(live, id) })
 		rest = n.lagging(rest, version)
 	}
-	if !n.AwaitApplied(version, n.env.Now().Add(followWait)) {
+	if !n.Engine.AwaitApplied(version, n.env.Now().Add(followWait)) {
 		rest = append(rest, n.ID())
 	}
 	if len(rest) > 0 {

@@ -45,7 +45,7 @@ func (n *Node) fault() error {
 		return engine.ErrClosed
 	case n.Stalled():
 		return engine.ErrDiskStalled
-	case n.Ingress().Failed != nil:
+	case n.Engine.Ingress().Failed != nil:
 		return errIngressFailed
 	}
 	if n.opts.Check != nil {
@@ -69,7 +69,7 @@ func (n *Node) fault() error {
 	return nil
 }
 
-func (n *Node) diskFull() bool { return n.Ingress().Full }
+func (n *Node) diskFull() bool { return n.Engine.Ingress().Full }
 
 // Degraded returns codes for the conditions that need an operator but may leave the node ready. It
 // does not block.
@@ -80,7 +80,7 @@ func (n *Node) Degraded() (codes []string) {
 	if n.diskFull() {
 		codes = append(codes, "disk_full")
 	}
-	if len(n.SpillLogs()) > 0 {
+	if len(n.Engine.SpillLogs()) > 0 {
 		codes = append(codes, "messages_parked")
 	}
 	return codes

@@ -56,7 +56,7 @@ func (h *heartbeater) beat() env.Instant {
 	sent := n.env.Now() // the leader receives it later, so its timeout also expires later
 	version, err := h.send()
 	h.failing.Store(err != nil)
-	if err != nil || !n.AwaitApplied(version, n.env.Now().Add(time.Second)) {
+	if err != nil || !n.Engine.AwaitApplied(version, n.env.Now().Add(time.Second)) {
 		h.failures.Add(1)
 		return n.env.Now().Add(heartbeatRetry)
 	}
@@ -70,7 +70,7 @@ func (h *heartbeater) send() (version uint64, err error) {
 	n := h.node
 	beat := wire.Heartbeat{
 		Volume: n.Volume(), APIAddr: n.opts.APIAddr,
-		Level: metastore.Level, Followed: n.AppliedVersion(),
+		Level: metastore.Level, Followed: n.Engine.AppliedVersion(),
 	}
 	leader, _ := n.store.Leader()
 	switch leader {

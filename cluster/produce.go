@@ -37,6 +37,9 @@ func (n *Node) ProduceBatch(topic string, messages []engine.Message) error {
 	return n.produce(func() error { return n.Engine.ProduceBatch(topic, messages) })
 }
 
+// NewMessageID is [engine.Engine.NewMessageID].
+func (n *Node) NewMessageID() string { return n.Engine.NewMessageID() }
+
 func (n *Node) produce(accept func() error) error {
 	if n.SingleNode() {
 		return accept()
@@ -69,5 +72,5 @@ func (n *Node) Redrive(r engine.RedriveRequest) (result engine.RedriveResult, er
 	if err := n.CatchUp(); err != nil {
 		return result, err
 	}
-	return n.RedriveThrough(n, r)
+	return n.Engine.RedriveThrough(n, r)
 }

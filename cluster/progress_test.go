@@ -23,7 +23,7 @@ func throttled(nodes int, rate int64) simcluster.Config {
 }
 
 // load creates a topic with one message in each partition.
-func load(c *simcluster.Cluster, name string, partitions, bytes int) engine.Topic {
+func load(c *simcluster.Cluster, name string, partitions, bytes int) metastore.Topic {
 	topic := c.Leader().Create(engine.TopicSpec{Name: name, Partitions: partitions})
 	for p := range int32(partitions) {
 		c.Owner(name, p).Produce(name, p, strings.Repeat("x", bytes))

@@ -62,8 +62,8 @@ func (n *Node) Status() Status {
 	status.DiskFull = n.diskFull()
 	status.HasRoom = !status.DiskFull
 	status.Degraded = n.Degraded()
-	status.Refused = n.RefusedPartitions()
-	status.MoveRoom = n.MoveRoom()
+	status.Refused = n.Engine.RefusedPartitions()
+	status.MoveRoom = n.Engine.MoveRoom()
 
 	if n.Stalled() {
 		status.Work.Owes = true // unknown, because the report needs the disk
@@ -77,7 +77,7 @@ func (n *Node) Status() Status {
 		status.StalledChildren = n.stalledChildren()
 	}
 	status.Producing = n.producing.Load()
-	status.Backlog = uint64(n.Backlog())
+	status.Backlog = uint64(n.Engine.Backlog())
 	status.Awaits = n.awaitedPartitions()
 	if !n.SingleNode() {
 		status.Silence = n.controller.silences()
@@ -95,7 +95,7 @@ const maxAwaits = 5
 
 // awaitedPartitions lists partitions with a dedup log. No sibling can take their messages.
 func (n *Node) awaitedPartitions() (names []string) {
-	for _, p := range n.SpillLogs() {
+	for _, p := range n.Engine.SpillLogs() {
 		if p.Dedup && len(names) < maxAwaits {
 			names = append(names, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
 		}

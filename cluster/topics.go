@@ -11,7 +11,7 @@ import (
 const formingWait = 2 * time.Second
 
 // Topic returns a topic's settings. If the name is unknown locally, it checks with the leader.
-func (n *Node) Topic(name string) (t engine.Topic, err error) {
+func (n *Node) Topic(name string) (t metastore.Topic, err error) {
 	err = n.withCatchUp(func() error {
 		t, err = n.Engine.Topic(name)
 		return err
@@ -19,16 +19,24 @@ func (n *Node) Topic(name string) (t engine.Topic, err error) {
 	return t, err
 }
 
+// Topics is [engine.Engine.Topics] on this node's replica, which may lag.
+func (n *Node) Topics(after string, limit int) []metastore.Topic {
+	return n.Engine.Topics(after, limit)
+}
+
+// RefusedTopics returns the number of topics that this node cannot serve.
+func (n *Node) RefusedTopics() int { return n.Engine.RefusedTopics() }
+
 // CreateTopic is [engine.Engine.CreateTopic] for the cluster. It can take up to [EndWait] if a
 // topic with that name was just deleted and a member is not responding.
-func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (engine.Topic, error) {
+func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (metastore.Topic, error) {
 	if err := n.CatchUp(); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	n.awaitForming()
 	// Wait first, because others can use the topic as soon as it exists.
 	if err := n.awaitEnd(spec.Name); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	t, err := n.Engine.CreateTopic(spec, guards...)
 	if err == nil {
@@ -51,9 +59,9 @@ func (n *Node) awaitForming() {
 // AlterTopic is [engine.Engine.AlterTopic] for the cluster.
 func (n *Node) AlterTopic(
 	name string, patch engine.TopicPatch, guards ...metastore.Guard,
-) (engine.Topic, error) {
+) (metastore.Topic, error) {
 	if err := n.CatchUp(); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	t, err := n.Engine.AlterTopic(name, patch, guards...)
 	return t, n.Spread(err)
@@ -72,9 +80,9 @@ func (n *Node) DeleteTopic(name string, guards ...metastore.Guard) error {
 }
 
 // PurgeTopic is [engine.Engine.PurgeTopic] for the cluster. It waits as [Node.DeleteTopic] does.
-func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (engine.Topic, error) {
+func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (metastore.Topic, error) {
 	if err := n.CatchUp(); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	t, err := n.Engine.PurgeTopic(name, guards...)
 	if err != nil {

@@ -174,9 +174,9 @@ func TestVanishedTopicIsQuarantined(t *testing.T) {
 			for range 2 {
 				c.Sleep(time.Minute)
 				owner.Do(func(n *node.Node) {
-					require.Len(t, n.Quarantined(), 1)
-					require.NotZero(t, n.Quarantined()[0].Bytes)
-					require.NotEmpty(t, n.SpillLogs())
+					require.Len(t, n.Engine.Quarantined(), 1)
+					require.NotZero(t, n.Engine.Quarantined()[0].Bytes)
+					require.NotEmpty(t, n.Engine.SpillLogs())
 				})
 				owner.Stop()
 				owner.Start()

@@ -10,14 +10,13 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
-	"narad/inflight"
 )
 
 func openWithTopic(t *testing.T) *engine.Engine {
 	e, err := engine.Open(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, e.Close()) })
-	_, err = e.CreateTopic(engine.TopicSpec{Name: "t", Visibility: time.Hour})
+	_, err = e.CreateTopic(t.Context(), engine.TopicSpec{Name: "t", Visibility: time.Hour})
 	require.NoError(t, err)
 	return e
 }
@@ -31,11 +30,11 @@ func TestOmittedPartitionMeansAny(t *testing.T) {
 	e := openWithTopic(t)
 	for i := range 30 {
 		key := fmt.Append(nil, "key-", i)
-		require.NoError(t, e.Produce(engine.Message{Topic: "t", Key: key, Payload: key}))
+		require.NoError(t, e.Produce(t.Context(), engine.Message{Topic: "t", Key: key, Payload: key}))
 	}
 	partitions := map[int32]bool{}
 	for range 30 {
-		d, err := e.Consume(&engine.ConsumeRequest{Topic: "t", Wait: time.Minute})
+		d, err := e.Consume(t.Context(), engine.ConsumeRequest{Topic: "t", Wait: time.Minute})
 		require.NoError(t, err)
 		require.Equal(t, engine.PartitionOfKey(d.Key, 3), d.Partition)
 		partitions[d.Partition] = true
@@ -43,29 +42,81 @@ func TestOmittedPartitionMeansAny(t *testing.T) {
 	require.Len(t, partitions, 3)
 }
 
-func TestConsumeContext(t *testing.T) {
+func TestConsumeWaitsUntilItsContextEnds(t *testing.T) {
 	e := openWithTopic(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	_, err := e.ConsumeContext(ctx, &engine.ConsumeRequest{Topic: "t", Wait: time.Hour, Waiting: cancel})
-	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorIs(t, err, engine.ErrCancelled)
+	request := engine.ConsumeRequest{Topic: "t"}
+	ended, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	_, err := e.Consume(ended, request)
+	require.Equal(t, context.DeadlineExceeded, err)
+
+	for _, wait := range []time.Duration{engine.NoWait, time.Millisecond} {
+		_, err = e.Consume(t.Context(), engine.ConsumeRequest{Topic: "t", Wait: wait})
+		require.ErrorIs(t, err, engine.ErrEmpty)
+	}
 
 	// A context that is already done leases nothing, even if a message is available.
-	require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
-	_, err = e.ConsumeBatchContext(ctx, &engine.ConsumeRequest{Topic: "t", Wait: time.Minute}, 10)
-	require.ErrorIs(t, err, context.Canceled)
-	got, err := e.ConsumeBatchContext(t.Context(), &engine.ConsumeRequest{Topic: "t", Wait: time.Minute}, 10)
+	require.NoError(t, e.Produce(t.Context(), engine.Message{Topic: "t", Payload: []byte("x")}))
+	_, err = e.ConsumeBatch(ended, request, 10)
+	require.Equal(t, context.DeadlineExceeded, err)
+	got, err := e.ConsumeBatch(t.Context(), request, 10)
 	require.NoError(t, err)
 	require.Len(t, got, 1)
+
+	require.Equal(t, context.DeadlineExceeded, e.Ack(ended, got[0]))
+	require.NoError(t, e.Ack(t.Context(), got[0]), "the lease must be untouched")
 }
 
-func TestAckBatchRejectsUnknownOp(t *testing.T) {
+func TestLeaseOptions(t *testing.T) {
+	ctx := t.Context()
 	e := openWithTopic(t)
-	require.NoError(t, e.Produce(engine.Message{Topic: "t", Payload: []byte("x")}))
-	d, err := e.Consume(&engine.ConsumeRequest{Topic: "t", Wait: time.Minute})
+	take := func() *engine.Delivery {
+		d, err := e.Consume(ctx, engine.ConsumeRequest{Topic: "t", Wait: time.Minute})
+		require.NoError(t, err)
+		return d
+	}
+	require.NoError(t, e.Produce(ctx, engine.Message{Topic: "t", Payload: []byte("plain")}))
+	d := take()
+	require.NoError(t, e.Extend(ctx, d, 0))
+	require.ErrorIs(t, e.Extend(ctx, d, time.Minute), engine.ErrNotTracked)
+	require.ErrorIs(t, e.Release(ctx, d, time.Minute), engine.ErrNotTracked)
+	require.NoError(t, e.Release(ctx, d, 0))
+	require.NoError(t, e.Ack(ctx, take()))
+
+	_, err := e.AlterTopic(ctx, "t", engine.TopicPatch{Backoff: &[]time.Duration{time.Hour}})
 	require.NoError(t, err)
-	require.ErrorIs(t, e.AckBatch("t", []inflight.Handle{d.Handle}, 99)[0], engine.ErrInvalid)
-	require.NoError(t, e.Ack("t", d.Handle), "the lease must be untouched")
+	require.NoError(t, e.Produce(ctx, engine.Message{Topic: "t", Payload: []byte("tracked")}))
+	d = take()
+	atOnce := new(time.Duration(0))
+	require.ErrorIs(t, e.Nack(ctx, d, engine.NackOptions{Reject: true}), engine.ErrNoDeadLetterTopic)
+	require.ErrorIs(t, e.Nack(ctx, d, engine.NackOptions{Reject: true, Delay: atOnce}), engine.ErrInvalid)
+	require.NoError(t, e.Nack(ctx, d, engine.NackOptions{Delay: atOnce}))
+	require.NoError(t, e.Release(ctx, take(), time.Millisecond))
+	require.Equal(t, 2, take().DeliveryCount, "only the nack is a failure")
+}
+
+func TestTopicReportsItsSpec(t *testing.T) {
+	e := openWithTopic(t)
+	backoff := []time.Duration{time.Second, time.Minute}
+	got, err := e.CreateTopic(t.Context(), engine.TopicSpec{
+		Name: "u", Retention: 2 * time.Hour, Backoff: backoff, MaxDeliveries: 4, DeadLetterTopic: "t",
+	})
+	require.NoError(t, err)
+	require.WithinDuration(t, time.Now(), got.CreatedAt, time.Hour)
+	require.Equal(t, engine.Topic{
+		Name: "u", ID: got.ID, CreatedAt: got.CreatedAt,
+		Partitions: 3, Visibility: 30 * time.Second, Retention: 2 * time.Hour, MaxInFlight: 1024, MaxAckedAhead: 1024,
+		Tracked: true, Backoff: backoff, MaxDeliveries: 4, DeadLetterTopic: "t",
+		DedupWindow: 10 * time.Minute, DedupRecords: 100_000,
+	}, got)
+
+	listed, err := e.Topics(t.Context(), "t", 0)
+	require.NoError(t, err)
+	require.Equal(t, []engine.Topic{got}, listed)
+
+	_, err = e.CreateTopic(t.Context(), engine.TopicSpec{Name: "u"})
+	require.ErrorIs(t, err, engine.ErrTopicExists)
+	require.NotErrorIs(t, err, engine.ErrOutcomeUnknown)
 }
 
 func TestProduceContext(t *testing.T) {
@@ -80,16 +131,17 @@ func TestProduceContext(t *testing.T) {
 	}})
 	require.NoError(t, err)
 	defer e.Close()
-	_, err = e.CreateTopic(engine.TopicSpec{Name: "t"})
+	_, err = e.CreateTopic(t.Context(), engine.TopicSpec{Name: "t"})
 	require.NoError(t, err)
 
-	err = e.ProduceContext(ctx, engine.Message{Topic: "t", Payload: []byte("a")})
+	err = e.Produce(ctx, engine.Message{Topic: "t", Payload: []byte("a")})
 	close(resume)
 	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorIs(t, err, engine.ErrProduceFailed, "the outcome is unknown")
+	require.ErrorIs(t, err, engine.ErrOutcomeUnknown)
+	require.NotErrorIs(t, err, engine.ErrProduceFailed, "the WAL has not failed")
 
 	batch := []engine.Message{{Payload: []byte("b")}}
-	require.Equal(t, context.Canceled, e.ProduceBatchContext(ctx, "t", batch), "nothing is stored")
-	require.NoError(t, e.ProduceBatchContext(t.Context(), "t", batch))
-	require.ErrorIs(t, e.ProduceBatchContext(t.Context(), "x", batch), engine.ErrTopicNotFound)
+	require.Equal(t, context.Canceled, e.ProduceBatch(ctx, "t", batch), "nothing is stored")
+	require.NoError(t, e.ProduceBatch(t.Context(), "t", batch))
+	require.ErrorIs(t, e.ProduceBatch(t.Context(), "x", batch), engine.ErrTopicNotFound)
 }

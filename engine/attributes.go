@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/segment"
 )
@@ -38,9 +39,6 @@ const (
 	ReasonRejected      DeadLetterReason = record.Rejected      // a consumer called [Engine.Reject]
 	ReasonRetention     DeadLetterReason = record.Retention     // its pause would outlast the retention
 )
-
-// Fields is the encoded form of a stored message's ID, headers and other attributes.
-type Fields = segment.Fields
 
 // needsTracked returns an ErrNotTracked that names the feature, unless the topic is tracked.
 func (t *topic) needsTracked(feature string) error {
@@ -88,7 +86,7 @@ func (t *topic) checkAttributes(m *Message) error {
 // checkDelay rejects a delay that leaves too little of the retention, here or in a child.
 func (t *topic) checkDelay(delay time.Duration) error {
 	state := t.engine.meta.State()
-	topics := []Topic{*t.settings.Load()}
+	topics := []metastore.Topic{*t.settings.Load()}
 	for _, link := range state.Children(t.info.Name) {
 		if child, found := state.Topic(link.Child); found {
 			topics = append(topics, child)
@@ -135,7 +133,7 @@ func isText(s string) bool {
 }
 
 // appendFields appends the fields to store with a valid message. There are none in a plain topic.
-func (t *topic) appendFields(dst Fields, m *Message, nowMs int64) Fields {
+func (t *topic) appendFields(dst segment.Fields, m *Message, nowMs int64) segment.Fields {
 	if hasDelay(*m) {
 		dst = record.StartDelay(dst, nowMs)
 	}
@@ -162,9 +160,8 @@ type idSource struct {
 	random *env.Stream // nil until the first ID
 }
 
-// NewMessageID returns a random version 4 UUID, like the ones that messages without an ID get. Use
-// it with [Message.NoDedup] to know a message's ID without the cost of deduplication.
-func (e *Engine) NewMessageID() string {
+// NewMessageID implements [Engine.NewMessageID].
+func (e *core) NewMessageID() string {
 	e.ids.mu.Lock()
 	if e.ids.random == nil {
 		e.ids.random = e.env.Stream("message IDs")

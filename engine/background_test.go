@@ -26,7 +26,7 @@ func TestHeldRecordsBackOff(t *testing.T) {
 			return l.w.Stats().Steps - before
 		}
 		without := idle()
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			info, err := e.Topic("t")
 			require.NoError(t, err)
 			_, err = e.wal.Append(record.AppendProduce(nil, record.Produce{Topic: "t", Incarnation: info.ID, Partition: 2, Payload: []byte("early")}))
@@ -64,7 +64,7 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 		require.NoError(t, l.boot(idle))
 		first, third := l.mustConsume("t"), l.mustConsume("t")
 		require.Equal(t, "third", string(third.Payload))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.NoError(t, e.Nack("t", first.Handle))
 			require.NoError(t, e.Nack("t", third.Handle))
 		})

@@ -13,21 +13,22 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/record"
 )
 
 // batch consumes a batch and returns it.
-func (l *lab) batch(r *ConsumeRequest, count int) (got []*Delivery, err error) {
+func (l *lab) batch(r *private.ConsumeRequest, count int) (got []*Delivery, err error) {
 	l.t.Helper()
 	r.Topic = "t"
-	l.call(func(e *Engine) { got, err = e.ConsumeBatch(r, count) })
+	l.call(func(e *core) { got, err = e.ConsumeBatch(r, count, nil) })
 	return got, err
 }
 
 // into produces n messages to a partition of topic t and waits until they are visible.
 func (l *lab) into(partition int32, payloads ...[]byte) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		var ms []Message
 		for _, p := range payloads {
 			ms = append(ms, Message{Partition: Pin(partition), Payload: p})
@@ -53,7 +54,7 @@ func offsets(ds []*Delivery) (list []int64) {
 
 // A batch encoded into a reused buffer equals its messages encoded individually.
 func TestEncodedBatch(t *testing.T) {
-	e, err := Open(t.TempDir(), Options{})
+	e, err := OpenInternals(t.TempDir(), Options{})
 	require.NoError(t, err)
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 7})
 	require.NoError(t, err)
@@ -92,7 +93,7 @@ func TestBatchExhaustsOnePartitionFirst(t *testing.T) {
 		for p := range int32(3) {
 			l.into(p, texts(4)...)
 		}
-		got, err := l.batch(&ConsumeRequest{}, 10)
+		got, err := l.batch(&private.ConsumeRequest{}, 10)
 		require.NoError(t, err)
 		require.Len(t, got, 10)
 		require.Equal(t, []int64{0, 1, 2, 3, 0, 1, 2, 3, 0, 1}, offsets(got))
@@ -114,10 +115,10 @@ func TestBatchStopsAtTheCap(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 2, MaxInFlight: 3})
 		l.into(0, texts(5)...)
 		l.into(1, texts(5)...)
-		got, err := l.batch(&ConsumeRequest{}, 100)
+		got, err := l.batch(&private.ConsumeRequest{}, 100)
 		require.NoError(t, err)
 		require.Equal(t, []int64{0, 1, 2, 0, 1, 2}, offsets(got))
-		_, err = l.batch(&ConsumeRequest{}, 100)
+		_, err = l.batch(&private.ConsumeRequest{}, 100)
 		require.ErrorIs(t, err, ErrEmpty)
 	})
 }
@@ -130,17 +131,17 @@ func TestBatchBounds(t *testing.T) {
 		l.topic(one(0))
 		big := bytes.Repeat([]byte("x"), 900<<10)
 		l.into(0, big, big, big, big, big, big)
-		got, err := l.batch(&ConsumeRequest{}, 100)
+		got, err := l.batch(&private.ConsumeRequest{}, 100)
 		require.NoError(t, err)
 		require.Len(t, got, 5, "four of them are below 4 MiB, the fifth crosses it")
-		again, err := l.batch(&ConsumeRequest{}, 100)
+		again, err := l.batch(&private.ConsumeRequest{}, 100)
 		require.NoError(t, err)
 		require.Equal(t, []int64{5}, offsets(again), "it was not reserved by the first")
 		l.into(0, texts(150)...)
-		many, err := l.batch(&ConsumeRequest{}, 1000)
+		many, err := l.batch(&private.ConsumeRequest{}, 1000)
 		require.NoError(t, err)
 		require.Len(t, many, MaxConsumeBatch)
-		_, err = l.batch(&ConsumeRequest{}, 0)
+		_, err = l.batch(&private.ConsumeRequest{}, 0)
 		require.ErrorIs(t, err, ErrInvalid)
 	})
 }
@@ -153,14 +154,19 @@ func TestBatchIsCut(t *testing.T) {
 		l.topic(one(0))
 		l.into(0, texts(6)...)
 		var asked []int64
-		got, err := l.batch(&ConsumeRequest{Fit: func(d *Delivery) bool {
+		fit := func(d *Delivery) bool {
 			asked = append(asked, d.Offset)
 			return d.Offset != 0 && d.Offset < 3
-		}, Partition: Pin(0)}, 5)
+		}
+		var got []*Delivery
+		var err error
+		l.call(func(e *core) {
+			got, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)}, 5, fit)
+		})
 		require.NoError(t, err)
 		require.Equal(t, []int64{0, 1, 2}, offsets(got))
 		require.Equal(t, []int64{0, 1, 2, 3}, asked)
-		rest, err := l.batch(&ConsumeRequest{}, 5)
+		rest, err := l.batch(&private.ConsumeRequest{}, 5)
 		require.NoError(t, err)
 		require.Equal(t, []int64{3, 4, 5}, offsets(rest), "at once, not after a visibility timeout")
 		require.Equal(t, 2, l.ended(event.CauseCut))
@@ -185,8 +191,8 @@ func TestBatchIsToppedUp(t *testing.T) {
 		l.topic(one(0))
 		var got []*Delivery
 		var err error
-		done := l.start(func(e *Engine) {
-			got, err = e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second}, 10)
+		done := l.start(func(e *core) {
+			got, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second}, 10, nil)
 		})
 		l.sleep(100 * time.Millisecond)
 		l.into(0, texts(4)...) // one commit, so all are visible when the first is handed over
@@ -202,11 +208,11 @@ func TestBatchCancelled(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.into(0, texts(3)...)
-		r := &ConsumeRequest{}
+		r := &private.ConsumeRequest{}
 		r.Cancel()
 		_, err := l.batch(r, 10)
-		require.ErrorIs(t, err, ErrCancelled)
-		got, err := l.batch(&ConsumeRequest{}, 10)
+		require.ErrorIs(t, err, private.ErrCancelled)
+		got, err := l.batch(&private.ConsumeRequest{}, 10)
 		require.NoError(t, err)
 		require.Len(t, got, 3)
 	})
@@ -218,17 +224,17 @@ func TestBatchOmitsExpiredLeases(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(100 * time.Millisecond))
 		l.into(0, texts(3)...)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
-			b := batch{request: new(ConsumeRequest), topic: topic, count: 10}
+			b := batch{request: new(private.ConsumeRequest), topic: topic, count: 10}
 			require.NoError(t, b.scan(AnyPartition))
 			require.Len(t, b.items, 3)
 			e.env.Sleep(200 * time.Millisecond)
 			b.finalize(nil)
 			require.Empty(t, b.items)
 		})
-		got, err := l.batch(&ConsumeRequest{}, 10)
+		got, err := l.batch(&private.ConsumeRequest{}, 10)
 		require.NoError(t, err)
 		require.Len(t, got, 3)
 	})
@@ -241,10 +247,10 @@ func TestBatchStaysInOrder(t *testing.T) {
 		l.topic(one(0))
 		l.into(0, texts(4)...)
 		first := l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
-			b := batch{request: new(ConsumeRequest), topic: topic, count: 2}
+			b := batch{request: new(private.ConsumeRequest), topic: topic, count: 2}
 			require.NoError(t, b.scan(AnyPartition))
 			require.Equal(t, []int64{1, 2}, offsets(b.items))
 			require.NoError(t, e.Nack("t", first.Handle))
@@ -265,7 +271,7 @@ func TestRefusedPartitionBlocksNoOthers(t *testing.T) {
 			l.mustBoot()
 			l.topic(TopicSpec{Name: "t", Partitions: partitions})
 			broken := errors.New("planted")
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				topic, err := e.topic("t")
 				require.NoError(t, err)
 				bad := topic.partitions()[1]
@@ -276,18 +282,18 @@ func TestRefusedPartitionBlocksNoOthers(t *testing.T) {
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 				e.env.Sleep(200 * time.Millisecond)
 				topic.start.Store(uint32(partitions - 1)) // the next scan begins at 0
-				d, err := e.Consume(&ConsumeRequest{Topic: "t"})
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 				require.NoError(t, err)
 				require.EqualValues(t, 0, d.Partition)
 				topic.start.Store(uint32(partitions - 1))
 				for range 3 {
 					before := e.env.Now()
-					_, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 3 * time.Second})
+					_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 3 * time.Second})
 					require.ErrorIs(t, err, ErrEmpty)
 					require.GreaterOrEqual(t, e.env.Now().Sub(before), 3*time.Second, "it waits")
-					_, err = e.ConsumeBatch(&ConsumeRequest{Topic: "t"}, 10)
+					_, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
 					require.ErrorIs(t, err, ErrEmpty)
-					_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1), Wait: 3 * time.Second})
+					_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1), Wait: 3 * time.Second})
 					require.ErrorIs(t, err, broken)
 					require.ErrorIs(t, err, ErrRefused)
 					_, err = e.Replay("t", 1, 0)
@@ -304,14 +310,14 @@ func TestRefusedPartitionBlocksNoOthers(t *testing.T) {
 				require.Contains(t, view.Partitions[1].Refused, "planted")
 				require.NoError(t, e.Nack("t", d.Handle))
 				topic.start.Store(uint32(partitions - 1))
-				got, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t"}, 10)
+				got, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
 				require.NoError(t, err)
 				require.Len(t, got, 1)
 				bad.queue.mu.Lock()
 				bad.enter(event.Serving)
 				bad.queue.mu.Unlock()
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("x")}))
-				d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
+				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 5 * time.Second})
 				require.NoError(t, err)
 				require.EqualValues(t, 1, d.Partition, "a waiting consumer sees the repair")
 				require.Equal(t, 1, count[event.PartitionServed](l))
@@ -326,11 +332,11 @@ func TestScanOpensOnlyTheFirst(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 4})
 		l.into(2, texts(1)...)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			topic.start.Store(1) // the next scan begins at 2
-			_, err = e.Consume(&ConsumeRequest{Topic: "t"})
+			_, err = e.Consume(&private.ConsumeRequest{Topic: "t"})
 			require.NoError(t, err)
 			for i, p := range topic.partitions() {
 				log, _, err := p.opened()
@@ -365,7 +371,7 @@ func TestReplay(t *testing.T) {
 		l.topic(one(0))
 		l.into(0, []byte("a"), []byte("b"))
 		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			for offset, want := range []string{"a", "b"} {
 				d, err := e.Replay("t", 0, int64(offset))
 				require.NoError(t, err)
@@ -398,7 +404,7 @@ func TestReplayLoadsNoConsumerState(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.into(0, texts(1)...)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			_, err := e.Replay("t", 0, 0)
 			require.NoError(t, err)
 		})
@@ -412,18 +418,18 @@ func TestAckBatch(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		l.into(0, texts(3)...)
-		got, err := l.batch(&ConsumeRequest{}, 10)
+		got, err := l.batch(&private.ConsumeRequest{}, 10)
 		require.NoError(t, err)
 		h := []inflight.Handle{got[0].Handle, got[0].Handle, {Partition: 9, Nonce: 1}, got[2].Handle}
-		l.call(func(e *Engine) {
-			errs := e.AckBatch("t", h, OpAck)
+		l.call(func(e *core) {
+			errs := e.AckBatch("t", h, private.OpAck)
 			require.NoError(t, errs[0])
 			require.ErrorIs(t, errs[1], ErrLeaseGone)
 			require.ErrorIs(t, errs[2], ErrLeaseGone)
 			require.NoError(t, errs[3])
-			require.NoError(t, e.AckBatch("t", []inflight.Handle{got[1].Handle}, OpExtend)[0])
-			require.NoError(t, e.AckBatch("t", []inflight.Handle{got[1].Handle}, OpNack)[0])
-			require.ErrorIs(t, e.AckBatch("u", []inflight.Handle{got[1].Handle}, OpNack)[0], ErrTopicNotFound)
+			require.NoError(t, e.AckBatch("t", []inflight.Handle{got[1].Handle}, private.OpExtend)[0])
+			require.NoError(t, e.AckBatch("t", []inflight.Handle{got[1].Handle}, private.OpNack)[0])
+			require.ErrorIs(t, e.AckBatch("u", []inflight.Handle{got[1].Handle}, private.OpNack)[0], ErrTopicNotFound)
 		})
 		require.EqualValues(t, 1, l.mustConsume("t").Offset)
 	})
@@ -434,7 +440,7 @@ func TestProduceBatch(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			refused := func(want error, index int, ms ...Message) {
 				err := e.ProduceBatch("t", ms)
 				require.ErrorIs(t, err, want)
@@ -471,10 +477,10 @@ func TestProduceBatch(t *testing.T) {
 }
 
 // consumeOne holds the two ways to consume one message.
-var consumeOne = map[string]func(*Engine, *ConsumeRequest) (*Delivery, error){
-	"single": (*Engine).Consume,
-	"batch": func(e *Engine, r *ConsumeRequest) (*Delivery, error) {
-		ds, err := e.ConsumeBatch(r, 1)
+var consumeOne = map[string]func(*core, *private.ConsumeRequest) (*Delivery, error){
+	"single": (*core).Consume,
+	"batch": func(e *core, r *private.ConsumeRequest) (*Delivery, error) {
+		ds, err := e.ConsumeBatch(r, 1, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -490,9 +496,9 @@ func TestEveryLeaseExpires(t *testing.T) {
 				l.mustBoot()
 				l.topic(one(100 * time.Millisecond))
 				l.into(0, []byte("abc"))
-				l.call(func(e *Engine) {
-					try := func(wait time.Duration, during func(*ConsumeRequest)) (reads int, err error) {
-						r := &ConsumeRequest{Topic: "t", Wait: wait}
+				l.call(func(e *core) {
+					try := func(wait time.Duration, during func(*private.ConsumeRequest)) (reads int, err error) {
+						r := &private.ConsumeRequest{Topic: "t", Wait: wait}
 						r.Holding = func(bytes int) {
 							if bytes > 0 {
 								reads++
@@ -506,13 +512,13 @@ func TestEveryLeaseExpires(t *testing.T) {
 					}
 					for _, c := range []struct {
 						wait   time.Duration
-						during func(*ConsumeRequest)
+						during func(*private.ConsumeRequest)
 						reads  int
 						err    error
 					}{
-						{0, func(*ConsumeRequest) {}, maxExpired, ErrUnavailable},
-						{MaxWait, func(*ConsumeRequest) {}, maxExpired, ErrUnavailable},
-						{MaxWait, (*ConsumeRequest).Cancel, 1, ErrCancelled},
+						{0, func(*private.ConsumeRequest) {}, maxExpired, ErrUnavailable},
+						{MaxWait, func(*private.ConsumeRequest) {}, maxExpired, ErrUnavailable},
+						{MaxWait, (*private.ConsumeRequest).Cancel, 1, private.ErrCancelled},
 					} {
 						reads, err := try(c.wait, c.during)
 						require.ErrorIs(t, err, c.err)
@@ -532,17 +538,17 @@ func TestHoldingOutlastsLease(t *testing.T) {
 				l.mustBoot()
 				l.topic(one(100 * time.Millisecond))
 				l.into(0, []byte("abc"))
-				l.call(func(e *Engine) {
+				l.call(func(e *core) {
 					var sizes []int
 					holding := func(bytes int) {
 						if sizes = append(sizes, bytes); len(sizes) == 1 {
 							e.env.Sleep(time.Second)
 						}
 					}
-					d, err := consume(e, &ConsumeRequest{Topic: "t", Holding: holding})
+					d, err := consume(e, &private.ConsumeRequest{Topic: "t", Holding: holding})
 					require.NoError(t, err)
 					require.NoError(t, e.Ack("t", d.Handle))
-					_, err = consume(e, &ConsumeRequest{Topic: "t", Holding: holding, Wait: time.Second})
+					_, err = consume(e, &private.ConsumeRequest{Topic: "t", Holding: holding, Wait: time.Second})
 					require.ErrorIs(t, err, ErrEmpty)
 					require.Equal(t, []int{3, 3, 0}, sizes)
 				})
@@ -557,8 +563,8 @@ func TestSlowBatchShrinks(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(100 * time.Millisecond))
 		l.into(0, []byte("a"), []byte("b"))
-		l.call(func(e *Engine) {
-			r, slow := &ConsumeRequest{Topic: "t"}, 0
+		l.call(func(e *core) {
+			r, slow := &private.ConsumeRequest{Topic: "t"}, 0
 			r.Holding = func(bytes int) {
 				if bytes == 2 {
 					e.env.Sleep(time.Second)
@@ -567,9 +573,21 @@ func TestSlowBatchShrinks(t *testing.T) {
 					}
 				}
 			}
-			got, err := e.ConsumeBatch(r, 2)
+			got, err := e.ConsumeBatch(r, 2, nil)
 			require.NoError(t, err)
 			require.Equal(t, []int64{0}, offsets(got))
 		})
 	})
+}
+
+func TestAckBatchRejectsUnknownOp(t *testing.T) {
+	e := openReal(t, t.TempDir())
+	defer e.Close()
+	_, err := e.CreateTopic(TopicSpec{Name: "t", Visibility: time.Hour})
+	require.NoError(t, err)
+	require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+	d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute})
+	require.NoError(t, err)
+	require.ErrorIs(t, e.AckBatch("t", []inflight.Handle{d.Handle}, 99)[0], ErrInvalid)
+	require.NoError(t, e.Ack("t", d.Handle), "the lease must be untouched")
 }

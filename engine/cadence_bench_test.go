@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/private"
 )
 
 // BenchmarkProduceBesideAcks measures one caller's produce rate while 64 partitions are acked in
@@ -20,7 +22,7 @@ func BenchmarkProduceBesideAcks(b *testing.B) {
 	}{{"idle", time.Second, false}, {"two-cadences", time.Second, true}, {"one-cadence", 100 * time.Millisecond, true}} {
 		b.Run(c.name, func(b *testing.B) {
 			const partitions, backlog = 64, 400
-			e, err := Open(b.TempDir(), Options{CommitInterval: c.interval})
+			e, err := OpenInternals(b.TempDir(), Options{CommitInterval: c.interval})
 			require.NoError(b, err)
 			defer e.Close()
 			for _, name := range []string{"acked", "produced"} {
@@ -40,7 +42,7 @@ func BenchmarkProduceBesideAcks(b *testing.B) {
 				defer close(done)
 				for !stop.Load() && c.acks {
 					for p := range partitions {
-						d, err := e.Consume(&ConsumeRequest{Topic: "acked", Partition: Pin(int32(p)), Wait: 10 * time.Second})
+						d, err := e.Consume(&private.ConsumeRequest{Topic: "acked", Partition: Pin(int32(p)), Wait: 10 * time.Second})
 						if err != nil {
 							return
 						}

@@ -10,6 +10,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/waitqueue"
 	"narad/sim/disk"
 )
@@ -80,9 +81,9 @@ func BenchmarkPERF02(b *testing.B) {
 }
 
 // memoryBench returns an engine on a zero-latency disk.
-func memoryBench(b *testing.B, spec TopicSpec) *Engine {
+func memoryBench(b *testing.B, spec TopicSpec) *core {
 	b.Helper()
-	e, err := Open("data", Options{Env: env.OS().WithFS(disk.FS(disk.New(disk.Ordered)))})
+	e, err := OpenInternals("data", Options{Env: env.OS().WithFS(disk.FS(disk.New(disk.Ordered)))})
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, e.Close()) })
 	_, err = e.CreateTopic(spec)
@@ -96,7 +97,7 @@ func BenchmarkPERF03(b *testing.B) {
 	for _, partitions := range []int{8, 12} {
 		e := memoryBench(b, TopicSpec{Name: "t", Partitions: partitions})
 		// Open every partition first.
-		_, err := e.Consume(&ConsumeRequest{Topic: "t"})
+		_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 		require.ErrorIs(b, err, ErrEmpty)
 		t, err := e.topic("t")
 		require.NoError(b, err)
@@ -128,10 +129,10 @@ func BenchmarkPERF13(b *testing.B) {
 		b.Run(fmt.Sprint(parked), func(b *testing.B) {
 			e := memoryBench(b, one(0))
 			delivered := make(chan *Delivery, 1)
-			requests := make([]*ConsumeRequest, parked)
+			requests := make([]*private.ConsumeRequest, parked)
 			var consumers sync.WaitGroup
 			for i := range requests {
-				requests[i] = &ConsumeRequest{Topic: "t", Wait: MaxWait}
+				requests[i] = &private.ConsumeRequest{Topic: "t", Wait: MaxWait}
 				consumers.Go(func() { consumeAll(e, requests[i], delivered) })
 			}
 			topic, err := e.topic("t")

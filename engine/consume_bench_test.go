@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/private"
 	"narad/internal/waitqueue"
 )
 
@@ -27,7 +28,7 @@ func BenchmarkEmptyConsume(b *testing.B) {
 	for _, partitions := range []int{1, 8, 12, 16, 17} {
 		b.Run(fmt.Sprint(partitions), func(b *testing.B) {
 			e := openBench(b, TopicSpec{Name: "t", Partitions: partitions})
-			r := &ConsumeRequest{Topic: "t"}
+			r := &private.ConsumeRequest{Topic: "t"}
 			_, err := e.Consume(r) // opens everything
 			require.ErrorIs(b, err, ErrEmpty)
 			b.ReportAllocs()
@@ -47,9 +48,9 @@ func BenchmarkDeliverParked(b *testing.B) {
 			e := openBench(b, one(0))
 			delivered := make(chan *Delivery)
 			var consumers sync.WaitGroup
-			requests := make([]*ConsumeRequest, parked)
+			requests := make([]*private.ConsumeRequest, parked)
 			for i := range requests {
-				requests[i] = &ConsumeRequest{Topic: "t", Wait: MaxWait}
+				requests[i] = &private.ConsumeRequest{Topic: "t", Wait: MaxWait}
 				consumers.Go(func() { consumeAll(e, requests[i], delivered) })
 			}
 			time.Sleep(time.Duration(parked) * 20 * time.Microsecond) // let them park
@@ -61,7 +62,7 @@ func BenchmarkDeliverParked(b *testing.B) {
 					<-delivered
 					continue
 				}
-				d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: MaxWait})
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: MaxWait})
 				require.NoError(b, err)
 				require.NoError(b, e.Ack("t", d.Handle))
 			}
@@ -75,7 +76,7 @@ func BenchmarkDeliverParked(b *testing.B) {
 }
 
 // consumeAll consumes and acks until it is cancelled.
-func consumeAll(e *Engine, r *ConsumeRequest, delivered chan<- *Delivery) {
+func consumeAll(e *core, r *private.ConsumeRequest, delivered chan<- *Delivery) {
 	for {
 		d, err := e.Consume(r)
 		switch {
@@ -130,7 +131,7 @@ func BenchmarkProduceConsumeAck(b *testing.B) {
 				for done := 0; done < b.N; done += batch {
 					require.NoError(b, e.ProduceBatch("t", messages))
 					for got := 0; got < batch; {
-						ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: MaxWait}, batch)
+						ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: MaxWait}, batch, nil)
 						require.NoError(b, err)
 						for _, d := range ds {
 							require.NoError(b, e.Ack("t", d.Handle))
@@ -143,9 +144,9 @@ func BenchmarkProduceConsumeAck(b *testing.B) {
 	}
 }
 
-func openBench(b *testing.B, spec TopicSpec) *Engine {
+func openBench(b *testing.B, spec TopicSpec) *core {
 	b.Helper()
-	e, err := Open(b.TempDir(), Options{})
+	e, err := OpenInternals(b.TempDir(), Options{})
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, e.Close()) })
 	_, err = e.CreateTopic(spec)

@@ -13,6 +13,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -107,7 +108,7 @@ func TestCopiesAreIndependent(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			for range 2 {
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("m")}))
 			}
@@ -118,7 +119,7 @@ func TestCopiesAreIndependent(t *testing.T) {
 		require.EqualValues(t, []int64{0, 1}, []int64{copies[0].Offset, copies[1].Offset})
 		require.NotEqual(t, copies[0].Handle.Nonce, copies[1].Handle.Nonce)
 		require.NoError(t, l.ack(copies[1]))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.NoError(t, e.Extend("t", copies[0].Handle), "an ack settles only its own message")
 		})
 		require.NoError(t, l.ack(copies[0]))
@@ -206,7 +207,7 @@ func TestOneDirectoryForAPartition(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
 		for p := range int32(3) {
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(p), Payload: fmt.Appendf(nil, "message %d", p)}))
 			})
 		}
@@ -280,7 +281,7 @@ func TestSlowHandler(t *testing.T) {
 		slow, careful := l.mustConsume("t"), l.mustConsume("t")
 		for range 6 {
 			l.sleep(1500 * time.Millisecond)
-			l.call(func(e *Engine) { require.NoError(t, e.Extend("t", careful.Handle)) })
+			l.call(func(e *core) { require.NoError(t, e.Extend("t", careful.Handle)) })
 		}
 		other := l.next()
 		require.Equal(t, slow.Offset, other.Offset)
@@ -301,7 +302,7 @@ func TestRedeliveryReorders(t *testing.T) {
 		l.sleep(100 * time.Millisecond)
 		a := l.next()
 		require.EqualValues(t, 1, l.next().Offset)
-		l.call(func(e *Engine) { require.NoError(t, e.Nack("t", a.Handle)) })
+		l.call(func(e *core) { require.NoError(t, e.Nack("t", a.Handle)) })
 		require.EqualValues(t, 0, l.next().Offset, "after a newer one")
 		require.NoError(t, l.ack(l.next()))
 		l.sleep(2 * time.Second)
@@ -397,7 +398,7 @@ func TestOnePump(t *testing.T) {
 		got := 0
 		for i := range consumers {
 			l.proc.Env().Go("consumer", func() {
-				if _, err := l.engine.Consume(&ConsumeRequest{Topic: fmt.Sprint("t", i%topics), Wait: MaxWait}); err == nil {
+				if _, err := l.engine.Consume(&private.ConsumeRequest{Topic: fmt.Sprint("t", i%topics), Wait: MaxWait}); err == nil {
 					got++
 				}
 			})
@@ -419,7 +420,7 @@ func TestPumpNeverBlocksOnWaiter(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
 		dead := newWaiter(AnyPartition)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			dead.ready.Init(e.env)
 			require.True(t, e.topics["t"].waiting.Join(&dead.Entry, func() {}))
 		})
@@ -429,7 +430,7 @@ func TestPumpNeverBlocksOnWaiter(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "b", string(d.Payload))
 		require.Equal(t, "c", string(l.mustConsume("t").Payload))
-		l.call(func(e *Engine) { require.True(t, e.topics["t"].waiting.IsServed(&dead.Entry)) })
+		l.call(func(e *core) { require.True(t, e.topics["t"].waiting.IsServed(&dead.Entry)) })
 		require.Equal(t, "a", string(dead.delivery.Payload))
 	})
 }
@@ -477,9 +478,9 @@ func TestPumpCannotRead(t *testing.T) {
 		before := l.mustConsume("t")
 		_, result := l.waiting(AnyPartition, 20*time.Second)
 		var other *Delivery
-		served := l.start(func(e *Engine) {
+		served := l.start(func(e *core) {
 			var err error
-			other, err = e.Consume(&ConsumeRequest{Topic: "u", Wait: 20 * time.Second})
+			other, err = e.Consume(&private.ConsumeRequest{Topic: "u", Wait: 20 * time.Second})
 			require.NoError(t, err)
 		})
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: only("p00000")})
@@ -501,14 +502,14 @@ func TestSkipsAreRecounted(t *testing.T) {
 	dir := corruptMiddle(t, one(time.Minute))
 	for range 2 {
 		var skipped []int64
-		e, err := Open(dir, Options{Listener: func(v Event) {
+		e, err := OpenInternals(dir, Options{Listener: func(v Event) {
 			if s, ok := v.(event.CorruptSkipped); ok {
 				skipped = append(skipped, s.Offset)
 			}
 		}})
 		require.NoError(t, err)
 		for _, want := range []string{"message 0", "message 2"} { // neither is acked
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
 			require.NoError(t, err)
 			require.Equal(t, want, string(d.Payload))
 		}
@@ -523,7 +524,7 @@ func TestManyLogsAtOnce(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 8})
 		require.Empty(t, l.unsettled()) // opens them all
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic := e.topics["t"]
 			visits := 0
 			err := topic.pass(AnyPartition, func(_ *partition, log *segment.Log) (bool, error) {

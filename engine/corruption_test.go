@@ -72,7 +72,7 @@ func TestWALTruncatedWhileServing(t *testing.T) {
 			l.sleep(emptyRetryMax)
 			require.Zero(t, count[dispatch.DispatchStalled](l))
 			require.Equal(t, numbered(0, 80), l.drained("t", 0))
-			require.Zero(t, l.engine.Internals().Backlog())
+			require.Zero(t, l.engine.Backlog())
 
 			stops["graceful"](l)
 			l.sendNumbered("t", 0, 100, 110)
@@ -93,13 +93,13 @@ func TestSpilledRecordCorrupted(t *testing.T) {
 			l.hide("topics/t/p00000")
 			l.sendNumbered("t", 0, 0, 10)
 			l.sleep(2 * spillAfter)
-			dir := l.engine.Internals().SpillLogs()[0].Dir
+			dir := l.engine.SpillLogs()[0].Dir
 			rot(t, l, dir, "0005")
 			l.m.ClearFaults()
 			stops[stop](l)
 			l.sleep(2 * emptyRetryMax)
 			require.Equal(t, append(numbered(0, 5), numbered(6, 10)...), l.drained("t", 0))
-			require.Empty(t, l.engine.Internals().SpillLogs())
+			require.Empty(t, l.engine.SpillLogs())
 			root := openData(l.m.Disk())
 			defer root.Close()
 			kept, err := vfs.ReadFile(root, dir+".00000000000000000006.lost", 1<<10)

@@ -121,11 +121,11 @@ func writeVersionFile(root vfs.Dir, version uint64) error {
 
 // Unclean reports whether the previous run ended without a successful [Engine.Close], in which case
 // acked messages may be redelivered. It is also true for a new data directory.
-func (e *Engine) Unclean() bool { return e.unclean }
+func (e *core) Unclean() bool { return e.unclean }
 
 // expectLogEnds checks the WAL against the clean mark, and records the high watermark that each
 // partition log must reach. If the WAL is too short, Open fails and leaves the mark in place.
-func (e *Engine) expectLogEnds(m *statefile.CleanMark) error {
+func (e *core) expectLogEnds(m *statefile.CleanMark) error {
 	if m == nil {
 		return nil
 	}
@@ -159,7 +159,7 @@ func (p *partition) checkEnd(dir vfs.Dir, hw int64) error {
 }
 
 // markClean durably records that everything is on disk, along with the end of each log.
-func (e *Engine) markClean() error {
+func (e *core) markClean() error {
 	spillEnds, err := e.dispatcher.SpillEnds()
 	if err != nil {
 		return err
@@ -187,7 +187,7 @@ func (e *Engine) markClean() error {
 
 // checkRollback quarantines the messages for unknown topics if a single node's metastore is older
 // than its WAL.
-func (e *Engine) checkRollback() error {
+func (e *core) checkRollback() error {
 	version, err := readVersionFile(e.root)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -209,19 +209,19 @@ func (e *Engine) checkRollback() error {
 // recordVersion stores a single node's metastore version next to its WAL. It ignores errors,
 // because a full disk must not block startup or a purge. The topic's directory still protects its
 // messages, and the next startup retries.
-func (e *Engine) recordVersion() {
+func (e *core) recordVersion() {
 	if e.opts.Cluster == nil {
 		_ = writeVersionFile(e.root, e.meta.Version())
 	}
 }
 
 // quarantineUnknown durably protects the accepted messages of all topics that the metastore lacks.
-func (e *Engine) quarantineUnknown() error {
+func (e *core) quarantineUnknown() error {
 	topics, err := topicdir.Addressees(e.wal)
 	if err != nil {
 		return err
 	}
-	for _, p := range e.Internals().SpillLogs() {
+	for _, p := range e.SpillLogs() {
 		topics[p.Incarnation] = p.Topic
 	}
 	return e.dirs.Quarantine(topics)

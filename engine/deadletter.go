@@ -140,7 +140,9 @@ func (p *partition) deadLetter(rec *segment.Record, entry ledger.Entry, lastErro
 			Error:    lastError,
 		},
 	}
-	return Message{Key: rec.Key, Payload: rec.Payload, Fields: attributes.Append(nil)}
+	letter := Message{Key: rec.Key, Payload: rec.Payload}
+	letter.Fields = attributes.Append(nil)
+	return letter
 }
 
 // settleDying settles those of the sorted offsets that are still dying, and emits an event for

@@ -16,6 +16,7 @@ import (
 	"narad/env"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
 )
@@ -36,7 +37,7 @@ const (
 )
 
 // dedupOf returns what to store with an idempotent message that is accepted now.
-func dedupOf(settings *Topic, partition int32) record.Dedup {
+func dedupOf(settings *metastore.Topic, partition int32) record.Dedup {
 	return record.Dedup{
 		WindowMs:  cmp.Or(settings.DedupWindowMs, metastore.DefaultDedupWindowMs),
 		Records:   int64(cmp.Or(settings.DedupRecords, metastore.DefaultDedupRecords)),
@@ -433,15 +434,9 @@ func (p *partition) isDuplicate(
 	return o.Offset, o.Offset != offset, err
 }
 
-// Original identifies the record that stands for a message and its duplicates.
-type Original struct {
-	Offset int64
-	SentMs int64 // tells it from an earlier record at that offset, if the log has lost its tail
-}
-
 // OriginalOf returns the original of r, the record at offset. That is r itself unless the partition
 // drops r as a duplicate. It may read the log, and fails if that read can be retried.
-func (e Internals) OriginalOf(log *segment.Log, offset int64, r *segment.Record) (Original, error) {
+func (e *core) OriginalOf(log *segment.Log, offset int64, r *segment.Record) (private.Original, error) {
 	o, _, err := originalOf(log, offset, r)
 	return o, err
 }
@@ -449,8 +444,8 @@ func (e Internals) OriginalOf(log *segment.Log, offset int64, r *segment.Record)
 // originalOf implements OriginalOf. It also returns the limit, if any, that has voided r's verdict.
 func originalOf(
 	log *segment.Log, offset int64, r *segment.Record,
-) (Original, event.DedupLimit, error) {
-	self := Original{offset, r.Fields.SentMs()}
+) (private.Original, event.DedupLimit, error) {
+	self := private.Original{Offset: offset, SentMs: r.Fields.SentMs()}
 	distance, _ := r.Fields.Verdict()
 	if distance == 0 || distance > offset {
 		return self, "", nil
@@ -470,5 +465,5 @@ func originalOf(
 	if !sameMessage || originalDistance != 0 {
 		return self, "", nil
 	}
-	return Original{offset - distance, original.Fields.SentMs()}, "", nil
+	return private.Original{Offset: offset - distance, SentMs: original.Fields.SentMs()}, "", nil
 }

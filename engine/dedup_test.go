@@ -45,7 +45,7 @@ func (l *lab) backlog() {
 }
 
 func (l *lab) setDedup(window time.Duration, records int) {
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		_, err := e.AlterTopic("t", TopicPatch{DedupWindow: &window, DedupRecords: &records})
 		require.NoError(l.t, err)
 	})
@@ -152,7 +152,7 @@ func TestCorruptOriginalSuppressesNothing(t *testing.T) {
 func TestExpiringOriginalSuppressesNothing(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, RetentionMs: time.Hour.Milliseconds(), DedupWindow: 24 * time.Hour})
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Retention: time.Hour, DedupWindow: 24 * time.Hour})
 		l.send(withID("acked", 1))
 		require.Equal(t, "1", l.delivered())
 		l.send(withID("open", 2))
@@ -175,7 +175,7 @@ func TestRecordsOfAnOlderBuild(t *testing.T) {
 			a := segment.Attributes{ID: id, SentMs: l.m.Wall().UnixMilli() - age.Milliseconds(), Hash: record.HashID("", id)}
 			return segment.Record{Key: []byte(key), Payload: []byte(payload), Fields: a.Append(nil)}
 		}
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, _ := e.topic("t")
 			p := topic.partitions()[0]
 			dir, err := e.root.OpenDir(p.path())
@@ -211,7 +211,7 @@ func TestDedupLimitsAreReported(t *testing.T) {
 		send(time.Minute)
 		require.Empty(t, l.dedupLimits(), "the window ends first")
 		send(time.Second)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(2)})
 			require.NoError(t, err)
 		})
@@ -232,7 +232,7 @@ func TestBadSectorBlocksNoNewID(t *testing.T) {
 		l.close()
 		require.NoError(t, l.boot(o))
 		l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: named("00000000000000000001.log")})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.NoError(t, e.Produce(Message{Topic: "t", ID: "d", Payload: []byte("new")}))
 		})
 		l.sleep(30 * time.Second)
@@ -247,7 +247,7 @@ func TestOvertakenMessageStaysDistinct(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			log, err := topic.partitions()[0].open()
@@ -269,7 +269,7 @@ func TestFailedCommitLeavesNoOriginal(t *testing.T) {
 		l.send(Message{Payload: []byte("backlog")})
 		l.sleep(time.Second)
 		l.m.AimFault(sim.FailEIO, sim.OpWrite, named("00000000000000000000.log"))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			log, err := topic.partitions()[0].open()

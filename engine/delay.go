@@ -73,7 +73,7 @@ func (s *delayStarts) waitedMs(startMs, nowMs int64) int64 {
 }
 
 // loadSlowAppends reads what earlier runs knew about slow appends. A power loss may have torn it.
-func (e *Engine) loadSlowAppends() error {
+func (e *core) loadSlowAppends() error {
 	e.delays.saving = e.env.NewMutex()
 	name := ingressDirName + "/" + statefile.SlowAppendsName
 	err := statefile.SlowAppendsFile.Read(e.root, name, &e.delays.slow)
@@ -84,7 +84,7 @@ func (e *Engine) loadSlowAppends() error {
 }
 
 // saveSlowAppends ignores errors: the message is stored, and its producer must be told so.
-func (e *Engine) saveSlowAppends() {
+func (e *core) saveSlowAppends() {
 	s := &e.delays
 	s.saving.Lock()
 	defer s.saving.Unlock()
@@ -101,7 +101,7 @@ func (e *Engine) saveSlowAppends() {
 
 // appendDelayed is like e.wal.Append. If delayed is set, some of the records have a delay that
 // starts at startMs.
-func (e *Engine) appendDelayed(records [][]byte, delayed bool, startMs int64) (uint64, error) {
+func (e *core) appendDelayed(records [][]byte, delayed bool, startMs int64) (uint64, error) {
 	if !delayed {
 		return e.wal.Append(records...)
 	}
@@ -120,7 +120,7 @@ func hasDelay(m Message) bool { return m.Delay > 0 || m.Fields.DelayMs() > 0 }
 
 // withRemainingDelays returns records from this node's WAL or spill logs as they must be committed
 // now. It does not modify records, which may be sent again later.
-func (e *Engine) withRemainingDelays(records []segment.Record) []segment.Record {
+func (e *core) withRemainingDelays(records []segment.Record) []segment.Record {
 	var changed []segment.Record
 	var nowMs int64
 	for i := range records {

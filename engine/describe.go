@@ -4,81 +4,10 @@ import (
 	"narad/committer"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/age"
 	"narad/internal/ledger"
+	"narad/internal/private"
 	"narad/segment"
 )
-
-// TopicView is the in-memory state of a topic, as returned by [Engine.Describe].
-type TopicView struct {
-	Topic  Topic
-	Parked int // number of waiting consume requests
-	// Placed is false after a purge until the new directory has been renamed into place.
-	Placed     bool
-	Refused    string // why the whole topic cannot be served, or empty
-	Partitions []PartitionView
-}
-
-// PartitionView is the in-memory state of a partition.
-type PartitionView struct {
-	Partition int32
-	Elsewhere bool   // another node owns it; only Spilled is known here
-	Open      bool   // the log is open
-	Refused   string // why the partition cannot be served; empty if its last use succeeded
-
-	Shift age.Shift // corrects the commit times of records moved here from another node
-
-	// LogKnown reports whether the following five fields are valid. They are once the log has been
-	// opened in this run.
-	LogKnown      bool
-	Oldest        int64 // lowest retained offset
-	HighWatermark int64 // the next offset
-	Segments      int
-	Bytes         int64
-	FirstMs       int64 // commit time of the oldest record in Unix milliseconds, or 0 if unknown
-
-	// ConsumerKnown reports whether the consumer state has been read in this run, so that Committed
-	// and AckedAhead are valid.
-	ConsumerKnown bool
-	Committed     int64 // the frontier, or -1 if nothing is settled
-	AckedAhead    int
-	Leases        int
-	// Tracked reports whether the partition has a ledger, so that the next four fields are valid.
-	// They are as in [PartitionStats].
-	Tracked                 bool  `json:",omitzero"`
-	Waiting, Delayed, Dying int64 `json:",omitzero"`
-	OverdueMs               int64 `json:",omitzero"` // how long the first waiting message has been due
-	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
-	LedgerFailing bool `json:",omitzero"`
-	// Written reports that the lease table is open and fully written to its files, though not
-	// necessarily synced.
-	Written bool
-
-	// Spilled describes the spill log that holds messages while the partition is unavailable, or is
-	// nil.
-	Spilled *SpillLog `json:"Parked"`
-}
-
-// Lag returns the number of messages above the frontier, settled or not, or 0 if unknown. In a
-// tracked topic it counts those that are waiting or leased.
-func (v *PartitionView) Lag() int64 {
-	if !v.LogKnown || !v.ConsumerKnown {
-		return 0
-	}
-	if v.Tracked {
-		return v.Waiting + int64(v.Leases)
-	}
-	return max(v.HighWatermark-v.Committed-1, 0)
-}
-
-// Missed returns the number of unconsumed messages removed by retention that the frontier has not
-// yet passed, or 0 if unknown. A tracked topic reports them with [event.OpenExpired] instead.
-func (v *PartitionView) Missed() int64 {
-	if !v.LogKnown || !v.ConsumerKnown || v.Tracked {
-		return 0
-	}
-	return max(v.Oldest-v.Committed-1, 0)
-}
 
 // cachedState is the last known state of a partition's log and consumer state, captured when they
 // were closed or read from their files. Neither changes while closed. The caller provides locking.
@@ -112,7 +41,7 @@ func (s *cachedState) noteTable(q *queueState) {
 }
 
 // fill sets the fields of v that describe the log and the consumer state.
-func (s *cachedState) fill(v *PartitionView) {
+func (s *cachedState) fill(v *private.PartitionView) {
 	v.LogKnown, v.Oldest, v.HighWatermark = s.log, s.oldest, s.hw
 	v.Segments, v.Bytes, v.FirstMs = s.extent.Segments, s.extent.Bytes, s.extent.FirstMs
 	v.ConsumerKnown, v.Committed, v.AckedAhead = s.consumer, s.committed, s.ahead
@@ -149,24 +78,24 @@ type PartitionStats struct {
 // Describe returns a snapshot of a topic and its partitions from memory. It does no I/O, so it is
 // cheap enough to poll, but it has no figures for partitions that have not been used since [Open];
 // [Engine.Stats] opens those. It returns [ErrTopicNotFound] or [ErrClosed] on failure.
-func (e *Engine) Describe(name string) (TopicView, error) {
+func (e *core) Describe(name string) (private.TopicView, error) {
 	if !e.gate.enter() {
-		return TopicView{}, ErrClosed
+		return private.TopicView{}, ErrClosed
 	}
 	defer e.gate.leave()
 	t, err := e.topic(name)
 	if err != nil {
-		return TopicView{}, err
+		return private.TopicView{}, err
 	}
 	parts := t.partitions()
-	v := TopicView{Topic: t.view(), Parked: t.waiting.Live(), Placed: t.placed.Load(), Partitions: make([]PartitionView, len(parts))}
+	v := private.TopicView{Topic: t.view(), Parked: t.waiting.Live(), Placed: t.placed.Load(), Partitions: make([]private.PartitionView, len(parts))}
 	if err := t.whyRefused(); err != nil {
 		v.Refused = err.Error()
 	}
 	for i, p := range parts {
 		v.Partitions[i] = p.view()
 	}
-	for _, spill := range e.Internals().SpillLogs() {
+	for _, spill := range e.SpillLogs() {
 		if p := int(spill.Partition); spill.Topic == name && spill.Incarnation == t.info.ID && p < len(parts) {
 			if other := v.Partitions[p].Spilled; other != nil { // it has a dedup log as well
 				other.Messages += spill.Messages
@@ -178,10 +107,10 @@ func (e *Engine) Describe(name string) (TopicView, error) {
 	return v, nil
 }
 
-func (p *partition) view() PartitionView {
+func (p *partition) view() private.PartitionView {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	v := PartitionView{Partition: p.index, Elsewhere: !p.here(), Open: p.log != nil, Shift: p.shift}
+	v := private.PartitionView{Partition: p.index, Elsewhere: !p.here(), Open: p.log != nil, Shift: p.shift}
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}
@@ -207,7 +136,7 @@ func (p *partition) view() PartitionView {
 // most once per run. It opens the log, and closes it again unless another task has used it in the
 // meantime. If another task is using the partition, LoadStats returns without waiting. It never
 // changes consumer state, but has the ledger opened if it finds delayed or dying messages.
-func (e Internals) LoadStats(topic string, partition int32) error {
+func (e *core) LoadStats(topic string, partition int32) error {
 	if !e.gate.enter() {
 		return ErrClosed
 	}
@@ -292,7 +221,7 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 // wall clock. It reads the record, but does not open the log or count as a use. For a closed log it
 // only knows the lowest unsettled record, and only after LoadStats. ok is false if the time is
 // unknown or the record is unreadable.
-func (e Internals) CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool) {
+func (e *core) CommittedAt(topic string, partition int32, offset int64) (ms int64, ok bool) {
 	if !e.gate.enter() {
 		return 0, false
 	}
@@ -321,11 +250,11 @@ func (p *partition) headAt(offset int64) (ms int64, ok bool) {
 
 // QueueStates returns the number of queue states in memory, for leak detection. Those of a deleted
 // topic linger for about a second (PUMP-13).
-func (e Internals) QueueStates() int {
+func (e *core) QueueStates() int {
 	e.queueStates.mu.Lock()
 	defer e.queueStates.mu.Unlock()
 	return len(e.queueStates.byKey)
 }
 
 // Now returns the current time on the clock used for event timestamps.
-func (e Internals) Now() env.Instant { return e.env.Now() }
+func (e *core) Now() env.Instant { return e.env.Now() }

@@ -8,27 +8,28 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 )
 
 // OBS-10: lag is visible without a consumer and without opening anything.
 func TestDescribe(t *testing.T) {
 	dir := t.TempDir()
-	e, err := Open(dir, Options{})
+	e, err := OpenInternals(dir, Options{})
 	require.NoError(t, err)
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 3})
 	require.NoError(t, err)
 	v, err := e.Describe("t")
 	require.NoError(t, err)
 	require.Len(t, v.Partitions, 3)
-	require.Equal(t, PartitionView{Partition: 1}, v.Partitions[1], "nothing is open, nothing is known")
+	require.Equal(t, private.PartitionView{Partition: 1}, v.Partitions[1], "nothing is open, nothing is known")
 
 	for range 3 {
 		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("payload")}))
 	}
-	d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1), Wait: MaxWait})
+	d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1), Wait: MaxWait})
 	require.NoError(t, err)
 	require.NoError(t, e.Ack("t", d.Handle))
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1), Wait: MaxWait})
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1), Wait: MaxWait})
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		v, err := e.Describe("t")
@@ -40,10 +41,10 @@ func TestDescribe(t *testing.T) {
 	require.True(t, p.Open && p.LogKnown && p.ConsumerKnown)
 	require.Equal(t, []int64{0, 3, 0, 1, 0, 1, 2, 0}, []int64{p.Oldest, p.HighWatermark, p.Committed, int64(p.Segments), int64(p.AckedAhead), int64(p.Leases), p.Lag(), p.Missed()})
 	require.Positive(t, p.Bytes)
-	ms, ok := e.Internals().CommittedAt("t", 1, 1)
+	ms, ok := e.CommittedAt("t", 1, 1)
 	require.True(t, ok)
 	require.InDelta(t, e.env.Wall().UnixMilli(), ms, 60_000)
-	_, ok = e.Internals().CommittedAt("t", 1, 3)
+	_, ok = e.CommittedAt("t", 1, 3)
 	require.False(t, ok, "beyond the end")
 	_, err = e.Describe("none")
 	require.ErrorIs(t, err, ErrTopicNotFound)
@@ -51,30 +52,30 @@ func TestDescribe(t *testing.T) {
 	_, err = e.Describe("t")
 	require.ErrorIs(t, err, ErrClosed)
 
-	e, err = Open(dir, Options{})
+	e, err = OpenInternals(dir, Options{})
 	require.NoError(t, err)
 	defer e.Close()
 	v, err = e.Describe("t")
 	require.NoError(t, err)
 	require.False(t, v.Partitions[1].LogKnown, "not loaded yet")
-	require.NoError(t, e.Internals().LoadStats("t", 1))
+	require.NoError(t, e.LoadStats("t", 1))
 	v, err = e.Describe("t")
 	require.NoError(t, err)
 	p = v.Partitions[1]
 	require.False(t, p.Open, "closed again")
 	require.True(t, p.LogKnown && p.ConsumerKnown)
 	require.Equal(t, []int64{0, 3, 0, 2}, []int64{p.Oldest, p.HighWatermark, p.Committed, p.Lag()})
-	require.ErrorIs(t, e.Internals().LoadStats("t", 7), ErrInvalid)
-	learned, ok := e.Internals().CommittedAt("t", 1, 1)
+	require.ErrorIs(t, e.LoadStats("t", 7), ErrInvalid)
+	learned, ok := e.CommittedAt("t", 1, 1)
 	require.True(t, ok)
 	require.Equal(t, ms, learned)
-	_, ok = e.Internals().CommittedAt("t", 1, 2)
+	_, ok = e.CommittedAt("t", 1, 2)
 	require.False(t, ok, "not without opening the log")
 
-	d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
+	d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1)})
 	require.NoError(t, err)
 	require.EqualValues(t, 1, d.Offset, "learning has leased nothing")
-	require.NoError(t, e.Internals().LoadStats("t", 1))
+	require.NoError(t, e.LoadStats("t", 1))
 	v, err = e.Describe("t")
 	require.NoError(t, err)
 	require.True(t, v.Partitions[1].Open, "an active partition stays open")
@@ -86,7 +87,7 @@ func TestCoarseEvents(t *testing.T) {
 	counts := func(coarse bool) (all map[string]int) {
 		all = map[string]int{}
 		var mu = make(chan struct{}, 1)
-		e, err := Open(t.TempDir(), Options{Coarse: coarse, Listener: func(v Event) {
+		e, err := OpenInternals(t.TempDir(), Options{Coarse: coarse, Listener: func(v Event) {
 			mu <- struct{}{}
 			defer func() { <-mu }()
 			switch v := v.(type) {
@@ -107,7 +108,7 @@ func TestCoarseEvents(t *testing.T) {
 		require.NoError(t, err)
 		for range 5 {
 			require.NoError(t, e.Produce(Message{Topic: "t", Key: []byte("k"), Payload: []byte("payload")}))
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: MaxWait})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: MaxWait})
 			require.NoError(t, err)
 			require.NoError(t, e.Ack("t", d.Handle))
 		}

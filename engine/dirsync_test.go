@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
@@ -36,12 +37,12 @@ func primeDuringRolls(seed uint64) (committed int, err error) {
 			}
 		}
 	}
-	o := Options{SegmentBytes: 4096, CommitInterval: 20 * time.Millisecond, WriteoutInterval: 10 * time.Millisecond}
+	o := Options{SegmentBytes: 4096, CommitInterval: 20 * time.Millisecond, TickInterval: 10 * time.Millisecond}
 	w.Go("driver", func() {
 		m.Boot(func(e *env.Env) {
 			o := o
 			o.Env, o.Listener = e, listener
-			engine, err := Open("data", o)
+			engine, err := OpenInternals("data", o)
 			if err == nil {
 				_, err = engine.CreateTopic(TopicSpec{Name: "t", Partitions: partitions, Visibility: time.Minute})
 			}
@@ -59,7 +60,7 @@ func primeDuringRolls(seed uint64) (committed int, err error) {
 				})
 				g.Go("consumer", func() {
 					for range 12 {
-						d, err := engine.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(p), Wait: time.Second})
+						d, err := engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(p), Wait: time.Second})
 						if err == nil && d != nil {
 							engine.Ack(d.Topic, d.Handle)
 						}
@@ -73,7 +74,7 @@ func primeDuringRolls(seed uint64) (committed int, err error) {
 		m.Boot(func(e *env.Env) {
 			o := o
 			o.Env = e
-			engine, err := Open("data", o)
+			engine, err := OpenInternals("data", o)
 			if err != nil {
 				w.Fail(err)
 				return
@@ -129,7 +130,7 @@ func TestClampAfterFailedDirSync(t *testing.T) {
 			l.produce("t", "a", "b")
 			l.sleep(time.Second) // wait until both are in the log, which a clamp treats as settled
 			var identity uint64
-			l.call(func(e *Engine) { identity = e.topics["t"].partitions()[0].identity() })
+			l.call(func(e *core) { identity = e.topics["t"].partitions()[0].identity() })
 			l.mustConsume("t")
 			l.close()
 			require.NoError(t, committer.Reseed(l.partitionDir(), identity, committer.State{Committed: 50}))
@@ -160,7 +161,7 @@ func TestAlterAfterFailedDirSync(t *testing.T) {
 			l.topic(one(0))
 			l.m.ArmFault(sim.NamesLost, sim.OpSyncDir, "data/topics/t", 1)
 			three := 3
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				_, err := e.AlterTopic("t", TopicPatch{Partitions: &three})
 				require.Error(t, err)
 				_, err = e.AlterTopic("t", TopicPatch{Partitions: &three})

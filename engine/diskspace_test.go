@@ -10,6 +10,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env/vfs"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
@@ -64,7 +65,7 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 		l.topic(one(time.Minute))
 		l.topic(TopicSpec{Name: "old", Partitions: 1})
 		produce := func(topic string) (n int, err error) {
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				for ; err == nil && n < 200; n++ {
 					err = e.Produce(Message{Topic: topic, Payload: make([]byte, mib/2)})
 				}
@@ -75,15 +76,15 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 		n, err := produce("old")
 		require.ErrorIs(t, err, ErrDiskFull)
 		require.Greater(t, n, 50)
-		l.call(func(e *Engine) {
-			require.True(t, e.Internals().Ingress().Full)
+		l.call(func(e *core) {
+			require.True(t, e.Ingress().Full)
 			require.ErrorIs(t, e.ProduceBatch("t", []Message{{Payload: []byte("x")}}), ErrDiskFull)
 			room, err := vfs.SpaceOf(e.root)
 			require.NoError(t, err)
 			require.Greater(t, room.Free, int64(4*mib), "something is left for everything else")
 		})
 		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("old")) })
+		l.call(func(e *core) { require.NoError(t, e.DeleteTopic("old")) })
 		l.sleep(5 * time.Second)
 		_, err = produce("t")
 		require.True(t, err == nil || errors.Is(err, ErrDiskFull))
@@ -106,16 +107,16 @@ func TestFullDiskAllowsFreeingSpace(t *testing.T) {
 		l.produce("t", "a", "b", "c")
 		l.sleep(5 * time.Second) // the reserve is allocated
 		empty := l.fill()
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			room, err := vfs.SpaceOf(e.root)
 			require.NoError(t, err)
 			require.Zero(t, room.Free)
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, mib/2)}), ErrDiskFull)
 		})
 		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			hour := time.Hour.Milliseconds()
-			_, err := e.AlterTopic("old", TopicPatch{RetentionMs: &hour})
+			_, err := e.AlterTopic("old", TopicPatch{Retention: new(time.Duration(hour) * time.Millisecond)})
 			require.NoError(t, err)
 			require.NoError(t, e.DeleteTopic("old"))
 		})
@@ -144,14 +145,14 @@ func TestNoSpaceIsNeverPermanent(t *testing.T) {
 			for range 10 {
 				l.m.SetFaults(sim.FaultPlan{NoSpace: rate})
 				for range 20 {
-					l.call(func(e *Engine) {
+					l.call(func(e *core) {
 						err := e.Produce(Message{Topic: "t", Payload: make([]byte, 700)})
 						if err == nil {
 							stored++
 						} else {
 							require.ErrorIs(t, err, ErrDiskFull)
 						}
-						if d, err := e.Consume(&ConsumeRequest{Topic: "t"}); err == nil {
+						if d, err := e.Consume(&private.ConsumeRequest{Topic: "t"}); err == nil {
 							require.NoError(t, e.Ack("t", d.Handle))
 							stored--
 						}
@@ -186,7 +187,7 @@ func TestReserveIsReleasedInSteps(t *testing.T) {
 		l.produce("t", "a")
 		l.sleep(5 * time.Second)
 		empty := l.fill()
-		l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("old")) })
+		l.call(func(e *core) { require.NoError(t, e.DeleteTopic("old")) })
 		l.sleep(5 * time.Second)
 		empty()
 		l.fill()
@@ -196,7 +197,7 @@ func TestReserveIsReleasedInSteps(t *testing.T) {
 		for range 40 {
 			empty()
 			empty = l.fill()
-			l.call(func(e *Engine) { e.Internals().MakeRoom() })
+			l.call(func(e *core) { e.MakeRoom() })
 		}
 		l.close()
 		empty()
@@ -213,7 +214,7 @@ func TestAcceptedMessagesFitTheirPartition(t *testing.T) {
 			require.NoError(t, l.boot(Options{}))
 			l.topic(one(time.Minute))
 			accepted := 0
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				for e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, size*100_000)}) == nil {
 					accepted++
 				}
@@ -242,7 +243,7 @@ func TestProduceEachReportsWhatItStored(t *testing.T) {
 				messages[i] = Message{Topic: topics[i%3], Payload: fmt.Appendf(nil, "%d.%-900d", call, i)}
 			}
 			errs := make([]error, len(messages))
-			l.call(func(e *Engine) { e.ProduceEach(messages, errs) })
+			l.call(func(e *core) { e.ProduceEach(messages, errs) })
 			for i, m := range messages {
 				switch {
 				case m.Topic == "absent":

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim"
 )
@@ -32,7 +33,7 @@ func (l *lab) dispatchedTo(partition int32) (seqs []uint64) {
 
 func (l *lab) sendTo(partition int32, n int) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		for range n {
 			require.NoError(l.t, e.Produce(Message{Topic: "t", Partition: Pin(partition), Payload: []byte("x")}))
 		}
@@ -137,7 +138,7 @@ func TestFullLaneKeepsOrder(t *testing.T) {
 		require.NoError(t, l.boot(Options{DispatchWindow: 8}))
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
 		for range 40 {
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				var ms []Message
 				for i := range 9 {
 					ms = append(ms, Message{Partition: Pin(int32(i % 3)), Payload: []byte("x")})
@@ -166,7 +167,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			info, err := e.Topic("t")
 			require.NoError(t, err)
 			for range 2 {
@@ -186,9 +187,9 @@ func testHeldRecord(t *testing.T, parked bool) {
 			l.sleep(2 * time.Second)
 			stored, _ = l.engine.wal.Checkpoint()
 			require.EqualValues(t, 54, stored)
-			require.Len(t, l.engine.Internals().SpillLogs(), 2)
+			require.Len(t, l.engine.SpillLogs(), 2)
 		}
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			three := 3
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: &three})
 			require.NoError(t, err)
@@ -198,7 +199,7 @@ func testHeldRecord(t *testing.T, parked bool) {
 		require.Equal(t, []uint64{1, 2, 54}, l.dispatchedTo(2))
 		stored, _ = l.engine.wal.Checkpoint()
 		require.EqualValues(t, 55, stored)
-		left := l.engine.Internals().SpillLogs()
+		left := l.engine.SpillLogs()
 		require.Len(t, left, 1, "unreadable records are never dropped")
 		require.Equal(t, "ingress/parked/unreadable", left[0].Dir)
 		require.EqualValues(t, 1, left[0].Messages)
@@ -213,12 +214,12 @@ func TestEmptyConsumeFlushesDispatch(t *testing.T) {
 		l.sendTo(0, 1) // opens the log
 		l.sleep(time.Second)
 		l.sendTo(0, 3) // sequential, so the last two are batched
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			e.env.Sleep(2 * time.Millisecond)
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			require.EqualValues(t, 1, topic.gathering.Load(), "nothing gathers: the test proves nothing")
-			_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
+			_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.ErrorIs(t, err, ErrEmpty)
 			e.env.Sleep(10 * time.Millisecond)
 			require.Zero(t, topic.gathering.Load())
@@ -237,10 +238,10 @@ func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 		l.produce("u", "first")
 		l.mustConsume("u") // so that its log is open
 		l.sleep(time.Second)
-		next := func(e *Engine) uint64 { return e.dispatcher.State().Next }
-		kept := func(what string, fn func(e *Engine)) {
+		next := func(e *core) uint64 { return e.dispatcher.State().Next }
+		kept := func(what string, fn func(e *core)) {
 			l.sendTo(0, 3) // sequential, so the last two are batched
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				for i := 0; i < 40 && !e.dispatcher.Polling(); i++ {
 					e.env.Sleep(time.Millisecond)
 				}
@@ -255,18 +256,18 @@ func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 			require.Zero(t, l.engine.dispatcher.State().Queued)
 		}
 		served := l.w.Env().NewEvent()
-		l.start(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "u", Wait: 10 * time.Second})
+		l.start(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "u", Wait: 10 * time.Second})
 			require.NoError(t, err)
 			served.Set()
 		})
 		l.sleep(time.Second)
-		kept("parked", func(e *Engine) {
+		kept("parked", func(e *core) {
 			require.NoError(t, e.Produce(Message{Topic: "u", Payload: []byte("x")}))
 		})
 		served.Wait()
-		kept("asked for", func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "u"})
+		kept("asked for", func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "u"})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
 	})
@@ -274,7 +275,7 @@ func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 
 // Messages larger than DispatchBytes are all still delivered (WAL-04).
 func TestMessagesLargerThanDispatchBytes(t *testing.T) {
-	e, err := Open(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})
+	e, err := OpenInternals(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})
 	require.NoError(t, err)
 	defer e.Close()
 	_, err = e.CreateTopic(TopicSpec{Name: "orders"})
@@ -285,12 +286,12 @@ func TestMessagesLargerThanDispatchBytes(t *testing.T) {
 		require.NoError(t, e.Produce(Message{Topic: "orders", Payload: payload}))
 	}
 	for range messages {
-		d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: MaxWait})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "orders", Wait: MaxWait})
 		require.NoError(t, err)
 		require.Equal(t, payload, d.Payload)
 		require.NoError(t, e.Ack("orders", d.Handle))
 	}
-	_, err = e.Consume(&ConsumeRequest{Topic: "orders", Wait: time.Millisecond})
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "orders", Wait: time.Millisecond})
 	require.ErrorIs(t, err, ErrEmpty)
 }
 
@@ -304,13 +305,13 @@ func TestGracefulStopRedeliversNothing(t *testing.T) {
 			l.topic(TopicSpec{Name: name, Partitions: 1})
 		}
 		send := func(topic, text string) {
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				require.NoError(t, e.Produce(Message{Topic: topic, Payload: []byte(text)}))
 			})
 		}
 		settle := func(want string) {
-			l.call(func(e *Engine) {
-				d, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: 5 * time.Second})
+			l.call(func(e *core) {
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "busy", Wait: 5 * time.Second})
 				require.NoError(t, err)
 				require.Equal(t, want, string(d.Payload))
 				require.NoError(t, e.Ack("busy", d.Handle))
@@ -323,11 +324,11 @@ func TestGracefulStopRedeliversNothing(t *testing.T) {
 		settle("second")
 		l.close()
 		l.mustBoot()
-		require.Less(t, l.engine.Internals().Ingress().Checkpoint, l.engine.Internals().Ingress().Next, "the message without a waiter was not dispatched")
-		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "busy", Wait: time.Second})
+		require.Less(t, l.engine.Ingress().Checkpoint, l.engine.Ingress().Next, "the message without a waiter was not dispatched")
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "busy", Wait: time.Second})
 			require.ErrorIs(t, err, ErrEmpty)
-			d, err := e.Consume(&ConsumeRequest{Topic: "quiet", Wait: time.Second})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "quiet", Wait: time.Second})
 			require.NoError(t, err)
 			require.Equal(t, "it has no waiter", string(d.Payload))
 		})
@@ -345,7 +346,7 @@ func TestFailedCommitIsRecognised(t *testing.T) {
 		l.sleep(time.Second)
 		l.m.ClearFaults()
 		l.sleep(2 * time.Second)
-		require.EqualValues(t, 6, l.engine.Internals().Ingress().Checkpoint)
+		require.EqualValues(t, 6, l.engine.Ingress().Checkpoint)
 		require.Less(t, len(l.dispatchedTo(0)), 5, "some were recognised")
 		require.Len(t, l.unsettled(), 5)
 	})

@@ -3,10 +3,10 @@
 //
 //	e, err := engine.Open("data", engine.Options{})
 //	...
-//	_, err = e.CreateTopic(engine.TopicSpec{Name: "orders"})
-//	err = e.Produce(engine.Message{Topic: "orders", Payload: []byte("two coffees")})
-//	d, err := e.ConsumeContext(ctx, &engine.ConsumeRequest{Topic: "orders", Wait: time.Minute})
-//	err = e.Ack(d.Topic, d.Handle)
+//	_, err = e.CreateTopic(ctx, engine.TopicSpec{Name: "orders"})
+//	err = e.Produce(ctx, engine.Message{Topic: "orders", Payload: []byte("two coffees")})
+//	d, err := e.Consume(ctx, engine.ConsumeRequest{Topic: "orders"})
+//	err = e.Ack(ctx, d)
 //	err = e.Close()
 //
 // Delivery is at least once. A message survives any crash or power loss once [Engine.Produce]
@@ -14,8 +14,6 @@
 // ack (see [Options.CommitInterval]), so consumers should be idempotent.
 //
 // An [Engine] is safe for concurrent use, and the zero value of every option selects a default.
-// Applications need only the methods of Engine; [Internals] exists for Narad's own cluster and
-// server.
 //
 // # Terms
 //
@@ -115,16 +113,6 @@ package engine
 // A partition that has been unused for Options.IdleAfter is closed as soon as its files match its
 // in-memory state (idle.go).
 //
-// Files:
-//
-//	API                options.go errors.go message.go request.go topic_spec.go context.go
-//	                   describe.go internal.go
-//	startup, shutdown  engine.go datadir.go metastore.go
-//	topics             topic.go lifecycle.go follower.go
-//	partitions         partition.go phase.go refused.go queuestate.go
-//	produce            produce.go ingress.go dispatch.go
-//	consume            consume.go batch.go scan.go take.go replay.go pump.go ack.go
-//	tracked topics     attributes.go tracked.go refill.go journal.go deadletter.go trackers.go
-//	                   pool.go rebuild.go dedup.go delay.go schedule.go
-//	background         idle.go retention.go diskspace.go
-//	cluster            move.go tap.go
+// Reading order: api.go is the facade that applications call, and engine.go has the state behind it
+// and its lock order. Then follow a message through produce.go, dispatch.go, consume.go, take.go
+// and ack.go. Tracked topics begin in tracked.go, and the cluster's part in follower.go.

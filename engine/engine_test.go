@@ -19,6 +19,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/statefile"
 	"narad/segment"
 	"narad/sim"
@@ -148,7 +149,7 @@ func TestCreateTopicCrashAtEveryOperation(t *testing.T) {
 					return
 				}
 				l.mustBoot()
-				l.call(func(e *Engine) {
+				l.call(func(e *core) {
 					_, err := e.CreateTopic(one(0))
 					if created {
 						require.ErrorIs(t, err, ErrTopicExists)
@@ -177,8 +178,8 @@ func TestWALFails(t *testing.T) {
 		require.Equal(t, "before", string(l.mustConsume("t").Payload))
 		l.produce("t", "second")
 		failed := func() (err error) {
-			l.call(func(e *Engine) {
-				in := e.Internals().Ingress()
+			l.call(func(e *core) {
+				in := e.Ingress()
 				err = in.Failed
 				require.LessOrEqual(t, in.Checkpoint, in.Next)
 				require.EqualValues(t, 3, in.Next)
@@ -187,11 +188,11 @@ func TestWALFails(t *testing.T) {
 		}
 		require.NoError(t, failed())
 		l.m.SetFaults(sim.FaultPlan{SyncLost: 1_000_000, Only: named(".wal")})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}), ErrProduceFailed)
 		})
 		l.m.SetFaults(sim.FaultPlan{})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("y")}), ErrProduceFailed, "freeing the disk does not help")
 		})
 		var latched *wal.FailedError
@@ -199,7 +200,7 @@ func TestWALFails(t *testing.T) {
 		require.Equal(t, "second", string(l.mustConsume("t").Payload))
 		l.m.CrashProcess()
 		l.mustBoot()
-		l.call(func(e *Engine) { require.NoError(t, e.Internals().Ingress().Failed) })
+		l.call(func(e *core) { require.NoError(t, e.Ingress().Failed) })
 		l.produce("t", "after")
 		seen := map[string]bool{}
 		for range 3 {
@@ -239,7 +240,7 @@ func TestInvalidHandles(t *testing.T) {
 		l.topic(one(0))
 		l.produce("t", "a")
 		d := l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			guess := d.Handle
 			guess.Nonce++
 			for _, h := range []inflight.Handle{guess, {Partition: 7, Offset: 0, Nonce: 1}, {Partition: 0, Offset: 99, Nonce: 1}, {Partition: -1}} {
@@ -260,7 +261,7 @@ func TestPartitionChoice(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 4})
 		of := map[string]int32{}
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			send := func(m Message) {
 				m.Topic = "t"
 				require.NoError(t, e.Produce(m))
@@ -290,7 +291,7 @@ func TestProduceBounds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0)}), ErrInvalid)
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, MaxPayload+1)}), ErrTooLarge)
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Key: make([]byte, MaxKey+1), Payload: []byte("x")}), ErrTooLarge)
@@ -304,11 +305,11 @@ func TestProduceBounds(t *testing.T) {
 func TestTopics(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			for _, bad := range []TopicSpec{
 				{Name: ""}, {Name: ".."}, {Name: "a/b"}, {Name: strings.Repeat("x", 201)},
 				{Name: "x", Partitions: -1}, {Name: "x", Partitions: MaxPartitions + 1}, {Name: "x", Visibility: time.Nanosecond},
-				{Name: "x", RetentionMs: 1}, {Name: "x", MaxInFlight: -1}, {Name: "x", MaxAckedAhead: -1},
+				{Name: "x", Retention: time.Millisecond}, {Name: "x", MaxInFlight: -1}, {Name: "x", MaxAckedAhead: -1},
 			} {
 				_, err := e.CreateTopic(bad)
 				require.ErrorIs(t, err, ErrInvalid, "%+v", bad)
@@ -332,7 +333,7 @@ func TestTopics(t *testing.T) {
 		})
 		l.m.PowerLoss()
 		l.mustBoot()
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			list := e.Topics("", 10)
 			require.Len(t, list, 2, "a topic exists durably when its creation returns")
 			require.Equal(t, "Orders", list[0].Name)
@@ -343,9 +344,9 @@ func TestTopics(t *testing.T) {
 
 // The remaining tests use the real file system.
 
-func openReal(t *testing.T, dir string) *Engine {
+func openReal(t *testing.T, dir string) *core {
 	t.Helper()
-	e, err := Open(dir, Options{})
+	e, err := OpenInternals(dir, Options{})
 	require.NoError(t, err)
 	return e
 }
@@ -353,7 +354,7 @@ func openReal(t *testing.T, dir string) *Engine {
 func TestOpenTwice(t *testing.T) {
 	dir := t.TempDir()
 	e := openReal(t, dir)
-	_, err := Open(dir, Options{})
+	_, err := OpenInternals(dir, Options{})
 	require.ErrorIs(t, err, vfs.ErrLocked)
 	require.NoError(t, e.Close())
 	require.ErrorIs(t, e.Close(), ErrClosed)
@@ -366,7 +367,7 @@ func TestOptions(t *testing.T) {
 		{CommitInterval: time.Millisecond}, {CommitInterval: time.Hour}, {SegmentBytes: 1}, {WALSegmentBytes: 1},
 		{MaxConsumerFiles: -1}, {DispatchWindow: -1}, {IdleAfter: time.Millisecond}, {FrameBytes: -1},
 	} {
-		_, err := Open(t.TempDir(), bad)
+		_, err := OpenInternals(t.TempDir(), bad)
 		require.ErrorIs(t, err, ErrInvalid, "%+v", bad)
 	}
 	require.NoError(t, Options{CommitInterval: 10 * time.Millisecond}.Validate(), "CFG-01")
@@ -402,7 +403,7 @@ func corruptMiddle(t *testing.T, spec TopicSpec) (dir string) {
 func TestCorruptRecordIsSkipped(t *testing.T) {
 	dir := corruptMiddle(t, TopicSpec{Name: "t", Partitions: 1})
 	var skipped []int64
-	e, err := Open(dir, Options{Listener: func(v Event) {
+	e, err := OpenInternals(dir, Options{Listener: func(v Event) {
 		if s, ok := v.(event.CorruptSkipped); ok {
 			skipped = append(skipped, s.Offset)
 		}
@@ -410,7 +411,7 @@ func TestCorruptRecordIsSkipped(t *testing.T) {
 	require.NoError(t, err)
 	var got []string
 	for {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
 		if errors.Is(err, ErrEmpty) {
 			break
 		}
@@ -437,7 +438,7 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 		require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: fmt.Append(nil, "old ", i)}))
 	}
 	for range 5 {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
 		require.NoError(t, err)
 		require.NoError(t, e.Ack("t", d.Handle))
 	}
@@ -446,14 +447,14 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 
 	e = openReal(t, dir) // the log's bounds record where it ended
 	var short *segment.DamageError
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
 	require.ErrorAs(t, err, &short)
 	require.NoError(t, e.Close())
 	require.NoError(t, os.Remove(filepath.Join(dir, "topics", "t", "p00000", segment.BoundsFile)))
 
 	e = openReal(t, dir) // and so does the clean mark
 	var damaged *CorruptError
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
 	require.ErrorAs(t, err, &damaged)
 	require.Contains(t, damaged.File, "topics/t/p00000")
 	require.NoError(t, e.Close())
@@ -461,7 +462,7 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(dir, statefile.CleanMarkName)))
 
 	var clamped []event.FrontierClamped
-	e, err = Open(dir, Options{Listener: func(v Event) {
+	e, err = OpenInternals(dir, Options{Listener: func(v Event) {
 		if c, ok := v.(event.FrontierClamped); ok {
 			clamped = append(clamped, c)
 		}
@@ -474,7 +475,7 @@ func TestConsumerStateBeyondTheLog(t *testing.T) {
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return log.HighWatermark() == 5 }, time.Minute, time.Millisecond)
 	for i := range 5 {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
 		require.NoError(t, err)
 		require.Equal(t, fmt.Sprint("new ", i), string(d.Payload))
 	}
@@ -490,7 +491,7 @@ func TestCleanMark(t *testing.T) {
 	_, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 2})
 	require.NoError(t, err)
 	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("kept")}))
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 10 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	// The partition is not opened, so its recorded end is carried over.
@@ -520,7 +521,7 @@ func TestCleanMark(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(dir, "ingress", "produce", "checkpoint")))
 	var damaged *CorruptError
 	for range 2 { // twice, to show that nothing was forgotten
-		_, err = Open(dir, Options{})
+		_, err = OpenInternals(dir, Options{})
 		require.ErrorAs(t, err, &damaged)
 	}
 	require.NoError(t, os.WriteFile(wal, whole, 0o600))

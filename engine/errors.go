@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/topicdir"
 )
 
@@ -39,11 +40,15 @@ var (
 	// ErrLeaseGone reports a receipt handle whose lease has expired, or was acked or released.
 	// (410)
 	ErrLeaseGone = errors.New("the lease is gone")
-	// ErrCancelled reports a consume that its caller cancelled.
-	ErrCancelled = errors.New("cancelled")
-	// ErrProduceFailed reports a WAL failure. The message may or may not have been stored, and all
-	// further produces fail until the engine is reopened. (500)
-	ErrProduceFailed = errors.New("produce failed")
+	// ErrOutcomeUnknown matches every error after which the call may or may not have taken effect,
+	// such as a produce whose context ended during the fsync. After an error that does not match
+	// it, nothing was stored.
+	ErrOutcomeUnknown = private.ErrOutcomeUnknown
+	// ErrUnavailable reports a request that had no effect and may be retried. (503)
+	ErrUnavailable = private.ErrUnavailable
+	// ErrProduceFailed reports a WAL failure. All further produces fail until the engine is
+	// reopened. It matches ErrOutcomeUnknown, because the message may have been stored. (500)
+	ErrProduceFailed = private.OutcomeUnknown(errors.New("produce failed"))
 	// ErrDiskFull reports that a message was not stored for lack of disk space; see
 	// [Options.MinFreeBytes]. Writes resume automatically once space is freed. (503)
 	ErrDiskFull = errors.New("the disk is nearly full")
@@ -52,18 +57,6 @@ var (
 	ErrDiskStalled = fmt.Errorf("%w: the disk is stalled", ErrUnavailable)
 	// ErrClosed reports that the engine is closing or closed. The call had no effect. (503)
 	ErrClosed = topicdir.ErrClosed
-)
-
-// Errors for requests that can be retried or that involve another node.
-var (
-	// ErrOwnerSilent reports that a partition's owner did not respond. The request may have taken
-	// effect. It occurs only in a cluster. (502)
-	ErrOwnerSilent = errors.New("the partition's owner did not respond")
-	// ErrUnavailable reports a request that had no effect and may be retried. (503)
-	ErrUnavailable = errors.New("temporarily unavailable")
-	// ErrOwnerDead reports that a partition's owner is marked dead. It wraps ErrUnavailable and
-	// occurs only in a cluster.
-	ErrOwnerDead = fmt.Errorf("%w: the owner of the partition is down", ErrUnavailable)
 )
 
 // CorruptError reports a corrupt, missing or misplaced file in the data directory. Its File field

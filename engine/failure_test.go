@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/private"
 )
 
 // RTY-08: a release is no failure, and its delay survives a restart.
@@ -16,15 +18,15 @@ func TestRelease(t *testing.T) {
 		l.produce("t", "a")
 		l.produce("t", "b")
 		l.sleep(time.Second)
-		l.apply(l.mustConsume("t"), Action{Op: OpRelease})
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpRelease})
 		other := l.mustConsume("t")
 		require.Equal(t, "b", string(other.Payload), "a released message must not starve the others")
-		l.apply(other, Action{Op: OpAck})
+		l.apply(other, private.Action{Op: private.OpAck})
 
 		d := l.mustConsume("t")
-		l.call(func(e *Engine) { require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, -1), ErrInvalid) })
+		l.call(func(e *core) { require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, -1), ErrInvalid) })
 		start := l.w.Now()
-		l.apply(d, Action{Op: OpReleaseAfter, For: time.Minute})
+		l.apply(d, private.Action{Op: private.OpReleaseAfter, For: time.Minute})
 		l.close()
 		l.mustBoot()
 		require.Equal(t, 1, l.consumeAfter(start, time.Minute).DeliveryCount)
@@ -38,7 +40,7 @@ func TestReleaseInAPlainTopic(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
 		l.produce("t", "a")
 		d := l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, time.Second), ErrNotTracked)
 			require.NoError(t, e.Release("t", d.Handle))
 			require.ErrorIs(t, e.Release("t", d.Handle), ErrLeaseGone)
@@ -49,22 +51,22 @@ func TestReleaseInAPlainTopic(t *testing.T) {
 
 // RTY-08: a tentative lease counts only once it is confirmed.
 func TestTentativeLease(t *testing.T) {
-	for _, confirm := range []Action{{Op: OpConfirm}, {Op: OpExtend, For: time.Millisecond}} {
+	for _, confirm := range []private.Action{{Op: private.OpConfirm}, {Op: private.OpExtend, For: time.Millisecond}} {
 		inWorld(t, func(l *lab) {
 			l.mustBoot()
 			l.retrying(1)
 			l.produce("t", "a")
 			consume := func() (d *Delivery) {
-				l.call(func(e *Engine) {
+				l.call(func(e *core) {
 					var err error
-					d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute, Tentative: true})
+					d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Tentative: true})
 					require.NoError(t, err)
 				})
 				return d
 			}
 			expired, d := consume(), consume()
-			l.call(func(e *Engine) { require.ErrorIs(t, e.Apply("t", expired.Handle, confirm), ErrLeaseGone) })
-			l.apply(d, Action{Op: OpExtend})
+			l.call(func(e *core) { require.ErrorIs(t, e.Apply("t", expired.Handle, confirm), ErrLeaseGone) })
+			l.apply(d, private.Action{Op: private.OpExtend})
 			l.apply(consume(), confirm)
 			l.sleep(time.Minute)
 			require.Equal(t, 1, l.mustConsume("dead").DeadLetter.Failures)
@@ -78,10 +80,10 @@ func TestSlowRedriveIsNoFailure(t *testing.T) {
 		l.mustBoot()
 		l.retrying(1)
 		l.produce("t", "a")
-		l.apply(l.mustConsume("t"), Action{Op: OpReject})
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpReject})
 		l.sleep(time.Second)
-		l.call(func(e *Engine) {
-			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(*Topic, *Delivery) (bool, error) {
+		l.call(func(e *core) {
+			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(Topic, *Delivery) (bool, error) {
 				e.env.Sleep(2 * redriveLease)
 				return false, nil
 			}})
@@ -95,7 +97,7 @@ func TestSlowRedriveIsNoFailure(t *testing.T) {
 // RTY-09: a dead letter has the text of its last failure, and of no other.
 func TestErrorText(t *testing.T) {
 	nack := func(text string) func(*lab) {
-		return func(l *lab) { l.apply(l.mustConsume("t"), Action{Op: OpNack, Error: text}) }
+		return func(l *lab) { l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack, Error: text}) }
 	}
 	for name, test := range map[string]struct {
 		last func(*lab)
@@ -106,12 +108,12 @@ func TestErrorText(t *testing.T) {
 		"unsafe":  {nack("a\n\x1b[2J\xff\u009b"), "a  [2J\uFFFD "},
 		"long":    {nack("x" + strings.Repeat("é", MaxError)), "x" + strings.Repeat("é", MaxError/2-1)},
 		"expiry":  {func(l *lab) { l.mustConsume("t"); l.sleep(time.Minute) }, ""},
-		"reject":  {func(l *lab) { l.apply(l.mustConsume("t"), Action{Op: OpReject, Error: "bad"}) }, "bad"},
+		"reject":  {func(l *lab) { l.apply(l.mustConsume("t"), private.Action{Op: private.OpReject, Error: "bad"}) }, "bad"},
 		"restart, then a lower limit": {func(l *lab) {
 			l.close()
 			l.mustBoot()
-			l.apply(l.mustConsume("t"), Action{Op: OpRelease})
-			l.call(func(e *Engine) {
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpRelease})
+			l.call(func(e *core) {
 				_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(1)})
 				require.NoError(l.t, err)
 			})
@@ -137,13 +139,13 @@ func TestLateConfirmationRestartsTheLease(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(Message{Payload: []byte("job")})
 		var d *Delivery
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			var err error
-			d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: 10 * time.Second, Tentative: true})
+			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: 10 * time.Second, Tentative: true})
 			require.NoError(t, err)
 		})
 		l.sleep(8 * time.Second)
-		l.apply(d, Action{Op: OpConfirm})
+		l.apply(d, private.Action{Op: private.OpConfirm})
 		l.sleep(9 * time.Second)
 		require.NoError(t, l.ack(d))
 	})

@@ -7,7 +7,7 @@ import (
 
 // closeIdle closes the partitions that have been unused for Options.IdleAfter. It runs in its own
 // task because the sweeper must not block on the disk.
-func (e *Engine) closeIdle() env.Instant {
+func (e *core) closeIdle() env.Instant {
 	since := e.env.Now().Add(-e.opts.IdleAfter)
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {

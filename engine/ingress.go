@@ -7,35 +7,23 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/wal"
 )
 
-// Ingress is a snapshot of the WAL's state, as returned by [Internals.Ingress].
-type Ingress struct {
-	// Failed is the error that fails every produce until the engine is reopened, or nil if the WAL
-	// is healthy (WAL-11).
-	Failed error
-	// Full reports that produces fail with ErrDiskFull until space is freed.
-	Full bool
-	// Next is the sequence number after the last durable record, and Checkpoint is the lowest one
-	// that may still need dispatching. Next - Checkpoint is the dispatch backlog, which includes
-	// committed records that follow an uncommitted one.
-	Next, Checkpoint uint64
-}
-
 // Ingress returns the state of the WAL. It does not block on I/O.
-func (e Internals) Ingress() Ingress {
+func (e *core) Ingress() private.Ingress {
 	stored, _ := e.wal.Checkpoint() // read before Next, so that the difference is never negative
-	return Ingress{Failed: e.wal.Err(), Full: e.space.full(), Next: e.wal.Next(), Checkpoint: stored}
+	return private.Ingress{Failed: e.wal.Err(), Full: e.space.full(), Next: e.wal.Next(), Checkpoint: stored}
 }
 
 // Backlog counts the accepted messages that may not have reached a partition yet, including spilled
 // ones. It is 0 only if there are none. Messages spilled for a quarantined topic do not count,
 // because no node can take them. Backlog does not block on I/O.
-func (e Internals) Backlog() int64 {
-	return e.dispatcher.Backlog(func(p SpillLog) bool {
+func (e *core) Backlog() int64 {
+	return e.dispatcher.Backlog(func(p dispatch.SpillLog) bool {
 		now, _ := e.meta.Get(p.Topic)
 		return now.ID != p.Incarnation && e.dirs.IsQuarantined(p.Incarnation)
 	})
@@ -43,19 +31,19 @@ func (e Internals) Backlog() int64 {
 
 // AwaitDispatched waits until every message accepted before the call has been committed, spilled or
 // discarded. It returns false if the deadline passes or the engine closes first.
-func (e Internals) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
+func (e *core) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
 
 // isProvisional reports whether this node's membership lease has expired, so that a topic may have
 // ended without its knowledge. A produce must check this before looking up the topic, because the
 // node may catch up in between.
-func (e *Engine) isProvisional() bool {
+func (e *core) isProvisional() bool {
 	return e.opts.Cluster != nil && !e.opts.Cluster.MembershipValid()
 }
 
 // mayResend reports whether this node's WAL could resend records below a ceiling, even after a
 // power loss. A ceiling beyond the end of the WAL predates a restore: those records are gone, and
 // the checkpoint might never reach it.
-func (e *Engine) mayResend(c record.Ceiling) bool {
+func (e *core) mayResend(c record.Ceiling) bool {
 	_, durable := e.wal.Checkpoint()
 	if e.wal.Origin(durable).Source() != c.Source {
 		return false // the ceiling is for another WAL
@@ -70,12 +58,12 @@ func isFull(err error) bool {
 }
 
 // Stalled reports whether the disk is stalled; see Options.Stalled.
-func (e Internals) Stalled() bool { return e.opts.Stalled != nil && e.opts.Stalled() }
+func (e *core) Stalled() bool { return e.opts.Stalled != nil && e.opts.Stalled() }
 
 // acquire admits a write of new messages, or returns ErrDiskStalled or ErrDiskFull. On success the
 // caller must call e.space.release.
-func (e *Engine) acquire(size int64) error {
-	if e.Internals().Stalled() {
+func (e *core) acquire(size int64) error {
+	if e.Stalled() {
 		return ErrDiskStalled
 	}
 	return e.space.acquire(size, false)
@@ -91,7 +79,7 @@ func diskSize(records []segment.Record) int64 {
 }
 
 // writeAccepted runs write, which copies records from this node's WAL, if there is space for them.
-func (e *Engine) writeAccepted(records []segment.Record, write func() error) error {
+func (e *core) writeAccepted(records []segment.Record, write func() error) error {
 	size := diskSize(records)
 	if err := e.space.acquire(size, true); err != nil {
 		return fmt.Errorf("%w: %w", dispatch.ErrNotStored, err)
@@ -106,7 +94,7 @@ func (e *Engine) writeAccepted(records []segment.Record, write func() error) err
 
 // acquireProduce is like acquire, for a WAL append. It also reserves the space that the messages
 // will need in their partitions, so that an accepted message can always be delivered.
-func (e *Engine) acquireProduce(size int64) error {
+func (e *core) acquireProduce(size int64) error {
 	e.space.reserveForDispatch(size)
 	err := e.acquire(size)
 	if err != nil {
@@ -116,11 +104,11 @@ func (e *Engine) acquireProduce(size int64) error {
 }
 
 // CheckHeadroom returns ErrDiskFull if only the space for acks and deletions is left.
-func (e Internals) CheckHeadroom() error { return e.space.checkHeadroom() }
+func (e *core) CheckHeadroom() error { return e.space.checkHeadroom() }
 
 // MakeRoom releases part of the reserve file if the disk is full, for the benefit of a metastore in
 // the same data directory.
-func (e Internals) MakeRoom() { e.space.makeRoom() }
+func (e *core) MakeRoom() { e.space.makeRoom() }
 
 // ReleaseReserve frees a data directory's reserve file if its disk is full. It is only needed
 // before opening something else that writes there ahead of [Open], such as a replicated metastore;
@@ -133,8 +121,8 @@ func ReleaseReserve(dir string, minFreeBytes int64) {
 }
 
 // MoveSpare returns how many bytes a moving partition must leave free on a disk of the given size.
-func (e Internals) MoveSpare(total int64) int64 { return e.space.spare(total) }
+func (e *core) MoveSpare(total int64) int64 { return e.space.spare(total) }
 
 // MoveRoom returns how many bytes of incoming partitions fit in the data directory: negative if
 // there is no room, and 0 if unknown. It does not block.
-func (e Internals) MoveRoom() int64 { return e.space.room() }
+func (e *core) MoveRoom() int64 { return e.space.room() }

@@ -3,9 +3,10 @@ package engine
 import (
 	"narad/engine/event"
 	"narad/internal/base"
-	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
+	"narad/internal/routing"
+	"narad/segment"
 )
 
 // Key identifies a partition by its Topic name and Partition index.
@@ -14,9 +15,6 @@ type Key = base.Key
 // Incarnation identifies a topic from its creation or a purge until the next purge or its deletion.
 // It is a string of 16 hexadecimal digits.
 type Incarnation = base.Incarnation
-
-// Address identifies a partition of one incarnation by its Topic, Incarnation and Partition.
-type Address = dispatch.Address
 
 // Event is the argument of [Options.Listener]. See package [event] for its dynamic types.
 type Event = event.Event
@@ -42,22 +40,42 @@ const (
 	LevelBest    CompressionLevel = record.LevelBest
 )
 
-// Metastore stores topics, schemas and users; see [Engine.Metastore] and [Options.Metastore].
-type Metastore = metastore.Store
+// Internals is the engine as Narad's own cluster, server and simulator use it. Applications should
+// not: it is not covered by the compatibility promise, and can stop a partition from serving.
+type Internals = core
 
-// MetastoreState is an immutable snapshot of a [Metastore]. For example, its method
-// Topic(name string) (Topic, bool) looks up a topic.
-type MetastoreState = metastore.State
+// The public structs embed the types below. Their fields are promoted, so Narad's own packages can
+// set them, but they are not in the documentation and not covered by the compatibility promise.
 
-// Guard is a precondition for a topic change, of the form func(*MetastoreState) error. It sees
-// exactly the state that the change would be applied to, and vetoes the change by returning an
-// error, which the change's error then wraps. It may run more than once and must not block.
-type Guard = metastore.Guard
+type optionsInternals struct {
+	// Metastore stores the topics. It must be at least as new as the data directory, and the caller
+	// must close it after the engine. Default: the engine opens its own in the data directory.
+	Metastore metastore.Store
+	// Cluster makes the engine one of several that share Options.Metastore, whose replica may then
+	// lag, and restricts it to the partitions assigned to its volume.
+	Cluster routing.Cluster
+}
 
-// Internals exposes the operations that Narad's own cluster, server and monitoring packages need
-// from an engine. Applications should not use it: its methods are not covered by the compatibility
-// promise, and some of them can stop a partition from serving.
-type Internals struct{ *Engine }
+type messageInternals struct {
+	// Fields, if set, holds the encoded attributes of a stored message that is produced again, as a
+	// dead letter or by a redrive. It replaces ID, NoDedup, User, Headers and Delay.
+	Fields segment.Fields
+}
 
-// Internals returns the unsupported part of the engine's API.
-func (e *Engine) Internals() Internals { return Internals{e} }
+type specInternals struct {
+	// Tie atomically attaches the new topic to a fan-out parent.
+	Tie *metastore.ParentLink
+	// RetentionMs, unless 0, replaces Retention. The HTTP API and the metastore allow any int64 of
+	// milliseconds, whereas a time.Duration ends at 292 years.
+	RetentionMs int64
+}
+
+type patchInternals struct {
+	// RetentionMs applies if Retention is nil; see specInternals.
+	RetentionMs *int64
+}
+
+type redriveInternals struct {
+	// AllowRecord replaces Allow for a caller that needs the destination's metastore record.
+	AllowRecord func(to *metastore.Topic, d *Delivery) (bool, error)
+}

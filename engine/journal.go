@@ -221,7 +221,7 @@ func (t *tracker) lag(now env.Instant) (unwritten, unsynced time.Duration, dirty
 func (t *tracker) nextSync() env.Instant {
 	e := t.p.topic.engine
 	now := e.env.Now()
-	period := uint64(max(e.opts.CommitInterval-e.opts.WriteoutInterval, 1))
+	period := uint64(max(e.opts.CommitInterval-e.opts.TickInterval, 1))
 	stagger := t.journal.Identity % period
 	sinceLastTurn := (uint64(now) + stagger) % period
 	return now + env.Instant(period-sinceLastTurn)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/internal/private"
 	"narad/sim"
 )
 
@@ -17,7 +18,7 @@ type lab struct {
 	w      *sim.World
 	m      *sim.Machine
 	events []Event
-	engine *Engine
+	engine *core
 	proc   *sim.Process
 }
 
@@ -50,7 +51,7 @@ func (l *lab) boot(o Options) error {
 	l.proc = l.m.Boot(func(e *env.Env) {
 		o.Env = e
 		o.Listener = func(v Event) { l.events = append(l.events, v) }
-		l.engine, err = Open("data", o)
+		l.engine, err = OpenInternals("data", o)
 		opened.Set()
 	})
 	if !opened.WaitUntil(l.w.Now().Add(time.Minute)) {
@@ -65,13 +66,13 @@ func (l *lab) mustBoot() {
 }
 
 // call runs fn in the process and requires that it returns.
-func (l *lab) call(fn func(e *Engine)) {
+func (l *lab) call(fn func(e *core)) {
 	l.t.Helper()
 	require.Equal(l.t, sim.Done, l.proc.Call("call", env.Forever, func() { fn(l.engine) }))
 }
 
 // start runs fn in the process without waiting for it; the returned function waits.
-func (l *lab) start(fn func(e *Engine)) (wait func()) {
+func (l *lab) start(fn func(e *core)) (wait func()) {
 	done := l.w.Env().NewEvent()
 	l.w.Go("client", func() {
 		l.proc.Call("call", env.Forever, func() { fn(l.engine) })
@@ -82,7 +83,7 @@ func (l *lab) start(fn func(e *Engine)) (wait func()) {
 
 func (l *lab) topic(spec TopicSpec) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		_, err := e.CreateTopic(spec)
 		require.NoError(l.t, err)
 	})
@@ -90,7 +91,7 @@ func (l *lab) topic(spec TopicSpec) {
 
 func (l *lab) produce(topic string, payloads ...string) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		for _, p := range payloads {
 			require.NoError(l.t, e.Produce(Message{Topic: topic, Payload: []byte(p)}))
 		}
@@ -99,8 +100,8 @@ func (l *lab) produce(topic string, payloads ...string) {
 
 func (l *lab) consume(topic string, wait time.Duration) (d *Delivery, err error) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
-		d, err = e.Consume(&ConsumeRequest{Topic: topic, Wait: wait})
+	l.call(func(e *core) {
+		d, err = e.Consume(&private.ConsumeRequest{Topic: topic, Wait: wait})
 	})
 	return d, err
 }
@@ -114,13 +115,13 @@ func (l *lab) mustConsume(topic string) *Delivery {
 
 func (l *lab) ack(d *Delivery) (err error) {
 	l.t.Helper()
-	l.call(func(e *Engine) { err = e.Ack(d.Topic, d.Handle) })
+	l.call(func(e *core) { err = e.Ack(d.Topic, d.Handle) })
 	return err
 }
 
 func (l *lab) close() {
 	l.t.Helper()
-	l.call(func(e *Engine) { require.NoError(l.t, e.Close()) })
+	l.call(func(e *core) { require.NoError(l.t, e.Close()) })
 	l.proc.Wait()
 }
 

@@ -19,6 +19,7 @@ import (
 	"narad/inflight"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
 	"narad/segment"
@@ -27,12 +28,12 @@ import (
 
 func (l *lab) delete(name string) {
 	l.t.Helper()
-	l.call(func(e *Engine) { require.NoError(l.t, e.DeleteTopic(name)) })
+	l.call(func(e *core) { require.NoError(l.t, e.DeleteTopic(name)) })
 }
 
 func (l *lab) purge(name string) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		_, err := e.PurgeTopic(name)
 		require.NoError(l.t, err)
 	})
@@ -41,7 +42,7 @@ func (l *lab) purge(name string) {
 // directories lists topics/.
 func (l *lab) directories() (names []string) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		dir, err := e.root.OpenDir(topicdir.Name)
 		require.NoError(l.t, err)
 		defer dir.Close()
@@ -77,7 +78,7 @@ func TestDeleteTopic(t *testing.T) {
 		l.produce("t", "a", "b")
 		old := l.mustConsume("t")
 		l.delete("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorIs(t, e.DeleteTopic("t"), ErrTopicNotFound)
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}), ErrTopicNotFound)
 			require.ErrorIs(t, e.Ack("t", old.Handle), ErrTopicNotFound)
@@ -93,7 +94,7 @@ func TestDeleteTopic(t *testing.T) {
 		require.ErrorIs(t, err, ErrTopicNotFound)
 		l.m.PowerLoss()
 		l.mustBoot()
-		l.call(func(e *Engine) { require.Empty(t, e.Topics("", 0)) })
+		l.call(func(e *core) { require.Empty(t, e.Topics("", 0)) })
 		l.topic(one(0))
 		require.ErrorIs(t, l.ack(old), ErrLeaseGone, "a handle of the old incarnation")
 		l.produce("t", "new")
@@ -111,8 +112,8 @@ func TestPurgeTopic(t *testing.T) {
 		l.produce("t", "a", "b", "c")
 		acked, leased := l.mustConsume("t"), l.mustConsume("t")
 		require.NoError(t, l.ack(acked))
-		var before, after Topic
-		l.call(func(e *Engine) {
+		var before, after metastore.Topic
+		l.call(func(e *core) {
 			before, _ = e.Topic("t")
 			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("not dispatched")}))
 			var err error
@@ -145,7 +146,7 @@ func TestPurgeTopic(t *testing.T) {
 func TestPurgeWhileItsOwnerIsDeleted(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.NoError(t, e.meta.CreateUser(metastore.User{Name: "ann", PasswordHash: []byte("x")}))
 			_, err := e.CreateTopic(TopicSpec{Name: "t", Owner: "ann"})
 			require.NoError(t, err)
@@ -161,7 +162,7 @@ func TestPurgeWhileItsOwnerIsDeleted(t *testing.T) {
 
 // crashAtEveryOp runs a change with each kind of crash armed at its n-th operation, for increasing n
 // until the change completes.
-func crashAtEveryOp(t *testing.T, change func(e *Engine) error, prepare func(l *lab), verify func(l *lab, done bool)) {
+func crashAtEveryOp(t *testing.T, change func(e *core) error, prepare func(l *lab), verify func(l *lab, done bool)) {
 	for _, kind := range []sim.CrashKind{sim.ProcessCrash, sim.PowerFailure} {
 		for n := 1; ; n += testsize.Pick(7, 2, 1) {
 			injected := false
@@ -194,7 +195,7 @@ func crashAtEveryOp(t *testing.T, change func(e *Engine) error, prepare func(l *
 }
 
 func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
-	crashAtEveryOp(t, func(e *Engine) error { return e.DeleteTopic("t") },
+	crashAtEveryOp(t, func(e *core) error { return e.DeleteTopic("t") },
 		func(l *lab) {
 			l.topic(one(0))
 			l.produce("t", "a", "b")
@@ -203,7 +204,7 @@ func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
 		},
 		func(l *lab, done bool) {
 			var exists bool
-			l.call(func(e *Engine) { exists = len(e.Topics("", 0)) == 1 })
+			l.call(func(e *core) { exists = len(e.Topics("", 0)) == 1 })
 			require.False(l.t, done && exists, "an acknowledged deletion is durable")
 			if exists {
 				require.Contains(l.t, l.all("t"), "b", "a failed deletion removes nothing")
@@ -217,7 +218,7 @@ func TestDeleteTopicCrashAtEveryOperation(t *testing.T) {
 
 // BUG-117: a recreated topic delivers all of its own messages and none of its predecessor's.
 func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
-	crashAtEveryOp(t, func(e *Engine) error {
+	crashAtEveryOp(t, func(e *core) error {
 		if err := e.DeleteTopic("t"); err != nil {
 			return err
 		}
@@ -231,7 +232,7 @@ func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
 		require.Len(l.t, l.all("t"), 4)
 		l.produce("t", "e")
 	}, func(l *lab, done bool) {
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			if _, err := e.Topic("t"); err != nil {
 				require.False(l.t, done)
 				_, err := e.CreateTopic(one(0))
@@ -250,18 +251,18 @@ func TestRecreateTopicCrashAtEveryOperation(t *testing.T) {
 }
 
 func TestPurgeTopicCrashAtEveryOperation(t *testing.T) {
-	var before Topic
-	crashAtEveryOp(t, func(e *Engine) error {
+	var before metastore.Topic
+	crashAtEveryOp(t, func(e *core) error {
 		_, err := e.PurgeTopic("t")
 		return err
 	}, func(l *lab) {
 		l.topic(one(0))
 		l.produce("t", "a", "b", "c")
 		require.Equal(l.t, "a", string(l.mustConsume("t").Payload))
-		l.call(func(e *Engine) { before, _ = e.Topic("t") })
+		l.call(func(e *core) { before, _ = e.Topic("t") })
 	}, func(l *lab, done bool) {
-		var now Topic
-		l.call(func(e *Engine) {
+		var now metastore.Topic
+		l.call(func(e *core) {
 			var err error
 			now, err = e.Topic("t")
 			require.NoError(l.t, err, "a purge never leaves a name without its topic")
@@ -280,20 +281,20 @@ func TestPurgeTopicCrashAtEveryOperation(t *testing.T) {
 
 func TestAlterTopicCrashAtEveryOperation(t *testing.T) {
 	partitions, limit, retention := 4, 9, int64(3_600_000)
-	patch := TopicPatch{Partitions: &partitions, MaxInFlight: &limit, RetentionMs: &retention}
-	var before Topic
-	crashAtEveryOp(t, func(e *Engine) error {
+	patch := TopicPatch{Partitions: &partitions, MaxInFlight: &limit, Retention: new(time.Duration(retention) * time.Millisecond)}
+	var before metastore.Topic
+	crashAtEveryOp(t, func(e *core) error {
 		_, err := e.AlterTopic("t", patch)
 		return err
 	}, func(l *lab) {
 		l.topic(one(0))
 		l.produce("t", "old")
 		l.sleep(time.Second) // wait for the checkpoint, so that a crash cannot duplicate it
-		l.call(func(e *Engine) { before, _ = e.Topic("t") })
+		l.call(func(e *core) { before, _ = e.Topic("t") })
 	}, func(l *lab, done bool) {
 		after := before
 		after.Partitions, after.MaxInFlight, after.RetentionMs = 4, 9, retention
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			now, err := e.Topic("t")
 			require.NoError(l.t, err)
 			if done || now != before {
@@ -316,15 +317,15 @@ func TestAlterTopicRefuses(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
 		number := func(n int) *int { return &n }
 		short, negative, forever := int64(1), int64(-1), int64(0)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			for _, bad := range []TopicPatch{
 				{}, {Partitions: number(2)}, {Partitions: number(MaxPartitions + 1)}, {MaxInFlight: number(-1)},
-				{MaxAckedAhead: number(MaxCap + 1)}, {RetentionMs: &short}, {RetentionMs: &negative},
+				{MaxAckedAhead: number(MaxCap + 1)}, {Retention: new(time.Duration(short) * time.Millisecond)}, {Retention: new(time.Duration(negative) * time.Millisecond)},
 			} {
 				_, err := e.AlterTopic("t", bad)
 				require.ErrorIs(t, err, ErrInvalid, "%+v", bad)
 			}
-			_, err := e.AlterTopic("none", TopicPatch{RetentionMs: &forever})
+			_, err := e.AlterTopic("none", TopicPatch{Retention: new(time.Duration(forever) * time.Millisecond)})
 			require.ErrorIs(t, err, ErrTopicNotFound)
 			got, err := e.AlterTopic("t", TopicPatch{MaxInFlight: number(5), Partitions: number(3)})
 			require.NoError(t, err)
@@ -346,22 +347,22 @@ func TestAlterTopicWakes(t *testing.T) {
 		l.mustConsume("t")
 		var d *Delivery
 		var err error
-		wait := l.start(func(e *Engine) {
-			d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
+		wait := l.start(func(e *core) {
+			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 		})
 		l.sleep(time.Second)
 		two := 2
-		l.call(func(e *Engine) { _, err := e.AlterTopic("t", TopicPatch{MaxInFlight: &two}); require.NoError(t, err) })
+		l.call(func(e *core) { _, err := e.AlterTopic("t", TopicPatch{MaxInFlight: &two}); require.NoError(t, err) })
 		began := l.w.Now()
 		wait()
 		require.NoError(t, err)
 		require.Equal(t, "b", string(d.Payload))
 		require.Less(t, l.w.Now().Sub(began), 100*time.Millisecond)
-		wait = l.start(func(e *Engine) {
-			d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
+		wait = l.start(func(e *core) {
+			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
 		})
 		l.sleep(time.Second)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: &two})
 			require.NoError(t, err)
 			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("c")}))
@@ -381,8 +382,8 @@ func TestWaitersAfterTopicChange(t *testing.T) {
 		var d *Delivery
 		var err error
 		park := func() func() {
-			wait := l.start(func(e *Engine) {
-				d, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
+			wait := l.start(func(e *core) {
+				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
 			})
 			l.sleep(time.Second)
 			return wait
@@ -410,8 +411,8 @@ func TestWaitersKeepATopicOpen(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
 		l.topic(one(0))
-		wait := l.start(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
+		wait := l.start(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: 20 * time.Second})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
 		l.sleep(10 * time.Second)
@@ -432,7 +433,7 @@ func TestReservationOnASuccessor(t *testing.T) {
 		l.topic(one(0))
 		l.produce("t", "old 0", "old 1", "old 2")
 		l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			old, _ := e.topic("t")
 			p := old.partitions()[0]
 			log, err := p.openLog()
@@ -484,7 +485,7 @@ func TestAckReportedAfterADrop(t *testing.T) {
 		l.topic(one(0))
 		l.produce("t", "old 0", "old 1")
 		old := l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			p := e.topics["t"].partitions()[0]
 			p.queue.mu.Lock()
 			ok, effect := p.queue.table.Ack(e.env.Now(), old.Offset, old.Handle.Nonce)
@@ -520,12 +521,12 @@ func TestLeaseTableCreateRacesDrop(t *testing.T) {
 			l.events = nil
 			old := l.engine.topics["t"].partitions()[0]
 			var err error
-			purged := l.start(func(e *Engine) {
+			purged := l.start(func(e *core) {
 				_, err := e.PurgeTopic("t")
 				require.NoError(t, err)
 			})
 			l.sleep(time.Duration(seed) * 40 * time.Microsecond)
-			l.call(func(e *Engine) { _, err = old.open() })
+			l.call(func(e *core) { _, err = old.open() })
 			purged()
 			if err == nil {
 				createdFirst++
@@ -574,7 +575,7 @@ func TestLifecycleRaces(t *testing.T) {
 			accepted := map[string]string{} // payload: incarnation
 			seen := map[string]bool{}
 			// sure returns the incarnation that fn ran against, if that is certain.
-			sure := func(e *Engine, fn func()) string {
+			sure := func(e *core, fn func()) string {
 				before, err := e.Topic("t")
 				fn()
 				if after, aerr := e.Topic("t"); err == nil && aerr == nil && before.ID == after.ID {
@@ -582,10 +583,10 @@ func TestLifecycleRaces(t *testing.T) {
 				}
 				return ""
 			}
-			got := func(e *Engine, wait time.Duration) error {
+			got := func(e *core, wait time.Duration) error {
 				var d *Delivery
 				var err error
-				id := sure(e, func() { d, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: wait}) })
+				id := sure(e, func() { d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: wait}) })
 				if err != nil {
 					require.True(t, errors.Is(err, ErrEmpty) || errors.Is(err, ErrTopicNotFound) || errors.Is(err, ErrClosed), "%v", err)
 					return err
@@ -600,7 +601,7 @@ func TestLifecycleRaces(t *testing.T) {
 			}
 			stop := l.w.Now().Add(3 * time.Second)
 			var tasks []func()
-			client := func(step func(e *Engine)) {
+			client := func(step func(e *core)) {
 				done := l.w.Env().NewEvent()
 				tasks = append(tasks, done.Wait)
 				l.w.Go("client", func() {
@@ -615,7 +616,7 @@ func TestLifecycleRaces(t *testing.T) {
 			}
 			n := 0
 			for range 2 {
-				client(func(e *Engine) {
+				client(func(e *core) {
 					n++
 					payload := fmt.Sprint("message ", n)
 					var err error
@@ -626,9 +627,9 @@ func TestLifecycleRaces(t *testing.T) {
 				})
 			}
 			for range 3 {
-				client(func(e *Engine) { _ = got(e, l.w.Duration(0, 300*time.Millisecond)) })
+				client(func(e *core) { _ = got(e, l.w.Duration(0, 300*time.Millisecond)) })
 			}
-			client(func(e *Engine) {
+			client(func(e *core) {
 				switch l.w.Choose(5) {
 				case 0:
 					if e.DeleteTopic("t") == nil {
@@ -663,7 +664,7 @@ func TestLifecycleRaces(t *testing.T) {
 			for _, wait := range tasks {
 				wait()
 			}
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				if _, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 2}); err == nil {
 					return
 				}
@@ -700,9 +701,9 @@ func TestNameChurn(t *testing.T) {
 				l.purge(name)
 				l.produce(name, "d")
 			}
-			wait := l.start(func(e *Engine) {
+			wait := l.start(func(e *core) {
 				for range 3 { // drain the topic, then wait until it is deleted
-					_, _ = e.Consume(&ConsumeRequest{Topic: name, Wait: time.Minute})
+					_, _ = e.Consume(&private.ConsumeRequest{Topic: name, Wait: time.Minute})
 				}
 			})
 			l.delete(name)
@@ -785,8 +786,8 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		var info Topic
-		l.call(func(e *Engine) { info, _ = e.Topic("t") })
+		var info metastore.Topic
+		l.call(func(e *core) { info, _ = e.Topic("t") })
 		template := "t.stale-" + string(info.ID)
 		l.topic(TopicSpec{Name: template, Partitions: 1})
 		l.produce(template, "kept")
@@ -801,7 +802,7 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 
 		// And the other way round: the directory is there first.
 		l.topic(one(0))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			info, _ = e.Topic("t")
 			require.NoError(t, e.DeleteTopic("t"))
 			_, err := e.CreateTopic(TopicSpec{Name: "t.stale-" + string(info.ID), Partitions: 1})
@@ -821,7 +822,7 @@ func TestOpenWithoutItsMetastore(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "metastore")))
-	_, err = Open(dir, Options{})
+	_, err = OpenInternals(dir, Options{})
 	require.ErrorContains(t, err, "there is no metastore")
 	require.DirExists(t, filepath.Join(dir, "topics", "t"))
 }
@@ -831,7 +832,7 @@ func TestScanStampsUsedPartitions(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{}))
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			for i := range int32(3) {
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(i), Payload: []byte("x")}))
 			}
@@ -905,7 +906,7 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 		l.produce("t", "c")
 		c := l.mustConsume("t")
 		l.sleep(time.Second)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			p.queue.mu.Lock()
 			ok, effect := p.queue.table.Ack(e.env.Now(), c.Offset, c.Handle.Nonce)
 			p.queue.mu.Unlock()
@@ -939,7 +940,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 	before := heap()
 	kept := make([]*topic, topics)
 	for i := range kept {
-		kept[i] = newTopic(e, Topic{Name: fmt.Sprint("t", i), ID: "0123456789abcdef", Partitions: MaxPartitions}, true)
+		kept[i] = newTopic(e, metastore.Topic{Name: fmt.Sprint("t", i), ID: "0123456789abcdef", Partitions: MaxPartitions}, true)
 	}
 	each := (heap() - before) / (topics * MaxPartitions)
 	t.Log(each, "bytes a partition")
@@ -974,7 +975,7 @@ func TestLifecycleRacesOnRealFiles(t *testing.T) {
 	}
 	for pin := range int32(3) {
 		client(func(int) error {
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond})
 			if err == nil {
 				err = e.Ack("t", d.Handle)
 			}
@@ -1010,7 +1011,7 @@ func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
 		notice := func() bool {
-			l.call(func(e *Engine) { e.committerOptions().Event(committer.Abandoned{Key: Key{Topic: "t"}}) })
+			l.call(func(e *core) { e.committerOptions().Event(committer.Abandoned{Key: Key{Topic: "t"}}) })
 			return l.events[len(l.events)-1].(event.Consumer).Event.(committer.Abandoned).Retired
 		}
 		require.False(t, notice())

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim/disk"
 )
@@ -46,7 +47,7 @@ func TestMorePartitionsThanFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	peak := 0
 	for run := range 2 {
-		e, err := Open(dir, Options{CommitInterval: 100 * time.Millisecond})
+		e, err := OpenInternals(dir, Options{CommitInterval: 100 * time.Millisecond})
 		require.NoError(t, err)
 		for i := 0; run == 0 && i < partitions; i += 80 {
 			_, err := e.CreateTopic(TopicSpec{Name: fmt.Sprintf("t%d", i/80), Partitions: 80})
@@ -56,7 +57,7 @@ func TestMorePartitionsThanFiles(t *testing.T) {
 			for i := range partitions {
 				topic, payload := fmt.Sprintf("t%d", i/80), fmt.Sprintf("%d in %d of %d", i, round, run)
 				require.NoError(t, e.Produce(Message{Topic: topic, Partition: Pin(int32(i % 80)), Payload: []byte(payload)}))
-				d, err := e.Consume(&ConsumeRequest{Topic: topic, Partition: Pin(int32(i % 80)), Wait: 20 * time.Second})
+				d, err := e.Consume(&private.ConsumeRequest{Topic: topic, Partition: Pin(int32(i % 80)), Wait: 20 * time.Second})
 				require.NoError(t, err)
 				require.Equal(t, payload, string(d.Payload), "acked messages are not redelivered, even after a restart")
 				require.NoError(t, e.Ack(topic, d.Handle))

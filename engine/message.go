@@ -1,15 +1,19 @@
 package engine
 
 import (
+	"bytes"
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"narad/internal/base"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/internal/waitqueue"
+	"narad/segment"
 )
 
 // Limits on messages, topics and requests.
@@ -32,20 +36,13 @@ func outOfRange(field string, value any, allowed string) error {
 const AnyPartition = waitqueue.Any
 
 // PartitionSelector selects the partition of a produce or a consume. With the zero value a produce
-// is routed by key, or round-robin if it has none, and a consume reads from all partitions.
-type PartitionSelector struct {
-	offset int32 // from AnyPartition, so that the zero value is not partition 0
-}
+// is routed by key, or round-robin if it has none, and a consume reads from all partitions. Use
+// [Pin] to select one partition.
+type PartitionSelector = private.PartitionSelector
 
 // Pin selects the partition with the given index, counted from 0. A request fails with [ErrInvalid]
 // if its topic has no such partition. Pin(AnyPartition) is the zero value.
-func Pin(index int32) PartitionSelector { return PartitionSelector{index - AnyPartition} }
-
-// Pinned reports whether s selects a single partition.
-func (s PartitionSelector) Pinned() bool { return s.offset != 0 }
-
-// Index returns the selected partition, or AnyPartition.
-func (s PartitionSelector) Index() int32 { return s.offset + AnyPartition }
+func Pin(index int32) PartitionSelector { return private.Pin(index) }
 
 // Message is a message to produce. Topic and Payload are required.
 type Message struct {
@@ -75,9 +72,17 @@ type Message struct {
 	// [MaxDelay], and at most half the retention of the topic and of each of its children. The
 	// message's retention counts from the end of the delay.
 	Delay time.Duration
-	// Fields replaces the five fields above with those of a stored message. It is set by Narad's
-	// own packages; applications leave it nil.
-	Fields Fields
+
+	messageInternals
+}
+
+// clone returns a copy of m that shares no memory with it.
+func (m Message) clone() Message {
+	m.Key = bytes.Clone(m.Key)
+	m.Payload = bytes.Clone(m.Payload)
+	m.Headers = maps.Clone(m.Headers)
+	m.Fields = bytes.Clone(m.Fields)
+	return m
 }
 
 // check validates the message for the topic incarnation id.
@@ -120,8 +125,8 @@ type encodedBatch struct {
 	buf        []byte
 	records    [][]byte // slices of buf
 	partitions []int32
-	fields     []Fields // for each message; slices of fieldBuf or of its earlier arrays
-	fieldBuf   Fields
+	fields     []segment.Fields // for each message; slices of fieldBuf or of its earlier arrays
+	fieldBuf   segment.Fields
 }
 
 // encodedBatches does not affect determinism, because it is not observable which batch is reused.
@@ -153,7 +158,7 @@ func (b *encodedBatch) encodeFields(t *topic, messages []Message, nowMs int64) i
 
 // encode fills b with one record per message, using rec as a template and choose to pick
 // partitions. It must follow encodeFields.
-func (b *encodedBatch) encode(messages []Message, rec record.Produce, choose func(int32, []byte, Fields) int32) {
+func (b *encodedBatch) encode(messages []Message, rec record.Produce, choose func(int32, []byte, segment.Fields) int32) {
 	size := 0
 	for i := range messages {
 		rec.Key, rec.Payload, rec.Fields = messages[i].Key, messages[i].Payload, b.fields[i]

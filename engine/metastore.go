@@ -13,11 +13,11 @@ import (
 // Metastore returns the engine's metadata store. Use it to read and change schemas and users, but
 // change topics only through the engine. [Engine.Close] closes the store unless it came from
 // [Options.Metastore].
-func (e *Engine) Metastore() Metastore { return e.meta }
+func (e *core) Metastore() metastore.Store { return e.meta }
 
 // openMetastore opens the engine's own metastore unless Options.Metastore is set, and starts
 // serving its topics.
-func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
+func (e *core) openMetastore(mark *statefile.CleanMark) error {
 	fresh := false
 	e.meta = e.opts.Metastore
 	if e.meta == nil {
@@ -70,7 +70,7 @@ func (e *Engine) openMetastore(mark *statefile.CleanMark) error {
 }
 
 // closeMetastore closes the engine's own metastore and its directory, if they are open.
-func (e *Engine) closeMetastore() (err error) {
+func (e *core) closeMetastore() (err error) {
 	if e.opts.Metastore != nil {
 		return nil
 	}
@@ -104,7 +104,7 @@ func metaError(op, topic string, err error) error {
 
 // view returns the topic as clients see it. The owner is read from the metastore, because deleting
 // a user changes it without involving the engine.
-func (t *topic) view() Topic {
+func (t *topic) view() metastore.Topic {
 	info := *t.settings.Load()
 	if now, found := t.engine.meta.Get(info.Name); found && now.ID == info.ID {
 		info.Owner = now.Owner

@@ -10,6 +10,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/routing"
 	"narad/internal/topicdir"
 )
@@ -25,7 +26,7 @@ func (p *partition) inEpoch(epoch uint64, do func()) error {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	if !p.phase().HasFiles() || p.epoch != epoch {
-		return ErrElsewhere
+		return private.ErrElsewhere
 	}
 	do()
 	return nil
@@ -34,7 +35,7 @@ func (p *partition) inEpoch(epoch uint64, do func()) error {
 // Offer durably records that a target may copy a partition, and sets or renews the permit: for the
 // rest of the epoch, the partition is served only until that instant. An expired permit is not
 // renewed.
-func (e Internals) Offer(at metastore.PartitionEpoch, permit env.Instant) error {
+func (e *core) Offer(at metastore.PartitionEpoch, permit env.Instant) error {
 	return e.at(routing.AddressOf(at), func(p *partition) error {
 		e.changing.Lock()
 		defer e.changing.Unlock()
@@ -51,7 +52,7 @@ func (e Internals) Offer(at metastore.PartitionEpoch, permit env.Instant) error 
 }
 
 // Halted reports whether a partition has stopped serving for the rest of this epoch.
-func (e Internals) Halted(at metastore.PartitionEpoch) (halted bool) {
+func (e *core) Halted(at metastore.PartitionEpoch) (halted bool) {
 	e.at(routing.AddressOf(at), func(p *partition) error {
 		return p.inEpoch(at.Epoch, func() { halted = p.halted() })
 	})
@@ -60,7 +61,7 @@ func (e Internals) Halted(at metastore.PartitionEpoch) (halted bool) {
 
 // Seal freezes an offered partition, waits for commits in progress and up to grace for outstanding
 // leases, and then stops acks too. Only a higher epoch undoes this; it never times out.
-func (e Internals) Seal(at metastore.PartitionEpoch, grace time.Duration) error {
+func (e *core) Seal(at metastore.PartitionEpoch, grace time.Duration) error {
 	until := e.env.Now().Add(grace)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
 		for !e.gate.isClosed() {
@@ -90,7 +91,7 @@ func (p *partition) trySeal(graceEnd env.Instant) {
 // Manifest describes a partition for copying. The consumer state is taken from the lease table at
 // the same moment as the end of the log (MOV-04, MOV-05). presentMs is the commit time that counts
 // as "now" when computing record ages.
-func (e Internals) Manifest(
+func (e *core) Manifest(
 	at metastore.PartitionEpoch,
 ) (m topicdir.Manifest, presentMs int64, err error) {
 	clock := e.retention.clock()
@@ -130,7 +131,7 @@ func (e Internals) Manifest(
 // directory changes, so do must be quick. InTopic fails until the replica has caught up since
 // startup, and while a partition that has moved away has not been renamed yet. It also needs the
 // topic's ownership list, without which a deletion would leave the files behind as an orphan.
-func (e Internals) InTopic(at metastore.PartitionEpoch, do func(vfs.Dir) error) error {
+func (e *core) InTopic(at metastore.PartitionEpoch, do func(vfs.Dir) error) error {
 	e.AwaitApplied(e.meta.Version(), env.Forever)
 	return e.at(routing.AddressOf(at), func(p *partition) error {
 		e.changing.Lock()

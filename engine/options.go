@@ -7,7 +7,6 @@ import (
 	"narad/env"
 	"narad/internal/openfiles"
 	"narad/internal/record"
-	"narad/internal/routing"
 )
 
 // Options configure an engine. The zero value of every field selects its default, so Options{} is
@@ -15,21 +14,14 @@ import (
 type Options struct {
 	// Env provides the clock, file system and tasks. Default: the operating system.
 	Env *env.Env
-	// Metastore stores the topics. It must be at least as new as the data directory, and the caller
-	// must close it after the engine. Default: the engine opens its own in the data directory.
-	Metastore Metastore
-	// Cluster is set by Narad's cluster package; applications leave it nil. It makes the engine one
-	// of several that share Metastore, whose replica may then lag, and restricts it to the
-	// partitions assigned to its volume.
-	Cluster routing.Cluster
 	// CommitInterval is the durability interval D for consumer state. A power loss can lose the
-	// acks of about the last D + T + one sync, where T = min(WriteoutInterval, D), and those
+	// acks of about the last D + T + one sync, where T = min(TickInterval, D), and those
 	// messages are redelivered. Default 1 s; range 10 ms to 60 s (CFG-01).
 	CommitInterval time.Duration
-	// WriteoutInterval bounds T, the interval at which consumer state is written to the page cache.
+	// TickInterval bounds T, the interval at which consumer state is written to the page cache.
 	// If the process is killed, the acks of about the last T are lost. Default 100 ms; range 10 ms
 	// to 100 ms.
-	WriteoutInterval time.Duration
+	TickInterval time.Duration
 	// SegmentBytes is the size at which a partition log starts a new segment. Default 64 MiB;
 	// minimum 4096.
 	SegmentBytes int64
@@ -103,6 +95,8 @@ type Options struct {
 	// caller must not modify them, and should not retain them for long. By default each delivery
 	// owns its memory.
 	SharedReads bool
+
+	optionsInternals
 }
 
 // Counters counts delivered and acked messages. Its methods are subject to the same rules as
@@ -128,7 +122,7 @@ func (o Options) withDefaults() Options {
 	o.IdleAfter = cmp.Or(o.IdleAfter, 30*time.Minute)
 	o.RetentionInterval = cmp.Or(o.RetentionInterval, time.Minute)
 	o.ColdRetentionInterval = cmp.Or(o.ColdRetentionInterval, coldRounds*o.RetentionInterval)
-	o.WriteoutInterval = cmp.Or(o.WriteoutInterval, 100*time.Millisecond)
+	o.TickInterval = cmp.Or(o.TickInterval, 100*time.Millisecond)
 	o.OpenFiles = cmp.Or(o.OpenFiles, openfiles.Limit(o.Env.FS()))
 	o.MaxConsumerFiles = cmp.Or(o.MaxConsumerFiles, openfiles.Divide(o.OpenFiles).Consumers)
 	return o
@@ -141,8 +135,8 @@ func (o Options) Validate() error {
 	switch {
 	case o.CommitInterval < 10*time.Millisecond || o.CommitInterval > 60*time.Second:
 		return outOfRange("CommitInterval", o.CommitInterval, "10ms to 60s")
-	case o.WriteoutInterval < 10*time.Millisecond || o.WriteoutInterval > 100*time.Millisecond:
-		return outOfRange("WriteoutInterval", o.WriteoutInterval, "10ms to 100ms")
+	case o.TickInterval < 10*time.Millisecond || o.TickInterval > 100*time.Millisecond:
+		return outOfRange("TickInterval", o.TickInterval, "10ms to 100ms")
 	case o.SegmentBytes < 4096:
 		return outOfRange("SegmentBytes", o.SegmentBytes, "at least 4096")
 	case o.FrameBytes < 0 || o.FrameBytes > record.MaxFrame/2:

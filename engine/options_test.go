@@ -10,6 +10,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/internal/record"
 )
 
@@ -38,10 +39,10 @@ func TestColdRetentionInterval(t *testing.T) {
 }
 
 // Consumer state is in the page cache after one writeout interval. CFG-02, TIM-04
-func TestWriteoutInterval(t *testing.T) {
+func TestTickInterval(t *testing.T) {
 	for _, interval := range []time.Duration{0, 20 * time.Millisecond} {
 		inWorld(t, func(l *lab) {
-			require.NoError(t, l.boot(Options{WriteoutInterval: interval}))
+			require.NoError(t, l.boot(Options{TickInterval: interval}))
 			l.topic(one(time.Minute))
 			l.produce("t", "x")
 			l.ack(l.mustConsume("t"))
@@ -64,7 +65,7 @@ func TestWriteoutInterval(t *testing.T) {
 		})
 	}
 	for _, bad := range []time.Duration{9 * time.Millisecond, 101 * time.Millisecond} {
-		require.ErrorIs(t, Options{WriteoutInterval: bad}.Validate(), ErrInvalid)
+		require.ErrorIs(t, Options{TickInterval: bad}.Validate(), ErrInvalid)
 	}
 }
 
@@ -101,7 +102,7 @@ func (c *counts) listen(v Event) {
 // Counters see the same totals as the events they replace, which the listener no longer receives.
 func TestCounters(t *testing.T) {
 	c := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}
-	e, err := Open(t.TempDir(), Options{Listener: c.listen, Counters: c, Coarse: true})
+	e, err := OpenInternals(t.TempDir(), Options{Listener: c.listen, Counters: c, Coarse: true})
 	require.NoError(t, err)
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 2})
 	require.NoError(t, err)
@@ -122,15 +123,15 @@ func TestCounters(t *testing.T) {
 	}
 	require.NoError(t, e.ProduceBatch("t", batch))
 	for left := 20; left > 3; {
-		ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second}, min(7, left-3))
+		ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: 10 * time.Second}, min(7, left-3), nil)
 		require.NoError(t, err)
 		left -= len(ds)
-		for _, err := range e.AckBatch("t", see(ds...), OpAck) {
+		for _, err := range e.AckBatch("t", see(ds...), private.OpAck) {
 			require.NoError(t, err)
 		}
 	}
 	for range 3 {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t"})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 		require.NoError(t, err)
 		see(d)
 		require.NoError(t, e.Ack("t", d.Handle))
@@ -146,14 +147,14 @@ func TestCounters(t *testing.T) {
 // Deliveries own their bytes unless SharedReads is set, and are correct either way.
 func TestSharedReads(t *testing.T) {
 	for _, shared := range []bool{false, true} {
-		e, err := Open(t.TempDir(), Options{SharedReads: shared})
+		e, err := OpenInternals(t.TempDir(), Options{SharedReads: shared})
 		require.NoError(t, err)
 		_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
 		require.NoError(t, err)
 		require.NoError(t, e.ProduceBatch("t", []Message{{Key: []byte("a"), Partition: Pin(0), Payload: []byte("one")}, {Key: []byte("b"), Partition: Pin(0), Payload: []byte("two")}}))
 		var first *byte
 		for range 2 {
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
 			require.NoError(t, err)
 			require.Equal(t, "a one", string(d.Key)+" "+string(d.Payload))
 			if first != nil {

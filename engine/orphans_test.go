@@ -15,6 +15,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim"
 )
@@ -26,8 +27,8 @@ func copyDir(t *testing.T, from, to string) {
 }
 
 // openRecording opens a real data directory and collects the engine's events.
-func openRecording(t *testing.T, dir string, events *[]Event) *Engine {
-	e, err := Open(dir, Options{Listener: func(v Event) {
+func openRecording(t *testing.T, dir string, events *[]Event) *core {
+	e, err := OpenInternals(dir, Options{Listener: func(v Event) {
 		if k, ok := v.(event.DirectoryKept); ok {
 			*events = append(*events, k)
 		}
@@ -59,7 +60,7 @@ func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 			require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("one")}))
 			if dispatched {
 				require.Eventually(t, func() bool {
-					d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: time.Second})
+					d, err := e.Consume(&private.ConsumeRequest{Topic: "orders", Wait: time.Second})
 					return err == nil && e.Nack("orders", d.Handle) == nil
 				}, time.Minute, time.Millisecond)
 				require.NoError(t, e.Close())
@@ -86,7 +87,7 @@ func TestOlderMetastoreQuarantinesTopics(t *testing.T) {
 			os.Remove(filepath.Join(dir, "clean"))
 			copyDir(t, newer, meta)
 			e = openReal(t, dir)
-			d, err := e.Consume(&ConsumeRequest{Topic: "orders", Wait: 30 * time.Second})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "orders", Wait: 30 * time.Second})
 			require.NoError(t, err)
 			require.Equal(t, "one", string(d.Payload))
 			require.NoDirExists(t, kept)
@@ -145,15 +146,15 @@ func (d *fixedDir) Remove(name string) error {
 func TestDirectoryRenameFailure(t *testing.T) {
 	for _, mount := range []bool{false, true} {
 		t.Run(fmt.Sprint("mount ", mount), func(t *testing.T) {
-			changes := map[string]func(e *Engine) error{
-				"delete": func(e *Engine) error {
+			changes := map[string]func(e *core) error{
+				"delete": func(e *core) error {
 					if err := e.DeleteTopic("t"); err != nil {
 						return err
 					}
 					_, err := e.CreateTopic(one(0))
 					return err
 				},
-				"purge": func(e *Engine) error { _, err := e.PurgeTopic("t"); return err },
+				"purge": func(e *core) error { _, err := e.PurgeTopic("t"); return err },
 			}
 			for name, change := range changes {
 				t.Run(name, func(t *testing.T) {
@@ -165,7 +166,7 @@ func TestDirectoryRenameFailure(t *testing.T) {
 	}
 }
 
-func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int) (injected bool) {
+func fixedScenario(t *testing.T, mount bool, change func(e *core) error, n int) (injected bool) {
 	inWorld(t, func(l *lab) {
 		layer := func(name string) bool { return name == "topics/t" }
 		boot := func() {
@@ -173,7 +174,7 @@ func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int
 			var err error
 			l.proc = l.m.Boot(func(e *env.Env) {
 				files := fixedFS{e.FS(), layer, mount}
-				l.engine, err = Open("data", Options{Env: e.WithFS(files), Listener: func(v Event) { l.events = append(l.events, v) }})
+				l.engine, err = OpenInternals("data", Options{Env: e.WithFS(files), Listener: func(v Event) { l.events = append(l.events, v) }})
 				opened.Set()
 			})
 			require.True(t, opened.WaitUntil(l.w.Now().Add(time.Minute)))
@@ -206,7 +207,7 @@ func fixedScenario(t *testing.T, mount bool, change func(e *Engine) error, n int
 		if done {
 			require.Empty(t, l.all("t"))
 		} else {
-			l.call(func(e *Engine) { e.CreateTopic(one(0)) })
+			l.call(func(e *core) { e.CreateTopic(one(0)) })
 		}
 		l.produce("t", "new")
 		all := l.all("t")
@@ -264,7 +265,7 @@ func purgeFails(t *testing.T, seed uint64, op sim.Op, fault sim.Fault, first, se
 			l.m.ArmFault(fault, op, path, first+second)
 		}
 		purged := false
-		l.call(func(e *Engine) { _, err := e.PurgeTopic("t"); purged = err == nil })
+		l.call(func(e *core) { _, err := e.PurgeTopic("t"); purged = err == nil })
 		l.sleep(time.Duration(seed%3) * 1500 * time.Millisecond)
 		injected = l.m.Armed() == 0
 		l.m.ClearFaults()
@@ -295,9 +296,9 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 			l.produce("t", "old")
 			require.NotNil(t, l.mustConsume("t"))
 			l.m.ArmFault(sim.FailEIO, sim.OpOpen, "data/topics", first+1)
-			l.call(func(e *Engine) { e.PurgeTopic("t") }) // it may fail
+			l.call(func(e *core) { e.PurgeTopic("t") }) // it may fail
 			l.m.ClearFaults()
-			l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("t")) })
+			l.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
 			l.m.CrashProcess()
 			l.mustBoot()
 			l.sleep(time.Second)
@@ -332,7 +333,7 @@ func TestForeignNames(t *testing.T) {
 	scatter()
 	e = openReal(t, dir)
 	require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
-	_, err = e.Consume(&ConsumeRequest{Topic: "t", Wait: 30 * time.Second})
+	_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 30 * time.Second})
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	e = openReal(t, dir)

@@ -20,7 +20,7 @@ func (l *lab) replicated(q *quorum.Quorum) {
 	var err error
 	opened := l.w.Env().NewEvent()
 	l.proc = l.m.Boot(func(e *env.Env) {
-		l.engine, err = Open("data", Options{Env: e, Metastore: q.Open(l.m), Listener: func(v Event) { l.events = append(l.events, v) }})
+		l.engine, err = OpenInternals("data", Options{Env: e, optionsInternals: optionsInternals{Metastore: q.Open(l.m)}, Listener: func(v Event) { l.events = append(l.events, v) }})
 		opened.Set()
 	})
 	require.True(l.t, opened.WaitUntil(l.w.Now().Add(time.Minute)))
@@ -32,12 +32,12 @@ func (l *lab) replicated(q *quorum.Quorum) {
 func TestPendingChangeIsResolved(t *testing.T) {
 	const ms = time.Millisecond
 	four := 4
-	changes := map[string]func(e *Engine) error{
-		"create": func(e *Engine) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },
-		"delete": func(e *Engine) error { return e.DeleteTopic("t") },
-		"purge":  func(e *Engine) error { _, err := e.PurgeTopic("t"); return err },
-		"alter":  func(e *Engine) error { _, err := e.AlterTopic("t", TopicPatch{Partitions: &four}); return err },
-		"link": func(e *Engine) error { // also changes the other topic
+	changes := map[string]func(e *core) error{
+		"create": func(e *core) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },
+		"delete": func(e *core) error { return e.DeleteTopic("t") },
+		"purge":  func(e *core) error { _, err := e.PurgeTopic("t"); return err },
+		"alter":  func(e *core) error { _, err := e.AlterTopic("t", TopicPatch{Partitions: &four}); return err },
+		"link": func(e *core) error { // also changes the other topic
 			_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: &four, DeadLetterTopic: new("other")})
 			return err
 		},
@@ -70,7 +70,7 @@ func TestPendingChangeIsResolved(t *testing.T) {
 						l.produce("t", "old")
 						l.produce("other", "stays")
 						var err error
-						l.call(func(e *Engine) { err = change(e) })
+						l.call(func(e *core) { err = change(e) })
 						switch {
 						case fault.Uncertain:
 							require.ErrorIs(t, err, metastore.ErrUncertain)
@@ -85,7 +85,7 @@ func TestPendingChangeIsResolved(t *testing.T) {
 						case "again":
 							for err = metastore.ErrNoLeader; err != nil && isLeaderless(err); {
 								l.sleep(ms)
-								l.call(func(e *Engine) { err = change(e) })
+								l.call(func(e *core) { err = change(e) })
 							}
 							if err != nil {
 								require.True(t, kind == "create" || kind == "delete", "%v", err)
@@ -129,8 +129,8 @@ func rootOf(err error) error {
 // requireMatches requires that the engine serves exactly the quorum's topics.
 func (l *lab) requireMatches(q *quorum.Quorum) {
 	l.t.Helper()
-	var truth, served []Topic
-	l.call(func(e *Engine) {
+	var truth, served []metastore.Topic
+	l.call(func(e *core) {
 		for _, name := range q.State().TopicNames() {
 			now, _ := q.State().Topic(name)
 			truth = append(truth, now)
@@ -162,10 +162,10 @@ func (l *lab) requireMatches(q *quorum.Quorum) {
 // then no other change may remove the directory created for it, or the topic would be left with
 // another incarnation's directory and the node could not start.
 func TestChangesAfterTheMetastoreFailed(t *testing.T) {
-	changes := map[string]func(e *Engine) error{
-		"create": func(e *Engine) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },
-		"purge":  func(e *Engine) error { _, err := e.PurgeTopic("old"); return err },
-		"delete": func(e *Engine) error { return e.DeleteTopic("old") },
+	changes := map[string]func(e *core) error{
+		"create": func(e *core) error { _, err := e.CreateTopic(TopicSpec{Name: "new"}); return err },
+		"purge":  func(e *core) error { _, err := e.PurgeTopic("old"); return err },
+		"delete": func(e *core) error { return e.DeleteTopic("old") },
 	}
 	for name, change := range changes {
 		for nth := 1; nth <= 2; nth++ { // fail the entry's sync, then its confirmation's
@@ -174,7 +174,7 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 					l.mustBoot()
 					l.topic(TopicSpec{Name: "old"})
 					l.m.ArmFault(sim.FailEIO, sim.OpSync, "data/metastore/topics.journal", nth)
-					l.call(func(e *Engine) {
+					l.call(func(e *core) {
 						require.ErrorIs(t, change(e), metastore.ErrFailed)
 						for range 3 {
 							for _, again := range changes { // order-free: all are refused
@@ -184,7 +184,7 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 					})
 					l.m.CrashProcess()
 					l.mustBoot()
-					l.call(func(e *Engine) {
+					l.call(func(e *core) {
 						_, err := e.Topic("new")
 						if err != nil {
 							require.ErrorIs(t, err, ErrTopicNotFound)

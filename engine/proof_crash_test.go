@@ -11,6 +11,7 @@ import (
 
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/testsize"
 	"narad/sim/disk"
 )
@@ -73,7 +74,7 @@ func (c *imageRecorder) keep(i image, hash uint64) {
 
 // state is the part of a recovery's result that a second recovery must reproduce.
 type state struct {
-	topics []Topic
+	topics []metastore.Topic
 	ends   map[Key]int64
 	seeded map[Key]inflight.State
 	copies map[place]string

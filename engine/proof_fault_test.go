@@ -17,6 +17,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim"
 	"narad/wal"
@@ -175,7 +176,7 @@ type trial struct {
 
 	// state of the current run
 	env    *env.Env
-	engine *Engine
+	engine *core
 	sticky error // the WAL has failed
 	leases []*Delivery
 }
@@ -244,7 +245,7 @@ func (t *trial) boot(fn func()) (opened bool) {
 		o := proofOptions()
 		o.Env = e.WithFS(tapFS{e.FS(), t.tap})
 		o.Listener = t.observe
-		if t.engine, err = Open("data", o); err == nil {
+		if t.engine, err = OpenInternals("data", o); err == nil {
 			opened = true
 			fn()
 		}
@@ -298,7 +299,7 @@ func (t *trial) produce(n, size int) {
 // consume leases up to n messages.
 func (t *trial) consume(n int, wait time.Duration) {
 	for range n {
-		d, err := t.engine.Consume(&ConsumeRequest{Topic: "t", Wait: wait})
+		d, err := t.engine.Consume(&private.ConsumeRequest{Topic: "t", Wait: wait})
 		if errors.Is(err, ErrTopicNotFound) && t.kind != sim.OpAny && !t.healed {
 			return
 		}
@@ -474,7 +475,7 @@ func (t *trial) finish(p promise) {
 		t.failf("final run: %w", err)
 	}
 	handles := t.acked(f)
-	for i, err := range t.engine.AckBatch("t", handles, OpAck) {
+	for i, err := range t.engine.AckBatch("t", handles, private.OpAck) {
 		if err != nil {
 			t.failf("ack of %v: %w", handles[i], err)
 		}
@@ -563,7 +564,7 @@ func TestProofFailedCommitMeetsFirstConsume(t *testing.T) {
 		m := w.Machine("n1", sim.MachineConfig{})
 		m.Boot(func(e *env.Env) {
 			defer w.Stop()
-			engine, err := Open("data", Options{Env: e, Listener: func(v Event) {
+			engine, err := OpenInternals("data", Options{Env: e, Listener: func(v Event) {
 				if _, ok := v.(dispatch.DispatchFailed); ok {
 					met++
 				}
@@ -577,7 +578,7 @@ func TestProofFailedCommitMeetsFirstConsume(t *testing.T) {
 			}
 			e.Sleep(time.Duration(seed%100) * 100 * time.Microsecond)
 			for end := e.Now().Add(200 * time.Millisecond); err == nil && e.Now() < end; e.Sleep(time.Millisecond) {
-				if _, err = engine.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)}); errors.Is(err, ErrEmpty) || ioError(err) {
+				if _, err = engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)}); errors.Is(err, ErrEmpty) || ioError(err) {
 					err = nil
 				}
 			}

@@ -99,7 +99,9 @@ func (d *mirrorDir) Create(name string) (vfs.File, error) {
 	return d.file("create", name, vfs.Dir.Create)
 }
 
-func (d *mirrorDir) Open(name string) (vfs.File, error) { return d.file("open", name, vfs.Dir.Open) }
+func (d *mirrorDir) Open(name string) (vfs.File, error) {
+	return d.file("open", name, vfs.Dir.Open)
+}
 
 func (d *mirrorDir) Stat(name string) (info vfs.Info, err error) {
 	var twin vfs.Info
@@ -253,7 +255,7 @@ func runOnRealFiles(t *testing.T, m *mirrorFS, l *oracle, next *int) {
 		l.now = e.Now
 		l.mu.Unlock()
 		var err error
-		s.engine, err = Open("data", o)
+		s.engine, err = OpenInternals("data", o)
 		return err
 	}
 	for range 2 {

@@ -16,6 +16,8 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/segment"
 	"narad/sim"
@@ -244,7 +246,7 @@ func runProcess(seed uint64, d *disk.Disk, hook disk.Hook, fn func(e *env.Env) e
 type found struct {
 	err         error // returned by Open
 	clean       bool
-	topics      []Topic
+	topics      []metastore.Topic
 	hw          map[Key]int64 // recovered
 	ends        map[Key]int64 // after everything accepted was dispatched
 	seeded      map[Key]inflight.State
@@ -302,7 +304,7 @@ func (f *found) observe(v Event) {
 
 // explore opens the data directory, waits for dispatching to finish, and consumes everything
 // without acking. The engine stays open.
-func explore(e *env.Env, o Options) (*found, *Engine) {
+func explore(e *env.Env, o Options) (*found, *core) {
 	f := newFound()
 	var mu sync.Mutex
 	o.Env = e
@@ -311,13 +313,13 @@ func explore(e *env.Env, o Options) (*found, *Engine) {
 		defer mu.Unlock()
 		f.observe(v)
 	}
-	engine, err := Open("data", o)
+	engine, err := OpenInternals("data", o)
 	if err != nil {
 		f.err = err
 		return f, nil
 	}
 	for end := e.Now().Add(5 * time.Second); e.Now() < end; e.Sleep(5 * time.Millisecond) {
-		if stored, _ := engine.wal.Checkpoint(); stored == engine.wal.Next() && len(engine.Internals().SpillLogs()) == 0 {
+		if stored, _ := engine.wal.Checkpoint(); stored == engine.wal.Next() && len(engine.SpillLogs()) == 0 {
 			break
 		}
 	}
@@ -332,9 +334,9 @@ func explore(e *env.Env, o Options) (*found, *Engine) {
 	return f, engine
 }
 
-func (f *found) drain(e *Engine, k Key) {
+func (f *found) drain(e *core, k Key) {
 	for {
-		list, err := e.ConsumeBatch(&ConsumeRequest{Topic: k.Topic, Partition: Pin(k.Partition)}, MaxConsumeBatch)
+		list, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: k.Topic, Partition: Pin(k.Partition)}, MaxConsumeBatch, nil)
 		if err != nil {
 			if !errors.Is(err, ErrEmpty) {
 				f.refused[k] = err
@@ -442,7 +444,7 @@ func (f *found) check(p promise) error {
 type driver struct {
 	oracle *oracle
 	env    *env.Env
-	engine *Engine
+	engine *core
 	next   *int // number of the next message
 	leases []*Delivery
 }
@@ -453,7 +455,7 @@ func (s *driver) open() error {
 	s.oracle.mu.Unlock()
 	o := s.options()
 	var err error
-	s.engine, err = Open("data", o)
+	s.engine, err = OpenInternals("data", o)
 	return err
 }
 
@@ -482,7 +484,7 @@ func (s *driver) produce(n, size int) error {
 // consume leases n messages.
 func (s *driver) consume(n int) error {
 	for range n {
-		d, err := s.engine.Consume(&ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
+		d, err := s.engine.Consume(&private.ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
 		if err != nil {
 			return fmt.Errorf("consume: %w", err)
 		}

@@ -15,6 +15,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -38,7 +39,7 @@ func (l *lab) quiet(visibility time.Duration, n int) (hole *Delivery, taken env.
 }
 
 func (l *lab) committed() (frontier int64) {
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		s, err := e.Stats("t")
 		require.NoError(l.t, err)
 		frontier = s[0].Committed
@@ -94,7 +95,7 @@ func TestExtendProlongsTheQuietWindow(t *testing.T) {
 		hole, _ := l.quiet(3*time.Second, 4)
 		l.sleep(2 * time.Second)
 		extended := l.w.Now()
-		l.call(func(e *Engine) { require.NoError(t, e.Extend("t", hole.Handle)) })
+		l.call(func(e *core) { require.NoError(t, e.Extend("t", hole.Handle)) })
 		again, err := l.consume("t", 20*time.Second)
 		require.NoError(t, err)
 		require.Equal(t, hole.Offset, again.Offset)
@@ -247,8 +248,8 @@ func TestConsumesMeetAtTheGap(t *testing.T) {
 			var waits []func()
 			got := make([]int64, consumers)
 			for i := range consumers {
-				waits = append(waits, l.start(func(e *Engine) {
-					d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
+				waits = append(waits, l.start(func(e *core) {
+					d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
 					if err != nil {
 						t.Errorf("INF-34: a consume at the gap returned %v", err)
 						return
@@ -284,7 +285,7 @@ func TestClaimComesBeforeRead(t *testing.T) {
 			l.produce("t", fmt.Sprint("m", i))
 			l.sleep(300 * time.Millisecond)
 		}
-		l.call(func(e *Engine) { // load the lease table, so that the consumes race
+		l.call(func(e *core) { // load the lease table, so that the consumes race
 			_, err := e.Stats("t")
 			require.NoError(t, err)
 		})
@@ -292,8 +293,8 @@ func TestClaimComesBeforeRead(t *testing.T) {
 		empty := 0
 		var waits []func()
 		for range 8 {
-			waits = append(waits, l.start(func(e *Engine) {
-				d, err := e.Consume(&ConsumeRequest{Topic: "t"})
+			waits = append(waits, l.start(func(e *core) {
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 				if errors.Is(err, ErrEmpty) {
 					empty++
 					return
@@ -316,9 +317,9 @@ func TestClaimComesBeforeRead(t *testing.T) {
 func TestEveryLeaseEndRedelivers(t *testing.T) {
 	for name, end := range map[string]func(l *lab, d *Delivery){
 		"expiry": func(l *lab, d *Delivery) { l.sleep(3500 * time.Millisecond) },
-		"nack":   func(l *lab, d *Delivery) { l.call(func(e *Engine) { require.NoError(l.t, e.Nack("t", d.Handle)) }) },
+		"nack":   func(l *lab, d *Delivery) { l.call(func(e *core) { require.NoError(l.t, e.Nack("t", d.Handle)) }) },
 		"give-back": func(l *lab, d *Delivery) {
-			l.call(func(e *Engine) { e.topics["t"].release(d, event.CauseCancel) })
+			l.call(func(e *core) { e.topics["t"].release(d, event.CauseCancel) })
 		},
 		"crash":      func(l *lab, d *Delivery) { l.m.CrashProcess(); l.mustBoot() },
 		"power loss": func(l *lab, d *Delivery) { l.m.PowerLoss(); l.mustBoot() },
@@ -392,7 +393,7 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 3})
 		for p := range int32(3) {
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(p), Payload: []byte("x")}))
 			})
 		}
@@ -406,14 +407,14 @@ func TestConsumerStateIsReadAtFirstTouch(t *testing.T) {
 		l.mustBoot()
 		l.sleep(3 * time.Second)
 		require.Zero(t, count[event.LeaseTableOpened](l))
-		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.Error(t, err, "a consume reads it")
 			require.False(t, errors.Is(err, ErrEmpty))
 		})
 		l.m.SetFaults(sim.FaultPlan{})
-		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.ErrorIs(t, err, ErrEmpty)
 		})
 		require.Equal(t, 1, count[event.LeaseTableOpened](l), "only for the touched partition")
@@ -432,7 +433,7 @@ func TestConsumerStateComesFromItsOwnFiles(t *testing.T) {
 			require.NoError(t, l.ack(l.mustConsume("t")))
 		}
 		var identity uint64
-		l.call(func(e *Engine) { identity = e.topics["t"].partitions()[0].identity() })
+		l.call(func(e *core) { identity = e.topics["t"].partitions()[0].identity() })
 		l.close()
 		require.NoError(t, committer.Reseed(l.partitionDir(), identity, committer.State{Committed: 2, Ahead: []int64{4}}))
 		l.mustBoot()
@@ -450,7 +451,7 @@ func TestSlowConsumerStateBlocksNoOthers(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 4})
 		for p := range int32(4) {
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(p), Payload: []byte("x")}))
 			})
 		}
@@ -463,8 +464,8 @@ func TestSlowConsumerStateBlocksNoOthers(t *testing.T) {
 		slow.Read = sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}
 		l.mustBoot()
 		l.m.SetLatency(slow)
-		first := l.start(func(e *Engine) { // its reads of consumer.ahead take seconds
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0)})
+		first := l.start(func(e *core) { // its reads of consumer.ahead take seconds
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0)})
 			require.NoError(t, err)
 		})
 		l.sleep(500 * time.Millisecond)
@@ -473,8 +474,8 @@ func TestSlowConsumerStateBlocksNoOthers(t *testing.T) {
 		l.m.SetLatency(fast)
 		start := l.w.Now()
 		for p := int32(1); p < 4; p++ {
-			l.call(func(e *Engine) {
-				_, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(p)})
+			l.call(func(e *core) {
+				_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(p)})
 				require.NoError(t, err)
 			})
 		}
@@ -537,8 +538,8 @@ func TestLargeReadsTakeTurns(t *testing.T) {
 		start := l.w.Now()
 		var consumers []func()
 		for range rounds * largeReaders {
-			consumers = append(consumers, l.start(func(e *Engine) {
-				d, err := e.Consume(&ConsumeRequest{Topic: "t"})
+			consumers = append(consumers, l.start(func(e *core) {
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 				require.NoError(t, err)
 				require.Len(t, d.Payload, largeMessage)
 			}))

@@ -155,7 +155,7 @@ func TestIntakePassesUnreadableAckedRecords(t *testing.T) {
 		l.close()
 		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return strings.HasSuffix(path, "01.log") }})
 		require.NoError(t, l.boot(o))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})

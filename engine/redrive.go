@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"narad/inflight"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/segment"
 )
 
@@ -29,39 +31,40 @@ type RedriveRequest struct {
 	Max int
 	// Allow, if set, reports whether d may go to a topic. An error ends the redrive. The engine
 	// checks neither grants nor schemas, so this is the place for them.
-	Allow func(to *Topic, d *Delivery) (bool, error)
+	Allow func(to Topic, d *Delivery) (bool, error)
+
+	redriveInternals
+}
+
+// allows asks the caller whether d may go to a topic.
+func (r *RedriveRequest) allows(to *metastore.Topic, d *Delivery) (bool, error) {
+	switch {
+	case r.AllowRecord != nil:
+		return r.AllowRecord(to, d)
+	case r.Allow != nil:
+		return r.Allow(topicOf(*to), d)
+	}
+	return true, nil
 }
 
 // RedriveResult counts the messages of a redrive.
 type RedriveResult struct{ Moved, Refused int }
 
-// Redrive moves dead letters back to the topics that they failed in, or to r.To. A message keeps
-// its ID, key, headers, payload and time sent. Its delivery count and retention begin anew. The
-// children of its source do not get it again; those of any other topic do.
-//
-// Each message is consumed, durably produced and then acked, so a crash or an error can leave it in
-// both topics, but never in neither.
-//
-// A message is refused if it has no destination, if that does not exist, is not tracked or is a
-// delay child, or if r.Allow says so. It then stays in r.Topic, without a failure, behind the other
-// messages of its partition.
-//
-// Redrive does not wait for messages, and returns early after about ten seconds. The result is
-// valid even with an error. The errors are those of [Engine.Consume] and [Engine.Produce].
-func (e *Engine) Redrive(r RedriveRequest) (RedriveResult, error) {
-	return e.Internals().RedriveThrough(e, r)
+// Redrive implements [Engine.Redrive].
+func (e *core) Redrive(r RedriveRequest) (RedriveResult, error) {
+	return e.RedriveThrough(e, r)
 }
 
-// RedriveQueue is the data path that a redrive uses: an engine's, or a whole cluster's.
-type RedriveQueue interface {
-	ConsumeBatch(r *ConsumeRequest, count int) ([]*Delivery, error)
+// redriveQueue is the data path that a redrive uses: an engine's, or a whole cluster's.
+type redriveQueue interface {
+	ConsumeBatch(r *private.ConsumeRequest, count int, fit func(*Delivery) bool) ([]*Delivery, error)
 	ProduceBatch(topic string, messages []Message) error
-	AckBatch(topic string, handles []inflight.Handle, op AckOp) []error
+	AckBatch(topic string, handles []inflight.Handle, op private.AckOp) []error
 }
 
 // RedriveThrough is [Engine.Redrive] on q.
-func (e Internals) RedriveThrough(q RedriveQueue, request RedriveRequest) (_ RedriveResult, err error) {
-	r := redrive{RedriveRequest: request, engine: e.Engine, queue: q}
+func (e *core) RedriveThrough(q redriveQueue, request RedriveRequest) (_ RedriveResult, err error) {
+	r := redrive{RedriveRequest: request, engine: e, queue: q}
 	r.Max = cmp.Or(r.Max, MaxRedrive)
 	if err := r.check(); err != nil {
 		return RedriveResult{}, err
@@ -73,15 +76,15 @@ func (e Internals) RedriveThrough(q RedriveQueue, request RedriveRequest) (_ Red
 	if errors.Is(err, ErrEmpty) {
 		err = nil
 	}
-	q.AckBatch(r.Topic, r.refused, OpRequeue) // if this fails, the leases expire
+	q.AckBatch(r.Topic, r.refused, private.OpRequeue) // if this fails, the leases expire
 	return RedriveResult{r.moved, len(r.refused)}, err
 }
 
 // redrive is the state of one call.
 type redrive struct {
 	RedriveRequest
-	engine  *Engine
-	queue   RedriveQueue
+	engine  *core
+	queue   redriveQueue
 	moved   int
 	refused []inflight.Handle // leased until the end, so that each is counted once
 }
@@ -110,8 +113,8 @@ func (r *redrive) check() error {
 // batch consumes one batch, and moves or refuses its messages. After an error it releases the rest.
 func (r *redrive) batch() error {
 	// No consumer gets these messages, so their leases are never confirmed.
-	request := &ConsumeRequest{Topic: r.Topic, Partition: r.Partition, Visibility: redriveLease, Tentative: true}
-	ds, err := r.queue.ConsumeBatch(request, r.left())
+	request := &private.ConsumeRequest{Topic: r.Topic, Partition: r.Partition, Visibility: redriveLease, Tentative: true}
+	ds, err := r.queue.ConsumeBatch(request, r.left(), nil)
 	for err == nil && len(ds) > 0 {
 		name := r.destination(ds[0])
 		var group []*Delivery
@@ -128,7 +131,7 @@ func (r *redrive) batch() error {
 	}
 	r.queue.AckBatch(r.Topic, slices.DeleteFunc(handlesOf(ds), func(h inflight.Handle) bool {
 		return slices.Contains(r.refused, h)
-	}), OpGiveBack)
+	}), private.OpGiveBack)
 	return err
 }
 
@@ -153,9 +156,9 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 	var handles []inflight.Handle
 	for _, d := range ds {
 		allowed := to.Tracked && link.DelayMs == 0 && name != r.Topic
-		if allowed && r.Allow != nil {
+		if allowed {
 			var err error
-			if allowed, err = r.Allow(&to, d); err != nil {
+			if allowed, err = r.allows(&to, d); err != nil {
 				return err
 			}
 		}
@@ -165,10 +168,12 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 		}
 		// Without a hash, it is not taken for a duplicate of the original.
 		a := segment.Attributes{
-			ID: d.ID, SentMs: d.SentAtMs, Headers: d.Headers,
+			ID: d.ID, SentMs: private.UnixMilli(d.SentAt), Headers: d.Headers,
 			Redriven: d.DeadLetter != nil && d.DeadLetter.Topic == name,
 		}
-		messages = append(messages, Message{Key: d.Key, Payload: d.Payload, Incarnation: to.ID, Fields: a.Append(nil)})
+		m := Message{Key: d.Key, Payload: d.Payload, Incarnation: to.ID}
+		m.Fields = a.Append(nil)
+		messages = append(messages, m)
 		handles = append(handles, d.Handle)
 	}
 	if len(messages) == 0 {
@@ -184,7 +189,7 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 		return err
 	}
 	r.moved += len(handles)
-	return cmp.Or(r.queue.AckBatch(r.Topic, handles, OpAck)...)
+	return cmp.Or(r.queue.AckBatch(r.Topic, handles, private.OpAck)...)
 }
 
 func handlesOf(ds []*Delivery) []inflight.Handle {

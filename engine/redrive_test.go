@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/private"
 )
 
 func (l *lab) redrive(r RedriveRequest) (result RedriveResult, err error) {
 	r.Topic = "dead"
-	l.call(func(e *Engine) { result, err = e.Redrive(r) })
+	l.call(func(e *core) { result, err = e.Redrive(r) })
 	return result, err
 }
 
@@ -20,7 +22,7 @@ func (l *lab) kill(messages ...Message) (last *Delivery) {
 	l.send(messages...)
 	for range messages {
 		last = l.mustConsume("t")
-		l.apply(last, Action{Op: OpReject})
+		l.apply(last, private.Action{Op: private.OpReject})
 	}
 	l.requireEmpty("t", 2*time.Second)
 	return last
@@ -37,17 +39,17 @@ func TestRedrive(t *testing.T) {
 			name := []string{"t", "other"}[to]
 			was := l.kill(Message{ID: name, Key: []byte("k"), Payload: []byte("p"), Headers: map[string]string{"a": "b"}})
 			q := &recordedProduces{}
-			l.call(func(e *Engine) {
-				q.Engine = e
-				result, err := e.Internals().RedriveThrough(q, RedriveRequest{Topic: "dead", To: []string{"", "other"}[to]})
+			l.call(func(e *core) {
+				q.core = e
+				result, err := e.RedriveThrough(q, RedriveRequest{Topic: "dead", To: []string{"", "other"}[to]})
 				require.NoError(t, err)
 				require.Equal(t, RedriveResult{Moved: 1}, result)
 			})
 			require.Equal(t, redriven, q.last.Fields.Redriven())
 			d := l.mustConsume(name)
-			was.Topic, was.Offset, was.Handle, was.TimestampMs = name, d.Offset, d.Handle, d.TimestampMs
+			was.Topic, was.Offset, was.Handle, was.Timestamp = name, d.Offset, d.Handle, d.Timestamp
 			require.Equal(t, was, d)
-			l.apply(d, Action{Op: OpAck})
+			l.apply(d, private.Action{Op: private.OpAck})
 		}
 		l.requireEmpty("dead", 2*redriveLease)
 	})
@@ -55,7 +57,7 @@ func TestRedrive(t *testing.T) {
 
 // recordedProduces remembers the last message produced, and fails with err if that is set.
 type recordedProduces struct {
-	*Engine
+	*core
 	last Message
 	err  error
 }
@@ -64,7 +66,7 @@ func (q *recordedProduces) ProduceBatch(topic string, messages []Message) error 
 	if q.last = messages[len(messages)-1]; q.err != nil {
 		return q.err
 	}
-	return q.Engine.ProduceBatch(topic, messages)
+	return q.core.ProduceBatch(topic, messages)
 }
 
 // RTY-03, RTY-08: refused messages are counted once per call, starve no others, and do not fail.
@@ -73,7 +75,7 @@ func TestRedriveKeepsWhatItCannotMove(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.retrying(5)
-		l.call(func(e *Engine) { require.NoError(t, e.ProduceBatch("dead", delayed(3, 0))) })
+		l.call(func(e *core) { require.NoError(t, e.ProduceBatch("dead", delayed(3, 0))) })
 		l.kill(delayed(2, 0)...)
 		for _, want := range []RedriveResult{{Refused: 2}, {Moved: 1, Refused: 1}} {
 			result, err := l.redrive(RedriveRequest{Max: 2})
@@ -81,17 +83,17 @@ func TestRedriveKeepsWhatItCannotMove(t *testing.T) {
 			require.Equal(t, want, result)
 		}
 
-		l.call(func(e *Engine) {
-			_, err := e.Internals().RedriveThrough(&recordedProduces{Engine: e, err: ErrDiskFull}, RedriveRequest{Topic: "dead"})
+		l.call(func(e *core) {
+			_, err := e.RedriveThrough(&recordedProduces{core: e, err: ErrDiskFull}, RedriveRequest{Topic: "dead"})
 			require.ErrorIs(t, err, ErrDiskFull)
 		})
 		stop := errors.New("stop")
-		_, err := l.redrive(RedriveRequest{Allow: func(*Topic, *Delivery) (bool, error) { return false, stop }})
+		_, err := l.redrive(RedriveRequest{Allow: func(Topic, *Delivery) (bool, error) { return false, stop }})
 		require.ErrorIs(t, err, stop)
 
 		// The source disappears between the check and the produce.
-		l.call(func(e *Engine) {
-			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(*Topic, *Delivery) (bool, error) {
+		l.call(func(e *core) {
+			result, err := e.Redrive(RedriveRequest{Topic: "dead", Allow: func(Topic, *Delivery) (bool, error) {
 				return true, e.DeleteTopic("t")
 			}})
 			require.NoError(t, err)

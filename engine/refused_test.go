@@ -12,6 +12,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/topicdir"
 	"narad/sim/disk"
 )
@@ -83,7 +84,7 @@ func TestRefusedTopic(t *testing.T) {
 					l.sleep(recheckInterval + emptyRetryMax + time.Second)
 					require.Equal(t, numbered(0, 21), append(l.drained("t", 0), l.drained("t", 1)...))
 					require.Equal(t, numbered(0, 10), l.drained("u", 0))
-					require.Empty(t, l.engine.Internals().SpillLogs())
+					require.Empty(t, l.engine.SpillLogs())
 					view, err := l.engine.Describe("t")
 					require.NoError(t, err)
 					require.Empty(t, view.Refused)
@@ -98,16 +99,16 @@ func TestRefusedTopic(t *testing.T) {
 // refusedTopic checks that the engine refuses topic t, and possibly u, but serves v.
 func (l *lab) refusedTopic(both bool) {
 	t := l.t
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		named := func(err error) {
 			require.ErrorIs(t, err, ErrTopicRefused)
 			require.ErrorIs(t, err, ErrRefused)
 			require.ErrorContains(t, err, "topics/t")
 			require.ErrorContains(t, err, "restore")
 		}
-		_, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Second})
+		_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second})
 		named(err)
-		_, err = e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: time.Second})
+		_, err = e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(0), Wait: time.Second})
 		named(err)
 		named(e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("x")}))
 		_, err = e.PurgeTopic("t")
@@ -129,7 +130,7 @@ func (l *lab) refusedTopic(both bool) {
 	require.Zero(t, count[event.PartitionRefused](l))
 	done, next := l.checkpoint()
 	require.Equal(t, next, done)
-	require.NotEmpty(t, l.engine.Internals().SpillLogs())
+	require.NotEmpty(t, l.engine.SpillLogs())
 }
 
 // Deleting a refused topic abandons its own messages, but not those of the topic whose directory is
@@ -153,7 +154,7 @@ func TestDeleteRefusedTopic(t *testing.T) {
 		require.Len(t, l.spillDirs(), 1)
 		u, err := l.engine.Topic("u")
 		require.NoError(t, err)
-		l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("t")) })
+		l.call(func(e *core) { require.NoError(t, e.DeleteTopic("t")) })
 		l.sleep(time.Second)
 		require.Empty(t, l.spillDirs())
 		kept := "t.kept-" + string(u.ID)
@@ -178,7 +179,7 @@ func TestForeignPartitionIsRefused(t *testing.T) {
 		require.NoError(t, err)
 		for p := range int32(2) {
 			require.NoError(t, e.Produce(Message{Topic: name, Partition: Pin(p), Payload: []byte(name)}))
-			d, err := e.Consume(&ConsumeRequest{Topic: name, Partition: Pin(p), Wait: 30 * time.Second})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: name, Partition: Pin(p), Wait: 30 * time.Second})
 			require.NoError(t, err)
 			require.NoError(t, e.Nack(name, d.Handle))
 		}
@@ -194,7 +195,7 @@ func TestForeignPartitionIsRefused(t *testing.T) {
 		partition int32
 		owner     string
 	}{{"menu", 0, "partition 0 of topic salaries"}, {"salaries", 1, "partition 0 of topic salaries"}, {"menu", 1, ""}, {"salaries", 0, ""}} {
-		d, err := e.Consume(&ConsumeRequest{Topic: c.topic, Partition: Pin(c.partition), Wait: time.Second})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: c.topic, Partition: Pin(c.partition), Wait: time.Second})
 		if c.owner == "" {
 			require.NoError(t, err)
 			require.Equal(t, c.topic, string(d.Payload))

@@ -9,6 +9,7 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim"
 )
@@ -38,7 +39,7 @@ func TestHeldKeysAreReleased(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			info, err := e.Topic("t")
 			require.NoError(t, err)
 			_, err = e.wal.Append(record.AppendProduce(nil, record.Produce{Topic: "t", Incarnation: info.ID, Partition: 2, Payload: []byte("early")}))
@@ -62,7 +63,7 @@ func TestWaiterRetriedAfterTransientError(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			for _, again := range []bool{false, true} {
@@ -86,12 +87,12 @@ func TestCancelledBeforeItWaits(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.call(func(e *Engine) {
-			req := &ConsumeRequest{Topic: "t", Wait: 20 * time.Second}
+		l.call(func(e *core) {
+			req := &private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second}
 			req.Cancel()
 			start := e.env.Now()
 			_, err := e.Consume(req)
-			require.ErrorIs(t, err, ErrCancelled)
+			require.ErrorIs(t, err, private.ErrCancelled)
 			require.Less(t, e.env.Now().Sub(start), time.Second)
 		})
 	})
@@ -102,9 +103,9 @@ func TestClosedBeforeItWaits(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			start := e.env.Now()
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 20 * time.Second, Waiting: func() {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second, Waiting: func() {
 				require.True(t, e.gate.close())
 				e.wakeAllWaiters()
 			}})
@@ -124,7 +125,7 @@ func TestSuccessorIsWoken(t *testing.T) {
 		l.mustConsume("t")
 		var old *partition
 		var lease inflight.Lease
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			old = topic.partitions()[0]
@@ -142,7 +143,7 @@ func TestSuccessorIsWoken(t *testing.T) {
 		})
 		_, result := l.waiting(AnyPartition, 20*time.Second)
 		start := l.w.Now()
-		l.call(func(*Engine) { old.release(lease, event.CauseReadFail) })
+		l.call(func(*core) { old.release(lease, event.CauseReadFail) })
 		d, err := result()
 		require.NoError(t, err)
 		require.Equal(t, "new", string(d.Payload))

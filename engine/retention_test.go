@@ -12,6 +12,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/internal/age"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/internal/testsize"
 	"narad/segment"
@@ -56,7 +57,7 @@ func isJump(v Event) bool    { _, ok := v.(event.FrontierJumped); return ok }
 
 func (l *lab) oldest() (oldest int64) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		s, err := e.Stats("t")
 		require.NoError(l.t, err)
 		oldest = s[0].Oldest
@@ -77,7 +78,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			d := l.mustConsume("t") // a stays leased until it is removed
 			l.sleep(time.Hour - l.since(start) - time.Second)
 			require.Empty(t, l.reported(isRemoval))
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				_, err := e.Replay("t", 0, 0)
 				require.NoError(t, err)
 			})
@@ -89,7 +90,7 @@ func TestRetentionOnAQuietTopic(t *testing.T) {
 			}}, l.reported(isRemoval))
 			l.produce("t", "d", "e")
 			l.sleep(time.Second) // until they are committed
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				for offset := range int64(3) {
 					_, err := e.Replay("t", 0, offset)
 					require.ErrorIs(t, err, ErrOffsetGone)
@@ -250,9 +251,9 @@ func TestRetentionAltered(t *testing.T) {
 		require.Zero(t, l.oldest())
 		alter := func(hours int64) error {
 			var err error
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				ms := hours * 3_600_000
-				_, err = e.AlterTopic("t", TopicPatch{RetentionMs: &ms})
+				_, err = e.AlterTopic("t", TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
 			})
 			return err
 		}
@@ -279,8 +280,8 @@ func TestRetentionUnderConsumers(t *testing.T) {
 		for range 60 { // two consumers, while segments are removed one by one
 			waits := []func(){}
 			for range 2 {
-				waits = append(waits, l.start(func(e *Engine) {
-					d, err := e.Consume(&ConsumeRequest{Topic: "t"})
+				waits = append(waits, l.start(func(e *core) {
+					d, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 					if err != nil {
 						require.ErrorIs(t, err, ErrEmpty)
 						return

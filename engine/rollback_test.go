@@ -11,6 +11,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/private"
 	"narad/internal/statefile"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -79,7 +80,7 @@ func (r rollbackCase) play(t *testing.T) {
 		l.hide("topics/t/p00000")
 		l.sendNumbered("t", 0, 0, 10)
 		l.sleep(r.wait)
-		require.Equal(t, r.wait > spillAfter, len(l.engine.Internals().SpillLogs()) == 1)
+		require.Equal(t, r.wait > spillAfter, len(l.engine.SpillLogs()) == 1)
 		l.m.CrashProcess()
 		l.m.ClearFaults()
 		newer := l.backUpMetastore()
@@ -165,7 +166,7 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	require.NoError(t, err)
 	defer root.Close()
 	run := func(topics ...string) {
-		e, err := Open(dir, Options{})
+		e, err := OpenInternals(dir, Options{})
 		require.NoError(t, err)
 		for _, name := range topics {
 			_, err := e.CreateTopic(TopicSpec{Name: name})
@@ -192,21 +193,21 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, vfs.ReplaceFile(d, name, b))
 	}
-	_, err = Open(dir, Options{})
+	_, err = OpenInternals(dir, Options{})
 	var corrupt *CorruptError
 	require.ErrorAs(t, err, &corrupt)
 	require.Equal(t, metastoreDirName, corrupt.File)
-	_, err = Open(dir, Options{Metastore: metastoretest.NewStore()})
+	_, err = OpenInternals(dir, Options{optionsInternals: optionsInternals{Metastore: metastoretest.NewStore()}})
 	require.ErrorAs(t, err, &corrupt)
 
 	for name, b := range late { // restored
 		require.NoError(t, vfs.ReplaceFile(d, name, b))
 	}
 	require.NoError(t, d.Close())
-	e, err := Open(dir, Options{})
+	e, err := OpenInternals(dir, Options{})
 	require.NoError(t, err)
 	for _, name := range []string{"early", "late"} {
-		got, err := e.Consume(&ConsumeRequest{Topic: name, Wait: 10 * time.Second})
+		got, err := e.Consume(&private.ConsumeRequest{Topic: name, Wait: 10 * time.Second})
 		require.NoError(t, err)
 		require.Equal(t, name, string(got.Payload))
 	}

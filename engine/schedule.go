@@ -9,6 +9,8 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/segment"
 )
 
@@ -18,7 +20,7 @@ import (
 // are removed: the retention of a delayed or paused message counts from when it falls due.
 
 // checkBackoff rejects a pause that outlasts the retention, unless it leads to a dead letter.
-func checkBackoff(t *Topic) error {
+func checkBackoff(t *metastore.Topic) error {
 	if t.RetentionMs == 0 || t.MaxDeliveries > 0 {
 		return nil
 	}
@@ -35,18 +37,18 @@ func checkBackoff(t *Topic) error {
 // strandablePause returns the pause that an action asks for, if retention could remove the message
 // during it. It returns 0 for a nack in a topic with a delivery limit, where a pause that outlasts
 // the retention leads to a dead letter. A release never leads to one, because it is not a failure.
-func (t *topic) strandablePause(a Action) time.Duration {
+func (t *topic) strandablePause(a private.Action) time.Duration {
 	switch {
-	case a.Op == OpReleaseAfter:
+	case a.Op == private.OpReleaseAfter:
 		return a.For
-	case a.Op == OpNackAfter && t.settings.Load().MaxDeliveries == 0:
+	case a.Op == private.OpNackAfter && t.settings.Load().MaxDeliveries == 0:
 		return a.For
 	}
 	return 0
 }
 
 // checkPause rejects an action whose pause outlasts the retention of any message.
-func (t *topic) checkPause(a Action) error {
+func (t *topic) checkPause(a private.Action) error {
 	retentionMs := t.settings.Load().RetentionMs
 	if retentionMs == 0 || t.strandablePause(a).Milliseconds() < retentionMs {
 		return nil
@@ -57,7 +59,7 @@ func (t *topic) checkPause(a Action) error {
 }
 
 // checkNotOverdue rejects a pause for a message that retention would not wait for again.
-func (p *partition) checkNotOverdue(h inflight.Handle, a Action) error {
+func (p *partition) checkNotOverdue(h inflight.Handle, a private.Action) error {
 	if p.topic.strandablePause(a) == 0 {
 		return nil
 	}

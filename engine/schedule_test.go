@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim"
@@ -20,7 +21,7 @@ func (l *lab) trackedHourly(backoff ...time.Duration) {
 }
 
 func (l *lab) setRetention(d time.Duration) (err error) {
-	l.call(func(e *Engine) { _, err = e.AlterTopic("t", TopicPatch{RetentionMs: new(d.Milliseconds())}) })
+	l.call(func(e *core) { _, err = e.AlterTopic("t", TopicPatch{Retention: new(d)}) })
 	return err
 }
 
@@ -31,14 +32,14 @@ func TestPauseBeyondRetentionIsRefused(t *testing.T) {
 		l.trackedHourly()
 		l.produce("t", "a")
 		d, long := l.mustConsume("t"), []time.Duration{time.Second, 2 * time.Hour}
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorContains(t, e.NackAfter("t", d.Handle, time.Hour), "the retention of topic t")
 			require.ErrorContains(t, e.ReleaseAfter("t", d.Handle, time.Hour), "the retention of topic t")
-			_, err := e.CreateTopic(TopicSpec{Name: "u", RetentionMs: 3_600_000, Backoff: long})
+			_, err := e.CreateTopic(TopicSpec{Name: "u", Retention: time.Hour, Backoff: long})
 			require.ErrorIs(t, err, ErrInvalid)
 			_, err = e.AlterTopic("t", TopicPatch{Backoff: &long})
 			require.ErrorIs(t, err, ErrInvalid)
-			_, err = e.AlterTopic("t", TopicPatch{Backoff: &long, RetentionMs: new(int64(0))})
+			_, err = e.AlterTopic("t", TopicPatch{Backoff: &long, Retention: new(time.Duration(0))})
 			require.NoError(t, err)
 		})
 		require.ErrorContains(t, l.setRetention(time.Hour), "outlasts retention_ms")
@@ -56,7 +57,7 @@ func TestReleaseBeyondRetentionIsRefused(t *testing.T) {
 		l.topic(spec)
 		l.produce("t", "a")
 		d := l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, time.Hour), ErrInvalid)
 			require.NoError(t, e.NackAfter("t", d.Handle, time.Hour))
 		})
@@ -114,10 +115,10 @@ func TestRetentionWaitsForOnePause(t *testing.T) {
 		l.sleep(40 * time.Minute)
 		d := l.mustConsume("t")
 		require.Equal(t, 2, d.DeliveryCount)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.ErrorContains(t, e.NackAfter("t", d.Handle, time.Minute), "cannot be delayed again")
 		})
-		l.apply(d, Action{Op: OpNack})
+		l.apply(d, private.Action{Op: private.OpNack})
 		l.sleep(2 * time.Minute)
 		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1})
 	})
@@ -128,7 +129,7 @@ func TestDelayCountsFromTheProduce(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.call(func(e *Engine) { e.dispatcher.Stop() })
+		l.call(func(e *core) { e.dispatcher.Stop() })
 		l.send(delayed(1, 20*time.Second)...)
 		accepted := l.w.Now()
 		l.m.CrashProcess()
@@ -154,7 +155,7 @@ func TestSlowAppendIsRememberedAcrossRestarts(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.call(func(e *Engine) { e.dispatcher.Stop() })
+		l.call(func(e *core) { e.dispatcher.Stop() })
 		l.m.SetLatency(sim.Latency{Sync: sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}})
 		l.send(delayed(1, 20*time.Second)...)
 		accepted := l.w.Now()
@@ -189,7 +190,9 @@ func TestDelayIgnoresTheSendingTime(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		a := segment.Attributes{ID: "a", SentMs: 1, DelayMs: 5000}
-		l.send(Message{Payload: []byte("a"), Fields: a.Append(nil)})
+		m := Message{Payload: []byte("a")}
+		m.Fields = a.Append(nil)
+		l.send(m)
 		l.consumeAfter(l.w.Now(), 5*time.Second)
 	})
 }
@@ -197,16 +200,16 @@ func TestDelayIgnoresTheSendingTime(t *testing.T) {
 // RTY-03: retention still waits for an overdue message that was released, or that has deliveries
 // left before its dead-letter topic.
 func TestRetentionWaitsForAnOverdueMessage(t *testing.T) {
-	for _, op := range []AckOp{OpRelease, OpNack} {
+	for _, op := range []private.AckOp{private.OpRelease, private.OpNack} {
 		inHours(t, func(l *lab) {
 			l.mustBoot()
 			l.topic(TopicSpec{Name: "dead", Tracked: true})
 			l.topic(TopicSpec{Name: "t", Partitions: 1, MaxDeliveries: 10, DeadLetterTopic: "dead"})
 			l.produce("t", "a")
-			l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: 2 * time.Hour})
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: 2 * time.Hour})
 			require.NoError(t, l.setRetention(time.Hour))
 			l.sleep(2*time.Hour + time.Minute)
-			l.apply(l.mustConsume("t"), Action{Op: op})
+			l.apply(l.mustConsume("t"), private.Action{Op: op})
 			l.sleep(10 * time.Minute)
 			require.NoError(t, l.ack(l.mustConsume("t")))
 		})
@@ -220,7 +223,7 @@ func TestRemovingTheDeadLetterTopicChecksTheBackoff(t *testing.T) {
 		spec := hourly(0)
 		spec.MaxDeliveries, spec.DeadLetterTopic, spec.Backoff = 3, "dead", []time.Duration{6 * time.Hour}
 		l.topic(spec)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")})
 			require.ErrorContains(t, err, "outlasts retention_ms")
 		})

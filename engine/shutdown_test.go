@@ -23,7 +23,7 @@ func TestStopBeforeConsumerStateIsDurable(t *testing.T) {
 		l.m.CrashProcess()
 		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
 		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, Only: contains("consumer.ahead")})
-		l.call(func(e *Engine) { require.ErrorContains(t, e.Close(), "unpersisted state") })
+		l.call(func(e *core) { require.ErrorContains(t, e.Close(), "unpersisted state") })
 		l.proc.Wait()
 		l.m.ClearFaults()
 		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+statefile.CleanMarkName)

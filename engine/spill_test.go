@@ -15,6 +15,7 @@ import (
 
 	"narad/env"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim"
 	"narad/sim/disk"
@@ -28,7 +29,7 @@ func (l *lab) checkpoint() (done, next uint64) {
 
 func (l *lab) sendNumbered(topic string, partition int32, from, to int) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		for i := from; i < to; i++ {
 			require.NoError(l.t, e.Produce(Message{Topic: topic, Partition: Pin(partition), Payload: fmt.Appendf(nil, "%04d", i)}))
 		}
@@ -38,9 +39,9 @@ func (l *lab) sendNumbered(topic string, partition int32, from, to int) {
 // drained returns all messages of a partition, by offset, and acks them.
 func (l *lab) drained(topic string, partition int32) (got []string) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		for {
-			d, err := e.Consume(&ConsumeRequest{Topic: topic, Partition: Pin(partition)})
+			d, err := e.Consume(&private.ConsumeRequest{Topic: topic, Partition: Pin(partition)})
 			if err != nil {
 				require.ErrorIs(l.t, err, ErrEmpty)
 				return
@@ -87,7 +88,7 @@ func TestSpill(t *testing.T) {
 				require.Equal(t, next, done)
 				require.Equal(t, 1, count[dispatch.SpillBegan](l))
 				require.Equal(t, numbered(0, 10), l.drained("u", 1))
-				parked := l.engine.Internals().SpillLogs()
+				parked := l.engine.SpillLogs()
 				require.Len(t, parked, 1)
 				require.EqualValues(t, 20, parked[0].Messages)
 				require.NotZero(t, parked[0].SinceMs)
@@ -101,7 +102,7 @@ func TestSpill(t *testing.T) {
 				require.Equal(t, numbered(10, 20), l.drained("u", 1), "acked messages stay away")
 				done, next = l.checkpoint()
 				require.Equal(t, next, done)
-				require.EqualValues(t, 30, l.engine.Internals().SpillLogs()[0].Messages)
+				require.EqualValues(t, 30, l.engine.SpillLogs()[0].Messages)
 				stops[name](l)
 
 				l.m.ClearFaults()
@@ -109,7 +110,7 @@ func TestSpill(t *testing.T) {
 				l.sendNumbered("t", 0, 40, 50)
 				l.sleep(time.Second)
 				require.Equal(t, numbered(0, 50), l.drained("t", 0))
-				require.Empty(t, l.engine.Internals().SpillLogs())
+				require.Empty(t, l.engine.SpillLogs())
 				require.Empty(t, l.spillDirs())
 				require.Equal(t, 1, count[dispatch.SpillEnded](l))
 				l.close()
@@ -120,7 +121,7 @@ func TestSpill(t *testing.T) {
 
 // spillDirs lists the spill log directories.
 func (l *lab) spillDirs() (names []string) {
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		dir, err := e.root.OpenDir("ingress/parked")
 		if errors.Is(err, fs.ErrNotExist) {
 			return
@@ -171,7 +172,7 @@ func TestSpillOfDeletedTopic(t *testing.T) {
 				l.sleep(spillAfter + 2*time.Second)
 				require.Len(t, l.spillDirs(), 1)
 				l.m.ClearFaults()
-				l.call(func(e *Engine) {
+				l.call(func(e *core) {
 					var err error
 					if how == "purge" {
 						_, err = e.PurgeTopic("t")
@@ -186,7 +187,7 @@ func TestSpillOfDeletedTopic(t *testing.T) {
 				}
 				l.sleep(2 * time.Second)
 				require.Empty(t, l.spillDirs())
-				require.Empty(t, l.engine.Internals().SpillLogs())
+				require.Empty(t, l.engine.SpillLogs())
 				if how == "purge" {
 					l.sendNumbered("t", 0, 10, 20)
 					l.sleep(time.Second)
@@ -268,7 +269,7 @@ func TestSpillLogIsMissing(t *testing.T) {
 		l.sleep(5 * time.Second)
 		require.Equal(t, numbered(0, 10), l.drained("u", 1))
 		require.Equal(t, numbered(20, 30), l.drained("t", 0))
-		require.ErrorContains(t, l.engine.Internals().SpillLogs()[0].Err, "restore it")
+		require.ErrorContains(t, l.engine.SpillLogs()[0].Err, "restore it")
 		l.close()
 		move(was)
 		l.mustBoot()

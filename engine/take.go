@@ -3,10 +3,12 @@ package engine
 import (
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/segment"
 )
 
@@ -92,7 +94,7 @@ func (p *partition) tryTake(
 		clock.forget()
 		var err error
 		log, err = p.open()
-		if errors.Is(err, ErrFrozen) {
+		if errors.Is(err, private.ErrFrozen) {
 			return nil, retryNever, ErrEmpty // a moving partition has nothing to offer
 		}
 		if err != nil {
@@ -350,13 +352,13 @@ func (p *partition) release(lease inflight.Lease, cause event.Cause) {
 // delivery builds the consumer's view of a leased record.
 func (p *partition) delivery(lease inflight.Lease, rec segment.Record) *Delivery {
 	d := &Delivery{
-		Topic:       p.key.Topic,
-		Partition:   p.index,
-		Offset:      lease.Offset,
-		Key:         rec.Key,
-		Payload:     rec.Payload,
-		TimestampMs: rec.CommittedMs,
-		Handle:      inflight.Handle{Partition: p.index, Offset: lease.Offset, Nonce: lease.Nonce},
+		Topic:     p.key.Topic,
+		Partition: p.index,
+		Offset:    lease.Offset,
+		Key:       rec.Key,
+		Payload:   rec.Payload,
+		Timestamp: time.UnixMilli(rec.CommittedMs),
+		Handle:    inflight.Handle{Partition: p.index, Offset: lease.Offset, Nonce: lease.Nonce},
 	}
 	if p.tracked() {
 		p.describe(d, &rec)

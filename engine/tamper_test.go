@@ -11,6 +11,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim/disk"
@@ -61,9 +62,9 @@ func TestUnlinkedWALAcceptsNothing(t *testing.T) {
 		l.produce("t", "first")
 		l.sleep(time.Second)
 		unlink("ingress/produce/00000000000000000001.wal")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.Error(l.t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("second")}))
-			require.ErrorIs(l.t, e.Internals().Ingress().Failed, vfs.ErrUnlinked)
+			require.ErrorIs(l.t, e.Ingress().Failed, vfs.ErrUnlinked)
 		})
 	})
 }
@@ -95,7 +96,7 @@ func TestUnlinkedSpillLogAcceptsNothing(t *testing.T) {
 		l.hide("topics/t/p00000")
 		l.sendNumbered("t", 0, 0, 5)
 		l.sleep(2 * spillAfter)
-		unlink(l.engine.Internals().SpillLogs()[0].Dir + "/00000000000000000001.wal")
+		unlink(l.engine.SpillLogs()[0].Dir + "/00000000000000000001.wal")
 		l.sendNumbered("t", 0, 5, 10)
 		l.sleep(spillAfter)
 		l.m.ClearFaults()
@@ -148,8 +149,8 @@ func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 					l.topic(TopicSpec{Name: "b"})
 					stops["graceful"](l)
 					l.sleep(3 * spillAfter)
-					require.Len(l.t, l.engine.Internals().SpillLogs(), 1)
-					require.Zero(l.t, l.engine.Internals().Backlog(), "quarantine must not block a decommission")
+					require.Len(l.t, l.engine.SpillLogs(), 1)
+					require.Zero(l.t, l.engine.Backlog(), "quarantine must not block a decommission")
 					l.onDisk(func(d vfs.Dir) { require.NoError(l.t, d.Rename("moved away", "t")) })
 				},
 			}.play)
@@ -159,10 +160,10 @@ func TestOlderMetastoreWithoutTheDirectory(t *testing.T) {
 
 func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 	inWorld(t, func(l *lab) {
-		grow := func(e *Engine) {
+		grow := func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(3)})
 			require.NoError(t, err)
-			require.Empty(t, e.Internals().Quarantined())
+			require.Empty(t, e.Quarantined())
 		}
 		l.mustBoot()
 		l.topic(one(time.Minute))
@@ -173,7 +174,7 @@ func TestOlderMetastoreReportsExtraPartitions(t *testing.T) {
 		l.close()
 		older()
 		l.mustBoot()
-		l.call(func(e *Engine) { require.Len(t, e.Internals().Quarantined(), 1) })
+		l.call(func(e *core) { require.Len(t, e.Quarantined(), 1) })
 		l.call(grow)
 		require.Equal(t, numbered(0, 5), l.drained("t", 1))
 	})
@@ -184,9 +185,9 @@ func TestRetentionAfterWALRestore(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Minute))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			info, _ := e.Topic("t")
-			log, err := e.Internals().LogAt(Address{Topic: "t", Incarnation: info.ID})
+			log, err := e.LogAt(dispatch.Address{Topic: "t", Incarnation: info.ID})
 			require.NoError(t, err)
 			origin := record.Origin{Log: e.wal.Origin(1).Log ^ 1, Seq: 50}
 			_, err = log.Commit([]segment.Record{{Payload: []byte("x"), Origin: origin}})

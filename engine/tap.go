@@ -2,15 +2,17 @@ package engine
 
 import (
 	"narad/env/vfs"
+	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/segment"
 )
 
 // The methods below serve readers that follow a partition without leases, such as fan-out. They
-// fail like [Internals.CommitHere] if the partition is not local.
+// fail like [core.CommitHere] if the partition is not local.
 
 // WatchLogs sets the callback that runs when a partition log may have new records. fn must not
 // block.
-func (e Internals) WatchLogs(fn func(Key)) { e.logWatcher.Store(&fn) }
+func (e *core) WatchLogs(fn func(Key)) { e.logWatcher.Store(&fn) }
 
 func (p *partition) notifyWatcher() {
 	if fn := p.topic.engine.logWatcher.Load(); fn != nil {
@@ -25,7 +27,7 @@ func (p *partition) advanced() {
 }
 
 // at runs fn on the partition that a names, and keeps the engine open meanwhile.
-func (e *Engine) at(a Address, fn func(*partition) error) error {
+func (e *core) at(a dispatch.Address, fn func(*partition) error) error {
 	if !e.gate.enter() {
 		return ErrClosed
 	}
@@ -38,7 +40,7 @@ func (e *Engine) at(a Address, fn func(*partition) error) error {
 }
 
 // LogAt opens a partition's log for reading. The engine may close it at any time.
-func (e Internals) LogAt(a Address) (log *segment.Log, err error) {
+func (e *core) LogAt(a dispatch.Address) (log *segment.Log, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		log, err = p.openLog()
 		return err
@@ -48,7 +50,7 @@ func (e Internals) LogAt(a Address) (log *segment.Log, err error) {
 
 // PartitionStatus describes a partition. Unlike Describe it always fills in the log's fields,
 // opening the log only if they are not cached.
-func (e Internals) PartitionStatus(a Address) (v PartitionView, err error) {
+func (e *core) PartitionStatus(a dispatch.Address) (v private.PartitionView, err error) {
 	err = e.at(a, func(p *partition) (err error) {
 		_, _, err = p.opened()
 		v = p.view()
@@ -63,7 +65,7 @@ func (e Internals) PartitionStatus(a Address) (v PartitionView, err error) {
 
 // InDirectory runs fn on a partition's directory, so that the caller can keep its own file there.
 // While fn runs, the directory is not moved and no other task changes its entries.
-func (e Internals) InDirectory(a Address, fn func(vfs.Dir) error) error {
+func (e *core) InDirectory(a dispatch.Address, fn func(vfs.Dir) error) error {
 	return e.at(a, func(p *partition) error {
 		p.queue.fence.Lock()
 		defer p.queue.fence.Unlock()

@@ -10,17 +10,72 @@ import (
 	"narad/internal/metastore"
 )
 
+// Topic holds the current settings of a topic. See [TopicSpec] for their meaning.
+type Topic struct {
+	Name      string
+	ID        Incarnation // changes with each purge
+	CreatedAt time.Time   // in whole seconds
+	Owner     string      // the user who created it through a server, if any
+
+	Partitions    int
+	Visibility    time.Duration
+	Retention     time.Duration // 0 means forever
+	MaxInFlight   int
+	MaxAckedAhead int
+
+	// The fields below are zero in a plain topic.
+
+	Tracked         bool
+	Backoff         []time.Duration
+	MaxDeliveries   int
+	DeadLetterTopic string
+	DedupWindow     time.Duration
+	DedupRecords    int
+}
+
+// topicOf converts a metastore record.
+func topicOf(t metastore.Topic) Topic {
+	var backoff []time.Duration
+	for _, ms := range t.Backoff.PausesMs() {
+		backoff = append(backoff, millis(ms))
+	}
+	return Topic{
+		Name:            t.Name,
+		ID:              t.ID,
+		CreatedAt:       time.Unix(t.CreatedAt, 0),
+		Owner:           t.Owner,
+		Partitions:      int(t.Partitions),
+		Visibility:      millis(t.VisibilityMs),
+		Retention:       millis(t.RetentionMs),
+		MaxInFlight:     int(t.MaxInFlight),
+		MaxAckedAhead:   int(t.MaxAckedAhead),
+		Tracked:         t.Tracked,
+		Backoff:         backoff,
+		MaxDeliveries:   int(t.MaxDeliveries),
+		DeadLetterTopic: t.DeadLetterTopic,
+		DedupWindow:     millis(t.DedupWindowMs),
+		DedupRecords:    int(t.DedupRecords),
+	}
+}
+
+// millis converts a setting to a duration. It saturates, because the HTTP API accepts a retention
+// beyond the 292 years that a duration can hold.
+func millis(ms int64) time.Duration {
+	const longest = math.MaxInt64 / int64(time.Millisecond)
+	return time.Duration(min(ms, longest)) * time.Millisecond
+}
+
 // TopicSpec describes a topic to create. Only Name is required; the zero value of every other field
 // selects its default.
 type TopicSpec struct {
 	Name       string        // 1 to 200 characters of [A-Za-z0-9._-], not "." or ".."
 	Partitions int           // default 3, at most MaxPartitions
 	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
-	// RetentionMs is the minimum time that a message is stored, acked or not, in milliseconds. The
-	// message is removed after at most about twice that time. It must be at least an hour, or 0,
-	// the default, which keeps messages forever: acking alone frees no disk space. For a message
+	// Retention is the minimum time that a message is stored, acked or not, in whole milliseconds.
+	// The message is removed after at most about twice that time. It must be at least an hour, or
+	// 0, the default, which keeps messages forever: acking alone frees no disk space. For a message
 	// with a delay or a pause it counts from when that ends, and later messages stay as long.
-	RetentionMs int64
+	Retention   time.Duration
 	MaxInFlight int // maximum leases per partition; default 1024, at most MaxCap
 	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it
 	// delivers only that message. Default 1024, at most [MaxCap].
@@ -52,13 +107,13 @@ type TopicSpec struct {
 	// Schema is the optional first version of the topic's schema. The engine only stores it; the
 	// caller validates both the schema and the messages.
 	Schema json.RawMessage
-	// Tie atomically attaches the new topic to a fan-out parent. It is set by package
-	// cluster/fanout; applications leave it nil.
-	Tie *metastore.ParentLink
+
+	specInternals
 }
 
 func (s TopicSpec) withDefaults() TopicSpec {
 	s.Partitions = cmp.Or(s.Partitions, 3)
+	s.RetentionMs = cmp.Or(s.RetentionMs, s.Retention.Milliseconds())
 	s.Visibility = cmp.Or(s.Visibility, 30*time.Second)
 	s.MaxInFlight = cmp.Or(s.MaxInFlight, 1024)
 	s.MaxAckedAhead = cmp.Or(s.MaxAckedAhead, 1024)
@@ -75,6 +130,8 @@ func (s TopicSpec) validate() error {
 		return outOfRange("partitions", s.Partitions, fmt.Sprintf("1 to %d", MaxPartitions))
 	case s.Visibility < time.Millisecond || s.Visibility%time.Millisecond != 0:
 		return outOfRange("visibility timeout", s.Visibility, "a positive whole number of milliseconds")
+	case s.Retention%time.Millisecond != 0:
+		return outOfRange("retention", s.Retention, "a whole number of milliseconds")
 	case s.RetentionMs != 0 && s.RetentionMs < 3_600_000:
 		// RET-01
 		return outOfRange("retention_ms", s.RetentionMs, "0 (forever) or at least 3600000")
@@ -130,10 +187,10 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 // TopicPatch holds new settings for [Engine.AlterTopic]; see [TopicSpec] for their meaning. A nil
 // field leaves its setting unchanged, and at least one field must be set.
 type TopicPatch struct {
-	RetentionMs   *int64 // 0 means forever
-	MaxInFlight   *int   // 0 means the default
-	MaxAckedAhead *int   // 0 means the default
-	Partitions    *int   // may only grow
+	Retention     *time.Duration // 0 means forever
+	MaxInFlight   *int           // 0 means the default
+	MaxAckedAhead *int           // 0 means the default
+	Partitions    *int           // may only grow
 	// Visibility applies to later leases. Changing it needs a topic that is tracked, or that this
 	// patch makes tracked. 0 means the default.
 	Visibility *time.Duration
@@ -145,6 +202,8 @@ type TopicPatch struct {
 	DeadLetterTopic *string
 	DedupWindow     *time.Duration // 0 means the default
 	DedupRecords    *int           // 0 means the default
+
+	patchInternals
 }
 
 // edit applies the patch in place to the metastore's current record, so that other settings keep
@@ -155,7 +214,7 @@ func (patch TopicPatch) edit(now *metastore.Topic) (err error) {
 }
 
 // apply returns t with the patch applied, or an error wrapping [ErrInvalid].
-func (patch TopicPatch) apply(t Topic) (Topic, error) {
+func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	if patch == (TopicPatch{}) {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
 	}
@@ -167,7 +226,6 @@ func (patch TopicPatch) apply(t Topic) (Topic, error) {
 		Name:            t.Name,
 		Partitions:      valueOr(patch.Partitions, int(t.Partitions)),
 		Visibility:      valueOr(patch.Visibility, time.Duration(t.VisibilityMs)*time.Millisecond),
-		RetentionMs:     valueOr(patch.RetentionMs, t.RetentionMs),
 		MaxInFlight:     valueOr(patch.MaxInFlight, int(t.MaxInFlight)),
 		MaxAckedAhead:   valueOr(patch.MaxAckedAhead, int(t.MaxAckedAhead)),
 		Owner:           t.Owner,
@@ -177,6 +235,11 @@ func (patch TopicPatch) apply(t Topic) (Topic, error) {
 		DeadLetterTopic: valueOr(patch.DeadLetterTopic, t.DeadLetterTopic),
 		DedupWindow:     valueOr(patch.DedupWindow, time.Duration(t.DedupWindowMs)*time.Millisecond),
 		DedupRecords:    valueOr(patch.DedupRecords, int(t.DedupRecords)),
+	}
+	if patch.Retention != nil {
+		spec.Retention = *patch.Retention
+	} else {
+		spec.RetentionMs = valueOr(patch.RetentionMs, t.RetentionMs)
 	}
 	if spec.Partitions < int(t.Partitions) {
 		return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink", ErrInvalid, spec.Partitions, t.Partitions)

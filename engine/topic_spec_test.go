@@ -14,7 +14,7 @@ func TestTopicPatchOfRetrySettings(t *testing.T) {
 	plain, err := TopicSpec{Name: "t"}.record()
 	require.NoError(t, err)
 	require.Zero(t, plain.Retry)
-	var tracked Topic
+	var tracked metastore.Topic
 	for _, patch := range []TopicPatch{
 		{Tracked: new(true), Visibility: new(time.Minute)},
 		{Backoff: &[]time.Duration{0}},
@@ -42,7 +42,7 @@ func TestTopicPatchOfRetrySettings(t *testing.T) {
 	require.ErrorIs(t, err, ErrInvalid)
 
 	tracked.Backoff = metastore.NewBackoff(1, 2)
-	same, err := TopicPatch{RetentionMs: new(int64(0))}.apply(tracked)
+	same, err := TopicPatch{Retention: new(time.Duration(0))}.apply(tracked)
 	require.NoError(t, err)
 	require.Equal(t, tracked, same)
 	cleared, err := TopicPatch{Backoff: new([]time.Duration), MaxDeliveries: new(0), DeadLetterTopic: new("")}.apply(tracked)
@@ -56,10 +56,10 @@ func TestRetrySettingsReachOtherTopics(t *testing.T) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "dead"})
 		l.topic(TopicSpec{Name: "dead2"})
-		requireAltered := func(change func(e *Engine) error, want ...string) {
+		requireAltered := func(change func(e *core) error, want ...string) {
 			t.Helper()
 			l.events = nil
-			l.call(func(e *Engine) {
+			l.call(func(e *core) {
 				require.NoError(t, change(e))
 				for _, stored := range e.Topics("", 0) {
 					served, _ := e.Topic(stored.Name)
@@ -74,24 +74,24 @@ func TestRetrySettingsReachOtherTopics(t *testing.T) {
 			}
 			require.Equal(t, want, altered)
 		}
-		requireAltered(func(e *Engine) error {
+		requireAltered(func(e *core) error {
 			parent, _ := e.Topic("dead")
 			link := metastore.Link{Child: "mirror", Epoch: string(parent.ID)}
 			tie := &metastore.ParentLink{Parent: "dead", ParentID: parent.ID, Link: link}
-			_, err := e.CreateTopic(TopicSpec{Name: "mirror", Tie: tie})
+			_, err := e.CreateTopic(TopicSpec{Name: "mirror", specInternals: specInternals{Tie: tie}})
 			return err
 		})
-		requireAltered(func(e *Engine) error {
+		requireAltered(func(e *core) error {
 			_, err := e.CreateTopic(TopicSpec{Name: "jobs", MaxDeliveries: 2, DeadLetterTopic: "dead"})
 			return err
 		}, "mirror", "dead")
-		requireAltered(func(e *Engine) error {
+		requireAltered(func(e *core) error {
 			_, err := e.AlterTopic("jobs", TopicPatch{DeadLetterTopic: new("dead2")})
 			return err
 		}, "dead2", "jobs")
-		requireAltered(func(e *Engine) error { _, err := e.PurgeTopic("dead2"); return err })
-		requireAltered(func(e *Engine) error { return e.DeleteTopic("dead2") }, "jobs")
-		requireAltered(func(e *Engine) error {
+		requireAltered(func(e *core) error { _, err := e.PurgeTopic("dead2"); return err })
+		requireAltered(func(e *core) error { return e.DeleteTopic("dead2") }, "jobs")
+		requireAltered(func(e *core) error {
 			_, err := e.CreateTopic(TopicSpec{Name: "new", MaxDeliveries: 2, DeadLetterTopic: "dead2"})
 			require.ErrorIs(t, err, ErrRetryConflict)
 			return nil
@@ -105,7 +105,7 @@ func TestVisibilityChangeAppliesToLaterLeases(t *testing.T) {
 		l.topic(one(time.Hour))
 		l.produce("t", "long", "short")
 		long := l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true), Visibility: new(time.Second)})
 			require.NoError(t, err)
 		})

@@ -14,6 +14,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/ledger"
+	"narad/internal/private"
 	"narad/segment"
 )
 
@@ -334,7 +335,7 @@ func (p *partition) describe(d *Delivery, rec *segment.Record) {
 	a := rec.Attributes()
 	d.ID = a.ID
 	d.Headers = a.Headers
-	d.SentAtMs = a.SentMs
+	d.SentAt = private.Time(a.SentMs)
 	d.DeadLetter = a.DeadLetter
 	if d.Handle.Nonce == 0 {
 		return // a replay
@@ -348,7 +349,7 @@ func (p *partition) describe(d *Delivery, rec *segment.Record) {
 
 // offer starts the lease that r has asked for, and confirms it unless r is tentative. It requires
 // p.queue.mu, and a lease that is live at now.
-func (p *partition) offer(d *Delivery, r *ConsumeRequest, now env.Instant) (effect inflight.Effect) {
+func (p *partition) offer(d *Delivery, r *private.ConsumeRequest, now env.Instant) (effect inflight.Effect) {
 	t, visibility := p.queue.tracker, r.Visibility
 	if t == nil {
 		return 0

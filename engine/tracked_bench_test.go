@@ -5,13 +5,15 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/private"
 )
 
 // BenchmarkTracked compares the cost per message of a batched flow in a plain and a tracked topic.
 func BenchmarkTracked(b *testing.B) {
 	for _, name := range []string{"plain", "tracked"} {
 		b.Run(name, func(b *testing.B) {
-			e, err := Open(b.TempDir(), Options{SharedReads: true})
+			e, err := OpenInternals(b.TempDir(), Options{SharedReads: true})
 			require.NoError(b, err)
 			defer e.Close()
 			_, err = e.CreateTopic(TopicSpec{Name: "t", Tracked: name == "tracked"})
@@ -25,9 +27,9 @@ func BenchmarkTracked(b *testing.B) {
 			for n := 0; n < b.N; n += len(messages) {
 				require.NoError(b, e.ProduceBatch("t", messages))
 				for left := len(messages); left > 0; {
-					batch, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Wait: time.Minute}, MaxConsumeBatch)
+					batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Minute}, MaxConsumeBatch, nil)
 					require.NoError(b, err)
-					e.AckBatch("t", handlesOf(batch), OpAck)
+					e.AckBatch("t", handlesOf(batch), private.OpAck)
 					left -= len(batch)
 				}
 			}

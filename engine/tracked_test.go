@@ -17,6 +17,7 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/internal/ledger"
+	"narad/internal/private"
 	"narad/internal/statefile"
 	"narad/internal/testsize"
 	"narad/segment"
@@ -36,12 +37,12 @@ func (l *lab) retrying(deliveries int, backoff ...time.Duration) {
 
 func (l *lab) send(messages ...Message) {
 	l.t.Helper()
-	l.call(func(e *Engine) { require.NoError(l.t, e.ProduceBatch("t", messages)) })
+	l.call(func(e *core) { require.NoError(l.t, e.ProduceBatch("t", messages)) })
 }
 
-func (l *lab) apply(d *Delivery, a Action) {
+func (l *lab) apply(d *Delivery, a private.Action) {
 	l.t.Helper()
-	l.call(func(e *Engine) { require.NoError(l.t, e.Apply(d.Topic, d.Handle, a)) })
+	l.call(func(e *core) { require.NoError(l.t, e.Apply(d.Topic, d.Handle, a)) })
 }
 
 func (l *lab) requireEmpty(topic string, wait time.Duration) {
@@ -62,7 +63,7 @@ func (l *lab) consumeAfter(start env.Instant, d time.Duration) *Delivery {
 
 func (l *lab) stats() (s PartitionStats) {
 	l.t.Helper()
-	l.call(func(e *Engine) {
+	l.call(func(e *core) {
 		all, err := e.Stats("t")
 		require.NoError(l.t, err)
 		s = all[0]
@@ -89,7 +90,7 @@ func TestPoisonMessage(t *testing.T) {
 		d := first
 		for i, pause := range []time.Duration{time.Second, 5 * time.Second, 5 * time.Second} {
 			require.Equal(t, i+1, d.DeliveryCount)
-			l.apply(d, Action{Op: OpNack})
+			l.apply(d, private.Action{Op: private.OpNack})
 			d = l.consumeAfter(l.w.Now(), pause)
 		}
 		require.True(t, d.Isolated)
@@ -97,7 +98,7 @@ func TestPoisonMessage(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, &Delivery{
 			Topic: "dead", Key: []byte("k"), Payload: []byte("p"), ID: "order-17", Headers: headers,
-			SentAtMs: first.SentAtMs, DeliveryCount: 1, TimestampMs: letter.TimestampMs, Handle: letter.Handle,
+			SentAt: first.SentAt, DeliveryCount: 1, Timestamp: letter.Timestamp, Handle: letter.Handle,
 			DeadLetter: &DeadLetter{Topic: "t", Reason: ReasonMaxDeliveries, Failures: 4},
 		}, letter)
 		l.requireEmpty("t", time.Minute)
@@ -191,8 +192,8 @@ func TestLoadStatsOpensABusyLedger(t *testing.T) {
 		l.sleep(time.Second)
 		l.m.ClearFaults()
 		for _, want := range [][2]int64{{3, 0}, {0, 3}} {
-			l.call(func(e *Engine) {
-				require.NoError(t, e.Internals().LoadStats("t", 0))
+			l.call(func(e *core) {
+				require.NoError(t, e.LoadStats("t", 0))
 				v, err := e.Describe("t")
 				require.NoError(t, err)
 				require.Equal(t, want, [2]int64{v.Partitions[0].Delayed, v.Partitions[0].Waiting})
@@ -208,10 +209,10 @@ func TestWhatIsNoFailure(t *testing.T) {
 		l.mustBoot()
 		l.retrying(1)
 		l.produce("t", "a")
-		l.apply(l.mustConsume("t"), Action{Op: OpGiveBack})
-		l.call(func(e *Engine) { // its lease expires before the call can return it
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpGiveBack})
+		l.call(func(e *core) { // its lease expires before the call can return it
 			slow := true
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Holding: func(int) {
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Holding: func(int) {
 				if slow {
 					e.env.Sleep(time.Minute)
 				}
@@ -233,17 +234,17 @@ func TestVisibilityPerConsume(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.produce("t", "a")
 		var d *Delivery
-		l.call(func(e *Engine) {
-			batch, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Wait: time.Second, Visibility: 2 * time.Minute}, 5)
+		l.call(func(e *core) {
+			batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Second, Visibility: 2 * time.Minute}, 5, nil)
 			require.NoError(t, err)
 			d = batch[0]
 		})
 		l.sleep(time.Minute)
-		l.apply(d, Action{Op: OpExtend}) // as long as this lease was
+		l.apply(d, private.Action{Op: private.OpExtend}) // as long as this lease was
 		d = l.consumeAfter(l.w.Now(), 2*time.Minute)
-		l.apply(d, Action{Op: OpExtend, For: 3 * time.Second})
+		l.apply(d, private.Action{Op: private.OpExtend, For: 3 * time.Second})
 		d = l.consumeAfter(l.w.Now(), 3*time.Second)
-		l.apply(d, Action{Op: OpNackAfter, For: time.Minute})
+		l.apply(d, private.Action{Op: private.OpNackAfter, For: time.Minute})
 		require.Equal(t, 4, l.consumeAfter(l.w.Now(), time.Minute).DeliveryCount)
 	})
 }
@@ -256,9 +257,9 @@ func TestLastDeliveryIsIsolated(t *testing.T) {
 		l.send(delayed(3, 0)...)
 		l.sleep(time.Second)
 		var sizes []int
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			for {
-				batch, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t"}, 10)
+				batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
 				if err != nil {
 					return
 				}
@@ -342,7 +343,7 @@ func TestDedupBudget(t *testing.T) {
 		send(1, 0, 100)
 		send(0, 900, 1000)
 		send(0, 0, 10)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			s, err := e.Stats("t")
 			require.NoError(t, err)
 			require.Equal(t, []int64{1010, 100}, []int64{s[0].Delayed, s[1].Delayed})
@@ -358,12 +359,12 @@ func TestSwitchToTracked(t *testing.T) {
 		l.produce("t", "leased", "acked", "nacked", "new")
 		leased, acked, nacked := l.mustConsume("t"), l.mustConsume("t"), l.mustConsume("t")
 		require.NoError(t, l.ack(acked))
-		l.apply(nacked, Action{Op: OpNack})
-		l.call(func(e *Engine) {
+		l.apply(nacked, private.Action{Op: private.OpNack})
+		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
-		l.apply(leased, Action{Op: OpNackAfter, For: time.Minute})
+		l.apply(leased, private.Action{Op: private.OpNackAfter, For: time.Minute})
 		start, id := l.w.Now(), l.mustConsume("t").ID
 		l.close()
 		l.mustBoot()
@@ -386,7 +387,7 @@ func TestAdoptedLeaseIsNoFailure(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Visibility: time.Second})
 		l.produce("t", "leased")
 		l.mustConsume("t")
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
 			require.NoError(t, err)
 		})
@@ -402,8 +403,8 @@ func TestSwitchDuringAConsume(t *testing.T) {
 		l.topic(one(time.Second))
 		l.produce("t", "leased")
 		l.sleep(time.Second)
-		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Holding: func(int) {
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Holding: func(int) {
 				_, err := e.AlterTopic("t", TopicPatch{Tracked: new(true)})
 				require.NoError(t, err)
 			}})
@@ -422,9 +423,9 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 		l.topic(one(0))
 		l.produce("t", "a")
 		d := l.mustConsume("t")
-		require.Equal(t, &Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, TimestampMs: d.TimestampMs, Handle: d.Handle}, d)
-		l.call(func(e *Engine) {
-			_, err := e.Consume(&ConsumeRequest{Topic: "t", Visibility: time.Second})
+		require.Equal(t, &Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, Timestamp: d.Timestamp, Handle: d.Handle}, d)
+		l.call(func(e *core) {
+			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Visibility: time.Second})
 			errs := []error{err, e.ExtendFor("t", d.Handle, time.Second), e.NackAfter("t", d.Handle, 0), e.Reject("t", d.Handle)}
 			for _, m := range []Message{{ID: "a"}, {Delay: 1}, {Headers: map[string]string{"a": ""}}} {
 				m.Topic, m.Payload = "t", []byte("p")
@@ -457,7 +458,7 @@ func TestInvalidAttributes(t *testing.T) {
 		for i := range MaxHeaders + 1 {
 			many[fmt.Sprint(i)] = ""
 		}
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			for want, m := range map[string]Message{
 				"1 to 128 bytes":     {ID: strings.Repeat("x", MaxID+1)},
 				"control characters": {ID: "a\r\nb"},
@@ -467,7 +468,7 @@ func TestInvalidAttributes(t *testing.T) {
 				`header "A"`:         {Headers: map[string]string{"A": ""}},
 				`header "a"`:         {Headers: map[string]string{"a": "\xff"}},
 				"16385 bytes":        {Headers: map[string]string{"a": strings.Repeat("x", MaxHeaderBytes)}},
-				"fields":             {Fields: Fields{9, 9}},
+				"fields":             {messageInternals: messageInternals{Fields: segment.Fields{9, 9}}},
 			} {
 				m.Topic, m.Payload = "t", []byte("p")
 				require.ErrorContains(t, e.Produce(m), want)
@@ -493,10 +494,10 @@ func TestRetentionOfOpenMessages(t *testing.T) {
 		l.topic(spec)
 		l.send(delayed(30, 0)...)
 		require.NoError(t, l.ack(l.mustConsume("t")))
-		l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: time.Hour})
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: time.Hour})
 		require.Equal(t, ReasonRetention, l.mustConsume("dead").DeadLetter.Reason)
 		for range 20 {
-			l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: 50 * time.Minute})
+			l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: 50 * time.Minute})
 		}
 		l.sleep(120 * time.Minute)
 		l.requireEmpty("t", time.Second)
@@ -522,12 +523,12 @@ func TestDyingMessageWaits(t *testing.T) {
 			l.produce("t", "a")
 			d := l.mustConsume("t")
 			stalled = true
-			l.apply(d, Action{Op: OpReject})
+			l.apply(d, private.Action{Op: private.OpReject})
 			l.requireEmpty("t", 5*time.Second)
 			require.EqualValues(t, 1, l.stats().Dying)
 			require.Equal(t, 1, count[event.LedgerFailed](l))
 			if deleted {
-				l.call(func(e *Engine) { require.NoError(t, e.DeleteTopic("dead")) })
+				l.call(func(e *core) { require.NoError(t, e.DeleteTopic("dead")) })
 				require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
 				return
 			}
@@ -548,7 +549,7 @@ func TestLedgerWritesFail(t *testing.T) {
 		l.send(delayed(1, 0)...)
 		l.send(delayed(40, time.Minute)...)
 		l.send(Message{Payload: []byte("last")})
-		l.apply(l.mustConsume("t"), Action{Op: OpNack})
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		l.requireEmpty("t", 5*time.Second) // the intake has stopped
 		require.Equal(t, 2, count[event.LedgerFailed](l))
@@ -557,7 +558,7 @@ func TestLedgerWritesFail(t *testing.T) {
 		require.Equal(t, "last", string(d.Payload))
 		l.m.SetFaults(faults)
 		require.NoError(t, l.ack(d))
-		l.call(func(e *Engine) { require.ErrorContains(t, e.Close(), "ledger of t") })
+		l.call(func(e *core) { require.ErrorContains(t, e.Close(), "ledger of t") })
 	})
 }
 
@@ -582,7 +583,7 @@ func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 		l.send(delayed(30, delay)...)
 		work := func() {
 			for e := l.engine; ; {
-				d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
+				d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 2 * time.Second})
 				if errors.Is(err, ErrEmpty) {
 					return
 				}
@@ -602,7 +603,7 @@ func crashTracked(t *testing.T, kind sim.CrashKind, n int) (crashed bool) {
 		l.proc.Call("work", env.Forever, work)
 		if crashed = !l.proc.Alive(); crashed {
 			require.NoError(t, l.boot(tiny))
-			l.call(func(*Engine) { work() })
+			l.call(func(*core) { work() })
 		}
 		l.m.Disarm()
 		for d, err := l.consume("dead", 0); err == nil; d, err = l.consume("dead", 0) {
@@ -622,7 +623,7 @@ func TestStopSyncsInheritedJournal(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(1, 0)...)
 		l.sleep(time.Second)
-		l.apply(l.mustConsume("t"), Action{Op: OpNack})
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
 		l.sleep(200 * time.Millisecond)
 		l.m.CrashProcess()
 		const journal = "data/topics/t/p00000/" + ledger.JournalName
@@ -674,7 +675,7 @@ func (l *lab) partitionFiles() (names []string) {
 // closedWithRuns returns a data directory whose topic t has delayed messages in runs.
 func closedWithRuns(t *testing.T) (dir, partition string) {
 	dir = t.TempDir()
-	e, err := Open(dir, tiny)
+	e, err := OpenInternals(dir, tiny)
 	require.NoError(t, err)
 	_, err = e.CreateTopic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 	require.NoError(t, err)
@@ -696,7 +697,7 @@ func TestLedgerBeyondTheLog(t *testing.T) {
 	e := openReal(t, dir)
 	require.NoError(t, e.ProduceBatch("t", delayed(25, 0)))
 	for offset := range 25 {
-		d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: time.Hour})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Visibility: time.Hour})
 		require.NoError(t, err)
 		require.EqualValues(t, offset, d.Offset)
 	}
@@ -709,12 +710,12 @@ func TestDamagedLedger(t *testing.T) {
 	require.NoError(t, os.Truncate(filepath.Join(partition, ledger.JournalName), 20))
 	e := openReal(t, dir)
 	require.NoError(t, e.ProduceBatch("t", delayed(1, 0)))
-	require.True(t, e.Internals().AwaitDispatched(env.Forever))
-	_, err := e.Consume(&ConsumeRequest{Topic: "t"})
+	require.True(t, e.AwaitDispatched(env.Forever))
+	_, err := e.Consume(&private.ConsumeRequest{Topic: "t"})
 	require.ErrorIs(t, err, ErrRefused)
 	require.ErrorContains(t, err, "topics/t/p00000/ledger is damaged at byte 16")
 	require.NoError(t, os.Remove(filepath.Join(partition, ledger.JournalName)))
-	d, err := e.Consume(&ConsumeRequest{Topic: "t", Wait: time.Minute})
+	d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute})
 	require.NoError(t, err)
 	require.EqualValues(t, 20, d.Offset)
 	require.NoError(t, e.Close())
@@ -739,7 +740,7 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	o := tiny
 	o.IdleAfter = time.Second
-	e, err := Open(t.TempDir(), o)
+	e, err := OpenInternals(t.TempDir(), o)
 	require.NoError(t, err)
 	specs := []TopicSpec{{Name: "dead", Partitions: 1, Tracked: true}, {Name: "t", Partitions: 2, Visibility: 50 * time.Millisecond}}
 	for _, spec := range specs {
@@ -771,10 +772,10 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 		messages[0].ID = fmt.Sprint(i / 2)
 		return e.ProduceBatch("t", messages)
 	})
-	actions := []Action{{Op: OpAck}, {Op: OpNack}, {Op: OpNackAfter, For: 20 * time.Millisecond}, {Op: OpReject}, {Op: OpExtend}}
+	actions := []private.Action{{Op: private.OpAck}, {Op: private.OpNack}, {Op: private.OpNackAfter, For: 20 * time.Millisecond}, {Op: private.OpReject}, {Op: private.OpExtend}}
 	for pin := range int32(3) {
 		client(time.Millisecond, func(i int) error {
-			ds, err := e.ConsumeBatch(&ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond}, 5)
+			ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Partition: Pin(pin - 1), Wait: 20 * time.Millisecond}, 5, nil)
 			for j, d := range ds {
 				err = cmp.Or(err, e.Apply("t", d.Handle, actions[(i+j)%len(actions)]))
 			}

@@ -21,7 +21,7 @@ import (
 // the pump. The ticker notices changes for the journals. Each kind of I/O has a pool, in which a
 // partition has one job, so neither a slow partition nor a slow kind of work holds up the others.
 type trackers struct {
-	engine        *Engine
+	engine        *core
 	timer, ticker *env.Loop
 	dedupLimit    atomic.Int64 // for each deduplication table; set by the timer
 	lateReportAt  env.Instant  // the earliest time for the next LedgersLate; owned by the ticker
@@ -53,7 +53,7 @@ const (
 	lateReportInterval = time.Minute
 )
 
-func (s *trackers) init(e *Engine) {
+func (s *trackers) init(e *core) {
 	s.engine = e
 	s.shareDedup()
 	s.timer, s.ticker = e.env.NewLoop(), e.env.NewLoop()
@@ -289,7 +289,7 @@ func (t *tracker) forwardInBackground() {
 func (s *trackers) requestWrites() env.Instant {
 	e := s.engine
 	now := e.env.Now()
-	tick := min(e.opts.WriteoutInterval, e.opts.CommitInterval)
+	tick := min(e.opts.TickInterval, e.opts.CommitInterval)
 	var late event.LedgersLate
 	for _, t := range s.all() {
 		unwritten, unsynced, dirty := t.lag(now)

@@ -9,6 +9,7 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/ledger"
+	"narad/internal/private"
 	"narad/sim"
 )
 
@@ -38,7 +39,7 @@ func TestSlowSyncsDoNotDelayWrites(t *testing.T) {
 		l.setSyncTime(3 * time.Second)
 		for range rounds {
 			for range partitions {
-				l.apply(l.mustConsume("t"), Action{Op: OpNackAfter, For: time.Hour})
+				l.apply(l.mustConsume("t"), private.Action{Op: private.OpNackAfter, For: time.Hour})
 			}
 			l.sleep(250 * time.Millisecond)
 		}
@@ -60,7 +61,7 @@ func TestStuckLedgerStallsNoOther(t *testing.T) {
 		first := l.mustConsume("t")
 		l.sleep(time.Second)
 		var stuck *tracker
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			stuck = e.topics["t"].partitions()[0].tracker()
 			stuck.refilling.Lock()
 			stuck.spilling.Lock()
@@ -69,11 +70,11 @@ func TestStuckLedgerStallsNoOther(t *testing.T) {
 			stuck.p.dropLog(stuck.p.log) // the forwarder has to reopen it
 			stuck.spillJob.request()
 		})
-		l.apply(first, Action{Op: OpNack})
+		l.apply(first, private.Action{Op: private.OpNack})
 		l.send(pinned(append(delayed(50, time.Hour), Message{Payload: []byte("last")}), 1)...)
 		l.sleep(2 * time.Second)
-		l.call(func(e *Engine) {
-			d, err := e.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(1)})
+		l.call(func(e *core) {
+			d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(1)})
 			require.NoError(t, err)
 			require.NoError(t, e.Nack("t", d.Handle))
 		})

@@ -8,16 +8,17 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim"
 )
 
 // waiting starts a consume that parks, and returns a function that waits for its result.
-func (l *lab) waiting(partition int32, wait time.Duration) (req *ConsumeRequest, result func() (*Delivery, error)) {
-	req = &ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: wait}
+func (l *lab) waiting(partition int32, wait time.Duration) (req *private.ConsumeRequest, result func() (*Delivery, error)) {
+	req = &private.ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: wait}
 	var d *Delivery
 	var err error
-	done := l.start(func(e *Engine) { d, err = e.Consume(req) })
+	done := l.start(func(e *core) { d, err = e.Consume(req) })
 	l.sleep(100 * time.Millisecond) // it has scanned and parked
 	return req, func() (*Delivery, error) {
 		done()
@@ -49,7 +50,7 @@ func TestWokenByNack(t *testing.T) {
 		d := l.mustConsume("t")
 		_, result := l.waiting(AnyPartition, 20*time.Second)
 		start := l.w.Now()
-		l.call(func(e *Engine) { require.NoError(t, e.Nack("t", d.Handle)) })
+		l.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
 		again, err := result()
 		require.NoError(t, err)
 		require.Equal(t, d.Offset, again.Offset)
@@ -115,9 +116,9 @@ func TestCancel(t *testing.T) {
 		l.mustBoot()
 		l.topic(one(0))
 		req, result := l.waiting(AnyPartition, 20*time.Second)
-		l.call(func(*Engine) { req.Cancel(); req.Cancel() })
+		l.call(func(*core) { req.Cancel(); req.Cancel() })
 		_, err := result()
-		require.ErrorIs(t, err, ErrCancelled)
+		require.ErrorIs(t, err, private.ErrCancelled)
 		l.produce("t", "a")
 		require.Equal(t, "a", string(l.mustConsume("t").Payload))
 	})
@@ -132,14 +133,14 @@ func TestCancelMeetsHandOver(t *testing.T) {
 		l.topic(one(0))
 		for range 4000 {
 			req, result := l.waiting(AnyPartition, 20*time.Second)
-			l.start(func(*Engine) {
+			l.start(func(*core) {
 				l.sleep(l.w.Duration(0, 4*time.Millisecond)) // about what a commit takes
 				req.Cancel()
 			})
 			l.produce("t", "a")
 			d, err := result()
 			if err != nil {
-				require.ErrorIs(t, err, ErrCancelled)
+				require.ErrorIs(t, err, private.ErrCancelled)
 				d = l.mustConsume("t") // long before any visibility timeout
 			}
 			require.NoError(t, l.ack(d))
@@ -175,7 +176,7 @@ func TestPinnedWaiterDoesNotBlockOthers(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
 		_, pinned := l.waiting(1, 5*time.Second)
 		_, free := l.waiting(AnyPartition, 5*time.Second)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("zero")}))
 		})
 		d, err := free()
@@ -193,7 +194,7 @@ func TestPinnedWaitersComeFirst(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 2})
 		_, free := l.waiting(AnyPartition, 5*time.Second)
 		_, pinned := l.waiting(1, 5*time.Second)
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(1), Payload: []byte("one")}))
 		})
 		_, err := pinned()
@@ -249,7 +250,7 @@ func TestExpiredLeaseIsNotDelivered(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(time.Second))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			w := newWaiter(AnyPartition)
@@ -274,7 +275,7 @@ func TestPutBackSeesTheMissedWakeUp(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(one(0))
-		l.call(func(e *Engine) {
+		l.call(func(e *core) {
 			topic, err := e.topic("t")
 			require.NoError(t, err)
 			a, b := newWaiter(AnyPartition), newWaiter(AnyPartition)
@@ -310,7 +311,7 @@ func TestParkedConsumersCostNothing(t *testing.T) {
 					partition = int32(i % 4)
 				}
 				l.proc.Env().Go("parked", func() {
-					l.engine.Consume(&ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: MaxWait})
+					l.engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: Pin(partition), Wait: MaxWait})
 				})
 			}
 			l.sleep(5 * time.Second)
@@ -331,7 +332,7 @@ func TestCommitCostIsProportionalToDeliveries(t *testing.T) {
 		l.topic(one(0))
 		for range 1000 {
 			l.proc.Env().Go("parked", func() {
-				l.engine.Consume(&ConsumeRequest{Topic: "t", Wait: MaxWait})
+				l.engine.Consume(&private.ConsumeRequest{Topic: "t", Wait: MaxWait})
 			})
 		}
 		l.sleep(time.Second)
@@ -347,27 +348,27 @@ func TestCommitCostIsProportionalToDeliveries(t *testing.T) {
 
 // Waiting is called only by a consume that finds nothing, before it waits.
 func TestWaiting(t *testing.T) {
-	e, err := Open(t.TempDir(), Options{})
+	e, err := OpenInternals(t.TempDir(), Options{})
 	require.NoError(t, err)
 	defer e.Close()
 	_, err = e.CreateTopic(TopicSpec{Name: "orders"})
 	require.NoError(t, err)
 	for _, count := range []int{0, 2} {
 		calls := 0
-		consume := func(wait time.Duration, then func(*ConsumeRequest)) error {
-			r := &ConsumeRequest{Topic: "orders", Wait: wait}
+		consume := func(wait time.Duration, then func(*private.ConsumeRequest)) error {
+			r := &private.ConsumeRequest{Topic: "orders", Wait: wait}
 			r.Waiting = func() { calls++; then(r) }
 			if count == 0 {
 				_, err := e.Consume(r)
 				return err
 			}
-			_, err := e.ConsumeBatch(r, count)
+			_, err := e.ConsumeBatch(r, count, nil)
 			return err
 		}
-		nothing := func(*ConsumeRequest) {}
+		nothing := func(*private.ConsumeRequest) {}
 		require.ErrorIs(t, consume(0, nothing), ErrEmpty)
 		require.Zero(t, calls, "it does not wait")
-		require.ErrorIs(t, consume(time.Minute, (*ConsumeRequest).Cancel), ErrCancelled)
+		require.ErrorIs(t, consume(time.Minute, (*private.ConsumeRequest).Cancel), private.ErrCancelled)
 		require.Equal(t, 1, calls, "a cancellation from within is not lost")
 		require.NoError(t, e.Produce(Message{Topic: "orders", Partition: Pin(0), Payload: []byte("x")}))
 		require.Eventually(t, func() bool {

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"net/http"
 
-	"narad/engine"
 	"narad/internal/admit"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // NewAuth returns an [Auth] backed by a.
@@ -27,7 +27,7 @@ func (s *Server) useAuth(a Auth) {
 		a = &userAuth{given.users, s}
 	}
 	s.opts.Auth = a
-	s.polls.parked = map[*exchange]*engine.ConsumeRequest{}
+	s.polls.parked = map[*exchange]*private.ConsumeRequest{}
 	context.AfterFunc(s.stopping, s.users().Watch(s.polls.changed))
 }
 

@@ -141,12 +141,12 @@ func (x *exchange) requireRight(a Action, topic string) error {
 }
 
 // managed returns a topic if the user may manage it, and ties the request to that incarnation.
-func (x *exchange) managed(name string) (engine.Topic, error) {
+func (x *exchange) managed(name string) (metastore.Topic, error) {
 	return x.topicFor(ActionManage, name)
 }
 
 // topicFor is managed for any action that ownership allows.
-func (x *exchange) topicFor(a Action, name string) (engine.Topic, error) {
+func (x *exchange) topicFor(a Action, name string) (metastore.Topic, error) {
 	x.named = append(x.named, name)
 	t, err := x.s.queue.Topic(name)
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"unicode"
 
 	"narad/cluster/remote"
-	"narad/engine"
 	"narad/internal/metastore"
 )
 
@@ -142,12 +141,12 @@ func (s *Server) detachChild(x *exchange) error {
 }
 
 // adminChildRequest decodes an admin-only request about a child and returns the parent topic.
-func (s *Server) adminChildRequest(x *exchange, request any) (engine.Topic, error) {
+func (s *Server) adminChildRequest(x *exchange, request any) (metastore.Topic, error) {
 	if err := x.may(ActionAdmin, "", ""); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	if err := x.childRequest(request); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	parent, err := s.queue.Topic(x.topic)
 	if err == nil && s.opts.Children == nil {
@@ -190,7 +189,7 @@ func (s *Server) resumeChild(x *exchange) error {
 }
 
 // setPause pauses or resumes a link and responds with the child topic.
-func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Pause) error {
+func (s *Server) setPause(x *exchange, parent metastore.Topic, pause metastore.Pause) error {
 	if t, found := x.pathRemoteChild(); found {
 		return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.guard) })
 	}
@@ -200,7 +199,7 @@ func (s *Server) setPause(x *exchange, parent engine.Topic, pause metastore.Paus
 	}
 	child, err := s.queue.Topic(name)
 	if err != nil { // the change succeeded, even if the child has been deleted since
-		child = engine.Topic{Name: name}
+		child = metastore.Topic{Name: name}
 	}
 	return x.value(http.StatusOK, x.topicBodyOf(&child))
 }

@@ -6,7 +6,6 @@ import (
 	"net/http"
 
 	"narad/cluster"
-	"narad/engine"
 	"narad/internal/base"
 	"narad/internal/metastore"
 )
@@ -72,7 +71,7 @@ type retriesBody struct {
 	Dying   int64 `json:"dying_messages"`   // waiting to be forwarded to the dead-letter topic
 }
 
-func (x *exchange) topicBodyOf(t *engine.Topic) topicBody {
+func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 	return topicBody{
 		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
 		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,

@@ -12,6 +12,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // badRequest is a 400 detected by the server itself. Its text is sent to the client.
@@ -49,7 +50,7 @@ func statusOf(err error) int {
 	case errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrDiskFull),
 		errors.Is(err, engine.ErrUnavailable), errors.Is(err, engine.ErrNotPlaced):
 		return http.StatusServiceUnavailable
-	case errors.Is(err, engine.ErrElsewhere):
+	case errors.Is(err, private.ErrElsewhere):
 		return http.StatusMisdirectedRequest
 	case (vfs.IsOutOfFiles(err) || vfs.IsNoSpace(err)) && !errors.Is(err, engine.ErrProduceFailed):
 		return http.StatusServiceUnavailable
@@ -216,9 +217,9 @@ func plainError(status int, text string) *Error {
 // ownerError maps an unreachable owner to its response and passes other errors through.
 func ownerError(err error) error {
 	switch {
-	case errors.Is(err, engine.ErrOwnerDead):
+	case errors.Is(err, private.ErrOwnerDead):
 		return errOwnerDead
-	case errors.Is(err, engine.ErrOwnerSilent):
+	case errors.Is(err, private.ErrOwnerSilent):
 		return errOwnerSilent
 	}
 	return err

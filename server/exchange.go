@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/engine"
 	"narad/internal/admit"
 	"narad/internal/metastore"
 	"narad/internal/schema"
@@ -213,7 +212,7 @@ func (x *exchange) mayDo(a Action) error {
 
 // pathTopic returns the topic in the path if the user may perform a on it. A missing topic has no
 // owner, so a user without a matching grant gets 403 rather than 404.
-func (x *exchange) pathTopic(a Action) (engine.Topic, error) {
+func (x *exchange) pathTopic(a Action) (metastore.Topic, error) {
 	t, err := x.s.queue.Topic(x.topic)
 	if err == nil {
 		return t, x.may(a, t.Name, t.Owner)

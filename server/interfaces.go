@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/inflight"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/schema"
 )
 
@@ -52,18 +53,18 @@ type Schemas interface {
 	// Check validates a payload before it is produced to t. A batch is validated in full before any
 	// of it is stored. Check runs for every message, so it must be nearly free for a topic without
 	// a schema. ctx is cancelled when the client disconnects. r is the same for a whole batch.
-	Check(ctx context.Context, r *schema.Request, t *engine.Topic, payload []byte) error
+	Check(ctx context.Context, r *schema.Request, t *metastore.Topic, payload []byte) error
 	// CheckFirst validates the schema of a topic being created. It returns the document to store,
 	// or nil for no schema.
 	CheckFirst(ctx context.Context, user, topic string, doc json.RawMessage) (json.RawMessage, error)
 	// Append makes doc the latest schema of t, unless it already is. base is the version the client
 	// expects to be current, or nil.
 	Append(
-		ctx context.Context, user string, t *engine.Topic, base *int64, doc json.RawMessage,
+		ctx context.Context, user string, t *metastore.Topic, base *int64, doc json.RawMessage,
 		guards ...metastore.Guard,
 	) error
 	// Current returns the latest schema of t and its version, or 0 and nil.
-	Current(t *engine.Topic) (version int, doc json.RawMessage)
+	Current(t *metastore.Topic) (version int, doc json.RawMessage)
 }
 
 // Observer receives request events for metrics. It is called on every request and must be fast.
@@ -145,12 +146,12 @@ type Messages interface {
 	Produce(m engine.Message) error
 	ProduceEach(messages []engine.Message, errs []error)
 	ProduceBatch(topic string, messages []engine.Message) error
-	Consume(r *engine.ConsumeRequest) (*engine.Delivery, error)
-	ConsumeBatch(r *engine.ConsumeRequest, count int) ([]*engine.Delivery, error)
+	Consume(r *private.ConsumeRequest) (*engine.Delivery, error)
+	ConsumeBatch(r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) ([]*engine.Delivery, error)
 	Replay(topic string, partition int32, offset int64) (*engine.Delivery, error)
-	CheckAction(topic string, a engine.Action) error
-	ApplyFor(client cluster.Client, topic string, h inflight.Handle, a engine.Action) error
-	ApplyBatch(topic string, handles []inflight.Handle, a engine.Action) []error
+	CheckAction(topic string, a private.Action) error
+	ApplyFor(client cluster.Client, topic string, h inflight.Handle, a private.Action) error
+	ApplyBatch(topic string, handles []inflight.Handle, a private.Action) []error
 	Confirm(ds []*engine.Delivery)
 	GiveBack(d *engine.Delivery) error
 	Redrive(r engine.RedriveRequest) (engine.RedriveResult, error)
@@ -159,13 +160,13 @@ type Messages interface {
 
 // Topics is the topic management part of a [Queue].
 type Topics interface {
-	Topic(name string) (engine.Topic, error)
-	Topics(after string, limit int) []engine.Topic
+	Topic(name string) (metastore.Topic, error)
+	Topics(after string, limit int) []metastore.Topic
 	RefusedTopics() int
-	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (engine.Topic, error)
-	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (engine.Topic, error)
+	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (metastore.Topic, error)
+	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (metastore.Topic, error)
 	DeleteTopic(name string, guards ...metastore.Guard) error
-	PurgeTopic(name string, guards ...metastore.Guard) (engine.Topic, error)
+	PurgeTopic(name string, guards ...metastore.Guard) (metastore.Topic, error)
 	TopicStats(topic string, partition int32) (cluster.TopicStats, error)
 }
 

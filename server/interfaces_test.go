@@ -296,7 +296,7 @@ type strictSchemas struct {
 	appended []string
 }
 
-func (p *strictSchemas) Check(_ context.Context, _ *schema.Request, _ *engine.Topic, payload []byte) error {
+func (p *strictSchemas) Check(_ context.Context, _ *schema.Request, _ *metastore.Topic, payload []byte) error {
 	if strings.Contains(string(payload), "bad") {
 		return &Error{Status: 400, Text: "invalid argument: schema: bad"}
 	}
@@ -311,7 +311,7 @@ func (p *strictSchemas) CheckFirst(_ context.Context, _, _ string, doc json.RawM
 }
 
 func (p *strictSchemas) Append(
-	_ context.Context, _ string, t *engine.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
+	_ context.Context, _ string, t *metastore.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
 ) error {
 	if base != nil && *base != 1 {
 		return fmt.Errorf("append: %w", metastore.ErrSchemaConflict)
@@ -320,7 +320,7 @@ func (p *strictSchemas) Append(
 	return nil
 }
 
-func (p *strictSchemas) Current(*engine.Topic) (int, json.RawMessage) {
+func (p *strictSchemas) Current(*metastore.Topic) (int, json.RawMessage) {
 	return 1, json.RawMessage(`{"a":1}`)
 }
 
@@ -424,7 +424,7 @@ type swapSchemas struct {
 	ids  []string
 }
 
-func (p *swapSchemas) Check(_ context.Context, _ *schema.Request, t *engine.Topic, _ []byte) error {
+func (p *swapSchemas) Check(_ context.Context, _ *schema.Request, t *metastore.Topic, _ []byte) error {
 	p.ids = append(p.ids, string(t.ID))
 	if len(p.ids) == 1 {
 		p.swap()

@@ -40,7 +40,7 @@ func appendMessage(dst []byte, d *engine.Delivery) []byte {
 	dst = appendKey(dst, d.Key)
 	dst = appendPayload(dst, d.Payload)
 	dst = append(dst, `,"timestamp":`...)
-	dst = strconv.AppendInt(dst, d.TimestampMs/1000, 10)
+	dst = strconv.AppendInt(dst, d.Timestamp.UnixMilli()/1000, 10)
 	dst = appendAttributes(dst, d)
 	if d.Handle.Nonce == 0 { // a replay has no lease
 		return append(dst, '}')
@@ -75,8 +75,8 @@ func appendAttributes(dst []byte, d *engine.Delivery) []byte {
 		}
 		dst[len(dst)-1] = '}'
 	}
-	if d.SentAtMs != 0 {
-		dst = strconv.AppendInt(append(dst, `,"sent_at_ms":`...), d.SentAtMs, 10)
+	if !d.SentAt.IsZero() {
+		dst = strconv.AppendInt(append(dst, `,"sent_at_ms":`...), d.SentAt.UnixMilli(), 10)
 	}
 	if d.DeliveryCount > 0 {
 		dst = strconv.AppendInt(append(dst, `,"delivery_count":`...), int64(d.DeliveryCount), 10)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
@@ -36,7 +37,7 @@ func TestMessageForm(t *testing.T) {
 		{`"`, "1", `,"key":"\"","payload":1`},
 	} {
 		d := &engine.Delivery{
-			Topic: "t", Partition: 7, Offset: 41, Key: []byte(c.key), Payload: []byte(c.payload), TimestampMs: 1700000000999,
+			Topic: "t", Partition: 7, Offset: 41, Key: []byte(c.key), Payload: []byte(c.payload), Timestamp: time.UnixMilli(1700000000999),
 			Handle: inflight.Handle{Partition: 7, Offset: 41, Nonce: 99},
 		}
 		require.Equal(t, head+c.want+tail, string(appendMessage(nil, d)))

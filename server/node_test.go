@@ -28,7 +28,7 @@ import (
 // node is the handler under test, backed by a real engine on a real disk.
 type node struct {
 	t      testing.TB
-	engine *engine.Engine
+	engine *engine.Internals
 	server *Server
 	disk   *failingFS
 	probed atomic.Int32 // handles that a lease table rejected
@@ -54,7 +54,7 @@ func newNode(t testing.TB, o Options) *node {
 func openNode(t testing.TB, o Options) *node {
 	t.Helper()
 	n := &node{t: t, disk: &failingFS{}}
-	e, err := engine.Open(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
+	e, err := engine.OpenInternals(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
 	require.NoError(t, err)
 	t.Cleanup(func() { e.Close() })
 	o.AllowedHosts = append(o.AllowedHosts, "example.com") // the default of httptest.NewRequest

@@ -86,7 +86,7 @@ func (s *Server) patchTopic(x *exchange) error {
 }
 
 // precheckSchema returns the error that appending the request's schema would return now.
-func (s *Server) precheckSchema(x *exchange, t *engine.Topic, req *patchRequest) error {
+func (s *Server) precheckSchema(x *exchange, t *metastore.Topic, req *patchRequest) error {
 	if s.opts.Schemas == nil {
 		return errNoSchemas
 	}
@@ -105,7 +105,9 @@ func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
 		return nil, errNullSchema
 	}
 	if q.RetentionMs != nil {
-		steps = append(steps, engine.TopicPatch{RetentionMs: q.RetentionMs})
+		var step engine.TopicPatch
+		step.RetentionMs = q.RetentionMs
+		steps = append(steps, step)
 	}
 	if q.MaxInFlight != nil || q.MaxAckedAhead != nil {
 		steps = append(steps, engine.TopicPatch{

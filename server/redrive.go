@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"narad/engine"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/schema"
 )
 
@@ -37,7 +39,7 @@ func (s *Server) redrive(x *exchange) error {
 	}
 	s.producing.Add(1)
 	defer s.producing.Add(-1)
-	r.Allow = x.mayRedrive
+	r.AllowRecord = x.mayRedrive
 	result, err := s.queue.Redrive(r)
 	if err != nil && result.Moved == 0 {
 		return err
@@ -100,7 +102,7 @@ func appendBodyParams(q params, body []byte) (params, error) {
 }
 
 // mayRedrive is the [engine.RedriveRequest.Allow] of a request.
-func (x *exchange) mayRedrive(to *engine.Topic, d *engine.Delivery) (bool, error) {
+func (x *exchange) mayRedrive(to *metastore.Topic, d *engine.Delivery) (bool, error) {
 	if x.s.isStopping() {
 		return false, errStopping
 	}
@@ -111,7 +113,7 @@ func (x *exchange) mayRedrive(to *engine.Topic, d *engine.Delivery) (bool, error
 		return false, nil
 	}
 	// Its source has accepted the message before. A later topic of the same name has not.
-	accepted := d.DeadLetter != nil && d.DeadLetter.Topic == to.Name && d.SentAtMs/1000 >= to.CreatedAt
+	accepted := d.DeadLetter != nil && d.DeadLetter.Topic == to.Name && private.UnixMilli(d.SentAt)/1000 >= to.CreatedAt
 	if x.s.opts.Schemas == nil || accepted {
 		return true, nil
 	}

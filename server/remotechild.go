@@ -148,7 +148,7 @@ func valueOr[T any](given *T, fallback T) T {
 	return *given
 }
 
-func (s *Server) attachRemote(x *exchange, parent engine.Topic, q *attachRequest) error {
+func (s *Server) attachRemote(x *exchange, parent metastore.Topic, q *attachRequest) error {
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	broker "narad/cluster/node"
-	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/schema"
 	"narad/sim/simcluster"
@@ -135,7 +134,7 @@ func TestRetrySettingsInACluster(t *testing.T) {
 			c.Sleep(time.Second)
 			return w.Body.String()
 		}
-		everywhere := func(name string, ok func(engine.Topic) bool) {
+		everywhere := func(name string, ok func(metastore.Topic) bool) {
 			for _, m := range c.Members {
 				m.Do(func(n *broker.Node) {
 					topic, err := n.Engine.Topic(name)
@@ -150,12 +149,12 @@ func TestRetrySettingsInACluster(t *testing.T) {
 		send("POST /topics/jobs/children", `{"child":"late"}`, 200)
 		require.Contains(t, send("POST /topics", `{"name":"new","parent":"jobs"}`, 201), `"tracked":true`)
 		for _, name := range []string{"jobs", "dead", "early", "late", "new"} {
-			everywhere(name, func(t engine.Topic) bool { return t.Tracked })
+			everywhere(name, func(t metastore.Topic) bool { return t.Tracked })
 		}
 		require.Contains(t, send("PATCH /topics/dead", `{"schema":true}`, 409), "dead-letter")
 		require.Contains(t, send("POST /topics/jobs/children", `{"child":"dead"}`, 409), "dead-letter")
 		send("POST /topics", `{"name":"loop","parent":"jobs","max_deliveries":1,"dead_letter_topic":"jobs"}`, 409)
 		send("DELETE /topics/dead", "", 204)
-		everywhere("jobs", func(t engine.Topic) bool { return t.MaxDeliveries == 0 && t.DeadLetterTopic == "" })
+		everywhere("jobs", func(t metastore.Topic) bool { return t.MaxDeliveries == 0 && t.DeadLetterTopic == "" })
 	})
 }

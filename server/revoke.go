@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"sync"
 
-	"narad/engine"
+	"narad/internal/private"
 )
 
 // stillMay repeats a data-plane request's authorization if the metadata has changed since the
@@ -31,11 +31,11 @@ func (x *exchange) stillMay(a Action) error {
 // and cancelling a poll also cancels what was forwarded for it.
 type polls struct {
 	mu      sync.Mutex
-	parked  map[*exchange]*engine.ConsumeRequest
+	parked  map[*exchange]*private.ConsumeRequest
 	pending bool // a recheck is about to run
 }
 
-func (p *polls) add(x *exchange, req *engine.ConsumeRequest) {
+func (p *polls) add(x *exchange, req *private.ConsumeRequest) {
 	p.mu.Lock()
 	p.parked[x] = req
 	p.mu.Unlock()
@@ -61,7 +61,7 @@ func (p *polls) changed() {
 }
 
 func (p *polls) recheck() {
-	var revoked []*engine.ConsumeRequest
+	var revoked []*private.ConsumeRequest
 	p.mu.Lock()
 	p.pending = false
 	for x, req := range p.parked {

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"strconv"
 
-	"narad/engine"
 	"narad/internal/admit"
 	"narad/internal/metastore"
 	"narad/internal/schema"
@@ -34,7 +33,7 @@ type topicSchemas struct {
 
 // Check implements [Schemas].
 func (s *topicSchemas) Check(
-	ctx context.Context, r *schema.Request, t *engine.Topic, payload []byte,
+	ctx context.Context, r *schema.Request, t *metastore.Topic, payload []byte,
 ) error {
 	// If id is not t.ID, the engine rejects the message and the caller checks it again.
 	latest, id := s.store.State().LatestSchema(t.Name)
@@ -55,7 +54,7 @@ func (s *topicSchemas) CheckFirst(
 // Append implements [Schemas]. If the schema changes concurrently it retries once against the new
 // version, unless the client specified a base version.
 func (s *topicSchemas) Append(
-	ctx context.Context, user string, t *engine.Topic, base *int64, doc json.RawMessage,
+	ctx context.Context, user string, t *metastore.Topic, base *int64, doc json.RawMessage,
 	guards ...metastore.Guard,
 ) error {
 	for tries := 1; ; tries++ {
@@ -106,7 +105,7 @@ func schemaError(err error) error {
 }
 
 // Current implements [Schemas].
-func (s *topicSchemas) Current(t *engine.Topic) (version int, doc json.RawMessage) {
+func (s *topicSchemas) Current(t *metastore.Topic) (version int, doc json.RawMessage) {
 	latest, _ := s.store.State().LatestSchema(t.Name)
 	return latest.Version, latest.Document
 }

@@ -25,7 +25,7 @@ func newSchemas(n *node, o schema.CheckerOptions) *topicSchemas {
 }
 
 // withSchema creates a topic with a schema.
-func (n *node) withSchema(name, document string) engine.Topic {
+func (n *node) withSchema(name, document string) metastore.Topic {
 	n.t.Helper()
 	t, err := n.engine.CreateTopic(engine.TopicSpec{Name: name, Partitions: 3, Schema: json.RawMessage(document)})
 	require.NoError(n.t, err)
@@ -168,7 +168,7 @@ func TestCompiledSchemasAreReleased(t *testing.T) {
 		s.checker.Retain(func(key schema.Key) bool { topics = append(topics, key.Topic); return true })
 		return topics
 	}
-	var topic engine.Topic
+	var topic metastore.Topic
 	for _, name := range []string{"kept", "deleted", "changed"} {
 		topic = n.withSchema(name, `{"type":"integer"}`)
 		require.NoError(t, s.Check(t.Context(), new(schema.Request), &topic, []byte(`1`)))

@@ -22,6 +22,7 @@ import (
 	"narad/internal/admit"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/schema"
 )
 
@@ -34,7 +35,7 @@ type tenants struct {
 
 func withTenants(t *testing.T, test func(t *testing.T, s tenants)) {
 	synctest.Test(t, func(t *testing.T) {
-		e, err := engine.Open(t.TempDir(), engine.Options{})
+		e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 		require.NoError(t, err)
 		defer e.Close()
 		users, err := auth.New(e.Metastore(), auth.Options{Cost: bcrypt.MinCost})
@@ -183,14 +184,14 @@ func TestLeaseOutlivesWaitForCPU(t *testing.T) {
 // forwarding is a queue whose messages come from another node, which does not call Holding.
 type forwarding struct{ Queue }
 
-func (q forwarding) Consume(r *engine.ConsumeRequest) (*engine.Delivery, error) {
+func (q forwarding) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
 	r.Holding = nil
 	return q.Queue.Consume(r)
 }
 
-func (q forwarding) ConsumeBatch(r *engine.ConsumeRequest, count int) ([]*engine.Delivery, error) {
+func (q forwarding) ConsumeBatch(r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) ([]*engine.Delivery, error) {
 	r.Holding = nil
-	return q.Queue.ConsumeBatch(r, count)
+	return q.Queue.ConsumeBatch(r, count, fit)
 }
 
 // CON-19: a wait after the engine has leased a message ends in a full lease or in a refusal.
@@ -238,7 +239,7 @@ func TestNoMessageIsHeldWithoutMemory(t *testing.T) {
 			time.AfterFunc(time.Second, func() {
 				defer taken.Release()
 				assert.Zero(t, queue.n, query)
-				d, err := queue.Consume(&engine.ConsumeRequest{Topic: "e"})
+				d, err := queue.Consume(&private.ConsumeRequest{Topic: "e"})
 				if assert.NoError(t, err, query) {
 					assert.NoError(t, queue.GiveBack(d))
 				}

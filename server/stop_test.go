@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/private"
 )
 
 // parked starts a long poll and returns a channel for its response.
@@ -155,7 +156,7 @@ func TestUndeliverableMessageIsReleased(t *testing.T) {
 		{httptest.NewRecorder(), gone},
 		{&brokenWriter{*httptest.NewRecorder()}, context.Background()},
 	} {
-		d, err := n.engine.Consume(&engine.ConsumeRequest{Topic: "orders", Wait: 10 * time.Second})
+		d, err := n.engine.Consume(&private.ConsumeRequest{Topic: "orders", Wait: 10 * time.Second})
 		require.NoError(t, err)
 		r := httptest.NewRequest("GET", "/", nil).WithContext(c.ctx)
 		n.server.deliver(&exchange{ResponseWriter: c.w, r: r, s: n.server}, d)

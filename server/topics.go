@@ -116,7 +116,7 @@ func (q *createRequest) checkParent() error {
 func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent != "" }
 
 // create creates the topic, as a child if the request names a parent.
-func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (engine.Topic, error) {
+func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (metastore.Topic, error) {
 	requireRoom := func(cursors int32) error {
 		return x.requireRoom(func(s *metastore.State) footprint {
 			if _, exists := s.Topic(spec.Name); exists {
@@ -128,7 +128,7 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 	if !req.hasParent() {
 		x.claimSchemaBytes(func(*metastore.State) int64 { return int64(len(spec.Schema)) })
 		if err := requireRoom(0); err != nil {
-			return engine.Topic{}, err
+			return metastore.Topic{}, err
 		}
 		return s.queue.CreateTopic(spec, x.guard)
 	}
@@ -137,10 +137,10 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 		err = x.mayLink(parent.Name, spec.Name)
 	}
 	if err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	if s.opts.Children == nil {
-		return engine.Topic{}, errNoFanout
+		return metastore.Topic{}, errNoFanout
 	}
 	if req.Partitions == nil {
 		spec.Partitions = int(parent.Partitions)
@@ -149,7 +149,7 @@ func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) 
 		return max(s.SchemaBytes(parent.Name), int64(len(spec.Schema)))
 	})
 	if err := requireRoom(parent.Partitions); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs, x.guard)
 }
@@ -190,12 +190,10 @@ const maxVisibilityMs = math.MaxInt64 / int64(time.Millisecond)
 func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	o := &s.opts
 	spec := engine.TopicSpec{
-		Name: q.Name, Partitions: o.DefaultPartitions, RetentionMs: o.DefaultRetentionMs, Visibility: o.DefaultVisibility,
+		Name: q.Name, Partitions: o.DefaultPartitions, Visibility: o.DefaultVisibility,
 		MaxInFlight: o.DefaultMaxInFlight, MaxAckedAhead: o.DefaultMaxAckedAhead,
 	}
-	if spec.RetentionMs < 0 {
-		spec.RetentionMs = 0
-	}
+	spec.RetentionMs = max(o.DefaultRetentionMs, 0)
 	if q.Partitions != nil {
 		if *q.Partitions < minPartitions || *q.Partitions > int64(o.MaxPartitions) {
 			return spec, badf("partitions is %d, must be between %d and %d", *q.Partitions, minPartitions, o.MaxPartitions)

@@ -5,10 +5,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/private"
 	"narad/internal/schema"
 	"narad/segment"
 )
@@ -27,7 +29,7 @@ func TestDirectKeepsMessageHeaders(t *testing.T) {
 	for _, value := range []string{"1", "2", "1", "", "é", strings.Repeat("v", 4000)} { // the last two are handed over
 		status, id := produce("x-narad-header-N_1: " + value + "\r\n")
 		require.Equal(t, 202, status)
-		d, err := s.engine.Consume(&engine.ConsumeRequest{Topic: "jobs", Wait: testTimeout, Visibility: engine.MaxVisibility})
+		d, err := s.engine.Consume(&private.ConsumeRequest{Topic: "jobs", Wait: testTimeout, Visibility: engine.MaxVisibility})
 		require.NoError(t, err)
 		require.Equal(t, []any{id, map[string]string{"n_1": value}}, []any{d.ID, d.Headers})
 	}
@@ -56,7 +58,7 @@ func TestUnsentResponseIsNoFailure(t *testing.T) {
 
 func TestMessageRoomCountsAttributes(t *testing.T) {
 	d := &engine.Delivery{
-		ID: strings.Repeat(`"`, engine.MaxID), Headers: map[string]string{}, SentAtMs: 1 << 50, DeliveryCount: 1000,
+		ID: strings.Repeat(`"`, engine.MaxID), Headers: map[string]string{}, SentAt: time.UnixMilli(1 << 50), DeliveryCount: 1000,
 		DeadLetter: &engine.DeadLetter{Topic: strings.Repeat("t", 200), Reason: engine.ReasonMaxDeliveries},
 	}
 	for i := range engine.MaxHeaders {
@@ -78,9 +80,10 @@ func TestRedriveToARecreatedSource(t *testing.T) {
 	} {
 		partition := int32(sent % 2)
 		a := segment.Attributes{ID: "a", SentMs: 1000 * sent, DeadLetter: &engine.DeadLetter{Topic: "jobs"}}
-		m := engine.Message{Topic: "dead", Partition: engine.Pin(partition), Payload: []byte("text"), Fields: a.Append(nil)}
+		m := engine.Message{Topic: "dead", Partition: engine.Pin(partition), Payload: []byte("text")}
+		m.Fields = a.Append(nil)
 		require.NoError(t, n.engine.Produce(m))
-		d, err := n.engine.Consume(&engine.ConsumeRequest{Topic: "dead", Partition: m.Partition, Wait: testTimeout})
+		d, err := n.engine.Consume(&private.ConsumeRequest{Topic: "dead", Partition: m.Partition, Wait: testTimeout})
 		require.NoError(t, err)
 		require.NoError(t, n.engine.Nack("dead", d.Handle))
 		require.JSONEq(t, want, n.post("/v1/topics/dead/redrive", fmt.Sprintf(`{"partition":%d}`, partition)).body)

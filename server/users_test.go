@@ -113,7 +113,9 @@ func TestGrantsChangedJustBeforeDeletion(t *testing.T) {
 		require.NoError(t, inner.Propose(plan))
 		return inner.DeleteUser("ann")
 	})
-	eng, err := engine.Open(t.TempDir(), engine.Options{Metastore: store})
+	var o engine.Options
+	o.Metastore = store
+	eng, err := engine.OpenInternals(t.TempDir(), o)
 	require.NoError(t, err)
 	defer eng.Close()
 	const grants = `"grants":[{"action":"produce","patterns":["*"]}]`
@@ -136,7 +138,9 @@ func TestChangesWithoutALeader(t *testing.T) {
 		}
 		return inner.Propose(plan)
 	})
-	eng, err := engine.Open(t.TempDir(), engine.Options{Metastore: store})
+	var o engine.Options
+	o.Metastore = store
+	eng, err := engine.OpenInternals(t.TempDir(), o)
 	require.NoError(t, err)
 	defer eng.Close()
 	s := New(cluster.NewSingleNode(eng), Options{Schemas: NewSchemas(store, schema.NewChecker(schema.CheckerOptions{}))})

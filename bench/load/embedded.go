@@ -14,18 +14,19 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/private"
 )
 
 // embedded is an in-process engine whose file operations are counted.
 type embedded struct {
-	engine *engine.Engine
+	engine *engine.Internals
 	files  *tap.FS
 	onAck  func(*engine.Delivery) // if set, called after each successful ack
 }
 
 func openEmbedded(dir string, prepared bool) (*embedded, error) {
 	files := tap.New(vfs.OS{})
-	e, err := engine.Open(dir, engine.Options{Env: env.OS().WithFS(files), WALPreallocate: prepared})
+	e, err := engine.OpenInternals(dir, engine.Options{Env: env.OS().WithFS(files), WALPreallocate: prepared})
 	return &embedded{engine: e, files: files}, err
 }
 
@@ -85,7 +86,7 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 		for c.phase.consume.Load() {
 			c.sent = now()
 			ds, err := t.take(c, wait, batch)
-			if errors.Is(err, engine.ErrEmpty) || errors.Is(err, engine.ErrCancelled) {
+			if errors.Is(err, engine.ErrEmpty) || errors.Is(err, private.ErrCancelled) {
 				continue
 			}
 			if err != nil {
@@ -115,13 +116,13 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 }
 
 func (t *embedded) take(c *consumer, wait time.Duration, batch int) ([]*engine.Delivery, error) {
-	r := &engine.ConsumeRequest{Topic: c.topic, Wait: wait}
+	r := &private.ConsumeRequest{Topic: c.topic, Wait: wait}
 	c.asked.Store(r)
 	if !c.phase.consume.Load() { // cancel may have run before the request was stored
-		return nil, engine.ErrCancelled
+		return nil, private.ErrCancelled
 	}
 	if batch > 1 {
-		return t.engine.ConsumeBatch(r, batch)
+		return t.engine.ConsumeBatch(r, batch, nil)
 	}
 	d, err := t.engine.Consume(r)
 	return []*engine.Delivery{d}, err
@@ -138,7 +139,7 @@ func (t *embedded) ack(topic string, handles []inflight.Handle) []error {
 	if len(handles) == 1 {
 		return []error{t.engine.Ack(topic, handles[0])}
 	}
-	return t.engine.AckBatch(topic, handles, engine.OpAck)
+	return t.engine.AckBatch(topic, handles, private.OpAck)
 }
 
 // park starts n consumers that long-poll idle topics.
@@ -150,11 +151,11 @@ func (t *embedded) park(n int) (stop func(), err error) {
 	}
 	var over atomic.Bool
 	var group sync.WaitGroup
-	requests := make([]atomic.Pointer[engine.ConsumeRequest], n)
+	requests := make([]atomic.Pointer[private.ConsumeRequest], n)
 	for i := range requests {
 		group.Go(func() {
 			for !over.Load() {
-				r := &engine.ConsumeRequest{
+				r := &private.ConsumeRequest{
 					Topic: idleTopic(i), Wait: engine.MaxWait,
 				}
 				requests[i].Store(r)
@@ -192,7 +193,7 @@ func (t *inProcess) counts() tap.Counts { return t.files.Counts() }
 func (t *inProcess) awaitIdle() time.Duration {
 	begin := time.Now()
 	for time.Since(begin) < idleLimit {
-		if i := t.engine.Internals().Ingress(); i.Next == i.Checkpoint {
+		if i := t.engine.Ingress(); i.Next == i.Checkpoint {
 			break
 		}
 		time.Sleep(time.Millisecond)

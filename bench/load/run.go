@@ -85,7 +85,7 @@ func RunEmbedded(s Spec, dir string) (Result, error) {
 // calls onAck after each ack, from several goroutines. wait returns when all clients have exited,
 // which they do after stop or on an error.
 func Background(
-	s Spec, e *engine.Engine, topic string, onAck func(*engine.Delivery),
+	s Spec, e *engine.Internals, topic string, onAck func(*engine.Delivery),
 ) (wait func() error, stop func(), err error) {
 	r := &runner{s: s.withDefaults(), t: &inProcess{&embedded{engine: e, onAck: onAck}}, topic: topic}
 	if err := r.t.createTopic(topic, r.s.Partitions, s.Tracked); err != nil {

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/engine"
+	"narad/internal/private"
 )
 
 // session is a client on one connection, written as a state machine that a loop drives.
@@ -154,9 +154,9 @@ type consumer struct {
 	phase   *phase
 	host    string
 	topic   string
-	ask     []byte                                // consume request for a server
-	asked   atomic.Pointer[engine.ConsumeRequest] // current request to an embedded engine
-	seen    func([]received)                      // if set, called with each delivery from a server
+	ask     []byte                                 // consume request for a server
+	asked   atomic.Pointer[private.ConsumeRequest] // current request to an embedded engine
+	seen    func([]received)                       // if set, called with each delivery from a server
 
 	samples samples
 	leased  []received // messages not yet acked

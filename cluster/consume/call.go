@@ -6,6 +6,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
@@ -108,7 +109,7 @@ func (c *call) result() ([]*engine.Delivery, error) {
 	switch {
 	case c.client.Cancelled():
 		c.giveBack(c.reply.Items)
-		return nil, engine.ErrCancelled
+		return nil, private.ErrCancelled
 	case c.err != nil:
 		return nil, fromOwner(c.err)
 	case len(c.reply.Items) == 0:
@@ -146,7 +147,7 @@ func (c *call) late(r rpc.Reply) {
 func (c *call) giveBack(items []wire.Delivery) (nacks []*rpc.Pending) {
 	for _, d := range items {
 		h := inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
-		ack := NewAck(c.topic, h, engine.Action{Op: c.engine.GiveBackOp(c.topic, d.Count)})
+		ack := NewAck(c.topic, h, private.Action{Op: c.engine.GiveBackOp(c.topic, d.Count)})
 		nack := rpc.Call{Peer: c.owner, Op: ack.Op, Body: &ack, Budget: CallBudget}
 		nacks = append(nacks, c.calls.Start(nack))
 		c.emit(GivenBack, c.topic, c.owner)

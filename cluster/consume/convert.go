@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/internal/transport/wire"
 	"narad/segment"
 )
@@ -21,11 +23,11 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 	for i, d := range ds {
 		items[i] = wire.Delivery{
 			Partition: d.Partition, Offset: d.Offset, Nonce: d.Handle.Nonce,
-			TimestampMs: d.TimestampMs, Key: d.Key, Payload: d.Payload,
+			TimestampMs: d.Timestamp.UnixMilli(), Key: d.Key, Payload: d.Payload,
 			Count: d.DeliveryCount, Isolated: d.Isolated,
 		}
 		if d.ID != "" || d.DeliveryCount > 0 {
-			a := segment.Attributes{ID: d.ID, SentMs: d.SentAtMs, Headers: d.Headers, DeadLetter: d.DeadLetter}
+			a := segment.Attributes{ID: d.ID, SentMs: private.UnixMilli(d.SentAt), Headers: d.Headers, DeadLetter: d.DeadLetter}
 			items[i].Attributes = a.Append(nil)
 		}
 	}
@@ -40,8 +42,8 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 		a := d.Attributes.Attributes()
 		values[i] = engine.Delivery{
 			Topic: topic, Partition: d.Partition, Offset: d.Offset,
-			TimestampMs: d.TimestampMs, Key: d.Key, Payload: d.Payload,
-			ID: a.ID, Headers: a.Headers, SentAtMs: a.SentMs, DeadLetter: a.DeadLetter,
+			Timestamp: time.UnixMilli(d.TimestampMs), Key: d.Key, Payload: d.Payload,
+			ID: a.ID, Headers: a.Headers, SentAt: private.Time(a.SentMs), DeadLetter: a.DeadLetter,
 			DeliveryCount: d.Count, Isolated: d.Isolated,
 		}
 		if d.Nonce != 0 { // a replayed message has no lease
@@ -54,14 +56,14 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 
 // NewAck returns the wire form of an action on a lease. The actions that a plain topic allows keep
 // their own operations, which every release understands.
-func NewAck(topic string, h inflight.Handle, a engine.Action) wire.Ack {
+func NewAck(topic string, h inflight.Handle, a private.Action) wire.Ack {
 	ack := wire.Ack{Lease: wire.Lease{Topic: topic, Partition: h.Partition, Offset: h.Offset, Nonce: h.Nonce}}
 	switch {
-	case a.Op == engine.OpAck:
+	case a.Op == private.OpAck:
 		ack.Op = wire.OpAck
-	case a.Op == engine.OpPlainNack:
+	case a.Op == private.OpPlainNack:
 		ack.Op = wire.OpNack
-	case a.Op == engine.OpExtend && a.For == 0:
+	case a.Op == private.OpExtend && a.For == 0:
 		ack.Op = wire.OpExtend
 	case a.Error != "":
 		ack.Op = wire.OpFail
@@ -74,16 +76,16 @@ func NewAck(topic string, h inflight.Handle, a engine.Action) wire.Ack {
 }
 
 // ActionOf is the inverse of [NewAck].
-func ActionOf(ack wire.Ack) engine.Action {
+func ActionOf(ack wire.Ack) private.Action {
 	switch ack.Op {
 	case wire.OpAck:
-		return engine.Action{Op: engine.OpAck}
+		return private.Action{Op: private.OpAck}
 	case wire.OpNack:
-		return engine.Action{Op: engine.OpPlainNack}
+		return private.Action{Op: private.OpPlainNack}
 	case wire.OpExtend:
-		return engine.Action{Op: engine.OpExtend}
+		return private.Action{Op: private.OpExtend}
 	}
-	return engine.Action{Op: engine.AckOp(ack.Action), For: ack.For, Error: ack.Error}
+	return private.Action{Op: private.AckOp(ack.Action), For: ack.For, Error: ack.Error}
 }
 
 func handles(ds []*engine.Delivery) []inflight.Handle {
@@ -100,7 +102,7 @@ func handles(ds []*engine.Delivery) []inflight.Handle {
 func statusOf(err error) wire.Status {
 	is := func(kind error) bool { return errors.Is(err, kind) }
 	switch {
-	case is(engine.ErrElsewhere), is(engine.ErrTopicNotFound), is(engine.ErrInvalid), is(engine.ErrNotTracked):
+	case is(private.ErrElsewhere), is(engine.ErrTopicNotFound), is(engine.ErrInvalid), is(engine.ErrNotTracked):
 		return wire.Elsewhere
 	case is(engine.ErrOffsetGone):
 		return wire.Gone
@@ -115,9 +117,9 @@ func fromOwner(err error) error {
 	kind := engine.ErrUnavailable
 	switch wire.StatusOf(err) {
 	case 0: // no response
-		kind = engine.ErrOwnerSilent
+		kind = private.ErrOwnerSilent
 	case wire.Elsewhere:
-		kind = engine.ErrElsewhere
+		kind = private.ErrElsewhere
 	case wire.Gone:
 		kind = engine.ErrOffsetGone
 	case wire.Failed:

@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
@@ -203,7 +204,7 @@ func (s *stage) age() *[]wire.Consume {
 			refused = append(refused, m)
 			return nil, wire.ErrTrailing
 		}
-		d, err := s.b1.Node.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(m.Partition)})
+		d, err := s.b1.Node.Engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(m.Partition)})
 		if err != nil {
 			return &wire.Deliveries{}, nil
 		}
@@ -258,7 +259,7 @@ func TestParkedConsumersFollowAMove(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		var all []*consumer
 		for _, m := range []*member{s.b1, s.a1, s.a2} {
-			all = append(all, s.park(m), s.start(m, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked())
+			all = append(all, s.park(m), s.start(m, &private.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked())
 		}
 		topic, _ := s.Quorum.State().Topic("t")
 		place := metastore.PartitionEpoch{Topic: "t", Incarnation: topic.ID, Epoch: 1}

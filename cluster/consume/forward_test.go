@@ -8,6 +8,7 @@ import (
 	"narad/cluster/consume"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/internal/private"
 	"narad/internal/transport/wire"
 )
 
@@ -37,7 +38,7 @@ func TestForwardedBatchLimits(t *testing.T) {
 		s.store(0, 103)
 		s.ask(s.a1, 0, 1000).gets(100)
 		noRoom := func(*engine.Delivery) bool { return false }
-		s.start(s.a1, &engine.ConsumeRequest{Fit: noRoom, Partition: engine.Pin(0)}, 10).gets(1)
+		s.startFitting(s.a1, &private.ConsumeRequest{Partition: engine.Pin(0)}, 10, noRoom).gets(1)
 		s.ask(s.b1, 0, 10).gets(2) // they were returned before the response
 
 		for range 5 {
@@ -54,13 +55,13 @@ func TestPinnedConsumeWaitsAtTheOwner(t *testing.T) {
 	run(t, 2, func(s *stage) {
 		free := s.addMessages(0, 3)
 		s.store(1, 1)
-		c := s.start(s.b2, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
+		c := s.start(s.b2, &private.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
 		s.Sleep(20 * time.Second)
 		free(3)
 		s.Less(s.Took(func() { c.gets(3) }), 2*hop)
 		s.Zero(s.calls[wire.OpRegister])
-		s.start(s.b2, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).fails(engine.ErrEmpty)
-		s.start(s.b2, &engine.ConsumeRequest{Partition: engine.Pin(2)}, 1).fails(engine.ErrInvalid)
+		s.start(s.b2, &private.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).fails(engine.ErrEmpty)
+		s.start(s.b2, &private.ConsumeRequest{Partition: engine.Pin(2)}, 1).fails(engine.ErrInvalid)
 		s.ask(s.a1, 0, 0).fails(engine.ErrInvalid)
 	})
 }
@@ -88,15 +89,15 @@ func TestReplayAnywhere(t *testing.T) {
 func TestSilentAndDeadOwner(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		both := func(want error) {
-			pinned := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1)
+			pinned := s.start(s.a1, &private.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1)
 			s.Less(s.Took(func() { pinned.fails(want) }), 7*time.Second)
 			_, err := s.replay(s.a1, 0)
 			s.ErrorIs(err, want)
 		}
 		s.World.Net().Isolate(s.b1.ID)
-		both(engine.ErrOwnerSilent)
+		both(private.ErrOwnerSilent)
 		s.awaitDead(s.b1)
-		both(engine.ErrOwnerDead)
+		both(private.ErrOwnerDead)
 	})
 }
 
@@ -121,11 +122,11 @@ func TestClientLeavesWithReplyInFlight(t *testing.T) {
 		run(t, 1, func(s *stage) {
 			s.store(0, 5)
 			s.World.Net().Partition(s.b1.ID, s.a1.ID)
-			c := s.start(s.a1, &engine.ConsumeRequest{Partition: engine.Pin(partition), Wait: long}, 10)
+			c := s.start(s.a1, &private.ConsumeRequest{Partition: engine.Pin(partition), Wait: long}, 10)
 			s.Sleep(3 * hop / 2)
 			s.Equal(5, s.leases())
 			c.Cancel()
-			c.fails(engine.ErrCancelled)
+			c.fails(private.ErrCancelled)
 			s.Sleep(2 * hop)
 			s.Zero(s.leases())
 		})
@@ -137,7 +138,7 @@ func TestLateReplyGoesBack(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.store(0, 5)
 		s.World.Net().Partition(s.b1.ID, s.a1.ID)
-		c := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
+		c := s.start(s.a1, &private.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 10)
 		s.Sleep(3 * time.Second)
 		c.Cancel()
 		s.Sleep(2 * hop)
@@ -152,17 +153,17 @@ func TestProbingEndsWhenTheClientLeaves(t *testing.T) {
 		c := s.ask(s.a1, long, 1)
 		s.Sleep(hop)
 		c.Cancel()
-		c.fails(engine.ErrCancelled)
+		c.fails(private.ErrCancelled)
 		s.Equal(1, s.calls[wire.OpConsume])
 	})
 }
 
 func TestStopEndsAllWaits(t *testing.T) {
 	run(t, 2, func(s *stage) {
-		here, pinned := s.park(s.b1), s.start(s.a1, &engine.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked()
+		here, pinned := s.park(s.b1), s.start(s.a1, &private.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked()
 		s.Less(s.Took(s.b1.Stop), 2*time.Second)
 		here.fails(engine.ErrClosed)
-		pinned.fails(engine.ErrOwnerSilent)
+		pinned.fails(private.ErrOwnerSilent)
 	})
 }
 

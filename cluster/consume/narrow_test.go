@@ -9,6 +9,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/sim"
 )
 
@@ -22,13 +23,13 @@ func (s *stage) narrow(n int) {
 }
 
 func TestLargeBatchesCrossANarrowLink(t *testing.T) {
-	for name, r := range map[string]*engine.ConsumeRequest{
+	for name, r := range map[string]*private.ConsumeRequest{
 		"probe": {}, "claim": {Wait: long}, "pinned": {Partition: engine.Pin(0)},
 	} {
 		run(t, 2, func(s *stage) {
 			s.narrow(20)
-			s.start(s.a1, &engine.ConsumeRequest{Wait: r.Wait, Partition: r.Partition}, 100).gets(9)
-			next := s.start(s.a1, &engine.ConsumeRequest{Wait: r.Wait, Partition: r.Partition}, 100)
+			s.start(s.a1, &private.ConsumeRequest{Wait: r.Wait, Partition: r.Partition}, 100).gets(9)
+			next := s.start(s.a1, &private.ConsumeRequest{Wait: r.Wait, Partition: r.Partition}, 100)
 			next.wait()
 			s.NoError(next.err, name)
 			s.LessOrEqual(len(next.got), 2, "%s: a batch must not take long beside its leases", name)
@@ -45,7 +46,7 @@ func TestAcksOutlastALargeReply(t *testing.T) {
 		s.Sleep(500 * time.Millisecond)
 		s.a1.Do(func(n *node.Node) {
 			handles := []inflight.Handle{ds[0].Handle, ds[1].Handle}
-			s.NoError(errors.Join(n.AckBatch("t", handles, engine.OpAck)...))
+			s.NoError(errors.Join(n.AckBatch("t", handles, private.OpAck)...))
 		})
 		large.gets(9)
 	})

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
@@ -59,14 +60,14 @@ func (o owner) lease(r *rpc.Request, m *wire.Consume) ([]*engine.Delivery, error
 			count = min(count, max(q.Unpromised(), 0)+1) // leave one for each other holder
 		}
 	}
-	local := &engine.ConsumeRequest{
+	local := &private.ConsumeRequest{
 		Topic: m.Topic, Partition: engine.Pin(m.Partition), Wait: m.Wait, Visibility: m.Visibility,
 		// The reply may wait at the caller for longer than the lease. An older caller would not
 		// confirm, and its consumers' crashes would go uncounted.
 		Tentative: o.opts.Store.State().Knows(metastore.LevelRelease) == nil,
 	}
 	r.OnCancel(local.Cancel)
-	ds, err := take(o.engine, local, count)
+	ds, err := take(o.engine, local, count, nil)
 	if err == nil {
 		leases, deliveries := handles(ds), ds[0].DeliveryCount
 		r.Undo(func() { o.engine.AckBatch(m.Topic, leases, o.engine.GiveBackOp(m.Topic, deliveries)) })

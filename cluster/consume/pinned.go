@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
@@ -15,7 +16,7 @@ func (r *request) pinned() (ds []*engine.Delivery, err error) {
 	here := func() (err error) {
 		local := r.local(r.left())
 		r.onCancel(local.Cancel)
-		ds, err = take(r.engine, local, r.count)
+		ds, err = take(r.engine, local, r.count, r.fit)
 		return err
 	}
 	err = r.atOwner(r.topic, r.client.Partition.Index(), here, func(owner string) (err error) {
@@ -58,10 +59,10 @@ func (s *Service) atOwner(
 ) error {
 	for range forwardBudget / ownerRetry {
 		err := here()
-		if errors.Is(err, engine.ErrElsewhere) {
+		if errors.Is(err, private.ErrElsewhere) {
 			err = s.forward(topic, partition, there)
 		}
-		if !errors.Is(err, engine.ErrElsewhere) {
+		if !errors.Is(err, private.ErrElsewhere) {
 			return err
 		}
 		s.env.Sleep(ownerRetry)
@@ -75,10 +76,10 @@ func (s *Service) forward(topic string, partition int32, there func(owner string
 	state := s.opts.Store.State()
 	owner, found := state.Placement(topic).Owner(partition)
 	if !found || owner == s.opts.Self {
-		return engine.ErrElsewhere // the engine has not applied this state yet
+		return private.ErrElsewhere // the engine has not applied this state yet
 	}
 	if m, _ := state.Member(owner); !m.Alive() {
-		return fmt.Errorf("%w: node %s has partition %d", engine.ErrOwnerDead, owner, partition)
+		return fmt.Errorf("%w: node %s has partition %d", private.ErrOwnerDead, owner, partition)
 	}
 	return there(owner)
 }

@@ -5,6 +5,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
@@ -25,7 +26,7 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 	first, n := route.turn.Add(1), uint32(len(route.owners))
 	for i := range n {
 		if r.client.Cancelled() {
-			return nil, engine.ErrCancelled
+			return nil, private.ErrCancelled
 		}
 		c := r.call(route.owners[(first+i)%n], wire.Consume{}, CallBudget)
 		if !c.awaitReply(r.env.Now().Add(ProbeTimeout)) {
@@ -54,7 +55,7 @@ func (r *request) probe(waitForSlow bool) ([]*engine.Delivery, error) {
 // final reports whether a probe's result should be returned to the client. One owner's failure is
 // not, unless no other node could serve the topic (CON-18).
 func (r *route) final(err error) bool {
-	if err == nil || errors.Is(err, engine.ErrCancelled) {
+	if err == nil || errors.Is(err, private.ErrCancelled) {
 		return true
 	}
 	return errors.Is(err, engine.ErrRefused) && r.single()
@@ -73,7 +74,7 @@ func (r *request) claim(owner string, hold uint64) ([]*engine.Delivery, error) {
 		return ds, err
 	}
 	r.pass(owner, r.topic, hold) // the claim may not have reached its handler
-	if errors.Is(err, engine.ErrCancelled) {
+	if errors.Is(err, private.ErrCancelled) {
 		return nil, err
 	}
 	if r.left() > 0 {
@@ -91,9 +92,7 @@ func (s *Service) pass(owner, topic string, hold uint64) {
 // topUp adds local messages to a reply that was limited, by an owner on an older release (CON-35)
 // or by a narrow link.
 func (r *request) topUp(ds []*engine.Delivery) []*engine.Delivery {
-	local := r.local(0)
-	local.Fit = nil
-	more, _ := take(r.engine, local, r.count-len(ds)) // the client already has a message
+	more, _ := take(r.engine, r.local(0), r.count-len(ds), nil) // the client already has a message
 	n := 0
 	if len(more) > 0 && !more[0].Isolated {
 		n = r.fitting(more, 0)

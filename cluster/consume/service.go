@@ -41,7 +41,7 @@ const (
 // Options are the parts of a node that a [Service] uses. All are required.
 type Options struct {
 	Env      *env.Env
-	Engine   *engine.Engine
+	Engine   *engine.Internals
 	Store    metastore.Store
 	Calls    *rpc.Endpoint
 	Self     string                   // the ID of this node
@@ -53,7 +53,7 @@ type Options struct {
 type Service struct {
 	opts   Options
 	env    *env.Env
-	engine engine.Internals
+	engine *engine.Internals
 	calls  *rpc.Endpoint
 	tasks  *env.Group // one per hold and in-flight registration
 	routes routes
@@ -63,7 +63,7 @@ type Service struct {
 // New starts a service and adds its handlers to the endpoint.
 func New(o Options) *Service {
 	s := &Service{
-		opts: o, env: o.Env, engine: o.Engine.Internals(), calls: o.Calls,
+		opts: o, env: o.Env, engine: o.Engine, calls: o.Calls,
 		tasks:  o.Env.NewGroup(),
 		routes: routes{store: o.Store, self: o.Self},
 	}

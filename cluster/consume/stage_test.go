@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
@@ -80,7 +81,7 @@ func (s *stage) store(partition int32, n int) {
 func (s *stage) addMessages(partition int32, n int) (free func(n int)) {
 	s.store(partition, n)
 	owner := s.Owner("t", partition)
-	ds := s.start(owner, &engine.ConsumeRequest{Partition: engine.Pin(partition)}, n).gets(n)
+	ds := s.start(owner, &private.ConsumeRequest{Partition: engine.Pin(partition)}, n).gets(n)
 	return func(n int) {
 		owner.Do(func(at *node.Node) {
 			for ; n > 0; n, ds = n-1, ds[1:] {
@@ -92,7 +93,7 @@ func (s *stage) addMessages(partition int32, n int) (free func(n int)) {
 
 // consumer is an in-flight request.
 type consumer struct {
-	*engine.ConsumeRequest
+	*private.ConsumeRequest
 	s     *stage
 	wait  func()
 	ended env.Instant // 0 while in flight
@@ -100,20 +101,25 @@ type consumer struct {
 	err   error
 }
 
-func (s *stage) start(m *member, r *engine.ConsumeRequest, count int) *consumer {
+func (s *stage) start(m *member, r *private.ConsumeRequest, count int) *consumer {
+	return s.startFitting(m, r, count, nil)
+}
+
+// startFitting is like start, for a response of limited size.
+func (s *stage) startFitting(m *member, r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) *consumer {
 	if r.Topic == "" {
 		r.Topic = "t"
 	}
 	c := &consumer{ConsumeRequest: r, s: s}
 	c.wait = m.Go(func(n *node.Node) {
-		c.got, c.err = n.ConsumeBatch(r, count)
+		c.got, c.err = n.ConsumeBatch(r, count, fit)
 		c.ended = s.World.Now()
 	})
 	return c
 }
 
 func (s *stage) ask(m *member, wait time.Duration, count int) *consumer {
-	return s.start(m, &engine.ConsumeRequest{Wait: wait}, count)
+	return s.start(m, &private.ConsumeRequest{Wait: wait}, count)
 }
 
 // park starts a consumer and waits until its tokens are registered.
@@ -183,5 +189,5 @@ func fake(m *member, op wire.Op, reply wire.Message, err error) {
 
 // loseTokens makes an owner silently forget all tokens.
 func loseTokens(m *member) {
-	m.Do(func(n *node.Node) { n.DropTokens(func(string) bool { return true }) })
+	m.Do(func(n *node.Node) { n.Engine.DropTokens(func(string) bool { return true }) })
 }

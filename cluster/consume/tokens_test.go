@@ -7,6 +7,7 @@ import (
 	"narad/cluster/consume"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/internal/waitqueue"
@@ -213,7 +214,7 @@ func TestWakeUpIsPassedOn(t *testing.T) {
 		run(t, 2, func(s *stage) {
 			free, freeLocal := s.addMessages(0, 1), s.addMessages(1, 1)
 			slow := func(*engine.Delivery) bool { s.b2.Node.Env().Sleep(2 * hop); return true }
-			s.start(s.b2, &engine.ConsumeRequest{Wait: long, Fit: slow}, 2).parked()
+			s.startFitting(s.b2, &private.ConsumeRequest{Wait: long}, 2, slow).parked()
 			home, within := s.a1, 6*hop
 			if neighbour {
 				home, within = s.b2, 4*hop

@@ -8,6 +8,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/internal/transport/wire"
 )
 
@@ -18,49 +19,49 @@ func (s *stage) alter(m *member, patch engine.TopicPatch) {
 	}))
 }
 
-func (s *stage) apply(m *member, d *engine.Delivery, a engine.Action) error {
+func (s *stage) apply(m *member, d *engine.Delivery, a private.Action) error {
 	return m.Try(func(n *node.Node) error { return n.Apply(d.Topic, d.Handle, a) })
 }
 
 // RTY-04, RTY-06, RTY-09: a gateway can do all that the owner can.
 func TestTrackedTopicThroughAGateway(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
-		c := s.start(s.a1, &engine.ConsumeRequest{Wait: long, Visibility: 3 * time.Second}, 5).parked()
+		c := s.start(s.a1, &private.ConsumeRequest{Wait: long, Visibility: 3 * time.Second}, 5).parked()
 		headers := map[string]string{"trace": "abc"}
 		s.NoError(s.b1.Try(func(n *node.Node) error {
 			return n.Produce(engine.Message{Topic: "t", ID: "a", Headers: headers, Payload: []byte("p")})
 		}))
 		d := c.gets(1)[0]
 		s.Equal([]any{"a", headers, 1}, []any{d.ID, d.Headers, d.DeliveryCount})
-		s.NotZero(d.SentAtMs)
+		s.NotZero(d.SentAt)
 		replayed, err := s.replay(s.a2, 0)
 		s.NoError(err)
-		s.Equal([]any{"a", headers, 0, d.SentAtMs}, []any{replayed.ID, replayed.Headers, replayed.DeliveryCount, replayed.SentAtMs})
+		s.Equal([]any{"a", headers, 0, d.SentAt}, []any{replayed.ID, replayed.Headers, replayed.DeliveryCount, replayed.SentAt})
 
 		next := func(after time.Duration) {
 			took := s.Took(func() { d = s.ask(s.a1, long, 5).gets(1)[0] })
 			s.InDelta(after.Seconds()+0.4, took.Seconds(), 0.8)
 		}
 		next(3 * time.Second) // the claim carried the visibility
-		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpExtend, For: 5 * time.Second}))
+		s.NoError(s.apply(s.a2, d, private.Action{Op: private.OpExtend, For: 5 * time.Second}))
 		next(5 * time.Second)
 		s.a2.Do(func(n *node.Node) {
-			errs := n.ApplyBatch("t", []inflight.Handle{d.Handle, d.Handle}, engine.Action{Op: engine.OpNackAfter, For: 7 * time.Second})
+			errs := n.ApplyBatch("t", []inflight.Handle{d.Handle, d.Handle}, private.Action{Op: private.OpNackAfter, For: 7 * time.Second})
 			s.NoError(errs[0])
 			s.ErrorIs(errs[1], engine.ErrLeaseGone)
 		})
 		next(7 * time.Second)
-		s.ErrorIs(s.apply(s.a2, d, engine.Action{Op: engine.OpReject}), engine.ErrNoDeadLetterTopic)
+		s.ErrorIs(s.apply(s.a2, d, private.Action{Op: private.OpReject}), engine.ErrNoDeadLetterTopic)
 
 		s.a1.Create(engine.TopicSpec{Name: "dead", Partitions: 4})
 		s.alter(s.a1, engine.TopicPatch{MaxDeliveries: new(5), DeadLetterTopic: new("dead")})
-		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpNack}))
+		s.NoError(s.apply(s.a2, d, private.Action{Op: private.OpNack}))
 		next(0)
 		s.True(d.Isolated)
-		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpReject}))
+		s.NoError(s.apply(s.a2, d, private.Action{Op: private.OpReject}))
 		s.Sleep(2 * time.Second)
 		gateway := s.Others(s.b1, s.Owner("dead", 0), s.Owner("dead", 1))[0]
-		letter := s.start(gateway, &engine.ConsumeRequest{Topic: "dead", Wait: long}, 1).gets(1)[0]
+		letter := s.start(gateway, &private.ConsumeRequest{Topic: "dead", Wait: long}, 1).gets(1)[0]
 		s.Equal(&engine.DeadLetter{Topic: "t", Reason: engine.ReasonRejected, Failures: 5}, letter.DeadLetter)
 		gateway.Do(func(n *node.Node) {
 			s.NoError(n.GiveBack(letter))
@@ -79,7 +80,7 @@ func TestGivingBackIsNoFailure(t *testing.T) {
 		runOn(t, engine.TopicSpec{Partitions: 1, Tracked: tracked}, func(s *stage) {
 			s.store(0, 3)
 			noRoom := func(*engine.Delivery) bool { return false }
-			d := s.start(s.a1, &engine.ConsumeRequest{Fit: noRoom}, 10).gets(1)[0]
+			d := s.startFitting(s.a1, &private.ConsumeRequest{}, 10, noRoom).gets(1)[0]
 			s.Equal(2, atHome(s.a1, consume.GivenBack))
 			s.NoError(s.a1.Try(func(n *node.Node) error { return n.GiveBack(d) }))
 			s.Equal(tracked, s.calls[wire.OpNack] == 0)
@@ -88,7 +89,7 @@ func TestGivingBackIsNoFailure(t *testing.T) {
 			c := s.ask(s.a1, 0, 10) // the owner undoes this one
 			s.Sleep(hop / 2)
 			s.a1.Do(func(*node.Node) { c.Cancel() })
-			c.fails(engine.ErrCancelled)
+			c.fails(private.ErrCancelled)
 			s.Sleep(time.Second)
 			for _, d := range s.ask(s.b1, 0, 10).gets(3) {
 				s.LessOrEqual(d.DeliveryCount, 1)
@@ -111,16 +112,16 @@ func TestLaggingOwnerTakesNoTrackedMessage(t *testing.T) {
 			return n.Produce(engine.Message{Topic: "t", ID: "a", Payload: []byte("p")})
 		}))
 		s.ask(s.b1, 20*time.Second, 1).gets(1)
-		s.b1.Do(func(n *node.Node) { s.True(n.IsTracked("t")) })
+		s.b1.Do(func(n *node.Node) { s.True(n.Engine.IsTracked("t")) })
 	})
 }
 
 // A node whose replica has missed the switch does not call the topic plain.
 func TestLaggingReplicaWaits(t *testing.T) {
-	pause := engine.Action{Op: engine.OpNackAfter, For: time.Minute}
+	pause := private.Action{Op: private.OpNackAfter, For: time.Minute}
 	for name, request := range map[string]func(*stage, *engine.Delivery) error{
 		"consume": func(s *stage, _ *engine.Delivery) error {
-			c := s.start(s.a1, &engine.ConsumeRequest{Visibility: time.Minute}, 1)
+			c := s.start(s.a1, &private.ConsumeRequest{Visibility: time.Minute}, 1)
 			c.wait()
 			return c.err
 		},
@@ -145,8 +146,8 @@ func TestLaggingReplicaWaits(t *testing.T) {
 						s.NoError(err)
 					})()
 					s.Sleep(10 * hop)
-					fast.Do(func(n *node.Node) { s.True(n.IsTracked("t")) })
-					slow.Do(func(n *node.Node) { s.False(n.IsTracked("t")) })
+					fast.Do(func(n *node.Node) { s.True(n.Engine.IsTracked("t")) })
+					slow.Do(func(n *node.Node) { s.False(n.Engine.IsTracked("t")) })
 					s.NoError(request(s, d))
 				})
 			})
@@ -163,8 +164,8 @@ func (s *stage) deadLetterAfter(deliveries int) {
 func TestReplyThatOutlastsItsLease(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
 		s.store(0, 1)
-		request := func(tentative bool) *engine.ConsumeRequest {
-			return &engine.ConsumeRequest{
+		request := func(tentative bool) *private.ConsumeRequest {
+			return &private.ConsumeRequest{
 				Wait: long, Partition: engine.Pin(0), Visibility: time.Second, Tentative: tentative,
 			}
 		}
@@ -195,12 +196,12 @@ func TestGiveBackDuringTheSwitch(t *testing.T) {
 		})
 		s.Sleep(10 * hop)
 		s.a1.Do(func(n *node.Node) {
-			s.False(n.IsTracked("t"))
+			s.False(n.Engine.IsTracked("t"))
 			s.NoError(n.GiveBack(ds[0]))
 		})
 		switched()
 		s.Sleep(40 * hop)
-		s.NoError(s.apply(s.a1, ds[1], engine.Action{Op: engine.OpNack}))
+		s.NoError(s.apply(s.a1, ds[1], private.Action{Op: private.OpNack}))
 		for _, d := range s.ask(s.b1, 0, 2).gets(2) {
 			s.EqualValues(1+d.Offset, d.DeliveryCount, "only the consumer's nack counts")
 		}
@@ -213,20 +214,20 @@ func TestReleaseAndErrorTextThroughAGateway(t *testing.T) {
 		s.deadLetterAfter(1)
 		s.store(0, 3)
 		ds := s.ask(s.a1, 0, 3).gets(3)
-		s.NoError(s.apply(s.a2, ds[0], engine.Action{Op: engine.OpRelease}))
-		s.NoError(s.apply(s.a2, s.ask(s.a1, 0, 1).gets(1)[0], engine.Action{Op: engine.OpReleaseAfter, For: time.Second}))
+		s.NoError(s.apply(s.a2, ds[0], private.Action{Op: private.OpRelease}))
+		s.NoError(s.apply(s.a2, s.ask(s.a1, 0, 1).gets(1)[0], private.Action{Op: private.OpReleaseAfter, For: time.Second}))
 		s.ask(s.a1, 0, 1).fails(engine.ErrEmpty)
 		d := s.ask(s.a1, long, 1).gets(1)[0]
 		s.Equal(1, d.DeliveryCount)
 
-		s.NoError(s.apply(s.a2, d, engine.Action{Op: engine.OpNack, Error: "no"}))
+		s.NoError(s.apply(s.a2, d, private.Action{Op: private.OpNack, Error: "no"}))
 		s.a2.Do(func(n *node.Node) {
 			handles := []inflight.Handle{ds[1].Handle, ds[2].Handle}
-			s.Equal([]error{nil, nil}, n.ApplyBatch("t", handles, engine.Action{Op: engine.OpReject, Error: "no"}))
+			s.Equal([]error{nil, nil}, n.ApplyBatch("t", handles, private.Action{Op: private.OpReject, Error: "no"}))
 		})
 		s.Sleep(2 * time.Second)
 		gateway := s.Others(s.Owner("dead", 0))[0]
-		for _, letter := range s.start(gateway, &engine.ConsumeRequest{Topic: "dead", Wait: long}, 3).gets(3) {
+		for _, letter := range s.start(gateway, &private.ConsumeRequest{Topic: "dead", Wait: long}, 3).gets(3) {
 			s.Equal("no", letter.DeadLetter.Error)
 		}
 	})

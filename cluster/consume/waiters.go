@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"narad/engine"
 	"narad/env"
+	"narad/internal/private"
 )
 
 // topicWaiters holds the consumers parked on one topic and this node's view of their tokens.
@@ -25,7 +25,7 @@ type topicWaiters struct {
 
 // waiter is a parked consumer. It blocks in its engine's wait queue until a wake-up ends the wait.
 type waiter struct {
-	local    *engine.ConsumeRequest
+	local    *private.ConsumeRequest
 	deadline env.Instant
 
 	// keeper.mu guards the rest.

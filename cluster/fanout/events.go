@@ -3,6 +3,7 @@ package fanout
 import (
 	"narad/engine"
 	"narad/internal/base"
+	"narad/internal/dispatch"
 )
 
 // Event is one of the types in this file.
@@ -10,7 +11,7 @@ type Event = engine.Event
 
 // Cursor identifies one link's progress on one parent partition.
 type Cursor struct {
-	Parent engine.Address
+	Parent dispatch.Address
 	Child  string
 	Epoch  string
 }
@@ -59,7 +60,7 @@ type Stalled struct {
 // CursorsFailed reports that a cursor file cannot be read or written. If it is corrupt, the cursors
 // restart at their attach points. Other errors are retried.
 type CursorsFailed struct {
-	Parent engine.Address
+	Parent dispatch.Address
 	Cause  error
 }
 

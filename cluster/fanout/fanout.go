@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/internal/transport/rpc"
@@ -33,19 +34,19 @@ type Settings struct {
 type Options struct {
 	Settings
 	Env    *env.Env
-	Engine *engine.Engine
+	Engine *engine.Internals
 	// Calls must not be serving yet. It is nil in single-node mode.
 	Calls        *rpc.Endpoint
 	Node, Volume string // identify this node in a cluster
 	// CreateTopic defaults to the engine's method.
-	CreateTopic func(engine.TopicSpec, ...metastore.Guard) (engine.Topic, error)
+	CreateTopic func(engine.TopicSpec, ...metastore.Guard) (metastore.Topic, error)
 }
 
 // Fanout runs one node's share of all fan-out links. It is safe for concurrent use.
 type Fanout struct {
 	opts   Options
 	env    *env.Env
-	engine engine.Internals
+	engine *engine.Internals
 	store  metastore.Store
 	inbox  inbox
 	turns  *turns
@@ -76,7 +77,7 @@ func Start(o Options) *Fanout {
 		o.CreateTopic = o.Engine.CreateTopic
 	}
 	f := &Fanout{
-		opts: o, env: o.Env, engine: o.Engine.Internals(), store: o.Engine.Metastore(),
+		opts: o, env: o.Env, engine: o.Engine, store: o.Engine.Metastore(),
 		turns: newTurns(o.Env), loop: o.Env.NewLoop(), sealed: map[metastore.PartitionEpoch]bool{},
 	}
 	f.inbox.fanout = f
@@ -187,10 +188,10 @@ func (f *Fanout) stopFeeds(ended func(*feed) bool) {
 }
 
 // partitionsHere returns the partitions of a topic that this node owns.
-func (f *Fanout) partitionsHere(state *metastore.State, name string) (all []engine.Address) {
+func (f *Fanout) partitionsHere(state *metastore.State, name string) (all []dispatch.Address) {
 	t, _ := state.Topic(name)
 	for p := range t.Partitions {
-		at := engine.Address{Topic: name, Incarnation: t.ID, Partition: p}
+		at := dispatch.Address{Topic: name, Incarnation: t.ID, Partition: p}
 		if f.isHere(assignmentOf(state, keyOf(at))) {
 			all = append(all, at)
 		}
@@ -208,6 +209,6 @@ func assignmentOf(state *metastore.State, k base.Key) metastore.Assignment {
 	return state.Placement(k.Topic).Of(k.Partition)
 }
 
-func keyOf(at engine.Address) base.Key {
+func keyOf(at dispatch.Address) base.Key {
 	return base.Key{Topic: at.Topic, Partition: at.Partition}
 }

@@ -12,6 +12,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/topicdir"
 	"narad/internal/transport/wire"
 	"narad/sim"
@@ -81,7 +82,7 @@ func TestCursorsOutliveTheProcess(t *testing.T) {
 
 func (f *rig) inParent(fn func(vfs.Dir) error) {
 	f.must(func(n *node.Node) error {
-		return n.InDirectory(engine.Address{Topic: "parent", Incarnation: f.parent.ID}, fn)
+		return n.Engine.InDirectory(dispatch.Address{Topic: "parent", Incarnation: f.parent.ID}, fn)
 	})
 }
 
@@ -167,8 +168,8 @@ func TestChildRemembersEachPartitionOfItsParent(t *testing.T) {
 		}
 		f.Sleep(10 * time.Second)
 		for p := range int32(engine.MaxPartitions) {
-			at := engine.Address{Topic: "parent", Incarnation: f.parent.ID, Partition: p}
-			f.must(func(n *node.Node) error { return n.InDirectory(at, topicdir.Cursors{}.Write) })
+			at := dispatch.Address{Topic: "parent", Incarnation: f.parent.ID, Partition: p}
+			f.must(func(n *node.Node) error { return n.Engine.InDirectory(at, topicdir.Cursors{}.Write) })
 		}
 		f.restart(f.at)
 		f.awaitLevel()
@@ -200,7 +201,7 @@ func TestCopiesWaitWhileTheDiskIsNearlyFull(t *testing.T) {
 // be counted as lost.
 func TestRetentionLossIsCountedExactly(t *testing.T) {
 	report(t, singleNode, func(f *rig) {
-		f.alter("parent", engine.TopicPatch{RetentionMs: new(time.Hour.Milliseconds())})
+		f.alter("parent", engine.TopicPatch{Retention: new(time.Hour)})
 		f.produce(0, 3)
 		f.createChild(3, 0)
 		f.Sleep(100 * time.Millisecond)

@@ -8,10 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/topicdir"
 )
 
@@ -31,7 +32,7 @@ var errForeign = errors.New("the file belongs to another partition")
 // and stops the workers, and saves their cursors.
 type feed struct {
 	fanout        *Fanout
-	at            engine.Address
+	at            dispatch.Address
 	assignment    metastore.Assignment
 	before        *metastore.State // the last state applied before this feed started
 	afterCrash    bool             // the previous run did not stop gracefully
@@ -52,7 +53,7 @@ type feed struct {
 	unsaved bool
 }
 
-func startFeed(f *Fanout, at engine.Address, a metastore.Assignment) *feed {
+func startFeed(f *Fanout, at dispatch.Address, a metastore.Assignment) *feed {
 	d := &feed{
 		fanout: f, at: at, assignment: a,
 		before: f.last, afterCrash: f.crashed,
@@ -186,7 +187,7 @@ func (d *feed) read(dir vfs.Dir) (topicdir.Cursors, error) {
 // firstCursor returns a link's saved cursor, or else its attach point. A log that has lost its tail
 // reuses offsets, so the cursor is then rewound: duplicates are better than a gap.
 func (d *feed) firstCursor(
-	s *metastore.State, l metastore.Link, log engine.PartitionView,
+	s *metastore.State, l metastore.Link, log private.PartitionView,
 ) topicdir.Cursor {
 	c := topicdir.InitialCursor(l, d.at.Partition)
 	lineage, saved := l.Start(d.at.Partition).Lineage, false

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"narad/engine"
 	"narad/env"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/internal/routing"
@@ -69,7 +69,7 @@ func (in *inbox) store(m *wire.Copy) (wire.Copied, error) {
 // origin can repeat too. Such a record gets an origin derived from its content, so a retry still
 // stores it only once.
 func (in *inbox) storeCollisions(
-	at engine.Address, sent []segment.Record, duplicates []segment.Stored,
+	at dispatch.Address, sent []segment.Record, duplicates []segment.Stored,
 ) error {
 	log, err := in.fanout.engine.LogAt(at)
 	if err != nil {
@@ -150,13 +150,13 @@ func (in *inbox) count(m *wire.CountCopies) (wire.Copied, error) {
 
 // addressOf returns the address of a child partition. It rejects a link that has ended, or that
 // this node does not know yet (F7).
-func (in *inbox) addressOf(to wire.ChildPartition) (engine.Address, error) {
+func (in *inbox) addressOf(to wire.ChildPartition) (dispatch.Address, error) {
 	state := in.fanout.store.State()
 	if link, ok := state.Link(state.Parent(to.Child), to.Child); !ok || link.Epoch != to.Epoch {
-		return engine.Address{}, metastore.ErrNotAttached
+		return dispatch.Address{}, metastore.ErrNotAttached
 	}
 	child, _ := state.Topic(to.Child)
-	return engine.Address{Topic: child.Name, Incarnation: child.ID, Partition: to.Partition}, nil
+	return dispatch.Address{Topic: child.Name, Incarnation: child.ID, Partition: to.Partition}, nil
 }
 
 func (in *inbox) beginCommit() *env.Event {

@@ -28,7 +28,7 @@ const (
 // and none that a live node had accepted before the call. It returns ErrNoAttachPoint or the errors
 // of [metastore.Attach].
 func (f *Fanout) Attach(
-	parent, child engine.Topic, delayMs int64, guards ...metastore.Guard,
+	parent, child metastore.Topic, delayMs int64, guards ...metastore.Guard,
 ) error {
 	tie := f.NewTie(parent, child.Name, delayMs)
 	if err := f.store.Confirm(); err != nil {
@@ -49,14 +49,14 @@ func (f *Fanout) Attach(
 // Create atomically creates a topic and attaches it. It returns the errors of Attach and
 // [engine.Engine.CreateTopic].
 func (f *Fanout) Create(
-	parent engine.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
-) (engine.Topic, error) {
+	parent metastore.Topic, spec engine.TopicSpec, delayMs int64, guards ...metastore.Guard,
+) (metastore.Topic, error) {
 	spec.Tie = new(f.NewTie(parent, spec.Name, delayMs))
 	if err := f.store.Confirm(); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	if err := f.startAtEnds(spec.Tie, parent); err != nil {
-		return engine.Topic{}, err
+		return metastore.Topic{}, err
 	}
 	child, err := f.opts.CreateTopic(spec, guards...)
 	if err == nil {
@@ -66,14 +66,14 @@ func (f *Fanout) Create(
 }
 
 // NewTie returns a link with a new epoch and without attach points.
-func (f *Fanout) NewTie(parent engine.Topic, child string, delayMs int64) metastore.ParentLink {
+func (f *Fanout) NewTie(parent metastore.Topic, child string, delayMs int64) metastore.ParentLink {
 	seed := f.env.Seed("attach epoch")
 	link := metastore.Link{Child: child, Epoch: hex.EncodeToString(seed[:8]), DelayMs: delayMs}
 	return metastore.ParentLink{Parent: parent.Name, ParentID: parent.ID, Link: link}
 }
 
 // startAtEnds sets a new link's attach points to the ends of the parent's partitions.
-func (f *Fanout) startAtEnds(tie *metastore.ParentLink, parent engine.Topic) error {
+func (f *Fanout) startAtEnds(tie *metastore.ParentLink, parent metastore.Topic) error {
 	ends, err := f.Ends(parent)
 	for _, p := range ends {
 		tie.Starts = append(tie.Starts, metastore.Start{Offset: p.End, Lineage: p.Lineage})
@@ -83,7 +83,7 @@ func (f *Fanout) startAtEnds(tie *metastore.ParentLink, parent engine.Topic) err
 
 // Ends describes all of a parent's partitions once they contain the messages accepted before the
 // call (F1). It may fail with ErrNoAttachPoint.
-func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
+func (f *Fanout) Ends(parent metastore.Topic) ([]*Partition, error) {
 	if err := f.Flush(parent, flushBudget); err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrNoAttachPoint, err)
 	}
@@ -99,7 +99,7 @@ func (f *Fanout) Ends(parent engine.Topic) ([]*Partition, error) {
 
 // Detach removes a link. The child first catches up, as in [Fanout.EndParent], then keeps its
 // messages and receives no more (F7). It returns the errors of [metastore.Detach].
-func (f *Fanout) Detach(parent engine.Topic, child string, guards ...metastore.Guard) error {
+func (f *Fanout) Detach(parent metastore.Topic, child string, guards ...metastore.Guard) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (f *Fanout) EndParent(name string, end func() error) error {
 
 // Behind lets a parent's local children catch up, as [Fanout.EndParent] does. It returns those that
 // still lack, or may lack, a message that was accepted before the call. Lag counts only those.
-func (f *Fanout) Behind(parent engine.Topic) (behind []Child) {
+func (f *Fanout) Behind(parent metastore.Topic) (behind []Child) {
 	links := slices.DeleteFunc(slices.Clone(f.store.State().Children(parent.Name)),
 		func(l metastore.Link) bool { return l.Remote != nil })
 	if len(links) == 0 {
@@ -145,7 +145,7 @@ func (f *Fanout) Behind(parent engine.Topic) (behind []Child) {
 }
 
 // afterCatchUp makes a change that cuts children off from their parent's records (F9).
-func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, change func() error) error {
+func (f *Fanout) afterCatchUp(parent metastore.Topic, links []metastore.Link, change func() error) error {
 	now, _, flushed := f.catchUp(parent, links)
 	if err := change(); err != nil {
 		return err
@@ -162,7 +162,7 @@ func (f *Fanout) afterCatchUp(parent engine.Topic, links []metastore.Link, chang
 // make progress. It describes the parent after and before the wait, and reports whether all those
 // messages had reached it.
 func (f *Fanout) catchUp(
-	parent engine.Topic, links []metastore.Link,
+	parent metastore.Topic, links []metastore.Link,
 ) (now, goals []*Partition, flushed bool) {
 	deadline := f.env.Now().Add(maxCatchUp)
 	flushed = f.Flush(parent, catchUpStall) == nil // nodes may be down
@@ -205,7 +205,7 @@ func dueLag(links []metastore.Link, now, goals []*Partition) (lag int64) {
 // SetPause pauses a link, or resumes it if pause is zero. The parent's retention does not wait for
 // a paused child. It returns the errors of [metastore.SetPause].
 func (f *Fanout) SetPause(
-	parent engine.Topic, child string, pause metastore.Pause, guards ...metastore.Guard,
+	parent metastore.Topic, child string, pause metastore.Pause, guards ...metastore.Guard,
 ) error {
 	link, err := f.confirmedLink(parent, child)
 	if err != nil {
@@ -215,7 +215,7 @@ func (f *Fanout) SetPause(
 }
 
 // confirmedLink looks up a link in a state that the leader has confirmed to be current.
-func (f *Fanout) confirmedLink(parent engine.Topic, child string) (metastore.Link, error) {
+func (f *Fanout) confirmedLink(parent metastore.Topic, child string) (metastore.Link, error) {
 	if err := f.store.Confirm(); err != nil {
 		return metastore.Link{}, err
 	}

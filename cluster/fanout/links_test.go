@@ -13,6 +13,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/private"
 	"narad/internal/topicdir"
 	"narad/sim/simcluster"
 )
@@ -151,8 +152,8 @@ func TestIdleParentCloses(t *testing.T) {
 			f.createChild(3, delay)
 			f.produce(0, 5)
 			f.Sleep(5 * time.Minute)
-			var view engine.TopicView
-			f.at.Do(func(n *node.Node) { view, _ = n.Describe("parent") })
+			var view private.TopicView
+			f.at.Do(func(n *node.Node) { view, _ = n.Engine.Describe("parent") })
 			require.False(t, view.Partitions[0].Open)
 			require.Equal(t, delay > 0, f.child().Lag == 5)
 		})

@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/internal/base"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -144,7 +145,7 @@ func (s *localSink) fieldsOfCopy(b Batch, offset base.Offset, f segment.Fields) 
 	}
 	original, duplicate := b.Duplicates[offset]
 	if !duplicate {
-		original = engine.Original{Offset: offset, SentMs: f.SentMs()}
+		original = private.Original{Offset: offset, SentMs: f.SentMs()}
 	}
 	parent := s.name.Parent
 	hash = hash.Within([]byte(parent.Incarnation), int64(parent.Partition), original.Offset, original.SentMs)

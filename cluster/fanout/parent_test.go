@@ -168,7 +168,7 @@ func TestTopicEndsQuietlyUnderProducers(t *testing.T) {
 			for _, m := range f.Members {
 				require.Empty(t, simcluster.EventsOf[dispatch.RecordHeld](m))
 				require.Empty(t, simcluster.EventsOf[dispatch.SpillBegan](m))
-				require.Zero(t, m.Node.Backlog())
+				require.Zero(t, m.Node.Engine.Backlog())
 			}
 		})
 	}

@@ -20,7 +20,7 @@ import (
 type rig struct {
 	*simcluster.Cluster
 	at       *simcluster.Member // the node that receives requests
-	parent   engine.Topic
+	parent   metastore.Topic
 	produced int
 }
 

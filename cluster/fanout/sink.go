@@ -3,9 +3,10 @@ package fanout
 import (
 	"time"
 
-	"narad/engine"
 	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/segment"
 )
 
@@ -26,7 +27,7 @@ type Sink interface {
 
 // NewSink returns the sink for a link and a parent partition, or nil if the child is local to this
 // cluster.
-type NewSink func(parent engine.Address, link metastore.Link) Sink
+type NewSink func(parent dispatch.Address, link metastore.Link) Sink
 
 // Batch holds consecutive parent records, which a sink must not modify. A sink takes a redriven
 // record without sending it (F11).
@@ -36,7 +37,7 @@ type Batch struct {
 	First   base.Offset
 	Records []segment.Record
 	// Duplicates has the original of each record that the parent drops, by the record's offset.
-	Duplicates map[base.Offset]engine.Original
+	Duplicates map[base.Offset]private.Original
 }
 
 // RetryError lets a sink choose the backoff before the next attempt. A metastore change ends the

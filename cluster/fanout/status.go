@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"narad/engine"
 	"narad/env"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -60,7 +60,7 @@ func progressOf(link metastore.Link, p *Partition) Progress {
 const lagFlush = time.Second
 
 // Children queries all nodes and describes a parent's links.
-func (f *Fanout) Children(parent engine.Topic) []Child {
+func (f *Fanout) Children(parent metastore.Topic) []Child {
 	links := f.store.State().Children(parent.Name)
 	if len(links) == 0 {
 		return nil
@@ -104,7 +104,7 @@ func describe(parent string, links []metastore.Link, partitions []*Partition) (a
 }
 
 // partitionStatus describes each of a parent's partitions. An entry is nil if no node reported it.
-func (f *Fanout) partitionStatus(parent engine.Topic) []*Partition {
+func (f *Fanout) partitionStatus(parent metastore.Topic) []*Partition {
 	if now, _ := f.store.Get(parent.Name); now.ID == parent.ID {
 		parent = now // it may have grown
 	}
@@ -113,7 +113,7 @@ func (f *Fanout) partitionStatus(parent engine.Topic) []*Partition {
 }
 
 // inOrder indexes reports by partition, leaving nil where there is none.
-func inOrder(parent engine.Topic, found []Partition) []*Partition {
+func inOrder(parent metastore.Topic, found []Partition) []*Partition {
 	all := make([]*Partition, parent.Partitions)
 	for i, p := range found {
 		if p.Partition >= 0 && p.Partition < parent.Partitions {
@@ -124,7 +124,7 @@ func inOrder(parent engine.Topic, found []Partition) []*Partition {
 }
 
 // Flush waits until each live node has committed the messages that it had accepted for a parent.
-func (f *Fanout) Flush(parent engine.Topic, budget time.Duration) error {
+func (f *Fanout) Flush(parent metastore.Topic, budget time.Duration) error {
 	_, err := f.askAll(wire.OpFlush, parent, budget)
 	return err
 }
@@ -133,11 +133,11 @@ func (f *Fanout) Flush(parent engine.Topic, budget time.Duration) error {
 // committed, so
 // an unresponsive node is not an error.
 func (f *Fanout) waitForNodes() {
-	_, _ = f.askAll(wire.OpSettle, engine.Topic{}, appliedBudget)
+	_, _ = f.askAll(wire.OpSettle, metastore.Topic{}, appliedBudget)
 }
 
 // askAll queries every live node. It returns all responses and the first error.
-func (f *Fanout) askAll(op wire.Op, parent engine.Topic, budget time.Duration) ([]Partition, error) {
+func (f *Fanout) askAll(op wire.Op, parent metastore.Topic, budget time.Duration) ([]Partition, error) {
 	state := f.store.State()
 	q := &wire.AboutParent{Parent: parent.Name, ID: parent.ID, Version: state.Sequence()}
 	var peers []string
@@ -196,7 +196,7 @@ func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]
 		f.inbox.waitForCommits(until)
 	case wire.OpFlush:
 		// A spilled message has left the ingress WAL, but is not in its partition yet.
-		ofParent := func(p engine.SpillLog) bool { return p.Incarnation == q.ID }
+		ofParent := func(p dispatch.SpillLog) bool { return p.Incarnation == q.ID }
 		if !f.engine.AwaitDispatched(until) || slices.ContainsFunc(f.engine.SpillLogs(), ofParent) {
 			return nil, errUndispatched
 		}

@@ -41,7 +41,7 @@ func (f *rig) drain(topic string) (all []*engine.Delivery) {
 
 func attributesOf(all []*engine.Delivery) (texts []string) {
 	for _, d := range all {
-		texts = append(texts, fmt.Sprint(d.ID, d.Headers, d.SentAtMs))
+		texts = append(texts, fmt.Sprint(d.ID, d.Headers, d.SentAt))
 	}
 	return texts
 }
@@ -60,7 +60,8 @@ func TestChildGetsFields(t *testing.T) {
 			}
 			want := attributesOf(f.drain("parent"))
 			require.Len(t, want, 2+6)
-			redriven := engine.Message{Fields: (&segment.Attributes{ID: "r", Redriven: true}).Append(nil)}
+			var redriven engine.Message
+			redriven.Fields = (&segment.Attributes{ID: "r", Redriven: true}).Append(nil)
 			f.send(redriven)
 			f.pause(false)
 			require.ElementsMatch(t, want, attributesOf(f.drain("child")))

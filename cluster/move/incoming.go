@@ -58,7 +58,7 @@ func (t *target) openIncoming() (*incoming, error) {
 		Partition: t.at.Partition, Kind: topicdir.Incoming, Epoch: t.at.Epoch,
 	}.Name()
 	c := &incoming{env: t.env, identity: topicdir.Identity(t.at.Incarnation, t.at.Partition)}
-	return c, t.node.InTopic(t.at, func(topic vfs.Dir) error {
+	return c, t.node.Engine.InTopic(t.at, func(topic vfs.Dir) error {
 		if !t.active() { // the engine may have installed the copy
 			return errEnded
 		}
@@ -127,7 +127,7 @@ func (c *incoming) lacks(goal topicdir.Manifest) (total, missing int64) {
 // fits returns an error if the disk is known not to have room for bytes more.
 func (t *target) fits(c *incoming, bytes int64) error {
 	space, err := vfs.SpaceOf(c.dir)
-	need := bytes + t.node.MoveSpare(space.Total)
+	need := bytes + t.node.Engine.MoveSpare(space.Total)
 	if err == nil && bytes > 0 && space.Free < need {
 		return fmt.Errorf("%w: %d bytes are free, %d are needed", errNoRoom, space.Free, need)
 	}

@@ -94,7 +94,7 @@ func (l *leftovers) work() cluster.Work {
 	w.Quarantined = slices.Clip(w.Quarantined)
 	w.Partial = slices.Clip(w.Partial)
 
-	for _, k := range l.node.Quarantined() {
+	for _, k := range l.node.Engine.Quarantined() {
 		kind := "topic_incarnation"
 		if k.Partition >= 0 {
 			kind = "partition"
@@ -173,7 +173,7 @@ func (l *leftovers) visit(topic metastore.PartitionEpoch, v *visit) {
 }
 
 func (l *leftovers) list(topic metastore.PartitionEpoch) (copies []topicdir.Copy, err error) {
-	err = l.node.InTopic(topic, func(dir vfs.Dir) error {
+	err = l.node.Engine.InTopic(topic, func(dir vfs.Dir) error {
 		entries, err := dir.List()
 		for _, entry := range entries {
 			if c, ok := topicdir.ParseCopy(entry.Name); ok && entry.Dir {
@@ -202,7 +202,7 @@ func (l *leftover) path() string { return topicdir.Path(l.at.Topic) + "/" + l.Na
 // in calls do on the copy's directory, without holding a lock.
 func (l *leftover) in(do func(vfs.Dir) error) error {
 	var dir vfs.Dir
-	err := l.node.InTopic(l.at, func(topic vfs.Dir) (err error) {
+	err := l.node.Engine.InTopic(l.at, func(topic vfs.Dir) (err error) {
 		dir, err = topic.OpenDir(l.Name())
 		return err
 	})
@@ -292,7 +292,7 @@ func (l *leftover) ownerDiffers(a metastore.Assignment, last int64) (bool, error
 	case err != nil:
 		return false, err
 	}
-	return d.TimestampMs != l.tail.CommittedMs || !bytes.Equal(d.Payload, l.tail.Payload), nil
+	return d.Timestamp.UnixMilli() != l.tail.CommittedMs || !bytes.Equal(d.Payload, l.tail.Payload), nil
 }
 
 // askOwner returns the end of the owner's log. The metastore may name an owner that has lost it.
@@ -300,7 +300,7 @@ func (l *leftover) askOwner(a metastore.Assignment) (end int64, err error) {
 	at := l.at
 	at.Epoch = a.Epoch
 	if a.HeldBy(l.node.Volume()) {
-		m, _, err := l.node.Manifest(at)
+		m, _, err := l.node.Engine.Manifest(at)
 		return m.End, err
 	}
 	var holds wire.Holds
@@ -313,13 +313,13 @@ func (m *Mover) serveHolds(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&at); err != nil {
 		return nil, err
 	}
-	manifest, _, err := m.node.Manifest(metastore.PartitionEpoch(at))
+	manifest, _, err := m.node.Engine.Manifest(metastore.PartitionEpoch(at))
 	return &wire.Holds{End: manifest.End}, err
 }
 
 // become renames the copy's directory to another kind.
 func (l *leftover) become(kind topicdir.Kind) error {
-	return l.node.InTopic(l.at, func(topic vfs.Dir) error { return l.Become(topic, kind) })
+	return l.node.Engine.InTopic(l.at, func(topic vfs.Dir) error { return l.Become(topic, kind) })
 }
 
 func (l *leftover) quarantine(damage error) error {
@@ -343,7 +343,7 @@ func (l *leftover) remove() error {
 		return err
 	})
 	if err == nil {
-		err = l.node.InTopic(l.at, func(topic vfs.Dir) error { return topic.Remove(l.Name()) })
+		err = l.node.Engine.InTopic(l.at, func(topic vfs.Dir) error { return topic.Remove(l.Name()) })
 	}
 	if err == nil {
 		l.node.Emit(CopyRemoved{l.path()})

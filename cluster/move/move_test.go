@@ -14,6 +14,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/simcluster"
 )
@@ -100,16 +101,16 @@ func TestParkedConsumersGetTheArrivingPartition(t *testing.T) {
 		require.NotNil(t, s.take(s.source, 0))
 		var gained, left error
 		wait := s.target.Go(func(n *node.Node) {
-			_, gained = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Wait: time.Second})
+			_, gained = n.Engine.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Second})
 		})
 		s.source.Go(func(n *node.Node) {
-			_, left = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0), Wait: 2 * time.Second})
+			_, left = n.Engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0), Wait: 2 * time.Second})
 		})
 		s.moveTo(s.target)
 		require.Less(t, s.Took(wait), 200*time.Millisecond)
 		require.NoError(t, gained)
 		s.Sleep(200 * time.Millisecond)
-		require.ErrorIs(t, left, engine.ErrElsewhere)
+		require.ErrorIs(t, left, private.ErrElsewhere)
 	})
 }
 
@@ -121,7 +122,7 @@ func TestSealedSourceCancelsMove(t *testing.T) {
 		open := s.take(s.source, 0)
 		first := s.place()
 		s.whenSealed(s.isolate(s.target))
-		require.ErrorIs(t, s.source.Try(func(n *node.Node) error { return n.Engine.Ack("t", open.Handle) }), engine.ErrFrozen)
+		require.ErrorIs(t, s.source.Try(func(n *node.Node) error { return n.Engine.Ack("t", open.Handle) }), private.ErrFrozen)
 		_, err := s.source.Consume("t", 0, 0)
 		require.ErrorIs(t, err, engine.ErrEmpty)
 		s.produce(s.source, 1)
@@ -144,8 +145,8 @@ func TestCancelledMoveKeepsLeases(t *testing.T) {
 		s.whenSealed(s.isolate(s.target))
 		require.NoError(t, s.propose(metastore.CancelMove(first)))
 		s.Sleep(100 * time.Millisecond)
-		late := s.source.Try(func(n *node.Node) error { return n.Seal(first, 0) })
-		require.ErrorIs(t, late, engine.ErrElsewhere) // RequestNamesEpoch
+		late := s.source.Try(func(n *node.Node) error { return n.Engine.Seal(first, 0) })
+		require.ErrorIs(t, late, private.ErrElsewhere) // RequestNamesEpoch
 		require.NoError(t, s.ack(s.source, open))
 	})
 }

@@ -93,7 +93,7 @@ func (l *leftover) resumable(s *metastore.State, a metastore.Assignment) (keep b
 	}
 	now := l.at
 	now.Epoch = a.Epoch
-	_ = l.node.InTopic(now, func(topic vfs.Dir) error {
+	_ = l.node.Engine.InTopic(now, func(topic vfs.Dir) error {
 		keep = largestAborted(topic, now) == l.Name()
 		return nil
 	})
@@ -102,7 +102,7 @@ func (l *leftover) resumable(s *metastore.State, a metastore.Assignment) (keep b
 
 // needsRoom reports whether produces or an inbound move are short of disk space.
 func (m *Mover) needsRoom() bool {
-	return m.node.Ingress().Full || slices.ContainsFunc(m.all(), func(mv *move) bool {
+	return m.node.Engine.Ingress().Full || slices.ContainsFunc(m.all(), func(mv *move) bool {
 		return mv.target != nil && mv.target.report().Failure == cluster.TargetFull
 	})
 }
@@ -118,7 +118,7 @@ type chunkCache struct {
 func (t *target) openCache(c *incoming) *chunkCache {
 	cache := &chunkCache{target: t, own: c.dir, skip: -1}
 	if !c.Whole {
-		_ = t.node.InTopic(t.at, func(topic vfs.Dir) (err error) {
+		_ = t.node.Engine.InTopic(t.at, func(topic vfs.Dir) (err error) {
 			if name := largestAborted(topic, t.at); name != "" {
 				cache.aborted, err = topic.OpenDir(name)
 			}

@@ -48,7 +48,7 @@ type source struct {
 func (s *source) run() {
 	for ; s.active(); s.pause(sourcePoll) {
 		switch now := s.env.Now(); {
-		case !s.node.Halted(s.at):
+		case !s.node.Engine.Halted(s.at):
 			if s.offered.Load() && now >= env.Instant(s.renewAt.Load()) {
 				_ = s.offer()
 			}
@@ -64,10 +64,10 @@ func (s *source) offer() error {
 	if err := s.node.Store().Confirm(); err != nil {
 		return err
 	}
-	if me, _ := s.node.State().Member(s.from); me.Dead || !s.active() || s.node.Halted(s.at) {
+	if me, _ := s.node.State().Member(s.from); me.Dead || !s.active() || s.node.Engine.Halted(s.at) {
 		return errors.New("the source is marked dead or is cancelling the move")
 	}
-	if err := s.node.Offer(s.at, asked.Add(Permit)); err != nil {
+	if err := s.node.Engine.Offer(s.at, asked.Add(Permit)); err != nil {
 		if view, _ := s.node.Engine.Describe(s.at.Topic); view.Refused != "" {
 			return errors.New("the source cannot open the topic: " + view.Refused)
 		}
@@ -111,14 +111,14 @@ func (m *Mover) serveSeal(r *rpc.Request) (wire.Message, error) {
 		return nil, err
 	}
 	s.sealed.Store(true)
-	if err := m.node.Seal(s.at, Grace); err != nil {
+	if err := m.node.Engine.Seal(s.at, Grace); err != nil {
 		return nil, err
 	}
 	return s.manifest()
 }
 
 func (s *source) inDirectory(do func(vfs.Dir) error) error {
-	return s.node.InDirectory(routing.AddressOf(s.at), do)
+	return s.node.Engine.InDirectory(routing.AddressOf(s.at), do)
 }
 
 // manifest describes the partition's files and state. It reads the cursors first, so that none is
@@ -132,7 +132,7 @@ func (s *source) manifest() (wire.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, presentMs, err := s.node.Manifest(s.at)
+	m, presentMs, err := s.node.Engine.Manifest(s.at)
 	if err != nil {
 		return nil, err
 	}

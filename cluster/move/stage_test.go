@@ -15,6 +15,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/simcluster"
 )
@@ -47,7 +48,7 @@ func runAt(t testing.TB, seed uint64, rate int64, scenario func(s *stage)) {
 	s := &stage{rate: rate, acked: map[string]bool{}, final: map[string]bool{}}
 	simcluster.Run(t, simcluster.Config{Seed: seed, Options: s.options}, func(c *simcluster.Cluster) {
 		s.Cluster = c
-		c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, RetentionMs: 3_660_000})
+		c.Members[0].Create(engine.TopicSpec{Name: "t", Partitions: 1, Visibility: visibility, Retention: 61 * time.Minute})
 		for s.source = s.owner(); c.Leader() == s.source; c.Sleep(time.Second) {
 			c.Quorum.Depose()
 		}
@@ -164,7 +165,7 @@ func (s *stage) take(m *member, wait time.Duration) *engine.Delivery {
 
 func (s *stage) ack(m *member, d *engine.Delivery) error {
 	err := m.Ack(d)
-	if !errors.Is(err, engine.ErrLeaseGone) && !errors.Is(err, engine.ErrFrozen) {
+	if !errors.Is(err, engine.ErrLeaseGone) && !errors.Is(err, private.ErrFrozen) {
 		s.acked[nameOf(d)] = true
 	}
 	return err

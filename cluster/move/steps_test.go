@@ -13,6 +13,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/sim"
 )
@@ -122,7 +123,7 @@ func (s *stage) injectFault(b fault, step int) (outcome string) {
 	s.settle(s.source, 2)
 	s.Sleep(2 * time.Second) // these acks are durable
 	injected := s.arm(b, victim, step)
-	s.source.Go(func(n *node.Node) { n.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)}) })() // a lease stays open
+	s.source.Go(func(n *node.Node) { n.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)}) })() // a lease stays open
 	stop := s.load(client, func() bool { return victim != s.source && s.owner() == s.source && b.failure != "disk" })
 	s.leader.Go(func(n *node.Node) {
 		n.Store().Propose(func(*metastore.State) (metastore.Change, error) {

@@ -92,7 +92,7 @@ func (t *target) run() {
 	if !a.CopiedIn(t.at.Epoch) {
 		return
 	}
-	t.node.AwaitApplied(state.Sequence(), t.env.Now().Add(installWait))
+	t.node.Engine.AwaitApplied(state.Sequence(), t.env.Now().Add(installWait))
 	now := t.env.Now()
 	t.node.Emit(cluster.MoveEnded{
 		MoveProgress: t.report(), Took: now.Sub(t.began), Frozen: now.Sub(min(t.sealedAt, now)),

@@ -9,7 +9,6 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/move"
 	"narad/cluster/remote"
-	"narad/engine"
 	"narad/internal/metastore"
 )
 
@@ -62,7 +61,7 @@ func (n *Node) DeleteTopic(name string, guards ...metastore.Guard) error {
 }
 
 // PurgeTopic is [cluster.Node.PurgeTopic], after the topic's children have caught up.
-func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (t engine.Topic, err error) {
+func (n *Node) PurgeTopic(name string, guards ...metastore.Guard) (t metastore.Topic, err error) {
 	err = n.Fanout.EndParent(name, func() (err error) {
 		t, err = n.Node.PurgeTopic(name, guards...)
 		return err

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"narad/cluster/fanout"
-	"narad/engine"
 	"narad/internal/base"
 	"narad/internal/metastore"
 )
@@ -39,7 +38,7 @@ type Attached struct {
 // Attach adds a remote child after every live node has checked the target. It may fail with Checks,
 // *QuotaError, fanout.ErrNoAttachPoint or the errors of [metastore.AttachRemote].
 func (m *Remotes) Attach(
-	parent engine.Topic, spec Spec, guards ...metastore.Guard,
+	parent metastore.Topic, spec Spec, guards ...metastore.Guard,
 ) (a Attached, err error) {
 	if !slices.Contains([]string{FromAttach, FromUnconsumed, FromEarliest}, spec.From) {
 		return a, fmt.Errorf("%w link: from must be attach, unconsumed or earliest", metastore.ErrInvalid)
@@ -88,7 +87,7 @@ func startOf(p *fanout.Partition, from string) base.Offset {
 	return p.End
 }
 
-func (m *Remotes) warnings(parent engine.Topic) []string {
+func (m *Remotes) warnings(parent metastore.Topic) []string {
 	all := []string{}
 	if parent.RetentionMs != 0 && parent.RetentionMs < advisedRetentionMs {
 		all = append(all, "the parent keeps records for less than 72 hours; a longer outage loses some")

@@ -8,8 +8,8 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/node"
-	"narad/engine"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/sim/simcluster"
@@ -67,8 +67,8 @@ func TestMissingCursorIsReported(t *testing.T) {
 		r.produce(30, 0)
 		r.Sleep(5 * time.Second)
 		require.NoError(t, r.first.Try(func(n *node.Node) error {
-			at := engine.Address{Topic: "orders", Incarnation: r.parent.ID}
-			return n.InDirectory(at, func(d vfs.Dir) error { return d.Remove(topicdir.CursorsName) })
+			at := dispatch.Address{Topic: "orders", Incarnation: r.parent.ID}
+			return n.Engine.InDirectory(at, func(d vfs.Dir) error { return d.Remove(topicdir.CursorsName) })
 		}))
 		r.restart(r.first)
 		require.Equal(t, 10, r.level())
@@ -81,8 +81,8 @@ func TestMissingCursorIsReported(t *testing.T) {
 func TestOlderCursorIsReported(t *testing.T) {
 	run(t, one, func(r *rig) {
 		inParent := func(fn func(vfs.Dir) error) {
-			at := engine.Address{Topic: "orders", Incarnation: r.parent.ID}
-			require.NoError(t, r.first.Try(func(n *node.Node) error { return n.InDirectory(at, fn) }))
+			at := dispatch.Address{Topic: "orders", Incarnation: r.parent.ID}
+			require.NoError(t, r.first.Try(func(n *node.Node) error { return n.Engine.InDirectory(at, fn) }))
 		}
 		r.attach(1)
 		r.Sleep(5 * time.Second)

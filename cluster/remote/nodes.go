@@ -88,7 +88,7 @@ func (r *Report) CredentialOf(remote *metastore.Remote) Credential {
 // Here returns this node's report.
 func (m *Remotes) Here() Report {
 	r := Report{
-		Node: m.opts.Node, Insecure: !m.Enabled(), Backlog: m.opts.Engine.Internals().Backlog(),
+		Node: m.opts.Node, Insecure: !m.Enabled(), Backlog: m.opts.Engine.Backlog(),
 		Keys: []string{secret(m.opts.Secret).version(), secret(m.opts.PreviousSecret).version()},
 	}
 	m.mu.Lock()
@@ -174,7 +174,7 @@ func (m *Remotes) serve() {
 		if err := json.Unmarshal(body.JSON, &q); err != nil {
 			return nil, err
 		}
-		m.opts.Engine.Internals().AwaitApplied(q.Version, m.env.Now().Add(askTimeout/2))
+		m.opts.Engine.AwaitApplied(q.Version, m.env.Now().Add(askTimeout/2))
 		return &wire.AboutRemotes{JSON: must(json.Marshal(m.respond(q)))}, nil
 	})
 }

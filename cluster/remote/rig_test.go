@@ -124,7 +124,7 @@ type rig struct {
 	other
 	first    *simcluster.Member
 	settings remote.Settings // applied when a node next starts
-	parent   engine.Topic
+	parent   metastore.Topic
 	tie      metastore.ParentLink
 	produced int
 	env      *env.Env // of the node that started last
@@ -140,7 +140,7 @@ func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
 	}
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
 		r.Cluster, r.first = c, c.Members[0]
-		r.parent = r.first.Create(engine.TopicSpec{Name: "orders", Partitions: 3, RetentionMs: day.Milliseconds()})
+		r.parent = r.first.Create(engine.TopicSpec{Name: "orders", Partitions: 3, Retention: day})
 		r.must(func(m *remote.Remotes) error {
 			return m.Create("far", remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}, "")
 		})

@@ -34,7 +34,8 @@ func TestLinkHaltsAtAPlainTarget(t *testing.T) {
 		r.attach(1)
 		r.track()
 		headers := map[string]string{"a": `"<b>"`}
-		redriven := engine.Message{Fields: (&segment.Attributes{ID: "redriven", Redriven: true}).Append(nil)}
+		var redriven engine.Message
+		redriven.Fields = (&segment.Attributes{ID: "redriven", Redriven: true}).Append(nil)
 		r.send(redriven, engine.Message{ID: "x", Headers: headers, Delay: time.Hour}, redriven)
 		r.awaitState(remote.TargetNotTracked)
 		r.Sleep(2 * time.Minute)

@@ -46,7 +46,7 @@ func served(t *testing.T) string {
 // newHandler returns the HTTP API of a new engine.
 func newHandler(t *testing.T) *server.Server {
 	t.Helper()
-	e, err := engine.Open(t.TempDir(), engine.Options{})
+	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { e.Close() })
 	return server.New(cluster.NewSingleNode(e), server.Options{})

@@ -47,7 +47,7 @@ func (m moving) AbortMove(
 
 // MOV-14
 func TestMovesShowRateAndTimeLeft(t *testing.T) {
-	e, err := engine.Open(t.TempDir(), engine.Options{})
+	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	defer e.Close()
 	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{Cluster: moving{}}))

@@ -10,6 +10,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/server"
 )
 
@@ -19,17 +20,17 @@ type failingAcks struct {
 	err error
 }
 
-func (q failingAcks) ApplyFor(cluster.Client, string, inflight.Handle, engine.Action) error {
+func (q failingAcks) ApplyFor(cluster.Client, string, inflight.Handle, private.Action) error {
 	return q.err
 }
 
 // The client can tell from the server's error messages that an ack had no effect (API-07).
 func TestClientUnderstandsAbsentOwners(t *testing.T) {
-	e, err := engine.Open(t.TempDir(), engine.Options{})
+	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	defer e.Close()
 	for cause, status := range map[error]int{
-		engine.ErrOwnerSilent: 502, engine.ErrOwnerDead: 503, engine.ErrUnavailable: 503,
+		private.ErrOwnerSilent: 502, private.ErrOwnerDead: 503, engine.ErrUnavailable: 503,
 	} {
 		web := httptest.NewServer(server.New(failingAcks{cluster.NewSingleNode(e), cause}, server.Options{}))
 		defer web.Close()

@@ -54,7 +54,7 @@ func TestTopicRetryFlags(t *testing.T) {
 
 // An edit that is rejected for its schema creates no dead-letter topic.
 func TestRejectedEditCreatesNothing(t *testing.T) {
-	e, err := engine.Open(t.TempDir(), engine.Options{})
+	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	defer e.Close()
 	schemas := server.NewSchemas(e.Metastore(), schema.NewChecker(schema.CheckerOptions{}))

@@ -63,13 +63,13 @@ type Storage struct {
 	// ColdWalk is how often closed partitions are checked for old records. 0: never.
 	ColdWalk       time.Duration
 	CommitInterval time.Duration // how often consumer state is synced to disk
-	// WriteoutInterval is how often consumer state is written to the page cache. If CommitInterval
+	// TickInterval is how often consumer state is written to the page cache. If CommitInterval
 	// is shorter, it applies instead.
-	WriteoutInterval time.Duration
-	WALPrealloc      bool          // preallocate WAL segments
-	MinFree          int64         // free space floor in bytes; 0: the engine's default
-	StallTimeout     time.Duration // 0 disables stall detection
-	LedgerEntries    int           // 0: derived from the memory limit
+	TickInterval  time.Duration
+	WALPrealloc   bool          // preallocate WAL segments
+	MinFree       int64         // free space floor in bytes; 0: the engine's default
+	StallTimeout  time.Duration // 0 disables stall detection
+	LedgerEntries int           // 0: derived from the memory limit
 }
 
 // Topic holds the defaults and limits for new topics.

@@ -50,7 +50,7 @@ func TestDefaults(t *testing.T) {
 		Cluster: Cluster{NodeID: "node-1", Addr: ":7943", SnapshotThreshold: 8192, SnapshotInterval: 2 * time.Minute, TrailingLogs: 10240, MoveRate: 32 << 20},
 		Storage: Storage{
 			DataDir: "data", Codec: "none", CompressionLevel: "fastest", IdleEviction: 30 * time.Minute, ColdWalk: 5 * time.Minute,
-			CommitInterval: time.Second, WriteoutInterval: 100 * time.Millisecond, StallTimeout: 5 * time.Second, WALPrealloc: true,
+			CommitInterval: time.Second, TickInterval: 100 * time.Millisecond, StallTimeout: 5 * time.Second, WALPrealloc: true,
 		},
 		Topic: Topic{
 			DefaultPartitions: 3, MaxPartitions: 108, DefaultRetentionMs: 604800000, DefaultVisibilityMs: 30000,
@@ -103,7 +103,7 @@ func TestEveryKey(t *testing.T) {
 		"http.addr": ":1", "http.write_timeout": "40s", "http.shutdown_grace": "11s", "http.max_consume_wait": "9s", "http.metrics_addr": ":2",
 		"http.pprof_addr": "localhost:3", "cluster.node_id": "other", "cluster.addr": ":4", "storage.data_dir": "/x", "storage.codec": "zstd",
 		"storage.compression_level": "best", "topic.max_partitions": "107", "log.level": "warn", "log.format": "text",
-		"storage.consumer_offset_writeout_interval_ms": "99", "http.read_timeout": "1s", "http.idle_timeout": "1s", "cluster.raft_snapshot_interval": "1s",
+		"storage.consumer_offset_tick_interval_ms": "99", "http.read_timeout": "1s", "http.idle_timeout": "1s", "cluster.raft_snapshot_interval": "1s",
 	}
 	other["cluster.peers"], other["cluster.initial_members"] = "a@h:1,b@h:2,c@h:3", "a"
 	other["remotes.allowed_hosts"], other["remotes.allowed_ports"] = "*.example", "443,8443"
@@ -155,7 +155,7 @@ func TestRanges(t *testing.T) {
 	for _, c := range []struct{ key, good, bad, wantMsg string }{
 		// CFG-01
 		{"storage.consumer_offset_commit_interval_ms", "10 100 60000", "9 60001 0 -1 1.5 1e3", "an integer from 10 to 60000"},
-		{"storage.consumer_offset_writeout_interval_ms", "10 100", "9 101", "from 10 to 100"},
+		{"storage.consumer_offset_tick_interval_ms", "10 100", "9 101", "from 10 to 100"},
 		{"storage.idle_log_eviction_ms", "0 60000", "59999 -1", "0 (never), or an integer from 60000"},
 		{"storage.cold_retention_walk_ms", "0 60000", "59999", "0 (never)"},
 		{"storage.codec", `"zstd"`, `"gzip" "" "ZSTD"`, "one of none, zstd"},
@@ -209,6 +209,7 @@ func TestFileIsStrict(t *testing.T) {
 	for _, c := range []struct{ text, wantMsg string }{
 		{`{"http":{"adr":":1"}}`, "http.adr (from the file narad.json, line 1): unknown key"},
 		{"{\"http\":{\n\n\"max_consume\":1}}", "line 3): unknown key; did you mean http.max_consume_wait?"},
+		{`{"storage":{"consumer_offset_writeout_interval_ms":50}}`, "it was renamed to storage.consumer_offset_tick_interval_ms"},
 		{`{"addr":":1"}`, "addr (from the file narad.json, line 1): unknown key; did you mean http.addr?"},
 		{`{"http":{"addr":":1","addr":":2"}}`, "http.addr is set twice"},
 		{`{"http":{},"http":{}}`, "http is set twice"},

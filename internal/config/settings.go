@@ -146,8 +146,8 @@ var settings = []setting{
 		func(c *Config) *time.Duration { return &c.Storage.CommitInterval }, 1000, 10, 60_000, "").
 		means("How often consumer state is synced to disk. After a power loss, messages " +
 			"acked during roughly the last interval are redelivered."),
-	millis("storage.consumer_offset_writeout_interval_ms", "",
-		func(c *Config) *time.Duration { return &c.Storage.WriteoutInterval }, 100, 10, 100, "").
+	millis("storage.consumer_offset_tick_interval_ms", "",
+		func(c *Config) *time.Duration { return &c.Storage.TickInterval }, 100, 10, 100, "").
 		means("How often consumer state is written to the page cache. After a process " +
 			"crash, messages acked during roughly the last interval are redelivered. If " +
 			"`storage.consumer_offset_commit_interval_ms` is shorter, it applies here too."),

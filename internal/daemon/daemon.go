@@ -202,7 +202,7 @@ func (n *daemon) startBlocker() error {
 func (n *daemon) openObserver() (err error) {
 	n.observer, err = observe.New(observe.Config{Version: n.version, Config: metrics.Config{
 		DataDir: n.config.Storage.DataDir, CommitInterval: n.config.Storage.CommitInterval,
-		WriteoutInterval: n.config.Storage.WriteoutInterval, Logger: n.logger,
+		TickInterval: n.config.Storage.TickInterval, Logger: n.logger,
 		Node: n.config.Cluster.NodeID, Started: n.started,
 		Raft: n.raftStatus, AuthQueued: n.authQueued, LogDropped: n.logDropped,
 		Stalled: n.watchdog.stalled.Load,
@@ -321,11 +321,10 @@ var codecs = map[string]record.Codec{"none": record.CodecNone, "zstd": record.Co
 // engineOptions returns the engine's options from the configuration.
 func (n *daemon) engineOptions() engine.Options {
 	s := n.config.Storage
-	return engine.Options{
+	o := engine.Options{
 		Env:                   n.host.Env,
-		Metastore:             n.meta,
 		CommitInterval:        s.CommitInterval,
-		WriteoutInterval:      s.WriteoutInterval,
+		TickInterval:          s.TickInterval,
 		WALPreallocate:        s.WALPrealloc,
 		MinFreeBytes:          s.MinFree,
 		Stalled:               n.watchdog.stalled.Load,
@@ -342,6 +341,8 @@ func (n *daemon) engineOptions() engine.Options {
 		Counters:              n.observer.Counters(),
 		SharedReads:           true,
 	}
+	o.Metastore = n.meta
+	return o
 }
 
 // orNever converts an interval for the engine: 0 means "never" in the configuration, but "default"

@@ -58,14 +58,14 @@ func (n *daemon) raftConfig() raft.Config {
 		Stalled: n.watchdog.stalled.Load,
 		MakeRoom: func() {
 			if n.recovered.Load() {
-				n.broker.MakeRoom()
+				n.broker.Engine.MakeRoom()
 			}
 		},
 		CheckSpace: func() error {
 			if !n.recovered.Load() {
 				return nil
 			}
-			return n.broker.CheckHeadroom()
+			return n.broker.Engine.CheckHeadroom()
 		},
 	}
 	if c.SingleNode() {

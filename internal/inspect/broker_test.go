@@ -18,6 +18,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/segment"
 )
@@ -36,7 +37,7 @@ func makeStore(t *testing.T) (crashed, stopped string) {
 }
 
 func runBroker(t *testing.T, stopped, crashed string) {
-	e, err := engine.Open(stopped, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, CommitInterval: 50 * time.Millisecond})
+	e, err := engine.OpenInternals(stopped, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096, CommitInterval: 50 * time.Millisecond})
 	require.NoError(t, err)
 	for _, name := range []string{"orders", "mail"} {
 		_, err := e.CreateTopic(engine.TopicSpec{Name: name, Partitions: 2})
@@ -47,7 +48,7 @@ func runBroker(t *testing.T, stopped, crashed string) {
 	}
 	var second *engine.Delivery
 	for i := range 20 {
-		d, err := e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i % 2)), Wait: 5 * time.Second})
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i % 2)), Wait: 5 * time.Second})
 		require.NoError(t, err)
 		if i == 4 {
 			second = d // left unacked, so later messages are acked ahead of it
@@ -194,10 +195,10 @@ func TestSwappedPartitions(t *testing.T) {
 		}
 	}
 	require.Equal(t, []string{"the directory belongs to partition 1 of topic orders", "the directory belongs to partition 0 of topic orders"}, output)
-	e, err := engine.Open(dir, engine.Options{})
+	e, err := engine.OpenInternals(dir, engine.Options{})
 	require.NoError(t, err)
 	for i := range 2 {
-		_, err = e.Consume(&engine.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i))})
+		_, err = e.Consume(&private.ConsumeRequest{Topic: "orders", Partition: engine.Pin(int32(i))})
 		require.ErrorContains(t, err, strings.TrimPrefix(output[i], "the directory belongs to "))
 	}
 	require.NoError(t, e.Close())
@@ -270,7 +271,7 @@ func requireVerdict(t *testing.T, from, name string, change func(b []byte) []byt
 	for _, f := range r.Findings {
 		found = found || strings.Contains(f.Effect, "refuses to start")
 	}
-	e, err := engine.Open(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096})
+	e, err := engine.OpenInternals(dir, engine.Options{WALSegmentBytes: 4096, SegmentBytes: 4096})
 	require.Equal(t, err != nil, found, "%s of %d bytes: broker returned %v, report is %+v", name, len(b), err, r.Findings)
 	if err == nil {
 		require.NoError(t, e.Close())

@@ -108,7 +108,7 @@ func (o *Observer) WatchRemotes(r *remote.Remotes) {
 }
 
 // Start begins polling the engine, which must be open.
-func (o *Observer) Start(e *engine.Engine) {
+func (o *Observer) Start(e *engine.Internals) {
 	o.Metrics.Watch(e)
 	o.Metrics.Start()
 	o.Console.Start()

@@ -28,6 +28,7 @@ var simulated = []string{
 	"internal/age",
 	"internal/base",
 	"internal/dispatch",
+	"internal/private",
 	"internal/fifo",
 	"internal/metastore",
 	"internal/minheap",
@@ -75,8 +76,9 @@ var bannedNames = map[string]map[string]string{
 
 func isDeterministic(m *module) (broken []string) {
 	for _, f := range m.production() {
-		// engine/context.go adapts the API for applications; no simulated code calls it.
-		if !slices.Contains(simulated, f.pkg()) || f.path == "engine/context.go" {
+		// engine/api*.go is the API for applications. It takes contexts, but simulated code calls
+		// the implementation directly, or passes a context that never ends.
+		if !slices.Contains(simulated, f.pkg()) || strings.HasPrefix(f.path, "engine/api") {
 			continue
 		}
 		say := func(n ast.Node, what, instead string) {

@@ -39,7 +39,8 @@ wal, segment, internal/statefile < internal/dispatch # it is unaware of topics, 
 wal, segment, internal/ledger, committer, internal/metastore, internal/waitqueue < engine/event # the engine's parts report without importing it
 engine/event, internal/age, internal/statefile < internal/topicdir # directories follow the metastore, not requests
 internal/dispatch, internal/metastore < internal/routing # the engine and the cluster meet through its interfaces
-internal/routing, internal/topicdir, internal/openfiles < engine # it runs inside the simulator: no socket, no simulator, no HTTP
+engine/event, internal/age, internal/dispatch < internal/private # the engine shares these types with the cluster, not with applications
+internal/routing, internal/private, internal/topicdir, internal/openfiles < engine # it runs inside the simulator: no socket, no simulator, no HTTP
 
 segment < internal/transport/wire # peer messages are fuzzed without an environment
 env, internal/transport/wire < internal/transport/rpc # it uses no socket, so the simulator runs it

@@ -17,6 +17,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
 	"narad/sim"
@@ -32,7 +33,7 @@ type member = simcluster.Member
 type stage struct {
 	*simcluster.Cluster
 	m, other *member
-	topic    engine.Topic
+	topic    metastore.Topic
 	older    *older // if set, m uses it on its next start
 }
 
@@ -123,24 +124,26 @@ func (s *stage) restartAfter(change func()) {
 	s.Sleep(time.Second)
 }
 
-func (s *stage) change(do func(e *engine.Engine) (engine.Topic, error)) {
+func (s *stage) change(do func(e *engine.Internals) (metastore.Topic, error)) {
 	s.Leader()
 	require.NoError(s.T, s.other.Try(func(n *node.Node) (err error) { s.topic, err = do(n.Engine); return err }))
 }
 
-func purge(e *engine.Engine) (engine.Topic, error)  { return e.PurgeTopic("t") }
-func remove(e *engine.Engine) (engine.Topic, error) { return engine.Topic{}, e.DeleteTopic("t") }
+func purge(e *engine.Internals) (metastore.Topic, error) { return e.PurgeTopic("t") }
+func remove(e *engine.Internals) (metastore.Topic, error) {
+	return metastore.Topic{}, e.DeleteTopic("t")
+}
 
 func TestEachOwnerCreatesItsDirectories(t *testing.T) {
 	runScenario(t, func(s *stage) {
 		require.Equal(t, []string{"incarnation", "p00000", "p00003"}, s.names(s.m, "topics/t"))
 		s.other.Do(func(n *node.Node) {
-			_, err := n.Engine.Consume(&engine.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
-			require.ErrorIs(t, err, engine.ErrElsewhere)
+			_, err := n.Engine.Consume(&private.ConsumeRequest{Topic: "t", Partition: engine.Pin(0)})
+			require.ErrorIs(t, err, private.ErrElsewhere)
 			_, err = n.Engine.Replay("t", 0, 0)
-			require.ErrorIs(t, err, engine.ErrElsewhere)
-			require.ErrorIs(t, n.Engine.Ack("t", inflight.Handle{}), engine.ErrElsewhere)
-			_, err = n.Engine.Consume(&engine.ConsumeRequest{Topic: "t"})
+			require.ErrorIs(t, err, private.ErrElsewhere)
+			require.ErrorIs(t, n.Engine.Ack("t", inflight.Handle{}), private.ErrElsewhere)
+			_, err = n.Engine.Consume(&private.ConsumeRequest{Topic: "t"})
 			require.ErrorIs(t, err, engine.ErrEmpty)
 			require.ErrorIs(t, n.DeleteTopic("none"), engine.ErrTopicNotFound)
 		})
@@ -166,7 +169,7 @@ func TestStartWithoutAQuorum(t *testing.T) {
 func TestLostDirectoriesAreNotRecreated(t *testing.T) {
 	runScenario(t, func(s *stage) {
 		s.restartAfter(func() { require.NoError(t, vfs.RemoveAll(s.data(s.m), "topics/t/p00000")) })
-		s.change(func(e *engine.Engine) (engine.Topic, error) {
+		s.change(func(e *engine.Internals) (metastore.Topic, error) {
 			return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})
 		})
 		s.expect("t", 3, "b")
@@ -247,7 +250,7 @@ func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
 func TestExtraPartitionIsHandedOver(t *testing.T) {
 	runScenario(t, func(s *stage) {
 		grow := func(to int) {
-			s.change(func(e *engine.Engine) (engine.Topic, error) {
+			s.change(func(e *engine.Internals) (metastore.Topic, error) {
 				return e.AlterTopic("t", engine.TopicPatch{Partitions: &to})
 			})
 		}
@@ -328,11 +331,11 @@ func TestSuccessorVolumeKeepsSpilledMessages(t *testing.T) {
 		snapshot := s.m.Machine.Disk().Durable()
 		s.other.Start()
 		s.other.AwaitReady()
-		s.change(func(e *engine.Engine) (engine.Topic, error) { return u, e.DeleteTopic("u") })
+		s.change(func(e *engine.Internals) (metastore.Topic, error) { return u, e.DeleteTopic("u") })
 		for _, change := range []func(){func() { s.m.Machine.ReplaceDisk(snapshot) }, func() {}} {
 			s.restartAfter(change)
 			s.Sleep(20 * time.Second)
-			require.Len(t, s.m.Node.SpillLogs(), 1)
+			require.Len(t, s.m.Node.Engine.SpillLogs(), 1)
 			require.Zero(t, s.status().Backlog, "quarantine must not block a decommission")
 			require.Contains(t, s.names(s.m, "topics"), "u.kept-"+string(u.ID))
 		}
@@ -387,10 +390,10 @@ var ofTheTree = regexp.MustCompile(`owned|topics`)
 
 // The owner crashes, or its disk fails, at each file operation while applying a change.
 func TestFailureAtEveryStep(t *testing.T) {
-	grow := func(e *engine.Engine) (engine.Topic, error) {
+	grow := func(e *engine.Internals) (metastore.Topic, error) {
 		return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})
 	}
-	for name, change := range map[string]func(*engine.Engine) (engine.Topic, error){"purge": purge, "delete": remove, "grow": grow} {
+	for name, change := range map[string]func(*engine.Internals) (metastore.Topic, error){"purge": purge, "delete": remove, "grow": grow} {
 		damages := []string{"power", "disk"}
 		if testsize.AtLeast(testsize.Soak) {
 			damages = append(damages, "kill")
@@ -430,7 +433,7 @@ func TestRetryAfterAnUncertainListWrite(t *testing.T) {
 		})
 		s.m.Machine.AimFault(sim.FailEIO, sim.OpCreate, func(string) bool { return removed })
 		s.m.Machine.AimCrash(sim.ProcessCrash, sim.OpSyncDir, func(string) bool { return removed })
-		s.change(func(e *engine.Engine) (engine.Topic, error) {
+		s.change(func(e *engine.Internals) (metastore.Topic, error) {
 			return e.AlterTopic("t", engine.TopicPatch{Partitions: new(9)})
 		})
 		s.Sleep(3 * time.Second)

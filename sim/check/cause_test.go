@@ -10,6 +10,7 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -18,7 +19,7 @@ import (
 )
 
 // found is the event emitted when recovery finds the test topic.
-var found = event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}}
+var found = event.TopicOpened{Topic: metastore.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}}
 
 func logged(v segment.Event) engine.Event { return event.Log{Key: key, Event: v} }
 
@@ -130,7 +131,7 @@ func TestCopiesHaveCauses(t *testing.T) {
 		}
 		w := sim.New(sim.Options{Seed: 1})
 		n := New(Config{World: w, Machine: w.Machine("n1", sim.MachineConfig{}), Interval: time.Second, Messages: m})
-		n.Topic(engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10})
+		n.Topic(metastore.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10})
 		w.Go("feed", func() {
 			listen := n.Listen()
 			for _, v := range events(n) {

@@ -70,12 +70,12 @@ func (c *Nodes) Returned(asked *Node, responses []*engine.Delivery) {
 func (c *Nodes) Holds(id int, d *engine.Delivery) error {
 	g := c.leases[d.Handle.Nonce]
 	if g != nil && g.p.gone || slices.ContainsFunc(c.Messages.list[id].stored, func(k *Copy) bool {
-		return k.Key.Partition == d.Partition && k.Offset == d.Offset && k.Record.CommittedMs == d.TimestampMs &&
+		return k.Key.Partition == d.Partition && k.Offset == d.Offset && k.Record.CommittedMs == d.Timestamp.UnixMilli() &&
 			(g == nil || k.Incarnation == g.p.topic.ID && k.Offset == d.Handle.Offset)
 	}) {
 		return nil
 	}
-	return model.Violate("INV-01", "message %d was delivered as offset %d of %s/%d with timestamp %d, but is stored at %v", id, d.Offset, d.Topic, d.Partition, d.TimestampMs, c.Messages.list[id].stored)
+	return model.Violate("INV-01", "message %d was delivered as offset %d of %s/%d with timestamp %d, but is stored at %v", id, d.Offset, d.Topic, d.Partition, d.Timestamp.UnixMilli(), c.Messages.list[id].stored)
 }
 
 // leaseOf returns the partition that granted a lease, or nil. alive reports whether the granting

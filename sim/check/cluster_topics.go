@@ -3,7 +3,6 @@ package check
 import (
 	"strings"
 
-	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim/model"
@@ -11,8 +10,8 @@ import (
 
 // topicIncarnation is the ground truth for one incarnation of a topic. Replicas may lag behind it.
 type topicIncarnation struct {
-	topic      engine.Topic // latest settings
-	createdIn  uint64       // metastore version at creation
+	topic      metastore.Topic // latest settings
+	createdIn  uint64          // metastore version at creation
 	gone       bool
 	beganPlain bool
 	outdated   env.Instant // when a client first learned that it is gone; Forever until then
@@ -90,7 +89,7 @@ func (n *Node) isGone(key topicKey) bool {
 
 // Announced records that a create or purge returned this incarnation. Messages sent from now on
 // must reach it.
-func (c *Nodes) Announced(t engine.Topic) {
+func (c *Nodes) Announced(t metastore.Topic) {
 	s, l := c.name(t.Name), c.incarnations[topicKey{t.Name, t.ID}]
 	if l == nil {
 		c.World.Fail(model.Violate("AVL-01", "a change to %s returned incarnation %s, which no quorum has committed", t.Name, t.ID))

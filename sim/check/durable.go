@@ -16,6 +16,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim/disk"
@@ -441,7 +442,7 @@ func (n *Node) durableSlot(p *partition, what string, slot int) {
 
 // durableTopic checks everything that belongs to a new topic: its directory, its incarnation, its
 // partitions, and the metastore.
-func (n *Node) durableTopic(what, dir string, t engine.Topic) {
+func (n *Node) durableTopic(what, dir string, t metastore.Topic) {
 	if n.cluster != nil {
 		return // the record comes first, and the directories follow
 	}

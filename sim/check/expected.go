@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/base"
+	"narad/internal/private"
 	"narad/sim/model"
 )
 
@@ -71,7 +72,7 @@ func (n *Node) isThere(path string) bool {
 }
 
 // MatchesDisk checks the engine's view of its topics, obtained through describe, at quiescence.
-func (n *Node) MatchesDisk(describe func(topic string) (engine.TopicView, error)) {
+func (n *Node) MatchesDisk(describe func(topic string) (private.TopicView, error)) {
 	if !n.serving || n.closing {
 		return
 	}
@@ -81,7 +82,7 @@ func (n *Node) MatchesDisk(describe func(topic string) (engine.TopicView, error)
 
 // written checks that the engine does not treat incomplete files as complete. If it did, it could
 // close an idle partition and lose acks (INV-13, COM-36).
-func (n *Node) written(describe func(string) (engine.TopicView, error)) {
+func (n *Node) written(describe func(string) (private.TopicView, error)) {
 	keys := slices.SortedFunc(maps.Keys(n.expected.partial), func(a, b engine.Key) int {
 		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
@@ -102,7 +103,7 @@ func (n *Node) written(describe func(string) (engine.TopicView, error)) {
 // placed checks that a purged topic's new directory is renamed into place and that the engine
 // notices, because it serves no messages until then (INV-31). A background task retries the rename
 // after a delay and after its other work.
-func (n *Node) placed(describe func(string) (engine.TopicView, error)) {
+func (n *Node) placed(describe func(string) (private.TopicView, error)) {
 	if n.World.Now() < n.pausedUntil.Add(5*time.Second) {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/inflight"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
 )
@@ -27,7 +28,7 @@ func TestServedInTurn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, watched(t, func(w *sim.World, n *Node, see func(...engine.Event)) {
-				n.Topic(engine.Topic{Name: "fair", Partitions: parts, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10})
+				n.Topic(metastore.Topic{Name: "fair", Partitions: parts, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10})
 				see(event.Log{Key: other, Event: segment.Committed{Next: 5}})
 				consumes := w.Env().NewGroup()
 				for range c.consumes {

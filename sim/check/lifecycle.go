@@ -12,6 +12,7 @@ import (
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/sim/model"
 )
 
@@ -33,8 +34,8 @@ type topicShadow struct {
 	silent bool
 	run    int // the run in which the engine last announced it
 
-	topic    engine.Topic // its last known settings
-	doubtful bool         // an alteration with an unknown outcome may take effect at the next start
+	topic    metastore.Topic // its last known settings
+	doubtful bool            // an alteration with an unknown outcome may take effect at the next start
 }
 
 // lifecycle tracks all incarnations (INV-01, INV-25, INV-26).
@@ -67,9 +68,9 @@ func newLifecycle() lifecycle {
 }
 
 // Topic records a topic before its first event, or a higher number of partitions.
-func (n *Node) Topic(t engine.Topic) { n.topic(t, -1) }
+func (n *Node) Topic(t metastore.Topic) { n.topic(t, -1) }
 
-func (n *Node) topic(t engine.Topic, createdAt int64) *topicShadow {
+func (n *Node) topic(t metastore.Topic, createdAt int64) *topicShadow {
 	c := &n.cycle
 	key := topicKey{t.Name, t.ID}
 	n.absence(t.Name).end(n.now())
@@ -181,7 +182,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 	return true
 }
 
-func (n *Node) topicOpened(t engine.Topic) {
+func (n *Node) topicOpened(t metastore.Topic) {
 	if !n.hasLeft() {
 		n.foundNewest(t)
 	}
@@ -191,7 +192,7 @@ func (n *Node) topicOpened(t engine.Topic) {
 
 // foundNewest checks that recovery did not find a removed incarnation, and ends all other
 // incarnations with this name.
-func (n *Node) foundNewest(t engine.Topic) {
+func (n *Node) foundNewest(t metastore.Topic) {
 	if s := n.cycle.known[topicKey{t.Name, t.ID}]; s != nil && s.gone {
 		n.fail(model.Violate("INV-25", "topic %s, incarnation %s, reappeared after it was durably deleted", t.Name, t.ID))
 	}

@@ -12,6 +12,7 @@ import (
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -21,8 +22,8 @@ import (
 // second is the ID of the successor incarnation. The first incarnation's ID is empty.
 const second = "second"
 
-func again() engine.Topic {
-	return engine.Topic{Name: "t", ID: second, Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}
+func again() metastore.Topic {
+	return metastore.Topic{Name: "t", ID: second, Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10}
 }
 
 func seeded(incarnation base.Incarnation) engine.Event {
@@ -69,7 +70,7 @@ func TestLifecycleViolations(t *testing.T) {
 		"a deleted topic comes back": {"INV-25", func(_ *sim.World, n *Node, see see) {
 			see(event.TopicDeleted{Name: "t"})
 			n.Crashed(sim.PowerFailure, disk.Report{})
-			n.Listen()(event.TopicOpened{Topic: engine.Topic{Name: "t", Partitions: 1}})
+			n.Listen()(event.TopicOpened{Topic: metastore.Topic{Name: "t", Partitions: 1}})
 		}},
 		"a topic disappears without a change": {"INV-02", func(_ *sim.World, n *Node, see see) {
 			n.Crashed(sim.ProcessCrash, disk.Report{})
@@ -158,7 +159,7 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 // A deletion on a full disk may leave the topic's directory and records, including one whose
 // producer got no response. Regression test for a false alarm at seed 303552.
 func TestRecordsHeldAfterADeletion(t *testing.T) {
-	held := func(full bool, at engine.Address) func(*sim.World, *Node, func(...engine.Event)) {
+	held := func(full bool, at dispatch.Address) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
 			n.Excused = func(error) bool { return full }
 			see(log(wal.BatchSynced{First: 1, Next: 2}), event.Accepted{Key: key, Seq: 1})
@@ -170,17 +171,17 @@ func TestRecordsHeldAfterADeletion(t *testing.T) {
 			listen(dispatch.RecordHeld{Seq: 2, At: at})
 		}
 	}
-	require.NoError(t, watched(t, held(true, engine.Address{Topic: "t"})))
-	notices(t, "INV-03", held(false, engine.Address{Topic: "t"}))
-	notices(t, "INV-03", held(true, engine.Address{Topic: "t", Incarnation: "unknown"}))
-	notices(t, "INV-03", held(true, engine.Address{})) // an unreadable record
+	require.NoError(t, watched(t, held(true, dispatch.Address{Topic: "t"})))
+	notices(t, "INV-03", held(false, dispatch.Address{Topic: "t"}))
+	notices(t, "INV-03", held(true, dispatch.Address{Topic: "t", Incarnation: "unknown"}))
+	notices(t, "INV-03", held(true, dispatch.Address{})) // an unreadable record
 }
 
 // A change sent while the process was down is in progress in the next run, and if its outcome is
 // unknown it may only appear after the following restart. Regression test for a false alarm at seed
 // 52151.
 func TestChangeSentBeforeAStart(t *testing.T) {
-	restart := func(n *Node, topic engine.Topic) {
+	restart := func(n *Node, topic metastore.Topic) {
 		n.Crashed(sim.ProcessCrash, disk.Report{})
 		listen := n.Listen()
 		listen(event.TopicOpened{Topic: topic})

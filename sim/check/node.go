@@ -21,7 +21,7 @@ type Config struct {
 	World    *sim.World
 	Machine  *sim.Machine
 	Interval time.Duration // the commit interval, D
-	// upper bound on the tick period T, like the engine's WriteoutInterval; 0 selects the default
+	// upper bound on the tick period T, like the engine's TickInterval; 0 selects the default
 	Tick time.Duration
 	// how long the scheduler may starve a runnable task
 	Starve time.Duration

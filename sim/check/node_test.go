@@ -14,6 +14,7 @@ import (
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -25,7 +26,7 @@ import (
 func watched(t *testing.T, feed func(w *sim.World, n *Node, see func(...engine.Event))) error {
 	w := sim.New(sim.Options{Seed: 1})
 	n := New(Config{World: w, Machine: w.Machine("n1", sim.MachineConfig{}), Interval: time.Second, Messages: &Messages{}})
-	n.Topic(engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10})
+	n.Topic(metastore.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10})
 	w.Go("feed", func() {
 		listen := n.Listen()
 		feed(w, n, func(events ...engine.Event) {

@@ -8,6 +8,7 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim/model"
 )
@@ -15,7 +16,7 @@ import (
 // partition is the shadow of one incarnation of a partition on this node.
 type partition struct {
 	key     engine.Key
-	topic   engine.Topic
+	topic   metastore.Topic
 	refused bool // the engine could not serve it at the last attempt; it will retry soon
 	model   *model.Partition
 	copies  map[int64]*copyHistory
@@ -61,7 +62,7 @@ type partition struct {
 	foreign  map[int64]bool // nonces of leases taken by consumes on a predecessor
 }
 
-func newPart(key engine.Key, t engine.Topic) *partition {
+func newPart(key engine.Key, t metastore.Topic) *partition {
 	return &partition{
 		key: key, topic: t, copies: map[int64]*copyHistory{}, slots: newSlotShadow(), undelivered: map[int64]int64{}, foreign: map[int64]bool{},
 		reopened: -1, stored: newStorage(),

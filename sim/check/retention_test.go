@@ -11,6 +11,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -24,7 +25,7 @@ func aging(t *testing.T, feed func(a *ages)) error {
 	w := sim.New(sim.Options{Seed: 1})
 	m := w.Machine("n1", sim.MachineConfig{})
 	a := &ages{Node: New(Config{World: w, Machine: m, Interval: time.Second, Messages: &Messages{}})}
-	a.topic = engine.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10, RetentionMs: 3_600_000}
+	a.topic = metastore.Topic{Name: "t", Partitions: 1, VisibilityMs: 1000, MaxInFlight: 10, MaxAckedAhead: 10, RetentionMs: 3_600_000}
 	a.Topic(a.topic)
 	w.Go("feed", func() {
 		a.boot()
@@ -35,7 +36,7 @@ func aging(t *testing.T, feed func(a *ages)) error {
 
 type ages struct {
 	*Node
-	topic engine.Topic
+	topic metastore.Topic
 	emit  func(engine.Event)
 }
 

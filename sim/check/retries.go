@@ -8,6 +8,8 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/base"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim/model"
 )
@@ -95,7 +97,7 @@ type terms struct {
 	// ownerClosing: when the consumer got the message, its owner had stopped accepting requests.
 	ownerClosing bool
 	extension    time.Duration // the length that an extension has set, if any
-	action       engine.Action
+	action       private.Action
 }
 
 // Sends records the attributes of a message that is about to be produced.
@@ -105,7 +107,7 @@ func (n *Node) Sends(id int, m engine.Message) {
 }
 
 // Intends records what a client is about to ask for. It may ask for one extension and one nack.
-func (m *Messages) Intends(nonce base.Nonce, a engine.Action) {
+func (m *Messages) Intends(nonce base.Nonce, a private.Action) {
 	if t := m.terms[nonce]; t != nil {
 		t.action = a
 	}
@@ -367,7 +369,7 @@ func (n *Node) wasRealigned(source, k *Copy, since int64) bool {
 func (n *Node) wasRedirected(k *Copy) bool { return n.cluster != nil && n.cluster.wasRedirected(k) }
 
 // noteTopic notes an incarnation's deduplication settings, and whether it has grown.
-func (m *Messages) noteTopic(t engine.Topic, now int64) {
+func (m *Messages) noteTopic(t metastore.Topic, now int64) {
 	key := topicKey{t.Name, t.ID}
 	if m.tracking {
 		m.dedup[dedupSettings{t.Name, t.DedupWindowMs, int64(t.DedupRecords)}] = true

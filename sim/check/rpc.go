@@ -80,6 +80,6 @@ func (n *Node) checkCommits(serve rpc.Handler) rpc.Handler {
 func (n *Node) hosts(m *wire.Commit) bool {
 	at := incKey{engine.Key{Topic: m.Topic, Partition: m.Partition}, m.Incarnation}
 	p, h := n.cycle.all[at], n.cluster.homes[at]
-	return p != nil && h != nil && h.Epoch == m.Epoch && n.node.AppliedVersion() >= m.Version &&
+	return p != nil && h != nil && h.Epoch == m.Epoch && n.node.Engine.AppliedVersion() >= m.Version &&
 		!n.closing && !p.left && !p.refused && p.hereIn == n.run && !n.isGone(topicKey{m.Topic, m.Incarnation})
 }

@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/metastore"
 	"narad/sim/model"
 )
 
@@ -42,7 +43,7 @@ func (n *Node) AlterEnded(name string, known bool) {
 
 // Altered checks the response to an alteration. Call it from the node's process at the instant the
 // call returns.
-func (n *Node) Altered(patch engine.TopicPatch, t engine.Topic) {
+func (n *Node) Altered(patch engine.TopicPatch, t metastore.Topic) {
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
 	switch {
 	case s == nil:
@@ -61,7 +62,7 @@ func (n *Node) Altered(patch engine.TopicPatch, t engine.Topic) {
 }
 
 // altered handles an alteration that is durable and about to take effect.
-func (n *Node) altered(t engine.Topic) {
+func (n *Node) altered(t metastore.Topic) {
 	n.Topic(t)
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
 	// A change of only the retry settings is not the one that Altering has announced.
@@ -74,14 +75,14 @@ func (n *Node) altered(t engine.Topic) {
 }
 
 // purged checks that a purge does not change the settings.
-func (n *Node) purged(old topicKey, t engine.Topic) {
+func (n *Node) purged(old topicKey, t metastore.Topic) {
 	if s := n.cycle.known[old]; n.cluster == nil && s != nil && !s.doubtful && settingsOf(s.topic) != settingsOf(t) {
 		n.fail(model.Violate("AVL-01", "a purge changed the settings of %s from %+v to %+v", t.Name, settingsOf(s.topic), settingsOf(t)))
 	}
 }
 
 // settingsReopened checks that recovery finds the last acknowledged settings.
-func (n *Node) settingsReopened(s *topicShadow, t engine.Topic) {
+func (n *Node) settingsReopened(s *topicShadow, t metastore.Topic) {
 	a := n.cycle.altering[t.Name]
 	if n.cluster == nil && !s.doubtful && (a == nil || a.open == 0) && settingsOf(s.topic) != settingsOf(t) {
 		n.fail(model.Violate("AVL-01", "topic %s has settings %+v after a restart, but had %+v", t.Name, settingsOf(t), settingsOf(s.topic)))
@@ -91,7 +92,7 @@ func (n *Node) settingsReopened(s *topicShadow, t engine.Topic) {
 }
 
 // settle records the current settings of a topic.
-func (n *Node) settle(s *topicShadow, t engine.Topic) {
+func (n *Node) settle(s *topicShadow, t metastore.Topic) {
 	s.topic = t
 	for _, p := range n.order {
 		if p.is(s.key) && p.topic.RetentionMs != t.RetentionMs {
@@ -123,15 +124,15 @@ type settings struct {
 	Partitions                 int32
 }
 
-func settingsOf(t engine.Topic) settings {
+func settingsOf(t metastore.Topic) settings {
 	return settings{t.RetentionMs, t.MaxInFlight, t.MaxAckedAhead, t.Partitions}
 }
 
 // patched returns the settings after a patch without default values.
-func patched(t engine.Topic, patch engine.TopicPatch) settings {
+func patched(t metastore.Topic, patch engine.TopicPatch) settings {
 	s := settingsOf(t)
-	if patch.RetentionMs != nil {
-		s.Retention = *patch.RetentionMs
+	if patch.Retention != nil {
+		s.Retention = patch.Retention.Milliseconds()
 	}
 	if patch.MaxInFlight != nil {
 		s.MaxInFlight = int32(*patch.MaxInFlight)

@@ -10,6 +10,8 @@ import (
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim/model"
 )
@@ -94,7 +96,7 @@ func (n *Node) seeTracked(v engine.Event) {
 	}
 }
 
-func (n *Node) topicOf(p *partition) engine.Topic {
+func (n *Node) topicOf(p *partition) metastore.Topic {
 	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
 }
 
@@ -247,16 +249,16 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 	t := n.Messages.terms[v.Nonce]
 	a := t.action
 	switch {
-	case a.Op == engine.OpRelease:
+	case a.Op == private.OpRelease:
 		return
-	case a.Op == engine.OpReleaseAfter:
+	case a.Op == private.OpReleaseAfter:
 		p.model.Pause(v.Offset, a.For, n.time())
 		return
 	case v.Cause == event.CauseRelease && !t.tracked && n.cluster != nil:
 		n.Excuse("uncounted failure", "lease and nack of a plain topic")
 		return
 	}
-	r := model.Retry{HasPause: a.Op == engine.OpNackAfter, Reject: a.Op == engine.OpReject, Error: a.Error}
+	r := model.Retry{HasPause: a.Op == private.OpNackAfter, Reject: a.Op == private.OpReject, Error: a.Error}
 	if r.HasPause {
 		r.Pause = a.For
 	}

@@ -14,6 +14,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/private"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -86,8 +87,8 @@ func aNextDirectory(t *testing.T, n *Node) vfs.Dir {
 }
 
 // describing returns a describe function that always returns v.
-func describing(v engine.TopicView) func(string) (engine.TopicView, error) {
-	return func(string) (engine.TopicView, error) { return v, nil }
+func describing(v private.TopicView) func(string) (private.TopicView, error) {
+	return func(string) (private.TopicView, error) { return v, nil }
 }
 
 // The engine must repair, clean up and free resources promptly. Each of these checks can fail.
@@ -165,14 +166,14 @@ func TestUpkeepViolations(t *testing.T) {
 			see(found, event.Opened{}, stored(5), open(-1), leased(0, 1), leased(1, 2), event.Acked{Key: key, Offset: 1, Nonce: spread(2), Committed: -1})
 			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1, Ahead: []int64{1}}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
 			see(consumer(committer.WindowWritten{Key: ckey, Committed: -1, Ahead: 1}))
-			n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
+			n.MatchesDisk(describing(private.TopicView{Partitions: []private.PartitionView{{Written: true}}}))
 		}},
 		"a window that was not written counts as written": {"INV-13", func(_ *sim.World, n *Node, see see) {
 			see(found, event.Opened{}, stored(5), open(-1))
 			see(ackedFirst(1)...)
 			see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.Primed{Key: ckey, Anchor: 1}))
 			see(consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))
-			n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
+			n.MatchesDisk(describing(private.TopicView{Partitions: []private.PartitionView{{Written: true}}}))
 		}},
 		"a window is not in its file": {"INV-12", func(_ *sim.World, n *Node, see see) {
 			aFile(t, n, committer.AheadFile, make([]byte, 2*aheadSlot))
@@ -188,17 +189,17 @@ func TestUpkeepViolations(t *testing.T) {
 			see(found, event.Opened{}, event.TopicPurged{Topic: again()})
 			root := aNextDirectory(t, n)
 			see(event.RetireFailed{Name: "t", Err: errBroken})
-			n.MatchesDisk(describing(engine.TopicView{Topic: again()})) // not yet
+			n.MatchesDisk(describing(private.TopicView{Topic: again()})) // not yet
 			require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
-			n.MatchesDisk(describing(engine.TopicView{Topic: again()}))
+			n.MatchesDisk(describing(private.TopicView{Topic: again()}))
 		}},
 		"a failed directory move is not retried": {"INV-31", func(w *sim.World, n *Node, see see) {
 			n.Excused = func(error) bool { return true }
 			see(found, event.Opened{}, event.TopicPurged{Topic: again()}, event.RetireFailed{Name: "t", Err: errBroken})
 			w.Env().Sleep(900 * time.Millisecond)
-			n.MatchesDisk(describing(engine.TopicView{Topic: again()})) // not yet
+			n.MatchesDisk(describing(private.TopicView{Topic: again()})) // not yet
 			w.Env().Sleep(200 * time.Millisecond)
-			n.MatchesDisk(describing(engine.TopicView{Topic: again()}))
+			n.MatchesDisk(describing(private.TopicView{Topic: again()}))
 		}},
 		// WAL-27
 		"a commit that failed once waits too long": {"INV-31", func(w *sim.World, n *Node, see see) {
@@ -257,17 +258,17 @@ func TestUpkeepIsAllowed(t *testing.T) {
 		see(windowed()...)
 		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: -1}}, consumer(committer.WindowWritten{Key: ckey, Committed: -1, Err: errBroken}))
 		// The previous window holds the same state.
-		n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{Written: true}}}))
+		n.MatchesDisk(describing(private.TopicView{Partitions: []private.PartitionView{{Written: true}}}))
 		see(ackedFirst(1)...)
 		see(event.ConsumerSnapshot{Key: key, State: inflight.State{Committed: 0}}, consumer(committer.WindowWritten{Key: ckey, Err: errBroken}))
-		n.MatchesDisk(describing(engine.TopicView{Partitions: []engine.PartitionView{{}}}))
+		n.MatchesDisk(describing(private.TopicView{Partitions: []private.PartitionView{{}}}))
 		see(event.TopicPurged{Topic: again()})
 		root := aNextDirectory(t, n)
 		see(event.RetireFailed{Name: "t", Err: errBroken})
 		require.NoError(t, root.Rename("topics/t.next-second", "topics/t"))
 		see(event.TidyFailed{Name: "t", Err: errBroken}) // the sync that followed it failed
-		n.MatchesDisk(describing(engine.TopicView{Topic: again()}))
-		n.MatchesDisk(describing(engine.TopicView{Topic: again(), Placed: true}))
+		n.MatchesDisk(describing(private.TopicView{Topic: again()}))
+		n.MatchesDisk(describing(private.TopicView{Topic: again(), Placed: true}))
 		require.Empty(t, n.expected.unplaced)
 	}))
 	require.NoError(t, watched(t, func(_ *sim.World, n *Node, see func(...engine.Event)) {

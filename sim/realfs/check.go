@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/inflight"
+	"narad/internal/private"
 )
 
 // drainTimeout limits the time to drain one image. No client holds a lease, so the drain never
@@ -79,7 +80,7 @@ func (c *checker) fault() error {
 
 // first opens the directory that the crash left, drains it and checks the result.
 func (c *checker) first(dir string) error {
-	e, err := engine.Open(dir, engine.Options{Listener: c.onEvent})
+	e, err := engine.OpenInternals(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-11", "opening the engine failed: %v", err)
 	}
@@ -109,7 +110,7 @@ func (c *checker) first(dir string) error {
 // second reopens the directory after a graceful stop. Nothing may be left to deliver (REC-07), and
 // the delivered messages must be replayable.
 func (c *checker) second(dir string) error {
-	e, err := engine.Open(dir, engine.Options{Listener: c.onEvent})
+	e, err := engine.OpenInternals(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-10", "opening the engine after a graceful stop failed: %v", err)
 	}
@@ -123,9 +124,9 @@ func (c *checker) second(dir string) error {
 	return err
 }
 
-func (c *checker) nothingLeft(e *engine.Engine) error {
+func (c *checker) nothingLeft(e *engine.Internals) error {
 	for name := range c.facts.Topics {
-		ds, err := e.ConsumeBatch(&engine.ConsumeRequest{Topic: name}, 1)
+		ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: name}, 1, nil)
 		if err == nil {
 			return violate("INV-10", "%s/%d offset %d is delivered again after it was acked and the engine stopped gracefully", name, ds[0].Partition, ds[0].Offset)
 		}
@@ -148,7 +149,7 @@ func (c *checker) nothingLeft(e *engine.Engine) error {
 }
 
 // drain consumes and acks messages until the WAL is dispatched and every partition is settled.
-func (c *checker) drain(e *engine.Engine) error {
+func (c *checker) drain(e *engine.Internals) error {
 	for deadline := time.Now().Add(drainTimeout); ; {
 		took := 0
 		for _, name := range slices.Sorted(maps.Keys(c.facts.Topics)) {
@@ -171,11 +172,11 @@ func (c *checker) drain(e *engine.Engine) error {
 	}
 }
 
-func (c *checker) take(e *engine.Engine, topic string) (int, error) {
+func (c *checker) take(e *engine.Internals, topic string) (int, error) {
 	if _, err := e.Topic(topic); err != nil {
 		return 0, violate("INV-02", "topic %s, whose creation was acknowledged: %v", topic, err)
 	}
-	ds, err := e.ConsumeBatch(&engine.ConsumeRequest{Topic: topic}, engine.MaxConsumeBatch)
+	ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: topic}, engine.MaxConsumeBatch, nil)
 	if err != nil && !errors.Is(err, engine.ErrEmpty) {
 		return 0, violate("INV-02", "consume: %v", err)
 	}
@@ -201,8 +202,8 @@ func (c *checker) take(e *engine.Engine, topic string) (int, error) {
 }
 
 // left describes the messages not yet delivered and acked, or returns "" if there are none.
-func (c *checker) left(e *engine.Engine) string {
-	if in := e.Internals().Ingress(); in.Checkpoint < in.Next {
+func (c *checker) left(e *engine.Internals) string {
+	if in := e.Ingress(); in.Checkpoint < in.Next {
 		return fmt.Sprintf("%d WAL records are undispatched, starting at %d", in.Next-in.Checkpoint, in.Checkpoint)
 	}
 	for name := range c.facts.Topics {

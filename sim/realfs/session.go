@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/sim/disk"
 	"narad/sim/recorder"
 )
@@ -31,7 +32,7 @@ func materialize(d *disk.Disk, dir string) error {
 // Session is one run of a real engine in a real directory, with a recorded disk. It is safe for
 // concurrent use.
 type Session struct {
-	engine  *engine.Engine
+	engine  *engine.Internals
 	record  *recorder.FS
 	history *history
 
@@ -70,7 +71,7 @@ func Begin(dir string, from *Image, p disk.Personality, o engine.Options, betwee
 	h.do(func(*Facts) { h.began = h.world.Now(); h.probeStart = 0 })
 	var err error
 	s.done.Go(s.watchSleep)
-	if s.engine, err = engine.Open(dir, o); err != nil {
+	if s.engine, err = engine.OpenInternals(dir, o); err != nil {
 		s.over()
 		return nil, violate("INV-11", "opening the engine failed: %v", err)
 	}
@@ -139,7 +140,7 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 
 // Consume leases up to count messages. It returns no error when none arrives within wait.
 func (s *Session) Consume(topic string, partition int32, wait time.Duration, count int) (leases []Lease, err error) {
-	ds, err := s.engine.ConsumeBatch(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait}, count)
+	ds, err := s.engine.ConsumeBatch(&private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait}, count, nil)
 	if err != nil && !errors.Is(err, engine.ErrEmpty) {
 		return nil, violate("INV-02", "consume failed on a healthy disk: %v", err)
 	}

@@ -19,6 +19,8 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/quorum"
 )
@@ -200,7 +202,7 @@ func (m *Member) Go(fn func(n *node.Node)) (wait func()) {
 }
 
 // Create creates a topic through this node.
-func (m *Member) Create(spec engine.TopicSpec) (t engine.Topic) {
+func (m *Member) Create(spec engine.TopicSpec) (t metastore.Topic) {
 	m.cluster.T.Helper()
 	require.NoError(m.cluster.T, m.Try(func(n *node.Node) (err error) {
 		t, err = n.CreateTopic(spec)
@@ -219,7 +221,7 @@ func (m *Member) Produce(topic string, partition int32, payload string) {
 // Consume asks this node for a message.
 func (m *Member) Consume(topic string, partition int32, wait time.Duration) (d *engine.Delivery, err error) {
 	m.Do(func(n *node.Node) {
-		d, err = n.Consume(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait})
+		d, err = n.Consume(&private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait})
 	})
 	return d, err
 }

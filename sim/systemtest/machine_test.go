@@ -255,7 +255,7 @@ func (r *run) terminate(m *machine) {
 
 // hasWALBacklog ignores spilled messages, because a stop saves the progress of their logs.
 func hasWALBacklog(p *process) bool {
-	wal := p.broker.Load().Ingress()
+	wal := p.broker.Load().Engine.Ingress()
 	return wal.Next > wal.Checkpoint
 }
 

@@ -124,7 +124,7 @@ func (r *run) isDegraded(m member) bool {
 		return len(m.Report.Degraded) > 0
 	}
 	n := all[i].broker.Load()
-	for _, log := range n.SpillLogs() {
+	for _, log := range n.Engine.SpillLogs() {
 		if t, _ := n.State().Topic(log.Topic); t.ID == log.Incarnation {
 			return true
 		}

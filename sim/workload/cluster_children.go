@@ -8,6 +8,7 @@ import (
 	broker "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
@@ -61,11 +62,11 @@ func (y *fanoutOperator) manage(child string) {
 }
 
 // request sends a change to any node, and reports whether it succeeded.
-func (y *fanoutOperator) request(what string, do func(b *broker.Node, parent engine.Topic) error) bool {
+func (y *fanoutOperator) request(what string, do func(b *broker.Node, parent metastore.Topic) error) bool {
 	n, asked := y.anyNode(), y.e.Now()
 	var err error
-	got := n.call(what, changeTimeout, func(*engine.Engine) {
-		var parent engine.Topic
+	got := n.call(what, changeTimeout, func(*engine.Internals) {
+		var parent metastore.Topic
 		if parent, err = n.member.Topic(y.parent); err == nil {
 			err = do(n.member, parent)
 		}
@@ -82,7 +83,7 @@ func (y *fanoutOperator) attach(child string) {
 		Name: child, Partitions: pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)), Visibility: 2 * time.Second,
 	}
 	done := y.children.Attaching(child)
-	if y.request("attach", func(b *broker.Node, parent engine.Topic) error {
+	if y.request("attach", func(b *broker.Node, parent metastore.Topic) error {
 		if t, err := b.Topic(child); err == nil {
 			return b.Fanout.Attach(parent, t, delayMs)
 		}
@@ -95,13 +96,13 @@ func (y *fanoutOperator) attach(child string) {
 
 func (y *fanoutOperator) detach(child string) {
 	asked := y.e.Now()
-	if y.request("detach", func(b *broker.Node, parent engine.Topic) error { return b.Fanout.Detach(parent, child) }) {
+	if y.request("detach", func(b *broker.Node, parent metastore.Topic) error { return b.Fanout.Detach(parent, child) }) {
 		y.children.Detached(child, asked)
 	}
 }
 
 func (y *fanoutOperator) remove(child string) {
-	y.request("delete child", func(b *broker.Node, _ engine.Topic) error { return b.DeleteTopic(child) })
+	y.request("delete child", func(b *broker.Node, _ metastore.Topic) error { return b.DeleteTopic(child) })
 }
 
 func (y *fanoutOperator) isPaused(child string) bool {
@@ -111,14 +112,14 @@ func (y *fanoutOperator) isPaused(child string) bool {
 
 func (y *fanoutOperator) togglePause(child string) {
 	pause := metastore.Pause{Paused: !y.isPaused(child)}
-	y.request("pause child", func(b *broker.Node, parent engine.Topic) error {
+	y.request("pause child", func(b *broker.Node, parent metastore.Topic) error {
 		return b.Fanout.SetPause(parent, child, pause)
 	})
 }
 
 func (y *fanoutOperator) grow(child string) {
 	t, _ := y.quorum.State().Topic(child)
-	y.request("grow child", func(b *broker.Node, _ engine.Topic) error {
+	y.request("grow child", func(b *broker.Node, _ metastore.Topic) error {
 		_, err := b.AlterTopic(child, engine.TopicPatch{Partitions: new(int(t.Partitions) + 1)})
 		return err
 	})
@@ -152,6 +153,6 @@ func (y *fanoutOperator) drainChild(child string) {
 			id, _ := check.MessageID(d.Payload)
 			got = append(got, held{message: id, handle: d.Handle, delivery: d})
 		}
-		c.settleBatch(got, model.OpAck, engine.OpAck)
+		c.settleBatch(got, model.OpAck, private.OpAck)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim/check"
 	"narad/sim/model"
@@ -22,18 +23,18 @@ import (
 type queue interface {
 	Produce(engine.Message) error
 	ProduceBatch(topic string, messages []engine.Message) error
-	Consume(*engine.ConsumeRequest) (*engine.Delivery, error)
-	ConsumeBatch(req *engine.ConsumeRequest, count int) ([]*engine.Delivery, error)
+	Consume(*private.ConsumeRequest) (*engine.Delivery, error)
+	ConsumeBatch(req *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) ([]*engine.Delivery, error)
 	Replay(topic string, partition int32, offset int64) (*engine.Delivery, error)
 	Ack(topic string, h inflight.Handle) error
 	Nack(topic string, h inflight.Handle) error
 	Extend(topic string, h inflight.Handle) error
-	Apply(topic string, h inflight.Handle, a engine.Action) error
-	AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error
+	Apply(topic string, h inflight.Handle, a private.Action) error
+	AckBatch(topic string, handles []inflight.Handle, op private.AckOp) []error
 }
 
 // front returns the queue that clients of eng use. Call it from the node's process.
-func (n *node) front(eng *engine.Engine) queue {
+func (n *node) front(eng *engine.Internals) queue {
 	if n.member == nil {
 		return eng
 	}
@@ -67,7 +68,7 @@ func (c *consumer) sweep(wait time.Duration) bool {
 	}
 	got := c.accept(q)
 	if len(got) > 0 {
-		c.settleBatch(got, model.OpAck, engine.OpAck)
+		c.settleBatch(got, model.OpAck, private.OpAck)
 	}
 	return len(got) > 0
 }
@@ -81,7 +82,7 @@ func (n *node) knows(topic string, tracked bool) (still func() bool) {
 	}
 	state := n.member.State()
 	t, known := state.Topic(topic)
-	known = known && (t.Tracked || !tracked) && n.member.AppliedVersion() == state.Sequence()
+	known = known && (t.Tracked || !tracked) && n.member.Engine.AppliedVersion() == state.Sequence()
 	return func() bool { return known && n.member.State() == state }
 }
 
@@ -95,7 +96,7 @@ func (n *node) confirms() (check func(error)) {
 	}
 	member, committed := n.member, f.quorum.State().Sequence()
 	return func(err error) {
-		if applied := member.AppliedVersion(); errors.Is(err, engine.ErrTopicNotFound) && applied < committed {
+		if applied := member.Engine.AppliedVersion(); errors.Is(err, engine.ErrTopicNotFound) && applied < committed {
 			f.fail("AVL-01", "%s: %v at version %d, but version %d was committed before the request", n.name, err, applied, committed)
 		}
 	}
@@ -117,7 +118,7 @@ func (f *clusterRun) rollTime(messages []engine.Message) (d time.Duration) {
 
 // accept produces messages in the node's process. A member that knows the topic must return 202
 // promptly, whatever has happened to its peers (INV-31, AVL-02, AVL-03).
-func (n *node) accept(eng *engine.Engine, ids []int, messages []engine.Message) error {
+func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Message) error {
 	f, topic := n.run.cluster, messages[0].Topic
 	responded := n.check.Producing(ids)
 	if f == nil {
@@ -189,7 +190,7 @@ func (n *node) inBudget(topic string) (end func()) {
 // isUnavailable reports whether a request definitely had no effect and may be retried (503).
 func isUnavailable(err error) bool { return errors.Is(err, engine.ErrUnavailable) }
 
-func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, engine.ErrOwnerSilent) }
+func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, private.ErrOwnerSilent) }
 
 // explains reports whether a fault on another node can cause err, for a request to the given
 // partition or to engine.AnyPartition. It fails the run if there was no fault on the request's path

@@ -69,7 +69,7 @@ func (f *clusterRun) cancelDecommission(name string) {
 func (f *clusterRun) administer(what string, request func(at *node) error) {
 	var err error
 	at, asked := f.anyNode(), f.e.Now()
-	if at.call(what, changeTimeout, func(*engine.Engine) { err = request(at) }) != responded {
+	if at.call(what, changeTimeout, func(*engine.Internals) { err = request(at) }) != responded {
 		return
 	}
 	refusals := []error{

@@ -123,7 +123,7 @@ func (f *clusterRun) named(name string) *node {
 }
 
 // open opens a single-node engine, or all the components of a cluster member.
-func (n *node) open(e *env.Env) (*engine.Engine, error) {
+func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	f := n.run.cluster
 	if f == nil {
 		return n.openEngine(e)
@@ -158,7 +158,7 @@ func (n *node) open(e *env.Env) (*engine.Engine, error) {
 }
 
 // close closes everything that open opened.
-func (n *node) close(eng *engine.Engine) error {
+func (n *node) close(eng *engine.Internals) error {
 	if n.member == nil {
 		defer n.closeStore()
 		return eng.Close()

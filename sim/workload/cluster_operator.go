@@ -43,7 +43,7 @@ func (f *clusterRun) createTopics() {
 
 func (f *clusterRun) create(n *node, spec engine.TopicSpec) bool {
 	f.lookUpEarly(f.other(n), spec.Name)
-	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (engine.Topic, error) { return b.CreateTopic(spec) })
+	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (metastore.Topic, error) { return b.CreateTopic(spec) })
 }
 
 // lookUpEarly has clients ask a node for a topic while another node is creating it. Ordinary
@@ -53,7 +53,7 @@ func (f *clusterRun) lookUpEarly(at *node, topic string) {
 	for range 3 {
 		f.clients.Go("early client", func() {
 			for ; f.e.Now() < until; f.e.Sleep(f.w.Duration(time.Millisecond, 3*time.Millisecond)) {
-				at.call("topic", changeTimeout, func(*engine.Engine) {
+				at.call("topic", changeTimeout, func(*engine.Internals) {
 					check := at.confirms()
 					_, err := at.member.Topic(topic)
 					check(err)
@@ -64,11 +64,11 @@ func (f *clusterRun) lookUpEarly(at *node, topic string) {
 }
 
 func (f *clusterRun) purge(n *node, name string) bool {
-	return f.change(n, name, model.TopicPurge, func(b *broker.Node) (engine.Topic, error) { return b.PurgeTopic(name) })
+	return f.change(n, name, model.TopicPurge, func(b *broker.Node) (metastore.Topic, error) { return b.PurgeTopic(name) })
 }
 
 func (f *clusterRun) delete(n *node, name string) bool {
-	return f.change(n, name, model.TopicDelete, func(b *broker.Node) (engine.Topic, error) { return engine.Topic{}, b.DeleteTopic(name) })
+	return f.change(n, name, model.TopicDelete, func(b *broker.Node) (metastore.Topic, error) { return metastore.Topic{}, b.DeleteTopic(name) })
 }
 
 func (f *clusterRun) recreate(spec engine.TopicSpec) {
@@ -85,7 +85,7 @@ func (f *clusterRun) alter(spec engine.TopicSpec) {
 	patch := pick(f.w, (&operator{node: n}).caps(spec), engine.TopicPatch{Partitions: &more})
 	var err error
 	asked := f.e.Now()
-	got := n.call("alter topic", changeTimeout, func(*engine.Engine) { _, err = n.member.AlterTopic(spec.Name, patch) })
+	got := n.call("alter topic", changeTimeout, func(*engine.Internals) { _, err = n.member.AlterTopic(spec.Name, patch) })
 	// The topic may already have more partitions.
 	if got == responded && err != nil && !errors.Is(err, engine.ErrInvalid) && !errors.Is(err, engine.ErrTopicNotFound) {
 		f.changeFailed(n, err, asked)
@@ -94,11 +94,11 @@ func (f *clusterRun) alter(spec engine.TopicSpec) {
 
 // change sends a topic change to a node and reports whether the outcome is known. The changes to
 // one name, across all nodes, must be linearizable (AVL-01).
-func (f *clusterRun) change(n *node, name string, op model.TopicOp, do func(*broker.Node) (engine.Topic, error)) bool {
-	var t engine.Topic
+func (f *clusterRun) change(n *node, name string, op model.TopicOp, do func(*broker.Node) (metastore.Topic, error)) bool {
+	var t metastore.Topic
 	var err error
 	asked, version := f.e.Now(), f.quorum.State().Sequence()
-	got := n.call(topicCalls[op], changeTimeout, func(*engine.Engine) { t, err = do(n.member) })
+	got := n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { t, err = do(n.member) })
 	out, ret := model.TopicOutput{ID: string(t.ID)}, int64(f.e.Now())
 	switch {
 	case got.neverSent():

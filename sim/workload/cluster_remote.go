@@ -93,7 +93,7 @@ func (c *remoteCluster) keepAttached() {
 			continue
 		}
 		n, lanes := c.anyNode(), pick(c.w, 1, 1, 3)
-		n.call("attach", changeTimeout, func(*engine.Engine) {
+		n.call("attach", changeTimeout, func(*engine.Internals) {
 			_ = n.member.Remotes.Create(remoteName, remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(remotePassword)}, "")
 			if parent, err := n.member.Topic(c.parent); err == nil {
 				link := metastore.RemoteLink{Name: remoteName, Topic: "copy", Lanes: lanes, From: remote.FromEarliest}

@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/sim/check"
 	"narad/sim/model"
 )
@@ -130,7 +131,7 @@ func (f *clusterRun) ackBurst() {
 	}
 	defer f.check.Fault(check.Intercepted, at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
-		return at.member.ApplyFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, engine.Action{Op: engine.OpAck})
+		return at.member.ApplyFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, private.Action{Op: private.OpAck})
 	}
 	for _, h := range c.accept(q) {
 		f.clients.Go("acker", func() { c.ack(h) })
@@ -149,7 +150,7 @@ func (f *clusterRun) leavingConsumers() {
 		c.partition = pick(f.w, 0, engine.AnyPartition)
 		q := c.newCall(time.Second)
 		q.count = 3
-		at.call("consume", time.Minute, func(eng *engine.Engine) {
+		at.call("consume", time.Minute, func(eng *engine.Internals) {
 			disconnectingClient{at, f.w.Duration(0, 3*time.Millisecond)}.OnLeave(q.req.Cancel)
 			q.ask(eng)
 		})

@@ -7,6 +7,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
 )
@@ -87,11 +88,11 @@ func (c *consumer) receive(wait time.Duration) []held {
 		timeout = r.duration(0, wait)
 	}
 	l := &cancelledConsume{proc: n.proc}
-	got := n.call("consume", timeout, func(eng *engine.Engine) {
+	got := n.call("consume", timeout, func(eng *engine.Internals) {
 		q.ask(eng)
 		l.returned = true
 	})
-	if got == unknown && leaves && n.call("cancel", time.Second, func(*engine.Engine) { q.req.Cancel() }) == responded {
+	if got == unknown && leaves && n.call("cancel", time.Second, func(*engine.Internals) { q.req.Cancel() }) == responded {
 		n.cancelled = append(n.cancelled, l)
 	}
 	if got != responded {
@@ -103,9 +104,10 @@ func (c *consumer) receive(wait time.Duration) []held {
 // consumeCall is a consume request and its response.
 type consumeCall struct {
 	asked      env.Instant // true time when it was sent
-	req        engine.ConsumeRequest
-	count      int // 0: not a batch
-	fits       int // how many messages fit in the response, or 0 if unlimited
+	req        private.ConsumeRequest
+	count      int                         // 0: not a batch
+	fits       int                         // how many messages fit in the response, or 0 if unlimited
+	fit        func(*engine.Delivery) bool // enforces fits; nil if unlimited
 	deliveries []*engine.Delivery
 	err        error
 	node       *node // if not nil, its checker observes the call inside the process
@@ -117,7 +119,7 @@ type consumeCall struct {
 func (c *consumer) newCall(wait time.Duration) *consumeCall {
 	n := c.node
 	return &consumeCall{
-		asked: n.run.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(c.partition), Wait: wait},
+		asked: n.run.e.Now(), req: private.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(c.partition), Wait: wait},
 		node: n,
 	}
 }
@@ -127,13 +129,13 @@ func (c *consumer) newCall(wait time.Duration) *consumeCall {
 func (q *consumeCall) limit(n int) {
 	q.fits = max(n, 1)
 	asked := 0
-	q.req.Fit = func(*engine.Delivery) bool {
+	q.fit = func(*engine.Delivery) bool {
 		asked++
 		return asked <= n
 	}
 }
 
-func (q *consumeCall) ask(eng *engine.Engine) {
+func (q *consumeCall) ask(eng *engine.Internals) {
 	n := q.node
 	if n == nil {
 		q.put(eng)
@@ -154,7 +156,7 @@ func (q *consumeCall) ask(eng *engine.Engine) {
 
 func (q *consumeCall) put(to queue) {
 	if q.count > 0 {
-		q.deliveries, q.err = to.ConsumeBatch(&q.req, q.count)
+		q.deliveries, q.err = to.ConsumeBatch(&q.req, q.count, q.fit)
 		return
 	}
 	var d *engine.Delivery
@@ -228,7 +230,7 @@ func (c *consumer) checkWait(q *consumeCall) {
 // checkError checks a consume's error.
 func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 	switch {
-	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrCancelled):
+	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed), errors.Is(err, private.ErrCancelled):
 	case c.node.run.stillPlain(c.spec.Name, err):
 	case errors.Is(err, engine.ErrTopicNotFound) && c.node.run.plan.changes():
 		c.node.notFound(c.spec.Name, asked)
@@ -265,7 +267,7 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	var d *engine.Delivery
 	var err error
 	before, asked := n.check.Floor(c.spec.Name, partition), r.e.Now()
-	if n.call("replay", 20*time.Second, func(eng *engine.Engine) { d, err = n.front(eng).Replay(c.spec.Name, partition, offset) }) != responded {
+	if n.call("replay", 20*time.Second, func(eng *engine.Internals) { d, err = n.front(eng).Replay(c.spec.Name, partition, offset) }) != responded {
 		return
 	}
 	switch {
@@ -316,8 +318,8 @@ func (n *node) checkCancelled() {
 // the last removal.
 func (n *node) leaks() {
 	members, partitions := 0, 0
-	if n.call("seats", time.Minute, func(eng *engine.Engine) {
-		members = eng.Internals().QueueStates()
+	if n.call("seats", time.Minute, func(eng *engine.Internals) {
+		members = eng.QueueStates()
 		for _, t := range eng.Topics("", 1000) {
 			partitions += int(t.Partitions)
 		}

@@ -30,7 +30,7 @@ type node struct {
 	membership
 
 	proc    *sim.Process
-	engine  *engine.Engine // nil while the node is down or recovering
+	engine  *engine.Internals // nil while the node is down or recovering
 	boots   int
 	stopped bool // set by run.script to keep the supervisor from restarting the node
 	// stopping: a graceful stop is in progress. failing: disk faults are being injected. faulted:
@@ -175,7 +175,7 @@ func (n *node) boot() {
 func (n *node) options(e *env.Env) engine.Options {
 	p := n.run.plan
 	o := engine.Options{
-		Env: e, CommitInterval: p.Interval, WriteoutInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
+		Env: e, CommitInterval: p.Interval, TickInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
 		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
 		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
 		LedgerEntries: p.Tracked.Entries, FrameBytes: p.Frame,
@@ -205,7 +205,7 @@ const (
 func (a callOutcome) neverSent() bool { return a == unsent || a == omitted }
 
 // call sends a request to the node and waits up to timeout for the response.
-func (n *node) call(name string, timeout time.Duration, fn func(*engine.Engine)) callOutcome {
+func (n *node) call(name string, timeout time.Duration, fn func(*engine.Internals)) callOutcome {
 	e, number := n.run.e, noNumber
 	if name != "create topic" {
 		if !n.run.draining {
@@ -257,7 +257,7 @@ func (n *node) createTopics() {
 }
 
 func (n *node) createTopic(spec engine.TopicSpec) (exists bool) {
-	return n.topicOp(0, spec.Name, model.TopicCreate, func(eng *engine.Engine) (string, error) {
+	return n.topicOp(0, spec.Name, model.TopicCreate, func(eng *engine.Internals) (string, error) {
 		t, err := eng.CreateTopic(spec)
 		return string(t.ID), err
 	})
@@ -309,7 +309,7 @@ func (n *node) parkLoop() {
 	}
 }
 
-func (n *node) park(eng *engine.Engine) {
+func (n *node) park(eng *engine.Internals) {
 	n.parked = n.run.plan.Parked
 	n.run.spending.calls += n.parked
 	c := n.newConsumer(0)

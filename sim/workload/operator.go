@@ -118,11 +118,11 @@ func (o *operator) extra(spec engine.TopicSpec) {
 }
 
 func (o *operator) delete(name string) bool {
-	return o.node.topicOp(o.id, name, model.TopicDelete, func(eng *engine.Engine) (string, error) { return "", eng.DeleteTopic(name) })
+	return o.node.topicOp(o.id, name, model.TopicDelete, func(eng *engine.Internals) (string, error) { return "", eng.DeleteTopic(name) })
 }
 
 func (o *operator) purge(name string) {
-	o.node.topicOp(o.id, name, model.TopicPurge, func(eng *engine.Engine) (string, error) {
+	o.node.topicOp(o.id, name, model.TopicPurge, func(eng *engine.Internals) (string, error) {
 		t, err := eng.PurgeTopic(name)
 		return string(t.ID), err
 	})
@@ -156,14 +156,14 @@ func (o *operator) purgeWhileOpening(topic int, filled bool) {
 		if filled {
 			n.backlog(r.plan.Topics[topic])
 		}
-		n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, topic) })
+		n.call("burst", time.Minute, func(eng *engine.Internals) { n.burst(eng, topic) })
 		r.e.Sleep(pick(r.w, 0, r.w.Duration(0, time.Millisecond), r.w.Duration(0, 20*time.Millisecond)))
 		o.purge(r.plan.Topics[topic].Name)
 	}
 }
 
 func (o *operator) get(name string) {
-	o.node.topicOp(o.id, name, model.TopicGet, func(eng *engine.Engine) (string, error) {
+	o.node.topicOp(o.id, name, model.TopicGet, func(eng *engine.Internals) (string, error) {
 		t, err := eng.Topic(name)
 		return string(t.ID), err
 	})
@@ -177,8 +177,8 @@ func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 	var err error
 	n.check.Altering(name, patch)
 	boot := n.boots
-	got := n.call("alter topic", time.Minute, func(eng *engine.Engine) {
-		var t engine.Topic
+	got := n.call("alter topic", time.Minute, func(eng *engine.Internals) {
+		var t metastore.Topic
 		if t, err = eng.AlterTopic(name, patch); err == nil && boot == n.boots {
 			n.check.Altered(patch, t)
 		}
@@ -217,13 +217,13 @@ var topicCalls = [...]string{model.TopicCreate: "create topic", model.TopicGet: 
 
 // topicOp sends a topic request and records it in the history. It reports whether the outcome is
 // known.
-func (n *node) topicOp(client int, name string, op model.TopicOp, fn func(*engine.Engine) (string, error)) bool {
+func (n *node) topicOp(client int, name string, op model.TopicOp, fn func(*engine.Internals) (string, error)) bool {
 	r := n.run
 	call, boot := int64(r.w.Now()), n.boots
 	var id string
 	var err error
 	n.check.Changing(name)
-	got := n.call(topicCalls[op], time.Minute, func(eng *engine.Engine) { id, err = fn(eng) })
+	got := n.call(topicCalls[op], time.Minute, func(eng *engine.Internals) { id, err = fn(eng) })
 	failed := changeWent
 	if got == responded {
 		failed = n.failedChange(err)

@@ -63,7 +63,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		}
 		asked := r.e.Now()
 		r.watch.produces(r, ids)
-		switch n.call("produce", timeout, func(eng *engine.Engine) {
+		switch n.call("produce", timeout, func(eng *engine.Internals) {
 			checker, boot = n.check, n.check.RunID()
 			if err = n.accept(eng, ids, messages); err == nil {
 				n.check.AcceptedAs(messages[0].Topic, ids)

@@ -22,7 +22,7 @@ func replicated(w *sim.World, p *plan) {
 }
 
 // openEngine opens a single node's engine, on a replica of the quorum if the profile has one.
-func (n *node) openEngine(e *env.Env) (*engine.Engine, error) {
+func (n *node) openEngine(e *env.Env) (*engine.Internals, error) {
 	if n.run.plan.Variant == string(ReplicatedProfile) {
 		if n.quorum == nil {
 			n.quorum = quorum.New(n.run.w)
@@ -32,7 +32,7 @@ func (n *node) openEngine(e *env.Env) (*engine.Engine, error) {
 		for n.store.Confirm() != nil { // outside a cluster, the engine needs a current store
 		}
 	}
-	eng, err := engine.Open("data", n.options(e))
+	eng, err := engine.OpenInternals("data", n.options(e))
 	if err != nil {
 		n.closeStore()
 	}

@@ -76,7 +76,7 @@ func (n *node) gapLoop() {
 		spec := r.plan.Topics[topic]
 		n.backlog(spec)
 		if r.w.Choose(3) > 0 {
-			n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, topic) })
+			n.call("burst", time.Minute, func(eng *engine.Internals) { n.burst(eng, topic) })
 		}
 		if r.w.Choose(4) > 0 {
 			r.clients.Go(n.name+" purger", func() { o.purge(spec.Name) })
@@ -84,7 +84,7 @@ func (n *node) gapLoop() {
 		}
 		for range 6 { // these consumers race with the new incarnation
 			r.e.Sleep(r.duration(0, 60*time.Millisecond))
-			n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, topic) })
+			n.call("burst", time.Minute, func(eng *engine.Internals) { n.burst(eng, topic) })
 		}
 	}
 }
@@ -108,11 +108,11 @@ func (n *node) burstLoop() {
 	n.createTopics()
 	for !r.stopping {
 		r.sleep(r.pause(r.plan.Retention * 4 / 3))
-		n.call("burst", time.Minute, func(eng *engine.Engine) { n.burst(eng, r.w.Choose(len(r.plan.Topics))) })
+		n.call("burst", time.Minute, func(eng *engine.Internals) { n.burst(eng, r.w.Choose(len(r.plan.Topics))) })
 	}
 }
 
-func (n *node) burst(eng *engine.Engine, topic int) {
+func (n *node) burst(eng *engine.Internals, topic int) {
 	r := n.run
 	c := n.newConsumer(topic)
 	c.partition = int32(r.w.Choose(c.spec.Partitions))
@@ -185,7 +185,7 @@ func (n *node) tuneLoop() {
 			return
 		}
 		ms := pick(r.w, 2*r.plan.Retention, 2*r.plan.Retention, r.plan.Retention).Milliseconds()
-		o.alter(r.plan.Topics[r.w.Choose(len(r.plan.Topics))].Name, engine.TopicPatch{RetentionMs: &ms})
+		o.alter(r.plan.Topics[r.w.Choose(len(r.plan.Topics))].Name, engine.TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
 	}
 }
 

@@ -144,7 +144,7 @@ func (s *stage) send(ids []int, messages []engine.Message) {
 		r.messages.Attempted(id)
 	}
 	var err error
-	if n.call("produce", time.Minute, func(eng *engine.Engine) { err = n.accept(eng, ids, messages) }) != responded || err != nil {
+	if n.call("produce", time.Minute, func(eng *engine.Internals) { err = n.accept(eng, ids, messages) }) != responded || err != nil {
 		r.fail("AVL-02", "%s: a scenario's produce failed: %v", n.name, err)
 	}
 	for _, id := range ids {
@@ -260,7 +260,7 @@ func (s *stage) bootOnce(partition int) {
 
 // isOpen reports whether the log of a partition is open.
 func (s *stage) isOpen(partition int) (open bool) {
-	s.node.call("describe", time.Minute, func(eng *engine.Engine) {
+	s.node.call("describe", time.Minute, func(eng *engine.Internals) {
 		if v, err := eng.Describe(s.spec.Name); err == nil {
 			open = v.Partitions[partition].Open
 		}

@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/private"
 	"narad/sim/check"
 )
 
@@ -62,7 +63,7 @@ func asBroker(s *stage) {
 	s.restart(nil)
 	s.spec = engine.TopicSpec{Name: "terse", Partitions: pick(r.w, 1, 3, 3*manyPartitions), Visibility: pick(r.w, time.Second, 3*time.Second)}
 	var err error
-	if s.node.call("create topic", time.Minute, func(eng *engine.Engine) { _, err = eng.CreateTopic(s.spec) }) != responded || err != nil {
+	if s.node.call("create topic", time.Minute, func(eng *engine.Internals) { _, err = eng.CreateTopic(s.spec) }) != responded || err != nil {
 		r.fail("AVL-01", "%s: could not create a topic on a healthy disk: %v", s.node.name, err)
 	}
 	c := &blackBox{stage: s, messages: &check.Messages{}, copies: map[position]*copySeen{}}
@@ -139,7 +140,7 @@ func (c *blackBox) send() {
 	c.messages.Attempted(id)
 	c.available = append(c.available, availability{never, m.Partition.Index()})
 	var err error
-	if c.node.call("produce", time.Minute, func(eng *engine.Engine) { err = eng.Produce(m) }) != responded || err != nil {
+	if c.node.call("produce", time.Minute, func(eng *engine.Internals) { err = eng.Produce(m) }) != responded || err != nil {
 		r.fail("AVL-02", "%s: a produce failed on a healthy disk: %v", c.node.name, err)
 	}
 	c.messages.Accepted(id)
@@ -160,13 +161,13 @@ func (c *blackBox) visit(partition int32, wait time.Duration) {
 			c.nack(d)
 		case 1: // forgotten
 		default:
-			c.settle(d, (*engine.Engine).Ack, c.acked)
+			c.settle(d, (*engine.Internals).Ack, c.acked)
 		}
 	}
 }
 
 func (c *blackBox) nack(d *engine.Delivery) {
-	c.settle(d, (*engine.Engine).Nack, func(at *copySeen) { at.held, c.available[at.message].since = false, c.run.e.Now() })
+	c.settle(d, (*engine.Internals).Nack, func(at *copySeen) { at.held, c.available[at.message].since = false, c.run.e.Now() })
 }
 
 func (c *blackBox) acked(at *copySeen) {
@@ -176,12 +177,12 @@ func (c *blackBox) acked(at *copySeen) {
 }
 
 // settle ends a lease. done is called at the instant at which the engine confirms it.
-func (c *blackBox) settle(d *engine.Delivery, do func(*engine.Engine, string, inflight.Handle) error, done func(*copySeen)) {
+func (c *blackBox) settle(d *engine.Delivery, do func(*engine.Internals, string, inflight.Handle) error, done func(*copySeen)) {
 	at := c.copies[position{d.Partition, d.Offset}]
 	if err := c.messages.Intact(at.message, d); err != nil {
 		c.run.w.Fail(err)
 	}
-	c.node.call("settle", time.Minute, func(eng *engine.Engine) {
+	c.node.call("settle", time.Minute, func(eng *engine.Internals) {
 		if do(eng, c.spec.Name, d.Handle) == nil {
 			done(at)
 		}
@@ -191,7 +192,7 @@ func (c *blackBox) settle(d *engine.Delivery, do func(*engine.Engine, string, in
 // ask consumes one message, or a batch when count is not 0, and checks the response.
 func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine.Delivery {
 	r := c.run
-	q := consumeCall{asked: r.e.Now(), req: engine.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(partition), Wait: wait}, count: count}
+	q := consumeCall{asked: r.e.Now(), req: private.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(partition), Wait: wait}, count: count}
 	if count > 0 {
 		q.limit(r.w.Choose(4))
 	}
@@ -287,7 +288,7 @@ func (c *blackBox) finish() {
 			r.w.Fail(c.messages.Lost())
 		}
 		for _, d := range c.ask(engine.AnyPartition, time.Second, 20) {
-			c.settle(d, (*engine.Engine).Ack, c.acked)
+			c.settle(d, (*engine.Internals).Ack, c.acked)
 		}
 	}
 }

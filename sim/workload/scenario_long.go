@@ -9,6 +9,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/env/vfs"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/model"
 )
@@ -60,7 +61,7 @@ func scatteredLeases(s *stage) {
 		s.node.check.Ticks(r.plan.Tick)
 	})
 	hours := time.Hour.Milliseconds()
-	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{RetentionMs: &hours}) {
+	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Duration(hours) * time.Millisecond)}) {
 		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
 	}
 	const many = 400
@@ -77,7 +78,7 @@ func scatteredLeases(s *stage) {
 				acked = append(acked, h)
 			}
 		}
-		s.client().settleBatch(acked, model.OpAck, engine.OpAck)
+		s.client().settleBatch(acked, model.OpAck, private.OpAck)
 	}
 	r.e.Sleep(45 * time.Minute)
 	s.ackAfter(many)
@@ -104,7 +105,7 @@ func (s *stage) ackAfter(first int) {
 			early = append(early, h)
 		}
 	}
-	s.client().settleBatch(early, model.OpNack, engine.OpNack)
+	s.client().settleBatch(early, model.OpNack, private.OpNack)
 }
 
 // extendedLeases checks that extended leases, even those extended many times, expire like any
@@ -116,7 +117,7 @@ func extendedLeases(s *stage) {
 	held := s.takeMany(0, many)
 	for range 3 {
 		s.run.e.Sleep(s.run.w.Duration(0, 300*time.Millisecond))
-		s.client().settleBatch(held, model.OpExtend, engine.OpExtend)
+		s.client().settleBatch(held, model.OpExtend, private.OpExtend)
 		held = held[s.run.w.Choose(20):]
 	}
 	s.run.e.Sleep(s.spec.Visibility + 2*time.Second + 2*starve(s.run.plan.Policy))
@@ -126,7 +127,7 @@ func extendedLeases(s *stage) {
 		if len(again) == 0 {
 			s.run.fail("INF-20", "%s: %d extended leases have expired, but their messages were not redelivered", s.node.name, left)
 		}
-		s.client().settleBatch(again, model.OpAck, engine.OpAck)
+		s.client().settleBatch(again, model.OpAck, private.OpAck)
 		left -= len(again)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/base"
+	"narad/internal/private"
 	"narad/sim/model"
 )
 
@@ -66,13 +67,13 @@ func (c *consumer) ackHeld() {
 	if len(hs) > 1 && percent(r.w, r.plan.Clients.Batch) {
 		switch r.w.Choose(8) {
 		case 7:
-			c.settleBatch(hs, model.OpNack, engine.OpNack)
+			c.settleBatch(hs, model.OpNack, private.OpNack)
 			return
 		case 6:
-			c.settleBatch(hs, model.OpExtend, engine.OpExtend)
+			c.settleBatch(hs, model.OpExtend, private.OpExtend)
 			r.e.Sleep(r.duration(0, c.spec.Visibility))
 		}
-		c.settleBatch(hs, model.OpAck, engine.OpAck)
+		c.settleBatch(hs, model.OpAck, private.OpAck)
 		return
 	}
 	for _, h := range hs {
@@ -90,7 +91,7 @@ func (c *consumer) settle(h held, op model.CopyOp, do func(queue, string, inflig
 }
 
 // settleBatch acks, extends or nacks many messages with one call.
-func (c *consumer) settleBatch(hs []held, op model.CopyOp, do engine.AckOp) {
+func (c *consumer) settleBatch(hs []held, op model.CopyOp, do private.AckOp) {
 	c.settleAll(hs, op, func(eng queue, topic string, handles []inflight.Handle) []error {
 		return eng.AckBatch(topic, handles, do)
 	})
@@ -109,7 +110,7 @@ func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(queue, string, 
 	}
 	var errs []error
 	boot := n.boots
-	got := n.call("settle", 20*time.Second, func(eng *engine.Engine) {
+	got := n.call("settle", 20*time.Second, func(eng *engine.Internals) {
 		end := n.inBudget(c.spec.Name)
 		returned := n.check.SettleBegins()
 		errs = do(n.front(eng), c.spec.Name, handles)
@@ -175,7 +176,7 @@ type localAck struct {
 
 // ackLocally acks from inside the node's process. If the process dies first, the outcome is
 // unknown.
-func (c *consumer) ackLocally(eng *engine.Engine, h held) error {
+func (c *consumer) ackLocally(eng *engine.Internals, h held) error {
 	n, call := c.node, int64(c.node.run.w.Now())
 	a := &localAck{c, h, call}
 	n.localAcks = append(n.localAcks, a)

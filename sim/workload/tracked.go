@@ -12,6 +12,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/ledger"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/model"
@@ -209,15 +210,15 @@ func (c *consumer) drawVisibility() time.Duration {
 
 // serve prepares a consume as the HTTP server does, and returns the function that responds once it
 // has returned. A single node also has consumers that call the engine themselves.
-func (q *consumeCall) serve() (respond func(*engine.Engine)) {
+func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	n, r := q.node, q.node.run
 	embedded := r.cluster == nil && !q.internal && !q.abandoned && r.plan.Tracked.Entries > 0 && r.w.Chance(1, 2)
 	if r.plan.Tracked.Entries == 0 || embedded {
-		return func(*engine.Engine) {}
+		return func(*engine.Internals) {}
 	}
 	q.req.Tentative = q.req.Tentative || !q.internal
 	returned := n.check.PassesOn()
-	return func(eng *engine.Engine) {
+	return func(eng *engine.Internals) {
 		returned()
 		plain := func(d *engine.Delivery) bool { return d.DeliveryCount == 0 }
 		switch {
@@ -231,18 +232,18 @@ func (q *consumeCall) serve() (respond func(*engine.Engine)) {
 }
 
 // abandon loses a response. The server either notices and gives its messages back, or cannot tell.
-func (q *consumeCall) abandon(eng *engine.Engine) {
+func (q *consumeCall) abandon(eng *engine.Internals) {
 	n, ds := q.node, q.deliveries
-	q.deliveries, q.err = nil, engine.ErrCancelled
+	q.deliveries, q.err = nil, private.ErrCancelled
 	if n.run.w.Chance(1, 2) {
 		return
 	}
 	for _, d := range ds {
-		_ = n.front(eng).Apply(d.Topic, d.Handle, engine.Action{Op: engine.OpGiveBack}) // or it expires
+		_ = n.front(eng).Apply(d.Topic, d.Handle, private.Action{Op: private.OpGiveBack}) // or it expires
 	}
 }
 
-func (q *consumeCall) confirm(eng *engine.Engine) {
+func (q *consumeCall) confirm(eng *engine.Internals) {
 	n := q.node
 	n.check.Sent(q.deliveries)
 	if n.member != nil {
@@ -250,7 +251,7 @@ func (q *consumeCall) confirm(eng *engine.Engine) {
 		return
 	}
 	for _, d := range q.deliveries {
-		_ = eng.Apply(d.Topic, d.Handle, engine.Action{Op: engine.OpConfirm}) // it may have expired
+		_ = eng.Apply(d.Topic, d.Handle, private.Action{Op: private.OpConfirm}) // it may have expired
 	}
 }
 
@@ -269,22 +270,22 @@ func (c *consumer) retry(h held) bool {
 	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
 	// Few runs have both a retention and a dead-letter topic, so those try this often.
 	if r.plan.Retention > 0 && r.w.Chance(1, 3) {
-		c.apply(h, engine.Action{Op: engine.OpNackAfter, For: r.plan.Retention + time.Minute, Error: text})
+		c.apply(h, private.Action{Op: private.OpNackAfter, For: r.plan.Retention + time.Minute, Error: text})
 		return true
 	}
 	switch r.w.Choose(8) {
 	case 0, 1:
-		c.apply(h, engine.Action{Op: engine.OpNack, Error: text})
+		c.apply(h, private.Action{Op: private.OpNack, Error: text})
 	case 2:
-		c.apply(h, engine.Action{Op: engine.OpNackAfter, For: pause, Error: text})
+		c.apply(h, private.Action{Op: private.OpNackAfter, For: pause, Error: text})
 	case 3:
-		c.apply(h, engine.Action{Op: engine.OpReject, Error: text})
+		c.apply(h, private.Action{Op: private.OpReject, Error: text})
 	case 6:
-		c.apply(h, engine.Action{Op: engine.OpRelease})
+		c.apply(h, private.Action{Op: private.OpRelease})
 	case 7:
-		c.apply(h, engine.Action{Op: engine.OpReleaseAfter, For: drawPause(r.w, r.plan.Tracked.Horizon)})
+		c.apply(h, private.Action{Op: private.OpReleaseAfter, For: drawPause(r.w, r.plan.Tracked.Horizon)})
 	case 4:
-		c.apply(h, engine.Action{Op: engine.OpExtend, For: c.drawVisibility()})
+		c.apply(h, private.Action{Op: private.OpExtend, For: c.drawVisibility()})
 		if r.e.Sleep(r.duration(0, 400*time.Millisecond)); !poison {
 			c.ack(h)
 		}
@@ -292,12 +293,12 @@ func (c *consumer) retry(h held) bool {
 	return true
 }
 
-func (c *consumer) apply(h held, a engine.Action) {
+func (c *consumer) apply(h held, a private.Action) {
 	op := model.OpNack
-	if a.Op == engine.OpExtend {
+	if a.Op == private.OpExtend {
 		op = model.OpExtend
 	}
-	h.needsSetting = a.For > 0 || a.Op == engine.OpNackAfter || a.Op == engine.OpReleaseAfter || a.Op == engine.OpReject
+	h.needsSetting = a.For > 0 || a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter || a.Op == private.OpReject
 	c.node.run.messages.Intends(h.handle.Nonce, a)
 	c.settleAll([]held{h}, op, func(q queue, topic string, handles []inflight.Handle) []error {
 		return []error{q.Apply(topic, handles[0], a)}
@@ -380,7 +381,7 @@ func (r *run) drawLink(topic int) (patch engine.TopicPatch) {
 func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
 	n, patch.Tracked = n.next(), new(true)
 	var err error
-	got := n.call("alter topic", changeTimeout, func(eng *engine.Engine) {
+	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
 		if n.member != nil {
 			_, err = n.member.AlterTopic(spec.Name, patch)
 		} else {
@@ -422,8 +423,8 @@ func (n *node) redriveLoop() {
 		n := n.next()
 		c := n.newConsumer(1 + r.w.Choose(len(r.plan.Topics)-1))
 		request := engine.RedriveRequest{Topic: c.spec.Name, Max: r.batchOf(1 + r.w.Choose(30))}
-		n.call("redrive", time.Minute, func(eng *engine.Engine) {
-			if result, _ := eng.Internals().RedriveThrough(&redriver{consumer: c, eng: eng}, request); result.Moved > 0 {
+		n.call("redrive", time.Minute, func(eng *engine.Internals) {
+			if result, _ := eng.RedriveThrough(&redriver{consumer: c, eng: eng}, request); result.Moved > 0 {
 				n.check.Goal("RTY-10 redriven")
 			}
 		})
@@ -433,10 +434,10 @@ func (n *node) redriveLoop() {
 // redriver is the data path of one redrive. It reports to the checkers like any other client.
 type redriver struct {
 	*consumer
-	eng *engine.Engine
+	eng *engine.Internals
 }
 
-func (d *redriver) ConsumeBatch(request *engine.ConsumeRequest, count int) ([]*engine.Delivery, error) {
+func (d *redriver) ConsumeBatch(request *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) ([]*engine.Delivery, error) {
 	q := d.newCall(0)
 	q.req.Visibility, q.count = request.Visibility, count
 	q.req.Tentative, q.internal = request.Tentative, true
@@ -453,8 +454,8 @@ func (d *redriver) ProduceBatch(topic string, messages []engine.Message) error {
 	return d.node.front(d.eng).ProduceBatch(topic, messages)
 }
 
-func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op engine.AckOp) []error {
-	if op != engine.OpAck {
+func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op private.AckOp) []error {
+	if op != private.OpAck {
 		return d.node.front(d.eng).AckBatch(topic, handles, op)
 	}
 	errs := make([]error, len(handles))
@@ -547,7 +548,7 @@ func loweredRetention(s *stage) {
 	s.putMany(0, backlog)
 	s.putDelayed(delayed, 70*time.Minute)
 	s.stored(0, backlog+delayed)
-	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{RetentionMs: new(time.Hour.Milliseconds())}) {
+	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
 		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
 	}
 	s.maybeRestart()
@@ -566,7 +567,7 @@ func oldMessage(s *stage) {
 		n.check.Ticks(r.plan.Tick)
 	})
 	n.retune(s.spec, engine.TopicPatch{
-		RetentionMs: new(time.Hour.Milliseconds()), DedupWindow: new(time.Hour),
+		Retention: new(time.Hour), DedupWindow: new(time.Hour),
 		MaxDeliveries: new(0), DeadLetterTopic: new(""),
 	})
 	id, m := n.newMessage(s.spec)
@@ -584,7 +585,7 @@ func oldMessage(s *stage) {
 		return
 	}
 	for range 2 {
-		pause := engine.Action{Op: engine.OpNackAfter, For: 50 * time.Minute}
+		pause := private.Action{Op: private.OpNackAfter, For: 50 * time.Minute}
 		s.client().apply(s.must("RTY-03", 0), pause)
 		r.e.Sleep(pause.For + time.Minute)
 	}
@@ -631,7 +632,7 @@ func failedForward(s *stage) {
 	faults := pick(r.w, sim.FaultPlan{NoSpace: 1e6}, sim.FaultPlan{WriteEIO: 1e6}, sim.FaultPlan{SyncLost: 1e6})
 	faults.Only = isWAL
 	s.fails(faults)
-	s.client().apply(h, engine.Action{Op: engine.OpReject})
+	s.client().apply(h, private.Action{Op: private.OpReject})
 	r.e.Sleep(stepTimeout)
 	if n.m.ClearFaults(); n.check.Latched() {
 		n.m.CrashProcess()

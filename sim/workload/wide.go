@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/model"
 )
@@ -73,7 +74,7 @@ func (n *node) ackSome(c *consumer) {
 		c.held[i], c.held = c.held[last], c.held[:last]
 	}
 	if len(now) > 0 {
-		c.settleBatch(now, model.OpAck, engine.OpAck)
+		c.settleBatch(now, model.OpAck, private.OpAck)
 	}
 }
 

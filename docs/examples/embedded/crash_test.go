@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -42,26 +43,27 @@ func runFor(world *sim.World, machine *sim.Machine, accepted map[string]bool, se
 	duration time.Duration,
 ) {
 	started := world.Now()
+	ctx := context.Background() // a context that can end would run outside the simulator
 	machine.Boot(func(e *env.Env) {
 		queue, err := engine.Open("data", engine.Options{Env: e})
 		if err != nil {
 			world.Fail(err)
 			return
 		}
-		_, err = queue.CreateTopic(engine.TopicSpec{Name: topic})
+		_, err = queue.CreateTopic(ctx, engine.TopicSpec{Name: topic})
 		if err != nil && !errors.Is(err, engine.ErrTopicExists) {
 			world.Fail(err)
 		}
 		e.Go("producer", func() {
 			for n := range 50 {
 				order := fmt.Sprintf("order %d of the run started at %v", n, started)
-				if send(queue, order) == nil {
+				if send(ctx, queue, order) == nil {
 					accepted[order] = true
 				}
 			}
 		})
 		for !errors.Is(err, errIdle) {
-			err = work(queue, func(order string) { served[order]++ })
+			err = work(ctx, queue, func(order string) { served[order]++ })
 		}
 	})
 	world.Env().Sleep(duration)

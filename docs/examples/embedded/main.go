@@ -2,6 +2,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log"
@@ -17,26 +18,26 @@ func main() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	if err := run(dir); err != nil {
+	if err := run(context.Background(), dir); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(dir string) error {
+func run(ctx context.Context, dir string) error {
 	queue, err := engine.Open(dir, engine.Options{})
 	if err != nil {
 		return err
 	}
-	if _, err := queue.CreateTopic(engine.TopicSpec{Name: topic}); err != nil {
+	if _, err := queue.CreateTopic(ctx, engine.TopicSpec{Name: topic}); err != nil {
 		return err
 	}
 	for _, order := range []string{"coffee", "tea", "water"} {
-		if err := send(queue, order); err != nil {
+		if err := send(ctx, queue, order); err != nil {
 			return err
 		}
 	}
 	for range 3 {
-		if err := work(queue, func(order string) { fmt.Println("served:", order) }); err != nil {
+		if err := work(ctx, queue, func(order string) { fmt.Println("served:", order) }); err != nil {
 			return err
 		}
 	}
@@ -46,17 +47,17 @@ func run(dir string) error {
 const topic = "orders"
 
 // send returns nil once the order is durable.
-func send(queue *engine.Engine, order string) error {
-	return queue.Produce(engine.Message{Topic: topic, Payload: []byte(order)})
+func send(ctx context.Context, queue *engine.Engine, order string) error {
+	return queue.Produce(ctx, engine.Message{Topic: topic, Payload: []byte(order)})
 }
 
 // errIdle reports that no order arrived within the wait.
 var errIdle = errors.New("no order")
 
-// work serves one order. The order is redelivered if the process dies before the ack. It calls
-// Consume rather than ConsumeContext so that it can also run in the simulator (crash_test.go).
-func work(queue *engine.Engine, serve func(order string)) error {
-	d, err := queue.Consume(&engine.ConsumeRequest{Topic: topic, Wait: 5 * time.Second})
+// work serves one order. The order is redelivered if the process dies before the ack. The wait is
+// limited by Wait, not by a deadline on ctx, so that it follows the virtual clock in crash_test.go.
+func work(ctx context.Context, queue *engine.Engine, serve func(order string)) error {
+	d, err := queue.Consume(ctx, engine.ConsumeRequest{Topic: topic, Wait: 5 * time.Second})
 	if errors.Is(err, engine.ErrEmpty) {
 		return errIdle
 	}
@@ -64,5 +65,5 @@ func work(queue *engine.Engine, serve func(order string)) error {
 		return err
 	}
 	serve(string(d.Payload))
-	return queue.Ack(d.Topic, d.Handle)
+	return queue.Ack(ctx, d)
 }

@@ -5,7 +5,8 @@
 //
 //	meta, err := Open(dataDir, Config{NodeID: "n1", Logger: logger})
 //	…
-//	queue, err := engine.Open(dataDir, engine.Options{Metastore: meta})
+//	options.Metastore = meta
+//	queue, err := engine.OpenInternals(dataDir, options)
 //	…
 //	queue.Close()
 //	meta.Close()

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/engine"
 	"narad/internal/health"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
@@ -52,7 +52,7 @@ func (m *member) health() health.Member {
 func (m *member) staleS() float64 { return max(time.Since(m.at).Seconds(), 1) }
 
 // topic returns the member's report on this incarnation of a topic, which may be empty.
-func (m *member) topic(t *engine.Topic) topicReport {
+func (m *member) topic(t *metastore.Topic) topicReport {
 	if m.report == nil || m.report.Topics[t.Name].ID != t.ID {
 		return topicReport{}
 	}
@@ -149,7 +149,7 @@ type clusterView struct {
 	stalled    []cluster.StalledChild // set on a single node, which has no member status
 	members    []member
 	moves      []moveStatus
-	views      []engine.TopicView
+	views      []private.TopicView
 	samples    int
 	assignment func(topic string, partition int32) metastore.Assignment
 }
@@ -232,7 +232,7 @@ type moveStatus struct {
 }
 
 // nodes describes each member and its share of the topics, the unresponsive ones first.
-func (c *clusterView) nodes(topics []*engine.Topic) []nodeStatus {
+func (c *clusterView) nodes(topics []*metastore.Topic) []nodeStatus {
 	var down, up []nodeStatus
 	for _, m := range c.members {
 		h := m.health()

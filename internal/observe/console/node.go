@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"narad/cluster"
-	"narad/engine"
 	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/internal/health"
 	"narad/internal/observe/metrics"
+	"narad/internal/private"
 )
 
 // A node's report on itself. It crosses the network as JSON, between different releases too.
@@ -111,7 +112,7 @@ func (c *Console) nodeReport() *nodeReport {
 }
 
 // waitingIn counts as the API's waiting_messages does. It returns 0 if the number is unknown.
-func waitingIn(p *engine.PartitionView) int64 {
+func waitingIn(p *private.PartitionView) int64 {
 	if !p.LogKnown || !p.ConsumerKnown {
 		return 0
 	}
@@ -121,7 +122,7 @@ func waitingIn(p *engine.PartitionView) int64 {
 
 // describePartition describes a local partition. Any reader of the topic sees the note, so it
 // leaves the cause of a fault, which names files, to the node's problems.
-func describePartition(t *engine.TopicView, p *engine.PartitionView, ageS float64) partitionStatus {
+func describePartition(t *private.TopicView, p *private.PartitionView, ageS float64) partitionStatus {
 	s := partitionStatus{
 		figures: figures{
 			Waiting: waitingIn(p), Leased: p.Leases, Delayed: p.Delayed, Dying: p.Dying, Ahead: p.AckedAhead,
@@ -187,7 +188,7 @@ func (n *vitalStatus) problems(full bool) (all health.Problems) {
 const maxSpillsShown = 5
 
 // spillProblems lists the unavailable partitions.
-func spillProblems(spills []engine.SpillLog) (all health.Problems) {
+func spillProblems(spills []dispatch.SpillLog) (all health.Problems) {
 	for i, p := range spills {
 		if i == maxSpillsShown {
 			all.Add(true, "%d more partitions are unavailable.", len(spills)-i)

@@ -14,6 +14,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/observe/metrics"
+	"narad/internal/private"
 	"narad/server"
 )
 
@@ -24,7 +25,7 @@ type rig struct {
 	m       *metrics.Metrics
 	console *Console
 	at      time.Time // time of the next sample
-	e       *engine.Engine
+	e       *engine.Internals
 }
 
 func newRig(t *testing.T, c Config) *rig {
@@ -40,7 +41,7 @@ func newRig(t *testing.T, c Config) *rig {
 func (r *rig) open(opts engine.Options) {
 	opts.Listener = func(v engine.Event) { r.m.Listen(v) }
 	opts.Coarse, opts.Counters = true, r.m.Counters()
-	e, err := engine.Open(r.dir, opts)
+	e, err := engine.OpenInternals(r.dir, opts)
 	require.NoError(r.t, err)
 	r.e = e
 	r.m.Watch(e)
@@ -87,7 +88,7 @@ func (r *rig) produce(topic string, partition int32, n int) {
 }
 
 func (r *rig) consume(topic string, partition int32) *engine.Delivery {
-	d, err := r.e.Consume(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 10 * time.Second})
+	d, err := r.e.Consume(&private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 10 * time.Second})
 	require.NoError(r.t, err)
 	return d
 }
@@ -95,7 +96,7 @@ func (r *rig) consume(topic string, partition int32) *engine.Delivery {
 // dispatched waits until every produced message is committed and counted. The high watermark is no
 // proof of that, because it moves before the commit's events are sent.
 func (r *rig) dispatched() {
-	require.True(r.t, r.e.Internals().AwaitDispatched(env.OS().Now().Add(time.Minute)))
+	require.True(r.t, r.e.AwaitDispatched(env.OS().Now().Add(time.Minute)))
 }
 
 // serve starts an HTTP server for the rig.

@@ -3,7 +3,7 @@ package console
 import (
 	"net/http"
 
-	"narad/engine"
+	"narad/internal/metastore"
 	"narad/server"
 )
 
@@ -20,10 +20,10 @@ type rights server.Rights
 
 func (may rights) administer() bool { return may(server.ActionAdmin, "", "") }
 
-func (may rights) read(t *engine.Topic) bool { return may(server.ActionRead, t.Name, t.Owner) }
+func (may rights) read(t *metastore.Topic) bool { return may(server.ActionRead, t.Name, t.Owner) }
 
-func (may rights) consume(t *engine.Topic) bool { return may(server.ActionConsume, t.Name, t.Owner) }
+func (may rights) consume(t *metastore.Topic) bool { return may(server.ActionConsume, t.Name, t.Owner) }
 
-func (may rights) produce(t *engine.Topic) bool { return may(server.ActionProduce, t.Name, t.Owner) }
+func (may rights) produce(t *metastore.Topic) bool { return may(server.ActionProduce, t.Name, t.Owner) }
 
-func (may rights) purge(t *engine.Topic) bool { return may(server.ActionPurge, t.Name, t.Owner) }
+func (may rights) purge(t *metastore.Topic) bool { return may(server.ActionPurge, t.Name, t.Owner) }

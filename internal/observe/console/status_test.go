@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/dispatch"
 	"narad/internal/health"
 	"narad/internal/metastore"
 	"narad/internal/observe/metrics"
@@ -210,7 +211,7 @@ func FuzzStatus(f *testing.F) {
 
 // The page lists an unavailable partition with its spill directory, start time and cause.
 func TestStatusNamesUnavailablePartitions(t *testing.T) {
-	spills := []engine.SpillLog{
+	spills := []dispatch.SpillLog{
 		{Topic: "orders", Partition: 3, Dir: "ingress/parked/orders.x.p00003", Messages: 17, SinceMs: 1_000, Err: planted},
 		{Dir: "ingress/parked/unreadable", Messages: 1},
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"narad/cluster"
-	"narad/engine"
 	"narad/internal/health"
+	"narad/internal/metastore"
 )
 
 // figures describe one partition, or the sum of several, in the words of narad server report.
@@ -117,7 +117,7 @@ type (
 )
 
 // topic adds up what the members report about a topic, or only what node reports if it is set.
-func (c *clusterView) topic(info *engine.Topic, node string) *topicDetail {
+func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 	t := &topicDetail{topicStatus: topicStatus{Name: info.Name}, Parts: []partitionStatus{}}
 	t.blocked = make([]string, info.Partitions)
 	spilled := map[int32]int64{}
@@ -156,7 +156,7 @@ func (c *clusterView) topic(info *engine.Topic, node string) *topicDetail {
 }
 
 // partition returns the owner's report. Ignoring the others counts a moving partition only once.
-func (c *clusterView) partition(info *engine.Topic, i int32, owner string) partitionStatus {
+func (c *clusterView) partition(info *metastore.Topic, i int32, owner string) partitionStatus {
 	at := slices.IndexFunc(c.members, func(m member) bool { return m.ID == owner })
 	if at < 0 {
 		return partitionStatus{figures: figures{Unavailable: 1}, Note: health.WhyUnavailable[cluster.OwnerUnassigned]}
@@ -181,13 +181,13 @@ func (c *clusterView) partition(info *engine.Topic, i int32, owner string) parti
 // readableTopics are the topics that one user may read.
 type readableTopics struct {
 	may     rights
-	topics  []*engine.Topic
-	byName  map[string]*engine.Topic
+	topics  []*metastore.Topic
+	byName  map[string]*metastore.Topic
 	sources map[string][]string // by dead-letter topic
 }
 
 func (c *clusterView) readable(may rights) readableTopics {
-	r := readableTopics{may: may, byName: map[string]*engine.Topic{}, sources: map[string][]string{}}
+	r := readableTopics{may: may, byName: map[string]*metastore.Topic{}, sources: map[string][]string{}}
 	for i := range c.views {
 		if t := &c.views[i].Topic; may.read(t) {
 			r.topics, r.byName[t.Name] = append(r.topics, t), t
@@ -198,7 +198,7 @@ func (c *clusterView) readable(may rights) readableTopics {
 }
 
 // describe adds a topic's settings, and what the user may do with it.
-func (r readableTopics) describe(t *topicDetail, info *engine.Topic) {
+func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.RetentionMs, t.VisibilityMs, t.MaxInFlight = info.RetentionMs, info.VisibilityMs, info.MaxInFlight
 	t.Tracked, t.MaxDeliveries = info.Tracked, info.MaxDeliveries
 	if r.byName[info.DeadLetterTopic] != nil {

@@ -73,7 +73,7 @@ func TestTroubleComesFirst(t *testing.T) {
 
 // Totals count each partition once, at its owner, and never mix in old figures.
 func TestClusterTotals(t *testing.T) {
-	info := &engine.Topic{Name: "orders", ID: "new", Partitions: 5}
+	info := &metastore.Topic{Name: "orders", ID: "new", Partitions: 5}
 	node := func(id string, r topicReport, waiting map[int32]int64) member {
 		r.Parts = map[int32]partitionStatus{}
 		for p, n := range waiting {

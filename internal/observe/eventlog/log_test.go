@@ -17,6 +17,7 @@ import (
 	"narad/engine/event"
 	"narad/internal/base"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/wal"
 )
@@ -70,8 +71,8 @@ func TestLogLines(t *testing.T) {
 		{dispatch.SpillBegan{Key: k, Dir: "ingress/parked/x"}, "WARN", []string{"topic=orders partition=4", "dir=ingress/parked/x"}},
 		{dispatch.SpillDamaged{Key: k, Dir: "d", Damage: wal.Damaged{File: "f", Lost: 2}}, "ERROR", []string{"file=d/f", "messages=2"}},
 		{dispatch.SpillFailed{Key: k, Err: planted}, "ERROR", []string{"topic=orders partition=4", "planted"}},
-		{event.TopicRefused{Topic: engine.Topic{Name: "orders"}, Err: planted}, "ERROR", []string{"topic=orders", "planted"}},
-		{event.TopicServed{Topic: engine.Topic{Name: "orders"}}, "INFO", []string{"topic=orders"}},
+		{event.TopicRefused{Topic: metastore.Topic{Name: "orders"}, Err: planted}, "ERROR", []string{"topic=orders", "planted"}},
+		{event.TopicServed{Topic: metastore.Topic{Name: "orders"}}, "INFO", []string{"topic=orders"}},
 		{event.Opened{New: true}, "INFO", []string{"data directory initialized"}},
 		{event.Opened{}, "INFO", []string{"clean_stop=false"}},
 		{dispatch.SpillEnded{Key: k}, "INFO", []string{"topic=orders partition=4"}},

@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/inflight"
+	"narad/internal/private"
 )
 
 func describe(name, help string, labels ...string) *prometheus.Desc {
@@ -148,7 +149,7 @@ func (p *partSeries) collect(to chan<- prometheus.Metric, topic, partition strin
 }
 
 // collectView exports a topic's gauges. Unknown values have no series.
-func collectView(to chan<- prometheus.Metric, v *engine.TopicView, heads map[engine.Key]head, nowMs int64) {
+func collectView(to chan<- prometheus.Metric, v *private.TopicView, heads map[engine.Key]head, nowMs int64) {
 	name, bytes := v.Topic.Name, int64(0)
 	for i := range v.Partitions {
 		p := &v.Partitions[i]
@@ -184,7 +185,7 @@ func collectView(to chan<- prometheus.Metric, v *engine.TopicView, heads map[eng
 	gauge(to, descParked, float64(v.Parked), name)
 }
 
-func spilledMessages(p *engine.PartitionView) int64 {
+func spilledMessages(p *private.PartitionView) int64 {
 	if p.Spilled == nil {
 		return 0
 	}
@@ -193,7 +194,7 @@ func spilledMessages(p *engine.PartitionView) int64 {
 
 // ageOf returns the age of the lowest unsettled message of a partition. In a tracked one that may
 // be a delayed message, so it returns how long the first waiting message has been due.
-func ageOf(p *engine.PartitionView, h head, nowMs int64) (seconds float64, ok bool) {
+func ageOf(p *private.PartitionView, h head, nowMs int64) (seconds float64, ok bool) {
 	if p.Tracked {
 		return float64(p.OverdueMs) / 1000, true
 	}
@@ -301,7 +302,7 @@ func (m *Metrics) unpersisted() (cache, disk time.Duration) {
 	if e == nil {
 		return 0, 0
 	}
-	now := e.Internals().Now()
+	now := e.Now()
 	for _, t := range m.topics.all() {
 		for _, p := range *t.parts.Load() {
 			c, d := p.late.waiting(now)

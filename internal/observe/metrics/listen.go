@@ -256,7 +256,7 @@ func (m *Metrics) countConsumer(v committer.Event) {
 	case committer.TickDone:
 		if v.Partitions > 0 {
 			m.node.tick.took(v.Took)
-			if v.Took > min(m.config.WriteoutInterval, m.config.CommitInterval) {
+			if v.Took > min(m.config.TickInterval, m.config.CommitInterval) {
 				m.node.missedTick.Inc()
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/segment"
 	"narad/server"
 	"narad/wal"
@@ -41,7 +42,7 @@ func steps() []engine.Event {
 func fullMetrics(t testing.TB) *Metrics {
 	o := New(Config{})
 	for i := range 1000 {
-		o.Listen(event.TopicCreated{Topic: engine.Topic{Name: "topic-" + string([]byte{'0' + byte(i/1000), '0' + byte(i/100%10), '0' + byte(i/10%10), '0' + byte(i%10)}), Partitions: 3}})
+		o.Listen(event.TopicCreated{Topic: metastore.Topic{Name: "topic-" + string([]byte{'0' + byte(i/1000), '0' + byte(i/100%10), '0' + byte(i/10%10), '0' + byte(i%10)}), Partitions: 3}})
 	}
 	return o
 }
@@ -270,7 +271,7 @@ func (f failingFile) Sync() error {
 // sample every two.
 func BenchmarkIdle(b *testing.B) {
 	o := New(Config{})
-	e, err := engine.Open(b.TempDir(), engine.Options{Listener: func(v engine.Event) { o.Listen(v) }, Coarse: true})
+	e, err := engine.OpenInternals(b.TempDir(), engine.Options{Listener: func(v engine.Event) { o.Listen(v) }, Coarse: true})
 	require.NoError(b, err)
 	b.Cleanup(func() {
 		require.NoError(b, e.Close())

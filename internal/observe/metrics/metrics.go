@@ -21,9 +21,9 @@ type Config struct {
 	DataDir string
 	// CommitInterval is the interval at which the engine syncs consumer state. Default 1 s.
 	CommitInterval time.Duration
-	// WriteoutInterval is the interval at which the engine writes consumer state to the page cache.
+	// TickInterval is the interval at which the engine writes consumer state to the page cache.
 	// Default 100 ms.
-	WriteoutInterval time.Duration
+	TickInterval time.Duration
 	// Logger receives the errors of scrapes. Default: discard.
 	Logger *slog.Logger
 	// Node is this node's ID.
@@ -47,8 +47,8 @@ func (c *Config) SetDefaults() {
 	if c.CommitInterval == 0 {
 		c.CommitInterval = time.Second
 	}
-	if c.WriteoutInterval == 0 {
-		c.WriteoutInterval = 100 * time.Millisecond
+	if c.TickInterval == 0 {
+		c.TickInterval = 100 * time.Millisecond
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -70,7 +70,7 @@ type Metrics struct {
 	children *childCollector
 	remotes  *remoteCollector
 
-	engine   atomic.Pointer[engine.Engine]
+	engine   atomic.Pointer[engine.Internals]
 	vitals   vitals
 	wal      walTotals
 	stopping chan struct{}
@@ -107,7 +107,7 @@ func (m *Metrics) Handler() http.Handler { return m.handler }
 func (m *Metrics) Counters() engine.Counters { return counters{m} }
 
 // Watch sets the engine whose state is reported, which must be open, and describes its topics.
-func (m *Metrics) Watch(e *engine.Engine) {
+func (m *Metrics) Watch(e *engine.Internals) {
 	m.engine.Store(e)
 	m.node.boot.Set(time.Since(m.config.Started).Seconds())
 	m.reconcile(e)

@@ -91,7 +91,7 @@ func workload(t *testing.T) *rig {
 
 // childEvents reports a delayed child that is lagging and has lost records.
 func childEvents(o *Metrics) {
-	cursor := fanout.Cursor{Parent: engine.Address{Topic: "parent"}, Child: "audit"}
+	cursor := fanout.Cursor{Parent: dispatch.Address{Topic: "parent"}, Child: "audit"}
 	o.ListenChildren(fanout.Copied{Cursor: cursor, From: 0, Below: 4, Bytes: 40})
 	o.ListenChildren(fanout.Dropped{Cursor: cursor, From: 4, Below: 7, Records: 2})
 	child := fanout.Child{Parent: "parent", Partitions: []fanout.Progress{{Of: &fanout.Partition{End: 10}}}}

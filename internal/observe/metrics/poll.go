@@ -31,7 +31,7 @@ type source struct {
 	busy atomic.Bool // a read is in progress
 }
 
-func (m *Metrics) newLoops(e *engine.Engine) []*loop {
+func (m *Metrics) newLoops(e *engine.Internals) []*loop {
 	v := &m.vitals
 	return []*loop{
 		{name: "vitals", every: pollEvery, limit: sourceLimit, m: m, sources: []*source{

@@ -12,6 +12,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/private"
 	"narad/server"
 )
 
@@ -20,7 +21,7 @@ type rig struct {
 	t   *testing.T
 	dir string
 	m   *Metrics
-	e   *engine.Engine
+	e   *engine.Internals
 }
 
 func newRig(t *testing.T, c Config) *rig {
@@ -35,7 +36,7 @@ func newRig(t *testing.T, c Config) *rig {
 func (r *rig) open(opts engine.Options) {
 	opts.Listener = func(v engine.Event) { r.m.Listen(v) }
 	opts.Coarse, opts.Counters = true, r.m.Counters()
-	e, err := engine.Open(r.dir, opts)
+	e, err := engine.OpenInternals(r.dir, opts)
 	require.NoError(r.t, err)
 	r.e = e
 	r.m.Watch(e)
@@ -81,7 +82,7 @@ func (r *rig) produce(topic string, partition int32, n int) {
 }
 
 func (r *rig) consume(topic string, partition int32) *engine.Delivery {
-	d, err := r.e.Consume(&engine.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 10 * time.Second})
+	d, err := r.e.Consume(&private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: 10 * time.Second})
 	require.NoError(r.t, err)
 	return d
 }
@@ -89,7 +90,7 @@ func (r *rig) consume(topic string, partition int32) *engine.Delivery {
 // dispatched waits until every produced message is committed and counted. The high watermark is no
 // proof of that, because it moves before the commit's events are sent.
 func (r *rig) dispatched() {
-	require.True(r.t, r.e.Internals().AwaitDispatched(env.OS().Now().Add(time.Minute)))
+	require.True(r.t, r.e.AwaitDispatched(env.OS().Now().Add(time.Minute)))
 }
 
 // serve starts an HTTP server for the rig.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/dispatch"
+	"narad/internal/private"
 )
 
 // vitals holds the most recently polled values.
@@ -21,8 +23,8 @@ type vitals struct {
 	diskFull  atomic.Bool // produces are refused
 	backlog   atomic.Uint64
 	walCause  atomic.Pointer[string]
-	views     atomic.Pointer[[]engine.TopicView] // sorted by name
-	spills    atomic.Pointer[[]engine.SpillLog]
+	views     atomic.Pointer[[]private.TopicView] // sorted by name
+	spills    atomic.Pointer[[]dispatch.SpillLog]
 
 	space struct {
 		sync.Mutex // guards the fields below
@@ -50,8 +52,8 @@ type head struct {
 }
 
 // ingress reads the WAL's state without blocking.
-func (v *vitals) ingress(e *engine.Engine) {
-	in := e.Internals().Ingress()
+func (v *vitals) ingress(e *engine.Internals) {
+	in := e.Ingress()
 	v.walFailed.Store(in.Failed != nil)
 	v.diskFull.Store(in.Full)
 	if in.Failed != nil {
@@ -63,9 +65,9 @@ func (v *vitals) ingress(e *engine.Engine) {
 
 // reconcile describes all topics. It also adds and removes counters, so that they match the
 // existing topics.
-func (m *Metrics) reconcile(e *engine.Engine) {
+func (m *Metrics) reconcile(e *engine.Internals) {
 	topics := e.Topics("", 0)
-	views := make([]engine.TopicView, 0, len(topics))
+	views := make([]private.TopicView, 0, len(topics))
 	known := make(map[string]bool, len(topics))
 	for _, t := range topics {
 		view, err := e.Describe(t.Name)
@@ -89,12 +91,12 @@ func (m *Metrics) reconcile(e *engine.Engine) {
 		}
 	}
 	m.vitals.views.Store(&views)
-	spills := e.Internals().SpillLogs()
+	spills := e.SpillLogs()
 	m.vitals.spills.Store(&spills)
 }
 
 // spillLogs returns the latest description of the spill logs.
-func (v *vitals) spillLogs() []engine.SpillLog {
+func (v *vitals) spillLogs() []dispatch.SpillLog {
 	if spills := v.spills.Load(); spills != nil {
 		return *spills
 	}
@@ -102,7 +104,7 @@ func (v *vitals) spillLogs() []engine.SpillLog {
 }
 
 // current returns the last description of all topics.
-func (v *vitals) current() []engine.TopicView {
+func (v *vitals) current() []private.TopicView {
 	if views := v.views.Load(); views != nil {
 		return *views
 	}
@@ -128,7 +130,7 @@ func (v *vitals) disk() error {
 const learnBudget = 250 * time.Millisecond
 
 // learn loads the missing statistics of closed partitions.
-func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
+func (v *vitals) learn(ctx context.Context, e *engine.Internals) (err error) {
 	until := time.Now().Add(learnBudget)
 	for _, t := range v.current() {
 		for _, p := range t.Partitions {
@@ -138,7 +140,7 @@ func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
 			if time.Now().After(until) || ctx.Err() != nil {
 				return err
 			}
-			failed := e.Internals().LoadStats(t.Topic.Name, p.Partition)
+			failed := e.LoadStats(t.Topic.Name, p.Partition)
 			if errors.Is(failed, engine.ErrClosed) {
 				return nil
 			}
@@ -151,7 +153,7 @@ func (v *vitals) learn(ctx context.Context, e *engine.Engine) (err error) {
 }
 
 // ages looks up the commit time of the first unsettled message of each partition.
-func (v *vitals) ages(ctx context.Context, e *engine.Engine) error {
+func (v *vitals) ages(ctx context.Context, e *engine.Internals) error {
 	old := v.headsNow()
 	fresh := make(map[engine.Key]head, len(old))
 	for _, t := range v.current() {
@@ -166,7 +168,7 @@ func (v *vitals) ages(ctx context.Context, e *engine.Engine) error {
 			case was.offset == h.offset && was.ms != 0 || ctx.Err() != nil:
 				h.ms = was.ms
 			default:
-				h.ms, _ = e.Internals().CommittedAt(key.Topic, key.Partition, h.offset)
+				h.ms, _ = e.CommittedAt(key.Topic, key.Partition, h.offset)
 			}
 			fresh[key] = h
 		}

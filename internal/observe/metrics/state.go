@@ -5,12 +5,14 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/internal/dispatch"
+	"narad/internal/private"
 )
 
 // State is what the polling loops last read about the node. Its slices must not be modified.
 type State struct {
-	Topics []engine.TopicView // sorted by name
-	Spills []engine.SpillLog
+	Topics []private.TopicView // sorted by name
+	Spills []dispatch.SpillLog
 
 	WALFailure  string        // why the WAL has failed, or empty
 	Backlog     uint64        // accepted messages awaiting dispatch
@@ -54,13 +56,13 @@ func (m *Metrics) State() *State {
 }
 
 // AgeSeconds returns the age of a partition's first unsettled message, or 0 if it is unknown.
-func (s *State) AgeSeconds(topic string, p *engine.PartitionView) float64 {
+func (s *State) AgeSeconds(topic string, p *private.PartitionView) float64 {
 	seconds, _ := ageOf(p, s.heads[engine.Key{Topic: topic, Partition: p.Partition}], s.nowMs)
 	return seconds
 }
 
 // Topics returns State().Topics without the cost of the other fields.
-func (m *Metrics) Topics() []engine.TopicView { return m.vitals.current() }
+func (m *Metrics) Topics() []private.TopicView { return m.vitals.current() }
 
 // RefreshTopics describes the topics now rather than at the next poll. It does nothing before
 // Watch.

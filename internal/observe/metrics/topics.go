@@ -6,6 +6,8 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // topicTable holds the counters of all existing topics.
@@ -93,7 +95,7 @@ func (t *topicSeries) grow(partitions int32) {
 }
 
 // add creates the counters of a topic, or adds partitions to them.
-func (t *topicTable) add(topic *engine.Topic) {
+func (t *topicTable) add(topic *metastore.Topic) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.byName[topic.Name]
@@ -151,7 +153,7 @@ func (t *topicTable) all() []*topicSeries {
 }
 
 // place records which of a topic's partitions are on other nodes.
-func (t *topicTable) place(view *engine.TopicView) {
+func (t *topicTable) place(view *private.TopicView) {
 	for i := range view.Partitions {
 		p := &view.Partitions[i]
 		if s := t.part(engine.Key{Topic: view.Topic.Name, Partition: p.Partition}); s != nil {

@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/internal/ledger"
+	"narad/internal/private"
 )
 
 // Series that only tracked topics have.
@@ -78,7 +79,7 @@ func (t *trackedSeries) collect(to chan<- prometheus.Metric, topic string) {
 }
 
 // collectLedger exports the gauges of a tracked topic's partition.
-func collectLedger(to chan<- prometheus.Metric, p *engine.PartitionView, labels ...string) {
+func collectLedger(to chan<- prometheus.Metric, p *private.PartitionView, labels ...string) {
 	gauge(to, descDelayed, float64(p.Delayed), labels...)
 	gauge(to, descDying, float64(p.Dying), labels...)
 	failing := 0.0

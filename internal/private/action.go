@@ -1,0 +1,39 @@
+package private
+
+import "time"
+
+// Action is an operation on a lease, as a value that can be forwarded to the partition's owner.
+type Action struct {
+	Op AckOp
+	// For is the new length of the lease for OpExtend, where 0 means the default, and the pause for
+	// OpNackAfter and OpReleaseAfter. The other operations ignore it.
+	For time.Duration
+	// Error says what went wrong, for OpNack, OpNackAfter and OpReject; see engine.NackOptions. The
+	// other operations and plain topics ignore it.
+	Error string
+}
+
+// AckOp selects what an [Action] does with a lease. The zero value is OpAck.
+type AckOp uint8
+
+// Values of AckOp. Nodes send them to each other, so the numbers must not change.
+const (
+	OpAck       AckOp = iota // settle the message
+	OpExtend                 // renew the lease
+	OpNack                   // count a failure, and retry after the topic's backoff
+	OpNackAfter              // count a failure, and retry after Action.For
+	OpReject                 // count a failure, and dead-letter the message
+	// OpGiveBack returns a message that never reached its consumer, such as one whose response
+	// could not be sent. It counts as no failure, and the message keeps its place.
+	OpGiveBack
+	// OpRequeue is like OpGiveBack, but the message goes behind those that are due in its
+	// partition. It needs a tracked topic.
+	OpRequeue
+	OpRelease      // end the lease without counting a failure
+	OpReleaseAfter // like OpRelease, but the message waits for Action.For
+	// OpConfirm reports that a message has reached its consumer; see [ConsumeRequest.Tentative].
+	OpConfirm
+	// OpPlainNack is the nack of a node that takes the topic to be plain. Such a node also gives
+	// messages back this way, so it is no failure if the lease began before the topic was tracked.
+	OpPlainNack
+)

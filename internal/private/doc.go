@@ -1,0 +1,7 @@
+// Package private holds the types and errors that the engine shares with Narad's cluster, server
+// and monitoring packages, but not with applications. They are the arguments and results of
+// *engine.Internals, and are not covered by the compatibility promise.
+//
+// The package cannot import the engine, so its comments name the engine's identifiers without
+// links.
+package private

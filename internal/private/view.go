@@ -1,0 +1,98 @@
+package private
+
+import (
+	"narad/internal/age"
+	"narad/internal/dispatch"
+	"narad/internal/metastore"
+)
+
+// TopicView is the in-memory state of a topic, as returned by engine.Internals.Describe. Nodes
+// send it to each other as JSON.
+type TopicView struct {
+	Topic  metastore.Topic
+	Parked int // number of waiting consume requests
+	// Placed is false after a purge until the new directory has been renamed into place.
+	Placed     bool
+	Refused    string // why the whole topic cannot be served, or empty
+	Partitions []PartitionView
+}
+
+// PartitionView is the in-memory state of a partition.
+type PartitionView struct {
+	Partition int32
+	Elsewhere bool   // another node owns it; only Spilled is known here
+	Open      bool   // the log is open
+	Refused   string // why the partition cannot be served; empty if its last use succeeded
+
+	Shift age.Shift // corrects the commit times of records moved here from another node
+
+	// LogKnown reports whether the following five fields are valid. They are once the log has been
+	// opened in this run.
+	LogKnown      bool
+	Oldest        int64 // lowest retained offset
+	HighWatermark int64 // the next offset
+	Segments      int
+	Bytes         int64
+	FirstMs       int64 // commit time of the oldest record in Unix milliseconds, or 0 if unknown
+
+	// ConsumerKnown reports whether the consumer state has been read in this run, so that Committed
+	// and AckedAhead are valid.
+	ConsumerKnown bool
+	Committed     int64 // the frontier, or -1 if nothing is settled
+	AckedAhead    int
+	Leases        int
+	// Tracked reports whether the partition has a ledger, so that the next four fields are valid.
+	// They are as in engine.PartitionStats.
+	Tracked                 bool  `json:",omitzero"`
+	Waiting, Delayed, Dying int64 `json:",omitzero"`
+	OverdueMs               int64 `json:",omitzero"` // how long the first waiting message has been due
+	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
+	LedgerFailing bool `json:",omitzero"`
+	// Written reports that the lease table is open and fully written to its files, though not
+	// necessarily synced.
+	Written bool
+
+	// Spilled describes the spill log that holds messages while the partition is unavailable, or is
+	// nil.
+	Spilled *dispatch.SpillLog `json:"Parked"`
+}
+
+// Lag returns the number of messages above the frontier, settled or not, or 0 if unknown. In a
+// tracked topic it counts those that are waiting or leased.
+func (v *PartitionView) Lag() int64 {
+	if !v.LogKnown || !v.ConsumerKnown {
+		return 0
+	}
+	if v.Tracked {
+		return v.Waiting + int64(v.Leases)
+	}
+	return max(v.HighWatermark-v.Committed-1, 0)
+}
+
+// Missed returns the number of unconsumed messages removed by retention that the frontier has not
+// yet passed, or 0 if unknown. A tracked topic reports them with event.OpenExpired instead.
+func (v *PartitionView) Missed() int64 {
+	if !v.LogKnown || !v.ConsumerKnown || v.Tracked {
+		return 0
+	}
+	return max(v.Oldest-v.Committed-1, 0)
+}
+
+// Ingress is a snapshot of the WAL's state.
+type Ingress struct {
+	// Failed is the error that fails every produce until the engine is reopened, or nil if the WAL
+	// is healthy (WAL-11).
+	Failed error
+	// Full reports that produces fail with ErrDiskFull until space is freed.
+	Full bool
+	// Next is the sequence number after the last durable record, and Checkpoint is the lowest one
+	// that may still need dispatching. Next - Checkpoint is the dispatch backlog, which includes
+	// committed records that follow an uncommitted one.
+	Next, Checkpoint uint64
+}
+
+// Original identifies the record that stands for a message and its duplicates.
+type Original struct {
+	Offset int64
+	SentMs int64 // tells it from an earlier record at that offset, if the log has lost its tail
+}
