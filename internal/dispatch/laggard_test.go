@@ -11,7 +11,7 @@ import (
 // A slow destination is spilled if it keeps an idle one from its records, and not in ordinary
 // overload. Either way it receives its own once and in order.
 func TestLaggard(t *testing.T) {
-	const window, backlog = 8, 4 * lookAhead * 8
+	const window, backlog = 64, 4 * lookAhead * 64
 	for _, c := range []struct {
 		name      string
 		reach     Reach
@@ -21,6 +21,7 @@ func TestLaggard(t *testing.T) {
 	}{
 		{"holds back another", Remote, 1, true, true},
 		{"two hold back another", Remote, 2, true, true},
+		{"enough to fill the window hold back another", Remote, 6, true, true},
 		{"alone", Remote, 1, false, false},
 		{"equally behind", Remote, 2, false, false},
 		{"local", Here, 1, true, false},

@@ -29,8 +29,17 @@ func (d *Dispatcher) hasRoom() bool {
 
 // hasRoomIn reports whether a queue has room for another record. d.mu must be held.
 func (d *Dispatcher) hasRoomIn(q *sendQueue) bool {
-	_, each := d.limits()
-	return q.accepts(each, d.opts.Bytes/4)
+	window, each := d.limits()
+	maxBytes := d.opts.Bytes / 4
+
+	// The partitions of one slow node could fill the window together, and nothing more would be
+	// read. Remote destinations therefore get only an equal share of its last quarter.
+	nearlyFull := d.queued >= window-window/4 || d.bytes >= d.opts.Bytes-maxBytes
+	if nearlyFull && q.dest.Reach() == Remote {
+		queues := max(1, len(d.all))
+		return q.accepts(max(1, window/4/queues), max(1, maxBytes/queues))
+	}
+	return q.accepts(each, maxBytes)
 }
 
 // queueFor returns a destination's queue, creating it if necessary. d.mu must be held.
