@@ -58,10 +58,13 @@ func create(root vfs.Dir, dataDir string, c Config) error {
 		return err
 	}
 	if local == nil {
-		if err := noTopics(root); err != nil {
+		if err := checkNoTopics(root); err != nil {
 			return err
 		}
 	}
+
+	// An empty cluster node starts without a configuration, and bootstraps or joins later. Imported
+	// state always starts as a single node; adopt then grows it into a cluster if there are peers.
 	from := initialState{servers: singleNodeConfiguration(c), state: local}
 	if local == nil && !c.singleNode() {
 		from = initialState{volume: volume{Node: c.NodeID, Name: randomName()}}
@@ -69,6 +72,7 @@ func create(root vfs.Dir, dataDir string, c Config) error {
 	if err := stageDir(dataDir, c, from); err != nil {
 		return err
 	}
+
 	made, err := root.OpenDir(newDir)
 	if err != nil {
 		return err
@@ -89,9 +93,9 @@ func create(root vfs.Dir, dataDir string, c Config) error {
 	return renameDurably(root, newDir, raftDir)
 }
 
-// noTopics returns an error if topic directories exist without a metastore. A new metastore would
-// not know those topics, so the engine would delete their messages.
-func noTopics(root vfs.Dir) error {
+// checkNoTopics returns an error if topic directories exist without a metastore. A new metastore
+// would not know those topics, so the engine would delete their messages.
+func checkNoTopics(root vfs.Dir) error {
 	dir, err := root.OpenDir(topicsDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -102,16 +106,17 @@ func noTopics(root vfs.Dir) error {
 	defer dir.Close()
 	entries, err := dir.List()
 	for _, e := range entries {
-		// such as lost+found on a new file system
 		if !e.Dir || metastore.ValidateName(e.Name) != nil {
-			continue
+			continue // such as lost+found on a new file system
 		}
 		topic, err := isTopic(dir, e.Name)
 		if err != nil {
 			return err
 		}
 		if topic {
-			return &metastore.CorruptError{File: raftDir, Why: fmt.Sprintf("it is missing, but %s/%s exists; restore both from one copy", topicsDir, e.Name)}
+			why := fmt.Sprintf("it is missing, but %s/%s exists; restore both from one copy",
+				topicsDir, e.Name)
+			return &metastore.CorruptError{File: raftDir, Why: why}
 		}
 	}
 	return err
@@ -138,24 +143,35 @@ func readLocal(root vfs.Dir) (*metastore.State, error) {
 		return nil, err
 	}
 	defer dir.Close()
-	var files [2][]byte
-	for i, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
-		b, err := vfs.ReadFile(dir, name, maxLocalBytes)
-		switch {
-		case errors.Is(err, fs.ErrNotExist):
-		case err != nil:
-			return nil, err
-		case b == nil:
-			files[i] = []byte{}
-		default:
-			files[i] = b
-		}
+
+	snapshot, err := readIfExists(dir, metastore.SnapshotFile)
+	if err != nil {
+		return nil, err
 	}
-	if files[0] == nil && files[1] == nil {
+	journal, err := readIfExists(dir, metastore.JournalFile)
+	if err != nil {
+		return nil, err
+	}
+	if snapshot == nil && journal == nil {
 		return nil, nil
 	}
-	s, _, err := metastore.ReplayState(files[0], files[1])
+	s, _, err := metastore.ReplayState(snapshot, journal)
 	return s, err
+}
+
+// readIfExists returns nil for a missing file and an empty slice for an empty one, which is how
+// metastore.ReplayState tells them apart.
+func readIfExists(dir vfs.Dir, name string) ([]byte, error) {
+	b, err := vfs.ReadFile(dir, name, maxLocalBytes)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case b == nil:
+		return []byte{}, nil
+	}
+	return b, nil
 }
 
 // retireLocal renames metastore.Local's directory once it has been imported. It fails if the
@@ -171,6 +187,7 @@ func retireLocal(root vfs.Dir) error {
 		return err
 	}
 	defer dir.Close()
+
 	var from origin
 	b, err := vfs.ReadFile(dir, importFile, 1<<16)
 	if err == nil {
@@ -179,8 +196,10 @@ func retireLocal(root vfs.Dir) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err != nil || from != (origin{local.Sequence(), local.Topics()}) {
-		return fmt.Errorf("found two different metastores, in %s and in %s: move away the one you do not want", localDir, raftDir)
+	imported := err == nil && from == origin{local.Sequence(), local.Topics()}
+	if !imported {
+		return fmt.Errorf("found two different metastores, in %s and in %s: "+
+			"move away the one you do not want", localDir, raftDir)
 	}
 	return renameDurably(root, localDir, importedDir)
 }

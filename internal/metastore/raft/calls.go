@@ -29,6 +29,7 @@ const (
 	outcomeRefused = "refused"
 )
 
+// request is a call to the leader, sent as JSON on a stream of the kind useCalls.
 type request struct {
 	Call     string `json:"call"`
 	Entry    []byte `json:"entry,omitempty"`
@@ -36,6 +37,7 @@ type request struct {
 	CaughtUp bool   `json:"caught_up,omitempty"` // join: the joiner has caught up
 }
 
+// reply is the response to a request.
 type reply struct {
 	Outcome   string `json:"outcome"`
 	Why       string `json:"why,omitempty"` // reason for a rejection
@@ -44,13 +46,16 @@ type reply struct {
 	Duplicate bool   `json:"duplicate,omitempty"` // the rejection is errDuplicate
 }
 
+// replyFor encodes the result of a request. [reply.err] decodes it.
 func replyFor(version uint64, err error) reply {
 	switch {
 	case err == nil:
 		return reply{Outcome: outcomeDone, Version: version}
 	case err == errRetry:
 		return reply{Outcome: outcomeRetry}
-	case err == errUnknownOutcome, errors.Is(err, metastore.ErrUncertain), errors.Is(err, metastore.ErrFailed):
+	case err == errUnknownOutcome,
+		errors.Is(err, metastore.ErrUncertain),
+		errors.Is(err, metastore.ErrFailed):
 		return reply{Outcome: outcomeUnknown}
 	}
 	return reply{Outcome: outcomeRefused, Why: err.Error(), Duplicate: errors.Is(err, errDuplicate)}
@@ -77,61 +82,66 @@ type leaderConn struct {
 
 // begin takes a stream from the pool and sends a read-only request. On success the caller must
 // release the connection. The only error is errRetry.
-func (a attempt) begin(places chan *stream, call string) (*leaderConn, uint64, error) {
-	l := &leaderConn{attempt: a, pool: places}
+func (a attempt) begin(pool chan *stream, call string) (*leaderConn, uint64, error) {
+	conn := &leaderConn{attempt: a, pool: pool}
 	select {
-	case l.stream = <-places:
+	case conn.stream = <-pool:
 	case <-a.ctx.Done():
 		return nil, 0, errRetry
 	}
-	r := l.call(request{Call: call})
+	r := conn.call(request{Call: call})
 	if r.err() != nil {
-		l.release()
+		conn.release()
 		return nil, 0, errRetry
 	}
-	return l, r.Version, nil
+	return conn, r.Version, nil
 }
 
-func (l *leaderConn) release() { l.pool <- l.stream }
+func (conn *leaderConn) release() { conn.pool <- conn.stream }
 
-func (l *leaderConn) call(q request) (r reply) {
-	if l.stream == nil {
-		s, err := l.dial(l.session.ctx, useCalls, l.session.leader, l.locate(l.session.leader))
+// call sends a request, dialling first if necessary. A failed dial has sent nothing and is safe to
+// retry. After any later failure, the leader may have acted on the request.
+func (conn *leaderConn) call(req request) (r reply) {
+	if conn.stream == nil {
+		s, err := conn.dial(conn.session.ctx, useCalls, conn.session.leader, conn.locate(conn.session.leader))
 		if err != nil {
 			return reply{Outcome: outcomeRetry}
 		}
-		l.stream = s
+		conn.stream = s
 	}
-	if l.stream.exchange(l.ctx, q, &r) != nil {
-		l.stream = nil
+	if err := conn.stream.exchange(conn.ctx, req, &r); err != nil {
+		conn.stream = nil
 		return reply{Outcome: outcomeUnknown}
 	}
 	return r
 }
 
+// askVersion is confirmedVersion for a follower.
 func (a attempt) askVersion() (uint64, error) {
-	l, version, err := a.begin(a.session.confirms, callConfirm)
+	conn, version, err := a.begin(a.session.confirms, callConfirm)
 	if err == nil {
-		l.release()
+		conn.release()
 	}
 	return version, err
 }
 
+// askTurn is ownTurn for a follower. The turn keeps its stream until it ends, because the leader
+// ties the turn to the stream.
 func (a attempt) askTurn() (turn, error) {
-	l, version, err := a.begin(a.session.turns, callTurn)
+	conn, version, err := a.begin(a.session.turns, callTurn)
 	if err != nil {
 		return turn{}, err
 	}
 	used := false
 	propose := func(entry []byte) error {
 		used = true
-		return l.call(request{Call: callPropose, Entry: entry}).err()
+		return conn.call(request{Call: callPropose, Entry: entry}).err()
 	}
 	end := func() {
 		if !used {
-			_ = l.stream.send(request{Call: callPass}) // a broken stream ends the turn, too
+			_ = conn.stream.send(request{Call: callPass}) // a broken stream ends the turn, too
 		}
-		l.release()
+		conn.release()
 	}
 	return turn{version, propose, end}, nil
 }
@@ -144,54 +154,61 @@ type caller struct {
 }
 
 // serveCalls handles requests until the stream closes.
-func (l *instance) serveCalls(s *stream) {
+func (in *instance) serveCalls(s *stream) {
 	c := &caller{stream: s}
 	defer c.endTurn()
 	for {
-		var q request
-		if s.receive(&q) != nil {
+		var req request
+		if err := s.receive(&req); err != nil {
 			return
 		}
-		if q.Call != callPropose {
+		if req.Call != callPropose {
 			c.endTurn()
 		}
-		if q.Call != callPass && s.send(l.reply(c, q)) != nil {
+		if req.Call == callPass {
+			continue
+		}
+		if err := s.send(in.reply(c, req)); err != nil {
 			return
 		}
 	}
 }
 
-func (l *instance) reply(c *caller, q request) reply {
-	r := l.currentSession()
-	if r.leader != l.id {
+// reply handles a request if this server is the leader, and otherwise points to the leader.
+func (in *instance) reply(c *caller, req request) reply {
+	session := in.currentSession()
+	if session.leader != in.id {
 		c.endTurn()
-		return reply{Outcome: outcomeRetry, Leader: l.locate(r.leader)}
+		return reply{Outcome: outcomeRetry, Leader: in.locate(session.leader)}
 	}
 	var version uint64
-	err := l.attempt(r, time.Now().Add(changeTimeout), func(a attempt) (err error) {
-		version, err = c.handle(a, q)
+	err := in.attempt(session, time.Now().Add(changeTimeout), func(a attempt) (err error) {
+		version, err = c.handle(a, req)
 		return err
 	})
 	return replyFor(version, err)
 }
 
-func (c *caller) handle(a attempt, q request) (version uint64, err error) {
-	switch q.Call {
+func (c *caller) handle(a attempt, req request) (version uint64, err error) {
+	switch req.Call {
 	case callConfirm:
 		return a.confirmedVersion()
 	case callTurn:
-		if c.turn, err = a.ownTurn(); err == nil {
+		c.turn, err = a.ownTurn()
+		if err == nil {
 			c.expiry = time.AfterFunc(turnTimeout, c.turn.end)
 		}
 		return c.turn.version, err
 	case callPropose:
-		return 0, c.propose(a, q.Entry)
+		return 0, c.propose(a, req.Entry)
 	case callJoin:
-		return 0, a.admit(c.peer, q)
+		return 0, a.admit(c.peer, req)
 	}
-	return 0, fmt.Errorf("unknown request %.40q", q.Call)
+	return 0, fmt.Errorf("unknown request %.40q", req.Call)
 }
 
+// propose proposes an entry and ends the caller's turn. If the turn has expired, it takes another.
+// That is safe because an entry that was overtaken is rejected as stale (R2).
 func (c *caller) propose(a attempt, entry []byte) (err error) {
 	inTime := c.expiry != nil && c.expiry.Stop()
 	c.expiry = nil

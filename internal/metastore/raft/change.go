@@ -70,6 +70,7 @@ func (s *Store) commit(plan metastore.Plan) error {
 	return err
 }
 
+// try makes one attempt at the change. It returns errRetry if withLeader should call it again.
 func (p *proposal) try(a attempt) error {
 	// Catch up before taking a turn, so that a lagging replica does not block other nodes.
 	if err := a.confirm(); err != nil {
@@ -88,6 +89,7 @@ func (p *proposal) try(a attempt) error {
 	}
 	switch err := t.propose(p.entry); err {
 	case nil:
+		// If the wait for the local replica (R3) fails, the next attempt must not plan again.
 		p.inDoubt = true
 		return a.awaitVersion(p.after + 1)
 	case errUnknownOutcome:
@@ -102,7 +104,9 @@ func (p *proposal) try(a attempt) error {
 func (p *proposal) prepare(s *Store) (done bool, err error) {
 	now := s.State()
 	if p.inDoubt {
-		switch author, known := s.recentChanges.of(p.after + 1); {
+		// The entry can only have become version p.after+1 (R2), so that version's author decides.
+		author, known := s.recentChanges.of(p.after + 1)
+		switch {
 		case now.Sequence() == p.after:
 			return false, nil // resend the same entry: at most one copy is applied (R2)
 		case !known:
@@ -110,8 +114,9 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 		case author == p.author:
 			return true, nil
 		}
-		p.inDoubt = false
+		p.inDoubt = false // another change took the version, so the entry can never be applied
 	}
+
 	c, err := p.plan(now)
 	switch {
 	case err == nil && c.IsNone():
@@ -127,11 +132,17 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 	}
 	p.after = now.Sequence()
 	p.entry, err = encode(p.after, p.author, c)
-	grows := next.Topics() > now.Topics() || len(p.entry) > smallEntry
-	if err == nil && grows && s.config.CheckSpace != nil {
-		err = s.config.CheckSpace()
+	if err != nil {
+		return true, err
 	}
-	return err != nil, err
+
+	grows := next.Topics() > now.Topics() || len(p.entry) > smallEntry
+	if grows && s.config.CheckSpace != nil {
+		if err := s.config.CheckSpace(); err != nil {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 // isRemovedFollower reports whether state may be the partial copy, without schemas, that a removed
@@ -144,6 +155,7 @@ func (s *Store) isRemovedFollower(state *metastore.State) bool {
 	return m.Removed && m.Volume == self.Volume && leader != self.Node
 }
 
+// encode returns the JSON form of a [command].
 func encode(after, author uint64, c metastore.Change) ([]byte, error) {
 	change, err := c.Encode()
 	if err != nil {
@@ -163,17 +175,19 @@ type recentChanges struct {
 	newest [1024]authorship
 }
 
-func (a *recentChanges) note(all []authorship) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (r *recentChanges) note(all []authorship) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, one := range all {
-		a.newest[one.version%uint64(len(a.newest))] = one
+		r.newest[one.version%uint64(len(r.newest))] = one
 	}
 }
 
-func (a *recentChanges) of(version uint64) (author uint64, known bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	one := a.newest[version%uint64(len(a.newest))]
+// of returns the author of a version. known is false if the version has left the buffer, or arrived
+// in a snapshot.
+func (r *recentChanges) of(version uint64) (author uint64, known bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	one := r.newest[version%uint64(len(r.newest))]
 	return one.author, one.version == version
 }

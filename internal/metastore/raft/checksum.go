@@ -23,24 +23,31 @@ import (
 const (
 	// sumBucket sorts before all other buckets, so that a truncated page cannot be mistaken for one
 	// from a file without checksums.
-	sumBucket   = "checksums"
-	sumKey      = "all"
-	sumBytes    = 4
-	freshSuffix = ".new"
-	batchBytes  = 4 << 20     // transaction size when rewriting a file
-	roomBytes   = 64 << 10    // free space reserved in a new file, so that small changes work on a full disk
-	lockWait    = time.Second // how long to wait for another process to release the file
+	sumBucket = "checksums"
+	sumKey    = "all"
+	sumBytes  = 4 // length of the checksum at the end of each value
+
+	freshSuffix = ".new"  // marks a file that is being rewritten
+	batchBytes  = 4 << 20 // transaction size when rewriting a file
+	// roomBytes is the free space reserved in a new file, so that small changes work on a full
+	// disk.
+	roomBytes = 64 << 10
+	lockWait  = time.Second // how long to wait for another process to release the file
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // sumOf returns a record's checksum. It covers the bucket and key, to detect misplaced records.
 func sumOf(bucket string, key, payload []byte) uint32 {
-	sum := crc32.Checksum(append([]byte(bucket), 0, byte(len(key)>>8), byte(len(key))), castagnoli)
-	return crc32.Update(crc32.Update(sum, castagnoli, key), castagnoli, payload)
+	prefix := binary.BigEndian.AppendUint16(append([]byte(bucket), 0), uint16(len(key)))
+	sum := crc32.Checksum(prefix, castagnoli)
+	sum = crc32.Update(sum, castagnoli, key)
+	return crc32.Update(sum, castagnoli, payload)
 }
 
-// totals summarizes a file's records as their count and the sum of their checksums.
+// totals summarizes a file's records as their count and the sum of their checksums. A sum can be
+// updated for one record without reading the others, yet it reveals a record that is missing or
+// stale although its own checksum is valid.
 type totals struct{ count, sum uint64 }
 
 func (t *totals) add(value []byte) {
@@ -54,7 +61,8 @@ func (t *totals) remove(value []byte) {
 }
 
 func (t totals) bytes() []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, t.count), t.sum)
+	b := binary.BigEndian.AppendUint64(nil, t.count)
+	return binary.BigEndian.AppendUint64(b, t.sum)
 }
 
 // payloadOf returns a value without its checksum. ok is false if the checksum is wrong.
@@ -113,17 +121,17 @@ type checksummedDB struct {
 	stuck atomic.Bool
 }
 
-// refresh rewrites a file and applies finish to it. p is the current content, on which records must
-// have been called, or nil for an empty file.
+// rewriteFile rewrites a file and applies finish to it. p is the current content, on which records
+// must have been called, or nil for an empty file.
 //
 // After a failed fsync the content may exist only in the page cache, so it must be rewritten before
 // use. If the disk is full, the file is left as it is.
-func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) error {
+func rewriteFile(path string, p *pages, buckets []string, noSync bool, finish edit) error {
 	fresh := path + freshSuffix
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	err := write(fresh, p, buckets, noSync, finish)
+	err := writeCopy(fresh, p, buckets, noSync, finish)
 	if err == nil {
 		err = os.Rename(fresh, path)
 	}
@@ -132,14 +140,14 @@ func refresh(path string, p *pages, buckets []string, noSync bool, finish edit) 
 	}
 	os.Remove(fresh)
 	if vfs.IsNoSpace(err) && p != nil && p.path == path {
-		return unlock(p.file) // attach needs the exclusive lock on this same file
+		return unlock(p.file) // openChecksummed needs the exclusive lock on this same file
 	}
 	return fmt.Errorf("rewrite %s: %w", path, err)
 }
 
-// write writes the new file for refresh.
-func write(fresh string, p *pages, buckets []string, noSync bool, finish edit) (err error) {
-	s, err := attach(fresh, true)
+// writeCopy writes the new file for rewriteFile.
+func writeCopy(fresh string, p *pages, buckets []string, noSync bool, finish edit) (err error) {
+	s, err := openChecksummed(fresh, true)
 	if err != nil {
 		return err
 	}
@@ -152,15 +160,24 @@ func write(fresh string, p *pages, buckets []string, noSync bool, finish edit) (
 			return err
 		}
 	}
-	room := metastore.Record{Bucket: buckets[0], Key: []byte("room"), Value: make([]byte, roomBytes)}
-	err = s.update(func(c *changes) error { return c.put(room) })
-	room.Value = nil
-	err = errors.Join(err, s.update(func(c *changes) error { return c.put(room) }))
-	if err = errors.Join(err, s.update(finish), s.settle()); err != nil || noSync {
+	err = errors.Join(s.reserveRoom(buckets[0]), s.update(finish), s.syncMetaPages())
+	if err != nil || noSync {
 		return err
 	}
+	// The transactions above were not synced, because nothing reads the file before its rename.
 	defer vfs.BeginIO().End()
 	return s.db.Sync()
+}
+
+// reserveRoom writes a large record and deletes it. bbolt never shrinks a file, so the record's
+// pages stay allocated and serve later changes.
+func (s *checksummedDB) reserveRoom(bucket string) error {
+	put := func(value []byte) error {
+		return s.update(func(c *changes) error {
+			return c.put(metastore.Record{Bucket: bucket, Key: []byte("room"), Value: value})
+		})
+	}
+	return errors.Join(put(make([]byte, roomBytes)), put(nil))
 }
 
 // copy writes all records of another file, a few megabytes at a time.
@@ -174,7 +191,8 @@ func (s *checksummedDB) copy(p *pages, buckets []string) error {
 	}
 	err := p.records(buckets, func(bucket string, key, payload []byte) error {
 		batch = append(batch, metastore.Record{Bucket: bucket, Key: key, Value: payload})
-		if size += len(key) + len(payload); size < batchBytes {
+		size += len(key) + len(payload)
+		if size < batchBytes {
 			return nil
 		}
 		return flush()
@@ -185,16 +203,20 @@ func (s *checksummedDB) copy(p *pages, buckets []string) error {
 	return flush()
 }
 
-// settle commits an empty transaction so that both meta pages point to the same data, and the last
-// change survives the loss of either.
-func (s *checksummedDB) settle() error { return s.update(func(*changes) error { return nil }) }
+// syncMetaPages commits an empty transaction so that both meta pages point to the same data, and
+// the last change survives the loss of either.
+func (s *checksummedDB) syncMetaPages() error {
+	return s.update(func(*changes) error { return nil })
+}
 
-// attach opens a file that refresh has written.
-func attach(path string, noSync bool) (s *checksummedDB, err error) {
-	defer guard(path, &err)()
+// openChecksummed opens a file that rewriteFile has written.
+func openChecksummed(path string, noSync bool) (s *checksummedDB, err error) {
+	defer recoverCorruption(path, &err)()
 	defer vfs.BeginIO().End()
 	s = &checksummedDB{path: path}
 	o := &bbolt.Options{Timeout: lockWait, FreelistType: bbolt.FreelistMapType, NoSync: noSync}
+	// bbolt does not expose its file, which is needed to unlock a stuck database and to notice that
+	// the file was unlinked.
 	o.OpenFile = func(name string, flags int, mode os.FileMode) (*os.File, error) {
 		f, err := os.OpenFile(name, flags, mode)
 		if s.file == nil {
@@ -212,9 +234,11 @@ func attach(path string, noSync bool) (s *checksummedDB, err error) {
 	return s, nil
 }
 
-// guard converts two kinds of panic into an error: bbolt's on an invalid page, and the runtime's on
-// a mapped page that the disk cannot read. Use it as defer guard(path, &err)().
-func guard(path string, err *error) func() {
+// recoverCorruption converts two kinds of panic into an error: bbolt's on an invalid page, and the
+// runtime's on a mapped page that the disk cannot read. Use it as
+//
+//	defer recoverCorruption(path, &err)()
+func recoverCorruption(path string, err *error) func() {
 	before := debug.SetPanicOnFault(true)
 	return func() {
 		debug.SetPanicOnFault(before)
@@ -234,8 +258,9 @@ func (s *checksummedDB) update(change edit) (err error) {
 	if s.stuck.Load() {
 		return errStuck
 	}
-	defer guard(s.path, &err)()
+	defer recoverCorruption(s.path, &err)()
 	defer vfs.BeginIO().End()
+
 	returned := false // other goroutines may be writing, so set stuck only on a panic
 	defer func() {
 		if !returned {
@@ -258,7 +283,7 @@ func (s *checksummedDB) update(change edit) (err error) {
 
 // view reads in one transaction.
 func (s *checksummedDB) view(read func(*bbolt.Tx) error) (err error) {
-	defer guard(s.path, &err)()
+	defer recoverCorruption(s.path, &err)()
 	return s.db.View(read)
 }
 
@@ -287,6 +312,7 @@ type changes struct {
 	all  totals
 }
 
+// begin loads the totals, which put then keeps up to date.
 func (c *changes) begin() error {
 	b := c.tx.Bucket([]byte(sumBucket))
 	if b == nil {

@@ -43,8 +43,8 @@ type Config struct {
 	InitialMembers []string
 	// SnapshotThreshold is the number of new entries that triggers a snapshot. Default 8192.
 	SnapshotThreshold uint64
-	// SnapshotInterval is roughly how often the threshold is checked. Default 2 minutes, minimum 5
-	// ms.
+	// SnapshotInterval is roughly how often the threshold is checked. Default 2 minutes,
+	// minimum 5 ms.
 	SnapshotInterval time.Duration
 	// TrailingLogs is the number of entries retained after a snapshot, for lagging followers.
 	// Default 10240. Regardless of these settings, a log of more than 64 MiB is trimmed to half.
@@ -71,11 +71,11 @@ type Config struct {
 
 // forTests holds settings that only this package's tests use.
 type forTests struct {
-	level             int // feature level of this binary
-	commitEvery       time.Duration
+	level             int           // feature level of this binary
+	commitEvery       time.Duration // hashicorp/raft's CommitTimeout
 	noSync            bool
 	maxLogBytes       int64
-	retryFor          time.Duration
+	retryFor          time.Duration // how long a failed write to the replica is retried
 	timeouts          time.Duration // heartbeat and election timeouts
 	lease             time.Duration // how long a leader keeps its role without hearing from a quorum
 	minWriteBackoff   time.Duration
@@ -97,6 +97,7 @@ func (c Config) withDefaults() Config {
 	c.retryFor = cmp.Or(c.retryFor, time.Second)
 	c.minRestartBackoff = cmp.Or(c.minRestartBackoff, time.Second)
 	c.minWriteBackoff = cmp.Or(c.minWriteBackoff, 100*time.Millisecond)
+
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -106,12 +107,14 @@ func (c Config) withDefaults() Config {
 	if c.MakeRoom == nil {
 		c.MakeRoom = func() {}
 	}
+
 	if c.singleNode() { // a longer lease makes hashicorp/raft check it less often
 		c.timeouts = cmp.Or(c.timeouts, time.Second)
 	}
 	// Followers detect a crash after 1 to 3 timeouts, and a split vote costs up to 2 more.
 	c.timeouts = cmp.Or(c.timeouts, 500*time.Millisecond)
 	c.lease = cmp.Or(c.lease, c.timeouts)
+
 	c.Addr = cmp.Or(c.Addr, c.peerAddr(c.NodeID))
 	if len(c.InitialMembers) == 0 {
 		c.InitialMembers = c.peerIDs()
@@ -163,12 +166,16 @@ func (c Config) validate() error {
 		if p.ID == "" || p.Addr == "" {
 			return fmt.Errorf("peer %+v is missing its id or address", p)
 		}
-		if slices.ContainsFunc(c.Peers[:i], func(q Peer) bool { return q.ID == p.ID || q.Addr == p.Addr }) {
+		clashes := func(q Peer) bool { return q.ID == p.ID || q.Addr == p.Addr }
+		if slices.ContainsFunc(c.Peers[:i], clashes) {
 			return fmt.Errorf("peer %+v shares its id or address with another", p)
 		}
 	}
+
+	// Only an initial member needs to reach the other initial members.
+	isInitial := slices.Contains(c.InitialMembers, c.NodeID)
 	for _, node := range c.InitialMembers {
-		if slices.Contains(c.InitialMembers, c.NodeID) && c.peerAddr(node) == "" {
+		if isInitial && c.peerAddr(node) == "" {
 			return fmt.Errorf("the initial member %q is not among the peers", node)
 		}
 	}
@@ -178,9 +185,17 @@ func (c Config) validate() error {
 // raftConfig returns the hashicorp/raft configuration.
 func (c Config) raftConfig(id hraft.ServerID) *hraft.Config {
 	r := hraft.DefaultConfig()
-	r.LocalID, r.ShutdownOnRemove, r.CommitTimeout = id, false, c.commitEvery
-	r.HeartbeatTimeout, r.ElectionTimeout, r.LeaderLeaseTimeout = c.timeouts, c.timeouts, c.lease
-	r.SnapshotThreshold, r.SnapshotInterval, r.TrailingLogs = c.SnapshotThreshold, c.SnapshotInterval, c.TrailingLogs
+	r.LocalID = id
 	r.Logger = newLogger(c.Logger)
+	r.ShutdownOnRemove = false // only the store shuts an instance down
+
+	r.CommitTimeout = c.commitEvery
+	r.HeartbeatTimeout = c.timeouts
+	r.ElectionTimeout = c.timeouts
+	r.LeaderLeaseTimeout = c.lease
+
+	r.SnapshotThreshold = c.SnapshotThreshold
+	r.SnapshotInterval = c.SnapshotInterval
+	r.TrailingLogs = c.TrailingLogs
 	return r
 }

@@ -24,7 +24,10 @@ type mark struct {
 	Index uint64 `json:"index"` // a committed entry in its log
 }
 
-func (m *mark) raise(term, index uint64) { m.Term, m.Index = max(m.Term, term), max(m.Index, index) }
+func (m *mark) raise(term, index uint64) {
+	m.Term = max(m.Term, term)
+	m.Index = max(m.Index, index)
+}
 
 // contact is what this process knows about another server.
 type contact struct {
@@ -52,6 +55,8 @@ func (c *contact) retire() {
 
 // contacts holds a contact for each server.
 type contacts struct {
+	// tickets orders outgoing RPCs against the calls that wait for them. A response proves
+	// leadership for a call only if its RPC took a later ticket than the call did.
 	tickets atomic.Uint64
 
 	mu      sync.Mutex // guards the fields below
@@ -73,23 +78,23 @@ func (c *contacts) update(id hraft.ServerID, change func(*contact)) {
 	c.all[id] = one
 }
 
-// follows reports whether a server is currently responding to this leader. The leader follows
-// itself.
-func (l *instance) follows(id hraft.ServerID) bool {
-	return id == l.id || time.Since(l.contacts.get(id).at) < l.config.timeouts
+// follows reports whether a server is currently responding to this leader. It is true for the
+// leader itself.
+func (in *instance) follows(id hraft.ServerID) bool {
+	return id == in.id || time.Since(in.contacts.get(id).at) < in.config.timeouts
 }
 
 // locate returns a server's current address. The Raft configuration keeps only the first one,
 // because updating it needs a quorum and races with replication inside hashicorp/raft. A server
 // that has moved hears from no leader, so it contacts the others, which learn its address from the
 // handshake.
-func (l *instance) locate(id hraft.ServerID) string {
-	if id == l.id {
-		return l.config.Addr
+func (in *instance) locate(id hraft.ServerID) string {
+	if id == in.id {
+		return in.config.Addr
 	}
-	member, _ := l.store.State().Member(nodeOf(id))
-	server, _ := l.configuration().find(id)
-	return cmp.Or(l.contacts.get(id).addr, l.config.peerAddr(nodeOf(id)), member.Addr, addrOf(server))
+	member, _ := in.store.State().Member(nodeOf(id))
+	server, _ := in.configuration().find(id)
+	return cmp.Or(in.contacts.get(id).addr, in.config.peerAddr(nodeOf(id)), member.Addr, addrOf(server))
 }
 
 // knownAddresses returns every address at which a member may be found, and the given ones. Any one
@@ -113,13 +118,14 @@ func knownAddresses(c Config, servers configuration, state *metastore.State, all
 }
 
 // checkAge stops the store if a peer has seen this server further ahead than its volume is (V3).
-func (l *instance) checkAge(g handshake) {
-	has := mark{l.raft.CurrentTerm(), l.raft.LastIndex()}
-	if has.Term >= g.Seen.Term && has.Index >= g.Seen.Index || l.ctx.Err() != nil {
+func (in *instance) checkAge(hs handshake) {
+	has := mark{in.raft.CurrentTerm(), in.raft.LastIndex()}
+	regressed := has.Term < hs.Seen.Term || has.Index < hs.Seen.Index
+	if !regressed || in.ctx.Err() != nil {
 		return
 	}
 	found := fmt.Errorf("%w: it ends at entry %d in term %d, and %s has seen it at entry %d in "+
 		"term %d; restart the node to join as a new server",
-		ErrOlderCopy, has.Index, has.Term, nodeOf(g.From), g.Seen.Index, g.Seen.Term)
-	l.fail(errors.Join(found, l.store.updateVolume(func(v *volume) { v.Outdated = true })))
+		ErrOlderCopy, has.Index, has.Term, nodeOf(hs.From), hs.Seen.Index, hs.Seen.Term)
+	in.fail(errors.Join(found, in.store.updateVolume(func(v *volume) { v.Outdated = true })))
 }

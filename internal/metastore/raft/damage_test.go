@@ -60,7 +60,7 @@ func TestMismatchedFilesAreRejected(t *testing.T) {
 func TestNewerFormat(t *testing.T) {
 	dir := t.TempDir()
 	raft, _ := runTwice(t, dir)
-	s, err := attach(filepath.Join(raft, fsmFile), true)
+	s, err := openChecksummed(filepath.Join(raft, fsmFile), true)
 	require.NoError(t, err)
 	require.NoError(t, s.update(func(c *changes) error {
 		return c.put(metastore.Record{Bucket: metaBucket, Key: []byte("format"), Value: indexKey(currentFormat + 1)})
@@ -74,7 +74,7 @@ func TestNewerFormat(t *testing.T) {
 func TestOldestFormat(t *testing.T) {
 	dir := t.TempDir()
 	raft, want := runTwice(t, dir)
-	s, err := attach(filepath.Join(raft, fsmFile), true)
+	s, err := openChecksummed(filepath.Join(raft, fsmFile), true)
 	require.NoError(t, err)
 	require.NoError(t, s.update(func(c *changes) error {
 		return c.put(metastore.Record{Bucket: metaBucket, Key: []byte("format"), Value: indexKey(oldestFormat)})

@@ -73,6 +73,8 @@ func readReplica(path string) (r replicaFile, err error) {
 			r.close()
 		}
 	}()
+
+	// The first pass verifies every checksum, and keeps only the position.
 	var meta []metastore.Record
 	err = r.pages.records(replicaBuckets, func(bucket string, key, payload []byte) error {
 		if bucket == metaBucket {
@@ -83,7 +85,9 @@ func readReplica(path string) (r replicaFile, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.at, err = positionOf(meta); err == nil {
+
+	r.at, err = positionOf(meta)
+	if err == nil {
 		r.state, err = r.pages.loadState(r.at.sequence)
 	}
 	var newer *newerError
@@ -159,12 +163,12 @@ type disk struct{ *checksummedDB }
 
 // openDisk copies from into a new file and opens it.
 func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
-	note := func(c *changes) error { return c.putAll(from.at.records()) }
-	err := refresh(path, from.pages, replicaBuckets, noSync, note)
+	putPosition := func(c *changes) error { return c.putAll(from.at.records()) }
+	err := rewriteFile(path, from.pages, replicaBuckets, noSync, putPosition)
 	if err != nil {
 		return nil, err
 	}
-	s, err := attach(path, noSync)
+	s, err := openChecksummed(path, noSync)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +185,7 @@ func (d *disk) write(changed []metastore.Record, p position) error {
 // verify checks every record in a transaction, so that corruption does not spread to a copy. It
 // returns a *metastore.CorruptError on failure.
 func (d *disk) verify(tx *bbolt.Tx) (err error) {
-	defer guard(d.path, &err)()
+	defer recoverCorruption(d.path, &err)()
 	var all totals
 	var want []byte
 	err = tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
@@ -211,12 +215,15 @@ func (d *disk) verify(tx *bbolt.Tx) (err error) {
 // size returns the size of the file in bytes.
 func (d *disk) size() int64 {
 	var n int64
-	_ = d.view(func(tx *bbolt.Tx) error { n = tx.Size(); return nil })
+	_ = d.view(func(tx *bbolt.Tx) error {
+		n = tx.Size()
+		return nil
+	})
 	return n
 }
 
-// receive writes a stream into a file and syncs it.
-func receive(path string, from io.Reader) error {
+// writeSynced writes a stream into a file and syncs it.
+func writeSynced(path string, from io.Reader) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err

@@ -113,25 +113,9 @@
 // renamed to raft.next, the old one to raft.before, and raft.next to raft. Open completes these
 // steps after a crash.
 //
-// # Source files
+// # Reading order
 //
-//	config.go, store.go       Config; Open, Close and restarting after a disk failure
-//	instance.go, health.go    one Raft instance; why it stopped
-//	boot.go                   first start, import
-//	scan.go, files.go         verifying existing files; opening them
-//	pages.go, checksum.go     parsing bbolt files; record checksums
-//	logstore.go, disk.go      raft.db; fsm.db
-//	fsm.go, snapshot.go       applying entries; taking and storing snapshots
-//	trim.go                   limiting the size of the log
-//	change.go, session.go     making a change from any node; waiting for a leader
-//	leader.go, calls.go       the leader's side of a change; requests to the leader
-//	join.go, servers.go       bootstrap, joining and readiness; membership changes
-//	volume.go, renew.go       server IDs; growing, restoring, recovering
-//	stream.go, contacts.go    connections to other servers; their progress
-//	identity.go               peer identity and fencing
-//	fork.go, elections.go     comparing histories; remembering how each term began
-//	transport.go              hashicorp/raft's RPCs
-//	status.go, logging.go     status; logs
-//	read.go                   offline access for tools
-//	workarounds.go            everything that depends on hashicorp/raft's internals
+// Start with store.go and instance.go: a Store outlives the Raft instances that it starts. Then
+// follow a change through change.go, leader.go and fsm.go. scan.go decides what to do with the
+// files at startup, and join.go and identity.go enforce the rules for voters.
 package raft

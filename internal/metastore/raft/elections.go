@@ -35,7 +35,7 @@ func electionOf(noop *hraft.Log, prevTerm uint64) election {
 // elections maps terms to their elections. Each one stays true even if its entry is overwritten.
 type elections map[uint64]election
 
-// with returns the newest elections of both sets. Where they have the same term, more wins.
+// with returns the newest maxElections of both sets. If both have a term, the argument's is kept.
 func (e elections) with(more elections) elections {
 	all := elections{}
 	maps.Copy(all, e)
@@ -51,7 +51,7 @@ func (e elections) with(more elections) elections {
 type knownElections struct {
 	mu      sync.Mutex // guards the fields below
 	all     elections  // copy-on-write
-	unsaved bool
+	unsaved bool       // all differs from what raft.db holds
 }
 
 func (k *knownElections) get() elections {
@@ -69,6 +69,7 @@ func (k *knownElections) learn(more elections) {
 	k.all = all
 }
 
+// replace is like learn, but forgets the elections known so far.
 func (k *knownElections) replace(all elections) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -95,13 +96,16 @@ func (k *knownElections) save(c *changes) error {
 // noteElections learns the elections among entries that are about to be appended.
 func (s *logStore) noteElections(entries []*hraft.Log) {
 	for i, l := range entries {
-		switch {
-		case l.Type != hraft.LogNoop:
-		case i > 0:
-			s.elections.learn(elections{l.Term: electionOf(l, entries[i-1].Term)})
-		default:
-			s.elections.learn(elections{l.Term: electionOf(l, s.termAt(l.Index-1))})
+		if l.Type != hraft.LogNoop {
+			continue
 		}
+		var prevTerm uint64
+		if i > 0 {
+			prevTerm = entries[i-1].Term
+		} else {
+			prevTerm = s.termAt(l.Index - 1)
+		}
+		s.elections.learn(elections{l.Term: electionOf(l, prevTerm)})
 	}
 }
 

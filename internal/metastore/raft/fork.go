@@ -34,6 +34,8 @@ type lineage struct {
 // contains reports whether the log of a term's leader has an entry. known is false if an election
 // between the two has been forgotten.
 func (e elections) contains(term uint64, entry entryID) (contains, known bool) {
+	// Walk back from election to election. The entries from won.Index on belong to won's term or a
+	// later one, so an older entry cannot be among them.
 	for term > entry.Term {
 		won := e[term]
 		switch {
@@ -49,13 +51,16 @@ func (e elections) contains(term uint64, entry entryID) (contains, known bool) {
 
 // termAt returns the term of an entry in the log of a term's leader, or 0 if it is unknown.
 func (e elections) termAt(term, index uint64) uint64 {
-	for won, known := e[term]; known && won.PrevTerm < term; won, known = e[term] {
+	for {
+		won, known := e[term]
+		if !known || won.PrevTerm >= term {
+			return 0
+		}
 		if won.Index <= index {
 			return term
 		}
 		term = won.PrevTerm
 	}
-	return 0
 }
 
 // lacks reports whether h provably lacks the other server's committed entry although Raft
@@ -87,18 +92,23 @@ func (h *lineage) forkedFrom(other *lineage) bool {
 }
 
 // lineage describes this server's log. It does not touch the disk.
-func (l *instance) lineage() *lineage {
-	at, committed := l.fsm.at.Load(), l.raft.CommitIndex()
-	number := l.stats()
+func (in *instance) lineage() *lineage {
+	at := in.fsm.at.Load()
+	committed := in.raft.CommitIndex()
+	number := in.stats()
 	h := &lineage{
-		Committed: entryID{at.index, at.term}, LastTerm: number("last_log_term"),
-		Term: l.raft.CurrentTerm(), Leads: l.raft.State() == hraft.Leader,
-		Elections: l.files.logs.elections.get(),
+		Committed: entryID{at.index, at.term},
+		LastTerm:  number("last_log_term"),
+		Term:      in.raft.CurrentTerm(),
+		Leads:     in.raft.State() == hraft.Leader,
+		Elections: in.files.logs.elections.get(),
 	}
 	snapshot := entryID{number("last_snapshot_index"), number("last_snapshot_term")}
 	h.addSnapshot(snapshot, number("last_log_index"))
+
 	// The replica's position omits entries without a change, which Raft never applies again either.
-	if term := h.Elections.termAt(h.LastTerm, committed); committed > h.Committed.Index && term != 0 {
+	term := h.Elections.termAt(h.LastTerm, committed)
+	if committed > h.Committed.Index && term != 0 {
 		h.Committed = entryID{committed, term}
 	}
 	return h
@@ -126,40 +136,43 @@ func (h *lineage) addSnapshot(end entryID, lastLogIndex uint64) {
 
 // checkFork compares this server's history with that in a peer's handshake. On a fork it closes all
 // connections to the peer. Neither side stops, because only the operator can choose between them.
-func (l *instance) checkFork(g handshake) *rejection {
-	sameCluster := g.Cluster != "" && g.Cluster == l.configuration().cluster()
-	if !sameCluster || g.Lineage == nil || !l.lineage().forkedFrom(g.Lineage) {
+func (in *instance) checkFork(hs handshake) *rejection {
+	sameCluster := hs.Cluster != "" && hs.Cluster == in.configuration().cluster()
+	if !sameCluster || hs.Lineage == nil || !in.lineage().forkedFrom(hs.Lineage) {
 		return nil
 	}
+
+	// The names are sorted, so that both sides give the same reason.
 	r := &rejection{Reason: fmt.Sprintf(
 		"the metadata of %s and %s has forked, because older copies of raft/ were started; "+
 			"no message was deleted; run `narad cluster restored` on the side that is to give way, "+
 			"see \"Forked metadata\" in docs/operations/recovery.md",
-		min(nodeOf(l.id), nodeOf(g.From)), max(nodeOf(l.id), nodeOf(g.From)))}
+		min(nodeOf(in.id), nodeOf(hs.From)), max(nodeOf(in.id), nodeOf(hs.From)))}
 	var isNew bool
-	l.contacts.update(g.From, func(c *contact) {
+	in.contacts.update(hs.From, func(c *contact) {
 		isNew = !c.forked()
 		c.forkedAt = time.Now()
 		c.retire()
 	})
 	if isNew {
-		l.config.Logger.Error("metastore: refusing a peer with another history", "error", r)
+		in.config.Logger.Error("metastore: refusing a peer with another history", "error", r)
 	}
 	return r
 }
 
 // noteLineage records the history of a peer that has passed all checks.
-func (l *instance) noteLineage(g handshake) {
-	l.contacts.clearFork(nodeOf(g.From))
-	l.contacts.update(g.From, func(c *contact) { c.lineage = g.Lineage })
-	if g.Lineage == nil || !g.Lineage.Leads {
+func (in *instance) noteLineage(hs handshake) {
+	in.contacts.clearFork(nodeOf(hs.From))
+	in.contacts.update(hs.From, func(c *contact) { c.lineage = hs.Lineage })
+	if hs.Lineage == nil || !hs.Lineage.Leads {
 		return
 	}
 	// A snapshot does not carry the elections that it covers, so they come from the leader.
-	if known := &l.files.logs.elections; l.raft.LastIndex() == 0 {
-		known.replace(g.Lineage.Elections) // the previous leader may have been of another cluster
+	known := &in.files.logs.elections
+	if in.raft.LastIndex() == 0 {
+		known.replace(hs.Lineage.Elections) // the previous leader may have been of another cluster
 	} else {
-		known.learn(g.Lineage.Elections)
+		known.learn(hs.Lineage.Elections)
 	}
 }
 
@@ -198,41 +211,43 @@ const electionPoll = 2 * time.Millisecond
 
 // compareOnce exchanges a handshake with a follower before the leader of a term first changes its
 // log. The handshakes of open streams do not suffice, because the election itself may be the fork.
-func (l *instance) compareOnce(id hraft.ServerID, term uint64) error {
-	if l.contacts.get(id).comparedTerm == term {
+func (in *instance) compareOnce(id hraft.ServerID, term uint64) error {
+	if in.contacts.get(id).comparedTerm == term {
 		return nil
 	}
-	for l.lineage().LastTerm < term {
-		if !l.leads(term) || !sleep(l.ctx, electionPoll) {
+	for in.lineage().LastTerm < term {
+		if !in.leads(term) || !sleep(in.ctx, electionPoll) {
 			return hraft.ErrLeadershipLost
 		}
 	}
-	if _, err := l.ask(id); err != nil {
+	if _, err := in.ask(id); err != nil {
 		return fmt.Errorf("%w: %w", errNoStream, err)
 	}
-	l.contacts.update(id, func(c *contact) { c.comparedTerm = term })
+	in.contacts.update(id, func(c *contact) { c.comparedTerm = term })
 	return nil
 }
 
 // noteVanished runs before a snapshot replaces the replica. Unless the snapshot provably continues
 // the replica's history, the absence of a topic from it does not show that the topic was deleted,
 // so such topics are durably recorded (V11).
-func (l *instance) noteVanished(next replicaFile) error {
-	if sender := l.trans.snapshotSender.Load(); sender != nil {
-		at := l.fsm.at.Load()
-		if continues, _ := sender.Elections.contains(next.at.term, entryID{at.index, at.term}); continues {
+func (in *instance) noteVanished(next replicaFile) error {
+	if sender := in.trans.snapshotSender.Load(); sender != nil {
+		at := in.fsm.at.Load()
+		continues, _ := sender.Elections.contains(next.at.term, entryID{at.index, at.term})
+		if continues {
 			return nil
 		}
 	}
-	vanished := missingFrom(next.state, l.fsm.state)
-	if len(vanished) == 0 || l.config.singleNode() {
+
+	vanished := missingFrom(next.state, in.fsm.state)
+	if len(vanished) == 0 || in.config.singleNode() {
 		return nil
 	}
-	l.config.Logger.Warn("metastore: a snapshot lacks topics, and nothing shows that they were deleted; "+
+	in.config.Logger.Warn("metastore: a snapshot lacks topics, and nothing shows that they were deleted; "+
 		"their messages will be quarantined", "incarnations", vanished)
-	err := l.store.updateVolume(func(v *volume) { v.Vanished = append(v.Vanished, vanished...) })
+	err := in.store.updateVolume(func(v *volume) { v.Vanished = append(v.Vanished, vanished...) })
 	if err == nil {
-		l.store.NoteVanished(vanished)
+		in.store.NoteVanished(vanished)
 	}
 	return err
 }

@@ -26,8 +26,7 @@ var errStale = errors.New("the entry was planned against another state")
 
 // command is the JSON form of a change in the log.
 type command struct {
-	// version the change was planned against
-	After  uint64          `json:"after"`
+	After  uint64          `json:"after"`  // the version that the change was planned against
 	Author uint64          `json:"author"` // identifies the proposal
 	Change json.RawMessage `json:"change"`
 }
@@ -50,8 +49,9 @@ type fsm struct {
 	counts *counts      // shared with the store
 
 	snapshots     *snapshotStore
-	moved         *signal
-	recentChanges *recentChanges
+	moved         *signal        // woken after each publish
+	recentChanges *recentChanges // shared with the store
+	// beforeRestore runs before a snapshot replaces the replica. An error fails the instance.
 	beforeRestore func(next replicaFile) error
 }
 
@@ -73,13 +73,14 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 		}
 		refused, err := b.add(l)
 		if err != nil {
-			f.flush(b)
+			f.flush(b) // the entries before this one still count (R4)
 			f.fail(err)
 			results[i] = f.interrupted()
 			continue
 		}
 		results[i] = refused
 	}
+
 	if f.failed() == nil {
 		f.flush(b)
 	}
@@ -121,6 +122,7 @@ func (b *batch) add(l *hraft.Log) (refused any, err error) {
 	if err == nil {
 		change, err = metastore.DecodeChange(cmd.Change)
 	}
+
 	var unknown *metastore.UnknownChangeError
 	switch {
 	case errors.As(err, &unknown):
@@ -141,6 +143,7 @@ func (b *batch) add(l *hraft.Log) (refused any, err error) {
 	return refused, nil
 }
 
+// apply applies a change in memory. Its results are those of add.
 func (b *batch) apply(c metastore.Change, author uint64) (refused any, err error) {
 	next, err := b.state.Apply(c)
 	if err != nil {
@@ -150,7 +153,8 @@ func (b *batch) apply(c metastore.Change, author uint64) (refused any, err error
 	if err != nil {
 		return nil, err
 	}
-	b.state, b.at.sequence = next, next.Sequence()
+	b.state = next
+	b.at.sequence = next.Sequence()
 	b.changed = append(b.changed, changed...)
 	b.recentChanges = append(b.recentChanges, authorship{next.Sequence(), author})
 	return nil, nil
@@ -162,31 +166,40 @@ func (f *fsm) flush(b *batch) {
 	if b.at == *f.at.Load() {
 		return
 	}
-	start, pause := time.Now(), f.config.minWriteBackoff
+	if err := f.writeWithRetries(b); err != nil {
+		f.fail(fmt.Errorf("write %s: %w", fsmFile, err))
+		return
+	}
+
+	f.counts.stalled.Store(false)
+	f.at.Store(&b.at)
+	f.bytes.Store(f.disk.size())
+	// Before publish, so that a proposal that sees a version can also look up its author.
+	f.recentChanges.note(b.recentChanges)
+	f.publish(b.state)
+}
+
+// writeWithRetries returns the last error once Config.retryFor has passed, or at shutdown.
+func (f *fsm) writeWithRetries(b *batch) error {
+	start := time.Now()
+	pause := f.config.minWriteBackoff
 	for {
 		err := f.write(b)
 		if err == nil {
-			break
+			return nil
 		}
 		f.counts.storage.Add(1)
 		f.counts.stalled.Store(true)
 		if time.Since(start) >= f.config.retryFor {
-			f.fail(fmt.Errorf("write %s: %w", fsmFile, err))
-			return
+			return err
 		}
 		select {
 		case <-time.After(pause):
 		case <-f.closing:
-			f.fail(fmt.Errorf("write %s: %w", fsmFile, err))
-			return
+			return err
 		}
 		pause = min(2*pause, 5*time.Second)
 	}
-	f.counts.stalled.Store(false)
-	f.at.Store(&b.at)
-	f.bytes.Store(f.disk.size())
-	f.recentChanges.note(b.recentChanges)
-	f.publish(b.state)
 }
 
 func (f *fsm) write(b *batch) error {
@@ -204,9 +217,11 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 	if err := f.failed(); err != nil {
 		return err
 	}
+
+	// The snapshot goes to a file of its own, so that it is verified before it replaces anything.
 	path := filepath.Join(f.dir, restoreFile)
 	defer os.Remove(path)
-	if err := receive(path, from); err != nil {
+	if err := writeSynced(path, from); err != nil {
 		return err
 	}
 	got, err := readReplica(path)
@@ -214,6 +229,7 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 		return err
 	}
 	defer got.close()
+
 	if got.at.index < f.at.Load().index {
 		return nil
 	}

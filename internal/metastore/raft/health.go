@@ -19,10 +19,11 @@ type BrokenError struct {
 
 // Error includes the OS error but no file name, because clients see it.
 func (e *BrokenError) Error() string {
+	cause := publicCause(e.Cause).Error()
 	if e.UnderWay {
-		return "metastore disk failure during the change, which may still be applied: " + publicCause(e.Cause).Error()
+		return "metastore disk failure during the change, which may still be applied: " + cause
 	}
-	return "topics and users cannot be changed while the metastore's disk is failing: " + publicCause(e.Cause).Error()
+	return "topics and users cannot be changed while the metastore's disk is failing: " + cause
 }
 
 // Unwrap returns the cause, and metastore.ErrUncertain or metastore.ErrNoLeader.
@@ -52,19 +53,19 @@ const stallPoll = 250 * time.Millisecond
 
 // watchDisk shuts Raft down when the disk stalls. Heartbeats do not touch the disk, so a stalled
 // leader would otherwise keep its role without committing anything.
-func (l *instance) watchDisk() {
-	for sleep(l.ctx, stallPoll) {
-		if l.config.Stalled() {
-			l.fail(errStalled)
+func (in *instance) watchDisk() {
+	for sleep(in.ctx, stallPoll) {
+		if in.config.Stalled() {
+			in.fail(errStalled)
 		}
 	}
 }
 
 // health records whether a Raft instance has failed.
 type health struct {
-	mu    sync.Mutex // guards cause
-	cause error      // why the instance failed
-	ended chan struct{}
+	mu    sync.Mutex    // guards cause
+	cause error         // why the instance failed
+	ended chan struct{} // closed when cause is set
 }
 
 func newHealth() *health { return &health{ended: make(chan struct{})} }
@@ -79,6 +80,7 @@ func (h *health) fail(err error) {
 	}
 }
 
+// why returns the cause of the failure, or nil.
 func (h *health) why() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 )
 
 // Every connection between nodes, whether for Raft or for calls, begins with a handshake that names
-// the cluster, the node, the volume and the process. instance.vet checks all of them (V6 to V8),
+// the cluster, the node, the volume and the process. checkHandshake checks all of them (V6 to V8),
 // and the history of the log (V10).
 
 const (
@@ -53,48 +53,56 @@ type rejection struct {
 
 func (r *rejection) Error() string { return r.Reason }
 
-// identify returns the identity fields of this server's handshake.
-func (s *Store) identify(all configuration, state *metastore.State) handshake {
-	g := handshake{
+// introduction returns the identity fields of this server's handshake.
+func (s *Store) introduction(all configuration, state *metastore.State) handshake {
+	hs := handshake{
 		From: s.volume.id(), Addr: s.config.Addr, Cluster: all.cluster(),
 		Instance: s.processID, DirBirth: s.dirBirth,
 	}
-	g.Outlived, _ = s.outlived.Load().(string)
+	hs.Outlived, _ = s.outlived.Load().(string)
 	if m, _ := state.Member(s.volume.Node); m.Volume == s.volume.Name {
-		g.MemberAt = state.Sequence()
+		hs.MemberAt = state.Sequence()
 	}
-	return g
+	return hs
 }
 
-// vet checks the identity of a connection's other end. On success it ties the connection to that
-// process, so that it is closed if the process is superseded.
-func (l *instance) vet(c *stream) *rejection {
-	g, state, cluster := c.peer, l.store.State(), l.configuration().cluster()
-	if g.From == "" || g.Instance == l.store.processID {
+// checkHandshake checks the identity of a connection's other end. On success it ties the connection
+// to that process, so that it is closed if the process is superseded.
+func (in *instance) checkHandshake(c *stream) *rejection {
+	hs := c.peer
+	state := in.store.State()
+	cluster := in.configuration().cluster()
+	if hs.From == "" || hs.Instance == in.store.processID {
 		return nil // a probe, or this process under another of its addresses
 	}
-	if r := l.checkFork(g); r != nil {
+	if r := in.checkFork(hs); r != nil {
 		return r
 	}
-	node, volume := splitID(g.From)
-	switch m, _ := state.Member(node); {
-	case g.Cluster != "" && cluster != "" && g.Cluster != cluster:
-		if recoveredFrom(cluster, g.Cluster) && !g.HasLeader { // spare a cluster that still works
+
+	node, volume := splitID(hs.From)
+	m, _ := state.Member(node)
+	otherCluster := hs.Cluster != "" && cluster != "" && hs.Cluster != cluster
+	// The volume was the node's member at one version, and is not at a later one (V8).
+	replaced := hs.MemberAt > 0 && hs.MemberAt < state.Sequence() && m.Volume != volume
+	switch {
+	case otherCluster:
+		if recoveredFrom(cluster, hs.Cluster) && !hs.HasLeader { // spare a cluster that still works
 			return &rejection{Fence: true, Reason: "its cluster was recovered without it; " +
 				"run `narad cluster restored` to rejoin"}
 		}
-		return &rejection{Reason: fmt.Sprintf("%s and %s belong to different clusters", node, nodeOf(l.id))}
-	case g.MemberAt > 0 && g.MemberAt < state.Sequence() && m.Volume != volume:
+		return &rejection{Reason: fmt.Sprintf("%s and %s belong to different clusters", node, nodeOf(in.id))}
+	case replaced:
 		// Both replicas are prefixes of one history, so this needs no leader and no tombstone.
 		return &rejection{Fence: true, Reason: fmt.Sprintf(
 			"volume %s of node %s was replaced by volume %s", volume, node, m.Volume)}
-	case g.From == l.id:
-		return &rejection{Reason: copyReason(l.id, g.Addr)}
+	case hs.From == in.id:
+		return &rejection{Reason: copyReason(in.id, hs.Addr)}
 	}
-	p, r := l.store.register(g)
+
+	p, r := in.store.register(hs)
 	if r == nil {
 		c.closeWith(p.ctx)
-		l.noteLineage(g)
+		in.noteLineage(hs)
 	}
 	return r
 }
@@ -103,32 +111,33 @@ func copyReason(id hraft.ServerID, addr string) string {
 	return fmt.Sprintf("node %s already runs at %s with a copy of this data directory", nodeOf(id), addr)
 }
 
-// vetResponse is vet for the dialling end, which may itself have been rejected.
-func (l *instance) vetResponse(c *stream) error {
+// checkResponse is checkHandshake for the dialling end, which may itself have been rejected.
+func (in *instance) checkResponse(c *stream) error {
 	if r := c.peer.Rejection; r != nil {
-		if fork := l.checkFork(c.peer); fork != nil {
+		if fork := in.checkFork(c.peer); fork != nil {
 			return fork
 		}
-		if r.Fence {
-			l.store.fenced.fail(r)
-		} else if r.Successor != "" {
-			l.store.outlived.Store(r.Successor)
-		} else if c.peer.HasLeader {
+		switch {
+		case r.Fence:
+			in.store.fenced.fail(r)
+		case r.Successor != "":
+			in.store.outlived.Store(r.Successor)
+		case c.peer.HasLeader:
 			r.rival = nodeOf(c.peer.From)
 		}
 		return r
 	}
-	if r := l.vet(c); r != nil {
+	if r := in.checkHandshake(c); r != nil {
 		return r
 	}
 	return nil
 }
 
 // reject responds to a handshake with a rejection.
-func (l *instance) reject(c *stream, r *rejection) error {
-	g := l.handshake("", "")
-	g.Rejection = r
-	return errors.Join(r, c.send(g))
+func (in *instance) reject(c *stream, r *rejection) error {
+	hs := in.handshake("", "")
+	hs.Rejection = r
+	return errors.Join(r, c.send(hs))
 }
 
 // fence records the verdict on disk, and returns it as an error.
@@ -155,10 +164,12 @@ func (s *Store) checkFenced(found *recoveryScan) error {
 	if len(found.servers) == 0 {
 		return nil
 	}
-	hello := s.identify(found.servers, found.replica.state)
+	hello := s.introduction(found.servers, found.replica.state)
 	hello.Lineage = found.lineage()
 	addresses := knownAddresses(s.config, found.servers, found.replica.state, s.config.Addr)
-	for began := time.Now(); ; {
+
+	began := time.Now()
+	for {
 		retryFor := s.askPeers(hello, addresses)
 		if reason := s.fenced.why(); reason != nil {
 			return s.fence(reason.Error())
@@ -181,25 +192,36 @@ func (s *Store) askPeers(hello handshake, addresses []string) time.Duration {
 	waits := make([]time.Duration, len(addresses))
 	var calls sync.WaitGroup
 	for i, addr := range addresses {
-		calls.Go(func() {
-			c, err := connect(ctx, s.config, addr, hello)
-			switch dns, ok := errors.AsType[*net.DNSError](err); {
-			case ok && dns.IsTimeout:
-				waits[i] = lookupWait
-			case err != nil:
-			case c.peer.From == hello.From: // not this process, which is not accepting connections yet
-				s.fenced.fail(errors.New(copyReason(hello.From, addr)))
-			case c.peer.Rejection == nil:
-			case c.peer.Rejection.Fence:
-				s.fenced.fail(c.peer.Rejection)
-			case c.peer.Rejection.Wait:
-				s.config.Logger.Warn("metastore: delaying startup", "reason", c.peer.Rejection.Reason)
-				waits[i] = 2 * silenceTimeout
-			}
-		})
+		calls.Go(func() { waits[i] = s.askPeer(ctx, hello, addr) })
 	}
 	calls.Wait()
 	return slices.Max(waits)
+}
+
+// askPeer asks one address about this volume, and fails s.fenced if the peer fences it. It returns
+// how long a pending verdict is worth waiting for, or 0.
+func (s *Store) askPeer(ctx context.Context, hello handshake, addr string) time.Duration {
+	c, err := connect(ctx, s.config, addr, hello)
+	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsTimeout {
+		return lookupWait
+	}
+	if err != nil {
+		return 0
+	}
+	if c.peer.From == hello.From { // not this process, which is not accepting connections yet
+		s.fenced.fail(errors.New(copyReason(hello.From, addr)))
+		return 0
+	}
+
+	switch r := c.peer.Rejection; {
+	case r == nil:
+	case r.Fence:
+		s.fenced.fail(r)
+	case r.Wait:
+		s.config.Logger.Warn("metastore: delaying startup", "reason", r.Reason)
+		return 2 * silenceTimeout
+	}
+	return 0
 }
 
 // process is one run of a peer on its volume.
@@ -221,32 +243,35 @@ type process struct {
 	silentSince atomic.Pointer[time.Time] // nil if it responded to the last probe
 }
 
-func (p *process) sent(g handshake) bool {
-	return g.From == p.id && g.Instance == p.instance && g.Addr == p.addr
+// sent reports whether a handshake comes from p.
+func (p *process) sent(hs handshake) bool {
+	return hs.From == p.id && hs.Instance == p.instance && hs.Addr == p.addr
 }
 
 // register makes the sender of a handshake the holder of its volume, unless another process is.
-func (s *Store) register(g handshake) (*process, *rejection) {
+func (s *Store) register(hs handshake) (*process, *rejection) {
 	for {
-		known := s.contacts.get(g.From).process
-		if known != nil && known.sent(g) {
+		known := s.contacts.get(hs.From).process
+		if known != nil && known.sent(hs) {
 			if len(known.probe) > 0 {
 				go s.probe(known) // whatever made it reconnect may have broken the probe connection
 			}
 			return known, nil
 		}
 		next := &process{
-			id: g.From, instance: g.Instance, addr: g.Addr, dirBirth: g.DirBirth,
-			outlived: g.Outlived, probe: newPool(1),
+			id: hs.From, instance: hs.Instance, addr: hs.Addr, dirBirth: hs.DirBirth,
+			outlived: hs.Outlived, probe: newPool(1),
 		}
 		if r := s.maySucceed(known, next); r != nil {
 			return nil, r
 		}
-		s.contacts.update(g.From, func(c *contact) {
+		// maySucceed blocks without the lock, so another handshake may have got in first. The next
+		// iteration finds out.
+		s.contacts.update(hs.From, func(c *contact) {
 			if c.process == known {
 				c.retire()
 				next.ctx, next.retire = context.WithCancel(s.ctx)
-				c.addr, c.process = g.Addr, next
+				c.addr, c.process = hs.Addr, next
 			}
 		})
 	}
@@ -257,6 +282,9 @@ func (s *Store) maySucceed(known, next *process) *rejection {
 	if known == nil {
 		return nil
 	}
+
+	// Two processes that ran at the same time cannot be restarts of each other; see
+	// process.predecessor.
 	reason := copyReason(known.id, known.addr)
 	switch {
 	case known.outlived == next.instance:
@@ -266,13 +294,16 @@ func (s *Store) maySucceed(known, next *process) *rejection {
 	case known.predecessor == next.instance: // the handshake may just have been delayed
 		return &rejection{Reason: reason, Successor: known.instance}
 	}
+
 	m, _ := s.State().Member(nodeOf(known.id))
 	copied := known.dirBirth != next.dirBirth && known.dirBirth != 0 && next.dirBirth != 0
-	switch result, since := s.probe(known), known.silentSince.Load(); {
+	result := s.probe(known)
+	since := known.silentSince.Load()
+	switch {
 	case result == running:
 		return &rejection{Reason: reason, Fence: true}
-	case m.Dead:
-	case result == reset && copied:
+	case m.Dead: // the cluster has given up on the known process
+	case result == reset && copied: // a reboot would have kept the directory
 		return &rejection{Reason: reason, Fence: true}
 	case result != silent:
 		next.predecessor = known.instance
@@ -299,6 +330,8 @@ func (s *Store) responds(id hraft.ServerID) bool {
 	return p != nil && s.probe(p) == running
 }
 
+// probe finds out whether a process is still running, within probeTimeout. It tries the idle
+// connection first, if there is one, and then a new one.
 func (s *Store) probe(p *process) liveness {
 	deadline := time.Now().Add(probeTimeout)
 	ctx, cancel := context.WithDeadline(p.ctx, deadline)
@@ -310,9 +343,12 @@ func (s *Store) probe(p *process) liveness {
 	case <-ctx.Done():
 		return silent
 	}
+
 	result := silent
-	for fresh := false; !fresh && time.Now().Before(deadline); {
-		if fresh = c == nil; fresh {
+	fresh := false // this iteration dialled, so it is the last
+	for !fresh && time.Now().Before(deadline) {
+		fresh = c == nil
+		if fresh {
 			if conn, err := s.config.Dial(p.addr, time.Until(deadline)); err == nil {
 				c = newStream(p.ctx, conn)
 			}
@@ -330,7 +366,7 @@ func (s *Store) probe(p *process) liveness {
 			c = nil
 		}
 		if result == silent && time.Now().Before(deadline) {
-			result = exited
+			result = exited // it failed without timing out
 		}
 	}
 	p.silentSince.CompareAndSwap(nil, &deadline)
@@ -342,12 +378,14 @@ func (s *Store) probe(p *process) liveness {
 func (s *Store) retireReplaced() {
 	s.contacts.mu.Lock()
 	defer s.contacts.mu.Unlock()
-	before, now := s.contacts.checked, s.State()
+	before := s.contacts.checked
+	now := s.State()
 	s.contacts.checked = now
 	for id, c := range s.contacts.all {
 		node, volume := splitID(id)
 		was, _ := before.Member(node)
-		if m, _ := now.Member(node); m.Volume != was.Volume && m.Volume != volume {
+		m, _ := now.Member(node)
+		if m.Volume != was.Volume && m.Volume != volume {
 			c.retire()
 			s.contacts.all[id] = c
 		}
@@ -362,11 +400,12 @@ func (s *Store) retireReplaced() {
 // returned Closer. VerifySession keeps working while Raft is down after a disk failure, and is safe
 // for concurrent use.
 func (s *Store) VerifySession(conn net.Conn, node, addr string) (_ io.Closer, err error) {
-	l, c := s.current(), newStream(s.ctx, conn)
+	in := s.current()
+	c := newStream(s.ctx, conn)
 	if addr != "" {
-		err = l.verifyDialled(c, node)
+		err = in.verifyDialled(c, node)
 	} else {
-		err = l.verifyAccepted(c, node)
+		err = in.verifyAccepted(c, node)
 	}
 	if err != nil {
 		c.Close()
@@ -375,43 +414,46 @@ func (s *Store) VerifySession(conn net.Conn, node, addr string) (_ io.Closer, er
 	return c, nil
 }
 
-func (l *instance) verifyDialled(c *stream, node string) error {
-	if err := c.exchange(l.store.ctx, l.handshake("", ""), &c.peer); err != nil {
+func (in *instance) verifyDialled(c *stream, node string) error {
+	if err := c.exchange(in.store.ctx, in.handshake("", ""), &c.peer); err != nil {
 		return err
 	}
-	if err := l.vetResponse(c); err != nil {
+	if err := in.checkResponse(c); err != nil {
 		return err
 	}
-	return l.checkCurrent(c.peer, node)
+	return in.checkCurrent(c.peer, node)
 }
 
-func (l *instance) verifyAccepted(c *stream, node string) error {
+func (in *instance) verifyAccepted(c *stream, node string) error {
 	if err := c.receive(&c.peer); err != nil {
 		return err
 	}
-	if r := l.vet(c); r != nil {
-		return l.reject(c, r)
+	if r := in.checkHandshake(c); r != nil {
+		return in.reject(c, r)
 	}
-	if err := l.checkCurrent(c.peer, node); err != nil {
-		return l.reject(c, &rejection{Reason: err.Error()})
+	if err := in.checkCurrent(c.peer, node); err != nil {
+		return in.reject(c, &rejection{Reason: err.Error()})
 	}
-	return c.send(l.handshake("", ""))
+	return c.send(in.handshake("", ""))
 }
 
-// checkCurrent returns nil if a vetted peer may act as the node. Calls are addressed by node name,
-// so unlike Raft they must exclude volumes that are still waiting to join.
-func (l *instance) checkCurrent(g handshake, node string) error {
-	state, all := l.store.State(), l.configuration()
+// checkCurrent returns nil if a peer that has passed checkHandshake may act as the node. Calls are
+// addressed by node name, so unlike Raft they must exclude volumes that are still waiting to join.
+func (in *instance) checkCurrent(hs handshake, node string) error {
+	state := in.store.State()
+	all := in.configuration()
 	m, isMember := state.Member(node)
 	server, inConfig := all.ofNode(node)
-	switch sender, volume := splitID(g.From); {
-	case g.Cluster == "" || all.cluster() == "":
+	if hs.Cluster == "" || all.cluster() == "" {
 		return errors.New("one of the nodes has not joined a cluster yet")
-	case sender != node:
-	case server.ID == g.From, m.Volume == volume:
-		return nil
-	case !isMember && !inConfig, g.MemberAt > state.Sequence(): // this replica is behind
+	}
+
+	sender, volume := splitID(hs.From)
+	isCurrent := server.ID == hs.From || m.Volume == volume
+	// A replica that is behind cannot tell, and must not lock a new member out.
+	isBehind := (!isMember && !inConfig) || hs.MemberAt > state.Sequence()
+	if sender == node && (isCurrent || isBehind) {
 		return nil
 	}
-	return fmt.Errorf("%s is not the current volume of node %s", g.From, node)
+	return fmt.Errorf("%s is not the current volume of node %s", hs.From, node)
 }

@@ -56,92 +56,117 @@ func (s *Store) startInstance() (*instance, error) {
 	for _, bad := range found.badSnapshots {
 		s.config.Logger.Warn("metastore: a snapshot is damaged; the next one replaces it", "error", bad.err)
 	}
-	id, err := found.identity(s.config)
+	id, err := found.serverID(s.config)
 	if err != nil {
 		return nil, err
 	}
-	if s.current() == nil && !s.config.singleNode() {
-		if err := s.checkFenced(found); err != nil {
-			return nil, err
-		}
+	if err := s.checkMayStart(found); err != nil {
+		return nil, err
 	}
-	if s.current() != nil && s.config.singleNode() { // a cluster member catches up instead
-		if state, err := found.state(); err == nil && state.Sequence() < s.Version() {
-			return nil, fmt.Errorf("%s was replaced by an older copy: put it back, or restart", s.dir)
-		}
-	}
+
+	// The checks have passed, so the log and the replica may now be modified.
 	if err := found.quarantine(s.config.Logger); err != nil {
 		return nil, err
 	}
-	l := s.newInstance(id)
-	if l.files, err = openFiles(found, s.config, snaps); err != nil {
+	in := s.newInstance(id)
+	if in.files, err = openFiles(found, s.config, snaps); err != nil {
 		return nil, err
 	}
-	l.files.logs.onFail, l.files.logs.grown = l.logFailed, make(chan struct{}, 1)
-	l.fsm = &fsm{
-		health: l.health, dir: s.dir, config: s.config, replica: s.Replica, disk: l.files.disk,
-		closing: l.closing, counts: s.counts, snapshots: snaps, moved: &l.moved, recentChanges: &s.recentChanges,
-		beforeRestore: l.noteVanished,
+	in.files.logs.onFail = in.logFailed
+	in.files.logs.grown = make(chan struct{}, 1)
+
+	in.fsm = &fsm{
+		health:        in.health,
+		dir:           s.dir,
+		config:        s.config,
+		replica:       s.Replica,
+		closing:       in.closing,
+		disk:          in.files.disk,
+		counts:        s.counts,
+		snapshots:     snaps,
+		moved:         &in.moved,
+		recentChanges: &s.recentChanges,
+		beforeRestore: in.noteVanished,
 	}
-	l.fsm.publish(found.replica.state)
-	l.fsm.at.Store(&found.replica.at)
-	l.fsm.bytes.Store(l.files.disk.size())
-	if err := l.startRaft(found.restore()); err != nil {
-		l.cancel()
-		return nil, errors.Join(err, l.files.close(false))
+	in.fsm.publish(found.replica.state)
+	in.fsm.at.Store(&found.replica.at)
+	in.fsm.bytes.Store(in.files.disk.size())
+
+	if err := in.startRaft(found.needsRestore()); err != nil {
+		in.cancel()
+		return nil, errors.Join(err, in.files.close(false))
 	}
 	s.counts.stalled.Store(false)
-	return l, nil
+	return in, nil
+}
+
+// checkMayStart returns an error if Raft must not run on these files, although they are intact.
+func (s *Store) checkMayStart(found *recoveryScan) error {
+	restarting := s.current() != nil
+	switch {
+	case !restarting && !s.config.singleNode():
+		return s.checkFenced(found)
+	case restarting && s.config.singleNode():
+		// Readers have already seen s.Version. A cluster member that is behind it catches up, but a
+		// single node would lose changes.
+		if state, err := found.state(); err == nil && state.Sequence() < s.Version() {
+			return fmt.Errorf("%s was replaced by an older copy: put it back, or restart", s.dir)
+		}
+	}
+	return nil
 }
 
 func (s *Store) newInstance(id hraft.ServerID) *instance {
-	l := &instance{
-		health: newHealth(), config: s.config, counts: s.counts, store: s, contacts: &s.contacts, id: id,
+	in := &instance{
+		health: newHealth(), config: s.config, counts: s.counts,
+		store: s, contacts: &s.contacts, id: id,
 		incoming: make(chan *stream), joined: make(chan struct{}), gone: make(chan struct{}),
 	}
-	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.closing = l.ctx.Done()
-	l.obstacle.Store(new(error))
-	return l
+	in.ctx, in.cancel = context.WithCancel(context.Background())
+	in.closing = in.ctx.Done()
+	in.obstacle.Store(new(error))
+	return in
 }
 
 // logFailed fails the instance. It ignores errors after shutdown, when Status may still be reading.
-func (l *instance) logFailed(err error) {
+func (in *instance) logFailed(err error) {
 	select {
-	case <-l.closing:
+	case <-in.closing:
 	default:
-		l.counts.storage.Add(1)
-		l.fail(err)
+		in.counts.storage.Add(1)
+		in.fail(err)
 	}
 }
 
-// startRaft starts Raft.
-func (l *instance) startRaft(restore bool) (err error) {
-	l.trans = l.newTransport()
-	rc := l.config.raftConfig(l.id)
+// startRaft starts Raft and the instance's goroutines. The replica is durable, so Raft restores a
+// snapshot into it only if restore is set.
+func (in *instance) startRaft(restore bool) (err error) {
+	in.trans = in.newTransport()
+	rc := in.config.raftConfig(in.id)
 	rc.NoSnapshotRestoreOnStart = !restore
-	if l.raft, err = l.newRaft(rc); err != nil {
-		l.cancel()
-		return errors.Join(err, l.trans.Close())
+	if in.raft, err = in.newRaft(rc); err != nil {
+		in.cancel()
+		return errors.Join(err, in.trans.Close())
 	}
-	close(l.joined)
-	l.watchLeader()
-	l.watchers.Go(l.followLeadership)
-	l.watchers.Go(l.logStateChanges)
-	l.watchers.Go(l.trimLog)
-	if l.voters() == 1 && l.configuration().votes(l.id) {
-		l.watchers.Go(l.trans.campaign)
+	close(in.joined)
+
+	in.watchLeader()
+	in.watchers.Go(in.followLeadership)
+	in.watchers.Go(in.logStateChanges)
+	in.watchers.Go(in.trimLog)
+	if in.voters() == 1 && in.configuration().votes(in.id) {
+		in.watchers.Go(in.trans.campaign)
 	}
-	if !l.config.singleNode() {
-		l.watchers.Go(l.runJoiner)
-		l.watchers.Go(l.watchDisk)
+	if !in.config.singleNode() {
+		in.watchers.Go(in.runJoiner)
+		in.watchers.Go(in.watchDisk)
 	}
 	return nil
 }
 
 // newRaft calls NewRaft on its own goroutine, because a log failure exits the calling goroutine
 // (see workarounds.go).
-func (l *instance) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
+func (in *instance) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -150,28 +175,29 @@ func (l *instance) newRaft(c *hraft.Config) (r *hraft.Raft, err error) {
 				err = fmt.Errorf("start Raft: %v", p)
 			}
 		}()
-		err = errBroken
-		r, err = hraft.NewRaft(c, l.fsm, l.files.logs, l.files.logs, l.files.snapshots, l.trans)
+		err = errBroken // the result if NewRaft never returns
+		r, err = hraft.NewRaft(c, in.fsm, in.files.logs, in.files.logs, in.files.snapshots, in.trans)
 	}()
 	<-done
-	if why := l.why(); err != nil && why != nil {
+	if why := in.why(); err != nil && why != nil {
 		err = why
 	}
 	return r, err
 }
 
 // shutdown stops Raft and closes the files.
-func (l *instance) shutdown() error {
-	l.shutdownOnce.Do(func() {
-		l.cancel()
-		shutdown := l.raft.Shutdown()
-		close(l.gone) // first, because Shutdown waits for a stalled write
+func (in *instance) shutdown() error {
+	in.shutdownOnce.Do(func() {
+		in.cancel()
+		shutdown := in.raft.Shutdown()
+		close(in.gone) // first, because Shutdown waits for a stalled write
 		err := shutdown.Error()
-		l.watchers.Wait()
-		l.fsm.mu.Lock()
-		defer l.fsm.mu.Unlock()
-		l.files.disk = l.fsm.disk
-		l.shutdownErr = errors.Join(err, l.files.close(l.why() == nil))
+		in.watchers.Wait()
+
+		in.fsm.mu.Lock()
+		defer in.fsm.mu.Unlock()
+		in.files.disk = in.fsm.disk // Restore may have replaced it
+		in.shutdownErr = errors.Join(err, in.files.close(in.why() == nil))
 	})
-	return l.shutdownErr
+	return in.shutdownErr
 }

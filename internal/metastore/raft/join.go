@@ -18,7 +18,7 @@ import (
 const (
 	minJoinBackoff = 50 * time.Millisecond
 	maxJoinBackoff = time.Second
-	maxHints       = 8
+	maxHints       = 8 // see joiner.hints
 )
 
 // joiner makes this server a voter, bootstrapping the cluster if there is none.
@@ -39,13 +39,14 @@ type probeResult struct {
 }
 
 // runJoiner runs the joiner until the instance stops.
-func (l *instance) runJoiner() {
-	j := &joiner{instance: l, since: time.Now(), duplicate: l.store.volume.Duplicate}
-	for pause := minJoinBackoff; l.ctx.Err() == nil; {
-		r := l.currentSession()
-		j.report(j.round(r))
-		if pause = min(pause*5/4, maxJoinBackoff); !sleep(r.ctx, pause) {
-			pause = minJoinBackoff
+func (in *instance) runJoiner() {
+	j := &joiner{instance: in, since: time.Now(), duplicate: in.store.volume.Duplicate}
+	for pause := minJoinBackoff; in.ctx.Err() == nil; {
+		session := in.currentSession()
+		j.report(j.round(session))
+		pause = min(pause*5/4, maxJoinBackoff)
+		if !sleep(session.ctx, pause) {
+			pause = minJoinBackoff // the leader has changed
 		}
 	}
 }
@@ -63,41 +64,42 @@ func (j *joiner) report(obstacle error) {
 }
 
 // round takes one step towards joining. It returns any obstacle that an operator should know about.
-func (j *joiner) round(r *leaderSession) error {
+func (j *joiner) round(session *leaderSession) error {
 	all := j.configuration()
 	switch {
 	case j.duplicate != "":
 		return errors.New(j.duplicate)
-	case r.leader == "" && all.votes(j.id) && time.Since(r.since) < j.config.timeouts:
+	case session.leader == "" && all.votes(j.id) && time.Since(session.since) < j.config.timeouts:
 		return nil // an ordinary election
-	case r.leader == "":
-		return j.search(r)
+	case session.leader == "":
+		return j.search(session)
 	case !all.votes(j.id):
-		return firstRejection(j.visit(r, []string{j.locate(r.leader)}))
+		return firstRejection(j.visit(session, []string{j.locate(session.leader)}))
 	case !j.store.settled.Load():
-		return j.settle()
+		return j.markSettled()
 	case len(all) == 1:
-		return j.findRival(r)
+		return j.findRival(session)
 	}
 	return nil
 }
 
 // search asks all known addresses for a leader.
-func (j *joiner) search(r *leaderSession) error {
-	seen := j.visit(r, j.addresses())
+func (j *joiner) search(session *leaderSession) error {
+	seen := j.visit(session, j.addresses())
 	var failures []string
 	for _, s := range seen {
 		switch {
-		case s.failure != nil && r.ctx.Err() == nil:
+		case s.failure != nil && session.ctx.Err() == nil:
 			failures = append(failures, s.failure.Error())
 		case s.Duplicate && j.raft.LastIndex() == 0:
 			// Retrying would displace the other node during its next outage.
 			j.duplicate = s.Why
 			return errors.Join(s.err(), j.store.updateVolume(func(v *volume) { v.Duplicate = s.Why }))
 		case s.Leader != "" && !slices.Contains(j.hints, s.Leader):
-			j.hints = append(j.hints[max(0, len(j.hints)+1-maxHints):], s.Leader)
+			j.addHint(s.Leader)
 		}
 	}
+
 	err := firstRejection(seen)
 	if err == nil && j.raft.LastIndex() == 0 {
 		err = j.bootstrap(seen)
@@ -111,6 +113,14 @@ func (j *joiner) search(r *leaderSession) error {
 	return errors.New(strings.Join(failures, "; "))
 }
 
+// addHint remembers a leader's address, forgetting the oldest hint if there are too many.
+func (j *joiner) addHint(addr string) {
+	j.hints = append(j.hints, addr)
+	if len(j.hints) > maxHints {
+		j.hints = j.hints[1:]
+	}
+}
+
 func firstRejection(seen []probeResult) error {
 	for _, s := range seen {
 		if s.Outcome == outcomeRefused {
@@ -120,6 +130,7 @@ func firstRejection(seen []probeResult) error {
 	return nil
 }
 
+// addresses returns every address at which another server may be found.
 func (j *joiner) addresses() []string {
 	all := slices.Clone(j.hints)
 	for _, s := range j.configuration() {
@@ -130,10 +141,13 @@ func (j *joiner) addresses() []string {
 }
 
 // visit contacts the given addresses concurrently and asks each server to admit this one.
-func (j *joiner) visit(r *leaderSession, addresses []string) []probeResult {
-	ctx, cancel := context.WithTimeout(r.ctx, 3*handshakeTimeout) // dial, handshake, request
+func (j *joiner) visit(session *leaderSession, addresses []string) []probeResult {
+	ctx, cancel := context.WithTimeout(session.ctx, 3*handshakeTimeout) // dial, handshake, request
 	defer cancel()
-	seen, streams := make([]probeResult, len(addresses)), make([]*stream, len(addresses))
+
+	// Collect all handshakes before asking anyone, so that this server cannot join two clusters.
+	seen := make([]probeResult, len(addresses))
+	streams := make([]*stream, len(addresses))
 	var calls sync.WaitGroup
 	for i, addr := range addresses {
 		calls.Go(func() {
@@ -145,28 +159,30 @@ func (j *joiner) visit(r *leaderSession, addresses []string) []probeResult {
 		})
 	}
 	calls.Wait()
-	if err := oneCluster(seen); err != nil {
+	if err := checkOneCluster(seen); err != nil {
 		return append(seen, probeResult{failure: err})
 	}
-	q := request{Call: callJoin, Level: j.config.level, CaughtUp: j.isCaughtUp()}
+
+	req := request{Call: callJoin, Level: j.config.level, CaughtUp: j.isCaughtUp()}
 	for i, s := range streams {
 		if s != nil { // the handshake is useful even without a reply
-			calls.Go(func() { _ = s.exchange(ctx, q, &seen[i].reply) })
+			calls.Go(func() { _ = s.exchange(ctx, req, &seen[i].reply) })
 		}
 	}
 	calls.Wait()
 	return seen
 }
 
-// oneCluster returns an error if two working clusters respond: an empty volume cannot tell which is
-// its own.
-func oneCluster(seen []probeResult) error {
+// checkOneCluster returns an error if two working clusters respond: an empty volume cannot tell
+// which is its own.
+func checkOneCluster(seen []probeResult) error {
 	var first handshake
 	for _, s := range seen {
 		if !s.HasLeader || s.Cluster == "" {
 			continue
 		}
-		if first = cmp.Or(first, s.handshake); s.Cluster != first.Cluster {
+		first = cmp.Or(first, s.handshake)
+		if s.Cluster != first.Cluster {
 			return fmt.Errorf("%s and %s belong to different clusters: correct cluster.peers", first.Addr, s.Addr)
 		}
 	}
@@ -178,7 +194,9 @@ func (j *joiner) bootstrap(seen []probeResult) error {
 	if slices.ContainsFunc(seen, func(s probeResult) bool { return s.Cluster != "" }) {
 		return nil
 	}
-	cluster, silent := randomName(), j.config.witnesses()
+
+	cluster := randomName()
+	silent := j.config.witnesses() // those that have not responded
 	var first hraft.Configuration
 	for _, s := range append(seen, probeResult{handshake: j.handshake("", "")}) {
 		node := nodeOf(s.From)
@@ -195,8 +213,9 @@ func (j *joiner) bootstrap(seen []probeResult) error {
 		return fmt.Errorf("this node is empty and is waiting for %s", strings.Join(silent, ", "))
 	}
 	if slices.Min(j.config.InitialMembers) != j.config.NodeID {
-		return nil
+		return nil // the first member's entries will reach this one
 	}
+
 	if err := j.await(j.raft.BootstrapCluster(first)); err != nil {
 		return fmt.Errorf("bootstrap the cluster: %w", err)
 	}
@@ -205,8 +224,8 @@ func (j *joiner) bootstrap(seen []probeResult) error {
 	return nil
 }
 
-// settle marks the volume as settled once every live member knows that it is a voter (V5).
-func (j *joiner) settle() error {
+// markSettled sets volume.Settled once every live member knows that this server is a voter (V5).
+func (j *joiner) markSettled() error {
 	if !j.isCaughtUp() {
 		return nil
 	}
@@ -215,7 +234,7 @@ func (j *joiner) settle() error {
 		if s.ID == j.id || !found || !m.Alive() {
 			continue
 		}
-		if g, err := j.ask(s.ID); err != nil || !g.Votes {
+		if hs, err := j.ask(s.ID); err != nil || !hs.Votes {
 			return fmt.Errorf("%s does not know yet that this node is a voter", m.ID)
 		}
 	}
@@ -226,10 +245,10 @@ func (j *joiner) settle() error {
 
 // findRival looks for a second leader: two single nodes that are given peers at the same time both
 // lead.
-func (j *joiner) findRival(r *leaderSession) error {
-	for _, s := range j.visit(r, j.addresses()) {
-		if r, ok := errors.AsType[*rejection](s.failure); ok && r.rival != "" {
-			return rivalError(r.rival)
+func (j *joiner) findRival(session *leaderSession) error {
+	for _, s := range j.visit(session, j.addresses()) {
+		if rejected, ok := errors.AsType[*rejection](s.failure); ok && rejected.rival != "" {
+			return rivalError(rejected.rival)
 		}
 	}
 	return nil
@@ -238,21 +257,21 @@ func (j *joiner) findRival(r *leaderSession) error {
 // Ready implements [metastore.Replicated]. A new volume must also be a voter (V5). While the disk
 // is failing, the error is a [*BrokenError].
 func (s *Store) Ready() error {
-	l := s.current()
-	_, leader := l.raft.LeaderWithID()
-	obstacle := *l.obstacle.Load()
+	in := s.current()
+	_, leader := in.raft.LeaderWithID()
+	obstacle := *in.obstacle.Load()
 	switch {
-	case l.why() != nil:
-		return l.failed()
+	case in.why() != nil:
+		return in.failed()
 	case leader == "" && obstacle != nil:
 		return fmt.Errorf("%w: %w", metastore.ErrNoLeader, obstacle)
 	case leader == "":
 		return metastore.ErrNoLeader
 	case obstacle != nil:
 		return obstacle
-	case !l.isCaughtUp():
+	case !in.isCaughtUp():
 		return errors.New("the metastore has not caught up")
-	case !s.settled.Load() || !l.configuration().votes(l.id):
+	case !s.settled.Load() || !in.configuration().votes(in.id):
 		return errors.New("this node is waiting to become a metastore voter")
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -69,7 +70,7 @@ func (l *logger) ImpliedArgs() []any { return l.args }
 func (l *logger) Name() string       { return l.name }
 
 func (l *logger) With(args ...any) hclog.Logger {
-	return &logger{l.to.With(readable(args)...), l.name, append(append([]any{}, l.args...), args...)}
+	return &logger{to: l.to.With(readable(args)...), name: l.name, args: slices.Concat(l.args, args)}
 }
 
 func (l *logger) Named(name string) hclog.Logger {
@@ -107,69 +108,70 @@ const noLeaderWarning = 5 * time.Second
 // members. Nothing is logged on a single node.
 type stateLogger struct {
 	instance *instance
-	leader   hraft.ServerID
-	warned   bool
-	silent   map[hraft.ServerID]bool
+	leader   hraft.ServerID          // the last one logged
+	warned   bool                    // the lack of a leader has been logged
+	silent   map[hraft.ServerID]bool // members logged as not responding
 }
 
 // logStateChanges logs Raft state changes until the instance stops.
-func (l *instance) logStateChanges() {
+func (in *instance) logStateChanges() {
 	seen := make(chan hraft.Observation, 64)
 	o := hraft.NewObserver(seen, false, nil)
-	l.raft.RegisterObserver(o)
-	defer l.raft.DeregisterObserver(o)
-	n := &stateLogger{instance: l, silent: map[hraft.ServerID]bool{}}
+	in.raft.RegisterObserver(o)
+	defer in.raft.DeregisterObserver(o)
+	sl := &stateLogger{instance: in, silent: map[hraft.ServerID]bool{}}
 	since := time.NewTimer(noLeaderWarning)
 	defer since.Stop()
 	for {
 		select {
 		case o := <-seen:
-			if n.observe(o.Data) {
+			if sl.observe(o.Data) {
 				since.Reset(noLeaderWarning)
 			}
 		case <-since.C:
-			n.logLeader()
-		case <-l.closing:
+			sl.logLeader()
+		case <-in.closing:
 			return
 		}
 	}
 }
 
 // observe handles an observation from hashicorp/raft and reports whether the leader changed.
-func (n *stateLogger) observe(what any) bool {
+func (sl *stateLogger) observe(what any) bool {
 	switch v := what.(type) {
 	case hraft.LeaderObservation:
 		if v.LeaderID != "" {
-			n.logLeader()
+			sl.logLeader()
 		}
 		return true
 	case hraft.FailedHeartbeatObservation:
-		if !n.silent[v.PeerID] && time.Since(v.LastContact) > noLeaderWarning {
-			n.silent[v.PeerID] = true
-			n.instance.config.Logger.Warn("metastore: member is not responding", "member", nodeOf(v.PeerID))
+		if !sl.silent[v.PeerID] && time.Since(v.LastContact) > noLeaderWarning {
+			sl.silent[v.PeerID] = true
+			sl.instance.config.Logger.Warn("metastore: member is not responding", "member", nodeOf(v.PeerID))
 		}
 	case hraft.ResumedHeartbeatObservation:
-		if n.silent[v.PeerID] {
-			delete(n.silent, v.PeerID)
-			n.instance.config.Logger.Info("metastore: member is responding again", "member", nodeOf(v.PeerID))
+		if sl.silent[v.PeerID] {
+			delete(sl.silent, v.PeerID)
+			sl.instance.config.Logger.Info("metastore: member is responding again", "member", nodeOf(v.PeerID))
 		}
 	}
 	return false
 }
 
 // logLeader logs the current leader if it has changed.
-func (n *stateLogger) logLeader() {
-	if n.instance.voters() < 2 {
+func (sl *stateLogger) logLeader() {
+	if sl.instance.voters() < 2 {
 		return
 	}
-	_, id := n.instance.raft.LeaderWithID()
+	_, id := sl.instance.raft.LeaderWithID()
 	switch {
-	case id == "" && !n.warned:
-		n.warned = true
-		n.instance.config.Logger.Warn("metastore: no leader: " +
+	case id == "" && !sl.warned:
+		sl.warned = true
+		sl.instance.config.Logger.Warn("metastore: no leader: " +
 			"topics and users cannot be changed until a majority is connected")
-	case id != "" && (n.warned || id != n.leader):
-		n.warned, n.leader = false, id
-		n.instance.config.Logger.Info("metastore: leader elected", "member", nodeOf(id), "addr", n.instance.locate(id))
+	case id != "" && (sl.warned || id != sl.leader):
+		sl.warned = false
+		sl.leader = id
+		sl.instance.config.Logger.Info("metastore: leader elected", "member", nodeOf(id), "addr", sl.instance.locate(id))
 	}
 }

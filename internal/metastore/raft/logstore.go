@@ -82,14 +82,21 @@ func (s *logStore) reportError(err error) error {
 
 // FirstIndex returns the index of the oldest entry, or 0 if there is none.
 func (s *logStore) FirstIndex() (uint64, error) {
-	return s.edge(func(c *bbolt.Cursor) []byte { key, _ := c.First(); return key })
+	return s.edge(func(c *bbolt.Cursor) []byte {
+		key, _ := c.First()
+		return key
+	})
 }
 
 // LastIndex returns the index of the newest entry, or 0 if there is none.
 func (s *logStore) LastIndex() (uint64, error) {
-	return s.edge(func(c *bbolt.Cursor) []byte { key, _ := c.Last(); return key })
+	return s.edge(func(c *bbolt.Cursor) []byte {
+		key, _ := c.Last()
+		return key
+	})
 }
 
+// edge returns the index in the key that find returns, or 0 if the log is empty.
 func (s *logStore) edge(find func(*bbolt.Cursor) []byte) (index uint64, err error) {
 	err = s.file.view(func(tx *bbolt.Tx) error {
 		if key := find(tx.Bucket([]byte(entryBucket)).Cursor()); len(key) == 8 {
@@ -111,7 +118,12 @@ func (s *logStore) GetLog(index uint64, l *hraft.Log) error {
 	} else if err == nil {
 		err = decodeEntry(payload, l)
 	}
-	if err == nil || errors.Is(err, hraft.ErrLogNotFound) && !calledBy(raftProcessLogs) {
+	if err == nil {
+		return nil
+	}
+
+	// A compacted entry is routinely missing. An entry that Raft is about to apply must exist.
+	if errors.Is(err, hraft.ErrLogNotFound) && !calledBy(raftProcessLogs) {
 		return err
 	}
 	err = s.reportError(fmt.Errorf("entry %d: %w", index, err))
@@ -137,13 +149,9 @@ func (s *logStore) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Lo
 // StoreLogs appends entries atomically.
 func (s *logStore) StoreLogs(entries []*hraft.Log) error {
 	size := 0
-	defer func() {
-		s.appended.Add(int64(size))
-		select {
-		case s.grown <- struct{}{}:
-		default:
-		}
-	}()
+	defer func() { s.noteGrowth(size) }()
+
+	// An election is saved in the transaction of its entry, so that a crash cannot separate them.
 	s.noteElections(entries)
 	return s.write(func(c *changes) error {
 		for _, l := range entries {
@@ -158,6 +166,15 @@ func (s *logStore) StoreLogs(entries []*hraft.Log) error {
 		}
 		return s.elections.save(c)
 	})
+}
+
+// noteGrowth wakes trimLog, without waiting for it.
+func (s *logStore) noteGrowth(bytes int) {
+	s.appended.Add(int64(bytes))
+	select {
+	case s.grown <- struct{}{}:
+	default:
+	}
 }
 
 // DeleteRange removes the entries in [from, to].
@@ -183,7 +200,8 @@ func (s *logStore) DeleteRange(from, to uint64) error {
 // Set implements hraft.StableStore.
 func (s *logStore) Set(key, value []byte) error {
 	return s.write(func(c *changes) error {
-		return c.put(metastore.Record{Bucket: voteBucket, Key: key, Value: append([]byte{}, value...)})
+		nonNil := append([]byte{}, value...) // put would take nil for a deletion
+		return c.put(metastore.Record{Bucket: voteBucket, Key: key, Value: nonNil})
 	})
 }
 

@@ -23,6 +23,7 @@ type pages struct {
 	end  uint64 // number of pages
 }
 
+// Constants of bbolt's file format, which uses the machine's byte order.
 const (
 	boltMagic   = 0xED0CDAED
 	boltVersion = 2
@@ -72,34 +73,56 @@ func (p *pages) damaged(format string, a ...any) error {
 	return &metastore.CorruptError{File: p.path, Why: fmt.Sprintf(format, a...)}
 }
 
+// metaPage is the part of a bbolt meta page that the parser needs.
+type metaPage struct {
+	pageSize  int64
+	root, end uint64 // as in pages
+	tx        uint64 // transaction ID
+}
+
+// metaAt returns the meta page at a byte offset, or false if there is no valid one.
+//
+//	offset  0      4        8          16         40          48           56
+//	        magic  version  page size  root page  page count  transaction  FNV-1a of 0-55
+func (p *pages) metaAt(offset int64) (metaPage, bool) {
+	b := make([]byte, pageHeader+metaBytes)
+	if _, err := p.file.ReadAt(b, offset); err != nil {
+		return metaPage{}, false
+	}
+	b = b[pageHeader:]
+	m := metaPage{
+		pageSize: int64(binary.NativeEndian.Uint32(b[8:])),
+		root:     binary.NativeEndian.Uint64(b[16:]),
+		end:      binary.NativeEndian.Uint64(b[40:]),
+		tx:       binary.NativeEndian.Uint64(b[48:]),
+	}
+
+	sum := fnv.New64a()
+	sum.Write(b[:56])
+	intact := binary.NativeEndian.Uint32(b) == boltMagic &&
+		binary.NativeEndian.Uint32(b[4:]) == boltVersion &&
+		binary.NativeEndian.Uint64(b[56:]) == sum.Sum64()
+	isPage0Or1 := offset == 0 || offset == m.pageSize
+	return m, intact && isPage0Or1
+}
+
 // readMeta picks the newer of the two meta pages. The other belongs to the previous transaction.
 func (p *pages) readMeta() error {
-	newest, found := uint64(0), false
-	look := func(at int64) {
-		b := make([]byte, pageHeader+metaBytes)
-		if _, err := p.file.ReadAt(b, at); err != nil {
-			return
-		}
-		m := b[pageHeader:]
-		sum := fnv.New64a()
-		sum.Write(m[:56])
-		size, tx := int64(binary.NativeEndian.Uint32(m[8:])), binary.NativeEndian.Uint64(m[48:])
-		switch {
-		case binary.NativeEndian.Uint32(m) != boltMagic,
-			binary.NativeEndian.Uint32(m[4:]) != boltVersion,
-			binary.NativeEndian.Uint64(m[56:]) != sum.Sum64(),
-			at != 0 && at != size,
-			found && tx < newest:
-			return
-		}
-		newest, found = tx, true
-		p.size, p.root = size, binary.NativeEndian.Uint64(m[16:])
-		p.end = binary.NativeEndian.Uint64(m[40:])
-	}
-	look(0)
+	// The page size is stored in the meta pages. Page 0 may be corrupt, so look for page 1 at every
+	// possible size.
+	offsets := []int64{0}
 	for size := int64(1 << 10); size <= 1<<16; size *= 2 {
-		look(size)
+		offsets = append(offsets, size)
 	}
+
+	var newest metaPage
+	found := false
+	for _, offset := range offsets {
+		if m, ok := p.metaAt(offset); ok && m.tx >= newest.tx {
+			newest, found = m, true
+		}
+	}
+	p.size, p.root, p.end = newest.pageSize, newest.root, newest.end
 	if !found {
 		return p.damaged("both meta pages are corrupt, or it is not a bbolt file")
 	}
@@ -136,6 +159,8 @@ func (p *pages) each(only string, visit func(bucket string, key, value []byte) e
 			}
 			return visit(string(e.key), r.key, r.value)
 		})
+		// A bucket's value is a 16-byte header that starts with its root page. A small bucket has
+		// no root: its only page follows inline.
 		if root := binary.NativeEndian.Uint64(e.value); root != 0 {
 			return w.tree(root, inside)
 		}
@@ -147,7 +172,8 @@ func (p *pages) each(only string, visit func(bucket string, key, value []byte) e
 func ordered(p *pages, visit func(element) error) func(element) error {
 	var last []byte
 	return func(e element) error {
-		if last != nil && bytes.Compare(last, e.key) >= 0 || len(e.key) == 0 {
+		ascending := last == nil || bytes.Compare(last, e.key) < 0
+		if !ascending || len(e.key) == 0 {
 			return p.damaged("key %.40q is out of order", e.key)
 		}
 		last = e.key
@@ -167,13 +193,14 @@ func (w *walk) tree(id uint64, visit func(element) error) error {
 // read returns a page with its overflow pages.
 func (w *walk) read(id uint64) ([]byte, error) {
 	head := make([]byte, pageHeader)
-	if id < 2 || id >= w.end {
+	if id < 2 || id >= w.end { // pages 0 and 1 are the meta pages
 		return nil, w.damaged("it references page %d of %d", id, w.end)
 	}
 	if err := w.readAt(head, id); err != nil {
 		return nil, err
 	}
-	more := uint64(binary.NativeEndian.Uint32(head[12:]))
+
+	more := uint64(binary.NativeEndian.Uint32(head[12:])) // overflow pages
 	if binary.NativeEndian.Uint64(head) != id || more >= w.end-id {
 		return nil, w.damaged("page %d has the wrong ID or is too long", id)
 	}
@@ -205,8 +232,10 @@ func (w *walk) elements(b []byte, visit func(element) error) error {
 	if len(b) < pageHeader {
 		return w.damaged("a page is truncated")
 	}
-	kind, count := binary.NativeEndian.Uint16(b[8:]), int(binary.NativeEndian.Uint16(b[10:]))
-	if kind != branchPage && kind != leafPage || len(b) < pageHeader+count*elementBytes {
+	kind := binary.NativeEndian.Uint16(b[8:])
+	count := int(binary.NativeEndian.Uint16(b[10:]))
+	inTree := kind == branchPage || kind == leafPage
+	if !inTree || len(b) < pageHeader+count*elementBytes {
 		return w.damaged("a page of kind %#x with %d elements", kind, count)
 	}
 	for i := range count {
@@ -214,7 +243,7 @@ func (w *walk) elements(b []byte, visit func(element) error) error {
 		if !ok {
 			return w.damaged("element %d extends past the end of its page", i)
 		}
-		err := error(nil)
+		var err error
 		if kind == branchPage {
 			err = w.tree(e.page, visit)
 		} else {
@@ -230,15 +259,21 @@ func (w *walk) elements(b []byte, visit func(element) error) error {
 // elementAt returns the element at the start of b. Its key and value follow somewhere in b.
 func elementAt(b []byte, kind uint16) (e element, ok bool) {
 	u32 := func(at int) uint64 { return uint64(binary.NativeEndian.Uint32(b[at:])) }
-	var at, key, value uint64
+	var start, keyLen, valueLen uint64
 	if kind == branchPage {
-		at, key, e.page = u32(0), u32(4), binary.NativeEndian.Uint64(b[8:])
+		start, keyLen = u32(0), u32(4)
+		e.page = binary.NativeEndian.Uint64(b[8:])
 	} else {
-		e.flags, at, key, value = uint32(u32(0)), u32(4), u32(8), u32(12)
+		e.flags = uint32(u32(0))
+		start, keyLen, valueLen = u32(4), u32(8), u32(12)
 	}
-	if at+key+value > uint64(len(b)) {
+
+	keyEnd := start + keyLen
+	valueEnd := keyEnd + valueLen
+	if valueEnd > uint64(len(b)) {
 		return e, false
 	}
-	e.key, e.value = b[at:at+key:at+key], b[at+key:at+key+value:at+key+value]
+	e.key = b[start:keyEnd:keyEnd]
+	e.value = b[keyEnd:valueEnd:valueEnd]
 	return e, true
 }

@@ -28,15 +28,15 @@ func Read(dataDir string) (topics []metastore.Topic, sequence uint64, rebuilt []
 			rebuilt = append(rebuilt, damage)
 		}
 	}
-	shown := metastore.NewReplica(nil)
-	shown.Publish(state)
-	return shown.List("", 0), state.Sequence(), rebuilt, nil
+	replica := metastore.NewReplica(nil)
+	replica.Publish(state)
+	return replica.List("", 0), state.Sequence(), rebuilt, nil
 }
 
 // state replays the log on top of the replica or the latest snapshot, and returns the result.
 func (s *recoveryScan) state() (*metastore.State, error) {
 	b := &batch{state: s.replica.state, at: s.replica.at, counts: new(counts)}
-	if s.restore() {
+	if s.needsRestore() {
 		path := filepath.Join(s.dir, snapshotsDir, s.newest().ID, stateFile)
 		restored, err := readReplica(path)
 		if err != nil {
@@ -49,10 +49,10 @@ func (s *recoveryScan) state() (*metastore.State, error) {
 		return b.state, nil
 	}
 	err := s.log.pages.records(logBuckets, func(bucket string, _, payload []byte) error {
-		var entry hraft.Log
 		if bucket != entryBucket {
 			return nil
 		}
+		var entry hraft.Log
 		if err := decodeEntry(payload, &entry); err != nil {
 			return err
 		}

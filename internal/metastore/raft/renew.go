@@ -23,7 +23,7 @@ const (
 type Summary struct {
 	Node string
 	// Term and Index identify the last log entry. Of two logs from one cluster, the more up to date
-	// has the higher term or, if the terms are equal, the higher index.
+// has the higher term or, if the terms are equal, the higher index.
 	Term, Index uint64
 	Version     uint64 // number of changes
 	Topics      int
@@ -37,11 +37,12 @@ type Summary struct {
 // stopped.
 func Describe(dataDir string) (Summary, error) {
 	dir := filepath.Join(dataDir, raftDir)
-	now, err := summarise(dir)
+	now, err := summarize(dir)
 	if err != nil || !awaitsCluster(dir) {
 		return now, err
 	}
-	before, err := summarise(filepath.Join(dataDir, beforeDir))
+
+	before, err := summarize(filepath.Join(dataDir, beforeDir))
 	switch {
 	case err == nil && (before.Version > now.Version || now.Index == 0):
 		return before, nil
@@ -58,7 +59,8 @@ func awaitsCluster(dir string) bool {
 	return v.Restored && !v.Settled
 }
 
-func summarise(dir string) (Summary, error) {
+// summarize describes one Raft directory.
+func summarize(dir string) (Summary, error) {
 	found, err := scanDir(dir, &snapshotStore{dir: filepath.Join(dir, snapshotsDir)})
 	if err != nil {
 		return Summary{}, err
@@ -69,13 +71,17 @@ func summarise(dir string) (Summary, error) {
 		return Summary{}, err
 	}
 	s := Summary{
-		Node: found.volume.Node, Version: state.Sequence(), Topics: state.Topics(),
-		Term:  max(found.log.lastTerm, found.newest().Term),
-		Index: max(found.log.last, found.newest().Index), state: state, configuration: found.servers,
+		Node:          found.volume.Node,
+		Term:          max(found.log.lastTerm, found.newest().Term),
+		Index:         max(found.log.last, found.newest().Index),
+		Version:       state.Sequence(),
+		Topics:        state.Topics(),
+		state:         state,
+		configuration: found.servers,
 	}
 	for _, server := range found.servers {
 		s.Servers = append(s.Servers, nodeOf(server.ID))
-		s.Node = cmp.Or(s.Node, nodeOf(server.ID))
+		s.Node = cmp.Or(s.Node, nodeOf(server.ID)) // a single node has no volume file
 	}
 	slices.Sort(s.Servers)
 	return s, nil
@@ -139,9 +145,11 @@ func rivalError(peer string) error {
 		"after `narad cluster restored` if they were members before", peer)
 }
 
+// firstServer returns the directory of a new cluster's only server, on a new volume.
 func firstServer(formerCluster, node, addr string, state *metastore.State) initialState {
 	v := volume{Node: node, Name: randomName(), Settled: true}
-	return initialState{v, configuration{newVoter(newClusterName(formerCluster), v.id(), addr)}, state}
+	self := newVoter(newClusterName(formerCluster), v.id(), addr)
+	return initialState{volume: v, servers: configuration{self}, state: state}
 }
 
 // renew atomically replaces raft/. plan runs with the directory locked.
@@ -164,6 +172,7 @@ func renew(dataDir string, c Config, plan func() (initialState, error)) error {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	from, err := plan()
 	if err != nil {
 		return err
@@ -171,11 +180,16 @@ func renew(dataDir string, c Config, plan func() (initialState, error)) error {
 	if err := stageDir(dataDir, c, from); err != nil {
 		return err
 	}
+
+	// Make room for raft/ to become raft.before. If raft/ is still waiting to rejoin, it is worth
+	// less than the raft.before that it replaced, so finishRenewal drops it instead.
 	if dir := filepath.Join(dataDir, raftDir); exists(dir) && !awaitsCluster(dir) {
 		if err := errors.Join(os.RemoveAll(filepath.Join(dataDir, beforeDir)), root.Sync()); err != nil {
 			return err
 		}
 	}
+
+	// This rename is the commit point: after it, the next start completes the renewal.
 	if err := renameDurably(root, newDir, nextDir); err != nil {
 		return err
 	}

@@ -44,8 +44,10 @@ type logSummary struct {
 	loggedElections elections // from the entries, which an older release may have appended
 }
 
-func (f *logSummary) elections() elections { return f.loggedElections.with(f.savedElections) }
+// elections returns every election that the file records.
+func (log *logSummary) elections() elections { return log.loggedElections.with(log.savedElections) }
 
+// newest returns the latest snapshot, or the zero value if there is none.
 func (s *recoveryScan) newest() hraft.SnapshotMeta {
 	if len(s.snapshots) == 0 {
 		return hraft.SnapshotMeta{}
@@ -72,6 +74,7 @@ func scanDir(dir string, snaps *snapshotStore) (*recoveryScan, error) {
 	if s.snapshots, s.badSnapshots, err = snaps.all(); err != nil {
 		return nil, err
 	}
+
 	var logErr, replicaErr error
 	s.log, logErr = readLog(filepath.Join(dir, logFile))
 	s.replica, replicaErr = readReplica(filepath.Join(dir, fsmFile))
@@ -88,6 +91,7 @@ func scanDir(dir string, snaps *snapshotStore) (*recoveryScan, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.close())
 	}
+
 	s.servers = s.log.servers
 	if newest := s.newest(); newest.Index >= s.log.serversAt {
 		s.servers = newest.Configuration.Servers
@@ -96,26 +100,20 @@ func scanDir(dir string, snaps *snapshotStore) (*recoveryScan, error) {
 }
 
 // readLog reads all of raft.db.
-func readLog(path string) (f logSummary, err error) {
+func readLog(path string) (log logSummary, err error) {
 	p, err := openPages(path)
 	if err != nil {
-		return f, err
+		return log, err
 	}
 	if p == nil {
-		return f, &metastore.CorruptError{File: path, Why: "it is missing or empty"}
+		return log, &metastore.CorruptError{File: path, Why: "it is missing or empty"}
 	}
-	f.pages, f.loggedElections = p, elections{}
+	log.pages, log.loggedElections = p, elections{}
 	err = p.records(logBuckets, func(bucket string, key, payload []byte) error {
 		if bucket != entryBucket {
-			if string(key) == string(termKey) && len(payload) == 8 {
-				f.term = binary.BigEndian.Uint64(payload)
-			}
-			if string(key) == string(electionsKey) && json.Unmarshal(payload, &f.savedElections) != nil {
-				return p.damaged("the elections cannot be decoded")
-			}
-			return nil
+			return log.addVoteRecord(key, payload)
 		}
-		if err := f.entry(key, payload); err != nil {
+		if err := log.addEntry(key, payload); err != nil {
 			return p.damaged("entry %x: %v", key, err)
 		}
 		return nil
@@ -124,10 +122,26 @@ func readLog(path string) (f logSummary, err error) {
 		p.close()
 		return logSummary{}, err
 	}
-	return f, nil
+	return log, nil
 }
 
-func (f *logSummary) entry(key, payload []byte) (err error) {
+// addVoteRecord accounts for a record of voteBucket.
+func (log *logSummary) addVoteRecord(key, payload []byte) error {
+	switch string(key) {
+	case string(termKey):
+		if len(payload) == 8 {
+			log.term = binary.BigEndian.Uint64(payload)
+		}
+	case string(electionsKey):
+		if err := json.Unmarshal(payload, &log.savedElections); err != nil {
+			return log.pages.damaged("the elections cannot be decoded")
+		}
+	}
+	return nil
+}
+
+// addEntry accounts for the next log entry. Entries arrive in index order, possibly with gaps.
+func (log *logSummary) addEntry(key, payload []byte) (err error) {
 	defer func() { // hashicorp/raft panics on an undecodable configuration
 		if r := recover(); r != nil {
 			err = fmt.Errorf("%v", r)
@@ -140,30 +154,38 @@ func (f *logSummary) entry(key, payload []byte) (err error) {
 	if len(key) != 8 || l.Index != binary.BigEndian.Uint64(key) {
 		return fmt.Errorf("it contains entry %d", l.Index)
 	}
-	prevTerm := f.lastTerm
-	if l.Index != f.last+1 {
-		f.from, prevTerm = l.Index, 0
+
+	prevTerm := log.lastTerm
+	if l.Index != log.last+1 {
+		log.from = l.Index
+		prevTerm = 0 // the preceding entry is gone
 	}
 	if l.Type == hraft.LogNoop {
-		f.loggedElections[l.Term] = electionOf(&l, prevTerm)
+		log.loggedElections[l.Term] = electionOf(&l, prevTerm)
 	}
-	f.last, f.lastTerm = l.Index, l.Term
+	log.last, log.lastTerm = l.Index, l.Term
 	if l.Type == hraft.LogConfiguration {
-		f.servers, f.serversAt = hraft.DecodeConfiguration(l.Data).Servers, l.Index
+		log.servers, log.serversAt = hraft.DecodeConfiguration(l.Data).Servers, l.Index
 	}
 	return nil
 }
 
 // checkConsistent returns an error if the files do not belong together.
 func (s *recoveryScan) checkConsistent() error {
-	newest, at, log := s.newest().Index, s.replica.at.index, s.log
-	why := ""
+	log := s.log
+	applied := s.replica.at.index
+	snapshot := s.newest().Index
+	end := max(log.last, snapshot)
+	// Only a volume that has not joined a cluster yet may be empty.
+	needsEntries := s.volume.singleNode() || s.volume.Settled
+
+	var why string
 	switch {
-	case max(log.last, newest) == 0 && (s.volume.singleNode() || s.volume.Settled):
+	case end == 0 && needsEntries:
 		why = "it has no entries, and there is no snapshot"
-	case at > max(log.last, newest):
-		why = fmt.Sprintf("it ends at entry %d, but the replica has applied entry %d", max(log.last, newest), at)
-	case log.last > newest && log.from > newest+1:
+	case applied > end:
+		why = fmt.Sprintf("it ends at entry %d, but the replica has applied entry %d", end, applied)
+	case log.last > snapshot && log.from > snapshot+1:
 		why = fmt.Sprintf("it begins at entry %d, and no snapshot covers the earlier ones", log.from)
 	default:
 		return nil
@@ -178,8 +200,8 @@ func (s *recoveryScan) checkConsistent() error {
 // singleNode reports whether no other server has ever relied on these files.
 func (s *recoveryScan) singleNode() bool { return s.volume.singleNode() && s.replica.at.voters == 1 }
 
-// restore reports whether the replica must be restored from a snapshot.
-func (s *recoveryScan) restore() bool { return s.newest().Index > s.replica.at.index }
+// needsRestore reports whether the replica must be restored from a snapshot.
+func (s *recoveryScan) needsRestore() bool { return s.newest().Index > s.replica.at.index }
 
 // withoutReplica arranges for the replica to be rebuilt from the latest snapshot and the log after
 // it. Without a snapshot the log must be complete, which checkConsistent verifies.
@@ -210,23 +232,29 @@ func (s *recoveryScan) withoutReplica(snaps *snapshotStore, damage error) error 
 func (s *recoveryScan) withoutLog(damage error) error {
 	var corrupt *metastore.CorruptError
 	info, err := os.Stat(filepath.Join(s.dir, logFile))
-	if !errors.As(damage, &corrupt) || err != nil || info.Size() == 0 || !s.singleNode() {
+	missing := err != nil || info.Size() == 0
+	if !errors.As(damage, &corrupt) || missing || !s.singleNode() {
 		return damage
 	}
-	s.damage[logFile], s.fromReplica = damage, true
+	s.damage[logFile] = damage
+	s.fromReplica = true
 	return nil
 }
 
 // withoutSnapshot repairs two inconsistencies on a single node: a log that starts after a corrupt
 // snapshot, and a log that has lost its last entries. The replica has every acknowledged change, so
 // a snapshot of it fills the gap.
-func (s *recoveryScan) withoutSnapshot(unfit error) error {
-	at, log := s.replica.at, s.log
-	follows := log.last <= at.index || log.from <= at.index+1
-	if unfit == nil || !s.singleNode() || at.index == 0 || !follows {
-		return unfit
+func (s *recoveryScan) withoutSnapshot(inconsistency error) error {
+	if inconsistency == nil {
+		return nil
 	}
-	s.fromReplica, s.inconsistency = true, unfit
+	applied := s.replica.at.index
+	gapAfterReplica := s.log.last > applied && s.log.from > applied+1
+	if !s.singleNode() || applied == 0 || gapAfterReplica {
+		return inconsistency
+	}
+	s.fromReplica = true
+	s.inconsistency = inconsistency
 	return nil
 }
 
@@ -243,7 +271,7 @@ func (s *recoveryScan) quarantine(logger *slog.Logger) error {
 		path := filepath.Join(s.dir, name)
 		from, err := os.Open(path)
 		if err == nil {
-			err = errors.Join(receive(path+damagedSuffix, from), from.Close())
+			err = errors.Join(writeSynced(path+damagedSuffix, from), from.Close())
 		}
 		if err != nil {
 			return errors.Join(damage, err)

@@ -12,10 +12,13 @@ import (
 )
 
 const (
-	noLeaderTimeout = 4 * time.Second  // outlasts an election with a split vote; after it, changes fail fast
-	changeTimeout   = 10 * time.Second // bounds a change in a cluster, including retries
-	retryPause      = 50 * time.Millisecond
-	confirmStreams  = 4 // concurrent confirm requests per follower
+	// noLeaderTimeout outlasts an election with a split vote. After it, changes fail fast.
+	noLeaderTimeout = 4 * time.Second
+	// changeTimeout bounds a change in a cluster, including retries.
+	changeTimeout = 10 * time.Second
+
+	retryPause     = 50 * time.Millisecond
+	confirmStreams = 4 // concurrent confirm requests per follower
 )
 
 // errRetry means that an attempt did not reach a working leader.
@@ -33,6 +36,7 @@ type leaderSession struct {
 	confirms, turns chan *stream
 }
 
+// newPool returns a pool of n streams, none of which has been dialled yet.
 func newPool(n int) chan *stream {
 	c := make(chan *stream, n)
 	for range n {
@@ -43,33 +47,37 @@ func newPool(n int) chan *stream {
 
 // currentSession returns the session for Raft's current leader, ending the previous one if the
 // leader has changed.
-func (l *instance) currentSession() *leaderSession {
-	l.sessionMu.Lock()
-	defer l.sessionMu.Unlock()
-	_, leader := l.raft.LeaderWithID()
-	if l.session != nil {
-		if l.session.leader == leader {
-			return l.session
+func (in *instance) currentSession() *leaderSession {
+	in.sessionMu.Lock()
+	defer in.sessionMu.Unlock()
+	_, leader := in.raft.LeaderWithID()
+	if in.session != nil {
+		if in.session.leader == leader {
+			return in.session
 		}
-		l.session.end()
+		in.session.end()
 	}
-	r := &leaderSession{leader: leader, since: time.Now(), confirms: newPool(confirmStreams), turns: newPool(1)}
-	r.ctx, r.end = context.WithCancel(l.ctx)
-	l.session = r
-	l.moved.wake()
-	return r
+
+	session := &leaderSession{
+		leader: leader, since: time.Now(),
+		confirms: newPool(confirmStreams), turns: newPool(1),
+	}
+	session.ctx, session.end = context.WithCancel(in.ctx)
+	in.session = session
+	in.moved.wake()
+	return session
 }
 
 // watchLeader subscribes to leader changes. It uses the observer's filter function because its
 // channel can drop events.
-func (l *instance) watchLeader() {
-	l.raft.RegisterObserver(hraft.NewObserver(nil, false, func(o *hraft.Observation) bool {
+func (in *instance) watchLeader() {
+	in.raft.RegisterObserver(hraft.NewObserver(nil, false, func(o *hraft.Observation) bool {
 		if _, changed := o.Data.(hraft.LeaderObservation); changed {
-			l.currentSession()
+			in.currentSession()
 		}
 		return false
 	}))
-	l.currentSession()
+	in.currentSession()
 }
 
 // attempt is one try to reach a session's leader.
@@ -81,32 +89,36 @@ type attempt struct {
 
 // withLeader calls try until it returns something other than errRetry, or times out.
 func (s *Store) withLeader(try func(attempt) error) error {
-	for end := time.Now().Add(changeTimeout); ; {
-		l := s.current()
-		r := l.currentSession()
+	deadline := time.Now().Add(changeTimeout)
+	for {
+		in := s.current()
+		session := in.currentSession()
+		timedOut := !time.Now().Before(deadline)
+		longLeaderless := session.leader == "" && time.Since(session.since) >= noLeaderTimeout
 		switch {
 		case s.isClosed():
 			return metastore.ErrClosed
-		case l.why() != nil:
-			return l.failed()
-		case !time.Now().Before(end), r.leader == "" && time.Since(r.since) >= noLeaderTimeout:
+		case in.why() != nil:
+			return in.failed()
+		case timedOut || longLeaderless:
 			return metastore.ErrNoLeader
-		case r.leader != "":
-			if err := l.attempt(r, end, try); err != errRetry {
+		case session.leader != "":
+			if err := in.attempt(session, deadline, try); err != errRetry {
 				return err
 			}
 		}
-		sleep(r.ctx, retryPause)
+		sleep(session.ctx, retryPause) // a new leader ends the pause early
 	}
 }
 
-func (l *instance) attempt(r *leaderSession, end time.Time, try func(attempt) error) error {
-	if l.config.singleNode() { // a single node waits only for its disk
-		return try(attempt{l, r.ctx, r})
+// attempt calls try with a context that ends with the session, or in a cluster at end.
+func (in *instance) attempt(session *leaderSession, end time.Time, try func(attempt) error) error {
+	if in.config.singleNode() { // a single node waits only for its disk
+		return try(attempt{in, session.ctx, session})
 	}
-	ctx, cancel := context.WithDeadline(r.ctx, end)
+	ctx, cancel := context.WithDeadline(session.ctx, end)
 	defer cancel()
-	return try(attempt{l, ctx, r})
+	return try(attempt{in, ctx, session})
 }
 
 // sleep sleeps for d, and returns false if ctx is cancelled first.
@@ -134,6 +146,7 @@ func (s *signal) wake() {
 	}
 }
 
+// woken returns a channel that the next wake closes.
 func (s *signal) woken() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,9 +158,9 @@ func (s *signal) woken() <-chan struct{} {
 
 // until waits for a condition on the replica, the leader or the contacts. The only error is
 // errRetry.
-func (l *instance) until(ctx context.Context, holds func() bool) error {
+func (in *instance) until(ctx context.Context, holds func() bool) error {
 	for {
-		woken := l.moved.woken()
+		woken := in.moved.woken() // before the check, so that no wakeup is missed
 		if holds() {
 			return nil
 		}
@@ -155,7 +168,7 @@ func (l *instance) until(ctx context.Context, holds func() bool) error {
 		case <-woken:
 		case <-ctx.Done():
 			return errRetry
-		case <-l.ended:
+		case <-in.ended:
 			return errRetry
 		}
 	}

@@ -53,6 +53,7 @@ type snapshotMeta struct {
 	Checksum *uint32 `json:",omitempty"`
 }
 
+// sum returns the value that Checksum should have.
 func (m snapshotMeta) sum() (uint32, error) {
 	m.Checksum = nil
 	b, err := json.Marshal(m)
@@ -98,7 +99,11 @@ func (s *snapshotStore) all() (good []*hraft.SnapshotMeta, bad []badSnapshot, er
 		good = append(good, &m.SnapshotMeta)
 	}
 	slices.SortFunc(good, func(a, b *hraft.SnapshotMeta) int {
-		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), cmp.Compare(b.ID, a.ID))
+		return cmp.Or(
+			cmp.Compare(b.Term, a.Term),
+			cmp.Compare(b.Index, a.Index),
+			cmp.Compare(b.ID, a.ID),
+		)
 	})
 	return good, bad, err
 }
@@ -109,24 +114,34 @@ func (s *snapshotStore) List() ([]*hraft.SnapshotMeta, error) {
 	return good[:min(len(good), snapshotsKept)], err
 }
 
+// meta reads and verifies a snapshot's meta.json.
 func (s *snapshotStore) meta(id string) (m snapshotMeta, err error) {
 	path := filepath.Join(s.dir, id, metaFile)
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return m, err
 	}
-	if err = decode(b, &m); err == nil && m.Checksum != nil {
-		if sum, _ := m.sum(); sum != *m.Checksum {
-			err = errors.New("it fails its checksum")
-		}
-	}
-	if err == nil && m.Version != hraft.SnapshotVersionMax || m.ID != id {
-		err = cmp.Or(err, fmt.Errorf("it describes snapshot %.60q, version %d", m.ID, m.Version))
+	err = decode(b, &m)
+	if err == nil {
+		err = m.check(id)
 	}
 	if err != nil {
 		return m, &metastore.CorruptError{File: path, Why: err.Error()}
 	}
 	return m, nil
+}
+
+// check returns an error unless m is intact and describes the snapshot with the given ID.
+func (m snapshotMeta) check(id string) error {
+	if m.Checksum != nil {
+		if sum, _ := m.sum(); sum != *m.Checksum {
+			return errors.New("it fails its checksum")
+		}
+	}
+	if m.Version != hraft.SnapshotVersionMax || m.ID != id {
+		return fmt.Errorf("it describes snapshot %.60q, version %d", m.ID, m.Version)
+	}
+	return nil
 }
 
 // decode decodes JSON, rejecting unknown fields.
@@ -147,6 +162,7 @@ func (s *snapshotStore) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, err
 	if err != nil {
 		return nil, nil, err
 	}
+
 	sum := newStateSum()
 	n, err := io.Copy(sum, f)
 	if err == nil && (n != m.Size || !bytes.Equal(sum.Sum(nil), m.CRC)) {
@@ -172,7 +188,7 @@ type sink struct {
 	state  *os.File
 	sum    hash.Hash64
 	out    *bufio.Writer
-	ended  bool
+	ended  bool // Close or Cancel has run; Raft may call both
 }
 
 // Create begins a snapshot.
@@ -181,86 +197,92 @@ func (s *snapshotStore) Create(
 	servers hraft.Configuration, serversAt uint64, _ hraft.Transport,
 ) (hraft.SnapshotSink, error) {
 	id := fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli())
-	k := &sink{to: s, tmpDir: filepath.Join(s.dir, id+tmpSuffix), sum: newStateSum()}
-	k.meta.SnapshotMeta = hraft.SnapshotMeta{
-		Version: version, ID: id, Index: index, Term: term, Configuration: servers, ConfigurationIndex: serversAt,
+	sk := &sink{to: s, tmpDir: filepath.Join(s.dir, id+tmpSuffix), sum: newStateSum()}
+	sk.meta.SnapshotMeta = hraft.SnapshotMeta{
+		Version: version, ID: id, Index: index, Term: term,
+		Configuration: servers, ConfigurationIndex: serversAt,
 	}
-	err := os.Mkdir(k.tmpDir, 0o755)
+	err := os.Mkdir(sk.tmpDir, 0o755)
 	if err == nil {
-		path := filepath.Join(k.tmpDir, stateFile)
-		k.state, err = os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+		path := filepath.Join(sk.tmpDir, stateFile)
+		sk.state, err = os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	}
 	if err != nil {
 		s.failed(err)
-		return nil, errors.Join(err, os.RemoveAll(k.tmpDir))
+		return nil, errors.Join(err, os.RemoveAll(sk.tmpDir))
 	}
-	k.out = bufio.NewWriter(io.MultiWriter(k.state, k.sum))
-	return k, nil
+	sk.out = bufio.NewWriter(io.MultiWriter(sk.state, sk.sum))
+	return sk, nil
 }
 
 // ID returns the snapshot's ID.
-func (k *sink) ID() string { return k.meta.ID }
+func (sk *sink) ID() string { return sk.meta.ID }
 
 // Write appends to the snapshot.
-func (k *sink) Write(b []byte) (int, error) { return k.out.Write(b) }
+func (sk *sink) Write(b []byte) (int, error) { return sk.out.Write(b) }
 
 // Close completes the snapshot and makes it durable. If that fails, it removes the snapshot.
-func (k *sink) Close() error {
-	if k.ended {
+func (sk *sink) Close() error {
+	if sk.ended {
 		return nil
 	}
-	k.ended = true
-	err := k.complete()
+	sk.ended = true
+	err := sk.complete()
 	if err != nil {
-		k.to.failed(err)
-		return errors.Join(err, os.RemoveAll(k.tmpDir))
+		sk.to.failed(err)
+		return errors.Join(err, os.RemoveAll(sk.tmpDir))
 	}
-	k.to.reap()
+	sk.to.reap()
 	return nil
 }
 
-func (k *sink) complete() error {
-	err := k.out.Flush()
-	if err == nil && !k.to.noSync {
-		err = k.state.Sync()
+// complete syncs the state, writes the metadata and renames the directory, in that order, so that a
+// directory without tmpSuffix is always a whole snapshot.
+func (sk *sink) complete() error {
+	err := sk.out.Flush()
+	if err == nil && !sk.to.noSync {
+		err = sk.state.Sync()
 	}
-	info, statErr := k.state.Stat()
-	if err := errors.Join(err, statErr, k.state.Close()); err != nil {
+	info, statErr := sk.state.Stat()
+	if err := errors.Join(err, statErr, sk.state.Close()); err != nil {
 		return err
 	}
-	k.meta.Size, k.meta.CRC = info.Size(), k.sum.Sum(nil)
-	sum, err := k.meta.sum()
+
+	sk.meta.Size = info.Size()
+	sk.meta.CRC = sk.sum.Sum(nil)
+	sum, err := sk.meta.sum()
 	if err != nil {
 		return err
 	}
-	k.meta.Checksum = &sum
-	b, err := json.Marshal(k.meta)
+	sk.meta.Checksum = &sum
+	b, err := json.Marshal(sk.meta)
 	if err == nil {
-		err = receive(filepath.Join(k.tmpDir, metaFile), bytes.NewReader(b))
+		err = writeSynced(filepath.Join(sk.tmpDir, metaFile), bytes.NewReader(b))
 	}
 	if err == nil {
-		err = syncDir(k.tmpDir)
+		err = syncDir(sk.tmpDir)
 	}
 	if err != nil {
 		return err
 	}
-	final := strings.TrimSuffix(k.tmpDir, tmpSuffix)
-	if err := os.Rename(k.tmpDir, final); err != nil {
+
+	final := strings.TrimSuffix(sk.tmpDir, tmpSuffix)
+	if err := os.Rename(sk.tmpDir, final); err != nil {
 		return err
 	}
-	if err := syncDir(k.to.dir); err != nil {
+	if err := syncDir(sk.to.dir); err != nil {
 		return errors.Join(err, os.RemoveAll(final))
 	}
 	return nil
 }
 
 // Cancel removes the snapshot.
-func (k *sink) Cancel() error {
-	if k.ended {
+func (sk *sink) Cancel() error {
+	if sk.ended {
 		return nil
 	}
-	k.ended = true
-	return errors.Join(k.state.Close(), os.RemoveAll(k.tmpDir))
+	sk.ended = true
+	return errors.Join(sk.state.Close(), os.RemoveAll(sk.tmpDir))
 }
 
 // failed records a failed snapshot. Raft retries later.
@@ -332,7 +354,10 @@ func (s *snapshot) Release() { _ = s.tx.Rollback() }
 
 // copyTo writes the current content of the file.
 func (d *disk) copyTo(to io.Writer) (n int64, err error) {
-	err = d.view(func(tx *bbolt.Tx) error { n, err = d.copyOf(tx, to); return err })
+	err = d.view(func(tx *bbolt.Tx) error {
+		n, err = d.copyOf(tx, to)
+		return err
+	})
 	return n, err
 }
 

@@ -17,12 +17,15 @@ const maxContactAge = 5 * time.Second
 
 // counts holds counters since the store was opened.
 type counts struct {
-	storage, unknown, undecodable atomic.Uint64
-	stalled                       atomic.Bool
-	snapshots, snapshotFailures   atomic.Uint64
-	snapshotBytes, snapshotNanos  atomic.Int64
-	snapshotNanosSum              atomic.Int64
-	caughtUp                      atomic.Bool // the replica had caught up at least once
+	storage     atomic.Uint64 // failed reads and writes
+	unknown     atomic.Uint64 // entries from a newer release (R4)
+	undecodable atomic.Uint64 // entries that were skipped
+	stalled     atomic.Bool   // a failed write is being retried
+	caughtUp    atomic.Bool   // the replica had caught up at least once
+
+	snapshots, snapshotFailures  atomic.Uint64
+	snapshotBytes, snapshotNanos atomic.Int64 // of the latest snapshot
+	snapshotNanosSum             atomic.Int64
 }
 
 // progress holds the state behind isCaughtUp.
@@ -45,7 +48,7 @@ type Status struct {
 	HasLeader    bool
 	LeaderID     string
 	LeaderAddr   string
-	// time since the last contact with the leader; 0 on the leader, -1 if never
+	// LastContact is the time since this node heard from the leader: 0 on the leader, -1 if never.
 	LastContact      time.Duration
 	Voters           int
 	NonVoters        int
@@ -68,21 +71,41 @@ type Status struct {
 
 // Status returns the store's status without blocking on Raft or the disk.
 func (s *Store) Status() Status {
-	l, c := s.current(), s.counts
-	number := l.stats()
-	_, id := l.raft.LeaderWithID()
+	in, c := s.current(), s.counts
+	number := in.stats()
+	_, id := in.raft.LeaderWithID()
 	v := Status{
-		State: stateName(l.raft.State()), Term: number("term"), LastLogIndex: number("last_log_index"), CommitIndex: number("commit_index"),
-		AppliedIndex: number("applied_index"), DurableIndex: l.fsm.at.Load().index, FSMPending: int(number("fsm_pending")),
-		HasLeader: id != "", LeaderID: nodeOf(id), LeaderAddr: l.locate(id),
-		LastContact: l.lastContact(), ReplicaBytes: l.fsm.bytes.Load(),
-		Version: s.Version(), CaughtUp: l.isCaughtUp(), ApplyStalled: c.stalled.Load(), Stopped: l.failed(),
-		StorageErrors: c.storage.Load(), UnknownEntries: c.unknown.Load(), UndecodedEntries: c.undecodable.Load(),
-		Snapshots: c.snapshots.Load(), SnapshotFailures: c.snapshotFailures.Load(), SnapshotBytes: c.snapshotBytes.Load(),
-		SnapshotDuration: time.Duration(c.snapshotNanos.Load()), SnapshotDurations: time.Duration(c.snapshotNanosSum.Load()),
+		State:        stateName(in.raft.State()),
+		Term:         number("term"),
+		LastLogIndex: number("last_log_index"),
+		CommitIndex:  number("commit_index"),
+		AppliedIndex: number("applied_index"),
+		DurableIndex: in.fsm.at.Load().index,
+		FSMPending:   int(number("fsm_pending")),
+
+		HasLeader:   id != "",
+		LeaderID:    nodeOf(id),
+		LeaderAddr:  in.locate(id),
+		LastContact: in.lastContact(),
+
+		ReplicaBytes: in.fsm.bytes.Load(),
+		Version:      s.Version(),
+		CaughtUp:     in.isCaughtUp(),
+		ApplyStalled: c.stalled.Load(),
+		Stopped:      in.failed(),
+
+		StorageErrors:    c.storage.Load(),
+		UnknownEntries:   c.unknown.Load(),
+		UndecodedEntries: c.undecodable.Load(),
+
+		Snapshots:         c.snapshots.Load(),
+		SnapshotFailures:  c.snapshotFailures.Load(),
+		SnapshotBytes:     c.snapshotBytes.Load(),
+		SnapshotDuration:  time.Duration(c.snapshotNanos.Load()),
+		SnapshotDurations: time.Duration(c.snapshotNanosSum.Load()),
 	}
-	v.CaughtUpOnce = c.caughtUp.Load()
-	for _, server := range l.configuration() {
+	v.CaughtUpOnce = c.caughtUp.Load() // after isCaughtUp, which may set it
+	for _, server := range in.configuration() {
 		if server.Suffrage == hraft.Voter {
 			v.Voters++
 		} else {
@@ -93,8 +116,8 @@ func (s *Store) Status() Status {
 }
 
 // stats returns a function that looks up numbers in Raft's statistics as of this call.
-func (l *instance) stats() func(key string) uint64 {
-	stats := l.raft.Stats()
+func (in *instance) stats() func(key string) uint64 {
+	stats := in.raft.Stats()
 	return func(key string) uint64 {
 		n, _ := strconv.ParseUint(stats[key], 10, 64)
 		return n
@@ -113,8 +136,8 @@ func stateName(state hraft.RaftState) string {
 	return "shutdown"
 }
 
-func (l *instance) voters() (n int) {
-	for _, server := range l.configuration() {
+func (in *instance) voters() (n int) {
+	for _, server := range in.configuration() {
 		if server.Suffrage == hraft.Voter {
 			n++
 		}
@@ -122,11 +145,11 @@ func (l *instance) voters() (n int) {
 	return n
 }
 
-func (l *instance) lastContact() time.Duration {
-	if l.raft.State() == hraft.Leader {
+func (in *instance) lastContact() time.Duration {
+	if in.raft.State() == hraft.Leader {
 		return 0
 	}
-	if last := l.raft.LastContact(); !last.IsZero() {
+	if last := in.raft.LastContact(); !last.IsZero() {
 		return time.Since(last)
 	}
 	return -1
@@ -134,49 +157,51 @@ func (l *instance) lastContact() time.Duration {
 
 // isCaughtUp reports whether the replica has every change that this node knows to be committed, and
 // the node either is in contact with the leader or is the leader and has applied a barrier.
-func (l *instance) isCaughtUp() bool {
-	if l.failed() != nil {
+func (in *instance) isCaughtUp() bool {
+	if in.failed() != nil {
 		return false
 	}
-	target := max(l.trans.newest.Load(), l.raft.CommitIndex())
-	switch contact := l.lastContact(); {
-	case l.raft.State() == hraft.Leader:
-		if l.passedTerm.Load() != l.raft.CurrentTerm() {
+	target := max(in.trans.newest.Load(), in.raft.CommitIndex())
+	switch contact := in.lastContact(); {
+	case in.raft.State() == hraft.Leader:
+		if in.passedTerm.Load() != in.raft.CurrentTerm() {
 			return false
 		}
-		target = l.raft.CommitIndex()
+		target = in.raft.CommitIndex()
 	case target == 0: // heartbeats carry no commit index
 		return false
 	case contact < 0 || contact > maxContactAge:
 		return false
 	default:
-		if _, id := l.raft.LeaderWithID(); id == "" {
+		if _, id := in.raft.LeaderWithID(); id == "" {
 			return false
 		}
 	}
-	applied := l.raft.AppliedIndex() // by Raft's count; the replica may still be applying it
-	if applied < target || !l.isQuiet(applied) {
+	applied := in.raft.AppliedIndex() // by Raft's count; the replica may still be applying it
+	if applied < target || !in.hasChangesUpTo(applied) {
 		return false
 	}
-	l.fsm.counts.caughtUp.Store(true)
+	in.fsm.counts.caughtUp.Store(true)
 	return true
 }
 
-// isQuiet reports whether the replica has every change in the entries up to index to.
-func (l *instance) isQuiet(to uint64) bool {
-	l.progress.mu.Lock()
-	defer l.progress.mu.Unlock()
-	for i := max(l.quiet, l.fsm.at.Load().index) + 1; i <= to; i++ {
+// hasChangesUpTo reports whether the replica has every change in the entries up to index to. The
+// replica's position only advances on a change, so the entries after it must be read to see that
+// they hold none.
+func (in *instance) hasChangesUpTo(to uint64) bool {
+	in.progress.mu.Lock()
+	defer in.progress.mu.Unlock()
+	for i := max(in.quiet, in.fsm.at.Load().index) + 1; i <= to; i++ {
 		var entry hraft.Log
-		err := l.files.logs.GetLog(i, &entry)
+		err := in.files.logs.GetLog(i, &entry)
 		if err == nil && entry.Type == hraft.LogCommand {
-			return l.fsm.at.Load().index >= to
+			return in.fsm.at.Load().index >= to
 		}
 		// A missing entry was compacted into a snapshot, so it has been applied.
 		if err != nil && !errors.Is(err, hraft.ErrLogNotFound) {
 			return false
 		}
-		l.quiet = i
+		in.quiet = i
 	}
 	return true
 }
@@ -187,11 +212,11 @@ func (s *Store) AwaitCaughtUp(ctx context.Context) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		l := s.current()
-		if l.isCaughtUp() {
+		in := s.current()
+		if in.isCaughtUp() {
 			return nil
 		}
-		if err := l.failed(); err != nil {
+		if err := in.failed(); err != nil {
 			return err
 		}
 		select {

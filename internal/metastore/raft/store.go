@@ -102,6 +102,7 @@ func start(dataDir string, c Config) (*Store, error) {
 	if err := boot(root, dataDir, c); err != nil {
 		return nil, err
 	}
+
 	s := &Store{
 		config: c, dir: filepath.Join(dataDir, raftDir), counts: &counts{},
 		closing: make(chan struct{}), change: make(chan struct{}, 1),
@@ -117,17 +118,19 @@ func start(dataDir string, c Config) (*Store, error) {
 	s.NoteVanished(s.volume.Vanished)
 	s.contacts.checked = s.State()
 	s.Watch(s.retireReplaced)
+
 	if s.lock, err = lockDir(root); err != nil {
 		return nil, err
 	}
 	if info, err := root.Stat(raftDir); err == nil {
 		s.dirBirth = info.ID.Birth
 	}
-	l, err := s.startInstance()
+
+	in, err := s.startInstance()
 	if err != nil {
 		return nil, errors.Join(err, s.lock.Close())
 	}
-	s.instance.Store(l)
+	s.instance.Store(in)
 	s.supervisor.Go(s.supervise)
 	if !c.singleNode() {
 		s.serving.Go(s.accept)
@@ -147,6 +150,7 @@ func lockDir(root vfs.Dir) (io.Closer, error) {
 	return dir.Lock(lockFile)
 }
 
+// current returns the latest instance, which may have failed. It is nil only during Open.
 func (s *Store) current() *instance { return s.instance.Load() }
 
 func (s *Store) isClosed() bool {
@@ -162,20 +166,22 @@ func (s *Store) isClosed() bool {
 func (s *Store) supervise() {
 	pause := s.config.minRestartBackoff
 	for {
-		l, since := s.current(), time.Now()
+		in := s.current()
+		since := time.Now()
 		select {
-		case <-l.ended:
+		case <-in.ended:
 		case <-s.closing:
 			return
 		}
-		if err := l.why(); isPermanent(err) {
-			s.halt(l, err)
+		if err := in.why(); isPermanent(err) {
+			s.halt(in, err)
 			return
 		}
+		// The backoff carries over to the next failure, unless the instance ran for a while.
 		if time.Since(since) > time.Minute {
 			pause = s.config.minRestartBackoff
 		}
-		if !s.restart(l, &pause) {
+		if !s.restart(in, &pause) {
 			return
 		}
 	}
@@ -183,13 +189,11 @@ func (s *Store) supervise() {
 
 // restart shuts down a failed instance and starts a new one, retrying with backoff. It returns
 // false if the store is closed.
-func (s *Store) restart(l *instance, pause *time.Duration) bool {
+func (s *Store) restart(in *instance, pause *time.Duration) bool {
 	s.config.Logger.Error("metastore: disk failure: topics and users cannot be changed until it recovers; "+
-		"messages are still served", "error", l.why())
-	s.drain()
-	if err := l.shutdown(); err != nil {
-		s.config.Logger.Debug("metastore: files were not closed cleanly", "error", err)
-	}
+		"messages are still served", "error", in.why())
+	s.stopInstance(in)
+
 	for {
 		select {
 		case <-time.After(*pause):
@@ -199,7 +203,7 @@ func (s *Store) restart(l *instance, pause *time.Duration) bool {
 		if s.config.Stalled() {
 			continue
 		}
-		*pause = min(2**pause, maxRestartBackoff)
+		*pause = min(*pause*2, maxRestartBackoff)
 		s.config.MakeRoom()
 		next, err := s.startInstance()
 		if err == nil {
@@ -213,26 +217,27 @@ func (s *Store) restart(l *instance, pause *time.Duration) bool {
 
 const maxRestartBackoff = 10 * time.Second // longest pause between restart attempts
 
-// drain briefly waits for the change in flight, so that it gets its result before Raft shuts down
-// and abandons its futures.
-func (s *Store) drain() {
+// stopInstance shuts down a failed instance. It first waits briefly for the change in flight, so
+// that the change gets its result before Raft abandons its futures.
+func (s *Store) stopInstance(in *instance) {
 	select {
 	case s.change <- struct{}{}:
 		<-s.change
 	case <-time.After(time.Second):
 	}
+	if err := in.shutdown(); err != nil {
+		s.config.Logger.Debug("metastore: files were not closed cleanly", "error", err)
+	}
 }
 
 // halt leaves Raft permanently for this process.
-func (s *Store) halt(l *instance, cause error) {
+func (s *Store) halt(in *instance, cause error) {
 	s.config.Logger.Error("metastore: stopped", "error", cause)
-	s.drain()
-	if err := l.shutdown(); err != nil {
-		s.config.Logger.Debug("metastore: files were not closed cleanly", "error", err)
-	}
+	s.stopInstance(in)
 	s.notifyStop(cause)
 }
 
+// notifyStop calls Config.OnStop, at most once.
 func (s *Store) notifyStop(cause error) {
 	if s.config.OnStop != nil {
 		s.notified.Do(func() { go s.config.OnStop(cause) })
@@ -263,7 +268,7 @@ func (s *Store) quit() bool {
 
 // release stops the goroutines and closes the files. It follows quit.
 func (s *Store) release() error {
-	s.supervisor.Wait()
+	s.supervisor.Wait() // first, so that no new instance can start
 	s.cancel()
 	err := s.current().shutdown()
 	if !s.config.singleNode() {

@@ -80,9 +80,11 @@ func (s *stream) Close() error {
 
 func (s *stream) send(v any) error {
 	b, err := json.Marshal(v)
-	if err == nil {
-		_, err = s.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...))
+	if err != nil {
+		return err
 	}
+	head := binary.BigEndian.AppendUint32(nil, uint32(len(b)))
+	_, err = s.Write(append(head, b...))
 	return err
 }
 
@@ -104,7 +106,9 @@ func (s *stream) receive(v any) error {
 
 // exchange sends a message and reads the response. It closes the stream on failure.
 func (s *stream) exchange(ctx context.Context, req, resp any) error {
-	defer context.AfterFunc(ctx, func() { s.Close() })()
+	stop := context.AfterFunc(ctx, func() { s.Close() })
+	defer stop()
+
 	err := s.send(req)
 	if err == nil {
 		err = s.receive(resp)
@@ -117,6 +121,7 @@ func (s *stream) exchange(ctx context.Context, req, resp any) error {
 
 // connect opens a stream that lasts until ctx is cancelled, and performs the handshake.
 func connect(ctx context.Context, c Config, addr string, hello handshake) (*stream, error) {
+	// Config.Dial takes no context. If ctx ends first, newStream closes the late connection.
 	var s *stream
 	dialled := make(chan error, 1)
 	go func() {
@@ -134,6 +139,7 @@ func connect(ctx context.Context, c Config, addr string, hello handshake) (*stre
 			return nil, err
 		}
 	}
+
 	brief, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	return s, s.exchange(brief, hello, &s.peer)
@@ -148,35 +154,41 @@ func inCluster(c Config, addr string) bool {
 }
 
 // handshake returns the handshake that this server sends to another.
-func (l *instance) handshake(use string, to hraft.ServerID) handshake {
-	all := l.configuration()
-	g := l.store.identify(all, l.store.State())
-	_, leader := l.raft.LeaderWithID()
-	g.Use, g.To, g.Seen, g.Votes = use, to, l.contacts.get(to).seen, all.votes(to)
-	g.Restored, g.HasLeader = l.store.volume.Restored, leader != ""
-	g.Lineage = l.lineage()
-	return g
+func (in *instance) handshake(use string, to hraft.ServerID) handshake {
+	all := in.configuration()
+	hs := in.store.introduction(all, in.store.State())
+	_, leader := in.raft.LeaderWithID()
+	hs.Use = use
+	hs.To = to
+	hs.Seen = in.contacts.get(to).seen
+	hs.Votes = all.votes(to)
+	hs.Restored = in.store.volume.Restored
+	hs.HasLeader = leader != ""
+	hs.Lineage = in.lineage()
+	return hs
 }
 
-// onHandshake processes a vetted server's handshake. After an error the stream must not be used.
-func (l *instance) onHandshake(g handshake) error {
-	if g.To != "" && g.To != l.id { // V2
-		return fmt.Errorf("the stream is meant for %s", g.To)
+// onHandshake processes a handshake that has passed checkHandshake. After an error the stream must
+// not be used.
+func (in *instance) onHandshake(hs handshake) error {
+	if hs.To != "" && hs.To != in.id { // V2
+		return fmt.Errorf("the stream is meant for %s", hs.To)
 	}
-	if g.To == l.id {
-		l.checkAge(g)
+	if hs.To == in.id {
+		in.checkAge(hs)
 	}
-	return l.why()
+	return in.why()
 }
 
 // dial opens a stream that lasts until ctx ends. An empty name means any server at the address.
-func (l *instance) dial(ctx context.Context, use string, to hraft.ServerID, addr string) (*stream, error) {
-	s, err := connect(ctx, l.config, addr, l.handshake(use, to))
+func (in *instance) dial(ctx context.Context, use string, to hraft.ServerID, addr string) (*stream, error) {
+	s, err := connect(ctx, in.config, addr, in.handshake(use, to))
 	if err != nil {
 		return nil, err
 	}
-	if err = l.vetResponse(s); err == nil {
-		err = l.onHandshake(s.peer)
+	err = in.checkResponse(s)
+	if err == nil {
+		err = in.onHandshake(s.peer)
 	}
 	if err != nil {
 		s.Close()
@@ -186,10 +198,10 @@ func (l *instance) dial(ctx context.Context, use string, to hraft.ServerID, addr
 }
 
 // ask fetches a server's handshake.
-func (l *instance) ask(id hraft.ServerID) (handshake, error) {
-	ctx, cancel := context.WithTimeout(l.ctx, handshakeTimeout)
+func (in *instance) ask(id hraft.ServerID) (handshake, error) {
+	ctx, cancel := context.WithTimeout(in.ctx, handshakeTimeout)
 	defer cancel()
-	s, err := l.dial(ctx, "", id, l.publicAddr(id))
+	s, err := in.dial(ctx, "", id, in.publicAddr(id))
 	if err != nil {
 		return handshake{}, err
 	}
@@ -212,42 +224,55 @@ func (s *Store) accept() {
 }
 
 // respond performs the accepting end of the handshake.
-func (l *instance) respond(s *stream) error {
+func (in *instance) respond(s *stream) error {
 	s.SetDeadline(time.Now().Add(handshakeTimeout))
 	defer s.SetDeadline(time.Time{})
 	if err := s.receive(&s.peer); err != nil {
 		return err
 	}
-	if r := l.vet(s); r != nil {
-		return l.reject(s, r)
+	if r := in.checkHandshake(s); r != nil {
+		return in.reject(s, r)
 	}
+	// A probe asks about the process, so its stream outlives this instance.
 	if s.peer.Use != useProbe {
-		s.closeWith(l.ctx)
-		if err := l.onHandshake(s.peer); err != nil {
+		s.closeWith(in.ctx)
+		if err := in.onHandshake(s.peer); err != nil {
 			return err
 		}
 	}
-	return s.send(l.handshake("", s.peer.From))
+	return s.send(in.handshake("", s.peer.From))
 }
 
-func (l *instance) serve(c net.Conn) {
-	s := newStream(l.store.ctx, c)
-	if l.respond(s) != nil {
+// serve handles an incoming connection according to its use.
+func (in *instance) serve(c net.Conn) {
+	s := newStream(in.store.ctx, c)
+	if in.respond(s) != nil {
 		s.Close()
 		return
 	}
 	switch s.peer.Use {
 	case useProbe:
-		for s.receive(new(handshake)) == nil && s.send(l.handshake("", "")) == nil {
-		}
+		in.serveProbes(s)
 	case useRaft:
 		select {
-		case l.incoming <- s:
-			return
-		case <-l.closing:
+		case in.incoming <- s:
+			return // hashicorp/raft now owns the stream
+		case <-in.closing:
 		}
 	case useCalls:
-		l.serveCalls(s)
+		in.serveCalls(s)
 	}
 	s.Close()
+}
+
+// serveProbes responds to each handshake until the stream fails.
+func (in *instance) serveProbes(s *stream) {
+	for {
+		if err := s.receive(new(handshake)); err != nil {
+			return
+		}
+		if err := s.send(in.handshake("", "")); err != nil {
+			return
+		}
+	}
 }

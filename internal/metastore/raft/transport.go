@@ -26,10 +26,10 @@ func (streamLayer) ServerAddr(id hraft.ServerID) (hraft.ServerAddress, error) {
 }
 
 // Dial opens a stream to the named server.
-func (l streamLayer) Dial(name hraft.ServerAddress, _ time.Duration) (net.Conn, error) {
-	<-l.joined
+func (in streamLayer) Dial(name hraft.ServerAddress, _ time.Duration) (net.Conn, error) {
+	<-in.joined // Raft may dial before NewRaft has returned, and the handshake needs its result
 	id := hraft.ServerID(name)
-	s, err := l.dial(l.ctx, useRaft, id, l.locate(id))
+	s, err := in.dial(in.ctx, useRaft, id, in.locate(id))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoStream, err)
 	}
@@ -37,17 +37,17 @@ func (l streamLayer) Dial(name hraft.ServerAddress, _ time.Duration) (net.Conn, 
 }
 
 // Accept returns the next stream that is meant for this server.
-func (l streamLayer) Accept() (net.Conn, error) {
+func (in streamLayer) Accept() (net.Conn, error) {
 	select {
-	case s := <-l.incoming:
+	case s := <-in.incoming:
 		return s, nil
-	case <-l.closing:
+	case <-in.closing:
 		return nil, net.ErrClosed
 	}
 }
 
 // Addr returns this server's ID.
-func (l streamLayer) Addr() net.Addr { return &net.UnixAddr{Name: string(l.id)} }
+func (in streamLayer) Addr() net.Addr { return &net.UnixAddr{Name: string(in.id)} }
 
 // Close does nothing, because all streams close with the instance.
 func (streamLayer) Close() error { return nil }
@@ -59,13 +59,13 @@ type transport interface {
 	hraft.WithClose
 }
 
-func (l *instance) newBaseTransport() transport {
-	if l.config.singleNode() {
+func (in *instance) newBaseTransport() transport {
+	if in.config.singleNode() {
 		_, t := hraft.NewInmemTransport(singleNodeAddress)
 		return t
 	}
 	return hraft.NewNetworkTransportWithConfig(&hraft.NetworkTransportConfig{
-		Stream: streamLayer{l}, ServerAddressProvider: streamLayer{l}, Logger: newLogger(l.config.Logger),
+		Stream: streamLayer{in}, ServerAddressProvider: streamLayer{in}, Logger: newLogger(in.config.Logger),
 		MaxPool: idleStreams, Timeout: rpcTimeout,
 		MaxRPCsInFlight: 1, // a pipeline would bypass AppendEntries below
 	})
@@ -75,44 +75,47 @@ func (l *instance) newBaseTransport() transport {
 type trackingTransport struct {
 	transport
 	instance *instance
-	rpcs     chan hraft.RPC
+	rpcs     chan hraft.RPC // incoming RPCs, after run has seen them
 	// newest is the highest commit index received from any leader. Raft's own is capped by its log,
 	// so it does not reveal that this node is behind.
 	newest   atomic.Uint64
-	finished chan struct{}
+	finished chan struct{} // closed when run returns
 	// snapshotSender is the lineage of the server that sent the latest snapshot, or nil if unknown.
 	snapshotSender atomic.Pointer[lineage]
 }
 
-func (l *instance) newTransport() *trackingTransport {
-	w := &trackingTransport{
-		transport: l.newBaseTransport(), instance: l, rpcs: make(chan hraft.RPC), finished: make(chan struct{}),
+func (in *instance) newTransport() *trackingTransport {
+	t := &trackingTransport{
+		transport: in.newBaseTransport(), instance: in,
+		rpcs: make(chan hraft.RPC), finished: make(chan struct{}),
 	}
-	go w.run()
-	return w
+	go t.run()
+	return t
 }
 
-func (w *trackingTransport) run() {
-	defer close(w.finished)
+// run observes incoming RPCs and passes them to Raft, until the instance shuts down.
+func (t *trackingTransport) run() {
+	defer close(t.finished)
 	for {
 		select {
-		case rpc := <-w.transport.Consumer():
+		case rpc := <-t.transport.Consumer():
 			switch q := rpc.Command.(type) {
 			case *hraft.AppendEntriesRequest:
-				w.note(q)
+				t.note(q)
 			case *hraft.InstallSnapshotRequest:
-				w.snapshotSender.Store(w.instance.contacts.get(hraft.ServerID(q.ID)).lineage)
+				t.snapshotSender.Store(t.instance.contacts.get(hraft.ServerID(q.ID)).lineage)
 			}
-			w.pass(rpc)
-		case <-w.instance.closing:
+			t.pass(rpc)
+		case <-t.instance.closing:
 			return
 		}
 	}
 }
 
-func (w *trackingTransport) note(a *hraft.AppendEntriesRequest) {
-	w.newest.Store(max(w.newest.Load(), a.LeaderCommitIndex))
-	w.instance.contacts.update(hraft.ServerID(a.ID), func(c *contact) {
+// note records a leader's progress, and corrects its RPC before Raft sees it.
+func (t *trackingTransport) note(a *hraft.AppendEntriesRequest) {
+	t.newest.Store(max(t.newest.Load(), a.LeaderCommitIndex))
+	t.instance.contacts.update(hraft.ServerID(a.ID), func(c *contact) {
 		c.seen.raise(a.Term, a.LeaderCommitIndex)
 	})
 	// hashicorp/raft would commit up to the end of its own log, which this RPC does not vouch for.
@@ -125,35 +128,35 @@ func committedBy(a *hraft.AppendEntriesRequest) uint64 {
 }
 
 // pass hands an RPC to Raft's main loop.
-func (w *trackingTransport) pass(rpc hraft.RPC) {
+func (t *trackingTransport) pass(rpc hraft.RPC) {
 	select {
-	case w.rpcs <- rpc:
-	case <-w.instance.closing:
+	case t.rpcs <- rpc:
+	case <-t.instance.closing:
 	}
 }
 
 // campaign starts an election immediately, using the same RPC as a leadership transfer, so that a
 // sole voter or a bootstrapping node need not wait for a timeout.
-func (w *trackingTransport) campaign() {
+func (t *trackingTransport) campaign() {
 	header := hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}
-	w.pass(hraft.RPC{
+	t.pass(hraft.RPC{
 		Command: &hraft.TimeoutNowRequest{RPCHeader: header}, RespChan: make(chan hraft.RPCResponse, 1),
 	})
 }
 
 // Consumer returns the RPCs from other nodes.
-func (w *trackingTransport) Consumer() <-chan hraft.RPC { return w.rpcs }
+func (t *trackingTransport) Consumer() <-chan hraft.RPC { return t.rpcs }
 
 // SetHeartbeatHandler lets heartbeats bypass the main loop, which may be blocked on the disk. A
 // heartbeat that changes the term or role would race with that loop, so it takes the normal path.
-func (w *trackingTransport) SetHeartbeatHandler(handle func(hraft.RPC)) {
-	w.transport.SetHeartbeatHandler(func(rpc hraft.RPC) {
-		r := w.instance.raft
+func (t *trackingTransport) SetHeartbeatHandler(handle func(hraft.RPC)) {
+	t.transport.SetHeartbeatHandler(func(rpc hraft.RPC) {
+		r := t.instance.raft
 		a, ok := rpc.Command.(*hraft.AppendEntriesRequest)
 		if ok && a.Term == r.CurrentTerm() && r.State() == hraft.Follower {
 			handle(rpc)
 		} else {
-			w.pass(rpc)
+			t.pass(rpc)
 		}
 	})
 }
@@ -161,12 +164,12 @@ func (w *trackingTransport) SetHeartbeatHandler(handle func(hraft.RPC)) {
 // AppendEntries calls a follower. After a failure it blocks until the follower responds to
 // heartbeats again, because hashicorp/raft would otherwise keep backing off and could ignore the
 // returning follower for up to 10 s.
-func (w *trackingTransport) AppendEntries(
+func (t *trackingTransport) AppendEntries(
 	id hraft.ServerID, _ hraft.ServerAddress, a *hraft.AppendEntriesRequest, r *hraft.AppendEntriesResponse,
 ) error {
-	err := w.appendOnce(id, a, r)
+	err := t.appendOnce(id, a, r)
 	if err != nil && !isHeartbeat(a) {
-		w.awaitReturn(id, a.Term)
+		t.awaitReturn(id, a.Term)
 	}
 	return err
 }
@@ -176,66 +179,70 @@ func isHeartbeat(a *hraft.AppendEntriesRequest) bool {
 }
 
 // InstallSnapshot sends a snapshot. After a failure it waits like AppendEntries.
-func (w *trackingTransport) InstallSnapshot(
+func (t *trackingTransport) InstallSnapshot(
 	id hraft.ServerID, to hraft.ServerAddress,
 	q *hraft.InstallSnapshotRequest, r *hraft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	err := w.instance.compareOnce(id, q.Term)
+	err := t.instance.compareOnce(id, q.Term)
 	if err == nil {
-		err = w.transport.InstallSnapshot(id, to, q, r, data)
+		err = t.transport.InstallSnapshot(id, to, q, r, data)
 	}
 	if err != nil {
-		w.awaitReturn(id, q.Term)
+		t.awaitReturn(id, q.Term)
 	}
 	return err
 }
 
-func (w *trackingTransport) awaitReturn(id hraft.ServerID, term uint64) {
-	l := w.instance
-	_ = l.until(l.ctx, func() bool {
-		_, inConfig := l.configuration().find(id)
-		return l.follows(id) || !inConfig || !l.leads(term)
+// awaitReturn waits until a follower responds again, or this server no longer replicates to it.
+func (t *trackingTransport) awaitReturn(id hraft.ServerID, term uint64) {
+	in := t.instance
+	_ = in.until(in.ctx, func() bool {
+		_, inConfig := in.configuration().find(id)
+		return in.follows(id) || !inConfig || !in.leads(term)
 	})
 }
 
-func (w *trackingTransport) appendOnce(
+// appendOnce sends one AppendEntries RPC, and records the result in the follower's contact.
+func (t *trackingTransport) appendOnce(
 	id hraft.ServerID, a *hraft.AppendEntriesRequest, r *hraft.AppendEntriesResponse,
 ) error {
 	var err error
 	if !isHeartbeat(a) {
-		err = w.instance.compareOnce(id, a.Term)
+		err = t.instance.compareOnce(id, a.Term)
 	}
-	ticket := w.instance.contacts.tickets.Add(1)
+	ticket := t.instance.contacts.tickets.Add(1)
 	if err == nil {
-		err = retryStaleStreams(func() error { return w.transport.AppendEntries(id, "", a, r) })
+		err = retryStaleStreams(func() error { return t.transport.AppendEntries(id, "", a, r) })
 	}
-	w.instance.contacts.update(id, func(c *contact) {
+
+	t.instance.contacts.update(id, func(c *contact) {
 		switch {
 		case err != nil:
 			c.at = time.Time{}
 		case r.Success:
 			c.seen.raise(a.Term, committedBy(a))
-			if c.at = time.Now(); ticket > c.ticket {
+			c.at = time.Now()
+			if ticket > c.ticket { // concurrent RPCs may complete out of order
 				c.term, c.ticket = a.Term, ticket
 			}
 		}
 	})
-	w.instance.moved.wake()
+	t.instance.moved.wake()
 	return err
 }
 
 // RequestPreVote asks whether a server would vote for this one.
-func (w *trackingTransport) RequestPreVote(
+func (t *trackingTransport) RequestPreVote(
 	id hraft.ServerID, to hraft.ServerAddress, q *hraft.RequestPreVoteRequest, r *hraft.RequestPreVoteResponse,
 ) error {
-	return retryStaleStreams(func() error { return w.transport.RequestPreVote(id, to, q, r) })
+	return retryStaleStreams(func() error { return t.transport.RequestPreVote(id, to, q, r) })
 }
 
 // RequestVote asks a server for its vote.
-func (w *trackingTransport) RequestVote(
+func (t *trackingTransport) RequestVote(
 	id hraft.ServerID, to hraft.ServerAddress, q *hraft.RequestVoteRequest, r *hraft.RequestVoteResponse,
 ) error {
-	return retryStaleStreams(func() error { return w.transport.RequestVote(id, to, q, r) })
+	return retryStaleStreams(func() error { return t.transport.RequestVote(id, to, q, r) })
 }
 
 // errNoStream means that an RPC failed to connect.
@@ -246,7 +253,9 @@ var errNoStream = errors.New("no stream to the server")
 func retryStaleStreams(call func() error) (err error) {
 	for range idleStreams + 1 {
 		began := time.Now()
-		if err = call(); err == nil || errors.Is(err, errNoStream) || time.Since(began) >= rpcTimeout {
+		err = call()
+		// A stale stream fails at once. A failed dial or a timeout would only repeat.
+		if err == nil || errors.Is(err, errNoStream) || time.Since(began) >= rpcTimeout {
 			break
 		}
 	}
@@ -254,7 +263,7 @@ func retryStaleStreams(call func() error) (err error) {
 }
 
 // Close closes the transport.
-func (w *trackingTransport) Close() error {
-	<-w.finished
-	return w.transport.Close()
+func (t *trackingTransport) Close() error {
+	<-t.finished
+	return t.transport.Close()
 }

@@ -13,38 +13,40 @@ import (
 const maxLogBytes = 64 << 20
 
 // trimLog keeps the log within its size limit until the instance shuts down.
-func (l *instance) trimLog() {
-	limit := l.config.maxLogBytes
+func (in *instance) trimLog() {
+	limit := in.config.maxLogBytes
 	for {
-		if size, recent := l.files.logs.measure(limit / 2); size > limit {
-			if err := l.snapshotRetaining(recent); err != nil && l.ctx.Err() == nil {
-				l.config.Logger.Warn("metastore: failed to trim the log; will retry as it grows", "error", err)
+		if size, recent := in.files.logs.measure(limit / 2); size > limit {
+			if err := in.snapshotRetaining(recent); err != nil && in.ctx.Err() == nil {
+				in.config.Logger.Warn("metastore: failed to trim the log; will retry as it grows", "error", err)
 			}
 		}
-		for l.files.logs.appended.Load() < limit/8 {
+
+		// Measuring reads the whole log, so wait until it has grown noticeably.
+		for in.files.logs.appended.Load() < limit/8 {
 			select {
-			case <-l.files.logs.grown:
-			case <-l.closing:
+			case <-in.files.logs.grown:
+			case <-in.closing:
 				return
 			}
 		}
-		l.files.logs.appended.Store(0)
+		in.files.logs.appended.Store(0)
 	}
 }
 
 // snapshotRetaining takes a snapshot and retains at most n entries of the log.
-func (l *instance) snapshotRetaining(n uint64) error {
-	usual := l.raft.ReloadableConfig()
+func (in *instance) snapshotRetaining(n uint64) error {
+	usual := in.raft.ReloadableConfig()
 	short := usual
 	short.TrailingLogs = min(n, usual.TrailingLogs)
-	if err := l.raft.ReloadConfig(short); err != nil {
+	if err := in.raft.ReloadConfig(short); err != nil {
 		return err
 	}
-	err := l.raft.Snapshot().Error()
+	err := in.raft.Snapshot().Error()
 	if errors.Is(err, hraft.ErrNothingNewToSnapshot) {
 		err = nil
 	}
-	return errors.Join(err, l.raft.ReloadConfig(usual))
+	return errors.Join(err, in.raft.ReloadConfig(usual))
 }
 
 // measure returns the size of all entries in bytes, and how many of the newest ones fit in keep.
@@ -52,7 +54,8 @@ func (s *logStore) measure(keep int64) (size int64, recent uint64) {
 	_ = s.reportError(s.file.view(func(tx *bbolt.Tx) error { // an error shuts the instance down
 		c := tx.Bucket([]byte(entryBucket)).Cursor()
 		for key, value := c.Last(); key != nil; key, value = c.Prev() {
-			if size += int64(len(value)); size <= keep {
+			size += int64(len(value))
+			if size <= keep {
 				recent++
 			}
 		}

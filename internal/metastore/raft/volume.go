@@ -52,10 +52,13 @@ func readVolume(dir string) (v volume, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return v, nil
 	}
-	if err == nil && (json.Unmarshal(b, &v) != nil || v.singleNode()) {
+	if err != nil {
+		return v, err
+	}
+	if err := json.Unmarshal(b, &v); err != nil || v.Name == "" {
 		return volume{}, &metastore.CorruptError{File: path, Why: "it names no volume"}
 	}
-	return v, err
+	return v, nil
 }
 
 // write durably replaces the file.
@@ -133,6 +136,7 @@ func newClusterName(predecessor string) string {
 	return strings.TrimSuffix(randomName()+"."+predecessor, ".")
 }
 
+// recoveredFrom reports whether cluster descends from predecessor through one or more recoveries.
 func recoveredFrom(cluster, predecessor string) bool {
 	return strings.HasSuffix(cluster, "."+predecessor)
 }
@@ -147,6 +151,7 @@ func (all configuration) ofNode(node string) (hraft.Server, bool) {
 	return hraft.Server{}, false
 }
 
+// find returns the server with exactly this ID.
 func (all configuration) find(id hraft.ServerID) (hraft.Server, bool) {
 	if s, found := all.ofNode(nodeOf(id)); found && s.ID == id {
 		return s, true
@@ -161,15 +166,15 @@ func (all configuration) votes(id hraft.ServerID) bool {
 
 // majority reports whether more than half of the voters meet a condition.
 func (all configuration) majority(meets func(hraft.ServerID) bool) bool {
-	lead := 0
+	voters, met := 0, 0
 	for _, s := range all {
-		switch {
-		case s.Suffrage != hraft.Voter:
-		case meets(s.ID):
-			lead++
-		default:
-			lead--
+		if s.Suffrage != hraft.Voter {
+			continue
+		}
+		voters++
+		if meets(s.ID) {
+			met++
 		}
 	}
-	return lead > 0
+	return met > voters/2
 }

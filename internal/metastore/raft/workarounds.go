@@ -27,9 +27,9 @@ const (
 // queued future has an exported field for a channel that ends the wait, but Raft sets it only for
 // snapshots and the types are unexported, so await sets it by reflection. A future without the
 // field is already complete.
-func (l *instance) await(f hraft.Future) error {
+func (in *instance) await(f hraft.Future) error {
 	if end := reflect.Indirect(reflect.ValueOf(f)).FieldByName(raftShutdownField); end.CanSet() {
-		end.Set(reflect.ValueOf(l.gone))
+		end.Set(reflect.ValueOf(in.gone))
 	}
 	return f.Error()
 }
