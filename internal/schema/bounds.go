@@ -33,8 +33,9 @@ func checkBounds(m *meter, g *graph) *Error {
 	if err := checkNegated(g); err != nil {
 		return err
 	}
+
 	w := &pathWalker{meter: m, graph: g, order: order, seen: map[string]bool{}}
-	w.visit(map[int]int{0: 1})
+	w.visit(map[int]int{0: 1}) // the root applies once
 	for len(w.queue) > 0 && w.err == nil {
 		next := w.queue[len(w.queue)-1]
 		w.queue = w.queue[:len(w.queue)-1]
@@ -47,11 +48,11 @@ func checkBounds(m *meter, g *graph) *Error {
 // subschema's index to the number of times it applies.
 type pathWalker struct {
 	graph *graph
-	order []int
+	order []int           // see inPlaceOrder
 	seen  map[string]bool // sets already explored, by countsKey
 	queue []map[int]int   // sets to explore
 	meter *meter
-	err   *Error
+	err   *Error // the first rejection, which ends the walk
 }
 
 // visit queues a set unless it has been seen. seeds are the subschemas that the enclosing array or
@@ -66,20 +67,23 @@ func (w *pathWalker) visit(seeds map[int]int) {
 		return
 	}
 	w.seen[k] = true
-	all := w.close(seeds)
+
+	all := w.closure(seeds)
 	if w.err == nil {
-		w.meter.hold(int64(len(k) + 48*len(all) + 200))
+		w.meter.chargeMemory(int64(len(k) + 48*len(all) + 200))
 		w.queue = append(w.queue, all)
 	}
 }
 
-// close returns the seeds together with all subschemas that they apply to the same value.
-func (w *pathWalker) close(seeds map[int]int) map[int]int {
+// closure returns the seeds together with all subschemas that they apply to the same value. It
+// follows the topological order, so that a subschema's count is final before it is passed on.
+func (w *pathWalker) closure(seeds map[int]int) map[int]int {
 	all := maps.Clone(seeds)
 	pending := byOrder{order: w.order}
 	for n := range seeds {
 		pending.add(n)
 	}
+
 	for len(pending.nodes) > 0 && w.err == nil {
 		n := pending.next()
 		if all[n] > maxPaths {
@@ -105,7 +109,9 @@ func (w *pathWalker) spend() { w.meter.spend(300) }
 
 // members visits each kind of member that a value can have.
 func (w *pathWalker) members(applied map[int]int) {
-	names, patterns, prefix := map[string]bool{}, map[string]jsonschema.Regexp{}, 0
+	names := map[string]bool{}
+	patterns := map[string]jsonschema.Regexp{}
+	prefix := 0 // length of the longest prefixItems
 	for n := range applied {
 		s := w.graph.nodes[n]
 		w.spend()
@@ -118,6 +124,8 @@ func (w *pathWalker) members(applied map[int]int) {
 		first, _ := itemsOf(s)
 		prefix = max(prefix, len(first))
 	}
+
+	// The properties that some subschema lists, and then all other properties.
 	named, wild := w.propertyEdges(applied)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		matching := map[string]bool{}
@@ -130,9 +138,13 @@ func (w *pathWalker) members(applied map[int]int) {
 	for _, matching := range combinations(slices.Sorted(maps.Keys(patterns))) {
 		w.visit(w.unknownProperty(wild, matching))
 	}
+
+	// The index after the longest prefix stands for all further items.
 	for i := 0; i <= prefix && w.err == nil; i++ {
 		w.visit(w.item(applied, i))
 	}
+
+	// A property's name is a value too.
 	w.visit(w.gather(applied, func(_ *jsonschema.Schema, e edge) bool {
 		return e.keyword == "propertyNames"
 	}))
@@ -229,6 +241,7 @@ func (w *pathWalker) unknownProperty(wild []wildEdge, matching map[string]bool) 
 	return seeds
 }
 
+// matchesAny reports whether one of the patternProperties of s is among the matching patterns.
 func (w *pathWalker) matchesAny(s *jsonschema.Schema, matching map[string]bool) bool {
 	for re := range s.PatternProperties {
 		w.spend()

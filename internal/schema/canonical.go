@@ -28,8 +28,8 @@ func duplicates(m *meter, arr []any) (int, int) {
 // Keys are sorted and numbers are normalized, so 1, 1.0 and 10e-1 encode identically.
 func canonical(v any) string { return string(appendCanonical(nil, v)) }
 
-// canonical is like the function, and charges for the work. It does so afterwards, which is safe
-// because encoding a value costs about as much as decoding it did.
+// canonical returns the canonical encoding of v, and charges for the work. It charges afterwards,
+// which is safe because encoding a value costs about as much as decoding it did.
 func (m *meter) canonical(v any) string {
 	text := canonical(v)
 	m.spend(200 + 30*int64(len(text)) + sortSteps(v))
@@ -59,6 +59,8 @@ func nameSteps(obj map[string]any) int64 {
 	return int64(len(obj)) * int64(60+25*bits.Len(uint(len(obj))))
 }
 
+// appendCanonical appends the canonical encoding of v. The encoding is only compared and never
+// parsed, so trailing commas do no harm.
 func appendCanonical(b []byte, v any) []byte {
 	switch v := v.(type) {
 	case nil:
@@ -98,11 +100,14 @@ func appendNumber(b []byte, n json.Number) []byte {
 	if significant == "" {
 		return append(b, '0')
 	}
+
 	if negative {
 		b = append(b, '-')
 	}
 	b = append(b, significant...)
-	if exponent += len(digits) - len(significant) - len(fraction); exponent != 0 {
+	trailingZeros := len(digits) - len(significant)
+	exponent += trailingZeros - len(fraction)
+	if exponent != 0 {
 		b = strconv.AppendInt(append(b, 'e'), int64(exponent), 10)
 	}
 	return b

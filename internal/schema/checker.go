@@ -63,7 +63,7 @@ type Checker struct {
 	// documents are compiled and messages take unusually long. A check takes large before heavy.
 	large, heavy *admit.Pool
 
-	mu     sync.Mutex
+	mu     sync.Mutex            // guards the fields below, and each entry's size
 	cached map[Key]*list.Element // elements of recent
 	recent *list.List            // of *cachedSchema, most recently used first
 	bytes  int64                 // total size of the entries
@@ -92,15 +92,18 @@ func NewChecker(o CheckerOptions) *Checker {
 	if o.Observer == nil {
 		o.Observer = noObserver{}
 	}
+
 	slots := func(name string, n int) *admit.Pool {
 		return admit.NewPool(admit.Limit{
 			Name: name, Capacity: int64(n), Headroom: spareSlots, Refused: o.Refused,
 		})
 	}
 	return &Checker{
-		opts: o, large: slots("large_validations", o.Slots),
+		opts:   o,
+		large:  slots("large_validations", o.Slots),
 		heavy:  slots("heavy_validations", max(o.Slots/2, 1)),
-		cached: map[Key]*list.Element{}, recent: list.New(),
+		cached: map[Key]*list.Element{},
+		recent: list.New(),
 	}
 }
 
@@ -114,15 +117,18 @@ func (c *Checker) Check(
 	if err != nil {
 		return c.notRun(err)
 	}
-	if len(message) > largeMessage || bytes.Count(message, []byte("{")) > manyObjects {
+	if isLarge(message) {
 		slot, err := c.acquire(ctx, c.large, r.User)
 		if err != nil {
 			return c.notRun(err)
 		}
 		defer slot.Release()
 	}
+
 	c.opts.Observer.SchemaStarted()
 	began := time.Now()
+
+	// Most checks are ordinary, so a check takes a heavy slot only once it proves to need one.
 	var heavy *admit.Claim
 	defer func() {
 		if heavy != nil {
@@ -140,21 +146,32 @@ func (c *Checker) Check(
 		}
 		return nil
 	}
+
 	err = s.validateShallow(m, message)
 	if err == ErrBusy {
 		// Start over after the wait. Nothing limits the number of waiting checks, so they must not
 		// hold a stack or a decoded message.
 		asked := time.Now()
 		slot, refused := c.acquire(ctx, c.heavy, r.User)
-		began = began.Add(time.Since(asked))
-		if err = refused; refused == nil {
-			heavy, *m = slot, initial
+		began = began.Add(time.Since(asked)) // the wait is not validation time
+		if refused != nil {
+			err = refused
+		} else {
+			heavy = slot
+			*m = initial
 			err = s.validateShallow(m, message)
 		}
 	}
+
 	r.steps = m.steps
 	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err
+}
+
+// isLarge reports whether decoding a message may take much memory. It also counts the braces in
+// strings, which can only overestimate the number of objects.
+func isLarge(message []byte) bool {
+	return len(message) > largeMessage || bytes.Count(message, []byte("{")) > manyObjects
 }
 
 // validateShallow validates a message without growing the caller's stack much. A stack keeps its
@@ -167,14 +184,18 @@ func (s *Schema) validateShallow(m *meter, message []byte) error {
 	if err != errDeep {
 		return err
 	}
+
 	*m = initial
-	m.ctx.Done() // the server must learn from the caller's goroutine that the request will wait
-	onNewStack(func() { err = s.validate(m, message) })
+	onNewStack(m.ctx, func() { err = s.validate(m, message) })
 	return err
 }
 
 // onNewStack runs f on a new goroutine and waits for it. A panic continues in the caller.
-func onNewStack(f func()) {
+func onNewStack(ctx context.Context, f func()) {
+	// Calling Done tells the server that the request is about to wait. The server must learn that
+	// on the request's own goroutine, not from a call in f.
+	ctx.Done()
+
 	panicked := make(chan any, 1)
 	go func() {
 		defer func() { panicked <- recover() }()
@@ -192,11 +213,11 @@ func (c *Checker) Document(ctx context.Context, user string, check func() error)
 		return c.notRun(refused)
 	}
 	defer slot.Release()
+
 	c.opts.Observer.SchemaStarted()
 	began := time.Now()
 	var err error
-	ctx.Done() // as in validateShallow: a comparison may need megabytes of stack
-	onNewStack(func() { err = check() })
+	onNewStack(ctx, func() { err = check() }) // a comparison may need megabytes of stack
 	c.opts.Observer.SchemaFinished(time.Since(began), reasonFor(err))
 	return err
 }
@@ -221,6 +242,7 @@ func (c *Checker) notRun(err error) error {
 	return err
 }
 
+// reasonFor returns the metric label for the result of a check; see [Observer].
 func reasonFor(err error) string {
 	var refused *Error
 	if errors.As(err, &refused) {
@@ -241,15 +263,18 @@ func (c *Checker) compiled(
 		if err != nil {
 			return nil, err
 		}
-		var mine bool
-		if entry, mine = c.lookUp(key, true); mine {
+		var created bool
+		entry, created = c.lookUp(key, true)
+		if created {
 			go c.fill(entry, slot, document)
 		} else {
-			slot.Release()
+			slot.Release() // another caller got there first
 		}
 	}
+
+	// The schema is usually ready. Avoid ctx.Done then, which makes the server watch the connection.
 	select {
-	case <-entry.done: // without calling ctx.Done, which makes the server watch the connection
+	case <-entry.done:
 		return entry.schema, entry.err
 	default:
 	}
@@ -301,6 +326,7 @@ func (c *Checker) fill(entry *cachedSchema, slot *admit.Claim, document []byte) 
 	defer close(entry.done)
 	defer slot.Release()
 	entry.schema, entry.err = Restore(entry.key.Topic, entry.key.Version, document)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e, ok := c.cached[entry.key]; {
@@ -311,6 +337,7 @@ func (c *Checker) fill(entry *cachedSchema, slot *admit.Claim, document []byte) 
 		entry.size = entry.schema.bytes
 		c.bytes += entry.size
 		c.recent.MoveToFront(e)
+		// The new entry stays even if it exceeds the limit on its own.
 		for c.bytes > c.opts.CacheBytes && c.recent.Len() > 1 {
 			c.removeLocked(c.recent.Back())
 		}

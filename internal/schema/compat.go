@@ -43,12 +43,16 @@ func Compatible(older, newer []byte) error {
 	return compatible(documentMeter(context.Background()), a, b)
 }
 
+// compatible is [Compatible] for compiled documents, within the budget of m.
 func compatible(m *meter, older, newer *compiled) error {
 	if older.root().DraftVersion != newer.root().DraftVersion {
 		return fmt.Errorf("%w: $schema names a different draft", ErrIncompatible)
 	}
-	c, covered := newComparison(m, older, newer), false
-	switch stopped := m.run(func() { covered = c.covers(older.root(), newer.root()) }); {
+
+	c := newComparison(m, older, newer)
+	covered := false
+	stopped := m.run(func() { covered = c.covers(older.root(), newer.root()) })
+	switch {
 	case covered:
 		return nil
 	case stopped == errCanceled:
@@ -75,12 +79,17 @@ type comparison struct {
 	weights      map[*jsonschema.Schema]int64 // see weight
 	// required caches each subschema's "required" names.
 	required map[*jsonschema.Schema]map[string]bool
-	strict   bool   // disables the deliberate exception, for tests
-	why      string // first reason for rejection
+	strict   bool // disables the deliberate exception, for tests
+	// why is the first reason for rejection. A method that tries several proofs restores it if one
+	// of them succeeds.
+	why string
 }
 
 func newComparison(m *meter, older, newer *compiled) *comparison {
-	older.patterns.meter, newer.patterns.meter = m, m
+	// From now on, matching the documents' patterns counts against the comparison's budget.
+	older.patterns.meter = m
+	newer.patterns.meter = m
+
 	c := &comparison{
 		older: older, newer: newer, verdicts: map[pair]bool{}, meter: m,
 		weights:  map[*jsonschema.Schema]int64{},
@@ -105,9 +114,10 @@ func (c *comparison) covers(older, newer *jsonschema.Schema) bool {
 	if verdict, known := c.verdicts[p]; known {
 		return verdict
 	}
+
 	// Two cycles of different lengths recurse once for each pair of their subschemas.
-	c.meter.hold(100 + frameBytes)
-	c.verdicts[p] = true
+	c.meter.chargeMemory(100 + frameBytes)
+	c.verdicts[p] = true // the assumption
 	mark := len(c.trail)
 	c.trail = append(c.trail, p)
 	covered := c.compare(older, newer)
@@ -115,6 +125,8 @@ func (c *comparison) covers(older, newer *jsonschema.Schema) bool {
 	if covered {
 		return true
 	}
+
+	// The assumption was false, and so may be every verdict that was reached under it.
 	for _, dependent := range c.trail[mark:] {
 		delete(c.verdicts, dependent)
 	}
@@ -138,6 +150,7 @@ func (c *comparison) compare(older, newer *jsonschema.Schema) bool {
 	case older.Bool == nil && older.DraftVersion != newer.DraftVersion:
 		return c.reject(newer, "it uses a different draft")
 	}
+
 	olds, news := conjuncts(older), conjuncts(newer)
 	// Each new conjunct is compared with each old one.
 	c.meter.spend(int64(len(news))*c.weight(olds) + int64(len(olds))*c.weight(news))
@@ -148,6 +161,7 @@ func (c *comparison) compare(older, newer *jsonschema.Schema) bool {
 		}
 		return true
 	}
+
 	for _, n := range news {
 		if !c.implied(older, olds, n) {
 			return false
@@ -173,7 +187,7 @@ func (c *comparison) weight(all []*jsonschema.Schema) (sum int64) {
 	return sum
 }
 
-// patternsOf is patternMembers, and charges for sorting them.
+// patternsOf returns the entries of patternProperties, and charges for sorting them.
 func (c *comparison) patternsOf(s *jsonschema.Schema) []patternMember {
 	c.meter.spend(50 + 400*int64(len(s.PatternProperties)))
 	return patternMembers(s)
@@ -205,7 +219,12 @@ func conjuncts(s *jsonschema.Schema) []*jsonschema.Schema {
 	return all
 }
 
-// implied reports whether every assertion of n follows from one of the old conjuncts.
+// byOld reports whether a condition holds for at least one conjunct of the old subschema.
+type byOld func(follows func(o *jsonschema.Schema) bool) bool
+
+// implied reports whether every assertion of the new conjunct n follows from one of olds, the
+// conjuncts of older. The other implied… methods each do so for one group of keywords, and use the
+// same names: o for an old conjunct and n for a new one.
 func (c *comparison) implied(
 	older *jsonschema.Schema, olds []*jsonschema.Schema, n *jsonschema.Schema,
 ) bool {
@@ -213,15 +232,23 @@ func (c *comparison) implied(
 		return slices.ContainsFunc(olds, follows)
 	}
 	if n.Bool != nil {
-		return *n.Bool || by(acceptsNone) || c.reject(n, "it no longer accepts any value")
+		if *n.Bool || by(acceptsNone) {
+			return true
+		}
+		return c.reject(n, "it no longer accepts any value")
 	}
+
 	for _, a := range scalars {
 		if a.asserted(n) && !by(func(o *jsonschema.Schema) bool { return a.follows(o, n) }) {
 			return c.reject(n, "%s is new or narrower", a.keyword)
 		}
 	}
-	return c.impliedFormat(by, n) && c.impliedSame(by, n) && c.impliedRequired(olds, n) &&
-		c.impliedAnyOf(older, olds, n) && c.impliedItems(by, n) && c.impliedProperties(olds, n)
+	return c.impliedFormat(by, n) &&
+		c.impliedSame(by, n) &&
+		c.impliedRequired(olds, n) &&
+		c.impliedAnyOf(older, olds, n) &&
+		c.impliedItems(by, n) &&
+		c.impliedProperties(olds, n)
 }
 
 // impliedAnyOf reports whether the new anyOf covers the old subschema. It can prove this in two
@@ -242,23 +269,21 @@ func (c *comparison) impliedAnyOf(
 			return c.covers(old, branch)
 		})
 	}
-	why := c.why // one branch failing is no reason to reject if another succeeds
-	for _, o := range olds {
-		covered := len(o.AnyOf) > 0
-		for i := 0; i < len(o.AnyOf) && covered; i++ {
-			covered = within(i, o.AnyOf[i])
+	coversBranches := func(o *jsonschema.Schema) bool {
+		for i, branch := range o.AnyOf {
+			if !within(i, branch) {
+				return false
+			}
 		}
-		if covered {
-			c.why = why
-			return true
-		}
+		return len(o.AnyOf) > 0
 	}
-	if within(0, older) {
-		c.why = why
+
+	// Why a single branch fails explains nothing, whether or not another succeeds.
+	why := c.why
+	covered := slices.ContainsFunc(olds, coversBranches) || within(0, older)
+	c.why = why
+	if covered {
 		return true
-	}
-	if why == "" {
-		c.why = ""
 	}
 	return c.reject(n, "anyOf does not cover everything that was accepted before")
 }

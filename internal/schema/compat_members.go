@@ -7,6 +7,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
+// impliedRequired reports whether every name that n requires was required before.
 func (c *comparison) impliedRequired(olds []*jsonschema.Schema, n *jsonschema.Schema) bool {
 	for _, name := range n.Required {
 		if !c.requires(olds, name) {
@@ -32,9 +33,7 @@ func (c *comparison) requires(all []*jsonschema.Schema, name string) bool {
 }
 
 // impliedItems compares the subschemas for array items.
-func (c *comparison) impliedItems(
-	by func(func(*jsonschema.Schema) bool) bool, n *jsonschema.Schema,
-) bool {
+func (c *comparison) impliedItems(by byOld, n *jsonschema.Schema) bool {
 	prefix, rest := itemsOf(n)
 	if len(prefix) == 0 && rest == nil {
 		return true
@@ -47,6 +46,8 @@ func (c *comparison) impliedItems(
 	return c.reject(n, "items are narrower")
 }
 
+// itemsWithin reports whether the new prefix and rest, as returned by itemsOf, accept every item
+// that o accepts at the same index.
 func (c *comparison) itemsWithin(o *jsonschema.Schema, prefix []*jsonschema.Schema, rest any) bool {
 	oldPrefix, oldRest := itemsOf(o)
 	at := func(i int, prefix []*jsonschema.Schema, rest any) any {
@@ -66,26 +67,23 @@ func (c *comparison) itemsWithin(o *jsonschema.Schema, prefix []*jsonschema.Sche
 
 // within is like covers, but its arguments may also be nil or a boolean. nil accepts everything.
 func (c *comparison) within(older, newer any) bool {
-	old, new := orBoolean(older), orBoolean(newer)
+	o, n := orBoolean(older), orBoolean(newer)
 	switch {
-	case acceptsAll(new) || acceptsNone(old):
+	case acceptsAll(n) || acceptsNone(o):
 		return true
-	case acceptsAll(old) && acceptsNone(new):
-		return false
-	case acceptsNone(new):
+	case acceptsNone(n):
 		return false
 	}
-	return c.covers(old, new)
+	return c.covers(o, n)
 }
-
-var everything, nothing = true, false
 
 // anything and never stand in for keywords that are absent or boolean.
 var (
-	anything = &jsonschema.Schema{Bool: &everything}
-	never    = &jsonschema.Schema{Bool: &nothing}
+	anything = &jsonschema.Schema{Bool: new(true)}
+	never    = &jsonschema.Schema{Bool: new(false)}
 )
 
+// orBoolean returns the value of a keyword such as additionalProperties as a subschema.
 func orBoolean(v any) *jsonschema.Schema {
 	switch v := v.(type) {
 	case *jsonschema.Schema:
@@ -107,15 +105,12 @@ func (c *comparison) impliedProperties(olds []*jsonschema.Schema, n *jsonschema.
 				return false
 			}
 		case "patternProperties":
-			if !slices.ContainsFunc(olds, func(o *jsonschema.Schema) bool {
-				return slices.ContainsFunc(c.patternsOf(o), func(p patternMember) bool {
-					return p.pattern == e.name && c.same.same(p.schema, e.to)
-				})
-			}) {
+			if !c.hadPattern(olds, e.name, e.to) {
 				return c.reject(n, "patternProperties has a pattern that is new or different")
 			}
 		}
 	}
+
 	if n.AdditionalProperties == nil || acceptsAll(orBoolean(n.AdditionalProperties)) {
 		return true
 	}
@@ -127,25 +122,41 @@ func (c *comparison) impliedProperties(olds []*jsonschema.Schema, n *jsonschema.
 	return c.reject(n, "additionalProperties is narrower")
 }
 
+// hadPattern reports whether an old conjunct applies the same subschema to the same pattern.
+func (c *comparison) hadPattern(
+	olds []*jsonschema.Schema, pattern string, newer *jsonschema.Schema,
+) bool {
+	for _, o := range olds {
+		for _, p := range c.patternsOf(o) {
+			if p.pattern == pattern && c.same.same(p.schema, newer) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // impliedProperty reports whether the newer subschema accepts every value that the property could
 // have before.
 func (c *comparison) impliedProperty(
 	olds []*jsonschema.Schema, n *jsonschema.Schema, name string, newer *jsonschema.Schema,
 ) bool {
 	why := c.why
-	known := false
+	restricted := false
 	for _, o := range olds {
-		within, knows := c.propertyWithin(o, name, newer)
+		within, restricts := c.propertyWithin(o, name, newer)
 		if within {
 			c.why = why
 			return true
 		}
-		known = known || knows
+		restricted = restricted || restricts
 	}
-	if !known && !c.strict && !c.requires([]*jsonschema.Schema{n}, name) &&
-		!c.mentioned(olds, name) {
+
+	// The deliberate exception of S4: a new optional property of an open object.
+	mayBeExempt := !restricted && !c.strict
+	if mayBeExempt && !c.requires([]*jsonschema.Schema{n}, name) && !c.mentioned(olds, name) {
 		c.why = why
-		return true // the deliberate exception: a new optional property of an open object
+		return true
 	}
 	return c.reject(n, "property %q is narrower", truncate(name, 64))
 }
@@ -156,13 +167,14 @@ func (c *comparison) mentioned(olds []*jsonschema.Schema, name string) bool {
 	seen := map[*jsonschema.Schema]bool{}
 	for pending := slices.Clone(olds); len(pending) > 0; {
 		s := pending[len(pending)-1]
-		c.meter.spend(c.weight(pending[len(pending)-1:]))
 		pending = pending[:len(pending)-1]
+		only := []*jsonschema.Schema{s}
+		c.meter.spend(c.weight(only))
 		if seen[s] {
 			continue
 		}
 		seen[s] = true
-		if s.Properties[name] != nil || c.matches(s, name) || c.requires([]*jsonschema.Schema{s}, name) {
+		if s.Properties[name] != nil || c.matches(s, name) || c.requires(only, name) {
 			return true
 		}
 		for _, e := range edges(s) {
@@ -178,24 +190,26 @@ func (c *comparison) mentioned(olds []*jsonschema.Schema, name string) bool {
 // whether o restricts this property at all.
 func (c *comparison) propertyWithin(
 	o *jsonschema.Schema, name string, newer *jsonschema.Schema,
-) (within, knows bool) {
+) (within, restricts bool) {
 	if old, ok := o.Properties[name]; ok {
-		knows = true
+		restricts = true
 		if c.covers(old, newer) {
 			return true, true
 		}
 	}
 	for _, p := range c.patternsOf(o) {
 		if p.regexp.MatchString(name) {
-			knows = true
+			restricts = true
 			if c.covers(p.schema, newer) {
 				return true, true
 			}
 		}
 	}
-	if knows {
+	if restricts {
 		return false, true
 	}
+
+	// Neither a name nor a pattern applies, so the property used to be an additional one.
 	old := orBoolean(o.AdditionalProperties)
 	return c.within(old, newer), !acceptsAll(old)
 }

@@ -14,67 +14,118 @@ type scalar struct {
 	follows  func(o, n *jsonschema.Schema) bool // n's keyword follows from o
 }
 
+// scalars is checked in order, so the first narrower keyword is the one that an error names.
 var scalars = []scalar{
-	{"type",
-		func(n *jsonschema.Schema) bool { return n.Types != nil && !n.Types.IsEmpty() },
-		func(o, n *jsonschema.Schema) bool {
-			return o.Types != nil && !o.Types.IsEmpty() && typesWithin(o.Types.ToStrings(), n.Types.ToStrings())
-		}},
-	{"enum", func(n *jsonschema.Schema) bool { return n.Enum != nil },
-		func(o, n *jsonschema.Schema) bool { return valuesWithin(valuesOf(o), n.Enum.Values) }},
-	{"const", func(n *jsonschema.Schema) bool { return n.Const != nil },
-		func(o, n *jsonschema.Schema) bool { return valuesWithin(valuesOf(o), []any{*n.Const}) }},
-	{"multipleOf", func(n *jsonschema.Schema) bool { return n.MultipleOf != nil },
-		func(o, n *jsonschema.Schema) bool {
+	{
+		keyword:  "type",
+		asserted: hasTypes,
+		follows: func(o, n *jsonschema.Schema) bool {
+			return hasTypes(o) && typesWithin(o.Types.ToStrings(), n.Types.ToStrings())
+		},
+	},
+	{
+		keyword:  "enum",
+		asserted: func(n *jsonschema.Schema) bool { return n.Enum != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
+			return valuesWithin(valuesOf(o), n.Enum.Values)
+		},
+	},
+	{
+		keyword:  "const",
+		asserted: func(n *jsonschema.Schema) bool { return n.Const != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
+			return valuesWithin(valuesOf(o), []any{*n.Const})
+		},
+	},
+	{
+		keyword:  "multipleOf",
+		asserted: func(n *jsonschema.Schema) bool { return n.MultipleOf != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
 			return o.MultipleOf != nil && n.MultipleOf.Sign() != 0 &&
 				new(big.Rat).Quo(o.MultipleOf, n.MultipleOf).IsInt()
-		}},
-	{"minimum", func(n *jsonschema.Schema) bool { return n.Minimum != nil },
-		func(o, n *jsonschema.Schema) bool {
-			return atLeast(o.Minimum, n.Minimum, 0) || atLeast(o.ExclusiveMinimum, n.Minimum, 0)
-		}},
-	{"exclusiveMinimum", func(n *jsonschema.Schema) bool { return n.ExclusiveMinimum != nil },
-		func(o, n *jsonschema.Schema) bool {
-			return atLeast(o.ExclusiveMinimum, n.ExclusiveMinimum, 0) || atLeast(o.Minimum, n.ExclusiveMinimum, 1)
-		}},
-	{"maximum", func(n *jsonschema.Schema) bool { return n.Maximum != nil },
-		func(o, n *jsonschema.Schema) bool {
-			return atLeast(n.Maximum, o.Maximum, 0) || atLeast(n.Maximum, o.ExclusiveMaximum, 0)
-		}},
-	{"exclusiveMaximum", func(n *jsonschema.Schema) bool { return n.ExclusiveMaximum != nil },
-		func(o, n *jsonschema.Schema) bool {
-			return atLeast(n.ExclusiveMaximum, o.ExclusiveMaximum, 0) || atLeast(n.ExclusiveMaximum, o.Maximum, 1)
-		}},
-	least("minLength", func(s *jsonschema.Schema) *int { return s.MinLength }),
-	least("minItems", func(s *jsonschema.Schema) *int { return s.MinItems }),
-	least("minProperties", func(s *jsonschema.Schema) *int { return s.MinProperties }),
-	atMost("maxLength", func(s *jsonschema.Schema) *int { return s.MaxLength }),
-	atMost("maxItems", func(s *jsonschema.Schema) *int { return s.MaxItems }),
-	atMost("maxProperties", func(s *jsonschema.Schema) *int { return s.MaxProperties }),
-	{"pattern", func(n *jsonschema.Schema) bool { return n.Pattern != nil },
-		func(o, n *jsonschema.Schema) bool {
+		},
+	},
+	{
+		keyword:  "minimum",
+		asserted: func(n *jsonschema.Schema) bool { return n.Minimum != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
+			return atLeast(o.Minimum, n.Minimum) || atLeast(o.ExclusiveMinimum, n.Minimum)
+		},
+	},
+	{
+		keyword:  "exclusiveMinimum",
+		asserted: func(n *jsonschema.Schema) bool { return n.ExclusiveMinimum != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
+			return atLeast(o.ExclusiveMinimum, n.ExclusiveMinimum) ||
+				above(o.Minimum, n.ExclusiveMinimum)
+		},
+	},
+	{
+		keyword:  "maximum",
+		asserted: func(n *jsonschema.Schema) bool { return n.Maximum != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
+			return atLeast(n.Maximum, o.Maximum) || atLeast(n.Maximum, o.ExclusiveMaximum)
+		},
+	},
+	{
+		keyword:  "exclusiveMaximum",
+		asserted: func(n *jsonschema.Schema) bool { return n.ExclusiveMaximum != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
+			return atLeast(n.ExclusiveMaximum, o.ExclusiveMaximum) ||
+				above(n.ExclusiveMaximum, o.Maximum)
+		},
+	},
+	minCount("minLength", func(s *jsonschema.Schema) *int { return s.MinLength }),
+	minCount("minItems", func(s *jsonschema.Schema) *int { return s.MinItems }),
+	minCount("minProperties", func(s *jsonschema.Schema) *int { return s.MinProperties }),
+	maxCount("maxLength", func(s *jsonschema.Schema) *int { return s.MaxLength }),
+	maxCount("maxItems", func(s *jsonschema.Schema) *int { return s.MaxItems }),
+	maxCount("maxProperties", func(s *jsonschema.Schema) *int { return s.MaxProperties }),
+	{
+		keyword:  "pattern",
+		asserted: func(n *jsonschema.Schema) bool { return n.Pattern != nil },
+		follows: func(o, n *jsonschema.Schema) bool {
 			return o.Pattern != nil && o.Pattern.String() == n.Pattern.String()
-		}},
-	{"uniqueItems", func(n *jsonschema.Schema) bool { return n.UniqueItems },
-		func(o, n *jsonschema.Schema) bool { return o.UniqueItems }},
+		},
+	},
+	{
+		keyword:  "uniqueItems",
+		asserted: func(n *jsonschema.Schema) bool { return n.UniqueItems },
+		follows:  func(o, n *jsonschema.Schema) bool { return o.UniqueItems },
+	},
 }
 
-// atLeast reports whether both bounds exist and a ≥ b, or a > b if by is 1.
-func atLeast(a, b *big.Rat, by int) bool { return a != nil && b != nil && a.Cmp(b) >= by }
+func hasTypes(s *jsonschema.Schema) bool { return s.Types != nil && !s.Types.IsEmpty() }
 
-func least(keyword string, of func(*jsonschema.Schema) *int) scalar {
-	return scalar{keyword, func(n *jsonschema.Schema) bool { return of(n) != nil && *of(n) > 0 },
-		func(o, n *jsonschema.Schema) bool { return of(o) != nil && *of(o) >= *of(n) }}
+// atLeast reports whether both bounds exist and a ≥ b.
+func atLeast(a, b *big.Rat) bool { return a != nil && b != nil && a.Cmp(b) >= 0 }
+
+// above reports whether both bounds exist and a > b.
+func above(a, b *big.Rat) bool { return a != nil && b != nil && a.Cmp(b) > 0 }
+
+// minCount describes a lower bound on a count. A bound of 0 asserts nothing.
+func minCount(keyword string, of func(*jsonschema.Schema) *int) scalar {
+	return scalar{
+		keyword:  keyword,
+		asserted: func(n *jsonschema.Schema) bool { return of(n) != nil && *of(n) > 0 },
+		follows:  func(o, n *jsonschema.Schema) bool { return of(o) != nil && *of(o) >= *of(n) },
+	}
 }
 
-func atMost(keyword string, of func(*jsonschema.Schema) *int) scalar {
-	return scalar{keyword, func(n *jsonschema.Schema) bool { return of(n) != nil },
-		func(o, n *jsonschema.Schema) bool { return of(o) != nil && *of(o) <= *of(n) }}
+// maxCount describes an upper bound on a count.
+func maxCount(keyword string, of func(*jsonschema.Schema) *int) scalar {
+	return scalar{
+		keyword:  keyword,
+		asserted: func(n *jsonschema.Schema) bool { return of(n) != nil },
+		follows:  func(o, n *jsonschema.Schema) bool { return of(o) != nil && *of(o) <= *of(n) },
+	}
 }
 
+// typesWithin reports whether every value of the old types has one of the allowed types.
 func typesWithin(old, allowed []string) bool {
 	for _, t := range old {
-		if !slices.Contains(allowed, t) && !(t == "integer" && slices.Contains(allowed, "number")) {
+		widened := t == "integer" && slices.Contains(allowed, "number")
+		if !widened && !slices.Contains(allowed, t) {
 			return false
 		}
 	}
@@ -93,6 +144,8 @@ func valuesOf(s *jsonschema.Schema) []any {
 	}
 }
 
+// valuesWithin reports whether all old values are allowed. It is false if old is empty, which
+// stands for a subschema that does not list its values.
 func valuesWithin(old, allowed []any) bool {
 	if len(old) == 0 {
 		return false
@@ -106,14 +159,16 @@ func valuesWithin(old, allowed []any) bool {
 
 // impliedFormat compares "format" keywords textually. It rejects even a new format that the
 // validator does not know, because a later release may enforce it.
-func (c *comparison) impliedFormat(
-	by func(func(*jsonschema.Schema) bool) bool, n *jsonschema.Schema,
-) bool {
+func (c *comparison) impliedFormat(by byOld, n *jsonschema.Schema) bool {
 	format, ok := c.text(c.newer, n, "format")
-	if !ok || by(func(o *jsonschema.Schema) bool {
+	if !ok {
+		return true
+	}
+	hasFormat := func(o *jsonschema.Schema) bool {
 		old, ok := c.text(c.older, o, "format")
 		return ok && old == format
-	}) {
+	}
+	if by(hasFormat) {
 		return true
 	}
 	return c.reject(n, "format is new or different")
@@ -126,21 +181,24 @@ func (c *comparison) text(of *compiled, s *jsonschema.Schema, keyword string) (s
 	}
 	raw, ok := rawOf(of.document, s).(map[string]any)
 	// Before draft 2019-09, keywords beside $ref have no effect.
-	if !ok || s.DraftVersion < 2019 && s.Ref != nil {
+	ignored := s.DraftVersion < 2019 && s.Ref != nil
+	if !ok || ignored {
 		return "", false
 	}
 	text, ok := raw[keyword].(string)
 	return text, ok
 }
 
-// impliedSame compares the keywords that may be dropped but not changed.
-func (c *comparison) impliedSame(
-	by func(func(*jsonschema.Schema) bool) bool, n *jsonschema.Schema,
-) bool {
-	for _, keywords := range [][]string{
-		{"oneOf"}, {"not"}, {"if", "then", "else"}, {"contains", "minContains", "maxContains"},
-		{"propertyNames"}, {"dependencies"}, {"dependentSchemas"}, {"dependentRequired"},
-	} {
+// fixedKeywords may be dropped but not changed. In each group, the first keyword makes the
+// assertion and the others modify it.
+var fixedKeywords = [][]string{
+	{"oneOf"}, {"not"}, {"if", "then", "else"}, {"contains", "minContains", "maxContains"},
+	{"propertyNames"}, {"dependencies"}, {"dependentSchemas"}, {"dependentRequired"},
+}
+
+// impliedSame compares the fixedKeywords.
+func (c *comparison) impliedSame(by byOld, n *jsonschema.Schema) bool {
+	for _, keywords := range fixedKeywords {
 		if !asserts(n, keywords[0]) {
 			continue
 		}
@@ -151,7 +209,7 @@ func (c *comparison) impliedSame(
 	return true
 }
 
-// asserts reports whether a keyword has an effect in a compiled subschema.
+// asserts reports whether the first keyword of a group in fixedKeywords has an effect in s.
 func asserts(s *jsonschema.Schema, keyword string) bool {
 	switch keyword {
 	case "oneOf":
@@ -179,13 +237,14 @@ func (c *comparison) sameKeywords(o, n *jsonschema.Schema, keywords []string) bo
 	if !asserts(o, keywords[0]) {
 		return false
 	}
-	mine := func(all []edge) []edge {
+	selected := func(all []edge) []edge {
 		return slices.DeleteFunc(all, func(e edge) bool { return !slices.Contains(keywords, e.keyword) })
 	}
-	olds, news := mine(edges(o)), mine(edges(n))
+	olds, news := selected(edges(o)), selected(edges(n))
 	if len(olds) != len(news) {
 		return false
 	}
+
 	oldText, newText := ownKeywords(c.meter, c.older, o), ownKeywords(c.meter, c.newer, n)
 	for _, k := range keywords {
 		if oldText[k] != newText[k] {
@@ -193,8 +252,7 @@ func (c *comparison) sameKeywords(o, n *jsonschema.Schema, keywords []string) bo
 		}
 	}
 	for i := range olds {
-		if olds[i].keyword != news[i].keyword || olds[i].name != news[i].name ||
-			!c.same.same(olds[i].to, news[i].to) {
+		if !olds[i].sameLabel(news[i]) || !c.same.same(olds[i].to, news[i].to) {
 			return false
 		}
 	}

@@ -103,6 +103,7 @@ func build(m *meter, topic string, n int, document []byte, bounded bool) (*compi
 	if err := checkShape(v); err != nil {
 		return nil, err
 	}
+
 	address := addressOf(topic, n)
 	candidates := weigh(m, v, int64(len(address)), 0)
 	if bounded {
@@ -110,6 +111,7 @@ func build(m *meter, topic string, n int, document []byte, bounded bool) (*compi
 			return nil, err
 		}
 	}
+
 	all := &patterns{meter: m, bounded: bounded, known: map[string]*pattern{}}
 	root, err := compileWith(address, v, all)
 	if err != nil {
@@ -117,10 +119,12 @@ func build(m *meter, topic string, n int, document []byte, bounded bool) (*compi
 	}
 	c := &compiled{document: v, graph: newGraph(root), patterns: all}
 	// Subschemas that the root does not apply may be retained too, for example by an anchor.
-	c.bytes = m.held + schemaBytes*int64(max(len(c.graph.nodes), min(candidates, 2*maxSubschemas)))
+	retained := max(len(c.graph.nodes), min(candidates, 2*maxSubschemas))
+	c.bytes = m.held + schemaBytes*int64(retained)
 	if err := c.checkNodes(address + "#"); err != nil {
 		return nil, err
 	}
+
 	if bounded {
 		m.held = 0 // the analysis has a memory budget of its own
 		if err := checkBounds(m, c.graph); err != nil {
@@ -130,6 +134,7 @@ func build(m *meter, topic string, n int, document []byte, bounded bool) (*compi
 	return c, nil
 }
 
+// addressOf returns the URL under which a document is compiled. It is never fetched.
 func addressOf(topic string, n int) string { return fmt.Sprintf("narad://schema/%s/%d", topic, n) }
 
 // checkShape rejects a document that is neither an object nor true, or has an unknown $schema.
@@ -179,6 +184,7 @@ func compileWith(address string, v any, all *patterns) (*jsonschema.Schema, *Err
 	if err == nil {
 		return root, nil
 	}
+
 	var pattern *errPattern
 	var invalid *jsonschema.SchemaValidationError
 	var report *jsonschema.ValidationError
@@ -187,10 +193,10 @@ func compileWith(address string, v any, all *patterns) (*jsonschema.Schema, *Err
 		return nil, reject(ReasonPattern, "%v", pattern)
 	case errors.As(err, &invalid) && errors.As(invalid.Err, &report):
 		// Because format is enforced, an expensive pattern can cause this kind of error as well.
-		if expensive(report) {
-			return nil, reject(ReasonPattern, "%s", shown(report))
+		if hasExpensivePattern(report) {
+			return nil, reject(ReasonPattern, "%s", render(report))
 		}
-		return nil, reject(ReasonMalformed, "the document is not a JSON Schema: %s", shown(report))
+		return nil, reject(ReasonMalformed, "the document is not a JSON Schema: %s", render(report))
 	default:
 		return nil, reject(ReasonMalformed, "the document is not a JSON Schema: %v", err)
 	}
@@ -198,7 +204,8 @@ func compileWith(address string, v any, all *patterns) (*jsonschema.Schema, *Err
 
 // checkNodes applies the checks that need both a subschema's compiled form and its source.
 func (c *compiled) checkNodes(address string) *Error {
-	dynamic, resources := false, 0
+	dynamic := false // the document has a dynamic reference
+	resources := 0   // subschemas below the root that have an ID
 	for _, s := range c.graph.nodes {
 		if !strings.HasPrefix(s.Location, address) {
 			return reject(ReasonMalformed, "a reference must stay inside the document, but leads to %s",
@@ -221,6 +228,9 @@ func (c *compiled) checkNodes(address string) *Error {
 			return err
 		}
 	}
+
+	// With several resources, the target of a dynamic reference would depend on the path to it, and
+	// could not be analysed or priced in advance.
 	if dynamic && resources > 0 {
 		return reject(ReasonMalformed,
 			"$dynamicRef and $recursiveRef are not supported together with embedded $id")
@@ -252,28 +262,32 @@ func (s *Schema) Validate(payload []byte) error {
 	return s.validate(new(Request).meter(context.Background(), len(payload)), payload)
 }
 
+// validate is Validate within the budget of m.
 func (s *Schema) validate(m *meter, payload []byte) error {
 	v, err := decode(payload, maxPayloadDepth, "message")
 	if err != nil {
 		return err
 	}
+
 	var verdict error
 	stopped := m.run(func() {
-		if verdict = s.entry.Validate([]any{m, v}); verdict != nil {
+		verdict = s.entry.Validate([]any{m, v}) // see [entry]
+		if verdict != nil {
 			m.spend(40 * s.size) // the report may format most of the document before it is cut
 		}
 	})
 	if stopped != nil {
 		return stopped
 	}
+
 	var invalid *jsonschema.ValidationError
-	switch err := verdict; {
-	case err == nil:
+	switch {
+	case verdict == nil:
 		return nil
-	case errors.As(err, &invalid):
+	case errors.As(verdict, &invalid):
 		return report(invalid)
 	default:
-		return reject(ReasonInvalid, "%v", err)
+		return reject(ReasonInvalid, "%v", verdict)
 	}
 }
 

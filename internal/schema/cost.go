@@ -93,6 +93,7 @@ func costOf(s *jsonschema.Schema) cost {
 	for name := range s.DependentSchemas {
 		lookUp(name)
 	}
+
 	if s.Const != nil {
 		c.steps += equalSteps(*s.Const)
 	}
@@ -101,6 +102,7 @@ func costOf(s *jsonschema.Schema) cost {
 			c.steps += equalSteps(v)
 		}
 	}
+
 	if s.Format != nil {
 		c.formats++
 	}
@@ -113,7 +115,8 @@ func costOf(s *jsonschema.Schema) cost {
 	if s.Types != nil && *s.Types&integerType != 0 {
 		c.numbers++
 	}
-	if c.bounds = boundSteps(s); c.bounds > 0 {
+	c.bounds = boundSteps(s)
+	if c.bounds > 0 {
 		c.numbers++
 	}
 	if s.MultipleOf != nil {
@@ -122,7 +125,11 @@ func costOf(s *jsonschema.Schema) cost {
 	return c
 }
 
-var integerType = func() (t jsonschema.Types) { t.Add("integer"); return t }()
+// integerType is the bit for "integer" in jsonschema.Types, which the validator does not export.
+var integerType = func() (t jsonschema.Types) {
+	t.Add("integer")
+	return t
+}()
 
 // equalSteps returns the steps for comparing a value with v, which is a string, a boolean or null.
 func equalSteps(v any) int64 {
@@ -136,7 +143,8 @@ func boundSteps(s *jsonschema.Schema) (steps int64) {
 		s.Minimum, s.Maximum, s.ExclusiveMinimum, s.ExclusiveMaximum, s.MultipleOf,
 	} {
 		if r != nil {
-			steps += 100 + digitSteps(int64(r.Num().BitLen()+r.Denom().BitLen())*3/10)
+			bits := int64(r.Num().BitLen() + r.Denom().BitLen())
+			steps += 100 + digitSteps(bits*3/10) // a bit is about 0.3 decimal digits
 		}
 	}
 	return steps
@@ -154,7 +162,7 @@ func digitsOf(n json.Number) int64 {
 // splitNumber splits a number at its exponent, whose size decode has limited.
 func splitNumber(n json.Number) (mantissa string, exponent int) {
 	for i := range len(n) {
-		if n[i]|0x20 == 'e' {
+		if n[i] == 'e' || n[i] == 'E' {
 			exponent, _ = strconv.Atoi(string(n[i+1:]))
 			return string(n[:i]), exponent
 		}
@@ -165,7 +173,7 @@ func splitNumber(n json.Number) (mantissa string, exponent int) {
 // numberSteps returns the steps for converting a number to its exact value.
 func numberSteps(n json.Number) int64 {
 	for i := range len(n) {
-		if n[i] == '.' || n[i] > '9' {
+		if n[i] == '.' || n[i] == 'e' || n[i] == 'E' {
 			// The fraction is reduced, and an exponent may have any number of leading zeros.
 			return 800 + 8*int64(len(n)) + digitSteps(digitsOf(n))
 		}
@@ -190,11 +198,13 @@ func (n *node) charge(m *meter, v any, depth int64) (scratch int64) {
 	// Subschemas that are applied in place are usually alternatives, so most of them fail.
 	steps := n.steps + n.visits*(visitSteps+depth*levelSteps) + (n.visits-1)*failSteps
 	bytes := (n.visits + n.errors) * (errorBytes + depth*levelBytes)
-	tracked := int64(0)
+
+	var tracked int64 // members that the validator tracks for unevaluated…
 	switch v := v.(type) {
 	case map[string]any:
 		members := int64(len(v))
-		steps += (n.visits*members+2*n.names)*lookupSteps + n.errors*(failSteps+depth*levelSteps)
+		steps += (n.visits*members + 2*n.names) * lookupSteps
+		steps += n.errors * (failSteps + depth*levelSteps)
 		bytes += n.names * 2 * levelBytes
 		if n.tracks.properties {
 			tracked = members
@@ -213,15 +223,17 @@ func (n *node) charge(m *meter, v any, depth int64) (scratch int64) {
 		bytes += n.formats * size // an error may quote the value
 		if n.regexes > 0 {
 			parse, tree := parseCost(v)
-			steps, bytes = steps+n.regexes*parse, bytes+tree
+			steps += n.regexes * parse
+			bytes += tree
 		}
 	case json.Number:
 		if n.numbers > 0 {
 			steps += n.numbers*numberSteps(v) + n.bounds
 		}
 	}
+
 	scratch = n.frames * (frameBytes + tracked*trackBytes)
-	m.hold(bytes + scratch)
+	m.chargeMemory(bytes + scratch)
 	m.spend(steps + n.visits*tracked*trackSteps)
 	return scratch
 }
@@ -234,6 +246,7 @@ func (n *node) apply(m *meter, ctx *jsonschema.ValidatorContext, v any, path ...
 	m.enter(n.frames)
 	err := ctx.Validate(n.schema, v, path)
 	m.frames -= n.frames
+
 	if err == nil {
 		m.held = held // only errors outlive the call
 	} else {
@@ -243,8 +256,8 @@ func (n *node) apply(m *meter, ctx *jsonschema.ValidatorContext, v any, path ...
 	return err
 }
 
-// guard is the only keyword of a subschema that stands in for another one, in places where the
-// validator applies that one without calling this package first.
+// guard wraps a subschema that the validator would apply directly, so that its cost is still
+// charged. It is the only keyword of a stand-in, which takes the subschema's place.
 type guard struct {
 	target *node
 	self   node // cost of the stand-in
@@ -287,7 +300,8 @@ func meterOf(ctx *jsonschema.ValidatorContext) *meter {
 // instrument rewrites the subschemas in g so that none runs without being paid for. It returns the
 // subschema at which validation starts.
 func instrument(g *graph) *jsonschema.Schema {
-	root, tracks := g.nodes[0], tracking{}
+	root := g.nodes[0]
+	var tracks tracking
 	nodes := make(nodes, len(g.nodes))
 	for _, s := range g.nodes {
 		nodes[s] = &node{schema: s}
@@ -301,8 +315,11 @@ func instrument(g *graph) *jsonschema.Schema {
 			s.RecursiveRef = root
 		}
 	}
+
+	// Every node exists now, so members can point to them.
 	for _, s := range g.nodes {
-		nodes[s].tracks, s.RecursiveAnchor = tracks, false
+		nodes[s].tracks = tracks
+		s.RecursiveAnchor = false // resolved above
 		if m := takeMembers(s, nodes); m != nil {
 			s.Extensions = append(s.Extensions, m)
 		}
@@ -310,12 +327,15 @@ func instrument(g *graph) *jsonschema.Schema {
 			s.Format = &regexFormat // a pattern in a message is never executed
 		}
 	}
+
+	// Pricing comes last, because it covers only the keywords that takeMembers has left.
 	for _, s := range g.nodes {
 		nodes.price(s)
 	}
 	return standIn(root, entry{nodes[root]})
 }
 
+// standIn returns a subschema at the location of s that only runs the given keyword.
 func standIn(s *jsonschema.Schema, keyword jsonschema.SchemaExt) *jsonschema.Schema {
 	return &jsonschema.Schema{
 		Location: s.Location, DraftVersion: s.DraftVersion, Extensions: []jsonschema.SchemaExt{keyword},
@@ -342,6 +362,8 @@ func (all nodes) price(s *jsonschema.Schema) *node {
 		return n // done, or part of a cycle
 	}
 	n.cost = costOf(s)
+
+	// link returns what s should apply in place of to: to itself if s pays for it, or else a guard.
 	link := func(to *jsonschema.Schema) *jsonschema.Schema {
 		if to == nil {
 			return nil
@@ -353,8 +375,12 @@ func (all nodes) price(s *jsonschema.Schema) *node {
 		n.include(sub.cost)
 		return to
 	}
-	s.Ref, s.RecursiveRef, s.Not = link(s.Ref), link(s.RecursiveRef), link(s.Not)
-	s.If, s.Then, s.Else = link(s.If), link(s.Then), link(s.Else)
+	s.Ref = link(s.Ref)
+	s.RecursiveRef = link(s.RecursiveRef)
+	s.Not = link(s.Not)
+	s.If = link(s.If)
+	s.Then = link(s.Then)
+	s.Else = link(s.Else)
 	if s.DynamicRef != nil {
 		s.DynamicRef.Ref = link(s.DynamicRef.Ref)
 	}
@@ -371,6 +397,8 @@ func (all nodes) price(s *jsonschema.Schema) *node {
 			s.DependentSchemas[e.name] = link(e.to)
 		}
 	}
+
+	// These apply to members of the value, so s cannot pay for them in advance.
 	s.UnevaluatedProperties = all.guarded(s.UnevaluatedProperties)
 	s.UnevaluatedItems = all.guarded(s.UnevaluatedItems)
 	n.done = true

@@ -30,29 +30,30 @@ const (
 // location, so a long name costs memory for everything below it. url is the length of v's URL.
 func weigh(m *meter, v any, url, depth int64) (candidates int) {
 	m.spend(300)
-	m.hold(valueBytes + depth*levelBytes)
+	m.chargeMemory(valueBytes + depth*levelBytes)
 	switch v := v.(type) {
 	case bool:
-		m.hold(4 * url)
+		m.chargeMemory(4 * url)
 		return 1
 	case string:
-		m.hold(2 * int64(len(v)))
+		m.chargeMemory(2 * int64(len(v)))
 	case json.Number:
 		m.spend(4 * numberSteps(v))
-		m.hold(2*int64(len(v)) + digitsOf(v)/2)
+		m.chargeMemory(2*int64(len(v)) + digitsOf(v)/2)
 	case []any:
 		for _, item := range v {
-			candidates += weigh(m, item, url+6, depth+1)
+			candidates += weigh(m, item, url+6, depth+1) // a slash and an index
 		}
 	case map[string]any:
 		for _, keyword := range []string{"$id", "id"} {
 			id, _ := v[keyword].(string)
 			url += int64(len(id))
 		}
-		m.hold(objectBytes + 4*url)
+		m.chargeMemory(objectBytes + 4*url)
 		for name, value := range v {
-			m.hold(2 * int64(len(name)))
-			candidates += weigh(m, value, url+1+int64(len(neturl.PathEscape(name))), depth+1)
+			m.chargeMemory(2 * int64(len(name)))
+			below := url + 1 + int64(len(neturl.PathEscape(name)))
+			candidates += weigh(m, value, below, depth+1)
 		}
 		candidates++
 	}
@@ -61,32 +62,43 @@ func weigh(m *meter, v any, url, depth int64) (candidates int) {
 
 // uniqueSteps returns the steps for checking that lists in a document have no duplicates, as the
 // meta-schema demands. Arrays and objects can be chosen to collide in the validator's hash table,
-// which then compares every pair. keyword is the name that v has in its parent, and old is set from
-// a $schema before 2019-09 downwards, where enum is such a list too.
-func uniqueSteps(v any, keyword string, old bool) (steps int64) {
+// which then compares every pair.
+//
+// keyword is the name that v has in its parent. oldDraft is set below a $schema that names a draft
+// before 2019-09, where an enum must have no duplicates either.
+func uniqueSteps(v any, keyword string, oldDraft bool) (steps int64) {
 	switch v := v.(type) {
 	case []any:
-		var n, sum int64
-		unique := keyword == "required" || keyword == "type" || keyword == "enum" && old
+		unique := keyword == "required" || keyword == "type" || (keyword == "enum" && oldDraft)
+		var containers, containerSteps int64
 		for _, item := range v {
-			steps += uniqueSteps(item, "", old)
-			if _, number := item.(json.Number); unique && !number && mayHoldNumber(item) {
+			steps += uniqueSteps(item, "", oldDraft)
+			if unique && isContainer(item) {
 				m := unlimited()
 				weigh(m, item, 0, 0)
-				n, sum = n+1, sum+m.steps
+				containers++
+				containerSteps += m.steps
 			}
 		}
-		steps += n * sum / 4
+		steps += containers * containerSteps / 4
 	case map[string]any:
 		draft, _ := v["$schema"].(string)
+		oldDraft = oldDraft || strings.Contains(draft, "draft-0")
 		for name, value := range v {
-			if _, list := value.([]any); list && strings.HasPrefix(keyword, "dependen") {
+			// The lists in dependencies and dependentRequired are checked like "required".
+			if isList(value) && strings.HasPrefix(keyword, "dependen") {
 				name = "required"
 			}
-			steps += uniqueSteps(value, name, old || strings.Contains(draft, "draft-0"))
+			steps += uniqueSteps(value, name, oldDraft)
 		}
 	}
 	return steps
+}
+
+// isContainer reports whether v is an array or an object.
+func isContainer(v any) bool {
+	_, object := v.(map[string]any)
+	return object || isList(v)
 }
 
 // checkCounts rejects a document that would take seconds to compile. candidates is the result of
@@ -97,11 +109,13 @@ func checkCounts(m *meter, document any, candidates int) *Error {
 	if len(c.places) > maxSubschemas {
 		return reject(ReasonPaths, "the document has more than %d subschemas", maxSubschemas)
 	}
-	// The compiler may not expect a subschema where c does: the draft may lack the keyword, or the
-	// pointer may start at an embedded resource.
+
+	// A foreign target is one that c has not found. The compiler may be surprised by more targets:
+	// the draft may lack the keyword, or the pointer may start at an embedded resource.
 	root, _ := document.(map[string]any)
 	draft, _ := root["$schema"].(string)
-	foreign, unexpected := map[string]bool{}, map[reference]bool{}
+	foreign := map[string]bool{}
+	unexpected := map[reference]bool{}
 	resources := references(document, func(r reference) {
 		if !c.places[r.target] {
 			foreign[r.target] = true
@@ -115,22 +129,30 @@ func checkCounts(m *meter, document any, candidates int) *Error {
 			"the document has more than %d references to locations where no keyword expects a subschema",
 			maxForeignRefs)
 	}
-	// The compiler searches a list for each subschema, and another for its resource. For each
-	// unexpected target it copies its tables, and checks the target against the meta-schema even if
-	// that contains other targets.
-	n, passes := int64(len(c.places)), int64(1)
+
+	// The compiler checks each unexpected target against the meta-schema, even if it lies within
+	// another target. Any object may then turn out to be a subschema.
+	n := int64(len(c.places))
+	passes := int64(1)
 	if len(unexpected) > 0 {
-		n, passes = int64(candidates), 1+nesting(document, unexpected)
+		n = int64(candidates)
+		passes += nesting(document, unexpected)
 	}
-	m.spend((passes-1)*m.steps + passes*(n*20e3+uniqueSteps(document, "", false)))
-	m.spend(n*(n*6+resources*20) + int64(len(unexpected))*(n*100+resources*300))
+	onePass := n*20e3 + uniqueSteps(document, "", false)
+	m.spend((passes-1)*m.steps + passes*onePass)
+
+	// It searches one list for each subschema and another for the subschema's resource, and copies
+	// its tables for each unexpected target.
+	searches := n * (n*6 + resources*20)
+	copies := int64(len(unexpected)) * (n*100 + resources*300)
+	m.spend(searches + copies)
 	return nil
 }
 
 // knownIn reports whether a draft has all the keywords in a pointer that [counter] has found. It
 // may mistake the name of a property for a keyword.
 func knownIn(draft, pointer string) bool {
-	var later []string
+	var later []string // keywords that were introduced after the draft
 	switch {
 	case strings.Contains(draft, "draft-0"):
 		later = []string{
@@ -153,6 +175,7 @@ func nesting(document any, references map[reference]bool) int64 {
 		target, _ := neturl.PathUnescape(r.target)
 		last[target[strings.LastIndexByte(target, '/')+1:]] = true
 	}
+
 	var count func(token string, v any) int64
 	count = func(token string, v any) (n int64) {
 		switch v := v.(type) {

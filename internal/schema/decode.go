@@ -24,6 +24,7 @@ func decode(text []byte, maxDepth int, name string) (any, *Error) {
 	if err := scan(text, maxDepth, name); err != nil {
 		return nil, err
 	}
+
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	var v any
@@ -45,12 +46,13 @@ func scan(text []byte, maxDepth int, name string) *Error {
 		case c == '"':
 			i = skipString(text, i)
 		case c == '[' || c == '{':
-			if depth++; depth > maxDepth {
+			depth++
+			if depth > maxDepth {
 				return reject(ReasonDepth, "the %s is nested more than %d levels deep", name, maxDepth)
 			}
 		case c == ']' || c == '}':
 			depth--
-		case c == '-' || '0' <= c && c <= '9':
+		case c == '-' || isDigit(c):
 			end := i + 1
 			for end < len(text) && isNumberByte(text[end]) {
 				end++
@@ -75,8 +77,10 @@ func skipString(text []byte, i int) int {
 	return i
 }
 
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+
 func isNumberByte(c byte) bool {
-	return '0' <= c && c <= '9' || c == '.' || c == 'e' || c == 'E' || c == '+' || c == '-'
+	return isDigit(c) || c == '.' || c == 'e' || c == 'E' || c == '+' || c == '-'
 }
 
 // checkNumber bounds a number's magnitude, because the exact value of a short literal such as
@@ -89,19 +93,25 @@ func checkNumber(number []byte, name string) *Error {
 	if len(mantissa) > maxDigits {
 		return reject(ReasonMalformed, "the %s has a number with more than %d digits", name, maxDigits)
 	}
-	exponent = bytes.TrimLeft(exponent, "+-")
-	exponent = bytes.TrimLeft(exponent, "0")
-	n := 0
-	for i, c := range exponent {
-		if i == 5 || c < '0' || c > '9' {
-			n = maxExponent + 1
-			break
-		}
-		n = n*10 + int(c-'0')
-	}
-	if n > maxExponent {
+	if !exponentInRange(exponent) {
 		return reject(ReasonMalformed, "the %s has a number with an exponent beyond ±%d",
 			name, maxExponent)
 	}
 	return nil
+}
+
+// exponentInRange reports whether the text after a number's "e" is within ±maxExponent.
+func exponentInRange(exponent []byte) bool {
+	exponent = bytes.TrimLeft(exponent, "+-")
+	n := 0
+	for _, c := range exponent {
+		if !isDigit(c) {
+			return false
+		}
+		n = n*10 + int(c-'0')
+		if n > maxExponent { // checked at each digit, so n cannot overflow
+			return false
+		}
+	}
+	return true
 }

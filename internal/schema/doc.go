@@ -25,16 +25,9 @@
 // Errors caused by the client have type [*Error]. They may quote a message, so neither this package
 // nor the server logs them.
 //
-// Files:
+// # Reading order
 //
-//	compile.go                      compiling documents and validating messages
-//	decode.go                       decoding JSON
-//	meter.go, cost.go               the budget, and charging the validator's work to it (S1)
-//	bounds.go, count.go, pattern.go limits on documents; patterns
-//	graph.go                        a document's subschemas and their cycles
-//	members.go, canonical.go        arrays, objects and enums
-//	report.go, errors.go            errors
-//	history.go                      schema versions
-//	compat*.go, same.go             comparing two versions (S4)
-//	checker.go                      the cache of compiled schemas (S7) and the slots (S6)
+// Start with compile.go, which compiles documents and validates messages. meter.go and cost.go
+// charge that work to a budget (S1), and checker.go adds the slots and the cache (S6, S7). The
+// comparison of versions (S4) stands apart, and starts in history.go and compat.go.
 package schema

@@ -17,6 +17,11 @@ type edge struct {
 	to      *jsonschema.Schema
 }
 
+// sameLabel reports whether two edges leave their subschemas by the same keyword and name.
+func (e edge) sameLabel(other edge) bool {
+	return e.keyword == other.keyword && e.name == other.name
+}
+
 // inPlace contains the keywords that apply a subschema to the same value. All others apply it to a
 // member of the value.
 var inPlace = map[string]bool{
@@ -42,6 +47,8 @@ func edges(s *jsonschema.Schema) (all []edge) {
 			all = append(all, edge{keyword, name, to[name]})
 		}
 	}
+
+	// Subschemas for the same value.
 	one("$ref", s.Ref)
 	one("$recursiveRef", s.RecursiveRef)
 	if s.DynamicRef != nil {
@@ -60,6 +67,8 @@ func edges(s *jsonschema.Schema) (all []edge) {
 		}
 	}
 	named("dependentSchemas", s.DependentSchemas)
+
+	// Subschemas for an object's members.
 	named("properties", s.Properties)
 	for _, p := range patternMembers(s) {
 		all = append(all, edge{"patternProperties", p.pattern, p.schema})
@@ -69,6 +78,8 @@ func edges(s *jsonschema.Schema) (all []edge) {
 	}
 	one("propertyNames", s.PropertyNames)
 	one("unevaluatedProperties", s.UnevaluatedProperties)
+
+	// Subschemas for an array's items.
 	prefix, rest := itemsOf(s)
 	list("prefixItems", prefix)
 	if sub, ok := rest.(*jsonschema.Schema); ok {
@@ -82,7 +93,7 @@ func edges(s *jsonschema.Schema) (all []edge) {
 // graph contains all subschemas that can be reached from the root, which is the first node.
 type graph struct {
 	nodes   []*jsonschema.Schema
-	edges   [][]edge
+	edges   [][]edge // edges[i] leave nodes[i]
 	indexOf map[*jsonschema.Schema]int
 }
 
@@ -108,12 +119,10 @@ func rawOf(document any, s *jsonschema.Schema) any {
 	if err != nil {
 		panic("schema: cannot decode the location " + s.Location) // the validator has encoded it
 	}
+
 	v := document
-	for i, token := range strings.Split(path, "/") {
-		if i == 0 {
-			continue
-		}
-		token = strings.ReplaceAll(strings.ReplaceAll(token, "~1", "/"), "~0", "~")
+	for _, token := range strings.Split(path, "/")[1:] { // a pointer starts with a slash
+		token = unescapeToken(token)
 		switch container := v.(type) {
 		case map[string]any:
 			v = container[token]
@@ -139,8 +148,9 @@ func locationOf(s *jsonschema.Schema) string {
 func inPlaceOrder(g *graph) (order []int, err *Error) {
 	const unseen, open, done = 0, 1, 2
 	state := make([]uint8, len(g.nodes))
-	height := make([]int, len(g.nodes))
-	var finished []int
+	height := make([]int, len(g.nodes)) // longest chain that starts at each subschema
+	var finished []int                  // in post-order
+
 	var visit func(int) *Error
 	visit = func(n int) *Error {
 		state[n] = open
@@ -161,8 +171,8 @@ func inPlaceOrder(g *graph) (order []int, err *Error) {
 			height[n] = max(height[n], height[to]+1)
 		}
 		if height[n] > maxChain {
-			return reject(ReasonPaths, "a chain of more than %d subschemas applies to the same value, "+
-				"starting at %s",
+			return reject(ReasonPaths,
+				"a chain of more than %d subschemas applies to the same value, starting at %s",
 				maxChain, locationOf(g.nodes[n]))
 		}
 		state[n] = done
@@ -176,6 +186,7 @@ func inPlaceOrder(g *graph) (order []int, err *Error) {
 			}
 		}
 	}
+
 	order = make([]int, len(g.nodes))
 	for i, n := range finished {
 		order[n] = len(finished) - i
@@ -199,8 +210,8 @@ func checkNegated(g *graph) *Error {
 
 // components labels each subschema with its strongly connected component, using Tarjan's algorithm.
 func components(g *graph) []int {
-	component := make([]int, len(g.nodes))
-	index := make([]int, len(g.nodes)) // 0: not visited
+	component := make([]int, len(g.nodes)) // 0: not assigned, so on the stack if visited
+	index := make([]int, len(g.nodes))     // 0: not visited
 	low := make([]int, len(g.nodes))
 	var stack []int
 	next, count := 1, 0
@@ -221,6 +232,8 @@ func components(g *graph) []int {
 		if low[n] != index[n] {
 			return
 		}
+
+		// n is the root of a component, which consists of n and everything above it on the stack.
 		count++
 		for {
 			top := stack[len(stack)-1]

@@ -28,11 +28,15 @@ func Next(
 	if len(document) > MaxDocumentBytes {
 		return nil, reject(ReasonMalformed, "the document is larger than %d bytes", MaxDocumentBytes)
 	}
-	if v, err := decode(document, maxDocumentDepth, "document"); err != nil {
-		return nil, err
-	} else if len(history) > 0 && isUnchanged(history[len(history)-1], v) {
+	v, refused := decode(document, maxDocumentDepth, "document")
+	if refused != nil {
+		return nil, refused
+	}
+	if len(history) > 0 && isUnchanged(history[len(history)-1], v) {
 		return nil, nil
 	}
+
+	// The document's own checks and the comparison each have a full budget.
 	newer, refused := compile(documentMeter(ctx), topic, len(history)+1, document, true)
 	if refused != nil {
 		return nil, refused
@@ -40,12 +44,14 @@ func Next(
 	if len(history) > 0 {
 		older, refused := compile(unlimited(), topic, len(history), history[len(history)-1], false)
 		if refused != nil {
-			return nil, fmt.Errorf("%w: cannot compare with the newest version: %v", ErrIncompatible, refused)
+			return nil, fmt.Errorf("%w: cannot compare with the newest version: %v",
+				ErrIncompatible, refused)
 		}
 		if err := compatible(documentMeter(ctx), older, newer); err != nil {
 			return nil, err
 		}
 	}
+
 	compact, err := Compact(document)
 	if err != nil {
 		return nil, err
@@ -59,6 +65,7 @@ func isUnchanged(stored []byte, v any) bool {
 	return err == nil && sameDocument(newest, v)
 }
 
+// checkRoom returns an error that wraps ErrFull if the history cannot take the document.
 func checkRoom(history [][]byte, document []byte) error {
 	size := len(document)
 	for _, version := range history {

@@ -18,8 +18,8 @@ const enumHashed = 16
 type members struct {
 	properties map[string]*node
 	patterns   []patternNode
-	additional any // nil, bool or *node
-	names      *node
+	additional any   // nil, bool or *node
+	names      *node // propertyNames
 
 	prefix      []*node
 	items       any // for the items after prefix: nil, bool or *node
@@ -37,6 +37,7 @@ type members struct {
 	enumValues []any
 }
 
+// patternNode is one entry of patternProperties, with the cost of its subschema.
 type patternNode struct {
 	*pattern
 	node *node
@@ -51,18 +52,34 @@ type patternMember struct {
 
 // takeMembers moves the keywords that members validates out of s. It returns nil if s has none.
 func takeMembers(s *jsonschema.Schema, all nodes) *members {
-	nodeOr := func(v any) any {
-		if sub, ok := v.(*jsonschema.Schema); ok {
-			return all[sub]
-		}
-		return v
+	m := &members{}
+	m.takeObjectKeywords(s, all)
+	m.takeArrayKeywords(s, all)
+	m.takeValueKeywords(s)
+
+	checksArrays := m.checksItems() || m.contains != nil || m.unique
+	checksValues := m.enum != nil || m.pattern != nil || m.constant != nil
+	if !m.checksObjects() && !checksArrays && !checksValues {
+		return nil
 	}
-	prefix, items := itemsOf(s)
-	m := &members{
-		additional: nodeOr(s.AdditionalProperties), names: all[s.PropertyNames], items: nodeOr(items),
-		contains: all[s.Contains], minContains: s.MinContains, maxContains: s.MaxContains,
-		marks: s.DraftVersion >= 2020, unique: s.UniqueItems,
+	return m
+}
+
+func (m *members) checksObjects() bool {
+	return m.properties != nil || m.patterns != nil || m.additional != nil || m.names != nil
+}
+
+func (m *members) checksItems() bool { return m.prefix != nil || m.items != nil }
+
+// nodeOr returns the node for a keyword's value if that is a subschema, and otherwise the value.
+func (all nodes) nodeOr(v any) any {
+	if sub, ok := v.(*jsonschema.Schema); ok {
+		return all[sub]
 	}
+	return v
+}
+
+func (m *members) takeObjectKeywords(s *jsonschema.Schema, all nodes) {
 	if s.Properties != nil {
 		m.properties = make(map[string]*node, len(s.Properties))
 	}
@@ -70,37 +87,61 @@ func takeMembers(s *jsonschema.Schema, all nodes) *members {
 		m.properties[name] = all[sub]
 	}
 	for _, p := range patternMembers(s) {
-		m.patterns = append(m.patterns, patternNode{p.regexp.(documentPattern).pattern, all[p.schema]})
+		compiled := p.regexp.(documentPattern).pattern
+		m.patterns = append(m.patterns, patternNode{compiled, all[p.schema]})
 	}
+	m.additional = all.nodeOr(s.AdditionalProperties)
+	m.names = all[s.PropertyNames]
+
+	s.Properties, s.PatternProperties, s.AdditionalProperties, s.PropertyNames = nil, nil, nil, nil
+}
+
+func (m *members) takeArrayKeywords(s *jsonschema.Schema, all nodes) {
+	prefix, items := itemsOf(s)
 	for _, sub := range prefix {
 		m.prefix = append(m.prefix, all[sub])
 	}
+	m.items = all.nodeOr(items)
+	m.contains = all[s.Contains]
+	m.minContains, m.maxContains = s.MinContains, s.MaxContains
+	m.marks = s.DraftVersion >= 2020
+	m.unique = s.UniqueItems
+
+	s.PrefixItems, s.Items2020, s.Items, s.AdditionalItems = nil, nil, nil, nil
+	s.Contains, s.MinContains, s.MaxContains = nil, nil, nil
+	s.UniqueItems = false
+}
+
+// takeValueKeywords takes pattern, and those uses of const and enum that are not cheap to check.
+func (m *members) takeValueKeywords(s *jsonschema.Schema) {
 	if s.Pattern != nil {
-		m.pattern, s.Pattern = s.Pattern.(documentPattern).pattern, nil
+		m.pattern = s.Pattern.(documentPattern).pattern
+		s.Pattern = nil
 	}
-	// Before 2019-09, the validator skips extensions next to $ref, but still compiles const.
-	if s.Const != nil && mayHoldNumber(*s.Const) && s.Ref != nil && s.DraftVersion < 2019 {
-		s.AllOf, s.Ref = append(s.AllOf, s.Ref), nil
-	}
+
 	if s.Const != nil && mayHoldNumber(*s.Const) {
-		m.constant, m.constText, s.Const = s.Const, canonical(*s.Const), nil
+		// Before 2019-09, the validator skips extensions next to $ref, but still compiles const.
+		if s.Ref != nil && s.DraftVersion < 2019 {
+			s.AllOf = append(s.AllOf, s.Ref)
+			s.Ref = nil
+		}
+		m.constant = s.Const
+		m.constText = canonical(*s.Const)
+		s.Const = nil
 	}
-	if e := s.Enum; e != nil &&
-		(len(e.Values) >= enumHashed || slices.ContainsFunc(e.Values, mayHoldNumber)) {
-		m.enum, m.enumValues, s.Enum = make(map[string]bool, len(e.Values)), e.Values, nil
-		for _, v := range m.enumValues {
+
+	if s.Enum == nil {
+		return
+	}
+	values := s.Enum.Values
+	if len(values) >= enumHashed || slices.ContainsFunc(values, mayHoldNumber) {
+		m.enumValues = values
+		m.enum = make(map[string]bool, len(values))
+		for _, v := range values {
 			m.enum[canonical(v)] = true
 		}
+		s.Enum = nil
 	}
-	if m.properties == nil && m.patterns == nil && m.additional == nil && m.names == nil &&
-		m.prefix == nil && m.items == nil && m.contains == nil && !m.unique && m.enum == nil &&
-		m.pattern == nil && m.constant == nil {
-		return nil
-	}
-	s.Properties, s.PatternProperties, s.AdditionalProperties, s.PropertyNames = nil, nil, nil, nil
-	s.PrefixItems, s.Items2020, s.Items, s.AdditionalItems = nil, nil, nil, nil
-	s.Contains, s.MinContains, s.MaxContains, s.UniqueItems = nil, nil, nil, false
-	return m
 }
 
 // mayHoldNumber reports whether the validator may need exact arithmetic to compare a value with v.
@@ -162,19 +203,20 @@ func (m *members) Validate(ctx *jsonschema.ValidatorContext, v any) {
 	}
 }
 
-// errorsOf collects the errors for one array or object. It accepts fewer the deeper the value is
+// errorQuota collects the errors for one array or object. It accepts fewer the deeper the value is
 // nested, which keeps every report small.
-type errorsOf struct {
+type errorQuota struct {
 	ctx  *jsonschema.ValidatorContext
 	left int // errors it will still accept
 }
 
-func newErrorsOf(ctx *jsonschema.ValidatorContext) *errorsOf {
-	return &errorsOf{ctx: ctx, left: max(8>>(len(ctx.ValueLocation())-1), 1)}
+func newErrorQuota(ctx *jsonschema.ValidatorContext) *errorQuota {
+	depth := len(ctx.ValueLocation()) - 1 // the first token is the meter's
+	return &errorQuota{ctx: ctx, left: max(8>>depth, 1)}
 }
 
 // add records err, which may be nil, and reports whether to stop validating this value.
-func (e *errorsOf) add(err error) (enough bool) {
+func (e *errorQuota) add(err error) (enough bool) {
 	if err == nil {
 		return false
 	}
@@ -186,23 +228,27 @@ func (e *errorsOf) add(err error) (enough bool) {
 
 // object checks the properties of an object.
 func (m *members) object(work *meter, ctx *jsonschema.ValidatorContext, obj map[string]any) {
-	if m.properties == nil && m.patterns == nil && m.additional == nil && m.names == nil {
+	if !m.checksObjects() {
 		return
 	}
-	found := newErrorsOf(ctx)
-	var surplus []string
+	found := newErrorQuota(ctx)
+
+	// Visit the names in order, so that the report and the steps do not depend on map order (S1).
 	work.spend(nameSteps(obj))
-	work.hold(int64(len(obj)) * levelBytes)
+	work.chargeMemory(int64(len(obj)) * levelBytes)
 	names := make([]string, 0, 16) // on the stack for most objects
 	names = slices.Grow(names, len(obj))
 	for name := range obj {
 		names = append(names, name)
 	}
 	slices.Sort(names)
+
+	var surplus []string
 	for _, name := range names {
 		work.spend(int64(len(name)) / 2) // sorting and hashing it
 		if m.names != nil {
-			if err := m.names.apply(work, ctx, name, name); err != nil && found.add(badName(name, err)) {
+			err := m.names.apply(work, ctx, name, name)
+			if err != nil && found.add(badName(name, err)) {
 				return
 			}
 		}
@@ -214,7 +260,9 @@ func (m *members) object(work *meter, ctx *jsonschema.ValidatorContext, obj map[
 			surplus = append(surplus, name)
 		}
 	}
-	work.hold(int64(cap(surplus)-len(obj)) * levelBytes)
+
+	// Release names, and charge for surplus instead, which the error retains.
+	work.chargeMemory(int64(cap(surplus)-len(obj)) * levelBytes)
 	if len(surplus) > 0 {
 		ctx.AddError(&kind.AdditionalProperties{Properties: surplus})
 	}
@@ -235,7 +283,7 @@ func badName(name string, err error) error {
 
 // property validates one property. surplus means the schema does not allow that name.
 func (m *members) property(
-	work *meter, ctx *jsonschema.ValidatorContext, found *errorsOf, name string, v any,
+	work *meter, ctx *jsonschema.ValidatorContext, found *errorQuota, name string, v any,
 ) (enough, surplus bool) {
 	evaluated := false
 	if s, ok := m.properties[name]; ok {
@@ -263,6 +311,7 @@ func (m *members) property(
 	return enough, surplus
 }
 
+// array checks the items of an array.
 func (m *members) array(work *meter, ctx *jsonschema.ValidatorContext, arr []any) {
 	if m.unique {
 		if i, j := duplicates(work, arr); i >= 0 {
@@ -271,15 +320,16 @@ func (m *members) array(work *meter, ctx *jsonschema.ValidatorContext, arr []any
 	}
 	m.eachItem(work, ctx, arr)
 	if m.contains != nil {
-		m.matching(work, ctx, arr)
+		m.checkContains(work, ctx, arr)
 	}
 }
 
+// eachItem validates each item against the subschema for its index.
 func (m *members) eachItem(work *meter, ctx *jsonschema.ValidatorContext, arr []any) {
-	if m.prefix == nil && m.items == nil {
+	if !m.checksItems() {
 		return
 	}
-	found := newErrorsOf(ctx)
+	found := newErrorQuota(ctx)
 	rest, _ := m.items.(*node)
 	for i, item := range arr {
 		s := rest
@@ -297,8 +347,9 @@ func (m *members) eachItem(work *meter, ctx *jsonschema.ValidatorContext, arr []
 	}
 }
 
-// matching counts the items that match "contains". The report does not explain why the others fail.
-func (m *members) matching(work *meter, ctx *jsonschema.ValidatorContext, arr []any) {
+// checkContains counts the items that match "contains". The report does not explain why the others
+// fail.
+func (m *members) checkContains(work *meter, ctx *jsonschema.ValidatorContext, arr []any) {
 	const shown = 100 // maximum number of indexes in a report
 	var matched []int
 	n := 0
@@ -308,13 +359,15 @@ func (m *members) matching(work *meter, ctx *jsonschema.ValidatorContext, arr []
 			work.held = held // the error is dropped
 			continue
 		}
-		if n++; len(matched) < shown {
+		n++
+		if len(matched) < shown {
 			matched = append(matched, i)
 		}
 		if m.marks {
 			ctx.EvaluatedItem(i)
 		}
 	}
+
 	switch {
 	case m.minContains != nil && n < *m.minContains:
 		ctx.AddError(&kind.MinContains{Got: matched, Want: *m.minContains})

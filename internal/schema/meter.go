@@ -18,7 +18,8 @@ const (
 	// A request is heavy once it exceeds what ordinary messages of its size take.
 	ordinarySteps        = 200e3
 	ordinaryStepsPerByte = 150
-	// The same for the bytes that one message holds. Any number of ordinary checks run at a time.
+	// A message is also heavy once it holds more memory than an ordinary one of its size. Any
+	// number of ordinary checks run at a time.
 	ordinaryMemory        = 256 << 10
 	ordinaryMemoryPerByte = 8
 
@@ -72,14 +73,20 @@ const messageOverhead = 32
 func (r *Request) meter(ctx context.Context, size int) *meter {
 	r.bytes += int64(size) + messageOverhead
 	heavy := ordinarySteps + ordinaryStepsPerByte*r.bytes
+	nextPoll := r.steps - r.steps%pollSteps + pollSteps // polls continue across the messages
 	return &meter{
-		ctx: ctx, subject: "validation", steps: r.steps, heavy: heavy,
-		next:     min(heavy, r.steps-r.steps%pollSteps+pollSteps),
-		maxSteps: requestSteps + stepsPerByte*r.bytes, maxHeld: messageMemory,
+		ctx:       ctx,
+		subject:   "validation",
+		steps:     r.steps,
+		maxSteps:  requestSteps + stepsPerByte*r.bytes,
+		maxHeld:   messageMemory,
+		next:      min(heavy, nextPoll),
+		heavy:     heavy,
 		heavyHeld: ordinaryMemory + ordinaryMemoryPerByte*int64(size),
 	}
 }
 
+// documentMeter returns the meter for checking a new document, or for one comparison.
 func documentMeter(ctx context.Context) *meter {
 	return &meter{
 		ctx: ctx, subject: "checking the document", maxSteps: documentSteps, maxHeld: documentMemory,
@@ -112,14 +119,17 @@ func (m *meter) run(f func()) (err *Error) {
 
 // spend charges for work that is about to be done.
 func (m *meter) spend(steps int64) {
-	if m.steps += steps; m.steps > m.next {
+	m.steps += steps
+	if m.steps > m.next {
 		m.checkpoint()
 	}
 }
 
-// hold charges for memory that is about to be allocated.
-func (m *meter) hold(bytes int64) {
-	if m.held += bytes; m.held > m.maxHeld {
+// chargeMemory charges for memory that is about to be allocated. Callers release it by lowering
+// m.held.
+func (m *meter) chargeMemory(bytes int64) {
+	m.held += bytes
+	if m.held > m.maxHeld {
 		panic(stop{reject(ReasonBudget, "%s exceeds its memory budget of %d MiB",
 			m.subject, m.maxHeld>>20)})
 	}
@@ -139,6 +149,7 @@ func (m *meter) enter(frames int64) {
 	}
 }
 
+// turnHeavy calls onHeavy for the only time, and stops the work if that fails.
 func (m *meter) turnHeavy() {
 	err := m.onHeavy()
 	m.onHeavy = nil
@@ -147,6 +158,8 @@ func (m *meter) turnHeavy() {
 	}
 }
 
+// checkpoint is the slow path of spend. It enforces the CPU budget, notices a cancellation, and
+// sets m.next to the step at which something must be checked again.
 func (m *meter) checkpoint() {
 	if m.steps > m.maxSteps {
 		panic(stop{reject(ReasonBudget, "%s exceeds its CPU budget of %d steps", m.subject, m.maxSteps)})
@@ -159,6 +172,7 @@ func (m *meter) checkpoint() {
 		panic(stop{errCanceled})
 	default:
 	}
+
 	m.next = min(m.steps+pollSteps, m.maxSteps)
 	if m.onHeavy != nil {
 		m.next = min(m.next, m.heavy)

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"encoding/binary"
 	"fmt"
 	"io"
 	"regexp"
@@ -100,39 +101,45 @@ func (all *patterns) compile(text string) (jsonschema.Regexp, error) {
 	if p, ok := all.known[text]; ok {
 		return documentPattern{p, all}, nil
 	}
+
+	// Each stage is paid for before it runs, because none can be interrupted.
 	m := all.meter
 	steps, bytes := parseCost(text)
 	m.spend(2 * steps) // package regexp parses it again
-	m.hold(bytes)
+	m.chargeMemory(bytes)
 	tree, err := syntax.Parse(text, syntax.Perl)
 	if err != nil {
 		return nil, err
 	}
 	size := instructions(tree)
 	m.spend(size * compileSteps)
-	m.hold(512 + size*instBytes)
+	m.chargeMemory(512 + size*instBytes)
 	prog, err := syntax.Compile(tree.Simplify())
 	if err != nil {
 		return nil, err
 	}
+
 	width := int64(widthOf(m, prog))
 	if width > maxSteps && all.bounded {
 		return nil, &errPattern{text}
 	}
 	p := &pattern{text: text, size: int64(len(prog.Inst)), steps: width * instSteps}
 	for _, in := range prog.Inst {
-		if len(in.Rune) == 1 && in.Rune[0] >= utf8.RuneSelf && syntax.Flags(in.Arg)&syntax.FoldCase != 0 {
+		if foldsCase(&in) && in.Rune[0] >= utf8.RuneSelf {
 			p.steps = min(p.steps+foldSteps-instSteps, width*foldSteps)
 		}
 	}
+
 	// For an anchored pattern, package regexp builds a one-pass matcher with a table of characters
 	// for each instruction: 7 MB for ^\pL{900}$. A leading empty group prevents that.
-	source, anchored := text, prog.StartCond()&syntax.EmptyBeginText != 0
-	if tables := p.size * rangesOf(tree) * 24; anchored && tables > maxOnePass {
+	source := text
+	anchored := isAnchored(prog)
+	tables := p.size * rangesOf(tree) * 24
+	if anchored && tables > maxOnePass {
 		source = "()" + text
 	} else if anchored {
 		m.spend(tables * 4)
-		m.hold(tables)
+		m.chargeMemory(tables)
 	}
 	if p.re, err = regexp.Compile(source); err != nil {
 		return nil, err
@@ -142,6 +149,14 @@ func (all *patterns) compile(text string) (jsonschema.Regexp, error) {
 	}
 	all.known[text] = p
 	return documentPattern{p, all}, nil
+}
+
+// isAnchored reports whether a match can only begin at the start of the input.
+func isAnchored(prog *syntax.Prog) bool { return prog.StartCond()&syntax.EmptyBeginText != 0 }
+
+// foldsCase reports whether an instruction matches a single character in any of its cases.
+func foldsCase(in *syntax.Inst) bool {
+	return len(in.Rune) == 1 && syntax.Flags(in.Arg)&syntax.FoldCase != 0
 }
 
 // parseCost returns the steps and bytes for parsing a regular expression, which cannot be
@@ -159,21 +174,32 @@ func parseCost(text string) (steps, bytes int64) {
 			steps += int64(strings.Count(text, class)) * 12 * size
 		}
 	}
+	return steps + foldingSteps(text), 128*size + (16<<10)*classes
+}
+
+// foldingSteps returns the parser's extra steps for ignoring case. It errs on the high side: after
+// the first flag "i", it takes every hyphen for a range and every backslash or colon for a class.
+func foldingSteps(text string) (steps int64) {
 	folds := false
 	for i := range len(text) - 1 {
-		if text[i] == '(' && text[i+1] == '?' {
-			rest := text[i+2:]
-			folds = folds || strings.HasPrefix(strings.TrimLeft(rest, "msU"), "i")
+		c, rest := text[i], text[i+1:]
+		if c == '(' && rest[0] == '?' {
+			flags := strings.TrimLeft(rest[1:], "msU")
+			folds = folds || strings.HasPrefix(flags, "i")
 		}
-		switch rest := text[i+1:]; {
-		case !folds:
-		case text[i] == '-' && (rest[0] >= utf8.RuneSelf || strings.HasPrefix(rest, `\x{`)):
+		if !folds {
+			continue
+		}
+
+		beyondASCII := rest[0] >= utf8.RuneSelf || strings.HasPrefix(rest, `\x{`)
+		switch {
+		case c == '-' && beyondASCII:
 			steps += 5e6
-		case text[i] == '-' || text[i] == '\\' || text[i] == ':':
+		case c == '-' || c == '\\' || c == ':':
 			steps += 10e3
 		}
 	}
-	return steps, 128*size + 16<<10*classes
+	return steps
 }
 
 // instructions returns an upper bound on the size of a pattern's program.
@@ -217,25 +243,32 @@ func widthOf(m *meter, prog *syntax.Prog) int {
 	if kinds == nil {
 		return len(prog.Inst)
 	}
-	w := &walker{prog: prog, anchored: prog.StartCond()&syntax.EmptyBeginText != 0}
-	start := w.close(nil, true)
+
+	w := &walker{prog: prog, anchored: isAnchored(prog)}
+	start := w.closure(nil, true)
 	width := w.visited
-	seen := map[string]bool{key(start): true}
+	seen := map[string]bool{stateKey(start): true}
 	for queue := [][]uint32{start}; len(queue) > 0; queue = queue[1:] {
 		for _, r := range kinds {
 			next := w.step(queue[0], r)
 			m.spend(200 + 100*int64(w.visited))
-			if width = max(width, w.visited); width > maxSteps {
+			width = max(width, w.visited)
+			if width > maxSteps {
 				return len(prog.Inst)
 			}
-			if k := key(next); !seen[k] {
-				// A small program is accepted anyway, so a better bound is not worth much work.
-				if n := len(seen) * len(kinds); n > maxStates || n > 512 && len(prog.Inst) <= maxSteps {
-					return len(prog.Inst)
-				}
-				seen[k] = true
-				queue = append(queue, next)
+			k := stateKey(next)
+			if seen[k] {
+				continue
 			}
+
+			// A small program is accepted anyway, so a better bound is not worth much work.
+			explored := len(seen) * len(kinds)
+			small := len(prog.Inst) <= maxSteps
+			if explored > maxStates || (small && explored > 512) {
+				return len(prog.Inst)
+			}
+			seen[k] = true
+			queue = append(queue, next)
 		}
 	}
 	return width
@@ -245,7 +278,7 @@ func widthOf(m *meter, prog *syntax.Prog) int {
 type walker struct {
 	prog     *syntax.Prog
 	anchored bool // a match can only begin at the start of the input
-	visited  int  // instructions visited in the last close or step
+	visited  int  // instructions visited in the last closure or step
 }
 
 // step returns the state after reading r.
@@ -256,13 +289,13 @@ func (w *walker) step(state []uint32, r rune) []uint32 {
 			next = append(next, in.Out)
 		}
 	}
-	return w.close(next, false)
+	return w.closure(next, false)
 }
 
-// close returns the instructions that consume a character and can be reached from the given ones
+// closure returns the instructions that consume a character and can be reached from the given ones
 // without consuming one. It assumes that assertions such as word boundaries always hold, which can
 // only make the result larger. The start of the input is an exception: it cannot occur later.
-func (w *walker) close(from []uint32, atStart bool) []uint32 {
+func (w *walker) closure(from []uint32, atStart bool) []uint32 {
 	stack := slices.Clone(from)
 	if atStart || !w.anchored {
 		stack = append(stack, uint32(w.prog.Start))
@@ -297,6 +330,7 @@ func (w *walker) close(from []uint32, atStart bool) []uint32 {
 // kindsOf returns one character from each class of characters that every instruction treats alike.
 // It returns nil if there are too many classes.
 func kindsOf(m *meter, prog *syntax.Prog) []rune {
+	// A class can only begin where a range begins or has just ended. "." excludes the newline.
 	bounds := map[rune]bool{0: true, '\n': true, '\n' + 1: true}
 	var consuming []*syntax.Inst
 	for i := range prog.Inst {
@@ -306,8 +340,9 @@ func kindsOf(m *meter, prog *syntax.Prog) []rune {
 			consuming = append(consuming, in)
 			m.spend(30 * int64(len(in.Rune)))
 			for j, r := range in.Rune {
-				addBounds(bounds, r, len(in.Rune) == 1 || j%2 == 1)
-				if len(in.Rune) == 1 && syntax.Flags(in.Arg)&syntax.FoldCase != 0 {
+				endsRange := len(in.Rune) == 1 || j%2 == 1 // Rune is one character, or pairs
+				addBounds(bounds, r, endsRange)
+				if foldsCase(in) {
 					for f := unicode.SimpleFold(r); f != r; f = unicode.SimpleFold(f) {
 						addBounds(bounds, f, true)
 					}
@@ -321,6 +356,8 @@ func kindsOf(m *meter, prog *syntax.Prog) []rune {
 		return nil
 	}
 	m.spend(int64(len(bounds)) * int64(100+20*len(consuming)))
+
+	// Two characters are in one class if the same instructions match them.
 	var kinds []rune
 	known := map[string]bool{}
 	signature := make([]byte, len(consuming))
@@ -347,11 +384,11 @@ func addBounds(bounds map[rune]bool, r rune, last bool) {
 	}
 }
 
-// key encodes a state as a map key.
-func key(state []uint32) string {
+// stateKey encodes a state as a map key.
+func stateKey(state []uint32) string {
 	b := make([]byte, 0, 4*len(state))
 	for _, pc := range state {
-		b = append(b, byte(pc), byte(pc>>8), byte(pc>>16), byte(pc>>24))
+		b = binary.LittleEndian.AppendUint32(b, pc)
 	}
 	return string(b)
 }

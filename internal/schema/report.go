@@ -26,7 +26,8 @@ var printer = message.NewPrinter(language.English)
 func report(err *jsonschema.ValidationError) *Error {
 	w := &writer{hidden: 1}
 	if reportSize(err, maxReport) > maxReport {
-		w.add(prefix + err.ErrorKind.LocalizedString(printer) + ": there are too many errors to list them")
+		summary := err.ErrorKind.LocalizedString(printer)
+		w.add(prefix + summary + ": there are too many errors to list them")
 	} else {
 		w.add(prefix)
 		w.show(err, 0)
@@ -68,7 +69,10 @@ func (w *writer) show(err *jsonschema.ValidationError, depth int) {
 	if w.full() {
 		return
 	}
-	if _, reference := err.ErrorKind.(*kind.Reference); !reference || len(err.Causes) != 1 {
+
+	// A reference with a single cause adds nothing to that cause, so it gets no line.
+	_, isReference := err.ErrorKind.(*kind.Reference)
+	if !isReference || len(err.Causes) != 1 {
 		if depth > 0 {
 			at := pointer(err.InstanceLocation[w.hidden:])
 			w.add("\n" + strings.Repeat("  ", depth-1) + "- at '" + at + "': ")
@@ -76,6 +80,7 @@ func (w *writer) show(err *jsonschema.ValidationError, depth int) {
 		w.add(err.ErrorKind.LocalizedString(printer))
 		depth++
 	}
+
 	slices.SortStableFunc(err.Causes, func(a, b *jsonschema.ValidationError) int {
 		return slices.Compare(a.InstanceLocation, b.InstanceLocation)
 	})
@@ -99,6 +104,11 @@ func escapeToken(token string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(token, "~", "~0"), "/", "~1")
 }
 
+// unescapeToken reverses escapeToken.
+func unescapeToken(token string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(token, "~1", "/"), "~0", "~")
+}
+
 // cut truncates text to maxText bytes of valid UTF-8.
 func cut(text string) string { return truncate(strings.ToValidUTF8(text, "\uFFFD"), maxText) }
 
@@ -115,18 +125,18 @@ func truncate(text string, maxLen int) string {
 	return text[:end] + more
 }
 
-// shown renders the validator's report about a document.
-func shown(err *jsonschema.ValidationError) string {
+// render returns the text of the validator's report about a document.
+func render(err *jsonschema.ValidationError) string {
 	w := &writer{}
 	w.show(err, 0)
 	return w.text.String()
 }
 
-// expensive reports whether a document was rejected for an expensive pattern.
-func expensive(err *jsonschema.ValidationError) bool {
+// hasExpensivePattern reports whether a document was rejected for an expensive pattern.
+func hasExpensivePattern(err *jsonschema.ValidationError) bool {
 	if format, ok := err.ErrorKind.(*kind.Format); ok {
 		_, pattern := format.Err.(*errPattern)
 		return pattern
 	}
-	return slices.ContainsFunc(err.Causes, expensive)
+	return slices.ContainsFunc(err.Causes, hasExpensivePattern)
 }

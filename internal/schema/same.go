@@ -2,8 +2,6 @@ package schema
 
 import (
 	"maps"
-	"reflect"
-	"slices"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
@@ -84,6 +82,7 @@ type equivalence struct {
 	meter        *meter
 }
 
+// pair is a subschema of each of two versions.
 type pair struct{ older, newer *jsonschema.Schema }
 
 // same reports whether two subschemas are the same apart from annotations. If a recursion returns
@@ -95,18 +94,22 @@ func (c *equivalence) same(older, newer *jsonschema.Schema) bool {
 		return true
 	}
 	c.assumed[p] = true
-	c.meter.hold(frameBytes)
+	c.meter.chargeMemory(frameBytes)
 	defer func() { c.meter.held -= frameBytes }()
-	if !reflect.DeepEqual(ownKeywords(c.meter, c.older, older), ownKeywords(c.meter, c.newer, newer)) {
+
+	oldText := ownKeywords(c.meter, c.older, older)
+	newText := ownKeywords(c.meter, c.newer, newer)
+	if !maps.Equal(oldText, newText) {
 		return c.differ()
 	}
+
 	a, b := edges(older), edges(newer)
 	c.meter.spend(300 * int64(len(a)+len(b)))
 	if len(a) != len(b) {
 		return c.differ()
 	}
 	for i := range a {
-		if a[i].keyword != b[i].keyword || a[i].name != b[i].name || !c.same(a[i].to, b[i].to) {
+		if !a[i].sameLabel(b[i]) || !c.same(a[i].to, b[i].to) {
 			return c.differ()
 		}
 	}
@@ -132,16 +135,26 @@ func ownKeywords(m *meter, c *compiled, s *jsonschema.Schema) map[string]string 
 	own := make(map[string]string, len(obj))
 	for keyword, value := range obj {
 		switch {
-		case annotations[keyword] || keyword == "$defs" || keyword == "definitions":
+		case annotations[keyword]:
+		case keyword == "$defs" || keyword == "definitions":
+			// A definition matters only if a reference leads to it, and is compared there.
 		case keyword == "dependencies":
 			own[keyword] = m.canonical(onlyLists(value))
-		case holdsOne[keyword] && isSchema(value), holdsMany[keyword] && isList(value), holdsNamed[keyword]:
+		case holdsSubschemas(keyword, value):
 			own[keyword] = shape(value)
 		default:
 			own[keyword] = m.canonical(value)
 		}
 	}
 	return own
+}
+
+// holdsSubschemas reports whether a keyword's value consists of subschemas. "items" can hold either
+// one or a list.
+func holdsSubschemas(keyword string, value any) bool {
+	one := holdsOne[keyword] && isSchema(value)
+	many := holdsMany[keyword] && isList(value)
+	return one || many || holdsNamed[keyword]
 }
 
 // shape returns a text that differs for a list of subschemas, a single subschema, true and false.
@@ -162,7 +175,10 @@ func isSchema(v any) bool {
 	return object || boolean
 }
 
-func isList(v any) bool { _, ok := v.([]any); return ok }
+func isList(v any) bool {
+	_, ok := v.([]any)
+	return ok
+}
 
 // onlyLists returns the value of the keyword dependencies with all subschemas replaced by the same
 // text, so that only the lists of names remain.
@@ -172,8 +188,8 @@ func onlyLists(v any) any {
 		return v
 	}
 	lists := maps.Clone(obj)
-	for _, name := range slices.Collect(maps.Keys(obj)) {
-		if !isList(obj[name]) {
+	for name, value := range obj {
+		if !isList(value) {
 			lists[name] = "subschema"
 		}
 	}
