@@ -103,7 +103,8 @@ func (conn *leaderConn) release() { conn.pool <- conn.stream }
 // retry. After any later failure, the leader may have acted on the request.
 func (conn *leaderConn) call(req request) (r reply) {
 	if conn.stream == nil {
-		s, err := conn.dial(conn.session.ctx, useCalls, conn.session.leader, conn.locate(conn.session.leader))
+		leader := conn.session.leader
+		s, err := conn.dial(conn.session.ctx, useCalls, leader, conn.locate(leader))
 		if err != nil {
 			return reply{Outcome: outcomeRetry}
 		}

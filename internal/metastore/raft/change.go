@@ -122,7 +122,8 @@ func (p *proposal) prepare(s *Store) (done bool, err error) {
 	case err == nil && c.IsNone():
 		return true, nil
 	case s.isRemovedFollower(now):
-		return true, fmt.Errorf("%w: this node was removed from the cluster; use another", metastore.ErrNoLeader)
+		return true, fmt.Errorf("%w: this node was removed from the cluster; use another",
+			metastore.ErrNoLeader)
 	case err != nil:
 		return true, err
 	}

@@ -94,7 +94,8 @@ func (in *instance) locate(id hraft.ServerID) string {
 	}
 	member, _ := in.store.State().Member(nodeOf(id))
 	server, _ := in.configuration().find(id)
-	return cmp.Or(in.contacts.get(id).addr, in.config.peerAddr(nodeOf(id)), member.Addr, addrOf(server))
+	return cmp.Or(in.contacts.get(id).addr, in.config.peerAddr(nodeOf(id)), member.Addr,
+		addrOf(server))
 }
 
 // knownAddresses returns every address at which a member may be found, and the given ones. Any one

@@ -104,7 +104,8 @@ func readReplica(path string) (r replicaFile, err error) {
 type newerError struct{ format uint64 }
 
 func (e *newerError) Error() string {
-	return fmt.Sprintf("it has format %d, but this binary supports formats up to %d: use a newer release",
+	return fmt.Sprintf(
+		"it has format %d, but this binary supports formats up to %d: use a newer release",
 		e.format, currentFormat)
 }
 

@@ -243,8 +243,9 @@ func (in *instance) noteVanished(next replicaFile) error {
 	if len(vanished) == 0 || in.config.singleNode() {
 		return nil
 	}
-	in.config.Logger.Warn("metastore: a snapshot lacks topics, and nothing shows that they were deleted; "+
-		"their messages will be quarantined", "incarnations", vanished)
+	in.config.Logger.Warn("metastore: a snapshot lacks topics, and nothing shows that they "+
+		"were deleted; "+"their messages will be quarantined",
+		"incarnations", vanished)
 	err := in.store.updateVolume(func(v *volume) { v.Vanished = append(v.Vanished, vanished...) })
 	if err == nil {
 		in.store.NoteVanished(vanished)

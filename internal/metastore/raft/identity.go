@@ -36,7 +36,8 @@ const (
 var ErrFenced = errors.New("this data directory is fenced")
 
 func fencedError(reason string) error {
-	return fmt.Errorf("%w: %s; its messages are kept, see \"A fenced volume\" in docs/operations/recovery.md",
+	return fmt.Errorf(
+		"%w: %s; its messages are kept, see \"A fenced volume\" in docs/operations/recovery.md",
 		ErrFenced, reason)
 }
 
@@ -90,7 +91,8 @@ func (in *instance) checkHandshake(c *stream) *rejection {
 			return &rejection{Fence: true, Reason: "its cluster was recovered without it; " +
 				"run `narad cluster restored` to rejoin"}
 		}
-		return &rejection{Reason: fmt.Sprintf("%s and %s belong to different clusters", node, nodeOf(in.id))}
+		return &rejection{Reason: fmt.Sprintf(
+			"%s and %s belong to different clusters", node, nodeOf(in.id))}
 	case replaced:
 		// Both replicas are prefixes of one history, so this needs no leader and no tombstone.
 		return &rejection{Fence: true, Reason: fmt.Sprintf(
@@ -108,7 +110,8 @@ func (in *instance) checkHandshake(c *stream) *rejection {
 }
 
 func copyReason(id hraft.ServerID, addr string) string {
-	return fmt.Sprintf("node %s already runs at %s with a copy of this data directory", nodeOf(id), addr)
+	return fmt.Sprintf("node %s already runs at %s with a copy of this data directory",
+		nodeOf(id), addr)
 }
 
 // checkResponse is checkHandshake for the dialling end, which may itself have been rejected.

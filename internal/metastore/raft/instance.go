@@ -54,7 +54,8 @@ func (s *Store) startInstance() (*instance, error) {
 	}
 	defer found.close()
 	for _, bad := range found.badSnapshots {
-		s.config.Logger.Warn("metastore: a snapshot is damaged; the next one replaces it", "error", bad.err)
+		s.config.Logger.Warn("metastore: a snapshot is damaged; the next one replaces it",
+			"error", bad.err)
 	}
 	id, err := found.serverID(s.config)
 	if err != nil {

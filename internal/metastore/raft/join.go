@@ -183,7 +183,8 @@ func checkOneCluster(seen []probeResult) error {
 		}
 		first = cmp.Or(first, s.handshake)
 		if s.Cluster != first.Cluster {
-			return fmt.Errorf("%s and %s belong to different clusters: correct cluster.peers", first.Addr, s.Addr)
+			return fmt.Errorf("%s and %s belong to different clusters: correct cluster.peers",
+				first.Addr, s.Addr)
 		}
 	}
 	return nil
@@ -201,8 +202,8 @@ func (j *joiner) bootstrap(seen []probeResult) error {
 	for _, s := range append(seen, probeResult{handshake: j.handshake("", "")}) {
 		node := nodeOf(s.From)
 		if s.Restored {
-			return fmt.Errorf("the restored volume of %s is waiting for its cluster; if no node has the "+
-				"metadata any more, run `narad cluster recover` on one", node)
+			return fmt.Errorf("the restored volume of %s is waiting for its cluster; "+
+				"if no node has the "+"metadata any more, run `narad cluster recover` on one", node)
 		}
 		if slices.Contains(silent, node) && slices.Contains(j.config.InitialMembers, node) {
 			first.Servers = append(first.Servers, newVoter(cluster, s.From, s.Addr))

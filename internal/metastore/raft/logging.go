@@ -147,12 +147,14 @@ func (sl *stateLogger) observe(what any) bool {
 	case hraft.FailedHeartbeatObservation:
 		if !sl.silent[v.PeerID] && time.Since(v.LastContact) > noLeaderWarning {
 			sl.silent[v.PeerID] = true
-			sl.instance.config.Logger.Warn("metastore: member is not responding", "member", nodeOf(v.PeerID))
+			sl.instance.config.Logger.Warn("metastore: member is not responding",
+				"member", nodeOf(v.PeerID))
 		}
 	case hraft.ResumedHeartbeatObservation:
 		if sl.silent[v.PeerID] {
 			delete(sl.silent, v.PeerID)
-			sl.instance.config.Logger.Info("metastore: member is responding again", "member", nodeOf(v.PeerID))
+			sl.instance.config.Logger.Info("metastore: member is responding again",
+				"member", nodeOf(v.PeerID))
 		}
 	}
 	return false
@@ -172,6 +174,7 @@ func (sl *stateLogger) logLeader() {
 	case id != "" && (sl.warned || id != sl.leader):
 		sl.warned = false
 		sl.leader = id
-		sl.instance.config.Logger.Info("metastore: leader elected", "member", nodeOf(id), "addr", sl.instance.locate(id))
+		sl.instance.config.Logger.Info("metastore: leader elected",
+			"member", nodeOf(id), "addr", sl.instance.locate(id))
 	}
 }

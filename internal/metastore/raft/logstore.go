@@ -158,7 +158,8 @@ func (s *logStore) StoreLogs(entries []*hraft.Log) error {
 			payload, err := encodeEntry(l)
 			size += len(payload)
 			if err == nil {
-				err = c.put(metastore.Record{Bucket: entryBucket, Key: indexKey(l.Index), Value: payload})
+				err = c.put(
+					metastore.Record{Bucket: entryBucket, Key: indexKey(l.Index), Value: payload})
 			}
 			if err != nil {
 				return err

@@ -23,7 +23,7 @@ const (
 type Summary struct {
 	Node string
 	// Term and Index identify the last log entry. Of two logs from one cluster, the more up to date
-// has the higher term or, if the terms are equal, the higher index.
+	// has the higher term or, if the terms are equal, the higher index.
 	Term, Index uint64
 	Version     uint64 // number of changes
 	Topics      int

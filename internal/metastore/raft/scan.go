@@ -261,7 +261,8 @@ func (s *recoveryScan) withoutSnapshot(inconsistency error) error {
 // quarantine copies each corrupt file before it is replaced.
 func (s *recoveryScan) quarantine(logger *slog.Logger) error {
 	if s.inconsistency != nil {
-		logger.Warn("metastore: restarting the log from the replica; nothing is lost", "error", s.inconsistency)
+		logger.Warn("metastore: restarting the log from the replica; nothing is lost",
+			"error", s.inconsistency)
 	}
 	for _, name := range []string{logFile, fsmFile} {
 		damage := s.damage[name]

@@ -168,7 +168,8 @@ func (in *instance) mayReplace(joiner handshake, old hraft.ServerID, m metastore
 	addr := cmp.Or(m.Addr, in.locate(old))
 	switch {
 	case old == in.id || (in.follows(old) && in.store.responds(old)):
-		return fmt.Errorf("another node with the name %s is running at %s; %w", node, addr, errDuplicate)
+		return fmt.Errorf("another node with the name %s is running at %s; %w",
+			node, addr, errDuplicate)
 	case in.follows(old):
 		return errRetry // it was following a moment ago, but fails the probe: too early to tell
 	case m.Volume != volume:
@@ -179,7 +180,8 @@ func (in *instance) mayReplace(joiner handshake, old hraft.ServerID, m metastore
 		return fmt.Errorf("node %s at %s may only be restarting; this volume will replace it once it "+
 			"is marked dead", node, addr)
 	case in.store.responds(old): // out of Raft, because its disk is stalled or failing
-		return fmt.Errorf("node %s is still running at %s; stop it if this volume is to replace it", node, addr)
+		return fmt.Errorf("node %s is still running at %s; stop it if this volume is to replace it",
+			node, addr)
 	case !in.store.responds(joiner.From):
 		return fmt.Errorf("this node is not reachable at its advertised address %s", joiner.Addr)
 	}

@@ -301,7 +301,8 @@ func (s *snapshotStore) reap() {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(s.dir, b.id)))
 	}
 	if err != nil {
-		s.logger.Warn("metastore: failed to remove an old snapshot; will retry after the next one", "error", err)
+		s.logger.Warn("metastore: failed to remove an old snapshot; will retry after the next one",
+			"error", err)
 	}
 }
 

@@ -83,9 +83,11 @@ func withAdvice(err error, c Config) error {
 		return err
 	}
 	if !c.singleNode() {
-		return fmt.Errorf("%w; if the other nodes have the metadata, run `narad cluster restored`", err)
+		return fmt.Errorf("%w; if the other nodes have the metadata, run `narad cluster restored`",
+			err)
 	}
-	return fmt.Errorf("%w; restore the whole directory %s from one copy of the data directory", err, raftDir)
+	return fmt.Errorf("%w; restore the whole directory %s from one copy of the data directory",
+		err, raftDir)
 }
 
 // start opens the metastore without waiting for other nodes.
@@ -190,8 +192,9 @@ func (s *Store) supervise() {
 // restart shuts down a failed instance and starts a new one, retrying with backoff. It returns
 // false if the store is closed.
 func (s *Store) restart(in *instance, pause *time.Duration) bool {
-	s.config.Logger.Error("metastore: disk failure: topics and users cannot be changed until it recovers; "+
-		"messages are still served", "error", in.why())
+	s.config.Logger.Error("metastore: disk failure: topics and users cannot be changed until "+
+		"it recovers; "+"messages are still served",
+		"error", in.why())
 	s.stopInstance(in)
 
 	for {
@@ -211,7 +214,8 @@ func (s *Store) restart(in *instance, pause *time.Duration) bool {
 			s.config.Logger.Info("metastore: disk recovered, accepting changes")
 			return true
 		}
-		s.config.Logger.Warn("metastore: disk is still failing", "error", err, "next_try", pause.String())
+		s.config.Logger.Warn("metastore: disk is still failing",
+			"error", err, "next_try", pause.String())
 	}
 }
 

@@ -65,8 +65,8 @@ func (in *instance) newBaseTransport() transport {
 		return t
 	}
 	return hraft.NewNetworkTransportWithConfig(&hraft.NetworkTransportConfig{
-		Stream: streamLayer{in}, ServerAddressProvider: streamLayer{in}, Logger: newLogger(in.config.Logger),
-		MaxPool: idleStreams, Timeout: rpcTimeout,
+		Stream: streamLayer{in}, ServerAddressProvider: streamLayer{in},
+		Logger: newLogger(in.config.Logger), MaxPool: idleStreams, Timeout: rpcTimeout,
 		MaxRPCsInFlight: 1, // a pipeline would bypass AppendEntries below
 	})
 }
@@ -233,7 +233,8 @@ func (t *trackingTransport) appendOnce(
 
 // RequestPreVote asks whether a server would vote for this one.
 func (t *trackingTransport) RequestPreVote(
-	id hraft.ServerID, to hraft.ServerAddress, q *hraft.RequestPreVoteRequest, r *hraft.RequestPreVoteResponse,
+	id hraft.ServerID, to hraft.ServerAddress,
+	q *hraft.RequestPreVoteRequest, r *hraft.RequestPreVoteResponse,
 ) error {
 	return retryStaleStreams(func() error { return t.transport.RequestPreVote(id, to, q, r) })
 }

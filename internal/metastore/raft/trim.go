@@ -18,7 +18,8 @@ func (in *instance) trimLog() {
 	for {
 		if size, recent := in.files.logs.measure(limit / 2); size > limit {
 			if err := in.snapshotRetaining(recent); err != nil && in.ctx.Err() == nil {
-				in.config.Logger.Warn("metastore: failed to trim the log; will retry as it grows", "error", err)
+				in.config.Logger.Warn("metastore: failed to trim the log; will retry as it grows",
+					"error", err)
 			}
 		}
 
