@@ -341,3 +341,11 @@ func damageLog(rng *rand.Rand, b []byte) []byte {
 	}
 	return b
 }
+
+// count returns 1 for true and 0 for false.
+func count(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}

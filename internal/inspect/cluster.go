@@ -39,11 +39,14 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			continue
 		}
 		c.Kind, c.ID = KindList, base.Incarnation(e.Name)
-		switch topic, held, err := topicdir.ReadList(d, e.Name); {
+		topic, held, err := topicdir.ReadList(d, e.Name)
+		switch {
 		case errors.Is(err, statefile.ErrDamaged):
 			c.Summary = "damaged list"
-			x.damage(c, 0, c.Size, "list", err.Error(), "The node refuses to serve its partitions of this topic.",
-				"Remove the file. The node then serves the partitions as they are and creates any missing ones.")
+			x.damage(c, 0, c.Size, "list", err.Error(),
+				"The node refuses to serve its partitions of this topic.",
+				"Remove the file. The node then serves the partitions as they are and creates "+
+					"any missing ones.")
 		case err != nil:
 			x.unread(c, err)
 		default:
@@ -55,7 +58,8 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 // copyDirectory reports a partition copy created or left behind by a move.
 func (x *inspector) copyDirectory(d vfs.Dir, n *Node, c topicdir.Copy) {
 	n.Kind, n.Size = KindCopyDir, x.sizeBelow(d, n.Name)
-	n.Summary = fmt.Sprintf("%s copy of partition %d, from epoch %d; not read", c.Kind, c.Partition, c.Epoch)
+	n.Summary = fmt.Sprintf("%s copy of partition %d, from epoch %d; not read",
+		c.Kind, c.Partition, c.Epoch)
 	if c.Kind == topicdir.Quarantined {
 		x.warn(n, -1, "aside", "a partition copy that was quarantined after a takeover",
 			"It is not served, and uses "+bytesText(n.Size)+" until you remove it.")

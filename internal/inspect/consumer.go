@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -19,7 +20,7 @@ func (o owner) identity() uint64 {
 	}
 	h := fnv.New64a()
 	h.Write([]byte(o.incarnation))
-	h.Write([]byte{byte(o.partition), byte(o.partition >> 8), byte(o.partition >> 16), byte(o.partition >> 24)})
+	h.Write(binary.LittleEndian.AppendUint32(nil, uint32(o.partition)))
 	return h.Sum64()
 }
 
@@ -36,10 +37,15 @@ func (x *inspector) aheadFile(d vfs.Dir, n *Node, o owner) {
 	for i := range slots.Slot {
 		n.Ahead.Slots[i] = slotOf(i, slots, raw[i], o)
 	}
+
 	x.checkSlots(n, slots)
 	if slots.Size > 2*aheadSlotSize {
-		x.warn(n, 2*aheadSlotSize, "ahead-size", fmt.Sprintf("the file has %d bytes, but two slots need only %d", n.Size, 2*aheadSlotSize), "None: bytes after the second slot are never read.")
+		x.warn(n, 2*aheadSlotSize, "ahead-size",
+			fmt.Sprintf("the file has %d bytes, but two slots need only %d",
+				n.Size, 2*aheadSlotSize),
+			"None: bytes after the second slot are never read.")
 	}
+
 	if w := slots.Newest; w >= 0 {
 		s := slots.Slot[w].State
 		n.Summary = settledText(s.Committed, len(s.Ahead), ranges(s.Ahead))
@@ -64,6 +70,7 @@ func (x *inspector) slotHeads(d vfs.Dir) (heads [2][]byte) {
 	return heads
 }
 
+// slotOf describes slot i. head holds its first bytes, which are shown even if it is unusable.
 func slotOf(i int, slots committer.Slots, head []byte, o owner) Slot {
 	r := slots.Slot[i]
 	s := Slot{Offset: int64(i) * aheadSlotSize}
@@ -71,18 +78,24 @@ func slotOf(i int, slots committer.Slots, head []byte, o owner) Slot {
 		s.State, s.Why = "blank", "never written"
 		return s
 	}
-	if len(head) > 5 {
-		s.Magic, s.Version = preview(head[:4]), int(head[4])
-		s.Encoding = [...]string{1: "bitmap", 2: "runs", 3: ""}[min(head[5], 3)]
+
+	if len(head) > 5 { // four bytes of magic, the version and the encoding
+		s.Magic = preview(head[:4])
+		s.Version = int(head[4])
+		s.Encoding = slotEncodings[head[5]]
 	}
 	if r.Err == nil || errors.Is(r.Err, committer.ErrForeign) {
-		s.Identity, s.Sequence, s.Frontier = fmt.Sprintf("%016x", r.Identity), r.Sequence, r.State.Committed
-		s.Ahead, s.Ranges = len(r.State.Ahead), ranges(r.State.Ahead)
+		s.Identity = fmt.Sprintf("%016x", r.Identity)
+		s.Sequence = r.Sequence
+		s.Frontier = r.State.Committed
+		s.Ahead = len(r.State.Ahead)
+		s.Ranges = ranges(r.State.Ahead)
 	}
 	if o.known && s.Identity != "" {
 		owned := r.Identity == o.identity()
 		s.Owned = &owned
 	}
+
 	switch {
 	case r.Err != nil:
 		s.State, s.Why = "unusable", slotReason(r.Err)
@@ -94,6 +107,10 @@ func slotOf(i int, slots committer.Slots, head []byte, o owner) Slot {
 	return s
 }
 
+// slotEncodings names the ways in which a slot stores the offsets that are acked ahead.
+var slotEncodings = map[byte]string{1: "bitmap", 2: "runs"}
+
+// slotReason says in plain words why a slot is unusable.
 func slotReason(err error) string {
 	var c *committer.CorruptError
 	if errors.As(err, &c) {
@@ -119,24 +136,41 @@ func (x *inspector) checkSlots(n *Node, slots committer.Slots) {
 		}
 		at := int64(i) * aheadSlotSize
 		what := fmt.Sprintf("slot %d is unusable: %s", i, slotReason(r.Err))
-		torn := errors.Is(r.Err, committer.ErrChecksum) || errors.Is(r.Err, committer.ErrMagic) || errors.Is(r.Err, committer.ErrLength)
-		switch other := slots.Slot[1-i]; {
-		case torn && other.Err == nil && !x.clean:
-			x.note(n, at, "slot-torn", what+"; the other is intact",
-				"Expected after a power loss during a tick. The other slot is used; at most about a second of acks is lost, and those messages are redelivered.")
+		malformed := errors.Is(r.Err, committer.ErrChecksum) ||
+			errors.Is(r.Err, committer.ErrMagic) ||
+			errors.Is(r.Err, committer.ErrLength)
+		torn := malformed && !x.clean // a clean shutdown tears nothing
+
+		other := slots.Slot[1-i]
+		switch {
+		case torn && other.Err == nil:
+			x.note(n, at, "slot-torn",
+				what+"; the other is intact",
+				"Expected after a power loss during a tick. The other slot is used; "+
+					"at most about a second of acks is lost, and those messages are redelivered.")
 		case other.Err == nil:
-			x.damage(n, at, aheadSlotSize, "slot", what+"; the other is intact",
-				fmt.Sprintf("If this was the newer slot, recent acks are lost and messages above offset %d may be redelivered. No messages are lost.", other.State.Committed), adviceState)
-		case torn && errors.Is(other.Err, committer.ErrBlank) && !x.clean:
-			x.warn(n, at, "slot-first", what+"; the other was never written",
-				"Expected after a power loss during a partition's first tick, in which case no durable ack is lost. Any older acks that are not in consumer.offset are lost, and those messages are redelivered.")
+			x.damage(n, at, aheadSlotSize, "slot",
+				what+"; the other is intact",
+				fmt.Sprintf("If this was the newer slot, recent acks are lost and messages above "+
+					"offset %d may be redelivered. No messages are lost.", other.State.Committed),
+				adviceState)
+		case torn && errors.Is(other.Err, committer.ErrBlank):
+			x.warn(n, at, "slot-first",
+				what+"; the other was never written",
+				"Expected after a power loss during a partition's first tick, "+
+					"in which case no durable ack is lost. Any older acks that are not in "+
+					"consumer.offset are lost, and those messages are redelivered.")
 		default:
 			state := "also unusable"
 			if errors.Is(other.Err, committer.ErrBlank) {
 				state = "blank"
 			}
-			x.damage(n, at, aheadSlotSize, "slot", what+"; the other is "+state,
-				"Recovery falls back to consumer.offset, if present, which may be up to 30 seconds older. Messages acked since then are redelivered. No messages are lost.", adviceState)
+			x.damage(n, at, aheadSlotSize, "slot",
+				what+"; the other is "+state,
+				"Recovery falls back to consumer.offset, if present, "+
+					"which may be up to 30 seconds older. Messages acked since then are "+
+					"redelivered. No messages are lost.",
+				adviceState)
 		}
 	}
 }
@@ -166,7 +200,8 @@ func (x *inspector) offsetFile(d vfs.Dir, n *Node) {
 	}
 }
 
-// onlyOffset hides a partition directory's consumer.ahead.
+// onlyOffset hides a partition directory's consumer.ahead, so that committer.Recover reports on
+// consumer.offset alone.
 type onlyOffset struct{ vfs.Dir }
 
 // Open implements vfs.Dir.
@@ -191,6 +226,7 @@ func (x *inspector) cursorFile(d vfs.Dir, n *Node) {
 			adviceNone)
 		return
 	}
+
 	n.Cursors = file.Cursors
 	n.Summary = plural(int64(len(file.Cursors)), "child", "children")
 	for _, c := range file.Cursors[:min(len(file.Cursors), cursorsShown)] {

@@ -34,14 +34,10 @@
 // A torn write at the end of a file is a note, because that is what a crash leaves. After a clean
 // shutdown (the file "clean" exists) no write can be torn, so it is damage.
 //
-// # Files
+// # Reading order
 //
-//   - inspect.go, single.go: Run, options, path classification, the lock
-//   - report.go: the report, which is also the output of `narad inspect --json`
-//   - walk.go, findings.go, source.go: traversal, findings, windowed reads and progress
-//   - wal.go, walscan.go, spill.go: the WAL, its segments, spill logs
-//   - log.go, partition.go, consumer.go, hints.go: partitions, consumer state, indexes, bounds
-//   - ledger.go: the journal and runs of a tracked partition
-//   - topics.go, cluster.go, meta.go, raft.go: topics, partition copies, the metastore
-//   - text.go, format.go: the human-readable report
+// report.go defines the result, which is also the output of `narad inspect --json`. Run, in
+// inspect.go, classifies the path. From there, each kind of directory or file has one method of
+// inspector, starting with dataDirectory in topics.go. The scanners in walscan.go and log.go are
+// the parts that must follow the broker's recovery most closely (N3).
 package inspect

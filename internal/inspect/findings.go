@@ -15,6 +15,7 @@ func (x *inspector) add(n *Node, f Finding) {
 	if f.Severity.rank() > n.Worst.rank() {
 		n.Worst = f.Severity
 	}
+
 	t := &x.report.Totals
 	switch f.Severity {
 	case SeverityDamage:
@@ -26,7 +27,9 @@ func (x *inspector) add(n *Node, f Finding) {
 	default:
 		t.Notes++
 	}
-	switch x.perFile[n.file]++; {
+
+	x.perFile[n.file]++
+	switch {
 	case x.perFile[n.file] < maxFindings:
 		x.report.Findings = append(x.report.Findings, f)
 	case x.perFile[n.file] == maxFindings:
@@ -38,8 +41,12 @@ func (x *inspector) add(n *Node, f Finding) {
 	}
 }
 
+// damage reports damage in length bytes of n, starting at byte at. See [Finding] for the arguments.
 func (x *inspector) damage(n *Node, at, length int64, code, what, effect, advice string) {
-	x.add(n, Finding{Severity: SeverityDamage, Offset: at, Length: length, Code: code, What: what, Effect: effect, Advice: advice})
+	x.add(n, Finding{
+		Severity: SeverityDamage, Offset: at, Length: length,
+		Code: code, What: what, Effect: effect, Advice: advice,
+	})
 }
 
 func (x *inspector) warn(n *Node, at int64, code, what, effect string) {
@@ -52,24 +59,30 @@ func (x *inspector) note(n *Node, at int64, code, what, effect string) {
 
 // unread reports an I/O error.
 func (x *inspector) unread(n *Node, err error) {
-	at := int64(-1)
-	var r *readError
-	if errors.As(err, &r) {
-		at = r.offset
-	}
-	effect := "The rest of the file is in an unknown state. The broker cannot read it either, and will keep retrying or refuse to start."
-	advice := "Check the kernel log for disk errors, and copy the file before trying anything else."
 	if errors.Is(err, fs.ErrNotExist) && !x.report.Locked {
 		n.Summary = "gone"
-		x.note(n, -1, "vanished", "it disappeared after its directory was listed", "None: a running broker removed it.")
+		x.note(n, -1, "vanished",
+			"it disappeared after its directory was listed",
+			"None: a running broker removed it.")
 		return
 	}
+
+	at := int64(-1)
+	if r, ok := errors.AsType[*readError](err); ok {
+		at = r.offset
+	}
+	effect := "The rest of the file is in an unknown state. The broker cannot read it either, " +
+		"and will keep retrying or refuse to start."
+	advice := "Check the kernel log for disk errors, and copy the file before trying anything else."
 	if errors.Is(err, fs.ErrPermission) {
 		effect = "Its state is unknown."
 		advice = "Run this as the user that owns the data directory."
 	}
 	n.Summary = "could not be read"
-	x.add(n, Finding{Severity: SeverityUnread, Offset: at, Code: "unread", What: err.Error(), Effect: effect, Advice: advice})
+	x.add(n, Finding{
+		Severity: SeverityUnread, Offset: at,
+		Code: "unread", What: err.Error(), Effect: effect, Advice: advice,
+	})
 }
 
 // orphan reports an entry that does not belong in its directory.
@@ -81,28 +94,41 @@ func (x *inspector) orphan(d vfs.Dir, n *Node) {
 		n.Kind, n.Summary = KindLeftover, "reserved space, released when the disk fills up"
 	case strings.HasSuffix(n.Name, ".lost"):
 		n.Kind, n.Summary = KindLeftover, "saved bytes of lost messages"
-		x.note(n, -1, "lost-bytes", "a copy of a damaged WAL region that held undispatched messages", "None: it is kept for investigation. Remove it when you are done.")
+		x.note(n, -1, "lost-bytes",
+			"a copy of a damaged WAL region that held undispatched messages",
+			"None: it is kept for investigation. Remove it when you are done.")
 	case n.Kind == KindOther:
 		n.Summary = "from another Narad release; not read"
-		x.note(n, -1, "other-release", "a file used by other Narad releases; this one neither reads nor writes it", "None for this release.")
+		x.note(n, -1, "other-release",
+			"a file used by other Narad releases; this one neither reads nor writes it",
+			"None for this release.")
 	case n.dir:
 		n.Kind = KindUnknown
 		n.Size = x.sizeBelow(d, n.Name)
 		n.Summary = "unknown directory; not read"
-		x.warn(n, -1, "unknown", "Narad does not create a directory with this name here", "None: Narad ignores it.")
+		x.warn(n, -1, "unknown",
+			"Narad does not create a directory with this name here",
+			"None: Narad ignores it.")
 	default:
 		n.Kind = KindUnknown
 		n.Summary = "unknown file"
-		x.warn(n, -1, "unknown", "Narad does not create a file with this name here", "None: Narad ignores it.")
+		x.warn(n, -1, "unknown",
+			"Narad does not create a file with this name here",
+			"None: Narad ignores it.")
 	}
 }
 
+// leftover reports a file that the broker no longer needs.
 func (x *inspector) leftover(n *Node) {
 	if strings.HasSuffix(n.Name, ledger.QuarantineSuffix) {
 		n.Summary = "quarantined by repair-ledger; not read"
-		x.note(n, -1, "ledger-quarantined", "a file of a ledger that was repaired", "None: it is kept for investigation. Remove it when you are done.")
+		x.note(n, -1, "ledger-quarantined",
+			"a file of a ledger that was repaired",
+			"None: it is kept for investigation. Remove it when you are done.")
 		return
 	}
 	n.Summary = "left by an interrupted write"
-	x.note(n, -1, "leftover", "a temporary file left by an interrupted write", "None: it was never part of the data.")
+	x.note(n, -1, "leftover",
+		"a temporary file left by an interrupted write",
+		"None: it was never part of the data.")
 }

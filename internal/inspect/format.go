@@ -15,35 +15,57 @@ import (
 	"narad/internal/record"
 )
 
-// Advice for damage.
+// Advice and effects that several findings share.
 const (
-	adviceKeep    = "Copy the whole data directory first. Then have producers resend unconfirmed messages, or restore from a volume snapshot."
-	adviceRefuses = "Copy the whole data directory first. Restore the file from a volume snapshot if you have one. Do not truncate or remove it: the records after the damage are intact."
-	adviceLost    = "The broker can still run. To get the messages back, stop it and restore the file from a volume snapshot."
-	adviceRewind  = "Copy the data directory first, then remove the checkpoint file. The broker starts, truncates the damaged tail and dispatches the whole WAL again; partitions discard the duplicates."
-	adviceNone    = "No action needed: the broker rewrites the file."
-	effectPoint   = "The broker ignores it and dispatches the whole WAL again. No message is lost, and partitions discard the duplicates."
-	adviceState   = "The broker can still run; expect some redeliveries."
+	adviceKeep = "Copy the whole data directory first. Then have producers resend " +
+		"unconfirmed messages, or restore from a volume snapshot."
+	adviceRefuses = "Copy the whole data directory first. Restore the file from a volume " +
+		"snapshot if you have one. Do not truncate or remove it: " +
+		"the records after the damage are intact."
+	adviceLost = "The broker can still run. To get the messages back, " +
+		"stop it and restore the file from a volume snapshot."
+	adviceRewind = "Copy the data directory first, then remove the checkpoint file. " +
+		"The broker starts, truncates the damaged tail and dispatches the whole WAL again; " +
+		"partitions discard the duplicates."
+	adviceNone       = "No action needed: the broker rewrites the file."
+	effectCheckpoint = "The broker ignores it and dispatches the whole WAL again. " +
+		"No message is lost, and partitions discard the duplicates."
+	adviceState = "The broker can still run; expect some redeliveries."
 )
 
 // maxPreview is how many bytes of a key or payload a report shows.
 const maxPreview = 64
 
+// message returns the part of a message that a report shows.
 func message(key, payload []byte, fields record.Fields) Message {
-	m := Message{Key: preview(key), KeyBytes: len(key), Payload: preview(payload), PayloadBytes: len(payload)}
+	m := Message{
+		Key: preview(key), KeyBytes: len(key),
+		Payload: preview(payload), PayloadBytes: len(payload),
+	}
 	if len(fields.OfMessage()) == 0 {
 		return m
 	}
+
 	a := fields.Attributes()
 	m.Attributes = &Attributes{
-		ID: preview([]byte(a.ID)), SentMs: a.SentMs, DelayMs: a.DelayMs, Idempotent: a.Hash != record.Hash{}, Redriven: a.Redriven,
+		ID:         preview([]byte(a.ID)),
+		SentMs:     a.SentMs,
+		DelayMs:    a.DelayMs,
+		Idempotent: a.Hash != record.Hash{},
+		Redriven:   a.Redriven,
 	}
 	names := slices.Sorted(maps.Keys(a.Headers))
 	for _, name := range names[:min(len(names), maxHeaders)] {
-		m.Attributes.Headers = append(m.Attributes.Headers, preview([]byte(name+"="+a.Headers[name])))
+		header := name + "=" + a.Headers[name]
+		m.Attributes.Headers = append(m.Attributes.Headers, preview([]byte(header)))
 	}
 	if d := a.DeadLetter; d != nil {
-		m.Attributes.DeadLetter = &DeadLetter{preview([]byte(d.Topic)), d.Reason.String(), d.Failures, d.Error}
+		m.Attributes.DeadLetter = &DeadLetter{
+			Topic:    preview([]byte(d.Topic)),
+			Reason:   d.Reason.String(),
+			Failures: d.Failures,
+			Error:    d.Error,
+		}
 	}
 	return m
 }
@@ -67,7 +89,8 @@ func attributesText(a *Attributes) string {
 		words = append(words, "redriven")
 	}
 	if d := a.DeadLetter; d != nil {
-		words = append(words, fmt.Sprintf("dead letter of %s (%s, %s)", d.Topic, d.Reason, plural(int64(d.Failures), "failure", "failures")))
+		failures := plural(int64(d.Failures), "failure", "failures")
+		words = append(words, fmt.Sprintf("dead letter of %s (%s, %s)", d.Topic, d.Reason, failures))
 		if d.Error != "" {
 			words = append(words, fmt.Sprintf("error %q", d.Error))
 		}
@@ -103,9 +126,14 @@ func sizeText(n int64) string {
 	return humanize.IBytesN(uint64(n), 3)
 }
 
-func timeText(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z") }
+func timeText(ms int64) string {
+	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z")
+}
 
-func messages(n int64, one, many string) string { return plural(n, "message "+one, "messages "+many) }
+// messages counts messages and adds the matching verb, as in "2 messages are".
+func messages(n int64, one, many string) string {
+	return plural(n, "message "+one, "messages "+many)
+}
 
 func itThem(n int64) string { return english.PluralWord(int(n), "it", "them") }
 
@@ -123,6 +151,7 @@ func offsets(from, to int64) string {
 
 func seqText(seq uint64) string { return strconv.FormatUint(seq, 10) }
 
+// logSummary describes a partition's segment in one line.
 func logSummary(l *LogSegment) string {
 	if l.Frames == 0 && l.Lost == 0 {
 		return fmt.Sprintf("empty, next offset %d", l.Base) + tornText(l.Torn)
@@ -145,9 +174,11 @@ func logSummary(l *LogSegment) string {
 	return text
 }
 
+// walSummary describes a WAL segment in one line.
 func walSummary(w *WALSegment) string {
+	tail := tornText(w.Torn) + preparedText(w.Prepared)
 	if w.Records == 0 {
-		return fmt.Sprintf("empty, next record %d", w.First) + tornText(w.Torn) + preparedText(w.Prepared)
+		return fmt.Sprintf("empty, next record %d", w.First) + tail
 	}
 	text := fmt.Sprintf("records %d to %d", w.First, w.Next-1)
 	if w.Next == w.First+1 {
@@ -156,7 +187,7 @@ func walSummary(w *WALSegment) string {
 	if w.Done {
 		text += ", all dispatched"
 	}
-	return text + tornText(w.Torn) + preparedText(w.Prepared)
+	return text + tail
 }
 
 func preparedText(n int64) string {
@@ -170,7 +201,8 @@ func preparedText(n int64) string {
 // torn, but it may have been complete.
 func rotText(cause error) string {
 	if errors.Is(cause, record.ErrChecksum) {
-		return "; it has its full length, so it may instead have been complete and corrupted later, in which case its messages are lost"
+		return "; it has its full length, so it may instead have been complete and corrupted " +
+			"later, in which case its messages are lost"
 	}
 	return ""
 }

@@ -12,54 +12,61 @@ import (
 // indexFile inspects a sealed segment's index. Indexes are hints that the broker validates and
 // rebuilds.
 func (x *inspector) indexFile(d vfs.Dir, n *Node) *segment.Index {
-	b := x.slurp(d, n)
+	b := x.readAll(d, n)
 	if b == nil {
 		return nil
 	}
 	index, err := segment.ParseIndex(b)
 	if err != nil {
 		n.Summary = "invalid index; ignored"
-		x.note(n, 0, "index-ignored", err.Error(), "None: the broker rebuilds the index from its segment.")
+		x.note(n, 0, "index-ignored",
+			err.Error(),
+			"None: the broker rebuilds the index from its segment.")
 		return nil
 	}
-	n.Summary = fmt.Sprintf("index of offsets %d to %d, %s", index.Base, index.End-1, plural(int64(len(index.Entries)), "entry", "entries"))
+	n.Summary = fmt.Sprintf("index of offsets %d to %d, %s",
+		index.Base, index.End-1, plural(int64(len(index.Entries)), "entry", "entries"))
 	return &index
 }
 
 // boundsFile inspects a partition log's bounds. Unusable bounds prove nothing, so they are not
 // damage. If the partition's identity is unknown, it is taken from the first readable cell.
 func (x *inspector) boundsFile(d vfs.Dir, n *Node, o owner) *segment.StoredBounds {
-	b := x.slurp(d, n)
+	b := x.readAll(d, n)
 	if b == nil {
 		return nil
 	}
+
+	first, last := cellIdentities(b)
 	identity := o.identity()
 	if !o.known {
-		for at := 0; at <= segment.BoundsCellAt && at < len(b); at += segment.BoundsCellAt {
-			if cell, err := segment.ParseBounds(b[at:]); err == nil {
-				identity = cell.Identity
-				break
-			}
-		}
+		identity = first
 	}
+
 	s := segment.CombineBounds(b, identity)
-	if other := foreignBounds(b); !s.Found && o.known && other != 0 {
+	if !s.Found && o.known && last != 0 {
 		n.Summary = "bounds of another partition"
-		x.damage(n, 0, 0, "partition-foreign", "the directory belongs to "+x.partitionOf(other),
+		x.damage(n, 0, 0, "partition-foreign",
+			"the directory belongs to "+x.partitionOf(last),
 			"The broker refuses every call to this partition; others are unaffected.",
-			"Stop the broker and put the correct directory in its place. If this is the correct one, remove its bounds file.")
+			"Stop the broker and put the correct directory in its place. "+
+				"If this is the correct one, remove its bounds file.")
 		return nil
 	}
 	for i, err := range s.Cells {
 		if err != nil && len(b) > 0 {
-			x.note(n, int64(i*segment.BoundsCellAt), "bounds-ignored", fmt.Sprintf("cell %d is ignored: %v", i, err), "None: the broker rewrites it.")
+			x.note(n, int64(i*segment.BoundsCellAt), "bounds-ignored",
+				fmt.Sprintf("cell %d is ignored: %v", i, err),
+				"None: the broker rewrites it.")
 		}
 	}
 	if !s.Found {
 		n.Summary = "invalid bounds; ignored"
 		return nil
 	}
-	n.Summary = fmt.Sprintf("the log starts at offset %d and its end offset is at least %d", s.Oldest, s.End)
+
+	n.Summary = fmt.Sprintf("the log starts at offset %d and its end offset is at least %d",
+		s.Oldest, s.End)
 	n.Bounds = &LogBounds{Oldest: s.Oldest, End: s.End}
 	if s.HasCRC {
 		n.Bounds.LastFrame = fmt.Sprintf("%08x", s.CRC)
@@ -67,21 +74,32 @@ func (x *inspector) boundsFile(d vfs.Dir, n *Node, o owner) *segment.StoredBound
 	return &s
 }
 
-// foreignBounds returns the identity in the last readable cell of a bounds file, or 0.
-func foreignBounds(b []byte) (identity uint64) {
-	for at := 0; at <= segment.BoundsCellAt && at < len(b); at += segment.BoundsCellAt {
-		if cell, err := segment.ParseBounds(b[at:]); err == nil {
-			identity = cell.Identity
+// cellIdentities returns the identities in the first and the last readable cell of a bounds file,
+// or zeros if neither of its two cells is readable.
+func cellIdentities(b []byte) (first, last uint64) {
+	found := false
+	for _, at := range []int{0, segment.BoundsCellAt} {
+		if at >= len(b) {
+			break
 		}
+		cell, err := segment.ParseBounds(b[at:])
+		if err != nil {
+			continue
+		}
+		if !found {
+			first, found = cell.Identity, true
+		}
+		last = cell.Identity
 	}
-	return identity
+	return first, last
 }
 
 // partitionOf names the partition that has the given identity.
 func (x *inspector) partitionOf(identity uint64) string {
 	for name, t := range x.topics {
 		for i := range t.Partitions {
-			if (owner{true, t.ID, i}).identity() == identity {
+			o := owner{known: true, incarnation: t.ID, partition: i}
+			if o.identity() == identity {
 				return fmt.Sprintf("partition %d of topic %s", i, name)
 			}
 		}
@@ -91,17 +109,28 @@ func (x *inspector) partitionOf(identity uint64) string {
 
 // checkBounds checks a partition log against its bounds, as the broker does at startup.
 func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) {
-	const effect = "The broker refuses every call to this partition until the log is restored or the bounds file is removed."
+	const effect = "The broker refuses every call to this partition until the log is restored or " +
+		"the bounds file is removed."
 	switch {
 	case s == nil:
 	case p.Oldest > s.Oldest:
-		x.damage(n, -1, 0, "log-oldest-missing", fmt.Sprintf("the log started at offset %d but now starts at %d", s.Oldest, p.Oldest), effect, adviceLost)
+		x.damage(n, -1, 0, "log-oldest-missing",
+			fmt.Sprintf("the log started at offset %d but now starts at %d", s.Oldest, p.Oldest),
+			effect, adviceLost)
 	case p.HighWatermark < s.End:
-		x.damage(n, -1, 0, "log-end-missing", fmt.Sprintf("the log's durable end offset was %d but is now %d", s.End, p.HighWatermark), effect, adviceLost)
+		x.damage(n, -1, 0, "log-end-missing",
+			fmt.Sprintf("the log's durable end offset was %d but is now %d",
+				s.End, p.HighWatermark),
+			effect, adviceLost)
 	case s.HasCRC:
 		for _, c := range n.Children {
-			if c.Log != nil && !c.Log.Sealed && c.Log.lastNext == s.End && c.Log.lastCRC != s.CRC {
-				x.damage(c, c.Log.End, 0, "log-other-frame", fmt.Sprintf("the frame ending at offset %d has checksum %08x, but the committed frame had %08x", s.End, c.Log.lastCRC, s.CRC), effect, adviceLost)
+			isNewest := c.Log != nil && !c.Log.Sealed
+			if isNewest && c.Log.lastNext == s.End && c.Log.lastCRC != s.CRC {
+				x.damage(c, c.Log.End, 0, "log-other-frame",
+					fmt.Sprintf("the frame ending at offset %d has checksum %08x, "+
+						"but the committed frame had %08x",
+						s.End, c.Log.lastCRC, s.CRC),
+					effect, adviceLost)
 			}
 		}
 	}
@@ -112,23 +141,40 @@ func (x *inspector) checkBounds(n *Node, s *segment.StoredBounds, p *Partition) 
 func (x *inspector) checkIndexes(n *Node, indexes []*segment.Index) {
 	for _, index := range indexes {
 		for _, c := range n.Children {
-			if c.Log == nil || !c.Log.Sealed || c.Log.Base != index.Base || c.Log.Lost > 0 || c.Log.lastNext != index.End ||
-				c.Log.End == index.Bytes && c.Log.lastCRC == index.LastCRC {
+			if c.Log == nil || !contradicts(index, c.Log) {
 				continue
 			}
 			name := strings.TrimSuffix(c.Name, filepath.Ext(c.Name)) + ".idx"
-			x.damage(c, c.Log.End, 0, "log-other-segment", fmt.Sprintf("the segment has %d bytes of frames and last checksum %08x, but %s was built for %d bytes and %08x", c.Log.End, c.Log.lastCRC, name, index.Bytes, index.LastCRC),
-				fmt.Sprintf("The broker refuses to read this segment until it is restored or %s is removed.", name), adviceLost)
+			x.damage(c, c.Log.End, 0, "log-other-segment",
+				fmt.Sprintf("the segment has %d bytes of frames and last checksum %08x, "+
+					"but %s was built for %d bytes and %08x",
+					c.Log.End, c.Log.lastCRC, name, index.Bytes, index.LastCRC),
+				fmt.Sprintf("The broker refuses to read this segment until it is restored or "+
+					"%s is removed.", name),
+				adviceLost)
 		}
 	}
+}
+
+// contradicts reports whether an index was built for another segment with the same offsets. A
+// segment that has lost offsets is not compared, because its damage has been reported already.
+func contradicts(index *segment.Index, seg *LogSegment) bool {
+	sameOffsets := seg.Base == index.Base && seg.lastNext == index.End
+	sameContent := seg.End == index.Bytes && seg.lastCRC == index.LastCRC
+	return seg.Sealed && seg.Lost == 0 && sameOffsets && !sameContent
 }
 
 // checkSuccessor reports an index for the newest segment or a later one. Only sealed segments are
 // indexed, so the following segment must be missing.
 func (x *inspector) checkSuccessor(n *Node, index *segment.Index, newest int64) {
-	if base, ok := parseIndexName(n.Name); index == nil || !ok || index.Base != base || base < newest {
+	base, ok := parseIndexName(n.Name)
+	usable := index != nil && ok && index.Base == base
+	if !usable || base < newest {
 		return
 	}
-	x.damage(n, 0, 0, "log-missing", fmt.Sprintf("the segment starting at offset %d is missing", index.End),
-		"The broker refuses every call to this partition until the file is restored or this index is removed.", adviceLost)
+	x.damage(n, 0, 0, "log-missing",
+		fmt.Sprintf("the segment starting at offset %d is missing", index.End),
+		"The broker refuses every call to this partition until the file is restored or this "+
+			"index is removed.",
+		adviceLost)
 }

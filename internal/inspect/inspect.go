@@ -34,11 +34,11 @@ type Options struct {
 
 const (
 	defaultLimit  = 20
-	maxRecords    = 10_000
-	maxFindings   = 100 // per file
-	maxMetaBytes  = 64 << 20
-	maxParentDirs = 6
-	aheadSlotSize = 4096
+	maxRecords    = 10_000   // per report
+	maxFindings   = 100      // per file
+	maxMetaBytes  = 64 << 20 // largest file that is read in one piece
+	maxParentDirs = 6        // how far above the path the data directory is looked for
+	aheadSlotSize = 4096     // of each of the two slots in a consumer.ahead
 )
 
 // Run inspects the file or directory at path, which must be clean and should be absolute. It
@@ -49,10 +49,15 @@ func Run(e *env.Env, path string, o Options) (*Report, error) {
 		o.Limit = defaultLimit
 	}
 	x := &inspector{
-		fs: vfs.ReadOnly(e.FS()), path: path, o: o, deep: o.Verify || o.Records, perFile: map[string]int{},
-		report: &Report{Version: ReportVersion, Path: path, Verified: o.Verify, Findings: []Finding{}},
+		fs:      vfs.ReadOnly(e.FS()), // N1
+		path:    path,
+		o:       o,
+		report:  &Report{Version: ReportVersion, Path: path, Verified: o.Verify, Findings: []Finding{}},
+		meter:   meter{report: o.Progress},
+		deep:    o.Verify || o.Records,
+		perFile: map[string]int{},
 	}
-	x.meter.report = o.Progress
+
 	unlock, err := x.enter()
 	if err != nil {
 		return nil, err
@@ -67,21 +72,26 @@ func Run(e *env.Env, path string, o Options) (*Report, error) {
 
 // inspector is the state of one run.
 type inspector struct {
-	fs      vfs.FS
-	path    string
-	o       Options
-	report  *Report
-	meter   meter
-	deep    bool                // read every byte
-	perFile map[string]int      // findings so far
-	records int                 // records reported so far
-	clean   bool                // the last shutdown was clean
-	mark    statefile.CleanMark // log ends at that shutdown; zero if unknown
-	spill   bool                // the current log is a spill log, not the WAL
-	topics  map[string]metastore.Topic
-	known   bool     // topics has been loaded from the metastore
-	root    string   // path of the data directory, once dataDir has found it
-	replica struct { // contents of the Raft metastore
+	fs     vfs.FS
+	path   string
+	o      Options
+	report *Report
+	meter  meter
+	deep   bool // read every byte
+
+	perFile map[string]int // findings so far
+	records int            // records reported so far
+	spill   bool           // the current log is a spill log, not the WAL
+
+	// What is known about the enclosing data directory, whatever the path is.
+	root        string              // its path, once dataDir has found it
+	clean       bool                // the last shutdown was clean
+	mark        statefile.CleanMark // log ends at that shutdown; zero if unknown
+	topics      map[string]metastore.Topic
+	topicsKnown bool // topics has been loaded from the metastore
+
+	// replica holds the results of Options.Metastore.
+	replica struct {
 		topics   []metastore.Topic
 		sequence uint64
 		rebuilt  []error
@@ -103,12 +113,13 @@ func (x *inspector) enter() (unlock func(), err error) {
 	if !x.o.Verify {
 		return unlock, root.Close()
 	}
+
 	lock, err := root.Lock(lockName)
 	switch {
 	case errors.Is(err, vfs.ErrLocked):
 		root.Close()
 		return nil, ErrInUse
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist): // the lock file is never created (N1)
 		return unlock, root.Close()
 	case err != nil:
 		root.Close()
@@ -140,6 +151,7 @@ func (x *inspector) dataDir() vfs.Dir {
 	return nil
 }
 
+// isDataDir reports whether d has topics, a WAL and either kind of metastore.
 func isDataDir(d vfs.Dir) bool {
 	for _, name := range []string{topicsName, ingressName} {
 		if info, err := d.Stat(name); err != nil || !info.Dir {
@@ -147,7 +159,8 @@ func isDataDir(d vfs.Dir) bool {
 		}
 	}
 	info, err := d.Stat(metastoreName)
-	return err == nil && info.Dir || onRaft(d)
+	hasLocal := err == nil && info.Dir
+	return hasLocal || onRaft(d)
 }
 
 // look classifies the path and inspects it.
@@ -158,6 +171,8 @@ func (x *inspector) look() error {
 		x.report.Root, err = x.directory(d)
 		return err
 	}
+
+	// The path may be a file. If it is not, the first error is the one that explains the failure.
 	parent, perr := x.fs.OpenRoot(filepath.Dir(x.path), false)
 	if perr != nil {
 		return err
@@ -196,7 +211,7 @@ func (x *inspector) directory(d vfs.Dir) (*Node, error) {
 		x.topicsDirectory(d, n, entries)
 	case KindTopicDir:
 		x.loadTopics()
-		x.topicDirectory(d, n, entries, nil)
+		x.topicDirectory(d, n, entries)
 	case KindPartitionDir:
 		x.partitionDirectory(d, n, entries, x.ownerAbove())
 	default:
@@ -208,7 +223,7 @@ func (x *inspector) directory(d vfs.Dir) (*Node, error) {
 // kindOfDir derives the kind of a directory from its entries.
 func kindOfDir(name string, entries []vfs.Info) Kind {
 	has := map[string]bool{}
-	var wals, logs, partitions, topics, files int
+	var hasFile, hasWAL, hasLog, hasPartition bool
 	for _, e := range entries {
 		has[e.Name] = true
 		_, isWAL := wal.ParseSegmentName(e.Name)
@@ -216,43 +231,38 @@ func kindOfDir(name string, entries []vfs.Info) Kind {
 		_, isPartition := parsePartitionName(e.Name)
 		switch {
 		case !e.Dir:
-			files++
-			wals += count(isWAL)
-			logs += count(isLog)
+			hasFile = true
+			hasWAL = hasWAL || isWAL
+			hasLog = hasLog || isLog
 		case isPartition:
-			partitions++
-		case metastore.ValidateName(e.Name) == nil:
-			topics++
+			hasPartition = true
 		}
 	}
+
+	// A damaged data directory may lack one of its parts.
+	topicsAndMore := has[topicsName] && (has[ingressName] || has[metastoreName] || has[raftName])
+	allButTopics := has[ingressName] && has[metastoreName]
 	_, isPartition := parsePartitionName(name)
 	switch {
-	case has[topicsName] && (has[ingressName] || has[metastoreName] || has[raftName]), has[ingressName] && has[metastoreName]:
+	case topicsAndMore || allButTopics:
 		return KindDataDir
 	case has[metastore.SnapshotFile] || has[metastore.JournalFile]:
 		return KindMetastoreDir
-	case wals > 0 || has[checkpointName]:
+	case hasWAL || has[checkpointName]:
 		return KindIngressDir
-	case has[incarnationName] || partitions > 0:
+	case has[incarnationName] || hasPartition:
 		return KindTopicDir
-	case logs > 0 || has[aheadName] || has[offsetName] || isPartition:
+	case hasLog || has[aheadName] || has[offsetName] || isPartition:
 		return KindPartitionDir
-	case name == topicsName && files == 0:
+	case name == topicsName && !hasFile:
 		return KindTopicsDir
 	}
 	return KindUnknown
 }
 
-func count(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
-}
-
 // finish computes the outcome.
 func (x *inspector) finish() {
-	x.settle(x.report.Root)
+	x.rollUp(x.report.Root)
 	x.report.Complete = x.deep
 	t := &x.report.Totals
 	x.report.Outcome = Clean
@@ -264,10 +274,10 @@ func (x *inspector) finish() {
 	}
 }
 
-// settle propagates sizes and worst severities up the tree.
-func (x *inspector) settle(n *Node) {
+// rollUp propagates sizes and worst severities up the tree.
+func (x *inspector) rollUp(n *Node) {
 	for _, c := range n.Children {
-		x.settle(c)
+		x.rollUp(c)
 		n.Size += c.Size
 		if c.Worst.rank() > n.Worst.rank() {
 			n.Worst = c.Worst

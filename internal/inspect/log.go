@@ -20,7 +20,8 @@ const (
 	maxFrameRecords = record.MaxFrame / 4
 )
 
-// logScan reads one segment of a partition's log.
+// logScan reads one segment of a partition's log. Its methods keep two kinds of failure apart:
+// cause says why bytes are not a valid frame, and err is an I/O error, which ends the scan.
 type logScan struct {
 	x   *inspector
 	n   *Node
@@ -28,35 +29,22 @@ type logScan struct {
 	seg *LogSegment
 	// limit is the next segment's base offset, or MaxInt64 for the newest segment.
 	limit int64
-	deep  bool
+	deep  bool   // verify and decode each frame, not just its header
 	stamp *int64 // latest commit time seen, across all segments
 
-	at     int64
-	next   int64
-	budget int64
-	gaveUp bool
+	at     int64 // position of the next frame
+	next   int64 // offset that the next frame must start with
+	budget int64 // what is left of searchBudget
+	gaveUp bool  // the exhausted budget has been reported
 }
 
 // run reads the file and reports its findings.
 func (l *logScan) run() {
 	l.seg.Sealed = l.limit != math.MaxInt64
-	l.next, l.budget = l.seg.Base, searchBudget+l.s.size
-	for l.at < l.s.size {
-		ok, cause, err := l.frame()
-		if err == nil && !ok {
-			if !l.deep {
-				l.restart() // an earlier header may be the damaged one
-				continue
-			}
-			var more bool
-			if more, err = l.damaged(cause); err == nil && !more {
-				break
-			}
-		}
-		if err != nil {
-			l.x.unread(l.n, err)
-			break
-		}
+	l.next = l.seg.Base
+	l.budget = searchBudget + l.s.size
+	if err := l.scan(); err != nil {
+		l.x.unread(l.n, err)
 	}
 	if l.at == l.s.size && l.seg.Sealed && l.next < l.limit {
 		l.missing()
@@ -64,6 +52,26 @@ func (l *logScan) run() {
 	l.seg.Next, l.seg.End = l.next, l.at
 }
 
+// scan reads frames until the file ends, or no intact frame follows some damage.
+func (l *logScan) scan() error {
+	for l.at < l.s.size {
+		ok, cause, err := l.frame()
+		switch {
+		case err != nil:
+			return err
+		case ok:
+		case !l.deep:
+			l.restart() // an earlier header may be the damaged one
+		default:
+			if more, err := l.damaged(cause); err != nil || !more {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// restart rescans the file, reading every byte.
 func (l *logScan) restart() {
 	l.deep = true
 	l.at, l.next = 0, l.seg.Base
@@ -77,15 +85,20 @@ func (l *logScan) frame() (ok bool, cause, err error) {
 		return false, cause, err
 	}
 	if h.Base != l.next {
-		return false, fmt.Errorf("a frame of offset %d where %d was expected: %w", h.Base, l.next, record.ErrSequence), nil
+		cause = fmt.Errorf("a frame of offset %d where %d was expected: %w",
+			h.Base, l.next, record.ErrSequence)
+		return false, cause, nil
 	}
 	if l.deep {
-		if cause, err = l.body(l.at, h, true); cause != nil || err != nil {
+		if cause, err = l.body(l.at, h); cause != nil || err != nil {
 			return false, cause, err
 		}
 	}
+
 	l.seg.Frames++
-	l.seg.Zstd += int64(count(h.Codec == record.CodecZstd))
+	if h.Codec == record.CodecZstd {
+		l.seg.Zstd++
+	}
 	l.at += h.Size()
 	l.next = h.Next()
 	l.seg.lastNext, l.seg.lastCRC = h.Next(), h.CRC
@@ -103,15 +116,17 @@ func (l *logScan) header(at int64) (h record.FrameHeader, cause, err error) {
 	switch {
 	case cause != nil:
 	case h.Size() > l.s.size-at:
-		cause = fmt.Errorf("a frame of %d bytes with only %d remaining: %w", h.Size(), l.s.size-at, record.ErrShort)
+		cause = fmt.Errorf("a frame of %d bytes with only %d remaining: %w",
+			h.Size(), l.s.size-at, record.ErrShort)
 	case h.Next() > l.limit:
-		cause = fmt.Errorf("a frame up to offset %d, but the next segment starts at %d: %w", h.Next(), l.limit, record.ErrSequence)
+		cause = fmt.Errorf("a frame up to offset %d, but the next segment starts at %d: %w",
+			h.Next(), l.limit, record.ErrSequence)
 	}
 	return h, cause, nil
 }
 
-// body verifies a frame and, if records is set, decodes its messages.
-func (l *logScan) body(at int64, h record.FrameHeader, records bool) (cause, err error) {
+// body verifies a frame, and decodes its messages unless it is too large (N2).
+func (l *logScan) body(at int64, h record.FrameHeader) (cause, err error) {
 	if h.Size() > maxDecoded || h.Uncompressed > maxDecoded {
 		return l.sum(at, h)
 	}
@@ -120,7 +135,7 @@ func (l *logScan) body(at int64, h record.FrameHeader, records bool) (cause, err
 		return nil, err
 	}
 	f, _, cause := record.ParseFrame(b)
-	if cause == nil && records {
+	if cause == nil {
 		l.records(f)
 	}
 	return cause, nil
@@ -153,21 +168,34 @@ func (l *logScan) sum(at int64, h record.FrameHeader) (cause, err error) {
 func (l *logScan) records(f record.Frame) {
 	origins, err := f.Origins()
 	if err != nil {
-		l.x.damage(l.n, l.at, f.Size(), "log-origins", fmt.Sprintf("the frame at offset %d is intact, but its message origins are unreadable: %s", f.Base, reason(err)),
-			"The messages are delivered, but are stored twice if they are dispatched again after a crash.", "")
+		l.x.damage(l.n, l.at, f.Size(), "log-origins",
+			fmt.Sprintf(
+				"the frame at offset %d is intact, but its message origins are unreadable: %s",
+				f.Base, reason(err)),
+			"The messages are delivered, but are stored twice if they are dispatched again "+
+				"after a crash.",
+			"")
 	}
 	for i, b := range f.Records() {
 		offset := f.Base + int64(i)
 		r, err := record.ParseRecord(b)
 		if err != nil {
 			l.lose(offset, offset+1)
-			l.x.damage(l.n, l.at, f.Size(), "log-record", fmt.Sprintf("the frame holding offset %d is intact, but the record is malformed: %s", offset, reason(err)),
-				fmt.Sprintf("The message at offset %d cannot be read; consumers skip it.", offset), "")
+			l.x.damage(l.n, l.at, f.Size(), "log-record",
+				fmt.Sprintf(
+					"the frame holding offset %d is intact, but the record is malformed: %s",
+					offset, reason(err)),
+				fmt.Sprintf("The message at offset %d cannot be read; consumers skip it.", offset),
+				"")
 			continue
 		}
-		l.time(offset, r.CommittedMs)
-		if l.x.room(len(l.n.Records)) {
-			rec := LogRecord{Offset: offset, At: l.at, CommittedMs: r.CommittedMs, Message: message(r.Key, r.Payload, r.Fields)}
+		l.checkTime(offset, r.CommittedMs)
+
+		if l.x.takeRecordSlot(len(l.n.Records)) {
+			rec := LogRecord{
+				Offset: offset, At: l.at, CommittedMs: r.CommittedMs,
+				Message: message(r.Key, r.Payload, r.Fields),
+			}
 			if o := origins.At(i); !o.IsZero() {
 				rec.OriginLog, rec.OriginSeq = fmt.Sprintf("%016x", o.Log), o.Seq
 			}
@@ -178,11 +206,14 @@ func (l *logScan) records(f record.Frame) {
 	}
 }
 
-// time checks that commit times never decrease.
-func (l *logScan) time(offset, ms int64) {
+// checkTime checks that commit times never decrease, and records the segment's range of times.
+func (l *logScan) checkTime(offset, ms int64) {
 	if ms < *l.stamp {
-		l.x.warn(l.n, l.at, "log-time", fmt.Sprintf("offset %d was committed at %s, before its predecessor at %s", offset, timeText(ms), timeText(*l.stamp)),
-			"Delivery is unaffected. Retention uses these times and may delete too early or too late.")
+		l.x.warn(l.n, l.at, "log-time",
+			fmt.Sprintf("offset %d was committed at %s, before its predecessor at %s",
+				offset, timeText(ms), timeText(*l.stamp)),
+			"Delivery is unaffected. Retention uses these times and may delete too "+
+				"early or too late.")
 	}
 	*l.stamp = ms
 	if l.seg.OldestMs == 0 || ms < l.seg.OldestMs {
@@ -195,21 +226,17 @@ func (l *logScan) time(offset, ms int64) {
 // next intact frame, if there is one.
 func (l *logScan) damaged(cause error) (more bool, err error) {
 	if !l.seg.Sealed && errors.Is(cause, record.ErrSequence) {
-		if h, bad, err := l.header(l.at); err != nil {
+		if found, err := l.checkMisplaced(cause); found || err != nil {
 			return false, err
-		} else if bad == nil {
-			if bad, err = l.sum(l.at, h); err != nil {
-				return false, err
-			} else if bad == nil {
-				l.misplaced(h, cause)
-				return false, nil
-			}
 		}
 	}
 	to, base, err := l.search()
 	if err != nil {
 		return false, err
 	}
+
+	// If nothing intact follows in the newest segment, the broker decides between a torn write
+	// and frames that were complete and have rotted.
 	left := l.s.size - l.at
 	lost := int64(0)
 	if to < 0 && !l.seg.Sealed {
@@ -217,6 +244,7 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 			return false, err
 		}
 	}
+
 	switch {
 	case lost > 0:
 		l.gap(l.at, left, l.next, l.next+lost, cause)
@@ -230,20 +258,43 @@ func (l *logScan) damaged(cause error) (more bool, err error) {
 		l.next = l.limit
 	case l.x.clean:
 		l.seg.Torn = left
-		l.x.damage(l.n, l.at, left, "log-tail-after-clean-stop", fmt.Sprintf("the frame at offset %d is incomplete: %s", l.next, reason(cause)),
-			"The broker treats it as a torn write, truncates "+bytesText(left)+fmt.Sprintf(" and reuses offsets from %d for new messages. But the last shutdown was clean, so unless the server log shows that this partition had already failed, the frame was fully written and its messages are lost.", l.next), adviceKeep)
+		l.x.damage(l.n, l.at, left, "log-tail-after-clean-stop",
+			fmt.Sprintf("the frame at offset %d is incomplete: %s", l.next, reason(cause)),
+			fmt.Sprintf("The broker treats it as a torn write, truncates %s and reuses offsets "+
+				"from %d for new messages. But the last shutdown was clean, "+
+				"so unless the server log shows that this partition had already failed, "+
+				"the frame was fully written and its messages are lost.",
+				bytesText(left), l.next),
+			adviceKeep)
 	default:
 		l.seg.Torn = left
-		l.x.note(l.n, l.at, "log-torn-tail", fmt.Sprintf("torn write: the frame at offset %d is incomplete (%s)", l.next, reason(cause))+rotText(cause),
-			"The broker truncates "+bytesText(left)+" on its next start. If it last stopped by crashing, no message is lost: the data is still in the WAL and is committed again.")
+		what := fmt.Sprintf("torn write: the frame at offset %d is incomplete (%s)",
+			l.next, reason(cause))
+		l.x.note(l.n, l.at, "log-torn-tail", what+rotText(cause),
+			"The broker truncates "+bytesText(left)+" on its next start. If it last stopped by "+
+				"crashing, no message is lost: the data is still in the WAL and is "+
+				"committed again.")
 	}
 	return false, nil
 }
 
-// misplaced reports an intact frame in the newest segment that has the wrong offset.
-func (l *logScan) misplaced(h record.FrameHeader, cause error) {
-	l.x.damage(l.n, l.at, h.Size(), "log-misplaced", fmt.Sprintf("an intact frame of offset %d where %d was expected: %s", h.Base, l.next, reason(cause)),
-		"The broker refuses every call to this partition. The file belongs to another segment or partition, or part of it is missing or duplicated.", adviceLost)
+// checkMisplaced reports the frame at the current position if it is intact, and so only has the
+// wrong offset. No torn write produces that.
+func (l *logScan) checkMisplaced(cause error) (found bool, err error) {
+	h, invalid, err := l.header(l.at)
+	if invalid != nil || err != nil {
+		return false, err
+	}
+	if invalid, err := l.sum(l.at, h); invalid != nil || err != nil {
+		return false, err
+	}
+	l.x.damage(l.n, l.at, h.Size(), "log-misplaced",
+		fmt.Sprintf("an intact frame of offset %d where %d was expected: %s",
+			h.Base, l.next, reason(cause)),
+		"The broker refuses every call to this partition. The file belongs to another segment or "+
+			"partition, or part of it is missing or duplicated.",
+		adviceLost)
+	return true, nil
 }
 
 // gap reports bytes without an intact frame, and the offsets [from, to) that are lost with them.
@@ -252,7 +303,8 @@ func (l *logScan) gap(at, length, from, to int64, cause error) {
 	effect := "No message is lost: the damage lies between two frames, and the broker skips it."
 	if to > from {
 		l.lose(from, to)
-		effect = fmt.Sprintf("%s lost: %s. Consumers skip %s; all others are intact.", messages(to-from, "is", "are"), offsets(from, to), itThem(to-from))
+		effect = fmt.Sprintf("%s lost: %s. Consumers skip %s; all others are intact.",
+			messages(to-from, "is", "are"), offsets(from, to), itThem(to-from))
 	}
 	l.x.damage(l.n, at, length, "log-frame", what, effect, adviceLost)
 }
@@ -268,30 +320,42 @@ func (l *logScan) lose(from, to int64) {
 // missing reports a sealed segment that ends before the next one begins.
 func (l *logScan) missing() {
 	l.lose(l.next, l.limit)
-	l.x.damage(l.n, l.s.size, 0, "log-short", fmt.Sprintf("the file ends after offset %d, but the next segment starts at %d", l.next-1, l.limit),
-		fmt.Sprintf("%s missing: %s. Consumers skip %s; all others are intact.", messages(l.limit-l.next, "is", "are"), offsets(l.next, l.limit), itThem(l.limit-l.next)), adviceLost)
+	l.x.damage(l.n, l.s.size, 0, "log-short",
+		fmt.Sprintf("the file ends after offset %d, but the next segment starts at %d",
+			l.next-1, l.limit),
+		fmt.Sprintf("%s missing: %s. Consumers skip %s; all others are intact.",
+			messages(l.limit-l.next, "is", "are"), offsets(l.next, l.limit),
+			itThem(l.limit-l.next)),
+		adviceLost)
 	l.next = l.limit
 }
 
 // search finds the next intact frame after damage, as the broker's recovery does. If the header is
 // damaged, every occurrence of the magic is a candidate. If the header is valid and uncompressed,
 // and its frame is followed by an intact frame or the end of the file, search trusts its length.
-// This keeps payload bytes in a torn final frame from being mistaken for a frame.
+// This keeps payload bytes in a torn final frame from being mistaken for a frame. at is -1 if no
+// frame was found.
 func (l *logScan) search() (at, base int64, err error) {
 	b, err := l.s.at(l.at, record.FrameHeaderSize)
 	if err != nil {
 		return -1, 0, err
 	}
-	if h, cause := record.ParseFrameHeader(b); cause == nil && h.Codec == record.CodecNone && h.Base == l.next {
+	h, cause := record.ParseFrameHeader(b)
+	if cause == nil && h.Codec == record.CodecNone && h.Base == l.next {
 		end := l.at + h.Size()
-		if end == l.s.size || end > l.s.size && !l.seg.Sealed {
+		torn := end > l.s.size && !l.seg.Sealed
+		if end == l.s.size || torn {
 			return -1, 0, nil
 		}
 		if base, ok, err := l.candidate(end); ok || err != nil {
 			return end, base, err
 		}
 	}
-	from := l.at + 1
+	return l.searchFrom(l.at + 1)
+}
+
+// searchFrom tries each occurrence of the magic, until the budget is spent (N2).
+func (l *logScan) searchFrom(from int64) (at, base int64, err error) {
 	for from < l.s.size && l.budget > 0 {
 		b, err := l.s.some(from, record.FrameHeaderSize)
 		if err != nil {
@@ -319,17 +383,20 @@ func (l *logScan) search() (at, base int64, err error) {
 	}
 	if l.budget <= 0 && !l.gaveUp {
 		l.gaveUp = true
-		l.x.warn(l.n, from, "search-given-up", "gave up searching for frames after the damage, because too many bytes look like frames", "The rest of the file was not read.")
+		l.x.searchGivenUp(l.n, from)
 	}
 	return -1, 0, nil
 }
 
+// candidate reports whether a plausible intact frame starts at position at. Its offset must not be
+// lower than the expected one, nor higher than the damaged bytes before it could account for.
 func (l *logScan) candidate(at int64) (base int64, ok bool, err error) {
 	h, cause, err := l.header(at)
 	if err != nil {
 		return 0, false, err
 	}
-	if cause != nil || h.Base < l.next || h.Base-l.next > ((at-l.at)/record.FrameHeaderSize)*maxFrameRecords {
+	maxLost := (at - l.at) / record.FrameHeaderSize * maxFrameRecords
+	if cause != nil || h.Base < l.next || h.Base-l.next > maxLost {
 		return 0, false, nil
 	}
 	l.budget -= h.Size()
@@ -341,15 +408,18 @@ func (l *logScan) candidate(at int64) (base int64, ok bool, err error) {
 // must end.
 func (x *inspector) singleLog(n *Node, f vfs.File, siblings []vfs.Info) {
 	base, named := parseLogName(n.Name)
-	x.with(f, n, func(s *source) {
+	x.scanFile(f, n, func(s *source) {
 		if !named {
 			if b, err := s.at(0, record.FrameHeaderSize); err == nil {
 				if h, cause := record.ParseFrameHeader(b); cause == nil {
 					base = h.Base
 				}
 			}
-			x.note(n, -1, "renamed", "the file does not have a segment name, so its base offset is unknown", fmt.Sprintf("Using offset %d from the first frame.", base))
+			x.note(n, -1, "renamed",
+				"the file does not have a segment name, so its base offset is unknown",
+				fmt.Sprintf("Using offset %d from the first frame.", base))
 		}
+
 		limit := int64(math.MaxInt64)
 		for _, e := range siblings {
 			if b, ok := parseLogName(e.Name); ok && named && b > base {
@@ -366,7 +436,7 @@ func (x *inspector) logSegment(n *Node, s *source, base, limit int64, stamp *int
 	n.Log = &LogSegment{Base: base}
 	l := &logScan{x: x, n: n, s: s, seg: n.Log, limit: limit, deep: x.deep, stamp: stamp}
 	l.run()
-	if n.Worst.rank() < SeverityUnread.rank() || n.Summary == "" {
+	if n.Worst.rank() < SeverityUnread.rank() || n.Summary == "" { // keep a read error's summary
 		n.Summary = logSummary(n.Log)
 	}
 }

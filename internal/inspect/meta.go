@@ -26,21 +26,38 @@ func (x *inspector) loadTopics() {
 		return
 	}
 	defer d.Close()
-	var files [2][]byte
-	for i, name := range []string{metastore.SnapshotFile, metastore.JournalFile} {
-		b, err := vfs.ReadFile(d, name, maxMetaBytes)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return
-		}
-		if files[i] = b; err == nil && b == nil {
-			files[i] = []byte{}
-		}
-	}
-	topics, _, err := metastore.Replay(files[0], files[1])
+
+	snapshot, err := readIfExists(d, metastore.SnapshotFile)
 	if err != nil {
 		return
 	}
-	x.known, x.topics = true, make(map[string]metastore.Topic, len(topics))
+	journal, err := readIfExists(d, metastore.JournalFile)
+	if err != nil {
+		return
+	}
+	if topics, _, err := metastore.Replay(snapshot, journal); err == nil {
+		x.setTopics(topics)
+	}
+}
+
+// readIfExists returns nil for a missing file and an empty slice for an empty one, which is how
+// metastore.Replay tells them apart.
+func readIfExists(d vfs.Dir, name string) ([]byte, error) {
+	b, err := vfs.ReadFile(d, name, maxMetaBytes)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case b == nil:
+		return []byte{}, nil
+	}
+	return b, nil
+}
+
+func (x *inspector) setTopics(topics []metastore.Topic) {
+	x.topicsKnown = true
+	x.topics = make(map[string]metastore.Topic, len(topics))
 	for _, t := range topics {
 		x.topics[t.Name] = t
 	}
@@ -60,57 +77,72 @@ func (x *inspector) topicNames() []string {
 func (x *inspector) metastoreDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindMetastoreDir
 	var snapshot, journal []byte
-	var of [2]*Node
-	damage := x.report.Totals.Damage + x.report.Totals.Unread
+	var files []*Node
+	problems := x.report.Totals.Damage + x.report.Totals.Unread
 	for _, e := range entries {
 		c := x.child(n, e)
 		switch {
 		case e.Dir:
 			x.orphan(d, c)
 		case c.Kind == KindSnapshot:
-			of[0], snapshot = c, x.slurp(d, c)
+			files = append(files, c)
+			snapshot = x.readAll(d, c)
 			x.snapshotFile(c, snapshot)
 		case c.Kind == KindJournal:
-			of[1], journal = c, x.slurp(d, c)
+			files = append(files, c)
+			journal = x.readAll(d, c)
 			x.journalFile(c, journal)
 		default:
 			x.orphan(d, c)
 		}
 	}
+
 	n.Summary = "metastore"
-	if x.report.Totals.Damage+x.report.Totals.Unread > damage {
+	if x.report.Totals.Damage+x.report.Totals.Unread > problems {
 		n.Summary = "metastore, damaged"
 		return // replaying damaged files would be meaningless
 	}
+
 	topics, r, err := metastore.Replay(snapshot, journal)
 	if err != nil {
-		at, why, about := int64(-1), err.Error(), n
-		var c *metastore.CorruptError
-		if errors.As(err, &c) {
-			at, why = c.Offset, c.Why
-			for _, f := range of {
-				if f != nil && f.Name == c.File {
-					about = f
-				}
-			}
-		}
-		x.damage(about, at, 0, "metastore", why, effectMeta, adviceMeta)
+		x.replayDamage(n, files, err)
 		return
 	}
 	if r.Created {
 		n.Summary = "metastore, still being created; no topics"
 		if snapshot == nil && journal != nil {
-			x.note(n, -1, "metastore-created", "empty journal and no snapshot: the first start was interrupted", "None: the next start completes it.")
+			x.note(n, -1, "metastore-created",
+				"empty journal and no snapshot: the first start was interrupted",
+				"None: the next start completes it.")
 		}
 		return
 	}
 	n.Metastore = &Metastore{Sequence: r.Sequence, Changes: r.Replayed, Topics: topicsOf(topics)}
-	n.Summary = fmt.Sprintf("metastore, %s after change %d", plural(int64(len(topics)), "topic", "topics"), r.Sequence)
+	n.Summary = fmt.Sprintf("metastore, %s after change %d",
+		plural(int64(len(topics)), "topic", "topics"), r.Sequence)
+}
+
+// replayDamage reports files that are valid separately, but not together. The finding belongs to
+// the file that the error names, or else to the directory.
+func (x *inspector) replayDamage(dir *Node, files []*Node, err error) {
+	c, ok := errors.AsType[*metastore.CorruptError](err)
+	if !ok {
+		x.damage(dir, -1, 0, "metastore", err.Error(), effectMeta, adviceMeta)
+		return
+	}
+	about := dir
+	for _, f := range files {
+		if f.Name == c.File {
+			about = f
+		}
+	}
+	x.damage(about, c.Offset, 0, "metastore", c.Why, effectMeta, adviceMeta)
 }
 
 const (
 	effectMeta = "The broker refuses to start rather than lose topics."
-	adviceMeta = "Copy the data directory, then restore metastore/ from a volume snapshot. The directories under topics/ show which topics existed."
+	adviceMeta = "Copy the data directory, then restore metastore/ from a volume snapshot. " +
+		"The directories under topics/ show which topics existed."
 )
 
 func topicsOf(topics []metastore.Topic) []Topic {
@@ -131,8 +163,11 @@ func (x *inspector) snapshotFile(n *Node, b []byte) {
 		x.metaDamage(n, err)
 		return
 	}
-	n.Metastore = &Metastore{Store: fmt.Sprintf("%x", s.Store), Sequence: s.Sequence, Topics: topicsOf(s.Topics)}
-	n.Summary = fmt.Sprintf("%s after change %d", plural(int64(len(s.Topics)), "topic", "topics"), s.Sequence)
+	n.Metastore = &Metastore{
+		Store: fmt.Sprintf("%x", s.Store), Sequence: s.Sequence, Topics: topicsOf(s.Topics),
+	}
+	n.Summary = fmt.Sprintf("%s after change %d",
+		plural(int64(len(s.Topics)), "topic", "topics"), s.Sequence)
 }
 
 // journalFile inspects a metastore journal. b is nil if the file could not be read.
@@ -141,8 +176,10 @@ func (x *inspector) journalFile(n *Node, b []byte) {
 		return
 	}
 	j, err := metastore.DecodeJournal(b, func(c metastore.JournalChange) {
-		if x.room(len(n.Changes)) {
-			n.Changes = append(n.Changes, Change{Sequence: c.Sequence, At: c.At, Op: c.Op, Topic: c.Topic.Name, ID: c.Topic.ID})
+		if x.takeRecordSlot(len(n.Changes)) {
+			n.Changes = append(n.Changes, Change{
+				Sequence: c.Sequence, At: c.At, Op: c.Op, Topic: c.Topic.Name, ID: c.Topic.ID,
+			})
 		} else if x.o.Records {
 			n.Withheld++
 		}
@@ -152,18 +189,25 @@ func (x *inspector) journalFile(n *Node, b []byte) {
 		x.metaDamage(n, err)
 		return
 	}
+
 	n.Summary = fmt.Sprintf("no changes after %d", j.Sequence)
 	if j.Changes > 0 {
 		n.Summary = fmt.Sprintf("changes %d to %d", j.Sequence+1, j.Last)
 	}
 	if cut := int64(len(b)) - j.End; cut > 0 && x.clean {
-		x.damage(n, j.End, cut, "journal-tail-after-clean-stop", "the last change is incomplete despite a clean shutdown",
-			"The broker truncates it, losing the last topic creation, update or deletion.", adviceMeta)
+		x.damage(n, j.End, cut, "journal-tail-after-clean-stop",
+			"the last change is incomplete despite a clean shutdown",
+			"The broker truncates it, losing the last topic creation, update or deletion.",
+			adviceMeta)
 	} else if cut > 0 {
-		x.note(n, j.End, "journal-torn-tail", "torn write: the last change is incomplete", "The broker truncates "+bytesText(cut)+" on its next start. If it crashed during this write, the change was never acknowledged.")
+		x.note(n, j.End, "journal-torn-tail",
+			"torn write: the last change is incomplete",
+			"The broker truncates "+bytesText(cut)+" on its next start. If it crashed during "+
+				"this write, the change was never acknowledged.")
 	}
 }
 
+// metaDamage reports a snapshot or journal that cannot be decoded.
 func (x *inspector) metaDamage(n *Node, err error) {
 	n.Summary = "damaged"
 	at, why := int64(0), err.Error()

@@ -14,25 +14,33 @@ import (
 // partitionDirectory inspects a partition's segments, in order, and its consumer state.
 func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o owner) {
 	n.Kind = KindPartitionDir
-	var bases []int64
+	p := &Partition{}
+	n.Partition = p
+
+	var bases []int64 // of the segments, ascending like the entries
 	for _, e := range entries {
 		if base, ok := parseLogName(e.Name); ok && !e.Dir {
 			bases = append(bases, base)
 		}
 	}
-	p, newest := &Partition{}, int64(0)
-	n.Partition = p
+	var newest int64
 	if len(bases) > 0 {
 		newest = bases[len(bases)-1]
-		p.Oldest, p.HighWatermark = bases[0], newest
+		p.Oldest = bases[0]
+		p.HighWatermark = newest
 	}
-	var ahead, offset, journal *Node
-	var tracked *ledger.State
+
+	// First inspect each file on its own, and collect what the cross-checks need.
+	var (
+		ahead, offset, journal *Node
+		tracked                *ledger.State // nil without a usable journal
+		bounds                 *segment.StoredBounds
+		indexes                []*segment.Index
+		at                     int // index in bases of the next segment
+	)
 	hadJournal := x.endOf(o).Ledger
-	var bounds *segment.StoredBounds
-	var indexes []*segment.Index
 	stamp := int64(math.MinInt64)
-	at, unread := 0, x.report.Totals.Unread
+	unreadBefore := x.report.Totals.Unread
 	for _, e := range entries {
 		c := x.child(n, e)
 		switch {
@@ -57,9 +65,12 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		case c.Kind == KindCursors:
 			x.cursorFile(d, c)
 		case c.Kind == KindLedger:
-			journal, tracked = c, x.ledgerFile(d, c, o)
+			journal = c
+			tracked = x.ledgerFile(d, c, o)
 		case c.Kind == KindLedgerEnd:
-			hadJournal = x.endFile(d, c).Size > 0 || hadJournal
+			if end := x.endFile(d, c); end.Size > 0 {
+				hadJournal = true
+			}
 		case c.Kind == KindLedgerRun: // listed after the journal
 			x.runFile(d, c, tracked)
 		case c.Kind == KindOffset:
@@ -69,11 +80,10 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			x.orphan(d, c)
 		}
 	}
-	if end := x.endOf(o).HighWatermark; p.HighWatermark < end && x.report.Totals.Unread == unread {
-		x.damage(n, -1, 0, "log-shorter-than-it-was", fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d", end, p.HighWatermark),
-			"The broker refuses every call to this partition until the log is restored or the clean file is removed.", adviceLost)
-	}
-	if x.report.Totals.Unread == unread {
+
+	// With an unreadable file, the log's extent is unknown and the cross-checks would mislead.
+	if x.report.Totals.Unread == unreadBefore {
+		x.checkLogEnd(n, o)
 		x.checkBounds(n, bounds, p)
 		x.checkIndexes(n, indexes)
 		x.checkConsumerState(d, n, ahead, offset, o, tracked)
@@ -82,12 +92,30 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 		}
 	}
 	if hadJournal && journal == nil {
-		x.warn(n, -1, "ledger-missing", "its ledger is missing, or was quarantined by repair-ledger", effectRebuilt)
+		x.warn(n, -1, "ledger-missing",
+			"its ledger is missing, or was quarantined by repair-ledger",
+			effectRebuilt)
 	}
 	x.partitionSummary(n)
 }
 
-func (x *inspector) partitionLog(d vfs.Dir, n *Node, bases []int64, at int, stamp *int64, p *Partition) {
+// checkLogEnd reports a log that ends earlier than it did at the last clean shutdown.
+func (x *inspector) checkLogEnd(n *Node, o owner) {
+	was, is := x.endOf(o).HighWatermark, n.Partition.HighWatermark
+	if is < was {
+		x.damage(n, -1, 0, "log-shorter-than-it-was",
+			fmt.Sprintf("the log's end offset was %d at the last clean shutdown but is now %d",
+				was, is),
+			"The broker refuses every call to this partition until the log is restored or the "+
+				"clean file is removed.",
+			adviceLost)
+	}
+}
+
+// partitionLog inspects the segment that starts at bases[at], and adds it to p.
+func (x *inspector) partitionLog(
+	d vfs.Dir, n *Node, bases []int64, at int, stamp *int64, p *Partition,
+) {
 	limit := int64(math.MaxInt64)
 	if at < len(bases)-1 {
 		limit = bases[at+1]
@@ -102,7 +130,9 @@ func (x *inspector) partitionLog(d vfs.Dir, n *Node, bases []int64, at int, stam
 
 // checkConsumerState recovers the consumer state as the broker would, and checks it against the
 // log. tracked is nil unless the partition has a usable ledger.
-func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owner, tracked *ledger.State) {
+func (x *inspector) checkConsumerState(
+	d vfs.Dir, n, ahead, offset *Node, o owner, tracked *ledger.State,
+) {
 	p := n.Partition
 	read := committer.Recover
 	if x.clean {
@@ -112,13 +142,17 @@ func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owne
 	if err != nil {
 		return // already reported for the unreadable file
 	}
+
 	c := &Consumers{Frontier: s.Committed, Ahead: len(s.Ahead), Wins: "none"}
 	p.Consumer = c
 	p.LostUnsettled = p.Lost - settledOf(n.Children, s)
-	c.Waiting = max(0, p.HighWatermark-1-max(s.Committed, p.Oldest-1)-int64(len(s.Ahead))-p.LostUnsettled)
+	firstOpen := max(s.Committed+1, p.Oldest)
+	c.Waiting = max(0, p.HighWatermark-firstOpen-int64(len(s.Ahead))-p.LostUnsettled)
 	if tracked != nil {
 		countOpen(d, n, *tracked, s)
 	}
+
+	// Both files record a frontier. Work out which of them recovery uses.
 	if w := r.Slots.Newest; w >= 0 {
 		frontier := r.Slots.Slot[w].State.Committed
 		c.AheadFrontier, c.Wins = &frontier, aheadName
@@ -138,15 +172,20 @@ func (x *inspector) checkConsumerState(d vfs.Dir, n, ahead, offset *Node, o owne
 			c.Wins = "both"
 		}
 	}
+
 	if c.AheadFrontier != nil && c.OffsetFrontier != nil && c.Wins != "both" {
-		offset.Summary += fmt.Sprintf("; %s wins, with %d", c.Wins, max(*c.AheadFrontier, *c.OffsetFrontier))
+		offset.Summary += fmt.Sprintf("; %s wins, with %d",
+			c.Wins, max(*c.AheadFrontier, *c.OffsetFrontier))
 	}
 	if c.Wins == offsetName && c.AheadFrontier != nil {
-		x.note(offset, 0, "offset-leads", fmt.Sprintf("its frontier %d is above consumer.ahead's %d", *c.OffsetFrontier, *c.AheadFrontier),
-			"The higher frontier is used. This is expected after running an older release, or after a power loss that followed an unclean shutdown.")
+		x.note(offset, 0, "offset-leads",
+			fmt.Sprintf("its frontier %d is above consumer.ahead's %d",
+				*c.OffsetFrontier, *c.AheadFrontier),
+			"The higher frontier is used. This is expected after running an older release, "+
+				"or after a power loss that followed an unclean shutdown.")
 	}
 	if r.Clamped {
-		x.clamped(ahead, offset, p, r)
+		x.settledAboveLog(ahead, offset, p, r)
 	}
 }
 
@@ -160,16 +199,21 @@ func settledOf(files []*Node, s committer.State) (settled int64) {
 		for _, g := range f.Log.Gaps {
 			settled += max(0, min(g.To, s.Committed+1)-g.From)
 			for _, o := range s.Ahead {
-				settled += int64(count(g.From <= o && o < g.To))
+				if g.contains(o) {
+					settled++
+				}
 			}
 		}
 	}
 	return settled
 }
 
-// clamped reports consumer state that extends past the end of the log.
-func (x *inspector) clamped(ahead, offset *Node, p *Partition, r committer.Report) {
-	effect := fmt.Sprintf("The end of the log is missing: its end offset is %d. The broker treats the remaining messages up to %d as settled; new messages that reuse the missing offsets are delivered.", p.HighWatermark, p.HighWatermark-1)
+// settledAboveLog reports consumer state that extends past the end of the log.
+func (x *inspector) settledAboveLog(ahead, offset *Node, p *Partition, r committer.Report) {
+	effect := fmt.Sprintf("The end of the log is missing: its end offset is %d. "+
+		"The broker treats the remaining messages up to %d as settled; "+
+		"new messages that reuse the missing offsets are delivered.",
+		p.HighWatermark, p.HighWatermark-1)
 	if ahead != nil && r.Slots.Newest >= 0 {
 		s := r.Slots.Slot[r.Slots.Newest].State
 		top := s.Committed
@@ -177,17 +221,25 @@ func (x *inspector) clamped(ahead, offset *Node, p *Partition, r committer.Repor
 			top = s.Ahead[len(s.Ahead)-1]
 		}
 		if top >= p.HighWatermark {
-			x.damage(ahead, int64(r.Slots.Newest)*aheadSlotSize, 0, "settled-above-log", fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d", top, p.HighWatermark), effect, adviceLost)
+			x.damage(ahead, int64(r.Slots.Newest)*aheadSlotSize, 0, "settled-above-log",
+				fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d",
+					top, p.HighWatermark),
+				effect, adviceLost)
 		}
 	}
 	if offset != nil && r.OffsetFrontier >= p.HighWatermark {
 		if r.Slots.Newest >= 0 {
-			effect = "The file is damaged, or the end of the log is missing. The broker uses consumer.ahead."
+			effect = "The file is damaged, or the end of the log is missing. " +
+				"The broker uses consumer.ahead."
 		}
-		x.damage(offset, 0, 8, "settled-above-log", fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d", r.OffsetFrontier, p.HighWatermark), effect, adviceLost)
+		x.damage(offset, 0, 8, "settled-above-log",
+			fmt.Sprintf("offsets up to %d are settled, but the log's end offset is %d",
+				r.OffsetFrontier, p.HighWatermark),
+			effect, adviceLost)
 	}
 }
 
+// partitionSummary describes a partition in one line.
 func (x *inspector) partitionSummary(n *Node) {
 	p := n.Partition
 	if p.HighWatermark == p.Oldest {

@@ -34,12 +34,8 @@ func (x *inspector) loadReplica() {
 	}
 	r := &x.replica
 	r.topics, r.sequence, r.rebuilt, r.err = x.o.Metastore(x.root)
-	if x.replica.err != nil {
-		return
-	}
-	x.known, x.topics = true, make(map[string]metastore.Topic, len(x.replica.topics))
-	for _, t := range x.replica.topics {
-		x.topics[t.Name] = t
+	if r.err == nil {
+		x.setTopics(r.topics)
 	}
 }
 
@@ -50,10 +46,14 @@ func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
 	var corrupt *metastore.CorruptError
 	switch err := x.replica.err; {
 	case err == nil:
-		n.Summary += fmt.Sprintf(", %s after change %d", plural(int64(len(x.replica.topics)), "topic", "topics"), x.replica.sequence)
+		n.Summary += fmt.Sprintf(", %s after change %d",
+			plural(int64(len(x.replica.topics)), "topic", "topics"), x.replica.sequence)
 		n.Metastore = &Metastore{Sequence: x.replica.sequence, Topics: topicsOf(x.replica.topics)}
 		for _, damage := range x.replica.rebuilt {
-			x.damage(n, -1, 0, "metastore-rebuilt", damage.Error(), "None: the broker rebuilds the file from the others on its next start.", "")
+			x.damage(n, -1, 0, "metastore-rebuilt",
+				damage.Error(),
+				"None: the broker rebuilds the file from the others on its next start.",
+				"")
 		}
 		x.olderMetastore(n, x.replica.sequence)
 	case errors.Is(err, errors.ErrUnsupported):
@@ -62,8 +62,11 @@ func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
 		n.Summary += "; not read: a broker has it open"
 	case errors.As(err, &corrupt):
 		n.Summary += ", damaged"
-		x.damage(n, -1, 0, "metastore", fmt.Sprintf("%s: %s", corrupt.File, corrupt.Why), effectMeta,
-			"Copy the data directory, then restore all of raft/ from a volume snapshot. The directories under topics/ show which topics existed.")
+		x.damage(n, -1, 0, "metastore",
+			fmt.Sprintf("%s: %s", corrupt.File, corrupt.Why),
+			effectMeta,
+			"Copy the data directory, then restore all of raft/ from a volume snapshot. "+
+				"The directories under topics/ show which topics existed.")
 	default:
 		x.unread(n, err)
 	}
@@ -74,9 +77,13 @@ func (x *inspector) olderMetastore(n *Node, sequence uint64) {
 	if sequence >= x.mark.Metastore {
 		return
 	}
-	x.damage(n, -1, 0, "metastore-older", fmt.Sprintf("the metastore had %d changes at the last clean shutdown but now has %d", x.mark.Metastore, sequence),
+	x.damage(n, -1, 0, "metastore-older",
+		fmt.Sprintf("the metastore had %d changes at the last clean shutdown but now has %d",
+			x.mark.Metastore, sequence),
 		"The broker refuses to start until the metastore is restored or the clean file is removed.",
-		"Copy the whole data directory. Then restore the newer metastore, or remove the clean file to continue without the missing topics. Their directories are quarantined.")
+		"Copy the whole data directory. Then restore the newer metastore, "+
+			"or remove the clean file to continue without the missing topics. "+
+			"Their directories are quarantined.")
 }
 
 // raftFile describes the other top-level files of a Raft node. It returns false for an unknown
@@ -86,11 +93,15 @@ func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 	case n.dir && n.Name == importedName:
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
 		n.Summary = "pre-Raft metastore; not read"
-		x.note(n, -1, "imported", "an older version's metastore, which was imported into Raft", "None: it is never read again. It uses "+bytesText(n.Size)+".")
+		x.note(n, -1, "imported",
+			"an older version's metastore, which was imported into Raft",
+			"None: it is never read again. It uses "+bytesText(n.Size)+".")
 	case n.dir && n.Name == raftDraft:
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
 		n.Summary = "partially created Raft metastore"
-		x.note(n, -1, "raft-created", "the first start was interrupted", "None: the next start recreates it.")
+		x.note(n, -1, "raft-created",
+			"the first start was interrupted",
+			"None: the next start recreates it.")
 	case n.dir && n.Name == raftNext:
 		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
 		n.Summary = "metastore to be installed on the next start"
@@ -100,7 +111,9 @@ func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 	case !n.dir && n.Name == passwordName:
 		n.Kind = KindPassword
 		n.Summary = "generated password of the first user"
-		x.note(n, -1, "password", "a password stored in plain text", "None for the data. Read the password, change it, and remove the file.")
+		x.note(n, -1, "password",
+			"a password stored in plain text",
+			"None for the data. Read the password, change it, and remove the file.")
 	default:
 		return false
 	}

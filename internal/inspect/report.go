@@ -53,6 +53,7 @@ const (
 	SeverityNote    Severity = "note"
 )
 
+// rank orders severities. The worst has the highest rank, and no severity has 0.
 func (s Severity) rank() int {
 	switch s {
 	case SeverityDamage:
@@ -212,6 +213,8 @@ type Gap struct {
 	From int64 `json:"from"`
 	To   int64 `json:"to"`
 }
+
+func (g Gap) contains(offset int64) bool { return g.From <= offset && offset < g.To }
 
 // Partition is a partition as a whole.
 type Partition struct {

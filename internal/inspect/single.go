@@ -31,7 +31,7 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 		siblings = []vfs.Info{info} // the file can be inspected without its neighbours
 	}
 	x.loadTopics()
-	x.count(n)
+	x.addToTotals(n)
 	switch n.Kind {
 	case KindWAL:
 		x.singleWAL(d, n, f, siblings)
@@ -54,9 +54,9 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 	case KindIncarnation:
 		x.incarnationFile(d, n, "")
 	case KindSnapshot:
-		x.snapshotFile(n, x.slurp(d, n))
+		x.snapshotFile(n, x.readAll(d, n))
 	case KindJournal:
-		x.journalFile(n, x.slurp(d, n))
+		x.journalFile(n, x.readAll(d, n))
 	case KindIndex:
 		x.indexFile(d, n)
 	case KindBounds:
@@ -68,7 +68,7 @@ func (x *inspector) single(d vfs.Dir, info vfs.Info) (*Node, error) {
 	case KindClock:
 		x.clockFile(d, n)
 	case KindLock:
-		x.markFile(n)
+		x.lockFile(n)
 	case KindLeftover:
 		x.leftover(n)
 	case KindOther:

@@ -40,7 +40,7 @@ func (s *source) at(off int64, n int) ([]byte, error) {
 	if n <= 0 {
 		return nil, nil
 	}
-	if off < s.start || off+int64(n) > s.start+int64(len(s.window)) {
+	if off < s.start || off+int64(n) > s.windowEnd() {
 		if err := s.fill(off, n); err != nil {
 			return nil, err
 		}
@@ -51,21 +51,30 @@ func (s *source) at(off int64, n int) ([]byte, error) {
 
 // some returns the rest of the window from off: at least n bytes, unless the file ends first.
 func (s *source) some(off int64, n int) ([]byte, error) {
-	if _, err := s.at(off, n); err != nil || off >= s.start+int64(len(s.window)) || off < s.start {
+	if _, err := s.at(off, n); err != nil {
 		return nil, err
+	}
+	if off < s.start || off >= s.windowEnd() {
+		return nil, nil // the file ends before off
 	}
 	return s.window[off-s.start:], nil
 }
 
+func (s *source) windowEnd() int64 { return s.start + int64(len(s.window)) }
+
+// fill moves the window to off. It reads ahead, but fails only if one of the first n bytes cannot
+// be read, so that a bad sector does not hide the intact frames before it.
 func (s *source) fill(off int64, n int) error {
 	want := int(min(int64(max(n, windowBytes)), s.size-off))
-	if cap(s.window) < want || cap(s.window) > windowKept && want <= windowBytes {
+	oversized := cap(s.window) > windowKept && want <= windowBytes
+	if cap(s.window) < want || oversized {
 		s.window = make([]byte, want)
 	}
-	s.start, s.window = off, s.window[:want]
-	got, err := s.file.ReadAt(s.window, off)
+
+	s.start = off
+	got, err := s.file.ReadAt(s.window[:want], off)
 	s.window = s.window[:got]
-	s.meter.moved(off + int64(got))
+	s.meter.advance(off + int64(got))
 	if err != nil && err != io.EOF && got < n {
 		return &readError{off + int64(got), err}
 	}
@@ -75,11 +84,11 @@ func (s *source) fill(off int64, n int) error {
 // meter counts bytes read for progress reporting.
 type meter struct {
 	report   func(done, total int64, file string)
-	total    int64
-	before   int64 // bytes of the files before this one
-	file     string
-	size     int64
-	reported int64
+	total    int64  // bytes of all files
+	before   int64  // bytes of the files before this one
+	file     string // the current file
+	size     int64  // of the current file
+	reported int64  // done, as of the last report
 }
 
 // progressInterval is the number of bytes between progress reports.
@@ -87,8 +96,8 @@ const progressInterval = 4 << 20
 
 func (m *meter) begin(file string, size int64) { m.file, m.size = file, size }
 
-// moved records the read position. Bytes reread around damage are not counted twice.
-func (m *meter) moved(to int64) {
+// advance records the read position. Bytes reread around damage are not counted twice.
+func (m *meter) advance(to int64) {
 	done := m.before + min(to, m.size)
 	if m.report != nil && done >= m.reported+progressInterval {
 		m.reported = done

@@ -22,17 +22,19 @@ func (x *inspector) spillDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.orphan(d, c)
 			continue
 		}
-		x.sub(d, c, x.spillLog)
+		x.descend(d, c, x.spillLog)
 		if c.Ingress != nil {
 			waiting += c.Ingress.Waiting
 		}
 	}
-	n.Summary = fmt.Sprintf("spill logs: %s for unavailable partitions", plural(int64(waiting), "message", "messages"))
+	n.Summary = fmt.Sprintf("spill logs: %s for unavailable partitions",
+		plural(int64(waiting), "message", "messages"))
 }
 
 // spillLog inspects one spill log in the same way as the WAL.
 func (x *inspector) spillLog(d vfs.Dir, n *Node, entries []vfs.Info) {
-	end := x.mark.WALNext
+	// The WAL's methods compare a log with x.mark.WALNext, so substitute this log's recorded end.
+	walNext := x.mark.WALNext
 	x.mark.WALNext = 0
 	for _, p := range x.mark.SpillLogs {
 		if p.Log == n.Name {
@@ -41,7 +43,9 @@ func (x *inspector) spillLog(d vfs.Dir, n *Node, entries []vfs.Info) {
 	}
 	x.spill = true
 	x.ingressDirectory(d, n, entries)
-	x.spill, x.mark.WALNext = false, end
+	x.spill = false
+	x.mark.WALNext = walNext
+
 	if n.Ingress.Waiting == 0 {
 		n.Summary = "spill log: empty; the broker removes it"
 		return
@@ -58,8 +62,12 @@ func (x *inspector) spillLog(d vfs.Dir, n *Node, entries []vfs.Info) {
 func (x *inspector) checkSpillLogs(ingress vfs.Dir, n *Node) {
 	for _, p := range x.mark.SpillLogs {
 		if _, err := ingress.Stat(parkedName + "/" + p.Log); errors.Is(err, fs.ErrNotExist) {
-			x.damage(n, -1, 0, "parked-missing", fmt.Sprintf("spill log %s existed at the last clean shutdown but is missing", p.Log),
-				"Its messages are gone. The broker starts, but the partition accepts no messages until the log is restored or the clean file is removed.", adviceLost)
+			x.damage(n, -1, 0, "parked-missing",
+				fmt.Sprintf("spill log %s existed at the last clean shutdown but is missing",
+					p.Log),
+				"Its messages are gone. The broker starts, but the partition accepts no messages "+
+					"until the log is restored or the clean file is removed.",
+				adviceLost)
 		}
 	}
 }
@@ -75,13 +83,13 @@ func (x *inspector) parse(payload []byte) (record.Produce, error) {
 
 // rerouteDirectory counts the reroute markers, which are empty files.
 func (x *inspector) rerouteDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
-	notes := int64(0)
+	markers := int64(0)
 	for _, e := range entries {
 		if e.Dir || e.Size > 0 {
 			x.orphan(d, x.child(n, e))
 		} else {
-			notes++
+			markers++
 		}
 	}
-	n.Kind, n.Summary = KindIngressDir, plural(notes, "reroute marker", "reroute markers")
+	n.Kind, n.Summary = KindIngressDir, plural(markers, "reroute marker", "reroute markers")
 }

@@ -46,8 +46,11 @@ func mark(s Severity) string {
 // tree writes a line for each file and directory.
 func (t *textWriter) tree(r *Report) {
 	width := 0
-	visit(r.Root, 0, func(n *Node, depth int) { width = max(width, 2*depth+utf8.RuneCountInString(label(n))) })
-	width = min(width, 60)
+	visit(r.Root, 0, func(n *Node, depth int) {
+		width = max(width, 2*depth+utf8.RuneCountInString(label(n)))
+	})
+	width = min(width, 60) // one long name must not push all summaries off the screen
+
 	visit(r.Root, 0, func(n *Node, depth int) {
 		if depth == 0 {
 			t.printf("%s\n%s %s\n", r.Path, mark(n.Worst), n.Summary)
@@ -55,10 +58,11 @@ func (t *textWriter) tree(r *Report) {
 		}
 		name := strings.Repeat("  ", depth-1) + label(n)
 		t.printf("%s %-*s %10s  %s\n", mark(n.Worst), width-2, name, sizeText(n.Size), n.Summary)
+		indent := "     " + strings.Repeat("  ", depth)
 		if n.Worst != "" || r.Root.Kind == KindPartitionDir {
-			t.slots(n, "     "+strings.Repeat("  ", depth))
+			t.slots(n, indent)
 		}
-		t.records(n, "     "+strings.Repeat("  ", depth))
+		t.records(n, indent)
 	})
 }
 
@@ -79,14 +83,27 @@ func visit(n *Node, depth int, look func(n *Node, depth int)) {
 }
 
 var kindText = map[Kind]string{
-	KindWAL: "WAL segment", KindCheckpoint: "WAL checkpoint", KindNames: "WAL names",
-	KindLog: "partition log segment", KindIndex: "segment index", KindBounds: "partition log bounds",
-	KindAhead: "consumer state", KindOffset: "consumer frontier, for operators and older releases",
-	KindLedger: "ledger journal", KindLedgerRun: "ledger run", KindLedgerEnd: "ledger journal's synced end",
-	KindCursors: "child cursors", KindIncarnation: "topic incarnation",
-	KindSnapshot: "metastore snapshot", KindJournal: "metastore journal",
-	KindClean: "clean-shutdown marker", KindClock: "wall clock state", KindLock: "data directory lock",
-	KindPassword: "first user's password", KindLeftover: "leftover", KindOther: "file from another release",
+	KindWAL:         "WAL segment",
+	KindCheckpoint:  "WAL checkpoint",
+	KindNames:       "WAL names",
+	KindLog:         "partition log segment",
+	KindIndex:       "segment index",
+	KindBounds:      "partition log bounds",
+	KindAhead:       "consumer state",
+	KindOffset:      "consumer frontier, for operators and older releases",
+	KindLedger:      "ledger journal",
+	KindLedgerRun:   "ledger run",
+	KindLedgerEnd:   "ledger journal's synced end",
+	KindCursors:     "child cursors",
+	KindIncarnation: "topic incarnation",
+	KindSnapshot:    "metastore snapshot",
+	KindJournal:     "metastore journal",
+	KindClean:       "clean-shutdown marker",
+	KindClock:       "wall clock state",
+	KindLock:        "data directory lock",
+	KindPassword:    "first user's password",
+	KindLeftover:    "leftover",
+	KindOther:       "file from another release",
 }
 
 // file writes the contents of one file.
@@ -104,15 +121,19 @@ func (t *textWriter) file(r *Report) {
 
 // facts describes a file as label and value pairs.
 func facts(n *Node) (list [][2]string) {
-	say := func(word, format string, a ...any) { list = append(list, [2]string{word, fmt.Sprintf(format, a...)}) }
+	say := func(word, format string, a ...any) {
+		list = append(list, [2]string{word, fmt.Sprintf(format, a...)})
+	}
 	switch {
 	case n.WAL != nil:
 		say("holds", "%s", walSummary(n.WAL))
-		say("intact", "%s, ending at byte %d of %d", plural(n.WAL.Records, "record", "records"), n.WAL.End, n.Size)
+		say("intact", "%s, ending at byte %d of %d",
+			plural(n.WAL.Records, "record", "records"), n.WAL.End, n.Size)
 		say("state", "%s", segmentState(n.WAL.Sealed))
 	case n.Log != nil:
 		say("holds", "%s", logSummary(n.Log))
-		say("intact", "%s, ending at byte %d of %d", plural(n.Log.Frames, "frame", "frames"), n.Log.End, n.Size)
+		say("intact", "%s, ending at byte %d of %d",
+			plural(n.Log.Frames, "frame", "frames"), n.Log.End, n.Size)
 		if n.Log.NewestMs > 0 {
 			say("committed", "%s to %s", timeText(n.Log.OldestMs), timeText(n.Log.NewestMs))
 		}
@@ -128,7 +149,8 @@ func facts(n *Node) (list [][2]string) {
 		say("holds", "%s", n.Summary)
 		say("store", "%s", n.Metastore.Store)
 		for _, topic := range n.Metastore.Topics {
-			say("topic", "%s  incarnation %s, %s", topic.Name, topic.ID, plural(int64(topic.Partitions), "partition", "partitions"))
+			say("topic", "%s  incarnation %s, %s",
+				topic.Name, topic.ID, plural(int64(topic.Partitions), "partition", "partitions"))
 		}
 	default:
 		say("holds", "%s", n.Summary)
@@ -158,7 +180,8 @@ func (t *textWriter) slots(n *Node, indent string) {
 			if s.Owned != nil && *s.Owned {
 				t.printf(" (this partition)")
 			}
-			t.printf(",\n%s  sequence %d, %s", indent, s.Sequence, settledText(s.Frontier, s.Ahead, s.Ranges))
+			t.printf(",\n%s  sequence %d, %s",
+				indent, s.Sequence, settledText(s.Frontier, s.Ahead, s.Ranges))
 		}
 		t.printf("\n%s  %s\n", indent, s.Why)
 	}
@@ -171,25 +194,33 @@ func (t *textWriter) records(n *Node, indent string) {
 		fmt.Fprintf(table, "%sRECORD\tBYTE\tTOPIC/PARTITION\tCREATED\tKEY\tSIZE\tPAYLOAD\n", indent)
 	}
 	for _, r := range n.WALRecords {
-		fmt.Fprintf(table, "%s%d\t%d\t%s/%d\t%s\t%s\t%d\t%s\n", indent, r.Seq, r.At, preview([]byte(r.Topic)), r.Partition, timeText(r.CreatedMs), r.Key, r.PayloadBytes, r.Payload+attributesText(r.Attributes))
+		fmt.Fprintf(table, "%s%d\t%d\t%s/%d\t%s\t%s\t%d\t%s\n", indent, r.Seq, r.At,
+			preview([]byte(r.Topic)), r.Partition, timeText(r.CreatedMs), r.Key, r.PayloadBytes,
+			r.Payload+attributesText(r.Attributes))
 	}
+
 	if len(n.Records) > 0 {
 		fmt.Fprintf(table, "%sOFFSET\tBYTE\tCOMMITTED\tKEY\tSIZE\tPAYLOAD\n", indent)
 	}
 	for _, r := range n.Records {
-		fmt.Fprintf(table, "%s%d\t%d\t%s\t%s\t%d\t%s\n", indent, r.Offset, r.At, timeText(r.CommittedMs), r.Key, r.PayloadBytes, r.Payload+attributesText(r.Attributes))
+		fmt.Fprintf(table, "%s%d\t%d\t%s\t%s\t%d\t%s\n", indent, r.Offset, r.At,
+			timeText(r.CommittedMs), r.Key, r.PayloadBytes, r.Payload+attributesText(r.Attributes))
 	}
+
 	if len(n.Entries) > 0 {
 		fmt.Fprintf(table, "%sOFFSET\tDUE\tFAILURES\tDYING\n", indent)
 	}
 	for _, e := range n.Entries {
-		fmt.Fprintf(table, "%s%d\t%s\t%d\t%s\n", indent, e.Offset, timeText(e.DueMs), e.Failures, cmp.Or(e.Dying, "-"))
+		fmt.Fprintf(table, "%s%d\t%s\t%d\t%s\n",
+			indent, e.Offset, timeText(e.DueMs), e.Failures, cmp.Or(e.Dying, "-"))
 	}
+
 	if len(n.Changes) > 0 {
 		fmt.Fprintf(table, "%sCHANGE\tBYTE\tOPERATION\tTOPIC\tINCARNATION\n", indent)
 	}
 	for _, c := range n.Changes {
-		fmt.Fprintf(table, "%s%d\t%d\t%s\t%s\t%s\n", indent, c.Sequence, c.At, c.Op, preview([]byte(c.Topic)), preview([]byte(c.ID)))
+		fmt.Fprintf(table, "%s%d\t%d\t%s\t%s\t%s\n",
+			indent, c.Sequence, c.At, c.Op, preview([]byte(c.Topic)), preview([]byte(c.ID)))
 	}
 	table.Flush()
 	if n.Withheld > 0 {
@@ -197,12 +228,25 @@ func (t *textWriter) records(n *Node, indent string) {
 	}
 }
 
-var severityText = map[Severity]string{SeverityDamage: "DAMAGE", SeverityUnread: "UNREADABLE", SeverityWarning: "WARNING", SeverityNote: "NOTE"}
+var severityText = map[Severity]string{
+	SeverityDamage:  "DAMAGE",
+	SeverityUnread:  "UNREADABLE",
+	SeverityWarning: "WARNING",
+	SeverityNote:    "NOTE",
+}
+
+var outcomeText = map[Outcome]string{
+	Clean:      "No damage",
+	Damaged:    "DAMAGED",
+	Unreadable: "Partly UNREADABLE",
+}
 
 // findings writes the findings, the worst first.
 func (t *textWriter) findings(r *Report) {
 	sorted := slices.Clone(r.Findings)
-	slices.SortStableFunc(sorted, func(a, b Finding) int { return b.Severity.rank() - a.Severity.rank() })
+	slices.SortStableFunc(sorted, func(a, b Finding) int {
+		return b.Severity.rank() - a.Severity.rank()
+	})
 	for _, f := range sorted {
 		t.printf("\n%s  %s", severityText[f.Severity], printable(r.fullName(f.File)))
 		if f.Offset >= 0 {
@@ -245,15 +289,19 @@ func capitalize(s string) string {
 	return s
 }
 
-// wrap word-wraps text at textWidth columns.
+// wrap word-wraps text at textWidth columns. first is the prefix of the first line, and rest the
+// prefix of the others.
 func (t *textWriter) wrap(first, rest, text string) {
-	line, indent := first, utf8.RuneCountInString(first)
-	used := indent
+	line := first
+	indent := utf8.RuneCountInString(first)
+	used := indent // columns of line
 	for _, word := range strings.Fields(text) {
 		size := utf8.RuneCountInString(word)
 		if used > indent && used+1+size > textWidth {
 			t.printf("%s\n", line)
-			line, used, indent = rest, utf8.RuneCountInString(rest), utf8.RuneCountInString(rest)
+			line = rest
+			indent = utf8.RuneCountInString(rest)
+			used = indent
 		}
 		if used > indent {
 			line += " "
@@ -269,24 +317,32 @@ func (t *textWriter) wrap(first, rest, text string) {
 func (t *textWriter) verdict(r *Report) {
 	c := r.Totals
 	var parts []string
-	for _, p := range []struct {
-		n         int
-		one, many string
-	}{{c.Damage, "damaged region", "damaged regions"}, {c.Unread, "unreadable region", "unreadable regions"}, {c.Warnings, "warning", "warnings"}, {c.Notes, "note", "notes"}} {
-		if p.n > 0 {
-			parts = append(parts, plural(int64(p.n), p.one, p.many))
+	count := func(n int, one, many string) {
+		if n > 0 {
+			parts = append(parts, plural(int64(n), one, many))
 		}
 	}
-	headline := map[Outcome]string{Clean: "No damage", Damaged: "DAMAGED", Unreadable: "Partly UNREADABLE"}[r.Outcome]
+	count(c.Damage, "damaged region", "damaged regions")
+	count(c.Unread, "unreadable region", "unreadable regions")
+	count(c.Warnings, "warning", "warnings")
+	count(c.Notes, "note", "notes")
+
+	headline := outcomeText[r.Outcome]
 	if len(parts) > 0 {
 		headline += ": " + strings.Join(parts, ", ")
 	}
 	t.printf("\n")
-	t.wrap("", "", fmt.Sprintf("%s. Read %s, %s; nothing was changed.", headline, plural(int64(c.Files), "file", "files"), bytesText(c.Bytes)))
+	t.wrap("", "",
+		fmt.Sprintf("%s. Read %s, %s; nothing was changed.",
+			headline, plural(int64(c.Files), "file", "files"), bytesText(c.Bytes)))
 	if !r.Complete {
-		t.wrap("", "", "Only frame headers were read, so damage inside frames is not reported; --verify reads everything.")
+		t.wrap("", "",
+			"Only frame headers were read, so damage inside frames is not reported; "+
+				"--verify reads everything.")
 	}
 	if !r.Locked && len(r.Findings) > 0 {
-		t.wrap("", "", "No lock was held: if a broker is running, healthy files may appear to have torn tails. Stop it and inspect again.")
+		t.wrap("", "",
+			"No lock was held: if a broker is running, healthy files may appear to have torn "+
+				"tails. Stop it and inspect again.")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"narad/env/vfs"
@@ -22,38 +23,47 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		c := x.child(n, e)
 		switch {
 		case e.Dir && e.Name == topicsName:
-			x.sub(d, c, x.topicsDirectory)
+			x.descend(d, c, x.topicsDirectory)
 		case e.Dir && e.Name == ingressName:
-			x.sub(d, c, x.ingressParent)
+			x.descend(d, c, x.ingressParent)
 		case e.Dir && e.Name == metastoreName:
-			x.sub(d, c, x.metastoreDirectory)
+			x.descend(d, c, x.metastoreDirectory)
 		case e.Dir && e.Name == raftName:
 			x.raftDirectory(d, c)
 		case e.Dir && e.Name == topicdir.ListDir:
-			x.sub(d, c, x.listDirectory)
-		case x.raftFile(d, c):
+			x.descend(d, c, x.listDirectory)
 		case !e.Dir && c.Kind == KindClean:
 			x.cleanMarkFile(d, c)
 		case !e.Dir && c.Kind == KindClock:
 			x.clockFile(d, c)
 		case !e.Dir && c.Kind == KindLock:
-			x.markFile(c)
+			x.lockFile(c)
 		case e.Dir && e.Name == ".moves":
 			c.Kind = KindOther
 			c.Size = x.sizeBelow(d, e.Name)
 			c.Summary = "from another Narad release; not read"
-			x.note(c, -1, "other-release", "a directory used by other Narad releases", "None for this release.")
+			x.note(c, -1, "other-release",
+				"a directory used by other Narad releases",
+				"None for this release.")
 		default:
-			x.orphan(d, c)
+			if known := x.raftFile(d, c); !known {
+				x.orphan(d, c)
+			}
 		}
 	}
+
 	for _, name := range required(entries) {
 		if !has(entries, name) {
-			x.damage(n, -1, 0, "missing-directory", fmt.Sprintf("the directory %s is missing", name), "Its contents are gone. The broker creates an empty one, but refuses to start if the metastore still has topics.", adviceKeep)
+			x.damage(n, -1, 0, "missing-directory",
+				fmt.Sprintf("the directory %s is missing", name),
+				"Its contents are gone. The broker creates an empty one, "+
+					"but refuses to start if the metastore still has topics.",
+				adviceKeep)
 		}
 	}
+
 	n.Summary = "data directory"
-	if x.known {
+	if x.topicsKnown {
 		n.Summary += ", " + plural(int64(len(x.topics)), "topic", "topics")
 	}
 	switch {
@@ -67,19 +77,15 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 }
 
 func has(entries []vfs.Info, name string) bool {
-	for _, e := range entries {
-		if e.Name == name {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Name == name })
 }
 
 // versionFile inspects the file that lets a single node detect a rolled-back metastore.
 func (x *inspector) versionFile(d vfs.Dir, n *Node) {
 	n.Kind = KindVersion
 	var version uint64
-	switch err := statefile.VersionFile.Read(d, statefile.VersionName, &version); {
+	err := statefile.VersionFile.Read(d, statefile.VersionName, &version)
+	switch {
 	case errors.Is(err, statefile.ErrDamaged):
 		n.Summary = "damaged"
 		x.damage(n, 0, n.Size, "metastore-version", err.Error(),
@@ -97,7 +103,8 @@ func (x *inspector) versionFile(d vfs.Dir, n *Node) {
 func (x *inspector) slowAppendsFile(d vfs.Dir, n *Node) {
 	n.Kind = KindSlowAppends
 	var slow statefile.SlowAppends
-	switch err := statefile.SlowAppendsFile.Read(d, statefile.SlowAppendsName, &slow); {
+	err := statefile.SlowAppendsFile.Read(d, statefile.SlowAppendsName, &slow)
+	switch {
 	case errors.Is(err, statefile.ErrDamaged):
 		n.Summary = "torn by a power loss, and ignored"
 	case err != nil:
@@ -112,32 +119,30 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindIngressDir
 	for _, e := range entries {
 		c := x.child(n, e)
-		if e.Dir && e.Name == produceName {
-			x.sub(d, c, x.ingressDirectory)
+		switch {
+		case e.Dir && e.Name == produceName:
+			x.descend(d, c, x.ingressDirectory)
 			n.Summary = c.Summary
-			continue
-		}
-		if !e.Dir && e.Name == statefile.VersionName {
+		case !e.Dir && e.Name == statefile.VersionName:
 			x.versionFile(d, c)
-			continue
-		}
-		if !e.Dir && e.Name == statefile.SlowAppendsName {
+		case !e.Dir && e.Name == statefile.SlowAppendsName:
 			x.slowAppendsFile(d, c)
-			continue
+		case e.Dir && e.Name == reroutesName:
+			x.descend(d, c, x.rerouteDirectory)
+		case e.Dir && e.Name == parkedName:
+			x.descend(d, c, x.spillDirectory)
+		default:
+			x.orphan(d, c)
 		}
-		if e.Dir && e.Name == reroutesName {
-			x.sub(d, c, x.rerouteDirectory)
-			continue
-		}
-		if e.Dir && e.Name == parkedName {
-			x.sub(d, c, x.spillDirectory)
-			continue
-		}
-		x.orphan(d, c)
 	}
+
 	x.checkSpillLogs(d, n)
 	if !has(entries, produceName) {
-		x.damage(n, -1, 0, "missing-directory", "the directory produce is missing", "The broker creates an empty one; messages that were accepted but not dispatched are gone.", adviceKeep)
+		x.damage(n, -1, 0, "missing-directory",
+			"the directory produce is missing",
+			"The broker creates an empty one; messages that were accepted but not "+
+				"dispatched are gone.",
+			adviceKeep)
 	}
 }
 
@@ -147,44 +152,52 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	served := 0
 	for _, e := range entries {
 		c := x.child(n, e)
-		name, _, stale := strings.Cut(e.Name, staleMark)
-		t, exists := x.topics[e.Name]
-		lost, _, kept := strings.Cut(e.Name, keptMark)
+		_, exists := x.topics[e.Name]
+		staleName, _, stale := strings.Cut(e.Name, staleMark)
+		keptName, _, kept := strings.Cut(e.Name, keptMark)
 		switch {
 		case !e.Dir:
 			x.orphan(d, c)
 		case exists:
 			served++
-			x.sub(d, c, func(d vfs.Dir, c *Node, entries []vfs.Info) { x.topicDirectory(d, c, entries, &t) })
+			x.descend(d, c, x.topicDirectory)
 		case kept:
 			c.Kind, c.Size = KindKeptDir, x.sizeBelow(d, e.Name)
-			c.Summary = fmt.Sprintf("quarantined: a directory of %s that is not in the metastore; not read", lost)
-			x.warn(c, -1, "kept", "this directory matched no topic in the metastore, and may hold messages",
-				"It is not served, and uses "+bytesText(c.Size)+". Restore the newer metastore to have the next start reinstate it, or remove it if it is not needed.")
+			c.Summary = fmt.Sprintf(
+				"quarantined: a directory of %s that is not in the metastore; not read", keptName)
+			x.warn(c, -1, "kept",
+				"this directory matched no topic in the metastore, and may hold messages",
+				"It is not served, and uses "+bytesText(c.Size)+". Restore the newer metastore "+
+					"to have the next start reinstate it, or remove it if it is not needed.")
 		case stale:
 			c.Kind, c.Size = KindStaleDir, x.sizeBelow(d, e.Name)
-			c.Summary = fmt.Sprintf("stale: a deleted incarnation of %s; not read", name)
-			x.note(c, -1, "stale", "the directory of a deleted incarnation", "None: it is never served. It uses "+bytesText(c.Size)+".")
-		case metastore.ValidateName(e.Name) != nil:
+			c.Summary = fmt.Sprintf("stale: a deleted incarnation of %s; not read", staleName)
+			x.note(c, -1, "stale",
+				"the directory of a deleted incarnation",
+				"None: it is never served. It uses "+bytesText(c.Size)+".")
+		case metastore.ValidateName(e.Name) != nil || x.foreign(d, c):
 			x.orphan(d, c)
 		default:
-			if x.foreign(d, c) {
-				x.orphan(d, c)
-				break
-			}
 			served++
-			x.sub(d, c, func(d vfs.Dir, c *Node, entries []vfs.Info) { x.topicDirectory(d, c, entries, nil) })
-			if x.known {
-				x.warn(c, -1, "topic-unknown", "the metastore has no topic with this name",
-					"The directory is not served. An interrupted create or delete can leave one, and recreating the topic moves it out of the way. If it holds messages that matter, the metastore has lost the topic.")
+			x.descend(d, c, x.topicDirectory)
+			if x.topicsKnown {
+				x.warn(c, -1, "topic-unknown",
+					"the metastore has no topic with this name",
+					"The directory is not served. An interrupted create or delete can leave one, "+
+						"and recreating the topic moves it out of the way. "+
+						"If it holds messages that matter, the metastore has lost the topic.")
 			}
 		}
 	}
+
 	n.Summary = plural(int64(served), "topic", "topics")
 	for _, name := range x.topicNames() {
 		if !has(entries, name) && len(x.expected(x.topics[name])) > 0 {
-			x.damage(n, -1, 0, "topic-missing", fmt.Sprintf("topic %s is in the metastore but has no directory", name),
-				"The broker refuses the topic, whose messages are all gone; other topics are unaffected.", "Restore topics/"+name+" from a volume snapshot, or delete the topic.")
+			x.damage(n, -1, 0, "topic-missing",
+				fmt.Sprintf("topic %s is in the metastore but has no directory", name),
+				"The broker refuses the topic, whose messages are all gone; "+
+					"other topics are unaffected.",
+				"Restore topics/"+name+" from a volume snapshot, or delete the topic.")
 		}
 	}
 }
@@ -200,45 +213,54 @@ func (x *inspector) foreign(d vfs.Dir, n *Node) bool {
 	return err == nil && len(entries) > 0 && !metastore.IsTopicDir(entries)
 }
 
-// topicDirectory inspects one topic. t is its metastore entry, or nil if unknown.
-func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *metastore.Topic) {
+// topicDirectory inspects one topic.
+func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindTopicDir
-	if t == nil {
-		if known, ok := x.topics[n.Name]; ok {
-			t = &known
-		}
+	var t *metastore.Topic // nil if the metastore is unknown or lacks the topic
+	var want base.Incarnation
+	if known, ok := x.topics[n.Name]; ok {
+		t = &known
+		want = known.ID
 	}
+
+	// The incarnation comes first, because each partition's state is checked against it.
 	for _, e := range entries {
 		if e.Name == incarnationName && !e.Dir {
-			want := ""
-			if t != nil {
-				want = string(t.ID)
-			}
-			x.incarnationFile(d, x.child(n, e), base.Incarnation(want))
-			n.ID = n.Children[0].ID
+			c := x.child(n, e)
+			x.incarnationFile(d, c, want)
+			n.ID = c.ID
 		}
 	}
-	vacated := x.known && t == nil && len(entries) == 0 // a deleted topic's mount point
+	vacated := x.topicsKnown && t == nil && len(entries) == 0 // a deleted topic's mount point
 	if n.ID == "" && !has(entries, incarnationName) && !vacated {
-		x.damage(n, -1, 0, "incarnation-missing", "the file incarnation is missing", "The broker refuses the topic, because it cannot tell which incarnation the messages belong to; other topics are unaffected.", adviceIncarnation(t))
+		x.damage(n, -1, 0, "incarnation-missing",
+			"the file incarnation is missing",
+			"The broker refuses the topic, because it cannot tell which incarnation the messages "+
+				"belong to; other topics are unaffected.",
+			adviceIncarnation(want))
 	}
+
 	found := int32(0)
 	for _, e := range entries {
-		index, ok := parsePartitionName(e.Name)
+		index, isPartition := parsePartitionName(e.Name)
 		moved, isCopy := topicdir.ParseCopy(e.Name)
 		switch {
 		case isCopy && e.Dir:
 			x.copyDirectory(d, x.child(n, e), moved)
-		case e.Name == incarnationName && !e.Dir:
+		case e.Name == incarnationName && !e.Dir: // inspected above
 		case strings.HasPrefix(e.Name, removalMark) && !e.Dir:
 			c := x.child(n, e)
 			c.Kind, c.Summary = KindLeftover, "marks an unfinished topic deletion"
-		case ok && e.Dir:
+		case isPartition && e.Dir:
 			c := x.child(n, e)
 			o := owner{known: n.ID != "", incarnation: n.ID, partition: index}
-			x.sub(d, c, func(d vfs.Dir, c *Node, entries []vfs.Info) { x.partitionDirectory(d, c, entries, o) })
+			x.descend(d, c, func(d vfs.Dir, c *Node, entries []vfs.Info) {
+				x.partitionDirectory(d, c, entries, o)
+			})
 			if t != nil && index >= t.Partitions {
-				x.warn(c, -1, "partition-extra", fmt.Sprintf("the topic has %d partitions", t.Partitions), "It is not served.")
+				x.warn(c, -1, "partition-extra",
+					fmt.Sprintf("the topic has %d partitions", t.Partitions),
+					"It is not served.")
 				break
 			}
 			found++
@@ -246,11 +268,14 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 			c := x.child(n, e)
 			c.Kind, c.Size = KindOther, x.sizeBelow(d, e.Name)
 			c.Summary = "quarantined copy; not read"
-			x.note(c, -1, "other-release", "a partition copy quarantined by another release", "None: it is never served.")
+			x.note(c, -1, "other-release",
+				"a partition copy quarantined by another release",
+				"None: it is never served.")
 		default:
 			x.orphan(d, x.child(n, e))
 		}
 	}
+
 	n.Summary = fmt.Sprintf("topic, %s", plural(int64(found), "partition", "partitions"))
 	if n.ID != "" {
 		n.Summary += ", incarnation " + string(n.ID)
@@ -260,17 +285,21 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info, t *me
 	}
 	for _, i := range x.expected(*t) {
 		if name := fmt.Sprintf("p%05d", i); !has(entries, name) {
-			x.damage(n, -1, 0, "partition-missing", fmt.Sprintf("partition %d has no directory", i),
-				"All its messages are gone, and new messages for it cannot be dispatched.", "Restore "+name+" from a volume snapshot.")
+			x.damage(n, -1, 0, "partition-missing",
+				fmt.Sprintf("partition %d has no directory", i),
+				"All its messages are gone, and new messages for it cannot be dispatched.",
+				"Restore "+name+" from a volume snapshot.")
 		}
 	}
 }
 
-func adviceIncarnation(t *metastore.Topic) string {
-	if t == nil {
+// adviceIncarnation says how to repair an incarnation file, if the right incarnation is known.
+func adviceIncarnation(want base.Incarnation) string {
+	if want == "" {
 		return ""
 	}
-	return fmt.Sprintf("If you are sure that the directory belongs to this topic, write %s to the file without a newline; otherwise restore it.", t.ID)
+	return fmt.Sprintf("If you are sure that the directory belongs to this topic, "+
+		"write %s to the file without a newline; otherwise restore it.", want)
 }
 
 // incarnationBytes is the length of an incarnation.
@@ -280,7 +309,7 @@ const incarnationBytes = 16
 // "" if unknown.
 func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 	x.open(d, n, func(s *source) {
-		b := make([]byte, min(s.size, incarnationBytes+1))
+		b := make([]byte, min(s.size, incarnationBytes+1)) // one more reveals trailing bytes
 		got, err := s.file.ReadAt(b, 0)
 		if err != nil && err != io.EOF {
 			x.unread(n, &readError{int64(got), err})
@@ -293,22 +322,23 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 			if len(id) > incarnationBytes && validID(id[:incarnationBytes]) {
 				at = incarnationBytes
 			}
-			x.damage(n, at, 0, "incarnation", fmt.Sprintf("%q (%s) is not an incarnation: expected exactly 16 lower-case hex digits", preview(b[:got]), bytesText(s.size)),
-				"The broker refuses the topic; other topics are unaffected.", adviceIncarnation(x.topicOf(want)))
+			x.damage(n, at, 0, "incarnation",
+				fmt.Sprintf(
+					"%q (%s) is not an incarnation: expected exactly 16 lower-case hex digits",
+					preview(b[:got]), bytesText(s.size)),
+				"The broker refuses the topic; other topics are unaffected.",
+				adviceIncarnation(want))
 			return
 		}
 		n.ID, n.Summary = base.Incarnation(id), id
 		if want != "" && id != string(want) {
-			x.damage(n, 0, incarnationBytes, "incarnation-mismatch", fmt.Sprintf("the directory belongs to incarnation %s, but the metastore has %s", id, want),
-				"The broker refuses the topic rather than serve another incarnation's messages; other topics are unaffected.",
-				"Either the metastore or the directory was restored or copied from elsewhere. Restore both from the same snapshot, or delete the topic.")
+			x.damage(n, 0, incarnationBytes, "incarnation-mismatch",
+				fmt.Sprintf("the directory belongs to incarnation %s, but the metastore has %s",
+					id, want),
+				"The broker refuses the topic rather than serve another incarnation's messages; "+
+					"other topics are unaffected.",
+				"Either the metastore or the directory was restored or copied from elsewhere. "+
+					"Restore both from the same snapshot, or delete the topic.")
 		}
 	})
-}
-
-func (x *inspector) topicOf(id base.Incarnation) *metastore.Topic {
-	if id == "" {
-		return nil
-	}
-	return &metastore.Topic{ID: id}
 }

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"narad/env/vfs"
@@ -9,34 +10,48 @@ import (
 	"narad/wal"
 )
 
+// walChain is the context in which a WAL segment is inspected.
+type walChain struct {
+	segments []vfs.Info // oldest first
+	point    *uint64    // the checkpoint, or nil if the broker would not trust it
+	needed   int        // index of the oldest segment that the broker reads
+	ingest   ingest
+}
+
+// readChain finds the segments among a directory's entries, and reads the checkpoint.
+func (x *inspector) readChain(d vfs.Dir, entries []vfs.Info) *walChain {
+	chain := &walChain{point: x.readCheckpoint(d)}
+	for _, e := range entries {
+		first, ok := wal.ParseSegmentName(e.Name)
+		if !ok || e.Dir {
+			continue
+		}
+		if chain.point != nil && first <= *chain.point {
+			chain.needed = len(chain.segments)
+		}
+		chain.segments = append(chain.segments, e)
+	}
+	return chain
+}
+
 // ingressDirectory inspects a WAL directory.
 func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Kind = KindIngressDir
-	var segments []vfs.Info
-	point := x.readCheckpoint(d)
-	for _, e := range entries {
-		if _, ok := wal.ParseSegmentName(e.Name); ok && !e.Dir {
-			segments = append(segments, e)
-		}
-	}
-	needed := 0 // the oldest segment that the broker reads
-	for i, e := range segments {
-		if first, _ := wal.ParseSegmentName(e.Name); i > 0 && point != nil && first <= *point {
-			needed = i
-		}
-	}
-	in, unread := &Ingress{}, x.report.Totals.Unread
+	in := &Ingress{}
 	n.Ingress = in
-	ing := &ingest{}
-	at := 0
-	var checkpoint *Node
+	chain := x.readChain(d, entries)
+	point := chain.point
+	unreadBefore := x.report.Totals.Unread
+
+	at := 0              // index of the next segment
+	var checkpoint *Node // inspected last, because it is checked against the log
 	for _, e := range entries {
 		c := x.child(n, e)
 		switch {
 		case e.Dir:
 			x.orphan(d, c)
 		case c.Kind == KindWAL:
-			x.chained(d, c, segments, at, needed, point, ing)
+			x.walSegment(d, c, chain, at)
 			if at == 0 {
 				in.First = c.WAL.First
 			}
@@ -48,35 +63,43 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.names(d, c)
 		case strings.HasSuffix(e.Name, ".wal"):
 			c.Kind, c.Summary = KindUnknown, "invalid segment name"
-			x.damage(c, -1, 0, "wal-name", "the name ends in .wal but is not 20 digits",
-				"The broker refuses to start.", "Find out where the file came from, and move it elsewhere.")
+			x.damage(c, -1, 0, "wal-name",
+				"the name ends in .wal but is not 20 digits",
+				"The broker refuses to start.",
+				"Find out where the file came from, and move it elsewhere.")
 		default:
 			x.orphan(d, c)
 		}
 	}
-	if len(segments) == 0 {
+
+	if len(chain.segments) == 0 {
 		in.First, in.Next = 1, 1
 	}
-	if end := x.mark.WALNext; in.Next < end && x.report.Totals.Unread == unread {
+	if end := x.mark.WALNext; in.Next < end && x.report.Totals.Unread == unreadBefore {
 		x.shortened(n, end, in.Next, point != nil && *point == end)
 	}
 	x.ingressSummary(n, point)
 	if checkpoint != nil {
-		x.checkpoint(d, checkpoint, point, segments, in)
+		x.checkpoint(d, checkpoint, point, chain.segments, in)
 	}
 }
 
 // shortened reports a WAL that ends earlier than it did at the last clean shutdown. done means that
 // the checkpoint was at its end, so everything had been dispatched.
 func (x *inspector) shortened(n *Node, end, next uint64, done bool) {
-	what := fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d", end, next)
+	what := fmt.Sprintf("the WAL's next record was %d at the last clean shutdown but is now %d",
+		end, next)
 	if done {
 		x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
-			"None for the messages: all are already in their partitions. The broker continues with the next record.", "")
+			"None for the messages: all are already in their partitions. "+
+				"The broker continues with the next record.",
+			"")
 		return
 	}
-	x.damage(n, -1, 0, "wal-shorter-than-it-was", what, "The broker refuses to start until the WAL is restored or the clean file is removed.",
-		"Copy the whole data directory. Then restore ingress/produce from a volume snapshot, or remove the clean file to continue without the missing records.")
+	x.damage(n, -1, 0, "wal-shorter-than-it-was", what,
+		"The broker refuses to start until the WAL is restored or the clean file is removed.",
+		"Copy the whole data directory. Then restore ingress/produce from a volume snapshot, "+
+			"or remove the clean file to continue without the missing records.")
 }
 
 // ingressSummary describes the WAL in one line.
@@ -94,52 +117,64 @@ func (x *inspector) ingressSummary(n *Node, point *uint64) {
 	case in.Next == in.First:
 		n.Summary = fmt.Sprintf("WAL: empty, next record %d", in.Next)
 	default:
-		n.Summary = fmt.Sprintf("WAL: records %d to %d, %s to dispatch", in.First, in.Next-1, plural(int64(in.Waiting), "message", "messages"))
+		n.Summary = fmt.Sprintf("WAL: records %d to %d, %s to dispatch",
+			in.First, in.Next-1, plural(int64(in.Waiting), "message", "messages"))
 	}
 }
 
-// chained inspects one segment in the context of its log.
-func (x *inspector) chained(d vfs.Dir, n *Node, segments []vfs.Info, at, needed int, point *uint64, ing *ingest) {
+// walSegment inspects the segment at an index of its chain.
+func (x *inspector) walSegment(d vfs.Dir, n *Node, chain *walChain, at int) {
 	first, _ := wal.ParseSegmentName(n.Name)
-	n.WAL = &WALSegment{First: first, Next: first, Done: at < needed}
-	sealed := at < len(segments)-1
+	n.WAL = &WALSegment{First: first, Next: first, Done: at < chain.needed}
+	sealed := at < len(chain.segments)-1
 	x.open(d, n, func(s *source) {
-		w := &walScan{x: x, n: n, s: s, seg: n.WAL, sealed: sealed, deep: x.deep, ingest: ing}
-		if point != nil {
-			w.point = *point
+		w := &walScan{
+			x: x, n: n, s: s, seg: n.WAL, sealed: sealed, deep: x.deep, ingest: &chain.ingest,
+		}
+		if chain.point != nil {
+			w.point = *chain.point
 		}
 		if sealed {
-			w.end, _ = wal.ParseSegmentName(segments[at+1].Name)
+			w.end, _ = wal.ParseSegmentName(chain.segments[at+1].Name)
 		}
 		w.run()
 		if n.Summary == "" {
 			n.Summary = walSummary(n.WAL)
 		}
-		x.link(n, w)
+		x.checkChain(n, w)
 	})
 }
 
-// link checks that the next segment continues where this one ends.
-func (x *inspector) link(n *Node, w *walScan) {
+// checkChain checks that the next segment continues where this one ends.
+func (x *inspector) checkChain(n *Node, w *walScan) {
 	if !w.sealed || n.WAL.Next == w.end || n.WAL.End < w.s.size {
 		return // correct, or the damage at the end has been reported
 	}
-	what := fmt.Sprintf("it ends with record %d, but the next segment starts with %d", n.WAL.Next-1, w.end)
+	what := fmt.Sprintf("it ends with record %d, but the next segment starts with %d",
+		n.WAL.Next-1, w.end)
 	if n.WAL.Records == 0 {
 		what = fmt.Sprintf("it is empty, but the next segment starts with record %d", w.end)
 	}
 	if n.WAL.Next > w.end {
-		x.damage(n, -1, 0, "wal-chain", what, "Two files hold the same records. "+refusal(n.WAL.Done), w.advice())
+		x.damage(n, -1, 0, "wal-chain", what,
+			"Two files hold the same records. "+refusal(n.WAL.Done),
+			w.advice())
 		return
 	}
 	if n.WAL.Records == 0 || n.WAL.Done {
 		x.damage(n, w.s.size, 0, "wal-chain", what, w.lost(w.end), w.advice())
 		return
 	}
-	x.damage(n, w.s.size, 0, "wal-chain", what, fmt.Sprintf("The broker refuses to start: records %d to %d are missing, possibly in a misplaced file.", n.WAL.Next, w.end-1),
-		fmt.Sprintf("Restore %020d.wal, or create an empty file with that name to continue without the missing records.", n.WAL.Next))
+	x.damage(n, w.s.size, 0, "wal-chain", what,
+		fmt.Sprintf("The broker refuses to start: records %d to %d are missing, "+
+			"possibly in a misplaced file.",
+			n.WAL.Next, w.end-1),
+		fmt.Sprintf("Restore %020d.wal, or create an empty file with that name to continue "+
+			"without the missing records.", n.WAL.Next))
 }
 
+// refusal returns the effect of two overlapping segments. done means that the older one lies below
+// the checkpoint.
 func refusal(done bool) string {
 	if done {
 		return "The broker no longer reads the older one."
@@ -151,33 +186,21 @@ func refusal(done bool) string {
 func (x *inspector) singleWAL(d vfs.Dir, n *Node, f vfs.File, siblings []vfs.Info) {
 	first, named := wal.ParseSegmentName(n.Name)
 	if named {
-		var segments []vfs.Info
-		for _, e := range siblings {
-			if _, ok := wal.ParseSegmentName(e.Name); ok && !e.Dir {
-				segments = append(segments, e)
-			}
-		}
-		point := x.readCheckpoint(d)
-		at, needed := 0, 0
-		for i, e := range segments {
-			other, _ := wal.ParseSegmentName(e.Name)
-			if e.Name == n.Name {
-				at = i
-			}
-			if i > 0 && point != nil && other <= *point {
-				needed = i
-			}
-		}
-		x.chained(d, n, segments, at, needed, point, &ingest{})
+		chain := x.readChain(d, siblings)
+		at := slices.IndexFunc(chain.segments, func(e vfs.Info) bool { return e.Name == n.Name })
+		x.walSegment(d, n, chain, max(at, 0)) // a running broker may have just removed the file
 		return
 	}
-	x.with(f, n, func(s *source) {
+
+	x.scanFile(f, n, func(s *source) {
 		if b, err := s.at(0, record.WALHeaderSize); err == nil {
 			if h, cause := record.ParseWALHeader(b); cause == nil {
 				first = h.Sequence
 			}
 		}
-		x.note(n, -1, "renamed", "the file does not have a segment name, so its first record is unknown", fmt.Sprintf("Using record %d from the first frame.", first))
+		x.note(n, -1, "renamed",
+			"the file does not have a segment name, so its first record is unknown",
+			fmt.Sprintf("Using record %d from the first frame.", first))
 		n.WAL = &WALSegment{First: first, Next: first}
 		w := &walScan{x: x, n: n, s: s, seg: n.WAL, deep: true}
 		w.run()
@@ -197,8 +220,12 @@ func (x *inspector) names(d vfs.Dir, n *Node) {
 	names, err := record.ParseWALNames(b)
 	if err != nil {
 		n.Summary = "damaged WAL names"
-		x.damage(n, -1, 0, "wal-names", fmt.Sprintf("the names that partitions use to deduplicate this log's messages are unreadable: %s", reason(err)),
-			"Nothing is lost. The log gets a new name on the next start, and messages above the checkpoint that are already in their partitions may be stored twice.",
+		x.damage(n, -1, 0, "wal-names",
+			fmt.Sprintf("the names that partitions use to deduplicate this log's messages are "+
+				"unreadable: %s", reason(err)),
+			"Nothing is lost. The log gets a new name on the next start, "+
+				"and messages above the checkpoint that are already in their partitions may be "+
+				"stored twice.",
 			"Restore the file from a copy taken at the same time, or leave it.")
 		return
 	}
@@ -209,18 +236,19 @@ func (x *inspector) names(d vfs.Dir, n *Node) {
 // maxNamesBytes is an upper bound on the names file's size.
 const maxNamesBytes = 64 << 20
 
-// pointBytes is an upper bound on a checkpoint's size.
-const pointBytes = 64
+// maxCheckpointBytes is an upper bound on a checkpoint's size.
+const maxCheckpointBytes = 64
 
 // readCheckpoint returns the directory's checkpoint, or nil if there is none that the broker would
 // trust.
 func (x *inspector) readCheckpoint(d vfs.Dir) *uint64 {
-	b, err := vfs.ReadFile(d, checkpointName, pointBytes)
+	b, err := vfs.ReadFile(d, checkpointName, maxCheckpointBytes)
 	if err != nil {
 		return nil
 	}
 	seq, err := wal.ParseCheckpoint(b)
-	if err != nil || seq == 0 || x.mark.WALNext > 0 && seq > x.mark.WALNext {
+	pastCleanEnd := x.mark.WALNext > 0 && seq > x.mark.WALNext
+	if err != nil || seq == 0 || pastCleanEnd {
 		return nil
 	}
 	return &seq
@@ -233,18 +261,24 @@ func (x *inspector) checkpointFile(d vfs.Dir, n *Node) {
 
 // checkpoint inspects the checkpoint and, if in is not nil, checks it against the log. point is nil
 // if the broker ignores the checkpoint.
-func (x *inspector) checkpoint(d vfs.Dir, n *Node, point *uint64, segments []vfs.Info, in *Ingress) {
-	b, cause, ok := x.checkpointBytes(d, n)
+func (x *inspector) checkpoint(
+	d vfs.Dir, n *Node, point *uint64, segments []vfs.Info, in *Ingress,
+) {
+	stored, cause, ok := x.checkpointBytes(d, n)
 	n.Checkpoint = point
 	switch {
 	case !ok:
 	case cause != nil:
 		n.Summary = "damaged: the whole log is dispatched again"
-		x.damage(n, min(n.Size, 8), 0, "checkpoint-damaged", reason(cause), effectPoint, adviceNone)
-	case point == nil && b > 0:
+		x.damage(n, min(n.Size, 8), 0, "checkpoint-damaged",
+			reason(cause), effectCheckpoint, adviceNone)
+	case point == nil && stored > 0:
 		n.Summary = "damaged: the whole log is dispatched again"
-		x.damage(n, 0, 8, "checkpoint-damaged", fmt.Sprintf("it claims that everything below record %d is dispatched, but the log's next record was %d at the last clean shutdown",
-			b, x.mark.WALNext), effectPoint, adviceNone)
+		x.damage(n, 0, 8, "checkpoint-damaged",
+			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
+				"but the log's next record was %d at the last clean shutdown",
+				stored, x.mark.WALNext),
+			effectCheckpoint, adviceNone)
 	case point == nil:
 		n.Summary = "not written yet: the whole log is dispatched again"
 	default:
@@ -253,14 +287,24 @@ func (x *inspector) checkpoint(d vfs.Dir, n *Node, point *uint64, segments []vfs
 	if point == nil || in == nil {
 		return
 	}
+
+	logIsGone := len(segments) == 0 && *point > 1
 	switch {
 	case *point == x.mark.WALNext: // gaps are reported for the directory
-	case *point > in.Next || len(segments) == 0 && *point > 1:
-		x.damage(n, 0, 8, "checkpoint-ahead", fmt.Sprintf("it claims that everything below record %d is dispatched, but the log's next record is %d", *point, in.Next),
-			"The broker refuses to start because the end of the WAL is missing. Messages below the checkpoint are already in their partitions; there is no way to tell whether later ones were accepted.", adviceRewind)
+	case *point > in.Next || logIsGone:
+		x.damage(n, 0, 8, "checkpoint-ahead",
+			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
+				"but the log's next record is %d",
+				*point, in.Next),
+			"The broker refuses to start because the end of the WAL is missing. "+
+				"Messages below the checkpoint are already in their partitions; "+
+				"there is no way to tell whether later ones were accepted.",
+			adviceRewind)
 	case *point < in.First && in.First > 1:
-		x.note(n, 0, "checkpoint-behind", fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),
-			"The broker starts from the oldest record. This is expected after a power loss that followed segment removal.")
+		x.note(n, 0, "checkpoint-behind",
+			fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),
+			"The broker starts from the oldest record. This is expected after a power loss that "+
+				"followed segment removal.")
 	}
 }
 
@@ -268,7 +312,7 @@ func (x *inspector) checkpoint(d vfs.Dir, n *Node, point *uint64, segments []vfs
 // file could not be read.
 func (x *inspector) checkpointBytes(d vfs.Dir, n *Node) (seq uint64, damage error, ok bool) {
 	x.open(d, n, func(s *source) {
-		b, err := s.at(0, pointBytes)
+		b, err := s.at(0, maxCheckpointBytes)
 		if err != nil {
 			x.unread(n, err)
 			return

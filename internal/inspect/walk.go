@@ -100,7 +100,7 @@ func kindOfFile(name string) Kind {
 		return KindIndex
 	case strings.HasSuffix(name, tmpSuffix) || name == "next-segment.prep":
 		return KindLeftover
-	case name == "hwm" || name == "move.marker" || strings.HasPrefix(name, "fanout-") && strings.HasSuffix(name, ".offset"):
+	case fromOtherRelease(name):
 		return KindOther
 	}
 	switch name {
@@ -136,64 +136,78 @@ func kindOfFile(name string) Kind {
 	return KindUnknown
 }
 
+// fromOtherRelease reports whether a file name is one that only other Narad releases use.
+func fromOtherRelease(name string) bool {
+	isFanoutOffset := strings.HasPrefix(name, "fanout-") && strings.HasSuffix(name, ".offset")
+	return name == "hwm" || name == "move.marker" || isFanoutOffset
+}
+
 // child adds a node for a directory entry.
 func (x *inspector) child(parent *Node, e vfs.Info) *Node {
 	n := &Node{Name: e.Name, Size: e.Size, dir: e.Dir, file: path.Join(parent.file, e.Name)}
 	if !e.Dir {
 		n.Kind = kindOfFile(e.Name)
-		x.count(n)
+		x.addToTotals(n)
 	}
 	parent.Children = append(parent.Children, n)
 	return n
 }
 
-func (x *inspector) count(n *Node) {
+func (x *inspector) addToTotals(n *Node) {
 	x.report.Totals.Files++
 	x.report.Totals.Bytes += n.Size
 }
 
-func (x *inspector) markFile(n *Node) {
-	switch n.Kind {
-	case KindLock:
-		n.Summary = "locked while a broker runs; never removed"
-	}
+// lockFile describes the data directory's lock.
+func (x *inspector) lockFile(n *Node) {
+	n.Summary = "locked while a broker runs; never removed"
 	if n.Size > 0 {
-		x.warn(n, 0, "mark-not-empty", fmt.Sprintf("the file has %d bytes; Narad leaves it empty", n.Size), "None: its contents are ignored.")
+		x.warn(n, 0, "mark-not-empty",
+			fmt.Sprintf("the file has %d bytes; Narad leaves it empty", n.Size),
+			"None: its contents are ignored.")
 	}
 }
 
 // cleanMarkFile inspects the clean-shutdown marker, which records where each log ended.
 func (x *inspector) cleanMarkFile(d vfs.Dir, n *Node) {
-	b := x.slurp(d, n)
+	b := x.readAll(d, n)
 	if b == nil {
 		return
 	}
 	m, err := statefile.DecodeCleanMark(b)
 	if err != nil {
 		n.Summary = "damaged clean-shutdown marker"
-		x.damage(n, 0, n.Size, "clean-mark", err.Error(), "The last shutdown is treated as unclean: every consumer.ahead is synced again, and a truncated log would go undetected.", adviceKeep)
+		x.damage(n, 0, n.Size, "clean-mark", err.Error(),
+			"The last shutdown is treated as unclean: every consumer.ahead is synced again, "+
+				"and a truncated log would go undetected.",
+			adviceKeep)
 		return
 	}
-	n.Summary = fmt.Sprintf("clean shutdown; next WAL record %d, ends of %s recorded", m.WALNext, plural(int64(len(m.Partitions)), "partition log", "partition logs"))
+	n.Summary = fmt.Sprintf("clean shutdown; next WAL record %d, ends of %s recorded",
+		m.WALNext, plural(int64(len(m.Partitions)), "partition log", "partition logs"))
 }
 
 // clockFile inspects the broker's record of its wall clock.
 func (x *inspector) clockFile(d vfs.Dir, n *Node) {
-	b := x.slurp(d, n)
+	b := x.readAll(d, n)
 	if b == nil {
 		return
 	}
 	m, err := age.DecodeMark(b)
 	if err != nil {
 		n.Summary = "damaged wall clock state"
-		x.damage(n, 0, n.Size, "clock", err.Error(), "Retention treats all existing messages as new, and so removes them later than usual.", adviceNone)
+		x.damage(n, 0, n.Size, "clock", err.Error(),
+			"Retention treats all existing messages as new, and so removes them later than usual.",
+			adviceNone)
 		return
 	}
-	n.Summary = fmt.Sprintf("wall clock last read at %s; %s recorded", time.UnixMilli(m.WallMs).UTC().Format(time.RFC3339), plural(int64(len(m.Jumps)), "jump", "jumps"))
+	n.Summary = fmt.Sprintf("wall clock last read at %s; %s recorded",
+		time.UnixMilli(m.WallMs).UTC().Format(time.RFC3339),
+		plural(int64(len(m.Jumps)), "jump", "jumps"))
 }
 
-// sub opens a directory below d and passes it to look.
-func (x *inspector) sub(d vfs.Dir, n *Node, look func(d vfs.Dir, n *Node, entries []vfs.Info)) {
+// descend opens the subdirectory n of d, and passes it to look.
+func (x *inspector) descend(d vfs.Dir, n *Node, look func(vfs.Dir, *Node, []vfs.Info)) {
 	sub, err := d.OpenDir(n.Name)
 	if err != nil {
 		x.unread(n, err)
@@ -216,10 +230,11 @@ func (x *inspector) open(d vfs.Dir, n *Node, look func(s *source)) {
 		return
 	}
 	defer f.Close()
-	x.with(f, n, look)
+	x.scanFile(f, n, look)
 }
 
-func (x *inspector) with(f vfs.File, n *Node, look func(s *source)) {
+// scanFile passes an open file to look, and reports the progress of reading it.
+func (x *inspector) scanFile(f vfs.File, n *Node, look func(s *source)) {
 	size, err := f.Size()
 	if err != nil {
 		x.unread(n, err)
@@ -232,13 +247,14 @@ func (x *inspector) with(f vfs.File, n *Node, look func(s *source)) {
 	look(&source{file: f, size: size, meter: &x.meter})
 }
 
-// slurp reads a whole file. On failure it reports the reason and returns nil.
-func (x *inspector) slurp(d vfs.Dir, n *Node) (b []byte) {
+// readAll reads a whole file. On failure it reports the reason and returns nil.
+func (x *inspector) readAll(d vfs.Dir, n *Node) (b []byte) {
 	x.open(d, n, func(s *source) {
 		if s.size > maxMetaBytes {
+			what := fmt.Sprintf("the file is %s, which exceeds this tool's limit of %s",
+				bytesText(s.size), bytesText(maxMetaBytes))
 			x.add(n, Finding{
-				Severity: SeverityUnread, Offset: -1, Code: "too-large",
-				What:   fmt.Sprintf("the file is %s, which exceeds this tool's limit of %s", bytesText(s.size), bytesText(maxMetaBytes)),
+				Severity: SeverityUnread, Offset: -1, Code: "too-large", What: what,
 				Effect: "It was not read. A broker may be able to read it.",
 			})
 			return
@@ -293,8 +309,9 @@ func sizeBelow(d vfs.Dir, name string, depth int) (size int64) {
 	return size
 }
 
-// room reports whether the report can take another record from a file that already has have.
-func (x *inspector) room(have int) bool {
+// takeRecordSlot reports whether the report can list another record from a file of which it already
+// lists have. If so, it counts the record.
+func (x *inspector) takeRecordSlot(have int) bool {
 	if !x.o.Records || have >= x.o.Limit || x.records >= maxRecords {
 		return false
 	}
@@ -304,7 +321,7 @@ func (x *inspector) room(have int) bool {
 
 // owner is the partition that consumer state belongs to.
 type owner struct {
-	known       bool
+	known       bool // false if the incarnation could not be read
 	incarnation base.Incarnation
 	partition   int32
 }
@@ -332,10 +349,5 @@ func (x *inspector) ownerAbove() owner {
 
 // validID reports whether s is an incarnation: 16 lower-case hexadecimal digits.
 func validID(s string) bool {
-	for i := range len(s) {
-		if c := s[i]; (c < '0' || c > '9') && (c < 'a' || c > 'f') {
-			return false
-		}
-	}
-	return len(s) == 16
+	return len(s) == incarnationBytes && strings.Trim(s, "0123456789abcdef") == ""
 }

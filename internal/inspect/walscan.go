@@ -15,33 +15,35 @@ const (
 	searchBudget = 256 << 20
 	// searchDiscount is how many bytes can be scanned for a magic at the cost of checksumming one.
 	searchDiscount = 16
-	// judgedBytes bounds the bytes passed to wal.ClassifyTail. It exceeds the largest possible torn
-	// write, so the omitted bytes affect the verdict only if they contain a later frame.
-	judgedBytes = 2 * wal.MaxUnsynced
-	minWALFrame = record.WALHeaderSize + 1
+	// classifiedBytes bounds the bytes passed to wal.ClassifyTail. It exceeds the largest possible
+	// torn write, so the omitted bytes affect the verdict only if they contain a later frame.
+	classifiedBytes = 2 * wal.MaxUnsynced
+	minWALFrame     = record.WALHeaderSize + 1
 )
 
-// walScan reads one WAL segment.
+// walScan reads one WAL segment. Its methods keep two kinds of failure apart: cause says why bytes
+// are not a valid frame, and err is an I/O error, which ends the scan.
 type walScan struct {
 	x      *inspector
 	n      *Node
 	s      *source
 	seg    *WALSegment
-	sealed bool
-	deep   bool
+	sealed bool   // another segment follows
+	deep   bool   // verify and decode each frame, not just its header
 	end    uint64 // first record of the next segment, if sealed
 	point  uint64 // the checkpoint: records below it are dispatched
 	ingest *ingest
 
-	at       int64
-	seq      uint64
-	budget   int64
-	gaveUp   bool
-	looked   bool  // the fields below are valid
+	at     int64  // position of the next frame
+	seq    uint64 // sequence number that the next frame must have
+	budget int64  // what is left of searchBudget
+	gaveUp bool   // the exhausted budget has been reported
+
+	looked   bool  // prepared and used are valid
 	prepared bool  // preallocated: zeros and a trailer follow the frames
 	used     int64 // start of the trailing zeros, or the file size if there are none
 
-	judged bool // the broker's verdict on the first damage is known
+	classified bool // the broker's verdict on the first damage is known
 	// refused is why the broker would not truncate the tail, or nil if it would.
 	refused error
 	whole   bool // the tail to be truncated contains a complete frame
@@ -50,38 +52,45 @@ type walScan struct {
 // ingest tracks the comparison of a WAL with the topics. It is nil for a segment inspected on its
 // own.
 type ingest struct {
-	stalled bool // a record without a partition was reported
+	orphanReported bool // a record without a partition was reported
 }
 
 // run reads the file and reports its findings. It also counts intact frames after damage.
 func (w *walScan) run() {
 	w.seg.Sealed = w.sealed
-	w.seq, w.budget = w.seg.First, searchBudget+w.s.size
-	for w.at < w.s.size {
-		ok, cause, err := w.frame()
-		if err == nil && !ok {
-			var unused bool
-			if unused, err = w.unused(); unused {
-				break
-			}
-		}
-		if err == nil && !ok {
-			if !w.deep {
-				w.restart() // an earlier header may be the damaged one
-				continue
-			}
-			var more bool
-			if more, err = w.damaged(cause); err == nil && !more {
-				break
-			}
-		}
-		if err != nil {
-			w.x.unread(w.n, err)
-			break
-		}
+	w.seq = w.seg.First
+	w.budget = searchBudget + w.s.size
+	if err := w.scan(); err != nil {
+		w.x.unread(w.n, err)
 	}
 	w.seg.Next = w.seq
 	w.seg.End = w.at
+}
+
+// scan reads frames until the written part of the file ends, or no intact frame follows some
+// damage.
+func (w *walScan) scan() error {
+	for w.at < w.s.size {
+		ok, cause, err := w.frame()
+		if err != nil {
+			return err
+		}
+		if ok {
+			continue
+		}
+
+		if unused, err := w.unused(); unused || err != nil {
+			return err
+		}
+		if !w.deep {
+			w.restart() // an earlier header may be the damaged one
+			continue
+		}
+		if more, err := w.damaged(cause); err != nil || !more {
+			return err
+		}
+	}
+	return nil
 }
 
 // unused reports whether only unused preallocated space follows, and if so excludes it from the
@@ -92,7 +101,9 @@ func (w *walScan) unused() (bool, error) {
 		if err != nil {
 			return false, &readError{w.at, err}
 		}
-		w.looked, w.prepared, w.used = true, rest.Prepared, w.s.size
+		w.looked = true
+		w.prepared = rest.Prepared
+		w.used = w.s.size
 		if rest.Prepared {
 			w.used = w.at + rest.Written
 		} else if w.sealed && rest.Zeros { // a trailer that was being truncated
@@ -110,7 +121,8 @@ func (w *walScan) unused() (bool, error) {
 // restart rescans the file, reading every byte.
 func (w *walScan) restart() {
 	w.deep = true
-	w.at, w.seq, w.seg.Records = 0, w.seg.First, 0
+	w.at, w.seq = 0, w.seg.First
+	w.seg.Records = 0
 }
 
 // frame reads one frame. If there is no valid frame here, cause says why.
@@ -122,12 +134,17 @@ func (w *walScan) frame() (ok bool, cause, err error) {
 	h, cause := record.ParseWALHeader(b)
 	switch {
 	case cause != nil:
-		return false, cause, nil
 	case h.Sequence != w.seq:
-		return false, fmt.Errorf("record %d where %d was expected: %w", h.Sequence, w.seq, record.ErrSequence), nil
+		cause = fmt.Errorf("record %d where %d was expected: %w",
+			h.Sequence, w.seq, record.ErrSequence)
 	case int64(h.Size()) > w.s.size-w.at:
-		return false, fmt.Errorf("a frame of %d bytes with only %d remaining: %w", h.Size(), w.s.size-w.at, record.ErrShort), nil
+		cause = fmt.Errorf("a frame of %d bytes with only %d remaining: %w",
+			h.Size(), w.s.size-w.at, record.ErrShort)
 	}
+	if cause != nil {
+		return false, cause, nil
+	}
+
 	if w.deep {
 		if b, err = w.s.at(w.at, h.Size()); err != nil {
 			return false, nil, err
@@ -150,15 +167,19 @@ func (w *walScan) record(payload []byte) {
 	if err != nil {
 		effect := "The broker keeps the message in ingress/parked/unreadable and delivers all others."
 		if w.done(w.seq) {
-			effect = "None: the record is below the checkpoint, so its message is already in its partition."
+			effect = "None: the record is below the checkpoint, so its message is already in " +
+				"its partition."
 		}
-		w.x.damage(w.n, w.at, 0, "wal-record", fmt.Sprintf("the frame of record %d is intact, but its message is malformed: %v", w.seq, err), effect, adviceKeep)
+		w.x.damage(w.n, w.at, 0, "wal-record",
+			fmt.Sprintf("the frame of record %d is intact, but its message is malformed: %v",
+				w.seq, err),
+			effect, adviceKeep)
 		return
 	}
-	if w.ingest != nil && !w.done(w.seq) && w.x.known && !w.x.spill {
+	if w.ingest != nil && !w.done(w.seq) && w.x.topicsKnown && !w.x.spill {
 		w.checkDestination(p)
 	}
-	if w.x.room(len(w.n.WALRecords)) {
+	if w.x.takeRecordSlot(len(w.n.WALRecords)) {
 		w.n.WALRecords = append(w.n.WALRecords, WALRecord{
 			Seq: w.seq, At: w.at, Topic: p.Topic, Incarnation: p.Incarnation, Partition: p.Partition,
 			CreatedMs: p.CreatedMs, Message: message(p.Key, p.Payload, p.Fields),
@@ -168,6 +189,7 @@ func (w *walScan) record(payload []byte) {
 	}
 }
 
+// done reports whether a record has been dispatched.
 func (w *walScan) done(seq uint64) bool { return seq < w.point }
 
 // checkDestination checks that an undispatched message has a partition to go to.
@@ -178,18 +200,23 @@ func (w *walScan) checkDestination(p record.Produce) {
 	case !ok:
 		what = fmt.Sprintf("record %d is for topic %q, which is not in the metastore", w.seq, p.Topic)
 	case p.Incarnation != t.ID:
-		what = fmt.Sprintf("record %d is for incarnation %s of topic %s, which is now %s", w.seq, p.Incarnation, p.Topic, t.ID)
+		what = fmt.Sprintf("record %d is for incarnation %s of topic %s, which is now %s",
+			w.seq, p.Incarnation, p.Topic, t.ID)
 	case p.Partition >= t.Partitions:
-		what = fmt.Sprintf("record %d is for partition %d of topic %s, which has %d", w.seq, p.Partition, p.Topic, t.Partitions)
+		what = fmt.Sprintf("record %d is for partition %d of topic %s, which has %d",
+			w.seq, p.Partition, p.Topic, t.Partitions)
 	default:
 		return
 	}
-	if w.ingest.stalled {
+	if w.ingest.orphanReported {
 		return // one finding is enough; more would crowd out others
 	}
-	w.ingest.stalled = true
-	w.x.damage(w.n, w.at, 0, "wal-orphan", what+"; it was accepted but is not yet in a partition",
-		"The broker delivers all other messages and keeps this one in ingress/parked until the partition exists. Messages for a deleted topic are discarded.", adviceKeep)
+	w.ingest.orphanReported = true
+	w.x.damage(w.n, w.at, 0, "wal-orphan",
+		what+"; it was accepted but is not yet in a partition",
+		"The broker delivers all other messages and keeps this one in ingress/parked until the "+
+			"partition exists. Messages for a deleted topic are discarded.",
+		adviceKeep)
 }
 
 // reason describes a codec error in plain words.
@@ -218,8 +245,8 @@ func reason(err error) string {
 // damaged handles bytes that are not the expected frame. It reports them and continues with the
 // next whole frame, if there is one.
 func (w *walScan) damaged(cause error) (more bool, err error) {
-	first := !w.judged
-	if err := w.judge(); err != nil {
+	first := !w.classified
+	if err := w.classifyTail(); err != nil {
 		return false, err
 	}
 	to, next, err := w.search()
@@ -228,24 +255,63 @@ func (w *walScan) damaged(cause error) (more bool, err error) {
 	}
 	left := w.used - w.at
 	found := to >= 0
-	length := left
-	if found {
-		length = to - w.at
+
+	// ClassifyTail cannot have seen a frame that lies beyond classifiedBytes.
+	mayHaveMissedFrame := found && left > classifiedBytes
+	if !w.sealed && first && w.refused == nil && !mayHaveMissedFrame {
+		w.tornTail(cause, left)
+		return false, nil
 	}
-	torn := !w.sealed && first && w.refused == nil && !(found && left > judgedBytes)
+	if !found {
+		w.damagedTail(cause, left, first)
+		return false, nil
+	}
+
+	what := fmt.Sprintf("record %d is damaged: %s; ", w.seq, reason(cause))
+	if next == w.seq {
+		what += fmt.Sprintf("an intact copy follows %d bytes later", to-w.at)
+	} else {
+		what += fmt.Sprintf("the next intact frame is record %d, at byte %d", next, to)
+	}
+	w.x.damage(w.n, w.at, to-w.at, "wal-frame", what, w.lost(next), w.advice())
+	w.at, w.seq = to, next
+	return true, nil
+}
+
+// tornTail reports the last left bytes of the newest segment, which look like a torn write. They
+// are damage nonetheless if the checkpoint or a clean shutdown proves that the write had completed.
+func (w *walScan) tornTail(cause error, left int64) {
+	w.seg.Torn = left
 	switch {
-	case torn && w.point > w.seq && (w.x.mark.WALNext > 0 || w.point-w.seq <= w.maxRecordsIn(left)):
-		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that everything below record %d was dispatched", w.seq, reason(cause), w.point),
-			"None for the messages: those below the checkpoint are already in their partitions. The broker skips the damage.", "")
+	case w.point > w.seq:
+		what := fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that "+
+			"everything below record %d was dispatched",
+			w.seq, reason(cause), w.point)
+		// The broker trusts a checkpoint that the clean mark confirms or the tail can account for.
+		trusted := w.x.mark.WALNext > 0 || w.point-w.seq <= w.maxRecordsIn(left)
+		if !trusted {
+			w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
+				"The broker refuses to start because the checkpoint is past the last record. "+
+					"Messages below the checkpoint are already in their partitions.",
+				adviceRewind)
+			return
+		}
+		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", what,
+			"None for the messages: those below the checkpoint are already in their partitions. "+
+				"The broker skips the damage.",
+			"")
 		w.seq = max(w.point, w.x.mark.WALNext)
-	case torn && w.point > w.seq:
-		w.x.damage(w.n, w.at, left, "wal-tail-dispatched", fmt.Sprintf("record %d is incomplete (%s), although the checkpoint says that everything below record %d was dispatched", w.seq, reason(cause), w.point),
-			"The broker refuses to start because the checkpoint is past the last record. Messages below the checkpoint are already in their partitions.", adviceRewind)
-	case torn && w.x.clean:
-		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop", fmt.Sprintf("record %d is incomplete: %s", w.seq, reason(cause)),
-			"The last shutdown was clean, so the record was fully written. The broker skips it and saves the bytes to a file. Messages from record "+seqText(w.seq)+" onward are lost unless they were already dispatched.", adviceKeep)
+
+	case w.x.clean:
+		w.x.damage(w.n, w.at, left, "wal-tail-after-clean-stop",
+			fmt.Sprintf("record %d is incomplete: %s", w.seq, reason(cause)),
+			"The last shutdown was clean, so the record was fully written. "+
+				"The broker skips it and saves the bytes to a file. Messages from record "+
+				seqText(w.seq)+" onward are lost unless they were already dispatched.",
+			adviceKeep)
 		w.seq = max(w.seq, w.x.mark.WALNext)
-	case torn:
+
+	default:
 		what := fmt.Sprintf("torn write: record %d is incomplete (%s)", w.seq, reason(cause))
 		if w.whole {
 			what += "; complete frames follow, as happens when a disk reorders the sectors of a write"
@@ -253,32 +319,30 @@ func (w *walScan) damaged(cause error) (more bool, err error) {
 		if !w.prepared || w.frameEnd() <= w.used {
 			what += rotText(cause)
 		}
-		w.x.note(w.n, w.at, "wal-torn-tail", what, "The broker truncates "+bytesText(left)+" on its next start. If it crashed during this write, none of it was acknowledged.")
-	case found:
-		what := fmt.Sprintf("record %d is damaged: %s; ", w.seq, reason(cause))
-		if next == w.seq {
-			what += fmt.Sprintf("an intact copy follows %d bytes later", length)
-		} else {
-			what += fmt.Sprintf("the next intact frame is record %d, at byte %d", next, to)
-		}
-		w.x.damage(w.n, w.at, length, "wal-frame", what, w.lost(next), w.advice())
-	case w.sealed:
-		w.x.damage(w.n, w.at, left, "wal-sealed-tail", fmt.Sprintf("the segment is sealed but does not end with a complete frame: record %d: %s", w.seq, reason(cause)), w.lost(w.end), w.advice())
-	default:
-		what := fmt.Sprintf("record %d is damaged: %s", w.seq, reason(cause))
-		if first {
-			what += fmt.Sprintf("; this cannot be a torn write: %v", w.refused)
-		}
-		w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(0), w.advice())
+		w.x.note(w.n, w.at, "wal-torn-tail",
+			what,
+			"The broker truncates "+bytesText(left)+
+				" on its next start. If it crashed during this write, none of it was acknowledged.")
 	}
-	if torn {
-		w.seg.Torn = left
+}
+
+// damagedTail reports the last left bytes of a segment, which hold no intact frame and are not a
+// torn write. first means that they are the first damage in the file.
+func (w *walScan) damagedTail(cause error, left int64, first bool) {
+	if w.sealed {
+		w.x.damage(w.n, w.at, left, "wal-sealed-tail",
+			fmt.Sprintf(
+				"the segment is sealed but does not end with a complete frame: record %d: %s",
+				w.seq, reason(cause)),
+			w.lost(w.end),
+			w.advice())
+		return
 	}
-	if !found || torn {
-		return false, nil
+	what := fmt.Sprintf("record %d is damaged: %s", w.seq, reason(cause))
+	if first {
+		what += fmt.Sprintf("; this cannot be a torn write: %v", w.refused)
 	}
-	w.at, w.seq = to, next
-	return true, nil
+	w.x.damage(w.n, w.at, left, "wal-tail", what, w.lost(0), w.advice())
 }
 
 // maxRecordsIn returns the maximum number of records that the broker assumes the remaining bytes
@@ -304,6 +368,7 @@ func (w *walScan) frameEnd() int64 {
 	return w.at + int64(h.Size())
 }
 
+// advice returns the advice for the current damage.
 func (w *walScan) advice() string {
 	switch {
 	case w.seg.Done:
@@ -319,10 +384,12 @@ func (w *walScan) refuses() bool {
 	return !w.sealed && w.seq >= max(w.point, w.x.mark.WALNext) && wal.Refuses(w.refused)
 }
 
-// lost describes the messages lost to damage that extends up to record next.
+// lost describes the messages lost to damage that extends up to record next, or to the end of the
+// log if next is 0.
 func (w *walScan) lost(next uint64) string {
 	if w.seg.Done {
-		return "None for the messages: every record in this file is below the checkpoint and already in its partition. The broker no longer reads the file."
+		return "None for the messages: every record in this file is below the checkpoint and " +
+			"already in its partition. The broker no longer reads the file."
 	}
 	text := "The broker skips the damaged region, saving its bytes to a file if they are needed. "
 	if w.refuses() {
@@ -330,9 +397,11 @@ func (w *walScan) lost(next uint64) string {
 	}
 	switch {
 	case next > w.seq && next <= w.point:
-		return text + "The damaged records are below the checkpoint, so their messages are already in their partitions."
+		return text + "The damaged records are below the checkpoint, " +
+			"so their messages are already in their partitions."
 	case next > w.seq+1:
-		return text + fmt.Sprintf("Up to %d accepted messages, records %d to %d, may be lost.", next-w.seq, w.seq, next-1)
+		return text + fmt.Sprintf("Up to %d accepted messages, records %d to %d, may be lost.",
+			next-w.seq, w.seq, next-1)
 	case next == w.seq+1:
 		return text + fmt.Sprintf("One accepted message, record %d, may be lost.", w.seq)
 	case next == w.seq && next != 0:
@@ -341,17 +410,17 @@ func (w *walScan) lost(next uint64) string {
 	return text + fmt.Sprintf("Accepted messages from record %d onward may be lost.", w.seq)
 }
 
-// judge determines how the broker would treat the first damage in the newest segment.
-func (w *walScan) judge() error {
-	if w.sealed || w.judged {
-		w.judged = true
+// classifyTail determines how the broker would treat the first damage in the newest segment.
+func (w *walScan) classifyTail() error {
+	if w.sealed || w.classified {
+		w.classified = true
 		return nil
 	}
-	b, err := w.s.at(w.at, int(min(w.s.size-w.at, judgedBytes)))
+	b, err := w.s.at(w.at, int(min(w.s.size-w.at, classifiedBytes)))
 	if err != nil {
 		return err
 	}
-	w.judged = true
+	w.classified = true
 	w.whole, w.refused = wal.ClassifyTail(b, w.at, w.seq, w.used-w.at)
 	return nil
 }
@@ -361,24 +430,24 @@ var walMagic = binary.BigEndian.AppendUint32(nil, record.WALMagic)
 // search finds the next plausible intact frame after damage. Its sequence number must be at least
 // the missing record's, and no higher than the intervening bytes allow. If the damaged frame has a
 // valid header, the search starts after that frame, so that payload bytes are not mistaken for a
-// frame.
+// frame. at is -1 if no frame was found.
 func (w *walScan) search() (at int64, seq uint64, err error) {
-	at = w.at + 1
 	b, err := w.s.at(w.at, record.WALHeaderSize)
 	if err != nil {
 		return -1, 0, err
 	}
 	if h, cause := record.ParseWALHeader(b); cause == nil && h.Sequence == w.seq {
-		to, seq, err := w.searchFrom(w.at+int64(h.Size()), w.s.size)
+		to, seq, err := w.searchFrom(w.at + int64(h.Size()))
 		if to >= 0 || err != nil {
 			return to, seq, err
 		}
 	}
-	return w.searchFrom(at, w.s.size)
+	return w.searchFrom(w.at + 1)
 }
 
-func (w *walScan) searchFrom(from, end int64) (at int64, seq uint64, err error) {
-	for from < end && w.budget > 0 {
+// searchFrom tries each occurrence of the magic, until the budget is spent (N2).
+func (w *walScan) searchFrom(from int64) (at int64, seq uint64, err error) {
+	for from < w.s.size && w.budget > 0 {
 		b, err := w.s.some(from, record.WALHeaderSize)
 		if err != nil {
 			return -1, 0, err
@@ -390,7 +459,7 @@ func (w *walScan) searchFrom(from, end int64) (at int64, seq uint64, err error) 
 		w.budget -= int64(max(i, 0)/searchDiscount + 1)
 		if i < 0 {
 			w.budget -= int64(len(b) / searchDiscount)
-			from += int64(len(b) - len(walMagic) + 1)
+			from += int64(len(b) - len(walMagic) + 1) // the magic may begin in the last bytes
 			continue
 		}
 		from += int64(i)
@@ -405,9 +474,16 @@ func (w *walScan) searchFrom(from, end int64) (at int64, seq uint64, err error) 
 	}
 	if w.budget <= 0 && !w.gaveUp {
 		w.gaveUp = true
-		w.x.warn(w.n, from, "search-given-up", "gave up searching for frames after the damage, because too many bytes look like frames", "The rest of the file was not read.")
+		w.x.searchGivenUp(w.n, from)
 	}
 	return -1, 0, nil
+}
+
+// searchGivenUp reports that the search for frames has spent its budget at position at.
+func (x *inspector) searchGivenUp(n *Node, at int64) {
+	x.warn(n, at, "search-given-up",
+		"gave up searching for frames after the damage, because too many bytes look like frames",
+		"The rest of the file was not read.")
 }
 
 // candidate reports whether a plausible intact frame starts at position at.
@@ -417,10 +493,16 @@ func (w *walScan) candidate(at int64) (seq uint64, ok bool, err error) {
 		return 0, false, err
 	}
 	h, cause := record.ParseWALHeader(b)
-	if cause != nil || int64(h.Size()) > w.s.size-at || h.Sequence < w.seq || h.Sequence-w.seq > uint64((at-w.at)/minWALFrame) ||
-		w.sealed && h.Sequence >= w.end {
+	if cause != nil || int64(h.Size()) > w.s.size-at {
 		return 0, false, nil
 	}
+	maxLost := uint64((at - w.at) / minWALFrame)
+	inSequence := h.Sequence >= w.seq && h.Sequence-w.seq <= maxLost
+	inNextSegment := w.sealed && h.Sequence >= w.end
+	if !inSequence || inNextSegment {
+		return 0, false, nil
+	}
+
 	w.budget -= int64(h.Size())
 	if b, err = w.s.at(at, h.Size()); err != nil {
 		return 0, false, err

@@ -87,7 +87,8 @@ func (w *pathWalker) closure(seeds map[int]int) map[int]int {
 	for len(pending.nodes) > 0 && w.err == nil {
 		n := pending.next()
 		if all[n] > maxPaths {
-			w.err = reject(ReasonPaths, "more than %d validation paths apply the subschema at %s to one value",
+			w.err = reject(ReasonPaths,
+				"more than %d validation paths apply the subschema at %s to one value",
 				maxPaths, locationOf(w.graph.nodes[n]))
 		}
 		for _, e := range w.graph.edges[n] {

@@ -208,8 +208,8 @@ func (c *compiled) checkNodes(address string) *Error {
 	resources := 0   // subschemas below the root that have an ID
 	for _, s := range c.graph.nodes {
 		if !strings.HasPrefix(s.Location, address) {
-			return reject(ReasonMalformed, "a reference must stay inside the document, but leads to %s",
-				s.Location)
+			return reject(ReasonMalformed,
+				"a reference must stay inside the document, but leads to %s", s.Location)
 		}
 		raw, ok := rawOf(c.document, s).(map[string]any)
 		if !ok {
@@ -248,7 +248,8 @@ func checkIntegers(s *jsonschema.Schema, raw map[string]any) *Error {
 	for _, keyword := range integerKeywords {
 		if n, ok := raw[keyword].(json.Number); ok {
 			if r := numberOf(n); !r.IsInt() || !r.Num().IsInt64() {
-				return reject(ReasonMalformed, "%s at %s is not a 64-bit integer", keyword, locationOf(s))
+				return reject(ReasonMalformed, "%s at %s is not a 64-bit integer",
+					keyword, locationOf(s))
 			}
 		}
 	}

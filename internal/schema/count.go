@@ -126,8 +126,8 @@ func checkCounts(m *meter, document any, candidates int) *Error {
 	})
 	if len(foreign) > maxForeignRefs {
 		return reject(ReasonPaths,
-			"the document has more than %d references to locations where no keyword expects a subschema",
-			maxForeignRefs)
+			"the document has more than %d references to locations where no keyword "+
+				"expects a subschema", maxForeignRefs)
 	}
 
 	// The compiler checks each unexpected target against the meta-schema, even if it lies within

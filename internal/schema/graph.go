@@ -160,8 +160,8 @@ func inPlaceOrder(g *graph) (order []int, err *Error) {
 			}
 			to := g.indexOf[e.to]
 			if state[to] == open {
-				return reject(ReasonPaths, "the subschema at %s leads back to itself for the same value",
-					locationOf(e.to))
+				return reject(ReasonPaths,
+					"the subschema at %s leads back to itself for the same value", locationOf(e.to))
 			}
 			if state[to] == unseen {
 				if err := visit(to); err != nil {

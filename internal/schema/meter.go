@@ -162,7 +162,8 @@ func (m *meter) turnHeavy() {
 // sets m.next to the step at which something must be checked again.
 func (m *meter) checkpoint() {
 	if m.steps > m.maxSteps {
-		panic(stop{reject(ReasonBudget, "%s exceeds its CPU budget of %d steps", m.subject, m.maxSteps)})
+		panic(
+			stop{reject(ReasonBudget, "%s exceeds its CPU budget of %d steps", m.subject, m.maxSteps)})
 	}
 	if m.onHeavy != nil && m.steps > m.heavy {
 		m.turnHeavy()
