@@ -112,7 +112,8 @@ func (x *inspector) ledgerDamage(n *Node, err error) {
 // listEntry adds an entry of s to a file's listing. Times are converted to the wall clock.
 func (x *inspector) listEntry(n *Node, s *ledger.State, e ledger.Entry) {
 	if x.takeRecordSlot(len(n.Entries)) {
-		entry := LedgerEntry{Offset: e.Offset, DueMs: e.DueMs - s.ClockMs + s.WallMs, Failures: e.Failures}
+		dueMs := e.DueMs - s.ClockMs + s.WallMs
+		entry := LedgerEntry{Offset: e.Offset, DueMs: dueMs, Failures: e.Failures}
 		if e.Dying != 0 {
 			entry.Dying = e.Dying.String()
 		}
