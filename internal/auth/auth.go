@@ -6,6 +6,7 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash"
@@ -59,9 +60,9 @@ type Options struct {
 type Authenticator struct {
 	users Users
 	cost  int
-	key   []byte // HMAC key for credentials
-	dummy []byte // stands in for the bcrypt hash of unknown users
-	macs  sync.Pool
+	key   []byte    // HMAC key for credentials
+	dummy []byte    // stands in for the bcrypt hash of unknown users
+	macs  sync.Pool // of hash.Hash, so that a cached login does not set up an HMAC
 
 	verifying *admit.Pool // by address
 	suspects  *admit.Pool // taken first, by attempts with recent failures of both name and address
@@ -69,7 +70,7 @@ type Authenticator struct {
 	budget    *budget
 	took      atomic.Int64 // duration of the latest bcrypt run
 
-	mu      sync.Mutex
+	mu      sync.Mutex          // guards both maps, and each account's login
 	known   map[string]*account // user cache, by name
 	flights map[credential]*flight
 }
@@ -80,20 +81,28 @@ func New(users Users, o Options) (*Authenticator, error) {
 	if o.Cost == 0 {
 		o.Cost = bcrypt.DefaultCost
 	}
-	secret := make([]byte, sha256.Size+32)
-	rand.Read(secret) // never fails: crypto/rand crashes the process instead
+	key := make([]byte, sha256.Size)
+	unguessable := make([]byte, 32)
+	rand.Read(key) // never fails: crypto/rand crashes the process instead
+	rand.Read(unguessable)
+
+	// This run also gives the first estimate of how long bcrypt takes (A2).
 	began := time.Now()
-	dummy, err := bcrypt.GenerateFromPassword(secret[sha256.Size:], o.Cost)
+	dummy, err := bcrypt.GenerateFromPassword(unguessable, o.Cost)
 	if err != nil {
 		return nil, fmt.Errorf("auth: %w", err)
 	}
 	a := &Authenticator{
-		users: users, cost: o.Cost, key: secret[:sha256.Size], dummy: dummy,
+		users:     users,
+		cost:      o.Cost,
+		key:       key,
+		dummy:     dummy,
 		verifying: admit.NewPool(admit.Limit{Capacity: verifySlots}),
 		suspects:  admit.NewPool(admit.Limit{Capacity: 1}),
 		hashing:   admit.NewPool(admit.Limit{Capacity: hashSlots, PerTenant: 1}),
 		budget:    newBudget(time.Now),
-		known:     map[string]*account{}, flights: map[credential]*flight{},
+		known:     map[string]*account{},
+		flights:   map[credential]*flight{},
 	}
 	a.took.Store(int64(time.Since(began)))
 	a.macs.New = func() any { return hmac.New(sha256.New, a.key) }
@@ -146,6 +155,7 @@ func (a *Authenticator) account(name string) (account, bool) {
 		return found, true
 	}
 	a.mu.Unlock()
+
 	user, exists := a.users.User(name)
 
 	a.mu.Lock()
@@ -160,7 +170,7 @@ func (a *Authenticator) account(name string) (account, bool) {
 			return *old, true
 		}
 		if bytes.Equal(old.user.PasswordHash, user.PasswordHash) {
-			fresh.login = old.login
+			fresh.login = old.login // some other change, so bcrypt need not run again
 		}
 	}
 	a.known[name] = fresh
@@ -170,12 +180,14 @@ func (a *Authenticator) account(name string) (account, bool) {
 // credential is the keyed hash of a user name, the stored bcrypt hash and a password.
 type credential [sha256.Size]byte
 
+// credential computes the keyed hash. Each field is prefixed with its length, so that moving bytes
+// from one field to the next changes the result.
 func (a *Authenticator) credential(name string, stored []byte, password string) (c credential) {
 	mac := a.macs.Get().(hash.Hash)
 	mac.Reset()
 	var length [2]byte
 	for _, field := range [...]string{name, string(stored), password} {
-		length[0], length[1] = byte(len(field)>>8), byte(len(field))
+		binary.BigEndian.PutUint16(length[:], uint16(len(field)))
 		mac.Write(length[:])
 		io.WriteString(mac, field)
 	}

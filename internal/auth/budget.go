@@ -29,14 +29,18 @@ var (
 	perNode     = rate{nodeBurst, nodeEvery} // all names with recent failures combined
 	nameReserve = rate{32, nameEvery}        // for clean addresses only
 	perAddress  = rate{1, cleanAfter}        // wrong guesses at cached credentials
-	perSite     = rate{16, time.Minute}      // those, and uses of reserves, by all addresses of an IPv6 /48
+	// perSite limits wrong guesses at cached credentials and uses of reserves together, for all
+	// addresses of an IPv6 /48.
+	perSite = rate{16, time.Minute}
 )
 
-// bucket is the time at which a token bucket will be full again.
+// bucket is a token bucket, stored as the time at which it will be full again. It therefore needs
+// no refilling, and its zero value is full.
 type bucket struct{ full time.Time }
 
 func (b *bucket) isFull(now time.Time) bool { return !b.full.After(now) }
 
+// has reports whether at least one token is left.
 func (b *bucket) has(r rate, now time.Time) bool {
 	return !b.full.After(now.Add(time.Duration(r.burst-1) * r.every))
 }
@@ -59,13 +63,21 @@ func (b *bucket) refund(r rate) { b.full = b.full.Add(-r.every) }
 type nameBudget struct {
 	own, reserve bucket
 
-	refused   []credential // the latest maxRefused, oldest first
-	wrong     []credential // retried and then found wrong, likewise
+	// These fields give an owner who retries precedence over a guesser (A8). Both lists hold the
+	// latest maxRefused credentials, oldest first.
+	refused   []credential // were over budget, and so never checked
+	wrong     []credential // were refused, then retried and found wrong
 	retriedAt time.Time    // when refused credentials that may be right were last presented again
 }
 
 const maxRefused = 64
 
+// isRetry reports whether credentials were refused before, and are not known to be wrong.
+func (n *nameBudget) isRetry(c credential) bool {
+	return slices.Contains(n.refused, c) && !slices.Contains(n.wrong, c)
+}
+
+// remember appends to a list, dropping its oldest entry if it is full.
 func remember(list []credential, c credential) []credential {
 	if len(list) == maxRefused {
 		list = slices.Delete(list, 0, 1)
@@ -75,15 +87,16 @@ func remember(list []credential, c credential) []credential {
 
 // addressBudget is the state of an address with recent failures or with attempts in progress.
 type addressBudget struct {
-	failed, missed bucket
-	pending        int // attempts in progress
+	failed  bucket // full if the address is clean (A8)
+	missed  bucket // wrong guesses at cached credentials (A9)
+	pending int    // attempts in progress
 }
 
 // budget limits failed logins.
 type budget struct {
 	now func() time.Time
 
-	mu        sync.Mutex
+	mu        sync.Mutex // guards the fields below, and the entries that charges point to
 	node      bucket
 	names     map[string]*nameBudget
 	addresses map[string]*addressBudget
@@ -98,8 +111,11 @@ const (
 
 func newBudget(now func() time.Time) *budget {
 	return &budget{
-		now: now, names: map[string]*nameBudget{}, addresses: map[string]*addressBudget{},
-		sites: map[string]*bucket{}, sweep: minSweep,
+		now:       now,
+		names:     map[string]*nameBudget{},
+		addresses: map[string]*addressBudget{},
+		sites:     map[string]*bucket{},
+		sweep:     minSweep,
 	}
 }
 
@@ -125,19 +141,20 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 		name: n, address: a, site: b.site(address), credential: cred,
 		clean: n.own.isFull(now), trusted: a.failed.isFull(now) && a.pending == 0,
 	}
+
 	// An owner retries one password and a guesser moves on, so a retry has the next token.
-	retry := slices.Contains(n.refused, cred) && !slices.Contains(n.wrong, cred)
+	retry := n.isRetry(cred)
 	if retry {
 		n.retriedAt = now
 	}
 	yields := !retry && !c.clean && now.Sub(n.retriedAt) < 2*nameEvery
-	switch {
-	case !yields && n.own.has(perName, now) && (c.clean || b.node.take(perNode, now)):
-		n.own.take(perName, now)
-	case c.trusted && c.site.has(perSite, now) && n.reserve.take(nameReserve, now):
-		c.site.take(perSite, now)
-		c.reserve = true
-	default:
+
+	granted := !yields && b.takeOwn(c, now)
+	if !granted && c.trusted {
+		c.reserve = c.takeReserve(now)
+		granted = c.reserve
+	}
+	if !granted {
 		if !slices.Contains(n.refused, cred) {
 			n.refused = remember(n.refused, cred)
 		}
@@ -145,6 +162,27 @@ func (b *budget) take(name, address string, cred credential) (charge, bool) {
 	}
 	a.pending++
 	return c, true
+}
+
+// takeOwn takes a token from the name and, unless the name is clean, one from the node (A3, A4). If
+// either is missing, it takes nothing.
+func (b *budget) takeOwn(c charge, now time.Time) bool {
+	if !c.name.own.has(perName, now) {
+		return false
+	}
+	if !c.clean && !b.node.take(perNode, now) {
+		return false
+	}
+	return c.name.own.take(perName, now)
+}
+
+// takeReserve takes a token from the name's reserve and one from the site (A8, A9). If either is
+// missing, it takes nothing.
+func (c charge) takeReserve(now time.Time) bool {
+	if !c.site.has(perSite, now) || !c.name.reserve.take(nameReserve, now) {
+		return false
+	}
+	return c.site.take(perSite, now)
 }
 
 // site returns the bucket of an address's IPv6 /48, whose 65,536 addresses one customer can own.
@@ -158,6 +196,7 @@ func (b *budget) site(address string) *bucket {
 	return entry(b.sites, strings.Join(groups[:3], ":"))
 }
 
+// entry returns the value for a key, creating it if necessary.
 func entry[T any](m map[string]*T, key string) *T {
 	if m[key] == nil {
 		m[key] = new(T)
@@ -188,8 +227,9 @@ func (b *budget) fail(c charge) {
 	defer b.mu.Unlock()
 	c.address.pending--
 	c.address.failed.full = b.now().Add(cleanAfter)
-	if slices.Contains(c.name.refused, c.credential) && !slices.Contains(c.name.wrong, c.credential) {
-		c.name.wrong, c.name.retriedAt = remember(c.name.wrong, c.credential), time.Time{}
+	if c.name.isRetry(c.credential) { // it was not the owner, so others need not yield to it
+		c.name.wrong = remember(c.name.wrong, c.credential)
+		c.name.retriedAt = time.Time{}
 	}
 }
 
@@ -222,7 +262,8 @@ func (b *budget) forget(now time.Time) {
 		return n.own.isFull(now) && n.reserve.isFull(now)
 	})
 	maps.DeleteFunc(b.addresses, func(_ string, a *addressBudget) bool {
-		return a.pending == 0 && (a.failed.isFull(now) && a.missed.isFull(now) || len(b.addresses) > maxAddresses)
+		clean := a.failed.isFull(now) && a.missed.isFull(now)
+		return a.pending == 0 && (clean || len(b.addresses) > maxAddresses)
 	})
 	maps.DeleteFunc(b.sites, func(_ string, s *bucket) bool {
 		return s.isFull(now) || len(b.sites) > maxAddresses

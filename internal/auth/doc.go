@@ -38,7 +38,4 @@
 //     also read the passwords in incoming requests.
 //
 // The cache holds one entry per existing user, with at most 1024 addresses.
-//
-// Files: auth.go (Authenticator), verify.go (verified credentials, shared runs of bcrypt),
-// budget.go (limits on failed logins), grants.go (permissions), root.go (the first user).
 package auth

@@ -22,8 +22,10 @@ const (
 
 // granted maps each grantable action to its name in a grant.
 var granted = map[Action]string{
-	Produce: metastore.ActionProduce, Consume: metastore.ActionConsume, Create: metastore.ActionCreate,
-	Purge: metastore.ActionPurge,
+	Produce: metastore.ActionProduce,
+	Consume: metastore.ActionConsume,
+	Create:  metastore.ActionCreate,
+	Purge:   metastore.ActionPurge,
 }
 
 // May reports whether a user may perform an action on a topic. owner is the topic's owner, or
@@ -89,11 +91,18 @@ func matches(grants []metastore.Grant, action, topic string) bool {
 			continue
 		}
 		for _, pattern := range grants[i].Patterns {
-			start, isPrefix := strings.CutSuffix(pattern, "*")
-			if isPrefix && strings.HasPrefix(topic, start) || pattern == topic {
+			if matchesPattern(pattern, topic) {
 				return true
 			}
 		}
 	}
 	return false
+}
+
+// matchesPattern reports whether a pattern is a topic's name, or a prefix of it followed by "*".
+func matchesPattern(pattern, topic string) bool {
+	if start, isPrefix := strings.CutSuffix(pattern, "*"); isPrefix && strings.HasPrefix(topic, start) {
+		return true
+	}
+	return pattern == topic
 }

@@ -92,18 +92,19 @@ func (a *Authenticator) SeedRoot(
 		return 0, errRootNameTaken
 	}
 
-	password, done := given, RootFromGiven
+	password, outcome := given, RootFromGiven
 	if given == "" {
 		var err error
 		if password, err = loadOrCreatePassword(dir, random); err != nil {
 			return 0, err
 		}
-		done = RootFromFile
+		outcome = RootFromFile
 	}
 	hash, err := a.Hash(ctx, RootName, password)
 	if err != nil {
 		return 0, fmt.Errorf("auth: root password: %w", err)
 	}
+
 	ms := now.UnixMilli()
 	root := metastore.User{
 		Name: RootName, PasswordHash: hash, Root: true, CreatedAtMs: ms, UpdatedAtMs: ms,
@@ -112,10 +113,13 @@ func (a *Authenticator) SeedRoot(
 	if err != nil && !errors.Is(err, metastore.ErrUserExists) {
 		return 0, err
 	}
+
+	// Each hash has its own salt, so the stored one shows which node created the user, even if an
+	// attempt had an unknown outcome.
 	if stored, _ := store.User(RootName); !bytes.Equal(stored.PasswordHash, hash) {
 		return RootExists, removeStalePassword(store, dir)
 	}
-	return done, nil
+	return outcome, nil
 }
 
 // retryUntilRoot retries call until it reaches a leader or the replica has a root user.
@@ -146,7 +150,7 @@ func removeStalePassword(store Store, dir vfs.Dir) error {
 	root, _ := store.User(name)
 	password, err := readPassword(dir)
 	if err != nil || !exists {
-		return nil
+		return nil // nothing to compare
 	}
 	if root.UpdatedAtMs != root.CreatedAtMs {
 		return nil // the password has been changed, so the file may hold the original one
@@ -177,6 +181,7 @@ func loadOrCreatePassword(dir vfs.Dir, random io.Reader) (string, error) {
 	return password, nil
 }
 
+// readPassword returns the password in PasswordFile, without its line ending.
 func readPassword(dir vfs.Dir) (string, error) {
 	f, err := dir.Open(PasswordFile)
 	if err != nil {

@@ -20,13 +20,16 @@ func (a *Authenticator) Verify(ctx context.Context, name, password, address stri
 	if metastore.ValidateUserName(name) != nil {
 		return ErrCredentials // the naming rules are public, so failing fast reveals nothing
 	}
+
+	// An unknown user and an impossible password take the same path as a wrong password (A2).
 	account, exists := a.account(name)
-	stored, login := account.user.PasswordHash, account.login
+	stored := account.user.PasswordHash
 	if !exists || CheckPassword(password) != nil {
 		stored, exists = a.dummy, false
 	}
 	c := a.credential(name, stored, password)
-	if login != nil {
+
+	if login := account.login; login != nil { // A1, within the limits of A9
 		matches := subtle.ConstantTimeCompare(c[:], login.credential[:]) == 1
 		if matches && login.seen(address) {
 			return nil
@@ -36,6 +39,7 @@ func (a *Authenticator) Verify(ctx context.Context, name, password, address stri
 			return nil
 		}
 	}
+
 	f, err := a.join(c, name, password, address, stored, exists)
 	if err != nil {
 		return err
@@ -69,6 +73,7 @@ func (l *login) seen(address string) bool {
 	return l.addresses[address]
 }
 
+// add remembers an address, evicting an arbitrary one if there are too many.
 func (l *login) add(address string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,7 +91,7 @@ type flight struct {
 	credential credential
 	name       string
 	address    string
-	exists     bool
+	exists     bool // false if the attempt must fail without running bcrypt
 	charge     charge
 	waiting    int                // requests waiting for the result; guarded by Authenticator.mu
 	cancel     context.CancelFunc // cancels the wait for a slot
@@ -125,7 +130,8 @@ func (a *Authenticator) join(
 func (a *Authenticator) leave(f *flight) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if f.waiting--; f.waiting > 0 {
+	f.waiting--
+	if f.waiting > 0 {
 		return
 	}
 	f.cancel()
@@ -143,31 +149,46 @@ func (a *Authenticator) run(ctx context.Context, f *flight, password string, sto
 		a.finish(f, err)
 		return
 	}
+
 	// The user may have been changed or deleted meanwhile. The result counts only if the stored
 	// hash is still the same.
-	if now, still := a.account(f.name); !matches || !still ||
-		subtle.ConstantTimeCompare(now.user.PasswordHash, stored) != 1 {
+	now, stillExists := a.account(f.name)
+	unchanged := stillExists && subtle.ConstantTimeCompare(now.user.PasswordHash, stored) == 1
+	if !matches || !unchanged {
 		a.budget.fail(f.charge)
 		a.finish(f, ErrCredentials)
 		return
 	}
 	a.budget.refund(f.charge)
-	a.mu.Lock()
-	if known := a.known[f.name]; known != nil && bytes.Equal(known.user.PasswordHash, stored) {
-		if known.login == nil {
-			known.login = &login{credential: f.credential, addresses: map[string]bool{}}
-		}
-		f.login = known.login
-	}
-	a.mu.Unlock()
+	f.login = a.cacheLogin(f, stored)
 	a.finish(f, nil)
+}
+
+// cacheLogin caches the credential of a successful flight (A1). It returns nil if the user's hash
+// is no longer stored.
+func (a *Authenticator) cacheLogin(f *flight, stored []byte) *login {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	known := a.known[f.name]
+	if known == nil || !bytes.Equal(known.user.PasswordHash, stored) {
+		return nil
+	}
+	if known.login == nil {
+		known.login = &login{credential: f.credential, addresses: map[string]bool{}}
+	}
+	return known.login
 }
 
 // compare waits for a slot and reports whether the password matches. It fails only if ctx ends
 // before there is a slot.
-func (a *Authenticator) compare(ctx context.Context, f *flight, password string, stored []byte) (bool, error) {
+func (a *Authenticator) compare(
+	ctx context.Context, f *flight, password string, stored []byte,
+) (bool, error) {
+	// A suspect must pass a gate first, so that all suspects together use one slot (A4). For
+	// everybody else the gate has no pool, and is open.
 	tenant := admit.Tenant{Name: f.address, Anonymous: true}
-	gate, slot := admit.Claim{Tenant: tenant}, admit.Claim{Pool: a.verifying, Tenant: tenant}
+	gate := admit.Claim{Tenant: tenant}
+	slot := admit.Claim{Pool: a.verifying, Tenant: tenant}
 	if !f.charge.clean && !f.charge.trusted {
 		gate.Pool = a.suspects
 	}
@@ -179,23 +200,31 @@ func (a *Authenticator) compare(ctx context.Context, f *flight, password string,
 	if err := slot.Wait(ctx, 1, 0); err != nil {
 		return false, err
 	}
+
 	if !f.exists {
 		// Made-up names are unlimited, so they must cost neither CPU nor a slot. They have queued
 		// like any other, and now take as long as bcrypt would. If the client leaves, the attempt
 		// still counts, as it would for a real user.
 		slot.Release()
 		gate.Release()
-		took := a.took.Load()
 		select {
-		case <-time.After(time.Duration(took - took/50 + rand.Int64N(took/25+1))):
+		case <-time.After(a.bcryptTime()):
 		case <-ctx.Done():
 		}
 		return false, nil
 	}
+
 	began := time.Now()
 	err := bcrypt.CompareHashAndPassword(stored, []byte(password))
 	a.took.Store(int64(time.Since(began)))
 	return err == nil, nil
+}
+
+// bcryptTime returns the duration of the latest bcrypt run, varied by up to 2 % either way.
+func (a *Authenticator) bcryptTime() time.Duration {
+	took := a.took.Load()
+	jitter := rand.Int64N(took/25+1) - took/50
+	return time.Duration(took + jitter)
 }
 
 // finish publishes a flight's result to its waiting requests.
