@@ -64,7 +64,7 @@ func (r *Reloader) Reload() (changed bool, err error) {
 	if err := r.files.checkReplacement(before, b); err != nil {
 		return false, err
 	}
-	return r.current.CompareAndSwap(before, b), nil
+	return r.current.CompareAndSwap(before, b), nil // a concurrent Reload may have won
 }
 
 // Watch reloads the files every second until ctx is cancelled. It logs each change, and each error
@@ -72,7 +72,7 @@ func (r *Reloader) Reload() (changed bool, err error) {
 func (r *Reloader) Watch(ctx context.Context, logger *slog.Logger) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	var logged string
+	var logged string // the current error, once it has been logged
 	for {
 		select {
 		case <-tick.C:
@@ -83,7 +83,8 @@ func (r *Reloader) Watch(ctx context.Context, logger *slog.Logger) {
 		switch {
 		case changed:
 			logged = ""
-			logger.Info("certificate reloaded", "file", r.files.Cert, "not_after", r.Current().NotAfter)
+			logger.Info("certificate reloaded",
+				"file", r.files.Cert, "not_after", r.Current().NotAfter)
 		case err == nil:
 			logged = ""
 		case err.Error() != logged:
@@ -108,6 +109,7 @@ type Bundle struct {
 	issued bool // a chain leads from the certificate to the CA file
 }
 
+// contents is the text of the files. Reload compares it to detect a change.
 type contents struct{ cert, key, ca string }
 
 func (f Files) read() (contents, error) {
@@ -132,6 +134,7 @@ func (f Files) pairError(err error) error {
 	return fmt.Errorf("cannot use the certificate %s with the key %s: %w", f.Cert, f.Key, err)
 }
 
+// parse builds a bundle. It does not check that the certificate is valid or has an issuer.
 func (f Files) parse(text contents) (*Bundle, error) {
 	own, err := tls.X509KeyPair([]byte(text.cert), []byte(text.key))
 	if err != nil {
@@ -147,13 +150,18 @@ func (f Files) parse(text contents) (*Bundle, error) {
 			return nil, err
 		}
 	}
-	b := &Bundle{Certificate: own, Authorities: x509.NewCertPool(), NotAfter: own.Leaf.NotAfter, text: text}
+
+	b := &Bundle{
+		Certificate: own, Authorities: x509.NewCertPool(), NotAfter: own.Leaf.NotAfter, text: text,
+	}
 	for _, root := range roots {
 		b.Authorities.AddCert(root)
 	}
-	b.IssuerNotAfter = issuersExpire(own.Leaf, chain[1:], roots)
+
+	intermediates := chain[1:]
+	b.IssuerNotAfter = issuersExpire(own.Leaf, intermediates, roots)
 	b.issued = !b.IssuerNotAfter.IsZero()
-	if issuers := slices.Concat(chain[1:], roots); !b.issued && len(issuers) > 0 {
+	if issuers := slices.Concat(intermediates, roots); !b.issued && len(issuers) > 0 {
 		byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 		b.IssuerNotAfter = slices.MinFunc(issuers, byExpiry).NotAfter // any of them may matter
 	}
@@ -184,12 +192,15 @@ func parseCertificates(path, text string) (all []*x509.Certificate, err error) {
 
 // issuersExpire returns the time until which some chain of unexpired issuers leads from cert to a
 // root, or zero if there is no chain. x509's own search ignores chains that have already expired.
-func issuersExpire(cert *x509.Certificate, intermediates, roots []*x509.Certificate) (latest time.Time) {
+func issuersExpire(
+	cert *x509.Certificate, intermediates, roots []*x509.Certificate,
+) (latest time.Time) {
 	issuedBy := func(issuer *x509.Certificate) bool {
 		return bytes.Equal(cert.RawIssuer, issuer.RawSubject) && cert.CheckSignatureFrom(issuer) == nil
 	}
 	for _, root := range roots {
-		if (cert.Equal(root) || issuedBy(root)) && root.NotAfter.After(latest) {
+		endsChain := cert.Equal(root) || issuedBy(root)
+		if endsChain && root.NotAfter.After(latest) {
 			latest = root.NotAfter
 		}
 	}
@@ -197,7 +208,9 @@ func issuersExpire(cert *x509.Certificate, intermediates, roots []*x509.Certific
 		if !issuedBy(issuer) {
 			continue
 		}
-		end := issuersExpire(issuer, slices.Delete(slices.Clone(intermediates), i, i+1), roots)
+		// Each intermediate is used once, so that two which issue each other cannot loop.
+		others := slices.Delete(slices.Clone(intermediates), i, i+1)
+		end := issuersExpire(issuer, others, roots)
 		if issuer.NotAfter.Before(end) {
 			end = issuer.NotAfter
 		}
@@ -210,7 +223,8 @@ func issuersExpire(cert *x509.Certificate, intermediates, roots []*x509.Certific
 
 // checkReplacement returns an error if peers that accept before would reject next.
 func (f Files) checkReplacement(before, next *Bundle) error {
-	now, leaf := time.Now(), next.Certificate.Leaf
+	now := time.Now()
+	leaf := next.Certificate.Leaf
 	switch {
 	case now.After(leaf.NotAfter):
 		return fmt.Errorf("the certificate %s expired at %v", f.Cert, leaf.NotAfter)
