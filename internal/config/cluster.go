@@ -48,6 +48,7 @@ func (c Cluster) ForClients(listening string) string {
 	return net.JoinHostPort(host, port)
 }
 
+// addrOf returns a node's address in Peers, or "".
 func (c Cluster) addrOf(id string) string {
 	for _, p := range c.PeerList() {
 		if p.ID == id {
@@ -81,11 +82,13 @@ func (l *loader) cluster(joining bool) {
 	l.clusterSecret()
 }
 
+// peers checks that the peers are distinct, and include the initial members.
 func (l *loader) peers() {
 	c := l.loaded.Cluster
 	peers := c.PeerList()
 	for i, p := range peers {
-		if slices.ContainsFunc(peers[:i], func(q Peer) bool { return p.ID == q.ID || p.Addr == q.Addr }) {
+		clashes := func(q Peer) bool { return p.ID == q.ID || p.Addr == q.Addr }
+		if slices.ContainsFunc(peers[:i], clashes) {
 			l.conflict("cluster.peers", c.Peers[i]+" repeats the name or address of another entry")
 		}
 	}
@@ -96,6 +99,7 @@ func (l *loader) peers() {
 	}
 }
 
+// ownAddress checks that this node has an address that its peers can dial, and that is not theirs.
 func (l *loader) ownAddress() {
 	c := l.loaded.Cluster
 	own := c.Advertised()
@@ -113,6 +117,7 @@ func (l *loader) ownAddress() {
 	}
 }
 
+// clusterSecret requires a secret, unless security is off and the operator has waived it.
 func (l *loader) clusterSecret() {
 	c := &l.loaded.Config
 	switch length := len(c.Secrets.ClusterSecret); {
@@ -128,13 +133,15 @@ func (l *loader) clusterSecret() {
 	}
 }
 
+// certificates checks that either all files for mutual TLS are set, or none.
 func (l *loader) certificates() {
 	s := l.loaded.Security
-	if s.TLSCertFile+s.TLSKeyFile+s.TLSCAFile == "" {
+	if s.TLSCertFile == "" && s.TLSKeyFile == "" && s.TLSCAFile == "" {
 		return
 	}
 	for _, file := range []string{"cert", "key", "ca"} {
-		if key := "security.cluster_tls_" + file + "_file"; l.byKey[key].get(&l.loaded.Config) == "" {
+		key := "security.cluster_tls_" + file + "_file"
+		if l.value(key) == "" {
 			l.reject(key, `""`, l.loaded.Origin(key), "mutual TLS needs all three files")
 		}
 	}

@@ -12,7 +12,6 @@
 //
 // The package reads neither files nor the environment; the caller passes their contents to [Load].
 //
-// Files: config.go (Config), settings.go (the key table and its documentation), kinds.go (value
-// types), load.go (Load, precedence and errors), file.go (the JSON file), rules.go and cluster.go
-// (cross-key validation).
+// To add a key, add a field in config.go and a row in settings.go. The row gives its default, range
+// and documentation. Constraints between keys go in rules.go or cluster.go.
 package config

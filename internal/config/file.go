@@ -27,6 +27,8 @@ func parseFile(file []byte) ([]entry, error) {
 	return p.entries, nil
 }
 
+// fileParser reads JSON token by token, because json.Unmarshal would neither report a repeated key
+// nor give the line of a value.
 type fileParser struct {
 	src     []byte
 	dec     *json.Decoder
@@ -34,6 +36,7 @@ type fileParser struct {
 	entries []entry
 }
 
+// top reads the whole file.
 func (p *fileParser) top() error {
 	token, err := p.dec.Token()
 	if err != nil {
@@ -60,20 +63,15 @@ func (p *fileParser) object(prefix string) error {
 			return p.at(err)
 		}
 		name, _ := token.(string)
-		key, line := prefix+name, p.line()
+		key := prefix + name
+		line := p.line()
 		if p.seen[key] {
 			return p.at(fmt.Errorf("%s is set twice", key))
 		}
 		p.seen[key] = true
+
 		if prefix == "" && isSection(name) {
-			open, err := p.dec.Token()
-			if err != nil {
-				return p.at(err)
-			}
-			if open != json.Delim('{') {
-				return p.at(fmt.Errorf("%s must be an object", name))
-			}
-			if err := p.object(name + "."); err != nil {
+			if err := p.section(name); err != nil {
 				return err
 			}
 			continue
@@ -84,14 +82,30 @@ func (p *fileParser) object(prefix string) error {
 		}
 		p.entries = append(p.entries, entry{key, raw, line})
 	}
-	if _, err := p.dec.Token(); err != nil {
+	if _, err := p.dec.Token(); err != nil { // the closing brace
 		return p.at(err)
 	}
 	return nil
 }
 
-func (p *fileParser) line() int {
-	return 1 + bytes.Count(p.src[:p.dec.InputOffset()], []byte("\n"))
+// section reads the value of a section such as "http".
+func (p *fileParser) section(name string) error {
+	open, err := p.dec.Token()
+	if err != nil {
+		return p.at(err)
+	}
+	if open != json.Delim('{') {
+		return p.at(fmt.Errorf("%s must be an object", name))
+	}
+	return p.object(name + ".")
+}
+
+// line returns the line that the decoder has reached.
+func (p *fileParser) line() int { return p.lineAt(p.dec.InputOffset()) }
+
+func (p *fileParser) lineAt(offset int64) int {
+	before := p.src[:min(int(offset), len(p.src))]
+	return 1 + bytes.Count(before, []byte("\n"))
 }
 
 // at adds the current line to an error.
@@ -99,14 +113,14 @@ func (p *fileParser) at(err error) error {
 	if errors.Is(err, io.EOF) {
 		err = errors.New("unexpected end of file")
 	}
-	var syntax *json.SyntaxError
 	line := p.line()
-	if errors.As(err, &syntax) {
-		line = 1 + bytes.Count(p.src[:min(int(syntax.Offset), len(p.src))], []byte("\n"))
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		line = p.lineAt(syntax.Offset)
 	}
 	return fmt.Errorf("line %d: %w", line, err)
 }
 
+// isSection reports whether some key starts with name and a dot.
 func isSection(name string) bool {
 	for _, s := range settings {
 		if strings.HasPrefix(s.key, name+".") {
@@ -122,7 +136,7 @@ func (k kind) textOf(raw json.RawMessage) (value, wrong string) {
 	first := raw[0]
 	switch k {
 	case numberKind:
-		if first == '-' || first >= '0' && first <= '9' {
+		if first == '-' || isDigit(rune(first)) {
 			return string(raw), ""
 		}
 		return "", "a number"
@@ -161,7 +175,9 @@ func listText(raw json.RawMessage) (value, wrong string) {
 	words := make([]string, len(items))
 	for i, item := range items {
 		if item[0] == '"' {
-			if err := json.Unmarshal(item, &words[i]); err != nil || strings.Contains(words[i], ",") {
+			// An item with a comma would later be split in two.
+			err := json.Unmarshal(item, &words[i])
+			if err != nil || strings.Contains(words[i], ",") {
 				return "", listKind.String()
 			}
 			continue

@@ -41,7 +41,9 @@ type integer interface{ ~int | ~int64 }
 
 // number is an integer setting in [lo, hi]. If zero is not empty, 0 is also allowed and zero
 // describes its meaning.
-func number[T integer](key, env string, field func(*Config) *T, initial, lo, hi T, zero string) setting {
+func number[T integer](
+	key, env string, field func(*Config) *T, initial, lo, hi T, zero string,
+) setting {
 	allowed := fmt.Sprintf("an integer from %d to %d", lo, hi)
 	if zero != "" {
 		allowed = fmt.Sprintf("0 (%s), or an integer from %d to %d", zero, lo, hi)
@@ -50,7 +52,7 @@ func number[T integer](key, env string, field func(*Config) *T, initial, lo, hi 
 		key: key, env: env, kind: numberKind, initial: fmt.Sprint(initial), allowed: allowed,
 		set: func(c *Config, text string) bool {
 			n, err := strconv.ParseInt(text, 10, 64)
-			if err != nil || (n != 0 || zero == "") && (n < int64(lo) || n > int64(hi)) {
+			if err != nil || !inRange(n, int64(lo), int64(hi), zero) {
 				return false
 			}
 			*field(c) = T(n)
@@ -58,6 +60,14 @@ func number[T integer](key, env string, field func(*Config) *T, initial, lo, hi 
 		},
 		get: func(c *Config) string { return fmt.Sprint(*field(c)) },
 	}
+}
+
+// inRange reports whether n is in [lo, hi], or is 0 and zero gives that a meaning.
+func inRange[T integer](n, lo, hi T, zero string) bool {
+	if n == 0 && zero != "" {
+		return true
+	}
+	return lo <= n && n <= hi
 }
 
 // duration is a setting like "10s". zero works as in number.
@@ -73,7 +83,7 @@ func duration(
 		key: key, env: env, kind: textKind, initial: short(initial), allowed: allowed,
 		set: func(c *Config, text string) bool {
 			d, err := time.ParseDuration(text)
-			if err != nil || (d != 0 || zero == "") && (d < lo || d > hi) {
+			if err != nil || !inRange(d, lo, hi, zero) {
 				return false
 			}
 			*field(c) = d
@@ -99,6 +109,7 @@ func short(d time.Duration) string {
 func millis(
 	key, env string, field func(*Config) *time.Duration, initial, lo, hi int64, zero string,
 ) setting {
+	// number does the checks and the texts, but stores its result in a throwaway variable.
 	s := number(key, env, func(*Config) *int64 { return new(int64) }, initial, lo, hi, zero)
 	check := s.set
 	s.set = func(c *Config, text string) bool {
@@ -116,7 +127,8 @@ func millis(
 // boolean is a setting that is true or false.
 func boolean(key, env string, field func(*Config) *bool, initial bool) setting {
 	return setting{
-		key: key, env: env, kind: booleanKind, initial: strconv.FormatBool(initial), allowed: "true or false",
+		key: key, env: env, kind: booleanKind, initial: strconv.FormatBool(initial),
+		allowed: "true or false",
 		set: func(c *Config, text string) bool {
 			switch strings.ToLower(text) {
 			case "true", "1":
@@ -151,9 +163,8 @@ func text(
 
 // choice is a setting that must be one of words. The first is the default.
 func choice(key, env string, field func(*Config) *string, words ...string) setting {
-	return text(key, env, field, words[0], "one of "+strings.Join(words, ", "), func(value string) bool {
-		return slices.Contains(words, value)
-	})
+	valid := func(value string) bool { return slices.Contains(words, value) }
+	return text(key, env, field, words[0], "one of "+strings.Join(words, ", "), valid)
 }
 
 // list is a setting that holds several strings, each of which must satisfy valid.
@@ -169,7 +180,8 @@ func list(
 			}
 			items := strings.Split(value, ",")
 			for i := range items {
-				if items[i] = strings.TrimSpace(items[i]); !valid(items[i]) {
+				items[i] = strings.TrimSpace(items[i])
+				if !valid(items[i]) {
 					return false
 				}
 			}
@@ -181,7 +193,9 @@ func list(
 }
 
 // secret is a setting that exists only in the environment and is never shown.
-func secret(env string, field func(*Config) *Secret, allowed string, valid func(string) bool) setting {
+func secret(
+	env string, field func(*Config) *Secret, allowed string, valid func(string) bool,
+) setting {
 	return setting{
 		env: env, allowed: allowed,
 		set: func(c *Config, value string) bool {
@@ -208,6 +222,7 @@ func isAddr(s string) bool {
 
 func isAddrOrEmpty(s string) bool { return s == "" || isAddr(s) }
 
+// isPort reports whether s is a port number of at least lo. Only a listener may use port 0.
 func isPort(s string, lo uint64) bool {
 	n, err := strconv.ParseUint(s, 10, 16)
 	return err == nil && n >= lo
@@ -224,8 +239,13 @@ func isNodeID(s string) bool {
 	if s == "" || len(s) > 255 {
 		return false
 	}
-	return !strings.ContainsFunc(s, func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||
-			strings.ContainsRune("._-", r))
-	})
+	for _, r := range s {
+		if !isLetter(r) && !isDigit(r) && !strings.ContainsRune("._-", r) {
+			return false
+		}
+	}
+	return true
 }
+
+func isLetter(r rune) bool { return ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') }
+func isDigit(r rune) bool  { return '0' <= r && r <= '9' }

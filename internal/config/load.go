@@ -76,6 +76,26 @@ type loader struct {
 	byEnv    map[string]setting
 }
 
+func newLoader() *loader {
+	l := &loader{
+		loaded: &Loaded{Config: Defaults(), origins: map[string]string{}},
+		byKey:  map[string]setting{},
+		byEnv:  map[string]setting{},
+	}
+	for _, s := range settings {
+		if s.key != "" {
+			l.byKey[s.key] = s
+		}
+		if s.env != "" {
+			l.byEnv[s.env] = s
+		}
+	}
+	return l
+}
+
+// value returns a key's current value as text.
+func (l *loader) value(key string) string { return l.byKey[key].get(&l.loaded.Config) }
+
 // Defaults returns the value that each key has if no source sets it.
 func Defaults() (c Config) {
 	for _, s := range settings {
@@ -88,15 +108,9 @@ func Defaults() (c Config) {
 // Load merges the sources and validates the result. The error is an [*Error] that lists all
 // problems.
 func Load(from Sources) (*Loaded, error) {
-	l := &loader{
-		loaded: &Loaded{Config: Defaults(), origins: map[string]string{}},
-		byKey:  map[string]setting{}, byEnv: map[string]setting{},
-	}
-	for _, s := range settings {
-		l.byKey[s.key], l.byEnv[s.env] = s, s
-	}
-	delete(l.byKey, "")
-	delete(l.byEnv, "")
+	l := newLoader()
+
+	// Each source overwrites the ones before it.
 	if isNodeID(from.Hostname) {
 		l.loaded.Cluster.NodeID = from.Hostname
 	}
@@ -114,6 +128,8 @@ func Load(from Sources) (*Loaded, error) {
 	for _, f := range from.Flags {
 		l.flag(f)
 	}
+
+	// A rejected value was not stored, so the rules would judge a value that nobody has asked for.
 	if len(l.problems) == 0 {
 		l.rules()
 		l.cluster(from.Joining)
@@ -147,6 +163,7 @@ func (l *loader) warn(format string, args ...any) {
 	l.loaded.Warnings = append(l.loaded.Warnings, fmt.Sprintf(format, args...))
 }
 
+// file applies the configuration file.
 func (l *loader) file(from Sources) {
 	entries, err := parseFile(from.File)
 	if err != nil {
@@ -171,6 +188,7 @@ func (l *loader) file(from Sources) {
 	}
 }
 
+// fromFile applies one value from the file, after checking its JSON type.
 func (l *loader) fromFile(s setting, e entry, origin string) {
 	value, wrong := s.kind.textOf(e.value)
 	if wrong != "" {
@@ -198,8 +216,9 @@ func (l *loader) similar(key string) string {
 	}
 	tail := key[strings.LastIndexByte(key, '.')+1:]
 	for _, s := range settings {
-		if s.key != "" && (strings.HasSuffix(s.key, "."+tail) ||
-			strings.HasPrefix(s.key, key) || strings.HasPrefix(key, s.key)) {
+		inOtherSection := strings.HasSuffix(s.key, "."+tail)
+		sharesStart := strings.HasPrefix(s.key, key) || strings.HasPrefix(key, s.key)
+		if s.key != "" && (inOtherSection || sharesStart) {
 			return "; did you mean " + s.key + "?"
 		}
 	}
@@ -209,6 +228,7 @@ func (l *loader) similar(key string) string {
 // prefix starts every Narad environment variable.
 const prefix = "NARAD_"
 
+// environ applies the environment, in sorted order so that errors are listed predictably.
 func (l *loader) environ(environ []string) {
 	for _, variable := range slices.Sorted(slices.Values(environ)) {
 		name, value, _ := strings.Cut(variable, "=")
@@ -223,13 +243,18 @@ func (l *loader) environ(environ []string) {
 	}
 }
 
+// portKeys maps each key that sets only a port to the key of its address.
+var portKeys = map[string]string{"http.port": "http.addr", "cluster.port": "cluster.addr"}
+
+// flag applies one value from the command line.
 func (l *loader) flag(f Flag) {
 	origin := "the flag " + f.Name
-	address, isPortFlag := map[string]string{"http.port": "http.addr", "cluster.port": "cluster.addr"}[f.Key]
+	address, isPortFlag := portKeys[f.Key]
 	if !isPortFlag {
 		l.apply(l.byKey[f.Key], f.Value, origin)
 		return
 	}
+
 	s := l.byKey[address]
 	if !isPort(f.Value, 0) {
 		l.reject(f.Key, f.Value, origin, "it must be a port from 0 to 65535")

@@ -25,6 +25,8 @@ func (l *loader) rules() {
 		l.reject("cluster.node_id", `""`, "the hostname",
 			"it must be "+l.byKey["cluster.node_id"].allowed)
 	}
+
+	// A long poll must be able to finish, both normally and during a shutdown.
 	wait := fmt.Sprintf("http.max_consume_wait, which is %s (from %s)",
 		c.HTTP.ConsumeWait(), l.loaded.Origin("http.max_consume_wait"))
 	if c.HTTP.WriteTimeout <= c.HTTP.ConsumeWait() {
@@ -33,16 +35,19 @@ func (l *loader) rules() {
 	if c.HTTP.ShutdownGrace < c.HTTP.ConsumeWait() {
 		l.conflict("http.shutdown_grace", "it must be at least "+wait)
 	}
+
 	if c.Topic.DefaultPartitions > c.Topic.MaxPartitions {
 		l.conflict("topic.default_partitions", fmt.Sprintf(
 			"it must be at most topic.max_partitions, which is %d (from %s)",
 			c.Topic.MaxPartitions, l.loaded.Origin("topic.max_partitions")))
 	}
-	if len(c.HTTP.MetricsUsers) > 0 && (c.HTTP.MetricsOpen || c.HTTP.MetricsAddr != "") {
+	metricsAreOpen := c.HTTP.MetricsOpen || c.HTTP.MetricsAddr != ""
+	if len(c.HTTP.MetricsUsers) > 0 && metricsAreOpen {
 		l.conflict("http.metrics_users", "it must be empty if http.metrics_unauthenticated or "+
 			"http.metrics_addr serves /metrics without credentials")
 	}
 	l.addresses()
+
 	if !c.Security.Enabled && !Loopback(c.HTTP.Addr) {
 		l.warn("security is off (from %s) and http.addr is %s: anyone who can reach this "+
 			"address has full access",
@@ -57,8 +62,7 @@ func (l *loader) rules() {
 
 // conflict rejects a key's value because it conflicts with another key.
 func (l *loader) conflict(key, reason string) {
-	value := l.byKey[key].get(&l.loaded.Config)
-	l.reject(key, value, l.loaded.Origin(key), reason)
+	l.reject(key, l.value(key), l.loaded.Origin(key), reason)
 }
 
 // addresses rejects two listeners on the same address.
@@ -66,10 +70,9 @@ func (l *loader) addresses() {
 	keys := []string{"http.addr", "cluster.addr", "http.metrics_addr", "http.pprof_addr"}
 	for i, key := range keys {
 		for _, earlier := range keys[:i] {
-			a, b := l.byKey[earlier].get(&l.loaded.Config), l.byKey[key].get(&l.loaded.Config)
-			if collide(a, b) {
+			if collide(l.value(earlier), l.value(key)) {
 				l.conflict(key, fmt.Sprintf("it must differ from %s, which is %s (from %s)",
-					earlier, a, l.loaded.Origin(earlier)))
+					earlier, l.value(earlier), l.loaded.Origin(earlier)))
 			}
 		}
 	}
@@ -85,29 +88,37 @@ func collide(a, b string) bool {
 	return hostA == hostB || isWildcard(hostA) || isWildcard(hostB)
 }
 
+// isHostPattern reports whether s is a host name, "*.domain" or "*".
 func isHostPattern(s string) bool {
+	if s == "*" {
+		return true
+	}
 	name := strings.TrimPrefix(s, "*.")
-	return s == "*" || name != "" && !strings.ContainsAny(name, "*:/ ")
+	return name != "" && !strings.ContainsAny(name, "*:/ ")
 }
 
+// isWildcard reports whether a listener on host accepts connections on all interfaces.
 func isWildcard(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "" || ip != nil && ip.IsUnspecified()
+	return host == "" || net.ParseIP(host).IsUnspecified()
 }
 
 // Loopback reports whether an address can be reached from this machine only.
 func Loopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
-	ip := net.ParseIP(host)
-	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
+	if err != nil {
+		return false
+	}
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // OwnHosts returns http.allowed_hosts and the names that the configuration gives this cluster's
 // nodes. The node ID is among them because it defaults to the hostname.
 func (c *Config) OwnHosts() []string {
 	hosts := append([]string{c.Cluster.NodeID}, c.HTTP.AllowedHosts...)
-	for _, addr := range append([]string{c.HTTP.Addr, c.Cluster.AdvertiseAddr}, c.Cluster.Peers...) {
-		host, _, _ := net.SplitHostPort(addr[strings.IndexByte(addr, '@')+1:])
+	addrs := append([]string{c.HTTP.Addr, c.Cluster.AdvertiseAddr}, c.Cluster.Peers...)
+	for _, addr := range addrs {
+		addr = addr[strings.IndexByte(addr, '@')+1:] // a peer's entry starts with its ID
+		host, _, _ := net.SplitHostPort(addr)
 		if host != "" {
 			hosts = append(hosts, host)
 		}

@@ -58,8 +58,9 @@ var settings = []setting{
 			"[security.md](security.md#browsers)."),
 	boolean("http.direct", "NARAD_HTTP_DIRECT", func(c *Config) *bool { return &c.HTTP.Direct },
 		true).
-		means("Serve simple produce, consume and ack requests on an event loop instead of `net/http` (Linux only). " +
-			"Set it to `false` to rule the loop out when debugging an HTTP incompatibility."),
+		means("Serve simple produce, consume and ack requests on an event loop instead of " +
+			"`net/http` (Linux only). Set it to `false` to rule the loop out when debugging an " +
+			"HTTP incompatibility."),
 	number("http.max_consume_in_flight_per_identity", "NARAD_HTTP_MAX_CONSUME_IN_FLIGHT_PER_IDENTITY",
 		func(c *Config) *int { return &c.HTTP.MaxConsumes }, 1024, 1, 1<<20, "no limit").
 		means("Maximum concurrent consumes per user, or per address if security is " +
@@ -117,7 +118,8 @@ var settings = []setting{
 		means("How often the node checks whether a snapshot is due."),
 	number("cluster.raft_trailing_logs", "NARAD_CLUSTER_RAFT_TRAILING_LOGS",
 		func(c *Config) *int { return &c.Cluster.TrailingLogs }, 10240, 0, 1<<30, "").
-		means("Number of metadata changes kept in the Raft log after a snapshot; fewer if it exceeds 64 MiB."),
+		means("Number of metadata changes kept in the Raft log after a snapshot; " +
+			"fewer if it exceeds 64 MiB."),
 	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
 		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
 		means("Combined rate limit for partition moves to and from this node."),
@@ -160,7 +162,8 @@ var settings = []setting{
 		func(c *Config) *int { return &c.Storage.LedgerEntries },
 		0, 8, 1<<30, "1/24 of the memory, at most 1048576 entries").
 		means("How many delayed and waiting messages of tracked topics are indexed in memory, at " +
-			"about 100 bytes each. The rest are indexed on disk. See [memory](../internals/memory.md#tracked-topics)."),
+			"about 100 bytes each. The rest are indexed on disk. " +
+			"See [memory](../internals/memory.md#tracked-topics)."),
 	millis("storage.stall_timeout_ms", "NARAD_STALL_TIMEOUT_MS",
 		func(c *Config) *time.Duration { return &c.Storage.StallTimeout }, 5000, 1000, 600_000, "never").
 		means("How long a disk operation may take before the node reports unready, rejects writes " +
@@ -182,10 +185,12 @@ var settings = []setting{
 	number("topic.default_visibility_timeout_ms", "NARAD_TOPIC_DEFAULT_VISIBILITY_TIMEOUT_MS",
 		func(c *Config) *int64 { return &c.Topic.DefaultVisibilityMs }, 30_000, 1, yearMs, "").
 		means("Default lease duration for new topics."),
-	number("topic.default_max_in_flight_per_partition", "NARAD_TOPIC_DEFAULT_MAX_IN_FLIGHT_PER_PARTITION",
+	number("topic.default_max_in_flight_per_partition",
+		"NARAD_TOPIC_DEFAULT_MAX_IN_FLIGHT_PER_PARTITION",
 		func(c *Config) *int { return &c.Topic.DefaultMaxInFlight }, 1024, 1, maxCap, "").
 		means("Default limit on leased messages per partition."),
-	number("topic.default_max_acked_ahead_per_partition", "NARAD_TOPIC_DEFAULT_MAX_ACKED_AHEAD_PER_PARTITION",
+	number("topic.default_max_acked_ahead_per_partition",
+		"NARAD_TOPIC_DEFAULT_MAX_ACKED_AHEAD_PER_PARTITION",
 		func(c *Config) *int { return &c.Topic.DefaultMaxAckedAhead }, 1024, 1, maxCap, "").
 		means("Default limit, per partition, on messages acked ahead of the first unacked one."),
 
