@@ -49,22 +49,32 @@ type Member struct {
 
 // MemberOf returns the fields of v that decide its state, role and problems.
 func MemberOf(v cluster.MemberView) Member {
-	m := Member{ID: v.ID, Status: "alive", Draining: v.Draining, Voter: v.Voter, Leader: v.Leader, Stuck: v.Stuck}
+	m := Member{
+		ID: v.ID, Status: "alive", Draining: v.Draining,
+		Voter: v.Voter, Leader: v.Leader, Stuck: v.Stuck,
+	}
 	if v.Dead {
 		m.Status = "dead"
 	}
 	if v.StatusErr != nil {
 		m.StatusError = v.StatusErr.Error()
 	}
-	if s, r := v.Status, &m.Report; s != nil {
-		r.NotReady, r.Faulty, r.Degraded, r.Refused = s.NotReady, s.Faulty, s.Degraded, s.Refused
-		r.BrokenLinks, r.Quarantine.Copies = v.BrokenLinks, len(s.Work.Quarantined)
-		r.Forked, r.Stalled = s.Forked, s.StalledChildren
+	if s := v.Status; s != nil {
+		r := &m.Report
+		r.NotReady = s.NotReady
+		r.Faulty = s.Faulty
+		r.Degraded = s.Degraded
+		r.Refused = s.Refused
+		r.BrokenLinks = v.BrokenLinks
+		r.Forked = s.Forked
+		r.Stalled = s.StalledChildren
+		r.Quarantine.Copies = len(s.Work.Quarantined)
 	}
 	return m
 }
 
-// State returns "alive", "silent", "dead" or "joining".
+// State returns "alive", "silent", "dead" or "joining". A silent member has not been marked dead,
+// but did not respond when it was asked for details.
 func (m Member) State() string {
 	if m.Status == "alive" && m.StatusError != "" {
 		return "silent"
@@ -135,7 +145,9 @@ func (c Cluster) Problems() (all Problems) {
 func (c Cluster) stalledChildren() (all []cluster.StalledChild) {
 	for _, m := range c.Members {
 		for _, child := range m.Report.Stalled {
-			same := func(o cluster.StalledChild) bool { return o.Parent == child.Parent && o.Child == child.Child }
+			same := func(o cluster.StalledChild) bool {
+				return o.Parent == child.Parent && o.Child == child.Child
+			}
 			if at := slices.IndexFunc(all, same); at < 0 {
 				all = append(all, child)
 			} else if !all[at].Stuck {
@@ -146,24 +158,32 @@ func (c Cluster) stalledChildren() (all []cluster.StalledChild) {
 	return all
 }
 
+// childProblem describes a stalled remote child. verdict is the sentence's predicate.
 func childProblem(c cluster.StalledChild, verdict string) Problem {
-	return Problem{Severe: c.Stuck, Topic: c.Parent, Text: fmt.Sprintf(
+	text := fmt.Sprintf(
 		`The remote child %s of %s %s: %s on remote %s; "narad topic children %s" shows its lag.`,
-		c.Child, c.Parent, verdict, c.State, c.Remote, c.Parent)}
+		c.Child, c.Parent, verdict, c.State, c.Remote, c.Parent)
+	return Problem{Severe: c.Stuck, Topic: c.Parent, Text: text}
 }
 
 // degradedWords turns a code from /readyz into words. Only the wire format says "parked".
 var degradedWords = strings.NewReplacer("_", " ", "parked", "spilled")
 
+// problemsOf returns the problems of one member.
 func (c Cluster) problemsOf(m Member) (all Problems) {
 	if peers := strings.Join(m.Report.Forked, ", "); peers != "" {
-		all.Add(true, `The metadata of %s has forked from that of %s, because older copies of raft/ were `+
-			`started. Run "narad cluster restored" on the side that is to give way; `+
-			`see "Forked metadata" in docs/operations/recovery.md.`, m.ID, peers)
+		all.Add(true,
+			`The metadata of %s has forked from that of %s, because older copies of raft/ were `+
+				`started. Run "narad cluster restored" on the side that is to give way; `+
+				`see "Forked metadata" in docs/operations/recovery.md.`,
+			m.ID, peers)
 	}
+
+	// Only the first of these is reported, because it may well be the cause of the others.
 	switch {
 	case m.StatusError != "":
-		all.Add(true, "%s is not responding; its messages are unavailable until it returns (%s).", m.ID, m.StatusError)
+		all.Add(true, "%s is not responding; its messages are unavailable until it returns (%s).",
+			m.ID, m.StatusError)
 	case m.Status != "alive":
 		all.Add(true, "%s is responding, but its heartbeats are not reaching the leader.", m.ID)
 	case m.Draining && !m.Report.Faulty: // expected to be unready and lose its vote
@@ -172,6 +192,7 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 	case !m.Voter:
 		all.Add(false, "%s is not a voter yet.", m.ID)
 	}
+
 	for _, code := range m.Report.Degraded {
 		all.Add(false, "%s is degraded: %s.", m.ID, degradedWords.Replace(code))
 	}
@@ -200,7 +221,8 @@ func (c Cluster) Notices() (all Problems) {
 			own.Add(false, "Decommissioning %s is blocked: %s.", m.ID, r.Message)
 		}
 		if m.Report.Quarantine.Copies > 0 {
-			own.Add(false, `%s has quarantined partition copies; "narad cluster members --detail" lists them.`, m.ID)
+			own.Add(false, `%s has quarantined partition copies; `+
+				`"narad cluster members --detail" lists them.`, m.ID)
 		}
 		all.AddNode(m.ID, own)
 	}

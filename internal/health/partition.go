@@ -34,7 +34,7 @@ type Limits struct {
 // Blocked completes "partition 1 is …" with the limit that stops its deliveries, or returns "".
 func (b Backlog) Blocked(l Limits) string {
 	switch {
-	case b.Waiting == 0 || b.Leased == 0:
+	case b.Waiting == 0 || b.Leased == 0: // nothing to deliver, or no lease that holds it up
 	case !l.Tracked && l.AckedAhead > 0 && b.AckedAhead >= l.AckedAhead:
 		return fmt.Sprintf("waiting for the ack of message %d", b.First)
 	case l.InFlight > 0 && b.Leased >= l.InFlight:
