@@ -49,6 +49,8 @@ func (m *member) health() health.Member {
 	return h
 }
 
+// staleS returns the age of the member's report in seconds. It is at least 1, because 0 stands for
+// a current report.
 func (m *member) staleS() float64 { return max(time.Since(m.at).Seconds(), 1) }
 
 // topic returns the member's report on this incarnation of a topic, which may be empty.
@@ -78,19 +80,15 @@ func (r *rounds) get(c *Cluster, self string) []member {
 	last := r.last
 	if r.running == nil && time.Since(last.at) >= freshFor {
 		r.running = make(chan struct{})
-		go func() {
-			next := c.ask(self, last)
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			close(r.running)
-			r.last, r.running = next, nil
-		}()
+		go r.run(c, self, last)
 	}
 	running := r.running
 	r.mu.Unlock()
 	if running == nil {
 		return last.members
 	}
+
+	// Without a usable round, fallBack stays nil and the request waits for the new one.
 	var fallBack <-chan time.Time
 	if time.Since(last.at) < roundUsable {
 		fallBack = time.After(roundWait)
@@ -104,32 +102,50 @@ func (r *rounds) get(c *Cluster, self string) []member {
 	return r.last.members
 }
 
-// ask runs a round. A member that does not report keeps its report from the last one.
+// run does the round after last, and wakes the requests that wait for it.
+func (r *rounds) run(c *Cluster, self string, last round) {
+	next := c.ask(self, last)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.last = next
+	close(r.running)
+	r.running = nil
+}
+
+// ask asks all members for their status and their report, concurrently. A member that does not
+// report keeps its report from the last round.
 func (c *Cluster) ask(self string, last round) round {
 	var asking sync.WaitGroup
 	var views []cluster.MemberView
 	asking.Go(func() { views = c.AskMembers(true) })
+
 	reports := map[string]*member{}
 	for _, v := range c.Members() {
 		m := &member{}
 		if i := slices.IndexFunc(last.members, func(m member) bool { return m.ID == v.ID }); i >= 0 {
-			m.report, m.at = last.members[i].report, last.members[i].at
+			m.report = last.members[i].report
+			m.at = last.members[i].at
 		}
-		if reports[v.ID] = m; v.ID == self {
+		reports[v.ID] = m
+		if v.ID == self {
 			continue
 		}
 		asking.Go(func() {
 			report := &nodeReport{}
 			call := rpc.Call{Peer: v.ID, Op: wire.OpConsole, Budget: reportWait}
-			if m.err = c.Calls.Call(call, &wire.Report{Value: report}); m.err == nil {
+			m.err = c.Calls.Call(call, &wire.Report{Value: report})
+			if m.err == nil {
 				m.setReport(report)
 			}
 		})
 	}
 	asking.Wait()
+
 	next := round{at: time.Now()}
 	for _, v := range views {
-		if m := reports[v.ID]; m != nil { // or it has just joined
+		// A member without an entry joined during the round.
+		if m := reports[v.ID]; m != nil {
 			m.MemberView = v
 			next.members = append(next.members, *m)
 		}
@@ -187,7 +203,13 @@ func (c *Console) viewOfPeers(peers *Cluster) *clusterView {
 		},
 	}
 	for _, m := range peers.Moves() {
-		view.moves = append(view.moves, moveStatus{m.Topic, m.Partition, m.From.ID, m.To.ID, m.Blocked()})
+		view.moves = append(view.moves, moveStatus{
+			Topic:     m.Topic,
+			Partition: m.Partition,
+			From:      m.From.ID,
+			To:        m.To.ID,
+			Blocked:   m.Blocked(),
+		})
 	}
 	return view
 }
@@ -210,6 +232,7 @@ func (c *Console) viewOfSingleNode() *clusterView {
 	return view
 }
 
+// nodeStatus is a row of the table of nodes.
 type nodeStatus struct {
 	ID       string `json:"id"`
 	APIAddr  string `json:"api_addr,omitempty"`
@@ -236,14 +259,22 @@ func (c *clusterView) nodes(topics []*metastore.Topic) []nodeStatus {
 	var down, up []nodeStatus
 	for _, m := range c.members {
 		h := m.health()
-		n := nodeStatus{ID: m.ID, APIAddr: m.APIAddr, Status: h.State(), Draining: m.Draining, Role: h.Role()}
+		n := nodeStatus{
+			ID:       m.ID,
+			APIAddr:  m.APIAddr,
+			Status:   h.State(),
+			Draining: m.Draining,
+			Role:     h.Role(),
+		}
 		for _, info := range topics {
 			t := c.topic(info, m.ID)
 			n.add(t.figures)
-			n.In, n.Acked = n.In+t.History.In.latest(), n.Acked+t.History.Acked.latest()
+			n.In += t.History.In.latest()
+			n.Acked += t.History.Acked.latest()
 		}
 		if m.report != nil {
-			if n.Vitals = &m.report.Vitals; !m.current {
+			n.Vitals = &m.report.Vitals
+			if !m.current {
 				n.StaleS = m.staleS()
 			}
 		}
@@ -265,8 +296,7 @@ func (c *clusterView) problems() health.Problems {
 		h := m.health()
 		if c.peers != nil {
 			h.Blocked = c.peers.Blocked(m.MemberView)
-		}
-		if c.peers == nil {
+		} else {
 			h.Report.Stalled = c.stalled
 		}
 		members.Members = append(members.Members, h)
@@ -284,8 +314,10 @@ func (c *clusterView) problems() health.Problems {
 func (c *clusterView) reportedBy(m *member) (all health.Problems) {
 	switch {
 	case m.down():
+		// health.Cluster reports that.
 	case !m.current:
-		all.Add(false, "%s sends no figures, so totals leave it out; it may run an older release (%v).", m.ID, m.err)
+		all.Add(false, "%s sends no figures, so totals leave it out; it may run an older release (%v).",
+			m.ID, m.err)
 	case c.peers == nil:
 		return m.report.Problems
 	default:

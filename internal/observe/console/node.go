@@ -2,7 +2,6 @@ package console
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -59,6 +58,8 @@ type freshViews struct {
 	at time.Time
 }
 
+// refresh describes the topics again if their description is older than freshFor. The metrics'
+// own polling is too infrequent for the console.
 func (c *Console) refresh() {
 	c.fresh.Lock()
 	defer c.fresh.Unlock()
@@ -69,6 +70,7 @@ func (c *Console) refresh() {
 	c.fresh.at = time.Now()
 }
 
+// nodeReport describes this node and the partitions that it owns.
 func (c *Console) nodeReport() *nodeReport {
 	c.refresh()
 	state := c.metrics.State()
@@ -76,7 +78,12 @@ func (c *Console) nodeReport() *nodeReport {
 	failingLedgers := 0
 	for _, v := range state.Topics {
 		name := v.Topic.Name
-		t := topicReport{ID: v.Topic.ID, Consumers: v.Parked, Parts: map[int32]partitionStatus{}, Spilled: map[int32]int64{}}
+		t := topicReport{
+			ID:        v.Topic.ID,
+			Consumers: v.Parked,
+			Parts:     map[int32]partitionStatus{},
+			Spilled:   map[int32]int64{},
+		}
 		if v.Refused != "" {
 			r.Problems.Add(true, "A topic cannot be served. %s", v.Refused)
 		}
@@ -93,12 +100,14 @@ func (c *Console) nodeReport() *nodeReport {
 				failingLedgers++
 			}
 			if p.Refused != "" && v.Refused == "" {
-				r.Problems.Add(true, "Partition %d of topic %s cannot be served. %s", p.Partition, name, p.Refused)
+				r.Problems.Add(true, "Partition %d of topic %s cannot be served. %s",
+					p.Partition, name, p.Refused)
 			}
 		}
 		r.Topics[name] = t
 	}
 	c.rates.addHistory(r)
+
 	r.Problems = append(r.Problems, r.Vitals.problems(state.DiskFull)...)
 	if state.DiskStalled {
 		r.Problems.Add(true, "The disk is stalled: every produce gets 503 until it recovers.")
@@ -125,14 +134,23 @@ func waitingIn(p *private.PartitionView) int64 {
 func describePartition(t *private.TopicView, p *private.PartitionView, ageS float64) partitionStatus {
 	s := partitionStatus{
 		figures: figures{
-			Waiting: waitingIn(p), Leased: p.Leases, Delayed: p.Delayed, Dying: p.Dying, Ahead: p.AckedAhead,
-			Missed: p.Missed(), Bytes: p.Bytes, AgeS: ageS,
+			Waiting: waitingIn(p),
+			Leased:  p.Leases,
+			Delayed: p.Delayed,
+			Dying:   p.Dying,
+			Ahead:   p.AckedAhead,
+			Missed:  p.Missed(),
+			Bytes:   p.Bytes,
+			AgeS:    ageS,
 		},
-		Oldest: p.Oldest, First: max(p.Committed+1, p.Oldest), High: p.HighWatermark,
+		Oldest: p.Oldest,
+		First:  max(p.Committed+1, p.Oldest),
+		High:   p.HighWatermark,
 	}
 	switch {
 	case t.Refused != "" || p.Refused != "":
-		s.Unavailable, s.Note = 1, health.WhyUnavailable[cluster.OwnerUnknown]
+		s.Unavailable = 1
+		s.Note = health.WhyUnavailable[cluster.OwnerUnknown]
 	case p.Spilled != nil && p.Spilled.Messages > 0:
 		s.Unavailable = 1
 	case !p.LogKnown || !p.ConsumerKnown:
@@ -140,7 +158,9 @@ func describePartition(t *private.TopicView, p *private.PartitionView, ageS floa
 	default:
 		b := health.Backlog{Waiting: s.Waiting, Leased: s.Leased, AckedAhead: s.Ahead, First: s.First}
 		s.Note = b.Blocked(health.Limits{
-			Tracked: t.Topic.Tracked, InFlight: int(t.Topic.MaxInFlight), AckedAhead: int(t.Topic.MaxAckedAhead),
+			Tracked:    t.Topic.Tracked,
+			InFlight:   int(t.Topic.MaxInFlight),
+			AckedAhead: int(t.Topic.MaxAckedAhead),
 		})
 	}
 	return s
@@ -166,20 +186,26 @@ const (
 	spaceProblem   = 1 << 30 // bytes
 )
 
+// problems returns what is wrong with the node's WAL and disk. full means that produces are refused
+// for lack of space.
 func (n *vitalStatus) problems(full bool) (all health.Problems) {
 	if n.WALFailed != "" {
-		all.Add(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s", n.WALFailed)
+		all.Add(true, "The WAL has failed: every produce gets 500 until this process is restarted. %s",
+			n.WALFailed)
 	}
+	lowOnSpace := n.Available < spaceProblem || n.Available < n.Total/20
 	if full {
 		all.Add(true, "The disk is nearly full: every produce gets 503 until space is freed.")
-	} else if n.Total > 0 && (n.Available < spaceProblem || n.Available < n.Total/20) {
-		all.Add(n.Available < spaceProblem/4, "The disk is nearly full.")
+	} else if n.Total > 0 && lowOnSpace {
+		severe := n.Available < spaceProblem/4
+		all.Add(severe, "The disk is nearly full.")
 	}
 	if n.Backlog > backlogProblem {
 		all.Add(false, "Messages are backing up in the WAL: partitions are not keeping up.")
 	}
 	if n.DiskS > 3*n.IntervalS+1 {
-		all.Add(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.", n.DiskS)
+		all.Add(false, "Consumer state on disk is %.0f s behind: a power loss would undo the acks from that period.",
+			n.DiskS)
 	}
 	return all
 }
@@ -194,9 +220,11 @@ func spillProblems(spills []dispatch.SpillLog) (all health.Problems) {
 			all.Add(true, "%d more partitions are unavailable.", len(spills)-i)
 			break
 		}
-		text := fmt.Sprintf("Partition %d of %s is unavailable. %d spilled to %s", p.Partition, p.Topic, p.Messages, p.Dir)
+		text := fmt.Sprintf("Partition %d of %s is unavailable. %d spilled to %s",
+			p.Partition, p.Topic, p.Messages, p.Dir)
 		if p.Topic == "" {
-			text = fmt.Sprintf("%d accepted messages cannot be read by this version. They are kept in %s", p.Messages, p.Dir)
+			text = fmt.Sprintf("%d accepted messages cannot be read by this version. They are kept in %s",
+				p.Messages, p.Dir)
 		}
 		if p.SinceMs > 0 {
 			text += " since " + time.UnixMilli(p.SinceMs).UTC().Format(time.RFC3339)
@@ -218,20 +246,20 @@ func (r *rates) addHistory(report *nodeReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := &report.Vitals.History
-	h.Accepted, h.Delivered, h.SyncMs = r.in.samples(), r.out.samples(), r.syncing.samples()
-	h.Batch, h.Backlog = r.batch.samples(), r.backlog.samples()
+	h.Accepted = r.in.samples()
+	h.Delivered = r.out.samples()
+	h.SyncMs = r.syncing.samples()
+	h.Batch = r.batch.samples()
+	h.Backlog = r.backlog.samples()
+
 	keep := max(maxReportSamples/max(len(report.Topics), 1), 1)
-	recent := func(from *ring) series {
-		s := from.samples()
-		s = s[max(len(s)-keep, 0):]
-		if first := slices.IndexFunc(s, func(v float32) bool { return v != 0 }); first >= 0 {
-			return s[first:]
-		}
-		return nil
-	}
 	for name, t := range report.Topics {
 		if at := r.topics[r.metrics.SeriesOf(name)]; at != nil {
-			t.History = history{recent(&at.in.ring), recent(&at.acked.ring), recent(&at.waiting)}
+			t.History = history{
+				In:      at.in.recent(keep),
+				Acked:   at.acked.recent(keep),
+				Waiting: at.waiting.recent(keep),
+			}
 			report.Topics[name] = t
 		}
 	}

@@ -2,6 +2,7 @@ package console
 
 import (
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +21,7 @@ type ring struct {
 	at, n  int
 }
 
+// push adds a sample. In a full ring it replaces the oldest.
 func (r *ring) push(v float64) {
 	r.values[(r.at+r.n)%rateSamples] = float32(v)
 	if r.n < rateSamples {
@@ -36,6 +38,17 @@ func (r *ring) samples() []float32 {
 		out[i] = r.values[(r.at+i)%rateSamples]
 	}
 	return out
+}
+
+// recent returns at most the last n samples, without the leading zeros that a series omits.
+func (r *ring) recent(n int) series {
+	s := r.samples()
+	s = s[max(len(s)-n, 0):]
+	first := slices.IndexFunc(s, func(v float32) bool { return v != 0 })
+	if first < 0 {
+		return nil
+	}
+	return s[first:]
 }
 
 // meter turns a counter into a ring of rates per second.
@@ -145,6 +158,7 @@ func (r *rates) sampleTopics(topics []metrics.TopicTraffic, seconds float64) {
 	r.topics = live
 }
 
+// ratio returns sum/n, or 0 if n is 0.
 func ratio(sum, n uint64) float64 {
 	if n == 0 {
 		return 0

@@ -36,6 +36,7 @@ var assets = map[string]struct{ file, kind string }{
 const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
+// serve routes a request for the page, one of its files or its data.
 func (c *Console) serve(w http.ResponseWriter, r *http.Request, may rights) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", pagePolicy)
@@ -43,6 +44,7 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request, may rights) {
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
+
 	if r.URL.Path == "/status/data" {
 		c.serveData(w, r.URL.Query(), may)
 		return
@@ -52,6 +54,7 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request, may rights) {
 		w.WriteHeader(http.StatusPermanentRedirect)
 		return
 	}
+
 	asset, ok := assets[r.URL.Path]
 	if !ok {
 		http.NotFound(w, r)
@@ -71,20 +74,28 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request, may rights) {
 }
 
 func (c *Console) serveData(w http.ResponseWriter, query url.Values, may rights) {
+	status, body := c.dataResponse(query, may)
 	w.Header().Set("Content-Type", "application/json")
-	ask, err := readQuery(query)
-	status, body := http.StatusOK, []byte(nil)
-	if err != nil {
-		status = http.StatusBadRequest
-		body, _ = json.Marshal(map[string]string{"error": err.Error()}) // a string always encodes
-	} else if ask.node != "" && !may.administer() {
-		status, body = http.StatusForbidden, []byte(`{"error":"only admins may see a node"}`)
-	} else if body, err = json.Marshal(c.statusFor(ask, may)); err != nil {
-		status, body = http.StatusInternalServerError, []byte(`{"error":"the status cannot be encoded"}`)
-	}
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	_, _ = w.Write(body) // if it fails, the client is gone
+}
+
+// dataResponse returns the status and the JSON body for a request to /status/data.
+func (c *Console) dataResponse(query url.Values, may rights) (status int, body []byte) {
+	q, err := readQuery(query)
+	if err != nil {
+		body, _ = json.Marshal(map[string]string{"error": err.Error()}) // a string always encodes
+		return http.StatusBadRequest, body
+	}
+	if q.node != "" && !may.administer() {
+		return http.StatusForbidden, []byte(`{"error":"only admins may see a node"}`)
+	}
+	body, err = json.Marshal(c.statusFor(q, may))
+	if err != nil {
+		return http.StatusInternalServerError, []byte(`{"error":"the status cannot be encoded"}`)
+	}
+	return http.StatusOK, body
 }
 
 // statusQuery selects the topics to show.
@@ -108,8 +119,12 @@ var statusOrders = map[string]func(a, b *topicStatus) int{
 	"age":       func(a, b *topicStatus) int { return cmp.Compare(a.AgeS, b.AgeS) },
 	"consumers": func(a, b *topicStatus) int { return cmp.Compare(a.Consumers, b.Consumers) },
 	"bytes":     func(a, b *topicStatus) int { return cmp.Compare(a.Bytes, b.Bytes) },
-	"in":        func(a, b *topicStatus) int { return cmp.Compare(a.History.In.latest(), b.History.In.latest()) },
-	"acked":     func(a, b *topicStatus) int { return cmp.Compare(a.History.Acked.latest(), b.History.Acked.latest()) },
+	"in": func(a, b *topicStatus) int {
+		return cmp.Compare(a.History.In.latest(), b.History.In.latest())
+	},
+	"acked": func(a, b *topicStatus) int {
+		return cmp.Compare(a.History.Acked.latest(), b.History.Acked.latest())
+	},
 }
 
 // maxPageSize is the maximum number of topics per response.
@@ -117,8 +132,10 @@ const maxPageSize = 200
 
 func readQuery(query url.Values) (q statusQuery, err error) {
 	q = statusQuery{
-		text: strings.ToLower(query.Get("q")), order: "trouble", page: 1, size: 50,
-		topic: query.Get("topic"), node: query.Get("node"),
+		text:  strings.ToLower(query.Get("q")),
+		order: "trouble",
+		topic: query.Get("topic"),
+		node:  query.Get("node"),
 	}
 	if order := query.Get("sort"); order != "" {
 		q.order, q.descending = strings.CutPrefix(order, "-")
@@ -126,18 +143,24 @@ func readQuery(query url.Values) (q statusQuery, err error) {
 	if _, ok := statusOrders[q.order]; !ok {
 		return q, errors.New("sort is not a column of the table")
 	}
-	for _, number := range []struct {
-		name string
-		to   *int
-		max  int
-	}{{"page", &q.page, 1 << 20}, {"size", &q.size, maxPageSize}} {
-		if text := query.Get(number.name); text != "" {
-			if *number.to, err = strconv.Atoi(text); err != nil || *number.to < 1 || *number.to > number.max {
-				return q, fmt.Errorf("%s must be a number from 1 to %d", number.name, number.max)
-			}
-		}
+	if q.page, err = readNumber(query, "page", 1, 1<<20); err != nil {
+		return q, err
 	}
-	return q, nil
+	q.size, err = readNumber(query, "size", 50, maxPageSize)
+	return q, err
+}
+
+// readNumber parses a parameter from 1 to limit. It returns fallback if the parameter is absent.
+func readNumber(query url.Values, name string, fallback, limit int) (int, error) {
+	text := query.Get(name)
+	if text == "" {
+		return fallback, nil
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 || n > limit {
+		return 0, fmt.Errorf("%s must be a number from 1 to %d", name, limit)
+	}
+	return n, nil
 }
 
 // The JSON served at /status/data.
@@ -145,7 +168,7 @@ type (
 	status struct {
 		Self     string          `json:"self"`               // the node that responds
 		StepS    float64         `json:"step_s"`             // between samples
-		Samples  int             `json:"samples"`            // that this node has taken; a series omits its leading zeros
+		Samples  int             `json:"samples"`            // taken so far; a series may be shorter
 		Problems health.Problems `json:"problems,omitempty"` // severe ones first
 		Totals   totalStatus     `json:"totals"`
 		Topics   topicsStatus    `json:"topics"`
@@ -172,15 +195,20 @@ type (
 func (c *Console) statusFor(q statusQuery, may rights) *status {
 	view := c.clusterView()
 	s := &status{Self: c.config.Node, StepS: rateStep.Seconds(), Samples: view.samples}
+
 	readable := view.readable(may)
 	var all []topicStatus
 	for _, info := range readable.topics {
 		t := view.topic(info, "")
 		t.Sources = readable.sources[t.Name]
 		t.explain()
-		if q.node != "" { // one node's share cannot tell whether a topic has consumers
+		// Narrow the figures only after explain: one node's share cannot tell whether a topic has
+		// consumers.
+		if q.node != "" {
 			share := view.topic(info, q.node)
-			t.figures, t.History, t.Parts = share.figures, share.History, share.Parts
+			t.figures = share.figures
+			t.History = share.History
+			t.Parts = share.Parts
 		}
 		s.Totals.addTopic(&t.topicStatus)
 		all = append(all, t.topicStatus)
@@ -189,18 +217,27 @@ func (c *Console) statusFor(q statusQuery, may rights) *status {
 			s.Topic = t
 		}
 	}
+
+	// The problems cover all topics, whatever name the query searches for.
 	slices.SortStableFunc(all, func(a, b topicStatus) int { return statusOrders["trouble"](&a, &b) })
 	if may.administer() {
-		s.Nodes, s.Moves, s.Problems = view.nodes(readable.topics), view.moves, view.problems()
+		s.Nodes = view.nodes(readable.topics)
+		s.Moves = view.moves
+		s.Problems = view.problems()
 	}
 	s.Problems = append(s.Problems, topicProblems(all)...)
-	slices.SortStableFunc(s.Problems, func(a, b health.Problem) int { return cmp.Compare(severity(b), severity(a)) })
-	s.Topics = pageOf(slices.DeleteFunc(all, func(t topicStatus) bool {
+	slices.SortStableFunc(s.Problems, func(a, b health.Problem) int {
+		return cmp.Compare(severity(b), severity(a))
+	})
+
+	found := slices.DeleteFunc(all, func(t topicStatus) bool {
 		return !strings.Contains(strings.ToLower(t.Name), q.text)
-	}), q)
+	})
+	s.Topics = pageOf(found, q)
 	return s
 }
 
+// severity ranks a problem on the scale of topicStatus.severity.
 func severity(p health.Problem) int {
 	if p.Severe {
 		return 2
@@ -226,9 +263,15 @@ func pageOf(found []topicStatus, q statusQuery) topicsStatus {
 		}
 		return by(&a, &b)
 	})
+
 	pages := max((len(found)+q.size-1)/q.size, 1)
 	page := min(q.page, pages)
 	from := (page - 1) * q.size
 	items := found[from:min(from+q.size, len(found))]
-	return topicsStatus{Found: len(found), Page: page, Pages: pages, Items: append([]topicStatus{}, items...)}
+	return topicsStatus{
+		Found: len(found),
+		Page:  page,
+		Pages: pages,
+		Items: append([]topicStatus{}, items...),
+	}
 }

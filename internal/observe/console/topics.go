@@ -57,13 +57,15 @@ func (s series) latest() float32 {
 	return s[len(s)-1]
 }
 
-// add never shares memory with more, which may belong to a cached report.
+// add adds more to s, aligned at their last samples. s never shares memory with more, which may
+// belong to a cached report.
 func (s *series) add(more series) {
 	if short := len(more) - len(*s); short > 0 {
 		*s = append(make(series, short, len(more)), *s...)
 	}
+	offset := len(*s) - len(more)
 	for i, v := range more {
-		(*s)[len(*s)-len(more)+i] += v
+		(*s)[offset+i] += v
 	}
 }
 
@@ -120,6 +122,8 @@ type (
 func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 	t := &topicDetail{topicStatus: topicStatus{Name: info.Name}, Parts: []partitionStatus{}}
 	t.blocked = make([]string, info.Partitions)
+
+	// Any member can have consumers, and can spill messages for any partition.
 	spilled := map[int32]int64{}
 	for _, m := range c.members {
 		r := m.topic(info)
@@ -134,14 +138,20 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 			t.History.add(r.History)
 		}
 	}
+
 	for i := range info.Partitions {
 		a := c.assignment(info.Name, i)
-		owner, target := cmp.Or(a.Owner, c.soleOwner), a.Target
+		owner := cmp.Or(a.Owner, c.soleOwner)
 		if node != "" && node != owner {
 			continue
 		}
 		p := c.partition(info, i, owner)
-		p.Partition, p.Partitions, p.Owner, p.Target, p.Spilled = i, 1, owner, target, spilled[i]
+		p.Partition = i
+		p.Partitions = 1
+		p.Owner = owner
+		p.Target = a.Target
+		p.Spilled = spilled[i]
+
 		if p.StaleS > 0 {
 			t.add(figures{Partitions: 1, Unavailable: 1, Spilled: p.Spilled})
 		} else {
@@ -159,13 +169,17 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 func (c *clusterView) partition(info *metastore.Topic, i int32, owner string) partitionStatus {
 	at := slices.IndexFunc(c.members, func(m member) bool { return m.ID == owner })
 	if at < 0 {
-		return partitionStatus{figures: figures{Unavailable: 1}, Note: health.WhyUnavailable[cluster.OwnerUnassigned]}
+		return partitionStatus{
+			figures: figures{Unavailable: 1},
+			Note:    health.WhyUnavailable[cluster.OwnerUnassigned],
+		}
 	}
 	m := &c.members[at]
 	p, found := m.topic(info).Parts[i]
 	switch {
 	case m.down() || m.Dead: // no request is sent to a dead member, even if it responds
-		p.Unavailable, p.Note = 1, health.WhyUnavailable[cluster.OwnerUnreachable]
+		p.Unavailable = 1
+		p.Note = health.WhyUnavailable[cluster.OwnerUnreachable]
 		if m.Dead {
 			p.Note = health.WhyUnavailable[cluster.OwnerDead]
 		}
@@ -190,7 +204,8 @@ func (c *clusterView) readable(may rights) readableTopics {
 	r := readableTopics{may: may, byName: map[string]*metastore.Topic{}, sources: map[string][]string{}}
 	for i := range c.views {
 		if t := &c.views[i].Topic; may.read(t) {
-			r.topics, r.byName[t.Name] = append(r.topics, t), t
+			r.topics = append(r.topics, t)
+			r.byName[t.Name] = t
 			r.sources[t.DeadLetterTopic] = append(r.sources[t.DeadLetterTopic], t.Name)
 		}
 	}
@@ -199,11 +214,16 @@ func (c *clusterView) readable(may rights) readableTopics {
 
 // describe adds a topic's settings, and what the user may do with it.
 func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
-	t.RetentionMs, t.VisibilityMs, t.MaxInFlight = info.RetentionMs, info.VisibilityMs, info.MaxInFlight
-	t.Tracked, t.MaxDeliveries = info.Tracked, info.MaxDeliveries
+	t.RetentionMs = info.RetentionMs
+	t.VisibilityMs = info.VisibilityMs
+	t.MaxInFlight = info.MaxInFlight
+	t.Tracked = info.Tracked
+	t.MaxDeliveries = info.MaxDeliveries
+	// Do not reveal the name of a topic that the user may not read.
 	if r.byName[info.DeadLetterTopic] != nil {
 		t.DeadLetterTopic = info.DeadLetterTopic
 	}
+
 	mayProduceTo := func(source string) bool { return r.may.produce(r.byName[source]) }
 	t.May = map[string]bool{
 		"peek":    r.may.consume(info),
@@ -221,8 +241,12 @@ func (t *topicStatus) explain() {
 	for _, why := range health.PartitionNotes(t.blocked) {
 		t.Notes.Add(false, "%s", why)
 	}
+
 	backlog := health.Backlog{
-		Waiting: t.Waiting, Leased: t.Leased, Consumers: t.Consumers, Age: time.Duration(t.AgeS * float64(time.Second)),
+		Waiting:   t.Waiting,
+		Leased:    t.Leased,
+		Consumers: t.Consumers,
+		Age:       time.Duration(t.AgeS * float64(time.Second)),
 	}
 	acked := slices.ContainsFunc(t.History.Acked, func(rate float32) bool { return rate > 0 })
 	switch {
@@ -258,10 +282,16 @@ func topicProblems(topics []topicStatus) (all health.Problems) {
 		if len(t.Notes) == 0 {
 			continue
 		}
-		if noted++; noted <= maxTopicsNamed {
-			all = append(all, health.Problem{Severe: t.Notes[0].Severe, Text: t.Name + ": " + t.Notes[0].Text + ".", Topic: t.Name})
+		noted++
+		if noted <= maxTopicsNamed {
+			all = append(all, health.Problem{
+				Severe: t.Notes[0].Severe,
+				Text:   t.Name + ": " + t.Notes[0].Text + ".",
+				Topic:  t.Name,
+			})
 		}
 	}
+
 	if more := noted - maxTopicsNamed; more > 0 {
 		all.Add(false, "The table marks %s.", english.Plural(more, "more topic", ""))
 	}

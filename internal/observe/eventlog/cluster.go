@@ -36,13 +36,15 @@ func (l *Log) ListenCluster(v cluster.Event) {
 			l.report(slog.LevelError, "quarantined a corrupt old copy of a partition; "+
 				"it may hold messages that the owner lacks", "dir", v.Dir, "error", v.Damage)
 		} else {
-			l.report(slog.LevelWarn, "quarantined an old copy of a partition; remove it when no longer needed", "dir", v.Dir)
+			l.report(slog.LevelWarn, "quarantined an old copy of a partition; remove it when no longer needed",
+				"dir", v.Dir)
 		}
 	}
 }
 
 func (l *Log) moveEnded(v cluster.MoveEnded) {
-	level, text := slog.LevelInfo, "partition moved to this node"
+	level := slog.LevelInfo
+	text := "partition moved to this node"
 	if v.Promoted {
 		level = slog.LevelWarn
 		text = "move source is dead; this node now serves its copy of the partition"
@@ -59,6 +61,7 @@ func (l *Log) report(level slog.Level, text string, attrs ...any) {
 // IsEvent lets a formatted line pass through the event queue.
 func (line) IsEvent() {}
 
+// memberLine describes the most important difference between two states of a member.
 func memberLine(before, after metastore.Member) (slog.Level, string) {
 	switch {
 	case after.Removed:

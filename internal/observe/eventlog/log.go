@@ -23,8 +23,8 @@ type Log struct {
 	logger  *slog.Logger
 	queue   chan engine.Event
 	done    sync.WaitGroup
-	dropped atomic.Int64
-	repeats repeats
+	dropped atomic.Int64      // since run last reported them
+	repeats repeats           // only run uses it
 	onDrop  func(lines int64) // called with the number of dropped lines
 	mu      sync.RWMutex      // guards closed and the close of queue
 	closed  bool
@@ -33,7 +33,12 @@ type Log struct {
 // New starts an event log that writes to logger until Close. suppressed receives the number
 // of rate-limited lines, and dropped the number lost to a full queue. Both may be nil.
 func New(logger *slog.Logger, suppressed, dropped func(lines int64)) *Log {
-	l := &Log{logger: logger, queue: make(chan engine.Event, eventQueue), repeats: newRepeats(suppressed), onDrop: dropped}
+	l := &Log{
+		logger:  logger,
+		queue:   make(chan engine.Event, eventQueue),
+		repeats: newRepeats(suppressed),
+		onDrop:  dropped,
+	}
 	l.done.Go(l.run)
 	return l
 }
@@ -61,15 +66,15 @@ func (l *Log) Listen(v engine.Event) {
 // Close flushes the queued lines and stops the log. Later events are ignored.
 func (l *Log) Close() {
 	l.mu.Lock()
-	closed := l.closed
-	l.closed = true
-	if !closed {
+	if !l.closed {
+		l.closed = true
 		close(l.queue)
 	}
 	l.mu.Unlock()
 	l.done.Wait()
 }
 
+// run writes the queued events until Close.
 func (l *Log) run() {
 	tick := time.NewTicker(repeatWindow)
 	defer tick.Stop()
@@ -84,19 +89,24 @@ func (l *Log) run() {
 		case <-tick.C:
 			l.repeats.sweep(time.Now(), l.writeLine)
 		}
+
 		if n := l.dropped.Swap(0); n > 0 {
 			if l.onDrop != nil {
 				l.onDrop(n)
 			}
-			l.logger.Warn("log lines were dropped because they could not be written fast enough", "lines", n)
+			l.logger.Warn("log lines were dropped because they could not be written fast enough",
+				"lines", n)
 		}
 	}
 }
 
+// write logs an event, subject to the rate limit.
 func (l *Log) write(v engine.Event, now time.Time) {
 	level, text, attrs := lineOf(v)
 	if text == "" {
-		text, attrs = fmt.Sprintf("%T", v), []any{"event", fmt.Sprintf("%+v", v)}
+		// An event without a line of its own is logged as a Go value, at debug level.
+		text = fmt.Sprintf("%T", v)
+		attrs = []any{"event", fmt.Sprintf("%+v", v)}
 	}
 	if level >= slog.LevelWarn && !neverSuppressed(v) {
 		l.repeats.write(now, line{level, text, attrs}, l.writeLine)
@@ -113,11 +123,13 @@ func (l *Log) writeLine(x line) {
 // find every lost message in the log (OBS-04).
 func neverSuppressed(v engine.Event) bool {
 	switch v := v.(type) {
-	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused, event.TopicRefused:
+	case event.CorruptSkipped, event.FrontierJumped, event.FrontierClamped, event.PartitionRefused,
+		event.TopicRefused:
 		return true
 	case fanout.Dropped, fanout.Abandoned, fanout.Replaying, dispatch.SpillDamaged:
 		return true
-	case event.OffsetFileRepaired, event.LedgerCut, event.LedgerLost, event.CursorClamped, event.PartitionKept:
+	case event.OffsetFileRepaired, event.LedgerCut, event.LedgerLost, event.CursorClamped,
+		event.PartitionKept:
 		return true
 	case event.LeaseTableOpened:
 		return v.Report.OffsetAhead()

@@ -19,10 +19,10 @@ type Output struct {
 	dropped atomic.Uint64
 
 	mu      sync.Mutex // guards the fields below
-	changed sync.Cond
-	waiting []byte
+	changed sync.Cond  // wakes run
+	waiting []byte     // lines that run has not taken yet
 	closed  bool
-	done    chan struct{}
+	done    chan struct{} // closed when run returns
 }
 
 // NewOutput returns an Output that writes to to. When writes succeed again after a loss, it calls
@@ -62,10 +62,13 @@ func (o *Output) Close(timeout time.Duration) {
 	}
 }
 
+// run writes the buffered lines. It alternates between two buffers, so that Write can fill one
+// while the other is being written.
 func (o *Output) run() {
 	defer close(o.done)
 	var reported uint64
-	for spare := []byte(nil); ; {
+	var spare []byte
+	for {
 		lines, more := o.next(spare)
 		if !more {
 			return
@@ -91,7 +94,8 @@ func (o *Output) next(spare []byte) (lines []byte, more bool) {
 		}
 		o.changed.Wait()
 	}
-	lines, o.waiting = o.waiting, spare
+	lines = o.waiting
+	o.waiting = spare
 	return lines, true
 }
 

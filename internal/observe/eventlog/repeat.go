@@ -51,10 +51,14 @@ func newRepeats(onSuppress func(lines int64)) repeats {
 // write writes a line, or counts it.
 func (r *repeats) write(now time.Time, x line, out func(line)) {
 	all := r.at(now, subject{x.text, ""}, out)
+
+	// A line without a partition is counted only by its text. To bound the memory, so is every line
+	// while the map is full.
 	one := all
 	if partition := partitionOf(x.attrs); partition != "" && len(r.windows) < eventQueue {
 		one = r.at(now, subject{x.text, partition}, out)
 	}
+
 	if one.written >= repeatEach || all.written >= repeatAll {
 		one.suppressed++
 		one.last = x
@@ -108,6 +112,7 @@ func (r *repeats) flush(out func(line)) {
 	clear(r.windows)
 }
 
+// partitionOf returns "topic/partition" if attrs begin as partitionAttrs makes them, or else "".
 func partitionOf(attrs []any) string {
 	if len(attrs) < 4 || attrs[0] != "topic" || attrs[2] != "partition" {
 		return ""

@@ -27,10 +27,15 @@ var ledgerLosses = map[event.LedgerLoss]string{
 
 // lossLine returns the log line for a ledger that lacks a part of its files.
 func lossLine(v event.LedgerLost) (level slog.Level, text string, attrs []any) {
-	level, attrs = slog.LevelError, partitionAttrs(v.Key, "file", v.File, "detail", v.Detail)
-	if v.Cause == event.LossTorn || v.Cause == event.LossSettled || v.Cause == event.LossMissing {
+	switch v.Cause {
+	case event.LossTorn, event.LossSettled, event.LossMissing:
 		level = slog.LevelWarn
+	default:
+		level = slog.LevelError
 	}
+
+	attrs = partitionAttrs(v.Key, "file", v.File, "detail", v.Detail)
+
 	if v.AfterMs != 0 {
 		attrs = append(attrs, "intact_until", time.UnixMilli(v.AfterMs).UTC())
 	} else {
@@ -55,9 +60,11 @@ func trackedLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 	switch v := v.(type) {
 	case event.DeadLettered:
 		return slog.LevelWarn, "message moved to the dead-letter topic", partitionAttrs(v.Key,
-			"offset", v.Entry.Offset, "reason", v.Entry.Dying.String(), "failures", v.Entry.Failures, "to", v.Target)
+			"offset", v.Entry.Offset, "reason", v.Entry.Dying.String(),
+			"failures", v.Entry.Failures, "to", v.Target)
 	case event.OpenExpired:
-		return slog.LevelWarn, "retention removed messages that were not acked", partitionAttrs(v.Key, "messages", v.Count)
+		return slog.LevelWarn, "retention removed messages that were not acked",
+			partitionAttrs(v.Key, "messages", v.Count)
 	case event.LedgerFailed:
 		return slog.LevelWarn, ledgerFailures[v.Op], partitionAttrs(v.Key, "error", v.Err)
 	case event.DedupLimited:

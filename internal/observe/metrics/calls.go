@@ -29,7 +29,13 @@ const (
 
 var callOutcomes = [...]string{"ok", "rejected", "failed", "timeout", "cancelled", "error"}
 
-// callTable holds the series for each RPC operation that this node has called. It is lock-free.
+// ackOps are the operations that forward an ack, an extend or a nack to a partition's owner.
+var ackOps = []wire.Op{
+	wire.OpAck, wire.OpExtend, wire.OpNack, wire.OpApply, wire.OpFail, wire.OpAckBatch,
+}
+
+// callTable holds the series for each RPC operation that this node has called, indexed by wire.Op.
+// It is lock-free: the first call of an operation installs its series.
 type callTable [256]atomic.Pointer[callSeries]
 
 type callSeries struct {
@@ -46,9 +52,11 @@ func (m *Metrics) Called(op wire.Op, took time.Duration, err error) {
 	series := slot.Load()
 	series.outcomes[outcomeOf(err)].Add(1)
 	series.seconds.took(took)
-	ackOps := []wire.Op{wire.OpAck, wire.OpExtend, wire.OpNack, wire.OpApply, wire.OpFail, wire.OpAckBatch}
+
+	if !slices.Contains(ackOps, op) {
+		return
+	}
 	switch {
-	case !slices.Contains(ackOps, op):
 	case errors.Is(err, rpc.ErrNotSent):
 		m.peers.ackFailures.WithLabelValues(op.String(), "not_sent").Inc()
 	case errors.Is(err, rpc.ErrUnknown):
@@ -56,8 +64,10 @@ func (m *Metrics) Called(op wire.Op, took time.Duration, err error) {
 	}
 }
 
+// outcomeOf classifies the result of a call. An error without a status means that no response came.
 func outcomeOf(err error) int {
-	switch status := wire.StatusOf(err); {
+	status := wire.StatusOf(err)
+	switch {
 	case status == wire.OK:
 		return callOK
 	case status >= wire.Failed:
@@ -74,10 +84,11 @@ func outcomeOf(err error) int {
 
 func (t *callTable) collect(to chan<- prometheus.Metric) {
 	for op := range t {
-		series, name := t[op].Load(), wire.Op(op).String()
+		series := t[op].Load()
 		if series == nil {
 			continue
 		}
+		name := wire.Op(op).String()
 		for i, outcome := range callOutcomes {
 			count(to, descCalls, series.outcomes[i].Load(), name, outcome)
 		}

@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"maps"
 	"strconv"
 	"sync"
 
@@ -14,11 +13,13 @@ var (
 	descChildLag = describe("fanout_lag_messages",
 		"Records in the parent partition not yet copied to the child.", "parent", "child", "partition")
 	descChildDue = describe("fanout_due_lag_seconds",
-		"How long the oldest uncopied record has been due, excluding the child's delay.", "parent", "child", "partition")
+		"How long the oldest uncopied record has been due, excluding the child's delay.",
+		"parent", "child", "partition")
 	descChildCopied = describe("fanout_committed_total",
 		"Records copied from this node to the child.", "parent", "child")
 	descChildDropped = describe("fanout_child_dropped_messages",
-		"Records that the parent lost, to retention or corruption, before they were copied.", "parent", "child")
+		"Records that the parent lost, to retention or corruption, before they were copied.",
+		"parent", "child")
 	descChildRecords = describe("fanout_batch_records", "Records per fan-out batch.")
 	descChildBytes   = describe("fanout_batch_bytes", "Key and payload bytes per fan-out batch.")
 )
@@ -28,10 +29,13 @@ type childCollector struct {
 	records, bytes *hist
 	fanout         *fanout.Fanout // nil if the node has no fan-out
 
-	mu     sync.Mutex                 // guards the fields below
-	counts map[[2]string]*childCounts // by parent and child
-	polled []fanout.Child
+	mu     sync.Mutex // guards the fields below
+	counts map[link]*childCounts
+	polled []fanout.Child // replaced as a whole, and never modified
 }
+
+// link is a parent topic and one of its children.
+type link struct{ parent, child string }
 
 type childCounts struct {
 	copied, dropped uint64
@@ -42,7 +46,7 @@ func newChildCollector() *childCollector {
 	return &childCollector{
 		records: newCounts([]float64{1, 8, 64, 256, 1024, 4096, 16384}),
 		bytes:   newCounts(prometheus.ExponentialBuckets(1024, 4, 8)),
-		counts:  map[[2]string]*childCounts{},
+		counts:  map[link]*childCounts{},
 	}
 }
 
@@ -64,12 +68,15 @@ func (m *Metrics) ListenChildren(v fanout.Event) {
 func (c *childCollector) add(parent, child string, copied, dropped int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	key := [2]string{parent, child}
-	if c.counts[key] == nil {
-		c.counts[key] = &childCounts{}
-	}
+	key := link{parent, child}
 	n := c.counts[key]
-	n.copied, n.dropped, n.fresh = n.copied+uint64(copied), n.dropped+uint64(dropped), true
+	if n == nil {
+		n = &childCounts{}
+		c.counts[key] = n
+	}
+	n.copied += uint64(copied)
+	n.dropped += uint64(dropped)
+	n.fresh = true
 }
 
 // poll reads the lag and drops the series of links that no longer exist.
@@ -79,15 +86,18 @@ func (c *childCollector) poll() {
 	}
 	all := c.fanout.Here()
 	for _, child := range all {
-		c.add(child.Parent, child.Child, 0, 0)
+		c.add(child.Parent, child.Child, 0, 0) // keeps the series of an idle link
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.polled = all
-	maps.DeleteFunc(c.counts, func(_ [2]string, n *childCounts) (ended bool) {
-		ended, n.fresh = !n.fresh, false
-		return ended
-	})
+	for key, n := range c.counts {
+		if !n.fresh {
+			delete(c.counts, key)
+		}
+		n.fresh = false
+	}
 }
 
 // Describe implements prometheus.Collector.
@@ -106,10 +116,11 @@ func (c *childCollector) Collect(to chan<- prometheus.Metric) {
 	c.mu.Lock()
 	polled := c.polled
 	for key, n := range c.counts {
-		count(to, descChildCopied, n.copied, key[:]...)
-		count(to, descChildDropped, n.dropped, key[:]...)
+		count(to, descChildCopied, n.copied, key.parent, key.child)
+		count(to, descChildDropped, n.dropped, key.parent, key.child)
 	}
 	c.mu.Unlock()
+
 	for _, child := range polled {
 		for _, p := range child.Partitions {
 			labels := []string{child.Parent, child.Child, strconv.Itoa(int(p.Of.Partition))}

@@ -49,7 +49,7 @@ type peerMetrics struct {
 // polledCluster holds the values that may be slow to read.
 type polledCluster struct {
 	cluster.Status
-	leads   bool
+	leads   bool                        // this node is the leader
 	blocked map[string][]cluster.Reason // by draining member
 }
 
@@ -65,6 +65,8 @@ func newPeerMetrics() *peerMetrics {
 	p.moveBytes = m.counter("moves_bytes_total", "Bytes copied to this node by completed moves.")
 	p.moveSeconds = m.hist("moves_duration_seconds", "Duration of a move to this node.",
 		newSeconds(prometheus.ExponentialBuckets(0.25, 4, 8)))
+
+	// Export both outcomes from the start, so that the first move shows as an increase.
 	p.moves.WithLabelValues("completed")
 	p.moves.WithLabelValues("force_promoted")
 	return p
@@ -93,12 +95,17 @@ func (m *Metrics) clusterLoops() []*loop {
 	}}
 }
 
+// poll reads the cluster's state. It calls the other members only during a decommission.
 func (c *Cluster) poll(self string) *polledCluster {
 	p := &polledCluster{Status: c.Status(), blocked: map[string][]cluster.Reason{}}
 	draining := false
 	for _, v := range c.Members() {
-		p.leads = p.leads || v.Leader && v.ID == self
-		draining = draining || v.Draining
+		if v.Leader && v.ID == self {
+			p.leads = true
+		}
+		if v.Draining {
+			draining = true
+		}
 	}
 	if draining {
 		for _, v := range c.AskMembers(false) {

@@ -12,6 +12,7 @@ import (
 	"narad/internal/private"
 )
 
+// describe returns the descriptor of a series. name omits the namespace.
 func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(namespace+"_"+name, help, labels, nil)
 }
@@ -20,43 +21,77 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 var (
 	byPartition = []string{"topic", "partition"}
 
-	descProduced      = describe("messages_produced_total", "Messages committed to the partition.", byPartition...)
-	descProducedBytes = describe("bytes_produced_total", "Key and payload bytes committed to the partition.", byPartition...)
-	descConsumed      = describe("messages_consumed_total", "Messages delivered with a lease, including redeliveries but not replays.", byPartition...)
-	descConsumedBytes = describe("bytes_consumed_total", "Key and payload bytes delivered.", byPartition...)
-	descAcked         = describe("messages_acked_total", "Messages acked.", byPartition...)
-	descCorrupt       = describe("consumer_corrupt_skipped_total", "Messages lost because they were permanently unreadable.", byPartition...)
-	descJumps         = describe("consumer_retention_jumps_total", "Times the frontier skipped ahead because retention had removed the next messages.", byPartition...)
-	descJumped        = describe("consumer_retention_skipped_messages_total", "Unconsumed messages removed by retention, counted when consumers skip the gap.", byPartition...)
-	descExpired       = describe("storage_retention_messages_deleted_total", "Messages removed by retention, settled or not.", "topic", "partition", "reason")
-	descExpiredBytes  = describe("storage_retention_bytes_deleted_total", "Bytes of segments removed by retention.", "topic", "partition", "reason")
-	descFlushBytes    = describe("storage_flush_bytes_total", "Bytes of frames written to the partition log.", byPartition...)
-	descFsync         = describe("storage_fsync_duration_seconds", "Duration of a partition log sync.", byPartition...)
-	descFlush         = describe("storage_flush_duration_seconds", "Duration of a partition log commit: write, sync and read back.", byPartition...)
+	descProduced = describe("messages_produced_total",
+		"Messages committed to the partition.", byPartition...)
+	descProducedBytes = describe("bytes_produced_total",
+		"Key and payload bytes committed to the partition.", byPartition...)
+	descConsumed = describe("messages_consumed_total",
+		"Messages delivered with a lease, including redeliveries but not replays.", byPartition...)
+	descConsumedBytes = describe("bytes_consumed_total",
+		"Key and payload bytes delivered.", byPartition...)
+	descAcked   = describe("messages_acked_total", "Messages acked.", byPartition...)
+	descCorrupt = describe("consumer_corrupt_skipped_total",
+		"Messages lost because they were permanently unreadable.", byPartition...)
+	descJumps = describe("consumer_retention_jumps_total",
+		"Times the frontier skipped ahead because retention had removed the next messages.",
+		byPartition...)
+	descJumped = describe("consumer_retention_skipped_messages_total",
+		"Unconsumed messages removed by retention, counted when consumers skip the gap.",
+		byPartition...)
+	descExpired = describe("storage_retention_messages_deleted_total",
+		"Messages removed by retention, settled or not.", "topic", "partition", "reason")
+	descExpiredBytes = describe("storage_retention_bytes_deleted_total",
+		"Bytes of segments removed by retention.", "topic", "partition", "reason")
+	descFlushBytes = describe("storage_flush_bytes_total",
+		"Bytes of frames written to the partition log.", byPartition...)
+	descFsync = describe("storage_fsync_duration_seconds",
+		"Duration of a partition log sync.", byPartition...)
+	descFlush = describe("storage_flush_duration_seconds",
+		"Duration of a partition log commit: write, sync and read back.", byPartition...)
 
 	descExtended = describe("ack_extended_total", "Extended leases.", "topic")
-	descNack     = describe("nack_total", "Messages nacked by consumers or left out of a batch response.", "topic")
-	descEnded    = describe("leases_ended_total", "Leases that ended without an ack, by cause. Each causes a redelivery.", "topic", "cause")
-	descWithheld = describe("reserve_withheld_total", "Times a partition had unsettled messages but could not deliver any, by reason.", "topic", "outcome")
-	descRejected = describe("produce_rejections_total", "Messages rejected by a topic rule, by reason.", "topic", "reason")
-	descWait     = describe("consume_wait_seconds", "Duration of a consume, by outcome.", "topic", "outcome")
-	descEmpty    = describe("consume_empty_total", "Consumes that returned no message.", "topic")
-	descAckBad   = describe("ack_rejected_total", "Acks, extends and nacks whose handle matched no live lease.", "topic", "reason")
-	descUnstored = describe("dispatch_failed_total", "Partition commits that were not confirmed. They are retried.", "topic")
+	descNack     = describe("nack_total",
+		"Messages nacked by consumers or left out of a batch response.", "topic")
+	descEnded = describe("leases_ended_total",
+		"Leases that ended without an ack, by cause. Each causes a redelivery.", "topic", "cause")
+	descWithheld = describe("reserve_withheld_total",
+		"Times a partition had unsettled messages but could not deliver any, by reason.",
+		"topic", "outcome")
+	descRejected = describe("produce_rejections_total",
+		"Messages rejected by a topic rule, by reason.", "topic", "reason")
+	descWait = describe("consume_wait_seconds",
+		"Duration of a consume, by outcome.", "topic", "outcome")
+	descEmpty  = describe("consume_empty_total", "Consumes that returned no message.", "topic")
+	descAckBad = describe("ack_rejected_total",
+		"Acks, extends and nacks whose handle matched no live lease.", "topic", "reason")
+	descUnstored = describe("dispatch_failed_total",
+		"Partition commits that were not confirmed. They are retried.", "topic")
 
-	descLag      = describe("consumer_lag_messages", "High watermark minus frontier, including messages acked ahead. If tracked: waiting and leased messages.", byPartition...)
-	descAge      = describe("oldest_unconsumed_message_age_seconds", "Age of the first unsettled message; 0 if there is none. If tracked: how long the first waiting message has been due.", byPartition...)
-	descDropped  = describe("consumer_dropped_messages", "Unconsumed messages removed by retention: the gap between the frontier and the start of the log.", byPartition...)
+	descLag = describe("consumer_lag_messages",
+		"High watermark minus frontier, including messages acked ahead. If tracked: waiting and leased messages.",
+		byPartition...)
+	descAge = describe("oldest_unconsumed_message_age_seconds",
+		"Age of the first unsettled message; 0 if there is none. If tracked: how long the first waiting message has been due.",
+		byPartition...)
+	descDropped = describe("consumer_dropped_messages",
+		"Unconsumed messages removed by retention: the gap between the frontier and the start of the log.",
+		byPartition...)
 	descInflight = describe("inflight_size", "Leased messages.", byPartition...)
-	descAhead    = describe("acked_ahead_size", "Messages acked ahead of the first unacked one.", byPartition...)
-	descSpilled  = describe("parked_messages", "Accepted messages waiting in a spill log because the partition is unavailable.", byPartition...)
+	descAhead    = describe("acked_ahead_size",
+		"Messages acked ahead of the first unacked one.", byPartition...)
+	descSpilled = describe("parked_messages",
+		"Accepted messages waiting in a spill log because the partition is unavailable.",
+		byPartition...)
 	descHW       = describe("high_watermark", "Offset after the last visible message.", byPartition...)
-	descFrontier = describe("consumer_frontier", "Offset up to which all messages are settled; -1 for none.", byPartition...)
-	descSize     = describe("partition_size_bytes", "Total size of the partition's segments.", byPartition...)
+	descFrontier = describe("consumer_frontier",
+		"Offset up to which all messages are settled; -1 for none.", byPartition...)
+	descSize = describe("partition_size_bytes",
+		"Total size of the partition's segments.", byPartition...)
 	descSegments = describe("segments", "Number of segments in the partition.", byPartition...)
 
-	descTopicBytes = describe("topic_bytes", "Total size of the topic's segments on this node.", "topic")
-	descParked     = describe("parked_consumers", "Consumes waiting for a message.", "topic")
+	descTopicBytes = describe("topic_bytes",
+		"Total size of the topic's segments on this node.", "topic")
+	descParked = describe("parked_consumers", "Consumes waiting for a message.", "topic")
 )
 
 // topicCollector exports the topic and partition series.
@@ -65,11 +100,18 @@ type topicCollector struct{ m *Metrics }
 // Describe implements prometheus.Collector.
 func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descProduced, descProducedBytes, descConsumed, descConsumedBytes, descAcked, descCorrupt, descJumps, descJumped, descExpired,
-		descExpiredBytes, descFlushBytes, descFsync, descFlush, descExtended, descNack, descEnded, descWithheld, descRejected, descWait,
-		descEmpty, descAckBad, descUnstored, descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier, descSize, descSegments,
-		descTopicBytes, descParked,
-		descDelayed, descDying, descLedgerFailing, descFailures, descDuplicates, descDeadLetters, descLedgerErrors,
+		// Counters of partitions.
+		descProduced, descProducedBytes, descConsumed, descConsumedBytes, descAcked, descCorrupt,
+		descJumps, descJumped, descExpired, descExpiredBytes, descFlushBytes, descFsync, descFlush,
+		// Counters of topics.
+		descExtended, descNack, descEnded, descWithheld, descRejected, descWait, descEmpty,
+		descAckBad, descUnstored,
+		// Gauges.
+		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
+		descSize, descSegments, descTopicBytes, descParked,
+		// Tracked topics.
+		descDelayed, descDying, descLedgerFailing, descFailures, descDuplicates, descDeadLetters,
+		descLedgerErrors,
 	} {
 		to <- d
 	}
@@ -80,7 +122,9 @@ func (c *topicCollector) Collect(to chan<- prometheus.Metric) {
 	for _, t := range c.m.topics.all() {
 		t.collect(to)
 	}
-	heads, nowMs := c.m.vitals.headsNow(), time.Now().UnixMilli()
+
+	heads := c.m.vitals.headsNow()
+	nowMs := time.Now().UnixMilli()
 	for _, view := range c.m.vitals.current() {
 		// The topic may have been deleted since it was described.
 		if c.m.topics.topic(view.Topic.Name) != nil {
@@ -89,10 +133,12 @@ func (c *topicCollector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
+// count exports one sample of a counter.
 func count(to chan<- prometheus.Metric, d *prometheus.Desc, value uint64, labels ...string) {
 	to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value), labels...)
 }
 
+// gauge exports one sample of a gauge.
 func gauge(to chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
 	to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 }
@@ -104,21 +150,26 @@ func histogram(to chan<- prometheus.Metric, d *prometheus.Desc, h *hist, labels 
 	}
 }
 
+// collect exports the counters of a topic and of its local partitions.
 func (t *topicSeries) collect(to chan<- prometheus.Metric) {
 	for i, p := range *t.parts.Load() {
 		if !p.elsewhere.Load() {
 			p.collect(to, t.name, strconv.Itoa(i))
 		}
 	}
+
 	count(to, descExtended, t.extended.Load(), t.name)
-	count(to, descNack, t.ended[event.CauseNack].Load()+t.ended[event.CauseCut].Load(), t.name)
+	nacked := t.ended[event.CauseNack].Load() + t.ended[event.CauseCut].Load()
+	count(to, descNack, nacked, t.name)
 	for i, cause := range endingNames {
 		count(to, descEnded, t.ended[i].Load(), t.name, cause)
 	}
 	for i := range t.withheld {
-		count(to, descWithheld, t.withheld[i].Load(), t.name, (inflight.InFlightCap + inflight.Outcome(i)).String())
+		outcome := inflight.InFlightCap + inflight.Outcome(i)
+		count(to, descWithheld, t.withheld[i].Load(), t.name, outcome.String())
 	}
 	for i, reason := range produceRefusals {
+		// Only the first reason is exported while it is still zero.
 		if n := t.refused[i].Load(); n > 0 || i == 0 {
 			count(to, descRejected, n, t.name, reason)
 		}
@@ -149,8 +200,11 @@ func (p *partSeries) collect(to chan<- prometheus.Metric, topic, partition strin
 }
 
 // collectView exports a topic's gauges. Unknown values have no series.
-func collectView(to chan<- prometheus.Metric, v *private.TopicView, heads map[engine.Key]head, nowMs int64) {
-	name, bytes := v.Topic.Name, int64(0)
+func collectView(
+	to chan<- prometheus.Metric, v *private.TopicView, heads map[engine.Key]head, nowMs int64,
+) {
+	name := v.Topic.Name
+	var bytes int64
 	for i := range v.Partitions {
 		p := &v.Partitions[i]
 		partition := strconv.Itoa(int(p.Partition))
@@ -158,6 +212,7 @@ func collectView(to chan<- prometheus.Metric, v *private.TopicView, heads map[en
 		if p.Elsewhere {
 			continue
 		}
+
 		gauge(to, descInflight, float64(p.Leases), name, partition)
 		if p.LogKnown {
 			bytes += p.Bytes
@@ -169,6 +224,8 @@ func collectView(to chan<- prometheus.Metric, v *private.TopicView, heads map[en
 			gauge(to, descFrontier, float64(p.Committed), name, partition)
 			gauge(to, descAhead, float64(p.AckedAhead), name, partition)
 		}
+
+		// The remaining gauges compare the log with the consumer state.
 		if !p.LogKnown || !p.ConsumerKnown {
 			continue
 		}
@@ -177,7 +234,8 @@ func collectView(to chan<- prometheus.Metric, v *private.TopicView, heads map[en
 			collectLedger(to, p, name, partition)
 		}
 		gauge(to, descDropped, float64(p.Missed()), name, partition)
-		if seconds, ok := ageOf(p, heads[engine.Key{Topic: name, Partition: p.Partition}], nowMs); ok {
+		key := engine.Key{Topic: name, Partition: p.Partition}
+		if seconds, ok := ageOf(p, heads[key], nowMs); ok {
 			gauge(to, descAge, seconds, name, partition)
 		}
 	}
@@ -209,20 +267,30 @@ func ageOf(p *private.PartitionView, h head, nowMs int64) (seconds float64, ok b
 
 // Node series, read at scrape time or supplied by a poller loop.
 var (
-	descWALFailed  = describe("ingress_wal_failed", "1 if the WAL has failed: every produce gets 500 until a restart.")
-	descBacklog    = describe("ingress_dispatch_backlog_records", "Accepted messages awaiting dispatch: the WAL's next record minus its checkpoint.")
-	descSpillLogs  = describe("parked_logs", "Spill logs, which hold accepted messages for unavailable or unknown partitions. Normally 0.")
-	descRefused    = describe("partitions_refused", "Partitions that cannot be served because of a problem with their files. The log gives the reason.")
-	descProduce    = describe("produce_refused_disk_full", "1 while produces get 503 because the disk is nearly full.")
-	descStalled    = describe("disk_stalled", "1 while a disk operation has been running for longer than storage.stall_timeout_ms.")
-	descOpenLogs   = describe("open_partition_logs", "Partitions whose log is open.")
-	descCapacity   = describe("data_dir_capacity_bytes", "Size of the file system that holds the data directory.")
-	descAvailable  = describe("data_dir_available_bytes", "Bytes available to this process on that file system.")
+	descWALFailed = describe("ingress_wal_failed",
+		"1 if the WAL has failed: every produce gets 500 until a restart.")
+	descBacklog = describe("ingress_dispatch_backlog_records",
+		"Accepted messages awaiting dispatch: the WAL's next record minus its checkpoint.")
+	descSpillLogs = describe("parked_logs",
+		"Spill logs, which hold accepted messages for unavailable or unknown partitions. Normally 0.")
+	descRefused = describe("partitions_refused",
+		"Partitions that cannot be served because of a problem with their files. The log gives the reason.")
+	descProduce = describe("produce_refused_disk_full",
+		"1 while produces get 503 because the disk is nearly full.")
+	descStalled = describe("disk_stalled",
+		"1 while a disk operation has been running for longer than storage.stall_timeout_ms.")
+	descOpenLogs = describe("open_partition_logs", "Partitions whose log is open.")
+	descCapacity = describe("data_dir_capacity_bytes",
+		"Size of the file system that holds the data directory.")
+	descAvailable = describe("data_dir_available_bytes",
+		"Bytes available to this process on that file system.")
 	descDataDir    = describe("data_dir_size_bytes", "Size of all files in the data directory.")
 	descOrphans    = describe("orphan_topic_dirs", "Directories of deleted topics awaiting removal.")
 	descTopics     = describe("topics_total", "Number of topics.")
 	descPartitions = describe("partitions_total", "Number of partitions.")
-	descWaiting    = describe("committer_oldest_unpersisted_ack_seconds", "Age of the oldest ack that is not yet in the page cache, or not yet on disk. A power loss undoes acks of this age.", "stage")
+	descWaiting    = describe("committer_oldest_unpersisted_ack_seconds",
+		"Age of the oldest ack that is not yet in the page cache, or not yet on disk. A power loss undoes acks of this age.",
+		"stage")
 	descAuthQueued = describe("auth_verify_queued", "Logins awaiting verification.")
 )
 
@@ -232,7 +300,9 @@ type vitalsCollector struct{ m *Metrics }
 // Describe implements prometheus.Collector.
 func (c *vitalsCollector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descWALFailed, descRefused, descProduce, descStalled, descBacklog, descSpillLogs, descOpenLogs, descAvailable, descCapacity, descDataDir, descOrphans, descTopics, descPartitions, descWaiting, descAuthQueued,
+		descWALFailed, descRefused, descProduce, descStalled, descBacklog, descSpillLogs,
+		descOpenLogs, descAvailable, descCapacity, descDataDir, descOrphans, descTopics,
+		descPartitions, descWaiting, descAuthQueued,
 	} {
 		to <- d
 	}
@@ -241,14 +311,26 @@ func (c *vitalsCollector) Describe(to chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
 	v := &c.m.vitals
-	failed := 0.0
-	if v.walFailed.Load() {
-		failed = 1
-	}
-	gauge(to, descWALFailed, failed)
+	gauge(to, descWALFailed, boolValue(v.walFailed.Load()))
+	gauge(to, descProduce, boolValue(v.diskFull.Load()))
+	gauge(to, descStalled, boolValue(c.m.diskStalled()))
 	gauge(to, descBacklog, float64(v.backlog.Load()))
 	gauge(to, descSpillLogs, float64(len(v.spillLogs())))
-	open, partitions, refused := 0, 0, 0
+
+	cache, disk := c.m.unpersisted()
+	gauge(to, descWaiting, cache.Seconds(), "cache")
+	gauge(to, descWaiting, disk.Seconds(), "disk")
+	if queued := c.m.config.AuthQueued; queued != nil {
+		gauge(to, descAuthQueued, float64(queued()))
+	}
+
+	v.collectPartitions(to)
+	v.collectDisk(to)
+}
+
+// collectPartitions exports the numbers of topics and partitions.
+func (v *vitals) collectPartitions(to chan<- prometheus.Metric) {
+	var open, partitions, refused int
 	views := v.current()
 	for _, t := range views {
 		partitions += len(t.Partitions)
@@ -263,30 +345,19 @@ func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
 	}
 	gauge(to, descOpenLogs, float64(open))
 	gauge(to, descRefused, float64(refused))
-	full := 0.0
-	if v.diskFull.Load() {
-		full = 1
-	}
-	gauge(to, descProduce, full)
-	stalled := 0.0
-	if ask := c.m.config.Stalled; ask != nil && ask() {
-		stalled = 1
-	}
-	gauge(to, descStalled, stalled)
 	gauge(to, descTopics, float64(len(views)))
 	gauge(to, descPartitions, float64(partitions))
-	cache, disk := c.m.unpersisted()
-	gauge(to, descWaiting, cache.Seconds(), "cache")
-	gauge(to, descWaiting, disk.Seconds(), "disk")
-	if ask := c.m.config.AuthQueued; ask != nil {
-		gauge(to, descAuthQueued, float64(ask()))
-	}
+}
+
+// collectDisk exports the sizes of the file system and the data directory, once they are known.
+func (v *vitals) collectDisk(to chan<- prometheus.Metric) {
 	v.space.Lock()
 	if v.space.known {
 		gauge(to, descAvailable, float64(v.space.available))
 		gauge(to, descCapacity, float64(v.space.total))
 	}
 	v.space.Unlock()
+
 	v.tree.Lock()
 	defer v.tree.Unlock()
 	if v.tree.known {
@@ -294,6 +365,8 @@ func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
 		gauge(to, descOrphans, float64(v.tree.orphans))
 	}
 }
+
+func (m *Metrics) diskStalled() bool { return m.config.Stalled != nil && m.config.Stalled() }
 
 // unpersisted returns how long the node's oldest ack has been waiting to reach the page cache and
 // the disk.
@@ -305,8 +378,9 @@ func (m *Metrics) unpersisted() (cache, disk time.Duration) {
 	now := e.Now()
 	for _, t := range m.topics.all() {
 		for _, p := range *t.parts.Load() {
-			c, d := p.late.waiting(now)
-			cache, disk = max(cache, c), max(disk, d)
+			forCache, forDisk := p.late.waiting(now)
+			cache = max(cache, forCache)
+			disk = max(disk, forDisk)
 		}
 	}
 	return cache, disk

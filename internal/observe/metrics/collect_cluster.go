@@ -13,9 +13,10 @@ import (
 var (
 	descMemberAlive    = describe("member_alive", "0 while a member is marked dead.", "node")
 	descMemberLeader   = describe("member_leader", "1 for the current leader.", "node")
-	descMemberDraining = describe("member_draining", "1 while a member is being decommissioned.", "node")
-	descMemberOwned    = describe("member_partitions", "Partitions that a member owns.", "node")
-	descBeatFailures   = describe("member_heartbeat_failures",
+	descMemberDraining = describe("member_draining",
+		"1 while a member is being decommissioned.", "node")
+	descMemberOwned  = describe("member_partitions", "Partitions that a member owns.", "node")
+	descBeatFailures = describe("member_heartbeat_failures",
 		"Consecutive failed heartbeats from this node.")
 	descBeatSuccess = describe("member_heartbeat_last_success_timestamp_seconds",
 		"Time of this node's last acknowledged heartbeat; 0 before the first.")
@@ -35,6 +36,7 @@ var (
 		"Child partitions on the same node as their parent partition. Leader only.")
 )
 
+// moveObstacles are the values of the reason label on moves_blocked.
 var moveObstacles = [...]string{
 	"source_dead_copy_behind", "source_dead", "target_dead", cluster.CopyUnverifiable,
 	cluster.TargetFull, cluster.TargetFailing, cluster.SourceFailing, cluster.MoveStalled,
@@ -46,7 +48,9 @@ func (p *peerMetrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector. It never waits for a peer.
 func (p *peerMetrics) Collect(to chan<- prometheus.Metric) {
-	c, polled := p.source.Load(), p.polled.Load()
+	c := p.source.Load()
+	polled := p.polled.Load()
+
 	p.calls.collect(to)
 	for _, m := range c.Members() {
 		gauge(to, descMemberAlive, boolValue(!m.Dead), m.ID)
@@ -62,6 +66,7 @@ func (p *peerMetrics) Collect(to chan<- prometheus.Metric) {
 		gauge(to, descCertEnd, float64(current.NotAfter.Unix()), "leaf")
 		gauge(to, descCertEnd, float64(current.IssuerNotAfter.Unix()), "ca")
 	}
+
 	polled.collectMoves(to, c.Moves())
 	if polled.leads {
 		polled.collectLeader(to, c.State())
@@ -74,21 +79,28 @@ func (c *Cluster) lastBeat() float64 {
 	if !ok {
 		return 0
 	}
-	return float64(time.Now().Add(at.Sub(env.OS().Now())).Unix())
+	ago := env.OS().Now().Sub(at) // at is a monotonic instant, not a wall-clock time
+	return float64(time.Now().Add(-ago).Unix())
 }
 
-// collectMoves leaves stuck moves and dead members to the leader, so that one node counts them.
+// collectMoves exports the series for moves. Each blocked move must be counted by only one node, so
+// a move that is stuck or involves a dead member is left to the leader.
 func (p *polledCluster) collectMoves(to chan<- prometheus.Metric, all []cluster.Move) {
 	blocked := map[string]float64{}
 	for _, m := range p.Work.Moves {
-		blocked[m.Blocked] += boolValue(m.Blocked != cluster.CopyUnverifiable)
+		if m.Blocked != cluster.CopyUnverifiable {
+			blocked[m.Blocked]++
+		}
 	}
 	for _, m := range p.Stuck {
 		blocked[m.Code]++
 	}
-	for _, m := range all {
-		blocked[m.Blocked()] += boolValue(p.leads)
+	if p.leads {
+		for _, m := range all {
+			blocked[m.Blocked()]++
+		}
 	}
+
 	for _, reason := range moveObstacles {
 		gauge(to, descMovesBlocked, blocked[reason], reason)
 	}
@@ -97,6 +109,7 @@ func (p *polledCluster) collectMoves(to chan<- prometheus.Metric, all []cluster.
 	gauge(to, descQuarantinedBytes, float64(p.Work.QuarantinedBytes()))
 }
 
+// collectLeader exports the series that only the leader has.
 func (p *polledCluster) collectLeader(to chan<- prometheus.Metric, s *metastore.State) {
 	for member, reasons := range p.blocked {
 		for _, r := range reasons {

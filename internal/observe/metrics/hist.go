@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -21,8 +22,8 @@ var (
 type hist struct {
 	scale  float64 // converts observed values to the metric's unit
 	bounds []float64
-	limits []int64 // bounds in observed units
-	counts []atomic.Uint64
+	limits []int64         // bounds in observed units
+	counts []atomic.Uint64 // one per bound, plus one for larger values; not cumulative
 	sum    atomic.Int64
 }
 
@@ -35,7 +36,7 @@ func newCounts(bounds []float64) *hist { return newHist(bounds, 1) }
 func newHist(bounds []float64, scale float64) *hist {
 	h := &hist{scale: scale, bounds: bounds, counts: make([]atomic.Uint64, len(bounds)+1)}
 	for _, b := range bounds {
-		h.limits = append(h.limits, int64(b/scale+0.5))
+		h.limits = append(h.limits, int64(math.Round(b/scale)))
 	}
 	return h
 }
@@ -49,6 +50,7 @@ func (h *hist) observe(v int64) {
 	h.sum.Add(v)
 }
 
+// took observes a duration in a histogram from newSeconds.
 func (h *hist) took(d time.Duration) { h.observe(int64(d)) }
 
 // read returns the sum and the cumulative counts in the form that Prometheus expects.

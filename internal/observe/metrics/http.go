@@ -25,6 +25,7 @@ type requestSeries struct {
 	seconds        *hist
 }
 
+// requestTable holds the request series that have occurred. They are never removed.
 type requestTable struct {
 	mu    sync.RWMutex // guards byKey
 	byKey map[requestKey]*requestSeries
@@ -48,6 +49,7 @@ func (m *Metrics) Finished(r server.Request) {
 	}
 }
 
+// request returns the series for key, creating it if necessary.
 func (m *Metrics) request(key requestKey) *requestSeries {
 	m.requests.mu.RLock()
 	s := m.requests.byKey[key]
@@ -55,7 +57,10 @@ func (m *Metrics) request(key requestKey) *requestSeries {
 	if s != nil {
 		return s
 	}
-	key.method, key.status = normalMethod(key.method), normalStatus(key.status)
+
+	// Only a miss pays for normalizing. An unusual method or status misses every time.
+	key.method = normalMethod(key.method)
+	key.status = normalStatus(key.status)
 	m.requests.mu.Lock()
 	defer m.requests.mu.Unlock()
 	if s := m.requests.byKey[key]; s != nil {
@@ -69,12 +74,14 @@ func (m *Metrics) request(key requestKey) *requestSeries {
 // normalMethod replaces unknown methods, because clients must not be able to create series.
 func normalMethod(method string) string {
 	switch method {
-	case http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete, http.MethodOptions:
+	case http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch,
+		http.MethodDelete, http.MethodOptions:
 		return method
 	}
 	return "OTHER"
 }
 
+// normalStatus replaces a status outside HTTP's range with 0.
 func normalStatus(status int) int {
 	if status < 100 || status > 599 {
 		return 0
@@ -83,10 +90,13 @@ func normalStatus(status int) int {
 }
 
 var (
-	descRequests       = describe("http_requests_total", "Requests, by route, method and status.", "route", "method", "status")
-	descRequestSeconds = describe("http_request_duration_seconds", "Request duration, including a consume's wait.", "route", "method", "status")
-	descRequestIn      = describe("http_request_bytes_in_total", "Request body bytes read.", "route")
-	descRequestOut     = describe("http_response_bytes_out_total", "Response body bytes written.", "route")
+	descRequests = describe("http_requests_total",
+		"Requests, by route, method and status.", "route", "method", "status")
+	descRequestSeconds = describe("http_request_duration_seconds",
+		"Request duration, including a consume's wait.", "route", "method", "status")
+	descRequestIn  = describe("http_request_bytes_in_total", "Request body bytes read.", "route")
+	descRequestOut = describe("http_response_bytes_out_total",
+		"Response body bytes written.", "route")
 )
 
 // requestCollector exports the request counters.
@@ -94,7 +104,9 @@ type requestCollector struct{ table *requestTable }
 
 // Describe implements prometheus.Collector.
 func (c *requestCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descRequests, descRequestSeconds, descRequestIn, descRequestOut} {
+	for _, d := range []*prometheus.Desc{
+		descRequests, descRequestSeconds, descRequestIn, descRequestOut,
+	} {
 		to <- d
 	}
 }
@@ -103,6 +115,8 @@ func (c *requestCollector) Describe(to chan<- *prometheus.Desc) {
 func (c *requestCollector) Collect(to chan<- prometheus.Metric) {
 	c.table.mu.RLock()
 	defer c.table.mu.RUnlock()
+
+	// The byte counters have only the route as their label.
 	type bytes struct{ in, out uint64 }
 	routes := map[string]bytes{}
 	for key, s := range c.table.byKey {
@@ -110,7 +124,9 @@ func (c *requestCollector) Collect(to chan<- prometheus.Metric) {
 		count(to, descRequests, s.count.Load(), key.route, key.method, status)
 		histogram(to, descRequestSeconds, s.seconds, key.route, key.method, status)
 		sum := routes[key.route]
-		routes[key.route] = bytes{sum.in + s.in.Load(), sum.out + s.out.Load()}
+		sum.in += s.in.Load()
+		sum.out += s.out.Load()
+		routes[key.route] = sum
 	}
 	for route, sum := range routes {
 		count(to, descRequestIn, sum.in, route)
@@ -141,12 +157,11 @@ func (m *Metrics) ProduceRefused(topic, reason string) {
 	if t == nil {
 		return
 	}
-	for i, known := range produceRefusals {
-		if known == reason || i == len(produceRefusals)-1 {
-			t.refused[i].Add(1)
-			return
-		}
+	i := slices.Index(produceRefusals[:], reason)
+	if i < 0 {
+		i = len(produceRefusals) - 1 // "other"
 	}
+	t.refused[i].Add(1)
 }
 
 // Refused implements server.Observer.
@@ -159,7 +174,8 @@ func (m *Metrics) Refused(limit string) {
 
 // schemaReasons are the values of the reason label on schema rejections.
 var schemaReasons = [...]string{
-	"depth", "malformed", "invalid", "busy", "canceled", "budget", "definition_paths", "definition_pattern",
+	"depth", "malformed", "invalid",
+	"busy", "canceled", "budget", "definition_paths", "definition_pattern",
 }
 
 // SchemaStarted reports the start of a payload or schema validation.

@@ -40,13 +40,16 @@ func (l *lateness) writtenOut(v committer.WrittenOut) (late time.Duration, ok bo
 	return takeOldest(&l.unsynced, &l.last, env.Instant(l.snapshot.Load()), v.End)
 }
 
-// takeOldest removes the acks up to upTo and returns the age of the oldest one.
+// takeOldest records that the acks until upTo are stored, and returns the age of the oldest of
+// them. It returns false if there were none.
 func takeOldest(oldest, newest *atomic.Int64, upTo, now env.Instant) (late time.Duration, ok bool) {
 	at := oldest.Load()
 	if at == 0 || at > int64(upTo) {
 		return 0, false
 	}
-	rest := int64(0)
+
+	// Only the oldest and the newest ack are known, so the next oldest has to be estimated.
+	var rest int64
 	if newest.Load() > int64(upTo) {
 		rest = int64(upTo) + 1 // a lower bound on the time of the next ack
 	}
@@ -59,6 +62,7 @@ func (l *lateness) waiting(now env.Instant) (cache, disk time.Duration) {
 	return since(&l.first, now), since(&l.unsynced, now)
 }
 
+// since returns the age of an ack, or 0 if there is none.
 func since(oldest *atomic.Int64, now env.Instant) time.Duration {
 	if at := oldest.Load(); at != 0 {
 		return max(now.Sub(env.Instant(at)), 0)

@@ -33,9 +33,7 @@ func (m *Metrics) Listen(v engine.Event) (loud bool) {
 		m.countConsumer(v.Event)
 		return true
 	case event.Withheld:
-		if t := m.topics.topic(v.Key.Topic); t != nil && v.Outcome >= inflight.InFlightCap && int(v.Outcome-inflight.InFlightCap) < len(t.withheld) {
-			t.withheld[v.Outcome-inflight.InFlightCap].Add(1)
-		}
+		m.withheld(v)
 	case event.LeaseEnded:
 		m.ended(v.Key.Topic, endingOf(v.Cause), 1)
 	case event.LeasesExpired:
@@ -50,8 +48,10 @@ func (m *Metrics) Listen(v engine.Event) (loud bool) {
 		}
 	case event.LedgerChanged:
 		m.countTracked(v.Key.Topic, v)
-	case event.Accepted, dispatch.Dispatched, dispatch.Recognised, event.Leased, event.ConsumerSnapshot, event.WaiterJoined, event.WaiterLeft, event.WaiterServed,
+	case event.Accepted, dispatch.Dispatched, dispatch.Recognised, event.Leased,
+		event.ConsumerSnapshot, event.WaiterJoined, event.WaiterLeft, event.WaiterServed,
 		event.PumpPass, event.PumpPutBack, event.Replayed:
+		// These are frequent and have no series. Listing them keeps them from being loud.
 	default:
 		m.countRare(v)
 		return true
@@ -78,6 +78,18 @@ func (t counters) Acked(key engine.Key, at env.Instant) {
 	}
 }
 
+// withheld counts a consume that a partition's limits held back.
+func (m *Metrics) withheld(v event.Withheld) {
+	t := m.topics.topic(v.Key.Topic)
+	if t == nil {
+		return
+	}
+	if i := int(v.Outcome) - int(inflight.InFlightCap); i >= 0 && i < len(t.withheld) {
+		t.withheld[i].Add(1)
+	}
+}
+
+// ended counts n leases that ended without an ack. how is an index in endingNames.
 func (m *Metrics) ended(topic string, how, n int) {
 	if t := m.topics.topic(topic); t != nil {
 		t.ended[how].Add(uint64(n))
@@ -206,12 +218,14 @@ func (m *Metrics) countWAL(v wal.Event) {
 	}
 }
 
+// failed counts an error of kind k, unless err is nil.
 func (m *Metrics) failed(err error, k errorKind) {
 	if err != nil {
 		m.node.fail(k)
 	}
 }
 
+// countLog counts an event of a partition's log.
 func (m *Metrics) countLog(key engine.Key, v segment.Event) {
 	switch v := v.(type) {
 	case segment.Committed:
@@ -237,21 +251,20 @@ func (m *Metrics) countLog(key engine.Key, v segment.Event) {
 	}
 }
 
+// countConsumer counts an event of the committer, which stores the consumer state.
 func (m *Metrics) countConsumer(v committer.Event) {
 	switch v := v.(type) {
 	case committer.WindowWritten:
-		m.failed(v.Err, errOffsetsWrite)
-		if p := m.topics.part(engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition}); p != nil && v.Err == nil {
-			if late, ok := p.late.written(v); ok {
-				m.node.trailCache.took(late)
-			}
+		if v.Err != nil {
+			m.node.fail(errOffsetsWrite)
+		} else {
+			m.windowWritten(v)
 		}
 	case committer.WrittenOut:
-		m.failed(v.Err, errOffsetsSync)
-		if p := m.topics.part(engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition}); p != nil && v.Err == nil {
-			if late, ok := p.late.writtenOut(v); ok {
-				m.writtenOut(late)
-			}
+		if v.Err != nil {
+			m.node.fail(errOffsetsSync)
+		} else {
+			m.writtenOut(v)
 		}
 	case committer.TickDone:
 		if v.Partitions > 0 {
@@ -275,9 +288,28 @@ func (m *Metrics) countConsumer(v committer.Event) {
 	}
 }
 
+// windowWritten records that acks reached the page cache.
+func (m *Metrics) windowWritten(v committer.WindowWritten) {
+	p := m.topics.part(engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition})
+	if p == nil {
+		return
+	}
+	if late, ok := p.late.written(v); ok {
+		m.node.trailCache.took(late)
+	}
+}
+
 // writtenOut records that acks reached the disk. As in the committer's own warning, more than twice
 // the interval counts as late.
-func (m *Metrics) writtenOut(late time.Duration) {
+func (m *Metrics) writtenOut(v committer.WrittenOut) {
+	p := m.topics.part(engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition})
+	if p == nil {
+		return
+	}
+	late, ok := p.late.writtenOut(v)
+	if !ok {
+		return
+	}
 	m.node.trailDisk.took(late)
 	if late > 2*m.config.CommitInterval {
 		m.node.missedWriteout.Inc()

@@ -70,7 +70,7 @@ type Metrics struct {
 	children *childCollector
 	remotes  *remoteCollector
 
-	engine   atomic.Pointer[engine.Internals]
+	engine   atomic.Pointer[engine.Internals] // nil until Watch
 	vitals   vitals
 	wal      walTotals
 	stopping chan struct{}
@@ -89,14 +89,21 @@ func New(c Config) *Metrics {
 	m.vitals.m = m
 	m.children = newChildCollector()
 	m.remotes = newRemoteCollector(m.children)
+
 	m.registry.MustRegister(m.children, m.remotes)
-	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.registry.MustRegister(collectors.NewGoCollector())
+	m.registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	m.registry.MustRegister(m.node.collectors...)
 	m.registry.MustRegister(&topicCollector{m}, &vitalsCollector{m}, &requestCollector{&m.requests})
 	if c.Raft != nil {
 		m.registry.MustRegister(&raftCollector{c.Raft})
 	}
-	m.handler = promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{ErrorLog: promLog{c.Logger}, MaxRequestsInFlight: 4, EnableOpenMetrics: true})
+
+	m.handler = promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
+		ErrorLog:            promLog{c.Logger},
+		MaxRequestsInFlight: 4,
+		EnableOpenMetrics:   true,
+	})
 	return m
 }
 
@@ -115,7 +122,8 @@ func (m *Metrics) Watch(e *engine.Internals) {
 
 // Start polls in the background until Close. Call it after Watch.
 func (m *Metrics) Start() {
-	for _, l := range append(m.newLoops(m.engine.Load()), m.clusterLoops()...) {
+	loops := append(m.newLoops(m.engine.Load()), m.clusterLoops()...)
+	for _, l := range loops {
 		m.running.Go(func() { l.run(m.stopping) })
 	}
 }

@@ -31,23 +31,37 @@ type source struct {
 	busy atomic.Bool // a read is in progress
 }
 
+// newLoops returns the two loops that the package comment describes. They are separate so that a
+// slow disk does not delay the vitals.
 func (m *Metrics) newLoops(e *engine.Internals) []*loop {
 	v := &m.vitals
+	infallible := func(read func()) func(context.Context) error {
+		return func(context.Context) error {
+			read()
+			return nil
+		}
+	}
+	vitals := []*source{
+		{name: "ingress", read: infallible(func() { v.readIngress(e) })},
+		{name: "topics", read: infallible(func() { m.reconcile(e) })},
+		{name: "disk", read: func(context.Context) error { return v.readSpace() }},
+	}
+	inventory := []*source{
+		{name: "ages", read: func(ctx context.Context) error { return v.readHeads(ctx, e) }},
+		{
+			name: "closed_partitions",
+			read: func(ctx context.Context) error { return v.loadClosed(ctx, e) },
+		},
+		{name: "children", read: infallible(m.children.poll)},
+		{name: "data_dir", read: func(context.Context) error { return v.walk() }},
+	}
 	return []*loop{
-		{name: "vitals", every: pollEvery, limit: sourceLimit, m: m, sources: []*source{
-			{name: "ingress", read: func(context.Context) error { v.ingress(e); return nil }},
-			{name: "topics", read: func(context.Context) error { m.reconcile(e); return nil }},
-			{name: "disk", read: func(context.Context) error { return v.disk() }},
-		}},
-		{name: "inventory", every: pollEvery, limit: sourceLimit, m: m, sources: []*source{
-			{name: "ages", read: func(ctx context.Context) error { return v.ages(ctx, e) }},
-			{name: "closed_partitions", read: func(ctx context.Context) error { return v.learn(ctx, e) }},
-			{name: "children", read: func(context.Context) error { m.children.poll(); return nil }},
-			{name: "data_dir", read: func(context.Context) error { return v.walk() }},
-		}},
+		{name: "vitals", every: pollEvery, limit: sourceLimit, m: m, sources: vitals},
+		{name: "inventory", every: pollEvery, limit: sourceLimit, m: m, sources: inventory},
 	}
 }
 
+// run does a round at once, and then one per interval until stop is closed.
 func (l *loop) run(stop <-chan struct{}) {
 	tick := time.NewTicker(l.every)
 	defer tick.Stop()
@@ -63,13 +77,13 @@ func (l *loop) run(stop <-chan struct{}) {
 
 // round reads each source once, and updates the loop's timestamp if all succeed in time.
 func (l *loop) round(stop <-chan struct{}) {
-	well := true
+	allRead := true
 	for _, s := range l.sources {
 		if !l.ask(s, stop) {
-			well = false
+			allRead = false
 		}
 	}
-	if well {
+	if allRead {
 		l.m.node.poller.WithLabelValues(l.name).Set(float64(time.Now().UnixMilli()) / 1000)
 	}
 }
@@ -81,6 +95,9 @@ func (l *loop) ask(s *source, stop <-chan struct{}) bool {
 		l.m.node.fail(errorKind{"metrics", s.name + "_timeout"})
 		return false
 	}
+
+	// A read that is stuck in a system call ignores ctx, so it runs on a goroutine that ask can
+	// leave behind.
 	ctx, cancel := context.WithTimeout(context.Background(), l.limit)
 	done := make(chan error, 1)
 	go func() {
@@ -89,6 +106,7 @@ func (l *loop) ask(s *source, stop <-chan struct{}) bool {
 		s.busy.Store(false)
 		done <- err
 	}()
+
 	late := time.NewTimer(l.limit)
 	defer late.Stop()
 	select {

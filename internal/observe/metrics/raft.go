@@ -35,25 +35,32 @@ var raftStates = [...]string{"follower", "candidate", "leader", "shutdown"}
 var applyErrorKinds = [...]string{"storage", "unknown_entry_type", "undecodable", "newer_database"}
 
 var (
-	descRaftState     = describe("raft_state", "1 for the current state of this node.", "state")
-	descRaftTerm      = describe("raft_term", "Current term.")
-	descRaftLast      = describe("raft_last_log_index", "Index of the last entry in the log.")
-	descRaftCommit    = describe("raft_commit_index", "Index of the last committed entry.")
-	descRaftApplied   = describe("raft_applied_index", "Index of the last entry passed to the metastore.")
-	descRaftPending   = describe("raft_fsm_pending", "Entries waiting to be applied to the metastore.")
-	descRaftLeader    = describe("raft_has_leader", "1 if a leader is known.")
-	descRaftContact   = describe("raft_last_contact_seconds", "Time since the last contact with the leader; 0 on the leader.")
+	descRaftState   = describe("raft_state", "1 for the current state of this node.", "state")
+	descRaftTerm    = describe("raft_term", "Current term.")
+	descRaftLast    = describe("raft_last_log_index", "Index of the last entry in the log.")
+	descRaftCommit  = describe("raft_commit_index", "Index of the last committed entry.")
+	descRaftApplied = describe("raft_applied_index",
+		"Index of the last entry passed to the metastore.")
+	descRaftPending = describe("raft_fsm_pending", "Entries waiting to be applied to the metastore.")
+	descRaftLeader  = describe("raft_has_leader", "1 if a leader is known.")
+	descRaftContact = describe("raft_last_contact_seconds",
+		"Time since the last contact with the leader; 0 on the leader.")
 	descRaftVoters    = describe("raft_voters", "Voting members.")
 	descRaftNonvoters = describe("raft_nonvoters", "Non-voting members.")
 	descMetaBytes     = describe("metastore_fsm_bytes", "Size of this node's metastore replica.")
-	descMetaApplied   = describe("metastore_applied_index", "Index of the last entry applied to the replica.")
-	descMetaErrors    = describe("metastore_apply_errors_total", "Entries that could not be applied, by kind.", "kind")
-	descMetaStopped   = describe("metastore_apply_stopped", "1 if no changes can be applied, because of a disk failure or an unknown entry.")
-	descMetaStalled   = describe("metastore_apply_stalled", "1 while an entry is being retried after a disk error.")
-	descSnapshots     = describe("metastore_snapshots_total", "Snapshots written since startup.")
-	descSnapBytes     = describe("metastore_snapshot_bytes", "Size of the newest snapshot.")
-	descSnapSeconds   = describe("metastore_snapshot_duration_seconds", "Duration of the latest snapshot.")
-	descSnapFailures  = describe("metastore_snapshot_failures_total", "Failed snapshots.")
+	descMetaApplied   = describe("metastore_applied_index",
+		"Index of the last entry applied to the replica.")
+	descMetaErrors = describe("metastore_apply_errors_total",
+		"Entries that could not be applied, by kind.", "kind")
+	descMetaStopped = describe("metastore_apply_stopped",
+		"1 if no changes can be applied, because of a disk failure or an unknown entry.")
+	descMetaStalled = describe("metastore_apply_stalled",
+		"1 while an entry is being retried after a disk error.")
+	descSnapshots   = describe("metastore_snapshots_total", "Snapshots written since startup.")
+	descSnapBytes   = describe("metastore_snapshot_bytes", "Size of the newest snapshot.")
+	descSnapSeconds = describe("metastore_snapshot_duration_seconds",
+		"Duration of the latest snapshot.")
+	descSnapFailures = describe("metastore_snapshot_failures_total", "Failed snapshots.")
 )
 
 // raftCollector reads the Raft state at scrape time.
@@ -62,9 +69,10 @@ type raftCollector struct{ read func() RaftStatus }
 // Describe implements prometheus.Collector.
 func (c *raftCollector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descRaftState, descRaftTerm, descRaftLast, descRaftCommit, descRaftApplied, descRaftPending, descRaftLeader, descRaftContact,
-		descRaftVoters, descRaftNonvoters, descMetaBytes, descMetaApplied, descMetaErrors, descMetaStopped, descMetaStalled, descSnapshots, descSnapBytes, descSnapSeconds,
-		descSnapFailures,
+		descRaftState, descRaftTerm, descRaftLast, descRaftCommit, descRaftApplied, descRaftPending,
+		descRaftLeader, descRaftContact, descRaftVoters, descRaftNonvoters,
+		descMetaBytes, descMetaApplied, descMetaErrors, descMetaStopped, descMetaStalled,
+		descSnapshots, descSnapBytes, descSnapSeconds, descSnapFailures,
 	} {
 		to <- d
 	}
@@ -100,6 +108,7 @@ func (c *raftCollector) Collect(to chan<- prometheus.Metric) {
 	count(to, descSnapFailures, s.SnapshotFailures)
 }
 
+// boolValue returns the value of a gauge that is either on or off.
 func boolValue(b bool) float64 {
 	if b {
 		return 1

@@ -16,27 +16,39 @@ import (
 type remoteCollector struct {
 	children *childCollector
 	remotes  atomic.Pointer[remote.Remotes]
-	vectors  []*prometheus.MetricVec
-	gauges   map[string]*prometheus.Desc
+	vectors  []*prometheus.MetricVec     // all counters and histograms below
+	gauges   map[string]*prometheus.Desc // by name
 
 	requests, errors, resent, wire, body, decrypts, refused *prometheus.CounterVec
 	checks, skipped, rereads, seals, reseals                *prometheus.CounterVec
 	took, waited                                            *prometheus.HistogramVec
 }
 
-// remoteGauges lists each gauge's name, labels and help.
-var remoteGauges = [][3]string{
+// remoteGauges lists the gauges. Label names are separated by spaces.
+var remoteGauges = []struct{ name, labels, help string }{
 	{"fanout_remote_state", "parent child partition state", "1 for the cursor's current state."},
-	{"fanout_remote_lag_seconds", "parent child partition", "Age of the oldest record not yet copied to the child."},
-	{"fanout_remote_retention_headroom_seconds", "parent child partition", "Time until retention may remove the oldest uncopied record."},
-	{"fanout_remote_last_success_timestamp_seconds", "parent child", "Time at which the remote last accepted records."},
+	{
+		"fanout_remote_lag_seconds", "parent child partition",
+		"Age of the oldest record not yet copied to the child.",
+	},
+	{
+		"fanout_remote_retention_headroom_seconds", "parent child partition",
+		"Time until retention may remove the oldest uncopied record.",
+	},
+	{
+		"fanout_remote_last_success_timestamp_seconds",
+		"parent child", "Time at which the remote last accepted records.",
+	},
 	{"remote_rtt_seconds", "remote", "Round-trip time of the last health check."},
 	{"remote_gate_backoff_seconds", "remote", "Backoff between probes; 0 while records are flowing."},
 	{"remote_chunk_bytes_limit", "remote", "Current limit on the size of a request body."},
 	{"remote_held_bytes", "", "Bytes of records held in memory for remotes."},
 	{"remote_credential_state", "remote state", "1 for the password's current state on this node."},
 	{"remote_credential_age_seconds", "remote", "Time since the password was set."},
-	{"remote_credential_key_current", "remote", "1 if the password is encrypted with the current secret."},
+	{
+		"remote_credential_key_current",
+		"remote", "1 if the password is encrypted with the current secret.",
+	},
 	{"remote_key_seals", "key", "Stored passwords encrypted with the current secret."},
 	{"remote_key_age_seconds", "", "Age of the oldest password encrypted with the current secret."},
 	{"remotes_allowlist_configured", "", "1 if remotes.allowed_hosts is set."},
@@ -45,17 +57,22 @@ var remoteGauges = [][3]string{
 func newRemoteCollector(children *childCollector) *remoteCollector {
 	c := &remoteCollector{children: children, gauges: map[string]*prometheus.Desc{}}
 	for _, g := range remoteGauges {
-		c.gauges[g[0]] = describe(g[0], g[2], strings.Fields(g[1])...)
+		c.gauges[g.name] = describe(g.name, g.help, strings.Fields(g.labels)...)
 	}
-	c.requests = c.counter("remote_requests", "remote code", "Requests carrying records; code 0 means no response.")
+
+	c.requests = c.counter("remote_requests",
+		"remote code", "Requests carrying records; code 0 means no response.")
 	c.errors = c.counter("remote_errors", "remote class", "Failed requests and checks.")
-	c.resent = c.counter("remote_resent_records", "remote", "Records in requests with an unknown outcome.")
+	c.resent = c.counter("remote_resent_records",
+		"remote", "Records in requests with an unknown outcome.")
 	c.wire = c.counter("remote_wire_bytes", "remote", "Request body bytes as sent.")
 	c.body = c.counter("remote_body_bytes", "remote", "Request body bytes before compression.")
 	c.decrypts = c.counter("remote_credential_decrypts", "remote", "Password decryptions.")
-	c.refused = c.counter("remote_destination_refused", "remote reason", "Connections that the policy refused.")
+	c.refused = c.counter("remote_destination_refused",
+		"remote reason", "Connections that the policy refused.")
 	c.checks = c.counter("fanout_remote_check_failures", "parent child", "Failed checks of the target.")
-	c.skipped = c.counter("fanout_remote_skipped_records", "parent child", "Records skipped by an administrator.")
+	c.skipped = c.counter("fanout_remote_skipped_records",
+		"parent child", "Records skipped by an administrator.")
 	c.rereads = c.counter("fanout_remote_rereads", "parent child", "Batches that were read again.")
 	c.seals = c.counter("remote_seals", "", "Password encryptions.")
 	c.reseals = c.counter("remote_reseal_opens", "", "Passwords decrypted for re-encryption.")
@@ -83,7 +100,8 @@ func (m *Metrics) WatchRemotes(r *remote.Remotes) { m.remotes.remotes.Store(r) }
 
 // ListenRemotes counts an event of a remote.
 func (m *Metrics) ListenRemotes(v remote.Event) {
-	switch c := m.remotes; v := v.(type) {
+	c := m.remotes
+	switch v := v.(type) {
 	case remote.Requested:
 		c.requested(v)
 	case remote.Failed:
@@ -95,7 +113,8 @@ func (m *Metrics) ListenRemotes(v remote.Event) {
 	case remote.Opened:
 		c.decrypts.WithLabelValues(v.Remote).Inc()
 	case remote.Sealed:
-		if c.seals.WithLabelValues().Inc(); v.Again {
+		c.seals.WithLabelValues().Inc()
+		if v.Again {
 			c.reseals.WithLabelValues().Inc()
 		}
 	case remote.LinkLeft:
@@ -124,6 +143,7 @@ func (c *remoteCollector) failed(v remote.Failed) {
 	}
 }
 
+// forget removes every series that has the given labels.
 func (c *remoteCollector) forget(labels prometheus.Labels) {
 	for _, v := range c.vectors {
 		v.DeletePartialMatch(labels)
@@ -140,6 +160,7 @@ func (c *remoteCollector) Describe(to chan<- *prometheus.Desc) {
 	}
 }
 
+// setGauge exports one sample of a gauge in remoteGauges.
 type setGauge func(name string, value float64, labels ...string)
 
 // Collect implements prometheus.Collector.
@@ -151,7 +172,11 @@ func (c *remoteCollector) Collect(to chan<- prometheus.Metric) {
 	for _, v := range c.vectors {
 		v.Collect(to)
 	}
-	set := func(name string, value float64, labels ...string) { gauge(to, c.gauges[name], value, labels...) }
+
+	set := func(name string, value float64, labels ...string) {
+		gauge(to, c.gauges[name], value, labels...)
+	}
+
 	c.children.mu.Lock()
 	polled := c.children.polled
 	c.children.mu.Unlock()

@@ -51,8 +51,8 @@ type head struct {
 	ms     int64 // commit time in Unix milliseconds; 0: not known
 }
 
-// ingress reads the WAL's state without blocking.
-func (v *vitals) ingress(e *engine.Internals) {
+// readIngress reads the WAL's state without blocking.
+func (v *vitals) readIngress(e *engine.Internals) {
 	in := e.Ingress()
 	v.walFailed.Store(in.Failed != nil)
 	v.diskFull.Store(in.Full)
@@ -82,6 +82,8 @@ func (m *Metrics) reconcile(e *engine.Internals) {
 		m.topics.add(&view.Topic)
 		m.topics.place(&view)
 	}
+
+	// A topic may have been created since the listing above, so ask again before removing.
 	for _, s := range m.topics.all() {
 		if known[s.name] {
 			continue
@@ -90,6 +92,7 @@ func (m *Metrics) reconcile(e *engine.Internals) {
 			m.topics.remove(s.name)
 		}
 	}
+
 	m.vitals.views.Store(&views)
 	spills := e.SpillLogs()
 	m.vitals.spills.Store(&spills)
@@ -111,7 +114,8 @@ func (v *vitals) current() []private.TopicView {
 	return nil
 }
 
-func (v *vitals) disk() error {
+// readSpace reads the free space on the data directory's file system.
+func (v *vitals) readSpace() error {
 	if v.m.config.DataDir == "" {
 		return nil
 	}
@@ -121,53 +125,59 @@ func (v *vitals) disk() error {
 	}
 	v.space.Lock()
 	defer v.space.Unlock()
-	v.space.known, v.space.available, v.space.total = true, available, total
+	v.space.known = true
+	v.space.available = available
+	v.space.total = total
 	return nil
 }
 
-// learnBudget limits the time per round spent on closed partitions, so after a start with many
+// loadBudget limits the time per round spent on closed partitions, so after a start with many
 // partitions their series appear gradually.
-const learnBudget = 250 * time.Millisecond
+const loadBudget = 250 * time.Millisecond
 
-// learn loads the missing statistics of closed partitions.
-func (v *vitals) learn(ctx context.Context, e *engine.Internals) (err error) {
-	until := time.Now().Add(learnBudget)
+// loadClosed loads the missing statistics of closed partitions. It carries on after an error, and
+// returns the first.
+func (v *vitals) loadClosed(ctx context.Context, e *engine.Internals) (firstErr error) {
+	until := time.Now().Add(loadBudget)
 	for _, t := range v.current() {
 		for _, p := range t.Partitions {
-			if p.Elsewhere || p.LogKnown && p.ConsumerKnown {
+			loaded := p.LogKnown && p.ConsumerKnown
+			if p.Elsewhere || loaded {
 				continue
 			}
 			if time.Now().After(until) || ctx.Err() != nil {
-				return err
+				return firstErr
 			}
-			failed := e.LoadStats(t.Topic.Name, p.Partition)
-			if errors.Is(failed, engine.ErrClosed) {
+
+			err := e.LoadStats(t.Topic.Name, p.Partition)
+			if errors.Is(err, engine.ErrClosed) {
 				return nil
 			}
-			if failed != nil && !errors.Is(failed, engine.ErrTopicNotFound) && err == nil {
-				err = failed
+			if firstErr == nil && !errors.Is(err, engine.ErrTopicNotFound) {
+				firstErr = err
 			}
 		}
 	}
-	return err
+	return firstErr
 }
 
-// ages looks up the commit time of the first unsettled message of each partition.
-func (v *vitals) ages(ctx context.Context, e *engine.Internals) error {
+// readHeads looks up the commit time of the first unsettled message of each partition.
+func (v *vitals) readHeads(ctx context.Context, e *engine.Internals) error {
 	old := v.headsNow()
 	fresh := make(map[engine.Key]head, len(old))
 	for _, t := range v.current() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			if p.Lag() == 0 || p.Tracked {
-				continue
+				continue // ageOf needs no head
 			}
 			key := engine.Key{Topic: t.Topic.Name, Partition: p.Partition}
 			h := head{offset: max(p.Committed+1, p.Oldest)}
-			switch was := old[key]; {
-			case was.offset == h.offset && was.ms != 0 || ctx.Err() != nil:
-				h.ms = was.ms
-			default:
+			was := old[key]
+			unchanged := was.offset == h.offset && was.ms != 0
+			if unchanged || ctx.Err() != nil {
+				h.ms = was.ms // after a timeout, an outdated value is the best there is
+			} else {
 				h.ms, _ = e.CommittedAt(key.Topic, key.Partition, h.offset)
 			}
 			fresh[key] = h
@@ -196,15 +206,20 @@ func (v *vitals) walk() error {
 	if skip {
 		return nil
 	}
+
+	// Walk without the lock, so that scrapes do not wait for the disk.
 	bytes, orphans, err := measureTree(v.m.config.DataDir)
 	took := time.Since(begin)
+
 	v.tree.Lock()
 	defer v.tree.Unlock()
 	v.tree.next = begin.Add(max(walkEvery, 1000*took))
 	if err != nil {
 		return err
 	}
-	v.tree.known, v.tree.bytes, v.tree.orphans = true, bytes, orphans
+	v.tree.known = true
+	v.tree.bytes = bytes
+	v.tree.orphans = orphans
 	return nil
 }
 

@@ -36,7 +36,7 @@ func (m *Metrics) State() *State {
 		Spills:      v.spillLogs(),
 		Backlog:     v.backlog.Load(),
 		DiskFull:    v.diskFull.Load(),
-		DiskStalled: m.config.Stalled != nil && m.config.Stalled(),
+		DiskStalled: m.diskStalled(),
 		heads:       v.headsNow(),
 		nowMs:       time.Now().UnixMilli(),
 	}
@@ -46,7 +46,8 @@ func (m *Metrics) State() *State {
 	}
 
 	v.space.Lock()
-	s.DiskAvailable, s.DiskTotal = v.space.available, v.space.total
+	s.DiskAvailable = v.space.available
+	s.DiskTotal = v.space.total
 	v.space.Unlock()
 
 	v.tree.Lock()
@@ -98,7 +99,7 @@ type walTotals struct{ accepted, syncs, syncNanos atomic.Uint64 }
 // Traffic returns the current totals. It also refreshes the WAL's state, which never blocks.
 func (m *Metrics) Traffic() Traffic {
 	if e := m.engine.Load(); e != nil {
-		m.vitals.ingress(e)
+		m.vitals.readIngress(e)
 	}
 	all := Traffic{
 		Accepted: m.wal.accepted.Load(),

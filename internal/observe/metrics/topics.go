@@ -17,7 +17,8 @@ type topicTable struct {
 	lastID SeriesID
 }
 
-// topicSeries are the counters of one topic.
+// topicSeries are the counters of one topic. They are atomic, so that counting an event needs the
+// table's lock only to find the topic.
 type topicSeries struct {
 	name          string
 	id            SeriesID
@@ -26,10 +27,10 @@ type topicSeries struct {
 	ended         [endings]atomic.Uint64
 	withheld      [3]atomic.Uint64 // by outcome; the first is inflight.InFlightCap
 	refused       [len(produceRefusals)]atomic.Uint64
-	empty         atomic.Uint64
+	empty         atomic.Uint64 // consumes that returned no message
 	waits         [waitOutcomes]*hist
 	handles       atomic.Uint64 // handles without a live lease
-	failedCommits atomic.Uint64 // failed commits
+	failedCommits atomic.Uint64
 	tracked       trackedSeries
 }
 
@@ -41,8 +42,12 @@ const (
 
 // endingNames are the values of the cause label.
 var endingNames = [endings]string{
-	event.CauseNack: "nack", event.CauseCancel: "client_left", event.CauseReadFail: "read_failed", event.CauseCut: "batch_cut",
-	event.CauseRelease: "release", endedExpired: "expired",
+	event.CauseNack:     "nack",
+	event.CauseCancel:   "client_left",
+	event.CauseReadFail: "read_failed",
+	event.CauseCut:      "batch_cut",
+	event.CauseRelease:  "release",
+	endedExpired:        "expired",
 }
 
 // CauseLabel returns the value of the cause label for a lease that ended without an ack.
@@ -68,7 +73,7 @@ type partSeries struct {
 	consumed, consumedBytes atomic.Uint64
 	acked                   atomic.Uint64
 	corrupt                 atomic.Uint64
-	jumps, jumped           atomic.Uint64
+	jumps, jumped           atomic.Uint64 // times that retention passed the consumers; messages lost
 	expired, expiredBytes   atomic.Uint64 // removed by retention
 	flushedBytes            atomic.Uint64
 	fsync, flush            *hist
@@ -85,7 +90,8 @@ func newTopicSeries(name string, partitions int32) *topicSeries {
 	return t
 }
 
-// grow adds partitions. The caller holds the lock of the table, or t is not published yet.
+// grow adds partitions. It copies the slice, which others read without a lock. The caller holds the
+// table's lock, or t is not published yet.
 func (t *topicSeries) grow(partitions int32) {
 	parts := append([]*partSeries(nil), *t.parts.Load()...)
 	for int32(len(parts)) < partitions {

@@ -14,20 +14,29 @@ import (
 
 // Series that only tracked topics have.
 var (
-	descDelayed       = describe("delayed_messages", "Messages waiting for a delay or a backoff to end.", byPartition...)
-	descDying         = describe("dying_messages", "Messages waiting to be forwarded to the dead-letter topic.", byPartition...)
-	descLedgerFailing = describe("ledger_failing", "1 while the partition's ledger cannot be written.", byPartition...)
+	descDelayed = describe("delayed_messages",
+		"Messages waiting for a delay or a backoff to end.", byPartition...)
+	descDying = describe("dying_messages",
+		"Messages waiting to be forwarded to the dead-letter topic.", byPartition...)
+	descLedgerFailing = describe("ledger_failing",
+		"1 while the partition's ledger cannot be written.", byPartition...)
 
-	descFailures     = describe("message_failures_total", "Nacks, and expired leases that had reached a consumer.", "topic")
-	descDuplicates   = describe("duplicates_dropped_total", "Messages not delivered because an earlier one had the same ID.", "topic")
-	descDeadLetters  = describe("dead_letters_total", "Messages forwarded from this topic to its dead-letter topic, by reason.", "topic", "reason")
-	descLedgerErrors = describe("ledger_errors_total", "Times that a ledger's background work began to fail, by operation.", "topic", "op")
+	descFailures = describe("message_failures_total",
+		"Nacks, and expired leases that had reached a consumer.", "topic")
+	descDuplicates = describe("duplicates_dropped_total",
+		"Messages not delivered because an earlier one had the same ID.", "topic")
+	descDeadLetters = describe("dead_letters_total",
+		"Messages forwarded from this topic to its dead-letter topic, by reason.", "topic", "reason")
+	descLedgerErrors = describe("ledger_errors_total",
+		"Times that a ledger's background work began to fail, by operation.", "topic", "op")
 )
 
 // The values of the reason and op labels.
 var (
-	deadLetterReasons = [...]engine.DeadLetterReason{engine.ReasonMaxDeliveries, engine.ReasonRejected, engine.ReasonRetention}
-	ledgerOps         = [...]event.LedgerOp{event.OpJournal, event.OpSpill, event.OpForward}
+	deadLetterReasons = [...]engine.DeadLetterReason{
+		engine.ReasonMaxDeliveries, engine.ReasonRejected, engine.ReasonRetention,
+	}
+	ledgerOps = [...]event.LedgerOp{event.OpJournal, event.OpSpill, event.OpForward}
 )
 
 // trackedSeries are the counters of a tracked topic.
@@ -82,9 +91,5 @@ func (t *trackedSeries) collect(to chan<- prometheus.Metric, topic string) {
 func collectLedger(to chan<- prometheus.Metric, p *private.PartitionView, labels ...string) {
 	gauge(to, descDelayed, float64(p.Delayed), labels...)
 	gauge(to, descDying, float64(p.Dying), labels...)
-	failing := 0.0
-	if p.LedgerFailing {
-		failing = 1
-	}
-	gauge(to, descLedgerFailing, failing, labels...)
+	gauge(to, descLedgerFailing, boolValue(p.LedgerFailing), labels...)
 }

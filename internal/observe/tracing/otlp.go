@@ -27,7 +27,10 @@ func New(version, node string) (*Tracer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("observe: create trace exporter: %w", err)
 	}
-	attributes := []attribute.KeyValue{attribute.String("service.version", version), attribute.String("service.instance.id", node)}
+
+	attributes := []attribute.KeyValue{
+		attribute.String("service.version", version), attribute.String("service.instance.id", node),
+	}
 	if os.Getenv("OTEL_SERVICE_NAME") == "" {
 		attributes = append(attributes, attribute.String("service.name", "narad"))
 	}
@@ -35,15 +38,18 @@ func New(version, node string) (*Tracer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("observe: create trace resource: %w", err)
 	}
-	return startTracer(sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about))), nil
+	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about))
+	return startTracer(provider), nil
 }
 
 // tracesWanted reads the variables that turn traces on.
 func tracesWanted(env func(string) string) (bool, error) {
 	endpoint := env("OTEL_EXPORTER_OTLP_ENDPOINT") + env("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 	exporter := env("OTEL_TRACES_EXPORTER")
+	disabled := strings.EqualFold(env("OTEL_SDK_DISABLED"), "true") || exporter == "none"
+	configured := exporter != "" || endpoint != ""
 	switch {
-	case strings.EqualFold(env("OTEL_SDK_DISABLED"), "true"), exporter == "none", exporter == "" && endpoint == "":
+	case disabled || !configured:
 		return false, nil
 	case exporter != "" && exporter != "otlp":
 		return false, fmt.Errorf("OTEL_TRACES_EXPORTER is %q, but must be otlp or none", exporter)

@@ -26,23 +26,25 @@ const (
 	traceStopTime = 5 * time.Second
 )
 
-// Tracer builds traces from events. All methods may be called concurrently.
+// Tracer builds traces from events. The engine emits events while holding locks, so Listen only
+// queues them, and one goroutine does the rest. All methods may be called concurrently.
 type Tracer struct {
 	provider *sdktrace.TracerProvider
 	spans    trace.Tracer
 	queue    chan tracedEvent
-	lost     atomic.Int64
+	lost     atomic.Int64 // events dropped because the queue was full
 	done     sync.WaitGroup
 	mu       sync.RWMutex // guards closed and the close of queue
 	closed   bool
 
 	// Only run uses the fields below.
-	accepted map[uint64]*tracedMessage // by WAL sequence number
-	early    map[uint64]bool           // dispatched before the tracer received Accepted
-	stored   map[messageID]*tracedMessage
-	order    []*tracedMessage // oldest first
+	accepted map[uint64]*tracedMessage    // by WAL sequence number
+	early    map[uint64]bool              // dispatched before the tracer received Accepted
+	stored   map[messageID]*tracedMessage // those that have reached their partition
+	order    []*tracedMessage             // oldest first, for evict
 }
 
+// tracedEvent is an event with the time at which it was queued.
 type tracedEvent struct {
 	event engine.Event
 	at    time.Time
@@ -54,23 +56,28 @@ type messageID struct {
 	offset int64
 }
 
+// tracedMessage is the open trace of one message.
 type tracedMessage struct {
 	ctx      context.Context // of the root span
 	root     trace.Span
 	step     trace.Span // dispatch, wait or process; nil between them
 	leased   bool       // step is a process span
-	nonce    base.Nonce
-	attempts int
-	seq      uint64
-	at       messageID
-	over     bool
+	nonce    base.Nonce // of the latest lease
+	attempts int        // deliveries so far
+	seq      uint64     // its key in Tracer.accepted
+	at       messageID  // its key in Tracer.stored
+	over     bool       // the root span has ended
 }
 
 // startTracer starts a tracer that sends its spans to provider.
 func startTracer(provider *sdktrace.TracerProvider) *Tracer {
 	t := &Tracer{
-		provider: provider, spans: provider.Tracer("narad"), queue: make(chan tracedEvent, traceQueue),
-		accepted: map[uint64]*tracedMessage{}, early: map[uint64]bool{}, stored: map[messageID]*tracedMessage{},
+		provider: provider,
+		spans:    provider.Tracer("narad"),
+		queue:    make(chan tracedEvent, traceQueue),
+		accepted: map[uint64]*tracedMessage{},
+		early:    map[uint64]bool{},
+		stored:   map[messageID]*tracedMessage{},
 	}
 	t.done.Go(t.run)
 	return t
@@ -79,7 +86,8 @@ func startTracer(provider *sdktrace.TracerProvider) *Tracer {
 // Listen receives an event without blocking.
 func (t *Tracer) Listen(v engine.Event) {
 	switch v.(type) {
-	case event.Accepted, dispatch.Dispatched, event.Delivered, event.Acked, event.LeaseEnded, event.LedgerChanged, event.DeadLettered:
+	case event.Accepted, dispatch.Dispatched, event.Delivered, event.Acked, event.LeaseEnded,
+		event.LedgerChanged, event.DeadLettered:
 	default:
 		return
 	}
@@ -112,6 +120,7 @@ func (t *Tracer) Close() error {
 	return t.provider.Shutdown(ctx)
 }
 
+// run follows the queued events until Close, and then ends the traces that are still open.
 func (t *Tracer) run() {
 	for v := range t.queue {
 		t.follow(v.event, v.at)
@@ -122,6 +131,7 @@ func (t *Tracer) run() {
 	}
 }
 
+// follow applies an event to its message's trace.
 func (t *Tracer) follow(v engine.Event, at time.Time) {
 	switch v := v.(type) {
 	case event.Accepted:
@@ -145,13 +155,16 @@ func (t *Tracer) follow(v engine.Event, at time.Time) {
 	case event.LedgerChanged:
 		t.changed(v, at)
 	case event.LeaseEnded:
-		if m := t.stored[messageID{v.Key, v.Offset}]; m != nil && m.leased && m.nonce == v.Nonce {
+		// The nonce tells whether the event is about the lease that the trace shows.
+		m := t.stored[messageID{v.Key, v.Offset}]
+		if m != nil && m.leased && m.nonce == v.Nonce {
 			m.endStep(metrics.CauseLabel(v.Cause), at)
 			m.step = t.child(m, "wait", at)
 		}
 	}
 }
 
+// settled ends the trace of a message that will not be delivered again.
 func (t *Tracer) settled(id messageID, outcome string, at time.Time) {
 	if m := t.stored[id]; m != nil {
 		m.end(outcome, at)
@@ -166,7 +179,9 @@ func (t *Tracer) changed(v event.LedgerChanged, at time.Time) {
 		t.settled(id, "duplicate", at)
 	} else if m := t.stored[id]; m != nil {
 		m.root.AddEvent(changeNames[v.Kind], trace.WithTimestamp(at), trace.WithAttributes(
-			attribute.Int("narad.failures", int(v.Failures)), attribute.Int64("narad.due_in_ms", max(v.DueMs-v.NowMs, 0))))
+			attribute.Int("narad.failures", int(v.Failures)),
+			attribute.Int64("narad.due_in_ms", max(v.DueMs-v.NowMs, 0)),
+		))
 	}
 }
 
@@ -174,49 +189,72 @@ var changeNames = map[ledger.Kind]string{
 	ledger.Delayed: "delayed", ledger.Failed: "failed", ledger.Died: "dying", ledger.Revived: "revived",
 }
 
+// dispatched records that a message has reached its partition.
 func (t *Tracer) dispatched(v dispatch.Dispatched, at time.Time) {
 	m := t.accepted[v.Seq]
 	delete(t.accepted, v.Seq)
 	if m == nil {
+		// The Accepted event may be yet to come. It must not begin a second trace.
 		if len(t.early) < maxTraced {
 			t.early[v.Seq] = true
 		}
-		if m = t.begin(v.Key, at); m == nil {
+		m = t.begin(v.Key, at)
+		if m == nil {
 			return
 		}
 	}
-	m.at = messageID{v.Key, v.Offset}
-	m.root.SetAttributes(offsetOf(v.Offset))
+
+	t.place(m, messageID{v.Key, v.Offset})
 	m.endStep("stored", at)
 	m.step = t.child(m, "wait", at)
-	t.stored[m.at] = m
 }
 
+// place records where a message is stored, so that later events can find its trace.
+func (t *Tracer) place(m *tracedMessage, id messageID) {
+	m.at = id
+	m.root.SetAttributes(offsetOf(id.offset))
+	t.stored[id] = m
+}
+
+// delivered starts a process span. It begins a trace for a message that has none, for example
+// because it was stored before a restart.
 func (t *Tracer) delivered(v event.Delivered, at time.Time) {
-	m := t.stored[messageID{v.Key, v.Offset}]
+	id := messageID{v.Key, v.Offset}
+	m := t.stored[id]
 	if m == nil {
-		if m = t.begin(v.Key, at); m == nil {
+		m = t.begin(v.Key, at)
+		if m == nil {
 			return
 		}
-		m.at = messageID{v.Key, v.Offset}
-		m.root.SetAttributes(offsetOf(v.Offset))
-		t.stored[m.at] = m
+		t.place(m, id)
 	}
+
 	m.attempts++
 	if m.leased {
 		m.endStep("expired", at) // only an expired lease allows a second delivery
 	} else {
 		m.endStep("delivered", at)
 	}
-	m.step, m.leased, m.nonce = t.child(m, "process", at), true, v.Nonce
-	m.step.SetAttributes(offsetOf(v.Offset), attribute.Int("narad.delivery", m.attempts), attribute.Int("messaging.message.body.size", v.Bytes))
+
+	m.step = t.child(m, "process", at)
+	m.leased = true
+	m.nonce = v.Nonce
+	m.step.SetAttributes(
+		offsetOf(v.Offset),
+		attribute.Int("narad.delivery", m.attempts),
+		attribute.Int("messaging.message.body.size", v.Bytes),
+	)
 }
 
 // begin starts a message's trace, or returns nil if it is not sampled.
 func (t *Tracer) begin(key engine.Key, at time.Time) *tracedMessage {
-	ctx, root := t.spans.Start(context.Background(), "message "+key.Topic, trace.WithTimestamp(at), trace.WithAttributes(
-		attribute.String("messaging.system", "narad"), attribute.String("messaging.destination.name", key.Topic),
-		attribute.String("messaging.destination.partition.id", strconv.Itoa(int(key.Partition)))))
+	attrs := trace.WithAttributes(
+		attribute.String("messaging.system", "narad"),
+		attribute.String("messaging.destination.name", key.Topic),
+		attribute.String("messaging.destination.partition.id", strconv.Itoa(int(key.Partition))),
+	)
+	ctx, root := t.spans.Start(context.Background(), "message "+key.Topic, trace.WithTimestamp(at),
+		attrs)
 	if !root.IsRecording() {
 		root.End()
 		return nil
@@ -243,26 +281,31 @@ func (t *Tracer) evict(at time.Time) {
 	}
 }
 
+// child starts a span under the message's root span.
 func (t *Tracer) child(m *tracedMessage, name string, at time.Time) trace.Span {
 	_, s := t.spans.Start(m.ctx, name, trace.WithTimestamp(at))
 	return s
 }
 
+// endStep ends the current step, if there is one.
 func (m *tracedMessage) endStep(outcome string, at time.Time) {
 	if m.step != nil {
 		m.step.SetAttributes(attribute.String("narad.outcome", outcome))
 		m.step.End(trace.WithTimestamp(at))
 	}
-	m.step, m.leased = nil, false
+	m.step = nil
+	m.leased = false
 }
 
+// end ends the trace. Only the first call counts.
 func (m *tracedMessage) end(outcome string, at time.Time) {
 	if m.over {
 		return
 	}
 	m.over = true
 	m.endStep(outcome, at)
-	m.root.SetAttributes(attribute.String("narad.outcome", outcome), attribute.Int("narad.deliveries", m.attempts))
+	m.root.SetAttributes(attribute.String("narad.outcome", outcome),
+		attribute.Int("narad.deliveries", m.attempts))
 	m.root.End(trace.WithTimestamp(at))
 }
 
