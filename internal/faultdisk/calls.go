@@ -37,6 +37,7 @@ func (f *faulty) Writev(cancel <-chan struct{}, in *fuse.WriteIn, data [][]byte)
 	return f.RawFileSystem.Writev(cancel, in, data)
 }
 
+// size returns the size of the file that a write goes to, or 0 if it is unknown.
 func (f *faulty) size(cancel <-chan struct{}, in *fuse.WriteIn) uint64 {
 	ask := fuse.GetAttrIn{InHeader: in.InHeader}
 	var out fuse.AttrOut
@@ -76,14 +77,18 @@ func (f *faulty) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status 
 	return f.RawFileSystem.FsyncDir(cancel, in)
 }
 
-func (f *faulty) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+func (f *faulty) Create(
+	cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut,
+) fuse.Status {
 	if s := f.disk.injectFault(Create, true); !s.Ok() {
 		return s
 	}
 	return f.RawFileSystem.Create(cancel, in, name, out)
 }
 
-func (f *faulty) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+func (f *faulty) Mkdir(
+	cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut,
+) fuse.Status {
 	if s := f.disk.injectFault(Create, true); !s.Ok() {
 		return s
 	}

@@ -9,8 +9,8 @@
 package faultdisk
 
 import (
-	"cmp"
 	"fmt"
+	"maps"
 	"os/exec"
 	"sync"
 	"syscall"
@@ -49,7 +49,8 @@ type Disk struct {
 
 // Mount exposes the directory backing at mountPoint until [Disk.Close]. Both must exist.
 func Mount(backing, mountPoint string) (*Disk, error) {
-	return mount(backing, mountPoint, &fs.Options{}, func(raw fuse.RawFileSystem) fuse.RawFileSystem { return raw })
+	unwrapped := func(raw fuse.RawFileSystem) fuse.RawFileSystem { return raw }
+	return mount(backing, mountPoint, &fs.Options{}, unwrapped)
 }
 
 // mount injects faults above the file system that wrap puts around the passthrough.
@@ -127,7 +128,9 @@ func (d *Disk) Fill() {
 func (d *Disk) Hang() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.hung = cmp.Or(d.hung, make(chan struct{}))
+	if d.hung == nil {
+		d.hung = make(chan struct{})
+	}
 }
 
 // Heal clears all faults.
@@ -137,18 +140,16 @@ func (d *Disk) Heal() {
 	if d.hung != nil {
 		close(d.hung)
 	}
-	d.rule, d.full, d.hung = nil, false, nil
+	d.rule = nil
+	d.full = false
+	d.hung = nil
 }
 
 // Failed returns the number of injected failures by kind.
 func (d *Disk) Failed() map[Op]int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	counts := make(map[Op]int, len(d.failed))
-	for op, n := range d.failed {
-		counts[op] = n
-	}
-	return counts
+	return maps.Clone(d.failed)
 }
 
 // isFull reports whether the disk is full.
@@ -163,11 +164,13 @@ func (d *Disk) isFull() bool {
 func (d *Disk) injectFault(op Op, needsSpace bool) fuse.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	// Hang without the lock, which Heal needs.
 	if hung := d.hung; hung != nil && op == Sync {
 		d.mu.Unlock()
 		<-hung
 		d.mu.Lock()
 	}
+
 	errno := syscall.Errno(0)
 	if d.rule != nil {
 		errno = d.rule(op)

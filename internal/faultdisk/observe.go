@@ -33,6 +33,7 @@ type observed struct {
 	inodes   sync.Map   // the kernel's node ID → inode number
 }
 
+// inode translates the kernel's node ID into the inode number that a Call uses.
 func (o *observed) inode(node uint64) uint64 {
 	if ino, ok := o.inodes.Load(node); ok {
 		return ino.(uint64)
@@ -58,6 +59,7 @@ func (o *observed) do(c *Call, entry *fuse.EntryOut, call func() fuse.Status) fu
 	return fuse.OK
 }
 
+// report shows a call to the observer without forwarding it.
 func (o *observed) report(c *Call) fuse.Status {
 	return o.do(c, nil, func() fuse.Status { return fuse.OK })
 }
@@ -68,7 +70,9 @@ func (o *observed) refuse(what string, errno syscall.Errno) fuse.Status {
 	return fuse.Status(errno)
 }
 
-func (o *observed) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+func (o *observed) Lookup(
+	cancel <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut,
+) fuse.Status {
 	s := o.RawFileSystem.Lookup(cancel, in, name, out)
 	if s.Ok() {
 		o.inodes.Store(out.NodeId, out.Ino)
@@ -85,13 +89,19 @@ func (o *observed) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenO
 	return o.RawFileSystem.Open(cancel, in, out)
 }
 
-func (o *observed) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+func (o *observed) Create(
+	cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut,
+) fuse.Status {
 	in.Flags &^= kernelFlags
 	c := &Call{Kind: CallCreate, Dir: o.inode(in.NodeId), Name: name, Mode: in.Mode}
-	return o.do(c, &out.EntryOut, func() fuse.Status { return o.RawFileSystem.Create(cancel, in, name, out) })
+	return o.do(c, &out.EntryOut, func() fuse.Status {
+		return o.RawFileSystem.Create(cancel, in, name, out)
+	})
 }
 
-func (o *observed) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
+func (o *observed) Mknod(
+	cancel <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut,
+) fuse.Status {
 	c := &Call{Kind: CallCreate, Dir: o.inode(in.NodeId), Name: name, Mode: in.Mode}
 	if in.Mode&syscall.S_IFMT != syscall.S_IFREG {
 		c = &Call{Kind: CallUnmodeled, Name: "sockets, FIFOs and devices are left out of crash states"}
@@ -99,17 +109,25 @@ func (o *observed) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string, 
 	return o.do(c, out, func() fuse.Status { return o.RawFileSystem.Mknod(cancel, in, name, out) })
 }
 
-func (o *observed) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+func (o *observed) Mkdir(
+	cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut,
+) fuse.Status {
 	c := &Call{Kind: CallMkdir, Dir: o.inode(in.NodeId), Name: name, Mode: in.Mode}
 	return o.do(c, out, func() fuse.Status { return o.RawFileSystem.Mkdir(cancel, in, name, out) })
 }
 
-func (o *observed) Symlink(cancel <-chan struct{}, in *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+func (o *observed) Symlink(
+	cancel <-chan struct{}, in *fuse.InHeader, target, name string, out *fuse.EntryOut,
+) fuse.Status {
 	c := &Call{Kind: CallSymlink, Dir: o.inode(in.NodeId), Name: name, Data: []byte(target)}
-	return o.do(c, out, func() fuse.Status { return o.RawFileSystem.Symlink(cancel, in, target, name, out) })
+	return o.do(c, out, func() fuse.Status {
+		return o.RawFileSystem.Symlink(cancel, in, target, name, out)
+	})
 }
 
-func (o *observed) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+func (o *observed) Link(
+	cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut,
+) fuse.Status {
 	c := &Call{Kind: CallLink, File: o.inode(in.Oldnodeid), Dir: o.inode(in.NodeId), Name: name}
 	return o.do(c, out, func() fuse.Status { return o.RawFileSystem.Link(cancel, in, name, out) })
 }
@@ -118,7 +136,13 @@ func (o *observed) Rename(cancel <-chan struct{}, in *fuse.RenameIn, from, to st
 	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
 		return o.refuse("renameat2 with RENAME_EXCHANGE or RENAME_WHITEOUT", syscall.EINVAL)
 	}
-	c := &Call{Kind: CallRename, Dir: o.inode(in.NodeId), Name: from, ToDir: o.inode(in.Newdir), ToName: to}
+	c := &Call{
+		Kind:   CallRename,
+		Dir:    o.inode(in.NodeId),
+		Name:   from,
+		ToDir:  o.inode(in.Newdir),
+		ToName: to,
+	}
 	return o.do(c, nil, func() fuse.Status { return o.RawFileSystem.Rename(cancel, in, from, to) })
 }
 
@@ -136,8 +160,15 @@ func (o *observed) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) 
 	return o.Writev(cancel, in, [][]byte{data})
 }
 
-func (o *observed) Writev(cancel <-chan struct{}, in *fuse.WriteIn, data [][]byte) (n uint32, s fuse.Status) {
-	c := &Call{Kind: CallWrite, File: o.inode(in.NodeId), Off: int64(in.Offset), Data: bytes.Join(data, nil)}
+func (o *observed) Writev(
+	cancel <-chan struct{}, in *fuse.WriteIn, data [][]byte,
+) (n uint32, s fuse.Status) {
+	c := &Call{
+		Kind: CallWrite,
+		File: o.inode(in.NodeId),
+		Off:  int64(in.Offset),
+		Data: bytes.Join(data, nil),
+	}
 	s = o.do(c, nil, func() fuse.Status {
 		n, s = o.RawFileSystem.Write(cancel, in, c.Data)
 		if s.Ok() {
@@ -174,6 +205,7 @@ func (o *observed) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.
 	case 0:
 		c.Size = int64(in.Offset + in.Length)
 	case unix.FALLOC_FL_KEEP_SIZE:
+		// Neither the size nor the content changes.
 	case unix.FALLOC_FL_ZERO_RANGE, unix.FALLOC_FL_ZERO_RANGE | unix.FALLOC_FL_KEEP_SIZE:
 		// Not every backing file system can zero a range, so punch a hole and allocate it.
 		step := *in
@@ -184,7 +216,9 @@ func (o *observed) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.
 		step.Mode = in.Mode &^ unix.FALLOC_FL_ZERO_RANGE
 		return o.Fallocate(cancel, &step)
 	case unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE:
-		c.Kind, c.Off, c.Size = CallZero, int64(in.Offset), int64(in.Length)
+		c.Kind = CallZero
+		c.Off = int64(in.Offset)
+		c.Size = int64(in.Length)
 	default:
 		return o.refuse("fallocate with an unusual mode", syscall.EOPNOTSUPP)
 	}

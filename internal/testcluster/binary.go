@@ -27,7 +27,8 @@ var Binary = sync.OnceValues(func() (string, error) {
 // Build builds narad into dir and returns its path. It must run inside the source tree.
 func Build(dir string) (string, error) {
 	path := filepath.Join(dir, "narad")
-	if out, err := exec.Command("go", "build", "-o", path, "narad/cmd/narad").CombinedOutput(); err != nil {
+	cmd := exec.Command("go", "build", "-o", path, "narad/cmd/narad")
+	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("narad does not build: %w\n%s", err, out)
 	}
 	return path, nil

@@ -93,13 +93,17 @@ func (c *Cluster) Close() {
 	c.config.Network.Close()
 }
 
-// StartAll starts nodes and waits until all of them are ready.
+// StartAll starts nodes and waits until all of them are ready. It starts all before it waits for
+// any, because a node is not ready without a quorum.
 func StartAll(nodes ...*Node) error {
-	for _, step := range []func(*Node) error{(*Node).Start, (*Node).AwaitReady} {
-		for _, n := range nodes {
-			if err := step(n); err != nil {
-				return err
-			}
+	for _, n := range nodes {
+		if err := n.Start(); err != nil {
+			return err
+		}
+	}
+	for _, n := range nodes {
+		if err := n.AwaitReady(); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -123,12 +127,14 @@ func (n *Node) Start() error {
 	return err
 }
 
+// environ returns the node's environment. Later entries override earlier ones.
 func (n *Node) environ() []string {
 	c := n.cluster
 	own := []string{
 		"NARAD_NODE_ID=" + n.ID, "NARAD_DATA_DIR=" + DataDir, "NARAD_HTTP_ADDR=" + n.API,
 		"NARAD_SECURITY_ENABLED=false",
 	}
+
 	var peers, founders []string
 	for i, peer := range c.Nodes {
 		peers = append(peers, peer.ID+"@"+peer.Peer)
@@ -146,11 +152,12 @@ func (n *Node) environ() []string {
 	return slices.Concat(own, c.config.Env, n.Env)
 }
 
-var asker = &http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+// httpClient keeps no connections, since nodes are killed and restarted between requests.
+var httpClient = &http.Client{Timeout: Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // Get returns the response body for path. Any status but 200 is an error.
 func (n *Node) Get(path string) (string, error) {
-	resp, err := asker.Get(n.URL() + path)
+	resp, err := httpClient.Get(n.URL() + path)
 	if err != nil {
 		return "", err
 	}
@@ -173,6 +180,7 @@ func (n *Node) AwaitReady() error {
 // Stop sends SIGTERM and waits for the process to exit with status 0.
 func (n *Node) Stop() error { return n.named(n.Process().Stop()) }
 
+// named prefixes an error with the node's ID.
 func (n *Node) named(err error) error {
 	if err == nil {
 		return nil

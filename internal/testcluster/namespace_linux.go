@@ -20,21 +20,30 @@ func InHub() (*exec.Cmd, error) {
 	if os.Getenv(hubVariable) != "" {
 		return nil, errors.New("testcluster: this process's network namespace is not empty")
 	}
+
+	// Try everything that the network will need, in a namespace that is thrown away.
 	trial := unshared("sh", "-ec", `ip link add name v1 type veth peer name v2
 		ip rule add from 10.0.0.1 blackhole; nsenter -t $$ -n true
 		echo 1 >/proc/sys/net/ipv4/ip_forward`)
 	if out, err := trial.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("testcluster: no network namespaces: %w: %s", err, out)
 	}
+
 	cmd := unshared("/proc/self/exe", os.Args[1:]...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), hubVariable+"=1"), os.Stdout, os.Stderr
+	cmd.Env = append(os.Environ(), hubVariable+"=1")
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	return cmd, nil
 }
 
+// unshared returns a command that runs in a new network namespace. A user namespace makes it root
+// there, so it needs no privileges.
 func unshared(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, Setpgid: true, Pdeathsig: syscall.SIGKILL,
+		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET,
+		Setpgid:     true,
+		Pdeathsig:   syscall.SIGKILL,
 		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
 	}
@@ -45,7 +54,9 @@ func unshared(name string, args ...string) *exec.Cmd {
 // unless this process was started by [InHub].
 func Namespaces() Cuttable {
 	// Require a namespace with no addresses, so that a leaked variable cannot alter a real network.
-	if addrs, err := net.InterfaceAddrs(); os.Getenv(hubVariable) == "" || err != nil || len(addrs) > 0 {
+	addrs, err := net.InterfaceAddrs()
+	isEmpty := err == nil && len(addrs) == 0
+	if os.Getenv(hubVariable) == "" || !isEmpty {
 		return nil
 	}
 	return &namespaces{}
@@ -66,7 +77,9 @@ func (s *namespaces) Attach(*Node) (Endpoint, error) {
 		return Endpoint{}, fmt.Errorf("testcluster: %w", err)
 	}
 	s.keepers = append(s.keepers, keeper)
-	i, pid := strconv.Itoa(len(s.keepers)), strconv.Itoa(keeper.Process.Pid)
+
+	i := strconv.Itoa(len(s.keepers))
+	pid := strconv.Itoa(keeper.Process.Pid)
 	err := shell(`echo 1 >/proc/sys/net/ipv4/ip_forward
 		ip link add name hub$1 type veth peer name eth0 netns $2
 		ip addr add 10.77.$1.1/24 dev hub$1; ip link set hub$1 up
@@ -94,6 +107,7 @@ func (s *namespaces) Close() {
 	}
 }
 
+// shell runs a script with args as $1, $2 and so on. It stops at the first command that fails.
 func shell(script string, args ...string) error {
 	out, err := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...).CombinedOutput()
 	if err != nil {

@@ -54,8 +54,8 @@ func newLoopback() *loopback {
 
 func (l *loopback) Attach(*Node) (Endpoint, error) {
 	api, err := l.free()
-	peer, perr := l.free()
-	return Endpoint{API: api, Peer: peer, listen: peer}, errors.Join(err, perr)
+	peer, peerErr := l.free()
+	return Endpoint{API: api, Peer: peer, listen: peer}, errors.Join(err, peerErr)
 }
 
 func (l *loopback) Close() {}

@@ -48,15 +48,17 @@ func Run(dir string, environ, command []string, adjust ...func(*exec.Cmd)) (*Pro
 	p.cmd.SysProcAttr = ownGroup()
 	p.cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}, environ...)
 	pipe, err := p.cmd.StderrPipe()
-	if err == nil {
-		for _, f := range adjust {
-			f(p.cmd)
-		}
-		err = p.cmd.Start()
-	}
 	if err != nil {
 		return nil, fmt.Errorf("testcluster: %w", err)
 	}
+	for _, f := range adjust {
+		f(p.cmd)
+	}
+	if err := p.cmd.Start(); err != nil {
+		return nil, fmt.Errorf("testcluster: %w", err)
+	}
+
+	// Wait closes the pipe, so read it to its end first.
 	go func() {
 		defer close(p.gone)
 		lines := bufio.NewScanner(pipe)
@@ -69,7 +71,8 @@ func Run(dir string, environ, command []string, adjust ...func(*exec.Cmd)) (*Pro
 	return p, nil
 }
 
-// read handles one log line. It is in the log by the time Serving returns.
+// read handles one log line. It holds the lock throughout, so that a caller whom Serving wakes
+// finds the "serving" line in the log.
 func (p *Process) read(line []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,16 +99,18 @@ func (p *Process) Serving() (string, error) {
 
 // Await polls ready until it returns nil. It fails if the process exits or Timeout passes first.
 func (p *Process) Await(ready func() error) error {
-	// The pause grows from 1 to 25 ms, so that benchmarks can time a short start.
 	begin := time.Now()
-	for deadline := begin.Add(Timeout); ; time.Sleep(time.Millisecond + min(time.Since(begin)/50, 24*time.Millisecond)) {
+	for {
 		err := ready()
 		if err == nil {
 			return nil
 		}
-		if p.Ended() || time.Now().After(deadline) {
+		waited := time.Since(begin)
+		if p.Ended() || waited > Timeout {
 			return fmt.Errorf("testcluster: the server is not ready: %w\n%s", err, p.Log())
 		}
+		// The pause grows from 1 to 25 ms, so that benchmarks can time a short start.
+		time.Sleep(min(time.Millisecond+waited/50, 25*time.Millisecond))
 	}
 }
 
@@ -173,7 +178,8 @@ func (p *Process) SaveLog() error {
 func (p *Process) Listener(name string) string {
 	for line := range strings.Lines(p.Log()) {
 		var entry struct{ Msg, Listener, Addr string }
-		if json.Unmarshal([]byte(line), &entry) == nil && entry.Msg == "listening" && entry.Listener == name {
+		err := json.Unmarshal([]byte(line), &entry)
+		if err == nil && entry.Msg == "listening" && entry.Listener == name {
 			return entry.Addr
 		}
 	}
@@ -195,7 +201,8 @@ func (p *Process) Ended() bool {
 func (p *Process) ErrorLines(expected bool) (lines []string) {
 	for line := range strings.Lines(p.Log()) {
 		failed := strings.Contains(line, `"level":"ERROR"`)
-		if (failed && !expected) || !strings.HasPrefix(line, "{") {
+		structured := strings.HasPrefix(line, "{")
+		if (failed && !expected) || !structured {
 			lines = append(lines, line)
 		}
 	}

@@ -16,16 +16,19 @@ type proxies struct {
 	*loopback
 
 	mu        sync.Mutex // guards the fields below
-	changed   *sync.Cond
+	changed   *sync.Cond // signals a change of cuts
 	nodes     []*Node
 	listeners []net.Listener
-	cuts      map[[2]*Node]bool
+	cuts      map[link]bool
 }
+
+// link is one direction between two nodes. A nil node is a dialler that could not be identified.
+type link struct{ from, to *Node }
 
 // Proxies returns a network that needs no privileges. A proxy identifies the dialling node through
 // /proc; without it, any cut to a node blocks all connections to that node.
 func Proxies() Cuttable {
-	p := &proxies{loopback: newLoopback(), cuts: map[[2]*Node]bool{}}
+	p := &proxies{loopback: newLoopback(), cuts: map[link]bool{}}
 	p.changed = sync.NewCond(&p.mu)
 	return p
 }
@@ -44,19 +47,28 @@ func (p *proxies) Attach(n *Node) (Endpoint, error) {
 	place.Peer = listener.Addr().String()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.nodes, p.listeners = append(p.nodes, n), append(p.listeners, listener)
-	go func() {
-		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			go p.connect(conn, n, place.listen)
-		}
-	}()
+	p.nodes = append(p.nodes, n)
+	p.listeners = append(p.listeners, listener)
+	go p.accept(listener, n, place.listen)
 	return place, nil
+}
+
+// accept forwards connections to a node, which listens on addr, until the listener is closed.
+func (p *proxies) accept(listener net.Listener, to *Node, addr string) {
+	for {
+		conn, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		go p.connect(conn, to, addr)
+	}
 }
 
 func (p *proxies) SetCut(from, to *Node, cut bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cuts[[2]*Node{from, to}], p.cuts[[2]*Node{nil, to}] = cut, cut
+	p.cuts[link{from, to}] = cut
+	p.cuts[link{nil, to}] = cut
 	p.changed.Broadcast()
 	return nil
 }
@@ -71,6 +83,7 @@ func (p *proxies) Close() {
 	p.changed.Broadcast()
 }
 
+// connect relays one connection until both of its directions have ended.
 func (p *proxies) connect(in net.Conn, to *Node, addr string) {
 	defer in.Close()
 	out, err := net.Dial("tcp", addr)
@@ -80,18 +93,19 @@ func (p *proxies) connect(in net.Conn, to *Node, addr string) {
 	defer out.Close()
 	from := p.dialler(in)
 	var both sync.WaitGroup
-	both.Go(func() { p.relay(in, out, [2]*Node{from, to}) })
-	p.relay(out, in, [2]*Node{to, from})
+	both.Go(func() { p.relay(in, out, link{from, to}) })
+	p.relay(out, in, link{to, from})
 	both.Wait()
 }
 
 // relay copies one direction of a connection, including its EOF.
-func (p *proxies) relay(src, dst net.Conn, link [2]*Node) {
+func (p *proxies) relay(src, dst net.Conn, way link) {
 	defer dst.(*net.TCPConn).CloseWrite()
-	for buf := make([]byte, 32<<10); ; {
+	buf := make([]byte, 32<<10)
+	for {
 		n, err := src.Read(buf)
 		p.mu.Lock()
-		for p.cuts[link] {
+		for p.cuts[way] {
 			p.changed.Wait()
 		}
 		p.mu.Unlock()
@@ -126,6 +140,8 @@ func socketOf(local, remote net.Addr) string {
 	hasPort := func(field string, addr net.Addr) bool {
 		return strings.HasSuffix(field, fmt.Sprintf(":%04X", addr.(*net.TCPAddr).Port))
 	}
+
+	// Fields 1 and 2 are the local and remote addresses, and field 9 is the inode.
 	table, _ := os.ReadFile("/proc/net/tcp")
 	for line := range strings.Lines(string(table)) {
 		if f := strings.Fields(line); len(f) > 9 && hasPort(f[1], local) && hasPort(f[2], remote) {

@@ -30,7 +30,8 @@ var names = []string{"short", "default", "long", "soak"}
 // current panics on an unknown size, so that a typo cannot silently shrink a CI run.
 func current() Size {
 	name := os.Getenv("NARAD_TEST_SIZE")
-	switch i := slices.Index(names, name); {
+	i := slices.Index(names, name)
+	switch {
 	case testing.Short():
 		return Short
 	case name == "":
@@ -48,7 +49,8 @@ func AtLeast(s Size) bool { return current() >= s }
 // Pick returns the value for this run's size. The arguments correspond to Short, Default, Long and
 // Soak, and the last one given also covers the larger sizes.
 func Pick[T any](short T, larger ...T) T {
-	return append([]T{short}, larger...)[min(int(current()), len(larger))]
+	values := append([]T{short}, larger...)
+	return values[min(int(current()), len(values)-1)]
 }
 
 // Require skips the test unless this run has size s or a larger one.

@@ -29,6 +29,14 @@ type Target struct {
 	Cluster bool
 }
 
+// has reports whether the target has a feature that a test case needs.
+func (t Target) has(feature string) bool {
+	if feature == "single-node" && !t.Cluster {
+		return true
+	}
+	return slices.Contains(t.Features, feature)
+}
+
 // ErrSkipped reports that the target lacks a feature that the test case needs.
 var ErrSkipped = errors.New("skipped")
 
@@ -38,21 +46,28 @@ const stepTimeout = 20 * time.Second
 // Run executes a test case. The error describes the first unexpected response.
 func Run(ctx context.Context, target Target, s Case) error {
 	for _, need := range s.Needs {
-		if !slices.Contains(target.Features, need) && (need != "single-node" || target.Cluster) {
+		if !target.has(need) {
 			return fmt.Errorf("%w: the test case needs %q", ErrSkipped, need)
 		}
 	}
+
 	p := &runner{target: target, vars: map[string]string{
-		"t": "conf-" + strings.ToLower(rand.Text()[:12]), "user": target.User, "password": target.Password,
-		"kib8": strings.Repeat("x", 8<<10), "kib60": strings.Repeat("x", 60<<10),
-		"kib80": strings.Repeat("x", 80<<10),
+		"t":        "conf-" + strings.ToLower(rand.Text()[:12]),
+		"user":     target.User,
+		"password": target.Password,
+		"kib8":     strings.Repeat("x", 8<<10),
+		"kib60":    strings.Repeat("x", 60<<10),
+		"kib80":    strings.Repeat("x", 80<<10),
 	}}
 	if p.target.Client == nil {
 		p.target.Client = &http.Client{Transport: &http.Transport{}}
 		defer p.target.Client.CloseIdleConnections()
 	}
 	p.target.Client = new(*p.target.Client) // copy: the caller may share it between cases
-	p.target.Client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	p.target.Client.CheckRedirect = func(*http.Request, []*http.Request) error {
+		return http.ErrUseLastResponse
+	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for i, step := range s.Steps {
@@ -80,12 +95,16 @@ func (p *runner) awaitParked() error {
 	return nil
 }
 
+// step runs one step. A parked step only starts here; awaitParked collects its result.
 func (p *runner) step(ctx context.Context, s Step) error {
 	req, err := p.request(&s)
 	if err != nil {
 		return err
 	}
-	s.Retry = s.Retry || p.target.Cluster && req.method == "GET" && s.Expect.Status == http.StatusOK
+	if p.target.Cluster && req.method == "GET" && s.Expect.Status == http.StatusOK {
+		s.Retry = true // see Target.Cluster
+	}
+
 	if s.Park {
 		done := make(chan error, 1)
 		p.parked = append(p.parked, done)
@@ -164,6 +183,7 @@ func (p *runner) request(s *Step) (*request, error) {
 	return r, p.authorize(s, r)
 }
 
+// authorize adds the step's credentials to r, by default those of the admin.
 func (p *runner) authorize(s *Step, r *request) error {
 	user, password := p.target.User, p.target.Password
 	if s.As != nil {
@@ -180,6 +200,7 @@ func (p *runner) authorize(s *Step, r *request) error {
 	return nil
 }
 
+// body returns the step's request body, compressed if the step says so.
 func (p *runner) body(s *Step) (body []byte, err error) {
 	text := ""
 	switch {
@@ -194,11 +215,7 @@ func (p *runner) body(s *Step) (body []byte, err error) {
 	case s.Base64 != nil:
 		text = string(s.Base64)
 	case s.Repeat != nil:
-		var before, after string
-		if before, err = p.fill(s.Repeat.Before); err == nil {
-			after, err = p.fill(s.Repeat.After)
-		}
-		text = before + strings.Repeat(s.Repeat.Text, s.Repeat.Times) + after
+		text, err = p.repeat(s.Repeat)
 	}
 	if err != nil {
 		return nil, err
@@ -206,6 +223,20 @@ func (p *runner) body(s *Step) (body []byte, err error) {
 	return encode(s.Encode, []byte(text))
 }
 
+// repeat expands a repeated body. Only the parts before and after may contain variables.
+func (p *runner) repeat(r *Repeat) (string, error) {
+	before, err := p.fill(r.Before)
+	if err != nil {
+		return "", err
+	}
+	after, err := p.fill(r.After)
+	if err != nil {
+		return "", err
+	}
+	return before + strings.Repeat(r.Text, r.Times) + after, nil
+}
+
+// encode compresses body with a content coding, or returns it unchanged if coding is empty.
 func encode(coding string, body []byte) ([]byte, error) {
 	var out bytes.Buffer
 	var w io.WriteCloser
@@ -238,7 +269,7 @@ func (p *runner) once(ctx context.Context, r *request, s *Step) error {
 	defer cancel()
 	var body io.Reader = bytes.NewReader(r.body)
 	if r.chunks {
-		body = io.MultiReader(body)
+		body = io.MultiReader(body) // hides the length, so net/http sends chunks
 	}
 	req, err := http.NewRequestWithContext(ctx, r.method, p.target.URL+r.path, body)
 	if err != nil {
@@ -254,21 +285,21 @@ func (p *runner) once(ctx context.Context, r *request, s *Step) error {
 	if err != nil {
 		return err
 	}
-	if err := p.judge(s, r.method, resp, text); err != nil {
+	if err := p.checkResponse(s, r.method, resp, text); err != nil {
 		return fmt.Errorf("%w\nresponse: %d %v\n%.600s", err, resp.StatusCode, resp.Header, text)
 	}
 	return p.save(s, text)
 }
 
-// judge compares a response with the step's expectation.
-func (p *runner) judge(s *Step, method string, resp *http.Response, text []byte) error {
+// checkResponse compares a response with the step's expectation.
+func (p *runner) checkResponse(s *Step, method string, resp *http.Response, text []byte) error {
 	if resp.StatusCode != s.Expect.Status {
 		return fmt.Errorf("status %d, not %d", resp.StatusCode, s.Expect.Status)
 	}
 	if err := checkFormat(s, method, resp, text); err != nil {
 		return err
 	}
-	if err := p.judgeHeaders(s, resp.Header); err != nil {
+	if err := p.checkHeaders(s, resp.Header); err != nil {
 		return err
 	}
 	if s.Expect.Text != nil {
@@ -280,10 +311,15 @@ func (p *runner) judge(s *Step, method string, resp *http.Response, text []byte)
 			return fmt.Errorf("the body is not %q", want)
 		}
 	}
-	if s.Expect.JSON == nil {
-		return nil
+	if s.Expect.JSON != nil {
+		return p.matchJSON(s.Expect.JSON, text)
 	}
-	filled, err := p.fill(string(s.Expect.JSON))
+	return nil
+}
+
+// matchJSON compares a response body with the expected JSON, which may hold variables and patterns.
+func (p *runner) matchJSON(expected json.RawMessage, text []byte) error {
+	filled, err := p.fill(string(expected))
 	if err != nil {
 		return err
 	}
@@ -305,7 +341,8 @@ func (p *runner) judge(s *Step, method string, resp *http.Response, text []byte)
 // format.
 func checkFormat(s *Step, method string, resp *http.Response, text []byte) error {
 	kind := resp.Header.Get("Content-Type")
-	switch status := resp.StatusCode; {
+	status := resp.StatusCode
+	switch {
 	case method == http.MethodHead:
 	case status == http.StatusAccepted && len(text) == 0:
 		if resp.Header.Get("Content-Length") != "0" {
@@ -330,7 +367,8 @@ func checkFormat(s *Step, method string, resp *http.Response, text []byte) error
 // checkJSON checks a response that must be JSON.
 func checkJSON(status int, resp *http.Response, text []byte) error {
 	if resp.ContentLength != int64(len(text)) {
-		return fmt.Errorf("Content-Length is %d but the body has %d bytes", resp.ContentLength, len(text))
+		return fmt.Errorf("Content-Length is %d but the body has %d bytes",
+			resp.ContentLength, len(text))
 	}
 	v, err := decodeExact(text)
 	if err != nil {
@@ -348,7 +386,7 @@ func checkJSON(status int, resp *http.Response, text []byte) error {
 	return nil
 }
 
-func (p *runner) judgeHeaders(s *Step, header http.Header) error {
+func (p *runner) checkHeaders(s *Step, header http.Header) error {
 	for name, want := range s.Expect.Headers {
 		got, present := header[http.CanonicalHeaderKey(name)]
 		switch {

@@ -93,7 +93,9 @@ func (c *Cluster) Member(id string) *Member {
 
 // Others returns all members but the given ones.
 func (c *Cluster) Others(except ...*Member) []*Member {
-	return slices.DeleteFunc(slices.Clone(c.Members), func(m *Member) bool { return slices.Contains(except, m) })
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m *Member) bool {
+		return slices.Contains(except, m)
+	})
 }
 
 // Leader waits for a leader and returns it.
@@ -139,7 +141,9 @@ func (m *Member) Start() {
 	m.Machine.Boot(func(e *env.Env) {
 		m.store = c.Quorum.Open(m.Machine)
 		var o node.Options
-		o.Engine.Env, o.Store, o.Net = e, m.store, m.Machine.Net()
+		o.Engine.Env = e
+		o.Store = m.store
+		o.Net = m.Machine.Net()
 		o.Engine.Listener = func(v engine.Event) { m.Events = append(m.Events, v) }
 		o.Listener = func(v cluster.Event) { m.Events = append(m.Events, v) }
 		o.Fanout.Event = func(v fanout.Event) { m.Events = append(m.Events, v) }
@@ -156,7 +160,9 @@ func (m *Member) Start() {
 // AwaitReady waits until the node is ready.
 func (m *Member) AwaitReady() {
 	m.cluster.T.Helper()
-	m.cluster.Await(m.ID+" to be ready", time.Minute, func() bool { return m.Try((*node.Node).Ready) == nil })
+	m.cluster.Await(m.ID+" to be ready", time.Minute, func() bool {
+		return m.Try((*node.Node).Ready) == nil
+	})
 }
 
 // Stop stops the node gracefully and fails the test if it leaks a task.
@@ -164,7 +170,9 @@ func (m *Member) Stop() {
 	c := m.cluster
 	c.T.Helper()
 	p := m.Machine.Process()
-	require.NoError(c.T, m.Try(func(n *node.Node) error { return errors.Join(n.Close(), m.store.Close()) }))
+	require.NoError(c.T, m.Try(func(n *node.Node) error {
+		return errors.Join(n.Close(), m.store.Close())
+	}))
 	require.True(c.T, p.WaitUntil(c.World.Now().Add(time.Minute)), "%s leaked tasks", m.ID)
 }
 
@@ -192,7 +200,10 @@ func (m *Member) Try(fn func(n *node.Node) error) (err error) {
 
 // Go starts fn as a task of the node. wait returns when fn or the process has ended.
 func (m *Member) Go(fn func(n *node.Node)) (wait func()) {
-	w, p, n := m.cluster.World, m.Machine.Process(), m.Node
+	w := m.cluster.World
+	// A restart replaces both, and fn belongs to the current ones.
+	p, n := m.Machine.Process(), m.Node
+
 	done := w.Env().NewEvent()
 	w.Go("client", func() {
 		p.Call("request", env.Forever, func() { fn(n) })
@@ -219,9 +230,15 @@ func (m *Member) Produce(topic string, partition int32, payload string) {
 }
 
 // Consume asks this node for a message.
-func (m *Member) Consume(topic string, partition int32, wait time.Duration) (d *engine.Delivery, err error) {
+func (m *Member) Consume(
+	topic string, partition int32, wait time.Duration,
+) (d *engine.Delivery, err error) {
 	m.Do(func(n *node.Node) {
-		d, err = n.Consume(&private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait})
+		d, err = n.Consume(&private.ConsumeRequest{
+			Topic:     topic,
+			Partition: engine.Pin(partition),
+			Wait:      wait,
+		})
 	})
 	return d, err
 }
