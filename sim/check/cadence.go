@@ -20,7 +20,7 @@ type cadence struct {
 	run     int
 	ticks   int         // completed ticks
 	lastEnd env.Instant // end of the last prime or writeout
-	outs    map[base.Key]*out
+	outs    map[base.Key]*pendingWriteout
 
 	ended      env.Instant // end of the last tick
 	tick, late warning
@@ -28,15 +28,13 @@ type cadence struct {
 	phases map[base.Key]int
 }
 
-// out is the state of a partition between its window write and its writeout.
-type out struct {
+// pendingWriteout is the state of a partition between its window write and its writeout.
+type pendingWriteout struct {
 	unsynced bool
 	oldest   env.Instant // snapshot time of the oldest window that is not durable
 	retry    bool        // the last writeout failed
-	// a window write failed and may have been partially applied
-	doubt bool
-	// completed ticks at the last writeout attempt, or -1
-	tried int
+	doubt    bool        // a window write failed and may have been partially applied
+	tried    int         // completed ticks at the last writeout attempt, or -1
 }
 
 // warning tracks a warning that is rate-limited to one per minute.
@@ -50,33 +48,38 @@ type warning struct {
 // checkDescriptors enforces the open descriptor limit at quiescence, when every one-off descriptor
 // must have been closed (COM-33).
 func (n *Node) checkDescriptors() {
-	if handles := n.Machine.Disk().Held(committer.AheadFile); n.Files > 0 && handles > n.Files {
-		n.fail(model.Violate("INV-32", "at quiescence, %d descriptors for %s are open; the limit is %d (COM-33)", handles, committer.AheadFile, n.Files))
+	handles := n.Machine.Disk().Held(committer.AheadFile)
+	if n.Files > 0 && handles > n.Files {
+		n.fail(model.Violate("INV-32",
+			"at quiescence, %d descriptors for %s are open; the limit is %d (COM-33)",
+			handles, committer.AheadFile, n.Files))
 	}
 }
 
 // warnEvery is the minimum time between two warnings of the same kind (COM-55).
 const warnEvery = time.Minute
 
+// due reports whether the rate limit allows the warning at the given time.
 func (w *warning) due(at env.Instant) bool { return !w.given || at.Sub(w.last) >= warnEvery }
 
 // seeCadence checks a committer event.
 func (n *Node) seeCadence(v committer.Event) {
 	c := &n.cadence
 	if c.run != n.run {
-		*c = cadence{run: n.run, outs: map[base.Key]*out{}, phases: c.phases}
+		*c = cadence{run: n.run, outs: map[base.Key]*pendingWriteout{}, phases: c.phases}
 	}
 	if _, other := v.(committer.Forgotten); !other {
-		n.warned(v)
+		n.checkWarning(v)
 	}
 	switch v := v.(type) {
 	case committer.Primed:
 		n.checkNoOverlap(v.Key, v.Start, v.End)
 		if errors.Is(v.Err, fs.ErrNotExist) && strings.Contains(v.Err.Error(), "open directory") {
-			n.fail(model.Violate("COM-45", "the committer is retrying %v although its directory is gone: %v", v.Key, v.Err))
+			n.fail(model.Violate("COM-45",
+				"the committer is retrying %v although its directory is gone: %v", v.Key, v.Err))
 		}
 		if v.Err == nil {
-			c.outs[v.Key] = &out{tried: -1}
+			c.outs[v.Key] = &pendingWriteout{tried: -1}
 		}
 	case committer.WindowWritten:
 		o := c.out(v.Key)
@@ -84,24 +87,27 @@ func (n *Node) seeCadence(v committer.Event) {
 		case v.Err != nil:
 			o.doubt = true
 		case !o.unsynced:
-			o.unsynced, o.oldest = true, v.SnapshotAt
+			o.unsynced = true
+			o.oldest = v.SnapshotAt
 		}
 	case committer.WrittenOut:
 		n.checkNoOverlap(v.Key, v.Start, v.End)
 		n.checkTurn(v)
 		o := c.out(v.Key)
-		o.retry, o.tried = v.Err != nil, c.ticks
+		o.retry = v.Err != nil
+		o.tried = c.ticks
 		if v.Err == nil {
 			o.unsynced, o.doubt = false, false
 		}
 	case committer.Evicted:
 		if c.out(v.Key).unsynced { // COM-34
-			n.fail(model.Violate("COM-34", "descriptor for %v closed before its window was durable", v.Key))
+			n.fail(model.Violate("COM-34",
+				"descriptor for %v closed before its window was durable", v.Key))
 		}
 	case committer.Forgotten, committer.Abandoned:
 		delete(c.outs, keyOf(v))
 	case committer.TickDone:
-		n.overdue(v)
+		n.checkOverdue(v)
 		c.ticks++
 		n.ticked(v)
 	}
@@ -114,30 +120,37 @@ func keyOf(v committer.Event) base.Key {
 	return v.(committer.Forgotten).Key
 }
 
-// overdue checks at the end of a tick that urgent writeouts happened out of turn: those that had
-// waited a full interval when the tick began (COM-05), and those that failed in the previous tick
-// (COM-16).
-func (n *Node) overdue(v committer.TickDone) {
+// checkOverdue checks at the end of a tick that urgent writeouts happened out of turn: those that
+// had waited a full interval when the tick began (COM-05), and those that failed in the previous
+// tick (COM-16).
+func (n *Node) checkOverdue(v committer.TickDone) {
 	c := &n.cadence
 	for _, p := range n.order {
 		k := base.Key{Topic: p.key.Topic, Partition: p.key.Partition}
 		o := c.outs[k]
-		if _, open := p.model.Committed(); o == nil || !open || p.gone || n.parts[p.key] != p || !o.unsynced || o.doubt || o.tried == c.ticks {
+		if _, open := p.model.Committed(); o == nil || !open || !n.isCurrent(p) {
 			continue
 		}
+		triedThisTick := o.tried == c.ticks
+		if !o.unsynced || o.doubt || triedThisTick {
+			continue
+		}
+
 		if o.retry && o.tried < c.ticks {
 			n.failPart(p, model.Violate("COM-16", "failed writeout was not retried on the next tick"))
 		}
 		if waited := v.Start.Sub(o.oldest); waited >= n.Interval {
-			n.failPart(p, model.Violate("COM-05", "tick skipped a window that had already waited %v; the interval is %v", waited, n.Interval))
+			n.failPart(p, model.Violate("COM-05",
+				"tick skipped a window that had already waited %v; the interval is %v",
+				waited, n.Interval))
 		}
 	}
 }
 
-func (c *cadence) out(k base.Key) *out {
+func (c *cadence) out(k base.Key) *pendingWriteout {
 	o := c.outs[k]
 	if o == nil {
-		o = &out{tried: -1}
+		o = &pendingWriteout{tried: -1}
 		c.outs[k] = o
 	}
 	return o
@@ -146,7 +159,9 @@ func (c *cadence) out(k base.Key) *out {
 // checkNoOverlap checks that consumer state syncs never overlap (COM-09).
 func (n *Node) checkNoOverlap(k base.Key, start, end env.Instant) {
 	if start < n.cadence.lastEnd {
-		n.fail(model.Violate("COM-09", "overlapping syncs: the sync for %v began at %v, but the previous one ended at %v", k, time.Duration(start), time.Duration(n.cadence.lastEnd)))
+		n.fail(model.Violate("COM-09",
+			"overlapping syncs: the sync for %v began at %v, but the previous one ended at %v",
+			k, time.Duration(start), time.Duration(n.cadence.lastEnd)))
 	}
 	n.cadence.lastEnd = max(n.cadence.lastEnd, end)
 }
@@ -163,16 +178,22 @@ const spreadSample = 6
 // checks that turns are spread across ticks (COM-06).
 func (n *Node) checkTurn(v committer.WrittenOut) {
 	c, o := &n.cadence, n.cadence.out(v.Key)
-	if n.closing || o.retry || o.doubt || !o.unsynced || v.Start.Sub(o.oldest) >= n.Interval {
+	urgent := o.retry || v.Start.Sub(o.oldest) >= n.Interval
+	if n.closing || urgent || o.doubt || !o.unsynced {
 		return
 	}
+
 	turn := c.ticks % n.ticksPerInterval()
 	if known, ok := c.phases[v.Key]; ok {
 		if known != turn {
-			n.fail(model.Violate("COM-05", "%v was written out on turn %d of %d after %v, but its turn is %d", v.Key, turn, n.ticksPerInterval(), v.Start.Sub(o.oldest), known))
+			n.fail(model.Violate("COM-05",
+				"%v was written out on turn %d of %d after %v, but its turn is %d",
+				v.Key, turn, n.ticksPerInterval(), v.Start.Sub(o.oldest), known))
 		}
 		return
 	}
+
+	// This is the partition's first regular writeout, which reveals its turn.
 	if c.phases == nil {
 		c.phases = map[base.Key]int{}
 	}
@@ -185,7 +206,8 @@ func (n *Node) checkTurn(v committer.WrittenOut) {
 			return
 		}
 	}
-	n.fail(model.Violate("COM-06", "all %d partitions are written out on the same one of %d turns", len(c.phases), n.ticksPerInterval()))
+	n.fail(model.Violate("COM-06", "all %d partitions are written out on the same one of %d turns",
+		len(c.phases), n.ticksPerInterval()))
 }
 
 // ticked determines whether a tick must cause a warning, and if not, why (COM-52, COM-53, COM-55).
@@ -201,12 +223,14 @@ func (n *Node) ticked(v committer.TickDone) {
 	case !w.due(c.ended):
 		w.not = "the previous warning is less than a minute old (COM-55)"
 	default:
-		w.given, w.last, w.owed = true, c.ended, true
+		w.given = true
+		w.last = c.ended
+		w.owed = true
 	}
 }
 
-// warned checks the first event after a tick, which must be the warning if one is due.
-func (n *Node) warned(v committer.Event) {
+// checkWarning checks the first event after a tick, which must be the warning if one is due.
+func (n *Node) checkWarning(v committer.Event) {
 	c := &n.cadence
 	switch v := v.(type) {
 	case committer.TickLate:
@@ -215,12 +239,16 @@ func (n *Node) warned(v committer.Event) {
 		}
 	case committer.WriteoutLate:
 		if !c.late.due(c.ended) || v.Oldest <= 2*n.Interval {
-			n.fail(model.Violate("COM-56", "unexpected late-writeout warning: the oldest had waited %v, and the previous warning was %v ago", v.Oldest, c.ended.Sub(c.late.last)))
+			n.fail(model.Violate("COM-56",
+				"unexpected late-writeout warning: the oldest had waited %v, and the previous warning was %v ago",
+				v.Oldest, c.ended.Sub(c.late.last)))
 		}
-		c.late.given, c.late.last = true, c.ended
+		c.late.given = true
+		c.late.last = c.ended
 	default:
 		if c.tick.owed {
-			n.fail(model.Violate("COM-52", "no warning for a late tick, although there was none in the last minute"))
+			n.fail(model.Violate("COM-52",
+				"no warning for a late tick, although there was none in the last minute"))
 		}
 	}
 	c.tick.owed = false

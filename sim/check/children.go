@@ -51,10 +51,19 @@ type stream struct {
 
 // NewChildren returns the checker for a parent and the names that its children may have.
 func NewChildren(nodes *Nodes, parent string, names []string) *Children {
-	c := &Children{nodes: nodes, parent: parent, children: map[string]*childShadow{}, last: map[stream]uint64{}}
+	c := &Children{
+		nodes:    nodes,
+		parent:   parent,
+		children: map[string]*childShadow{},
+		last:     map[stream]uint64{},
+	}
 	c.visibleAt = map[*Copy]env.Instant{}
 	for _, name := range names {
-		c.children[name] = &childShadow{asked: env.Forever, copies: map[int][]*Copy{}, again: map[int]bool{}}
+		c.children[name] = &childShadow{
+			asked:  env.Forever,
+			copies: map[int][]*Copy{},
+			again:  map[int]bool{},
+		}
 	}
 	return c
 }
@@ -88,6 +97,7 @@ func (c *Children) link(epoch string) *link {
 	return nil
 }
 
+// committed follows a metastore change: links that begin or end, and events that excuse repeats.
 func (c *Children) committed(_, state *metastore.State) {
 	for _, l := range c.links {
 		now, _ := state.Link(c.parent, l.Child)
@@ -95,21 +105,25 @@ func (c *Children) committed(_, state *metastore.State) {
 	}
 	for _, l := range state.Children(c.parent) {
 		if k := c.children[l.Child]; l.Remote == nil && c.link(l.Epoch) == nil {
-			c.links, k.closed = append(c.links, &link{Link: l, asked: k.asked, sent: map[*Copy]bool{}}), false
+			c.links = append(c.links, &link{Link: l, asked: k.asked, sent: map[*Copy]bool{}})
+			k.closed = false
 			if len(k.copies) > 0 {
 				c.nodes.Goal("INV-33 attached again")
 			}
 		}
 	}
 	for _, a := range state.Placement(c.parent).All() {
-		c.moved = c.moved || a.Copied
-		c.promoted = c.promoted || a.Copied && a.Lineage == a.Since
+		if a.Copied {
+			c.moved = true
+			c.promoted = c.promoted || a.Lineage == a.Since
+		}
 	}
 	for _, m := range state.Members() {
 		c.died = c.died || !m.Alive()
 	}
 }
 
+// stored checks a new record in a child, or notes that a parent's record is owed to its children.
 func (c *Children) stored(k *Copy) {
 	if child := c.children[k.Key.Topic]; child != nil {
 		c.storedInChild(child, k)
@@ -117,7 +131,8 @@ func (c *Children) stored(k *Copy) {
 	}
 	for _, l := range c.links {
 		if k.Key.Topic == c.parent && !l.ended && !k.Redriven {
-			l.owed, c.visibleAt[k] = append(l.owed, k), c.nodes.now()
+			l.owed = append(l.owed, k)
+			c.visibleAt[k] = c.nodes.now()
 		}
 	}
 }
@@ -135,21 +150,29 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 		c.fail("%v was not produced by any client", k)
 		return
 	}
-	twins, originals := child.copies[k.Message], c.nodes.Messages.list[k.Message].originals(c.parent)
-	if k.Behind || child.again[k.Message] || slices.ContainsFunc(twins, func(t *Copy) bool { return t.Behind }) {
+	twins := child.copies[k.Message]
+	originals := c.nodes.Messages.list[k.Message].originals(c.parent)
+	twinBehind := slices.ContainsFunc(twins, func(t *Copy) bool { return t.Behind })
+	if k.Behind || twinBehind || child.again[k.Message] {
 		return // re-ingested by its former owner (FAIL-27)
 	}
+
 	kept := slices.DeleteFunc(slices.Clone(twins), func(t *Copy) bool { return t.Node.destroyed })
 	way := stream{k.Origin.Source(), k.home()}
+	excused := func() bool {
+		return c.promoted && c.nodes.Excuse("duplicate in child", "parent copy promoted")
+	}
 	switch {
 	case !slices.ContainsFunc(originals, k.isCopyOf):
 		c.fail("%v matches no parent record; message %d is at %v", k, k.Message, originals)
 	case child.closed:
 		c.fail("%v was stored after the detach was acknowledged", k)
-	case len(kept) >= len(originals) && !(c.promoted && c.nodes.Excuse("duplicate in child", "parent copy promoted")):
-		c.fail("duplicate in child: message %d is at %v in the parent, at %v in the child, and again at %v", k.Message, originals, kept, k)
+	case len(kept) >= len(originals) && !excused():
+		c.fail("duplicate in child: message %d is at %v in the parent, at %v in the child, and again at %v",
+			k.Message, originals, kept, k)
 	case k.Origin.Seq < c.last[way] && len(twins) == 0:
-		c.fail("%v is out of order: parent offset %d arrived after offset %d", k, k.Origin.Seq, c.last[way])
+		c.fail("%v is out of order: parent offset %d arrived after offset %d",
+			k, k.Origin.Seq, c.last[way])
 	}
 	c.last[way] = k.Origin.Seq
 }
@@ -177,7 +200,8 @@ func (c *Children) see(n *Node, event any) {
 		}
 	case fanout.Dropped: // FAN-06
 		if p := n.cycle.all[homeAt(v.Parent)]; p == nil || v.Below > p.ages.highest {
-			c.fail("%s skipped offsets %d to %d of %v, which still exist", v.Child, v.From, v.Below-1, v.Parent)
+			c.fail("%s skipped offsets %d to %d of %v, which still exist",
+				v.Child, v.From, v.Below-1, v.Parent)
 		}
 	}
 }
@@ -206,6 +230,8 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 			c.fail("%v was sent to %s after %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
 	}
+
+	// Only a message with a single, certain history proves anything about the attach.
 	e := &c.nodes.Messages.list[k.Message]
 	plain := e.attempts == 1 && len(e.stored) == 1 && e.receipt != nil && e.receipt.sure &&
 		!e.receipt.node.destroyed && !c.died
@@ -214,6 +240,7 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 	}
 }
 
+// has reports whether a link's child has a copy of the parent record.
 func (c *Children) has(l *link, of *Copy) bool {
 	copies := c.children[l.Child].copies[of.Message]
 	return slices.ContainsFunc(copies, func(k *Copy) bool { return k.isCopyOf(of) })
@@ -231,9 +258,10 @@ func (c *Children) Pending() string {
 	for _, l := range c.links {
 		l.owed = slices.DeleteFunc(l.owed, func(k *Copy) bool {
 			// A record that a promotion left behind is re-ingested at another offset.
-			reingested := k.Behind && (len(c.children[l.Child].copies[k.Message]) > 0 || c.isStoredAgain(k))
-			return l.ended || k.Incarnation != parent.ID || k.Node.destroyed || reingested || c.has(l, k) ||
-				c.nodes.Expired(k)
+			inChild := len(c.children[l.Child].copies[k.Message]) > 0
+			reingested := k.Behind && (inChild || c.isStoredAgain(k))
+			gone := k.Incarnation != parent.ID || k.Node.destroyed
+			return l.ended || gone || reingested || c.has(l, k) || c.nodes.Expired(k)
 		})
 		if len(l.owed) > 0 {
 			return fmt.Sprintf("child %s is missing %v (INV-33)", l.Child, l.owed[0])

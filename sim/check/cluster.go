@@ -35,7 +35,7 @@ type Nodes struct {
 	all          []*Node // includes destroyed volumes
 	observers    []Observer
 	state        *metastore.State
-	moves        []metastore.Move // those of state
+	moves        []metastore.Move // the moves in state
 	incarnations map[topicKey]*topicIncarnation
 	names        map[string]*nameShadow
 	homes        map[incKey]*home
@@ -47,7 +47,8 @@ type Nodes struct {
 	faults       []*fault
 	requesters   map[string]*requester
 	owedShare    map[string]bool // by member
-	// by frozen partition, when it froze or its source last heard from the target
+	// freezes holds, for each frozen partition, when it froze or its source last heard from the
+	// target.
 	freezes map[metastore.PartitionEpoch]env.Instant
 }
 
@@ -66,13 +67,20 @@ type Observer struct {
 // NewNodes returns a checker for an empty cluster.
 func NewNodes(w *sim.World, messages *Messages) *Nodes {
 	return &Nodes{
-		World: w, Messages: messages, state: &metastore.State{},
-		incarnations: map[topicKey]*topicIncarnation{}, names: map[string]*nameShadow{}, homes: map[incKey]*home{},
-		origins: map[record.Origin][]*Copy{}, reroutes: map[attempt]bool{}, attempts: map[attempt]Cause{},
-		leases:     map[base.Nonce]*grant{},
-		newest:     map[keyOfTopic]*Copy{},
-		requesters: map[string]*requester{}, owedShare: map[string]bool{},
-		freezes: map[metastore.PartitionEpoch]env.Instant{},
+		World:        w,
+		Messages:     messages,
+		state:        &metastore.State{},
+		incarnations: map[topicKey]*topicIncarnation{},
+		names:        map[string]*nameShadow{},
+		homes:        map[incKey]*home{},
+		origins:      map[record.Origin][]*Copy{},
+		reroutes:     map[attempt]bool{},
+		attempts:     map[attempt]Cause{},
+		leases:       map[base.Nonce]*grant{},
+		newest:       map[keyOfTopic]*Copy{},
+		requesters:   map[string]*requester{},
+		owedShare:    map[string]bool{},
+		freezes:      map[metastore.PartitionEpoch]env.Instant{},
 	}
 }
 
@@ -90,13 +98,17 @@ type member struct {
 	heardAt   env.Instant     // when the last acknowledged heartbeat reached a leader
 	downAt    env.Instant     // when the last process ended
 	unsureAt  env.Instant     // when it last responded without a valid membership lease
-	// by task, the peer whose token registration or consume it is serving
+	// These hold, by task, the peer whose token registration or consume the task is serving.
 	registering, consuming map[int64]string
 }
 
 // Add registers n as the checker for a volume.
 func (c *Nodes) Add(n *Node, volume string) {
-	n.cluster, n.volume, n.heardAt, n.unsureAt, n.downAt = c, volume, never, never, c.now()
+	n.cluster = c
+	n.volume = volume
+	n.heardAt = never
+	n.unsureAt = never
+	n.downAt = c.now()
 	c.all = append(c.all, n)
 }
 
@@ -171,7 +183,8 @@ func (c *Nodes) down(n *Node) {
 
 // Committed records a metastore change.
 func (c *Nodes) Committed(before, after *metastore.State) {
-	c.state, c.moves = after, after.Moves()
+	c.state = after
+	c.moves = after.Moves()
 	c.followTopics(before)
 	c.followOwners()
 	c.followMembers(before)
@@ -194,7 +207,8 @@ func (c *Nodes) Pending() string {
 	for _, topic := range c.state.TopicNames() {
 		for i, a := range c.state.Placement(topic).All() {
 			if a.Target != "" {
-				left = append(left, fmt.Sprintf("%s/%d is moving from %s to %s", topic, i, a.Owner, a.Target))
+				left = append(left, fmt.Sprintf("%s/%d is moving from %s to %s",
+					topic, i, a.Owner, a.Target))
 			}
 		}
 	}

@@ -55,6 +55,7 @@ func homeAt(a dispatch.Address) incKey {
 	return incKey{engine.Key{Topic: a.Topic, Partition: a.Partition}, a.Incarnation}
 }
 
+// seeStored handles the events that store, confirm or reroute records.
 func (c *Nodes) seeStored(n *Node, v engine.Event) {
 	switch v := v.(type) {
 	case event.Log:
@@ -89,34 +90,49 @@ func (n *Node) readLog(v event.Log) {
 	}
 }
 
-// readCopies reads the not yet seen records below next from the tail of the log.
+// readCopies reads the records below next that the checker has not seen yet. last is how many bytes
+// at the end of the log hold them, or wholeFile.
 func (n *Node) readCopies(p *partition, next, last int64) {
-	for have := int64(len(p.records)); have < next && !p.gone; have = int64(len(p.records)) {
+	for int64(len(p.records)) < next && !p.gone {
+		have := len(p.records)
 		path, size := n.newest(p.directory(), logSuffix, uint64(have))
 		b := make([]byte, size)
 		if last != wholeFile && last < size {
 			b = b[:last]
 		}
-		n.readFrames(p, b[:n.peek(path, size-int64(len(b)), b)], next)
-		if int64(len(p.records)) == have && (len(p.rotten)+len(p.garbage) > 0 || p.garbled || n.tamperedKeys[p.key]) {
-			p.records = append(p.records, nil)
-		} else if int64(len(p.records)) == have {
+		read := n.peek(path, size-int64(len(b)), b)
+		n.readFrames(p, b[:read], next)
+		if len(p.records) > have {
+			continue
+		}
+
+		if !n.mayBeCorrupt(p) {
 			n.failPart(p, model.Violate("INV-04", "offset %d is visible but not on disk", have))
 			return
 		}
+		p.records = append(p.records, nil) // stands for the unreadable record
 	}
 }
 
+// mayBeCorrupt reports whether an injected fault may have made a part of the log unreadable.
+func (n *Node) mayBeCorrupt(p *partition) bool {
+	return len(p.rotten) > 0 || len(p.garbage) > 0 || p.garbled || n.tamperedKeys[p.key]
+}
+
+// readFrames registers the records in b that continue the partition, up to the offset next.
 func (n *Node) readFrames(p *partition, b []byte, next int64) {
 	for {
 		frame, size, err := record.ParseFrame(b)
 		if err != nil && len(b) > 0 && len(p.rotten) > 0 {
 			b = b[1:] // the frames behind a rotten one are intact, and the engine serves them
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return
 		}
 		b = b[size:]
+
+		// The first record of a frame holds the origins of all its records.
 		var origins []byte
 		offset := frame.Base
 		for _, raw := range frame.Records() {
@@ -126,8 +142,15 @@ func (n *Node) readFrames(p *partition, b []byte, next int64) {
 			}
 			if offset == int64(len(p.records)) && offset < next {
 				n.stored(p, &Copy{
-					Key: p.key, Incarnation: p.topic.ID, Offset: offset, Node: n, Message: -1, Behind: p.left, since: p.since,
-					Record: r, Origin: record.OriginAt(origins, int(offset-frame.Base)),
+					Key:         p.key,
+					Incarnation: p.topic.ID,
+					Offset:      offset,
+					Node:        n,
+					Message:     -1,
+					Behind:      p.left,
+					since:       p.since,
+					Record:      r,
+					Origin:      record.OriginAt(origins, int(offset-frame.Base)),
 				})
 			}
 			offset++
@@ -140,7 +163,8 @@ func (n *Node) stored(p *partition, k *Copy) {
 	if id, err := MessageID(k.Record.Payload); err == nil && id < len(n.Messages.list) {
 		k.Message = id
 	}
-	if n.storedTracked(p, k); n.cluster != nil {
+	n.storedTracked(p, k)
+	if n.cluster != nil {
 		n.cluster.stored(p, k)
 	} else {
 		p.records = append(p.records, k)
@@ -150,7 +174,8 @@ func (n *Node) stored(p *partition, k *Copy) {
 // stored checks a new record. Observers check records in topics that no client produces to.
 func (c *Nodes) stored(p *partition, k *Copy) {
 	if k.Message >= 0 {
-		if e := &c.Messages.list[k.Message]; e.topic == k.Key.Topic || e.hopsTo(k.Key.Topic) > 0 {
+		e := &c.Messages.list[k.Message]
+		if e.belongsIn(k.Key.Topic) {
 			k.Node.failPart(p, c.causeOf(k, e, p))
 			c.overtakes(k, e)
 			e.stored = append(e.stored, k)
@@ -174,29 +199,40 @@ func (c *Nodes) causeOf(k *Copy, e *message, p *partition) error {
 	for _, twin := range c.origins[k.Origin] {
 		switch {
 		case slices.Contains(p.records, twin):
-			return model.Violate("INV-15", "record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
+			return model.Violate("INV-15",
+				"record %d is stored as %v and again as offset %d", k.Origin.Seq, twin, k.Offset)
 		case twin.home() == k.home(): // the partition lost it in a promotion
 		case twin.Incarnation != k.Incarnation && (c.wasRedirected(k) || c.wasRedirected(twin)):
 			c.Excuse("duplicate", "provisional message, topic replaced")
-		case (rerouted || c.wasRerouted(twin)) && c.Excuse("duplicate", c.attempts[attempt{k.Origin, k.home()}]):
+		case (rerouted || c.wasRerouted(twin)) &&
+			c.Excuse("duplicate", c.attempts[attempt{k.Origin, k.home()}]):
 			c.Goal("S-39 rerouted")
 		default:
-			return model.Violate("INV-15", "record %d is stored as %v and again as %v", k.Origin.Seq, twin, k)
+			return model.Violate("INV-15",
+				"record %d is stored as %v and again as %v", k.Origin.Seq, twin, k)
 		}
 	}
+
+	// Each WAL record needs a produce, a reingestion or a hop to another topic.
 	records := map[record.Origin]bool{k.Origin: true}
 	for _, other := range e.stored {
 		records[other.Origin] = true
 	}
+	pinned := e.attempts == 1 && e.receipt != nil && e.receipt.sure // to one incarnation
 	switch {
 	case len(records) > e.attempts+e.again+len(e.tracked.hops):
-		return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", k.Message, e.attempts, len(records))
+		return model.Violate("INV-15",
+			"message %d was produced %d times and accepted as %d records",
+			k.Message, e.attempts, len(records))
 	case e.again > 0: // it keeps the partition of its old copy
 	case k.Redriven || k.Key.Topic != e.topic:
 	case !rerouted && !e.address.leadsTo(k.Key.Partition):
-		return model.Violate("INV-01", "message %d is in the wrong partition and was not rerouted (WAL-24)", k.Message)
-	case e.attempts == 1 && e.receipt != nil && e.receipt.sure && e.receipt.Incarnation != k.Incarnation:
-		return model.Violate("INV-01", "message %d was accepted for incarnation %s under a valid membership lease, but is stored in %s", k.Message, e.receipt.Incarnation, k.Incarnation)
+		return model.Violate("INV-01",
+			"message %d is in the wrong partition and was not rerouted (WAL-24)", k.Message)
+	case pinned && e.receipt.Incarnation != k.Incarnation:
+		return model.Violate("INV-01",
+			"message %d was accepted for incarnation %s under a valid membership lease, but is stored in %s",
+			k.Message, e.receipt.Incarnation, k.Incarnation)
 	}
 	return nil
 }
@@ -216,7 +252,8 @@ func (c *Nodes) fedByFanOut(topic string) bool { return c.name(topic).child }
 // Exists reports whether the partition's current owner has the record.
 func (c *Nodes) Exists(k *Copy) bool {
 	records := c.shadow(k.home()).records
-	return k.Offset < int64(len(records)) && records[k.Offset] == k && !k.Node.destroyed && !c.Expired(k)
+	inLog := k.Offset < int64(len(records)) && records[k.Offset] == k
+	return inLog && !k.Node.destroyed && !c.Expired(k)
 }
 
 // Expired reports whether retention has removed the record.
@@ -243,6 +280,7 @@ func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 	copies := n.cluster.homes[at].ever[offset]
 	for _, k := range copies {
 		if k.Origin.Seq == seq && (n.source == 0 || n.source == k.Origin.Source()) {
+			// The WAL's ID is learned from the first confirmation that is unambiguous.
 			if len(copies) == 1 {
 				n.source = k.Origin.Source()
 			}
@@ -250,6 +288,8 @@ func (n *Node) confirmed(at incKey, offset int64, seq uint64) {
 		}
 	}
 	if !n.isGone(topicKey{at.Topic, at.incarnation}) {
-		n.fail(model.Violate("INV-03", "record %d was confirmed as offset %d of %s/%d, but no owner stored it there", seq, offset, at.Topic, at.Partition))
+		n.fail(model.Violate("INV-03",
+			"record %d was confirmed as offset %d of %s/%d, but no owner stored it there",
+			seq, offset, at.Topic, at.Partition))
 	}
 }

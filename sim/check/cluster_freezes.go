@@ -58,14 +58,20 @@ func (c *Nodes) Freezes() {
 		if !frozen || askedAt > since || !c.Prompt {
 			continue
 		}
-		a, source, leader := m.Assignment, c.withVolume(m.Assignment.Volume), c.StableLeader(since)
+
+		a := m.Assignment
+		source := c.withVolume(a.Volume)
+		owner, _ := c.state.Member(a.Owner)
+		leader := c.StableLeader(since)
 		others := slices.DeleteFunc(c.present(), func(n *Node) bool { return n.name == a.Target })
-		if owner, _ := c.state.Member(a.Owner); !owner.Alive() || !slices.Contains(others, source) ||
-			leader == "" || leader == a.Target || c.Cause(since, others...) != Move {
+		sourceUp := owner.Alive() && slices.Contains(others, source)
+		otherLeads := leader != "" && leader != a.Target
+		if !sourceUp || !otherLeads || c.Cause(since, others...) != Move {
 			continue
 		}
 		if source.replica.State() == c.state && c.now().Sub(source.appliedAt) >= abortTime {
-			source.fail(model.Violate("INV-30", "%v is still frozen %v after the last request from its target %s (Q-155)",
+			source.fail(model.Violate("INV-30",
+				"%v is still frozen %v after the last request from its target %s (Q-155)",
 				m.PartitionEpoch.Key(), c.now().Sub(askedAt), a.Target))
 		}
 	}

@@ -54,6 +54,12 @@ type fault struct {
 // Fault records a fault on a node, lasting until end is called.
 func (c *Nodes) Fault(cause Cause, node string) (end func()) { return c.LinkFault(cause, node, "") }
 
+// briefFault records a fault that is over at once, so that only its aftermath counts.
+func (c *Nodes) briefFault(cause Cause, node string) {
+	end := c.Fault(cause, node)
+	end()
+}
+
 // LinkFault records a fault between two nodes, in either direction, lasting until end is called.
 func (c *Nodes) LinkFault(cause Cause, node, peer string) (end func()) {
 	f := &fault{cause, node, peer, env.Forever}
@@ -112,18 +118,27 @@ func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Ca
 			return cause
 		}
 	}
+
 	var planned Cause // reported only if there is no real fault
 	for _, f := range c.faults {
+		onPath := involved(f.node) && (f.peer == "" || involved(f.peer))
 		switch {
-		case f.cause == ignored, f.until <= since || !involved(f.node) || f.peer != "" && !involved(f.peer):
+		case f.cause == ignored || f.until <= since || !onPath:
 		case f.cause == Move || f.cause == Membership:
 			planned = f.cause
 		default:
 			return f.cause
 		}
 	}
-	joining := func(n *Node) bool { m, _ := c.state.Member(n.name); return m.Volume != n.volume }
-	moving := func(m metastore.Move) bool { return involved(m.Assignment.Owner) || involved(m.Assignment.Target) }
+
+	// The remaining causes follow from the metastore's state instead of a recorded fault.
+	joining := func(n *Node) bool {
+		m, _ := c.state.Member(n.name)
+		return m.Volume != n.volume
+	}
+	moving := func(m metastore.Move) bool {
+		return involved(m.Assignment.Owner) || involved(m.Assignment.Target)
+	}
 	stillDead := func(n *Node) bool {
 		m, _ := c.state.Member(n.name)
 		return m.Dead && c.heartbeatCause(since, n) != ""
@@ -204,8 +219,11 @@ func (c *Nodes) Excuse(what string, cause Cause) bool { return c.all[0].Excuse(w
 // Calm reports whether the whole cluster has been free of faults and moves since the given time.
 func (c *Nodes) Calm(since env.Instant) bool { return c.Cause(since) == "" }
 
+// present returns the nodes that are neither destroyed nor retired.
 func (c *Nodes) present() []*Node {
-	return slices.DeleteFunc(slices.Clone(c.all), func(n *Node) bool { return n.destroyed || n.retired })
+	return slices.DeleteFunc(slices.Clone(c.all), func(n *Node) bool {
+		return n.destroyed || n.retired
+	})
 }
 
 // named returns the checker for a node's current volume.
@@ -223,7 +241,8 @@ func (c *Nodes) named(name string) *Node {
 // know its owner, because the request may then need the leader.
 func (c *Nodes) Path(from *Node, topic string, partition int32) []*Node {
 	all := c.state.Placement(topic)
-	if partition < 0 || int(partition) >= all.Len() || from.replica == nil || from.replica.State() != c.state {
+	exists := partition >= 0 && int(partition) < all.Len()
+	if !exists || from.replica == nil || from.replica.State() != c.state {
 		return nil
 	}
 	return []*Node{from, c.withVolume(all.Of(partition).Volume)}
@@ -231,7 +250,8 @@ func (c *Nodes) Path(from *Node, topic string, partition int32) []*Node {
 
 // Follows tells the checker which metastore replica the node's new process uses.
 func (n *Node) Follows(replica metastore.Store) {
-	n.replica, n.appliedAt = replica, n.World.Now()
+	n.replica = replica
+	n.appliedAt = n.World.Now()
 	replica.Watch(func() { n.appliedAt = n.World.Now() })
 }
 
@@ -244,7 +264,7 @@ func (c *Nodes) followMembers(before *metastore.State) {
 			c.markedDead(c.withVolume(m.Volume))
 		}
 		if m != was && len(before.TopicNames()) > 0 {
-			c.Fault(Membership, m.ID)()
+			c.briefFault(Membership, m.ID)
 		}
 	}
 }
@@ -253,13 +273,16 @@ func (c *Nodes) markedDead(n *Node) {
 	n.checked[deadMarkCheck]++
 	c.Goal("a member was marked dead")
 	since := c.now().Add(-deadAfter)
-	switch silence := c.now().Sub(n.heardAt); {
+	silence := c.now().Sub(n.heardAt)
+	switch {
 	case !lasted(silence, deadAfter):
-		n.fail(model.Violate("AVL-09", "marked dead only %v after a leader acknowledged its heartbeat", silence))
+		n.fail(model.Violate("AVL-09",
+			"marked dead only %v after a leader acknowledged its heartbeat", silence))
 	case n.serving && n.node != nil && n.node.MembershipValid():
 		n.fail(model.Violate("AVL-09", "marked dead while its membership lease was valid"))
 	case !c.Excuse("dead mark", c.causeExcept(DeadMark, since, c.heartbeatPath(since, n)...)):
-		n.fail(model.Violate("AVL-09", "marked dead although it could reach the leader for %v", deadAfter))
+		n.fail(model.Violate("AVL-09",
+			"marked dead although it could reach the leader for %v", deadAfter))
 	}
 }
 
@@ -268,11 +291,14 @@ func (c *Nodes) markedDead(n *Node) {
 func (c *Nodes) DeadMarks() {
 	since := c.now().Add(-deadAfter - 2*aftermath)
 	for _, n := range c.present() {
-		if m, _ := c.state.Member(n.name); n.serving || n.downAt > since || m.Volume != n.volume || !m.Alive() {
+		m, _ := c.state.Member(n.name)
+		longDown := !n.serving && n.downAt <= since
+		if !longDown || m.Volume != n.volume || !m.Alive() {
 			continue
 		}
 		others := slices.DeleteFunc(c.present(), func(o *Node) bool { return o == n })
-		if len(others) > 1 && len(others)+1 == len(c.state.Members()) && c.Cause(since, others...) == "" {
+		allOthersPresent := len(others)+1 == len(c.state.Members())
+		if len(others) > 1 && allOthersPresent && c.Cause(since, others...) == "" {
 			n.fail(model.Violate("AVL-09", "down for %v, and not marked dead", c.now().Sub(n.downAt)))
 		}
 	}
@@ -286,4 +312,4 @@ const (
 )
 
 // lasted reports whether a machine's clock can have advanced by d in the given true time.
-func lasted(elapsed, d time.Duration) bool { return elapsed >= d-d/1_000_000*driftPPM }
+func lasted(elapsed, d time.Duration) bool { return elapsed >= d-maxDrift(d) }

@@ -39,7 +39,9 @@ func (s Sending) Accepted(ids []int, sure bool) {
 	for i, v := range n.accepted[len(n.accepted)-len(ids):] {
 		owed := n.cluster.incarnations[topicKey{v.Key.Topic, v.Incarnation}]
 		if sure && owed.outdated < s.at {
-			n.fail(model.Violate("INV-02", "message %d was accepted under a valid membership lease for an incarnation whose removal was acknowledged at %v", ids[i], time.Duration(owed.outdated)))
+			n.fail(model.Violate("INV-02",
+				"message %d was accepted under a valid membership lease for an incarnation whose removal was acknowledged at %v",
+				ids[i], time.Duration(owed.outdated)))
 		}
 		if s.announced != nil && s.announced.createdIn > owed.createdIn {
 			owed = s.announced
@@ -69,14 +71,17 @@ func (c *Nodes) lost() string {
 
 // done reports whether a client has sent an ack and an owner has accepted one.
 func (e *message) done() bool {
-	return (e.acked || e.ackUnknown) && slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Acked })
+	sent := e.acked || e.ackUnknown
+	return sent && slices.ContainsFunc(e.stored, func(k *Copy) bool { return k.Acked })
 }
 
 // lossCause returns why an accepted message may remain undelivered, or "".
 func (c *Nodes) lossCause(e *message) Cause {
 	r := e.receipt
 	// A copy in an earlier incarnation neither discharges the 202 nor explains a loss.
-	owed := slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool { return k.Incarnation != r.owed.topic.ID })
+	owed := slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool {
+		return k.Incarnation != r.owed.topic.ID
+	})
 	switch {
 	case r.owed.gone:
 		return "topic deleted or purged"

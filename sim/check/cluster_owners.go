@@ -48,28 +48,39 @@ func (c *Nodes) shadow(at incKey) *partition {
 	return newPart(at.Key, c.incarnations[topicKey{at.Topic, at.incarnation}].topic)
 }
 
+// followOwners applies the committed assignments to the shadows.
 func (c *Nodes) followOwners() {
 	for _, name := range c.state.TopicNames() {
 		t, _ := c.state.Topic(name)
 		for i, a := range c.state.Placement(name).All() {
 			at := incKey{engine.Key{Topic: name, Partition: i}, t.ID}
 			if c.homes[at] == nil {
-				c.homes[at] = &home{Assignment: a, successors: map[uint64]*partition{}, ever: map[int64][]*Copy{}}
+				c.homes[at] = &home{
+					Assignment: a,
+					successors: map[uint64]*partition{},
+					ever:       map[int64][]*Copy{},
+				}
 			}
 			c.reassign(at, a)
 		}
 	}
 }
 
+// reassign records a partition's assignment. A new volume gets a new shadow.
 func (c *Nodes) reassign(at incKey, a metastore.Assignment) {
 	h := c.homes[at]
 	if a != h.Assignment {
 		for _, node := range []string{h.Owner, h.Target, a.Owner} {
-			c.Fault(Move, node)()
+			c.briefFault(Move, node)
 		}
 	}
 	if a.Volume != h.Volume {
-		place := metastore.PartitionEpoch{Topic: at.Topic, Incarnation: at.incarnation, Partition: at.Partition, Epoch: h.Epoch}
+		place := metastore.PartitionEpoch{
+			Topic:       at.Topic,
+			Incarnation: at.incarnation,
+			Partition:   at.Partition,
+			Epoch:       h.Epoch,
+		}
 		h.successors[a.Since] = c.newSuccessor(c.shadow(at), a, c.state.Common(place))
 	}
 	h.Assignment = a
@@ -80,16 +91,20 @@ func (c *Nodes) reassign(at incKey, a metastore.Assignment) {
 
 // newSuccessor creates the next owner's shadow, which has the records below end.
 func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) *partition {
-	old.left, old.flipped = true, end == metastore.NoEnd
+	old.left = true
+	old.flipped = end == metastore.NoEnd
 	old.endHistory(int64(c.now()))
+
 	end = min(end, int64(len(old.records)))
 	successor := newPart(old.key, old.topic)
-	successor.since, successor.records = a.Since, slices.Clone(old.records[:end])
+	successor.since = a.Since
+	successor.records = slices.Clone(old.records[:end])
 	successor.model = old.model.Successor(end, old.flipped)
 	successor.forwards = maps.Clone(old.forwards)
 	maps.DeleteFunc(successor.forwards, func(offset int64, _ forwarded) bool { return offset >= end })
 	successor.excuseForwards(Move)
 	successor.ages = old.ages.movedTo(c.withVolume(a.Volume), end)
+
 	for _, k := range successor.records {
 		k.Node = c.withVolume(a.Volume)
 	}
@@ -109,12 +124,16 @@ func (c *Nodes) newSuccessor(old *partition, a metastore.Assignment, end int64) 
 func (n *Node) arrived(v event.PartitionArrived) {
 	at := incKey{v.Key, v.Incarnation}
 	p := n.cycle.all[at]
-	if successor := n.cluster.homes[at].successors[v.Assignment.Since]; successor != nil && successor != p {
-		successor.topic, p.gone, p.dropped = p.topic, true, true
+	successor := n.cluster.homes[at].successors[v.Assignment.Since]
+	if successor != nil && successor != p {
+		successor.topic = p.topic
+		p.gone = true
+		p.dropped = true
 		n.addPart(successor)
 		p = successor
 	}
-	p.hereIn, p.movedAt = n.run, n.now()
+	p.hereIn = n.run
+	p.movedAt = n.now()
 	// A purge during a move gives the new incarnation a target before it has a shadow.
 	p.moving = p.moving || v.Assignment.Target != ""
 }
@@ -135,7 +154,8 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 	case event.Leased:
 		n.checked[ownerCheck]++
 		if p := n.parts[v.Key]; !c.owns(n, p) {
-			n.failPart(p, model.Violate("INV-30", "offset %d was leased although another volume owns the partition", v.Lease.Offset))
+			n.failPart(p, model.Violate("INV-30",
+				"offset %d was leased although another volume owns the partition", v.Lease.Offset))
 		}
 	case event.Acked:
 		p := n.parts[v.Key]
@@ -146,8 +166,13 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 		}
 	case event.Log:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
-		if _, is := v.Event.(segment.Committed); is && (p.flipped || !p.left && !c.owns(n, p)) {
-			n.failPart(p, model.Violate("INV-30", "records were committed although another volume owns the partition"))
+		if _, is := v.Event.(segment.Committed); !is {
+			return
+		}
+		// A former owner may still commit after a promotion, which left it behind without a handover.
+		if p.flipped || (!p.left && !c.owns(n, p)) {
+			n.failPart(p, model.Violate("INV-30",
+				"records were committed although another volume owns the partition"))
 		}
 	}
 }
@@ -166,17 +191,22 @@ func (n *Node) reingests(v move.Reingesting) {
 		id, err := MessageID(m.Payload)
 		for _, k := range n.cluster.homes[at].ever[v.Offsets[i]] {
 			// It was handed over and then lost with the new owner's volume.
-			k.Behind = k.Behind || k.Message == id && k.Node.destroyed
+			if k.Message == id && k.Node.destroyed {
+				k.Behind = true
+			}
 		}
-		if err != nil || n.Messages.list[id].topic != v.Place.Topic && n.Messages.list[id].hopsTo(v.Place.Topic) == 0 {
+		if err != nil || !n.Messages.list[id].belongsIn(v.Place.Topic) {
 			continue // checked by an observer
 		}
 		e := &n.Messages.list[id]
 		e.again++
 		n.Messages.anyReingested = true
 		owned := n.cluster.shadow(at).records
-		if o := v.Offsets[i]; o < int64(len(owned)) && owned[o].since <= v.Place.Epoch && owned[o].Message == id {
-			n.fail(model.Violate("INV-30", "offset %d of %v was re-ingested although its owner has it", v.Offsets[i], v.Place.Key()))
+		o := v.Offsets[i]
+		if o < int64(len(owned)) && owned[o].since <= v.Place.Epoch && owned[o].Message == id {
+			n.fail(model.Violate("INV-30",
+				"offset %d of %v was re-ingested although its owner has it",
+				v.Offsets[i], v.Place.Key()))
 		}
 	}
 }

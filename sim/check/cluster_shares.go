@@ -29,13 +29,15 @@ func (c *Nodes) endsFill(before *metastore.State, m metastore.Member) bool {
 // hasShare reports whether no other member has two more partitions, once the current moves finish.
 // The other members' parents and children do not count, because they must stay apart (FAN-02).
 func (c *Nodes) hasShare(member string) bool {
-	own, movable := 0, map[string]int{}
+	own := 0
+	movable := map[string]int{}
 	for _, topic := range c.state.TopicNames() {
 		linked := c.state.Parent(topic) != "" || len(c.state.Children(topic)) > 0
 		for _, a := range c.state.Placement(topic).All() {
-			if a.Target == member || a.Target == "" && a.Owner == member {
+			moving := a.Target != ""
+			if a.Target == member || (!moving && a.Owner == member) {
 				own++
-			} else if a.Target == "" && !linked {
+			} else if !moving && !linked {
 				movable[a.Owner]++
 			}
 		}

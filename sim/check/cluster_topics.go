@@ -21,7 +21,7 @@ type topicIncarnation struct {
 type nameShadow struct {
 	incarnations []*topicIncarnation
 	taken        env.Instant // when the name came into use; Forever while it is free
-	// the latest incarnation returned by a create or purge
+	// announced is the latest incarnation returned by a create or purge.
 	announced *topicIncarnation
 	child     bool // it has had a parent
 }
@@ -33,6 +33,7 @@ func (c *Nodes) name(name string) *nameShadow {
 	return c.names[name]
 }
 
+// followTopics records the incarnations that a metastore change has ended or begun.
 func (c *Nodes) followTopics(before *metastore.State) {
 	for _, name := range before.TopicNames() {
 		was, _ := before.Topic(name)
@@ -46,12 +47,19 @@ func (c *Nodes) followTopics(before *metastore.State) {
 	}
 	for _, name := range c.state.TopicNames() {
 		t, _ := c.state.Topic(name)
-		key, s := topicKey{name, t.ID}, c.name(name)
+		key := topicKey{name, t.ID}
+		s := c.name(name)
 		if c.incarnations[key] == nil {
-			c.incarnations[key] = &topicIncarnation{createdIn: c.state.Sequence(), beganPlain: !t.Tracked, outdated: env.Forever}
-			s.incarnations, s.taken = append(s.incarnations, c.incarnations[key]), min(s.taken, c.now())
+			c.incarnations[key] = &topicIncarnation{
+				createdIn:  c.state.Sequence(),
+				beganPlain: !t.Tracked,
+				outdated:   env.Forever,
+			}
+			s.incarnations = append(s.incarnations, c.incarnations[key])
+			s.taken = min(s.taken, c.now())
 		}
-		c.incarnations[key].topic, s.child = t, s.child || c.state.Parent(name) != ""
+		c.incarnations[key].topic = t
+		s.child = s.child || c.state.Parent(name) != ""
 		c.Messages.noteTopic(t, int64(c.now()))
 	}
 }
@@ -92,7 +100,8 @@ func (n *Node) isGone(key topicKey) bool {
 func (c *Nodes) Announced(t metastore.Topic) {
 	s, l := c.name(t.Name), c.incarnations[topicKey{t.Name, t.ID}]
 	if l == nil {
-		c.World.Fail(model.Violate("AVL-01", "a change to %s returned incarnation %s, which no quorum has committed", t.Name, t.ID))
+		c.World.Fail(model.Violate("AVL-01",
+			"a change to %s returned incarnation %s, which no quorum has committed", t.Name, t.ID))
 		return
 	}
 	if s.announced == nil || s.announced.createdIn < l.createdIn {
@@ -124,7 +133,8 @@ func (c *Nodes) Residue() string {
 			}
 			for _, name := range n.list(topicsPath + "/" + topic) {
 				key, plain := partitionAt(topicsPath + "/" + topic + "/" + name)
-				owned := plain && int(key.Partition) < all.Len() && all.Of(key.Partition).Volume == n.volume
+				owned := plain && int(key.Partition) < all.Len() &&
+					all.Of(key.Partition).Volume == n.volume
 				if strings.HasPrefix(name, "p0") && !owned && !strings.Contains(name, ".aside-") {
 					return n.name + " has topics/" + topic + "/" + name
 				}
@@ -134,6 +144,7 @@ func (c *Nodes) Residue() string {
 	return ""
 }
 
+// list returns the names in a directory of the node's disk, or nil if it does not exist.
 func (n *Node) list(dir string) (names []string) {
 	d := n.Machine.Disk()
 	if _, ino, err := d.Lookup(d.Root(), dir); err == nil {

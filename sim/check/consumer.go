@@ -16,12 +16,11 @@ import (
 // slotShadow is the expected state of the slots in consumer.ahead (INV-12), and the acks that must
 // survive a crash.
 type slotShadow struct {
-	primed  bool
-	anchor  int // -1: none
-	window  int // slot of the newest window write since the last writeout, -1: none
-	levelAt int64
-	// the committer has written consumer.offset since opening the partition
-	levelled bool
+	primed   bool
+	anchor   int   // -1: none
+	window   int   // slot of the newest window write since the last writeout, -1: none
+	levelAt  int64 // true time of the last write of consumer.offset, -1: none
+	levelled bool  // the committer has written consumer.offset since opening the partition
 	// Acks that returned within these spans must survive: durableSafe across any crash, cachedSafe
 	// across process crashes until the next power loss.
 	cachedSafe, durableSafe []span
@@ -43,6 +42,14 @@ func within(spans []span, at int64) (span, bool) {
 }
 
 func newSlotShadow() slotShadow { return slotShadow{anchor: -1, window: -1, levelAt: -1} }
+
+// unprime resets what the committer forgets when it closes a partition.
+func (s *slotShadow) unprime() {
+	s.primed = false
+	s.anchor = -1
+	s.window = -1
+	s.levelled = false
+}
 
 // tickShadow records the committer's ticks during one run, in true time.
 type tickShadow struct {
@@ -70,7 +77,8 @@ func (n *Node) seeConsumer(v committer.Event) {
 	case committer.Abandoned:
 		p := n.partOf(v.Key)
 		if !p.gone && !n.tamperedKeys[p.key] {
-			n.failPart(p, model.Violate("INV-25", "the committer abandoned the partition, although its directory was not changed"))
+			n.failPart(p, model.Violate("INV-25",
+				"the committer abandoned the partition, although its directory was not changed"))
 		}
 		p.stranded = true
 	case committer.Forgotten:
@@ -87,7 +95,9 @@ func (n *Node) primed(p *partition, v committer.Primed) {
 		p.failed()
 		return
 	}
-	p.slots.primed, p.slots.anchor, p.slots.window = true, v.Anchor, -1
+	p.slots.primed = true
+	p.slots.anchor = v.Anchor
+	p.slots.window = -1
 	if p.since > 0 && v.Anchor == 0 && !p.ownState {
 		n.Goal("S-14")
 	}
@@ -102,10 +112,12 @@ func (n *Node) windowWritten(p *partition, v committer.WindowWritten) {
 	n.checked[slotCheck]++
 	n.writesState(v)
 	if !p.slots.primed {
-		n.failPart(p, model.Violate("INV-12", "slot %d was written before the file was primed (COM-23)", v.Slot))
+		n.failPart(p, model.Violate("INV-12",
+			"slot %d was written before the file was primed (COM-23)", v.Slot))
 	}
 	if v.Slot == p.slots.anchor {
-		n.failPart(p, model.Violate("INV-12", "slot %d was written while it is the anchor (COM-14)", v.Slot))
+		n.failPart(p, model.Violate("INV-12",
+			"slot %d was written while it is the anchor (COM-14)", v.Slot))
 	}
 	if v.Err != nil {
 		p.failed() // the window may be half written
@@ -127,9 +139,12 @@ func (n *Node) writtenOut(p *partition, v committer.WrittenOut) {
 	}
 	p.slots.failures.wroteOut()
 	if p.slots.window != v.Slot {
-		n.failPart(p, model.Violate("INV-12", "slot %d became the anchor, but the last window was written to slot %d (COM-15)", v.Slot, p.slots.window))
+		n.failPart(p, model.Violate("INV-12",
+			"slot %d became the anchor, but the last window was written to slot %d (COM-15)",
+			v.Slot, p.slots.window))
 	}
-	p.slots.anchor, p.slots.window = v.Slot, -1
+	p.slots.anchor = v.Slot
+	p.slots.window = -1
 	p.model.WroteOut()
 }
 
@@ -142,12 +157,17 @@ func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 	// consumer.ahead is written first. After a failed window write, the previous window may
 	// have since become durable.
 	if v.Frontier > p.model.Durable.Committed && !p.slots.failures.cache {
-		n.failPart(p, model.Violate("INV-14", "consumer.offset holds %d, ahead of the durable frontier %d", v.Frontier, p.model.Durable.Committed))
+		n.failPart(p, model.Violate("INV-14",
+			"consumer.offset holds %d, ahead of the durable frontier %d",
+			v.Frontier, p.model.Durable.Committed))
 	}
-	if at := p.slots.levelAt; at >= 0 && !n.closing && n.now()-at < int64(committer.OffsetFileEvery)*99/100 {
-		n.failPart(p, model.Violate("INV-14", "consumer.offset was written twice within %v", time.Duration(n.now()-at)))
+	const minGap = int64(committer.OffsetFileEvery) * 99 / 100 // clocks may run fast
+	if at := p.slots.levelAt; at >= 0 && !n.closing && n.now()-at < minGap {
+		n.failPart(p, model.Violate("INV-14",
+			"consumer.offset was written twice within %v", time.Duration(n.now()-at)))
 	}
-	p.slots.levelAt, p.slots.levelled = n.now(), true
+	p.slots.levelAt = n.now()
+	p.slots.levelled = true
 }
 
 // tickDone checks the tick cadence: a tick starts T after the previous one started, or immediately
@@ -155,15 +175,17 @@ func (n *Node) offsetFileWritten(p *partition, v committer.OffsetFileWritten) {
 func (n *Node) tickDone(v committer.TickDone) {
 	t := &n.ticks
 	end := n.now()
-	// Took is measured by the machine's clock
-	start := end - int64(v.Took) - int64(v.Took)/1_000_000*driftPPM - 1000
+	// Took was measured by the machine's clock, so this is the earliest possible start.
+	start := end - int64(v.Took) - maxDrift(int64(v.Took)) - 1000
 	if t.seen && n.pausedUntil < env.Instant(t.lastStart) {
 		due := max(t.lastStart+int64(n.tick), t.lastEnd)
 		if late := time.Duration(start - due); late > n.slack() {
 			n.fail(model.Violate("INV-08", "a tick began %v after it was due", late))
 		}
 	}
-	t.seen, t.lastStart, t.lastEnd = true, start, end
+	t.seen = true
+	t.lastStart = start
+	t.lastEnd = end
 	t.longest = max(t.longest, int64(v.Took))
 }
 
@@ -191,10 +213,14 @@ func (p *partition) onlyRecent(recovered *model.Snapshot) error {
 	for _, o := range slices.Sorted(maps.Keys(undone)) {
 		at := undone[o]
 		if s, safe := within(p.slots.durableSafe, at); safe {
-			return model.Violate("INV-09", "the ack of offset %d was lost, although it was %v older than the power-loss window", o, time.Duration(s.to-at))
+			return model.Violate("INV-09",
+				"the ack of offset %d was lost, although it was %v older than the power-loss window",
+				o, time.Duration(s.to-at))
 		}
 		if s, safe := within(p.slots.cachedSafe, at); safe {
-			return model.Violate("INV-08", "the ack of offset %d was lost, although it was %v older than the process-crash window", o, time.Duration(s.to-at))
+			return model.Violate("INV-08",
+				"the ack of offset %d was lost, although it was %v older than the process-crash window",
+				o, time.Duration(s.to-at))
 		}
 	}
 	return nil
@@ -206,13 +232,15 @@ func (p *partition) onlyRecent(recovered *model.Snapshot) error {
 func (n *Node) safeAtCrash(p *partition, power bool) {
 	s, t := &p.slots, n.ticks
 	n.reachCrash(p, power)
-	s.primed, s.anchor, s.window, s.levelAt, s.levelled = false, -1, -1, -1, false
+	s.unprime()
+	s.levelAt = -1
 	if power || s.failures.cache {
 		s.cachedSafe = nil
 	}
 	if !t.seen {
 		return
 	}
+
 	ongoing := max(0, n.now()-t.lastEnd-int64(n.tick)) // the duration of a tick in progress
 	bound := int64(n.Interval+n.tick+n.slack()) + 2*t.longest + ongoing
 	safe := n.now() - bound

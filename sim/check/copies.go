@@ -16,7 +16,7 @@ import (
 // storage tracks how one partition's records were stored.
 type storage struct {
 	seqs map[int64]uint64 // WAL sequence numbers of confirmed commits, by offset
-	// offsets found during recovery, or whose confirmation was prevented by a crash
+	// unconfirmed holds the offsets found during recovery, or whose confirmation a crash prevented.
 	unconfirmed map[int64]bool
 	waiting     map[int64]bool // visible offsets awaiting confirmation
 	failed      bool           // a commit failed since the log was opened
@@ -38,7 +38,9 @@ func (n *Node) seeStored(p *partition, v segment.Event) {
 		}
 	case segment.Recovered:
 		if v.Next > p.model.HW && p.opened == n.run && !s.failed {
-			n.failPart(p, model.Violate("INV-15", "the reopened log holds offsets [%d, %d), which no commit in this run wrote", p.model.HW, v.Next))
+			n.failPart(p, model.Violate("INV-15",
+				"the reopened log holds offsets [%d, %d), which no commit in this run wrote",
+				p.model.HW, v.Next))
 		}
 		for o := p.model.HW; o < v.Next; o++ {
 			s.unconfirmed[o] = true
@@ -57,10 +59,14 @@ func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 	}
 	n.log.sent[v.Seq] = true
 	if v.Seq < n.log.recoveredAt && !n.spill.ever[v.Seq] {
-		n.failPart(p, model.Violate("INV-15", "record %d was committed again, below the recovered checkpoint %d", v.Seq, n.log.recoveredAt))
+		n.failPart(p, model.Violate("INV-15",
+			"record %d was committed again, below the recovered checkpoint %d",
+			v.Seq, n.log.recoveredAt))
 	}
-	if at, again := n.log.storedAs[v.Seq]; again && !n.Excuse("duplicate", n.duplicateCause(v.Seq, at, p)) {
-		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d and again as offset %d", v.Seq, at.offset, v.Offset))
+	at, again := n.log.storedAs[v.Seq]
+	if again && !n.Excuse("duplicate", n.duplicateCause(v.Seq, at, p)) {
+		n.failPart(p, model.Violate("INV-15",
+			"record %d is stored as offset %d and again as offset %d", v.Seq, at.offset, v.Offset))
 	}
 	n.log.storedAs[v.Seq] = location{p, v.Offset}
 }
@@ -80,9 +86,13 @@ func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 	switch {
 	case found && at.p != p && n.wasRerouted(v.Seq) && (!taken || seq == v.Seq): // the other copy
 	case found && (at.p != p || at.offset != v.Offset) && !at.mayBeGone():
-		n.failPart(p, model.Violate("INV-15", "record %d is stored as offset %d but was deduplicated against offset %d", v.Seq, at.offset, v.Offset))
+		n.failPart(p, model.Violate("INV-15",
+			"record %d is stored as offset %d but was deduplicated against offset %d",
+			v.Seq, at.offset, v.Offset))
 	case taken && seq != v.Seq, v.Offset >= p.model.HW:
-		n.failPart(p, model.Violate("INV-02", "record %d was deduplicated against offset %d, which holds a different record", v.Seq, v.Offset))
+		n.failPart(p, model.Violate("INV-02",
+			"record %d was deduplicated against offset %d, which holds a different record",
+			v.Seq, v.Offset))
 	}
 	n.log.sent[v.Seq] = true
 	delete(p.stored.waiting, v.Offset)
@@ -95,11 +105,13 @@ func (n *Node) recognised(p *partition, v dispatch.Recognised) {
 // Otherwise it would resend the record and create an unexplained copy.
 func (n *Node) allConfirmed() {
 	for _, p := range n.order {
-		if n.cluster != nil || p.gone || p.succeeds || n.parts[p.key] != p || len(p.stored.waiting) == 0 {
+		if n.cluster != nil || !n.isCurrent(p) || p.succeeds || len(p.stored.waiting) == 0 {
 			continue
 		}
 		offsets := slices.Sorted(maps.Keys(p.stored.waiting))
-		n.failPart(p, model.Violate("INV-15", "offset %d and %d more are stored and visible, but their commits were never confirmed", offsets[0], len(offsets)-1))
+		n.failPart(p, model.Violate("INV-15",
+			"offset %d and %d more are stored and visible, but their commits were never confirmed",
+			offsets[0], len(offsets)-1))
 	}
 }
 
@@ -133,13 +145,15 @@ func (m *Messages) Copies() error {
 			continue
 		}
 		m.checked[copyCheck]++
-		seqs, whole := map[uint64]bool{}, 0
+		seqs := map[uint64]bool{} // the WAL records behind the copies
+		whole := 0                // copies that neither damage nor a reroute explains
 		for c := range e.copies { // order-free: every violation is reported in the same way
-			// a commit of the old incarnation may be confirmed after the new one exists
+			// A commit of the old incarnation may be confirmed after the new one exists.
 			if c.p.succeeds || c.p.gone {
 				continue
 			}
-			if !c.mayBeGone() && !m.wasRerouted(e, c.p.key.Partition) && !m.mayBeRerouted(e, c.p.key) {
+			rerouted := m.wasRerouted(e, c.p.key.Partition) || m.mayBeRerouted(e, c.p.key)
+			if !c.mayBeGone() && !rerouted {
 				whole++
 			}
 			seq, confirmed := c.p.stored.seqs[c.offset]
@@ -147,15 +161,21 @@ func (m *Messages) Copies() error {
 			case confirmed:
 				seqs[seq] = true
 			case !c.p.stored.unconfirmed[c.offset] && !c.p.stored.waiting[c.offset]:
-				return model.Violate("INV-15", "message %d is stored at %s/%d offset %d, but no commit wrote it there", id, c.p.key.Topic, c.p.key.Partition, c.offset)
+				return model.Violate("INV-15",
+					"message %d is stored at %s/%d offset %d, but no commit wrote it there",
+					id, c.p.key.Topic, c.p.key.Partition, c.offset)
 			}
 		}
+
 		produced := e.attempts + len(e.tracked.hops)
 		if whole > produced {
-			return model.Violate("INV-15", "message %d was produced %d times and is stored %d times: %v", id, produced, whole, e.where())
+			return model.Violate("INV-15",
+				"message %d was produced %d times and is stored %d times: %v",
+				id, produced, whole, e.where())
 		}
 		if len(seqs) > produced {
-			return model.Violate("INV-15", "message %d was produced %d times and accepted as %d records", id, produced, len(seqs))
+			return model.Violate("INV-15",
+				"message %d was produced %d times and accepted as %d records", id, produced, len(seqs))
 		}
 	}
 	return nil

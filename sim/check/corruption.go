@@ -82,7 +82,9 @@ func (n *Node) corruptSkipped(p *partition, v event.CorruptSkipped) {
 	case p.garbage[v.Offset]:
 		n.Goal("garbage from an unconfirmed commit was skipped")
 	default:
-		n.failPart(p, model.Violate("INV-02", "offset %d was skipped as corrupt although no corruption was injected: %v", v.Offset, v.Err))
+		n.failPart(p, model.Violate("INV-02",
+			"offset %d was skipped as corrupt although no corruption was injected: %v",
+			v.Offset, v.Err))
 		return
 	}
 	before, _ := p.model.Committed()
@@ -103,7 +105,8 @@ type deadline struct{ offset, nonce, was, is int64 }
 
 // superseded records the expiry that an extend replaces.
 func (p *partition) superseded(v event.LeaseExtended) {
-	if l, ok := p.model.Lease(v.Lease.Offset); ok && l.Nonce == int64(v.Lease.Nonce) && l.Expiry < int64(v.Lease.Expiry) {
+	l, ok := p.model.Lease(v.Lease.Offset)
+	if ok && l.Nonce == int64(v.Lease.Nonce) && l.Expiry < int64(v.Lease.Expiry) {
 		p.stale = append(p.stale, deadline{v.Lease.Offset, l.Nonce, l.Expiry, int64(v.Lease.Expiry)})
 	}
 }

@@ -43,9 +43,15 @@ var checks = [kinds]Count{
 	provenanceCheck: {Rules: "INV-01", What: "received messages: exactly as produced"},
 	lossCheck:       {Rules: "INV-02", What: "accepted messages: none is lost"},
 	acceptCheck:     {Rules: "INV-03", What: "202s: sent after the fsync"},
-	durableCheck:    {Rules: "INV-03, 04, 10", What: "files reported durable: a power loss cannot undo them"},
-	commitCheck:     {Rules: "INV-04", What: "commits: no gap in the offsets"},
-	leaseCheck:      {Rules: "INV-05, 15, 16", What: "leases: exclusive, within the caps, repeated for a cause"},
+	durableCheck: {
+		Rules: "INV-03, 04, 10",
+		What:  "files reported durable: a power loss cannot undo them",
+	},
+	commitCheck: {Rules: "INV-04", What: "commits: no gap in the offsets"},
+	leaseCheck: {
+		Rules: "INV-05, 15, 16",
+		What:  "leases: exclusive, within the caps, repeated for a cause",
+	},
 	ackCheck:        {Rules: "INV-06, 07", What: "acks: the lease was live, and the frontier is right"},
 	refusalCheck:    {Rules: "INV-06", What: "refused receipt handles: the lease was gone"},
 	historyCheck:    {Rules: "INV-06", What: "message histories: linearizable"},
@@ -60,9 +66,15 @@ var checks = [kinds]Count{
 	ownerCheck:      {Rules: "INV-30", What: "leases in a cluster: granted by the only owner"},
 	childCheck:      {Rules: "INV-33", What: "records copied to a child: once and in order"},
 	deadMarkCheck:   {Rules: "AVL-09", What: "members marked dead: after 30 s of silence"},
-	delayCheck:      {Rules: "RTY-05, 06", What: "leases on tracked topics: not before the delay or pause"},
+	delayCheck: {
+		Rules: "RTY-05, 06",
+		What:  "leases on tracked topics: not before the delay or pause",
+	},
 	deadLetterCheck: {Rules: "RTY-03", What: "dead letters: durable before the message is settled"},
-	duplicateCheck:  {Rules: "RTY-11", What: "dropped duplicates: the original is or will be delivered"},
+	duplicateCheck: {
+		Rules: "RTY-11",
+		What:  "dropped duplicates: the original is or will be delivered",
+	},
 }
 
 // Counts holds how often each of the main checks ran. Checkers count where they check, so a check
@@ -80,7 +92,8 @@ func (c *Counts) Add(d Counts) {
 func (c Counts) All() iter.Seq[Count] {
 	return func(yield func(Count) bool) {
 		for k, check := range checks {
-			if check.Runs = c[k]; !yield(check) {
+			check.Runs = c[k]
+			if !yield(check) {
 				return
 			}
 		}
@@ -90,8 +103,10 @@ func (c Counts) All() iter.Seq[Count] {
 // Checks returns how often the node's checks have run.
 func (n *Node) Checks() Counts {
 	c := n.checked
-	c[leaseCheck], c[ackCheck] = n.Leases, n.Acks
-	c[commitCheck], c[quiescenceCheck] = n.Commits, n.QuiescenceChecks
+	c[leaseCheck] = n.Leases
+	c[ackCheck] = n.Acks
+	c[commitCheck] = n.Commits
+	c[quiescenceCheck] = n.QuiescenceChecks
 	return c
 }
 

@@ -23,7 +23,8 @@ func (n *Node) Drained() (drained bool, pending string) {
 			continue
 		}
 		if left := n.spill.countBoth(incKey{p.key, p.topic.ID}); left > 0 {
-			fmt.Fprintf(&b, "%s %s/%d: %d messages are spilled; ", n.name, p.key.Topic, p.key.Partition, left)
+			fmt.Fprintf(&b, "%s %s/%d: %d messages are spilled; ",
+				n.name, p.key.Topic, p.key.Partition, left)
 		}
 		if why := p.pending(); why != "" {
 			fmt.Fprintf(&b, "%s %s/%d: %s; ", n.name, p.key.Topic, p.key.Partition, why)
@@ -32,6 +33,7 @@ func (n *Node) Drained() (drained bool, pending string) {
 	return b.Len() == 0, strings.TrimSuffix(b.String(), "; ")
 }
 
+// pending describes what keeps the partition from being settled, or returns "".
 func (p *partition) pending() string {
 	m := p.model
 	committed, open := m.Committed()

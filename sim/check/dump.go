@@ -19,7 +19,8 @@ func (n *Node) Dump(w io.Writer) {
 	fmt.Fprintf(w, "  WAL: synced below record %d, accepted below %d, committed below %d and at %v\n",
 		l.durable, l.acceptedEnd, l.prefix, slices.Sorted(maps.Keys(l.confirmed)))
 	fmt.Fprintf(w, "  checkpoint: %d stored, %d synced\n", l.stored, l.synced)
-	fmt.Fprintf(w, "  ticks: every %v, D %v; the last ended at %v, the longest took %v\n", n.tick, n.Interval, time.Duration(n.ticks.lastEnd), time.Duration(n.ticks.longest))
+	fmt.Fprintf(w, "  ticks: every %v, D %v; the last ended at %v, the longest took %v\n",
+		n.tick, n.Interval, time.Duration(n.ticks.lastEnd), time.Duration(n.ticks.longest))
 	for _, p := range n.order {
 		p.dump(w)
 	}
@@ -32,15 +33,19 @@ func (p *partition) dump(w io.Writer) {
 	if !open {
 		fmt.Fprintf(w, ", not opened since the last restart")
 	} else {
-		fmt.Fprintf(w, ", frontier %d, %d leases, %d acked ahead %v", committed, m.Leases(), m.Ahead(), m.AheadOffsets())
+		fmt.Fprintf(w, ", frontier %d, %d leases, %d acked ahead %v",
+			committed, m.Leases(), m.Ahead(), m.AheadOffsets())
 	}
 	fmt.Fprintln(w)
 	for _, o := range m.Leased() {
 		lease, _ := m.Lease(o)
-		fmt.Fprintf(w, "    offset %d leased under nonce %d until %v (process clock)\n", o, lease.Nonce, time.Duration(lease.Expiry))
+		fmt.Fprintf(w, "    offset %d leased under nonce %d until %v (process clock)\n",
+			o, lease.Nonce, time.Duration(lease.Expiry))
 	}
-	fmt.Fprintf(w, "    consumer.ahead: primed %t, anchor in slot %s, window in slot %s\n", p.slots.primed, slotName(p.slots.anchor), slotName(p.slots.window))
-	fmt.Fprintf(w, "    in the page cache: %s; on disk: %s\n", stateText(m.Cached), stateText(m.Durable))
+	fmt.Fprintf(w, "    consumer.ahead: primed %t, anchor in slot %s, window in slot %s\n",
+		p.slots.primed, slotName(p.slots.anchor), slotName(p.slots.window))
+	fmt.Fprintf(w, "    in the page cache: %s; on disk: %s\n",
+		stateText(m.Cached), stateText(m.Durable))
 }
 
 func slotName(s int) string {

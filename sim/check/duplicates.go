@@ -32,8 +32,8 @@ type idempotence struct {
 	limits dedupSettings // when it was accepted
 
 	storedAt  model.Time
-	retention time.Duration // then
-	oldest    int64         // then, retention had removed the offsets below
+	retention time.Duration // the topic's, at storedAt
+	oldest    int64         // the start of the log at storedAt
 
 	ackedAt int64   // true time of its latest ack, or 0
 	acked   []*Copy // the earlier records of its message that were acked well before it was stored
@@ -68,8 +68,10 @@ const commitTime = time.Minute
 
 // storedIdempotent notes a new record with a hash. It runs before k is added to its message.
 func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attributes) {
-	k.sentMs, k.limits = a.SentMs, dedupSettings{e.topic, a.Dedup.WindowMs, a.Dedup.Records}
-	k.storedAt, k.oldest = n.time(), p.ages.highest
+	k.sentMs = a.SentMs
+	k.limits = dedupSettings{e.topic, a.Dedup.WindowMs, a.Dedup.Records}
+	k.storedAt = n.time()
+	k.oldest = p.ages.highest
 	k.retention = time.Duration(n.topicOf(p).RetentionMs) * time.Millisecond
 	for _, twin := range n.earlier(p, k) {
 		longAgo := twin.ackedAt > 0 && twin.ackedAt < n.now()-int64(commitTime)
@@ -77,9 +79,12 @@ func (n *Node) storedIdempotent(p *partition, k *Copy, e *message, a record.Attr
 			k.acked = append(k.acked, twin)
 		}
 	}
-	if k.inChild = k.Key.Topic != e.topic; !k.inChild {
+
+	k.inChild = k.Key.Topic != e.topic
+	if !k.inChild {
 		if !n.Messages.dedup[k.limits] {
-			n.failPart(p, model.Violate("RTY-11", "%v has the limits %+v, which its topic never had", k, k.limits))
+			n.failPart(p, model.Violate("RTY-11",
+				"%v has the limits %+v, which its topic never had", k, k.limits))
 		}
 		return
 	}
@@ -104,7 +109,8 @@ func (n *Node) earlier(p *partition, k *Copy) (twins []*Copy) {
 
 // dropped checks that a duplicate has an original (RTY-10, RTY-11).
 func (n *Node) dropped(p *partition, offset int64) {
-	if p.model.Discard(offset); p.gone {
+	p.model.Discard(offset)
+	if p.gone {
 		return
 	}
 	n.checked[duplicateCheck]++
@@ -116,7 +122,8 @@ func (n *Node) dropped(p *partition, offset int64) {
 	k.dropped = true
 	k.spare = n.isSecondCopy(p, k)
 	if k.source != nil && k.source.leased && !k.spare && !n.mayHaveLostOriginal(k.source) {
-		n.failPart(p, model.Violate("RTY-10", "%v was dropped as a duplicate, but its parent has delivered %v", k, k.source))
+		n.failPart(p, model.Violate("RTY-10",
+			"%v was dropped as a duplicate, but its parent has delivered %v", k, k.source))
 	}
 	for _, twin := range slices.Backward(n.earlier(p, k)) {
 		if twin.suppresses() && twin.Offset >= k.oldest && (k.inChild || k.within(twin)) {
@@ -125,7 +132,10 @@ func (n *Node) dropped(p *partition, offset int64) {
 			return
 		}
 	}
-	if !slices.Contains(p.records[:offset], nil) || !n.Excuse("unchecked duplicate", "bit rot or garbage") {
+
+	// The original may be a record that the checker could not read.
+	unreadable := slices.Contains(p.records[:offset], nil)
+	if !unreadable || !n.Excuse("unchecked duplicate", "bit rot or garbage") {
 		n.failPart(p, model.Violate("RTY-11", "offset %d was dropped as a duplicate, but no record of message %d "+
 			"before it and within the limits %+v is or will be delivered", offset, k.Message, k.limits))
 	}
@@ -143,6 +153,7 @@ func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
 	})
 }
 
+// droppedFor counts the goals that an explained drop reaches.
 func (n *Node) droppedFor(k, original *Copy) {
 	n.Goal("RTY-11 dropped")
 	if k.inChild {
@@ -157,13 +168,16 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 	k.leased = true
 	for _, mirror := range k.mirrors {
 		if mirror.dropped && !mirror.leased && !mirror.spare && !n.mayHaveLostOriginal(k) {
-			n.failPart(p, model.Violate("RTY-10", "%v is leased, but a child has dropped its copy %v", k, mirror))
+			n.failPart(p, model.Violate("RTY-10",
+				"%v is leased, but a child has dropped its copy %v", k, mirror))
 		}
 	}
 	twins := n.earlier(p, k)
 	for _, twin := range twins {
+		droppedForTwin := k.source != nil && k.source.original != nil &&
+			k.source.original == twin.source
 		switch {
-		case k.inChild && (k.source == nil || k.source.original == nil || k.source.original != twin.source):
+		case k.inChild && !droppedForTwin:
 			continue // the parent has not dropped it for this twin
 		case !k.inChild && !k.within(twin):
 			n.Goal("RTY-12 beyond")
@@ -172,6 +186,7 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 			n.Goal("RTY-11 recurred")
 			continue
 		}
+
 		var cause Cause
 		switch {
 		case p.lostAny(k.possibleOriginals(twin, twins)),
@@ -181,7 +196,8 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 			cause = "first copy unacked after half the retention"
 		}
 		if !n.Excuse("duplicate with one ID", cause) {
-			n.failPart(p, model.Violate("RTY-12", "offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
+			n.failPart(p, model.Violate("RTY-12",
+				"offset %d is leased, although offset %d has the same ID", k.Offset, twin.Offset))
 		}
 	}
 }
@@ -189,28 +205,37 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 // possibleOriginals returns those of the earlier records that can be the original of k or of twin.
 func (k *Copy) possibleOriginals(twin *Copy, earlier []*Copy) []*Copy {
 	return slices.DeleteFunc(slices.Clone(earlier), func(c *Copy) bool {
-		near := k.inChild || k.within(c) || c.Offset < twin.Offset && twin.within(c)
+		beforeTwin := c.Offset < twin.Offset && twin.within(c)
+		near := k.inChild || k.within(c) || beforeTwin
 		return !near || !c.suppresses()
 	})
 }
 
 // outlives reports whether the earlier record may have had half its retention when k was stored.
 func (k *Copy) outlives(earlier *Copy) bool {
-	age := time.Duration(k.storedAt.True - earlier.storedAt.True + k.storedAt.Forward - earlier.storedAt.Forward)
+	elapsed := k.storedAt.True - earlier.storedAt.True
+	age := time.Duration(elapsed + k.storedAt.Forward - earlier.storedAt.Forward)
 	byStamps := time.Duration(k.Record.CommittedMs-earlier.Record.CommittedMs) * time.Millisecond
 	return k.retention > 0 && max(age, byStamps) >= k.retention/2*99/100 // clocks may run fast
 }
 
 // lostAny reports whether one of the partition's records is damaged or has expired.
 func (p *partition) lostAny(records []*Copy) bool {
-	return slices.ContainsFunc(records, func(k *Copy) bool { return p.isDamaged(k.Offset) || k.Offset < p.ages.highest })
+	return slices.ContainsFunc(records, func(k *Copy) bool {
+		return p.isDamaged(k.Offset) || k.Offset < p.ages.highest
+	})
 }
 
 // mayHaveLostOriginal reports whether a parent's record follows a damaged or expired record of its
 // message. The parent then delivers it, while a child may still have the original, or the reverse.
 func (n *Node) mayHaveLostOriginal(k *Copy) bool {
 	p := k.Node.cycle.all[k.home()]
-	return p != nil && p.lostAny(slices.DeleteFunc(slices.Clone(n.Messages.list[k.Message].tracked.copies), func(twin *Copy) bool {
+	if p == nil {
+		return false
+	}
+	earlier := slices.Clone(n.Messages.list[k.Message].tracked.copies)
+	earlier = slices.DeleteFunc(earlier, func(twin *Copy) bool {
 		return twin.home() != k.home() || twin.Offset >= k.Offset
-	}))
+	})
+	return p.lostAny(earlier)
 }

@@ -54,11 +54,11 @@ const (
 type walTail struct {
 	file string
 	end  int64
-	// the last segment whose removal failed; it is below the checkpoint, so it may safely reappear
-	failed uint64
-	torn   map[base.Key]bool // partitions whose last window write, or a sync of it, failed
-	// a WAL write or sync failed in this run (WAL-11)
-	latched bool
+	// failed is the last segment whose removal failed. It is below the checkpoint, so it may safely
+	// reappear.
+	failed  uint64
+	torn    map[base.Key]bool // partitions whose last window write, or a sync of it, failed
+	latched bool              // a WAL write or sync failed in this run (WAL-11)
 	logs    map[*partition]logTail
 }
 
@@ -68,7 +68,7 @@ type logTail struct {
 	poisoned bool  // the log rejects commits until it is reopened
 	// The engine has since noticed the poisoning through a failed commit or retention round.
 	refusedCommit, refusedRound bool
-	// commit time of the newest record, unix milliseconds; 0: unknown
+	// stamp is the commit time of the newest record in Unix milliseconds, or 0 if unknown.
 	stamp int64
 }
 
@@ -118,7 +118,8 @@ func (n *Node) seeDurable(v engine.Event) {
 func (n *Node) survives(invariant, what, path string, from, to int64) {
 	n.checked[durableCheck]++
 	if lost := n.Machine.Disk().AtRisk(path, from, to); lost != "" {
-		n.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s", what, path, lost))
+		n.fail(model.Violate(invariant, "%s, but a power loss now could lose part of %s: %s",
+			what, path, lost))
 	}
 }
 
@@ -161,12 +162,15 @@ func (n *Node) newest(dir, suffix string, upTo uint64) (path string, size int64)
 func (n *Node) durableWAL(v wal.Event) {
 	switch v := v.(type) {
 	case wal.Recovered:
-		n.tail.torn, n.tail.logs, n.tail.latched = map[base.Key]bool{}, map[*partition]logTail{}, false
+		n.tail.torn = map[base.Key]bool{}
+		n.tail.logs = map[*partition]logTail{}
+		n.tail.latched = false
 		n.tail.file, n.tail.end = n.newest(ingressPath, walSuffix, v.Next)
 		n.survives("INV-03", "WAL opened", n.tail.file, n.frameAt(v.Checkpoint), wholeFile)
 		n.survives("INV-03", "WAL opened", pointPath, 0, wholeFile)
 	case wal.SegmentRolled:
-		n.tail.file, n.tail.end = fmt.Sprintf("%s/%020d%s", ingressPath, v.First, walSuffix), 0
+		n.tail.file = walPath(v.First)
+		n.tail.end = 0
 		n.survives("INV-03", "WAL segment created", n.tail.file, 0, 0)
 	case wal.Failed:
 		n.tail.latched = true
@@ -174,12 +178,17 @@ func (n *Node) durableWAL(v wal.Event) {
 		n.tail.latched = n.tail.latched || failedAt(v.Err, "syncdir")
 	case wal.BatchSynced:
 		if v.Err == nil && n.tail.latched {
-			n.fail(model.Violate("INV-03", "records %d to %d were reported durable after the WAL had failed (WAL-11)", v.First, v.Next-1))
+			n.fail(model.Violate("INV-03",
+				"records %d to %d were reported durable after the WAL had failed (WAL-11)",
+				v.First, v.Next-1))
 		}
 		// A write that runs out of space is either rolled back or followed by Failed.
-		n.tail.latched = n.tail.latched || v.Err != nil && !vfs.IsNoSpace(v.Err)
+		if v.Err != nil && !vfs.IsNoSpace(v.Err) {
+			n.tail.latched = true
+		}
 		if v.Err == nil {
-			n.survives("INV-03", "batch acknowledged as durable", n.tail.file, n.tail.end, n.tail.end+int64(v.Bytes))
+			n.survives("INV-03", "batch acknowledged as durable",
+				n.tail.file, n.tail.end, n.tail.end+int64(v.Bytes))
 			n.tail.end += int64(v.Bytes)
 		}
 	case wal.CheckpointSynced:
@@ -190,18 +199,23 @@ func (n *Node) durableWAL(v wal.Event) {
 		if v.Err != nil {
 			n.tail.failed = v.First
 		} else if v.First != n.tail.failed {
-			n.staysGone("INV-03", "WAL segment removed", fmt.Sprintf("%s/%020d%s", ingressPath, v.First, walSuffix))
+			n.staysGone("INV-03", "WAL segment removed", walPath(v.First))
 		}
 	}
 }
+
+// walPath returns the path of the WAL segment that begins with the given record.
+func walPath(first uint64) string { return fmt.Sprintf("%s/%020d%s", ingressPath, first, walSuffix) }
 
 // durableCheckpoint checks that the file durably holds this checkpoint or a later one.
 func (n *Node) durableCheckpoint(seq uint64) {
 	if n.Machine.Disk().AtRisk(pointPath, 0, wholeFile) == "" {
 		return // the durable contents are those that were stored last
 	}
-	if b, there := n.Machine.Disk().DurableFile(pointPath); there && len(b) >= 8 && binary.BigEndian.Uint64(b) < seq {
-		n.fail(model.Violate("INV-03", "checkpoint %d was reported durable, but the disk has %d", seq, binary.BigEndian.Uint64(b)))
+	b, there := n.Machine.Disk().DurableFile(pointPath)
+	if there && len(b) >= 8 && binary.BigEndian.Uint64(b) < seq {
+		n.fail(model.Violate("INV-03", "checkpoint %d was reported durable, but the disk has %d",
+			seq, binary.BigEndian.Uint64(b)))
 	}
 }
 
@@ -210,7 +224,8 @@ func (n *Node) durableCheckpoint(seq uint64) {
 func (n *Node) cachedCheckpoint(seq uint64) {
 	var b [8]byte
 	if n.peek(pointPath, 0, b[:]) == len(b) && binary.BigEndian.Uint64(b[:]) < seq {
-		n.fail(model.Violate("INV-03", "checkpoint %d was reported stored, but the file holds %d", seq, binary.BigEndian.Uint64(b[:])))
+		n.fail(model.Violate("INV-03", "checkpoint %d was reported stored, but the file holds %d",
+			seq, binary.BigEndian.Uint64(b[:])))
 	}
 }
 
@@ -245,7 +260,8 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 		if v.Next > v.Oldest { // an empty log does not remember its last timestamp
 			tail.stamp = p.stamp
 		}
-		if p.logFile, tail.end = n.newest(p.directory(), logSuffix, uint64(v.Next)); p.logFile != "" {
+		p.logFile, tail.end = n.newest(p.directory(), logSuffix, uint64(v.Next))
+		if p.logFile != "" {
 			n.survives("INV-04", "partition log opened", p.logFile, 0, wholeFile)
 		}
 	case segment.Rolled:
@@ -255,9 +271,12 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 	case segment.Committed:
 		tail.end += v.Bytes
 		n.failPart(p, n.stampsRise(p, tail.stamp, v))
-		tail.stamp, p.stamp = v.StampMs, v.StampMs
+		tail.stamp = v.StampMs
+		p.stamp = v.StampMs
 		if tail.poisoned {
-			n.failPart(p, model.Violate("INV-04", "offsets %d to %d were committed to a failed log that was not reopened (LOG-25)", v.Base, v.Next-1))
+			n.failPart(p, model.Violate("INV-04",
+				"offsets %d to %d were committed to a failed log that was not reopened (LOG-25)",
+				v.Base, v.Next-1))
 		}
 		if p.logFile != "" {
 			n.survives("INV-04", "commit visible", p.logFile, -v.Bytes, wholeFile)
@@ -276,13 +295,17 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 // afterFailedCommit checks that a log either rejects further commits or has rolled back to its
 // previous end (LOG-06, LOG-25).
 func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
-	switch d := n.Machine.Disk(); {
+	d := n.Machine.Disk()
+	switch {
 	case tail.poisoned:
 	case failedAt(err, "sync") || failedAt(err, "syncdir"):
-		n.failPart(p, model.Violate("INV-04", "the log still accepts commits after a failed sync (LOG-25): %v", err))
+		n.failPart(p, model.Violate("INV-04",
+			"the log still accepts commits after a failed sync (LOG-25): %v", err))
 	case p.logFile != "":
 		if info, _, err := d.Lookup(d.Root(), p.logFile); err == nil && info.Size != tail.end {
-			n.failPart(p, model.Violate("INV-04", "a failed commit left %s with %d bytes, of which only %d are committed (LOG-06)", p.logFile, info.Size, tail.end))
+			n.failPart(p, model.Violate("INV-04",
+				"a failed commit left %s with %d bytes, of which only %d are committed (LOG-06)",
+				p.logFile, info.Size, tail.end))
 		}
 	}
 }
@@ -297,7 +320,8 @@ func (n *Node) checkReopened(key engine.Key, err error, flag func(*logTail) *boo
 	}
 	var poison *segment.PoisonedError
 	if errors.As(err, &poison) && *flag(&tail) {
-		n.failPart(p, model.Violate("INV-04", "a failed log was reused without being reopened (LOG-25): %v", err))
+		n.failPart(p, model.Violate("INV-04",
+			"a failed log was reused without being reopened (LOG-25): %v", err))
 	}
 	*flag(&tail) = true
 	n.tail.logs[p] = tail
@@ -307,36 +331,48 @@ func (n *Node) checkReopened(key engine.Key, err error, flag func(*logTail) *boo
 // time, or 0 if unknown. After bit rot, or a power loss that left garbage, the log may not know it
 // either.
 func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error {
-	if v.StampMs >= before || len(p.rotten) > 0 || len(p.garbage) > 0 || p.garbled || n.tamperedKeys[p.key] || n.Machine.Disk().Lied() {
+	if v.StampMs >= before || n.mayBeCorrupt(p) || n.Machine.Disk().Lied() {
 		return nil
 	}
-	return model.Violate("INV-29", "offset %d has timestamp %d, before its predecessor's %d (Q-53)", v.Base, v.StampMs, before)
+	return model.Violate("INV-29", "offset %d has timestamp %d, before its predecessor's %d (Q-53)",
+		v.Base, v.StampMs, before)
 }
 
 // Unlinked checks that the log's new start offset is durable before a segment file is removed.
 // Otherwise a crash would leave a log whose oldest file is missing (RET-04).
 func (n *Node) Unlinked(file string) {
 	n.runUnlinked(file)
-	var base uint64
-	dir, name := path.Dir(file), path.Base(file)
-	key, ok := partitionAt(dir)
-	if count, err := fmt.Sscanf(name, "%020d.log", &base); !ok || err != nil || count != 1 || name != fmt.Sprintf("%020d.log", base) {
+	name := path.Base(file)
+	dir := path.Dir(file)
+	key, inPartition := partitionAt(dir)
+	base, isSegment := segmentBase(name)
+	if !inPartition || !isSegment {
 		return
 	}
 	p, d := n.parts[key], n.Machine.Disk()
 	if p == nil || p.gone || d.Lied() {
 		return
 	}
+
+	// The bounds file has two cells, and the later start offset counts.
 	b, there := d.DurableFile(dir + "/" + segment.BoundsFile)
 	oldest, found := int64(0), false
 	for i := range 2 {
 		if cell, err := segment.ParseBounds(b[min(i*segment.BoundsCellAt, len(b)):]); err == nil {
-			oldest, found = max(oldest, cell.Oldest), true
+			oldest = max(oldest, cell.Oldest)
+			found = true
 		}
 	}
 	if there && found && oldest <= int64(base) {
-		n.failPart(p, model.Violate("INV-29", "%s was removed while the log's durable start is still offset %d (RET-04)", name, oldest))
+		n.failPart(p, model.Violate("INV-29",
+			"%s was removed while the log's durable start is still offset %d (RET-04)", name, oldest))
 	}
+}
+
+// segmentBase returns the first offset of the segment file with this name.
+func segmentBase(name string) (base uint64, ok bool) {
+	_, err := fmt.Sscanf(name, "%020d.log", &base)
+	return base, err == nil && name == fmt.Sprintf("%020d.log", base)
 }
 
 // partitionAt returns the partition whose directory has this path.
@@ -370,7 +406,8 @@ func (n *Node) durableConsumer(v committer.Event) {
 	case committer.WrittenOut:
 		switch {
 		case v.Err == nil && n.tail.torn[v.Key]:
-			n.fail(model.Violate("INV-12", "%v was written out although the last write or sync of its window had failed (COM-16)", v.Key))
+			n.fail(model.Violate("INV-12",
+				"%v was written out although the last write or sync of its window had failed (COM-16)", v.Key))
 		case failedAt(v.Err, "sync") && n.tail.torn != nil:
 			n.tail.torn[v.Key] = true
 		}
@@ -381,7 +418,8 @@ func (n *Node) durableConsumer(v committer.Event) {
 	case committer.OffsetFileWritten:
 		if p := n.partOf(v.Key); v.Err == nil && p != nil && !p.gone {
 			if v.Durable {
-				n.survives("INV-14", "consumer.offset updated", p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
+				n.survives("INV-14", "consumer.offset updated",
+					p.directory()+"/"+committer.OffsetFile, 0, wholeFile)
 			}
 			n.holdsFrontier(p, v.Frontier)
 		}
@@ -408,8 +446,12 @@ func (n *Node) holdsRecord(p *partition, what string, slot int, sequence uint64)
 		table := crc32.MakeTable(crc32.Castagnoli)
 		return crc32.Update(crc32.Checksum(b[:aheadSum], table), table, b[aheadHeader:end])
 	}
-	if has := binary.LittleEndian.Uint64(b[aheadSeq:]); has != sequence || end > aheadSlot || binary.LittleEndian.Uint32(b[aheadSum:]) != sum() {
-		n.failPart(p, model.Violate("INV-12", "%s with sequence number %d, but slot %d is incomplete or stale: it has %d", what, sequence, slot, has))
+	has := binary.LittleEndian.Uint64(b[aheadSeq:])
+	intact := end <= aheadSlot && binary.LittleEndian.Uint32(b[aheadSum:]) == sum()
+	if has != sequence || !intact {
+		n.failPart(p, model.Violate("INV-12",
+			"%s with sequence number %d, but slot %d is incomplete or stale: it has %d",
+			what, sequence, slot, has))
 	}
 }
 
@@ -418,7 +460,8 @@ func (n *Node) holdsFrontier(p *partition, frontier int64) {
 	var b [8]byte
 	held := n.peek(p.directory()+"/"+committer.OffsetFile, 0, b[:])
 	if has := int64(binary.BigEndian.Uint64(b[:])); held > 0 && has != frontier && !n.tampered(p) {
-		n.failPart(p, model.Violate("INV-14", "%d was written to consumer.offset, but the file holds %d", frontier, has))
+		n.failPart(p, model.Violate("INV-14",
+			"%d was written to consumer.offset, but the file holds %d", frontier, has))
 	}
 }
 
@@ -437,7 +480,8 @@ func (n *Node) durableSlot(p *partition, what string, slot int) {
 		n.survives("INV-12", what, path, 0, 0)
 		return
 	}
-	n.survives("INV-12", what, path, from, from+aheadHeader+int64(binary.LittleEndian.Uint32(header[aheadLength:])))
+	payload := int64(binary.LittleEndian.Uint32(header[aheadLength:]))
+	n.survives("INV-12", what, path, from, from+aheadHeader+payload)
 }
 
 // durableTopic checks everything that belongs to a new topic: its directory, its incarnation, its
@@ -463,7 +507,8 @@ func (n *Node) durableMetastore(what string) {
 func (n *Node) durableAtStop() {
 	n.allConfirmed()
 	if left := n.Machine.Disk().Held(""); left > 0 {
-		n.fail(model.Violate("INV-32", "%d files and directories are still open after the engine stopped", left))
+		n.fail(model.Violate("INV-32",
+			"%d files and directories are still open after the engine stopped", left))
 	}
 	for _, p := range n.order {
 		if p.slots.levelled && !n.tampered(p) { // COM-31
@@ -488,9 +533,11 @@ func (n *Node) durableAtStop() {
 func (n *Node) durablySettled(p *partition) {
 	n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.AheadFile, 0, wholeFile)
 	committed, open := p.model.Committed()
-	if !open || committed < 0 && p.model.Ahead() == 0 {
+	nothingSettled := committed < 0 && p.model.Ahead() == 0
+	if !open || nothingSettled {
 		return
 	}
+
 	root, err := disk.FS(n.Machine.Disk().Clone()).OpenRoot(p.directory(), false)
 	if err != nil {
 		return // its topic's directory is being renamed
@@ -498,11 +545,14 @@ func (n *Node) durablySettled(p *partition) {
 	defer root.Close()
 	s, _, err := committer.Recover(root, p.identity(), p.model.HW)
 	if err != nil {
-		n.failPart(p, errors.Join(model.Violate("INV-10", "consumer state is unreadable after a graceful stop"), err))
+		n.failPart(p, errors.Join(model.Violate("INV-10",
+			"consumer state is unreadable after a graceful stop"), err))
 		return
 	}
-	if missing, lost := p.model.Missing(p.model.Stopping(), &model.Snapshot{Committed: s.Committed, Ahead: s.Ahead}); lost {
-		n.failPart(p, model.Violate("INV-10", "after a graceful stop, settled offset %d is missing from the files: their frontier is %d, the lease table's was %d",
+	onDisk := &model.Snapshot{Committed: s.Committed, Ahead: s.Ahead}
+	if missing, lost := p.model.Missing(p.model.Stopping(), onDisk); lost {
+		n.failPart(p, model.Violate("INV-10",
+			"after a graceful stop, settled offset %d is missing from the files: their frontier is %d, the lease table's was %d",
 			missing, s.Committed, committed))
 	}
 }

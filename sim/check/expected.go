@@ -21,7 +21,7 @@ import (
 // expected records the file operations that failed in this run, for which the engine must not
 // assume success.
 type expected struct {
-	// partitions whose last window was not fully written, and that have not been checked since
+	// partial holds the partitions whose last window was not fully written, until they are checked.
 	partial  map[engine.Key]bool
 	unplaced map[string]unplaced // topics by name
 }
@@ -41,7 +41,8 @@ func (n *Node) seeExpected(v engine.Event) {
 	case event.Consumer:
 		if w, ok := v.Event.(committer.WindowWritten); ok {
 			key := engine.Key{Topic: w.Key.Topic, Partition: w.Key.Partition}
-			if delete(n.expected.partial, key); w.Err != nil || w.Stored < w.Ahead {
+			delete(n.expected.partial, key)
+			if w.Err != nil || w.Stored < w.Ahead {
 				n.expected.partial[key] = true
 			}
 		}
@@ -57,8 +58,10 @@ func (n *Node) seeExpected(v engine.Event) {
 	}
 }
 
+// unplaced records a failed attempt to rename a topic's directory into place.
 func (n *Node) unplaced(name string) {
-	n.expected.unplaced[name] = unplaced{n.now(), n.isThere(nextPath(name, n.Incarnation(name)))}
+	next := nextPath(name, n.Incarnation(name))
+	n.expected.unplaced[name] = unplaced{at: n.now(), next: n.isThere(next)}
 }
 
 // nextPath is the path of an incarnation's directory until the topic's name is free.
@@ -90,12 +93,17 @@ func (n *Node) written(describe func(string) (private.TopicView, error)) {
 		delete(n.expected.partial, key)
 		p := n.parts[key]
 		view, err := describe(key.Topic)
-		if err != nil || p == nil || p.gone || view.Topic.ID != p.topic.ID || int(key.Partition) >= len(view.Partitions) {
+		if err != nil || p == nil || p.gone {
+			continue
+		}
+		if view.Topic.ID != p.topic.ID || int(key.Partition) >= len(view.Partitions) {
 			continue
 		}
 		if view.Partitions[key.Partition].Written && !p.model.IsWritten() {
 			committed, _ := p.model.Committed()
-			n.failPart(p, model.Violate("INV-13", "the engine treats the files as complete (frontier %d, %d ahead), but the last window was not written in full", committed, p.model.Ahead()))
+			n.failPart(p, model.Violate("INV-13",
+				"the engine treats the files as complete (frontier %d, %d ahead), but the last window was not written in full",
+				committed, p.model.Ahead()))
 		}
 	}
 }
@@ -117,11 +125,14 @@ func (n *Node) placed(describe func(string) (private.TopicView, error)) {
 		// The directory was renamed, no failure has been reported since, and no task is working on
 		// it.
 		if u.next && !n.isThere(nextPath(name, view.Topic.ID)) {
-			n.fail(model.Violate("INV-31", "at quiescence, the directory for %s is in place after a purge, but the engine has not noticed", name))
+			n.fail(model.Violate("INV-31",
+				"at quiescence, the directory for %s is in place after a purge, but the engine has not noticed", name))
 		}
 		rested := time.Duration(n.now() - max(u.at, n.cycle.tidiedAt))
-		if rested > tidyPause+n.slack()+tidyPause/1_000_000*driftPPM {
-			n.fail(model.Violate("INV-31", "at quiescence, the directory for %s is not in place after a purge, and there has been no retry for %v", name, rested))
+		if rested > tidyPause+n.slack()+maxDrift(tidyPause) {
+			n.fail(model.Violate("INV-31",
+				"at quiescence, the directory for %s is not in place after a purge, and there has been no retry for %v",
+				name, rested))
 		}
 	}
 }

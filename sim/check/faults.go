@@ -16,8 +16,8 @@ import (
 
 // stateFailures records I/O failures on one partition's consumer state in this run.
 type stateFailures struct {
-	// a write or a sync failed, and no full window was written since: the page cache may not hold
-	// the last window
+	// cache is set if a write or a sync failed, and no full window was written since. The page
+	// cache may then lack the last window.
 	cache bool
 	disk  bool // a call failed, and no writeout succeeded since
 	// windowAt is the true time of the snapshot in the last successful window write, durableAt that
@@ -89,7 +89,8 @@ func (n *Node) reach(v committer.Event) {
 	case committer.Primed:
 		r := n.reachedBy(v.Key, v.Err)
 		if v.Err == nil {
-			r.primedCutOff, r.cutOff = r.cutOff, false
+			r.primedCutOff = r.cutOff
+			r.cutOff = false
 		}
 	case committer.WindowWritten:
 		r := n.reachedBy(v.Key, v.Err)
@@ -138,7 +139,10 @@ func (n *Node) reachedBy(k base.Key, err error) *reached {
 	r := &p.slots.reached
 	switch {
 	case err != nil:
-		r.statFailed = r.statFailed || strings.Contains(err.Error(), ": stat ") || strings.Contains(err.Error(), ": reopen ")
+		text := err.Error()
+		if strings.Contains(text, ": stat ") || strings.Contains(text, ": reopen ") {
+			r.statFailed = true
+		}
 	case r.statFailed:
 		r.statFailed = false
 		n.Goal("S-18") // a lookup failed with EIO and was retried

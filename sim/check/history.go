@@ -25,9 +25,12 @@ type copyHistory struct {
 // million.
 const driftPPM = 500
 
+// maxDrift returns how far a machine's clock can drift in a duration.
+func maxDrift[D ~int64](d D) D { return d / 1_000_000 * driftPPM }
+
 // leaseEnd bounds the end of a lease that was granted between the true times from and to.
 func leaseEnd(from, to int64, visibility time.Duration) (low, high int64) {
-	drift := int64(visibility) / 1_000_000 * driftPPM
+	drift := maxDrift(int64(visibility))
 	return from + int64(visibility) - drift - 1, to + int64(visibility) + drift + 1
 }
 
@@ -41,6 +44,7 @@ func (p *partition) copyOf(offset int64) *copyHistory {
 	return c
 }
 
+// reserveOp adds a new lease to its copy's history.
 func (n *Node) reserveOp(p *partition, v event.Leased) {
 	now := n.now()
 	c := p.copyOf(v.Lease.Offset)
@@ -50,6 +54,7 @@ func (n *Node) reserveOp(p *partition, v event.Leased) {
 	c.add(0, in, model.OK)
 }
 
+// instantOp adds an operation that the engine did by itself, and so took no time.
 func (n *Node) instantOp(p *partition, offset int64, op model.CopyOp, nonce int64) {
 	now := n.now()
 	p.copyOf(offset).add(0, model.CopyInput{Op: op, Nonce: nonce, Call: now, Ret: now}, model.OK)
@@ -67,13 +72,15 @@ func (p *partition) crashCopies(now int64) {
 
 func (c *copyHistory) add(client int, in model.CopyInput, out model.CopyOutput) {
 	if out == model.Unknown {
-		in.Ret = math.MaxInt64 / 2
+		in.Ret = math.MaxInt64 / 2 // it may take effect at any later time
 	}
 	c.ops = append(c.ops, model.CopyOperation{CopyInput: in, Client: int32(client), Output: out})
 }
 
 // Client records a client's ack, extend or nack: its handle, its times, and its response.
-func (n *Node) Client(client int, topic string, h inflight.Handle, op model.CopyOp, call, ret int64, out model.CopyOutput) {
+func (n *Node) Client(
+	client int, topic string, h inflight.Handle, op model.CopyOp, call, ret int64, out model.CopyOutput,
+) {
 	p, _ := n.leaseOf(topic, h)
 	if p == nil {
 		return // a forged handle belongs to no copy; its rejection is checked at the event
@@ -124,7 +131,9 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 			case porcupine.Unknown:
 				v.Unknown++
 			default:
-				v.Illegal = model.Violate("INV-06", "%s %s/%d offset %d: history is not linearizable:\n%s", n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())
+				v.Illegal = model.Violate("INV-06",
+					"%s %s/%d offset %d: history is not linearizable:\n%s",
+					n.name, p.key.Topic, p.key.Partition, c.offset, c.describe())
 				return v
 			}
 		}
@@ -132,7 +141,8 @@ func (n *Node) Histories(budget time.Duration) (v Verdict) {
 	return v
 }
 
-// endHistory ends the histories of a partition that was removed or moved.
+// endHistory ends the histories of a partition that was removed or moved. Only the first call
+// counts. The time is at least 1, because 0 means that they have not ended.
 func (p *partition) endHistory(now int64) { p.judgedTo = cmp.Or(p.judgedTo, now, 1) }
 
 // upTo returns the part of the history that can be checked: all of it, unless the partition was
@@ -144,7 +154,8 @@ func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
 			// holding an old log.
 			return c.ops
 		}
-		if _, rotten := p.rotten[c.offset]; rotten || p.garbage[c.offset] || p.model.WasDiscarded(c.offset) {
+		_, rotten := p.rotten[c.offset]
+		if rotten || p.garbage[c.offset] || p.model.WasDiscarded(c.offset) {
 			return c.ops // a skip or a forward is not a client operation
 		}
 		return c.final(now)
@@ -155,7 +166,8 @@ func (c *copyHistory) upTo(p *partition, now int64) []model.CopyOperation {
 			continue
 		}
 		if op.Ret >= p.judgedTo {
-			op.Ret, op.Output = math.MaxInt64/2, model.Unknown
+			op.Ret = math.MaxInt64 / 2
+			op.Output = model.Unknown
 		}
 		ops = append(ops, op)
 	}
@@ -174,7 +186,8 @@ func (c *copyHistory) describe() string {
 	spec := model.Copy()
 	text := ""
 	for _, op := range c.ops {
-		text += fmt.Sprintf("  %12v … %-12v client %d  %s\n", time.Duration(op.Call), time.Duration(op.Ret), op.Client, spec.DescribeOperation(op.CopyInput, op.Output))
+		text += fmt.Sprintf("  %12v … %-12v client %d  %s\n", time.Duration(op.Call),
+			time.Duration(op.Ret), op.Client, spec.DescribeOperation(op.CopyInput, op.Output))
 	}
 	return text
 }

@@ -45,10 +45,13 @@ func (n *Node) Tidied() {
 			continue
 		}
 		if since := time.Duration(n.now() - n.cycle.failedRemovals[name]); since > limit {
-			n.fail(model.Violate("INV-32", "removing topics/%s failed %v ago and was not retried", name, since))
+			n.fail(model.Violate("INV-32",
+				"removing topics/%s failed %v ago and was not retried", name, since))
 		}
-		if rested > tidyPause+n.slack()+tidyPause/1_000_000*driftPPM {
-			n.fail(model.Violate("INV-32", "at quiescence, topics/%s has not been removed, and there has been no retry for %v", name, rested))
+		if rested > tidyPause+n.slack()+maxDrift(tidyPause) {
+			n.fail(model.Violate("INV-32",
+				"at quiescence, topics/%s has not been removed, and there has been no retry for %v",
+				name, rested))
 		}
 	}
 }
@@ -65,7 +68,8 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 	if !n.serving || n.closing {
 		return
 	}
-	limit := after + after/4 + 2*committer.OffsetFileEvery + n.Interval + n.tick + 2*n.slack() + 5*time.Second
+	closing := 2*committer.OffsetFileEvery + n.Interval + n.tick
+	limit := after + after/4 + closing + 2*n.slack() + 5*time.Second
 	for _, topic := range n.topics {
 		for _, queue := range n.waiters[topic].live { // order-free: any parked request is enough
 			if len(queue) > 0 {
@@ -75,18 +79,23 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 	}
 	for _, p := range n.order {
 		_, open := p.model.Committed()
-		if p.gone || !open && p.openLogs == 0 || p.model.Leases() > 0 || p.model.Skips() > 0 {
+		closed := !open && p.openLogs == 0
+		if p.gone || closed || p.model.Leases() > 0 || p.model.Skips() > 0 {
 			continue
 		}
 		var busy int64
-		if dying := false; p.model.Tracked() {
-			if busy, dying = p.model.Busy(n.time()); dying {
+		if p.model.Tracked() {
+			var dying bool
+			busy, dying = p.model.Busy(n.time())
+			if dying {
 				continue
 			}
 		}
-		from := max(int64(since), busy, p.movedAt, p.expiredAt, n.waitedAt, int64(n.booted), int64(n.pausedUntil))
-		if unused := time.Duration(n.now() - from); unused > limit+limit/1_000_000*driftPPM {
-			n.failPart(p, model.Violate("INV-32", "the partition has been idle for %v but is not closed (lease table open: %t, logs open: %d); the limit is %v",
+		from := max(int64(since), busy, p.movedAt, p.expiredAt, n.waitedAt, int64(n.booted),
+			int64(n.pausedUntil))
+		if unused := time.Duration(n.now() - from); unused > limit+maxDrift(limit) {
+			n.failPart(p, model.Violate("INV-32",
+				"the partition has been idle for %v but is not closed (lease table open: %t, logs open: %d); the limit is %v",
 				unused, open, p.openLogs, after))
 		}
 	}

@@ -46,14 +46,19 @@ func (n *Node) seeJournal(v engine.Event) {
 	case event.LedgerSpilled:
 		p := n.parts[v.Key]
 		p.journal.spills++
-		p.movedAt, p.stuckAt, p.spillFails = n.now(), 0, false
-		if n.Goal("RTY-13 spill"); v.Merged > 0 {
+		p.movedAt = n.now()
+		p.stuckAt = 0
+		p.spillFails = false
+		n.Goal("RTY-13 spill")
+		if v.Merged > 0 {
 			n.Goal("RTY-13 merge")
 		}
 	case event.LedgerCut:
 		p := n.parts[v.Key]
-		if n.Goal("RTY-03 cut"); !n.tamperedKeys[v.Key] {
-			n.failPart(p, model.Violate("RTY-03", "the ledger's mark %d is beyond the end of the log, %d", v.Mark, v.HW))
+		n.Goal("RTY-03 cut")
+		if !n.tamperedKeys[v.Key] {
+			n.failPart(p, model.Violate("RTY-03",
+				"the ledger's mark %d is beyond the end of the log, %d", v.Mark, v.HW))
 		}
 	case event.LedgerFailed:
 		n.ledgerFailed(n.parts[v.Key], v)
@@ -68,7 +73,9 @@ func (n *Node) seeJournal(v engine.Event) {
 func (n *Node) SettleBegins() (returned func()) {
 	task := n.World.Current().ID()
 	n.settling = append(n.settling, task)
-	return func() { n.settling = slices.DeleteFunc(n.settling, func(t int64) bool { return t == task }) }
+	return func() {
+		n.settling = slices.DeleteFunc(n.settling, func(t int64) bool { return t == task })
+	}
 }
 
 // checkJournalTask checks that no request waits for the journal (RTY-02).
@@ -79,9 +86,12 @@ func (n *Node) checkJournalTask(p *partition) {
 	}
 }
 
+// ledgerRead checks the state that a journal write begins with: its new runs must be durable, and
+// its memory bounded (RTY-13).
 func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 	p.model.BeginWrite()
-	p.journal.reading, p.journal.spills = v.Runs, 0
+	p.journal.reading = v.Runs
+	p.journal.spills = 0
 	n.checkJournalTask(p)
 	if n.tampered(p) || !p.model.Tracked() {
 		return
@@ -94,17 +104,22 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 			n.Goal("RTY-13 load")
 		}
 	}
+
 	capacity := max(n.Messages.entries, 8)
-	limit, maxRuns := 2*capacity+capacity/8, max(capacity/8, 4) // a refill may exceed L6
-	if v.Entries > limit && v.Entries > limit+p.model.Touched() || len(v.Runs) > maxRuns {
-		n.failPart(p, model.Violate("RTY-13", "the ledger has %d runs and %d entries in memory, of which at most %d were ever leased; the limits are %d and %d",
+	limit := 2*capacity + capacity/8 // a refill may exceed ledger invariant L6
+	maxRuns := max(capacity/8, 4)
+	tooManyEntries := v.Entries > limit && v.Entries > limit+p.model.Touched()
+	if tooManyEntries || len(v.Runs) > maxRuns {
+		n.failPart(p, model.Violate("RTY-13",
+			"the ledger has %d runs and %d entries in memory, of which at most %d were ever leased; the limits are %d and %d",
 			len(v.Runs), v.Entries, p.model.Touched(), maxRuns, limit))
 	}
 }
 
 func (n *Node) ledgerWritten(p *partition, v event.LedgerWritten) {
 	p.model.EndWrite(v.Checkpoint, n.now())
-	if p.journal.failing = false; n.tampered(p) {
+	p.journal.failing = false
+	if n.tampered(p) {
 		return
 	}
 	if v.Checkpoint {
@@ -117,16 +132,23 @@ func (n *Node) ledgerWritten(p *partition, v event.LedgerWritten) {
 // checkRunFiles checks after a checkpoint that the directory has the runs that it names. Others may
 // be there only because of a spill or a move.
 func (n *Node) checkRunFiles(p *partition) {
-	files := slices.DeleteFunc(n.list(p.directory()), func(name string) bool { return path.Ext(name) != ".run" })
+	files := slices.DeleteFunc(n.list(p.directory()), func(name string) bool {
+		return path.Ext(name) != ".run"
+	})
 	for _, r := range p.journal.runs {
 		if !slices.Contains(files, r.Name()) {
 			n.failPart(p, model.Violate("RTY-03", "the journal names %s, which is missing", r.Name()))
 		}
 	}
-	if extra := len(files) - len(p.journal.runs); extra > p.journal.spills+1 &&
-		!(p.moving && n.Excuse("leftover run", Move)) && !n.excused("leftover run", syscall.EIO) &&
-		!(n.LookupErrors && n.Excuse("leftover run", DiskFault)) {
-		n.failPart(p, model.Violate("INV-32", "%d run files are left that the journal does not name", extra))
+
+	switch extra := len(files) - len(p.journal.runs); {
+	case extra <= p.journal.spills+1:
+	case p.moving && n.Excuse("leftover run", Move):
+	case n.excused("leftover run", syscall.EIO):
+	case n.LookupErrors && n.Excuse("leftover run", DiskFault):
+	default:
+		n.failPart(p, model.Violate("INV-32",
+			"%d run files are left that the journal does not name", extra))
 	}
 }
 
@@ -141,19 +163,25 @@ func (n *Node) runUnlinked(file string) {
 	named := func(r ledger.Run) bool { return r.ID == id }
 	b, _ := n.Machine.Disk().DurableFile(p.journalPath())
 	durable, _, _ := ledger.Decode(p.identity(), b)
+	nameAtRisk := n.Machine.Disk().AtRisk(p.journalPath(), 0, 0) != ""
 	if slices.ContainsFunc(durable.Runs, named) ||
-		slices.ContainsFunc(p.journal.runs, named) && n.Machine.Disk().AtRisk(p.journalPath(), 0, 0) != "" {
-		n.failPart(p, model.Violate("RTY-03", "%s was removed while a power loss could leave a journal that names it", path.Base(file)))
+		(nameAtRisk && slices.ContainsFunc(p.journal.runs, named)) {
+		n.failPart(p, model.Violate("RTY-03",
+			"%s was removed while a power loss could leave a journal that names it", path.Base(file)))
 	}
 }
 
+// ledgerFailed checks that an injected fault explains a failure of a ledger's background work.
 func (n *Node) ledgerFailed(p *partition, v event.LedgerFailed) {
 	what := "failed " + string(v.Op) + " of a ledger"
+	forward := v.Op == event.OpForward
 	switch {
 	case p.gone || n.excused(what, v.Err):
-	case (n.LookupErrors && failedAt(v.Err, "open") || n.ReadErrors && failedAt(v.Err, "read")) && n.Excuse(what, DiskFault):
-	case (errors.Is(v.Err, engine.ErrDiskFull) || v.Op == event.OpForward) && n.excused(what, syscall.EIO):
-	case v.Op == event.OpForward && n.cluster != nil && n.Excuse(what, n.cluster.CauseOrLag(n.World.Now().Add(-deadAfter))):
+	case n.LookupErrors && failedAt(v.Err, "open") && n.Excuse(what, DiskFault):
+	case n.ReadErrors && failedAt(v.Err, "read") && n.Excuse(what, DiskFault):
+	case (forward || errors.Is(v.Err, engine.ErrDiskFull)) && n.excused(what, syscall.EIO):
+	case forward && n.cluster != nil &&
+		n.Excuse(what, n.cluster.CauseOrLag(n.World.Now().Add(-deadAfter))):
 	default:
 		n.failPart(p, model.Violate("RTY-03", "%s without a fault: %v", what, v.Err))
 	}
@@ -167,19 +195,28 @@ func (n *Node) checkJournal(p *partition) {
 		return
 	}
 	overdue := func(since int64, limit time.Duration) bool {
-		return since > 0 && time.Duration(n.now()-since) > limit+limit/1_000_000*driftPPM+time.Millisecond &&
-			!(p.journal.failing && n.Excuse("longer ack window", DiskFault))
+		if since <= 0 || time.Duration(n.now()-since) <= limit+maxDrift(limit)+time.Millisecond {
+			return false
+		}
+		excused := p.journal.failing && n.Excuse("longer ack window", DiskFault)
+		return !excused
 	}
-	switch unwritten, unsynced := p.model.Unsaved(); {
+	unwritten, unsynced := p.model.Unsaved()
+	switch {
 	case overdue(unwritten, n.tick):
-		n.failPart(p, model.Violate("RTY-08", "at quiescence, an ack or a failure has not been written for %v", time.Duration(n.now()-unwritten)))
+		n.failPart(p, model.Violate("RTY-08",
+			"at quiescence, an ack or a failure has not been written for %v",
+			time.Duration(n.now()-unwritten)))
 	case overdue(unsynced, n.Interval):
-		n.failPart(p, model.Violate("RTY-08", "at quiescence, the journal has not been synced for %v", time.Duration(n.now()-unsynced)))
+		n.failPart(p, model.Violate("RTY-08",
+			"at quiescence, the journal has not been synced for %v", time.Duration(n.now()-unsynced)))
 	case !p.model.Inherits():
 	case n.Machine.Disk().AtRisk(p.journalPath(), 0, wholeFile) == "":
 		p.model.InheritanceSynced()
-	case n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) && !n.excused("longer ack window", syscall.EIO):
-		n.failPart(p, model.Violate("Q-08", "at quiescence, the journal that a killed process wrote has not been synced"))
+	case n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) &&
+		!n.excused("longer ack window", syscall.EIO):
+		n.failPart(p, model.Violate("Q-08",
+			"at quiescence, the journal that a killed process wrote has not been synced"))
 	}
 }
 

@@ -45,15 +45,15 @@ type lifecycle struct {
 	known map[topicKey]*topicShadow
 	order []*topicShadow
 	open  map[string]int // changes in progress, by name
-	// names with a change of unknown outcome in this run; it may take effect at the next start
+	// doubt holds the names with a change of unknown outcome in this run. Such a change may take
+	// effect at the next start.
 	doubt map[string]bool
 
 	altering       map[string]*alteration // by name
 	absent         map[string]*absence    // by name
 	failed         map[engine.Key]failure // failed commits that were not stored since
 	failedRemovals map[string]int64       // true time of the last failed removal of a directory, by name
-	// true time of the cleanup task's last event
-	tidiedAt int64
+	tidiedAt       int64                  // true time of the cleanup task's last event
 
 	recordOf  map[uint64]topicKey // destination of each accepted WAL record
 	discarded map[uint64]bool
@@ -61,9 +61,17 @@ type lifecycle struct {
 
 func newLifecycle() lifecycle {
 	return lifecycle{
-		all: map[incKey]*partition{}, next: map[engine.Key]*partition{}, known: map[topicKey]*topicShadow{}, open: map[string]int{}, doubt: map[string]bool{},
-		altering: map[string]*alteration{}, absent: map[string]*absence{}, failedRemovals: map[string]int64{}, failed: map[engine.Key]failure{},
-		recordOf: map[uint64]topicKey{}, discarded: map[uint64]bool{},
+		all:            map[incKey]*partition{},
+		next:           map[engine.Key]*partition{},
+		known:          map[topicKey]*topicShadow{},
+		open:           map[string]int{},
+		doubt:          map[string]bool{},
+		altering:       map[string]*alteration{},
+		absent:         map[string]*absence{},
+		failedRemovals: map[string]int64{},
+		failed:         map[engine.Key]failure{},
+		recordOf:       map[uint64]topicKey{},
+		discarded:      map[uint64]bool{},
 	}
 }
 
@@ -106,6 +114,9 @@ func (n *Node) addPart(p *partition) {
 	n.parts[p.key] = p
 }
 
+// isCurrent reports whether p exists and is the partition that its key refers to.
+func (n *Node) isCurrent(p *partition) bool { return !p.gone && n.parts[p.key] == p }
+
 // Changing records that an operator has sent a change for the named topic, perhaps to a process
 // that has not started yet.
 func (n *Node) Changing(name string) { n.cycle.open[name]++ }
@@ -139,8 +150,9 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.altered(v.Topic)
 	case event.TopicDeleted:
 		n.forgetFailures(v.Name)
-		n.topicGone(topicKey{v.Name, v.Incarnation})
-		n.cycle.known[topicKey{v.Name, v.Incarnation}].silent = n.excused("unrecorded topic deletion", syscall.ENOSPC)
+		key := topicKey{v.Name, v.Incarnation}
+		n.topicGone(key)
+		n.cycle.known[key].silent = n.excused("unrecorded topic deletion", syscall.ENOSPC)
 		n.absence(v.Name).here = false
 	case event.TopicPurged:
 		n.Goal("purged under load")
@@ -150,20 +162,25 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.topic(v.Topic, n.now())
 	case event.DirQuarantined:
 		for _, s := range n.cycle.order {
-			s.renamedAway = s.renamedAway || s.gone && s.key.name == v.Name
+			if s.gone && s.key.name == v.Name {
+				s.renamedAway = true
+			}
 		}
 	case event.RetireFailed:
 		if n.excused("failed quarantine", v.Err) {
 			n.Goal("a deleted topic's directory could not be quarantined")
 			break
 		}
-		n.fail(model.Violate("INV-25", "could not rename the directory of %s %s on a healthy disk: %v", v.Name, v.Incarnation, v.Err))
+		n.fail(model.Violate("INV-25",
+			"could not rename the directory of %s %s on a healthy disk: %v",
+			v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
 		n.seeCleanupFailure(v)
 		if n.excused("failed directory removal", v.Err) {
 			break
 		}
-		n.fail(model.Violate("INV-32", "directory %s could not be removed on a healthy disk: %v", v.Name, v.Err))
+		n.fail(model.Violate("INV-32",
+			"directory %s could not be removed on a healthy disk: %v", v.Name, v.Err))
 	case event.LeaseTableDropped:
 		n.tableDropped(v)
 	case event.LimitsSet:
@@ -194,7 +211,8 @@ func (n *Node) topicOpened(t metastore.Topic) {
 // incarnations with this name.
 func (n *Node) foundNewest(t metastore.Topic) {
 	if s := n.cycle.known[topicKey{t.Name, t.ID}]; s != nil && s.gone {
-		n.fail(model.Violate("INV-25", "topic %s, incarnation %s, reappeared after it was durably deleted", t.Name, t.ID))
+		n.fail(model.Violate("INV-25",
+			"topic %s, incarnation %s, reappeared after it was durably deleted", t.Name, t.ID))
 	}
 	for _, s := range n.cycle.order { // a crash interrupted a purge after its commit point
 		if s.key.name == t.Name && s.key.incarnation != t.ID && !s.gone {
@@ -237,7 +255,9 @@ func (n *Node) opened() {
 // progress.
 func (n *Node) vanished(s *topicShadow) {
 	if !n.changing(s.key.name) && !n.isGone(s.key) {
-		n.fail(model.Violate("INV-02", "topic %s, incarnation %s, disappeared although no client was changing it", s.key.name, s.key.incarnation))
+		n.fail(model.Violate("INV-02",
+			"topic %s, incarnation %s, disappeared although no client was changing it",
+			s.key.name, s.key.incarnation))
 	}
 	n.topicGone(s.key)
 	s.silent = n.excused("unrecorded topic deletion", syscall.ENOSPC)
@@ -269,7 +289,8 @@ func (n *Node) absence(name string) *absence {
 
 func (a *absence) end(now int64) {
 	if !a.here {
-		a.here, a.until = true, now
+		a.here = true
+		a.until = now
 	}
 }
 
@@ -282,7 +303,9 @@ func (n *Node) NotFound(name string, asked env.Instant) error {
 		existed = n.cluster.name(name).taken < asked
 	}
 	if existed {
-		return model.Violate("INV-02", "%s: a request to %s sent at %v got \"no such topic\", although the topic existed throughout", n.name, name, time.Duration(asked))
+		return model.Violate("INV-02",
+			"%s: a request to %s sent at %v got \"no such topic\", although the topic existed throughout",
+			n.name, name, time.Duration(asked))
 	}
 	return nil
 }
@@ -290,7 +313,8 @@ func (n *Node) NotFound(name string, asked env.Instant) error {
 // topicGone records that an incarnation is durably removed.
 func (n *Node) topicGone(key topicKey) {
 	s := n.cycle.known[key]
-	s.gone, s.goneAt = true, n.now()
+	s.gone = true
+	s.goneAt = n.now()
 	n.Messages.topicGone(n.name, key.name, n.now())
 	for _, p := range n.order {
 		if p.is(key) {
@@ -312,13 +336,17 @@ func (n *Node) recordDiscarded(seq uint64) {
 	n.mayDiscard(seq)
 }
 
+// mayDiscard checks a discard once the record's destination is known too. The two events may come
+// in either order.
 func (n *Node) mayDiscard(seq uint64) {
 	key, accepted := n.cycle.recordOf[seq]
 	if !accepted || !n.cycle.discarded[seq] {
 		return
 	}
 	if !n.isGone(key) {
-		n.fail(model.Violate("INV-02", "record %d was discarded although %s, incarnation %s, still exists", seq, key.name, key.incarnation))
+		n.fail(model.Violate("INV-02",
+			"record %d was discarded although %s, incarnation %s, still exists",
+			seq, key.name, key.incarnation))
 	}
 }
 
@@ -370,7 +398,7 @@ func (n *Node) forgotten(key engine.Key) {
 	if p == nil {
 		return
 	}
-	p.slots.primed, p.slots.anchor, p.slots.window, p.slots.levelled = false, -1, -1, false
+	p.slots.unprime()
 	idling := p.idling
 	p.idling = false
 	if p.left && !p.gone {
@@ -379,13 +407,15 @@ func (n *Node) forgotten(key engine.Key) {
 	if !p.gone {
 		// If a lease table was opened in the meantime, later acks might never be written.
 		if _, open := p.model.Committed(); open {
-			n.failPart(p, model.Violate("INV-25", "the committer forgot a partition whose lease table is open (COM-51)"))
+			n.failPart(p, model.Violate("INV-25",
+				"the committer forgot a partition whose lease table is open (COM-51)"))
 		}
 		return
 	}
 	// COM-38: the directory must be renamed first, so that a new topic cannot inherit its state.
 	if _, open := p.model.Committed(); open && !n.renamedAway(p) {
-		n.failPart(p, model.Violate("INV-25", "consumer state was dropped before its directory was renamed away"))
+		n.failPart(p, model.Violate("INV-25",
+			"consumer state was dropped before its directory was renamed away"))
 	}
 	if idling || !n.renamedAway(p) {
 		// The partition was closed as idle while its topic was being removed. The drop comes later.
@@ -402,10 +432,13 @@ func (n *Node) tableDropped(v event.LeaseTableDropped) {
 	p := n.parts[v.Key]
 	switch {
 	case p == nil || p.topic.ID != v.Incarnation:
-		n.fail(model.Violate("INV-25", "the lease table for %s/%d, incarnation %s, was dropped, but a different one was open", v.Key.Topic, v.Key.Partition, v.Incarnation))
+		n.fail(model.Violate("INV-25",
+			"the lease table for %s/%d, incarnation %s, was dropped, but a different one was open",
+			v.Key.Topic, v.Key.Partition, v.Incarnation))
 	case v.Why == event.DropIdle:
 		n.Goal("an idle partition was closed")
-		n.Idled, n.idled = n.Idled+1, v.Key
+		n.Idled++
+		n.idled = v.Key
 		p.idling = true
 		n.failPart(p, p.model.Idle())
 		n.crashCopiesOf(p)
@@ -416,7 +449,8 @@ func (n *Node) tableDropped(v event.LeaseTableDropped) {
 		n.failPart(p, model.Violate("INV-25", "the lease table was dropped although the topic exists"))
 	// COM-38: the directory must be renamed first, so that a new topic cannot inherit its state.
 	case !n.renamedAway(p):
-		n.failPart(p, model.Violate("INV-25", "the lease table was dropped before its directory was renamed away"))
+		n.failPart(p, model.Violate("INV-25",
+			"the lease table was dropped before its directory was renamed away"))
 	default:
 		p.model.Drop()
 	}
@@ -428,7 +462,10 @@ func (n *Node) renamedAway(p *partition) bool {
 	if n.cluster != nil && p.hereIn != n.run {
 		return true // this run has not used the directory
 	}
-	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].renamedAway || p.gone && n.excused("failed quarantine", syscall.EIO)
+	if n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].renamedAway {
+		return true
+	}
+	return p.gone && n.excused("failed quarantine", syscall.EIO)
 }
 
 func (n *Node) crashCopiesOf(p *partition) { p.crashCopies(n.now()) }
@@ -439,11 +476,17 @@ func (n *Node) seeded(v event.LeaseTableOpened) *partition {
 	p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 	switch {
 	case p == nil:
-		n.fail(model.Violate("INV-25", "a lease table of %s/%d was opened for the unknown incarnation %s", v.Key.Topic, v.Key.Partition, v.Incarnation))
+		n.fail(model.Violate("INV-25",
+			"a lease table of %s/%d was opened for the unknown incarnation %s",
+			v.Key.Topic, v.Key.Partition, v.Incarnation))
 	case p.dropped:
-		n.failPart(p, model.Violate("INV-25", "a lease table was opened from the directory of incarnation %s after its drop", v.Incarnation))
+		n.failPart(p, model.Violate("INV-25",
+			"a lease table was opened from the directory of incarnation %s after its drop",
+			v.Incarnation))
 	case n.parts[v.Key] != p:
-		n.failPart(p, model.Violate("INV-25", "a lease table was opened from the directory of incarnation %s, but the live one is %s", v.Incarnation, n.parts[v.Key].topic.ID))
+		n.failPart(p, model.Violate("INV-25",
+			"a lease table was opened from the directory of incarnation %s, but the live one is %s",
+			v.Incarnation, n.parts[v.Key].topic.ID))
 	case p.gone:
 		n.Goal("S-20 create first") // a lease table was opened before the drop that raced with it
 	}
@@ -478,12 +521,18 @@ func (n *Node) withNonce(key engine.Key, nonce int64) *partition {
 func (n *Node) Belongs(id int, d *engine.Delivery) error {
 	p := n.withNonce(engine.Key{Topic: d.Topic, Partition: d.Partition}, int64(d.Handle.Nonce))
 	if p == nil {
-		return model.Violate("INV-01", "message %d was delivered with nonce %d, which no lease table for %s/%d ever issued", id, d.Handle.Nonce, d.Topic, d.Partition)
+		return model.Violate("INV-01",
+			"message %d was delivered with nonce %d, which no lease table for %s/%d ever issued",
+			id, d.Handle.Nonce, d.Topic, d.Partition)
 	}
 	n.Messages.list[id].storedAt(location{p, d.Offset})
 	createdAt := n.cycle.known[topicKey{d.Topic, p.topic.ID}].createdAt
-	if end, known := n.Messages.respondedBy(id); known && createdAt >= 0 && end < createdAt && n.Messages.list[id].hopsTo(d.Topic) == 0 {
-		return model.Violate("INV-01", "message %d was accepted at %v but delivered from incarnation %s of %s, created at %v", id, time.Duration(end), p.topic.ID, d.Topic, time.Duration(createdAt))
+	end, known := n.Messages.respondedBy(id)
+	createdLater := known && createdAt >= 0 && end < createdAt
+	if createdLater && n.Messages.list[id].hopsTo(d.Topic) == 0 {
+		return model.Violate("INV-01",
+			"message %d was accepted at %v but delivered from incarnation %s of %s, created at %v",
+			id, time.Duration(end), p.topic.ID, d.Topic, time.Duration(createdAt))
 	}
 	return n.holds(p, d.Offset, id)
 }
@@ -509,7 +558,8 @@ func (n *Node) Residue(names []string) error {
 		}
 		delete(living, name)
 	}
-	for _, name := range slices.Sorted(maps.Keys(living)) {
+	if len(living) > 0 {
+		name := slices.Min(slices.Collect(maps.Keys(living)))
 		return model.Violate("INV-02", "%s: topic %s has no directory", n.name, name)
 	}
 	return nil

@@ -49,6 +49,7 @@ func (m *Messages) respondedBy(id int) (int64, bool) {
 	return e.responded, e.open == 0
 }
 
+// message is the ground truth for one message, across all attempts to produce it.
 type message struct {
 	topic     string
 	node      string
@@ -68,16 +69,20 @@ type message struct {
 	copies     map[location]bool
 	tracked    attributes
 
-	// in a cluster
+	// Only a cluster uses the fields below.
 	stored  []*Copy
 	receipt *receipt
 	again   int // times a node has re-ingested it from an old copy
 }
 
+// belongsIn reports whether the message was produced to a topic, or has been passed on to it.
+func (e *message) belongsIn(topic string) bool { return e.topic == topic || e.hopsTo(topic) > 0 }
+
 // New creates a message of at least size bytes and returns its ID and payload.
 func (m *Messages) New(node, topic string, size int) (id int, payload []byte) {
 	id = len(m.list)
 	payload = fmt.Appendf(make([]byte, 0, max(size, 11)+8), "m%09d ", id)
+	// The padding depends on the ID, so that bytes of another message cannot pass for it.
 	for x := uint64(id); len(payload) < size; {
 		x = x*6364136223846793005 + 1442695040888963407
 		payload = binary.LittleEndian.AppendUint64(payload, x)
@@ -151,7 +156,8 @@ func (m *Messages) Unsent(id int) {
 // Accepted records that a produce got a 202.
 func (m *Messages) Accepted(id int) {
 	e := &m.list[id]
-	e.accepted, e.responded = true, m.now()
+	e.accepted = true
+	e.responded = m.now()
 	e.open--
 }
 
@@ -186,32 +192,39 @@ func (m *Messages) Delivered(node string, d *engine.Delivery) (int, error) {
 func (m *Messages) Replayed(node string, d *engine.Delivery) (int, error) {
 	id, err := m.provenance(node, d)
 	if err == nil && d.Handle != (inflight.Handle{}) {
-		err = model.Violate("INV-18", "a replay returned handle %v, but replays take no lease", d.Handle)
+		err = model.Violate("INV-18", "a replay returned handle %v, but replays take no lease",
+			d.Handle)
 	}
 	return id, err
 }
 
+// provenance checks that a message is exactly what a client produced, and returns its ID.
 func (m *Messages) provenance(node string, d *engine.Delivery) (int, error) {
 	m.checked[provenanceCheck]++
 	id, err := MessageID(d.Payload)
 	if err != nil || id >= len(m.list) {
-		return 0, model.Violate("INV-01", "delivered a message that no client produced: %q", d.Payload[:min(len(d.Payload), 40)])
+		return 0, model.Violate("INV-01",
+			"delivered a message that no client produced: %q", d.Payload[:min(len(d.Payload), 40)])
 	}
 	e := &m.list[id]
 	switch {
 	case e.attempts == 0:
 		return 0, model.Violate("INV-01", "message %d was delivered before it was produced", id)
-	case e.topic != d.Topic && e.hopsTo(d.Topic) == 0 || e.node != node:
-		return 0, model.Violate("INV-01", "message %d of %s on %s was delivered from %s on %s", id, e.topic, e.node, d.Topic, node)
+	case !e.belongsIn(d.Topic) || e.node != node:
+		return 0, model.Violate("INV-01", "message %d of %s on %s was delivered from %s on %s",
+			id, e.topic, e.node, d.Topic, node)
 	case !bytes.Equal(e.payload, d.Payload):
 		return 0, model.Violate("INV-01", "message %d was delivered with a different payload", id)
 	case !bytes.Equal(e.address.Key, d.Key):
-		return 0, model.Violate("INV-01", "message %d was produced with key %q but delivered with %q", id, e.address.Key, d.Key)
+		return 0, model.Violate("INV-01",
+			"message %d was produced with key %q but delivered with %q", id, e.address.Key, d.Key)
 	case len(e.stored) > 0: // the cluster checks have verified its location
 	case e.hopsTo(d.Topic) > 0: // the node that passed it on has chosen the partition
 	case !e.address.leadsTo(d.Partition) && !m.wasRerouted(e, d.Partition):
-		return 0, model.Violate("INV-01", "message %d, key %q, was sent to partition %d but delivered from %d; the topic has %d to %d partitions (WAL-24)",
-			id, e.address.Key, e.address.Partition, d.Partition, e.address.MinPartitions, e.address.MaxPartitions)
+		return 0, model.Violate("INV-01",
+			"message %d, key %q, was sent to partition %d but delivered from %d; the topic has %d to %d partitions (WAL-24)",
+			id, e.address.Key, e.address.Partition, d.Partition, e.address.MinPartitions,
+			e.address.MaxPartitions)
 	}
 	return id, nil
 }
@@ -227,14 +240,19 @@ func (m *Messages) Intact(id int, d *engine.Delivery) error {
 // Batch checks the bounds and order of a received batch (INV-28). asked is the number of messages
 // requested; fits, if not 0, is the number that the response had room for.
 func Batch(responses []*engine.Delivery, asked, fits int) error {
-	bytes, last := 0, map[int32]int64{}
+	bytes := 0
+	last := map[int32]int64{} // by partition: its last offset so far
 	for i, d := range responses {
-		// CON-28
-		if _, seen := last[d.Partition]; seen && i > 1 && responses[i-1].Partition != d.Partition && responses[0].Partition != d.Partition {
-			return model.Violate("INV-28", "a batch returns to partition %d after partition %d", d.Partition, responses[i-1].Partition)
+		// A batch may return only to the partition of its first message (CON-28).
+		before, seen := last[d.Partition]
+		returns := seen && i > 1 && responses[i-1].Partition != d.Partition
+		if returns && responses[0].Partition != d.Partition {
+			return model.Violate("INV-28", "a batch returns to partition %d after partition %d",
+				d.Partition, responses[i-1].Partition)
 		}
-		if before, seen := last[d.Partition]; seen && d.Offset <= before && d.DeliveryCount == 0 {
-			return model.Violate("INV-28", "a batch has offset %d of partition %d after offset %d", d.Offset, d.Partition, before)
+		if seen && d.Offset <= before && d.DeliveryCount == 0 {
+			return model.Violate("INV-28", "a batch has offset %d of partition %d after offset %d",
+				d.Offset, d.Partition, before)
 		}
 		last[d.Partition] = d.Offset
 		if bytes >= engine.MaxConsumeBytes {
@@ -246,7 +264,8 @@ func Batch(responses []*engine.Delivery, asked, fits int) error {
 	case n == 0:
 		return model.Violate("INV-28", "a batch returned no message and no error")
 	case n > min(asked, engine.MaxConsumeBatch), fits > 0 && n > fits:
-		return model.Violate("INV-28", "a batch has %d messages, but %d were requested and %d fit", n, asked, fits)
+		return model.Violate("INV-28",
+			"a batch has %d messages, but %d were requested and %d fit", n, asked, fits)
 	}
 	return nil
 }
@@ -278,16 +297,20 @@ func (m *Messages) Lost() error {
 			m.checked[lossCheck]++
 		}
 		if e.accepted && !e.acked && !e.ackUnknown {
-			if cause := e.hopCause(); cause != "" && e.tracked.hops[0].node.Excuse("lost message", cause) {
+			if cause := e.hopCause(); cause != "" &&
+				e.tracked.hops[0].node.Excuse("lost message", cause) {
 				continue
 			}
-			return model.Violate("INV-02", "message %d of %s, first sent at %v, got a 202 at %v but was never acked; it was delivered %d times and stored at %v",
-				id, e.topic, time.Duration(e.first), time.Duration(e.responded), e.deliveries, e.where())
+			return model.Violate("INV-02",
+				"message %d of %s, first sent at %v, got a 202 at %v but was never acked; it was delivered %d times and stored at %v",
+				id, e.topic, time.Duration(e.first), time.Duration(e.responded), e.deliveries,
+				e.where())
 		}
 	}
 	return nil
 }
 
+// where lists the message's stored copies for an error message.
 func (e *message) where() (places []string) {
 	for c := range e.copies { // order-free: sorted below
 		places = append(places, fmt.Sprintf("%s/%d %d", c.p.key.Topic, c.p.key.Partition, c.offset))
@@ -308,12 +331,15 @@ func (m *Messages) Produced(topic string, key, payload []byte) (id, copies int, 
 	}
 	e := &m.list[id]
 	if e.topic != topic || !bytes.Equal(e.payload, payload) || !bytes.Equal(e.address.Key, key) {
-		return 0, 0, model.Violate("INV-01", "message %d arrived with a different topic, key or payload", id)
+		return 0, 0, model.Violate("INV-01",
+			"message %d arrived with a different topic, key or payload", id)
 	}
 	return id, len(e.originals(topic)), nil
 }
 
 // originals returns the records of a message that a topic must pass on to its children (RTY-10).
 func (e *message) originals(topic string) []*Copy {
-	return slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool { return k.Redriven || k.Key.Topic != topic })
+	return slices.DeleteFunc(slices.Clone(e.stored), func(k *Copy) bool {
+		return k.Redriven || k.Key.Topic != topic
+	})
 }

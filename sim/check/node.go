@@ -21,16 +21,16 @@ type Config struct {
 	World    *sim.World
 	Machine  *sim.Machine
 	Interval time.Duration // the commit interval, D
-	// upper bound on the tick period T, like the engine's TickInterval; 0 selects the default
+	// Tick bounds the tick period T, like the engine's TickInterval. 0 selects the default.
 	Tick time.Duration
-	// how long the scheduler may starve a runnable task
+	// Starve is how long the scheduler may starve a runnable task.
 	Starve time.Duration
-	// the engine's limit on open consumer.ahead descriptors; 0 disables the check
+	// Files is the engine's limit on open consumer.ahead descriptors. 0 disables the check.
 	Files    int
 	Messages *Messages // shared by all nodes
-	// reports whether an error is explained by an injected disk fault in this run; may be nil
+	// Excused reports whether an injected disk fault in this run explains an error. It may be nil.
 	Excused func(error) bool
-	// opening a partition's directory, or reading its log, may fail at any time
+	// These are set if opening a partition's directory, or reading its log, may fail at any time.
 	LookupErrors, ReadErrors bool
 }
 
@@ -69,7 +69,7 @@ type Node struct {
 	inert       map[int64]inert   // by task
 	taken       map[int64][]taken // leases taken by consumes in progress, by task
 
-	settling   []int64               // tasks
+	settling   []int64               // the tasks that are in an ack, extend or nack
 	forwarding map[int64]*forwarding // the latest of each task
 	lastWall   int64                 // see time
 	sawWall    bool
@@ -109,15 +109,28 @@ const never env.Instant = -1 << 62
 // New returns a checker for a machine that has not booted yet.
 func New(c Config) *Node {
 	return &Node{
-		Config: c, name: c.Machine.Name(), tick: min(cmp.Or(c.Tick, 100*time.Millisecond), c.Interval),
-		parts: map[engine.Key]*partition{}, log: newWALShadow(), spill: newSpillShadow(), cycle: newLifecycle(), pausedUntil: never, inert: map[int64]inert{}, taken: map[int64][]taken{}, turns: map[topicKey]*turn{}, Causes: map[model.Ending]int{}, Goals: map[string]int{}, Excuses: map[Excuse]int{},
+		Config:      c,
+		name:        c.Machine.Name(),
+		tick:        min(cmp.Or(c.Tick, 100*time.Millisecond), c.Interval),
+		parts:       map[engine.Key]*partition{},
+		log:         newWALShadow(),
+		spill:       newSpillShadow(),
+		cycle:       newLifecycle(),
+		pausedUntil: never,
+		inert:       map[int64]inert{},
+		taken:       map[int64][]taken{},
+		turns:       map[topicKey]*turn{},
+		Causes:      map[model.Ending]int{},
+		Goals:       map[string]int{},
+		Excuses:     map[Excuse]int{},
 	}
 }
 
 // Ticks sets the upper bound on T for the engine's next start.
 func (n *Node) Ticks(bound time.Duration) {
 	if tick := min(bound, n.Interval); tick != n.tick {
-		n.tick, n.cadence.phases = tick, nil // an interval now has a different number of turns
+		n.tick = tick
+		n.cadence.phases = nil // an interval now has a different number of turns
 	}
 }
 
@@ -126,17 +139,20 @@ func (n *Node) Listen() func(engine.Event) {
 	n.run++
 	n.closing = false
 	for _, p := range n.order {
-		p.slots.failures, p.idling = stateFailures{}, false
+		p.slots.failures = stateFailures{}
+		p.idling = false
 	}
 	run := n.run
 	n.ticks = tickShadow{}
-	n.expected, n.outages = newExpected(), newOutages()
+	n.expected = newExpected()
+	n.outages = newOutages()
 	n.forgetWaiters()
 	n.log.began()
 	clear(n.inert)
 	clear(n.taken)
 	for _, p := range n.order {
-		p.logClosed, p.openLogs = false, 0
+		p.logClosed = false
+		p.openLogs = 0
 		p.endStored()
 	}
 	// A run that ends during recovery guarantees nothing about the previous run's acks.
@@ -203,7 +219,7 @@ func (n *Node) Goal(name string) { n.Goals[name]++ }
 func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	power := kind == sim.PowerFailure
 	if power && n.cluster != nil {
-		n.cluster.Fault(PowerLoss, n.name)()
+		n.cluster.briefFault(PowerLoss, n.name)
 	}
 	if power {
 		n.cacheLosses++
@@ -222,7 +238,8 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	n.endRetention(n.run-1, false)
 	// A crash before the next call to Listen must not be checked against this run's ticks.
 	n.ticks = tickShadow{}
-	if power && n.now()-n.log.storedAt < int64(250*time.Millisecond) && n.log.stored > n.log.synced {
+	justStored := n.now()-n.log.storedAt < int64(250*time.Millisecond)
+	if power && justStored && n.log.stored > n.log.synced {
 		n.Goal("S-41") // power loss within 250 ms of a checkpoint store
 	}
 	if n.log.outOfOrder() {
@@ -266,6 +283,7 @@ const pauseSpacing = 10 * time.Second
 
 func (n *Node) now() int64 { return int64(n.World.Now()) }
 
+// see passes an engine event to every check.
 func (n *Node) see(v engine.Event) {
 	n.seePromises(v)
 	n.seeTracked(v)
@@ -279,7 +297,8 @@ func (n *Node) see(v engine.Event) {
 	n.seeCalls(v)
 	switch v := v.(type) {
 	case event.Opened:
-		n.serving, n.booted = true, n.World.Now()
+		n.serving = true
+		n.booted = n.World.Now()
 		n.opened()
 	case event.Accepted:
 		n.checked[acceptCheck]++
@@ -308,8 +327,10 @@ func (n *Node) see(v engine.Event) {
 	case event.Consumer:
 		n.seeConsumer(v.Event)
 	case dispatch.RecordHeld:
-		// Otherwise the record belongs to a quarantined directory, or is waiting for the leader.
-		if s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]; n.cluster == nil && (s == nil || !s.silent) {
+		// A record may only be held for a quarantined directory or, in a cluster, for the leader.
+		s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]
+		quarantined := s != nil && s.silent
+		if n.cluster == nil && !quarantined {
 			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
 		}
 	case event.PartitionRefused:
@@ -358,7 +379,8 @@ func (n *Node) Redelivery(monotonic env.Instant) {
 			continue
 		}
 		if o, late := p.model.Overdue(int64(monotonic), int64(slack)); late {
-			n.failPart(p, model.Violate("INV-23", "the lease of offset %d expired more than %v ago and was not released", o, slack))
+			n.failPart(p, model.Violate("INV-23",
+				"the lease of offset %d expired more than %v ago and was not released", o, slack))
 		}
 	}
 }

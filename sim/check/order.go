@@ -37,6 +37,7 @@ func (n *Node) reordered(p *partition, why model.Ending, offset int64) {
 func (p *partition) noteStranded(why inflight.Outcome) {
 	if why == inflight.AheadCap || why == inflight.AllReserved {
 		committed, _ := p.model.Committed()
-		p.handed.stranded, p.handed.hole = true, committed+1
+		p.handed.stranded = true
+		p.handed.hole = committed + 1
 	}
 }

@@ -27,7 +27,7 @@ const (
 type outages struct {
 	health map[incKey]*health
 	open   []*call
-	// the partitions whose failures have lasted long enough for a reroute
+	// everUnavailable holds the partitions whose failures have lasted long enough for a reroute.
 	everUnavailable map[incKey]bool
 	sends           map[int64]*send // the batch that each task is sending
 }
@@ -59,7 +59,11 @@ type existingCopy struct {
 }
 
 func newOutages() outages {
-	return outages{health: map[incKey]*health{}, everUnavailable: map[incKey]bool{}, sends: map[int64]*send{}}
+	return outages{
+		health:          map[incKey]*health{},
+		everUnavailable: map[incKey]bool{},
+		sends:           map[int64]*send{},
+	}
 }
 
 func (n *Node) seeCalls(v any) {
@@ -78,8 +82,9 @@ func (n *Node) unavailable(at incKey) Cause {
 	if n.seesDeadOwner(at) {
 		return ownerDead
 	}
-	now, h := n.World.Now(), n.outages.health[at]
-	if n.hasOverdueCall(at) || h != nil && h.failing && lasted(now.Sub(h.since), rerouteAfter) {
+	h := n.outages.health[at]
+	failingLong := h != nil && h.failing && lasted(n.World.Now().Sub(h.since), rerouteAfter)
+	if failingLong || n.hasOverdueCall(at) {
 		return failing
 	}
 	return ""
@@ -105,6 +110,7 @@ func (n *Node) seesDeadOwner(at incKey) bool {
 	return !owner.Alive() && owner.ID != n.name
 }
 
+// routed checks where a batch is sent, and notes the copies that its records already have.
 func (n *Node) routed(v dispatch.Routed) {
 	home, to := homeAt(v.Home), homeAt(v.To)
 	s := &send{}
@@ -113,9 +119,12 @@ func (n *Node) routed(v dispatch.Routed) {
 	case len(v.Origins) == 0:
 	case to == home:
 	case !n.Excuse("reroute", n.unavailable(home)):
-		n.fail(model.Violate("WAL-21", "records for %v went to a sibling, but its owner is not marked dead and commits have not been failing for %v", v.Home, rerouteAfter))
+		n.fail(model.Violate("WAL-21",
+			"records for %v went to a sibling, but its owner is not marked dead and commits have not been failing for %v",
+			v.Home, rerouteAfter))
 	case n.seesDeadOwner(to):
-		n.fail(model.Violate("WAL-22", "records for %v went to %v, whose owner is marked dead", v.Home, v.To))
+		n.fail(model.Violate("WAL-22",
+			"records for %v went to %v, whose owner is marked dead", v.Home, v.To))
 	}
 	if n.cluster == nil {
 		return
@@ -140,6 +149,7 @@ func (n *Node) noteUnavailable() *send {
 	return s
 }
 
+// callBegan checks that no record is sent elsewhere while a partition that has it is available.
 func (n *Node) callBegan(v dispatch.CallBegan) {
 	c := &call{CallBegan: v, task: n.World.Current().ID(), began: n.World.Now()}
 	n.outages.open = append(n.outages.open, c)
@@ -155,7 +165,9 @@ func (n *Node) callBegan(v dispatch.CallBegan) {
 	gone := n.isGone(topicKey{v.At.Topic, v.At.Incarnation})
 	for _, k := range s.copies {
 		if k.cause == "" && !gone && n.cluster.Exists(k.Copy) && slices.Contains(v.Origins, k.Origin) {
-			n.fail(model.Violate("INV-15", "record %d is sent to %v although it is stored as %v, which is available", k.Origin.Seq, v.At, k.Copy))
+			n.fail(model.Violate("INV-15",
+				"record %d is sent to %v although it is stored as %v, which is available",
+				k.Origin.Seq, v.At, k.Copy))
 		}
 	}
 	for _, origin := range v.Origins {
@@ -173,24 +185,33 @@ func (s *send) causeFor(origin record.Origin) Cause {
 	return lateWrite
 }
 
+// callEnded updates a partition's health, and checks that a fault explains a failed call.
 func (n *Node) callEnded(v dispatch.CallEnded) {
-	o, task := &n.outages, n.World.Current().ID()
+	o := &n.outages
+	task := n.World.Current().ID()
 	i := slices.IndexFunc(o.open, func(c *call) bool { return c.task == task })
 	c := o.open[i]
 	o.open = slices.Delete(o.open, i, i+1)
 	n.commitFailed(c, v.Err)
+
 	at := homeAt(c.At)
-	h, probe := o.health[at], len(c.Origins) == 0
+	h := o.health[at]
+	probe := len(c.Origins) == 0
 	slow := lasted(n.World.Now().Sub(c.began), rerouteAfter)
-	switch postponed := errors.Is(v.Err, dispatch.ErrLater); {
+	failed := v.Err != nil
+	if errors.Is(v.Err, dispatch.ErrLater) {
+		failed = probe && h != nil // a postponement can only prolong an outage
+	}
+	switch {
 	case v.Err == nil && !probe && !c.Find:
 		delete(o.health, at)
-	case slow, v.Err != nil && (!postponed || probe && h != nil):
+	case slow || failed:
 		if h == nil {
 			h = &health{since: c.began}
 			o.health[at] = h
 		}
-		h.since, h.failing = min(h.since, c.began), true
+		h.since = min(h.since, c.began)
+		h.failing = true
 		o.everUnavailable[at] = o.everUnavailable[at] || n.unavailable(at) != ""
 	case v.Err == nil && probe && h != nil && !n.hasOverdueCall(at):
 		h.failing = false
@@ -199,9 +220,14 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 		return
 	}
 	n.noteUnavailable()
-	if v.Err != nil && !n.isGone(topicKey{at.Topic, at.incarnation}) &&
-		!n.Excuse("failed commit", cmp.Or(n.cluster.CauseOrLag(c.began, c.path...), n.cluster.unconfirmed(c, v.Err))) {
-		n.fail(model.Violate("INV-31", "a commit to %v failed without a fault on this node, its owner or their link: %v", c.At, v.Err))
+	if v.Err == nil || n.isGone(topicKey{at.Topic, at.incarnation}) {
+		return
+	}
+	cause := cmp.Or(n.cluster.CauseOrLag(c.began, c.path...), n.cluster.unconfirmed(c, v.Err))
+	if !n.Excuse("failed commit", cause) {
+		n.fail(model.Violate("INV-31",
+			"a commit to %v failed without a fault on this node, its owner or their link: %v",
+			c.At, v.Err))
 	}
 }
 
@@ -220,7 +246,8 @@ func (c *Nodes) unconfirmed(call *call, err error) Cause {
 	}
 	// An owner that was confirmed before the quorum was lost needs none to create a directory.
 	if n := owner.node; n != nil {
-		if at, ok := n.Confirmed(); ok && n.Env().Now().Sub(at) > owner.World.Now().Sub(call.began)+aftermath {
+		at, ok := n.Confirmed()
+		if ok && n.Env().Now().Sub(at) > owner.World.Now().Sub(call.began)+aftermath {
 			return ""
 		}
 	}

@@ -41,7 +41,9 @@ const near = 1 << 20
 // checkNonce checks that a nonce does not reveal the next one (INF-23, INF-25).
 func (n *Node) checkNonce(v event.Leased) {
 	if d := v.Lease.Nonce - n.lastNonce; n.lastNonce != 0 && d > -near && d < near {
-		n.fail(model.Violate("INF-23", "nonce %d was followed by %d, so a client can guess the next one", n.lastNonce, v.Lease.Nonce))
+		n.fail(model.Violate("INF-23",
+			"nonce %d was followed by %d, so a client can guess the next one",
+			n.lastNonce, v.Lease.Nonce))
 	}
 	n.lastNonce = v.Lease.Nonce
 }

@@ -55,7 +55,8 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 		return nil
 	}
 	for _, p := range n.order {
-		if p.key.Topic != topic || partition != engine.AnyPartition && partition != p.key.Partition || p.gone || n.parts[p.key] != p {
+		wanted := partition == engine.AnyPartition || partition == p.key.Partition
+		if p.key.Topic != topic || !wanted || !n.isCurrent(p) {
 			continue
 		}
 		committed, open := p.model.Committed()
@@ -70,9 +71,11 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 		}
 		limit := p.model.Visibility + time.Second + n.slack()
 		since := max(p.movedAt, int64(n.booted), int64(n.pausedUntil))
-		if quiet := time.Duration(int64(asked) - since); quiet > limit+limit/1_000_000*driftPPM {
-			return model.Violate("INV-24", "%s %s/%d: a consume found nothing after the partition had been quiet for %v; the frontier is %d, the high watermark %d, %d leases, %d acked ahead",
-				n.name, p.key.Topic, p.key.Partition, quiet, committed, p.model.HW, p.model.Leases(), p.model.Ahead())
+		if quiet := time.Duration(int64(asked) - since); quiet > limit+maxDrift(limit) {
+			return model.Violate("INV-24",
+				"%s %s/%d: a consume found nothing after the partition had been quiet for %v; the frontier is %d, the high watermark %d, %d leases, %d acked ahead",
+				n.name, p.key.Topic, p.key.Partition, quiet, committed, p.model.HW,
+				p.model.Leases(), p.model.Ahead())
 		}
 	}
 	return nil
@@ -82,10 +85,15 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 // It must wait at least as long as requested, and not much longer unless the disk is slow.
 func (n *Node) Waited(asked env.Instant, wait time.Duration, prompt bool) error {
 	const late = 7 * time.Second // two file operations in one consume may stall for 3 s each
-	waited, drift := n.World.Now().Sub(asked), wait/1_000_000*driftPPM+time.Microsecond
+	waited := n.World.Now().Sub(asked)
+	drift := maxDrift(wait) + time.Microsecond
 	disturbed := !prompt || !n.serving || n.closing || asked < n.booted || asked < n.pausedUntil
-	if waited < wait-drift || !disturbed && waited > wait+drift+late+n.slack() {
-		return model.Violate("API-02", "%s: a consume returned empty after %v, but the requested wait was %v", n.name, waited, wait)
+	tooShort := waited < wait-drift
+	tooLong := !disturbed && waited > wait+drift+late+n.slack()
+	if tooShort || tooLong {
+		return model.Violate("API-02",
+			"%s: a consume returned empty after %v, but the requested wait was %v",
+			n.name, waited, wait)
 	}
 	return nil
 }
@@ -101,7 +109,7 @@ func (n *Node) retries(v engine.Event) {
 			break
 		}
 		n.cycle.failed[v.Key] = failure{n.now(), n.cycle.failed[v.Key].times + 1}
-		// a topic is removed a moment before its pending commits notice
+		// A topic is removed a moment before its pending commits notice.
 		if p := n.parts[v.Key]; p != nil && p.gone {
 			n.cancelRetry(v.Key)
 		}
@@ -123,9 +131,8 @@ func (n *Node) cancelRetry(key engine.Key) {
 
 // failure is a failed commit that has not been retried yet.
 type failure struct {
-	// true time; never64 if it was retried or its topic is gone
-	at    int64
-	times int // number of failures in a row
+	at    int64 // true time; never64 if it was retried or its topic is gone
+	times int   // number of failures in a row
 }
 
 const never64 = math.MaxInt64
@@ -141,13 +148,18 @@ func (f failure) pause() time.Duration { return min(minBackoff<<min(f.times-1, 1
 
 // Retried checks at quiescence that no failed commit is overdue for a retry.
 func (n *Node) Retried() {
+	if !n.serving || n.World.Now() < n.pausedUntil.Add(5*time.Second) {
+		return
+	}
 	for _, p := range n.order {
 		f, failed := n.cycle.failed[p.key]
-		if !failed || f.at == never64 || p.gone || n.parts[p.key] != p || n.World.Now() < n.pausedUntil.Add(5*time.Second) || !n.serving {
+		if !failed || f.at == never64 || !n.isCurrent(p) {
 			continue
 		}
-		if since := time.Duration(n.now() - f.at); since > f.pause()+n.slack()+f.pause()/1_000_000*driftPPM {
-			n.failPart(p, model.Violate("INV-31", "at quiescence, a commit that failed %v ago (%d times in a row) has not been retried (WAL-27)", since, f.times))
+		if since := time.Duration(n.now() - f.at); since > f.pause()+n.slack()+maxDrift(f.pause()) {
+			n.failPart(p, model.Violate("INV-31",
+				"at quiescence, a commit that failed %v ago (%d times in a row) has not been retried (WAL-27)",
+				since, f.times))
 		}
 	}
 }
@@ -168,7 +180,7 @@ func (n *Node) closedLog(v engine.Event) {
 		}
 		switch v.Event.(type) {
 		case segment.Closed:
-			// a failed log may be closed after its successor was opened
+			// A failed log may be closed after its successor was opened.
 			p.openLogs = max(0, p.openLogs-1)
 			p.logClosed = p.openLogs == 0
 		case segment.Recovered:
@@ -200,6 +212,8 @@ func (n *Node) closedLog(v engine.Event) {
 
 func (n *Node) changedByClosed(task int64, key engine.Key, what string) {
 	if r, ok := n.inert[task]; ok {
-		n.fail(model.Violate("INV-26", "%s/%d: a consume holding a closed log %s after reserving offset %d", key.Topic, key.Partition, what, r.offset))
+		n.fail(model.Violate("INV-26",
+			"%s/%d: a consume holding a closed log %s after reserving offset %d",
+			key.Topic, key.Partition, what, r.offset))
 	}
 }

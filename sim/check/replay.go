@@ -35,7 +35,8 @@ func (n *Node) same(f Floor) bool {
 // ReplayFoundNothing checks a response that says an offset does not exist yet.
 func (n *Node) ReplayFoundNothing(f Floor, offset int64) error {
 	if n.same(f) && offset < f.hw {
-		return model.Violate("INV-04", "%s %s/%d: a replay of offset %d found nothing, but the high watermark was %d and the oldest offset %d (Q-50)",
+		return model.Violate("INV-04",
+			"%s %s/%d: a replay of offset %d found nothing, but the high watermark was %d and the oldest offset %d (Q-50)",
 			n.name, f.p.key.Topic, f.p.key.Partition, offset, f.hw, f.low)
 	}
 	return nil
@@ -49,10 +50,13 @@ func (n *Node) Replayed(f Floor, offset int64, id int) error {
 	}
 	switch {
 	case offset < f.low:
-		return model.Violate("INV-29", "%s %s/%d: a replay of offset %d returned message %d, but the oldest offset was already %d (CON-09)",
+		return model.Violate("INV-29",
+			"%s %s/%d: a replay of offset %d returned message %d, but the oldest offset was already %d (CON-09)",
 			n.name, f.p.key.Topic, f.p.key.Partition, offset, id, f.low)
 	case offset >= f.p.model.HW:
-		return model.Violate("INV-04", "%s %s/%d: a replay of offset %d succeeded, but the high watermark is %d", n.name, f.p.key.Topic, f.p.key.Partition, offset, f.p.model.HW)
+		return model.Violate("INV-04",
+			"%s %s/%d: a replay of offset %d succeeded, but the high watermark is %d",
+			n.name, f.p.key.Topic, f.p.key.Partition, offset, f.p.model.HW)
 	}
 	return n.holds(f.p, offset, id)
 }
@@ -60,7 +64,9 @@ func (n *Node) Replayed(f Floor, offset int64, id int) error {
 // holds checks that an offset never holds two different messages (LOG-07, Q-48).
 func (n *Node) holds(p *partition, offset int64, id int) error {
 	if before, seen := p.contents[offset]; seen && before != id {
-		return model.Violate("INV-04", "%s %s/%d: offset %d holds message %d, but previously held message %d", n.name, p.key.Topic, p.key.Partition, offset, id, before)
+		return model.Violate("INV-04",
+			"%s %s/%d: offset %d holds message %d, but previously held message %d",
+			n.name, p.key.Topic, p.key.Partition, offset, id, before)
 	}
 	if p.contents == nil {
 		p.contents = map[int64]int{}

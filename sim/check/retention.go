@@ -18,10 +18,10 @@ type recordAges struct {
 	durable int64 // the lowest offset after the last completed removal
 	records []written
 	jumps   []jump
-	// how far a former owner's clock was ahead; its records are retained that much longer
+	// ahead is how far a former owner's clock was ahead. Its records are retained that much longer.
 	ahead int64
 
-	// a previous, shorter retention in milliseconds that may still be applied; 0: none
+	// shorter is a previous, shorter retention in milliseconds that may still be applied, or 0.
 	shorter          int64
 	shorterT         int64 // the true time until which it may be applied
 	retentionChanged int64 // true time of the last change of the retention
@@ -30,7 +30,8 @@ type recordAges struct {
 // movedTo returns the ages of the records below end on their next owner, whose wall clock excuses
 // nothing. The copy may predate the last removals.
 func (k *recordAges) movedTo(n *Node, end int64) recordAges {
-	moved := recordAges{highest: k.highest, records: slices.Clone(k.records[:min(end, int64(len(k.records)))])}
+	end = min(end, int64(len(k.records)))
+	moved := recordAges{highest: k.highest, records: slices.Clone(k.records[:end])}
 	for i := range moved.records {
 		moved.ahead = max(moved.ahead, k.ahead+moved.records[i].wall-n.wallOffset())
 		moved.records[i].wall = n.wallOffset()
@@ -55,8 +56,7 @@ type jump struct {
 
 // retention tracks the clocks and messages that a node's age checks need.
 type retention struct {
-	// difference between the wall clock and true time when the run began to serve
-	wall     int64
+	wall     int64                 // the wall clock's offset when the run began to serve
 	moved    int64                 // sum of all jumps of the wall clock
 	down     int64                 // total time without a serving process
 	downFrom int64                 // true time at which the current downtime began
@@ -147,13 +147,17 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 		k.write(v.Next, written{since, n.now(), n.wallOffset(), n.run})
 	case segment.Recovered:
 		if v.Oldest < k.durable || v.Oldest > k.highest {
-			return model.Violate("INV-29", "the log starts at offset %d, but a completed removal had advanced it to %d, and nothing was removed from %d on", v.Oldest, k.durable, k.highest)
+			return model.Violate("INV-29",
+				"the log starts at offset %d, but a completed removal had advanced it to %d, and nothing was removed from %d on",
+				v.Oldest, k.durable, k.highest)
 		}
 		k.low = v.Oldest
 		s := written{latest: n.now(), wall: n.wallOffset(), run: n.run}
-		// stored without a report: written between the last reported record and now
+		// A record that was stored without a report was written between the last reported one and now.
 		if before := len(k.records); before > 0 {
-			s.earliest, s.wall = k.records[before-1].earliest, min(s.wall, k.records[before-1].wall)
+			last := k.records[before-1]
+			s.earliest = last.earliest
+			s.wall = min(s.wall, last.wall)
 		}
 		k.write(v.Next, s)
 	case segment.Removed:
@@ -183,12 +187,14 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	if p.ages.shorter > 0 && n.now() < p.ages.shorterT {
 		keep = min(keep, p.ages.shorter*int64(time.Millisecond))
 	}
-	need := keep - keep/1_000_000*driftPPM - int64(2*time.Second)
+	need := keep - maxDrift(keep) - int64(2*time.Second)
 	if s.run != n.run {
 		need -= max(0, n.age.wall-s.wall)
 	}
 	if age := n.now() - s.earliest; age < need {
-		return model.Violate("INV-29", "offset %d was removed at age %v, but the retention is %v (RET-03)", newest, time.Duration(age), time.Duration(p.retention()))
+		return model.Violate("INV-29",
+			"offset %d was removed at age %v, but the retention is %v (RET-03)",
+			newest, time.Duration(age), time.Duration(p.retention()))
 	}
 	return n.checkNotStranded(p, first, newest+1, time.Duration(need))
 }
@@ -198,16 +204,17 @@ func (p *partition) retention() int64 { return p.topic.RetentionMs * int64(time.
 // retentionChanged records a retention change. A round in progress may still use the old value.
 func (p *partition) retentionChanged(ms, now int64) {
 	if before := p.topic.RetentionMs; before > 0 && before < ms {
-		p.ages.shorter, p.ages.shorterT = before, now+int64(2*time.Minute)
+		p.ages.shorter = before
+		p.ages.shorterT = now + int64(2*time.Minute)
 	}
-	p.topic.RetentionMs, p.ages.retentionChanged = ms, now
+	p.topic.RetentionMs = ms
+	p.ages.retentionChanged = now
 }
 
 // Kept checks that no record is older than about twice the retention (RET-05).
 func (n *Node) Kept() {
-	// allows for retention rounds, closed partitions and clock drift
-	const settle = 15 * time.Minute
-	if !n.serving || n.closing || n.World.Now() < n.booted.Add(settle) {
+	const grace = 15 * time.Minute // for retention rounds, closed partitions and clock drift
+	if !n.serving || n.closing || n.World.Now() < n.booted.Add(grace) {
 		return
 	}
 	for _, p := range n.order {
@@ -215,9 +222,13 @@ func (n *Node) Kept() {
 		if p.topic.RetentionMs == 0 || p.gone || p.left || k.low >= int64(len(k.records)) {
 			continue
 		}
-		age := n.now() - n.keptFrom(p, p.retention()+int64(settle)+n.age.moved+n.age.down+k.ahead)
-		if limit := 2*p.retention() + int64(settle) + n.age.moved + n.age.down + k.ahead; age > limit && n.now()-k.retentionChanged > limit {
-			n.failPart(p, model.Violate("INV-29", "offset %d still exists at age %v, but the retention is %v (RET-05)", k.low, time.Duration(age), time.Duration(p.retention())))
+		slack := int64(grace) + n.age.moved + n.age.down + k.ahead
+		age := n.now() - n.keptFrom(p, p.retention()+slack)
+		limit := 2*p.retention() + slack
+		if age > limit && n.now()-k.retentionChanged > limit {
+			n.failPart(p, model.Violate("INV-29",
+				"offset %d still exists at age %v, but the retention is %v (RET-05)",
+				k.low, time.Duration(age), time.Duration(p.retention())))
 		}
 	}
 }
@@ -225,11 +236,14 @@ func (n *Node) Kept() {
 // jumped checks that the frontier jumps in one step to the oldest retained record.
 func (n *Node) jumped(p *partition, v event.FrontierJumped) {
 	if p.ages.highest == 0 {
-		n.failPart(p, model.Violate("INV-29", "the frontier jumped to %d although nothing was deleted", v.Oldest))
+		n.failPart(p, model.Violate("INV-29",
+			"the frontier jumped to %d although nothing was deleted", v.Oldest))
 		return
 	}
 	if v.Oldest != p.ages.low {
-		n.failPart(p, model.Violate("INV-29", "the frontier jumped from %d to %d, but the oldest retained offset is %d", v.From, v.Oldest-1, p.ages.low))
+		n.failPart(p, model.Violate("INV-29",
+			"the frontier jumped from %d to %d, but the oldest retained offset is %d",
+			v.From, v.Oldest-1, p.ages.low))
 	}
 	dropped, err := p.model.Jump(v.From, v.Oldest)
 	n.failPart(p, err)
@@ -248,7 +262,9 @@ func (p *partition) jumpsSurvive(frontier int64) error {
 		_, cached := within(p.slots.cachedSafe, j.at)
 		_, durable := within(p.slots.durableSafe, j.at)
 		if j.to > frontier && (j.stopped || cached || durable) {
-			return model.Violate("INV-29", "the frontier's jump to %d was persisted, but recovery found %d (COM-60)", j.to, frontier)
+			return model.Violate("INV-29",
+				"the frontier's jump to %d was persisted, but recovery found %d (COM-60)",
+				j.to, frontier)
 		}
 	}
 	p.ages.jumps = p.ages.jumps[:0]

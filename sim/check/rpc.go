@@ -11,7 +11,10 @@ import (
 // Serves wraps the RPC handlers of the node's new process, so that the checks see the actual
 // requests and responses.
 func (n *Node) Serves(member *cluster.Node) {
-	n.node, n.registering, n.consuming = member, map[int64]string{}, map[int64]string{}
+	n.node = member
+	n.registering = map[int64]string{}
+	n.consuming = map[int64]string{}
+
 	calls := member.Calls()
 	for op := range wire.Op(255) {
 		class, handler := calls.Handler(op)
@@ -69,7 +72,9 @@ func (n *Node) checkCommits(serve rpc.Handler) rpc.Handler {
 		owned := r.Decode(&m) == nil && n.hosts(&m)
 		reply, err := serve(r)
 		if wire.StatusOf(err) == wire.Elsewhere && owned && n.hosts(&m) {
-			n.fail(model.Violate("WAL-21", "the owner of %s/%d told %s that the partition is elsewhere: %v", m.Topic, m.Partition, r.Peer, err))
+			n.fail(model.Violate("WAL-21",
+				"the owner of %s/%d told %s that the partition is elsewhere: %v",
+				m.Topic, m.Partition, r.Peer, err))
 		}
 		return reply, err
 	}
@@ -79,7 +84,9 @@ func (n *Node) checkCommits(serve rpc.Handler) rpc.Handler {
 // as current as the sender.
 func (n *Node) hosts(m *wire.Commit) bool {
 	at := incKey{engine.Key{Topic: m.Topic, Partition: m.Partition}, m.Incarnation}
-	p, h := n.cycle.all[at], n.cluster.homes[at]
+	p := n.cycle.all[at]
+	h := n.cluster.homes[at]
 	return p != nil && h != nil && h.Epoch == m.Epoch && n.node.Engine.AppliedVersion() >= m.Version &&
-		!n.closing && !p.left && !p.refused && p.hereIn == n.run && !n.isGone(topicKey{m.Topic, m.Incarnation})
+		!n.closing && !p.left && !p.refused && p.hereIn == n.run &&
+		!n.isGone(topicKey{m.Topic, m.Incarnation})
 }

@@ -15,10 +15,10 @@ import (
 
 // schedules is the part of [Messages] that these checks need.
 type schedules struct {
-	// the true time at which the earliest commit began that may still store a record
+	// commits holds, by record, the true start time of the earliest commit that may still store it.
 	commits map[record.Origin]int64
-	// A node cannot tell which of its messages a slow append has held up, or how slow that of a
-	// reingestion was.
+	// These cover the whole simulation, because a node cannot tell which of its messages a slow
+	// append has held up, or how slow the append of a reingested message was.
 	slowestAppend int64
 	anyReingested bool
 }
@@ -29,16 +29,18 @@ type response struct {
 	node *Node
 	run  int
 
-	cacheLosses int // the node's, until then
+	cacheLosses int // the node's count at the time of the response
 }
 
-// responseTime is how long a node takes a 202 to be on its way. A delay may end that much later.
+// responseTime is how long a node allows for a 202 to travel. A delay may end that much later.
 const responseTime = 500 * time.Millisecond
 
 // Producing records that the node begins a produce. The node's process must call the result at the
 // instant of the response.
 func (n *Node) Producing(ids []int) (responded func(error)) {
-	m, began, run := n.Messages, n.now(), n.run
+	m := n.Messages
+	began := n.now()
+	run := n.run
 	n.producing = append(n.producing, response{at: began, run: run})
 	return func(err error) {
 		i := slices.Index(n.producing, response{at: began, run: run})
@@ -77,7 +79,7 @@ func (n *Node) commitBegan(c *call) {
 // commitFailed forgets a commit that cannot store its records any more.
 func (n *Node) commitFailed(c *call, err error) {
 	refused := errors.Is(err, dispatch.ErrNotStored) || errors.Is(err, dispatch.ErrLater)
-	over := refused || err != nil && n.cluster == nil
+	over := refused || (err != nil && n.cluster == nil) // a local commit cannot arrive late
 	if n.Messages == nil || !over {
 		return
 	}
@@ -110,7 +112,7 @@ func (n *Node) delayEnds(k *Copy, e *message, stamped int64) (at int64, known bo
 		return 0, false
 	}
 	delay := int64(e.tracked.delay)
-	drift := delay/1_000_000*driftPPM + int64(5*time.Millisecond)
+	drift := maxDrift(delay) + int64(5*time.Millisecond)
 	// A clock that was set back hides that much of the wait, and may raise the record's timestamp.
 	// Giving up instead would blind the scenarios: they come last, when most runs have had a step.
 	setBack := m.backward + min(max(stamped-n.now(), 0), m.backward)

@@ -27,7 +27,8 @@ func (n *Node) Altering(name string, patch engine.TopicPatch) {
 		a = &alteration{}
 		n.cycle.altering[name] = a
 	}
-	a.open, a.patch = a.open+1, patch
+	a.open++
+	a.patch = patch
 }
 
 // AlterEnded records the end of a call after [Node.Altering]. An alteration of unknown outcome may
@@ -52,7 +53,8 @@ func (n *Node) Altered(patch engine.TopicPatch, t metastore.Topic) {
 	case s.gone:
 		return
 	case patched(t, patch) != settingsOf(t):
-		n.fail(model.Violate("AVL-01", "altering %s returned %+v, but the request was %s", t.Name, settingsOf(t), describePatch(patch)))
+		n.fail(model.Violate("AVL-01", "altering %s returned %+v, but the request was %s",
+			t.Name, settingsOf(t), describePatch(patch)))
 	}
 	for _, p := range n.order {
 		if _, open := p.model.Committed(); open && p.is(s.key) {
@@ -66,33 +68,42 @@ func (n *Node) altered(t metastore.Topic) {
 	n.Topic(t)
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
 	// A change of only the retry settings is not the one that Altering has announced.
-	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !(t.Tracked && settingsOf(t) == settingsOf(s.topic)) {
+	onlyRetry := t.Tracked && settingsOf(t) == settingsOf(s.topic)
+	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !onlyRetry {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {
-			n.fail(model.Violate("AVL-01", "topic %s was altered from %+v to %+v, but the request was %s", t.Name, settingsOf(s.topic), settingsOf(t), describePatch(a.patch)))
+			n.fail(model.Violate("AVL-01",
+				"topic %s was altered from %+v to %+v, but the request was %s",
+				t.Name, settingsOf(s.topic), settingsOf(t), describePatch(a.patch)))
 		}
 	}
-	n.settle(s, t)
+	n.recordSettings(s, t)
 }
 
 // purged checks that a purge does not change the settings.
 func (n *Node) purged(old topicKey, t metastore.Topic) {
-	if s := n.cycle.known[old]; n.cluster == nil && s != nil && !s.doubtful && settingsOf(s.topic) != settingsOf(t) {
-		n.fail(model.Violate("AVL-01", "a purge changed the settings of %s from %+v to %+v", t.Name, settingsOf(s.topic), settingsOf(t)))
+	s := n.cycle.known[old]
+	certain := n.cluster == nil && s != nil && !s.doubtful
+	if certain && settingsOf(s.topic) != settingsOf(t) {
+		n.fail(model.Violate("AVL-01", "a purge changed the settings of %s from %+v to %+v",
+			t.Name, settingsOf(s.topic), settingsOf(t)))
 	}
 }
 
 // settingsReopened checks that recovery finds the last acknowledged settings.
 func (n *Node) settingsReopened(s *topicShadow, t metastore.Topic) {
 	a := n.cycle.altering[t.Name]
-	if n.cluster == nil && !s.doubtful && (a == nil || a.open == 0) && settingsOf(s.topic) != settingsOf(t) {
-		n.fail(model.Violate("AVL-01", "topic %s has settings %+v after a restart, but had %+v", t.Name, settingsOf(t), settingsOf(s.topic)))
+	altering := a != nil && a.open > 0
+	certain := n.cluster == nil && !s.doubtful && (a == nil || a.open == 0)
+	if certain && settingsOf(s.topic) != settingsOf(t) {
+		n.fail(model.Violate("AVL-01", "topic %s has settings %+v after a restart, but had %+v",
+			t.Name, settingsOf(t), settingsOf(s.topic)))
 	}
-	s.doubtful = s.doubtful && a != nil && a.open > 0
-	n.settle(s, t)
+	s.doubtful = s.doubtful && altering
+	n.recordSettings(s, t)
 }
 
-// settle records the current settings of a topic.
-func (n *Node) settle(s *topicShadow, t metastore.Topic) {
+// recordSettings records the current settings of a topic.
+func (n *Node) recordSettings(s *topicShadow, t metastore.Topic) {
 	s.topic = t
 	for _, p := range n.order {
 		if p.is(s.key) && p.topic.RetentionMs != t.RetentionMs {
@@ -104,14 +115,16 @@ func (n *Node) settle(s *topicShadow, t metastore.Topic) {
 // limitsSet checks that the caps of a lease table are those of its topic.
 func (n *Node) limitsSet(v event.LimitsSet) {
 	p := n.parts[v.Key]
-	p.topic.MaxInFlight, p.topic.MaxAckedAhead = int32(v.MaxInFlight), int32(v.MaxAckedAhead)
+	p.topic.MaxInFlight = int32(v.MaxInFlight)
+	p.topic.MaxAckedAhead = int32(v.MaxAckedAhead)
 	n.failPart(p, n.capsHold(p))
 }
 
 func (n *Node) capsHold(p *partition) error {
 	want := n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
 	if p.topic.MaxInFlight != want.MaxInFlight || p.topic.MaxAckedAhead != want.MaxAckedAhead {
-		return model.Violate("INV-16", "the lease table has caps %d and %d, but the topic has %d and %d",
+		return model.Violate("INV-16",
+			"the lease table has caps %d and %d, but the topic has %d and %d",
 			p.topic.MaxInFlight, p.topic.MaxAckedAhead, want.MaxInFlight, want.MaxAckedAhead)
 	}
 	return nil

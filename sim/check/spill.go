@@ -28,7 +28,13 @@ type spillKey struct {
 }
 
 func newSpillShadow() spillShadow {
-	return spillShadow{map[spillKey]string{}, map[uint64]spillKey{}, map[uint64]bool{}, map[uint64]bool{}, map[uint64]bool{}}
+	return spillShadow{
+		dirs:   map[spillKey]string{},
+		left:   map[uint64]spillKey{},
+		ever:   map[uint64]bool{},
+		hashed: map[uint64]bool{},
+		done:   map[uint64]bool{},
+	}
 }
 
 // seeSpill handles spill log events.
@@ -55,11 +61,15 @@ func (n *Node) seeSpill(v engine.Event) {
 		n.Goals["spilled and delivered"] += v.Records
 	case dispatch.SpillEnded:
 		if left := s.count(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}); left > 0 {
-			n.fail(model.Violate("INV-02", "the spill log for %s/%d was removed with %d uncommitted messages", v.Key.Topic, v.Key.Partition, left))
+			n.fail(model.Violate("INV-02",
+				"the spill log for %s/%d was removed with %d uncommitted messages",
+				v.Key.Topic, v.Key.Partition, left))
 		}
 	case dispatch.SpillDiscarded:
 		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
-			n.fail(model.Violate("INV-02", "%d spilled messages for %s/%d were discarded although the topic exists", v.Records, v.Key.Topic, v.Key.Partition))
+			n.fail(model.Violate("INV-02",
+				"%d spilled messages for %s/%d were discarded although the topic exists",
+				v.Records, v.Key.Topic, v.Key.Partition))
 		}
 		n.Goal("a spill log was discarded with its topic")
 	}

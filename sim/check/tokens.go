@@ -26,8 +26,9 @@ type tokenShadow struct {
 	passed  env.Instant // the last pass, on the owner's clock
 }
 
+// holderShadow is the expected state of one node's token in a wait queue.
 type holderShadow struct {
-	stands  bool
+	stands  bool        // the node has a token in the queue
 	demoted bool        // its hold lapsed, so its token is about to move to the back
 	until   env.Instant // of its newest token, on the owner's clock
 	spent   env.Instant // true time of its last notification
@@ -49,7 +50,8 @@ func (c *Nodes) requester(node string) *requester {
 
 func (s *tokenShadow) holder(name string) *holderShadow {
 	if s.holders == nil {
-		s.holders, s.holds = map[string]*holderShadow{}, map[waitqueue.HoldID]bool{}
+		s.holders = map[string]*holderShadow{}
+		s.holds = map[waitqueue.HoldID]bool{}
 	}
 	if s.holders[name] == nil {
 		s.holders[name] = &holderShadow{}
@@ -59,7 +61,8 @@ func (s *tokenShadow) holder(name string) *holderShadow {
 
 // seeRequester handles events on the consumer's node.
 func (n *Node) seeRequester(event any) {
-	switch v, _ := event.(consume.Event); v.Step {
+	v, _ := event.(consume.Event)
+	switch v.Step {
 	case consume.Registered, consume.Refreshed:
 		n.cluster.requester(n.name).ttls[v.TTL] = true
 	case consume.CallFailed:
@@ -76,7 +79,8 @@ func (n *Node) seeRequester(event any) {
 
 // seeToken handles the events at an owner. A token takes its turn like any waiter (INV-19).
 func (n *Node) seeToken(token event.Token) {
-	s, v := n.waitersOf(token.Topic, token.Incarnation), token.Event
+	s := n.waitersOf(token.Topic, token.Incarnation)
+	v := token.Event
 	h := s.holder(v.Holder)
 	id := event.WaiterID{Topic: token.Topic, Partition: engine.AnyPartition, Seq: v.Seq}
 	switch v.Step {
@@ -101,26 +105,30 @@ func (n *Node) seeToken(token event.Token) {
 func (n *Node) tokenJoined(h *holderShadow, v waitqueue.Event) error {
 	demoted := h.demoted && v.Until == h.until
 	h.demoted = false
-	switch ttl := v.Until.Sub(v.At); {
+	ttl := v.Until.Sub(v.At)
+	switch {
 	case n.registering[n.World.Current().ID()] != v.Holder && !demoted: // TOK-16
 		return model.Violate("INV-21", "%s got a token without registering one", v.Holder)
 	case h.stands && v.Step == waitqueue.TokenJoined:
 		return model.Violate("INV-21", "%s has two tokens in one queue", v.Holder)
 	case h.stands && v.Until < h.until:
-		return model.Violate("INV-21", "the token for %s was shortened by %v", v.Holder, h.until.Sub(v.Until))
+		return model.Violate("INV-21",
+			"the token for %s was shortened by %v", v.Holder, h.until.Sub(v.Until))
 	case v.Until != h.until && !n.cluster.requester(v.Holder).ttls[ttl]:
 		return model.Violate("INV-21", "a token has TTL %v, which %s never requested", ttl, v.Holder)
 	case v.Popped:
 		n.Goal("S-30")
 	}
-	h.stands, h.until = true, v.Until
+	h.stands = true
+	h.until = v.Until
 	return nil
 }
 
 // tokenSpent checks that a notification has a live token (INV-21) and a message (INV-20).
 func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
 	n.checked[tokenCheck]++
-	v, available := token.Event, 0
+	v := token.Event
+	available := 0
 	for _, p := range n.order {
 		if p.key.Topic == token.Topic && p.topic.ID == token.Incarnation && !p.left {
 			if p.model.Tracked() {
@@ -140,7 +148,9 @@ func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
 	case v.At == s.passed:
 		n.Goal("S-27")
 	}
-	h.stands, h.spent, s.holds[v.Hold] = false, n.World.Now(), true
+	h.stands = false
+	h.spent = n.World.Now()
+	s.holds[v.Hold] = true
 	return nil
 }
 
@@ -150,7 +160,8 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 		return model.Violate("INV-20", "hold %d of %s ended twice", v.Hold, v.Holder)
 	}
 	delete(s.holds, v.Hold)
-	switch c := n.cluster; v.Step {
+	c := n.cluster
+	switch v.Step {
 	case waitqueue.HoldClaimed:
 		n.Goal("S-28 claim")
 	case waitqueue.HoldPassed:
@@ -165,7 +176,8 @@ func (n *Node) holdEnded(s *waitShadow, v waitqueue.Event) error {
 			cause = "older owner"
 		}
 		if !c.Excuse("lapsed hold", cause) {
-			return model.Violate("INV-22", "a hold of %s lapsed without a fault between the two nodes", v.Holder)
+			return model.Violate("INV-22",
+				"a hold of %s lapsed without a fault between the two nodes", v.Holder)
 		}
 	}
 	return nil
@@ -188,9 +200,14 @@ func (n *Node) checkTokensPresent(monotonic env.Instant) {
 			}
 			n.Goal("INV-22 a consumer was parked at another node")
 			h := n.waitersOf(p.key.Topic, p.topic.ID).holder(other.name)
-			if h.spent < since && (!h.stands || monotonic >= h.until) &&
-				!c.Excuse("missing token", c.missingTokenCause(since, n, other)) {
-				n.failPart(p, model.Violate("INV-22", "%s has a parked consumer but no token", other.name))
+			hasToken := h.stands && monotonic < h.until
+			justSpent := h.spent >= since // the next one may be on its way
+			if hasToken || justSpent {
+				continue
+			}
+			if !c.Excuse("missing token", c.missingTokenCause(since, n, other)) {
+				n.failPart(p, model.Violate("INV-22",
+					"%s has a parked consumer but no token", other.name))
 			}
 		}
 	}
@@ -210,7 +227,10 @@ func (c *Nodes) missingTokenCause(since env.Instant, owner, holder *Node) Cause 
 // parkedSince reports whether a request without a partition has been parked from since until now.
 func (n *Node) parkedSince(topic topicKey, since env.Instant) bool {
 	s := n.waiters[topic]
-	return n.serving && s != nil && slices.ContainsFunc(s.live[engine.AnyPartition], func(seq uint64) bool {
+	if !n.serving || s == nil {
+		return false
+	}
+	return slices.ContainsFunc(s.live[engine.AnyPartition], func(seq uint64) bool {
 		joined, isRequest := s.joinedAt[seq]
 		return isRequest && joined <= since
 	})

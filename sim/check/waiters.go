@@ -16,7 +16,7 @@ import (
 type waitShadow struct {
 	live   map[int32][]uint64 // requests and tokens by queue, in the order of joining
 	joined uint64             // the newest request that ever joined
-	// the newest request that had joined when the current pass of the pump began
+	// pass is the newest request that had joined when the current pass of the pump began.
 	pass     uint64
 	tried    map[int32]bool         // queues whose first request was put back in this pass
 	pumped   int32                  // the partition from which the pump took its last lease
@@ -25,7 +25,11 @@ type waitShadow struct {
 }
 
 func newWaitShadow() *waitShadow {
-	return &waitShadow{live: map[int32][]uint64{}, tried: map[int32]bool{}, joinedAt: map[uint64]env.Instant{}}
+	return &waitShadow{
+		live:     map[int32][]uint64{},
+		tried:    map[int32]bool{},
+		joinedAt: map[uint64]env.Instant{},
+	}
 }
 
 func (n *Node) waitersOf(topic string, incarnation base.Incarnation) *waitShadow {
@@ -78,7 +82,9 @@ func (n *Node) seeWaiter(v engine.Event) {
 // first checks that a request is at the head of its queue.
 func (s *waitShadow) first(what string, w event.WaiterID) error {
 	if queue := s.live[w.Partition]; len(queue) == 0 || queue[0] != w.Seq {
-		return model.Violate("INV-19", "waiter %d of %s (partition %d) was %s out of turn; the queue is %v", w.Seq, w.Topic, w.Partition, what, head(queue))
+		return model.Violate("INV-19",
+			"waiter %d of %s (partition %d) was %s out of turn; the queue is %v",
+			w.Seq, w.Topic, w.Partition, what, head(queue))
 	}
 	return nil
 }
@@ -95,9 +101,11 @@ func (s *waitShadow) serve(w event.WaiterID, err error) error {
 	if w.Partition != engine.AnyPartition || err != nil {
 		return nil
 	}
-	// PUMP-18
+	// A request that is pinned to the partition goes before a shared one (PUMP-18).
 	if pinned := s.live[s.pumped]; len(pinned) > 0 && pinned[0] <= s.pass && !s.tried[s.pumped] {
-		return model.Violate("INV-19", "shared waiter %d of %s got a record of partition %d before waiter %d, which is pinned to it", w.Seq, w.Topic, s.pumped, pinned[0])
+		return model.Violate("INV-19",
+			"shared waiter %d of %s got a record of partition %d before waiter %d, which is pinned to it",
+			w.Seq, w.Topic, s.pumped, pinned[0])
 	}
 	return nil
 }
@@ -106,11 +114,13 @@ func (s *waitShadow) leave(w event.WaiterID) error {
 	queue := s.live[w.Partition]
 	i := slices.Index(queue, w.Seq)
 	if i < 0 {
-		return model.Violate("INV-19", "waiter %d of %s (partition %d) left a queue that it was not in", w.Seq, w.Topic, w.Partition)
+		return model.Violate("INV-19",
+			"waiter %d of %s (partition %d) left a queue that it was not in",
+			w.Seq, w.Topic, w.Partition)
 	}
 	if i == 0 {
 		s.live[w.Partition] = queue[1:]
-		// the pump may have been serving this request, and then skips its queue
+		// The pump may have been serving this request, and then skips its queue.
 		s.tried[w.Partition] = true
 	} else {
 		s.live[w.Partition] = slices.Delete(queue, i, i+1)
@@ -125,11 +135,16 @@ func (n *Node) delivered(p *partition, v event.Delivered) {
 	lease, live := p.model.Lease(v.Offset)
 	switch {
 	case p.foreign[int64(v.Nonce)]:
-		n.failPart(p, model.Violate("INV-01", "offset %d was delivered under nonce %d by a consume that read an old incarnation's log (LOG-20)", v.Offset, v.Nonce))
+		n.failPart(p, model.Violate("INV-01",
+			"offset %d was delivered under nonce %d by a consume that read an old incarnation's log (LOG-20)",
+			v.Offset, v.Nonce))
 	case !reserved || nonce != int64(v.Nonce):
-		n.failPart(p, model.Violate("INV-18", "offset %d was delivered under nonce %d, which is not an undelivered lease", v.Offset, v.Nonce))
+		n.failPart(p, model.Violate("INV-18",
+			"offset %d was delivered under nonce %d, which is not an undelivered lease",
+			v.Offset, v.Nonce))
 	case !live || lease.Nonce != int64(v.Nonce) || int64(v.At) >= lease.Expiry:
-		n.failPart(p, model.Violate("INV-18", "offset %d was delivered under nonce %d, whose lease has ended", v.Offset, v.Nonce))
+		n.failPart(p, model.Violate("INV-18",
+			"offset %d was delivered under nonce %d, whose lease has ended", v.Offset, v.Nonce))
 	}
 	delete(p.undelivered, v.Offset)
 }
@@ -145,7 +160,8 @@ func (n *Node) Quiet(monotonic env.Instant) {
 	n.checkDescriptors()
 	n.checkTokensPresent(monotonic)
 	for _, p := range n.order {
-		if n.orphans(p, int64(monotonic)); n.Messages != nil && n.Messages.tracking {
+		n.orphans(p, int64(monotonic))
+		if n.Messages != nil && n.Messages.tracking {
 			n.checkJournal(p)
 		}
 		if p.model.Tracked() {
@@ -158,13 +174,16 @@ func (n *Node) Quiet(monotonic env.Instant) {
 			n.fail(s.checkEmpty(topic, "the topic is gone (Q-24)"))
 		}
 		for _, p := range n.order {
-			if p.key.Topic != topic.name || p.topic.ID != topic.incarnation || len(s.live[engine.AnyPartition]) == 0 && len(s.live[p.key.Partition]) == 0 {
+			shared := len(s.live[engine.AnyPartition])
+			pinned := len(s.live[p.key.Partition])
+			if !p.is(topic) || shared+pinned == 0 {
 				continue
 			}
 			offset, ok := p.model.Reservable(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
-			if ok && !p.model.Tracked() && n.serves(p) && (len(s.holds) == 0 || len(s.live[p.key.Partition]) > 0) {
-				n.failPart(p, model.Violate("INV-17", "at quiescence, offset %d is available but %d waiters are parked (%d of them pinned)",
-					offset, len(s.live[engine.AnyPartition])+len(s.live[p.key.Partition]), len(s.live[p.key.Partition])))
+			if ok && !p.model.Tracked() && n.serves(p) && s.waitsFor(p.key.Partition) {
+				n.failPart(p, model.Violate("INV-17",
+					"at quiescence, offset %d is available but %d waiters are parked (%d of them pinned)",
+					offset, shared+pinned, pinned))
 			}
 			n.withheldWhileParked(p)
 		}
@@ -174,7 +193,12 @@ func (n *Node) Quiet(monotonic env.Instant) {
 // waitsFor reports whether a request or token is parked that a message of the partition must go to.
 // s may be nil.
 func (s *waitShadow) waitsFor(partition int32) bool {
-	return s != nil && (len(s.live[partition]) > 0 || len(s.live[engine.AnyPartition]) > 0 && len(s.holds) == 0)
+	if s == nil {
+		return false
+	}
+	pinned := len(s.live[partition]) > 0
+	shared := len(s.live[engine.AnyPartition]) > 0
+	return pinned || (shared && len(s.holds) == 0) // a hold may reserve the message for a peer
 }
 
 // QuietClosing runs the quiescence checks while the engine is closing. No request may be parked,
@@ -189,7 +213,9 @@ func (n *Node) QuietClosing() {
 func (s *waitShadow) checkEmpty(topic topicKey, why string) error {
 	for _, queue := range slices.Sorted(maps.Keys(s.live)) {
 		if n := len(s.live[queue]); n > 0 {
-			return model.Violate("INV-17", "at quiescence, %s, but %d requests for %s (partition %d) are still parked", why, n, topic.name, queue)
+			return model.Violate("INV-17",
+				"at quiescence, %s, but %d requests for %s (partition %d) are still parked",
+				why, n, topic.name, queue)
 		}
 	}
 	return nil
@@ -201,15 +227,12 @@ func (n *Node) orphans(p *partition, now int64) {
 	if len(p.undelivered) == 0 {
 		return
 	}
-	offsets := make([]int64, 0, len(p.undelivered))
-	for o := range p.undelivered { // order-free: sorted below
-		offsets = append(offsets, o)
-	}
-	slices.Sort(offsets)
-	for _, o := range offsets {
+	for _, o := range slices.Sorted(maps.Keys(p.undelivered)) {
 		nonce := p.undelivered[o]
 		if l, live := p.model.Lease(o); live && l.Nonce == nonce && now < l.Expiry {
-			n.failPart(p, model.Violate("INV-18", "at quiescence, offset %d is leased for another %v but was not given to any request", o, time.Duration(l.Expiry-now)))
+			n.failPart(p, model.Violate("INV-18",
+				"at quiescence, offset %d is leased for another %v but was not given to any request",
+				o, time.Duration(l.Expiry-now)))
 			return
 		}
 		delete(p.undelivered, o)
@@ -247,10 +270,12 @@ func (n *Node) ConsumeReturned(monotonic env.Instant) {
 	task := n.World.Current().ID()
 	for _, t := range n.taken[task] {
 		lease, live := t.p.model.Lease(t.offset)
-		if t.p.gone || t.p.undelivered[t.offset] != t.nonce || !live || lease.Nonce != t.nonce || int64(monotonic) >= lease.Expiry {
+		stillLeased := live && lease.Nonce == t.nonce && int64(monotonic) < lease.Expiry
+		if t.p.gone || t.p.undelivered[t.offset] != t.nonce || !stillLeased {
 			continue
 		}
-		n.failPart(t.p, model.Violate("INV-18", "a consume returned without delivering or releasing offset %d, which stays leased for another %v",
+		n.failPart(t.p, model.Violate("INV-18",
+			"a consume returned without delivering or releasing offset %d, which stays leased for another %v",
 			t.offset, time.Duration(lease.Expiry-int64(monotonic))))
 	}
 	delete(n.taken, task)

@@ -11,7 +11,7 @@ type walShadow struct {
 	acceptedEnd uint64          // the highest record with a 202, plus one
 	confirmed   map[uint64]bool // committed records at or above prefix
 	prefix      uint64          // every record below it is committed
-	// the checkpoint in the page cache: the file holds this one or a later one
+	// stored is the checkpoint in the page cache. The file may also hold a later one.
 	stored      uint64
 	storedAt    int64
 	synced      uint64              // the checkpoint on the disk
@@ -23,7 +23,17 @@ type walShadow struct {
 
 // newWALShadow returns the state of an empty WAL, whose first sequence number is 1.
 func newWALShadow() walShadow {
-	return walShadow{confirmed: map[uint64]bool{}, sent: map[uint64]bool{}, storedAs: map[uint64]location{}, durable: 1, acceptedEnd: 1, prefix: 1, stored: 1, synced: 1, opened: true}
+	return walShadow{
+		confirmed:   map[uint64]bool{},
+		sent:        map[uint64]bool{},
+		storedAs:    map[uint64]location{},
+		durable:     1,
+		acceptedEnd: 1,
+		prefix:      1,
+		stored:      1,
+		synced:      1,
+		opened:      true,
+	}
 }
 
 // began starts a run. The previous run may have exited before it opened the WAL, after an
@@ -47,7 +57,8 @@ func (s *walShadow) crashed(power bool) {
 func (s *walShadow) accepted(seq uint64) error {
 	s.acceptedEnd = max(s.acceptedEnd, seq+1)
 	if seq >= s.durable { // WAL-01, WAL-02
-		return model.Violate("INV-03", "record %d got a 202, but the WAL is only synced below %d", seq, s.durable)
+		return model.Violate("INV-03",
+			"record %d got a 202, but the WAL is only synced below %d", seq, s.durable)
 	}
 	return nil
 }
@@ -87,13 +98,15 @@ func (s *walShadow) see(v wal.Event, now int64) error {
 			return nil
 		}
 		if v.Seq > s.prefix { // WAL-15, WAL-19
-			return model.Violate("INV-03", "checkpoint %d passes record %d, whose commit is not confirmed", v.Seq, s.prefix)
+			return model.Violate("INV-03",
+				"checkpoint %d passes record %d, whose commit is not confirmed", v.Seq, s.prefix)
 		}
-		s.stored, s.storedAt = v.Seq, now
+		s.stored = v.Seq
+		s.storedAt = now
 	case wal.CheckpointSynced:
 		if v.Err == nil {
 			s.synced = max(s.synced, v.Seq)
-			// after a failure the checkpoint is written again without an event
+			// After a failure the checkpoint is written again without an event.
 			s.stored = max(s.stored, v.Seq)
 		} else {
 			// The page cache may revert to the durable checkpoint until the next store.
@@ -102,7 +115,8 @@ func (s *walShadow) see(v wal.Event, now int64) error {
 	case wal.SegmentRemoved:
 		// WAL-06, WAL-07: every removed record must be in its partition
 		if v.Err == nil && v.Next > s.synced {
-			return model.Violate("INV-03", "records up to %d were removed, but the durable checkpoint is %d", v.Next, s.synced)
+			return model.Violate("INV-03",
+				"records up to %d were removed, but the durable checkpoint is %d", v.Next, s.synced)
 		}
 	}
 	return nil
@@ -111,18 +125,29 @@ func (s *walShadow) see(v wal.Event, now int64) error {
 func (s *walShadow) recovered(v wal.Recovered) error {
 	switch {
 	case v.Next < s.acceptedEnd:
-		return model.Violate("INV-02", "the recovered WAL ends at %d, but record %d got a 202", v.Next, s.acceptedEnd-1)
+		return model.Violate("INV-02",
+			"the recovered WAL ends at %d, but record %d got a 202", v.Next, s.acceptedEnd-1)
 	case v.Next < s.durable: // synced, or counted when the log was opened
-		return model.Violate("INV-03", "the recovered WAL ends at %d, but was durable up to %d", v.Next, s.durable)
+		return model.Violate("INV-03",
+			"the recovered WAL ends at %d, but was durable up to %d", v.Next, s.durable)
 	case v.Checkpoint > s.prefix:
-		return model.Violate("INV-03", "recovered checkpoint %d passes record %d, whose commit is not confirmed", v.Checkpoint, s.prefix)
+		return model.Violate("INV-03",
+			"recovered checkpoint %d passes record %d, whose commit is not confirmed",
+			v.Checkpoint, s.prefix)
 	case v.Checkpoint < s.stored: // WAL-17, WAL-18
-		return model.Violate("INV-03", "the recovered checkpoint is %d, but had been %d", v.Checkpoint, s.stored)
+		return model.Violate("INV-03",
+			"the recovered checkpoint is %d, but had been %d", v.Checkpoint, s.stored)
 	case v.First > v.Checkpoint:
-		return model.Violate("INV-03", "the recovered WAL starts at %d, after its checkpoint %d", v.First, v.Checkpoint)
+		return model.Violate("INV-03",
+			"the recovered WAL starts at %d, after its checkpoint %d", v.First, v.Checkpoint)
 	}
-	s.durable, s.opened, s.recoveredAt = v.Next, true, v.Checkpoint
-	// opening the log makes all of it durable
-	s.stored, s.synced = v.Checkpoint, max(s.synced, v.Checkpoint)
+
+	// Opening the log makes all of it durable.
+	s.durable = v.Next
+	s.opened = true
+	s.recoveredAt = v.Checkpoint
+	s.stored = v.Checkpoint
+	s.synced = max(s.synced, v.Checkpoint)
+
 	return nil
 }

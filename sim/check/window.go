@@ -35,7 +35,8 @@ func (n *Node) writesState(v committer.WindowWritten) {
 	s, ok := n.lastRead[n.World.Current().ID()]
 	key := engine.Key{Topic: v.Key.Topic, Partition: v.Key.Partition}
 	if !ok || s.key != key || s.committed != v.Committed || s.ahead != v.Ahead {
-		n.fail(model.Violate("COM-37", "a window for %v has frontier %d and %d ahead, but the last state read was %d and %d from %v",
+		n.fail(model.Violate("COM-37",
+			"a window for %v has frontier %d and %d ahead, but the last state read was %d and %d from %v",
 			v.Key, v.Committed, v.Ahead, s.committed, s.ahead, s.key))
 	}
 	if v.Err == nil && v.Stored < v.Ahead && n.overflows < overflowsRead {
@@ -60,7 +61,8 @@ func (n *Node) keepsLowest(p *partition, v committer.WindowWritten) {
 		return
 	}
 	if has := slots.Slot[v.Slot].State.Ahead; !slices.Equal(has, p.model.Taken().Ahead[:v.Stored]) {
-		n.failPart(p, model.Violate("INV-13", "%d of %d acked-ahead offsets fit in a window: the lowest go up to %d, but the window has %d starting at %d (COM-36)",
+		n.failPart(p, model.Violate("INV-13",
+			"%d of %d acked-ahead offsets fit in a window: the lowest go up to %d, but the window has %d starting at %d (COM-36)",
 			v.Stored, v.Ahead, p.model.Taken().Ahead[v.Stored-1], len(has), first(has)))
 	}
 }
