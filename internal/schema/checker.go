@@ -272,7 +272,8 @@ func (c *Checker) compiled(
 		}
 	}
 
-	// The schema is usually ready. Avoid ctx.Done then, which makes the server watch the connection.
+	// The schema is usually ready. Then avoid ctx.Done, which makes the server watch the
+	// connection.
 	select {
 	case <-entry.done:
 		return entry.schema, entry.err
