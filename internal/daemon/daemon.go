@@ -2,9 +2,8 @@
 // observability. "narad serve" adds only flags, logging and signal handling, so a test that calls
 // [Run] starts exactly what ships.
 //
-// Files: daemon.go (startup and shutdown order, options), peers.go (cluster wiring), startup.go
-// (serving during recovery), watchdog.go (disk stalls, file descriptors), memory.go (memory
-// limits), host.go (what tests may replace).
+// Components open in a fixed order and close in reverse. Start with [daemon.openAll], which gives
+// that order and its reasons.
 package daemon
 
 import (
@@ -68,13 +67,19 @@ type Options struct {
 // runtime's memory limit for the whole process.
 func Run(ctx context.Context, o Options) error {
 	n := &daemon{
-		config: o.Config, displayDir: cmp.Or(o.DisplayDir, o.Config.Storage.DataDir),
-		logger: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), logDropped: o.LogDropped,
-		version: o.Version, serving: o.Serving, started: time.Now(), host: o.Host.withDefaults(),
+		config:     o.Config,
+		displayDir: cmp.Or(o.DisplayDir, o.Config.Storage.DataDir),
+		logger:     cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
+		logDropped: o.LogDropped,
+		version:    o.Version,
+		serving:    o.Serving,
+		started:    time.Now(),
+		host:       o.Host.withDefaults(),
 	}
 	n.memory = n.limitMemory()
 	if o.TuneRuntime {
-		defer runtime.KeepAlive(tuneRuntime(n.memory))
+		ballast := tuneRuntime(n.memory)
+		defer runtime.KeepAlive(ballast)
 	}
 	return n.run(ctx)
 }
@@ -103,8 +108,11 @@ type daemon struct {
 	users        *auth.Authenticator // nil if security is disabled
 	broker       *node.Node
 	server       *server.Server
-	closers      []closer
-	recovered    atomic.Bool // meta and broker are open
+
+	closers []closer // in the order of opening
+	// recovered is set once the metastore and the engine are open. Callbacks that may run earlier,
+	// on other goroutines, check it before they use either.
+	recovered atomic.Bool
 }
 
 // closer closes one component.
@@ -113,25 +121,66 @@ type closer struct {
 	consequence string // what a failed close means, for the error message
 }
 
-// run runs the node until ctx is cancelled. It binds the listeners first, so that a port conflict
-// is detected before any data is touched. Requests that arrive during recovery wait for it to
-// finish.
+// run runs the node until ctx is cancelled or the metastore fails.
 func (n *daemon) run(ctx context.Context) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer func() { err = errors.Join(err, n.closeAll()) }()
-	openMetastore := func() error { return n.openMetastore(ctx, fail) }
-	openAuth := func() error { return n.openAuth(ctx) }
-	for _, open := range []func() error{
-		n.listen, n.serveStartup, n.startWatchdog, n.openPort, n.openObserver, openMetastore,
-		n.rejectMemberWithoutPeers, n.openBroker, openAuth, n.openServer,
-	} {
-		if err := open(); errors.Is(err, context.Canceled) {
-			return failureOf(ctx)
-		} else if err != nil {
+
+	err = n.openAll(ctx, fail)
+	if errors.Is(err, context.Canceled) {
+		return failureOf(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	if err := n.endStartup(); err != nil {
+		return err
+	}
+
+	addr := n.listeners.main.Addr().String()
+	n.logger.Info("serving", "addr", addr, "status_page", statusPage(addr), "data_dir", n.displayDir,
+		"node", n.config.Cluster.NodeID, "security", n.config.Security.Enabled, "version", n.version)
+	if n.serving != nil {
+		n.serving(addr)
+	}
+
+	context.AfterFunc(ctx, n.broker.BeginShutdown)
+	err = n.server.Serve(ctx, n.listeners.main)
+	n.startup.close() // its remaining requests still use the other components
+	n.logger.Info("stopping")
+	return errors.Join(err, failureOf(ctx))
+}
+
+// openAll opens the components, and stops at the first error. Each one registers with onClose, so
+// that closeAll also undoes a partial start.
+func (n *daemon) openAll(ctx context.Context, fail context.CancelCauseFunc) error {
+	steps := []func() error{
+		// A port conflict must be detected before any data is touched.
+		n.listen,
+		// From here on, health checks get a response and other requests wait for recovery.
+		n.serveStartup,
+		n.startWatchdog,
+		n.openPort, // Raft reaches its peers through it
+		n.openObserver,
+		func() error { return n.openMetastore(ctx, fail) },
+		n.rejectMemberWithoutPeers, // before the engine stores anything
+		n.openBroker,
+		func() error { return n.openAuth(ctx) },
+		n.openServer,
+	}
+	for _, open := range steps {
+		if err := open(); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// endStartup passes the waiting requests from the startup servers to the node, and starts serving
+// the auxiliary listeners.
+func (n *daemon) endStartup() error {
+	// First, because handOver interrupts every Accept on its listener.
 	if n.opsStartup != nil {
 		if err := n.opsStartup.handOver(n.server.OpsHandler()); err != nil {
 			return err
@@ -139,20 +188,7 @@ func (n *daemon) run(ctx context.Context) (err error) {
 	}
 	n.serveSide("metrics", n.listeners.metrics, n.server.OpsHandler())
 	n.serveSide("pprof", n.listeners.pprof, n.server.CheckHost(profiler()))
-	if err := n.startup.handOver(n.server); err != nil {
-		return err
-	}
-	addr := n.listeners.main.Addr().String()
-	n.logger.Info("serving", "addr", addr, "status_page", statusPage(addr), "data_dir", n.displayDir,
-		"node", n.config.Cluster.NodeID, "security", n.config.Security.Enabled, "version", n.version)
-	if n.serving != nil {
-		n.serving(addr)
-	}
-	context.AfterFunc(ctx, n.broker.BeginShutdown)
-	err = n.server.Serve(ctx, n.listeners.main)
-	n.startup.close() // its remaining requests still use the other components
-	n.logger.Info("stopping")
-	return errors.Join(err, failureOf(ctx))
+	return n.startup.handOver(n.server)
 }
 
 // failureOf returns the error that cancelled ctx, or nil for a requested shutdown.
@@ -175,10 +211,10 @@ func statusPage(addr string) string {
 // serveStartup starts serving health checks while the node recovers.
 func (n *daemon) serveStartup() error {
 	n.startup = newStartupServer(n.listeners.main, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
-	n.onClose("", n.startup.close)
+	n.onStop(n.startup.close)
 	if ln := n.listeners.metrics; ln != nil {
 		n.opsStartup = newStartupServer(ln, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
-		n.onClose("", n.opsStartup.close)
+		n.onStop(n.opsStartup.close)
 	}
 	return nil
 }
@@ -201,11 +237,16 @@ func (n *daemon) startBlocker() error {
 // closes after it, so that it sees every event.
 func (n *daemon) openObserver() (err error) {
 	n.observer, err = observe.New(observe.Config{Version: n.version, Config: metrics.Config{
-		DataDir: n.config.Storage.DataDir, CommitInterval: n.config.Storage.CommitInterval,
-		TickInterval: n.config.Storage.TickInterval, Logger: n.logger,
-		Node: n.config.Cluster.NodeID, Started: n.started,
-		Raft: n.raftStatus, AuthQueued: n.authQueued, LogDropped: n.logDropped,
-		Stalled: n.watchdog.stalled.Load,
+		DataDir:        n.config.Storage.DataDir,
+		CommitInterval: n.config.Storage.CommitInterval,
+		TickInterval:   n.config.Storage.TickInterval,
+		Logger:         n.logger,
+		Node:           n.config.Cluster.NodeID,
+		Started:        n.started,
+		Raft:           n.raftStatus,
+		AuthQueued:     n.authQueued,
+		LogDropped:     n.logDropped,
+		Stalled:        n.watchdog.stalled.Load,
 	}})
 	if err != nil {
 		return err
@@ -217,7 +258,9 @@ func (n *daemon) openObserver() (err error) {
 // openMetastore opens the metastore. If the metastore later stops with an error, fail shuts the
 // node down.
 func (n *daemon) openMetastore(ctx context.Context, fail context.CancelCauseFunc) error {
+	// The metastore opens before the engine, and needs some space even if the disk is full.
 	engine.ReleaseReserve(n.config.Storage.DataDir, n.config.Storage.MinFree)
+
 	c := n.raftConfig()
 	c.Cancel = ctx.Done()
 	c.OnStop = func(err error) { fail(fmt.Errorf("the metastore has stopped: %w", err)) }
@@ -247,6 +290,7 @@ func (n *daemon) openAuth(ctx context.Context) (err error) {
 		return n.openError(err)
 	}
 	defer dir.Close()
+
 	given := string(n.config.Secrets.AdminPassword)
 	seeded, err := n.users.SeedRoot(ctx, n.meta, dir, given, time.Now(), rand.Reader)
 	name, _ := auth.Root(n.meta)
@@ -282,7 +326,8 @@ func (n *daemon) openBroker() (err error) {
 func (n *daemon) openServer() error {
 	o := n.serverOptions()
 	o.Children, o.Remotes = n.broker.Fanout, n.broker.Remotes
-	checker := schema.NewChecker(schema.CheckerOptions{Observer: n.observer.Metrics, Refused: n.observer.Metrics.Refused})
+	checker := schema.NewChecker(
+		schema.CheckerOptions{Observer: n.observer.Metrics, Refused: n.observer.Metrics.Refused})
 	o.Schemas = server.NewSchemas(n.broker.Metastore(), checker) // schema changes wait for the peers
 	if n.users != nil {
 		o.Auth = server.NewAuth(n.users)
@@ -297,6 +342,14 @@ func (n *daemon) openServer() error {
 // onClose registers a function to run at shutdown. consequence describes what its failure means.
 func (n *daemon) onClose(consequence string, closePart func() error) {
 	n.closers = append(n.closers, closer{closePart, consequence})
+}
+
+// onStop is onClose for a function that cannot fail.
+func (n *daemon) onStop(stop func()) {
+	n.onClose("", func() error {
+		stop()
+		return nil
+	})
 }
 
 // closeAll closes the components in reverse order, continuing after errors.
@@ -425,16 +478,32 @@ func (n *daemon) raftStatus() metrics.RaftStatus {
 	}
 	s := n.meta.Status()
 	return metrics.RaftStatus{
-		State: s.State, Term: s.Term, HasLeader: s.HasLeader, LastContact: s.LastContact,
-		Voters: s.Voters, Nonvoters: s.NonVoters,
-		LastIndex: s.LastLogIndex, CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,
-		FSMPending: uint64(s.FSMPending), MetastoreBytes: s.ReplicaBytes, MetastoreApplied: s.DurableIndex,
-		ApplyStopped: s.Stopped != nil, ApplyStalled: s.ApplyStalled,
+		State:       s.State,
+		Term:        s.Term,
+		HasLeader:   s.HasLeader,
+		LastContact: s.LastContact,
+		Voters:      s.Voters,
+		Nonvoters:   s.NonVoters,
+
+		LastIndex:        s.LastLogIndex,
+		CommitIndex:      s.CommitIndex,
+		AppliedIndex:     s.AppliedIndex,
+		FSMPending:       uint64(s.FSMPending),
+		MetastoreBytes:   s.ReplicaBytes,
+		MetastoreApplied: s.DurableIndex,
+
+		ApplyStopped: s.Stopped != nil,
+		ApplyStalled: s.ApplyStalled,
 		ApplyErrors: map[string]uint64{
-			"storage": s.StorageErrors, "unknown_entry_type": s.UnknownEntries, "undecodable": s.UndecodedEntries,
+			"storage":            s.StorageErrors,
+			"unknown_entry_type": s.UnknownEntries,
+			"undecodable":        s.UndecodedEntries,
 		},
-		SnapshotBytes: s.SnapshotBytes, SnapshotFailures: s.SnapshotFailures, SnapshotCount: s.Snapshots,
-		SnapshotSeconds: s.SnapshotDurations.Seconds(),
+
+		SnapshotBytes:    s.SnapshotBytes,
+		SnapshotFailures: s.SnapshotFailures,
+		SnapshotCount:    s.Snapshots,
+		SnapshotSeconds:  s.SnapshotDurations.Seconds(),
 	}
 }
 
@@ -455,7 +524,10 @@ func (n *daemon) serveSide(name string, ln net.Listener, h http.Handler) {
 			n.logger.Error("listener failed", "addr", ln.Addr().String(), "error", err)
 		}
 	}()
-	n.onClose("", func() error { web.Close(); <-done; return nil })
+	n.onStop(func() {
+		web.Close()
+		<-done
+	})
 }
 
 // profiler returns the pprof handler.
@@ -495,25 +567,28 @@ func (n *daemon) listen() (err error) {
 		}
 		*l.into = ln
 		// Usually the HTTP server has closed the listener already, so ignore the error.
-		n.onClose("", func() error { ln.Close(); return nil })
+		n.onStop(func() { ln.Close() })
 	}
 	return nil
 }
 
 // openError explains a failure to open the data directory, showing the path as the user wrote it.
 func (n *daemon) openError(err error) error {
-	var at *fs.PathError
+	at, hasPath := errors.AsType[*fs.PathError](err)
+	atDataDir := hasPath && filepath.Clean(at.Path) == filepath.Clean(n.config.Storage.DataDir)
+	notWritable := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)
 	switch {
 	case errors.Is(err, context.Canceled):
 		return err
 	case errors.Is(err, vfs.ErrLocked):
 		return fmt.Errorf("the data directory %s is in use by another narad process", n.displayDir)
-	case errors.As(err, &at) && filepath.Clean(at.Path) == filepath.Clean(n.config.Storage.DataDir) &&
-		(errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)):
+	case atDataDir && notWritable:
 		return fmt.Errorf("cannot write to the data directory %s: %w", n.displayDir, at.Err)
 	case errors.Is(err, syscall.ENOTDIR):
-		return fmt.Errorf("the data directory %s, or one of its parents, is not a directory", n.displayDir)
+		return fmt.Errorf("the data directory %s, or one of its parents, is not a directory",
+			n.displayDir)
 	}
+
 	text := strings.ReplaceAll(err.Error(), n.config.Storage.DataDir, n.displayDir)
 	if errors.Is(err, fs.ErrPermission) {
 		text += "; the user that runs the server must own all files in the directory"

@@ -28,6 +28,8 @@ type Host struct {
 	Opened func(*node.Node)
 }
 
+// withDefaults fills in the fields that this package calls itself. The others are passed on to
+// components that have their own defaults.
 func (h Host) withDefaults() Host {
 	if h.Listen == nil {
 		h.Listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }

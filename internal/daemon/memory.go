@@ -25,17 +25,23 @@ type memoryShares struct {
 const (
 	bodiesFraction   = 12
 	dispatchFraction = 24
-	maxDispatch      = 64 << 20
 	cacheFraction    = 16
 	ledgerFraction   = 24
-	ledgerEntryBytes = 100
-	maxLedgerEntries = 1 << 20
 	dedupFraction    = 8
-	dedupEntryBytes  = 56
 	ballastFraction  = 24
-	maxBallast       = 64 << 20
 )
 
+// Upper limits for some shares, and the sizes that turn bytes into entries.
+const (
+	maxDispatch      = 64 << 20
+	maxBallast       = 64 << 20
+	maxLedgerEntries = 1 << 20
+
+	ledgerEntryBytes = 100
+	dedupEntryBytes  = 56
+)
+
+// sharesOf divides the available bytes. A limit is at least 1, because 0 would select the default.
 func sharesOf(memory int64) memoryShares {
 	return memoryShares{
 		bodies:   max(memory/bodiesFraction, 1),
@@ -55,10 +61,11 @@ func (n *daemon) limitMemory() memoryShares {
 		n.logger.Debug("cannot read the container's memory limit", "error", err)
 	}
 	limit := debug.SetMemoryLimit(-1) // only reads the limit
-	if limit == math.MaxInt64 {
+	if limit == math.MaxInt64 {       // there is none
 		system, err := memlimit.FromSystem()
 		if err != nil || system == 0 || system > math.MaxInt64 {
-			n.logger.Warn("cannot determine system memory; request bodies are not limited", "error", err)
+			n.logger.Warn("cannot determine system memory; request bodies are not limited",
+				"error", err)
 			return memoryShares{}
 		}
 		return sharesOf(int64(system))
@@ -69,7 +76,7 @@ func (n *daemon) limitMemory() memoryShares {
 }
 
 // tuneRuntime keeps one tenant's large requests from delaying the small requests of others. The
-// caller must keep the result alive. Setting GOMAXPROCS or GOGC turns the respective half off.
+// caller must keep the result alive. Setting GOMAXPROCS or GOGC turns off the matching adjustment.
 //
 // The scheduler polls the network only every 10 ms while all Ps are busy, so there is one more P
 // than CPUs, and the kernel shares them out. Under a CPU quota that could throttle the process, so
@@ -78,7 +85,9 @@ func (n *daemon) limitMemory() memoryShares {
 // A node's live heap is often so small that a few large messages trigger a collection. The ballast
 // sets a floor on the heap goal. It is never touched, so it takes no physical memory.
 func tuneRuntime(memory memoryShares) (ballast []byte) {
-	if procs := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" && procs == runtime.NumCPU() {
+	procs := runtime.GOMAXPROCS(0)
+	hasAllCPUs := procs == runtime.NumCPU() // under a quota, the runtime chooses fewer
+	if os.Getenv("GOMAXPROCS") == "" && hasAllCPUs {
 		runtime.GOMAXPROCS(procs + 1)
 	}
 	if os.Getenv("GOGC") != "" {

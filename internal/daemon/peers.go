@@ -26,17 +26,22 @@ func (n *daemon) openPort() (err error) {
 		return nil
 	}
 	if s := n.config.Security; s.TLSCertFile != "" {
-		n.certificates, err = certs.Load(certs.Files{Cert: s.TLSCertFile, Key: s.TLSKeyFile, CA: s.TLSCAFile})
+		files := certs.Files{Cert: s.TLSCertFile, Key: s.TLSKeyFile, CA: s.TLSCAFile}
+		n.certificates, err = certs.Load(files)
 		if err != nil {
 			return err
 		}
 		ctx, stop := context.WithCancel(context.Background())
 		go n.certificates.Watch(ctx, n.logger)
-		n.onClose("the certificates are still being watched", func() error { stop(); return nil })
+		n.onStop(stop)
 	}
+
 	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
-		Node: n.config.Cluster.NodeID, Certificates: n.certificates, Logger: n.logger,
-		Dial: n.host.Dial, Lookup: n.host.Lookup,
+		Node:           n.config.Cluster.NodeID,
+		Certificates:   n.certificates,
+		Logger:         n.logger,
+		Dial:           n.host.Dial,
+		Lookup:         n.host.Lookup,
 		Secret:         string(n.config.Secrets.ClusterSecret),
 		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
 	})
@@ -53,9 +58,14 @@ func (n *daemon) openPort() (err error) {
 func (n *daemon) raftConfig() raft.Config {
 	c := n.config.Cluster
 	r := raft.Config{
-		NodeID: c.NodeID, Logger: n.logger, TrailingLogs: uint64(c.TrailingLogs),
-		SnapshotThreshold: uint64(c.SnapshotThreshold), SnapshotInterval: c.SnapshotInterval,
-		Stalled: n.watchdog.stalled.Load,
+		NodeID:            c.NodeID,
+		Logger:            n.logger,
+		TrailingLogs:      uint64(c.TrailingLogs),
+		SnapshotThreshold: uint64(c.SnapshotThreshold),
+		SnapshotInterval:  c.SnapshotInterval,
+		Stalled:           n.watchdog.stalled.Load,
+
+		// The metastore opens first, so it may call these two before there is an engine.
 		MakeRoom: func() {
 			if n.recovered.Load() {
 				n.broker.Engine.MakeRoom()
@@ -71,7 +81,10 @@ func (n *daemon) raftConfig() raft.Config {
 	if c.SingleNode() {
 		return r
 	}
-	r.Addr, r.Listener, r.Dial = c.Advertised(), n.port.Streams(), n.port.DialStream
+
+	r.Addr = c.Advertised()
+	r.Listener = n.port.Streams()
+	r.Dial = n.port.DialStream
 	r.InitialMembers = c.InitialMembers
 	for _, p := range c.PeerList() {
 		r.Peers = append(r.Peers, raft.Peer(p))
@@ -84,7 +97,8 @@ func (n *daemon) raftConfig() raft.Config {
 // never looks.
 func (n *daemon) rejectMemberWithoutPeers() error {
 	if n.config.Cluster.SingleNode() && len(n.meta.State().Members()) > 0 {
-		return fmt.Errorf("the data directory %s belongs to a cluster: set cluster.peers", n.displayDir)
+		return fmt.Errorf("the data directory %s belongs to a cluster: set cluster.peers",
+			n.displayDir)
 	}
 	return nil
 }
@@ -95,16 +109,22 @@ func (n *daemon) nodeOptions() node.Options {
 	o.Engine = n.engineOptions()
 	o.Move.Rate = int64(n.config.Cluster.MoveRate)
 	o.Fanout = fanout.Settings{
-		BatchRecords: n.config.Fanout.MaxBatchRecords, BatchBytes: n.config.Fanout.MaxBatchBytes,
-		Linger: time.Duration(orNegative(n.config.Fanout.LingerMs)) * time.Millisecond,
-		Event:  n.observer.ListenChildren,
+		BatchRecords: n.config.Fanout.MaxBatchRecords,
+		BatchBytes:   n.config.Fanout.MaxBatchBytes,
+		Linger:       time.Duration(orNegative(n.config.Fanout.LingerMs)) * time.Millisecond,
+		Event:        n.observer.ListenChildren,
 	}
 	o.Remote = n.remoteSettings()
-	o.Store, o.Check, o.Degraded = n.meta, n.watchdog.filesErr, n.degraded
+	o.Store = n.meta
 	o.Forked = n.meta.Forked
-	o.Listener, o.Release = n.observer.ListenCluster, n.version
+	o.Check = n.watchdog.filesErr
+	o.Degraded = n.degraded
+	o.Listener = n.observer.ListenCluster
+	o.Release = n.version
+
 	if c := n.config.Cluster; !c.SingleNode() {
-		o.Net, o.APIAddr = n.port.Net(), c.ForClients(n.listeners.main.Addr().String())
+		o.Net = n.port.Net()
+		o.APIAddr = c.ForClients(n.listeners.main.Addr().String())
 		o.Expected = cmp.Or(len(c.InitialMembers), len(c.Peers))
 		o.Slots = 4 * runtime.GOMAXPROCS(0)
 	}
@@ -126,11 +146,16 @@ func (n *daemon) observePeers() {
 	n.broker.Calls().Handle(wire.OpConsole, rpc.Unbounded, n.observer.Console.ServeReport)
 }
 
+// remoteSettings returns the settings for copying to other clusters. Without security there is no
+// connector, so nothing can be sent.
 func (n *daemon) remoteSettings() remote.Settings {
 	r, secrets := n.config.Remotes, n.config.Secrets
 	s := remote.Settings{
-		Secret: string(secrets.ClusterSecret), PreviousSecret: string(secrets.ClusterSecretPrevious),
-		HopEncrypted: r.APIHopEncrypted, HeldBytes: r.MaxHeldBytes, Event: n.observer.ListenRemotes,
+		Secret:         string(secrets.ClusterSecret),
+		PreviousSecret: string(secrets.ClusterSecretPrevious),
+		HopEncrypted:   r.APIHopEncrypted,
+		HeldBytes:      r.MaxHeldBytes,
+		Event:          n.observer.ListenRemotes,
 	}
 	if n.config.Security.Enabled {
 		s.Connector = https.Policy{

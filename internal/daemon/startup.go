@@ -35,33 +35,35 @@ type startupServer struct {
 
 // newStartupServer starts to serve ln.
 func newStartupServer(ln net.Listener, headerBytes int, blocker func() error) *startupServer {
-	o := &startupServer{ln: ln, blocker: blocker, done: make(chan struct{}), open: make(chan struct{})}
-	o.web = &http.Server{Handler: o, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: headerBytes}
+	s := &startupServer{
+		ln: ln, blocker: blocker, done: make(chan struct{}), open: make(chan struct{}),
+	}
+	s.web = &http.Server{Handler: s, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: headerBytes}
 	go func() {
-		defer close(o.done)
-		o.web.Serve(acceptor{o})
+		defer close(s.done)
+		s.web.Serve(acceptor{s})
 	}()
-	return o
+	return s
 }
 
 // acceptor wraps the listener so that closing the startup server leaves the listener open.
-type acceptor struct{ o *startupServer }
+type acceptor struct{ s *startupServer }
 
 func (a acceptor) Accept() (net.Conn, error) {
-	c, err := a.o.ln.Accept()
-	if err != nil && a.o.closed.Load() {
+	c, err := a.s.ln.Accept()
+	if err != nil && a.s.closed.Load() {
 		return nil, net.ErrClosed
 	}
 	return c, err
 }
 
 func (acceptor) Close() error     { return nil }
-func (a acceptor) Addr() net.Addr { return a.o.ln.Addr() }
+func (a acceptor) Addr() net.Addr { return a.s.ln.Addr() }
 
 // ServeHTTP responds to health checks and holds all other requests until the node is open. It
 // closes the connection after responding, so that the client's next request reaches the node
 // directly.
-func (o *startupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *startupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Connection", "close")
 	w.Header().Set("Cache-Control", "no-store")
 	if r.URL.Path == "/healthz" && r.Method == http.MethodGet {
@@ -69,35 +71,45 @@ func (o *startupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, "{\"status\":\"ok\"}\n")
 		return
 	}
-	waiting := o.waiting.Add(1)
-	defer o.waiting.Add(-1)
-	isReady := r.URL.Path == "/readyz"
-	if waiting <= maxStartupRequests && !isReady {
-		o.wait(r.Context())
+
+	waiting := s.waiting.Add(1)
+	defer s.waiting.Add(-1)
+	isProbe := r.URL.Path == "/readyz" // a readiness probe wants a prompt "no"
+	if waiting <= maxStartupRequests && !isProbe {
+		s.wait(r.Context())
 	}
+
 	select {
-	case <-o.open:
-		o.node.ServeHTTP(w, r)
+	case <-s.open:
+		s.node.ServeHTTP(w, r)
 	default:
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Retry-After", "1")
-		w.WriteHeader(http.StatusServiceUnavailable)
-		text := "the node is starting"
-		if err := o.blocker(); err != nil {
-			text += ": " + err.Error()
-		}
-		json.NewEncoder(w).Encode(map[string]string{"error": text})
+		s.refuse(w)
 	}
 }
 
+// refuse responds with 503, and gives the reason if startup is blocked.
+func (s *startupServer) refuse(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Retry-After", "1")
+	w.WriteHeader(http.StatusServiceUnavailable)
+	text := "the node is starting"
+	if err := s.blocker(); err != nil {
+		text += ": " + err.Error()
+	}
+	json.NewEncoder(w).Encode(map[string]string{"error": text})
+}
+
 // wait returns when the node is open, startup is blocked or has failed, or ctx is done.
-func (o *startupServer) wait(ctx context.Context) {
-	for blocked := false; !blocked; blocked = o.blocker() != nil {
+func (s *startupServer) wait(ctx context.Context) {
+	for {
 		select {
 		case <-time.After(startupRecheck):
-		case <-o.open:
+			if s.blocker() != nil {
+				return
+			}
+		case <-s.open:
 			return
-		case <-o.done: // ctx does not end with the connection while the body is unread
+		case <-s.done: // ctx does not end with the connection while the body is unread
 			return
 		case <-ctx.Done():
 			return
@@ -107,36 +119,37 @@ func (o *startupServer) wait(ctx context.Context) {
 
 // handOver passes the waiting requests to node and stops accepting connections, leaving the
 // listener to the caller.
-func (o *startupServer) handOver(node http.Handler) error {
-	o.node = node
-	close(o.open)
-	return o.stopAccepting()
+func (s *startupServer) handOver(node http.Handler) error {
+	s.node = node
+	close(s.open)
+	return s.stopAccepting()
 }
 
 // stopAccepting interrupts the pending Accept without closing the listener.
-func (o *startupServer) stopAccepting() error {
-	o.closed.Store(true)
-	deadline, ok := o.ln.(interface{ SetDeadline(time.Time) error })
+func (s *startupServer) stopAccepting() error {
+	s.closed.Store(true)
+	deadline, ok := s.ln.(interface{ SetDeadline(time.Time) error })
 	if !ok {
 		return errors.New("the listener does not support deadlines")
 	}
+
+	// A deadline in the past fails the Accept. It is cleared for the listener's next user.
 	if err := deadline.SetDeadline(time.Unix(1, 0)); err != nil {
 		return err
 	}
-	<-o.done
+	<-s.done
 	return deadline.SetDeadline(time.Time{})
 }
 
 // close waits up to a second for requests that arrived during recovery, then closes their
 // connections.
-func (o *startupServer) close() error {
-	if !o.closed.Load() {
-		o.stopAccepting()
+func (s *startupServer) close() {
+	if !s.closed.Load() {
+		s.stopAccepting()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	if o.web.Shutdown(ctx) != nil {
-		o.web.Close()
+	if err := s.web.Shutdown(ctx); err != nil {
+		s.web.Close()
 	}
-	return nil
 }

@@ -57,7 +57,7 @@ func TestStartup(t *testing.T) {
 		status, body = get("/healthz")
 		require.Equal(t, "200 the node: /healthz", fmt.Sprint(status, " ", body))
 	}
-	require.NoError(t, o.close())
+	o.close()
 }
 
 // If startup fails, blocked requests get 503, even those whose body is unread.
@@ -75,7 +75,7 @@ func TestStartupFails(t *testing.T) {
 		}
 	}()
 	require.Eventually(t, func() bool { return o.waiting.Load() == 1 }, waitTimeout, time.Millisecond)
-	require.NoError(t, o.close())
+	o.close()
 	require.Equal(t, http.StatusServiceUnavailable, <-status)
 	ln.Close()
 }

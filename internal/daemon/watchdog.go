@@ -23,6 +23,7 @@ type watchdog struct {
 	logger       *slog.Logger
 	stallTimeout time.Duration // 0 disables stall detection
 
+	// The results, which any goroutine may read. The fields below belong to the watchdog's loop.
 	stalled, outOfFiles atomic.Bool
 
 	progress uint64 // last value of vfs.IOProgress
@@ -31,42 +32,55 @@ type watchdog struct {
 	stuckFor time.Duration
 }
 
+// startWatchdog runs the checks until shutdown.
 func (n *daemon) startWatchdog() error {
 	w := &n.watchdog
-	w.logger, w.stallTimeout = n.logger, n.config.Storage.StallTimeout
+	w.logger = n.logger
+	w.stallTimeout = n.config.Storage.StallTimeout
+
 	loop := env.OS().NewLoop()
 	loop.Every("watchdog", watchdogInterval, func() {
 		w.checkDisk(n.host.IOProgress())
 		w.checkFiles(vfs.OS{}.CanOpen(spareFiles))
 	})
-	n.onClose("", func() error { loop.Stop(); return nil })
+	n.onStop(loop.Stop)
 	return nil
 }
 
+// checkDisk sets stalled once progress has stood still for stallTimeout.
 func (w *watchdog) checkDisk(progress uint64) {
 	if progress == w.progress {
 		w.stuckFor += watchdogInterval
-		if w.stallTimeout > 0 && w.stuckFor >= w.stallTimeout && !w.stalled.Swap(true) {
-			w.logger.Error("disk stalled; rejecting writes until it responds", "timeout", w.stallTimeout.String())
+		timedOut := w.stallTimeout > 0 && w.stuckFor >= w.stallTimeout
+		if timedOut && !w.stalled.Load() {
+			w.stalled.Store(true)
+			w.logger.Error("disk stalled; rejecting writes until it responds",
+				"timeout", w.stallTimeout.String())
 		}
 		return
 	}
+
 	// Recovery takes two advances in a row: the first only covers the oldest operations.
-	if w.stuckFor == 0 && w.stalled.Swap(false) {
+	if w.stuckFor == 0 && w.stalled.Load() {
+		w.stalled.Store(false)
 		w.logger.Info("disk recovered")
 	}
-	w.progress, w.stuckFor = progress, 0
+	w.progress = progress
+	w.stuckFor = 0
 }
 
+// checkFiles records whether enough descriptors are left, and logs each change.
 func (w *watchdog) checkFiles(enough bool) {
-	switch was := w.outOfFiles.Swap(!enough); {
-	case !enough && !was:
+	wasOut := w.outOfFiles.Swap(!enough)
+	switch {
+	case !enough && !wasOut:
 		w.logger.Error(errOutOfFiles.Error(), "limit", vfs.OS{}.OpenFileLimit())
-	case enough && was:
+	case enough && wasOut:
 		w.logger.Info("file descriptors are available again")
 	}
 }
 
+// filesErr returns an error while the process is short of file descriptors.
 func (w *watchdog) filesErr() error {
 	if w.outOfFiles.Load() {
 		return errOutOfFiles
