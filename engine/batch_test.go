@@ -61,14 +61,19 @@ func TestEncodedBatch(t *testing.T) {
 	topic, err := e.topic("t")
 	require.NoError(t, err)
 	require.NoError(t, e.Close()) // AllocsPerRun would count its background tasks
-	b := newEncodedBatch()
+	b := new(walAppend)
 	for _, n := range []int{100, 3, 1, 1000} {
 		messages := make([]Message, n)
 		for i := range messages {
 			messages[i] = Message{Partition: Pin(int32(i % 7)), Key: fmt.Appendf(nil, "key %d", i)[:i%8%6], Payload: bytes.Repeat([]byte{byte(i + n)}, 1+i%300)}
 		}
-		b.encodeFields(topic, messages, 0)
-		b.encode(messages, record.Produce{Topic: "t", Incarnation: topic.info.ID, CreatedMs: int64(n)}, topic.choose)
+		encode := func() {
+			b.reset()
+			b.nowMs = int64(n)
+			b.encodeFields(topic, messages)
+			b.encodeRecords(topic, messages)
+		}
+		encode()
 		require.Len(t, b.records, n)
 		require.Len(t, b.partitions, n)
 		for i, m := range messages {
@@ -80,7 +85,7 @@ func TestEncodedBatch(t *testing.T) {
 			require.Equal(t, want, got)
 			require.Equal(t, m.Partition.Index(), b.partitions[i])
 		}
-		require.Zero(t, testing.AllocsPerRun(10, func() { b.encode(messages, record.Produce{}, topic.choose) }))
+		require.Zero(t, testing.AllocsPerRun(10, encode))
 	}
 }
 

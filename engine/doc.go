@@ -114,5 +114,5 @@ package engine
 // in-memory state (idle.go).
 //
 // Reading order: api.go is the facade that applications call, and engine.go has the state behind it
-// and its lock order. Then follow a message through produce.go, dispatch.go, consume.go, take.go
-// and ack.go. Tracked topics begin in tracked.go, and the cluster's part in follower.go.
+// and its lock order. Then follow a message through produce.go, append.go, dispatch.go, consume.go,
+// take.go and ack.go. Tracked topics begin in tracked.go, and the cluster's part in follower.go.

@@ -5,15 +5,11 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
-	"slices"
-	"sync"
 	"time"
 
 	"narad/internal/base"
 	"narad/internal/private"
-	"narad/internal/record"
 	"narad/internal/waitqueue"
-	"narad/segment"
 )
 
 // Limits on messages, topics and requests.
@@ -119,61 +115,3 @@ func (e *BatchError) Error() string { return fmt.Sprintf("message %d: %v", e.Ind
 
 // Unwrap returns e.Err.
 func (e *BatchError) Unwrap() error { return e.Err }
-
-// encodedBatch is a batch encoded as WAL records.
-type encodedBatch struct {
-	buf        []byte
-	records    [][]byte // slices of buf
-	partitions []int32
-	fields     []segment.Fields // for each message; slices of fieldBuf or of its earlier arrays
-	fieldBuf   segment.Fields
-}
-
-// encodedBatches does not affect determinism, because it is not observable which batch is reused.
-var encodedBatches = sync.Pool{New: func() any { return new(encodedBatch) }}
-
-// maxPooledBatch is the largest buffer, in bytes, that is returned to the pool.
-const maxPooledBatch = 256 << 10
-
-// free returns the batch to the pool.
-func (b *encodedBatch) free() {
-	if cap(b.buf)+cap(b.fieldBuf) <= maxPooledBatch {
-		encodedBatches.Put(b)
-	}
-}
-
-// newEncodedBatch returns a pooled batch. The caller must free it after storing the records.
-func newEncodedBatch() *encodedBatch { return encodedBatches.Get().(*encodedBatch) }
-
-// encodeFields encodes the fields of each message, and returns their total size.
-func (b *encodedBatch) encodeFields(t *topic, messages []Message, nowMs int64) int {
-	b.fields, b.fieldBuf = b.fields[:0], b.fieldBuf[:0]
-	for i := range messages {
-		begin := len(b.fieldBuf)
-		b.fieldBuf = t.appendFields(b.fieldBuf, &messages[i], nowMs)
-		b.fields = append(b.fields, b.fieldBuf[begin:])
-	}
-	return len(b.fieldBuf)
-}
-
-// encode fills b with one record per message, using rec as a template and choose to pick
-// partitions. It must follow encodeFields.
-func (b *encodedBatch) encode(messages []Message, rec record.Produce, choose func(int32, []byte, segment.Fields) int32) {
-	size := 0
-	for i := range messages {
-		rec.Key, rec.Payload, rec.Fields = messages[i].Key, messages[i].Payload, b.fields[i]
-		size += record.ProduceSize(rec)
-	}
-	// Grow once up front, because the records alias the buffer.
-	buf := slices.Grow(b.buf[:0], size)
-	b.records, b.partitions = b.records[:0], b.partitions[:0]
-	for i := range messages {
-		m := &messages[i]
-		rec.Key, rec.Payload, rec.Fields = m.Key, m.Payload, b.fields[i]
-		rec.Partition = choose(m.Partition.Index(), m.Key, rec.Fields)
-		begin := len(buf)
-		buf = record.AppendProduce(buf, rec)
-		b.records, b.partitions = append(b.records, buf[begin:len(buf):len(buf)]), append(b.partitions, rec.Partition)
-	}
-	b.buf = buf
-}

@@ -175,12 +175,12 @@ func TestChangeIsOvertaken(t *testing.T) {
 		var other func(metastore.Store) error
 		store := metastoretest.NewStore()
 		var o engine.Options
-			o.Metastore = metastore.Intercept(store, func(plan metastore.Plan) error {
-				if other != nil {
-					require.NoError(t, other(store))
-				}
-				return store.Propose(plan)
-			})
+		o.Metastore = metastore.Intercept(store, func(plan metastore.Plan) error {
+			if other != nil {
+				require.NoError(t, other(store))
+			}
+			return store.Propose(plan)
+		})
 		e, err := engine.OpenInternals(t.TempDir(), o)
 		require.NoError(t, err)
 		n := newNode(t, Options{})

@@ -1,0 +1,194 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"narad/engine/event"
+	"narad/internal/record"
+	"narad/segment"
+	"narad/wal"
+)
+
+// walAppend is the only way by which a message enters the WAL, whether it is produced, redriven or
+// dead-lettered. The caller validates its messages, stages them in one or more groups, commits them
+// all with one WAL append, and then frees the walAppend.
+type walAppend struct {
+	engine      *core
+	nowMs       int64 // the time sent, and the start of any delay
+	provisional bool  // see core.isProvisional
+
+	groups     []stagedGroup
+	records    [][]byte // one for each staged message; slices of buf or of its earlier arrays
+	partitions []int32  // one for each record
+	buf        []byte
+	space      int64 // reserved on the disk for the records
+
+	// Scratch space for the group that is being staged.
+	fields   []segment.Fields // one for each message; slices of fieldBuf or of its earlier arrays
+	fieldBuf segment.Fields
+}
+
+// stagedGroup is a run of records for one topic that is accepted or refused as a whole: a batch, or
+// a single message.
+type stagedGroup struct {
+	topic *topic
+	end   int // the index after its last record
+}
+
+// walAppends does not affect determinism, because it is not observable which value is reused.
+var walAppends = sync.Pool{New: func() any { return new(walAppend) }}
+
+// maxPooledBatch is the size in bytes of the largest batch whose buffers are reused. A batch can be
+// a thousand times the size of a message, and small produces would keep its buffer alive.
+const maxPooledBatch = 256 << 10
+
+func (e *core) newAppend(provisional bool) *walAppend {
+	a := walAppends.Get().(*walAppend)
+	a.engine = e
+	a.nowMs = e.env.Wall().UnixMilli()
+	a.provisional = provisional
+	return a
+}
+
+// free returns a to the pool.
+func (a *walAppend) free() {
+	isBatch := len(a.records) > len(a.groups)
+	if isBatch && len(a.buf)+len(a.fieldBuf) > maxPooledBatch {
+		return
+	}
+	if cap(a.fieldBuf) > maxPooledBatch { // a large batch was refused before it had any records
+		a.fieldBuf = nil
+	}
+	a.reset()
+	walAppends.Put(a)
+}
+
+// reset empties a. It keeps the buffers, but no references to an engine or to earlier arrays.
+func (a *walAppend) reset() {
+	clear(a.groups)
+	clear(a.records)
+	clear(a.fields)
+	*a = walAppend{
+		groups:     a.groups[:0],
+		records:    a.records[:0],
+		partitions: a.partitions[:0],
+		buf:        a.buf[:0],
+		fields:     a.fields[:0],
+		fieldBuf:   a.fieldBuf[:0],
+	}
+}
+
+// stage reserves disk space for valid messages of t, and encodes them. After an error it has staged
+// none of them. After a success the caller must call commit, which releases the space.
+func (a *walAppend) stage(t *topic, messages []Message) error {
+	bytes := a.encodeFields(t, messages)
+	for i := range messages {
+		bytes += len(messages[i].Key) + len(messages[i].Payload)
+	}
+	space := spaceFor(len(messages), bytes)
+	if err := a.engine.acquireProduce(space); err != nil {
+		return err
+	}
+	a.space += space
+	a.encodeRecords(t, messages)
+	return nil
+}
+
+// encodeFields sets a.fields to the attributes of each message, and returns their total size.
+func (a *walAppend) encodeFields(t *topic, messages []Message) int {
+	a.fields = a.fields[:0]
+	a.fieldBuf = a.fieldBuf[:0]
+	for i := range messages {
+		begin := len(a.fieldBuf)
+		a.fieldBuf = t.appendFields(a.fieldBuf, &messages[i], a.nowMs)
+		a.fields = append(a.fields, a.fieldBuf[begin:])
+	}
+	return len(a.fieldBuf)
+}
+
+// encodeRecords chooses the partition of each message, and adds their WAL records as one group. It
+// must follow encodeFields.
+func (a *walAppend) encodeRecords(t *topic, messages []Message) {
+	rec := record.Produce{
+		Topic:       t.info.Name,
+		Incarnation: t.info.ID,
+		CreatedMs:   a.nowMs,
+		Provisional: a.provisional,
+	}
+
+	// Grow once for the whole group, because each record keeps the array that it is in alive.
+	size := 0
+	for i := range messages {
+		rec.Key, rec.Payload, rec.Fields = messages[i].Key, messages[i].Payload, a.fields[i]
+		size += record.ProduceSize(rec)
+	}
+	a.buf = slices.Grow(a.buf, size)
+
+	for i := range messages {
+		m := &messages[i]
+		rec.Key, rec.Payload, rec.Fields = m.Key, m.Payload, a.fields[i]
+		rec.Partition = t.choose(m.Partition.Index(), m.Key, rec.Fields)
+		begin := len(a.buf)
+		a.buf = record.AppendProduce(a.buf, rec)
+		a.records = append(a.records, a.buf[begin:])
+		a.partitions = append(a.partitions, rec.Partition)
+	}
+	a.groups = append(a.groups, stagedGroup{topic: t, end: len(a.records)})
+}
+
+// commit appends the staged records to the WAL and waits for the fsync. It returns how many of
+// them, counted from the first, are known to be durable, and the error for the rest. delayed must
+// be set if any of the messages has a delay.
+func (a *walAppend) commit(delayed bool) (durable int, err error) {
+	if len(a.records) == 0 {
+		return 0, nil
+	}
+	e := a.engine
+	defer e.space.release(a.space)
+
+	first, err := e.appendDelayed(a.records, delayed, a.nowMs)
+	if err == nil {
+		a.reportAccepted(first, len(a.records))
+		return len(a.records), nil
+	}
+	if partial, ok := errors.AsType[*wal.PartialError](err); ok {
+		durable = partial.Durable
+		a.reportAccepted(partial.First, durable)
+	}
+	return durable, produceError(err)
+}
+
+// reportAccepted announces the groups that lie wholly within the durable records. first is the WAL
+// sequence number of the first record.
+func (a *walAppend) reportAccepted(first uint64, durable int) {
+	e := a.engine
+	begin := 0
+	for _, g := range a.groups {
+		if g.end > durable {
+			return
+		}
+		g.topic.accepted()
+		if e.detailed() {
+			info := &g.topic.info
+			for i := begin; i < g.end; i++ {
+				key := Key{Topic: info.Name, Partition: a.partitions[i]}
+				e.emit(event.Accepted{Key: key, Incarnation: info.ID, Seq: first + uint64(i)})
+			}
+		}
+		begin = g.end
+	}
+}
+
+// produceError converts an error from the WAL to the one that producers get.
+func produceError(err error) error {
+	if errors.Is(err, wal.ErrClosed) {
+		return ErrClosed
+	}
+	if isFull(err) {
+		return fmt.Errorf("%w: %w", ErrDiskFull, err)
+	}
+	return fmt.Errorf("%w: %w", ErrProduceFailed, err)
+}
