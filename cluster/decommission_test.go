@@ -12,6 +12,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/sim/simcluster"
 )
 
@@ -135,7 +136,7 @@ func TestDecommissionWaitsForDeadLetters(t *testing.T) {
 		d, err := m.Consume("a", 0, time.Second)
 		require.NoError(t, err)
 		owner.Stop()
-		require.NoError(t, m.Try(func(n *node.Node) error { return n.Engine.Reject("a", d.Handle) }))
+		require.NoError(t, m.Try(func(n *node.Node) error { return n.Engine.Apply("a", d.Handle, private.Action{Op: private.OpReject}) }))
 		c.Sleep(5 * time.Second)
 		require.NoError(t, decommission(c, m.ID))
 		c.Sleep(2 * time.Minute)

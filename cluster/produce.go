@@ -17,7 +17,7 @@ func (n *Node) Produce(m engine.Message) error {
 	return n.produce(func() error { return n.Engine.Produce(m) })
 }
 
-// ProduceEach is like [Node.Produce], for [engine.Engine.ProduceEach].
+// ProduceEach is like [Node.Produce], for messages that succeed or fail independently.
 func (n *Node) ProduceEach(messages []engine.Message, errs []error) {
 	refused := n.produce(func() error {
 		n.Engine.ProduceEach(messages, errs)

@@ -22,12 +22,12 @@ const (
 	MaxDelay = 365 * 24 * time.Hour
 	// MaxVisibility is the longest lease that a consume or an extension can ask for.
 	MaxVisibility = 12 * time.Hour
-	// MaxError is the size in bytes to which [Action.Error] is truncated.
+	// MaxError is the size in bytes to which [NackOptions.Error] is truncated.
 	MaxError = record.MaxError
 )
 
 // DeadLetter describes a message in a dead-letter topic: the Topic that it failed in, the Reason,
-// its number of Failures there, and the Error text of the last one; see [Action].
+// its number of Failures there, and the Error text of the last one; see [NackOptions].
 type DeadLetter = record.DeadLetter
 
 // DeadLetterReason is why a message was dead-lettered.
@@ -36,7 +36,7 @@ type DeadLetterReason = record.Reason
 // The reasons for dead-lettering a message.
 const (
 	ReasonMaxDeliveries DeadLetterReason = record.MaxDeliveries // it failed MaxDeliveries times
-	ReasonRejected      DeadLetterReason = record.Rejected      // a consumer called [Engine.Reject]
+	ReasonRejected      DeadLetterReason = record.Rejected      // a consumer set [NackOptions.Reject]
 	ReasonRetention     DeadLetterReason = record.Retention     // its pause would outlast the retention
 )
 
@@ -70,15 +70,19 @@ func (t *topic) checkAttributes(m *Message) error {
 	case m.ID == "" && len(m.Headers) == 0 && m.Delay == 0:
 		return nil
 	case len(m.ID) > MaxID || !isText(m.ID):
-		return fmt.Errorf("%w: the message ID must be 1 to %d bytes of UTF-8 without control characters", ErrInvalid, MaxID)
+		return fmt.Errorf("%w: the message ID must be 1 to %d bytes of UTF-8 without control characters",
+			ErrInvalid, MaxID)
 	case m.Delay < 0 || m.Delay > MaxDelay:
 		return outOfRange("delay", m.Delay, "0 to 8760h")
 	}
 	if err := checkHeaders(m.Headers); err != nil {
 		return err
 	}
-	if err := t.needsTracked("a message ID, header or delay"); err != nil || m.Delay == 0 {
+	if err := t.needsTracked("a message ID, header or delay"); err != nil {
 		return err
+	}
+	if m.Delay == 0 {
+		return nil
 	}
 	return t.checkDelay(m.Delay)
 }
@@ -95,20 +99,28 @@ func (t *topic) checkDelay(delay time.Duration) error {
 	for _, topic := range topics {
 		if topic.RetentionMs > 0 && delay.Milliseconds() > topic.RetentionMs/2 {
 			limit := time.Duration(topic.RetentionMs/2) * time.Millisecond
-			return outOfRange("delay", delay, fmt.Sprintf("at most %v, half the retention of topic %s", limit, topic.Name))
+			allowed := fmt.Sprintf("at most %v, half the retention of topic %s", limit, topic.Name)
+			return outOfRange("delay", delay, allowed)
 		}
 	}
 	return nil
 }
 
+// checkHeaders validates a message's headers. Of several invalid ones it names the first in sort
+// order, so that the error does not depend on the order of the map.
 func checkHeaders(headers map[string]string) error {
 	if len(headers) > MaxHeaders {
 		return fmt.Errorf("%w: the message has %d headers, the limit is %d", ErrInvalid, len(headers), MaxHeaders)
 	}
-	size, bad, found := 0, "", false
+	size := 0
+	var bad string
+	found := false                     // bad is set; it may be empty, which is an invalid name
 	for name, value := range headers { // order-free: a sum and a minimum
 		size += len(name) + len(value)
-		if (!isHeaderName(name) || !isText(value)) && (!found || name < bad) {
+		if isHeaderName(name) && isText(value) {
+			continue
+		}
+		if !found || name < bad {
 			bad, found = name, true
 		}
 	}
@@ -116,20 +128,29 @@ func checkHeaders(headers map[string]string) error {
 	case size > MaxHeaderBytes:
 		return fmt.Errorf("%w: headers are %d bytes, the limit is %d", ErrTooLarge, size, MaxHeaderBytes)
 	case found:
-		return fmt.Errorf("%w: header %q must have a name of [a-z0-9._-] and a UTF-8 value without control characters", ErrInvalid, bad)
+		return fmt.Errorf("%w: header %q must have a name of [a-z0-9._-] and a UTF-8 value without control characters",
+			ErrInvalid, bad)
 	}
 	return nil
 }
 
 func isHeaderName(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '.' && r != '_' && r != '-'
+		letter := 'a' <= r && r <= 'z'
+		digit := '0' <= r && r <= '9'
+		return !letter && !digit && r != '.' && r != '_' && r != '-'
 	})
 }
 
 // isText reports whether s can travel unchanged in both JSON and an HTTP header.
 func isText(s string) bool {
-	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, isControl)
+}
+
+// isControl reports whether r is an ASCII control character other than a tab, which HTTP allows.
+func isControl(r rune) bool {
+	const del = 0x7f
+	return (r < ' ' && r != '\t') || r == del
 }
 
 // appendFields appends the fields to store with a valid message. There are none in a plain topic.
@@ -143,7 +164,7 @@ func (t *topic) appendFields(dst segment.Fields, m *Message, nowMs int64) segmen
 	}
 	a := segment.Attributes{
 		ID: m.ID, SentMs: nowMs, Headers: m.Headers,
-		DelayMs: (m.Delay + time.Millisecond - 1).Milliseconds(),
+		DelayMs: (m.Delay + time.Millisecond - 1).Milliseconds(), // rounded up, so never early
 	}
 	if m.ID == "" {
 		a.ID = t.engine.NewMessageID()
@@ -168,5 +189,8 @@ func (e *core) NewMessageID() string {
 	}
 	hi, lo := e.ids.random.Uint64(), e.ids.random.Uint64()
 	e.ids.mu.Unlock()
-	return record.UUID(hi&^0xf000|0x4000, lo>>2|1<<63)
+
+	hi = hi&^0xf000 | 0x4000 // version 4
+	lo = lo>>2 | 1<<63       // variant 10
+	return record.UUID(hi, lo)
 }

@@ -37,7 +37,8 @@ func (s *delayStarts) begin(startMs int64) {
 	s.pending = append(s.pending, startMs)
 }
 
-// observe records how long that append has taken so far, and reports whether it is slow.
+// observe records how long the append that began at startMs has taken so far, and reports whether
+// it is slow.
 func (s *delayStarts) observe(startMs, nowMs int64) (slow bool) {
 	tookMs := nowMs - startMs
 	if tookMs <= slowAppendMs {
@@ -50,7 +51,7 @@ func (s *delayStarts) observe(startMs, nowMs int64) (slow bool) {
 	return true
 }
 
-// end records the end of that append.
+// end records the end of the append that began at startMs.
 func (s *delayStarts) end(startMs, nowMs int64) {
 	s.observe(startMs, nowMs)
 	s.mu.Lock()
@@ -64,9 +65,10 @@ func (s *delayStarts) waitedMs(startMs, nowMs int64) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if slices.Contains(s.pending, startMs) {
-		return 0
+		return 0 // the producer has no response yet
 	}
 	if startMs <= s.slow.LastEndMs {
+		// Its append may have been a slow one, so assume the latest end that it can have had.
 		startMs = min(startMs+s.slow.LongestMs, s.slow.LastEndMs)
 	}
 	return max(nowMs-startMs-record.ResponseMs, 0)
@@ -83,7 +85,8 @@ func (e *core) loadSlowAppends() error {
 	return err
 }
 
-// saveSlowAppends ignores errors: the message is stored, and its producer must be told so.
+// saveSlowAppends writes the slow appends to disk for later runs. It ignores errors, because the
+// message is stored and its producer must be told so.
 func (e *core) saveSlowAppends() {
 	s := &e.delays
 	s.saving.Lock()
@@ -111,6 +114,7 @@ func (e *core) appendDelayed(records [][]byte, delayed bool, startMs int64) (uin
 	if slow {
 		e.saveSlowAppends()
 	}
+	// The producer also waits for the save, so read the clock again.
 	e.delays.end(startMs, e.env.Wall().UnixMilli())
 	return first, err
 }
@@ -130,7 +134,8 @@ func (e *core) withRemainingDelays(records []segment.Record) []segment.Record {
 			continue
 		}
 		if changed == nil {
-			changed, nowMs = slices.Clone(records), e.env.Wall().UnixMilli()
+			changed = slices.Clone(records)
+			nowMs = e.env.Wall().UnixMilli()
 		}
 		changed[i].Fields = fields.WithDelay(fields.DelayMs() - e.delays.waitedMs(startMs, nowMs))
 	}

@@ -12,12 +12,12 @@ import (
 // cachedState is the last known state of a partition's log and consumer state, captured when they
 // were closed or read from their files. Neither changes while closed. The caller provides locking.
 type cachedState struct {
-	log    bool
+	log    bool // the next three fields are known
 	oldest int64
 	hw     int64
 	extent segment.Extent
 
-	consumer  bool
+	consumer  bool // the fields from here to openAt are known
 	committed int64
 	ahead     int
 	tracked   bool
@@ -28,31 +28,52 @@ type cachedState struct {
 	headMs int64 // its commit time, 0 if not known
 }
 
+// noteLog caches the state of an open log.
 func (s *cachedState) noteLog(log *segment.Log) {
-	s.log, s.oldest, s.hw, s.extent = true, log.Oldest(), log.HighWatermark(), log.Extent()
+	s.log = true
+	s.oldest = log.Oldest()
+	s.hw = log.HighWatermark()
+	s.extent = log.Extent()
 }
 
-// noteTable must follow noteLog if the log is open.
+// noteTable caches the state of an open lease table. If the log is open, noteLog must come first,
+// because the ledger counts its messages up to the high watermark.
 func (s *cachedState) noteTable(q *queueState) {
-	s.consumer, s.committed, s.ahead = true, q.table.Committed(), q.table.AckedAhead()
-	if s.tracked = q.tracker != nil; s.tracked {
-		s.open, s.openAt = q.tracker.ledger.Stats(s.hw), q.holder.topic.engine.env.Now()
+	s.consumer = true
+	s.committed = q.table.Committed()
+	s.ahead = q.table.AckedAhead()
+	s.tracked = q.tracker != nil
+	if s.tracked {
+		s.open = q.tracker.ledger.Stats(s.hw)
+		s.openAt = q.holder.topic.engine.env.Now()
 	}
 }
 
 // fill sets the fields of v that describe the log and the consumer state.
 func (s *cachedState) fill(v *private.PartitionView) {
-	v.LogKnown, v.Oldest, v.HighWatermark = s.log, s.oldest, s.hw
-	v.Segments, v.Bytes, v.FirstMs = s.extent.Segments, s.extent.Bytes, s.extent.FirstMs
-	v.ConsumerKnown, v.Committed, v.AckedAhead = s.consumer, s.committed, s.ahead
-	v.Tracked, v.Waiting, v.Delayed, v.Dying = s.tracked, s.open.Waiting, s.open.Delayed, s.open.Dying
+	v.LogKnown = s.log
+	v.Oldest = s.oldest
+	v.HighWatermark = s.hw
+	v.Segments = s.extent.Segments
+	v.Bytes = s.extent.Bytes
+	v.FirstMs = s.extent.FirstMs
+	v.ConsumerKnown = s.consumer
+	v.Committed = s.committed
+	v.AckedAhead = s.ahead
+	v.Tracked = s.tracked
+	v.Waiting = s.open.Waiting
+	v.Delayed = s.open.Delayed
+	v.Dying = s.open.Dying
 }
 
 // noteFiles caches consumer state read from disk. headMs is the commit time of head, the lowest
 // unsettled offset, or 0 if that record is unreadable.
 func (s *cachedState) noteFiles(state committer.State, head, headMs int64) {
-	s.head, s.headMs = head, headMs
-	s.consumer, s.committed, s.ahead = true, state.Committed, len(state.Ahead)
+	s.head = head
+	s.headMs = headMs
+	s.consumer = true
+	s.committed = state.Committed
+	s.ahead = len(state.Ahead)
 }
 
 // committedAt returns the commit time of offset if noteFiles cached it.
@@ -77,7 +98,7 @@ type PartitionStats struct {
 
 // Describe returns a snapshot of a topic and its partitions from memory. It does no I/O, so it is
 // cheap enough to poll, but it has no figures for partitions that have not been used since [Open];
-// [Engine.Stats] opens those. It returns [ErrTopicNotFound] or [ErrClosed] on failure.
+// Stats opens those. It returns [ErrTopicNotFound] or [ErrClosed] on failure.
 func (e *core) Describe(name string) (private.TopicView, error) {
 	if !e.gate.enter() {
 		return private.TopicView{}, ErrClosed
@@ -88,7 +109,12 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 		return private.TopicView{}, err
 	}
 	parts := t.partitions()
-	v := private.TopicView{Topic: t.view(), Parked: t.waiting.Live(), Placed: t.placed.Load(), Partitions: make([]private.PartitionView, len(parts))}
+	v := private.TopicView{
+		Topic:      t.view(),
+		Parked:     t.waiting.Live(),
+		Placed:     t.placed.Load(),
+		Partitions: make([]private.PartitionView, len(parts)),
+	}
 	if err := t.whyRefused(); err != nil {
 		v.Refused = err.Error()
 	}
@@ -96,17 +122,21 @@ func (e *core) Describe(name string) (private.TopicView, error) {
 		v.Partitions[i] = p.view()
 	}
 	for _, spill := range e.SpillLogs() {
-		if p := int(spill.Partition); spill.Topic == name && spill.Incarnation == t.info.ID && p < len(parts) {
-			if other := v.Partitions[p].Spilled; other != nil { // it has a dedup log as well
-				other.Messages += spill.Messages
-				continue
-			}
-			v.Partitions[p].Spilled = &spill
+		ofTopic := spill.Topic == name && spill.Incarnation == t.info.ID
+		if !ofTopic || int(spill.Partition) >= len(parts) {
+			continue
+		}
+		p := &v.Partitions[spill.Partition]
+		if p.Spilled == nil {
+			p.Spilled = &spill
+		} else { // the partition has a dedup log as well
+			p.Spilled.Messages += spill.Messages
 		}
 	}
 	return v, nil
 }
 
+// view combines the live state of whatever is open with the cached state of whatever is closed.
 func (p *partition) view() private.PartitionView {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
@@ -114,13 +144,15 @@ func (p *partition) view() private.PartitionView {
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}
+
 	s := p.cached
 	if p.log != nil {
 		s.noteLog(p.log)
 	}
 	if p.queue.table != nil && p.queue.holder == p {
 		s.noteTable(p.queue)
-		v.Leases, v.Written = p.queue.table.Leases(), p.queue.table.Version() == p.queue.stored
+		v.Leases = p.queue.table.Leases()
+		v.Written = p.queue.table.Version() == p.queue.stored
 		if t := p.queue.tracker; t != nil {
 			v.LedgerFailing = t.journalRetry.failing.Load() || t.spillRetry.failing.Load()
 		}
@@ -145,7 +177,10 @@ func (e *core) LoadStats(topic string, partition int32) error {
 	if err != nil {
 		return err
 	}
-	if err := t.checkPartition(partition); err != nil || partition == AnyPartition {
+	if partition == AnyPartition {
+		return nil
+	}
+	if err := t.checkPartition(partition); err != nil {
 		return err
 	}
 	p := t.partitions()[partition]
@@ -153,18 +188,24 @@ func (e *core) LoadStats(topic string, partition int32) error {
 }
 
 func (p *partition) loadStats() error {
-	if v := p.view(); v.LogKnown && v.ConsumerKnown || !p.queue.fence.TryLock() {
+	if v := p.view(); v.LogKnown && v.ConsumerKnown {
 		return nil
 	}
+	if !p.queue.fence.TryLock() {
+		return nil // another task is using the partition
+	}
 	defer p.queue.fence.Unlock()
-	if log, _, err := p.opened(); log != nil || err != nil {
-		if err != nil {
-			return err
-		}
+
+	log, _, err := p.opened()
+	if err != nil {
+		return err
+	}
+	if log != nil {
 		return p.loadConsumerStats(log)
 	}
+
 	since := p.topic.engine.env.Now()
-	log, err := p.openLogLocked()
+	log, err = p.openLogLocked()
 	if err != nil {
 		return err
 	}
@@ -173,7 +214,8 @@ func (p *partition) loadStats() error {
 	return err
 }
 
-// loadConsumerStats requires p.queue.fence, so that the lease table is not created concurrently.
+// loadConsumerStats reads the consumer state and the ledger into p.cached. It requires
+// p.queue.fence, so that the lease table is not created concurrently.
 func (p *partition) loadConsumerStats(log *segment.Log) error {
 	if p.view().ConsumerKnown {
 		return nil
@@ -191,10 +233,13 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 	if err != nil {
 		return err
 	}
-	head, headMs := max(state.Committed+1, log.Oldest(), stored.Mark), int64(0)
+
+	head := max(state.Committed+1, log.Oldest(), stored.Mark)
+	var headMs int64
 	if rec, err := log.View(head); err == nil { // there may be no record, or it may be unreadable
 		headMs = rec.CommittedMs
 	}
+
 	var open ledger.Stats
 	tracked := p.tracked()
 	if tracked {
@@ -205,14 +250,18 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 	if open.Delayed+open.Dying > 0 { // these change with time, but only in an open ledger
 		p.topic.engine.trackers.want(p, false)
 	}
+
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	p.cached.noteFiles(state, head, headMs)
-	if e := p.topic.engine.env; tracked {
+	if tracked {
+		e := p.topic.engine.env
 		if headMs != 0 { // the ledger does not know the age of the record at its mark
 			open.OverdueMs = max(open.OverdueMs, e.Wall().UnixMilli()-p.shift.Local(headMs))
 		}
-		p.cached.tracked, p.cached.open, p.cached.openAt = true, open, e.Now()
+		p.cached.tracked = true
+		p.cached.open = open
+		p.cached.openAt = e.Now()
 	}
 	return nil
 }

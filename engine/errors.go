@@ -9,53 +9,48 @@ import (
 	"narad/internal/topicdir"
 )
 
-// Errors returned by the engine, usually wrapped; test for them with [errors.Is]. The number in
-// parentheses is the HTTP status that the server responds with. Any other error is a 500.
+// Errors returned by the engine, usually wrapped; test for them with [errors.Is].
 var (
-	// ErrInvalid reports an invalid argument. (400)
+	// ErrInvalid reports an invalid argument.
 	ErrInvalid = errors.New("invalid argument")
-	// ErrTooLarge reports a payload above [MaxPayload] or a key above [MaxKey]. (413)
+	// ErrTooLarge reports a payload above [MaxPayload] or a key above [MaxKey].
 	ErrTooLarge = errors.New("message too large")
-	// ErrTopicNotFound reports a topic that does not exist. (404)
+	// ErrTopicNotFound reports a topic that does not exist.
 	ErrTopicNotFound = errors.New("topic not found")
 	// ErrTopicExists reports that a topic name is taken. Names are compared case-insensitively.
-	// (409)
 	ErrTopicExists = errors.New("topic exists")
 	// ErrTopicChanged reports that [Message.Incarnation] is not the topic's current incarnation.
 	// Nothing was stored; validate the message again and retry.
 	ErrTopicChanged = errors.New("the topic was replaced concurrently")
-	// ErrNotTracked reports a request that needs a tracked topic; see [TopicSpec.Tracked]. (409)
+	// ErrNotTracked reports a request that needs a tracked topic; see [TopicSpec.Tracked].
 	ErrNotTracked = errors.New("the topic is not tracked")
 	// ErrNoDeadLetterTopic reports a rejection in a topic that has no dead-letter topic. The lease
-	// is still live. (409)
+	// is still live.
 	ErrNoDeadLetterTopic = errors.New("the topic has no dead-letter topic")
 	// ErrRetryConflict reports a change after which a dead-letter topic would break a rule of
-	// [TopicSpec.DeadLetterTopic]. (409)
+	// [TopicSpec.DeadLetterTopic].
 	ErrRetryConflict = metastore.ErrRetryConflict
-	// ErrEmpty reports that no message was available within the wait. (204)
+	// ErrEmpty reports that no message was available within the wait.
 	ErrEmpty = errors.New("nothing to consume")
 	// ErrOffsetGone reports an offset that retention has deleted or that is no longer readable.
-	// (410)
 	ErrOffsetGone = errors.New("the offset is gone")
 	// ErrLeaseGone reports a receipt handle whose lease has expired, or was acked or released.
-	// (410)
 	ErrLeaseGone = errors.New("the lease is gone")
-	// ErrOutcomeUnknown matches every error after which the call may or may not have taken effect,
-	// such as a produce whose context ended during the fsync. After an error that does not match
-	// it, nothing was stored.
+	// ErrOutcomeUnknown matches every error after which a produce or a topic change may or may not
+	// have taken effect, such as a produce whose context ended during the fsync.
 	ErrOutcomeUnknown = private.ErrOutcomeUnknown
-	// ErrUnavailable reports a request that had no effect and may be retried. (503)
+	// ErrUnavailable reports a request that had no effect and may be retried.
 	ErrUnavailable = private.ErrUnavailable
 	// ErrProduceFailed reports a WAL failure. All further produces fail until the engine is
-	// reopened. It matches ErrOutcomeUnknown, because the message may have been stored. (500)
+	// reopened. It matches ErrOutcomeUnknown, because the message may have been stored.
 	ErrProduceFailed = private.OutcomeUnknown(errors.New("produce failed"))
 	// ErrDiskFull reports that a message was not stored for lack of disk space; see
-	// [Options.MinFreeBytes]. Writes resume automatically once space is freed. (503)
+	// [Options.MinFreeBytes]. Writes resume automatically once space is freed.
 	ErrDiskFull = errors.New("the disk is nearly full")
 	// ErrDiskStalled reports that nothing was stored because the disk is not responding; see
 	// [Options.Stalled]. It wraps ErrUnavailable.
 	ErrDiskStalled = fmt.Errorf("%w: the disk is stalled", ErrUnavailable)
-	// ErrClosed reports that the engine is closing or closed. The call had no effect. (503)
+	// ErrClosed reports that the engine is closing or closed. The call had no effect.
 	ErrClosed = topicdir.ErrClosed
 )
 

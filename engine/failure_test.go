@@ -24,7 +24,9 @@ func TestRelease(t *testing.T) {
 		l.apply(other, private.Action{Op: private.OpAck})
 
 		d := l.mustConsume("t")
-		l.call(func(e *core) { require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, -1), ErrInvalid) })
+		l.call(func(e *core) {
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: -1}), ErrInvalid)
+		})
 		start := l.w.Now()
 		l.apply(d, private.Action{Op: private.OpReleaseAfter, For: time.Minute})
 		l.close()
@@ -41,9 +43,9 @@ func TestReleaseInAPlainTopic(t *testing.T) {
 		l.produce("t", "a")
 		d := l.mustConsume("t")
 		l.call(func(e *core) {
-			require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, time.Second), ErrNotTracked)
-			require.NoError(t, e.Release("t", d.Handle))
-			require.ErrorIs(t, e.Release("t", d.Handle), ErrLeaseGone)
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: time.Second}), ErrNotTracked)
+			require.NoError(t, e.Apply("t", d.Handle, private.Action{Op: private.OpRelease}))
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpRelease}), ErrLeaseGone)
 		})
 		require.Equal(t, d.Offset, l.mustConsume("t").Offset)
 	})

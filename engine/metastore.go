@@ -12,7 +12,7 @@ import (
 
 // Metastore returns the engine's metadata store. Use it to read and change schemas and users, but
 // change topics only through the engine. [Engine.Close] closes the store unless it came from
-// [Options.Metastore].
+// Options.Metastore.
 func (e *core) Metastore() metastore.Store { return e.meta }
 
 // openMetastore opens the engine's own metastore unless Options.Metastore is set, and starts

@@ -18,7 +18,7 @@ const MaxRedrive = 1000
 
 const (
 	redriveBudget = 10 * time.Second // after this a redrive starts no further batch
-	redriveLease  = time.Minute      // outlasts the call, so that it sees no message twice
+	redriveLease  = time.Minute      // outlasts a redrive, so that it sees no message twice
 )
 
 // RedriveRequest describes one call to [Engine.Redrive]. Only Topic is required.
@@ -27,7 +27,8 @@ type RedriveRequest struct {
 	Partition PartitionSelector // of Topic; default: all partitions
 	// To is the tracked topic that gets the messages. Default: the topic that each one failed in.
 	To string
-	// Max limits the number of messages that are moved or refused.
+	// Max limits the number of messages that are moved or refused. Default and maximum:
+	// [MaxRedrive].
 	Max int
 	// Allow, if set, reports whether d may go to a topic. An error ends the redrive. The engine
 	// checks neither grants nor schemas, so this is the place for them.
@@ -77,7 +78,7 @@ func (e *core) RedriveThrough(q redriveQueue, request RedriveRequest) (_ Redrive
 		err = nil
 	}
 	q.AckBatch(r.Topic, r.refused, private.OpRequeue) // if this fails, the leases expire
-	return RedriveResult{r.moved, len(r.refused)}, err
+	return RedriveResult{Moved: r.moved, Refused: len(r.refused)}, err
 }
 
 // redrive is the state of one call.
@@ -89,6 +90,7 @@ type redrive struct {
 	refused []inflight.Handle // leased until the end, so that each is counted once
 }
 
+// left returns how many more messages the redrive may move or refuse.
 func (r *redrive) left() int { return r.Max - r.moved - len(r.refused) }
 
 func (r *redrive) check() error {
@@ -98,41 +100,59 @@ func (r *redrive) check() error {
 	case r.To == r.Topic:
 		return fmt.Errorf("%w: a redrive must go to another topic", ErrInvalid)
 	}
-	for _, name := range []string{r.Topic, cmp.Or(r.To, r.Topic)} {
-		t, err := r.engine.topic(name)
-		if err == nil {
-			err = t.needsTracked("a redrive")
-		}
-		if err != nil {
-			return err
-		}
+	if err := r.checkTracked(r.Topic); err != nil {
+		return err
 	}
-	return nil
+	if r.To == "" {
+		return nil
+	}
+	return r.checkTracked(r.To)
+}
+
+func (r *redrive) checkTracked(name string) error {
+	t, err := r.engine.topic(name)
+	if err != nil {
+		return err
+	}
+	return t.needsTracked("a redrive")
 }
 
 // batch consumes one batch, and moves or refuses its messages. After an error it releases the rest.
 func (r *redrive) batch() error {
 	// No consumer gets these messages, so their leases are never confirmed.
-	request := &private.ConsumeRequest{Topic: r.Topic, Partition: r.Partition, Visibility: redriveLease, Tentative: true}
+	request := &private.ConsumeRequest{
+		Topic: r.Topic, Partition: r.Partition, Visibility: redriveLease, Tentative: true,
+	}
 	ds, err := r.queue.ConsumeBatch(request, r.left(), nil)
 	for err == nil && len(ds) > 0 {
 		name := r.destination(ds[0])
 		var group []*Delivery
-		ds = slices.DeleteFunc(ds, func(d *Delivery) bool {
-			same := r.destination(d) == name
-			if same {
-				group = append(group, d)
-			}
-			return same
-		})
-		if err = r.move(name, group); err != nil {
+		group, ds = r.splitOff(name, ds)
+		err = r.move(name, group)
+		if err != nil {
 			ds = append(ds, group...) // those that were acked have no lease to release
 		}
 	}
-	r.queue.AckBatch(r.Topic, slices.DeleteFunc(handlesOf(ds), func(h inflight.Handle) bool {
+
+	// Refused messages stay leased until the end of the redrive.
+	rest := slices.DeleteFunc(handlesOf(ds), func(h inflight.Handle) bool {
 		return slices.Contains(r.refused, h)
-	}), private.OpGiveBack)
+	})
+	r.queue.AckBatch(r.Topic, rest, private.OpGiveBack)
 	return err
+}
+
+// splitOff separates the messages that go to the named topic from the rest, which reuse ds.
+func (r *redrive) splitOff(name string, ds []*Delivery) (group, rest []*Delivery) {
+	rest = ds[:0]
+	for _, d := range ds {
+		if r.destination(d) == name {
+			group = append(group, d)
+		} else {
+			rest = append(rest, d)
+		}
+	}
+	return group, rest
 }
 
 // destination returns the name of the topic that d should go to, or "".
@@ -152,33 +172,32 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 	state := e.meta.State()
 	to, _ := state.Topic(name)
 	link, _ := state.Link(state.Parent(name), name)
+	// A topic that does not exist has the zero record, and so is not tracked.
+	isDelayChild := link.DelayMs != 0
+	accepts := to.Tracked && !isDelayChild && name != r.Topic
+
 	var messages []Message
 	var handles []inflight.Handle
 	for _, d := range ds {
-		allowed := to.Tracked && link.DelayMs == 0 && name != r.Topic
-		if allowed {
-			var err error
-			if allowed, err = r.allows(&to, d); err != nil {
-				return err
-			}
+		if !accepts {
+			r.refused = append(r.refused, d.Handle)
+			continue
+		}
+		allowed, err := r.allows(&to, d)
+		if err != nil {
+			return err
 		}
 		if !allowed {
 			r.refused = append(r.refused, d.Handle)
 			continue
 		}
-		// Without a hash, it is not taken for a duplicate of the original.
-		a := segment.Attributes{
-			ID: d.ID, SentMs: private.UnixMilli(d.SentAt), Headers: d.Headers,
-			Redriven: d.DeadLetter != nil && d.DeadLetter.Topic == name,
-		}
-		m := Message{Key: d.Key, Payload: d.Payload, Incarnation: to.ID}
-		m.Fields = a.Append(nil)
-		messages = append(messages, m)
+		messages = append(messages, redriven(d, &to))
 		handles = append(handles, d.Handle)
 	}
 	if len(messages) == 0 {
 		return nil
 	}
+
 	err := r.queue.ProduceBatch(name, messages)
 	e.env.Point("engine: redriven, not acked")
 	if now, _ := e.meta.Get(name); now.ID != to.ID { // anything stored went with that incarnation
@@ -189,7 +208,23 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 		return err
 	}
 	r.moved += len(handles)
-	return cmp.Or(r.queue.AckBatch(r.Topic, handles, private.OpAck)...)
+	errs := r.queue.AckBatch(r.Topic, handles, private.OpAck)
+	return cmp.Or(errs...) // the first error, if any
+}
+
+// redriven returns the message that a redrive produces for the dead letter d. It has no hash, so
+// that it is not taken for a duplicate of the original.
+func redriven(d *Delivery, to *metastore.Topic) Message {
+	a := segment.Attributes{
+		ID:      d.ID,
+		SentMs:  private.UnixMilli(d.SentAt),
+		Headers: d.Headers,
+		// The children of the topic that it failed in have had it already.
+		Redriven: d.DeadLetter != nil && d.DeadLetter.Topic == to.Name,
+	}
+	m := Message{Key: d.Key, Payload: d.Payload, Incarnation: to.ID}
+	m.Fields = a.Append(nil)
+	return m
 }
 
 func handlesOf(ds []*Delivery) []inflight.Handle {

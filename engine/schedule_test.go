@@ -33,8 +33,8 @@ func TestPauseBeyondRetentionIsRefused(t *testing.T) {
 		l.produce("t", "a")
 		d, long := l.mustConsume("t"), []time.Duration{time.Second, 2 * time.Hour}
 		l.call(func(e *core) {
-			require.ErrorContains(t, e.NackAfter("t", d.Handle, time.Hour), "the retention of topic t")
-			require.ErrorContains(t, e.ReleaseAfter("t", d.Handle, time.Hour), "the retention of topic t")
+			require.ErrorContains(t, e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: time.Hour}), "the retention of topic t")
+			require.ErrorContains(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: time.Hour}), "the retention of topic t")
 			_, err := e.CreateTopic(TopicSpec{Name: "u", Retention: time.Hour, Backoff: long})
 			require.ErrorIs(t, err, ErrInvalid)
 			_, err = e.AlterTopic("t", TopicPatch{Backoff: &long})
@@ -58,8 +58,8 @@ func TestReleaseBeyondRetentionIsRefused(t *testing.T) {
 		l.produce("t", "a")
 		d := l.mustConsume("t")
 		l.call(func(e *core) {
-			require.ErrorIs(t, e.ReleaseAfter("t", d.Handle, time.Hour), ErrInvalid)
-			require.NoError(t, e.NackAfter("t", d.Handle, time.Hour))
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReleaseAfter, For: time.Hour}), ErrInvalid)
+			require.NoError(t, e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: time.Hour}))
 		})
 	})
 }
@@ -116,7 +116,7 @@ func TestRetentionWaitsForOnePause(t *testing.T) {
 		d := l.mustConsume("t")
 		require.Equal(t, 2, d.DeliveryCount)
 		l.call(func(e *core) {
-			require.ErrorContains(t, e.NackAfter("t", d.Handle, time.Minute), "cannot be delayed again")
+			require.ErrorContains(t, e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: time.Minute}), "cannot be delayed again")
 		})
 		l.apply(d, private.Action{Op: private.OpNack})
 		l.sleep(2 * time.Minute)

@@ -102,7 +102,7 @@ type TopicSpec struct {
 	DedupWindow  time.Duration // default 10 minutes, at most 24 hours, in whole milliseconds
 	DedupRecords int           // default 100,000, at most 1,000,000
 
-	// Owner optionally names the creating user, who must exist in the metastore.
+	// Owner optionally names the creating user, who must have been added through a server.
 	Owner string
 	// Schema is the optional first version of the topic's schema. The engine only stores it; the
 	// caller validates both the schema and the messages.
@@ -132,8 +132,7 @@ func (s TopicSpec) validate() error {
 		return outOfRange("visibility timeout", s.Visibility, "a positive whole number of milliseconds")
 	case s.Retention%time.Millisecond != 0:
 		return outOfRange("retention", s.Retention, "a whole number of milliseconds")
-	case s.RetentionMs != 0 && s.RetentionMs < 3_600_000:
-		// RET-01
+	case s.RetentionMs != 0 && s.RetentionMs < time.Hour.Milliseconds(): // RET-01
 		return outOfRange("retention_ms", s.RetentionMs, "0 (forever) or at least 3600000")
 	case s.MaxInFlight < 1 || s.MaxInFlight > MaxCap:
 		return outOfRange("max_in_flight_per_partition", s.MaxInFlight, fmt.Sprintf("1 to %d", MaxCap))
@@ -158,17 +157,23 @@ func (invalidError) Is(target error) bool { return target == ErrInvalid }
 
 // retry returns the retry settings as the metastore holds them.
 func (s TopicSpec) retry() metastore.Retry {
-	clamp := func(n int) int32 { return int32(min(max(n, -1), math.MaxInt32)) } // stays out of range
 	pauses := make([]int64, len(s.Backoff))
 	for i, d := range s.Backoff {
 		pauses[i] = d.Milliseconds()
 	}
 	return metastore.Retry{
-		Tracked: s.Tracked, Backoff: metastore.NewBackoff(pauses...),
-		MaxDeliveries: clamp(s.MaxDeliveries), DeadLetterTopic: s.DeadLetterTopic,
-		DedupWindowMs: s.DedupWindow.Milliseconds(), DedupRecords: clamp(s.DedupRecords),
+		Tracked:         s.Tracked,
+		Backoff:         metastore.NewBackoff(pauses...),
+		MaxDeliveries:   clamp(s.MaxDeliveries),
+		DeadLetterTopic: s.DeadLetterTopic,
+		DedupWindowMs:   s.DedupWindow.Milliseconds(),
+		DedupRecords:    clamp(s.DedupRecords),
 	}.WithDefaults()
 }
+
+// clamp converts a count to an int32 without wrapping around, so that a value that is out of range
+// stays out of range.
+func clamp(n int) int32 { return int32(min(max(n, -1), math.MaxInt32)) }
 
 // record validates the name and settings, and returns the metastore record. The caller sets the
 // incarnation and creation time.
@@ -177,11 +182,17 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 		return metastore.Topic{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	s = s.withDefaults()
-	return metastore.Topic{
-		Name: s.Name, Partitions: int32(s.Partitions), RetentionMs: s.RetentionMs,
-		VisibilityMs: s.Visibility.Milliseconds(), MaxInFlight: int32(s.MaxInFlight),
-		MaxAckedAhead: int32(s.MaxAckedAhead), Owner: s.Owner, Retry: s.retry(),
-	}, s.validate()
+	t := metastore.Topic{
+		Name:          s.Name,
+		Partitions:    int32(s.Partitions),
+		RetentionMs:   s.RetentionMs,
+		VisibilityMs:  s.Visibility.Milliseconds(),
+		MaxInFlight:   int32(s.MaxInFlight),
+		MaxAckedAhead: int32(s.MaxAckedAhead),
+		Owner:         s.Owner,
+		Retry:         s.retry(),
+	}
+	return t, s.validate()
 }
 
 // TopicPatch holds new settings for [Engine.AlterTopic]; see [TopicSpec] for their meaning. A nil
@@ -218,50 +229,63 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	if patch == (TopicPatch{}) {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
 	}
-	var backoff []time.Duration
-	for _, ms := range t.Backoff.PausesMs() {
-		backoff = append(backoff, time.Duration(ms)*time.Millisecond)
-	}
-	spec := TopicSpec{
-		Name:            t.Name,
-		Partitions:      valueOr(patch.Partitions, int(t.Partitions)),
-		Visibility:      valueOr(patch.Visibility, time.Duration(t.VisibilityMs)*time.Millisecond),
-		MaxInFlight:     valueOr(patch.MaxInFlight, int(t.MaxInFlight)),
-		MaxAckedAhead:   valueOr(patch.MaxAckedAhead, int(t.MaxAckedAhead)),
-		Owner:           t.Owner,
-		Tracked:         t.Tracked || valueOr(patch.Tracked, false),
-		Backoff:         valueOr(patch.Backoff, backoff),
-		MaxDeliveries:   valueOr(patch.MaxDeliveries, int(t.MaxDeliveries)),
-		DeadLetterTopic: valueOr(patch.DeadLetterTopic, t.DeadLetterTopic),
-		DedupWindow:     valueOr(patch.DedupWindow, time.Duration(t.DedupWindowMs)*time.Millisecond),
-		DedupRecords:    valueOr(patch.DedupRecords, int(t.DedupRecords)),
-	}
-	if patch.Retention != nil {
-		spec.Retention = *patch.Retention
-	} else {
-		spec.RetentionMs = valueOr(patch.RetentionMs, t.RetentionMs)
-	}
+	spec := patch.specFor(t)
 	if spec.Partitions < int(t.Partitions) {
-		return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink", ErrInvalid, spec.Partitions, t.Partitions)
+		return t, fmt.Errorf("%w: %d partitions requested, but the topic has %d and cannot shrink",
+			ErrInvalid, spec.Partitions, t.Partitions)
 	}
 	after, err := spec.record()
-	switch {
-	case err != nil:
+	if err != nil {
 		return t, err
-	case after.Tracked && !valueOr(patch.Tracked, true):
-		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out", ErrInvalid)
-	case patch.Visibility != nil && !after.Tracked:
-		return t, fmt.Errorf("%w: the visibility timeout of a plain topic cannot be changed; also set tracked", ErrInvalid)
 	}
-	// A topic from an older release may have such a backoff, and can still be changed otherwise.
+
+	turnsTrackedOff := patch.Tracked != nil && !*patch.Tracked
+	if after.Tracked && turnsTrackedOff {
+		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out",
+			ErrInvalid)
+	}
+	if patch.Visibility != nil && !after.Tracked {
+		return t, fmt.Errorf("%w: the visibility timeout of a plain topic cannot be changed; also set tracked",
+			ErrInvalid)
+	}
+
+	// The backoff is checked only if the patch affects its rule. A topic from an older release may
+	// break the rule, and its other settings can still be changed.
 	losesTarget := t.MaxDeliveries > 0 && after.MaxDeliveries == 0
 	if after.RetentionMs != t.RetentionMs || after.Backoff != t.Backoff || losesTarget {
 		if err := checkBackoff(&after); err != nil {
 			return t, err
 		}
 	}
-	after.ID, after.CreatedAt = t.ID, t.CreatedAt
+	after.ID = t.ID
+	after.CreatedAt = t.CreatedAt
 	return after, nil
+}
+
+// specFor returns the settings of t with the patch's values in their place. Going through a
+// TopicSpec gives a changed topic the same defaults and checks as a new one.
+func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
+	now := topicOf(t)
+	spec := TopicSpec{
+		Name:            now.Name,
+		Partitions:      valueOr(patch.Partitions, now.Partitions),
+		Visibility:      valueOr(patch.Visibility, now.Visibility),
+		MaxInFlight:     valueOr(patch.MaxInFlight, now.MaxInFlight),
+		MaxAckedAhead:   valueOr(patch.MaxAckedAhead, now.MaxAckedAhead),
+		Owner:           now.Owner,
+		Tracked:         now.Tracked || valueOr(patch.Tracked, false),
+		Backoff:         valueOr(patch.Backoff, now.Backoff),
+		MaxDeliveries:   valueOr(patch.MaxDeliveries, now.MaxDeliveries),
+		DeadLetterTopic: valueOr(patch.DeadLetterTopic, now.DeadLetterTopic),
+		DedupWindow:     valueOr(patch.DedupWindow, now.DedupWindow),
+		DedupRecords:    valueOr(patch.DedupRecords, now.DedupRecords),
+	}
+	if patch.Retention != nil {
+		spec.Retention = *patch.Retention
+	} else {
+		spec.RetentionMs = valueOr(patch.RetentionMs, t.RetentionMs) // now.Retention may be saturated
+	}
+	return spec
 }
 
 func valueOr[T any](p *T, fallback T) T {

@@ -371,7 +371,7 @@ func (p *partition) offer(d *Delivery, r *private.ConsumeRequest, now env.Instan
 	return effect
 }
 
-// confirm applies [OpConfirm]. A lease that is gone is not reported as a refused handle, because
+// confirm applies OpConfirm. A lease that is gone is not reported as a refused handle, because
 // the consumer's ack may well come first.
 func (p *partition) confirm(h inflight.Handle) error {
 	effect, err := p.onLeases(func(_ *inflight.Table, now env.Instant) (bool, inflight.Effect) {

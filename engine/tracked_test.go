@@ -426,7 +426,12 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 		require.Equal(t, &Delivery{Topic: "t", Key: d.Key, Payload: d.Payload, Timestamp: d.Timestamp, Handle: d.Handle}, d)
 		l.call(func(e *core) {
 			_, err := e.Consume(&private.ConsumeRequest{Topic: "t", Visibility: time.Second})
-			errs := []error{err, e.ExtendFor("t", d.Handle, time.Second), e.NackAfter("t", d.Handle, 0), e.Reject("t", d.Handle)}
+			errs := []error{
+				err,
+				e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: time.Second}),
+				e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: 0}),
+				e.Apply("t", d.Handle, private.Action{Op: private.OpReject}),
+			}
 			for _, m := range []Message{{ID: "a"}, {Delay: 1}, {Headers: map[string]string{"a": ""}}} {
 				m.Topic, m.Payload = "t", []byte("p")
 				errs = append(errs, e.Produce(m))
@@ -473,10 +478,10 @@ func TestInvalidAttributes(t *testing.T) {
 				m.Topic, m.Payload = "t", []byte("p")
 				require.ErrorContains(t, e.Produce(m), want)
 			}
-			require.ErrorIs(t, e.Reject("t", d.Handle), ErrNoDeadLetterTopic)
-			require.ErrorIs(t, e.ExtendFor("t", d.Handle, 0), ErrInvalid)
-			require.ErrorIs(t, e.ExtendFor("t", d.Handle, MaxVisibility+1), ErrInvalid)
-			require.ErrorIs(t, e.NackAfter("t", d.Handle, MaxDelay+1), ErrInvalid)
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReject}), ErrNoDeadLetterTopic)
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: -1}), ErrInvalid)
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: MaxVisibility + 1}), ErrInvalid)
+			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: MaxDelay + 1}), ErrInvalid)
 		})
 		require.NoError(t, l.ack(d))
 		l.requireEmpty("t", time.Second)

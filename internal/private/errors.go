@@ -15,18 +15,18 @@ var (
 // ErrCancelled reports a consume that was ended by [ConsumeRequest.Cancel].
 var ErrCancelled = errors.New("cancelled")
 
-// Errors that occur only in a cluster. The number in parentheses is the HTTP status.
+// Errors that occur only in a cluster.
 var (
 	// ErrElsewhere reports that a partition is not on this node, or not in the requested epoch. The
 	// call had no effect; look up the owner again.
 	ErrElsewhere = errors.New("the partition is on another node")
 	// ErrFrozen reports that a partition is moving to or from this node. The call had no effect;
-	// retry shortly. (503)
+	// retry shortly.
 	ErrFrozen = fmt.Errorf("%w: the partition is moving", ErrUnavailable)
 	// ErrOwnerDead reports that a partition's owner is marked dead. The call had no effect.
 	ErrOwnerDead = fmt.Errorf("%w: the owner of the partition is down", ErrUnavailable)
 	// ErrOwnerSilent reports that a partition's owner did not respond. The request may have taken
-	// effect. (502)
+	// effect.
 	ErrOwnerSilent = OutcomeUnknown(errors.New("the partition's owner did not respond"))
 )
 

@@ -91,8 +91,8 @@ type terms struct {
 	interrupted bool          // its partition was sealed, so that it could not be acked
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
-	// offered is the topic's visibility timeout at the delivery, unless the consumer chose a length.
-	// If it has changed since the reservation, a renewal may use either value.
+	// offered is the topic's visibility timeout at the delivery, unless the consumer chose a
+	// length. If it has changed since the reservation, a renewal may use either value.
 	offered time.Duration
 	// ownerClosing: when the consumer got the message, its owner had stopped accepting requests.
 	ownerClosing bool
