@@ -38,7 +38,7 @@ type Options struct {
 	// of the disk, at most 256 MiB. A negative value disables the check.
 	MinFreeBytes int64
 	// Stalled, if set, reports whether a disk operation is hanging. While it returns true, produces
-	// and commits from peers fail with [ErrDiskStalled] instead of waiting. It must not block.
+	// fail with [ErrDiskStalled] instead of waiting. It must not block.
 	Stalled func() bool
 	// OpenFiles is the file descriptor limit that the engine sizes its file caches for. Default:
 	// the process's limit. A negative value means unlimited.
