@@ -290,8 +290,11 @@ func (x *inspector) sizeBelow(d vfs.Dir, name string) int64 { return sizeBelow(d
 const maxDepth = 16
 
 func sizeBelow(d vfs.Dir, name string, depth int) (size int64) {
+	if depth == maxDepth {
+		return 0
+	}
 	sub, err := d.OpenDir(name)
-	if err != nil || depth == maxDepth {
+	if err != nil {
 		return 0
 	}
 	defer sub.Close()
