@@ -16,7 +16,7 @@ const maxSteps, maxBurstSteps = 100_000_000, 500_000
 // budget is a token bucket. It fills with time and with the work that clients ask for.
 type budget struct {
 	name string
-	// allowances per node and second, and per client request or message
+	// These are the allowances per node and second, and per client request or message.
 	perSecond, perUnit float64
 	burst              float64
 	used               func(*run) int64
@@ -56,7 +56,8 @@ func (r *run) checkRates() {
 		r.spend(b.name, s.debt[i], allowed+b.burst)
 		s.debt[i], s.used[i] = max(s.debt[i]-allowed, 0), used
 	}
-	s.at, s.units = r.e.Now(), units
+	s.at = r.e.Now()
+	s.units = units
 }
 
 // checkRetainedState checks that the resources held by a drained node depend on its partitions and

@@ -33,14 +33,14 @@ type Summary struct {
 	Stopped  bool // Campaign.Stop was closed before all seeds had run
 	Failures []Result
 	Diverged []Result // runs whose repetition differed
-	// runs for which a linearizability check timed out; they do not count as passed
+	// Undecided holds the runs in which a linearizability check timed out. They have not passed.
 	Undecided           []Result
 	Real                time.Duration
 	Simulated           time.Duration
 	Pairs               map[Pair]int // cluster runs in which a feature met a fault
 	Total               Result       // the sums of all counters
 	WithoutProcessCrash int          // seeds without a process crash, except for those that ended early
-	// seeds that ended early because the disk violated an assumption of the delivery contract
+	// EndedEarly counts the seeds whose disk violated an assumption of the delivery contract.
 	EndedEarly int
 
 	lengths             []time.Duration // simulated duration of each run
@@ -82,7 +82,8 @@ func (c Campaign) Run(each func(Result)) Summary {
 		group.Go(func() {
 			for {
 				i := next.Add(1) - 1
-				if i >= int64(c.Seeds+len(sample)) || c.FailFast && failed.Load() {
+				givenUp := c.FailFast && failed.Load()
+				if i >= int64(c.Seeds+len(sample)) || givenUp {
 					return
 				}
 				run := Options{Profile: c.Profile, Seed: c.First + uint64(i)}
@@ -110,7 +111,11 @@ func (c Campaign) Run(each func(Result)) Summary {
 	s := Summary{Pairs: map[Pair]int{}, Total: Result{
 		Goals: map[string]int{}, Causes: map[string]int{},
 		Excuses: map[check.Excuse]int{}, Budgets: map[string]float64{},
-		Stats: sim.Stats{Points: map[string]sim.PlaceCount{}, Calls: map[sim.CallPlace]sim.PlaceCount{}, Faults: map[sim.FaultCount]int{}},
+		Stats: sim.Stats{
+			Points: map[string]sim.PlaceCount{},
+			Calls:  map[sim.CallPlace]sim.PlaceCount{},
+			Faults: map[sim.FaultCount]int{},
+		},
 	}}
 	for {
 		select {

@@ -35,7 +35,13 @@ type Case struct {
 
 // NewCase returns the case that reproduces a run with options o and result r.
 func NewCase(o Options, r Result) Case {
-	c := Case{Version: caseVersion, Profile: o.Profile, Seed: o.Seed, Limits: o.Limits, Choices: o.Choices}
+	c := Case{
+		Version: caseVersion,
+		Profile: o.Profile,
+		Seed:    o.Seed,
+		Limits:  o.Limits,
+		Choices: o.Choices,
+	}
 	if r.Choices != nil {
 		c.Choices = r.Choices
 	}
@@ -44,7 +50,10 @@ func NewCase(o Options, r Result) Case {
 }
 
 func (c *Case) setResult(r Result) {
-	c.Fingerprint, c.Hash, c.Plan, c.Error = Fingerprint(r.Err), fmt.Sprintf("%016x", r.Hash), r.Plan, ""
+	c.Fingerprint = Fingerprint(r.Err)
+	c.Hash = fmt.Sprintf("%016x", r.Hash)
+	c.Plan = r.Plan
+	c.Error = ""
 	if r.Err != nil {
 		c.Error = r.Err.Error()
 	}
@@ -73,7 +82,8 @@ func ReadCase(r io.Reader) (c Case, err error) {
 		return c, fmt.Errorf("workload: invalid plan: %w", err)
 	}
 	if c.Version != caseVersion {
-		return c, fmt.Errorf("workload: plan has version %d, but this binary reads version %d", c.Version, caseVersion)
+		return c, fmt.Errorf("workload: plan has version %d, but this binary reads version %d",
+			c.Version, caseVersion)
 	}
 	for _, p := range Profiles() {
 		if p == c.Profile {

@@ -27,7 +27,11 @@ func withChildren(f *clusterRun) part {
 	if !f.has(children) {
 		return part{}
 	}
-	y := &fanoutOperator{clusterRun: f, parent: f.plan.Topics[0].Name, names: []string{"kid1", "kid2"}[:1+f.w.Choose(2)]}
+	y := &fanoutOperator{
+		clusterRun: f,
+		parent:     f.plan.Topics[0].Name,
+		names:      []string{"kid1", "kid2"}[:1+f.w.Choose(2)],
+	}
 	y.children = check.NewChildren(f.check, y.parent, y.names)
 	f.hasChildren = true
 	f.fanout = fanout.Settings{BatchRecords: pick(f.w, 0, 1, 5), Linger: pick(f.w, 0, -1, time.Second)}
@@ -62,7 +66,9 @@ func (y *fanoutOperator) manage(child string) {
 }
 
 // request sends a change to any node, and reports whether it succeeded.
-func (y *fanoutOperator) request(what string, do func(b *broker.Node, parent metastore.Topic) error) bool {
+func (y *fanoutOperator) request(
+	what string, do func(b *broker.Node, parent metastore.Topic) error,
+) bool {
 	n, asked := y.anyNode(), y.e.Now()
 	var err error
 	got := n.call(what, changeTimeout, func(*engine.Internals) {
@@ -71,7 +77,8 @@ func (y *fanoutOperator) request(what string, do func(b *broker.Node, parent met
 			err = do(n.member, parent)
 		}
 	})
-	if got == responded && errors.Is(err, fanout.ErrNoAttachPoint) && !y.check.Excuse("failed attach", y.check.CauseOrLag(asked)) {
+	noAttachPoint := got == responded && errors.Is(err, fanout.ErrNoAttachPoint)
+	if noAttachPoint && !y.check.Excuse("failed attach", y.check.CauseOrLag(asked)) {
 		y.fail("INV-33", "%s: an attach failed although there was no fault: %v", n.name, err)
 	}
 	return got == responded && err == nil
@@ -80,7 +87,9 @@ func (y *fanoutOperator) request(what string, do func(b *broker.Node, parent met
 func (y *fanoutOperator) attach(child string) {
 	delayMs := pick[int64](y.w, 0, 0, 0, 1, 300, 4000)
 	spec := engine.TopicSpec{
-		Name: child, Partitions: pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)), Visibility: 2 * time.Second,
+		Name:       child,
+		Partitions: pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)),
+		Visibility: 2 * time.Second,
 	}
 	done := y.children.Attaching(child)
 	if y.request("attach", func(b *broker.Node, parent metastore.Topic) error {
@@ -96,13 +105,18 @@ func (y *fanoutOperator) attach(child string) {
 
 func (y *fanoutOperator) detach(child string) {
 	asked := y.e.Now()
-	if y.request("detach", func(b *broker.Node, parent metastore.Topic) error { return b.Fanout.Detach(parent, child) }) {
+	detach := func(b *broker.Node, parent metastore.Topic) error {
+		return b.Fanout.Detach(parent, child)
+	}
+	if y.request("detach", detach) {
 		y.children.Detached(child, asked)
 	}
 }
 
 func (y *fanoutOperator) remove(child string) {
-	y.request("delete child", func(b *broker.Node, _ metastore.Topic) error { return b.DeleteTopic(child) })
+	y.request("delete child", func(b *broker.Node, _ metastore.Topic) error {
+		return b.DeleteTopic(child)
+	})
 }
 
 func (y *fanoutOperator) isPaused(child string) bool {
@@ -129,7 +143,8 @@ func (y *fanoutOperator) grow(child string) {
 // crashInCopy crashes a node after it copies records to a child but before it advances the cursor.
 func (y *fanoutOperator) crashInCopy(string) {
 	if n := y.anyNode(); y.plan.Crashes > 0 && !y.stopping && n.engine != nil && y.mayStrike() {
-		n.m.ArmCrashAt(pick(y.w, sim.ProcessCrash, sim.PowerFailure), "fanout: copied, cursor not moved", 1)
+		n.m.ArmCrashAt(pick(y.w, sim.ProcessCrash, sim.PowerFailure),
+			"fanout: copied, cursor not moved", 1)
 	}
 }
 

@@ -52,7 +52,11 @@ func (n *node) site() string {
 // next returns the node for a client's next call, given that its last call went to n.
 func (n *node) next() *node {
 	f := n.run.cluster
-	if f != nil && (n.engine == nil || !f.staying && percent(f.w, f.plan.Cluster.Roam)) {
+	if f == nil {
+		return n
+	}
+	down := n.engine == nil
+	if down || (!f.staying && percent(f.w, f.plan.Cluster.Roam)) {
 		return f.anyNode()
 	}
 	return n
@@ -96,8 +100,10 @@ func (n *node) confirms() (check func(error)) {
 	}
 	member, committed := n.member, f.quorum.State().Sequence()
 	return func(err error) {
-		if applied := member.Engine.AppliedVersion(); errors.Is(err, engine.ErrTopicNotFound) && applied < committed {
-			f.fail("AVL-01", "%s: %v at version %d, but version %d was committed before the request", n.name, err, applied, committed)
+		applied := member.Engine.AppliedVersion()
+		if errors.Is(err, engine.ErrTopicNotFound) && applied < committed {
+			f.fail("AVL-01", "%s: %v at version %d, but version %d was committed before the request",
+				n.name, err, applied, committed)
 		}
 	}
 }
@@ -126,7 +132,10 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 		responded(err)
 		return err
 	}
-	start, sure, knew, sending := f.e.Now(), n.member.MembershipValid(), n.knows(topic, slices.ContainsFunc(messages, hasAttributes)), n.check.Sending(topic)
+	start := f.e.Now()
+	sure := n.member.MembershipValid()
+	knew := n.knows(topic, slices.ContainsFunc(messages, hasAttributes))
+	sending := n.check.Sending(topic)
 	rolls, before := f.rollTime(messages), n.rollsEnded
 	n.rollsBegun += rolls
 	confirmed := n.confirms()
@@ -142,7 +151,9 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	me, _ := n.member.State().Member(n.name)
 	overlapping := n.rollsBegun - before // this produce, and those that ran at the same time
 	slow := took > maxProduceTime+overlapping && n.check.Runs(start) && !n.faulted
-	if knew() && !n.stalled("refused produce", err) && !me.Draining && !me.Removed && (slow || errors.Is(err, engine.ErrUnavailable)) {
+	leaving := me.Draining || me.Removed
+	failed := slow || errors.Is(err, engine.ErrUnavailable)
+	if knew() && !n.stalled("refused produce", err) && !leaving && failed {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
 	return err
@@ -150,7 +161,8 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 
 // stalled reports whether err is the node's report of its own hung disk.
 func (n *node) stalled(what string, err error) bool {
-	return errors.Is(err, engine.ErrDiskStalled) && n.hungSince != env.Forever && n.check.Excuse(what, check.DiskHung)
+	return errors.Is(err, engine.ErrDiskStalled) && n.hungSince != env.Forever &&
+		n.check.Excuse(what, check.DiskHung)
 }
 
 func (f *clusterRun) serving() (count int) {
@@ -181,7 +193,8 @@ func (n *node) inBudget(topic string) (end func()) {
 	return func() {
 		n.check.Responds()
 		// An ack for an unknown partition may wait for the leader.
-		if took := r.e.Now().Sub(start); took > ackBudget && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
+		took := r.e.Now().Sub(start)
+		if took > ackBudget && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
 			r.fail("INV-27", "%s: an ack took %v", n.name, took)
 		}
 	}
@@ -190,13 +203,20 @@ func (n *node) inBudget(topic string) (end func()) {
 // isUnavailable reports whether a request definitely had no effect and may be retried (503).
 func isUnavailable(err error) bool { return errors.Is(err, engine.ErrUnavailable) }
 
+// isAway reports whether a request failed because a partition's owner could not serve it.
+
 func isAway(err error) bool { return isUnavailable(err) || errors.Is(err, private.ErrOwnerSilent) }
 
 // explains reports whether a fault on another node can cause err, for a request to the given
 // partition or to engine.AnyPartition. It fails the run if there was no fault on the request's path
 // (CHK-01). f is nil in single-node mode.
-func (f *clusterRun) explains(n *node, topic string, partition int32, err error, asked env.Instant) bool {
-	if f == nil || err == nil || !isAway(err) && !f.isPeerIOError(err) {
+func (f *clusterRun) explains(
+	n *node, topic string, partition int32, err error, asked env.Instant,
+) bool {
+	if f == nil || err == nil {
+		return false
+	}
+	if !isAway(err) && !f.isPeerIOError(err) {
 		return false
 	}
 	path := f.check.Path(n.check, topic, partition)
@@ -205,14 +225,22 @@ func (f *clusterRun) explains(n *node, topic string, partition int32, err error,
 		cause = f.check.LeaseExpiry(asked, path...)
 	}
 	if !f.check.Excuse("failed request", cause) {
-		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v", n.name, err)
+		f.fail("INV-31", "%s: a request failed although there was no fault on its path: %v",
+			n.name, err)
 	}
 	return true
 }
 
+// hadDiskFault reports whether a disk in the cluster has failed. f is nil in single-node mode.
+func (f *clusterRun) hadDiskFault() bool { return f != nil && f.diskFailed }
+
 // isPeerIOError is like ioError for errors from a peer, which arrive only as text.
 func (f *clusterRun) isPeerIOError(err error) bool {
-	for _, cause := range []error{syscall.EIO, syscall.ENOSPC, record.ErrChecksum, record.ErrMagic, engine.ErrNotPlaced, engine.ErrDiskFull, engine.ErrDiskStalled} {
+	causes := []error{
+		syscall.EIO, syscall.ENOSPC, record.ErrChecksum, record.ErrMagic,
+		engine.ErrNotPlaced, engine.ErrDiskFull, engine.ErrDiskStalled,
+	}
+	for _, cause := range causes {
 		if f.diskFailed && strings.Contains(err.Error(), cause.Error()) {
 			return true
 		}

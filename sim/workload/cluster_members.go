@@ -62,7 +62,9 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 
 func (f *clusterRun) cancelDecommission(name string) {
 	f.cancelled[name] = true
-	f.administer("cancel decommission", func(at *node) error { return at.member.CancelDecommission(name) })
+	f.administer("cancel decommission", func(at *node) error {
+		return at.member.CancelDecommission(name)
+	})
 }
 
 // administer sends an operator request to a random node. The cluster may reject it.
@@ -91,7 +93,8 @@ func members(f *clusterRun) (p part) {
 			case m.Removed && !was.Removed:
 				f.w.Go("operator", func() { f.switchOff(f.named(m.ID), m.Volume) })
 			case was.Draining && !m.Draining && !f.cancelled[m.ID]:
-				f.fail("decommission", "the decommission of %s ended without a cancel or a removal", m.ID)
+				f.fail("decommission", "the decommission of %s ended without a cancel or a removal",
+					m.ID)
 			}
 		}
 	}
@@ -99,9 +102,13 @@ func members(f *clusterRun) (p part) {
 	// although too few voters remain. The cluster then blocks it, and the operator cancels it.
 	p.drain = func() {
 		for ; !f.drained; f.e.Sleep(time.Second) {
-			all := slices.DeleteFunc(slices.Clone(f.quorum.State().Members()), func(m metastore.Member) bool { return m.Removed })
-			staying := slices.DeleteFunc(slices.Clone(all), func(m metastore.Member) bool { return m.Draining })
-			if i := slices.IndexFunc(all, func(m metastore.Member) bool { return m.Draining }); i >= 0 && len(staying) < 3 {
+			all := slices.DeleteFunc(slices.Clone(f.quorum.State().Members()),
+				func(m metastore.Member) bool { return m.Removed })
+			staying := slices.DeleteFunc(slices.Clone(all), func(m metastore.Member) bool {
+				return m.Draining
+			})
+			i := slices.IndexFunc(all, func(m metastore.Member) bool { return m.Draining })
+			if i >= 0 && len(staying) < 3 {
 				f.check.Excuse("blocked decommission", "fewer than three voters would remain")
 				f.cancelDecommission(all[i].ID)
 			}
@@ -120,7 +127,8 @@ func members(f *clusterRun) (p part) {
 
 func (f *clusterRun) switchOff(n *node, volume string) {
 	defer f.check.Fault(check.Membership, n.name)()
-	for slices.ContainsFunc(f.quorum.Servers(), func(s metastore.Server) bool { return s.Volume == volume }) {
+	onVolume := func(s metastore.Server) bool { return s.Volume == volume }
+	for slices.ContainsFunc(f.quorum.Servers(), onVolume) {
 		f.e.Sleep(time.Second)
 	}
 	if f.quorum.Volume(n.m) == volume {
@@ -172,7 +180,8 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 		})
 	}
 	if f.w.Chance(3, 4) {
-		pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode, f.stallReplica, f.failDisk, f.wipeVolume)(pick(f.w, from, to), d)
+		pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode, f.stallReplica,
+			f.failDisk, f.wipeVolume)(pick(f.w, from, to), d)
 	}
 }
 
@@ -225,7 +234,8 @@ func (f *clusterRun) sourceAway() {
 		})()
 	}
 	f.beginMove(c.spec.Name, 0, to)
-	if f.awaitFirstCopy(to, c.spec.Name); serving {
+	f.awaitFirstCopy(to, c.spec.Name)
+	if serving {
 		f.e.Sleep(time.Second)
 	}
 	f.e.Sleep(pick(f.w, 0, f.w.Duration(0, 50*time.Millisecond)))
@@ -235,7 +245,8 @@ func (f *clusterRun) sourceAway() {
 	for _, h := range held {
 		c.ack(h)
 	}
-	if f.e.Sleep(200 * time.Millisecond); serving {
+	f.e.Sleep(200 * time.Millisecond)
+	if serving {
 		c.sweep(0)
 	}
 	if f.w.Chance(1, 2) {
@@ -261,7 +272,9 @@ func (f *clusterRun) sourceAway() {
 // until it has handed over its messages.
 func (f *clusterRun) leaverWithBacklog() {
 	n := f.anyNode()
-	n.faulted, n.failing, f.diskFailed = true, true, true
+	n.faulted = true
+	n.failing = true
+	f.diskFailed = true
 	n.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isWAL})
 	defer f.check.Fault(check.DiskFault, n.name)()
 	f.send(n, 0, 2)

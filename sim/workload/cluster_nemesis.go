@@ -67,9 +67,12 @@ func (f *clusterRun) nemesis() {
 		d := max(f.w.Duration(0, f.plan.Cluster.Outage), f.w.Duration(0, f.plan.Cluster.Outage))
 		f.strike(name, n, d)
 		if f.w.Chance(1, 4) { // an operator reacts while the fault lasts
-			name, other, after := pick(f.w, "decommission", "move", "join"), f.other(n), f.w.Duration(0, d/2)
+			name := pick(f.w, "decommission", "move", "join")
+			other := f.other(n)
+			after := f.w.Duration(0, d/2)
 			f.clients.Go("operator", func() {
-				if f.during(after); !f.stopping && !other.gone {
+				f.during(after)
+				if !f.stopping && !other.gone {
 					f.strike(name, other, d/2)
 				}
 			})
@@ -97,8 +100,10 @@ func strikeAfterChanges(f *clusterRun) (p part) {
 		n := f.anyNode()
 		f.w.Logf("nemesis: strike at %s after a metastore change", n.name)
 		f.clients.Go("nemesis", func() {
-			if f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag)); f.w.Chance(1, 2) {
-				pick(f.w, f.failDisk, f.failDisk, f.cutOff, f.stallReplica, f.takeDown)(n, f.w.Duration(0, 2*time.Second))
+			f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag))
+			if f.w.Chance(1, 2) {
+				strike := pick(f.w, f.failDisk, f.failDisk, f.cutOff, f.stallReplica, f.takeDown)
+				strike(n, f.w.Duration(0, 2*time.Second))
 				return
 			}
 			n.m.ArmCrash(sim.CrashKind(f.w.Choose(2)), 1+f.w.Choose(60))
@@ -129,7 +134,8 @@ func (f *clusterRun) cut(from, to []*node) (end func()) {
 			f.cuts[way]++
 			f.w.Net().Partition(a.name, b.name)
 			ends = append(ends, f.check.LinkFault(check.Partitioned, a.name, b.name), func() {
-				if f.cuts[way]--; f.cuts[way] == 0 {
+				f.cuts[way]--
+				if f.cuts[way] == 0 {
 					f.w.Net().Reopen(a.name, b.name)
 				}
 			})
@@ -155,6 +161,7 @@ func (f *clusterRun) beginningWith(n *node) []*node {
 	return slices.Concat(all[at:], all[:at])
 }
 
+// split separates n and its neighbour from the rest, or every node from every other.
 func (f *clusterRun) split(n *node, d time.Duration) {
 	all := f.beginningWith(n)
 	if f.w.Chance(1, 3) {
@@ -176,6 +183,7 @@ func (f *clusterRun) cutOneWay(n *node, d time.Duration) {
 	f.during(d, f.cut(from, to))
 }
 
+// flap isolates a node four times, and breaks one of its sessions after each.
 func (f *clusterRun) flap(n *node, d time.Duration) {
 	for range 4 {
 		f.during(f.pause(d/4), f.isolate(n))
@@ -187,7 +195,8 @@ func (f *clusterRun) flap(n *node, d time.Duration) {
 // degradeLinks slows down a node's network links and breaks many of its sessions.
 func (f *clusterRun) degradeLinks(n *node, d time.Duration) {
 	bad := healthyNet
-	bad.Delay.Max, bad.Break = pick(f.w, 20*time.Millisecond, 300*time.Millisecond, 3*time.Second), pick(f.w, 0, 200_000)
+	bad.Delay.Max = pick(f.w, 20*time.Millisecond, 300*time.Millisecond, 3*time.Second)
+	bad.Break = pick(f.w, 0, 200_000)
 	configure := func(c sim.NetConfig) {
 		for _, other := range f.nodes {
 			f.w.Net().ConfigureLink(n.name, other.name, c)
@@ -207,7 +216,8 @@ func (f *clusterRun) faultEverywhere(cause check.Cause) (end func()) {
 
 func (f *clusterRun) takeDown(n *node, d time.Duration) {
 	release := n.keepDown()
-	pick(f.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })()
+	stop := pick(f.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })
+	stop()
 	f.during(d, release)
 }
 
@@ -251,11 +261,14 @@ func (f *clusterRun) depose(_ *node, d time.Duration) {
 // breakDisk notes the start of a disk fault, which may overlap others. When it ends, the node is
 // restarted if its WAL has failed, as an operator would do (WAL-11).
 func (f *clusterRun) breakDisk(n *node) (end func()) {
-	n.faulted, n.failing, f.diskFailed = true, true, true
+	n.faulted = true
+	n.failing = true
+	f.diskFailed = true
 	n.diskFaults++
 	return func() {
 		n.diskFaults--
-		if n.failing = n.diskFaults > 0; n.needsRestart() {
+		n.failing = n.diskFaults > 0
+		if n.needsRestart() {
 			n.m.CrashProcess()
 		}
 	}
@@ -283,7 +296,8 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 		}
 	} else {
 		plan := sim.FaultPlan{WriteEIO: 1_000_000, Only: func(name string) bool {
-			return isPartitionLog(name) && isPartitionDir(path.Dir(name)) && strings.Contains(name, "/"+topic+"/")
+			return isPartitionLog(name) && isPartitionDir(path.Dir(name)) &&
+				strings.Contains(name, "/"+topic+"/")
 		}}
 		for _, n := range f.present() {
 			n.m.SetFaults(plan)
@@ -308,13 +322,19 @@ func (f *clusterRun) hangDisk(n *node, d time.Duration) {
 	if n.hungSince != env.Forever {
 		return
 	}
-	n.hungSince, f.diskFailed = f.e.Now(), true
+	n.hungSince = f.e.Now()
+	f.diskFailed = true
 	defer f.check.Fault(check.DiskHung, n.name)()
 	until, hung := f.e.Now().Add(d), f.plan.Latency
 	n.check.Paused(until.Add(time.Second)) // tasks that need the disk are as good as paused
-	for hung.Stalls = 1_000_000; f.e.Now() < until; f.e.Sleep(min(until.Sub(f.e.Now()), time.Second)) {
-		hung.Stall.Min, hung.Stall.Max = until.Sub(f.e.Now()), until.Sub(f.e.Now())
+
+	// Every operation stalls for the rest of the fault, whenever it begins.
+	hung.Stalls = 1_000_000
+	for f.e.Now() < until {
+		left := until.Sub(f.e.Now())
+		hung.Stall = sim.Range{Min: left, Max: left}
 		n.m.SetLatency(hung)
+		f.e.Sleep(min(left, time.Second))
 	}
 	n.m.SetLatency(f.plan.Latency)
 	f.e.Sleep(time.Second)
@@ -326,14 +346,17 @@ func (f *clusterRun) hangDisk(n *node, d time.Duration) {
 func (f *clusterRun) failRenames(n *node, d time.Duration) {
 	isDir := func(path string) bool {
 		name := path[strings.LastIndexByte(path, '/')+1:]
-		return strings.Contains(path, "/topics/") && strings.Count(path, "/") <= 3 && !strings.HasPrefix(name, "incarnation")
+		return strings.Contains(path, "/topics/") && strings.Count(path, "/") <= 3 &&
+			!strings.HasPrefix(name, "incarnation")
 	}
 	end := f.faultEverywhere(check.DiskFault)
 	for _, n := range f.present() {
 		if f.w.Chance(1, 3) {
 			n.m.AimCrash(sim.CrashKind(f.w.Choose(2)), sim.OpRename, isDir)
 		} else {
-			n.faulted, n.failing, f.diskFailed = true, true, true
+			n.faulted = true
+			n.failing = true
+			f.diskFailed = true
 			n.m.AimFault(sim.FailEIO, sim.OpRename, isDir)
 		}
 	}

@@ -21,13 +21,13 @@ import (
 type membership struct {
 	member *broker.Node // of the newest process; valid while node.engine is set
 	held   int          // number of faults that are keeping the machine down
-	// by topic, when the replica last assigned a partition to this node after the topic had no live
-	// owner
+	// adopted holds, by topic, when the replica last assigned a partition to this node after the
+	// topic had no live owner.
 	adopted    map[string]env.Instant
 	hungSince  env.Instant // Forever unless its disk is hung
 	diskFaults int         // those in progress
 	gone       bool        // it will never run again
-	// the sums of rollTime over the produces that the newest process has begun and ended
+	// These add up rollTime over the produces that the newest process has begun and ended.
 	rollsBegun, rollsEnded time.Duration
 }
 
@@ -141,7 +141,10 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { listen(v) }
 	member, err := broker.Open("data", broker.Options{
-		Options: o, Fanout: settings, Move: move.Settings{Rate: f.plan.Cluster.MoveRate}, Remote: f.far.settings(n, e),
+		Options: o,
+		Fanout:  settings,
+		Move:    move.Settings{Rate: f.plan.Cluster.MoveRate},
+		Remote:  f.far.settings(n, e),
 	})
 	if err != nil {
 		o.Store.Close()
@@ -153,7 +156,9 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 		})
 	}
 	n.check.Serves(member.Node)
-	n.member, n.rollsBegun, n.rollsEnded = member, 0, 0
+	n.member = member
+	n.rollsBegun = 0
+	n.rollsEnded = 0
 	return member.Engine, nil
 }
 
@@ -184,7 +189,8 @@ func (n *node) watchAdoptions(store metastore.Store) {
 	}
 	store.Watch(func() {
 		for _, topic := range before.TopicNames() {
-			if !anyPartition(before.Placement(topic), served) && anyPartition(store.State().Placement(topic), here) {
+			if !anyPartition(before.Placement(topic), served) &&
+				anyPartition(store.State().Placement(topic), here) {
 				n.adopted[topic] = n.run.e.Now()
 			}
 		}

@@ -17,11 +17,14 @@ const changeTimeout = 3 * time.Minute
 // operate changes topics at any node until the traffic ends. Its changes may overlap.
 func (f *clusterRun) operate() {
 	for f.plan.Churn > 0 {
-		if f.during(f.pause(f.plan.Churn)); f.stopping {
+		f.during(f.pause(f.plan.Churn))
+		if f.stopping {
 			return
 		}
 		spec := pick(f.w, f.plan.Topics...)
-		change := pick(f.w, f.alter, f.alter, f.recreate, func(spec engine.TopicSpec) { f.purge(f.anyNode(), spec.Name) })
+		change := pick(f.w, f.alter, f.alter, f.recreate, func(spec engine.TopicSpec) {
+			f.purge(f.anyNode(), spec.Name)
+		})
 		f.clients.Go("operator", func() { change(spec) })
 	}
 }
@@ -29,12 +32,14 @@ func (f *clusterRun) operate() {
 // createTopics creates the plan's missing topics. No fault may be active.
 func (f *clusterRun) createTopics() {
 	for _, spec := range f.plan.Topics {
-		f.await("AVL-01", "could not create a topic despite having no faults", changeTimeout, func() string {
-			if _, exists := f.quorum.State().Topic(spec.Name); exists || f.create(f.anyNode(), spec) {
-				return ""
-			}
-			return spec.Name
-		})
+		f.await("AVL-01", "could not create a topic despite having no faults",
+			changeTimeout, func() string {
+				if _, exists := f.quorum.State().Topic(spec.Name); exists ||
+					f.create(f.anyNode(), spec) {
+					return ""
+				}
+				return spec.Name
+			})
 	}
 	for _, n := range f.nodes {
 		n.topicsMade = true
@@ -43,7 +48,9 @@ func (f *clusterRun) createTopics() {
 
 func (f *clusterRun) create(n *node, spec engine.TopicSpec) bool {
 	f.lookUpEarly(f.other(n), spec.Name)
-	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (metastore.Topic, error) { return b.CreateTopic(spec) })
+	return f.change(n, spec.Name, model.TopicCreate, func(b *broker.Node) (metastore.Topic, error) {
+		return b.CreateTopic(spec)
+	})
 }
 
 // lookUpEarly has clients ask a node for a topic while another node is creating it. Ordinary
@@ -64,11 +71,15 @@ func (f *clusterRun) lookUpEarly(at *node, topic string) {
 }
 
 func (f *clusterRun) purge(n *node, name string) bool {
-	return f.change(n, name, model.TopicPurge, func(b *broker.Node) (metastore.Topic, error) { return b.PurgeTopic(name) })
+	return f.change(n, name, model.TopicPurge, func(b *broker.Node) (metastore.Topic, error) {
+		return b.PurgeTopic(name)
+	})
 }
 
 func (f *clusterRun) delete(n *node, name string) bool {
-	return f.change(n, name, model.TopicDelete, func(b *broker.Node) (metastore.Topic, error) { return metastore.Topic{}, b.DeleteTopic(name) })
+	return f.change(n, name, model.TopicDelete, func(b *broker.Node) (metastore.Topic, error) {
+		return metastore.Topic{}, b.DeleteTopic(name)
+	})
 }
 
 func (f *clusterRun) recreate(spec engine.TopicSpec) {
@@ -85,16 +96,21 @@ func (f *clusterRun) alter(spec engine.TopicSpec) {
 	patch := pick(f.w, (&operator{node: n}).caps(spec), engine.TopicPatch{Partitions: &more})
 	var err error
 	asked := f.e.Now()
-	got := n.call("alter topic", changeTimeout, func(*engine.Internals) { _, err = n.member.AlterTopic(spec.Name, patch) })
+	got := n.call("alter topic", changeTimeout, func(*engine.Internals) {
+		_, err = n.member.AlterTopic(spec.Name, patch)
+	})
 	// The topic may already have more partitions.
-	if got == responded && err != nil && !errors.Is(err, engine.ErrInvalid) && !errors.Is(err, engine.ErrTopicNotFound) {
+	rejected := errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrTopicNotFound)
+	if got == responded && err != nil && !rejected {
 		f.changeFailed(n, err, asked)
 	}
 }
 
 // change sends a topic change to a node and reports whether the outcome is known. The changes to
 // one name, across all nodes, must be linearizable (AVL-01).
-func (f *clusterRun) change(n *node, name string, op model.TopicOp, do func(*broker.Node) (metastore.Topic, error)) bool {
+func (f *clusterRun) change(
+	n *node, name string, op model.TopicOp, do func(*broker.Node) (metastore.Topic, error),
+) bool {
 	var t metastore.Topic
 	var err error
 	asked, version := f.e.Now(), f.quorum.State().Sequence()
@@ -108,7 +124,8 @@ func (f *clusterRun) change(n *node, name string, op model.TopicOp, do func(*bro
 	case errors.Is(err, engine.ErrTopicExists), errors.Is(err, engine.ErrTopicNotFound):
 		out.Result = model.TopicRefused
 	case err != nil:
-		if f.changeFailed(n, err, asked); !isUncertain(err) {
+		f.changeFailed(n, err, asked)
+		if !isUncertain(err) {
 			return false
 		}
 		out.Result, ret = model.TopicUnknown, 0
@@ -123,7 +140,8 @@ func (f *clusterRun) change(n *node, name string, op model.TopicOp, do func(*bro
 
 // changeFailed checks that a failed change is explained by a fault.
 func (f *clusterRun) changeFailed(n *node, err error, asked env.Instant) {
-	expected := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err) || f.isPeerIOError(err) ||
+	expected := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err) ||
+		f.isPeerIOError(err) ||
 		errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
 	if !expected || !f.check.Excuse("failed metadata change", f.check.Cause(asked)) {
 		f.fail("AVL-01", "%s: a topic change failed, and no fault explains it: %v", n.name, err)

@@ -42,10 +42,14 @@ func promptDisk() sim.Latency {
 func clustered(w *sim.World, p *plan) {
 	p.Machines = pick(w, 3, 3, 3, 3, 4, 5)
 	p.Traffic = w.Duration(5*time.Second, 20*time.Second)
-	p.Tick, p.Interval = 100*time.Millisecond, pick(w, time.Second, 300*time.Millisecond)
-	p.WALSegment, p.Size, p.Codec = pick[int64](w, 1<<14, 1<<12), pick(w, 50, 50, 600), record.CodecNone
+	p.Tick = 100 * time.Millisecond
+	p.Interval = pick(w, time.Second, 300*time.Millisecond)
+	p.WALSegment = pick[int64](w, 1<<14, 1<<12)
+	p.Size = pick(w, 50, 50, 600)
+	p.Codec = record.CodecNone
 	p.Segment = pick[int64](w, 64<<20, 1<<12)
-	p.Producers, p.Consumers = 1+w.Choose(3), 1+w.Choose(5)
+	p.Producers = 1 + w.Choose(3)
+	p.Consumers = 1 + w.Choose(5)
 	p.Crashes = w.Choose(11)
 	p.Cluster = &clusterPlan{
 		Net: healthyNet, Lag: pick(w, 10*time.Millisecond, 10*time.Millisecond, 300*time.Millisecond),
@@ -58,10 +62,11 @@ func clustered(w *sim.World, p *plan) {
 		p.Wait, p.Pause = 10*time.Second, time.Second
 		if w.Chance(1, 5) { // and for promotions
 			p.Traffic, p.Cluster.Outage = 5*time.Minute, 4*time.Minute
-			p.Cluster.Strikes, p.Crashes = append(p.Cluster.Strikes, "move", "move", "move"), min(p.Crashes, 5)
+			p.Cluster.Strikes = append(p.Cluster.Strikes, "move", "move", "move")
+			p.Crashes = min(p.Crashes, 5)
 		}
 	}
-	// about 30 to 200 produces
+	// This makes for about 30 to 200 produces.
 	p.Think = p.Traffic * time.Duration(p.Producers) / time.Duration(15+w.Choose(85))
 	p.Clients.Batch = min(p.Clients.Batch, 20)
 	for i := range p.Topics {
@@ -74,13 +79,16 @@ func clustered(w *sim.World, p *plan) {
 // drawDelays decides whether disks and links are occasionally slow.
 func drawDelays(w *sim.World, p *plan) {
 	c := p.Cluster
-	if c.Prompt = starve(p.Policy) == 0; c.Prompt {
+	c.Prompt = starve(p.Policy) == 0
+	if c.Prompt {
 		p.Latency = promptDisk()
 		return
 	}
 	if w.Chance(1, 2) {
-		p.Policy.Linger = pick(w, slices.Concat(clusterPoints, lifecyclePoints, []string{"metastore: change planned, not proposed"})...)
+		p.Policy.Linger = pick(w, slices.Concat(clusterPoints, lifecyclePoints,
+			[]string{"metastore: change planned, not proposed"})...)
 	}
-	c.Net.Slow, c.Net.Break = pick(w, 0, 5000, 30_000), pick(w, 0, 2000, 20_000)
+	c.Net.Slow = pick(w, 0, 5000, 30_000)
+	c.Net.Break = pick(w, 0, 2000, 20_000)
 	c.Net.SlowBy = sim.Range{Max: pick(w, 100*time.Millisecond, 3*time.Second)}
 }

@@ -27,7 +27,7 @@ type remoteCluster struct {
 
 	owed     []*check.Copy
 	received map[int]*arrival // by message
-	// when a request last failed, and when a partition of the parent was last taken over
+	// These are when a request last failed, and when a parent partition was last taken over.
 	failedAt, takeoverAt env.Instant
 }
 
@@ -70,7 +70,11 @@ func withRemoteChild(f *clusterRun) part {
 			}
 		}
 	}
-	return part{Observer: check.Observer{Stored: stored, Committed: committed}, traffic: c.keepAttached, pending: c.pending}
+	return part{
+		Observer: check.Observer{Stored: stored, Committed: committed},
+		traffic:  c.keepAttached,
+		pending:  c.pending,
+	}
 }
 
 // settings returns the settings for a node's process. c may be nil.
@@ -78,7 +82,11 @@ func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 	if c == nil {
 		return remote.Settings{}
 	}
-	return remote.Settings{Secret: "a cluster secret of enough length", HopEncrypted: true, Connector: remoteConn{c, n.check, e}}
+	return remote.Settings{
+		Secret:       "a cluster secret of enough length",
+		HopEncrypted: true,
+		Connector:    remoteConn{c, n.check, e},
+	}
 }
 
 func (c *remoteCluster) attached() bool {
@@ -94,10 +102,23 @@ func (c *remoteCluster) keepAttached() {
 		}
 		n, lanes := c.anyNode(), pick(c.w, 1, 1, 3)
 		n.call("attach", changeTimeout, func(*engine.Internals) {
-			_ = n.member.Remotes.Create(remoteName, remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(remotePassword)}, "")
+			_ = n.member.Remotes.Create(remoteName,
+				remote.Edit{
+					URL:      new("https://far"),
+					Username: new("u"),
+					Password: new(remotePassword),
+				}, "")
 			if parent, err := n.member.Topic(c.parent); err == nil {
-				link := metastore.RemoteLink{Name: remoteName, Topic: "copy", Lanes: lanes, From: remote.FromEarliest}
-				_, err = n.member.Remotes.Attach(parent, remote.Spec{Child: remoteName, RemoteLink: link})
+				link := metastore.RemoteLink{
+					Name:  remoteName,
+					Topic: "copy",
+					Lanes: lanes,
+					From:  remote.FromEarliest,
+				}
+				_, err = n.member.Remotes.Attach(parent, remote.Spec{
+					Child:      remoteName,
+					RemoteLink: link,
+				})
 				c.w.Logf("attach remote child: %v", err)
 			}
 		})
@@ -131,7 +152,10 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 	case strings.HasPrefix(q.Path, "/v1/users"):
 		return reject(403, "forbidden")
 	case q.Body == nil:
-		return remote.Response{Status: 200, Body: fmt.Appendf(nil, `{"id":"one","tracked":%t}`, c.plan.Tracked.Entries > 0)}
+		return remote.Response{
+			Status: 200,
+			Body:   fmt.Appendf(nil, `{"id":"one","tracked":%t}`, c.plan.Tracked.Entries > 0),
+		}
 	case q.Zstd && c.batchMax == 100:
 		return reject(415, "unsupported encoding")
 	case q.Zstd:
@@ -141,7 +165,8 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 		Messages []remoteMessage
 	}
 	if err := json.Unmarshal(q.Body, &batch); err != nil || len(batch.Messages) > c.batchMax {
-		c.fail("INV-33", "the remote cluster got an invalid batch of %d messages: %v", len(batch.Messages), err)
+		c.fail("INV-33", "the remote cluster got an invalid batch of %d messages: %v",
+			len(batch.Messages), err)
 	}
 	if len(batch.Messages) == 0 {
 		return reject(400, "the batch is empty")
@@ -149,7 +174,10 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 	for _, m := range batch.Messages {
 		c.store(from, m, responseLost)
 	}
-	return remote.Response{Status: 202, Body: fmt.Appendf(nil, `{"accepted":%d,"ids":["any"]}`, len(batch.Messages))}
+	return remote.Response{
+		Status: 202,
+		Body:   fmt.Appendf(nil, `{"accepted":%d,"ids":["any"]}`, len(batch.Messages)),
+	}
 }
 
 func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bool) {
@@ -167,10 +195,13 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 		c.received[id] = a
 		c.check.Goal("INV-33 remote")
 	}
-	if a.count++; a.count > copies && !c.check.Excuse("duplicate in remote child", c.duplicateCause(a)) {
-		c.fail("INV-33", "the remote cluster got message %d %d times, although its sender had no fault", id, a.count)
+	a.count++
+	if a.count > copies && !c.check.Excuse("duplicate in remote child", c.duplicateCause(a)) {
+		c.fail("INV-33", "the remote cluster got message %d %d times, although its sender had no fault",
+			id, a.count)
 	}
-	a.lost, a.from = a.lost || responseLost, append(a.from, from)
+	a.lost = a.lost || responseLost
+	a.from = append(a.from, from)
 }
 
 // duplicateCause returns why a message may arrive again, or "". A move alone is no cause, because

@@ -123,7 +123,8 @@ func (f *clusterRun) ackBurst() {
 	f.awaitStored(time.Minute, f.send(at, 0, pick(f.w, 6, 6, 40)))
 	c := at.newConsumer(0)
 	q := c.newCall(time.Second)
-	if q.count = 40; at.call("consume", time.Minute, q.ask) != responded {
+	q.count = 40
+	if at.call("consume", time.Minute, q.ask) != responded {
 		return
 	}
 	if f.w.Chance(1, 2) {
@@ -131,7 +132,8 @@ func (f *clusterRun) ackBurst() {
 	}
 	defer f.check.Fault(check.Intercepted, at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
-		return at.member.ApplyFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}, topic, h, private.Action{Op: private.OpAck})
+		return at.member.ApplyFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)},
+			topic, h, private.Action{Op: private.OpAck})
 	}
 	for _, h := range c.accept(q) {
 		f.clients.Go("acker", func() { c.ack(h) })

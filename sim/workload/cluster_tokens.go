@@ -97,7 +97,8 @@ func (f *clusterRun) lostNotification() {
 	}
 	_, served := f.parkAt(at, 0)
 	defer f.intercept(at, wire.OpNotify, func(*rpc.Request) (wire.Message, error) {
-		if lose--; lose < 0 {
+		lose--
+		if lose < 0 {
 			return nil, nil
 		}
 		return &wire.Notified{Woken: true}, nil

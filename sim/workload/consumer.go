@@ -26,7 +26,8 @@ type held struct {
 	message  int
 	handle   inflight.Handle
 	delivery *engine.Delivery
-	// the next call needs a setting of the topic, which a member may have to ask the leader for
+	// needsSetting is set if the next call needs a setting of the topic, for which a member may
+	// have to ask the leader.
 	needsSetting bool
 	passedOn     bool // a redrive has produced it again, so its ack does not end the message
 }
@@ -92,7 +93,8 @@ func (c *consumer) receive(wait time.Duration) []held {
 		q.ask(eng)
 		l.returned = true
 	})
-	if got == unknown && leaves && n.call("cancel", time.Second, func(*engine.Internals) { q.req.Cancel() }) == responded {
+	cancel := func(*engine.Internals) { q.req.Cancel() }
+	if got == unknown && leaves && n.call("cancel", time.Second, cancel) == responded {
 		n.cancelled = append(n.cancelled, l)
 	}
 	if got != responded {
@@ -119,7 +121,12 @@ type consumeCall struct {
 func (c *consumer) newCall(wait time.Duration) *consumeCall {
 	n := c.node
 	return &consumeCall{
-		asked: n.run.e.Now(), req: private.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(c.partition), Wait: wait},
+		asked: n.run.e.Now(),
+		req: private.ConsumeRequest{
+			Topic:     c.spec.Name,
+			Partition: engine.Pin(c.partition),
+			Wait:      wait,
+		},
 		node: n,
 	}
 }
@@ -203,7 +210,11 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 		}
 		got = append(got, held{message: id, handle: d.Handle, delivery: d})
 	}
-	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors {
+
+	// Only a single node with a healthy disk must serve its partitions fairly.
+	healthy := !c.node.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors
+	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil &&
+		healthy {
 		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition, r.plan.Parked); err != nil {
 			r.w.Fail(err)
 			return nil
@@ -215,7 +226,8 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 // checkWait checks how long a consume waited before returning empty.
 func (c *consumer) checkWait(q *consumeCall) {
 	n, r := c.node, c.node.run
-	prompt := !n.faulted && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls && r.plan.ReadErrors == 0
+	prompt := !n.faulted && r.plan.Latency.Stalls <= sim.DefaultLatency().Stalls &&
+		r.plan.ReadErrors == 0
 	if at, ok := n.adopted[q.req.Topic]; ok && at.Add(starve(r.plan.Policy)) >= q.asked {
 		return // CON-06
 	}
@@ -229,18 +241,24 @@ func (c *consumer) checkWait(q *consumeCall) {
 
 // checkError checks a consume's error.
 func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
+	n := c.node
+	r := n.run
+	diskMayFail := r.plan.FaultGap > 0 || r.plan.Stuck > 0 || r.plan.LookupErrors
 	switch {
-	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed), errors.Is(err, private.ErrCancelled):
-	case c.node.run.stillPlain(c.spec.Name, err):
-	case errors.Is(err, engine.ErrTopicNotFound) && c.node.run.plan.changes():
-		c.node.notFound(c.spec.Name, asked)
+	case errors.Is(err, engine.ErrEmpty), errors.Is(err, engine.ErrClosed),
+		errors.Is(err, private.ErrCancelled):
+	case r.stillPlain(c.spec.Name, err):
+	case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
+		n.notFound(c.spec.Name, asked)
 	case errors.Is(err, engine.ErrLeaseGone), errors.Is(err, engine.ErrOffsetGone):
-		c.node.run.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v", c.node.name, c.spec.Name, err)
-	case c.node.run.plan.ReadErrors > 0: // the disk causes such errors
-	case c.node.endedEarly(err), c.node.run.cluster.explains(c.node, c.spec.Name, partition, err, asked):
-	case (c.node.run.plan.FaultGap > 0 || c.node.run.plan.Stuck > 0 || c.node.run.plan.LookupErrors) && (ioError(err) || c.node.faulted && errors.Is(err, engine.ErrNotPlaced)):
+		r.fail("INV-29", "%s: a consume from %s returned 410 although it carries no handle: %v",
+			n.name, c.spec.Name, err)
+	case r.plan.ReadErrors > 0: // the disk causes such errors
+	case n.endedEarly(err), r.cluster.explains(n, c.spec.Name, partition, err, asked):
+	case diskMayFail && ioError(err):
+	case diskMayFail && n.faulted && errors.Is(err, engine.ErrNotPlaced):
 	default:
-		c.node.run.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", c.node.name, c.spec.Name, err)
+		r.fail("INV-02", "%s: consume from %s failed on a healthy disk: %v", n.name, c.spec.Name, err)
 	}
 }
 
@@ -267,9 +285,15 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	var d *engine.Delivery
 	var err error
 	before, asked := n.check.Floor(c.spec.Name, partition), r.e.Now()
-	if n.call("replay", 20*time.Second, func(eng *engine.Internals) { d, err = n.front(eng).Replay(c.spec.Name, partition, offset) }) != responded {
+	replay := func(eng *engine.Internals) {
+		d, err = n.front(eng).Replay(c.spec.Name, partition, offset)
+	}
+	if n.call("replay", 20*time.Second, replay) != responded {
 		return
 	}
+
+	key := engine.Key{Topic: c.spec.Name, Partition: partition}
+	mayBeGone := offset < n.check.Low(c.spec.Name, partition) || n.check.IsRotten(key, offset)
 	switch {
 	case err == nil:
 		id, verr := r.messages.Replayed(n.site(), d)
@@ -285,7 +309,7 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 		if verr := n.check.ReplayFoundNothing(before, offset); verr != nil {
 			r.w.Fail(verr)
 		}
-	case errors.Is(err, engine.ErrOffsetGone) && (offset < n.check.Low(c.spec.Name, partition) || n.check.IsRotten(engine.Key{Topic: c.spec.Name, Partition: partition}, offset)):
+	case errors.Is(err, engine.ErrOffsetGone) && mayBeGone:
 	default:
 		c.checkError(partition, err, asked)
 	}
@@ -324,7 +348,8 @@ func (n *node) leaks() {
 			partitions += int(t.Partitions)
 		}
 	}) == responded && members > partitions {
-		n.run.fail("PUMP-13", "%s: %d partitions have in-memory state, but only %d exist", n.name, members, partitions)
+		n.run.fail("PUMP-13", "%s: %d partitions have in-memory state, but only %d exist",
+			n.name, members, partitions)
 	}
 }
 
@@ -346,7 +371,7 @@ func (n *node) returnLoop() {
 			}
 			c := n.newConsumer(topic)
 			c.partition = key.Partition
-			// an added partition may have disappeared with its incarnation
+			// An added partition may have disappeared with its incarnation.
 			if c.partition < int32(spec.Partitions) {
 				for _, h := range c.receive(0) {
 					c.ack(h)

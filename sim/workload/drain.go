@@ -51,7 +51,8 @@ func (r *run) drain() bool {
 			break
 		}
 		if r.e.Now() > end {
-			r.fail("INV-02", "not everything was delivered and acked %v after the faults were healed: %s", limit, pending)
+			r.fail("INV-02", "not everything was delivered and acked %v after the faults were healed: %s",
+				limit, pending)
 			return false
 		}
 		r.e.Sleep(100 * time.Millisecond)
@@ -113,7 +114,8 @@ func (n *node) nothingLeft(topic int) {
 		for got := c.receiveOnce(0); len(got) > 0; got = c.receiveOnce(0) {
 			for _, h := range got {
 				if n.check.WasAcked(key, h.handle.Offset) {
-					n.run.fail("INV-10", "%s: after a graceful restart of a drained node, offset %d of %s/%d was redelivered", n.name, h.handle.Offset, key.Topic, p)
+					n.run.fail("INV-10", "%s: after a graceful restart of a drained node, offset %d of %s/%d was redelivered",
+						n.name, h.handle.Offset, key.Topic, p)
 					return
 				}
 				c.ack(h)

@@ -21,24 +21,31 @@ func diskFaults(w *sim.World, p *plan) {
 	switch w.Choose(8) {
 	case 0: // commits fail while consumers wait
 		p.Faults = faultsNamed("syncs of partition logs", "writes of partition logs")
-		p.FaultGap, p.Think, p.Wait = 200*time.Millisecond, 150*time.Millisecond, 4*time.Second
+		p.FaultGap = 200 * time.Millisecond
+		p.Think = 150 * time.Millisecond
+		p.Wait = 4 * time.Second
 		p.Consumers = 4
 		p.Clients.Hold, p.Clients.Forget = 0, 0
 		return
 	case 1: // the WAL fails
-		p.Faults = faultsNamed("syncs of the ingress log", "writes of the ingress log", "syncs of the ingress directory")
+		p.Faults = faultsNamed("syncs of the ingress log",
+			"writes of the ingress log", "syncs of the ingress directory")
 		p.FaultGap = 200 * time.Millisecond
-		p.WALSegment, p.Size = pick[int64](w, 1<<14, 1<<14, 1<<16), pick(w, 300, 3000)
+		p.WALSegment = pick[int64](w, 1<<14, 1<<14, 1<<16)
+		p.Size = pick(w, 300, 3000)
 		return
 	case 2: // writeouts fail
 		p.Faults = faultsNamed("syncs of consumer state")
 		p.FaultGap = 200 * time.Millisecond
 		p.Interval = pick(w, 100*time.Millisecond, 300*time.Millisecond)
 		return
-	// faults on files that are mostly written when a node stops or a partition closes
+	// Faults on files that are mostly written when a node stops or a partition closes.
 	case 3:
 		p.Faults = faultsNamed(kindOffset, kindBounds, "other names")
-		p.FaultGap, p.IdleAfter, p.Aimed, p.FaultyStarts = 200*time.Millisecond, time.Second, 3, true
+		p.FaultGap = 200 * time.Millisecond
+		p.IdleAfter = time.Second
+		p.Aimed = 3
+		p.FaultyStarts = true
 		p.Segment = pick[int64](w, 1<<14, 1<<12)
 		return
 	}
@@ -59,13 +66,17 @@ func anyFault(w *sim.World, p *plan) {
 	for i := range faultKinds {
 		p.Faults = append(p.Faults, i)
 	}
-	p.FaultGap, p.Aimed, p.FaultyStarts = 200*time.Millisecond, 20, true
+	p.FaultGap = 200 * time.Millisecond
+	p.Aimed = 20
+	p.FaultyStarts = true
 	p.Traffic = min(p.Traffic, 25*time.Second)
 	p.Churn = pick(w, time.Second, 300*time.Millisecond)
 	p.IdleAfter = pick(w, time.Second, 0)
-	p.Segment, p.WALSegment = pick[int64](w, 1<<14, 1<<12), pick[int64](w, 1<<14, 1<<16)
+	p.Segment = pick[int64](w, 1<<14, 1<<12)
+	p.WALSegment = pick[int64](w, 1<<14, 1<<16)
 }
 
+// faultsNamed returns the indexes in faultKinds of the kinds with these names.
 func faultsNamed(names ...string) (kinds []int) {
 	for i, k := range faultKinds {
 		if slices.Contains(names, k.name) {
@@ -123,9 +134,14 @@ func isWAL(path string) bool { return strings.HasSuffix(path, ".wal") }
 // could belong to another operation.
 func isIngressDir(path string) bool { return strings.HasSuffix(path, "/ingress/produce") }
 
+// isPartitionDir reports whether path is a partition's directory, such as topics/a/p00001.
 func isPartitionDir(path string) bool {
 	at := strings.LastIndex(path, "/p")
-	return at > 0 && strings.Contains(path, "/topics/") && !strings.Contains(path[at+1:], "/") && len(path)-at == 7
+	if at <= 0 || !strings.Contains(path, "/topics/") {
+		return false
+	}
+	name := path[at+1:]
+	return len(name) == len("p00001") && !strings.Contains(name, "/")
 }
 
 func isCheckpoint(path string) bool { return FileKind(path) == kindCheckpoint }
@@ -150,29 +166,41 @@ func syncFaults(rate int) sim.FaultPlan {
 // updateFaults fails the operations that replace a small file or update it in place.
 func updateFaults(rate int) sim.FaultPlan {
 	p := syncFaults(rate / 3)
-	p.WriteEIO, p.ShortWrite, p.MetaEIO, p.SyncDirEIO, p.NoSpace = rate/3, rate/3, rate/3, rate/3, rate/3
+	p.WriteEIO = rate / 3
+	p.ShortWrite = rate / 3
+	p.MetaEIO = rate / 3
+	p.SyncDirEIO = rate / 3
+	p.NoSpace = rate / 3
 	return p
 }
 
 var faultKinds = []faultKind{
 	{"syncs of consumer state", isConsumerState, syncFaults},
 	{"writes of consumer state", isConsumerState, writeFaults},
-	{"syncs of consumer directories", isPartitionDir, func(rate int) sim.FaultPlan { return sim.FaultPlan{SyncDirEIO: rate} }},
+	{"syncs of consumer directories", isPartitionDir, func(rate int) sim.FaultPlan {
+		return sim.FaultPlan{SyncDirEIO: rate}
+	}},
 	{"reads", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{ReadEIO: rate / 10} }},
 	{"lookups", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{OpenEIO: rate / 10} }},
 	{"syncs of partition logs", isPartitionLog, syncFaults},
 	{"writes of partition logs", isPartitionLog, writeFaults},
 	{"syncs of the ingress log", isWAL, syncFaults},
 	{"writes of the ingress log", isWAL, writeFaults},
-	{"syncs of the ingress directory", isIngressDir, func(rate int) sim.FaultPlan { return sim.FaultPlan{SyncDirEIO: rate / 3, SyncDirLost: rate} }},
+	{"syncs of the ingress directory", isIngressDir, func(rate int) sim.FaultPlan {
+		return sim.FaultPlan{SyncDirEIO: rate / 3, SyncDirLost: rate}
+	}},
 	{"the checkpoint", isCheckpoint, updateFaults},
 	{"the metastore", isMetastore, updateFaults},
 	{"indexes", isIndex, updateFaults},
 	{"other names", isOther, updateFaults},
 	{kindOffset, func(path string) bool { return FileKind(path) == kindOffset }, updateFaults},
 	{kindBounds, func(path string) bool { return FileKind(path) == kindBounds }, updateFaults},
-	{"directories", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{SyncDirEIO: rate, MetaEIO: rate} }},
-	{"a full disk", anyPath, func(rate int) sim.FaultPlan { return sim.FaultPlan{NoSpace: max(rate, 300_000)} }},
+	{"directories", anyPath, func(rate int) sim.FaultPlan {
+		return sim.FaultPlan{SyncDirEIO: rate, MetaEIO: rate}
+	}},
+	{"a full disk", anyPath, func(rate int) sim.FaultPlan {
+		return sim.FaultPlan{NoSpace: max(rate, 300_000)}
+	}},
 }
 
 // faultWindows injects one kind of disk fault at a time until the traffic ends. In some runs faults
@@ -187,7 +215,7 @@ func (n *node) faultWindows() {
 			return
 		}
 		starts := r.plan.FaultyStarts
-		if !starts && (n.engine == nil || n.stopping) {
+		if !starts && !n.inService() {
 			continue
 		}
 		kind := faultKinds[r.plan.Faults[r.w.Choose(len(r.plan.Faults))]]
@@ -195,9 +223,10 @@ func (n *node) faultWindows() {
 			kind = pick(r.w, ledgerFaults, ledgerFaults, faultKinds[faultsNamed("a full disk")[0]])
 		}
 		plan := kind.plan(pick(r.w, 30_000, 300_000, 1_000_000))
-		active := func(string) bool { return starts || n.engine != nil && !n.stopping }
-		plan.Only = func(path string) bool { return active(path) && kind.only(path) }
-		n.faulted, n.failing = true, true
+		affected := func(path string) bool { return (starts || n.inService()) && kind.only(path) }
+		plan.Only = affected
+		n.faulted = true
+		n.failing = true
 		n.check.Goal("faults: " + kind.name)
 		n.m.SetFaults(plan)
 		for range r.plan.Aimed {
@@ -208,12 +237,13 @@ func (n *node) faultWindows() {
 			n.aimAt(kindLog, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpRead), 1+r.w.Choose(12))
 		}
 		if percent(r.w, 30) {
-			n.failAndDie(func(path string) bool { return active(path) && kind.only(path) })
+			n.failAndDie(affected)
 		}
-		// consumer.offset is written mainly when a node stops
+		// consumer.offset is written mainly when a node stops.
 		if starts && (kind.name == kindOffset || r.w.Choose(3) == 0) {
 			for range 2 {
-				n.aimAt(kindOffset, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpCreate, sim.OpRename, sim.OpRemove), 0)
+				n.aimAt(kindOffset, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpCreate, sim.OpRename,
+					sim.OpRemove), 0)
 			}
 			n.stopGracefully()
 		}
@@ -238,7 +268,9 @@ func (n *node) faultWindows() {
 }
 
 // aimKinds are the file kinds for aimed faults, weighted towards the rarely accessed ones.
-var aimKinds = append([]string{kindOffset, kindOffset, kindOffset, kindIndex, kindIndex, kindCheckpoint}, fileKinds...)
+var aimKinds = append([]string{
+	kindOffset, kindOffset, kindOffset, kindIndex, kindIndex, kindCheckpoint,
+}, fileKinds...)
 
 // opsOn returns the operations that the engine performs on a kind of file.
 func opsOn(kind string) []sim.Op {
@@ -246,15 +278,23 @@ func opsOn(kind string) []sim.Op {
 	case kindDir:
 		return []sim.Op{sim.OpOpen, sim.OpCreate, sim.OpRemove, sim.OpSyncDir}
 	case kindOffset, kindAhead:
-		return []sim.Op{sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove}
+		return []sim.Op{
+			sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove,
+		}
 	case kindBounds:
 		return []sim.Op{sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRemove}
 	case kindIndex:
 		return []sim.Op{sim.OpRead, sim.OpWrite, sim.OpOpen, sim.OpCreate, sim.OpRemove}
 	case kindMetastore, kindOther:
-		return []sim.Op{sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove, sim.OpSyncDir}
+		return []sim.Op{
+			sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRename,
+			sim.OpRemove, sim.OpSyncDir,
+		}
 	}
-	return []sim.Op{sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove, sim.OpResize}
+	return []sim.Op{
+		sim.OpRead, sim.OpWrite, sim.OpSync, sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove,
+		sim.OpResize,
+	}
 }
 
 // aim arms a fault or crash for the next operation of a random type on a random kind of file. Fault
@@ -283,7 +323,10 @@ func (n *node) aimAt(kind string, op sim.Op, skip int) {
 		return
 	}
 	var ways []sim.Fault
-	for _, f := range []sim.Fault{sim.FailEIO, sim.FailNoSpace, sim.ShortWrite, sim.SyncLost, sim.SyncVisible, sim.Stall} {
+	all := []sim.Fault{
+		sim.FailEIO, sim.FailNoSpace, sim.ShortWrite, sim.SyncLost, sim.SyncVisible, sim.Stall,
+	}
+	for _, f := range all {
 		if f.Strikes(op) {
 			ways = append(ways, f)
 		}
@@ -292,7 +335,7 @@ func (n *node) aimAt(kind string, op sim.Op, skip int) {
 	// The next process must detect the effects of the failed sync.
 	dies := (way == sim.SyncLost || way == sim.SyncVisible) && percent(w, 50)
 	n.m.AimFault(way, op, func(path string) bool {
-		hit := (n.run.plan.FaultyStarts || n.engine != nil && !n.stopping) && due(path)
+		hit := (n.run.plan.FaultyStarts || n.inService()) && due(path)
 		if hit && dies && n.run.mayStrike() {
 			n.m.ArmCrash(sim.ProcessCrash, 1)
 		}
@@ -326,7 +369,7 @@ func (n *node) lookupErrors() {
 	r := n.run
 	for !r.stopping {
 		r.e.Sleep(r.pause(300 * time.Millisecond))
-		if n.engine == nil || n.stopping || r.stopping {
+		if !n.inService() || r.stopping {
 			continue
 		}
 		for range 3 {
@@ -346,7 +389,8 @@ func (n *node) lookupErrors() {
 // frame whose sync failed can vanish between two reads in one recovery if its pages are evicted.
 // That attempt fails, and the next one finds the end of the log before the frame.
 func ioError(err error) bool {
-	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, record.ErrChecksum) || errors.Is(err, record.ErrMagic)
+	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) ||
+		errors.Is(err, record.ErrChecksum) || errors.Is(err, record.ErrMagic)
 }
 
 // Kinds of files and directories.
@@ -363,7 +407,10 @@ const (
 	kindOther      = "other names"
 )
 
-var fileKinds = []string{kindIngress, kindCheckpoint, kindAhead, kindOffset, kindLog, kindIndex, kindBounds, kindDir, kindMetastore, kindOther}
+var fileKinds = []string{
+	kindIngress, kindCheckpoint, kindAhead, kindOffset, kindLog, kindIndex, kindBounds, kindDir,
+	kindMetastore, kindOther,
+}
 
 // FileKind classifies a path on a node's disk, such as "partition log". Fault statistics are
 // grouped by it.

@@ -10,9 +10,9 @@ import (
 // Limits scale a run down, for shrinking. Each limit caps a plan value or the number of some event,
 // and changes no choice made before it takes effect. Zero is a real limit unless noted otherwise.
 type Limits struct {
-	// client calls before the traffic ends; topic creation is not counted
+	// Operations counts the client calls before the traffic ends, except for topic creation.
 	Operations int `json:"operations"`
-	// crashes and pauses by the nemesis, and crashes armed for a recovery
+	// Strikes counts the nemesis's crashes and pauses, and the crashes armed for a recovery.
 	Strikes    int           `json:"strikes"`
 	Traffic    time.Duration `json:"traffic_ns"`
 	Producers  int           `json:"producers"` // per node
@@ -63,8 +63,15 @@ func (l *Limits) policy(p sim.Policy) sim.Policy {
 // World was created with: plan generation depends on it, and the plan may since have changed it.
 func (r *run) used(policy sim.Policy) Limits {
 	l := Limits{
-		Operations: r.operations, Strikes: r.strikes, Traffic: r.plan.Traffic, Producers: r.plan.Producers, Consumers: r.plan.Consumers,
-		Topics: len(r.plan.Topics), Size: r.plan.Size, FaultsBelow: r.faults + 1, Batch: r.batch,
+		Operations:     r.operations,
+		Strikes:        r.strikes,
+		Traffic:        r.plan.Traffic,
+		Producers:      r.plan.Producers,
+		Consumers:      r.plan.Consumers,
+		Topics:         len(r.plan.Topics),
+		Size:           r.plan.Size,
+		FaultsBelow:    r.faults + 1,
+		Batch:          r.batch,
 		ScenariosBelow: r.scenarios + 1,
 	}
 	if r.limits != nil {

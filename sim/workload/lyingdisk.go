@@ -51,8 +51,10 @@ func (p plan) machineFaults() sim.FaultPlan {
 
 // isCorruption reports whether err is a typed corruption error.
 func isCorruption(err error) bool {
-	return isA[*engine.CorruptError](err) || isA[*wal.CorruptError](err) || isA[*segment.CorruptError](err) || isA[*segment.DamageError](err) ||
-		isA[*metastore.CorruptError](err) || isA[*committer.CorruptError](err) || errors.Is(err, record.ErrChecksum)
+	return isA[*engine.CorruptError](err) || isA[*wal.CorruptError](err) ||
+		isA[*segment.CorruptError](err) || isA[*segment.DamageError](err) ||
+		isA[*metastore.CorruptError](err) || isA[*committer.CorruptError](err) ||
+		errors.Is(err, record.ErrChecksum)
 }
 
 func isA[E error](err error) bool {
@@ -62,7 +64,8 @@ func isA[E error](err error) bool {
 
 // endedEarly ends the run if err reports corruption and the disk really did cause some.
 func (n *node) endedEarly(err error) bool {
-	if !n.garbage && !n.run.lied() || !isCorruption(err) {
+	diskMisbehaved := n.garbage || n.run.lied()
+	if !diskMisbehaved || !isCorruption(err) {
 		return false
 	}
 	n.check.Goal("refused after a disk broke its contract")
@@ -124,7 +127,9 @@ func (r *run) lied() bool {
 }
 
 // anyDiskInvariants must hold even on a lying disk.
-var anyDiskInvariants = []string{"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28"}
+var anyDiskInvariants = []string{
+	"INV-01", "INV-05", "INV-06", "INV-16", "INV-17", "INV-18", "INV-19", "INV-28",
+}
 
 // excuse returns err, or nil if a lying disk excuses it.
 func (r *run) excuse(err error) error {

@@ -95,7 +95,8 @@ func (n *node) stopAmongAcks() {
 // that is not yet queued must also learn about the stop.
 func (n *node) stopAmongArrivals() {
 	r := n.run
-	r.linger(pick(r.w, arrivalPoint, pumpsPoint, "engine: waiter popped, not served"), 60*time.Millisecond)
+	r.linger(pick(r.w, arrivalPoint, pumpsPoint, "engine: waiter popped, not served"),
+		60*time.Millisecond)
 	for range 4 {
 		c := n.newConsumer(r.w.Choose(len(r.plan.Topics)))
 		r.clients.Go(n.name+" latecomer", func() {
@@ -110,10 +111,14 @@ func (n *node) stopAmongArrivals() {
 	r.w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 }
 
+// inService reports whether the node has finished starting and has not begun to stop.
+func (n *node) inService() bool { return n.engine != nil && !n.stopping }
+
 // stopGracefully closes the engine. If Close returns no error, every ack must survive.
 func (n *node) stopGracefully() (stopped bool) {
 	eng, proc := n.engine, n.proc
-	if eng == nil || n.member != nil && n.stopping {
+	memberStopping := n.member != nil && n.stopping
+	if eng == nil || memberStopping {
 		return false
 	}
 	if n.faulted && !n.run.draining && n.run.w.Choose(2) == 0 {

@@ -38,18 +38,19 @@ type node struct {
 	stopping, failing, faulted bool
 	killed                     bool // the last process ended in a process crash
 	garbage                    bool // a power loss left garbage in new sectors
-	// the engine emits only the broker's coarse events, so only clients check it
+	// blackBox is set if the engine emits only coarse events, so that only clients check it.
 	blackBox bool
-	// a topic change failed in the metastore, which rejects further changes until a restart
+	// changeFailed is set once a topic change has failed in the metastore, which then rejects
+	// further changes until a restart.
 	changeFailed bool
 	topicsMade   bool // the plan's topics are known to exist
 	parked       int  // consumers that only wait
 	topics       topicHistories
 	cancelled    []*cancelledConsume
 	calls        int // requests in progress
-	// true time at which the newest request began or ended
+	// calledAt is the true time at which the newest request began or ended.
 	calledAt env.Instant
-	// the node's metastore, when it has several voters
+	// These make up the node's metastore if it has several voters.
 	quorum *quorum.Quorum
 	store  *quorum.Store
 }
@@ -77,9 +78,16 @@ func (r *run) addNode(name string) {
 func (n *node) newChecker() {
 	r := n.run
 	n.check = check.New(check.Config{
-		World: r.w, Machine: n.m, Interval: r.plan.Interval, Tick: r.plan.Tick, Starve: starve(r.plan.Policy), Files: files(r.plan), Messages: r.messages,
+		World:        r.w,
+		Machine:      n.m,
+		Interval:     r.plan.Interval,
+		Tick:         r.plan.Tick,
+		Starve:       starve(r.plan.Policy),
+		Files:        files(r.plan),
+		Messages:     r.messages,
 		Excused:      func(err error) bool { return n.faulted && ioError(err) },
-		LookupErrors: r.plan.LookupErrors, ReadErrors: r.plan.ReadErrors > 0,
+		LookupErrors: r.plan.LookupErrors,
+		ReadErrors:   r.plan.ReadErrors > 0,
 	})
 	n.m.OnRemove = n.check.Unlinked
 	r.checkers = append(r.checkers, n.check)
@@ -130,7 +138,7 @@ func (n *node) downtime() time.Duration {
 		return 10 * time.Millisecond
 	}
 	if n.run.plan.Wide == wideTorn {
-		// the next power loss on a wide window should come soon
+		// The next power loss on a wide window should come soon.
 		return n.run.w.Duration(0, 200*time.Millisecond)
 	}
 	return n.run.w.Duration(0, 2*time.Second)
@@ -149,7 +157,9 @@ func (n *node) boot() {
 	n.killed = false
 	n.abandonLocalAcks()
 	n.boots++
-	n.stopping, n.faulted, n.changeFailed = false, n.failing, false
+	n.stopping = false
+	n.faulted = n.failing
+	n.changeFailed = false
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults() // disarm the faults meant for the previous process
 	}
@@ -175,16 +185,31 @@ func (n *node) boot() {
 func (n *node) options(e *env.Env) engine.Options {
 	p := n.run.plan
 	o := engine.Options{
-		Env: e, CommitInterval: p.Interval, TickInterval: p.Tick, SegmentBytes: p.Segment, WALSegmentBytes: p.WALSegment,
-		OpenFiles: 16 * p.Files, MaxConsumerFiles: files(p), IdleAfter: p.IdleAfter, ColdRetentionInterval: p.ColdRetention, Codec: p.Codec, CompressionLevel: p.Level,
-		WALPreallocate: p.Preallocate, SharedReads: p.SharedReads, DispatchBytes: p.DispatchBytes, CacheBytes: p.CacheBytes,
-		LedgerEntries: p.Tracked.Entries, FrameBytes: p.Frame,
+		Env:                   e,
+		CommitInterval:        p.Interval,
+		TickInterval:          p.Tick,
+		SegmentBytes:          p.Segment,
+		WALSegmentBytes:       p.WALSegment,
+		OpenFiles:             16 * p.Files,
+		MaxConsumerFiles:      files(p),
+		IdleAfter:             p.IdleAfter,
+		ColdRetentionInterval: p.ColdRetention,
+		Codec:                 p.Codec,
+		CompressionLevel:      p.Level,
+		WALPreallocate:        p.Preallocate,
+		SharedReads:           p.SharedReads,
+		DispatchBytes:         p.DispatchBytes,
+		CacheBytes:            p.CacheBytes,
+		LedgerEntries:         p.Tracked.Entries,
+		FrameBytes:            p.Frame,
 	}
 	if n.store != nil {
 		o.Metastore = n.store
 	}
 	if n.blackBox {
-		o.Listener, o.Coarse, o.Counters = func(engine.Event) {}, true, &tally{}
+		o.Listener = func(engine.Event) {}
+		o.Coarse = true
+		o.Counters = &tally{}
 	} else {
 		o.Listener = n.run.watch.listen(n, n.check.Listen())
 	}
@@ -198,7 +223,7 @@ const (
 	responded callOutcome = iota // the engine returned, possibly with an error
 	unsent                       // the node is down: nothing happened
 	unknown                      // no response: the request may or may not have taken effect
-	// skipped by Limits: nothing happened, and the client does not retry
+	// omitted means that Limits skipped the call. Nothing happened, and the client does not retry.
 	omitted
 )
 

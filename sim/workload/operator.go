@@ -48,7 +48,8 @@ func (h *topicHistories) check(node string) (unknown int, err error) {
 		case porcupine.Unknown:
 			unknown++
 		case porcupine.Illegal:
-			return unknown, model.Violate("INV-02", "%s: the lifecycle of topic %s is not linearizable:\n%v", node, name, t)
+			return unknown, model.Violate("INV-02",
+				"%s: the lifecycle of topic %s is not linearizable:\n%v", node, name, t)
 		}
 	}
 	return unknown, nil
@@ -118,7 +119,8 @@ func (o *operator) extra(spec engine.TopicSpec) {
 }
 
 func (o *operator) delete(name string) bool {
-	return o.node.topicOp(o.id, name, model.TopicDelete, func(eng *engine.Internals) (string, error) { return "", eng.DeleteTopic(name) })
+	return o.node.topicOp(o.id, name, model.TopicDelete,
+		func(eng *engine.Internals) (string, error) { return "", eng.DeleteTopic(name) })
 }
 
 func (o *operator) purge(name string) {
@@ -183,16 +185,19 @@ func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 			n.check.Altered(patch, t)
 		}
 	})
-	n.check.AlterEnded(name, got.neverSent() || got == responded && (err == nil || errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrTopicNotFound)))
+	definite := err == nil || errors.Is(err, engine.ErrInvalid) ||
+		errors.Is(err, engine.ErrTopicNotFound)
+	n.check.AlterEnded(name, got.neverSent() || (got == responded && definite))
 	if got != responded {
 		return false
 	}
-	// the topic already had more partitions
+	// The topic may already have more partitions.
 	shrinks := patch.Partitions != nil && errors.Is(err, engine.ErrInvalid)
 	if refusedLeaderless(err) || isUncertain(err) || n.failedChange(err) != changeWent {
 		return false
 	}
-	if err != nil && !shrinks && !errors.Is(err, engine.ErrTopicNotFound) && !errors.Is(err, engine.ErrClosed) {
+	if err != nil && !shrinks && !errors.Is(err, engine.ErrTopicNotFound) &&
+		!errors.Is(err, engine.ErrClosed) {
 		n.run.fail("AVL-01", "%s: alter topic %s: %v", n.name, name, err)
 	}
 	return err == nil || shrinks
@@ -202,22 +207,31 @@ func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 func (o *operator) caps(spec engine.TopicSpec) engine.TopicPatch {
 	w := o.node.run.w
 	inFlight, ahead := 1+w.Choose(1+spec.MaxInFlight), 1+w.Choose(1+spec.MaxAckedAhead)
-	return pick(w, engine.TopicPatch{MaxInFlight: &inFlight, MaxAckedAhead: &ahead}, engine.TopicPatch{MaxInFlight: &inFlight}, engine.TopicPatch{MaxAckedAhead: &ahead})
+	return pick(w, engine.TopicPatch{MaxInFlight: &inFlight, MaxAckedAhead: &ahead},
+		engine.TopicPatch{MaxInFlight: &inFlight}, engine.TopicPatch{MaxAckedAhead: &ahead})
 }
 
 // fill sends a message to the last partition of a topic that has grown. A consumer that was parked
 // before must get it (PUMP-19).
 func (o *operator) fill(spec engine.TopicSpec, partition int32) {
 	id, m := o.node.newMessage(spec)
-	m.Key, m.Partition = nil, engine.Pin(partition)
+	m.Key = nil
+	m.Partition = engine.Pin(partition)
 	o.node.produce([]int{id}, []engine.Message{m})
 }
 
-var topicCalls = [...]string{model.TopicCreate: "create topic", model.TopicGet: "get topic", model.TopicDelete: "delete topic", model.TopicPurge: "purge topic"}
+var topicCalls = [...]string{
+	model.TopicCreate: "create topic",
+	model.TopicGet:    "get topic",
+	model.TopicDelete: "delete topic",
+	model.TopicPurge:  "purge topic",
+}
 
 // topicOp sends a topic request and records it in the history. It reports whether the outcome is
 // known.
-func (n *node) topicOp(client int, name string, op model.TopicOp, fn func(*engine.Internals) (string, error)) bool {
+func (n *node) topicOp(
+	client int, name string, op model.TopicOp, fn func(*engine.Internals) (string, error),
+) bool {
 	r := n.run
 	call, boot := int64(r.w.Now()), n.boots
 	var id string
@@ -233,12 +247,14 @@ func (n *node) topicOp(client int, name string, op model.TopicOp, fn func(*engin
 	}
 	ret := int64(r.w.Now())
 	out := model.TopicOutput{ID: id}
+	refused := errors.Is(err, engine.ErrClosed) || refusedLeaderless(err) || failed == changeRefused
 	switch {
-	case got.neverSent(), got == responded && (errors.Is(err, engine.ErrClosed) || refusedLeaderless(err) || failed == changeRefused):
+	case got.neverSent(), got == responded && refused:
 		n.check.Changed(name, true)
 		return false
 	case got == unknown: // the change may take effect at the next start
-		if out.Result = model.TopicUnknown; n.boots == boot && n.proc.Alive() {
+		out.Result = model.TopicUnknown
+		if n.boots == boot && n.proc.Alive() {
 			ret = 0
 		}
 		n.check.Changed(name, false)
@@ -327,7 +343,9 @@ func (n *node) failedChange(err error) change {
 	failed := errors.Is(err, metastore.ErrFailed)
 	n.changeFailed = latched || failed
 	switch {
-	case err == nil || !n.faulted || !ioError(err) && !errors.Is(err, engine.ErrNotPlaced):
+	case err == nil || !n.faulted:
+		return changeWent
+	case !ioError(err) && !errors.Is(err, engine.ErrNotPlaced):
 		return changeWent
 	// Concurrent changes get the same error, which does not say which of them was in progress.
 	case failed:

@@ -33,7 +33,7 @@ type plan struct {
 	Parked      int           // consumers that only wait
 	Latency     sim.Latency   // disk latency
 	ReadErrors  int           // failing reads of partition logs, in ppm
-	// maximum pause between topic changes; 0 disables them
+	// Churn is the maximum pause between topic changes. 0 disables them.
 	Churn    time.Duration
 	FaultGap time.Duration // maximum time between disk fault periods; 0 disables them
 	Faults   []int         // indexes into faultKinds
@@ -46,25 +46,25 @@ type plan struct {
 	IdleAfter    time.Duration // idle timeout for partitions; 0: the default
 	Retention    time.Duration // topic retention; 0: none
 	WallJumps    bool
-	// number of messages to ack ahead in one partition; 0: none
+	// Wide is the number of messages to ack ahead in one partition.
 	Wide int
 	Gaps bool          // episodes at retention gaps
 	Rot  time.Duration // maximum time between bit flips; 0 disables them
-	// maximum time for which a partition fails every operation; 0: never
+	// Stuck is the maximum time for which a partition fails every operation.
 	Stuck time.Duration
-	// if set, the point at which power is usually lost after a process crash
+	// Arm, if set, is the point at which power is usually lost after a process crash.
 	Arm     string
 	Garbage bool // a power loss may leave garbage in new sectors
-	// acknowledged writes that the disk loses, and as many that it misplaces, in ppm
+	// Lies is the share of acknowledged writes that the disk loses, in ppm. It misplaces as many.
 	Lies int
-	// if not 0, clients act at multiples of it, so that many events coincide
+	// If Grid is not 0, clients act at multiples of it, so that many events coincide.
 	Grid        time.Duration
 	Codec       record.Codec // partition log codec
 	Level       record.Level // compression level
 	SharedReads bool         // deliveries share memory with other reads
 	// ColdRetention is the time between two retention checks of closed partitions; 0: the default.
 	ColdRetention time.Duration
-	// limit on bytes in flight between the WAL and the partition logs; 0: the default
+	// DispatchBytes limits the bytes between the WAL and the partition logs. 0 selects the default.
 	DispatchBytes int
 	CacheBytes    int64  // cache of partition logs; 0: the default
 	Preallocate   bool   // preallocate WAL files
@@ -96,7 +96,13 @@ type clientMix struct {
 // String implements fmt.Stringer.
 func (p plan) String() string {
 	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d frame=%d wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v variant=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t linger=%q habits=%+v",
-		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.Frame, p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid, p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap, p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads, p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot, p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe()
+		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.Frame,
+		p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid,
+		p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap,
+		p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads,
+		p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot,
+		p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps,
+		p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe()
 }
 
 // policyOf derives the scheduling policy directly from the seed, because it is needed before the
@@ -115,9 +121,12 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 		return p // more runs in which time bounds can be checked
 	}
 	p.Starve = h>>50%4 == 0
-	if often := h>>52%3 == 0; often || profile == ChurnProfile && h>>50%4 != 1 {
+	if h>>52%3 == 0 || (profile == ChurnProfile && h>>50%4 != 1) {
 		// Many short delays put tens of milliseconds between steps that normally run back to back.
-		p.Starve, p.Alone, p.StarveGap, p.StarveFor = true, true, 100, 60*time.Millisecond
+		p.Starve = true
+		p.Alone = true
+		p.StarveGap = 100
+		p.StarveFor = 60 * time.Millisecond
 	}
 	if h>>44%3 == 0 {
 		p.Linger = lingerAt[h>>20%uint64(len(lingerAt))]
@@ -150,7 +159,7 @@ var lifecyclePoints = []string{
 	"engine: acked, not reported",
 	"engine: log resolved, nothing reserved",
 	"engine: reserved, not read",
-	// listed three times because this race is the rarest
+	// Listed three times, because this race is the rarest.
 	"engine: consumer state read, lease table not stored",
 	"engine: consumer state read, lease table not stored",
 	"engine: consumer state read, lease table not stored",
@@ -163,7 +172,7 @@ var lifecyclePoints = []string{
 var lingerAt = []string{
 	arrivalPoint,
 	"engine: waiter popped, not served",
-	// listed several times because bugs here show up least often
+	// Listed several times, because bugs here show up least often.
 	pumpsPoint, pumpsPoint, pumpsPoint, pumpsPoint, pumpsPoint,
 	servedPoint,
 	"engine: reserved, not read",
@@ -189,23 +198,34 @@ func drawPlan(w *sim.World, policy sim.Policy) plan {
 		Personality: disk.Personality(w.Choose(2)),
 		Policy:      policy,
 		Traffic:     w.Duration(10*time.Second, 40*time.Second),
-		Interval:    pick(w, time.Second, time.Second, 100*time.Millisecond, 300*time.Millisecond, 3*time.Second, 30*time.Millisecond),
-		Tick:        pick(w, 100*time.Millisecond, 100*time.Millisecond, 100*time.Millisecond, 50*time.Millisecond, 25*time.Millisecond, 10*time.Millisecond),
-		Segment:     pick[int64](w, 64<<20, 1<<16, 1<<14),
-		WALSegment:  pick[int64](w, 64<<20, 1<<16, 1<<14),
-		Producers:   1 + w.Choose(4),
-		Consumers:   1 + w.Choose(6),
-		Think:       pick(w, 500*time.Millisecond, 100*time.Millisecond, 20*time.Millisecond),
-		Size:        pick(w, 50, 50, 300, 3000, 20000),
-		Crashes:     1 + w.Choose(8),
-		Wait:        4 * time.Second,
-		Pause:       100 * time.Millisecond,
-		Latency:     sim.DefaultLatency(),
+		Interval: pick(w, time.Second, time.Second, 100*time.Millisecond, 300*time.Millisecond,
+			3*time.Second, 30*time.Millisecond),
+		Tick: pick(w, 100*time.Millisecond, 100*time.Millisecond, 100*time.Millisecond,
+			50*time.Millisecond, 25*time.Millisecond, 10*time.Millisecond),
+		Segment:    pick[int64](w, 64<<20, 1<<16, 1<<14),
+		WALSegment: pick[int64](w, 64<<20, 1<<16, 1<<14),
+		Producers:  1 + w.Choose(4),
+		Consumers:  1 + w.Choose(6),
+		Think:      pick(w, 500*time.Millisecond, 100*time.Millisecond, 20*time.Millisecond),
+		Size:       pick(w, 50, 50, 300, 3000, 20000),
+		Crashes:    1 + w.Choose(8),
+		Wait:       4 * time.Second,
+		Pause:      100 * time.Millisecond,
+		Latency:    sim.DefaultLatency(),
 	}
 	p.Clients = clientMix{
-		Hold: w.Choose(60), Late: w.Choose(8), Forget: w.Choose(8), Nack: w.Choose(12), Extend: w.Choose(10),
-		Double: w.Choose(8), Forge: w.Choose(6), Pinned: pick(w, 0, 30, 60), Cancel: w.Choose(20), Impatient: w.Choose(6),
-		Batch: pick(w, 0, 0, 10, 40), Replay: pick(w, 0, 5, 20),
+		Hold:      w.Choose(60),
+		Late:      w.Choose(8),
+		Forget:    w.Choose(8),
+		Nack:      w.Choose(12),
+		Extend:    w.Choose(10),
+		Double:    w.Choose(8),
+		Forge:     w.Choose(6),
+		Pinned:    pick(w, 0, 30, 60),
+		Cancel:    w.Choose(20),
+		Impatient: w.Choose(6),
+		Batch:     pick(w, 0, 0, 10, 40),
+		Replay:    pick(w, 0, 5, 20),
 	}
 	p.Codec = pick(w, record.CodecNone, record.CodecNone, record.CodecZstd)
 	p.Level = pick(w, record.LevelFastest, record.LevelFastest, record.LevelDefault)
@@ -234,11 +254,32 @@ func drawPlan(w *sim.World, policy sim.Policy) plan {
 // calmPlan returns a fixed, long and busy plan for measuring the simulator's speed.
 func calmPlan(traffic time.Duration) plan {
 	return plan{
-		Machines: 3, Traffic: traffic, Interval: time.Second, Tick: 100 * time.Millisecond, Segment: 64 << 20, WALSegment: 64 << 20,
-		Topics: []engine.TopicSpec{{Name: "topic0", Partitions: 4, Visibility: 5 * time.Second}},
-		Wait:   4 * time.Second, Pause: 100 * time.Millisecond, Latency: sim.DefaultLatency(),
-		Producers: 2, Consumers: 3, Think: time.Second, Size: 200, Crashes: 20,
-		Clients: clientMix{Hold: 20, Late: 1, Forget: 2, Nack: 2, Extend: 2, Double: 2, Forge: 1, Cancel: 5, Impatient: 1},
+		Machines:   3,
+		Traffic:    traffic,
+		Interval:   time.Second,
+		Tick:       100 * time.Millisecond,
+		Segment:    64 << 20,
+		WALSegment: 64 << 20,
+		Topics:     []engine.TopicSpec{{Name: "topic0", Partitions: 4, Visibility: 5 * time.Second}},
+		Wait:       4 * time.Second,
+		Pause:      100 * time.Millisecond,
+		Latency:    sim.DefaultLatency(),
+		Producers:  2,
+		Consumers:  3,
+		Think:      time.Second,
+		Size:       200,
+		Crashes:    20,
+		Clients: clientMix{
+			Hold:      20,
+			Late:      1,
+			Forget:    2,
+			Nack:      2,
+			Extend:    2,
+			Double:    2,
+			Forge:     1,
+			Cancel:    5,
+			Impatient: 1,
+		},
 	}
 }
 

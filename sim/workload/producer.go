@@ -23,7 +23,8 @@ func (n *node) produceLoop() {
 		}
 		ids, messages := make([]int, count), make([]engine.Message, count)
 		for i := range count {
-			if ids[i], messages[i] = n.newMessage(spec); r.isTracked(spec) {
+			ids[i], messages[i] = n.newMessage(spec)
+			if r.isTracked(spec) {
 				n.addAttributes(ids[i], &messages[i])
 			}
 		}
@@ -93,7 +94,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		case errors.Is(err, engine.ErrClosed):
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		case r.stillPlain(messages[0].Topic, err),
-			isUnavailable(err) && r.cluster.explains(n, messages[0].Topic, engine.AnyPartition, err, asked):
+			isUnavailable(err) && r.cluster.explains(n, messages[0].Topic, engine.AnyPartition, err,
+				asked):
 			for _, id := range ids {
 				r.messages.Unsent(id)
 			}
@@ -109,14 +111,14 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, messages[0].Topic, err)
 			return
 		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(boot):
-			// ambiguous (WAL-09, WAL-11)
+			// The outcome is unknown (WAL-09, WAL-11).
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		// The engine rolled the messages back, but a power loss may undo the rollback.
-		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster != nil && r.cluster.diskFailed):
+		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster.hadDiskFault()):
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		case errors.Is(err, engine.ErrDiskStalled) && r.cluster != nil && r.cluster.diskFailed:
+		case errors.Is(err, engine.ErrDiskStalled) && r.cluster.hadDiskFault():
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		default:

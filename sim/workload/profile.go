@@ -61,6 +61,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	return p
 }
 
+// plainPlan generates a plan without tracked topics.
 func plainPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	p := drawPlan(w, policy)
 	roll := 0
@@ -85,13 +86,15 @@ func plainPlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) pl
 			return p
 		}
 		roll = w.Choose(100)
-		if policy.Linger != "" && roll < 60 || policy.Linger == pumpsPoint {
+		lingers := policy.Linger != ""
+		if (lingers && roll < 60) || policy.Linger == pumpsPoint {
 			// Simultaneous events are the most likely to race with a task that is held at a point.
 			profile = LockstepProfile
 		}
 	}
 	for _, f := range profileSpecs {
-		if f.profile == profile || profile == NodeProfile && roll < f.share {
+		drawn := profile == NodeProfile && roll < f.share
+		if f.profile == profile || drawn {
 			f.adjust(w, &p)
 			p.Variant = string(f.profile)
 			break
@@ -146,7 +149,10 @@ func capPressure(w *sim.World, p *plan) {
 
 // slowDisk makes file operations slow, and stalls some for seconds.
 func slowDisk(w *sim.World, p *plan) {
-	p.Latency.Sync = sim.Range{Min: time.Millisecond, Max: pick(w, 20*time.Millisecond, 100*time.Millisecond)}
+	p.Latency.Sync = sim.Range{
+		Min: time.Millisecond,
+		Max: pick(w, 20*time.Millisecond, 100*time.Millisecond),
+	}
 	p.Latency.Read = sim.Range{Min: 100 * time.Microsecond, Max: 20 * time.Millisecond}
 	p.Latency.Write = p.Latency.Read
 	p.Latency.Waits = pick(w, 10_000, 200_000)
@@ -191,12 +197,17 @@ func churn(w *sim.World, p *plan) {
 // parkedDuringChurn parks most consumers before their topic is deleted or purged.
 func parkedDuringChurn(w *sim.World, p *plan) {
 	p.Churn = pick(w, time.Second, 300*time.Millisecond)
-	p.Consumers, p.Producers = 4+w.Choose(4), 1
-	p.Think, p.Pause, p.Wait = pick(w, 500*time.Millisecond, 2*time.Second), 20*time.Millisecond, 10*time.Second
+	p.Consumers = 4 + w.Choose(4)
+	p.Producers = 1
+	p.Think = pick(w, 500*time.Millisecond, 2*time.Second)
+	p.Pause = 20 * time.Millisecond
+	p.Wait = 10 * time.Second
 	p.Crashes = min(p.Crashes, 3)
 	p.Clients.Pinned = pick(w, 0, 30, 60)
 	p.Clients.Hold, p.Clients.Late = 0, 0
-	p.Policy.Linger = pick(w, "", pumpsPoint, arrivalPoint, "engine: topic retired, directory in place", "engine: acked, not reported", "engine: acked, not reported")
+	p.Policy.Linger = pick(w, "", pumpsPoint, arrivalPoint,
+		"engine: topic retired, directory in place",
+		"engine: acked, not reported", "engine: acked, not reported")
 	p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond)
 }
 
@@ -205,11 +216,18 @@ func parkedDuringChurn(w *sim.World, p *plan) {
 func idleConsumers(w *sim.World, p *plan) {
 	p.Churn = 3 * time.Second
 	p.IdleAfter = time.Second
-	p.Consumers, p.Producers = 1+w.Choose(2), 1
-	p.Think, p.Pause, p.Wait = pick(w, 500*time.Millisecond, 2*time.Second), 6*time.Second, 50*time.Millisecond
+	p.Consumers = 1 + w.Choose(2)
+	p.Producers = 1
+	p.Think = pick(w, 500*time.Millisecond, 2*time.Second)
+	p.Pause = 6 * time.Second
+	p.Wait = 50 * time.Millisecond
 	p.Crashes = 2 + w.Choose(6)
-	p.Clients.Forget, p.Clients.Late, p.Clients.Extend = 0, 0, 0 // a lease keeps its partition open
-	if w.Choose(3) == 0 {                                        // a third of the runs test that
+
+	// A lease keeps its partition open. A third of the runs test that; the others leave none behind.
+	p.Clients.Forget = 0
+	p.Clients.Late = 0
+	p.Clients.Extend = 0
+	if w.Choose(3) == 0 {
 		p.Clients.Forget, p.Clients.Extend = 10, 50
 		for i := range p.Topics {
 			p.Topics[i].Visibility = 5 * time.Second
@@ -237,7 +255,11 @@ func lingerAtLifecycle(w *sim.World, p *plan) {
 func lockstep(w *sim.World, p *plan) {
 	p.Grid = time.Millisecond
 	sync := pick(w, 0, 0, time.Millisecond)
-	p.Latency = sim.Latency{Sync: sim.Range{Min: sync, Max: sync}, Stalls: p.Latency.Stalls, Stall: p.Latency.Stall}
+	p.Latency = sim.Latency{
+		Sync:   sim.Range{Min: sync, Max: sync},
+		Stalls: p.Latency.Stalls,
+		Stall:  p.Latency.Stall,
+	}
 	p.Consumers = pick(w, 2, 2, 3, 6)
 	p.Wait = pick(w, 3*time.Millisecond, 10*time.Millisecond, 40*time.Millisecond)
 	p.Pause = pick(w, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond)
@@ -260,12 +282,13 @@ func lockstep(w *sim.World, p *plan) {
 // other, just as a record arrives. If the other misses that record, no later event wakes it.
 func twoWaiters(w *sim.World, p *plan) {
 	p.Consumers, p.Producers = 2, 1
-	p.Wait, p.Pause, p.Think = 40*time.Millisecond, 50*time.Millisecond, 40*time.Millisecond
+	p.Wait = 40 * time.Millisecond
+	p.Pause = 50 * time.Millisecond
+	p.Think = 40 * time.Millisecond
 	p.Traffic, p.Crashes = 20*time.Second, 1
 	p.Clients.Pinned, p.Clients.Batch = 0, 0
 	p.Topics[0].Partitions = 1 + w.Choose(2)
 	p.Topics[0].Visibility = time.Second
-
 }
 
 // manyParked adds ten thousand consumers that wait for messages.

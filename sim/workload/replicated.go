@@ -55,7 +55,8 @@ func (n *node) metastoreFault() (f quorum.Fault) {
 		f.NoLeader = true
 	case 1, 2:
 		f.Uncertain = true
-		if f.Commits = w.Choose(3) > 0; f.Commits {
+		f.Commits = w.Choose(3) > 0
+		if f.Commits {
 			f.After = pick(w, 0, w.Duration(0, 50*time.Millisecond))
 			f.Lag = pick(w, 0, w.Duration(0, 200*time.Millisecond))
 		}

@@ -80,7 +80,8 @@ func (n *node) gapLoop() {
 		}
 		if r.w.Choose(4) > 0 {
 			r.clients.Go(n.name+" purger", func() { o.purge(spec.Name) })
-			r.e.Sleep(pick(r.w, 0, r.duration(0, 5*time.Millisecond), r.duration(0, 60*time.Millisecond)))
+			r.e.Sleep(pick(r.w, 0, r.duration(0, 5*time.Millisecond),
+				r.duration(0, 60*time.Millisecond)))
 		}
 		for range 6 { // these consumers race with the new incarnation
 			r.e.Sleep(r.duration(0, 60*time.Millisecond))
@@ -95,7 +96,8 @@ func (n *node) backlog(spec engine.TopicSpec) {
 	var messages []engine.Message
 	for i := range spec.Partitions {
 		id, m := n.newMessage(spec)
-		m.Key, m.Partition = nil, engine.Pin(int32(i))
+		m.Key = nil
+		m.Partition = engine.Pin(int32(i))
 		ids, messages = append(ids, id), append(messages, m)
 	}
 	n.produce(ids, messages)
@@ -108,7 +110,9 @@ func (n *node) burstLoop() {
 	n.createTopics()
 	for !r.stopping {
 		r.sleep(r.pause(r.plan.Retention * 4 / 3))
-		n.call("burst", time.Minute, func(eng *engine.Internals) { n.burst(eng, r.w.Choose(len(r.plan.Topics))) })
+		n.call("burst", time.Minute, func(eng *engine.Internals) {
+			n.burst(eng, r.w.Choose(len(r.plan.Topics)))
+		})
 	}
 }
 
@@ -185,7 +189,8 @@ func (n *node) tuneLoop() {
 			return
 		}
 		ms := pick(r.w, 2*r.plan.Retention, 2*r.plan.Retention, r.plan.Retention).Milliseconds()
-		o.alter(r.plan.Topics[r.w.Choose(len(r.plan.Topics))].Name, engine.TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
+		o.alter(r.plan.Topics[r.w.Choose(len(r.plan.Topics))].Name,
+			engine.TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
 	}
 }
 

@@ -28,22 +28,30 @@ func rot(w *sim.World, p *plan) {
 	p.Size = min(p.Size, 3000)
 	p.IdleAfter = pick(w, 0, time.Second)
 	switch w.Choose(6) {
-	// bursts of messages, and a consumer that forgets some of them and stays away until its
-	// partition is closed
+	// Bursts of messages, and a consumer that forgets some of them and stays away until its
+	// partition is closed.
 	case 0:
-		p.Rot, p.Think, p.Clients.Batch = 300*time.Millisecond, 3*time.Second, 60
-		p.Producers, p.Consumers, p.Pause = 1, 1, 6*time.Second
+		p.Rot = 300 * time.Millisecond
+		p.Think = 3 * time.Second
+		p.Clients.Batch = 60
+		p.Producers = 1
+		p.Consumers = 1
+		p.Pause = 6 * time.Second
 		p.Clients.Forget, p.Clients.Late = 25, 0
 		p.IdleAfter = time.Second
 		for i := range p.Topics {
 			p.Topics[i].Visibility = 500 * time.Millisecond
 		}
 	case 1: // a corrupt message blocks others that consumers are waiting for
-		p.Consumers, p.Wait, p.Pause = 5, 4*time.Second, 20*time.Millisecond
+		p.Consumers = 5
+		p.Wait = 4 * time.Second
+		p.Pause = 20 * time.Millisecond
 		p.Policy.Linger, p.Policy.LingerFor = "engine: reserved, not read", 60*time.Millisecond
 		p.Clients.Hold, p.Clients.Late = 0, 0
 		for i := range p.Topics {
-			p.Topics[i].Partitions, p.Topics[i].MaxInFlight, p.Topics[i].MaxAckedAhead = 1, 2+w.Choose(3), 1
+			p.Topics[i].Partitions = 1
+			p.Topics[i].MaxInFlight = 2 + w.Choose(3)
+			p.Topics[i].MaxAckedAhead = 1
 		}
 	}
 }
@@ -81,27 +89,28 @@ func (n *node) rotOne(key engine.Key) {
 		r.w.Fail(fmt.Errorf("workload: frames of %v: %w", key, err))
 		return
 	}
-	var able []storedFrame
+	var candidates []storedFrame
 	for i, f := range frames {
 		if i+1 == len(frames) || !n.check.IsVisible(key, frames[i+1].base) {
 			break
 		}
 		if n.check.MayRot(key, f.base, f.base+int64(len(f.ids))) {
-			able = append(able, f)
+			candidates = append(candidates, f)
 		}
 	}
-	if len(able) == 0 {
+	if len(candidates) == 0 {
 		return
 	}
-	f := able[0]
+	f := candidates[0]
 	if r.w.Choose(2) == 1 {
-		f = able[r.w.Choose(len(able))]
+		f = candidates[r.w.Choose(len(candidates))]
 	}
 	n.check.Rotted(key, f.base, f.ids)
 	bit := f.at*8 + int64(r.w.Choose(int(f.size)*8))
 	n.m.Rot(f.path, f.file, bit)
 	if r.w.Logging() {
-		r.w.Logf("%s: bit %d of %s flips, in the frame for offsets [%d,+%d)", n.name, bit, f.path, f.base, len(f.ids))
+		r.w.Logf("%s: bit %d of %s flips, in the frame for offsets [%d,+%d)",
+			n.name, bit, f.path, f.base, len(f.ids))
 	}
 }
 
@@ -149,7 +158,13 @@ func framesIn(f vfs.File, path string) (frames []storedFrame, err error) {
 		if err != nil {
 			break
 		}
-		s := storedFrame{path: path, file: disk.Ino(f.ID().Inode), at: at, size: int64(n), base: frame.Base}
+		s := storedFrame{
+			path: path,
+			file: disk.Ino(f.ID().Inode),
+			at:   at,
+			size: int64(n),
+			base: frame.Base,
+		}
 		for _, stored := range frame.Records() {
 			rec, err := record.ParseRecord(stored)
 			if err != nil {

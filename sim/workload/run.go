@@ -17,9 +17,9 @@ type Profile string
 
 // The profiles.
 const (
-	// one node, with a random plan that usually mixes in one of the profiles below
+	// NodeProfile is one node, with a random plan that usually mixes in one of the profiles below.
 	NodeProfile Profile = "node"
-	// three independent nodes for ten calm minutes, to measure simulation speed
+	// LongProfile runs three independent nodes for ten calm minutes, to measure simulation speed.
 	LongProfile      Profile = "long"
 	CancelProfile    Profile = "cancel"    // consumers that leave early
 	PinnedProfile    Profile = "pinned"    // pinned and topic-wide consumers together
@@ -34,14 +34,14 @@ const (
 	ChurnProfile     Profile = "churn"     // topics that are deleted, recreated, purged and altered
 	RetentionProfile Profile = "retention" // hours of traffic with a one-hour retention
 	ParkedProfile    Profile = "parked"    // ten thousand parked consumers
-	// consumers that race at retention gaps while topics are purged
+	// GapProfile has consumers that race at retention gaps while topics are purged.
 	GapProfile  Profile = "gap"
 	WideProfile Profile = "wide" // thousands of messages acked ahead
 	RotProfile  Profile = "rot"  // bit flips in stored frames
-	// one partition that fails every operation for a long time, next to healthy ones
+	// StuckProfile has one partition that fails every operation for a long time, among healthy ones.
 	StuckProfile   Profile = "stuck"
 	GarbageProfile Profile = "garbage" // power losses that leave garbage in new sectors
-	// a disk that loses or misplaces acknowledged writes, or flips bits
+	// LyingProfile has a disk that loses or misplaces acknowledged writes, or flips bits.
 	LyingProfile Profile = "lies"
 )
 
@@ -59,7 +59,7 @@ type Options struct {
 	Seed    uint64
 	Profile Profile  // default NodeProfile
 	Choices []uint32 // if not nil, the choices to replay instead of the seed's
-	// if not 0, seeds the choices past the end of Choices, which are otherwise zero
+	// Tail, if not 0, seeds the choices past the end of Choices, which are otherwise zero.
 	Tail     uint64
 	Limits   *Limits   // nil: none
 	MaxSteps int64     // fail with sim.ErrSteps after this many steps; 0: a generous default
@@ -98,7 +98,7 @@ type Result struct {
 	RecoveryCrashes                   int
 	Histories, UnknownHistories       int
 
-	// the run ended early because its disk violated an assumption of the delivery contract
+	// EndedEarly is set if the run's disk violated an assumption of the delivery contract.
 	EndedEarly bool
 }
 
@@ -156,14 +156,33 @@ const historyBudget = 2 * time.Second
 // Log.
 func Run(o Options) Result {
 	policy := o.Limits.policy(policyOf(o.Seed, o.Profile))
-	so := sim.Options{Seed: o.Seed, Choices: o.Choices, Record: o.Record, Log: o.Log, Policy: policy, FileKind: FileKind, Trace: o.Watch.trace(), MaxSteps: cmp.Or(o.MaxSteps, maxSteps), MaxBurst: maxBurstSteps}
+	so := sim.Options{
+		Seed:     o.Seed,
+		Choices:  o.Choices,
+		Record:   o.Record,
+		Log:      o.Log,
+		Policy:   policy,
+		FileKind: FileKind,
+		Trace:    o.Watch.trace(),
+		MaxSteps: cmp.Or(o.MaxSteps, maxSteps),
+		MaxBurst: maxBurstSteps,
+	}
 	if o.Tail != 0 {
 		so.Seed, so.Tail = o.Tail, true
 	}
 	var r *run
 	so.MayFail = func() bool { return r.mayFail() }
 	w := sim.New(so)
-	r = &run{spending: spending{peak: map[string]float64{}}, w: w, e: w.Env(), record: o.Record, batch: 1, messages: &check.Messages{Now: func() int64 { return int64(w.Now()) }}, limits: o.Limits, watch: o.Watch}
+	r = &run{
+		spending: spending{peak: map[string]float64{}},
+		w:        w,
+		e:        w.Env(),
+		record:   o.Record,
+		batch:    1,
+		messages: &check.Messages{Now: func() int64 { return int64(w.Now()) }},
+		limits:   o.Limits,
+		watch:    o.Watch,
+	}
 	if o.Profile == LongProfile {
 		r.plan = calmPlan(10 * time.Minute)
 	} else {
@@ -180,7 +199,10 @@ func Run(o Options) Result {
 		w.Logf("seed %d: %v", o.Seed, r.plan)
 	}
 	res := r.result(o, r.excuse(r.drive()))
-	res.Used, res.PlanChoices, res.Operations, res.Calls = r.used(policy), r.planned, r.requests, r.calls
+	res.Used = r.used(policy)
+	res.PlanChoices = r.planned
+	res.Operations = r.requests
+	res.Calls = r.calls
 	r.watch.done(res)
 	return res
 }
@@ -195,7 +217,8 @@ func (r *run) drive() error {
 		return r.driveCluster()
 	}
 	r.w.Go("script", r.script)
-	if err := r.w.Run(r.watch.limit(r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) + scenarioTime)); err != nil || r.over {
+	limit := r.plan.Traffic + 3*r.plan.Retention + 2*r.drainLimit(maxMessages) + scenarioTime
+	if err := r.w.Run(r.watch.limit(limit)); err != nil || r.over {
 		return err
 	}
 	if err := r.checkCopies(); err != nil {
@@ -309,10 +332,20 @@ func (r *run) script() {
 
 func (r *run) result(o Options, err error) Result {
 	res := Result{
-		Seed: o.Seed, Profile: cmp.Or(o.Profile, NodeProfile), Excuses: map[check.Excuse]int{}, Budgets: r.spending.peak,
-		Err: err, Plan: r.plan.String(), Hash: r.w.Hash(), Choices: r.w.Choices(),
-		Simulated: r.w.Now().Sub(0), Stats: r.w.Stats(), Goals: map[string]int{}, Causes: map[string]int{},
-		GracefulStops: r.stops, EndedEarly: r.over,
+		Seed:          o.Seed,
+		Profile:       cmp.Or(o.Profile, NodeProfile),
+		Excuses:       map[check.Excuse]int{},
+		Budgets:       r.spending.peak,
+		Err:           err,
+		Plan:          r.plan.String(),
+		Hash:          r.w.Hash(),
+		Choices:       r.w.Choices(),
+		Simulated:     r.w.Now().Sub(0),
+		Stats:         r.w.Stats(),
+		Goals:         map[string]int{},
+		Causes:        map[string]int{},
+		GracefulStops: r.stops,
+		EndedEarly:    r.over,
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]

@@ -24,7 +24,7 @@ type scenario struct {
 
 var scenarios = []scenario{
 	{name: "as the broker", play: asBroker},
-	// listed twice because it covers more situations than the others
+	// Listed twice, because it covers more situations than the others.
 	{name: "as the broker, and again", play: asBroker},
 	{"one partition cannot be opened", 3, time.Minute, blockedPartition},
 	{"one partition's state is read slowly", 2, time.Minute, slowState},
@@ -64,17 +64,25 @@ type stage struct {
 func (n *node) playScenario() {
 	r := n.run
 	roll := r.w.Choose(len(scenarios) * 100 / scenarioPercent)
-	if roll == 0 || roll > len(scenarios) || r.plan.Lies > 0 || r.plan.Garbage || r.plan.Variant == string(ReplicatedProfile) {
+	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.Variant == string(ReplicatedProfile)
+	if roll == 0 || roll > len(scenarios) || unreliable {
 		return
 	}
 	if !r.mayPlay() {
 		return
 	}
 	sc := scenarios[roll-1]
-	s := &stage{r, n, engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility}}
+	s := &stage{
+		r, n, engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility},
+	}
 	if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 4) {
 		sc = pick(r.w, trackedScenarios...)
-		s.spec = engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility, Tracked: true}
+		s.spec = engine.TopicSpec{
+			Name:       "scene",
+			Partitions: sc.partitions,
+			Visibility: sc.visibility,
+			Tracked:    true,
+		}
 	}
 	n.check.Goal("scenario: " + sc.name)
 	if r.w.Logging() {
@@ -119,7 +127,8 @@ func (s *stage) dir(partition int) string {
 // put produces a message to a partition.
 func (s *stage) put(partition int) {
 	id, m := s.node.newMessage(s.spec)
-	m.Key, m.Partition = nil, engine.Pin(int32(partition))
+	m.Key = nil
+	m.Partition = engine.Pin(int32(partition))
 	s.send([]int{id}, []engine.Message{m})
 }
 
@@ -130,7 +139,11 @@ func (s *stage) putMany(partition, n int) {
 		var messages []engine.Message
 		for range min(n, 100) {
 			id, payload := s.run.messages.New(s.node.name, s.spec.Name, 0)
-			ids, messages = append(ids, id), append(messages, engine.Message{Topic: s.spec.Name, Partition: engine.Pin(int32(partition)), Payload: payload})
+			ids, messages = append(ids, id), append(messages, engine.Message{
+				Topic:     s.spec.Name,
+				Partition: engine.Pin(int32(partition)),
+				Payload:   payload,
+			})
 		}
 		s.send(ids, messages)
 	}
@@ -144,7 +157,8 @@ func (s *stage) send(ids []int, messages []engine.Message) {
 		r.messages.Attempted(id)
 	}
 	var err error
-	if n.call("produce", time.Minute, func(eng *engine.Internals) { err = n.accept(eng, ids, messages) }) != responded || err != nil {
+	produce := func(eng *engine.Internals) { err = n.accept(eng, ids, messages) }
+	if n.call("produce", time.Minute, produce) != responded || err != nil {
 		r.fail("AVL-02", "%s: a scenario's produce failed: %v", n.name, err)
 	}
 	for _, id := range ids {
@@ -187,7 +201,8 @@ func (s *stage) take(partition int32, wait time.Duration) (held, error) {
 	c.partition = partition
 	q := c.newCall(wait)
 	if s.node.call("consume", wait+time.Minute, q.ask) != responded {
-		s.run.fail("CON-19", "%s: a scenario's consume did not return within a minute of its wait time", s.node.name)
+		s.run.fail("CON-19", "%s: a scenario's consume did not return within a minute of its wait time",
+			s.node.name)
 	}
 	if q.err != nil {
 		return held{}, q.err
@@ -203,7 +218,8 @@ func (s *stage) take(partition int32, wait time.Duration) (held, error) {
 func (s *stage) must(rule string, partition int) held {
 	h, err := s.take(int32(partition), stepTimeout)
 	if err != nil {
-		s.run.fail(rule, "%s: partition %d of %s has a message, but a consume returned %v", s.node.name, partition, s.spec.Name, err)
+		s.run.fail(rule, "%s: partition %d of %s has a message, but a consume returned %v",
+			s.node.name, partition, s.spec.Name, err)
 	}
 	return h
 }

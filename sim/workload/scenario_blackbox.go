@@ -61,9 +61,14 @@ func asBroker(s *stage) {
 	r := s.run
 	s.node.blackBox = true
 	s.restart(nil)
-	s.spec = engine.TopicSpec{Name: "terse", Partitions: pick(r.w, 1, 3, 3*manyPartitions), Visibility: pick(r.w, time.Second, 3*time.Second)}
+	s.spec = engine.TopicSpec{
+		Name:       "terse",
+		Partitions: pick(r.w, 1, 3, 3*manyPartitions),
+		Visibility: pick(r.w, time.Second, 3*time.Second),
+	}
 	var err error
-	if s.node.call("create topic", time.Minute, func(eng *engine.Internals) { _, err = eng.CreateTopic(s.spec) }) != responded || err != nil {
+	create := func(eng *engine.Internals) { _, err = eng.CreateTopic(s.spec) }
+	if s.node.call("create topic", time.Minute, create) != responded || err != nil {
 		r.fail("AVL-01", "%s: could not create a topic on a healthy disk: %v", s.node.name, err)
 	}
 	c := &blackBox{stage: s, messages: &check.Messages{}, copies: map[position]*copySeen{}}
@@ -83,12 +88,15 @@ func asBroker(s *stage) {
 // widen the window.
 func (c *blackBox) raceArrivals() {
 	r := c.run
-	r.linger(pick(r.w, pumpsPoint, pumpsPoint, arrivalPoint, "engine: waiter popped, not served", servedPoint), 60*time.Millisecond)
+	r.linger(pick(r.w, pumpsPoint, pumpsPoint, arrivalPoint, "engine: waiter popped, not served",
+		servedPoint), 60*time.Millisecond)
 	all := r.e.NewGroup()
 	for range 1 + r.w.Choose(2) {
 		all.Go("consumer", func() {
 			r.e.Sleep(r.w.Duration(0, 5*time.Millisecond))
-			c.visit(pick(r.w, engine.AnyPartition, engine.AnyPartition, int32(r.w.Choose(c.spec.Partitions))), pick(r.w, 15*time.Second, 15*time.Second, 40*time.Millisecond))
+			c.visit(pick(r.w, engine.AnyPartition, engine.AnyPartition,
+				int32(r.w.Choose(c.spec.Partitions))),
+				pick(r.w, 15*time.Second, 15*time.Second, 40*time.Millisecond))
 		})
 	}
 	r.e.Sleep(r.w.Duration(0, 60*time.Millisecond))
@@ -135,12 +143,20 @@ func (c *blackBox) redeliver() {
 func (c *blackBox) send() {
 	r := c.run
 	id, payload := c.messages.New(c.node.name, c.spec.Name, r.w.Choose(300))
-	m := engine.Message{Topic: c.spec.Name, Partition: engine.Pin(int32(r.w.Choose(c.spec.Partitions))), Payload: payload}
-	c.messages.Addressed(id, check.Address{Partition: m.Partition.Index(), MaxPartitions: c.spec.Partitions})
+	m := engine.Message{
+		Topic:     c.spec.Name,
+		Partition: engine.Pin(int32(r.w.Choose(c.spec.Partitions))),
+		Payload:   payload,
+	}
+	c.messages.Addressed(id, check.Address{
+		Partition:     m.Partition.Index(),
+		MaxPartitions: c.spec.Partitions,
+	})
 	c.messages.Attempted(id)
 	c.available = append(c.available, availability{never, m.Partition.Index()})
 	var err error
-	if c.node.call("produce", time.Minute, func(eng *engine.Internals) { err = eng.Produce(m) }) != responded || err != nil {
+	produce := func(eng *engine.Internals) { err = eng.Produce(m) }
+	if c.node.call("produce", time.Minute, produce) != responded || err != nil {
 		r.fail("AVL-02", "%s: a produce failed on a healthy disk: %v", c.node.name, err)
 	}
 	c.messages.Accepted(id)
@@ -167,7 +183,9 @@ func (c *blackBox) visit(partition int32, wait time.Duration) {
 }
 
 func (c *blackBox) nack(d *engine.Delivery) {
-	c.settle(d, (*engine.Internals).Nack, func(at *copySeen) { at.held, c.available[at.message].since = false, c.run.e.Now() })
+	c.settle(d, (*engine.Internals).Nack, func(at *copySeen) {
+		at.held, c.available[at.message].since = false, c.run.e.Now()
+	})
 }
 
 func (c *blackBox) acked(at *copySeen) {
@@ -177,7 +195,9 @@ func (c *blackBox) acked(at *copySeen) {
 }
 
 // settle ends a lease. done is called at the instant at which the engine confirms it.
-func (c *blackBox) settle(d *engine.Delivery, do func(*engine.Internals, string, inflight.Handle) error, done func(*copySeen)) {
+func (c *blackBox) settle(
+	d *engine.Delivery, do func(*engine.Internals, string, inflight.Handle) error, done func(*copySeen),
+) {
 	at := c.copies[position{d.Partition, d.Offset}]
 	if err := c.messages.Intact(at.message, d); err != nil {
 		c.run.w.Fail(err)
@@ -192,7 +212,11 @@ func (c *blackBox) settle(d *engine.Delivery, do func(*engine.Internals, string,
 // ask consumes one message, or a batch when count is not 0, and checks the response.
 func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine.Delivery {
 	r := c.run
-	q := consumeCall{asked: r.e.Now(), req: private.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(partition), Wait: wait}, count: count}
+	q := consumeCall{
+		asked: r.e.Now(),
+		req:   private.ConsumeRequest{Topic: c.spec.Name, Partition: engine.Pin(partition), Wait: wait},
+		count: count,
+	}
 	if count > 0 {
 		q.limit(r.w.Choose(4))
 	}
@@ -200,7 +224,7 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 		r.fail("CON-19", "%s: a consume did not return within a minute of its wait time", c.node.name)
 	}
 	switch {
-	// the wait was too short for a check
+	// The wait was too short for a check.
 	case errors.Is(q.err, engine.ErrEmpty) && wait < time.Second:
 	case errors.Is(q.err, engine.ErrEmpty):
 		c.missed(partition)
@@ -229,9 +253,11 @@ func (c *blackBox) got(q *consumeCall, d *engine.Delivery) {
 	duration := c.spec.Visibility - c.spec.Visibility/1000 // allows for clock drift
 	switch now := c.run.e.Now(); {
 	case at.acked:
-		c.run.fail("INV-15", "%s: offset %d of partition %d was redelivered after its ack, without a crash", c.node.name, d.Offset, d.Partition)
+		c.run.fail("INV-15", "%s: offset %d of partition %d was redelivered after its ack, without a crash",
+			c.node.name, d.Offset, d.Partition)
 	case at.held && now < at.asked.Add(duration):
-		c.run.fail("INV-05", "%s: offset %d of partition %d was delivered twice within one lease", c.node.name, d.Offset, d.Partition)
+		c.run.fail("INV-05", "%s: offset %d of partition %d was delivered twice within one lease",
+			c.node.name, d.Offset, d.Partition)
 	}
 	at.asked, at.held = q.asked, true
 	c.available[id].since = c.run.e.Now().Add(c.spec.Visibility + time.Second) // unless it is acked
@@ -262,7 +288,9 @@ func (c *blackBox) stopAmongAcks() {
 	ds := append(c.ask(engine.AnyPartition, 15*time.Second, 10), c.ask(engine.AnyPartition, 0, 10)...)
 	r.linger(ackedPoint, 60*time.Millisecond)
 	for _, d := range ds {
-		eng, at, after := n.engine, c.copies[position{d.Partition, d.Offset}], r.w.Duration(0, 40*time.Millisecond)
+		eng := n.engine
+		at := c.copies[position{d.Partition, d.Offset}]
+		after := r.w.Duration(0, 40*time.Millisecond)
 		n.proc.Env().Go("ack", func() {
 			n.proc.Env().Sleep(after)
 			if eng.Ack(c.spec.Name, d.Handle) == nil {
@@ -274,7 +302,8 @@ func (c *blackBox) stopAmongAcks() {
 	c.restart(nil)
 	r.w.Linger("", 0)
 	for _, at := range c.copies { // order-free: each on its own
-		if at.held = false; !at.acked {
+		at.held = false
+		if !at.acked {
 			c.available[at.message].since = min(c.available[at.message].since, r.e.Now())
 		}
 	}

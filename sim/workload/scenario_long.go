@@ -60,8 +60,8 @@ func scatteredLeases(s *stage) {
 		r.plan.Tick, r.plan.Segment = 100*time.Millisecond, 1<<12
 		s.node.check.Ticks(r.plan.Tick)
 	})
-	hours := time.Hour.Milliseconds()
-	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Duration(hours) * time.Millisecond)}) {
+	o := &operator{node: s.node}
+	if !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
 		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
 	}
 	const many = 400
@@ -125,7 +125,8 @@ func extendedLeases(s *stage) {
 	for left := many; left > 0; {
 		again := s.takeMany(0, 100)
 		if len(again) == 0 {
-			s.run.fail("INF-20", "%s: %d extended leases have expired, but their messages were not redelivered", s.node.name, left)
+			s.run.fail("INF-20", "%s: %d extended leases have expired, but their messages were not redelivered",
+				s.node.name, left)
 		}
 		s.client().settleBatch(again, model.OpAck, private.OpAck)
 		left -= len(again)
@@ -202,8 +203,11 @@ func failsForAWhile(s *stage) {
 		return
 	}
 	plan := pick(r.w,
-		sim.FaultPlan{MetaEIO: 1_000_000}, sim.FaultPlan{MetaEIO: 1_000_000}, sim.FaultPlan{SyncDirEIO: 1_000_000}, sim.FaultPlan{OpenEIO: 1_000_000},
-		sim.FaultPlan{WriteEIO: 1_000_000}, sim.FaultPlan{SyncLost: 1_000_000}, sim.FaultPlan{SyncVisible: 1_000_000}, sim.FaultPlan{NoSpace: 1_000_000}, sim.FaultPlan{ReadEIO: 1_000_000},
+		sim.FaultPlan{MetaEIO: 1_000_000}, sim.FaultPlan{MetaEIO: 1_000_000},
+		sim.FaultPlan{SyncDirEIO: 1_000_000}, sim.FaultPlan{OpenEIO: 1_000_000},
+		sim.FaultPlan{WriteEIO: 1_000_000}, sim.FaultPlan{SyncLost: 1_000_000},
+		sim.FaultPlan{SyncVisible: 1_000_000}, sim.FaultPlan{NoSpace: 1_000_000},
+		sim.FaultPlan{ReadEIO: 1_000_000},
 	)
 	plan.Only = topics
 	o := &operator{node: n}
@@ -215,10 +219,12 @@ func failsForAWhile(s *stage) {
 			op, steps = sim.OpRename, r.w.Choose(2)
 		}
 		n.m.AimFault(sim.FailEIO, op, func(path string) bool {
-			if !topics(path) || op == sim.OpRename && strings.Count(path, "/") > 2 {
+			nestedRename := op == sim.OpRename && strings.Count(path, "/") > 2
+			if !topics(path) || nestedRename {
 				return false
 			}
-			if steps--; steps == -1 {
+			steps--
+			if steps == -1 {
 				n.m.SetFaults(plan)
 			}
 			return steps < 0

@@ -26,7 +26,10 @@ func blockedPartition(s *stage) {
 		return
 	}
 	dir := s.dir(bad)
-	s.fails(sim.FaultPlan{OpenEIO: 1_000_000, Only: func(path string) bool { return strings.HasPrefix(path, dir) }})
+	s.fails(sim.FaultPlan{
+		OpenEIO: 1_000_000,
+		Only:    func(path string) bool { return strings.HasPrefix(path, dir) },
+	})
 	got := 0
 	var last error
 	for range s.spec.Partitions {
@@ -42,7 +45,8 @@ func blockedPartition(s *stage) {
 		}
 	}
 	if got == 0 {
-		s.run.fail("CON-15", "%s: partition %d cannot be opened, and none of %d consumes got a message from the others: %v", s.node.name, bad, s.spec.Partitions, last)
+		s.run.fail("CON-15", "%s: partition %d cannot be opened, and none of %d consumes got a message from the others: %v",
+			s.node.name, bad, s.spec.Partitions, last)
 	}
 }
 
@@ -69,7 +73,8 @@ func slowState(s *stage) {
 	asked := s.run.e.Now()
 	s.must("COM-50", 1)
 	if took := s.run.e.Now().Sub(asked); took > hangs/2 {
-		s.run.fail("COM-50", "%s: a consume took %v while another partition's state was being read", s.node.name, took)
+		s.run.fail("COM-50", "%s: a consume took %v while another partition's state was being read",
+			s.node.name, took)
 	}
 	slow.Wait()
 }
@@ -78,7 +83,13 @@ func slowState(s *stage) {
 // delayed (BUG-146).
 func failingDestination(s *stage) {
 	dir := s.dir(0)
-	s.fails(sim.FaultPlan{WriteEIO: 1_000_000, NoSpace: 1_000_000, Only: func(path string) bool { return strings.HasPrefix(path, dir) && isPartitionLog(path) }})
+	s.fails(sim.FaultPlan{
+		WriteEIO: 1_000_000,
+		NoSpace:  1_000_000,
+		Only: func(path string) bool {
+			return strings.HasPrefix(path, dir) && isPartitionLog(path)
+		},
+	})
 	for range 3 {
 		s.put(0)
 	}
@@ -120,7 +131,9 @@ func hungDestinations(s *stage) {
 	s.node.m.SetLatency(l)
 	for p := range s.spec.Partitions {
 		dir := s.dir(p)
-		s.node.m.AimFault(sim.Stall, sim.OpSync, func(path string) bool { return strings.HasPrefix(path, dir) && isPartitionLog(path) })
+		s.node.m.AimFault(sim.Stall, sim.OpSync, func(path string) bool {
+			return strings.HasPrefix(path, dir) && isPartitionLog(path)
+		})
 	}
 	for p := range s.spec.Partitions {
 		s.put(p)
@@ -146,7 +159,9 @@ func lostWrite(s *stage) {
 	dir := s.dir(0)
 	s.node.faulted = true
 	s.node.m.SetEvict(1_000_000)
-	s.node.m.AimFault(sim.LostWrite, sim.OpWrite, func(path string) bool { return strings.HasPrefix(path, dir) && isPartitionLog(path) })
+	s.node.m.AimFault(sim.LostWrite, sim.OpWrite, func(path string) bool {
+		return strings.HasPrefix(path, dir) && isPartitionLog(path)
+	})
 	s.put(0)
 	s.ack(s.must("LOG-05", 0))
 	s.node.m.SetEvict(0)
@@ -172,7 +187,8 @@ func cutWhileStopped(s *stage) {
 	h, err := s.take(0, 0)
 	var corrupt *engine.CorruptError
 	if !errors.As(err, &corrupt) {
-		s.run.fail("REC-07", "%s: the log was truncated while the node was stopped, but a consume returned offset %d, %v", s.node.name, h.handle.Offset, err)
+		s.run.fail("REC-07", "%s: the log was truncated while the node was stopped, but a consume returned offset %d, %v",
+			s.node.name, h.handle.Offset, err)
 	}
 }
 

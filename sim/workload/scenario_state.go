@@ -51,7 +51,9 @@ func shortOffset(s *stage) {
 }
 
 func (s *stage) setOffset(partition int, b []byte) {
-	s.byHand(s.dir(partition), func(d vfs.Dir) error { return vfs.ReplaceFile(d, committer.OffsetFile, b) })
+	s.byHand(s.dir(partition), func(d vfs.Dir) error {
+		return vfs.ReplaceFile(d, committer.OffsetFile, b)
+	})
 }
 
 // wait returns a time after which every ack is durable.
@@ -63,7 +65,8 @@ func directoryGone(s *stage) {
 	s.ack(h)
 	s.run.e.Sleep(s.wait())
 	if _, err := s.look(s.dir(0), "."); err == nil {
-		s.run.fail("COM-44", "%s: the node recreated a partition directory that had been moved away", s.node.name)
+		s.run.fail("COM-44", "%s: the node recreated a partition directory that had been moved away",
+			s.node.name)
 	}
 }
 
@@ -75,7 +78,8 @@ func directoryReplaced(s *stage) {
 	s.ack(h)
 	s.run.e.Sleep(s.wait())
 	if _, err := s.look(s.dir(0), committer.AheadFile); err == nil {
-		s.run.fail("COM-40", "%s: a partition's directory was replaced, and its acks were written to the new one", s.node.name)
+		s.run.fail("COM-40", "%s: a partition's directory was replaced, and its acks were written to the new one",
+			s.node.name)
 	}
 }
 
@@ -85,7 +89,9 @@ func (s *stage) moveAway() held {
 	s.put(0)
 	h := s.must("INV-02", 0)
 	s.node.check.Tampered(s.key(0))
-	s.byHand("data", func(d vfs.Dir) error { return d.Rename("topics/"+s.spec.Name+"/p00000", "moved-away") })
+	s.byHand("data", func(d vfs.Dir) error {
+		return d.Rename("topics/"+s.spec.Name+"/p00000", "moved-away")
+	})
 	return h
 }
 
@@ -125,7 +131,8 @@ func fileReplaced(s *stage) {
 	s.ack(second)
 	s.run.e.Sleep(s.wait())
 	if after, err := s.look(s.dir(0), committer.AheadFile); err != nil || !bytes.Equal(before, after) {
-		s.run.fail("COM-43", "%s: consumer.ahead was replaced while it was not open, and the node wrote into the new one (%v)", s.node.name, err)
+		s.run.fail("COM-43", "%s: consumer.ahead was replaced while it was not open, and the node wrote into the new one (%v)",
+			s.node.name, err)
 	}
 }
 
@@ -174,7 +181,8 @@ func killedThenPowerLoss(s *stage) {
 		case h.handle.Offset > acked.handle.Offset:
 			s.ack(h)
 		default:
-			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later", s.node.name, h.handle.Offset, s.wait())
+			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later",
+				s.node.name, h.handle.Offset, s.wait())
 		}
 	}
 }

@@ -97,7 +97,9 @@ func (c *consumer) settleBatch(hs []held, op model.CopyOp, do private.AckOp) {
 	})
 }
 
-func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(queue, string, []inflight.Handle) []error) {
+func (c *consumer) settleAll(
+	hs []held, op model.CopyOp, do func(queue, string, []inflight.Handle) []error,
+) {
 	c.node = c.node.next()
 	n, r := c.node, c.node.run
 	call := int64(r.w.Now())
@@ -114,7 +116,8 @@ func (c *consumer) settleAll(hs []held, op model.CopyOp, do func(queue, string, 
 		end := n.inBudget(c.spec.Name)
 		returned := n.check.SettleBegins()
 		errs = do(n.front(eng), c.spec.Name, handles)
-		if returned(); !slices.ContainsFunc(hs, func(h held) bool { return h.needsSetting }) {
+		returned()
+		if !slices.ContainsFunc(hs, func(h held) bool { return h.needsSetting }) {
 			end()
 		}
 		for i, err := range errs {
@@ -151,8 +154,10 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		out = model.Gone
 	case errors.Is(err, engine.ErrLeaseGone):
 		out = model.Gone
-	case r.cluster.explains(n, c.spec.Name, partitionOrAny(h.handle.Partition, h.needsSetting), err, env.Instant(call)):
-		if out = model.Unknown; isUnavailable(err) {
+	case r.cluster.explains(n, c.spec.Name, partitionOrAny(h.handle.Partition, h.needsSetting), err,
+		env.Instant(call)):
+		out = model.Unknown
+		if isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
 		}
 	case err != nil && n.faulted && ioError(err): // the partition could not be opened

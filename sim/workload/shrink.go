@@ -25,19 +25,26 @@ func Shrink(ctx context.Context, c Case, o shrink.Options) (Case, shrink.Result,
 	return shrinkWith(ctx, c, o, Run)
 }
 
-func shrinkWith(ctx context.Context, c Case, o shrink.Options, run func(Options) Result) (Case, shrink.Result, error) {
+func shrinkWith(
+	ctx context.Context, c Case, o shrink.Options, run func(Options) Result,
+) (Case, shrink.Result, error) {
 	first := c.Options()
 	first.Record = true
 	r := run(first)
 	at := shrinker{c: c, steps: stepsFactor*r.Stats.Steps + 10_000, world: run}
-	o.Run, o.Label, o.Least, o.Small, o.Enough = at.run, at.label, minLimits, smallLimits, smallEnough
+	o.Run = at.run
+	o.Label = at.label
+	o.Least = minLimits
+	o.Small = smallLimits
+	o.Enough = smallEnough
 	all := at.outcome(r)
 	in := shrink.Input{Choices: r.Choices, Bounds: all.Bounds, Without: all.Without}
 	res, err := shrink.Shrink(ctx, in, o)
 	if err != nil {
 		return c, res, err
 	}
-	c.Choices, c.Limits = res.Input.Choices, boundsToLimits(res.Input.Bounds)
+	c.Choices = res.Input.Choices
+	c.Limits = boundsToLimits(res.Input.Bounds)
 	c.Limits.Without = res.Input.Without
 	c.setResult(run(c.Options()))
 	return c, res, nil
@@ -51,7 +58,9 @@ type shrinker struct {
 
 func (s *shrinker) options(in shrink.Input) Options {
 	o := s.c.Options()
-	o.Choices, o.Tail, o.Limits = in.Choices, in.Tail, boundsToLimits(in.Bounds)
+	o.Choices = in.Choices
+	o.Tail = in.Tail
+	o.Limits = boundsToLimits(in.Bounds)
 	o.Limits.Without = in.Without
 	if o.Choices == nil {
 		o.Choices = []uint32{}
@@ -65,19 +74,28 @@ func (s *shrinker) run(in shrink.Input) shrink.Outcome { return s.outcome(s.worl
 func (s *shrinker) outcome(r Result) shrink.Outcome {
 	calls := make([]shrink.Call, len(r.Calls))
 	for i, c := range r.Calls {
-		calls[i] = shrink.Call{Number: c.Number, Groups: []string{c.Client, c.Name, c.Client + " " + c.Name}}
+		calls[i] = shrink.Call{
+			Number: c.Number,
+			Groups: []string{c.Client, c.Name, c.Client + " " + c.Name},
+		}
 	}
 	return shrink.Outcome{
-		Without: r.Used.Without, Calls: calls,
-		Fingerprint: Fingerprint(r.Err), Choices: r.Choices, Bounds: limitsToBounds(r.Used), Plan: r.PlanChoices,
-		Weight: int64(r.Operations + faultWeight*r.Faults()),
+		Without:     r.Used.Without,
+		Calls:       calls,
+		Fingerprint: Fingerprint(r.Err),
+		Choices:     r.Choices,
+		Bounds:      limitsToBounds(r.Used),
+		Plan:        r.PlanChoices,
+		Weight:      int64(r.Operations + faultWeight*r.Faults()),
 	}
 }
 
 // label returns the name of the function that makes each choice in a run.
 func (s *shrinker) label(in shrink.Input) (labels []string) {
 	o := s.options(in)
-	o.Watch = &Watch{Trace: sim.Trace{Choice: func(sim.Choice) { labels = append(labels, shrink.Site()) }}}
+	o.Watch = &Watch{Trace: sim.Trace{Choice: func(sim.Choice) {
+		labels = append(labels, shrink.Site())
+	}}}
 	Run(o)
 	return labels
 }
@@ -88,16 +106,27 @@ var minLimits = []int64{0, 1, 0, 0, 1, 0, 0, 1, 1, 1, 1, 1}
 // limitsToBounds lists the limits in the order in which lowering them helps most.
 func limitsToBounds(l Limits) []int64 {
 	return []int64{
-		int64(l.Policy), int64(l.ScenariosBelow), int64(l.Operations), int64(l.Strikes), int64(l.FaultsBelow), int64(l.Producers), int64(l.Consumers), int64(l.Topics),
-		int64(l.Partitions), int64((l.Traffic + time.Millisecond - 1) / time.Millisecond), int64(l.Size), int64(l.Batch),
+		int64(l.Policy), int64(l.ScenariosBelow), int64(l.Operations), int64(l.Strikes),
+		int64(l.FaultsBelow), int64(l.Producers), int64(l.Consumers), int64(l.Topics),
+		int64(l.Partitions), int64((l.Traffic + time.Millisecond - 1) / time.Millisecond),
+		int64(l.Size), int64(l.Batch),
 	}
 }
 
 func boundsToLimits(b []int64) *Limits {
 	return &Limits{
-		Policy: int(b[0]), ScenariosBelow: int(b[1]), Operations: int(b[2]), Strikes: int(b[3]), FaultsBelow: int(b[4]),
-		Producers: int(b[5]), Consumers: int(b[6]), Topics: int(b[7]), Partitions: int(b[8]),
-		Traffic: time.Duration(b[9]) * time.Millisecond, Size: int(b[10]), Batch: int(b[11]),
+		Policy:         int(b[0]),
+		ScenariosBelow: int(b[1]),
+		Operations:     int(b[2]),
+		Strikes:        int(b[3]),
+		FaultsBelow:    int(b[4]),
+		Producers:      int(b[5]),
+		Consumers:      int(b[6]),
+		Topics:         int(b[7]),
+		Partitions:     int(b[8]),
+		Traffic:        time.Duration(b[9]) * time.Millisecond,
+		Size:           int(b[10]),
+		Batch:          int(b[11]),
 	}
 }
 
@@ -111,9 +140,13 @@ func smallLimits(b []int64) (list [][]int64) {
 		}
 		for _, tight := range []bool{true, false} {
 			l := *used
-			l.Operations, l.Strikes = operations, min(l.Strikes, 1+operations/15)
+			l.Operations = operations
+			l.Strikes = min(l.Strikes, 1+operations/15)
 			if tight {
-				l.Producers, l.Consumers, l.Topics, l.Partitions = min(l.Producers, 1), min(l.Consumers, 2), 1, min(l.Partitions, 2)
+				l.Producers = min(l.Producers, 1)
+				l.Consumers = min(l.Consumers, 2)
+				l.Topics = 1
+				l.Partitions = min(l.Partitions, 2)
 				l.Traffic = min(l.Traffic, 8*time.Second)
 				l.FaultsBelow = min(l.FaultsBelow, 4)
 			}
@@ -143,7 +176,11 @@ func Neighbours(c Case, o shrink.NeighbourOptions) ([]shrink.Decision, error) {
 		limits = *c.Limits
 	}
 	o.Run = func(choices []uint32) string {
-		return at.run(shrink.Input{Choices: choices, Bounds: limitsToBounds(limits), Without: limits.Without}).Fingerprint
+		return at.run(shrink.Input{
+			Choices: choices,
+			Bounds:  limitsToBounds(limits),
+			Without: limits.Without,
+		}).Fingerprint
 	}
 	o.Fingerprint = Fingerprint(r.Err)
 	var drawn []shrink.Drawn
@@ -152,7 +189,13 @@ func Neighbours(c Case, o shrink.NeighbourOptions) ([]shrink.Decision, error) {
 	again.Watch = &Watch{Trace: sim.Trace{
 		Choice: func(v sim.Choice) {
 			open[v.Task.ID()] = append(open[v.Task.ID()], len(drawn))
-			drawn = append(drawn, shrink.Drawn{At: v.At.Sub(0), Task: v.Task.String(), Site: shrink.Site(), N: v.N, Value: v.Value})
+			drawn = append(drawn, shrink.Drawn{
+				At:    v.At.Sub(0),
+				Task:  v.Task.String(),
+				Site:  shrink.Site(),
+				N:     v.N,
+				Value: v.Value,
+			})
 		},
 		Line: func(l sim.Line) {
 			for _, i := range open[l.Task.ID()] {

@@ -48,7 +48,8 @@ func (n *node) stuckLoop() {
 		}
 		n.faulted, n.failing = true, true
 		n.m.SetFaults(failEverything(dir, r.w.Choose(2) == 0))
-		for end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck)); r.e.Now() < end && !r.stopping; {
+		end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck))
+		for r.e.Now() < end && !r.stopping {
 			r.e.Sleep(100 * time.Millisecond)
 		}
 		n.m.ClearFaults()
@@ -131,7 +132,8 @@ func (s *stage) maybeRestart() (graceful bool) {
 	case 2:
 		n.m.PowerLoss()
 	case 3:
-		if graceful = n.stopGracefully(); !graceful {
+		graceful = n.stopGracefully()
+		if !graceful {
 			n.m.CrashProcess()
 		}
 	}

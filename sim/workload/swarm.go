@@ -51,22 +51,31 @@ var clusterFeatures = []struct {
 			p.Topics[0].RetentionMs *= 24 // the minimum for its parent
 		}
 	}},
-	{"topic changes", 3, func(w *sim.World, p *plan) { p.Churn = p.Traffic / time.Duration(1+w.Choose(5)) }},
+	{"topic changes", 3, func(w *sim.World, p *plan) {
+		p.Churn = p.Traffic / time.Duration(1+w.Choose(5))
+	}},
 	{"idle eviction", 3, func(_ *sim.World, p *plan) { p.IdleAfter = time.Second }},
 	{"few descriptors", 3, func(_ *sim.World, p *plan) { p.Files = 2 }},
 	{"compression", 8, func(_ *sim.World, p *plan) { p.Codec = record.CodecZstd }},
 	{"large messages", 12, func(_ *sim.World, p *plan) { p.Size, p.Cluster.MoveRate = 40_000, 0 }},
 }
 
+// drawFeatures enables each feature by chance, and those that the run's other choices need.
 func drawFeatures(w *sim.World, p *plan) {
 	for _, f := range clusterFeatures {
-		// A remote child splits its requests only if it has a backlog.
-		needed := f.name == spaceFloor && slices.Contains(p.Cluster.Strikes, "full disk") ||
-			f.name == bursts && slices.Contains(p.Cluster.Features, remoteChild) && w.Chance(1, 2)
+		needed := false
+		switch f.name {
+		case spaceFloor:
+			needed = slices.Contains(p.Cluster.Strikes, "full disk")
+		case bursts:
+			// A remote child splits its requests only if it has a backlog.
+			needed = slices.Contains(p.Cluster.Features, remoteChild) && w.Chance(1, 2)
+		}
 		if !w.Chance(1, f.oneIn) && !needed {
 			continue
 		}
-		if p.Cluster.Features = append(p.Cluster.Features, f.name); f.adjust != nil {
+		p.Cluster.Features = append(p.Cluster.Features, f.name)
+		if f.adjust != nil {
 			f.adjust(w, p)
 		}
 	}
@@ -105,7 +114,8 @@ func (f *clusterRun) age() {
 	if !f.has(retention) {
 		return
 	}
-	if f.e.Sleep(70 * time.Second); f.w.Chance(1, 12) {
+	f.e.Sleep(70 * time.Second)
+	if f.w.Chance(1, 12) {
 		f.e.Sleep(2*time.Hour + 20*time.Minute)
 		for _, n := range f.present() {
 			n.check.Kept()
@@ -130,15 +140,19 @@ func swarm(w *sim.World, p *plan) {
 
 // crowd parks enough consumers to make the wait queue grow and shrink.
 func crowd(w *sim.World, p *plan) {
-	p.Parked, p.Traffic = 70+w.Choose(300), min(p.Traffic, 10*time.Second)
+	p.Parked = 70 + w.Choose(300)
+	p.Traffic = min(p.Traffic, 10*time.Second)
 }
 
 // largeBatches makes single produces span several WAL files, and single commits several frames.
 // Frames scale with the messages, and reach about the default size with the largest.
 func largeBatches(w *sim.World, p *plan) {
-	p.Size, p.Clients.Batch = pick(w, 3000, 3000, 20_000, 20_000, 400_000), 80
+	p.Size = pick(w, 3000, 3000, 20_000, 20_000, 400_000)
+	p.Clients.Batch = 80
 	p.Frame = pick(w, p.Size/2, p.Size*5/2)
-	p.Traffic, p.Producers, p.Think = min(p.Traffic, 15*time.Second), 1, 300*time.Millisecond
+	p.Traffic = min(p.Traffic, 15*time.Second)
+	p.Producers = 1
+	p.Think = 300 * time.Millisecond
 	if p.Size > 100_000 { // costly to simulate
 		p.Traffic, p.Think = 5*time.Second, 500*time.Millisecond
 	}

@@ -43,7 +43,8 @@ func (p Profile) Base() Profile {
 // affected.
 func (p Profile) tracks(seed uint64) bool {
 	mixed := p == "" || p == NodeProfile || p == ClusterProfile
-	return p == TrackedProfile || p == TrackedClusterProfile || mixed && seed*0xbf58476d1ce4e5b9>>44%3 == 0
+	drawn := seed*0xbf58476d1ce4e5b9>>44%3 == 0 // a hash picks one seed in three
+	return p == TrackedProfile || p == TrackedClusterProfile || (mixed && drawn)
 }
 
 // trackedPlan holds the parts of a plan that only tracked topics need.
@@ -53,7 +54,7 @@ type trackedPlan struct {
 	Horizon time.Duration // maximum delay or pause
 	Changes time.Duration // maximum time between changes of the retry settings
 	Redrive time.Duration // maximum time between redrives; 0 disables them
-	// percentages of messages
+	// These are percentages of the messages.
 	Delayed, Named, Poison int
 }
 
@@ -75,28 +76,34 @@ var trackedPoints = []string{
 
 // track adds tracked topics to a plan.
 func track(w *sim.World, p *plan) {
-	// The first is about acks ahead, and the second would damage ledgers.
+	// A wide run is about acks ahead, which tracked topics lack. A lying disk would damage ledgers.
 	if p.Wide > 0 || p.Lies > 0 {
 		return
 	}
 	t := &p.Tracked
 	*t = trackedPlan{
-		Entries: pick(w, 8, 8, 16, 64), Switch: pick(w, 0, 0, 1+w.Duration(0, p.Traffic/2)),
+		Entries: pick(w, 8, 8, 16, 64),
+		Switch:  pick(w, 0, 0, 1+w.Duration(0, p.Traffic/2)),
 		Horizon: min(p.Traffic/pick[time.Duration](w, 20, 4, 2), 25*time.Minute),
-		Changes: p.Traffic / pick[time.Duration](w, 1, 3, 12), Redrive: p.Traffic / 16 * pick[time.Duration](w, 0, 1, 4),
-		Delayed: pick(w, 10, 50, 90), Named: pick(w, 10, 60), Poison: pick(w, 0, 3, 15),
+		Changes: p.Traffic / pick[time.Duration](w, 1, 3, 12),
+		Redrive: p.Traffic / 16 * pick[time.Duration](w, 0, 1, 4),
+		Delayed: pick(w, 10, 50, 90),
+		Named:   pick(w, 10, 60),
+		Poison:  pick(w, 0, 3, 15),
 	}
 	if p.Cluster != nil {
 		t.Horizon = min(t.Horizon, 30*time.Second)
 	}
-	if len(p.Topics) == 1 || len(p.Topics) == 2 && w.Chance(1, 4) {
+	if len(p.Topics) == 1 || (len(p.Topics) == 2 && w.Chance(1, 4)) {
 		p.Topics = append(p.Topics, p.Topics[len(p.Topics)-1])
 		last := &p.Topics[len(p.Topics)-1]
-		last.Name, last.Partitions = "dead", 1+w.Choose(2)
+		last.Name = "dead"
+		last.Partitions = 1 + w.Choose(2)
 	}
 	for i := range p.Topics {
 		if spec := &p.Topics[i]; i > 0 || t.Switch == 0 {
-			spec.Tracked, spec.Backoff = true, drawBackoff(w, t.Horizon)
+			spec.Tracked = true
+			spec.Backoff = drawBackoff(w, t.Horizon)
 			spec.DedupWindow, spec.DedupRecords = drawDedup(w)
 		}
 	}
@@ -129,15 +136,17 @@ func (p *plan) consumed() int {
 	return len(p.Topics)
 }
 
-// isTracked reports whether clients may take a topic to be tracked.
+// isTracked reports whether clients may assume that a topic is tracked.
 func (r *run) isTracked(spec engine.TopicSpec) bool {
-	return spec.Tracked || r.switched && spec.Name == r.plan.Topics[0].Name
+	switched := r.switched && spec.Name == r.plan.Topics[0].Name
+	return spec.Tracked || switched
 }
 
 // stillPlain reports whether err says that a topic which began plain is not tracked: the node has
 // not heard of the switch, or the topic was recreated.
 func (r *run) stillPlain(topic string, err error) bool {
-	return errors.Is(err, engine.ErrNotTracked) && r.plan.Tracked.Switch > 0 && topic == r.plan.Topics[0].Name
+	return errors.Is(err, engine.ErrNotTracked) && r.plan.Tracked.Switch > 0 &&
+		topic == r.plan.Topics[0].Name
 }
 
 func hasAttributes(m engine.Message) bool { return m.ID != "" || m.Headers != nil || m.Delay > 0 }
@@ -162,7 +171,9 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 	w, t := n.run.w, n.run.plan.Tracked
 	if percent(w, t.Named) {
 		// Neighbours share an ID, which only their users tell apart.
-		m.ID, m.User, m.NoDedup = fmt.Sprint("id", id/2), fmt.Sprint("user", id%2), w.Chance(1, 8)
+		m.ID = fmt.Sprint("id", id/2)
+		m.User = fmt.Sprint("user", id%2)
+		m.NoDedup = w.Chance(1, 8)
 		// Others share ID and user, and differ in key or partition parameter.
 		shared := identity{m.Topic, string(m.Key), m.Partition}
 		if w.Chance(1, 4) && !slices.Contains(n.run.sharing, shared) {
@@ -171,7 +182,10 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 		}
 	}
 	if w.Chance(1, 3) {
-		m.Headers = map[string]string{"message": fmt.Sprint(id), pick(w, "a", "trace-id"): pick(w, "", "é")}
+		m.Headers = map[string]string{
+			"message":                fmt.Sprint(id),
+			pick(w, "a", "trace-id"): pick(w, "", "é"),
+		}
 	}
 	if percent(w, t.Delayed) {
 		m.Delay = drawPause(w, t.Horizon)
@@ -183,11 +197,15 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 // the response, or several times, like a scheduler whose IDs recur.
 func (n *node) repeat(ids []int, messages []engine.Message) {
 	r := n.run
-	messages = slices.DeleteFunc(slices.Clone(messages), func(m engine.Message) bool { return m.ID == "" || m.NoDedup })
+	messages = slices.DeleteFunc(slices.Clone(messages), func(m engine.Message) bool {
+		return m.ID == "" || m.NoDedup
+	})
 	if len(messages) == 0 || !r.w.Chance(1, 3) {
 		return
 	}
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id int) bool { return !r.messages.IsIdempotent(id) })
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id int) bool {
+		return !r.messages.IsIdempotent(id)
+	})
 	r.clients.Go(n.name+" repeater", func() {
 		r.e.Sleep(pick(r.w, 0, r.duration(0, 300*time.Millisecond), r.duration(0, 3*time.Second)))
 		n.produce(ids, messages)
@@ -212,7 +230,8 @@ func (c *consumer) drawVisibility() time.Duration {
 // has returned. A single node also has consumers that call the engine themselves.
 func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	n, r := q.node, q.node.run
-	embedded := r.cluster == nil && !q.internal && !q.abandoned && r.plan.Tracked.Entries > 0 && r.w.Chance(1, 2)
+	embedded := r.cluster == nil && !q.internal && !q.abandoned && r.plan.Tracked.Entries > 0 &&
+		r.w.Chance(1, 2)
 	if r.plan.Tracked.Entries == 0 || embedded {
 		return func(*engine.Internals) {}
 	}
@@ -262,6 +281,7 @@ const poisonLimit = 8
 // tracked topic. It reports whether it has dealt with the message.
 func (c *consumer) retry(h held) bool {
 	r := c.node.run
+	// Multiplying by 37 scatters the poison messages among the consecutive IDs.
 	poison := h.message*37%100 < r.plan.Tracked.Poison && h.delivery.DeliveryCount < poisonLimit
 	if !poison && !r.w.Chance(1, 8) {
 		return false
@@ -270,7 +290,11 @@ func (c *consumer) retry(h held) bool {
 	text := pick(r.w, "", fmt.Sprint("error ", h.handle.Nonce), fmt.Sprint("é ", h.handle.Nonce))
 	// Few runs have both a retention and a dead-letter topic, so those try this often.
 	if r.plan.Retention > 0 && r.w.Chance(1, 3) {
-		c.apply(h, private.Action{Op: private.OpNackAfter, For: r.plan.Retention + time.Minute, Error: text})
+		c.apply(h, private.Action{
+			Op:    private.OpNackAfter,
+			For:   r.plan.Retention + time.Minute,
+			Error: text,
+		})
 		return true
 	}
 	switch r.w.Choose(8) {
@@ -283,10 +307,14 @@ func (c *consumer) retry(h held) bool {
 	case 6:
 		c.apply(h, private.Action{Op: private.OpRelease})
 	case 7:
-		c.apply(h, private.Action{Op: private.OpReleaseAfter, For: drawPause(r.w, r.plan.Tracked.Horizon)})
+		c.apply(h, private.Action{
+			Op:  private.OpReleaseAfter,
+			For: drawPause(r.w, r.plan.Tracked.Horizon),
+		})
 	case 4:
 		c.apply(h, private.Action{Op: private.OpExtend, For: c.drawVisibility()})
-		if r.e.Sleep(r.duration(0, 400*time.Millisecond)); !poison {
+		r.e.Sleep(r.duration(0, 400*time.Millisecond))
+		if !poison {
 			c.ack(h)
 		}
 	}
@@ -298,7 +326,8 @@ func (c *consumer) apply(h held, a private.Action) {
 	if a.Op == private.OpExtend {
 		op = model.OpExtend
 	}
-	h.needsSetting = a.For > 0 || a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter || a.Op == private.OpReject
+	h.needsSetting = a.For > 0 || a.Op == private.OpNackAfter || a.Op == private.OpReleaseAfter ||
+		a.Op == private.OpReject
 	c.node.run.messages.Intends(h.handle.Nonce, a)
 	c.settleAll([]held{h}, op, func(q queue, topic string, handles []inflight.Handle) []error {
 		return []error{q.Apply(topic, handles[0], a)}
@@ -344,7 +373,10 @@ func (n *node) retuneLoop() {
 		switch r.w.Choose(8) {
 		case 0, 1: // messages that have failed before die, and some are revived
 			if patch.MaxDeliveries != nil {
-				n.retune(spec, engine.TopicPatch{MaxDeliveries: new(1), DeadLetterTopic: patch.DeadLetterTopic})
+				n.retune(spec, engine.TopicPatch{
+					MaxDeliveries:   new(1),
+					DeadLetterTopic: patch.DeadLetterTopic,
+				})
 				r.e.Sleep(r.duration(0, 100*time.Millisecond))
 			}
 			patch = engine.TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")}
@@ -355,14 +387,16 @@ func (n *node) retuneLoop() {
 			patch = engine.TopicPatch{DedupWindow: &window, DedupRecords: &records}
 		case 4:
 			if spec.Tracked {
-				patch = engine.TopicPatch{Visibility: new(pick(r.w, spec.Visibility, 2*spec.Visibility))}
+				visibility := pick(r.w, spec.Visibility, 2*spec.Visibility)
+				patch = engine.TopicPatch{Visibility: &visibility}
 			}
 		}
 		if n.retune(spec, patch) && i == 0 {
 			r.switched = true
 		}
 		if r.plan.Crashes > 0 && !r.stopping && r.w.Chance(1, 3) && r.mayStrike() {
-			n.next().m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, trackedPoints...), 1+r.w.Choose(3))
+			n.next().m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, trackedPoints...),
+				1+r.w.Choose(3))
 		}
 	}
 }
@@ -371,7 +405,8 @@ func (n *node) retuneLoop() {
 // one.
 func (r *run) drawLink(topic int) (patch engine.TopicPatch) {
 	if later := r.plan.Topics[topic+1:]; len(later) > 0 {
-		patch.MaxDeliveries, patch.DeadLetterTopic = new(pick(r.w, 1, 2, 3, 3, 5)), new(pick(r.w, later...).Name)
+		patch.MaxDeliveries = new(pick(r.w, 1, 2, 3, 3, 5))
+		patch.DeadLetterTopic = new(pick(r.w, later...).Name)
 	}
 	return patch
 }
@@ -379,7 +414,8 @@ func (r *run) drawLink(topic int) (patch engine.TopicPatch) {
 // retune changes a topic's retry settings, and reports whether that succeeded. The checkers follow
 // the settings that the engine announces, so the cause of a failure does not matter here.
 func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
-	n, patch.Tracked = n.next(), new(true)
+	n = n.next()
+	patch.Tracked = new(true)
 	var err error
 	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
 		if n.member != nil {
@@ -407,7 +443,12 @@ func (n *node) delayLoop() {
 		var messages []engine.Message
 		for range r.batchOf(10 + r.w.Choose(40)) {
 			id, payload := r.messages.New(n.site(), spec.Name, 0)
-			m := engine.Message{Topic: spec.Name, Partition: engine.Pin(0), Payload: payload, Delay: drawPause(r.w, t.Horizon)}
+			m := engine.Message{
+				Topic:     spec.Name,
+				Partition: engine.Pin(0),
+				Payload:   payload,
+				Delay:     drawPause(r.w, t.Horizon),
+			}
 			n.check.Sends(id, m)
 			ids, messages = append(ids, id), append(messages, m)
 		}
@@ -424,7 +465,8 @@ func (n *node) redriveLoop() {
 		c := n.newConsumer(1 + r.w.Choose(len(r.plan.Topics)-1))
 		request := engine.RedriveRequest{Topic: c.spec.Name, Max: r.batchOf(1 + r.w.Choose(30))}
 		n.call("redrive", time.Minute, func(eng *engine.Internals) {
-			if result, _ := eng.RedriveThrough(&redriver{consumer: c, eng: eng}, request); result.Moved > 0 {
+			result, _ := eng.RedriveThrough(&redriver{consumer: c, eng: eng}, request)
+			if result.Moved > 0 {
 				n.check.Goal("RTY-10 redriven")
 			}
 		})
@@ -437,7 +479,9 @@ type redriver struct {
 	eng *engine.Internals
 }
 
-func (d *redriver) ConsumeBatch(request *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) ([]*engine.Delivery, error) {
+func (d *redriver) ConsumeBatch(
+	request *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
+) ([]*engine.Delivery, error) {
 	q := d.newCall(0)
 	q.req.Visibility, q.count = request.Visibility, count
 	q.req.Tentative, q.internal = request.Tentative, true
@@ -488,7 +532,9 @@ func recurringID(s *stage) {
 	retune(2*time.Second, pick(r.w, 0, 3))
 	s.putMany(0, pick(r.w, 0, 20))
 	id, m := n.newMessage(s.spec)
-	m.Key, m.Partition, m.ID = nil, engine.Pin(0), "recurring"
+	m.Key = nil
+	m.Partition = engine.Pin(0)
+	m.ID = "recurring"
 	n.check.Sends(id, m)
 	for range 10 {
 		s.send([]int{id}, []engine.Message{m})
@@ -529,7 +575,12 @@ func (s *stage) putDelayed(n int, delay time.Duration) {
 	var messages []engine.Message
 	for range n {
 		id, payload := s.run.messages.New(s.node.name, s.spec.Name, 0)
-		m := engine.Message{Topic: s.spec.Name, Partition: engine.Pin(0), Payload: payload, Delay: delay}
+		m := engine.Message{
+			Topic:     s.spec.Name,
+			Partition: engine.Pin(0),
+			Payload:   payload,
+			Delay:     delay,
+		}
 		s.node.check.Sends(id, m)
 		ids, messages = append(ids, id), append(messages, m)
 	}
@@ -548,7 +599,8 @@ func loweredRetention(s *stage) {
 	s.putMany(0, backlog)
 	s.putDelayed(delayed, 70*time.Minute)
 	s.stored(0, backlog+delayed)
-	if o := (&operator{node: s.node}); !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
+	o := &operator{node: s.node}
+	if !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
 		r.fail("AVL-01", "%s: could not set the retention on a healthy disk", s.node.name)
 	}
 	s.maybeRestart()
@@ -571,7 +623,10 @@ func oldMessage(s *stage) {
 		MaxDeliveries: new(0), DeadLetterTopic: new(""),
 	})
 	id, m := n.newMessage(s.spec)
-	m.Key, m.Partition, m.ID, m.Delay = nil, engine.Pin(0), "old", 0
+	m.Key = nil
+	m.Partition = engine.Pin(0)
+	m.ID = "old"
+	m.Delay = 0
 	n.check.Sends(id, m)
 	s.send([]int{id}, []engine.Message{m})
 	if r.w.Chance(1, 2) {
@@ -629,12 +684,14 @@ func failedForward(s *stage) {
 	n.retune(s.spec, engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name})
 	s.put(0)
 	h := s.must("INV-02", 0)
-	faults := pick(r.w, sim.FaultPlan{NoSpace: 1e6}, sim.FaultPlan{WriteEIO: 1e6}, sim.FaultPlan{SyncLost: 1e6})
+	faults := pick(r.w, sim.FaultPlan{NoSpace: 1e6}, sim.FaultPlan{WriteEIO: 1e6},
+		sim.FaultPlan{SyncLost: 1e6})
 	faults.Only = isWAL
 	s.fails(faults)
 	s.client().apply(h, private.Action{Op: private.OpReject})
 	r.e.Sleep(stepTimeout)
-	if n.m.ClearFaults(); n.check.Latched() {
+	n.m.ClearFaults()
+	if n.check.Latched() {
 		n.m.CrashProcess()
 		s.boot()
 	}
@@ -650,7 +707,12 @@ func ledgerBeyondLog(s *stage) {
 	now := s.node.m.Wall().UnixMilli()
 	stale := ledger.State{
 		Mark: 3 + int64(s.run.w.Choose(5)), ClockMs: now, WallMs: now,
-		Entries: []ledger.Entry{{Offset: 2, DueMs: now + time.Hour.Milliseconds(), ArrivedMs: now, Failures: 1}},
+		Entries: []ledger.Entry{{
+			Offset:    2,
+			DueMs:     now + time.Hour.Milliseconds(),
+			ArrivedMs: now,
+			Failures:  1,
+		}},
 	}
 	s.node.check.Tampered(s.key(0))
 	s.restart(func() {
@@ -664,4 +726,7 @@ func ledgerBeyondLog(s *stage) {
 }
 
 // ledgerFaults is an additional kind of disk fault for runs with tracked topics.
-var ledgerFaults = faultKind{"ledgers", func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName) }, updateFaults}
+var ledgerFaults = faultKind{
+	"ledgers", func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName) },
+	updateFaults,
+}

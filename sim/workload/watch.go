@@ -94,7 +94,8 @@ func (w *Watch) done(r Result) {
 		return
 	}
 	for _, s := range w.open {
-		s.call.End, s.call.Pending = s.run.w.Now(), true
+		s.call.End = s.run.w.Now()
+		s.call.Pending = true
 		w.Call(s.call)
 	}
 	if w.Done != nil {
@@ -146,7 +147,15 @@ func (w *Watch) call(n *node, name string, number int) *seenCall {
 	}
 	r := n.run
 	client := r.w.Current()
-	c := Call{Client: client.String(), Node: n.name, Name: name, Number: number, Start: r.w.Now(), Draining: r.draining, Messages: w.messages[client.ID()]}
+	c := Call{
+		Client:   client.String(),
+		Node:     n.name,
+		Name:     name,
+		Number:   number,
+		Start:    r.w.Now(),
+		Draining: r.draining,
+		Messages: w.messages[client.ID()],
+	}
 	delete(w.messages, client.ID())
 	s := &seenCall{w, r, c}
 	w.open = append(w.open, s)
@@ -179,7 +188,8 @@ func (s *seenCall) ended(o sim.Outcome) {
 	if i := slices.Index(w.open, s); i >= 0 {
 		w.open = slices.Delete(w.open, i, i+1)
 	}
-	s.call.End, s.call.Outcome = s.run.w.Now(), o
+	s.call.End = s.run.w.Now()
+	s.call.Outcome = o
 	w.Call(s.call)
 }
 
@@ -198,8 +208,10 @@ func (v View) Nodes() (nodes []*check.Node) {
 // Dump writes the state of every node, and the position of each task.
 func (v View) Dump(out io.Writer) {
 	r := v.run
-	fmt.Fprintf(out, "state at %v, step %d, %d choices made\n", r.w.Now().Sub(0), r.w.Steps(), r.w.Drawn())
-	fmt.Fprintf(out, "traffic ended: %t, faults healed: %t, drained: %t, %d client calls, %d strikes\n\n", r.stopping, r.draining, r.drained, r.operations, r.strikes)
+	fmt.Fprintf(out, "state at %v, step %d, %d choices made\n",
+		r.w.Now().Sub(0), r.w.Steps(), r.w.Drawn())
+	fmt.Fprintf(out, "traffic ended: %t, faults healed: %t, drained: %t, %d client calls, %d strikes\n\n",
+		r.stopping, r.draining, r.drained, r.operations, r.strikes)
 	for _, n := range r.nodes {
 		state := "down"
 		switch {
