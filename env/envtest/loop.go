@@ -12,7 +12,8 @@ var loops = []test{
 	{"Loop/every trigger starts a round", func(t *T) {
 		l, done, rounds := t.NewLoop(), t.NewEvent(), 0
 		l.Start("loop", func() env.Instant {
-			switch rounds++; rounds {
+			rounds++
+			switch rounds {
 			case 1:
 				return env.Again
 			case 2:

@@ -43,7 +43,8 @@ func survivors(leader int, dir string) (pids []int) {
 	newest, _ := strconv.Atoi(string(bytes.TrimSpace(loadavg[bytes.LastIndexByte(loadavg, ' ')+1:])))
 	for _, name := range names {
 		pid, err := strconv.Atoi(name)
-		if err == nil && (newest < leader || (leader < pid && pid <= newest)) && startedBy("/proc/"+name, leader, dir) {
+		mayBeNewer := newest < leader || (leader < pid && pid <= newest)
+		if err == nil && mayBeNewer && startedBy("/proc/"+name, leader, dir) {
 			pids = append(pids, pid)
 		}
 	}

@@ -347,7 +347,8 @@ func Replay(ctx context.Context, c Config, dir string) (Outcome, error) {
 	}
 	defer remove()
 	// Recovery modifies the files. cp keeps hard links and holes.
-	cp := exec.Command("cp", "-a", "--", filepath.Join(dir, stateDir), filepath.Join(dir, acksFile), scratch)
+	cp := exec.Command("cp", "-a",
+		"--", filepath.Join(dir, stateDir), filepath.Join(dir, acksFile), scratch)
 	if out, err := cp.CombinedOutput(); err != nil {
 		return Outcome{}, fmt.Errorf("copy %s: %w%s", dir, err, quoted(strings.TrimSpace(string(out))))
 	}

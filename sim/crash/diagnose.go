@@ -55,7 +55,9 @@ func (m *minimizer) minimize() {
 	// Prefer "the write was lost" to a list of sectors, and call a write torn only if it must be.
 	for _, whole := range t.byOp(t.at(m.state.point).Unsynced()) {
 		groups := t.byOp(m.state.lost)
-		i := slices.IndexFunc(groups, func(g []disk.Change) bool { return t.opOf(g[0]) == t.opOf(whole[0]) })
+		i := slices.IndexFunc(groups, func(g []disk.Change) bool {
+			return t.opOf(g[0]) == t.opOf(whole[0])
+		})
 		if i >= 0 && len(groups[i]) < len(whole) {
 			groups[i] = whole
 			m.try(m.state.point, slices.Concat(groups...))
@@ -188,7 +190,8 @@ func diagnose(st *state, faultMatters bool) *Failure {
 			"or make recovery accept the intermediate state"
 		if last.kind == opAck {
 			subject = nil
-			f.Summary = fmt.Sprintf("%.80q was printed before its data was written to a file", last.path)
+			f.Summary = fmt.Sprintf("%.80q was printed before its data was written to a file",
+				last.path)
 			f.Missing = "a write and an fsync before the acknowledgement (for mapped files, an msync)"
 		}
 	default:
@@ -215,10 +218,12 @@ func (o *op) newPath() string {
 
 func (f *Failure) explainFault(t *trace) {
 	f.Kind = IgnoredError
-	f.Summary = fmt.Sprintf("the %s failed with ENOSPC, and the workload did not recover from it", t.faulted)
+	f.Summary = fmt.Sprintf("the %s failed with ENOSPC, and the workload did not recover from it",
+		t.faulted)
 	f.Missing = "error handling: do not acknowledge or publish data whose write failed"
 	if t.fault == FailedSync {
-		f.Summary = fmt.Sprintf("the %s failed with EIO, and the workload relied on the data anyway", t.faulted)
+		f.Summary = fmt.Sprintf("the %s failed with EIO, and the workload relied on the data anyway",
+			t.faulted)
 		f.Missing = "error handling: Linux drops the data after a failed fsync, and a second fsync " +
 			"succeeds without writing it; stop, or write the data again"
 	}
@@ -232,7 +237,8 @@ func (f *Failure) explainLoss(culprit, last *op) (subject []string) {
 		dir := path.Dir(culprit.newPath())
 		f.Kind = MissingDirSync
 		f.Summary = fmt.Sprintf("%s before %s was synced", event, culprit.noun())
-		f.Missing = fmt.Sprintf("fsync of %s after %s and before %s", dirName(dir), culprit.noun(), before)
+		f.Missing = fmt.Sprintf("fsync of %s after %s and before %s",
+			dirName(dir), culprit.noun(), before)
 		if culprit == last {
 			f.Summary = culprit.noun() + " was not synced"
 			f.Missing = fmt.Sprintf("fsync of %s after %s", dirName(dir), culprit.noun())
@@ -253,14 +259,17 @@ func (f *Failure) explainLoss(culprit, last *op) (subject []string) {
 		f.Missing = "recovery that discards an incomplete or zero-filled tail; " +
 			"for a new file, write it under another name, fsync it and rename it into place"
 	case last.file == culprit.file && last.kind == opRename:
-		f.Summary = fmt.Sprintf("%s was renamed to %s before its contents were synced", last.path, last.toPath)
+		f.Summary = fmt.Sprintf("%s was renamed to %s before its contents were synced",
+			last.path, last.toPath)
 		return []string{last.toPath}
 	case last.file == culprit.file && last.kind == opLink:
-		f.Summary = fmt.Sprintf("%s was linked as %s before its contents were synced", last.path, last.toPath)
+		f.Summary = fmt.Sprintf("%s was linked as %s before its contents were synced",
+			last.path, last.toPath)
 		return []string{last.toPath}
 	case last.file == culprit.file && !last.changesName():
 		f.Summary = fmt.Sprintf("two changes to %s reached the disk out of order", culprit.path)
-		f.Missing = fmt.Sprintf("fsync of %s between them; if they only work together, an atomic update", culprit.path)
+		f.Missing = fmt.Sprintf("fsync of %s between them; if they only work together, an atomic update",
+			culprit.path)
 	default:
 		f.Summary = fmt.Sprintf("%s before %s was synced", event, culprit.noun())
 	}
@@ -358,7 +367,10 @@ func steps(st *state, fates map[int]string) (out []Step) {
 		out = append(out, Step{i + 1 - t.setupEnd, o.String(), fates[i]})
 	}
 	if lost > maxLost {
-		out = append(out, Step{Operation: english.Plural(lost-maxLost, "earlier operation", ""), Fate: "lost"})
+		out = append(out, Step{
+			Operation: english.Plural(lost-maxLost, "earlier operation", ""),
+			Fate:      "lost",
+		})
 	}
 	slices.Reverse(out)
 	return out
@@ -392,7 +404,8 @@ func (f *Failure) Write(w io.Writer, number int) {
 	if !f.Minimal {
 		fmt.Fprintf(w, "  note     not minimized: some of these operations may be irrelevant\n")
 	}
-	fmt.Fprintf(w, "  check    %s%s\n", f.Status, strings.ReplaceAll(quoted(f.Output), "\n", "\n         "))
+	fmt.Fprintf(w, "  check    %s%s\n",
+		f.Status, strings.ReplaceAll(quoted(f.Output), "\n", "\n         "))
 	fmt.Fprintf(w, "  missing  %s\n  where    %s\n  state    %s\n  replay   %s\n",
 		f.Missing, f.Scope(), f.State, f.Replay)
 }

@@ -77,7 +77,9 @@ func (r *recorder) endSetup() {
 	r.syncAll()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.trace.setupEnd, r.trace.start, r.armed = len(r.trace.ops), len(r.trace.ops), true
+	r.trace.setupEnd = len(r.trace.ops)
+	r.trace.start = len(r.trace.ops)
+	r.armed = true
 }
 
 func (r *recorder) syncAll() {
@@ -158,7 +160,9 @@ func (r *recorder) Before(c *faultdisk.Call) syscall.Errno {
 		r.add(op{kind: opSyncFailed, file: file, path: r.path(file)})
 	}
 	if t := &r.trace; t.fault == "" {
-		t.fault, t.faulted, t.start = fault, what, len(t.ops)
+		t.fault = fault
+		t.faulted = what
+		t.start = len(t.ops)
 	}
 	return errno
 }
@@ -184,12 +188,16 @@ func (r *recorder) After(c *faultdisk.Call) {
 		r.note(c.Name)
 		return
 	case faultdisk.CallChmod:
-		r.trace.chmods = append(r.trace.chmods, chmod{len(r.trace.ops), o.file, fs.FileMode(c.Mode).Perm()})
+		r.trace.chmods = append(r.trace.chmods,
+			chmod{len(r.trace.ops), o.file, fs.FileMode(c.Mode).Perm()})
 		return
 	case faultdisk.CallWrite:
-		o.kind, o.data, o.size = opWrite, c.Data, int64(len(c.Data))
+		o.kind = opWrite
+		o.data = c.Data
+		o.size = int64(len(c.Data))
 	case faultdisk.CallZero:
-		o.kind, o.size = opZero, min(c.Size, o.oldSize-c.Off)
+		o.kind = opZero
+		o.size = min(c.Size, o.oldSize-c.Off)
 		if o.size <= 0 {
 			return
 		}
@@ -248,7 +256,9 @@ func (r *recorder) renamed(c *faultdisk.Call) {
 	}
 	o.dir, o.name = from.dir, from.name
 	if o.kind != opRemove {
-		o.toDir, o.toName, o.toPath = to.dir, to.name, path.Join(r.path(to.dir), to.name)
+		o.toDir = to.dir
+		o.toName = to.name
+		o.toPath = path.Join(r.path(to.dir), to.name)
 		_, replaced, _ := r.disk.Lookup(to.dir, to.name)
 		r.unname(replaced, to)
 		r.names[o.file] = append(r.names[o.file], to)
@@ -297,10 +307,12 @@ func (r *recorder) add(o op) {
 	}
 	if n := len(r.trace.ops); n > r.trace.start && r.trace.ops[n-1].continuedBy(&o) {
 		first := &r.trace.ops[n-1]
-		first.data, first.size = append(first.data, o.data...), first.size+o.size
+		first.data = append(first.data, o.data...)
+		first.size = first.size + o.size
 		return
 	}
-	o.acks, o.ackHash = len(r.trace.acks), r.ackHash
+	o.acks = len(r.trace.acks)
+	o.ackHash = r.ackHash
 	r.trace.ops = append(r.trace.ops, o)
 }
 

@@ -52,7 +52,13 @@ type cursor struct {
 func newSearch(c *Config, scratch string) *search {
 	return &search{
 		config: c, scratch: scratch,
-		result:   Result{Workload: c.Workload, Check: c.Check, Model: c.Model, Failures: []*Failure{}, Notes: []string{}},
+		result: Result{
+			Workload: c.Workload,
+			Check:    c.Check,
+			Model:    c.Model,
+			Failures: []*Failure{},
+			Notes:    []string{},
+		},
 		outcomes: map[stateKey]*pendingOutcome{}, signatures: map[string]*Failure{},
 	}
 }
@@ -115,7 +121,8 @@ func (s *search) run(ctx context.Context) error {
 			s.config.Progress(&s.result)
 			s.mu.Unlock()
 		case err := <-done:
-			s.result.Seconds, s.result.Stopped = time.Since(began).Seconds(), end
+			s.result.Seconds = time.Since(began).Seconds()
+			s.result.Stopped = end
 			if len(s.result.Failures) >= s.config.MaxFailures {
 				s.result.Stopped = EnoughFound
 			}
@@ -220,7 +227,9 @@ func newLosses(t *trace, changes []disk.Change, deep bool) *losses {
 		add(func(c disk.Change) bool { return !in(c) })
 		if file := t.ops[t.opOf(first)].file; first.Part != disk.PartName && !files[file] {
 			files[file] = true
-			add(func(c disk.Change) bool { return c.Part != disk.PartName && t.ops[t.opOf(c)].file == file })
+			add(func(c disk.Change) bool {
+				return c.Part != disk.PartName && t.ops[t.opOf(c)].file == file
+			})
 		}
 		if len(group) > 1 && last.Part >= 0 { // torn writes
 			head := group[slices.IndexFunc(group, func(c disk.Change) bool { return c.Part >= 0 })]
@@ -325,7 +334,10 @@ func (s *search) check(ctx context.Context, st *state, job int) (Outcome, error)
 // investigate minimizes a failing state and reports it, unless its cause is already known.
 func (s *search) investigate(ctx, searching context.Context, st *state, job int) error {
 	var stopped time.Time
-	m := minimizer{state: st, check: func(st *state) (Outcome, error) { return s.outcome(ctx, st, job) }}
+	m := minimizer{
+		state: st,
+		check: func(st *state) (Outcome, error) { return s.outcome(ctx, st, job) },
+	}
 	m.expired = func() bool {
 		if searching.Err() != nil && stopped.IsZero() {
 			stopped = time.Now()

@@ -63,7 +63,8 @@ func (o *op) String() string {
 	case opRemove:
 		return "remove " + o.path
 	case opWrite:
-		return fmt.Sprintf("write %s, %s at offset %d", o.path, english.Plural(int(o.size), "byte", ""), o.off)
+		return fmt.Sprintf("write %s, %s at offset %d",
+			o.path, english.Plural(int(o.size), "byte", ""), o.off)
 	case opZero:
 		return fmt.Sprintf("punch a hole in %s, %d bytes at %d", o.path, o.size, o.off)
 	case opTruncate:

@@ -38,7 +38,8 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 	mount, err := faultdisk.MountObserved(backing, mountPoint, r)
 	if err != nil {
 		return nil, fmt.Errorf("%w (%s)\nIt needs /dev/fuse, and either root or fusermount3 (package fuse3). "+
-			"In Docker, add: --device /dev/fuse --cap-add SYS_ADMIN", ErrNoFUSE, strings.TrimSpace(err.Error()))
+			"In Docker, add: --device /dev/fuse --cap-add SYS_ADMIN",
+			ErrNoFUSE, strings.TrimSpace(err.Error()))
 	}
 	run := func(role, script string, timeout time.Duration, mayFail bool) error {
 		cmd := c.command(script, mountPoint)
@@ -59,7 +60,8 @@ func record(ctx context.Context, c *Config, scratch string, inject injection) (*
 		if strings.HasPrefix(status, stillRunning) {
 			hint = "It must exit by itself. If it is slow rather than hung, raise --workload-timeout"
 		}
-		return fmt.Errorf("the %s %s%s\n%s%s", role, status, quoted(output.String()), hint, r.noteLines())
+		return fmt.Errorf("the %s %s%s\n%s%s",
+			role, status, quoted(output.String()), hint, r.noteLines())
 	}
 	if c.Setup != "" {
 		err = run("setup", c.Setup, c.WorkloadTimeout, false)
@@ -153,7 +155,8 @@ func writeBack(backing, mountPoint string) {
 // command succeeded, and otherwise says how it failed. Standard error goes to output, as does
 // standard output unless it is already set.
 func supervise(
-	ctx context.Context, cmd *exec.Cmd, start func() error, dir string, timeout time.Duration, output *tail,
+	ctx context.Context, cmd *exec.Cmd, start func() error, dir string, timeout time.Duration,
+	output *tail,
 ) (status string, survivors bool, err error) {
 	pipe, w, err := os.Pipe()
 	if err != nil {

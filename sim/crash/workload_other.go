@@ -16,7 +16,9 @@ func record(context.Context, *Config, string, injection) (*recorder, error) {
 	return nil, errNotLinux
 }
 
-func supervise(context.Context, *exec.Cmd, func() error, string, time.Duration, *tail) (string, bool, error) {
+func supervise(
+	context.Context, *exec.Cmd, func() error, string, time.Duration, *tail,
+) (string, bool, error) {
 	return "", false, errNotLinux
 }
 

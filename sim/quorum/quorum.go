@@ -77,7 +77,9 @@ func (q *Quorum) bootstrap(founders ...*sim.Machine) {
 	var servers []metastore.Server
 	for _, m := range founders {
 		v := q.volumeOf(m)
-		v.stored, v.applied, v.voteAt = 1, 1, 1
+		v.stored = 1
+		v.applied = 1
+		v.voteAt = 1
 		server, _ := v.in(nil)
 		server.Voter = true
 		servers = append(servers, server)

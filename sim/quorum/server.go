@@ -28,7 +28,8 @@ func (s *Store) runs() bool {
 // reaches reports whether a request to another server would get a response.
 func (s *Store) reaches(other *Store) bool {
 	net := s.q.w.Net()
-	return s.runs() && other.runs() && !net.Cut(s.node(), other.node()) && !net.Cut(other.node(), s.node())
+	return s.runs() && other.runs() && !net.Cut(s.node(), other.node()) &&
+		!net.Cut(other.node(), s.node())
 }
 
 // leads reports whether the server believes it is the leader.
@@ -69,7 +70,8 @@ func (s *Store) watchLeader() env.Instant {
 	}
 	switch {
 	case s.canCommit() || (q.leader != s && s.hearsLeader()):
-		s.stored, s.giveUp = q.last(), env.Forever
+		s.stored = q.last()
+		s.giveUp = env.Forever
 		if s.leader != q.leader || s.term != q.term {
 			s.follow(q.leader)
 		}
@@ -141,7 +143,8 @@ func (s *Store) apply() env.Instant {
 	if at := max(s.applyAt, s.stalled); q.w.Now() < at {
 		return at
 	}
-	s.applied, s.applyAt = s.stored-q.w.Choose(s.stored-s.applied), 0
+	s.applied = s.stored - q.w.Choose(s.stored-s.applied)
+	s.applyAt = 0
 	// Like the real store, never go back: a removed node may have fetched a newer state.
 	if state := q.log[s.applied].state; state.Sequence() >= s.Version() {
 		q.w.Logf("metastore: %s shows version %d", s.node(), state.Sequence())
@@ -174,7 +177,9 @@ func (s *Store) admit() {
 // the new configuration would have no reachable majority.
 func (s *Store) configure(node string, by ...metastore.Server) bool {
 	q := s.q
-	servers := slices.DeleteFunc(slices.Clone(q.Servers()), func(x metastore.Server) bool { return x.Node == node })
+	servers := slices.DeleteFunc(slices.Clone(q.Servers()), func(x metastore.Server) bool {
+		return x.Node == node
+	})
 	servers = sorted(append(servers, by...))
 	if !q.majority(servers, s.reaches) {
 		return false

@@ -33,7 +33,8 @@ var _ metastore.Replicated = (*Store)(nil)
 // the node's ID and address.
 func (q *Quorum) Open(m *sim.Machine) *Store {
 	s := &Store{volume: q.volumeOf(m), q: q, process: m.Process(), giveUp: env.Forever}
-	s.store, s.wake = s, q.w.Env().NewWaiter()
+	s.store = s
+	s.wake = q.w.Env().NewWaiter()
 	s.Replica = metastore.NewReplica(s.propose)
 	s.Publish(q.log[s.applied].state)
 	s.ledAt = q.w.Now()
@@ -116,10 +117,14 @@ func (s *Store) Ready() error {
 }
 
 func (s *Store) voteIsKnown() bool {
-	s.known = s.known || (s.voteAt > 0 && !slices.ContainsFunc(s.q.volumes, func(v *volume) bool {
+	lacksVote := func(v *volume) bool {
 		member, _ := s.State().Member(v.machine.Name())
-		return (v == s.volume || (member.Volume == v.id && member.Alive())) && v.applied < s.voteAt
-	}))
+		live := member.Volume == v.id && member.Alive()
+		return (v == s.volume || live) && v.applied < s.voteAt
+	}
+	if !s.known && s.voteAt > 0 {
+		s.known = !slices.ContainsFunc(s.q.volumes, lacksVote)
+	}
 	return s.known
 }
 

@@ -128,7 +128,8 @@ func (c *checker) nothingLeft(e *engine.Internals) error {
 	for name := range c.facts.Topics {
 		ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: name}, 1, nil)
 		if err == nil {
-			return violate("INV-10", "%s/%d offset %d is delivered again after it was acked and the engine stopped gracefully", name, ds[0].Partition, ds[0].Offset)
+			return violate("INV-10", "%s/%d offset %d is delivered again after it was acked and the engine stopped gracefully",
+				name, ds[0].Partition, ds[0].Offset)
 		}
 		if !errors.Is(err, engine.ErrEmpty) {
 			return violate("INV-10", "consume: %v", err)
@@ -138,10 +139,12 @@ func (c *checker) nothingLeft(e *engine.Internals) error {
 		for _, o := range slices.Sorted(maps.Keys(copies))[:min(len(copies), replayed)] {
 			d, err := e.Replay(k.Topic, k.Partition, o)
 			if err != nil {
-				return violate("INV-04", "%v offset %d was delivered and cannot be replayed: %v", k, o, err)
+				return violate("INV-04", "%v offset %d was delivered and cannot be replayed: %v",
+					k, o, err)
 			}
 			if id, err := c.facts.messageOf(d); err != nil || id != copies[o] {
-				return violate("INV-04", "%v offset %d was message %d and is replayed as %d: %v", k, o, copies[o], id, err)
+				return violate("INV-04", "%v offset %d was message %d and is replayed as %d: %v",
+					k, o, copies[o], id, err)
 			}
 		}
 	}
@@ -193,7 +196,7 @@ func (c *checker) take(e *engine.Internals, topic string) (int, error) {
 			c.delivered[k] = map[int64]int{}
 		}
 		c.delivered[k][d.Offset] = id
-		// the machine may stall for longer than a lease
+		// The machine may stall for longer than a lease.
 		if err := e.Ack(topic, d.Handle); err != nil && !errors.Is(err, engine.ErrLeaseGone) {
 			return 0, violate("INV-06", "ack of %v offset %d: %v", k, d.Offset, err)
 		}
@@ -204,7 +207,8 @@ func (c *checker) take(e *engine.Internals, topic string) (int, error) {
 // left describes the messages not yet delivered and acked, or returns "" if there are none.
 func (c *checker) left(e *engine.Internals) string {
 	if in := e.Ingress(); in.Checkpoint < in.Next {
-		return fmt.Sprintf("%d WAL records are undispatched, starting at %d", in.Next-in.Checkpoint, in.Checkpoint)
+		return fmt.Sprintf("%d WAL records are undispatched, starting at %d",
+			in.Next-in.Checkpoint, in.Checkpoint)
 	}
 	for name := range c.facts.Topics {
 		view, err := e.Describe(name)
@@ -213,7 +217,8 @@ func (c *checker) left(e *engine.Internals) string {
 		}
 		for _, p := range view.Partitions {
 			if !p.ConsumerKnown || !p.LogKnown || p.Lag() > 0 {
-				return fmt.Sprintf("%s/%d: frontier %d, high watermark %d", name, p.Partition, p.Committed, p.HighWatermark)
+				return fmt.Sprintf("%s/%d: frontier %d, high watermark %d",
+					name, p.Partition, p.Committed, p.HighWatermark)
 			}
 		}
 	}
@@ -242,7 +247,8 @@ func (c *checker) partition(k engine.Key) error {
 		invariant = "INV-10"
 	}
 	if o, lost := missing(floor, opened.State); lost {
-		return violate(invariant, "%v: offset %d was settled on the disk (frontier %d), the recovered frontier is %d", k, o, floor.Committed, opened.State.Committed)
+		return violate(invariant, "%v: offset %d was settled on the disk (frontier %d), the recovered frontier is %d",
+			k, o, floor.Committed, opened.State.Committed)
 	}
 	for o := range max(last, p.Next) {
 		if err := c.offset(k, p, opened.State, o); err != nil {
@@ -319,7 +325,8 @@ func (c *checker) once() error {
 	see := func(part string, offset int64, id int) error {
 		here := place{part, offset}
 		if before, seen := at[id]; seen && before != here {
-			return violate("INV-15", "message %d was produced once but is stored at %s offset %d and at %s offset %d", id, before.part, before.offset, part, offset)
+			return violate("INV-15", "message %d was produced once but is stored at %s offset %d and at %s offset %d",
+				id, before.part, before.offset, part, offset)
 		}
 		at[id] = here
 		return nil
@@ -352,7 +359,8 @@ func (c *checker) owed() error {
 	}
 	for id, m := range c.facts.Messages {
 		if m.Accepted && !m.AckTried && !got[id] {
-			return violate("INV-02", "message %d to %s was accepted, never acked, and is not delivered", id, m.Topic)
+			return violate("INV-02", "message %d to %s was accepted, never acked, and is not delivered",
+				id, m.Topic)
 		}
 	}
 	return nil

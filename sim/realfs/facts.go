@@ -13,7 +13,7 @@ import (
 
 // Facts are what is known at one instant about messages (by number) and partitions (by name).
 type Facts struct {
-	// partition count of each topic whose creation was acknowledged
+	// Topics holds the partition count of each topic whose creation was acknowledged.
 	Topics   map[string]int
 	Messages []Message
 	Parts    map[string]*Part // by topic/partition
@@ -21,7 +21,7 @@ type Facts struct {
 	At       time.Duration // time of the cut since the session started
 	Interval time.Duration
 	Longest  time.Duration // the session's longest tick or writeout
-	// the session's worst timer latency
+	// Late is the session's worst timer latency.
 	Late  time.Duration
 	Ticks *Ticks // nil until a tick has completed
 }
@@ -44,9 +44,9 @@ type Message struct {
 type Part struct {
 	Copies   map[int64]int  // the delivered messages
 	AckTried map[int64]bool // in any session
-	// when each ack of this session returned
+	// Acked holds when each ack of this session returned.
 	Acked map[int64]time.Duration
-	// the highest confirmed offset plus one
+	// Next is the highest confirmed offset plus one.
 	Next    int64
 	Written inflight.State // known to be in the page cache
 	Durable inflight.State // known to be on disk
@@ -64,7 +64,14 @@ func (f *Facts) part(k engine.Key) *Part {
 	p := f.Parts[name]
 	if p == nil {
 		none := inflight.State{Committed: -1}
-		p = &Part{Copies: map[int64]int{}, AckTried: map[int64]bool{}, Acked: map[int64]time.Duration{}, Written: none, Durable: none, taken: none}
+		p = &Part{
+			Copies:   map[int64]int{},
+			AckTried: map[int64]bool{},
+			Acked:    map[int64]time.Duration{},
+			Written:  none,
+			Durable:  none,
+			taken:    none,
+		}
 		f.Parts[name] = p
 	}
 	return p
@@ -73,10 +80,14 @@ func (f *Facts) part(k engine.Key) *Part {
 // clone returns a copy that shares no mutable data.
 func (f *Facts) clone() *Facts {
 	c := *f
-	c.Topics, c.Messages, c.Parts = maps.Clone(f.Topics), slices.Clone(f.Messages), make(map[string]*Part, len(f.Parts))
+	c.Topics = maps.Clone(f.Topics)
+	c.Messages = slices.Clone(f.Messages)
+	c.Parts = make(map[string]*Part, len(f.Parts))
 	for name, p := range f.Parts {
 		q := *p // states are replaced, never changed
-		q.Copies, q.AckTried, q.Acked = maps.Clone(p.Copies), maps.Clone(p.AckTried), maps.Clone(p.Acked)
+		q.Copies = maps.Clone(p.Copies)
+		q.AckTried = maps.Clone(p.AckTried)
+		q.Acked = maps.Clone(p.Acked)
 		c.Parts[name] = &q
 	}
 	return &c

@@ -105,7 +105,8 @@ func (h *history) delivered(d *engine.Delivery) (id int, err error) {
 func (f *Facts) holds(d *engine.Delivery, id int) error {
 	p := f.part(engine.Key{Topic: d.Topic, Partition: d.Partition})
 	if before, known := p.Copies[d.Offset]; known && before != id {
-		return violate("INV-04", "%s/%d offset %d held message %d but now holds message %d", d.Topic, d.Partition, d.Offset, before, id)
+		return violate("INV-04", "%s/%d offset %d held message %d but now holds message %d",
+			d.Topic, d.Partition, d.Offset, before, id)
 	}
 	p.Copies[d.Offset] = id
 	return nil
@@ -159,7 +160,10 @@ func (h *history) onEvent(v engine.Event) {
 			p.Durable = p.Written
 		}
 	case event.ConsumerSnapshot:
-		h.facts.part(v.Key).taken = inflight.State{Committed: v.State.Committed, Ahead: slices.Clone(v.State.Ahead)}
+		h.facts.part(v.Key).taken = inflight.State{
+			Committed: v.State.Committed,
+			Ahead:     slices.Clone(v.State.Ahead),
+		}
 	case event.Consumer:
 		h.onCommitterEvent(v.Event)
 	}
@@ -176,7 +180,10 @@ func (h *history) onCommitterEvent(v committer.Event) {
 		}
 	case committer.WindowWritten:
 		if p := part(v.Key); v.Err == nil {
-			p.Written = inflight.State{Committed: p.taken.Committed, Ahead: p.taken.Ahead[:min(len(p.taken.Ahead), v.Stored)]}
+			p.Written = inflight.State{
+				Committed: p.taken.Committed,
+				Ahead:     p.taken.Ahead[:min(len(p.taken.Ahead), v.Stored)],
+			}
 		}
 	case committer.WrittenOut:
 		if p := part(v.Key); v.Err == nil {
@@ -198,9 +205,11 @@ func unhealthy(v engine.Event) error {
 	case event.CorruptSkipped:
 		return violate("INV-02", "%v: offset %d was skipped as unreadable: %v", v.Key, v.Offset, v.Err)
 	case event.FrontierClamped:
-		return violate("INV-11", "%v: the frontier was %d with a high watermark of %d", v.Key, v.Frontier, v.HW)
+		return violate("INV-11", "%v: the frontier was %d with a high watermark of %d",
+			v.Key, v.Frontier, v.HW)
 	case event.FrontierJumped:
-		return violate("INV-29", "%v: the frontier jumped from %d to %d without retention", v.Key, v.From, v.Oldest)
+		return violate("INV-29", "%v: the frontier jumped from %d to %d without retention",
+			v.Key, v.From, v.Oldest)
 	case dispatch.RecordDiscarded:
 		return violate("INV-02", "WAL record %d was discarded", v.Seq)
 	case dispatch.RecordHeld:

@@ -36,12 +36,16 @@ func key(id int) []byte {
 // message exactly.
 func (f *Facts) messageOf(d *engine.Delivery) (int, error) {
 	var id int
-	if _, err := fmt.Sscanf(string(d.Payload[:min(len(d.Payload), 24)]), "%d:", &id); err != nil || id < 0 || id >= len(f.Messages) {
-		return 0, violate("INV-01", "%s/%d offset %d holds a message that was never produced: %.60q", d.Topic, d.Partition, d.Offset, d.Payload)
+	_, err := fmt.Sscanf(string(d.Payload[:min(len(d.Payload), 24)]), "%d:", &id)
+	if err != nil || id < 0 || id >= len(f.Messages) {
+		return 0, violate("INV-01", "%s/%d offset %d holds a message that was never produced: %.60q",
+			d.Topic, d.Partition, d.Offset, d.Payload)
 	}
 	m := f.Messages[id]
-	if m.Topic != d.Topic || !bytes.Equal(d.Payload, payload(id, m.Size)) || !bytes.Equal(d.Key, key(id)) {
-		return 0, violate("INV-01", "%s/%d offset %d holds message %d, but not as it was produced to %s", d.Topic, d.Partition, d.Offset, id, m.Topic)
+	if m.Topic != d.Topic || !bytes.Equal(d.Payload, payload(id, m.Size)) ||
+		!bytes.Equal(d.Key, key(id)) {
+		return 0, violate("INV-01", "%s/%d offset %d holds message %d, but not as it was produced to %s",
+			d.Topic, d.Partition, d.Offset, id, m.Topic)
 	}
 	return id, nil
 }

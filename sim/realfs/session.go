@@ -52,7 +52,9 @@ func (t Lease) key() engine.Key { return engine.Key{Topic: t.Topic, Partition: t
 // Begin starts a session in dir, which must be empty or missing, from an image and its facts. A nil
 // image means an empty disk with personality p. Begin overrides o.Env and o.Listener.
 // Tests inject bugs with between, which may be nil: it wraps the files that the engine sees.
-func Begin(dir string, from *Image, p disk.Personality, o engine.Options, between func(vfs.FS) vfs.FS) (*Session, error) {
+func Begin(
+	dir string, from *Image, p disk.Personality, o engine.Options, between func(vfs.FS) vfs.FS,
+) (*Session, error) {
 	d, h := disk.New(p), newHistory(newFacts(), true)
 	if from != nil {
 		d, h = from.disk.Clone(), newHistory(from.Facts.after(from.Crash), from.Crash == PowerLoss)
@@ -60,14 +62,18 @@ func Begin(dir string, from *Image, p disk.Personality, o engine.Options, betwee
 	if err := materialize(d, dir); err != nil {
 		return nil, err
 	}
-	h.facts.Interval, h.facts.Longest, h.facts.Late, h.facts.Ticks = cmp.Or(o.CommitInterval, time.Second), 0, 0, nil
+	h.facts.Interval = cmp.Or(o.CommitInterval, time.Second)
+	h.facts.Longest = 0
+	h.facts.Late = 0
+	h.facts.Ticks = nil
 	s := &Session{history: h, end: make(chan struct{})}
 	s.record = recorder.New(vfs.OS{}, d, func(string) string { return recordRoot })
 	files := vfs.FS(s.record)
 	if between != nil {
 		files = between(files)
 	}
-	o.Env, o.Listener = h.world.WithFS(files), h.onEvent
+	o.Env = h.world.WithFS(files)
+	o.Listener = h.onEvent
 	h.do(func(*Facts) { h.began = h.world.Now(); h.probeStart = 0 })
 	var err error
 	s.done.Go(s.watchSleep)
@@ -123,7 +129,12 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 	first := s.history.trying(topic, sizes)
 	batch := make([]engine.Message, len(sizes))
 	for i, size := range sizes {
-		batch[i] = engine.Message{Topic: topic, Partition: engine.Pin(partition), Key: key(first + i), Payload: payload(first+i, size)}
+		batch[i] = engine.Message{
+			Topic:     topic,
+			Partition: engine.Pin(partition),
+			Key:       key(first + i),
+			Payload:   payload(first+i, size),
+		}
 	}
 	var err error
 	if len(batch) == 1 {
@@ -139,8 +150,14 @@ func (s *Session) Produce(topic string, partition int32, sizes ...int) error {
 }
 
 // Consume leases up to count messages. It returns no error when none arrives within wait.
-func (s *Session) Consume(topic string, partition int32, wait time.Duration, count int) (leases []Lease, err error) {
-	ds, err := s.engine.ConsumeBatch(&private.ConsumeRequest{Topic: topic, Partition: engine.Pin(partition), Wait: wait}, count, nil)
+func (s *Session) Consume(
+	topic string, partition int32, wait time.Duration, count int,
+) (leases []Lease, err error) {
+	ds, err := s.engine.ConsumeBatch(&private.ConsumeRequest{
+		Topic:     topic,
+		Partition: engine.Pin(partition),
+		Wait:      wait,
+	}, count, nil)
 	if err != nil && !errors.Is(err, engine.ErrEmpty) {
 		return nil, violate("INV-02", "consume failed on a healthy disk: %v", err)
 	}

@@ -124,8 +124,15 @@ func (b *charts) crash(c Crashed) {
 }
 
 func (l *held) end(at float64, how string) {
-	l.To, l.How, l.open = at, how, false
-	l.Text += "; " + map[string]string{"acked": "acked", "expired": "expired", "released": "released", "crashed": "the node went down"}[how]
+	l.To = at
+	l.How = how
+	l.open = false
+	l.Text += "; " + map[string]string{
+		"acked":    "acked",
+		"expired":  "expired",
+		"released": "released",
+		"crashed":  "the node went down",
+	}[how]
 }
 
 func (c *chart) step(series *[]point, at float64, v int64) {
@@ -149,10 +156,22 @@ func (b *charts) see(e Event) {
 	case event.Leased:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		text := fmt.Sprintf("offset %d leased under nonce %s", v.Lease.Offset, nonce(v.Lease.Nonce))
-		c.Leases = append(c.Leases, held{From: at, To: at, Due: due(e, v.Lease.Expiry), Offset: v.Lease.Offset, How: "live", Text: text, expiry: v.Lease.Expiry, nonce: v.Lease.Nonce, open: true})
+		c.Leases = append(c.Leases, held{
+			From:   at,
+			To:     at,
+			Due:    due(e, v.Lease.Expiry),
+			Offset: v.Lease.Offset,
+			How:    "live",
+			Text:   text,
+			expiry: v.Lease.Expiry,
+			nonce:  v.Lease.Nonce,
+			open:   true,
+		})
 	case event.LeaseExtended:
-		if l := b.of(e.Node, v.Key.Topic, v.Key.Partition).lease(v.Lease.Offset, v.Lease.Nonce); l != nil {
-			l.expiry, l.Due = v.Lease.Expiry, due(e, v.Lease.Expiry)
+		l := b.of(e.Node, v.Key.Topic, v.Key.Partition).lease(v.Lease.Offset, v.Lease.Nonce)
+		if l != nil {
+			l.expiry = v.Lease.Expiry
+			l.Due = due(e, v.Lease.Expiry)
 		}
 	case event.Acked:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
@@ -191,7 +210,15 @@ func (c *chart) end(offset int64, nonceOf base.Nonce, at float64, how string) {
 		l.end(at, how)
 		return
 	}
-	c.Leases = append(c.Leases, held{From: at, To: at, Due: at, Offset: offset, How: how, Text: fmt.Sprintf("offset %d %s under nonce %s, which holds no lease", offset, how, nonce(nonceOf))})
+	c.Leases = append(c.Leases, held{
+		From:   at,
+		To:     at,
+		Due:    at,
+		Offset: offset,
+		How:    how,
+		Text: fmt.Sprintf("offset %d %s under nonce %s, which holds no lease",
+			offset, how, nonce(nonceOf)),
+	})
 }
 
 func (b *charts) consumer(e Event, v committer.Event, at float64) {
@@ -201,20 +228,28 @@ func (b *charts) consumer(e Event, v committer.Event, at float64) {
 		if v.Err == nil {
 			c.setAnchor(v.Anchor, at)
 		}
-		c.Slots[max(v.Anchor, 0)].Items = append(c.Slots[max(v.Anchor, 0)].Items, item{at, at, "prime", consumerWords(v), ""})
+		c.Slots[max(v.Anchor, 0)].Items = append(c.Slots[max(v.Anchor, 0)].Items,
+			item{at, at, "prime", consumerWords(v), ""})
 	case committer.WindowWritten:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		kind := "window"
 		if v.Slot == c.anchor {
 			kind = "bad" // the window overwrites the anchor
 		}
-		c.Slots[v.Slot&1].Items = append(c.Slots[v.Slot&1].Items, item{at, at, kind, fmt.Sprintf("#%d F%d\n%s", v.Sequence, v.Committed, consumerWords(v)), ""})
+		c.Slots[v.Slot&1].Items = append(c.Slots[v.Slot&1].Items,
+			item{
+				at, at, kind, fmt.Sprintf("#%d F%d\n%s", v.Sequence, v.Committed, consumerWords(v)), "",
+			})
 	case committer.WrittenOut:
 		c := b.of(e.Node, v.Key.Topic, v.Key.Partition)
 		if v.Err == nil {
 			c.setAnchor(v.Slot, at)
 		}
-		c.Slots[v.Slot&1].Items = append(c.Slots[v.Slot&1].Items, item{at, at, "writeout", fmt.Sprintf("#%d F%d\n%s", v.Sequence, v.Committed, consumerWords(v)), ""})
+		c.Slots[v.Slot&1].Items = append(c.Slots[v.Slot&1].Items,
+			item{
+				at, at, "writeout", fmt.Sprintf("#%d F%d\n%s",
+					v.Sequence, v.Committed, consumerWords(v)), "",
+			})
 	}
 }
 
@@ -225,7 +260,10 @@ func (c *chart) setAnchor(slot int, at float64) {
 	}
 	if c.anchor >= 0 {
 		l := c.Slots[c.anchor&1]
-		l.Items = append(l.Items, item{c.since, at, "anchor", fmt.Sprintf("slot %d is the anchor: the newest durable state", c.anchor), ""})
+		l.Items = append(l.Items, item{
+			c.since, at, "anchor", fmt.Sprintf("slot %d is the anchor: the newest durable state",
+				c.anchor), "",
+		})
 	}
 	c.anchor, c.since = slot, at
 }
@@ -246,7 +284,8 @@ func (b *charts) room() (leases, writes int) {
 			written = append(written, len(c.Slots[0].Items), len(c.Slots[1].Items))
 		}
 	}
-	return fairShare(held, maxOtherItems, maxChartLeases), fairShare(written, maxOtherItems, maxLaneItems)
+	return fairShare(held, maxOtherItems, maxChartLeases),
+		fairShare(written, maxOtherItems, maxLaneItems)
 }
 
 func (c *chart) finish(end env.Instant, leases, writes int) partDoc {

@@ -33,37 +33,46 @@ func (e Event) words() string {
 		}
 		return "the node is serving after an unclean stop"
 	case event.TopicCreated:
-		return fmt.Sprintf("topic %s is durably created with %s", v.Topic.Name, english.Plural(int(v.Topic.Partitions), "partition", ""))
+		return fmt.Sprintf("topic %s is durably created with %s",
+			v.Topic.Name, english.Plural(int(v.Topic.Partitions), "partition", ""))
 	case event.Accepted:
 		return fmt.Sprintf("202 for record %d, destined for %s", v.Seq, part(v.Key))
 	case dispatch.Dispatched:
 		return fmt.Sprintf("record %d is committed as offset %d of %s", v.Seq, v.Offset, part(v.Key))
 	case dispatch.Recognised:
-		return fmt.Sprintf("record %d is already stored as offset %d of %s", v.Seq, v.Offset, part(v.Key))
+		return fmt.Sprintf("record %d is already stored as offset %d of %s",
+			v.Seq, v.Offset, part(v.Key))
 	case dispatch.DispatchFailed:
-		return fmt.Sprintf("the commit of %d records to %s is unconfirmed: %v", v.Records, part(v.Key), v.Err)
+		return fmt.Sprintf("the commit of %d records to %s is unconfirmed: %v",
+			v.Records, part(v.Key), v.Err)
 	case dispatch.Stored:
-		return fmt.Sprintf("%s of %s can be consumed now", english.Plural(v.Records, "record", ""), part(v.Key))
+		return fmt.Sprintf("%s of %s can be consumed now",
+			english.Plural(v.Records, "record", ""), part(v.Key))
 	case event.Withheld:
 		return fmt.Sprintf("%s leases no message: %s", part(v.Key), whyNot(v.Outcome))
 	case event.LimitsSet:
-		return fmt.Sprintf("limits of %s: %d in flight, %d acked ahead", part(v.Key), v.MaxInFlight, v.MaxAckedAhead)
+		return fmt.Sprintf("limits of %s: %d in flight, %d acked ahead",
+			part(v.Key), v.MaxInFlight, v.MaxAckedAhead)
 	case event.Replayed:
 		return fmt.Sprintf("offset %d of %s is replayed without a lease", v.Offset, part(v.Key))
 	case event.CorruptSkipped:
-		return fmt.Sprintf("offset %d of %s cannot be read and is skipped: %v; the frontier is %d", v.Offset, part(v.Key), v.Err, v.Committed)
+		return fmt.Sprintf("offset %d of %s cannot be read and is skipped: %v; the frontier is %d",
+			v.Offset, part(v.Key), v.Err, v.Committed)
 	case event.FrontierJumped:
-		return fmt.Sprintf("the frontier of %s jumps from %d past the messages removed by retention; the oldest offset is %d", part(v.Key), v.From, v.Oldest)
+		return fmt.Sprintf("the frontier of %s jumps from %d past the messages removed by retention; the oldest offset is %d",
+			part(v.Key), v.From, v.Oldest)
 	case event.TopicDeleted:
 		return fmt.Sprintf("topic %s is durably deleted", v.Name)
 	case event.TopicPurged:
-		return fmt.Sprintf("topic %s is durably purged: incarnation %s replaces %s", v.Topic.Name, v.Topic.ID, v.Old)
+		return fmt.Sprintf("topic %s is durably purged: incarnation %s replaces %s",
+			v.Topic.Name, v.Topic.ID, v.Old)
 	case event.TopicAltered:
 		return fmt.Sprintf("the settings of topic %s are durably changed", v.Topic.Name)
 	case event.DirQuarantined:
 		return fmt.Sprintf("the directory of topic %s is renamed to %s", v.Name, v.Stale)
 	case event.DirectoryKept:
-		return fmt.Sprintf("the directory of %s is unknown to the metastore and is quarantined as %s", v.Name, v.Path)
+		return fmt.Sprintf("the directory of %s is unknown to the metastore and is quarantined as %s",
+			v.Name, v.Path)
 	case event.StaleRemoved:
 		return fmt.Sprintf("the stale directory %s is removed", v.Stale)
 	case event.LeaseTableDropped:
@@ -71,42 +80,54 @@ func (e Event) words() string {
 	case dispatch.Checkpointed:
 		return fmt.Sprintf("the checkpoint is %d: every record below it is committed", v.Seq)
 	case event.WaiterJoined:
-		return fmt.Sprintf("request %d of %s finds no message and waits%s", v.Waiter.Seq, v.Waiter.Topic, queueText(v.Waiter))
+		return fmt.Sprintf("request %d of %s finds no message and waits%s",
+			v.Waiter.Seq, v.Waiter.Topic, queueText(v.Waiter))
 	case event.WaiterLeft:
 		return fmt.Sprintf("request %d of %s leaves without a message", v.Waiter.Seq, v.Waiter.Topic)
 	case event.WaiterServed:
 		if v.Err != nil {
-			return fmt.Sprintf("the pump fails request %d of %s: %v", v.Waiter.Seq, v.Waiter.Topic, v.Err)
+			return fmt.Sprintf("the pump fails request %d of %s: %v",
+				v.Waiter.Seq, v.Waiter.Topic, v.Err)
 		}
 		return fmt.Sprintf("the pump serves request %d of %s", v.Waiter.Seq, v.Waiter.Topic)
 	case event.PumpPass:
 		return fmt.Sprintf("the pump looks for messages for the parked requests of %s", v.Topic)
 	case event.PumpPutBack:
-		return fmt.Sprintf("the pump has no message for request %d of %s, which stays parked", v.Waiter.Seq, v.Waiter.Topic)
+		return fmt.Sprintf("the pump has no message for request %d of %s, which stays parked",
+			v.Waiter.Seq, v.Waiter.Topic)
 	case event.LeaseTableOpened:
-		return fmt.Sprintf("%s is opened: recovered frontier %d, acked ahead %v, high watermark %d", part(v.Key), v.State.Committed, v.State.Ahead, v.HW)
+		return fmt.Sprintf("%s is opened: recovered frontier %d, acked ahead %v, high watermark %d",
+			part(v.Key), v.State.Committed, v.State.Ahead, v.HW)
 	case event.ConsumerSnapshot:
-		return fmt.Sprintf("the committer snapshots %s: frontier %d, acked ahead %v", part(v.Key), v.State.Committed, v.State.Ahead)
+		return fmt.Sprintf("the committer snapshots %s: frontier %d, acked ahead %v",
+			part(v.Key), v.State.Committed, v.State.Ahead)
 	case event.Leased:
-		return fmt.Sprintf("offset %d of %s is leased under nonce %s until %v", v.Lease.Offset, part(v.Key), nonce(v.Lease.Nonce), e.instant(v.Lease.Expiry))
+		return fmt.Sprintf("offset %d of %s is leased under nonce %s until %v",
+			v.Lease.Offset, part(v.Key), nonce(v.Lease.Nonce), e.instant(v.Lease.Expiry))
 	case event.Delivered:
 		return fmt.Sprintf("offset %d of %s is delivered to the consumer", v.Offset, part(v.Key))
 	case event.Acked:
-		return fmt.Sprintf("ack of offset %d of %s under nonce %s accepted; the frontier is %d", v.Offset, part(v.Key), nonce(v.Nonce), v.Committed)
+		return fmt.Sprintf("ack of offset %d of %s under nonce %s accepted; the frontier is %d",
+			v.Offset, part(v.Key), nonce(v.Nonce), v.Committed)
 	case event.LeaseEnded:
 		return fmt.Sprintf("the lease of offset %d of %s ends: %v", v.Offset, part(v.Key), v.Cause)
 	case event.LeasesExpired:
-		return fmt.Sprintf("a lease sweep of %s releases %s", part(v.Key), english.Plural(v.Count, "expired lease", ""))
+		return fmt.Sprintf("a lease sweep of %s releases %s",
+			part(v.Key), english.Plural(v.Count, "expired lease", ""))
 	case event.LeaseExtended:
-		return fmt.Sprintf("the lease of offset %d of %s is extended until %v", v.Lease.Offset, part(v.Key), e.instant(v.Lease.Expiry))
+		return fmt.Sprintf("the lease of offset %d of %s is extended until %v",
+			v.Lease.Offset, part(v.Key), e.instant(v.Lease.Expiry))
 	case event.HandleRefused:
-		return fmt.Sprintf("the handle for offset %d of %s with nonce %s is rejected", v.Handle.Offset, part(v.Key), nonce(v.Handle.Nonce))
+		return fmt.Sprintf("the handle for offset %d of %s with nonce %s is rejected",
+			v.Handle.Offset, part(v.Key), nonce(v.Handle.Nonce))
 	case event.LedgerOpened:
-		return fmt.Sprintf("the ledger of %s is opened: mark %d, %d entries and %d runs", part(v.Key), v.State.Mark, len(v.State.Entries), len(v.State.Runs))
+		return fmt.Sprintf("the ledger of %s is opened: mark %d, %d entries and %d runs",
+			part(v.Key), v.State.Mark, len(v.State.Entries), len(v.State.Runs))
 	case event.LedgerChanged:
 		return fmt.Sprintf("offset %d of %s %s", v.Offset, part(v.Key), changeWords(v.Change))
 	case event.LedgerRead:
-		return fmt.Sprintf("the ledger of %s is read for its journal: %d entries are in memory", part(v.Key), v.Entries)
+		return fmt.Sprintf("the ledger of %s is read for its journal: %d entries are in memory",
+			part(v.Key), v.Entries)
 	case event.LedgerWritten:
 		if v.Checkpoint {
 			return fmt.Sprintf("the journal of %s is durable", part(v.Key))
@@ -119,17 +140,22 @@ func (e Event) words() string {
 	case event.LedgerLost:
 		return fmt.Sprintf("the ledger of %s is incomplete (%s): %s", part(v.Key), v.Cause, v.Detail)
 	case event.LedgerSpilled:
-		return fmt.Sprintf("the ledger of %s moves %d entries and %d older runs to a new run", part(v.Key), v.Entries, v.Merged)
+		return fmt.Sprintf("the ledger of %s moves %d entries and %d older runs to a new run",
+			part(v.Key), v.Entries, v.Merged)
 	case event.LedgerCut:
-		return fmt.Sprintf("the ledger of %s is cut from mark %d to the end of its log, %d", part(v.Key), v.Mark, v.HW)
+		return fmt.Sprintf("the ledger of %s is cut from mark %d to the end of its log, %d",
+			part(v.Key), v.Mark, v.HW)
 	case event.LedgerFailed:
 		return fmt.Sprintf("the ledger of %s fails in its %s: %v", part(v.Key), v.Op, v.Err)
 	case event.Forwarding:
-		return fmt.Sprintf("offsets %v of %s are about to be produced to %s as dead letters", v.Offsets, part(v.Key), v.Target)
+		return fmt.Sprintf("offsets %v of %s are about to be produced to %s as dead letters",
+			v.Offsets, part(v.Key), v.Target)
 	case event.DeadLettered:
-		return fmt.Sprintf("offset %d of %s is settled: its dead letter for %s is durable", v.Entry.Offset, part(v.Key), v.Target)
+		return fmt.Sprintf("offset %d of %s is settled: its dead letter for %s is durable",
+			v.Entry.Offset, part(v.Key), v.Target)
 	case event.OpenExpired:
-		return fmt.Sprintf("retention removes %s of %s", english.Plural(int(v.Count), "open message", ""), part(v.Key))
+		return fmt.Sprintf("retention removes %s of %s",
+			english.Plural(int(v.Count), "open message", ""), part(v.Key))
 	case event.WAL:
 		return walWords(v.Event)
 	case event.Log:
@@ -147,7 +173,8 @@ func changeWords(c ledger.Change) string {
 	case ledger.Duplicate:
 		return fmt.Sprintf("is dropped as a duplicate of offset %d", c.Original)
 	case ledger.Failed:
-		return fmt.Sprintf("has failed %s and is due in %d ms", english.Plural(int(c.Failures), "time", ""), max(c.DueMs-c.NowMs, 0))
+		return fmt.Sprintf("has failed %s and is due in %d ms",
+			english.Plural(int(c.Failures), "time", ""), max(c.DueMs-c.NowMs, 0))
 	case ledger.Died:
 		return fmt.Sprintf("waits for the dead-letter topic: %v", c.Dying)
 	}
@@ -229,9 +256,11 @@ func walWords(v wal.Event) string {
 		if v.First == v.Next {
 			return fmt.Sprintf("the WAL is recovered: no records, checkpoint %d", v.Checkpoint)
 		}
-		return fmt.Sprintf("the WAL is recovered: %s, checkpoint %d", span("record", int64(v.First), int64(v.Next)), v.Checkpoint)
+		return fmt.Sprintf("the WAL is recovered: %s, checkpoint %d",
+			span("record", int64(v.First), int64(v.Next)), v.Checkpoint)
 	case wal.BatchSynced:
-		return failed(fmt.Sprintf("WAL %s: written and reported as synced", span("record", int64(v.First), int64(v.Next))), v.Err)
+		return failed(fmt.Sprintf("WAL %s: written and reported as synced",
+			span("record", int64(v.First), int64(v.Next))), v.Err)
 	case wal.CheckpointStored:
 		return failed(fmt.Sprintf("checkpoint %d is stored", v.Seq), v.Err)
 	case wal.CheckpointSynced:
@@ -247,7 +276,8 @@ func walWords(v wal.Event) string {
 	case wal.Failed:
 		return fmt.Sprintf("the WAL rejects records until it is reopened: %v", v.Err)
 	case wal.SegmentRemoved:
-		return failed(fmt.Sprintf("the segment with %s is removed", span("record", int64(v.First), int64(v.Next))), v.Err)
+		return failed(fmt.Sprintf("the segment with %s is removed",
+			span("record", int64(v.First), int64(v.Next))), v.Err)
 	}
 	return fmt.Sprintf("%T %+v", v, v)
 }
@@ -256,7 +286,8 @@ func logWords(v event.Log) string {
 	at := part(v.Key)
 	switch e := v.Event.(type) {
 	case segment.Recovered:
-		return fmt.Sprintf("the log of %s is recovered: high watermark %d, %d torn bytes truncated", at, e.Next, e.TailCut)
+		return fmt.Sprintf("the log of %s is recovered: high watermark %d, %d torn bytes truncated",
+			at, e.Next, e.TailCut)
 	case segment.Committed:
 		return fmt.Sprintf("%s of %s: stored, verified and visible", span("offset", e.Base, e.Next), at)
 	case segment.CommitFailed:
@@ -266,7 +297,8 @@ func logWords(v event.Log) string {
 	case segment.Closed:
 		return fmt.Sprintf("the log of %s is closed at high watermark %d", at, e.Next)
 	case segment.Removed:
-		return fmt.Sprintf("retention removes %s of %s; the oldest offset is %d", english.Plural(e.Segments, "segment", ""), at, e.Oldest)
+		return fmt.Sprintf("retention removes %s of %s; the oldest offset is %d",
+			english.Plural(e.Segments, "segment", ""), at, e.Oldest)
 	}
 	return at + ": " + plain(v.Event)
 }
@@ -285,17 +317,23 @@ func highWatermark(v event.Log) (hw int64, ok bool) {
 func consumerWords(v committer.Event) string {
 	switch v := v.(type) {
 	case committer.Primed:
-		return failed(fmt.Sprintf("consumer.ahead of %s/%d is primed, the anchor is %s", v.Key.Topic, v.Key.Partition, slot(v.Anchor)), v.Err)
+		return failed(fmt.Sprintf("consumer.ahead of %s/%d is primed, the anchor is %s",
+			v.Key.Topic, v.Key.Partition, slot(v.Anchor)), v.Err)
 	case committer.WindowWritten:
-		return failed(fmt.Sprintf("window write into slot %d of %s/%d: sequence %d, frontier %d, %d of %d acked ahead", v.Slot, v.Key.Topic, v.Key.Partition, v.Sequence, v.Committed, v.Stored, v.Ahead), v.Err)
+		return failed(fmt.Sprintf("window write into slot %d of %s/%d: sequence %d, frontier %d, %d of %d acked ahead",
+			v.Slot, v.Key.Topic, v.Key.Partition, v.Sequence, v.Committed, v.Stored, v.Ahead), v.Err)
 	case committer.WrittenOut:
-		return failed(fmt.Sprintf("writeout: slot %d of %s/%d is the anchor, sequence %d, frontier %d", v.Slot, v.Key.Topic, v.Key.Partition, v.Sequence, v.Committed), v.Err)
+		return failed(fmt.Sprintf("writeout: slot %d of %s/%d is the anchor, sequence %d, frontier %d",
+			v.Slot, v.Key.Topic, v.Key.Partition, v.Sequence, v.Committed), v.Err)
 	case committer.OffsetFileWritten:
-		return failed(fmt.Sprintf("consumer.offset of %s/%d holds %d", v.Key.Topic, v.Key.Partition, v.Frontier), v.Err)
+		return failed(fmt.Sprintf("consumer.offset of %s/%d holds %d",
+			v.Key.Topic, v.Key.Partition, v.Frontier), v.Err)
 	case committer.TickDone:
-		return failed(fmt.Sprintf("a tick wrote %s in %v", english.Plural(v.Partitions, "partition", ""), v.Took), v.Err)
+		return failed(fmt.Sprintf("a tick wrote %s in %v",
+			english.Plural(v.Partitions, "partition", ""), v.Took), v.Err)
 	case committer.Abandoned:
-		return fmt.Sprintf("the directory of %s/%d was removed or replaced: its acks are no longer written", v.Key.Topic, v.Key.Partition)
+		return fmt.Sprintf("the directory of %s/%d was removed or replaced: its acks are no longer written",
+			v.Key.Topic, v.Key.Partition)
 	}
 	return plain(v)
 }

@@ -52,7 +52,9 @@ func (r *Recording) draw(f Focus, trace []Entry) drawing {
 	d := drawing{End: seconds(r.End), Failed: r.Result.Err != nil}
 	d.From, d.To = window(d.End, trace)
 	for _, c := range r.Crashes {
-		d.Down = append(d.Down, down{seconds(c.At), c.Kind == sim.PowerFailure, c.Node + ": " + crashWords(c)})
+		d.Down = append(d.Down, down{
+			seconds(c.At), c.Kind == sim.PowerFailure, c.Node + ": " + crashWords(c),
+		})
 	}
 	d.Groups = []group{
 		{"nodes and faults", r.nodeLanes()},

@@ -52,14 +52,24 @@ const (
 // results in r.Needed for Explain and HTML. It does nothing if the run passed, is not reproducible,
 // or is too large for useful results.
 func (r *Recording) Explore() error {
-	if r.Result.Err == nil || r.Result.Operations > exploreCalls || r.Result.Stats.Steps > exploreSteps {
+	if r.Result.Err == nil || r.Result.Operations > exploreCalls ||
+		r.Result.Stats.Steps > exploreSteps {
 		return nil
 	}
 	return r.explore(workload.Run, workload.Neighbours)
 }
 
-func (r *Recording) explore(world func(workload.Options) workload.Result, neighbours func(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error)) error {
-	x := explorer{r: r, limits: r.Result.Used, want: workload.Fingerprint(r.Result.Err), found: &Needed{Spared: map[string]Outcome{}}, world: world}
+func (r *Recording) explore(
+	world func(workload.Options) workload.Result,
+	neighbours func(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error),
+) error {
+	x := explorer{
+		r:      r,
+		limits: r.Result.Used,
+		want:   workload.Fingerprint(r.Result.Err),
+		found:  &Needed{Spared: map[string]Outcome{}},
+		world:  world,
+	}
 	if r.Case.Limits != nil {
 		x.limits = *r.Case.Limits
 	}
@@ -90,7 +100,9 @@ type explorer struct {
 // run reruns the case with other limits and returns the outcome.
 func (x *explorer) run(l workload.Limits, watch *workload.Watch) Outcome {
 	o := x.r.Case.Options()
-	o.Choices, o.Limits, o.Watch = x.r.Result.Choices, &l, watch
+	o.Choices = x.r.Result.Choices
+	o.Limits = &l
+	o.Watch = watch
 	o.MaxSteps = longerBy*x.r.Result.Stats.Steps + 1000
 	x.found.Runs++
 	switch workload.Fingerprint(x.world(o).Err) {
@@ -149,7 +161,8 @@ func (x *explorer) faults() {
 			continue
 		}
 		if below > 0 {
-			x.found.Fault = strings.TrimPrefix(x.found.Fault+"; and "+fmt.Sprintf("failing file call %d: %s", below, last), "; and ")
+			x.found.Fault = strings.TrimPrefix(x.found.Fault+"; and "+fmt.Sprintf("failing file call %d: %s",
+				below, last), "; and ")
 		}
 		break
 	}
@@ -199,13 +212,16 @@ func (r *Recording) decisive() string {
 	case faults == 0:
 		return "No fault was injected, and none is required: no crash, power loss or failing file call. The calls below, in this order, are enough."
 	case r.Needed == nil:
-		return fmt.Sprintf("%s. Finding the decisive one requires a run of at most %d calls: shrink this run first (-shrink).", english.Plural(faults, "fault", ""), exploreCalls)
+		return fmt.Sprintf("%s. Finding the decisive one requires a run of at most %d calls: shrink this run first (-shrink).",
+			english.Plural(faults, "fault", ""), exploreCalls)
 	case r.Needed.Spared["fault"] == Same:
-		return fmt.Sprintf("%s, but the run still fails without the random ones.", english.Plural(faults, "fault", ""))
+		return fmt.Sprintf("%s, but the run still fails without the random ones.",
+			english.Plural(faults, "fault", ""))
 	case r.Needed.Fault != "":
 		return "The decisive fault is " + r.Needed.Fault + ": the earlier faults alone do not cause this failure."
 	}
-	return fmt.Sprintf("%s. The failure does not occur without faults.", english.Plural(faults, "fault", ""))
+	return fmt.Sprintf("%s. The failure does not occur without faults.",
+		english.Plural(faults, "fault", ""))
 }
 
 // asksDisk reports whether the check asked the disk what a power loss could lose.
@@ -225,7 +241,8 @@ func (n *Needed) neededCalls() (count int) {
 
 // decisionWords describes a decision.
 func decisionWords(d shrink.Decision) string {
-	text := fmt.Sprintf("%s: %s chose %d of %d; %s avoided this failure", d.Task, d.Site, d.Value, d.N, english.Plural(d.Tried, "other value", ""))
+	text := fmt.Sprintf("%s: %s chose %d of %d; %s avoided this failure",
+		d.Task, d.Site, d.Value, d.N, english.Plural(d.Tried, "other value", ""))
 	if d.Then != "" {
 		text += "; then: " + firstLine(d.Then)
 	}

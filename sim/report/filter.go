@@ -19,7 +19,8 @@ import (
 // minor reports whether an event is routine, occurring at every start or pump pass.
 func minor(v engine.Event) bool {
 	switch v := v.(type) {
-	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened, event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet,
+	case event.PumpPass, event.PumpPutBack, event.Opened, event.LeaseTableOpened,
+		event.TopicCreated, dispatch.Stored, event.ConsumerSnapshot, event.LimitsSet,
 		event.LedgerOpened, event.LedgerRead, event.LedgerSyncing:
 		return true
 	case event.Log:
@@ -56,8 +57,9 @@ func (f *Focus) concerns(e Event) bool {
 	case dispatch.Recognised:
 		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) || (whole && f.isPart(v.Key))
 	case dispatch.Dispatched:
-		// a checkpoint depends on the commits of all other records
-		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) || (whole && f.isPart(v.Key)) || f.Invariant == "INV-03"
+		// A checkpoint depends on the commits of all other records.
+		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) ||
+			(whole && f.isPart(v.Key)) || f.Invariant == "INV-03"
 	case event.WAL:
 		return f.concernsWAL(v.Event)
 	case event.Log:
@@ -73,7 +75,8 @@ func (f *Focus) concerns(e Event) bool {
 	case event.LeaseTableOpened:
 		return f.isPart(v.Key)
 	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:
-		return (f.Key.Topic == "" && whole) || ((f.Invariant == "INV-17" || f.Invariant == "INV-19") && f.Key.Topic == topicOf(v))
+		return (f.Key.Topic == "" && whole) ||
+			((f.Invariant == "INV-17" || f.Invariant == "INV-19") && f.Key.Topic == topicOf(v))
 	case event.ConsumerSnapshot:
 		return (f.Key.Topic == "" && whole) || (f.Key == v.Key && f.ofCommitter())
 	case dispatch.Checkpointed:
@@ -97,7 +100,8 @@ func (f *Focus) concerns(e Event) bool {
 	case event.LedgerWritten:
 		return f.Key == v.Key && f.ofLedger()
 	case event.Forwarding:
-		return f.isPart(v.Key) && (whole || slices.ContainsFunc(v.Offsets, func(o int64) bool { return f.hasOffset(o, o+1) }))
+		return f.isPart(v.Key) &&
+			(whole || slices.ContainsFunc(v.Offsets, func(o int64) bool { return f.hasOffset(o, o+1) }))
 	case event.TopicCreated:
 		return whole && (f.Key.Topic == "" || f.Key.Topic == v.Topic.Name)
 	case event.TopicOpened:
@@ -194,10 +198,14 @@ func (f *Focus) fileCalls(calls []DiskCall) (list []DiskCall) {
 		if len(f.Seqs) == 0 {
 			return nil
 		}
-		about = func(path string) bool { return strings.HasSuffix(path, ".wal") || strings.HasSuffix(path, "/produce") }
+		about = func(path string) bool {
+			return strings.HasSuffix(path, ".wal") || strings.HasSuffix(path, "/produce")
+		}
 	case "INV-04":
 		dir := fmt.Sprintf("/%s/p%05d", f.Key.Topic, f.Key.Partition)
-		about = func(path string) bool { return strings.Contains(path, dir+"/") && strings.HasSuffix(path, ".log") }
+		about = func(path string) bool {
+			return strings.Contains(path, dir+"/") && strings.HasSuffix(path, ".log")
+		}
 	}
 	if about == nil {
 		if !f.ofCommitter() {
@@ -298,7 +306,10 @@ func (f *Focus) concernsWAL(v wal.Event) bool {
 
 // ofIngress reports whether WAL files are the failure's only known subject.
 func (f *Focus) ofIngress() bool {
-	return f.whole() && f.Key.Topic == "" && slices.ContainsFunc(f.Files, func(p string) bool { return strings.HasPrefix(p, "data/ingress/") })
+	return f.whole() && f.Key.Topic == "" &&
+		slices.ContainsFunc(f.Files, func(p string) bool {
+			return strings.HasPrefix(p, "data/ingress/")
+		})
 }
 
 func (f *Focus) concernsConsumer(v committer.Event) bool {
@@ -340,7 +351,8 @@ func (f *Focus) ofLedger() bool {
 // ofCommitter reports whether the failed check is about the consumer state on the disk.
 func (f *Focus) ofCommitter() bool {
 	switch f.Invariant {
-	case "INV-08", "INV-09", "INV-08 or INV-09", "INV-10", "INV-11", "INV-12", "INV-13", "INV-14", "INV-25":
+	case "INV-08", "INV-09", "INV-08 or INV-09",
+		"INV-10", "INV-11", "INV-12", "INV-13", "INV-14", "INV-25":
 		return true
 	}
 	return false

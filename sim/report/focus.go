@@ -89,7 +89,9 @@ func (f *Focus) read(err error) {
 	var crash *sim.PanicError
 	switch {
 	case errors.As(err, &v):
-		f.Invariant, f.Detail, f.Demand = v.Invariant, v.Detail, rules[v.Invariant]
+		f.Invariant = v.Invariant
+		f.Detail = v.Detail
+		f.Demand = rules[v.Invariant]
 		if strings.Contains(v.Detail, lifecycle) {
 			f.Demand = rules[lifecycle]
 		}
@@ -110,7 +112,8 @@ func (f *Focus) read(err error) {
 		f.keyOf(aboutPart.FindStringSubmatch(text))
 	}
 	if s := aboutPlace.FindStringSubmatch(text); s != nil {
-		f.Node, f.Key = s[1], engine.Key{Topic: s[2], Partition: int32(number(s[3]))}
+		f.Node = s[1]
+		f.Key = engine.Key{Topic: s[2], Partition: int32(number(s[3]))}
 		f.Offsets = append(f.Offsets, number(s[4]))
 	}
 	for _, s := range aboutOffset.FindAllStringSubmatch(text, 2) {

@@ -90,13 +90,22 @@ func (r *Recording) HTML(w io.Writer) error {
 		return fmt.Errorf("report: %w", err)
 	}
 	p := page{
-		Failed: r.Result.Err != nil, Focus: f, About: f.String(), State: r.State, Decisive: r.decisive(), Needed: r.Needed,
-		Data: template.JS(data), Script: template.JS(pageJS), Facts: r.facts(), Summary: r.summary(),
-		Style: template.CSS(webstyle.CSS),
+		Failed:   r.Result.Err != nil,
+		Focus:    f,
+		About:    f.String(),
+		State:    r.State,
+		Decisive: r.decisive(),
+		Needed:   r.Needed,
+		Data:     template.JS(data),
+		Script:   template.JS(pageJS),
+		Facts:    r.facts(),
+		Summary:  r.summary(),
+		Style:    template.CSS(webstyle.CSS),
 	}
 	p.Title = "no violation"
 	if p.Failed {
-		p.Expected, p.Missing = r.expected(f), r.missing(f)
+		p.Expected = r.expected(f)
+		p.Missing = r.missing(f)
 		p.Title = f.Invariant
 		p.Lead, p.Rest, _ = strings.Cut(f.Detail, "\n")
 		p.Topic = r.topicWords(f)
@@ -117,19 +126,29 @@ func (r *Recording) HTML(w io.Writer) error {
 		p.PlanData = template.URL("data:application/json;base64," + base64.StdEncoding.EncodeToString(plan))
 	}
 	steps := r.sequencer(f)
-	p.Steps, p.Sequence, p.NeedText = steps.steps(trace), r.sequence(f, trace), r.neededWords()
+	p.Steps = steps.steps(trace)
+	p.Sequence = r.sequence(f, trace)
+	p.NeedText = r.neededWords()
 	p.EndAt = clock(r.End)
 	if r.Needed != nil {
 		for _, d := range r.Needed.Others {
-			p.Decisions = append(p.Decisions, step{At: clock(env.Instant(d.At)), Raw: d.At.Seconds(), Text: decisionWords(d)})
+			p.Decisions = append(p.Decisions, step{
+				At:   clock(env.Instant(d.At)),
+				Raw:  d.At.Seconds(),
+				Text: decisionWords(d),
+			})
 		}
 	}
 	for _, c := range r.Crashes {
-		p.Crashes = append(p.Crashes, crashRow{clock(c.At), c.Node, c.Kind.String(), crashWords(c), c.Boot})
+		p.Crashes = append(p.Crashes, crashRow{
+			clock(c.At), c.Node, c.Kind.String(), crashWords(c), c.Boot,
+		})
 	}
 	for _, o := range f.Offsets[:min(len(f.Offsets), maxCopies)] {
 		if doc := r.copyPage(f.Node, f.Key, o); doc != nil {
-			p.Copies = append(p.Copies, copyPage{fmt.Sprintf("%s %s offset %d", f.Node, part(f.Key), o), string(doc)})
+			p.Copies = append(p.Copies, copyPage{
+				fmt.Sprintf("%s %s offset %d", f.Node, part(f.Key), o), string(doc),
+			})
 		}
 	}
 	return pageTemplate.Execute(w, p)
@@ -181,9 +200,11 @@ func (r *Recording) neededWords() string {
 	case needed == len(n.Calls) && needed == 1:
 		return "The only client call is required (checked by rerunning without it)."
 	case needed == len(n.Calls):
-		return fmt.Sprintf("All %d client calls are required (checked by rerunning without each).", needed)
+		return fmt.Sprintf("All %d client calls are required (checked by rerunning without each).",
+			needed)
 	default:
-		return fmt.Sprintf("Required client calls: %d of %d (checked by rerunning without each).", needed, len(n.Calls))
+		return fmt.Sprintf("Required client calls: %d of %d (checked by rerunning without each).",
+			needed, len(n.Calls))
 	}
 }
 
@@ -196,7 +217,8 @@ func (r *Recording) topicWords(f Focus) string {
 		}
 		t := v.Topic
 		return fmt.Sprintf("Topic %s: %s, visibility timeout %v; at most %d messages in flight and %d acked ahead per partition.",
-			t.Name, english.Plural(int(t.Partitions), "partition", ""), time.Duration(t.VisibilityMs)*time.Millisecond, t.MaxInFlight, t.MaxAckedAhead)
+			t.Name, english.Plural(int(t.Partitions), "partition", ""),
+			time.Duration(t.VisibilityMs)*time.Millisecond, t.MaxInFlight, t.MaxAckedAhead)
 	}
 	return ""
 }
@@ -205,8 +227,11 @@ func (r *Recording) topicWords(f Focus) string {
 func (r *Recording) summary() string {
 	s := r.Result.Stats
 	return fmt.Sprintf("%s on %s; %s, %s, %s; %v of virtual time.",
-		english.Plural(r.Result.Operations, "client operation", ""), english.Plural(r.Result.Tried, "message", ""), english.Plural(s.ProcessCrashes, "process crash", ""),
-		english.Plural(s.PowerLosses, "power loss", ""), english.Plural(s.Pauses, "pause", ""), r.Result.Simulated.Round(time.Microsecond))
+		english.Plural(r.Result.Operations, "client operation", ""),
+		english.Plural(r.Result.Tried, "message", ""),
+		english.Plural(s.ProcessCrashes, "process crash", ""),
+		english.Plural(s.PowerLosses, "power loss", ""), english.Plural(s.Pauses, "pause", ""),
+		r.Result.Simulated.Round(time.Microsecond))
 }
 
 func (r *Recording) facts() [][2]string {
@@ -217,7 +242,10 @@ func (r *Recording) facts() [][2]string {
 		{"trace hash", fmt.Sprintf("%016x", x.Hash)},
 		{"plan", x.Plan},
 		{"steps", humanize.Comma(s.Steps)},
-		{"messages", fmt.Sprintf("%d attempted, %d accepted, %d acked, %d deliveries", x.Tried, x.Accepted, x.Acked, x.Delivered)},
+		{
+			"messages", fmt.Sprintf("%d attempted, %d accepted, %d acked, %d deliveries",
+				x.Tried, x.Accepted, x.Acked, x.Delivered),
+		},
 		{"file calls", humanize.Comma(s.DiskOps)},
 	}
 	if r.Case.Choices == nil {

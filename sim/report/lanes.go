@@ -128,7 +128,11 @@ func (r *Recording) nodeLanes() []*lane {
 	}
 	for _, c := range r.Disk {
 		if c.Span() >= minStall {
-			s.add("other faults", item{seconds(c.Start), seconds(c.End), "stall", fmt.Sprintf("disk stall: %v %s took %v", c.Op, c.Path, c.Span()), ""})
+			s.add("other faults",
+				item{
+					seconds(c.Start), seconds(c.End),
+					"stall", fmt.Sprintf("disk stall: %v %s took %v", c.Op, c.Path, c.Span()), "",
+				})
 		}
 	}
 	return s.lanes
@@ -162,7 +166,8 @@ func (r *Recording) clients() []*lane {
 	for _, e := range r.Events {
 		id := e.Task.ID()
 		switch e.Event.Event.(type) {
-		case event.Accepted, event.Delivered, event.Acked, event.HandleRefused, event.LeaseExtended, event.LeaseEnded:
+		case event.Accepted, event.Delivered, event.Acked, event.HandleRefused, event.LeaseExtended,
+			event.LeaseEnded:
 			if len(events[id]) < 20 {
 				events[id] = append(events[id], e.words())
 			}
@@ -204,10 +209,12 @@ func callName(c workload.Call) string {
 func (r *Recording) tasks() []*lane {
 	var s laneSet
 	for _, e := range r.Events {
-		s.add(e.Node+" "+role(r.names[e.Task.ID()]), item{seconds(e.At), seconds(e.At), eventKind(e.Event.Event), e.words(), ""})
+		s.add(e.Node+" "+role(r.names[e.Task.ID()]),
+			item{seconds(e.At), seconds(e.At), eventKind(e.Event.Event), e.words(), ""})
 	}
 	for _, c := range r.Disk {
-		s.add(c.Machine+" "+role(c.Who), item{seconds(c.Start), seconds(c.End), diskKind(c.Op), diskWords(c), ""})
+		s.add(c.Machine+" "+role(c.Who),
+			item{seconds(c.Start), seconds(c.End), diskKind(c.Op), diskWords(c), ""})
 	}
 	return s.sorted()
 }
@@ -269,7 +276,8 @@ func diskWords(c DiskCall) string {
 func (r *Recording) files() []*lane {
 	var s laneSet
 	for _, c := range r.Disk {
-		s.add(c.Machine+" "+fileClass(c.Path), item{seconds(c.Start), seconds(c.End), diskKind(c.Op), diskWords(c) + "\nby " + c.Who, ""})
+		s.add(c.Machine+" "+fileClass(c.Path),
+			item{seconds(c.Start), seconds(c.End), diskKind(c.Op), diskWords(c) + "\nby " + c.Who, ""})
 	}
 	return s.sorted()
 }

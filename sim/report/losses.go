@@ -50,7 +50,9 @@ func (r *Recording) unsynced(machine, lost string) string {
 	verb, object := "written", "the file"
 	if strings.HasPrefix(what, "is ") { // gone or back: the cause is an operation on its name
 		synced, where = sim.OpSyncDir, path[:strings.LastIndexByte(path, '/')]
-		changes = func(op sim.Op) bool { return op == sim.OpCreate || op == sim.OpRename || op == sim.OpRemove }
+		changes = func(op sim.Op) bool {
+			return op == sim.OpCreate || op == sim.OpRename || op == sim.OpRemove
+		}
 		verb, object = "created, renamed or removed", "its directory"
 	}
 	for _, c := range slices.Backward(r.Disk) {
@@ -59,7 +61,8 @@ func (r *Recording) unsynced(machine, lost string) string {
 		case c.Op == synced && c.Path == where && strings.HasPrefix(c.Text, "ok"):
 			return "" // a sync followed: the loss has another cause
 		case c.Path == path && changes(c.Op):
-			return fmt.Sprintf(" (last %s at %.6f by %s, with no completed sync of %s since)", verb, c.End.Sub(0).Seconds(), c.Who, object)
+			return fmt.Sprintf(" (last %s at %.6f by %s, with no completed sync of %s since)",
+				verb, c.End.Sub(0).Seconds(), c.Who, object)
 		}
 	}
 	return ""
@@ -106,7 +109,8 @@ func (r *Recording) missing(f Focus) string {
 	if why == "" {
 		return ""
 	}
-	return strings.TrimPrefix(file, "data/") + " was " + strings.TrimSuffix(strings.TrimPrefix(why, " ("), ")") + "."
+	return strings.TrimPrefix(file,
+		"data/") + " was " + strings.TrimSuffix(strings.TrimPrefix(why, " ("), ")") + "."
 }
 
 // unwritten explains a lost ack: no window was written for the partition between the ack and the
@@ -117,11 +121,15 @@ func (r *Recording) unwritten(f Focus) string {
 	}
 	acked, order := env.Instant(0), 0
 	for _, e := range r.Events {
-		if v, ok := e.Event.Event.(event.Acked); ok && e.Node == f.Node && v.Key == f.Key && v.Offset == f.Offsets[0] {
-			acked, order = e.At, e.Order
+		v, ok := e.Event.Event.(event.Acked)
+		if ok && e.Node == f.Node && v.Key == f.Key && v.Offset == f.Offsets[0] {
+			acked = e.At
+			order = e.Order
 		}
 	}
-	at := slices.IndexFunc(r.Crashes, func(c Crashed) bool { return c.Node == f.Node && c.Order > order })
+	at := slices.IndexFunc(r.Crashes, func(c Crashed) bool {
+		return c.Node == f.Node && c.Order > order
+	})
 	if order == 0 || at < 0 {
 		return ""
 	}
@@ -131,12 +139,13 @@ func (r *Recording) unwritten(f Focus) string {
 		if !ok || e.Node != f.Node || e.Order < order || e.Order > crash.Order {
 			continue
 		}
-		if w, ok := v.Event.(committer.WindowWritten); ok && w.Key.Topic == f.Key.Topic && w.Key.Partition == f.Key.Partition {
+		if w, ok := v.Event.(committer.WindowWritten); ok && w.Key == f.Key {
 			return ""
 		}
 	}
 	return fmt.Sprintf("The ack of offset %d was accepted at %s, but no window was written for %s before the crash at %s, %v later.",
-		f.Offsets[0], clock(acked), part(f.Key), clock(crash.At), crash.At.Sub(acked).Round(time.Microsecond))
+		f.Offsets[0], clock(acked), part(f.Key), clock(crash.At),
+		crash.At.Sub(acked).Round(time.Microsecond))
 }
 
 // fileContent is a file's path, size and leading bytes.
@@ -163,7 +172,8 @@ func (f fileContent) changed(g fileContent) string {
 		}
 	}
 	if sectors > 0 {
-		parts = append(parts, "has "+english.Plural(sectors, "sector", "")+" with stale or missing contents")
+		parts = append(parts, "has "+english.Plural(sectors, "sector",
+			"")+" with stale or missing contents")
 	}
 	return strings.Join(parts, " and ")
 }

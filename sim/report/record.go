@@ -142,7 +142,8 @@ func kernelLine(text string) bool {
 // clusterLine reports whether a log line concerns the whole cluster.
 func clusterLine(text string) bool {
 	who, what, _ := strings.Cut(text, ": ")
-	return who == "nemesis" || who == "network" || (who == "metastore" && !strings.Contains(what, " shows "))
+	return who == "nemesis" || who == "network" ||
+		(who == "metastore" && !strings.Contains(what, " shows "))
 }
 
 // copyPage returns porcupine's visualization of one stored copy's history, or nil if it is empty.

@@ -30,7 +30,7 @@ type seqRow struct {
 	// HW and Frontier are the failing partition's values after this row.
 	HW, Frontier    string
 	HWNew, FrontNew bool
-	// the outcome of the run without this call; "" if not tested
+	// Needed is the outcome of the run without this call, or "" if that was not tested.
 	Needed string
 }
 
@@ -99,7 +99,13 @@ func (r *Recording) sequence(f Focus, trace []Entry) sequence {
 }
 
 func (r *Recording) sequencer(f Focus) sequencer {
-	s := sequencer{r: r, f: f, served: map[int64]bool{}, names: map[string]string{}, calls: map[string][]workload.Call{}}
+	s := sequencer{
+		r:      r,
+		f:      f,
+		served: map[int64]bool{},
+		names:  map[string]string{},
+		calls:  map[string][]workload.Call{},
+	}
 	for _, c := range r.Calls {
 		if c.Task != 0 {
 			s.served[c.Task] = true
@@ -198,7 +204,8 @@ func (s *sequencer) row(e Entry) seqRow {
 		if l.Name == name {
 			c.Dot, from = e.Kind, i
 		}
-		if e.Kind == "client" && e.task != 0 && (l.Name == "requests" || (s.merged["requests"] == l.Name && l.Name != "")) {
+		showsRequests := l.Name == "requests" || (l.Name != "" && l.Name == s.merged["requests"])
+		if e.Kind == "client" && e.task != 0 && showsRequests {
 			c.Dot, to = "served", i
 		}
 		row.Cells = append(row.Cells, c)
@@ -216,7 +223,9 @@ func (s *sequencer) row(e Entry) seqRow {
 func (s *sequencer) activity(l seqLane, e Entry) string {
 	switch l.Kind {
 	case "client":
-		waits := func(c workload.Call) bool { return c.Start <= e.At && e.At <= c.End && c.Start < c.End }
+		waits := func(c workload.Call) bool {
+			return c.Start <= e.At && e.At <= c.End && c.Start < c.End
+		}
 		if slices.ContainsFunc(s.calls[l.Name], waits) {
 			return "call"
 		}
@@ -248,9 +257,11 @@ func (s *sequencer) activity(l seqLane, e Entry) string {
 func (s *sequencer) down(e Entry) bool {
 	down := false
 	for _, c := range s.r.Crashes {
-		if (c.Node == s.f.Node || s.f.Node == "") && (c.At < e.At || (c.At == e.At && c.Order < e.order)) {
+		if (c.Node == s.f.Node || s.f.Node == "") &&
+			(c.At < e.At || (c.At == e.At && c.Order < e.order)) {
 			down = !slices.ContainsFunc(s.r.Lines, func(l Line) bool {
-				return strings.HasSuffix(l.Text, ": boot") && strings.HasPrefix(l.Text, c.Node) && l.Order > c.Order && l.At <= e.At
+				return strings.HasSuffix(l.Text, ": boot") && strings.HasPrefix(l.Text, c.Node) &&
+					l.Order > c.Order && l.At <= e.At
 			})
 		}
 	}
@@ -340,6 +351,9 @@ func shorten(trace []Entry) []Entry {
 	}
 	half := maxTraceRows / 2
 	gone := trace[half]
-	gone.Text, gone.Kind, gone.Who, gone.task = fmt.Sprintf("… %d more", n), "engine", "", 0
+	gone.Text = fmt.Sprintf("… %d more", n)
+	gone.Kind = "engine"
+	gone.Who = ""
+	gone.task = 0
 	return slices.Concat(trace[:half], []Entry{gone}, trace[half+n:])
 }

@@ -40,14 +40,27 @@ func (s *sequencer) steps(trace []Entry) (list []step) {
 			list[at].add(e)
 			continue
 		}
-		if n := len(list) - 1; n >= 0 && e.Kind != "client" && e.task != 0 && list[n].task == e.task && list[n].Kind == e.Kind && e.At-list[n].last < maxStepGap {
-			list[n].add(e)
-			continue
+		if n := len(list) - 1; n >= 0 && e.Kind != "client" && e.task != 0 {
+			sameWork := list[n].task == e.task && list[n].Kind == e.Kind
+			if sameWork && e.At-list[n].last < maxStepGap {
+				list[n].add(e)
+				continue
+			}
 		}
-		st := step{At: clock(e.At), Raw: seconds(e.At), Kind: e.Kind, Who: e.Who, Text: e.Text, task: e.task, last: e.At, core: e.core || e.Kind == "fault"}
+		st := step{
+			At:   clock(e.At),
+			Raw:  seconds(e.At),
+			Kind: e.Kind,
+			Who:  e.Who,
+			Text: e.Text,
+			task: e.task,
+			last: e.At,
+			core: e.core || e.Kind == "fault",
+		}
 		switch e.Kind {
 		case "client":
-			st.Who, st.Needed = clientName(e.Who), s.needed(e)
+			st.Who = clientName(e.Who)
+			st.Needed = s.needed(e)
 			if e.task != 0 {
 				byCall[e.task] = len(list)
 			}
@@ -79,7 +92,10 @@ func fewSteps(list []step) []step {
 	}
 	if n := len(list) - maxSteps; n > 0 {
 		const head = maxSteps / 4
-		gone := step{Text: fmt.Sprintf("… %s, see below", english.Plural(n+1, "more step", "")), Kind: "more"}
+		gone := step{
+			Text: fmt.Sprintf("… %s, see below", english.Plural(n+1, "more step", "")),
+			Kind: "more",
+		}
 		list = slices.Concat(list[:head], []step{gone}, list[head+n+1:])
 	}
 	return list

@@ -39,7 +39,16 @@ func (r *Recording) Trace() []Entry {
 	for _, e := range r.Events {
 		if f.concerns(e) {
 			id, core := e.Task.ID(), f.core(e.Event.Event)
-			list = append(list, Entry{At: e.At, Who: r.names[id], Kind: "engine", Text: e.words(), order: e.Order, core: core, minor: minor(e.Event.Event) && !(core && f.ofCommitter()), task: id})
+			list = append(list, Entry{
+				At:    e.At,
+				Who:   r.names[id],
+				Kind:  "engine",
+				Text:  e.words(),
+				order: e.Order,
+				core:  core,
+				minor: minor(e.Event.Event) && !(core && f.ofCommitter()),
+				task:  id,
+			})
 			tasks[id] = tasks[id] || core || f.whole() || f.wide
 			cores[id] = cores[id] || core
 		}
@@ -47,11 +56,27 @@ func (r *Recording) Trace() []Entry {
 	began := r.began()
 	for _, c := range r.Calls {
 		if (tasks[c.Task] && c.Task != 0) || f.produced(c) || (f.everything() && ofTopic(c)) {
-			list = append(list, Entry{At: c.Start, Who: c.Client, Kind: "client", Text: callWords(c), order: began[c.Task] - 1, core: cores[c.Task] || !f.ofCommitter(), task: c.Task})
+			list = append(list, Entry{
+				At:    c.Start,
+				Who:   c.Client,
+				Kind:  "client",
+				Text:  callWords(c),
+				order: began[c.Task] - 1,
+				core:  cores[c.Task] || !f.ofCommitter(),
+				task:  c.Task,
+			})
 		}
 	}
 	for _, c := range f.fileCalls(r.Disk) {
-		list = append(list, Entry{At: c.End, Who: c.Who, Kind: "disk", Text: diskWords(c), order: c.Order, core: len(f.Files) > 0, task: c.Task.ID()})
+		list = append(list, Entry{
+			At:    c.End,
+			Who:   c.Who,
+			Kind:  "disk",
+			Text:  diskWords(c),
+			order: c.Order,
+			core:  len(f.Files) > 0,
+			task:  c.Task.ID(),
+		})
 	}
 	list = append(list, r.faultEntries(f)...)
 	slices.SortStableFunc(list, func(a, b Entry) int {
@@ -59,7 +84,12 @@ func (r *Recording) Trace() []Entry {
 	})
 	list = fold(trimStart(list))
 	if f.Invariant != "" {
-		list = append(list, Entry{At: r.End, Who: "check", Kind: "failure", Text: f.Invariant + ": " + firstLine(f.Detail)})
+		list = append(list, Entry{
+			At:   r.End,
+			Who:  "check",
+			Kind: "failure",
+			Text: f.Invariant + ": " + firstLine(f.Detail),
+		})
 	}
 	return list
 }
@@ -86,7 +116,13 @@ func (r *Recording) began() map[int64]int {
 func (r *Recording) faultEntries(f Focus) (list []Entry) {
 	for _, c := range r.Crashes {
 		if f.Node == "" || c.Node == f.Node || f.cluster {
-			list = append(list, Entry{At: c.At, Who: c.Node, Kind: "fault", Text: crashWords(c), order: c.Order})
+			list = append(list, Entry{
+				At:    c.At,
+				Who:   c.Node,
+				Kind:  "fault",
+				Text:  crashWords(c),
+				order: c.Order,
+			})
 		}
 	}
 	for _, l := range r.Lines {
@@ -98,7 +134,10 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		kind := "fault"
 		if process, what, _ := strings.Cut(l.Text, ": "); what == "boot" || what == "exited" {
 			kind = "process"
-			l.Text = map[string]string{"boot": "process " + process + " starts", "exited": "process " + process + " exits"}[what]
+			l.Text = map[string]string{
+				"boot":   "process " + process + " starts",
+				"exited": "process " + process + " exits",
+			}[what]
 		}
 		if strings.HasPrefix(l.Text, "starve ") {
 			kind, l.Text = "process", "the scheduler delays "+strings.TrimPrefix(l.Text, "starve ")
@@ -112,7 +151,14 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		} else if who == "-" {
 			who = "scheduler"
 		}
-		list = append(list, Entry{At: l.At, Who: who, Kind: kind, Text: l.Text, order: l.Order, minor: kind == "process"})
+		list = append(list, Entry{
+			At:    l.At,
+			Who:   who,
+			Kind:  kind,
+			Text:  l.Text,
+			order: l.Order,
+			minor: kind == "process",
+		})
 	}
 	return list
 }
@@ -241,7 +287,14 @@ func (r *Recording) Explain(w io.Writer) {
 	}
 	fmt.Fprintln(w)
 	for _, e := range r.Trace() {
-		mark := map[string]string{"client": "→", "engine": " ", "disk": "·", "fault": "✗", "process": "○", "failure": "!"}[e.Kind]
+		mark := map[string]string{
+			"client":  "→",
+			"engine":  " ",
+			"disk":    "·",
+			"fault":   "✗",
+			"process": "○",
+			"failure": "!",
+		}[e.Kind]
 		fmt.Fprintf(w, "%14.9f %s %-26s %s\n", float64(e.At)/1e9, mark, e.Who, e.Text)
 	}
 }
@@ -259,7 +312,10 @@ func (f Focus) String() string {
 		name string
 		n    int
 		list any
-	}{{"offset", len(f.Offsets), f.Offsets}, {"record", len(f.Seqs), f.Seqs}, {"message", len(f.Messages), f.Messages}} {
+	}{
+		{"offset", len(f.Offsets), f.Offsets}, {"record", len(f.Seqs), f.Seqs},
+		{"message", len(f.Messages), f.Messages},
+	} {
 		if l.n > 0 {
 			parts = append(parts, fmt.Sprintf("%s %s", l.name, strings.Trim(fmt.Sprint(l.list), "[]")))
 		}

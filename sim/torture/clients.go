@@ -58,7 +58,8 @@ func (r *run) sendBatch(rng *rand.Rand) {
 
 func (r *run) sendAll(topic string, batch []client.Outgoing, numbers []int, rng *rand.Rand) {
 	l, call := r.now(), r.clock()
-	result := r.noteProduce(l, call, l.client.ProduceBatch(context.Background(), topic, batch), numbers...)
+	result := r.noteProduce(l, call, l.client.ProduceBatch(context.Background(), topic, batch),
+		numbers...)
 	for i, m := range batch {
 		r.repeat(m, numbers[i], result, rng)
 	}
@@ -81,7 +82,8 @@ func (r *run) noteProduce(l *server, call time.Duration, err error, numbers ...i
 		s.nodes = append(s.nodes, l.name)
 		s.attempts.add(result)
 		if result == ok && s.attempts.OK == 1 {
-			s.called, s.returned = call, r.clock()
+			s.called = call
+			s.returned = r.clock()
 			r.backlog.Add(1)
 			r.accepted++
 		}
@@ -192,7 +194,8 @@ func (c *consumer) below(d time.Duration) time.Duration { return time.Duration(c
 func (c *consumer) loop() {
 	r := c.run
 	for !r.halt.Load() {
-		for len(c.held) > 0 && (c.held[0].until < r.clock() || c.held[0].delivery.process != r.now().number) {
+		for len(c.held) > 0 && (c.held[0].until < r.clock() ||
+			c.held[0].delivery.process != r.now().number) {
 			r.settle(c.held[0].delivery, ack)
 			c.held = c.held[1:]
 		}
@@ -258,14 +261,20 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		return delivery{}, false
 	}
 	d := delivery{
-		copy: copyID{topic, m.Partition, m.Offset}, handle: m.Handle, process: l.number, call: call, ret: ret,
-		count: m.DeliveryCount, dead: m.DeadLetter,
+		copy:    copyID{topic, m.Partition, m.Offset},
+		handle:  m.Handle,
+		process: l.number,
+		call:    call,
+		ret:     ret,
+		count:   m.DeliveryCount,
+		dead:    m.DeadLetter,
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	number, known := r.payloads[string(m.Payload)]
 	if !known {
-		r.violations = append(r.violations, fmt.Sprintf("%v: no client produced %.200q", d.copy, m.Payload))
+		r.violations = append(r.violations,
+			fmt.Sprintf("%v: no client produced %.200q", d.copy, m.Payload))
 		return delivery{}, false
 	}
 	s, source := r.messages[number], topic
@@ -278,11 +287,15 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		r.violations = append(r.violations, fmt.Sprintf("RTY-08: %v has no delivery count", d.copy))
 	}
 	r.checkFields(m, number)
-	if note := m.DeadLetter; note != nil && (note.Reason == "rejected") != (note.Error == client.ErrReject.Error()) {
-		r.violations = append(r.violations, fmt.Sprintf("RTY-09: %v has %+v, but only rejections have a text", d.copy, *note))
+	note := m.DeadLetter
+	if note != nil && (note.Reason == "rejected") != (note.Error == client.ErrReject.Error()) {
+		r.violations = append(r.violations,
+			fmt.Sprintf("RTY-09: %v has %+v, but only rejections have a text", d.copy, *note))
 	}
 	if s.topic != source || m.Topic != topic || s.key != string(m.Key) {
-		r.violations = append(r.violations, fmt.Sprintf("%v: message %d has topic %q and key %q, but was produced to %q with %q", d.copy, number, m.Topic, m.Key, s.topic, s.key))
+		r.violations = append(r.violations,
+			fmt.Sprintf("%v: message %d has topic %q and key %q, but was produced to %q with %q",
+				d.copy, number, m.Topic, m.Key, s.topic, s.key))
 	}
 	if !strings.HasPrefix(m.Handle, fmt.Sprintf("%d:%d:", m.Partition, m.Offset)) {
 		r.violations = append(r.violations, fmt.Sprintf("%v: handle %q", d.copy, m.Handle))

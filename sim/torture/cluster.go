@@ -47,14 +47,17 @@ func (r *run) runCluster() (*Report, error) {
 		return nil, err
 	}
 	load := func() error { return c.underLoad(func() error { return plan(c) }) }
-	for _, step := range []func() error{c.spreadTopics, c.learnOwners, c.addBallast, load, c.drainTwice} {
+	for _, step := range []func() error{
+		c.spreadTopics, c.learnOwners, c.addBallast, load, c.drainTwice,
+	} {
 		if err := step(); err != nil {
 			return nil, err
 		}
 	}
 	r.reportProgress("checking")
 	v := r.check(r.clock())
-	v.Shape, v.Figures = fmt.Sprintf("%d nodes, plan %s, %s", r.Nodes, r.Plan, v.Shape), c.figures
+	v.Shape = fmt.Sprintf("%d nodes, plan %s, %s", r.Nodes, r.Plan, v.Shape)
+	v.Figures = c.figures
 	return v, nil
 }
 

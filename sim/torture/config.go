@@ -21,10 +21,10 @@ type Config struct {
 	Consumers  int           // default 64
 	Visibility time.Duration // default 1.5 s
 	Rate       int           // target produce rate, in messages per second; default 800
-	// producers pause while more than this many messages are unacked; default 2000
+	// Producers pause while more than Backlog messages are unacked. The default is 2000.
 	Backlog int
 	Pauses  bool // occasionally pause the server with SIGSTOP
-	// stop a third of the processes with SIGTERM under load, which must not lose any ack
+	// Stops ends a third of the processes with SIGTERM under load, which must not lose any ack.
 	Stops      bool
 	FaultyDisk bool // inject disk faults; needs FUSE (package faultdisk)
 
@@ -68,8 +68,14 @@ func (c Config) withDefaults() Config {
 		c.Poison = -1
 	}
 	c.Poison = cmp.Or(c.Poison, 100)
-	c.Kills, c.Topics, c.Partitions = cmp.Or(c.Kills, 200), cmp.Or(c.Topics, 3), cmp.Or(c.Partitions, 6)
-	c.Producers, c.Consumers, c.Visibility = cmp.Or(c.Producers, 64), cmp.Or(c.Consumers, 64), cmp.Or(c.Visibility, 1500*time.Millisecond)
-	c.Rate, c.Backlog, c.Window = cmp.Or(c.Rate, 800), cmp.Or(c.Backlog, 2000), cmp.Or(c.Window, 2100*time.Millisecond)
+	c.Kills = cmp.Or(c.Kills, 200)
+	c.Topics = cmp.Or(c.Topics, 3)
+	c.Partitions = cmp.Or(c.Partitions, 6)
+	c.Producers = cmp.Or(c.Producers, 64)
+	c.Consumers = cmp.Or(c.Consumers, 64)
+	c.Visibility = cmp.Or(c.Visibility, 1500*time.Millisecond)
+	c.Rate = cmp.Or(c.Rate, 800)
+	c.Backlog = cmp.Or(c.Backlog, 2000)
+	c.Window = cmp.Or(c.Window, 2100*time.Millisecond)
 	return c
 }

@@ -73,8 +73,9 @@ func (r *run) awaitProduce() {
 		r.noteProduce(l, call, err, number)
 		r.mu.Lock()
 		if err != nil && time.Now().After(deadline) {
-			r.violations = append(r.violations, fmt.Sprintf("produces still fail %v after disk space was freed: %v",
-				testcluster.Timeout, err))
+			r.violations = append(r.violations,
+				fmt.Sprintf("produces still fail %v after disk space was freed: %v",
+					testcluster.Timeout, err))
 		}
 		r.mu.Unlock()
 		if err == nil || time.Now().After(deadline) {

@@ -150,7 +150,9 @@ func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyI
 	}
 	sent, seen := e.run.history.sentAt[message], time.Duration(0)
 	for _, c := range copies {
-		first := slices.IndexFunc(leases[c], func(l *lease) bool { return l.delivery.message == message })
+		first := slices.IndexFunc(leases[c], func(l *lease) bool {
+			return l.delivery.message == message
+		})
 		seen = max(seen, leases[c][first].delivery.ret)
 	}
 	atSender := func(f *Fault) bool { return slices.Contains(e.run.messages[message].nodes, f.Node) }
@@ -158,13 +160,16 @@ func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyI
 }
 
 // explainsStores is explainsCopies for any sender.
-func (e *evidence) explainsStores(sent, seen time.Duration, copies []copyID, atSender func(*Fault) bool, reroutable bool) bool {
+func (e *evidence) explainsStores(
+	sent, seen time.Duration, copies []copyID, atSender func(*Fault) bool, reroutable bool,
+) bool {
 	for i := 1; i < len(copies); i++ {
 		reroutable = reroutable && copies[i].partition != copies[i-1].partition
 	}
 	atOwner := func(f *Fault) bool { return slices.ContainsFunc(copies, f.hits) }
 	atEitherEnd := func(f *Fault) bool { return atOwner(f) || atSender(f) }
-	hidden := cmp.Or(e.find(HidesCommits, sent, seen, atEitherEnd), e.find(ForgetsCommits, sent, seen, atSender))
+	hidden := cmp.Or(e.find(HidesCommits, sent, seen, atEitherEnd),
+		e.find(ForgetsCommits, sent, seen, atSender))
 	away := e.find(Unavailable, sent, seen, atOwner)
 	if reroutable && hidden != "" && away != "" {
 		return e.excuse("rerouted after a commit", hidden+"+"+away)
@@ -222,12 +227,16 @@ func (e *evidence) diverged(leases []*lease, anomaly string) bool {
 	if !leases[len(leases)-1].acked() { // the log may have gone before the next delivery
 		until = time.Duration(never)
 	}
-	return e.excuse(anomaly, e.find(Diverges, first.call, until, func(f *Fault) bool { return f.hits(first.copy) }))
+	return e.excuse(anomaly, e.find(Diverges, first.call, until, func(f *Fault) bool {
+		return f.hits(first.copy)
+	}))
 }
 
 // acked reports whether an ack of the lease succeeded.
 func (l *lease) acked() bool {
-	return slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb == ack && s.outcome == ok })
+	return slices.ContainsFunc(l.settles, func(s *settleOp) bool {
+		return s.verb == ack && s.outcome == ok
+	})
 }
 
 // leaseEnds returns the faults that may have ended one of the leases of a copy.

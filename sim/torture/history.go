@@ -62,7 +62,7 @@ type (
 		at       time.Duration // just before the signal was sent
 		over     time.Duration // when the process had exited
 		graceful bool
-		// total time paused by SIGSTOP, which delayed its ticks
+		// stopped is the total time for which SIGSTOP paused the process, and so delayed its ticks.
 		stopped    time.Duration
 		diskFailed bool // during the last part of that time
 	}
@@ -155,7 +155,8 @@ func (h *history) check() findings {
 	for _, m := range slices.Sorted(maps.Keys(attempts)) {
 		o := attempts[m]
 		if o.OK > 0 && !acked[m] && !c.evidence.explainsLoss(m) {
-			c.violation("message %d got 202 and was never acknowledged (%d copies delivered)", m, len(owners[m]))
+			c.violation("message %d got 202 and was never acknowledged (%d copies delivered)",
+				m, len(owners[m]))
 		}
 		if o.OK+o.Unknown == 0 && owners[m] != nil {
 			c.violation("message %d was delivered though its produce never reached the server", m)
@@ -186,9 +187,11 @@ func (c *checker) storedOnce(message int, copies []copyID) {
 		switch {
 		case c.evidence.explainsCopies(message, sources, c.byCopy):
 		case c.idempotent[message]:
-			c.violation("RTY-12: message %d has an ID and was delivered from %d copies: %v", message, len(sources), sources)
+			c.violation("RTY-12: message %d has an ID and was delivered from %d copies: %v",
+				message, len(sources), sources)
 		default:
-			c.violation("message %d was produced once and is stored %d times: %v", message, len(sources), sources)
+			c.violation("message %d was produced once and is stored %d times: %v",
+				message, len(sources), sources)
 		}
 	}
 }
@@ -199,7 +202,8 @@ func sorted[V any](m map[copyID]V) []copyID {
 		keys = append(keys, k)
 	}
 	slices.SortFunc(keys, func(a, b copyID) int {
-		return cmp.Or(cmp.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
+		return cmp.Or(cmp.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition),
+			cmp.Compare(a.offset, b.offset))
 	})
 	return keys
 }
@@ -212,7 +216,9 @@ type lease struct {
 
 // mayBeAcked reports whether an ack of the lease succeeded or may have.
 func (l *lease) mayBeAcked() bool {
-	return slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb == ack && s.outcome != refused })
+	return slices.ContainsFunc(l.settles, func(s *settleOp) bool {
+		return s.verb == ack && s.outcome != refused
+	})
 }
 
 type checker struct {
@@ -225,7 +231,12 @@ type checker struct {
 
 // newChecker groups the history's requests by lease, and the leases by copy.
 func (h *history) newChecker() *checker {
-	c := &checker{history: h, findings: &findings{}, leases: map[string]*lease{}, byCopy: map[copyID][]*lease{}}
+	c := &checker{
+		history:  h,
+		findings: &findings{},
+		leases:   map[string]*lease{},
+		byCopy:   map[copyID][]*lease{},
+	}
 	for i := range h.deliveries {
 		c.deliver(&h.deliveries[i])
 	}
@@ -322,7 +333,8 @@ func (c *checker) settles(l *lease) {
 		switch {
 		case s.process == l.delivery.process:
 		case s.outcome == ok:
-			c.violation("%v: handle %s of process %d was accepted by process %d", s.copy, s.handle, l.delivery.process, s.process)
+			c.violation("%v: handle %s of process %d was accepted by process %d",
+				s.copy, s.handle, l.delivery.process, s.process)
 			continue
 		default:
 			continue
@@ -342,7 +354,8 @@ func (c *checker) sameMessage(leases []*lease) {
 	first := leases[0].delivery
 	for _, l := range leases[1:] {
 		if l.delivery.message != first.message && !c.evidence.diverged(leases, "offset reused") {
-			c.violation("%v was message %d and then message %d", first.copy, first.message, l.delivery.message)
+			c.violation("%v was message %d and then message %d",
+				first.copy, first.message, l.delivery.message)
 		}
 	}
 }
@@ -352,9 +365,12 @@ func (c *checker) exclusive(leases []*lease) {
 	for _, a := range leases {
 		until := c.certainlyLiveUntil(a, nil)
 		for _, b := range leases {
-			if a != b && b.delivery.process == a.delivery.process && b.delivery.call >= a.delivery.ret && b.delivery.ret < until {
+			sameProcess := b.delivery.process == a.delivery.process
+			during := b.delivery.call >= a.delivery.ret && b.delivery.ret < until
+			if a != b && sameProcess && during {
 				c.violation("%v: leased to two at once: %s at %v and %s at %v, the first live until %v at least",
-					a.delivery.copy, a.delivery.handle, a.delivery.ret, b.delivery.handle, b.delivery.ret, until)
+					a.delivery.copy, a.delivery.handle, a.delivery.ret, b.delivery.handle,
+					b.delivery.ret, until)
 			}
 		}
 	}
@@ -396,7 +412,8 @@ func (c *checker) redelivered(s *settleOp, d *delivery, rule, what string) {
 		c.noteUndone(age)
 	}
 	if why != "" {
-		c.violation("%s: %v: %s at %v and delivered again at %v %s", rule, d.copy, what, s.ret, d.ret, why)
+		c.violation("%s: %v: %s at %v and delivered again at %v %s",
+			rule, d.copy, what, s.ret, d.ret, why)
 	}
 }
 

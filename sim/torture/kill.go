@@ -68,7 +68,8 @@ func (r *run) end(stopped time.Duration) error {
 	}
 	r.died(d)
 	if lines := p.ErrorLines(r.diskFailed.Load()); len(lines) > 0 {
-		return fmt.Errorf("torture: process %d logged errors: %s", r.now().number, lines[:min(len(lines), 5)])
+		return fmt.Errorf("torture: process %d logged errors: %s",
+			r.now().number, lines[:min(len(lines), 5)])
 	}
 	r.diskFailed.Store(false)
 	return nil

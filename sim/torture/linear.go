@@ -20,8 +20,12 @@ const copyBudget = 5 * time.Second
 const never = int64(1) << 62
 
 var modelOps = [...]model.CopyOp{
-	ack: model.OpAck, nack: model.OpNack, extend: model.OpExtend, postpone: model.OpNack, reject: model.OpNack,
-	release: model.OpNack,
+	ack:      model.OpAck,
+	nack:     model.OpNack,
+	extend:   model.OpExtend,
+	postpone: model.OpNack,
+	reject:   model.OpNack,
+	release:  model.OpNack,
 }
 
 // linear is porcupine's verdict on all stored copies.
@@ -89,7 +93,11 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 				}
 				in.ExpiryHigh = in.Ret + int64(h.visibility)
 			}
-			add(in, [...]model.CopyOutput{unknown: model.Unknown, ok: model.OK, refused: model.Gone}[s.outcome])
+			add(in, [...]model.CopyOutput{
+				unknown: model.Unknown,
+				ok:      model.OK,
+				refused: model.Gone,
+			}[s.outcome])
 		}
 	}
 	for _, f := range h.evidence.leaseEnds(leases, time.Duration(latest(ops))) {
@@ -103,14 +111,24 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 	for _, process := range sortedProcesses(processes) {
 		if last >= 0 {
 			d := h.deaths[last]
-			add(model.CopyInput{Op: model.OpCrash, Call: int64(d.at), Ret: int64(max(d.over, d.at))}, model.OK)
+			add(model.CopyInput{
+				Op:   model.OpCrash,
+				Call: int64(d.at),
+				Ret:  int64(max(d.over, d.at)),
+			}, model.OK)
 		}
 		last = process
 	}
 	if !c.mayLeaveUnacked(leases, end) {
-		add(model.CopyInput{Op: model.OpFinal, Call: max(int64(end), latest(ops)+1), Ret: never + 1}, model.OK)
+		add(model.CopyInput{
+			Op:   model.OpFinal,
+			Call: max(int64(end), latest(ops)+1),
+			Ret:  never + 1,
+		}, model.OK)
 	}
-	slices.SortStableFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
+	slices.SortStableFunc(ops, func(a, b porcupine.Operation) int {
+		return cmp.Compare(a.Call, b.Call)
+	})
 	return ops
 }
 

@@ -96,7 +96,8 @@ func (c *clusterRun) outage() error {
 		if err := c.sendAround(n); err != nil {
 			return err
 		}
-		c.figure(n.ID+" killed", "a new message for its partition was delivered after %v", rounded(time.Since(began)))
+		c.figure(n.ID+" killed",
+			"a new message for its partition was delivered after %v", rounded(time.Since(began)))
 	}
 	return errors.Join(c.flow(0.5), c.boot(victims...))
 }
@@ -125,7 +126,8 @@ func (c *clusterRun) sendAround(down *testcluster.Node) error {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if !slices.ContainsFunc(c.history.deliveries, func(d delivery) bool { return d.message == number }) {
+		ofMessage := func(d delivery) bool { return d.message == number }
+		if !slices.ContainsFunc(c.history.deliveries, ofMessage) {
 			return client.ErrEmpty
 		}
 		return nil

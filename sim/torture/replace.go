@@ -47,7 +47,8 @@ func (c *clusterRun) produceRates(moves [][2]time.Duration) (beside, without, se
 	var sent, took [2]float64 // without a move, and with one
 	for rest, at := c.history.sentAt, c.history.sentAt[0]; len(rest) > 0; at += step {
 		i := 0
-		if slices.ContainsFunc(moves, func(m [2]time.Duration) bool { return m[0] <= at && at < m[1] }) {
+		underWay := func(m [2]time.Duration) bool { return m[0] <= at && at < m[1] }
+		if slices.ContainsFunc(moves, underWay) {
 			i = 1
 		}
 		n, _ := slices.BinarySearch(rest, at+step)
@@ -153,7 +154,8 @@ func (c *clusterRun) moveFigures() error {
 	}
 	slices.Sort(freezes)
 	beside, without, seconds := c.produceRates(spans)
-	c.figure("produces", "%.0f/s during moves, %.0f/s otherwise (ratio %.2f)", beside, without, beside/without)
+	c.figure("produces", "%.0f/s during moves, %.0f/s otherwise (ratio %.2f)",
+		beside, without, beside/without)
 	c.figure("moves", "%d, %.0f MB, %.0f MB/s overall", len(freezes), bytes/1e6, bytes/1e6/seconds)
 	c.figure("freezes", "median %v, max %v",
 		rounded(freezes[len(freezes)/2]), rounded(slices.Max(freezes)))

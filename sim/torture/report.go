@@ -36,7 +36,7 @@ type Report struct {
 	Undone               int // deliveries after an ack or nack with 204, each explained by a kill
 	OldestUndone         time.Duration
 	Linearizable         int // copies with a linearizable history
-	// copies whose linearizability check timed out; they do not count as passed
+	// Undecided counts the copies whose linearizability check timed out. They have not passed.
 	Undecided  int
 	Violations []string // empty: the run passed
 	// porcupine's visualization of the first non-linearizable history
@@ -66,12 +66,26 @@ func (v *Report) check(h *history, drained time.Duration) {
 		v.Produced.add(p.outcome)
 	}
 	for _, s := range h.settled {
-		[...]*Outcomes{ack: &v.Acks, nack: &v.Nacks, extend: &v.Extends, postpone: &v.Nacks, reject: &v.Nacks, release: &v.Nacks}[s.verb].add(s.outcome)
+		[...]*Outcomes{
+			ack:      &v.Acks,
+			nack:     &v.Nacks,
+			extend:   &v.Extends,
+			postpone: &v.Nacks,
+			reject:   &v.Nacks,
+			release:  &v.Nacks,
+		}[s.verb].add(s.outcome)
 	}
 	f := h.check()
-	v.Deliveries, v.Copies, v.Duplicates, v.Undone, v.OldestUndone, v.Violations = len(h.deliveries), f.copies, f.doubles, f.undone, f.oldest, f.violations
+	v.Deliveries = len(h.deliveries)
+	v.Copies = f.copies
+	v.Duplicates = f.doubles
+	v.Undone = f.undone
+	v.OldestUndone = f.oldest
+	v.Violations = f.violations
 	l := h.linearize(drained)
-	v.Linearizable, v.Undecided, v.Drawing = l.checked, l.unknown, l.page
+	v.Linearizable = l.checked
+	v.Undecided = l.unknown
+	v.Drawing = l.page
 	for _, c := range l.illegal {
 		v.Violations = append(v.Violations, fmt.Sprintf("INV-06: %v: history is not linearizable", c))
 	}
@@ -88,16 +102,30 @@ func (v *Report) lines() [][2]string {
 		{"load", v.Shape},
 		{"client seed", fmt.Sprint(v.Seed)},
 		{"took", v.Took.Round(time.Second).String()},
-		{"kills", fmt.Sprintf("%d while serving, %d while recovering; %d pauses", v.Kills, v.KilledStarting, v.Pauses)},
+		{
+			"kills", fmt.Sprintf("%d while serving, %d while recovering; %d pauses",
+				v.Kills, v.KilledStarting, v.Pauses),
+		},
 		{"graceful stops", fmt.Sprintf("%d under load", v.Stops)},
 		{"disk", v.diskFaults()},
 		{"starts", fmt.Sprintf("%d, the slowest took %s", v.Starts, rounded(v.SlowestStart))},
-		{"produced", fmt.Sprintf("%d got 202, %d unknown, %d never sent", v.Produced.OK, v.Produced.Unknown, v.Produced.Refused)},
-		{"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy", v.Deliveries, v.Copies, v.Duplicates)},
+		{
+			"produced", fmt.Sprintf("%d got 202, %d unknown, %d never sent",
+				v.Produced.OK, v.Produced.Unknown, v.Produced.Refused),
+		},
+		{
+			"delivered", fmt.Sprintf("%d times, %d stored copies, %d messages from more than one copy",
+				v.Deliveries, v.Copies, v.Duplicates),
+		},
 		{"acks", responses(v.Acks)}, {"nacks", responses(v.Nacks)}, {"extends", responses(v.Extends)},
 		{"tracked", fmt.Sprintf("%d messages, %d repeated produces; dead letters: %d of %d poison messages, %d others",
-			v.Tracked.Messages, v.Tracked.Repeats.Min, v.Tracked.DeadPoison, v.Tracked.Poison, v.Tracked.DeadOthers)},
-		{"acks undone by a kill", fmt.Sprintf("%d, at most %s old (limit %s)", v.Undone, rounded(v.OldestUndone), rounded(v.Window))},
+			v.Tracked.Messages, v.Tracked.Repeats.Min, v.Tracked.DeadPoison, v.Tracked.Poison,
+			v.Tracked.DeadOthers)},
+		{
+			"acks undone by a kill",
+			fmt.Sprintf("%d, at most %s old (limit %s)",
+				v.Undone, rounded(v.OldestUndone), rounded(v.Window)),
+		},
 		{"porcupine", fmt.Sprintf("%d copies linearizable, %d timed out", v.Linearizable, v.Undecided)},
 	}, v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})
 }

@@ -35,13 +35,17 @@ func (c *checker) retries(leases []*lease) {
 		}
 		leases := leasesOf(leases, d.message)
 		if d.ret < d.due && !c.evidence.explainsHaste(c.sentAt[d.message], d.ret) {
-			c.violation("RTY-05: %v was delivered at %v, %v before its delay had passed", d.copy, d.ret, d.due-d.ret)
+			c.violation("RTY-05: %v was delivered at %v, %v before its delay had passed",
+				d.copy, d.ret, d.due-d.ret)
 		}
 		if d.count > maxDeliveries && d.copy.topic != DeadLetterTopic {
-			c.violation("RTY-09: %v has delivery count %d, above the limit of %d", d.copy, d.count, maxDeliveries)
+			c.violation("RTY-09: %v has delivery count %d, above the limit of %d",
+				d.copy, d.count, maxDeliveries)
 		}
-		if d.count > 1 && !c.mayHaveFailed(leases, d.count-1, d.ret) && !c.evidence.diverged(leases, "count too high") {
-			c.violation("RTY-08: %v has delivery count %d at %v, but cannot have failed so often", d.copy, d.count, d.ret)
+		if d.count > 1 && !c.mayHaveFailed(leases, d.count-1, d.ret) &&
+			!c.evidence.diverged(leases, "count too high") {
+			c.violation("RTY-08: %v has delivery count %d at %v, but cannot have failed so often",
+				d.copy, d.count, d.ret)
 		}
 		for _, other := range leases {
 			if other != l && other.delivery.count > 0 {
@@ -53,7 +57,9 @@ func (c *checker) retries(leases []*lease) {
 
 // leasesOf returns the leases of a message. An offset holds several only after a divergence.
 func leasesOf(leases []*lease, message int) []*lease {
-	return slices.DeleteFunc(slices.Clone(leases), func(l *lease) bool { return l.delivery.message != message })
+	return slices.DeleteFunc(slices.Clone(leases), func(l *lease) bool {
+		return l.delivery.message != message
+	})
 }
 
 // follows checks that d reflects the failure of another lease of its copy, if that came first.
@@ -76,7 +82,8 @@ func (c *checker) follows(l *lease, d *delivery) {
 		case s.verb == reject:
 			c.redelivered(s, d, "RTY-09", "rejected")
 		case d.count <= p.count:
-			c.redelivered(s, d, "RTY-08", fmt.Sprintf("count %d follows count %d: nacked", d.count, p.count))
+			c.redelivered(s, d, "RTY-08", fmt.Sprintf("count %d follows count %d: nacked",
+				d.count, p.count))
 		case early > 0 && !c.evidence.explainsHaste(s.call, d.ret):
 			c.redelivered(s, d, "RTY-06", fmt.Sprintf("the pause is %v short: nacked", early))
 		}
@@ -84,7 +91,9 @@ func (c *checker) follows(l *lease, d *delivery) {
 }
 
 func (l *lease) released() bool {
-	return slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb == release && s.outcome == ok })
+	return slices.ContainsFunc(l.settles, func(s *settleOp) bool {
+		return s.verb == release && s.outcome == ok
+	})
 }
 
 // mayBeUncounted reports whether a lease can have ended without a failure on a calm partition: it
@@ -147,7 +156,9 @@ func (c *checker) failuresFrom(l *lease, by time.Duration) int {
 		return 0
 	case l.acked(), l.released():
 		return c.expiries(d.copy.topic, 0, d.call, by)
-	case slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb.fails() && s.outcome != refused && s.call <= by }):
+	case slices.ContainsFunc(l.settles, func(s *settleOp) bool {
+		return s.verb.fails() && s.outcome != refused && s.call <= by
+	}):
 		return 1 + c.expiries(d.copy.topic, 0, d.call, by)
 	case d.process < len(c.deaths) && c.deaths[d.process].over < d.call+c.visibility:
 		return c.expiries(d.copy.topic, 0, d.call, by) // a restart ended it
@@ -163,9 +174,10 @@ func (c *checker) expiries(topic string, seen int, from, to time.Duration) int {
 		return limit
 	}
 	// A server may still serve a consume after its client has left.
-	first, _ := slices.BinarySearchFunc(c.lostConsumes, from-c.visibility, func(l lostConsume, at time.Duration) int {
-		return cmp.Compare(l.ret, at)
-	})
+	first, _ := slices.BinarySearchFunc(c.lostConsumes, from-c.visibility,
+		func(l lostConsume, at time.Duration) int {
+			return cmp.Compare(l.ret, at)
+		})
 	for rest := c.lostConsumes[first:]; len(rest) > 0 && seen < limit; rest = rest[1:] {
 		if rest[0].topic == topic && rest[0].call <= to {
 			seen++
@@ -186,13 +198,16 @@ func (c *checker) disturbed(copy copyID, from, to time.Duration) bool {
 
 func mayBeRejected(leases []*lease, by time.Duration) bool {
 	return slices.ContainsFunc(leases, func(l *lease) bool {
-		return slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb == reject && s.outcome != refused && s.call <= by })
+		return slices.ContainsFunc(l.settles, func(s *settleOp) bool {
+			return s.verb == reject && s.outcome != refused && s.call <= by
+		})
 	})
 }
 
 // mayHaveDied reports whether a copy in a source topic can have become a dead letter by a time.
 func (c *checker) mayHaveDied(leases []*lease, by time.Duration) bool {
-	return c.hasLimit[leases[0].delivery.copy.topic] && (mayBeRejected(leases, by) || c.mayHaveFailed(leases, maxDeliveries, by))
+	return c.hasLimit[leases[0].delivery.copy.topic] &&
+		(mayBeRejected(leases, by) || c.mayHaveFailed(leases, maxDeliveries, by))
 }
 
 // mayBeRedriven reports whether a redrive can have seen a dead letter of one of the copies.
@@ -203,7 +218,9 @@ func (c *checker) mayBeRedriven(message int, copies []copyID) bool {
 		} else if op.moved == 0 {
 			return false
 		}
-		return slices.ContainsFunc(copies, func(copy copyID) bool { return c.mayHaveDied(leasesOf(c.byCopy[copy], message), op.ret) })
+		return slices.ContainsFunc(copies, func(copy copyID) bool {
+			return c.mayHaveDied(leasesOf(c.byCopy[copy], message), op.ret)
+		})
 	})
 }
 
@@ -236,11 +253,14 @@ func (c *checker) deadLetters(message int, sources, letters []copyID) {
 		}
 	}
 	if len(letters) > max(died, 1) && !c.mayBeForwardedAgain(message, sources, letters, seen) {
-		c.violation("RTY-09: message %d died at most %d times, but has the dead letters %v", message, died, letters)
+		c.violation("RTY-09: message %d died at most %d times, but has the dead letters %v",
+			message, died, letters)
 	}
 }
 
-func (c *checker) explainsDeath(note *client.DeadLetter, message int, sources []copyID, by time.Duration) bool {
+func (c *checker) explainsDeath(
+	note *client.DeadLetter, message int, sources []copyID, by time.Duration,
+) bool {
 	if note == nil {
 		return false
 	}
@@ -292,7 +312,8 @@ func (c *checker) endsOnce(message int, copies []copyID) {
 		}
 	}
 	revived := func(d [2]*delivery) bool { return c.evidence.explainsRevival(d[0], d[1]) }
-	if len(acked) > 1 && !c.evidence.explainsRedriven(c.sentAt[message], seen) && !slices.ContainsFunc(returned, revived) {
+	if len(acked) > 1 && !c.evidence.explainsRedriven(c.sentAt[message], seen) &&
+		!slices.ContainsFunc(returned, revived) {
 		c.violation("message %d was redriven, and then acked %d times: %v", message, len(acked), acked)
 	}
 }

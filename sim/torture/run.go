@@ -72,7 +72,7 @@ type sent struct {
 	key      string
 	attempts Outcomes
 	nodes    []string // where it was sent; only named by a [Traffic]
-	// the first produce that was accepted
+	// These are the times of the first produce that was accepted.
 	called, returned time.Duration
 
 	tracked, poison bool // tracked: its producer knew that the topic is
@@ -132,7 +132,11 @@ func newRun(ctx context.Context, c Config) *run {
 
 func (r *run) createTopics() error {
 	for _, name := range slices.Backward(r.topics()) { // the dead-letter topic must exist first
-		spec := client.TopicSpec{Name: name, Partitions: r.Partitions, VisibilityMs: r.Visibility.Milliseconds()}
+		spec := client.TopicSpec{
+			Name:         name,
+			Partitions:   r.Partitions,
+			VisibilityMs: r.Visibility.Milliseconds(),
+		}
 		spec.Tracked = name == DeadLetterTopic
 		if r.history.hasLimit[name] {
 			spec.Retry = Retry()
@@ -318,8 +322,19 @@ func (r *run) restartAndConsume() error {
 func (r *run) check(drained time.Duration) *Report {
 	r.history.visibility, r.history.maxLostAckAge = r.Visibility, r.Window
 	v := &Report{
-		Kills: r.killed, Cuts: r.cuts, Stops: r.stopped, DiskFaults: r.diskFaults, KilledStarting: r.starting, Pauses: r.pauses, Starts: len(r.boots), SlowestStart: slices.Max(r.boots),
-		Window: r.Window, Visibility: r.Visibility, Seed: r.Seed, Shape: fmt.Sprintf("%d topics (%d tracked) × %d partitions, %d producers, %d consumers", r.Topics, r.Tracked, r.Partitions, r.Producers, r.Consumers),
+		Kills:          r.killed,
+		Cuts:           r.cuts,
+		Stops:          r.stopped,
+		DiskFaults:     r.diskFaults,
+		KilledStarting: r.starting,
+		Pauses:         r.pauses,
+		Starts:         len(r.boots),
+		SlowestStart:   slices.Max(r.boots),
+		Window:         r.Window,
+		Visibility:     r.Visibility,
+		Seed:           r.Seed,
+		Shape: fmt.Sprintf("%d topics (%d tracked) × %d partitions, %d producers, %d consumers",
+			r.Topics, r.Tracked, r.Partitions, r.Producers, r.Consumers),
 	}
 	v.check(&r.history, drained)
 	v.Tracked = r.countTracked()

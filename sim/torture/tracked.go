@@ -67,7 +67,10 @@ func (r *run) addFields(m *client.Outgoing, number int, rng *rand.Rand) {
 	}
 	r.trackedSent++
 	s := &r.messages[number]
-	s.tracked, s.id, s.headers, s.delay = true, m.ID, m.Headers, m.Delay
+	s.tracked = true
+	s.id = m.ID
+	s.headers = m.Headers
+	s.delay = m.Delay
 	s.poison = r.Poison > 0 && r.trackedSent%r.Poison == 0
 	r.history.idempotent[number] = isIdempotent(*m)
 }
@@ -98,8 +101,9 @@ func (r *run) checkFields(m *client.Message, number int) {
 	wrongID := m.ID != "" && m.ID != s.id
 	missingID := s.tracked && m.ID == ""
 	if wrongID || missingID || !maps.Equal(m.Headers, s.headers) {
-		r.violations = append(r.violations, fmt.Sprintf("RTY-04: %v: message %d has ID %q and headers %q, not %q and %q",
-			copyID{m.Topic, m.Partition, m.Offset}, number, m.ID, m.Headers, s.id, s.headers))
+		r.violations = append(r.violations,
+			fmt.Sprintf("RTY-04: %v: message %d has ID %q and headers %q, not %q and %q",
+				copyID{m.Topic, m.Partition, m.Offset}, number, m.ID, m.Headers, s.id, s.headers))
 	}
 }
 
@@ -114,12 +118,16 @@ func (r *run) failure(d delivery) verb {
 // redrive moves dead letters back to their sources.
 func (r *run) redrive(limit int) {
 	op := redriveOp{call: r.clock()}
-	result, err := r.now().client.Redrive(context.Background(), DeadLetterTopic, client.RedriveOptions{Max: limit})
-	op.ret, op.outcome, op.moved = r.clock(), outcomeOf(err), result.Moved
+	result, err := r.now().client.Redrive(context.Background(), DeadLetterTopic,
+		client.RedriveOptions{Max: limit})
+	op.ret = r.clock()
+	op.outcome = outcomeOf(err)
+	op.moved = result.Moved
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if result.Refused > 0 {
-		r.violations = append(r.violations, fmt.Sprintf("a redrive at %v refused %d messages", op.call, result.Refused))
+		r.violations = append(r.violations,
+			fmt.Sprintf("a redrive at %v refused %d messages", op.call, result.Refused))
 	}
 	r.history.redrives = append(r.history.redrives, op)
 }
@@ -147,10 +155,12 @@ func (r *run) countTracked() (t Tracking) {
 	for _, l := range h.newChecker().order {
 		d := l.delivery
 		dead[d.message] = dead[d.message] || d.dead != nil
-		if d.count > 0 && slices.ContainsFunc(l.settles, func(s *settleOp) bool { return s.verb.fails() && s.outcome == ok }) {
+		failed := func(s *settleOp) bool { return s.verb.fails() && s.outcome == ok }
+		if d.count > 0 && slices.ContainsFunc(l.settles, failed) {
 			t.Failures.Min++
 		}
-		if !l.acked() && !l.released() && (d.count > 0 || r.isTracked(d.copy.topic)) { // a lease may predate the switch
+		tracked := d.count > 0 || r.isTracked(d.copy.topic) // a lease may predate the switch
+		if tracked && !l.acked() && !l.released() {
 			t.Failures.Max++
 		}
 	}

@@ -156,6 +156,13 @@ func (t *Traffic) WriteHistory(w io.Writer) {
 	}
 	for _, s := range h.settled {
 		fmt.Fprintf(w, "%v..%v %s %v as %s: %s\n", s.call, s.ret,
-			[...]string{ack: "ack", nack: "nack", extend: "extend", postpone: "postpone", reject: "reject", release: "release"}[s.verb], s.copy, s.handle, outcomes[s.outcome])
+			[...]string{
+				ack:      "ack",
+				nack:     "nack",
+				extend:   "extend",
+				postpone: "postpone",
+				reject:   "reject",
+				release:  "release",
+			}[s.verb], s.copy, s.handle, outcomes[s.outcome])
 	}
 }

@@ -60,7 +60,8 @@ type op struct {
 }
 
 func (o op) String() string {
-	return fmt.Sprintf("%s dir=%d handle=%d %q %q off=%d len=%d", o.verb, o.dir, o.handle, o.source, o.target, o.off, len(o.data))
+	return fmt.Sprintf("%s dir=%d handle=%d %q %q off=%d len=%d",
+		o.verb, o.dir, o.handle, o.source, o.target, o.off, len(o.data))
 }
 
 // lockName usually returns the same name, so that locks collide.
@@ -228,7 +229,8 @@ func (w *actor) keepFile(f vfs.File, err error) string {
 	if err != nil {
 		return kind(err)
 	}
-	if w.files = append(w.files, f); len(w.files) > maxHandles {
+	w.files = append(w.files, f)
+	if len(w.files) > maxHandles {
 		w.files[0].Close()
 		w.files = w.files[1:]
 	}
@@ -239,7 +241,8 @@ func (w *actor) keepDir(d vfs.Dir, err error) string {
 	if err != nil {
 		return kind(err)
 	}
-	if w.roots = append(w.roots, d); len(w.roots) > maxHandles {
+	w.roots = append(w.roots, d)
+	if len(w.roots) > maxHandles {
 		w.roots[1].Close()
 		w.roots = append(w.roots[:1], w.roots[2:]...)
 	}
@@ -250,7 +253,8 @@ func (w *actor) keepLock(l io.Closer, err error) string {
 	if err != nil {
 		return kind(err)
 	}
-	if w.locks = append(w.locks, l); len(w.locks) > 2 {
+	w.locks = append(w.locks, l)
+	if len(w.locks) > 2 {
 		w.locks[0].Close()
 		w.locks = w.locks[1:]
 	}
@@ -268,7 +272,8 @@ func (w *actor) unlock(handle int) string {
 }
 
 func (w *actor) closeDir(i int) string {
-	if i %= len(w.roots); i == 0 {
+	i %= len(w.roots)
+	if i == 0 {
 		return "stays open"
 	}
 	d := w.roots[i]

@@ -70,7 +70,9 @@ var bytes = []test{
 	{"WriteAt/across sectors and pages", func(t *testing.T, d vfs.Dir) {
 		f := create(t, d, "f", strings.Repeat(".", 20_000))
 		want := []byte(strings.Repeat(".", 20_000))
-		for i, c := range [][2]int{{511, 2}, {512, 512}, {1000, 5000}, {4095, 2}, {8192, 4096}, {19_999, 1}, {1, 19_000}} {
+		for i, c := range [][2]int{
+			{511, 2}, {512, 512}, {1000, 5000}, {4095, 2}, {8192, 4096}, {19_999, 1}, {1, 19_000},
+		} {
 			data := strings.Repeat(string(rune('a'+i)), c[1])
 			write(t, f, data, int64(c[0]))
 			copy(want[c[0]:], data)
@@ -142,7 +144,10 @@ var bytes = []test{
 			for how, grow := range map[string]func(f vfs.File) error{
 				"Truncate":    func(f vfs.File) error { return f.Truncate(10_000) },
 				"Preallocate": func(f vfs.File) error { return f.Preallocate(10_000) },
-				"WriteAt":     func(f vfs.File) error { _, err := f.WriteAt([]byte{0}, 9_999); return err },
+				"WriteAt": func(f vfs.File) error {
+					_, err := f.WriteAt([]byte{0}, 9_999)
+					return err
+				},
 			} {
 				f := create(t, d, fmt.Sprint(how, i), full)
 				require.NoError(t, f.Sync())

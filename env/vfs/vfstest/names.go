@@ -12,7 +12,8 @@ import (
 
 // badNames are empty, absolute, unclean, or try to escape.
 var badNames = []string{
-	"", ".", "..", "/", "/f", "../f", "sub/..", "sub/../f", "sub/../../f", "./f", "sub/./f", "sub//f", "sub/",
+	"", ".", "..", "/", "/f", "../f",
+	"sub/..", "sub/../f", "sub/../../f", "./f", "sub/./f", "sub//f", "sub/",
 	"f\x00", `sub\f`, `..\f`,
 }
 

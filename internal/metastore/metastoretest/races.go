@@ -19,8 +19,14 @@ func storeHeld(t *testing.T, reopen func() metastore.Store) {
 	a := Topic("a", 1)
 	require.NoError(t, s.CreateWithSchema(a, document))
 	given.PasswordHash[0], given.Grants[0].Action, given.Grants[0].Patterns[0], document[0] = 'X', "X", "X", 'X'
-	hash, grants := []byte("h2"), []metastore.Grant{{Action: metastore.ActionCreate, Patterns: []string{"p"}}}
-	users, user, schemas, topics := s.Users(), first(s.User("u")), s.Schemas("a"), s.List("", 0)
+	hash, grants := []byte("h2"), []metastore.Grant{{
+		Action:   metastore.ActionCreate,
+		Patterns: []string{"p"},
+	}}
+	users := s.Users()
+	user := first(s.User("u"))
+	schemas := s.Schemas("a")
+	topics := s.List("", 0)
 	for _, u := range append(s.Users(), first(s.User("u"))) { // another reader mutates its results
 		u.PasswordHash[0], u.Grants[0].Action, u.Grants[0].Patterns[0] = 'Y', "Y", "Y"
 	}

@@ -26,7 +26,11 @@ func attach(s metastore.Store, parent, child string) error {
 	p, _ := s.Get(parent)
 	c, _ := s.Get(child)
 	link := metastore.Link{Child: child, Epoch: string(c.ID)}
-	return s.Propose(metastore.Attach(metastore.ParentLink{Parent: parent, ParentID: p.ID, Link: link}, c.ID))
+	return s.Propose(metastore.Attach(metastore.ParentLink{
+		Parent:   parent,
+		ParentID: p.ID,
+		Link:     link,
+	}, c.ID))
 }
 
 func createAll(t *testing.T, s metastore.Store, names ...string) {
@@ -49,8 +53,12 @@ func storeRetryLimits(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	createAll(t, s, "a", "b")
 	largest := metastore.Retry{
-		Tracked: true, Backoff: metastore.NewBackoff(append(make([]int64, 15), metastore.MaxDelayMs)...),
-		MaxDeliveries: 1000, DeadLetterTopic: "b", DedupWindowMs: 86_400_000, DedupRecords: 1_000_000,
+		Tracked:         true,
+		Backoff:         metastore.NewBackoff(append(make([]int64, 15), metastore.MaxDelayMs)...),
+		MaxDeliveries:   1000,
+		DeadLetterTopic: "b",
+		DedupWindowMs:   86_400_000,
+		DedupRecords:    1_000_000,
 	}
 	require.NoError(t, setRetry(s, "a", largest))
 	for i, spoil := range []func(r *metastore.Retry){
@@ -74,7 +82,8 @@ func storeRetryLimits(t *testing.T, reopen func() metastore.Store) {
 		spoil(&r)
 		require.ErrorIs(t, setRetry(s, "a", r), metastore.ErrInvalid, "case %d", i)
 	}
-	_, err := s.Update("a", Topic("a", 0).ID, func(t *metastore.Topic) error { t.VisibilityMs++; return nil })
+	_, err := s.Update("a", Topic("a",
+		0).ID, func(t *metastore.Topic) error { t.VisibilityMs++; return nil })
 	require.NoError(t, err)
 	requireRetry(t, reopen(), largest, tracked)
 }

@@ -45,10 +45,15 @@ func storeSchemas(t *testing.T, reopen func() metastore.Store) {
 	next := plain
 	next.ID = base.Incarnation(fmt.Sprintf("%016x", 77))
 	require.NoError(t, s.Replace(plain.ID, next))
-	want := []metastore.Schema{{Version: 1, Document: doc(1)}, {Version: 2, Document: doc(2)}, {Version: 3, Document: doc(3)}}
+	want := []metastore.Schema{
+		{Version: 1, Document: doc(1)}, {Version: 2, Document: doc(2)}, {Version: 3, Document: doc(3)},
+	}
 	for range 2 {
 		require.Equal(t, want, s.Schemas("plain"))
-		require.Equal(t, []metastore.Schema{{Version: 1, Document: json.RawMessage(`{"type":"object"}`)}}, s.Schemas("with"))
+		require.Equal(t, []metastore.Schema{{
+			Version:  1,
+			Document: json.RawMessage(`{"type":"object"}`),
+		}}, s.Schemas("with"))
 		s = reopen()
 	}
 	require.NoError(t, s.Delete("plain", next.ID))

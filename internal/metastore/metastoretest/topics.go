@@ -38,7 +38,10 @@ func storeCreates(t *testing.T, reopen func() metastore.Store) {
 func storeUpdates(t *testing.T, reopen func() metastore.Store) {
 	s := reopen()
 	require.NoError(t, s.Create(Topic("a", 1)))
-	grow := func(t *metastore.Topic) error { t.Partitions, t.MaxInFlight, t.RetentionMs = 7, 5, 0; return nil }
+	grow := func(t *metastore.Topic) error {
+		t.Partitions, t.MaxInFlight, t.RetentionMs = 7, 5, 0
+		return nil
+	}
 	want := Topic("a", 1)
 	_ = grow(&want)
 	got, err := s.Update("a", want.ID, grow)
@@ -168,7 +171,8 @@ func storeVersions(t *testing.T, reopen func() metastore.Store) {
 		last = s.Version()
 	}
 	step(s.Create(Topic("a", 1)))
-	_, err := s.Update("a", Topic("a", 1).ID, func(t *metastore.Topic) error { t.Partitions++; return nil })
+	_, err := s.Update("a", Topic("a",
+		1).ID, func(t *metastore.Topic) error { t.Partitions++; return nil })
 	step(err)
 	step(s.Delete("a", Topic("a", 1).ID))
 	s = reopen()

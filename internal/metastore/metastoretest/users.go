@@ -21,7 +21,8 @@ func storeUsers(t *testing.T, reopen func() metastore.Store) {
 	root.Root, root.Grants = true, []metastore.Grant{{Action: metastore.ActionAdmin}}
 	require.NoError(t, s.CreateUser(root))
 	for range 2 {
-		require.Equal(t, []metastore.User{User("Z"), User("a"), User("a.b_c-9"), User("m"), root}, s.Users())
+		require.Equal(t, []metastore.User{User("Z"), User("a"), User("a.b_c-9"), User("m"), root},
+			s.Users())
 		got, found := s.User("a.b_c-9")
 		require.True(t, found)
 		require.Equal(t, User("a.b_c-9"), got)
@@ -57,26 +58,39 @@ func storeRefusesUsers(t *testing.T, reopen func() metastore.Store) {
 		func(u *metastore.User) { u.PasswordHash = nil },
 		func(u *metastore.User) { u.PasswordHash = make([]byte, 5000) },
 		func(u *metastore.User) { u.Grants = []metastore.Grant{{Action: "fly"}} },
-		func(u *metastore.User) { u.Grants = []metastore.Grant{{Action: "admin", Patterns: []string{"x"}}} },
-		func(u *metastore.User) { u.Grants = []metastore.Grant{{Action: "produce", Patterns: []string{""}}} },
-		func(u *metastore.User) { u.Grants = []metastore.Grant{{Action: "produce", Patterns: []string{"a*b"}}} },
-		func(u *metastore.User) { u.Grants = []metastore.Grant{{Action: "produce", Patterns: []string{"**"}}} },
 		func(u *metastore.User) {
-			u.Grants = []metastore.Grant{{Action: "produce", Patterns: []string{strings.Repeat("x", 256)}}}
+			u.Grants = []metastore.Grant{{Action: "admin", Patterns: []string{"x"}}}
+		},
+		func(u *metastore.User) {
+			u.Grants = []metastore.Grant{{Action: "produce", Patterns: []string{""}}}
+		},
+		func(u *metastore.User) {
+			u.Grants = []metastore.Grant{{Action: "produce", Patterns: []string{"a*b"}}}
+		},
+		func(u *metastore.User) {
+			u.Grants = []metastore.Grant{{Action: "produce", Patterns: []string{"**"}}}
+		},
+		func(u *metastore.User) {
+			u.Grants = []metastore.Grant{{
+				Action:   "produce",
+				Patterns: []string{strings.Repeat("x", 256)},
+			}}
 		},
 	} {
 		bad := User("v")
 		illegal(&bad)
 		require.ErrorIs(t, s.CreateUser(bad), metastore.ErrInvalid, "%#v", bad)
 		if bad.Name == "v" {
-			require.ErrorIs(t, errors.Join(s.SetGrants("u", bad.Grants, 2), s.SetPassword("u", bad.PasswordHash, 2)), metastore.ErrInvalid)
+			require.ErrorIs(t, errors.Join(s.SetGrants("u", bad.Grants, 2),
+				s.SetPassword("u", bad.PasswordHash, 2)), metastore.ErrInvalid)
 		}
 	}
 	many := make([]string, 10_000) // too large for one change
 	for i := range many {
 		many[i] = strings.Repeat("p", metastore.MaxPatternLength)
 	}
-	require.ErrorIs(t, s.SetGrants("u", []metastore.Grant{{Action: "produce", Patterns: many}}, 2), metastore.ErrInvalid)
+	require.ErrorIs(t, s.SetGrants("u", []metastore.Grant{{Action: "produce", Patterns: many}}, 2),
+		metastore.ErrInvalid)
 	got, _ := reopen().User("u")
 	require.NotEmpty(t, got.PasswordHash)
 	_, found := s.User("v")
@@ -90,7 +104,9 @@ func storeFields(t *testing.T, reopen func() metastore.Store) {
 	require.NoError(t, s.SetGrants("u", nil, 5))
 	require.NoError(t, s.SetPassword("u", []byte("second"), 7))
 	want := User("u")
-	want.Grants, want.PasswordHash, want.UpdatedAtMs = nil, []byte("second"), 7
+	want.Grants = nil
+	want.PasswordHash = []byte("second")
+	want.UpdatedAtMs = 7
 	for range 2 {
 		got, _ := s.User("u")
 		require.Equal(t, want, got)

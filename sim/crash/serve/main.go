@@ -98,7 +98,8 @@ func users(ctx context.Context, c *client.Client, prefix string) error {
 		}
 		ack(created, "user/"+name)
 	}
-	if _, err := c.SetGrants(ctx, kept, []client.Grant{{Action: "produce", Patterns: []string{"*"}}}); err != nil {
+	grants := []client.Grant{{Action: "produce", Patterns: []string{"*"}}}
+	if _, err := c.SetGrants(ctx, kept, grants); err != nil {
 		return err
 	}
 	ack(changed, "user/"+kept)
@@ -206,7 +207,11 @@ func produce(ctx context.Context, c *client.Client, topic string) error {
 	}
 	if topic == trackedTopic {
 		g.Go(func() error {
-			return c.Produce(ctx, client.Outgoing{Topic: topic, Payload: []byte("delayed"), Delay: 24 * time.Hour})
+			return c.Produce(ctx, client.Outgoing{
+				Topic:   topic,
+				Payload: []byte("delayed"),
+				Delay:   24 * time.Hour,
+			})
 		})
 	}
 	return g.Wait()
@@ -283,14 +288,17 @@ func (f facts) verify(ctx context.Context, c *client.Client) error {
 // verifyMessages drains a topic. Every produced message must be delivered unless it was being
 // acked, and the topic must accept and deliver a new one. One that was being rejected may come from
 // the dead-letter topic instead.
-func (f facts) verifyMessages(ctx context.Context, c *client.Client, topic string, delivered map[string]string) error {
+func (f facts) verifyMessages(
+	ctx context.Context, c *client.Client, topic string, delivered map[string]string,
+) error {
 	probe := topic + "/probe"
 	if err := c.Produce(ctx, client.Outgoing{Topic: topic, Payload: []byte(probe)}); err != nil {
 		return err
 	}
 	missing := []string{probe}
 	for _, payload := range f[produced] {
-		untouched := strings.HasPrefix(payload, topic+"/") && !f.has(acking, payload) && !f.has(rejecting, payload)
+		untouched := strings.HasPrefix(payload, topic+"/") && !f.has(acking, payload) &&
+			!f.has(rejecting, payload)
 		deadLettered := topic == deadLetters && f.has(rejecting, payload) && delivered[payload] == ""
 		if untouched || deadLettered {
 			missing = append(missing, payload)
@@ -316,10 +324,12 @@ func (f facts) verifyMessages(ctx context.Context, c *client.Client, topic strin
 				return fmt.Errorf("%.40q was delivered, but never produced or not due", payload)
 			}
 			if f.has(settled, payload) {
-				return fmt.Errorf("%.20s was acked before a graceful stop, but delivered again", payload)
+				return fmt.Errorf("%.20s was acked before a graceful stop, but delivered again",
+					payload)
 			}
 			if f.has(aged, payload) {
-				return fmt.Errorf("%.20s was acked over %v before the power loss, but delivered again", payload, ackWindow)
+				return fmt.Errorf("%.20s was acked over %v before the power loss, but delivered again",
+					payload, ackWindow)
 			}
 			if payload != probe && strings.HasPrefix(payload, trackedTopic) && m.ID != idOf(payload) {
 				return fmt.Errorf("%.20s has the ID %q", payload, m.ID)

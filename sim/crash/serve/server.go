@@ -39,7 +39,10 @@ func start(ctx context.Context, binary string, secure bool) (*server, error) {
 	url := "http://" + l.Addr().String()
 	l.Close()
 	s := &server{cmd: exec.CommandContext(ctx, binary, "serve"), exited: make(chan struct{})}
-	if s.Client, err = client.New(url, client.Options{Username: "admin", Password: password}); err != nil {
+	if s.Client, err = client.New(url, client.Options{
+		Username: "admin",
+		Password: password,
+	}); err != nil {
 		return nil, err
 	}
 	s.cmd.Stderr = &s.log
