@@ -169,7 +169,7 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 		if _, is := v.Event.(segment.Committed); !is {
 			return
 		}
-		// A former owner may still commit after a promotion, which left it behind without a handover.
+		// A promotion has no handover, so the owner that it left behind may still commit.
 		if p.flipped || (!p.left && !c.owns(n, p)) {
 			n.failPart(p, model.Violate("INV-30",
 				"records were committed although another volume owns the partition"))

@@ -153,7 +153,7 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 		}
 		k.low = v.Oldest
 		s := written{latest: n.now(), wall: n.wallOffset(), run: n.run}
-		// A record that was stored without a report was written between the last reported one and now.
+		// An unreported record was written between the last reported one and now.
 		if before := len(k.records); before > 0 {
 			last := k.records[before-1]
 			s.earliest = last.earliest

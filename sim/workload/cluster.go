@@ -66,18 +66,22 @@ func (r *run) driveCluster() error {
 		run: r, check: check.NewNodes(r.w, r.messages),
 		cuts: map[[2]string]int{}, cancelled: map[string]bool{},
 	}
-	r.cluster, f.check.Prompt = f, r.plan.Cluster.Prompt
+	r.cluster = f
+	f.check.Prompt = r.plan.Cluster.Prompt
+
 	var founders []*sim.Machine
 	for _, n := range r.nodes {
 		founders = append(founders, n.m)
 	}
 	f.quorum = quorum.New(r.w, founders...)
-	f.quorum.OnCommit, f.quorum.Lag.Max = f.check.Committed, r.plan.Cluster.Lag
+	f.quorum.OnCommit = f.check.Committed
+	f.quorum.Lag.Max = r.plan.Cluster.Lag
 	f.check.StableLeader = f.quorum.StableLeader
 	r.w.Net().Configure(r.plan.Cluster.Net)
 	for _, n := range r.nodes {
 		f.registerNode(n)
 	}
+
 	for _, name := range f.plan.Cluster.Features {
 		f.check.Goal(FeatureGoal + string(name))
 	}
@@ -86,6 +90,7 @@ func (r *run) driveCluster() error {
 		f.parts = append(f.parts, p)
 		f.check.Observe(p.Observer)
 	}
+
 	r.w.Go("script", f.script)
 	if err := r.w.Run(r.watch.limit(clusterTime)); err != nil {
 		return err
@@ -180,6 +185,7 @@ func (f *clusterRun) awaitReady() {
 	f.await("AVL-05", "the cluster is not ready despite having no faults", time.Minute, f.unready)
 }
 
+// unready describes the first node that should be ready and is not, or returns "".
 func (f *clusterRun) unready() string {
 	for _, n := range f.present() {
 		if n.engine == nil {
@@ -244,7 +250,8 @@ func (f *clusterRun) restartInTurn() {
 	}
 	for _, n := range f.present() {
 		for topic := range f.plan.Topics {
-			for c := n.newConsumer(topic); c.sweep(0); {
+			c := n.newConsumer(topic)
+			for c.sweep(0) {
 			}
 		}
 	}

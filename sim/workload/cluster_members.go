@@ -89,7 +89,8 @@ func (f *clusterRun) administer(what string, request func(at *node) error) {
 func members(f *clusterRun) (p part) {
 	p.Committed = func(before, after *metastore.State) {
 		for _, m := range after.Members() {
-			switch was, _ := before.Member(m.ID); {
+			was, _ := before.Member(m.ID)
+			switch {
 			case m.Removed && !was.Removed:
 				f.w.Go("operator", func() { f.switchOff(f.named(m.ID), m.Volume) })
 			case was.Draining && !m.Draining && !f.cancelled[m.ID]:
@@ -125,6 +126,7 @@ func members(f *clusterRun) (p part) {
 	return p
 }
 
+// switchOff shuts a removed node down for good, once its volume has left the quorum.
 func (f *clusterRun) switchOff(n *node, volume string) {
 	defer f.check.Fault(check.Membership, n.name)()
 	onVolume := func(s metastore.Server) bool { return s.Volume == volume }
@@ -180,15 +182,17 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 		})
 	}
 	if f.w.Chance(3, 4) {
-		pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode, f.stallReplica,
-			f.failDisk, f.wipeVolume)(pick(f.w, from, to), d)
+		strike := pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode,
+			f.stallReplica, f.failDisk, f.wipeVolume)
+		strike(pick(f.w, from, to), d)
 	}
 }
 
 // freezes checks that no partition stays frozen for too long. In half of the runs it also strikes
 // the ends of moves as they freeze, a phase so short that a randomly timed strike would miss it.
 func freezes(f *clusterRun) (p part) {
-	strikes, striking := f.w.Chance(1, 2), false
+	strikes := f.w.Chance(1, 2) // the next freeze is to be struck
+	striking := false           // a strike is in progress
 	p.traffic = func() {
 		for !f.stopping || striking {
 			f.e.Sleep(250 * time.Millisecond)
@@ -205,12 +209,15 @@ func freezes(f *clusterRun) (p part) {
 		if !found || a.Target == "" {
 			return
 		}
-		n, d := f.named(pick(f.w, a.Target, a.Target, a.Owner)), f.w.Duration(0, 15*time.Second)
+		n := f.named(pick(f.w, a.Target, a.Target, a.Owner))
+		d := f.w.Duration(0, 15*time.Second)
 		f.w.Logf("nemesis: strike at %s for %v, as %v freezes", n.name, d, e.Key)
-		striking, strikes = true, f.w.Chance(1, 2)
+		striking = true
+		strikes = f.w.Chance(1, 2)
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(0, 5*time.Millisecond))
-			pick(f.w, f.pauseNode, f.pauseNode, f.hangDisk, f.takeDown, f.cutOff, f.cutOneWay)(n, d)
+			strike := pick(f.w, f.pauseNode, f.pauseNode, f.hangDisk, f.takeDown, f.cutOff, f.cutOneWay)
+			strike(n, d)
 			striking = false
 		})
 	}
@@ -225,6 +232,7 @@ func (f *clusterRun) sourceAway() {
 	f.awaitStored(time.Minute, f.send(from, 0, 5))
 	c := from.newConsumer(0)
 	held := c.receiveOnce(0)
+
 	// Children must get the records that the source commits and acks after the copy, so it must not
 	// freeze.
 	serving := f.has(children)
@@ -239,6 +247,7 @@ func (f *clusterRun) sourceAway() {
 		f.e.Sleep(time.Second)
 	}
 	f.e.Sleep(pick(f.w, 0, f.w.Duration(0, 50*time.Millisecond)))
+
 	defer f.isolate(from)()
 	defer from.keepDown()()
 	f.send(from, 0, 3)
@@ -252,6 +261,7 @@ func (f *clusterRun) sourceAway() {
 	if f.w.Chance(1, 2) {
 		from.m.PowerLoss()
 	}
+
 	// A target without a copy is never promoted.
 	for end := f.e.Now().Add(3 * time.Minute); f.ownerOf(0) == from && f.e.Now() < end; {
 		f.e.Sleep(5 * time.Second)

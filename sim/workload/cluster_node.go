@@ -65,7 +65,8 @@ func (f *clusterRun) switchOn(n *node) {
 			n.boot()
 			n.proc.Wait()
 			n.engine = nil
-			for f.e.Sleep(n.downtime()); n.held > 0 && !n.gone; {
+			f.e.Sleep(n.downtime())
+			for n.held > 0 && !n.gone {
 				f.e.Sleep(250 * time.Millisecond)
 			}
 		}
@@ -134,12 +135,14 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	}
 	o.Engine.MinFreeBytes = minFree
 	o.Engine.Stalled = func() bool { return n.hungSince < f.e.Now().Add(-stallTimeout) }
+
 	n.watchAdoptions(o.Store)
 	n.check.Follows(o.Store)
 	listen := n.check.ListenAbove()
 	o.Listener = func(v cluster.Event) { listen(v) }
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { listen(v) }
+
 	member, err := broker.Open("data", broker.Options{
 		Options: o,
 		Fanout:  settings,
@@ -189,8 +192,8 @@ func (n *node) watchAdoptions(store metastore.Store) {
 	}
 	store.Watch(func() {
 		for _, topic := range before.TopicNames() {
-			if !anyPartition(before.Placement(topic), served) &&
-				anyPartition(store.State().Placement(topic), here) {
+			wasServed := anyPartition(before.Placement(topic), served)
+			if !wasServed && anyPartition(store.State().Placement(topic), here) {
 				n.adopted[topic] = n.run.e.Now()
 			}
 		}

@@ -32,14 +32,14 @@ func (f *clusterRun) operate() {
 // createTopics creates the plan's missing topics. No fault may be active.
 func (f *clusterRun) createTopics() {
 	for _, spec := range f.plan.Topics {
-		f.await("AVL-01", "could not create a topic despite having no faults",
-			changeTimeout, func() string {
-				if _, exists := f.quorum.State().Topic(spec.Name); exists ||
-					f.create(f.anyNode(), spec) {
-					return ""
-				}
-				return spec.Name
-			})
+		create := func() (missing string) {
+			_, exists := f.quorum.State().Topic(spec.Name)
+			if exists || f.create(f.anyNode(), spec) {
+				return ""
+			}
+			return spec.Name
+		}
+		f.await("AVL-01", "could not create a topic despite having no faults", changeTimeout, create)
 	}
 	for _, n := range f.nodes {
 		n.topicsMade = true
@@ -92,7 +92,8 @@ func (f *clusterRun) recreate(spec engine.TopicSpec) {
 
 // alter changes the caps of a topic, or adds partitions.
 func (f *clusterRun) alter(spec engine.TopicSpec) {
-	n, more := f.anyNode(), spec.Partitions+1+f.w.Choose(maxAddedPartitions)
+	n := f.anyNode()
+	more := spec.Partitions + 1 + f.w.Choose(maxAddedPartitions)
 	patch := pick(f.w, (&operator{node: n}).caps(spec), engine.TopicPatch{Partitions: &more})
 	var err error
 	asked := f.e.Now()
@@ -113,14 +114,18 @@ func (f *clusterRun) change(
 ) bool {
 	var t metastore.Topic
 	var err error
-	asked, version := f.e.Now(), f.quorum.State().Sequence()
+	asked := f.e.Now()
+	version := f.quorum.State().Sequence()
 	got := n.call(topicCalls[op], changeTimeout, func(*engine.Internals) { t, err = do(n.member) })
-	out, ret := model.TopicOutput{ID: string(t.ID)}, int64(f.e.Now())
+	out := model.TopicOutput{ID: string(t.ID)}
+	ret := int64(f.e.Now())
+
 	switch {
 	case got.neverSent():
 		return false
 	case got == unknown:
-		out.Result, ret = model.TopicUnknown, 0
+		out.Result = model.TopicUnknown
+		ret = 0
 	case errors.Is(err, engine.ErrTopicExists), errors.Is(err, engine.ErrTopicNotFound):
 		out.Result = model.TopicRefused
 	case err != nil:
@@ -128,7 +133,8 @@ func (f *clusterRun) change(
 		if !isUncertain(err) {
 			return false
 		}
-		out.Result, ret = model.TopicUnknown, 0
+		out.Result = model.TopicUnknown
+		ret = 0
 	case op == model.TopicDelete:
 		f.check.Outdated(name, version)
 	default:
@@ -140,9 +146,9 @@ func (f *clusterRun) change(
 
 // changeFailed checks that a failed change is explained by a fault.
 func (f *clusterRun) changeFailed(n *node, err error, asked env.Instant) {
-	expected := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err) ||
-		f.isPeerIOError(err) ||
-		errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
+	noQuorum := isUnavailable(err) || isUncertain(err) || refusedLeaderless(err)
+	closed := errors.Is(err, engine.ErrClosed) || errors.Is(err, metastore.ErrClosed)
+	expected := noQuorum || closed || f.isPeerIOError(err)
 	if !expected || !f.check.Excuse("failed metadata change", f.check.Cause(asked)) {
 		f.fail("AVL-01", "%s: a topic change failed, and no fault explains it: %v", n.name, err)
 	}

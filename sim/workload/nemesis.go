@@ -36,6 +36,7 @@ func (n *node) crashServing() {
 	n.m.CrashProcess()
 }
 
+// strike crashes, pauses or stops the node, now or at a later step.
 func (n *node) strike() {
 	w := n.run.w
 	switch w.Choose(11) {
@@ -132,7 +133,8 @@ func (n *node) stopGracefully() (stopped bool) {
 	n.check.Closing()
 	var err error
 	outcome := proc.Call("close", n.run.e.Now().Add(time.Minute), func() {
-		if err = n.close(eng); err == nil {
+		err = n.close(eng)
+		if err == nil {
 			n.engine = nil
 			n.check.Stopped() // from this instant, a crash loses nothing
 		} else if n.faulted && ioError(err) { // Close reports state that it could not make durable

@@ -33,11 +33,12 @@ type node struct {
 	engine  *engine.Internals // nil while the node is down or recovering
 	boots   int
 	stopped bool // set by run.script to keep the supervisor from restarting the node
-	// stopping: a graceful stop is in progress. failing: disk faults are being injected. faulted:
-	// faults were injected since the last boot.
-	stopping, failing, faulted bool
-	killed                     bool // the last process ended in a process crash
-	garbage                    bool // a power loss left garbage in new sectors
+
+	stopping bool // a graceful stop is in progress
+	failing  bool // disk faults are being injected
+	faulted  bool // disk faults were injected since the last boot
+	killed   bool // the last process ended in a process crash
+	garbage  bool // a power loss left garbage in new sectors
 	// blackBox is set if the engine emits only coarse events, so that only clients check it.
 	blackBox bool
 	// changeFailed is set once a topic change has failed in the metastore, which then rejects
@@ -104,6 +105,7 @@ func (r *run) rate() int {
 	return r.w.Choose(401) - 200
 }
 
+// crashed is the machine's OnCrash.
 func (n *node) crashed(kind sim.CrashKind, report disk.Report) {
 	n.engine = nil
 	n.run.crashes++
@@ -133,6 +135,7 @@ func (n *node) supervise() {
 	}
 }
 
+// downtime picks how long a node stays down before its next boot.
 func (n *node) downtime() time.Duration {
 	if n.run.draining {
 		return 10 * time.Millisecond
@@ -148,12 +151,14 @@ func (n *node) downtime() time.Duration {
 // recovery.
 func (n *node) boot() {
 	w := n.run.w
-	if !n.run.draining && n.boots > 0 && n.run.plan.Crashes > 0 && percent(w, 35) && n.run.mayStrike() {
+	crashesAllowed := !n.run.draining && n.run.plan.Crashes > 0
+	if crashesAllowed && n.boots > 0 && percent(w, 35) && n.run.mayStrike() {
 		n.m.ArmCrash(sim.CrashKind(w.Choose(2)), 1+w.Choose(80))
 	}
 	if arm := n.run.plan.Arm; arm != "" && n.killed && !n.run.draining && n.run.mayStrike() {
 		n.m.ArmCrashAt(sim.PowerFailure, arm, 1)
 	}
+
 	n.killed = false
 	n.abandonLocalAcks()
 	n.boots++
@@ -163,6 +168,7 @@ func (n *node) boot() {
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults() // disarm the faults meant for the previous process
 	}
+
 	n.m.Mark(phaseRecovery)
 	n.proc = n.m.Boot(func(e *env.Env) {
 		eng, err := n.open(e)
@@ -231,7 +237,10 @@ func (a callOutcome) neverSent() bool { return a == unsent || a == omitted }
 
 // call sends a request to the node and waits up to timeout for the response.
 func (n *node) call(name string, timeout time.Duration, fn func(*engine.Internals)) callOutcome {
-	e, number := n.run.e, noNumber
+	e := n.run.e
+
+	// Limits neither count nor skip the creation of topics.
+	number := noNumber
 	if name != "create topic" {
 		if !n.run.draining {
 			number = n.run.operations
@@ -240,12 +249,14 @@ func (n *node) call(name string, timeout time.Duration, fn func(*engine.Internal
 			return may
 		}
 	}
+
 	n.run.spending.calls++
 	e.Sleep(n.latency())
 	eng, proc := n.engine, n.proc
 	if eng == nil {
 		return unsent
 	}
+
 	n.run.requests++
 	n.run.checkRates()
 	seen := n.run.watch.call(n, name, number)
@@ -334,6 +345,7 @@ func (n *node) parkLoop() {
 	}
 }
 
+// park starts the plan's parked consumers as tasks of the node's process.
 func (n *node) park(eng *engine.Internals) {
 	n.parked = n.run.plan.Parked
 	n.run.spending.calls += n.parked

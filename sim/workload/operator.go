@@ -255,7 +255,7 @@ func (n *node) topicOp(
 	case got == unknown: // the change may take effect at the next start
 		out.Result = model.TopicUnknown
 		if n.boots == boot && n.proc.Alive() {
-			ret = 0
+			ret = 0 // the request may still be in progress
 		}
 		n.check.Changed(name, false)
 		n.topics.of(name).Add(client, op, out, call, ret)
@@ -286,6 +286,7 @@ func (r *run) settleTopics() {
 	}
 }
 
+// isPlanned reports whether a topic belongs to the plan, unlike the operator's extra topics.
 func (r *run) isPlanned(name string) bool {
 	for _, spec := range r.plan.Topics {
 		if spec.Name == name {
@@ -357,6 +358,7 @@ func (n *node) failedChange(err error) change {
 	return changeRefused
 }
 
+// restartLater kills the current process after a pause, unless it has ended by then.
 func (n *node) restartLater() {
 	r, boot := n.run, n.boots
 	r.clients.Go(n.name+" restart", func() {

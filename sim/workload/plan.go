@@ -38,10 +38,10 @@ type plan struct {
 	FaultGap time.Duration // maximum time between disk fault periods; 0 disables them
 	Faults   []int         // indexes into faultKinds
 	Aimed    int           // individually targeted faults per period
-	// FaultyStarts: faults also happen while the node starts and stops.
+	// FaultyStarts is set if faults also happen while the node starts and stops.
 	FaultyStarts bool
 	Files        int // limit on open consumer.ahead descriptors; 0: plenty
-	// LookupErrors: consumer state lookups fail occasionally.
+	// LookupErrors is set if consumer state lookups fail occasionally.
 	LookupErrors bool
 	IdleAfter    time.Duration // idle timeout for partitions; 0: the default
 	Retention    time.Duration // topic retention; 0: none
@@ -95,7 +95,13 @@ type clientMix struct {
 
 // String implements fmt.Stringer.
 func (p plan) String() string {
-	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d frame=%d wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v variant=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t linger=%q habits=%+v",
+	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d frame=%d "+
+		"wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v "+
+		"variant=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v "+
+		"files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t "+
+		"cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v "+
+		"kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t "+
+		"linger=%q habits=%+v",
 		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.Frame,
 		p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid,
 		p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap,
@@ -111,6 +117,8 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	if profile == LongProfile {
 		return sim.Policy{Kind: sim.Uniform} // this profile measures the simulator's speed
 	}
+
+	// Each decision below reads its own bits of a hash of the seed.
 	h := seed * 0x9e3779b97f4a7c15
 	h ^= h >> 31
 	p := sim.Policy{Kind: sim.Uniform, StarveFor: time.Second}

@@ -49,6 +49,12 @@ func (n *node) newMessage(spec engine.TopicSpec) (id int, m engine.Message) {
 // produce sends messages to one topic, making up to three attempts.
 func (n *node) produce(ids []int, messages []engine.Message) {
 	r := n.run
+	topic := messages[0].Topic
+	retract := func() {
+		for _, id := range ids {
+			r.messages.Unsent(id)
+		}
+	}
 	for attempt := 0; attempt < 3 && !r.stopping; {
 		var err error
 		var boot int
@@ -62,29 +68,30 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			r.messages.Addressed(id, n.address(messages[i]))
 			r.messages.Attempted(id)
 		}
+
 		asked := r.e.Now()
 		r.watch.produces(r, ids)
-		switch n.call("produce", timeout, func(eng *engine.Internals) {
-			checker, boot = n.check, n.check.RunID()
-			if err = n.accept(eng, ids, messages); err == nil {
-				n.check.AcceptedAs(messages[0].Topic, ids)
+		got := n.call("produce", timeout, func(eng *engine.Internals) {
+			checker = n.check
+			boot = n.check.RunID()
+			err = n.accept(eng, ids, messages)
+			if err == nil {
+				n.check.AcceptedAs(topic, ids)
 			}
-		}) {
+		})
+		switch got {
 		case unsent:
-			for _, id := range ids {
-				r.messages.Unsent(id)
-			}
+			retract()
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 			continue
 		case omitted:
-			for _, id := range ids {
-				r.messages.Unsent(id)
-			}
+			retract()
 			return
 		case unknown:
 			attempt++
 			continue
 		}
+
 		switch {
 		case err == nil:
 			for _, id := range ids { // WAL-13: one response covers all messages
@@ -93,22 +100,17 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			return
 		case errors.Is(err, engine.ErrClosed):
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		case r.stillPlain(messages[0].Topic, err),
-			isUnavailable(err) && r.cluster.explains(n, messages[0].Topic, engine.AnyPartition, err,
-				asked):
-			for _, id := range ids {
-				r.messages.Unsent(id)
-			}
+		case r.stillPlain(topic, err),
+			isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
+			retract()
 			attempt++
 		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
-			n.notFound(messages[0].Topic, asked)
-			for _, id := range ids {
-				r.messages.Unsent(id)
-			}
+			n.notFound(topic, asked)
+			retract()
 			attempt++
 			r.e.Sleep(r.pause(50 * time.Millisecond))
 		case errors.Is(err, engine.ErrTopicNotFound):
-			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, messages[0].Topic, err)
+			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, topic, err)
 			return
 		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(boot):
 			// The outcome is unknown (WAL-09, WAL-11).
@@ -145,6 +147,7 @@ func (n *node) address(m engine.Message) check.Address {
 	return a
 }
 
+// send produces one message by itself, and several as a batch.
 func send(eng queue, messages []engine.Message) error {
 	if len(messages) == 1 {
 		return eng.Produce(messages[0])

@@ -223,7 +223,7 @@ func idleConsumers(w *sim.World, p *plan) {
 	p.Wait = 50 * time.Millisecond
 	p.Crashes = 2 + w.Choose(6)
 
-	// A lease keeps its partition open. A third of the runs test that; the others leave none behind.
+	// A lease keeps its partition open. Only a third of the runs leave leases behind.
 	p.Clients.Forget = 0
 	p.Clients.Late = 0
 	p.Clients.Extend = 0

@@ -38,7 +38,7 @@ const (
 	GapProfile  Profile = "gap"
 	WideProfile Profile = "wide" // thousands of messages acked ahead
 	RotProfile  Profile = "rot"  // bit flips in stored frames
-	// StuckProfile has one partition that fails every operation for a long time, among healthy ones.
+	// StuckProfile has one partition that fails every operation for a long time.
 	StuckProfile   Profile = "stuck"
 	GarbageProfile Profile = "garbage" // power losses that leave garbage in new sectors
 	// LyingProfile has a disk that loses or misplaces acknowledged writes, or flips bits.
@@ -168,8 +168,11 @@ func Run(o Options) Result {
 		MaxBurst: maxBurstSteps,
 	}
 	if o.Tail != 0 {
-		so.Seed, so.Tail = o.Tail, true
+		so.Seed = o.Tail
+		so.Tail = true
 	}
+
+	// The world and the run refer to each other.
 	var r *run
 	so.MayFail = func() bool { return r.mayFail() }
 	w := sim.New(so)
@@ -183,6 +186,7 @@ func Run(o Options) Result {
 		limits:   o.Limits,
 		watch:    o.Watch,
 	}
+
 	if o.Profile == LongProfile {
 		r.plan = calmPlan(10 * time.Minute)
 	} else {
@@ -198,6 +202,7 @@ func Run(o Options) Result {
 	if w.Logging() {
 		w.Logf("seed %d: %v", o.Seed, r.plan)
 	}
+
 	res := r.result(o, r.excuse(r.drive()))
 	res.Used = r.used(policy)
 	res.PlanChoices = r.planned
@@ -253,8 +258,8 @@ func (r *run) checkCopies() error {
 	return nil
 }
 
-// script starts the tasks and takes the run through its phases.
-func (r *run) script() {
+// startTasks starts each node's supervisor, its clients, and the faults and checks of the plan.
+func (r *run) startTasks() {
 	for _, n := range r.nodes {
 		r.w.Go(n.name+" supervisor", n.supervise)
 		r.clients.Go(n.name+" nemesis", n.nemesis)
@@ -311,9 +316,15 @@ func (r *run) script() {
 		}
 		n.startTracked()
 	}
+}
+
+// script takes the run through its phases: traffic and faults, the drain, and the final checks.
+func (r *run) script() {
+	r.startTasks()
 	r.e.Sleep(r.plan.Traffic)
 	r.stopping = true
 	r.clients.Wait()
+
 	r.heal()
 	if r.plan.Churn > 0 {
 		r.settleTopics()
@@ -321,6 +332,7 @@ func (r *run) script() {
 	if !r.drain() {
 		return
 	}
+
 	r.residue()
 	r.checkRetainedState()
 	r.restartQuietly()
@@ -349,7 +361,8 @@ func (r *run) result(o Options, err error) Result {
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
-	res.Histories, res.UnknownHistories = r.verdict.Checked, r.verdict.Unknown
+	res.Histories = r.verdict.Checked
+	res.UnknownHistories = r.verdict.Unknown
 	res.Checks = r.messages.Checks()
 	for _, n := range r.checkers {
 		res.Checks.Add(n.Checks())

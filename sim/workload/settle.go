@@ -19,6 +19,8 @@ func (c *consumer) handle(h held) {
 	if h.delivery.DeliveryCount > 0 && c.retry(h) {
 		return
 	}
+
+	// The shares of the mix divide the range of the roll between them, in the order of the cases.
 	mix := r.plan.Clients
 	roll := r.w.Choose(100)
 	under := func(share int) bool {
@@ -97,6 +99,7 @@ func (c *consumer) settleBatch(hs []held, op model.CopyOp, do private.AckOp) {
 	})
 }
 
+// settleAll sends one request that applies op to the held messages, and records each outcome.
 func (c *consumer) settleAll(
 	hs []held, op model.CopyOp, do func(queue, string, []inflight.Handle) []error,
 ) {
@@ -110,6 +113,7 @@ func (c *consumer) settleAll(
 			r.w.Fail(err)
 		}
 	}
+
 	var errs []error
 	boot := n.boots
 	got := n.call("settle", 20*time.Second, func(eng *engine.Internals) {
@@ -126,6 +130,7 @@ func (c *consumer) settleAll(
 			}
 		}
 	})
+
 	ret := int64(r.w.Now())
 	for i, h := range hs {
 		var err error
@@ -139,6 +144,7 @@ func (c *consumer) settleAll(
 // settled records one handle's outcome in the history.
 func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, call, ret int64) {
 	n, r := c.node, c.node.run
+	partition := partitionOrAny(h.handle.Partition, h.needsSetting)
 	var out model.CopyOutput
 	switch {
 	case got.neverSent(), got == responded && errors.Is(err, engine.ErrClosed):
@@ -154,8 +160,7 @@ func (c *consumer) settled(h held, op model.CopyOp, got callOutcome, err error, 
 		out = model.Gone
 	case errors.Is(err, engine.ErrLeaseGone):
 		out = model.Gone
-	case r.cluster.explains(n, c.spec.Name, partitionOrAny(h.handle.Partition, h.needsSetting), err,
-		env.Instant(call)):
+	case r.cluster.explains(n, c.spec.Name, partition, err, env.Instant(call)):
 		out = model.Unknown
 		if isUnavailable(err) {
 			return // a history that needs this operation is illegal (INV-27)
