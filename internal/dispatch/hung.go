@@ -26,6 +26,16 @@ func (d *Dispatcher) noteCall(dest Destination, s *commitBatch) env.Instant {
 	return now
 }
 
+// noteReturn records that a batch's call has returned. The batch may go on to wait for the local
+// disk, which must not count against the destination.
+func (d *Dispatcher) noteReturn(s *commitBatch) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if s.queue != nil {
+		s.queue.callee = nil
+	}
+}
+
 // hasOverdueCall reports whether a call to a remote dest has been waiting for RerouteAfter. d.mu
 // must be held.
 func (d *Dispatcher) hasOverdueCall(dest Destination) bool {
@@ -84,7 +94,10 @@ func (d *Dispatcher) endHang(q *sendQueue) {
 // giving them a new queue. The in-flight records stay in the old queue because the response may
 // still arrive. It returns when to check the call again. d.mu must be held.
 func (d *Dispatcher) overtake(q *sendQueue, now env.Instant) env.Instant {
-	if q.callee == nil || q.callee.Reach() == Here {
+	if q.callee == nil {
+		return now.Add(commitHung) // it is waiting for the local disk, and may call a node next
+	}
+	if q.callee.Reach() == Here {
 		return env.Forever // a slow local disk is not a failure
 	}
 	if due := q.calledAt.Add(RerouteAfter); now < due {

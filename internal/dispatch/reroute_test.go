@@ -183,3 +183,41 @@ func TestRestartAfterReroute(t *testing.T) {
 		require.Zero(t, r.d.Backlog(nil))
 	})
 }
+
+// WAL-21: while a reroute waits for the local disk, the sibling that it has just checked does not
+// count as silent.
+func TestSlowMarkerBlamesNoSibling(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		stallNextReroute(r, p)
+		r.env.Sleep(2 * RerouteAfter)
+		r.send(to(1), "b")
+		r.env.Sleep(100 * time.Millisecond)
+		r.d.markers.names.Unlock()
+		require.Equal(t, []string{"b"}, p[1].payloads())
+	})
+}
+
+// later messages also overtake a silent commit that began after a wait for the local disk.
+func TestSilentCommitAfterSlowMarkerIsOvertaken(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		stallNextReroute(r, p)
+		r.env.Sleep(2 * RerouteAfter)
+		p[2].takes = 20 * time.Second
+		r.d.markers.names.Unlock()
+		r.send(to(0), "b")
+		r.env.Sleep(RerouteAfter + time.Second)
+		require.Equal(t, []string{"b"}, p[1].payloads())
+	})
+}
+
+// stallNextReroute leaves a message for p[0] that failed at p[1], was not found there, and cannot
+// write its marker for p[2] until the caller unlocks the markers.
+func stallNextReroute(r *rig, p []*target) {
+	p[0].reach, p[1].failing = Dead, errBroken
+	r.send(to(0), "a")
+	for len(r.d.outages) == 0 {
+		r.env.Sleep(time.Millisecond)
+	}
+	p[1].failing = nil
+	r.d.markers.names.Lock()
+}

@@ -99,6 +99,7 @@ func (d *Dispatcher) sendInTopic(home Destination, s *commitBatch) error {
 func (d *Dispatcher) findAt(dest Destination, s *commitBatch) error {
 	began := d.noteCall(dest, s)
 	had, err := d.traced(dest).Find(s.records)
+	d.noteReturn(s)
 	if err == nil {
 		receipt := segment.Receipt{Had: had}
 		s.placed = append(s.placed, placement{at: dest.Address(), Receipt: receipt})
@@ -119,6 +120,7 @@ func (d *Dispatcher) commitAt(dest Destination, s *commitBatch) error {
 	at := dest.Address()
 	began := d.noteCall(dest, s)
 	receipt, err := d.traced(dest).Commit(s.records)
+	d.noteReturn(s)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
