@@ -141,9 +141,12 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 	k := &p.ages
 	switch v := v.(type) {
 	case segment.Committed:
-		// A timestamp that was raised to stay monotonic may lie in the future.
+		// A record's age counts from its timestamp, which is taken as its write begins. One
+		// that was raised to stay monotonic may lie in the future. One that predates the write,
+		// beyond rounding and drift, excuses nothing.
 		took := int64(n.Machine.Wall()) - v.StampMs*int64(time.Millisecond)
-		since := n.now() - min(max(took, 0), int64(time.Minute))
+		longest := v.Took + v.Took/1_000_000*driftPPM + time.Millisecond
+		since := n.now() - min(max(took, 0), int64(longest))
 		k.write(v.Next, written{since, n.now(), n.wallOffset(), n.run})
 	case segment.Recovered:
 		if v.Oldest < k.durable || v.Oldest > k.highest {

@@ -65,12 +65,32 @@ func (a *ages) remove(oldest int64) {
 
 func (a *ages) pass(d time.Duration) { a.World.Env().Sleep(d) }
 
+// slowCommit commits a first record, whose timestamp is already old.
+func (a *ages) slowCommit(age, took time.Duration) {
+	stampMs := (int64(a.Machine.Wall()) - int64(age)) / int64(time.Millisecond)
+	a.log(segment.Committed{Next: 1, StampMs: stampMs, Took: took})
+}
+
+// The time for which a write hangs is part of its record's age.
+func TestAgeCountsFromTheStartOfTheWrite(t *testing.T) {
+	require.NoError(t, aging(t, func(a *ages) {
+		a.slowCommit(3*time.Minute, 3*time.Minute)
+		a.pass(57 * time.Minute)
+		a.remove(1)
+	}))
+}
+
 // Every rule of INV-29 can be violated.
 func TestRetentionViolations(t *testing.T) {
 	for name, feed := range map[string]func(a *ages){
 		"removed early": func(a *ages) {
 			a.commit(0, 1)
 			a.pass(59 * time.Minute)
+			a.remove(1)
+		},
+		"removed by a timestamp from before its write": func(a *ages) {
+			a.slowCommit(30*time.Second, time.Second)
+			a.pass(time.Hour - 30*time.Second)
 			a.remove(1)
 		},
 		"removed with a younger one": func(a *ages) {
