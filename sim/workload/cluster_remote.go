@@ -29,6 +29,8 @@ type remoteCluster struct {
 	received map[int]*arrival // by message
 	// These are when a request last failed, and when a parent partition was last taken over.
 	failedAt, takeoverAt env.Instant
+	// the names of the nodes that have lost a partition of the parent in a takeover
+	deposed map[string]bool
 }
 
 // arrival records when the remote cluster stored a message.
@@ -53,6 +55,7 @@ func withRemoteChild(f *clusterRun) part {
 	}
 	c := &remoteCluster{
 		clusterRun: f, parent: f.plan.Topics[0].Name, received: map[int]*arrival{},
+		deposed:  map[string]bool{},
 		batchMax: pick(f.w, 100, 100, 1000), failures: pick(f.w, 0, 5, 30),
 	}
 	f.far = c
@@ -67,6 +70,7 @@ func withRemoteChild(f *clusterRun) part {
 		for i := range int32(min(was.Len(), is.Len())) {
 			if was.Of(i).Lineage != is.Of(i).Lineage {
 				c.takeoverAt = c.e.Now()
+				c.deposed[was.Of(i).Owner] = true
 			}
 		}
 	}
@@ -196,7 +200,7 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 		c.check.Goal("INV-33 remote")
 	}
 	a.count++
-	if a.count > copies && !c.check.Excuse("duplicate in remote child", c.duplicateCause(a)) {
+	if a.count > copies && !c.check.Excuse("duplicate in remote child", c.duplicateCause(a, from)) {
 		c.fail("INV-33", "the remote cluster got message %d %d times, although its sender had no fault",
 			id, a.count)
 	}
@@ -204,9 +208,9 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 	a.from = append(a.from, from)
 }
 
-// duplicateCause returns why a message may arrive again, or "". A move alone is no cause, because
-// it carries the cursors.
-func (c *remoteCluster) duplicateCause(a *arrival) check.Cause {
+// duplicateCause returns why a message may arrive again, this time from sender, or "". A move alone
+// is no cause, because it carries the cursors.
+func (c *remoteCluster) duplicateCause(a *arrival, sender *check.Node) check.Cause {
 	// Another lane of the same batch may have failed before the message arrived.
 	const batchTime = time.Second
 	switch cause := c.check.Cause(a.first, a.from...); {
@@ -214,6 +218,9 @@ func (c *remoteCluster) duplicateCause(a *arrival) check.Cause {
 		return "lost response"
 	case c.takeoverAt >= a.first:
 		return "parent copy promoted"
+	case c.deposed[sender.Name()] && c.check.Cause(a.first, sender) == check.Down:
+		// It resumes from its own cursor until it learns of the takeover.
+		return "former owner returned after a promotion"
 	case cause != check.Move && cause != check.Membership:
 		return cause
 	case c.failedAt >= a.first.Add(-batchTime):
