@@ -29,7 +29,8 @@ type ownership struct {
 	since       uint64      // Assignment.Since of this owner
 	hereIn      int         // the run in which it last arrived
 	givenBackAt env.Instant // when a peer last released a lease
-	moving      bool        // it had a target
+	hadTarget   bool        // a move has begun at some time
+	moving      bool        // a move has begun, and this owner may not know that it was aborted
 	left        bool        // the metastore names a later owner
 	ownState    bool        // this owner has primed the consumer state
 	flipped     bool        // the next owner has received everything
@@ -85,7 +86,22 @@ func (c *Nodes) reassign(at incKey, a metastore.Assignment) {
 	}
 	h.Assignment = a
 	if a.Target != "" {
-		c.shadow(at).moving = true
+		c.shadow(at).beginMove()
+	}
+}
+
+func (p *partition) beginMove() {
+	p.hadTarget = true
+	p.moving = true
+}
+
+// resumed notes that the owner has begun to serve a partition in an epoch. If that is the current
+// one and has no target, an aborted move excuses nothing any more.
+func (n *Node) resumed(p *partition, epoch uint64) {
+	h := n.cluster.homes[incKey{p.key, p.topic.ID}]
+	if p.moving && h.Epoch == epoch && h.Target == "" {
+		p.moving = false
+		p.movedAt = n.now()
 	}
 }
 
@@ -135,7 +151,10 @@ func (n *Node) arrived(v event.PartitionArrived) {
 	p.hereIn = n.run
 	p.movedAt = n.now()
 	// A purge during a move gives the new incarnation a target before it has a shadow.
-	p.moving = p.moving || v.Assignment.Target != ""
+	if v.Assignment.Target != "" {
+		p.beginMove()
+	}
+	n.resumed(p, v.Epoch)
 }
 
 // serves reports whether the node is required to grant leases on the partition.
@@ -156,6 +175,10 @@ func (c *Nodes) seeOwner(n *Node, v engine.Event) {
 		if p := n.parts[v.Key]; !c.owns(n, p) {
 			n.failPart(p, model.Violate("INV-30",
 				"offset %d was leased although another volume owns the partition", v.Lease.Offset))
+		}
+	case event.PhaseChanged:
+		if v.To == event.Serving {
+			n.resumed(n.cycle.all[incKey{v.Key, v.Incarnation}], v.Epoch)
 		}
 	case event.Acked:
 		p := n.parts[v.Key]

@@ -144,7 +144,7 @@ func (n *Node) dropped(p *partition, offset int64) {
 // isSecondCopy reports whether a child will deliver k's source through an earlier record. A former
 // owner of the child's partition can bring back a copy that the parent then sends again (FAIL-27).
 func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
-	leftBehind := func(c *Copy) bool { return c.Behind }
+	leftBehind := func(c *Copy) bool { return c.Behind && c.Key == k.Key }
 	if k.source == nil || !slices.ContainsFunc(k.source.mirrors, leftBehind) {
 		return false
 	}

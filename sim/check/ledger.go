@@ -143,7 +143,7 @@ func (n *Node) checkRunFiles(p *partition) {
 
 	switch extra := len(files) - len(p.journal.runs); {
 	case extra <= p.journal.spills+1:
-	case p.moving && n.Excuse("leftover run", Move):
+	case p.hadTarget && n.Excuse("leftover run", Move):
 	case n.excused("leftover run", syscall.EIO):
 	case n.LookupErrors && n.Excuse("leftover run", DiskFault):
 	default:

@@ -89,6 +89,7 @@ type terms struct {
 	confirmed   bool          // its owner knows that
 	via         *Node         // the node that the consumer asked
 	interrupted bool          // its partition was sealed, so that it could not be acked
+	began       env.Instant   // on its owner's clock
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
 	// offered is the topic's visibility timeout at the delivery, unless the consumer chose a

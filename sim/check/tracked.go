@@ -173,6 +173,7 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 	m := p.model.Message(o)
 	t := &terms{tracked: p.model.Tracked(), undone: Cause(m.Undone), limit: p.model.Policy().MaxDeliveries, standard: length, length: length}
 	t.least, t.most = m.Failures()
+	t.began = v.At
 	n.Messages.terms[v.Lease.Nonce], p.stuckAt = t, 0
 	p.model.Offered(o, now.True)
 	if p.isDamaged(o) {
@@ -208,6 +209,9 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	want := cmp.Or(t.action.For, t.length)
 	switch {
 	case v.Restarted: // its response was slow, and no consumer has asked for this
+		if err := t.checkRestart(v); err != nil {
+			return err
+		}
 		ops := p.copyOf(v.Lease.Offset).ops
 		for i := range ops {
 			if op := &ops[i]; op.Op == model.OpReserve && op.Nonce == int64(v.Lease.Nonce) {
@@ -217,6 +221,7 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 		return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), t.length)
 	case !t.delivered:
 		t.length, want = length, length
+		t.began = v.At
 		ops := p.copyOf(v.Lease.Offset).ops
 		for i := range ops {
 			if op := &ops[i]; op.Op == model.OpReserve && op.Nonce == int64(v.Lease.Nonce) {
@@ -230,6 +235,22 @@ func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 		t.extension = length
 	}
 	return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), want)
+}
+
+// checkRestart checks that an owner restarts a lease only on first learning that its response was
+// sent, and only if the lease has lost a third of its length, and at least a second. Any other
+// restart withholds the message beyond its visibility timeout (INV-05).
+func (t *terms) checkRestart(v event.LeaseExtended) error {
+	lost := v.At.Sub(t.began)
+	switch {
+	case t.received == 0:
+		return model.Violate("INV-05", "the lease of offset %d was restarted before its response was sent", v.Lease.Offset)
+	case t.confirmed:
+		return model.Violate("INV-05", "the lease of offset %d was restarted after it was confirmed", v.Lease.Offset)
+	case lost < max(t.length/3, time.Second):
+		return model.Violate("INV-05", "the lease of offset %d was restarted after only %v of %v", v.Lease.Offset, lost, t.length)
+	}
+	return nil
 }
 
 // deliveredTracked notes that a consume has returned. Its caller is the consumer only if that has
@@ -296,7 +317,9 @@ func (n *Node) checkStalled(p *partition, offset int64) {
 	}
 	// A timer that the scheduler withholds cannot tell that the other tasks are running.
 	starved := n.Machine.LastStarvation("ledger timer")
-	if starved.For >= minFreeze && n.World.Now() < starved.Until.Add(time.Second) {
+	now := n.World.Now()
+	starvedSoFar := starved.For - max(starved.Until.Sub(now), 0)
+	if starvedSoFar >= minFreeze && now < starved.Until.Add(time.Second) {
 		cause = "its owner's timer was starved"
 	}
 	if !n.Excuse("uncounted failure", cause) {
