@@ -7,7 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/internal/private"
+	"narad/sim"
 )
 
 // RTY-08: a release is no failure, and its delay survives a restart.
@@ -132,6 +134,41 @@ func TestErrorText(t *testing.T) {
 			})
 		})
 	}
+}
+
+// INV-05: a lease keeps its length if the visibility timeout is raised while its message is read.
+// The difference must not be taken for time that the response has spent on its way.
+func TestRaisedVisibilityRestartsNoLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CacheBytes: 1}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Visibility: 30 * time.Second})
+		large := Message{Payload: make([]byte, 512<<10)}
+		l.send(large, large, large)
+		l.sleep(time.Second)
+
+		slow := sim.Range{Min: time.Second, Max: time.Second}
+		l.m.SetLatency(sim.Latency{Read: slow, Waits: 1_000_000})
+		var d *Delivery
+		consumed := l.start(func(e *core) {
+			var err error
+			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: time.Minute, Tentative: true})
+			require.NoError(t, err)
+		})
+		for len(l.reported(func(v Event) bool { _, is := v.(event.Leased); return is })) == 0 {
+			l.sleep(10 * time.Millisecond)
+		}
+		l.m.SetLatency(sim.Latency{})
+		l.call(func(e *core) {
+			_, err := e.AlterTopic("t", TopicPatch{Visibility: new(time.Hour)})
+			require.NoError(t, err)
+		})
+		require.Nil(t, d, "the read must outlast the change")
+		consumed()
+
+		l.apply(d, private.Action{Op: private.OpConfirm})
+		l.sleep(time.Minute)
+		require.Error(t, l.ack(d))
+	})
 }
 
 // RTY-08: the time that a slow response takes is not taken from the consumer's lease.

@@ -202,6 +202,10 @@ func (p *partition) reserve(
 			}
 		}
 		lease, outcome, effect = table.Reserve(now, hw)
+		if t := p.queue.tracker; t != nil && outcome == inflight.Reserved {
+			// The topic's visibility timeout may change before the message is offered.
+			t.ledger.SetVisibility(lease.Offset, lease.Expiry.Sub(now))
+		}
 		if p.topic.engine.listening() {
 			p.emitReserve(lease, outcome, now, hw, oldest, via)
 		}

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -358,12 +357,13 @@ func (p *partition) offer(d *Delivery, r *private.ConsumeRequest, now env.Instan
 		effect = p.sweepLocked(now)
 		lease := d.lease()
 		lease.Expiry, _, _ = p.queue.table.ExtendFor(now, lease.Offset, lease.Nonce, visibility)
+		t.ledger.SetVisibility(lease.Offset, visibility)
 		if e := p.topic.engine; e.detailed() {
 			e.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now})
 		}
 	}
 	if p.phase() != event.Sealed {
-		t.ledger.Offer(d.Offset, cmp.Or(visibility, p.topic.leases().Visibility))
+		t.ledger.Offer(d.Offset)
 	}
 	if !r.Tentative {
 		p.confirmLocked(d.Handle)

@@ -116,11 +116,10 @@ type Ledger struct {
 // openEntry is an entry in memory.
 type openEntry struct {
 	Entry
-	// visibility is the length of the current lease once it is on its way to a consumer, and 0
-	// otherwise.
-	visibility time.Duration
-	confirmed  bool // the current lease has reached its consumer
-	adopted    bool // the current lease is older than the ledger
+	visibility time.Duration // the length of the current lease
+	offered    bool          // the current lease is on its way to a consumer, or has reached it
+	confirmed  bool          // the current lease has reached its consumer
+	adopted    bool          // the current lease is older than the ledger
 }
 
 // New returns a ledger with the entries of s that are not in settled, the state from
@@ -292,10 +291,17 @@ func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
 	return count, limit >= minIsolatingLimit && count >= limit
 }
 
-// Offer records that a lease of the given length is on its way to a consumer.
-func (l *Ledger) Offer(offset int64, visibility time.Duration) {
+// SetVisibility records the length of an offset's lease.
+func (l *Ledger) SetVisibility(offset int64, visibility time.Duration) {
+	e := l.open[offset]
+	e.visibility = visibility
+	l.open[offset] = e
+}
+
+// Offer records that a lease is on its way to a consumer.
+func (l *Ledger) Offer(offset int64) {
 	if e := l.open[offset]; !e.adopted {
-		e.visibility = visibility
+		e.offered = true
 		l.open[offset] = e
 	}
 }
@@ -303,7 +309,7 @@ func (l *Ledger) Offer(offset int64, visibility time.Duration) {
 // Confirm records that an offered lease has reached its consumer. Only then does its expiry count
 // as a failure (RTY-08).
 func (l *Ledger) Confirm(offset int64) {
-	if e := l.open[offset]; e.visibility != 0 {
+	if e := l.open[offset]; e.offered {
 		e.confirmed = true
 		l.open[offset] = e
 	}
@@ -316,13 +322,18 @@ func (l *Ledger) Confirmed(offset int64) bool { return l.open[offset].confirmed 
 func (l *Ledger) Adopted(offset int64) bool { return l.open[offset].adopted }
 
 // Visibility returns the length of an offset's offered lease, or 0.
-func (l *Ledger) Visibility(offset int64) time.Duration { return l.open[offset].visibility }
+func (l *Ledger) Visibility(offset int64) time.Duration {
+	if e := l.open[offset]; e.offered {
+		return e.visibility
+	}
+	return 0
+}
 
 // Unconfirm undoes Offer and Confirm for all leases. It is for a partition that has stopped
 // accepting acks, whose consumers are not to blame for what expires.
 func (l *Ledger) Unconfirm() {
 	for offset, e := range l.open { // order-free: each entry is updated on its own
-		if e.visibility != 0 {
+		if e.offered {
 			l.open[offset] = openEntry{Entry: e.Entry}
 		}
 	}

@@ -331,7 +331,8 @@ func (m *machine) consume() {
 	msg.notBefore = -1
 	m.open[lease.Offset], m.leases = msg, append(m.leases, lease)
 	if m.draw("reaches its consumer", 0, 4) > 0 {
-		m.ledger.Offer(lease.Offset, time.Second)
+		m.ledger.SetVisibility(lease.Offset, time.Second)
+		m.ledger.Offer(lease.Offset)
 		m.ledger.Confirm(lease.Offset)
 	}
 }

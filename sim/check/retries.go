@@ -92,9 +92,6 @@ type terms struct {
 	began       env.Instant   // on its owner's clock
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
-	// offered is the topic's visibility timeout at the delivery, unless the consumer chose a
-	// length. If it has changed since the reservation, a renewal may use either value.
-	offered time.Duration
 	// ownerClosing: when the consumer got the message, its owner had stopped accepting requests.
 	ownerClosing bool
 	extension    time.Duration // the length that an extension has set, if any

@@ -67,7 +67,7 @@ func (n *Node) seeTracked(v engine.Event) {
 	case event.Leased:
 		n.leasedTracked(n.parts[v.Key], v, now)
 	case event.Delivered:
-		n.deliveredTracked(n.parts[v.Key], n.Messages.terms[v.Nonce])
+		n.deliveredTracked(n.Messages.terms[v.Nonce])
 	case event.LeaseConfirmed:
 		n.Messages.terms[v.Nonce].confirmed = true
 	case event.Acked:
@@ -203,9 +203,6 @@ func (p *partition) isDamaged(offset int64) bool {
 // for. [Node.Received] checks the latter's length.
 func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
 	t, length := n.Messages.terms[v.Lease.Nonce], v.Lease.Expiry.Sub(v.At)
-	if length == t.offered && (v.Restarted || t.action.For == 0) {
-		t.standard, t.length = length, length
-	}
 	want := cmp.Or(t.action.For, t.length)
 	switch {
 	case v.Restarted: // its response was slow, and no consumer has asked for this
@@ -255,11 +252,8 @@ func (t *terms) checkRestart(v event.LeaseExtended) error {
 
 // deliveredTracked notes that a consume has returned. Its caller is the consumer only if that has
 // embedded the engine.
-func (n *Node) deliveredTracked(p *partition, t *terms) {
+func (n *Node) deliveredTracked(t *terms) {
 	t.delivered = true
-	if t.length == t.standard {
-		t.offered = p.model.Visibility
-	}
 	if n.cluster == nil && !n.Messages.passingOn[n.World.Current().ID()] {
 		t.received, t.via = env.Instant(n.now()), n
 	}
