@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 )
 
@@ -42,15 +41,17 @@ var (
 // Error describes a failed operation. Use errors.Is to test for its kind, such as [ErrNotFound].
 type Error struct {
 	Status     int           // HTTP status, or 0 if there was no response
+	Code       string        // stable name of the error, such as "topic_not_found"; empty from a proxy
 	Text       string        // the server's error text
 	RetryAfter time.Duration // delay requested by the server
 	Cause      error         // why there was no response
 	Unsent     bool          // the last attempt definitely never reached the server
 	Body       []byte        // response body; some errors carry extra fields
 
-	replay    bool // the operation was a replay: 410 means ErrOffsetGone
-	abandoned bool // the caller's context was cancelled
-	uncertain bool // an earlier attempt may have taken effect
+	outcome   string // what the server says about the last attempt; empty from a proxy
+	replay    bool   // the operation was a replay: 410 means ErrOffsetGone
+	abandoned bool   // the caller's context was cancelled
+	uncertain bool   // an earlier attempt may have taken effect
 }
 
 func (e *Error) Error() string {
@@ -101,16 +102,6 @@ func (e *Error) kind() error {
 	return ErrBadRequest
 }
 
-// notDone lists the 503 messages that guarantee the request had no effect. Any other 503 may come
-// from a proxy, which does not know the outcome.
-var notDone = []string{
-	"this node is being decommissioned and takes no new produce; send it to another node",
-	"schema: validation capacity busy, retry",
-	"batch produce bodies in flight on this node are at their limit; retry",
-	"the ack did not reach the partition owner and was not applied; retry",
-	"partition owner is down; retry later",
-}
-
 // NotDone reports whether the operation definitely had no effect, because every attempt either
 // never reached the server or was rejected. After any other error it may have taken effect.
 func (e *Error) NotDone() bool {
@@ -119,14 +110,10 @@ func (e *Error) NotDone() bool {
 		return false
 	case e.Unsent:
 		return true
-	case e.Status == http.StatusServiceUnavailable:
-		for _, text := range notDone {
-			if strings.Contains(e.Text, text) {
-				return true
-			}
-		}
-		return false
+	case e.outcome != "":
+		return e.outcome == "no_effect"
 	}
+	// The response is from a proxy or an older server, so a 5xx proves nothing.
 	return e.Status >= 400 && e.Status < 500 && e.Status != 499
 }
 

@@ -198,9 +198,10 @@ func TestNotDone(t *testing.T) {
 		{Error{Status: 500}, false},
 		{Error{Status: 502}, false},
 		{Error{Status: 503}, false},
-		{Error{Status: 503, Text: "schema: validation capacity busy, retry"}, true},
-		{Error{Status: 503, Text: "message 3: schema: validation capacity busy, retry"}, true},
-		{Error{Status: 503, Text: "this node is being decommissioned and takes no new produce; send it to another node"}, true},
+		{Error{Status: 503, outcome: "no_effect"}, true},
+		{Error{Status: 503, outcome: "no_effect", uncertain: true}, false},
+		{Error{Status: 409, outcome: "unknown"}, false},
+		{Error{Status: 503, outcome: "from a later release"}, false},
 	} {
 		require.Equal(t, c.want, c.err.NotDone(), "%+v", c.err)
 	}

@@ -5,7 +5,7 @@ import (
 	"narad/internal/metastore"
 )
 
-// Clients rely on errLeaving's text to learn that nothing was stored.
+// Older clients rely on errLeaving's text to learn that nothing was stored.
 var errLeaving = &textError{
 	"this node is being decommissioned and takes no new produce; send it to another node",
 	engine.ErrUnavailable,

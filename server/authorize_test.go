@@ -10,13 +10,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster"
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
-	"narad/internal/schema"
 	"narad/sim/simcluster"
 )
 
@@ -28,24 +26,33 @@ type hookedStore struct {
 
 type replicated struct{ metastore.Replicated }
 
-// revocable allows everything, except for checks made inside a plan while revoked is set.
-type revocable struct {
-	wordAuth
-	revoked, planning bool
-}
-
-func (a *revocable) MayIn(*metastore.State, string, Action, string) bool {
-	return !a.revoked || !a.planning
-}
+// revocable removes the grants of the user "boss" from the state that plans see, while revoked is set.
+type revocable struct{ revoked bool }
 
 func (a *revocable) hook(store metastore.Replicated) metastore.Replicated {
 	return hookedStore{metastore.Intercept(store, func(plan metastore.Plan) error {
 		return store.Propose(func(s *metastore.State) (metastore.Change, error) {
-			a.planning = true
-			defer func() { a.planning = false }()
+			if a.revoked {
+				s = withoutGrants(s, "boss")
+			}
 			return plan(s)
 		})
 	}), replicated{store}}
+}
+
+// withoutGrants returns the state that would follow s if a user's grants were removed.
+func withoutGrants(s *metastore.State, user string) (next *metastore.State) {
+	scratch := metastore.Intercept(metastoretest.NewStore(), func(plan metastore.Plan) error {
+		change, err := plan(s)
+		if err == nil {
+			next, err = s.Apply(change)
+		}
+		return err
+	})
+	if err := scratch.SetGrants(user, nil, 1); err != nil {
+		panic(err)
+	}
+	return next
 }
 
 // strictRemote passes the attach checks but rejects every record.
@@ -73,21 +80,22 @@ func (strictRemote) Prepare(q remote.Request) (func() (remote.Response, error), 
 func TestChangesAreGuarded(t *testing.T) {
 	auth := &revocable{}
 	remotes := remote.Settings{Connector: strictRemote{}, Secret: strings.Repeat("1", 32), HopEncrypted: true}
-	config := simcluster.Config{Nodes: 5, Options: func(_ *simcluster.Member, o *broker.Options) {
+	config := simcluster.Config{Nodes: 5, Options: func(_ *simcluster.Member, o *clusternode.Options) {
 		o.Store, o.Remote, o.Move.Rate = auth.hook(o.Store), remotes, 1
 	}}
 	covered := map[string]bool{"POST /v1/remotes/{name}/test": true} // it changes nothing
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
 		m := c.Members[0]
+		m.Do(func(n *clusternode.Node) { addUsers(t, n.Metastore(), userGrants{"boss": grant("admin")}) })
+		user := "boss"
 		send := func(request, body string) *httptest.ResponseRecorder {
 			method, path, _ := strings.Cut(request, " ")
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1"+path, strings.NewReader(body))
 			r.Header.Set(clientHeader, "test")
-			r.Header.Set("X-User", "root")
-			m.Do(func(n *broker.Node) {
-				schemas := NewSchemas(n.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
-				o := Options{Auth: auth, Cluster: n, Children: n.Fanout, Remotes: n.Remotes, Schemas: schemas}
-				New(n, o).ServeHTTP(w, r)
+			r.SetBasicAuth(user, "pw")
+			m.Do(func(n *clusternode.Node) {
+				o := settings{Users: newAuthenticator(t, n.Metastore()), Cluster: n, Children: n.Fanout, Remotes: n.Remotes}
+				newServer(n, o).ServeHTTP(w, r)
 			})
 			covered[r.Pattern] = true
 			return w
@@ -103,14 +111,22 @@ func TestChangesAreGuarded(t *testing.T) {
 			require.Less(t, w.Code, 300, "%s %s: %s", request, body, w.Body)
 			c.Sleep(15 * time.Second) // let quotas refill and the planner run
 		}
-		check("POST /users", `{"username":"root","password":"p"}`)
-		require.Equal(t, 201, send("POST /users", `{"username":"ann","password":"p"}`).Code)
+		check("POST /users", `{"username":"ann","password":"p"}`)
 		check("PUT /users/ann/grants", `{"grants":[]}`)
 		check("PUT /users/ann/password", `{"new_password":"q"}`)
 		check("DELETE /users/ann", "")
 
-		check("POST /topics", `{"name":"t"}`)
-		check("POST /topics", `{"name":"c","parent":"t"}`)
+		// An owner needs no grants, so the topics that are changed below belong to root.
+		check("POST /topics", `{"name":"own"}`)
+		check("POST /topics", `{"name":"own-child","parent":"own"}`)
+		user = "root"
+		for _, setup := range [][2]string{
+			{"DELETE /topics/own-child", ""}, {"DELETE /topics/own", ""},
+			{"POST /topics", `{"name":"t"}`}, {"POST /topics", `{"name":"c","parent":"t"}`},
+		} {
+			require.Less(t, send(setup[0], setup[1]).Code, 300, setup)
+		}
+		user = "boss"
 		check("POST /topics/t/children/c/pause", "")
 		check("POST /topics/t/children/c/resume", "")
 		check("DELETE /topics/t/children/c", "")
@@ -183,8 +199,8 @@ func TestChangeIsOvertaken(t *testing.T) {
 		})
 		e, err := engine.OpenInternals(t.TempDir(), o)
 		require.NoError(t, err)
-		n := newNode(t, Options{})
-		n.engine, n.server.queue = e, cluster.NewSingleNode(e)
+		n := newNode(t, settings{})
+		n.engine = e
 		eve := withEve(n)
 		other = c.other
 		r := n.do(c.method, "/v1/topics"+c.path, []byte(`{"name":"u"}`), asClient, eve)
@@ -202,7 +218,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 // Even a request that proposes no change is rejected if the user's password changes before the body
 // arrives.
 func TestRevocationDuringTheBody(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	withEve(n)
 	body := readerFunc(func(p []byte) (int, error) {
 		require.NoError(t, n.engine.Metastore().SetPassword("eve", []byte("x"), 1))
@@ -227,7 +243,7 @@ func withEve(n *node) string {
 }
 
 func TestOwnerCannotReadThroughAChild(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	eve := withEve(n)
 	post := func(path, body string) int {
 		return n.do("POST", "/v1/topics"+path, []byte(body), asClient, eve).status
@@ -243,7 +259,7 @@ func TestOwnerCannotReadThroughAChild(t *testing.T) {
 // Clients recognize these conflicts by their text.
 func TestConflictTexts(t *testing.T) {
 	require.Contains(t, textOf(metastore.ErrSchemaConflict), "topic changed since it was read")
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"t"`)
 	r := n.post("/v1/topics", `{"name":"T"}`)
 	require.Equal(t, 409, r.status)
@@ -256,9 +272,8 @@ func TestRemovedNodeRefusesChanges(t *testing.T) {
 		send := func(m *simcluster.Member, method, path, body string) *httptest.ResponseRecorder {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://localhost/v1"+path, strings.NewReader(body))
 			r.Header.Set(clientHeader, "test")
-			m.Do(func(n *broker.Node) {
-				schemas := NewSchemas(n.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
-				New(n, Options{Cluster: n, Schemas: schemas}).ServeHTTP(w, r)
+			m.Do(func(n *clusternode.Node) {
+				newServer(n, settings{Cluster: n}).ServeHTTP(w, r)
 			})
 			return w
 		}

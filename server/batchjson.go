@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/base64"
 	"fmt"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"narad/engine"
+	"narad/internal/broker"
 )
 
 // A batch produce body has the form
@@ -225,7 +225,7 @@ func (m *rawMessage) decode(index int) (engine.Message, error) {
 	var out engine.Message
 	var err error
 	if out.Key, err = decodeText("key", m.key, m.keyEncoding); err != nil {
-		return out, atMessage(index, err)
+		return out, broker.AtMessage(index, err)
 	}
 	out.Payload, err = m.decodePayload()
 	if err == nil {
@@ -243,7 +243,7 @@ func (m *rawMessage) decode(index int) (engine.Message, error) {
 		err = m.decodeAttributes(&out)
 	}
 	if err != nil {
-		return out, atMessage(index, err)
+		return out, broker.AtMessage(index, err)
 	}
 	return out, nil
 }
@@ -310,7 +310,7 @@ func exactString(quoted []byte) (string, bool) {
 	return string(text), err == nil
 }
 
-var errMessageTooLarge = &Error{Status: http.StatusRequestEntityTooLarge, Text: "message too large"}
+var errMessageTooLarge = broker.Errorf(broker.CodeTooLarge, "message too large")
 
 // decodePayload returns the payload's JSON verbatim, or its decoded bytes if it is base64.
 func (m *rawMessage) decodePayload() ([]byte, error) {

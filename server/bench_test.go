@@ -29,7 +29,7 @@ func (w *nullWriter) Write(p []byte) (int, error) {
 
 // handlerBench calls the handler directly, to measure this package without net/http's connection
 // handling.
-func handlerBench(b *testing.B, o Options) (*node, func(method, path string, body []byte) *nullWriter) {
+func handlerBench(b *testing.B, o settings) (*node, func(method, path string, body []byte) *nullWriter) {
 	n := newNode(b, o)
 	n.disk.skipSync.Store(true)
 	n.topic(`"name":"orders","visibility_timeout_ms":3600000`)
@@ -53,14 +53,14 @@ func handlerBench(b *testing.B, o Options) (*node, func(method, path string, bod
 func BenchmarkHandler(b *testing.B) {
 	payload := bytes.Repeat([]byte("x"), 1024)
 	b.Run("health", func(b *testing.B) {
-		_, do := handlerBench(b, Options{})
+		_, do := handlerBench(b, settings{})
 		b.ReportAllocs()
 		for b.Loop() {
 			do("GET", "/healthz", nil)
 		}
 	})
 	b.Run("produce", func(b *testing.B) {
-		_, do := handlerBench(b, Options{})
+		_, do := handlerBench(b, settings{})
 		b.ReportAllocs()
 		for b.Loop() {
 			if w := do("POST", "/v1/topics/orders/produce?key=customer-7", payload); w.status != 202 {
@@ -69,7 +69,7 @@ func BenchmarkHandler(b *testing.B) {
 		}
 	})
 	b.Run("consume empty", func(b *testing.B) {
-		_, do := handlerBench(b, Options{})
+		_, do := handlerBench(b, settings{})
 		b.ReportAllocs()
 		for b.Loop() {
 			if w := do("GET", "/v1/topics/orders/consume", nil); w.status != 204 {
@@ -78,8 +78,8 @@ func BenchmarkHandler(b *testing.B) {
 		}
 	})
 	b.Run("ack gone", func(b *testing.B) {
-		n, do := handlerBench(b, Options{})
-		n.server.limits.failures.MaxDelay = 0 // or this would measure the pacing
+		n, do := handlerBench(b, settings{})
+		n.server.broker.Limits().Failures.MaxDelay = 0 // or this would measure the pacing
 		b.ReportAllocs()
 		for b.Loop() {
 			if w := do("POST", "/v1/topics/orders/ack?receipt_handle=0:1:2", nil); w.status != 410 {
@@ -91,7 +91,7 @@ func BenchmarkHandler(b *testing.B) {
 
 // BenchmarkFlow has one client produce, consume and ack over a connection, with fsync disabled.
 func BenchmarkFlow(b *testing.B) {
-	s := newServed(b, Options{})
+	s := newServed(b, settings{})
 	s.disk.skipSync.Store(true)
 	s.topic(`"name":"orders"`)
 	c, err := net.Dial("tcp", s.addr)

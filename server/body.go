@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"io"
 	"runtime"
-	"time"
 
 	"narad/internal/admit"
+	"narad/internal/broker"
 	"narad/server/internal/plainhttp"
 )
 
@@ -23,7 +23,7 @@ const (
 )
 
 var (
-	// errBodyTooLarge reports a body that exceeds its limit (413).
+	// errBodyTooLarge is the cause of the error from [exchange.tooLarge].
 	errBodyTooLarge = errors.New("request body too large")
 	errBodyUnread   = badRequest("failed to read request body")
 )
@@ -33,31 +33,30 @@ var (
 // the exchange ends.
 func (x *exchange) body(limit int64) ([]byte, error) {
 	body, err := x.readBody(limit)
-	if err == nil && x.changing {
-		x.paceChange(time.Duration(len(body)) * changeByteCost)
-		err = x.reauthorize()
+	if err != nil {
+		return nil, err
 	}
-	return body, err
+	return body, x.call.BodyArrived(len(body))
 }
 
 // readBody is like body, but does not authorize again. If memory runs out it discards the rest of
 // the body, because most clients do not read the response until they have finished sending.
 func (x *exchange) readBody(limit int64) ([]byte, error) {
-	x.awaitClient()
+	x.call.AwaitClient()
 	body, read, err := x.bufferBody(limit)
-	x.stalled.Store(0)
+	x.call.ClientDone()
 	if err == nil {
 		return body, nil
 	}
-	if evicted := x.eviction(); evicted != nil {
+	if evicted := x.call.Eviction(); evicted != nil {
 		x.Header()["Connection"] = []string{"close"}
 		return nil, evicted
 	}
 	if _, refused := errors.AsType[*admit.Refusal](err); !refused {
 		return nil, err
 	}
-	x.releaseAll()
-	x.held, x.charged = x.held[:0], 0
+	x.releaseBuffers()
+	x.call.ReleaseMemory()
 	// A shorter remainder is drained by net/http or plainhttp after the handler returns.
 	if n := x.r.ContentLength; n < 0 || n-read >= plainhttp.MaxDrainBytes {
 		x.discardBody(limit)
@@ -86,7 +85,7 @@ func (x *exchange) bufferBody(limit int64) (body []byte, read int64, err error) 
 	if declared >= 0 && declared < size {
 		size = declared
 	}
-	if err := x.reserve(size); err != nil {
+	if err := x.call.ReserveMemory(size); err != nil {
 		return nil, 0, err
 	}
 	g := bodyBuffer{x: x, limit: limit, buf: x.buffer(size)}
@@ -103,7 +102,8 @@ func (x *exchange) bufferBody(limit int64) (body []byte, read int64, err error) 
 // tooLarge returns a 413 error and closes the connection instead of reading the rest of the body.
 func (x *exchange) tooLarge(limit int64) error {
 	x.Header()["Connection"] = []string{"close"}
-	return fmt.Errorf("%w: the limit is %d bytes", errBodyTooLarge, limit)
+	text := fmt.Sprintf("%v: the limit is %d bytes", errBodyTooLarge, limit)
+	return &broker.Error{Code: broker.CodeTooLarge, Text: text, Cause: errBodyTooLarge}
 }
 
 // bodyBuffer reads a stream into memory that grows as data arrives. It uses one growing buffer up
@@ -169,7 +169,7 @@ func (g *bodyBuffer) took(n int) error {
 	if size > g.limit {
 		return g.x.tooLarge(g.limit)
 	}
-	if err := g.x.chargeBatch(size); err != nil { // only a batch can exceed the free MiB
+	if err := g.x.call.ChargeBatch(size); err != nil { // only a batch can exceed the free MiB
 		return err
 	}
 	if n > 0 && len(g.buf) == cap(g.buf) {
@@ -185,7 +185,7 @@ func (g *bodyBuffer) took(n int) error {
 // so grow reserves memory for the whole body. Reserving incrementally could leave two requests
 // waiting for each other.
 func (g *bodyBuffer) grow() error {
-	if err := g.x.reserve(g.limit); err != nil {
+	if err := g.x.call.ReserveMemory(g.limit); err != nil {
 		return err
 	}
 	size := bodyGrow * int64(max(cap(g.buf), bodyFirst/bodyGrow))
@@ -238,11 +238,10 @@ func (x *exchange) discard(buf []byte) {
 	}
 }
 
-// releaseAll releases the exchange's buffers and memory reservations.
-func (x *exchange) releaseAll() {
+// releaseBuffers releases all of the exchange's buffers.
+func (x *exchange) releaseBuffers() {
 	for _, b := range x.held {
 		plainhttp.PutBuffer(b)
 	}
-	x.memory.Release()
-	x.batch.Release()
+	x.held = x.held[:0]
 }

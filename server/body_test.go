@@ -52,6 +52,7 @@ func (m *meter) Read(p []byte) (int, error) {
 // as bytes arrive, so a stalled body holds at most 1 MiB more than it has sent.
 func TestReadBody(t *testing.T) {
 	const limit = 3 << 20
+	n := openNode(t, settings{MaxBatchBodyBytes: -1})
 	for _, size := range []int{0, 1, bodyExact - 1, bodyExact, bodyExact + 1, 3 * bodyExact, 4 * bodyExact, 4*bodyExact + 1,
 		bodyPart - 1, bodyPart, bodyPart + 1, 2*bodyPart - 1, 2 * bodyPart, 2*bodyPart + 1, limit - 1, limit, limit + 1} {
 		for _, declared := range []bool{true, false} {
@@ -64,7 +65,7 @@ func TestReadBody(t *testing.T) {
 			if declared {
 				r.ContentLength = int64(size)
 			}
-			m.x = &exchange{s: &Server{}, ResponseWriter: httptest.NewRecorder(), r: r}
+			m.x = n.newExchange(r)
 			got, err := m.x.body(limit)
 			if size > limit {
 				require.ErrorIs(t, err, errBodyTooLarge, name)
@@ -85,7 +86,7 @@ func TestReadBodyCutShort(t *testing.T) {
 	for _, declared := range []int64{10, bodyExact + 10} {
 		r := httptest.NewRequest("POST", "/", io.MultiReader(strings.NewReader("x"), iotestErr{io.ErrUnexpectedEOF}))
 		r.ContentLength = declared
-		_, err := (&exchange{s: &Server{}, ResponseWriter: httptest.NewRecorder(), r: r}).body(maxBody)
+		_, err := openNode(t, settings{}).newExchange(r).body(maxBody)
 		require.Equal(t, 400, statusOf(err))
 	}
 }
@@ -108,7 +109,7 @@ func (n *node) chunked(path string, body []byte) reply {
 // The largest payload is delivered unchanged, with or without a Content-Length. One more byte gets
 // 413.
 func TestHugeUpload(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders"`)
 	payload := bytes.Repeat([]byte("narad "), 1<<20/6+1)[:1<<20]
 	require.Equal(t, 202, n.chunked("/v1/topics/orders/produce?partition=0", payload).status)
@@ -129,7 +130,7 @@ func (s *served) dial() net.Conn {
 
 // Slow or silent clients are disconnected and do not delay others.
 func TestSlowClients(t *testing.T) {
-	inVirtualTime(t, Options{HeaderTimeout: 200 * time.Millisecond, ReadTimeout: 400 * time.Millisecond}, func(t *testing.T, s *served) {
+	inVirtualTime(t, settings{HeaderTimeout: 200 * time.Millisecond, ReadTimeout: 400 * time.Millisecond}, func(t *testing.T, s *served) {
 		s.topic(`"name":"orders"`)
 		const head = "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 100000\r\n"
 		slowHead, slowBody := s.dial(), s.dial()
@@ -159,7 +160,7 @@ func errTimeout(err error) error {
 
 // A long poll may outlast the read timeout.
 func TestWaitOutlastsReadTimeout(t *testing.T) {
-	inVirtualTime(t, Options{ReadTimeout: 100 * time.Millisecond}, func(t *testing.T, s *served) {
+	inVirtualTime(t, settings{ReadTimeout: 100 * time.Millisecond}, func(t *testing.T, s *served) {
 		s.topic(`"name":"orders"`)
 		start := time.Now()
 		r := s.get("/v1/topics/orders/consume?wait=600ms")
@@ -169,7 +170,7 @@ func TestWaitOutlastsReadTimeout(t *testing.T) {
 }
 
 func TestHeaderLimit(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	require.Equal(t, 200, s.do("GET", "/v1/topics", nil, "X-Long: "+strings.Repeat("x", 60<<10)).status)
 	r := s.do("GET", "/v1/topics", nil, "X-Long: "+strings.Repeat("x", 80<<10))
@@ -179,7 +180,7 @@ func TestHeaderLimit(t *testing.T) {
 
 // Connections beyond the limit wait until one is closed.
 func TestConnectionLimit(t *testing.T) {
-	s := newServed(t, Options{MaxConnections: 2})
+	s := newServed(t, settings{MaxConnections: 2})
 	ask := func(c net.Conn) {
 		_, err := io.WriteString(c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
 		require.NoError(t, err)

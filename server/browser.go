@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"narad/internal/broker"
 )
 
 var (
@@ -88,6 +90,7 @@ func (s *Server) checkHost(r *http.Request) error {
 func (s *Server) CheckHost(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.checkHost(r); err != nil {
+			setErrorHeaders(w.Header(), broker.Classify(err))
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}

@@ -8,13 +8,13 @@ import (
 	"unicode"
 
 	"narad/cluster/remote"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
 var (
-	errNoFanout   = &Error{Status: http.StatusNotImplemented, Text: "fan-out is not supported by this server"}
 	errOwnChild   = badRequest("a topic cannot be its own child")
-	errNotBlocked = &Error{Status: http.StatusConflict, Text: "this child is not blocked on a record"}
+	errNotBlocked = rejection(broker.CodeConflict, "this child is not blocked on a record")
 )
 
 func (s *Server) childRoutes() []route {
@@ -63,36 +63,11 @@ func (s *Server) attachChild(x *exchange) error {
 	if err := req.check(x.topic); err != nil {
 		return err
 	}
-	parent, err := x.managed(x.topic)
-	if err != nil {
-		return err
-	}
 	if req.Remote != "" {
-		return s.attachRemote(x, parent, &req)
+		return s.attachRemote(x, &req)
 	}
-	child, err := x.managed(req.Child)
-	if err == nil {
-		err = x.mayLink(parent.Name, child.Name)
-	}
+	parent, err := x.call.AttachChild(x.topic, req.Child, req.DelayMs)
 	if err != nil {
-		return err
-	}
-	if s.opts.Children == nil {
-		return errNoFanout
-	}
-	x.claimSchemaBytes(func(s *metastore.State) int64 { // the child adopts the parent's versions
-		return s.SchemaBytes(parent.Name) - s.SchemaBytes(child.Name)
-	})
-	err = x.requireRoom(func(s *metastore.State) footprint {
-		if s.Parent(child.Name) != "" {
-			return footprint{}
-		}
-		return footprint{cursors: int64(parent.Partitions)}
-	})
-	if err != nil {
-		return err
-	}
-	if err := s.opts.Children.Attach(parent, child, req.DelayMs, x.guard); err != nil {
 		return err
 	}
 	return x.value(http.StatusOK, x.topicBodyOf(&parent))
@@ -121,9 +96,9 @@ func (s *Server) detachChild(x *exchange) error {
 		return err
 	}
 	child := x.r.PathValue("child")
-	parent, err := x.managed(x.topic)
+	parent, err := x.call.Managed(x.topic)
 	if err == nil {
-		_, err = x.managed(child) // checks with the leader if the name is unknown
+		_, err = x.call.Managed(child) // checks with the leader if the name is unknown
 		if t, found := x.pathRemoteChild(); found {
 			return x.detachRemoteChild(t)
 		}
@@ -131,10 +106,10 @@ func (s *Server) detachChild(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if s.opts.Children == nil {
+	if s.children == nil {
 		return metastore.ErrNotAttached
 	}
-	if err := s.opts.Children.Detach(parent, child, x.guard); err != nil {
+	if err := s.children.Detach(parent, child, x.call.Guard); err != nil {
 		return err
 	}
 	return x.noContent()
@@ -142,14 +117,14 @@ func (s *Server) detachChild(x *exchange) error {
 
 // adminChildRequest decodes an admin-only request about a child and returns the parent topic.
 func (s *Server) adminChildRequest(x *exchange, request any) (metastore.Topic, error) {
-	if err := x.may(ActionAdmin, "", ""); err != nil {
+	if err := x.call.RequireAdmin(); err != nil {
 		return metastore.Topic{}, err
 	}
 	if err := x.childRequest(request); err != nil {
 		return metastore.Topic{}, err
 	}
-	parent, err := s.queue.Topic(x.topic)
-	if err == nil && s.opts.Children == nil {
+	parent, err := s.node.Topic(x.topic)
+	if err == nil && s.children == nil {
 		err = metastore.ErrNotAttached
 	}
 	return parent, err
@@ -168,7 +143,7 @@ func (s *Server) pauseChild(x *exchange) error {
 		return badf("reason must be at most %d bytes of printable text", metastore.MaxPauseReason)
 	}
 	return s.setPause(x, parent, metastore.Pause{
-		Paused: true, Reason: req.Reason, By: x.user, AtMs: time.Now().UnixMilli(),
+		Paused: true, Reason: req.Reason, By: x.call.User(), AtMs: time.Now().UnixMilli(),
 	})
 }
 
@@ -182,7 +157,7 @@ func (s *Server) resumeChild(x *exchange) error {
 	}
 	if t, found := x.pathRemoteChild(); found {
 		return x.editRemoteChild(t, func(m *remote.Remotes) error {
-			return m.Resume(t, req.AcceptTarget, x.guard)
+			return m.Resume(t, req.AcceptTarget, x.call.Guard)
 		})
 	}
 	return s.setPause(x, parent, metastore.Pause{})
@@ -191,13 +166,13 @@ func (s *Server) resumeChild(x *exchange) error {
 // setPause pauses or resumes a link and responds with the child topic.
 func (s *Server) setPause(x *exchange, parent metastore.Topic, pause metastore.Pause) error {
 	if t, found := x.pathRemoteChild(); found {
-		return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.guard) })
+		return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.call.Guard) })
 	}
 	name := x.r.PathValue("child")
-	if err := s.opts.Children.SetPause(parent, name, pause, x.guard); err != nil {
+	if err := s.children.SetPause(parent, name, pause, x.call.Guard); err != nil {
 		return err
 	}
-	child, err := s.queue.Topic(name)
+	child, err := s.node.Topic(name)
 	if err != nil { // the change succeeded, even if the child has been deleted since
 		child = metastore.Topic{Name: name}
 	}
@@ -215,7 +190,7 @@ func (s *Server) skipRecord(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if _, ok := s.queue.Metastore().State().Link(parent.Name, x.r.PathValue("child")); !ok {
+	if _, ok := s.state().Link(parent.Name, x.r.PathValue("child")); !ok {
 		return metastore.ErrNotAttached
 	}
 	t, found := x.pathRemoteChild()
@@ -226,21 +201,5 @@ func (s *Server) skipRecord(x *exchange) error {
 		return badf("partition and offset are required")
 	}
 	record := metastore.Skip{Partition: *req.Partition, Offset: *req.Offset}
-	return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Skip(t, record, x.guard) })
-}
-
-// rejectDirectProduce rejects a direct produce to a delay child, which would bypass the delay.
-func (s *Server) rejectDirectProduce(topic string) error {
-	state := s.queue.Metastore().State()
-	parent := state.Parent(topic)
-	if parent == "" {
-		return nil
-	}
-	if link, _ := state.Link(parent, topic); link.DelayMs == 0 {
-		return nil
-	}
-	if s.opts.Observer != nil {
-		s.opts.Observer.ProduceRefused(topic, "delayed_child")
-	}
-	return &Error{Status: http.StatusConflict, Text: topic + " is a delay child; produce to " + parent}
+	return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Skip(t, record, x.call.Guard) })
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"narad/cluster"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
@@ -44,18 +45,18 @@ func (s *Server) clusterRoutes() []route {
 // adminOnly restricts h to admins.
 func (s *Server) adminOnly(h handler) handler {
 	return func(x *exchange) error {
-		if err := x.may(ActionAdmin, "", ""); err != nil {
+		if err := x.call.RequireAdmin(); err != nil {
 			return err
 		}
 		return h(x)
 	}
 }
 
-// clusterError maps errors from a [Cluster] to HTTP statuses.
+// clusterError maps errors from a [Cluster] to their codes.
 func (x *exchange) clusterError(err error) error {
 	if reasons, ok := errors.AsType[cluster.Refusal](err); ok {
 		fields := map[string]any{"reasons": reasons}
-		return &Error{Status: http.StatusConflict, Text: err.Error(), Fields: fields}
+		return &broker.Error{Code: broker.CodeConflict, Text: err.Error(), Fields: fields}
 	}
 	if errors.Is(err, metastore.ErrMemberNotFound) {
 		var ids []string
@@ -63,7 +64,7 @@ func (x *exchange) clusterError(err error) error {
 			ids = append(ids, m.ID)
 		}
 		text := fmt.Sprintf("no such member %.64q; the members are %s", x.r.PathValue("id"), strings.Join(ids, ", "))
-		return &Error{Status: http.StatusNotFound, Text: text}
+		return rejection(broker.CodeNotFound, text)
 	}
 	return err
 }
@@ -110,7 +111,7 @@ func (s *Server) decommission(x *exchange) error {
 	if dry {
 		return s.tryDecommission(x)
 	}
-	if err := s.opts.Cluster.Decommission(x.r.PathValue("id"), x.guard); err != nil {
+	if err := s.opts.Cluster.Decommission(x.r.PathValue("id"), x.call.Guard); err != nil {
 		return err
 	}
 	return x.noContent()
@@ -142,7 +143,7 @@ func (s *Server) cancelDecommission(x *exchange) error {
 	if q.has("dry_run") {
 		return badf("dry_run is not supported when cancelling a decommission")
 	}
-	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id"), x.guard); err != nil {
+	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id"), x.call.Guard); err != nil {
 		return err
 	}
 	return x.noContent()
@@ -155,7 +156,7 @@ func (s *Server) forget(x *exchange) error {
 	if findMember(s.opts.Cluster.Members(), id).Leader {
 		return errForgetLeader
 	}
-	voter, err := s.opts.Cluster.Forget(id, x.guard)
+	voter, err := s.opts.Cluster.Forget(id, x.call.Guard)
 	if err != nil {
 		return err
 	}

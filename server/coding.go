@@ -2,17 +2,13 @@ package server
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"io"
-	"net/http"
 	"strings"
 	"sync"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
-
-	"narad/internal/admit"
 )
 
 // coding is the Content-Encoding of a batch.
@@ -25,7 +21,7 @@ const (
 )
 
 var (
-	errCoding    = &Error{Status: http.StatusUnsupportedMediaType, Text: "unsupported Content-Encoding; use zstd or gzip"}
+	errCoding    = rejection(codeMediaType, "unsupported Content-Encoding; use zstd or gzip")
 	errUndecoded = badRequest("request body does not match its Content-Encoding")
 )
 
@@ -54,14 +50,13 @@ func (x *exchange) decode(c coding, body []byte, limit int64) ([]byte, error) {
 	if c == codingNone {
 		return body, nil
 	}
-	if err := x.reserve(limit); err != nil { // the decoded size is not known in advance
+	if err := x.call.ReserveMemory(limit); err != nil { // the decoded size is not known in advance
 		return nil, err
 	}
-	if err := x.takeCPU(int(limit)); err != nil {
+	if err := x.call.TakeCPU(int(limit)); err != nil {
 		return nil, err
 	}
-	slot := admit.Claim{Pool: x.s.limits.decoders, Tenant: x.inFlight.Tenant}
-	_ = slot.Wait(context.Background(), 1, 0) // it cannot fail without a timeout
+	slot := x.call.TakeDecoder()
 	defer slot.Release()
 	d, err := newDecoder(c, body)
 	if err != nil {
@@ -76,7 +71,7 @@ func (x *exchange) decode(c coding, body []byte, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	x.discard(body)
-	x.memory.Shrink(int64(len(g.buf)))
+	x.call.ShrinkMemory(int64(len(g.buf)))
 	return g.buf, nil
 }
 

@@ -4,20 +4,12 @@ import (
 	"net/http"
 	"time"
 
+	"narad/internal/broker"
 	"narad/server/internal/plainhttp"
 )
 
 // A write succeeds as soon as the kernel has the bytes, even if the client has closed its
 // connection. This file finds out what became of a response that carries leases.
-
-// responseOutcome is what the server knows about a response that it has tried to send.
-type responseOutcome uint8
-
-const (
-	responseSent    responseOutcome = iota // all of it left for a client that was still connected
-	responseLost                           // the client cannot have all of it
-	responseInDoubt                        // neither is known
-)
 
 const (
 	// sentAtOnce is the size up to which a response is taken to leave with its write. It is about
@@ -28,29 +20,29 @@ const (
 )
 
 // deliverJSON sends a response that carries leases. If they are those of a tracked topic, a wrong
-// responseSent would cost a failure, which is worth more system calls.
-func (x *exchange) deliverJSON(body []byte, tracked bool) responseOutcome {
+// broker.Sent would cost a failure, which is worth more system calls.
+func (x *exchange) deliverJSON(body []byte, tracked bool) broker.SendResult {
 	if x.disconnected() {
 		x.clientLeft(http.StatusNoContent)
-		return responseLost
+		return broker.Lost
 	}
 	hungUp := (tracked || x.mayHaveHungUp()) && x.peer().HungUp
 	if x.json(http.StatusOK, body) != nil || x.flush() != nil {
-		return responseLost
+		return broker.Lost
 	}
 	switch {
 	case hungUp:
 		// A client that has half-closed acknowledges the response, and one that has closed resets
 		// the connection. A proxy may acknowledge for a client that is gone, so it is no proof.
-		if x.awaitSendQueue(func(p plainhttp.Peer) int { return p.Unacked }) == responseLost {
-			return responseLost
+		if x.awaitSendQueue(func(p plainhttp.Peer) int { return p.Unacked }) == broker.Lost {
+			return broker.Lost
 		}
-		return responseInDoubt
+		return broker.InDoubt
 	case tracked && len(body) > sentAtOnce:
 		// A reset with bytes that are merely unacknowledged may come from a client that read them.
 		return x.awaitSendQueue(func(p plainhttp.Peer) int { return p.Unsent })
 	}
-	return responseSent
+	return broker.Sent
 }
 
 // flush writes out whatever net/http has buffered, and returns an error if it cannot be sent.
@@ -76,18 +68,18 @@ func (x *exchange) peer() plainhttp.Peer {
 
 // awaitSendQueue waits until no bytes of the response are left, or the connection is reset. It
 // polls, because no event reports the former.
-func (x *exchange) awaitSendQueue(left func(plainhttp.Peer) int) responseOutcome {
+func (x *exchange) awaitSendQueue(left func(plainhttp.Peer) int) broker.SendResult {
 	for began := time.Now(); ; {
 		peer, waited := x.peer(), time.Since(began)
 		switch {
 		case left(peer) == 0:
-			return responseSent
+			return broker.Sent
 		case peer.Reset:
-			return responseLost
-		case waited > x.s.opts.WriteTimeout, x.eviction() != nil, x.s.isStopping():
-			return responseInDoubt // the kernel goes on sending
+			return broker.Lost
+		case waited > x.s.opts.WriteTimeout, x.call.Eviction() != nil, x.s.broker.Stopping():
+			return broker.InDoubt // the kernel goes on sending
 		}
-		x.detach()
+		x.Detach()
 		time.Sleep(min(max(waited/8, minProbe), maxProbe))
 	}
 }

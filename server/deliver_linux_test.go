@@ -21,7 +21,7 @@ func onBothPaths(t *testing.T, tracked bool, payload string, test func(t *testin
 	for _, noDirect := range []bool{false, true} {
 		for _, query := range []string{"partition=0", "max=5", "wait=10s"} {
 			t.Run(fmt.Sprint("tracked=", tracked, ",noDirect=", noDirect, ",", query), func(t *testing.T) {
-				s := newServed(t, Options{NoDirect: noDirect})
+				s := newServed(t, settings{NoDirect: noDirect})
 				s.topic(fmt.Sprintf(`"name":"jobs","visibility_timeout_ms":3600000,"tracked":%t`, tracked))
 				s.produceTo("jobs", "?partition=0", payload)
 				stored := func() bool { return s.get("/v1/topics/jobs/consume?partition=0&offset=0").status == 200 }

@@ -75,7 +75,7 @@ func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 	return topicBody{
 		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
 		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,
-		Retry: x.hideTarget(t.Retry), linksBody: x.hideLinks(linksOf(x.s.users().State(), t.Name)),
+		Retry: x.call.HideTarget(t.Retry), linksBody: x.hideLinks(linksOf(x.s.state(), t.Name)),
 	}
 }
 
@@ -89,16 +89,7 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	t, err := x.pathTopic(ActionRead)
-	if err != nil {
-		return err
-	}
-	schema, _ := s.users().State().LatestSchema(t.Name)
-	size := int64(t.Partitions)*partitionReadBytes + 2*int64(len(schema.Document))
-	if err := x.reserveRead(size); err != nil {
-		return err
-	}
-	view, err := s.queue.TopicStats(x.topic, one)
+	view, err := x.call.DescribeTopic(x.topic, one)
 	if err != nil {
 		return err
 	}
@@ -116,9 +107,9 @@ func (s *Server) getTopic(x *exchange) error {
 		body.Partial = body.Partial || stat.Status != statusOK
 		body.PartitionStats = append(body.PartitionStats, stat)
 	}
-	if s.opts.Schemas != nil {
-		body.SchemaVersion, body.Schema = s.opts.Schemas.Current(&view.Topic)
-	}
+	schema, _ := s.state().LatestSchema(view.Topic.Name)
+	body.SchemaVersion = schema.Version
+	body.Schema = schema.Document
 	return x.value(http.StatusOK, body)
 }
 

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"narad/internal/testsize"
-
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 // transcript sends pieces to a server, half-closes, and returns all responses in comparable form.
@@ -57,7 +57,7 @@ const last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 // does not send Connection: close.
 func TestDirectPiecesAsNetHTTP(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	s := newServed(t, Options{MaxProducesPerIdentity: 2})
+	s := newServed(t, settings{MaxProducesPerIdentity: 2})
 	s.topic(`"name":"orders"`)
 	s.topic(`"name":"none"`)
 	other := httptest.NewServer(s.server)
@@ -113,7 +113,7 @@ func TestDirectPiecesAsNetHTTP(t *testing.T) {
 // Inserting or deleting a byte anywhere in a request has the same effect on both servers, for that
 // request and the next.
 func TestDirectMutatedAsNetHTTP(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"none"`)
 	other := httptest.NewServer(s.server)
 	defer other.Close()
@@ -137,7 +137,7 @@ func TestDirectMutatedAsNetHTTP(t *testing.T) {
 
 // Nothing follows a partially written response: a client would read it as the remainder.
 func TestDirectNothingAfterPartialResponse(t *testing.T) {
-	inVirtualTime(t, Options{WriteTimeout: time.Second}, func(t *testing.T, s *served) {
+	inVirtualTime(t, settings{WriteTimeout: time.Second}, func(t *testing.T, s *served) {
 		s.topic(`"name":"orders","visibility_timeout_ms":600000`)
 		const count = 4
 		for range count {
@@ -165,7 +165,7 @@ func TestDirectNothingAfterPartialResponse(t *testing.T) {
 // A rejected batch holds none of the budget while its remainder is drained.
 func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	const budget = 1 << 20
-	s := newServed(t, Options{MaxBatchBodyBytes: budget, ReadTimeout: testTimeout})
+	s := newServed(t, settings{MaxBatchBodyBytes: budget, ReadTimeout: testTimeout})
 	s.topic(`"name":"orders"`)
 	body := strings.Repeat(" ", 2<<20+100_000)
 	request := post("/v1/topics/orders/produce/batch", body)
@@ -174,7 +174,7 @@ func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 	_, err := io.WriteString(c, request[:len(request)-len(rest)])
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return s.plain.Load() == 1 && s.ended.Load() == s.inside.Load() }, testTimeout, time.Millisecond)
-	require.Zero(t, s.server.limits.batchBodies.Held())
+	require.Zero(t, s.server.broker.Limits().BatchBodies.Held())
 	resp, text := ask(t, c, from, rest)
 	require.Equal(t, 503, resp.StatusCode, text)
 	require.Equal(t, "application/json", resp.Header.Get("Content-Type"))
@@ -184,7 +184,7 @@ func TestDirectRefusedBatchHoldsNothing(t *testing.T) {
 
 // NoDirect disables the event loop, so net/http serves every request.
 func TestNoDirect(t *testing.T) {
-	s := newServed(t, Options{NoDirect: true})
+	s := newServed(t, settings{NoDirect: true})
 	s.topic(`"name":"orders"`)
 	c, from := s.dialDirect()
 	resp, _ := ask(t, c, from, post("/v1/topics/orders/produce", "x"))
@@ -200,7 +200,7 @@ func FuzzTransports(f *testing.F) {
 	for _, script := range []string{produce + ack, produce + "\r\n" + produce + last, get("/v1/topics/none/consume") + produce} {
 		f.Add(script)
 	}
-	s := newServed(f, Options{MaxConsumeWait: time.Millisecond})
+	s := newServed(f, settings{MaxConsumeWait: time.Millisecond})
 	s.topic(`"name":"none"`)
 	s.topic(`"name":"sink"`)
 	// Other routes have state, which would make the second run differ.

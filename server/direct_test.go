@@ -48,7 +48,7 @@ func get(target string) string { return "GET " + target + plainTail + "\r\n" }
 
 // The responses, and whether the connection stays open, are the same as with net/http.
 func TestDirectRespondsAsNetHTTP(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	s.topic(`"name":"none"`)
 	s.topic(`"name":"jobs","tracked":true`)
@@ -148,7 +148,7 @@ func TestDirectRespondsAsNetHTTP(t *testing.T) {
 // A connection that mixes plain and other requests, fragmented or pipelined, gets all responses in
 // order.
 func TestDirectHandsOver(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	produce := func(n int) string { return post("/v1/topics/orders/produce?partition=0", fmt.Sprintf(`{"n":%d}`, n)) }
 	for _, sends := range [][]string{
@@ -179,7 +179,7 @@ func TestDirectHandsOver(t *testing.T) {
 // Bytes sent during a long poll belong to the next request. The server must not mistake them for a
 // disconnect.
 func TestDirectParkedClientSends(t *testing.T) {
-	inVirtualTime(t, Options{IdleTimeout: 100 * time.Millisecond}, func(t *testing.T, s *served) {
+	inVirtualTime(t, settings{IdleTimeout: 100 * time.Millisecond}, func(t *testing.T, s *served) {
 		s.topic(`"name":"orders"`)
 		c, from := s.dialDirect()
 		_, err := io.WriteString(c, get("/v1/topics/orders/consume?wait=400ms"))
@@ -196,7 +196,7 @@ func TestDirectParkedClientSends(t *testing.T) {
 
 // A connection stays on the event loop through long polls and acks.
 func TestDirectStaysDirect(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	producer, fromProducer := s.dialDirect()
 	consumer, fromConsumer := s.dialDirect()
@@ -216,7 +216,7 @@ func TestDirectStaysDirect(t *testing.T) {
 
 // INF-37 at this layer: a disconnect cancels the client's parked consume immediately.
 func TestDirectDisconnectCancels(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	parked := func(n int) func() bool {
 		return func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == n }
@@ -237,7 +237,7 @@ func TestDirectDisconnectCancels(t *testing.T) {
 // timer has fired early.
 func TestDirectIdleTimeout(t *testing.T) {
 	const idle = 400 * time.Millisecond
-	inVirtualTime(t, Options{IdleTimeout: idle, HeaderTimeout: idle}, func(t *testing.T, s *served) {
+	inVirtualTime(t, settings{IdleTimeout: idle, HeaderTimeout: idle}, func(t *testing.T, s *served) {
 		s.topic(`"name":"orders"`)
 		c, from := s.dialDirect()
 		var last time.Time
@@ -260,7 +260,7 @@ func TestDirectIdleTimeout(t *testing.T) {
 // Shutdown closes idle connections immediately, and finishes requests in flight with Connection:
 // close.
 func TestDirectStop(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	idle, fromIdle := s.dialDirect()
 	resp, _ := ask(t, idle, fromIdle, post("/v1/topics/orders/ack?receipt_handle=0:0:1", ""))

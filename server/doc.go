@@ -1,8 +1,9 @@
-// Package server implements a node's HTTP API. It parses requests, calls the engine and encodes
+// Package server implements a node's HTTP API. It parses requests, calls package broker and encodes
 // responses. This package is not a stable API.
 //
 // The server holds no queue state: anything that must be durable, or consistent between requests,
-// lives in the engine. The server does not run in the simulator.
+// lives in the engine. Grants, revocation, limits and the meaning of errors are the broker's, so
+// that other protocols can share them. The server does not run in the simulator.
 //
 // # Invariants
 //
@@ -11,8 +12,8 @@
 //	H3  If a client disconnects, the lease on its message is released immediately (INF-37).
 //	H4  A body is never read past its limit. Its buffer grows with the bytes received, not with
 //	    the declared length.
-//	H5  statusOf maps each engine error to one status. The details of an internal error are
-//	    logged, not sent to the client.
+//	H5  Each error code has one status. The details of an internal error are logged, not sent to
+//	    the client.
 //	H6  A panic exits the process, because an invariant is broken and locks may still be held.
 //	    Left to itself, net/http would recover and keep serving.
 //
@@ -21,16 +22,16 @@
 //	guard.go     takes an exchange from the pool, authenticates the user and checks the headers
 //	routes.go    finds the handler
 //	exchange.go  wraps the ResponseWriter; handlers take an exchange and return failures as errors
-//	errors.go    maps those errors to a status and a message
+//	errors.go    maps the codes of those errors to statuses
 //	body.go      manages request and response buffers, which live as long as the exchange
 //
 // Package plainhttp serves simple produce, consume and ack requests on an event loop, using the
-// same handlers, and the produces of one round share one append. A handler calls exchange.detach
+// same handlers, and the produces of one round share one append. A handler calls exchange.Detach
 // before slow work. Any other request is handed to net/http along with its connection.
 //
 // # Shutdown
 //
-// Shutdown begins when the context passed to [Server.Serve] is cancelled:
+// Shutdown begins when the context passed to [Server.Serve] is cancelled, or the broker stops:
 //
 //   - /healthz returns 503 and the server stops accepting connections.
 //   - Long polls return 204. Nothing was leased for them, and clients simply poll again.
@@ -39,22 +40,4 @@
 //     Options.Grace expires. The remaining connections are then closed.
 //
 // The caller closes the engine after Serve returns.
-//
-// # Files
-//
-//	server.go, interfaces.go                Options, New, Serve; what the server depends on
-//	params.go, coding.go, json.go           query strings; zstd and gzip; JSON validation
-//	limits.go, conns.go                     fair shares of memory, slots, partitions; of connections
-//	browser.go                              cross-site requests and DNS rebinding
-//	revoke.go, hide.go                      revocation during a request; other tenants' topic names
-//	produce.go, batch.go, batchjson.go      produce
-//	consume.go, message.go, ack.go          consume and replay; message encoding; acks
-//	topics.go, describe.go, patch.go        topics
-//	schema.go                               schemas
-//	auth.go, authorize.go, users.go         authentication, authorization and users
-//	children.go, links.go                   fan-out routes and their responses
-//	remotes.go, remotechild.go              remote clusters and remote children
-//	cluster.go, members.go, moves.go        cluster administration
-//	singlenode.go                           the cluster view of a node without peers
-//	health.go                               health, metrics and the console
 package server

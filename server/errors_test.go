@@ -2,14 +2,17 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/http"
+	"os"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/broker"
 )
 
 // The response mentions the open file limit but no file name. A produce stays a 500, because part
@@ -33,4 +36,37 @@ func TestFullDiskIsNamed(t *testing.T) {
 	require.NotContains(t, textOf(full), full.Path)
 	// A produce that may have been stored must not look safe to retry.
 	require.Equal(t, http.StatusInternalServerError, statusOf(errors.Join(engine.ErrProduceFailed, full)))
+}
+
+// The manual and the OpenAPI description list every code, with the status that the server sends.
+func TestCodesAreMappedAndDocumented(t *testing.T) {
+	for _, code := range broker.Codes() {
+		require.Contains(t, statuses, code)
+	}
+	manual, err := os.ReadFile("../docs/reference/errors.md")
+	require.NoError(t, err)
+	for code, status := range statuses {
+		require.Contains(t, string(manual), fmt.Sprintf("| `%s` | %d |", code, status))
+		require.Contains(t, string(openAPI), fmt.Sprintf("- %s\n", code))
+	}
+}
+
+func TestErrorHeaders(t *testing.T) {
+	s := newServed(t, settings{})
+	s.topic(`"name":"t"`)
+	for code, r := range map[string]reply{
+		"route_not_found":        s.get("/nowhere"),
+		"method_not_allowed":     s.do("PUT", "/v1/topics", nil, asClient),
+		"unsupported_media_type": s.do("POST", "/v1/topics/t/produce", []byte("x")),
+		"topic_not_found":        s.post("/v1/topics/absent/produce", "x"),
+		"topic_exists":           s.post("/v1/topics", `{"name":"t"}`),
+		"lease_gone":             s.post("/v1/topics/t/ack?receipt_handle=0:0:1", ""),
+	} {
+		require.Equal(t, code, r.header.Get(codeHeader))
+		require.Equal(t, "no_effect", r.header.Get(outcomeHeader), code)
+	}
+
+	r := s.post("/v1/topics/t/ack", `{"receipt_handles":["0:0:1","x"]}`)
+	require.Empty(t, r.header.Get(codeHeader))
+	require.Regexp(t, `"code":"lease_gone","outcome":"no_effect"},.*"code":"invalid_argument","outcome":"no_effect"}]`, r.body)
 }

@@ -2,52 +2,33 @@ package server
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"narad/internal/admit"
-	"narad/internal/metastore"
-	"narad/internal/schema"
+	"narad/internal/broker"
 	"narad/server/internal/plainhttp"
 )
 
-// exchange is one request and its response. It is the only wrapper around the ResponseWriter: it
-// records metrics and carries the state that handlers share. Exchanges are pooled.
+// exchange is one request and its response. It is the only wrapper around the ResponseWriter, and
+// the [broker.Client] of its call. Exchanges are pooled.
 type exchange struct {
 	http.ResponseWriter
 	r     *http.Request
 	s     *Server
-	topic string // from the path
-	user  string // empty if security is off
+	conn  *broker.Conn // nil unless the request came through Serve
+	topic string       // from the path
 
-	changing bool              // the route may change metadata
-	guards   []metastore.Guard // authorization checks passed so far
+	call     broker.Call
+	deferred bool // a produce waits for the end of the event loop's round
 
-	validation schema.Request // the budget that the request's messages share
-	produce    produceState
+	// A consume builds its response here; see singleEncoder and batchEncoder.
+	response    []byte
+	waitClamped bool
 
-	status  int
-	in, out int64
-	began   time.Time
-
-	conn  *conn            // nil unless the request came through Serve
-	state *metastore.State // as of the request's arrival; nil if security is off
-	named []string         // topics that the request names, besides the one in the path
-
-	claims
-	charged      int64       // bytes taken from the batch body budget
-	owed         int64       // the memory that a consume lacked; see errNoRoom
-	retried      bool        // it has waited for that memory
-	readReserved bool        // see reserveRead
-	noCPU        error       // why the wait for a CPU slot failed
-	delayedBy    *admit.Pool // the last pool that it waited for; see renew
-	// The server's uptime when the exchange began to wait for its client, and when it got a
-	// forwarding slot. Zero if it has not.
-	stalled, forwarded atomic.Int64
+	status  int   // 0 until the response has begun
+	in, out int64 // body bytes read and written
 
 	params [6]param  // backing array for the query parameters
 	held   []*[]byte // buffers to release at the end
@@ -68,7 +49,7 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (x *exchange) run(h handler) {
 	err := h(x)
-	x.cpu.Release()
+	x.call.ReleaseCPU()
 	if err := x.asRemoteChild(err); err != nil {
 		x.fail(err)
 	}
@@ -82,6 +63,9 @@ func (x *exchange) WriteHeader(status int) {
 	if x.status == 0 && status >= 200 {
 		x.status = status
 	}
+	if status >= http.StatusBadRequest && x.Header()[codeHeader] == nil {
+		setErrorHeaders(x.Header(), foreignError(status))
+	}
 	x.ResponseWriter.WriteHeader(status)
 }
 
@@ -90,19 +74,30 @@ func (x *exchange) Write(p []byte) (int, error) {
 	if x.status == 0 {
 		x.status = http.StatusOK
 	}
-	x.awaitClient()
+	x.call.AwaitClient()
 	n, err := x.ResponseWriter.Write(p)
 	x.out += int64(n)
 	return n, err
 }
 
-// detach moves the request off the event loop. Call it before anything that may wait or compute for
-// long, unless that reads the body, writes the response or waits on the request's context.
-func (x *exchange) detach() {
+// Detach implements [broker.Client]: it moves the request off the event loop. Call it before
+// anything that may wait or compute for long, unless that reads the body, writes the response or
+// waits on the request's context.
+func (x *exchange) Detach() {
 	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
 		a.Detach()
 	}
 }
+
+// Parking implements [broker.Client].
+func (x *exchange) Parking() {
+	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
+		a.AwaitCommit()
+	}
+}
+
+// Context implements [broker.Client].
+func (x *exchange) Context() context.Context { return x.r.Context() }
 
 // disconnected reports whether the client has disconnected.
 func (x *exchange) disconnected() bool { return x.r.Context().Err() != nil }
@@ -145,8 +140,9 @@ func (x *exchange) noContent() error {
 func (x *exchange) json(status int, body []byte) error {
 	body = append(body, '\n')
 	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
-		x.awaitClient()
-		x.status, x.out = status, x.out+int64(len(body))
+		x.call.AwaitClient()
+		x.status = status
+		x.out += int64(len(body))
 		return a.JSON(status, body)
 	}
 	h := x.Header()
@@ -158,17 +154,12 @@ func (x *exchange) json(status int, body []byte) error {
 	return err
 }
 
-// reserveRead reserves the memory for gathering and encoding a metadata response. A handler calls
-// it before it queries other nodes or builds a list, because any number of requests may be waiting
-// here. Only the first call counts: requests that waited for more could block each other.
-func (x *exchange) reserveRead(bytes int64) error {
-	if x.readReserved {
-		return nil
-	}
-	err := x.await(&x.read, bytes)
-	x.readReserved = err == nil
-	return err
-}
+// Memory for gathering and encoding a response: for each cursor of a parent, and for the reports of
+// all nodes.
+const (
+	cursorReadBytes  = 384
+	clusterReadBytes = 1 << 20
+)
 
 // value sends v as JSON. It returns nil even if the client is unreachable.
 //
@@ -176,55 +167,20 @@ func (x *exchange) reserveRead(bytes int64) error {
 // not known until it is encoded. A change has been applied by now, so its response cannot be
 // refused.
 func (x *exchange) value(status int, v any) error {
-	if !x.changing && x.r.URL.Path != "/readyz" {
-		if err := x.reserveRead(largestRead); err != nil {
+	if !x.call.Changing() && x.r.URL.Path != "/readyz" {
+		if err := x.call.ReserveRead(broker.LargestRead); err != nil {
 			return err
 		}
 	}
 	body := encode(v)
-	x.cpu.Release()
-	x.read.Shrink(int64(len(body)))
+	x.call.ReleaseCPU()
+	x.call.ShrinkRead(int64(len(body)))
 	_ = x.json(status, body) // an error means the client is gone
 	return nil
 }
 
-// may returns a 403 error unless the user may perform a on the topic.
-func (x *exchange) may(a Action, topic, owner string) error {
-	switch auth := x.s.opts.Auth; {
-	case auth == nil:
-	case x.changing:
-		return x.requireRight(a, topic)
-	case !auth.May(x.user, a, topic, owner):
-		return x.forbidden(a, topic)
-	}
-	return nil
-}
-
-// mayDo authorizes a produce, consume or ack, which ownership does not grant, on the topic in the
-// path. If it succeeds, the tenant counts as active.
-func (x *exchange) mayDo(a Action) error {
-	err := x.may(a, x.topic, "")
-	if err == nil {
-		x.s.limits.activity.Note(x.inFlight.Tenant)
-	}
-	return err
-}
-
-// pathTopic returns the topic in the path if the user may perform a on it. A missing topic has no
-// owner, so a user without a matching grant gets 403 rather than 404.
-func (x *exchange) pathTopic(a Action) (metastore.Topic, error) {
-	t, err := x.s.queue.Topic(x.topic)
-	if err == nil {
-		return t, x.may(a, t.Name, t.Owner)
-	}
-	if denied := x.may(a, x.topic, ""); denied != nil {
-		return t, denied
-	}
-	return t, err
-}
-
-// waited extends the body's read deadline by the time the server kept the client waiting.
-func (x *exchange) waited(d time.Duration) {
+// Delayed implements [broker.Client]. It extends the body's read deadline.
+func (x *exchange) Delayed(d time.Duration) {
 	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
 		a.ExtendRead(d)
 		return
@@ -248,6 +204,3 @@ func (x *exchange) clientLeft(status int) {
 
 // statusClientLeft appears only in logs and metrics. It is never sent.
 const statusClientLeft = 499
-
-// isCancel reports whether err is a context cancellation.
-func isCancel(err error) bool { return errors.Is(err, context.Canceled) }

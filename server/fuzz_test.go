@@ -46,7 +46,7 @@ func FuzzHandlers(f *testing.F) {
 			f.Add([]byte(rawRequest(f, step)))
 		}
 	}
-	s := newServed(f, Options{MaxConsumeWait: time.Millisecond, HeaderTimeout: 2 * time.Second, ReadTimeout: 2 * time.Second})
+	s := newServed(f, settings{MaxConsumeWait: time.Millisecond, HeaderTimeout: 2 * time.Second, ReadTimeout: 2 * time.Second})
 	s.disk.skipSync.Store(true)
 	s.topic(`"name":"orders"`)
 	f.Fuzz(func(t *testing.T, raw []byte) {

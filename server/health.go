@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"narad/internal/broker"
 )
 
 func (s *Server) nodeRoutes() []route {
@@ -25,21 +27,21 @@ var bodyHealthy = []byte(`{"status":"ok"}`)
 
 // health responds 200 until graceful shutdown begins, and 503 afterwards.
 func (s *Server) health(x *exchange) error {
-	if s.isStopping() {
-		return &Error{Status: http.StatusServiceUnavailable, Text: "shutting down"}
+	if s.broker.Stopping() {
+		return rejection(broker.CodeShuttingDown, "shutting down")
 	}
 	return x.json(http.StatusOK, bodyHealthy[:len(bodyHealthy):len(bodyHealthy)])
 }
 
 // ready responds 200 if a load balancer should route requests to this node.
 func (s *Server) ready(x *exchange) error {
-	if s.isStopping() {
-		return &Error{Status: http.StatusServiceUnavailable, Text: "shutting down"}
+	if s.broker.Stopping() {
+		return rejection(broker.CodeShuttingDown, "shutting down")
 	}
-	if err := s.queue.Ready(); err != nil {
-		return &Error{Status: http.StatusServiceUnavailable, Text: "not ready: " + err.Error()}
+	if err := s.node.Ready(); err != nil {
+		return rejection(broker.CodeUnavailable, "not ready: "+err.Error())
 	}
-	body := readyBody{Status: "ready", TopicsRefused: s.queue.RefusedTopics(), Degraded: s.queue.Degraded()}
+	body := readyBody{Status: "ready", TopicsRefused: s.node.RefusedTopics(), Degraded: s.node.Degraded()}
 	return x.value(http.StatusOK, body)
 }
 
@@ -50,10 +52,10 @@ type readyBody struct {
 }
 
 func (s *Server) metrics(x *exchange) error {
-	if only := s.opts.MetricsUsers; len(only) > 0 && !slices.Contains(only, x.user) && x.may(ActionAdmin, "", "") != nil {
+	if only := s.opts.MetricsUsers; len(only) > 0 && !slices.Contains(only, x.call.User()) && x.call.RequireAdmin() != nil {
 		return denied("/metrics is restricted to admins and the users in http.metrics_users")
 	}
-	if err := x.await(&x.read, largestRead); err != nil {
+	if err := x.call.ReserveRead(broker.LargestRead); err != nil {
 		return err
 	}
 	x.Header()["X-Content-Type-Options"] = headerNosniff
@@ -62,11 +64,11 @@ func (s *Server) metrics(x *exchange) error {
 }
 
 func (s *Server) statusPage(x *exchange) error {
-	if err := x.await(&x.read, largestRead/4); err != nil {
+	if err := x.call.ReserveRead(broker.LargestRead / 4); err != nil {
 		return err
 	}
 	x.Header()["X-Content-Type-Options"] = headerNosniff
-	s.opts.StatusPage(x, x.r, func(a Action, topic, owner string) bool { return x.may(a, topic, owner) == nil })
+	s.opts.StatusPage(x, x.r, x.call.May)
 	return nil
 }
 
@@ -88,7 +90,7 @@ func (s *Server) OpsHandler() http.Handler {
 	mux.Handle("GET /healthz", bare(s, s.health))
 	mux.Handle("GET /readyz", bare(s, s.ready))
 	if metrics := s.opts.Metrics; metrics != nil {
-		if s.opts.Auth == nil {
+		if !s.broker.Secured() {
 			metrics = s.CheckHost(metrics)
 		}
 		mux.Handle("GET /metrics", metrics)
@@ -100,6 +102,8 @@ func (s *Server) OpsHandler() http.Handler {
 func bare(s *Server, h handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Cache-Control"] = headerNoStore
-		h.ServeHTTP(&exchange{ResponseWriter: w, r: r, s: s}, r)
+		x := &exchange{ResponseWriter: w, r: r, s: s}
+		x.call.BeginProbe(s.broker, x)
+		h.ServeHTTP(x, r)
 	})
 }

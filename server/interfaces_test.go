@@ -16,51 +16,20 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/auth"
+	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/schema"
 )
-
-// wordAuth is a trivial Auth: the X-User header names the user, and grants holds the rights.
-type wordAuth struct {
-	grants map[string]bool // "user action topic"
-}
-
-func (a wordAuth) Authenticate(r *http.Request) (string, error) {
-	switch user := r.Header.Get("X-User"); user {
-	case "":
-		return "", &Error{Status: http.StatusUnauthorized, Text: "who are you?"}
-	case "flood":
-		return "", &Error{Status: http.StatusTooManyRequests, Text: "too many failed logins", RetryAfter: 12}
-	default:
-		return user, nil
-	}
-}
-
-func (a wordAuth) May(user string, action Action, topic, owner string) bool {
-	return user == "root" || owner != "" && owner == user && (action == ActionRead || action == ActionManage) ||
-		a.grants[fmt.Sprintf("%s %d %s", user, action, topic)]
-}
-
-func (a wordAuth) MayIn(s *metastore.State, user string, action Action, topic string) bool {
-	t, _ := s.Topic(topic)
-	return a.May(user, action, topic, t.Owner)
-}
-
-// users adds users to the metastore.
-func (n *node) users(names ...string) {
-	n.t.Helper()
-	for _, name := range names {
-		u := metastore.User{Name: name, PasswordHash: []byte("x"), CreatedAtMs: 1, UpdatedAtMs: 1}
-		require.NoError(n.t, n.engine.Metastore().CreateUser(u))
-	}
-}
-
-func as(user string) string { return "X-User: " + user }
 
 // Authentication comes first, then the content guard, then route and method matching. Health checks
 // need no credentials.
 func TestAuthenticationComesFirst(t *testing.T) {
-	n := newNode(t, Options{Auth: wordAuth{}, Metrics: http.NotFoundHandler()})
+	n := newNode(t, settings{Grants: userGrants{}, Metrics: http.NotFoundHandler()})
+	n.server.broker.Limits().Failures.MaxDelay = 0
+	require.Equal(t, 200, n.do("GET", "/v1/topics", nil, as("root")).status)
+	for i := 0; n.do("GET", "/v1/topics", nil, basic("flood", fmt.Sprint(i))).status == 401; i++ {
+		require.Less(t, i, 1000, "failed logins are not limited")
+	}
 	for _, c := range []struct {
 		method, path string
 		headers      []string
@@ -93,20 +62,16 @@ func TestAuthenticationComesFirst(t *testing.T) {
 
 // Each route requires exactly the right that it needs.
 func TestRights(t *testing.T) {
-	auth := wordAuth{map[string]bool{
-		"ann 2 orders": true, "pia 0 orders": true, "con 1 orders": true, "rea 3 orders": true,
-		fmt.Sprintf("adm %d ", ActionAdmin): true,
-	}}
-	n := newNode(t, Options{Auth: auth})
-	n.users("ann")
+	n := newNode(t, settings{Grants: userGrants{
+		"ann": grant("create", "orders"), "pia": grant("produce", "orders"), "con": grant("consume", "orders"),
+		"rea": grant("create", "orders"), "adm": grant("admin"), "nob": nil,
+	}})
 	created := n.do("POST", "/v1/topics", []byte(`{"name":"orders"}`), asClient, as("ann"))
 	require.Equal(t, 201, created.status)
 	require.Contains(t, created.body, `"owner":"ann"`)
-	r := n.do("POST", "/v1/topics", []byte(`{"name":"other"}`), asClient, as("root"))
-	require.Equal(t, 403, r.status, "user being deleted: %s", r.body)
 	for _, c := range []struct {
 		method, path, body string
-		allowed            string // users other than root
+		allowed            string // users other than the admins
 		status             int    // for the allowed users
 	}{
 		{"POST", "/v1/topics/orders/produce", "x", "pia", 202},
@@ -114,19 +79,19 @@ func TestRights(t *testing.T) {
 		{"GET", "/v1/topics/orders/consume?partition=0&offset=99", "", "con", 204},
 		{"POST", "/v1/topics/orders/ack?receipt_handle=0:0:1", "", "con", 410},
 		{"POST", "/v1/topics/orders/ack", `{"receipt_handles":["0:0:1"]}`, "con", 200},
-		{"GET", "/v1/topics/orders", "", "rea ann", 200},
-		{"GET", "/v1/topics/orders/children", "", "rea ann", 200},
+		{"GET", "/v1/topics/orders", "", "rea ann pia con", 200},
+		{"GET", "/v1/topics/orders/children", "", "rea ann pia con", 200},
 		{"PATCH", "/v1/topics/orders", `{"partitions":3}`, "ann", 200},
 		{"POST", "/v1/topics/orders/children", `{"child":"absent"}`, "ann", 404},
 		{"DELETE", "/v1/topics/orders/children/x", "", "ann", 404},
-		{"POST", "/v1/topics/orders/children/x/pause", "", "adm", 404},
-		{"GET", "/v1/cluster/members", "", "adm", 200},
-		{"GET", "/v1/cluster/moves", "", "adm", 200},
-		{"GET", "/v1/remotes", "", "adm", 412},
-		{"POST", "/v1/cluster/members/narad/decommission", "", "adm", 409},
+		{"POST", "/v1/topics/orders/children/x/pause", "", "", 404},
+		{"GET", "/v1/cluster/members", "", "", 200},
+		{"GET", "/v1/cluster/moves", "", "", 200},
+		{"GET", "/v1/remotes", "", "", 412},
+		{"POST", "/v1/cluster/members/narad/decommission", "", "", 409},
 		{"GET", "/v1/topics/absent", "", "", 404},
 		// Modifying a topic that does not exist.
-		{"DELETE", "/v1/topics/absent", "", "ann pia con rea adm", 404},
+		{"DELETE", "/v1/topics/absent", "", "ann pia con rea", 404},
 		{"POST", "/v1/topics/absent/produce", "x", "", 404},
 		{"GET", "/v1/topics/absent/consume", "", "", 404},
 		{"POST", "/v1/topics/absent/ack?receipt_handle=0:0:1", "", "", 404},
@@ -134,9 +99,9 @@ func TestRights(t *testing.T) {
 	} {
 		users := strings.Fields(c.allowed)
 		if !strings.HasPrefix(c.path, "/v1/topics/orders") || c.method != "DELETE" || strings.Contains(c.path, "children") {
-			users = append(users, "root")
+			users = append(users, "root", "adm")
 		}
-		for _, user := range []string{"pia", "con", "rea", "adm", "nob"} {
+		for _, user := range []string{"pia", "con", "rea", "nob"} {
 			if !strings.Contains(" "+c.allowed+" ", " "+user+" ") {
 				want := 403
 				if c.method == "DELETE" && c.path == "/v1/topics/absent" {
@@ -156,8 +121,7 @@ func TestRights(t *testing.T) {
 
 // Neither a page nor its token reveals a topic that the user may not read.
 func TestListHidesUnreadableTopics(t *testing.T) {
-	n := newNode(t, Options{Auth: wordAuth{map[string]bool{"rea 3 b": true, "rea 3 d": true}}})
-	n.users("root")
+	n := newNode(t, settings{Grants: userGrants{"rea": grant("consume", "b", "d")}})
 	for _, name := range []string{"a", "b", "c", "d"} {
 		require.Equal(t, 201, n.do("POST", "/v1/topics", fmt.Appendf(nil, `{"name":%q}`, name), asClient, as("root")).status)
 	}
@@ -184,11 +148,10 @@ func TestListHidesUnreadableTopics(t *testing.T) {
 // In-flight limits apply per user, or per address if security is off, and parked long polls count.
 // (CON-07)
 func TestCapsPerIdentity(t *testing.T) {
-	s := newServed(t, Options{Auth: wordAuth{}, MaxConsumesPerIdentity: 1, MaxProducesPerIdentity: 1})
-	s.users("root")
+	s := newServed(t, settings{Grants: userGrants{"ann": nil}, MaxConsumesPerIdentity: 1, MaxProducesPerIdentity: 1})
 	require.Equal(t, 201, s.do("POST", "/v1/topics", []byte(`{"name":"orders"}`), asClient, as("root")).status)
 	c := s.dial()
-	_, err := fmt.Fprint(c, "GET /v1/topics/orders/consume?wait=10s HTTP/1.1\r\nHost: x\r\nX-User: root\r\n\r\n")
+	_, err := fmt.Fprint(c, "GET /v1/topics/orders/consume?wait=10s HTTP/1.1\r\nHost: x\r\n"+as("root")+"\r\n\r\n")
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == 1 }, testTimeout, time.Millisecond)
 	require.Equal(t, 429, s.do("GET", "/v1/topics/orders/consume", nil, as("root")).status)
@@ -197,9 +160,9 @@ func TestCapsPerIdentity(t *testing.T) {
 	require.Eventually(t, func() bool { return s.do("GET", "/v1/topics/orders/consume", nil, as("root")).status == 204 }, testTimeout, time.Millisecond)
 
 	slow := s.dial()
-	_, err = fmt.Fprint(slow, "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-User: root\r\nX-Narad-Client: x\r\nContent-Length: 10\r\n\r\nx")
+	_, err = fmt.Fprint(slow, "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\n"+as("root")+"\r\nX-Narad-Client: x\r\nContent-Length: 10\r\n\r\nx")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return s.server.producing.Load() == 1 }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.broker.Producing() == 1 }, testTimeout, time.Millisecond)
 	require.Equal(t, 429, s.do("POST", "/v1/topics/orders/produce", []byte("x"), as("root"), asClient).status)
 	require.Equal(t, 429, s.do("POST", "/v1/topics/orders/produce/batch", []byte("{"), as("root"), asClient).status, "before its body is read")
 	slow.Close()
@@ -214,16 +177,16 @@ func TestCapsPerIdentity(t *testing.T) {
 type recorder struct {
 	mu       sync.Mutex
 	inFlight int
-	requests []Request
+	requests []broker.Request
 	waited   []string
 	refused  int
 }
 
 func (o *recorder) Started() { o.with(func() { o.inFlight++ }) }
-func (o *recorder) Finished(r Request) {
+func (o *recorder) Finished(r broker.Request) {
 	o.with(func() { o.inFlight--; o.requests = append(o.requests, r) })
 }
-func (o *recorder) Waited(topic string, outcome WaitOutcome, took time.Duration) {
+func (o *recorder) Waited(topic string, outcome broker.WaitOutcome, took time.Duration) {
 	o.with(func() { o.waited = append(o.waited, topic+" "+outcome.String()) })
 }
 func (o *recorder) ProduceRefused(topic, reason string) { o.with(func() { o.refused++ }) }
@@ -236,7 +199,7 @@ func (o *recorder) with(f func()) {
 }
 
 // last waits for the n-th request to finish and returns it.
-func (o *recorder) last(t *testing.T, n int) (r Request) {
+func (o *recorder) last(t *testing.T, n int) (r broker.Request) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		o.mu.Lock()
@@ -252,24 +215,25 @@ func (o *recorder) last(t *testing.T, n int) (r Request) {
 
 func TestObserver(t *testing.T) {
 	o := &recorder{}
-	s := newServed(t, Options{Observer: o})
+	s := newServed(t, settings{Observer: o})
 	for i, c := range []struct {
 		method, path, body string
-		want               Request
+		want               broker.Request
 	}{
-		{"POST", "/v1/topics", `{"name":"orders"}`, Request{Route: "POST /v1/topics", Method: "POST", Status: 201, In: 17}},
-		{"POST", "/v1/topics/orders/produce", "hello", Request{Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 202, In: 5}},
-		{"GET", "/v1/topics/absent", "", Request{Route: "GET /v1/topics/{topic}", Method: "GET", Status: 404}},
-		{"GET", "/nowhere/at/all", "", Request{Route: "unmatched", Method: "GET", Status: 404}},
-		{"BREW", "/v1/topics", "", Request{Route: "unmatched", Method: "OTHER", Status: 405}},
-		{"GET", "/v1/topics/orders/consume?wait=10s", "", Request{Route: "GET /v1/topics/{topic}/consume", Method: "GET", Status: 200}},
-		{"GET", "/v1/topics/orders/consume?wait=1ms", "", Request{Route: "GET /v1/topics/{topic}/consume", Method: "GET", Status: 204}},
-		{"GET", "/v1/topics/orders/consume", "", Request{Route: "GET /v1/topics/{topic}/consume", Method: "GET", Status: 204}},
+		{"POST", "/v1/topics", `{"name":"orders"}`, broker.Request{Route: "POST /v1/topics", Method: "POST", Status: 201, In: 17}},
+		{"POST", "/v1/topics/orders/produce", "hello", broker.Request{Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 202, In: 5}},
+		{"GET", "/v1/topics/absent", "", broker.Request{Route: "GET /v1/topics/{topic}", Method: "GET", Status: 404}},
+		{"GET", "/nowhere/at/all", "", broker.Request{Route: "unmatched", Method: "GET", Status: 404}},
+		{"BREW", "/v1/topics", "", broker.Request{Route: "unmatched", Method: "OTHER", Status: 405}},
+		{"GET", "/v1/topics/orders/consume?wait=10s", "", broker.Request{Route: "GET /v1/topics/{topic}/consume", Method: "GET", Status: 200}},
+		{"GET", "/v1/topics/orders/consume?wait=1ms", "", broker.Request{Route: "GET /v1/topics/{topic}/consume", Method: "GET", Status: 204}},
+		{"GET", "/v1/topics/orders/consume", "", broker.Request{Route: "GET /v1/topics/{topic}/consume", Method: "GET", Status: 204}},
 	} {
 		r := s.do(c.method, c.path, []byte(c.body), asClient)
 		require.Equal(t, c.want.Status, r.status)
 		got := o.last(t, i+1)
 		require.Positive(t, got.Took)
+		c.want.Protocol = "native"
 		c.want.Out, got.Took = int64(len(r.body)), 0
 		require.Equal(t, c.want, got)
 	}
@@ -290,70 +254,40 @@ func TestObserver(t *testing.T) {
 	})
 }
 
-// strictSchemas is a fake Schemas that rejects payloads containing "bad".
-type strictSchemas struct {
-	Schemas
-	appended []string
-}
-
-func (p *strictSchemas) Check(_ context.Context, _ *schema.Request, _ *metastore.Topic, payload []byte) error {
-	if strings.Contains(string(payload), "bad") {
-		return &Error{Status: 400, Text: "invalid argument: schema: bad"}
-	}
-	return nil
-}
-
-func (p *strictSchemas) CheckFirst(_ context.Context, _, _ string, doc json.RawMessage) (json.RawMessage, error) {
-	if string(doc) == "7" {
-		return nil, &Error{Status: 400, Text: "invalid argument: schema: 7"}
-	}
-	return doc, nil
-}
-
-func (p *strictSchemas) Append(
-	_ context.Context, _ string, t *metastore.Topic, base *int64, doc json.RawMessage, guards ...metastore.Guard,
-) error {
-	if base != nil && *base != 1 {
-		return fmt.Errorf("append: %w", metastore.ErrSchemaConflict)
-	}
-	p.appended = append(p.appended, t.Name+" "+string(doc))
-	return nil
-}
-
-func (p *strictSchemas) Current(*metastore.Topic) (int, json.RawMessage) {
-	return 1, json.RawMessage(`{"a":1}`)
-}
-
 func TestSchemasAreConsulted(t *testing.T) {
-	o, p := &recorder{}, &strictSchemas{}
-	n := newNode(t, Options{Schemas: p, Observer: o})
+	o := &recorder{}
+	n := newNode(t, settings{Observer: o})
 	require.Equal(t, 400, n.post("/v1/topics", `{"name":"orders","schema":7}`).status)
-	require.Equal(t, 201, n.post("/v1/topics", `{"name":"orders","schema":{"type":"object"}}`).status)
-	stored := n.engine.Metastore().Schemas("orders")
-	require.Len(t, stored, 1)
-	require.Contains(t, n.get("/v1/topics/orders").body, `"schema_version":1,"schema":{"a":1}`)
-	r := n.post("/v1/topics/orders/produce", "bad")
+	require.Equal(t, 201, n.post("/v1/topics", `{"name":"orders","schema":{"type":"integer"}}`).status)
+	require.Contains(t, n.get("/v1/topics/orders").body, `"schema_version":1,"schema":{"type":"integer"}`)
+
+	r := n.post("/v1/topics/orders/produce", `"bad"`)
 	require.Equal(t, 400, r.status)
-	require.Equal(t, `{"error":"invalid argument: schema: bad"}`+"\n", r.body)
-	require.Equal(t, 202, n.post("/v1/topics/orders/produce", "good").status)
-	r = n.post("/v1/topics/orders/produce/batch", `{"messages":[{"payload":"good"},{"payload":"bad"}]}`)
+	require.Contains(t, r.body, `{"error":"invalid argument: schema: `)
+	require.Equal(t, 202, n.post("/v1/topics/orders/produce", "1").status)
+	r = n.post("/v1/topics/orders/produce/batch", `{"messages":[{"payload":1},{"payload":"bad"}]}`)
 	require.Equal(t, 400, r.status)
-	require.Equal(t, `{"error":"message 1: invalid argument: schema: bad"}`+"\n", r.body)
+	require.Contains(t, r.body, `{"error":"message 1: invalid argument: schema: `)
 	require.Equal(t, 2, o.refused)
-	require.Equal(t, 409, n.do("PATCH", "/v1/topics/orders", []byte(`{"retention_ms":0,"schema":{},"schema_base_version":2}`), asClient).status)
-	require.Contains(t, n.get("/v1/topics/orders").body, `"retention_ms":0`, "messages before the rejection are kept")
-	require.Equal(t, 200, n.do("PATCH", "/v1/topics/orders", []byte(`{"schema":{},"schema_base_version":1}`), asClient).status)
-	require.Equal(t, []string{"orders {}"}, p.appended)
+
+	patch := func(body string) reply { return n.do("PATCH", "/v1/topics/orders", []byte(body), asClient) }
+	r = patch(`{"retention_ms":0,"schema":{},"schema_base_version":2}`)
+	require.Equal(t, 409, r.status)
+	require.Contains(t, n.get("/v1/topics/orders").body, `"retention_ms":0`, "steps before the rejection are kept")
+	require.Equal(t, "unknown", r.header.Get(outcomeHeader))
+	require.Equal(t, "no_effect", patch(`{"schema":{},"schema_base_version":2}`).header.Get(outcomeHeader))
+	require.Equal(t, 200, patch(`{"schema":{},"schema_base_version":1}`).status)
+	require.Len(t, n.engine.Metastore().Schemas("orders"), 2)
 }
 
 // A node is not ready while its metastore is not ready, and reports why. (API-10, AVL-05, FAIL-21)
 func TestReadiness(t *testing.T) {
 	var problem error
-	n := newNode(t, Options{Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1\n") })})
+	n := newNode(t, settings{Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "up 1\n") })})
 	checked, err := cluster.Open(t.TempDir(), cluster.Options{Check: func() error { return problem }})
 	require.NoError(t, err)
 	defer checked.Close()
-	n.server.queue = checked
+	n.queue.Queue = checked
 	require.Equal(t, `{"status":"ready"}`+"\n", n.get("/readyz").body)
 	problem = errors.New("no leader is known")
 	r := n.get("/readyz")
@@ -372,17 +306,17 @@ func TestReadiness(t *testing.T) {
 	require.Equal(t, 200, n.get("/healthz").status)
 	require.Equal(t, 200, n.get("/readyz").status)
 	require.Equal(t, 404, n.get("/v1/topics").status)
-	n.server.Stop()
+	n.server.broker.Stop()
 	require.Equal(t, 503, n.get("/healthz").status)
 	require.Equal(t, 503, n.get("/readyz").status)
 }
 
 // The console shows only what the user may read.
 func TestStatusPage(t *testing.T) {
-	page := func(w http.ResponseWriter, r *http.Request, may Rights) {
-		fmt.Fprintf(w, "%s %v %v", r.URL.Path, may(ActionRead, "orders", ""), may(ActionRead, "mine", "rea"))
+	page := func(w http.ResponseWriter, r *http.Request, may broker.Rights) {
+		fmt.Fprintf(w, "%s %v %v", r.URL.Path, may(auth.Read, "orders", ""), may(auth.Read, "mine", "rea"))
 	}
-	n := newNode(t, Options{StatusPage: page, Auth: wordAuth{}})
+	n := newNode(t, settings{StatusPage: page, Grants: userGrants{"rea": nil}})
 	require.Equal(t, 401, n.get("/status").status)
 	require.Equal(t, "/status false true", n.do("GET", "/status", nil, as("rea")).body)
 	require.Equal(t, "/status/data true true", n.do("GET", "/status/data", nil, as("root")).body)
@@ -390,7 +324,7 @@ func TestStatusPage(t *testing.T) {
 
 func TestRootLeadsOnlyBrowsersToTheConsole(t *testing.T) {
 	const browser = "Accept: text/html,application/xhtml+xml,*/*;q=0.8"
-	n := newNode(t, Options{StatusPage: func(http.ResponseWriter, *http.Request, Rights) {}})
+	n := newNode(t, settings{StatusPage: func(http.ResponseWriter, *http.Request, broker.Rights) {}})
 	r := n.do("GET", "/", nil, browser)
 	require.Equal(t, []any{302, "status"}, []any{r.status, r.header.Get("Location")})
 	unknown := n.do("GET", "/nothing", nil, browser)
@@ -398,7 +332,7 @@ func TestRootLeadsOnlyBrowsersToTheConsole(t *testing.T) {
 	for _, r := range []reply{n.get("/"), n.do("GET", "/", nil, "Accept: */*"), n.do("POST", "/", nil, browser, asClient)} {
 		require.Equal(t, []any{404, unknown.body}, []any{r.status, r.body})
 	}
-	require.Equal(t, 404, newNode(t, Options{}).do("GET", "/", nil, browser).status)
+	require.Equal(t, 404, newNode(t, settings{}).do("GET", "/", nil, browser).status)
 }
 
 // API-09: each metastore error maps to the right status.
@@ -417,36 +351,37 @@ func TestMetastoreStatuses(t *testing.T) {
 	require.Contains(t, textOf(metastore.ErrUncertain), "may still be applied")
 }
 
-// swapSchemas recreates the topic while a message is being validated.
-type swapSchemas struct {
-	strictSchemas
-	swap func()
-	ids  []string
+// replacing is a queue that calls replace between the validation of a produce and its append.
+type replacing struct {
+	broker.Queue
+	replace func()
 }
 
-func (p *swapSchemas) Check(_ context.Context, _ *schema.Request, t *metastore.Topic, _ []byte) error {
-	p.ids = append(p.ids, string(t.ID))
-	if len(p.ids) == 1 {
-		p.swap()
-	}
-	return nil
+func (q replacing) Produce(m engine.Message) error {
+	q.replace()
+	return q.Queue.Produce(m)
+}
+
+func (q replacing) ProduceBatch(topic string, messages []engine.Message) error {
+	q.replace()
+	return q.Queue.ProduceBatch(topic, messages)
 }
 
 // A message is stored in the incarnation it was validated against, or is validated again (facts 6,
 // accept).
 func TestCheckedForThisIncarnation(t *testing.T) {
 	for _, path := range []string{"produce", "produce/batch"} {
-		p := &swapSchemas{}
-		n := newNode(t, Options{Schemas: p})
-		n.topic(`"name":"orders"`)
-		p.swap = func() {
-			require.NoError(t, n.engine.DeleteTopic("orders"))
-			_, err := n.engine.CreateTopic(engine.TopicSpec{Name: "orders"})
-			require.NoError(t, err)
+		for document, status := range map[string]int{`true`: 202, `{"type":"string"}`: 400} {
+			n := newNode(t, settings{})
+			n.topic(`"name":"orders"`)
+			n.queue.Queue = replacing{n.queue.Queue, sync.OnceFunc(func() {
+				require.NoError(t, n.engine.DeleteTopic("orders"))
+				n.withSchema("orders", document)
+			})}
+			require.Equal(t, status, n.post("/v1/topics/orders/"+path, `{"messages":[{"payload":1}]}`).status)
+			if status == 202 {
+				n.consumeOne("orders", "")
+			}
 		}
-		require.Equal(t, 202, n.post("/v1/topics/orders/"+path, `{"messages":[{"payload":1}]}`).status)
-		require.Len(t, p.ids, 2)
-		require.NotEqual(t, p.ids[0], p.ids[1])
-		n.consumeOne("orders", "")
 	}
 }

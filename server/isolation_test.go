@@ -1,7 +1,6 @@
 package server
 
 import (
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -10,38 +9,27 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/crypto/bcrypt"
 
-	broker "narad/cluster/node"
-	"narad/engine"
-	"narad/internal/admit"
-	"narad/internal/auth"
+	clusternode "narad/cluster/node"
 	"narad/internal/metastore"
 )
 
-func overBothTransports(t *testing.T, test func(t *testing.T, o Options)) {
+func overBothTransports(t *testing.T, test func(t *testing.T, o settings)) {
 	for name, off := range map[string]bool{"plainhttp": false, "nethttp": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const long = 2 * testTimeout
-			test(t, Options{NoDirect: off, HeaderTimeout: long, ReadTimeout: long, WriteTimeout: long, MaxConsumeWait: long})
+			test(t, settings{NoDirect: off, HeaderTimeout: long, ReadTimeout: long, WriteTimeout: long, MaxConsumeWait: long})
 		})
 	}
 }
 
 // newTenants starts a server on which root is an admin and eve may use the topic e.
-func newTenants(t *testing.T, o Options) *served {
-	grants := map[string]bool{}
-	for _, a := range []Action{ActionProduce, ActionConsume, ActionRead} {
-		grants[fmt.Sprintf("eve %d e", a)] = true
-	}
-	o.Auth = wordAuth{grants}
-	s := newServed(t, o)
-	s.users("root", "eve")
+func newTenants(t *testing.T, o settings) *served {
+	s := newSecured(t, o, userGrants{"eve": slices.Concat(grant("produce", "e"), grant("consume", "e"))})
 	for _, name := range []string{"e", "orders"} {
 		require.Equal(t, 201, s.asRoot("POST", "/v1/topics", `{"name":"`+name+`"}`).status)
 	}
@@ -53,7 +41,7 @@ func (n *node) asRoot(method, path, body string) reply {
 	return n.do(method, path, []byte(body), asClient, as("root"))
 }
 
-const asEve = " HTTP/1.1\r\nHost: x\r\nX-User: eve\r\nX-Narad-Client: x\r\n"
+var asEve = " HTTP/1.1\r\nHost: x\r\n" + as("eve") + "\r\nX-Narad-Client: x\r\n"
 
 func (s *served) send(request string) net.Conn {
 	c := s.dial()
@@ -72,7 +60,7 @@ func TestConnectionsAreShared(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			overBothTransports(t, func(t *testing.T, o Options) {
+			overBothTransports(t, func(t *testing.T, o settings) {
 				o.MaxConnections = 8
 				s := newTenants(t, o)
 				s.http.Timeout = testTimeout / 2
@@ -80,42 +68,18 @@ func TestConnectionsAreShared(t *testing.T) {
 					s.send(request)
 				}
 				require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", "x").status)
-				require.LessOrEqual(t, s.server.limits.connections.Held(), int64(8))
+				require.LessOrEqual(t, s.server.broker.Limits().Connections.Held(), int64(8))
 			})
-		})
-	}
-}
-
-// A connection that lingers after its last response must not keep its socket once it is evicted.
-func TestEvictedConnectionDoesNotLinger(t *testing.T) {
-	for _, evictedFirst := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			l := &listener{s: &Server{started: time.Now()}, sockets: make(chan struct{}, 1)}
-			l.sockets <- struct{}{}
-			raw, _ := net.Pipe()
-			c := &conn{Conn: raw, listener: l, end: func() {}}
-			c.admitted.Store(1)
-			steps := []func(){func() { c.CloseWrite() }, func() { require.True(t, c.Evict(limitConnections)) }}
-			if evictedFirst {
-				slices.Reverse(steps)
-			}
-			for _, step := range steps {
-				time.Sleep(2 * connGrace)
-				require.Len(t, l.sockets, 1)
-				step()
-			}
-			time.Sleep(2 * connGrace)
-			require.Empty(t, l.sockets)
 		})
 	}
 }
 
 // A stalled upload loses its memory to a tenant that holds less, and is told why.
 func TestStalledBodyIsEvicted(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o Options) {
+	overBothTransports(t, func(t *testing.T, o settings) {
 		o.MemoryBytes = 2 << 20
 		s := newTenants(t, o)
-		s.server.limits.timeout = testTimeout
+		s.server.broker.Limits().Timeout = testTimeout
 		var first net.Conn
 		for i := range int64(2) {
 			c := s.send("POST /v1/topics/e/produce" + asEve + "Content-Length: 1048576\r\n\r\n" + strings.Repeat("x", 70_000))
@@ -133,10 +97,10 @@ func TestStalledBodyIsEvicted(t *testing.T) {
 }
 
 func TestUnreadResponseIsEvicted(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o Options) {
+	overBothTransports(t, func(t *testing.T, o settings) {
 		o.MemoryBytes = 6 << 20
 		s := newTenants(t, o)
-		s.server.limits.timeout = testTimeout / 2
+		s.server.broker.Limits().Timeout = testTimeout / 2
 		large := strings.Repeat("\xff", 1<<20)
 		for range 4 {
 			require.Equal(t, 202, s.asRoot("POST", "/v1/topics/e/produce?partition=0", large).status)
@@ -146,59 +110,27 @@ func TestUnreadResponseIsEvicted(t *testing.T) {
 		c := s.dial()
 		require.NoError(t, c.(*net.TCPConn).SetReadBuffer(4096))
 		io.WriteString(c, "GET /v1/topics/e/consume?max=4"+asEve+"\r\n")
-		require.Eventually(t, func() bool { return s.server.limits.memory.Held() > 5<<20 }, testTimeout, time.Millisecond)
+		require.Eventually(t, func() bool { return s.server.broker.Limits().Memory.Held() > 5<<20 }, testTimeout, time.Millisecond)
 		require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce", large).status)
 	})
 }
 
 func TestStalledBatchIsEvicted(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o Options) {
+	overBothTransports(t, func(t *testing.T, o settings) {
 		o.MaxBatchBodyBytes = 3 << 20
 		s := newTenants(t, o)
-		s.server.limits.timeout = testTimeout / 2
+		s.server.broker.Limits().Timeout = testTimeout / 2
 		s.send("POST /v1/topics/e/produce/batch" + asEve + "Content-Length: 16000000\r\n\r\n" + strings.Repeat(" ", 3_500_000))
-		require.Eventually(t, func() bool { return s.server.limits.batchBodies.Held() == 3<<20 }, testTimeout, time.Millisecond)
+		require.Eventually(t, func() bool { return s.server.broker.Limits().BatchBodies.Held() == 3<<20 }, testTimeout, time.Millisecond)
 		batch := `{"messages":[{"payload":1}]` + strings.Repeat(" ", 1_500_000) + `}`
 		require.Equal(t, 202, s.asRoot("POST", "/v1/topics/orders/produce/batch", batch).status)
 	})
 }
 
-// A request that is stuck on another node gives up its forwarding slot.
-func TestForwardingSlotsAreNotHeld(t *testing.T) {
-	s := &Server{started: time.Now(), limits: newLimits(&Options{}, true)}
-	s.limits.timeout = testTimeout
-	for range forwardSlots + 10 {
-		x := &exchange{s: s, r: &http.Request{}}
-		x.inFlight.Tenant = admit.Tenant{Name: "eve"}
-		require.NoError(t, x.takeForwardSlots(1))
-	}
-	require.EqualValues(t, forwardSlots, s.limits.forwarding.Held())
-}
-
-// lateUsers lets an authenticator exist before the metastore that it reads.
-type lateUsers struct{ auth.Users }
-
 // newSecured starts a server with real logins. Every password is "pw".
-func newSecured(t *testing.T, o Options, grants map[string][]metastore.Grant) *served {
-	users := &lateUsers{}
-	a, err := auth.New(users, auth.Options{Cost: bcrypt.MinCost})
-	require.NoError(t, err)
-	o.Auth = NewAuth(a)
-	s := newServed(t, o)
-	users.Users = s.engine.Metastore()
-	addUsers(t, a, s.engine.Metastore(), grants)
-	return s
-}
-
-func addUsers(t *testing.T, a *auth.Authenticator, store metastore.Store, grants map[string][]metastore.Grant) {
-	grants["root"] = nil
-	for name, g := range grants {
-		hash, err := a.Hash(t.Context(), name, "pw")
-		require.NoError(t, err)
-		require.NoError(t, store.CreateUser(metastore.User{
-			Name: name, PasswordHash: hash, Root: name == "root", Grants: g, CreatedAtMs: 1, UpdatedAtMs: 1,
-		}))
-	}
+func newSecured(t *testing.T, o settings, grants map[string][]metastore.Grant) *served {
+	o.Grants = grants
+	return newServed(t, o)
 }
 
 func (s *served) by(user, method, path, body string) reply {
@@ -212,7 +144,7 @@ func grant(action string, patterns ...string) []metastore.Grant {
 }
 
 func TestRevocationEndsLongPolls(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o Options) {
+	overBothTransports(t, func(t *testing.T, o settings) {
 		may := grant("consume", "t")
 		s := newSecured(t, o, map[string][]metastore.Grant{"a": may, "b": may, "c": may})
 		require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"t"}`).status)
@@ -239,7 +171,7 @@ func TestRevocationEndsLongPolls(t *testing.T) {
 }
 
 func TestPartitionsAreShared(t *testing.T) {
-	s := newSecured(t, Options{OpenFiles: func() int { return 400 }},
+	s := newSecured(t, settings{OpenFiles: func() int { return 400 }},
 		map[string][]metastore.Grant{"eve": grant("create", "*"), "ann": grant("create", "*")})
 	require.Equal(t, 201, s.by("eve", "POST", "/v1/topics", `{"name":"e","partitions":100}`).status)
 	for _, r := range []reply{
@@ -253,17 +185,15 @@ func TestPartitionsAreShared(t *testing.T) {
 }
 
 func TestChildrenAreShared(t *testing.T) {
-	n, err := broker.Open(t.TempDir(), broker.Options{})
+	n, err := clusternode.Open(t.TempDir(), clusternode.Options{})
 	require.NoError(t, err)
 	defer n.Close()
-	a, err := auth.New(n.Metastore(), auth.Options{Cost: bcrypt.MinCost})
-	require.NoError(t, err)
-	addUsers(t, a, n.Metastore(), map[string][]metastore.Grant{"eve": grant("create", "*"), "ann": grant("create", "*")})
-	s := &served{node: &node{t: t, server: New(n, Options{Auth: NewAuth(a), Children: n.Fanout})}}
+	a := addUsers(t, n.Metastore(), map[string][]metastore.Grant{"eve": grant("create", "*"), "ann": grant("create", "*")})
+	s := &served{node: &node{t: t, server: newServer(n, settings{Users: a, Children: n.Fanout})}}
 	web := httptest.NewServer(s.server)
 	defer web.Close()
 	s.url, s.http = web.URL, web.Client()
-	s.server.limits.cursors = 48 // and 12 of headroom, for tenants that hold at most 3
+	s.server.broker.Limits().Cursors = 48 // and 12 of headroom, for tenants that hold at most 3
 	create := func(user, fields string) reply { return s.by(user, "POST", "/v1/topics", `{"name":`+fields+`}`) }
 	require.Equal(t, 201, create("eve", `"e","partitions":48`).status)
 	require.Equal(t, 201, create("eve", `"e1","parent":"e","partitions":3`).status)
@@ -282,11 +212,12 @@ func TestChildrenAreShared(t *testing.T) {
 }
 
 func TestMetadataChangesAreShared(t *testing.T) {
-	s := newTenants(t, Options{ReadTimeout: testTimeout})
-	s.server.limits.timeout = time.Millisecond
+	s := newTenants(t, settings{ReadTimeout: testTimeout})
+	s.server.broker.Limits().Timeout = time.Millisecond
 	held := func(n int64) {
-		require.Eventually(t, func() bool { return s.server.limits.changes.Held() == n }, testTimeout, time.Millisecond)
+		require.Eventually(t, func() bool { return s.server.broker.Limits().Changes.Held() == n }, testTimeout, time.Millisecond)
 	}
+	maxChanges := s.server.broker.Limits().Changes.PerTenant
 	var stalled []net.Conn
 	for range maxChanges {
 		stalled = append(stalled, s.send("POST /v1/topics"+asEve+"Content-Length: 9\r\n\r\n{"))
@@ -302,33 +233,8 @@ func TestMetadataChangesAreShared(t *testing.T) {
 	held(0)
 }
 
-// The clock is simulated, so the delays are exact.
-func TestFailuresArePaced(t *testing.T) {
-	for name, c := range map[string]struct {
-		fail func(x *exchange)
-		cost time.Duration
-	}{
-		"refusal":      {func(x *exchange) { x.enter(x.s.limits.consumes, 1) }, refusalCost},
-		"stale acks":   {func(x *exchange) { x.paceAcks(badf("x"), badf("x"), nil) }, 2 * staleAckCost},
-		"mostly valid": {func(x *exchange) { x.paceAcks(badf("x"), nil, nil) }, 0},
-		"server error": {func(x *exchange) { x.paceAcks(engine.ErrClosed) }, 0},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			s := &Server{stopping: t.Context(), limits: newLimits(&Options{MaxConsumesPerIdentity: 1}, false)}
-			request := func() *exchange { return &exchange{s: s, r: &http.Request{}} }
-			require.NoError(t, request().enter(s.limits.consumes, 1))
-			for range 10_000 {
-				c.fail(request())
-			}
-			began := time.Now()
-			c.fail(request())
-			require.Equal(t, c.cost, time.Since(began), name)
-		})
-	}
-}
-
 func TestOpsListenerChecksHost(t *testing.T) {
-	ops := newNode(t, Options{Metrics: http.NotFoundHandler()}).server.OpsHandler()
+	ops := newNode(t, settings{Metrics: http.NotFoundHandler()}).server.OpsHandler()
 	for url, status := range map[string]int{
 		"http://evil.example/metrics": 403, "http://10.0.0.1/metrics": 404, "http://evil.example/healthz": 200,
 	} {
@@ -339,7 +245,7 @@ func TestOpsListenerChecksHost(t *testing.T) {
 }
 
 func TestOtherTenantsNamesAreHidden(t *testing.T) {
-	s := newSecured(t, Options{Metrics: http.NotFoundHandler(), MetricsUsers: []string{"prom"}},
+	s := newSecured(t, settings{Metrics: http.NotFoundHandler(), MetricsUsers: []string{"prom"}},
 		map[string][]metastore.Grant{"eve": append(grant("create", "S*"), grant("produce", "mine")...), "prom": nil})
 	require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"secret"}`).status)
 	require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"mine"}`).status)
@@ -363,7 +269,7 @@ func TestOtherTenantsNamesAreHidden(t *testing.T) {
 }
 
 func TestBrowsers(t *testing.T) {
-	overBothTransports(t, func(t *testing.T, o Options) {
+	overBothTransports(t, func(t *testing.T, o settings) {
 		o.AllowedHosts = []string{"*.Corp.example"}
 		s := newServed(t, o)
 		s.topic(`"name":"t"`)

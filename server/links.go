@@ -3,10 +3,12 @@ package server
 import (
 	"cmp"
 	"net/http"
+	"slices"
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/internal/base"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
@@ -31,6 +33,15 @@ func linksOf(state *metastore.State, topic string) linksBody {
 	if l, ok := state.Link(b.Parent, topic); ok {
 		return childLinks(b.Parent, &l)
 	}
+	return b
+}
+
+// hideLinks removes the names that the user may not see.
+func (x *exchange) hideLinks(b linksBody) linksBody {
+	if b.Parent != "" && !x.call.MaySee(b.Parent) {
+		b.Parent = ""
+	}
+	b.Children = slices.DeleteFunc(b.Children, func(child string) bool { return !x.call.MaySee(child) })
 	return b
 }
 
@@ -77,25 +88,25 @@ func (s *Server) listChildren(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	parent, err := x.pathTopic(ActionRead)
+	parent, err := x.call.ReadTopic(x.topic)
 	if err != nil {
 		return err
 	}
 	// The cursors are gathered even if the response omits them.
-	cursors := int(parent.Partitions) * len(s.users().State().Children(parent.Name))
-	if err := x.reserveRead(partitionReadBytes + int64(cursors)*cursorReadBytes); err != nil {
+	cursors := int(parent.Partitions) * len(s.state().Children(parent.Name))
+	if err := x.call.ReserveRead(broker.PartitionReadBytes + int64(cursors)*cursorReadBytes); err != nil {
 		return err
 	}
 	var all []fanout.Child
-	if s.opts.Children != nil {
-		all = s.opts.Children.Children(parent)
+	if s.children != nil {
+		all = s.children.Children(parent)
 	}
-	if err := x.takeCPU(cursors * cursorReadBytes); err != nil {
+	if err := x.call.TakeCPU(cursors * cursorReadBytes); err != nil {
 		return err
 	}
 	children := []childBody{}
 	for _, c := range all {
-		if !x.maySee(s.users().State(), c.Child) {
+		if !x.call.MaySee(c.Child) {
 			continue
 		}
 		b := s.childBodyOf(&c)

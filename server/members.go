@@ -65,7 +65,7 @@ func (s *Server) members(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if err := x.reserveRead(clusterReadBytes); err != nil {
+	if err := x.call.ReserveRead(clusterReadBytes); err != nil {
 		return err
 	}
 	body := struct {

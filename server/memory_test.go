@@ -14,21 +14,21 @@ import (
 
 // hold takes n bytes of memory as the tenant that the tests' clients are.
 func (s *served) hold(n int64) *admit.Claim {
-	c := &admit.Claim{Pool: s.server.limits.memory, Tenant: admit.Tenant{Name: "127.0.0.1"}}
+	c := &admit.Claim{Pool: s.server.broker.Limits().Memory, Tenant: admit.Tenant{Name: "127.0.0.1"}}
 	require.NoError(s.t, c.Wait(s.t.Context(), n, testTimeout))
 	return c
 }
 
 // awaitHeld waits until n bytes are held. A response can arrive before its memory is released.
 func (s *served) awaitHeld(n int64) {
-	require.Eventually(s.t, func() bool { return s.server.limits.memory.Held() == n }, testTimeout, time.Millisecond)
+	require.Eventually(s.t, func() bool { return s.server.broker.Limits().Memory.Held() == n }, testTimeout, time.Millisecond)
 }
 
 // Bodies that do not fit in memory queue up. A request that times out gets a 503 once it has sent
 // its whole body, and its connection stays usable.
 func TestBodiesShareMemory(t *testing.T) {
-	s := newServed(t, Options{MemoryBytes: 2 << 20, ReadTimeout: testTimeout})
-	s.server.limits.timeout = 200 * time.Millisecond
+	s := newServed(t, settings{MemoryBytes: 2 << 20, ReadTimeout: testTimeout})
+	s.server.broker.Limits().Timeout = 200 * time.Millisecond
 	s.topic(`"name":"orders"`)
 	half := strings.Repeat("x", 1<<20)
 	const clients = 12
@@ -70,8 +70,8 @@ func TestBodiesShareMemory(t *testing.T) {
 
 // A message is released for the next consumer if there is no memory for its response.
 func TestResponsesShareMemory(t *testing.T) {
-	s := newServed(t, Options{MemoryBytes: 1 << 20})
-	s.server.limits.timeout = 200 * time.Millisecond
+	s := newServed(t, settings{MemoryBytes: 1 << 20})
+	s.server.broker.Limits().Timeout = 200 * time.Millisecond
 	s.topic(`"name":"orders","visibility_timeout_ms":600000`)
 	payload := bytes.Repeat([]byte("1"), 100_000)
 	for range 3 {
@@ -93,16 +93,4 @@ func TestResponsesShareMemory(t *testing.T) {
 	}
 	held.Release()
 	s.awaitHeld(0)
-}
-
-// BenchmarkReserve measures the cost of a reservation for a small request.
-func BenchmarkReserve(b *testing.B) {
-	x := &exchange{s: &Server{}}
-	x.memory.Pool = admit.NewPool(admit.Limit{Capacity: 1 << 30})
-	for b.Loop() {
-		if x.reserve(256) != nil {
-			b.Fatal("there is enough")
-		}
-		x.memory.Release()
-	}
 }

@@ -49,13 +49,13 @@ func TestMessageForm(t *testing.T) {
 func TestDeepPayload(t *testing.T) {
 	for deep, spliced := range map[int]bool{maxSpliceDepth: true, maxSpliceDepth + 1: false, maxDepth: false, maxDepth + 1: false} {
 		payload := strings.Repeat("[", deep) + strings.Repeat("]", deep)
-		x := &exchange{s: &Server{limits: newLimits(new(Options), false)}}
-		a := batchResponse{x: x, body: []byte(batchResponsePrefix)}
-		require.True(t, a.fit(&engine.Delivery{Topic: "t", Payload: []byte(payload), Handle: inflight.Handle{Nonce: 1}}))
+		a := batchEncoder{new(exchange)}
+		a.Begin()
+		require.True(t, a.Append(&engine.Delivery{Topic: "t", Payload: []byte(payload), Handle: inflight.Handle{Nonce: 1}}))
 		var batch struct {
 			Messages []struct{ Payload json.RawMessage }
 		}
-		require.NoError(t, json.Unmarshal(append(a.body, "]}"...), &batch), "%d", deep)
+		require.NoError(t, json.Unmarshal(append(a.x.response, "]}"...), &batch), "%d", deep)
 		if spliced {
 			require.Equal(t, payload, string(batch.Messages[0].Payload))
 		} else {

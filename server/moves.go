@@ -60,7 +60,7 @@ func (s *Server) moves(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if err := x.reserveRead(clusterReadBytes); err != nil {
+	if err := x.call.ReserveRead(clusterReadBytes); err != nil {
 		return err
 	}
 	moves := s.opts.Cluster.Moves()
@@ -89,7 +89,7 @@ func (s *Server) abortMove(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	move, err := s.opts.Cluster.AbortMove(x.topic, int32(partition), target, x.guard)
+	move, err := s.opts.Cluster.AbortMove(x.topic, int32(partition), target, x.call.Guard)
 	if err != nil {
 		return err
 	}

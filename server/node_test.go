@@ -30,20 +30,23 @@ type node struct {
 	t      testing.TB
 	engine *engine.Internals
 	server *Server
+	queue  *swappable
 	disk   *failingFS
 	probed atomic.Int32 // handles that a lease table rejected
 	url    string
 	http   *http.Client
 }
 
-func newNode(t testing.TB, o Options) *node {
+func newNode(t testing.TB, o settings) *node {
 	t.Helper()
 	n := openNode(t, o)
-	web := httptest.NewServer(n.server)
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		n.server.ServeHTTP(w, r) // a test may replace n.server
+	}))
 	n.url, n.http = web.URL, web.Client()
 	n.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	t.Cleanup(func() {
-		n.server.Stop() // a failed test may leave parked consumes behind
+		n.server.broker.Stop() // a failed test may leave parked consumes behind
 		web.CloseClientConnections()
 		web.Close()
 	})
@@ -51,15 +54,25 @@ func newNode(t testing.TB, o Options) *node {
 }
 
 // openNode returns a node that does not listen yet.
-func openNode(t testing.TB, o Options) *node {
+func openNode(t testing.TB, o settings) *node {
 	t.Helper()
 	n := &node{t: t, disk: &failingFS{}}
 	e, err := engine.OpenInternals(t.TempDir(), engine.Options{Env: env.OS().WithFS(n.disk), Listener: n.listen})
 	require.NoError(t, err)
 	t.Cleanup(func() { e.Close() })
-	o.AllowedHosts = append(o.AllowedHosts, "example.com") // the default of httptest.NewRequest
-	n.engine, n.server = e, New(cluster.NewSingleNode(e), o)
+	n.engine = e
+	n.restart(o)
 	return n
+}
+
+// restart gives the node a new broker and server for n.engine.
+func (n *node) restart(o settings) {
+	o.AllowedHosts = append(o.AllowedHosts, "example.com") // the default of httptest.NewRequest
+	n.queue = &swappable{cluster.NewSingleNode(n.engine)}
+	if o.Grants != nil {
+		o.Users = addUsers(n.t, n.engine.Metastore(), o.Grants)
+	}
+	n.server = newServer(n.queue, o)
 }
 
 func (n *node) listen(v engine.Event) {
@@ -166,7 +179,7 @@ type served struct {
 	before atomic.Pointer[http.HandlerFunc]
 }
 
-func newServed(t testing.TB, o Options) *served {
+func newServed(t testing.TB, o settings) *served {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -175,7 +188,7 @@ func newServed(t testing.TB, o Options) *served {
 
 // inVirtualTime runs a test of timeouts, which a busy machine would trigger by itself on the real
 // clock. Connections are unbuffered: a write blocks until the other end reads.
-func inVirtualTime(t *testing.T, o Options, test func(t *testing.T, s *served)) {
+func inVirtualTime(t *testing.T, o settings, test func(t *testing.T, s *served)) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets lingering connections close
 		ln := &pipeListener{conns: make(chan net.Conn)}
@@ -213,7 +226,7 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 func (l *pipeListener) Close() error   { l.close(); return nil }
 func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 80} }
 
-func serveOn(t testing.TB, o Options, ln net.Listener, dial func(network, addr string) (net.Conn, error)) *served {
+func serveOn(t testing.TB, o settings, ln net.Listener, dial func(network, addr string) (net.Conn, error)) *served {
 	t.Helper()
 	s := &served{node: openNode(t, o), connect: dial, result: make(chan error, 1)}
 	next := s.server.handler

@@ -605,8 +605,10 @@ components:
 
   responses:
     Error:
-      description: The request failed. Branch on the status, never on the text.
+      description: The request failed. Branch on the status or the code, never on the text.
       headers:
+        X-Narad-Error-Code: {schema: {$ref: "#/components/schemas/ErrorCode"}}
+        X-Narad-Outcome: {schema: {$ref: "#/components/schemas/Outcome"}}
         Retry-After: {schema: {type: integer}, description: Seconds to wait before a retry.}
       content:
         application/json: {schema: {$ref: "#/components/schemas/Error"}}
@@ -713,6 +715,55 @@ components:
       properties:
         status: {type: integer, description: "204 or the status of an error, such as 410."}
         error: {type: string}
+        code: {$ref: "#/components/schemas/ErrorCode"}
+        outcome: {$ref: "#/components/schemas/Outcome"}
+    Outcome:
+      type: string
+      enum: [no_effect, unknown]
+      description: Whether a failed request may have taken effect.
+    ErrorCode:
+      type: string
+      description: The kind of an error; see docs/reference/errors.md. Later releases may add codes.
+      x-extensible-enum:
+        - invalid_argument
+        - schema_rejected
+        - too_large
+        - unauthenticated
+        - permission_denied
+        - topic_not_found
+        - not_found
+        - topic_exists
+        - user_exists
+        - name_clash
+        - topic_changed
+        - not_tracked
+        - no_dead_letter_topic
+        - quota_exceeded
+        - conflict
+        - lease_gone
+        - offset_gone
+        - precondition_failed
+        - wrong_node
+        - too_many_requests
+        - overloaded
+        - unavailable
+        - shutting_down
+        - disk_full
+        - no_leader
+        - owner_down
+        - ack_not_applied
+        - not_supported
+        - change_uncertain
+        - out_of_resources
+        - owner_silent
+        - remote_unreachable
+        - produce_failed
+        - partition_refused
+        - client_left
+        - internal
+        - route_not_found
+        - method_not_allowed
+        - unsupported_media_type
     Redriven:
       type: object
       required: [moved, refused]

@@ -20,7 +20,7 @@ import (
 
 // servedOpenAPI returns a server with metrics, and the description that it serves.
 func servedOpenAPI(t *testing.T) (*Server, *openapi3.T) {
-	n := newNode(t, Options{Metrics: http.NotFoundHandler()})
+	n := newNode(t, settings{Metrics: http.NotFoundHandler()})
 	doc, err := openapi3.NewLoader().LoadFromData([]byte(n.do("GET", "/v1/openapi.yaml", nil).body))
 	require.NoError(t, err)
 	require.NoError(t, doc.Validate(t.Context()))

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/broker"
 )
 
 // A malformed request gets 400, even if its topic does not exist or the server lacks the feature.
 func TestValidationComesFirst(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders"`)
 	for _, c := range []struct{ method, path, body string }{
 		{"POST", "/v1/topics", `{"name":"x","parent":"a b"}`},
@@ -52,7 +54,7 @@ func TestValidationComesFirst(t *testing.T) {
 
 // Exactly the methods listed in Allow are accepted.
 func TestAllowHeader(t *testing.T) {
-	n := newNode(t, Options{Metrics: http.NotFoundHandler(), StatusPage: func(http.ResponseWriter, *http.Request, Rights) {}})
+	n := newNode(t, settings{Metrics: http.NotFoundHandler(), StatusPage: func(http.ResponseWriter, *http.Request, broker.Rights) {}})
 	seen := map[string]bool{}
 	for _, r := range n.server.table() {
 		_, path, _ := strings.Cut(r.pattern, " ")
@@ -77,7 +79,7 @@ func TestAllowHeader(t *testing.T) {
 // No cache may store a consume response, even an empty one, or all consumers would get the same
 // result.
 func TestResponsesAreNotCacheable(t *testing.T) {
-	s := newServed(t, Options{MaxConsumesPerIdentity: 1})
+	s := newServed(t, settings{MaxConsumesPerIdentity: 1})
 	s.topic(`"name":"orders"`)
 	check := func(status int, method, path string, headers ...string) {
 		t.Helper()

@@ -3,11 +3,10 @@ package server
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"net/http"
 
 	"narad/engine"
-	"narad/internal/metastore"
+	"narad/internal/broker"
 )
 
 // patchRequest is the body of PATCH /v1/topics/{topic}. Absent and null fields are nil.
@@ -22,10 +21,7 @@ type patchRequest struct {
 	retryRequest
 }
 
-var (
-	errNoSchemas  = &Error{Status: http.StatusNotImplemented, Text: "schemas are not supported by this server"}
-	errNullSchema = badRequest("a schema cannot be removed")
-)
+var errNullSchema = badRequest("a schema cannot be removed")
 
 // patchTopic updates retention, caps, partitions and schema, in that order. It is not atomic: if
 // one step fails, the earlier ones remain applied. Because tracking cannot be undone, a request
@@ -43,60 +39,12 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	t, err := x.managed(x.topic)
-	if err == nil {
-		err = x.mayDeadLetter(x.topic, &req.retryRequest)
-	}
+	change := broker.TopicChange{Steps: steps, Schema: req.Schema, SchemaBase: req.SchemaBase}
+	t, err := x.call.AlterTopic(x.topic, change)
 	if err != nil {
 		return err
 	}
-	if req.Partitions != nil {
-		err := x.requireRoom(func(s *metastore.State) footprint {
-			now, _ := s.Topic(x.topic)
-			more := *req.Partitions - int64(now.Partitions)
-			return footprint{more, more * int64(len(s.Children(x.topic)))}
-		})
-		if err != nil {
-			return err
-		}
-	}
-	if req.Schema != nil && req.retryRequest != (retryRequest{}) {
-		if err := s.precheckSchema(x, &t, &req); err != nil {
-			return err
-		}
-	}
-	for _, patch := range steps {
-		if t, err = s.queue.AlterTopic(x.topic, patch, x.guard); err != nil {
-			return err
-		}
-	}
-	if req.Schema != nil {
-		if s.opts.Schemas == nil {
-			return errNoSchemas
-		}
-		x.claimSchemaBytes(func(s *metastore.State) int64 { // each child gets a copy
-			return int64(len(req.Schema) * (1 + len(s.Children(t.Name))))
-		})
-		err := s.opts.Schemas.Append(x.r.Context(), x.tenant(), &t, req.SchemaBase, req.Schema, x.guard)
-		if err != nil {
-			return err
-		}
-	}
 	return x.value(http.StatusOK, x.topicBodyOf(&t))
-}
-
-// precheckSchema returns the error that appending the request's schema would return now.
-func (s *Server) precheckSchema(x *exchange, t *metastore.Topic, req *patchRequest) error {
-	if s.opts.Schemas == nil {
-		return errNoSchemas
-	}
-	acceptable := errors.New("acceptable")
-	veto := func(*metastore.State) error { return acceptable }
-	err := s.opts.Schemas.Append(x.r.Context(), x.tenant(), t, req.SchemaBase, req.Schema, veto)
-	if errors.Is(err, acceptable) {
-		return nil
-	}
-	return err
 }
 
 // steps validates all fields and returns the patches to apply before the schema change.

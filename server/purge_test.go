@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/sim/simcluster"
 )
@@ -120,7 +120,7 @@ func sendTo(t *testing.T, m *simcluster.Member, request, body string, status int
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(method, "http://localhost/v1/topics"+path, strings.NewReader(body))
 	r.Header.Set(clientHeader, "test")
-	m.Do(func(n *broker.Node) { New(n, Options{Cluster: n, Children: n.Fanout}).ServeHTTP(w, r) })
+	m.Do(func(n *clusternode.Node) { newServer(n, settings{Cluster: n, Children: n.Fanout}).ServeHTTP(w, r) })
 	require.Equal(t, status, w.Code, "%s: %s", request, w.Body)
 	return w.Body.String()
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/engine"
 	"narad/sim"
 	"narad/sim/simcluster"
@@ -22,9 +22,9 @@ func TestReadsReserveMemoryBeforeTheyQueryNodes(t *testing.T) {
 		m.Create(engine.TopicSpec{Name: "parent", Partitions: 3})
 		m.Create(engine.TopicSpec{Name: "child", Partitions: 3})
 		var s *Server
-		m.Do(func(n *broker.Node) { s = New(n, Options{Cluster: n, Children: n.Fanout}) })
+		m.Do(func(n *clusternode.Node) { s = newServer(n, settings{Cluster: n, Children: n.Fanout}) })
 		serve := func(r *http.Request) (wait func()) {
-			return m.Go(func(*broker.Node) {
+			return m.Go(func(*clusternode.Node) {
 				w := httptest.NewRecorder()
 				s.ServeHTTP(w, r)
 				require.Less(t, w.Code, 300, w.Body.String())
@@ -38,9 +38,9 @@ func TestReadsReserveMemoryBeforeTheyQueryNodes(t *testing.T) {
 		for _, path := range []string{"topics/parent", "topics/parent/children", "cluster/members?detail=true"} {
 			wait := serve(httptest.NewRequest("GET", "http://localhost/v1/"+path, nil))
 			c.Sleep(50 * time.Millisecond)
-			require.Positive(t, s.limits.reads.Held(), path)
+			require.Positive(t, s.broker.Limits().Reads.Held(), path)
 			wait()
-			require.Zero(t, s.limits.reads.Held(), path)
+			require.Zero(t, s.broker.Limits().Reads.Held(), path)
 		}
 	})
 }

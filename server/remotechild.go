@@ -9,7 +9,9 @@ import (
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
+	"narad/internal/auth"
 	"narad/internal/base"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
@@ -40,7 +42,7 @@ func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 	for _, skip := range r.Skips {
 		b.Skip[skip.Partition] = append(b.Skip[skip.Partition], skip.Offset)
 	}
-	if x.may(ActionAdmin, "", "") == nil {
+	if x.call.RequireAdmin() == nil {
 		b.PausedBy, b.CreatedBy = l.Pause.By, r.CreatedBy
 	}
 	return b
@@ -55,10 +57,10 @@ func (x *exchange) remoteChildBody(t metastore.ParentLink) topicBody {
 
 // remoteChild looks up a remote child by name.
 func (s *Server) remoteChild(name string) (metastore.ParentLink, bool) {
-	if s.opts.Remotes == nil {
+	if s.remotes == nil {
 		return metastore.ParentLink{}, false
 	}
-	return s.queue.Metastore().State().RemoteChild(name)
+	return s.state().RemoteChild(name)
 }
 
 // pathRemoteChild returns the child named in the path, if it is remote.
@@ -72,8 +74,8 @@ func (x *exchange) editRemoteChild(t metastore.ParentLink, change func(*remote.R
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
-	if err := change(x.s.opts.Remotes); err != nil {
-		return remoteError(err)
+	if err := change(x.s.remotes); err != nil {
+		return broker.RemoteError(err)
 	}
 	if now, found := x.s.remoteChild(t.Child); found { // else it was detached after the change
 		t = now
@@ -86,14 +88,14 @@ func (x *exchange) detachRemoteChild(t metastore.ParentLink) error {
 	if err != nil {
 		return err
 	}
-	if _, err := x.managed(t.Parent); err != nil {
+	if _, err := x.call.Managed(t.Parent); err != nil {
 		return err
 	}
-	if err := x.s.opts.Remotes.Detach(t, force, x.guard); err != nil {
-		return remoteError(err)
+	if err := x.s.remotes.Detach(t, force, x.call.Guard); err != nil {
+		return broker.RemoteError(err)
 	}
-	x.s.opts.Logger.Info("remote child detached",
-		"topic", t.Parent, "child", t.Child, "force", force, "user", x.user)
+	x.s.logger.Info("remote child detached",
+		"topic", t.Parent, "child", t.Child, "force", force, "user", x.call.User())
 	return x.noContent()
 }
 
@@ -104,41 +106,36 @@ func (x *exchange) asRemoteChild(err error) error {
 		return err
 	}
 	t, found := x.s.remoteChild(x.topic)
-	switch pattern := x.r.Pattern; {
-	case !found:
+	if !found {
 		return err
-	case pattern == patternDelete:
-		return x.detachRemoteChild(t)
-	case x.may(ActionRead, t.Child, "") != nil:
-		return x.forbidden(ActionRead, t.Child)
-	case pattern == patternDescribe:
-		return x.value(http.StatusOK, describedBody{topicBody: x.remoteChildBody(t), PartitionStats: []partitionBody{}})
-	case (pattern == patternProduce || pattern == patternBatch) && x.s.opts.Observer != nil:
-		x.s.opts.Observer.ProduceRefused(t.Parent, "remote_child")
 	}
-	return &Error{Status: http.StatusConflict, Text: t.Child + " is a remote child of " + t.Parent +
-		"; its messages are in another cluster"}
+	if x.r.Pattern == patternDelete {
+		return x.detachRemoteChild(t)
+	}
+	if err := x.call.Require(auth.Read, t.Child, ""); err != nil {
+		return err
+	}
+	if x.r.Pattern == patternDescribe {
+		return x.value(http.StatusOK, describedBody{topicBody: x.remoteChildBody(t), PartitionStats: []partitionBody{}})
+	}
+	return x.call.RefuseRemoteChild(t)
 }
 
 // topicsAfter returns up to limit topics and remote children that the user may read, sorted by
-// name. It filters first, because a page token, or even a gap, would reveal the other names.
-func (x *exchange) topicsAfter(after string, limit int) (all []topicBody) {
-	state := x.s.users().State()
-	for t := range state.AllTopics() {
-		if len(all) == limit {
-			break
-		}
-		if t.Name > after && x.may(ActionRead, t.Name, t.Owner) == nil {
-			all = append(all, x.topicBodyOf(t))
-		}
+// name.
+func (x *exchange) topicsAfter(after string, limit int) (all []topicBody, err error) {
+	topics, remoteChildren, err := x.call.ListTopics(after, limit)
+	if err != nil {
+		return nil, err
 	}
-	for _, t := range state.RemoteChildren() {
-		if t.Child > after && x.may(ActionRead, t.Child, "") == nil {
-			all = append(all, x.remoteChildBody(t))
-		}
+	for _, t := range topics {
+		all = append(all, x.topicBodyOf(t))
+	}
+	for _, link := range remoteChildren {
+		all = append(all, x.remoteChildBody(link))
 	}
 	slices.SortFunc(all, func(a, b topicBody) int { return strings.Compare(a.Name, b.Name) })
-	return all[:min(len(all), limit)]
+	return all[:min(len(all), limit)], nil
 }
 
 func valueOr[T any](given *T, fallback T) T {
@@ -148,18 +145,22 @@ func valueOr[T any](given *T, fallback T) T {
 	return *given
 }
 
-func (s *Server) attachRemote(x *exchange, parent metastore.Topic, q *attachRequest) error {
+func (s *Server) attachRemote(x *exchange, q *attachRequest) error {
+	parent, err := x.call.Managed(x.topic)
+	if err != nil {
+		return err
+	}
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
 	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: valueOr(q.DryRun, false)}
 	spec.RemoteLink = metastore.RemoteLink{
-		Name: q.Remote, Topic: valueOr(q.RemoteTopic, parent.Name), CreatedBy: x.user,
+		Name: q.Remote, Topic: valueOr(q.RemoteTopic, parent.Name), CreatedBy: x.call.User(),
 		From: valueOr(q.From, remote.FromAttach), Lanes: valueOr(q.Lanes, 1),
 	}
-	a, err := s.opts.Remotes.Attach(parent, spec, x.guard)
+	a, err := s.remotes.Attach(parent, spec, x.call.Guard)
 	if err != nil {
-		return remoteError(err)
+		return broker.RemoteError(err)
 	}
 	stub := x.remoteChildBody(a.ParentLink)
 	if spec.DryRun {
@@ -168,8 +169,8 @@ func (s *Server) attachRemote(x *exchange, parent metastore.Topic, q *attachRequ
 			"warnings": a.Warnings, "capabilities": a.Checks[0].Can,
 		})
 	}
-	s.opts.Logger.Info("remote child attached",
-		"topic", parent.Name, "child", q.Child, "remote", q.Remote, "user", x.user)
+	s.logger.Info("remote child attached",
+		"topic", parent.Name, "child", q.Child, "remote", q.Remote, "user", x.call.User())
 	return x.value(http.StatusCreated, struct {
 		topicBody
 		Warnings []string `json:"warnings,omitempty"`
@@ -178,10 +179,10 @@ func (s *Server) attachRemote(x *exchange, parent metastore.Topic, q *attachRequ
 
 // addRemote fills in the fields specific to a remote child.
 func (x *exchange) addRemote(b *childBody, c *fanout.Child) {
-	if c.Remote == nil || x.s.opts.Remotes == nil {
+	if c.Remote == nil || x.s.remotes == nil {
 		return
 	}
-	b.Remote, b.Status = x.remoteLinkBodyOf(&c.Link), new(x.s.opts.Remotes.StatusOf(c))
+	b.Remote, b.Status = x.remoteLinkBodyOf(&c.Link), new(x.s.remotes.StatusOf(c))
 	b.State = string(b.Status.State)
 	for i, p := range c.Partitions {
 		cursor := remote.CursorOf(c, p)

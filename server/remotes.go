@@ -2,13 +2,12 @@ package server
 
 import (
 	"crypto/sha512"
-	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"reflect"
 
 	"narad/cluster/remote"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
@@ -29,7 +28,7 @@ func (s *Server) remoteRoutes() []route {
 			if err := x.mayUseRemotes(); err != nil {
 				return err
 			}
-			return remoteError(r.handle(x))
+			return broker.RemoteError(r.handle(x))
 		}
 	}
 	return routes
@@ -38,58 +37,13 @@ func (s *Server) remoteRoutes() []route {
 // mayUseRemotes requires an admin, and therefore that security is enabled.
 func (x *exchange) mayUseRemotes() error {
 	x.noStore()
-	if err := x.may(ActionAdmin, "", ""); err != nil {
+	if err := x.call.RequireAdmin(); err != nil {
 		return err
 	}
-	if o := &x.s.opts; o.Auth == nil || o.Remotes == nil || !o.Remotes.Enabled() {
-		return &Error{Status: http.StatusPreconditionFailed, Text: remote.ErrInsecure.Why}
+	if s := x.s; !s.broker.Secured() || s.remotes == nil || !s.remotes.Enabled() {
+		return rejection(broker.CodePreconditionFailed, remote.ErrInsecure.Why)
 	}
 	return nil
-}
-
-// remoteError maps an error from package remote to an HTTP status and extra fields.
-func remoteError(err error) error {
-	var checks remote.Checks
-	var quota *remote.QuotaError
-	var unshipped *remote.UnshippedError
-	e := &Error{Status: http.StatusConflict}
-	switch {
-	case errors.As(err, &checks):
-		class := checks.Failure().Class
-		e.Status, e.Fields = checkStatus(class), map[string]any{"class": class, "checks": checks}
-	case errors.As(err, &quota):
-		e.Status, e.RetryAfter = http.StatusTooManyRequests, int(math.Ceil(quota.After.Seconds()))
-	case errors.As(err, &unshipped):
-		e.Fields = map[string]any{
-			"lag_messages": unshipped.Lag, "lag_complete": unshipped.Complete,
-			"dispatch_backlog": unshipped.Backlog,
-		}
-		if len(unshipped.Silent) > 0 {
-			e.Fields["not_answering"] = unshipped.Silent
-		}
-	case errors.Is(err, remote.ErrPrecondition), errors.Is(err, metastore.ErrOlderMember):
-		e.Status = http.StatusPreconditionFailed
-	case errors.Is(err, metastore.ErrRemoteNotFound):
-		e.Status = http.StatusNotFound
-	case errors.Is(err, metastore.ErrRemoteConflict), errors.Is(err, remote.ErrNotBlocked):
-	default:
-		return err
-	}
-	e.Text = err.Error()
-	return e
-}
-
-// checkStatus distinguishes local faults (412), failures to reach the remote (502) and
-// misconfiguration of the remote (409).
-func checkStatus(c remote.Class) int {
-	switch c {
-	case remote.OldRelease, remote.Unreachable, remote.Stale, remote.TargetDisagreement,
-		remote.CredentialUnreadable, remote.NodeInsecure:
-		return http.StatusPreconditionFailed
-	case remote.Edge, remote.Unavailable, remote.Throttled, remote.TLSFailed, remote.Unknown:
-		return http.StatusBadGateway
-	}
-	return http.StatusConflict
 }
 
 // remoteBody is the wire form of a remote. It never includes the password, even encrypted.
@@ -127,7 +81,7 @@ func (s *Server) remoteBodyOf(r *metastore.Remote, nodes []remote.Report) remote
 	if r.CAPEM != "" {
 		b.CASum = fmt.Sprintf("%x", sha512.Sum512([]byte(r.CAPEM)))
 	}
-	for _, t := range s.queue.Metastore().State().RemoteChildren() {
+	for _, t := range s.state().RemoteChildren() {
 		if t.Remote.Name == r.Name {
 			b.Links = append(b.Links, t.Parent+"/"+t.Child)
 		}
@@ -148,7 +102,7 @@ func (x *exchange) remoteRequest(into any) error {
 
 // respondChangedRemote reports a successful change, even if the remote has been deleted since.
 func (s *Server) respondChangedRemote(x *exchange, status int, name string) error {
-	r, err := s.opts.Remotes.Get(name)
+	r, err := s.remotes.Get(name)
 	if err != nil {
 		r = &metastore.Remote{Name: name}
 	}
@@ -163,10 +117,10 @@ func (s *Server) createRemote(x *exchange) error {
 	if err := x.remoteRequest(&req); err != nil {
 		return err
 	}
-	if err := s.opts.Remotes.Create(req.Name, req.Edit, x.user, x.guard); err != nil {
+	if err := s.remotes.Create(req.Name, req.Edit, x.call.User(), x.call.Guard); err != nil {
 		return err
 	}
-	s.opts.Logger.Info("remote added", "remote", req.Name, "url", *req.URL, "user", x.user)
+	s.logger.Info("remote added", "remote", req.Name, "url", *req.URL, "user", x.call.User())
 	return s.respondChangedRemote(x, http.StatusCreated, req.Name)
 }
 
@@ -179,10 +133,10 @@ func (s *Server) patchRemote(x *exchange) error {
 		return badf("the request has no fields to update")
 	}
 	name := x.r.PathValue("name")
-	if err := s.opts.Remotes.Update(name, edit, x.user, x.guard); err != nil {
+	if err := s.remotes.Update(name, edit, x.call.User(), x.call.Guard); err != nil {
 		return err
 	}
-	s.opts.Logger.Info("remote updated", "remote", name, "user", x.user)
+	s.logger.Info("remote updated", "remote", name, "user", x.call.User())
 	return s.respondChangedRemote(x, http.StatusOK, name)
 }
 
@@ -192,10 +146,10 @@ func (s *Server) deleteRemote(x *exchange) error {
 		return err
 	}
 	name := x.r.PathValue("name")
-	if err := s.opts.Remotes.Delete(name, force, x.guard); err != nil {
+	if err := s.remotes.Delete(name, force, x.call.Guard); err != nil {
 		return err
 	}
-	s.opts.Logger.Info("remote removed", "remote", name, "user", x.user)
+	s.logger.Info("remote removed", "remote", name, "user", x.call.User())
 	return x.noContent()
 }
 
@@ -208,10 +162,10 @@ func (s *Server) remoteNodes(x *exchange) ([]remote.Report, error) {
 	if wanted, err := q.flag("nodes"); err != nil || !wanted && q.has("nodes") {
 		return nil, err
 	}
-	if err := x.reserveRead(clusterReadBytes); err != nil {
+	if err := x.call.ReserveRead(clusterReadBytes); err != nil {
 		return nil, err
 	}
-	return s.opts.Remotes.Nodes(), nil
+	return s.remotes.Nodes(), nil
 }
 
 func (s *Server) getRemote(x *exchange) error {
@@ -219,7 +173,7 @@ func (s *Server) getRemote(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	r, err := s.opts.Remotes.Get(x.r.PathValue("name"))
+	r, err := s.remotes.Get(x.r.PathValue("name"))
 	if err != nil {
 		return err
 	}
@@ -240,11 +194,11 @@ func (s *Server) listRemotes(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	list := remoteList{"none", s.opts.Remotes.Key(), []remoteBody{}, []string{}, []string{}}
-	if s.opts.Remotes.Restricted() {
+	list := remoteList{"none", s.remotes.Key(), []remoteBody{}, []string{}, []string{}}
+	if s.remotes.Restricted() {
 		list.Allowlist = "set"
 	}
-	state := s.queue.Metastore().State()
+	state := s.state()
 	for _, r := range state.Remotes() {
 		list.Remotes = append(list.Remotes, s.remoteBodyOf(r, nodes))
 	}
@@ -270,7 +224,7 @@ func (s *Server) testRemote(x *exchange) error {
 		return err
 	}
 	name := x.r.PathValue("name")
-	checks, err := s.opts.Remotes.Test(remote.Probe{Remote: name, Topic: req.Topic, Source: req.Source})
+	checks, err := s.remotes.Test(remote.Probe{Remote: name, Topic: req.Topic, Source: req.Source})
 	if err != nil {
 		return err
 	}
@@ -282,7 +236,7 @@ func (s *Server) testRemote(x *exchange) error {
 }
 
 func (s *Server) reencryptRemotes(x *exchange) error {
-	done, err := s.opts.Remotes.Reencrypt(x.guard)
+	done, err := s.remotes.Reencrypt(x.call.Guard)
 	if err != nil {
 		return err
 	}

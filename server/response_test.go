@@ -44,14 +44,15 @@ func TestFullReservesFit(t *testing.T) {
 	} {
 		for _, size := range []int{10, 42_000, 60_000, engine.MaxPayload} {
 			all := reserve(c.payload(size))
-			a := batchResponse{x: &exchange{s: &Server{limits: newLimits(&Options{}, false)}}, body: []byte(batchResponsePrefix)}
+			a := batchEncoder{new(exchange)}
+			a.Begin()
 			fitted := 0
-			for fitted < len(all) && a.fit(all[fitted]) {
+			for fitted < len(all) && a.Append(all[fitted]) {
 				fitted++
 			}
 			require.Positive(t, fitted, "the first always fits")
 			if fitted > 1 {
-				require.LessOrEqual(t, len(a.body)+len("]}\n"), maxBatchResponse, "API-11")
+				require.LessOrEqual(t, a.Size()+len("]}\n"), maxBatchResponse, "API-11")
 			}
 			if c.fits || size == 10 {
 				require.Len(t, all, fitted, "%s of %d bytes", name, size)
@@ -66,7 +67,7 @@ func TestFullReservesFit(t *testing.T) {
 // that did not fit are immediately available to the next request, in offset order.
 func TestBatchResponseIsBounded(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	const count = 6
 	for range count {

@@ -1,12 +1,10 @@
 package server
 
 import (
-	"fmt"
 	"math"
 	"time"
 
 	"narad/engine"
-	"narad/internal/metastore"
 )
 
 // retryRequest holds the retry settings in a request that creates or changes a topic. Absent and
@@ -65,26 +63,4 @@ func orZero[T any](p *T) (v T) {
 		v = *p
 	}
 	return v
-}
-
-// mayDeadLetter requires the grants for the dead-letter topic that a request names, if any. The
-// link reads the source and writes to the target. Both grants are checked before the target is
-// looked at, so that the response does not reveal whether it exists.
-func (x *exchange) mayDeadLetter(source string, q *retryRequest) error {
-	target := orZero(q.DeadLetterTopic)
-	if target == "" {
-		return nil
-	}
-	return x.require(func(s *metastore.State) error {
-		switch t, found := s.Topic(target); {
-		case !x.mayIn(s, ActionConsume, source):
-			return x.forbidden(ActionConsume, source)
-		case !x.mayIn(s, ActionProduce, target):
-			return x.forbidden(ActionProduce, target)
-		case found && !t.Tracked && !x.mayIn(s, ActionManage, target):
-			return denied(fmt.Sprintf("the dead-letter topic %q is not tracked, and user %q may not change it; "+
-				"ask its owner or an admin to set tracked", target, x.user))
-		}
-		return nil
-	})
 }

@@ -9,17 +9,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	broker "narad/cluster/node"
+	clusternode "narad/cluster/node"
 	"narad/internal/metastore"
-	"narad/internal/schema"
 	"narad/sim/simcluster"
 )
 
 const defaultDedup = `"dedup_window_ms":600000,"dedup_records":100000`
 
 func TestRetrySettings(t *testing.T) {
-	n := newNode(t, Options{})
-	n.server.opts.Schemas = newSchemas(n, schema.CheckerOptions{})
+	n := newNode(t, settings{})
 	patch := func(topic, fields string) reply {
 		return n.do("PATCH", "/v1/topics/"+topic, []byte("{"+fields+"}"), asClient)
 	}
@@ -73,7 +71,7 @@ func TestRetrySettings(t *testing.T) {
 }
 
 func TestDeadLetterGrants(t *testing.T) {
-	s := newSecured(t, Options{}, map[string][]metastore.Grant{
+	s := newSecured(t, settings{}, map[string][]metastore.Grant{
 		"ann": slices.Concat(grant("create", "ann*"), grant("consume", "ann-jobs*"), grant("produce", "ann*", "shared")),
 		"bob": grant("consume", "ann-jobs"),
 	})
@@ -108,17 +106,6 @@ func TestDeadLetterGrants(t *testing.T) {
 	require.Contains(t, s.by("bob", "GET", "/v1/topics/ann-jobs", "").body, `"max_deliveries":1,`+defaultDedup)
 }
 
-// The grants are checked against the state that the change is applied to.
-func TestDeadLetterGrantsAreGuarded(t *testing.T) {
-	s := newSecured(t, Options{}, map[string][]metastore.Grant{
-		"ann": slices.Concat(grant("consume", "jobs"), grant("produce", "dead")),
-	})
-	x := &exchange{s: s.server, user: "ann"}
-	require.NoError(t, x.mayDeadLetter("jobs", &retryRequest{DeadLetterTopic: new("dead")}))
-	require.Equal(t, 201, s.by("root", "POST", "/v1/topics", `{"name":"dead"}`).status)
-	require.ErrorContains(t, x.guard(s.engine.Metastore().State()), "ask its owner")
-}
-
 // Every member applies what a change does to other topics than the one it names.
 func TestRetrySettingsInACluster(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {
@@ -126,9 +113,8 @@ func TestRetrySettingsInACluster(t *testing.T) {
 			method, path, _ := strings.Cut(request, " ")
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://localhost/v1"+path, strings.NewReader(body))
 			r.Header.Set(clientHeader, "test")
-			c.Members[1].Do(func(n *broker.Node) {
-				schemas := NewSchemas(n.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
-				New(n, Options{Cluster: n, Children: n.Fanout, Schemas: schemas}).ServeHTTP(w, r)
+			c.Members[1].Do(func(n *clusternode.Node) {
+				newServer(n, settings{Cluster: n, Children: n.Fanout}).ServeHTTP(w, r)
 			})
 			require.Equal(t, status, w.Code, "%s: %s", request, w.Body)
 			c.Sleep(time.Second)
@@ -136,7 +122,7 @@ func TestRetrySettingsInACluster(t *testing.T) {
 		}
 		everywhere := func(name string, ok func(metastore.Topic) bool) {
 			for _, m := range c.Members {
-				m.Do(func(n *broker.Node) {
+				m.Do(func(n *clusternode.Node) {
 					topic, err := n.Engine.Topic(name)
 					require.True(t, err == nil && ok(topic), "%s on %s: %+v", name, m.ID, topic)
 				})

@@ -12,11 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/broker"
 )
 
 // hookedRounds is a queue that calls before ahead of each ProduceEach.
 type hookedRounds struct {
-	Queue
+	broker.Queue
 	before func([]engine.Message)
 }
 
@@ -42,12 +43,12 @@ func sendUntil(t *testing.T, s *served, request string, reached chan struct{}) *
 
 // While a round's fsync hangs, its produces get no response, and everything else is served.
 func TestHungRound(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	s.produceTo("orders", "", "early")
 	reached, release := make(chan struct{}, 1), make(chan struct{})
 	var once sync.Once
-	s.server.queue = hookedRounds{s.server.queue, func([]engine.Message) {
+	s.queue.Queue = hookedRounds{s.queue.Queue, func([]engine.Message) {
 		once.Do(func() {
 			reached <- struct{}{}
 			<-release
@@ -62,21 +63,21 @@ func TestHungRound(t *testing.T) {
 	require.Equal(t, 204, resp.StatusCode)
 	resp, _ = ask(t, c, from, get("/healthz"))
 	require.Equal(t, 200, resp.StatusCode)
-	require.Equal(t, int64(1), s.server.producing.Load())
+	require.Equal(t, int64(1), s.server.broker.Producing())
 
 	close(release)
 	resp, _ = responded(t, hung, "POST")
 	require.Equal(t, 202, resp.StatusCode)
-	require.Zero(t, s.server.producing.Load())
+	require.Zero(t, s.server.broker.Producing())
 }
 
 // A produce whose topic is replaced before its round ends is validated and stored again.
 func TestRoundOutlivesTopic(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	reached := make(chan struct{}, 1)
 	var once sync.Once
-	s.server.queue = hookedRounds{s.server.queue, func([]engine.Message) {
+	s.queue.Queue = hookedRounds{s.queue.Queue, func([]engine.Message) {
 		once.Do(func() {
 			require.NoError(t, s.engine.DeleteTopic("orders"))
 			_, err := s.engine.CreateTopic(engine.TopicSpec{Name: "orders", Tracked: true})
@@ -92,7 +93,7 @@ func TestRoundOutlivesTopic(t *testing.T) {
 
 // Produces that share a round each get their own result.
 func TestRoundResults(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"jobs","tracked":true`)
 	conns := make([]net.Conn, 40)
 	for i := range conns {

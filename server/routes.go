@@ -33,6 +33,20 @@ func (s *Server) newMux() *http.ServeMux {
 	return mux
 }
 
+// changesMetadata reports whether a route is neither a read nor part of the data plane.
+func changesMetadata(pattern string) bool {
+	dataPlane := slices.Contains(hotPatterns[:], pattern) || pattern == patternRedrive
+	return !dataPlane && !strings.HasPrefix(pattern, "GET ")
+}
+
+// changing runs h as a metadata change. TestChangesAreGuarded fails for a handler that proposes a
+// change without the call's guard.
+func changing(h handler) handler {
+	return func(x *exchange) error {
+		return x.call.Change(func() error { return h(x) })
+	}
+}
+
 // table returns all routes.
 func (s *Server) table() []route {
 	return slices.Concat(s.nodeRoutes(), s.messageRoutes(), s.topicRoutes(), s.schemaRoutes(), s.userRoutes(), s.childRoutes(), s.clusterRoutes(), s.remoteRoutes())

@@ -17,7 +17,7 @@ import (
 
 // Each row is a request and its expected status. requireForm checks the format of each response.
 func TestStatuses(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders"`)
 	const octets, client = "Content-Type: application/octet-stream", asClient
 	form := "Content-Type: application/x-www-form-urlencoded"
@@ -175,7 +175,7 @@ func requireForm(t *testing.T, name, method string, r reply) {
 // Topic creation enforces its limits, including on retention (RET-01), and parses the body
 // strictly.
 func TestCreateTopic(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"taken"`)
 	long := strings.Repeat("n", 200)
 	for _, c := range []struct {
@@ -219,7 +219,6 @@ func TestCreateTopic(t *testing.T) {
 		{`{"name":"f","max_in_flight_per_partition":-1}`, 400, "max_in_flight_per_partition"},
 		{`{"name":"f","max_in_flight_per_partition":9223372036854775807}`, 400, "max_in_flight_per_partition"},
 		{`{"name":"f","max_acked_ahead_per_partition":-1}`, 400, "max_acked_ahead_per_partition"},
-		{`{"name":"f","schema":{}}`, 501, "schema"},
 		{`{"name":"f","parent":"taken"}`, 501, "fan-out"},
 		{`{"name":"f","parent":"absent"}`, 404, "absent"},
 		{`{"name":"f","fanout_delay_ms":1}`, 400, "fanout_delay_ms"},
@@ -235,7 +234,7 @@ func TestCreateTopic(t *testing.T) {
 
 // CFG-03, CFG-04, CFG-05, CFG-07: how absent, zero and explicit values are interpreted.
 func TestTopicObject(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	before := time.Now().Unix()
 	for _, c := range []struct{ name, fields, want string }{
 		{"defaults", ``,
@@ -263,7 +262,7 @@ func TestTopicObject(t *testing.T) {
 }
 
 func TestPartitionStats(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders"`)
 	for range 3 {
 		n.produceTo("orders", "?partition=1", "x")
@@ -284,7 +283,7 @@ func TestPartitionStats(t *testing.T) {
 }
 
 func TestListTopics(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	require.Equal(t, `{"topics":[],"next_page_token":""}`+"\n", n.get("/v1/topics").body)
 	for _, name := range []string{"d", "b", "a", "c", "e"} {
 		n.topic(`"name":"` + name + `"`)
@@ -312,7 +311,7 @@ func TestListTopics(t *testing.T) {
 
 // API-01, API-03, DEL-18: the lifecycle of one message and its receipt handle.
 func TestDeliverAndAck(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	before := time.Now().Unix()
 	n.produceTo("orders", "?partition=2&key=k", "first")
@@ -362,7 +361,7 @@ func TestDeliverAndAck(t *testing.T) {
 // API-15: a malformed handle reaches no lease table. A well-formed handle with no lease reaches
 // only its own partition's table.
 func TestMalformedHandleTouchesNoShard(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders"`)
 	n.produceTo("orders", "?partition=0", "x")
 	m := n.consumeOne("orders", "")
@@ -381,7 +380,7 @@ func TestMalformedHandleTouchesNoShard(t *testing.T) {
 
 // API-01: a parked consume returns when a message arrives.
 func TestLongPoll(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders"`)
 	responses := make(chan reply, 1)
 	go func() {
@@ -406,7 +405,7 @@ func TestLongPoll(t *testing.T) {
 // API-02: a consume gets 204 when the wait expires, when the in-flight cap is reached, and when the
 // acked-ahead cap is reached while the hole is leased.
 func TestNothingToConsume(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"capped","max_in_flight_per_partition":1,"visibility_timeout_ms":60000`)
 	start := time.Now()
 	require.Equal(t, 204, n.get("/v1/topics/capped/consume?wait=300ms").status)
@@ -432,7 +431,7 @@ func TestNothingToConsume(t *testing.T) {
 }
 
 func TestWaitIsClamped(t *testing.T) {
-	n := newNode(t, Options{MaxConsumeWait: 50 * time.Millisecond})
+	n := newNode(t, settings{MaxConsumeWait: 50 * time.Millisecond})
 	n.topic(`"name":"orders"`)
 	r := n.get("/v1/topics/orders/consume?wait=1h")
 	require.Equal(t, 204, r.status)
@@ -440,14 +439,14 @@ func TestWaitIsClamped(t *testing.T) {
 	r = n.get("/v1/topics/orders/consume?wait=50ms")
 	require.Equal(t, 204, r.status)
 	require.NotContains(t, r.header, "X-Narad-Wait-Clamped")
-	require.Equal(t, 10*time.Second, New(cluster.NewSingleNode(n.engine), Options{}).opts.MaxConsumeWait)
+	require.Equal(t, 10*time.Second, newServer(cluster.NewSingleNode(n.engine), settings{}).opts.MaxConsumeWait)
 }
 
 // FAIL-19, API-08: once the ingress WAL fails, produces get 500 until a restart. The response hides
 // the cause, and logging it is rate-limited.
 func TestProduceFailed(t *testing.T) {
 	var logged bytes.Buffer
-	n := newNode(t, Options{Logger: textLogger(&logged)})
+	n := newNode(t, settings{Logger: textLogger(&logged)})
 	n.topic(`"name":"orders"`)
 	n.produceTo("orders", "", "kept")
 	kept := n.consumeOne("orders", "")
@@ -470,7 +469,7 @@ func TestProduceFailed(t *testing.T) {
 // A 500 response reveals no internals; the cause is logged.
 func TestInternalErrorText(t *testing.T) {
 	var logged bytes.Buffer
-	n := newNode(t, Options{Logger: textLogger(&logged)})
+	n := newNode(t, settings{Logger: textLogger(&logged)})
 	n.disk.failSync.Store(true)
 	r := n.post("/v1/topics", `{"name":"orders"}`)
 	require.Equal(t, 500, r.status)
@@ -480,7 +479,7 @@ func TestInternalErrorText(t *testing.T) {
 
 // A request to a closed engine has no effect and gets 503 (API-05 and FAIL-05 for the ack).
 func TestClosedEngine(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders"`)
 	require.NoError(t, n.engine.Close())
 	for _, r := range []reply{
@@ -497,7 +496,7 @@ func TestClosedEngine(t *testing.T) {
 
 // The hot-route shortcut agrees with the mux on both the route and the topic.
 func TestHotRoutesAsMux(t *testing.T) {
-	s := New(nil, Options{})
+	s := openNode(t, settings{}).server
 	found := 0
 	for _, method := range []string{"GET", "HEAD", "POST", "PUT", "DELETE"} {
 		for _, path := range []string{

@@ -15,21 +15,19 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/crypto/bcrypt"
 
 	"narad/cluster"
 	"narad/engine"
 	"narad/internal/admit"
-	"narad/internal/auth"
-	"narad/internal/metastore"
+	"narad/internal/broker"
 	"narad/internal/private"
-	"narad/internal/schema"
 )
 
 // tenants is a server in virtual time, so that delays are exact. root is an admin, and eve may
 // create topics and use the topic e.
 type tenants struct {
-	t *testing.T
+	t     *testing.T
+	queue *swappable
 	*Server
 }
 
@@ -38,15 +36,12 @@ func withTenants(t *testing.T, test func(t *testing.T, s tenants)) {
 		e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 		require.NoError(t, err)
 		defer e.Close()
-		users, err := auth.New(e.Metastore(), auth.Options{Cost: bcrypt.MinCost})
-		require.NoError(t, err)
-		addUsers(t, users, e.Metastore(), map[string][]metastore.Grant{
+		users := addUsers(t, e.Metastore(), userGrants{
 			"eve": slices.Concat(grant("create", "*"), grant("produce", "e"), grant("consume", "e")),
 		})
-		s := tenants{t, New(cluster.NewSingleNode(e), Options{
-			Auth: NewAuth(users), Schemas: NewSchemas(e.Metastore(), schema.NewChecker(schema.CheckerOptions{})),
-		})}
-		defer s.Stop()
+		queue := &swappable{cluster.NewSingleNode(e)}
+		s := tenants{t, queue, newServer(queue, settings{Users: users})}
+		defer s.broker.Stop()
 		require.Equal(t, 201, s.by("root", "POST", "", `{"name":"e"}`).Code)
 		require.Equal(t, 201, s.by("root", "POST", "", `{"name":"orders"}`).Code)
 		test(t, s)
@@ -72,22 +67,22 @@ func (s tenants) bystander() {
 
 // unslotted is a queue that fails the test if a produce waits for the disk with a CPU slot.
 type unslotted struct {
-	Queue
+	broker.Queue
 	s tenants
 }
 
 func (q unslotted) Produce(m engine.Message) error {
-	require.Zero(q.s.t, q.s.limits.cpu.Held())
+	require.Zero(q.s.t, q.s.broker.Limits().CPU.Held())
 	return q.Queue.Produce(m)
 }
 
 func (q unslotted) ProduceBatch(topic string, messages []engine.Message) error {
-	require.Zero(q.s.t, q.s.limits.cpu.Held())
+	require.Zero(q.s.t, q.s.broker.Limits().CPU.Held())
 	return q.Queue.ProduceBatch(topic, messages)
 }
 
 func TestCPUIsShared(t *testing.T) {
-	large := `"` + strings.Repeat("x", largeWork) + `"`
+	large := `"` + strings.Repeat("x", broker.LargeWork) + `"`
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
 	io.WriteString(z, `{"messages":[{"payload":1}]}`)
@@ -119,16 +114,16 @@ func TestCPUIsShared(t *testing.T) {
 				require.Equal(t, 202, s.by("root", "POST", "/orders/produce", large).Code)
 				began := time.Now()
 				r := send()
-				require.Equal(t, c.waits, time.Since(began) >= admitTimeout)
+				require.Equal(t, c.waits, time.Since(began) >= s.broker.Limits().Timeout)
 				require.Equal(t, c.status, r.Code)
 				require.Equal(t, c.status == 503, strings.Contains(r.Body.String(), `"limit":"cpu"`))
 
 				taken.Release()
 				s.bystander()
-				s.queue = unslotted{s.queue, s}
+				s.queue.Queue = unslotted{s.queue.Queue, s}
 				require.Less(t, send().Code, 300)
 				s.by("eve", "POST", "/e/produce/batch", large) // fails with a slot
-				require.Zero(t, s.limits.cpu.Held())
+				require.Zero(t, s.broker.Limits().CPU.Held())
 			})
 		})
 	}
@@ -139,8 +134,8 @@ func TestChangesArePaced(t *testing.T) {
 		fields string
 		cost   time.Duration
 	}{
-		"partitions": {`"partitions":100`, 100 * partitionCost},
-		"bytes":      {`"schema":{"const":"` + strings.Repeat("x", 200_000) + `"}`, 200_000 * changeByteCost},
+		"partitions": {`"partitions":100`, 500 * time.Millisecond},
+		"bytes":      {`"schema":{"const":"` + strings.Repeat("x", 200_000) + `"}`, 200 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTenants(t, func(t *testing.T, s tenants) {
@@ -155,8 +150,8 @@ func TestChangesArePaced(t *testing.T) {
 					return time.Since(began)
 				}
 				require.Zero(t, create("eve", "alone", func() {}))
-				require.Zero(t, create("root", "admin", func() { s.limits.activity.Note(admit.Tenant{Name: "eve"}) }))
-				want := topics*c.cost - s.limits.changeRate.Burst
+				require.Zero(t, create("root", "admin", func() { s.broker.Limits().Activity.Note(admit.Tenant{Name: "eve"}) }))
+				want := topics*c.cost - s.broker.Limits().ChangeRate.Burst
 				require.InDelta(t, want, create("eve", "shared", s.bystander), float64(c.cost))
 			})
 		})
@@ -169,7 +164,7 @@ func TestLeaseOutlivesWaitForCPU(t *testing.T) {
 		withTenants(t, func(t *testing.T, s tenants) {
 			require.Equal(t, 204, s.by("root", "DELETE", "/e", "").Code)
 			require.Equal(t, 201, s.by("root", "POST", "", `{"name":"e","visibility_timeout_ms":500}`).Code)
-			require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", largeWork)).Code)
+			require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", broker.LargeWork)).Code)
 			time.Sleep(time.Second) // until it is dispatched
 			s.bystander()
 			time.AfterFunc(time.Second, s.takeCPUs().Release)
@@ -182,7 +177,7 @@ func TestLeaseOutlivesWaitForCPU(t *testing.T) {
 }
 
 // forwarding is a queue whose messages come from another node, which does not call Holding.
-type forwarding struct{ Queue }
+type forwarding struct{ broker.Queue }
 
 func (q forwarding) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
 	r.Holding = nil
@@ -198,16 +193,16 @@ func (q forwarding) ConsumeBatch(r *private.ConsumeRequest, count int, fit func(
 func TestLeaseIsRenewedAfterAWait(t *testing.T) {
 	const lease = 500 * time.Millisecond
 	for limit, take := range map[string]func(tenants) *admit.Claim{
-		limitCPU: tenants.takeCPUs, limitMemory: tenants.takeMemory,
+		"cpu": tenants.takeCPUs, "body_memory": tenants.takeMemory,
 	} {
-		size := map[string]int{limitCPU: largeWork, limitMemory: 100}[limit]
+		size := map[string]int{"cpu": broker.LargeWork, "body_memory": 100}[limit]
 		for _, query := range []string{"", "?max=2"} {
 			withTenants(t, func(t *testing.T, s tenants) {
 				require.Equal(t, 204, s.by("root", "DELETE", "/e", "").Code)
 				require.Equal(t, 201, s.by("root", "POST", "", `{"name":"e","visibility_timeout_ms":500}`).Code)
 				require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", size)).Code)
 				time.Sleep(time.Second) // until it is dispatched
-				s.queue = forwarding{s.queue}
+				s.queue.Queue = forwarding{s.queue.Queue}
 				consumeAfter := func(wait time.Duration) *httptest.ResponseRecorder {
 					s.bystander()
 					time.AfterFunc(wait, take(s).Release)
@@ -231,11 +226,11 @@ func TestLeaseIsRenewedAfterAWait(t *testing.T) {
 func TestNoMessageIsHeldWithoutMemory(t *testing.T) {
 	for _, query := range []string{"?partition=0", "?max=2", "?wait=5s", "?partition=0&offset=0"} {
 		withTenants(t, func(t *testing.T, s tenants) {
-			payload := strings.Repeat("x", largeWork)
+			payload := strings.Repeat("x", broker.LargeWork)
 			require.Equal(t, 202, s.by("eve", "POST", "/e/produce?partition=0", payload).Code)
 			time.Sleep(time.Second) // until it is dispatched
-			queue, taken := &replays{Queue: s.queue}, s.takeMemory()
-			s.queue = queue
+			queue, taken := &replays{Queue: s.queue.Queue}, s.takeMemory()
+			s.queue.Queue = queue
 			time.AfterFunc(time.Second, func() {
 				defer taken.Release()
 				assert.Zero(t, queue.n, query)
@@ -247,14 +242,14 @@ func TestNoMessageIsHeldWithoutMemory(t *testing.T) {
 			r := s.by("eve", "GET", "/e/consume"+query, "")
 			require.Equal(t, 200, r.Code, query)
 			require.Contains(t, r.Body.String(), payload)
-			require.Zero(t, s.limits.memory.Held())
+			require.Zero(t, s.broker.Limits().Memory.Held())
 		})
 	}
 }
 
 // replays counts the calls to Replay.
 type replays struct {
-	Queue
+	broker.Queue
 	n int
 }
 
@@ -265,43 +260,32 @@ func (r *replays) Replay(topic string, partition int32, offset int64) (*engine.D
 
 // takeMemory limits the memory for bodies, and takes all of it.
 func (s tenants) takeMemory() *admit.Claim {
-	s.limits.memory = admit.NewPool(admit.Limit{Name: limitMemory, Capacity: 1 << 20})
-	taken := &admit.Claim{Pool: s.limits.memory}
+	s.broker.Limits().Memory = admit.NewPool(admit.Limit{Name: "body_memory", Capacity: 1 << 20})
+	taken := &admit.Claim{Pool: s.broker.Limits().Memory}
 	require.True(s.t, taken.Try(1<<20))
 	return taken
 }
 
 // takeCPUs takes all of eve's CPU slots.
 func (s tenants) takeCPUs() *admit.Claim {
-	taken := &admit.Claim{Pool: s.limits.cpu, Tenant: admit.Tenant{Name: "eve"}}
-	require.True(s.t, taken.Try(s.limits.cpu.PerTenant))
+	taken := &admit.Claim{Pool: s.broker.Limits().CPU, Tenant: admit.Tenant{Name: "eve"}}
+	require.True(s.t, taken.Try(s.broker.Limits().CPU.PerTenant))
 	return taken
 }
 
 func TestBatchWaitsForCPUOnce(t *testing.T) {
 	withTenants(t, func(t *testing.T, s tenants) {
 		for range 2 {
-			require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", largeWork)).Code)
+			require.Equal(t, 202, s.by("eve", "POST", "/e/produce", strings.Repeat("x", broker.LargeWork)).Code)
 		}
 		time.Sleep(time.Second) // until they are dispatched
 		s.bystander()
 		defer s.takeCPUs().Release()
-		time.AfterFunc(admitTimeout-time.Second, func() { s.limits.activity.Note(admit.Tenant{Name: "root"}) })
+		time.AfterFunc(s.broker.Limits().Timeout-time.Second, func() { s.broker.Limits().Activity.Note(admit.Tenant{Name: "root"}) })
 		began := time.Now()
 		require.Equal(t, 200, s.by("eve", "GET", "/e/consume?max=2", "").Code)
-		require.Equal(t, admitTimeout, time.Since(began))
+		require.Equal(t, s.broker.Limits().Timeout, time.Since(began))
 	})
-}
-
-// Messages that do not fit go back to their owner, which may be slow to respond.
-func TestFullBatchReleasesCPU(t *testing.T) {
-	s := &Server{limits: newLimits(new(Options), false)}
-	x := &exchange{s: s}
-	x.cpu.Pool = s.limits.cpu
-	require.True(t, x.cpu.Try(1))
-	a := batchResponse{x: x, body: make([]byte, maxBatchResponse)}
-	require.False(t, a.fit(&engine.Delivery{Payload: []byte("1")}))
-	require.Zero(t, s.limits.cpu.Held())
 }
 
 func TestOnlyAuthorizedRequestsAreActivity(t *testing.T) {
@@ -309,8 +293,8 @@ func TestOnlyAuthorizedRequestsAreActivity(t *testing.T) {
 		root := admit.Tenant{Name: "root"}
 		require.Equal(t, 401, s.by("nobody", "POST", "/e/produce", "1").Code)
 		require.Equal(t, 403, s.by("eve", "POST", "/orders/produce", "1").Code)
-		require.True(t, s.limits.activity.Alone(root))
+		require.True(t, s.broker.Limits().Activity.Alone(root))
 		require.Equal(t, 202, s.by("eve", "POST", "/%65/produce", "1").Code) // routed by the mux
-		require.False(t, s.limits.activity.Alone(root))
+		require.False(t, s.broker.Limits().Activity.Alone(root))
 	})
 }

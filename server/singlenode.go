@@ -1,9 +1,8 @@
 package server
 
 import (
-	"net/http"
-
 	"narad/cluster"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
@@ -16,13 +15,13 @@ var errOnlyMember = cluster.Refusal{
 }
 
 func (l singleNode) Members() []cluster.MemberView {
-	o, status := &l.s.opts, l.s.queue.Status()
-	status.Producing = l.s.producing.Load()
+	o, status := &l.s.opts, l.s.node.Status()
+	status.Producing = l.s.broker.Producing()
 	v := cluster.MemberView{
 		Member: metastore.Member{ID: o.NodeID, Addr: o.NodeAddr},
 		Voter:  true, Leader: !status.Faulty, Status: &status,
 	}
-	for _, t := range l.s.queue.Topics("", 0) {
+	for _, t := range l.s.node.Topics("", 0) {
 		v.Owned += int(t.Partitions)
 	}
 	return []cluster.MemberView{v}
@@ -56,9 +55,9 @@ func (l singleNode) forSelf(id string, result error) error {
 func (l singleNode) AbortMove(
 	topic string, _ int32, _ string, _ ...metastore.Guard,
 ) (cluster.Move, error) {
-	_, err := l.s.queue.Topic(topic)
+	_, err := l.s.node.Topic(topic)
 	if err == nil {
-		err = &Error{Status: http.StatusNotFound, Text: "this partition is not being moved"}
+		err = rejection(broker.CodeNotFound, "this partition is not being moved")
 	}
 	return cluster.Move{}, err
 }

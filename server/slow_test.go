@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"narad/internal/testsize"
-
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
 )
 
 // heapInUse returns the number of heap bytes currently in use.
@@ -28,7 +28,7 @@ func heapInUse() int64 {
 
 // An upload that declares a large body and then stalls uses little memory.
 func TestStalledUploadsPinLittle(t *testing.T) {
-	s := newServed(t, Options{ReadTimeout: time.Minute})
+	s := newServed(t, settings{ReadTimeout: time.Minute})
 	s.topic(`"name":"orders"`)
 	const uploads = 128
 	before := heapInUse()
@@ -43,7 +43,7 @@ func TestStalledUploadsPinLittle(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.Eventually(t, func() bool { return s.inside.Load() == began+uploads }, testTimeout, time.Millisecond)
-	require.Eventually(t, func() bool { return s.server.producing.Load() == uploads }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.broker.Producing() == uploads }, testTimeout, time.Millisecond)
 	held := heapInUse() - before
 	require.Less(t, held, int64(uploads*128<<10), "%d KiB a stalled upload", held/uploads>>10)
 	s.produceTo("orders", "", "others are served")
@@ -52,12 +52,12 @@ func TestStalledUploadsPinLittle(t *testing.T) {
 // The total size of batch bodies in flight is bounded, and each request releases its share however
 // it ends.
 func TestBatchBudget(t *testing.T) {
-	s := newServed(t, Options{MaxBatchBodyBytes: 4 << 20})
+	s := newServed(t, settings{MaxBatchBodyBytes: 4 << 20})
 	s.topic(`"name":"orders"`)
 	stalled := s.dial()
 	_, err := io.WriteString(stalled, "POST /v1/topics/orders/produce/batch HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 16000000\r\n\r\n"+strings.Repeat(" ", 3500000))
 	require.NoError(t, err)
-	left := func() int64 { return 4<<20 - s.server.limits.batchBodies.Held() }
+	left := func() int64 { return 4<<20 - s.server.broker.Limits().BatchBodies.Held() }
 	require.Eventually(t, func() bool { return left() == 1<<20 }, testTimeout, time.Millisecond, "3.4 MiB hold 3 MiB beyond the first")
 	body := func(padding int) []byte {
 		return []byte(`{"messages":[{"payload":1}]` + strings.Repeat(" ", padding) + `}`)
@@ -81,7 +81,7 @@ func TestBatchBudget(t *testing.T) {
 // A client that stops reading mid-response is disconnected, and its messages are released
 // immediately.
 func TestClientStopsReading(t *testing.T) {
-	inVirtualTime(t, Options{WriteTimeout: 500 * time.Millisecond}, func(t *testing.T, s *served) {
+	inVirtualTime(t, settings{WriteTimeout: 500 * time.Millisecond}, func(t *testing.T, s *served) {
 		s.topic(`"name":"orders","visibility_timeout_ms":600000`)
 		for range 4 {
 			s.produceTo("orders", "?partition=0", strings.Repeat("\xff", 1<<20))
@@ -113,7 +113,7 @@ func TestManyConnections(t *testing.T) {
 	if limit.Cur < 2*maxConns+200 {
 		t.Skipf("it takes %d open files, %d are allowed", 2*maxConns+200, limit.Cur)
 	}
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders"`)
 	before := heapInUse()
 	conns := make([]net.Conn, maxConns)
@@ -151,7 +151,7 @@ func TestManyConnections(t *testing.T) {
 
 // A rejected body is not read: the response arrives before the client has sent it.
 func TestRefusedBodyIsNotRead(t *testing.T) {
-	s := newServed(t, Options{ReadTimeout: time.Minute})
+	s := newServed(t, settings{ReadTimeout: time.Minute})
 	s.topic(`"name":"orders"`)
 	c := s.dial()
 	_, err := io.WriteString(c, "POST /v1/topics/orders/produce HTTP/1.1\r\nHost: x\r\nX-Narad-Client: x\r\nContent-Length: 1048577\r\n\r\n")

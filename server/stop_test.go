@@ -16,9 +16,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"narad/engine"
-	"narad/internal/private"
 )
 
 // parked starts a long poll and returns a channel for its response.
@@ -37,7 +34,7 @@ func (s *served) parked(topic string) <-chan reply {
 
 // Graceful shutdown completes long polls, finishes requests in flight and accepts nothing new.
 func TestGracefulStop(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	s.topic(`"name":"busy"`)
 	s.produceTo("busy", "?partition=0", "held")
@@ -92,7 +89,7 @@ func TestGracefulStop(t *testing.T) {
 // Shutdown waits for requests in flight no longer than the grace period.
 func TestStopClosesBusyConnections(t *testing.T) {
 	var logged bytes.Buffer
-	s := newServed(t, Options{Grace: 200 * time.Millisecond, Logger: textLogger(&logged)})
+	s := newServed(t, settings{Grace: 200 * time.Millisecond, Logger: textLogger(&logged)})
 	s.topic(`"name":"orders"`)
 	began := s.inside.Load()
 	upload := s.dial()
@@ -108,17 +105,17 @@ func TestStopClosesBusyConnections(t *testing.T) {
 
 // Serve reports a listener failure.
 func TestServeFails(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	ln.Close()
 	require.Error(t, n.server.Serve(context.Background(), ln))
-	require.True(t, n.server.isStopping())
+	require.True(t, n.server.broker.Stopping())
 }
 
 // A disconnect cancels the client's parked consume, and the next message goes to a live consumer.
 func TestDisconnectCancels(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"orders","visibility_timeout_ms":60000`)
 	parked := func(n int) func() bool {
 		return func() bool { v, err := s.engine.Describe("orders"); return err == nil && v.Parked == n }
@@ -144,9 +141,11 @@ func (*brokenWriter) FlushError() error { return errors.New("connection reset") 
 // INF-37 at this layer: a message leased for a disconnected or unwritable client is released
 // immediately.
 func TestUndeliverableMessageIsReleased(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"orders","visibility_timeout_ms":60000`)
-	n.produceTo("orders", "", "x")
+	n.produceTo("orders", "?partition=0", "x")
+	stored := func() bool { return n.get("/v1/topics/orders/consume?partition=0&offset=0").status == 200 }
+	require.Eventually(t, stored, testTimeout, time.Millisecond)
 	gone, leave := context.WithCancel(context.Background())
 	leave()
 	for _, c := range []struct {
@@ -156,11 +155,8 @@ func TestUndeliverableMessageIsReleased(t *testing.T) {
 		{httptest.NewRecorder(), gone},
 		{&brokenWriter{*httptest.NewRecorder()}, context.Background()},
 	} {
-		d, err := n.engine.Consume(&private.ConsumeRequest{Topic: "orders", Wait: 10 * time.Second})
-		require.NoError(t, err)
-		r := httptest.NewRequest("GET", "/", nil).WithContext(c.ctx)
-		n.server.deliver(&exchange{ResponseWriter: c.w, r: r, s: n.server}, d)
-		require.ErrorIs(t, n.engine.Ack("orders", d.Handle), engine.ErrLeaseGone)
+		r := httptest.NewRequestWithContext(c.ctx, "GET", "/v1/topics/orders/consume", nil)
+		n.server.ServeHTTP(c.w, r)
 	}
 	m := n.consumeOne("orders", "")
 	require.Equal(t, 204, n.post("/v1/topics/orders/ack?receipt_handle="+m.Handle, "").status)
@@ -170,7 +166,7 @@ func TestUndeliverableMessageIsReleased(t *testing.T) {
 // (H6).
 func TestPanicExitsProcess(t *testing.T) {
 	if os.Getenv("NARAD_TEST_PANIC") == "1" {
-		s := New(nil, Options{})
+		s := openNode(t, settings{}).server
 		s.routes = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("planted") })
 		web := httptest.NewServer(s)
 		http.Get(web.URL)

@@ -12,8 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"narad/cluster/fanout"
 	"narad/engine"
+	"narad/internal/auth"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
@@ -53,27 +54,25 @@ func (s *Server) createTopic(x *exchange) error {
 	if err := metastore.ValidateName(req.Name); err != nil {
 		return badf("%s", err)
 	}
-	if err := x.may(ActionCreate, req.Name, ""); err != nil {
+	// The broker checks this too, but a 403 takes precedence over the errors below.
+	if err := x.call.Require(auth.Create, req.Name, ""); err != nil {
 		return err
 	}
 	spec, err := s.spec(&req)
-	if err == nil {
-		err = req.checkParent()
-	}
-	if err == nil {
-		err = x.mayDeadLetter(req.Name, &req.retryRequest)
-	}
 	if err != nil {
 		return err
 	}
-	if spec.Schema, err = s.firstSchema(x, &req); err != nil {
+	if err := req.checkParent(); err != nil {
 		return err
 	}
-	spec.Owner = x.user
-	t, err := s.create(x, &req, spec)
-	if errors.Is(err, metastore.ErrUserNotFound) {
-		return errUserDeleted
+	if string(req.Schema) != "null" {
+		spec.Schema = req.Schema
 	}
+
+	t, err := x.call.CreateTopic(broker.NewTopic{
+		Spec: spec, Parent: orZero(req.Parent), DelayMs: req.FanoutDelayMs,
+		InheritPartitions: req.Partitions == nil,
+	})
 	if err != nil {
 		return err
 	}
@@ -82,17 +81,6 @@ func (s *Server) createTopic(x *exchange) error {
 		response.linksBody = linksBody{} // the API omits role from this response
 	}
 	return x.value(http.StatusCreated, response)
-}
-
-// firstSchema returns the schema of a new topic, or nil.
-func (s *Server) firstSchema(x *exchange, req *createRequest) (json.RawMessage, error) {
-	if req.Schema == nil || string(req.Schema) == "null" {
-		return nil, nil
-	}
-	if s.opts.Schemas == nil {
-		return nil, errNoSchemas
-	}
-	return s.opts.Schemas.CheckFirst(x.r.Context(), x.tenant(), req.Name, req.Schema)
 }
 
 // checkParent validates the parent and the delay.
@@ -114,45 +102,6 @@ func (q *createRequest) checkParent() error {
 }
 
 func (q *createRequest) hasParent() bool { return q.Parent != nil && *q.Parent != "" }
-
-// create creates the topic, as a child if the request names a parent.
-func (s *Server) create(x *exchange, req *createRequest, spec engine.TopicSpec) (metastore.Topic, error) {
-	requireRoom := func(cursors int32) error {
-		return x.requireRoom(func(s *metastore.State) footprint {
-			if _, exists := s.Topic(spec.Name); exists {
-				return footprint{}
-			}
-			return footprint{int64(spec.Partitions), int64(cursors)}
-		})
-	}
-	if !req.hasParent() {
-		x.claimSchemaBytes(func(*metastore.State) int64 { return int64(len(spec.Schema)) })
-		if err := requireRoom(0); err != nil {
-			return metastore.Topic{}, err
-		}
-		return s.queue.CreateTopic(spec, x.guard)
-	}
-	parent, err := x.managed(*req.Parent)
-	if err == nil {
-		err = x.mayLink(parent.Name, spec.Name)
-	}
-	if err != nil {
-		return metastore.Topic{}, err
-	}
-	if s.opts.Children == nil {
-		return metastore.Topic{}, errNoFanout
-	}
-	if req.Partitions == nil {
-		spec.Partitions = int(parent.Partitions)
-	}
-	x.claimSchemaBytes(func(s *metastore.State) int64 {
-		return max(s.SchemaBytes(parent.Name), int64(len(spec.Schema)))
-	})
-	if err := requireRoom(parent.Partitions); err != nil {
-		return metastore.Topic{}, err
-	}
-	return s.opts.Children.Create(parent, spec, req.FanoutDelayMs, x.guard)
-}
 
 // decodeStrict decodes a single JSON value, rejecting unknown fields and trailing data.
 func decodeStrict(body []byte, into any) error {
@@ -246,10 +195,10 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	limit = min(limit, maxPageSize)
 	after, _ := q.first("page_token")
-	if err := x.reserveRead(largestRead); err != nil {
+	topics, err := x.topicsAfter(after, limit+1)
+	if err != nil {
 		return err
 	}
-	topics := x.topicsAfter(after, limit+1)
 	page := struct {
 		Topics []topicBody `json:"topics"`
 		Next   string      `json:"next_page_token"`
@@ -264,10 +213,11 @@ func (s *Server) listTopics(x *exchange) error {
 
 // deleteTopic deletes a topic and its messages.
 func (s *Server) deleteTopic(x *exchange) error {
-	if _, err := x.mayDiscard(ActionManage); err != nil {
+	force, err := x.flagParam("force")
+	if err != nil {
 		return err
 	}
-	if err := s.queue.DeleteTopic(x.topic, x.guard); err != nil {
+	if err := x.call.DeleteTopic(x.topic, force); err != nil {
 		return err
 	}
 	return x.noContent()
@@ -285,72 +235,13 @@ func (s *Server) purgeTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	force, err := x.mayDiscard(ActionPurge)
-	if err == nil && !force {
-		err = x.requireCopied()
-	}
+	force, err := x.flagParam("force")
 	if err != nil {
 		return err
 	}
-	t, err := s.queue.PurgeTopic(x.topic, x.guard)
+	t, err := x.call.PurgeTopic(x.topic, force)
 	if err != nil {
 		return err
 	}
-	s.opts.Logger.Info("topic purged on request", "topic", t.Name, "id", t.ID, "user", x.user)
 	return x.value(http.StatusOK, x.topicBodyOf(&t))
-}
-
-// mayDiscard checks a request that discards the messages of the topic in the path. Unless force is
-// set, the topic's remote children must have received all of them.
-func (x *exchange) mayDiscard(a Action) (force bool, err error) {
-	if force, err = x.flagParam("force"); err != nil {
-		return false, err
-	}
-	if _, err := x.topicFor(a, x.topic); err != nil {
-		return false, err
-	}
-	if force || x.s.opts.Remotes == nil {
-		return force, nil
-	}
-	return false, remoteError(x.s.opts.Remotes.Shipped(x.topic, ""))
-}
-
-// requireCopied returns a 409 unless the local children of the topic in the path have all of its
-// messages. A purge keeps the links, so nothing would show afterwards that a child has a gap.
-func (x *exchange) requireCopied() error {
-	parent, err := x.s.queue.Topic(x.topic)
-	if err != nil || x.s.opts.Children == nil {
-		return err
-	}
-	var problems []string
-	lag, complete := int64(0), true
-	for _, c := range x.s.opts.Children.Behind(parent) {
-		lag, complete = lag+c.Lag, complete && c.Complete
-		child := "a child"
-		if x.maySee(x.s.users().State(), c.Child) {
-			child = "child " + c.Child
-		}
-		problems = append(problems, child+" "+describeLag(&c))
-	}
-	if problems == nil {
-		return nil
-	}
-	return &Error{
-		Status: http.StatusConflict, Fields: map[string]any{"lag_messages": lag, "lag_complete": complete},
-		Text: "nothing was purged: " + strings.Join(problems, ", ") + "; then retry, or use force to abandon them",
-	}
-}
-
-// describeLag says what a child lacks, and how it can catch up.
-func describeLag(c *fanout.Child) string {
-	remedy := "wait for it to catch up"
-	switch {
-	case !c.Complete:
-		return "may lack messages (a partition or node is unavailable; wait for it)"
-	case c.Pause.Paused:
-		remedy = "it is paused; resume it"
-	case c.DelayMs > 0:
-		remedy = "it is a delay child; wait until they are due"
-	}
-	return fmt.Sprintf("lacks %d of the messages (%s)", c.Lag, remedy)
 }

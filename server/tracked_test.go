@@ -10,14 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/broker"
 	"narad/internal/private"
-	"narad/internal/schema"
 	"narad/segment"
 )
 
 // RTY-04: the event loop caches header blocks, and must not give one request another's headers.
 func TestDirectKeepsMessageHeaders(t *testing.T) {
-	s := newServed(t, Options{})
+	s := newServed(t, settings{})
 	s.topic(`"name":"jobs","tracked":true`)
 	c, from := s.dialDirect()
 	produce := func(headers string) (status int, id string) {
@@ -39,11 +39,11 @@ func TestDirectKeepsMessageHeaders(t *testing.T) {
 // unreachable is a client whose response cannot be sent.
 type unreachable struct{ *httptest.ResponseRecorder }
 
-func (unreachable) FlushError() error { return errClientLeft }
+func (unreachable) FlushError() error { return broker.ErrClientLeft }
 
 // RTY-08
 func TestUnsentResponseIsNoFailure(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"jobs","tracked":true`)
 	n.produceTo("jobs", "", "x")
 	for _, query := range []string{"", "&max=5"} {
@@ -69,8 +69,7 @@ func TestMessageRoomCountsAttributes(t *testing.T) {
 
 // A dead letter is exempt from its source's schema, but not from that of a successor.
 func TestRedriveToARecreatedSource(t *testing.T) {
-	n := newNode(t, Options{})
-	n.server.opts.Schemas = newSchemas(n, schema.CheckerOptions{})
+	n := newNode(t, settings{})
 	n.topic(`"name":"dead","tracked":true`)
 	n.topic(`"name":"jobs","tracked":true,"schema":{"type":"object"}`)
 	jobs, err := n.engine.Topic("jobs")

@@ -3,10 +3,10 @@ package server
 import (
 	"errors"
 	"net/http"
-	"sync"
 	"time"
 
 	"narad/internal/auth"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 )
 
@@ -23,14 +23,12 @@ func (s *Server) userRoutes() []route {
 	}
 }
 
-func denied(text string) error { return &Error{Status: http.StatusForbidden, Text: text} }
-
 var (
 	errOnlyRootGrants   = denied("only the root user may grant admin")
 	errOwnGrants        = denied("users cannot change their own grants")
 	errRootGrants       = denied("the root user's grants cannot be changed")
 	errOwnDeletion      = denied("users cannot delete themselves")
-	errRootName         = &Error{Status: http.StatusConflict, Text: "the name " + auth.RootName + " is reserved for the root user"}
+	errRootName         = rejection(broker.CodeConflict, "the name "+auth.RootName+" is reserved for the root user")
 	errRootDeletion     = denied("the root user cannot be deleted")
 	errRootPassword     = denied("only the root user may change the root password")
 	errCurrentPassword  = denied("current_password is incorrect")
@@ -40,24 +38,7 @@ var (
 	errUserBodyTooLarge = badRequest("request body exceeds 1 MiB")
 )
 
-func (s *Server) users() metastore.Store { return s.queue.Metastore() }
-
-// passwords returns the authenticator that hashes and verifies passwords. If security is off, it is
-// created on first use.
-func (s *Server) passwords() (*auth.Authenticator, error) {
-	if a, ok := s.opts.Auth.(*userAuth); ok {
-		return a.users, nil
-	}
-	s.ownPasswords.once.Do(func() { s.ownPasswords.auth, s.ownPasswords.err = auth.New(s.users(), auth.Options{}) })
-	return s.ownPasswords.auth, s.ownPasswords.err
-}
-
-// lazyPasswords is a lazily created authenticator.
-type lazyPasswords struct {
-	once sync.Once
-	auth *auth.Authenticator
-	err  error
-}
+func (s *Server) users() metastore.Store { return s.node.Metastore() }
 
 // decodeUserBody decodes the body of a user route. These routes respond 400 rather than 413 to an
 // oversized body.
@@ -72,20 +53,19 @@ func (x *exchange) decodeUserBody(into any) error {
 	return decodeStrict(body, into)
 }
 
-// asAdmin returns a 403 error unless the user is an admin.
-func (x *exchange) asAdmin() error { return x.may(ActionAdmin, "", "") }
-
 // isRoot reports whether the request comes from the root user, or security is off.
 func (x *exchange) isRoot() bool {
-	if x.s.opts.Auth == nil {
+	if !x.s.broker.Secured() {
 		return true
 	}
-	u, ok := x.s.users().User(x.user)
+	u, ok := x.s.users().User(x.call.User())
 	return ok && u.Root
 }
 
 // isSelf reports whether the caller is the user named in the path.
-func (x *exchange) isSelf() bool { return x.s.opts.Auth != nil && x.user == x.r.PathValue("user") }
+func (x *exchange) isSelf() bool {
+	return x.s.broker.Secured() && x.call.User() == x.r.PathValue("user")
+}
 
 // pathUser returns the user named in the path.
 func (x *exchange) pathUser() (metastore.User, error) {
@@ -98,11 +78,11 @@ func (x *exchange) pathUser() (metastore.User, error) {
 
 // logUserChange logs a change to a user and who made it.
 func (x *exchange) logUserChange(what, name string) {
-	x.s.opts.Logger.Info(what, "user", name, "by", x.user)
+	x.s.logger.Info(what, "user", name, "by", x.call.User())
 }
 
 func (s *Server) createUser(x *exchange) error {
-	if err := x.asAdmin(); err != nil {
+	if err := x.call.RequireAdmin(); err != nil {
 		return err
 	}
 	var req struct {
@@ -126,30 +106,17 @@ func (s *Server) createUser(x *exchange) error {
 	if _, exists := auth.Root(s.users()); !exists && req.Username == auth.RootName {
 		return errRootName
 	}
-	hash, err := x.hash(req.Password)
+	hash, err := x.call.HashPassword(req.Password)
 	if err != nil {
 		return err
 	}
 	now := time.Now().UnixMilli()
 	u := metastore.User{Name: req.Username, PasswordHash: hash, Grants: req.Grants, CreatedAtMs: now, UpdatedAtMs: now}
-	if err := x.store().CreateUser(u); err != nil {
+	if err := x.call.Store().CreateUser(u); err != nil {
 		return err
 	}
 	x.logUserChange("user created", u.Name)
 	return x.value(http.StatusCreated, u)
-}
-
-// hash hashes a new password, which the caller has validated.
-func (x *exchange) hash(password string) ([]byte, error) {
-	passwords, err := x.s.passwords()
-	if err != nil {
-		return nil, err
-	}
-	hash, err := passwords.Hash(x.r.Context(), x.inFlight.Tenant.Name, password)
-	if err != nil && x.disconnected() {
-		return nil, errClientLeft
-	}
-	return hash, err
 }
 
 // mayGrant validates grants. Only the root user may grant admin.
@@ -170,10 +137,10 @@ func (x *exchange) mayGrant(grants []metastore.Grant) error {
 }
 
 func (s *Server) listUsers(x *exchange) error {
-	if err := x.asAdmin(); err != nil {
+	if err := x.call.RequireAdmin(); err != nil {
 		return err
 	}
-	if err := x.reserveRead(largestRead); err != nil {
+	if err := x.call.ReserveRead(broker.LargestRead); err != nil {
 		return err
 	}
 	all := s.users().Users()
@@ -184,7 +151,7 @@ func (s *Server) listUsers(x *exchange) error {
 }
 
 func (s *Server) getUser(x *exchange) error {
-	if err := x.asAdmin(); err != nil {
+	if err := x.call.RequireAdmin(); err != nil {
 		return err
 	}
 	u, err := x.pathUser()
@@ -195,7 +162,7 @@ func (s *Server) getUser(x *exchange) error {
 }
 
 func (s *Server) deleteUser(x *exchange) error {
-	if err := x.asAdmin(); err != nil {
+	if err := x.call.RequireAdmin(); err != nil {
 		return err
 	}
 	u, err := x.pathUser()
@@ -207,7 +174,7 @@ func (s *Server) deleteUser(x *exchange) error {
 	case x.isSelf():
 		return errOwnDeletion
 	}
-	if err := x.store().DeleteUser(u.Name); err != nil {
+	if err := x.call.Store().DeleteUser(u.Name); err != nil {
 		return err
 	}
 	x.logUserChange("user deleted", u.Name)
@@ -215,7 +182,7 @@ func (s *Server) deleteUser(x *exchange) error {
 }
 
 func (s *Server) putGrants(x *exchange) error {
-	if err := x.asAdmin(); err != nil {
+	if err := x.call.RequireAdmin(); err != nil {
 		return err
 	}
 	var req struct {
@@ -241,7 +208,7 @@ func (s *Server) putGrants(x *exchange) error {
 	}
 	// The user is not read again: it may be deleted by then, and a 404 would deny this change.
 	u.Grants, u.UpdatedAtMs = *req.Grants, time.Now().UnixMilli()
-	if err := x.store().SetGrants(u.Name, u.Grants, u.UpdatedAtMs); err != nil {
+	if err := x.call.Store().SetGrants(u.Name, u.Grants, u.UpdatedAtMs); err != nil {
 		return err
 	}
 	x.logUserChange("user grants changed", u.Name)
@@ -250,7 +217,7 @@ func (s *Server) putGrants(x *exchange) error {
 
 func (s *Server) putPassword(x *exchange) error {
 	if !x.isSelf() {
-		if err := x.asAdmin(); err != nil {
+		if err := x.call.RequireAdmin(); err != nil {
 			return err
 		}
 	}
@@ -276,11 +243,11 @@ func (s *Server) putPassword(x *exchange) error {
 			return err
 		}
 	}
-	hash, err := x.hash(req.New)
+	hash, err := x.call.HashPassword(req.New)
 	if err != nil {
 		return err
 	}
-	if err := x.store().SetPassword(u.Name, hash, time.Now().UnixMilli()); err != nil {
+	if err := x.call.Store().SetPassword(u.Name, hash, time.Now().UnixMilli()); err != nil {
 		return err
 	}
 	x.logUserChange("user password changed", u.Name)
@@ -292,12 +259,8 @@ func (x *exchange) verifyPassword(current *string) error {
 	if current == nil || *current == "" {
 		return errNoCurrent
 	}
-	passwords, err := x.s.passwords()
-	if err != nil {
-		return err
-	}
-	err = x.s.login(passwords, x.r, x.user, *current)
-	if err == errCredentials {
+	err := x.call.VerifyPassword(*current)
+	if errors.Is(err, broker.ErrCredentials) {
 		return errCurrentPassword
 	}
 	return err

@@ -17,7 +17,6 @@ import (
 	"narad/internal/auth"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
-	"narad/internal/schema"
 )
 
 // syncBuffer is a log buffer that is safe for concurrent writes.
@@ -41,8 +40,7 @@ func secure(t testing.TB, n *node) *syncBuffer {
 	require.NoError(t, err)
 	require.NoError(t, n.engine.Metastore().CreateUser(metastore.User{Name: auth.RootName, PasswordHash: hash, Root: true}))
 	log := &syncBuffer{}
-	n.server.useAuth(NewAuth(a))
-	n.server.opts.Logger = slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	n.restart(settings{Users: a, Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 	return log
 }
 
@@ -53,7 +51,7 @@ func basic(name, password string) string {
 // The log names the user who made each change. Passwords, hashes and credentials appear in neither
 // logs nor responses.
 func TestNoSecretIsShown(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	log := secure(t, n)
 	root := basic(auth.RootName, "root-secret")
 	var shown string
@@ -91,7 +89,7 @@ func TestNoSecretIsShown(t *testing.T) {
 
 // With security off everyone is an admin, but operations forbidden to all users stay forbidden.
 func TestUsersWithoutSecurity(t *testing.T) {
-	n := newNode(t, Options{})
+	n := newNode(t, settings{})
 	require.Equal(t, "[]\n", n.get("/v1/users").body)
 	require.Equal(t, 201, n.post("/v1/users", `{"username":"boss","password":"p","grants":[{"action":"admin"}]}`).status)
 	// A non-root user named "admin" would lock everyone out.
@@ -122,7 +120,7 @@ func TestGrantsChangedJustBeforeDeletion(t *testing.T) {
 	r := httptest.NewRequest("PUT", "http://localhost/v1/users/ann/grants", strings.NewReader("{"+grants+"}"))
 	r.Header.Set("X-Narad-Client", "test")
 	w := httptest.NewRecorder()
-	New(cluster.NewSingleNode(eng), Options{}).ServeHTTP(w, r)
+	newServer(cluster.NewSingleNode(eng), settings{}).ServeHTTP(w, r)
 	require.Equal(t, 200, w.Code, w.Body)
 	require.Contains(t, w.Body.String(), grants)
 }
@@ -143,7 +141,7 @@ func TestChangesWithoutALeader(t *testing.T) {
 	eng, err := engine.OpenInternals(t.TempDir(), o)
 	require.NoError(t, err)
 	defer eng.Close()
-	s := New(cluster.NewSingleNode(eng), Options{Schemas: NewSchemas(store, schema.NewChecker(schema.CheckerOptions{}))})
+	s := newServer(cluster.NewSingleNode(eng), settings{})
 	do := func(method, path, body string) *httptest.ResponseRecorder {
 		r := httptest.NewRequest(method, "http://localhost"+path, strings.NewReader(body))
 		r.Header.Set("X-Narad-Client", "test")

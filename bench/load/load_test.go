@@ -16,6 +16,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/broker"
 	"narad/internal/testsize"
 	"narad/server"
 	"narad/sim/disk"
@@ -27,7 +28,7 @@ func host(t *testing.T, spoil func(http.Handler) http.Handler) *Server {
 	// The runs are short, and one slow sync of a real disk could take all of one.
 	e, err := engine.OpenInternals("data", engine.Options{Env: env.OS().WithFS(disk.FS(disk.New(disk.Ordered)))})
 	require.NoError(t, err)
-	var h http.Handler = server.New(cluster.NewSingleNode(e), server.Options{})
+	var h http.Handler = server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{})
 	if spoil != nil {
 		h = spoil(h)
 	}

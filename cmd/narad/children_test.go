@@ -15,6 +15,7 @@ import (
 
 	"narad/client"
 	"narad/cluster/node"
+	"narad/internal/broker"
 	"narad/internal/testcluster"
 	"narad/server"
 )
@@ -76,7 +77,7 @@ func TestChildrenInClientListAndInspect(t *testing.T) {
 	dir, ctx := t.TempDir(), t.Context()
 	n, err := node.Open(dir, node.Options{})
 	require.NoError(t, err)
-	web := httptest.NewServer(server.New(n, server.Options{Children: n.Fanout}))
+	web := httptest.NewServer(server.New(broker.New(n, broker.Options{Children: n.Fanout}), server.Options{}))
 	defer web.Close()
 	command := func(line string) string {
 		got := narad("", append([]string{"-s", web.URL}, strings.Fields(line)...)...)

@@ -19,6 +19,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/broker"
 	"narad/internal/version"
 	"narad/server"
 )
@@ -49,7 +50,7 @@ func newHandler(t *testing.T) *server.Server {
 	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { e.Close() })
-	return server.New(cluster.NewSingleNode(e), server.Options{})
+	return server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{})
 }
 
 func TestTopicCommands(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/broker"
 	"narad/internal/metastore"
 	"narad/server"
 )
@@ -50,7 +51,7 @@ func TestMovesShowRateAndTimeLeft(t *testing.T) {
 	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	defer e.Close()
-	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{Cluster: moving{}}))
+	web := httptest.NewServer(server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{Cluster: moving{}}))
 	defer web.Close()
 	for line, want := range map[string]string{
 		"":                     "t 0 a b copying 100 B 11 B/s 1m22s - t 1 a c - 0 B 0 B/s - target_dead",

@@ -10,13 +10,14 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/broker"
 	"narad/internal/private"
 	"narad/server"
 )
 
 // failingAcks is a queue whose acks fail with err.
 type failingAcks struct {
-	server.Queue
+	broker.Queue
 	err error
 }
 
@@ -24,7 +25,7 @@ func (q failingAcks) ApplyFor(cluster.Client, string, inflight.Handle, private.A
 	return q.err
 }
 
-// The client can tell from the server's error messages that an ack had no effect (API-07).
+// The client can tell from the server's headers that an ack had no effect (API-07).
 func TestClientUnderstandsAbsentOwners(t *testing.T) {
 	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
@@ -32,7 +33,7 @@ func TestClientUnderstandsAbsentOwners(t *testing.T) {
 	for cause, status := range map[error]int{
 		private.ErrOwnerSilent: 502, private.ErrOwnerDead: 503, engine.ErrUnavailable: 503,
 	} {
-		web := httptest.NewServer(server.New(failingAcks{cluster.NewSingleNode(e), cause}, server.Options{}))
+		web := httptest.NewServer(server.New(broker.New(failingAcks{cluster.NewSingleNode(e), cause}, broker.Options{}), server.Options{}))
 		defer web.Close()
 		api, err := client.New(web.URL, client.Options{Attempts: 1})
 		require.NoError(t, err)

@@ -9,7 +9,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
-	"narad/internal/schema"
+	"narad/internal/broker"
 	"narad/server"
 )
 
@@ -57,8 +57,7 @@ func TestRejectedEditCreatesNothing(t *testing.T) {
 	e, err := engine.OpenInternals(t.TempDir(), engine.Options{})
 	require.NoError(t, err)
 	defer e.Close()
-	schemas := server.NewSchemas(e.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
-	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{Schemas: schemas}))
+	web := httptest.NewServer(server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{}))
 	defer web.Close()
 	s := "--server=" + web.URL
 	require.Zero(t, narad("", s, "topic", "add", "jobs").status)

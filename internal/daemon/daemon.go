@@ -30,6 +30,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/auth"
+	"narad/internal/broker"
 	"narad/internal/certs"
 	"narad/internal/config"
 	"narad/internal/metastore/raft"
@@ -106,7 +107,8 @@ type daemon struct {
 	observer     *observe.Observer
 	meta         *raft.Store
 	users        *auth.Authenticator // nil if security is disabled
-	broker       *node.Node
+	node         *node.Node
+	broker       *broker.Broker
 	server       *server.Server
 
 	closers []closer // in the order of opening
@@ -145,7 +147,7 @@ func (n *daemon) run(ctx context.Context) (err error) {
 		n.serving(addr)
 	}
 
-	context.AfterFunc(ctx, n.broker.BeginShutdown)
+	context.AfterFunc(ctx, n.node.BeginShutdown)
 	err = n.server.Serve(ctx, n.listeners.main)
 	n.startup.close() // its remaining requests still use the other components
 	n.logger.Info("stopping")
@@ -309,31 +311,33 @@ func (n *daemon) openAuth(ctx context.Context) (err error) {
 }
 
 func (n *daemon) openBroker() (err error) {
-	if n.broker, err = node.Open(n.config.Storage.DataDir, n.nodeOptions()); err != nil {
+	if n.node, err = node.Open(n.config.Storage.DataDir, n.nodeOptions()); err != nil {
 		return n.openError(err)
 	}
 	n.onClose("the data directory was not closed cleanly, so acked messages may be delivered again",
-		n.broker.Close)
+		n.node.Close)
 	n.observePeers()
-	n.observer.WatchRemotes(n.broker.Remotes)
-	n.observer.Metrics.WatchChildren(n.broker.Fanout)
-	n.observer.Start(n.broker.Engine)
+	n.observer.WatchRemotes(n.node.Remotes)
+	n.observer.Metrics.WatchChildren(n.node.Fanout)
+	n.observer.Start(n.node.Engine)
 	n.recovered.Store(true)
-	n.host.Opened(n.broker)
+	n.host.Opened(n.node)
 	return nil
 }
 
 func (n *daemon) openServer() error {
+	rules := n.brokerOptions()
+	rules.Users = n.users
+	rules.Children = n.node.Fanout
+	rules.Remotes = n.node.Remotes
+	rules.Checker = schema.NewChecker(schema.CheckerOptions{
+		Observer: n.observer.Metrics, Refused: n.observer.Metrics.Refused,
+	})
+	n.broker = broker.New(n.node, rules)
+
 	o := n.serverOptions()
-	o.Children, o.Remotes = n.broker.Fanout, n.broker.Remotes
-	checker := schema.NewChecker(
-		schema.CheckerOptions{Observer: n.observer.Metrics, Refused: n.observer.Metrics.Refused})
-	o.Schemas = server.NewSchemas(n.broker.Metastore(), checker) // schema changes wait for the peers
-	if n.users != nil {
-		o.Auth = server.NewAuth(n.users)
-	}
-	if !n.broker.SingleNode() {
-		o.Cluster = n.broker
+	if !n.node.SingleNode() {
+		o.Cluster = n.node
 	}
 	n.server = server.New(n.broker, o)
 	return nil
@@ -408,40 +412,47 @@ func orNever(d time.Duration) time.Duration {
 	return d
 }
 
-// serverOptions returns the HTTP server's options.
-func (n *daemon) serverOptions() server.Options {
-	h, t := n.config.HTTP, n.config.Topic
-	return server.Options{
-		MaxConsumeWait:         h.ConsumeWait(),
-		DefaultPartitions:      t.DefaultPartitions,
-		MaxPartitions:          t.MaxPartitions,
-		DefaultRetentionMs:     orNegative(t.DefaultRetentionMs),
-		DefaultVisibility:      time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
-		DefaultMaxInFlight:     t.DefaultMaxInFlight,
-		DefaultMaxAckedAhead:   t.DefaultMaxAckedAhead,
-		NodeID:                 n.config.Cluster.NodeID,
-		NodeAddr:               n.config.Cluster.Addr,
+// brokerOptions returns the limits and the observers that all fronts share.
+func (n *daemon) brokerOptions() broker.Options {
+	h := n.config.HTTP
+	return broker.Options{
 		MaxConsumesPerIdentity: orNegative(h.MaxConsumes),
 		MaxProducesPerIdentity: orNegative(h.MaxProduces),
 		MaxBatchBodyBytes:      orNegative(h.MaxBatchBytes),
 		MemoryBytes:            n.memory.bodies,
-		MaxHeaderBytes:         h.MaxHeaderBytes,
 		MaxConnections:         orUnlimited(h.MaxConnections),
 		OpenFiles:              vfs.OS{}.OpenFileLimit,
-		TrustedProxies:         h.Proxies(),
-		AllowedHosts:           n.config.OwnHosts(),
-		MetricsUsers:           h.MetricsUsers,
-		NoDirect:               !h.Direct,
-		ReadTimeout:            h.ReadTimeout,
-		WriteTimeout:           h.WriteTimeout,
-		IdleTimeout:            h.IdleTimeout,
-		Grace:                  h.ShutdownGrace,
 		Observer:               n.observer.Metrics,
-		Metrics:                n.observer.Metrics.Handler(),
-		MetricsOpen:            h.MetricsOpen,
-		MetricsAway:            h.MetricsAddr != "",
-		StatusPage:             n.observer.Console.ServeStatus,
 		Logger:                 n.logger,
+	}
+}
+
+// serverOptions returns the HTTP server's options.
+func (n *daemon) serverOptions() server.Options {
+	h, t := n.config.HTTP, n.config.Topic
+	return server.Options{
+		MaxConsumeWait:       h.ConsumeWait(),
+		DefaultPartitions:    t.DefaultPartitions,
+		MaxPartitions:        t.MaxPartitions,
+		DefaultRetentionMs:   orNegative(t.DefaultRetentionMs),
+		DefaultVisibility:    time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
+		DefaultMaxInFlight:   t.DefaultMaxInFlight,
+		DefaultMaxAckedAhead: t.DefaultMaxAckedAhead,
+		NodeID:               n.config.Cluster.NodeID,
+		NodeAddr:             n.config.Cluster.Addr,
+		MaxHeaderBytes:       h.MaxHeaderBytes,
+		TrustedProxies:       h.Proxies(),
+		AllowedHosts:         n.config.OwnHosts(),
+		MetricsUsers:         h.MetricsUsers,
+		NoDirect:             !h.Direct,
+		ReadTimeout:          h.ReadTimeout,
+		WriteTimeout:         h.WriteTimeout,
+		IdleTimeout:          h.IdleTimeout,
+		Grace:                h.ShutdownGrace,
+		Metrics:              n.observer.Metrics.Handler(),
+		MetricsOpen:          h.MetricsOpen,
+		MetricsAway:          h.MetricsAddr != "",
+		StatusPage:           n.observer.Console.ServeStatus,
 	}
 }
 
@@ -520,7 +531,7 @@ func (n *daemon) serveSide(name string, ln net.Listener, h http.Handler) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err := web.Serve(n.server.LimitOps(ln)); !errors.Is(err, http.ErrServerClosed) {
+		if err := web.Serve(n.broker.LimitAuxiliary(ln)); !errors.Is(err, http.ErrServerClosed) {
 			n.logger.Error("listener failed", "addr", ln.Addr().String(), "error", err)
 		}
 	}()

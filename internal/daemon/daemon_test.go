@@ -43,12 +43,12 @@ func TestConfigReachesComponents(t *testing.T) {
 	}, e)
 	require.NoError(t, e.Validate())
 
-	s := n.serverOptions()
+	b, s := n.brokerOptions(), n.serverOptions()
 	require.Equal(t, []time.Duration{11 * time.Second, 31 * time.Second, 61 * time.Second, 12 * time.Second, 5 * time.Second, 1234 * time.Millisecond},
 		[]time.Duration{s.ReadTimeout, s.WriteTimeout, s.IdleTimeout, s.Grace, s.MaxConsumeWait, s.DefaultVisibility})
-	require.Equal(t, []int{5000, 17, 18, 19, 4, 50, 55, 66}, []int{s.MaxHeaderBytes, s.MaxConnections, s.MaxConsumesPerIdentity, s.MaxProducesPerIdentity,
+	require.Equal(t, []int{5000, 17, 18, 19, 4, 50, 55, 66}, []int{s.MaxHeaderBytes, b.MaxConnections, b.MaxConsumesPerIdentity, b.MaxProducesPerIdentity,
 		s.DefaultPartitions, s.MaxPartitions, s.DefaultMaxInFlight, s.DefaultMaxAckedAhead})
-	require.Equal(t, []int64{20, 3600001}, []int64{s.MaxBatchBodyBytes, s.DefaultRetentionMs})
+	require.Equal(t, []int64{20, 3600001}, []int64{b.MaxBatchBodyBytes, s.DefaultRetentionMs})
 	require.True(t, s.MetricsOpen && s.MetricsAway && s.NoDirect)
 	require.Equal(t, "n1", s.NodeID)
 }
@@ -64,16 +64,16 @@ func TestZeroIsOff(t *testing.T) {
 	require.NoError(t, err)
 	defer n.observer.Close()
 	const years = 50 * 365 * 24 * time.Hour
-	e, s := n.engineOptions(), n.serverOptions()
+	e, b, s := n.engineOptions(), n.brokerOptions(), n.serverOptions()
 	require.Greater(t, e.IdleAfter, years)
 	require.Greater(t, e.ColdRetentionInterval, years)
 	require.NoError(t, e.Validate())
 	require.Equal(t, 30*time.Second, s.MaxConsumeWait)
-	require.Negative(t, s.MaxConsumesPerIdentity)
-	require.Negative(t, s.MaxProducesPerIdentity)
-	require.Negative(t, s.MaxBatchBodyBytes)
+	require.Negative(t, b.MaxConsumesPerIdentity)
+	require.Negative(t, b.MaxProducesPerIdentity)
+	require.Negative(t, b.MaxBatchBodyBytes)
 	require.Negative(t, s.DefaultRetentionMs)
-	require.Greater(t, s.MaxConnections, 1<<24)
+	require.Greater(t, b.MaxConnections, 1<<24)
 	require.False(t, s.NoDirect)
 }
 

@@ -68,14 +68,14 @@ func (n *daemon) raftConfig() raft.Config {
 		// The metastore opens first, so it may call these two before there is an engine.
 		MakeRoom: func() {
 			if n.recovered.Load() {
-				n.broker.Engine.MakeRoom()
+				n.node.Engine.MakeRoom()
 			}
 		},
 		CheckSpace: func() error {
 			if !n.recovered.Load() {
 				return nil
 			}
-			return n.broker.Engine.CheckHeadroom()
+			return n.node.Engine.CheckHeadroom()
 		},
 	}
 	if c.SingleNode() {
@@ -133,17 +133,17 @@ func (n *daemon) nodeOptions() node.Options {
 
 // observePeers connects the cluster metrics and the console to the observer.
 func (n *daemon) observePeers() {
-	if n.broker.SingleNode() {
+	if n.node.SingleNode() {
 		return
 	}
-	c := metrics.Cluster{Member: n.broker, Refused: n.port.Refused}
+	c := metrics.Cluster{Member: n.node, Refused: n.port.Refused}
 	if n.certificates != nil {
 		c.Certificate = n.certificates.Current
 	}
 	n.observer.Metrics.SetCluster(c)
-	n.observer.Console.SetCluster(console.Cluster{Member: n.broker, Calls: n.broker.Calls()})
-	n.broker.Calls().Observe(n.observer.Metrics.Called)
-	n.broker.Calls().Handle(wire.OpConsole, rpc.Unbounded, n.observer.Console.ServeReport)
+	n.observer.Console.SetCluster(console.Cluster{Member: n.node, Calls: n.node.Calls()})
+	n.node.Calls().Observe(n.observer.Metrics.Called)
+	n.node.Calls().Handle(wire.OpConsole, rpc.Unbounded, n.observer.Console.ServeReport)
 }
 
 // remoteSettings returns the settings for copying to other clusters. Without security there is no

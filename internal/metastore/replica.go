@@ -145,6 +145,15 @@ func (s *State) User(name string) (User, bool) {
 	return User{}, false
 }
 
+// PasswordHash returns a user's password hash, or nil if the user does not exist. Unlike
+// [State.User] it copies nothing, so the result must not be modified.
+func (s *State) PasswordHash(name string) []byte {
+	if u := s.user(name); u != nil {
+		return u.PasswordHash
+	}
+	return nil
+}
+
 // Users implements [Store].
 func (r *Replica) Users() []User {
 	s := r.State()

@@ -55,19 +55,21 @@ cluster < cluster/move # a member serves without knowing how partitions move
 cluster/move, cluster/remote < cluster/node # one assembly of a broker, for the binary and the simulator
 
 internal/rawsock < server/internal/plainhttp # a faster net/http, unaware of queues
-cluster/node, internal/schema, internal/auth, server/internal/plainhttp < server # production links no simulator
+cluster/node, internal/schema, internal/auth < internal/broker # its rules hold for every protocol, so it knows none
+internal/broker < internal/broker/brokertest # a conformance suite depends on no front
+internal/broker, server/internal/plainhttp < server # production links no simulator
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
 cluster < internal/health # the CLI and the console share its words
 cluster/node < internal/observe/eventlog # it words events, and counts nothing
-server, internal/certs < internal/observe/metrics # the engine and the server do not know their listeners
+internal/broker, internal/certs < internal/observe/metrics # the engine and the broker do not know their listeners
 internal/observe/metrics, internal/webstyle, internal/health < internal/observe/console # no series depends on the console
 internal/observe/metrics < internal/observe/tracing # only it links the trace exporter
 internal/observe/eventlog, internal/observe/console, internal/observe/tracing < internal/observe # it only connects them
 NONE < internal/version # all binaries report their build in the same way
 NONE < internal/config # configuration is validated before anything starts
 internal/topicdir < internal/inspect # it reads files without running a broker
-internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < internal/daemon # the server does not depend on the CLI
+server, internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < internal/daemon # the server does not depend on the CLI
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
 client, internal/inspect, internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
@@ -110,6 +112,7 @@ NONE < internal/tidy # it reads source files
 const outside = `
 env/vfs # the real file system
 server, client, server/internal/plainhttp, server/conformance # HTTP
+internal/broker # wraps the listeners that fronts hand it; see TestBrokerKnowsNoHTTP
 internal/schema # net/url decodes references; nothing is opened
 internal/metastore/raft # bbolt files and sockets
 internal/certs # reads PEM files
@@ -236,6 +239,18 @@ func staysInside(m *module) (broken []string) {
 
 func TestLattice(t *testing.T) { hold(t, keepsLattice) }
 func TestOutside(t *testing.T) { hold(t, staysInside) }
+
+// The broker may import net for its connection limits, but no protocol.
+func TestBrokerKnowsNoHTTP(t *testing.T) {
+	hold(t, func(m *module) (broken []string) {
+		for _, f := range m.production() {
+			if strings.HasPrefix(f.pkg(), "internal/broker") && slices.Contains(imports(f), "net/http") {
+				broken = append(broken, f.path+" imports net/http: that belongs in a front")
+			}
+		}
+		return broken
+	})
+}
 
 func TestLatticeIsSeenBroken(t *testing.T) {
 	rule(keepsLattice).check(t, []planted{

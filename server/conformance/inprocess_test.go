@@ -15,16 +15,16 @@ import (
 
 	"narad/cluster/node"
 	"narad/internal/auth"
+	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/internal/schema"
 	"narad/internal/testsize"
 	"narad/server"
 )
 
 // serve runs a server in this process, with security off.
-func serve(t *testing.T, o server.Options) string { return serveNode(t, o, false) }
+func serve(t *testing.T, o broker.Options) string { return serveNode(t, o, false) }
 
-func serveNode(t *testing.T, o server.Options, secured bool) string {
+func serveNode(t *testing.T, o broker.Options, secured bool) string {
 	t.Helper()
 	e, err := node.Open(t.TempDir(), node.Options{})
 	require.NoError(t, err)
@@ -32,17 +32,16 @@ func serveNode(t *testing.T, o server.Options, secured bool) string {
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	o.Schemas = server.NewSchemas(e.Metastore(), schema.NewChecker(schema.CheckerOptions{}))
 	if secured {
 		a, err := auth.New(e.Metastore(), auth.Options{Cost: bcrypt.MinCost})
 		require.NoError(t, err)
 		hash, err := a.Hash(ctx, "", adminPassword)
 		require.NoError(t, err)
 		require.NoError(t, e.Metastore().CreateUser(metastore.User{Name: auth.RootName, PasswordHash: hash, Root: true}))
-		o.Auth = server.NewAuth(a)
+		o.Users = a
 	}
 	o.Children = e.Fanout
-	s := server.New(e, o)
+	s := server.New(broker.New(e, o), server.Options{})
 	go func() { done <- s.Serve(ctx, ln) }()
 	t.Cleanup(func() {
 		cancel()
@@ -53,19 +52,19 @@ func serveNode(t *testing.T, o server.Options, secured bool) string {
 }
 
 func TestInProcess(t *testing.T) {
-	require.NotZero(t, runAll(t, Target{URL: serve(t, server.Options{}), Features: []string{"open"}, Client: described(t)}))
+	require.NotZero(t, runAll(t, Target{URL: serve(t, broker.Options{}), Features: []string{"open"}, Client: described(t)}))
 }
 
 // The children-rights case checks Q-85.
 func TestInProcessSecured(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	url := serveNode(t, server.Options{}, true)
+	url := serveNode(t, broker.Options{}, true)
 	require.NotZero(t, runAll(t, Target{URL: url, User: auth.RootName, Password: adminPassword, Features: []string{"secured"}, Client: described(t)}))
 }
 
 func TestInProcessSmallCaps(t *testing.T) {
 	testsize.Require(t, testsize.Default)
-	url := serve(t, server.Options{MaxConsumesPerIdentity: 2, MaxProducesPerIdentity: 2, MaxBatchBodyBytes: 1})
+	url := serve(t, broker.Options{MaxConsumesPerIdentity: 2, MaxProducesPerIdentity: 2, MaxBatchBodyBytes: 1})
 	require.NoError(t, Run(t.Context(), Target{URL: url, Features: []string{"small-caps"}, Client: described(t)}, caseNamed(t, "caps")))
 }
 
@@ -105,7 +104,7 @@ func fits(pattern, line string) bool {
 
 // Run reports every kind of mismatch between a case and the responses.
 func TestRunReportsMismatches(t *testing.T) {
-	target := Target{URL: serve(t, server.Options{}), Features: []string{"open"}}
+	target := Target{URL: serve(t, broker.Options{}), Features: []string{"open"}}
 	create := `{"do": "POST /v1/topics", "json": {"name": "${t}"}, "expect": {"status": 201, "json": %s}}`
 	for _, c := range []struct{ step, want string }{
 		{`{"do": "GET /healthz", "expect": {"status": 204}}`, "status 200, not 204"},

@@ -13,6 +13,7 @@ import (
 	"narad/client"
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/broker"
 	"narad/server"
 )
 
@@ -35,7 +36,7 @@ func TestWorker(t *testing.T) {
 		_, err := e.CreateTopic(spec)
 		require.NoError(t, err)
 	}
-	web := httptest.NewServer(server.New(cluster.NewSingleNode(e), server.Options{}))
+	web := httptest.NewServer(server.New(broker.New(cluster.NewSingleNode(e), broker.Options{}), server.Options{}))
 	defer web.Close()
 	c, err := client.New(web.URL, client.Options{})
 	require.NoError(t, err)

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/testsize"
-	"narad/server"
 )
 
 // browser starts a headless Chromium, or skips the test if there is none. The test fails if the
@@ -156,7 +155,7 @@ func TestPageInABrowser(t *testing.T) {
 		names = append(names, fmt.Sprintf("tenant-%04d.events", i))
 	}
 	busy(r, names)
-	server := r.serve(server.Options{})
+	server := r.serve(nil)
 	p := page{t, ctx}
 	p.do(chromedp.Navigate(server.URL))
 	p.shows("#page", fmt.Sprint("Page 1 of ", (topics+49)/50))

@@ -9,11 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
+	"narad/internal/auth"
 	"narad/internal/health"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
-	"narad/server"
 )
 
 // leader fakes the leader of a cluster in which node b died during its decommission.
@@ -54,7 +54,7 @@ func TestOnlyAdministratorsSeeTheMembers(t *testing.T) {
 	r.console.SetCluster(Cluster{Member: leader{r.e.Metastore(), self}, Calls: leader{}})
 	q, err := readQuery(nil)
 	require.NoError(t, err)
-	s := r.console.statusFor(q, func(a server.Action, _, _ string) bool { return a != server.ActionAdmin })
+	s := r.console.statusFor(q, func(a auth.Action, _, _ string) bool { return a != auth.Admin })
 	require.Equal(t, []int{0, 0, 0}, []int{len(s.Nodes), len(s.Moves), len(s.Problems)})
 	s = r.console.statusFor(q, everything)
 	require.Equal(t, []string{"b", "dead"}, []string{s.Nodes[0].ID, s.Nodes[0].Status})

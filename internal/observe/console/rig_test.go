@@ -13,6 +13,8 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/auth"
+	"narad/internal/broker"
 	"narad/internal/observe/metrics"
 	"narad/internal/private"
 	"narad/server"
@@ -99,10 +101,10 @@ func (r *rig) dispatched() {
 	require.True(r.t, r.e.AwaitDispatched(env.OS().Now().Add(time.Minute)))
 }
 
-// serve starts an HTTP server for the rig.
-func (r *rig) serve(o server.Options) *httptest.Server {
-	o.Observer, o.Metrics, o.StatusPage = r.m, r.m.Handler(), r.console.ServeStatus
-	s := httptest.NewServer(http.HandlerFunc(server.New(cluster.NewSingleNode(r.e), o).ServeHTTP))
+// serve starts an HTTP server for the rig. users may be nil.
+func (r *rig) serve(users *auth.Authenticator) *httptest.Server {
+	o := server.Options{Metrics: r.m.Handler(), StatusPage: r.console.ServeStatus}
+	s := httptest.NewServer(http.HandlerFunc(server.New(broker.New(cluster.NewSingleNode(r.e), broker.Options{Observer: r.m, Users: users}), o).ServeHTTP))
 	r.t.Cleanup(s.Close)
 	return s
 }

@@ -10,23 +10,25 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/bcrypt"
 
 	"narad/engine"
+	"narad/internal/auth"
+	"narad/internal/broker"
 	"narad/internal/dispatch"
 	"narad/internal/health"
 	"narad/internal/metastore"
 	"narad/internal/observe/metrics"
-	"narad/server"
 )
 
 // ask requests a status path as a user with these rights.
-func ask(t *testing.T, r *rig, path string, may server.Rights) *http.Response {
+func ask(t *testing.T, r *rig, path string, may broker.Rights) *http.Response {
 	w := httptest.NewRecorder()
 	r.console.ServeStatus(w, httptest.NewRequest("GET", path, nil), may)
 	return w.Result()
 }
 
-func askData(t *testing.T, r *rig, query string, may server.Rights) (s status) {
+func askData(t *testing.T, r *rig, query string, may broker.Rights) (s status) {
 	resp := ask(t, r, "/status/data?"+query, may)
 	require.Equal(t, 200, resp.StatusCode)
 	require.NoError(t, json.NewDecoder(resp.Body).Decode(&s))
@@ -106,8 +108,8 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	require.NotEmpty(t, s.Totals.History.Waiting)
 	require.Equal(t, map[string]bool{"peek": true, "send": true, "redrive": true, "purge": true}, s.Topic.May)
 
-	mine := func(a server.Action, topic, _ string) bool {
-		return topic == "mine" && (a == server.ActionRead || a == server.ActionConsume)
+	mine := func(a auth.Action, topic, _ string) bool {
+		return topic == "mine" && (a == auth.Read || a == auth.Consume)
 	}
 	for _, query := range []string{"", "topic=secret", "topic=mine", "q=secret", "sort=-waiting"} {
 		resp := ask(t, r, "/status/data?"+query, mine)
@@ -129,7 +131,13 @@ func TestStatusBehindAuth(t *testing.T) {
 	r := newRig(t, Config{})
 	r.topic("hers", 3)
 	r.topic("other", 3)
-	s := r.serve(server.Options{Auth: onlyAnn{}})
+	users, err := auth.New(r.e.Metastore(), auth.Options{Cost: bcrypt.MinCost})
+	require.NoError(t, err)
+	hash, err := users.Hash(t.Context(), "ann", "password")
+	require.NoError(t, err)
+	grants := []metastore.Grant{{Action: metastore.ActionConsume, Patterns: []string{"hers"}}}
+	require.NoError(t, r.e.Metastore().CreateUser(metastore.User{Name: "ann", PasswordHash: hash, Grants: grants}))
+	s := r.serve(users)
 	get := func(path, user string) (int, string) {
 		request, err := http.NewRequest("GET", s.URL+path, nil)
 		require.NoError(t, err)
@@ -151,20 +159,6 @@ func TestStatusBehindAuth(t *testing.T) {
 	require.Equal(t, 200, code)
 	require.Contains(t, body, `"hers"`)
 	require.NotContains(t, body, `"other"`)
-}
-
-// onlyAnn authenticates everyone; ann can read one topic.
-type onlyAnn struct{}
-
-func (onlyAnn) Authenticate(r *http.Request) (string, error) {
-	if user, _, ok := r.BasicAuth(); ok {
-		return user, nil
-	}
-	return "", &server.Error{Status: 401, Text: "who are you?"}
-}
-
-func (onlyAnn) May(user string, _ server.Action, topic, _ string) bool {
-	return user == "ann" && topic == "hers"
 }
 
 // The page's files have headers that forbid requests to other origins.
@@ -239,9 +233,7 @@ func TestAnUnknownAgeIsNotShown(t *testing.T) {
 	require.Zero(t, p.AgeS)
 }
 
-func (onlyAnn) MayIn(*metastore.State, string, server.Action, string) bool { return false }
-
-func everything(server.Action, string, string) bool { return true }
+func everything(auth.Action, string, string) bool { return true }
 
 // WAL-29, OBS-02: a failed WAL is the first problem, and a severe one.
 func TestStatusNamesAFailedWAL(t *testing.T) {

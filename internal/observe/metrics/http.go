@@ -10,13 +10,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"narad/server"
+	"narad/internal/broker"
 )
 
 // requestKey identifies a request series. Every field has low cardinality.
 type requestKey struct {
-	route, method string
-	status        int
+	protocol, route, method string
+	status                  int
 }
 
 // requestSeries holds the counters for one requestKey.
@@ -31,15 +31,15 @@ type requestTable struct {
 	byKey map[requestKey]*requestSeries
 }
 
-var _ server.Observer = (*Metrics)(nil)
+var _ broker.Observer = (*Metrics)(nil)
 
-// Started implements server.Observer.
+// Started implements broker.Observer.
 func (m *Metrics) Started() { m.node.inFlight.Inc() }
 
-// Finished implements server.Observer.
-func (m *Metrics) Finished(r server.Request) {
+// Finished implements broker.Observer.
+func (m *Metrics) Finished(r broker.Request) {
 	m.node.inFlight.Dec()
-	s := m.request(requestKey{r.Route, r.Method, r.Status})
+	s := m.request(requestKey{r.Protocol, r.Route, r.Method, r.Status})
 	s.count.Add(1)
 	s.seconds.took(r.Took)
 	s.in.Add(uint64(max(r.In, 0)))
@@ -91,12 +91,13 @@ func normalStatus(status int) int {
 
 var (
 	descRequests = describe("http_requests_total",
-		"Requests, by route, method and status.", "route", "method", "status")
+		"Requests, by protocol, route, method and status.", "protocol", "route", "method", "status")
 	descRequestSeconds = describe("http_request_duration_seconds",
-		"Request duration, including a consume's wait.", "route", "method", "status")
-	descRequestIn  = describe("http_request_bytes_in_total", "Request body bytes read.", "route")
+		"Request duration, including a consume's wait.", "protocol", "route", "method", "status")
+	descRequestIn = describe("http_request_bytes_in_total",
+		"Request body bytes read.", "protocol", "route")
 	descRequestOut = describe("http_response_bytes_out_total",
-		"Response body bytes written.", "route")
+		"Response body bytes written.", "protocol", "route")
 )
 
 // requestCollector exports the request counters.
@@ -116,42 +117,44 @@ func (c *requestCollector) Collect(to chan<- prometheus.Metric) {
 	c.table.mu.RLock()
 	defer c.table.mu.RUnlock()
 
-	// The byte counters have only the route as their label.
+	// The byte counters have only the protocol and the route as labels.
 	type bytes struct{ in, out uint64 }
-	routes := map[string]bytes{}
+	type routeKey struct{ protocol, route string }
+	routes := map[routeKey]bytes{}
 	for key, s := range c.table.byKey {
 		status := strconv.Itoa(key.status)
-		count(to, descRequests, s.count.Load(), key.route, key.method, status)
-		histogram(to, descRequestSeconds, s.seconds, key.route, key.method, status)
-		sum := routes[key.route]
+		count(to, descRequests, s.count.Load(), key.protocol, key.route, key.method, status)
+		histogram(to, descRequestSeconds, s.seconds, key.protocol, key.route, key.method, status)
+		route := routeKey{key.protocol, key.route}
+		sum := routes[route]
 		sum.in += s.in.Load()
 		sum.out += s.out.Load()
-		routes[key.route] = sum
+		routes[route] = sum
 	}
-	for route, sum := range routes {
-		count(to, descRequestIn, sum.in, route)
-		count(to, descRequestOut, sum.out, route)
+	for key, sum := range routes {
+		count(to, descRequestIn, sum.in, key.protocol, key.route)
+		count(to, descRequestOut, sum.out, key.protocol, key.route)
 	}
 }
 
 // waitOutcomes is the number of ways in which a consume can end.
-const waitOutcomes = int(server.WaitNone) + 1
+const waitOutcomes = int(broker.WaitNone) + 1
 
-func waitOutcomeLabel(i int) string { return server.WaitOutcome(i).String() }
+func waitOutcomeLabel(i int) string { return broker.WaitOutcome(i).String() }
 
-// Waited implements server.Observer.
-func (m *Metrics) Waited(topic string, outcome server.WaitOutcome, took time.Duration) {
+// Waited implements broker.Observer.
+func (m *Metrics) Waited(topic string, outcome broker.WaitOutcome, took time.Duration) {
 	t := m.topics.topic(topic)
 	if t == nil || int(outcome) >= len(t.waits) {
 		return
 	}
 	t.waits[outcome].took(took)
-	if outcome == server.WaitTimeout || outcome == server.WaitNone {
+	if outcome == broker.WaitTimeout || outcome == broker.WaitNone {
 		t.empty.Add(1)
 	}
 }
 
-// ProduceRefused implements server.Observer.
+// ProduceRefused implements broker.Observer.
 func (m *Metrics) ProduceRefused(topic, reason string) {
 	t := m.topics.topic(topic)
 	if t == nil {
@@ -164,7 +167,7 @@ func (m *Metrics) ProduceRefused(topic, reason string) {
 	t.refused[i].Add(1)
 }
 
-// Refused implements server.Observer.
+// Refused implements broker.Observer.
 func (m *Metrics) Refused(limit string) {
 	m.node.refusals.WithLabelValues(limit).Inc()
 	if limit == "batch_bodies" {

@@ -18,10 +18,10 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/broker"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/segment"
-	"narad/server"
 	"narad/wal"
 )
 
@@ -53,8 +53,8 @@ func TestListenAllocatesNothing(t *testing.T) {
 	for _, v := range steps() {
 		require.Zero(t, testing.AllocsPerRun(200, func() { o.Listen(v) }), "%T", v)
 	}
-	r := server.Request{Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 202, Took: time.Millisecond, In: 1024}
-	require.Zero(t, testing.AllocsPerRun(200, func() { o.Started(); o.Finished(r); o.Waited("topic-0500", server.WaitHit, time.Second) }))
+	r := broker.Request{Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 202, Took: time.Millisecond, In: 1024}
+	require.Zero(t, testing.AllocsPerRun(200, func() { o.Started(); o.Finished(r); o.Waited("topic-0500", broker.WaitHit, time.Second) }))
 }
 
 func BenchmarkListen(b *testing.B) {
@@ -77,7 +77,7 @@ func BenchmarkListen(b *testing.B) {
 	}
 	b.Run("request", func(b *testing.B) {
 		b.ReportAllocs()
-		r := server.Request{Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 202, Took: time.Millisecond, In: 1024}
+		r := broker.Request{Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 202, Took: time.Millisecond, In: 1024}
 		for b.Loop() {
 			o.Started()
 			o.Finished(r)

@@ -25,6 +25,7 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/base"
+	"narad/internal/broker"
 	"narad/internal/dispatch"
 	"narad/segment"
 	"narad/server"
@@ -71,8 +72,8 @@ func workload(t *testing.T) *rig {
 		r.m.Listen(v)
 	}
 	r.m.Started()
-	r.m.Finished(server.Request{Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 503, Took: time.Millisecond, In: 10, Out: 20})
-	for outcome := server.WaitHit; outcome <= server.WaitNone; outcome++ {
+	r.m.Finished(broker.Request{Protocol: "native", Route: "POST /v1/topics/{topic}/produce", Method: "POST", Status: 503, Took: time.Millisecond, In: 10, Out: 20})
+	for outcome := broker.WaitHit; outcome <= broker.WaitNone; outcome++ {
 		r.m.Waited("orders", outcome, 20*time.Millisecond)
 	}
 	r.m.ProduceRefused("orders", "schema")
@@ -192,7 +193,7 @@ func TestMetricsMatchDocs(t *testing.T) {
 		{"narad_consume_empty_total", "topic=orders", 2},
 		{"narad_raft_state", "state=leader", 1},
 		{"narad_raft_state", "state=follower", 0},
-		{"narad_http_requests_total", "method=POST route=POST /v1/topics/{topic}/produce status=503", 1},
+		{"narad_http_requests_total", "method=POST protocol=native route=POST /v1/topics/{topic}/produce status=503", 1},
 		{"narad_produce_rejections_total", "reason=schema topic=orders", 1},
 		{"narad_schema_rejections_total", "reason=invalid", 1},
 	} {
@@ -231,7 +232,7 @@ func TestSeriesEndWithTheirTopic(t *testing.T) {
 	late := engine.Key{Topic: "orders", Partition: 1}
 	r.m.Listen(dispatch.Stored{Key: late, Records: 1})
 	r.m.Listen(event.LeaseEnded{Key: late, Cause: event.CauseNack})
-	r.m.Waited("orders", server.WaitHit, time.Second)
+	r.m.Waited("orders", broker.WaitHit, time.Second)
 	r.m.ProduceRefused("orders", "schema")
 	for range 2 { // immediately, and after the next poll
 		for name, f := range gather(t, r) {
@@ -253,14 +254,14 @@ func TestSeriesAreBounded(t *testing.T) {
 		}
 		return n
 	}
-	r.m.Finished(server.Request{Route: "unmatched", Method: "BREW", Status: 404})
-	r.m.Finished(server.Request{Route: "unmatched", Method: "GET", Status: 9999})
+	r.m.Finished(broker.Request{Protocol: "native", Route: "unmatched", Method: "BREW", Status: 404})
+	r.m.Finished(broker.Request{Protocol: "native", Route: "unmatched", Method: "GET", Status: 9999})
 	r.m.ProduceRefused("orders", "made up")
 	before := series()
 	for i := range 10_000 {
-		r.m.Finished(server.Request{Route: "unmatched", Method: fmt.Sprint("M", i), Status: 404})
-		r.m.Finished(server.Request{Route: "unmatched", Method: "GET", Status: 1000 + i})
-		r.m.Waited(fmt.Sprint("topic", i), server.WaitHit, 0)
+		r.m.Finished(broker.Request{Protocol: "native", Route: "unmatched", Method: fmt.Sprint("M", i), Status: 404})
+		r.m.Finished(broker.Request{Protocol: "native", Route: "unmatched", Method: "GET", Status: 1000 + i})
+		r.m.Waited(fmt.Sprint("topic", i), broker.WaitHit, 0)
 		r.m.ProduceRefused("orders", fmt.Sprint("reason", i))
 		r.m.SchemaStarted()
 		r.m.SchemaFinished(0, fmt.Sprint("reason", i))

@@ -12,6 +12,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/broker"
 	"narad/internal/private"
 	"narad/server"
 )
@@ -95,8 +96,8 @@ func (r *rig) dispatched() {
 
 // serve starts an HTTP server for the rig.
 func (r *rig) serve(o server.Options) *httptest.Server {
-	o.Observer, o.Metrics = r.m, r.m.Handler()
-	s := httptest.NewServer(http.HandlerFunc(server.New(cluster.NewSingleNode(r.e), o).ServeHTTP))
+	o.Metrics = r.m.Handler()
+	s := httptest.NewServer(http.HandlerFunc(server.New(broker.New(cluster.NewSingleNode(r.e), broker.Options{Observer: r.m}), o).ServeHTTP))
 	r.t.Cleanup(s.Close)
 	return s
 }

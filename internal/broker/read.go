@@ -1,0 +1,73 @@
+package broker
+
+import (
+	"narad/cluster"
+	"narad/internal/auth"
+	"narad/internal/metastore"
+)
+
+// ReadTopic returns a topic if the user may read it. A missing topic has no owner, so a user
+// without a matching grant is denied, and does not learn whether it exists.
+func (c *Call) ReadTopic(name string) (metastore.Topic, error) {
+	t, err := c.b.queue.Topic(name)
+	if err == nil {
+		return t, c.Require(auth.Read, t.Name, t.Owner)
+	}
+	if denied := c.Require(auth.Read, name, ""); denied != nil {
+		return t, denied
+	}
+	return t, err
+}
+
+// DescribeTopic returns the statistics of one partition of a topic, or of all for
+// engine.AnyPartition. It reserves memory for a response that includes the latest schema.
+func (c *Call) DescribeTopic(name string, partition int32) (cluster.TopicStats, error) {
+	t, err := c.ReadTopic(name)
+	if err != nil {
+		return cluster.TopicStats{}, err
+	}
+	schema, _ := c.b.state().LatestSchema(t.Name)
+	size := int64(t.Partitions)*PartitionReadBytes + 2*int64(len(schema.Document))
+	if err := c.ReserveRead(size); err != nil {
+		return cluster.TopicStats{}, err
+	}
+	return c.b.queue.TopicStats(name, partition)
+}
+
+// ListTopics returns what the user may read among the names that sort after the given one: the
+// first limit topics, and all remote children. It filters before it counts, because a page token,
+// or even a gap, would reveal the other names. The topics must not be modified.
+func (c *Call) ListTopics(after string, limit int) ([]*metastore.Topic, []metastore.ParentLink, error) {
+	if err := c.ReserveRead(LargestRead); err != nil {
+		return nil, nil, err
+	}
+	state := c.b.state()
+
+	var topics []*metastore.Topic
+	for t := range state.AllTopics() {
+		if len(topics) == limit {
+			break
+		}
+		if t.Name > after && c.May(auth.Read, t.Name, t.Owner) {
+			topics = append(topics, t)
+		}
+	}
+
+	var remote []metastore.ParentLink
+	for _, link := range state.RemoteChildren() {
+		if link.Child > after && c.May(auth.Read, link.Child, "") {
+			remote = append(remote, link)
+		}
+	}
+	return topics, remote, nil
+}
+
+// RefuseRemoteChild returns the error for a call that took a remote child for a topic. The caller
+// has checked that the user may read the child.
+func (c *Call) RefuseRemoteChild(link metastore.ParentLink) error {
+	if c.authorized && c.action == auth.Produce {
+		c.b.countProduceRefused(link.Parent, "remote_child")
+	}
+	return Errorf(CodeConflict, "%s is a remote child of %s; its messages are in another cluster",
+		link.Child, link.Parent)
+}

@@ -1,0 +1,192 @@
+package broker_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+	"narad/inflight"
+	"narad/internal/broker"
+	"narad/internal/broker/brokertest"
+	"narad/internal/metastore"
+	"narad/internal/private"
+)
+
+func TestSuiteWithPasswords(t *testing.T) {
+	brokertest.Run(t, func(t *testing.T, b *broker.Broker) brokertest.Front { return &direct{t: t, b: b} })
+}
+
+// Revocation must not depend on password hashes.
+func TestSuiteWithAccessKeys(t *testing.T) {
+	brokertest.Run(t, func(t *testing.T, b *broker.Broker) brokertest.Front {
+		return &direct{t: t, b: b, keys: map[string]string{}}
+	})
+}
+
+// direct is the smallest possible front: it has no protocol, and calls each operation without any
+// of the optional earlier steps, except where the suite needs them.
+type direct struct {
+	t    *testing.T
+	b    *broker.Broker
+	keys map[string]string // each user's access key; nil to log in with passwords
+}
+
+// accessKey stands in for a second kind of credential. The metastore has no such record, so the
+// secret is kept as the password hash of another user.
+type accessKey struct{}
+
+func keyHolder(user string) string { return "key-of-" + user }
+
+func (accessKey) Version(s *metastore.State, user string) []byte {
+	if _, exists := s.User(user); !exists {
+		return nil
+	}
+	return s.PasswordHash(keyHolder(user))
+}
+
+func (d *direct) Enroll(user string) {
+	if d.keys != nil {
+		d.keys[user] = "secret of " + user
+		holder := metastore.User{Name: keyHolder(user), PasswordHash: []byte(d.keys[user])}
+		require.NoError(d.t, d.b.Node().Metastore().CreateUser(holder))
+	}
+}
+
+func (d *direct) ReplaceCredential(user string) {
+	if d.keys != nil {
+		user = keyHolder(user)
+	}
+	require.NoError(d.t, d.b.Node().Metastore().SetPassword(user, []byte("other"), 2))
+}
+
+func (d *direct) authenticate(c *broker.Call, user string) error {
+	if d.keys == nil {
+		return c.Login(user, brokertest.Password)
+	}
+	state := d.b.Node().Metastore().State()
+	if key, ok := d.keys[user]; !ok || key != string(accessKey{}.Version(state, user)) {
+		return broker.ErrCredentials
+	}
+	c.Identify(broker.NewPrincipal(state, user, accessKey{}))
+	return nil
+}
+
+// call runs one operation as a user.
+func (d *direct) call(ctx context.Context, user, topic string, operation func(*broker.Call) error) error {
+	var c broker.Call
+	c.Begin(d.b, broker.QuietClient{Ctx: ctx}, nil)
+	defer c.End(broker.Request{})
+	err := d.authenticate(&c, user)
+	if err == nil {
+		err = operation(&c)
+	}
+	if err != nil {
+		return new(c.Explain(err, topic))
+	}
+	return nil
+}
+
+func (d *direct) Produce(user, topic string, body io.Reader) error {
+	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
+		if _, inMemory := body.(*strings.Reader); !inMemory {
+			if err := c.AdmitProduce(topic, -1); err != nil {
+				return err
+			}
+		}
+		payload, err := io.ReadAll(body)
+		require.NoError(d.t, err)
+		_, err = c.Produce(engine.Message{Topic: topic, Payload: payload})
+		return err
+	})
+}
+
+// handleEncoder sends only a message's receipt handle.
+type handleEncoder struct {
+	ctx           context.Context
+	encoded, sent string
+}
+
+func (e *handleEncoder) Begin()                            { e.encoded = "" }
+func (e *handleEncoder) Estimate(d *engine.Delivery) int64 { return int64(d.Size()) }
+func (e *handleEncoder) Size() int                         { return len(e.encoded) }
+
+func (e *handleEncoder) Append(d *engine.Delivery) bool {
+	e.encoded = string(d.Handle.Append(nil))
+	return true
+}
+
+func (e *handleEncoder) Send(bool) broker.SendResult {
+	if e.ctx.Err() != nil {
+		return broker.Lost
+	}
+	e.sent = e.encoded
+	return broker.Sent
+}
+
+func (d *direct) Receive(ctx context.Context, user, topic string, wait time.Duration) (string, error) {
+	enc := &handleEncoder{ctx: ctx}
+	err := d.call(ctx, user, topic, func(c *broker.Call) error {
+		err := c.Receive(broker.ReceiveRequest{Topic: topic, Wait: wait}, enc)
+		if errors.Is(err, engine.ErrEmpty) {
+			return nil
+		}
+		return err
+	})
+	return enc.sent, err
+}
+
+func (d *direct) Ack(user, topic, handle string) error {
+	h, err := inflight.ParseHandle(handle)
+	require.NoError(d.t, err)
+	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
+		return c.Settle(topic, h, private.Action{Op: private.OpAck})
+	})
+}
+
+func (d *direct) Create(user, topic string, partitions int, deadLetterTopic string) error {
+	spec := engine.TopicSpec{Name: topic, Partitions: partitions, DeadLetterTopic: deadLetterTopic}
+	if deadLetterTopic != "" {
+		spec.MaxDeliveries = 1
+	}
+	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
+		_, err := c.CreateTopic(broker.NewTopic{Spec: spec})
+		return err
+	})
+}
+
+func (d *direct) Describe(user, topic string) (deadLetterTopic string, err error) {
+	err = d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
+		stats, err := c.DescribeTopic(topic, engine.AnyPartition)
+		deadLetterTopic = c.HideTarget(stats.Topic.Retry).DeadLetterTopic
+		return err
+	})
+	return deadLetterTopic, err
+}
+
+func (d *direct) List(user string) (names []string, err error) {
+	err = d.call(d.t.Context(), user, "", func(c *broker.Call) error {
+		topics, _, err := c.ListTopics("", 100)
+		for _, t := range topics {
+			names = append(names, t.Name)
+		}
+		return err
+	})
+	return names, err
+}
+
+func (d *direct) Purge(user, topic string) error {
+	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
+		_, err := c.PurgeTopic(topic, false)
+		return err
+	})
+}
+
+func (d *direct) Delete(user, topic string) error {
+	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error { return c.DeleteTopic(topic, false) })
+}
