@@ -211,6 +211,7 @@ func (n *Node) checkJournal(p *partition) {
 		n.failPart(p, model.Violate("RTY-08",
 			"at quiescence, the journal has not been synced for %v", time.Duration(n.now()-unsynced)))
 	case !p.model.Inherits():
+	case n.Machine.Disk().Lied(): // AtRisk cannot tell any more, so wait for a checkpoint
 	case n.Machine.Disk().AtRisk(p.journalPath(), 0, wholeFile) == "":
 		p.model.InheritanceSynced()
 	case n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) &&
