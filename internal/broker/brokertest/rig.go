@@ -107,7 +107,9 @@ func (r *rig) addUser(name string, grants ...metastore.Grant) {
 	r.Enroll(name)
 }
 
-func (r *rig) produce(user, topic string) error { return r.Produce(user, topic, strings.NewReader("1")) }
+func (r *rig) produce(user, topic string) error {
+	return r.Produce(user, topic, strings.NewReader("1"))
+}
 
 // receive returns a handle, or "" if no message comes within a second.
 func (r *rig) receive(user, topic string) string {
