@@ -52,7 +52,8 @@ type readyBody struct {
 }
 
 func (s *Server) metrics(x *exchange) error {
-	if only := s.opts.MetricsUsers; len(only) > 0 && !slices.Contains(only, x.call.User()) && x.call.RequireAdmin() != nil {
+	listed := len(s.opts.MetricsUsers) == 0 || slices.Contains(s.opts.MetricsUsers, x.call.User())
+	if !listed && x.call.RequireAdmin() != nil {
 		return denied("/metrics is restricted to admins and the users in http.metrics_users")
 	}
 	if err := x.call.ReserveRead(broker.LargestRead); err != nil {

@@ -173,7 +173,7 @@ func TestPanicExitsProcess(t *testing.T) {
 		os.Exit(0) // reached only if the panic was swallowed
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^TestPanicExitsProcess$")
-	cmd.Env = append(os.Environ(), "NARAD_TEST_PANIC=1")
+	cmd.Env = append(os.Environ(), "NARAD_TEST_PANIC=1", "TMPDIR="+t.TempDir()) // it cannot clean up
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
 	require.ErrorAs(t, err, &exit, "%s", out)

@@ -45,7 +45,7 @@ func reject(reason Reason, format string, args ...any) *Error {
 }
 
 // ErrBusy reports that no slot for an expensive check became free in time. Nothing was stored. Do
-// not change the text: clients recognise it.
+// not change the text: older clients recognise it.
 var ErrBusy = &Error{Reason: ReasonBusy, Text: "schema: validation capacity busy, retry"}
 
 var errCanceled = reject(ReasonCanceled, "client disconnected during validation")
