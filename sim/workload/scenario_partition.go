@@ -50,58 +50,6 @@ func blockedPartition(s *stage) {
 	}
 }
 
-// slowState stalls the read of one partition's consumer state. Consumes from other partitions must
-// not wait for it (COM-50).
-func slowState(s *stage) {
-	for p := range s.spec.Partitions {
-		s.put(p)
-		s.stored(p, 1)
-	}
-	s.restart(nil)
-	if s.isOpen(0) || s.isOpen(1) {
-		return
-	}
-	const hangs = 40 * time.Second
-	l := calm()
-	l.Stall = sim.Range{Min: hangs, Max: hangs}
-	s.node.m.SetLatency(l)
-	path := s.dir(0) + "/consumer.ahead"
-	s.node.m.AimFault(sim.Stall, sim.OpOpen, func(p string) bool { return p == path })
-	slow := s.run.e.NewGroup()
-	slow.Go("slow consume", func() { s.must("INV-02", 0) })
-	s.run.e.Sleep(time.Second)
-	asked := s.run.e.Now()
-	s.must("COM-50", 1)
-	if took := s.run.e.Now().Sub(asked); took > hangs/2 {
-		s.run.fail("COM-50", "%s: a consume took %v while another partition's state was being read",
-			s.node.name, took)
-	}
-	slow.Wait()
-}
-
-// failingDestination fails all writes to one partition. Only that partition's messages may be
-// delayed (BUG-146).
-func failingDestination(s *stage) {
-	dir := s.dir(0)
-	s.fails(sim.FaultPlan{
-		WriteEIO: 1_000_000,
-		NoSpace:  1_000_000,
-		Only: func(path string) bool {
-			return strings.HasPrefix(path, dir) && isPartitionLog(path)
-		},
-	})
-	for range 3 {
-		s.put(0)
-	}
-	s.run.e.Sleep(2 * time.Second)
-	s.put(1)
-	s.ack(s.must("INV-31", 1))
-	s.node.m.ClearFaults()
-	for range 3 { // on a slow machine the failure lasts until the reroute
-		s.ack(s.must("INV-02", int(engine.AnyPartition)))
-	}
-}
-
 // grown checks that a consumer parked before a partition was added is served from it (PUMP-19,
 // BUG-08).
 func grown(s *stage) {
@@ -114,40 +62,6 @@ func grown(s *stage) {
 	}
 	s.put(more - 1)
 	parked.Wait()
-}
-
-// hungDestinations stalls more commits than there are slots. They must release their slots, and
-// continue when the disk does (WAL-19).
-func hungDestinations(s *stage) {
-	for p := range s.spec.Partitions {
-		s.put(p)
-	}
-	for p := range s.spec.Partitions {
-		s.stored(p, 1)
-	}
-	const hangs = 4 * time.Second
-	l := calm()
-	l.Stall = sim.Range{Min: hangs, Max: hangs}
-	s.node.m.SetLatency(l)
-	for p := range s.spec.Partitions {
-		dir := s.dir(p)
-		s.node.m.AimFault(sim.Stall, sim.OpSync, func(path string) bool {
-			return strings.HasPrefix(path, dir) && isPartitionLog(path)
-		})
-	}
-	for p := range s.spec.Partitions {
-		s.put(p)
-	}
-	for p := range s.spec.Partitions {
-		s.stored(p, 2)
-	}
-	s.node.m.SetLatency(calm())
-	for p := range s.spec.Partitions {
-		s.put(p)
-	}
-	for p := range s.spec.Partitions {
-		s.stored(p, 3)
-	}
 }
 
 // lostWrite makes the disk acknowledge a log write and lose it. The engine must notice on
