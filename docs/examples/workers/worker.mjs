@@ -3,26 +3,34 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 const { NARAD_ADDR = "http://127.0.0.1:7942", NARAD_USER, NARAD_PASS } = process.env;
-const topicURL = `${NARAD_ADDR}/v1/topics/${process.argv[2]}`;
+const { DRAIN_SECONDS = 8 } = process.env; // how long a job may go on after a signal
+const servers = NARAD_ADDR.split(",").map((address) => address.trim().replace(/\/+$/, ""));
 const headers = { "X-Narad-Client": "worker.mjs" };
 if (NARAD_USER) {
   headers.Authorization = "Basic " + Buffer.from(`${NARAD_USER}:${NARAD_PASS}`).toString("base64");
 }
 
-// Your code goes here. Return to ack the message, or throw to nack it.
+let current = 0; // the index of the server in use
+let running = null; // the receipt handle of the job in progress
+let stopping = false;
+
+// Your code goes here. Return to ack the message, or throw to fail it.
 async function handle(message) {
-  const { n } = message.payload;
+  const { n, seconds } = message.payload;
   if (!(n >= 0)) throw new Error("bad job");
+  if (seconds) await sleep(seconds * 1000);
   console.log(`job ${n} done`);
 }
 
-// Returns the status and the body. Retries while the server is down or busy.
-async function call(method, path) {
-  for (;;) {
+// Tries the servers in turn. Returns the status and the body, or status 0 once giveUp().
+async function call(method, path, timeoutMs, giveUp) {
+  for (let attempt = 1; !giveUp(); attempt++) {
+    const server = current;
+    const url = `${servers[server]}/v1/topics/${process.argv[2]}${path}`;
     let problem;
     try {
-      const signal = AbortSignal.timeout(30_000);
-      const response = await fetch(topicURL + path, { method, headers, signal });
+      const signal = AbortSignal.timeout(Math.ceil(timeoutMs));
+      const response = await fetch(url, { method, headers, signal });
       const [status, body] = [response.status, await response.text()];
       if (response.ok || status === 410) return { status, body };
       problem = `${status} ${body.trim()}`;
@@ -34,22 +42,64 @@ async function call(method, path) {
       problem = error.cause ?? error;
     }
     console.error(`retrying: ${problem}`);
-    await sleep(1000);
+    current = (server + 1) % servers.length;
+    if (attempt % servers.length === 0) await sleep(Math.min(timeoutMs, 1000));
   }
+  return { status: 0 };
 }
 
-for (;;) {
-  const { status, body } = await call("GET", "/consume?wait=10s");
-  if (status === 204) continue; // no message yet
-  const message = JSON.parse(body);
-  let settle = `/ack?receipt_handle=${message.receipt_handle}`;
+// Acks, nacks, releases or extends a lease, trying for so long. Returns whether it did.
+async function post(receipt, ms, params) {
+  const path = `/ack?${new URLSearchParams({ receipt_handle: receipt, ...params })}`;
+  const deadline = performance.now() + ms;
+  const timeoutMs = Math.min(ms / 4, 5000); // leaves time for another server if one is silent
+  const { status } = await call("POST", path, timeoutMs, () => performance.now() > deadline);
+  return status === 204;
+}
+
+// Does one job. Returns false if its lease was lost.
+async function run(message, leaseMs, tracked) {
+  const receipt = message.receipt_handle;
+  if (stopping) return post(receipt, leaseMs, { extend: "release" });
+  running = receipt;
+  const renewals = setInterval(() => post(receipt, leaseMs, { extend: "true" }), leaseMs / 3);
+  let outcome = {};
   try {
     await handle(message);
   } catch (error) {
-    console.error(`job failed: ${error.message}`);
-    settle += "&extend=0";
+    outcome = { extend: 0, error: String(error?.message || error).slice(0, 256) };
+    console.error(`job failed: ${outcome.error}`);
   }
-  if ((await call("POST", settle)).status === 410) {
-    console.error("the lease is gone: the job may run again");
+  running = null;
+  clearInterval(renewals);
+  // Let the lease expire: a nack would put the job ahead of all others again.
+  if (outcome.extend === 0 && !tracked) return true;
+  return post(receipt, leaseMs, outcome);
+}
+
+// A job that outlasts the drain is released, which is no failure.
+async function stop() {
+  stopping = true;
+  await sleep(DRAIN_SECONDS * 1000);
+  if (running) await post(running, 2000, { extend: "release" });
+  process.exit(0);
+}
+
+async function main() {
+  process.on("SIGTERM", stop).on("SIGINT", stop);
+  const described = await call("GET", "?partition=0", 7000, () => stopping);
+  if (described.status === 0) return;
+  const topic = JSON.parse(described.body);
+  const leaseMs = Math.min(topic.visibility_timeout_ms, 12 * 3600 * 1000);
+  // The wait is short because a stop lets it finish. A tracked topic's timeout can change.
+  const consume = "/consume?wait=2s" + (topic.tracked ? `&visibility=${leaseMs}ms` : "");
+  while (!stopping) {
+    const { status, body } = await call("GET", consume, 7000, () => stopping);
+    if (status === 200 && !(await run(JSON.parse(body), leaseMs, topic.tracked))) {
+      console.error("the lease is gone: the job may run again");
+    }
   }
 }
+
+await main();
+process.exit(0);

@@ -2,58 +2,132 @@
 
 import base64
 import http.client
+import itertools
 import json
 import os
+import re
+import signal
 import sys
+import threading
 import time
 import urllib.error
+import urllib.parse
 import urllib.request
 
-SERVER = os.environ.get("NARAD_ADDR", "http://127.0.0.1:7942")
-TOPIC_URL = f"{SERVER}/v1/topics/{sys.argv[1]}"
+SERVERS = os.environ.get("NARAD_ADDR", "http://127.0.0.1:7942").split(",")
+DRAIN = float(os.environ.get("DRAIN_SECONDS", 8))  # how long a job may go on after a signal
 HEADERS = {"X-Narad-Client": "worker.py"}
 if "NARAD_USER" in os.environ:
     login = f"{os.environ['NARAD_USER']}:{os.environ['NARAD_PASS']}"
     HEADERS["Authorization"] = "Basic " + base64.b64encode(login.encode()).decode()
 
+current = 0  # the index of the server in use
+running = None  # the receipt handle of the job in progress
+stopping = threading.Event()
+
 
 def handle(message):
-    """Your code goes here. Return to ack the message, or raise to nack it."""
-    n = message["payload"]["n"]
-    if n < 0:
+    """Your code goes here. Return to ack the message, or raise to fail it."""
+    job = message["payload"]
+    if job["n"] < 0:
         raise ValueError("bad job")
-    print(f"job {n} done", flush=True)
+    time.sleep(job.get("seconds", 0))
+    print(f"job {job['n']} done", flush=True)
 
 
-def call(method, path):
-    """Returns the status and the body. Retries while the server is down or busy."""
-    while True:
-        request = urllib.request.Request(TOPIC_URL + path, method=method, headers=HEADERS)
+def send(request, timeout):
+    try:
+        response = urllib.request.urlopen(request, timeout=timeout)
+    except urllib.error.HTTPError as error:
+        response = error
+    with response:
+        return response.status, response.read().decode(errors="replace")
+
+
+def call(method, path, timeout, give_up):
+    """Tries the servers in turn. Returns the status and the body, or status 0 once give_up()."""
+    global current
+    for attempt in itertools.count(1):
+        if give_up():
+            return 0, ""
+        server = current
+        url = f"{SERVERS[server].strip().rstrip('/')}/v1/topics/{sys.argv[1]}{path}"
         try:
-            with urllib.request.urlopen(request, timeout=30) as response:
-                return response.status, response.read()
-        except urllib.error.HTTPError as error:
-            if error.code == 410:
-                return 410, b""
-            problem = f"{error.code} {error.read().decode().strip()}"
-            if error.code < 500 and error.code not in (421, 429):
+            status, body = send(urllib.request.Request(url, None, HEADERS, method=method), timeout)
+            if status < 300 or status == 410:
+                return status, body
+            problem = f"{status} {body.strip()}"
+            if status < 500 and status not in (421, 429):
                 sys.exit(problem)
         except (OSError, http.client.HTTPException) as error:
             problem = error
         print(f"retrying: {problem}", file=sys.stderr)
-        time.sleep(1)
+        current = (server + 1) % len(SERVERS)
+        if attempt % len(SERVERS) == 0:
+            time.sleep(min(timeout, 1))
 
 
-while True:
-    status, body = call("GET", "/consume?wait=10s")
-    if status == 204:  # no message yet
-        continue
-    message = json.loads(body)
-    settle = f"/ack?receipt_handle={message['receipt_handle']}"
+def post(receipt, seconds, **params):
+    """Acks, nacks, releases or extends a lease, trying for so long. Returns whether it did."""
+    query = urllib.parse.urlencode({"receipt_handle": receipt, **params}, errors="replace")
+    deadline = time.monotonic() + seconds
+    timeout = min(seconds / 4, 5)  # leaves time for another server if one is silent
+    return call("POST", f"/ack?{query}", timeout, lambda: time.monotonic() > deadline)[0] == 204
+
+
+def renew(receipt, lease, done):
+    while not done.wait(lease / 3) and post(receipt, lease, extend="true"):
+        pass
+
+
+def run(body, lease, tracked):
+    """Does one job. Returns False if its lease was lost."""
+    global running
+    # The handle follows the payload, which may be JSON that Python cannot decode.
+    receipt = re.findall(r'"receipt_handle":"([^"]*)"', body)[-1]
+    if stopping.is_set():
+        return post(receipt, lease, extend="release")
+    running, done, outcome = receipt, threading.Event(), {}
+    threading.Thread(target=renew, args=(receipt, lease, done), daemon=True).start()
     try:
-        handle(message)
+        handle(json.loads(body))
     except Exception as error:
-        print(f"job failed: {error}", file=sys.stderr)
-        settle += "&extend=0"
-    if call("POST", settle)[0] == 410:
-        print("the lease is gone: the job may run again", file=sys.stderr)
+        outcome = {"extend": 0, "error": (str(error) or repr(error))[:256]}
+        print(f"job failed: {outcome['error']}", file=sys.stderr)
+    running = None
+    done.set()
+    if outcome and not tracked:
+        return True  # let the lease expire: a nack would put the job ahead of all others again
+    return post(receipt, lease, **outcome)
+
+
+def drain():
+    """Ends the process if a job outlasts the drain. The job is released, which is no failure."""
+    stopping.wait()
+    time.sleep(DRAIN)
+    try:
+        if receipt := running:
+            post(receipt, 2, extend="release")
+    finally:
+        os._exit(0)
+
+
+def main():
+    for number in signal.SIGTERM, signal.SIGINT:
+        signal.signal(number, lambda *_: stopping.set())
+    threading.Thread(target=drain, daemon=True).start()
+    status, body = call("GET", "?partition=0", 7, stopping.is_set)
+    if status == 0:
+        return
+    topic = json.loads(body)
+    tracked = topic.get("tracked")
+    lease_ms = min(topic["visibility_timeout_ms"], 12 * 3600 * 1000)
+    # The wait is short because a stop lets it finish. A tracked topic's timeout can change.
+    consume = "/consume?wait=2s" + (f"&visibility={lease_ms}ms" if tracked else "")
+    while not stopping.is_set():
+        status, body = call("GET", consume, 7, stopping.is_set)
+        if status == 200 and not run(body, lease_ms / 1000, tracked):
+            print("the lease is gone: the job may run again", file=sys.stderr)
+
+
+main()
