@@ -81,6 +81,9 @@ func appendAttributes(dst []byte, d *engine.Delivery) []byte {
 	if d.DeliveryCount > 0 {
 		dst = strconv.AppendInt(append(dst, `,"delivery_count":`...), int64(d.DeliveryCount), 10)
 	}
+	if d.Isolated {
+		dst = append(dst, `,"isolated":true`...)
+	}
 	if l := d.DeadLetter; l != nil {
 		dst = appendString(append(dst, `,"dead_letter":{"topic":`...), l.Topic)
 		dst = appendString(append(dst, `,"reason":`...), l.Reason.String())

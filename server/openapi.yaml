@@ -662,6 +662,7 @@ components:
         sent_at_ms: {type: integer, format: int64}
         headers: {type: object, additionalProperties: {type: string}}
         delivery_count: {type: integer, description: 1 plus the message's nacks and expired leases.}
+        isolated: {type: boolean, description: "Present on a last delivery, if max_deliveries is 3 or more."}
         dead_letter: {$ref: "#/components/schemas/DeadLetter"}
     DeadLetter:
       type: object

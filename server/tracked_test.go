@@ -56,9 +56,17 @@ func TestUnsentResponseIsNoFailure(t *testing.T) {
 	require.Contains(t, n.get("/v1/topics/jobs/consume").body, `"delivery_count":1,`)
 }
 
+func TestLastDeliveryIsMarked(t *testing.T) {
+	d := &engine.Delivery{DeliveryCount: 3}
+	require.NotContains(t, string(appendMessage(nil, d)), "isolated")
+	d.Isolated = true
+	require.Contains(t, string(appendMessage(nil, d)), `"delivery_count":3,"isolated":true`)
+}
+
 func TestMessageRoomCountsAttributes(t *testing.T) {
 	d := &engine.Delivery{
 		ID: strings.Repeat(`"`, engine.MaxID), Headers: map[string]string{}, SentAt: time.UnixMilli(1 << 50), DeliveryCount: 1000,
+		Isolated:   true,
 		DeadLetter: &engine.DeadLetter{Topic: strings.Repeat("t", 200), Reason: engine.ReasonMaxDeliveries},
 	}
 	for i := range engine.MaxHeaders {
