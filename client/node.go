@@ -1,17 +1,19 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
 // Each node has a circuit breaker, which opens for breakerPause after breakerFailures consecutive
-// failures. A single request then probes the node, and others avoid it until the probe succeeds.
+// failures. A single request then tries the node, and others avoid it until one succeeds.
 const (
 	breakerFailures = 5
 	breakerPause    = 2 * time.Second
@@ -22,6 +24,11 @@ type node struct {
 	url        url.URL      // scheme, host and the path prefix of all routes
 	failures   atomic.Int32 // consecutive failures
 	avoidUntil atomic.Int64 // breaker is open until this Unix time in ns; 0 if closed
+
+	// suspected is set when a request is overdue, and cleared when a probe ends in time.
+	suspected atomic.Bool
+	mu        sync.Mutex
+	probe     *probe // the probe in progress, or nil
 }
 
 func newNode(text string) (*node, error) {
@@ -54,8 +61,8 @@ func redactURL(text string, u *url.URL) string {
 }
 
 // pick chooses the node for the next attempt. It goes round-robin, skipping the node that just
-// failed and those with an open breaker. If none is left it falls back to the failed node, or to
-// the one whose breaker closes first, so a request is always sent somewhere.
+// failed, suspected nodes and those with an open breaker. If none is left it falls back to the
+// failed node, or to the most promising other one, so a request is always sent somewhere.
 func (c *Client) pick(failed *node) *node {
 	if len(c.nodes) == 1 {
 		return c.nodes[0]
@@ -64,9 +71,15 @@ func (c *Client) pick(failed *node) *node {
 	first := int(c.turn.Add(1))
 	now := time.Now().UnixNano()
 	var soonest *node // the node whose breaker closes first
+	var suspect *node
 	for i := range c.nodes {
 		n := c.nodes[(first+i)%len(c.nodes)]
 		switch {
+		case n.suspected.Load():
+			c.startProbe(n)
+			if suspect == nil || suspect == failed {
+				suspect = n
+			}
 		case n == failed:
 		case n.usable(now):
 			return n
@@ -74,10 +87,13 @@ func (c *Client) pick(failed *node) *node {
 			soonest = n
 		}
 	}
-	if failed != nil && failed.usable(now) {
+
+	// A node that fails at least does so quickly, so a suspect is the last resort.
+	failedResponds := failed != nil && !failed.suspected.Load()
+	if failedResponds && (soonest == nil || failed.usable(now)) {
 		return failed
 	}
-	return soonest
+	return cmp.Or(soonest, suspect, failed)
 }
 
 // pickExcept is like pick, but never returns an excluded node. At least one node must remain.
@@ -99,8 +115,12 @@ func (n *node) usable(now int64) bool {
 	return now >= until && n.avoidUntil.CompareAndSwap(until, now+int64(breakerPause))
 }
 
-// record updates the breaker with the result of an attempt.
+// record updates the breaker with the result of an attempt. One that its caller abandoned has no
+// result.
 func (n *node) record(err error) {
+	if isAbandoned(err) {
+		return
+	}
 	if !isNodeFailure(err) {
 		n.failures.Store(0)
 		n.avoidUntil.Store(0)
@@ -120,7 +140,13 @@ func isNodeFailure(err error) bool {
 	switch e.Status {
 	case 0, http.StatusMisdirectedRequest, http.StatusInternalServerError, http.StatusBadGateway,
 		http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return !e.abandoned
+		return true
 	}
 	return false
+}
+
+// isAbandoned reports whether an attempt ended because its context did.
+func isAbandoned(err error) bool {
+	e, ok := err.(*Error)
+	return ok && e.abandoned
 }

@@ -94,6 +94,7 @@ func virtual(t *testing.T, nodes string, o Options, respond func(request) reply,
 		c, err := New(nodes, o)
 		require.NoError(t, err)
 		test(t, c, tr)
+		time.Sleep(probeTimeout) // a probe outlives the request that started it
 	})
 }
 
