@@ -59,7 +59,7 @@ func (p *batchParser) parse() error {
 		if !bytes.EqualFold(name, []byte("messages")) {
 			return unknownField(name)
 		}
-		p.messages = p.messages[:0]
+		p.messages = p.messages[:0] // the last duplicate of a field wins
 		return p.array(engine.MaxProduceBatch, p.message)
 	})
 	if err != nil {
@@ -70,7 +70,8 @@ func (p *batchParser) parse() error {
 
 // end rejects trailing data.
 func (p *batchParser) end() error {
-	if p.space(); p.i != len(p.b) {
+	p.space()
+	if p.i != len(p.b) {
 		return errTrailingData
 	}
 	return nil
@@ -118,7 +119,8 @@ func (p *batchParser) array(limit int, element func() error) error {
 	}
 	n := 0
 	return p.list("[", "]", func() error {
-		if n++; n > limit {
+		n++
+		if n > limit {
 			return badf("array has more than %d elements", limit)
 		}
 		return element()
@@ -168,14 +170,15 @@ func (p *batchParser) message() error {
 			return err
 		}
 	}
-	m, err := raw.decode(len(p.messages))
+	m, err := raw.decode()
 	if err != nil {
-		return err
+		return broker.AtMessage(len(p.messages), err)
 	}
 	p.messages = append(p.messages, m)
 	return nil
 }
 
+// fields reads a message's object into raw.
 func (p *batchParser) fields(raw *rawMessage) error {
 	return p.object(func(name []byte) error {
 		field := raw.field(name)
@@ -186,6 +189,7 @@ func (p *batchParser) fields(raw *rawMessage) error {
 		if err != nil {
 			return err
 		}
+		// A null field counts as absent, except that null is a valid JSON payload.
 		if string(v) != "null" || field == &raw.payload {
 			*field = v
 		}
@@ -193,6 +197,13 @@ func (p *batchParser) fields(raw *rawMessage) error {
 	})
 }
 
+// messageFields lists the names that [rawMessage.field] knows.
+var messageFields = []string{
+	"payload", "key", "partition", "payload_encoding", "key_encoding", "id", "headers", "delay_ms",
+}
+
+// field returns the field with the given name, or nil. It tries an exact match first, because that
+// is cheaper than ignoring case.
 func (m *rawMessage) field(name []byte) *[]byte {
 	switch string(name) {
 	case "payload":
@@ -212,7 +223,7 @@ func (m *rawMessage) field(name []byte) *[]byte {
 	case "delay_ms":
 		return &m.delayMs
 	}
-	for _, known := range []string{"payload", "key", "partition", "payload_encoding", "key_encoding", "id", "headers", "delay_ms"} {
+	for _, known := range messageFields {
 		if bytes.EqualFold(name, []byte(known)) {
 			return m.field([]byte(known))
 		}
@@ -221,40 +232,37 @@ func (m *rawMessage) field(name []byte) *[]byte {
 }
 
 // decode runs the first validation pass: the checks that do not need the topic.
-func (m *rawMessage) decode(index int) (engine.Message, error) {
-	var out engine.Message
-	var err error
+func (m *rawMessage) decode() (out engine.Message, err error) {
 	if out.Key, err = decodeText("key", m.key, m.keyEncoding); err != nil {
-		return out, broker.AtMessage(index, err)
+		return out, err
 	}
-	out.Payload, err = m.decodePayload()
-	if err == nil {
-		var partition int32
-		partition, err = decodePartition(m.partition)
-		out.Partition = engine.Pin(partition)
+	if out.Payload, err = m.decodePayload(); err != nil {
+		return out, err
 	}
-	switch {
-	case err != nil:
-	case len(out.Payload) == 0:
-		err = badf("payload must not be empty")
-	case len(out.Payload) > engine.MaxPayload || len(out.Key) > engine.MaxKey:
-		err = errMessageTooLarge
-	default:
-		err = m.decodeAttributes(&out)
-	}
+	partition, err := decodePartition(m.partition)
 	if err != nil {
-		return out, broker.AtMessage(index, err)
+		return out, err
 	}
-	return out, nil
+	out.Partition = engine.Pin(partition)
+
+	if len(out.Payload) == 0 {
+		return out, badf("payload must not be empty")
+	}
+	if len(out.Payload) > engine.MaxPayload || len(out.Key) > engine.MaxKey {
+		return out, errMessageTooLarge
+	}
+	err = m.decodeAttributes(&out)
+	return out, err
 }
 
 // decodeAttributes decodes the fields that need a tracked topic. The engine validates them further.
 func (m *rawMessage) decodeAttributes(out *engine.Message) (err error) {
 	if m.id != nil {
-		var ok bool
-		if out.ID, ok = exactString(m.id); !ok || out.ID == "" || len(out.ID) > engine.MaxID {
+		id, ok := exactString(m.id)
+		if !ok || id == "" || len(id) > engine.MaxID {
 			return badf("id must be a string of 1 to %d bytes of UTF-8", engine.MaxID)
 		}
+		out.ID = id
 	}
 	if m.delayMs != nil {
 		ms, err := strconv.ParseInt(string(m.delayMs), 10, 64)
@@ -276,7 +284,8 @@ func decodeHeaders(raw []byte) (headers map[string]string, err error) {
 	if raw[0] != '{' {
 		return nil, errHeaderSyntax
 	}
-	p, size := batchParser{b: raw}, 0
+	p := batchParser{b: raw}
+	size := 0 // of the names and values so far
 	err = p.object(func(given []byte) error {
 		v, err := p.value()
 		if err != nil {
@@ -285,8 +294,11 @@ func decodeHeaders(raw []byte) (headers map[string]string, err error) {
 		name := strings.ToLower(string(given))
 		value, ok := exactString(v)
 		_, repeated := headers[name]
-		switch size += len(name) + len(value); {
-		case !ok || strings.ContainsRune(name, utf8.RuneError):
+		size += len(name) + len(value)
+		switch {
+		case !ok:
+			return errHeaderSyntax
+		case strings.ContainsRune(name, utf8.RuneError): // unquote has replaced invalid UTF-8
 			return errHeaderSyntax
 		case repeated:
 			return badf("header %.64q must not be repeated", name)
@@ -294,7 +306,8 @@ func decodeHeaders(raw []byte) (headers map[string]string, err error) {
 			return badf("a message may have at most %d headers", engine.MaxHeaders)
 		case size > engine.MaxHeaderBytes:
 			return fmt.Errorf("%w: headers may have at most %d bytes", engine.ErrTooLarge, engine.MaxHeaderBytes)
-		case headers == nil:
+		}
+		if headers == nil {
 			headers = map[string]string{}
 		}
 		headers[name] = value
@@ -314,8 +327,8 @@ var errMessageTooLarge = broker.Errorf(broker.CodeTooLarge, "message too large")
 
 // decodePayload returns the payload's JSON verbatim, or its decoded bytes if it is base64.
 func (m *rawMessage) decodePayload() ([]byte, error) {
-	kind, err := encodingOf("payload", m.payloadEncoding)
-	if err != nil || kind == "" {
+	encoded, err := isBase64("payload", m.payloadEncoding)
+	if err != nil || !encoded {
 		return m.payload, err
 	}
 	if string(m.payload) == "null" {
@@ -324,25 +337,25 @@ func (m *rawMessage) decodePayload() ([]byte, error) {
 	return decodeText("payload", m.payload, m.payloadEncoding)
 }
 
-// encodingOf returns the value of key_encoding or payload_encoding.
-func encodingOf(what string, encoding []byte) (string, error) {
+// isBase64 parses the raw value of key_encoding or payload_encoding. what is "key" or "payload".
+func isBase64(what string, encoding []byte) (bool, error) {
 	if encoding == nil {
-		return "", nil
+		return false, nil
 	}
 	if encoding[0] == '"' {
-		switch text := unquote(encoding); string(text) {
+		switch string(unquote(encoding)) {
 		case "":
-			return "", nil
+			return false, nil
 		case "base64":
-			return "base64", nil
+			return true, nil
 		}
 	}
-	return "", badf(`%s_encoding must be "base64"`, what)
+	return false, badf(`%s_encoding must be "base64"`, what)
 }
 
 // decodeText unquotes a JSON string and, if encoding says so, decodes it from base64.
 func decodeText(what string, quoted, encoding []byte) ([]byte, error) {
-	kind, err := encodingOf(what, encoding)
+	encoded, err := isBase64(what, encoding)
 	if err != nil || quoted == nil {
 		return nil, err
 	}
@@ -350,7 +363,7 @@ func decodeText(what string, quoted, encoding []byte) ([]byte, error) {
 		return nil, badf("%s must be a string", what)
 	}
 	text := unquote(quoted)
-	if kind == "" {
+	if !encoded {
 		return text, nil
 	}
 	// Decoding in place is safe because the output never overtakes the input.

@@ -16,8 +16,7 @@ const (
 	maxBody      = 1 << 20
 	maxBatchBody = 16 << 20 // before and after decompression
 	maxAckBody   = 64 << 10
-	bodyExact    = 64 << 10 // a declared length up to this gets a single buffer
-	bodyFirst    = 64 << 10 // initial buffer for other bodies
+	bodyFirst    = 64 << 10 // initial buffer, unless the declared length is smaller
 	bodyGrow     = 4        // growth factor
 	bodyPart     = 1 << 20  // maximum buffer size; larger bodies use several
 )
@@ -39,8 +38,9 @@ func (x *exchange) body(limit int64) ([]byte, error) {
 	return body, x.call.BodyArrived(len(body))
 }
 
-// readBody is like body, but does not authorize again. If memory runs out it discards the rest of
-// the body, because most clients do not read the response until they have finished sending.
+// readBody is like body, but without [broker.Call.BodyArrived], which only metadata changes need.
+// If memory runs out it discards the rest of the body, because most clients do not read the
+// response until they have finished sending.
 func (x *exchange) readBody(limit int64) ([]byte, error) {
 	x.call.AwaitClient()
 	body, read, err := x.bufferBody(limit)
@@ -55,10 +55,12 @@ func (x *exchange) readBody(limit int64) ([]byte, error) {
 	if _, refused := errors.AsType[*admit.Refusal](err); !refused {
 		return nil, err
 	}
+
 	x.releaseBuffers()
 	x.call.ReleaseMemory()
 	// A shorter remainder is drained by net/http or plainhttp after the handler returns.
-	if n := x.r.ContentLength; n < 0 || n-read >= plainhttp.MaxDrainBytes {
+	lengthUnknown := x.r.ContentLength < 0
+	if lengthUnknown || x.r.ContentLength-read >= plainhttp.MaxDrainBytes {
 		x.discardBody(limit)
 	}
 	return nil, err
@@ -68,8 +70,8 @@ func (x *exchange) readBody(limit int64) ([]byte, error) {
 func (x *exchange) discardBody(limit int64) {
 	room := plainhttp.GetBuffer(8 << 10) // no limit accounts for it, so keep it small
 	defer plainhttp.PutBuffer(room)
-	// An error means the client is gone.
-	_, _ = io.CopyBuffer(io.Discard, onlyReader{io.LimitReader(x.r.Body, limit)}, (*room)[:cap(*room)])
+	rest := onlyReader{io.LimitReader(x.r.Body, limit)}
+	_, _ = io.CopyBuffer(io.Discard, rest, (*room)[:cap(*room)]) // an error means the client is gone
 }
 
 // onlyReader hides a reader's other methods so that io.CopyBuffer uses the buffer it is given.
@@ -90,7 +92,8 @@ func (x *exchange) bufferBody(limit int64) (body []byte, read int64, err error) 
 	}
 	g := bodyBuffer{x: x, limit: limit, buf: x.buffer(size)}
 	if declared >= 0 {
-		g.limit, g.exact = declared, true
+		g.limit = declared
+		g.exact = true
 	}
 	if err := g.fill(x.r.Body); err != nil {
 		return nil, g.size(), err
@@ -115,9 +118,10 @@ type bodyBuffer struct {
 	exact bool     // limit is the stream's exact length, not an upper bound
 	full  [][]byte // full buffers of bodyPart bytes; buf follows them
 	buf   []byte
-	probe [1]byte
+	probe [1]byte // see room
 }
 
+// size returns the number of bytes read so far.
 func (g *bodyBuffer) size() int64 { return int64(len(g.full))*bodyPart + int64(len(g.buf)) }
 
 // fill reads until EOF and leaves the whole stream in buf.
@@ -132,12 +136,14 @@ func (g *bodyBuffer) fill(from io.Reader) error {
 				return err
 			}
 		}
+
 		n, err := from.Read(g.room())
-		if terr := g.took(n); terr != nil {
-			return terr
+		if err := g.advance(n); err != nil {
+			return err
 		}
 		switch {
 		case err == nil:
+			continue
 		case !errors.Is(err, io.EOF):
 			return errBodyUnread // disconnect, timeout, or a body shorter than declared
 		case g.exact && g.size() < g.limit:
@@ -163,8 +169,8 @@ func (g *bodyBuffer) room() []byte {
 	return room
 }
 
-// took accounts for n bytes just read.
-func (g *bodyBuffer) took(n int) error {
+// advance accounts for n bytes just read into the slice that room returned.
+func (g *bodyBuffer) advance(n int) error {
 	size := g.size() + int64(n)
 	if size > g.limit {
 		return g.x.tooLarge(g.limit)
@@ -172,7 +178,7 @@ func (g *bodyBuffer) took(n int) error {
 	if err := g.x.call.ChargeBatch(size); err != nil { // only a batch can exceed the free MiB
 		return err
 	}
-	if n > 0 && len(g.buf) == cap(g.buf) {
+	if readProbe := n > 0 && len(g.buf) == cap(g.buf); readProbe {
 		g.full = append(g.full, g.buf)
 		g.buf = append(g.x.buffer(bodyPart), g.probe[0])
 		return nil
@@ -188,7 +194,7 @@ func (g *bodyBuffer) grow() error {
 	if err := g.x.call.ReserveMemory(g.limit); err != nil {
 		return err
 	}
-	size := bodyGrow * int64(max(cap(g.buf), bodyFirst/bodyGrow))
+	size := int64(max(bodyGrow*cap(g.buf), bodyFirst))
 	if g.exact {
 		size = min(size, g.limit)
 	}
@@ -213,7 +219,8 @@ func (g *bodyBuffer) join() {
 		whole = append(whole, part...)
 		g.x.discard(part)
 	}
-	g.full, g.buf = nil, whole
+	g.full = nil
+	g.buf = whole
 }
 
 // buffer returns an empty buffer with a capacity of at least size bytes, valid until the exchange
@@ -230,12 +237,20 @@ func (x *exchange) buffer(size int64) []byte {
 // discard releases a buffer early. The caller must not use it afterwards.
 func (x *exchange) discard(buf []byte) {
 	for i, b := range x.held {
-		if cap(*b) == cap(buf) && cap(buf) > 0 && &(*b)[:1][0] == &buf[:1][0] {
+		if sameBuffer(*b, buf) {
 			plainhttp.PutBuffer(b)
 			x.held = append(x.held[:i], x.held[i+1:]...)
 			return
 		}
 	}
+}
+
+// sameBuffer reports whether a and b span the same memory, whatever their lengths.
+func sameBuffer(a, b []byte) bool {
+	if cap(a) != cap(b) || cap(a) == 0 {
+		return false
+	}
+	return &a[:1][0] == &b[:1][0]
 }
 
 // releaseBuffers releases all of the exchange's buffers.

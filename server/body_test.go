@@ -53,7 +53,7 @@ func (m *meter) Read(p []byte) (int, error) {
 func TestReadBody(t *testing.T) {
 	const limit = 3 << 20
 	n := openNode(t, settings{MaxBatchBodyBytes: -1})
-	for _, size := range []int{0, 1, bodyExact - 1, bodyExact, bodyExact + 1, 3 * bodyExact, 4 * bodyExact, 4*bodyExact + 1,
+	for _, size := range []int{0, 1, bodyFirst - 1, bodyFirst, bodyFirst + 1, 3 * bodyFirst, 4 * bodyFirst, 4*bodyFirst + 1,
 		bodyPart - 1, bodyPart, bodyPart + 1, 2*bodyPart - 1, 2 * bodyPart, 2*bodyPart + 1, limit - 1, limit, limit + 1} {
 		for _, declared := range []bool{true, false} {
 			name := fmt.Sprintf("size %d, declared %v", size, declared)
@@ -83,7 +83,7 @@ func TestReadBody(t *testing.T) {
 
 // A truncated body is rejected, whatever the buffer size.
 func TestReadBodyCutShort(t *testing.T) {
-	for _, declared := range []int64{10, bodyExact + 10} {
+	for _, declared := range []int64{10, bodyFirst + 10} {
 		r := httptest.NewRequest("POST", "/", io.MultiReader(strings.NewReader("x"), iotestErr{io.ErrUnexpectedEOF}))
 		r.ContentLength = declared
 		_, err := openNode(t, settings{}).newExchange(r).body(maxBody)

@@ -33,27 +33,36 @@ func checkSite(r *http.Request) error {
 
 // checkConsumeSite is checkSite for the one GET that changes state. Over plain HTTP, a browser
 // sends neither Sec-Fetch-Site nor Origin with an image, and the page can suppress Referer, so a
-// browser has to prove that the request is not one.
+// browser has to prove that the request does not come from an image.
 func checkConsumeSite(r *http.Request) error {
 	h := r.Header
 	if len(h["Sec-Purpose"]) > 0 { // a prefetch can claim Sec-Fetch-Site: none, whoever asked for it
 		return errPrefetch
 	}
-	if err := checkSite(r); err != nil || len(h[clientHeader]) > 0 || len(h["Sec-Fetch-Site"]) > 0 {
+	if err := checkSite(r); err != nil {
 		return err
 	}
+	// An image cannot set the first header, and checkSite has accepted the second.
+	if len(h[clientHeader]) > 0 || len(h["Sec-Fetch-Site"]) > 0 {
+		return nil
+	}
+
 	if referer := h["Referer"]; len(referer) > 0 && !sameHost(referer[0], r.Host) {
 		return errCrossSite
 	}
-	// Firefox lets a page replace User-Agent, but only after a preflight. PowerShell also calls
-	// itself Mozilla.
-	if agent := h["User-Agent"]; len(agent) > 0 && strings.HasPrefix(agent[0], "Mozilla/") &&
-		!strings.Contains(agent[0], "PowerShell/") {
+	// Firefox lets a page replace User-Agent, but only after a preflight.
+	if agent := h["User-Agent"]; len(agent) > 0 && isBrowser(agent[0]) {
 		return errBrowser
 	}
 	return nil
 }
 
+// isBrowser reports whether a User-Agent is a browser's. PowerShell also calls itself Mozilla.
+func isBrowser(agent string) bool {
+	return strings.HasPrefix(agent, "Mozilla/") && !strings.Contains(agent, "PowerShell/")
+}
+
+// sameHost reports whether the URL of a page has the given host and port.
 func sameHost(page, host string) bool {
 	u, err := url.Parse(page)
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
@@ -70,20 +79,35 @@ func (s *Server) checkHost(r *http.Request) error {
 	if i := strings.LastIndexByte(host, ':'); i >= 0 {
 		host = host[:i]
 	}
-	if !strings.Contains(host, ".") || host[0] == '[' || net.ParseIP(host) != nil {
+	singleLabel := !strings.Contains(host, ".")
+	if singleLabel || isIPLiteral(host) {
 		return nil
 	}
-	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	matches := func(pattern string) bool {
-		suffix, wild := strings.CutPrefix(strings.ToLower(strings.TrimSuffix(pattern, ".")), "*")
-		return host == suffix || wild && strings.HasSuffix(host, suffix)
-	}
+
+	host = canonicalHost(host)
+	matches := func(pattern string) bool { return matchHost(canonicalHost(pattern), host) }
 	if host == "localhost" || slices.ContainsFunc(privateDomains, matches) ||
 		slices.ContainsFunc(s.opts.AllowedHosts, matches) {
 		return nil
 	}
 	return denied(fmt.Sprintf("the host name %.255q is not allowed without a login, to block DNS rebinding: "+
 		"add it to http.allowed_hosts (NARAD_HTTP_ALLOWED_HOSTS), or use an IP address", host))
+}
+
+// isIPLiteral reports whether host is an IP address. An IPv6 address is in brackets.
+func isIPLiteral(host string) bool {
+	return strings.HasPrefix(host, "[") || net.ParseIP(host) != nil
+}
+
+// canonicalHost returns host in lower case and without a trailing dot.
+func canonicalHost(host string) string { return strings.ToLower(strings.TrimSuffix(host, ".")) }
+
+// matchHost reports whether host matches pattern, in which a leading * stands for any prefix.
+func matchHost(pattern, host string) bool {
+	if suffix, wild := strings.CutPrefix(pattern, "*"); wild {
+		return strings.HasSuffix(host, suffix)
+	}
+	return host == pattern
 }
 
 // CheckHost wraps the handler of an auxiliary listener in the check against DNS rebinding.

@@ -55,6 +55,7 @@ func (x *exchange) childRequest(into any) error {
 	return decodeStrict(body, into)
 }
 
+// attachChild links an existing topic, or a topic in another cluster, to the parent in the path.
 func (s *Server) attachChild(x *exchange) error {
 	var req attachRequest
 	if err := x.childRequest(&req); err != nil {
@@ -73,7 +74,9 @@ func (s *Server) attachChild(x *exchange) error {
 	return x.value(http.StatusOK, x.topicBodyOf(&parent))
 }
 
+// check validates the request without looking at any topic.
 func (q *attachRequest) check(parent string) error {
+	hasRemoteSettings := q.RemoteTopic != nil || q.From != nil || q.Lanes != nil || q.DryRun != nil
 	switch {
 	case q.Child == "":
 		return badf("child is required")
@@ -81,7 +84,7 @@ func (q *attachRequest) check(parent string) error {
 		return errOwnChild
 	case q.DelayMs < 0 || q.DelayMs > maxDelayMs:
 		return badf("delay_ms is %d, must be between 0 and %d", q.DelayMs, int64(maxDelayMs))
-	case q.Remote == "" && (q.RemoteTopic != nil || q.From != nil || q.Lanes != nil || q.DryRun != nil):
+	case q.Remote == "" && hasRemoteSettings:
 		return badf("remote_topic, from, lanes and dry_run require remote")
 	}
 	if err := metastore.ValidateName(q.Child); err != nil {
@@ -92,20 +95,25 @@ func (q *attachRequest) check(parent string) error {
 
 // detachChild removes a fan-out link. Like attach, it requires manage rights on both topics.
 func (s *Server) detachChild(x *exchange) error {
-	if _, err := x.flagParam("force"); err != nil {
+	if _, err := x.flagParam("force"); err != nil { // its value matters only for a remote child
 		return err
 	}
-	child := x.r.PathValue("child")
 	parent, err := x.call.Managed(x.topic)
-	if err == nil {
-		_, err = x.call.Managed(child) // checks with the leader if the name is unknown
-		if t, found := x.pathRemoteChild(); found {
-			return x.detachRemoteChild(t)
-		}
+	if err != nil {
+		return err
+	}
+
+	// Managed checks with the leader if the name is unknown, so call it before looking for a remote
+	// child. Its error does not apply to a remote child, which is not a topic.
+	child := x.r.PathValue("child")
+	_, err = x.call.Managed(child)
+	if link, found := x.pathRemoteChild(); found {
+		return x.detachRemoteChild(link)
 	}
 	if err != nil {
 		return err
 	}
+
 	if s.children == nil {
 		return metastore.ErrNotAttached
 	}
@@ -124,10 +132,13 @@ func (s *Server) adminChildRequest(x *exchange, request any) (metastore.Topic, e
 		return metastore.Topic{}, err
 	}
 	parent, err := s.node.Topic(x.topic)
-	if err == nil && s.children == nil {
-		err = metastore.ErrNotAttached
+	if err != nil {
+		return metastore.Topic{}, err
 	}
-	return parent, err
+	if s.children == nil {
+		return metastore.Topic{}, metastore.ErrNotAttached
+	}
+	return parent, nil
 }
 
 func (s *Server) pauseChild(x *exchange) error {
@@ -166,7 +177,9 @@ func (s *Server) resumeChild(x *exchange) error {
 // setPause pauses or resumes a link and responds with the child topic.
 func (s *Server) setPause(x *exchange, parent metastore.Topic, pause metastore.Pause) error {
 	if t, found := x.pathRemoteChild(); found {
-		return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Pause(t, pause, x.call.Guard) })
+		return x.editRemoteChild(t, func(m *remote.Remotes) error {
+			return m.Pause(t, pause, x.call.Guard)
+		})
 	}
 	name := x.r.PathValue("child")
 	if err := s.children.SetPause(parent, name, pause, x.call.Guard); err != nil {
@@ -201,5 +214,7 @@ func (s *Server) skipRecord(x *exchange) error {
 		return badf("partition and offset are required")
 	}
 	record := metastore.Skip{Partition: *req.Partition, Offset: *req.Offset}
-	return x.editRemoteChild(t, func(m *remote.Remotes) error { return m.Skip(t, record, x.call.Guard) })
+	return x.editRemoteChild(t, func(m *remote.Remotes) error {
+		return m.Skip(t, record, x.call.Guard)
+	})
 }

@@ -63,28 +63,11 @@ func (x *exchange) clusterError(err error) error {
 		for _, m := range x.s.opts.Cluster.Members() {
 			ids = append(ids, m.ID)
 		}
-		text := fmt.Sprintf("no such member %.64q; the members are %s", x.r.PathValue("id"), strings.Join(ids, ", "))
+		text := fmt.Sprintf("no such member %.64q; the members are %s",
+			x.r.PathValue("id"), strings.Join(ids, ", "))
 		return rejection(broker.CodeNotFound, text)
 	}
 	return err
-}
-
-// flagParam parses a boolean query parameter.
-func (x *exchange) flagParam(name string) (bool, error) {
-	q, err := x.query()
-	if err != nil {
-		return false, err
-	}
-	return q.flag(name)
-}
-
-// onlyParams applies [params.only] to the query.
-func (x *exchange) onlyParams(names ...string) error {
-	q, err := x.query()
-	if err != nil {
-		return err
-	}
-	return q.only(names...)
 }
 
 // findMember returns the view with the given ID, or the zero value.
@@ -117,6 +100,7 @@ func (s *Server) decommission(x *exchange) error {
 	return x.noContent()
 }
 
+// tryDecommission is the dry run of a decommission. A refusal is a result here, not an error.
 func (s *Server) tryDecommission(x *exchange) error {
 	id := x.r.PathValue("id")
 	err := s.opts.Cluster.MayDecommission(id)
@@ -140,7 +124,7 @@ func (s *Server) cancelDecommission(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if q.has("dry_run") {
+	if q.has("dry_run") { // ignoring it would cancel for real
 		return badf("dry_run is not supported when cancelling a decommission")
 	}
 	if err := s.opts.Cluster.CancelDecommission(x.r.PathValue("id"), x.call.Guard); err != nil {

@@ -34,7 +34,8 @@ func (x *exchange) coding() (coding, error) {
 	if len(values) > 1 {
 		return 0, errCoding
 	}
-	switch name := strings.TrimSpace(values[0]); {
+	name := strings.TrimSpace(values[0])
+	switch {
 	case name == "", strings.EqualFold(name, "identity"):
 		return codingNone, nil
 	case strings.EqualFold(name, "gzip"):
@@ -56,6 +57,7 @@ func (x *exchange) decode(c coding, body []byte, limit int64) ([]byte, error) {
 	if err := x.call.TakeCPU(int(limit)); err != nil {
 		return nil, err
 	}
+
 	slot := x.call.TakeDecoder()
 	defer slot.Release()
 	d, err := newDecoder(c, body)
@@ -64,12 +66,14 @@ func (x *exchange) decode(c coding, body []byte, limit int64) ([]byte, error) {
 	}
 	defer d.done()
 	g := bodyBuffer{x: x, limit: limit, buf: x.buffer(bodyFirst)}
-	switch err := g.fill(d); {
-	case errors.Is(err, errBodyUnread):
+	err = g.fill(d)
+	if errors.Is(err, errBodyUnread) { // the input is in memory, so the decoder rejected it
 		return nil, errUndecoded
-	case err != nil:
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	x.discard(body)
 	x.call.ShrinkMemory(int64(len(g.buf)))
 	return g.buf, nil

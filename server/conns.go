@@ -11,6 +11,7 @@ import (
 	"narad/internal/broker"
 )
 
+// connKey is the context key for a request's connection.
 type connKey struct{}
 
 // withConn returns the context for a connection's requests. It ends on eviction, because neither
@@ -38,20 +39,22 @@ func (x *exchange) Address() string {
 }
 
 // clientAddress returns the last address on a request's path that is not a trusted proxy. Entries
-// of X-Forwarded-For before that one were written by the client.
+// of X-Forwarded-For to the left of that address may have been forged by the client.
 func clientAddress(r *http.Request, proxies []netip.Prefix) string {
 	trusted := func(text string) bool {
 		ip := broker.ParseIP(text)
 		return slices.ContainsFunc(proxies, func(p netip.Prefix) bool { return p.Contains(ip) })
 	}
 	from := r.RemoteAddr
-	for hops := strings.Join(r.Header["X-Forwarded-For"], ","); hops != "" && trusted(from); {
+	hops := strings.Join(r.Header["X-Forwarded-For"], ",")
+	for hops != "" && trusted(from) { // each proxy appends its peer, so walk from the right
 		i := strings.LastIndexByte(hops, ',')
 		hop := strings.TrimSpace(hops[i+1:])
 		if !broker.ParseIP(hop).IsValid() {
 			break
 		}
-		from, hops = hop, hops[:max(i, 0)]
+		from = hop
+		hops = hops[:max(i, 0)]
 	}
 	return broker.AddressOf(from)
 }

@@ -12,24 +12,32 @@ import (
 // connection. This file finds out what became of a response that carries leases.
 
 const (
-	// sentAtOnce is the size up to which a response is taken to leave with its write. It is about
-	// TCP's initial window.
+	// sentAtOnce is the largest response that is assumed to have been transmitted when its write
+	// returns. It is about TCP's initial window.
 	sentAtOnce = 14 << 10
-	// minProbe and maxProbe bound the time between two looks at a connection's send queue.
-	minProbe, maxProbe = 200 * time.Microsecond, 50 * time.Millisecond
+	// minProbe and maxProbe bound the interval at which a connection's send queue is polled.
+	minProbe = 200 * time.Microsecond
+	maxProbe = 50 * time.Millisecond
 )
 
-// deliverJSON sends a response that carries leases. If they are those of a tracked topic, a wrong
-// broker.Sent would cost a failure, which is worth more system calls.
+// deliverJSON sends a response that carries leases. In a tracked topic, wrongly reporting
+// broker.Sent would count as a failed delivery once the lease expires, so extra system calls are
+// spent on finding out.
 func (x *exchange) deliverJSON(body []byte, tracked bool) broker.SendResult {
 	if x.disconnected() {
 		x.clientLeft(http.StatusNoContent)
 		return broker.Lost
 	}
-	hungUp := (tracked || x.mayHaveHungUp()) && x.peer().HungUp
-	if x.json(http.StatusOK, body) != nil || x.flush() != nil {
+	askKernel := tracked || x.mayHaveHungUp()
+	hungUp := askKernel && x.peer().HungUp
+
+	if err := x.json(http.StatusOK, body); err != nil {
 		return broker.Lost
 	}
+	if err := x.flush(); err != nil {
+		return broker.Lost
+	}
+
 	switch {
 	case hungUp:
 		// A client that has half-closed acknowledges the response, and one that has closed resets
@@ -59,6 +67,7 @@ func (x *exchange) mayHaveHungUp() bool {
 	return !onLoop || a.SawHangUp()
 }
 
+// peer asks the kernel for the state of the connection.
 func (x *exchange) peer() plainhttp.Peer {
 	if x.conn == nil {
 		return plainhttp.Peer{}
@@ -66,11 +75,13 @@ func (x *exchange) peer() plainhttp.Peer {
 	return plainhttp.PeerOf(x.conn.Conn)
 }
 
-// awaitSendQueue waits until no bytes of the response are left, or the connection is reset. It
-// polls, because no event reports the former.
+// awaitSendQueue waits until left reports 0 bytes, or the connection is reset. It polls, because no
+// event reports an empty send queue. The interval grows with the time already waited.
 func (x *exchange) awaitSendQueue(left func(plainhttp.Peer) int) broker.SendResult {
-	for began := time.Now(); ; {
-		peer, waited := x.peer(), time.Since(began)
+	began := time.Now()
+	for {
+		peer := x.peer()
+		waited := time.Since(began)
 		switch {
 		case left(peer) == 0:
 			return broker.Sent

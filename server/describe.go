@@ -71,11 +71,20 @@ type retriesBody struct {
 	Dying   int64 `json:"dying_messages"`   // waiting to be forwarded to the dead-letter topic
 }
 
+// topicBodyOf returns the wire form of t, without the names that the user may not see.
 func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 	return topicBody{
-		Name: t.Name, ID: t.ID, Partitions: t.Partitions, RetentionMs: t.RetentionMs, VisibilityMs: t.VisibilityMs,
-		MaxInFlight: t.MaxInFlight, MaxAckedAhead: t.MaxAckedAhead, CreatedAt: t.CreatedAt, Owner: t.Owner,
-		Retry: x.call.HideTarget(t.Retry), linksBody: x.hideLinks(linksOf(x.s.state(), t.Name)),
+		Name:          t.Name,
+		ID:            t.ID,
+		Partitions:    t.Partitions,
+		RetentionMs:   t.RetentionMs,
+		VisibilityMs:  t.VisibilityMs,
+		MaxInFlight:   t.MaxInFlight,
+		MaxAckedAhead: t.MaxAckedAhead,
+		CreatedAt:     t.CreatedAt,
+		Owner:         t.Owner,
+		Retry:         x.call.HideTarget(t.Retry),
+		linksBody:     x.hideLinks(linksOf(x.s.state(), t.Name)),
 	}
 }
 
@@ -85,51 +94,69 @@ func (s *Server) getTopic(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	one, err := q.partition()
+	partition, err := q.partition()
 	if err != nil {
 		return err
 	}
-	view, err := x.call.DescribeTopic(x.topic, one)
+	view, err := x.call.DescribeTopic(x.topic, partition)
 	if err != nil {
 		return err
 	}
+
 	body := describedBody{topicBody: x.topicBodyOf(&view.Topic), Consumers: view.Waiting}
 	if view.Topic.Tracked {
 		body.retriesBody = &retriesBody{}
 	}
 	for i := range view.Partitions {
 		p := &view.Partitions[i]
-		stat := s.statOf(p)
+		stat := s.partitionBodyOf(p)
 		if view.Topic.Tracked && stat.backlogBody != nil {
 			stat.retriesBody = &retriesBody{Delayed: p.Delayed, Dying: p.Dying}
-			body.Delayed, body.Dying = body.Delayed+p.Delayed, body.Dying+p.Dying
+			body.Delayed += p.Delayed
+			body.Dying += p.Dying
 		}
-		body.Partial = body.Partial || stat.Status != statusOK
+		if stat.Status != statusOK {
+			body.Partial = true
+		}
 		body.PartitionStats = append(body.PartitionStats, stat)
 	}
+
 	schema, _ := s.state().LatestSchema(view.Topic.Name)
 	body.SchemaVersion = schema.Version
 	body.Schema = schema.Document
 	return x.value(http.StatusOK, body)
 }
 
+// Values of partitionBody.Status.
 const (
 	statusOK          = "ok"
 	statusUnavailable = "owner_unavailable"
 )
 
-func (s *Server) statOf(p *cluster.PartitionStats) partitionBody {
+func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 	stat := partitionBody{
-		Index: p.Partition, Segments: p.Segments, Oldest: p.Oldest, Next: p.HighWatermark,
-		HighWatermark: p.HighWatermark, SizeBytes: p.Bytes, OldestSegmentAt: p.FirstMs / 1000,
-		OwnerNode: cmp.Or(p.Owner, s.opts.NodeID), Status: statusOK, Spilled: p.SpilledMessages,
+		Index:           p.Partition,
+		Segments:        p.Segments,
+		Oldest:          p.Oldest,
+		Next:            p.HighWatermark,
+		HighWatermark:   p.HighWatermark,
+		SizeBytes:       p.Bytes,
+		OldestSegmentAt: p.FirstMs / 1000,
+		OwnerNode:       cmp.Or(p.Owner, s.opts.NodeID), // a single node reports no owner
+		Status:          statusOK,
+		Spilled:         p.SpilledMessages,
 	}
-	if p.Missing != "" {
-		stat.Status, stat.OwnerLiveness = statusUnavailable, p.Missing
-	} else if p.ConsumerKnown {
+	switch {
+	case p.Missing != "":
+		stat.Status = statusUnavailable
+		stat.OwnerLiveness = p.Missing
+	case p.ConsumerKnown:
 		stat.backlogBody = &backlogBody{
-			Waiting: max(p.Unsettled()-int64(p.Leases), 0), Leased: p.Leases, AckedAhead: p.AckedAhead,
-			FirstUnconsumed: p.FirstUnconsumed(), OldestAgeMs: p.OldestAgeMs,
+			Waiting:         max(p.Unsettled()-int64(p.Leases), 0),
+			Leased:          p.Leases,
+			AckedAhead:      p.AckedAhead,
+			FirstUnconsumed: p.FirstUnconsumed(),
+			OldestAgeMs:     p.OldestAgeMs,
 		}
 	}
 	return stat

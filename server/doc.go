@@ -19,11 +19,10 @@
 //
 // # Request path
 //
-//	guard.go     takes an exchange from the pool, authenticates the user and checks the headers
-//	routes.go    finds the handler
-//	exchange.go  wraps the ResponseWriter; handlers take an exchange and return failures as errors
-//	errors.go    maps the codes of those errors to statuses
-//	body.go      manages request and response buffers, which live as long as the exchange
+// [Server.ServeHTTP] takes an exchange from a pool, authenticates the user, checks the headers and
+// finds the handler. A handler takes the exchange and returns its failure as an error, whose code
+// determines the status. Request and response buffers live as long as the exchange. Read guard.go
+// and exchange.go first, then produce.go as an example of a handler.
 //
 // Package plainhttp serves simple produce, consume and ack requests on an event loop, using the
 // same handlers, and the produces of one round share one append. A handler calls exchange.Detach

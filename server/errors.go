@@ -127,7 +127,9 @@ func (x *exchange) fail(err error) {
 		return
 	}
 
-	switch seconds := int(math.Ceil(e.RetryAfter.Seconds())); {
+	// Every 503 has a Retry-After, of at least one second.
+	seconds := int(math.Ceil(e.RetryAfter.Seconds()))
+	switch {
 	case seconds > 1:
 		h["Retry-After"] = []string{strconv.Itoa(seconds)}
 	case seconds == 1, status == http.StatusServiceUnavailable:
@@ -160,7 +162,7 @@ func errorBody(text string, fields map[string]any) []byte {
 		return append(body, '}')
 	}
 	more := encode(fields)
-	more[0] = ','
+	more[0] = ',' // replaces the opening brace, to merge the two objects
 	return append(body, more...)
 }
 

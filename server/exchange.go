@@ -47,6 +47,7 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.run(h)
 }
 
+// run calls h, and responds to its error if it returns one.
 func (x *exchange) run(h handler) {
 	err := h(x)
 	x.call.ReleaseCPU()
@@ -60,7 +61,7 @@ func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 // WriteHeader implements [http.ResponseWriter].
 func (x *exchange) WriteHeader(status int) {
-	if x.status == 0 && status >= 200 {
+	if x.status == 0 && status >= http.StatusOK { // a 1xx response is followed by the final one
 		x.status = status
 	}
 	if status >= http.StatusBadRequest && x.Header()[codeHeader] == nil {
@@ -167,11 +168,13 @@ const (
 // not known until it is encoded. A change has been applied by now, so its response cannot be
 // refused.
 func (x *exchange) value(status int, v any) error {
-	if !x.call.Changing() && x.r.URL.Path != "/readyz" {
+	isProbe := x.r.URL.Path == "/readyz" // must not fail because other reads hold the memory
+	if !x.call.Changing() && !isProbe {
 		if err := x.call.ReserveRead(broker.LargestRead); err != nil {
 			return err
 		}
 	}
+
 	body := encode(v)
 	x.call.ReleaseCPU()
 	x.call.ShrinkRead(int64(len(body)))
@@ -185,7 +188,8 @@ func (x *exchange) Delayed(d time.Duration) {
 		a.ExtendRead(d)
 		return
 	}
-	if x.r.ContentLength == 0 || x.in > 0 { // a deadline would now end net/http's watch for a disconnect
+	// After the body, net/http keeps reading to detect a disconnect. A deadline would end that.
+	if bodyRead := x.r.ContentLength == 0 || x.in > 0; bodyRead {
 		return
 	}
 	until := time.Now().Add(x.s.opts.ReadTimeout)

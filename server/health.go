@@ -30,7 +30,7 @@ func (s *Server) health(x *exchange) error {
 	if s.broker.Stopping() {
 		return rejection(broker.CodeShuttingDown, "shutting down")
 	}
-	return x.json(http.StatusOK, bodyHealthy[:len(bodyHealthy):len(bodyHealthy)])
+	return x.json(http.StatusOK, slices.Clip(bodyHealthy)) // json must not append to shared memory
 }
 
 // ready responds 200 if a load balancer should route requests to this node.
@@ -41,8 +41,11 @@ func (s *Server) ready(x *exchange) error {
 	if err := s.node.Ready(); err != nil {
 		return rejection(broker.CodeUnavailable, "not ready: "+err.Error())
 	}
-	body := readyBody{Status: "ready", TopicsRefused: s.node.RefusedTopics(), Degraded: s.node.Degraded()}
-	return x.value(http.StatusOK, body)
+	return x.value(http.StatusOK, readyBody{
+		Status:        "ready",
+		TopicsRefused: s.node.RefusedTopics(),
+		Degraded:      s.node.Degraded(),
+	})
 }
 
 type readyBody struct {
@@ -52,8 +55,9 @@ type readyBody struct {
 }
 
 func (s *Server) metrics(x *exchange) error {
-	listed := len(s.opts.MetricsUsers) == 0 || slices.Contains(s.opts.MetricsUsers, x.call.User())
-	if !listed && x.call.RequireAdmin() != nil {
+	restricted := len(s.opts.MetricsUsers) > 0
+	listed := slices.Contains(s.opts.MetricsUsers, x.call.User())
+	if restricted && !listed && x.call.RequireAdmin() != nil {
 		return denied("/metrics is restricted to admins and the users in http.metrics_users")
 	}
 	if err := x.call.ReserveRead(broker.LargestRead); err != nil {
@@ -99,7 +103,8 @@ func (s *Server) OpsHandler() http.Handler {
 	return mux
 }
 
-// bare adapts a handler for use outside the route table.
+// bare adapts a health handler for use outside the route table. The request is not authenticated,
+// limited or counted.
 func bare(s *Server, h handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Cache-Control"] = headerNoStore

@@ -30,9 +30,15 @@ func isJSON(b []byte, depth int) bool {
 	if !jsontext.Value(b).IsValid(lenientJSON...) {
 		return false
 	}
-	if len(b) <= 2*depth || bytes.Count(b, []byte("["))+bytes.Count(b, []byte("{")) <= depth {
+
+	// Each level takes an opening and a closing bracket, so most values cannot be too deep.
+	if len(b) <= 2*depth {
 		return true
 	}
+	if opened := bytes.Count(b, []byte("[")) + bytes.Count(b, []byte("{")); opened <= depth {
+		return true
+	}
+
 	// jsontext's limit is not configurable, so use up the spare levels with brackets.
 	spare := maxDepth - depth
 	wrapped := slices.Concat(bytes.Repeat([]byte("["), spare), b, bytes.Repeat([]byte("]"), spare))

@@ -25,10 +25,12 @@ type linksBody struct {
 	Remote *remoteLinkBody `json:"remote,omitempty"`
 }
 
+// linksOf returns a topic's links, including the names that hideLinks may have to remove.
 func linksOf(state *metastore.State, topic string) linksBody {
 	b := linksBody{Role: "standalone", Parent: state.Parent(topic)}
 	for _, l := range state.Children(topic) {
-		b.Role, b.Children = "parent", append(b.Children, l.Child)
+		b.Role = "parent"
+		b.Children = append(b.Children, l.Child)
 	}
 	if l, ok := state.Link(b.Parent, topic); ok {
 		return childLinks(b.Parent, &l)
@@ -41,12 +43,20 @@ func (x *exchange) hideLinks(b linksBody) linksBody {
 	if b.Parent != "" && !x.call.MaySee(b.Parent) {
 		b.Parent = ""
 	}
-	b.Children = slices.DeleteFunc(b.Children, func(child string) bool { return !x.call.MaySee(child) })
+	hidden := func(child string) bool { return !x.call.MaySee(child) }
+	b.Children = slices.DeleteFunc(b.Children, hidden)
 	return b
 }
 
+// childLinks describes l from the child's side.
 func childLinks(parent string, l *metastore.Link) linksBody {
-	b := linksBody{Role: "child", Parent: parent, AttachEpoch: l.Epoch, DelayMs: l.DelayMs, Paused: l.Pause.Paused}
+	b := linksBody{
+		Role:        "child",
+		Parent:      parent,
+		AttachEpoch: l.Epoch,
+		DelayMs:     l.DelayMs,
+		Paused:      l.Pause.Paused,
+	}
 	for _, start := range l.Starts {
 		b.AttachOffsets = append(b.AttachOffsets, start.Offset)
 	}
@@ -83,6 +93,7 @@ type cursorBody struct {
 	*remote.Cursor // remote children only
 }
 
+// listChildren reports the progress of the children that the user may see.
 func (s *Server) listChildren(x *exchange) error {
 	partitions, err := x.flagParam("partitions")
 	if err != nil {
@@ -92,18 +103,21 @@ func (s *Server) listChildren(x *exchange) error {
 	if err != nil {
 		return err
 	}
+
 	// The cursors are gathered even if the response omits them.
 	cursors := int(parent.Partitions) * len(s.state().Children(parent.Name))
-	if err := x.call.ReserveRead(broker.PartitionReadBytes + int64(cursors)*cursorReadBytes); err != nil {
+	cursorBytes := cursors * cursorReadBytes
+	if err := x.call.ReserveRead(broker.PartitionReadBytes + int64(cursorBytes)); err != nil {
 		return err
 	}
 	var all []fanout.Child
 	if s.children != nil {
 		all = s.children.Children(parent)
 	}
-	if err := x.call.TakeCPU(cursors * cursorReadBytes); err != nil {
+	if err := x.call.TakeCPU(cursorBytes); err != nil {
 		return err
 	}
+
 	children := []childBody{}
 	for _, c := range all {
 		if !x.call.MaySee(c.Child) {
@@ -125,17 +139,26 @@ func (s *Server) listChildren(x *exchange) error {
 
 func (s *Server) childBodyOf(c *fanout.Child) childBody {
 	b := childBody{
-		Name: c.Child, DelayMs: c.DelayMs, Lag: c.Lag, LagComplete: c.Complete, Dropped: c.Dropped,
-		Paused: c.Pause.Paused, PauseReason: c.Pause.Reason,
+		Name:        c.Child,
+		DelayMs:     c.DelayMs,
+		Lag:         c.Lag,
+		LagComplete: c.Complete,
+		Dropped:     c.Dropped,
+		Paused:      c.Pause.Paused,
+		PauseReason: c.Pause.Reason,
+		Partitions:  make([]cursorBody, 0, len(c.Partitions)),
 	}
-	b.Partitions = make([]cursorBody, 0, len(c.Partitions))
 	failing := !c.Complete
 	for _, p := range c.Partitions {
 		failing = failing || p.Failing
 		b.Partitions = append(b.Partitions, cursorBody{
-			Partition: p.Of.Partition, Node: cmp.Or(p.Of.Node, s.opts.NodeID),
-			Start: c.Start(p.Of.Partition).Offset, Next: p.Next, HighWatermark: p.Of.End,
-			AckFrontier: p.Of.Frontier, State: childState(b.Paused, p.Failing),
+			Partition:     p.Of.Partition,
+			Node:          cmp.Or(p.Of.Node, s.opts.NodeID),
+			Start:         c.Start(p.Of.Partition).Offset,
+			Next:          p.Next,
+			HighWatermark: p.Of.End,
+			AckFrontier:   p.Of.Frontier,
+			State:         childState(b.Paused, p.Failing),
 		})
 	}
 	b.State = childState(b.Paused, failing)

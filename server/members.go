@@ -60,6 +60,7 @@ type quarantineBody struct {
 	List   []cluster.QuarantinedCopy `json:"list"`
 }
 
+// members lists the cluster's members. With detail=true it adds the status that each one reports.
 func (s *Server) members(x *exchange) error {
 	detail, err := x.flagParam("detail")
 	if err != nil {
@@ -76,26 +77,37 @@ func (s *Server) members(x *exchange) error {
 		body.Members = append(body.Members, s.newMemberBody(v, detail))
 	}
 	for _, j := range s.opts.Cluster.Joining() {
-		body.Joining = append(body.Joining, joiningBody{j.Node, j.Addr, "joining", j.Voter})
+		joining := joiningBody{ID: j.Node, Addr: j.Addr, Status: "joining", Voter: j.Voter}
+		body.Joining = append(body.Joining, joining)
 	}
 	return x.value(http.StatusOK, body)
 }
 
 func (s *Server) newMemberBody(v cluster.MemberView, detail bool) memberBody {
 	m := memberBody{
-		ID: v.ID, Addr: v.Addr, APIAddr: v.APIAddr, Status: "alive", Draining: v.Draining,
-		OwnedPartitions: v.Owned, OutboundMoves: v.Outbound, Voter: v.Voter, Leader: v.Leader,
-		Level: v.Level, HeartbeatAge: int64(v.Silence.Seconds()),
-		DecommissionBlocked: listOf(s.opts.Cluster.Blocked(v)), StuckMoves: v.Stuck,
+		ID:                  v.ID,
+		Addr:                v.Addr,
+		APIAddr:             v.APIAddr,
+		Status:              "alive",
+		Draining:            v.Draining,
+		OwnedPartitions:     v.Owned,
+		OutboundMoves:       v.Outbound,
+		Voter:               v.Voter,
+		Leader:              v.Leader,
+		Level:               v.Level,
+		HeartbeatAge:        int64(v.Silence.Seconds()),
+		DecommissionBlocked: listOf(s.opts.Cluster.Blocked(v)),
+		StuckMoves:          v.Stuck,
 	}
 	if v.Dead {
 		m.Status = "dead"
 	}
-	switch {
-	case !detail:
-	case v.StatusErr != nil:
+	if !detail {
+		return m
+	}
+	if v.StatusErr != nil {
 		m.StatusError = v.StatusErr.Error()
-	default:
+	} else {
 		m.NodeStatus = newNodeStatusBody(v)
 	}
 	return m
@@ -103,15 +115,25 @@ func (s *Server) newMemberBody(v cluster.MemberView, detail bool) memberBody {
 
 func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 	work := v.Status.Work
+	listed := min(len(work.Quarantined), maxQuarantineListed)
 	return &nodeStatusBody{
-		Node: v.ID, Version: v.Status.Release, Draining: v.Draining,
-		NotReady: v.Status.NotReady, Moves: listOf(work.Moves),
-		Faulty: v.Status.Faulty, Degraded: v.Status.Degraded, Refused: v.Status.Refused,
-		BrokenLinks: v.BrokenLinks, Forked: v.Status.Forked, StalledChildren: v.Status.StalledChildren,
-		ProduceInFlight: v.Status.Producing, DispatchBacklog: v.Status.Backlog,
+		Node:            v.ID,
+		Version:         v.Status.Release,
+		Draining:        v.Draining,
+		NotReady:        v.Status.NotReady,
+		Faulty:          v.Status.Faulty,
+		Degraded:        v.Status.Degraded,
+		Refused:         v.Status.Refused,
+		BrokenLinks:     v.BrokenLinks,
+		Forked:          v.Status.Forked,
+		StalledChildren: v.Status.StalledChildren,
+		ProduceInFlight: v.Status.Producing,
+		DispatchBacklog: v.Status.Backlog,
+		Moves:           listOf(work.Moves),
 		Quarantine: quarantineBody{
-			Copies: len(work.Quarantined), Bytes: work.QuarantinedBytes(),
-			List: listOf(work.Quarantined[:min(len(work.Quarantined), maxQuarantineListed)]),
+			Copies: len(work.Quarantined),
+			Bytes:  work.QuarantinedBytes(),
+			List:   listOf(work.Quarantined[:listed]),
 		},
 	}
 }

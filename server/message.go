@@ -50,7 +50,8 @@ func appendMessage(dst []byte, d *engine.Delivery) []byte {
 	return append(dst, `"}`...)
 }
 
-// messageRoom estimates a message's encoded size. Heavy escaping can exceed the estimate.
+// messageRoom estimates a message's encoded size. The constants cover field names and numbers, and
+// the factors cover base64 and some escaping. Heavy escaping can exceed the estimate.
 func messageRoom(d *engine.Delivery) int64 {
 	room := 256 + len(d.Topic) + 2*len(d.Key) + len(d.Payload) + len(d.Payload)/2
 	if d.ID != "" {
@@ -69,11 +70,7 @@ func appendAttributes(dst []byte, d *engine.Delivery) []byte {
 		dst = appendString(append(dst, `,"id":`...), d.ID)
 	}
 	if len(d.Headers) > 0 {
-		dst = append(dst, `,"headers":{`...)
-		for _, name := range slices.Sorted(maps.Keys(d.Headers)) {
-			dst = append(appendString(append(appendString(dst, name), ':'), d.Headers[name]), ',')
-		}
-		dst[len(dst)-1] = '}'
+		dst = appendHeaders(dst, d.Headers)
 	}
 	if !d.SentAt.IsZero() {
 		dst = strconv.AppendInt(append(dst, `,"sent_at_ms":`...), d.SentAt.UnixMilli(), 10)
@@ -84,16 +81,34 @@ func appendAttributes(dst []byte, d *engine.Delivery) []byte {
 	if d.Isolated {
 		dst = append(dst, `,"isolated":true`...)
 	}
-	if l := d.DeadLetter; l != nil {
-		dst = appendString(append(dst, `,"dead_letter":{"topic":`...), l.Topic)
-		dst = appendString(append(dst, `,"reason":`...), l.Reason.String())
-		dst = strconv.AppendInt(append(dst, `,"failures":`...), int64(l.Failures), 10)
-		if l.Error != "" {
-			dst = appendString(append(dst, `,"error":`...), l.Error)
-		}
-		dst = append(dst, '}')
+	if d.DeadLetter != nil {
+		dst = appendDeadLetter(dst, d.DeadLetter)
 	}
 	return dst
+}
+
+// appendHeaders appends the headers field, sorted by name.
+func appendHeaders(dst []byte, headers map[string]string) []byte {
+	dst = append(dst, `,"headers":{`...)
+	for i, name := range slices.Sorted(maps.Keys(headers)) {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		dst = appendString(dst, name)
+		dst = append(dst, ':')
+		dst = appendString(dst, headers[name])
+	}
+	return append(dst, '}')
+}
+
+func appendDeadLetter(dst []byte, l *engine.DeadLetter) []byte {
+	dst = appendString(append(dst, `,"dead_letter":{"topic":`...), l.Topic)
+	dst = appendString(append(dst, `,"reason":`...), l.Reason.String())
+	dst = strconv.AppendInt(append(dst, `,"failures":`...), int64(l.Failures), 10)
+	if l.Error != "" {
+		dst = appendString(append(dst, `,"error":`...), l.Error)
+	}
+	return append(dst, '}')
 }
 
 func appendKey(dst, key []byte) []byte {

@@ -23,8 +23,13 @@ type moveBody struct {
 
 func newMoveBody(m cluster.Move) moveBody {
 	return moveBody{
-		Topic: m.Topic, Partition: m.Partition, From: m.From.ID, To: m.To.ID,
-		FromStatus: memberStatus(m.From), ToStatus: memberStatus(m.To), Blocked: m.Blocked(),
+		Topic:      m.Topic,
+		Partition:  m.Partition,
+		From:       m.From.ID,
+		To:         m.To.ID,
+		FromStatus: memberStatus(m.From),
+		ToStatus:   memberStatus(m.To),
+		Blocked:    m.Blocked(),
 	}
 }
 
@@ -55,6 +60,7 @@ func (b *moveBody) addWorker(target cluster.MemberView) {
 	}
 }
 
+// moves lists the moves in progress. With detail=true it asks the members how far each has got.
 func (s *Server) moves(x *exchange) error {
 	detail, err := x.flagParam("detail")
 	if err != nil {

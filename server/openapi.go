@@ -13,7 +13,8 @@ var openAPI []byte
 
 func serveOpenAPI(x *exchange) error {
 	h := x.Header()
-	h["X-Content-Type-Options"], h["Content-Type"] = headerNosniff, []string{"application/yaml"}
+	h["X-Content-Type-Options"] = headerNosniff
+	h["Content-Type"] = []string{"application/yaml"}
 	h["Content-Length"] = []string{strconv.Itoa(len(openAPI))}
 	_, _ = x.Write(openAPI) // an error means the client is gone
 	return nil

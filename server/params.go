@@ -49,6 +49,25 @@ func (x *exchange) query() (params, error) {
 	return q, nil
 }
 
+// flagParam applies [params.flag] to the query.
+func (x *exchange) flagParam(name string) (bool, error) {
+	q, err := x.query()
+	if err != nil {
+		return false, err
+	}
+	return q.flag(name)
+}
+
+// onlyParams applies [params.only] to the query.
+func (x *exchange) onlyParams(names ...string) error {
+	q, err := x.query()
+	if err != nil {
+		return err
+	}
+	return q.only(names...)
+}
+
+// unescape is [url.QueryUnescape] with a fast path for text that has no escapes.
 func unescape(s string) (string, error) {
 	if strings.IndexByte(s, '%') < 0 && strings.IndexByte(s, '+') < 0 {
 		return s, nil
@@ -76,7 +95,8 @@ func (q params) has(name string) bool {
 func (q params) only(names ...string) error {
 	for _, p := range q {
 		if !slices.Contains(names, p.name) {
-			return badf("unknown parameter %.64q; this request takes only %s", p.name, strings.Join(names, ", "))
+			return badf("unknown parameter %.64q; this request takes only %s",
+				p.name, strings.Join(names, ", "))
 		}
 		if _, _, err := q.single(p.name); err != nil {
 			return err
@@ -88,13 +108,13 @@ func (q params) only(names ...string) error {
 // single returns a parameter that may appear only once and must not be empty.
 func (q params) single(name string) (value string, given bool, err error) {
 	for i := range q {
-		switch {
-		case q[i].name != name:
-		case given:
-			return "", false, badf("%s must not be repeated", name)
-		default:
-			value, given = q[i].value, true
+		if q[i].name != name {
+			continue
 		}
+		if given {
+			return "", false, badf("%s must not be repeated", name)
+		}
+		value, given = q[i].value, true
 	}
 	if given && value == "" {
 		return "", false, badf("%s must not be empty", name)
@@ -126,7 +146,8 @@ func (q params) flag(name string) (bool, error) {
 	return false, badf("%s must be true or false", name)
 }
 
-// boolean parses a parameter that may appear only once and must not be empty.
+// boolean is a strict flag: the parameter may appear only once and must not be empty. If it is not
+// given, the result is absent.
 func (q params) boolean(name string, absent bool) (bool, error) {
 	if _, given, err := q.single(name); err != nil || !given {
 		return absent, err
@@ -149,8 +170,11 @@ func (q params) duration(name string) (time.Duration, error) {
 
 // visibility returns the length of lease that a request asks for, or 0 for the default.
 func (q params) visibility() (time.Duration, error) {
+	if !q.has("visibility") {
+		return 0, nil
+	}
 	d, err := q.duration("visibility")
-	if err != nil || q.has("visibility") && (d < time.Millisecond || d > engine.MaxVisibility) {
+	if err != nil || d < time.Millisecond || d > engine.MaxVisibility {
 		return 0, badf("visibility must be one duration between 1ms and 12h")
 	}
 	return d, nil

@@ -35,7 +35,7 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err := decodeStrict(body, &req); err != nil {
 		return err
 	}
-	steps, err := req.steps(s)
+	steps, err := req.steps(&s.opts)
 	if err != nil {
 		return err
 	}
@@ -48,28 +48,16 @@ func (s *Server) patchTopic(x *exchange) error {
 }
 
 // steps validates all fields and returns the patches to apply before the schema change.
-func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
+func (q *patchRequest) steps(o *Options) ([]engine.TopicPatch, error) {
 	if string(q.Schema) == "null" {
 		return nil, errNullSchema
 	}
-	if q.RetentionMs != nil {
-		var step engine.TopicPatch
-		step.RetentionMs = q.RetentionMs
-		steps = append(steps, step)
+	steps, err := q.separateSteps(o)
+	if err != nil {
+		return nil, err
 	}
-	if q.MaxInFlight != nil || q.MaxAckedAhead != nil {
-		steps = append(steps, engine.TopicPatch{
-			MaxInFlight: patchCap(q.MaxInFlight, s.opts.DefaultMaxInFlight), MaxAckedAhead: patchCap(q.MaxAckedAhead, s.opts.DefaultMaxAckedAhead),
-		})
-	}
-	if q.Partitions != nil {
-		if *q.Partitions > int64(s.opts.MaxPartitions) || *q.Partitions < 1 {
-			return nil, badf("partitions is %d, must be between %d and %d", *q.Partitions, minPartitions, s.opts.MaxPartitions)
-		}
-		n := int(*q.Partitions)
-		steps = append(steps, engine.TopicPatch{Partitions: &n})
-	}
-	retry := q.patch()
+
+	retry := q.retryPatch()
 	if q.VisibilityMs != nil {
 		visibility, err := topicVisibility(*q.VisibilityMs)
 		if err != nil {
@@ -78,25 +66,58 @@ func (q *patchRequest) steps(s *Server) (steps []engine.TopicPatch, err error) {
 		retry.Visibility = &visibility
 	}
 	if retry != (engine.TopicPatch{}) {
-		for _, p := range steps {
-			retry.RetentionMs, retry.Partitions = cmp.Or(retry.RetentionMs, p.RetentionMs), cmp.Or(retry.Partitions, p.Partitions)
-			retry.MaxInFlight, retry.MaxAckedAhead = cmp.Or(retry.MaxInFlight, p.MaxInFlight), cmp.Or(retry.MaxAckedAhead, p.MaxAckedAhead)
-		}
-		steps = []engine.TopicPatch{retry}
+		steps = []engine.TopicPatch{mergeSteps(retry, steps)}
 	}
+
 	if len(steps) == 0 && q.Schema == nil {
 		return nil, badf("the request has no fields to update")
 	}
 	for _, step := range steps {
-		if err := valid(step); err != nil {
+		if err := validatePatch(step); err != nil {
 			return nil, err
 		}
 	}
 	return steps, nil
 }
 
-// valid rejects values that no topic may have.
-func valid(p engine.TopicPatch) error {
+// separateSteps returns one patch each for the retention, the caps and the partitions, if given.
+func (q *patchRequest) separateSteps(o *Options) ([]engine.TopicPatch, error) {
+	var steps []engine.TopicPatch
+	if q.RetentionMs != nil {
+		var step engine.TopicPatch
+		step.RetentionMs = q.RetentionMs
+		steps = append(steps, step)
+	}
+	if q.MaxInFlight != nil || q.MaxAckedAhead != nil {
+		steps = append(steps, engine.TopicPatch{
+			MaxInFlight:   patchCap(q.MaxInFlight, o.DefaultMaxInFlight),
+			MaxAckedAhead: patchCap(q.MaxAckedAhead, o.DefaultMaxAckedAhead),
+		})
+	}
+	if q.Partitions != nil {
+		n := *q.Partitions
+		if n < 1 || n > int64(o.MaxPartitions) {
+			return nil, badPartitions(n, o)
+		}
+		steps = append(steps, engine.TopicPatch{Partitions: new(int(n))})
+	}
+	return steps, nil
+}
+
+// mergeSteps adds the patches from [patchRequest.separateSteps] to p.
+func mergeSteps(p engine.TopicPatch, steps []engine.TopicPatch) engine.TopicPatch {
+	for _, step := range steps {
+		p.RetentionMs = cmp.Or(p.RetentionMs, step.RetentionMs)
+		p.MaxInFlight = cmp.Or(p.MaxInFlight, step.MaxInFlight)
+		p.MaxAckedAhead = cmp.Or(p.MaxAckedAhead, step.MaxAckedAhead)
+		p.Partitions = cmp.Or(p.Partitions, step.Partitions)
+	}
+	return p
+}
+
+// validatePatch rejects a retention or a cap that no topic may have, so that the request fails
+// before its first step is applied.
+func validatePatch(p engine.TopicPatch) error {
 	var spec engine.TopicSpec
 	if p.RetentionMs != nil {
 		spec.RetentionMs = *p.RetentionMs
@@ -115,6 +136,5 @@ func patchCap(n *int64, fallback int) *int {
 	if n == nil {
 		return nil
 	}
-	limit := capOf(n, fallback)
-	return &limit
+	return new(capOf(n, fallback))
 }

@@ -18,13 +18,15 @@ func (s *Server) redrive(x *exchange) error {
 		return err
 	}
 	result, err := x.call.Redrive(r)
-	if err != nil && result.Moved == 0 {
-		return err
+	if err != nil {
+		if result.Moved == 0 {
+			return err
+		}
+		// The client needs the count, so only log the error. If it lasts, the next request gets it.
+		x.explain(err)
 	}
-	if err != nil { // the client needs the count, and its next request meets a lasting error again
-		x.explain(err) // logs it
-	}
-	_ = x.json(http.StatusOK, fmt.Appendf(nil, `{"moved":%d,"refused":%d}`, result.Moved, result.Refused))
+	body := fmt.Appendf(nil, `{"moved":%d,"refused":%d}`, result.Moved, result.Refused)
+	_ = x.json(http.StatusOK, body) // an error means the client is gone
 	return nil
 }
 
@@ -43,6 +45,7 @@ func (x *exchange) redriveParams() (r engine.RedriveRequest, err error) {
 			return r, err
 		}
 	}
+
 	if err := q.only("to", "max", "partition"); err != nil {
 		return r, err
 	}
@@ -50,7 +53,8 @@ func (x *exchange) redriveParams() (r engine.RedriveRequest, err error) {
 	if err != nil {
 		return r, err
 	}
-	r.Topic, r.Partition = x.topic, engine.Pin(partition)
+	r.Topic = x.topic
+	r.Partition = engine.Pin(partition)
 	if r.Max, err = q.count("max", engine.MaxRedrive); err != nil {
 		return r, err
 	}

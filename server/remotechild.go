@@ -35,19 +35,27 @@ type remoteLinkBody struct {
 func (x *exchange) remoteLinkBodyOf(l *metastore.Link) *remoteLinkBody {
 	r := l.Remote
 	b := &remoteLinkBody{
-		Name: r.Name, Topic: r.Topic, TargetID: r.TargetID, From: r.From, Lanes: r.Lanes,
-		Paused: l.Pause.Paused, PauseReason: l.Pause.Reason, PausedAtMs: l.Pause.AtMs,
-		Skip: map[int32][]int64{},
+		Name:        r.Name,
+		Topic:       r.Topic,
+		TargetID:    r.TargetID,
+		From:        r.From,
+		Lanes:       r.Lanes,
+		Paused:      l.Pause.Paused,
+		PauseReason: l.Pause.Reason,
+		PausedAtMs:  l.Pause.AtMs,
+		Skip:        map[int32][]int64{},
 	}
 	for _, skip := range r.Skips {
 		b.Skip[skip.Partition] = append(b.Skip[skip.Partition], skip.Offset)
 	}
 	if x.call.RequireAdmin() == nil {
-		b.PausedBy, b.CreatedBy = l.Pause.By, r.CreatedBy
+		b.PausedBy = l.Pause.By
+		b.CreatedBy = r.CreatedBy
 	}
 	return b
 }
 
+// remoteChildBody returns the stub for a remote child. The link's epoch serves as its ID.
 func (x *exchange) remoteChildBody(t metastore.ParentLink) topicBody {
 	b := topicBody{Name: t.Child, ID: base.Incarnation(t.Epoch), CreatedAt: t.Remote.CreatedAt}
 	b.linksBody = x.hideLinks(childLinks(t.Parent, &t.Link))
@@ -70,11 +78,11 @@ func (x *exchange) pathRemoteChild() (metastore.ParentLink, bool) {
 }
 
 // editRemoteChild applies a change to a remote child and responds with its new state.
-func (x *exchange) editRemoteChild(t metastore.ParentLink, change func(*remote.Remotes) error) error {
+func (x *exchange) editRemoteChild(t metastore.ParentLink, edit func(*remote.Remotes) error) error {
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
-	if err := change(x.s.remotes); err != nil {
+	if err := edit(x.s.remotes); err != nil {
 		return broker.RemoteError(err)
 	}
 	if now, found := x.s.remoteChild(t.Child); found { // else it was detached after the change
@@ -99,7 +107,8 @@ func (x *exchange) detachRemoteChild(t metastore.ParentLink) error {
 	return x.noContent()
 }
 
-// asRemoteChild handles ErrTopicNotFound for a name that belongs to a remote child. Any other error
+// asRemoteChild handles ErrTopicNotFound for a name that belongs to a remote child: a delete
+// detaches the child, a describe returns its stub, and other requests are refused. Any other error
 // is returned unchanged.
 func (x *exchange) asRemoteChild(err error) error {
 	if err == nil || !errors.Is(err, engine.ErrTopicNotFound) {
@@ -116,7 +125,8 @@ func (x *exchange) asRemoteChild(err error) error {
 		return err
 	}
 	if x.r.Pattern == patternDescribe {
-		return x.value(http.StatusOK, describedBody{topicBody: x.remoteChildBody(t), PartitionStats: []partitionBody{}})
+		stub := describedBody{topicBody: x.remoteChildBody(t), PartitionStats: []partitionBody{}}
+		return x.value(http.StatusOK, stub)
 	}
 	return x.call.RefuseRemoteChild(t)
 }
@@ -138,13 +148,7 @@ func (x *exchange) topicsAfter(after string, limit int) (all []topicBody, err er
 	return all[:min(len(all), limit)], nil
 }
 
-func valueOr[T any](given *T, fallback T) T {
-	if given == nil {
-		return fallback
-	}
-	return *given
-}
-
+// attachRemote attaches a topic in another cluster as a child. A dry run only reports the checks.
 func (s *Server) attachRemote(x *exchange, q *attachRequest) error {
 	parent, err := x.call.Managed(x.topic)
 	if err != nil {
@@ -153,20 +157,28 @@ func (s *Server) attachRemote(x *exchange, q *attachRequest) error {
 	if err := x.mayUseRemotes(); err != nil {
 		return err
 	}
-	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: valueOr(q.DryRun, false)}
+
+	spec := remote.Spec{Child: q.Child, DelayMs: q.DelayMs, DryRun: orZero(q.DryRun)}
 	spec.RemoteLink = metastore.RemoteLink{
-		Name: q.Remote, Topic: valueOr(q.RemoteTopic, parent.Name), CreatedBy: x.call.User(),
-		From: valueOr(q.From, remote.FromAttach), Lanes: valueOr(q.Lanes, 1),
+		Name:      q.Remote,
+		Topic:     valueOr(q.RemoteTopic, parent.Name),
+		From:      valueOr(q.From, remote.FromAttach),
+		Lanes:     valueOr(q.Lanes, 1),
+		CreatedBy: x.call.User(),
 	}
 	a, err := s.remotes.Attach(parent, spec, x.call.Guard)
 	if err != nil {
 		return broker.RemoteError(err)
 	}
+
 	stub := x.remoteChildBody(a.ParentLink)
 	if spec.DryRun {
 		return x.value(http.StatusOK, map[string]any{
-			"dry_run": true, "attach_offsets": stub.AttachOffsets, "checks": a.Checks,
-			"warnings": a.Warnings, "capabilities": a.Checks[0].Can,
+			"dry_run":        true,
+			"attach_offsets": stub.AttachOffsets,
+			"checks":         a.Checks,
+			"warnings":       a.Warnings,
+			"capabilities":   a.Checks[0].Can,
 		})
 	}
 	s.logger.Info("remote child attached",
@@ -182,10 +194,12 @@ func (x *exchange) addRemote(b *childBody, c *fanout.Child) {
 	if c.Remote == nil || x.s.remotes == nil {
 		return
 	}
-	b.Remote, b.Status = x.remoteLinkBodyOf(&c.Link), new(x.s.remotes.StatusOf(c))
+	b.Remote = x.remoteLinkBodyOf(&c.Link)
+	b.Status = new(x.s.remotes.StatusOf(c))
 	b.State = string(b.Status.State)
 	for i, p := range c.Partitions {
 		cursor := remote.CursorOf(c, p)
-		b.Partitions[i].Cursor, b.Partitions[i].State = &cursor, string(cursor.State)
+		b.Partitions[i].Cursor = &cursor
+		b.Partitions[i].State = string(cursor.State)
 	}
 }

@@ -11,8 +11,10 @@ import (
 	"narad/internal/metastore"
 )
 
+// maxRemoteBody limits the body of a request about a remote, in bytes.
 const maxRemoteBody = 128 << 10
 
+// remoteRoutes returns the routes that manage remotes. Each is behind [exchange.mayUseRemotes].
 func (s *Server) remoteRoutes() []route {
 	routes := []route{
 		{"POST /v1/cluster/reencrypt-remotes", s.reencryptRemotes},
@@ -40,7 +42,8 @@ func (x *exchange) mayUseRemotes() error {
 	if err := x.call.RequireAdmin(); err != nil {
 		return err
 	}
-	if s := x.s; !s.broker.Secured() || s.remotes == nil || !s.remotes.Enabled() {
+	enabled := x.s.remotes != nil && x.s.remotes.Enabled()
+	if !enabled || !x.s.broker.Secured() {
 		return rejection(broker.CodePreconditionFailed, remote.ErrInsecure.Why)
 	}
 	return nil
@@ -52,7 +55,7 @@ type remoteBody struct {
 	ID                string                 `json:"id"`
 	URL               string                 `json:"url"`
 	Username          string                 `json:"username"`
-	Password          sealedBody             `json:"password"`
+	Password          passwordBody           `json:"password"`
 	CredentialVersion uint64                 `json:"credential_version"`
 	CASum             string                 `json:"ca_pem_sha512,omitempty"`
 	Limits            metastore.RemoteLimits `json:"limits"`
@@ -63,7 +66,8 @@ type remoteBody struct {
 	Nodes             []remote.Credential    `json:"nodes,omitempty"`
 }
 
-type sealedBody struct {
+// passwordBody describes a remote's password without revealing it.
+type passwordBody struct {
 	Fingerprint string `json:"fingerprint"`
 	SetAt       int64  `json:"set_at"`
 	SetBy       string `json:"set_by"`
@@ -73,10 +77,19 @@ type sealedBody struct {
 func (s *Server) remoteBodyOf(r *metastore.Remote, nodes []remote.Report) remoteBody {
 	p := r.Password
 	b := remoteBody{
-		Name: r.Name, ID: r.ID, URL: r.URL, Username: r.Username, Limits: r.Limits, Links: []string{},
-		Password:          sealedBody{p.Fingerprint, p.SetAt, p.SetBy, p.KeyVersion},
-		CredentialVersion: r.CredentialVersion, Revision: r.Revision,
-		CreatedAt: r.CreatedAt, CreatedBy: r.CreatedBy,
+		Name:              r.Name,
+		ID:                r.ID,
+		URL:               r.URL,
+		Username:          r.Username,
+		CredentialVersion: r.CredentialVersion,
+		Limits:            r.Limits,
+		Revision:          r.Revision,
+		CreatedAt:         r.CreatedAt,
+		CreatedBy:         r.CreatedBy,
+		Links:             []string{},
+		Password: passwordBody{
+			Fingerprint: p.Fingerprint, SetAt: p.SetAt, SetBy: p.SetBy, KeyVersion: p.KeyVersion,
+		},
 	}
 	if r.CAPEM != "" {
 		b.CASum = fmt.Sprintf("%x", sha512.Sum512([]byte(r.CAPEM)))
@@ -92,6 +105,7 @@ func (s *Server) remoteBodyOf(r *metastore.Remote, nodes []remote.Report) remote
 	return b
 }
 
+// remoteRequest decodes the body of a remotes route. An empty body leaves into unchanged.
 func (x *exchange) remoteRequest(into any) error {
 	body, err := x.body(maxRemoteBody)
 	if err != nil || len(body) == 0 {
@@ -159,8 +173,11 @@ func (s *Server) remoteNodes(x *exchange) ([]remote.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	if wanted, err := q.flag("nodes"); err != nil || !wanted && q.has("nodes") {
-		return nil, err
+	if q.has("nodes") {
+		wanted, err := q.flag("nodes")
+		if err != nil || !wanted {
+			return nil, err
+		}
 	}
 	if err := x.call.ReserveRead(clusterReadBytes); err != nil {
 		return nil, err
@@ -194,7 +211,13 @@ func (s *Server) listRemotes(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	list := remoteList{"none", s.remotes.Key(), []remoteBody{}, []string{}, []string{}}
+	list := remoteList{ // empty lists encode as [], not null
+		Allowlist: "none",
+		Key:       s.remotes.Key(),
+		Remotes:   []remoteBody{},
+		Lingering: []string{},
+		Silent:    []string{},
+	}
 	if s.remotes.Restricted() {
 		list.Allowlist = "set"
 	}
@@ -215,6 +238,7 @@ func (s *Server) listRemotes(x *exchange) error {
 	return x.value(http.StatusOK, list)
 }
 
+// testRemote runs the checks against a remote. A failed check is a result, so the status is 200.
 func (s *Server) testRemote(x *exchange) error {
 	var req struct {
 		Topic  string `json:"topic"`
@@ -230,7 +254,8 @@ func (s *Server) testRemote(x *exchange) error {
 	}
 	body := map[string]any{"remote": name, "result": "pass", "checks": checks}
 	if f := checks.Failure(); f != nil {
-		body["result"], body["class"] = "fail", f.Class
+		body["result"] = "fail"
+		body["class"] = f.Class
 	}
 	return x.value(http.StatusOK, body)
 }

@@ -18,39 +18,55 @@ type retryRequest struct {
 	DedupRecords    *int64   `json:"dedup_records"`
 }
 
-// patch returns the settings for the engine. Values that would overflow are clamped to ones that it
-// rejects.
-func (q *retryRequest) patch() engine.TopicPatch {
-	count := func(n int64) int { return int(min(max(n, -1), math.MaxInt32)) }
-	duration := func(ms int64) time.Duration {
-		return time.Duration(min(max(ms, -1), maxVisibilityMs)) * time.Millisecond
-	}
-	backoff := func(ms []int64) (pauses []time.Duration) {
-		for _, pause := range ms {
-			pauses = append(pauses, duration(pause))
-		}
-		return pauses
-	}
+// retryPatch returns the settings in the engine's form.
+func (q *retryRequest) retryPatch() engine.TopicPatch {
 	return engine.TopicPatch{
-		Tracked: q.Tracked, Backoff: convert(q.BackoffMs, backoff),
-		MaxDeliveries: convert(q.MaxDeliveries, count), DeadLetterTopic: q.DeadLetterTopic,
-		DedupWindow: convert(q.DedupWindowMs, duration), DedupRecords: convert(q.DedupRecords, count),
+		Tracked:         q.Tracked,
+		Backoff:         convert(q.BackoffMs, clampDurations),
+		MaxDeliveries:   convert(q.MaxDeliveries, clampCount),
+		DeadLetterTopic: q.DeadLetterTopic,
+		DedupWindow:     convert(q.DedupWindowMs, clampDuration),
+		DedupRecords:    convert(q.DedupRecords, clampCount),
 	}
+}
+
+// clampCount converts n to an int. A value that could overflow, and so become valid, is clamped to
+// one that the engine rejects.
+func clampCount(n int64) int { return int(min(max(n, -1), math.MaxInt32)) }
+
+// clampDuration is like clampCount, for a number of milliseconds.
+func clampDuration(ms int64) time.Duration {
+	return time.Duration(min(max(ms, -1), maxVisibilityMs)) * time.Millisecond
+}
+
+func clampDurations(ms []int64) (durations []time.Duration) {
+	for _, n := range ms {
+		durations = append(durations, clampDuration(n))
+	}
+	return durations
 }
 
 // addTo copies the settings to a new topic.
 func (q *retryRequest) addTo(spec *engine.TopicSpec) error {
-	p := q.patch()
-	spec.Tracked, spec.Backoff = orZero(p.Tracked), orZero(p.Backoff)
-	spec.MaxDeliveries, spec.DeadLetterTopic = orZero(p.MaxDeliveries), orZero(p.DeadLetterTopic)
-	spec.DedupWindow, spec.DedupRecords = orZero(p.DedupWindow), orZero(p.DedupRecords)
-	implied := len(spec.Backoff) > 0 || spec.MaxDeliveries != 0 || spec.DedupWindow != 0 || spec.DedupRecords != 0
-	if implied && q.Tracked != nil && !*q.Tracked {
+	p := q.retryPatch()
+	spec.Tracked = orZero(p.Tracked)
+	spec.Backoff = orZero(p.Backoff)
+	spec.MaxDeliveries = orZero(p.MaxDeliveries)
+	spec.DeadLetterTopic = orZero(p.DeadLetterTopic)
+	spec.DedupWindow = orZero(p.DedupWindow)
+	spec.DedupRecords = orZero(p.DedupRecords)
+
+	// A TopicSpec cannot tell "tracked": false from an absent field, so the engine would miss this.
+	needsTracking := len(spec.Backoff) > 0 || spec.MaxDeliveries != 0 ||
+		spec.DedupWindow != 0 || spec.DedupRecords != 0
+	refusesTracking := q.Tracked != nil && !*q.Tracked
+	if needsTracking && refusesTracking {
 		return badf("tracked is false, but every retry setting needs it; leave it out")
 	}
 	return nil
 }
 
+// convert applies fn to an optional field.
 func convert[From, To any](p *From, fn func(From) To) *To {
 	if p == nil {
 		return nil
@@ -58,9 +74,15 @@ func convert[From, To any](p *From, fn func(From) To) *To {
 	return new(fn(*p))
 }
 
-func orZero[T any](p *T) (v T) {
-	if p != nil {
-		v = *p
+// valueOr returns the value of an optional field, or fallback if it is absent.
+func valueOr[T any](p *T, fallback T) T {
+	if p == nil {
+		return fallback
 	}
-	return v
+	return *p
+}
+
+func orZero[T any](p *T) T {
+	var zero T
+	return valueOr(p, zero)
 }

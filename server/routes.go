@@ -25,8 +25,9 @@ func (s *Server) newMux() *http.ServeMux {
 		}
 		mux.Handle(r.pattern, r.handle)
 	}
-	_, consume, _ := strings.Cut(patternConsume, " ")
-	mux.Handle(consume, handler(rejectConsumeMethod)) // otherwise the mux would list HEAD as allowed
+	// Catch the other methods on the consume path, because the mux would list HEAD as allowed.
+	consumePath := strings.TrimPrefix(patternConsume, "GET ")
+	mux.Handle(consumePath, handler(rejectConsumeMethod))
 	if s.opts.StatusPage != nil {
 		mux.HandleFunc("/{$}", root)
 	}
@@ -49,7 +50,10 @@ func changing(h handler) handler {
 
 // table returns all routes.
 func (s *Server) table() []route {
-	return slices.Concat(s.nodeRoutes(), s.messageRoutes(), s.topicRoutes(), s.schemaRoutes(), s.userRoutes(), s.childRoutes(), s.clusterRoutes(), s.remoteRoutes())
+	return slices.Concat(
+		s.nodeRoutes(), s.messageRoutes(), s.topicRoutes(), s.schemaRoutes(),
+		s.userRoutes(), s.childRoutes(), s.clusterRoutes(), s.remoteRoutes(),
+	)
 }
 
 // Routes returns the route patterns of a server with default options.
@@ -89,10 +93,15 @@ const (
 	hotBatch
 	hotConsume
 	hotAck
-	hotRoutes
+	hotRoutes // the length of an array indexed by hotRoute
 )
 
-var hotPatterns = [hotRoutes]string{hotProduce: patternProduce, hotBatch: patternBatch, hotConsume: patternConsume, hotAck: patternAck}
+var hotPatterns = [hotRoutes]string{
+	hotProduce: patternProduce,
+	hotBatch:   patternBatch,
+	hotConsume: patternConsume,
+	hotAck:     patternAck,
+}
 
 // findHot matches a hot route and extracts its topic, saving the microsecond and the allocation
 // that the mux would cost. path must not contain escapes.
@@ -123,14 +132,15 @@ func isHot(method, path string) bool {
 
 // hotHandler returns the handler for a hot route, or nil if the request must go through the mux.
 func (x *exchange) hotHandler() handler {
-	if x.r.URL.RawPath != "" {
+	if x.r.URL.RawPath != "" { // the path has escapes
 		return nil
 	}
 	topic, route := findHot(x.r.Method, x.r.URL.Path)
 	if route == notHot {
 		return nil
 	}
-	x.topic, x.r.Pattern = topic, hotPatterns[route]
+	x.topic = topic
+	x.r.Pattern = hotPatterns[route]
 	return x.s.hot[route]
 }
 

@@ -3,6 +3,8 @@ package server
 import (
 	"fmt"
 	"strconv"
+
+	"narad/internal/metastore"
 )
 
 func (s *Server) schemaRoutes() []route {
@@ -16,15 +18,7 @@ func (s *Server) getSchema(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	versions := s.node.Metastore().Schemas(t.Name)
-	parts := [][]byte{fmt.Appendf(nil, `{"topic":%s,"version":%d,"versions":[`, encode(t.Name), len(versions))}
-	for i, v := range versions {
-		if i > 0 {
-			parts = append(parts, []byte(","))
-		}
-		parts = append(parts, fmt.Appendf(nil, `{"version":%d,"schema":`, v.Version), v.Document, []byte("}"))
-	}
-	parts = append(parts, []byte("]}\n"))
+	parts := schemaParts(t.Name, s.node.Metastore().Schemas(t.Name))
 	size := 0
 	for _, part := range parts {
 		size += len(part)
@@ -33,8 +27,10 @@ func (s *Server) getSchema(x *exchange) error {
 	if err := x.call.ReserveRead(int64(size)); err != nil {
 		return err
 	}
+
 	h := x.Header()
-	h["X-Content-Type-Options"], h["Content-Type"] = headerNosniff, headerJSON
+	h["X-Content-Type-Options"] = headerNosniff
+	h["Content-Type"] = headerJSON
 	h["Content-Length"] = []string{strconv.Itoa(size)}
 	for _, part := range parts {
 		if _, err := x.Write(part); err != nil {
@@ -42,4 +38,18 @@ func (s *Server) getSchema(x *exchange) error {
 		}
 	}
 	return nil
+}
+
+// schemaParts returns the response of getSchema in pieces, which alias the stored documents.
+func schemaParts(topic string, versions []metastore.Schema) [][]byte {
+	head := fmt.Appendf(nil, `{"topic":%s,"version":%d,"versions":[`, encode(topic), len(versions))
+	parts := [][]byte{head}
+	for i, v := range versions {
+		if i > 0 {
+			parts = append(parts, []byte(","))
+		}
+		opening := fmt.Appendf(nil, `{"version":%d,"schema":`, v.Version)
+		parts = append(parts, opening, v.Document, []byte("}"))
+	}
+	return append(parts, []byte("]}\n"))
 }

@@ -103,8 +103,12 @@ type Server struct {
 // New returns a server for b.
 func New(b *broker.Broker, o Options) *Server {
 	s := &Server{
-		broker: b, opts: o.withDefaults(),
-		node: b.Node(), children: b.Children(), remotes: b.Remotes(), logger: b.Logger(),
+		broker:   b,
+		opts:     o.withDefaults(),
+		node:     b.Node(),
+		children: b.Children(),
+		remotes:  b.Remotes(),
+		logger:   b.Logger(),
 	}
 	if !o.NoDirect {
 		// The kernel, the dispatcher and detached requests need the other half of the processors.
@@ -115,7 +119,12 @@ func New(b *broker.Broker, o Options) *Server {
 	}
 	s.handler = s
 	s.routes = s.newMux()
-	s.hot = [hotRoutes]handler{hotProduce: s.produce, hotBatch: s.produceBatch, hotConsume: s.consume, hotAck: s.ack}
+	s.hot = [hotRoutes]handler{
+		hotProduce: s.produce,
+		hotBatch:   s.produceBatch,
+		hotConsume: s.consume,
+		hotAck:     s.ack,
+	}
 	return s
 }
 
@@ -142,8 +151,9 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	return s.shutDown(front)
 }
 
+// newFront returns the transport for ln: event loops for the hot routes, and net/http for the rest.
 func (s *Server) newFront(ln net.Listener) *plainhttp.Server {
-	return plainhttp.New(&http.Server{
+	fallback := &http.Server{
 		Handler:           s.handler,
 		ConnContext:       withConn,
 		MaxHeaderBytes:    s.opts.MaxHeaderBytes,
@@ -152,12 +162,17 @@ func (s *Server) newFront(ln net.Listener) *plainhttp.Server {
 		WriteTimeout:      s.opts.WriteTimeout,
 		IdleTimeout:       s.opts.IdleTimeout,
 		ErrorLog:          slog.NewLogLogger(s.logger.Handler(), slog.LevelDebug),
-	}, ln, plainhttp.Options{
-		Loops: s.loops, IsPlain: isHot, Commit: s.storeRound, Logger: s.logger,
-		Wrap: s.broker.Limit,
+	}
+	return plainhttp.New(fallback, ln, plainhttp.Options{
+		Loops:   s.loops,
+		IsPlain: isHot,
+		Commit:  s.storeRound,
+		Logger:  s.logger,
+		Wrap:    s.broker.Limit,
 	})
 }
 
+// shutDown waits up to Options.Grace for the requests in flight, then closes their connections.
 func (s *Server) shutDown(front *plainhttp.Server) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.opts.Grace)
 	defer cancel()

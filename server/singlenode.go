@@ -14,50 +14,53 @@ var errOnlyMember = cluster.Refusal{
 	{Code: "no_receivers", Message: "no other member could take the partitions"},
 }
 
-func (l singleNode) Members() []cluster.MemberView {
-	o, status := &l.s.opts, l.s.node.Status()
-	status.Producing = l.s.broker.Producing()
+func (n singleNode) Members() []cluster.MemberView {
+	status := n.s.node.Status()
+	status.Producing = n.s.broker.Producing()
 	v := cluster.MemberView{
-		Member: metastore.Member{ID: o.NodeID, Addr: o.NodeAddr},
-		Voter:  true, Leader: !status.Faulty, Status: &status,
+		Member: metastore.Member{ID: n.s.opts.NodeID, Addr: n.s.opts.NodeAddr},
+		Voter:  true,
+		Leader: !status.Faulty,
+		Status: &status,
 	}
-	for _, t := range l.s.node.Topics("", 0) {
+	for _, t := range n.s.node.Topics("", 0) {
 		v.Owned += int(t.Partitions)
 	}
 	return []cluster.MemberView{v}
 }
 
-func (l singleNode) AskMembers(bool) []cluster.MemberView      { return l.Members() }
+func (n singleNode) AskMembers(bool) []cluster.MemberView      { return n.Members() }
 func (singleNode) Joining() []metastore.Server                 { return nil }
 func (singleNode) Blocked(cluster.MemberView) []cluster.Reason { return nil }
 func (singleNode) Moves() []cluster.Move                       { return nil }
 
-func (l singleNode) MayDecommission(id string) error { return l.forSelf(id, errOnlyMember) }
+func (n singleNode) MayDecommission(id string) error { return n.forSelf(id, errOnlyMember) }
 
-func (l singleNode) Decommission(id string, _ ...metastore.Guard) error { return l.MayDecommission(id) }
-
-func (l singleNode) CancelDecommission(id string, _ ...metastore.Guard) error {
-	return l.forSelf(id, nil)
+func (n singleNode) Decommission(id string, _ ...metastore.Guard) error {
+	return n.MayDecommission(id)
 }
 
-func (l singleNode) Forget(id string, _ ...metastore.Guard) (bool, error) {
-	return true, l.forSelf(id, errForgetLeader)
+func (n singleNode) CancelDecommission(id string, _ ...metastore.Guard) error {
+	return n.forSelf(id, nil)
+}
+
+func (n singleNode) Forget(id string, _ ...metastore.Guard) (bool, error) {
+	return true, n.forSelf(id, errForgetLeader)
 }
 
 // forSelf returns result if id names this node, and ErrMemberNotFound otherwise.
-func (l singleNode) forSelf(id string, result error) error {
-	if id != l.s.opts.NodeID {
+func (n singleNode) forSelf(id string, result error) error {
+	if id != n.s.opts.NodeID {
 		return metastore.ErrMemberNotFound
 	}
 	return result
 }
 
-func (l singleNode) AbortMove(
+func (n singleNode) AbortMove(
 	topic string, _ int32, _ string, _ ...metastore.Guard,
 ) (cluster.Move, error) {
-	_, err := l.s.node.Topic(topic)
-	if err == nil {
-		err = rejection(broker.CodeNotFound, "this partition is not being moved")
+	if _, err := n.s.node.Topic(topic); err != nil {
+		return cluster.Move{}, err
 	}
-	return cluster.Move{}, err
+	return cluster.Move{}, rejection(broker.CodeNotFound, "this partition is not being moved")
 }

@@ -42,6 +42,7 @@ type createRequest struct {
 	retryRequest
 }
 
+// createTopic creates a topic and, if the request names a parent, attaches it as a child.
 func (s *Server) createTopic(x *exchange) error {
 	body, err := x.body(maxBody)
 	if err != nil {
@@ -70,7 +71,9 @@ func (s *Server) createTopic(x *exchange) error {
 	}
 
 	t, err := x.call.CreateTopic(broker.NewTopic{
-		Spec: spec, Parent: orZero(req.Parent), DelayMs: req.FanoutDelayMs,
+		Spec:              spec,
+		Parent:            orZero(req.Parent),
+		DelayMs:           req.FanoutDelayMs,
 		InheritPartitions: req.Partitions == nil,
 	})
 	if err != nil {
@@ -85,7 +88,8 @@ func (s *Server) createTopic(x *exchange) error {
 
 // checkParent validates the parent and the delay.
 func (q *createRequest) checkParent() error {
-	switch delay := q.FanoutDelayMs; {
+	delay := q.FanoutDelayMs
+	switch {
 	case delay < 0 || delay > maxDelayMs:
 		return badf("fanout_delay_ms is %d, must be between 0 and %d", delay, int64(maxDelayMs))
 	case !q.hasParent() && delay != 0:
@@ -125,7 +129,8 @@ func decodeProblem(err error) string {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return "unexpected end of JSON input"
 	case errors.As(err, &kind) && kind.Field != "":
-		return fmt.Sprintf("%s: unexpected %s", strings.TrimPrefix(kind.Field, "retryRequest."), kind.Value)
+		field := strings.TrimPrefix(kind.Field, "retryRequest.") // the name of an embedded struct
+		return fmt.Sprintf("%s: unexpected %s", field, kind.Value)
 	case errors.As(err, &kind):
 		return fmt.Sprintf("expected a JSON object, got %s", kind.Value)
 	}
@@ -139,33 +144,42 @@ const maxVisibilityMs = math.MaxInt64 / int64(time.Millisecond)
 func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	o := &s.opts
 	spec := engine.TopicSpec{
-		Name: q.Name, Partitions: o.DefaultPartitions, Visibility: o.DefaultVisibility,
-		MaxInFlight: o.DefaultMaxInFlight, MaxAckedAhead: o.DefaultMaxAckedAhead,
+		Name:          q.Name,
+		Partitions:    o.DefaultPartitions,
+		Visibility:    o.DefaultVisibility,
+		MaxInFlight:   capOf(q.MaxInFlight, o.DefaultMaxInFlight),
+		MaxAckedAhead: capOf(q.MaxAckedAhead, o.DefaultMaxAckedAhead),
 	}
-	spec.RetentionMs = max(o.DefaultRetentionMs, 0)
+	spec.RetentionMs = max(o.DefaultRetentionMs, 0) // "forever" is negative in Options, but 0 here
+
 	if q.Partitions != nil {
-		if *q.Partitions < minPartitions || *q.Partitions > int64(o.MaxPartitions) {
-			return spec, badf("partitions is %d, must be between %d and %d", *q.Partitions, minPartitions, o.MaxPartitions)
+		n := *q.Partitions
+		if n < minPartitions || n > int64(o.MaxPartitions) {
+			return spec, badPartitions(n, o)
 		}
-		spec.Partitions = int(*q.Partitions)
+		spec.Partitions = int(n)
 	}
 	if q.RetentionMs != nil {
 		spec.RetentionMs = *q.RetentionMs
 	}
 	if q.VisibilityMs != nil {
-		var err error
-		if spec.Visibility, err = topicVisibility(*q.VisibilityMs); err != nil {
+		visibility, err := topicVisibility(*q.VisibilityMs)
+		if err != nil {
 			return spec, err
 		}
+		spec.Visibility = visibility
 	}
-	spec.MaxInFlight = capOf(q.MaxInFlight, spec.MaxInFlight)
-	spec.MaxAckedAhead = capOf(q.MaxAckedAhead, spec.MaxAckedAhead)
 	if err := q.addTo(&spec); err != nil {
 		return spec, err
 	}
 	return spec, spec.Validate()
 }
 
+func badPartitions(n int64, o *Options) error {
+	return badf("partitions is %d, must be between %d and %d", n, minPartitions, o.MaxPartitions)
+}
+
+// topicVisibility validates and converts visibility_timeout_ms.
 func topicVisibility(ms int64) (time.Duration, error) {
 	if ms < 1 || ms > maxVisibilityMs {
 		return 0, badf("visibility_timeout_ms is %d, must be between 1 and %d", ms, maxVisibilityMs)
@@ -173,15 +187,15 @@ func topicVisibility(ms int64) (time.Duration, error) {
 	return time.Duration(ms) * time.Millisecond, nil
 }
 
-// capOf returns the requested cap, or fallback if it is absent or 0. Out-of-range values are
-// clamped to ones that the engine rejects.
+// capOf returns the requested cap, or fallback if it is absent or 0.
 func capOf(n *int64, fallback int) int {
 	if n == nil || *n == 0 {
 		return fallback
 	}
-	return int(min(max(*n, -1), math.MaxInt32))
+	return clampCount(*n)
 }
 
+// listTopics returns a page of topics. The page token is the last name on the previous page.
 func (s *Server) listTopics(x *exchange) error {
 	q, err := x.query()
 	if err != nil {
@@ -189,13 +203,15 @@ func (s *Server) listTopics(x *exchange) error {
 	}
 	limit := defaultPageSize
 	if text, given := q.first("limit"); given {
-		if limit, err = strconv.Atoi(text); err != nil || limit < 1 {
+		limit, err = strconv.Atoi(text)
+		if err != nil || limit < 1 {
 			return badf("limit must be a positive integer")
 		}
 	}
 	limit = min(limit, maxPageSize)
 	after, _ := q.first("page_token")
-	topics, err := x.topicsAfter(after, limit+1)
+
+	topics, err := x.topicsAfter(after, limit+1) // the extra one shows whether there is a next page
 	if err != nil {
 		return err
 	}
@@ -229,11 +245,14 @@ func (s *Server) purgeTopic(x *exchange) error {
 		return err
 	}
 	body, err := x.body(maxAckBody)
-	if err == nil && len(body) > 0 {
-		err = decodeStrict(body, &struct{}{})
-	}
 	if err != nil {
 		return err
+	}
+	// Reject any field in the body. Ignoring a filter would discard more than the client meant to.
+	if len(body) > 0 {
+		if err := decodeStrict(body, &struct{}{}); err != nil {
+			return err
+		}
 	}
 	force, err := x.flagParam("force")
 	if err != nil {

@@ -28,7 +28,6 @@ var (
 	errOwnGrants        = denied("users cannot change their own grants")
 	errRootGrants       = denied("the root user's grants cannot be changed")
 	errOwnDeletion      = denied("users cannot delete themselves")
-	errRootName         = rejection(broker.CodeConflict, "the name "+auth.RootName+" is reserved for the root user")
 	errRootDeletion     = denied("the root user cannot be deleted")
 	errRootPassword     = denied("only the root user may change the root password")
 	errCurrentPassword  = denied("current_password is incorrect")
@@ -36,6 +35,8 @@ var (
 	errPasswordLength   = badRequest(auth.ErrPassword.Error())
 	errGrantsMissing    = badRequest("grants is required")
 	errUserBodyTooLarge = badRequest("request body exceeds 1 MiB")
+	errRootName         = rejection(broker.CodeConflict,
+		"the name "+auth.RootName+" is reserved for the root user")
 )
 
 func (s *Server) users() metastore.Store { return s.node.Metastore() }
@@ -106,12 +107,19 @@ func (s *Server) createUser(x *exchange) error {
 	if _, exists := auth.Root(s.users()); !exists && req.Username == auth.RootName {
 		return errRootName
 	}
+
 	hash, err := x.call.HashPassword(req.Password)
 	if err != nil {
 		return err
 	}
 	now := time.Now().UnixMilli()
-	u := metastore.User{Name: req.Username, PasswordHash: hash, Grants: req.Grants, CreatedAtMs: now, UpdatedAtMs: now}
+	u := metastore.User{
+		Name:         req.Username,
+		PasswordHash: hash,
+		Grants:       req.Grants,
+		CreatedAtMs:  now,
+		UpdatedAtMs:  now,
+	}
 	if err := x.call.Store().CreateUser(u); err != nil {
 		return err
 	}
@@ -124,13 +132,15 @@ func (x *exchange) mayGrant(grants []metastore.Grant) error {
 	if err := metastore.ValidateGrants(grants); err != nil {
 		return badf("%s", err)
 	}
-	admin := false
+	grantsAdmin := false
 	for _, g := range grants {
-		if admin = admin || g.Action == metastore.ActionAdmin; g.Action != metastore.ActionAdmin && len(g.Patterns) == 0 {
+		if g.Action == metastore.ActionAdmin {
+			grantsAdmin = true
+		} else if len(g.Patterns) == 0 {
 			return badf("a %s grant requires patterns: topic names, or prefixes followed by *", g.Action)
 		}
 	}
-	if admin && !x.isRoot() {
+	if grantsAdmin && !x.isRoot() {
 		return errOnlyRootGrants
 	}
 	return nil
@@ -143,11 +153,7 @@ func (s *Server) listUsers(x *exchange) error {
 	if err := x.call.ReserveRead(broker.LargestRead); err != nil {
 		return err
 	}
-	all := s.users().Users()
-	if all == nil {
-		all = []metastore.User{}
-	}
-	return x.value(http.StatusOK, all)
+	return x.value(http.StatusOK, listOf(s.users().Users()))
 }
 
 func (s *Server) getUser(x *exchange) error {
@@ -206,8 +212,11 @@ func (s *Server) putGrants(x *exchange) error {
 	case x.isSelf():
 		return errOwnGrants
 	}
-	// The user is not read again: it may be deleted by then, and a 404 would deny this change.
-	u.Grants, u.UpdatedAtMs = *req.Grants, time.Now().UnixMilli()
+
+	// Respond with this copy instead of reading the user again. The user may have been deleted by
+	// then, and a 404 would say that this change had no effect.
+	u.Grants = *req.Grants
+	u.UpdatedAtMs = time.Now().UnixMilli()
 	if err := x.call.Store().SetGrants(u.Name, u.Grants, u.UpdatedAtMs); err != nil {
 		return err
 	}
@@ -215,6 +224,8 @@ func (s *Server) putGrants(x *exchange) error {
 	return x.value(http.StatusOK, u)
 }
 
+// putPassword changes a password. Users may change their own, and must give the current one. Admins
+// may change any other user's, except the root user's.
 func (s *Server) putPassword(x *exchange) error {
 	if !x.isSelf() {
 		if err := x.call.RequireAdmin(); err != nil {
@@ -243,6 +254,7 @@ func (s *Server) putPassword(x *exchange) error {
 			return err
 		}
 	}
+
 	hash, err := x.call.HashPassword(req.New)
 	if err != nil {
 		return err
