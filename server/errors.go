@@ -113,6 +113,12 @@ func setErrorHeaders(h http.Header, e broker.Error) {
 	h[outcomeHeader] = values[1:]
 }
 
+// SetUnavailableHeaders classifies a 503 that is sent in the server's place, for a request that the
+// server has not seen.
+func SetUnavailableHeaders(h http.Header) {
+	setErrorHeaders(h, broker.Error{Code: broker.CodeUnavailable, Outcome: broker.NoEffect})
+}
+
 // fail responds to err, which must not be nil. It does nothing if a response has already been sent.
 func (x *exchange) fail(err error) {
 	if x.status != 0 {

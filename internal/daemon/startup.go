@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"narad/server"
 )
 
 // maxStartupRequests is the maximum number of requests that may wait for startup. Further requests
@@ -91,6 +93,7 @@ func (s *startupServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *startupServer) refuse(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Retry-After", "1")
+	server.SetUnavailableHeaders(w.Header())
 	w.WriteHeader(http.StatusServiceUnavailable)
 	text := "the node is starting"
 	if err := s.blocker(); err != nil {

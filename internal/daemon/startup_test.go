@@ -95,5 +95,7 @@ func TestBlockedStartRespondsWithReason(t *testing.T) {
 		require.NoError(t, ctx.Err())
 		require.Equal(t, 503, w.Code)
 		require.Contains(t, w.Body.String(), "contacting its peers")
+		require.Equal(t, "unavailable", w.Header().Get("X-Narad-Error-Code"))
+		require.Equal(t, "no_effect", w.Header().Get("X-Narad-Outcome"))
 	})
 }
