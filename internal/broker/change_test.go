@@ -56,3 +56,12 @@ func TestAnonymousCallsHaveNoRights(t *testing.T) {
 	require.Equal(t, CodePermissionDenied, codeOf(err))
 	require.Equal(t, ErrCredentials, r.begin().Change(func() error { return nil }))
 }
+
+// A front may leave the number of partitions to the engine.
+func TestQuotaCountsDefaultPartitions(t *testing.T) {
+	r, c := withAnn(t, metastore.Grant{Action: "create", Patterns: []string{"*"}})
+	r.opts.OpenFiles = func() int { return 8 } // allows two partitions
+	_, err := c.CreateTopic(NewTopic{Spec: engine.TopicSpec{Name: "t"}})
+	require.Error(t, err)
+	require.Equal(t, CodeQuotaExceeded, c.Explain(err, "t").Code)
+}

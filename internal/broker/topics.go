@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +18,10 @@ var (
 	errNoFanout    = Errorf(CodeNotSupported, "fan-out is not supported by this server")
 	errUserDeleted = Errorf(CodePermissionDenied, "the authenticated user has been deleted")
 )
+
+// defaultPartitions is for a spec that names no count. The engine would choose one only after the
+// quota has been checked.
+const defaultPartitions = 3
 
 // NewTopic describes a topic to create.
 type NewTopic struct {
@@ -35,6 +40,7 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 		return t, err
 	}
 	spec := &n.Spec
+	spec.Partitions = cmp.Or(spec.Partitions, defaultPartitions)
 	if err := c.Require(auth.Create, spec.Name, ""); err != nil {
 		return t, err
 	}
