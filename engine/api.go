@@ -40,7 +40,8 @@ func Open(dir string, o Options) (*Engine, error) {
 // Accepted messages that have not been dispatched stay in the WAL. Leases are dropped, as in a
 // crash (REC-08).
 //
-// The data directory is released even if Close fails. Further calls return ErrClosed.
+// The data directory is released even if Close fails. Further calls return ErrClosed, except for
+// [Engine.Topic] and [Engine.Topics], which keep reporting the last settings.
 func (e *Engine) Close() error { return e.core.Close() }
 
 // Produce durably stores a message. When it returns nil, the message has been fsynced and survives
@@ -198,6 +199,9 @@ func (e *Engine) Replay(ctx context.Context, topic string, partition int32, offs
 // ctx has ended, in which case it returns ctx.Err(). The result is valid even with an error. The
 // other errors are those of [Engine.Consume] and [Engine.Produce].
 func (e *Engine) Redrive(ctx context.Context, r RedriveRequest) (RedriveResult, error) {
+	if err := ctx.Err(); err != nil {
+		return RedriveResult{}, err
+	}
 	return e.core.RedriveThrough(cancellableQueue{e.core, ctx}, r)
 }
 

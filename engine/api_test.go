@@ -119,6 +119,20 @@ func TestTopicReportsItsSpec(t *testing.T) {
 	require.NotErrorIs(t, err, engine.ErrOutcomeUnknown)
 }
 
+func TestUnknownOwnerIsInvalid(t *testing.T) {
+	e := openWithTopic(t)
+	_, err := e.CreateTopic(t.Context(), engine.TopicSpec{Name: "u", Owner: "nobody"})
+	require.ErrorIs(t, err, engine.ErrInvalid)
+	require.NotErrorIs(t, err, engine.ErrOutcomeUnknown)
+}
+
+func TestRedriveChecksItsContextFirst(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := openWithTopic(t).Redrive(ctx, engine.RedriveRequest{Topic: "t"})
+	require.Equal(t, context.Canceled, err)
+}
+
 func TestProduceContext(t *testing.T) {
 	// The listener runs inside Produce, so it can hold up a call as a hung disk would.
 	ctx, cancel := context.WithCancel(t.Context())

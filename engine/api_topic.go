@@ -81,6 +81,10 @@ func changeError(err error) error {
 	if err == nil {
 		return nil
 	}
+	// The metastore has rejected the spec's Owner or Schema, with an error that is not exported.
+	if errors.Is(err, metastore.ErrUserNotFound) || errors.Is(err, metastore.ErrSchemaBudget) {
+		return invalidError{err}
+	}
 	refusals := []error{ErrInvalid, ErrTopicExists, ErrTopicNotFound, ErrRetryConflict, ErrNotPlaced, ErrClosed}
 	for _, refusal := range refusals {
 		if errors.Is(err, refusal) {
