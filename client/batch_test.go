@@ -1,13 +1,10 @@
 package client
 
 import (
-	"context"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -166,113 +163,5 @@ func TestSettle(t *testing.T) {
 	})
 	virtual(t, oneNode, Options{}, func(request) reply { return reply{status: 200, body: `{"results":[]}`} }, func(t *testing.T, c *Client, _ *transport) {
 		require.Error(t, c.Settle(t.Context(), "t", VerbAck, []string{"a"})[0], "a response with too few handles must fail")
-	})
-}
-
-// A batch is sent when it reaches its message or byte limit, or when Linger expires.
-func TestBatcherLimits(t *testing.T) {
-	virtual(t, oneNode, Options{}, statuses(202), func(t *testing.T, c *Client, tr *transport) {
-		b := c.NewBatcher(BatcherOptions{Messages: 10, Bytes: 2000, Linger: 20 * time.Millisecond})
-		var all sync.WaitGroup
-		for i := range 25 {
-			all.Go(func() {
-				require.NoError(t, b.Produce(t.Context(), Outgoing{Topic: "t", Payload: fmt.Appendf(nil, "message %d", i)}))
-			})
-		}
-		all.Wait()
-		require.Equal(t, 20*time.Millisecond, time.Since(epoch), "the last five linger")
-		require.Len(t, tr.requests, 3)
-		var got []string
-		for i, r := range tr.requests {
-			got = append(got, payloads(t, r.body)...)
-			require.Equal(t, []time.Duration{0, 0, 20 * time.Millisecond}[i], r.at)
-		}
-		for i := range 25 {
-			require.Contains(t, got, fmt.Sprintf("message %d", i))
-		}
-
-		tr.requests = nil
-		big := make([]byte, 900)
-		for range 3 {
-			require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "t", Payload: big}, func(error) {}))
-		}
-		require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "u", Payload: big}, func(error) {}))
-		require.NoError(t, b.Flush(t.Context()))
-		require.Len(t, tr.requests, 4, "1.2 kB in its wire form: one in a batch of 2 kB; topics do not share a batch")
-		require.NoError(t, b.Close(t.Context()))
-		require.ErrorIs(t, b.Produce(t.Context(), Outgoing{Topic: "t", Payload: big}), ErrBatcherClosed)
-	})
-}
-
-// If the server rejects a batch because of one message, the rest are resent without it.
-func TestBatcherRetriesWithoutRejectedMessage(t *testing.T) {
-	respond := func(q request) reply {
-		for i, p := range strings.Split(q.body, `{"payload"`)[1:] {
-			if strings.Contains(p, "poison") {
-				return reply{status: 400, body: fmt.Sprintf(`{"error":"message %d: invalid argument"}`, i)}
-			}
-		}
-		return reply{status: 202}
-	}
-	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
-		b := c.NewBatcher(BatcherOptions{})
-		outcome := map[string]error{}
-		for _, p := range []string{`{"n":0}`, `{"poison":1}`, `{"n":2}`, `{"poison":3}`} {
-			require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "t", Payload: []byte(p)}, func(err error) { outcome[p] = err }))
-		}
-		require.NoError(t, b.Close(t.Context()))
-		require.NoError(t, outcome[`{"n":0}`])
-		require.NoError(t, outcome[`{"n":2}`])
-		require.ErrorIs(t, outcome[`{"poison":1}`], ErrBadRequest)
-		require.ErrorIs(t, outcome[`{"poison":3}`], ErrBadRequest)
-		require.Len(t, tr.requests, 3)
-	})
-}
-
-// The batcher respects its concurrency limit. A caller that fills a batch at the limit blocks until
-// its context is cancelled. Close aborts requests in flight when its own context expires.
-func TestBatcherIsBounded(t *testing.T) {
-	var mu sync.Mutex
-	now, peak := 0, 0
-	respond := func(request) reply {
-		mu.Lock()
-		now++
-		peak = max(peak, now)
-		mu.Unlock()
-		time.Sleep(time.Second)
-		mu.Lock()
-		now--
-		mu.Unlock()
-		return reply{status: 202}
-	}
-	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
-		b := c.NewBatcher(BatcherOptions{Messages: 1, InFlight: 3})
-		var done sync.WaitGroup
-		done.Add(9)
-		for range 9 {
-			require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")}, func(error) { done.Done() }))
-		}
-		done.Wait()
-		require.Equal(t, 3, peak)
-		require.Equal(t, 3*time.Second, time.Since(epoch))
-
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		defer cancel()
-		for range 3 {
-			require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")}, func(error) {}))
-		}
-		require.ErrorIs(t, b.Produce(ctx, Outgoing{Topic: "t", Payload: []byte("late")}), context.DeadlineExceeded)
-		require.NoError(t, b.Close(t.Context()))
-		require.Len(t, tr.requests, 13, "a cancelled caller's message is still sent")
-	})
-	virtual(t, oneNode, Options{}, func(request) reply { return reply{status: 202, after: time.Hour} }, func(t *testing.T, c *Client, _ *transport) {
-		b := c.NewBatcher(BatcherOptions{})
-		var got error
-		require.NoError(t, b.Send(t.Context(), Outgoing{Topic: "t", Payload: []byte("x")}, func(err error) { got = err }))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		require.ErrorIs(t, b.Close(ctx), context.DeadlineExceeded)
-		require.ErrorIs(t, got, ErrNoResponse)
-		require.True(t, errors.Is(got, context.Canceled))
 	})
 }

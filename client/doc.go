@@ -5,10 +5,21 @@
 //	err = c.Work(ctx, "orders", client.WorkOptions{Workers: 16}, handle)
 //
 // [Client] has methods for the message, topic and user routes, and [Client.Call] reaches the rest.
-// Two helpers build on them: [Client.Work] runs a handler for each of a topic's messages and renews
-// their leases, and [Batcher] coalesces messages from many callers into batches. All are safe for
-// concurrent use. Failed requests return an [*Error]; use errors.Is to test for kinds such as
+// [Client.Work] runs a handler for each of a topic's messages and renews their leases. All are safe
+// for concurrent use. Failed requests return an [*Error]; use errors.Is to test for kinds such as
 // [ErrNotFound].
+//
+// # Shared requests
+//
+// A call of [Client.Produce], or of [Client.Ack] or another operation on one lease, is sent at once
+// unless two like it are in flight to the same node and topic. It then waits until one of them
+// ends, but at most 20 ms, and leaves in one batch with the others that have arrived meanwhile. Use
+// one Client for all goroutines to benefit.
+//
+// Each call keeps its own result, context and retries. If the server refuses a batch, for example
+// because one message is invalid, each call is sent again alone. A call whose context ends while it
+// waits is never sent. Messages of more than about 12 KiB always travel alone, and leases share a
+// request only with those of the same partition.
 //
 // # Retries
 //

@@ -58,15 +58,13 @@ func ExampleClient_Work() {
 
 func bill(ctx context.Context, key, payload []byte) error { return ctx.Err() }
 
-// Coalesce messages from many callers into batches.
-func ExampleBatcher() {
+// Tell a message that was refused from one whose fate is unknown.
+func ExampleClient_Produce_outcome() {
 	c, err := client.New(client.DefaultServer, client.Options{})
 	if err != nil {
 		log.Fatal(err)
 	}
-	b := c.NewBatcher(client.BatcherOptions{Messages: 500, Linger: 2 * time.Millisecond})
-	defer b.Close(context.Background())
-	err = b.Produce(context.Background(), client.Outgoing{Topic: "orders", Key: []byte("customer-42"), Payload: []byte(`{"item":"coffee"}`)})
+	err = c.Produce(context.Background(), client.Outgoing{Topic: "orders", Key: []byte("customer-42"), Payload: []byte(`{"item":"coffee"}`)})
 	var e *client.Error
 	switch {
 	case err == nil: // durable on the server's disk

@@ -121,7 +121,7 @@ func (c *Client) settle(ctx context.Context, topic, handle string, v action) err
 	v.addParams(&q)
 	op := call{
 		method: http.MethodPost, path: topicPath(topic, "/ack"), query: q.String(),
-		want: http.StatusNoContent,
+		want: http.StatusNoContent, item: newLeaseItem(topic, handle, v),
 	}
 	if v.ends() {
 		// If a retry finds the lease gone, the attempt whose outcome is unknown probably ended it.

@@ -40,12 +40,6 @@ func TestProduceToATrackedTopic(t *testing.T) {
 
 		mixed := []Outgoing{{ID: "a"}, {ID: "b", NoDedup: true}}
 		require.ErrorIs(t, c.ProduceBatch(t.Context(), "t", mixed), ErrBadRequest)
-		old = false
-		b := c.NewBatcher(BatcherOptions{})
-		for _, m := range mixed {
-			require.NoError(t, b.Send(t.Context(), m, func(err error) { require.NoError(t, err) }))
-		}
-		require.NoError(t, b.Close(t.Context()))
 	})
 }
 

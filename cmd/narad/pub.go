@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 
 	"narad/client"
 )
@@ -131,7 +131,10 @@ func (a *app) publish(
 	return err
 }
 
-// publishMany produces a message in batches until the first error. It returns the number of
+// publishMany has at most this many messages, and bytes of payload, in flight.
+const publishCalls, publishBytes = 256, 4 << 20
+
+// publishMany produces a message repeatedly until the first error. It returns the number of
 // accepted messages.
 func (a *app) publishMany(
 	ctx context.Context, c *client.Client, m client.Outgoing, count int64, rate float64,
@@ -142,7 +145,6 @@ func (a *app) publishMany(
 	progress := newProgress(a.stderr)
 	defer progress.clear()
 
-	b := c.NewBatcher(client.BatcherOptions{})
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	done := func(err error) {
@@ -158,21 +160,21 @@ func (a *app) publishMany(
 		}
 	}
 
+	var calls errgroup.Group
+	calls.SetLimit(min(max(publishBytes/max(len(m.Payload), 1), 1), publishCalls))
 	pace := newPace(rate)
 	for range count {
 		if !pace.wait(ctx) {
 			break
 		}
-		if err := b.Send(ctx, m, done); err != nil {
-			break
-		}
+		calls.Go(func() error {
+			// Even after an interrupt, wait for the result, so that the count is true.
+			done(c.Produce(context.WithoutCancel(ctx), m))
+			return nil
+		})
 	}
-
-	// Even after an interrupt, wait for the messages already sent, so that the count is true.
-	err := b.Close(context.WithoutCancel(ctx))
-	mu.Lock()
-	defer mu.Unlock()
-	return accepted, errors.Join(failed, err)
+	_ = calls.Wait() // done has recorded the first error
+	return accepted, failed
 }
 
 // pace limits the message rate. After a stall it allows a burst until the average catches up.

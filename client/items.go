@@ -1,0 +1,130 @@
+package client
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// item is the form that a call takes as part of a batch.
+type item interface {
+	key() batchKey
+	// encode returns the item as an element of the batch's JSON array, in a buffer of its own.
+	encode() []byte
+}
+
+// batchKey is what the items of a batch have in common.
+type batchKey struct {
+	leases       bool // the items are receipt handles rather than messages
+	topic, query string
+	// partition keeps the leases of different partitions apart. The response to a batch waits for
+	// the owners of all its partitions, so one silent owner would hold up the leases of the others.
+	partition string
+}
+
+// produceItem is the item of a produce.
+type produceItem Outgoing
+
+func (m *produceItem) key() batchKey {
+	return batchKey{topic: m.Topic, query: Outgoing(*m).batchQuery()}
+}
+
+func (m *produceItem) encode() []byte {
+	return appendOutgoing(make([]byte, 0, wireSize(Outgoing(*m))), Outgoing(*m))
+}
+
+// leaseItem is the item of an operation on a lease.
+type leaseItem struct {
+	batch  batchKey
+	handle string
+}
+
+// maxHandleBytes exceeds the length of any receipt handle.
+const maxHandleBytes = 128
+
+// newLeaseItem returns nil unless handle looks like "partition:offset:nonce".
+func newLeaseItem(topic, handle string, v action) item {
+	partition, _, found := strings.Cut(handle, ":")
+	if !found || len(handle) > maxHandleBytes {
+		return nil
+	}
+	var q params
+	v.addParams(&q)
+	key := batchKey{leases: true, topic: topic, query: q.String(), partition: partition}
+	return &leaseItem{key, handle}
+}
+
+func (l *leaseItem) key() batchKey { return l.batch }
+
+func (l *leaseItem) encode() []byte {
+	return appendQuoted(make([]byte, 0, len(l.handle)+len(`""`)), l.handle)
+}
+
+// call returns the request for a batch of encoded items.
+func (k batchKey) call(items [][]byte) call {
+	if !k.leases {
+		return batchCall(k.topic, k.query, listObject("messages", items))
+	}
+	return call{
+		method: http.MethodPost, path: topicPath(k.topic, "/ack"), query: k.query,
+		kind: jsonBody, body: listObject("receipt_handles", items), want: http.StatusOK,
+	}
+}
+
+// listObject returns a JSON object whose only field is an array of the given encoded elements.
+func listObject(name string, elements [][]byte) []byte {
+	size := len(`{"":[]}`) + len(name)
+	for _, e := range elements {
+		size += len(e) + len(",")
+	}
+	body := append(appendQuoted(append(make([]byte, 0, size), '{'), name), ":["...)
+	for i, e := range elements {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = append(body, e...)
+	}
+	return append(body, "]}"...)
+}
+
+// split turns the successful response to a batch of n items into the responses that they would have
+// got alone.
+func (k batchKey) split(a response, n int) ([]response, error) {
+	if k.leases {
+		return splitResults(a, n)
+	}
+	each := response{status: a.status, hasID: listsIDs(a, n)}
+	return slices.Repeat([]response{each}, n), nil
+}
+
+// splitResults is [batchKey.split] for leases.
+func splitResults(a response, n int) ([]response, error) {
+	// Nearly always every lease has succeeded, which is much cheaper to recognize than to parse.
+	const success = `{"status":204}`
+	if bytes.Count(a.body, []byte(success)) == n && bytes.Count(a.body, []byte(`"status"`)) == n {
+		return slices.Repeat([]response{{status: http.StatusNoContent}}, n), nil
+	}
+
+	var batch struct{ Results []json.RawMessage }
+	if err := a.decode(&batch); err != nil {
+		return nil, err
+	}
+	if len(batch.Results) != n {
+		return nil, fmt.Errorf("client: sent %d handles but received %d results", n, len(batch.Results))
+	}
+	responses := make([]response, n)
+	for i, body := range batch.Results {
+		var r struct {
+			Status        int
+			Code, Outcome string
+		}
+		if err := (response{body: body}).decode(&r); err != nil {
+			return nil, err
+		}
+		responses[i] = response{status: r.Status, body: body, code: r.Code, outcome: r.Outcome}
+	}
+	return responses, nil
+}

@@ -1,0 +1,247 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// tick is how long the requests that fill a lane take.
+const tick = time.Millisecond
+
+// result is how and when a call ended.
+type result struct {
+	err error
+	at  time.Duration
+}
+
+// launch runs a call on a new goroutine until it blocks, so that calls arrive in a known order.
+func launch(call func() error) <-chan result {
+	done := make(chan result, 1)
+	go func() {
+		err := call()
+		done <- result{err, time.Since(epoch)}
+	}()
+	synctest.Wait()
+	return done
+}
+
+func launchProduce(ctx context.Context, c *Client, payload string) <-chan result {
+	return launch(func() error { return c.Produce(ctx, Outgoing{Topic: "t", Payload: []byte(payload)}) })
+}
+
+// fillLane starts as many produces to topic t as go without waiting.
+func fillLane(t *testing.T, c *Client) {
+	for range laneWidth {
+		launchProduce(t.Context(), c, "filler")
+	}
+}
+
+// behindFillers responds to the requests of fillLane after d, and to others as respond says.
+func behindFillers(d time.Duration, respond func(request) reply) func(request) reply {
+	return func(q request) reply {
+		if q.body == "filler" {
+			return reply{status: 202, after: d}
+		}
+		return respond(q)
+	}
+}
+
+func isBatch(q request) bool { return strings.HasSuffix(q.path, "/batch") }
+
+func TestMergedProducesKeepTheirFields(t *testing.T) {
+	accept := func(q request) reply {
+		ids := strings.Repeat(`,"x"`, strings.Count(q.body, `"payload"`))
+		return reply{status: 202, body: `{"ids":[` + ids[1:] + `]}`}
+	}
+	virtual(t, oneNode, Options{}, behindFillers(tick, accept), func(t *testing.T, c *Client, tr *transport) {
+		fillLane(t, c)
+		messages := []Outgoing{
+			{Topic: "t", Payload: []byte(`{"a": 1.50}`), Key: []byte("\xff"), Partition: new(2)},
+			{Topic: "t", Payload: []byte(" {} "), ID: "a", Delay: time.Second},
+			{Topic: "t", Payload: []byte("\x00"), Headers: map[string]string{"h": " v "}},
+		}
+		var results []<-chan result
+		for _, m := range messages {
+			results = append(results, launch(func() error { return c.Produce(t.Context(), m) }))
+		}
+		for _, r := range results {
+			require.Equal(t, result{nil, tick}, <-r)
+		}
+		require.Len(t, tr.requests, laneWidth+1)
+		require.Equal(t, string(appendBatch(nil, messages)), tr.requests[laneWidth].body)
+		synctest.Wait()
+		require.Empty(t, c.merger.lanes)
+	})
+}
+
+func TestOnlyTrackedMessageIsIgnoredByOldServer(t *testing.T) {
+	virtual(t, oneNode, Options{}, behindFillers(tick, statuses(202)), func(t *testing.T, c *Client, _ *transport) {
+		fillLane(t, c)
+		plain := launchProduce(t.Context(), c, "x")
+		require.ErrorIs(t, c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x"), ID: "a"}), ErrIgnored)
+		require.NoError(t, (<-plain).err)
+	})
+}
+
+func TestUnlikeCallsDoNotWait(t *testing.T) {
+	accept := func(request) reply { return reply{status: 202, header: http.Header{"X-Narad-Id": {"a"}}} }
+	virtual(t, oneNode, Options{}, behindFillers(time.Second, accept), func(t *testing.T, c *Client, _ *transport) {
+		fillLane(t, c)
+		for _, m := range []Outgoing{
+			{Topic: "other", Payload: []byte("x")},
+			{Topic: "t", Payload: make([]byte, maxItemBytes)},
+			{Topic: "t", Payload: []byte("x"), ID: "a", NoDedup: true},
+		} {
+			require.NoError(t, c.Produce(t.Context(), m))
+		}
+		require.Zero(t, time.Since(epoch))
+	})
+}
+
+func TestStuckRequestsHoldCallsOnce(t *testing.T) {
+	virtual(t, oneNode, Options{}, behindFillers(time.Hour, statuses(202)), func(t *testing.T, c *Client, _ *transport) {
+		fillLane(t, c)
+		for range 3 {
+			require.Equal(t, result{nil, maxHold}, <-launchProduce(t.Context(), c, "x"))
+		}
+	})
+}
+
+func TestFullGroupLeavesAtOnce(t *testing.T) {
+	virtual(t, oneNode, Options{}, behindFillers(tick, statuses(202)), func(t *testing.T, c *Client, _ *transport) {
+		fillLane(t, c)
+		for range maxGroupItems - 1 {
+			launchProduce(t.Context(), c, "x")
+		}
+		require.Equal(t, result{nil, 0}, <-launchProduce(t.Context(), c, "x"))
+	})
+}
+
+func TestRefusedBatchIsSplit(t *testing.T) {
+	for _, status := range []int{400, 403, 404, 413, 429, 503} {
+		respond := func(q request) reply {
+			if isBatch(q) || q.body == "bad" {
+				return reply{status: status, body: q.path, header: http.Header{"X-Narad-Outcome": {"no_effect"}}}
+			}
+			return reply{status: 202}
+		}
+		virtual(t, oneNode, Options{Attempts: 1}, behindFillers(tick, respond), func(t *testing.T, c *Client, _ *transport) {
+			fillLane(t, c)
+			good, bad := launchProduce(t.Context(), c, "good"), launchProduce(t.Context(), c, "bad")
+			require.Equal(t, result{nil, tick}, <-good)
+			e := asError((<-bad).err)
+			require.Equal(t, "/v1/topics/t/produce", e.Text)
+			require.True(t, e.NotDone())
+		})
+	}
+}
+
+func TestBatchWithUnknownOutcomeIsNotSplit(t *testing.T) {
+	for _, failure := range []reply{
+		{err: io.ErrUnexpectedEOF},
+		{status: 502},
+		{status: 503, header: http.Header{"X-Narad-Outcome": {"unknown"}}},
+	} {
+		respond := behindFillers(tick, func(request) reply { return failure })
+		virtual(t, oneNode, Options{Attempts: 1}, respond, func(t *testing.T, c *Client, tr *transport) {
+			fillLane(t, c)
+			for _, r := range []<-chan result{launchProduce(t.Context(), c, "a"), launchProduce(t.Context(), c, "b")} {
+				var e *Error
+				require.ErrorAs(t, (<-r).err, &e)
+				require.False(t, e.NotDone())
+			}
+			require.Len(t, tr.requests, laneWidth+1)
+		})
+	}
+}
+
+func TestCallersLeaveAGroupIndependently(t *testing.T) {
+	slow := func(request) reply { return reply{status: 202, after: 10 * tick} }
+	virtual(t, oneNode, Options{}, behindFillers(2*tick, slow), func(t *testing.T, c *Client, tr *transport) {
+		within := func(d time.Duration) context.Context {
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			t.Cleanup(cancel)
+			return ctx
+		}
+		fillLane(t, c)
+		waiting := launchProduce(within(tick), c, "waiting")
+		sent := launchProduce(within(3*tick), c, "sent")
+		patient := launchProduce(t.Context(), c, "patient")
+
+		r := <-waiting
+		require.ErrorIs(t, r.err, context.DeadlineExceeded)
+		require.True(t, asError(r.err).NotDone())
+		require.Equal(t, tick, r.at)
+		r = <-sent
+		require.ErrorIs(t, r.err, context.DeadlineExceeded)
+		require.False(t, asError(r.err).NotDone())
+		require.Equal(t, 3*tick, r.at)
+		require.Equal(t, result{nil, 12 * tick}, <-patient)
+		require.Equal(t, []string{"sent", "patient"}, payloads(t, tr.requests[laneWidth].body))
+	})
+}
+
+func TestRequestEndsWithItsLastCaller(t *testing.T) {
+	never := func(request) reply { return reply{after: time.Hour} }
+	for cancelAt, batches := range map[time.Duration]int{tick / 2: 0, 2 * tick: 1} {
+		virtual(t, oneNode, Options{}, behindFillers(tick, never), func(t *testing.T, c *Client, tr *transport) {
+			fillLane(t, c)
+			ctx, cancel := context.WithTimeout(t.Context(), cancelAt)
+			defer cancel()
+			launchProduce(ctx, c, "x")
+			time.Sleep(2 * maxHold)
+			synctest.Wait()
+			require.Equal(t, batches, tr.count("/batch"))
+			require.Empty(t, c.merger.lanes)
+		})
+	}
+}
+
+// Each lease gets its own result and retries, and a silent owner holds up only its own partition.
+func TestMergedAcks(t *testing.T) {
+	respond := func(q request) reply {
+		switch {
+		case strings.Contains(q.query+q.body, "frozen"):
+			return reply{status: 204, after: time.Second}
+		case strings.Contains(q.query, "filler"):
+			return reply{status: 204, after: tick}
+		case q.body == "":
+			return reply{status: 410} // a retry
+		}
+		var batch struct {
+			Handles []string `json:"receipt_handles"`
+		}
+		require.NoError(t, json.Unmarshal([]byte(q.body), &batch))
+		var results []string
+		for _, h := range batch.Handles {
+			results = append(results, fmt.Sprintf(`{"status":%s,"error":"text","code":"c"}`, h[len("0:"):]))
+		}
+		return reply{status: 200, body: `{"results":[` + strings.Join(results, ",") + `]}`}
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		ack := func(handle string) <-chan result {
+			return launch(func() error { return c.Ack(t.Context(), "t", handle) })
+		}
+		for range laneWidth {
+			ack("0:filler")
+		}
+		ack("1:frozen")
+		done, lost, unknown := ack("0:204"), ack("0:410"), ack("0:502")
+		require.ErrorIs(t, c.Nack(t.Context(), "t", "0:204"), ErrLeaseLost, "a nack is not sent with acks")
+
+		require.Equal(t, result{nil, tick}, <-done)
+		err := (<-lost).err
+		require.ErrorIs(t, err, ErrLeaseLost)
+		require.Equal(t, "text c", asError(err).Text+" "+asError(err).Code)
+		require.NoError(t, (<-unknown).err, "the retry finds the lease gone")
+	})
+}

@@ -1,0 +1,129 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// stdTransport is the transport that uses net/http.
+type stdTransport struct {
+	client  *http.Client
+	headers *headers
+}
+
+// newHTTPClient returns the default for Options.HTTP.
+func newHTTPClient(connections int) *http.Client {
+	return &http.Client{CheckRedirect: noRedirect, Transport: &http.Transport{
+		Proxy:               proxyFromEnvironment,
+		DialContext:         dialer.DialContext,
+		TLSHandshakeTimeout: handshakeTimeout,
+		MaxIdleConnsPerHost: connections,
+		IdleConnTimeout:     idleTimeout,
+		DisableCompression:  true,
+		ForceAttemptHTTP2:   true,
+	}}
+}
+
+// noRedirect makes the HTTP client return a redirect instead of following it.
+func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+func (t *stdTransport) closeIdle() { t.client.CloseIdleConnections() }
+
+func (t *stdTransport) roundTrip(ctx context.Context, n *node, op *call) (response, error) {
+	resp, err := t.send(ctx, n, op)
+	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" {
+		err = unsentError{err}
+	}
+	if err != nil {
+		return response{}, err
+	}
+	defer resp.Body.Close()
+	if op.responding != nil {
+		op.responding()
+	}
+
+	body, err := readResponse(resp)
+	if err != nil {
+		return response{}, err
+	}
+	return newResponse(resp.StatusCode, body, resp.Header.Get), nil
+}
+
+// cancelGrace limits how long [stdTransport.send] delays a cancellation or a response.
+const cancelGrace = time.Second
+
+// send sends a request and returns once it has the response headers. The caller must cancel ctx
+// after reading the body.
+//
+// net/http returns a connection to its pool before it delivers a response without a body.
+// Cancelling the request in between closes the connection under the next request, which fails with
+// this one's context error although the server may have executed it. To prevent that, whichever of
+// the cancellation and the first response byte comes second waits for Do to return.
+func (t *stdTransport) send(ctx context.Context, n *node, op *call) (*http.Response, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, unsentError{err}
+	}
+
+	var arrived atomic.Bool
+	returned := make(chan struct{})
+	defer close(returned)
+	waitIfSecond := func() {
+		if arrived.Swap(true) {
+			select {
+			case <-returned:
+			case <-time.After(cancelGrace):
+			}
+		}
+	}
+
+	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, func() {
+		waitIfSecond()
+		cancel()
+	})
+	// The hook runs again after a redirect.
+	trace := &httptrace.ClientTrace{GotFirstResponseByte: sync.OnceFunc(waitIfSecond)}
+	return t.client.Do(t.request(httptrace.WithClientTrace(detached, trace), n, op))
+}
+
+// request builds a request by hand, because [http.NewRequest] would reparse the URL and copy the
+// headers.
+func (t *stdTransport) request(ctx context.Context, n *node, op *call) *http.Request {
+	u := op.url(n)
+	r := &http.Request{
+		Method: op.method, URL: &u, Host: u.Host, Header: t.headers[op.kind],
+		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+	}
+	if len(op.body) > 0 {
+		body := bytes.Clone(op.body) // net/http may go on reading it after Do has returned
+		r.ContentLength = int64(len(body))
+		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
+		r.Body, _ = r.GetBody()
+	}
+	return r.WithContext(ctx)
+}
+
+// readResponse reads a response body, with a single allocation if its length is known.
+func readResponse(resp *http.Response) ([]byte, error) {
+	switch length := resp.ContentLength; {
+	case length > maxResponseBytes:
+		return nil, errTooLong
+	case length >= 0:
+		body := make([]byte, length)
+		_, err := io.ReadFull(resp.Body, body)
+		return body, err
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
+	if len(body) > maxResponseBytes {
+		return nil, errTooLong
+	}
+	return body, err
+}

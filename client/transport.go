@@ -1,0 +1,109 @@
+package client
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// roundTripper is a transport. It knows nothing of retries, and is safe for concurrent use.
+type roundTripper interface {
+	// roundTrip sends a request to n and reads the response, whatever its status. It gives up when
+	// ctx ends, which the caller must ensure eventually. It does not use op.body after it returns.
+	// The error is an unsentError if the server cannot have seen the request.
+	roundTrip(ctx context.Context, n *node, op *call) (response, error)
+	// closeIdle closes the connections that no request is using.
+	closeIdle()
+}
+
+// unsentError is the failure of a request that never left the client.
+type unsentError struct{ error }
+
+func (e unsentError) Unwrap() error { return e.error }
+
+var errTooLong = fmt.Errorf("client: response exceeds %d bytes", maxResponseBytes)
+
+const (
+	handshakeTimeout = 10 * time.Second
+	// idleTimeout is how long an unused connection stays open. The server's default is 60 s, so a
+	// request never races with the server closing its connection.
+	idleTimeout = 45 * time.Second
+)
+
+var dialer = net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}
+
+// proxyFromEnvironment is a variable for tests, because net/http reads the environment only once.
+var proxyFromEnvironment = http.ProxyFromEnvironment
+
+// newTransport returns the cheapest transport that can reach the nodes. Proxies are left to
+// net/http, which knows their protocols.
+func newTransport(o Options, nodes []*node) roundTripper {
+	h := newHeaders(o)
+	switch {
+	case o.HTTP != nil:
+		return &stdTransport{o.HTTP, h}
+	case !canProbe || slices.ContainsFunc(nodes, needsProxy):
+		return &stdTransport{newHTTPClient(o.Connections), h}
+	}
+	return newFastTransport(nodes, h, o.Connections)
+}
+
+// needsProxy reports whether the environment names a proxy for n. An invalid one counts, so that
+// requests fail instead of bypassing it.
+func needsProxy(n *node) bool {
+	proxy, err := proxyFromEnvironment(&http.Request{URL: &n.url})
+	return proxy != nil || err != nil
+}
+
+// bodyKind selects the Content-Type of a request.
+type bodyKind int
+
+const (
+	noBody bodyKind = iota
+	bytesBody
+	jsonBody
+	bodyKinds // the number of kinds
+)
+
+// headers holds the request headers for each kind of body. They are shared between requests and
+// must not be modified.
+type headers [bodyKinds]http.Header
+
+func newHeaders(o Options) *headers {
+	common := http.Header{"X-Narad-Client": {o.Name}, "User-Agent": {o.Name}}
+	if o.Username != "" || o.Password != "" {
+		login := base64.StdEncoding.EncodeToString([]byte(o.Username + ":" + o.Password))
+		common.Set("Authorization", "Basic "+login)
+	}
+	h := &headers{noBody: common, bytesBody: common.Clone(), jsonBody: common.Clone()}
+	h[bytesBody].Set("Content-Type", "application/octet-stream")
+	h[jsonBody].Set("Content-Type", "application/json")
+	return h
+}
+
+// url returns the URL of the call at n.
+func (op *call) url(n *node) url.URL {
+	u := n.url
+	u.RawPath = u.Path + op.path
+	if plain, err := url.PathUnescape(u.RawPath); err == nil {
+		u.Path = plain
+	}
+	u.RawQuery = op.query
+	return u
+}
+
+// newResponse builds a response. header returns the value of one of its headers.
+func newResponse(status int, body []byte, header func(name string) string) response {
+	a := response{status: status, body: body, hasID: header("X-Narad-Id") != ""}
+	if status >= http.StatusMultipleChoices {
+		a.code = header("X-Narad-Error-Code")
+		a.outcome = header("X-Narad-Outcome")
+		a.retryAfter = header("Retry-After")
+	}
+	return a
+}
