@@ -29,6 +29,9 @@
 // one, and a node that fails five times in a row is avoided for two seconds if another is usable.
 // All other outcomes are final.
 //
+// With several nodes, the client also avoids one whose response is half a second overdue, until it
+// responds to a health check. If that takes two seconds, the attempt is retried at another node.
+//
 // Retries have the following consequences:
 //
 //   - A retried produce may store its message twice: delivery is at least once, not exactly once.

@@ -43,6 +43,16 @@ func TestProduceToATrackedTopic(t *testing.T) {
 	})
 }
 
+// inTrackedTopic describes topic t as tracked, and leaves all other requests to respond.
+func inTrackedTopic(respond func(request) reply) func(request) reply {
+	return func(r request) reply {
+		if r.path == "/v1/topics/t" {
+			return reply{status: 200, body: `{"visibility_timeout_ms":30000,"tracked":true}`}
+		}
+		return respond(r)
+	}
+}
+
 func TestWorkInATrackedTopic(t *testing.T) {
 	for want, handled := range map[string]error{
 		"extend=0&error=busy%3A+message+nacked+for+1m0s&delay=1m0s": fmt.Errorf("busy: %w", RetryAfter(time.Minute)),
@@ -60,12 +70,12 @@ func TestWorkInATrackedTopic(t *testing.T) {
 					return reply{status: 409}
 				}
 				return reply{status: 204}
-			case strings.Contains(r.query, "visibility=30s"):
-				return reply{status: 204, after: time.Minute}
+			case r.at > 0:
+				return reply{status: 204, after: time.Second}
 			}
 			return reply{status: 200, body: `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`, after: time.Second}
 		}
-		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		virtual(t, "http://a", Options{}, inTrackedTopic(respond), func(t *testing.T, c *Client, _ *transport) {
 			ctx, stop := context.WithTimeout(t.Context(), 5*time.Second)
 			defer stop()
 			o := WorkOptions{Workers: 1, Visibility: 30 * time.Second}
@@ -117,7 +127,7 @@ func TestWorkReleases(t *testing.T) {
 			}
 			return reply{status: 204}
 		}
-		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		virtual(t, "http://a", Options{}, inTrackedTopic(respond), func(t *testing.T, c *Client, _ *transport) {
 			ctx, stop := context.WithTimeout(t.Context(), time.Second)
 			defer stop()
 			o := WorkOptions{Workers: 1, Visibility: time.Hour}
@@ -132,7 +142,7 @@ func TestWorkReleases(t *testing.T) {
 
 // A stop does not abandon a response that is on its way, whose leases would expire as failures.
 func TestWorkReleasesWhatArrivesAfterItsStop(t *testing.T) {
-	for latency, releases := range map[time.Duration]int{500 * time.Millisecond: 1, 5 * time.Second: 0} {
+	for latency, releases := range map[time.Duration]int{5 * time.Second: 1, time.Minute: 0} {
 		respond := func(r request) reply {
 			if strings.HasSuffix(r.path, "/ack") {
 				require.Contains(t, r.query, "extend=release")
@@ -141,12 +151,12 @@ func TestWorkReleasesWhatArrivesAfterItsStop(t *testing.T) {
 			body := `{"messages":[{"topic":"t","receipt_handle":"h","delivery_count":1}]}`
 			return reply{status: 200, body: body, after: latency}
 		}
-		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+		virtual(t, "http://a", Options{}, inTrackedTopic(respond), func(t *testing.T, c *Client, tr *transport) {
 			ctx, stop := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			defer stop()
 			require.NoError(t, c.Work(ctx, "t", WorkOptions{Visibility: time.Hour}, nil))
 			require.Equal(t, releases, tr.count("/ack"))
-			require.Equal(t, min(latency, time.Second), time.Since(epoch))
+			require.Equal(t, min(latency, 10100*time.Millisecond+awaitGrace), time.Since(epoch))
 		})
 	}
 }
@@ -168,7 +178,7 @@ func TestWorkShortensARefusedPause(t *testing.T) {
 			accepted = append(accepted, pause)
 			return reply{status: 204}
 		}
-		virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		virtual(t, "http://a", Options{}, inTrackedTopic(respond), func(t *testing.T, c *Client, _ *transport) {
 			ctx, stop := context.WithCancel(t.Context())
 			o := WorkOptions{Workers: 1, Visibility: time.Hour}
 			require.NoError(t, c.Work(ctx, "t", o, func(context.Context, *Message) error {

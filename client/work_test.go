@@ -126,7 +126,7 @@ func TestWorkStopsAtALostLease(t *testing.T) {
 				b.mu.Unlock()
 				<-ctx.Done()
 				cause = context.Cause(ctx)
-				time.Sleep(65 * time.Second) // stop in mid-poll: a new poll would get its grace
+				time.Sleep(64500 * time.Millisecond) // stop in mid-poll
 				stop()
 				return nil
 			}))

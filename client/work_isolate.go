@@ -1,0 +1,225 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// A crash fails every message that the process has leased, started or not. So a last delivery is
+// safe only while no other handler runs, and another is safe from it only while it is not leased.
+// When one arrives, all of the client's calls to Work therefore pause: they start nothing, release
+// what they have not started, and finish the rest. Then the last delivery runs alone.
+
+// isolate pauses the client for a last delivery, and has it started once the client is quiet.
+func (w *work) isolate(j *job) {
+	iso := &w.client.isolator
+	paused, keep := iso.pause(messageKey{w.topic, j.partition, j.offset})
+	if keep {
+		j.ticket.leave() // or it would wait for itself
+	} else {
+		j.release()
+	}
+	if !paused {
+		return
+	}
+
+	w.pending.Go(func() {
+		defer iso.resume()
+		iso.awaitQuiet(w.leasing.ctx, w.opts.Isolation)
+		if !keep {
+			return
+		}
+		j.ticket = iso.enter()
+		if !send(w.leasing, w.isolated, j) {
+			j.release()
+			return
+		}
+		iso.awaitQuiet(w.awaiting.ctx, w.opts.Isolation)
+	})
+}
+
+// startIsolated starts a last delivery although the client is paused.
+func (w *work) startIsolated(j *job) {
+	w.collectReturned()
+	if len(w.running) == w.opts.Workers || w.leasing.ended() {
+		j.release()
+		w.backoff = time.After(w.opts.Wait) // with Prefetch, it would be fetched again at once
+		return
+	}
+	j.ticket.start()
+	w.start(j)
+}
+
+const (
+	// maxDeferrals is how often a last delivery is released because other handlers are running.
+	// A release puts it behind the backlog, so a client that is always busy must finally take the
+	// risk of keeping it while they finish.
+	maxDeferrals = 3
+	// maxDeferred bounds isolator.deferrals, since a released message may never come back.
+	maxDeferred = 4096
+)
+
+// isolator pauses a client's calls to Work. The zero value is ready for use.
+type isolator struct {
+	mu        sync.Mutex
+	paused    bool
+	changed   chan struct{} // closed when paused changes; nil until somebody asks
+	current   *cohort       // nil until somebody enters
+	deferrals map[messageKey]int
+}
+
+type messageKey struct {
+	topic     string
+	partition int
+	offset    int64
+}
+
+// cohort counts what a pause has to wait for. If that takes too long, the isolator begins a new
+// cohort, so that a handler that is stuck delays only one pause.
+type cohort struct {
+	tickets  int
+	handlers int           // tickets that are started
+	quiet    chan struct{} // if not nil, closed when no ticket is left
+}
+
+// ticket stands for a fetch in flight or a leased message.
+type ticket struct {
+	isolator *isolator
+	cohort   *cohort
+}
+
+// state returns whether the client is paused, and a channel that is closed when that changes.
+func (iso *isolator) state() (paused bool, changed <-chan struct{}) {
+	iso.mu.Lock()
+	defer iso.mu.Unlock()
+	if iso.changed == nil {
+		iso.changed = make(chan struct{})
+	}
+	return iso.paused, iso.changed
+}
+
+func (iso *isolator) setPausedLocked(paused bool) {
+	iso.paused = paused
+	if iso.changed != nil {
+		close(iso.changed)
+		iso.changed = nil
+	}
+}
+
+func (iso *isolator) cohortLocked() *cohort {
+	if iso.current == nil {
+		iso.current = new(cohort)
+	}
+	return iso.current
+}
+
+// pause pauses the client for a last delivery, unless it is paused for another. If it returns
+// paused, the caller must call resume. Unless it returns keep, the caller must release the message.
+func (iso *isolator) pause(m messageKey) (paused, keep bool) {
+	iso.mu.Lock()
+	defer iso.mu.Unlock()
+	if iso.paused {
+		return false, false
+	}
+	iso.setPausedLocked(true)
+
+	if iso.cohortLocked().handlers == 0 || iso.deferrals[m] == maxDeferrals {
+		delete(iso.deferrals, m)
+		return true, true
+	}
+	if iso.deferrals == nil || len(iso.deferrals) == maxDeferred {
+		iso.deferrals = make(map[messageKey]int)
+	}
+	iso.deferrals[m]++
+	return true, false
+}
+
+func (iso *isolator) resume() {
+	iso.mu.Lock()
+	defer iso.mu.Unlock()
+	iso.setPausedLocked(false)
+}
+
+// awaitQuiet waits until no ticket is left or ctx ends. After limit it writes off those that
+// remain. Only the caller that has paused the client may call it.
+func (iso *isolator) awaitQuiet(ctx context.Context, limit time.Duration) {
+	iso.mu.Lock()
+	c := iso.cohortLocked()
+	if c.tickets == 0 {
+		iso.mu.Unlock()
+		return
+	}
+	quiet := make(chan struct{})
+	c.quiet = quiet
+	iso.mu.Unlock()
+
+	select {
+	case <-quiet:
+	case <-ctx.Done():
+	case <-time.After(limit):
+		iso.mu.Lock()
+		iso.current = nil
+		iso.mu.Unlock()
+	}
+}
+
+// enter returns a ticket, even during a pause.
+func (iso *isolator) enter() *ticket {
+	iso.mu.Lock()
+	defer iso.mu.Unlock()
+	return iso.enterLocked()
+}
+
+// tryEnter returns a ticket unless the client is paused.
+func (iso *isolator) tryEnter() (*ticket, bool) {
+	iso.mu.Lock()
+	defer iso.mu.Unlock()
+	if iso.paused {
+		return nil, false
+	}
+	return iso.enterLocked(), true
+}
+
+func (iso *isolator) enterLocked() *ticket {
+	c := iso.cohortLocked()
+	c.tickets++
+	return &ticket{iso, c}
+}
+
+// leave gives up the ticket.
+func (t *ticket) leave() {
+	t.isolator.mu.Lock()
+	defer t.isolator.mu.Unlock()
+	c := t.cohort
+	c.tickets--
+	if c.tickets == 0 && c.quiet != nil {
+		close(c.quiet)
+		c.quiet = nil
+	}
+}
+
+// start records that a handler starts, even during a pause.
+func (t *ticket) start() {
+	t.isolator.mu.Lock()
+	defer t.isolator.mu.Unlock()
+	t.cohort.handlers++
+}
+
+// tryStart is like start, but returns false if the client is paused.
+func (t *ticket) tryStart() bool {
+	t.isolator.mu.Lock()
+	defer t.isolator.mu.Unlock()
+	if t.isolator.paused {
+		return false
+	}
+	t.cohort.handlers++
+	return true
+}
+
+// stop records that the handler has returned.
+func (t *ticket) stop() {
+	t.isolator.mu.Lock()
+	defer t.isolator.mu.Unlock()
+	t.cohort.handlers--
+}

@@ -1,0 +1,373 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A crash fails whatever is leased. So while a last delivery runs, the client holds nothing else,
+// and while another job runs, the client keeps no last delivery.
+func TestLastDeliveryRunsAlone(t *testing.T) {
+	for _, o := range []WorkOptions{{}, {Workers: 2, Prefetch: 10}} {
+		q := newFakeQueue()
+		for _, topic := range []string{"t", "u"} {
+			for _, failures := range []int{0, 2, 1, 0, 0, 2, 2, 1} {
+				q.add(topic, "job", failures)
+			}
+		}
+		virtual(t, threeNodes, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			var endangered atomic.Int32
+			handle := func(_ context.Context, m *Message) error {
+				if m.Isolated {
+					endangered.Add(int32(q.count(isLeased) - 1))
+				}
+				time.Sleep(100*time.Millisecond + time.Duration(m.Offset)*time.Microsecond)
+				endangered.Add(int32(q.count(func(e *entry) bool {
+					isOther := e.offset != int(m.Offset) && isLeased(e)
+					isOnItsWay := time.Until(e.expiry) > e.length-5*time.Millisecond
+					return isOther && !isOnItsWay && (m.Isolated || e.failures == 2)
+				})))
+				return nil
+			}
+			stopT, stopU := startWork(t, c, "t", o, handle), startWork(t, c, "u", o, handle)
+			time.Sleep(25 * time.Second)
+			stopT()
+			stopU()
+			require.Equal(t, 16, q.count(isAcked))
+			require.Zero(t, endangered.Load())
+		})
+	}
+}
+
+// A release puts a last delivery behind the backlog. It must run even if there always is one.
+func TestLastDeliveryDoesNotStarve(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 20)
+	last := q.add("t", "last", 2)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, func(_ context.Context, m *Message) error {
+			q.add("t", "next", 0)
+			time.Sleep(time.Second + time.Duration(m.Offset%8)*100*time.Millisecond)
+			return nil
+		})
+		time.Sleep(time.Minute)
+		stop()
+		require.True(t, last.acked)
+		require.LessOrEqual(t, last.releases, maxDeferrals)
+	})
+}
+
+// A stuck handler delays one last delivery, and a stuck last delivery the others, by Isolation.
+func TestIsolationIsBounded(t *testing.T) {
+	for _, failures := range []int{0, 2} {
+		q := newFakeQueue()
+		q.add("t", "stuck", failures)
+		q.add("t", "last", 2)
+		q.add("t", "last", 2)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			stop := startWork(t, c, "t", WorkOptions{}, func(ctx context.Context, m *Message) error {
+				if string(m.Payload) == "stuck" {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			})
+			time.Sleep(59 * time.Second)
+			require.Zero(t, q.count(isAcked))
+			time.Sleep(5 * time.Second)
+			require.Equal(t, 2, q.count(isAcked))
+			stop()
+		})
+	}
+}
+
+func TestHandlerThatDoesNotReturnFails(t *testing.T) {
+	for want, handle := range map[string]handler{
+		"panic: boom":    func(context.Context, *Message) error { panic("boom") },
+		"runtime.Goexit": func(context.Context, *Message) error { runtime.Goexit(); return nil },
+		"nil pointer":    func(context.Context, *Message) error { return (*Error)(nil) },
+	} {
+		q := newFakeQueue()
+		e := q.add("t", "job", 0)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			var reports atomic.Int32
+			stop := startWork(t, c, "t", WorkOptions{Workers: 1, Report: func(error) { reports.Add(1) }}, handle)
+			time.Sleep(5 * time.Second)
+			stop()
+			require.Equal(t, fakeMaxDeliveries, e.failures)
+			require.Contains(t, e.text, want)
+			require.EqualValues(t, fakeMaxDeliveries, reports.Load())
+		})
+	}
+}
+
+// Whenever Work stops, it leaves no lease behind and fails no job.
+func TestStopAtAnyTime(t *testing.T) {
+	for at := time.Duration(0); at < 4*time.Second; at += 35 * time.Millisecond {
+		q := newFakeQueue()
+		slow := func(r request) reply {
+			a := q.respond(r)
+			a.after = 100 * time.Millisecond
+			return a
+		}
+		virtual(t, threeNodes, Options{}, slow, func(t *testing.T, c *Client, _ *transport) {
+			o := WorkOptions{Workers: 2, Prefetch: 2, Drain: time.Millisecond}
+			stop := startWork(t, c, "t", o, taking(300*time.Millisecond))
+			arrival := time.AfterFunc(1900*time.Millisecond, func() {
+				q.addMany("t", 5)
+				q.add("t", "last", 2)
+			})
+			defer arrival.Stop()
+			time.Sleep(at)
+			stop()
+			require.Zero(t, q.count(isLeased), at)
+			require.Zero(t, q.count(func(e *entry) bool { return e.text != "" }), at)
+		})
+	}
+}
+
+// The lease is renewed until Work gives up on the handler, and then released.
+func TestDrainLeavesAHandlerThatIgnoresIt(t *testing.T) {
+	q := newFakeQueue()
+	q.timeout = 900 * time.Millisecond
+	e := q.add("t", "job", 0)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, func(context.Context, *Message) error {
+			time.Sleep(time.Minute)
+			return nil
+		})
+		time.Sleep(time.Second)
+		stop()
+		require.Equal(t, 11*time.Second+awaitGrace, time.Since(epoch))
+		time.Sleep(time.Minute)
+		require.Equal(t, 1, e.releases)
+		require.False(t, hasFailed(e) || e.acked)
+	})
+}
+
+func TestHandlerThatUsesTheOuterContextDoesNotFail(t *testing.T) {
+	q := newFakeQueue()
+	e := q.add("t", "job", 0)
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		ctx, stop := context.WithCancel(t.Context())
+		require.NoError(t, c.Work(ctx, "t", WorkOptions{Workers: 1}, func(context.Context, *Message) error {
+			stop()
+			return ctx.Err()
+		}))
+		require.Equal(t, 1, e.releases)
+	})
+}
+
+// outage makes all requests fail between two times.
+func outage(from, to time.Duration, respond func(request) reply) func(request) reply {
+	return func(r request) reply {
+		if r.at >= from && r.at < to {
+			return reply{err: io.ErrUnexpectedEOF}
+		}
+		return respond(r)
+	}
+}
+
+func TestAcksAndRenewalsOutlastAnOutage(t *testing.T) {
+	for _, length := range []time.Duration{2 * time.Second, time.Minute} {
+		q := newFakeQueue()
+		q.addMany("t", 8)
+		respond := outage(time.Second, 26*time.Second, q.respond)
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			stop := startWork(t, c, "t", WorkOptions{}, taking(length))
+			time.Sleep(2 * time.Minute)
+			stop()
+			require.Equal(t, 8, q.count(isAcked))
+			require.Equal(t, 8, q.leases)
+		})
+	}
+}
+
+func TestStopDuringAnOutageIsBounded(t *testing.T) {
+	q := newFakeQueue()
+	q.timeout = time.Hour
+	q.addMany("t", 1)
+	respond := outage(time.Second, time.Hour, q.respond)
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, taking(2*time.Second))
+		time.Sleep(5 * time.Second)
+		stop()
+		require.Equal(t, 20*time.Second, time.Since(epoch))
+	})
+}
+
+func TestWorkWaitsForItsServer(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 1)
+	virtual(t, oneNode, Options{}, outage(0, time.Minute, q.respond), func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, taking(0))
+		time.Sleep(70 * time.Second)
+		stop()
+		require.Equal(t, 1, q.count(isAcked))
+	})
+}
+
+// Revoked credentials or a deleted topic end Work with the error, and cancel its handlers.
+func TestWorkIsRejectedWhileItRuns(t *testing.T) {
+	for status, want := range map[int]error{401: ErrUnauthorized, 403: ErrForbidden, 404: ErrNotFound} {
+		q := newFakeQueue()
+		q.addMany("t", 3)
+		respond := func(r request) reply {
+			if r.at > 5*time.Second {
+				return reply{status: status}
+			}
+			return q.respond(r)
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			require.ErrorIs(t, c.Work(t.Context(), "t", WorkOptions{}, taking(time.Hour)), want)
+			require.Less(t, time.Since(epoch), 11*time.Second)
+		})
+	}
+}
+
+// Work renews for the length that a lease really has, whatever the topic is or becomes.
+func TestLeasesHaveTheLengthThatIsRenewed(t *testing.T) {
+	for _, test := range []struct{ plainBefore, plainAfter bool }{
+		{false, false}, {true, true}, {true, false}, {false, true},
+	} {
+		q := newFakeQueue()
+		q.plain, q.timeout = test.plainBefore, 2*time.Second
+		q.addMany("t", 1)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			stop := startWork(t, c, "t", WorkOptions{Visibility: time.Minute}, taking(5*time.Second))
+			time.Sleep(10 * time.Second)
+			q.mu.Lock()
+			q.plain = test.plainAfter
+			q.mu.Unlock()
+			if test.plainAfter {
+				time.Sleep(2 * defaultWait) // a delete ends the polls
+			}
+			q.addMany("t", 1)
+			time.Sleep(10 * time.Second)
+			stop()
+			require.Equal(t, 2, q.count(isAcked), test)
+			require.Equal(t, 2, q.leases, test)
+		})
+	}
+}
+
+// A node freezes at the start or later. Work goes on, and no lease expires.
+func TestWorkAvoidsAFrozenNode(t *testing.T) {
+	for _, freeze := range []time.Duration{0, 100 * time.Millisecond, 2100 * time.Millisecond} {
+		for _, frozen := range []string{"a:1", "b:1", "c:1"} {
+			q := newFakeQueue()
+			q.timeout = 3 * time.Second
+			q.addMany("t", 40)
+			respond := func(r request) reply {
+				if r.node == frozen && r.at >= freeze {
+					return reply{status: 503, after: time.Hour}
+				}
+				return q.respond(r)
+			}
+			virtual(t, threeNodes, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+				stop := startWork(t, c, "t", WorkOptions{}, taking(2*time.Second))
+				time.Sleep(12 * time.Second)
+				require.Equal(t, 40, q.count(isAcked))
+				require.Zero(t, q.count(hasFailed))
+				stop()
+			})
+		}
+	}
+}
+
+// Acks that cannot reach a partition's owner keep no worker from the other partitions.
+func TestStuckAcksDoNotHoldWorkers(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 20)
+	respond := func(r request) reply {
+		if strings.HasSuffix(r.query, "=h1") || strings.HasSuffix(r.query, "=h2") {
+			return reply{status: 502, after: 2 * time.Second}
+		}
+		return q.respond(r)
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{Workers: 2}, taking(time.Millisecond))
+		time.Sleep(time.Second)
+		require.Equal(t, 18, q.count(isAcked))
+		stop()
+	})
+}
+
+// A waiting consume counts against its user's limit with its whole size.
+func TestFetchesFollowTheSupply(t *testing.T) {
+	q := newFakeQueue()
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		sizesDuring := func(d time.Duration) (sizes []string) {
+			time.Sleep(d)
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			for _, query := range q.consumes {
+				sizes = append(sizes, query.Get("max"))
+			}
+			q.consumes = nil
+			return sizes
+		}
+		stop := startWork(t, c, "t", WorkOptions{Workers: 300}, taking(time.Hour))
+		require.Equal(t, []string{"100", "1", "1"}, sizesDuring(2500*time.Millisecond))
+		q.addMany("t", 1000)
+		require.Equal(t, []string{"4", "16", "64", "100", "100", "15"}, sizesDuring(time.Second))
+		stop()
+	})
+}
+
+func TestPrefetch(t *testing.T) {
+	for _, prefetch := range []int{0, 5} {
+		q := newFakeQueue()
+		q.addMany("t", 20)
+		virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+			var mu sync.Mutex
+			var started []int64
+			o := WorkOptions{Workers: 1, Prefetch: prefetch}
+			stop := startWork(t, c, "t", o, func(ctx context.Context, m *Message) error {
+				mu.Lock()
+				started = append(started, m.Offset)
+				mu.Unlock()
+				return taking(time.Minute)(ctx, m)
+			})
+			time.Sleep(150 * time.Second)
+			require.Equal(t, 1+prefetch, q.count(isLeased))
+			stop()
+			require.Equal(t, []int64{0, 1, 2}, started)
+			require.Zero(t, q.count(isLeased))
+			require.Zero(t, q.count(hasFailed))
+		})
+	}
+}
+
+// Another consumer may have a prefetched message whose lease was lost.
+func TestLostPrefetchIsNotStarted(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 2)
+	respond := func(r request) reply {
+		if strings.Contains(r.query, "=h2&") {
+			return reply{status: 410}
+		}
+		return q.respond(r)
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		var lost atomic.Bool
+		o := WorkOptions{Workers: 1, Prefetch: 1, Report: func(err error) { lost.Store(errors.Is(err, ErrLeaseLost)) }}
+		var started atomic.Int32
+		stop := startWork(t, c, "t", o, func(ctx context.Context, m *Message) error {
+			started.Add(1)
+			return taking(15*time.Second)(ctx, m)
+		})
+		time.Sleep(20 * time.Second)
+		stop()
+		require.EqualValues(t, 1, started.Load())
+		require.True(t, lost.Load())
+	})
+}
