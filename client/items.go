@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -20,8 +21,8 @@ type item interface {
 type batchKey struct {
 	leases       bool // the items are receipt handles rather than messages
 	topic, query string
-	// partition keeps the leases of different partitions apart. The response to a batch waits for
-	// the owners of all its partitions, so one silent owner would hold up the leases of the others.
+	// partition is that of a lease, or the one that a message is pinned to. A partition that has
+	// failed, or whose owner is silent, would otherwise fail or hold up the whole batch.
 	partition string
 }
 
@@ -29,7 +30,11 @@ type batchKey struct {
 type produceItem Outgoing
 
 func (m *produceItem) key() batchKey {
-	return batchKey{topic: m.Topic, query: Outgoing(*m).batchQuery()}
+	key := batchKey{topic: m.Topic, query: Outgoing(*m).batchQuery()}
+	if m.Partition != nil {
+		key.partition = strconv.Itoa(*m.Partition)
+	}
+	return key
 }
 
 func (m *produceItem) encode() []byte {

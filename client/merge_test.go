@@ -65,7 +65,7 @@ func TestMergedProducesKeepTheirFields(t *testing.T) {
 	virtual(t, oneNode, Options{}, behindFillers(tick, accept), func(t *testing.T, c *Client, tr *transport) {
 		fillLane(t, c)
 		messages := []Outgoing{
-			{Topic: "t", Payload: []byte(`{"a": 1.50}`), Key: []byte("\xff"), Partition: new(2)},
+			{Topic: "t", Payload: []byte(`{"a": 1.50}`), Key: []byte("\xff")},
 			{Topic: "t", Payload: []byte(" {} "), ID: "a", Delay: time.Second},
 			{Topic: "t", Payload: []byte("\x00"), Headers: map[string]string{"h": " v "}},
 		}
@@ -97,6 +97,7 @@ func TestUnlikeCallsDoNotWait(t *testing.T) {
 	virtual(t, oneNode, Options{}, behindFillers(time.Second, accept), func(t *testing.T, c *Client, _ *transport) {
 		fillLane(t, c)
 		for _, m := range []Outgoing{
+			{Topic: "t", Payload: []byte("x"), Partition: new(0)},
 			{Topic: "other", Payload: []byte("x")},
 			{Topic: "t", Payload: make([]byte, maxItemBytes)},
 			{Topic: "t", Payload: []byte("x"), ID: "a", NoDedup: true},
