@@ -38,7 +38,9 @@ type Options struct {
 }
 
 // Systems returns the names of the supported systems.
-func Systems() []string { return []string{"narad", "redis", "nats", "rabbitmq", "postgres"} }
+func Systems() []string {
+	return []string{"narad", "redis", "redis-pipelined", "nats", "rabbitmq", "postgres"}
+}
 
 // The workloads.
 const (
@@ -54,6 +56,8 @@ const (
 	pacedRate    = 100 // messages per second
 	pacedClients = 4
 	maxClients   = 1000
+	// prefetch is for Narad and pipelined Redis. The other clients have their own recommendations.
+	prefetch = 300
 )
 
 // MinDuration is the shortest run. In a shorter one, a few slow syncs leave nothing to measure.
@@ -183,7 +187,8 @@ func firstLine(err error) string {
 // find returns the selected systems that can run here, and a sentence about each of the others.
 func (o Options) find(dir string) (found []system, skipped []string, err error) {
 	others := map[string]func(dir string) (system, error){
-		"redis": findRedis, "nats": findNATS, "rabbitmq": findRabbitMQ, "postgres": findPostgres,
+		"redis": findRedis, "redis-pipelined": findPipelinedRedis,
+		"nats": findNATS, "rabbitmq": findRabbitMQ, "postgres": findPostgres,
 	}
 	for _, name := range o.Systems {
 		if name == "narad" {
@@ -234,7 +239,7 @@ func (o Options) rounds(ctx context.Context, dir string, systems []system) (samp
 					continue
 				}
 				samples = append(samples, Sample{s.name, r.String(), round + 1, res})
-				o.Progress("%d/%d  %-11v  %-10s  %7s/s  p50 %s", done, total, r, s.name,
+				o.Progress("%d/%d  %-11v  %-15s  %7s/s  p50 %s", done, total, r, s.name,
 					report.Number(res.Messages()), report.Duration(latency(res).P50))
 			}
 		}

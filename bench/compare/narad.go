@@ -1,13 +1,14 @@
 package compare
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"narad/bench/load"
@@ -40,7 +41,7 @@ func findNarad(dir string, binaries []string) (builds []system, err error) {
 		builds = append(builds, system{
 			name: name, version: strings.TrimSpace(version), clusters: true, overhead: 700 * time.Millisecond,
 			settings: "narad serve and a topic with default settings, without authentication; package " +
-				"client, one HTTP request per produce, consume and ack.",
+				fmt.Sprintf("client, Produce, and Work with a prefetch of %d.", prefetch),
 			produce: "synced before the response.",
 			ack: "confirmed but not yet durable. It is written within about 100 ms and synced within " +
 				"about 1 s; a crash before that redelivers the message.",
@@ -79,25 +80,54 @@ func startNarad(g *servers, path string) (connect, error) {
 				return nil, err
 			}
 		}
-		return naradQueue{c}, nil
+		q := naradQueue{client: c, payloads: make(chan []byte), failed: make(chan error, 1)}
+		if s.Mode == load.Full {
+			working, stop := context.WithCancel(ctx)
+			var worker sync.WaitGroup
+			worker.Go(func() { q.work(working, s.Clients/2) })
+			g.stops = append(g.stops, func() error { stop(); worker.Wait(); return nil })
+		}
+		return q, nil
 	}, nil
 }
 
-type naradQueue struct{ client *client.Client }
+type naradQueue struct {
+	client   *client.Client
+	payloads chan []byte
+	failed   chan error // holds the first error of Work
+}
+
+// work consumes until ctx is done. Each of the workers hands a message to a consumer, and then
+// waits for the confirmation of its ack.
+func (q naradQueue) work(ctx context.Context, workers int) {
+	fail := func(err error) {
+		select {
+		case q.failed <- err:
+		default:
+		}
+	}
+	o := client.WorkOptions{Workers: workers, Report: fail}
+	err := q.client.Work(ctx, queueName, o, func(_ context.Context, m *client.Message) error {
+		select {
+		case q.payloads <- m.Payload:
+		case <-ctx.Done():
+		}
+		return nil
+	})
+	fail(cmp.Or(err, ctx.Err()))
+}
 
 func (q naradQueue) Produce(ctx context.Context, payload []byte) error {
 	return q.client.Produce(ctx, client.Outgoing{Topic: queueName, Payload: payload})
 }
 
 func (q naradQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
-	for {
-		m, err := q.client.Consume(ctx, queueName, client.ConsumeOptions{Wait: 10 * time.Second})
-		if errors.Is(err, client.ErrEmpty) {
-			continue
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-		return m.Payload, func() error { return q.client.Ack(ctx, queueName, m.Handle) }, nil
+	select {
+	case payload := <-q.payloads:
+		return payload, func() error { return nil }, nil
+	case err := <-q.failed:
+		return nil, nil, err
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
 	}
 }
