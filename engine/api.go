@@ -51,11 +51,12 @@ func (e *Engine) Close() error { return e.core.Close() }
 //
 // After an error that matches [ErrOutcomeUnknown], the message may or may not be stored, and a
 // retry can store it twice unless it has a [Message.ID]. That happens if the WAL fails
-// ([ErrProduceFailed]), or if ctx ends during the call, because an fsync cannot be interrupted. The
-// error then also matches ctx.Err().
+// ([ErrProduceFailed]), if the disk fills up during the write ([ErrDiskFull]), or if ctx ends
+// during the call (ctx.Err()), because an fsync cannot be interrupted. The error also matches the
+// cause in parentheses, so test for ErrOutcomeUnknown first.
 //
-// Nothing was stored after [ErrTopicNotFound], [ErrTopicChanged], [ErrInvalid], [ErrTooLarge],
-// [ErrNotTracked], [ErrRefused], [ErrDiskFull], [ErrDiskStalled] or [ErrClosed].
+// After any other error nothing was stored: [ErrTopicNotFound], [ErrTopicChanged], [ErrInvalid],
+// [ErrTooLarge], [ErrNotTracked], [ErrRefused], [ErrDiskFull], [ErrDiskStalled] or [ErrClosed].
 func (e *Engine) Produce(ctx context.Context, m Message) error {
 	if ctx.Done() == nil {
 		return e.core.Produce(m)
@@ -70,8 +71,7 @@ func (e *Engine) Produce(ctx context.Context, m Message) error {
 //
 // Durability, buffer ownership and the other errors are as for [Engine.Produce] (WAL-13). The write
 // is not atomic. The messages are consecutive in the WAL, so after a crash or [ErrOutcomeUnknown],
-// any prefix of the batch may have been stored (WAL-14). If the disk fills up in the middle of a
-// batch, the error matches both [ErrDiskFull] and ErrOutcomeUnknown.
+// any prefix of the batch may have been stored (WAL-14).
 func (e *Engine) ProduceBatch(ctx context.Context, topic string, messages []Message) error {
 	if ctx.Done() == nil {
 		return e.core.ProduceBatch(topic, messages)

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"narad/engine/event"
+	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
 	"narad/wal"
@@ -188,7 +189,9 @@ func produceError(err error) error {
 		return ErrClosed
 	}
 	if isFull(err) {
-		return fmt.Errorf("%w: %w", ErrDiskFull, err)
+		// Unlike a produce that is refused beforehand, this write may have stored part of a batch,
+		// and a power loss may undo the rollback of the rest.
+		return private.OutcomeUnknown(fmt.Errorf("%w: %w", ErrDiskFull, err))
 	}
 	return fmt.Errorf("%w: %w", ErrProduceFailed, err)
 }

@@ -75,6 +75,7 @@ func TestProducersStopAboveTheFloor(t *testing.T) {
 		l.produce("t", "a", "b")
 		n, err := produce("old")
 		require.ErrorIs(t, err, ErrDiskFull)
+		require.NotErrorIs(t, err, ErrOutcomeUnknown, "it was refused before the write")
 		require.Greater(t, n, 50)
 		l.call(func(e *core) {
 			require.True(t, e.Ingress().Full)
@@ -151,6 +152,7 @@ func TestNoSpaceIsNeverPermanent(t *testing.T) {
 							stored++
 						} else {
 							require.ErrorIs(t, err, ErrDiskFull)
+							require.ErrorIs(t, err, ErrOutcomeUnknown)
 						}
 						if d, err := e.Consume(&private.ConsumeRequest{Topic: "t"}); err == nil {
 							require.NoError(t, e.Ack("t", d.Handle))
@@ -252,6 +254,7 @@ func TestProduceEachReportsWhatItStored(t *testing.T) {
 					stored[m.Topic] = append(stored[m.Topic], string(m.Payload))
 				default:
 					require.ErrorIs(t, errs[i], ErrDiskFull)
+					require.ErrorIs(t, errs[i], ErrOutcomeUnknown)
 				}
 			}
 			if errs[0] == nil && errs[13] != nil {
@@ -270,6 +273,59 @@ func TestProduceEachReportsWhatItStored(t *testing.T) {
 			_, err := l.consume(topic, time.Second)
 			require.ErrorIs(t, err, ErrEmpty)
 		}
+		l.close()
+	})
+}
+
+// A batch that meets a full disk between two WAL segments is stored in part. Its error says that
+// the outcome is unknown, and its prefix is stored exactly once. (WAL-14)
+func TestBatchStoredInPart(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{WALSegmentBytes: 8192}))
+		l.topic(one(time.Minute))
+
+		const batches, batchSize = 40, 15 // each batch spans two or three segments
+		errs := make([]error, batches)
+		l.m.SetFaults(sim.FaultPlan{NoSpace: 200_000})
+		for batch := range batches {
+			messages := make([]Message, batchSize)
+			for i := range messages {
+				messages[i].Payload = fmt.Appendf(nil, "%d %-900d", batch, i)
+			}
+			l.call(func(e *core) { errs[batch] = e.ProduceBatch("t", messages) })
+		}
+		l.m.ClearFaults()
+		l.sleep(time.Minute)
+
+		stored := make([]int, batches)
+		for {
+			d, err := l.consume("t", time.Second)
+			if errors.Is(err, ErrEmpty) {
+				break
+			}
+			require.NoError(t, err)
+			var batch, index int
+			_, err = fmt.Sscan(string(d.Payload), &batch, &index)
+			require.NoError(t, err)
+			require.Equal(t, stored[batch], index, "batch %d is not stored as one prefix", batch)
+			stored[batch]++
+			require.NoError(t, l.ack(d))
+		}
+
+		inPart := 0
+		for batch, err := range errs {
+			if err == nil {
+				require.Equal(t, batchSize, stored[batch])
+				continue
+			}
+			// Even if nothing was stored: until the rollback is synced, a power loss can undo it.
+			require.ErrorIs(t, err, ErrOutcomeUnknown)
+			require.ErrorIs(t, err, ErrDiskFull)
+			if stored[batch] > 0 {
+				inPart++
+			}
+		}
+		require.Positive(t, inPart)
 		l.close()
 	})
 }

@@ -44,8 +44,9 @@ var (
 	// ErrProduceFailed reports a WAL failure. All further produces fail until the engine is
 	// reopened. It matches ErrOutcomeUnknown, because the message may have been stored.
 	ErrProduceFailed = private.OutcomeUnknown(errors.New("produce failed"))
-	// ErrDiskFull reports that a message was not stored for lack of disk space; see
-	// [Options.MinFreeBytes]. Writes resume automatically once space is freed.
+	// ErrDiskFull reports a lack of disk space. Writes resume automatically once space is freed.
+	// Normally the call was refused beforehand (see [Options.MinFreeBytes]) and stored nothing. If
+	// the disk filled up during the write, the error also matches ErrOutcomeUnknown.
 	ErrDiskFull = errors.New("the disk is nearly full")
 	// ErrDiskStalled reports that nothing was stored because the disk is not responding; see
 	// [Options.Stalled]. It wraps ErrUnavailable.

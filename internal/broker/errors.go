@@ -97,11 +97,7 @@ func Classify(err error) Error {
 // inDoubt reports whether err may have left an effect, whatever its code. An error can match
 // several sentinels, and only the first one gives it its code.
 func inDoubt(err error) bool {
-	// A disk that fills up during a write is also engine.ErrDiskFull. Unlike a produce that is
-	// refused beforehand, that write may have stored part of a batch, and a power loss may undo its
-	// rollback.
-	writeFailed := vfs.IsNoSpace(err)
-	return writeFailed || errors.Is(err, engine.ErrOutcomeUnknown) || errors.Is(err, metastore.ErrUncertain)
+	return errors.Is(err, engine.ErrOutcomeUnknown) || errors.Is(err, metastore.ErrUncertain)
 }
 
 // isClientFault reports whether err is an error that the client could have avoided.

@@ -35,7 +35,7 @@ func TestClassify(t *testing.T) {
 		{ackError(private.ErrOwnerSilent), CodeOwnerSilent, OutcomeUnknown},
 		{metastore.ErrUncertain, CodeChangeUncertain, OutcomeUnknown},
 		{noSpace, CodeOutOfResources, OutcomeUnknown},
-		{errors.Join(engine.ErrDiskFull, noSpace), CodeDiskFull, OutcomeUnknown},
+		{private.OutcomeUnknown(errors.Join(engine.ErrDiskFull, noSpace)), CodeDiskFull, OutcomeUnknown},
 		{errors.New("secret"), CodeInternal, OutcomeUnknown},
 		{errors.Join(engine.ErrProduceFailed, noSpace), CodeProduceFailed, OutcomeUnknown},
 		{errors.Join(engine.ErrProduceFailed, engine.ErrClosed), CodeShuttingDown, OutcomeUnknown},
