@@ -73,6 +73,20 @@ func (f httpFront) Ack(user, topic, handle string) error {
 	return f.do(f.t.Context(), user, "POST /"+topic+"/ack?receipt_handle="+handle, nil, nil)
 }
 
+func (f httpFront) AckBatch(user, topic, handle string, sending func()) error {
+	handles := encode(map[string][]string{"receipt_handles": {handle}})
+	body := io.MultiReader(onRead(sending), bytes.NewReader(handles))
+	return f.do(f.t.Context(), user, "POST /"+topic+"/ack", body, nil)
+}
+
+// onRead is an empty reader that calls a function when it is read.
+type onRead func()
+
+func (fn onRead) Read([]byte) (int, error) {
+	fn()
+	return 0, io.EOF
+}
+
 func (f httpFront) Create(user, topic string, partitions int, deadLetterTopic string) error {
 	fields := map[string]any{"name": topic, "partitions": partitions}
 	if deadLetterTopic != "" {

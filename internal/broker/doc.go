@@ -18,9 +18,9 @@
 //	B1  Every operation authorizes and admits its call, so a front cannot skip a check. A front
 //	    may run the first steps early, with Authorize or AdmitProduce, to refuse a request before
 //	    it reads the body. The operation then does not repeat them.
-//	B2  A call loses its rights with its credential or its grant. A produce is checked again before
-//	    it is stored, a receive while it waits and before it is sent, and a metadata change against
-//	    the state that it is applied to.
+//	B2  A call loses its rights with its credential or its grant. A produce or an ack is checked
+//	    again once its body has arrived, a receive while it waits and before it is sent, and a
+//	    metadata change against the state that it is applied to.
 //	B3  A leased message that the front did not send is released immediately (INF-37).
 //	B4  An error has the outcome NoEffect only if that is certain.
 //	B5  The text from Explain contains no internal details, and no name of a linked topic that the

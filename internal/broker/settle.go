@@ -13,7 +13,7 @@ import (
 
 // Settle acks, extends, nacks or releases a lease, at the owner of its partition.
 func (c *Call) Settle(topic string, h inflight.Handle, action private.Action) error {
-	if err := c.Authorize(auth.Consume, topic); err != nil {
+	if err := c.authorizeSettle(topic); err != nil {
 		return err
 	}
 	if !c.b.owns(topic, h.Partition) {
@@ -29,6 +29,15 @@ func (c *Call) Settle(topic string, h inflight.Handle, action private.Action) er
 	return err
 }
 
+// authorizeSettle checks that the user may consume from a topic now. The front may have authorized
+// the call before it read the handles, and the client may have taken long to send them.
+func (c *Call) authorizeSettle(topic string) error {
+	if err := c.Authorize(auth.Consume, topic); err != nil {
+		return err
+	}
+	return c.checkRevoked()
+}
+
 // Lease is one item of [Call.SettleBatch].
 type Lease struct {
 	Handle inflight.Handle
@@ -40,7 +49,7 @@ type Lease struct {
 // SettleBatch is like [Call.Settle] for each lease (API-16). If it returns an error, it has applied
 // nothing. Otherwise the results are in leases.
 func (c *Call) SettleBatch(topic string, leases []Lease, action private.Action) error {
-	if err := c.Authorize(auth.Consume, topic); err != nil {
+	if err := c.authorizeSettle(topic); err != nil {
 		return err
 	}
 	if c.b.clustered {

@@ -12,6 +12,7 @@ import (
 
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/auth"
 	"narad/internal/broker"
 	"narad/internal/broker/brokertest"
 	"narad/internal/metastore"
@@ -146,6 +147,18 @@ func (d *direct) Ack(user, topic, handle string) error {
 	require.NoError(d.t, err)
 	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
 		return c.Settle(topic, h, private.Action{Op: private.OpAck})
+	})
+}
+
+func (d *direct) AckBatch(user, topic, handle string, sending func()) error {
+	h, err := inflight.ParseHandle(handle)
+	require.NoError(d.t, err)
+	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
+		if err := c.Authorize(auth.Consume, topic); err != nil {
+			return err
+		}
+		sending()
+		return c.SettleBatch(topic, []broker.Lease{{Handle: h}}, private.Action{Op: private.OpAck})
 	})
 }
 

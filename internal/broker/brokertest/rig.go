@@ -39,6 +39,9 @@ type Front interface {
 	// disconnects when ctx is cancelled.
 	Receive(ctx context.Context, user, topic string, wait time.Duration) (handle string, err error)
 	Ack(user, topic, handle string) error
+	// AckBatch acks a batch of one handle. It calls sending once the request has been authorized,
+	// and before its body arrives.
+	AckBatch(user, topic, handle string, sending func()) error
 
 	// Create creates a topic. Its dead-letter topic may be empty.
 	Create(user, topic string, partitions int, deadLetterTopic string) error

@@ -32,6 +32,7 @@ func Run(t *testing.T, newFront NewFront) {
 	for _, v := range revocations {
 		run(v.name+"/during a long poll", defaults, v.testLongPoll)
 		run(v.name+"/during an upload", defaults, v.testUpload)
+		run(v.name+"/during a batch ack", defaults, v.testBatchAck)
 		if v.code == broker.CodeUnauthenticated { // an owner needs no grant to delete
 			run(v.name+"/during a change", defaults, v.testChange)
 		}
@@ -163,6 +164,14 @@ func (v revocation) testUpload(r *rig) {
 	r.addUser("ann", grant("produce", "orders"))
 	r.refused(r.Produce("ann", "orders", lateBody(func() { v.revoke(r) })), v.code)
 	require.Empty(r.t, r.receive("root", "orders"))
+}
+
+func (v revocation) testBatchAck(r *rig) {
+	r.addUser("ann", grant("consume", "orders"))
+	require.NoError(r.t, r.produce("root", "orders"))
+	handle := r.receive("ann", "orders")
+	r.refused(r.AckBatch("ann", "orders", handle, func() { v.revoke(r) }), v.code)
+	require.NoError(r.t, r.Ack("root", "orders", handle), "the lease is still live")
 }
 
 func (v revocation) testChange(r *rig) {
