@@ -39,6 +39,7 @@ var statuses = map[broker.Code]int{
 	broker.CodeTopicChanged:       http.StatusConflict,
 	broker.CodeNotTracked:         http.StatusConflict,
 	broker.CodeNoDeadLetterTopic:  http.StatusConflict,
+	broker.CodeTargetNotFound:     http.StatusConflict,
 	broker.CodeQuotaExceeded:      http.StatusConflict,
 	broker.CodeConflict:           http.StatusConflict,
 	broker.CodeLeaseGone:          http.StatusGone,

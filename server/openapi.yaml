@@ -739,6 +739,7 @@ components:
         - topic_changed
         - not_tracked
         - no_dead_letter_topic
+        - dead_letter_topic_not_found
         - quota_exceeded
         - conflict
         - lease_gone

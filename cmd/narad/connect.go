@@ -1,9 +1,11 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -13,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
+	"narad/internal/broker"
 )
 
 // Environment variables for the server and the credentials.
@@ -202,13 +205,32 @@ func withAdvice(err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED) && errors.As(err, &dial):
 		return fmt.Errorf("no server is listening on %v: start one with \"narad server start --dev\", "+
 			"or choose another server with --server", dial.Addr)
-	case errors.Is(err, client.ErrNotFound) && strings.HasSuffix(err.Error(), "404 page not found"):
+	case isUnknownRoute(err):
 		return fmt.Errorf("%w; it may run an older release, or --server may be wrong", err)
 	case errors.Is(err, client.ErrUnauthorized):
 		return fmt.Errorf("%w; log in with --user and enter the password at the prompt, "+
 			"or pass it with --password-stdin or %s", err, envPassword)
 	}
 	return err
+}
+
+// hasCode reports whether err is a response with the given error code.
+func hasCode(err error, code broker.Code) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Code == string(code)
+}
+
+// isUnknownRoute reports whether err is a 404 for the route itself, rather than for a topic or
+// another object that the request names.
+func isUnknownRoute(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	if !ok || e.Status != http.StatusNotFound {
+		return false
+	}
+	if e.Code == "" { // an older release uses JSON only for a missing object
+		return !json.Valid(e.Body)
+	}
+	return e.Code == "route_not_found"
 }
 
 // isUnencryptedRemote reports whether requests to a URL go unencrypted to another machine.

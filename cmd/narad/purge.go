@@ -1,7 +1,7 @@
 package main
 
 import (
-	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -52,8 +52,17 @@ func withPurgeAdvice(err error) error {
 		return err
 	case !e.NotDone():
 		return fmt.Errorf("%w; the topic may have been purged, in which case it has a new id", err)
-	case bytes.Contains(e.Body, []byte(`"lag_messages"`)): // a child has not caught up
+	case reportsLag(e):
 		return fmt.Errorf("%w (--abandon)", err)
 	}
 	return err
+}
+
+// reportsLag reports whether a request was refused because a child has not caught up. Only such a
+// refusal has the field lag_messages.
+func reportsLag(e *client.Error) bool {
+	var details struct {
+		Lag *int64 `json:"lag_messages"`
+	}
+	return json.Unmarshal(e.Body, &details) == nil && details.Lag != nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"narad/client"
+	"narad/internal/broker"
 )
 
 // retryFlags are the flags for a topic's retry settings.
@@ -90,7 +91,7 @@ func (a *app) withDeadLetterTopic(
 	ctx context.Context, c *client.Client, target string, change func() (client.Topic, error),
 ) (client.Topic, error) {
 	t, err := change()
-	if !isMissingTopic(err, target) {
+	if !hasCode(err, broker.CodeTargetNotFound) {
 		return t, err
 	}
 
@@ -117,13 +118,6 @@ func (a *app) withDeadLetterTopic(
 		return t, printErr
 	}
 	return t, err
-}
-
-// isMissingTopic reports whether the server rejected a change because a topic that it names does
-// not exist.
-func isMissingTopic(err error, topic string) bool {
-	e, ok := errors.AsType[*client.Error](err)
-	return ok && strings.Contains(e.Text, topic+" does not exist")
 }
 
 // usesTarget reports whether a topic may be sending its dead letters to target. A rejected edit can

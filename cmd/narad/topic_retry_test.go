@@ -1,10 +1,14 @@
 package main
 
 import (
+	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster"
@@ -50,6 +54,33 @@ func TestTopicRetryFlags(t *testing.T) {
 	require.Contains(t, info("jobs"), "backoff none dedup window 1h, 7 messages")
 	require.Zero(t, topic("edit plain --tracked --visibility 1m").status)
 	require.Contains(t, info("plain"), "visibility 1m max in flight 1024 per partition tracked yes")
+}
+
+// The CLI recognizes errors by their codes, whatever their texts say.
+func TestErrorsAreRecognizedByCode(t *testing.T) {
+	responding := func(status int, code, text string) (stderr string, requests int) {
+		var count atomic.Int32
+		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			count.Add(1)
+			w.Header().Set("X-Narad-Error-Code", code)
+			w.Header().Set("X-Narad-Outcome", "no_effect")
+			w.WriteHeader(status)
+			fmt.Fprintf(w, `{"error":%q}`, text)
+		}))
+		defer web.Close()
+		r := narad("", "--server="+web.URL, "topic", "add", "jobs", "--max-deliveries=1", "--dead-letter=dead")
+		return r.stderr, int(count.Load())
+	}
+
+	stderr, _ := responding(409, "dead_letter_topic_not_found", "reworded")
+	assert.Contains(t, stderr, "create the dead-letter topic dead")
+	_, requests := responding(409, "conflict", "dead does not exist")
+	assert.Equal(t, 1, requests, "it tried to create the topic")
+
+	stderr, _ = responding(404, "route_not_found", "reworded")
+	assert.Contains(t, stderr, "older release")
+	stderr, _ = responding(404, "topic_not_found", "404 page not found")
+	assert.NotContains(t, stderr, "older release")
 }
 
 // An edit that is rejected for its schema creates no dead-letter topic.

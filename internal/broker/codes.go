@@ -19,6 +19,7 @@ const (
 	CodeTopicChanged       Code = "topic_changed"
 	CodeNotTracked         Code = "not_tracked"
 	CodeNoDeadLetterTopic  Code = "no_dead_letter_topic"
+	CodeTargetNotFound     Code = "dead_letter_topic_not_found"
 	CodeQuotaExceeded      Code = "quota_exceeded"
 	CodeConflict           Code = "conflict" // any other conflict with the current state
 	CodeLeaseGone          Code = "lease_gone"
@@ -67,7 +68,7 @@ var classes = map[Code]class{
 	CodeTopicNotFound: rejected, CodeNotFound: rejected,
 	CodeTopicExists: rejected, CodeUserExists: rejected, CodeNameClash: rejected,
 	CodeTopicChanged: rejected, CodeNotTracked: rejected, CodeNoDeadLetterTopic: rejected,
-	CodeQuotaExceeded: rejected, CodeConflict: rejected,
+	CodeTargetNotFound: rejected, CodeQuotaExceeded: rejected, CodeConflict: rejected,
 	CodeLeaseGone: rejected, CodeOffsetGone: rejected,
 	CodePreconditionFailed: rejected, CodeWrongNode: rejected, CodeTooManyRequests: rejected,
 

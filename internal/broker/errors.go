@@ -68,7 +68,7 @@ func (c *Call) Explain(err error, topic string) Error {
 func isConflict(code Code) bool {
 	switch code {
 	case CodeTopicExists, CodeUserExists, CodeNameClash, CodeTopicChanged, CodeNotTracked,
-		CodeNoDeadLetterTopic, CodeQuotaExceeded, CodeConflict:
+		CodeNoDeadLetterTopic, CodeTargetNotFound, CodeQuotaExceeded, CodeConflict:
 		return true
 	}
 	return false
@@ -166,6 +166,9 @@ func codeOf(err error) Code {
 	}
 	if _, ok := errors.AsType[*metastore.CaseClashError](err); ok {
 		return CodeNameClash
+	}
+	if _, ok := errors.AsType[*metastore.MissingTargetError](err); ok {
+		return CodeTargetNotFound
 	}
 	if code, ok := match(err, engineCodes); ok {
 		return code

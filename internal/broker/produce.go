@@ -230,7 +230,8 @@ func (c *Call) prepareBatch(topic string, messages []engine.Message) (assigned [
 	return assigned, nil
 }
 
-// AtMessage prefixes the text of err with the index of a message in its batch.
+// AtMessage prefixes the text of err with the index of a message in its batch. The prefix must not
+// change: remote children in other clusters parse it to find the record that was rejected.
 func AtMessage(i int, err error) error { return fmt.Errorf("message %d: %w", i, err) }
 
 // attributeBytes estimates the memory that the IDs and headers of messages take.

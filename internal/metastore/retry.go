@@ -43,6 +43,18 @@ const (
 // never names the source of a link, which the caller may have no right to see.
 var ErrRetryConflict = errors.New("retry settings conflict")
 
+// MissingTargetError reports that a change names a dead-letter topic that does not exist. It wraps
+// [ErrRetryConflict].
+type MissingTargetError struct{ Name string }
+
+func (e *MissingTargetError) Error() string {
+	return fmt.Sprintf("%v: the dead-letter topic %s does not exist; create it first",
+		ErrRetryConflict, e.Name)
+}
+
+// Unwrap returns ErrRetryConflict.
+func (e *MissingTargetError) Unwrap() error { return ErrRetryConflict }
+
 // WithDefaults returns r as it is stored: any setting turns tracking on, and a tracked topic has
 // both deduplication settings.
 func (r Retry) WithDefaults() Retry {
@@ -215,8 +227,8 @@ func (s *State) checkTarget(name string) error {
 	case isRemoteChild || isLocalChild:
 		return fmt.Errorf("%w: %s cannot be both a child and a dead-letter topic; "+
 			"send dead letters to a topic without a parent", ErrRetryConflict, name)
-	case target == nil: // the CLI matches this text
-		return fmt.Errorf("%w: the dead-letter topic %s does not exist; create it first", ErrRetryConflict, name)
+	case target == nil:
+		return &MissingTargetError{Name: name}
 	case len(target.Schemas) > 0:
 		return fmt.Errorf("%w: %s cannot both have a schema and be a dead-letter topic; "+
 			"send dead letters to a topic without a schema", ErrRetryConflict, name)

@@ -134,7 +134,7 @@ type CaseClashError struct {
 	Existing string
 }
 
-// Error contains "differs only in letter case", which clients match.
+// Error contains "differs only in letter case", which clients without error codes match.
 func (e *CaseClashError) Error() string {
 	return fmt.Sprintf("topic %q differs only in letter case from the existing topic %q",
 		e.Name, e.Existing)

@@ -103,6 +103,7 @@ func testDeadLetterGrants(r *rig) {
 	r.addUser("reader", create, consume)
 	r.addUser("writer", create, produce)
 	r.addUser("both", create, consume, produce)
+	r.refused(r.Create("both", "jobs", 3, "dead"), broker.CodeTargetNotFound)
 	require.NoError(r.t, r.Create("both", "dead", 3, ""))
 	for _, user := range []string{"reader", "writer"} {
 		e := r.refused(r.Create(user, "jobs", 3, "dead"), broker.CodePermissionDenied)
