@@ -96,6 +96,11 @@ func (f httpFront) Create(user, topic string, partitions int, deadLetterTopic st
 	return f.do(f.t.Context(), user, "POST", bytes.NewReader(encode(fields)), nil)
 }
 
+func (f httpFront) Alter(user, topic, deadLetterTopic string) error {
+	fields := map[string]any{"dead_letter_topic": deadLetterTopic, "max_deliveries": 1}
+	return f.do(f.t.Context(), user, "PATCH /"+topic, bytes.NewReader(encode(fields)), nil)
+}
+
 func (f httpFront) Describe(user, topic string) (string, error) {
 	var t metastore.Retry
 	err := f.do(f.t.Context(), user, "GET /"+topic, nil, &t)

@@ -173,6 +173,14 @@ func (d *direct) Create(user, topic string, partitions int, deadLetterTopic stri
 	})
 }
 
+func (d *direct) Alter(user, topic, deadLetterTopic string) error {
+	step := engine.TopicPatch{DeadLetterTopic: &deadLetterTopic, MaxDeliveries: new(1)}
+	return d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
+		_, err := c.AlterTopic(topic, broker.TopicChange{Steps: []engine.TopicPatch{step}})
+		return err
+	})
+}
+
 func (d *direct) Describe(user, topic string) (deadLetterTopic string, err error) {
 	err = d.call(d.t.Context(), user, topic, func(c *broker.Call) error {
 		stats, err := c.DescribeTopic(topic, engine.AnyPartition)

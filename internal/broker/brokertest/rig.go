@@ -45,6 +45,8 @@ type Front interface {
 
 	// Create creates a topic. Its dead-letter topic may be empty.
 	Create(user, topic string, partitions int, deadLetterTopic string) error
+	// Alter gives an existing topic a dead-letter topic.
+	Alter(user, topic, deadLetterTopic string) error
 	// Describe returns the name of a topic's dead-letter topic, as far as the user is told.
 	Describe(user, topic string) (deadLetterTopic string, err error)
 	List(user string) (topics []string, err error)

@@ -27,6 +27,7 @@ func Run(t *testing.T, newFront NewFront) {
 	run("each operation needs its grant", defaults, testGrants)
 	run("an owner manages but does not consume", defaults, testOwnership)
 	run("a dead-letter link needs both grants", defaults, testDeadLetterGrants)
+	run("a change needs ownership and the link's grants", defaults, testAlter)
 	run("names are hidden", defaults, testHiddenNames)
 
 	for _, v := range revocations {
@@ -110,6 +111,22 @@ func testDeadLetterGrants(r *rig) {
 		require.Contains(r.t, e.Text, "lacks the")
 	}
 	require.NoError(r.t, r.Create("both", "jobs", 3, "dead"))
+}
+
+func testAlter(r *rig) {
+	create, consume, produce := grant("create", "*"), grant("consume", "*"), grant("produce", "*")
+	r.addUser("owner", create, consume)
+	r.addUser("other", create, consume, produce)
+	require.NoError(r.t, r.Create("owner", "jobs", 3, ""))
+	require.NoError(r.t, r.Create("owner", "dead", 3, ""))
+
+	e := r.refused(r.Alter("other", "jobs", "dead"), broker.CodePermissionDenied)
+	require.Contains(r.t, e.Text, "is not the topic's owner")
+	e = r.refused(r.Alter("owner", "jobs", "dead"), broker.CodePermissionDenied)
+	require.Contains(r.t, e.Text, "lacks the produce grant")
+
+	require.NoError(r.t, r.node.Metastore().SetGrants("owner", []metastore.Grant{consume, produce}, 2))
+	require.NoError(r.t, r.Alter("owner", "jobs", "dead"))
 }
 
 func testHiddenNames(r *rig) {
