@@ -26,9 +26,15 @@ const (
 	MaxError = record.MaxError
 )
 
-// DeadLetter describes a message in a dead-letter topic: the Topic that it failed in, the Reason,
-// its number of Failures there, and the Error text of the last one; see [NackOptions].
-type DeadLetter = record.DeadLetter
+// DeadLetter says where a message in a dead-letter topic came from, and why.
+type DeadLetter struct {
+	Topic    string // the topic that the message failed in
+	Reason   DeadLetterReason
+	Failures int // nacks and expired leases in Topic
+	// Error is the [NackOptions.Error] of the last failure. It is empty if that failure was an
+	// expired lease.
+	Error string
+}
 
 // DeadLetterReason is why a message was dead-lettered.
 type DeadLetterReason = record.Reason

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine/event"
 	"narad/internal/ledger"
+	"narad/internal/record"
 	"narad/segment"
 )
 
@@ -133,7 +134,7 @@ func (p *partition) deadLetter(rec *segment.Record, entry ledger.Entry, lastErro
 		ID:      original.ID,
 		SentMs:  original.SentMs,
 		Headers: original.Headers,
-		DeadLetter: &DeadLetter{
+		DeadLetter: &record.DeadLetter{
 			Topic:    p.key.Topic,
 			Reason:   entry.Dying,
 			Failures: int(entry.Failures),

@@ -15,6 +15,9 @@
 //
 // An [Engine] is safe for concurrent use, and the zero value of every option selects a default.
 //
+// Applications begin with [Open]. [Internals], [OpenInternals] and [ReleaseReserve] are exported
+// only for Narad's own packages, and may change at any time.
+//
 // # Terms
 //
 //	topic            a named queue, divided into partitions

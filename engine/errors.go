@@ -55,7 +55,10 @@ var (
 	ErrClosed = topicdir.ErrClosed
 )
 
-// CorruptError reports a corrupt, missing or misplaced file in the data directory. Its File field
-// is the path relative to the data directory, Offset the position in bytes, and Cause the problem
-// and its remedy. The engine leaves such files untouched.
+// CorruptError reports a corrupt, missing or misplaced file in the data directory. The engine
+// leaves such files untouched. Match it as a *CorruptError. Its fields are:
+//
+//	File   string // relative to the data directory
+//	Offset int64  // of the corruption, in bytes
+//	Cause  error  // the problem and its remedy
 type CorruptError = topicdir.CorruptError

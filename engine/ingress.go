@@ -110,16 +110,6 @@ func (e *core) CheckHeadroom() error { return e.space.checkHeadroom() }
 // the same data directory.
 func (e *core) MakeRoom() { e.space.makeRoom() }
 
-// ReleaseReserve frees a data directory's reserve file if its disk is full. It is only needed
-// before opening something else that writes there ahead of [Open], such as a replicated metastore;
-// the engine reclaims what is left. minFreeBytes is [Options.MinFreeBytes].
-func ReleaseReserve(dir string, minFreeBytes int64) {
-	if root, err := (vfs.OS{}).OpenRoot(dir, false); err == nil {
-		defer root.Close()
-		newSpaceMonitor(env.OS(), root, minFreeBytes, func(Event) {}).releaseReserve()
-	}
-}
-
 // MoveSpare returns how many bytes a moving partition must leave free on a disk of the given size.
 func (e *core) MoveSpare(total int64) int64 { return e.space.spare(total) }
 

@@ -2,6 +2,8 @@ package engine
 
 import (
 	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/record"
@@ -9,7 +11,10 @@ import (
 	"narad/segment"
 )
 
-// Key identifies a partition by its Topic name and Partition index.
+// Key identifies a partition. It does not change when the topic is purged. Its fields are:
+//
+//	Topic     string
+//	Partition int32
 type Key = base.Key
 
 // Incarnation identifies a topic from its creation or a purge until the next purge or its deletion.
@@ -43,6 +48,19 @@ const (
 // Internals is the engine as Narad's own cluster, server and simulator use it. Applications should
 // not: it is not covered by the compatibility promise, and can stop a partition from serving.
 type Internals = core
+
+// ReleaseReserve is for Narad's own daemon; applications do not need it, because [Open] does the
+// same. It frees a data directory's reserve file if the disk is full, so that a replicated
+// metastore can open there ahead of the engine. The engine later reclaims what is left.
+// minFreeBytes is [Options.MinFreeBytes].
+func ReleaseReserve(dir string, minFreeBytes int64) {
+	root, err := vfs.OS{}.OpenRoot(dir, false)
+	if err != nil {
+		return // a new data directory has no reserve, and Open reports any other problem
+	}
+	defer root.Close()
+	newSpaceMonitor(env.OS(), root, minFreeBytes, func(Event) {}).releaseReserve()
+}
 
 // The public structs embed the types below. Their fields are promoted, so Narad's own packages can
 // set them, but they are not in the documentation and not covered by the compatibility promise.

@@ -335,7 +335,7 @@ func (p *partition) describe(d *Delivery, rec *segment.Record) {
 	d.ID = a.ID
 	d.Headers = a.Headers
 	d.SentAt = private.Time(a.SentMs)
-	d.DeadLetter = a.DeadLetter
+	d.DeadLetter = (*DeadLetter)(a.DeadLetter)
 	if d.Handle.Nonce == 0 {
 		return // a replay
 	}

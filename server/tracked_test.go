@@ -12,6 +12,7 @@ import (
 	"narad/engine"
 	"narad/internal/broker"
 	"narad/internal/private"
+	"narad/internal/record"
 	"narad/segment"
 )
 
@@ -86,7 +87,7 @@ func TestRedriveToARecreatedSource(t *testing.T) {
 		`{"moved":0,"refused":1}`: jobs.CreatedAt - 1, `{"moved":1,"refused":0}`: jobs.CreatedAt,
 	} {
 		partition := int32(sent % 2)
-		a := segment.Attributes{ID: "a", SentMs: 1000 * sent, DeadLetter: &engine.DeadLetter{Topic: "jobs"}}
+		a := segment.Attributes{ID: "a", SentMs: 1000 * sent, DeadLetter: &record.DeadLetter{Topic: "jobs"}}
 		m := engine.Message{Topic: "dead", Partition: engine.Pin(partition), Payload: []byte("text")}
 		m.Fields = a.Append(nil)
 		require.NoError(t, n.engine.Produce(m))

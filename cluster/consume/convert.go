@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/inflight"
 	"narad/internal/private"
+	"narad/internal/record"
 	"narad/internal/transport/wire"
 	"narad/segment"
 )
@@ -27,7 +28,10 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 			Count: d.DeliveryCount, Isolated: d.Isolated,
 		}
 		if d.ID != "" || d.DeliveryCount > 0 {
-			a := segment.Attributes{ID: d.ID, SentMs: private.UnixMilli(d.SentAt), Headers: d.Headers, DeadLetter: d.DeadLetter}
+			a := segment.Attributes{
+				ID: d.ID, SentMs: private.UnixMilli(d.SentAt), Headers: d.Headers,
+				DeadLetter: (*record.DeadLetter)(d.DeadLetter),
+			}
 			items[i].Attributes = a.Append(nil)
 		}
 	}
@@ -43,8 +47,9 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 		values[i] = engine.Delivery{
 			Topic: topic, Partition: d.Partition, Offset: d.Offset,
 			Timestamp: time.UnixMilli(d.TimestampMs), Key: d.Key, Payload: d.Payload,
-			ID: a.ID, Headers: a.Headers, SentAt: private.Time(a.SentMs), DeadLetter: a.DeadLetter,
+			ID: a.ID, Headers: a.Headers, SentAt: private.Time(a.SentMs),
 			DeliveryCount: d.Count, Isolated: d.Isolated,
+			DeadLetter: (*engine.DeadLetter)(a.DeadLetter),
 		}
 		if d.Nonce != 0 { // a replayed message has no lease
 			values[i].Handle = inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}

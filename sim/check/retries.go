@@ -236,7 +236,7 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	if err := e.unchanged(id, d.ID, d.Headers); err != nil {
 		return err
 	}
-	return e.checkNote(id, d.Topic, d.DeadLetter)
+	return e.checkNote(id, d.Topic, (*record.DeadLetter)(d.DeadLetter))
 }
 
 // storedTracked checks a new record and adds it to the model. In a cluster it runs before the
