@@ -181,7 +181,7 @@ func isTemporary(err error) bool {
 // handle prints a message and acks it, even after an interrupt. If printing fails, it releases
 // the message, which is not to blame.
 func (s *subscription) handle(ctx context.Context, m *client.Message) error {
-	if err := s.app.printMessage(m, s.raw); err != nil {
+	if err := s.print(ctx, m); err != nil {
 		giveBack := s.client.Release
 		// In a plain topic a nack has the same effect, and even an old server supports it.
 		if m.DeliveryCount == 0 {
@@ -203,6 +203,26 @@ func (s *subscription) handle(ctx context.Context, m *client.Message) error {
 		return nil
 	}
 	return err
+}
+
+// printGrace is how long an interrupted command waits for its output to accept a message.
+const printGrace = time.Second
+
+// print prints a message. If the output is blocked, as by a pager, an interrupt ends the wait.
+func (s *subscription) print(ctx context.Context, m *client.Message) error {
+	printed := make(chan error, 1)
+	go func() { printed <- s.app.printMessage(m, s.raw) }()
+	select {
+	case err := <-printed:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-printed:
+		return err
+	case <-time.After(printGrace):
+		return errInterrupted
+	}
 }
 
 // printMessage prints a message in the format that the help of sub describes.

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -46,6 +48,25 @@ func TestSubSurvivesAnOutage(t *testing.T) {
 		t.Parallel()
 		require.Equal(t, exitFailed, narad("", outage(t, newHandler(t), "consume", 0), "sub", "t").status)
 	})
+}
+
+// RTY-08: a message that sub could not print has not failed.
+func TestSubReleasesWhatItCannotPrint(t *testing.T) {
+	s := served(t)
+	require.Equal(t, 0, narad("", s, "topic", "add", "t", "--tracked", "--visibility=1h").status)
+	require.Equal(t, 0, narad("", s, "pub", "t", "m").status)
+	require.Equal(t, exitFailed, run([]string{s, "sub", "t"}, nil, brokenPipe{}, io.Discard))
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	blocked := writerFunc(func(string) {
+		interrupt()
+		<-t.Context().Done()
+	})
+	root := (&app{stdout: blocked, rawOut: blocked, stderr: io.Discard}).root()
+	root.SetArgs([]string{s, "sub", "t"})
+	require.ErrorIs(t, root.ExecuteContext(ctx), errInterrupted)
+
+	require.Contains(t, narad("", s, "sub", "t", "--count=1").stdout, " delivery=1 ")
 }
 
 // writerFunc is an io.Writer that passes each write to a function.
