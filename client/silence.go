@@ -45,7 +45,8 @@ func (c *Client) attempt(ctx context.Context, n *node, op call, mayLeave bool) (
 	switch {
 	case !isAbandoned(err):
 	case context.Cause(watched) == errLeftSilentNode:
-		err = &Error{Cause: fmt.Errorf("%s %w", n.url.Host, errLeftSilentNode)}
+		cause := fmt.Errorf("%s %w", n.url.Host, errLeftSilentNode)
+		err = &Error{Cause: cause, Unsent: asError(err).Unsent}
 	case time.Now().After(due):
 		// Callers with short deadlines never wait until a request is overdue.
 		c.suspect(n)
