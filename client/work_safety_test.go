@@ -15,7 +15,7 @@ import (
 )
 
 // A crash fails whatever is leased. So while a last delivery runs, the client holds nothing else,
-// and while another job runs, the client keeps no last delivery.
+// and while another job runs, the client keeps no last delivery that it can still defer.
 func TestLastDeliveryRunsAlone(t *testing.T) {
 	for _, o := range []WorkOptions{{}, {Workers: 2, Prefetch: 10}} {
 		q := newFakeQueue()
@@ -34,7 +34,8 @@ func TestLastDeliveryRunsAlone(t *testing.T) {
 				endangered.Add(int32(q.count(func(e *entry) bool {
 					isOther := e.offset != int(m.Offset) && isLeased(e)
 					isOnItsWay := time.Until(e.expiry) > e.length-5*time.Millisecond
-					return isOther && !isOnItsWay && (m.Isolated || e.failures == 2)
+					mustBeDeferred := e.failures == 2 && e.releases < maxDeferrals
+					return isOther && !isOnItsWay && (m.Isolated || mustBeDeferred)
 				})))
 				return nil
 			}
