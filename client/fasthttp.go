@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"sync"
 
 	"github.com/valyala/fasthttp"
@@ -17,16 +18,30 @@ import (
 // It keeps its own connections, because fasthttp's client cannot cancel a request, does not say
 // whether a failed one was sent, and finds out that a connection is closed only by using it.
 type fastTransport struct {
-	pools   map[*node]*pool // not modified after construction
+	pools   map[poolKey]*pool // not modified after construction
 	headers *headers
 }
 
+// poolKey keeps the connections for messages apart from the rest. The server takes a connection off
+// its event loop for good once it has carried any other request.
+type poolKey struct {
+	node     *node
+	messages bool
+}
+
 func newFastTransport(nodes []*node, h *headers, connections int) *fastTransport {
-	t := &fastTransport{pools: map[*node]*pool{}, headers: h}
+	t := &fastTransport{pools: map[poolKey]*pool{}, headers: h}
 	for _, n := range nodes {
-		t.pools[n] = newPool(&n.url, connections)
+		t.pools[poolKey{n, true}] = newPool(&n.url, connections)
+		t.pools[poolKey{n, false}] = newPool(&n.url, connections)
 	}
 	return t
+}
+
+// isMessageRoute reports whether a path is that of a produce, a consume or an ack.
+func isMessageRoute(path string) bool {
+	_, action, _ := strings.Cut(strings.TrimPrefix(path, "/v1/topics/"), "/")
+	return action == "produce" || action == "produce/batch" || action == "consume" || action == "ack"
 }
 
 func (t *fastTransport) closeIdle() {
@@ -39,7 +54,7 @@ func (t *fastTransport) roundTrip(ctx context.Context, n *node, op *call) (respo
 	if err := ctx.Err(); err != nil {
 		return response{}, unsentError{err}
 	}
-	p := t.pools[n]
+	p := t.pools[poolKey{n, isMessageRoute(op.path)}]
 	c, err := p.get(ctx)
 	if err != nil {
 		return response{}, unsentError{err}

@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sockets returns a client with the default transport and no retries, and its only pool.
+// sockets returns a client with the default transport and no retries, and its pool for messages.
 func sockets(t *testing.T, server string) (*Client, *pool) {
 	if !canProbe {
 		t.Skip("this system uses net/http")
@@ -25,7 +25,7 @@ func sockets(t *testing.T, server string) (*Client, *pool) {
 	c, err := New(server, Options{Attempts: 1})
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
-	return c, c.merger.transport.(*fastTransport).pools[c.nodes[0]]
+	return c, c.merger.transport.(*fastTransport).pools[poolKey{c.nodes[0], true}]
 }
 
 var hello = Outgoing{Topic: "t", Payload: []byte("hello")}
@@ -56,6 +56,14 @@ func TestClosedConnectionIsNotUsed(t *testing.T) {
 		_, _ = io.Copy(io.Discard, first.tcp) // wait for the end to arrive
 		require.NoError(t, c.Produce(t.Context(), hello))
 	}
+}
+
+func TestMessagesHaveTheirOwnConnections(t *testing.T) {
+	f := newFake(t, Options{}, status(202))
+	require.NoError(t, f.client.Call(t.Context(), "GET", "/v1/topics/produce", nil, nil, nil))
+	other := f.last.RemoteAddr
+	require.NoError(t, f.client.Produce(t.Context(), hello))
+	require.Equal(t, canProbe, other != f.last.RemoteAddr)
 }
 
 func TestLostResponseIsNotRepeated(t *testing.T) {
