@@ -17,17 +17,18 @@ func (n *Node) Produce(m engine.Message) error {
 	return n.produce(func() error { return n.Engine.Produce(m) })
 }
 
-// ProduceEach is like [Node.Produce], for messages that succeed or fail independently.
-func (n *Node) ProduceEach(messages []engine.Message, errs []error) {
+// ProduceEach is like [Node.ProduceBatch], for batches that succeed or fail independently. The
+// first message of each names its topic.
+func (n *Node) ProduceEach(batches [][]engine.Message, errs []error) {
 	refused := n.produce(func() error {
-		n.Engine.ProduceEach(messages, errs)
+		n.Engine.ProduceEach(batches, errs)
 		return nil
 	})
-	for i, m := range messages {
+	for i, batch := range batches {
 		if refused != nil {
 			errs[i] = refused
 		} else if n.mayLag(errs[i]) {
-			errs[i] = n.Produce(m)
+			errs[i] = n.ProduceBatch(batch[0].Topic, batch)
 		}
 	}
 }

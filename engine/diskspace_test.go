@@ -238,26 +238,39 @@ func TestProduceEachReportsWhatItStored(t *testing.T) {
 		l.topic(TopicSpec{Name: "a", Partitions: 1})
 		l.topic(TopicSpec{Name: "b", Partitions: 1})
 		stored, split := map[string][]string{}, 0
+		unknown := map[string]bool{}
 		l.m.SetFaults(sim.FaultPlan{NoSpace: 200_000})
 		for call := range 40 {
-			messages := make([]Message, 15)
-			for i := range messages {
-				messages[i] = Message{Topic: topics[i%3], Payload: fmt.Appendf(nil, "%d.%-900d", call, i)}
-			}
-			errs := make([]error, len(messages))
-			l.call(func(e *core) { e.ProduceEach(messages, errs) })
-			for i, m := range messages {
-				switch {
-				case m.Topic == "absent":
-					require.ErrorIs(t, errs[i], ErrTopicNotFound)
-				case errs[i] == nil:
-					stored[m.Topic] = append(stored[m.Topic], string(m.Payload))
-				default:
-					require.ErrorIs(t, errs[i], ErrDiskFull)
-					require.ErrorIs(t, errs[i], ErrOutcomeUnknown)
+			batches := make([][]Message, 9)
+			for i := range batches {
+				for k := range 1 + i%2*2 {
+					payload := fmt.Appendf(nil, "%d.%d.%-900d", call, i, k)
+					batches[i] = append(batches[i], Message{Topic: topics[i%3], Payload: payload})
 				}
 			}
-			if errs[0] == nil && errs[13] != nil {
+			const invalid = 3
+			batches[invalid][2].Payload = nil
+			errs := make([]error, len(batches))
+			l.call(func(e *core) { e.ProduceEach(batches, errs) })
+			for i, batch := range batches {
+				topic := batch[0].Topic
+				switch {
+				case topic == "absent":
+					require.ErrorIs(t, errs[i], ErrTopicNotFound)
+				case i == invalid:
+					require.ErrorContains(t, errs[i], "message 2: ")
+				case errs[i] == nil:
+					for _, m := range batch {
+						stored[topic] = append(stored[topic], string(m.Payload))
+					}
+				default:
+					require.ErrorIs(t, errs[i], ErrDiskFull)
+					for _, m := range batch[:len(batch)-1] {
+						unknown[string(m.Payload)] = true // a prefix may be stored
+					}
+				}
+			}
+			if errs[0] == nil && errs[7] != nil {
 				split++
 			}
 		}
@@ -265,13 +278,16 @@ func TestProduceEachReportsWhatItStored(t *testing.T) {
 		l.m.ClearFaults()
 		l.sleep(time.Minute)
 		for _, topic := range topics[:2] {
-			for _, want := range stored[topic] {
-				d := l.mustConsume(topic)
-				require.Equal(t, want, string(d.Payload))
+			var got []string
+			d, err := l.consume(topic, time.Second)
+			for ; err == nil; d, err = l.consume(topic, time.Second) {
+				if !unknown[string(d.Payload)] {
+					got = append(got, string(d.Payload))
+				}
 				require.NoError(t, l.ack(d))
 			}
-			_, err := l.consume(topic, time.Second)
 			require.ErrorIs(t, err, ErrEmpty)
+			require.Equal(t, stored[topic], got)
 		}
 		l.close()
 	})

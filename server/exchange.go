@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"narad/engine"
 	"narad/internal/broker"
 	"narad/server/internal/plainhttp"
 )
@@ -21,7 +22,8 @@ type exchange struct {
 	topic string       // from the path
 
 	call     broker.Call
-	deferred bool // a produce waits for the end of the event loop's round
+	deferred handler           // the rest of a produce that waits for the end of the event loop's round
+	batch    *[]engine.Message // of a batch produce; from messageLists
 
 	// A consume builds its response here; see singleEncoder and batchEncoder.
 	response    []byte

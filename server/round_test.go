@@ -18,12 +18,12 @@ import (
 // hookedRounds is a queue that calls before ahead of each ProduceEach.
 type hookedRounds struct {
 	broker.Queue
-	before func([]engine.Message)
+	before func([][]engine.Message)
 }
 
-func (q hookedRounds) ProduceEach(messages []engine.Message, errs []error) {
-	q.before(messages)
-	q.Queue.ProduceEach(messages, errs)
+func (q hookedRounds) ProduceEach(batches [][]engine.Message, errs []error) {
+	q.before(batches)
+	q.Queue.ProduceEach(batches, errs)
 }
 
 // sendUntil sends a request on new connections until reached has a value. A request misses the loop
@@ -48,7 +48,7 @@ func TestHungRound(t *testing.T) {
 	s.produceTo("orders", "", "early")
 	reached, release := make(chan struct{}, 1), make(chan struct{})
 	var once sync.Once
-	s.queue.Queue = hookedRounds{s.queue.Queue, func([]engine.Message) {
+	s.queue.Queue = hookedRounds{s.queue.Queue, func([][]engine.Message) {
 		once.Do(func() {
 			reached <- struct{}{}
 			<-release
@@ -77,7 +77,7 @@ func TestRoundOutlivesTopic(t *testing.T) {
 	s.topic(`"name":"orders"`)
 	reached := make(chan struct{}, 1)
 	var once sync.Once
-	s.queue.Queue = hookedRounds{s.queue.Queue, func([]engine.Message) {
+	s.queue.Queue = hookedRounds{s.queue.Queue, func([][]engine.Message) {
 		once.Do(func() {
 			require.NoError(t, s.engine.DeleteTopic("orders"))
 			_, err := s.engine.CreateTopic(engine.TopicSpec{Name: "orders", Tracked: true})
@@ -114,5 +114,29 @@ func TestRoundResults(t *testing.T) {
 			require.Equal(t, 202, resp.StatusCode)
 			require.Equal(t, fmt.Sprintf("%d-%d", round, i), resp.Header.Get(idHeader))
 		}
+	}
+}
+
+// A small batch joins a round, and is validated and stored again if its topic is replaced by then.
+func TestBatchInRound(t *testing.T) {
+	s := newServed(t, settings{})
+	s.topic(`"name":"orders","tracked":true`)
+	reached := make(chan struct{}, 1)
+	var once sync.Once
+	s.queue.Queue = hookedRounds{s.queue.Queue, func(batches [][]engine.Message) {
+		once.Do(func() {
+			require.Len(t, batches[0], 2)
+			require.NoError(t, s.engine.DeleteTopic("orders"))
+			_, err := s.engine.CreateTopic(engine.TopicSpec{Name: "orders"})
+			require.NoError(t, err)
+			reached <- struct{}{}
+		})
+	}}
+	request := post("/v1/topics/orders/produce/batch", `{"messages":[{"payload":1},{"payload":2}]}`)
+	resp, body := responded(t, sendUntil(t, s, request, reached), "POST")
+	require.Equal(t, 202, resp.StatusCode)
+	require.JSONEq(t, `{"accepted":2}`, body, "the new topic is plain")
+	for range 2 {
+		require.Equal(t, 200, s.get("/v1/topics/orders/consume?wait=10s").status)
 	}
 }

@@ -18,9 +18,13 @@ const smallBody = 64 << 10
 type produceState struct {
 	counted bool // the call is admitted, and included in Broker.producing
 
-	given    engine.Message // as the client sent it
-	prepared engine.Message // with its ID and the incarnation that it was validated against
-	grouped  bool           // StoreGroup has tried to store it, with the result err
+	given  engine.Message    // a single message, as the client sent it
+	single [1]engine.Message // backing array for prepared
+	// prepared holds the messages with their IDs and the incarnation that they were validated
+	// against.
+	prepared []engine.Message
+	assigned []int // the messages of a batch whose IDs are not the client's
+	grouped  bool  // StoreGroup has tried to store them, with the result err
 	err      error
 }
 
@@ -80,7 +84,7 @@ func (c *Call) prepare() error {
 	if err := c.b.rejectDelayChild(m.Topic); err != nil {
 		return err
 	}
-	if c.b.mayTakeLong(&m) {
+	if c.b.mayTakeLong(m.Topic, needsTracked(m)) {
 		c.client.Detach()
 	}
 	t, err := c.b.topicForProduce(m.Topic, needsTracked(m))
@@ -101,7 +105,8 @@ func (c *Call) prepare() error {
 		return err
 	}
 	m.Incarnation = t.ID
-	c.produce.prepared = m
+	c.produce.single[0] = m
+	c.produce.prepared = c.produce.single[:]
 	return nil
 }
 
@@ -110,56 +115,62 @@ func (c *Call) prepare() error {
 func (c *Call) FinishProduce() (id string, err error) {
 	p := &c.produce
 	err = p.err
+	if rejected, ok := errors.AsType[*engine.BatchError](err); ok {
+		err = rejected.Err // the client sent no batch
+	}
 	if !p.grouped {
-		err = c.b.queue.Produce(p.prepared)
+		err = c.b.queue.Produce(p.prepared[0])
 	}
 	for errors.Is(err, engine.ErrTopicChanged) {
 		c.client.Detach()
 		if err := c.prepare(); err != nil {
 			return "", err
 		}
-		err = c.b.queue.Produce(p.prepared)
+		err = c.b.queue.Produce(p.prepared[0])
 	}
 	if err != nil {
 		return "", err
 	}
-	return p.prepared.ID, nil
+	return p.prepared[0].ID, nil
 }
 
 // group holds the arguments of a call of ProduceEach.
 type group struct {
-	messages []engine.Message
-	errs     []error
+	batches [][]engine.Message
+	errs    []error
 }
 
 var groups = sync.Pool{New: func() any { return new(group) }}
 
 // StoreGroup stores the prepared messages of n calls with one append. call returns the i-th of
-// them. Each call learns its own result from [Call.FinishProduce].
+// them. Each call learns its own result from [Call.FinishProduce] or [Call.FinishBatch].
 func (b *Broker) StoreGroup(n int, call func(i int) *Call) {
 	g := groups.Get().(*group)
 	defer groups.Put(g)
-	g.messages = g.messages[:0]
+	g.batches = g.batches[:0]
 	g.errs = g.errs[:0]
 	for i := range n {
-		g.messages = append(g.messages, call(i).produce.prepared)
+		g.batches = append(g.batches, call(i).produce.prepared)
 		g.errs = append(g.errs, nil)
 	}
 
-	b.queue.ProduceEach(g.messages, g.errs)
+	b.queue.ProduceEach(g.batches, g.errs)
 	for i, err := range g.errs {
 		p := &call(i).produce
 		p.grouped = true
 		p.err = err
 	}
-	clear(g.messages) // drop the references to keys and payloads
+	clear(g.batches) // drop the references to keys and payloads
 }
 
-// ProduceBatch stores all messages or none, and returns once they have been fsynced. In a tracked
-// topic it fills in the missing IDs. bodySize is the size of the request body that the payloads
-// point into, for which the front has reserved memory.
-func (c *Call) ProduceBatch(topic string, messages []engine.Message, bodySize int) error {
-	c.client.Detach()
+// smallBatch is the number of messages up to which a batch is quick to validate and encode.
+const smallBatch = 100
+
+// PrepareBatch is like [Call.PrepareProduce] for one or more messages, of which all or none are
+// stored. The front must then call [Call.FinishBatch], and keep messages until that returns. In a
+// tracked topic the missing IDs are filled in. bodySize is the size of the request body that the
+// payloads point into, for which the front has reserved memory.
+func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize int) error {
 	if err := c.AdmitProduce(topic, 0); err != nil {
 		return err
 	}
@@ -182,52 +193,73 @@ func (c *Call) ProduceBatch(topic string, messages []engine.Message, bodySize in
 		return err
 	}
 
-	for {
-		assigned, err := c.prepareBatch(topic, messages)
-		if err != nil {
-			return err
-		}
-		c.cpu.Release()
-		err = c.b.queue.ProduceBatch(topic, messages)
-		if !errors.Is(err, engine.ErrTopicChanged) {
-			return err
-		}
-		// The new incarnation may be plain, and would reject these IDs as the client's.
-		for _, i := range assigned {
-			messages[i].ID = ""
-		}
+	for i := range messages {
+		messages[i].Topic = topic
+		messages[i].User = c.User()
 	}
+	c.produce.prepared = messages
+	return c.prepareBatch()
 }
 
-// prepareBatch validates messages against the current incarnation of their topic. It returns the
-// indexes of the messages to which it gave an ID.
-func (c *Call) prepareBatch(topic string, messages []engine.Message) (assigned []int, err error) {
-	t, err := c.b.topicForProduce(topic, slices.ContainsFunc(messages, needsTracked))
-	if err != nil {
-		return nil, err
+// FinishBatch is like [Call.FinishProduce], after [Call.PrepareBatch].
+func (c *Call) FinishBatch() error {
+	p := &c.produce
+	topic := p.prepared[0].Topic
+	err := p.err
+	if !p.grouped {
+		err = c.b.queue.ProduceBatch(topic, p.prepared)
 	}
+	for errors.Is(err, engine.ErrTopicChanged) {
+		c.client.Detach()
+		// The new incarnation may be plain, and would reject these IDs as the client's.
+		for _, i := range p.assigned {
+			p.prepared[i].ID = ""
+		}
+		if err := c.prepareBatch(); err != nil {
+			return err
+		}
+		err = c.b.queue.ProduceBatch(topic, p.prepared)
+	}
+	return err
+}
+
+// prepareBatch validates the messages of a batch against the current incarnation of their topic.
+func (c *Call) prepareBatch() error {
+	p := &c.produce
+	messages := p.prepared
+	topic := messages[0].Topic
+	mustBeTracked := slices.ContainsFunc(messages, needsTracked)
+	if len(messages) > smallBatch || c.b.mayTakeLong(topic, mustBeTracked) {
+		c.client.Detach()
+	}
+	t, err := c.b.topicForProduce(topic, mustBeTracked)
+	if err != nil {
+		return err
+	}
+
 	for i := range messages {
 		m := &messages[i]
-		m.User = c.User()
 		m.Incarnation = t.ID
 		if err := c.checkSchema(t.Name, m.Payload); err != nil {
-			return nil, AtMessage(i, err)
+			return AtMessage(i, err)
 		}
 		if m.Partition.Index() >= t.Partitions {
-			return nil, AtMessage(i, Errorf(CodeInvalidArgument,
+			return AtMessage(i, Errorf(CodeInvalidArgument,
 				"partition %d is out of range: topic %s has partitions 0 to %d",
 				m.Partition.Index(), t.Name, t.Partitions-1))
 		}
 	}
+	p.assigned = nil
 	for i := range messages {
 		if t.Tracked && messages[i].ID == "" {
-			assigned = append(assigned, i)
+			p.assigned = append(p.assigned, i)
 		}
 		if err := c.b.assignID(&t, &messages[i]); err != nil {
-			return nil, AtMessage(i, err)
+			return AtMessage(i, err)
 		}
 	}
-	return assigned, nil
+	c.cpu.Release()
+	return nil
 }
 
 // AtMessage prefixes the text of err with the index of a message in its batch. The prefix must not
@@ -263,13 +295,13 @@ func (b *Broker) rejectDelayChild(topic string) error {
 // needsTracked reports whether a client's message has anything that a plain topic cannot store.
 func needsTracked(m engine.Message) bool { return m.ID != "" || len(m.Headers) > 0 || m.Delay != 0 }
 
-// mayTakeLong reports whether a message needs a schema check, or a topic or setting for which this
+// mayTakeLong reports whether a produce needs a schema check, or a topic or setting for which this
 // node must first ask the leader.
-func (b *Broker) mayTakeLong(m *engine.Message) bool {
+func (b *Broker) mayTakeLong(topic string, mustBeTracked bool) bool {
 	state := b.state()
-	t, exists := state.Topic(m.Topic)
-	schema, _ := state.LatestSchema(m.Topic)
-	lacksTracking := !t.Tracked && needsTracked(*m)
+	t, exists := state.Topic(topic)
+	schema, _ := state.LatestSchema(topic)
+	lacksTracking := mustBeTracked && !t.Tracked
 	return !exists || lacksTracking || schema.Version > 0
 }
 

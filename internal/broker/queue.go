@@ -37,7 +37,7 @@ type Node interface {
 // Messages is the data path of a [Queue].
 type Messages interface {
 	Produce(m engine.Message) error
-	ProduceEach(messages []engine.Message, errs []error)
+	ProduceEach(batches [][]engine.Message, errs []error)
 	ProduceBatch(topic string, messages []engine.Message) error
 	Consume(r *private.ConsumeRequest) (*engine.Delivery, error)
 	ConsumeBatch(
