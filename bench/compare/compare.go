@@ -105,6 +105,20 @@ type system struct {
 // connect creates a queue and connects the clients for a run. It disconnects when ctx is done.
 type connect func(ctx context.Context, s load.Spec) (load.Queue, error)
 
+// firstError passes an error from a client's background work to a consumer. Its capacity is 1.
+type firstError chan error
+
+// set never blocks, and ignores nil.
+func (f firstError) set(err error) {
+	if err == nil {
+		return
+	}
+	select {
+	case f <- err:
+	default:
+	}
+}
+
 // row is a workload at one level of concurrency.
 type row struct {
 	workload string

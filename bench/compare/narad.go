@@ -41,7 +41,7 @@ func findNarad(dir string, binaries []string) (builds []system, err error) {
 		builds = append(builds, system{
 			name: name, version: strings.TrimSpace(version), clusters: true, overhead: 700 * time.Millisecond,
 			settings: "narad serve and a topic with default settings, without authentication; package " +
-				fmt.Sprintf("client, Produce, and Work with a prefetch of %d.", prefetch),
+				fmt.Sprintf("client, Produce, and Work with a prefetch of %d, which acks in the background.", prefetch),
 			produce: "synced before the response.",
 			ack: "confirmed but not yet durable. It is written within about 100 ms and synced within " +
 				"about 1 s; a crash before that redelivers the message.",
@@ -80,7 +80,7 @@ func startNarad(g *servers, path string) (connect, error) {
 				return nil, err
 			}
 		}
-		q := naradQueue{client: c, payloads: make(chan []byte), failed: make(chan error, 1)}
+		q := naradQueue{client: c, payloads: make(chan []byte), failed: make(firstError, 1)}
 		if s.Mode == load.Full {
 			working, stop := context.WithCancel(ctx)
 			var worker sync.WaitGroup
@@ -94,19 +94,13 @@ func startNarad(g *servers, path string) (connect, error) {
 type naradQueue struct {
 	client   *client.Client
 	payloads chan []byte
-	failed   chan error // holds the first error of Work
+	failed   firstError // of Work
 }
 
-// work consumes until ctx is done. Each of the workers hands a message to a consumer, and then
-// waits for the confirmation of its ack.
+// work consumes until ctx is done. Each handler passes its message to a consumer, and Work then acks
+// it in the background.
 func (q naradQueue) work(ctx context.Context, workers int) {
-	fail := func(err error) {
-		select {
-		case q.failed <- err:
-		default:
-		}
-	}
-	o := client.WorkOptions{Workers: workers, Report: fail}
+	o := client.WorkOptions{Workers: workers, Prefetch: prefetch, Report: q.failed.set}
 	err := q.client.Work(ctx, queueName, o, func(_ context.Context, m *client.Message) error {
 		select {
 		case q.payloads <- m.Payload:
@@ -114,7 +108,7 @@ func (q naradQueue) work(ctx context.Context, workers int) {
 		}
 		return nil
 	})
-	fail(cmp.Or(err, ctx.Err()))
+	q.failed.set(cmp.Or(err, ctx.Err()))
 }
 
 func (q naradQueue) Produce(ctx context.Context, payload []byte) error {

@@ -26,9 +26,9 @@ func findNATS(string) (system, error) {
 		name: "NATS", version: version, clusters: true, overhead: 400 * time.Millisecond,
 		settings: "a JetStream file stream with one replica and a durable pull consumer; sync_interval " +
 			"always (the default is 2 minutes); " + library("nats.go", "github.com/nats-io/nats.go") +
-			", a shared connection per node, Publish, Consume with its default prefetch, DoubleAck.",
+			", a shared connection per node, Publish, Consume with its default prefetch, Ack.",
 		produce: "synced before the response.",
-		ack: "confirmed but not yet durable. Consumer state is synced in the background, about " +
+		ack: "not confirmed. Consumer state is synced in the background, about " +
 			"every 100 ms; a crash before that redelivers the message.",
 		start: func(g *servers) (connect, error) { return startNATS(g, path) },
 	}, err
@@ -127,7 +127,7 @@ func (q *natsQueue) Produce(ctx context.Context, payload []byte) error {
 func (q *natsQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
 	select {
 	case m := <-q.messages:
-		return m.Data(), func() error { return m.DoubleAck(ctx) }, nil
+		return m.Data(), m.Ack, nil
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}

@@ -11,7 +11,8 @@ import (
 )
 
 // go-redis pipelines only the commands that one caller hands it. This file gives Redis what Narad's
-// client does by itself: concurrent calls share a round trip, and messages are fetched ahead.
+// client does by itself: concurrent calls share a round trip, messages are fetched ahead, and a
+// consumer does not wait for its ack.
 
 const (
 	redisInFlight = 2   // round trips of each kind, as in package client
@@ -21,7 +22,7 @@ const (
 
 func findPipelinedRedis(string) (system, error) {
 	usage := fmt.Sprintf("with concurrent XADDs in one pipeline and concurrent acks in one XACK, %d "+
-		"of each in flight, and a prefetch of %d.", redisInFlight, prefetch)
+		"of each in flight, acks in the background, and a prefetch of %d.", redisInFlight, prefetch)
 	return redisSystem("Redis pipelined", usage, newPipelinedQueue)
 }
 
@@ -29,13 +30,11 @@ type pipelinedQueue struct {
 	adds     sharedTrips[[]byte]
 	acks     sharedTrips[string]
 	messages chan redis.XMessage
-	failed   chan error // has room for each fetcher's error
+	failed   firstError // holds the first error of a fetch or an ack
 }
 
 func newPipelinedQueue(ctx context.Context, c *redis.Client, s load.Spec) load.Queue {
-	q := &pipelinedQueue{
-		messages: make(chan redis.XMessage, prefetch), failed: make(chan error, redisFetchers),
-	}
+	q := &pipelinedQueue{messages: make(chan redis.XMessage, prefetch), failed: make(firstError, 1)}
 	q.adds.send = func(payloads [][]byte) error {
 		p := c.Pipeline()
 		for _, payload := range payloads {
@@ -44,10 +43,14 @@ func newPipelinedQueue(ctx context.Context, c *redis.Client, s load.Spec) load.Q
 		_, err := p.Exec(ctx)
 		return err
 	}
-	q.acks.send = func(ids []string) error { return c.XAck(ctx, queueName, redisGroup, ids...).Err() }
+	q.acks.send = func(ids []string) error {
+		err := c.XAck(ctx, queueName, redisGroup, ids...).Err()
+		q.failed.set(err)
+		return err
+	}
 	if s.Mode == load.Full {
 		for range redisFetchers {
-			go func() { q.failed <- q.fetch(ctx, c) }()
+			go func() { q.failed.set(q.fetch(ctx, c)) }()
 		}
 	}
 	return q
@@ -76,7 +79,7 @@ func (q *pipelinedQueue) Produce(_ context.Context, payload []byte) error {
 func (q *pipelinedQueue) Consume(ctx context.Context) ([]byte, func() error, error) {
 	select {
 	case m := <-q.messages:
-		return payloadOf(m), func() error { return q.acks.do(m.ID) }, nil
+		return payloadOf(m), func() error { q.acks.start(m.ID); return nil }, nil
 	case err := <-q.failed:
 		return nil, nil, err
 	case <-ctx.Done():
@@ -108,6 +111,16 @@ func (s *sharedTrips[T]) do(item T) error {
 	}
 	<-t.done
 	return t.err
+}
+
+// start is like do, but does not wait for the result.
+func (s *sharedTrips[T]) start(item T) {
+	if s.join(item) == nil {
+		go func() {
+			defer s.leave()
+			_ = s.send([]T{item})
+		}()
+	}
 }
 
 // join returns the trip that item waits in, or nil if the caller must send it and call leave.

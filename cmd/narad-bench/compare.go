@@ -22,7 +22,8 @@ func (a *app) compareCommand() *cobra.Command {
 		Use: "compare", Short: "Compare Narad with Redis, NATS, RabbitMQ and PostgreSQL", Args: cobra.NoArgs,
 		Long: `Run the same workloads against Narad and against each of Redis, NATS JetStream, RabbitMQ and
 PostgreSQL that is installed. Every system syncs a message to disk before confirming it, and is used
-through its standard Go client. The systems take turns, each run on a new server under --dir.
+through its standard Go client, as its documentation recommends. Redis runs twice: plain, and with
+concurrent calls pipelined. The systems take turns, each run on a new server under --dir.
 
 Workloads, all with 1 KiB messages:
   produce  each client sends a message and waits for the confirmation
