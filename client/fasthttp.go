@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net/http"
 	"strings"
-	"sync"
 
 	"github.com/valyala/fasthttp"
 )
@@ -112,10 +111,10 @@ func (t *fastTransport) write(c *conn, n *node, op *call) (int, error) {
 
 	// The server is fastest with a request that arrives in one piece, so a small body is copied.
 	first := min(len(op.body), maxCopyBytes)
-	buf := writeBuffers.Get().(*[]byte)
-	defer writeBuffers.Put(buf)
-	*buf = append(h.AppendBytes((*buf)[:0]), op.body[:first]...)
-	written, err := c.stream.Write(*buf)
+	buf := newBuffer()
+	defer buf.free()
+	buf.bytes = append(h.AppendBytes(buf.bytes), op.body[:first]...)
+	written, err := c.stream.Write(buf.bytes)
 	if err != nil || first == len(op.body) {
 		return written, err
 	}
@@ -125,8 +124,6 @@ func (t *fastTransport) write(c *conn, n *node, op *call) (int, error) {
 
 // maxCopyBytes is how much of a body is sent in the same write as the headers.
 const maxCopyBytes = 128 << 10
-
-var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // read reads the response to op. keepAlive says whether another response can follow.
 func read(from *bufio.Reader, op *call) (a response, keepAlive bool, err error) {

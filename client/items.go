@@ -13,8 +13,8 @@ import (
 // item is the form that a call takes as part of a batch.
 type item interface {
 	key() batchKey
-	// encode returns the item as an element of the batch's JSON array, in a buffer of its own.
-	encode() []byte
+	// appendTo appends the item as an element of the batch's JSON array.
+	appendTo(dst []byte) []byte
 }
 
 // batchKey is what the items of a batch have in common.
@@ -37,9 +37,7 @@ func (m *produceItem) key() batchKey {
 	return key
 }
 
-func (m *produceItem) encode() []byte {
-	return appendOutgoing(make([]byte, 0, wireSize(Outgoing(*m))), Outgoing(*m))
-}
+func (m *produceItem) appendTo(dst []byte) []byte { return appendOutgoing(dst, Outgoing(*m)) }
 
 // leaseItem is the item of an operation on a lease.
 type leaseItem struct {
@@ -64,35 +62,31 @@ func newLeaseItem(topic, handle string, v action) item {
 
 func (l *leaseItem) key() batchKey { return l.batch }
 
-func (l *leaseItem) encode() []byte {
-	return appendQuoted(make([]byte, 0, len(l.handle)+len(`""`)), l.handle)
-}
+func (l *leaseItem) appendTo(dst []byte) []byte { return appendQuoted(dst, l.handle) }
 
-// call returns the request for a batch of encoded items.
-func (k batchKey) call(items [][]byte) call {
+// call returns the request for a batch of encoded items. Its body is written to buf.
+func (k batchKey) call(buf *buffer, items [][]byte) call {
 	if !k.leases {
-		return batchCall(k.topic, k.query, listObject("messages", items))
+		buf.bytes = appendList(buf.bytes, "messages", items)
+		return batchCall(k.topic, k.query, buf.bytes)
 	}
+	buf.bytes = appendList(buf.bytes, "receipt_handles", items)
 	return call{
 		method: http.MethodPost, path: topicPath(k.topic, "/ack"), query: k.query,
-		kind: jsonBody, body: listObject("receipt_handles", items), want: http.StatusOK,
+		kind: jsonBody, body: buf.bytes, want: http.StatusOK,
 	}
 }
 
-// listObject returns a JSON object whose only field is an array of the given encoded elements.
-func listObject(name string, elements [][]byte) []byte {
-	size := len(`{"":[]}`) + len(name)
-	for _, e := range elements {
-		size += len(e) + len(",")
-	}
-	body := append(appendQuoted(append(make([]byte, 0, size), '{'), name), ":["...)
+// appendList appends a JSON object whose only field is an array of the given encoded elements.
+func appendList(dst []byte, name string, elements [][]byte) []byte {
+	dst = append(appendQuoted(append(dst, '{'), name), ":["...)
 	for i, e := range elements {
 		if i > 0 {
-			body = append(body, ',')
+			dst = append(dst, ',')
 		}
-		body = append(body, e...)
+		dst = append(dst, e...)
 	}
-	return append(body, "]}"...)
+	return append(dst, "]}"...)
 }
 
 // split turns the successful response to a batch of n items into the responses that they would have

@@ -50,8 +50,8 @@ type lane struct {
 // group is the calls that share one request.
 type group struct {
 	// merger.mu guards these. Only callers changes once the group has left lane.waiting.
-	items   [][]byte // encoded; nil where the caller has withdrawn
-	bytes   int
+	items   [][]byte // slices of encoded or of its earlier arrays; nil if the caller has withdrawn
+	encoded *buffer
 	callers int                // those who still wait for the result
 	hold    *time.Timer        // enforces maxHold
 	cancel  context.CancelFunc // aborts the request
@@ -73,7 +73,10 @@ func (m *merger) roundTrip(ctx context.Context, n *node, op *call) (response, er
 	// The first pass spares a lone call the encoding, which is too slow to do under the lock.
 	l, g, i := m.enter(key, nil)
 	if l == nil {
-		l, g, i = m.enter(key, op.item.encode())
+		buf := newBuffer()
+		buf.bytes = op.item.appendTo(buf.bytes)
+		l, g, i = m.enter(key, buf.bytes)
+		buf.free()
 	}
 	if g == nil {
 		defer m.leave(l)
@@ -91,8 +94,8 @@ func (m *merger) roundTrip(ctx context.Context, n *node, op *call) (response, er
 }
 
 // enter admits a call to its lane. If the lane has room, g is nil, and the caller must send its own
-// request and then call leave. Otherwise the encoded item becomes g.items[i], or if it is nil,
-// enter does nothing and returns no lane.
+// request and then call leave. Otherwise a copy of the encoded item becomes g.items[i], or if it is
+// nil, enter does nothing and returns no lane.
 func (m *merger) enter(key laneKey, encoded []byte) (l *lane, g *group, i int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,17 +116,18 @@ func (m *merger) enter(key laneKey, encoded []byte) (l *lane, g *group, i int) {
 		l.waiting = m.newGroup(l)
 	}
 	g = l.waiting
-	g.items = append(g.items, encoded)
-	g.bytes += len(encoded)
+	begin := len(g.encoded.bytes)
+	g.encoded.bytes = append(g.encoded.bytes, encoded...)
+	g.items = append(g.items, g.encoded.bytes[begin:])
 	g.callers++
-	if len(g.items) >= maxGroupItems || g.bytes >= maxGroupBytes {
+	if len(g.items) >= maxGroupItems || len(g.encoded.bytes) >= maxGroupBytes {
 		m.dispatchLocked(l)
 	}
 	return l, g, len(g.items) - 1
 }
 
 func (m *merger) newGroup(l *lane) *group {
-	g := &group{done: make(chan struct{})}
+	g := &group{encoded: newBuffer(), done: make(chan struct{})}
 	g.hold = time.AfterFunc(maxHold, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -176,7 +180,10 @@ func (m *merger) dispatchLocked(l *lane) {
 func (m *merger) send(ctx context.Context, key laneKey, g *group) {
 	withdrawn := func(item []byte) bool { return item == nil }
 	items := slices.DeleteFunc(slices.Clone(g.items), withdrawn)
-	op := key.call(items)
+	body := newBuffer()
+	defer body.free()
+	op := key.call(body, items)
+	g.encoded.free()
 	a, err := m.transport.roundTrip(ctx, key.node, &op)
 
 	var responses []response
