@@ -116,6 +116,11 @@ func (c *Client) ReleaseAfter(ctx context.Context, topic, handle string, d time.
 
 // settle applies an action to one lease.
 func (c *Client) settle(ctx context.Context, topic, handle string, v action) error {
+	_, err := c.do(ctx, settleCall(topic, handle, v))
+	return err
+}
+
+func settleCall(topic, handle string, v action) call {
 	var q params
 	q.add("receipt_handle", handle)
 	v.addParams(&q)
@@ -128,8 +133,7 @@ func (c *Client) settle(ctx context.Context, topic, handle string, v action) err
 		op.mayBeDone = mayBeSettled
 		op.provesDone = isGone
 	}
-	_, err := c.do(ctx, op)
-	return err
+	return op
 }
 
 // ends reports whether v ends the lease.

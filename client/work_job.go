@@ -22,6 +22,7 @@ type job struct {
 	tracked   bool
 	length    time.Duration // of the lease
 	renewal   action
+	trail     trail // of the requests about the lease
 
 	ctx    context.Context // the handler's
 	cancel context.CancelCauseFunc
@@ -206,10 +207,12 @@ const minLeaseTimeout = 250 * time.Millisecond
 // persist applies a to the lease. It tries once, and then again for as long as the lease can last.
 func (j *job) persist(a action) error {
 	c, settling := j.work.client, j.work.settling.ctx
+	op := settleCall(j.work.topic, j.handle, a)
+	op.trail = &j.trail
 	mayBeDone := false // as in Client.do
 	for tries := 1; ; tries++ {
 		ctx, cancel := context.WithTimeout(settling, max(j.renewEvery(), minLeaseTimeout))
-		err := c.settle(ctx, j.work.topic, j.handle, a)
+		_, err := c.do(ctx, op)
 		cancel()
 		if mayBeDone && errors.Is(err, ErrLeaseLost) {
 			return nil

@@ -372,3 +372,27 @@ func TestLostPrefetchIsNotStarted(t *testing.T) {
 		require.True(t, lost.Load())
 	})
 }
+
+// A node that is cut off from the owner passes its health checks, so only the job can know that it
+// should ask another. Round-robin is no help, since other calls take turns too.
+func TestLeaseRequestsAvoidANodeThatLeftOneUnanswered(t *testing.T) {
+	q := newFakeQueue()
+	q.timeout = 3 * time.Second
+	q.add("t", "job", 0)
+	var c *Client
+	respond := func(r request) reply {
+		c.turn.Store(0) // it is always b's turn
+		if r.node == "b:1" && strings.HasSuffix(r.path, "/ack") {
+			return reply{status: 502, after: time.Hour}
+		}
+		return q.respond(r)
+	}
+	virtual(t, threeNodes, Options{}, respond, func(t *testing.T, client *Client, _ *transport) {
+		c = client
+		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, taking(time.Minute))
+		time.Sleep(70 * time.Second)
+		stop()
+		require.Zero(t, q.count(hasFailed))
+		require.Equal(t, 1, q.count(isAcked))
+	})
+}
