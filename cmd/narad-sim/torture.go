@@ -38,6 +38,7 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 	set.DurationVar(&c.Visibility, "visibility", 1500*time.Millisecond, "visibility timeout")
 	set.DurationVar(&c.Window, "window", 2100*time.Millisecond,
 		"maximum age of an ack that a kill may lose: one 100ms tick plus slack for a busy machine")
+	set.BoolVar(&c.Bursts, "bursts", true, "add many simultaneous calls on one client, which merges them")
 	set.BoolVar(&c.Pauses, "pauses", true, "occasionally pause the server with SIGSTOP")
 	set.BoolVar(&c.Stops, "stops", true, "end every third run with SIGTERM, under load")
 	set.BoolVar(&c.FaultyDisk, "disk", false, "inject I/O errors and full disks (needs /dev/fuse and root)")
@@ -51,7 +52,7 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 		"inject the mutant `name` into the server; the run should then report a violation")
 	set.IntVar(&c.Nodes, "nodes", 1, "number of nodes: 1, or 3 to 9; in a cluster --kills counts all faults")
 	set.StringVar((*string)(&c.Plan), "plan", "storm",
-		"cluster fault plan: storm, calm, rolling, outage, replace or churn")
+		"cluster fault plan: storm, calm, rolling, outage, replace, churn or deploy")
 	set.Int64Var(&c.Ballast, "ballast", 0, "bytes to preload into the cluster's partitions, for --plan replace")
 	set.BoolVar(&c.Prompt, "prompt", false,
 		"ack every message immediately, instead of nacking, dropping or holding some")
@@ -74,7 +75,7 @@ func (f *tortureFlags) validate(set *pflag.FlagSet) error {
 	case c.Nodes != 1 && (c.Nodes < 3 || c.Nodes > 9):
 		return fmt.Errorf("--nodes must be 1, or 3 to 9, not %d", c.Nodes)
 	case !c.Plan.Valid():
-		return fmt.Errorf("--plan must be storm, calm, rolling, outage, replace or churn, not %q", c.Plan)
+		return fmt.Errorf("--plan must be storm, calm, rolling, outage, replace, churn or deploy, not %q", c.Plan)
 	case c.Nodes == 1 && (c.Plan != torture.Storm || c.Ballast != 0 || f.proxy):
 		return errors.New("--plan, --ballast and --proxy require --nodes")
 	case c.Nodes > 1 && (c.FaultyDisk || c.Partitions < c.Nodes):

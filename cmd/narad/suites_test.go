@@ -19,7 +19,7 @@ func suite(t *testing.T, c torture.Config) *torture.Report {
 	path := buildBinary(t)
 	c.Binary, c.Dir, c.Seed = path, t.TempDir(), testsize.Seed()
 	c.Nodes, c.Topics, c.Partitions, c.Producers, c.Consumers, c.Rate = 3, 2, 3, 4, 8, 150
-	c.Tracked = max(c.Tracked, 1)
+	c.Tracked, c.Bursts = max(c.Tracked, 1), true
 	c.Window = 10 * time.Second // TestKill enforces the tight bound on undone acks
 	v, err := torture.Run(t.Context(), c)
 	require.NoError(t, err)
@@ -67,6 +67,15 @@ func TestSuitePoison(t *testing.T) {
 	require.Positive(t, v.Tracked.Poison)
 	require.Equal(t, v.Tracked.Poison, v.Tracked.DeadPoison)
 	require.Zero(t, v.Tracked.DeadOthers)
+}
+
+// RTY-08, RTY-09: workers are redeployed in mid-job while each node in turn is frozen for longer
+// than a lease. No healthy job is dead-lettered.
+func TestSuiteDeploys(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	v := suite(t, torture.Config{Plan: torture.Deploy, Visibility: 5 * time.Second})
+	require.Equal(t, 3, v.Pauses)
+	require.Positive(t, v.Jobs.Completed)
 }
 
 func TestSuiteStorm(t *testing.T) {

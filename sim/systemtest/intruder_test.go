@@ -71,8 +71,10 @@ func (r *run) babble(p *process, from *host, connections, size int) {
 				c.Write(noise)
 			}
 			c.SetDeadline(time.Now().Add(hangUpTime))
-			serving := p.serving.Load()
-			if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) && serving && !p.ending.Load() {
+			began, serving := r.now(), p.serving.Load()
+			_, err = io.Copy(io.Discard, c)
+			kept := errors.Is(err, os.ErrDeadlineExceeded) && serving && !p.ending.Load()
+			if kept && !r.excuse("connection kept", r.cause(p.name, began, []string{"freeze"})) {
 				r.violation("%s has kept a connection without a handshake for %v", p.name, hangUpTime)
 			}
 		})

@@ -156,6 +156,7 @@ func (r *run) launch(m *machine) *process {
 	p.http = &http.Client{Transport: r.newTransport(p)}
 	p.client = r.clientOf(p, "admin", rootPassword)
 	r.net.change(func() { delete(r.net.off, m.ip) })
+	tasks := &goroutines{skew: &m.skew, frozen: &p.host.frozen}
 	o := daemon.Options{
 		Config: r.configure(m), DisplayDir: "data",
 		Logger:  slog.New(processLog{r.log.With("at", m.name).Handler(), r, p}),
@@ -164,7 +165,7 @@ func (r *run) launch(m *machine) *process {
 			Listen: func(addr string) (net.Listener, error) { return r.net.listen(p.host, addr) },
 			Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return r.net.dial(ctx, p.host, addr) },
 			Lookup: r.lookUp,
-			Env:    env.Simulated(&goroutines{skew: &m.skew}, r.fileSystem(m.volume.disk, p.beforeIO)),
+			Env:    env.Simulated(tasks, r.fileSystem(m.volume.disk, p.beforeIO)),
 			Opened: func(n *node.Node) { r.watch(p, n) }, IOProgress: p.ioProgress, PasswordCost: bcrypt.MinCost,
 		},
 	}
@@ -331,7 +332,7 @@ func (r *run) watch(p *process, n *node.Node) {
 		if p.killed.Load() {
 			return
 		}
-		for _, topic := range r.traffic.Topics() {
+		for _, topic := range r.topics() {
 			for i, a := range state.Placement(topic).All() {
 				r.assign(p.machine, torture.Partition{Topic: topic, Index: int(i)}, a)
 			}

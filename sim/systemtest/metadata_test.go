@@ -170,6 +170,9 @@ func (r *run) changeMetadata(v verb, rng *rand.Rand) {
 		r.violation("%+v: %v", c, err)
 	case e.Status == http.StatusNotFound, e.Status == http.StatusConflict:
 		c.status = e.Status
+	case e.Status == http.StatusBadRequest && mentions(err, "read request body") &&
+		r.excuse("body timed out", r.cause(p.name, c.call, []string{"freeze"})):
+		return
 	case e.Status == http.StatusBadRequest:
 		r.violation("%+v: %v", c, err)
 	case e.Unsent, e.Status/100 == 4, e.Status == http.StatusServiceUnavailable && !mentions(e, "may still be applied"):
@@ -284,7 +287,7 @@ func (r *run) revokeDuringPoll(i int) {
 		u, _ := p.broker.Load().State().User(name)
 		newPassword := created.Name != "" && !bytes.Equal(u.PasswordHash, created.PasswordHash)
 		if revoked.exceeds(limit, r.now(), len(u.Grants) == 0 || newPassword) &&
-			!r.excuse("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk"})) {
+			!r.excuse("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk", "freeze"})) {
 			r.violation("the long poll of %s at %s has outlived its grant by %v", name, p.name, limit)
 		}
 	}

@@ -446,7 +446,12 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		t.p.unanswered.Add(1)
 	}
 	produces := strings.Contains(f.request, "/torture-") && strings.Contains(f.request, "/produce")
-	if f.status == http.StatusInternalServerError || produces && f.status != http.StatusAccepted {
+	// The callers of a burst check their own results. Some send invalid messages or give up early.
+	gaveUp := req.Context().Err() != nil && t.r.now()-f.call < time.Second
+	invalid := f.status == http.StatusBadRequest || f.status == http.StatusConflict
+	provoked := t.r.plan.has("bursts") && (invalid || gaveUp)
+	produceFailed := produces && f.status != http.StatusAccepted && !provoked
+	if f.status == http.StatusInternalServerError || produceFailed {
 		if err == nil {
 			body, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
@@ -466,6 +471,7 @@ func (r *run) checkFailures() {
 	for _, f := range r.failures {
 		node, causes := f.node, []string{
 			"crash", "power-loss", "stop", "stop with full-disk", "stop with disk-errors", "hung-disk", "join",
+			"freeze",
 		}
 		switch f.status {
 		case 0:

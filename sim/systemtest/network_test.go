@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -35,6 +36,7 @@ type host struct {
 	machine, ip string
 	dead        bool
 	reset       bool // its connections were not closed, so peers get a reset once it has power
+	frozen      atomic.Bool
 }
 
 func newNetwork(latency time.Duration) *network {
@@ -64,6 +66,19 @@ func (n *network) change(f func()) {
 // cut adds delta to the number of cuts between two machines.
 func (n *network) cut(a, b string, delta int) {
 	n.change(func() { n.cuts[[2]string{a, b}] += delta; n.cuts[[2]string{b, a}] += delta })
+}
+
+// thaw ends a freeze. A real server asks the kernel whether a client has left meanwhile. It cannot
+// ask this network, so its writes to such a client fail instead.
+func (n *network) thaw(h *host) {
+	n.change(func() {
+		h.frozen.Store(false)
+		for c := range n.conns {
+			if c.host == h && c.peer.closed {
+				c.broken = true
+			}
+		}
+	})
 }
 
 func (n *network) silent(from, to *host) bool {
@@ -228,11 +243,13 @@ type conn struct {
 	in       []packet
 	deadline time.Time
 	closed   bool
+	broken   bool // writes fail
 }
 
 type packet struct {
 	data []byte
 	due  time.Time
+	held bool // written by a frozen process, and so not before it thaws
 }
 
 func (c *conn) LocalAddr() net.Addr              { return &net.TCPAddr{IP: net.ParseIP(c.host.ip)} }
@@ -264,10 +281,14 @@ func (c *conn) Write(b []byte) (int, error) {
 	if c.closed || c.host.dead {
 		return 0, net.ErrClosed
 	}
+	if c.broken {
+		return 0, &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
+	}
 	if len(c.peer.in) == 0 {
 		signal(c.peer.wake)
 	}
-	c.peer.in = append(c.peer.in, packet{append([]byte(nil), b...), time.Now().Add(c.n.delay())})
+	due := time.Now().Add(c.n.delay())
+	c.peer.in = append(c.peer.in, packet{append([]byte(nil), b...), due, c.host.frozen.Load()})
 	return len(b), nil
 }
 
@@ -281,7 +302,8 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, net.ErrClosed
 		case passed(c.deadline):
 			return 0, os.ErrDeadlineExceeded
-		case c.n.silent(c.host, far):
+		case c.n.silent(c.host, far), c.host.frozen.Load():
+		case far.frozen.Load() && (len(c.in) == 0 || c.in[0].held):
 		case far.reset:
 			return 0, &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
 		case len(c.in) > 0 && passed(c.in[0].due):

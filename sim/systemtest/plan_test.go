@@ -40,6 +40,8 @@ var rarerFeatures = []string{
 	"clock-rot",    // the clock file is damaged while a node is down
 	"imported",     // the first node's volume was written by an embedded engine
 	"intruder",     // garbage, idle connections and wrong credentials on the peer ports
+	"bursts",       // many simultaneous calls on one client, which merges them
+	"workers",      // jobs for client.Work, whose workers are redeployed while nodes freeze
 }
 
 // kind is a kind of fault or operator action.
@@ -80,6 +82,9 @@ var kinds = []kind{
 	{"forget", operator, (*run).forget},
 	{"abort-move", inCluster, (*run).abortMoves},
 }
+
+// freezing is not among the kinds that a plan draws from. It comes with the feature "workers".
+var freezing = kind{"freeze", anyNode, (*run).freeze}
 
 // aim says how a step chooses its victim. Moves are short, so a random time would seldom hit one.
 type aim string
@@ -175,9 +180,30 @@ func newPlan(seed uint64) plan {
 			p.Features = append(p.Features, f)
 		}
 	}
+	if p.has("workers") {
+		p.addFreezes(rng)
+	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p
+}
+
+// addFreezes freezes one node at a time, for less or more than a lease. Half of the plans lose their
+// other faults, which would excuse much of what a freeze must not cause.
+func (p *plan) addFreezes(rng *rand.Rand) {
+	if rng.IntN(2) == 0 {
+		p.Faults, p.Steps = nil, nil
+	}
+	p.Faults = append(p.Faults, freezing.name)
+	for at := time.Duration(0); at < faultPeriod; {
+		s := step{
+			At:   at + time.Duration(rng.Int64N(int64(2*visibility))),
+			For:  time.Second + time.Duration(rng.Int64N(int64(3*visibility))),
+			Kind: freezing.name, Node: rng.IntN(60), Aim: atAny,
+		}
+		p.Steps = append(p.Steps, s)
+		at = s.At + s.For
+	}
 }
 
 // admits reports whether one of rarerFeatures fits the rest of the plan.

@@ -43,6 +43,7 @@ type run struct {
 	cert      certificate
 	remote    *remoteCluster // nil without the feature
 	traffic   *torture.Traffic
+	workers   *torture.Workers // nil without the feature
 	processes sync.WaitGroup
 	addresses atomic.Int64
 	operating lock         // held by the operator, who does one thing at a time
@@ -96,6 +97,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	load := torture.Config{
 		Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
 		Backlog: 500, Visibility: visibility, Poison: 8,
+		Bursts: p.has("bursts"), Workers: p.has("workers"),
 	}
 	if p.has("tracked") {
 		load.Tracked = 1
@@ -120,6 +122,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 		r.injectFaults()
 		if r.await("the cluster to settle", healTimeout, r.settled) {
 			r.drain()
+			r.stopWorkers()
 			r.checkRemote()
 			r.checkStored()
 			r.checkCounters(r.checkHistories())
@@ -127,6 +130,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 			r.checkConformance()
 		}
 	}
+	r.stopWorkers()
 	r.save("history.txt", r.writeHistory)
 	var stops sync.WaitGroup
 	for _, m := range r.members() {
@@ -172,6 +176,9 @@ func (r *run) setUp() bool {
 		}
 		r.create(spec)
 	}
+	for _, spec := range r.traffic.JobTopics() {
+		r.create(spec)
+	}
 	r.create(client.TopicSpec{Name: probeTopic})
 	r.create(client.TopicSpec{Name: emptyTopic})
 	r.setUpStored()
@@ -205,6 +212,10 @@ func (r *run) injectFaults() {
 	r.startStored(&clients)
 	clients.Go(r.operateRemote)
 	clients.Go(r.operateTracked)
+	if r.plan.has("workers") {
+		r.workers = r.traffic.StartWorkers(r.connectWorker)
+		defer r.workers.Finish()
+	}
 	r.traffic.During(func() {
 		for _, s := range r.plan.Steps {
 			steps.Go(func() { r.perform(s) })
@@ -222,7 +233,9 @@ func (r *run) drain() {
 	r.traffic.Draining(func() {
 		r.await("an empty queue", healTimeout, func() error {
 			err := r.isDrained()
-			if err == nil && r.plan.has("tracked") { // a dead letter may have been between two topics
+			hasLetters := r.plan.has("tracked") || r.plan.has("workers")
+			if err == nil && hasLetters {
+				// A dead letter may have been between two topics.
 				err = r.isDrained()
 			}
 			return err
@@ -232,7 +245,7 @@ func (r *run) drain() {
 
 func (r *run) isDrained() error {
 	err := r.settled()
-	for _, topic := range r.traffic.Topics() {
+	for _, topic := range r.topics() {
 		err = errors.Join(err, r.any().isEmpty(topic))
 	}
 	return err
@@ -422,6 +435,8 @@ func causeAmong(faults []fault, node string, causes []string) string {
 	return ""
 }
 
+var delaysAcks = []string{"hung-disk", "full-disk", "disk-errors", "freeze", "crash"}
+
 // evidence completes the faults with their partitions, and with the acks that were not yet durable.
 func (r *run) evidence() (all []torture.Fault) {
 	faults := r.during(0, forever)
@@ -429,11 +444,10 @@ func (r *run) evidence() (all []torture.Fault) {
 		if f.Partitions == nil {
 			f.Partitions = r.ownedBy(f.Node, f.From, f.To)
 		}
-		// Acks are not written while the disk is faulty, and a crashed process's are not synced
-		// until its successor has started.
+		// Acks are not written while the disk is faulty or the process is frozen, and a crashed
+		// process's are not synced until its successor has started.
 		for _, g := range slices.Backward(faults) {
-			delays := slices.Contains([]string{"hung-disk", "full-disk", "disk-errors", "crash"}, g.Cause)
-			if delays && g.Node == f.Node && g.From < f.From && g.To >= f.Since {
+			if slices.Contains(delaysAcks, g.Cause) && g.Node == f.Node && g.From < f.From && g.To >= f.Since {
 				f.Since = min(f.Since, g.From-powerLossWindow)
 			}
 		}
@@ -445,7 +459,7 @@ func (r *run) evidence() (all []torture.Fault) {
 func (r *run) ownedBy(node string, from, to time.Duration) (owned []torture.Partition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, topic := range r.traffic.Topics() {
+	for _, topic := range r.topics() {
 		for i := range partitions {
 			at := torture.Partition{Topic: topic, Index: i}
 			if r.plan.Nodes == 1 || slices.ContainsFunc(r.tenures, func(t tenure) bool {

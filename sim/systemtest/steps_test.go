@@ -34,7 +34,10 @@ func (r *run) perform(s step) {
 	if s.Aim == atLeader { // while it is replicating the clients' changes
 		time.Sleep(beat - r.now()%beat + rand.N(20*time.Millisecond+4*r.plan.Latency))
 	}
-	k := kinds[slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind })]
+	k := freezing
+	if i := slices.IndexFunc(kinds, func(k kind) bool { return k.name == s.Kind }); i >= 0 {
+		k = kinds[i]
+	}
 	if k.scope == operator {
 		defer r.operating.hold()()
 		s.For = min(s.For, 12*time.Second) // so that the actions behind it still meet faults

@@ -314,5 +314,5 @@ const acceptTime = 100 * time.Millisecond
 // outages are the causes that keep a node from copying messages or from learning of a change.
 var outages = []string{
 	"crash", "power-loss", "stop", "isolate", "cut-link", "hung-disk", "full-disk", "disk-errors",
-	"wipe", "restore", "resurrect", "raft-rot", "recover", "new-address",
+	"wipe", "restore", "resurrect", "raft-rot", "recover", "new-address", "freeze",
 }

@@ -200,8 +200,9 @@ func (chance) Choose(n int) int { return rand.IntN(n) }
 // goroutines is an env.Backend on the bubble's goroutines and clock. env.OS would do, except that
 // its short waits spin, which stops virtual time, and that its wall clock cannot be skewed.
 type goroutines struct {
-	skew *atomic.Int64
-	mu   sync.Mutex // guards Waiter.Sim
+	skew   *atomic.Int64
+	frozen *atomic.Bool // nil if the process is never frozen
+	mu     sync.Mutex   // guards Waiter.Sim
 }
 
 var realEnv = env.OS()
@@ -226,7 +227,14 @@ func (g *goroutines) permit(w *env.Waiter) chan struct{} {
 	return w.Sim.Task.(chan struct{})
 }
 
+func (g *goroutines) awaitThaw() {
+	for g.frozen != nil && g.frozen.Load() {
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
 func (g *goroutines) Park(w *env.Waiter, until env.Instant) bool {
+	defer g.awaitThaw()
 	permit := g.permit(w)
 	if until == env.Forever || len(permit) > 0 {
 		<-permit

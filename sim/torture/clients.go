@@ -136,7 +136,7 @@ func (r *run) newMessageTo(topic string, rng *rand.Rand) (client.Outgoing, int) 
 // is not counted. The caller must hold mu.
 func (r *run) noteStatus(l *server, what string, err error) {
 	var e *client.Error
-	if !errors.As(err, &e) || r.callerChecksStatuses {
+	if !errors.As(err, &e) || r.callerChecksStatuses || errors.Is(err, errGaveUp) {
 		return
 	}
 	expected := r.expects(e.Status)
@@ -189,7 +189,7 @@ type consumer struct {
 	held []holding
 }
 
-func (c *consumer) below(d time.Duration) time.Duration { return time.Duration(c.rng.Int64N(int64(d))) }
+func (c *consumer) below(d time.Duration) time.Duration { return below(c.rng, d) }
 
 func (c *consumer) loop() {
 	r := c.run
@@ -319,8 +319,9 @@ func (r *run) finish(d delivery) {
 
 // settle sends a request for a lease to the current server, even if an earlier process issued the
 // handle.
-func (r *run) settle(d delivery, what verb) outcome {
-	l := r.now()
+func (r *run) settle(d delivery, what verb) outcome { return r.settleAt(r.now(), d, what) }
+
+func (r *run) settleAt(l *server, d delivery, what verb) outcome {
 	do := [...]func(context.Context, string, string) error{
 		ack: l.client.Ack, nack: l.client.Nack, extend: l.client.Extend, release: l.client.Release,
 		reject: func(ctx context.Context, topic, handle string) error {

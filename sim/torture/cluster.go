@@ -48,7 +48,7 @@ func (r *run) runCluster() (*Report, error) {
 	}
 	load := func() error { return c.underLoad(func() error { return plan(c) }) }
 	for _, step := range []func() error{
-		c.spreadTopics, c.learnOwners, c.addBallast, load, c.drainTwice,
+		c.spreadTopics, c.learnOwners, c.addBallast, load, c.drainJobs, c.drainTwice,
 	} {
 		if err := step(); err != nil {
 			return nil, err
@@ -63,6 +63,9 @@ func (r *run) runCluster() (*Report, error) {
 
 // cleanUp stops the cluster and saves every process's log next to the data.
 func (c *clusterRun) cleanUp() {
+	if c.workers != nil {
+		c.workers.Stop()
+	}
 	c.cluster.Close()
 	for _, l := range c.servers {
 		l.client.Close()
@@ -140,6 +143,7 @@ type faultKind string
 const (
 	killed  faultKind = "kill"
 	stopped faultKind = "stop"
+	frozen  faultKind = "freeze"
 	moving  faultKind = "moves"
 	cutOff  faultKind = "network partition"
 )
@@ -174,6 +178,10 @@ func (c *clusterRun) effectsOf(kind faultKind, node string, from, to time.Durati
 	case cutOff:
 		onAll.Effects = HidesCommits | Unavailable
 		onAll.linger = cutLinger
+	case frozen:
+		onOwned.Effects = Freezes
+		onAll.Effects = HidesCommits | Unavailable
+		return []Fault{onOwned, onAll}
 	case moving:
 		onAll.Effects = EndsLeases | RepeatsForwards
 		onAll.repeated = true
@@ -192,9 +200,11 @@ func await(what string, timeout time.Duration, check func() error) error {
 	}
 }
 
-// eachPartition fetches every topic's partition statistics from a random node.
-func (c *clusterRun) eachPartition(visit func(topic string, p client.PartitionStats) error) error {
-	for _, topic := range c.topics() {
+// eachPartition fetches the topics' partition statistics from a random node.
+func (c *clusterRun) eachPartition(
+	topics []string, visit func(topic string, p client.PartitionStats) error,
+) error {
+	for _, topic := range topics {
 		t, err := c.now().client.Topic(context.Background(), topic)
 		for _, p := range t.PartitionStats {
 			err = errors.Join(err, visit(t.Name, p))
@@ -230,7 +240,7 @@ func (c *clusterRun) learnOwners() error {
 	return await("the owners", testcluster.Timeout, func() error {
 		c.partitions = nil
 		c.owned = map[string][]Partition{}
-		return c.eachPartition(func(topic string, p client.PartitionStats) error {
+		return c.eachPartition(c.topics(), func(topic string, p client.PartitionStats) error {
 			partition := Partition{topic, p.Index}
 			c.partitions = append(c.partitions, partition)
 			c.owned[p.Owner] = append(c.owned[p.Owner], partition)
@@ -263,8 +273,7 @@ func (c *clusterRun) drainTwice() error {
 func (c *clusterRun) drain() error {
 	return c.draining(drainWait, func() error {
 		return await("an empty queue", testcluster.Timeout+c.Visibility, func() error {
-			// Twice, because a dead letter can leave its source after the check of the WALs.
-			return cmp.Or(c.isEmpty(), c.isEmpty())
+			return c.isEmpty(c.topics()...)
 		})
 	})
 }
@@ -289,7 +298,12 @@ func (r *run) draining(wait time.Duration, done func() error) error {
 
 const drainWait = 200 * time.Millisecond
 
-func (c *clusterRun) isEmpty() error {
+// isEmpty looks twice, because a dead letter can leave its source after the check of the WALs.
+func (c *clusterRun) isEmpty(topics ...string) error {
+	return cmp.Or(c.looksEmpty(topics), c.looksEmpty(topics))
+}
+
+func (c *clusterRun) looksEmpty(topics []string) error {
 	members, err := c.members()
 	if err != nil {
 		return err
@@ -299,7 +313,7 @@ func (c *clusterRun) isEmpty() error {
 			return fmt.Errorf("%s has not dispatched all messages", m.ID)
 		}
 	}
-	return c.eachPartition(func(topic string, p client.PartitionStats) error {
+	return c.eachPartition(topics, func(topic string, p client.PartitionStats) error {
 		if p.Backlog == nil || p.FirstUnconsumed < p.HighWatermark {
 			return fmt.Errorf("%s/%d has messages: %+v", topic, p.Index, p.Backlog)
 		}

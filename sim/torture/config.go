@@ -38,6 +38,11 @@ type Config struct {
 	// forget or hold some.
 	Prompt bool
 
+	// Bursts adds many simultaneous produces and acks on one client, which merges them.
+	Bursts bool
+	// Workers adds the [Workers] to a [Traffic]. The plan [Deploy] implies it.
+	Workers bool
+
 	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk only apply to a single node, and the
 	// next three fields only to a cluster.
 	Nodes   int
@@ -66,6 +71,9 @@ func (c Config) withDefaults() Config {
 	if c.Plan == Calm {
 		c.Prompt, c.Visibility = true, max(c.Visibility, testcluster.Timeout) // so that no lease expires
 		c.Poison = -1
+	}
+	if c.Nodes > 1 && c.Plan == Deploy {
+		c.Workers = true
 	}
 	c.Poison = cmp.Or(c.Poison, 100)
 	c.Kills = cmp.Or(c.Kills, 200)

@@ -7,7 +7,7 @@ import (
 )
 
 // Effect is a set of deviations that the delivery contract allows after a fault.
-type Effect uint8
+type Effect uint16
 
 // The effects of a fault on its partitions.
 const (
@@ -30,6 +30,8 @@ const (
 	RepeatsForwards
 	// SkewsClock: a wall clock jumps, which may shorten a delay or a pause in any partition.
 	SkewsClock
+	// Freezes: Fault.Node does not run at all, so the leases that expire meanwhile are no failures.
+	Freezes
 )
 
 // Partition names a partition of a topic.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"syscall"
 	"time"
 
 	"narad/client"
@@ -21,11 +23,13 @@ const (
 	Storm   Plan = "storm"   // Config.Kills random kills, stops and network partitions
 	Replace Plan = "replace" // each original node is replaced by a new one and decommissioned
 	Churn   Plan = "churn"   // each node in turn is killed, and then as for Replace
+	Deploy  Plan = "deploy"  // each node in turn is frozen, while the [Workers] are redeployed
 )
 
 var plans = map[Plan]func(*clusterRun) error{
 	Calm: (*clusterRun).calm, Rolling: (*clusterRun).rolling, Outage: (*clusterRun).outage,
 	Storm: (*clusterRun).storm, Replace: (*clusterRun).replace, Churn: (*clusterRun).churn,
+	Deploy: (*clusterRun).deploy,
 }
 
 // Valid reports whether there is such a plan.
@@ -66,6 +70,46 @@ func (c *clusterRun) churn() error {
 		}
 	}
 	return c.replace()
+}
+
+func (c *clusterRun) deploy() error {
+	var urls []string
+	for _, n := range c.running() {
+		urls = append(urls, n.URL())
+	}
+	c.startWorkers(func() *client.Client {
+		to, _ := client.New(strings.Join(urls, ","), client.Options{}) // boot has used each URL
+		return to
+	})
+	for _, n := range c.shuffled() {
+		if err := errors.Join(c.flow(1), c.freeze(n, c.Visibility+c.below(c.Visibility))); err != nil {
+			return err
+		}
+	}
+	return c.flow(1)
+}
+
+// drainJobs lets the workers, if there are any, empty their topics.
+func (c *clusterRun) drainJobs() error {
+	if c.workers == nil {
+		return nil
+	}
+	c.workers.Finish()
+	defer c.workers.Stop()
+	return await("the last job", 2*testcluster.Timeout, func() error {
+		return c.isEmpty(jobTopic, deadJobTopic)
+	})
+}
+
+// freeze pauses a node with SIGSTOP.
+func (c *clusterRun) freeze(n *testcluster.Node, d time.Duration) error {
+	defer c.noteFault(frozen, n.ID, c.clock())
+	c.pauses++
+	if err := n.Process().Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	time.Sleep(d)
+	return n.Process().Signal(syscall.SIGCONT)
 }
 
 // bounce stops or kills nodes, and restarts them after a delay.
@@ -156,7 +200,7 @@ func (c *clusterRun) storm() (err error) {
 }
 
 func (c *clusterRun) below(d time.Duration) time.Duration {
-	return time.Duration(c.rng.Int64N(int64(d)))
+	return below(c.rng, d)
 }
 
 // faultDuration picks a duration that ends before a reroute, after it, or after the node is marked

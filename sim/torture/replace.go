@@ -114,7 +114,7 @@ func (c *clusterRun) decommission(n *testcluster.Node) error {
 // awaitBalance waits until every running node is a voter with its share of partitions, and none is
 // moving.
 func (c *clusterRun) awaitBalance() error {
-	share := len(c.topics()) * c.Partitions / len(c.servers)
+	share := (len(c.topics()) + len(c.jobTopics())) * c.Partitions / len(c.servers)
 	return await("a balanced cluster", moveTimeout, func() error {
 		members, err := c.members()
 		unsettled := func(m member) bool {

@@ -30,6 +30,7 @@ type Report struct {
 	Produced             Outcomes
 	Acks, Nacks, Extends Outcomes
 	Tracked              Tracking
+	Jobs                 Jobs
 	Deliveries           int
 	Copies               int // stored copies that were delivered
 	Duplicates           int // messages delivered from more than one stored copy
@@ -127,7 +128,18 @@ func (v *Report) lines() [][2]string {
 				v.Undone, rounded(v.OldestUndone), rounded(v.Window)),
 		},
 		{"porcupine", fmt.Sprintf("%d copies linearizable, %d timed out", v.Linearizable, v.Undecided)},
-	}, v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})
+	}, v.Jobs.lines(), v.Figures, [][2]string{{"violations", fmt.Sprint(len(v.Violations))}})
+}
+
+func (j Jobs) lines() [][2]string {
+	if j == (Jobs{}) {
+		return nil
+	}
+	return [][2]string{
+		{"jobs", fmt.Sprintf("%d accepted, %d completed, %d dead-lettered", j.Accepted, j.Completed, j.Dead)},
+		{"deploys", fmt.Sprintf("%d, which interrupted %d handlers; %d lost their lease",
+			j.Deploys, j.Interrupted, j.LostLeases)},
+	}
 }
 
 func (v *Report) diskFaults() string {

@@ -97,7 +97,8 @@ func (l *lease) released() bool {
 }
 
 // mayBeUncounted reports whether a lease can have ended without a failure on a calm partition: it
-// was released, or a fault kept its owner from learning that the response had been sent (RTY-08).
+// was released, its owner was frozen, or a fault kept its owner from learning that the response had
+// been sent (RTY-08).
 func (c *checker) mayBeUncounted(l *lease) bool {
 	for _, s := range l.settles {
 		switch {
@@ -110,9 +111,22 @@ func (c *checker) mayBeUncounted(l *lease) bool {
 	d := l.delivery
 	from, to := d.call, d.ret+time.Second
 	if c.evidence != nil {
-		return c.evidence.excuse("expiry not counted", c.evidence.find(^SkewsClock, from, to, anywhere))
+		cause := cmp.Or(c.evidence.find(^SkewsClock, from, to, anywhere), c.freezeDuring(l))
+		return c.evidence.excuse("expiry not counted", cause)
 	}
 	return d.process < len(c.deaths) && c.deaths[d.process].stopped > c.visibility/2
+}
+
+// freezeDuring returns a fault that froze a lease's owner before the lease can have expired, or "".
+func (c *checker) freezeDuring(l *lease) string {
+	d, renewed := l.delivery, l.delivery.ret
+	for _, s := range l.settles {
+		if s.verb == extend && s.outcome != refused {
+			renewed = max(renewed, s.ret)
+		}
+	}
+	onOwner := func(f *Fault) bool { return f.hits(d.copy) }
+	return c.evidence.find(Freezes, d.call, renewed+c.visibility, onOwner)
 }
 
 // pauseAfter returns the shortest pause after a delivery has failed in the given way.

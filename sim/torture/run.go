@@ -38,6 +38,7 @@ type run struct {
 	backlog atomic.Int64
 	// retryPause follows a request that found no server.
 	retryPause           time.Duration
+	workers              *Workers    // nil until they start
 	batches              bool        // some produces are batches
 	callerChecksStatuses bool        // set for a Traffic
 	tracking             atomic.Bool // the topics that will be tracked are so by now
@@ -131,6 +132,7 @@ func newRun(ctx context.Context, c Config) *run {
 }
 
 func (r *run) createTopics() error {
+	specs := r.jobTopics()
 	for _, name := range slices.Backward(r.topics()) { // the dead-letter topic must exist first
 		spec := client.TopicSpec{
 			Name:         name,
@@ -141,6 +143,9 @@ func (r *run) createTopics() error {
 		if r.history.hasLimit[name] {
 			spec.Retry = Retry()
 		}
+		specs = append(specs, spec)
+	}
+	for _, spec := range specs {
 		_, err := r.now().client.CreateTopic(context.Background(), spec)
 		if again := r.Nodes > 1 && errors.Is(err, client.ErrExists); err != nil && !again {
 			return fmt.Errorf("torture: %w", err)
@@ -241,6 +246,9 @@ func (r *run) underLoad(faults func() error) error {
 		rng := rand.New(rand.NewPCG(r.Seed, uint64(1+i)))
 		r.clients.Go(func() { r.produceLoop(rng) })
 	}
+	if r.Bursts {
+		r.clients.Go(func() { r.burstLoop(rand.New(rand.NewPCG(r.Seed, 1<<22))) })
+	}
 	for i := range r.Consumers {
 		c := consumer{run: r, rng: rand.New(rand.NewPCG(r.Seed, uint64(1+r.Producers+i)))}
 		r.clients.Go(c.loop)
@@ -338,6 +346,7 @@ func (r *run) check(drained time.Duration) *Report {
 	}
 	v.check(&r.history, drained)
 	v.Tracked = r.countTracked()
+	r.checkJobs(v)
 	v.Violations = append(v.Violations, r.violations...)
 	for what, n := range r.statuses {
 		v.Violations = append(v.Violations, fmt.Sprintf("unexpected response (%d times): %s", n, what))

@@ -34,6 +34,16 @@ func (t *Traffic) Now() time.Duration { return t.r.clock() }
 // tracked; if there are any, the last is [DeadLetterTopic].
 func (t *Traffic) Topics() []string { return t.r.topics() }
 
+// JobTopics returns the topics to create for Config.Workers, in order.
+func (t *Traffic) JobTopics() []client.TopicSpec { return t.r.jobTopics() }
+
+// StartWorkers starts the application of Config.Workers. connect returns a new client for all
+// nodes. The caller must finish the workers, let them empty their topics, and stop them before
+// Check.
+func (t *Traffic) StartWorkers(connect func() *client.Client) *Workers {
+	return t.r.startWorkers(connect)
+}
+
 // Track tells the clients that every node knows those topics as tracked, with the settings of
 // [Retry]. Until then they treat them as plain.
 func (t *Traffic) Track() { t.r.tracking.Store(true) }
@@ -132,6 +142,7 @@ func (t *Traffic) Check(e Evidence) *Report {
 	v := &Report{Seed: r.Seed, Visibility: r.Visibility, Took: r.clock()}
 	v.check(&r.history, r.clock())
 	v.Tracked = r.countTracked()
+	r.checkJobs(v)
 	v.Violations = append(v.Violations, r.violations...)
 	return v
 }
@@ -139,6 +150,9 @@ func (t *Traffic) Check(e Evidence) *Report {
 // WriteHistory writes one line for each request. The clients must be idle.
 func (t *Traffic) WriteHistory(w io.Writer) {
 	h, outcomes := &t.r.history, [...]string{unknown: "unknown", ok: "ok", refused: "refused"}
+	if t.r.workers != nil {
+		t.r.workers.history.write(w)
+	}
 	for _, p := range h.produced {
 		m := t.r.messages[p.message]
 		fmt.Fprintf(w, "%v produce message %d to %s at %s: %s\n",

@@ -1,0 +1,71 @@
+package systemtest
+
+import (
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"narad/client"
+	"narad/sim/torture"
+)
+
+// topics returns the topics of the traffic and of the workers.
+func (r *run) topics() []string {
+	names := r.traffic.Topics()
+	for _, spec := range r.traffic.JobTopics() {
+		names = append(names, spec.Name)
+	}
+	return names
+}
+
+// connectWorker returns a client with the default retries, for the nodes that are members now.
+func (r *run) connectWorker() *client.Client {
+	var urls []string
+	for _, m := range r.members() {
+		urls = append(urls, "http://"+m.name)
+	}
+	o := client.Options{HTTP: &http.Client{Transport: byName{r}}}
+	if r.plan.has("users") {
+		o.Username, o.Password = "admin", rootPassword
+	}
+	return must(client.New(strings.Join(urls, ","), o))
+}
+
+func (r *run) stopWorkers() {
+	if r.workers != nil {
+		r.workers.Stop()
+	}
+}
+
+// byName sends a request to the latest process of the machine that its URL names.
+type byName struct{ r *run }
+
+func (t byName) RoundTrip(req *http.Request) (*http.Response, error) {
+	all := t.r.latest()
+	i := slices.IndexFunc(all, func(p *process) bool { return p.name == req.URL.Host })
+	if i < 0 {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
+	req = req.Clone(req.Context())
+	req.URL.Host = strings.TrimPrefix(all[i].url, "http://")
+	req.Host = req.URL.Host
+	return all[i].http.Transport.RoundTrip(req)
+}
+
+// freeze imitates SIGSTOP. The node accepts connections but reads and sends nothing, and none of
+// its broker's tasks wakes up.
+func (r *run) freeze(s step) {
+	m := r.victim(s)
+	defer m.control.hold()()
+	if !slices.Contains(r.members(), m) {
+		return
+	}
+	h := m.process.Load().host
+	defer r.end(r.begin("freeze", m, lostCommits|torture.Freezes))
+	r.net.change(func() { h.frozen.Store(true) })
+	time.Sleep(s.For)
+	r.net.thaw(h)
+}
