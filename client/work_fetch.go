@@ -120,7 +120,8 @@ func (w *work) consume(f *fetch) error {
 	}
 
 	o := ConsumeOptions{
-		Wait: w.opts.Wait, Partition: w.opts.Partition, Max: f.size, retryCtx: w.leasing.ctx,
+		Wait: w.client.isolator.shorten(w.opts.Wait), Partition: w.opts.Partition, Max: f.size,
+		retryCtx: w.leasing.ctx,
 	}
 	if f.terms.tracked {
 		o.Visibility = f.terms.length

@@ -64,6 +64,7 @@ const (
 type isolator struct {
 	mu        sync.Mutex
 	paused    bool
+	resumed   time.Time     // when the last pause ended
 	changed   chan struct{} // closed when paused changes; nil until somebody asks
 	current   *cohort       // nil until somebody enters
 	deferrals map[messageKey]int
@@ -139,6 +140,19 @@ func (iso *isolator) resume() {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
 	iso.setPausedLocked(false)
+	iso.resumed = time.Now()
+}
+
+// minWait is the long-poll time right after a pause.
+const minWait = 5 * time.Millisecond
+
+// shorten returns the long-poll time for a fetch that starts now, which is at most wait. A pause
+// waits for every fetch in flight, and last deliveries come in runs. So polls are short after a
+// pause, and the next one waits for them at most a quarter of the time that has passed since.
+func (iso *isolator) shorten(wait time.Duration) time.Duration {
+	iso.mu.Lock()
+	defer iso.mu.Unlock()
+	return min(wait, max(time.Since(iso.resumed)/4, minWait))
 }
 
 // awaitQuiet waits until no ticket is left or ctx ends. After limit it writes off those that

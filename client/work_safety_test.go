@@ -396,3 +396,22 @@ func TestLeaseRequestsAvoidANodeThatLeftOneUnanswered(t *testing.T) {
 		require.Equal(t, 1, q.count(isAcked))
 	})
 }
+
+// A pause waits for the long polls of idle topics. It must not wait a whole one each time.
+func TestIdleTopicDoesNotSlowLastDeliveries(t *testing.T) {
+	q := newFakeQueue()
+	for range 50 {
+		q.add("t", "last", 2)
+	}
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		stopIdle := startWork(t, c, "idle", WorkOptions{}, taking(0))
+		stop := startWork(t, c, "t", WorkOptions{}, taking(time.Millisecond))
+		time.Sleep(10 * time.Second)
+		done := q.count(isAcked)
+		time.Sleep(time.Minute)
+		stop()
+		stopIdle()
+		require.Equal(t, 50, done)
+		require.Equal(t, "1s", q.consumes[len(q.consumes)-1].Get("wait"), "polls are long again")
+	})
+}
