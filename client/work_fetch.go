@@ -107,7 +107,8 @@ func send[T any](p phase, to chan<- T, v T) bool {
 
 // consume fills in f.jobs, and f.terms if they are unknown or out of date.
 func (w *work) consume(f *fetch) error {
-	termsKnown := f.terms != leaseTerms{}
+	inDoubt := w.termsInDoubt.Swap(false)
+	termsKnown := f.terms != leaseTerms{} && !inDoubt
 	if !termsKnown {
 		t, err := w.client.Topic(w.leasing.ctx, w.topic)
 		if err != nil {

@@ -217,6 +217,9 @@ func (j *job) persist(a action) error {
 		if mayBeDone && errors.Is(err, ErrLeaseLost) {
 			return nil
 		}
+		if !j.tracked && errors.Is(err, ErrLeaseLost) {
+			j.work.termsInDoubt.Store(true)
+		}
 		if !isTransient(err) {
 			return err
 		}

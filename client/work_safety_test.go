@@ -415,3 +415,20 @@ func TestIdleTopicDoesNotSlowLastDeliveries(t *testing.T) {
 		require.Equal(t, "1s", q.consumes[len(q.consumes)-1].Get("wait"), "polls are long again")
 	})
 }
+
+// A plain topic may be recreated with shorter leases while every worker is busy.
+func TestWorkLearnsOfShorterLeases(t *testing.T) {
+	q := newFakeQueue()
+	q.plain = true
+	virtual(t, oneNode, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{Workers: 1}, taking(5*time.Second))
+		time.Sleep(time.Second)
+		q.mu.Lock()
+		q.timeout = 2 * time.Second
+		q.mu.Unlock()
+		q.addMany("t", 1)
+		time.Sleep(time.Minute)
+		stop()
+		require.Equal(t, 1, q.count(isAcked))
+	})
+}
