@@ -268,3 +268,16 @@ func TestWorkersFinishTheirJobBeforeTheyStop(t *testing.T) {
 		require.Contains(t, w.wait(0), "job 1 done")
 	}, "DRAIN_SECONDS=3600")
 }
+
+// A job that ends just before the drain does must not be left to expire as a failure.
+func TestWorkersFinishTheirAckAfterTheDrain(t *testing.T) {
+	eachWorker(t, func(t *testing.T, w *worker) {
+		w.expect(describe).respond(200, trackedTopic)
+		w.expect(consumeTracked).respond(200, delivery(`{"n":1}`))
+		first := w.expect(ack)
+		w.signal(syscall.SIGTERM)
+		first.respond(503, `{"error":"stopping"}`)
+		w.expect(ack).respond(204, "")
+		w.wait(0)
+	}, "DRAIN_SECONDS=0")
+}

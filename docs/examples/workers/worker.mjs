@@ -82,6 +82,7 @@ async function stop() {
   stopping = true;
   await sleep(DRAIN_SECONDS * 1000);
   if (running) await post(running, 2000, { extend: "release" });
+  else await sleep(2000); // the process ends once the last request of main is done
   process.exit(0);
 }
 

@@ -108,6 +108,8 @@ def drain():
     try:
         if receipt := running:
             post(receipt, 2, extend="release")
+        else:
+            time.sleep(2)  # main ends the process once its last request is done
     finally:
         os._exit(0)
 
