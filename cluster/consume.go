@@ -28,7 +28,9 @@ func (n *Node) Consume(r *private.ConsumeRequest) (*engine.Delivery, error) {
 
 // ConsumeBatch is like [Node.Consume] for up to count messages. A batch never combines messages
 // from several remote nodes.
-func (n *Node) ConsumeBatch(r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool) (ds []*engine.Delivery, err error) {
+func (n *Node) ConsumeBatch(
+	r *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
+) (ds []*engine.Delivery, err error) {
 	if n.Stalled() { // the scan could hang, and the client should use another node
 		return nil, engine.ErrDiskStalled
 	}

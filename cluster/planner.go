@@ -255,7 +255,8 @@ func (p *planner) drain() (change metastore.Change, doomed bool) {
 		}
 		if least == nil || slices.Compare(cost, least) < 0 {
 			least = cost
-			change, doomed = metastore.SetTarget(at, to), avoided
+			change = metastore.SetTarget(at, to)
+			doomed = avoided
 		}
 	}
 	return change, doomed

@@ -64,7 +64,10 @@ func (n *Node) takesProduces() error {
 // must drain.
 func (n *Node) leaves(s *metastore.State) bool {
 	me, _ := s.Member(n.ID())
-	return me.Volume == n.Volume() && (me.Removed || me.Draining && !s.Involves(me.ID))
+	if me.Volume != n.Volume() {
+		return false
+	}
+	return me.Removed || (me.Draining && !s.Involves(me.ID))
 }
 
 // Redrive is [engine.Engine.Redrive] across all nodes. The messages pass through this node's WAL.

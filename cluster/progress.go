@@ -153,7 +153,10 @@ func (t *moveTracker) track(m Move) *routeHistory {
 	switch {
 	case h == nil:
 		h = &routeHistory{}
-		h.Topic, h.Partition, h.From, h.To = m.Topic, m.Partition, m.From.ID, m.To.ID
+		h.Topic = m.Topic
+		h.Partition = m.Partition
+		h.From = m.From.ID
+		h.To = m.To.ID
 		t.routes[key] = h
 	case h.at == m.PartitionEpoch:
 		return h

@@ -25,7 +25,8 @@ type call struct {
 
 // call sends the request to an owner. body carries the wait or claim, if any.
 func (r *request) call(owner string, body wire.Consume, budget time.Duration) *call {
-	body.Topic, body.Partition = r.topic, r.client.Partition.Index()
+	body.Topic = r.topic
+	body.Partition = r.client.Partition.Index()
 	body.Max = int32(r.count)
 	// The owner must know that the topic is tracked before it leases, so it is told which version
 	// to wait for. A visibility implies a tracked topic, even if that has since been deleted here.

@@ -72,10 +72,13 @@ func NewAck(topic string, h inflight.Handle, a private.Action) wire.Ack {
 		ack.Op = wire.OpExtend
 	case a.Error != "":
 		ack.Op = wire.OpFail
-		ack.Action, ack.For, ack.Error = uint8(a.Op), a.For, a.Error
+		ack.Action = uint8(a.Op)
+		ack.For = a.For
+		ack.Error = a.Error
 	default:
 		ack.Op = wire.OpApply
-		ack.Action, ack.For = uint8(a.Op), a.For
+		ack.Action = uint8(a.Op)
+		ack.For = a.For
 	}
 	return ack
 }

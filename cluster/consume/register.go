@@ -37,7 +37,8 @@ func (k *keeper) renew(l *topicWaiters, t *token, now env.Instant, out *frames) 
 	}
 	ttl := max(l.until.Sub(now), 0) + ShareWindow
 	t.registered = true
-	t.sent, t.until = now, now.Add(ttl)
+	t.sent = now
+	t.until = now.Add(ttl)
 	if k.calls.Refuses(t.owner, featureTokens) {
 		t.unsupported = true
 		return

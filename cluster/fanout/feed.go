@@ -132,7 +132,8 @@ func (d *feed) follow() error {
 	})
 	d.mu.Lock()
 	d.workers = workers
-	d.followed, d.version = state, state.Sequence()
+	d.followed = state
+	d.version = state.Sequence()
 	if len(added) > 0 || len(ended) > 0 {
 		d.unsaved = true
 	}

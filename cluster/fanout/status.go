@@ -130,8 +130,7 @@ func (f *Fanout) Flush(parent metastore.Topic, budget time.Duration) error {
 }
 
 // waitForNodes waits until all nodes have applied the current links. The change is already
-// committed, so
-// an unresponsive node is not an error.
+// committed, so an unresponsive node is not an error.
 func (f *Fanout) waitForNodes() {
 	_, _ = f.askAll(wire.OpSettle, metastore.Topic{}, appliedBudget)
 }

@@ -108,7 +108,8 @@ func (c *check) nonAdmin() *Failure {
 	f := c.get("/v1/users", new(any))
 	switch {
 	case f == nil:
-		return Failf(AdminCredential, "%s is an administrator on the remote; it only needs the produce grant", c.peer.Username)
+		return Failf(AdminCredential,
+			"%s is an administrator on the remote; it only needs the produce grant", c.peer.Username)
 	case f.Class == Forbidden:
 		return nil
 	}
@@ -195,7 +196,8 @@ func (c *check) produces() *Failure {
 	case plain.Status != 400:
 		return plain.failure()
 	}
-	q.Body, q.Zstd = compress(empty), true
+	q.Body = compress(empty)
+	q.Zstd = true
 	packed, f := c.peer.do(c.scope, q)
 	switch {
 	case f != nil:

@@ -128,7 +128,8 @@ func (r *Response) failure() *Failure {
 	case r.Status == 413:
 		f.Class = RecordTooLarge
 	case r.Status == 429:
-		f.Class, f.after = Throttled, min(r.RetryAfter, time.Minute)
+		f.Class = Throttled
+		f.after = min(r.RetryAfter, time.Minute)
 	case r.Status >= 500, r.Status == 408, r.Status == 421:
 		f.Class = Unavailable
 	case text == "": // not from a Narad server, so the remaining statuses say nothing about the topic

@@ -193,7 +193,8 @@ func (p *peer) openGateLocked() {
 // noteContactLocked records the outcome of a request or check for operators.
 func (p *peer) noteContactLocked(f *Failure) {
 	if f == nil {
-		p.contact.LastOKAt, p.contact.LastError = p.m.unixNow(), ""
+		p.contact.LastOKAt = p.m.unixNow()
+		p.contact.LastError = ""
 	} else {
 		p.contact.LastError = f.Error()
 	}

@@ -162,7 +162,8 @@ func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 		return invalid("the password must be %d to %d bytes long", minPassword, maxPassword)
 	}
 	r.CredentialVersion++
-	r.Password.SetAt, r.Password.SetBy = m.unixNow(), by
+	r.Password.SetAt = m.unixNow()
+	r.Password.SetBy = by
 	m.encrypt(r, *e.Password)
 	return nil
 }

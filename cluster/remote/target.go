@@ -146,7 +146,8 @@ func (t *target) endCheckLocked(can Capabilities, f *Failure) {
 		return
 	}
 	t.outage = outage{}
-	t.verified, t.verifiedAt = true, t.m.unixNow()
+	t.verified = true
+	t.verifiedAt = t.m.unixNow()
 	t.failure = nil
 	t.can = can
 	t.checkAt = t.m.env.Now().Add(time.Duration(p.Limits.CheckIntervalMs) * time.Millisecond)

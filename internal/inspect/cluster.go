@@ -38,7 +38,8 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.orphan(d, c)
 			continue
 		}
-		c.Kind, c.ID = KindList, base.Incarnation(e.Name)
+		c.Kind = KindList
+		c.ID = base.Incarnation(e.Name)
 		topic, held, err := topicdir.ReadList(d, e.Name)
 		switch {
 		case errors.Is(err, statefile.ErrDamaged):
@@ -57,7 +58,8 @@ func (x *inspector) listDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 
 // copyDirectory reports a partition copy created or left behind by a move.
 func (x *inspector) copyDirectory(d vfs.Dir, n *Node, c topicdir.Copy) {
-	n.Kind, n.Size = KindCopyDir, x.sizeBelow(d, n.Name)
+	n.Kind = KindCopyDir
+	n.Size = x.sizeBelow(d, n.Name)
 	n.Summary = fmt.Sprintf("%s copy of partition %d, from epoch %d; not read",
 		c.Kind, c.Partition, c.Epoch)
 	if c.Kind == topicdir.Quarantined {

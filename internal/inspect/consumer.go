@@ -98,7 +98,8 @@ func slotOf(i int, slots committer.Slots, head []byte, o owner) Slot {
 
 	switch {
 	case r.Err != nil:
-		s.State, s.Why = "unusable", slotReason(r.Err)
+		s.State = "unusable"
+		s.Why = slotReason(r.Err)
 	case i == slots.Newest:
 		s.State, s.Why = "newest", "highest sequence; recovery uses it as the anchor"
 	default:

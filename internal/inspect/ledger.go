@@ -228,7 +228,9 @@ func countOpen(d vfs.Dir, n *Node, stored ledger.State, settled committer.State)
 	l.DropBelow(p.Oldest)
 	open := l.Stats(p.HighWatermark)
 	c.Tracked = true
-	c.Waiting, c.Delayed, c.Dying = open.Waiting, open.Delayed, open.Dying
+	c.Waiting = open.Waiting
+	c.Delayed = open.Delayed
+	c.Dying = open.Dying
 	if p.Lost > 0 {
 		subtractLost(d, n, stored, settled)
 	}

@@ -101,7 +101,8 @@ func (l *logScan) frame() (ok bool, cause, err error) {
 	}
 	l.at += h.Size()
 	l.next = h.Next()
-	l.seg.lastNext, l.seg.lastCRC = h.Next(), h.CRC
+	l.seg.lastNext = h.Next()
+	l.seg.lastCRC = h.CRC
 	return true, nil, nil
 }
 
@@ -197,7 +198,8 @@ func (l *logScan) records(f record.Frame) {
 				Message: message(r.Key, r.Payload, r.Fields),
 			}
 			if o := origins.At(i); !o.IsZero() {
-				rec.OriginLog, rec.OriginSeq = fmt.Sprintf("%016x", o.Log), o.Seq
+				rec.OriginLog = fmt.Sprintf("%016x", o.Log)
+				rec.OriginSeq = o.Seq
 			}
 			l.n.Records = append(l.n.Records, rec)
 		} else if l.x.o.Records {

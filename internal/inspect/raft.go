@@ -41,7 +41,8 @@ func (x *inspector) loadReplica() {
 
 // raftDirectory describes the Raft metastore.
 func (x *inspector) raftDirectory(d vfs.Dir, n *Node) {
-	n.Kind, n.Size = KindMetastoreDir, x.sizeBelow(d, n.Name)
+	n.Kind = KindMetastoreDir
+	n.Size = x.sizeBelow(d, n.Name)
 	n.Summary = "Raft metastore"
 	var corrupt *metastore.CorruptError
 	switch err := x.replica.err; {
@@ -91,22 +92,26 @@ func (x *inspector) olderMetastore(n *Node, sequence uint64) {
 func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 	switch {
 	case n.dir && n.Name == importedName:
-		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
+		n.Kind = KindLeftover
+		n.Size = x.sizeBelow(d, n.Name)
 		n.Summary = "pre-Raft metastore; not read"
 		x.note(n, -1, "imported",
 			"an older version's metastore, which was imported into Raft",
 			"None: it is never read again. It uses "+bytesText(n.Size)+".")
 	case n.dir && n.Name == raftDraft:
-		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
+		n.Kind = KindLeftover
+		n.Size = x.sizeBelow(d, n.Name)
 		n.Summary = "partially created Raft metastore"
 		x.note(n, -1, "raft-created",
 			"the first start was interrupted",
 			"None: the next start recreates it.")
 	case n.dir && n.Name == raftNext:
-		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
+		n.Kind = KindLeftover
+		n.Size = x.sizeBelow(d, n.Name)
 		n.Summary = "metastore to be installed on the next start"
 	case n.dir && n.Name == raftBefore:
-		n.Kind, n.Size = KindLeftover, x.sizeBelow(d, n.Name)
+		n.Kind = KindLeftover
+		n.Size = x.sizeBelow(d, n.Name)
 		n.Summary = "metastore from before the node rejoined as a new server"
 	case !n.dir && n.Name == passwordName:
 		n.Kind = KindPassword

@@ -91,5 +91,6 @@ func (x *inspector) rerouteDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			markers++
 		}
 	}
-	n.Kind, n.Summary = KindIngressDir, plural(markers, "reroute marker", "reroute markers")
+	n.Kind = KindIngressDir
+	n.Summary = plural(markers, "reroute marker", "reroute markers")
 }

@@ -162,7 +162,8 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			served++
 			x.descend(d, c, x.topicDirectory)
 		case kept:
-			c.Kind, c.Size = KindKeptDir, x.sizeBelow(d, e.Name)
+			c.Kind = KindKeptDir
+			c.Size = x.sizeBelow(d, e.Name)
 			c.Summary = fmt.Sprintf(
 				"quarantined: a directory of %s that is not in the metastore; not read", keptName)
 			x.warn(c, -1, "kept",
@@ -170,7 +171,8 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 				"It is not served, and uses "+bytesText(c.Size)+". Restore the newer metastore "+
 					"to have the next start reinstate it, or remove it if it is not needed.")
 		case stale:
-			c.Kind, c.Size = KindStaleDir, x.sizeBelow(d, e.Name)
+			c.Kind = KindStaleDir
+			c.Size = x.sizeBelow(d, e.Name)
 			c.Summary = fmt.Sprintf("stale: a deleted incarnation of %s; not read", staleName)
 			x.note(c, -1, "stale",
 				"the directory of a deleted incarnation",
@@ -266,7 +268,8 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			found++
 		case e.Dir && strings.Contains(e.Name, ".quarantine"):
 			c := x.child(n, e)
-			c.Kind, c.Size = KindOther, x.sizeBelow(d, e.Name)
+			c.Kind = KindOther
+			c.Size = x.sizeBelow(d, e.Name)
 			c.Summary = "quarantined copy; not read"
 			x.note(c, -1, "other-release",
 				"a partition copy quarantined by another release",
@@ -330,7 +333,8 @@ func (x *inspector) incarnationFile(d vfs.Dir, n *Node, want base.Incarnation) {
 				adviceIncarnation(want))
 			return
 		}
-		n.ID, n.Summary = base.Incarnation(id), id
+		n.ID = base.Incarnation(id)
+		n.Summary = id
 		if want != "" && id != string(want) {
 			x.damage(n, 0, incarnationBytes, "incarnation-mismatch",
 				fmt.Sprintf("the directory belongs to incarnation %s, but the metastore has %s",

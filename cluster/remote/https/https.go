@@ -102,7 +102,8 @@ func (c *conn) currentPool() *http.Transport {
 	defer c.mu.Unlock()
 	if time.Since(c.since) >= millis(c.limits.ConnMaxAgeMs) {
 		go c.pool.CloseIdleConnections()
-		c.pool, c.since = c.pool.Clone(), time.Now()
+		c.pool = c.pool.Clone()
+		c.since = time.Now()
 	}
 	return c.pool
 }

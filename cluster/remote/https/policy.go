@@ -67,7 +67,8 @@ func hostMatches(host, pattern string) bool {
 		return false
 	}
 	canonical := func(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
-	host, pattern = canonical(host), canonical(pattern)
+	host = canonical(host)
+	pattern = canonical(pattern)
 	if host == pattern {
 		return true
 	}

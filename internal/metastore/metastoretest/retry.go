@@ -82,8 +82,10 @@ func storeRetryLimits(t *testing.T, reopen func() metastore.Store) {
 		spoil(&r)
 		require.ErrorIs(t, setRetry(s, "a", r), metastore.ErrInvalid, "case %d", i)
 	}
-	_, err := s.Update("a", Topic("a",
-		0).ID, func(t *metastore.Topic) error { t.VisibilityMs++; return nil })
+	_, err := s.Update("a", Topic("a", 0).ID, func(t *metastore.Topic) error {
+		t.VisibilityMs++
+		return nil
+	})
 	require.NoError(t, err)
 	requireRetry(t, reopen(), largest, tracked)
 }
