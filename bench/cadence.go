@@ -87,6 +87,7 @@ func (o Options) measure(c Cell) (Cell, error) {
 	if err := makePartitions(root, c.Dirty); err != nil {
 		return c, err
 	}
+
 	m := newMeter(c.Dirty)
 	design, err := c.Design.start(e, root, m)
 	if err != nil {
@@ -96,7 +97,10 @@ func (o Options) measure(c Cell) (Cell, error) {
 	if err != nil {
 		return c, errors.Join(err, design.Close())
 	}
-	err = errors.Join(o.fill(&c, m, design, prod, files), prod.close())
+	err = o.runPhases(&c, m, design, prod, files)
+	err = errors.Join(err, prod.close())
+
+	// Time a shutdown with pending acks in every partition.
 	for i := range m.parts {
 		m.ack(i)
 		design.Dirty(i)
@@ -107,10 +111,15 @@ func (o Options) measure(c Cell) (Cell, error) {
 	return c, err
 }
 
-// fill measures produces alone, with concurrent acks, and alone again, and stores the results in c.
-func (o Options) fill(c *Cell, m *meter, design persister, prod *producers, files *tap.FS) error {
-	beside := max(pick(o, 300*time.Millisecond, 2*time.Second), c.Design.D+c.Design.D/4)
+// runPhases measures produces alone, with concurrent acks, and alone again, and stores the results
+// in c.
+func (o Options) runPhases(
+	c *Cell, m *meter, design persister, prod *producers, files *tap.FS,
+) error {
 	alone := pick(o, 100*time.Millisecond, 400*time.Millisecond)
+	// The phase with acks outlasts a commit interval, so that every partition is synced in it.
+	beside := max(pick(o, 300*time.Millisecond, 2*time.Second), c.Design.D+c.Design.D/4)
+
 	stop := ackAll(m, design)
 	err := primed(m, c.Dirty) // the first write of each partition takes longer than later ones
 	stop()
@@ -118,11 +127,13 @@ func (o Options) fill(c *Cell, m *meter, design persister, prod *producers, file
 		return err
 	}
 	c.First = m.longestTick()
+
 	time.Sleep(c.Design.T) // wait until the last acks are in the page cache
 	idle, err := prod.run(alone)
 	if err != nil {
 		return err
 	}
+
 	m.reset()
 	before := files.Counts()
 	stop = ackAll(m, design)
@@ -134,23 +145,31 @@ func (o Options) fill(c *Cell, m *meter, design persister, prod *producers, file
 		return err
 	}
 	c.fromMeter(m)
+
 	again, err := prod.run(alone)
 	if err != nil {
 		return err
 	}
 	idle.add(again)
-	c.Produce, c.Commits, c.Idle = busy.distribution(), busy.rate(), idle.rate()
+
+	c.Produce = busy.distribution()
+	c.Commits = busy.rate()
+	c.Idle = idle.rate()
 	total, own := done.Total(), done[tap.Ahead]
-	c.Syncs, c.OwnSyncs = float64(total.Syncs)/busy.seconds, float64(own.Syncs)/busy.seconds
-	c.Bytes, c.OwnBytes = float64(total.Bytes)/busy.seconds, float64(own.Bytes)/busy.seconds
+	c.Syncs = float64(total.Syncs) / busy.seconds
+	c.Bytes = float64(total.Bytes) / busy.seconds
+	c.OwnSyncs = float64(own.Syncs) / busy.seconds
+	c.OwnBytes = float64(own.Bytes) / busy.seconds
 	return nil
 }
 
 func (c *Cell) fromMeter(m *meter) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	c.Tick, c.Writeout = report.Distribution(m.ticks), report.Distribution(m.outs)
-	c.LatePage, c.LateDisk = report.Distribution(m.latePage), report.Distribution(m.lateDisk)
+	c.Tick = report.Distribution(m.ticks)
+	c.Writeout = report.Distribution(m.outs)
+	c.LatePage = report.Distribution(m.latePage)
+	c.LateDisk = report.Distribution(m.lateDisk)
 }
 
 // ackAll acks one message per partition every ackEvery, until stop is called.
@@ -245,7 +264,8 @@ func (o Options) compareDesigns() (report.Section, error) {
 			syncs.Add(d.Name, float64(n), c.OwnSyncs)
 		}
 	}
-	s.Data, s.Plots = cells, []report.Plot{produce, tick, tail, syncs}
+	s.Data = cells
+	s.Plots = []report.Plot{produce, tick, tail, syncs}
 	s.Notes = []string{
 		"“8 syncs at a time” is a model of “sync every tick”. The other two designs are the committer itself.",
 		"fsyncs/s counts those of consumer state. p99 is that of a produce. “to cache” and “to disk” are the " +
@@ -255,25 +275,30 @@ func (o Options) compareDesigns() (report.Section, error) {
 	return s, nil
 }
 
-const lateTitle = "Time from an ack until it is persisted, 99th percentile"
+// latePlot plots how long acks take to be persisted, against the parameter x that at returns.
+func latePlot(x string, cells []Cell, at func(Cell) float64) report.Plot {
+	p := report.Plot{
+		Title: "Time from an ack until it is persisted, 99th percentile",
+		X:     x, Y: "ms", LogX: true, LogY: true,
+	}
+	for _, c := range cells {
+		p.Add("page cache (process crash)", at(c), report.Milliseconds(c.LatePage.P99))
+		p.Add("disk (power loss)", at(c), report.Milliseconds(c.LateDisk.P99))
+	}
+	return p
+}
 
+// sweepInterval varies D, the commit interval of the real committer.
 func (o Options) sweepInterval() (report.Section, error) {
 	s := cellSection("Commit interval", commitKey)
-	late := report.Plot{Title: lateTitle, X: commitKey, Y: "ms", LogX: true, LogY: true}
 	var designs []Design
 	for _, ms := range pick(o, []int{100}, []int{10, 100, 300, 1000, 5000}) {
 		d := time.Duration(ms) * time.Millisecond
-		t := min(d, 100*time.Millisecond)
-		designs = append(designs, Design{Name: "committer", T: t, D: d, Parallel: 1, Real: true})
+		designs = append(designs, Design{Name: "committer", T: tickOf(d), D: d, Parallel: 1, Real: true})
 	}
 	cells, err := o.sweep(&s, designs, func(c *Cell) any { return c.Design.D.Milliseconds() })
-	for _, c := range cells {
-		late.Add("page cache (process crash)", report.Milliseconds(c.Design.D), report.Milliseconds(c.LatePage.P99))
-		late.Add("disk (power loss)", report.Milliseconds(c.Design.D), report.Milliseconds(c.LateDisk.P99))
-	}
-	s.Plots = []report.Plot{late, ofIdle(commitKey, cells, func(c Cell) float64 {
-		return report.Milliseconds(c.Design.D)
-	})}
+	interval := func(c Cell) float64 { return report.Milliseconds(c.Design.D) }
+	s.Plots = []report.Plot{latePlot(commitKey, cells, interval), ofIdle(commitKey, cells, interval)}
 	return s, err
 }
 
@@ -281,36 +306,35 @@ func (o Options) sweepInterval() (report.Section, error) {
 func (o Options) sweepTick() (report.Section, error) {
 	s := cellSection("Writeout interval, with a commit interval of 1 s", writeoutKey)
 	var designs []Design
+	d := pick(o, 200*time.Millisecond, time.Second)
 	for _, ms := range pick(o, []int{100}, []int{10, 50, 100, 250, 1000}) {
-		t, d := time.Duration(ms)*time.Millisecond, pick(o, 200*time.Millisecond, time.Second)
+		t := time.Duration(ms) * time.Millisecond
 		designs = append(designs, Design{Name: "model", T: t, D: d, Parallel: 1})
 	}
 	cells, err := o.sweep(&s, designs, func(c *Cell) any { return c.Design.T.Milliseconds() })
-	late := report.Plot{Title: lateTitle, X: writeoutKey, Y: "ms", LogX: true, LogY: true}
-	for _, c := range cells {
-		late.Add("page cache (process crash)", report.Milliseconds(c.Design.T), report.Milliseconds(c.LatePage.P99))
-		late.Add("disk (power loss)", report.Milliseconds(c.Design.T), report.Milliseconds(c.LateDisk.P99))
-	}
-	s.Plots = []report.Plot{late}
+	tick := func(c Cell) float64 { return report.Milliseconds(c.Design.T) }
+	s.Plots = []report.Plot{latePlot(writeoutKey, cells, tick)}
 	return s, err
 }
 
 func (o Options) sweepPayload() (report.Section, error) {
 	s := cellSection("Size of the produced messages", "bytes")
 	sizes := pick(o, []int{1024}, []int{100, 1024, 16 << 10})
-	_, err := o.sweep2(&s, sizes, func(c *Cell, n int) { c.Payload = n })
+	_, err := o.sweepBoth(&s, sizes, func(c *Cell, n int) { c.Payload = n })
 	return s, err
 }
 
 func (o Options) sweepWriters() (report.Section, error) {
 	s := cellSection("Number of concurrent producers", "producers")
-	cells, err := o.sweep2(&s, pick(o, []int{16}, []int{1, 16, 64}), func(c *Cell, n int) { c.Writers = n })
-	s.Plots = []report.Plot{ofIdle("producers", cells, func(c Cell) float64 { return float64(c.Writers) })}
+	counts := pick(o, []int{16}, []int{1, 16, 64})
+	cells, err := o.sweepBoth(&s, counts, func(c *Cell, n int) { c.Writers = n })
+	writers := func(c Cell) float64 { return float64(c.Writers) }
+	s.Plots = []report.Plot{ofIdle("producers", cells, writers)}
 	return s, err
 }
 
-// sweep2 varies one parameter for two designs.
-func (o Options) sweep2(
+// sweepBoth varies one parameter for both designs that use the real committer.
+func (o Options) sweepBoth(
 	s *report.Section, values []int, set func(*Cell, int),
 ) (all []Cell, err error) {
 	for _, v := range values {
@@ -345,6 +369,7 @@ func (o Options) sweep(
 	return cells, nil
 }
 
+// ofIdle plots [Cell.OfIdle] against the parameter x that at returns.
 func ofIdle(x string, cells []Cell, at func(Cell) float64) report.Plot {
 	p := report.Plot{
 		Title: "Produce rate with acks, relative to without", X: x, Y: "ratio", LogX: true,
@@ -362,5 +387,6 @@ func cellSection(title, varied string) report.Section {
 }
 
 func addCell(t *report.Table, c Cell, varied any) {
-	t.Add(c.Design.Name, varied, c.Commits, c.OfIdle(), c.Produce.P99, c.OwnSyncs, c.LatePage.P99, c.LateDisk.P99)
+	t.Add(c.Design.Name, varied, c.Commits, c.OfIdle(), c.Produce.P99, c.OwnSyncs,
+		c.LatePage.P99, c.LateDisk.P99)
 }

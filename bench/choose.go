@@ -59,13 +59,15 @@ func (q Question) Validate() error {
 	case q.Size < load.MinSize || q.Size > 1<<20:
 		return fmt.Errorf("--size is %d, but must be from %d to 1048576", q.Size, load.MinSize)
 	case q.Rate != 0 && !(q.Rate >= q.minRate() && q.Rate <= 1e8):
-		return fmt.Errorf("--rate is %v, but must be from %v to 100 million, or 0 for as fast as possible", q.Rate, q.minRate())
+		return fmt.Errorf("--rate is %v, but must be from %v to 100 million, or 0 for as fast as possible",
+			q.Rate, q.minRate())
 	case q.Duration <= 0:
 		return fmt.Errorf("--duration is %v, but must be positive", q.Duration)
 	}
 	return nil
 }
 
+// topics returns how many topics it takes to hold the partitions.
 func (q Question) topics() int { return (q.Partitions-1)/engine.MaxPartitions + 1 }
 
 // minRate is about one request per second and topic.
@@ -80,7 +82,9 @@ func (q Question) intervals() []time.Duration {
 // of the state files. The measurement is a whole number of intervals, so that it counts each
 // partition's syncs equally often.
 func (q Question) phases(interval time.Duration) (warmUp, measured time.Duration) {
-	return max(interval, min(q.Duration, time.Second)), (q.Duration + interval - 1) / interval * interval
+	warmUp = max(interval, min(q.Duration, time.Second))
+	measured = (q.Duration + interval - 1).Truncate(interval) // rounds up
+	return warmUp, measured
 }
 
 // Estimate returns about how long [Choose] takes.
@@ -88,7 +92,8 @@ func (q Question) Estimate() (total time.Duration) {
 	for _, d := range q.intervals() {
 		warmUp, measured := q.phases(d)
 		// Creating and closing a partition takes several syncs.
-		total += warmUp + measured + 500*time.Millisecond + time.Duration(q.Partitions)*5*time.Millisecond
+		overhead := 500*time.Millisecond + time.Duration(q.Partitions)*5*time.Millisecond
+		total += warmUp + measured + overhead
 	}
 	return total
 }
@@ -106,6 +111,7 @@ func (q Question) String() string {
 func (q Question) specs() (specs []load.Spec) {
 	topics := q.topics()
 	for i := range topics {
+		// Adding i spreads the remainder of the division over the last topics.
 		s := load.Spec{Batch: q.Batch, Size: q.Size, Partitions: (q.Partitions + i) / topics}
 		s.Rate = q.Rate * float64(s.Partitions) / float64(q.Partitions)
 		producers := max(2, 32/topics)
@@ -147,17 +153,23 @@ func Choose(o Options, q Question) ([]report.Section, error) {
 	return []report.Section{q.answer(trials)}, nil
 }
 
+// try runs the user's load on a new engine with the given commit interval.
 func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 	dir, err := os.MkdirTemp(o.Dir, "cadence-")
 	if err != nil {
 		return t, err
 	}
 	defer os.RemoveAll(dir)
-	files, acks := tap.New(vfs.OS{}), newExposure()
-	e, err := engine.OpenInternals(dir, engine.Options{Env: env.OS().WithFS(files), CommitInterval: interval, Listener: acks.see})
+
+	files := tap.New(vfs.OS{})
+	acks := newExposure()
+	e, err := engine.OpenInternals(dir, engine.Options{
+		Env: env.OS().WithFS(files), CommitInterval: interval, Listener: acks.see,
+	})
 	if err != nil {
 		return t, err
 	}
+
 	var waits []func() error
 	var stops []func()
 	defer func() {
@@ -174,19 +186,29 @@ func (o Options) try(q Question, interval time.Duration) (t Trial, err error) {
 		if err != nil {
 			return t, err
 		}
-		waits, stops = append(waits, wait), append(stops, stop)
+		waits = append(waits, wait)
+		stops = append(stops, stop)
 	}
+
 	warmUp, measured := q.phases(interval)
 	time.Sleep(warmUp)
-	acks.take()
-	begin, before := time.Now(), files.Counts()
+	acks.take() // discards the warm-up
+	begin := time.Now()
+	before := files.Counts()
 	time.Sleep(measured)
-	seen, done, seconds := acks.take(), files.Counts().Since(before), time.Since(begin).Seconds()
-	ahead, offset := done[tap.Ahead], done[tap.Offset]
+	seen := acks.take()
+	done := files.Counts().Since(before)
+	seconds := time.Since(begin).Seconds()
+
+	ahead, offset := done[tap.Ahead], done[tap.Offset] // the two files of consumer state
 	return Trial{
-		Interval: interval, Acked: float64(seen.acks) / seconds,
-		Syncs: float64(done.Total().Syncs) / seconds, StateSyncs: float64(ahead.Syncs+offset.Syncs) / seconds,
-		Busy: (ahead.SyncTime + offset.SyncTime).Seconds() / seconds, PowerLoss: seen.unsynced, Crash: seen.unwritten,
+		Interval:   interval,
+		Acked:      float64(seen.acks) / seconds,
+		Syncs:      float64(done.Total().Syncs) / seconds,
+		StateSyncs: float64(ahead.Syncs+offset.Syncs) / seconds,
+		Busy:       (ahead.SyncTime + offset.SyncTime).Seconds() / seconds,
+		PowerLoss:  seen.unsynced,
+		Crash:      seen.unwritten,
 	}, nil
 }
 
@@ -205,29 +227,42 @@ type ackCounts struct{ acks, unwritten, unsynced int }
 
 func newExposure() *exposure { return &exposure{parts: map[engine.Key]stages{}} }
 
+// see moves acks from one stage to the next.
 func (x *exposure) see(v engine.Event) {
 	switch v := v.(type) {
 	case event.Acked:
 		x.update(v.Key, func(p *stages) {
 			p.acked++
-			x.now = ackCounts{x.now.acks + 1, x.now.unwritten + 1, x.now.unsynced + 1}
-			x.peak = ackCounts{x.now.acks, max(x.peak.unwritten, x.now.unwritten), max(x.peak.unsynced, x.now.unsynced)}
+			x.now.acks++
+			x.now.unwritten++
+			x.now.unsynced++
+			x.peak.acks = x.now.acks
+			x.peak.unwritten = max(x.peak.unwritten, x.now.unwritten)
+			x.peak.unsynced = max(x.peak.unsynced, x.now.unsynced)
 		})
 	case event.ConsumerSnapshot:
-		x.update(v.Key, func(p *stages) { p.taken, p.acked = p.taken+p.acked, 0 })
+		x.update(v.Key, func(p *stages) {
+			p.taken += p.acked
+			p.acked = 0
+		})
 	case event.Consumer:
 		if w, ok := v.Event.(committer.WindowWritten); ok && w.Err == nil {
 			x.update(w.Key, func(p *stages) {
 				x.now.unwritten -= p.taken
-				p.written, p.taken = p.written+p.taken, 0
+				p.written += p.taken
+				p.taken = 0
 			})
 		}
 		if w, ok := v.Event.(committer.WrittenOut); ok && w.Err == nil {
-			x.update(w.Key, func(p *stages) { x.now.unsynced, p.written = x.now.unsynced-p.written, 0 })
+			x.update(w.Key, func(p *stages) {
+				x.now.unsynced -= p.written
+				p.written = 0
+			})
 		}
 	}
 }
 
+// update calls change with a partition's stages, while holding x.mu.
 func (x *exposure) update(k engine.Key, change func(*stages)) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -291,7 +326,8 @@ func (q Question) answer(trials []Trial) report.Section {
 		why,
 	}
 	if !slices.ContainsFunc(trials, q.keepsUp) {
-		s.Answer = append(s.Answer, "WARNING: no interval reached that rate. Try larger batches, a faster disk or more nodes.")
+		s.Answer = append(s.Answer,
+			"WARNING: no interval reached that rate. Try larger batches, a faster disk or more nodes.")
 	}
 	s.Answer = append(s.Answer, "",
 		fmt.Sprintf("  fsyncs        %s/s for acks, %s/s in all", report.Number(t.StateSyncs), report.Number(t.Syncs)),
@@ -300,6 +336,7 @@ func (q Question) answer(trials []Trial) report.Section {
 		fmt.Sprintf(`  config        {"storage": {"%s": %d}}`, keyPrefix+commitKey, t.Interval.Milliseconds()),
 		fmt.Sprintf("  or the flag   narad serve --consumer-offset-commit-interval %v", t.Interval),
 	)
+
 	s.Table.Columns = []string{commitKey, "messages/s", "fsyncs/s", "for acks", "busy", "acks at risk", ""}
 	risk := report.Plot{Title: "Acks at risk", X: commitKey, Y: "acks", LogX: true, LogY: true}
 	syncs := report.Plot{Title: "fsyncs", X: commitKey, Y: "per second", LogX: true, LogY: true}
@@ -308,7 +345,8 @@ func (q Question) answer(trials []Trial) report.Section {
 		if i == best {
 			mark = "<-"
 		}
-		s.Table.Add(t.Interval.Milliseconds(), t.Acked, t.Syncs, t.StateSyncs, fmt.Sprintf("%.0f%%", 100*t.Busy), count(t.PowerLoss), mark)
+		busy := fmt.Sprintf("%.0f%%", 100*t.Busy)
+		s.Table.Add(t.Interval.Milliseconds(), t.Acked, t.Syncs, t.StateSyncs, busy, count(t.PowerLoss), mark)
 		x := report.Milliseconds(t.Interval)
 		risk.Add("power loss", x, float64(t.PowerLoss))
 		risk.Add("process crash", x, float64(t.Crash))
@@ -319,8 +357,10 @@ func (q Question) answer(trials []Trial) report.Section {
 	s.Notes = []string{
 		"acks at risk: the most that a power loss at the worst moment would have undone. Their messages " +
 			"are delivered again; no message is lost.",
-		fmt.Sprintf("busy: the share of the time spent in fsyncs for acks. Up to %.0f%% leaves room to spare.", 100*maxBusy),
-		fmt.Sprintf("The engine ran in this process, without HTTP, with messages of %d bytes in batches of %d.", q.Size, q.Batch),
+		fmt.Sprintf("busy: the share of the time spent in fsyncs for acks. "+
+			"Up to %.0f%% leaves room to spare.", 100*maxBusy),
+		fmt.Sprintf("The engine ran in this process, without HTTP, "+
+			"with messages of %d bytes in batches of %d.", q.Size, q.Batch),
 	}
 	return s
 }

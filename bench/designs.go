@@ -64,8 +64,8 @@ func makePartitions(root vfs.Dir, n int) error {
 
 func partitionDir(i int) string { return fmt.Sprintf("p%d", i) }
 
-// real adapts the production committer.
-type real struct{ *committer.Committer }
+// realCommitter adapts the production committer.
+type realCommitter struct{ *committer.Committer }
 
 func startCommitter(e *env.Env, root vfs.Dir, m *meter, d Design) (persister, error) {
 	c, err := committer.Start(e, committer.Options{
@@ -87,26 +87,27 @@ func startCommitter(e *env.Env, root vfs.Dir, m *meter, d Design) (persister, er
 			}
 		},
 	})
-	return real{c}, err
+	return realCommitter{c}, err
 }
 
-func (r real) Dirty(i int) { r.Committer.Dirty(base.Key{Topic: "t", Partition: int32(i)}) }
+func (r realCommitter) Dirty(i int) { r.Committer.Dirty(base.Key{Topic: "t", Partition: int32(i)}) }
 
 // model imitates the committer. Each tick writes one sector per dirty partition. Each partition's
 // file is synced once per D, with the syncs spread across ticks.
 type model struct {
-	d     Design
-	m     *meter
-	files []vfs.File
-	stop  chan struct{}
-	done  chan error
+	design Design
+	meter  *meter
+	files  []vfs.File // by partition
+	stop   chan struct{}
+	done   chan error // receives the result of run
 
-	mu    sync.Mutex // guards dirty and mark
-	dirty []int      // partitions with acks since the last tick
-	mark  []bool     // whether a partition is in dirty
+	mu      sync.Mutex // guards dirty and isDirty
+	dirty   []int      // partitions with acks since the last tick
+	isDirty []bool     // by partition
 
-	pending []bool      // partitions that were written but not synced; used only by run
-	since   []time.Time // time of the first write since the last sync
+	// unsyncedSince is the time of each partition's first write since its last sync, or zero if
+	// there was none. Only run uses it.
+	unsyncedSince []time.Time
 }
 
 // windowBytes is the size of a small state record in consumer.ahead.
@@ -115,8 +116,12 @@ const windowBytes = vfs.SectorSize
 func startModel(root vfs.Dir, m *meter, d Design) (persister, error) {
 	n := len(m.parts)
 	s := &model{
-		d: d, m: m, stop: make(chan struct{}), done: make(chan error, 1),
-		mark: make([]bool, n), pending: make([]bool, n), since: make([]time.Time, n),
+		design:        d,
+		meter:         m,
+		stop:          make(chan struct{}),
+		done:          make(chan error, 1),
+		isDirty:       make([]bool, n),
+		unsyncedSince: make([]time.Time, n),
 	}
 	for i := range n {
 		f, err := openWindow(root, partitionDir(i))
@@ -152,8 +157,8 @@ func openWindow(root vfs.Dir, name string) (vfs.File, error) {
 func (s *model) Dirty(i int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.mark[i] {
-		s.mark[i] = true
+	if !s.isDirty[i] {
+		s.isDirty[i] = true
 		s.dirty = append(s.dirty, i)
 	}
 }
@@ -171,8 +176,9 @@ func (s *model) closeFiles() {
 	}
 }
 
+// run ticks until the model is closed. One sync interval has a number of ticks, called turns.
 func (s *model) run() error {
-	turns := max(1, int(s.d.D/s.d.T))
+	turns := max(1, int(s.design.D/s.design.T))
 	for turn := 0; ; turn = (turn + 1) % turns {
 		start := time.Now()
 		worked, err := s.tick(turn, turns)
@@ -180,55 +186,72 @@ func (s *model) run() error {
 			return err
 		}
 		if worked {
-			s.m.tickDone(time.Since(start))
+			s.meter.tickDone(time.Since(start))
 		}
 		select {
 		case <-s.stop:
 			return nil
-		case <-time.After(s.d.T - time.Since(start)):
+		case <-time.After(s.design.T - time.Since(start)):
 		}
 	}
 }
 
 // tick writes the state of all dirty partitions and syncs the files that are due this turn.
 func (s *model) tick(turn, turns int) (worked bool, err error) {
-	s.mu.Lock()
-	dirty := s.dirty
-	s.dirty = nil
-	for _, i := range dirty {
-		s.mark[i] = false
-	}
-	s.mu.Unlock()
+	dirty := s.takeDirty()
 	block := make([]byte, windowBytes)
 	for _, i := range dirty {
-		block[0] = byte(s.m.snapshot(i))
+		block[0] = byte(s.meter.snapshot(i))
 		if _, err := s.files[i].WriteAt(block, 0); err != nil {
 			return false, err
 		}
-		s.m.windowWritten(i)
-		if !s.pending[i] {
-			s.pending[i], s.since[i] = true, time.Now()
+		s.meter.windowWritten(i)
+		if s.unsyncedSince[i].IsZero() {
+			s.unsyncedSince[i] = time.Now()
 		}
 	}
-	var due []int
-	for i, p := range s.pending {
-		if p && (i%turns == turn || time.Since(s.since[i]) >= s.d.D) {
-			s.pending[i] = false
+
+	due := s.takeDue(turn, turns)
+	worked = len(dirty) > 0 || len(due) > 0
+	return worked, s.syncAll(due)
+}
+
+// takeDirty returns the partitions with acks since the last tick, and marks them clean.
+func (s *model) takeDirty() []int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	dirty := s.dirty
+	s.dirty = nil
+	for _, i := range dirty {
+		s.isDirty[i] = false
+	}
+	return dirty
+}
+
+// takeDue returns the partitions to sync in this turn, and marks them synced. A partition does not
+// wait for its turn if slow ticks have already made it wait for a whole interval.
+func (s *model) takeDue(turn, turns int) (due []int) {
+	for i, since := range s.unsyncedSince {
+		if since.IsZero() {
+			continue
+		}
+		if i%turns == turn || time.Since(since) >= s.design.D {
+			s.unsyncedSince[i] = time.Time{}
 			due = append(due, i)
 		}
 	}
-	return len(dirty)+len(due) > 0, s.syncAll(due)
+	return due
 }
 
-// syncAll syncs the due partitions' files, s.d.Parallel at a time.
+// syncAll syncs the due partitions' files, Design.Parallel at a time.
 func (s *model) syncAll(due []int) error {
 	next := make(chan int, len(due))
 	for _, i := range due {
 		next <- i
 	}
 	close(next)
-	failed := make(chan error, s.d.Parallel)
-	for range s.d.Parallel {
+	failed := make(chan error, s.design.Parallel)
+	for range s.design.Parallel {
 		go func() {
 			for i := range next {
 				start := time.Now()
@@ -236,13 +259,13 @@ func (s *model) syncAll(due []int) error {
 					failed <- err
 					return
 				}
-				s.m.writtenOut(i, time.Since(start))
+				s.meter.writtenOut(i, time.Since(start))
 			}
 			failed <- nil
 		}()
 	}
 	var err error
-	for range s.d.Parallel {
+	for range s.design.Parallel {
 		err = errors.Join(err, <-failed)
 	}
 	return err

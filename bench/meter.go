@@ -56,7 +56,8 @@ func (m *meter) snapshot(i int) int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := &m.parts[i]
-	p.taken, p.acked = oldest(p.taken, p.acked), 0
+	p.taken = oldest(p.taken, p.acked)
+	p.acked = 0
 	return p.frontier
 }
 
@@ -70,7 +71,8 @@ func (m *meter) windowWritten(i int) {
 		return
 	}
 	m.latePage = append(m.latePage, now()-p.taken)
-	p.written, p.taken = oldest(p.written, p.taken), 0
+	p.written = oldest(p.written, p.taken)
+	p.taken = 0
 }
 
 // writtenOut records that a partition's state is durable.

@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -50,6 +52,29 @@ func (a *acksSeen) add(p messageID, at int64) {
 	a.acks[p] = at
 }
 
+// snapshot returns a copy of the acks recorded so far.
+func (a *acksSeen) snapshot() map[messageID]int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return maps.Clone(a.acks)
+}
+
+// readFrom records the acks that [Traffic] prints, until EOF. It closes first at the first one.
+func (a *acksSeen) readFrom(r io.Reader, first chan<- struct{}) {
+	lines := bufio.NewScanner(r)
+	for lines.Scan() {
+		var p messageID
+		var at int64
+		if n, _ := fmt.Sscan(lines.Text(), &p.partition, &p.offset, &at); n != 3 {
+			continue // the last line may be incomplete
+		}
+		if len(a.acks) == 0 {
+			close(first)
+		}
+		a.add(p, at)
+	}
+}
+
 // countUndone compares the messages delivered after a crash with those acked before it.
 func (r *Returned) countUndone(acks map[messageID]int64, crash int64, again map[messageID]bool) {
 	back := 0
@@ -61,7 +86,8 @@ func (r *Returned) countUndone(acks map[messageID]int64, crash int64, again map[
 	}
 	r.Mean = (r.Mean*float64(r.Images) + float64(back)) / float64(r.Images+1)
 	r.Images++
-	r.Acks, r.Back = len(acks), max(r.Back, back)
+	r.Acks = len(acks)
+	r.Back = max(r.Back, back)
 }
 
 // returnedAcks measures a process kill and a power loss under load, for several intervals D.
@@ -79,13 +105,17 @@ func (o Options) returnedAcks() (report.Section, error) {
 				return s, err
 			}
 			all = append(all, r)
-			kept := map[bool]string{true: "yes", false: "NO"}[r.Kept()]
+			kept := "yes"
+			if !r.Kept() {
+				kept = "NO"
+			}
 			s.Table.Add(r.Crash, ms, r.Acks, r.Back, r.Mean, r.Oldest, r.Promised, kept)
 			plot.Add(r.Crash, report.Milliseconds(d), report.Milliseconds(r.Oldest))
 			plot.Add(r.Crash+", promised", report.Milliseconds(d), report.Milliseconds(r.Promised))
 		}
 	}
-	s.Data, s.Plots = all, []report.Plot{plot}
+	s.Data = all
+	s.Plots = []report.Plot{plot}
 	s.Notes = []string{
 		"Guarantee: a kill undoes at most the acks since the last complete tick began, which is " +
 			"two ticks plus the duration of one. A power loss undoes at most the acks of the " +
@@ -99,6 +129,7 @@ func (o Options) returnedAcks() (report.Section, error) {
 	return s, nil
 }
 
+// crashRun returns how long traffic runs before a crash, for the commit interval d.
 func (o Options) crashRun(d time.Duration) time.Duration {
 	return pick(o, 500*time.Millisecond, 1500*time.Millisecond) + d + d/2
 }
@@ -125,21 +156,12 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 	if err := child.Start(); err != nil {
 		return r, err
 	}
+
 	seen := acksSeen{acks: map[messageID]int64{}}
 	first, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
-		for lines := bufio.NewScanner(pipe); lines.Scan(); {
-			var p messageID
-			var at int64
-			// The last line may be incomplete.
-			if n, _ := fmt.Sscan(lines.Text(), &p.partition, &p.offset, &at); n == 3 {
-				if len(seen.acks) == 0 {
-					close(first)
-				}
-				seen.add(p, at)
-			}
-		}
+		seen.readFrom(pipe, first)
 	}()
 	select {
 	case <-first:
@@ -147,6 +169,7 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 		return r, fmt.Errorf("bench: the child process exited before it was killed: %w",
 			errors.Join(errors.New("no ack"), child.Wait()))
 	}
+
 	time.Sleep(o.crashRun(d))
 	crash := time.Now().UnixNano()
 	if err := child.Process.Kill(); err != nil {
@@ -154,6 +177,7 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 	}
 	<-ended
 	child.Wait() // the error only reports the kill
+
 	again, err := delivered(data, engine.Options{})
 	if err != nil {
 		return r, err
@@ -168,7 +192,8 @@ func (o Options) killed(d time.Duration) (r Returned, err error) {
 // report how long its last tick took.
 const tickAllowance = 50 * time.Millisecond
 
-func tickOf(d time.Duration) time.Duration { return min(d, 100*time.Millisecond) }
+// tickOf returns the committer's default tick interval for the commit interval d.
+func tickOf(d time.Duration) time.Duration { return min(d, tickTime) }
 
 // powerCut records an engine's file operations, then examines the disk images that a power loss
 // could leave.
@@ -186,6 +211,7 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	if o.injectFaults != nil {
 		world = env.OS().WithFS(o.injectFaults(files))
 	}
+
 	var slow delays
 	promised := func() time.Duration { return d + tickOf(d) + 2*slow.longest() + time.Millisecond }
 	e, err := engine.OpenInternals(data, engine.Options{
@@ -202,27 +228,24 @@ func (o Options) powerCut(d time.Duration) (r Returned, err error) {
 	if err != nil {
 		return r, errors.Join(err, e.Close())
 	}
-	// The run must outlast the promised window, or it could not detect a violation. A stall of this
-	// loop is one of the machine, which delays the committer as well.
+
+	// The run must outlast the promised window, or it could not detect a violation. If this loop
+	// wakes late, the machine has stalled, which delays the committer as well.
 	for begin := time.Now(); time.Since(begin) < max(o.crashRun(d), 2*promised()); {
 		due := time.Now().Add(time.Millisecond)
 		time.Sleep(time.Millisecond)
 		slow.add(time.Since(due))
 	}
 	crash := slow.stop().UnixNano()
-	// Only the acks recorded so far are known to precede the power loss.
-	seen.mu.Lock()
-	acks := make(map[messageID]int64, len(seen.acks))
-	for p, at := range seen.acks {
-		acks[p] = at
-	}
-	seen.mu.Unlock()
+	acks := seen.snapshot() // only these are known to precede the power loss
 	cut, err := files.CutPower()
 	stop()
 	if err = errors.Join(err, wait(), e.Close()); err != nil {
 		return r, err
 	}
-	r.TookPart, r.Promised = slow.longest(), promised()
+	r.TookPart = slow.longest()
+	r.Promised = promised()
+
 	images := []vfs.FS{cut.Least()}
 	draw := chooser{rand.New(rand.NewPCG(1, uint64(d)))}
 	for range pick(o, 2, 10) {

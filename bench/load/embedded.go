@@ -26,12 +26,14 @@ type embedded struct {
 
 func openEmbedded(dir string, prepared bool) (*embedded, error) {
 	files := tap.New(vfs.OS{})
-	e, err := engine.OpenInternals(dir, engine.Options{Env: env.OS().WithFS(files), WALPreallocate: prepared})
+	o := engine.Options{Env: env.OS().WithFS(files), WALPreallocate: prepared}
+	e, err := engine.OpenInternals(dir, o)
 	return &embedded{engine: e, files: files}, err
 }
 
 func (t *embedded) createTopic(name string, partitions int, tracked bool) error {
-	_, err := t.engine.CreateTopic(engine.TopicSpec{Name: name, Partitions: partitions, MaxInFlight: 1 << 16, Tracked: tracked})
+	spec := engine.TopicSpec{Name: name, Partitions: partitions, MaxInFlight: 1 << 16, Tracked: tracked}
+	_, err := t.engine.CreateTopic(spec)
 	return err
 }
 
@@ -145,7 +147,8 @@ func (t *embedded) ack(topic string, handles []inflight.Handle) []error {
 // park starts n consumers that long-poll idle topics.
 func (t *embedded) park(n int) (stop func(), err error) {
 	for i := range min(n, idleTopics) {
-		if err := t.createTopic(idleTopic(i), 3, false); err != nil && !errors.Is(err, engine.ErrTopicExists) {
+		err := t.createTopic(idleTopic(i), 3, false)
+		if err != nil && !errors.Is(err, engine.ErrTopicExists) {
 			return nil, err
 		}
 	}

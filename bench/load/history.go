@@ -27,10 +27,10 @@ type history struct {
 
 // page holds the state of pageSize consecutive messages.
 type page struct {
-	ok  [pageSize]atomic.Bool  // accepted
-	got [pageSize]atomic.Int32 // number of deliveries
-	end [pageSize]atomic.Bool  // acked
-	due [pageSize]int64        // nanoseconds; written by the producer before sending
+	accepted   [pageSize]atomic.Bool
+	deliveries [pageSize]atomic.Int32
+	acked      [pageSize]atomic.Bool
+	due        [pageSize]int64 // nanoseconds; written by the producer before sending
 }
 
 const pageSize = 1 << 14
@@ -66,7 +66,7 @@ func (h *history) take(n int, due int64) int64 {
 // accept records that the server has accepted n messages.
 func (h *history) accept(first int64, n int) {
 	for i := range int64(n) {
-		h.page(first + i).ok[(first+i)%pageSize].Store(true)
+		h.page(first + i).accepted[(first+i)%pageSize].Store(true)
 	}
 	h.accepted.Add(int64(n))
 }
@@ -79,13 +79,16 @@ func (h *history) deliver(id int64) (due int64, ok bool) {
 		return 0, false
 	}
 	p := h.page(id)
-	p.got[id%pageSize].Add(1)
+	p.deliveries[id%pageSize].Add(1)
 	return p.due[id%pageSize], true
 }
 
 // ack records an ack.
 func (h *history) ack(id int64) {
-	if id >= 0 && id < h.next.Load() && !h.page(id).end[id%pageSize].Swap(true) {
+	if id < 0 || id >= h.next.Load() {
+		return // deliver has counted it as unknown
+	}
+	if ackedBefore := h.page(id).acked[id%pageSize].Swap(true); !ackedBefore {
 		h.settled.Add(1)
 	}
 }
@@ -112,16 +115,18 @@ type Account struct {
 // account summarizes the run. If drained is true the queue is empty, so undelivered messages are
 // lost.
 func (h *history) account(drained bool) (a Account) {
-	a.Accepted, a.Unanswered = h.accepted.Load(), h.unanswered.Load()
-	a.Refused, a.Strange = h.refused.Load(), h.unknown.Load()
+	a.Accepted = h.accepted.Load()
+	a.Unanswered = h.unanswered.Load()
+	a.Refused = h.refused.Load()
+	a.Strange = h.unknown.Load()
 	var missing int64
 	for id := range h.next.Load() {
 		p := h.page(id)
-		got := int64(p.got[id%pageSize].Load())
+		got := int64(p.deliveries[id%pageSize].Load())
 		if got > 0 {
 			a.Delivered++
 			a.Duplicates += got - 1
-		} else if p.ok[id%pageSize].Load() {
+		} else if p.accepted[id%pageSize].Load() {
 			missing++
 		}
 	}

@@ -25,6 +25,7 @@ func driveAll(l *loop, hosts []string, all []session) error {
 	if err != nil {
 		return err
 	}
+	// An event's Fd is the index of its session, so the timer gets one that no session has.
 	ready := &unix.EpollEvent{Events: unix.EPOLLIN, Fd: -1}
 	if err := unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, p.timer, ready); err != nil {
 		return err
@@ -47,7 +48,7 @@ type polled struct {
 	out     []byte   // unsent because the socket buffer was full
 	again   int64    // when to call next again, or 0
 	waiting bool     // no request in flight
-	over    bool
+	over    bool     // the session has ended
 }
 
 // poller serves all sessions on one thread.
@@ -162,7 +163,8 @@ func (p *poller) setAlarm() {
 	}
 	first := int64(0)
 	for _, q := range p.all {
-		if q.waiting && !q.over && q.again > 0 && (first == 0 || q.again < first) {
+		hasDeadline := q.waiting && !q.over && q.again > 0
+		if hasDeadline && (first == 0 || q.again < first) {
 			first = q.again
 		}
 	}
@@ -235,6 +237,11 @@ func (p *poller) ready(q *polled, events uint32) {
 	if events&^unix.EPOLLOUT == 0 {
 		return
 	}
+	p.read(q)
+}
+
+// read reads from a connection, and passes a complete response to its session.
+func (p *poller) read(q *polled) {
 	q.in = grown(q.in)
 	n, err := unix.Read(q.fd, q.in[len(q.in):cap(q.in)])
 	switch {

@@ -59,14 +59,17 @@ func (o MatrixOptions) scaled(specs []Spec) []Spec {
 			s.Duration = o.duration()
 		}
 		if o.Quick {
-			s.Clients, s.Messages = min(s.Clients, 16), 1000
-			s.Elsewhere, s.Parked = min(s.Elsewhere, 50), min(s.Parked, 50)
+			s.Messages = 1000
+			s.Clients = min(s.Clients, 16)
+			s.Elsewhere = min(s.Elsewhere, 50)
+			s.Parked = min(s.Parked, 50)
 			s.Duration = min(s.Duration, o.duration())
 		}
 	}
 	return specs
 }
 
+// embedded measures the engine without a server. Each run has a data directory of its own.
 func (o MatrixOptions) embedded() (report.Section, error) {
 	s := NewSection(embeddedTitle)
 	var specs []Spec
@@ -81,7 +84,8 @@ func (o MatrixOptions) embedded() (report.Section, error) {
 		Spec{Mode: Full, Clients: 256},
 		Spec{Mode: Full, Clients: 16, Batch: 32},
 		Spec{Mode: Full, Clients: 16, Batch: 100, Size: 256})
-	err := o.runs(&s, o.scaled(specs), func(spec Spec) (Result, error) {
+
+	err := o.runAll(&s, o.scaled(specs), func(spec Spec) (Result, error) {
 		dir, err := os.MkdirTemp(o.Dir, "embedded-")
 		if err != nil {
 			return Result{}, err
@@ -112,7 +116,7 @@ func (o MatrixOptions) overHTTP() (report.Section, error) {
 		},
 		{{Mode: Full, Clients: 16, Batch: 32}, {Mode: Full, Clients: 16, Batch: 100, Size: 256}},
 	} {
-		if err := o.served(&s, specs); err != nil {
+		if err := o.runServed(&s, specs); err != nil {
 			return s, err
 		}
 	}
@@ -124,30 +128,23 @@ func (o MatrixOptions) overHTTP() (report.Section, error) {
 // latency measures end-to-end latencies in open loops.
 func (o MatrixOptions) latency() (report.Section, error) {
 	s := NewSection(latencyTitle)
-	wait := 3 * o.duration()
+	length := 3 * o.duration()
 	specs := []Spec{
-		{Mode: Full, Clients: 8, Rate: 100, Duration: wait},
-		{Mode: Full, Clients: 8, Rate: 100, Duration: wait, Elsewhere: 600},
-		{Mode: Full, Clients: 8, Rate: 100, Duration: wait, Parked: 600},
-		{Mode: Full, Clients: 64, Rate: 1000, Duration: wait},
-		{Mode: Full, Clients: 128, Rate: 4000, Duration: wait},
+		{Mode: Full, Clients: 8, Rate: 100, Duration: length},
+		{Mode: Full, Clients: 8, Rate: 100, Duration: length, Elsewhere: 600},
+		{Mode: Full, Clients: 8, Rate: 100, Duration: length, Parked: 600},
+		{Mode: Full, Clients: 64, Rate: 1000, Duration: length},
+		{Mode: Full, Clients: 128, Rate: 4000, Duration: length},
 	}
-	raw, err := report.PacedSync(o.Dir, 100, wait/600)
+
+	// The baseline syncs at the pace of the slowest run: every 10 ms, or faster in a quick run.
+	pause := length / 600
+	raw, err := report.PacedSync(o.Dir, 100, pause)
 	if err == nil {
-		err = o.served(&s, specs)
+		err = o.runServed(&s, specs)
 	}
-	plot := report.Plot{
-		Title: "Time from due to delivered, by percentile", X: "1 / (1 − percentile)", Y: "ms",
-		LogX: true, LogY: true,
-	}
-	if all, ok := s.Data.([]Result); ok {
-		for _, r := range all {
-			for _, p := range r.Through.Curve {
-				plot.Add(describe(r.Spec), p[0], p[1]/1e6)
-			}
-		}
-	}
-	s.Plots = []report.Plot{plot}
+
+	s.Plots = []report.Plot{latencyPlot(resultsOf(&s))}
 	s.Notes = append(s.Notes,
 		"Latency is measured from each message's scheduled send time, so a stall counts against "+
 			"every message that it delays. “client late” is the delay in the "+
@@ -155,34 +152,52 @@ func (o MatrixOptions) latency() (report.Section, error) {
 		fmt.Sprintf("Each message waits for two syncs, one of the WAL and one of its "+
 			"partition. For comparison, a 1 KiB write and sync to a prewritten file after a "+
 			"%s pause took p50 %s p99 %s.",
-			report.Duration(wait/600), report.Duration(raw.P50), report.Duration(raw.P99)))
+			report.Duration(pause), report.Duration(raw.P50), report.Duration(raw.P99)))
 	return s, err
 }
 
+func latencyPlot(all []Result) report.Plot {
+	plot := report.Plot{
+		Title: "Time from due to delivered, by percentile", X: "1 / (1 − percentile)", Y: "ms",
+		LogX: true, LogY: true,
+	}
+	for _, r := range all {
+		for _, p := range r.Through.Curve {
+			plot.Add(describe(r.Spec), p[0], p[1]/float64(time.Millisecond))
+		}
+	}
+	return plot
+}
+
+// resultsOf returns the results that a section has so far.
+func resultsOf(s *report.Section) []Result {
+	all, _ := s.Data.([]Result)
+	return all
+}
+
+// idle measures what parked consumers cost while there are no messages.
 func (o MatrixOptions) idle() (report.Section, error) {
 	s := NewSection(idleTitle)
 	idle := 5 * o.duration() // idle CPU usage is too low to measure in a short run
-	err := o.served(&s, []Spec{
+	err := o.runServed(&s, []Spec{
 		{Mode: Idle, Clients: 1, Duration: idle},
 		{Mode: Idle, Clients: 1, Elsewhere: 600, Duration: idle},
 	})
 	s.Table = report.Table{Columns: []string{"parked", "cores used"}}
-	if all, ok := s.Data.([]Result); ok {
-		for _, r := range all {
-			s.Table.Add(r.Spec.Elsewhere, r.CoresUsed)
-		}
+	for _, r := range resultsOf(&s) {
+		s.Table.Add(r.Spec.Elsewhere, r.CoresUsed)
 	}
 	return s, err
 }
 
-// served runs specs against one fresh server.
-func (o MatrixOptions) served(s *report.Section, specs []Spec) (err error) {
+// runServed runs specs against one fresh server.
+func (o MatrixOptions) runServed(s *report.Section, specs []Spec) (err error) {
 	server, err := o.Server()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, server.Stop()) }()
-	return o.runs(s, o.scaled(specs), func(spec Spec) (Result, error) {
+	return o.runAll(s, o.scaled(specs), func(spec Spec) (Result, error) {
 		if spec.Batch > 1 && !(&remote{server: server}).batches() {
 			s.Notes = append(s.Notes, "This server does not support batches, so this run was "+
 				"skipped: "+describe(spec))
@@ -194,15 +209,15 @@ func (o MatrixOptions) served(s *report.Section, specs []Spec) (err error) {
 
 var errSkip = errors.New("load: run skipped")
 
-// runs calls one for each spec and adds the results to s.
-func (o MatrixOptions) runs(
-	s *report.Section, specs []Spec, one func(Spec) (Result, error),
+// runAll calls run for each spec and adds the results to s. After an error s keeps the earlier ones.
+func (o MatrixOptions) runAll(
+	s *report.Section, specs []Spec, run func(Spec) (Result, error),
 ) error {
-	all, _ := s.Data.([]Result)
+	all := resultsOf(s)
 	defer func() { s.Data = all }()
 	for _, spec := range specs {
 		o.Progress("%s: %s", s.Title, describe(spec))
-		r, err := one(spec)
+		r, err := run(spec)
 		if errors.Is(err, errSkip) {
 			continue
 		}
@@ -243,14 +258,13 @@ func NewSection(title string) report.Section {
 	}}}
 }
 
-// AddRow adds a result to a section created by NewSection.
+// AddRow adds a result to the table of a section created by NewSection. The first result also
+// becomes the section's data; a caller that adds more must set that itself.
 func AddRow(s *report.Section, r Result) {
 	name := describe(r.Spec)
-	if r.Embedded {
-		name = "embedded: " + name
-	}
 	syncs := any("–") // not counted for a server
 	if r.Embedded {
+		name = "embedded: " + name
 		syncs = r.Syncs
 	}
 	s.Table.Add(name, r.Messages(), r.Produce.P50, r.Produce.P99, r.Consume.P50, r.Consume.P99,
@@ -274,7 +288,7 @@ func syncSection(all []Result) report.Section {
 		if r.Spec.Mode == Drain {
 			continue
 		}
-		// Both figures include deferred work.
+		// r.Syncs is per message, so this recovers their number. Both figures include deferred work.
 		messages := float64(r.SyncCount.Total().Syncs) / r.Syncs
 		cells := []any{describe(r.Spec), r.Syncs}
 		for _, c := range r.SyncCount {
@@ -285,6 +299,7 @@ func syncSection(all []Result) report.Section {
 	return s
 }
 
+// ratePlots plots the closed loops of single messages by their number of clients.
 func ratePlots(all []Result) []report.Plot {
 	rate := report.Plot{Title: "Single messages of 1 KiB", X: "clients", Y: "messages a second", LogX: true}
 	cpu := report.Plot{Title: "Server CPU", X: "clients", Y: "µs a message", LogX: true}

@@ -65,7 +65,8 @@ func (t *remote) start(
 		all = append(all, p)
 	}
 	for _, c := range cs {
-		c.host, c.ask = t.server.Host, consumeRequest(t.server.Host, topic, pollWait, batch)
+		c.host = t.server.Host
+		c.ask = consumeRequest(t.server.Host, topic, pollWait, batch)
 		all = append(all, c)
 	}
 	l, err := startLoop(t.hosts, all)

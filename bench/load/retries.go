@@ -58,7 +58,7 @@ const (
 	Memory      Figure = "resident MB"
 )
 
-// figures collects the measurements of two arms.
+// figures collects the measurements of two arms. Arm 0 is the base, and arm 1 the other.
 type figures struct {
 	order  []Comparison // only Figure and Of are set
 	values map[Comparison]*[2][]float64
@@ -67,7 +67,8 @@ type figures struct {
 func (s *figures) add(arm int, f Figure, of string, value float64) {
 	key := Comparison{Figure: f, Of: of}
 	if s.values[key] == nil {
-		s.order, s.values[key] = append(s.order, key), new([2][]float64)
+		s.order = append(s.order, key)
+		s.values[key] = new([2][]float64)
 	}
 	s.values[key][arm] = append(s.values[key][arm], value)
 }
@@ -85,8 +86,11 @@ func (s *figures) addResult(arm int, r Result) {
 }
 
 // compare runs two arms alternately. Each goes first in every other round.
-func (o RetriesOptions) compare(title string, arms [2]string, run func(arm int, s *figures) error) (report.Section, error) {
-	section := report.Section{Title: title, Table: report.Table{Columns: []string{"", "figure", arms[0], arms[1], "ratio"}}}
+func (o RetriesOptions) compare(
+	title string, arms [2]string, run func(arm int, s *figures) error,
+) (report.Section, error) {
+	section := report.Section{Title: title}
+	section.Table.Columns = []string{"", "figure", arms[0], arms[1], "ratio"}
 	s := figures{values: map[Comparison]*[2][]float64{}}
 	for round := range o.Rounds {
 		for _, arm := range []int{round % 2, 1 - round%2} {
@@ -96,13 +100,17 @@ func (o RetriesOptions) compare(title string, arms [2]string, run func(arm int, 
 			}
 		}
 	}
+
 	var all []Comparison
 	for _, c := range s.order {
-		v, ratios := s.values[c], make([]float64, o.Rounds)
+		base, other := s.values[c][0], s.values[c][1]
+		ratios := make([]float64, o.Rounds)
 		for i := range ratios {
-			ratios[i] = v[1][i] / v[0][i]
+			ratios[i] = other[i] / base[i]
 		}
-		c.Base, c.Other, c.Ratio = median(v[0]), median(v[1]), median(ratios)
+		c.Base = median(base)
+		c.Other = median(other)
+		c.Ratio = median(ratios)
 		section.Table.Add(c.Of, string(c.Figure), c.Base, c.Other, c.Ratio)
 		all = append(all, c)
 	}
@@ -169,20 +177,20 @@ const (
 // delayed compares servers with one tracked topic each. It is empty, or has the same number of
 // messages either acked or delayed.
 func (o RetriesOptions) delayed() ([]report.Section, error) {
-	empty, acked, delayed := filepath.Join(o.Dir, "empty"), filepath.Join(o.Dir, "acked"), filepath.Join(o.Dir, "delayed")
-	for dir, fill := range map[string]func(*Server) error{
-		empty: func(*Server) error { return nil }, acked: o.fillAcked, delayed: o.fillDelayed,
-	} {
-		err := o.serve(dir, func(s *Server) error {
-			if err := s.createTopic(delayedTopic, Spec{}.withDefaults().Partitions, true); err != nil {
-				return err
-			}
-			return errors.Join(fill(s), s.putProbe())
-		})
-		if err != nil {
+	empty := filepath.Join(o.Dir, "empty")
+	acked := filepath.Join(o.Dir, "acked")
+	delayed := filepath.Join(o.Dir, "delayed")
+	fills := map[string]func(*Server) error{
+		empty:   func(*Server) error { return nil },
+		acked:   o.fillAcked,
+		delayed: o.fillDelayed,
+	}
+	for dir, fill := range fills {
+		if err := o.prepare(dir, fill); err != nil {
 			return nil, err
 		}
 	}
+
 	arms := [2]string{"none", report.Number(float64(o.Delayed)) + " delayed"}
 	// Restarts come first, because the load changes how much of the log a start reads.
 	restarts, err := o.compare(restartTitle, arms, func(arm int, s *figures) error {
@@ -198,25 +206,50 @@ func (o RetriesOptions) delayed() ([]report.Section, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	dirs := [2]string{empty, delayed}
 	flows, err := o.compare(delayedTitle, arms, func(arm int, s *figures) error {
-		return o.serve([]string{empty, delayed}[arm], func(server *Server) error {
-			if err := errors.Join(server.takeProbe(), server.awaitDelayed(arm*o.Delayed)); err != nil {
-				return err
-			}
-			for _, spec := range o.flows() {
-				spec.topic = delayedTopic
-				r, err := RunServer(spec, server)
-				if err != nil {
-					return err
-				}
-				s.addResult(arm, r)
-			}
-			s.add(arm, Memory, "after the load", server.residentMB())
-			return server.putProbe()
-		})
+		return o.serve(dirs[arm], func(server *Server) error { return o.delayedArm(server, arm, s) })
 	})
-	flows.Notes = []string{"The delayed messages are in the topic under load, with random delays of one to three days."}
+	flows.Notes = []string{
+		"The delayed messages are in the topic under load, with random delays of one to three days.",
+	}
 	return []report.Section{restarts, flows}, err
+}
+
+// prepare makes a data directory whose topic holds what fill produces, followed by a probe.
+func (o RetriesOptions) prepare(dir string, fill func(*Server) error) error {
+	return o.serve(dir, func(s *Server) error {
+		if err := s.createTopic(delayedTopic, Spec{}.withDefaults().Partitions, true); err != nil {
+			return err
+		}
+		return errors.Join(fill(s), s.putProbe())
+	})
+}
+
+// delayedArm runs each flow on the prepared topic, and leaves a probe for the next start.
+func (o RetriesOptions) delayedArm(server *Server, arm int, s *figures) error {
+	if err := errors.Join(server.takeProbe(), server.awaitDelayed(o.delayedIn(arm))); err != nil {
+		return err
+	}
+	for _, spec := range o.flows() {
+		spec.topic = delayedTopic
+		r, err := RunServer(spec, server)
+		if err != nil {
+			return err
+		}
+		s.addResult(arm, r)
+	}
+	s.add(arm, Memory, "after the load", server.residentMB())
+	return server.putProbe()
+}
+
+// delayedIn returns the number of delayed messages in an arm.
+func (o RetriesOptions) delayedIn(arm int) int {
+	if arm == 0 {
+		return 0
+	}
+	return o.Delayed
 }
 
 // restart measures one start on dir, and adds the figures to each of the comparisons.
@@ -227,7 +260,7 @@ func (o RetriesOptions) restart(dir string, arm int, s *figures, comparisons ...
 			return err
 		}
 		took := time.Since(begin)
-		if err := server.awaitDelayed(arm * o.Delayed); err != nil {
+		if err := server.awaitDelayed(o.delayedIn(arm)); err != nil {
 			return err
 		}
 		server.AwaitIdle(idleLimit)
@@ -244,7 +277,8 @@ func (o RetriesOptions) fillAcked(s *Server) error {
 	o.Progress("producing and acking %d messages", o.Delayed)
 	for left := int64(o.Delayed); left > 0; {
 		r, err := RunServer(Spec{
-			Mode: Drain, Clients: drainers, Batch: drainBatch, Size: MinSize, Messages: int(min(left, 1<<20)), topic: delayedTopic,
+			Mode: Drain, Clients: drainers, Batch: drainBatch, Size: MinSize,
+			Messages: int(min(left, 1<<20)), topic: delayedTopic,
 		}, s)
 		if err != nil {
 			return err
@@ -256,8 +290,13 @@ func (o RetriesOptions) fillAcked(s *Server) error {
 
 // fillDelayed produces the delayed messages.
 func (o RetriesOptions) fillDelayed(s *Server) error {
-	const batch, producers, dayMs = 1000, 4, 24 * 3600 * 1000
-	n, payload := o.Delayed, newPayload(MinSize)
+	const (
+		batch     = 1000
+		producers = 4
+		dayMs     = 24 * 3600 * 1000
+	)
+	n := o.Delayed
+	payload := newPayload(MinSize)
 	o.Progress("producing %d delayed messages", n)
 	var group clients
 	for p := range producers {
@@ -295,7 +334,8 @@ func (s *Server) awaitDelayed(n int) error {
 		case err != nil || topic.Delayed == n:
 			return err
 		case topic.Delayed != last:
-			last, since = topic.Delayed, time.Now()
+			last = topic.Delayed
+			since = time.Now()
 		case time.Since(since) > stuckLimit:
 			return fmt.Errorf("load: %d messages are delayed instead of %d", last, n)
 		}
@@ -314,7 +354,8 @@ func (s *Server) takeProbe() error {
 		status, reply, err := s.call(http.MethodGet, delayedPath+"/consume?wait=1s", nil)
 		if status == http.StatusServiceUnavailable || status == http.StatusNoContent {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 		got, err := messages(nil, reply)

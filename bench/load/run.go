@@ -48,8 +48,10 @@ type runner struct {
 	topic   string
 	history history
 	phase   phase
-	ps      []*producer
-	cs      []*consumer
+	// The clients whose samples make up the result. Those that only fill or empty the topic are
+	// not listed.
+	ps []*producer
+	cs []*consumer
 	// aborted, if not nil, is closed to end the run early.
 	aborted <-chan struct{}
 }
@@ -99,6 +101,7 @@ func Background(
 	}, err
 }
 
+// run runs a load against a target, on a new topic unless the spec names one.
 func run(s Spec, t target) (Result, error) {
 	if err := s.Validate(); err != nil {
 		return Result{}, err
@@ -107,6 +110,7 @@ func run(s Spec, t target) (Result, error) {
 	if s.Batch > 1 && !t.batches() {
 		return Result{}, errors.New("load: this server does not support batches")
 	}
+
 	r := &runner{s: s, t: t, topic: s.topic}
 	if r.topic == "" {
 		r.topic = fmt.Sprintf("load-%d-%d", time.Now().UnixNano(), topicNumber.Add(1))
@@ -119,6 +123,7 @@ func run(s Spec, t target) (Result, error) {
 		return Result{}, err
 	}
 	defer unpark()
+
 	switch s.Mode {
 	case Produce:
 		return r.produce()
@@ -202,7 +207,8 @@ func (r *runner) produceOnly() (Result, error) {
 // empty consumes and acks all accepted messages.
 func (r *runner) empty(clients, batch int) error {
 	if !r.t.batches() {
-		clients, batch = 16*clients, 1
+		clients *= 16 // makes up for some of what batches would save
+		batch = 1
 	}
 	r.phase.consume.Store(true)
 	wait, abandon, err := r.t.start(r.topic, r.s, nil, r.consumers(clients), batch)
@@ -224,7 +230,8 @@ func (r *runner) drained() error {
 			return nil
 		}
 		if settled != last {
-			last, since = settled, time.Now()
+			last = settled
+			since = time.Now()
 		}
 		if time.Since(since) > stuckLimit {
 			return fmt.Errorf("load: %d of %d accepted messages were not delivered",
@@ -247,6 +254,7 @@ func (r *runner) drain() (Result, error) {
 		return r.checked(Result{Spec: r.s}, err)
 	}
 	r.t.awaitIdle()
+
 	r.cs = r.consumers(r.s.Clients)
 	r.phase.consume.Store(true)
 	r.phase.measuring.Store(true)
@@ -285,11 +293,12 @@ func (r *runner) fill(s Spec) error {
 
 // startFull starts the clients of Full mode.
 func (r *runner) startFull() (wait func() error, abandon func(), err error) {
-	if r.s.Rate == 0 {
+	if r.s.Rate == 0 { // keeps the producers of a closed loop from outrunning the consumers
 		r.history.window = int64(max(1024, 4*r.s.Clients*r.s.Batch))
 	}
 	producing := r.s.Clients / 2
-	r.ps, r.cs = r.producers(producing), r.consumers(r.s.Clients-producing+r.s.Parked)
+	r.ps = r.producers(producing)
+	r.cs = r.consumers(r.s.Clients - producing + r.s.Parked)
 	r.phase.produce.Store(true)
 	r.phase.consume.Store(true)
 	return r.t.start(r.topic, r.s, r.ps, r.cs, r.s.Batch)
@@ -324,34 +333,45 @@ func (r *runner) result(begin, end reading) Result {
 		Deferred: r.t.awaitIdle(),
 	}
 	rest := r.read()
+
 	seconds := res.Measured.Seconds()
-	var produce, consume, ack, through, late [][]int64
-	for _, p := range r.ps {
-		produce, late = append(produce, p.samples.produce), append(late, p.samples.late)
-	}
-	for _, c := range r.cs {
-		consume, ack = append(consume, c.samples.consume), append(ack, c.samples.ack)
-		through = append(through, c.samples.through)
-	}
 	res.Produced = float64(end.accepted-begin.accepted) / seconds
 	res.Acked = float64(end.settled-begin.settled) / seconds
-	res.Produce, res.Consume = report.Distribution(produce...), report.Distribution(consume...)
-	res.Ack, res.Through = report.Distribution(ack...), report.Distribution(through...)
-	res.Late = report.Distribution(late...)
+	res.CoresUsed = (end.cpu - begin.cpu).Seconds() / seconds
+	res.SyncCount = rest.counts.Since(begin.counts)
+	r.addLatencies(&res)
+
 	// CPU time and syncs include deferred work, so divide by all messages handled up to now.
 	all := float64(rest.settled - begin.settled)
 	if r.s.Mode == Produce {
 		all = float64(rest.accepted - begin.accepted)
 	}
-	micro := float64(time.Microsecond)
-	res.CPU, res.ClientCPU = float64(rest.cpu-begin.cpu)/micro/all, float64(rest.own-begin.own)/micro/all
-	res.CoresUsed = (end.cpu - begin.cpu).Seconds() / seconds
-	res.SyncCount = rest.counts.Since(begin.counts)
-	res.Syncs = float64(res.SyncCount.Total().Syncs) / all
-	if all == 0 {
-		res.CPU, res.ClientCPU, res.Syncs = 0, 0, 0
+	if all != 0 {
+		micro := float64(time.Microsecond)
+		res.CPU = float64(rest.cpu-begin.cpu) / micro / all
+		res.ClientCPU = float64(rest.own-begin.own) / micro / all
+		res.Syncs = float64(res.SyncCount.Total().Syncs) / all
 	}
 	return res
+}
+
+// addLatencies merges the clients' samples into res.
+func (r *runner) addLatencies(res *Result) {
+	var produce, consume, ack, through, late [][]int64
+	for _, p := range r.ps {
+		produce = append(produce, p.samples.produce)
+		late = append(late, p.samples.late)
+	}
+	for _, c := range r.cs {
+		consume = append(consume, c.samples.consume)
+		ack = append(ack, c.samples.ack)
+		through = append(through, c.samples.through)
+	}
+	res.Produce = report.Distribution(produce...)
+	res.Consume = report.Distribution(consume...)
+	res.Ack = report.Distribution(ack...)
+	res.Through = report.Distribution(through...)
+	res.Late = report.Distribution(late...)
 }
 
 // checked adds the message accounting to a result. Lost messages are an error.

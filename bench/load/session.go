@@ -98,7 +98,8 @@ func (p *producer) may() (again int64, ok bool) {
 	at := now()
 	if p.schedule != nil {
 		if p.due == 0 {
-			p.due, p.idle = p.schedule.next(), at
+			p.due = p.schedule.next()
+			p.idle = at
 		}
 		if p.due > at {
 			return p.due, false
@@ -112,14 +113,16 @@ func (p *producer) may() (again int64, ok bool) {
 
 // begin reserves message IDs for a request.
 func (p *producer) begin(at int64) {
-	p.sent, p.counted = at, p.phase.measuring.Load()
+	p.sent = at
+	p.counted = p.phase.measuring.Load()
 	due := at
 	if p.schedule != nil {
 		due = p.due
 		if p.counted && p.idle < due {
 			p.samples.late = append(p.samples.late, at-due)
 		}
-		p.sent, p.due = due, 0
+		p.sent = due // so that a stall counts against every request that it delays
+		p.due = 0
 	}
 	p.first = p.history.take(p.batch, due)
 }

@@ -78,7 +78,8 @@ func (c *Single) call(want int, request []byte) ([]byte, error) {
 				continue
 			}
 		}
-		c.closed, c.used = a.closes, time.Now()
+		c.closed = a.closes
+		c.used = time.Now()
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("load: response to %.60q: %w", request, err)

@@ -17,6 +17,9 @@ const (
 	marginBottom          = 44.0
 )
 
+// epsilon keeps a rounding error from adding or dropping a tick at the end of an axis.
+const epsilon = 1e-9
+
 // axis maps values to coordinates.
 type axis struct {
 	log      bool
@@ -24,23 +27,26 @@ type axis struct {
 	from, to float64 // coordinate range
 }
 
+// newAxis returns an axis that covers the values. A linear one includes 0 and ends at a tick.
 func newAxis(log bool, values []float64, from, to float64) axis {
 	a := axis{log: log, low: math.Inf(1), top: math.Inf(-1), from: from, to: to}
 	for _, v := range values {
-		a.low, a.top = min(a.low, v), max(a.top, v)
+		a.low = min(a.low, v)
+		a.top = max(a.top, v)
 	}
 	switch {
 	case len(values) == 0:
 		a.low, a.top = 0, 1
 	case log:
-		a.low, a.top = math.Log10(a.low), math.Log10(a.top)
-		if room := logRoom(a.top - a.low); room > 0 {
-			a.low, a.top = a.low-room, a.top+room
-		}
+		a.low = math.Log10(a.low)
+		a.top = math.Log10(a.top)
+		room := logRoom(a.top - a.low)
+		a.low -= room
+		a.top += room
 	default:
 		a.low = min(0, a.low)
 		step := tickStep(a.top - a.low)
-		a.top = math.Ceil(a.top/step-1e-9) * step
+		a.top = math.Ceil(a.top/step-epsilon) * step
 	}
 	if a.top <= a.low {
 		a.top = a.low + 1
@@ -48,6 +54,7 @@ func newAxis(log bool, values []float64, from, to float64) axis {
 	return a
 }
 
+// at returns the coordinate of a value.
 func (a axis) at(v float64) float64 {
 	if a.log {
 		v = math.Log10(v)
@@ -80,14 +87,15 @@ func logRoom(span float64) float64 {
 // logTicks returns powers of ten. If there are only a few, it adds 2 and 5 times each power.
 func (a axis) logTicks() (list []float64) {
 	span := a.top - a.low
-	every := max(1, math.Ceil(span/7))
+	every := max(1, math.Ceil(span/7)) // decades between ticks, for at most about seven
 	steps := []float64{1}
 	if span < 2.2 {
 		steps = []float64{1, 2, 5}
 	}
 	for e := math.Floor(a.low); e <= a.top; e += every {
 		for _, m := range steps {
-			if v := m * math.Pow(10, e); math.Log10(v) >= a.low-1e-9 && math.Log10(v) <= a.top+1e-9 {
+			v := m * math.Pow(10, e)
+			if log := math.Log10(v); a.low-epsilon <= log && log <= a.top+epsilon {
 				list = append(list, v)
 			}
 		}
@@ -111,17 +119,13 @@ func tickStep(span float64) float64 {
 
 // tickText abbreviates a number, as in 20k or 1.5M.
 func tickText(v float64) string {
-	for _, u := range []struct {
-		from float64
-		name string
-	}{{1e9, "G"}, {1e6, "M"}, {1e4, "k"}} {
-		if math.Abs(v) >= u.from {
-			scale := u.from
-			if u.name == "k" {
-				scale = 1e3
-			}
-			return strings.TrimSuffix(fmt.Sprintf("%.3g", v/scale), ".0") + u.name
-		}
+	switch size := math.Abs(v); {
+	case size >= 1e9:
+		return fmt.Sprintf("%.3gG", v/1e9)
+	case size >= 1e6:
+		return fmt.Sprintf("%.3gM", v/1e6)
+	case size >= 1e4:
+		return fmt.Sprintf("%.3gk", v/1e3)
 	}
 	return fmt.Sprintf("%.4g", v)
 }
@@ -166,7 +170,8 @@ func (p *Plot) svg() string {
 	for _, s := range p.Series {
 		for _, pt := range s.Points {
 			if (!p.LogX || pt[0] > 0) && (!p.LogY || pt[1] > 0) {
-				xs, ys = append(xs, pt[0]), append(ys, pt[1])
+				xs = append(xs, pt[0])
+				ys = append(ys, pt[1])
 			}
 		}
 	}
@@ -186,13 +191,13 @@ func (p *Plot) svg() string {
 func (p *Plot) drawGrid(b *strings.Builder, x, y axis) {
 	for _, v := range y.ticks() {
 		at := y.at(v)
-		fmt.Fprintf(b, `<line class="grid" x1="%g" x2="%g" y1="%.1f" y2="%.1f"/><text x="%g" y="%.1f" text-anchor="end">%s</text>`,
-			x.from, x.to, at, at, x.from-7, at+4, tickText(v))
+		fmt.Fprintf(b, `<line class="grid" x1="%g" x2="%g" y1="%.1f" y2="%.1f"/>`, x.from, x.to, at, at)
+		fmt.Fprintf(b, `<text x="%g" y="%.1f" text-anchor="end">%s</text>`, x.from-7, at+4, tickText(v))
 	}
 	for _, v := range x.ticks() {
 		at := x.at(v)
-		fmt.Fprintf(b, `<line class="tick" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/><text x="%.1f" y="%g" text-anchor="middle">%s</text>`,
-			at, at, y.from, y.from+4, at, y.from+18, tickText(v))
+		fmt.Fprintf(b, `<line class="tick" x1="%.1f" x2="%.1f" y1="%g" y2="%g"/>`, at, at, y.from, y.from+4)
+		fmt.Fprintf(b, `<text x="%.1f" y="%g" text-anchor="middle">%s</text>`, at, y.from+18, tickText(v))
 	}
 	fmt.Fprintf(b, `<line class="axis" x1="%g" x2="%g" y1="%g" y2="%g"/>`, x.from, x.to, y.from, y.from)
 	fmt.Fprintf(b, `<text class="label" x="%g" y="%g" text-anchor="middle">%s</text>`,

@@ -20,11 +20,14 @@ func Number(v float64) string {
 		return "–"
 	case v == 0:
 		return "0"
-	case math.Abs(v) >= 1000:
-		digits := math.Pow(10, math.Floor(math.Log10(math.Abs(v)))-2)
-		return humanize.Commaf(math.Round(v/digits) * digits)
 	}
-	return strconv.FormatFloat(v, 'f', max(0, 2-int(math.Floor(math.Log10(math.Abs(v))))), 64)
+	// last is the power of ten of the third significant digit.
+	last := math.Floor(math.Log10(math.Abs(v))) - 2
+	if math.Abs(v) >= 1000 {
+		unit := math.Pow(10, last)
+		return humanize.Commaf(math.Round(v/unit) * unit)
+	}
+	return strconv.FormatFloat(v, 'f', max(0, -int(last)), 64)
 }
 
 // Duration formats a duration to three significant digits. Zero is a dash.

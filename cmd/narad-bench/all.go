@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,8 +57,10 @@ If a benchmark fails, the report includes its partial results.`,
 	return c
 }
 
+// all runs the parts that have no current results in out, and then writes the full report there.
 func (a *app) all(ctx context.Context, out, dir, narad string, fresh bool) error {
-	a.measured, a.began = "narad-bench all", time.Now()
+	a.measured = "narad-bench all"
+	a.began = time.Now()
 	var reports []*report.Report
 	var failed error
 	program, err := report.Program()
@@ -82,6 +85,7 @@ func (a *app) all(ctx context.Context, out, dir, narad string, fresh bool) error
 			reports = append(reports, r)
 		}
 	}
+
 	for _, r := range reports {
 		r.WriteText(a.stdout)
 	}
@@ -115,7 +119,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 		return err
 	}
 	os.Remove(file + partial)
-	args = append(args[:len(args):len(args)], "--dir", dir, "--json", file+partial)
+	args = append(slices.Clone(args), "--dir", dir, "--json", file+partial)
 	if a.quick {
 		args = append(args, "--quick")
 	}

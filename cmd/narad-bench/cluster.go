@@ -38,11 +38,17 @@ func (a *app) clusterCommand() *cobra.Command {
 		return a.report(c.Context(), "cluster", func(dir string) (all []report.Section, err error) {
 			b.work = dir
 			b.narad, err = load.FindServer(b.narad, dir)
-			for i := 0; err == nil && i < len(names); i++ {
-				all = append(all, report.Section{})
-				all[i], err = questions[names[i]]()
+			if err != nil {
+				return nil, err
 			}
-			return all, err
+			for _, name := range names {
+				s, err := questions[name]()
+				all = append(all, s) // even if it is incomplete
+				if err != nil {
+					return all, err
+				}
+			}
+			return all, nil
 		})
 	}
 	c.Flags().StringVar(&b.narad, "narad", "", naradUsage)
@@ -80,6 +86,7 @@ func (b *clusterBench) measure(nodes int, runs ...clusterRun) (all []load.Cluste
 	return all, nil
 }
 
+// flow compares the throughput of three nodes with that of one.
 func (b *clusterBench) flow() (report.Section, error) {
 	s := report.Section{Title: "Full flow over three nodes and over one", Table: report.Table{
 		Columns: []string{"batch", "nodes", "consumers", "not at the owner", "messages/s",
@@ -111,6 +118,7 @@ func (b *clusterBench) flow() (report.Section, error) {
 
 func percent(share float64) string { return fmt.Sprintf("%.0f %%", 100*share) }
 
+// latency compares a consumer at its partition's owner with one at another node.
 func (b *clusterBench) latency() (report.Section, error) {
 	spec := load.Spec{Mode: load.Full, Clients: 2, Partitions: 3, Rate: 100, Duration: 4 * b.duration}
 	all, err := b.measure(3, clusterRun{spec, load.AtOwner}, clusterRun{spec, load.OffOwner})
@@ -125,6 +133,7 @@ func (b *clusterBench) latency() (report.Section, error) {
 	return s, err
 }
 
+// idle measures the CPU time that parked consumers cost a cluster.
 func (b *clusterBench) idle() (report.Section, error) {
 	const nodes = 4
 	without := load.Spec{Mode: load.Idle, Duration: 4 * b.duration}

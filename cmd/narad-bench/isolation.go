@@ -65,7 +65,10 @@ type attackResult struct {
 	Refusals string         `json:"refusals"`
 }
 
-func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.Duration) (report.Section, error) {
+// isolation measures each attack whose name contains only, and fails if any harms the bystander.
+func (a *app) isolation(
+	ctx context.Context, dir, narad, only string, each time.Duration,
+) (report.Section, error) {
 	s := report.Section{
 		Title: "A bystander under attack",
 		Notes: []string{"Latency runs from when a message is due until its ack is answered. The " +
@@ -110,29 +113,34 @@ func (a *app) isolation(ctx context.Context, dir, narad, only string, each time.
 	return s, nil
 }
 
-func measureAttack(ctx context.Context, narad, dir string, at attack, each time.Duration) (r attackResult, err error) {
+// measureAttack measures the bystander ann on a new server, first alone and then while eve attacks.
+func measureAttack(
+	ctx context.Context, narad, dir string, at attack, each time.Duration,
+) (r attackResult, err error) {
 	if dir, err = os.MkdirTemp(dir, "server-"); err != nil {
 		return r, err
 	}
 	defer removeAll(dir)
-	c, err := testcluster.Launch(testcluster.Config{Binary: narad, Dir: dir, Nodes: max(at.nodes, 1), Env: []string{
+	env := []string{
 		"NARAD_SECURITY_ENABLED=true", "NARAD_ADMIN_PASSWORD=" + password,
 		"NARAD_CLUSTER_SECRET=" + strings.Repeat("0123456789abcdef", 4),
 		// Smaller than usual, so that one machine can reach the limits.
 		"NARAD_HTTP_MAX_CONNECTIONS=512", "GOMEMLIMIT=1GiB",
-	}})
+	}
+	c, err := testcluster.Launch(testcluster.Config{
+		Binary: narad, Dir: dir, Nodes: max(at.nodes, 1), Env: env,
+	})
 	if err != nil {
 		return r, err
 	}
 	defer c.Close()
+
 	addr := c.Nodes[0].API
 	admin, ann, eve := newUser(addr, "admin"), newUser(addr, "ann"), newUser(addr, "eve")
-	for name, pattern := range map[string]string{"ann": "orders", "late": "orders", "eve": "x*"} {
-		grant := func(action string) string { return fmt.Sprintf(`{"action":%q,"patterns":[%q]}`, action, pattern) }
-		err = errors.Join(err, admin.must(ctx, "POST", "/v1/users", fmt.Sprintf(`{"username":%q,"password":%q,"grants":[%s,%s,%s]}`,
-			name, password, grant("create"), grant("produce"), grant("consume"))))
-	}
-	err = errors.Join(err,
+	err = errors.Join(
+		admin.addUser(ctx, "ann", "orders"),
+		admin.addUser(ctx, "late", "orders"), // first logs in during the attack
+		admin.addUser(ctx, "eve", "x*"),
 		ann.must(ctx, "POST", "/v1/topics", `{"name":"orders","schema":{"type":"object","required":["id"]}}`),
 		eve.must(ctx, "POST", "/v1/topics", `{"name":"x"}`))
 	if err == nil && at.prepare != nil {
@@ -141,6 +149,7 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 	if err != nil {
 		return r, err
 	}
+
 	r.Attack = at.name
 	// Writeback of earlier work, such as a build, would stall the disk during one measurement only.
 	_ = exec.CommandContext(ctx, "sync").Run()
@@ -161,13 +170,15 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 	if err := newUser(addr, "late").must(ctx, "GET", "/v1/topics", ""); err != nil {
 		failures = append(failures, err)
 	}
-	r.Login, r.Failed = time.Since(began), len(failures)
+	r.Login = time.Since(began)
+	r.Failed = len(failures)
 	if r.Failed > 0 {
 		r.Failure = failures[0].Error()
 	}
 	if r.Strikes, err = stop(); err != nil {
 		return r, fmt.Errorf("attacker: %w", err)
 	}
+
 	metrics, _ := admin.do(ctx, "GET", "/metrics", "") // the column stays empty on failure
 	for _, m := range refusalLine.FindAllStringSubmatch(metrics, -1) {
 		r.Refusals += m[1] + " " + m[2] + " "
@@ -178,7 +189,9 @@ func measureAttack(ctx context.Context, narad, dir string, at attack, each time.
 // startAttacker runs an attack in a process of the lowest priority. Like an attacker on another
 // machine, it then takes no CPU from the server or the bystander, but it keeps the server as busy
 // as it can. stop ends the attack and returns the number of strikes.
-func startAttacker(ctx context.Context, name, addr string, ramp time.Duration) (stop func() (int, error), err error) {
+func startAttacker(
+	ctx context.Context, name, addr string, ramp time.Duration,
+) (stop func() (int, error), err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -288,14 +301,28 @@ func (u *user) do(ctx context.Context, method, path, body string, headers ...str
 	return string(text), err
 }
 
+// must is do for a request whose response does not matter.
 func (u *user) must(ctx context.Context, method, path, body string) error {
 	_, err := u.do(ctx, method, path, body)
 	return err
 }
 
+// addUser creates a user who may create, produce to and consume the topics that match pattern.
+func (u *user) addUser(ctx context.Context, name, pattern string) error {
+	var grants []string
+	for _, action := range []string{"create", "produce", "consume"} {
+		grants = append(grants, fmt.Sprintf(`{"action":%q,"patterns":[%q]}`, action, pattern))
+	}
+	body := fmt.Sprintf(`{"username":%q,"password":%q,"grants":[%s]}`,
+		name, password, strings.Join(grants, ","))
+	return u.must(ctx, "POST", "/v1/users", body)
+}
+
 // work is the bystander's load. It does not slow down when the server does.
 func (u *user) work(ctx context.Context, d time.Duration) (_ report.Latency, failures []error) {
-	took, errs := make([]int64, max(d/bystanderEvery, 1)), make([]error, max(d/bystanderEvery, 1))
+	messages := max(d/bystanderEvery, 1)
+	took := make([]int64, messages)
+	errs := make([]error, messages)
 	var all sync.WaitGroup
 	start := time.Now()
 	for i := range took {

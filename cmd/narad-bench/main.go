@@ -146,7 +146,8 @@ func (a *app) report(
 	if err != nil {
 		return err
 	}
-	a.measured, a.began = "narad-bench "+name, time.Now()
+	a.measured = "narad-bench " + name
+	a.began = time.Now()
 	r.Sections, err = untilDone(ctx, func() ([]report.Section, error) { return run(dir) })
 	err = errors.Join(err, stop())
 	removeAll(dir) // now, because writing to a closed pipe would end the process

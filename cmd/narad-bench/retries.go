@@ -26,7 +26,9 @@ minutes and 6 GB of disk.`,
 				return errors.New("--rounds and --duration must be positive, and --delayed must not be negative")
 			}
 			if a.quick {
-				o.Rounds, o.Duration, o.Delayed = 1, 50*time.Millisecond, min(o.Delayed, 20_000)
+				o.Rounds = 1
+				o.Duration = 50 * time.Millisecond
+				o.Delayed = min(o.Delayed, 20_000)
 			}
 			return a.report(cmd.Context(), "retries", func(dir string) (_ []report.Section, err error) {
 				o.Dir, o.Args = dir, server.args
