@@ -28,10 +28,14 @@ type grant struct {
 // a fault must have lost it between nodes (INV-18, CON-38, CON-46). Replica lag cannot.
 func (c *Nodes) granted(n *Node, p *partition, l inflight.Lease, why model.Ending) {
 	history := p.copyOf(l.Offset)
-	if last := history.grant; why == model.Expired && last != nil && !last.returned &&
-		!c.Excuse("lost lease", c.causeExcept(ReplicaLag, last.at, last.path...)) {
-		n.failPart(p, model.Violate("INV-18", "the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved", l.Offset, time.Duration(last.at)))
+	last := history.grant
+	lost := why == model.Expired && last != nil && !last.returned
+	if lost && !c.Excuse("lost lease", c.causeExcept(ReplicaLag, last.at, last.path...)) {
+		n.failPart(p, model.Violate("INV-18",
+			"the lease on offset %d granted at %v neither reached a client nor was released, although there was no fault between the nodes involved",
+			l.Offset, time.Duration(last.at)))
 	}
+
 	history.grant = &grant{node: n, run: n.run, p: p, at: c.now()}
 	if peer, forwarded := n.consuming[n.World.Current().ID()]; forwarded {
 		history.grant.path = []*Node{n, c.named(peer)}
@@ -48,7 +52,8 @@ func (c *Nodes) givenBack(nonce base.Nonce) bool {
 	if g.p.givenBackAt == c.now() {
 		c.Goal("S-38")
 	}
-	g.back, g.p.givenBackAt = true, c.now()
+	g.back = true
+	g.p.givenBackAt = c.now()
 	return true
 }
 
@@ -57,10 +62,12 @@ func (c *Nodes) Returned(asked *Node, responses []*engine.Delivery) {
 	for _, d := range responses {
 		g := c.leases[d.Handle.Nonce]
 		if g == nil || g.returned || g.back {
-			asked.fail(model.Violate("INV-18", "a consume returned nonce %d, which is not an undelivered lease", d.Handle.Nonce))
+			asked.fail(model.Violate("INV-18",
+				"a consume returned nonce %d, which is not an undelivered lease", d.Handle.Nonce))
 			return
 		}
-		if g.returned = true; g.node != asked {
+		g.returned = true
+		if g.node != asked {
 			asked.Goal("a message was consumed through a non-owner")
 		}
 	}
@@ -68,14 +75,25 @@ func (c *Nodes) Returned(asked *Node, responses []*engine.Delivery) {
 
 // Holds checks that a delivered or replayed message is the record at its offset (INV-01).
 func (c *Nodes) Holds(id int, d *engine.Delivery) error {
-	g := c.leases[d.Handle.Nonce]
-	if g != nil && g.p.gone || slices.ContainsFunc(c.Messages.list[id].stored, func(k *Copy) bool {
-		return k.Key.Partition == d.Partition && k.Offset == d.Offset && k.Record.CommittedMs == d.Timestamp.UnixMilli() &&
-			(g == nil || k.Incarnation == g.p.topic.ID && k.Offset == d.Handle.Offset)
-	}) {
+	g := c.leases[d.Handle.Nonce] // nil for a replay
+	if g != nil && g.p.gone {
 		return nil
 	}
-	return model.Violate("INV-01", "message %d was delivered as offset %d of %s/%d with timestamp %d, but is stored at %v", id, d.Offset, d.Topic, d.Partition, d.Timestamp.UnixMilli(), c.Messages.list[id].stored)
+	isSource := func(k *Copy) bool {
+		if k.Key.Partition != d.Partition || k.Offset != d.Offset {
+			return false
+		}
+		if k.Record.CommittedMs != d.Timestamp.UnixMilli() {
+			return false
+		}
+		return g == nil || (k.Incarnation == g.p.topic.ID && k.Offset == d.Handle.Offset)
+	}
+	if slices.ContainsFunc(c.Messages.list[id].stored, isSource) {
+		return nil
+	}
+	return model.Violate("INV-01",
+		"message %d was delivered as offset %d of %s/%d with timestamp %d, but is stored at %v",
+		id, d.Offset, d.Topic, d.Partition, d.Timestamp.UnixMilli(), c.Messages.list[id].stored)
 }
 
 // leaseOf returns the partition that granted a lease, or nil. alive reports whether the granting

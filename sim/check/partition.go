@@ -54,19 +54,25 @@ type partition struct {
 	// the end offset if reopening the log revealed more records, otherwise -1
 	reopened int64
 
-	gone     bool  // its incarnation is durably removed
-	judgedTo int64 // true time of its removal or move, which ends its histories; or 0
-	succeeds bool  // it has a predecessor of the same name, whose last commit may be reported late
-	dropped  bool  // the engine has discarded its in-memory state
-	stranded bool
+	gone     bool           // its incarnation is durably removed
+	judgedTo int64          // true time of its removal or move, which ends its histories; or 0
+	succeeds bool           // it has a predecessor of the same name, whose last commit may be reported late
+	dropped  bool           // the engine has discarded its in-memory state
+	stranded bool           // the committer has abandoned it
 	foreign  map[int64]bool // nonces of leases taken by consumes on a predecessor
 }
 
 func newPart(key engine.Key, t metastore.Topic) *partition {
 	return &partition{
-		key: key, topic: t, copies: map[int64]*copyHistory{}, slots: newSlotShadow(), undelivered: map[int64]int64{}, foreign: map[int64]bool{},
-		reopened: -1, stored: newStorage(),
-		model: model.NewPartition(time.Duration(t.VisibilityMs) * time.Millisecond),
+		key:         key,
+		topic:       t,
+		model:       model.NewPartition(time.Duration(t.VisibilityMs) * time.Millisecond),
+		copies:      map[int64]*copyHistory{},
+		slots:       newSlotShadow(),
+		undelivered: map[int64]int64{},
+		stored:      newStorage(),
+		reopened:    -1,
+		foreign:     map[int64]bool{},
 	}
 }
 
@@ -77,7 +83,8 @@ func (n *Node) inOrder(p *partition, v dispatch.Dispatched) {
 		return
 	}
 	if v.Seq <= p.dispatched && n.Incarnation(v.Key.Topic) == p.topic.ID && !p.succeeds {
-		n.failPart(p, model.Violate("ORD-02", "record %d was committed after record %d of the same partition", v.Seq, p.dispatched))
+		n.failPart(p, model.Violate("ORD-02",
+			"record %d was committed after record %d of the same partition", v.Seq, p.dispatched))
 	}
 	p.dispatched = v.Seq
 }
@@ -100,7 +107,9 @@ func (n *Node) seeLog(p *partition, v segment.Event) {
 		n.Commits++
 		p.reopened = -1
 		if v.Base != p.model.HW {
-			n.failPart(p, model.Violate("INV-04", "commit at offset %d, but the high watermark was %d; offsets must be dense (LOG-07)", v.Base, p.model.HW))
+			n.failPart(p, model.Violate("INV-04",
+				"commit at offset %d, but the high watermark was %d; offsets must be dense (LOG-07)",
+				v.Base, p.model.HW))
 		}
 		n.failPart(p, p.model.Advance(v.Next))
 	}
@@ -128,28 +137,13 @@ func (n *Node) seeTable(v engine.Event) {
 	case event.Leased:
 		n.leased(n.parts[v.Key], v)
 	case event.Acked:
-		p := n.parts[v.Key]
-		n.Acks++
-		n.touched(p, v.At)
-		if p.foreign[int64(v.Nonce)] {
-			n.failPart(p, model.Violate("INV-01", "offset %d was acked with a handle from a consume on an old incarnation", v.Offset))
-		}
-		p.freedByAck = p.model.Leases() == int(p.topic.MaxInFlight)
-		if v.Offset > v.Committed && int(p.topic.MaxAckedAhead) <= p.model.Ahead() && !p.model.Tracked() {
-			n.Goal("S-09") // acked-ahead above its cap
-		}
-		n.failPart(p, p.model.Ack(v.Offset, int64(v.Nonce), v.Committed, int64(v.At)))
+		n.acked(n.parts[v.Key], v)
 	case event.Delivered:
 		n.delivered(n.parts[v.Key], v)
 	case event.Withheld:
 		n.withheld(n.parts[v.Key], v)
 	case event.LeaseExtended:
-		p := n.parts[v.Key]
-		if p.superseded(v); p.model.Tracked() {
-			n.failPart(p, n.extendedTracked(p, v))
-			break
-		}
-		n.failPart(p, p.model.Extend(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At)))
+		n.extended(n.parts[v.Key], v)
 	case event.LeaseEnded:
 		n.leaseEnded(n.parts[v.Key], v)
 	case event.LeasesExpired:
@@ -170,7 +164,8 @@ func (n *Node) seeTable(v engine.Event) {
 		if n.tamperedKeys[v.Key] {
 			break
 		}
-		n.failPart(p, model.Violate("INV-11", "the recovered frontier %d is beyond the end of the log, %d", v.Frontier, v.HW))
+		n.failPart(p, model.Violate("INV-11",
+			"the recovered frontier %d is beyond the end of the log, %d", v.Frontier, v.HW))
 	case dispatch.DispatchStalled:
 		if n.excused("stalled dispatch", v.Err) {
 			n.Goal("dispatching stopped on a failing disk")
@@ -178,6 +173,31 @@ func (n *Node) seeTable(v engine.Event) {
 		}
 		n.fail(model.Violate("INV-03", "dispatching stopped: %v", v.Err))
 	}
+}
+
+func (n *Node) acked(p *partition, v event.Acked) {
+	n.Acks++
+	n.touched(p, v.At)
+	if p.foreign[int64(v.Nonce)] {
+		n.failPart(p, model.Violate("INV-01",
+			"offset %d was acked with a handle from a consume on an old incarnation", v.Offset))
+	}
+	p.freedByAck = p.model.Leases() == int(p.topic.MaxInFlight)
+	ahead := v.Offset > v.Committed
+	if ahead && p.model.Ahead() >= int(p.topic.MaxAckedAhead) && !p.model.Tracked() {
+		n.Goal("S-09") // acked-ahead above its cap
+	}
+	n.failPart(p, p.model.Ack(v.Offset, int64(v.Nonce), v.Committed, int64(v.At)))
+}
+
+func (n *Node) extended(p *partition, v event.LeaseExtended) {
+	p.superseded(v)
+	if p.model.Tracked() {
+		n.failPart(p, n.extendedTracked(p, v))
+		return
+	}
+	l := v.Lease
+	n.failPart(p, p.model.Extend(l.Offset, int64(l.Nonce), int64(l.Expiry), int64(v.At)))
 }
 
 // leasableBelow returns the bound on the offset of a lease. A ledger chooses among the records that
@@ -189,21 +209,25 @@ func (p *partition) leasableBelow(v event.Leased) int64 {
 	return v.HW
 }
 
+// leased checks a new lease against the model, and notes what made its message available.
 func (n *Node) leased(p *partition, v event.Leased) {
 	n.Leases++
 	p.passed = 0
 	n.touched(p, v.At)
+
 	lease := model.Lease{Nonce: int64(v.Lease.Nonce), Expiry: int64(v.Lease.Expiry)}
 	inFlight, ahead := int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead)
 	var why model.Ending
 	var err error
 	if v.Incarnation == p.topic.ID {
-		why, err = p.model.Reserve(v.Lease.Offset, lease, int64(v.At), p.lowest(v), p.leasableBelow(v), inFlight, ahead)
+		why, err = p.model.Reserve(
+			v.Lease.Offset, lease, int64(v.At), p.lowest(v), p.leasableBelow(v), inFlight, ahead)
 	} else {
 		n.foreign(p, v)
 		why, err = p.model.ReserveUnseen(v.Lease.Offset, lease, int64(v.At), inFlight, ahead)
 	}
 	n.failPart(p, err)
+
 	if why != model.NeverLeased {
 		n.Causes[why]++
 	}
@@ -248,6 +272,7 @@ func (n *Node) withheld(p *partition, v event.Withheld) {
 	}
 }
 
+// leaseEnded handles a lease that was nacked by its consumer, or given back by a node.
 func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 	how := model.GivenBack
 	switch v.Cause {
@@ -273,15 +298,18 @@ func (n *Node) leaseEnded(p *partition, v event.LeaseEnded) {
 	}
 }
 
+// refused checks that a handle that the engine refused names no live lease.
 func (n *Node) refused(p *partition, v event.HandleRefused) {
 	n.checked[refusalCheck]++
 	n.failPart(p, p.model.Refuse(v.Handle.Offset, int64(v.Handle.Nonce), int64(v.At)))
 	if !p.model.KnowsNonce(int64(v.Handle.Nonce)) {
 		return // forged
 	}
-	if held, ok := p.model.Lease(v.Handle.Offset); ok && held.Nonce != int64(v.Handle.Nonce) {
+	held, leased := p.model.Lease(v.Handle.Offset)
+	switch {
+	case leased && held.Nonce != int64(v.Handle.Nonce):
 		n.Goal("S-05") // late ack on a re-reserved offset
-	} else if !ok && p.model.LastEnding(v.Handle.Offset) == model.Expired {
+	case !leased && p.model.LastEnding(v.Handle.Offset) == model.Expired:
 		n.Goal("S-06") // late ack on an expired, not re-reserved offset
 	}
 }

@@ -28,8 +28,8 @@ type retries struct {
 	forward, backward int64
 	// each incarnation's number of partitions, or 0 if it has changed
 	partitions map[topicKey]int32
-	counts     map[topicKey][]count   // all that it has had
-	dedup      map[dedupSettings]bool // all that any topic has had
+	counts     map[topicKey][]count   // each incarnation's numbers of partitions, oldest first
+	dedup      map[dedupSettings]bool // every setting that any topic has had
 	schedules
 }
 
@@ -41,10 +41,15 @@ type count struct {
 
 // Track enables the checks of tracked topics, for engines with the given Options.LedgerEntries.
 func (m *Messages) Track(entries int) {
-	m.retries = retries{tracking: true, entries: entries, terms: map[base.Nonce]*terms{}, partitions: map[topicKey]int32{}}
-	m.dedup = map[dedupSettings]bool{}
-	m.counts = map[topicKey][]count{}
-	m.passingOn = map[int64]bool{}
+	m.retries = retries{
+		tracking:   true,
+		entries:    entries,
+		terms:      map[base.Nonce]*terms{},
+		passingOn:  map[int64]bool{},
+		partitions: map[topicKey]int32{},
+		counts:     map[topicKey][]count{},
+		dedup:      map[dedupSettings]bool{},
+	}
 	m.commits = map[record.Origin]int64{}
 }
 
@@ -67,6 +72,9 @@ type attributes struct {
 	hops        []hop
 }
 
+// needTracking reports whether the producer gave anything that a plain topic cannot store.
+func (a *attributes) needTracking() bool { return a.id != "" || a.headers != nil || a.delay > 0 }
+
 // hop is an attempt to pass a message on to another topic: a forward or a redrive.
 type hop struct {
 	node *Node
@@ -76,6 +84,16 @@ type hop struct {
 	least, most int
 	reasons     []record.Reason // empty for a redrive
 	texts       []string        // the possible error texts
+}
+
+// explains reports whether h can have put a dead letter with this note into topic.
+func (h hop) explains(topic string, note *record.DeadLetter) bool {
+	if h.from != note.Topic || h.to.name != topic {
+		return false
+	}
+	failuresFit := h.least <= note.Failures && note.Failures <= h.most
+	return failuresFit && slices.Contains(h.reasons, note.Reason) &&
+		slices.Contains(h.texts, note.Error)
 }
 
 // terms is what a lease promises its consumer, and what the consumer has asked of it.
@@ -101,7 +119,11 @@ type terms struct {
 // Sends records the attributes of a message that is about to be produced.
 func (n *Node) Sends(id int, m engine.Message) {
 	a := &n.Messages.list[id].tracked
-	a.id, a.idempotent, a.headers, a.delay, a.sent = m.ID, m.ID != "" && !m.NoDedup, m.Headers, m.Delay, n.time()
+	a.id = m.ID
+	a.idempotent = m.ID != "" && !m.NoDedup
+	a.headers = m.Headers
+	a.delay = m.Delay
+	a.sent = n.time()
 }
 
 // Intends records what a client is about to ask for. It may ask for one extension and one nack.
@@ -123,7 +145,8 @@ func (n *Node) PassesOn() (returned func()) {
 func (n *Node) Sent(ds []*engine.Delivery) {
 	for _, d := range ds {
 		if t := n.Messages.terms[d.Handle.Nonce]; t != nil {
-			t.received, t.via = env.Instant(n.now()), n
+			t.received = env.Instant(n.now())
+			t.via = n
 			t.ownerClosing = n.cluster == nil && n.closing
 		}
 	}
@@ -150,11 +173,15 @@ func (e *message) hopsTo(topic string) (n int) {
 
 // time returns the current time, and notes any step of the node's wall clock.
 func (n *Node) time() model.Time {
-	m, offset := n.Messages, n.wallOffset()
-	if step := offset - n.lastWall; n.sawWall {
-		m.forward, m.backward = m.forward+max(step, 0), m.backward+max(-step, 0)
+	m := n.Messages
+	offset := n.wallOffset()
+	if n.sawWall {
+		step := offset - n.lastWall
+		m.forward += max(step, 0)
+		m.backward += max(-step, 0)
 	}
-	n.lastWall, n.sawWall = offset, true
+	n.lastWall = offset
+	n.sawWall = true
 	return model.Time{True: n.now(), Forward: m.forward, Backward: m.backward}
 }
 
@@ -165,12 +192,16 @@ func (e *message) unchanged(message int, id string, headers map[string]string) e
 	if !slices.Contains(a.ids, id) {
 		a.ids = append(a.ids, id)
 	}
+	if a.stripped {
+		return nil
+	}
+	replaced := a.id != "" && id != a.id
 	switch {
-	case a.stripped:
-	case id == "" || a.id != "" && id != a.id:
+	case id == "" || replaced:
 		return model.Violate("RTY-04", "message %d has ID %q instead of %q", message, id, a.id)
 	case len(a.ids) > e.attempts+a.plainCopies:
-		return model.Violate("RTY-04", "message %d was produced %d times, but has had the IDs %v", message, e.attempts, a.ids)
+		return model.Violate("RTY-04",
+			"message %d was produced %d times, but has had the IDs %v", message, e.attempts, a.ids)
 	case !maps.Equal(headers, a.headers):
 		return model.Violate("RTY-04", "message %d has the headers %v instead of %v", message, headers, a.headers)
 	}
@@ -192,13 +223,12 @@ func (e *message) checkSent(message int, id string, headers map[string]string) e
 
 // checkNote checks that a dead letter's note describes a real death (RTY-09).
 func (e *message) checkNote(message int, topic string, note *record.DeadLetter) error {
-	if note == nil || slices.ContainsFunc(e.tracked.hops, func(h hop) bool {
-		return h.from == note.Topic && h.to.name == topic && slices.Contains(h.reasons, note.Reason) &&
-			h.least <= note.Failures && note.Failures <= h.most && slices.Contains(h.texts, note.Error)
-	}) {
+	explains := func(h hop) bool { return h.explains(topic, note) }
+	if note == nil || slices.ContainsFunc(e.tracked.hops, explains) {
 		return nil
 	}
-	return model.Violate("RTY-09", "message %d is in %s with the note %+v, which matches none of its deaths", message, topic, *note)
+	return model.Violate("RTY-09",
+		"message %d is in %s with the note %+v, which matches none of its deaths", message, topic, *note)
 }
 
 // Received checks the deliveries of one response against their leases. visibility is what the
@@ -211,25 +241,35 @@ func (n *Node) Received(ds []*engine.Delivery, visibility time.Duration) {
 	}
 }
 
+// received checks one delivery of a response that has batch messages.
 func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, batch int) error {
-	e, t := &n.Messages.list[id], n.Messages.terms[d.Handle.Nonce]
+	e := &n.Messages.list[id]
+	t := n.Messages.terms[d.Handle.Nonce]
 	if t == nil || !t.tracked {
-		if a := e.tracked; !a.stripped && (a.id != "" || a.headers != nil || a.delay > 0) {
+		if e.tracked.needTracking() && !e.tracked.stripped {
 			return model.Violate("RTY-04", "message %d has attributes, but was delivered from a plain partition", id)
 		}
 		return nil
 	}
-	switch failures := d.DeliveryCount - 1; {
+
+	failures := d.DeliveryCount - 1
+	switch {
 	case failures > t.most:
-		return model.Violate("RTY-08", "message %d has delivery count %d after only %d failures", id, d.DeliveryCount, t.most)
+		return model.Violate("RTY-08",
+			"message %d has delivery count %d after only %d failures", id, d.DeliveryCount, t.most)
 	case failures < t.least, failures < t.most && !n.Excuse("lower delivery count", t.undone):
-		return model.Violate("RTY-08", "message %d has delivery count %d, but %d of its %d failures were before the ack window", id, d.DeliveryCount, t.least, t.most)
+		return model.Violate("RTY-08",
+			"message %d has delivery count %d, but %d of its %d failures were before the ack window",
+			id, d.DeliveryCount, t.least, t.most)
 	case t.limit > 0 && failures >= t.limit:
-		return model.Violate("RTY-09", "message %d has delivery count %d, but max_deliveries is %d", id, d.DeliveryCount, t.limit)
+		return model.Violate("RTY-09",
+			"message %d has delivery count %d, but max_deliveries is %d", id, d.DeliveryCount, t.limit)
 	case t.limit >= 3 && d.DeliveryCount == t.limit && batch > 1:
 		return model.Violate("RTY-09", "the last delivery of message %d shares its batch with %d others", id, batch-1)
 	case visibility > 0 && t.length != visibility, visibility == 0 && t.length != t.standard:
-		return model.Violate("INV-05", "message %d was leased for %v, but the consumer asked for %v and the topic has %v", id, t.length, visibility, t.standard)
+		return model.Violate("INV-05",
+			"message %d was leased for %v, but the consumer asked for %v and the topic has %v",
+			id, t.length, visibility, t.standard)
 	case d.Isolated:
 		n.Goal("RTY-09 isolated")
 	}
@@ -245,8 +285,10 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 	if !n.Messages.tracking || k.Message < 0 {
 		return
 	}
-	e, a := &n.Messages.list[k.Message], k.Record.Fields.Attributes()
-	k.Redriven, k.hashed = a.Redriven, a.Hash != record.Hash{}
+	e := &n.Messages.list[k.Message]
+	a := k.Record.Fields.Attributes()
+	k.Redriven = a.Redriven
+	k.hashed = a.Hash != record.Hash{}
 	n.failPart(p, n.checkFields(p, k, e, a))
 	if k.hashed {
 		n.storedIdempotent(p, k, e, a)
@@ -255,20 +297,33 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 		e.tracked.firstStored = n.now()
 	}
 	e.tracked.copies = append(e.tracked.copies, k)
+	n.storeDelay(p, k, e, a)
+}
+
+// storeDelay gives the model the bounds on when a new record becomes due; see
+// [model.Partition.Store].
+func (n *Node) storeDelay(p *partition, k *Copy, e *message, a record.Attributes) {
+	now := n.time()
+	delay := time.Duration(a.DelayMs) * time.Millisecond
 
 	// The record was committed when the wall clock showed its timestamp, which may have been
 	// raised.
-	now, delay := n.time(), time.Duration(a.DelayMs)*time.Millisecond
 	stamped := k.Record.CommittedMs*int64(time.Millisecond) - n.wallOffset()
-	from, early := now, delay
-	if from.True = stamped; stamped > now.True {
+	from := now
+	from.True = stamped
+	if stamped > now.True {
 		from.True = e.first
 	}
+	early := delay
 	latest := max(stamped, now.True)
-	if !a.Redriven && a.DeadLetter == nil && !e.tracked.stripped && e.tracked.delay > 0 {
-		if delay < e.tracked.delay { // the rest of its delay
+
+	hopped := a.Redriven || a.DeadLetter != nil
+	if !hopped && !e.tracked.stripped && e.tracked.delay > 0 {
+		if delay < e.tracked.delay { // the record has only the rest of its delay
 			waited := time.Duration(from.True - e.delayBegins(from.True))
-			from.Forward, early = e.tracked.sent.Forward, e.tracked.delay-waited-waited/1_000_000*driftPPM
+			drift := waited / 1_000_000 * driftPPM
+			from.Forward = e.tracked.sent.Forward
+			early = e.tracked.delay - waited - drift
 			n.Goal("RTY-05 waited")
 		}
 		if ends, known := n.delayEnds(k, e, stamped); known {
@@ -280,33 +335,44 @@ func (n *Node) storedTracked(p *partition, k *Copy) {
 
 // checkFields checks a record's attributes (RTY-04, RTY-10, RTY-12).
 func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attributes) error {
-	sent, topic := &e.tracked, k.Key.Topic
-	hopped := a.Redriven || a.DeadLetter != nil
-	if a.ID == "" && n.wasRedirected(k) && n.cluster.incarnations[topicKey{topic, k.Incarnation}].beganPlain &&
-		(sent.id != "" || sent.headers != nil || sent.delay > 0 || len(sent.ids) > 0) {
+	sent := &e.tracked
+	topic := k.Key.Topic
+
+	hadAttributes := sent.needTracking() || len(sent.ids) > 0
+	if a.ID == "" && hadAttributes && n.redirectedToPlain(k) {
 		sent.stripped = n.Excuse("attributes dropped", "provisional message, topic replaced by a plain one")
 	}
-	if err := e.checkSent(k.Message, a.ID, a.Headers); err != nil || sent.stripped && a.ID == "" {
+	if err := e.checkSent(k.Message, a.ID, a.Headers); err != nil {
 		return err
 	}
+	if sent.stripped && a.ID == "" {
+		return nil
+	}
+
 	child := n.cluster != nil && n.cluster.fedByFanOut(topic)
-	reingested := e.again > 0 || child && slices.ContainsFunc(sent.copies, func(c *Copy) bool { return c.Behind })
+	leftBehind := slices.ContainsFunc(sent.copies, func(c *Copy) bool { return c.Behind })
+	reingested := e.again > 0 || (child && leftBehind)
 	if a.ID == "" && (child || reingested) {
 		sent.plainCopies++
 	}
-	switch delay := time.Duration(a.DelayMs) * time.Millisecond; {
+
+	hopped := a.Redriven || a.DeadLetter != nil
+	delay := time.Duration(a.DelayMs) * time.Millisecond
+	ownDelay := delay > 0 && !reingested // a reingested record keeps the rest of its pause
+	switch {
 	case child && hopped:
 		return model.Violate("RTY-10", "%v is a redriven message or a dead letter in a child", k)
-	case hopped && (k.hashed || delay > 0 && !reingested):
+	case hopped && (k.hashed || ownDelay):
 		return model.Violate("RTY-03", "%v is a dead letter or was redriven, but has a hash or a delay", k)
 	case hopped && e.hopsTo(topic) == 0, !hopped && !child && topic != e.topic:
 		return model.Violate("RTY-09", "%v is message %d of %s, which nothing has passed on to it", k, k.Message, e.topic)
 	case hopped:
 		return e.checkNote(k.Message, topic, a.DeadLetter)
 	case sent.stripped:
+		return nil
 	case k.hashed != sent.idempotent:
 		return model.Violate("RTY-12", "%v has a hash: %t, but its produce was idempotent: %t", k, k.hashed, sent.idempotent)
-	case delay > sent.delay && !reingested: // that keeps the rest of its pause
+	case ownDelay && delay > sent.delay:
 		return model.Violate("RTY-05", "%v has a delay of %v instead of %v", k, delay, sent.delay)
 	case k.hashed && (!child || e.address.Partition == engine.AnyPartition):
 		return n.checkSamePartition(k, e)
@@ -314,16 +380,27 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 	return nil
 }
 
+// redirectedToPlain reports whether a record was accepted for an earlier incarnation, and stored in
+// a successor that began as a plain topic.
+func (n *Node) redirectedToPlain(k *Copy) bool {
+	if !n.wasRedirected(k) {
+		return false
+	}
+	return n.cluster.incarnations[topicKey{k.Key.Topic, k.Incarnation}].beganPlain
+}
+
 // checkSamePartition checks that a record with a hash is where its retries will be (RTY-12).
 func (n *Node) checkSamePartition(k *Copy, e *message) error {
-	if k.Key.Topic == e.topic && e.again == 0 && !e.address.leadsTo(k.Key.Partition) && !n.wasRedirected(k) {
+	asProduced := k.Key.Topic == e.topic && e.again == 0
+	if asProduced && !e.address.leadsTo(k.Key.Partition) && !n.wasRedirected(k) {
 		return model.Violate("RTY-12", "%v has a hash, but was rerouted", k)
 	}
 	realigned := func(c *Copy) bool {
 		return c.Key.Topic == e.topic && n.wasRealigned(c, k, e.first)
 	}
 	for _, twin := range e.tracked.copies {
-		if !twin.hashed || twin.Key.Topic != k.Key.Topic || twin.Incarnation != k.Incarnation || twin.Key == k.Key {
+		sameTopic := twin.Key.Topic == k.Key.Topic && twin.Incarnation == k.Incarnation
+		if !twin.hashed || !sameTopic || twin.Key == k.Key {
 			continue
 		}
 		var cause Cause
@@ -351,9 +428,12 @@ func (n *Node) hasGrown(k *Copy) bool {
 // wasRealigned reports whether the topic of source has grown to or from the partition count of the
 // child that holds k, after the true time since or unknown to some node then.
 func (n *Node) wasRealigned(source, k *Copy, since int64) bool {
+	if n.cluster == nil || source.Key.Topic == k.Key.Topic {
+		return false
+	}
 	child := n.Messages.partitions[topicKey{k.Key.Topic, k.Incarnation}]
 	counts := n.Messages.counts[topicKey{source.Key.Topic, source.Incarnation}]
-	for i := 1; i < len(counts) && n.cluster != nil && source.Key.Topic != k.Key.Topic; i++ {
+	for i := 1; i < len(counts); i++ {
 		if counts[i-1].partitions != child && counts[i].partitions != child {
 			continue
 		}
@@ -368,16 +448,18 @@ func (n *Node) wasRedirected(k *Copy) bool { return n.cluster != nil && n.cluste
 
 // noteTopic notes an incarnation's deduplication settings, and whether it has grown.
 func (m *Messages) noteTopic(t metastore.Topic, now int64) {
-	key := topicKey{t.Name, t.ID}
-	if m.tracking {
-		m.dedup[dedupSettings{t.Name, t.DedupWindowMs, int64(t.DedupRecords)}] = true
-		if c := m.counts[key]; len(c) == 0 || c[len(c)-1].partitions < t.Partitions {
-			m.counts[key] = append(c, count{t.Partitions, now})
-		}
+	if !m.tracking {
+		return
 	}
-	if first, seen := m.partitions[key]; m.tracking && !seen {
+	m.dedup[dedupSettings{t.Name, t.DedupWindowMs, int64(t.DedupRecords)}] = true
+
+	key := topicKey{t.Name, t.ID}
+	if c := m.counts[key]; len(c) == 0 || c[len(c)-1].partitions < t.Partitions {
+		m.counts[key] = append(c, count{t.Partitions, now})
+	}
+	if first, seen := m.partitions[key]; !seen {
 		m.partitions[key] = t.Partitions
-	} else if seen && first != t.Partitions {
+	} else if first != t.Partitions {
 		m.partitions[key] = 0
 	}
 }
@@ -397,9 +479,16 @@ func (e *message) hopCause() Cause {
 		case e.hopsTo(k.Key.Topic) == 0:
 		case k.Node.destroyed:
 			return "volume destroyed"
-		case k.Node.cluster != nil && k.Node.cluster.Expired(k), k.Node.cluster == nil && k.Offset < k.Node.cycle.all[k.home()].ages.highest:
+		case k.removedByRetention():
 			return "retention"
 		}
 	}
 	return ""
+}
+
+func (k *Copy) removedByRetention() bool {
+	if k.Node.cluster != nil {
+		return k.Node.cluster.Expired(k)
+	}
+	return k.Offset < k.Node.cycle.all[k.home()].ages.highest
 }

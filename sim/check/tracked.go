@@ -8,6 +8,7 @@ import (
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
+	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
@@ -21,11 +22,12 @@ import (
 
 // tracking is the part of a partition's shadow that only a tracked topic needs.
 type tracking struct {
-	sealed       bool
+	sealed       bool                // for a move, so that no lease can be acked
 	forwards     map[int64]forwarded // the latest durable one, by offset
 	interruption Cause               // the latest excuse for another forward since one began
 	journal      journalShadow
-	// true time since which a message has been due while a consumer waits; 0 if none has
+	// stuckAt is the true time since which the message at stuckOffset has been due while a consumer
+	// waits, or 0 if no message has.
 	stuckAt     int64
 	stuckOffset int64
 	spillFails  bool
@@ -41,7 +43,7 @@ type forwarded struct {
 type forwarding struct {
 	p        *partition
 	offsets  []int64
-	accepted int
+	accepted int // how many of offsets, from the first, have reached the WAL
 }
 
 // onTime is how late a waiting consumer may get a message that has become due (RTY-05, RTY-06).
@@ -73,8 +75,8 @@ func (n *Node) seeTracked(v engine.Event) {
 	case event.Acked:
 		if p := n.parts[v.Key]; p.model.Tracked() {
 			p.model.Settled(v.Offset, now.True)
-			if v.Offset < int64(len(p.records)) && p.records[v.Offset] != nil {
-				p.records[v.Offset].ackedAt = now.True
+			if k := p.recordAt(v.Offset); k != nil {
+				k.ackedAt = now.True
 			}
 		}
 	case event.LeasesExpired:
@@ -96,29 +98,46 @@ func (n *Node) seeTracked(v engine.Event) {
 	}
 }
 
+// recordAt returns the record at an offset, or nil if the checker has not seen it.
+func (p *partition) recordAt(offset int64) *Copy {
+	if offset >= int64(len(p.records)) {
+		return nil
+	}
+	return p.records[offset]
+}
+
+// topicOf returns the settings that the node now knows for a partition's incarnation.
 func (n *Node) topicOf(p *partition) metastore.Topic {
 	return n.cycle.known[topicKey{p.key.Topic, p.topic.ID}].topic
 }
 
+// ledgerOpened starts tracking a partition, after a restart, a move or a switch from plain.
 func (n *Node) ledgerOpened(p *partition, v event.LedgerOpened) {
 	for _, o := range p.model.Leased() {
 		if lease, _ := p.model.Lease(o); o >= p.model.HW { // taken by a consume on a predecessor
-			n.leaseEnded(p, event.LeaseEnded{Offset: o, Nonce: base.Nonce(lease.Nonce), Cause: event.CauseReadFail})
+			nonce := base.Nonce(lease.Nonce)
+			n.leaseEnded(p, event.LeaseEnded{Offset: o, Nonce: nonce, Cause: event.CauseReadFail})
 		}
 	}
+
 	p.model.Track(model.Policy{})
 	n.applySettings(p)
-	p.movedAt, p.stuckAt, p.spillFails, p.sealed = n.now(), 0, false, false
+	p.movedAt = n.now()
+	p.stuckAt = 0
+	p.spillFails = false
+	p.sealed = false
 	p.journal = journalShadow{runs: v.State.Runs}
-	if p.since > 0 && !p.ownState { // a new owner need not know how long its messages have waited
+	newOwner := p.since > 0 && !p.ownState
+	if newOwner { // it need not know how long its messages have waited
 		for o := range p.model.HW {
 			p.model.Restart(o, n.now())
 		}
 	}
+
 	switch {
 	case p.model.Leases() > 0:
 		n.Goal("RTY-14 switched")
-	case len(v.State.Runs) > 0 && p.since > 0 && !p.ownState:
+	case len(v.State.Runs) > 0 && newOwner:
 		n.Goal("RTY-13 moved")
 	case len(v.State.Runs) > 0:
 		n.Goal("RTY-13 recovered")
@@ -131,10 +150,15 @@ func (n *Node) ledgerOpened(p *partition, v event.LedgerOpened) {
 // applySettings passes the topic's settings to the model.
 func (n *Node) applySettings(p *partition) {
 	t := n.topicOf(p)
-	if p.model.Visibility = time.Duration(t.VisibilityMs) * time.Millisecond; !p.model.Tracked() {
+	p.model.Visibility = time.Duration(t.VisibilityMs) * time.Millisecond
+	if !p.model.Tracked() {
 		return
 	}
-	policy := model.Policy{MaxDeliveries: int(t.MaxDeliveries), Retention: time.Duration(t.RetentionMs) * time.Millisecond}
+
+	policy := model.Policy{
+		MaxDeliveries: int(t.MaxDeliveries),
+		Retention:     time.Duration(t.RetentionMs) * time.Millisecond,
+	}
 	for _, ms := range t.Backoff.PausesMs() {
 		policy.Backoff = append(policy.Backoff, time.Duration(ms)*time.Millisecond)
 	}
@@ -149,11 +173,14 @@ func (n *Node) applySettings(p *partition) {
 		p.excuseForwards("dead-letter topic unlinked")
 	}
 	p.model.SetPolicy(policy)
-	p.movedAt, p.stuckAt = n.now(), 0
+	p.movedAt = n.now()
+	p.stuckAt = 0
 }
 
+// phaseChanged notes a seal for a move, which interrupts the partition's leases and forwards.
 func (n *Node) phaseChanged(p *partition, to event.Phase) {
-	if p.sealed = to == event.Sealed; !p.sealed {
+	p.sealed = to == event.Sealed
+	if !p.sealed {
 		return
 	}
 	p.excuseForwards(Move)
@@ -162,6 +189,7 @@ func (n *Node) phaseChanged(p *partition, to event.Phase) {
 	}
 }
 
+// termsOf returns the terms of the live lease on an offset.
 func (n *Node) termsOf(p *partition, offset int64) *terms {
 	lease, _ := p.model.Lease(offset)
 	return n.Messages.terms[base.Nonce(lease.Nonce)]
@@ -169,13 +197,22 @@ func (n *Node) termsOf(p *partition, offset int64) *terms {
 
 // leasedTracked checks that a message may be delivered.
 func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
-	o, length := v.Lease.Offset, v.Lease.Expiry.Sub(v.At)
+	o := v.Lease.Offset
+	length := v.Lease.Expiry.Sub(v.At)
 	m := p.model.Message(o)
-	t := &terms{tracked: p.model.Tracked(), undone: Cause(m.Undone), limit: p.model.Policy().MaxDeliveries, standard: length, length: length}
+	t := &terms{
+		tracked:  p.model.Tracked(),
+		undone:   Cause(m.Undone),
+		limit:    p.model.Policy().MaxDeliveries,
+		began:    v.At,
+		standard: length,
+		length:   length,
+	}
 	t.least, t.most = m.Failures()
-	t.began = v.At
-	n.Messages.terms[v.Lease.Nonce], p.stuckAt = t, 0
+	n.Messages.terms[v.Lease.Nonce] = t
+	p.stuckAt = 0
 	p.model.Offered(o, now.True)
+
 	if p.isDamaged(o) {
 		return // the ledger could not read its fields, and the consume will skip it
 	}
@@ -183,14 +220,15 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 		n.checked[delayCheck]++
 	}
 	forward, err := p.model.Early(o, now)
-	if n.failPart(p, err); forward {
+	n.failPart(p, err)
+	if forward {
 		n.Excuse("early delivery", "wall clock set forward")
 	}
 	if p.model.WasAcked(o) && t.tracked {
 		n.Excuse("acked message delivered again", cmp.Or(t.undone, "ack undone before the switch"))
 	}
-	if o < int64(len(p.records)) && p.records[o] != nil && p.records[o].hashed {
-		n.checkNotDuplicate(p, p.records[o])
+	if k := p.recordAt(o); k != nil && k.hashed {
+		n.checkNotDuplicate(p, k)
 	}
 }
 
@@ -202,36 +240,50 @@ func (p *partition) isDamaged(offset int64) bool {
 // extendedTracked checks an extension, or the start of a lease of the length that a consume asked
 // for. [Node.Received] checks the latter's length.
 func (n *Node) extendedTracked(p *partition, v event.LeaseExtended) error {
-	t, length := n.Messages.terms[v.Lease.Nonce], v.Lease.Expiry.Sub(v.At)
-	want := cmp.Or(t.action.For, t.length)
-	switch {
-	case v.Restarted: // its response was slow, and no consumer has asked for this
+	t := n.Messages.terms[v.Lease.Nonce]
+	length := v.Lease.Expiry.Sub(v.At)
+	extendFor := func(want time.Duration) error {
+		l := v.Lease
+		return p.model.ExtendFor(l.Offset, int64(l.Nonce), int64(l.Expiry), int64(v.At), want)
+	}
+
+	if v.Restarted { // its response was slow, and no consumer has asked for this
 		if err := t.checkRestart(v); err != nil {
 			return err
 		}
-		ops := p.copyOf(v.Lease.Offset).ops
-		for i := range ops {
-			if op := &ops[i]; op.Op == model.OpReserve && op.Nonce == int64(v.Lease.Nonce) {
-				_, op.ExpiryHigh = leaseEnd(n.now(), n.now(), t.length)
-			}
+		if op := p.reserveOpOf(v.Lease); op != nil {
+			_, op.ExpiryHigh = leaseEnd(n.now(), n.now(), t.length)
 		}
-		return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), t.length)
-	case !t.delivered:
-		t.length, want = length, length
+		return extendFor(t.length)
+	}
+
+	if !t.delivered { // the consume gives its lease the length that it asked for
+		t.length = length
 		t.began = v.At
-		ops := p.copyOf(v.Lease.Offset).ops
-		for i := range ops {
-			if op := &ops[i]; op.Op == model.OpReserve && op.Nonce == int64(v.Lease.Nonce) {
-				op.ExpiryLow, op.ExpiryHigh = leaseEnd(n.now(), n.now(), length)
-			}
+		if op := p.reserveOpOf(v.Lease); op != nil {
+			op.ExpiryLow, op.ExpiryHigh = leaseEnd(n.now(), n.now(), length)
 		}
-	case t.action.For == 0 && length == p.model.Visibility && (!t.tracked || t.interrupted):
-		want = length // the ledger does not know the length of such a lease
+		return extendFor(length)
 	}
-	if t.delivered {
-		t.extension = length
+
+	t.extension = length
+	// The ledger does not know the length of such a lease, so it may use the topic's.
+	lengthUnknown := !t.tracked || t.interrupted
+	if t.action.For == 0 && lengthUnknown && length == p.model.Visibility {
+		return extendFor(length)
 	}
-	return p.model.ExtendFor(v.Lease.Offset, int64(v.Lease.Nonce), int64(v.Lease.Expiry), int64(v.At), want)
+	return extendFor(cmp.Or(t.action.For, t.length))
+}
+
+// reserveOpOf returns the operation that began a lease in its message's history, or nil.
+func (p *partition) reserveOpOf(l inflight.Lease) *model.CopyOperation {
+	ops := p.copyOf(l.Offset).ops
+	for i := range ops {
+		if ops[i].Op == model.OpReserve && ops[i].Nonce == int64(l.Nonce) {
+			return &ops[i]
+		}
+	}
+	return nil
 }
 
 // checkRestart checks that an owner restarts a lease only on first learning that its response was
@@ -245,7 +297,8 @@ func (t *terms) checkRestart(v event.LeaseExtended) error {
 	case t.confirmed:
 		return model.Violate("INV-05", "the lease of offset %d was restarted after it was confirmed", v.Lease.Offset)
 	case lost < max(t.length/3, time.Second):
-		return model.Violate("INV-05", "the lease of offset %d was restarted after only %v of %v", v.Lease.Offset, lost, t.length)
+		return model.Violate("INV-05",
+			"the lease of offset %d was restarted after only %v of %v", v.Lease.Offset, lost, t.length)
 	}
 	return nil
 }
@@ -255,7 +308,8 @@ func (t *terms) checkRestart(v event.LeaseExtended) error {
 func (n *Node) deliveredTracked(t *terms) {
 	t.delivered = true
 	if n.cluster == nil && !n.Messages.passingOn[n.World.Current().ID()] {
-		t.received, t.via = env.Instant(n.now()), n
+		t.received = env.Instant(n.now())
+		t.via = n
 	}
 }
 
@@ -273,7 +327,11 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 		n.Excuse("uncounted failure", "lease and nack of a plain topic")
 		return
 	}
-	r := model.Retry{HasPause: a.Op == private.OpNackAfter, Reject: a.Op == private.OpReject, Error: a.Error}
+	r := model.Retry{
+		HasPause: a.Op == private.OpNackAfter,
+		Reject:   a.Op == private.OpReject,
+		Error:    a.Error,
+	}
 	if r.HasPause {
 		r.Pause = a.For
 	}
@@ -285,8 +343,11 @@ func (n *Node) nacked(p *partition, v event.LeaseEnded) {
 func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Time) {
 	for _, o := range p.model.Leased() {
 		lease, _ := p.model.Lease(o)
-		switch t := n.termsOf(p, o); {
-		case !t.tracked || at < lease.Expiry || t.interrupted:
+		t := n.termsOf(p, o)
+		if !t.tracked || at < lease.Expiry || t.interrupted {
+			continue
+		}
+		switch {
 		case t.received == 0:
 			n.Goal("a lease expired before its delivery")
 		case stalled:
@@ -294,7 +355,8 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 		case t.confirmed:
 			p.model.Fail(o, model.Retry{}, now)
 		default:
-			n.checkUncounted(p, o, t, env.Instant(now.True-(at-lease.Expiry)))
+			ago := at - lease.Expiry // both are on the owner's clock
+			n.checkUncounted(p, o, t, env.Instant(now.True-ago))
 		}
 	}
 }
@@ -317,7 +379,8 @@ func (n *Node) checkStalled(p *partition, offset int64) {
 		cause = "its owner's timer was starved"
 	}
 	if !n.Excuse("uncounted failure", cause) {
-		n.failPart(p, model.Violate("RTY-08", "the expiry of offset %d is no failure, although its owner was running", offset))
+		n.failPart(p, model.Violate("RTY-08",
+			"the expiry of offset %d is no failure, although its owner was running", offset))
 	}
 }
 
@@ -340,7 +403,9 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 		cause = Paused
 	}
 	if !n.Excuse("uncounted failure", cause) {
-		n.failPart(p, model.Violate("RTY-08", "a consumer held offset %d for %v, but the expiry of its lease is no failure", offset, expiry.Sub(t.received)))
+		n.failPart(p, model.Violate("RTY-08",
+			"a consumer held offset %d for %v, but the expiry of its lease is no failure",
+			offset, expiry.Sub(t.received)))
 	}
 }
 
@@ -365,37 +430,53 @@ func (n *Node) beginForward(p *partition, v event.Forwarding) {
 	if n.forwarding == nil {
 		n.forwarding = map[int64]*forwarding{}
 	}
-	n.forwarding[n.World.Current().ID()], p.interruption = &forwarding{p: p, offsets: v.Offsets}, ""
+	n.forwarding[n.World.Current().ID()] = &forwarding{p: p, offsets: v.Offsets}
+	p.interruption = ""
 	if n.cluster != nil && n.node != nil && !n.node.MembershipValid() {
 		n.failPart(p, model.Violate("RTY-03", "dead letters are forwarded without a valid membership lease"))
 	}
+
 	for _, o := range v.Offsets {
-		m, h := p.model.Message(o), hop{node: n, from: p.key.Topic, to: to}
-		h.texts = m.Texts()
+		m := p.model.Message(o)
+		h := hop{node: n, from: p.key.Topic, to: to, texts: m.Texts()}
 		h.least, h.most = m.Failures()
-		exhausted, rejected, outlasting := m.MayDie()
-		for reason, may := range [...]bool{record.MaxDeliveries: exhausted, record.Rejected: rejected, record.Retention: outlasting} {
-			if may {
-				h.reasons = append(h.reasons, record.Reason(reason))
-			}
-		}
+		h.reasons = deathReasons(m.MayDie())
+
 		before, again := p.forwards[o]
 		if before.to != to {
 			before.again = "dead-letter topic replaced"
 		}
 		switch {
 		case len(h.reasons) == 0:
-			n.failPart(p, model.Violate("RTY-09", "offset %d is dead-lettered after %d failures, without a cause", o, h.most))
+			n.failPart(p, model.Violate("RTY-09",
+				"offset %d is dead-lettered after %d failures, without a cause", o, h.most))
 		case p.model.IsSettledForGood(o), again && !n.Excuse("second dead letter", before.again):
-			n.failPart(p, model.Violate("RTY-09", "offset %d is dead-lettered, although it was acked or dead-lettered before", o))
+			n.failPart(p, model.Violate("RTY-09",
+				"offset %d is dead-lettered, although it was acked or dead-lettered before", o))
 		case again:
 			n.Goal("RTY-09 twice")
 		}
-		if o < int64(len(p.records)) && p.records[o] != nil {
-			a := &n.Messages.list[p.records[o].Message].tracked
+
+		if k := p.recordAt(o); k != nil {
+			a := &n.Messages.list[k.Message].tracked
 			a.hops = append(a.hops, h)
 		}
 	}
+}
+
+// deathReasons returns the reasons that a dead letter may give, for the causes that the model
+// allows.
+func deathReasons(exhausted, rejected, outlasting bool) (reasons []record.Reason) {
+	if exhausted {
+		reasons = append(reasons, record.MaxDeliveries)
+	}
+	if rejected {
+		reasons = append(reasons, record.Rejected)
+	}
+	if outlasting {
+		reasons = append(reasons, record.Retention)
+	}
+	return reasons
 }
 
 // acceptedLetter notes a dead letter that is durable in the WAL.
@@ -445,9 +526,12 @@ func (n *Node) checkOnTime(p *partition, waits bool) {
 	case !due || !waits || !n.serves(p) || p.gone:
 		p.stuckAt = 0
 	case p.stuckAt == 0 || p.stuckOffset != offset || p.stuckAt < int64(n.pausedUntil):
-		p.stuckAt, p.stuckOffset = n.now(), offset
+		p.stuckAt = n.now()
+		p.stuckOffset = offset
 	case n.now()-p.stuckAt > int64(onTime) && !n.excusedLate(p):
-		n.failPart(p, model.Violate("RTY-05", "at quiescence, offset %d has been due for more than %v while a consumer waits", offset, time.Duration(n.now()-p.stuckAt)))
+		n.failPart(p, model.Violate("RTY-05",
+			"at quiescence, offset %d has been due for more than %v while a consumer waits",
+			offset, time.Duration(n.now()-p.stuckAt)))
 	}
 }
 
@@ -460,8 +544,11 @@ func (n *Node) excusedLate(p *partition) bool {
 func (n *Node) emptyTracked(p *partition, asked int64) error {
 	offset, since, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
 	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
-	if late := time.Duration(asked - since); due && late > onTime+n.slack() && !n.excusedLate(p) {
-		return model.Violate("RTY-07", "%s %s/%d: a consume found nothing, although offset %d had been due for %v", n.name, p.key.Topic, p.key.Partition, offset, late)
+	late := time.Duration(asked - since)
+	if due && late > onTime+n.slack() && !n.excusedLate(p) {
+		return model.Violate("RTY-07",
+			"%s %s/%d: a consume found nothing, although offset %d had been due for %v",
+			n.name, p.key.Topic, p.key.Partition, offset, late)
 	}
 	return nil
 }
