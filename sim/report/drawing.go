@@ -93,7 +93,8 @@ func window(end float64, trace []Entry) (from, to float64) {
 	if len(trace) < 2 {
 		return 0, end
 	}
-	from, to = seconds(trace[0].At), seconds(trace[len(trace)-1].At)
+	from = seconds(trace[0].At)
+	to = seconds(trace[len(trace)-1].At)
 	margin := max((to-from)/20, 1e-4)
 	return max(0, from-margin), to + margin
 }

@@ -78,8 +78,10 @@ func (r *Recording) explore(
 	}
 	x.calls()
 	x.faults()
+
 	c := r.Case
-	c.Limits, c.Choices = &x.limits, r.Result.Choices
+	c.Limits = &x.limits
+	c.Choices = r.Result.Choices
 	list, err := neighbours(c, shrink.NeighbourOptions{Count: exploreOther, Workers: 1})
 	if err != nil {
 		return err
@@ -89,10 +91,11 @@ func (r *Recording) explore(
 	return nil
 }
 
+// explorer reruns one failing case with parts of it omitted.
 type explorer struct {
 	r      *Recording
 	limits workload.Limits
-	want   string
+	want   string // the fingerprint of the failure
 	found  *Needed
 	world  func(workload.Options) workload.Result
 }
@@ -140,32 +143,45 @@ func (x *explorer) faults() {
 	if x.found.Spared["fault"] == Same {
 		return
 	}
-	for strikes := range x.limits.Strikes + 1 {
-		l, last := x.limits, ""
-		l.Strikes = strikes
-		if x.run(l, lastFault(&last)) != Same {
-			continue
-		}
-		if strikes > 0 {
-			x.found.Fault = last
-		}
-		break
+
+	var decisive []string
+	if strike, found := x.decisiveStrike(); found {
+		decisive = append(decisive, strike)
 	}
+	if call, found := x.decisiveFileFault(); found {
+		decisive = append(decisive, call)
+	}
+	x.found.Fault = strings.Join(decisive, "; and ")
+}
+
+// decisiveStrike allows more and more crashes and pauses, and describes the first with which the
+// failure occurs. found is false if it needs none.
+func (x *explorer) decisiveStrike() (what string, found bool) {
+	for strikes := range x.limits.Strikes + 1 {
+		l := x.limits
+		l.Strikes = strikes
+		var last string
+		if x.run(l, lastFault(&last)) == Same {
+			return last, strikes > 0 && last != ""
+		}
+	}
+	return "", false
+}
+
+// decisiveFileFault is like decisiveStrike, for failing file calls.
+func (x *explorer) decisiveFileFault() (what string, found bool) {
 	if x.limits.FaultsBelow < 2 {
-		return
+		return "", false
 	}
 	for below := range x.limits.FaultsBelow {
-		l, last := x.limits, ""
+		l := x.limits
 		l.FaultsBelow = below + 1
-		if x.run(l, lastFault(&last)) != Same {
-			continue
+		var last string
+		if x.run(l, lastFault(&last)) == Same {
+			return fmt.Sprintf("failing file call %d: %s", below, last), below > 0
 		}
-		if below > 0 {
-			x.found.Fault = strings.TrimPrefix(x.found.Fault+"; and "+fmt.Sprintf("failing file call %d: %s",
-				below, last), "; and ")
-		}
-		break
 	}
+	return "", false
 }
 
 // lastFault returns a watch that stores a description of the run's latest fault.
@@ -208,11 +224,15 @@ func (r *Recording) decisive() string {
 	faults := r.Result.Faults()
 	switch {
 	case faults == 0 && r.asksDisk():
-		return "No fault was injected, and none is required. The check asks the simulated disk whether a power loss at this instant could lose data that the engine has just reported as durable."
+		return "No fault was injected, and none is required. The check asks the simulated disk " +
+			"whether a power loss at this instant could lose data that the engine has just " +
+			"reported as durable."
 	case faults == 0:
-		return "No fault was injected, and none is required: no crash, power loss or failing file call. The calls below, in this order, are enough."
+		return "No fault was injected, and none is required: no crash, power loss or failing " +
+			"file call. The calls below, in this order, are enough."
 	case r.Needed == nil:
-		return fmt.Sprintf("%s. Finding the decisive one requires a run of at most %d calls: shrink this run first (-shrink).",
+		return fmt.Sprintf("%s. Finding the decisive one requires a run of at most %d calls: "+
+			"shrink this run first (-shrink).",
 			english.Plural(faults, "fault", ""), exploreCalls)
 	case r.Needed.Spared["fault"] == Same:
 		return fmt.Sprintf("%s, but the run still fails without the random ones.",

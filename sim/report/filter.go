@@ -42,6 +42,7 @@ func (f *Focus) concerns(e Event) bool {
 		return true
 	}
 	whole := f.whole()
+	unfocused := whole && f.Key.Topic == "" // the failure does not even name a partition
 	if f.ofIngress() {
 		switch v := e.Event.Event.(type) {
 		case event.WAL:
@@ -53,13 +54,12 @@ func (f *Focus) concerns(e Event) bool {
 	}
 	switch v := e.Event.Event.(type) {
 	case event.Accepted:
-		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) || (whole && f.isPart(v.Key))
+		return f.concernsRecord(v.Key, v.Seq)
 	case dispatch.Recognised:
-		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) || (whole && f.isPart(v.Key))
+		return f.concernsRecord(v.Key, v.Seq)
 	case dispatch.Dispatched:
 		// A checkpoint depends on the commits of all other records.
-		return f.hasSeq(v.Seq, v.Seq+1) || (f.wide && f.Key == v.Key) ||
-			(whole && f.isPart(v.Key)) || f.Invariant == "INV-03"
+		return f.concernsRecord(v.Key, v.Seq) || f.Invariant == "INV-03"
 	case event.WAL:
 		return f.concernsWAL(v.Event)
 	case event.Log:
@@ -75,14 +75,14 @@ func (f *Focus) concerns(e Event) bool {
 	case event.LeaseTableOpened:
 		return f.isPart(v.Key)
 	case event.WaiterJoined, event.WaiterLeft, event.WaiterServed, event.PumpPass, event.PumpPutBack:
-		return (f.Key.Topic == "" && whole) ||
-			((f.Invariant == "INV-17" || f.Invariant == "INV-19") && f.Key.Topic == topicOf(v))
+		ofWaiters := f.Invariant == "INV-17" || f.Invariant == "INV-19"
+		return unfocused || (ofWaiters && f.Key.Topic == topicOf(v))
 	case event.ConsumerSnapshot:
-		return (f.Key.Topic == "" && whole) || (f.Key == v.Key && f.ofCommitter())
+		return unfocused || (f.Key == v.Key && f.ofCommitter())
 	case dispatch.Checkpointed:
-		return f.Key.Topic == "" && whole
+		return unfocused
 	case event.Withheld:
-		return (f.Key.Topic == "" && whole) || (f.Key == v.Key && f.ofLeases())
+		return unfocused || (f.Key == v.Key && f.ofLeases())
 	case event.LimitsSet:
 		return f.Key == v.Key && f.ofLeases()
 	case event.LeasesExpired:
@@ -112,6 +112,12 @@ func (f *Focus) concerns(e Event) bool {
 		return whole
 	}
 	return f.isPart(key) && (whole || (f.wide && f.Key == key) || f.hasOffset(offset, offset+1))
+}
+
+// concernsRecord reports whether a WAL record for the partition k belongs in the trace.
+func (f *Focus) concernsRecord(k engine.Key, seq uint64) bool {
+	showsPartition := (f.wide && f.Key == k) || (f.whole() && f.isPart(k))
+	return showsPartition || f.hasSeq(seq, seq+1)
 }
 
 // follows reports whether an event on another node concerns the failing partition.
@@ -189,45 +195,41 @@ const maxFileCalls = 40
 // fileCalls returns the file calls that determine the subject's durability: changes to the WAL, the
 // partition log or the committer's files.
 func (f *Focus) fileCalls(calls []DiskCall) (list []DiskCall) {
-	var about func(path string) bool
 	if len(f.Files) > 0 {
 		return f.callsOn(calls)
 	}
-	switch f.Invariant {
-	case "INV-02", "INV-03":
-		if len(f.Seqs) == 0 {
-			return nil
-		}
-		about = func(path string) bool {
-			return strings.HasSuffix(path, ".wal") || strings.HasSuffix(path, "/produce")
-		}
-	case "INV-04":
-		dir := fmt.Sprintf("/%s/p%05d", f.Key.Topic, f.Key.Partition)
-		about = func(path string) bool {
-			return strings.Contains(path, dir+"/") && strings.HasSuffix(path, ".log")
-		}
-	}
-	if about == nil {
-		if !f.ofCommitter() {
-			return nil
-		}
-		dir := fmt.Sprintf("/%s/p%05d", f.Key.Topic, f.Key.Partition)
-		about = func(path string) bool {
-			return strings.HasSuffix(path, dir) || strings.Contains(path, dir+"/consumer.")
-		}
-	}
 	for _, c := range calls {
-		if c.Machine == f.Node && about(c.Path) && c.Op != sim.OpRead && c.Op != sim.OpOpen {
+		if f.changesNode(c) && f.dependsOn(c.Path) {
 			list = append(list, c)
 		}
 	}
 	return list[max(0, len(list)-maxFileCalls):]
 }
 
+// changesNode reports whether a call can change the files of the failing node.
+func (f *Focus) changesNode(c DiskCall) bool {
+	return c.Machine == f.Node && c.Op != sim.OpRead && c.Op != sim.OpOpen
+}
+
+// dependsOn reports whether the failed check is about the durability of the file at path.
+func (f *Focus) dependsOn(path string) bool {
+	dir := fmt.Sprintf("/%s/p%05d", f.Key.Topic, f.Key.Partition)
+	switch {
+	case f.Invariant == "INV-02", f.Invariant == "INV-03":
+		isWAL := strings.HasSuffix(path, ".wal") || strings.HasSuffix(path, "/produce")
+		return isWAL && len(f.Seqs) > 0
+	case f.Invariant == "INV-04":
+		return strings.Contains(path, dir+"/") && strings.HasSuffix(path, ".log")
+	case f.ofCommitter():
+		return strings.HasSuffix(path, dir) || strings.Contains(path, dir+"/consumer.")
+	}
+	return false
+}
+
 // callsOn returns the calls on the files named by the failure and on their directory entries.
 func (f *Focus) callsOn(calls []DiskCall) (list []DiskCall) {
 	for _, c := range calls {
-		if c.Machine != f.Node || c.Op == sim.OpRead || c.Op == sim.OpOpen {
+		if !f.changesNode(c) {
 			continue
 		}
 		if slices.ContainsFunc(f.Files, func(file string) bool { return f.onPath(c, file) }) {
@@ -280,6 +282,7 @@ func about(v engine.Event) (engine.Key, int64, bool) {
 	return engine.Key{}, 0, false
 }
 
+// isPart reports whether k may be the failing partition. Any may, if the failure names none.
 func (f *Focus) isPart(k engine.Key) bool { return f.Key.Topic == "" || f.Key == k }
 
 func (f *Focus) hasOffset(from, to int64) bool {

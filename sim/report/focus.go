@@ -83,6 +83,8 @@ func (r *Recording) small(f Focus) bool {
 	return n <= maxWideEvents
 }
 
+// read fills in what the error itself says. The checkers' errors are plain text, so it matches the
+// phrases that they use.
 func (f *Focus) read(err error) {
 	text := err.Error()
 	var v *model.Violation
@@ -96,7 +98,9 @@ func (f *Focus) read(err error) {
 			f.Demand = rules[lifecycle]
 		}
 	case errors.As(err, &crash):
-		f.Invariant, f.Detail, f.Demand = "panic", text, "No engine task panics."
+		f.Invariant = "panic"
+		f.Detail = text
+		f.Demand = "No engine task panics."
 	default:
 		f.Invariant, f.Detail = "failure", text
 	}

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,15 +42,7 @@ func (s *laneSet) sorted() []*lane {
 // downsample merges adjacent items of the same kind that are too close to tell apart, until the
 // lane has at most limit items.
 func (l *lane) downsample(end float64, limit int) {
-	slices.SortStableFunc(l.Items, func(a, b item) int {
-		if a.From < b.From {
-			return -1
-		}
-		if a.From > b.From {
-			return 1
-		}
-		return 0
-	})
+	slices.SortStableFunc(l.Items, func(a, b item) int { return cmp.Compare(a.From, b.From) })
 	for grain := end / 4000; len(l.Items) > limit; grain *= 2 {
 		var kept []item
 		counts := map[int]int{}
@@ -74,6 +67,14 @@ func (l *lane) downsample(end float64, limit int) {
 // nodeLanes plots each node's state over time, and the faults.
 func (r *Recording) nodeLanes() []*lane {
 	var s laneSet
+	r.addNodeStates(&s)
+	s.sorted() // the nodes by name, and the faults below them
+	r.addFaults(&s)
+	return s.lanes
+}
+
+// addNodeStates adds a lane for each node, which shows when it was recovering, serving or down.
+func (r *Recording) addNodeStates(s *laneSet) {
 	type change struct {
 		at   env.Instant
 		node string
@@ -100,7 +101,9 @@ func (r *Recording) nodeLanes() []*lane {
 	for _, c := range r.Crashes {
 		changes = append(changes, change{c.At, c.Node, "down"})
 	}
-	slices.SortStableFunc(changes, func(a, b change) int { return int(max(-1, min(1, a.at-b.at))) })
+	slices.SortStableFunc(changes, func(a, b change) int { return cmp.Compare(a.at, b.at) })
+
+	// Each state lasts until the node's next change, or until the end of the run.
 	last := map[string]change{}
 	for _, c := range changes {
 		if p, ok := last[c.node]; ok {
@@ -113,7 +116,10 @@ func (r *Recording) nodeLanes() []*lane {
 			s.add(p.node, item{seconds(p.at), seconds(r.End), p.to, p.node + " " + p.to, p.to})
 		}
 	}
-	s.sorted()
+}
+
+// addFaults adds one lane for the crashes, and one for all other faults.
+func (r *Recording) addFaults(s *laneSet) {
 	for _, c := range r.Crashes {
 		kind := "crash"
 		if c.Kind == sim.PowerFailure {
@@ -128,14 +134,10 @@ func (r *Recording) nodeLanes() []*lane {
 	}
 	for _, c := range r.Disk {
 		if c.Span() >= minStall {
-			s.add("other faults",
-				item{
-					seconds(c.Start), seconds(c.End),
-					"stall", fmt.Sprintf("disk stall: %v %s took %v", c.Op, c.Path, c.Span()), "",
-				})
+			text := fmt.Sprintf("disk stall: %v %s took %v", c.Op, c.Path, c.Span())
+			s.add("other faults", item{seconds(c.Start), seconds(c.End), "stall", text, ""})
 		}
 	}
-	return s.lanes
 }
 
 // minStall is the shortest file call that the page shows as a stall.

@@ -109,8 +109,8 @@ func (r *Recording) missing(f Focus) string {
 	if why == "" {
 		return ""
 	}
-	return strings.TrimPrefix(file,
-		"data/") + " was " + strings.TrimSuffix(strings.TrimPrefix(why, " ("), ")") + "."
+	why = strings.TrimSuffix(strings.TrimPrefix(why, " ("), ")")
+	return strings.TrimPrefix(file, "data/") + " was " + why + "."
 }
 
 // unwritten explains a lost ack: no window was written for the partition between the ack and the
@@ -143,7 +143,8 @@ func (r *Recording) unwritten(f Focus) string {
 			return ""
 		}
 	}
-	return fmt.Sprintf("The ack of offset %d was accepted at %s, but no window was written for %s before the crash at %s, %v later.",
+	return fmt.Sprintf("The ack of offset %d was accepted at %s, but no window was written for %s "+
+		"before the crash at %s, %v later.",
 		f.Offsets[0], clock(acked), part(f.Key), clock(crash.At),
 		crash.At.Sub(acked).Round(time.Microsecond))
 }
@@ -158,6 +159,7 @@ type fileContent struct {
 // maxHead bounds how many bytes of a file are compared.
 const maxHead = 4 << 20
 
+// changed describes how g, the same file after a power loss, differs from f. It is "" if not at all.
 func (f fileContent) changed(g fileContent) string {
 	var parts []string
 	if f.size != g.size {
@@ -172,8 +174,8 @@ func (f fileContent) changed(g fileContent) string {
 		}
 	}
 	if sectors > 0 {
-		parts = append(parts, "has "+english.Plural(sectors, "sector",
-			"")+" with stale or missing contents")
+		count := english.Plural(sectors, "sector", "")
+		parts = append(parts, "has "+count+" with stale or missing contents")
 	}
 	return strings.Join(parts, " and ")
 }

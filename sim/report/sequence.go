@@ -119,16 +119,17 @@ func (r *Recording) sequencer(f Focus) sequencer {
 	return s
 }
 
+// sequencer builds a sequence, one row at a time.
 type sequencer struct {
 	r      *Recording
 	f      Focus
-	served map[int64]bool
+	served map[int64]bool             // the tasks that served a client's call
 	names  map[string]string          // names of clients, by their tasks
 	calls  map[string][]workload.Call // by the name of the client
 	lanes  []seqLane
 	merged map[string]string // lanes that were merged into another
 	spans  []held            // leases on the failure's offsets
-	before env.Instant
+	before env.Instant       // the time of the previous row
 
 	changes      []change // changes of the partition that are not shown yet
 	hw, frontier string
@@ -160,6 +161,7 @@ func (s *sequencer) setLanes(trace []Entry) {
 	})
 }
 
+// merge replaces all lanes of a kind by one.
 func (s *sequencer) merge(kind string) {
 	kept := s.lanes[:0]
 	for _, l := range s.lanes {
@@ -257,13 +259,16 @@ func (s *sequencer) activity(l seqLane, e Entry) string {
 func (s *sequencer) down(e Entry) bool {
 	down := false
 	for _, c := range s.r.Crashes {
-		if (c.Node == s.f.Node || s.f.Node == "") &&
-			(c.At < e.At || (c.At == e.At && c.Order < e.order)) {
-			down = !slices.ContainsFunc(s.r.Lines, func(l Line) bool {
-				return strings.HasSuffix(l.Text, ": boot") && strings.HasPrefix(l.Text, c.Node) &&
-					l.Order > c.Order && l.At <= e.At
-			})
+		ofNode := c.Node == s.f.Node || s.f.Node == ""
+		earlier := c.At < e.At || (c.At == e.At && c.Order < e.order)
+		if !ofNode || !earlier {
+			continue
 		}
+		restarts := func(l Line) bool {
+			boots := strings.HasPrefix(l.Text, c.Node) && strings.HasSuffix(l.Text, ": boot")
+			return boots && l.Order > c.Order && l.At <= e.At
+		}
+		down = !slices.ContainsFunc(s.r.Lines, restarts) // the latest crash decides
 	}
 	return down
 }
@@ -329,7 +334,7 @@ func (r *Recording) stateOf(f Focus) (list []change) {
 
 // state sets the frontier and the high watermark of a row to their values after its entry.
 func (s *sequencer) state(row *seqRow, e Entry) {
-	was := [2]string{s.hw, s.frontier}
+	oldHW, oldFrontier := s.hw, s.frontier
 	for len(s.changes) > 0 && (s.changes[0].order <= e.order || e.Kind == "failure") {
 		text := fmt.Sprint(s.changes[0].value)
 		if s.changes[0].frontier {
@@ -339,8 +344,10 @@ func (s *sequencer) state(row *seqRow, e Entry) {
 		}
 		s.changes = s.changes[1:]
 	}
-	row.HW, row.HWNew = s.hw, s.hw != was[0]
-	row.Frontier, row.FrontNew = s.frontier, s.frontier != was[1]
+	row.HW = s.hw
+	row.HWNew = s.hw != oldHW
+	row.Frontier = s.frontier
+	row.FrontNew = s.frontier != oldFrontier
 }
 
 // shorten elides the middle of a long trace.

@@ -131,36 +131,36 @@ func (r *Recording) faultEntries(f Focus) (list []Entry) {
 		if brief(l.Text) || (otherNode && !isFault) {
 			continue
 		}
-		kind := "fault"
-		if process, what, _ := strings.Cut(l.Text, ": "); what == "boot" || what == "exited" {
-			kind = "process"
-			l.Text = map[string]string{
-				"boot":   "process " + process + " starts",
-				"exited": "process " + process + " exits",
-			}[what]
-		}
-		if strings.HasPrefix(l.Text, "starve ") {
-			kind, l.Text = "process", "the scheduler delays "+strings.TrimPrefix(l.Text, "starve ")
-		}
-		if strings.HasPrefix(l.Text, "metastore: ") {
-			kind = "engine"
-		}
-		who := l.Who
-		if process, ok := strings.CutPrefix(l.Text, "process "); ok {
-			who, _, _ = strings.Cut(process, ".")
-		} else if who == "-" {
-			who = "scheduler"
-		}
-		list = append(list, Entry{
-			At:    l.At,
-			Who:   who,
-			Kind:  kind,
-			Text:  l.Text,
-			order: l.Order,
-			minor: kind == "process",
-		})
+		list = append(list, lineEntry(l))
 	}
 	return list
+}
+
+// lineEntry converts a line of the simulator's log.
+func lineEntry(l Line) Entry {
+	e := Entry{At: l.At, Who: l.Who, Kind: "fault", Text: l.Text, order: l.Order}
+	process, what, _ := strings.Cut(l.Text, ": ")
+	switch {
+	case what == "boot":
+		e.Kind = "process"
+		e.Text = "process " + process + " starts"
+	case what == "exited":
+		e.Kind = "process"
+		e.Text = "process " + process + " exits"
+	case strings.HasPrefix(l.Text, "starve "):
+		e.Kind = "process"
+		e.Text = "the scheduler delays " + strings.TrimPrefix(l.Text, "starve ")
+	case strings.HasPrefix(l.Text, "metastore: "):
+		e.Kind = "engine"
+	}
+	e.minor = e.Kind == "process"
+
+	if process, ok := strings.CutPrefix(e.Text, "process "); ok {
+		e.Who, _, _ = strings.Cut(process, ".") // its node
+	} else if e.Who == "-" {
+		e.Who = "scheduler"
+	}
+	return e
 }
 
 func callWords(c workload.Call) string {
@@ -195,7 +195,8 @@ func crashWords(c Crashed) string {
 		return "PROCESS CRASH: written data stays in the page cache"
 	}
 	l := c.Lost
-	text := fmt.Sprintf("POWER LOSS: unsynced sectors: %d lost, %d kept; torn writes: %d; lost directory operations: %d; lost file sizes: %d",
+	text := fmt.Sprintf("POWER LOSS: unsynced sectors: %d lost, %d kept; torn writes: %d; "+
+		"lost directory operations: %d; lost file sizes: %d",
 		l.SectorsLost, l.SectorsKept, l.TornWrites, l.NamesLost, l.SizesLost)
 	if n := len(c.Files); n > 0 {
 		text += "; " + strings.Join(c.Files[:min(n, maxFiles)], "; ")
@@ -287,16 +288,18 @@ func (r *Recording) Explain(w io.Writer) {
 	}
 	fmt.Fprintln(w)
 	for _, e := range r.Trace() {
-		mark := map[string]string{
-			"client":  "→",
-			"engine":  " ",
-			"disk":    "·",
-			"fault":   "✗",
-			"process": "○",
-			"failure": "!",
-		}[e.Kind]
-		fmt.Fprintf(w, "%14.9f %s %-26s %s\n", float64(e.At)/1e9, mark, e.Who, e.Text)
+		fmt.Fprintf(w, "%14.9f %s %-26s %s\n", float64(e.At)/1e9, marks[e.Kind], e.Who, e.Text)
 	}
+}
+
+// marks holds the symbol for each kind of entry in a text trace.
+var marks = map[string]string{
+	"client":  "→",
+	"engine":  " ",
+	"disk":    "·",
+	"fault":   "✗",
+	"process": "○",
+	"failure": "!",
 }
 
 // String describes the subject of the failure.
