@@ -98,7 +98,8 @@ func (t *tail) Write(p []byte) (int, error) {
 	defer t.mu.Unlock()
 	t.text = append(t.text, p...)
 	if len(t.text) > 2*tailBytes {
-		t.text, t.elided = slices.Delete(t.text, tailBytes, len(t.text)-tailBytes), true
+		t.text = slices.Delete(t.text, tailBytes, len(t.text)-tailBytes)
+		t.elided = true
 	}
 	return len(p), nil
 }

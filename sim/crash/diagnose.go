@@ -42,6 +42,7 @@ func (m *minimizer) try(point int, lost []disk.Change) bool {
 	return o.failed()
 }
 
+// minimize alternates between restoring operations and moving the crash back, until neither helps.
 func (m *minimizer) minimize() {
 	t := m.state.trace
 	for {
@@ -85,7 +86,8 @@ func (m *minimizer) reduce(groups [][]disk.Change) {
 }
 
 // rewind moves the crash back to a point where the check fails, and passes one operation earlier.
-// That operation is the one that made the losses harmful.
+// That operation is the one that made the losses harmful. It steps back in doubling strides until
+// the check passes, and then bisects.
 func (m *minimizer) rewind() {
 	lost := m.state.lost
 	passes := m.state.trace.start - 1
@@ -104,22 +106,31 @@ func (m *minimizer) rewind() {
 // faultMatters reports whether the injected fault, if any, is the cause of the failure.
 func (m *minimizer) faultMatters() bool {
 	st, t := m.state, m.state.trace
-	var other *state
-	switch {
-	case m.err != nil || t.fault == "" || (t.fault == FullDisk && len(st.lost) > 0):
+	fails := func(other *state) bool {
+		var o Outcome
+		o, m.err = m.check(other)
+		return o.failed()
+	}
+	if m.err != nil || t.fault == "" {
 		return false
-	case t.fault == FullDisk && t.ops[st.point-1].kind == opAck:
-		return true
-	case t.fault == FullDisk: // unless the damage is transient, as in any update that is not atomic
-		other = t.state(t.at(len(t.ops)), len(t.ops), nil)
-	default: // unless the check also fails had the fsync succeeded
+	}
+
+	if t.fault == FailedSync {
+		// It matters unless the check also fails had the fsync succeeded.
 		d := t.at(t.start - 1)
 		d.Sync(t.ops[t.start-1].file)
-		other = t.state(t.replay(d, t.start, st.point), st.point, st.lost)
+		return !fails(t.state(t.replay(d, t.start, st.point), st.point, st.lost))
 	}
-	var o Outcome
-	o, m.err = m.check(other)
-	return o.failed() == (t.fault == FullDisk)
+
+	if len(st.lost) > 0 {
+		return false
+	}
+	if t.ops[st.point-1].kind == opAck {
+		return true
+	}
+	// A full disk matters unless the damage is transient, as in any update that is not atomic.
+	end := len(t.ops)
+	return fails(t.state(t.at(end), end, nil))
 }
 
 // Failure is a distinct way in which the check failed.
@@ -166,34 +177,16 @@ var variable = regexp.MustCompile(`/[0-9a-f]{2}\b|[0-9a-f]*[0-9][0-9a-f]*|tmp[._
 func diagnose(st *state, faultMatters bool) *Failure {
 	t := st.trace
 	f := &Failure{Count: 1}
-	fates := map[int]string{}
-	unsynced := map[int][]disk.Change{}
-	for _, group := range t.byOp(t.at(st.point).Unsynced()) {
-		unsynced[t.opOf(group[0])] = group
-	}
-	culprit := -1
-	for _, group := range t.byOp(st.lost) {
-		if i := t.opOf(group[0]); unsynced[i] != nil {
-			fates[i], culprit = fate(group, unsynced[i]), i
-		}
-	}
+	fates, culprit := lostOps(st)
 	last := &t.ops[st.point-1] // the operation that made the losses harmful
-	var subject []string
+
+	var subject []string // identifies the cause, together with f.Kind
 	switch {
 	case faultMatters:
 		f.explainFault(t)
 		subject = []string{t.faulted}
 	case culprit < 0:
-		f.Kind, subject = NotAtomic, []string{last.newPath()}
-		f.Summary = fmt.Sprintf("a crash right after %q cannot be recovered from, even if no write is lost", last)
-		f.Missing = "an atomic update: write a new file, fsync it and rename it into place, " +
-			"or make recovery accept the intermediate state"
-		if last.kind == opAck {
-			subject = nil
-			f.Summary = fmt.Sprintf("%.80q was printed before its data was written to a file",
-				last.path)
-			f.Missing = "a write and an fsync before the acknowledgement (for mapped files, an msync)"
-		}
+		subject = f.explainNoLoss(last)
 	default:
 		subject = f.explainLoss(&t.ops[culprit], last)
 	}
@@ -206,6 +199,41 @@ func diagnose(st *state, faultMatters bool) *Failure {
 	}
 	f.Steps = steps(st, fates)
 	return f
+}
+
+// lostOps describes what happened to each operation that a state has lost in whole or in part, by
+// its index in the trace. culprit is the last of them, or -1.
+func lostOps(st *state) (fates map[int]string, culprit int) {
+	t := st.trace
+	unsynced := map[int][]disk.Change{}
+	for _, group := range t.byOp(t.at(st.point).Unsynced()) {
+		unsynced[t.opOf(group[0])] = group
+	}
+	fates = map[int]string{}
+	culprit = -1
+	for _, group := range t.byOp(st.lost) {
+		if i := t.opOf(group[0]); unsynced[i] != nil {
+			fates[i] = fate(group, unsynced[i])
+			culprit = i
+		}
+	}
+	return fates, culprit
+}
+
+// explainNoLoss describes a failure for which a crash right after last is enough. Like explainLoss,
+// it returns what identifies the cause.
+func (f *Failure) explainNoLoss(last *op) (subject []string) {
+	f.Kind = NotAtomic
+	if last.kind == opAck {
+		f.Summary = fmt.Sprintf("%.80q was printed before its data was written to a file", last.path)
+		f.Missing = "a write and an fsync before the acknowledgement (for mapped files, an msync)"
+		return nil
+	}
+	f.Summary = fmt.Sprintf(
+		"a crash right after %q cannot be recovered from, even if no write is lost", last)
+	f.Missing = "an atomic update: write a new file, fsync it and rename it into place, " +
+		"or make recovery accept the intermediate state"
+	return []string{last.newPath()}
 }
 
 // newPath returns the path that the operation's file has afterwards.

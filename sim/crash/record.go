@@ -134,29 +134,27 @@ func (r *recorder) Before(c *faultdisk.Call) syscall.Errno {
 	if r.err != nil {
 		return syscall.EIO
 	}
-	file := r.inodes[c.File]
-	size, _ := r.disk.Size(file)
-	what, fault := "write to "+r.path(file), FullDisk
-	switch k := c.Kind; {
-	case !r.armed:
-		return 0
-	case k == faultdisk.CallSync:
-		what, fault = "fsync of "+r.path(file), FailedSync
-	case k == faultdisk.CallCreate, k == faultdisk.CallMkdir:
-		what = "creation of " + path.Join(r.path(r.inodes[c.Dir]), c.Name)
-	case k == faultdisk.CallWrite && c.Off+int64(len(c.Data)) > size:
-	case k == faultdisk.CallAllocate && c.Size > size:
-	default:
+	if !r.armed {
 		return 0
 	}
+	fault, what := r.faultFor(c)
+	if fault == "" {
+		return 0
+	}
+
 	r.candidates[fault]++
 	n := r.candidates[fault]
-	if fault != r.inject.fault || n < r.inject.n || (n > r.inject.n && fault == FailedSync) {
+	if fault != r.inject.fault || n < r.inject.n {
 		return 0
 	}
+	if n > r.inject.n && fault == FailedSync { // a disk stays full, but only one fsync fails
+		return 0
+	}
+
 	errno := syscall.ENOSPC
 	if fault == FailedSync {
 		errno = syscall.EIO
+		file := r.inodes[c.File]
 		r.add(op{kind: opSyncFailed, file: file, path: r.path(file)})
 	}
 	if t := &r.trace; t.fault == "" {
@@ -165,6 +163,28 @@ func (r *recorder) Before(c *faultdisk.Call) syscall.Errno {
 		t.start = len(t.ops)
 	}
 	return errno
+}
+
+// faultFor returns the fault that can fail a call, and a description of the call. The fault is ""
+// for a call that neither syncs a file nor needs space.
+func (r *recorder) faultFor(c *faultdisk.Call) (fault Fault, what string) {
+	file := r.inodes[c.File]
+	size, _ := r.disk.Size(file)
+	switch c.Kind {
+	case faultdisk.CallSync:
+		return FailedSync, "fsync of " + r.path(file)
+	case faultdisk.CallCreate, faultdisk.CallMkdir:
+		return FullDisk, "creation of " + path.Join(r.path(r.inodes[c.Dir]), c.Name)
+	case faultdisk.CallWrite:
+		if c.Off+int64(len(c.Data)) > size {
+			return FullDisk, "write to " + r.path(file)
+		}
+	case faultdisk.CallAllocate:
+		if c.Size > size {
+			return FullDisk, "write to " + r.path(file)
+		}
+	}
+	return "", ""
 }
 
 // After implements [faultdisk.Observer].
@@ -217,6 +237,7 @@ func (r *recorder) After(c *faultdisk.Call) {
 	r.add(o)
 }
 
+// created records a new file, directory or symbolic link.
 func (r *recorder) created(c *faultdisk.Call) {
 	o := op{kind: opCreate, dir: r.inodes[c.Dir], name: c.Name}
 	if c.Kind == faultdisk.CallMkdir {
@@ -229,7 +250,8 @@ func (r *recorder) created(c *faultdisk.Call) {
 	}
 	_, ino, _ := r.disk.Lookup(o.dir, o.name)
 	r.trace.ops[len(r.trace.ops)-1].file = ino
-	r.inodes[c.File], r.names[ino] = ino, []entry{{o.dir, o.name}}
+	r.inodes[c.File] = ino
+	r.names[ino] = []entry{{o.dir, o.name}}
 	r.trace.attrs[ino] = disk.Attr{Mode: fs.FileMode(c.Mode).Perm(), Target: string(c.Data)}
 	r.trace.symlinks = r.trace.symlinks || c.Kind == faultdisk.CallSymlink
 }
@@ -239,7 +261,11 @@ func (r *recorder) renamed(c *faultdisk.Call) {
 	from, to := entry{r.inodes[c.Dir], c.Name}, entry{r.inodes[c.ToDir], c.ToName}
 	o := op{kind: opRemove}
 	if c.Kind == faultdisk.CallLink {
-		o.kind, o.file, from, to = opLink, r.inodes[c.File], entry{}, from
+		// A link has its new name in Dir and Name, and removes no name.
+		to = from
+		from = entry{}
+		o.kind = opLink
+		o.file = r.inodes[c.File]
 		o.path = r.path(o.file)
 	} else {
 		_, o.file, _ = r.disk.Lookup(from.dir, from.name)
@@ -308,7 +334,7 @@ func (r *recorder) add(o op) {
 	if n := len(r.trace.ops); n > r.trace.start && r.trace.ops[n-1].continuedBy(&o) {
 		first := &r.trace.ops[n-1]
 		first.data = append(first.data, o.data...)
-		first.size = first.size + o.size
+		first.size += o.size
 		return
 	}
 	o.acks = len(r.trace.acks)
@@ -329,8 +355,11 @@ func (r *recorder) verify(backing string) error {
 	recorded := map[string]disk.Ino{}
 	walk(r.disk, r.disk.Root(), "", func(p string, ino disk.Ino) { recorded[p] = ino })
 	err := filepath.WalkDir(backing, func(p string, e fs.DirEntry, err error) error {
-		if err != nil || p == backing || e.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 {
+		if err != nil || p == backing {
 			return err
+		}
+		if special := e.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0; special {
+			return nil // not recorded
 		}
 		p = p[len(backing)+1:]
 		ino, ok := recorded[p]

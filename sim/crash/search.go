@@ -65,6 +65,7 @@ func newSearch(c *Config, scratch string) *search {
 
 func (s *search) note(text string) { s.result.Notes = append(s.result.Notes, text) }
 
+// add adds a cursor for each point of a trace at which the power may fail.
 func (s *search) add(t *trace) {
 	t.index(s.config.Model)
 	for p := t.start; p <= len(t.ops); p++ {
@@ -83,6 +84,7 @@ func (s *search) run(ctx context.Context) error {
 	searching, stop := context.WithTimeout(ctx, s.config.Budget)
 	defer stop()
 	s.stop = stop
+
 	states := make(chan *state)
 	sent := map[stateKey]bool{}
 	for key := range s.outcomes { // those that validated the check
@@ -109,6 +111,7 @@ func (s *search) run(ctx context.Context) error {
 			return nil
 		})
 	}
+
 	done := make(chan error)
 	go func() { done <- group.Wait() }()
 	tick := time.NewTicker(200 * time.Millisecond)
@@ -157,7 +160,9 @@ func (s *search) generate(ctx context.Context, sent map[stateKey]bool, states ch
 		for i, c := range cursors {
 			d := c.trace.at(c.point)
 			l := newLosses(c.trace, d.Unsynced(), c.key)
-			first, fresh, count := c.next, 0, batch
+			first := c.next
+			fresh := 0 // states of this round that are new
+			count := batch
 			if first == 0 && i%sampleEvery == 0 {
 				count = sampleBatch
 			}
@@ -182,7 +187,8 @@ func (s *search) generate(ctx context.Context, sent map[stateKey]bool, states ch
 			}
 			switch {
 			case l.over(c.next):
-			case l.random(first) && fresh == 0 && batch == maxBatch:
+				// This point is exhausted.
+			case l.random(first) && fresh == 0 && batch == maxBatch: // random losses only repeat
 				end = Saturated
 			default:
 				unfinished = append(unfinished, c)
@@ -205,6 +211,8 @@ type losses struct {
 // maxEnumerated is the largest number of changes whose subsets are all generated.
 const maxEnumerated = 12
 
+// newLosses returns the losses for a point's unsynced changes. Each simple loss is a predicate that
+// selects the changes to lose, and those that expose most bugs come first.
 func newLosses(t *trace, changes []disk.Change, deep bool) *losses {
 	l := &losses{changes: changes, ops: t.byOp(changes), deep: deep && len(changes) > 0}
 	add := func(lost ...func(disk.Change) bool) { l.simple = append(l.simple, lost...) }
@@ -251,33 +259,51 @@ func (l *losses) random(i int) bool {
 
 // over reports whether the sequence ends before loss i.
 func (l *losses) over(i int) bool {
-	return i >= len(l.simple) && !l.random(i) && (!l.deep || i >= len(l.simple)+1<<len(l.changes))
+	switch {
+	case i < len(l.simple), l.random(i):
+		return false
+	case !l.deep:
+		return true
+	}
+	subsets := 1 << len(l.changes)
+	return i >= len(l.simple)+subsets
 }
 
+// get returns the changes that loss i loses.
 func (l *losses) get(i int, rng *rand.Rand) (lost []disk.Change) {
-	if !l.random(i) {
-		for k, c := range l.changes {
-			var isLost bool
-			if i < len(l.simple) {
-				isLost = l.simple[i](c)
-			} else {
-				subset := i - len(l.simple) // a bit mask
-				isLost = subset>>k&1 == 1
-			}
-			if isLost {
-				lost = append(lost, c)
-			}
-		}
-		return lost
+	if l.random(i) {
+		return l.draw(rng)
 	}
+	for k, c := range l.changes {
+		var isLost bool
+		if i < len(l.simple) {
+			isLost = l.simple[i](c)
+		} else {
+			subset := i - len(l.simple) // a bit mask
+			isLost = subset>>k&1 == 1
+		}
+		if isLost {
+			lost = append(lost, c)
+		}
+	}
+	return lost
+}
+
+// draw returns a random loss. Each operation is lost or kept whole, or else torn.
+func (l *losses) draw(rng *rand.Rand) (lost []disk.Change) {
 	// Vary the probability, so that losing almost nothing and almost everything are both likely.
 	few := 1.5 / float64(len(l.ops)+2)
 	p := [...]float64{few, 0.25, 0.5, 1 - few}[rng.IntN(4)]
 	tear := [...]float64{0, few, 0.5, 1}[rng.IntN(4)]
 	for _, group := range l.ops {
-		whole, torn := rng.Float64() < p, rng.Float64() < tear
+		lostWhole := rng.Float64() < p
+		torn := rng.Float64() < tear
 		for _, c := range group {
-			if (torn && rng.Float64() < p) || (!torn && whole) {
+			isLost := lostWhole
+			if torn {
+				isLost = rng.Float64() < p
+			}
+			if isLost {
 				lost = append(lost, c)
 			}
 		}
@@ -365,7 +391,8 @@ func (s *search) investigate(ctx, searching context.Context, st *state, job int)
 	}
 	if !f.failed() && m.state != st {
 		// An unreliable result may have misled the minimizer.
-		m.state, f = st, diagnose(st, false)
+		m.state = st
+		f = diagnose(st, false)
 		if err := s.confirm(ctx, f, st, job); err != nil {
 			return err
 		}

@@ -233,7 +233,8 @@ func (t *trace) byOp(changes []disk.Change) (groups [][]disk.Change) {
 	for len(changes) > 0 {
 		last := t.ops[t.opOf(changes[0])].stamp
 		n := sort.Search(len(changes), func(i int) bool { return changes[i].Stamp > last })
-		groups, changes = append(groups, changes[:n:n]), changes[n:]
+		groups = append(groups, changes[:n:n])
+		changes = changes[n:]
 	}
 	return groups
 }

@@ -30,8 +30,8 @@ type proposal struct {
 	injected      bool // abandoned by its proposer because of a Fault
 }
 
-// settle commits a proposal if the state is still the one it was planned against.
-func (q *Quorum) settle(p *proposal) {
+// tryCommit commits a proposal if the state is still the one it was planned against.
+func (q *Quorum) tryCommit(p *proposal) {
 	p.overtaken = p.planned != q.State()
 	if p.overtaken {
 		q.wakeAll()
@@ -85,10 +85,12 @@ func (s *Store) confirm() error {
 	if s.leader == nil {
 		until = s.ledAt.Add(changeTimeout)
 	}
-	if s.await(until, func() bool { return s.reaches(s.leader) && s.leader.canCommit() }) {
+	hasLeader := func() bool { return s.reaches(s.leader) && s.leader.canCommit() }
+	if s.await(until, hasLeader) {
 		last := s.q.last()
 		s.roundTrip()
-		if s.await(s.q.w.Now().Add(changeTimeout), func() bool { return s.applied >= last }) {
+		caughtUp := func() bool { return s.applied >= last }
+		if s.await(s.q.w.Now().Add(changeTimeout), caughtUp) {
 			return nil
 		}
 	}
@@ -108,7 +110,8 @@ func (s *Store) send(p *proposal) error {
 	q.pending = append(q.pending, p)
 	leader.wake.Unpark()
 	responded := func() bool {
-		return s.reaches(leader) && (p.overtaken || (p.index > 0 && s.applied >= p.index))
+		applied := p.index > 0 && s.applied >= p.index
+		return s.reaches(leader) && (p.overtaken || applied)
 	}
 	s.await(q.w.Now().Add(changeTimeout), func() bool { return responded() || s.leader != leader })
 	if !responded() {
@@ -120,7 +123,8 @@ func (s *Store) send(p *proposal) error {
 // abandon submits a proposal as the fault says, without waiting for the result.
 func (s *Store) abandon(p *proposal, f Fault) {
 	if f.Commits {
-		p.arrives, p.injected = s.q.w.Now().Add(f.After), true
+		p.arrives = s.q.w.Now().Add(f.After)
+		p.injected = true
 		s.q.pending = append(s.q.pending, p)
 		s.q.Stall(s.machine, f.After+f.Lag)
 	}
@@ -133,7 +137,10 @@ func (s *Store) roundTrip() { s.q.w.Env().NewWaiter().ParkUntil(s.q.after(s.q.Tr
 func (s *Store) await(until env.Instant, condition func() bool) bool {
 	waiter := s.q.w.Env().NewWaiter()
 	s.callers = append(s.callers, waiter)
-	for !s.closed && !condition() && waiter.ParkUntil(until) {
+	for !s.closed && !condition() {
+		if woken := waiter.ParkUntil(until); !woken {
+			break
+		}
 	}
 	s.callers = slices.DeleteFunc(s.callers, func(w *env.Waiter) bool { return w == waiter })
 	return !s.closed && condition()

@@ -73,6 +73,7 @@ func New(w *sim.World, founders ...*sim.Machine) *Quorum {
 	return q
 }
 
+// bootstrap commits the first configuration, in which every founder is a voter.
 func (q *Quorum) bootstrap(founders ...*sim.Machine) {
 	var servers []metastore.Server
 	for _, m := range founders {
@@ -143,7 +144,8 @@ func (q *Quorum) volumeOf(m *sim.Machine) *volume {
 	return v
 }
 
-// in looks up the volume's server in a configuration.
+// in looks up the volume's server in a configuration. If it is not listed, in returns false and the
+// non-voter that it would join as.
 func (v *volume) in(servers []metastore.Server) (metastore.Server, bool) {
 	at := slices.IndexFunc(servers, func(s metastore.Server) bool { return s.Volume == v.id })
 	if at < 0 {
@@ -154,17 +156,17 @@ func (v *volume) in(servers []metastore.Server) (metastore.Server, bool) {
 
 // majority reports whether more than half of the voters among servers agree.
 func (q *Quorum) majority(servers []metastore.Server, agrees func(*Store) bool) bool {
-	balance := 0
+	voters, agreeing := 0, 0
 	for _, v := range q.volumes {
-		switch server, _ := v.in(servers); {
-		case !server.Voter:
-		case agrees(v.store):
-			balance++
-		default:
-			balance--
+		if server, _ := v.in(servers); !server.Voter {
+			continue
+		}
+		voters++
+		if agrees(v.store) {
+			agreeing++
 		}
 	}
-	return balance > 0
+	return 2*agreeing > voters
 }
 
 // commit appends an entry, and stores it on every server that the leader can reach.

@@ -21,6 +21,7 @@ func (s *Store) run() {
 
 func (s *Store) node() string { return s.machine.Name() }
 
+// runs reports whether the server can act now. s may be nil.
 func (s *Store) runs() bool {
 	return s != nil && !s.closed && s.process.Alive() && !s.machine.Paused()
 }
@@ -51,7 +52,8 @@ func (s *Store) follow(leader *Store) {
 	if s.leader != nil {
 		s.ledAt = s.q.w.Now()
 	}
-	s.leader, s.giveUp = leader, env.Forever
+	s.leader = leader
+	s.giveUp = env.Forever
 	if leader != nil {
 		s.term = s.q.term
 		if s.goal == 0 {
@@ -68,8 +70,10 @@ func (s *Store) watchLeader() env.Instant {
 	if q.Leader() == "" {
 		q.outage = q.w.Now()
 	}
+
+	timerRuns := s.giveUp != env.Forever
 	switch {
-	case s.canCommit() || (q.leader != s && s.hearsLeader()):
+	case s.canCommit() || (q.leader != s && s.hearsLeader()): // in touch with a leader, or is one
 		s.stored = q.last()
 		s.giveUp = env.Forever
 		if s.leader != q.leader || s.term != q.term {
@@ -77,11 +81,12 @@ func (s *Store) watchLeader() env.Instant {
 		}
 	case q.term == 0 && s.electable():
 		q.elect(s) // no test waits for the first election
-	case s.giveUp == env.Forever && s.leads():
+	case !timerRuns && s.leads(): // it has just lost its majority
 		s.giveUp = q.w.Now().Add(lease)
-	case s.giveUp == env.Forever && (s.leader != nil || s.electable()):
+	case !timerRuns && (s.leader != nil || s.electable()):
 		s.giveUp = q.after(sim.Range{Min: heartbeatTimeout, Max: 3 * heartbeatTimeout})
 	case q.w.Now() < s.giveUp:
+		// Keep waiting.
 	case s.electable():
 		q.elect(s)
 	default:
@@ -90,10 +95,15 @@ func (s *Store) watchLeader() env.Instant {
 	return s.giveUp
 }
 
+// electable reports whether the server would win an election: it is a voter with a complete log,
+// and a majority can be reached and has no leader.
 func (s *Store) electable() bool {
 	server, _ := s.in(s.q.Servers())
-	return server.Voter && s.stored == s.q.last() &&
-		s.q.majority(s.q.Servers(), func(v *Store) bool { return s.reaches(v) && !v.hearsLeader() })
+	if !server.Voter || s.stored != s.q.last() {
+		return false
+	}
+	grantsVote := func(v *Store) bool { return s.reaches(v) && !v.hearsLeader() }
+	return s.q.majority(s.q.Servers(), grantsVote)
 }
 
 // elect starts a term. The winner's log may hold proposals from the previous one.
@@ -104,26 +114,30 @@ func (q *Quorum) elect(winner *Store) {
 	winner.follow(winner)
 	for _, p := range q.pending {
 		if q.w.Chance(1, 2) {
-			q.settle(p)
+			q.tryCommit(p)
 		}
 	}
 	q.pending = nil
 }
 
-// decide settles the proposals that have reached the leader, and returns when the next arrives.
+// decide commits or rejects the proposals that have reached the leader, and returns when the next
+// one arrives.
 func (s *Store) decide() env.Instant {
-	q, next := s.q, env.Forever
+	q := s.q
+	next := env.Forever
 	if !s.canCommit() {
 		return next
 	}
-	q.pending = slices.DeleteFunc(q.pending, func(p *proposal) bool {
+	q.pending = slices.DeleteFunc(q.pending, func(p *proposal) (decided bool) {
 		if q.w.Now() < p.arrives {
 			next = min(next, p.arrives)
-		} else if !q.w.Net().Cut(p.from, s.node()) {
-			q.settle(p)
-			return true
+			return false
 		}
-		return false
+		if q.w.Net().Cut(p.from, s.node()) {
+			return false
+		}
+		q.tryCommit(p)
+		return true
 	})
 	return next
 }
@@ -164,9 +178,12 @@ func (s *Store) admit() {
 		}
 		member, _ := q.State().Member(server.Node)
 		recorded := member.Volume == v.id
-		switch {
-		case recorded && (member.Removed || (member.Draining && !listed)):
-		case !listed || recorded:
+		leaving := member.Removed || (member.Draining && !listed)
+		if recorded && leaving {
+			continue
+		}
+		// A server is first listed as a non-voter, and votes once its member record names its volume.
+		if !listed || recorded {
 			server.Voter = listed
 			s.configure(server.Node, server)
 		}

@@ -116,6 +116,8 @@ func (s *Store) Ready() error {
 	return nil
 }
 
+// voteIsKnown reports whether this server and all live members have applied the entry that made it
+// a voter. Once true, it stays true for the volume.
 func (s *Store) voteIsKnown() bool {
 	lacksVote := func(v *volume) bool {
 		member, _ := s.State().Member(v.machine.Name())

@@ -43,10 +43,10 @@ func (i *Image) Check(dir string) (Verdict, error) {
 		recovered: map[engine.Key]event.LeaseTableOpened{},
 		delivered: map[engine.Key]map[int64]int{},
 	}
-	if err := c.first(dir); err != nil {
+	if err := c.checkRecovery(dir); err != nil {
 		return c.verdict, err
 	}
-	return c.verdict, c.second(dir)
+	return c.verdict, c.checkRestart(dir)
 }
 
 // checker compares one image with its facts.
@@ -78,22 +78,29 @@ func (c *checker) fault() error {
 	return c.wrong
 }
 
-// first opens the directory that the crash left, drains it and checks the result.
-func (c *checker) first(dir string) error {
+// close closes the engine, and returns the first of err, a failure to close, and any event that a
+// healthy engine must not report.
+func (c *checker) close(e *engine.Internals, err error) error {
+	closeErr := e.Close()
+	if err != nil {
+		return err
+	}
+	if closeErr != nil {
+		return violate("INV-10", "closing the engine failed: %v", closeErr)
+	}
+	return c.fault()
+}
+
+// checkRecovery opens the directory that the crash left, drains it and checks the result.
+func (c *checker) checkRecovery(dir string) error {
 	e, err := engine.OpenInternals(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-11", "opening the engine failed: %v", err)
 	}
-	err = c.drain(e)
-	if closeErr := e.Close(); err == nil && closeErr != nil {
-		err = violate("INV-10", "closing the engine failed: %v", closeErr)
-	}
-	if err == nil {
-		err = c.fault()
-	}
-	if err != nil {
+	if err := c.close(e, c.drain(e)); err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.facts.Topics)) {
 		for p := range c.facts.Topics[name] {
 			if err := c.partition(engine.Key{Topic: name, Partition: int32(p)}); err != nil {
@@ -107,28 +114,22 @@ func (c *checker) first(dir string) error {
 	return c.owed()
 }
 
-// second reopens the directory after a graceful stop. Nothing may be left to deliver (REC-07), and
-// the delivered messages must be replayable.
-func (c *checker) second(dir string) error {
+// checkRestart reopens the directory after a graceful stop. Nothing may be left to deliver
+// (REC-07), and the delivered messages must be replayable.
+func (c *checker) checkRestart(dir string) error {
 	e, err := engine.OpenInternals(dir, engine.Options{Listener: c.onEvent})
 	if err != nil {
 		return violate("INV-10", "opening the engine after a graceful stop failed: %v", err)
 	}
-	err = c.nothingLeft(e)
-	if closeErr := e.Close(); err == nil && closeErr != nil {
-		err = violate("INV-10", "closing the engine failed: %v", closeErr)
-	}
-	if err == nil {
-		err = c.fault()
-	}
-	return err
+	return c.close(e, c.nothingLeft(e))
 }
 
 func (c *checker) nothingLeft(e *engine.Internals) error {
 	for name := range c.facts.Topics {
 		ds, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: name}, 1, nil)
 		if err == nil {
-			return violate("INV-10", "%s/%d offset %d is delivered again after it was acked and the engine stopped gracefully",
+			return violate("INV-10",
+				"%s/%d offset %d is delivered again after it was acked and the engine stopped gracefully",
 				name, ds[0].Partition, ds[0].Offset)
 		}
 		if !errors.Is(err, engine.ErrEmpty) {
@@ -175,6 +176,7 @@ func (c *checker) drain(e *engine.Internals) error {
 	}
 }
 
+// take consumes, checks and acks one batch, and returns its size.
 func (c *checker) take(e *engine.Internals, topic string) (int, error) {
 	if _, err := e.Topic(topic); err != nil {
 		return 0, violate("INV-02", "topic %s, whose creation was acknowledged: %v", topic, err)
@@ -239,10 +241,13 @@ func (c *checker) partition(k engine.Key) error {
 	if n := max(last, opened.HW); n < p.Next {
 		return violate("INV-04", "%v: offset %d was confirmed, but the log ends at %d", k, p.Next-1, n)
 	}
+
+	// floor is the consumer state that this kind of crash must preserve.
 	floor, invariant := p.Durable, "INV-09"
 	switch c.crash {
 	case Killed:
-		floor, invariant = union(p.Durable, p.Written), "INV-08"
+		floor = union(p.Durable, p.Written)
+		invariant = "INV-08"
 	case Graceful:
 		invariant = "INV-10"
 	}
@@ -281,8 +286,9 @@ func (c *checker) offset(k engine.Key, p *Part, recovered inflight.State, o int6
 // kill may undo only acks since the start of the last completed tick. A power loss may undo only
 // acks younger than about D + T plus the measured delays.
 func (c *checker) windows(k engine.Key, p *Part, recovered inflight.State) error {
-	f, invariant := c.facts, "INV-09"
+	f := c.facts
 	safe, known := f.safe(c.crash)
+	invariant := "INV-09"
 	if c.crash == Killed {
 		invariant = "INV-08"
 	}
@@ -293,7 +299,8 @@ func (c *checker) windows(k engine.Key, p *Part, recovered inflight.State) error
 		c.verdict.Back++
 		c.verdict.Oldest = max(c.verdict.Oldest, f.At-at)
 		if known && at < safe {
-			return violate(invariant, "%v: the ack of offset %d was lost; it was %v old, %v older than a crash may undo (D %v, longest tick or writeout %v, timer latency %v)",
+			return violate(invariant, "%v: the ack of offset %d was lost; it was %v old, %v older than "+
+				"a crash may undo (D %v, longest tick or writeout %v, timer latency %v)",
 				k, o, f.At-at, safe-at, f.Interval, f.Longest, f.Late)
 		}
 	}
@@ -311,7 +318,8 @@ func (f *Facts) safe(c Crash) (at time.Duration, known bool) {
 	}
 	tick := min(f.Interval, 100*time.Millisecond)
 	ongoing := max(0, f.At-f.Ticks.Ended-tick) // the duration of a tick in progress
-	return f.At - f.Interval - tick - 2*f.Longest - ongoing - 3*f.Late - probeInterval, true
+	delays := 2*f.Longest + ongoing + 3*f.Late + probeInterval
+	return f.At - f.Interval - tick - delays, true
 }
 
 // once checks that each message, having been produced once, is stored at most once, wherever the

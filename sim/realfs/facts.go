@@ -106,6 +106,7 @@ func (f *Facts) after(c Crash) *Facts {
 	return next
 }
 
+// settled reports whether an offset is at or below the frontier of s, or acked ahead of it.
 func settled(s inflight.State, offset int64) bool {
 	if offset <= s.Committed {
 		return true

@@ -10,7 +10,6 @@ import (
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/base"
 	"narad/internal/dispatch"
 )
 
@@ -170,9 +169,7 @@ func (h *history) onEvent(v engine.Event) {
 }
 
 func (h *history) onCommitterEvent(v committer.Event) {
-	part := func(k base.Key) *Part {
-		return h.facts.part(k)
-	}
+	part := h.facts.part
 	switch v := v.(type) {
 	case committer.Primed:
 		if p := part(v.Key); v.Err == nil {

@@ -57,15 +57,19 @@ func Begin(
 ) (*Session, error) {
 	d, h := disk.New(p), newHistory(newFacts(), true)
 	if from != nil {
-		d, h = from.disk.Clone(), newHistory(from.Facts.after(from.Crash), from.Crash == PowerLoss)
+		d = from.disk.Clone()
+		h = newHistory(from.Facts.after(from.Crash), from.Crash == PowerLoss)
 	}
 	if err := materialize(d, dir); err != nil {
 		return nil, err
 	}
+
+	// The timing facts describe one session only.
 	h.facts.Interval = cmp.Or(o.CommitInterval, time.Second)
 	h.facts.Longest = 0
 	h.facts.Late = 0
 	h.facts.Ticks = nil
+
 	s := &Session{history: h, end: make(chan struct{})}
 	s.record = recorder.New(vfs.OS{}, d, func(string) string { return recordRoot })
 	files := vfs.FS(s.record)
@@ -74,10 +78,15 @@ func Begin(
 	}
 	o.Env = h.world.WithFS(files)
 	o.Listener = h.onEvent
-	h.do(func(*Facts) { h.began = h.world.Now(); h.probeStart = 0 })
-	var err error
+
+	h.do(func(*Facts) {
+		h.began = h.world.Now()
+		h.probeStart = 0
+	})
 	s.done.Go(s.watchSleep)
-	if s.engine, err = engine.OpenInternals(dir, o); err != nil {
+	var err error
+	s.engine, err = engine.OpenInternals(dir, o)
+	if err != nil {
 		s.over()
 		return nil, violate("INV-11", "opening the engine failed: %v", err)
 	}
@@ -96,6 +105,7 @@ func (s *Session) watchSleep() {
 	}
 }
 
+// over stops watchSleep.
 func (s *Session) over() {
 	close(s.end)
 	s.done.Wait()

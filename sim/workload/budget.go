@@ -54,7 +54,8 @@ func (r *run) checkRates() {
 		allowed := b.perSecond*elapsed.Seconds()*float64(len(r.nodes)) + b.perUnit*float64(units-s.units)
 		s.debt[i] += used - s.used[i]
 		r.spend(b.name, s.debt[i], allowed+b.burst)
-		s.debt[i], s.used[i] = max(s.debt[i]-allowed, 0), used
+		s.debt[i] = max(s.debt[i]-allowed, 0)
+		s.used[i] = used
 	}
 	s.at = r.e.Now()
 	s.units = units

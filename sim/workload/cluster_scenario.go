@@ -60,7 +60,8 @@ func (f *clusterRun) send(at *node, partition int32, count int) []int {
 	ids, messages := make([]int, count), make([]engine.Message, count)
 	for i := range count {
 		ids[i], messages[i] = at.newMessage(f.plan.Topics[0])
-		messages[i].Key, messages[i].Partition = []byte("scene"), engine.Pin(partition)
+		messages[i].Key = []byte("scene")
+		messages[i].Partition = engine.Pin(partition)
 	}
 	at.produce(ids, messages)
 	return ids

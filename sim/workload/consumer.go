@@ -35,8 +35,7 @@ type held struct {
 func (n *node) newConsumer(topic int) *consumer {
 	r := n.run
 	r.nextID++
-	c := &consumer{node: n, id: r.nextID, spec: r.plan.Topics[topic], partition: engine.AnyPartition}
-	return c
+	return &consumer{node: n, id: r.nextID, spec: r.plan.Topics[topic], partition: engine.AnyPartition}
 }
 
 // consumeLoop consumes until the traffic ends, handling each message according to the plan's
@@ -83,6 +82,8 @@ func (c *consumer) receive(wait time.Duration) []held {
 		q.req.Visibility = c.drawVisibility()
 	}
 	q.abandoned = r.plan.Tracked.Entries > 0 && r.w.Chance(1, 12)
+
+	// A client that leaves stops waiting early, and then cancels its request.
 	timeout := wait + 20*time.Second
 	leaves := percent(r.w, r.plan.Clients.Cancel)
 	if leaves {
@@ -142,6 +143,7 @@ func (q *consumeCall) limit(n int) {
 	}
 }
 
+// ask makes the call inside the node's process, and tells the checkers when it begins and returns.
 func (q *consumeCall) ask(eng *engine.Internals) {
 	n := q.node
 	if n == nil {
@@ -149,7 +151,8 @@ func (q *consumeCall) ask(eng *engine.Internals) {
 		return
 	}
 	n.check.ConsumeBegins()
-	knew, confirmed := n.knows(q.req.Topic, q.req.Visibility > 0), n.confirms()
+	knew := n.knows(q.req.Topic, q.req.Visibility > 0)
+	confirmed := n.confirms()
 	served := q.serve()
 	q.put(n.front(eng))
 	confirmed(q.err)
@@ -161,17 +164,20 @@ func (q *consumeCall) ask(eng *engine.Internals) {
 	served(eng)
 }
 
+// put sends the request to a queue and stores the response.
 func (q *consumeCall) put(to queue) {
 	if q.count > 0 {
 		q.deliveries, q.err = to.ConsumeBatch(&q.req, q.count, q.fit)
 		return
 	}
-	var d *engine.Delivery
-	if d, q.err = to.Consume(&q.req); q.err == nil {
+	d, err := to.Consume(&q.req)
+	q.err = err
+	if err == nil {
 		q.deliveries = []*engine.Delivery{d}
 	}
 }
 
+// accept checks the response to a consume, and returns the messages that the client now holds.
 func (c *consumer) accept(q *consumeCall) (got []held) {
 	r := c.node.run
 	if q.err != nil {
@@ -199,12 +205,7 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 			r.w.Fail(err)
 			return nil
 		}
-		if r.cluster != nil {
-			err = r.cluster.check.Holds(id, d)
-		} else if err = c.node.check.Belongs(id, d); err == nil {
-			err = c.node.check.Stamped(id, d)
-		}
-		if err != nil {
+		if err := c.checkStored(id, d); err != nil {
 			r.w.Fail(err)
 			return nil
 		}
@@ -212,15 +213,26 @@ func (c *consumer) accept(q *consumeCall) (got []held) {
 	}
 
 	// Only a single node with a healthy disk must serve its partitions fairly.
-	healthy := !c.node.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors
-	if n := c.node; c.partition == engine.AnyPartition && r.cluster == nil && n.engine != nil &&
-		healthy {
+	n := c.node
+	healthy := n.engine != nil && !n.faulted && r.plan.ReadErrors == 0 && !r.plan.LookupErrors
+	if c.partition == engine.AnyPartition && r.cluster == nil && healthy {
 		if err := n.check.Served(c.spec.Name, q.deliveries[0].Partition, r.plan.Parked); err != nil {
 			r.w.Fail(err)
 			return nil
 		}
 	}
 	return got
+}
+
+// checkStored checks a delivery against what its partition has stored.
+func (c *consumer) checkStored(id int, d *engine.Delivery) error {
+	if cluster := c.node.run.cluster; cluster != nil {
+		return cluster.check.Holds(id, d)
+	}
+	if err := c.node.check.Belongs(id, d); err != nil {
+		return err
+	}
+	return c.node.check.Stamped(id, d)
 }
 
 // checkWait checks how long a consume waited before returning empty.
@@ -239,7 +251,7 @@ func (c *consumer) checkWait(q *consumeCall) {
 	}
 }
 
-// checkError checks a consume's error.
+// checkError checks a consume's error. The cases without a body are errors that the run allows.
 func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 	n := c.node
 	r := n.run
@@ -264,7 +276,8 @@ func (c *consumer) checkError(partition int32, err error, asked env.Instant) {
 
 // replay rereads a stored message, settled or not (CON-09).
 func (c *consumer) replay() {
-	r, offsets := c.node.run, 200
+	r := c.node.run
+	offsets := 200
 	if r.cluster != nil {
 		offsets = 12
 	}
@@ -284,7 +297,8 @@ func (c *consumer) replayOf(partition int32, offset int64) {
 	n, r := c.node, c.node.run
 	var d *engine.Delivery
 	var err error
-	before, asked := n.check.Floor(c.spec.Name, partition), r.e.Now()
+	before := n.check.Floor(c.spec.Name, partition)
+	asked := r.e.Now()
 	replay := func(eng *engine.Internals) {
 		d, err = n.front(eng).Replay(c.spec.Name, partition, offset)
 	}
@@ -342,12 +356,13 @@ func (n *node) checkCancelled() {
 // the last removal.
 func (n *node) leaks() {
 	members, partitions := 0, 0
-	if n.call("seats", time.Minute, func(eng *engine.Internals) {
+	got := n.call("seats", time.Minute, func(eng *engine.Internals) {
 		members = eng.QueueStates()
 		for _, t := range eng.Topics("", 1000) {
 			partitions += int(t.Partitions)
 		}
-	}) == responded && members > partitions {
+	})
+	if got == responded && members > partitions {
 		n.run.fail("PUMP-13", "%s: %d partitions have in-memory state, but only %d exist",
 			n.name, members, partitions)
 	}

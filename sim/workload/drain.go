@@ -114,7 +114,8 @@ func (n *node) nothingLeft(topic int) {
 		for got := c.receiveOnce(0); len(got) > 0; got = c.receiveOnce(0) {
 			for _, h := range got {
 				if n.check.WasAcked(key, h.handle.Offset) {
-					n.run.fail("INV-10", "%s: after a graceful restart of a drained node, offset %d of %s/%d was redelivered",
+					n.run.fail("INV-10",
+						"%s: after a graceful restart of a drained node, offset %d of %s/%d was redelivered",
 						n.name, h.handle.Offset, key.Topic, p)
 					return
 				}

@@ -54,7 +54,9 @@ func (l *Limits) cut(p plan) plan {
 
 func (l *Limits) policy(p sim.Policy) sim.Policy {
 	if l != nil && l.Policy <= 0 {
-		p.Kind, p.Starve, p.Linger = sim.Uniform, false, ""
+		p.Kind = sim.Uniform
+		p.Starve = false
+		p.Linger = ""
 	}
 	return p
 }

@@ -271,7 +271,8 @@ func lockstep(w *sim.World, p *plan) {
 	p.Topics[0].Visibility = pick(w, 5*time.Millisecond, 50*time.Millisecond, time.Second)
 	p.Clients.Cancel = pick(w, 0, 20, 60)
 	if p.Policy.Linger == servedPoint { // leases that expire while the task is held there
-		p.Topics[0].Visibility, p.Wait = 5*time.Millisecond, pick(w, 40*time.Millisecond, 2*time.Second)
+		p.Topics[0].Visibility = 5 * time.Millisecond
+		p.Wait = pick(w, 40*time.Millisecond, 2*time.Second)
 	}
 	if p.Policy.Linger == pumpsPoint || w.Choose(4) == 0 {
 		twoWaiters(w, p)

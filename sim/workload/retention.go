@@ -98,7 +98,8 @@ func (n *node) backlog(spec engine.TopicSpec) {
 		id, m := n.newMessage(spec)
 		m.Key = nil
 		m.Partition = engine.Pin(int32(i))
-		ids, messages = append(ids, id), append(messages, m)
+		ids = append(ids, id)
+		messages = append(messages, m)
 	}
 	n.produce(ids, messages)
 	n.run.e.Sleep(100 * time.Millisecond)

@@ -55,6 +55,7 @@ type stage struct {
 // playScenario usually picks a random scenario and plays it.
 func (n *node) playScenario() {
 	r := n.run
+	// Rolls from 1 select a scenario. 0, which a shrunk run prefers, and the rest select none.
 	roll := r.w.Choose(len(scenarios) * 100 / scenarioPercent)
 	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.Variant == string(ReplicatedProfile)
 	if roll == 0 || roll > len(scenarios) || unreliable {
@@ -76,6 +77,7 @@ func (n *node) playScenario() {
 			Tracked:    true,
 		}
 	}
+
 	n.check.Goal("scenario: " + sc.name)
 	if r.w.Logging() {
 		r.w.Logf("scenario: %s", sc.name)
@@ -131,7 +133,8 @@ func (s *stage) putMany(partition, n int) {
 		var messages []engine.Message
 		for range min(n, 100) {
 			id, payload := s.run.messages.New(s.node.name, s.spec.Name, 0)
-			ids, messages = append(ids, id), append(messages, engine.Message{
+			ids = append(ids, id)
+			messages = append(messages, engine.Message{
 				Topic:     s.spec.Name,
 				Partition: engine.Pin(int32(partition)),
 				Payload:   payload,

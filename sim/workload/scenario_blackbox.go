@@ -184,7 +184,8 @@ func (c *blackBox) visit(partition int32, wait time.Duration) {
 
 func (c *blackBox) nack(d *engine.Delivery) {
 	c.settle(d, (*engine.Internals).Nack, func(at *copySeen) {
-		at.held, c.available[at.message].since = false, c.run.e.Now()
+		at.held = false
+		c.available[at.message].since = c.run.e.Now()
 	})
 }
 

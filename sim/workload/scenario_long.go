@@ -27,7 +27,9 @@ func outgrownJournal(s *stage) {
 	schema, _ := json.Marshal(strings.Repeat("x", 60_000))
 	for i := range 8 + r.w.Choose(6) {
 		spec := s.spec
-		spec.Name, spec.Partitions, spec.Schema = "grown", 1, schema
+		spec.Name = "grown"
+		spec.Partitions = 1
+		spec.Schema = schema
 		for !s.node.createTopic(spec) {
 			r.e.Sleep(50 * time.Millisecond)
 		}
@@ -216,7 +218,8 @@ func failsForAWhile(s *stage) {
 		n.faulted = true
 		op, steps := sim.OpAny, r.w.Choose(12)
 		if r.w.Choose(2) == 0 { // the rename of the old directory, or of the new one
-			op, steps = sim.OpRename, r.w.Choose(2)
+			op = sim.OpRename
+			steps = r.w.Choose(2)
 		}
 		n.m.AimFault(sim.FailEIO, op, func(path string) bool {
 			nestedRename := op == sim.OpRename && strings.Count(path, "/") > 2

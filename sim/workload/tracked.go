@@ -230,12 +230,18 @@ func (c *consumer) drawVisibility() time.Duration {
 // has returned. A single node also has consumers that call the engine themselves.
 func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 	n, r := q.node, q.node.run
-	embedded := r.cluster == nil && !q.internal && !q.abandoned && r.plan.Tracked.Entries > 0 &&
-		r.w.Chance(1, 2)
-	if r.plan.Tracked.Entries == 0 || embedded {
-		return func(*engine.Internals) {}
+	nothing := func(*engine.Internals) {}
+	if r.plan.Tracked.Entries == 0 {
+		return nothing
 	}
-	q.req.Tentative = q.req.Tentative || !q.internal
+	mayBeEmbedded := r.cluster == nil && !q.internal && !q.abandoned
+	if mayBeEmbedded && r.w.Chance(1, 2) {
+		return nothing
+	}
+
+	if !q.internal { // a redrive has set this itself
+		q.req.Tentative = true
+	}
 	returned := n.check.PassesOn()
 	return func(eng *engine.Internals) {
 		returned()
@@ -253,7 +259,8 @@ func (q *consumeCall) serve() (respond func(*engine.Internals)) {
 // abandon loses a response. The server either notices and gives its messages back, or cannot tell.
 func (q *consumeCall) abandon(eng *engine.Internals) {
 	n, ds := q.node, q.deliveries
-	q.deliveries, q.err = nil, private.ErrCancelled
+	q.deliveries = nil
+	q.err = private.ErrCancelled
 	if n.run.w.Chance(1, 2) {
 		return
 	}
@@ -262,6 +269,7 @@ func (q *consumeCall) abandon(eng *engine.Internals) {
 	}
 }
 
+// confirm tells the checkers and the owner that the response has been sent.
 func (q *consumeCall) confirm(eng *engine.Internals) {
 	n := q.node
 	n.check.Sent(q.deliveries)
@@ -304,6 +312,14 @@ func (c *consumer) retry(h held) bool {
 		c.apply(h, private.Action{Op: private.OpNackAfter, For: pause, Error: text})
 	case 3:
 		c.apply(h, private.Action{Op: private.OpReject, Error: text})
+	case 4:
+		c.apply(h, private.Action{Op: private.OpExtend, For: c.drawVisibility()})
+		r.e.Sleep(r.duration(0, 400*time.Millisecond))
+		if !poison {
+			c.ack(h)
+		}
+	case 5:
+		// Let the lease expire.
 	case 6:
 		c.apply(h, private.Action{Op: private.OpRelease})
 	case 7:
@@ -311,16 +327,11 @@ func (c *consumer) retry(h held) bool {
 			Op:  private.OpReleaseAfter,
 			For: drawPause(r.w, r.plan.Tracked.Horizon),
 		})
-	case 4:
-		c.apply(h, private.Action{Op: private.OpExtend, For: c.drawVisibility()})
-		r.e.Sleep(r.duration(0, 400*time.Millisecond))
-		if !poison {
-			c.ack(h)
-		}
 	}
 	return true
 }
 
+// apply sends an extension, or any kind of nack or release, for one message.
 func (c *consumer) apply(h held, a private.Action) {
 	op := model.OpNack
 	if a.Op == private.OpExtend {
@@ -450,7 +461,8 @@ func (n *node) delayLoop() {
 				Delay:     drawPause(r.w, t.Horizon),
 			}
 			n.check.Sends(id, m)
-			ids, messages = append(ids, id), append(messages, m)
+			ids = append(ids, id)
+			messages = append(messages, m)
 		}
 		n.produce(ids, messages)
 	}
@@ -483,8 +495,10 @@ func (d *redriver) ConsumeBatch(
 	request *private.ConsumeRequest, count int, fit func(*engine.Delivery) bool,
 ) ([]*engine.Delivery, error) {
 	q := d.newCall(0)
-	q.req.Visibility, q.count = request.Visibility, count
-	q.req.Tentative, q.internal = request.Tentative, true
+	q.req.Visibility = request.Visibility
+	q.req.Tentative = request.Tentative
+	q.count = count
+	q.internal = true
 	q.ask(d.eng)
 	d.held = append(d.held, d.accept(q)...)
 	return q.deliveries, q.err
@@ -503,8 +517,9 @@ func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op private.
 		return d.node.front(d.eng).AckBatch(topic, handles, op)
 	}
 	errs := make([]error, len(handles))
-	for i, h := range handles {
-		h := d.held[slices.IndexFunc(d.held, func(have held) bool { return have.handle == h })]
+	for i, handle := range handles {
+		at := slices.IndexFunc(d.held, func(h held) bool { return h.handle == handle })
+		h := d.held[at]
 		h.passedOn = true
 		errs[i] = d.ackLocally(d.eng, h)
 	}
@@ -582,7 +597,8 @@ func (s *stage) putDelayed(n int, delay time.Duration) {
 			Delay:     delay,
 		}
 		s.node.check.Sends(id, m)
-		ids, messages = append(ids, id), append(messages, m)
+		ids = append(ids, id)
+		messages = append(messages, m)
 	}
 	s.send(ids, messages)
 }

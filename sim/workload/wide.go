@@ -82,7 +82,8 @@ func (n *node) produceWide(spec engine.TopicSpec) {
 	ids, messages := make([]int, engine.MaxProduceBatch), make([]engine.Message, engine.MaxProduceBatch)
 	for i := range ids {
 		ids[i], messages[i] = n.newMessage(spec)
-		messages[i].Key, messages[i].Partition = nil, engine.Pin(0)
+		messages[i].Key = nil
+		messages[i].Partition = engine.Pin(0)
 	}
 	n.produce(ids, messages)
 }
