@@ -70,7 +70,7 @@ const ackEvery = 50 * time.Millisecond
 
 // measure runs the benchmark for one combination of parameters.
 func (o Options) measure(c Cell) (Cell, error) {
-	o.Progress("%s, writeout %v, commit %v: %d partitions, %d B, %d writers",
+	o.Progress("%s, tick %v, commit %v: %d partitions, %d B, %d writers",
 		c.Design.Name, c.Design.T, c.Design.D, c.Dirty, c.Payload, c.Writers)
 	path, err := os.MkdirTemp(o.Dir, "cadence-")
 	if err != nil {
@@ -304,7 +304,7 @@ func (o Options) sweepInterval() (report.Section, error) {
 
 // sweepTick varies T. It uses the model, because the committer's T is at most 100 ms.
 func (o Options) sweepTick() (report.Section, error) {
-	s := cellSection("Writeout interval, with a commit interval of 1 s", writeoutKey)
+	s := cellSection("Tick interval, with a commit interval of 1 s", tickKey)
 	var designs []Design
 	d := pick(o, 200*time.Millisecond, time.Second)
 	for _, ms := range pick(o, []int{100}, []int{10, 50, 100, 250, 1000}) {
@@ -313,7 +313,7 @@ func (o Options) sweepTick() (report.Section, error) {
 	}
 	cells, err := o.sweep(&s, designs, func(c *Cell) any { return c.Design.T.Milliseconds() })
 	tick := func(c Cell) float64 { return report.Milliseconds(c.Design.T) }
-	s.Plots = []report.Plot{latePlot(writeoutKey, cells, tick)}
+	s.Plots = []report.Plot{latePlot(tickKey, cells, tick)}
 	return s, err
 }
 

@@ -24,9 +24,9 @@ import (
 
 // The two config keys that set the cadence, without their common prefix so that they fit a table.
 const (
-	keyPrefix   = "consumer_offset_"
-	commitKey   = "commit_interval_ms"
-	writeoutKey = "writeout_interval_ms"
+	keyPrefix = "consumer_offset_"
+	commitKey = "commit_interval_ms"
+	tickKey   = "tick_interval_ms"
 )
 
 // Question describes a user's load on one node, and the commit intervals to compare under it.

@@ -11,6 +11,7 @@ import (
 	"narad/committer"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/internal/config"
 	"narad/internal/testsize"
 )
 
@@ -89,5 +90,12 @@ func TestQuestionSpecs(t *testing.T) {
 		}
 		require.Equal(t, n, partitions)
 		require.InDelta(t, 500, rate, 1e-6)
+	}
+}
+
+// The reports tell the user which config keys to set, so the server must have them.
+func TestConfigKeysExist(t *testing.T) {
+	for _, key := range []string{commitKey, tickKey} {
+		require.True(t, strings.Contains(config.Table(), "storage."+keyPrefix+key), key)
 	}
 }

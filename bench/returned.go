@@ -119,7 +119,7 @@ func (o Options) returnedAcks() (report.Section, error) {
 	s.Notes = []string{
 		"Guarantee: a kill undoes at most the acks since the last complete tick began, which is " +
 			"two ticks plus the duration of one. A power loss undoes at most the acks of the " +
-			"last commit interval and writeout interval, plus the duration of a sync and a tick.",
+			"last commit interval and tick interval, plus the duration of a sync and a tick.",
 		"A power loss is simulated from a record of all writes and syncs to the real files. " +
 			"One image contains only synced data; in the others a random part of the unsynced " +
 			"data survives.",
