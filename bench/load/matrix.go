@@ -209,7 +209,7 @@ func (o MatrixOptions) runServed(s *report.Section, specs []Spec) (err error) {
 
 var errSkip = errors.New("load: run skipped")
 
-// runAll calls run for each spec and adds the results to s. After an error s keeps the earlier ones.
+// runAll calls run for each spec and adds the results to s, up to the first error.
 func (o MatrixOptions) runAll(
 	s *report.Section, specs []Spec, run func(Spec) (Result, error),
 ) error {
@@ -288,7 +288,7 @@ func syncSection(all []Result) report.Section {
 		if r.Spec.Mode == Drain {
 			continue
 		}
-		// r.Syncs is per message, so this recovers their number. Both figures include deferred work.
+		// r.Syncs is per message, so this counts the messages. Both figures include deferred work.
 		messages := float64(r.SyncCount.Total().Syncs) / r.Syncs
 		cells := []any{describe(r.Spec), r.Syncs}
 		for _, c := range r.SyncCount {

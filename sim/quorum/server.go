@@ -182,7 +182,7 @@ func (s *Store) admit() {
 		if recorded && leaving {
 			continue
 		}
-		// A server is first listed as a non-voter, and votes once its member record names its volume.
+		// A server starts as a non-voter, and votes once its member record names its volume.
 		if !listed || recorded {
 			server.Voter = listed
 			s.configure(server.Node, server)

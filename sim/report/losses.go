@@ -159,7 +159,7 @@ type fileContent struct {
 // maxHead bounds how many bytes of a file are compared.
 const maxHead = 4 << 20
 
-// changed describes how g, the same file after a power loss, differs from f. It is "" if not at all.
+// changed describes how g, the same file after a power loss, differs from f, or returns "".
 func (f fileContent) changed(g fileContent) string {
 	var parts []string
 	if f.size != g.size {
