@@ -19,7 +19,7 @@ const (
 
 const (
 	jobsPerLease = 6 // jobs produced per visibility timeout
-	handlers     = 6 // per deployment
+	handlers     = 6 // of the deployment without a prefetch
 	// marathons is how many jobs run until the deploys are over, so that each one interrupts them.
 	marathons = 2
 )
@@ -64,7 +64,7 @@ func (r *run) startWorkers(connect func() *client.Client) *Workers {
 	w.running.Go(func() { w.produce(stream(0)) })
 	plain := client.WorkOptions{Workers: handlers, Drain: r.Visibility / 8}
 	prefetching := plain
-	prefetching.Prefetch = 2 * handlers
+	prefetching.Workers, prefetching.Prefetch = 2, handlers // so that jobs wait for a handler
 	w.running.Go(func() { w.redeploy(plain, stream(1)) })
 	w.running.Go(func() { w.redeploy(prefetching, stream(2)) })
 	w.running.Go(func() { w.work(w.alive, deadJobTopic, client.WorkOptions{}, w.noteDeadLetter) })
