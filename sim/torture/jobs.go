@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -81,10 +82,10 @@ type Jobs struct {
 //
 //   - RTY-03: an accepted job is completed or dead-lettered.
 //   - RTY-08, RTY-09: only its own failures count against a job, so a healthy one is never
-//     dead-lettered. Neither a deploy nor a frozen node is an excuse.
+//     dead-lettered. Neither a deploy nor one frozen node is an excuse.
 //   - A broken job's dead letter has its error text.
 //   - A job runs again only after it has failed or a deploy has interrupted it, or because of a
-//     fault of its partition's owner.
+//     fault of its partition's owner, or of two other nodes at once.
 //   - Work outlasts every outage.
 //
 // A busy machine can let any lease expire. In real time, single failures and repeats therefore
@@ -155,8 +156,7 @@ func (c *jobChecker) checkAttempts(j *job) {
 		if blamed && !c.excuse("job blamed", c.causeOfExpiry(since, a.began, onOwner)) {
 			c.violation(j, "RTY-08: the delivery at %v counts a failure that is not the job's", a.began)
 		}
-		const repeats = EndsLeases | UndoesAcks | Unavailable | Diverges
-		if !mayRepeat && !c.excuse("job repeated", c.find(repeats, since-c.lease, a.began, onOwner)) {
+		if !mayRepeat && !c.excuse("job repeated", c.causeOfRepeat(since, a.began, onOwner)) {
 			c.violation(j, "a job ran again at %v, though its owner had no fault", a.began)
 		}
 	}
@@ -175,10 +175,34 @@ func (c *jobChecker) causeOfDeath(j *job) string {
 // was well, or "". The owner was running but hard to reach, or a node died with a response on the
 // wire.
 func (c *jobChecker) causeOfExpiry(from, to time.Duration, onOwner func(*Fault) bool) string {
-	return c.find(Unavailable|Diverges, from-c.lease, to, func(f *Fault) bool {
+	cause := c.find(Unavailable|Diverges, from-c.lease, to, func(f *Fault) bool {
 		died := f.Effects&UndoesAcks != 0 && f.From >= from-c.lease
 		return died || (onOwner(f) && f.Effects&Freezes == 0)
 	})
+	return cmp.Or(cause, c.twoFaultyNodes(from, to))
+}
+
+// causeOfRepeat returns a fault that can have ended a lease or undone its ack, or "".
+func (c *jobChecker) causeOfRepeat(from, to time.Duration, onOwner func(*Fault) bool) string {
+	cause := c.find(EndsLeases|UndoesAcks|Unavailable|Diverges, from-c.lease, to, onOwner)
+	return cmp.Or(cause, c.twoFaultyNodes(from, to))
+}
+
+// twoFaultyNodes returns a cause if two nodes had separate faults at once, or "". A lease leaves
+// Work the time to wait for one node that cannot reach the owner, but not for a second.
+func (c *jobChecker) twoFaultyNodes(from, to time.Duration) string {
+	const effects = Unavailable | Diverges
+	overlapsAnother := func(f *Fault) bool {
+		// Both ends of a cut link have a fault, with one cause and one beginning.
+		isSeparate := func(g *Fault) bool {
+			return g.Node != "" && g.Node != f.Node && (g.Cause != f.Cause || g.From != f.From)
+		}
+		return f.Node != "" && c.first(effects, max(from, f.From), min(to, f.To), isSeparate) != nil
+	}
+	if c.first(effects, from, to, overlapsAnother) == nil {
+		return ""
+	}
+	return "two faulty nodes"
 }
 
 // String implements fmt.Stringer.

@@ -20,6 +20,12 @@ func TestJobRules(t *testing.T) {
 		on := []Partition{{jobTopic, partition}}
 		return []Fault{{Cause: "fault", Effects: effects, Partitions: on, From: from, To: from + s}}
 	}
+	twoFrozen := func(second time.Duration) []Fault {
+		return []Fault{
+			{Effects: Unavailable | Freezes, Node: "b", From: 11 * s, To: 13 * s},
+			{Effects: Unavailable | Freezes, Node: "c", From: second, To: 15 * s},
+		}
+	}
 	const freeze, cut = Unavailable | Freezes, Unavailable
 	ranTwice := []try{{1, completed}, {1, completed}}
 	blamed := []try{{1, interrupted}, {2, completed}}
@@ -41,6 +47,8 @@ func TestJobRules(t *testing.T) {
 		"blamed, owner cut off":   {tries: blamed, faults: fault(cut, 0, 11*s)},
 		"blamed, other cut off":   {tries: blamed, faults: fault(cut, 1, 11*s), want: "counts a"},
 		"blamed, an earlier cut":  {tries: blamed, faults: fault(cut, 0, s), want: "counts a"},
+		"blamed, two at once":     {tries: blamed, faults: twoFrozen(12 * s)},
+		"blamed, two in turn":     {tries: blamed, faults: twoFrozen(14 * s), want: "counts a"},
 		"repeated":                {tries: ranTwice, want: "ran again"},
 		"repeated, owner frozen":  {tries: ranTwice, faults: fault(freeze, 0, 11*s)},
 		"repeated, other frozen":  {tries: ranTwice, faults: fault(freeze, 1, 11*s), want: "ran again"},
