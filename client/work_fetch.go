@@ -126,6 +126,7 @@ func (w *work) consume(f *fetch) error {
 	}
 	if f.terms.tracked {
 		o.Visibility = f.terms.length
+		o.tentative = w.opts.isolates()
 	}
 	got, err := w.client.ConsumeBatch(w.awaiting.ctx, w.topic, o)
 	// A tracked topic may have been deleted, and a plain one created in its place.

@@ -6,30 +6,23 @@ import (
 	"time"
 )
 
-// A crash fails every message that the process has leased, started or not. So a last delivery is
-// safe only while no other handler runs, and another is safe from it only while it is not leased.
-// When one arrives, all of the client's calls to Work therefore pause: they start nothing, release
-// what they have not started, and finish the rest. Then the last delivery runs alone.
+// A crash fails every message that the process has leased, started or not. The exception is a last
+// delivery, which counts only from its start (see job.confirm). When one arrives, all of the
+// client's calls to Work pause: they start nothing, release what they have not started, and finish
+// the rest. Then the last delivery runs alone.
 
 // isolate pauses the client for a last delivery, and has it started once the client is quiet.
 func (w *work) isolate(j *job) {
 	iso := &w.client.isolator
-	paused, keep := iso.pause(messageKey{w.topic, j.partition, j.offset})
-	if keep {
-		j.ticket.leave() // or it would wait for itself
-	} else {
+	if !iso.tryPause() {
 		j.release()
-	}
-	if !paused {
 		return
 	}
+	j.ticket.leave() // or it would wait for itself
 
 	w.pending.Go(func() {
 		defer iso.resume()
 		iso.awaitQuiet(w.leasing.ctx, w.opts.Isolation)
-		if !keep {
-			return
-		}
 		j.ticket = iso.enter()
 		if !send(w.leasing, w.isolated, j) {
 			j.release()
@@ -47,41 +40,23 @@ func (w *work) startIsolated(j *job) {
 		w.backoff = time.After(w.opts.Wait) // with Prefetch, it would be fetched again at once
 		return
 	}
-	j.ticket.start()
 	w.start(j)
 }
 
-const (
-	// maxDeferrals is how often a last delivery is released because other handlers are running.
-	// A release puts it behind the backlog, so a client that is always busy must finally take the
-	// risk of keeping it while they finish.
-	maxDeferrals = 3
-	// maxDeferred bounds isolator.deferrals, since a released message may never come back.
-	maxDeferred = 4096
-)
-
 // isolator pauses a client's calls to Work. The zero value is ready for use.
 type isolator struct {
-	mu        sync.Mutex
-	paused    bool
-	resumed   time.Time     // when the last pause ended
-	changed   chan struct{} // closed when paused changes; nil until somebody asks
-	current   *cohort       // nil until somebody enters
-	deferrals map[messageKey]int
-}
-
-type messageKey struct {
-	topic     string
-	partition int
-	offset    int64
+	mu      sync.Mutex
+	paused  bool
+	resumed time.Time     // when the last pause ended
+	changed chan struct{} // closed when paused changes; nil until somebody asks
+	current *cohort       // nil until somebody enters
 }
 
 // cohort counts what a pause has to wait for. If that takes too long, the isolator begins a new
 // cohort, so that a handler that is stuck delays only one pause.
 type cohort struct {
-	tickets  int
-	handlers int           // tickets that are started
-	quiet    chan struct{} // if not nil, closed when no ticket is left
+	tickets int
+	quiet   chan struct{} // if not nil, closed when no ticket is left
 }
 
 // ticket stands for a fetch in flight or a leased message.
@@ -115,25 +90,16 @@ func (iso *isolator) cohortLocked() *cohort {
 	return iso.current
 }
 
-// pause pauses the client for a last delivery, unless it is paused for another. If it returns
-// paused, the caller must call resume. Unless it returns keep, the caller must release the message.
-func (iso *isolator) pause(m messageKey) (paused, keep bool) {
+// tryPause pauses the client, unless it is paused already. If it returns true, the caller must call
+// resume.
+func (iso *isolator) tryPause() bool {
 	iso.mu.Lock()
 	defer iso.mu.Unlock()
 	if iso.paused {
-		return false, false
+		return false
 	}
 	iso.setPausedLocked(true)
-
-	if iso.cohortLocked().handlers == 0 || iso.deferrals[m] == maxDeferrals {
-		delete(iso.deferrals, m)
-		return true, true
-	}
-	if iso.deferrals == nil || len(iso.deferrals) == maxDeferred {
-		iso.deferrals = make(map[messageKey]int)
-	}
-	iso.deferrals[m]++
-	return true, false
+	return true
 }
 
 func (iso *isolator) resume() {
@@ -211,29 +177,4 @@ func (t *ticket) leave() {
 		close(c.quiet)
 		c.quiet = nil
 	}
-}
-
-// start records that a handler starts, even during a pause.
-func (t *ticket) start() {
-	t.isolator.mu.Lock()
-	defer t.isolator.mu.Unlock()
-	t.cohort.handlers++
-}
-
-// tryStart is like start, but returns false if the client is paused.
-func (t *ticket) tryStart() bool {
-	t.isolator.mu.Lock()
-	defer t.isolator.mu.Unlock()
-	if t.isolator.paused {
-		return false
-	}
-	t.cohort.handlers++
-	return true
-}
-
-// stop records that the handler has returned.
-func (t *ticket) stop() {
-	t.isolator.mu.Lock()
-	defer t.isolator.mu.Unlock()
-	t.cohort.handlers--
 }

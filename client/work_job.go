@@ -78,6 +78,15 @@ func (j *job) renew() {
 	}
 }
 
+// confirm tells the server that a last delivery is about to start, or else cancels the handler's
+// context. Until then its lease is tentative: if another job crashes the process, the expiry is no
+// failure. The server takes an extension for a confirmation only if it names a length.
+func (j *job) confirm() {
+	if err := j.persist(action{verb: VerbExtend, d: &j.length}); err != nil {
+		j.cancel(errors.Join(ErrLeaseLost, err))
+	}
+}
+
 // errGoexit is the failure of a handler that neither returned nor panicked.
 var errGoexit = errors.New("the handler called runtime.Goexit")
 
@@ -90,7 +99,6 @@ func (j *job) run() {
 			err := fmt.Errorf("panic: %v", p)
 			outcome, complaint = failure(err), fmt.Errorf("%w\n%s", err, debug.Stack())
 		}
-		j.ticket.stop()
 		taken := j.take()
 		j.work.returned <- j
 		if taken {
@@ -98,7 +106,10 @@ func (j *job) run() {
 		}
 	}()
 
-	if j.ctx.Err() != nil { // the lease was lost in the queue
+	if j.message.Isolated && j.work.opts.isolates() {
+		j.confirm()
+	}
+	if j.ctx.Err() != nil { // the lease was lost before the start
 		outcome, complaint = action{verb: VerbRelease}, nil
 		return
 	}

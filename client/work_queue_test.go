@@ -33,6 +33,7 @@ type entry struct {
 	releases    int
 	text        string // of the last nack
 	acked       bool
+	tentative   bool   // an expiry of its lease is no failure
 	handle      string // empty unless it is leased
 	length      time.Duration
 	expiry      time.Time
@@ -78,7 +79,9 @@ func (q *fakeQueue) expire() {
 	for _, e := range q.entries {
 		if isLeased(e) && !time.Now().Before(e.expiry) {
 			e.handle = ""
-			e.failures++
+			if !e.tentative {
+				e.failures++
+			}
 		}
 	}
 }
@@ -138,6 +141,7 @@ func (q *fakeQueue) lease(topic string, query url.Values) (batch []map[string]an
 		}
 		q.leases++
 		e.handle, e.length, e.expiry = fmt.Sprint("h", q.leases), length, time.Now().Add(length)
+		e.tentative = isolated && query.Get("tentative") == "true"
 		m := map[string]any{"offset": e.offset, "payload": e.name, "receipt_handle": e.handle}
 		if !q.plain {
 			m["delivery_count"], m["isolated"] = e.failures+1, isolated
@@ -164,6 +168,7 @@ func (q *fakeQueue) settle(query url.Values) reply {
 			length = e.length
 		}
 		e.expiry = time.Now().Add(length)
+		e.tentative = e.tentative && !query.Has("visibility")
 		return reply{status: 204}
 	case "release":
 		e.releases++

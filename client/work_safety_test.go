@@ -15,7 +15,7 @@ import (
 )
 
 // A crash fails whatever is leased. So while a last delivery runs, the client holds nothing else,
-// and while another job runs, the client keeps no last delivery that it can still defer.
+// and while another job runs, the client's last deliveries are tentative.
 func TestLastDeliveryRunsAlone(t *testing.T) {
 	for _, o := range []WorkOptions{{}, {Workers: 2, Prefetch: 10}} {
 		q := newFakeQueue()
@@ -25,17 +25,17 @@ func TestLastDeliveryRunsAlone(t *testing.T) {
 			}
 		}
 		virtual(t, threeNodes, Options{}, q.respond, func(t *testing.T, c *Client, _ *transport) {
-			var endangered atomic.Int32
+			var endangered, excused atomic.Int32
 			handle := func(_ context.Context, m *Message) error {
 				if m.Isolated {
 					endangered.Add(int32(q.count(isLeased) - 1))
+					excused.Add(int32(q.count(func(e *entry) bool { return isLeased(e) && e.tentative })))
 				}
 				time.Sleep(100*time.Millisecond + time.Duration(m.Offset)*time.Microsecond)
 				endangered.Add(int32(q.count(func(e *entry) bool {
 					isOther := e.offset != int(m.Offset) && isLeased(e)
-					isOnItsWay := time.Until(e.expiry) > e.length-5*time.Millisecond
-					mustBeDeferred := e.failures == 2 && e.releases < maxDeferrals
-					return isOther && !isOnItsWay && (m.Isolated || mustBeDeferred)
+					isAtRisk := e.failures == 2 && !e.tentative
+					return isOther && (m.Isolated || isAtRisk)
 				})))
 				return nil
 			}
@@ -45,11 +45,12 @@ func TestLastDeliveryRunsAlone(t *testing.T) {
 			stopU()
 			require.Equal(t, 16, q.count(isAcked))
 			require.Zero(t, endangered.Load())
+			require.Zero(t, excused.Load(), "a job's own crash must count")
 		})
 	}
 }
 
-// A release puts a last delivery behind the backlog. It must run even if there always is one.
+// A last delivery must run even if there always is a backlog, which a release would put it behind.
 func TestLastDeliveryDoesNotStarve(t *testing.T) {
 	q := newFakeQueue()
 	q.addMany("t", 20)
@@ -63,7 +64,7 @@ func TestLastDeliveryDoesNotStarve(t *testing.T) {
 		time.Sleep(time.Minute)
 		stop()
 		require.True(t, last.acked)
-		require.LessOrEqual(t, last.releases, maxDeferrals)
+		require.Zero(t, last.releases)
 	})
 }
 

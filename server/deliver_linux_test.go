@@ -119,3 +119,24 @@ func TestWholeResponseCounts(t *testing.T) {
 		})
 	}
 }
+
+// RTY-08: a tentative last delivery fails by expiry only once its consumer has started it. Earlier
+// deliveries count as always.
+func TestTentativeLastDelivery(t *testing.T) {
+	s := newServed(t, settings{})
+	s.topic(`"name":"dead","tracked":true`)
+	s.topic(`"name":"jobs","max_deliveries":3,"dead_letter_topic":"dead"`)
+	s.produceTo("jobs", "", "x")
+	const consume = "/v1/topics/jobs/consume?wait=10s&tentative=true&visibility="
+	require.Eventually(t, func() bool {
+		return strings.Contains(s.get(consume+"50ms").body, `"isolated":true`)
+	}, testTimeout, time.Millisecond)
+
+	r := s.get(consume + "1h")
+	require.Contains(t, r.body, `"delivery_count":3,"isolated":true`)
+	_, rest, _ := strings.Cut(r.body, `"receipt_handle":"`)
+	handle, _, _ := strings.Cut(rest, `"`)
+	start := "/v1/topics/jobs/ack?extend=true&visibility=1ms&receipt_handle=" + handle
+	require.Equal(t, 204, s.post(start, "").status)
+	require.Contains(t, s.get("/v1/topics/dead/consume?wait=10s").body, `"failures":3`)
+}

@@ -22,6 +22,9 @@ type ReceiveRequest struct {
 	Visibility time.Duration
 	// Max is the size of a batch. Zero asks for a single message.
 	Max int
+	// Tentative leaves it to the consumer to confirm an isolated delivery, by extending its lease
+	// with a length. Until then an expiry is no failure (RTY-08).
+	Tentative bool
 }
 
 // Encoder builds and sends the response to a receive, in the front's format.
@@ -56,8 +59,9 @@ const (
 
 // receiveState is the part of a [Call] that only receives use.
 type receiveState struct {
-	encoder  Encoder
-	appended int // messages in the response
+	encoder   Encoder
+	appended  int  // messages in the response
+	tentative bool // see ReceiveRequest
 
 	// owed is the memory that the response needs, but could not get without waiting. retried is set
 	// once the call has waited for it; see errNoRoom.
@@ -86,6 +90,7 @@ func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
 		return err
 	}
 	c.receive.encoder = enc
+	c.receive.tentative = r.Tentative
 	observer := c.b.opts.Observer
 	var began time.Time
 	if observer != nil {
@@ -354,10 +359,11 @@ func (c *Call) send(ds ...*engine.Delivery) error {
 		return err
 	}
 	tracked := ds[0].DeliveryCount > 0 || ds[len(ds)-1].DeliveryCount > 0
+	consumerConfirms := c.receive.tentative && ds[0].Isolated // it is alone in its batch
 	switch result := c.receive.encoder.Send(tracked); {
 	case result == Lost:
 		c.b.giveBack(ds...)
-	case result == Sent && tracked:
+	case result == Sent && tracked && !consumerConfirms:
 		// Without the copy, ds would escape and be allocated for plain topics too.
 		c.b.queue.Confirm(slices.Clone(ds))
 	}
