@@ -45,13 +45,15 @@ type spending struct {
 // its own, which would keep a deadlocked run alive.
 func (r *run) checkRates() {
 	s := &r.spending
-	elapsed, units := r.e.Now().Sub(s.at), s.calls+r.messages.Len()
+	elapsed := r.e.Now().Sub(s.at)
+	units := s.calls + r.messages.Len()
 	if elapsed < time.Second {
 		return
 	}
 	for i, b := range rateBudgets {
 		used := float64(b.used(r))
-		allowed := b.perSecond*elapsed.Seconds()*float64(len(r.nodes)) + b.perUnit*float64(units-s.units)
+		forTime := b.perSecond * elapsed.Seconds() * float64(len(r.nodes))
+		allowed := forTime + b.perUnit*float64(units-s.units)
 		s.debt[i] += used - s.used[i]
 		r.spend(b.name, s.debt[i], allowed+b.burst)
 		s.debt[i] = max(s.debt[i]-allowed, 0)
@@ -78,6 +80,7 @@ func (r *run) checkRetainedState() {
 	}
 }
 
+// spend records the usage of a budget, and fails the run if it exceeds the limit.
 func (r *run) spend(name string, used, limit float64) {
 	r.spending.peak[name] = max(r.spending.peak[name], used/limit)
 	if used > limit {

@@ -70,7 +70,8 @@ func (f *clusterRun) cancelDecommission(name string) {
 // administer sends an operator request to a random node. The cluster may reject it.
 func (f *clusterRun) administer(what string, request func(at *node) error) {
 	var err error
-	at, asked := f.anyNode(), f.e.Now()
+	at := f.anyNode()
+	asked := f.e.Now()
 	if at.call(what, changeTimeout, func(*engine.Internals) { err = request(at) }) != responded {
 		return
 	}
@@ -294,7 +295,8 @@ func (f *clusterRun) leaverWithBacklog() {
 
 // awaitFirstCopy waits, for a limited time, until the target has a promotable copy of partition 0.
 func (f *clusterRun) awaitFirstCopy(to *node, topic string) {
-	a, d := f.quorum.State().Placement(topic).Of(0), to.m.Disk()
+	a := f.quorum.State().Placement(topic).Of(0)
+	d := to.m.Disk()
 	manifest := fmt.Sprintf("data/topics/%s/p00000.incoming-%d/manifest", topic, a.Epoch)
 	for range 1000 {
 		if _, _, err := d.Lookup(d.Root(), manifest); err == nil {

@@ -60,10 +60,12 @@ func (f *clusterRun) nemesis() {
 		if f.stopping || !f.mayStrike() {
 			return
 		}
-		name, n := pick(f.w, f.plan.Cluster.Strikes...), f.anyNode()
+		name := pick(f.w, f.plan.Cluster.Strikes...)
+		n := f.anyNode()
 		if leader := f.named(f.quorum.Leader()); leader != nil && f.w.Chance(1, 4) {
 			n = leader
 		}
+		// The larger of two draws favours long faults.
 		d := max(f.w.Duration(0, f.plan.Cluster.Outage), f.w.Duration(0, f.plan.Cluster.Outage))
 		f.strike(name, n, d)
 		if f.w.Chance(1, 4) { // an operator reacts while the fault lasts
@@ -80,6 +82,7 @@ func (f *clusterRun) nemesis() {
 	}
 }
 
+// strike starts the named strike in a task of its own.
 func (f *clusterRun) strike(name string, n *node, d time.Duration) {
 	f.w.Logf("nemesis: %s at %s for %v", name, n.name, d)
 	f.check.Goal(FaultGoal + name)
@@ -94,7 +97,8 @@ func strikeAfterChanges(f *clusterRun) (p part) {
 		return p
 	}
 	p.Committed = func(_, _ *metastore.State) {
-		if !f.nodes[0].topicsMade || f.stopping || f.draining || !f.w.Chance(1, 2) || !f.mayStrike() {
+		inTraffic := f.nodes[0].topicsMade && !f.stopping && !f.draining
+		if !inTraffic || !f.w.Chance(1, 2) || !f.mayStrike() {
 			return
 		}
 		n := f.anyNode()
@@ -117,6 +121,10 @@ func (f *clusterRun) during(d time.Duration, ends ...func()) {
 	for until := f.e.Now().Add(d); f.e.Now() < until && !f.stopping; {
 		f.e.Sleep(min(until.Sub(f.e.Now()), time.Second))
 	}
+	callAll(ends)
+}
+
+func callAll(ends []func()) {
 	for _, end := range ends {
 		end()
 	}
@@ -127,10 +135,11 @@ func (f *clusterRun) cut(from, to []*node) (end func()) {
 	var ends []func()
 	for _, a := range from {
 		for _, b := range to {
-			way := [2]string{a.name, b.name}
 			if a == b {
 				continue
 			}
+			// Strikes overlap, so a link reopens only when the last cut of it ends.
+			way := [2]string{a.name, b.name}
 			f.cuts[way]++
 			f.w.Net().Partition(a.name, b.name)
 			ends = append(ends, f.check.LinkFault(check.Partitioned, a.name, b.name), func() {
@@ -141,7 +150,7 @@ func (f *clusterRun) cut(from, to []*node) (end func()) {
 			})
 		}
 	}
-	return func() { f.during(0, ends...) }
+	return func() { callAll(ends) }
 }
 
 // separate partitions two groups in both directions.
@@ -206,14 +215,16 @@ func (f *clusterRun) degradeLinks(n *node, d time.Duration) {
 	f.during(d, f.check.Fault(check.BadLink, n.name), func() { configure(healthyNet) })
 }
 
+// faultEverywhere tells the checkers of a fault at every node, which lasts until end is called.
 func (f *clusterRun) faultEverywhere(cause check.Cause) (end func()) {
 	var ends []func()
 	for _, n := range f.nodes {
 		ends = append(ends, f.check.Fault(cause, n.name))
 	}
-	return func() { f.during(0, ends...) }
+	return func() { callAll(ends) }
 }
 
+// takeDown stops a node by a crash, a power loss or a graceful stop, and keeps it down.
 func (f *clusterRun) takeDown(n *node, d time.Duration) {
 	release := n.keepDown()
 	stop := pick(f.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })
@@ -223,7 +234,8 @@ func (f *clusterRun) takeDown(n *node, d time.Duration) {
 
 func (f *clusterRun) takeMajorityDown(n *node, d time.Duration) {
 	all := f.beginningWith(n)
-	for _, n := range all[:pick(f.w, len(all)-1, len(all)/2+1, len(all))] {
+	count := pick(f.w, len(all)-1, len(all)/2+1, len(all))
+	for _, n := range all[:count] {
 		f.clients.Go("nemesis", func() { f.takeDown(n, f.w.Duration(d/2, d)) })
 	}
 }
@@ -305,7 +317,7 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 		}
 	}
 	f.send(n, 0, 1)
-	return func() { f.during(0, ends...) }
+	return func() { callAll(ends) }
 }
 
 // fillDisk lets another process take nearly all of the free space, down to below the floor, below
@@ -325,10 +337,11 @@ func (f *clusterRun) hangDisk(n *node, d time.Duration) {
 	n.hungSince = f.e.Now()
 	f.diskFailed = true
 	defer f.check.Fault(check.DiskHung, n.name)()
-	until, hung := f.e.Now().Add(d), f.plan.Latency
+	until := f.e.Now().Add(d)
 	n.check.Paused(until.Add(time.Second)) // tasks that need the disk are as good as paused
 
 	// Every operation stalls for the rest of the fault, whenever it begins.
+	hung := f.plan.Latency
 	hung.Stalls = 1_000_000
 	for f.e.Now() < until {
 		left := until.Sub(f.e.Now())
@@ -390,6 +403,7 @@ func (f *clusterRun) allVote() bool {
 	return len(f.quorum.Servers()) == len(f.present())
 }
 
+// rollingRestart restarts the nodes one by one, and waits for each to be ready.
 func (f *clusterRun) rollingRestart(n *node, _ time.Duration) {
 	for _, n := range f.beginningWith(n) {
 		if !f.stopping {

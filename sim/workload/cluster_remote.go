@@ -49,14 +49,18 @@ type remoteMessage struct {
 
 const remoteName, remotePassword = "far", "a password of enough length"
 
+// withRemoteChild adds a remote cluster to the runs that have that feature.
 func withRemoteChild(f *clusterRun) part {
 	if !f.has(remoteChild) {
 		return part{}
 	}
 	c := &remoteCluster{
-		clusterRun: f, parent: f.plan.Topics[0].Name, received: map[int]*arrival{},
-		deposed:  map[string]bool{},
-		batchMax: pick(f.w, 100, 100, 1000), failures: pick(f.w, 0, 5, 30),
+		clusterRun: f,
+		parent:     f.plan.Topics[0].Name,
+		batchMax:   pick(f.w, 100, 100, 1000),
+		failures:   pick(f.w, 0, 5, 30),
+		received:   map[int]*arrival{},
+		deposed:    map[string]bool{},
 	}
 	f.far = c
 	f.w.Logf("remote cluster: batches of %d, %d%% of requests fail", c.batchMax, c.failures)
@@ -104,31 +108,26 @@ func (c *remoteCluster) keepAttached() {
 		if c.attached() {
 			continue
 		}
-		n, lanes := c.anyNode(), pick(c.w, 1, 1, 3)
-		n.call("attach", changeTimeout, func(*engine.Internals) {
-			_ = n.member.Remotes.Create(remoteName,
-				remote.Edit{
-					URL:      new("https://far"),
-					Username: new("u"),
-					Password: new(remotePassword),
-				}, "")
-			if parent, err := n.member.Topic(c.parent); err == nil {
-				link := metastore.RemoteLink{
-					Name:  remoteName,
-					Topic: "copy",
-					Lanes: lanes,
-					From:  remote.FromEarliest,
-				}
-				_, err = n.member.Remotes.Attach(parent, remote.Spec{
-					Child:      remoteName,
-					RemoteLink: link,
-				})
-				c.w.Logf("attach remote child: %v", err)
-			}
-		})
+		n := c.anyNode()
+		lanes := pick(c.w, 1, 1, 3)
+		n.call("attach", changeTimeout, func(*engine.Internals) { c.attach(n, lanes) })
 	}
 }
 
+// attach creates the remote and the link, inside n's process.
+func (c *remoteCluster) attach(n *node, lanes int) {
+	edit := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(remotePassword)}
+	_ = n.member.Remotes.Create(remoteName, edit, "") // it may exist from an earlier attempt
+	parent, err := n.member.Topic(c.parent)
+	if err != nil {
+		return
+	}
+	link := metastore.RemoteLink{Name: remoteName, Topic: "copy", Lanes: lanes, From: remote.FromEarliest}
+	_, err = n.member.Remotes.Attach(parent, remote.Spec{Child: remoteName, RemoteLink: link})
+	c.w.Logf("attach remote child: %v", err)
+}
+
+// pending names a record that the remote cluster must still get, or returns "".
 func (c *remoteCluster) pending() string {
 	if !c.attached() {
 		return ""
@@ -146,6 +145,7 @@ func (c *remoteCluster) pending() string {
 // decoder starts no goroutines, and DecodeAll is safe for concurrent use.
 var decoder, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1))
 
+// serve responds to one request as a Narad server would.
 func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost bool) remote.Response {
 	reject := func(status int, text string) remote.Response {
 		return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":%q}`, text)}
@@ -184,6 +184,7 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 	}
 }
 
+// store checks a message that has arrived, and that any repeat of it has a cause.
 func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bool) {
 	id, copies, err := c.messages.Produced(c.parent, m.Key, m.Payload)
 	if err == nil {
@@ -242,8 +243,11 @@ func (c remoteConn) Connect(*metastore.Remote) (remote.Conn, error) { return c, 
 func (c remoteConn) Restricted() bool                               { return true }
 func (c remoteConn) Close()                                         {}
 
+// Prepare implements [remote.Conn]. Half of the failures are refusals; in the others the request is
+// served and its response is lost.
 func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error), cancel func()) {
-	w, cancelled := c.far.w, c.env.NewEvent()
+	w := c.far.w
+	cancelled := c.env.NewEvent()
 	return func() (remote.Response, error) {
 		c.env.Sleep(w.Duration(time.Millisecond, 40*time.Millisecond))
 		if c.far.stopping || !c.far.attached() || !percent(w, c.far.failures) {

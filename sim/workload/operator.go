@@ -193,7 +193,7 @@ func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 	}
 	// The topic may already have more partitions.
 	shrinks := patch.Partitions != nil && errors.Is(err, engine.ErrInvalid)
-	if refusedLeaderless(err) || isUncertain(err) || n.failedChange(err) != changeWent {
+	if refusedLeaderless(err) || isUncertain(err) || n.failedChange(err) != changeUnaffected {
 		return false
 	}
 	if err != nil && !shrinks && !errors.Is(err, engine.ErrTopicNotFound) &&
@@ -233,18 +233,20 @@ func (n *node) topicOp(
 	client int, name string, op model.TopicOp, fn func(*engine.Internals) (string, error),
 ) bool {
 	r := n.run
-	call, boot := int64(r.w.Now()), n.boots
+	call := int64(r.w.Now())
+	boot := n.boots
 	var id string
 	var err error
 	n.check.Changing(name)
 	got := n.call(topicCalls[op], time.Minute, func(eng *engine.Internals) { id, err = fn(eng) })
-	failed := changeWent
+	failed := changeUnaffected
 	if got == responded {
 		failed = n.failedChange(err)
 	}
 	if got == responded && (isUncertain(err) || failed == changeInDoubt) {
 		got = unknown
 	}
+
 	ret := int64(r.w.Now())
 	out := model.TopicOutput{ID: id}
 	refused := errors.Is(err, engine.ErrClosed) || refusedLeaderless(err) || failed == changeRefused
@@ -331,9 +333,9 @@ func listTopics(m *sim.Machine) (names []string, err error) {
 type change uint8
 
 const (
-	changeWent    change = iota // no failure, or one that the disk does not explain
-	changeRefused               // the change was not made
-	changeInDoubt               // the change may have been made
+	changeUnaffected change = iota // no failure, or one that the disk does not explain
+	changeRefused                  // the change was not made
+	changeInDoubt                  // the change may have been made
 )
 
 // failedChange classifies the error from a topic change. After a failure with an unknown outcome
@@ -345,11 +347,11 @@ func (n *node) failedChange(err error) change {
 	n.changeFailed = latched || failed
 	switch {
 	case err == nil || !n.faulted:
-		return changeWent
+		return changeUnaffected
 	case !ioError(err) && !errors.Is(err, engine.ErrNotPlaced):
-		return changeWent
-	// Concurrent changes get the same error, which does not say which of them was in progress.
+		return changeUnaffected
 	case failed:
+		// Concurrent changes get the same error, which does not say which of them was in progress.
 		if !latched {
 			n.restartLater()
 		}

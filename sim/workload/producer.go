@@ -116,8 +116,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			// The outcome is unknown (WAL-09, WAL-11).
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
-		// The engine rolled the messages back, but a power loss may undo the rollback.
 		case errors.Is(err, engine.ErrDiskFull) && (r.plan.FaultGap > 0 || r.cluster.hadDiskFault()):
+			// The engine rolled the messages back, but a power loss may undo the rollback.
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrDiskStalled) && r.cluster.hadDiskFault():

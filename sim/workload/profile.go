@@ -245,7 +245,8 @@ func lingerAtLifecycle(w *sim.World, p *plan) {
 		p.Policy.LingerFor = pick(w, 8*time.Millisecond, 60*time.Millisecond, 400*time.Millisecond)
 		if p.Policy.Linger == quarantinePoint {
 			// A tick must happen while the task is held.
-			p.Policy.LingerFor, p.Interval = 400*time.Millisecond, 100*time.Millisecond
+			p.Policy.LingerFor = 400 * time.Millisecond
+			p.Interval = 100 * time.Millisecond
 		}
 	}
 }
@@ -286,7 +287,8 @@ func twoWaiters(w *sim.World, p *plan) {
 	p.Wait = 40 * time.Millisecond
 	p.Pause = 50 * time.Millisecond
 	p.Think = 40 * time.Millisecond
-	p.Traffic, p.Crashes = 20*time.Second, 1
+	p.Traffic = 20 * time.Second
+	p.Crashes = 1
 	p.Clients.Pinned, p.Clients.Batch = 0, 0
 	p.Topics[0].Partitions = 1 + w.Choose(2)
 	p.Topics[0].Visibility = time.Second

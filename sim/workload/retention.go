@@ -117,6 +117,7 @@ func (n *node) burstLoop() {
 	}
 }
 
+// burst starts a few consumers of one partition inside the node's process, all at this instant.
 func (n *node) burst(eng *engine.Internals, topic int) {
 	r := n.run
 	c := n.newConsumer(topic)
@@ -189,9 +190,9 @@ func (n *node) tuneLoop() {
 		if r.stopping {
 			return
 		}
-		ms := pick(r.w, 2*r.plan.Retention, 2*r.plan.Retention, r.plan.Retention).Milliseconds()
-		o.alter(r.plan.Topics[r.w.Choose(len(r.plan.Topics))].Name,
-			engine.TopicPatch{Retention: new(time.Duration(ms) * time.Millisecond)})
+		retention := pick(r.w, 2*r.plan.Retention, 2*r.plan.Retention, r.plan.Retention)
+		topic := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
+		o.alter(topic.Name, engine.TopicPatch{Retention: new(retention.Truncate(time.Millisecond))})
 	}
 }
 

@@ -94,9 +94,10 @@ func (c *blackBox) raceArrivals() {
 	for range 1 + r.w.Choose(2) {
 		all.Go("consumer", func() {
 			r.e.Sleep(r.w.Duration(0, 5*time.Millisecond))
-			c.visit(pick(r.w, engine.AnyPartition, engine.AnyPartition,
-				int32(r.w.Choose(c.spec.Partitions))),
-				pick(r.w, 15*time.Second, 15*time.Second, 40*time.Millisecond))
+			pinned := int32(r.w.Choose(c.spec.Partitions))
+			partition := pick(r.w, engine.AnyPartition, engine.AnyPartition, pinned)
+			wait := pick(r.w, 15*time.Second, 15*time.Second, 40*time.Millisecond)
+			c.visit(partition, wait)
 		})
 	}
 	r.e.Sleep(r.w.Duration(0, 60*time.Millisecond))
@@ -225,8 +226,8 @@ func (c *blackBox) ask(partition int32, wait time.Duration, count int) []*engine
 		r.fail("CON-19", "%s: a consume did not return within a minute of its wait time", c.node.name)
 	}
 	switch {
-	// The wait was too short for a check.
 	case errors.Is(q.err, engine.ErrEmpty) && wait < time.Second:
+		// The wait was too short for a check.
 	case errors.Is(q.err, engine.ErrEmpty):
 		c.missed(partition)
 	case q.err != nil:
@@ -260,7 +261,8 @@ func (c *blackBox) got(q *consumeCall, d *engine.Delivery) {
 		c.run.fail("INV-05", "%s: offset %d of partition %d was delivered twice within one lease",
 			c.node.name, d.Offset, d.Partition)
 	}
-	at.asked, at.held = q.asked, true
+	at.asked = q.asked
+	at.held = true
 	c.available[id].since = c.run.e.Now().Add(c.spec.Visibility + time.Second) // unless it is acked
 }
 

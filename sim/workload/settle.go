@@ -37,6 +37,7 @@ func (c *consumer) handle(h held) {
 		r.e.Sleep(c.spec.Visibility + r.duration(0, 2*time.Second))
 		c.ack(h)
 	case under(mix.Forget):
+		// Let the lease expire.
 	case under(mix.Nack):
 		c.settle(h, model.OpNack, queue.Nack)
 	case under(mix.Extend):
@@ -187,7 +188,8 @@ type localAck struct {
 // ackLocally acks from inside the node's process. If the process dies first, the outcome is
 // unknown.
 func (c *consumer) ackLocally(eng *engine.Internals, h held) error {
-	n, call := c.node, int64(c.node.run.w.Now())
+	n := c.node
+	call := int64(n.run.w.Now())
 	a := &localAck{c, h, call}
 	n.localAcks = append(n.localAcks, a)
 	err := n.front(eng).Ack(c.spec.Name, h.handle)

@@ -71,7 +71,8 @@ func (n *node) ackSome(c *consumer) {
 	for range min(len(c.held), engine.MaxConsumeBatch/2) {
 		i, last := r.w.Choose(len(c.held)), len(c.held)-1
 		now = append(now, c.held[i])
-		c.held[i], c.held = c.held[last], c.held[:last]
+		c.held[i] = c.held[last]
+		c.held = c.held[:last]
 	}
 	if len(now) > 0 {
 		c.settleBatch(now, model.OpAck, private.OpAck)
@@ -79,7 +80,8 @@ func (n *node) ackSome(c *consumer) {
 }
 
 func (n *node) produceWide(spec engine.TopicSpec) {
-	ids, messages := make([]int, engine.MaxProduceBatch), make([]engine.Message, engine.MaxProduceBatch)
+	ids := make([]int, engine.MaxProduceBatch)
+	messages := make([]engine.Message, engine.MaxProduceBatch)
 	for i := range ids {
 		ids[i], messages[i] = n.newMessage(spec)
 		messages[i].Key = nil
