@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -254,7 +255,14 @@ func (j *job) stillWants(a action) bool {
 
 // isTransient reports whether a request with a deadline of its own may succeed if it is repeated.
 func isTransient(err error) bool {
-	return retryable(err) || errors.Is(err, context.DeadlineExceeded)
+	return retryable(err) || errors.Is(err, context.DeadlineExceeded) || isGatewayOutage(err)
+}
+
+// isGatewayOutage reports whether err, on a route that is known to exist, is a proxy's way of
+// saying that it has no backend or has timed out.
+func isGatewayOutage(err error) bool {
+	e := asError(err)
+	return e.noRoute() || e.Status == http.StatusRequestTimeout
 }
 
 // report passes an error about the message to WorkOptions.Report.

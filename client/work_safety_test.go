@@ -433,3 +433,27 @@ func TestWorkLearnsOfShorterLeases(t *testing.T) {
 		require.Equal(t, 1, q.count(isAcked))
 	})
 }
+
+// While it has no backend, an ingress may respond that it knows no such route. From the start, that
+// is more likely a wrong URL.
+func TestWorkOutlastsAGatewayWithoutARoute(t *testing.T) {
+	for _, failure := range []reply{{status: 404, body: "404 page not found\n"}, {status: 408}} {
+		q := newFakeQueue()
+		respond := func(r request) reply {
+			if r.at < time.Second || (r.at > 5*time.Second && r.at < 10*time.Second) {
+				return failure
+			}
+			return q.respond(r)
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			require.Error(t, c.Work(t.Context(), "t", WorkOptions{}, taking(0)))
+			time.Sleep(time.Second)
+			stop := startWork(t, c, "t", WorkOptions{}, taking(0))
+			time.Sleep(15 * time.Second)
+			q.addMany("t", 1)
+			time.Sleep(5 * time.Second)
+			stop()
+			require.Equal(t, 1, q.count(isAcked))
+		})
+	}
+}
