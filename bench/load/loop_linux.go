@@ -226,12 +226,13 @@ func (p *poller) ready(q *polled, events uint32) {
 	if events&unix.EPOLLOUT != 0 && len(q.out) > 0 {
 		rest := q.out
 		q.out = nil
-		if err := p.watch(q, unix.EPOLLIN); err == nil {
+		err := p.watch(q, unix.EPOLLIN)
+		if err == nil {
 			err = p.write(q, rest)
-			if err != nil {
-				p.end(q, err)
-				return
-			}
+		}
+		if err != nil {
+			p.end(q, err)
+			return
 		}
 	}
 	if events&^unix.EPOLLOUT == 0 {
