@@ -68,75 +68,97 @@ func (s *Summary) ShortRatio() float64 {
 // Run runs the campaign and blocks until it finishes or is stopped. It passes every result to each,
 // in completion order, on the calling goroutine.
 func (c Campaign) Run(each func(Result)) Summary {
+	start := time.Now()
+	results := c.startWorkers()
+	s := newSummary()
+collect:
+	for {
+		select {
+		case r, more := <-results:
+			if !more {
+				break collect
+			}
+			s.add(r)
+			each(r)
+		case <-c.Stop:
+			s.Stopped = true
+			break collect
+		}
+	}
+	s.Real = time.Since(start)
+	return s
+}
+
+// startWorkers starts the runs: first the campaign's own seeds, then the sample. The channel is
+// closed when all workers have exited.
+func (c Campaign) startWorkers() <-chan Result {
+	sample := c.sample()
+	results := make(chan Result)
+	var claimed atomic.Int64 // runs that a worker has taken
+	var failed atomic.Bool
+	work := func() {
+		for {
+			i := int(claimed.Add(1) - 1)
+			givenUp := c.FailFast && failed.Load()
+			if i >= c.Seeds+len(sample) || givenUp {
+				return
+			}
+			run := Options{Profile: c.Profile, Seed: c.First + uint64(i)}
+			if i >= c.Seeds {
+				run = sample[i-c.Seeds]
+			} else if c.Passed[run.Seed] {
+				continue
+			}
+
+			r := c.one(run)
+			if r.Err != nil || r.Diverged {
+				failed.Store(true)
+			}
+			select {
+			case results <- r:
+			case <-c.Stop: // Run no longer receives
+				return
+			}
+		}
+	}
+
 	workers := c.Workers
 	if workers < 1 {
 		workers = runtime.GOMAXPROCS(0)
 	}
-	start := time.Now()
-	sample := c.sample()
-	var next atomic.Int64
-	var failed atomic.Bool
-	results := make(chan Result)
 	var group sync.WaitGroup
 	for range min(workers, max(c.Seeds, 1)) {
-		group.Go(func() {
-			for {
-				i := next.Add(1) - 1
-				givenUp := c.FailFast && failed.Load()
-				if i >= int64(c.Seeds+len(sample)) || givenUp {
-					return
-				}
-				run := Options{Profile: c.Profile, Seed: c.First + uint64(i)}
-				if i >= int64(c.Seeds) {
-					run = sample[i-int64(c.Seeds)]
-				} else if c.Passed[run.Seed] {
-					continue
-				}
-				o := c.one(run)
-				if o.Err != nil || o.Diverged {
-					failed.Store(true)
-				}
-				select {
-				case results <- o:
-				case <-c.Stop:
-					return
-				}
-			}
-		})
+		group.Go(work)
 	}
 	go func() {
 		group.Wait()
 		close(results)
 	}()
-	s := Summary{Pairs: map[Pair]int{}, Total: Result{
-		Goals: map[string]int{}, Causes: map[string]int{},
-		Excuses: map[check.Excuse]int{}, Budgets: map[string]float64{},
-		Stats: sim.Stats{
-			Points: map[string]sim.PlaceCount{},
-			Calls:  map[sim.CallPlace]sim.PlaceCount{},
-			Faults: map[sim.FaultCount]int{},
+	return results
+}
+
+// newSummary returns an empty Summary, with the maps that add writes to.
+func newSummary() Summary {
+	return Summary{
+		Pairs: map[Pair]int{},
+		Total: Result{
+			Goals:   map[string]int{},
+			Causes:  map[string]int{},
+			Excuses: map[check.Excuse]int{},
+			Budgets: map[string]float64{},
+			Stats: sim.Stats{
+				Points: map[string]sim.PlaceCount{},
+				Calls:  map[sim.CallPlace]sim.PlaceCount{},
+				Faults: map[sim.FaultCount]int{},
+			},
 		},
-	}}
-	for {
-		select {
-		case o, more := <-results:
-			if more {
-				s.add(o)
-				each(o)
-				continue
-			}
-		case <-c.Stop:
-			s.Stopped = true
-		}
-		s.Real = time.Since(start)
-		return s
 	}
 }
 
 // Earlier returns how many of the campaign's seeds are in Passed.
 func (c Campaign) Earlier() (count int) {
 	for seed := range c.Passed { // order-free: counting
-		if seed-c.First < uint64(c.Seeds) {
+		if seed-c.First < uint64(c.Seeds) { // a seed below First wraps around
 			count++
 		}
 	}
@@ -149,17 +171,27 @@ func (c Campaign) Runs() int { return c.Seeds + len(c.sample()) }
 // clusterSample is the number of cluster seeds in a sample. Other profiles get one seed each.
 const clusterSample = 40
 
+// sample returns the runs of other profiles that Sample adds.
 func (c Campaign) sample() (runs []Options) {
+	if !c.Sample {
+		return nil
+	}
 	for _, p := range Profiles() {
-		for i := range uint64(clusterSample) {
-			if c.Sample && p != c.Profile && (i == 0 || p == ClusterProfile) {
-				runs = append(runs, Options{Profile: p, Seed: c.First + i})
-			}
+		if p == c.Profile {
+			continue
+		}
+		seeds := uint64(1)
+		if p == ClusterProfile {
+			seeds = clusterSample
+		}
+		for i := range seeds {
+			runs = append(runs, Options{Profile: p, Seed: c.First + i})
 		}
 	}
 	return runs
 }
 
+// one runs a seed, and repeats it if Twice is set. Only the first run is timed.
 func (c Campaign) one(run Options) Result {
 	o := timed(run)
 	if c.Twice {
