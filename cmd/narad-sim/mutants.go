@@ -56,14 +56,7 @@ func (f *mutantFlags) validate(*pflag.FlagSet) (err error) {
 func (f *mutantFlags) run() int {
 	all := f.selected
 	if f.list {
-		for _, m := range all {
-			by := "sim"
-			if len(m.Tests) > 0 {
-				by = "test"
-			}
-			fmt.Printf("%-44s %-4s  %s (%s)\n", m.Name, by, m.Title, m.Rule)
-		}
-		fmt.Fprintln(os.Stderr, `To watch the simulator find one that is marked "sim":`, command("--mutant NAME"))
+		listMutants(all)
 		return exitOK
 	}
 	root, err := moduleRoot()
@@ -73,14 +66,18 @@ func (f *mutantFlags) run() int {
 	if f.refresh {
 		return refreshMutants(root, f.only)
 	}
+
 	start := time.Now()
 	ctx, stop := untilInterrupt()
 	defer stop()
-	defer announceInterrupt(ctx, nil, "the current mutant")()
+	stopAnnouncing := announceInterrupt(ctx, nil, "the current mutant")
+	defer stopAnnouncing()
 	outcomes := runAll(ctx, all, root, f.seeds, f.first)
 	v := mutantVerdict(outcomes, len(all))
 	v.took = time.Since(start)
 	v.interrupted = ctx.Err() != nil
+
+	// JSON and Markdown have standard output to themselves.
 	switch {
 	case f.json:
 		json.NewEncoder(os.Stdout).Encode(outcomes)
@@ -94,6 +91,19 @@ func (f *mutantFlags) run() int {
 	return v.write(os.Stdout)
 }
 
+// listMutants prints each mutant, and whether the simulator or a test catches it.
+func listMutants(all []mutants.Mutant) {
+	for _, m := range all {
+		by := "sim"
+		if len(m.Tests) > 0 {
+			by = "test"
+		}
+		fmt.Printf("%-44s %-4s  %s (%s)\n", m.Name, by, m.Title, m.Rule)
+	}
+	fmt.Fprintln(os.Stderr, `To watch the simulator find one that is marked "sim":`,
+		command("--mutant NAME"))
+}
+
 // refreshMutants rewrites and moves the stale patches whose name contains only. A patch that no
 // longer compiles is still written, because it usually needs just a small manual edit.
 func refreshMutants(root, only string) int {
@@ -103,30 +113,43 @@ func refreshMutants(root, only string) int {
 	if err != nil {
 		return usageError("narad-sim mutants", err)
 	}
+
 	var v verdict
+	// A patch that cannot be adapted fails the verdict, but does not end the walk.
+	needsEdit := func(m mutants.Mutant, err error) {
+		fmt.Fprintln(os.Stderr, err)
+		v.failures = append(v.failures, m.Name+" needs a manual edit")
+	}
 	refreshed := 0
 	err = mutants.Walk(os.DirFS(dir), func(file string, old mutants.Mutant) error {
 		if !strings.Contains(old.Name, only) {
 			return nil
 		}
 		m, err := tree.Refresh(old)
-		if err == nil && (m.String() != old.String() || m.Path() != file) {
-			fmt.Fprintln(os.Stderr, "refreshing", m.Path())
-			refreshed++
-			to := filepath.Join(dir, m.Path())
-			if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
-				return err
-			}
-			if err := os.Rename(filepath.Join(dir, file), to); err != nil {
-				return err
-			}
-			if m.String() != old.String() {
-				err = errors.Join(os.WriteFile(to, []byte(m.String()), 0o644), m.Compile(root))
-			}
-		}
 		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			v.failures = append(v.failures, old.Name+" needs a manual edit")
+			needsEdit(old, err)
+			return nil
+		}
+		changed := m.String() != old.String()
+		moved := m.Path() != file
+		if !changed && !moved {
+			return nil
+		}
+
+		fmt.Fprintln(os.Stderr, "refreshing", m.Path())
+		refreshed++
+		to := filepath.Join(dir, m.Path())
+		if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+			return err
+		}
+		if err := os.Rename(filepath.Join(dir, file), to); err != nil {
+			return err
+		}
+		if changed {
+			writeErr := os.WriteFile(to, []byte(m.String()), 0o644)
+			if err := errors.Join(writeErr, m.Compile(root)); err != nil {
+				needsEdit(old, err)
+			}
 		}
 		return nil
 	})
@@ -239,14 +262,18 @@ func mutantMarkdown(all []mutants.Mutant, outcomes []mutants.Outcome) string {
 	fmt.Fprintln(&b, "| mutant | what it does | breaks | caught by | at seed | seeds | CPU s |")
 	fmt.Fprintln(&b, "|---|---|---|---|---:|---:|---:|")
 	for i, o := range outcomes {
-		by, seed, seeds := "**survived**", "", fmt.Sprint(o.Seeds)
+		by := "**survived**"
+		seed := ""
+		seeds := fmt.Sprint(o.Seeds)
 		switch {
 		case o.Error != "" && !o.Caught:
 			by = "**not run**"
 		case o.Caught && len(all[i].Tests) > 0:
-			by, seeds = "`"+all[i].Package+"` "+o.By, ""
+			by = "`" + all[i].Package + "` " + o.By
+			seeds = ""
 		case o.Caught:
-			by, seed = o.By, fmt.Sprint(o.Seed)
+			by = o.By
+			seed = fmt.Sprint(o.Seed)
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %.1f |\n",
 			o.Name, o.Title, all[i].Rule, by, seed, seeds, o.CPUSeconds)

@@ -44,42 +44,62 @@ func (f *flags) selectMutant(set *pflag.FlagSet) (err error) {
 	if err != nil {
 		return err
 	}
-	m := f.mutant
 	f.forward = changedFlags(set)
 	if set.Changed("seed") || f.failure.plan != "" {
 		return nil
 	}
+	return f.prepareHunt(set)
+}
 
-	// Without a run to replay, --mutant searches for one.
-	for _, name := range []string{"twice", "hashes", "json", "tables", "goals", "cpuprofile", "resume", "shard"} {
+// prepareHunt sets the flags for --mutant without a run to replay: search for a failing seed, then
+// shrink and explain it. Flags that the user has set keep their values.
+func (f *flags) prepareHunt(set *pflag.FlagSet) error {
+	m := f.mutant
+	campaignOnly := []string{
+		"twice", "hashes", "json", "tables", "goals", "cpuprofile", "resume", "shard",
+	}
+	for _, name := range campaignOnly {
 		if set.Changed(name) {
 			return fmt.Errorf("--mutant cannot be combined with --%s", name)
 		}
 	}
+
 	if !set.Changed("profile") {
-		const anyway = "To search with the simulator anyway, choose a --profile"
-		switch {
-		case len(m.Tests) > 0:
-			return fmt.Errorf("%s is caught by a test (%s in %s), so there is no run to explain.\n"+
-				"To see the test fail: %s\n%s", m.Name, m.Tests[0], m.Package, command("mutants --only "+m.Name), anyway)
-		case m.Undetected:
-			return fmt.Errorf("no check is known to catch %s.\n%s", m.Name, anyway)
+		if err := checkHuntable(m); err != nil {
+			return err
 		}
 		f.campaign.Profile = cmp.Or(workload.Profile(m.Profile), f.campaign.Profile)
 	}
 	if !set.Changed("seeds") {
 		f.campaign.Seeds = mutantSeeds
 	}
+
 	a := &f.failure
 	if !set.Changed("budget") {
 		a.budget = mutantBudget
 	}
 	if a.out == "" {
-		a.out = cmp.Or(strings.TrimSuffix(a.report, filepath.Ext(a.report)), m.Name) + ".plan.json"
+		// Name the plan after the report, if there is one.
+		stem := strings.TrimSuffix(a.report, filepath.Ext(a.report))
+		a.out = cmp.Or(stem, m.Name) + ".plan.json"
 	}
 	f.hunt = true
 	a.shrink = true
 	a.explain = true
+	return nil
+}
+
+// checkHuntable returns an error if the simulator is not known to catch m.
+func checkHuntable(m mutants.Mutant) error {
+	const anyway = "To search with the simulator anyway, choose a --profile"
+	switch {
+	case len(m.Tests) > 0:
+		return fmt.Errorf("%s is caught by a test (%s in %s), so there is no run to explain.\n"+
+			"To see the test fail: %s\n%s",
+			m.Name, m.Tests[0], m.Package, command("mutants --only "+m.Name), anyway)
+	case m.Undetected:
+		return fmt.Errorf("no check is known to catch %s.\n%s", m.Name, anyway)
+	}
 	return nil
 }
 
@@ -110,6 +130,7 @@ func findMutant(name string) (mutants.Mutant, error) {
 	if len(similar) == 0 {
 		similar = names.SuggestionsFor(name)
 	}
+
 	hint := "Try " + exampleMutant + "."
 	if name != "" && len(similar) > 0 {
 		hint = "Did you mean:\n  " + strings.Join(similar[:min(len(similar), 8)], "\n  ")
@@ -122,7 +143,9 @@ func findMutant(name string) (mutants.Mutant, error) {
 // patch is a build overlay, so no source file changes.
 func runMutated(m mutants.Mutant, args []string) int {
 	fmt.Fprintf(os.Stderr, "bug      %s\nsymptom  %s\n", m.Title, m.Symptom)
-	step("building with the bug in a copy of %s; the first build can take a minute", strings.Join(m.Files(), ", "))
+	step("building with the bug in a copy of %s; the first build can take a minute",
+		strings.Join(m.Files(), ", "))
+
 	// The terminal sends Ctrl-C to the child as well, and a second one would kill it.
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)
@@ -136,6 +159,7 @@ func runMutated(m mutants.Mutant, args []string) int {
 		return cannotRun(err)
 	}
 	defer os.RemoveAll(dir)
+
 	child := exec.CommandContext(ctx, filepath.Join(dir, "narad-sim"), args...)
 	child.Stdout, child.Stderr = os.Stdout, os.Stderr
 	child.Cancel = func() error { return child.Process.Signal(syscall.SIGTERM) }
@@ -175,12 +199,15 @@ func hunt(f flags) int {
 	})
 	p.clear()
 	stop()
+
 	if len(s.Failures) == 0 {
 		fmt.Print(checkTable(s.Total.Checks.All()))
 		return missedVerdict(s, c).write(os.Stdout)
 	}
+
 	// The lowest seed does not depend on the number of workers.
-	r := slices.MinFunc(s.Failures, func(a, b workload.Result) int { return cmp.Compare(a.Seed, b.Seed) })
+	bySeed := func(a, b workload.Result) int { return cmp.Compare(a.Seed, b.Seed) }
+	r := slices.MinFunc(s.Failures, bySeed)
 	fmt.Print(failure(r, r.Profile))
 	f.seed = r.Seed
 	f.searched = s.Real
@@ -216,6 +243,7 @@ func build(mutant, pkg, binary, work string) error {
 		}
 		args = append(args, "-overlay", overlay, "-ldflags=-s -w -X main.planted="+mutant)
 	}
+
 	compile := exec.Command("go", append(args, pkg)...)
 	compile.Dir = root
 	compile.Env = append(compile.Environ(), "GOTMPDIR="+work) // go leaves its files after Ctrl-C

@@ -97,9 +97,18 @@ type shardFailure struct {
 func (f *flags) beginShard() (*shardFile, error) {
 	build, err := binaryHash()
 	c := &f.campaign
-	s := &shardFile{Shard: f.shard, Failures: []shardFailure{}, Campaign: campaignID{
-		build, c.Profile, c.First, c.Seeds, c.Twice, goalsRequired(f.goals, *c),
-	}}
+	s := &shardFile{
+		Campaign: campaignID{
+			Build:   build,
+			Profile: c.Profile,
+			First:   c.First,
+			Seeds:   c.Seeds,
+			Twice:   c.Twice,
+			Goals:   goalsRequired(f.goals, *c),
+		},
+		Shard:    f.shard,
+		Failures: []shardFailure{}, // [] rather than null
+	}
 	c.First, c.Seeds = f.shard.part(s.Campaign)
 	return s, errors.Join(err,
 		os.MkdirAll(f.out, 0o755),
@@ -114,24 +123,29 @@ func (s *shardFile) path(dir string) string {
 
 // record adds a run's result. Like write, it does nothing on a nil file.
 func (s *shardFile) record(r workload.Result) {
+	if s == nil {
+		return
+	}
 	f := shardFailure{Seed: r.Seed, Replay: reproduce(r.Seed, r.Profile)}
 	switch {
-	case s == nil:
-		return
 	case r.Err != nil:
-		f.Group, f.Error = workload.Fingerprint(r.Err), r.Err.Error()
+		f.Group = workload.Fingerprint(r.Err)
+		f.Error = r.Err.Error()
 		f.Replay += " -explain"
 	case r.Diverged:
-		f.Group, f.Error = "nondeterminism", "two runs of the seed had different trace hashes"
+		f.Group = "nondeterminism"
+		f.Error = "two runs of the seed had different trace hashes"
 		f.Replay = reproduceIn(fmt.Sprintf("-seeds 1 -first %d -twice", r.Seed), r.Profile)
 	case r.UnknownHistories > 0:
-		f.Group, f.Error = "history check timed out", "a linearizability check timed out"
+		f.Group = "history check timed out"
+		f.Error = "a linearizability check timed out"
 	default:
 		return
 	}
 	s.Failures = append(s.Failures, f)
 }
 
+// write completes the results from the summary, and writes them to dir as JUnit XML and JSON.
 func (s *shardFile) write(dir string, sum workload.Summary) error {
 	if s == nil {
 		return nil
@@ -169,25 +183,37 @@ func (s *shardFile) writeJUnit(path string) error {
 		Name    string   `xml:"name,attr"`
 		Failure *failure `xml:"failure"`
 	}
-	class := "narad-sim." + string(s.Campaign.Profile)
-	cases := []testCase{{Class: class, Name: english.Plural(s.Ran-len(s.Failures), "passing seed", "")}}
-	for _, f := range s.Failures {
-		cases = append(cases, testCase{class, fmt.Sprint("seed ", f.Seed), &failure{f.Group, f.Error + "\n\n" + f.Replay}})
-	}
-	for _, p := range s.Problems {
-		cases = append(cases, testCase{class, p, &failure{Message: p}})
-	}
-	text, err := xml.MarshalIndent(struct {
+	type testSuite struct {
 		XMLName  xml.Name   `xml:"testsuite"`
 		Name     string     `xml:"name,attr"`
 		Tests    int        `xml:"tests,attr"`
 		Failures int        `xml:"failures,attr"`
 		Time     float64    `xml:"time,attr"`
 		Cases    []testCase `xml:"testcase"`
-	}{
-		Name:  strings.TrimSpace(class + " " + s.Shard.String()),
-		Tests: len(cases), Failures: len(cases) - 1, Time: s.Seconds, Cases: cases,
-	}, "", "  ")
+	}
+
+	class := "narad-sim." + string(s.Campaign.Profile)
+	passed := s.Ran - len(s.Failures)
+	cases := []testCase{{Class: class, Name: english.Plural(passed, "passing seed", "")}}
+	for _, f := range s.Failures {
+		cases = append(cases, testCase{
+			Class:   class,
+			Name:    fmt.Sprint("seed ", f.Seed),
+			Failure: &failure{Message: f.Group, Text: f.Error + "\n\n" + f.Replay},
+		})
+	}
+	for _, p := range s.Problems {
+		cases = append(cases, testCase{Class: class, Name: p, Failure: &failure{Message: p}})
+	}
+
+	suite := testSuite{
+		Name:     strings.TrimSpace(class + " " + s.Shard.String()),
+		Tests:    len(cases),
+		Failures: len(cases) - 1, // all but the case for the passing seeds
+		Time:     s.Seconds,
+		Cases:    cases,
+	}
+	text, err := xml.MarshalIndent(suite, "", "  ")
 	return errors.Join(err, os.WriteFile(path, fmt.Appendf(nil, "%s%s\n", xml.Header, text), 0o644))
 }
 
@@ -227,33 +253,36 @@ func (f *mergeFlags) run() int {
 
 // readShards reads the shards of one campaign, by index. It returns at least one.
 func readShards(paths []string) (map[int]*shardFile, error) {
-	shards, source := map[int]*shardFile{}, map[int]string{}
-	var first *shardFile
+	shards := map[int]*shardFile{}
+	source := map[int]string{} // the path of each shard, for errors
+	var first *shardFile       // all others must belong to its campaign
 	for _, root := range paths {
 		err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || entry.IsDir() {
 				return err
 			}
-			if named, _ := filepath.Match("shard-*-of-*.json", entry.Name()); !named && path != root {
+			// A file on the command line may have any name.
+			named, _ := filepath.Match("shard-*-of-*.json", entry.Name())
+			if !named && path != root {
 				return nil
 			}
-			text, err := os.ReadFile(path)
+			s, err := readShard(path)
 			if err != nil {
 				return err
 			}
-			s := new(shardFile)
-			err = json.Unmarshal(text, s)
-			first = cmp.Or(first, s)
+
+			if first == nil {
+				first = s
+			}
 			switch {
-			case err != nil || !s.Shard.valid() || s.Shard.Of > s.Campaign.Seeds:
-				return fmt.Errorf("%s is not the result of narad-sim --shard", path)
 			case s.Campaign != first.Campaign || s.Shard.Of != first.Shard.Of:
 				return fmt.Errorf("%s and %s come from different campaigns or binaries",
 					source[first.Shard.Index], path)
 			case shards[s.Shard.Index] != nil:
 				return fmt.Errorf("%s and %s are both shard %v", source[s.Shard.Index], path, &s.Shard)
 			}
-			shards[s.Shard.Index], source[s.Shard.Index] = s, path
+			shards[s.Shard.Index] = s
+			source[s.Shard.Index] = path
 			return nil
 		})
 		if err != nil {
@@ -264,6 +293,20 @@ func readShards(paths []string) (map[int]*shardFile, error) {
 		return nil, fmt.Errorf("found no shard-K-of-N.json in %s", strings.Join(paths, ", "))
 	}
 	return shards, nil
+}
+
+// readShard reads and validates one shard's JSON file.
+func readShard(path string) (*shardFile, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	s := new(shardFile)
+	err = json.Unmarshal(text, s)
+	if err != nil || !s.Shard.valid() || s.Shard.Of > s.Campaign.Seeds {
+		return nil, fmt.Errorf("%s is not the result of narad-sim --shard", path)
+	}
+	return s, nil
 }
 
 // mergeShards combines the shards of a campaign. Goals are required only of the whole, because no
@@ -286,7 +329,10 @@ func mergeShards(shards map[int]*shardFile) *shardFile {
 			all.Goals[goal] += count
 		}
 	}
-	missed := ids(check.Unreached(all.Goals, scopeOf(workload.Campaign{Profile: all.Campaign.Profile})))
+
+	// An incomplete campaign is expected to miss goals, so it reports only what is incomplete.
+	scope := scopeOf(workload.Campaign{Profile: all.Campaign.Profile})
+	missed := ids(check.Unreached(all.Goals, scope))
 	if all.Campaign.Goals && len(all.Problems) == 0 && len(missed) > 0 {
 		all.Problems = append(all.Problems, "goals never reached: "+strings.Join(missed, ", "))
 	}
@@ -300,8 +346,10 @@ func (s *shardFile) report(to io.Writer) int {
 	for _, f := range s.Failures {
 		byGroup[f.Group] = append(byGroup[f.Group], f)
 	}
+
 	v := verdict{
-		what: fmt.Sprintf("%d of %d seeds", s.Ran, s.Campaign.Seeds), took: time.Duration(s.Seconds * float64(time.Second)),
+		what:     fmt.Sprintf("%d of %d seeds", s.Ran, s.Campaign.Seeds),
+		took:     time.Duration(s.Seconds * float64(time.Second)),
 		failures: s.Problems,
 	}
 	groups := slices.SortedFunc(maps.Values(byGroup), func(a, b []shardFailure) int {
