@@ -39,15 +39,17 @@ func RunCluster(s Spec, nodes []*testcluster.Node, p Placement) (ClusterResult, 
 		t.produceQuery = "?partition=0"
 	}
 	r, err := run(s, t)
-	return ClusterResult{r, len(nodes), p, float64(t.foreign.Load()) / float64(max(t.delivered.Load(), 1))}, err
+	remoteShare := float64(t.foreign.Load()) / float64(max(t.delivered.Load(), 1))
+	return ClusterResult{Result: r, Nodes: len(nodes), Placement: p, Remote: remoteShare}, err
 }
 
 // nodeSet is the target for a cluster.
 type nodeSet struct {
 	remote
-	nodes              []*testcluster.Node
-	placement          Placement
-	delivered, foreign atomic.Int64
+	nodes     []*testcluster.Node
+	placement Placement
+	delivered atomic.Int64
+	foreign   atomic.Int64 // deliveries at a node other than the owner
 }
 
 func (t *nodeSet) cpu() (sum time.Duration) {

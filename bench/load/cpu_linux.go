@@ -25,7 +25,8 @@ func processCPU(pid int) (time.Duration, bool) {
 func TreeCPU(pids ...int) (sum time.Duration) {
 	const tick = 10 * time.Millisecond // USER_HZ is 100 on every architecture that Go supports
 	all, _ := procfs.AllProcs()
-	children, exited := map[int][]int{}, map[int]time.Duration{}
+	children := map[int][]int{}
+	exited := map[int]time.Duration{} // CPU time of the children that a process has waited for
 	for _, p := range all {
 		if s, err := p.Stat(); err == nil {
 			children[s.PPID] = append(children[s.PPID], s.PID)

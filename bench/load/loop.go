@@ -34,6 +34,7 @@ func (l *loop) wait() error {
 	}
 }
 
+// fail records err, unless a session has already failed.
 func (l *loop) fail(err error) {
 	select {
 	case l.errs <- err:
@@ -56,13 +57,15 @@ func dialAll(hosts []string, n int) ([]net.Conn, error) {
 	return conns, nil
 }
 
+// dialFrom opens the i-th connection. It falls back to the default source address, because only
+// Linux has more than one loopback address.
 func dialFrom(host string, i int) (net.Conn, error) {
 	d := net.Dialer{Timeout: 10 * time.Second}
 	if strings.HasPrefix(host, "127.") {
 		from := d
 		from.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(1+i%250))}
 		if c, err := from.Dial("tcp", host); err == nil {
-			return c, nil // only Linux has more than one loopback address
+			return c, nil
 		}
 	}
 	return d.Dial("tcp", host)
@@ -89,16 +92,9 @@ func drive(s session, c net.Conn) error {
 		if _, err := c.Write(out); err != nil {
 			return err
 		}
-		a, n, err := response{}, 0, error(nil)
-		for n == 0 {
-			if a, n, err = parseResponse(in); err != nil {
-				return err
-			}
-			if n == 0 {
-				if in, err = readMore(c, in); err != nil {
-					return err
-				}
-			}
+		a, n, err := readResponse(c, &in)
+		if err != nil {
+			return err
 		}
 		if err := s.reply(a); err != nil {
 			return err
@@ -107,6 +103,20 @@ func drive(s session, c net.Conn) error {
 			return errClosing
 		}
 		in = append(in[:0], in[n:]...)
+	}
+}
+
+// readResponse appends to *in until it starts with a complete response, which it returns with its
+// length in bytes.
+func readResponse(c net.Conn, in *[]byte) (response, int, error) {
+	for {
+		a, n, err := parseResponse(*in)
+		if err != nil || n > 0 {
+			return a, n, err
+		}
+		if *in, err = readMore(c, *in); err != nil {
+			return response{}, 0, err
+		}
 	}
 }
 

@@ -8,7 +8,8 @@ import (
 	"narad/internal/webstyle"
 )
 
-// colours is the size of the series palette.
+// colours is the size of the series palette. The page's style sheet must have a class for each
+// colour: .s0 to .s5 for plots, and .k0 to .k5 for legends.
 const colours = 6
 
 // WriteHTML writes all reports as one self-contained page.

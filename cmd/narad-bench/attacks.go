@@ -27,28 +27,46 @@ type attack struct {
 }
 
 var attacks = []attack{
-	{name: "logins: made-up names", clients: 200, strike: func(ctx context.Context, eve *user, id string) {
-		eve.do(ctx, "GET", "/v1/topics", "", "Authorization", basic("u"+id, "wrong"))
-	}},
-	{name: "logins: guessing", clients: 50, strike: func(ctx context.Context, eve *user, id string) {
-		eve.do(ctx, "GET", "/v1/topics", "", "Authorization", basic("ann", id))
-	}},
-	{name: "connections: idle", clients: 600, strike: func(ctx context.Context, eve *user, _ string) {
-		eve.stall(ctx, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
-	}},
-	{name: "connections: reconnecting", clients: 600, strike: func(ctx context.Context, eve *user, _ string) {
-		if c, err := eve.dial(ctx); err == nil {
-			defer c.Close()
-			defer context.AfterFunc(ctx, func() { c.Close() })()
-			io.Copy(io.Discard, c) // until it is evicted
-		}
-	}},
-	{name: "connections: long polls", clients: 600, strike: func(ctx context.Context, eve *user, _ string) {
-		eve.stall(ctx, eve.head("GET /v1/topics/x/consume?wait=10s", 0))
-	}},
-	{name: "unfinished bodies", clients: 200, strike: func(ctx context.Context, eve *user, _ string) {
-		eve.stall(ctx, eve.head("POST /v1/topics/x/produce/batch", 16<<20)+strings.Repeat(" ", 70_000))
-	}},
+	{
+		name: "logins: made-up names", clients: 200,
+		strike: func(ctx context.Context, eve *user, id string) {
+			eve.do(ctx, "GET", "/v1/topics", "", "Authorization", basic("u"+id, "wrong"))
+		},
+	},
+	{
+		name: "logins: guessing", clients: 50,
+		strike: func(ctx context.Context, eve *user, id string) {
+			eve.do(ctx, "GET", "/v1/topics", "", "Authorization", basic("ann", id))
+		},
+	},
+	{
+		name: "connections: idle", clients: 600,
+		strike: func(ctx context.Context, eve *user, _ string) {
+			eve.stall(ctx, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
+		},
+	},
+	{
+		name: "connections: reconnecting", clients: 600,
+		strike: func(ctx context.Context, eve *user, _ string) {
+			if c, err := eve.dial(ctx); err == nil {
+				defer c.Close()
+				defer context.AfterFunc(ctx, func() { c.Close() })()
+				io.Copy(io.Discard, c) // until it is evicted
+			}
+		},
+	},
+	{
+		name: "connections: long polls", clients: 600,
+		strike: func(ctx context.Context, eve *user, _ string) {
+			eve.stall(ctx, eve.head("GET /v1/topics/x/consume?wait=10s", 0))
+		},
+	},
+	{
+		name: "unfinished bodies", clients: 200,
+		strike: func(ctx context.Context, eve *user, _ string) {
+			eve.stall(ctx, eve.head("POST /v1/topics/x/produce/batch", 16<<20)+strings.Repeat(" ", 70_000))
+		},
+	},
 	{
 		name: "unread responses", clients: 150,
 		prepare: func(ctx context.Context, eve *user) error {
@@ -71,37 +89,59 @@ var attacks = []attack{
 			eve.do(ctx, "GET", "/v1/topics/xb/consume?max=4&wait=1s", "")
 		},
 	},
-	{name: "compressed batches", clients: 16, strike: func(ctx context.Context, eve *user, _ string) {
-		eve.do(ctx, "POST", "/v1/topics/x/produce/batch", gzipBomb(), "Content-Encoding", "gzip")
-	}},
-	{name: "open files", clients: 1, strike: func(ctx context.Context, eve *user, id string) {
-		messages := make([]string, 108)
-		for p := range messages {
-			messages[p] = fmt.Sprintf(`{"payload":1,"partition":%d}`, p)
-		}
-		if eve.must(ctx, "POST", "/v1/topics", `{"name":"x`+id+`","partitions":108}`) == nil {
-			eve.do(ctx, "POST", "/v1/topics/x"+id+"/produce/batch", `{"messages":[`+strings.Join(messages, ",")+`]}`)
-		}
-	}},
+	{
+		name: "compressed batches", clients: 16,
+		strike: func(ctx context.Context, eve *user, _ string) {
+			eve.do(ctx, "POST", "/v1/topics/x/produce/batch", gzipBomb(), "Content-Encoding", "gzip")
+		},
+	},
+	{
+		name: "open files", clients: 1,
+		strike: func(ctx context.Context, eve *user, id string) {
+			messages := make([]string, 108)
+			for p := range messages {
+				messages[p] = fmt.Sprintf(`{"payload":1,"partition":%d}`, p)
+			}
+			if eve.must(ctx, "POST", "/v1/topics", `{"name":"x`+id+`","partitions":108}`) == nil {
+				batch := `{"messages":[` + strings.Join(messages, ",") + `]}`
+				eve.do(ctx, "POST", "/v1/topics/x"+id+"/produce/batch", batch)
+			}
+		},
+	},
 	schemaAttack("schema: uniqueItems", `{"items":{"$ref":"#"},"uniqueItems":true}`,
 		strings.Repeat("[", 250)+numbers(2500)+strings.Repeat("]", 250)),
-	schemaAttack("schema: enum", `{"enum":[`+numbers(20)+`]}`, "["+strings.Repeat("1e999,", 170_000)+"1]"),
-	schemaAttack("schema: multipleOf", `{"items":{"multipleOf":7e-300}}`, "["+strings.Repeat("7e999,", 100_000)+"1]"),
+	schemaAttack("schema: enum", `{"enum":[`+numbers(20)+`]}`,
+		"["+strings.Repeat("1e999,", 170_000)+"1]"),
+	schemaAttack("schema: multipleOf", `{"items":{"multipleOf":7e-300}}`,
+		"["+strings.Repeat("7e999,", 100_000)+"1]"),
 	schemaAttack("schema: pattern", `{"pattern":"a{1,12}b"}`, `"`+strings.Repeat("a", 500_000)+`"`),
-	{name: "schema: quota", clients: 2, strike: func(ctx context.Context, eve *user, id string) {
-		eve.do(ctx, "POST", "/v1/topics", `{"name":"x`+id+`","schema":{"enum":["`+strings.Repeat("x", 250_000)+`"]}}`)
-	}},
-	{name: "cluster: forwarded acks", nodes: 3, clients: 200, strike: func(ctx context.Context, eve *user, _ string) {
-		handles := strings.Repeat(`"0:0:1","1:0:1","2:0:1",`, 33)
-		eve.do(ctx, "POST", "/v1/topics/x/ack", `{"receipt_handles":[`+handles+`"0:0:1"]}`)
-	}},
-	{name: "cluster: tokens", nodes: 3, clients: 400, strike: func(ctx context.Context, eve *user, _ string) {
-		eve.do(ctx, "GET", "/v1/topics/x/consume?wait=1s", "")
-	}},
-	{name: "cluster: children", nodes: 3, clients: 1, strike: func(ctx context.Context, eve *user, id string) {
-		eve.do(ctx, "POST", "/v1/topics", `{"name":"x`+id+`","parent":"x"}`)
-		eve.do(ctx, "POST", "/v1/topics/x/produce", "x")
-	}},
+	{
+		name: "schema: quota", clients: 2,
+		strike: func(ctx context.Context, eve *user, id string) {
+			schema := `{"enum":["` + strings.Repeat("x", 250_000) + `"]}`
+			eve.do(ctx, "POST", "/v1/topics", `{"name":"x`+id+`","schema":`+schema+`}`)
+		},
+	},
+	{
+		name: "cluster: forwarded acks", nodes: 3, clients: 200,
+		strike: func(ctx context.Context, eve *user, _ string) {
+			handles := strings.Repeat(`"0:0:1","1:0:1","2:0:1",`, 33)
+			eve.do(ctx, "POST", "/v1/topics/x/ack", `{"receipt_handles":[`+handles+`"0:0:1"]}`)
+		},
+	},
+	{
+		name: "cluster: tokens", nodes: 3, clients: 400,
+		strike: func(ctx context.Context, eve *user, _ string) {
+			eve.do(ctx, "GET", "/v1/topics/x/consume?wait=1s", "")
+		},
+	},
+	{
+		name: "cluster: children", nodes: 3, clients: 1,
+		strike: func(ctx context.Context, eve *user, id string) {
+			eve.do(ctx, "POST", "/v1/topics", `{"name":"x`+id+`","parent":"x"}`)
+			eve.do(ctx, "POST", "/v1/topics/x/produce", "x")
+		},
+	},
 }
 
 // schemaAttack sends messages that are expensive to validate, and leaves before the response.
@@ -128,6 +168,7 @@ func numbers(n int) string {
 	return strings.Join(all, ",")
 }
 
+// gzipBomb returns a small body that decompresses to 16 MiB.
 var gzipBomb = sync.OnceValue(func() string {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
@@ -136,6 +177,7 @@ var gzipBomb = sync.OnceValue(func() string {
 	return b.String()
 })
 
+// basic returns the value of an Authorization header.
 func basic(name, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
 }

@@ -39,7 +39,8 @@ The guide is docs/guides/cadence.md.`,
 					a.progress("the study takes a few minutes, or less than one with --quick")
 					return bench.Cadence(a.options(dir))
 				}
-				a.progress("measuring %v; this takes about %v", q, (q.Estimate() + time.Second).Truncate(time.Second))
+				estimate := (q.Estimate() + time.Second).Truncate(time.Second)
+				a.progress("measuring %v; this takes about %v", q, estimate)
 				return bench.Choose(a.options(dir), q)
 			})
 		},
@@ -47,7 +48,8 @@ The guide is docs/guides/cadence.md.`,
 	f := c.Flags()
 	f.SortFlags = false
 	const ms = time.Millisecond
-	f.DurationSliceVar(&q.Intervals, "intervals", []time.Duration{100 * ms, 300 * ms, 1000 * ms, 3000 * ms}, "commit `intervals` to compare")
+	intervals := []time.Duration{100 * ms, 300 * ms, 1000 * ms, 3000 * ms}
+	f.DurationSliceVar(&q.Intervals, "intervals", intervals, "commit `intervals` to compare")
 	f.IntVar(&q.Partitions, "partitions", 64, "partitions that receive acks, over all topics")
 	f.Float64Var(&q.Rate, "rate", 2000, "messages per second; 0 is as fast as possible")
 	f.IntVar(&q.Batch, "batch", 1, "messages per request")
@@ -74,6 +76,7 @@ func (a *app) trafficCommand() *cobra.Command {
 	return c
 }
 
+// trafficProcess returns a command that runs trafficCommand in a copy of this binary.
 func trafficProcess(dir string, interval time.Duration) *exec.Cmd {
 	self, err := os.Executable()
 	if err != nil {

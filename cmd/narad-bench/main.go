@@ -120,12 +120,8 @@ func (a *app) progress(format string, args ...any) {
 func (a *app) report(
 	ctx context.Context, name string, run func(dir string) ([]report.Section, error),
 ) error {
-	// Find out now, not after the measurement.
-	for _, out := range [][2]string{{"--json", a.json}, {"--html", a.html}} {
-		dir := filepath.Dir(out[1])
-		if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-			return fmt.Errorf("%s: there is no directory %s", out[0], dir)
-		}
+	if err := a.checkOutputDirs(); err != nil {
+		return err
 	}
 	dir, err := filepath.Abs(a.dir)
 	if err != nil {
@@ -135,6 +131,7 @@ func (a *app) report(
 		return fmt.Errorf("--dir: %w", err)
 	}
 	defer removeAll(dir)
+
 	r := &report.Report{Name: name, Command: commandLine(), Started: time.Now()}
 	if r.Program, err = report.Program(); err != nil {
 		return err
@@ -142,6 +139,7 @@ func (a *app) report(
 	if r.Machine, err = report.Describe(dir); err != nil {
 		return err
 	}
+
 	stop, err := startProfile(a.profile)
 	if err != nil {
 		return err
@@ -152,19 +150,45 @@ func (a *app) report(
 	err = errors.Join(err, stop())
 	removeAll(dir) // now, because writing to a closed pipe would end the process
 	r.Seconds = time.Since(r.Started).Seconds()
+
 	hasRows := func(s report.Section) bool { return len(s.Table.Rows) > 0 }
 	if !slices.ContainsFunc(r.Sections, hasRows) {
 		return err
 	}
+	if err := errors.Join(err, a.write(r)); err != nil {
+		return err
+	}
+	a.passed()
+	return nil
+}
+
+// checkOutputDirs verifies that the directories of --json and --html exist, so that a typing error
+// is reported before the measurement and not after it.
+func (a *app) checkOutputDirs() error {
+	outputs := []struct{ flag, path string }{{"--json", a.json}, {"--html", a.html}}
+	for _, out := range outputs {
+		dir := filepath.Dir(out.path)
+		if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+			return fmt.Errorf("%s: there is no directory %s", out.flag, dir)
+		}
+	}
+	return nil
+}
+
+// write prints r and writes it in every requested format, even if one of them fails.
+func (a *app) write(r *report.Report) error {
 	r.WriteText(a.stdout)
 	page := func(w io.Writer) error { return report.WriteHTML(w, r) }
-	markdown := func(w io.Writer) error { r.WriteMarkdown(w); return nil }
-	err = errors.Join(err, toFile(a.json, r.WriteJSON), toFile(a.html, page),
-		toFile(a.markdown, markdown), toFile(a.svg, r.WriteSVG))
-	if err == nil {
-		a.passed()
+	markdown := func(w io.Writer) error {
+		r.WriteMarkdown(w)
+		return nil
 	}
-	return err
+	return errors.Join(
+		toFile(a.json, r.WriteJSON),
+		toFile(a.html, page),
+		toFile(a.markdown, markdown),
+		toFile(a.svg, r.WriteSVG),
+	)
 }
 
 var errStopped = errors.New("stopped")
@@ -223,11 +247,11 @@ func startProfile(name string) (stop func() error, err error) {
 func commandLine() string {
 	words := []string{"narad-bench"}
 	for i := 1; i < len(os.Args); i++ {
-		name, _, inOne := strings.Cut(os.Args[i], "=")
+		name, _, hasValue := strings.Cut(os.Args[i], "=")
 		switch name {
 		case "--dir", "--json", "--html", "--out", "--narad", "--cpuprofile":
-			if !inOne {
-				i++
+			if !hasValue {
+				i++ // the value is the next argument
 			}
 		default:
 			words = append(words, os.Args[i])
