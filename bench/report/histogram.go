@@ -39,8 +39,13 @@ func Distribution(samples ...[]int64) Latency {
 		return Latency{}
 	}
 	l := Latency{
-		Count: h.TotalCount(), Mean: time.Duration(h.Mean()),
-		P50: at(h, 50), P90: at(h, 90), P99: at(h, 99), P999: at(h, 99.9), Max: time.Duration(h.Max()),
+		Count: h.TotalCount(),
+		Mean:  time.Duration(h.Mean()),
+		P50:   at(h, 50),
+		P90:   at(h, 90),
+		P99:   at(h, 99),
+		P999:  at(h, 99.9),
+		Max:   time.Duration(h.Max()),
 	}
 	for _, q := range []float64{0, 10, 25, 50, 75, 90, 95, 99, 99.5, 99.9, 99.99} {
 		l.Curve = append(l.Curve, [2]float64{1 / (1 - q/100), float64(at(h, q))})
@@ -48,6 +53,7 @@ func Distribution(samples ...[]int64) Latency {
 	return l
 }
 
+// at returns the q-th percentile, for q from 0 to 100.
 func at(h *hdrhistogram.Histogram, q float64) time.Duration {
 	return time.Duration(h.ValueAtQuantile(q))
 }
@@ -61,5 +67,6 @@ func Median(list []float64) float64 {
 		return math.NaN()
 	}
 	sorted := slices.Sorted(slices.Values(list))
+	// The two middle elements coincide if the length is odd.
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }

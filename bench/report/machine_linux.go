@@ -26,7 +26,7 @@ func (m *Machine) readSystem(dir string) {
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) == nil {
 		m.Memory = int64(info.Totalram) * int64(info.Unit)
-		m.Load = float64(info.Loads[0]) / 65536
+		m.Load = float64(info.Loads[0]) / (1 << unix.SI_LOAD_SHIFT) // a fixed-point number
 	}
 	m.FileSystem = fileSystem(dir)
 }
@@ -49,11 +49,14 @@ func fileSystem(dir string) string {
 	if err != nil {
 		return ""
 	}
-	want := fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
+
+	// See proc(5): the third field is the device, and after " - " come the type, the source and the
+	// options.
+	device := fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
 	for line := range strings.Lines(string(b)) {
 		front, back, ok := strings.Cut(line, " - ")
 		fields, rest := strings.Fields(front), strings.Fields(back)
-		if ok && len(fields) > 2 && len(rest) > 2 && fields[2] == want {
+		if ok && len(fields) > 2 && len(rest) > 2 && fields[2] == device {
 			return rest[0] + " (" + rest[2] + ")"
 		}
 	}
