@@ -97,8 +97,8 @@ type naradQueue struct {
 	failed   firstError // of Work
 }
 
-// work consumes until ctx is done. Each handler passes its message to a consumer, and Work then acks
-// it in the background.
+// work consumes until ctx is done. Each handler passes its message to a consumer, and Work then
+// acks it in the background.
 func (q naradQueue) work(ctx context.Context, workers int) {
 	o := client.WorkOptions{Workers: workers, Prefetch: prefetch, Report: q.failed.set}
 	err := q.client.Work(ctx, queueName, o, func(_ context.Context, m *client.Message) error {
