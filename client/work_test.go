@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -48,20 +49,37 @@ func (b *broker) respond(q request) reply {
 		}
 		return reply{status: 200, body: `{"messages":[` + strings.Join(out, ",") + `]}`}
 	case strings.HasSuffix(q.path, "/ack"):
-		h := values.Get("receipt_handle")
-		switch {
-		case b.lost[h]:
-			return reply{status: 410}
-		case values.Get("extend") == "true":
-			b.extended[h] = append(b.extended[h], q.at)
-		case values.Get("extend") == "0":
-			b.nacked[h]++
-		default:
-			b.acked[h]++
+		if q.body == "" {
+			return reply{status: b.settle(values.Get("receipt_handle"), values.Get("extend"), q.at)}
 		}
-		return reply{status: 204}
+		var batch struct {
+			Handles []string `json:"receipt_handles"`
+		}
+		if err := json.Unmarshal([]byte(q.body), &batch); err != nil {
+			return reply{status: 400}
+		}
+		var results []string
+		for _, h := range batch.Handles {
+			results = append(results, fmt.Sprintf(`{"status":%d}`, b.settle(h, values.Get("extend"), q.at)))
+		}
+		return reply{status: 200, body: `{"results":[` + strings.Join(results, ",") + `]}`}
 	}
 	return reply{status: 200, body: `{"name":"t","visibility_timeout_ms":30000}`}
+}
+
+// settle records an operation on a lease, and returns its status.
+func (b *broker) settle(handle, extend string, at time.Duration) int {
+	switch {
+	case b.lost[handle]:
+		return 410
+	case extend == "true":
+		b.extended[handle] = append(b.extended[handle], at)
+	case extend == "0":
+		b.nacked[handle]++
+	default:
+		b.acked[handle]++
+	}
+	return 204
 }
 
 // Work keeps all workers busy, handles and acks every message exactly once, and leaks no
