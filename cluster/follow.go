@@ -149,12 +149,18 @@ func (n *Node) AwaitMembers(version uint64) error {
 	}
 	until := n.env.Now().Add(EndWait)
 	rest := n.lagging(n.livePeers(), version)
-	for len(rest) > 0 && n.env.Now() < until && !n.stopping.Load() && !n.shuttingDown.Load() {
+	mayWait := func() bool {
+		return n.env.Now() < until && !n.stopping.Load() && !n.shuttingDown.Load()
+	}
+	for len(rest) > 0 && mayWait() {
 		n.env.Sleep(spreadRetry)
+		// Stop waiting for the members that have been marked dead in the meantime.
 		live := n.livePeers()
 		rest = slices.DeleteFunc(rest, func(id string) bool { return !slices.Contains(live, id) })
 		rest = n.lagging(rest, version)
 	}
+
+	// This node's replica has the version, but its engine may not have applied it yet.
 	if !n.Engine.AwaitApplied(version, n.env.Now().Add(followWait)) {
 		rest = append(rest, n.ID())
 	}

@@ -86,15 +86,20 @@ func (n *Node) serveState(r *rpc.Request) (wire.Message, error) {
 	if err := r.Decode(&q); err != nil {
 		return nil, err
 	}
-	if s := n.State(); !isRemoved(s, r.Peer, q.Volume) || isRemoved(s, n.ID(), n.Volume()) {
-		return nil, wire.Errorf(wire.Conflict, "only a removed node may request the state, and only from a member")
+	local := n.State()
+	peerRemoved := isRemoved(local, r.Peer, q.Volume)
+	selfRemoved := isRemoved(local, n.ID(), n.Volume())
+	if !peerRemoved || selfRemoved {
+		return nil, wire.Errorf(wire.Conflict,
+			"only a removed node may request the state, and only from a member")
 	}
+
 	if err := n.CatchUp(); err != nil {
 		return nil, toPeer(err)
 	}
 	s := n.State()
 	reply := &wire.State{Sequence: s.Sequence()}
-	if s.Sequence() <= q.Has {
+	if s.Sequence() <= q.Has { // the peer's copy is current
 		return reply, nil
 	}
 	records, err := s.Records()

@@ -92,10 +92,12 @@ type dueEntry struct{ offset, dueMs int64 }
 // readLedger loads the entries at or above from. A damaged ledger counts as none, so that no
 // message is lost.
 func (r *reingester) readLedger(c *incoming, from int64) (err error) {
+	// An incoming copy has its ledger in the manifest, and an old copy in its directory.
 	s := c.ledgerOf(c.Manifest)
 	if r.Kind == topicdir.Old {
 		s, _, err = ledger.Read(r.dir, c.identity)
 	}
+
 	open := openMessages{mark: s.Mark, clockMs: s.ClockMs, wallMs: s.WallMs}
 	for e, readErr := range s.All(r.dir) {
 		err = cmp.Or(err, readErr)
@@ -106,6 +108,7 @@ func (r *reingester) readLedger(c *incoming, from int64) (err error) {
 	if _, damaged := errors.AsType[*ledger.DamageError](err); damaged {
 		return nil
 	}
+
 	slices.SortFunc(open.entries, func(a, b dueEntry) int { return cmp.Compare(a.offset, b.offset) })
 	r.ledger = open
 	return err

@@ -61,18 +61,23 @@ func (c *check) routine(targetID string) *Failure {
 	return firstFailure(c.describe, sameTopic, c.keepsFields, c.noLoop, c.produces)
 }
 
-// fullCheck is the check before an attach. source and the topic may be empty.
+// fullCheck is the check before an attach. source names the parent, and may be empty. Without a
+// topic, only the remote's security and the credentials are checked.
 func (c *check) fullCheck(store metastore.Store, source string) *Failure {
-	if f := firstFailure(c.requiresAuth, c.nonAdmin); f != nil || c.topic == "" {
+	if f := firstFailure(c.requiresAuth, c.nonAdmin); f != nil {
 		return f
 	}
+	if c.topic == "" {
+		return nil
+	}
+
 	parent, _ := store.Get(source)
 	c.tracked = parent.Tracked
 	fits := func() *Failure { return c.fits(store, source) }
 	return firstFailure(c.describe, fits, c.keepsFields, c.noLoop, c.produces)
 }
 
-// get sends a GET and decodes its 200 response.
+// get sends a GET and decodes its 200 response. Any response updates the peer's [Contact].
 func (c *check) get(path string, into any) *Failure {
 	m := c.peer.m
 	began := m.env.Now()
@@ -94,8 +99,10 @@ func (c *check) get(path string, into any) *Failure {
 func (c *check) requiresAuth() *Failure {
 	r, f := c.peer.do(c.scope, Request{Path: "/v1/topics?limit=1"})
 	switch {
-	case f != nil || r.Status == 401:
+	case f != nil:
 		return f
+	case r.Status == 401:
+		return nil
 	case r.Status == 200 && json.Valid(r.Body):
 		return Failf(TargetSecurityOff, "the remote accepts requests without credentials")
 	}
@@ -118,9 +125,10 @@ func (c *check) nonAdmin() *Failure {
 
 // describe fetches the topic's description, and rejects a topic that cannot be produced to.
 func (c *check) describe() *Failure {
-	switch f := c.get(topicPath(c.topic), &c.found); {
-	case f != nil:
+	if f := c.get(topicPath(c.topic), &c.found); f != nil {
 		return f
+	}
+	switch {
 	case c.found.ID == "" || len(c.found.ID) > 64:
 		return Failf(Edge, "the response does not describe a topic")
 	case c.found.Remote != nil:
@@ -139,11 +147,13 @@ func (c *check) fits(store metastore.Store, source string) *Failure {
 	if all := store.Schemas(source); len(all) > 0 {
 		_ = json.Unmarshal(all[len(all)-1].Document, &schema) // a stored document is valid
 	}
+	compareSchemas := found && c.found.Schema != nil
 	switch {
 	case string(parent.ID) == c.found.ID:
 		return Failf(TargetIsSource, "the remote topic %s is the local topic %s", c.topic, source)
-	case found && c.found.Schema != nil && !reflect.DeepEqual(schema, c.found.Schema):
-		return Failf(SchemaMismatch, "the remote topic %s has a different schema from the local topic %s", c.topic, source)
+	case compareSchemas && !reflect.DeepEqual(schema, c.found.Schema):
+		return Failf(SchemaMismatch,
+			"the remote topic %s has a different schema from the local topic %s", c.topic, source)
 	}
 	return nil
 }
@@ -179,24 +189,34 @@ func (c *check) noLoop() *Failure {
 	return nil
 }
 
-// produces sends empty batches, which a server rejects with 400 only after checking the grant. If
-// it rejects the compressed one with the same message, it supports zstd and batches of 1000.
+// produces checks that the user may produce to the topic, and sets c.Can. It sends an empty batch,
+// which stores nothing, and which a server rejects with 400 only after checking the grant.
 func (c *check) produces() *Failure {
-	if c.Can.MaxMessages > 0 {
+	if c.Can.MaxMessages > 0 { // known from an earlier check
 		return nil
 	}
+
 	empty, _ := encode(nil, 0)
 	q := c.peer.request(batchPath(c.topic), empty)
 	plain, f := c.peer.do(c.scope, q)
-	switch {
-	case f != nil:
+	if f != nil {
 		return f
-	case plain.Status == 405, plain.Status == 404 && plain.errorText() == "":
+	}
+	// A 404 with an error message is about the topic, not the endpoint.
+	unknownPath := plain.Status == 404 && plain.errorText() == ""
+	switch {
+	case plain.Status == 405, unknownPath:
 		return Failf(NoBatchProduce, "the remote has no batch produce endpoint")
 	case plain.Status != 400:
 		return plain.failure()
 	}
-	q.Body = compress(empty)
+	return c.learnCapabilities(q, plain.errorText())
+}
+
+// learnCapabilities sets c.Can by repeating the empty batch q with compression. A server that
+// rejects it with plainError again has decompressed it, and so supports zstd and batches of 1000.
+func (c *check) learnCapabilities(q Request, plainError string) *Failure {
+	q.Body = compress(q.Body)
 	q.Zstd = true
 	packed, f := c.peer.do(c.scope, q)
 	switch {
@@ -204,7 +224,7 @@ func (c *check) produces() *Failure {
 		return f
 	case packed.Status != 400 && packed.Status != 415:
 		return packed.failure()
-	case packed.errorText() == plain.errorText():
+	case packed.errorText() == plainError:
 		c.Can = Capabilities{MaxMessages: 1000, Zstd: true}
 	default:
 		c.Can = Capabilities{MaxMessages: 100}

@@ -57,6 +57,7 @@ var worstFirst = []Class{
 	Unavailable, Throttled, Unknown, Paused, Running,
 }
 
+// worse returns whichever of two link states comes first in worstFirst.
 func worse(a, b Class) Class {
 	if slices.Index(worstFirst, b) < slices.Index(worstFirst, a) {
 		return b
@@ -64,7 +65,8 @@ func worse(a, b Class) Class {
 	return a
 }
 
-// state returns the state of a link after a failure of this class.
+// state returns the state of a link after a failure of this class. Some classes are only check
+// results. Of those, Edge is retried like an outage, and the others need an operator.
 func (c Class) state() Class {
 	switch {
 	case c == Edge:
@@ -117,9 +119,12 @@ func (r *Response) errorText() string {
 func (r *Response) failure() *Failure {
 	text := r.errorText()
 	f := Failf(Edge, "the remote responded with %d %.200q", r.Status, text)
+
+	// The server names a rejected message by its 0-based index.
 	if _, err := fmt.Sscanf(text, "message %d:", &f.message); err == nil {
 		f.message++
 	}
+
 	switch {
 	case r.Status/100 == 3:
 		f.Class = RedirectRefused

@@ -43,6 +43,7 @@ func (m *Remotes) Attach(
 	if !slices.Contains([]string{FromAttach, FromUnconsumed, FromEarliest}, spec.From) {
 		return a, fmt.Errorf("%w link: from must be attach, unconsumed or earliest", metastore.ErrInvalid)
 	}
+
 	a.ParentLink = m.fanout.NewTie(parent, spec.Child, spec.DelayMs)
 	a.Warnings = m.warnings(parent)
 	a.Remote = &spec.RemoteLink
@@ -50,25 +51,30 @@ func (m *Remotes) Attach(
 	plan := func(*metastore.State) (metastore.Change, error) {
 		return metastore.AttachRemote(a.ParentLink), nil
 	}
+	// A link that the metastore would reject costs no quota and sends no request to the remote.
 	if err := m.dryRun(plan); err != nil {
 		return a, err
 	}
+
 	limit := childWrites
 	if spec.DryRun {
-		limit = testsOf(spec.Name)
+		limit = testsOf(spec.Name) // a dry run only checks the remote, as Test does
 	}
 	if err := m.spend(limit); err != nil {
 		return a, err
 	}
-	a.Checks = m.checkAll(Probe{spec.Name, spec.Topic, parent.Name})
+
+	a.Checks = m.checkAll(Probe{Remote: spec.Name, Topic: spec.Topic, Source: parent.Name})
 	if a.Checks.Failure() != nil {
 		return a, a.Checks
 	}
 	a.Remote.TargetID = a.Checks[0].TargetID // all nodes agree
 	a.Remote.CreatedAt = m.unixNow()
+
 	ends, err := m.fanout.Ends(parent)
 	for _, p := range ends {
-		a.Starts = append(a.Starts, metastore.Start{Offset: startOf(p, spec.From), Lineage: p.Lineage})
+		start := metastore.Start{Offset: startOf(p, spec.From), Lineage: p.Lineage}
+		a.Starts = append(a.Starts, start)
 	}
 	if err != nil || spec.DryRun {
 		return a, err
@@ -113,7 +119,7 @@ func (m *Remotes) Resume(tie metastore.ParentLink, acceptTarget bool, guards ...
 		if err := m.spend(childWrites); err != nil {
 			return err
 		}
-		checks = m.checkAll(Probe{tie.Remote.Name, tie.Remote.Topic, tie.Parent})
+		checks = m.checkAll(Probe{Remote: tie.Remote.Name, Topic: tie.Remote.Topic, Source: tie.Parent})
 		if checks.Failure() != nil {
 			return checks
 		}
@@ -134,11 +140,7 @@ var ErrNotBlocked = errors.New("this record does not block the child")
 func (m *Remotes) Skip(tie metastore.ParentLink, record metastore.Skip, guards ...metastore.Guard) error {
 	parent, _ := m.store.Get(tie.Parent)
 	for _, child := range m.fanout.Children(parent) {
-		blocks := func(p fanout.Progress) bool {
-			at := CursorOf(&child, p).BlockedAt
-			return at != nil && at.Skip == record
-		}
-		if child.Epoch != tie.Epoch || !slices.ContainsFunc(child.Partitions, blocks) {
+		if child.Epoch != tie.Epoch || !isBlockedAt(&child, record) {
 			continue
 		}
 		return m.editChild(tie, func(_ *metastore.Pause, l *metastore.RemoteLink) {
@@ -147,6 +149,15 @@ func (m *Remotes) Skip(tie metastore.ParentLink, record metastore.Skip, guards .
 		}, guards...)
 	}
 	return ErrNotBlocked
+}
+
+// isBlockedAt reports whether one of a child's cursors is stopped by the remote's rejection of
+// record.
+func isBlockedAt(child *fanout.Child, record metastore.Skip) bool {
+	return slices.ContainsFunc(child.Partitions, func(p fanout.Progress) bool {
+		at := CursorOf(child, p).BlockedAt
+		return at != nil && at.Skip == record
+	})
 }
 
 func (m *Remotes) editChild(
@@ -195,11 +206,25 @@ func (m *Remotes) Shipped(parentName, child string) error {
 	if !slices.ContainsFunc(m.store.State().Children(parentName), selected) {
 		return nil
 	}
+
+	// Only refusals are rate-limited, so a success gets its use of the quota back.
 	if err := m.spend(refusalsOf(parentName)); err != nil {
 		return err
 	}
 	parent, _ := m.store.Get(parentName)
+	if err := m.checkShipped(parent, selected); err != nil {
+		return err
+	}
+	m.refund(refusalsOf(parentName))
+	return nil
+}
+
+// checkShipped returns an *UnshippedError unless the selected children have every accepted message.
+func (m *Remotes) checkShipped(parent metastore.Topic, selected func(metastore.Link) bool) error {
 	e := &UnshippedError{Complete: true, Backlog: map[string]int64{}}
+
+	// Flush before reading the lag, which does not count messages that are still in a node's WAL.
+	// A backlog covers all topics, so it is reported only to explain a failed flush.
 	flushed := m.fanout.Flush(parent, askTimeout) == nil
 	for _, r := range m.Nodes() {
 		if r.Silent {
@@ -208,15 +233,18 @@ func (m *Remotes) Shipped(parentName, child string) error {
 			e.Backlog[r.Node] = r.Backlog
 		}
 	}
+
 	for _, c := range m.fanout.Children(parent) {
 		if selected(c.Link) {
 			e.Lag += c.Lag
 			e.Complete = e.Complete && c.Complete
 		}
 	}
-	if !flushed || len(e.Silent) > 0 || e.Lag > 0 || !e.Complete {
+
+	mayBeUndispatched := !flushed || len(e.Silent) > 0
+	mayLag := e.Lag > 0 || !e.Complete
+	if mayBeUndispatched || mayLag {
 		return e
 	}
-	m.refund(refusalsOf(parentName)) // only refusals are rate-limited
 	return nil
 }

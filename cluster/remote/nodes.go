@@ -146,6 +146,7 @@ func (m *Remotes) askAll(p *Probe) (all []Report) {
 		calls = append(calls, pending)
 	}
 
+	// This node does its own part while the calls are in flight.
 	all = append(all, m.respond(q))
 	for i, pending := range calls {
 		if pending == nil || receiveReport(pending, &all[i]) != nil {
@@ -174,6 +175,7 @@ func (m *Remotes) serve() {
 		if err := json.Unmarshal(body.JSON, &q); err != nil {
 			return nil, err
 		}
+		// If the wait times out, respond reports this node as stale.
 		m.opts.Engine.AwaitApplied(q.Version, m.env.Now().Add(askTimeout/2))
 		return &wire.AboutRemotes{JSON: must(json.Marshal(m.respond(q)))}, nil
 	})
@@ -242,12 +244,14 @@ func (all Checks) Error() string { return "a check of the remote failed: " + all
 // checkAll checks a remote from every live node, because any of them may come to own a partition.
 func (m *Remotes) checkAll(p Probe) (all Checks) {
 	for _, r := range m.askAll(&p) {
+		if r.dead {
+			continue
+		}
 		v := r.Verdict
 		member, _ := m.store.State().Member(r.Node)
+		// A link stores one target ID, so every node must reach the topic that the first one did.
 		bothPassed := v.Failure == nil && len(all) > 0 && all[0].Failure == nil
 		switch {
-		case r.dead:
-			continue
 		case r.Silent && member.Level < metastore.LevelChildren:
 			v.Failure = Failf(OldRelease, "node %s runs an older release", r.Node)
 		case r.Silent:

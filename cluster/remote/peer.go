@@ -152,7 +152,15 @@ func (p *peer) noteLocked(f *Failure, took time.Duration) {
 		p.noteAcceptedLocked()
 		return
 	}
+	p.shrinkLocked(f, took)
+	if f.Class.ofRemote() && p.gate.closedBy == nil {
+		p.strikeLocked(f)
+	}
+}
 
+// shrinkLocked halves the size of requests if a failure suggests that they are too large. After a
+// timeout it also halves their number.
+func (p *peer) shrinkLocked(f *Failure, took time.Duration) {
 	timedOut := f.TimedOut || took >= slowFailure
 	bodyTooLarge := f.Class == RecordTooLarge && f.message == 0 // the remote named no record
 	if timedOut {
@@ -162,10 +170,11 @@ func (p *peer) noteLocked(f *Failure, took time.Duration) {
 		p.chunkBytes = max(p.chunkBytes/2, minChunkBytes)
 		p.accepted = 0
 	}
+}
 
-	if !f.Class.ofRemote() || p.gate.closedBy != nil {
-		return
-	}
+// strikeLocked counts a failure of the whole remote against the open gate. Unavailability may be
+// brief, so it takes maxStrikes to close the gate. Any other such failure closes it at once.
+func (p *peer) strikeLocked(f *Failure) {
 	p.gate.strikes++
 	if f.Class.state() != Unavailable || p.gate.strikes >= maxStrikes {
 		p.closeGateLocked(f)
@@ -201,8 +210,7 @@ func (p *peer) noteContactLocked(f *Failure) {
 }
 
 // closeGateLocked closes the gate. Only accepted records reset its backoff, because a remote may
-// pass
-// its checks and still reject them.
+// pass its checks and still reject them.
 func (p *peer) closeGateLocked(f *Failure) {
 	g := &p.gate
 	g.pause = min(max(2*g.pause, minBackoff), maxBackoff)

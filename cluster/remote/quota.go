@@ -49,13 +49,16 @@ type quotas struct {
 
 // spend counts a use. The error is a [*QuotaError].
 func (m *Remotes) spend(q quota) error {
-	now, all := m.env.Now(), &m.quotas
+	now := m.env.Now()
+	all := &m.quotas
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.uses = slices.DeleteFunc(all.uses, func(u use) bool { return u.until <= now })
-	same := slices.DeleteFunc(slices.Clone(all.uses), func(u use) bool { return u.quota != q })
-	if len(same) >= q.limit {
-		return &QuotaError{q.what, same[0].until.Sub(now)}
+
+	spent := slices.DeleteFunc(slices.Clone(all.uses), func(u use) bool { return u.quota != q })
+	if len(spent) >= q.limit {
+		// There is room again when the oldest use expires.
+		return &QuotaError{What: q.what, After: spent[0].until.Sub(now)}
 	}
 	all.uses = append(all.uses, use{q, now.Add(q.within)})
 	return nil

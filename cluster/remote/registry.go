@@ -81,16 +81,19 @@ func (m *Remotes) Update(name string, e Edit, by string, guards ...metastore.Gua
 func (m *Remotes) put(
 	e Edit, by string, base func(*metastore.State) *metastore.Remote, guards ...metastore.Guard,
 ) error {
-	switch {
-	case !m.Enabled():
+	if !m.Enabled() {
 		return ErrInsecure
-	case e.Password != nil && !m.opts.HopEncrypted:
-		return fmt.Errorf("%w: put TLS in front of the node, and set remotes.api_hop_encrypted", ErrPrecondition)
-	case e.Password != nil:
+	}
+	if e.Password != nil {
+		if !m.opts.HopEncrypted {
+			return fmt.Errorf("%w: put TLS in front of the node, and set remotes.api_hop_encrypted",
+				ErrPrecondition)
+		}
 		if err := m.checkCanEncrypt(); err != nil {
 			return err
 		}
 	}
+
 	err := m.write(func(s *metastore.State) (metastore.Change, error) {
 		if base(s) == nil {
 			return metastore.Change{}, metastore.ErrRemoteNotFound
@@ -148,23 +151,33 @@ func (m *Remotes) edit(r *metastore.Remote, e Edit, by string) error {
 			return invalid("limits has an unknown field, or a value of the wrong type")
 		}
 	}
+
+	// Connect only validates the URL and the certificates. It does not use the network.
 	conn, err := m.opts.Connector.Connect(r)
 	if err != nil {
 		return invalid("%v", err)
 	}
 	conn.Close()
-	switch {
-	case e.Password == nil && bytes.Equal(before, binding(r)):
-		return nil
-	case e.Password == nil: // otherwise any administrator could send the password to any host
+
+	if e.Password != nil {
+		return m.setPassword(r, *e.Password, by)
+	}
+	if !bytes.Equal(before, binding(r)) {
+		// Otherwise any administrator could send the stored password to any host.
 		return invalid("changing url, username or ca_pem requires the password")
-	case len(*e.Password) < minPassword || len(*e.Password) > maxPassword:
+	}
+	return nil
+}
+
+// setPassword stores a new password in r. The fields that it is bound to must be final (M5).
+func (m *Remotes) setPassword(r *metastore.Remote, password, by string) error {
+	if len(password) < minPassword || len(password) > maxPassword {
 		return invalid("the password must be %d to %d bytes long", minPassword, maxPassword)
 	}
 	r.CredentialVersion++
 	r.Password.SetAt = m.unixNow()
 	r.Password.SetBy = by
-	m.encrypt(r, *e.Password)
+	m.encrypt(r, password)
 	return nil
 }
 

@@ -98,12 +98,15 @@ func (m *Remotes) followLocked() {
 		return
 	}
 	m.state = state
+
+	// A peer stands for one revision of a remote, so a changed remote gets a new peer.
 	m.peers = slices.DeleteFunc(m.peers, func(p *peer) bool {
-		now := state.Remote(p.Name)
-		if now != nil && now.ID == p.ID && now.Revision == p.Revision {
+		current := state.Remote(p.Name)
+		unchanged := current != nil && current.ID == p.ID && current.Revision == p.Revision
+		if unchanged {
 			return false
 		}
-		if now == nil {
+		if current == nil {
 			m.opts.Event(Removed{p.Name})
 		}
 		p.close()
@@ -114,6 +117,8 @@ func (m *Remotes) followLocked() {
 			m.peers = append(m.peers, m.newPeer(r))
 		}
 	}
+
+	// The targets come last, because they look up their peers.
 	for _, t := range m.targets {
 		t.followLocked()
 	}
@@ -126,9 +131,10 @@ func (m *Remotes) peerLocked(name string) *peer {
 	return nil
 }
 
-// round starts the checks that are due.
+// round starts the checks that are due, and returns when the next one is.
 func (m *Remotes) round() env.Instant {
-	now, next := m.env.Now(), env.Forever
+	now := m.env.Now()
+	next := env.Forever
 	var due []func()
 	m.mu.Lock()
 	m.followLocked()

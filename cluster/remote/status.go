@@ -64,11 +64,20 @@ func (m *Remotes) StatusOf(child *fanout.Child) Status {
 			s.VerifiedAt = c.VerifiedAt
 		}
 		s.LagSeconds = max(s.LagSeconds, float64(p.AgeMs)/1000)
-		s.Drained = s.Drained && startOf(p.Of, FromUnconsumed) >= child.Start(p.Of.Partition).Offset
+		s.Drained = s.Drained && consumedToStart(child, p.Of)
 	}
+
 	s.Headroom = m.Headroom(child.Parent, s.LagSeconds)
-	s.Unverified = m.unixNow()-max(s.VerifiedAt, child.Remote.CreatedAt) > unverifiedAfter
+	// The attach checked the target too, so a new link does not start out unverified.
+	checkedAt := max(s.VerifiedAt, child.Remote.CreatedAt)
+	s.Unverified = m.unixNow()-checkedAt > unverifiedAfter
 	return s
+}
+
+// consumedToStart reports whether a partition has no unconsumed record below the child's attach
+// point. The child never gets such a record, so only the parent's consumers can process it.
+func consumedToStart(child *fanout.Child, p *fanout.Partition) bool {
+	return startOf(p, FromUnconsumed) >= child.Start(p.Partition).Offset
 }
 
 // Headroom returns the seconds until a parent may remove a record of the given age, or nil for
