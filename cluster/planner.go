@@ -15,8 +15,10 @@ const MaxMoves = 8
 // status reports, which must not delay failure detection.
 func (c *controller) planRound() env.Instant {
 	term, leads := c.leading()
+	// The tracker's history lasts only while this node leads in one term and has moves to plan.
 	if term != c.trackedTerm || !leads || !needsPlanning(c.node.State()) {
-		c.tracker, c.trackedTerm = moveTracker{}, term
+		c.tracker = moveTracker{}
+		c.trackedTerm = term
 		c.stuck.Store(nil)
 	}
 	if leads {
@@ -66,7 +68,8 @@ func (c *controller) plan(term uint64) {
 
 // liveReports returns the status of each member, or nil if it is dead or does not respond.
 func (n *Node) liveReports() map[string]*Status {
-	views, asking := n.Members(), n.env.NewGroup()
+	views := n.Members()
+	asking := n.env.NewGroup()
 	for i := range views {
 		if v := &views[i]; !v.Dead {
 			asking.Go("status of "+v.ID, func() { n.ask(v) })
@@ -241,8 +244,10 @@ func (p *planner) drain() (change metastore.Change, doomed bool) {
 		if a.Moving() || !canLeave {
 			continue
 		}
-		to, failures := p.bestTarget(at), 0
+
+		to := p.bestTarget(at)
 		avoided := p.avoids(to, at)
+		failures := 0 // of this partition, with any target
 		for _, m := range p.receivers {
 			h := p.history(at, m.ID)
 			failures += h.failures

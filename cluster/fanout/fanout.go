@@ -143,12 +143,31 @@ func (f *Fanout) follow() env.Instant {
 	f.stopFeeds(func(d *feed) bool {
 		return !d.current(state) || len(state.Children(d.at.Topic)) == 0
 	})
+	f.dropEndedSeals(state)
+	f.startFeeds(state)
+
+	// A new feed copies these when it starts, so they change only now.
+	f.last = state
+	f.crashed = false
+
+	for _, d := range f.running {
+		d.loop.Wake() // its links may have changed, and a new feed may have missed commits
+	}
+	return env.Forever
+}
+
+// dropEndedSeals forgets the sealed partitions whose epoch has ended.
+func (f *Fanout) dropEndedSeals(state *metastore.State) {
 	f.mu.Lock()
+	defer f.mu.Unlock()
 	maps.DeleteFunc(f.sealed, func(at metastore.PartitionEpoch, _ bool) bool {
 		a, found := state.Assignment(at)
 		return !found || a.Epoch > at.Epoch
 	})
-	f.mu.Unlock()
+}
+
+// startFeeds starts a feed for each local parent partition that has none, and publishes the index.
+func (f *Fanout) startFeeds(state *metastore.State) {
 	feeds := make(map[base.Key]*feed)
 	for _, d := range f.running {
 		feeds[keyOf(d.at)] = d
@@ -166,12 +185,6 @@ func (f *Fanout) follow() env.Instant {
 		}
 	}
 	f.feeds.Store(&feeds)
-	f.last = state
-	f.crashed = false
-	for _, d := range f.running {
-		d.loop.Wake() // its links may have changed, and a new feed may have missed commits
-	}
-	return env.Forever
 }
 
 // stopFeeds stops the selected feeds concurrently, because each may have to drain and save.

@@ -84,6 +84,8 @@ func (d *feed) round() env.Instant {
 	if now < d.retry.until {
 		return d.retry.until
 	}
+
+	// Save the cursors, at most once per saveEvery.
 	if err == nil && d.isUnsaved() {
 		if now < d.saveAt {
 			return d.saveAt
@@ -92,6 +94,7 @@ func (d *feed) round() env.Instant {
 			d.saveAt = now.Add(saveEvery)
 		}
 	}
+
 	if d.retry.note(d.fanout.env.Now(), err) {
 		d.fanout.opts.Event(CursorsFailed{d.at, err})
 	}
@@ -116,6 +119,7 @@ func (d *feed) follow() error {
 	if err != nil {
 		return err
 	}
+
 	var workers, added []*worker
 	for _, link := range state.Children(d.at.Topic) {
 		at := slices.IndexFunc(d.workers, func(w *worker) bool { return w.name.Epoch == link.Epoch })
@@ -130,6 +134,7 @@ func (d *feed) follow() error {
 	ended := slices.DeleteFunc(slices.Clone(d.workers), func(w *worker) bool {
 		return slices.Contains(workers, w)
 	})
+
 	d.mu.Lock()
 	d.workers = workers
 	d.followed = state
@@ -138,6 +143,7 @@ func (d *feed) follow() error {
 		d.unsaved = true
 	}
 	d.mu.Unlock()
+
 	for _, w := range added {
 		w.loop.Start("fan-out worker", w.round)
 	}
@@ -155,6 +161,7 @@ func (d *feed) load() error {
 	if _, err := d.fanout.engine.PartitionStatus(d.at); err != nil {
 		return err
 	}
+
 	var file topicdir.Cursors
 	err := d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
 		file, err = d.read(dir)
@@ -164,14 +171,18 @@ func (d *feed) load() error {
 		d.fanout.opts.Event(CursorsFailed{d.at, err})
 		err = nil
 	}
+	if err != nil {
+		return err
+	}
+
 	// An older state lacks links that have a cursor, and the next save would drop those cursors.
-	if err == nil && file.Version > d.fanout.store.Version() {
-		err = d.fanout.store.Confirm()
+	if file.Version > d.fanout.store.Version() {
+		if err := d.fanout.store.Confirm(); err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		d.found = &file
-	}
-	return err
+	d.found = &file
+	return nil
 }
 
 func (d *feed) read(dir vfs.Dir) (topicdir.Cursors, error) {
@@ -324,7 +335,7 @@ func (d *feed) drain() {
 		if len(busy) == 0 {
 			return
 		}
-		if e.Now() >= until {
+		if e.Now() >= until { // cancel the requests, and keep polling until Send has returned
 			for _, w := range busy {
 				w.sink.Close()
 			}

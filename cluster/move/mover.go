@@ -134,6 +134,8 @@ func (m *Mover) reconcile() env.Instant {
 			m.locked(func() { mv.deadSince = min(mv.deadSince, m.env.Now()) })
 		}
 	}
+
+	// An ended move stays registered until its task returns, which wakes this loop again.
 	for _, mv := range m.all() {
 		if mv.active() {
 			continue

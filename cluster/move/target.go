@@ -110,13 +110,8 @@ func (t *target) attempt() error {
 	if !c.Final {
 		err = t.complete(c)
 	}
-	// Start afresh by saving an empty manifest, but not while the source is dead: the copy may then
-	// be all that is left.
-	if errors.Is(err, errUnverifiable) && t.badCopies < maxCopies && t.silence() == 0 {
-		t.badCopies++
-		if t.badCopies < maxCopies {
-			err = errors.Join(err, c.save(topicdir.Manifest{Committed: -1}))
-		}
+	if errors.Is(err, errUnverifiable) {
+		err = t.discardBadCopy(c, err)
 	}
 	if errors.Is(err, errNoRoom) {
 		_ = c.trim() // to free the partial files; the next attempt reports a failure
@@ -131,6 +126,20 @@ func (t *target) attempt() error {
 		return t.propose(metastore.Flip(t.at))
 	}
 	return t.propose(metastore.Promote(t.at, c.End))
+}
+
+// discardBadCopy counts a copy that failed verification with cause. If another copy is allowed, it
+// starts afresh by saving an empty manifest. It returns cause, joined with any error from saving.
+func (t *target) discardBadCopy(c *incoming, cause error) error {
+	// While the source is dead, the copy may be all that is left.
+	if t.badCopies >= maxCopies || t.silence() != 0 {
+		return cause
+	}
+	t.badCopies++
+	if t.badCopies == maxCopies {
+		return cause
+	}
+	return errors.Join(cause, c.save(topicdir.Manifest{Committed: -1}))
 }
 
 // complete finalizes the copy, with or without the source.
@@ -238,16 +247,18 @@ func (t *target) round(c *incoming, op wire.Op, urgent bool) (copied int64, err 
 	defer cache.close()
 	return missing, c.reach(goal, func(f file, at int64) (wire.Chunk, error) {
 		chunk, err := cache.fetch(f, at)
-		if err == nil && chunk.Data == nil {
+		if err == nil && chunk.Data == nil { // a cache miss
 			chunk, err = t.fetch(f, at, urgent || m.Sealed)
 		}
-		if err == nil {
-			err = t.fits(c, f.Size-at) // checked after the wait, because other writers also use space
+		if err != nil {
+			return chunk, err
 		}
-		if err == nil {
-			t.advance(f, at, int64(len(chunk.Data)))
+		// Check again after the wait for the chunk, because other writers also use space.
+		if err := t.fits(c, f.Size-at); err != nil {
+			return chunk, err
 		}
-		return chunk, err
+		t.advance(f, at, int64(len(chunk.Data)))
+		return chunk, nil
 	})
 }
 
