@@ -52,6 +52,7 @@ func goalTable(reached map[string]int, scope check.Scope) string {
 		fmt.Fprintf(t, "  %s\t%s\t%s\n", g.ID, count, g.What)
 	}
 	t.Flush()
+
 	var others []string
 	for _, name := range slices.Sorted(maps.Keys(reached)) {
 		if !check.IsGoal(name) {
@@ -65,20 +66,25 @@ func goalTable(reached map[string]int, scope check.Scope) string {
 // column is a kind of crash or fault that can hit a call.
 type column struct {
 	name  string
-	count func(at sim.CallPlace) int64
-	can   func(op sim.Op) bool
+	count func(at sim.CallPlace) int64 // hits on one kind of call and file
+	can   func(op sim.Op) bool         // whether it can hit op at all
 }
 
+// columns returns the columns of faultTable: both kinds of crash, then every disk fault.
 func columns(s sim.Stats) []column {
 	crash := func(kind sim.CrashKind) func(sim.CallPlace) int64 {
 		return func(at sim.CallPlace) int64 { return s.Calls[at].Crashed[kind] }
 	}
+	anyOp := func(sim.Op) bool { return true }
 	list := []column{
-		{"crash", crash(sim.ProcessCrash), func(sim.Op) bool { return true }},
-		{"power", crash(sim.PowerFailure), func(sim.Op) bool { return true }},
+		{"crash", crash(sim.ProcessCrash), anyOp},
+		{"power", crash(sim.PowerFailure), anyOp},
 	}
 	for _, f := range sim.Faults() {
-		list = append(list, column{f.String(), func(at sim.CallPlace) int64 { return int64(s.Faults[sim.FaultCount{Fault: f, CallPlace: at}]) }, f.Strikes})
+		count := func(at sim.CallPlace) int64 {
+			return int64(s.Faults[sim.FaultCount{Fault: f, CallPlace: at}])
+		}
+		list = append(list, column{f.String(), count, f.Strikes})
 	}
 	return list
 }
@@ -93,12 +99,14 @@ func faultTable(s sim.Stats) string {
 		fmt.Fprintf(t, "%s\t", c.name)
 	}
 	fmt.Fprintln(t)
+
 	places := slices.SortedFunc(maps.Keys(s.Calls), func(a, b sim.CallPlace) int {
 		if a.File != b.File {
 			return strings.Compare(a.File, b.File)
 		}
 		return int(a.Op) - int(b.Op)
 	})
+
 	never, cells := 0, 0
 	for _, at := range places {
 		fmt.Fprintf(t, "%s\t%v\t%d\t", at.File, at.Op, s.Calls[at].Passed)
@@ -128,32 +136,41 @@ func pointTable(s sim.Stats) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "reached\tpreempted\tdelayed\tcrash\tpower\t")
-	names := workload.Points()
-	for name := range s.Points { // order-free: sorted below
-		if !slices.Contains(names, name) {
-			names = append(names[:len(names):len(names)], name)
-		}
-	}
-	slices.Sort(names)
-	never, beyond, uncut := 0, 0, 0
+
+	names := pointNames(s)
+	var never, unreachable, undisturbed int
 	for _, name := range names {
 		p := s.Points[name]
 		if why := workload.Unreachable(name); why != "" && p.Passed == 0 {
-			beyond++
+			unreachable++
 			fmt.Fprintf(t, "–\t\t\t\t\t  %s (%s)\n", name, why)
 			continue
 		}
+		crashes := p.Crashed[sim.ProcessCrash]
+		powerLosses := p.Crashed[sim.PowerFailure]
 		if p.Passed == 0 {
 			never++
-		} else if p.Switched == 0 || p.Crashed[sim.ProcessCrash]+p.Crashed[sim.PowerFailure] == 0 {
-			uncut++
+		} else if p.Switched == 0 || crashes+powerLosses == 0 {
+			undisturbed++
 		}
 		fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t  %s\n",
-			p.Passed, p.Switched, p.Lingered, p.Crashed[sim.ProcessCrash], p.Crashed[sim.PowerFailure], name)
+			p.Passed, p.Switched, p.Lingered, crashes, powerLosses, name)
 	}
 	t.Flush()
 	return fmt.Sprintf("\nnamed points: preemptions, delays and crashes at each (%d of %d never reached, %d more unreachable here, %d never preempted or never crashed)\n%s",
-		never, len(names), beyond, uncut, b.String())
+		never, len(names), unreachable, undisturbed, b.String())
+}
+
+// pointNames returns the points that the workload lists or that s has counts for, sorted.
+func pointNames(s sim.Stats) []string {
+	names := slices.Clone(workload.Points())
+	for name := range s.Points { // order-free: sorted below
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // excuseTable shows how often the checkers tolerated each deviation, and the closest call for each
@@ -162,9 +179,10 @@ func excuseTable(total workload.Result) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprint(t, "\nexcuses: what the checkers tolerated, how often and why\n")
-	for _, e := range slices.SortedFunc(maps.Keys(total.Excuses), func(a, b check.Excuse) int {
+	excuses := slices.SortedFunc(maps.Keys(total.Excuses), func(a, b check.Excuse) int {
 		return cmp.Or(cmp.Compare(a.What, b.What), cmp.Compare(a.Cause, b.Cause))
-	}) {
+	})
+	for _, e := range excuses {
 		fmt.Fprintf(t, "  %s\t%d\t%s\n", e.What, total.Excuses[e], e.Cause)
 	}
 	fmt.Fprint(t, "\nbudgets: the largest share that any run used\n")
@@ -184,6 +202,8 @@ func pairTable(s workload.Summary) string {
 	all := workload.Pairs()
 	fmt.Fprintf(&b, "\nfeature × fault pairs in cluster runs: %d of %d never met\n",
 		len(all)-len(s.Pairs), len(all))
+
+	// One line per feature, with all the faults that it never met.
 	last := ""
 	for _, p := range all {
 		switch {

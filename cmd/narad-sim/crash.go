@@ -119,7 +119,8 @@ func (f *crashFlags) validate(*pflag.FlagSet) error {
 func (f *crashFlags) run() int {
 	// Unlike elsewhere, a second signal does not kill the process, which would leave the mount
 	// behind. Stopping takes no time, because the commands are killed.
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	ctx, stop := signal.NotifyContext(context.Background(),
+		os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	defer stop()
 	run := f.search
 	if f.replay != "" {
@@ -133,23 +134,65 @@ func (f *crashFlags) run() int {
 	return status
 }
 
+// search records the workload, checks its crash states, and returns the exit status.
 func (f *crashFlags) search(ctx context.Context) (int, error) {
-	if f.report != "" { // find out now, not after the search
+	if f.report != "" {
+		// Find out now, not after the search, whether the report can be written.
 		file, err := os.OpenFile(f.report, os.O_WRONLY|os.O_CREATE, 0o644)
 		if err != nil {
 			return 0, err
 		}
 		file.Close()
-		defer func() {
-			if info, err := os.Lstat(f.report); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
-				os.Remove(f.report)
-			}
-		}()
+		defer removeIfEmpty(f.report)
 	}
+
 	began := time.Now()
 	bar := newProgress(int(f.config.Budget.Seconds()), "s")
+	f.config.Progress = f.showProgress(bar)
+	fmt.Fprintln(os.Stderr, "recording the workload")
+	r, err := crash.Run(ctx, f.config)
+	bar.clear()
+	if err != nil {
+		return 0, err
+	}
+
+	if f.report != "" {
+		var page bytes.Buffer
+		if err := report.CrashHTML(&page, r); err != nil {
+			return 0, err
+		}
+		if err := os.WriteFile(f.report, page.Bytes(), 0o644); err != nil {
+			return 0, err
+		}
+	}
+
+	v := verdict{took: time.Since(began), interrupted: r.Stopped == crash.Interrupted}
+	v.what = fmt.Sprintf("%s (%s model, %s)", english.Plural(r.States, "crash state", ""), r.Model, r.Stopped)
+	if n := len(r.Failures); n > 0 {
+		v.failures = []string{fmt.Sprintf("%s in %s",
+			english.Plural(n, "distinct failure", ""), english.Plural(r.FailingStates, "state", ""))}
+		v.next = r.Failures[0].Replay
+	}
+
+	if f.json {
+		return v.write(os.Stderr), printCrashJSON(r)
+	}
+	for i, failure := range r.Failures {
+		fmt.Println()
+		failure.Write(os.Stdout, i+1)
+	}
+	fmt.Println()
+	for _, note := range r.Notes {
+		fmt.Printf("note  %s\n", note)
+	}
+	return v.write(os.Stdout), nil
+}
+
+// showProgress returns a callback for crash.Config.Progress that updates bar, and announces each
+// failure once.
+func (f *crashFlags) showProgress(bar *progress) func(*crash.Result) {
 	announced := 0
-	f.config.Progress = func(r *crash.Result) {
+	return func(r *crash.Result) {
 		switch {
 		case r.Seconds > 0:
 			for ; announced < len(r.Failures); announced++ {
@@ -166,42 +209,17 @@ func (f *crashFlags) search(ctx context.Context) (int, error) {
 				english.Plural(r.Acks, "ack", ""), f.config.Budget)
 		}
 	}
-	fmt.Fprintln(os.Stderr, "recording the workload")
-	r, err := crash.Run(ctx, f.config)
-	bar.clear()
-	if err != nil {
-		return 0, err
-	}
-	if f.report != "" {
-		var page bytes.Buffer
-		if err := report.CrashHTML(&page, r); err != nil {
-			return 0, err
-		}
-		if err := os.WriteFile(f.report, page.Bytes(), 0o644); err != nil {
-			return 0, err
-		}
-	}
-	v := verdict{took: time.Since(began), interrupted: r.Stopped == crash.Interrupted}
-	v.what = fmt.Sprintf("%s (%s model, %s)", english.Plural(r.States, "crash state", ""), r.Model, r.Stopped)
-	if n := len(r.Failures); n > 0 {
-		v.failures = []string{fmt.Sprintf("%s in %s",
-			english.Plural(n, "distinct failure", ""), english.Plural(r.FailingStates, "state", ""))}
-		v.next = r.Failures[0].Replay
-	}
-	if f.json {
-		return v.write(os.Stderr), printCrashJSON(r)
-	}
-	for i, failure := range r.Failures {
-		fmt.Println()
-		failure.Write(os.Stdout, i+1)
-	}
-	fmt.Println()
-	for _, note := range r.Notes {
-		fmt.Printf("note  %s\n", note)
-	}
-	return v.write(os.Stdout), nil
 }
 
+// removeIfEmpty removes path if it is an empty regular file.
+func removeIfEmpty(path string) {
+	info, err := os.Lstat(path)
+	if err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+		os.Remove(path)
+	}
+}
+
+// recheck runs the check on the failure saved in --replay, and returns the exit status.
 func (f *crashFlags) recheck(ctx context.Context) (int, error) {
 	began := time.Now()
 	o, err := crash.Replay(ctx, f.config, f.replay)

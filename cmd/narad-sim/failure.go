@@ -79,7 +79,8 @@ func (f *failureFlags) check(single bool) error {
 // loadCase returns the case selected by --seed or --plan.
 func (f *flags) loadCase() (workload.Case, error) {
 	if f.failure.plan == "" {
-		return workload.NewCase(workload.Options{Seed: f.seed, Profile: f.campaign.Profile}, workload.Result{}), nil
+		o := workload.Options{Seed: f.seed, Profile: f.campaign.Profile}
+		return workload.NewCase(o, workload.Result{}), nil
 	}
 	b, err := os.ReadFile(f.failure.plan)
 	if err != nil {
@@ -117,21 +118,24 @@ func single(f flags) int {
 	case !a.shows() && a.regression == "":
 		return replay(f, c)
 	}
-	if err == nil && a.regression != "" {
-		err = writeRegression(c, a.regression)
+	if err != nil {
+		return cannotRun(err)
+	}
+	if a.regression != "" {
+		if err := writeRegression(c, a.regression); err != nil {
+			return cannotRun(err)
+		}
 	}
 
 	// Then run the resulting case once more, for the view and the verdict.
 	var r workload.Result
-	switch {
-	case err != nil:
-	case a.shows():
+	if a.shows() {
 		r, err = show(c, a, f.mutant.String())
-	default:
+		if err != nil {
+			return cannotRun(err)
+		}
+	} else {
 		r = workload.Run(c.Options())
-	}
-	if err != nil {
-		return cannotRun(err)
 	}
 
 	v := verdict{what: fmt.Sprintf("seed %d", c.Seed), took: f.searched + time.Since(start)}

@@ -54,8 +54,10 @@ func writeRegression(c workload.Case, dir string) error {
 			return errors.New("this run passes, so it cannot be saved as a regression")
 		}
 		c = workload.NewCase(c.Options(), r)
-		c.Commit, c.Mutant = commit(), planted
+		c.Commit = commit()
+		c.Mutant = planted
 	}
+
 	folder := filepath.Join(dir, "testdata", "regressions")
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return err
@@ -65,6 +67,11 @@ func writeRegression(c workload.Case, dir string) error {
 		return err
 	}
 	fmt.Println("wrote", plan)
+	return ensureRegressionTest(dir)
+}
+
+// ensureRegressionTest adds regressionTest to the package in dir, unless its file exists.
+func ensureRegressionTest(dir string) error {
 	test := filepath.Join(dir, "regressions_test.go")
 	if _, err := os.Stat(test); err == nil {
 		return nil
@@ -84,8 +91,11 @@ var notName = regexp.MustCompile(`[^a-z0-9]+`)
 
 // regressionName derives a file name from the failure's fingerprint and the trace hash.
 func regressionName(c workload.Case) string {
-	name := strings.Trim(notName.ReplaceAllString(strings.ToLower(c.Fingerprint), "-"), "-")
-	return strings.Trim(name[:min(len(name), 60)], "-") + "-" + c.Hash[:min(len(c.Hash), 8)]
+	name := notName.ReplaceAllString(strings.ToLower(c.Fingerprint), "-")
+	name = strings.Trim(name, "-")
+	name = strings.Trim(name[:min(len(name), 60)], "-") // the cut may end on a dash
+	shortHash := c.Hash[:min(len(c.Hash), 8)]
+	return name + "-" + shortHash
 }
 
 // packageName returns the name of the external test package in a directory.
@@ -102,6 +112,8 @@ func packageName(dir string) (string, error) {
 		}
 		return strings.TrimSuffix(f.Name.Name, "_test") + "_test", nil
 	}
+
+	// There is no Go file yet, so name the package after its directory.
 	abs, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err

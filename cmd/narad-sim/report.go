@@ -14,15 +14,17 @@ import (
 )
 
 // show runs the case and produces the output selected by --until, --explain and --report. patch is
-// that of the planted mutant, if any.
+// the planted mutant's patch, if any.
 func show(c workload.Case, a failureFlags, patch string) (workload.Result, error) {
 	o := c.Options()
 	o.Watch = &workload.Watch{Until: a.until}
 	r := report.Record(c, o)
-	r.PlanFile, r.Patch = a.plan, patch
+	r.Patch = patch
+	r.PlanFile = a.plan
 	if a.shrink {
 		r.PlanFile = planPath(c, a)
 	}
+
 	if a.until != 0 {
 		fmt.Print(r.State)
 	} else if r.Result.Err != nil {
@@ -35,6 +37,7 @@ func show(c workload.Case, a failureFlags, patch string) (workload.Result, error
 		r.Explain(os.Stdout)
 		fmt.Println()
 	}
+
 	if a.report == "" {
 		return r.Result, nil
 	}

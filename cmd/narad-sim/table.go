@@ -19,34 +19,50 @@ import (
 func summaryLine(s workload.Summary) string {
 	x := s.Total
 	return fmt.Sprintf("%v simulated: %d process crashes, %d power losses, %s messages accepted, %s acked (--tables shows more)\n",
-		s.Simulated.Round(time.Second), x.Stats.ProcessCrashes, x.Stats.PowerLosses, humanize.Comma(int64(x.Accepted)), humanize.Comma(int64(x.Acked)))
+		s.Simulated.Round(time.Second), x.Stats.ProcessCrashes, x.Stats.PowerLosses,
+		humanize.Comma(int64(x.Accepted)), humanize.Comma(int64(x.Acked)))
 }
 
 // table formats a campaign's statistics.
 func table(s workload.Summary, c workload.Campaign) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	row := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
+	row := func(name, format string, args ...any) {
+		fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...))
+	}
 	x := s.Total
+
 	row("seeds", "%d (%d to %d), profile %s", s.Seeds, c.First, c.First+uint64(c.Seeds)-1, c.Profile)
 	if c.Sample {
 		row("", "%d of them sample the other profiles", c.Runs()-c.Seeds)
 	}
 	row("failures", "%d%s", len(s.Failures), seeds(s.Failures))
 	if c.Twice {
-		row("run twice", "%d with equal trace hashes, %d diverged%s", s.Seeds-len(s.Diverged), len(s.Diverged), seeds(s.Diverged))
+		row("run twice", "%d with equal trace hashes, %d diverged%s",
+			s.Seeds-len(s.Diverged), len(s.Diverged), seeds(s.Diverged))
 	}
-	row("simulated time", "%v in %v: %.0f times real time; %.0f times per core for runs under an hour", s.Simulated.Round(time.Second), s.Real.Round(time.Millisecond), s.Simulated.Seconds()/s.Real.Seconds(), s.ShortRatio())
-	row("speed", "%.0f seeds a minute, %d at a time; median run %v of simulated time", float64(s.Seeds)/s.Real.Minutes(), workers(c), s.Median().Round(100*time.Millisecond))
-	row("scheduler", "%d steps, %.2f million a second, %d starvations", x.Stats.Steps, float64(x.Stats.Steps)/s.Real.Seconds()/1e6, x.Stats.Starved)
+
+	row("simulated time", "%v in %v: %.0f times real time; %.0f times per core for runs under an hour",
+		s.Simulated.Round(time.Second), s.Real.Round(time.Millisecond),
+		s.Simulated.Seconds()/s.Real.Seconds(), s.ShortRatio())
+	row("speed", "%.0f seeds a minute, %d at a time; median run %v of simulated time",
+		float64(s.Seeds)/s.Real.Minutes(), workers(c), s.Median().Round(100*time.Millisecond))
+	row("scheduler", "%d steps, %.2f million a second, %d starvations",
+		x.Stats.Steps, float64(x.Stats.Steps)/s.Real.Seconds()/1e6, x.Stats.Starved)
+
 	row("process crashes", "%d; seeds without one: %d", x.Stats.ProcessCrashes, s.WithoutProcessCrash)
 	row("lying disks", "%d seeds ended early", s.EndedEarly)
 	row("power losses", "%d", x.Stats.PowerLosses)
 	row("crashes in recovery", "%d", x.RecoveryCrashes)
 	row("graceful stops", "%d", x.GracefulStops)
-	row("disk", "%d calls, %d stalls, %d unsynced sectors lost, %d writes torn, %d directory entries lost, %d writes cut by a crash", x.Stats.DiskOps, x.Stats.Stalls, x.Stats.Losses.SectorsLost, x.Stats.Losses.TornWrites, x.Stats.Losses.NamesLost, x.Stats.PartialWrites)
+	row("disk", "%d calls, %d stalls, %d unsynced sectors lost, %d writes torn, "+
+		"%d directory entries lost, %d writes cut by a crash",
+		x.Stats.DiskOps, x.Stats.Stalls, x.Stats.Losses.SectorsLost, x.Stats.Losses.TornWrites,
+		x.Stats.Losses.NamesLost, x.Stats.PartialWrites)
+
 	row("messages", "%d attempted, %d accepted, %d acked", x.Tried, x.Accepted, x.Acked)
-	row("engine", "%d commits, %d leases, %d deliveries seen by clients; %d quiescence checks", x.Commits, x.Leases, x.Delivered, x.QuiescenceChecks)
+	row("engine", "%d commits, %d leases, %d deliveries seen by clients; %d quiescence checks",
+		x.Commits, x.Leases, x.Delivered, x.QuiescenceChecks)
 	row("redeliveries", "%s", counts(x.Causes))
 	row("porcupine", "%d histories linearizable, %d timed out", x.Histories, x.UnknownHistories)
 	row("corrupt records", "%d skipped", x.Corrupt)
@@ -54,6 +70,7 @@ func table(s workload.Summary, c workload.Campaign) string {
 	return b.String()
 }
 
+// seeds lists the seeds of failures as a suffix for their count, or returns "" if there are none.
 func seeds(failures []workload.Result) string {
 	if len(failures) == 0 {
 		return ""
@@ -65,6 +82,7 @@ func seeds(failures []workload.Result) string {
 	return ": seeds " + strings.Join(list, " ")
 }
 
+// counts formats m as "key count" pairs, sorted by key.
 func counts(m map[string]int) string {
 	var parts []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
@@ -112,10 +130,20 @@ type failureJSON struct {
 func summaryJSON(s workload.Summary) campaignJSON {
 	x := s.Total
 	r := campaignJSON{
-		Seeds: s.Seeds, Failures: []failureJSON{}, RealS: s.Real.Seconds(), SimS: s.Simulated.Seconds(),
-		Steps: x.Stats.Steps, Crashes: x.Stats.ProcessCrashes, Power: x.Stats.PowerLosses, Recovery: x.RecoveryCrashes,
-		Torn: x.Stats.Losses.TornWrites, Accepted: x.Accepted, Acked: x.Acked, Causes: x.Causes, Goals: x.Goals,
-		Checks: slices.Collect(x.Checks.All()),
+		Seeds:    s.Seeds,
+		Failures: []failureJSON{}, // encoded as [], not null
+		RealS:    s.Real.Seconds(),
+		SimS:     s.Simulated.Seconds(),
+		Steps:    x.Stats.Steps,
+		Crashes:  x.Stats.ProcessCrashes,
+		Power:    x.Stats.PowerLosses,
+		Recovery: x.RecoveryCrashes,
+		Torn:     x.Stats.Losses.TornWrites,
+		Accepted: x.Accepted,
+		Acked:    x.Acked,
+		Causes:   x.Causes,
+		Goals:    x.Goals,
+		Checks:   slices.Collect(x.Checks.All()),
 	}
 	for _, d := range s.Diverged {
 		r.Diverged = append(r.Diverged, d.Seed)

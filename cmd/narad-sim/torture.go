@@ -91,13 +91,12 @@ func (f *tortureFlags) run() int {
 		return runInstead(hub)
 	}
 	work, err := os.MkdirTemp("", "narad-torture-")
-	if err == nil {
-		err = f.prepare(work)
-	}
 	if err != nil {
+		return cannotTorture(err)
+	}
+	if err := f.prepare(work); err != nil {
 		os.RemoveAll(work)
-		fmt.Fprintln(os.Stderr, "narad-sim torture:", err)
-		return exitUsage
+		return cannotTorture(err)
 	}
 
 	bar := newProgress(f.config.Kills, "kills")
@@ -106,10 +105,13 @@ func (f *tortureFlags) run() int {
 	}
 	ctx, stop := untilInterrupt()
 	defer stop()
-	defer announceInterrupt(ctx, bar, "the clients and the history check")()
+	stopAnnouncing := announceInterrupt(ctx, bar, "the clients and the history check")
+	defer stopAnnouncing()
+
 	start := time.Now()
 	r, err := torture.Run(ctx, f.config)
 	bar.clear()
+
 	v := f.verdict(r, err)
 	v.took = time.Since(start)
 	v.interrupted = ctx.Err() != nil
@@ -119,10 +121,15 @@ func (f *tortureFlags) run() int {
 		fmt.Printf("data kept in %s\n", f.config.Dir)
 	}
 	if err := f.writeReport(r); err != nil {
-		fmt.Fprintln(os.Stderr, "narad-sim torture:", err)
-		return exitUsage
+		return cannotTorture(err)
 	}
 	return v.write(os.Stdout)
+}
+
+// cannotTorture is cannotRun for the torture command.
+func cannotTorture(err error) int {
+	fmt.Fprintln(os.Stderr, "narad-sim torture:", err)
+	return exitUsage
 }
 
 // chooseNetwork picks a way to partition the network. If it returns a command, the caller must run
@@ -149,7 +156,8 @@ func runInstead(cmd *exec.Cmd) int {
 	if err := cmd.Start(); err != nil {
 		return usageError("narad-sim torture", err)
 	}
-	defer context.AfterFunc(ctx, func() { cmd.Process.Signal(os.Interrupt) })()
+	stopForwarding := context.AfterFunc(ctx, func() { cmd.Process.Signal(os.Interrupt) })
+	defer stopForwarding()
 	cmd.Wait() // the exit status holds the result
 	return cmd.ProcessState.ExitCode()
 }
@@ -187,12 +195,14 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 		v.failures = []string{err.Error()}
 		return v
 	}
+
 	fmt.Print(r.Text())
 	v.what = fmt.Sprintf("%d of %d server runs", r.Kills+r.Stops, f.config.Kills)
 	if f.config.Nodes > 1 {
 		v.what = fmt.Sprintf("%d kills, %d stops and %d network partitions on %d nodes",
 			r.Kills, r.Stops, r.Cuts, f.config.Nodes)
 	}
+
 	var kinds []string
 	for _, text := range r.Violations {
 		kinds = append(kinds, kindOf(errors.New(text)))
@@ -202,15 +212,20 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 		v.failures = append(v.failures, fmt.Sprintf("%d history checks timed out", r.Undecided))
 	}
 	if len(v.failures) == 0 {
-		fmt.Print(checkTable(slices.Values([]check.Count{
-			{Rules: "INV-01", Runs: r.Deliveries, What: "deliveries: the message was produced"},
-			{Rules: "INV-02", Runs: r.Produced.OK, What: "accepted messages: none is lost"},
-			{Rules: "INV-06", Runs: r.Linearizable, What: "message histories: linearizable"},
-			{Rules: "INV-08", Runs: r.Undone, What: "undone acks and nacks: each shortly before a kill"},
-			{Rules: "INV-15", Runs: r.Duplicates, What: "messages stored more than once: each copy has a cause"},
-		})))
+		fmt.Print(checkTable(slices.Values(tortureChecks(r))))
 	}
 	return v
+}
+
+// tortureChecks returns how often each check of the history ran.
+func tortureChecks(r *torture.Report) []check.Count {
+	return []check.Count{
+		{Rules: "INV-01", Runs: r.Deliveries, What: "deliveries: the message was produced"},
+		{Rules: "INV-02", Runs: r.Produced.OK, What: "accepted messages: none is lost"},
+		{Rules: "INV-06", Runs: r.Linearizable, What: "message histories: linearizable"},
+		{Rules: "INV-08", Runs: r.Undone, What: "undone acks and nacks: each shortly before a kill"},
+		{Rules: "INV-15", Runs: r.Duplicates, What: "messages stored more than once: each copy has a cause"},
+	}
 }
 
 // writeReport writes the HTML report, if one was requested and r is not nil.

@@ -120,19 +120,25 @@ func campaignVerdict(s workload.Summary, c workload.Campaign, missed []string) v
 	if s.Seeds < c.Runs() {
 		v.what = fmt.Sprintf("%d of %d seeds", s.Seeds, c.Runs())
 	}
+
 	if n := len(s.Failures); n > 0 {
 		kinds := make([]string, n)
 		for i, f := range s.Failures {
 			kinds[i] = kindOf(f.Err)
 		}
-		v.fail(reproduce(s.Failures[0].Seed, s.Failures[0].Profile)+" -explain", tally(kinds, "seed")...)
+		first := s.Failures[0]
+		v.fail(reproduce(first.Seed, first.Profile)+" -explain", tally(kinds, "seed")...)
 	}
 	if n := len(s.Diverged); n > 0 {
-		again := fmt.Sprintf("-seeds 1 -first %d -twice", s.Diverged[0].Seed)
-		v.fail(reproduceIn(again, s.Diverged[0].Profile), "nondeterminism in "+english.Plural(n, "seed", ""))
+		first := s.Diverged[0]
+		again := fmt.Sprintf("-seeds 1 -first %d -twice", first.Seed)
+		text := "nondeterminism in " + english.Plural(n, "seed", "")
+		v.fail(reproduceIn(again, first.Profile), text)
 	}
 	if n := len(s.Undecided); n > 0 {
-		v.fail(reproduce(s.Undecided[0].Seed, s.Undecided[0].Profile), "history check timed out in "+english.Plural(n, "seed", ""))
+		first := s.Undecided[0]
+		text := "history check timed out in " + english.Plural(n, "seed", "")
+		v.fail(reproduce(first.Seed, first.Profile), text)
 	}
 	if len(missed) > 0 {
 		again := fmt.Sprintf("-first %d -seeds %d -tables", c.First, c.Seeds)
