@@ -61,15 +61,18 @@ If a benchmark fails, the report includes its partial results.`,
 func (a *app) all(ctx context.Context, out, dir, narad string, fresh bool) error {
 	a.measured = "narad-bench all"
 	a.began = time.Now()
-	var reports []*report.Report
-	var failed error
 	program, err := report.Program()
 	if err != nil {
 		return err
 	}
+
+	var reports []*report.Report
+	var failed error // a failed part does not stop the others
 	for i, p := range parts {
 		file := filepath.Join(out, p.name+".json")
-		if fresh || !isCurrent(file, program, a.quick) {
+		if !fresh && isCurrent(file, program, a.quick) {
+			a.progress("%d of %d: %s has results already", i+1, len(parts), p.name)
+		} else {
 			a.progress("%d of %d: %s", i+1, len(parts), p.name)
 			if err := a.part(ctx, p.name, p.args, file, dir, narad); err != nil {
 				if ctx.Err() != nil {
@@ -78,30 +81,36 @@ func (a *app) all(ctx context.Context, out, dir, narad string, fresh bool) error
 				failed = errors.Join(failed, fmt.Errorf("%s: %w", p.name, err))
 				a.progress("%s failed: %v", p.name, err)
 			}
-		} else {
-			a.progress("%d of %d: %s has results already", i+1, len(parts), p.name)
 		}
 		if r := found(file, program, a.quick); r != nil {
 			reports = append(reports, r)
 		}
 	}
 
+	if err := errors.Join(failed, a.writeAll(out, reports)); err != nil {
+		return err
+	}
+	a.passed()
+	return nil
+}
+
+// writeAll prints the reports, and combines them into report.html and report.md in out.
+func (a *app) writeAll(out string, reports []*report.Report) error {
 	for _, r := range reports {
 		r.WriteText(a.stdout)
 	}
-	page, tables := filepath.Join(out, "report.html"), filepath.Join(out, "report.md")
-	err = errors.Join(failed,
-		toFile(page, func(w io.Writer) error { return report.WriteHTML(w, reports...) }),
-		toFile(tables, func(w io.Writer) error {
-			for _, r := range reports {
-				r.WriteMarkdown(w)
-			}
-			return nil
-		}))
-	a.progress("%s and %s written", page, tables)
-	if err == nil {
-		a.passed()
+
+	html := func(w io.Writer) error { return report.WriteHTML(w, reports...) }
+	markdown := func(w io.Writer) error {
+		for _, r := range reports {
+			r.WriteMarkdown(w)
+		}
+		return nil
 	}
+	page := filepath.Join(out, "report.html")
+	tables := filepath.Join(out, "report.md")
+	err := errors.Join(toFile(page, html), toFile(tables, markdown))
+	a.progress("%s and %s written", page, tables)
 	return err
 }
 
@@ -126,6 +135,7 @@ func (a *app) part(ctx context.Context, name string, args []string, file, dir, n
 	if narad != "" && (name == "load" || name == "retries") {
 		args = append(args, "--narad", narad)
 	}
+
 	cmd := exec.CommandContext(ctx, self, args...)
 	// Interrupt rather than kill, so that the child removes its files.
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }

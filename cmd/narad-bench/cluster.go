@@ -21,9 +21,6 @@ type clusterBench struct {
 
 func (a *app) clusterCommand() *cobra.Command {
 	b := clusterBench{app: a}
-	questions := map[string]func() (report.Section, error){
-		"flow": b.flow, "latency": b.latency, "idle": b.idle,
-	}
 	c := &cobra.Command{
 		Use: "cluster [flow] [latency] [idle]", Short: "Compare a cluster on this machine with one node",
 		ValidArgs: []string{"flow", "latency", "idle"}, Args: cobra.OnlyValidArgs,
@@ -35,26 +32,35 @@ func (a *app) clusterCommand() *cobra.Command {
 		if a.quick {
 			b.duration = 100 * time.Millisecond
 		}
-		return a.report(c.Context(), "cluster", func(dir string) (all []report.Section, err error) {
-			b.work = dir
-			b.narad, err = load.FindServer(b.narad, dir)
-			if err != nil {
-				return nil, err
-			}
-			for _, name := range names {
-				s, err := questions[name]()
-				all = append(all, s) // even if it is incomplete
-				if err != nil {
-					return all, err
-				}
-			}
-			return all, nil
+		return a.report(c.Context(), "cluster", func(dir string) ([]report.Section, error) {
+			return b.run(dir, names)
 		})
 	}
 	c.Flags().StringVar(&b.narad, "narad", "", naradUsage)
 	c.Flags().DurationVar(&b.duration, "duration", 3*time.Second,
 		"measured time of a flow; the other runs take four times as long")
 	return c
+}
+
+// run performs the named experiments in dir, and stops at the first that fails.
+func (b *clusterBench) run(dir string, names []string) (all []report.Section, err error) {
+	b.work = dir
+	b.narad, err = load.FindServer(b.narad, dir)
+	if err != nil {
+		return nil, err
+	}
+
+	experiments := map[string]func() (report.Section, error){
+		"flow": b.flow, "latency": b.latency, "idle": b.idle,
+	}
+	for _, name := range names {
+		s, err := experiments[name]()
+		all = append(all, s) // even if it is incomplete
+		if err != nil {
+			return all, err
+		}
+	}
+	return all, nil
 }
 
 // clusterRun is one row of a table.
@@ -88,10 +94,13 @@ func (b *clusterBench) measure(nodes int, runs ...clusterRun) (all []load.Cluste
 
 // flow compares the throughput of three nodes with that of one.
 func (b *clusterBench) flow() (report.Section, error) {
-	s := report.Section{Title: "Full flow over three nodes and over one", Table: report.Table{
-		Columns: []string{"batch", "nodes", "consumers", "not at the owner", "messages/s",
-			"× one node", "CPU µs/message", "end to end p50", "duplicates"},
-	}, Notes: []string{"Target: at least 0.5 × one node, with 60 % consumed away from the owner."}}
+	s := report.Section{Title: "Full flow over three nodes and over one"}
+	s.Notes = []string{"Target: at least 0.5 × one node, with 60 % consumed away from the owner."}
+	s.Table.Columns = []string{
+		"batch", "nodes", "consumers", "not at the owner", "messages/s",
+		"× one node", "CPU µs/message", "end to end p50", "duplicates",
+	}
+
 	var data []load.ClusterResult
 	for _, batch := range []int{1, 100} {
 		spec := load.Spec{Mode: load.Full, Batch: batch, Duration: b.duration}
@@ -122,6 +131,7 @@ func percent(share float64) string { return fmt.Sprintf("%.0f %%", 100*share) }
 func (b *clusterBench) latency() (report.Section, error) {
 	spec := load.Spec{Mode: load.Full, Clients: 2, Partitions: 3, Rate: 100, Duration: 4 * b.duration}
 	all, err := b.measure(3, clusterRun{spec, load.AtOwner}, clusterRun{spec, load.OffOwner})
+
 	s := report.Section{Title: "From produce to a parked consumer, 100 messages a second", Data: all}
 	s.Notes = []string{"Target: at most 1.5 × the time at the owner. The producer is at a third node."}
 	s.Table.Columns = []string{"consumer", "not at the owner", "p50", "× owner", "p99", "× owner", "max"}
@@ -140,6 +150,7 @@ func (b *clusterBench) idle() (report.Section, error) {
 	with := without
 	with.Elsewhere = 600
 	all, err := b.measure(nodes, clusterRun{without, load.Everywhere}, clusterRun{with, load.Everywhere})
+
 	s := report.Section{Title: "Parked consumers on four nodes without traffic", Data: all}
 	s.Notes = []string{"Target: less than 0.01 extra cores per node."}
 	s.Table.Columns = []string{"consumers", "cores per node", "extra"}

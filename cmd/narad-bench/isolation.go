@@ -81,6 +81,7 @@ func (a *app) isolation(
 	if err != nil {
 		return s, err
 	}
+
 	var all []attackResult
 	var harmful []string
 	for _, at := range attacks {
@@ -104,6 +105,7 @@ func (a *app) isolation(
 			harmful = append(harmful, at.name)
 		}
 	}
+
 	switch {
 	case len(all) == 0:
 		return s, fmt.Errorf("--only: no attack is named like %q", only)
@@ -136,18 +138,22 @@ func measureAttack(
 	defer c.Close()
 
 	addr := c.Nodes[0].API
-	admin, ann, eve := newUser(addr, "admin"), newUser(addr, "ann"), newUser(addr, "eve")
+	admin := newUser(addr, "admin")
+	ann := newUser(addr, "ann")
+	eve := newUser(addr, "eve")
 	err = errors.Join(
 		admin.addUser(ctx, "ann", "orders"),
 		admin.addUser(ctx, "late", "orders"), // first logs in during the attack
 		admin.addUser(ctx, "eve", "x*"),
 		ann.must(ctx, "POST", "/v1/topics", `{"name":"orders","schema":{"type":"object","required":["id"]}}`),
 		eve.must(ctx, "POST", "/v1/topics", `{"name":"x"}`))
-	if err == nil && at.prepare != nil {
-		err = at.prepare(ctx, eve)
-	}
 	if err != nil {
 		return r, err
+	}
+	if at.prepare != nil {
+		if err := at.prepare(ctx, eve); err != nil {
+			return r, err
+		}
 	}
 
 	r.Attack = at.name
@@ -203,11 +209,16 @@ func startAttacker(
 	args = append(args, self, "attack", name, addr, "--ramp", ramp.String())
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Stderr = os.Stderr
-	in, inErr := cmd.StdinPipe()
-	out, outErr := cmd.StdoutPipe()
-	if err := cmp.Or(inErr, outErr); err != nil {
+	in, err := cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+
+	// The attacker prints one line when it has started, and its strikes when its input is closed.
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
@@ -231,7 +242,9 @@ func (a *app) attackCommand() *cobra.Command {
 			if i < 0 {
 				return fmt.Errorf("no attack is named %q", args[0])
 			}
-			at, eve := attacks[i], newUser(args[1], "eve")
+			at := attacks[i]
+			eve := newUser(args[1], "eve")
+
 			ctx, stop := context.WithCancel(cmd.Context())
 			var strikes atomic.Int64
 			for i := range at.clients {
@@ -243,6 +256,7 @@ func (a *app) attackCommand() *cobra.Command {
 					}
 				}()
 			}
+
 			fmt.Fprintln(a.stdout, "started")
 			_, err := io.Copy(io.Discard, cmd.InOrStdin())
 			stop()
@@ -259,6 +273,7 @@ var (
 	receiptHandle = regexp.MustCompile(`"receipt_handle":"([^"]+)"`)
 )
 
+// pause sleeps for d, or until ctx is done.
 func pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -289,6 +304,7 @@ func (u *user) do(ctx context.Context, method, path, body string, headers ...str
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
+
 	resp, err := u.http.Do(req)
 	if err != nil {
 		return "", err
@@ -342,6 +358,7 @@ func (u *user) work(ctx context.Context, d time.Duration) (_ report.Latency, fai
 	return report.Distribution(took), failures
 }
 
+// roundTrip produces a message, then consumes and acks one.
 func (u *user) roundTrip(ctx context.Context) error {
 	if err := u.must(ctx, "POST", "/v1/topics/orders/produce", `{"id":1}`); err != nil {
 		return err
