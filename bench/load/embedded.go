@@ -50,6 +50,7 @@ func (t *embedded) produce(group *clients, p *producer, topic string, size int) 
 		for i := range batch {
 			batch[i] = engine.Message{Topic: topic, Payload: newPayload(size)}
 		}
+
 		for {
 			again, ok := p.may()
 			switch {
@@ -62,6 +63,7 @@ func (t *embedded) produce(group *clients, p *producer, topic string, size int) 
 				sleepUntil(again)
 				continue
 			}
+
 			for i := range batch {
 				putID(batch[i].Payload[len(payloadFront):], p.first+int64(i))
 			}
@@ -95,12 +97,15 @@ func (t *embedded) consume(group *clients, c *consumer, wait time.Duration, batc
 				group.fail(fmt.Errorf("load: consume: %w", err))
 				return
 			}
-			c.leased, handles = c.leased[:0], handles[:0]
+
+			c.leased = c.leased[:0]
+			handles = handles[:0]
 			for _, d := range ds {
 				c.leased = append(c.leased, received{id: payloadID(d.Payload)})
 				handles = append(handles, d.Handle)
 			}
 			c.record(now())
+
 			c.sent = now()
 			results := t.ack(c.topic, handles)
 			for i, err := range results {
@@ -152,6 +157,7 @@ func (t *embedded) park(n int) (stop func(), err error) {
 			return nil, err
 		}
 	}
+
 	var over atomic.Bool
 	var group sync.WaitGroup
 	requests := make([]atomic.Pointer[private.ConsumeRequest], n)

@@ -30,6 +30,7 @@ func driveAll(l *loop, hosts []string, all []session) error {
 	if err := unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, p.timer, ready); err != nil {
 		return err
 	}
+
 	for i, s := range all {
 		if err := p.add(i, s, conns[i]); err != nil {
 			return err
@@ -93,6 +94,7 @@ func (p *poller) run() {
 	for _, q := range p.all {
 		p.ask(q)
 	}
+
 	for p.live > 0 {
 		p.setAlarm()
 		// Wake at least every 10 ms, because a session may be waiting on another's progress.
@@ -207,6 +209,16 @@ func (p *poller) write(q *polled, out []byte) error {
 	return nil
 }
 
+// writeRest resumes a write that found the socket buffer full.
+func (p *poller) writeRest(q *polled) error {
+	rest := q.out
+	q.out = nil
+	if err := p.watch(q, unix.EPOLLIN); err != nil {
+		return err
+	}
+	return p.write(q, rest)
+}
+
 // watch sets a connection's epoll event mask.
 func (p *poller) watch(q *polled, events uint32) error {
 	for i, other := range p.all {
@@ -224,13 +236,7 @@ func (p *poller) ready(q *polled, events uint32) {
 		return
 	}
 	if events&unix.EPOLLOUT != 0 && len(q.out) > 0 {
-		rest := q.out
-		q.out = nil
-		err := p.watch(q, unix.EPOLLIN)
-		if err == nil {
-			err = p.write(q, rest)
-		}
-		if err != nil {
+		if err := p.writeRest(q); err != nil {
 			p.end(q, err)
 			return
 		}
@@ -256,18 +262,21 @@ func (p *poller) read(q *polled) {
 		return
 	}
 	q.in = q.in[:len(q.in)+n]
+
 	a, used, err := parseResponse(q.in)
-	if err == nil && used == 0 {
-		return
-	}
-	if err == nil {
-		err = q.reply(a)
-	}
-	if err == nil && a.closes {
-		err = errClosing
-	}
 	if err != nil {
 		p.end(q, err)
+		return
+	}
+	if used == 0 {
+		return // the response is incomplete
+	}
+	if err := q.reply(a); err != nil {
+		p.end(q, err)
+		return
+	}
+	if a.closes {
+		p.end(q, errClosing)
 		return
 	}
 	q.in = append(q.in[:0], q.in[used:]...)

@@ -38,6 +38,7 @@ func (c *Single) Through(topic string, partition, size int) error {
 	if _, err := c.call(202, request("POST", path, c.host, newPayload(size))); err != nil {
 		return err
 	}
+
 	path = fmt.Sprintf("/v1/topics/%s/consume?wait=10s&partition=%d", topic, partition)
 	body, err := c.call(200, request("GET", path, c.host, nil))
 	if err != nil {
@@ -50,6 +51,7 @@ func (c *Single) Through(topic string, partition, size int) error {
 	if len(got) != 1 {
 		return fmt.Errorf("load: %d messages instead of one", len(got))
 	}
+
 	c.out = ackRequest(c.out[:0], c.host, topic, got)
 	_, err = c.call(204, c.out)
 	return err
@@ -59,36 +61,38 @@ func (c *Single) Through(topic string, partition, size int) error {
 func (c *Single) call(want int, request []byte) ([]byte, error) {
 	// The server closes connections that were opened while it was recovering its data.
 	if c.closed || time.Since(c.used) > maxIdle {
-		conn, err := net.Dial("tcp", c.host)
-		if err != nil {
+		if err := c.reconnect(); err != nil {
 			return nil, err
 		}
-		c.conn.Close()
-		c.conn, c.closed = conn, false
 	}
 	if _, err := c.conn.Write(request); err != nil {
 		return nil, fmt.Errorf("load: %.60q: %w", request, err)
 	}
+
 	c.in = c.in[:0]
-	for {
-		a, n, err := parseResponse(c.in)
-		if err == nil && n == 0 {
-			c.in, err = readMore(c.conn, c.in)
-			if err == nil {
-				continue
-			}
-		}
-		c.closed = a.closes
-		c.used = time.Now()
-		switch {
-		case err != nil:
-			return nil, fmt.Errorf("load: response to %.60q: %w", request, err)
-		case a.status != want:
-			return nil, fmt.Errorf("load: %.60q got status %d instead of %d: %.200s",
-				request, a.status, want, a.body)
-		case n < len(c.in):
-			return nil, errors.New("load: the server sent more than one response")
-		}
-		return a.body, nil
+	a, n, err := readResponse(c.conn, &c.in)
+	c.closed = a.closes
+	c.used = time.Now()
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("load: response to %.60q: %w", request, err)
+	case a.status != want:
+		return nil, fmt.Errorf("load: %.60q got status %d instead of %d: %.200s",
+			request, a.status, want, a.body)
+	case n < len(c.in):
+		return nil, errors.New("load: the server sent more than one response")
 	}
+	return a.body, nil
+}
+
+// reconnect replaces the connection. If it fails, the old connection stays.
+func (c *Single) reconnect() error {
+	conn, err := net.Dial("tcp", c.host)
+	if err != nil {
+		return err
+	}
+	c.conn.Close()
+	c.conn = conn
+	c.closed = false
+	return nil
 }
