@@ -32,14 +32,22 @@ func (r *run) produceLoop(rng *rand.Rand) {
 }
 
 func (r *run) send(m client.Outgoing, number int) outcome {
-	l, call := r.now(), r.clock()
-	return r.noteProduce(l, call, l.client.Produce(context.Background(), m), number)
+	l := r.now()
+	call := r.clock()
+	err := l.client.Produce(context.Background(), m)
+	return r.noteProduce(l, call, err, number)
 }
 
 // repeat sends an idempotent message again, to any node, until it is accepted. Sometimes it goes on
 // after that, like a producer that has lost the response.
 func (r *run) repeat(m client.Outgoing, number int, last outcome, rng *rand.Rand) {
-	for n := 1; isIdempotent(m) && n < maxAttempts && (last != ok || rng.IntN(4) == 0); n++ {
+	if !isIdempotent(m) {
+		return
+	}
+	for n := 1; n < maxAttempts; n++ {
+		if last == ok && rng.IntN(4) != 0 {
+			return
+		}
 		time.Sleep(time.Duration(rng.Int64N(int64(4 * r.retryPause))))
 		last = r.send(m, number)
 	}
@@ -57,9 +65,10 @@ func (r *run) sendBatch(rng *rand.Rand) {
 }
 
 func (r *run) sendAll(topic string, batch []client.Outgoing, numbers []int, rng *rand.Rand) {
-	l, call := r.now(), r.clock()
-	result := r.noteProduce(l, call, l.client.ProduceBatch(context.Background(), topic, batch),
-		numbers...)
+	l := r.now()
+	call := r.clock()
+	err := l.client.ProduceBatch(context.Background(), topic, batch)
+	result := r.noteProduce(l, call, err, numbers...)
 	for i, m := range batch {
 		r.repeat(m, numbers[i], result, rng)
 	}
@@ -105,6 +114,7 @@ func (r *run) newMessageTo(topic string, rng *rand.Rand) (client.Outgoing, int) 
 	for i := range pad {
 		pad[i] = byte(rng.Uint32())
 	}
+
 	m := client.Outgoing{Topic: topic}
 	switch rng.IntN(4) {
 	case 0:
@@ -112,10 +122,12 @@ func (r *run) newMessageTo(topic string, rng *rand.Rand) (client.Outgoing, int) 
 	case 1:
 		m.Partition = new(rng.IntN(r.Partitions))
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	number := len(r.messages)
-	switch text := base64.StdEncoding.EncodeToString(pad); number % 3 {
+	text := base64.StdEncoding.EncodeToString(pad)
+	switch number % 3 {
 	case 0:
 		m.Payload = fmt.Appendf(nil, `{"message": %d,  "pad":"%s"}`, number, text)
 	case 1:
@@ -194,11 +206,8 @@ func (c *consumer) below(d time.Duration) time.Duration { return below(c.rng, d)
 func (c *consumer) loop() {
 	r := c.run
 	for !r.halt.Load() {
-		for len(c.held) > 0 && (c.held[0].until < r.clock() ||
-			c.held[0].delivery.process != r.now().number) {
-			r.settle(c.held[0].delivery, ack)
-			c.held = c.held[1:]
-		}
+		c.ackDue()
+
 		ctx, cancel := context.Background(), context.CancelFunc(func() {})
 		// Sometimes disconnect while waiting, or at the moment of delivery.
 		if c.rng.IntN(30) == 0 && !r.Prompt {
@@ -219,6 +228,21 @@ func (c *consumer) loop() {
 	}
 }
 
+// ackDue acks held leases, oldest first, until it finds one whose time is not up and whose server
+// process is still the current one.
+func (c *consumer) ackDue() {
+	r := c.run
+	for len(c.held) > 0 {
+		h := c.held[0]
+		if h.until >= r.clock() && h.delivery.process == r.now().number {
+			return
+		}
+		r.settle(h.delivery, ack)
+		c.held = c.held[1:]
+	}
+}
+
+// handle chooses at random what to do with a delivery.
 func (c *consumer) handle(d delivery) {
 	r := c.run
 	switch n := c.rng.IntN(100); {
@@ -260,6 +284,7 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		}
 		return delivery{}, false
 	}
+
 	d := delivery{
 		copy:    copyID{topic, m.Partition, m.Offset},
 		handle:  m.Handle,
@@ -269,6 +294,7 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 		count:   m.DeliveryCount,
 		dead:    m.DeadLetter,
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	number, known := r.payloads[string(m.Payload)]
@@ -277,32 +303,46 @@ func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration
 			fmt.Sprintf("%v: no client produced %.200q", d.copy, m.Payload))
 		return delivery{}, false
 	}
-	s, source := r.messages[number], topic
-	if topic == DeadLetterTopic && m.DeadLetter != nil {
-		source = m.DeadLetter.Topic
-	} else {
-		d.poison, d.due = s.poison, r.history.sentAt[number]+s.delay
+	d.message = number
+	if !d.isDeadLetter() {
+		s := r.messages[number]
+		d.poison = s.poison
+		d.due = r.history.sentAt[number] + s.delay
 	}
+	r.checkDelivery(d, m)
+	r.history.deliveries = append(r.history.deliveries, d)
+	return d, true
+}
+
+// isDeadLetter reports whether d came from the dead-letter topic with a note of its origin.
+func (d delivery) isDeadLetter() bool { return d.copy.topic == DeadLetterTopic && d.dead != nil }
+
+// checkDelivery compares the message m, delivered as d, with what was produced. The caller must
+// hold mu.
+func (r *run) checkDelivery(d delivery, m *client.Message) {
+	s := r.messages[d.message]
+	source := d.copy.topic
+	if d.isDeadLetter() {
+		source = d.dead.Topic
+	}
+
 	if s.tracked && d.count == 0 {
 		r.violations = append(r.violations, fmt.Sprintf("RTY-08: %v has no delivery count", d.copy))
 	}
-	r.checkFields(m, number)
+	r.checkFields(m, d.message)
 	note := m.DeadLetter
 	if note != nil && (note.Reason == "rejected") != (note.Error == client.ErrReject.Error()) {
 		r.violations = append(r.violations,
 			fmt.Sprintf("RTY-09: %v has %+v, but only rejections have a text", d.copy, *note))
 	}
-	if s.topic != source || m.Topic != topic || s.key != string(m.Key) {
+	if s.topic != source || m.Topic != d.copy.topic || s.key != string(m.Key) {
 		r.violations = append(r.violations,
 			fmt.Sprintf("%v: message %d has topic %q and key %q, but was produced to %q with %q",
-				d.copy, number, m.Topic, m.Key, s.topic, s.key))
+				d.copy, d.message, m.Topic, m.Key, s.topic, s.key))
 	}
 	if !strings.HasPrefix(m.Handle, fmt.Sprintf("%d:%d:", m.Partition, m.Offset)) {
 		r.violations = append(r.violations, fmt.Sprintf("%v: handle %q", d.copy, m.Handle))
 	}
-	d.message = number
-	r.history.deliveries = append(r.history.deliveries, d)
-	return d, true
 }
 
 // finish acks a delivery, or fails it if it is poison. It retries until the outcome is known or the
@@ -346,6 +386,7 @@ func (r *run) settleAt(l *server, d delivery, what verb) outcome {
 	case errors.Is(err, client.ErrLeaseLost):
 		s.outcome = refused
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if what == ack && s.outcome == ok {

@@ -19,7 +19,8 @@ func (r *run) mountDisk() (err error) {
 	if !r.FaultyDisk {
 		return nil
 	}
-	below, at := filepath.Join(r.Dir, "below"), filepath.Join(r.Dir, testcluster.DataDir)
+	below := filepath.Join(r.Dir, "below")
+	at := filepath.Join(r.Dir, testcluster.DataDir)
 	if err := errors.Join(os.Mkdir(below, 0o700), os.Mkdir(at, 0o700)); err != nil {
 		return fmt.Errorf("torture: %w", err)
 	}
@@ -34,7 +35,8 @@ func (r *run) failDisk() time.Duration {
 	// The process may be paused. An error only means that it has exited.
 	r.now().process.Signal(syscall.SIGCONT)
 	began := time.Now()
-	duration := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
+	duration := 100*time.Millisecond + below(r.rng, time.Second)
+
 	what := ""
 	switch r.rng.IntN(4) {
 	case 0:
@@ -66,21 +68,24 @@ func (r *run) failDisk() time.Duration {
 // restart.
 func (r *run) awaitProduce() {
 	l := r.now()
-	for deadline := time.Now().Add(testcluster.Timeout); ; time.Sleep(20 * time.Millisecond) {
+	deadline := time.Now().Add(testcluster.Timeout)
+	for {
 		m, number := r.newMessage(r.rng)
 		call := r.clock()
 		err := l.client.Produce(context.Background(), m)
 		r.noteProduce(l, call, err, number)
-		r.mu.Lock()
-		if err != nil && time.Now().After(deadline) {
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			r.mu.Lock()
 			r.violations = append(r.violations,
 				fmt.Sprintf("produces still fail %v after disk space was freed: %v",
 					testcluster.Timeout, err))
-		}
-		r.mu.Unlock()
-		if err == nil || time.Now().After(deadline) {
+			r.mu.Unlock()
 			return
 		}
+		time.Sleep(20 * time.Millisecond)
 	}
 }
 

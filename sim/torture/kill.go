@@ -24,9 +24,9 @@ func (r *run) killAll() error {
 // killOnce lets the load run, kills the server and starts a new one. Most processes are
 // short-lived, but some run long enough to expose the loss of an old ack.
 func (r *run) killOnce(n int) error {
-	duration := 100*time.Millisecond + time.Duration(r.rng.Int64N(int64(900*time.Millisecond)))
+	duration := 100*time.Millisecond + below(r.rng, 900*time.Millisecond)
 	if n%4 == 2 {
-		duration = r.Window + 500*time.Millisecond + time.Duration(r.rng.Int64N(int64(time.Second)))
+		duration = r.Window + 500*time.Millisecond + below(r.rng, time.Second)
 	}
 	stopped, err := r.live(duration)
 	if err != nil {
@@ -35,6 +35,7 @@ func (r *run) killOnce(n int) error {
 	if r.disk != nil && r.rng.IntN(2) == 0 {
 		stopped += r.failDisk()
 	}
+
 	if err := r.end(stopped); err != nil {
 		return err
 	}
@@ -52,6 +53,7 @@ func (r *run) end(stopped time.Duration) error {
 	if p.Ended() {
 		return fmt.Errorf("torture: process %d exited unexpectedly:\n%s", r.now().number, p.Log())
 	}
+
 	d := death{at: r.clock(), stopped: stopped, diskFailed: r.diskFailed.Load()}
 	if r.Stops && r.rng.IntN(3) == 0 {
 		code, err := r.terminate()
@@ -67,6 +69,7 @@ func (r *run) end(stopped time.Duration) error {
 		r.killed++
 	}
 	r.died(d)
+
 	if lines := p.ErrorLines(r.diskFailed.Load()); len(lines) > 0 {
 		return fmt.Errorf("torture: process %d logged errors: %s",
 			r.now().number, lines[:min(len(lines), 5)])
@@ -81,8 +84,9 @@ func (r *run) terminate() (code int, err error) {
 	p := r.now().process
 	r.stopping.Store(true)
 	defer r.stopping.Store(false)
+	// SIGCONT follows, because the process may be paused.
 	if err := errors.Join(p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT)); err != nil {
-		return 0, fmt.Errorf("torture: %w", err) // SIGCONT, because it may be paused
+		return 0, fmt.Errorf("torture: %w", err)
 	}
 	code, err = p.Wait()
 	if err == nil && code != 0 && !r.diskFailed.Load() {
@@ -98,13 +102,15 @@ func (r *run) live(duration time.Duration) (stopped time.Duration, err error) {
 		time.Sleep(duration)
 		return 0, nil
 	}
-	before := time.Duration(r.rng.Int64N(int64(duration)))
+	before := below(r.rng, duration)
 	time.Sleep(before)
-	p, began := r.now().process, time.Now()
+
+	p := r.now().process
+	began := time.Now()
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return 0, fmt.Errorf("torture: %w", err)
 	}
-	time.Sleep(time.Duration(r.rng.Int64N(int64(500 * time.Millisecond))))
+	time.Sleep(below(r.rng, 500*time.Millisecond))
 	r.pauses++
 	if r.rng.IntN(2) == 0 {
 		return time.Since(began), nil // the process is killed while it is paused
@@ -117,12 +123,13 @@ func (r *run) live(duration time.Duration) (stopped time.Duration, err error) {
 	return stopped, nil
 }
 
+// killStarting starts a server and kills it without waiting for it to be ready.
 func (r *run) killStarting() error {
 	p, err := r.start()
 	if err != nil {
 		return err
 	}
-	time.Sleep(time.Duration(r.rng.Int64N(int64(40 * time.Millisecond))))
+	time.Sleep(below(r.rng, 40*time.Millisecond))
 	r.starting++
 	return p.Kill()
 }

@@ -45,39 +45,53 @@ func (c *clusterRun) produceRates(moves [][2]time.Duration) (beside, without, se
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var sent, took [2]float64 // without a move, and with one
-	for rest, at := c.history.sentAt, c.history.sentAt[0]; len(rest) > 0; at += step {
+	rest := c.history.sentAt
+	for at := rest[0]; len(rest) > 0; at += step {
 		i := 0
 		underWay := func(m [2]time.Duration) bool { return m[0] <= at && at < m[1] }
 		if slices.ContainsFunc(moves, underWay) {
 			i = 1
 		}
 		n, _ := slices.BinarySearch(rest, at+step)
-		sent[i], took[i], rest = sent[i]+float64(n), took[i]+step.Seconds(), rest[n:]
+		sent[i] += float64(n)
+		took[i] += step.Seconds()
+		rest = rest[n:]
 	}
 	return sent[1] / took[1], sent[0] / took[0], took[1]
 }
 
 // addBallast fills the partitions with acked messages, which a move must copy.
 func (c *clusterRun) addBallast() error {
-	ctx, payload := context.Background(), make([]byte, ballastMessage)
+	payload := make([]byte, ballastMessage)
 	rand.Read(payload)
 	for i := range int(c.Ballast / ballastMessage) {
-		to, topic, partition := c.now().client, topicName(i%c.Topics), i/c.Topics%c.Partitions
-		err := to.Produce(ctx, client.Outgoing{Topic: topic, Partition: &partition, Payload: payload})
-		for acked := false; err == nil && !acked; {
-			var m *client.Message
-			m, err = to.Consume(ctx, topic, client.ConsumeOptions{Wait: 10 * time.Second})
-			if err == nil {
-				acked = to.Ack(ctx, topic, m.Handle) == nil
-			}
-		}
-		if err != nil {
+		partition := i / c.Topics % c.Partitions
+		m := client.Outgoing{Topic: topicName(i % c.Topics), Partition: &partition, Payload: payload}
+		if err := produceAndAck(c.now().client, m); err != nil {
 			return fmt.Errorf("torture: ballast: %w", err)
 		}
 	}
 	return nil
 }
 
+// produceAndAck produces m, and then consumes from its topic until an ack succeeds.
+func produceAndAck(to *client.Client, m client.Outgoing) error {
+	ctx := context.Background()
+	if err := to.Produce(ctx, m); err != nil {
+		return err
+	}
+	for {
+		got, err := to.Consume(ctx, m.Topic, client.ConsumeOptions{Wait: 10 * time.Second})
+		if err != nil {
+			return err
+		}
+		if to.Ack(ctx, m.Topic, got.Handle) == nil {
+			return nil
+		}
+	}
+}
+
+// join adds a node, and waits until it has its share of the partitions.
 func (c *clusterRun) join() error {
 	n, err := c.cluster.Add()
 	if err != nil {
@@ -117,13 +131,16 @@ func (c *clusterRun) awaitBalance() error {
 	share := (len(c.topics()) + len(c.jobTopics())) * c.Partitions / len(c.servers)
 	return await("a balanced cluster", moveTimeout, func() error {
 		members, err := c.members()
-		unsettled := func(m member) bool {
+		if err != nil {
+			return err
+		}
+		unbalanced := func(m member) bool {
 			return !m.Voter || m.Outbound > 0 || m.Owned < share || m.Owned > share+1
 		}
-		if err == nil && (len(members) != len(c.servers) || slices.ContainsFunc(members, unsettled)) {
+		if len(members) != len(c.servers) || slices.ContainsFunc(members, unbalanced) {
 			return fmt.Errorf("the members are %+v", members)
 		}
-		return err
+		return nil
 	})
 }
 
@@ -146,12 +163,14 @@ func (c *clusterRun) moveFigures() error {
 			frozen, _ := time.ParseDuration(move.Frozen)
 			end := move.Time.Sub(c.started)
 			spans = append(spans, [2]time.Duration{end - took, end})
-			freezes, bytes = append(freezes, frozen), bytes+move.Bytes
+			freezes = append(freezes, frozen)
+			bytes += move.Bytes
 		}
 	}
 	if len(freezes) == 0 {
 		return errors.New("torture: no node has logged a move")
 	}
+
 	slices.Sort(freezes)
 	beside, without, seconds := c.produceRates(spans)
 	c.figure("produces", "%.0f/s during moves, %.0f/s otherwise (ratio %.2f)",

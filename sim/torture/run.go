@@ -104,26 +104,34 @@ func Run(ctx context.Context, c Config) (*Report, error) {
 	if err := r.createTopics(); err != nil {
 		return nil, err
 	}
-	err := r.underLoad(r.killAll)
-	if err != nil {
+
+	if err := r.underLoad(r.killAll); err != nil {
 		return nil, err
 	}
+
 	r.reportProgress("draining")
 	r.drain()
 	drained := r.clock()
 	if err := r.restartAndConsume(); err != nil {
 		return nil, err
 	}
+
 	r.reportProgress("checking")
 	return r.check(drained), nil
 }
 
 func newRun(ctx context.Context, c Config) *run {
 	r := &run{
-		Config: c.withDefaults(), ctx: ctx, rng: rand.New(rand.NewPCG(c.Seed, 0)), started: time.Now(),
-		payloads: map[string]int{}, statuses: map[string]int{}, ports: map[string]bool{},
-		diskFaults: map[string]int{}, retryPause: 2 * time.Millisecond,
-		history: history{hasLimit: map[string]bool{}, idempotent: map[int]bool{}},
+		Config:     c.withDefaults(),
+		ctx:        ctx,
+		rng:        rand.New(rand.NewPCG(c.Seed, 0)),
+		started:    time.Now(),
+		retryPause: 2 * time.Millisecond,
+		payloads:   map[string]int{},
+		statuses:   map[string]int{},
+		ports:      map[string]bool{},
+		diskFaults: map[string]int{},
+		history:    history{hasLimit: map[string]bool{}, idempotent: map[int]bool{}},
 	}
 	for i := range r.Tracked {
 		r.history.hasLimit[topicName(i)] = true
@@ -147,7 +155,8 @@ func (r *run) createTopics() error {
 	}
 	for _, spec := range specs {
 		_, err := r.now().client.CreateTopic(context.Background(), spec)
-		if again := r.Nodes > 1 && errors.Is(err, client.ErrExists); err != nil && !again {
+		existsInCluster := r.Nodes > 1 && errors.Is(err, client.ErrExists)
+		if err != nil && !existsInCluster {
 			return fmt.Errorf("torture: %w", err)
 		}
 	}
@@ -261,23 +270,29 @@ func (r *run) underLoad(faults func() error) error {
 // drain consumes until every accepted message is acked and nothing has arrived for longer than any
 // lease can last, or until it times out.
 func (r *run) drain() {
-	quietFor, topics := r.Visibility+2*time.Second, r.topics()
-	for deadline := time.Now().Add(testcluster.Timeout); ; {
+	quietFor := r.Visibility + 2*time.Second
+	topics := r.topics()
+	deadline := time.Now().Add(testcluster.Timeout)
+	for {
 		var drainers sync.WaitGroup
 		for i := range max(r.Consumers, len(topics)) {
 			c := consumer{run: r, rng: rand.New(rand.NewPCG(r.Seed, uint64(1<<20+i)))}
-			drainers.Go(func() {
-				for quiet := time.Now(); time.Since(quiet) < quietFor; {
-					if d, got := c.consume(context.Background(), topics[i%len(topics)], quietFor); got {
-						r.finish(d)
-						quiet = time.Now()
-					}
-				}
-			})
+			drainers.Go(func() { c.drainTopic(topics[i%len(topics)], quietFor) })
 		}
 		drainers.Wait()
 		if r.missing() == 0 || time.Now().After(deadline) {
 			return
+		}
+	}
+}
+
+// drainTopic finishes every delivery from topic until none has arrived for quietFor.
+func (c *consumer) drainTopic(topic string, quietFor time.Duration) {
+	last := time.Now()
+	for time.Since(last) < quietFor {
+		if d, got := c.consume(context.Background(), topic, quietFor); got {
+			c.run.finish(d)
+			last = time.Now()
 		}
 	}
 }
@@ -306,7 +321,8 @@ func (r *run) missing() (n int) {
 
 // restartAndConsume restarts the server gracefully and checks that no message is left (REC-07).
 func (r *run) restartAndConsume() error {
-	p, at := r.now().process, r.clock()
+	p := r.now().process
+	at := r.clock()
 	if _, err := r.terminate(); err != nil {
 		return err
 	}
@@ -317,6 +333,7 @@ func (r *run) restartAndConsume() error {
 	if err := r.boot(); err != nil {
 		return err
 	}
+
 	c := consumer{run: r, rng: r.rng}
 	for _, topic := range r.topics() {
 		for got := true; got; {
@@ -328,7 +345,8 @@ func (r *run) restartAndConsume() error {
 
 // check runs both the interval checks and porcupine on the history.
 func (r *run) check(drained time.Duration) *Report {
-	r.history.visibility, r.history.maxLostAckAge = r.Visibility, r.Window
+	r.history.visibility = r.Visibility
+	r.history.maxLostAckAge = r.Window
 	v := &Report{
 		Kills:          r.killed,
 		Cuts:           r.cuts,

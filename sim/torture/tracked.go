@@ -63,8 +63,9 @@ func (r *run) addFields(m *client.Outgoing, number int, rng *rand.Rand) {
 		m.Headers = map[string]string{"number": fmt.Sprint(number), "x.y_z": ` "é" `, "empty": ""}
 	}
 	if rng.IntN(4) == 0 {
-		m.Delay = time.Duration(rng.Int64N(int64(min(r.Visibility, 3*time.Second))))
+		m.Delay = below(rng, min(r.Visibility, 3*time.Second))
 	}
+
 	r.trackedSent++
 	s := &r.messages[number]
 	s.tracked = true
@@ -79,13 +80,21 @@ func isIdempotent(m client.Outgoing) bool { return m.ID != "" && !m.NoDedup }
 
 // sendDelayed produces n messages with random delays to one partition of the first tracked topic.
 func (r *run) sendDelayed(n int, longest time.Duration, rng *rand.Rand) {
-	batch, numbers, partition := make([]client.Outgoing, n), make([]int, n), rng.IntN(r.Partitions)
+	batch := make([]client.Outgoing, n)
+	numbers := make([]int, n)
+	partition := rng.IntN(r.Partitions)
 	for i := range batch {
-		batch[i], numbers[i] = r.newMessageTo(topicName(0), rng)
-		batch[i].Partition, batch[i].Delay = &partition, time.Duration(rng.Int64N(int64(longest)))
-		batch[i].NoDedup = false
+		m, number := r.newMessageTo(topicName(0), rng)
+		m.Partition = &partition
+		m.Delay = below(rng, longest)
+		m.NoDedup = false // the messages of a batch must agree
+		batch[i] = m
+		numbers[i] = number
+
+		// newMessageTo has recorded the fields as they were before these changes.
 		r.mu.Lock()
-		r.messages[numbers[i]].delay, r.history.idempotent[numbers[i]] = batch[i].Delay, isIdempotent(batch[i])
+		r.messages[number].delay = m.Delay
+		r.history.idempotent[number] = isIdempotent(m)
 		r.mu.Unlock()
 	}
 	r.sendAll(topicName(0), batch, numbers, rng)
@@ -150,7 +159,8 @@ type Range struct{ Min, Max int }
 func (r Range) Contains(n int64) bool { return int64(r.Min) <= n && n <= int64(r.Max) }
 
 func (r *run) countTracked() (t Tracking) {
-	h, dead := &r.history, map[int]bool{}
+	h := &r.history
+	dead := map[int]bool{} // by message
 	t.Failures.Max = len(h.lostConsumes)
 	for _, l := range h.newChecker().order {
 		d := l.delivery
@@ -164,9 +174,11 @@ func (r *run) countTracked() (t Tracking) {
 			t.Failures.Max++
 		}
 	}
+
 	for _, op := range h.redrives {
 		t.Redriven += op.moved
 	}
+
 	for number, s := range r.messages {
 		t.Repeats.Min += max(s.attempts.OK-1, 0)
 		t.Repeats.Max += s.repeats()

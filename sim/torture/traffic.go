@@ -113,6 +113,7 @@ func (t *Traffic) Messages() []Message {
 			Accepted: s.attempts.OK > 0, Resent: s.called, AcceptedAt: s.returned, Repeats: s.repeats(),
 		}
 	}
+
 	seen, acked := map[delivery]bool{}, map[delivery]bool{}
 	ends := make([]int, len(all))
 	for _, l := range r.history.newChecker().order {
@@ -127,6 +128,7 @@ func (t *Traffic) Messages() []Message {
 			ends[d.message]++
 		}
 	}
+
 	for i := range all { // each original ends with an ack of its own, wherever that is
 		if len(r.history.redrives) > 0 && r.history.hasLimit[all[i].Topic] {
 			all[i].Redriven = max(all[i].Copies-max(ends[i], 1), 0)
@@ -138,7 +140,9 @@ func (t *Traffic) Messages() []Message {
 // Check checks the history of a drained cluster. The clients must be idle.
 func (t *Traffic) Check(e Evidence) *Report {
 	r := t.r
-	r.history.visibility, r.history.evidence.Evidence = r.Visibility, e
+	r.history.visibility = r.Visibility
+	r.history.evidence.Evidence = e
+
 	v := &Report{Seed: r.Seed, Visibility: r.Visibility, Took: r.clock()}
 	v.check(&r.history, r.clock())
 	v.Tracked = r.countTracked()
@@ -149,7 +153,13 @@ func (t *Traffic) Check(e Evidence) *Report {
 
 // WriteHistory writes one line for each request. The clients must be idle.
 func (t *Traffic) WriteHistory(w io.Writer) {
-	h, outcomes := &t.r.history, [...]string{unknown: "unknown", ok: "ok", refused: "refused"}
+	h := &t.r.history
+	outcomes := [...]string{unknown: "unknown", ok: "ok", refused: "refused"}
+	verbs := [...]string{
+		ack: "ack", nack: "nack", extend: "extend",
+		postpone: "postpone", reject: "reject", release: "release",
+	}
+
 	if t.r.workers != nil {
 		t.r.workers.history.write(w)
 	}
@@ -169,14 +179,7 @@ func (t *Traffic) WriteHistory(w io.Writer) {
 		fmt.Fprintf(w, "%v..%v redrive %d: %s\n", op.call, op.ret, op.moved, outcomes[op.outcome])
 	}
 	for _, s := range h.settled {
-		fmt.Fprintf(w, "%v..%v %s %v as %s: %s\n", s.call, s.ret,
-			[...]string{
-				ack:      "ack",
-				nack:     "nack",
-				extend:   "extend",
-				postpone: "postpone",
-				reject:   "reject",
-				release:  "release",
-			}[s.verb], s.copy, s.handle, outcomes[s.outcome])
+		fmt.Fprintf(w, "%v..%v %s %v as %s: %s\n",
+			s.call, s.ret, verbs[s.verb], s.copy, s.handle, outcomes[s.outcome])
 	}
 }
