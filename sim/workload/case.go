@@ -105,24 +105,12 @@ func (c Choices) MarshalJSON() ([]byte, error) {
 	if c == nil {
 		return []byte("null"), nil
 	}
-	var raw []byte
-	for i := 0; i < len(c); i++ {
-		raw = binary.AppendUvarint(raw, uint64(c[i]))
-		if c[i] != 0 {
-			continue
-		}
-		more := 0
-		for i+1 < len(c) && c[i+1] == 0 {
-			more, i = more+1, i+1
-		}
-		raw = binary.AppendUvarint(raw, uint64(more))
-	}
 	var packed bytes.Buffer
 	w, err := flate.NewWriter(&packed, flate.BestCompression)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := w.Write(raw); err != nil {
+	if _, err := w.Write(packChoices(c)); err != nil {
 		return nil, err
 	}
 	if err := w.Close(); err != nil {
@@ -145,7 +133,8 @@ func (c *Choices) UnmarshalJSON(b []byte) error {
 	if err != nil {
 		return err
 	}
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), 5*maxChoices))
+	inflated := flate.NewReader(bytes.NewReader(packed))
+	raw, err := io.ReadAll(io.LimitReader(inflated, binary.MaxVarintLen32*maxChoices))
 	if err != nil {
 		return err
 	}
@@ -155,6 +144,25 @@ func (c *Choices) UnmarshalJSON(b []byte) error {
 
 var errChoices = errors.New("workload: corrupt choices")
 
+// packChoices encodes c as varints, where each 0 is followed by the number of additional zeros.
+func packChoices(c Choices) []byte {
+	var raw []byte
+	for i := 0; i < len(c); i++ {
+		raw = binary.AppendUvarint(raw, uint64(c[i]))
+		if c[i] != 0 {
+			continue
+		}
+		more := 0
+		for i+1 < len(c) && c[i+1] == 0 {
+			more++
+			i++
+		}
+		raw = binary.AppendUvarint(raw, uint64(more))
+	}
+	return raw
+}
+
+// unpackChoices is the inverse of packChoices.
 func unpackChoices(raw []byte) (Choices, error) {
 	list := Choices{}
 	for len(raw) > 0 {

@@ -105,16 +105,19 @@ func (f *clusterRun) script() {
 	}
 	f.awaitReady()
 	f.createTopics()
+
 	f.startTraffic()
 	f.sleep(f.plan.Traffic)
 	f.stopping = true
 	f.clients.Wait()
+
 	f.heal()
 	f.age()
 	f.drainAll()
 	if f.playScenario() {
 		f.drainAll()
 	}
+
 	f.await("INV-32", "a directory is left over", drainLimit, f.check.Residue)
 	f.checkRetainedState()
 	f.restartInTurn()
@@ -220,6 +223,7 @@ func (f *clusterRun) drainAll() {
 	}
 }
 
+// pending describes the first thing that a drain still has to wait for, or returns "".
 func (f *clusterRun) pending() string {
 	why := f.check.Pending()
 	for _, p := range f.parts {
@@ -266,10 +270,16 @@ func (f *clusterRun) finalChecks() error {
 	}
 	unknown, err := f.topics.check("the cluster")
 	f.verdict.Unknown += unknown
+	if err != nil {
+		return err
+	}
 	for _, p := range f.parts {
-		if err == nil && p.verdict != nil {
-			err = p.verdict()
+		if p.verdict == nil {
+			continue
+		}
+		if err := p.verdict(); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }

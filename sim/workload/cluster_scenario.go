@@ -42,9 +42,13 @@ func (f *clusterRun) playScenario() bool {
 	s := pick(f.w, clusterScenarios...)
 	f.w.Logf("nemesis: scenario %q begins", s.name)
 	f.check.Goal("cluster scenario: " + s.name)
-	f.stopping, f.staying = false, true
+
+	f.stopping = false
+	f.staying = true
 	s.play(f)
-	f.stopping, f.staying = true, false
+	f.stopping = true
+	f.staying = false
+
 	f.clients.Wait()
 	f.heal()
 	return true
@@ -52,12 +56,14 @@ func (f *clusterRun) playScenario() bool {
 
 // ownerOf returns the owner of a partition of the first topic.
 func (f *clusterRun) ownerOf(partition int32) *node {
-	return f.named(f.quorum.State().Placement(f.plan.Topics[0].Name).Of(partition).Owner)
+	placement := f.quorum.State().Placement(f.plan.Topics[0].Name)
+	return f.named(placement.Of(partition).Owner)
 }
 
 // send produces messages to a partition of the first topic, in one call.
 func (f *clusterRun) send(at *node, partition int32, count int) []int {
-	ids, messages := make([]int, count), make([]engine.Message, count)
+	ids := make([]int, count)
+	messages := make([]engine.Message, count)
 	for i := range count {
 		ids[i], messages[i] = at.newMessage(f.plan.Topics[0])
 		messages[i].Key = []byte("scene")
@@ -88,10 +94,12 @@ func (f *clusterRun) ownerAway() {
 	if f.plan.Topics[0].Partitions < 2 || f.ownerOf(1) == owner {
 		return
 	}
-	at, limit := f.other(owner), time.Minute
+	at := f.other(owner)
+	limit := time.Minute
 	if f.plan.Cluster.Prompt {
 		limit = rerouteWithin
 	}
+
 	defer owner.keepDown()()
 	if f.w.Chance(1, 2) {
 		defer f.isolate(owner)()
@@ -109,9 +117,11 @@ func (f *clusterRun) lostResponse() {
 	at := f.other(owner)
 	f.awaitStored(time.Minute, f.send(at, 0, 1))
 	f.e.Sleep(100 * time.Millisecond)
+
 	defer f.cut([]*node{owner}, []*node{at})()
 	f.send(at, 0, 2)
 	f.e.Sleep(200 * time.Millisecond)
+
 	defer owner.keepDown()()
 	pick(f.w, owner, owner, at).m.CrashProcess()
 	f.e.Sleep(pick(f.w, time.Second, 5*time.Second, 40*time.Second))
@@ -128,13 +138,14 @@ func (f *clusterRun) ackBurst() {
 	if at.call("consume", time.Minute, q.ask) != responded {
 		return
 	}
+
 	if f.w.Chance(1, 2) {
 		defer f.cut([]*node{at}, []*node{owner})()
 	}
 	defer f.check.Fault(check.Intercepted, at.name)() // a client that disconnects gets an error
 	ackAndLeave := func(_ queue, topic string, h inflight.Handle) error {
-		return at.member.ApplyFor(disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)},
-			topic, h, private.Action{Op: private.OpAck})
+		leaving := disconnectingClient{at, f.w.Duration(0, 20*time.Millisecond)}
+		return at.member.ApplyFor(leaving, topic, h, private.Action{Op: private.OpAck})
 	}
 	for _, h := range c.accept(q) {
 		f.clients.Go("acker", func() { c.ack(h) })
@@ -163,13 +174,15 @@ func (f *clusterRun) leavingConsumers() {
 // provisionalProducer replaces a topic while a node is isolated. None of the messages that the node
 // accepts afterwards may be lost.
 func (f *clusterRun) provisionalProducer() {
-	spec, away := f.plan.Topics[0], f.anyNode()
+	spec := f.plan.Topics[0]
+	away := f.anyNode()
 	defer f.isolate(away)()
 	if f.w.Chance(1, 2) {
 		f.purge(f.other(away), spec.Name)
 	} else if f.delete(f.other(away), spec.Name) {
 		f.create(f.other(away), spec)
 	}
+
 	for partition := range spec.Partitions {
 		f.send(away, int32(partition), pick(f.w, 1, 1, 3))
 	}

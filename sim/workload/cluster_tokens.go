@@ -13,7 +13,8 @@ import (
 
 // parkAt parks a consumer on the first topic. It sets served when it gets a message, and acks it.
 func (f *clusterRun) parkAt(at *node, count int) (q *consumeCall, served *env.Event) {
-	c, served := at.newConsumer(0), f.e.NewEvent()
+	c := at.newConsumer(0)
+	served = f.e.NewEvent()
 	q = c.newCall(8 * time.Second)
 	q.count = count
 	f.clients.Go("consumer", func() {
@@ -50,7 +51,8 @@ func (f *clusterRun) stopFaults() bool {
 // intercept runs h before an operation's handler until end is called. The handler only runs if
 // h returns nil, nil.
 func (f *clusterRun) intercept(at *node, op wire.Op, h rpc.Handler) (end func()) {
-	calls, calm := at.member.Calls(), f.check.Fault(check.Intercepted, at.name)
+	calls := at.member.Calls()
+	endFault := f.check.Fault(check.Intercepted, at.name)
 	class, handler := calls.Handler(op)
 	calls.Handle(op, class, func(r *rpc.Request) (wire.Message, error) {
 		if reply, err := h(r); reply != nil || err != nil {
@@ -60,7 +62,7 @@ func (f *clusterRun) intercept(at *node, op wire.Op, h rpc.Handler) (end func())
 	})
 	return func() {
 		calls.Handle(op, class, handler)
-		calm()
+		endFault()
 	}
 }
 
@@ -77,32 +79,41 @@ func (f *clusterRun) sparseStream() {
 	for _, served := range line {
 		f.servedWithin(50*time.Millisecond, calm, served)
 	}
+
 	leaving, _ := f.parkAt(at, 0)
 	_, served := f.parkAt(at, 0)
-	defer f.intercept(at, wire.OpNotify, func(*rpc.Request) (wire.Message, error) {
+	end := f.intercept(at, wire.OpNotify, func(*rpc.Request) (wire.Message, error) {
 		leaving.req.Cancel()
 		return nil, nil
-	})()
+	})
+	defer end()
 	f.servedWithin(50*time.Millisecond, calm, served)
 }
 
 // lostNotification loses one notification, or all of them at a gateway (S-34).
 func (f *clusterRun) lostNotification() {
 	calm := f.stopFaults()
-	at, goal, lose := f.other(f.ownerOf(0)), "S-34 probe", 1000
+	at := f.other(f.ownerOf(0))
+
+	// A gateway owns none of the topic's partitions.
+	goal := "S-34 probe"
+	lose := 1000 // notifications; in effect, all of them
 	for _, a := range f.quorum.State().Placement(f.plan.Topics[0].Name).All() {
 		if a.Owner == at.name {
-			goal, lose = "S-34 keeper", 1
+			goal = "S-34 keeper"
+			lose = 1
 		}
 	}
+
 	_, served := f.parkAt(at, 0)
-	defer f.intercept(at, wire.OpNotify, func(*rpc.Request) (wire.Message, error) {
+	end := f.intercept(at, wire.OpNotify, func(*rpc.Request) (wire.Message, error) {
 		lose--
 		if lose < 0 {
 			return nil, nil
 		}
 		return &wire.Notified{Woken: true}, nil
-	})()
+	})
+	defer end()
 	if f.servedWithin(consume.Refresh, calm, served) && calm {
 		f.check.Goal(goal)
 	}
@@ -115,12 +126,13 @@ func (f *clusterRun) olderOwner() {
 	}
 	calm := f.stopFaults()
 	_, served := f.parkAt(f.other(f.ownerOf(0)), engine.MaxConsumeBatch)
-	defer f.intercept(f.ownerOf(0), wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {
+	end := f.intercept(f.ownerOf(0), wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {
 		var m wire.Consume
 		if r.Decode(&m) != nil || m.Claim != 0 || m.Max != 0 {
 			return nil, wire.ErrTrailing
 		}
 		return nil, nil
-	})()
+	})
+	defer end()
 	f.servedWithin(50*time.Millisecond, calm, served)
 }

@@ -38,15 +38,9 @@ func (r *run) drain() bool {
 			r.clients.Go(n.name+" drainer", func() { n.drainLoop(topic) })
 		}
 	}
+
 	for {
-		pending := ""
-		for _, n := range r.nodes {
-			if ok, why := n.check.Drained(); !ok {
-				pending += why + "; "
-			} else if n.engine == nil { // the checker sees the start before Open returns
-				pending += n.name + " is still starting; "
-			}
-		}
+		pending := r.undrained()
 		if pending == "" {
 			break
 		}
@@ -60,6 +54,19 @@ func (r *run) drain() bool {
 	r.drained = true
 	r.clients.Wait()
 	return true
+}
+
+// undrained describes what a drain still has to wait for on each node, or returns "".
+func (r *run) undrained() string {
+	pending := ""
+	for _, n := range r.nodes {
+		if ok, why := n.check.Drained(); !ok {
+			pending += why + "; "
+		} else if n.engine == nil { // the checker sees the start before Open returns
+			pending += n.name + " is still starting; "
+		}
+	}
+	return pending
 }
 
 // drainLoop is a well-behaved consumer.

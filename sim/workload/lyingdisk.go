@@ -105,7 +105,8 @@ func (n *node) lieLoop() {
 // lieAbout makes the disk lose or misplace the next write to a kind of file, or flip a bit in the
 // next read.
 func (n *node) lieAbout(kind string) {
-	fault, op := lyingFaults[n.run.w.Choose(len(lyingFaults))], sim.OpWrite
+	fault := lyingFaults[n.run.w.Choose(len(lyingFaults))]
+	op := sim.OpWrite
 	if fault == sim.BitRot {
 		op = sim.OpRead
 	}

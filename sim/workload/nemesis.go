@@ -49,7 +49,9 @@ func (n *node) strike() {
 	case 5:
 		n.m.ArmCrash(sim.PowerFailure, 1+w.Choose(300))
 	case 6, 7: // counting operations would almost never hit a narrow window
-		n.m.ArmCrashAt(sim.CrashKind(w.Choose(2)), points[w.Choose(len(points))], 1+w.Choose(3))
+		kind := sim.CrashKind(w.Choose(2))
+		point := points[w.Choose(len(points))]
+		n.m.ArmCrashAt(kind, point, 1+w.Choose(3))
 	case 8:
 		d := w.Duration(0, 3*time.Second)
 		n.check.Paused(n.run.e.Now().Add(d))
@@ -71,7 +73,7 @@ func (n *node) strikeGently() {
 		}
 		n.run.e.Sleep(n.run.duration(0, 100*time.Millisecond))
 		n.stopGracefully()
-	case !n.topicsMade:
+	case !n.topicsMade: // the remaining kinds need topics
 	case kind == 2:
 		n.stopAmongArrivals()
 	default:
@@ -126,6 +128,7 @@ func (n *node) stopGracefully() (stopped bool) {
 		n.m.CrashProcess()
 		return false
 	}
+
 	n.stopping = true
 	if n.run.plan.LookupErrors {
 		n.m.ClearFaults()
@@ -145,6 +148,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	if outcome != sim.Done {
 		return false
 	}
+
 	if err != nil && err != engine.ErrClosed {
 		n.run.fail("INV-10", "%s: close failed on a healthy disk: %v", n.name, err)
 	}

@@ -48,10 +48,12 @@ func retentionGap(w *sim.World, p *plan) {
 	p.IdleAfter = pick(w, 0, 10*time.Second, 10*time.Minute)
 	p.Churn = 8 * time.Hour // the episodes purge topics themselves
 	for len(p.Topics) < 6 {
-		p.Topics = append(p.Topics, p.Topics[0])
-		p.Topics[len(p.Topics)-1].Name = fmt.Sprintf("topic%d", len(p.Topics)-1)
+		spec := p.Topics[0]
+		spec.Name = fmt.Sprintf("topic%d", len(p.Topics))
+		p.Topics = append(p.Topics, spec)
 	}
-	p.Clients.Replay, p.Clients.Late = 20, 0
+	p.Clients.Replay = 20
+	p.Clients.Late = 0
 	for i := range p.Topics {
 		p.Topics[i].RetentionMs = time.Hour.Milliseconds()
 		p.Topics[i].Partitions = 1 + w.Choose(2)
@@ -72,6 +74,7 @@ func (n *node) gapLoop() {
 		if r.stopping {
 			return
 		}
+
 		topic := r.w.Choose(len(r.plan.Topics))
 		spec := r.plan.Topics[topic]
 		n.backlog(spec)
@@ -80,8 +83,9 @@ func (n *node) gapLoop() {
 		}
 		if r.w.Choose(4) > 0 {
 			r.clients.Go(n.name+" purger", func() { o.purge(spec.Name) })
-			r.e.Sleep(pick(r.w, 0, r.duration(0, 5*time.Millisecond),
-				r.duration(0, 60*time.Millisecond)))
+			short := r.duration(0, 5*time.Millisecond)
+			long := r.duration(0, 60*time.Millisecond)
+			r.e.Sleep(pick(r.w, 0, short, long))
 		}
 		for range 6 { // these consumers race with the new incarnation
 			r.e.Sleep(r.duration(0, 60*time.Millisecond))

@@ -55,6 +55,7 @@ func killedThenPowerLoss(s *stage) {
 		} else {
 			s.boot()
 		}
+
 		h, err := s.take(int32(p), 0)
 		if !errors.Is(err, engine.ErrEmpty) { // no tick had happened before the kill
 			if err == nil {
@@ -62,14 +63,15 @@ func killedThenPowerLoss(s *stage) {
 			}
 			continue
 		}
+
 		s.run.e.Sleep(s.wait())
 		s.node.m.PowerLoss()
 		s.boot()
 		h, err = s.take(int32(p), 0)
 		switch {
-		case err != nil:
-		// the message was stored a second time after the kill, and that copy was not visible yet
+		case err != nil: // nothing was redelivered
 		case h.handle.Offset > acked.handle.Offset:
+			// The message was stored a second time after the kill, and that copy was not visible yet.
 			s.ack(h)
 		default:
 			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later",

@@ -44,14 +44,18 @@ func (n *node) stuckLoop() {
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		dir := fmt.Sprintf("data/topics/%s/p%05d/", spec.Name, r.w.Choose(spec.Partitions))
 		if r.w.Choose(2) == 0 {
-			dir = fmt.Sprintf("data/topics/%s/p", spec.Name)
+			dir = fmt.Sprintf("data/topics/%s/p", spec.Name) // a prefix of every partition
 		}
-		n.faulted, n.failing = true, true
-		n.m.SetFaults(failEverything(dir, r.w.Choose(2) == 0))
+
+		n.faulted = true
+		n.failing = true
+		reads := r.w.Choose(2) == 0
+		n.m.SetFaults(failEverything(dir, reads))
 		end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck))
 		for r.e.Now() < end && !r.stopping {
 			r.e.Sleep(100 * time.Millisecond)
 		}
+
 		n.m.ClearFaults()
 		n.failing = false
 		n.recovers()
@@ -110,6 +114,7 @@ func stuckPartition(s *stage) {
 		}
 		s.put(0)
 	}
+
 	n.m.ClearFaults()
 	n.failing = false
 	for i := range int64(5) {

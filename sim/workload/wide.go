@@ -45,21 +45,27 @@ func (n *node) wideLoop() {
 			n.produceWide(c.spec)
 			produced += engine.MaxProduceBatch
 		}
-		for range 12 { // a little more than was produced
-			q := c.newCall(0)
-			q.count = engine.MaxConsumeBatch + 20 // more than one response can hold
-			if n.call("consume", time.Minute, q.ask) != responded {
-				c.held = nil // the process is dead, and the leases with it
-				break
-			}
-			for _, h := range c.accept(q) {
-				if h.handle.Offset != 0 {
-					c.held = append(c.held, h)
-				}
-			}
-			n.ackSome(c)
-		}
+		n.consumeWide(c)
 		r.e.Sleep(r.pause(40 * time.Millisecond))
+	}
+}
+
+// consumeWide consumes a little more than one produceWide adds, and acks some of what c holds. It
+// never acks offset 0, which keeps the frontier in place.
+func (n *node) consumeWide(c *consumer) {
+	for range 12 {
+		q := c.newCall(0)
+		q.count = engine.MaxConsumeBatch + 20 // more than one response can hold
+		if n.call("consume", time.Minute, q.ask) != responded {
+			c.held = nil // the process is dead, and the leases with it
+			return
+		}
+		for _, h := range c.accept(q) {
+			if h.handle.Offset != 0 {
+				c.held = append(c.held, h)
+			}
+		}
+		n.ackSome(c)
 	}
 }
 
@@ -69,7 +75,8 @@ func (n *node) ackSome(c *consumer) {
 	r := n.run
 	var now []held
 	for range min(len(c.held), engine.MaxConsumeBatch/2) {
-		i, last := r.w.Choose(len(c.held)), len(c.held)-1
+		i := r.w.Choose(len(c.held))
+		last := len(c.held) - 1
 		now = append(now, c.held[i])
 		c.held[i] = c.held[last]
 		c.held = c.held[:last]
