@@ -37,10 +37,10 @@ func survivors(leader int, dir string) (pids []int) {
 	}
 	defer proc.Close()
 	names, _ := proc.Readdirnames(-1)
+
 	// This runs after every check, so skip the processes that are older than the command, unless
-	// process IDs have wrapped around. The last field of loadavg is the newest ID.
-	loadavg, _ := os.ReadFile("/proc/loadavg")
-	newest, _ := strconv.Atoi(string(bytes.TrimSpace(loadavg[bytes.LastIndexByte(loadavg, ' ')+1:])))
+	// process IDs have wrapped around.
+	newest := newestPID()
 	for _, name := range names {
 		pid, err := strconv.Atoi(name)
 		mayBeNewer := newest < leader || (leader < pid && pid <= newest)
@@ -51,14 +51,26 @@ func survivors(leader int, dir string) (pids []int) {
 	return pids
 }
 
+// newestPID returns the most recently assigned process ID, which is the last field of
+// /proc/loadavg, or 0 if it cannot be read.
+func newestPID() int {
+	loadavg, _ := os.ReadFile("/proc/loadavg")
+	field := loadavg[bytes.LastIndexByte(loadavg, ' ')+1:]
+	pid, _ := strconv.Atoi(string(bytes.TrimSpace(field)))
+	return pid
+}
+
 // startedBy reports whether the process with the directory proc is running and belongs to the
 // command. A daemon has left the session, but still has the command's environment or, if it has
 // overwritten that with a process title, its working directory.
 func startedBy(proc string, leader int, dir string) bool {
-	for deadline := time.Now().Add(2 * time.Second); ; time.Sleep(100 * time.Microsecond) {
-		if belongs, sure := examine(proc, leader, dir); sure || time.Now().After(deadline) {
+	deadline := time.Now().Add(2 * time.Second)
+	for {
+		belongs, sure := examine(proc, leader, dir)
+		if sure || time.Now().After(deadline) {
 			return belongs
 		}
+		time.Sleep(100 * time.Microsecond)
 	}
 }
 
@@ -67,7 +79,15 @@ func startedBy(proc string, leader int, dir string) bool {
 func examine(proc string, leader int, dir string) (belongs, sure bool) {
 	stat, _ := os.ReadFile(proc + "/stat")
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	const state, session, terminal, threads, code, envStart, envEnd = 0, 3, 4, 17, 23, 47, 48
+	const (
+		state    = 0
+		session  = 3
+		terminal = 4
+		threads  = 17
+		code     = 23
+		envStart = 47
+		envEnd   = 48
+	)
 	if len(fields) <= envEnd || (fields[state] == "Z" && fields[threads] == "1") {
 		return false, true
 	}
@@ -80,11 +100,13 @@ func examine(proc string, leader int, dir string) (belongs, sure bool) {
 	if cwd, _ := os.Readlink(proc + "/cwd"); strings.HasPrefix(cwd+"/", dir+"/") {
 		return true, true
 	}
+
 	environ, err := os.ReadFile(proc + "/environ")
 	belongs = bytes.Contains(environ, []byte("CRASH_DIR="+dir+"\x00"))
 	from, _ := strconv.Atoi(fields[envStart])
 	to, _ := strconv.Atoi(fields[envEnd])
-	return belongs, belongs || err != nil || (fields[code] != "0" && len(environ) == to-from)
+	readWhole := fields[code] != "0" && len(environ) == to-from
+	return belongs, belongs || err != nil || readWhole
 }
 
 // watchdog cleans up the scratch directory $1 if its input ends without a line, which means that we

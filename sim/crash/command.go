@@ -41,10 +41,15 @@ var (
 func anchor(script, origin string) string {
 	inFileCommand := false
 	return shellToken.ReplaceAllStringFunc(script, func(word string) string {
-		if strings.Contains(";&|(\n", word) || slices.Contains(fileCommands, word) {
-			inFileCommand = len(word) > 1
+		if endsCommand := strings.Contains(";&|(\n", word); endsCommand {
+			inFileCommand = false
 			return word
 		}
+		if slices.Contains(fileCommands, word) {
+			inFileCommand = true
+			return word
+		}
+
 		name := strings.Trim(word, `'"`)
 		info, err := os.Stat(filepath.Join(origin, name))
 		if err != nil || inFileCommand || filepath.IsAbs(name) || !info.Mode().IsRegular() {
@@ -73,7 +78,9 @@ func (c *Config) check(ctx context.Context, dir, acks string, job int) (Outcome,
 		return Outcome{}, err
 	}
 	defer input.Close()
-	cmd, output := c.command(c.Check, dir), new(tail)
+
+	output := new(tail)
+	cmd := c.command(c.Check, dir)
 	cmd.Stdin = input
 	cmd.Env = append(cmd.Env, "CRASH_ACKS="+acks, "CRASH_JOB="+strconv.Itoa(job))
 	status, _, err := supervise(ctx, cmd, cmd.Start, dir, c.CheckTimeout, output)
@@ -111,7 +118,9 @@ func (t *tail) String() string {
 	if t.elided {
 		text = text[:tailBytes] + "\n[…]\n" + text[tailBytes:]
 	}
-	return strings.TrimSpace(strings.ToValidUTF8(strings.ReplaceAll(text, "\x00", `\0`), "?"))
+	text = strings.ReplaceAll(text, "\x00", `\0`)
+	text = strings.ToValidUTF8(text, "?")
+	return strings.TrimSpace(text)
 }
 
 // quoted formats a command's output for the end of a message.

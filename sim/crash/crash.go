@@ -155,13 +155,15 @@ func Run(ctx context.Context, c Config) (*Result, error) {
 		return nil, err
 	}
 	defer remove()
+
 	s := newSearch(&c, scratch)
 	err = s.recordAll(ctx)
 	if err == nil {
 		err = s.run(ctx)
 	}
 	if ctx.Err() != nil {
-		s.result.Stopped, err = Interrupted, nil
+		s.result.Stopped = Interrupted
+		err = nil
 		if s.result.FailingStates > 0 && len(s.result.Failures) == 0 {
 			s.note("the check failed on some states, but the search was interrupted before it confirmed that")
 		}
@@ -181,6 +183,7 @@ func (s *search) recordAll(ctx context.Context) error {
 		return err
 	}
 	timeout := min(s.config.WorkloadTimeout, 3*time.Since(began)+2*time.Second)
+
 	if err := s.summarize(r); err != nil {
 		return err
 	}
@@ -190,25 +193,33 @@ func (s *search) recordAll(ctx context.Context) error {
 		return err
 	}
 	for _, fault := range s.config.Faults {
-		calls := r.candidates[fault]
-		if calls == 0 {
-			s.note(fmt.Sprintf("the workload makes no call that the fault %q could fail", fault))
+		if err := s.recordFault(ctx, fault, r.candidates[fault], timeout); err != nil {
+			return err
 		}
-		runs := min(calls, s.config.FaultRuns)
-		for i := range runs {
-			// Spread the faults over the run, with an offset so that they do not all hit the same
-			// call of a periodic workload.
-			low, high := i*calls/runs, (i+1)*calls/runs
-			n := 1 + low + (i+int(s.config.Seed%1024))%(high-low)
-			faulty, err := record(ctx, s.config, s.scratch, injection{fault, n, timeout})
-			if err != nil {
-				return err
-			}
-			if faulty.trace.fault != "" {
-				s.add(&faulty.trace)
-				s.result.FaultRuns++
-				s.config.Progress(&s.result)
-			}
+	}
+	return nil
+}
+
+// recordFault records up to FaultRuns runs of the workload, each with the fault at another call.
+// calls is the number of calls that it could fail in the run without faults.
+func (s *search) recordFault(ctx context.Context, fault Fault, calls int, timeout time.Duration) error {
+	if calls == 0 {
+		s.note(fmt.Sprintf("the workload makes no call that the fault %q could fail", fault))
+	}
+	runs := min(calls, s.config.FaultRuns)
+	for i := range runs {
+		// Spread the faults over the run, with an offset so that they do not all hit the same
+		// call of a periodic workload.
+		low, high := i*calls/runs, (i+1)*calls/runs
+		n := 1 + low + (i+int(s.config.Seed%1024))%(high-low)
+		faulty, err := record(ctx, s.config, s.scratch, injection{fault, n, timeout})
+		if err != nil {
+			return err
+		}
+		if faulty.trace.fault != "" {
+			s.add(&faulty.trace)
+			s.result.FaultRuns++
+			s.config.Progress(&s.result)
 		}
 	}
 	return nil
@@ -216,7 +227,8 @@ func (s *search) recordAll(ctx context.Context) error {
 
 // summarize counts the operations of the run without faults, and notes what weakens the test.
 func (s *search) summarize(r *recorder) error {
-	res, ops := &s.result, r.trace.ops[r.trace.start:]
+	res := &s.result
+	ops := r.trace.ops[r.trace.start:]
 	res.Notes = append(res.Notes, r.notes...)
 	for i := range ops {
 		switch {
@@ -228,6 +240,7 @@ func (s *search) summarize(r *recorder) error {
 		}
 		res.Operations++
 	}
+
 	firstAck := slices.IndexFunc(ops, func(o op) bool { return o.kind == opAck })
 	switch {
 	case res.Operations == res.Syncs:
@@ -244,7 +257,7 @@ func (s *search) summarize(r *recorder) error {
 
 // validateCheck makes sure that the check accepts the two states that involve no power loss.
 func (s *search) validateCheck(ctx context.Context, t *trace) error {
-	for _, v := range []struct {
+	states := []struct {
 		point      int
 		when, hint string
 	}{
@@ -253,7 +266,8 @@ func (s *search) validateCheck(ctx context.Context, t *trace) error {
 		{t.start, "on the directory as it was before the workload",
 			"The power can fail before the first write, so the check must accept that state.\n" +
 				"To start from an existing store, create it with --setup"},
-	} {
+	}
+	for _, v := range states {
 		o, err := s.outcome(ctx, t.state(t.at(v.point), v.point, nil), 0)
 		if err != nil {
 			return err
@@ -304,14 +318,11 @@ func (c *Config) save(f *Failure, st *state) (err error) {
 			return err
 		}
 	}
-	var dir string
-	for n := 1; dir == "" || errors.Is(err, fs.ErrExist); n++ {
-		dir = filepath.Join(c.Out, fmt.Sprint("failure-", n))
-		err = os.Mkdir(dir, 0o755)
-	}
+	dir, err := newFailureDir(c.Out)
 	if err != nil {
 		return err
 	}
+
 	f.State = filepath.Join(dir, stateDir)
 	f.Replay = "narad-sim crash --replay " + shellQuote(dir)
 	if c.CheckTimeout != DefaultCheckTimeout {
@@ -321,17 +332,36 @@ func (c *Config) save(f *Failure, st *state) (err error) {
 	return errors.Join(err, st.write(dir), os.WriteFile(filepath.Join(dir, failureFile), text, 0o644))
 }
 
+// newFailureDir creates the directory failure-N below out, with the lowest N that is free.
+func newFailureDir(out string) (string, error) {
+	for n := 1; ; n++ {
+		dir := filepath.Join(out, fmt.Sprint("failure-", n))
+		if err := os.Mkdir(dir, 0o755); !errors.Is(err, fs.ErrExist) {
+			return dir, err
+		}
+	}
+}
+
+// readSaved reads the failureFile in dir.
+func readSaved(dir string) (saved, error) {
+	text, err := os.ReadFile(filepath.Join(dir, failureFile))
+	if err != nil {
+		return saved{}, err
+	}
+	var s saved
+	if err := json.Unmarshal(text, &s); err != nil {
+		return saved{}, err
+	}
+	if s.Check == "" {
+		return saved{}, errors.New("it names no check")
+	}
+	return s, nil
+}
+
 // Replay runs the check on a copy of the failure that [Run] saved in dir. If c.Check is empty, it
 // runs the original check.
 func Replay(ctx context.Context, c Config, dir string) (Outcome, error) {
-	var s saved
-	text, err := os.ReadFile(filepath.Join(dir, failureFile))
-	if err == nil {
-		err = json.Unmarshal(text, &s)
-	}
-	if err == nil && s.Check == "" {
-		err = errors.New("it names no check")
-	}
+	s, err := readSaved(dir)
 	if err != nil {
 		return Outcome{}, fmt.Errorf("%s is not a saved failure: %w", dir, err)
 	}
@@ -346,6 +376,7 @@ func Replay(ctx context.Context, c Config, dir string) (Outcome, error) {
 		return Outcome{}, err
 	}
 	defer remove()
+
 	// Recovery modifies the files. cp keeps hard links and holes.
 	cp := exec.Command("cp", "-a",
 		"--", filepath.Join(dir, stateDir), filepath.Join(dir, acksFile), scratch)
