@@ -94,7 +94,7 @@ func (a *app) all(ctx context.Context, out, dir, narad string, fresh bool) error
 	return nil
 }
 
-// writeAll prints the reports, and combines them into report.html and report.md in out.
+// writeAll prints the reports, and writes their combined page and tables to out.
 func (a *app) writeAll(out string, reports []*report.Report) error {
 	for _, r := range reports {
 		r.WriteText(a.stdout)
