@@ -71,7 +71,7 @@ func killedThenPowerLoss(s *stage) {
 		switch {
 		case err != nil: // nothing was redelivered
 		case h.handle.Offset > acked.handle.Offset:
-			// The message was stored a second time after the kill, and that copy was not visible yet.
+			// The message was stored again after the kill, and that copy was not visible yet.
 			s.ack(h)
 		default:
 			s.run.fail("Q-08", "%s: the ack of offset %d survived a kill but was lost in a power loss %v later",
