@@ -53,8 +53,8 @@ func TestRetries(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	text, err := execute(t, "retries", "--quick", "--dir", t.TempDir())
 	require.NoError(t, err)
-	require.Contains(t, text, "tracked ÷ plain, embedded, 64 clients")
-	require.Contains(t, text, "restart with delayed messages ÷ without")
+	require.Contains(t, text, "Tracked topics compared with plain ones")
+	require.Contains(t, text, "A restart with delayed messages compared with none")
 }
 
 func TestVersionFlag(t *testing.T) {
