@@ -18,9 +18,11 @@ const (
 	// LevelRemainingDelay has no change of its own. A child's owner recognizes a repeated copy
 	// whose delay has become shorter.
 	LevelRemainingDelay = 8
+	LevelQueueControls  = 9  // paused topics, and topics that delete acked messages
+	LevelSQS            = 10 // durable leases, queue properties and access keys
 
 	// Level is this binary's feature level.
-	Level = LevelRemainingDelay
+	Level = LevelSQS
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.
