@@ -23,6 +23,9 @@ type TopicSpec struct {
 	Schema        json.RawMessage `json:"schema,omitempty"`
 	Parent        string          `json:"parent,omitempty"`
 	FanoutDelayMs int64           `json:"fanout_delay_ms,omitempty"`
+	// DeleteAcked frees the disk space of messages soon after they are acked, without waiting for
+	// the retention. They can then no longer be replayed.
+	DeleteAcked bool `json:"delete_acked,omitempty"`
 	Retry
 }
 
@@ -58,6 +61,8 @@ type TopicPatch struct {
 	MaxAckedAhead *int `json:"max_acked_ahead_per_partition,omitempty"`
 	// Partitions may only grow.
 	Partitions *int `json:"partitions,omitempty"`
+	// DeleteAcked is [TopicSpec.DeleteAcked]. True also removes the messages that are already acked.
+	DeleteAcked *bool `json:"delete_acked,omitempty"`
 	// Schema is the new version of the topic's schema.
 	Schema json.RawMessage `json:"schema,omitempty"`
 	// SchemaBaseVersion is the version that Schema is based on. If a newer one exists, the change
@@ -86,6 +91,7 @@ type Topic struct {
 	VisibilityMs  int64           `json:"visibility_timeout_ms"`
 	MaxInFlight   int             `json:"max_in_flight_per_partition"`
 	MaxAckedAhead int             `json:"max_acked_ahead_per_partition"`
+	DeleteAcked   bool            `json:"delete_acked,omitempty"`
 	CreatedAt     int64           `json:"created_at"` // Unix seconds
 	Owner         string          `json:"owner,omitempty"`
 	Role          string          `json:"role,omitempty"` // standalone, parent or child

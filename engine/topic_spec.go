@@ -22,6 +22,7 @@ type Topic struct {
 	Retention     time.Duration // 0 means forever
 	MaxInFlight   int
 	MaxAckedAhead int
+	DeleteAcked   bool
 
 	// The fields below are zero in a plain topic.
 
@@ -49,6 +50,7 @@ func topicOf(t metastore.Topic) Topic {
 		Retention:       millis(t.RetentionMs),
 		MaxInFlight:     int(t.MaxInFlight),
 		MaxAckedAhead:   int(t.MaxAckedAhead),
+		DeleteAcked:     t.DeleteAcked,
 		Tracked:         t.Tracked,
 		Backoff:         backoff,
 		MaxDeliveries:   int(t.MaxDeliveries),
@@ -73,13 +75,19 @@ type TopicSpec struct {
 	Visibility time.Duration // how long a lease lasts; default 30 s, in whole milliseconds
 	// Retention is the minimum time that a message is stored, acked or not, in whole milliseconds.
 	// The message is removed after at most about twice that time. It must be at least an hour, or
-	// 0, the default, which keeps messages forever: acking alone frees no disk space. For a message
-	// with a delay or a pause it counts from when that ends, and later messages stay as long.
+	// 0, the default, which keeps messages forever: acking frees no disk space without DeleteAcked.
+	// For a message with a delay or a pause it counts from when that ends, and later messages stay
+	// as long.
 	Retention   time.Duration
 	MaxInFlight int // maximum leases per partition; default 1024, at most MaxCap
 	// MaxAckedAhead is how many acks a partition may accumulate above an unacked message before it
 	// delivers only that message. Default 1024, at most [MaxCap].
 	MaxAckedAhead int
+	// DeleteAcked frees the disk space of messages within seconds of their acks becoming durable,
+	// without waiting for the retention. Space is freed a segment at a time, oldest first, so an
+	// unsettled message keeps the later ones of its partition. Messages also stay until every child
+	// has them, and while deduplication needs them. Replaying a removed one gives [ErrOffsetGone].
+	DeleteAcked bool
 
 	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the five
 	// settings below implies it. It cannot be turned off, it extends to the topic's children, and
@@ -189,6 +197,7 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 		VisibilityMs:  s.Visibility.Milliseconds(),
 		MaxInFlight:   int32(s.MaxInFlight),
 		MaxAckedAhead: int32(s.MaxAckedAhead),
+		DeleteAcked:   s.DeleteAcked,
 		Owner:         s.Owner,
 		Retry:         s.retry(),
 	}
@@ -202,6 +211,7 @@ type TopicPatch struct {
 	MaxInFlight   *int           // 0 means the default
 	MaxAckedAhead *int           // 0 means the default
 	Partitions    *int           // may only grow
+	DeleteAcked   *bool          // true also removes the messages that are already settled
 	// Visibility applies to later leases. Changing it needs a topic that is tracked, or that this
 	// patch makes tracked. 0 means the default.
 	Visibility *time.Duration
@@ -272,6 +282,7 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		Visibility:      valueOr(patch.Visibility, now.Visibility),
 		MaxInFlight:     valueOr(patch.MaxInFlight, now.MaxInFlight),
 		MaxAckedAhead:   valueOr(patch.MaxAckedAhead, now.MaxAckedAhead),
+		DeleteAcked:     valueOr(patch.DeleteAcked, now.DeleteAcked),
 		Owner:           now.Owner,
 		Tracked:         now.Tracked || valueOr(patch.Tracked, false),
 		Backoff:         valueOr(patch.Backoff, now.Backoff),

@@ -21,6 +21,7 @@ type topicBody struct {
 	MaxAckedAhead int32            `json:"max_acked_ahead_per_partition"`
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
+	DeleteAcked   bool             `json:"delete_acked,omitempty"`
 	metastore.Retry
 	linksBody
 }
@@ -81,6 +82,7 @@ func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 		VisibilityMs:  t.VisibilityMs,
 		MaxInFlight:   t.MaxInFlight,
 		MaxAckedAhead: t.MaxAckedAhead,
+		DeleteAcked:   t.DeleteAcked,
 		CreatedAt:     t.CreatedAt,
 		Owner:         t.Owner,
 		Retry:         x.call.HideTarget(t.Retry),

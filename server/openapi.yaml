@@ -782,6 +782,7 @@ components:
         visibility_timeout_ms: {type: integer, format: int64, description: The length of a lease.}
         max_in_flight_per_partition: {type: integer}
         max_acked_ahead_per_partition: {type: integer}
+        delete_acked: {type: boolean, description: "Removes messages once they are acked, without waiting for the retention."}
         tracked: {type: boolean, description: "Gives messages IDs, headers, delays and delivery counts. Each field below turns it on, for good."}
         backoff_ms: {type: array, items: {type: integer, format: int64}, description: "The pauses after the first, second and later failures."}
         max_deliveries: {type: integer, description: Failures after which a message moves to dead_letter_topic.}

@@ -15,6 +15,7 @@ type patchRequest struct {
 	MaxInFlight   *int64          `json:"max_in_flight_per_partition"`
 	MaxAckedAhead *int64          `json:"max_acked_ahead_per_partition"`
 	Partitions    *int64          `json:"partitions"`
+	DeleteAcked   *bool           `json:"delete_acked"`
 	Schema        json.RawMessage `json:"schema"`
 	SchemaBase    *int64          `json:"schema_base_version"`
 	VisibilityMs  *int64          `json:"visibility_timeout_ms"`
@@ -23,9 +24,10 @@ type patchRequest struct {
 
 var errNullSchema = badRequest("a schema cannot be removed")
 
-// patchTopic updates retention, caps, partitions and schema, in that order. It is not atomic: if
-// one step fails, the earlier ones remain applied. Because tracking cannot be undone, a request
-// with retry settings makes all its changes but the schema in one step, after checking the schema.
+// patchTopic updates retention, caps, partitions, delete_acked and schema, in that order. It is not
+// atomic: if one step fails, the earlier ones remain applied. Because tracking cannot be undone, a
+// request with retry settings makes all its changes but the schema in one step, after checking the
+// schema.
 func (s *Server) patchTopic(x *exchange) error {
 	body, err := x.body(maxBody)
 	if err != nil {
@@ -80,7 +82,8 @@ func (q *patchRequest) steps(o *Options) ([]engine.TopicPatch, error) {
 	return steps, nil
 }
 
-// separateSteps returns one patch each for the retention, the caps and the partitions, if given.
+// separateSteps returns one patch each for the retention, the caps, the partitions and
+// delete_acked, if given.
 func (q *patchRequest) separateSteps(o *Options) ([]engine.TopicPatch, error) {
 	var steps []engine.TopicPatch
 	if q.RetentionMs != nil {
@@ -101,6 +104,9 @@ func (q *patchRequest) separateSteps(o *Options) ([]engine.TopicPatch, error) {
 		}
 		steps = append(steps, engine.TopicPatch{Partitions: new(int(n))})
 	}
+	if q.DeleteAcked != nil {
+		steps = append(steps, engine.TopicPatch{DeleteAcked: q.DeleteAcked})
+	}
 	return steps, nil
 }
 
@@ -111,6 +117,7 @@ func mergeSteps(p engine.TopicPatch, steps []engine.TopicPatch) engine.TopicPatc
 		p.MaxInFlight = cmp.Or(p.MaxInFlight, step.MaxInFlight)
 		p.MaxAckedAhead = cmp.Or(p.MaxAckedAhead, step.MaxAckedAhead)
 		p.Partitions = cmp.Or(p.Partitions, step.Partitions)
+		p.DeleteAcked = cmp.Or(p.DeleteAcked, step.DeleteAcked)
 	}
 	return p
 }

@@ -35,6 +35,7 @@ type createRequest struct {
 	VisibilityMs  *int64          `json:"visibility_timeout_ms"`
 	MaxInFlight   *int64          `json:"max_in_flight_per_partition"`
 	MaxAckedAhead *int64          `json:"max_acked_ahead_per_partition"`
+	DeleteAcked   bool            `json:"delete_acked"`
 	Owner         json.RawMessage `json:"owner"` // ignored
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
@@ -149,6 +150,7 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 		Visibility:    o.DefaultVisibility,
 		MaxInFlight:   capOf(q.MaxInFlight, o.DefaultMaxInFlight),
 		MaxAckedAhead: capOf(q.MaxAckedAhead, o.DefaultMaxAckedAhead),
+		DeleteAcked:   q.DeleteAcked,
 	}
 	spec.RetentionMs = max(o.DefaultRetentionMs, 0) // "forever" is negative in Options, but 0 here
 

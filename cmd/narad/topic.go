@@ -30,6 +30,7 @@ type topicFlags struct {
 	retention, visibility      time.Duration
 	partitions                 int
 	maxInFlight, maxAckedAhead int
+	deleteAcked                bool
 	schema                     string
 	retry                      retryFlags
 }
@@ -44,6 +45,8 @@ func (t *topicFlags) add(f *pflag.FlagSet) {
 		"maximum leased messages per partition; 0 for the server's default")
 	f.IntVar(&t.maxAckedAhead, "max-acked-ahead", 0,
 		"maximum messages acked ahead of an unacked one, per partition; 0 for the server's default")
+	f.BoolVar(&t.deleteAcked, "delete-acked", false,
+		"free the disk space of acked messages without waiting for the retention; =false turns it off")
 	f.StringVar(&t.schema, "schema", "",
 		"JSON Schema for payloads: inline JSON, @FILE, or - for standard input")
 	t.retry.add(f)
@@ -120,6 +123,7 @@ func (a *app) topicSpec(name string, t *topicFlags) (spec client.TopicSpec, err 
 		VisibilityMs:  t.visibility.Milliseconds(),
 		MaxInFlight:   t.maxInFlight,
 		MaxAckedAhead: t.maxAckedAhead,
+		DeleteAcked:   t.deleteAcked,
 	}
 	if spec.Retry, err = t.retry.settings(t.flags); err != nil {
 		return spec, err
@@ -187,6 +191,7 @@ func (a *app) topicPatch(t *topicFlags, baseVersion int) (patch client.TopicPatc
 		Partitions:        given(t.flags, "partitions", t.partitions),
 		MaxInFlight:       given(t.flags, "max-in-flight", t.maxInFlight),
 		MaxAckedAhead:     given(t.flags, "max-acked-ahead", t.maxAckedAhead),
+		DeleteAcked:       given(t.flags, "delete-acked", t.deleteAcked),
 		SchemaBaseVersion: given(t.flags, "schema-base-version", baseVersion),
 		VisibilityMs:      given(t.flags, "visibility", t.visibility.Milliseconds()),
 	}
@@ -315,6 +320,9 @@ func addSettingRows(w table, t client.Topic) {
 		w.row("owner", t.Owner)
 	}
 	w.row("retention", retentionText(t.RetentionMs))
+	if t.DeleteAcked {
+		w.row("acked messages", "deleted")
+	}
 	w.row("visibility", millisText(t.VisibilityMs))
 	w.row("max in flight", fmt.Sprintf("%d per partition", t.MaxInFlight))
 	if t.Tracked {

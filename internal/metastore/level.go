@@ -69,6 +69,23 @@ func (c *Change) wide() wideChange {
 	return wideChange{}
 }
 
+// level returns the lowest feature level at which a member honors t's queue controls.
+func (t *Topic) level() int {
+	if t.DeleteAcked {
+		return LevelQueueControls
+	}
+	return LevelMembers
+}
+
+// topicLevel returns the highest [Topic.level] of any topic.
+func (s *State) topicLevel() int {
+	level := LevelMembers
+	for _, e := range s.entries {
+		level = max(level, e.level())
+	}
+	return level
+}
+
 // Knows returns an error wrapping ErrOlderMember unless every member supports a level. Dead members
 // count, because they will apply the changes when they return.
 func (s *State) Knows(level int) error {

@@ -80,6 +80,9 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberOwns
 	case m.Level < LevelTracked && lowersLevel && s.Tracks():
 		return fmt.Errorf("%w: %s cannot serve tracked topics; upgrade it", ErrOlderMember, m.ID)
+	case lowersLevel && max(m.Level, LevelMembers) < s.topicLevel():
+		return fmt.Errorf("%w: %s does not know the settings of some topics; upgrade it",
+			ErrOlderMember, m.ID)
 	}
 	at, _ := s.findMember(m.ID)
 	s.members = slices.Clone(s.members)

@@ -128,7 +128,13 @@ func (s *State) Downstream(name string) (names []string) {
 // everything downstream of a tracked topic tracked, or removes the links to a deleted one. It
 // rejects a change that breaks M13. before is the topic as it was, or nil.
 func (s *State) propagateRetry(name string, before *entry) error {
-	switch e := s.entry(name); {
+	e := s.entry(name)
+	if e != nil {
+		if err := s.Knows(e.level()); err != nil {
+			return err
+		}
+	}
+	switch {
 	case e == nil:
 		for _, source := range s.entries {
 			if source.DeadLetterTopic == name {

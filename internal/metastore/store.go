@@ -21,6 +21,8 @@ type Topic struct {
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	// Owner is the user who created the topic, or empty if there was none or they were deleted.
 	Owner string `json:"owner,omitempty"`
+	// DeleteAcked removes messages once they are settled, without waiting for the retention.
+	DeleteAcked bool `json:"delete_acked,omitempty"`
 	Retry
 }
 

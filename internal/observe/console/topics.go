@@ -95,6 +95,7 @@ type (
 	topicDetail struct {
 		topicStatus
 		RetentionMs     int64             `json:"retention_ms"`
+		DeleteAcked     bool              `json:"delete_acked,omitzero"`
 		VisibilityMs    int64             `json:"visibility_timeout_ms"`
 		MaxInFlight     int32             `json:"max_in_flight_per_partition"`
 		Tracked         bool              `json:"tracked,omitzero"`
@@ -215,6 +216,7 @@ func (c *clusterView) readable(may rights) readableTopics {
 // describe adds a topic's settings, and what the user may do with it.
 func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.RetentionMs = info.RetentionMs
+	t.DeleteAcked = info.DeleteAcked
 	t.VisibilityMs = info.VisibilityMs
 	t.MaxInFlight = info.MaxInFlight
 	t.Tracked = info.Tracked

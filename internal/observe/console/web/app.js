@@ -204,6 +204,7 @@ function topicView(s) {
     title: t.name,
     about: [
       t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever", " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
+      t.delete_acked && " · deletes acked messages",
       t.tracked && " · tracked", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
       t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
