@@ -107,7 +107,8 @@ bench: ## write the benchmark report to figures/; needs an idle machine
 	go run ./cmd/narad-bench all --out figures
 
 bench-smoke: build ## run every benchmark once, without looking at the results
-	go test -short -run '^$$' -bench . -benchtime 1x $(PKG) >/dev/null
+	go test -short -run '^$$' -bench . -benchtime 1x $(PKG) >bin/bench.log || \
+		{ grep -av '^Benchmark.*ns/op' bin/bench.log; exit 1; }
 	bin/narad-bench all --quick --out bin/figures >/dev/null
 	bin/narad-bench compare --quick --systems narad --clients 4 --out bin/figures >/dev/null
 
