@@ -34,6 +34,9 @@ const (
 	dedupReportInterval = 10 * time.Minute
 	// dedupReadTimeout is how long commits may fail because earlier records cannot be read.
 	dedupReadTimeout = 5 * time.Second
+	// dedupRereads is how often a record is read again after that timeout before it counts as
+	// damaged. It tells a bad sector from errors that strike a different record each time.
+	dedupRereads = 8
 )
 
 // dedupOf returns what to store with an idempotent message that is accepted now.
@@ -134,16 +137,27 @@ func (p *partition) markDuplicates(log *segment.Log, records []segment.Record) e
 // acked long ago must not keep out new ones.
 func (t *dedupTable) read(offset int64) (segment.Record, event.DedupLimit, error) {
 	r, err := t.log.View(offset)
-	if limit := limitOfRead(err); limit != "" || err == nil || transient(err) {
-		return r, limit, err
+	if !isIOError(err) {
+		return r, limitOfRead(err), err
 	}
 	t.readFailed = true
 	now := t.p.topic.engine.env.Now()
 	t.p.dedupGivesUpAt.CompareAndSwap(0, int64(now.Add(dedupReadTimeout)))
-	if int64(now) >= t.p.dedupGivesUpAt.Load() {
-		return r, event.LimitDamage, err
+	if int64(now) < t.p.dedupGivesUpAt.Load() {
+		return r, "", err
 	}
-	return r, "", err
+	for range dedupRereads {
+		r, err = t.log.View(offset)
+		if !isIOError(err) {
+			return r, limitOfRead(err), err
+		}
+	}
+	return r, event.LimitDamage, err
+}
+
+// isIOError reports whether a read failed in a way that may or may not last.
+func isIOError(err error) bool {
+	return err != nil && limitOfRead(err) == "" && !transient(err)
 }
 
 // admit returns how many offsets before records[i] its original is. If it has none, it becomes one.

@@ -241,6 +241,29 @@ func TestBadSectorBlocksNoNewID(t *testing.T) {
 	})
 }
 
+// RTY-12: read errors that come and go let no repeat through, however long they last.
+func TestIntermittentReadErrorsAreNoDamage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{SegmentBytes: 4 << 10}
+		require.NoError(t, l.boot(o))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		for id := range 60 {
+			l.send(withID(fmt.Sprint(id), strings.Repeat("x", 5<<10)))
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.close()
+		require.NoError(t, l.boot(o))
+		l.m.SetFaults(sim.FaultPlan{ReadEIO: 150_000, Only: named(".log")})
+		l.call(func(e *core) {
+			require.NoError(t, e.Produce(Message{Topic: "t", ID: "0", Payload: []byte("repeat")}))
+		})
+		l.sleep(time.Minute)
+		l.m.SetFaults(sim.FaultPlan{})
+		require.Empty(t, l.delivered())
+		require.Empty(t, l.dedupLimits())
+	})
+}
+
 // RTY-11, RTY-12: a message that was distinct at its 202 does not suppress an earlier one that it
 // overtook, and does not hide that one's original.
 func TestOvertakenMessageStaysDistinct(t *testing.T) {

@@ -118,7 +118,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 		var a ledger.Arrival
 		rec, err = log.View(offset)
 		if t.mayPassUnread(offset, err) {
-			arrivals = append(arrivals, a)
+			arrivals = append(arrivals, ledger.Arrival{Unread: true})
 			err = nil
 			continue
 		}

@@ -156,6 +156,14 @@ func TestFailingMessagesDoNotStarveTheBacklog(t *testing.T) {
 	}
 }
 
+// RTY-05: a record that cannot be read does not restart the delays of those behind it.
+func TestUnreadRecordKeepsLaterDelays(t *testing.T) {
+	l := New(Options{}, State{}, inflight.State{Committed: -1})
+	r, _ := l.NextRefill(2, true)
+	l.Intake(r, []Arrival{{Unread: true}, {AgeMs: 60_000, DelayMs: 30_000}})
+	require.EqualValues(t, 2, l.Available())
+}
+
 // RTY-05: a restart counts the wall time that has passed, and ignores a clock that was set back.
 func TestClockAcrossRestarts(t *testing.T) {
 	s := State{Mark: 1, ClockMs: 1000, WallMs: 50_000, Entries: []Entry{{DueMs: 4000}}}

@@ -85,6 +85,9 @@ func (l *Ledger) oldestSource(hw int64, full bool) (r Refill, dueMs int64) {
 type Arrival struct {
 	AgeMs   int64 // time since its commit
 	DelayMs int64
+	// Unread is set if the record could not be read. Its age is unknown, so it says nothing about
+	// the records after it.
+	Unread bool
 	// Duplicate is set if the record repeats the one at the earlier offset Original.
 	Duplicate bool
 	Original  int64
@@ -99,8 +102,12 @@ func (l *Ledger) Intake(r Refill, arrivals []Arrival) {
 	l.taken = 0
 	wasReady := len(l.ready)
 	for _, a := range arrivals {
-		l.arrivedMs = max(l.arrivedMs, l.nowMs-max(a.AgeMs, 0))
-		e := Entry{Offset: l.mark, DueMs: l.arrivedMs, ArrivedMs: l.arrivedMs}
+		arrivedMs := l.nowMs
+		if !a.Unread {
+			l.arrivedMs = max(l.arrivedMs, l.nowMs-max(a.AgeMs, 0))
+			arrivedMs = l.arrivedMs
+		}
+		e := Entry{Offset: l.mark, DueMs: arrivedMs, ArrivedMs: arrivedMs}
 		l.mark++
 		if a.DelayMs > 0 {
 			e.DueMs += a.DelayMs + 2 // the age and the clock are both rounded
