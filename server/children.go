@@ -10,6 +10,7 @@ import (
 	"narad/cluster/remote"
 	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/httpfront"
 )
 
 var (
@@ -46,7 +47,7 @@ const maxDelayMs = metastore.MaxDelayMs
 // oversized body.
 func (x *exchange) childRequest(into any) error {
 	body, err := x.body(maxBody)
-	if errors.Is(err, errBodyTooLarge) {
+	if errors.Is(err, httpfront.ErrBodyTooLarge) {
 		return badf("%s", err)
 	}
 	if err != nil || len(body) == 0 {

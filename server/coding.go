@@ -9,6 +9,8 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+
+	"narad/server/httpfront"
 )
 
 // coding is the Content-Encoding of a batch.
@@ -65,18 +67,17 @@ func (x *exchange) decode(c coding, body []byte, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	defer d.done()
-	g := bodyBuffer{x: x, limit: limit, buf: x.buffer(bodyFirst)}
-	err = g.fill(d)
-	if errors.Is(err, errBodyUnread) { // the input is in memory, so the decoder rejected it
+	decoded, err := x.ReadAll(d, limit)
+	if errors.Is(err, httpfront.ErrBodyUnread) { // the input is in memory, so the decoder rejected it
 		return nil, errUndecoded
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	x.discard(body)
-	x.call.ShrinkMemory(int64(len(g.buf)))
-	return g.buf, nil
+	x.Discard(body)
+	x.call.ShrinkMemory(int64(len(decoded)))
+	return decoded, nil
 }
 
 // decoder is a pooled decompressor. done returns it to its pool.

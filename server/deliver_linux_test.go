@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"narad/server/httpfront"
 	"narad/server/internal/plainhttp"
 )
 
@@ -41,7 +42,7 @@ func (s *served) abandon(request string, leave func(*net.TCPConn)) {
 		close(arrived)
 		a, onLoop := w.(*plainhttp.Response)
 		assert.Eventually(s.t, func() bool {
-			return plainhttp.PeerOf(connOf(r).Conn).HungUp && (!onLoop || a.SawHangUp())
+			return plainhttp.PeerOf(httpfront.ConnOf(r).Conn).HungUp && (!onLoop || a.SawHangUp())
 		}, testTimeout, time.Millisecond)
 	})))
 	c := s.dial()

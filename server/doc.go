@@ -24,6 +24,7 @@
 // determines the status. Request and response buffers live as long as the exchange. Read guard.go
 // and exchange.go first, then produce.go as an example of a handler.
 //
+// Package httpfront runs the listener and reads request bodies, for this front and for others.
 // Package plainhttp serves simple produce, consume and ack requests on an event loop, using the
 // same handlers, and the produces of one round share one append. A handler calls exchange.Detach
 // before slow work. Any other request is handed to net/http along with its connection.

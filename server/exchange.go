@@ -1,14 +1,13 @@
 package server
 
 import (
-	"context"
 	"net/http"
 	"strconv"
 	"sync"
-	"time"
 
 	"narad/engine"
 	"narad/internal/broker"
+	"narad/server/httpfront"
 	"narad/server/internal/plainhttp"
 )
 
@@ -16,10 +15,10 @@ import (
 // the [broker.Client] of its call. Exchanges are pooled.
 type exchange struct {
 	http.ResponseWriter
+	httpfront.Exchange
 	r     *http.Request
 	s     *Server
-	conn  *broker.Conn // nil unless the request came through Serve
-	topic string       // from the path
+	topic string // from the path
 
 	call     broker.Call
 	deferred handler           // the rest of a produce that waits for the end of the event loop's round
@@ -29,11 +28,10 @@ type exchange struct {
 	response    []byte
 	waitClamped bool
 
-	status  int   // 0 until the response has begun
-	in, out int64 // body bytes read and written
+	status int   // 0 until the response has begun
+	out    int64 // body bytes written
 
-	params [6]param  // backing array for the query parameters
-	held   []*[]byte // buffers to release at the end
+	params [6]param // backing array for the query parameters
 }
 
 var exchanges = sync.Pool{New: func() any { return new(exchange) }}
@@ -82,28 +80,6 @@ func (x *exchange) Write(p []byte) (int, error) {
 	x.out += int64(n)
 	return n, err
 }
-
-// Detach implements [broker.Client]: it moves the request off the event loop. Call it before
-// anything that may wait or compute for long, unless that reads the body, writes the response or
-// waits on the request's context.
-func (x *exchange) Detach() {
-	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
-		a.Detach()
-	}
-}
-
-// Parking implements [broker.Client].
-func (x *exchange) Parking() {
-	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
-		a.AwaitCommit()
-	}
-}
-
-// Context implements [broker.Client].
-func (x *exchange) Context() context.Context { return x.r.Context() }
-
-// disconnected reports whether the client has disconnected.
-func (x *exchange) disconnected() bool { return x.r.Context().Err() != nil }
 
 // Header values shared by all responses, so that setting one does not allocate. Never append to
 // them.
@@ -184,19 +160,13 @@ func (x *exchange) value(status int, v any) error {
 	return nil
 }
 
-// Delayed implements [broker.Client]. It extends the body's read deadline.
-func (x *exchange) Delayed(d time.Duration) {
-	if a, ok := x.ResponseWriter.(*plainhttp.Response); ok {
-		a.ExtendRead(d)
-		return
+// deliverJSON sends a response that carries leases, and finds out what became of it.
+func (x *exchange) deliverJSON(body []byte, tracked bool) broker.SendResult {
+	if x.Disconnected() {
+		x.clientLeft(http.StatusNoContent)
+		return broker.Lost
 	}
-	// After the body, net/http keeps reading to detect a disconnect. A deadline would end that.
-	if bodyRead := x.r.ContentLength == 0 || x.in > 0; bodyRead {
-		return
-	}
-	until := time.Now().Add(x.s.opts.ReadTimeout)
-	// Not all writers support deadlines.
-	_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(until)
+	return x.Deliver(len(body), tracked, func() error { return x.json(http.StatusOK, body) })
 }
 
 // clientLeft ends an exchange whose client has disconnected. A client that only half-closed the

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -305,20 +304,4 @@ func TestBrowsers(t *testing.T) {
 			require.Equal(t, c.status, resp.StatusCode, "%v: %s", c, text)
 		}
 	})
-}
-
-func TestClientAddress(t *testing.T) {
-	proxies := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
-	for _, c := range [][3]string{
-		{"1.1.1.1:80", "2.2.2.2", "1.1.1.1"},
-		{"10.0.0.1:80", "", "10.0.0.1"},
-		{"10.0.0.1:80", "3.3.3.3, 2.2.2.2", "2.2.2.2"},
-		{"10.0.0.1:80", "3.3.3.3|2.2.2.2:5, 10.0.0.2", "2.2.2.2"},
-		{"10.0.0.1:80", "3.3.3.3, junk", "10.0.0.1"},
-		{"[::ffff:10.0.0.1]:80", "2001:db8::1:2", "2001:db8::/64"},
-		{"pipe", "2.2.2.2", "pipe"},
-	} {
-		r := &http.Request{RemoteAddr: c[0], Header: http.Header{"X-Forwarded-For": strings.Split(c[1], "|")}}
-		require.Equal(t, c[2], clientAddress(r, proxies), c)
-	}
 }

@@ -159,7 +159,7 @@ func (s *Server) topicRoutes() []route {
 // declared dead.
 func (s *Server) withLongDeadline(h handler) handler {
 	return func(x *exchange) error {
-		until := time.Now().Add(cluster.EndWait + s.opts.WriteTimeout)
+		until := time.Now().Add(cluster.EndWait + s.front.WriteTimeout)
 		_ = http.NewResponseController(x).SetWriteDeadline(until) // not all writers support deadlines
 		return h(x)
 	}

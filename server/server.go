@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -16,7 +15,7 @@ import (
 	"narad/internal/admit"
 	"narad/internal/broker"
 	"narad/internal/metastore"
-	"narad/server/internal/plainhttp"
+	"narad/server/httpfront"
 )
 
 // Options configures a server. Zero fields take their defaults.
@@ -72,12 +71,6 @@ func (o Options) withDefaults() Options {
 	o.DefaultMaxInFlight = cmp.Or(o.DefaultMaxInFlight, 1024)
 	o.DefaultMaxAckedAhead = cmp.Or(o.DefaultMaxAckedAhead, 1024)
 	o.NodeID = cmp.Or(o.NodeID, "narad")
-	o.MaxHeaderBytes = cmp.Or(o.MaxHeaderBytes, 64<<10)
-	o.HeaderTimeout = cmp.Or(o.HeaderTimeout, 5*time.Second)
-	o.ReadTimeout = cmp.Or(o.ReadTimeout, 10*time.Second)
-	o.WriteTimeout = cmp.Or(o.WriteTimeout, 30*time.Second)
-	o.IdleTimeout = cmp.Or(o.IdleTimeout, 60*time.Second)
-	o.Grace = cmp.Or(o.Grace, 10*time.Second)
 	o.MaxConsumeWait = min(o.MaxConsumeWait, engine.MaxWait)
 	return o
 }
@@ -87,6 +80,7 @@ func (o Options) withDefaults() Options {
 type Server struct {
 	broker *broker.Broker
 	opts   Options
+	front  httpfront.Options
 
 	// These come from the broker. children and remotes may be nil.
 	node     broker.Node
@@ -97,7 +91,6 @@ type Server struct {
 	handler http.Handler // the server itself; tests can wrap it
 	routes  http.Handler
 	hot     [hotRoutes]handler // method values, allocated once
-	loops   int                // the number of event loops
 }
 
 // New returns a server for b.
@@ -110,9 +103,20 @@ func New(b *broker.Broker, o Options) *Server {
 		remotes:  b.Remotes(),
 		logger:   b.Logger(),
 	}
+	s.front = httpfront.Options{
+		TrustedProxies: o.TrustedProxies,
+		MaxHeaderBytes: o.MaxHeaderBytes,
+		HeaderTimeout:  o.HeaderTimeout,
+		ReadTimeout:    o.ReadTimeout,
+		WriteTimeout:   o.WriteTimeout,
+		IdleTimeout:    o.IdleTimeout,
+		Grace:          o.Grace,
+		IsPlain:        isHot,
+		Commit:         s.storeRound,
+	}.WithDefaults()
 	if !o.NoDirect {
 		// The kernel, the dispatcher and detached requests need the other half of the processors.
-		s.loops = max(admit.CPUs()/2, 1)
+		s.front.Loops = max(admit.CPUs()/2, 1)
 	}
 	if o.Cluster == nil {
 		s.opts.Cluster = singleNode{s}
@@ -136,51 +140,5 @@ func (s *Server) state() *metastore.State { return s.node.Metastore().State() }
 // shutdown, even one that had to close busy connections, and otherwise the error that stopped it.
 // Call it only once.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
-	front := s.newFront(ln)
-	failed := make(chan error, 1)
-	go func() { failed <- front.Serve() }()
-	select {
-	case err := <-failed:
-		s.broker.Stop()
-		front.Close()
-		return err
-	case <-ctx.Done():
-		s.broker.Stop()
-	case <-s.broker.Done():
-	}
-	return s.shutDown(front)
-}
-
-// newFront returns the transport for ln: event loops for the hot routes, and net/http for the rest.
-func (s *Server) newFront(ln net.Listener) *plainhttp.Server {
-	fallback := &http.Server{
-		Handler:           s.handler,
-		ConnContext:       withConn,
-		MaxHeaderBytes:    s.opts.MaxHeaderBytes,
-		ReadHeaderTimeout: s.opts.HeaderTimeout,
-		ReadTimeout:       s.opts.ReadTimeout,
-		WriteTimeout:      s.opts.WriteTimeout,
-		IdleTimeout:       s.opts.IdleTimeout,
-		ErrorLog:          slog.NewLogLogger(s.logger.Handler(), slog.LevelDebug),
-	}
-	return plainhttp.New(fallback, ln, plainhttp.Options{
-		Loops:   s.loops,
-		IsPlain: isHot,
-		Commit:  s.storeRound,
-		Logger:  s.logger,
-		Wrap:    s.broker.Limit,
-	})
-}
-
-// shutDown waits up to Options.Grace for the requests in flight, then closes their connections.
-func (s *Server) shutDown(front *plainhttp.Server) error {
-	ctx, cancel := context.WithTimeout(context.Background(), s.opts.Grace)
-	defer cancel()
-	err := front.Shutdown(ctx)
-	if errors.Is(err, context.DeadlineExceeded) {
-		s.logger.Warn("shutdown grace period expired; closing connections with requests in flight",
-			"grace", s.opts.Grace.String())
-		return front.Close()
-	}
-	return err
+	return httpfront.Serve(ctx, s.broker, ln, s.handler, s.front)
 }

@@ -8,6 +8,7 @@ import (
 	"narad/internal/auth"
 	"narad/internal/broker"
 	"narad/internal/metastore"
+	"narad/server/httpfront"
 )
 
 // userRoutes returns the user management routes. All require an admin, except changing one's own
@@ -45,7 +46,7 @@ func (s *Server) users() metastore.Store { return s.node.Metastore() }
 // oversized body.
 func (x *exchange) decodeUserBody(into any) error {
 	body, err := x.body(maxBody)
-	if errors.Is(err, errBodyTooLarge) {
+	if errors.Is(err, httpfront.ErrBodyTooLarge) {
 		return errUserBodyTooLarge
 	}
 	if err != nil {

@@ -57,7 +57,8 @@ cluster/move, cluster/remote < cluster/node # one assembly of a broker, for the 
 internal/rawsock < server/internal/plainhttp # a faster net/http, unaware of queues
 cluster/node, internal/schema, internal/auth < internal/broker # its rules hold for every protocol, so it knows none
 internal/broker < internal/broker/brokertest # a conformance suite depends on no front
-internal/broker, server/internal/plainhttp < server # production links no simulator
+internal/broker, internal/certs, server/internal/plainhttp < server/httpfront # every HTTP front has the same listener and limits
+server/httpfront < server # production links no simulator
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
 cluster < internal/health # the CLI and the console share its words
@@ -111,7 +112,7 @@ NONE < internal/tidy # it reads source files
 // "packages # why".
 const outside = `
 env/vfs # the real file system
-server, client, server/internal/plainhttp, server/conformance # HTTP
+server, client, server/httpfront, server/internal/plainhttp, server/conformance # HTTP
 internal/broker # wraps the listeners that fronts hand it; see TestBrokerKnowsNoHTTP
 internal/schema # net/url decodes references; nothing is opened
 internal/metastore/raft # bbolt files and sockets

@@ -1,4 +1,4 @@
-package server
+package httpfront
 
 import (
 	"context"
@@ -23,15 +23,15 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// connOf returns a request's connection, or nil if it did not come through Serve.
-func connOf(r *http.Request) *broker.Conn {
+// ConnOf returns a request's connection, or nil if it did not come through Serve.
+func ConnOf(r *http.Request) *broker.Conn {
 	c, _ := r.Context().Value(connKey{}).(*broker.Conn)
 	return c
 }
 
 // Address implements [broker.Client].
-func (x *exchange) Address() string {
-	proxies := x.s.opts.TrustedProxies
+func (x *Exchange) Address() string {
+	proxies := x.opts.TrustedProxies
 	if x.conn != nil && len(proxies) == 0 {
 		return x.conn.Address()
 	}

@@ -1,7 +1,6 @@
-package server
+package httpfront
 
 import (
-	"net/http"
 	"time"
 
 	"narad/internal/broker"
@@ -20,18 +19,14 @@ const (
 	maxProbe = 50 * time.Millisecond
 )
 
-// deliverJSON sends a response that carries leases. In a tracked topic, wrongly reporting
-// broker.Sent would count as a failed delivery once the lease expires, so extra system calls are
-// spent on finding out.
-func (x *exchange) deliverJSON(body []byte, tracked bool) broker.SendResult {
-	if x.disconnected() {
-		x.clientLeft(http.StatusNoContent)
-		return broker.Lost
-	}
+// Deliver calls write to send a response of size bytes that carries leases. In a tracked topic,
+// wrongly reporting broker.Sent would count as a failed delivery once the lease expires, so extra
+// system calls are spent on finding out.
+func (x *Exchange) Deliver(size int, tracked bool, write func() error) broker.SendResult {
 	askKernel := tracked || x.mayHaveHungUp()
 	hungUp := askKernel && x.peer().HungUp
 
-	if err := x.json(http.StatusOK, body); err != nil {
+	if err := write(); err != nil {
 		return broker.Lost
 	}
 	if err := x.flush(); err != nil {
@@ -46,7 +41,7 @@ func (x *exchange) deliverJSON(body []byte, tracked bool) broker.SendResult {
 			return broker.Lost
 		}
 		return broker.InDoubt
-	case tracked && len(body) > sentAtOnce:
+	case tracked && size > sentAtOnce:
 		// A reset with bytes that are merely unacknowledged may come from a client that read them.
 		return x.awaitSendQueue(func(p plainhttp.Peer) int { return p.Unsent })
 	}
@@ -54,21 +49,21 @@ func (x *exchange) deliverJSON(body []byte, tracked bool) broker.SendResult {
 }
 
 // flush writes out whatever net/http has buffered, and returns an error if it cannot be sent.
-func (x *exchange) flush() error {
-	if f, ok := x.ResponseWriter.(interface{ FlushError() error }); ok {
+func (x *Exchange) flush() error {
+	if f, ok := x.w.(interface{ FlushError() error }); ok {
 		return f.FlushError()
 	}
 	return nil
 }
 
 // mayHaveHungUp is false if the event loop has seen no hang-up. It makes no system call.
-func (x *exchange) mayHaveHungUp() bool {
-	a, onLoop := x.ResponseWriter.(*plainhttp.Response)
+func (x *Exchange) mayHaveHungUp() bool {
+	a, onLoop := x.w.(*plainhttp.Response)
 	return !onLoop || a.SawHangUp()
 }
 
 // peer asks the kernel for the state of the connection.
-func (x *exchange) peer() plainhttp.Peer {
+func (x *Exchange) peer() plainhttp.Peer {
 	if x.conn == nil {
 		return plainhttp.Peer{}
 	}
@@ -77,7 +72,7 @@ func (x *exchange) peer() plainhttp.Peer {
 
 // awaitSendQueue waits until left reports 0 bytes, or the connection is reset. It polls, because no
 // event reports an empty send queue. The interval grows with the time already waited.
-func (x *exchange) awaitSendQueue(left func(plainhttp.Peer) int) broker.SendResult {
+func (x *Exchange) awaitSendQueue(left func(plainhttp.Peer) int) broker.SendResult {
 	began := time.Now()
 	for {
 		peer := x.peer()
@@ -87,7 +82,7 @@ func (x *exchange) awaitSendQueue(left func(plainhttp.Peer) int) broker.SendResu
 			return broker.Sent
 		case peer.Reset:
 			return broker.Lost
-		case waited > x.s.opts.WriteTimeout, x.call.Eviction() != nil, x.s.broker.Stopping():
+		case waited > x.opts.WriteTimeout, x.call.Eviction() != nil, x.broker.Stopping():
 			return broker.InDoubt // the kernel goes on sending
 		}
 		x.Detach()
