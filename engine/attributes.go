@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,9 +16,14 @@ import (
 
 // Limits on the messages and requests of a tracked topic.
 const (
-	MaxID          = 128      // maximum size of [Message.ID] in bytes
-	MaxHeaders     = 32       // maximum number of [Message.Headers]
-	MaxHeaderBytes = 16 << 10 // maximum total size of their names and values
+	MaxID            = 128      // maximum size of [Message.ID] in bytes
+	MaxHeaders       = 32       // maximum number of [Message.Headers]
+	MaxHeaderBytes   = 16 << 10 // maximum total size of their names and values
+	MaxAttributes    = 16       // maximum number of [Message.Attributes]
+	MaxAttributeName = 256      // maximum size in bytes of an attribute's name, and of its type
+	// MaxMessageBytes is the maximum total size of a payload and of the names, types and values of
+	// its attributes.
+	MaxMessageBytes = MaxPayload + 16<<10
 	// MaxDelay is the maximum of [Message.Delay] and of the pause after a failure.
 	MaxDelay = 365 * 24 * time.Hour
 	// MaxVisibility is the longest lease that a consume or an extension can ask for.
@@ -25,6 +31,11 @@ const (
 	// MaxError is the size in bytes to which [NackOptions.Error] is truncated.
 	MaxError = record.MaxError
 )
+
+// Attribute is a named value with a type, as in SQS. Name and Type are 1 to [MaxAttributeName]
+// bytes of UTF-8 without control characters. Value is any UTF-8, or any bytes if Type is "Binary"
+// or begins with "Binary.". The engine gives types no other meaning.
+type Attribute = record.Attribute
 
 // DeadLetter says where a message in a dead-letter topic came from, and why.
 type DeadLetter struct {
@@ -65,7 +76,7 @@ func (t *topic) checkVisibility(d time.Duration) error {
 	return t.needsTracked("a visibility timeout per request")
 }
 
-// checkAttributes validates a message's ID, headers and delay.
+// checkAttributes validates a message's ID, headers, attributes and delay.
 func (t *topic) checkAttributes(m *Message) error {
 	switch {
 	case len(m.Fields) > 0:
@@ -73,7 +84,7 @@ func (t *topic) checkAttributes(m *Message) error {
 			return fmt.Errorf("%w: fields: %w", ErrInvalid, err)
 		}
 		return nil
-	case m.ID == "" && len(m.Headers) == 0 && m.Delay == 0:
+	case m.ID == "" && len(m.Headers) == 0 && len(m.Attributes) == 0 && m.Delay == 0:
 		return nil
 	case len(m.ID) > MaxID || !isText(m.ID):
 		return fmt.Errorf("%w: the message ID must be 1 to %d bytes of UTF-8 without control characters",
@@ -87,10 +98,42 @@ func (t *topic) checkAttributes(m *Message) error {
 	if err := t.needsTracked("a message ID, header or delay"); err != nil {
 		return err
 	}
+	if err := t.checkTyped(m); err != nil {
+		return err
+	}
 	if m.Delay == 0 {
 		return nil
 	}
 	return t.checkDelay(m.Delay)
+}
+
+// checkTyped validates [Message.Attributes].
+func (t *topic) checkTyped(m *Message) error {
+	if len(m.Attributes) == 0 {
+		return nil
+	}
+	if len(m.Attributes) > MaxAttributes {
+		return fmt.Errorf("%w: the message has %d attributes, the limit is %d",
+			ErrInvalid, len(m.Attributes), MaxAttributes)
+	}
+	if size := len(m.Payload) + record.AttributeBytes(m.Attributes); size > MaxMessageBytes {
+		return fmt.Errorf("%w: payload and attributes are %d bytes, the limit is %d",
+			ErrTooLarge, size, MaxMessageBytes)
+	}
+	isName := func(s string) bool { return s != "" && len(s) <= MaxAttributeName && isText(s) }
+	for i, a := range m.Attributes {
+		switch {
+		case !isName(a.Name) || !isName(a.Type):
+			return fmt.Errorf("%w: attribute %.64q must have a name and a type of 1 to %d bytes of UTF-8 "+
+				"without control characters", ErrInvalid, a.Name, MaxAttributeName)
+		case !a.Binary() && !utf8.ValidString(a.Value):
+			return fmt.Errorf("%w: attribute %q must have a UTF-8 value or the type Binary", ErrInvalid, a.Name)
+		case slices.ContainsFunc(m.Attributes[:i], func(b Attribute) bool { return b.Name == a.Name }):
+			return fmt.Errorf("%w: attribute %q is repeated", ErrInvalid, a.Name)
+		}
+	}
+	// An older owner would drop them from its deliveries and dead letters.
+	return t.engine.meta.State().Knows(metastore.LevelSQS)
 }
 
 // checkDelay rejects a delay that leaves too little of the retention, here or in a child.
@@ -169,7 +212,7 @@ func (t *topic) appendFields(dst segment.Fields, m *Message, nowMs int64) segmen
 		return append(dst, m.Fields...)
 	}
 	a := segment.Attributes{
-		ID: m.ID, SentMs: nowMs, Headers: m.Headers,
+		ID: m.ID, SentMs: nowMs, Headers: m.Headers, Typed: record.SortedAttributes(m.Attributes),
 		DelayMs: (m.Delay + time.Millisecond - 1).Milliseconds(), // rounded up, so never early
 	}
 	if m.ID == "" {

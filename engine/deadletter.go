@@ -134,6 +134,7 @@ func (p *partition) deadLetter(rec *segment.Record, entry ledger.Entry, lastErro
 		ID:      original.ID,
 		SentMs:  original.SentMs,
 		Headers: original.Headers,
+		Typed:   original.Typed,
 		DeadLetter: &record.DeadLetter{
 			Topic:    p.key.Topic,
 			Reason:   entry.Dying,

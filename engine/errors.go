@@ -13,7 +13,8 @@ import (
 var (
 	// ErrInvalid reports an invalid argument.
 	ErrInvalid = errors.New("invalid argument")
-	// ErrTooLarge reports a payload above [MaxPayload] or a key above [MaxKey].
+	// ErrTooLarge reports a message above [MaxPayload], [MaxKey], [MaxHeaderBytes] or
+	// [MaxMessageBytes].
 	ErrTooLarge = errors.New("message too large")
 	// ErrTopicNotFound reports a topic that does not exist.
 	ErrTopicNotFound = errors.New("topic not found")

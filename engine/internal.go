@@ -76,7 +76,7 @@ type optionsInternals struct {
 
 type messageInternals struct {
 	// Fields, if set, holds the encoded attributes of a stored message that is produced again, as a
-	// dead letter or by a redrive. It replaces ID, NoDedup, User, Headers and Delay.
+	// dead letter or by a redrive. It replaces ID, NoDedup, User, Headers, Attributes and Delay.
 	Fields segment.Fields
 }
 
@@ -91,6 +91,8 @@ type specInternals struct {
 type patchInternals struct {
 	// RetentionMs applies if Retention is nil; see specInternals.
 	RetentionMs *int64
+	// nowSeconds is the Unix time of the change. AlterTopic sets it.
+	nowSeconds int64
 }
 
 type redriveInternals struct {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
+	"slices"
 	"time"
 
 	"narad/internal/base"
@@ -64,6 +65,9 @@ type Message struct {
 	// Headers holds at most [MaxHeaders] entries of [MaxHeaderBytes] in total. Names consist of
 	// [a-z0-9._-], and values are UTF-8 without control characters.
 	Headers map[string]string
+	// Attributes holds at most [MaxAttributes] entries with distinct names, in any order. Together
+	// with the payload they take at most [MaxMessageBytes].
+	Attributes []Attribute
 	// Delay postpones the first delivery, counted from the return of the produce. It is at most
 	// [MaxDelay], and at most half the retention of the topic and of each of its children. The
 	// message's retention counts from the end of the delay.
@@ -77,6 +81,7 @@ func (m Message) clone() Message {
 	m.Key = bytes.Clone(m.Key)
 	m.Payload = bytes.Clone(m.Payload)
 	m.Headers = maps.Clone(m.Headers)
+	m.Attributes = slices.Clone(m.Attributes)
 	m.Fields = bytes.Clone(m.Fields)
 	return m
 }

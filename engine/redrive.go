@@ -219,6 +219,7 @@ func redriven(d *Delivery, to *metastore.Topic) Message {
 		ID:      d.ID,
 		SentMs:  private.UnixMilli(d.SentAt),
 		Headers: d.Headers,
+		Typed:   d.Attributes,
 		// The children of the topic that it failed in have had it already.
 		Redriven: d.DeadLetter != nil && d.DeadLetter.Topic == to.Name,
 	}

@@ -35,9 +35,11 @@ func TestRedrive(t *testing.T) {
 		l.mustBoot()
 		l.retrying(5)
 		l.topic(TopicSpec{Name: "other", Partitions: 1, Tracked: true})
+		lower, upper := Attribute{Name: "a", Type: "String", Value: "\n"}, Attribute{Name: "A", Type: "Binary.x", Value: "\xff"}
 		for to, redriven := range []bool{true, false} {
 			name := []string{"t", "other"}[to]
-			was := l.kill(Message{ID: name, Key: []byte("k"), Payload: []byte("p"), Headers: map[string]string{"a": "b"}})
+			was := l.kill(Message{ID: name, Key: []byte("k"), Payload: []byte("p"), Headers: map[string]string{"a": "b"}, Attributes: []Attribute{lower, upper}})
+			require.Equal(t, []Attribute{upper, lower}, was.Attributes) // SQS-20
 			q := &recordedProduces{}
 			l.call(func(e *core) {
 				q.core = e

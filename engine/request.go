@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"narad/inflight"
+	"narad/internal/record"
 )
 
 // NoWait, as [ConsumeRequest.Wait], makes a consume return [ErrEmpty] at once if no message is
@@ -35,9 +36,10 @@ type Delivery struct {
 
 	// The fields below are set only in a tracked topic.
 
-	ID      string
-	Headers map[string]string // nil if there are none
-	SentAt  time.Time         // when it was first produced, in whole milliseconds; zero if unknown
+	ID         string
+	Headers    map[string]string // nil if there are none
+	Attributes []Attribute       // sorted by name; nil if there are none
+	SentAt     time.Time         // when it was first produced, in whole milliseconds; zero if unknown
 	// DeliveryCount is one more than the message's nacks and expired leases. A crash can lower it
 	// by the failures within the ack window (see [Options.CommitInterval]). It is 0 in a replay.
 	DeliveryCount int
@@ -47,10 +49,10 @@ type Delivery struct {
 	DeadLetter *DeadLetter // nil unless the message was dead-lettered into this topic
 }
 
-// Size returns the total length of the key, the payload and the headers, which is what counts
+// Size returns the total length of the key, payload, headers and attributes, which is what counts
 // towards [MaxConsumeBytes].
 func (d *Delivery) Size() int {
-	size := len(d.Key) + len(d.Payload)
+	size := len(d.Key) + len(d.Payload) + record.AttributeBytes(d.Attributes)
 	if d.Headers == nil {
 		return size
 	}

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"time"
 
 	"narad/internal/metastore"
+	"narad/internal/private"
 )
 
 // Topic holds the current settings of a topic. See [TopicSpec] for their meaning.
@@ -26,12 +28,16 @@ type Topic struct {
 
 	// The fields below are zero in a plain topic.
 
-	Tracked         bool
-	Backoff         []time.Duration
-	MaxDeliveries   int
-	DeadLetterTopic string
-	DedupWindow     time.Duration
-	DedupRecords    int
+	Tracked          bool
+	Backoff          []time.Duration
+	MaxDeliveries    int
+	DeadLetterTopic  string
+	DedupWindow      time.Duration
+	DedupRecords     int
+	Properties, Tags map[string]string
+	// ModifiedAt is when the settings or properties last changed, in whole seconds. It is kept only
+	// once the topic has been given properties, or a patch for them. Tags do not affect it.
+	ModifiedAt time.Time
 }
 
 // topicOf converts a metastore record.
@@ -57,6 +63,9 @@ func topicOf(t metastore.Topic) Topic {
 		DeadLetterTopic: t.DeadLetterTopic,
 		DedupWindow:     millis(t.DedupWindowMs),
 		DedupRecords:    int(t.DedupRecords),
+		Properties:      t.Properties.Map(),
+		Tags:            t.Tags.Map(),
+		ModifiedAt:      private.Time(1000 * t.ModifiedAt),
 	}
 }
 
@@ -110,6 +119,11 @@ type TopicSpec struct {
 	DedupWindow  time.Duration // default 10 minutes, at most 24 hours, in whole milliseconds
 	DedupRecords int           // default 100,000, at most 1,000,000
 
+	// Properties and Tags are stored with a tracked topic, and mean nothing to the engine. The SQS
+	// front keeps a queue's attributes and tags in them. Each has at most 50 entries of UTF-8, with
+	// keys of 1 to 512 bytes. Properties take at most 32 KiB in total, and Tags 80 KiB.
+	Properties, Tags map[string]string
+
 	// Owner optionally names the creating user, who must have been added through a server.
 	Owner string
 	// Schema is the optional first version of the topic's schema. The engine only stores it; the
@@ -155,7 +169,17 @@ func (s TopicSpec) validate() error {
 	if err := s.retry().Validate(s.Name); err != nil {
 		return invalidError{err}
 	}
+	if err := s.annotations().Validate(s.retry().Tracked); err != nil {
+		return invalidError{err}
+	}
 	return nil
+}
+
+func (s TopicSpec) annotations() metastore.Annotations {
+	return metastore.Annotations{
+		Properties: metastore.NewLabels(s.Properties),
+		Tags:       metastore.NewLabels(s.Tags),
+	}
 }
 
 // invalidError is an [ErrInvalid] with the text of an error that already says so.
@@ -200,6 +224,7 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 		DeleteAcked:   s.DeleteAcked,
 		Owner:         s.Owner,
 		Retry:         s.retry(),
+		Annotations:   s.annotations(),
 	}
 	return t, s.validate()
 }
@@ -224,7 +249,32 @@ type TopicPatch struct {
 	DedupWindow     *time.Duration // 0 means the default
 	DedupRecords    *int           // 0 means the default
 
+	// Properties and Tags are merged into the topic's current ones, so concurrent patches of
+	// different keys all take effect.
+	Properties, Tags *MapEdit
+
 	patchInternals
+}
+
+// MapEdit changes some keys of a map: it deletes those in Remove, and then adds those in Set.
+type MapEdit struct {
+	Set    map[string]string
+	Remove []string
+}
+
+// applyTo returns the edited map, and may modify m. A nil edit changes nothing.
+func (e *MapEdit) applyTo(m map[string]string) map[string]string {
+	if e == nil {
+		return m
+	}
+	if m == nil {
+		m = map[string]string{}
+	}
+	for _, key := range e.Remove {
+		delete(m, key)
+	}
+	maps.Copy(m, e.Set)
+	return m
 }
 
 // edit applies the patch in place to the metastore's current record, so that other settings keep
@@ -236,7 +286,9 @@ func (patch TopicPatch) edit(now *metastore.Topic) (err error) {
 
 // apply returns t with the patch applied, or an error wrapping [ErrInvalid].
 func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
-	if patch == (TopicPatch{}) {
+	var empty TopicPatch
+	empty.nowSeconds = patch.nowSeconds
+	if patch == empty {
 		return t, fmt.Errorf("%w: the patch is empty", ErrInvalid)
 	}
 	spec := patch.specFor(t)
@@ -269,7 +321,21 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	}
 	after.ID = t.ID
 	after.CreatedAt = t.CreatedAt
+	after.ModifiedAt = t.ModifiedAt
+	if patch.modifies(t, after) {
+		after.ModifiedAt = max(patch.nowSeconds, t.ModifiedAt, t.CreatedAt) // clocks may differ
+	}
 	return after, nil
+}
+
+// modifies reports whether a patch that turns before into after moves [Topic.ModifiedAt].
+func (patch TopicPatch) modifies(before, after metastore.Topic) bool {
+	if patch.Properties != nil {
+		return true
+	}
+	kept := before.Properties != "" || before.ModifiedAt != 0
+	after.Tags = before.Tags
+	return kept && after != before
 }
 
 // specFor returns the settings of t with the patch's values in their place. Going through a
@@ -290,6 +356,8 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		DeadLetterTopic: valueOr(patch.DeadLetterTopic, now.DeadLetterTopic),
 		DedupWindow:     valueOr(patch.DedupWindow, now.DedupWindow),
 		DedupRecords:    valueOr(patch.DedupRecords, now.DedupRecords),
+		Properties:      patch.Properties.applyTo(now.Properties),
+		Tags:            patch.Tags.applyTo(now.Tags),
 	}
 	if patch.Retention != nil {
 		spec.Retention = *patch.Retention

@@ -334,6 +334,7 @@ func (p *partition) describe(d *Delivery, rec *segment.Record) {
 	a := rec.Attributes()
 	d.ID = a.ID
 	d.Headers = a.Headers
+	d.Attributes = a.Typed
 	d.SentAt = private.Time(a.SentMs)
 	d.DeadLetter = (*DeadLetter)(a.DeadLetter)
 	if d.Handle.Nonce == 0 {

@@ -473,6 +473,11 @@ func TestInvalidAttributes(t *testing.T) {
 				`header "A"`:         {Headers: map[string]string{"A": ""}},
 				`header "a"`:         {Headers: map[string]string{"a": "\xff"}},
 				"16385 bytes":        {Headers: map[string]string{"a": strings.Repeat("x", MaxHeaderBytes)}},
+				"17 attributes":      {Attributes: make([]Attribute, MaxAttributes+1)},
+				"a name and a type":  {Attributes: []Attribute{{Name: "a"}}},
+				"or the type Binary": {Attributes: []Attribute{{Name: "a", Type: "BinaryX", Value: "\xff"}}},
+				`"a" is repeated`:    {Attributes: []Attribute{{Name: "a", Type: "S"}, {Name: "A", Type: "S"}, {Name: "a", Type: "S"}}},
+				"1064961 bytes":      {Attributes: []Attribute{{Name: "a", Type: "S", Value: strings.Repeat("x", MaxMessageBytes-2)}}},
 				"fields":             {messageInternals: messageInternals{Fields: segment.Fields{9, 9}}},
 			} {
 				m.Topic, m.Payload = "t", []byte("p")

@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -19,7 +20,8 @@ import (
 //
 //	{"messages":[
 //	  {"key":"…","key_encoding":"base64","payload":any,"payload_encoding":"base64","partition":0,
-//	   "id":"…","headers":{"name":"…"},"delay_ms":0},
+//	   "id":"…","headers":{"name":"…"},"delay_ms":0,
+//	   "attributes":[{"name":"…","type":"…","value":"…","value_encoding":"base64"}]},
 //	  …]}
 //
 // with at most engine.MaxProduceBatch messages. As in encoding/json, field names are
@@ -159,7 +161,7 @@ func (p *batchParser) value() ([]byte, error) {
 // than payload.
 type rawMessage struct {
 	key, keyEncoding, payload, payloadEncoding, partition []byte
-	id, headers, delayMs                                  []byte
+	id, headers, attributes, delayMs                      []byte
 }
 
 // message reads one message and appends it.
@@ -200,6 +202,7 @@ func (p *batchParser) fields(raw *rawMessage) error {
 // messageFields lists the names that [rawMessage.field] knows.
 var messageFields = []string{
 	"payload", "key", "partition", "payload_encoding", "key_encoding", "id", "headers", "delay_ms",
+	"attributes",
 }
 
 // field returns the field with the given name, or nil. It tries an exact match first, because that
@@ -220,6 +223,8 @@ func (m *rawMessage) field(name []byte) *[]byte {
 		return &m.id
 	case "headers":
 		return &m.headers
+	case "attributes":
+		return &m.attributes
 	case "delay_ms":
 		return &m.delayMs
 	}
@@ -271,10 +276,69 @@ func (m *rawMessage) decodeAttributes(out *engine.Message) (err error) {
 		}
 		out.Delay = time.Duration(ms) * time.Millisecond
 	}
+	if m.attributes != nil {
+		if out.Attributes, err = decodeTyped(m.attributes); err != nil {
+			return err
+		}
+	}
 	if m.headers != nil {
 		out.Headers, err = decodeHeaders(m.headers)
 	}
 	return err
+}
+
+var errAttributeSyntax = badRequest(
+	"attributes must be an array of objects whose name, type and value are strings of UTF-8")
+
+// decodeTyped decodes the JSON array of a message's attributes.
+func decodeTyped(raw []byte) (attributes []engine.Attribute, err error) {
+	p := batchParser{b: raw}
+	err = p.array(engine.MaxAttributes, func() error {
+		a, err := p.attribute()
+		attributes = append(attributes, a)
+		return err
+	})
+	if errors.Is(err, errBatchSyntax) {
+		return nil, errAttributeSyntax
+	}
+	return attributes, err
+}
+
+// attribute reads one element of a message's attributes.
+func (p *batchParser) attribute() (a engine.Attribute, err error) {
+	encoded := false
+	err = p.object(func(name []byte) error {
+		v, err := p.value()
+		if err != nil {
+			return err
+		}
+		text, ok := exactString(v)
+		if !ok {
+			return errAttributeSyntax
+		}
+		switch strings.ToLower(string(name)) {
+		case "name":
+			a.Name = text
+		case "type":
+			a.Type = text
+		case "value":
+			a.Value = text
+		case "value_encoding":
+			encoded, err = isBase64("value", v)
+		default:
+			err = unknownField(name)
+		}
+		return err
+	})
+	if err != nil || !encoded {
+		return a, err
+	}
+	value, err := base64.StdEncoding.DecodeString(a.Value)
+	if err != nil {
+		return a, badf("the value of attribute %.64q is not valid base64", a.Name)
+	}
+	a.Value = string(value)
+	return a, nil
 }
 
 var errHeaderSyntax = badRequest("headers must be an object whose values are strings of UTF-8")
@@ -337,7 +401,7 @@ func (m *rawMessage) decodePayload() ([]byte, error) {
 	return decodeText("payload", m.payload, m.payloadEncoding)
 }
 
-// isBase64 parses the raw value of key_encoding or payload_encoding. what is "key" or "payload".
+// isBase64 parses the raw value of the field what_encoding.
 func isBase64(what string, encoding []byte) (bool, error) {
 	if encoding == nil {
 		return false, nil

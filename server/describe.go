@@ -29,12 +29,13 @@ type topicBody struct {
 // describedBody is a topic with its partitions and its schema.
 type describedBody struct {
 	topicBody
-	SchemaVersion  int             `json:"schema_version"`
-	Schema         json.RawMessage `json:"schema,omitempty"`
-	PartitionStats []partitionBody `json:"partition_stats"`
-	Partial        bool            `json:"partial,omitempty"` // some partitions could not be read
-	Consumers      int             `json:"waiting_consumers"` // consumers parked in a long poll
-	*retriesBody                   // summed over PartitionStats; nil unless the topic is tracked
+	Tags           metastore.Labels `json:"tags,omitempty"`
+	SchemaVersion  int              `json:"schema_version"`
+	Schema         json.RawMessage  `json:"schema,omitempty"`
+	PartitionStats []partitionBody  `json:"partition_stats"`
+	Partial        bool             `json:"partial,omitempty"` // some partitions could not be read
+	Consumers      int              `json:"waiting_consumers"` // consumers parked in a long poll
+	*retriesBody                    // summed over PartitionStats; nil unless the topic is tracked
 }
 
 // partitionBody is the wire form of a partition's statistics.
@@ -106,6 +107,7 @@ func (s *Server) getTopic(x *exchange) error {
 	}
 
 	body := describedBody{topicBody: x.topicBodyOf(&view.Topic), Consumers: view.Waiting}
+	body.Tags = view.Topic.Tags
 	if view.Topic.Tracked {
 		body.retriesBody = &retriesBody{}
 	}

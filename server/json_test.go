@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
@@ -70,7 +71,8 @@ type jsonBatch struct {
 		Partition       *int32          `json:"partition"`
 		ID              lastValue       `json:"id"`
 		Headers         lastValue       `json:"headers"`
-		DelayMs         lastValue       `json:"delay_ms"`
+		Attributes      lastValue
+		DelayMs         lastValue `json:"delay_ms"`
 	} `json:"messages"`
 }
 
@@ -110,6 +112,40 @@ func expectAttributes(e *engine.Message, id, headers, delayMs lastValue) bool {
 	return len(e.Headers) == len(all) && len(all) <= engine.MaxHeaders && size <= engine.MaxHeaderBytes
 }
 
+// expectTyped decodes the typed attributes of a message into e.
+func expectTyped(e *engine.Message, raw lastValue) bool {
+	var list []jsontext.Value
+	if raw != nil && jsonv2.Unmarshal(raw, &list, jsontext.AllowDuplicateNames(true)) != nil {
+		return false
+	}
+	for _, element := range list {
+		d := json.NewDecoder(bytes.NewReader(element))
+		if open, _ := d.Token(); open != json.Delim('{') {
+			return false
+		}
+		fields := map[string]string{"name": "", "type": "", "value": "", "value_encoding": ""}
+		for d.More() {
+			token, _ := d.Token()
+			name := strings.ToLower(token.(string))
+			value, _ := d.Token()
+			text, isString := value.(string)
+			if _, known := fields[name]; !known || !isString || (name == "value_encoding" && text != "" && text != "base64") {
+				return false
+			}
+			fields[name] = text
+		}
+		if fields["value_encoding"] != "" {
+			value, err := base64.StdEncoding.DecodeString(fields["value"])
+			if err != nil {
+				return false
+			}
+			fields["value"] = string(value)
+		}
+		e.Attributes = append(e.Attributes, engine.Attribute{Name: fields["name"], Type: fields["type"], Value: fields["value"]})
+	}
+	return len(list) <= engine.MaxAttributes
+}
+
 // expectBatch is a slow but obviously correct parseBatch, built on encoding/json.
 func expectBatch(body []byte) ([]engine.Message, bool) {
 	var b jsonBatch
@@ -124,7 +160,7 @@ func expectBatch(body []byte) ([]engine.Message, bool) {
 	var out []engine.Message
 	for _, m := range b.Messages {
 		e := engine.Message{Key: []byte(m.Key), Payload: m.Payload}
-		ok := expectAttributes(&e, m.ID, m.Headers, m.DelayMs)
+		ok := expectAttributes(&e, m.ID, m.Headers, m.DelayMs) && expectTyped(&e, m.Attributes)
 		switch m.KeyEncoding {
 		case "":
 		case "base64":
@@ -158,6 +194,8 @@ func expectBatch(body []byte) ([]engine.Message, bool) {
 }
 
 var batchBodies = []string{
+	`{"messages":[{"payload":1,"attributes":[{"name":"A","Type":"Binary","value":"AP8=","value_encoding":"base64"},{}]}]}`,
+	`{"messages":[{"payload":1,"attributes":[null]}]}`, `{"messages":[{"payload":1,"attributes":[{"name":null}]}]}`,
 	`{"messages":[{"payload":1,"id":"a\u00e9","headers":{ "A" : "b", "c":"" },"delay_ms":5},{"payload":1,"ID":null,"Headers":{},"DELAY_MS":0}]}`,
 	`{"messages":[{"payload":1,"id":""}]}`, `{"messages":[{"payload":1,"id":1}]}`, `{"messages":[{"payload":1,"id":"\ud83d"}]}`, "{\"messages\":[{\"payload\":1,\"id\":\"\xff\"}]}",
 	`{"messages":[{"payload":1,"headers":{"a":"1","A":"2"}}]}`, `{"messages":[{"payload":1,"headers":{"a":null}}]}`, `{"messages":[{"payload":1,"headers":{"\ud83d":""}}]}`, `{"messages":[{"payload":1,"headers":"a"}]}`,
@@ -195,6 +233,7 @@ func requireSameBatch(t *testing.T, body []byte) {
 		require.Equal(t, string(want[i].Key), string(got[i].Key), "%.200q", body)
 		require.Equal(t, string(want[i].Payload), string(got[i].Payload), "%.200q", body)
 		require.Equal(t, []any{want[i].ID, want[i].Delay}, []any{got[i].ID, got[i].Delay}, "%.200q", body)
+		require.Equal(t, want[i].Attributes, got[i].Attributes, "%.200q", body)
 		require.True(t, maps.Equal(want[i].Headers, got[i].Headers), "%.200q", body)
 	}
 }

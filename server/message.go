@@ -56,7 +56,7 @@ func messageRoom(d *engine.Delivery) int64 {
 	room := 256 + len(d.Topic) + 2*len(d.Key) + len(d.Payload) + len(d.Payload)/2
 	if d.ID != "" {
 		headers := d.Size() - len(d.Key) - len(d.Payload)
-		room += 384 + 2*len(d.ID) + 2*headers + 6*len(d.Headers)
+		room += 384 + 2*len(d.ID) + 2*headers + 6*len(d.Headers) + 64*len(d.Attributes)
 	}
 	if d.DeadLetter != nil {
 		room += 16 + 2*len(d.DeadLetter.Error)
@@ -71,6 +71,9 @@ func appendAttributes(dst []byte, d *engine.Delivery) []byte {
 	}
 	if len(d.Headers) > 0 {
 		dst = appendHeaders(dst, d.Headers)
+	}
+	if len(d.Attributes) > 0 {
+		dst = appendTyped(dst, d.Attributes)
 	}
 	if !d.SentAt.IsZero() {
 		dst = strconv.AppendInt(append(dst, `,"sent_at_ms":`...), d.SentAt.UnixMilli(), 10)
@@ -99,6 +102,27 @@ func appendHeaders(dst []byte, headers map[string]string) []byte {
 		dst = appendString(dst, headers[name])
 	}
 	return append(dst, '}')
+}
+
+// appendTyped appends the attributes field.
+func appendTyped(dst []byte, attributes []engine.Attribute) []byte {
+	dst = append(dst, `,"attributes":[`...)
+	for i, a := range attributes {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		dst = appendString(append(dst, `{"name":`...), a.Name)
+		dst = appendString(append(dst, `,"type":`...), a.Type)
+		dst = append(dst, `,"value":`...)
+		if a.Binary() {
+			dst = appendBase64(dst, []byte(a.Value))
+			dst = append(dst, `,"value_encoding":"base64"`...)
+		} else {
+			dst = appendString(dst, a.Value)
+		}
+		dst = append(dst, '}')
+	}
+	return append(dst, ']')
 }
 
 func appendDeadLetter(dst []byte, l *engine.DeadLetter) []byte {

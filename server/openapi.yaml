@@ -662,9 +662,18 @@ components:
         id: {type: string, description: "Tracked topics only, like the remaining fields."}
         sent_at_ms: {type: integer, format: int64}
         headers: {type: object, additionalProperties: {type: string}}
+        attributes: {type: array, items: {$ref: "#/components/schemas/Attribute"}, description: Sorted by name.}
         delivery_count: {type: integer, description: 1 plus the message's nacks and expired leases.}
         isolated: {type: boolean, description: "Present on a last delivery, if max_deliveries is 3 or more."}
         dead_letter: {$ref: "#/components/schemas/DeadLetter"}
+    Attribute:
+      type: object
+      required: [name, type, value]
+      properties:
+        name: {type: string}
+        type: {type: string, description: "String, Number or Binary, optionally followed by a dot and a label."}
+        value: {type: string}
+        value_encoding: {$ref: "#/components/schemas/Encoding"}
     DeadLetter:
       type: object
       required: [topic, reason, failures]
@@ -694,6 +703,7 @@ components:
         partition: {type: integer, minimum: 0, nullable: true}
         id: {type: string, description: "Tracked topics only, like the remaining fields."}
         headers: {type: object, additionalProperties: {type: string}}
+        attributes: {type: array, maxItems: 16, items: {$ref: "#/components/schemas/Attribute"}}
         delay_ms: {type: integer, format: int64}
     Accepted:
       type: object
@@ -837,6 +847,7 @@ components:
         - type: object
           required: [schema_version, partition_stats, waiting_consumers]
           properties:
+            tags: {type: object, additionalProperties: {type: string}, description: Set through the SQS front.}
             schema_version: {type: integer, description: 0 without a schema.}
             schema: {$ref: "#/components/schemas/JSON"}
             partition_stats: {type: array, items: {$ref: "#/components/schemas/Partition"}}

@@ -97,3 +97,22 @@ func TestRedriveToARecreatedSource(t *testing.T) {
 		require.JSONEq(t, want, n.post("/v1/topics/dead/redrive", fmt.Sprintf(`{"partition":%d}`, partition)).body)
 	}
 }
+
+// SQS-20: what a native consumer sees is what a batch, such as a remote child's, can produce.
+func TestTypedAttributesInJSON(t *testing.T) {
+	const typed = `"attributes":[{"name":"N","type":"Binary.x","value":"/w==","value_encoding":"base64"},` +
+		`{"name":"n","type":"String","value":"é\n"}]`
+	messages, err := parseBatch([]byte(`{"messages":[{"payload":1,`+typed+`}]}`), nil)
+	require.NoError(t, err)
+	want := []engine.Attribute{{Name: "N", Type: "Binary.x", Value: "\xff"}, {Name: "n", Type: "String", Value: "é\n"}}
+	require.Equal(t, want, messages[0].Attributes)
+	require.Contains(t, string(appendMessage(nil, &engine.Delivery{Attributes: want})), typed)
+
+	for _, bad := range []string{
+		`{}`, `[1]`, `[{"name":1}]`, `[{"other":""}]`, `[{"value":"\ud800"}]`, `[{"value_encoding":"hex"}]`,
+		`[{"value":"?","value_encoding":"base64"}]`, `[` + strings.Repeat(`{},`, engine.MaxAttributes) + `{}]`,
+	} {
+		_, err := parseBatch([]byte(`{"messages":[{"payload":1,"attributes":`+bad+`}]}`), nil)
+		require.Error(t, err, bad)
+	}
+}

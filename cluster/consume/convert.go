@@ -29,7 +29,7 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 		}
 		if d.ID != "" || d.DeliveryCount > 0 {
 			a := segment.Attributes{
-				ID: d.ID, SentMs: private.UnixMilli(d.SentAt), Headers: d.Headers,
+				ID: d.ID, SentMs: private.UnixMilli(d.SentAt), Headers: d.Headers, Typed: d.Attributes,
 				DeadLetter: (*record.DeadLetter)(d.DeadLetter),
 			}
 			items[i].Attributes = a.Append(nil)
@@ -47,7 +47,7 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 		values[i] = engine.Delivery{
 			Topic: topic, Partition: d.Partition, Offset: d.Offset,
 			Timestamp: time.UnixMilli(d.TimestampMs), Key: d.Key, Payload: d.Payload,
-			ID: a.ID, Headers: a.Headers, SentAt: private.Time(a.SentMs),
+			ID: a.ID, Headers: a.Headers, Attributes: a.Typed, SentAt: private.Time(a.SentMs),
 			DeliveryCount: d.Count, Isolated: d.Isolated,
 			DeadLetter: (*engine.DeadLetter)(a.DeadLetter),
 		}

@@ -1,6 +1,8 @@
 package consume_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,8 +30,9 @@ func TestTrackedTopicThroughAGateway(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
 		c := s.start(s.a1, &private.ConsumeRequest{Wait: long, Visibility: 3 * time.Second}, 5).parked()
 		headers := map[string]string{"trace": "abc"}
-		s.NoError(s.b1.Try(func(n *node.Node) error {
-			return n.Produce(engine.Message{Topic: "t", ID: "a", Headers: headers, Payload: []byte("p")})
+		typed := []engine.Attribute{{Name: "Big", Type: "Binary", Value: strings.Repeat("\xff", engine.MaxPayload)}}
+		s.NoError(s.a2.Try(func(n *node.Node) error { // not the owner, so that the commit travels
+			return n.Produce(engine.Message{Topic: "t", ID: "a", Headers: headers, Attributes: typed, Payload: []byte("p")})
 		}))
 		d := c.gets(1)[0]
 		s.Equal([]any{"a", headers, 1}, []any{d.ID, d.Headers, d.DeliveryCount})
@@ -71,6 +74,7 @@ func TestTrackedTopicThroughAGateway(t *testing.T) {
 		})
 		next(0)
 		s.Equal([]any{"a", headers, 1}, []any{d.ID, d.Headers, d.DeliveryCount})
+		s.True(slices.Equal(typed, d.Attributes), "the attributes have changed") // SQS-20
 	})
 }
 

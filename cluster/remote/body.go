@@ -57,11 +57,22 @@ func appendMessage(b []byte, r *segment.Record) []byte {
 
 // appendAttributes appends the attributes that a client can set, each followed by a comma.
 func appendAttributes(b []byte, a segment.Attributes) []byte {
+	type attribute struct {
+		Name     string `json:"name"`
+		Type     string `json:"type"`
+		Value    []byte `json:"value"` // in base64 even if it is text, which escapes can make longer
+		Encoding string `json:"value_encoding"`
+	}
+	var typed []attribute
+	for _, t := range a.Typed {
+		typed = append(typed, attribute{t.Name, t.Type, []byte(t.Value), "base64"})
+	}
 	object := must(json.Marshal(struct {
 		ID      string            `json:"id"`
 		Headers map[string]string `json:"headers,omitempty"`
+		Typed   []attribute       `json:"attributes,omitempty"`
 		DelayMs int64             `json:"delay_ms,omitempty"`
-	}{a.ID, a.Headers, a.DelayMs}))
+	}{a.ID, a.Headers, typed, a.DelayMs}))
 	b = append(b, object[1:len(object)-1]...) // without the braces
 	return append(b, ',')
 }

@@ -27,11 +27,12 @@ const (
 )
 
 type message struct {
-	Key     []byte
-	Payload json.RawMessage
-	ID      string
-	Headers map[string]string
-	DelayMs int64 `json:"delay_ms"`
+	Key        []byte
+	Payload    json.RawMessage
+	ID         string
+	Headers    map[string]string
+	Attributes json.RawMessage
+	DelayMs    int64 `json:"delay_ms"`
 }
 
 // other models a remote cluster with one topic.

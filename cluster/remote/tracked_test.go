@@ -34,9 +34,11 @@ func TestLinkHaltsAtAPlainTarget(t *testing.T) {
 		r.attach(1)
 		r.track()
 		headers := map[string]string{"a": `"<b>"`}
+		typed := []engine.Attribute{{Name: "N", Type: "Binary", Value: "\xff"}}
+		const typedJSON = `[{"name":"N","type":"Binary","value":"/w==","value_encoding":"base64"}]`
 		var redriven engine.Message
 		redriven.Fields = (&segment.Attributes{ID: "redriven", Redriven: true}).Append(nil)
-		r.send(redriven, engine.Message{ID: "x", Headers: headers, Delay: time.Hour}, redriven)
+		r.send(redriven, engine.Message{ID: "x", Headers: headers, Attributes: typed, Delay: time.Hour}, redriven)
 		r.awaitState(remote.TargetNotTracked)
 		r.Sleep(2 * time.Minute)
 		require.Empty(t, r.stored)
@@ -48,7 +50,7 @@ func TestLinkHaltsAtAPlainTarget(t *testing.T) {
 		require.Len(t, r.stored, 1)
 		left := r.stored[0].DelayMs // RTY-05: the halt counts towards the delay
 		require.InDelta(t, 56*60_000, left, 2*60_000)
-		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x", Headers: headers, DelayMs: left}}, r.stored)
+		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x", Headers: headers, Attributes: []byte(typedJSON), DelayMs: left}}, r.stored)
 
 		r.topic = `{"id":"one"}` // a server that ignores the fields responds between two checks
 		r.send(engine.Message{ID: "y"})

@@ -266,13 +266,16 @@ func (c *Call) prepareBatch() error {
 // change: remote children in other clusters parse it to find the record that was rejected.
 func AtMessage(i int, err error) error { return fmt.Errorf("message %d: %w", i, err) }
 
-// attributeBytes estimates the memory that the IDs and headers of messages take.
+// attributeBytes estimates the memory that the IDs, headers and attributes of messages take.
 func attributeBytes(messages []engine.Message) (size int64) {
 	const perHeader = 64
 	for i := range messages {
 		size += int64(len(messages[i].ID))
 		for name, value := range messages[i].Headers {
 			size += int64(perHeader + len(name) + len(value))
+		}
+		for _, a := range messages[i].Attributes {
+			size += int64(perHeader + len(a.Name) + len(a.Type) + len(a.Value))
 		}
 	}
 	return size
@@ -293,7 +296,9 @@ func (b *Broker) rejectDelayChild(topic string) error {
 }
 
 // needsTracked reports whether a client's message has anything that a plain topic cannot store.
-func needsTracked(m engine.Message) bool { return m.ID != "" || len(m.Headers) > 0 || m.Delay != 0 }
+func needsTracked(m engine.Message) bool {
+	return m.ID != "" || len(m.Headers) > 0 || len(m.Attributes) > 0 || m.Delay != 0
+}
 
 // mayTakeLong reports whether a produce needs a schema check, or a topic or setting for which this
 // node must first ask the leader.

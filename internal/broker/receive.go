@@ -388,12 +388,13 @@ func (c *Call) renewLeases(ds []*engine.Delivery) error {
 	return nil
 }
 
-// dropPayload drops the key, payload and headers once they are encoded. They may pin a larger
-// buffer, and the client may be slow to read.
+// dropPayload drops the key, payload, headers and attributes once they are encoded. They may pin a
+// larger buffer, and the client may be slow to read.
 func dropPayload(d *engine.Delivery) {
 	d.Key = nil
 	d.Payload = nil
 	d.Headers = nil
+	d.Attributes = nil
 }
 
 // giveBack releases messages whose receipt handles nobody has, for immediate redelivery.

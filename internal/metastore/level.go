@@ -69,8 +69,11 @@ func (c *Change) wide() wideChange {
 	return wideChange{}
 }
 
-// level returns the lowest feature level at which a member honors t's queue controls.
+// level returns the lowest feature level at which a member honors t's settings.
 func (t *Topic) level() int {
+	if t.Annotations != (Annotations{}) {
+		return LevelSQS
+	}
 	if t.DeleteAcked {
 		return LevelQueueControls
 	}

@@ -24,6 +24,7 @@ type Topic struct {
 	// DeleteAcked removes messages once they are settled, without waiting for the retention.
 	DeleteAcked bool `json:"delete_acked,omitempty"`
 	Retry
+	Annotations
 }
 
 // Store stores topics, their schemas, and users. Each read sees one consistent state and never

@@ -22,6 +22,9 @@ func (t *Topic) check() error {
 	if err := t.Retry.Validate(t.Name); err != nil {
 		return err
 	}
+	if err := t.Annotations.Validate(t.Tracked); err != nil {
+		return err
+	}
 	if t.Owner == "" {
 		return nil
 	}

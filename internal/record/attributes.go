@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"unicode"
 	"unicode/utf8"
 )
@@ -24,6 +25,7 @@ import (
 //	dedup        varints: window in milliseconds, records, partition parameter; see Dedup
 //	verdict      uvarint: how many offsets before this record its original is, or 0 if it is one
 //	error        text; follows a dead letter field
+//	attribute    uvarint name length, name, uvarint type length, type, value; one field for each
 const (
 	fieldID = iota + FieldOrigins + 1
 	fieldSent
@@ -36,6 +38,7 @@ const (
 	fieldVerdict
 	fieldError
 	fieldDelayStart
+	fieldAttribute
 )
 
 // headerText is the value type of a header. It is the only type so far.
@@ -46,11 +49,42 @@ type Attributes struct {
 	ID         string
 	SentMs     int64 // Unix milliseconds
 	Headers    map[string]string
+	Typed      []Attribute // sorted by name
 	DelayMs    int64
 	Hash       Hash        // zero unless the produce was idempotent
 	Dedup      Dedup       // zero without a Hash, and if an older build accepted the message
 	DeadLetter *DeadLetter // nil unless the message is a dead letter
 	Redriven   bool        // it has returned from a dead-letter topic, and children must skip it
+}
+
+// Attribute is a named value with a type. Unlike a header, its name keeps its case and its value
+// may be any bytes.
+type Attribute struct {
+	Name  string
+	Type  string // such as "String", "Number" or "Binary", optionally followed by a dot and a label
+	Value string
+}
+
+// Binary reports whether the type says that the value need not be text.
+func (a Attribute) Binary() bool { return a.Type == "Binary" || strings.HasPrefix(a.Type, "Binary.") }
+
+// AttributeBytes returns the total length of the names, types and values.
+func AttributeBytes(attributes []Attribute) (size int) {
+	for _, a := range attributes {
+		size += len(a.Name) + len(a.Type) + len(a.Value)
+	}
+	return size
+}
+
+// SortedAttributes returns the attributes in the order of their names. It copies them only if they
+// are not in that order.
+func SortedAttributes(attributes []Attribute) []Attribute {
+	byName := func(a, b Attribute) int { return strings.Compare(a.Name, b.Name) }
+	if !slices.IsSortedFunc(attributes, byName) {
+		attributes = slices.Clone(attributes)
+		slices.SortFunc(attributes, byName)
+	}
+	return attributes
 }
 
 // DeadLetter says where a dead letter came from and why.
@@ -149,6 +183,11 @@ func (a *Attributes) Append(dst Fields) Fields {
 	if a.Redriven {
 		dst = AppendField(dst, fieldRedriven, nil)
 	}
+	for _, typed := range a.Typed {
+		field := append(binary.AppendUvarint(value, uint64(len(typed.Name))), typed.Name...)
+		field = append(binary.AppendUvarint(field, uint64(len(typed.Type))), typed.Type...)
+		dst = AppendField(dst, fieldAttribute, append(field, typed.Value...))
+	}
 	if len(a.Headers) == 0 {
 		return dst
 	}
@@ -197,6 +236,8 @@ func (a *Attributes) set(kind uint64, value []byte) {
 		a.DeadLetter.Error = ErrorText(string(value))
 	case kind == fieldHeader:
 		a.setHeader(value)
+	case kind == fieldAttribute:
+		a.addTyped(value)
 	}
 }
 
@@ -223,6 +264,18 @@ func (a *Attributes) setHeader(value []byte) {
 	name := rest[:nameSize]
 	text := rest[nameSize+1:] // after the value type
 	a.Headers[string(name)] = string(text)
+}
+
+func (a *Attributes) addTyped(value []byte) {
+	var texts [2]string // the name and the type
+	for i := range texts {
+		size, rest, err := cutUvarint(value)
+		if err != nil || size > uint64(len(rest)) {
+			return
+		}
+		texts[i], value = string(rest[:size]), rest[size:]
+	}
+	a.Typed = append(a.Typed, Attribute{Name: texts[0], Type: texts[1], Value: string(value)})
 }
 
 // SentMs returns [Attributes.SentMs]. Like the three methods below, it does not allocate.

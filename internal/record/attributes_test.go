@@ -22,6 +22,15 @@ func TestAttributesFormatIsFrozen(t *testing.T) {
 	require.Equal(t, "01234567-89ab-cdef-0000-000000000001", UUID(0x0123456789abcdef, 1))
 }
 
+var sampleTyped = Attributes{Typed: []Attribute{{"A", "Binary", "\x00\xff"}, {"a", "String", ""}}}
+
+func TestTypedAttributesFormatIsFrozen(t *testing.T) {
+	f := sampleTyped.Append(nil)
+	require.Equal(t, "0d0b01410642696e61727900ff0d09016106537472696e67", hex.EncodeToString(f))
+	require.Equal(t, sampleTyped, f.Attributes())
+	require.Zero(t, Fields(AppendField(nil, fieldAttribute, []byte("\x01a\x07String"))).Attributes())
+}
+
 func TestDedupFields(t *testing.T) {
 	a := Attributes{ID: "a", Dedup: Dedup{WindowMs: 2000, Records: 3, Partition: -1}}
 	f := a.Append(nil).WithVerdict(7).WithVerdict(300)
@@ -57,6 +66,7 @@ func TestProduceWithFields(t *testing.T) {
 // Whatever decodes from any bytes encodes again, and survives the WAL.
 func FuzzAttributes(f *testing.F) {
 	f.Add([]byte(sampleAttributes.Append(nil)))
+	f.Add([]byte(sampleTyped.Append(nil)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		a := Fields(b).Attributes()
 		fields := a.Append(nil)

@@ -1,0 +1,43 @@
+package metastore
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// SQS-21
+func TestAnnotationsNeedEveryMember(t *testing.T) {
+	h := &history{&State{}, t}
+	topic := trackedTopic("a", "")
+	topic.Tags = NewLabels(map[string]string{"k": "v"})
+	old := Member{ID: "old", Volume: "1", Level: LevelSQS - 1}
+	h.put(old)
+	require.ErrorIs(t, h.try(Change{Op: opCreate, Topic: &topic}), ErrOlderMember)
+	h.put(Member{ID: "old", Volume: "1", Level: Level})
+	require.NoError(t, h.try(Change{Op: opCreate, Topic: &topic}))
+	require.ErrorIs(t, h.try(PutMember(old)), ErrOlderMember, "a downgrade")
+}
+
+// Valid labels come back from their JSON unchanged, or else replicas would differ from the leader.
+func FuzzLabels(f *testing.F) {
+	f.Add("a", "<\u2028\x00", "é", "")
+	f.Add("a", "\xff", "", "b")
+	f.Fuzz(func(t *testing.T, k1, v1, k2, v2 string) {
+		m := map[string]string{k1: v1}
+		m[k2] = v2
+		a := Annotations{Tags: NewLabels(m)}
+		require.Equal(t, m, a.Tags.Map())
+		value, found := a.Tags.Get(k2)
+		require.Equal(t, []any{v2, true, len(m)}, []any{value, found, a.Tags.Len()})
+		if a.Validate(true) != nil {
+			return
+		}
+		text, err := encodeJSON(a)
+		require.NoError(t, err)
+		var back Annotations
+		require.NoError(t, json.Unmarshal(text, &back))
+		require.Equal(t, a, back)
+	})
+}
