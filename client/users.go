@@ -77,4 +77,34 @@ func (c *Client) SetPassword(ctx context.Context, name, password, current string
 	return c.change(ctx, op, body, nil)
 }
 
+// AccessKey is a credential with which SQS clients sign requests. It has its user's grants.
+type AccessKey struct {
+	ID          string `json:"access_key_id"`
+	Secret      string `json:"secret_access_key,omitempty"` // set only by CreateAccessKey
+	User        string `json:"username"`
+	CreatedAtMs int64  `json:"created_at_ms"` // Unix milliseconds
+	CreatedBy   string `json:"created_by,omitempty"`
+}
+
+// CreateAccessKey gives a user an access key, whose secret cannot be retrieved later. A user may
+// have two. It requires that user or an admin, and for the root user's keys the root user. After an
+// error for which [NotDone] is false a key may exist, which the caller should find and delete.
+func (c *Client) CreateAccessKey(ctx context.Context, user string) (key AccessKey, err error) {
+	op := call{method: http.MethodPost, path: userPath(user, "/keys"), want: http.StatusCreated}
+	err = c.change(ctx, op, struct{}{}, &key)
+	return key, err
+}
+
+// AccessKeys returns a user's access keys without their secrets, oldest first.
+func (c *Client) AccessKeys(ctx context.Context, user string) (all []AccessKey, err error) {
+	err = c.get(ctx, userPath(user, "/keys"), "", &all)
+	return all, err
+}
+
+// DeleteAccessKey deletes an access key, which ends its long polls. It returns [ErrNotFound] if the
+// user has no such key.
+func (c *Client) DeleteAccessKey(ctx context.Context, user, id string) error {
+	return c.delete(ctx, userPath(user, "/keys/"+url.PathEscape(id)), 0)
+}
+
 func userPath(name, verb string) string { return "/v1/users/" + url.PathEscape(name) + verb }

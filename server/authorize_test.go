@@ -13,8 +13,10 @@ import (
 	clusternode "narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
+	"narad/internal/auth"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/secretbox"
 	"narad/sim/simcluster"
 )
 
@@ -75,6 +77,10 @@ func (strictRemote) Prepare(q remote.Request) (func() (remote.Response, error), 
 	return func() (remote.Response, error) { return r, nil }, func() {}
 }
 
+func keysWith(s remote.Settings) *auth.Keys {
+	return auth.NewKeys(auth.KeyOptions{Secret: s.Secret, PreviousSecret: s.PreviousSecret})
+}
+
 // Every route that changes metadata is called twice. The first time, the caller loses all rights
 // between the handler's checks and the change. A new route must be added here.
 func TestChangesAreGuarded(t *testing.T) {
@@ -95,6 +101,7 @@ func TestChangesAreGuarded(t *testing.T) {
 			r.SetBasicAuth(user, "pw")
 			m.Do(func(n *clusternode.Node) {
 				o := settings{Users: newAuthenticator(t, n.Metastore()), Cluster: n, Children: n.Fanout, Remotes: n.Remotes}
+				o.Keys = keysWith(remotes)
 				newServer(n, o).ServeHTTP(w, r)
 			})
 			covered[r.Pattern] = true
@@ -114,6 +121,9 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("POST /users", `{"username":"ann","password":"p"}`)
 		check("PUT /users/ann/grants", `{"grants":[]}`)
 		check("PUT /users/ann/password", `{"new_password":"q"}`)
+		check("POST /users/ann/keys", "")
+		ann, _ := c.Quorum.State().User("ann")
+		check("DELETE /users/ann/keys/"+ann.AccessKeys[0].ID, "")
 		check("DELETE /users/ann", "")
 
 		// An owner needs no grants, so the topics that are changed below belong to root.
@@ -145,14 +155,21 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("POST /topics/t/children/s/resume", "")
 		check("POST /topics/t/children/s/skip", `{"partition":0,"offset":0}`)
 		check("DELETE /topics/t/children/s?force=true", "")
-		remotes.Secret, remotes.PreviousSecret = strings.Repeat("2", 32), remotes.Secret
-		for _, m := range c.Members {
-			m.Stop()
-			m.Start()
-			m.AwaitReady()
+		rotate := func(secret string) {
+			remotes.Secret, remotes.PreviousSecret = strings.Repeat(secret, 32), remotes.Secret
+			for _, m := range c.Members {
+				m.Stop()
+				m.Start()
+				m.AwaitReady()
+			}
+			check("POST /cluster/reencrypt-remotes", "")
 		}
-		check("POST /cluster/reencrypt-remotes", "")
+		rotate("2")
 		check("DELETE /remotes/r", "")
+		require.Equal(t, 201, send("POST /users/boss/keys", "").Code)
+		rotate("3") // with only an access key to re-encrypt
+		boss, _ := c.Quorum.State().User("boss")
+		require.Equal(t, secretbox.Secret(remotes.Secret).Version(), boss.AccessKeys[0].KeyVersion)
 		check("PATCH /topics/t", `{"schema":true}`)
 
 		owner := c.Owner("t", 0).ID

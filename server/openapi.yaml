@@ -373,6 +373,38 @@ paths:
       responses:
         "204": {description: The password is changed.}
         default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}/keys:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    post:
+      operationId: createAccessKey
+      tags: [users]
+      summary: Create an access key for SQS clients
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "201":
+          description: The key. No other response has its secret.
+          content: {application/json: {schema: {$ref: "#/components/schemas/AccessKey"}}}
+        default: {$ref: "#/components/responses/Error"}
+    get:
+      operationId: listAccessKeys
+      tags: [users]
+      summary: List a user's access keys
+      responses:
+        "200":
+          description: The keys, oldest first.
+          content: {application/json: {schema: {type: array, items: {$ref: "#/components/schemas/AccessKey"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}/keys/{id}:
+    parameters:
+      - {$ref: "#/components/parameters/user"}
+      - {name: id, in: path, required: true, schema: {type: string}}
+    delete:
+      operationId: deleteAccessKey
+      tags: [users]
+      summary: Delete an access key
+      responses:
+        "204": {description: The key is deleted.}
+        default: {$ref: "#/components/responses/Error"}
 
   /v1/cluster/members:
     get:
@@ -1020,6 +1052,15 @@ components:
         root: {type: boolean}
         created_at_ms: {type: integer, format: int64}
         updated_at_ms: {type: integer, format: int64}
+    AccessKey:
+      type: object
+      required: [access_key_id, username, created_at_ms]
+      properties:
+        access_key_id: {type: string}
+        secret_access_key: {type: string, format: password, description: Only when the key is created.}
+        username: {type: string}
+        created_at_ms: {type: integer, format: int64}
+        created_by: {type: string}
     PasswordChange:
       type: object
       required: [new_password]
@@ -1286,6 +1327,7 @@ components:
         zstd: {type: boolean}
     Reencryption:
       type: object
+      description: The lists hold the names of remotes and the IDs of access keys.
       required: [key_version, reencrypted, already_current, failed]
       properties:
         key_version: {type: string}

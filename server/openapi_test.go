@@ -50,7 +50,7 @@ func TestOpenAPITypes(t *testing.T) {
 		"Attach": attachRequest{}, "Child": childBody{}, "User": metastore.User{}, "Health": readyBody{},
 		"Member": memberBody{}, "JoiningMember": joiningBody{}, "Move": moveBody{},
 		"RemoteChange": remote.Edit{}, "Remotes": remoteList{}, "RemoteCheck": remote.Verdict{},
-		"Reencryption": remote.Reencryption{},
+		"Reencryption": remote.Reencryption{}, "AccessKey": accessKeyBody{},
 	} {
 		compareSchema(t, name, doc.Components.Schemas[name].Value, reflect.TypeOf(value))
 	}

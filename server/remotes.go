@@ -261,7 +261,7 @@ func (s *Server) testRemote(x *exchange) error {
 }
 
 func (s *Server) reencryptRemotes(x *exchange) error {
-	done, err := s.remotes.Reencrypt(x.call.Guard)
+	done, err := x.call.Reencrypt()
 	if err != nil {
 		return err
 	}

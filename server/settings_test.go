@@ -24,6 +24,7 @@ type settings struct {
 	Grants userGrants
 
 	Users                                                          *auth.Authenticator
+	Keys                                                           *auth.Keys
 	Checker                                                        *schema.Checker
 	Children                                                       *fanout.Fanout
 	Remotes                                                        *remote.Remotes
@@ -44,7 +45,7 @@ type settings struct {
 
 func newServer(q broker.Queue, o settings) *Server {
 	b := broker.New(q, broker.Options{
-		Users: o.Users, Checker: o.Checker, Children: o.Children, Remotes: o.Remotes,
+		Users: o.Users, Keys: o.Keys, Checker: o.Checker, Children: o.Children, Remotes: o.Remotes,
 		MaxConsumesPerIdentity: o.MaxConsumesPerIdentity, MaxProducesPerIdentity: o.MaxProducesPerIdentity,
 		MaxConnections: o.MaxConnections, MaxBatchBodyBytes: o.MaxBatchBodyBytes, MemoryBytes: o.MemoryBytes,
 		OpenFiles: o.OpenFiles, Observer: o.Observer, Logger: o.Logger,

@@ -11,8 +11,8 @@ import (
 	"narad/server/httpfront"
 )
 
-// userRoutes returns the user management routes. All require an admin, except changing one's own
-// password. If security is off, everyone is an admin.
+// userRoutes returns the user management routes. All require an admin, except those for one's own
+// password and access keys. If security is off, everyone is an admin.
 func (s *Server) userRoutes() []route {
 	return []route{
 		{"POST /v1/users", s.createUser},
@@ -21,6 +21,9 @@ func (s *Server) userRoutes() []route {
 		{"DELETE /v1/users/{user}", s.deleteUser},
 		{"PUT /v1/users/{user}/grants", s.putGrants},
 		{"PUT /v1/users/{user}/password", s.putPassword},
+		{"POST /v1/users/{user}/keys", s.createAccessKey},
+		{"GET /v1/users/{user}/keys", s.listAccessKeys},
+		{"DELETE /v1/users/{user}/keys/{id}", s.deleteAccessKey},
 	}
 }
 
@@ -53,15 +56,6 @@ func (x *exchange) decodeUserBody(into any) error {
 		return err
 	}
 	return decodeStrict(body, into)
-}
-
-// isRoot reports whether the request comes from the root user, or security is off.
-func (x *exchange) isRoot() bool {
-	if !x.s.broker.Secured() {
-		return true
-	}
-	u, ok := x.s.users().User(x.call.User())
-	return ok && u.Root
 }
 
 // isSelf reports whether the caller is the user named in the path.
@@ -141,7 +135,7 @@ func (x *exchange) mayGrant(grants []metastore.Grant) error {
 			return badf("a %s grant requires patterns: topic names, or prefixes followed by *", g.Action)
 		}
 	}
-	if grantsAdmin && !x.isRoot() {
+	if grantsAdmin && !x.call.IsRoot() {
 		return errOnlyRootGrants
 	}
 	return nil
@@ -247,7 +241,7 @@ func (s *Server) putPassword(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	if u.Root && !x.isRoot() {
+	if u.Root && !x.call.IsRoot() {
 		return errRootPassword
 	}
 	if x.isSelf() {

@@ -89,7 +89,7 @@ func (r *Report) CredentialOf(remote *metastore.Remote) Credential {
 func (m *Remotes) Here() Report {
 	r := Report{
 		Node: m.opts.Node, Insecure: !m.Enabled(), Backlog: m.opts.Engine.Backlog(),
-		Keys: []string{secret(m.opts.Secret).version(), secret(m.opts.PreviousSecret).version()},
+		Keys: []string{secret(m.opts.Secret).Version(), secret(m.opts.PreviousSecret).Version()},
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"narad/internal/metastore"
+	"narad/internal/secretbox"
 )
 
 // Password length limits, in bytes.
@@ -18,7 +19,7 @@ const (
 	maxPassword = 72
 )
 
-// ErrPrecondition means that the cluster is not configured to store passwords.
+// ErrPrecondition means that the cluster is not configured to store passwords or access keys.
 var ErrPrecondition = errors.New("the cluster cannot store the password")
 
 // Edit holds the fields of a remote that a request sets.
@@ -89,7 +90,7 @@ func (m *Remotes) put(
 			return fmt.Errorf("%w: put TLS in front of the node, and set remotes.api_hop_encrypted",
 				ErrPrecondition)
 		}
-		if err := m.checkCanEncrypt(); err != nil {
+		if err := m.CheckCanEncrypt(); err != nil {
 			return err
 		}
 	}
@@ -182,15 +183,16 @@ func (m *Remotes) setPassword(r *metastore.Remote, password, by string) error {
 }
 
 func (m *Remotes) encrypt(r *metastore.Remote, password string) {
-	secret(m.opts.Secret).encrypt(r, password, m.env.Seed("remote salt"))
+	encrypt(secret(m.opts.Secret), r, password, m.env.Seed("remote salt"))
 	r.Password.SealedAt = m.unixNow()
 }
 
-// checkCanEncrypt checks that the cluster secret is strong and that every responsive node has it.
-func (m *Remotes) checkCanEncrypt() error {
-	if len(m.opts.Secret) < minSecretBytes {
+// CheckCanEncrypt checks that the cluster secret is strong and that every responsive node has it.
+// The error wraps ErrPrecondition.
+func (m *Remotes) CheckCanEncrypt() error {
+	if len(m.opts.Secret) < secretbox.MinSecretBytes {
 		return fmt.Errorf("%w: NARAD_CLUSTER_SECRET must be at least %d random characters",
-			ErrPrecondition, minSecretBytes)
+			ErrPrecondition, secretbox.MinSecretBytes)
 	}
 	for _, r := range m.Nodes() {
 		switch {
@@ -219,7 +221,7 @@ type Key struct {
 
 // Key describes the current secret.
 func (m *Remotes) Key() Key {
-	k := Key{Version: secret(m.opts.Secret).version()}
+	k := Key{Version: secret(m.opts.Secret).Version()}
 	for _, r := range m.List() {
 		if r.Password.KeyVersion != k.Version {
 			continue
@@ -258,7 +260,7 @@ func (m *Remotes) Reencrypt(guards ...metastore.Guard) (Reencryption, error) {
 	if err := m.spend(remoteWrites); err != nil {
 		return done, err
 	}
-	keyErr := m.checkCanEncrypt()
+	keyErr := m.CheckCanEncrypt()
 	confirmErr := m.store.Confirm()
 	if err := cmp.Or(keyErr, confirmErr); err != nil {
 		return done, err

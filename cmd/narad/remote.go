@@ -167,7 +167,7 @@ func (a *app) remoteTestCommand() *cobra.Command {
 func (a *app) remoteReencryptCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "reencrypt",
-		Short: "Re-encrypt stored passwords with the current cluster secret",
+		Short: "Re-encrypt stored passwords and access keys with the current cluster secret",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.send(cmd.Context(), http.MethodPost, "/v1/cluster/reencrypt-remotes", nil, nil)

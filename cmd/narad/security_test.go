@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -141,4 +142,25 @@ func TestFilesArePrivate(t *testing.T) {
 		require.True(t, path == dir || info.Mode().Perm()&0o077 == 0, "%s is %s", path, info.Mode())
 		return nil
 	}))
+}
+
+// A single node without a cluster secret creates its own with the first access key.
+func TestUserKeyCommands(t *testing.T) {
+	dir := t.TempDir()
+	p := startWith(t, dir, []string{"NARAD_ADMIN_PASSWORD=pw"}).serving()
+	key := func(args ...string) result {
+		return p.cli("pw", append([]string{"-u", "admin", "--password-stdin", "user", "key"}, args...)...)
+	}
+	file := filepath.Join(dir, "data", "access-key-secret")
+	require.NoFileExists(t, file)
+
+	var id, secret string
+	_, err := fmt.Sscanf(key("add", "admin").stdout, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", &id, &secret)
+	require.NoError(t, err)
+	require.FileExists(t, file)
+	require.Contains(t, key("ls", "admin").stdout, id)
+	require.Equal(t, result{0, "deleted access key " + id + "\n", ""}, key("rm", "-f", "admin", id))
+	require.Contains(t, key("rm", "-f", "admin", id).stderr, "access key not found")
+	require.Equal(t, "[]\n", key("ls", "admin", "--json").stdout)
+	require.NotContains(t, p.log(), secret)
 }

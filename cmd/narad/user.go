@@ -13,9 +13,9 @@ import (
 )
 
 func (a *app) userCommand() *cobra.Command {
-	return group("user", "Manage users, grants and passwords",
+	return group("user", "Manage users, grants, passwords and access keys",
 		a.userAddCommand(), a.userGrantCommand(), a.userListCommand(), a.userRemoveCommand(),
-		a.userPasswordCommand())
+		a.userPasswordCommand(), a.userKeyCommand())
 }
 
 const grantUsage = "permission as ACTION:TOPIC,TOPIC…, or admin; ACTION is produce, consume, " +

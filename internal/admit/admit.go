@@ -294,6 +294,10 @@ func (c *Claim) Release() { c.Shrink(0) }
 
 // Transfer charges what the claim holds to another tenant, regardless of Limit.PerTenant.
 func (c *Claim) Transfer(to Tenant) {
+	if !c.asked {
+		c.Tenant = to
+		return
+	}
 	p := c.Pool
 	p.mu.Lock()
 	defer p.mu.Unlock()

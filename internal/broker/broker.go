@@ -20,6 +20,8 @@ type Options struct {
 	// Users verifies passwords and grants. If it is nil, security is off: requests need no
 	// credentials, and every action is allowed.
 	Users *auth.Authenticator
+	// Keys holds the users' access keys. By default none can be created or decrypted.
+	Keys *auth.Keys
 	// Checker validates messages and schemas. By default it has the default options.
 	Checker *schema.Checker
 	// Children and Remotes manage fan-out and replication to other clusters. Nil disables each.
@@ -59,6 +61,9 @@ func (o Options) withDefaults() Options {
 	if o.Checker == nil {
 		o.Checker = schema.NewChecker(schema.CheckerOptions{})
 	}
+	if o.Keys == nil {
+		o.Keys = auth.NewKeys(auth.KeyOptions{})
+	}
 	if o.OpenFiles == nil {
 		o.OpenFiles = func() int { return 0 }
 	}
@@ -91,6 +96,8 @@ type Broker struct {
 
 	producing     atomic.Int64 // produces and redrives in flight
 	produceLogged atomic.Int64 // when a failed produce was last logged, in Unix ns
+
+	unreadableLogged stamp // when an access key that cannot be decrypted was last logged
 
 	stopping context.Context // cancelled when shutdown begins
 	stop     context.CancelFunc
@@ -143,6 +150,9 @@ func (b *Broker) Node() Node { return b.queue }
 
 // Limits returns the pools that calls draw on.
 func (b *Broker) Limits() *Limits { return &b.limits }
+
+// Keys returns [Options.Keys], or its default.
+func (b *Broker) Keys() *auth.Keys { return b.opts.Keys }
 
 // Children returns [Options.Children].
 func (b *Broker) Children() *fanout.Fanout { return b.opts.Children }

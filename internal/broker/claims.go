@@ -29,12 +29,13 @@ type claims struct {
 // tenant returns who the call is charged to.
 func (c *claims) tenant() admit.Tenant { return c.inFlight.Tenant }
 
+// setTenant charges the call to t. A signed request holds the memory for its body by then.
 func (c *claims) setTenant(t admit.Tenant) {
-	c.inFlight.Tenant = t
-	c.memory.Tenant = t
-	c.batch.Tenant = t
-	c.read.Tenant = t
-	c.cpu.Tenant = t
+	c.inFlight.Transfer(t)
+	c.memory.Transfer(t)
+	c.batch.Transfer(t)
+	c.read.Transfer(t)
+	c.cpu.Transfer(t)
 }
 
 // enter counts the call as n requests in flight. It does not wait for room.

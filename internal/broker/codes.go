@@ -12,7 +12,7 @@ const (
 	CodeUnauthenticated    Code = "unauthenticated"
 	CodePermissionDenied   Code = "permission_denied"
 	CodeTopicNotFound      Code = "topic_not_found"
-	CodeNotFound           Code = "not_found" // a user, member, child, move or remote
+	CodeNotFound           Code = "not_found" // a user, key, member, child, move or remote
 	CodeTopicExists        Code = "topic_exists"
 	CodeUserExists         Code = "user_exists"
 	CodeNameClash          Code = "name_clash" // a topic's name differs only in case

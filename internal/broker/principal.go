@@ -55,7 +55,8 @@ func (c *Call) User() string { return c.principal.user }
 
 // Identify makes the call act as p, and charges the call and its connection to p's user. An
 // anonymous call is charged to the client's address, and has no rights unless security is off. A
-// front calls Identify or Login before anything that takes resources.
+// front calls Identify or Login before anything that takes resources. What the call holds
+// already is charged to the new tenant.
 func (c *Call) Identify(p Principal) {
 	c.principal = p
 	tenant := admit.Tenant{Name: p.user}
@@ -104,13 +105,19 @@ func (c *Call) verify(user, password string) (Principal, error) {
 		return Principal{}, ErrClientLeft
 	}
 
-	limits := &c.b.limits
-	c.holdBack(limits.Failures.Delay(admit.Tenant{Name: address, Anonymous: true}, loginCost))
+	c.paceLogin()
 	if errors.Is(err, auth.ErrTooMany) {
-		limits.refused(auth.LimitFailures)
+		c.b.limits.refused(auth.LimitFailures)
 		return Principal{}, refusalError(&admit.Refusal{Limit: auth.LimitFailures})
 	}
 	return Principal{}, ErrCredentials
+}
+
+// paceLogin holds a failed login back if its address has had many.
+func (c *Call) paceLogin() {
+	c.cpu.Release()
+	address := admit.Tenant{Name: c.client.Address(), Anonymous: true}
+	c.holdBack(c.b.limits.Failures.Delay(address, loginCost))
 }
 
 // HashPassword hashes a new password, at the expense of the call's tenant.

@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -23,10 +24,10 @@ func TestSuiteWithPasswords(t *testing.T) {
 	brokertest.Run(t, func(t *testing.T, b *broker.Broker) brokertest.Front { return &direct{t: t, b: b} })
 }
 
-// Revocation must not depend on password hashes.
+// SQS-30
 func TestSuiteWithAccessKeys(t *testing.T) {
 	brokertest.Run(t, func(t *testing.T, b *broker.Broker) brokertest.Front {
-		return &direct{t: t, b: b, keys: map[string]string{}}
+		return &direct{t: t, b: b, keys: map[string]accessKey{}}
 	})
 }
 
@@ -35,47 +36,41 @@ func TestSuiteWithAccessKeys(t *testing.T) {
 type direct struct {
 	t    *testing.T
 	b    *broker.Broker
-	keys map[string]string // each user's access key; nil to log in with passwords
+	keys map[string]accessKey // by user; nil to log in with passwords
 }
 
-// accessKey stands in for a second kind of credential. The metastore has no such record, so the
-// secret is kept as the password hash of another user.
-type accessKey struct{}
+type accessKey struct{ id, secret string }
 
-func keyHolder(user string) string { return "key-of-" + user }
-
-func (accessKey) Version(s *metastore.State, user string) []byte {
-	if _, exists := s.User(user); !exists {
-		return nil
-	}
-	return s.PasswordHash(keyHolder(user))
+func (d *direct) newKey(user string) accessKey {
+	id, secret, err := d.b.Keys().Create(d.b.Node().Metastore(), user, "", time.Now())
+	require.NoError(d.t, err)
+	return accessKey{id, secret}
 }
 
 func (d *direct) Enroll(user string) {
 	if d.keys != nil {
-		d.keys[user] = "secret of " + user
-		holder := metastore.User{Name: keyHolder(user), PasswordHash: []byte(d.keys[user])}
-		require.NoError(d.t, d.b.Node().Metastore().CreateUser(holder))
+		d.keys[user] = d.newKey(user)
 	}
 }
 
 func (d *direct) ReplaceCredential(user string) {
-	if d.keys != nil {
-		user = keyHolder(user)
+	store := d.b.Node().Metastore()
+	if d.keys == nil {
+		require.NoError(d.t, store.SetPassword(user, []byte("other"), 2))
+		return
 	}
-	require.NoError(d.t, d.b.Node().Metastore().SetPassword(user, []byte("other"), 2))
+	d.newKey(user)
+	require.NoError(d.t, store.Propose(func(*metastore.State) (metastore.Change, error) {
+		return metastore.DeleteAccessKey(user, d.keys[user].id), nil
+	}))
 }
 
 func (d *direct) authenticate(c *broker.Call, user string) error {
 	if d.keys == nil {
 		return c.Login(user, brokertest.Password)
 	}
-	state := d.b.Node().Metastore().State()
-	if key, ok := d.keys[user]; !ok || key != string(accessKey{}.Version(state, user)) {
-		return broker.ErrCredentials
-	}
-	c.Identify(broker.NewPrincipal(state, user, accessKey{}))
-	return nil
+	key := d.keys[user]
+	return c.LoginSigned(broker.Signed(cmp.Or(key.id, "UNKNOWN"), key.secret, "sqs", time.Now()), nil)
 }
 
 // call runs one operation as a user.

@@ -328,6 +328,12 @@ func (n *daemon) openBroker() (err error) {
 func (n *daemon) openServer() error {
 	rules := n.brokerOptions()
 	rules.Users = n.users
+	rules.Keys = auth.NewKeys(auth.KeyOptions{
+		Secret:         string(n.config.Secrets.ClusterSecret),
+		PreviousSecret: string(n.config.Secrets.ClusterSecretPrevious),
+		DataDir:        n.config.Storage.DataDir,
+		SingleNode:     n.node.SingleNode(),
+	})
 	rules.Children = n.node.Fanout
 	rules.Remotes = n.node.Remotes
 	rules.Checker = schema.NewChecker(schema.CheckerOptions{

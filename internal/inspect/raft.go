@@ -12,12 +12,13 @@ import (
 // Names in a data directory with a Raft metastore. This package does not parse Raft's files;
 // [Options.Metastore] does.
 const (
-	raftName     = "raft"
-	raftNext     = "raft.next"
-	raftBefore   = "raft.before"
-	raftDraft    = "raft.new"
-	importedName = "metastore.imported"
-	passwordName = "admin-password"
+	raftName      = "raft"
+	raftNext      = "raft.next"
+	raftBefore    = "raft.before"
+	raftDraft     = "raft.new"
+	importedName  = "metastore.imported"
+	passwordName  = "admin-password"
+	keySecretName = "access-key-secret"
 )
 
 // onRaft reports whether the data directory has a Raft metastore.
@@ -113,6 +114,9 @@ func (x *inspector) raftFile(d vfs.Dir, n *Node) bool {
 		n.Kind = KindLeftover
 		n.Size = x.sizeBelow(d, n.Name)
 		n.Summary = "metastore from before the node rejoined as a new server"
+	case !n.dir && n.Name == keySecretName:
+		n.Kind = KindPassword
+		n.Summary = "secret that encrypts the access keys; keep it"
 	case !n.dir && n.Name == passwordName:
 		n.Kind = KindPassword
 		n.Summary = "generated password of the first user"

@@ -36,6 +36,7 @@ type Change struct {
 	Move       *moveStep       `json:"move,omitempty"`
 	Member     *Member         `json:"member,omitempty"`
 	Remote     *Remote         `json:"remote,omitempty"`
+	AccessKey  *AccessKey      `json:"access_key,omitempty"`
 	ParentLink *ParentLink     `json:"tie,omitempty"`
 	UpTo       uint64          `json:"up_to,omitempty"` // a state sequence number
 	// AvoidTargets keeps a child's new partitions off the targets of its parent's moves. It is part
@@ -67,6 +68,8 @@ func (c Change) Name() string {
 		return c.Topic.Name
 	case c.User != nil:
 		return c.User.Name
+	case c.AccessKey != nil:
+		return c.AccessKey.User
 	case c.ParentLink != nil:
 		return c.ParentLink.Child
 	case c.Move != nil:

@@ -83,6 +83,7 @@
 //	create, append-schema                                "topic":{…}, with the document as "schema"
 //	update, replace, delete                              "topic":{…}
 //	create-user, set-password, set-grants, delete-user   "user":{…}
+//	create-, reencrypt- and delete-access-key            "access_key":{…}
 //
 // Version 3 adds the fields of [Retry]. A snapshot has it if a topic is tracked. The journal has it
 // from just before the first such change, and keeps it. Version 1 is an [OldFormatError].

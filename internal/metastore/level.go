@@ -61,6 +61,8 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelChildren, (*State).pause}
 	case opSetTarget, opCancelMove, opFlip, opPromote:
 		return wideChange{LevelMoves, (*State).stepMove}
+	case opCreateKey, opReencryptKey, opDeleteKey:
+		return wideChange{LevelSQS, (*State).changeAccessKey}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}
 	case opEndsKnown:

@@ -78,6 +78,8 @@ func (s *State) putMember(c *Change) error {
 		return ErrMemberRemoved
 	case m.Removed && s.Involves(m.ID):
 		return ErrMemberOwns
+	case m.Level < LevelSQS && lowersLevel && s.hasAccessKeys():
+		return fmt.Errorf("%w: %s cannot store access keys; upgrade it", ErrOlderMember, m.ID)
 	case m.Level < LevelTracked && lowersLevel && s.Tracks():
 		return fmt.Errorf("%w: %s cannot serve tracked topics; upgrade it", ErrOlderMember, m.ID)
 	case lowersLevel && max(m.Level, LevelMembers) < s.topicLevel():

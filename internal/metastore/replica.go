@@ -248,6 +248,7 @@ func (r proposer) AppendSchema(name string, id base.Incarnation, base int, docum
 // CreateUser implements [Store].
 func (r proposer) CreateUser(u User) error {
 	record := userRecord(u.clone())
+	record.AccessKeys = nil
 	c := Change{Op: opCreateUser, User: &record, Level: grantsLevel(u.Grants)}
 	return annotate("create user", u.Name, r.propose(c.always))
 }

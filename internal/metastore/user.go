@@ -30,7 +30,7 @@ type Grant struct {
 	Patterns []string `json:"patterns,omitempty"`
 }
 
-// User is a user account. Its JSON and string forms omit the password hash.
+// User is a user account. Its JSON and string forms omit the password hash and the access keys.
 type User struct {
 	Name         string  `json:"username"`
 	PasswordHash []byte  `json:"-"` // opaque to the store
@@ -39,6 +39,8 @@ type User struct {
 	Root        bool  `json:"root,omitempty"`
 	CreatedAtMs int64 `json:"created_at_ms"` // Unix milliseconds
 	UpdatedAtMs int64 `json:"updated_at_ms"`
+	// AccessKeys is sorted by age. [Store.CreateUser] ignores it; see [CreateAccessKey].
+	AccessKeys []AccessKey `json:"-"`
 }
 
 // String returns the name.
@@ -56,12 +58,18 @@ type userRecord struct {
 	Root         bool    `json:"root,omitempty"`
 	CreatedAtMs  int64   `json:"created_at_ms,omitempty"`
 	UpdatedAtMs  int64   `json:"updated_at_ms,omitempty"`
+
+	AccessKeys []AccessKey `json:"access_keys,omitempty"`
 }
 
 // clone returns a deep copy of u.
 func (u User) clone() User {
 	u.PasswordHash = bytes.Clone(u.PasswordHash)
 	u.Grants = cloneGrants(u.Grants)
+	u.AccessKeys = slices.Clone(u.AccessKeys)
+	for i := range u.AccessKeys {
+		u.AccessKeys[i].Box = bytes.Clone(u.AccessKeys[i].Box)
+	}
 	return u
 }
 
@@ -91,6 +99,9 @@ func (u *userRecord) check() error {
 		return err
 	}
 	if err := checkHash(u.PasswordHash); err != nil {
+		return err
+	}
+	if err := u.checkAccessKeys(); err != nil {
 		return err
 	}
 	return ValidateGrants(u.Grants)

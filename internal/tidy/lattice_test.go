@@ -32,7 +32,8 @@ env, internal/base < internal/metastore # metadata is independent of message sto
 env < internal/waitqueue, internal/age # waiters and message ages depend only on tasks and clocks
 NONE < internal/admit # it counts units, whatever the resource
 internal/admit < internal/schema # documents and messages are plain bytes
-internal/metastore, internal/admit < internal/auth # users and grants are independent of HTTP
+NONE < internal/secretbox, internal/sigv4 # cryptography knows no users or remotes
+internal/metastore, internal/admit, internal/secretbox, internal/sigv4 < internal/auth # users and grants are independent of HTTP
 internal/metastore < internal/metastore/metastoretest # a conformance suite depends on no implementation
 internal/metastore < internal/metastore/raft # uses real goroutines, sockets and clocks, so only binaries link it
 wal, segment, internal/statefile < internal/dispatch # it is unaware of topics, so a destination can be remote
@@ -48,7 +49,7 @@ NONE < internal/rawsock # two system calls
 NONE < internal/certs # any TLS listener or dialler can reload its files
 env, internal/rawsock, internal/certs < internal/transport/tcp # the simulator replaces only this layer of the transport
 engine, internal/transport/rpc < cluster/consume, cluster/fanout # they need only the engine and RPCs
-cluster/fanout < cluster/remote # it uses no socket, so the simulator runs it
+cluster/fanout, internal/secretbox < cluster/remote # it uses no socket, so the simulator runs it
 cluster/remote < cluster/remote/https # sockets to other clusters; only binaries link it
 cluster/consume < cluster # membership sits above the engine and below HTTP
 cluster < cluster/move # a member serves without knowing how partitions move
@@ -116,6 +117,7 @@ server, client, server/httpfront, server/internal/plainhttp, server/conformance 
 internal/broker # wraps the listeners that fronts hand it; see TestBrokerKnowsNoHTTP
 internal/schema # net/url decodes references; nothing is opened
 internal/metastore/raft # bbolt files and sockets
+internal/sigv4 # reads the headers of requests; nothing is opened
 internal/certs # reads PEM files
 internal/rawsock # reads and writes sockets
 cluster/remote/https, internal/transport/tcp # sockets to other clusters and nodes
@@ -250,6 +252,27 @@ func TestBrokerKnowsNoHTTP(t *testing.T) {
 			}
 		}
 		return broken
+	})
+}
+
+// The AWS SDK is the oracle and the client of tests. No binary links it.
+func avoidsSDK(m *module) (broken []string) {
+	for _, f := range m.production() {
+		for _, p := range imports(f) {
+			if strings.HasPrefix(p, "github.com/aws/") {
+				broken = append(broken, f.path+" imports "+p+": only tests may use the AWS SDK")
+			}
+		}
+	}
+	return broken
+}
+
+func TestOnlyTestsUseTheAWSSDK(t *testing.T) {
+	hold(t, avoidsSDK)
+	const source = "package a\nimport _ \"github.com/aws/smithy-go\"\n"
+	rule(avoidsSDK).check(t, []planted{
+		{"production", inFile("server/a.go", source), []string{"only tests"}},
+		{"a test", inFile("server/a_test.go", source), nil},
 	})
 }
 

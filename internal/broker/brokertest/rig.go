@@ -86,6 +86,7 @@ func newRig(t *testing.T, o broker.Options, newFront NewFront) *rig {
 	require.NoError(t, err)
 	o.Users, err = auth.New(n.Metastore(), auth.Options{Cost: bcrypt.MinCost})
 	require.NoError(t, err)
+	o.Keys = auth.NewKeys(auth.KeyOptions{Secret: "a secret that is long enough for keys"})
 
 	r := &rig{t: t, node: n, users: o.Users}
 	r.broker = broker.New(hookedQueue{n, r}, o)
