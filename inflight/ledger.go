@@ -63,6 +63,13 @@ func (t *Table) Track(l Ledger, hw int64) {
 	t.ledger = l
 }
 
+// Resume adds a lease from an earlier table, on an offset that the ledger counts as taken. The
+// table must be tracked. MaxInFlight does not apply.
+func (t *Table) Resume(lease Lease) {
+	t.leases.put(lease)
+	t.deadlines.push(lease)
+}
+
 // followLedger advances the frontier to the ledger's.
 func (t *Table) followLedger() Effect {
 	frontier := t.ledger.Frontier()

@@ -49,5 +49,6 @@
 // # Reading order
 //
 // ledger.go has the entries and their transitions. refill.go and spill.go move entries into and out
-// of memory. state.go collects the changes that journal.go writes.
+// of memory. durable.go has the leases that are stored.
+// state.go collects the changes that journal.go writes.
 package ledger

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"narad/env/vfs"
+	"narad/inflight"
 	"narad/internal/record"
 )
 
@@ -28,7 +29,10 @@ import (
 //	  count, and for each entry, by offset: offset minus the previous one, clock minus due, clock
 //	         minus arrived, failures, reason for dying
 //	  count, and for each settled offset, ascending: offset minus the previous one
-//	  to the end of the body, for each of the entries that has an error text: offset, size, text
+//	  to the end of the body, for each of the entries
+//	    that has an error text: offset, size, text
+//	    that has had a durable lease: -1 minus offset, wall clock minus first receive, nonce or 0;
+//	         after a nonce: expiry minus clock, visibility, 1 if confirmed or else 0
 //
 // The checkpoint is synced before the file gets its name, so a bad one is corruption. A bad batch
 // ends the journal (L2) if a power loss may have torn it, which the end file decides; see end.go.
@@ -102,6 +106,17 @@ func appendBatch(dst []byte, sum uint32, b Batch) ([]byte, uint32) {
 		if text := b.Errors[e.Offset]; text != "" {
 			put(e.Offset, int64(len(text)))
 			dst = append(dst, text...)
+		}
+		lease := b.Leases[e.Offset]
+		if e.FirstMs != 0 || lease.Nonce != 0 {
+			put(-1-e.Offset, b.WallMs-e.FirstMs, int64(lease.Nonce))
+		}
+		if lease.Nonce != 0 {
+			confirmed := int64(0)
+			if lease.Confirmed {
+				confirmed = 1
+			}
+			put(lease.UntilMs-b.ClockMs, lease.VisibilityMs, confirmed)
 		}
 	}
 
@@ -177,6 +192,7 @@ func cutBatch(b []byte, sum uint32) (body []byte, next uint32, ok bool) {
 type replay struct {
 	State
 	changed map[int64]Entry // overrides Entries; a settled offset has an Offset of -1
+	firstMs map[int64]int64 // Entry.FirstMs by offset; nil if there is none
 	body    []byte          // what is left of the current batch
 	// bad is set for good once a value is missing or out of range, so that the decoding functions
 	// need not return errors. The state is then garbage.
@@ -197,7 +213,11 @@ func (r *replay) apply(body []byte) bool {
 	r.applyEntries()
 	r.applySettled()
 	for len(r.body) > 0 && !r.bad {
-		r.applyError()
+		if offset := r.within(-r.Mark, r.Mark-1); offset >= 0 {
+			r.applyError(offset)
+		} else {
+			r.applyReceived(-1 - offset)
+		}
 	}
 	return !r.bad
 }
@@ -224,12 +244,35 @@ func (r *replay) applySettled() {
 	for n := r.count(); n > 0 && !r.bad; n-- {
 		offset = r.offsetAfter(offset)
 		r.changed[offset] = Entry{Offset: -1}
-		delete(r.Errors, offset)
+		r.forget(offset)
 	}
 }
 
-func (r *replay) applyError() {
-	offset := r.within(0, r.Mark-1)
+// forget drops what the trailing records of earlier batches said about an offset.
+func (r *replay) forget(offset int64) {
+	delete(r.Errors, offset)
+	delete(r.Leases, offset)
+	delete(r.firstMs, offset)
+}
+
+// maxLeaseMs is the longest lease that a time.Duration can hold.
+const maxLeaseMs = math.MaxInt64 / 1_000_000
+
+func (r *replay) applyReceived(offset int64) {
+	if r.firstMs == nil {
+		r.firstMs = map[int64]int64{}
+	}
+	r.firstMs[offset] = r.WallMs - r.varint()
+	lease := Lease{Nonce: inflight.Nonce(r.within(0, math.MaxInt64))}
+	if lease.Nonce != 0 {
+		lease.UntilMs = r.ClockMs + r.varint()
+		lease.VisibilityMs = r.within(0, maxLeaseMs)
+		lease.Confirmed = r.within(0, 1) == 1
+	}
+	r.setLease(offset, lease)
+}
+
+func (r *replay) applyError(offset int64) {
 	size := r.within(1, record.MaxError)
 	if r.bad || size > int64(len(r.body)) {
 		r.bad = true
@@ -239,9 +282,9 @@ func (r *replay) applyError() {
 	r.body = r.body[size:]
 }
 
-// put adds or replaces an entry. Its old error text is dropped; the batch has the new one, if any.
+// put adds or replaces an entry. The batch has its error text and lease, if they still apply.
 func (r *replay) put(e Entry) {
-	delete(r.Errors, e.Offset)
+	r.forget(e.Offset)
 	n := len(r.Entries)
 	inOrder := n == 0 || r.Entries[n-1].Offset < e.Offset
 	if inOrder && len(r.changed) == 0 {
@@ -267,10 +310,12 @@ func (r *replay) finish() State {
 		r.Entries = nil
 	}
 
-	// Keep only the texts that belong to an entry.
-	texts := r.Errors
-	r.Errors = nil
-	for _, e := range r.Entries {
+	// Keep only the texts and leases that belong to an entry.
+	texts, leases := r.Errors, r.Leases
+	r.Errors, r.Leases = nil, nil
+	for i, e := range r.Entries {
+		r.Entries[i].FirstMs = r.firstMs[e.Offset]
+		r.setLease(e.Offset, leases[e.Offset])
 		r.setError(e.Offset, texts[e.Offset])
 	}
 	return r.State

@@ -16,6 +16,7 @@ type Entry struct {
 	Offset    int64
 	DueMs     int64
 	ArrivedMs int64 // its commit, or the last millisecond of its delay; negated once it has lapsed
+	FirstMs   int64 // its first receive on the wall clock; 0 unless it has had a durable lease
 	Failures  int32
 	Dying     record.Reason // nonzero while it waits to be forwarded to the dead-letter topic
 }
@@ -102,6 +103,7 @@ type Ledger struct {
 
 	// errors has the text of an open message's last failure, if it had one and there was room (L8).
 	errors map[int64]string
+	leases map[int64]Lease // the durable ones; nil until there is one
 
 	runs     []*openRun
 	runsLow  int64    // the lowest Low of all runs
@@ -153,7 +155,11 @@ func New(o Options, s State, settled inflight.State) *Ledger {
 		if l.isSettled(e.Offset) {
 			continue
 		}
-		l.add(e)
+		if lease, leased := s.Leases[e.Offset]; leased {
+			l.resume(e, lease)
+		} else {
+			l.add(e)
+		}
 		if text := s.Errors[e.Offset]; text != "" {
 			l.errors[e.Offset] = text
 		}
@@ -222,6 +228,7 @@ func (l *Ledger) add(e Entry) {
 		l.changed(Died, e)
 	}
 
+	l.endLease(e.Offset)
 	l.open[e.Offset] = openEntry{Entry: e}
 	switch {
 	case e.Dying != 0:
@@ -312,6 +319,10 @@ func (l *Ledger) Confirm(offset int64) {
 	if e := l.open[offset]; e.offered {
 		e.confirmed = true
 		l.open[offset] = e
+		if lease, durable := l.leases[offset]; durable && !lease.Confirmed {
+			lease.Confirmed = true
+			l.setLease(offset, lease)
+		}
 	}
 }
 
@@ -343,6 +354,7 @@ func (l *Ledger) Unconfirm() {
 func (l *Ledger) Settle(offset int64) {
 	delete(l.open, offset)
 	delete(l.errors, offset)
+	delete(l.leases, offset)
 	l.touch(offset)
 }
 
@@ -502,6 +514,7 @@ func (l *Ledger) DropBelow(oldest int64) {
 	maps.DeleteFunc(l.open, func(offset int64, _ openEntry) bool { return offset < oldest })
 	l.lost += int64(before - len(l.open))
 	maps.DeleteFunc(l.errors, func(offset int64, _ string) bool { return offset < oldest })
+	maps.DeleteFunc(l.leases, func(offset int64, _ Lease) bool { return offset < oldest })
 	l.ready.dropBelow(oldest)
 	l.delayed.dropBelow(oldest)
 	l.dying = slices.DeleteFunc(l.dying, func(offset int64) bool { return offset < oldest })
@@ -593,7 +606,7 @@ func (l *Ledger) Stats(hw int64) Stats {
 	for _, r := range l.runs {
 		count(r.Count-r.Cursor, r.NextMs, r.LastMs)
 	}
-	if l.spill != nil {
+	if l.spill != nil && len(l.spill.Entries) > 0 {
 		entries := l.spill.Entries
 		count(int64(len(entries)), entries[0].DueMs, entries[len(entries)-1].DueMs)
 	}

@@ -66,6 +66,21 @@ func (q *queue) pop() slot {
 	return first
 }
 
+// remove removes an offset's slot in linear time, and reports whether there was one.
+func (q *queue) remove(offset int64) bool {
+	h := *q
+	i := slices.IndexFunc(h, func(s slot) bool { return s.offset == offset })
+	if i < 0 {
+		return false
+	}
+	// Move its ancestors down over it, which leaves a spare slot at the top.
+	for ; i > 0; i = (i - 1) / 2 {
+		h[i] = h[(i-1)/2]
+	}
+	q.pop()
+	return true
+}
+
 // dropBelow removes the slots of all offsets below the given one.
 func (q *queue) dropBelow(offset int64) {
 	*q = slices.DeleteFunc(*q, func(s slot) bool { return s.offset < offset })

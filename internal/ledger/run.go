@@ -27,9 +27,13 @@ import (
 //	    24    3  failures, saturating
 //	    27    1  format, 1
 //	    28    4  CRC-32C of bytes 0 to 27, seeded with the run's ID and the entry's index
+//
+// An entry with a first receive has format 2. Its first 24 bytes are four signed values of 6 bytes:
+// offset, due, arrived and first receive.
 const (
 	runEntrySize   = 32
 	runFormat      = 1
+	receivedFormat = 2
 	maxRunFailures = 1<<24 - 1
 	// runChunk is how many entries a sequential reader or writer buffers.
 	runChunk = 2048
@@ -71,11 +75,20 @@ func (r Run) checksum(index int64, b []byte) uint32 {
 func (r *Run) appendEntry(dst []byte, e Entry) []byte {
 	le := binary.LittleEndian
 	start := len(dst)
-	dst = le.AppendUint64(dst, uint64(e.Offset))
-	dst = le.AppendUint64(dst, uint64(e.DueMs))
-	dst = le.AppendUint64(dst, uint64(e.ArrivedMs))
+	format := uint32(runFormat)
+	values := [...]int64{e.Offset, e.DueMs, e.ArrivedMs, e.FirstMs}
+	if e.FirstMs != 0 && !slices.ContainsFunc(values[:], exceeds48) {
+		format = receivedFormat
+		for _, v := range values {
+			dst = le.AppendUint16(le.AppendUint32(dst, uint32(v)), uint16(v>>32))
+		}
+	} else {
+		for _, v := range values[:3] {
+			dst = le.AppendUint64(dst, uint64(v))
+		}
+	}
 	failures := uint32(min(e.Failures, maxRunFailures))
-	dst = le.AppendUint32(dst, runFormat<<24|failures)
+	dst = le.AppendUint32(dst, format<<24|failures)
 	dst = le.AppendUint32(dst, r.checksum(r.Count, dst[start:]))
 
 	if r.Count == 0 {
@@ -89,22 +102,34 @@ func (r *Run) appendEntry(dst []byte, e Entry) []byte {
 	return dst
 }
 
+// exceeds48 reports whether v needs more than 6 bytes, as a time after the year 6000 does.
+func exceeds48(v int64) bool { return v<<16>>16 != v }
+
+// int48 decodes the signed 6 bytes at the start of b, which has at least 8.
+func int48(b []byte) int64 { return int64(binary.LittleEndian.Uint64(b)) << 16 >> 16 }
+
 // DecodeRun decodes the entries in b, the first of which is at r's cursor. Any error is a
 // [*DamageError].
 func DecodeRun(r Run, b []byte) ([]Entry, error) {
 	le := binary.LittleEndian
 	entries := make([]Entry, 0, len(b)/runEntrySize)
 	for i := r.Cursor; len(b) > 0; i++ {
-		intact := len(b) >= runEntrySize && b[27] == runFormat && le.Uint32(b[28:]) == r.checksum(i, b)
+		intact := len(b) >= runEntrySize && (b[27] == runFormat || b[27] == receivedFormat) &&
+			le.Uint32(b[28:]) == r.checksum(i, b)
 		if !intact {
 			return nil, &DamageError{r.Name(), i * runEntrySize, "an entry does not match its checksum"}
 		}
-		entries = append(entries, Entry{
+		e := Entry{
 			Offset:    int64(le.Uint64(b)),
 			DueMs:     int64(le.Uint64(b[8:])),
 			ArrivedMs: int64(le.Uint64(b[16:])),
 			Failures:  int32(le.Uint32(b[24:]) & maxRunFailures),
-		})
+		}
+		if b[27] == receivedFormat {
+			e.Offset, e.DueMs = int48(b), int48(b[6:])
+			e.ArrivedMs, e.FirstMs = int48(b[12:]), int48(b[18:])
+		}
+		entries = append(entries, e)
 		b = b[runEntrySize:]
 	}
 	return entries, nil
@@ -186,6 +211,17 @@ func (s State) All(dir vfs.Dir) iter.Seq2[Entry, error] {
 	}
 }
 
+// Holds reports whether an offset is among the entries that are left in r. Errors are as for
+// [ReadRun].
+func (r Run) Holds(dir vfs.Dir, offset int64) (bool, error) {
+	for e, err := range (State{Runs: []Run{r}}).All(dir) {
+		if err != nil || e.Offset == offset {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
 // WriteRun durably writes the run that s describes (L3). It holds naming only while it changes the
 // directory. After an error it tries to remove the file.
 func WriteRun(dir vfs.Dir, naming sync.Locker, s *Spill) (_ Run, err error) {
@@ -243,7 +279,11 @@ func (s *Spill) merge(dir vfs.Dir, put func(Entry)) error {
 		if first == nil {
 			return nil
 		}
-		put(first.entries[0])
+		if e := first.entries[0]; s.recall != nil && e.Offset == s.recall.offset {
+			s.recall.entry, s.recall.found = e, true
+		} else {
+			put(e)
+		}
 		first.entries = first.entries[1:]
 	}
 }

@@ -12,8 +12,10 @@ const mergeWidth = 16
 // part of the ledger's state but cannot be taken.
 type Spill struct {
 	ID      uint64
-	Entries []Entry // sorted by due time; not empty
+	Entries []Entry // sorted by due time; empty only for [Ledger.BeginRecall]
 	Merge   []Run   // runs whose remaining entries go into the new one as well
+
+	recall *recall
 }
 
 // waiting returns the number of entries in memory that are neither leased nor dying.
@@ -85,7 +87,7 @@ func (s *Spill) Bytes() int64 {
 // EndSpill replaces the pending spill's entries and runs with the run that WriteRun returned. If
 // that failed, pass the zero Run, and they become available again.
 func (l *Ledger) EndSpill(written Run) {
-	failed := written.Count == 0
+	failed := written == Run{}
 	spill := l.spill
 	l.spill = nil
 
@@ -106,6 +108,9 @@ func (l *Ledger) EndSpill(written Run) {
 	if !failed {
 		l.runs = append(l.runs, &openRun{Run: written})
 		l.needCheckpoint()
+		if r := spill.recall; r != nil && r.found && !l.isSettled(r.offset) {
+			l.add(r.entry)
+		}
 	}
 	l.indexRuns()
 }

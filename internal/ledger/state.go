@@ -7,7 +7,8 @@ import (
 	"narad/env"
 )
 
-// State is the persistent part of a ledger. Leases are not included: a leased message is just open.
+// State is the persistent part of a ledger. A leased message is just open, unless its lease is
+// durable.
 type State struct {
 	Mark    int64 // the next offset for the intake
 	ClockMs int64 // the ledger's clock when the wall clock read WallMs
@@ -16,12 +17,24 @@ type State struct {
 	Runs    []Run
 	// Errors has the texts of the last failures of Entries, by offset. Other offsets are ignored.
 	Errors map[int64]string
+	Leases map[int64]Lease // the durable leases of Entries, likewise
 }
 
-// addEntry appends an entry with its error text, if it has one.
-func (s *State) addEntry(e Entry, text string) {
+// addEntry appends an entry of l with its error text and its durable lease, if it has them.
+func (s *State) addEntry(l *Ledger, e Entry) {
 	s.Entries = append(s.Entries, e)
-	s.setError(e.Offset, text)
+	s.setError(e.Offset, l.errors[e.Offset])
+	s.setLease(e.Offset, l.leases[e.Offset])
+}
+
+func (s *State) setLease(offset int64, lease Lease) {
+	if lease.Nonce == 0 {
+		return
+	}
+	if s.Leases == nil {
+		s.Leases = map[int64]Lease{}
+	}
+	s.Leases[offset] = lease
 }
 
 func (s *State) setError(offset int64, text string) {
@@ -102,7 +115,7 @@ func (l *Ledger) Snapshot(now env.Instant, wallMs int64) State {
 		Entries: make([]Entry, 0, len(l.open)),
 	}
 	for _, e := range l.open { // order-free: sorted when encoded, outside the caller's lock
-		s.addEntry(e.Entry, l.errors[e.Offset])
+		s.addEntry(l, e.Entry)
 	}
 	for _, r := range l.runs {
 		s.Runs = append(s.Runs, r.Run)
@@ -124,7 +137,7 @@ func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 	slices.Sort(l.touched)
 	for _, offset := range slices.Compact(l.touched) {
 		if e, open := l.open[offset]; open {
-			b.addEntry(e.Entry, l.errors[offset])
+			b.addEntry(l, e.Entry)
 		} else {
 			b.Settled = append(b.Settled, offset)
 		}
@@ -133,7 +146,7 @@ func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
 	// The entries that the intake has made since.
 	for offset := max(l.journaled, l.low); offset < l.mark; offset++ {
 		if e, open := l.open[offset]; open {
-			b.addEntry(e.Entry, l.errors[offset])
+			b.addEntry(l, e.Entry)
 		}
 	}
 

@@ -1,0 +1,176 @@
+package ledger
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"narad/env"
+	"narad/inflight"
+)
+
+// In a topic with durable leases, the caller tells the ledger about each lease that it hands out.
+// The journal then stores it next to its entry, and [New] resumes it. A consumer may also settle or
+// hide a message whose lease has lapsed, so an entry can be taken from wherever it waits.
+
+// Lease is the stored form of a lease.
+type Lease struct {
+	Nonce        inflight.Nonce
+	UntilMs      int64 // on the ledger's clock
+	VisibilityMs int64 // its length
+	Confirmed    bool  // see [Ledger.Confirm]
+}
+
+// Hold makes an offered lease durable. It returns when the message was first received, which is
+// wallMs if this is the first time.
+func (l *Ledger) Hold(lease inflight.Lease, wallMs int64) (firstMs int64) {
+	e := l.open[lease.Offset]
+	if e.FirstMs == 0 {
+		e.FirstMs = wallMs
+		l.open[lease.Offset] = e
+	}
+	l.setLease(lease.Offset, Lease{Nonce: lease.Nonce, VisibilityMs: e.visibility.Milliseconds()})
+	l.Renew(lease.Offset, lease.Expiry)
+	return e.FirstMs
+}
+
+// Renew records the new expiry of an offset's lease, if that is durable.
+func (l *Ledger) Renew(offset int64, expiry env.Instant) {
+	if lease, durable := l.leases[offset]; durable {
+		roundedUp := (expiry.Sub(l.opened) + time.Millisecond - 1).Milliseconds()
+		lease.UntilMs = l.openedMs + roundedUp
+		l.setLease(offset, lease)
+	}
+}
+
+func (l *Ledger) setLease(offset int64, lease Lease) {
+	if l.leases == nil {
+		l.leases = map[int64]Lease{}
+	}
+	l.leases[offset] = lease
+	l.touch(offset)
+}
+
+// endLease forgets an offset's durable lease, if it has one.
+func (l *Ledger) endLease(offset int64) {
+	if _, durable := l.leases[offset]; durable {
+		delete(l.leases, offset)
+		l.touch(offset)
+	}
+}
+
+// resume adds a stored entry that had a lease. One that ran out while the ledger was closed is no
+// failure, because its consumer had nowhere to send the ack (RTY-08).
+func (l *Ledger) resume(e Entry, lease Lease) {
+	if lease.UntilMs <= l.nowMs || e.Dying != 0 {
+		l.touch(e.Offset)
+		l.add(e)
+		return
+	}
+	if l.leases == nil {
+		l.leases = map[int64]Lease{}
+	}
+	l.leases[e.Offset] = lease
+	l.open[e.Offset] = openEntry{
+		Entry:      e,
+		visibility: time.Duration(lease.VisibilityMs) * time.Millisecond,
+		offered:    true,
+		confirmed:  lease.Confirmed,
+	}
+}
+
+// Leases returns the durable leases in offset order. Those of a new ledger count as taken, so the
+// caller must pass them to [inflight.Table.Resume].
+func (l *Ledger) Leases() (leases []inflight.Lease) {
+	if len(l.leases) == 0 {
+		return nil
+	}
+	for _, offset := range slices.Sorted(maps.Keys(l.leases)) {
+		lease := l.leases[offset]
+		expiry := l.opened.Add(time.Duration(lease.UntilMs-l.openedMs) * time.Millisecond)
+		leases = append(leases, inflight.Lease{Offset: offset, Nonce: lease.Nonce, Expiry: expiry})
+	}
+	return leases
+}
+
+// Seize is like Take for a given offset, whether it is due, delayed or dying. It returns false if
+// the offset is leased, settled or not in memory, or is part of the pending spill.
+func (l *Ledger) Seize(offset int64) bool {
+	e, inMemory := l.open[offset]
+	switch {
+	case !inMemory:
+		return false
+	case e.Dying != 0:
+		l.dying = slices.DeleteFunc(l.dying, func(o int64) bool { return o == offset })
+		return true
+	}
+	return l.ready.remove(offset) || l.delayed.remove(offset)
+}
+
+// IsDying reports whether an offset waits for the dead-letter topic.
+func (l *Ledger) IsDying(offset int64) bool { return l.open[offset].Dying != 0 }
+
+// Hide makes a seized offset due after pause, however long it had left to wait. That is no failure:
+// the end of its last lease has been counted.
+func (l *Ledger) Hide(offset int64, pause time.Duration) {
+	e := l.open[offset]
+	e.DueMs = min(e.DueMs, l.nowMs)
+	l.open[offset] = e
+	l.touch(offset)
+	l.Fail(offset, inflight.Retry{Requeue: true, Pause: pause})
+}
+
+// Hidden returns how many of the delayed entries in memory have been received before.
+func (l *Ledger) Hidden() (n int64) {
+	for _, s := range l.delayed {
+		if l.open[s.offset].FirstMs != 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// Mark returns the first offset that the intake has not reached.
+func (l *Ledger) Mark() int64 { return l.mark }
+
+// RefillTo returns the next refill on the way to an offset at or above the mark, whether or not
+// consumers need it. ok is false if the ledger has no room for it (L6).
+func (l *Ledger) RefillTo(offset int64) (r Refill, ok bool) {
+	r = Refill{From: l.mark, Limit: int(min(int64(l.step()), offset+1-l.mark))}
+	return r, l.waiting()+r.Limit <= max(2*l.capacity, l.overflow) && len(l.dying) < dyingLimit
+}
+
+// RunsOver returns the runs that may hold an offset.
+func (l *Ledger) RunsOver(offset int64) (runs []Run) {
+	for _, r := range l.runs {
+		if r.Low <= offset && offset < r.High {
+			runs = append(runs, r.Run)
+		}
+	}
+	return runs
+}
+
+// BeginRecall is like BeginSpill, for a spill that rewrites a run without one entry, which
+// [Ledger.EndSpill] then puts into memory. It returns nil if the ledger no longer has the run. No
+// other spill may be pending.
+func (l *Ledger) BeginRecall(runID uint64, offset int64) *Spill {
+	i := slices.IndexFunc(l.runs, func(r *openRun) bool { return r.ID == runID })
+	if i < 0 {
+		return nil
+	}
+	l.runs[i].merging = true
+	l.spill = &Spill{
+		ID:     l.random.Uint64(),
+		Merge:  []Run{l.runs[i].Run},
+		recall: &recall{offset: offset},
+	}
+	l.indexRuns()
+	return l.spill
+}
+
+// recall is the entry that a spill leaves out. Only the writer of the run uses it until EndSpill.
+type recall struct {
+	offset int64
+	entry  Entry
+	found  bool
+}
