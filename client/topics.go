@@ -48,6 +48,9 @@ type Retry struct {
 	// of it, and is or will be delivered. The values at the message's produce apply.
 	DedupWindowMs int64 `json:"dedup_window_ms,omitempty"` // default 10 minutes, at most a day
 	DedupRecords  int   `json:"dedup_records,omitempty"`   // default 100,000, at most 1,000,000
+	// DurableLeases makes leases last through a restart or a move of their partition. It cannot be
+	// turned off.
+	DurableLeases bool `json:"durable_leases,omitempty"`
 }
 
 // TopicPatch describes changes to a topic. Nil fields are left unchanged.
@@ -80,6 +83,7 @@ type TopicPatch struct {
 	DeadLetterTopic *string `json:"dead_letter_topic,omitempty"`
 	DedupWindowMs   *int64  `json:"dedup_window_ms,omitempty"` // 0 means the default
 	DedupRecords    *int    `json:"dedup_records,omitempty"`   // 0 means the default
+	DurableLeases   bool    `json:"durable_leases,omitempty"`  // false leaves it unchanged
 }
 
 // Topic describes an existing topic.

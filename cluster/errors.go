@@ -15,6 +15,7 @@ var statuses = []struct {
 	status wire.Status
 }{
 	{engine.ErrLeaseGone, wire.Gone},
+	{engine.ErrMessageGone, wire.Gone},
 	{engine.ErrTopicNotFound, wire.NotFound},
 	{engine.ErrInvalid, wire.Invalid},
 	{engine.ErrNotTracked, wire.NotTracked},

@@ -23,7 +23,7 @@ func (e *Engine) Ack(ctx context.Context, d *Delivery) error {
 }
 
 // Extend resets a lease to expire after length, counted from now, which may shorten it (INF-16).
-// Leases are kept in memory only and do not survive a restart.
+// Leases do not survive a restart unless the topic has [TopicSpec.DurableLeases].
 //
 // A length of 0 means the visibility timeout: the topic's, or in a tracked topic the one that the
 // consume asked for. Any other length must be from 1 ms to [MaxVisibility], and needs a tracked

@@ -171,6 +171,9 @@ func (a *walAppend) reportAccepted(first uint64, durable int) {
 		if g.end > durable {
 			return
 		}
+		if g.topic.durable() {
+			g.topic.noteAccepted(first + uint64(g.end))
+		}
 		g.topic.accepted()
 		if e.detailed() {
 			info := &g.topic.info

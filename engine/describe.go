@@ -247,7 +247,8 @@ func (p *partition) loadConsumerStats(log *segment.Log) error {
 		l.DropBelow(log.Oldest())
 		open = l.Stats(log.HighWatermark())
 	}
-	if open.Delayed+open.Dying > 0 { // these change with time, but only in an open ledger
+	// These change with time, but only in an open ledger.
+	if open.Delayed+open.Dying > 0 || len(stored.Leases) > 0 {
 		p.topic.engine.trackers.want(p, false)
 	}
 

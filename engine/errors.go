@@ -37,6 +37,13 @@ var (
 	ErrOffsetGone = errors.New("the offset is gone")
 	// ErrLeaseGone reports a receipt handle whose lease has expired, or was acked or released.
 	ErrLeaseGone = errors.New("the lease is gone")
+	// ErrNotDurable reports a request that needs [TopicSpec.DurableLeases]. It matches
+	// ErrNotTracked.
+	ErrNotDurable error = notDurableError{}
+	// ErrBadReceipt reports a text that is not that of a [Receipt].
+	ErrBadReceipt = private.ErrBadReceipt
+	// ErrMessageGone reports a [Receipt] that names no open message of the topic.
+	ErrMessageGone = errors.New("the message is gone")
 	// ErrOutcomeUnknown matches every error after which a produce or a topic change may or may not
 	// have taken effect, such as a produce whose context ended during the fsync.
 	ErrOutcomeUnknown = private.ErrOutcomeUnknown

@@ -269,18 +269,25 @@ func (t *tracker) spill() {
 		return
 	}
 
-	run, err := t.writeRun(s)
-	e.env.Point("engine: run written, not in the ledger")
-	p.queue.mu.Lock() // not onLedger: a tracker that was detached meanwhile may still be flushed
-	t.ledger.EndSpill(run)
-	p.queue.mu.Unlock()
-	p.wake()
-	t.refillJob.request()
+	err := t.finishSpill(s)
 	if err == nil {
 		e.emit(event.LedgerSpilled{Key: p.key, Entries: len(s.Entries), Merged: len(s.Merge)})
 	}
 	t.spillRetry.note(t, event.OpSpill, p.explainDamage(err))
 	t.spillRetry.postpone(t, ledgerBackoff+overflowBackoff(len(s.Entries)))
+}
+
+// finishSpill writes the run of a spill that has begun, and ends the spill. It requires t.spilling.
+func (t *tracker) finishSpill(s *ledger.Spill) error {
+	p := t.p
+	run, err := t.writeRun(s)
+	p.topic.engine.env.Point("engine: run written, not in the ledger")
+	p.queue.mu.Lock() // not onLedger: a tracker that was detached meanwhile may still be flushed
+	t.ledger.EndSpill(run)
+	p.queue.mu.Unlock()
+	p.wake()
+	t.refillJob.request()
+	return err
 }
 
 func (t *tracker) needsSpill() (needed bool) {

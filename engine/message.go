@@ -22,6 +22,9 @@ const (
 	// MaxCap is the maximum of [TopicSpec.MaxInFlight] and [TopicSpec.MaxAckedAhead]. It bounds the
 	// memory used by a lease table.
 	MaxCap = 1 << 20
+	// MaxDurableLeases is the maximum of [TopicSpec.MaxInFlight] with [TopicSpec.DurableLeases]. It
+	// bounds the checkpoint that a move sends in one piece.
+	MaxDurableLeases = 1 << 17
 )
 
 // outOfRange returns an ErrInvalid that names a field, its value and its range.

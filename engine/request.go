@@ -44,9 +44,21 @@ type Delivery struct {
 	// by the failures within the ack window (see [Options.CommitInterval]). It is 0 in a replay.
 	DeliveryCount int
 	// Isolated marks the last delivery before the message is dead-lettered, in a topic that allows
-	// at least three. It is alone in its batch, so that another message cannot make it fail.
+	// at least three and has no durable leases. It is alone in its batch, so that another message
+	// cannot make it fail.
 	Isolated   bool
 	DeadLetter *DeadLetter // nil unless the message was dead-lettered into this topic
+	// Durable is nil unless the topic has [TopicSpec.DurableLeases] and the message is leased.
+	Durable *DurableLease
+}
+
+// ReceiveCount returns DeliveryCount plus, for a dead letter, its failures in the topic that it
+// came from.
+func (d *Delivery) ReceiveCount() int {
+	if d.DeadLetter == nil {
+		return d.DeliveryCount
+	}
+	return d.DeliveryCount + d.DeadLetter.Failures
 }
 
 // Size returns the total length of the key, payload, headers and attributes, which is what counts

@@ -34,6 +34,7 @@ type Topic struct {
 	DeadLetterTopic  string
 	DedupWindow      time.Duration
 	DedupRecords     int
+	DurableLeases    bool
 	Properties, Tags map[string]string
 	// ModifiedAt is when the settings or properties last changed, in whole seconds. It is kept only
 	// once the topic has been given properties, or a patch for them. Tags do not affect it.
@@ -63,6 +64,7 @@ func topicOf(t metastore.Topic) Topic {
 		DeadLetterTopic: t.DeadLetterTopic,
 		DedupWindow:     millis(t.DedupWindowMs),
 		DedupRecords:    int(t.DedupRecords),
+		DurableLeases:   t.DurableLeases,
 		Properties:      t.Properties.Map(),
 		Tags:            t.Tags.Map(),
 		ModifiedAt:      private.Time(1000 * t.ModifiedAt),
@@ -98,7 +100,7 @@ type TopicSpec struct {
 	// has them, and while deduplication needs them. Replaying a removed one gives [ErrOffsetGone].
 	DeleteAcked bool
 
-	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the five
+	// Tracked gives the topic's messages IDs, headers, delays and delivery counts. Each of the six
 	// settings below implies it. It cannot be turned off, it extends to the topic's children, and
 	// it makes MaxAckedAhead irrelevant.
 	Tracked bool
@@ -118,6 +120,10 @@ type TopicSpec struct {
 	// of it, and is or will be delivered. The values at the message's produce apply.
 	DedupWindow  time.Duration // default 10 minutes, at most 24 hours, in whole milliseconds
 	DedupRecords int           // default 100,000, at most 1,000,000
+	// DurableLeases stores leases as durably as acks, so that they last through a restart or a move
+	// of their partition, and gives each delivery a [Receipt]. No delivery is isolated. It cannot be
+	// turned off, and limits MaxInFlight to [MaxDurableLeases].
+	DurableLeases bool
 
 	// Properties and Tags are stored with a tracked topic, and mean nothing to the engine. The SQS
 	// front keeps a queue's attributes and tags in them. Each has at most 50 entries of UTF-8, with
@@ -158,6 +164,9 @@ func (s TopicSpec) validate() error {
 		return outOfRange("retention_ms", s.RetentionMs, "0 (forever) or at least 3600000")
 	case s.MaxInFlight < 1 || s.MaxInFlight > MaxCap:
 		return outOfRange("max_in_flight_per_partition", s.MaxInFlight, fmt.Sprintf("1 to %d", MaxCap))
+	case s.DurableLeases && s.MaxInFlight > MaxDurableLeases:
+		return outOfRange("max_in_flight_per_partition", s.MaxInFlight,
+			fmt.Sprintf("at most %d with durable_leases", MaxDurableLeases))
 	case s.MaxAckedAhead < 1 || s.MaxAckedAhead > MaxCap:
 		return outOfRange("max_acked_ahead_per_partition", s.MaxAckedAhead, fmt.Sprintf("1 to %d", MaxCap))
 	}
@@ -200,6 +209,7 @@ func (s TopicSpec) retry() metastore.Retry {
 		DeadLetterTopic: s.DeadLetterTopic,
 		DedupWindowMs:   s.DedupWindow.Milliseconds(),
 		DedupRecords:    clamp(s.DedupRecords),
+		DurableLeases:   s.DurableLeases,
 	}.WithDefaults()
 }
 
@@ -248,6 +258,7 @@ type TopicPatch struct {
 	DeadLetterTopic *string
 	DedupWindow     *time.Duration // 0 means the default
 	DedupRecords    *int           // 0 means the default
+	DurableLeases   *bool          // applies to later leases; false is invalid once it is set
 
 	// Properties and Tags are merged into the topic's current ones, so concurrent patches of
 	// different keys all take effect.
@@ -306,6 +317,9 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 		return t, fmt.Errorf("%w: tracked cannot be turned off, and every retry setting needs it; leave it out",
 			ErrInvalid)
 	}
+	if t.DurableLeases && !after.DurableLeases {
+		return t, fmt.Errorf("%w: durable_leases cannot be turned off", ErrInvalid)
+	}
 	if patch.Visibility != nil && !after.Tracked {
 		return t, fmt.Errorf("%w: the visibility timeout of a plain topic cannot be changed; also set tracked",
 			ErrInvalid)
@@ -356,6 +370,7 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		DeadLetterTopic: valueOr(patch.DeadLetterTopic, now.DeadLetterTopic),
 		DedupWindow:     valueOr(patch.DedupWindow, now.DedupWindow),
 		DedupRecords:    valueOr(patch.DedupRecords, now.DedupRecords),
+		DurableLeases:   valueOr(patch.DurableLeases, now.DurableLeases),
 		Properties:      patch.Properties.applyTo(now.Properties),
 		Tags:            patch.Tags.applyTo(now.Tags),
 	}

@@ -184,6 +184,9 @@ func (p *partition) track(stored storedLedger) {
 	t.rewrite = stored.incomplete || mayBeUnsynced
 	t.unsynced = t.rewrite
 	p.queue.table.Track(t.ledger, p.highWatermark())
+	for _, lease := range t.ledger.Leases() {
+		p.queue.table.Resume(lease)
+	}
 	p.queue.tracker = t
 	p.ownsJournal.Store(true)
 	e.trackers.add(t)
@@ -340,10 +343,17 @@ func (p *partition) describe(d *Delivery, rec *segment.Record) {
 	if d.Handle.Nonce == 0 {
 		return // a replay
 	}
+	if p.topic.durable() {
+		d.Durable = &DurableLease{Receipt: Receipt{
+			Incarnation: p.topic.info.ID, Partition: p.index, Offset: d.Offset,
+			Sum: p.sumOf(d.Offset, rec), Nonce: d.Handle.Nonce,
+		}}
+	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	if t := p.queue.tracker; t != nil {
 		d.DeliveryCount, d.Isolated = t.ledger.Delivery(d.Offset)
+		d.Isolated = d.Isolated && d.Durable == nil
 	}
 }
 
@@ -365,6 +375,11 @@ func (p *partition) offer(d *Delivery, r *private.ConsumeRequest, now env.Instan
 	}
 	if p.phase() != event.Sealed {
 		t.ledger.Offer(d.Offset)
+	}
+	if d.Durable != nil {
+		lease, _ := p.queue.table.Lookup(d.Offset)
+		firstMs := t.ledger.Hold(lease, p.topic.engine.env.Wall().UnixMilli())
+		d.Durable.FirstReceived = time.UnixMilli(firstMs)
 	}
 	if !r.Tentative {
 		p.confirmLocked(d.Handle)
@@ -403,6 +418,7 @@ func (p *partition) restartIfLate(h inflight.Handle, now env.Instant) inflight.E
 		return 0
 	}
 	expiry, _, effect := p.queue.table.ExtendFor(now, h.Offset, h.Nonce, length)
+	l.Renew(h.Offset, expiry)
 	if e := p.topic.engine; e.detailed() {
 		lease.Expiry = expiry
 		e.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now, Restarted: true})

@@ -251,8 +251,8 @@ func (p *partition) leaveClosed() bool {
 	return !p.phase().HasFiles() || p.syncInheritedJournal() == nil
 }
 
-// ledgerIsBusy reports whether a closed partition has delayed or dying messages, was in use at a
-// crash, or has a loss to report. It does not open the log.
+// ledgerIsBusy reports whether a closed partition has leased, delayed or dying messages, was in use
+// at a crash, or has a loss to report. It does not open the log.
 func (p *partition) ledgerIsBusy() bool {
 	dir, err := p.topic.engine.root.OpenDir(p.path())
 	if err != nil {
@@ -264,7 +264,7 @@ func (p *partition) ledgerIsBusy() bool {
 		return true
 	}
 	inUseAtCrash := p.topic.engine.unclean && stored.Batches > 0
-	if inUseAtCrash || len(stored.Runs) > 0 {
+	if inUseAtCrash || len(stored.Runs) > 0 || len(stored.Leases) > 0 {
 		return true
 	}
 	return slices.ContainsFunc(stored.Entries, func(e ledger.Entry) bool {

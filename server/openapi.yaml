@@ -831,6 +831,7 @@ components:
         dead_letter_topic: {type: string}
         dedup_window_ms: {type: integer, format: int64}
         dedup_records: {type: integer}
+        durable_leases: {type: boolean, description: "Keeps leases through restarts and moves. It cannot be turned off."}
     NewTopic:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}

@@ -16,6 +16,7 @@ type retryRequest struct {
 	DeadLetterTopic *string  `json:"dead_letter_topic"`
 	DedupWindowMs   *int64   `json:"dedup_window_ms"`
 	DedupRecords    *int64   `json:"dedup_records"`
+	DurableLeases   *bool    `json:"durable_leases"`
 }
 
 // retryPatch returns the settings in the engine's form.
@@ -27,6 +28,7 @@ func (q *retryRequest) retryPatch() engine.TopicPatch {
 		DeadLetterTopic: q.DeadLetterTopic,
 		DedupWindow:     convert(q.DedupWindowMs, clampDuration),
 		DedupRecords:    convert(q.DedupRecords, clampCount),
+		DurableLeases:   q.DurableLeases,
 	}
 }
 
@@ -55,10 +57,11 @@ func (q *retryRequest) addTo(spec *engine.TopicSpec) error {
 	spec.DeadLetterTopic = orZero(p.DeadLetterTopic)
 	spec.DedupWindow = orZero(p.DedupWindow)
 	spec.DedupRecords = orZero(p.DedupRecords)
+	spec.DurableLeases = orZero(p.DurableLeases)
 
 	// A TopicSpec cannot tell "tracked": false from an absent field, so the engine would miss this.
 	needsTracking := len(spec.Backoff) > 0 || spec.MaxDeliveries != 0 ||
-		spec.DedupWindow != 0 || spec.DedupRecords != 0
+		spec.DedupWindow != 0 || spec.DedupRecords != 0 || spec.DurableLeases
 	refusesTracking := q.Tracked != nil && !*q.Tracked
 	if needsTracking && refusesTracking {
 		return badf("tracked is false, but every retry setting needs it; leave it out")

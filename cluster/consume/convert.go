@@ -34,6 +34,12 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 			}
 			items[i].Attributes = a.Append(nil)
 		}
+		if l := d.Durable; l != nil {
+			items[i].Durable = &wire.Durable{
+				Incarnation: l.Receipt.Incarnation, Sum: l.Receipt.Sum,
+				FirstMs: private.UnixMilli(l.FirstReceived),
+			}
+		}
 	}
 	return &wire.Deliveries{Items: items}, nil
 }
@@ -53,6 +59,15 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 		}
 		if d.Nonce != 0 { // a replayed message has no lease
 			values[i].Handle = inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
+		}
+		if l := d.Durable; l != nil {
+			values[i].Durable = &engine.DurableLease{
+				Receipt: engine.Receipt{
+					Incarnation: l.Incarnation, Partition: d.Partition, Offset: d.Offset,
+					Sum: l.Sum, Nonce: d.Nonce,
+				},
+				FirstReceived: private.Time(l.FirstMs),
+			}
 		}
 		ds[i] = &values[i]
 	}

@@ -17,7 +17,7 @@ import (
 
 // retryFlags are the flags for a topic's retry settings.
 type retryFlags struct {
-	tracked                     bool
+	tracked, durableLeases      bool
 	backoff, deadLetter         string
 	maxDeliveries, dedupRecords int
 	dedupWindow                 time.Duration
@@ -36,6 +36,8 @@ func (r *retryFlags) add(f *pflag.FlagSet) {
 		"how long a message ID suppresses duplicates, at most 24h; 0 for the default, 10m")
 	f.IntVar(&r.dedupRecords, "dedup-records", 0,
 		"recent messages per partition that are checked for duplicates; 0 for the default, 100000")
+	f.BoolVar(&r.durableLeases, "durable-leases", false,
+		"keep leases through restarts and moves, for good; SQS queues need it")
 }
 
 // settings returns the retry settings that the user gave.
@@ -45,6 +47,10 @@ func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 		MaxDeliveries:   r.maxDeliveries,
 		DeadLetterTopic: r.deadLetter,
 		DedupRecords:    r.dedupRecords,
+		DurableLeases:   r.durableLeases,
+	}
+	if f.Changed("durable-leases") && !r.durableLeases {
+		return s, usagef("--durable-leases cannot be turned off: leave it out")
 	}
 	if f.Changed("tracked") && !r.tracked {
 		return s, usagef("--tracked cannot be turned off: leave it out")
@@ -73,6 +79,7 @@ func (r *retryFlags) settings(f *pflag.FlagSet) (s client.Retry, err error) {
 func (r *retryFlags) addTo(p *client.TopicPatch, f *pflag.FlagSet) error {
 	s, err := r.settings(f)
 	p.Tracked = s.Tracked
+	p.DurableLeases = s.DurableLeases
 	p.BackoffMs = s.BackoffMs
 	p.MaxDeliveries = given(f, "max-deliveries", s.MaxDeliveries)
 	p.DeadLetterTopic = given(f, "dead-letter", s.DeadLetterTopic)
@@ -137,6 +144,9 @@ func addRetryRows(w table, r client.Retry) {
 		pauses = append(pauses, millisText(ms))
 	}
 	w.row("tracked", "yes")
+	if r.DurableLeases {
+		w.row("durable leases", "yes")
+	}
 	w.row("backoff", cmp.Or(strings.Join(pauses, ", "), "none"))
 	if r.MaxDeliveries > 0 {
 		w.row("max deliveries", r.MaxDeliveries)

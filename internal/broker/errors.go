@@ -118,6 +118,8 @@ var (
 		{engine.ErrNotTracked, CodeNotTracked},
 		{engine.ErrNoDeadLetterTopic, CodeNoDeadLetterTopic},
 		{engine.ErrLeaseGone, CodeLeaseGone},
+		{engine.ErrMessageGone, CodeLeaseGone},
+		{engine.ErrBadReceipt, CodeInvalidArgument},
 		{engine.ErrOffsetGone, CodeOffsetGone},
 		{engine.ErrTooLarge, CodeTooLarge},
 		{engine.ErrClosed, CodeShuttingDown},

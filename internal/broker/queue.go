@@ -47,6 +47,10 @@ type Messages interface {
 	CheckAction(topic string, a private.Action) error
 	ApplyFor(client cluster.Client, topic string, h inflight.Handle, a private.Action) error
 	ApplyBatch(topic string, handles []inflight.Handle, a private.Action) []error
+	ApplyReceipts(topic string, actions []private.ReceiptAction) []error
+	Count(topic string) (engine.Counts, error)
+	Undispatched(topic string) bool
+	FlushDispatch(topic string)
 	Confirm(ds []*engine.Delivery)
 	GiveBack(d *engine.Delivery) error
 	Redrive(r engine.RedriveRequest) (engine.RedriveResult, error)

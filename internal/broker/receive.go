@@ -25,6 +25,12 @@ type ReceiveRequest struct {
 	// Tentative leaves it to the consumer to confirm an isolated delivery, by extending its lease
 	// with a length. Until then an expiry is no failure (RTY-08).
 	Tentative bool
+	// ZeroVisibility counts the messages as received, and leaves them visible. It needs a tracked
+	// topic, and Visibility must be 0.
+	ZeroVisibility bool
+	// Flush makes a receive that finds nothing, and does not wait, look again once the messages
+	// that this node has just accepted are dispatched. It applies to topics with durable leases.
+	Flush bool
 }
 
 // Encoder builds and sends the response to a receive, in the front's format.
@@ -62,6 +68,7 @@ type receiveState struct {
 	encoder   Encoder
 	appended  int  // messages in the response
 	tentative bool // see ReceiveRequest
+	unleased  bool // ReceiveRequest.ZeroVisibility
 
 	// owed is the memory that the response needs, but could not get without waiting. retried is set
 	// once the call has waited for it; see errNoRoom.
@@ -91,6 +98,7 @@ func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
 	}
 	c.receive.encoder = enc
 	c.receive.tentative = r.Tentative
+	c.receive.unleased = r.ZeroVisibility
 	observer := c.b.opts.Observer
 	var began time.Time
 	if observer != nil {
@@ -103,7 +111,13 @@ func (c *Call) Receive(r ReceiveRequest, enc Encoder) error {
 		req.Waiting = func() { c.park(req) }
 		defer c.unpark()
 	}
+	mayMiss := r.Flush && r.Wait == 0 && c.b.queue.Undispatched(r.Topic)
 	err := c.leaseAndSend(req, r.Max)
+	if mayMiss && errors.Is(err, engine.ErrEmpty) {
+		c.client.Detach()
+		c.b.queue.FlushDispatch(r.Topic)
+		err = c.leaseAndSend(c.newConsumeRequest(&r), r.Max)
+	}
 	if errors.Is(err, errNoRoom) {
 		err = c.retryWithRoom(&r)
 	}
@@ -359,6 +373,11 @@ func (c *Call) send(ds ...*engine.Delivery) error {
 		return err
 	}
 	tracked := ds[0].DeliveryCount > 0 || ds[len(ds)-1].DeliveryCount > 0
+	if c.receive.unleased {
+		c.endLeases(ds)
+		c.receive.encoder.Send(false)
+		return nil
+	}
 	consumerConfirms := c.receive.tentative && ds[0].Isolated // it is alone in its batch
 	switch result := c.receive.encoder.Send(tracked); {
 	case result == Lost:

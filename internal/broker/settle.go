@@ -83,12 +83,16 @@ func (c *Call) SettleBatch(topic string, leases []Lease, action private.Action) 
 			stale++
 		}
 	}
+	c.paceStale(stale, len(leases))
+	return nil
+}
 
-	// Made-up handles cost the client nothing, but each may be forwarded to another node.
-	if stale > len(leases)/2 {
+// paceStale holds back a batch of mostly stale handles. Made-up handles cost the client nothing,
+// but each may be forwarded to another node.
+func (c *Call) paceStale(stale, total int) {
+	if stale > total/2 {
 		c.paceFailure(time.Duration(stale) * staleAckCost)
 	}
-	return nil
 }
 
 // owns reports whether this node can settle a partition's leases without asking another.

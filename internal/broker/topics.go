@@ -241,7 +241,8 @@ func (c *Call) checkStep(name string, step engine.TopicPatch) error {
 // setsRetry reports whether a patch has any of the settings that can make a topic tracked.
 func setsRetry(p engine.TopicPatch) bool {
 	return p.Tracked != nil || p.Backoff != nil || p.MaxDeliveries != nil ||
-		p.DeadLetterTopic != nil || p.DedupWindow != nil || p.DedupRecords != nil
+		p.DeadLetterTopic != nil || p.DedupWindow != nil || p.DedupRecords != nil ||
+		p.DurableLeases != nil
 }
 
 // precheckSchema returns the error that appending the schema would return now.

@@ -284,9 +284,14 @@ const flushPoll = 5 * time.Millisecond
 
 // Flush waits until every record that was durable when it was called has been committed, spilled or
 // discarded. It returns false if the deadline passes or the dispatcher stops first.
-func (d *Dispatcher) Flush(until env.Instant) bool {
-	end := d.log.Next()
-	for d.checkpoint() < end {
+func (d *Dispatcher) Flush(until env.Instant) bool { return d.FlushTo(d.log.Next(), until) }
+
+// Passed reports whether the records below the sequence number end are done, as Flush means it.
+func (d *Dispatcher) Passed(end uint64) bool { return d.checkpoint() >= end }
+
+// FlushTo is like Flush for the records below end.
+func (d *Dispatcher) FlushTo(end uint64, until env.Instant) bool {
+	for !d.Passed(end) {
 		now := d.now()
 		if now >= until {
 			return false

@@ -73,7 +73,7 @@ func (c *Change) wide() wideChange {
 
 // level returns the lowest feature level at which a member honors t's settings.
 func (t *Topic) level() int {
-	if t.Annotations != (Annotations{}) {
+	if t.DurableLeases || t.Annotations != (Annotations{}) {
 		return LevelSQS
 	}
 	if t.DeleteAcked {

@@ -23,6 +23,8 @@ type Retry struct {
 	// of it, and is or will be delivered. The values at the message's produce apply.
 	DedupWindowMs int64 `json:"dedup_window_ms,omitempty"`
 	DedupRecords  int32 `json:"dedup_records,omitempty"`
+	// DurableLeases stores leases, and gives deliveries receipts. It is never turned off.
+	DurableLeases bool `json:"durable_leases,omitempty"`
 }
 
 // Defaults for the deduplication settings of a tracked topic.

@@ -46,6 +46,8 @@ func (t *Topic) checkChange(to *Topic) error {
 	switch {
 	case to.Name != t.Name || to.ID != t.ID || to.CreatedAt != t.CreatedAt || to.Owner != t.Owner:
 		return fmt.Errorf("%w topic: name, id, creation time and owner cannot change", ErrInvalid)
+	case t.DurableLeases && !to.DurableLeases:
+		return fmt.Errorf("%w topic: durable leases cannot be turned off", ErrInvalid)
 	case t.Tracked && !to.Tracked:
 		return fmt.Errorf("%w topic: tracked cannot be turned off; create a new topic instead", ErrInvalid)
 	case to.VisibilityMs != t.VisibilityMs && !to.Tracked:

@@ -93,7 +93,17 @@ type Delivery struct {
 	Attributes record.Fields
 	Count      int // the delivery count
 	Isolated   bool
+	Durable    *Durable // nil unless the lease is durable
 }
+
+// Durable completes the receipt of a durable lease.
+type Durable struct {
+	Incarnation base.Incarnation
+	Sum         uint64
+	FirstMs     int64 // the first receive, in Unix milliseconds
+}
+
+func (d Delivery) isDurable() bool { return d.Durable != nil }
 
 // Tracked reports whether d comes from a tracked topic.
 func (d Delivery) Tracked() bool { return len(d.Attributes) > 0 || d.Count != 0 }
@@ -119,6 +129,22 @@ func (m *Deliveries) Fields(c *Codec) {
 		Bytes(c, &d.Attributes)
 		Int(c, &d.Count)
 		Bool(c, &d.Isolated)
+	}
+	if !c.More(slices.ContainsFunc(m.Items, Delivery.isDurable)) {
+		return
+	}
+	for i := range m.Items {
+		d := &m.Items[i]
+		durable := d.isDurable()
+		if Bool(c, &durable); !durable {
+			continue
+		}
+		if c.Decoding() {
+			d.Durable = new(Durable)
+		}
+		String(c, &d.Durable.Incarnation)
+		Int(c, &d.Durable.Sum)
+		Int(c, &d.Durable.FirstMs)
 	}
 }
 

@@ -1,0 +1,194 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"narad/engine"
+	"narad/internal/private"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+)
+
+// ApplyReceipts deletes or hides the messages that receipts name, at the owners of their
+// partitions, and returns one result for each. The owners are called concurrently, and each applies
+// its actions in order. A result is as for [engine.Engine.ChangeVisibility], also for a deletion,
+// or ErrUnavailable or ErrOwnerSilent as for [Node.ApplyFor].
+func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []error {
+	results := make([]error, len(actions))
+	byOwner := n.groupReceipts(topic, actions, results)
+	calling := n.env.NewGroup()
+	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
+		if owner == n.ID() {
+			continue
+		}
+		calling.Go("receipts", func() {
+			for indexes := range slices.Chunk(byOwner[owner], wire.MaxAcks) {
+				n.forwardReceipts(owner, topic, actions, indexes, results)
+			}
+		})
+	}
+	for _, i := range byOwner[n.ID()] {
+		results[i] = n.applyReceipt(topic, actions[i])
+	}
+	calling.Wait()
+	return results
+}
+
+// groupReceipts groups the indexes of actions by owner, and fills in the results of those that need
+// none or have none.
+func (n *Node) groupReceipts(
+	topic string, actions []private.ReceiptAction, results []error,
+) map[string][]int {
+	// Only a replica that has caught up may call a receipt stale: it may be from a later purge.
+	mayBeNewer := func(err error) bool {
+		return !n.SingleNode() && (n.mayLag(err) || errors.Is(err, engine.ErrTopicChanged))
+	}
+	var catchUpErr error
+	caughtUp := false
+
+	byOwner := map[string][]int{}
+	for i, a := range actions {
+		err := n.Engine.CheckReceipt(topic, a)
+		if mayBeNewer(err) && !caughtUp {
+			catchUpErr, caughtUp = n.CatchUp(), true
+			err = n.Engine.CheckReceipt(topic, a)
+		}
+		if mayBeNewer(err) && catchUpErr != nil {
+			err = catchUpErr
+		}
+		owner := n.ID()
+		if err == nil && !n.SingleNode() {
+			owner, err = n.leaseOwner(topic, a.Receipt.Partition)
+		}
+		if results[i] = err; err == nil {
+			byOwner[owner] = append(byOwner[owner], i)
+		}
+	}
+	return byOwner
+}
+
+// forwardReceipts sends the actions at indexes to their owner, and stores their results.
+func (n *Node) forwardReceipts(
+	owner, topic string, actions []private.ReceiptAction, indexes []int, results []error,
+) {
+	request := wire.Receipts{Topic: topic}
+	for _, i := range indexes {
+		a, r := actions[i], actions[i].Receipt
+		request.Items = append(request.Items, wire.Receipt{
+			Incarnation: r.Incarnation, Partition: r.Partition, Offset: r.Offset, Sum: r.Sum,
+			Nonce: r.Nonce, Delete: a.Delete, Visibility: a.Visibility,
+		})
+	}
+	var reply wire.AckResults
+	call := rpc.Call{Peer: owner, Op: wire.OpReceipts, Body: &request, Budget: AckBudget}
+	err := n.calls.Call(call, &reply)
+	if err == nil && len(reply.Results) != len(indexes) {
+		err = errors.New("the reply has the wrong number of results")
+	}
+	for k, i := range indexes {
+		switch {
+		case wire.StatusOf(err) == wire.NotRun:
+			results[i] = fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
+		case err != nil:
+			results[i] = fromOwner(err)
+		case reply.Results[k].Status == wire.Gone:
+			results[i] = engine.ErrMessageGone
+		default:
+			results[i] = fromOwner(&reply.Results[k])
+		}
+	}
+}
+
+// applyReceipt applies an action that has passed CheckReceipt at some node to the local engine.
+func (n *Node) applyReceipt(topic string, a private.ReceiptAction) error {
+	err := n.Engine.ApplyReceipt(topic, a)
+	switch {
+	case err == nil || n.SingleNode():
+		return err
+	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):
+		return errLagging // one of the two replicas is behind
+	case errors.Is(err, engine.ErrMessageGone) && !n.MembershipValid():
+		return errLagging // it may be open at an owner this node does not know of yet
+	case errors.Is(err, private.ErrElsewhere), errors.Is(err, engine.ErrNotPlaced):
+		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
+	}
+	return err
+}
+
+func (n *Node) serveReceipts(r *rpc.Request) (wire.Message, error) {
+	var request wire.Receipts
+	if err := r.Decode(&request); err != nil {
+		return nil, err
+	}
+	results := make([]wire.Error, len(request.Items))
+	for i, item := range request.Items {
+		err := n.applyReceipt(request.Topic, private.ReceiptAction{
+			Receipt: private.Receipt{
+				Incarnation: item.Incarnation, Partition: item.Partition, Offset: item.Offset,
+				Sum: item.Sum, Nonce: item.Nonce,
+			},
+			Delete: item.Delete, Visibility: item.Visibility,
+		})
+		results[i].Status = wire.OK
+		if err != nil {
+			results[i] = wire.Error{Status: statusOf(err), Text: err.Error()}
+		}
+	}
+	return &wire.AckResults{Results: results}, nil
+}
+
+// Undispatched reports whether this node may hold messages for a topic with durable leases that a
+// consume cannot see yet. It does not block.
+func (n *Node) Undispatched(topic string) bool { return n.Engine.Undispatched(topic) }
+
+// FlushDispatch waits up to 100 ms for the messages that [Node.Undispatched] reports.
+func (n *Node) FlushDispatch(topic string) { n.Engine.FlushDispatch(topic) }
+
+// Count is [engine.Engine.Count] across all nodes. It waits at most two seconds for the other
+// owners, and leaves out the partitions of those that do not answer.
+func (n *Node) Count(topic string) (total engine.Counts, err error) {
+	n.FlushDispatch(topic)
+	err = n.withCatchUp(func() (err error) {
+		total, err = n.Engine.CountHere(topic)
+		return err
+	})
+	if err != nil || n.SingleNode() {
+		return total, err
+	}
+
+	t, err := n.Engine.Topic(topic)
+	if err != nil {
+		return engine.Counts{}, err
+	}
+	owners := slices.Sorted(maps.Keys(n.byOwner(t, engine.AnyPartition)))
+	parts := make([]wire.Counts, len(owners))
+	asking := n.env.NewGroup()
+	for i, owner := range owners {
+		if m, found := n.State().Member(owner); owner == n.ID() || !found || !m.Alive() {
+			continue
+		}
+		asking.Go("count", func() {
+			call := rpc.Call{Peer: owner, Op: wire.OpCount, Body: &wire.Count{Topic: topic}, Budget: reportWait}
+			if n.calls.Call(call, &parts[i]) != nil {
+				parts[i] = wire.Counts{}
+			}
+		})
+	}
+	asking.Wait()
+	for _, part := range parts {
+		total.Add(engine.Counts(part))
+	}
+	return total, nil
+}
+
+func (n *Node) serveCount(r *rpc.Request) (wire.Message, error) {
+	var q wire.Count
+	if err := r.Decode(&q); err != nil {
+		return nil, err
+	}
+	c, err := n.Engine.CountHere(q.Topic)
+	return new(wire.Counts(c)), toPeer(err)
+}
