@@ -251,6 +251,9 @@ func attributeText(m *client.Message) string {
 	for _, name := range slices.Sorted(maps.Keys(m.Headers)) {
 		add("header."+name, m.Headers[name])
 	}
+	for _, a := range m.Attributes {
+		add(quoteIfNeeded("attribute."+a.Name), string(a.Value))
+	}
 	if d := m.DeadLetter; d != nil {
 		add("dead", fmt.Sprintf("%s:%s:%d", d.Topic, d.Reason, d.Failures))
 		if d.Error != "" {

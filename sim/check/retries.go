@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -58,6 +59,7 @@ type attributes struct {
 	id         string // chosen by the producer
 	idempotent bool
 	headers    map[string]string
+	typed      []record.Attribute // sorted by name; only in a message that has headers
 	delay      time.Duration
 
 	sent     model.Time // no later than the first attempt
@@ -122,6 +124,9 @@ func (n *Node) Sends(id int, m engine.Message) {
 	a.id = m.ID
 	a.idempotent = m.ID != "" && !m.NoDedup
 	a.headers = m.Headers
+	a.typed = slices.SortedFunc(slices.Values(m.Attributes), func(a, b record.Attribute) int {
+		return cmp.Compare(a.Name, b.Name)
+	})
 	a.delay = m.Delay
 	a.sent = n.time()
 }
@@ -185,10 +190,11 @@ func (n *Node) time() model.Time {
 	return model.Time{True: n.now(), Forward: m.forward, Backward: m.backward}
 }
 
-// unchanged checks the ID and headers with which a message is stored or delivered (RTY-04). Without
-// an ID from the producer, each attempt gets its own.
-func (e *message) unchanged(message int, id string, headers map[string]string) error {
+// unchanged checks the ID, headers and typed attributes with which a message is stored or
+// delivered (RTY-04, SQS-20). Without an ID from the producer, each attempt gets its own.
+func (e *message) unchanged(message int, got record.Attributes) error {
 	a := &e.tracked
+	id, headers := got.ID, got.Headers
 	if !slices.Contains(a.ids, id) {
 		a.ids = append(a.ids, id)
 	}
@@ -204,21 +210,24 @@ func (e *message) unchanged(message int, id string, headers map[string]string) e
 			"message %d was produced %d times, but has had the IDs %v", message, e.attempts, a.ids)
 	case !maps.Equal(headers, a.headers):
 		return model.Violate("RTY-04", "message %d has the headers %v instead of %v", message, headers, a.headers)
+	case !slices.Equal(got.Typed, a.typed):
+		return model.Violate("SQS-20", "message %d has the attributes %.40q instead of %.40q",
+			message, got.Typed, a.typed)
 	}
 	return nil
 }
 
-// Unchanged checks the ID and headers with which a remote cluster got a message.
-func (m *Messages) Unchanged(message int, id string, headers map[string]string) error {
-	return m.list[message].checkSent(message, id, headers)
+// Unchanged checks the ID, headers and typed attributes with which a remote cluster got a message.
+func (m *Messages) Unchanged(message int, got record.Attributes) error {
+	return m.list[message].checkSent(message, got)
 }
 
 // checkSent is like unchanged, but allows for a message of a plain topic.
-func (e *message) checkSent(message int, id string, headers map[string]string) error {
-	if id == "" && e.tracked.id == "" && e.tracked.headers == nil {
+func (e *message) checkSent(message int, got record.Attributes) error {
+	if got.ID == "" && e.tracked.id == "" && e.tracked.headers == nil {
 		return nil
 	}
-	return e.unchanged(message, id, headers)
+	return e.unchanged(message, got)
 }
 
 // checkNote checks that a dead letter's note describes a real death (RTY-09).
@@ -273,7 +282,8 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	case d.Isolated:
 		n.Goal("RTY-09 isolated")
 	}
-	if err := e.unchanged(id, d.ID, d.Headers); err != nil {
+	got := record.Attributes{ID: d.ID, Headers: d.Headers, Typed: d.Attributes}
+	if err := e.unchanged(id, got); err != nil {
 		return err
 	}
 	return e.checkNote(id, d.Topic, (*record.DeadLetter)(d.DeadLetter))
@@ -342,7 +352,7 @@ func (n *Node) checkFields(p *partition, k *Copy, e *message, a record.Attribute
 	if a.ID == "" && hadAttributes && n.redirectedToPlain(k) {
 		sent.stripped = n.Excuse("attributes dropped", "provisional message, topic replaced by a plain one")
 	}
-	if err := e.checkSent(k.Message, a.ID, a.Headers); err != nil {
+	if err := e.checkSent(k.Message, a); err != nil {
 		return err
 	}
 	if sent.stripped && a.ID == "" {

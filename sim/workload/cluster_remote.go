@@ -13,6 +13,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/sim/check"
 )
 
@@ -45,6 +46,18 @@ type remoteMessage struct {
 	Key, Payload []byte // simulated payloads travel as base64
 	ID           string
 	Headers      map[string]string
+	Attributes   []struct {
+		Name, Type string
+		Value      []byte
+	}
+}
+
+func (m remoteMessage) attributes() record.Attributes {
+	a := record.Attributes{ID: m.ID, Headers: m.Headers}
+	for _, t := range m.Attributes {
+		a.Typed = append(a.Typed, record.Attribute{Name: t.Name, Type: t.Type, Value: string(t.Value)})
+	}
+	return a
 }
 
 const remoteName, remotePassword = "far", "a password of enough length"
@@ -188,7 +201,7 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bool) {
 	id, copies, err := c.messages.Produced(c.parent, m.Key, m.Payload)
 	if err == nil {
-		err = c.messages.Unchanged(id, m.ID, m.Headers)
+		err = c.messages.Unchanged(id, m.attributes())
 	}
 	if err != nil {
 		c.w.Fail(err)

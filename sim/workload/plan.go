@@ -60,6 +60,7 @@ type plan struct {
 	// If Grid is not 0, clients act at multiples of it, so that many events coincide.
 	Grid        time.Duration
 	Codec       record.Codec // partition log codec
+	Annotated   bool         // see annotations.go
 	Level       record.Level // compression level
 	SharedReads bool         // deliveries share memory with other reads
 	// ColdRetention is the time between two retention checks of closed partitions; 0: the default.

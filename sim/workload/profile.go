@@ -57,6 +57,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	p := plainPlan(w, seed, policy, profile.Base())
 	if profile.tracks(seed) {
 		track(w, &p)
+		p.Annotated = profile.annotates(seed)
 	}
 	return p
 }

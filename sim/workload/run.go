@@ -104,25 +104,26 @@ type Result struct {
 
 // run is the state of one simulation.
 type run struct {
-	w        *sim.World
-	e        *env.Env // the environment outside the simulated machines
-	plan     plan
-	messages *check.Messages
-	nodes    []*node
-	cluster  *clusterRun   // nil in single-node mode
-	checkers []*check.Node // of all volumes that ever existed
-	verdict  check.Verdict
-	spending spending
-	stopping bool // the traffic has ended
-	draining bool // the faults have ended
-	drained  bool // no message is left
-	over     bool // the run ended early, see endEarly
-	clients  *env.Group
-	stops    int
-	crashes  int
-	switched bool       // the first topic began plain, and has been made tracked
-	sharing  []identity // of the messages that have the shared ID
-	nextID   int        // number of clients so far
+	w           *sim.World
+	e           *env.Env // the environment outside the simulated machines
+	plan        plan
+	messages    *check.Messages
+	nodes       []*node
+	cluster     *clusterRun   // nil in single-node mode
+	checkers    []*check.Node // of all volumes that ever existed
+	verdict     check.Verdict
+	spending    spending
+	stopping    bool // the traffic has ended
+	draining    bool // the faults have ended
+	drained     bool // no message is left
+	over        bool // the run ended early, see endEarly
+	clients     *env.Group
+	stops       int
+	crashes     int
+	switched    bool       // the first topic began plain, and has been made tracked
+	sharing     []identity // of the messages that have the shared ID
+	annotations annotations
+	nextID      int // number of clients so far
 
 	limits     *Limits
 	watch      *Watch

@@ -12,6 +12,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/ledger"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/check"
@@ -186,6 +187,7 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 			"message":                fmt.Sprint(id),
 			pick(w, "a", "trace-id"): pick(w, "", "é"),
 		}
+		m.Attributes = n.run.drawTyped(id)
 	}
 	if percent(w, t.Delayed) {
 		m.Delay = drawPause(w, t.Horizon)
@@ -427,14 +429,19 @@ func (r *run) drawLink(topic int) (patch engine.TopicPatch) {
 func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
 	n = n.next()
 	patch.Tracked = new(true)
+	checkAnnotations := n.run.annotate(&patch)
+	var after metastore.Topic
 	var err error
 	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
 		if n.member != nil {
-			_, err = n.member.AlterTopic(spec.Name, patch)
+			after, err = n.member.AlterTopic(spec.Name, patch)
 		} else {
-			_, err = eng.AlterTopic(spec.Name, patch)
+			after, err = eng.AlterTopic(spec.Name, patch)
 		}
 	})
+	if got == responded && err == nil {
+		checkAnnotations(after)
+	}
 	if got == responded && n.member == nil {
 		n.failedChange(err)
 	}

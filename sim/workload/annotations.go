@@ -1,0 +1,79 @@
+package workload
+
+import (
+	"fmt"
+	"strings"
+
+	"narad/engine"
+	"narad/env"
+	"narad/internal/metastore"
+)
+
+// A third of the seeds of the two tracked profiles give messages typed attributes, and topics
+// properties and tags. They draw them from a stream of their own, so other seeds are not affected.
+
+func (p Profile) annotates(seed uint64) bool {
+	return (p == TrackedProfile || p == TrackedClusterProfile) && seed%3 == 2
+}
+
+// annotations is the state of an annotated run.
+type annotations struct {
+	random *env.Stream // nil until the first draw
+	tagged []tag       // in the order of the responses; no tag is ever removed
+}
+
+type tag struct {
+	topic engine.Incarnation
+	key   string
+}
+
+func (r *run) drawAnnotation(n int) int {
+	if r.annotations.random == nil {
+		r.annotations.random = r.e.Stream("annotations")
+	}
+	return r.annotations.random.IntN(n)
+}
+
+// drawTyped returns the typed attributes of a message, out of order. A few exceed what headers may
+// take.
+func (r *run) drawTyped(id int) []engine.Attribute {
+	if !r.plan.Annotated {
+		return nil
+	}
+	size := r.drawAnnotation(8)
+	if r.drawAnnotation(200) == 0 {
+		size = 3 * engine.MaxHeaderBytes
+	}
+	all := []engine.Attribute{
+		{Name: "name", Type: "Binary.x", Value: strings.Repeat("\xff", size)},
+		{Name: "Name", Type: "Number", Value: fmt.Sprint(id)},
+		{Name: "AWS.SenderId", Type: "String", Value: "é\n"},
+	}
+	return all[:1+r.drawAnnotation(len(all))]
+}
+
+// annotate adds a tag and a property to a patch. The function that it returns checks the topic
+// after the patch has succeeded: it has both, and every tag that it had been given before (SQS-21).
+func (r *run) annotate(patch *engine.TopicPatch) (check func(after metastore.Topic)) {
+	if !r.plan.Annotated {
+		return func(metastore.Topic) {}
+	}
+	key := fmt.Sprint("tag", r.drawAnnotation(metastore.MaxLabels))
+	patch.Tags = &engine.MapEdit{Set: map[string]string{key: ""}}
+	patch.Properties = &engine.MapEdit{Set: map[string]string{"last": key}}
+	earlier := len(r.annotations.tagged)
+
+	return func(after metastore.Topic) {
+		if last, _ := after.Properties.Get("last"); last != key || after.ModifiedAt < after.CreatedAt {
+			r.fail("SQS-21", "topic %s has the property %q instead of %q, and was modified at %d",
+				after.Name, last, key, after.ModifiedAt)
+		}
+		own := tag{after.ID, key}
+		for _, t := range append([]tag{own}, r.annotations.tagged[:earlier]...) {
+			if _, found := after.Tags.Get(t.key); !found && t.topic == after.ID {
+				r.fail("SQS-21", "topic %s has lost its tag %s", after.Name, t.key)
+			}
+		}
+		r.annotations.tagged = append(r.annotations.tagged, own)
+	}
+}
