@@ -1,14 +1,12 @@
 package server
 
 import (
-	"fmt"
-	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 
 	"narad/internal/broker"
+	"narad/server/httpfront"
 )
 
 var (
@@ -68,52 +66,10 @@ func sameHost(page, host string) bool {
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
 }
 
-// privateDomains cannot be registered in the public DNS.
-var privateDomains = []string{"*.localhost", "*.local", "*.internal", "*.home.arpa", "*.svc"}
-
-// checkHost blocks DNS rebinding, in which a page points its own domain name at the server to
-// become same-origin with it. Only credentials would stop such a page, so without them the server
-// accepts only host names that an attacker cannot register.
-func (s *Server) checkHost(r *http.Request) error {
-	host := r.Host
-	if i := strings.LastIndexByte(host, ':'); i >= 0 {
-		host = host[:i]
-	}
-	singleLabel := !strings.Contains(host, ".")
-	if singleLabel || isIPLiteral(host) {
-		return nil
-	}
-
-	host = canonicalHost(host)
-	matches := func(pattern string) bool { return matchHost(canonicalHost(pattern), host) }
-	if host == "localhost" || slices.ContainsFunc(privateDomains, matches) ||
-		slices.ContainsFunc(s.opts.AllowedHosts, matches) {
-		return nil
-	}
-	return denied(fmt.Sprintf("the host name %.255q is not allowed without a login, to block DNS rebinding: "+
-		"add it to http.allowed_hosts (NARAD_HTTP_ALLOWED_HOSTS), or use an IP address", host))
-}
-
-// isIPLiteral reports whether host is an IP address. An IPv6 address is in brackets.
-func isIPLiteral(host string) bool {
-	return strings.HasPrefix(host, "[") || net.ParseIP(host) != nil
-}
-
-// canonicalHost returns host in lower case and without a trailing dot.
-func canonicalHost(host string) string { return strings.ToLower(strings.TrimSuffix(host, ".")) }
-
-// matchHost reports whether host matches pattern, in which a leading * stands for any prefix.
-func matchHost(pattern, host string) bool {
-	if suffix, wild := strings.CutPrefix(pattern, "*"); wild {
-		return strings.HasSuffix(host, suffix)
-	}
-	return host == pattern
-}
-
 // CheckHost wraps the handler of an auxiliary listener in the check against DNS rebinding.
 func (s *Server) CheckHost(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := s.checkHost(r); err != nil {
+		if err := httpfront.CheckHost(r, s.opts.AllowedHosts); err != nil {
 			setErrorHeaders(w.Header(), broker.Classify(err))
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return

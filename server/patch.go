@@ -37,7 +37,7 @@ func (s *Server) patchTopic(x *exchange) error {
 	if err := decodeStrict(body, &req); err != nil {
 		return err
 	}
-	steps, err := req.steps(&s.opts)
+	steps, err := req.steps(s.broker.TopicDefaults())
 	if err != nil {
 		return err
 	}
@@ -50,11 +50,11 @@ func (s *Server) patchTopic(x *exchange) error {
 }
 
 // steps validates all fields and returns the patches to apply before the schema change.
-func (q *patchRequest) steps(o *Options) ([]engine.TopicPatch, error) {
+func (q *patchRequest) steps(d broker.TopicDefaults) ([]engine.TopicPatch, error) {
 	if string(q.Schema) == "null" {
 		return nil, errNullSchema
 	}
-	steps, err := q.separateSteps(o)
+	steps, err := q.separateSteps(d)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (q *patchRequest) steps(o *Options) ([]engine.TopicPatch, error) {
 
 // separateSteps returns one patch each for the retention, the caps, the partitions and
 // delete_acked, if given.
-func (q *patchRequest) separateSteps(o *Options) ([]engine.TopicPatch, error) {
+func (q *patchRequest) separateSteps(d broker.TopicDefaults) ([]engine.TopicPatch, error) {
 	var steps []engine.TopicPatch
 	if q.RetentionMs != nil {
 		var step engine.TopicPatch
@@ -93,14 +93,14 @@ func (q *patchRequest) separateSteps(o *Options) ([]engine.TopicPatch, error) {
 	}
 	if q.MaxInFlight != nil || q.MaxAckedAhead != nil {
 		steps = append(steps, engine.TopicPatch{
-			MaxInFlight:   patchCap(q.MaxInFlight, o.DefaultMaxInFlight),
-			MaxAckedAhead: patchCap(q.MaxAckedAhead, o.DefaultMaxAckedAhead),
+			MaxInFlight:   patchCap(q.MaxInFlight, d.MaxInFlight),
+			MaxAckedAhead: patchCap(q.MaxAckedAhead, d.MaxAckedAhead),
 		})
 	}
 	if q.Partitions != nil {
 		n := *q.Partitions
-		if n < 1 || n > int64(o.MaxPartitions) {
-			return nil, badPartitions(n, o)
+		if n < 1 || n > int64(d.MaxPartitions) {
+			return nil, badPartitions(n, d)
 		}
 		steps = append(steps, engine.TopicPatch{Partitions: new(int(n))})
 	}

@@ -23,13 +23,6 @@ type Options struct {
 	// MaxConsumeWait caps how long a consume may wait for a message. It defaults to 10 s and is
 	// clamped to [engine.MaxWait].
 	MaxConsumeWait time.Duration
-	// Defaults for new topics: 3 partitions, 7 days of retention (negative means forever), a 30 s
-	// visibility timeout, and 1024 for both caps. MaxPartitions limits a topic's partitions and
-	// defaults to [engine.MaxPartitions].
-	DefaultPartitions, MaxPartitions         int
-	DefaultRetentionMs                       int64
-	DefaultVisibility                        time.Duration
-	DefaultMaxInFlight, DefaultMaxAckedAhead int
 	// NodeID and NodeAddr appear in the member list. NodeID defaults to "narad".
 	NodeID, NodeAddr string
 	// MaxHeaderBytes limits the request line and headers. Default 64 KiB.
@@ -64,12 +57,6 @@ type StatusPage func(w http.ResponseWriter, r *http.Request, may broker.Rights)
 
 func (o Options) withDefaults() Options {
 	o.MaxConsumeWait = cmp.Or(o.MaxConsumeWait, 10*time.Second)
-	o.DefaultRetentionMs = cmp.Or(o.DefaultRetentionMs, 7*24*time.Hour.Milliseconds())
-	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, minPartitions)
-	o.MaxPartitions = cmp.Or(o.MaxPartitions, engine.MaxPartitions)
-	o.DefaultVisibility = cmp.Or(o.DefaultVisibility, 30*time.Second)
-	o.DefaultMaxInFlight = cmp.Or(o.DefaultMaxInFlight, 1024)
-	o.DefaultMaxAckedAhead = cmp.Or(o.DefaultMaxAckedAhead, 1024)
 	o.NodeID = cmp.Or(o.NodeID, "narad")
 	o.MaxConsumeWait = min(o.MaxConsumeWait, engine.MaxWait)
 	return o

@@ -143,21 +143,14 @@ const maxVisibilityMs = math.MaxInt64 / int64(time.Millisecond)
 
 // spec fills in defaults and enforces the limits specific to the HTTP API.
 func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
-	o := &s.opts
-	spec := engine.TopicSpec{
-		Name:          q.Name,
-		Partitions:    o.DefaultPartitions,
-		Visibility:    o.DefaultVisibility,
-		MaxInFlight:   capOf(q.MaxInFlight, o.DefaultMaxInFlight),
-		MaxAckedAhead: capOf(q.MaxAckedAhead, o.DefaultMaxAckedAhead),
-		DeleteAcked:   q.DeleteAcked,
-	}
-	spec.RetentionMs = max(o.DefaultRetentionMs, 0) // "forever" is negative in Options, but 0 here
-
+	d := s.broker.TopicDefaults()
+	spec := d.Spec(q.Name)
+	spec.MaxInFlight = capOf(q.MaxInFlight, d.MaxInFlight)
+	spec.MaxAckedAhead = capOf(q.MaxAckedAhead, d.MaxAckedAhead)
 	if q.Partitions != nil {
 		n := *q.Partitions
-		if n < minPartitions || n > int64(o.MaxPartitions) {
-			return spec, badPartitions(n, o)
+		if n < minPartitions || n > int64(d.MaxPartitions) {
+			return spec, badPartitions(n, d)
 		}
 		spec.Partitions = int(n)
 	}
@@ -177,8 +170,8 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	return spec, spec.Validate()
 }
 
-func badPartitions(n int64, o *Options) error {
-	return badf("partitions is %d, must be between %d and %d", n, minPartitions, o.MaxPartitions)
+func badPartitions(n int64, d broker.TopicDefaults) error {
+	return badf("partitions is %d, must be between %d and %d", n, minPartitions, d.MaxPartitions)
 }
 
 // topicVisibility validates and converts visibility_timeout_ms.

@@ -28,6 +28,9 @@ type Options struct {
 	Children *fanout.Fanout
 	Remotes  *remote.Remotes
 
+	// Topics holds the defaults for new topics.
+	Topics TopicDefaults
+
 	// MaxConsumesPerIdentity and MaxProducesPerIdentity limit in-flight requests per user, or per
 	// client address if security is off. They default to 1024 and unlimited. Negative means
 	// unlimited.
@@ -54,6 +57,7 @@ type Options struct {
 const defaultMaxConnections = 4096
 
 func (o Options) withDefaults() Options {
+	o.Topics = o.Topics.withDefaults()
 	o.MaxConsumesPerIdentity = cmp.Or(o.MaxConsumesPerIdentity, 1024)
 	o.MaxBatchBodyBytes = cmp.Or(o.MaxBatchBodyBytes, 256<<20)
 	o.MaxConnections = cmp.Or(o.MaxConnections, defaultMaxConnections)

@@ -19,10 +19,6 @@ var (
 	errUserDeleted = Errorf(CodePermissionDenied, "the authenticated user has been deleted")
 )
 
-// defaultPartitions is for a spec that names no count. The engine would choose one only after the
-// quota has been checked.
-const defaultPartitions = 3
-
 // NewTopic describes a topic to create.
 type NewTopic struct {
 	// Spec holds the settings. The broker sets its Owner, and validates its Schema.
@@ -40,7 +36,8 @@ func (c *Call) CreateTopic(n NewTopic) (t metastore.Topic, err error) {
 		return t, err
 	}
 	spec := &n.Spec
-	spec.Partitions = cmp.Or(spec.Partitions, defaultPartitions)
+	// The engine would choose a count only after the quota has been checked.
+	spec.Partitions = cmp.Or(spec.Partitions, c.b.opts.Topics.Partitions)
 	if err := c.Require(auth.Create, spec.Name, ""); err != nil {
 		return t, err
 	}

@@ -420,8 +420,16 @@ func orNever(d time.Duration) time.Duration {
 
 // brokerOptions returns the limits and the observers that all fronts share.
 func (n *daemon) brokerOptions() broker.Options {
-	h := n.config.HTTP
+	h, t := n.config.HTTP, n.config.Topic
 	return broker.Options{
+		Topics: broker.TopicDefaults{
+			Partitions:    t.DefaultPartitions,
+			MaxPartitions: t.MaxPartitions,
+			RetentionMs:   orNegative(t.DefaultRetentionMs),
+			Visibility:    time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
+			MaxInFlight:   t.DefaultMaxInFlight,
+			MaxAckedAhead: t.DefaultMaxAckedAhead,
+		},
 		MaxConsumesPerIdentity: orNegative(h.MaxConsumes),
 		MaxProducesPerIdentity: orNegative(h.MaxProduces),
 		MaxBatchBodyBytes:      orNegative(h.MaxBatchBytes),
@@ -435,30 +443,24 @@ func (n *daemon) brokerOptions() broker.Options {
 
 // serverOptions returns the HTTP server's options.
 func (n *daemon) serverOptions() server.Options {
-	h, t := n.config.HTTP, n.config.Topic
+	h := n.config.HTTP
 	return server.Options{
-		MaxConsumeWait:       h.ConsumeWait(),
-		DefaultPartitions:    t.DefaultPartitions,
-		MaxPartitions:        t.MaxPartitions,
-		DefaultRetentionMs:   orNegative(t.DefaultRetentionMs),
-		DefaultVisibility:    time.Duration(t.DefaultVisibilityMs) * time.Millisecond,
-		DefaultMaxInFlight:   t.DefaultMaxInFlight,
-		DefaultMaxAckedAhead: t.DefaultMaxAckedAhead,
-		NodeID:               n.config.Cluster.NodeID,
-		NodeAddr:             n.config.Cluster.Addr,
-		MaxHeaderBytes:       h.MaxHeaderBytes,
-		TrustedProxies:       h.Proxies(),
-		AllowedHosts:         n.config.OwnHosts(),
-		MetricsUsers:         h.MetricsUsers,
-		NoDirect:             !h.Direct,
-		ReadTimeout:          h.ReadTimeout,
-		WriteTimeout:         h.WriteTimeout,
-		IdleTimeout:          h.IdleTimeout,
-		Grace:                h.ShutdownGrace,
-		Metrics:              n.observer.Metrics.Handler(),
-		MetricsOpen:          h.MetricsOpen,
-		MetricsAway:          h.MetricsAddr != "",
-		StatusPage:           n.observer.Console.ServeStatus,
+		MaxConsumeWait: h.ConsumeWait(),
+		NodeID:         n.config.Cluster.NodeID,
+		NodeAddr:       n.config.Cluster.Addr,
+		MaxHeaderBytes: h.MaxHeaderBytes,
+		TrustedProxies: h.Proxies(),
+		AllowedHosts:   n.config.OwnHosts(),
+		MetricsUsers:   h.MetricsUsers,
+		NoDirect:       !h.Direct,
+		ReadTimeout:    h.ReadTimeout,
+		WriteTimeout:   h.WriteTimeout,
+		IdleTimeout:    h.IdleTimeout,
+		Grace:          h.ShutdownGrace,
+		Metrics:        n.observer.Metrics.Handler(),
+		MetricsOpen:    h.MetricsOpen,
+		MetricsAway:    h.MetricsAddr != "",
+		StatusPage:     n.observer.Console.ServeStatus,
 	}
 }
 

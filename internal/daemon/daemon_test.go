@@ -45,10 +45,10 @@ func TestConfigReachesComponents(t *testing.T) {
 
 	b, s := n.brokerOptions(), n.serverOptions()
 	require.Equal(t, []time.Duration{11 * time.Second, 31 * time.Second, 61 * time.Second, 12 * time.Second, 5 * time.Second, 1234 * time.Millisecond},
-		[]time.Duration{s.ReadTimeout, s.WriteTimeout, s.IdleTimeout, s.Grace, s.MaxConsumeWait, s.DefaultVisibility})
+		[]time.Duration{s.ReadTimeout, s.WriteTimeout, s.IdleTimeout, s.Grace, s.MaxConsumeWait, b.Topics.Visibility})
 	require.Equal(t, []int{5000, 17, 18, 19, 4, 50, 55, 66}, []int{s.MaxHeaderBytes, b.MaxConnections, b.MaxConsumesPerIdentity, b.MaxProducesPerIdentity,
-		s.DefaultPartitions, s.MaxPartitions, s.DefaultMaxInFlight, s.DefaultMaxAckedAhead})
-	require.Equal(t, []int64{20, 3600001}, []int64{b.MaxBatchBodyBytes, s.DefaultRetentionMs})
+		b.Topics.Partitions, b.Topics.MaxPartitions, b.Topics.MaxInFlight, b.Topics.MaxAckedAhead})
+	require.Equal(t, []int64{20, 3600001}, []int64{b.MaxBatchBodyBytes, b.Topics.RetentionMs})
 	require.True(t, s.MetricsOpen && s.MetricsAway && s.NoDirect)
 	require.Equal(t, "n1", s.NodeID)
 }
@@ -72,7 +72,7 @@ func TestZeroIsOff(t *testing.T) {
 	require.Negative(t, b.MaxConsumesPerIdentity)
 	require.Negative(t, b.MaxProducesPerIdentity)
 	require.Negative(t, b.MaxBatchBodyBytes)
-	require.Negative(t, s.DefaultRetentionMs)
+	require.Negative(t, b.Topics.RetentionMs)
 	require.Greater(t, b.MaxConnections, 1<<24)
 	require.False(t, s.NoDirect)
 }

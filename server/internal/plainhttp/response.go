@@ -75,17 +75,18 @@ func (b *body) drain() bool {
 }
 
 // Response is the ResponseWriter for a plain request. It is sent when the handler returns, or
-// immediately by [Response.JSON].
+// immediately by [Response.Send].
 type Response struct {
 	conn    *conn
 	header  http.Header
 	status  int
 	body    []byte
-	isJSON  bool // body is JSON
+	kind    string // the body's Content-Type, if Send was given it
 	sent    bool
-	failed  error // write error
-	closes  bool  // close the connection after this response
-	noStore bool  // send Cache-Control: no-store
+	failed  error     // write error
+	closes  bool      // close the connection after this response
+	writeBy time.Time // zero: WriteTimeout after the request began
+	noStore bool      // send Cache-Control: no-store
 }
 
 // maxRetainedResponse limits the size of the response buffer that an idle connection retains.
@@ -99,7 +100,8 @@ func (a *Response) reset() {
 		a.body = nil
 	}
 	a.status = 0
-	a.isJSON = false
+	a.kind = ""
+	a.writeBy = time.Time{}
 	a.sent = false
 	a.failed = nil
 	a.closes = false
@@ -138,22 +140,33 @@ func hasBody(status int) bool {
 	return status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// JSON responds with a JSON body and the matching headers, without retaining body. It writes
-// immediately, so that the handler learns of a failure. The exception is a request whose body has
-// not fully arrived: JSON then buffers the response and returns nil.
+// JSON is [Response.Send] for a JSON body.
 func (a *Response) JSON(status int, body []byte) error {
+	return a.Send(status, "application/json", body)
+}
+
+// Send responds with a body of the given type, without retaining it. It writes
+// immediately, so that the handler learns of a failure. The exception is a request whose body has
+// not fully arrived: Send then buffers the response and returns nil.
+func (a *Response) Send(status int, contentType string, body []byte) error {
 	a.WriteHeader(status)
 	// Drain the request body after the handler has returned and released its memory.
 	if a.conn.body.missing() > 0 {
 		a.body = append(a.body, body...)
-		a.isJSON = true
+		a.kind = contentType
 		return nil
 	}
-	return a.send(body, true)
+	return a.send(body, contentType)
 }
 
 // NoStore disables caching. It is cheaper than setting the header.
 func (a *Response) NoStore() { a.noStore = true }
+
+// SetWriteDeadline replaces the response's deadline, for [http.ResponseController].
+func (a *Response) SetWriteDeadline(t time.Time) error {
+	a.writeBy = t
+	return nil
+}
 
 // ExtendRead gives the client d more time to send the body.
 func (a *Response) ExtendRead(d time.Duration) { a.conn.readSince = a.conn.readSince.Add(d) }
@@ -197,14 +210,14 @@ func (a *Response) finish() error {
 		return a.failed
 	}
 	a.WriteHeader(http.StatusOK)
-	return a.send(a.body, a.isJSON)
+	return a.send(a.body, a.kind)
 }
 
 // maxCopiedBody is the largest body that is copied after the head to send both in one write.
 const maxCopiedBody = 32 << 10
 
 // send decides whether the connection stays open, and writes the response.
-func (a *Response) send(body []byte, isJSON bool) error {
+func (a *Response) send(body []byte, contentType string) error {
 	a.sent = true
 	// The handler's Connection header is taken to say close. Drain the request body only if the
 	// connection is otherwise reusable.
@@ -213,19 +226,19 @@ func (a *Response) send(body []byte, isJSON bool) error {
 		a.closes = !a.conn.body.drain()
 	}
 	a.conn.unwatch()
-	a.failed = a.writeOut(body, isJSON)
+	a.failed = a.writeOut(body, contentType)
 	return a.failed
 }
 
 // writeOut writes the head and the body, in one system call unless the body is large.
-func (a *Response) writeOut(body []byte, isJSON bool) error {
+func (a *Response) writeOut(body []byte, contentType string) error {
 	size := responseHeadSize
 	if len(body) <= maxCopiedBody {
 		size += len(body)
 	}
 	buf := GetBuffer(int64(size))
 	defer PutBuffer(buf)
-	out := a.appendHead((*buf)[:0], len(body), isJSON)
+	out := a.appendHead((*buf)[:0], len(body), contentType)
 	if len(body) <= maxCopiedBody {
 		return a.conn.write(append(out, body...))
 	}
@@ -239,7 +252,7 @@ func (a *Response) writeOut(body []byte, isJSON bool) error {
 const responseHeadSize = 512
 
 // appendHead appends the status line and headers, formatted as net/http would.
-func (a *Response) appendHead(dst []byte, length int, isJSON bool) []byte {
+func (a *Response) appendHead(dst []byte, length int, contentType string) []byte {
 	dst = append(dst, "HTTP/1.1 "...)
 	dst = strconv.AppendInt(dst, int64(a.status), 10)
 	dst = append(dst, ' ')
@@ -247,8 +260,10 @@ func (a *Response) appendHead(dst []byte, length int, isJSON bool) []byte {
 	dst = append(dst, "\r\nDate: "...)
 	dst = append(dst, dateOf(time.Now())...)
 	switch {
-	case isJSON:
-		dst = append(dst, "\r\nContent-Type: application/json\r\nX-Content-Type-Options: nosniff"...)
+	case contentType != "":
+		dst = append(dst, "\r\nContent-Type: "...)
+		dst = append(dst, contentType...)
+		dst = append(dst, "\r\nX-Content-Type-Options: nosniff"...)
 	case length > 0 && a.header["Content-Type"] == nil:
 		dst = append(dst, "\r\nContent-Type: "...)
 		dst = append(dst, http.DetectContentType(a.body)...)
