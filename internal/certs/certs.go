@@ -9,16 +9,21 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
 // pollInterval is how often the files are read. Polling works with every way of replacing them,
 // including the symbolic links of a Kubernetes Secret.
 const pollInterval = time.Second
+
+// maxFileBytes is several times the size of a bundle of all public authorities.
+const maxFileBytes = 1 << 20
 
 // Files holds the paths of PEM files. CA is empty if peers present no certificates.
 type Files struct{ Cert, Key, CA string }
@@ -27,6 +32,7 @@ type Files struct{ Cert, Key, CA string }
 type Reloader struct {
 	files   Files
 	current atomic.Pointer[Bundle]
+	failing atomic.Bool
 }
 
 // Load reads the files. It accepts an expired certificate, so that a server can start and report
@@ -45,6 +51,21 @@ func Load(files Files) (*Reloader, error) {
 	return r, nil
 }
 
+// LoadValid is like Load, but refuses what Reload would refuse, such as an expired certificate.
+func LoadValid(files Files) (*Reloader, error) {
+	r, err := Load(files)
+	if err != nil {
+		return nil, err
+	}
+	if err := files.checkReplacement(r.Current(), r.Current()); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// Failing reports whether the latest Reload returned an error. It does not block.
+func (r *Reloader) Failing() bool { return r.failing.Load() }
+
 // Current returns the bundle for a new connection. It does not block.
 func (r *Reloader) Current() *Bundle { return r.current.Load() }
 
@@ -52,6 +73,7 @@ func (r *Reloader) Current() *Bundle { return r.current.Load() }
 // an error if a file is unreadable or incomplete, or if the certificate does not match the key, is
 // not valid now, or is no longer issued by the CA.
 func (r *Reloader) Reload() (changed bool, err error) {
+	defer func() { r.failing.Store(err != nil) }()
 	before := r.Current()
 	text, err := r.files.read()
 	if err != nil || text == before.text {
@@ -102,7 +124,7 @@ type Bundle struct {
 	NotAfter time.Time // expiry of the certificate itself
 	// IssuerNotAfter is the earliest expiry among the intermediates and the root that issued the
 	// certificate. Of several chains, the one that lasts longest counts. It is zero if the files
-	// hold no issuer.
+	// hold no issuer. Without a CA file, only the certificate's own issuer counts.
 	IssuerNotAfter time.Time
 
 	text   contents
@@ -113,8 +135,8 @@ type Bundle struct {
 type contents struct{ cert, key, ca string }
 
 func (f Files) read() (contents, error) {
-	cert, certErr := os.ReadFile(f.Cert)
-	key, keyErr := os.ReadFile(f.Key)
+	cert, certErr := readFile(f.Cert)
+	key, keyErr := readFile(f.Key)
 	if err := errors.Join(certErr, keyErr); err != nil {
 		return contents{}, f.pairError(err)
 	}
@@ -122,12 +144,33 @@ func (f Files) read() (contents, error) {
 	if f.CA == "" {
 		return text, nil
 	}
-	ca, err := os.ReadFile(f.CA)
+	ca, err := readFile(f.CA)
 	if err != nil {
 		return contents{}, fmt.Errorf("cannot read the certificate authority: %w", err)
 	}
 	text.ca = string(ca)
 	return text, nil
+}
+
+// readFile reads a regular file of at most maxFileBytes. A FIFO or a device could block forever.
+func readFile(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO blocks too
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file", path)
+	}
+	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	if len(text) > maxFileBytes {
+		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxFileBytes)
+	}
+	return text, err
 }
 
 func (f Files) pairError(err error) error {
@@ -159,6 +202,11 @@ func (f Files) parse(text contents) (*Bundle, error) {
 	}
 
 	intermediates := chain[1:]
+	if f.CA == "" {
+		// Clients choose the rest of the chain, but all of them need the certificate's own issuer.
+		b.IssuerNotAfter = issuersExpire(own.Leaf, nil, intermediates)
+		return b, nil
+	}
 	b.IssuerNotAfter = issuersExpire(own.Leaf, intermediates, roots)
 	b.issued = !b.IssuerNotAfter.IsZero()
 	if issuers := slices.Concat(intermediates, roots); !b.issued && len(issuers) > 0 {
@@ -225,6 +273,7 @@ func issuersExpire(
 func (f Files) checkReplacement(before, next *Bundle) error {
 	now := time.Now()
 	leaf := next.Certificate.Leaf
+	issuerKnown := next.issued || (f.CA == "" && !next.IssuerNotAfter.IsZero())
 	switch {
 	case now.After(leaf.NotAfter):
 		return fmt.Errorf("the certificate %s expired at %v", f.Cert, leaf.NotAfter)
@@ -232,7 +281,7 @@ func (f Files) checkReplacement(before, next *Bundle) error {
 		return fmt.Errorf("the certificate %s is not valid until %v", f.Cert, leaf.NotBefore)
 	case before.issued && !next.issued:
 		return fmt.Errorf("the certificate %s was not issued by any authority in %s", f.Cert, f.CA)
-	case next.issued && now.After(next.IssuerNotAfter):
+	case issuerKnown && now.After(next.IssuerNotAfter):
 		return fmt.Errorf("an issuer of the certificate %s expired at %v", f.Cert, next.IssuerNotAfter)
 	}
 	return nil
