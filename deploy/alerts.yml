@@ -67,6 +67,16 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations: {summary: 'Replace the files; the node reloads them (docs/operations/cluster.md) without a restart. A node with an expired certificate cannot open new connections.'}
+      - alert: The HTTPS certificate expires soon
+        expr: 'narad_http_tls_cert_not_after_seconds - time() < 14*24*3600'
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: 'Replace the files; the node reloads them (docs/operations/security.md#https) without a restart. Once it has expired, clients cannot connect and the node cannot restart.'}
+      - alert: A certificate cannot be reloaded
+        expr: 'narad_tls_cert_reload_failing == 1'
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: 'The log gives the file and the reason. The node still uses the previous certificate, but may not start with these files.'}
       - alert: The metastore has stopped applying changes
         expr: 'narad_metastore_apply_stopped == 1'
         for: 1m

@@ -14,6 +14,7 @@ import (
 	"narad/engine"
 	"narad/internal/admit"
 	"narad/internal/broker"
+	"narad/internal/certs"
 	"narad/internal/metastore"
 	"narad/server/httpfront"
 )
@@ -25,6 +26,8 @@ type Options struct {
 	MaxConsumeWait time.Duration
 	// NodeID and NodeAddr appear in the member list. NodeID defaults to "narad".
 	NodeID, NodeAddr string
+	// TLS, if set, makes [Server.Serve] serve HTTPS only, and without the event loop.
+	TLS *certs.Reloader
 	// MaxHeaderBytes limits the request line and headers. Default 64 KiB.
 	MaxHeaderBytes int
 	// TrustedProxies are the peers whose X-Forwarded-For header gives the client's address.
@@ -91,6 +94,7 @@ func New(b *broker.Broker, o Options) *Server {
 		logger:   b.Logger(),
 	}
 	s.front = httpfront.Options{
+		TLS:            o.TLS,
 		TrustedProxies: o.TrustedProxies,
 		MaxHeaderBytes: o.MaxHeaderBytes,
 		HeaderTimeout:  o.HeaderTimeout,

@@ -49,6 +49,8 @@ var alertCases = map[string]struct {
 	"A partition copy is quarantined":       {15, series{`narad_quarantined_copies`: raised}},
 	// It expires 14 days and 270 seconds after the start.
 	"A certificate expires soon":                 {65, series{`narad_raft_tls_cert_not_after_seconds{kind="leaf"}`: "1209870x70"}},
+	"The HTTPS certificate expires soon":         {65, series{`narad_http_tls_cert_not_after_seconds{kind="leaf"}`: "1209870x70"}},
+	"A certificate cannot be reloaded":           {10, series{`narad_tls_cert_reload_failing{listener="http"}`: raised}},
 	"The metastore has stopped applying changes": {6, series{`narad_metastore_apply_stopped`: raised}},
 	"A message was lost to corruption":           {5, series{`narad_consumer_corrupt_skipped_total{topic="t",partition="0"}`: raised}},
 	"The disk is nearly full": {15, series{

@@ -155,6 +155,18 @@ func (c *Conn) Address() string { return c.address }
 // NetConn returns the underlying connection.
 func (c *Conn) NetConn() net.Conn { return c.Conn }
 
+// TakeHandshake waits for a slot in which to compute a TLS handshake. Addresses take turns. It
+// fails after Limits.Timeout, or if the connection is evicted. The caller releases the slot, and
+// must not wait for the client while it holds it.
+func (c *Conn) TakeHandshake() (*admit.Claim, error) {
+	limits := &c.listener.b.limits
+	slot := &admit.Claim{Pool: limits.Handshakes, Tenant: admit.Tenant{Name: c.address}}
+	if err := slot.Wait(c.open, 1, limits.Timeout); err != nil {
+		return nil, err
+	}
+	return slot, nil
+}
+
 // setVerifying does nothing if c is nil.
 func (c *Conn) setVerifying(verifying bool) {
 	if c != nil {

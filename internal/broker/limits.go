@@ -12,6 +12,7 @@ import (
 // Names of the limits, as they appear in responses, in metrics and in docs/operations/security.md.
 const (
 	limitConnections = "connections"
+	limitHandshakes  = "tls_handshakes"
 	limitConsumes    = "consumes"
 	limitProduces    = "produces"
 	limitMemory      = "body_memory"
@@ -85,6 +86,7 @@ const (
 type Limits struct {
 	Connections                 *admit.Pool
 	Consumes, Produces, Changes *admit.Pool // requests in flight, per tenant
+	Handshakes                  *admit.Pool // slots, shared among addresses
 	Decoders, CPU, Forwarding   *admit.Pool // slots
 	// Memory covers request bodies and messages, so that clients cannot push a node past its
 	// machine or container limit. While a request waits, its body stays in the socket buffers.
@@ -142,6 +144,8 @@ func newLimits(o *Options, clustered bool) Limits {
 	cpus := int64(admit.CPUs())
 	l.Decoders = pool(admit.Limit{Name: limitDecoders, Capacity: cpus, PerTenant: max(cpus-1, 1)})
 	l.CPU = pool(admit.Limit{Name: limitCPU, PerTenant: max(cpus/2, 1)})
+	// Anyone can start a TLS handshake, so all of them together get half the processors.
+	l.Handshakes = pool(admit.Limit{Name: limitHandshakes, Capacity: max(cpus/2, 1)})
 	if clustered {
 		l.Forwarding = pool(admit.Limit{Name: limitForwarding, Capacity: forwardSlots, Headroom: forwardSlots / 2})
 	}

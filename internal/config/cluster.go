@@ -133,16 +133,21 @@ func (l *loader) clusterSecret() {
 	}
 }
 
-// certificates checks that either all files for mutual TLS are set, or none.
+// certificates checks the files of both listeners that can have a certificate.
 func (l *loader) certificates() {
-	s := l.loaded.Security
-	if s.TLSCertFile == "" && s.TLSKeyFile == "" && s.TLSCAFile == "" {
+	l.allOrNone("HTTPS needs both a certificate and its key", "http.tls_cert_file", "http.tls_key_file")
+	l.allOrNone("mutual TLS needs all three files", "security.cluster_tls_cert_file",
+		"security.cluster_tls_key_file", "security.cluster_tls_ca_file")
+}
+
+// allOrNone rejects those of the keys that are empty, unless all are.
+func (l *loader) allOrNone(why string, keys ...string) {
+	if !slices.ContainsFunc(keys, func(key string) bool { return l.value(key) != "" }) {
 		return
 	}
-	for _, file := range []string{"cert", "key", "ca"} {
-		key := "security.cluster_tls_" + file + "_file"
+	for _, key := range keys {
 		if l.value(key) == "" {
-			l.reject(key, `""`, l.loaded.Origin(key), "mutual TLS needs all three files")
+			l.reject(key, `""`, l.loaded.Origin(key), why)
 		}
 	}
 }

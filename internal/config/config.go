@@ -36,9 +36,19 @@ type HTTP struct {
 	MetricsOpen    bool   // serve /metrics on Addr without credentials
 	PprofAddr      string // pprof listener; empty: none
 
+	TLSCertFile, TLSKeyFile string // both empty: plain HTTP
+
 	MetricsUsers   []string // who may read /metrics on Addr besides admins; empty: every user
 	TrustedProxies []string // addresses and CIDR blocks
 	AllowedHosts   []string // public host names that clients may use if security is off
+}
+
+// Scheme returns the URL scheme of Addr.
+func (h HTTP) Scheme() string {
+	if h.TLSCertFile != "" {
+		return "https"
+	}
+	return "http"
 }
 
 // Cluster configures this node and its peers.

@@ -114,6 +114,9 @@ func TestEveryKey(t *testing.T) {
 		key := "security.cluster_tls_" + name + "_file"
 		needed[key], other[key] = "a.pem", "b.pem"
 	}
+	for _, key := range []string{"http.tls_cert_file", "http.tls_key_file"} {
+		needed[key], other[key] = "a.pem", "b.pem"
+	}
 	for _, s := range settings {
 		if s.key == "" {
 			continue
@@ -147,6 +150,14 @@ func TestEveryKey(t *testing.T) {
 			require.False(t, isDefault(l, s.key), s.key)
 			require.Contains(t, l.Lines(), Line{s.key, value, l.Origin(s.key)})
 		}
+	}
+}
+
+// Half a configuration must not fall back to plain HTTP.
+func TestHTTPSNeedsBothFiles(t *testing.T) {
+	for _, set := range []string{"NARAD_HTTP_TLS_CERT_FILE=a.pem", "NARAD_HTTP_TLS_KEY_FILE=a.pem"} {
+		_, err := load(Sources{Environ: []string{set}})
+		require.ErrorContains(t, err, "HTTPS needs both a certificate and its key")
 	}
 }
 

@@ -18,6 +18,15 @@ var settings = []setting{
 	text("http.addr", "NARAD_HTTP_ADDR", func(c *Config) *string { return &c.HTTP.Addr },
 		":7942", allowedAddr, isAddr).
 		means("Listen address of the HTTP API."),
+	text("http.tls_cert_file", "NARAD_HTTP_TLS_CERT_FILE",
+		func(c *Config) *string { return &c.HTTP.TLSCertFile },
+		"", "a file path", nil).
+		means("PEM certificate, followed by its intermediates. With it, `http.addr` serves HTTPS " +
+			"only. It is reloaded when it changes."),
+	text("http.tls_key_file", "NARAD_HTTP_TLS_KEY_FILE",
+		func(c *Config) *string { return &c.HTTP.TLSKeyFile },
+		"", "a file path", nil).
+		means("Private key for that certificate."),
 	duration("http.read_timeout", "NARAD_HTTP_READ_TIMEOUT",
 		func(c *Config) *time.Duration { return &c.HTTP.ReadTimeout },
 		10*time.Second, time.Millisecond, 24*time.Hour, "").
@@ -258,7 +267,8 @@ var settings = []setting{
 		means("Memory limit for records waiting to be sent to remotes."),
 	boolean("remotes.api_hop_encrypted", "NARAD_REMOTES_API_HOP_ENCRYPTED",
 		func(c *Config) *bool { return &c.Remotes.APIHopEncrypted }, false).
-		means("Declares that clients reach this node over TLS. Required to set a remote's password."),
+		means("Declares that clients reach this node over TLS. Required to set a remote's password, " +
+			"unless `http.tls_cert_file` is set."),
 
 	secret("NARAD_ADMIN_PASSWORD", func(c *Config) *Secret { return &c.Secrets.AdminPassword },
 		"1 to 72 bytes", func(s string) bool { return len(s) <= 72 }).
@@ -303,7 +313,8 @@ var inert = map[string]bool{"storage.high_watermark_sync_interval_ms": true}
 // silently.
 var foreign = map[string]bool{
 	"NARAD_ADDR": true, "NARAD_USER": true, "NARAD_PASS": true, "NARAD_CONFIG_DIR": true,
-	"NARAD_KILLS": true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
+	"NARAD_CACERT": true,
+	"NARAD_KILLS":  true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
 }
 
 // Table returns the documentation of all keys as a Markdown table.

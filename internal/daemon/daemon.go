@@ -104,6 +104,7 @@ type daemon struct {
 	watchdog     watchdog
 	port         *tcp.Port       // nil on a single node
 	certificates *certs.Reloader // nil: no mutual TLS
+	clientCerts  *certs.Reloader // nil: clients use plain HTTP
 	observer     *observe.Observer
 	meta         *raft.Store
 	users        *auth.Authenticator // nil if security is disabled
@@ -141,8 +142,9 @@ func (n *daemon) run(ctx context.Context) (err error) {
 	}
 
 	addr := n.listeners.main.Addr().String()
-	n.logger.Info("serving", "addr", addr, "status_page", statusPage(addr), "data_dir", n.displayDir,
-		"node", n.config.Cluster.NodeID, "security", n.config.Security.Enabled, "version", n.version)
+	n.logger.Info("serving", "addr", addr, "status_page", statusPage(n.config.HTTP.Scheme(), addr),
+		"data_dir", n.displayDir, "node", n.config.Cluster.NodeID, "security", n.config.Security.Enabled,
+		"version", n.version)
 	if n.serving != nil {
 		n.serving(addr)
 	}
@@ -158,7 +160,8 @@ func (n *daemon) run(ctx context.Context) (err error) {
 // that closeAll also undoes a partial start.
 func (n *daemon) openAll(ctx context.Context, fail context.CancelCauseFunc) error {
 	steps := []func() error{
-		// A port conflict must be detected before any data is touched.
+		// A bad certificate or a port conflict must be detected before any data is touched.
+		n.loadClientCerts,
 		n.listen,
 		// From here on, health checks get a response and other requests wait for recovery.
 		n.serveStartup,
@@ -203,19 +206,41 @@ func failureOf(ctx context.Context) error {
 
 // statusPage returns the console's URL for a local browser, substituting localhost for a
 // wildcard address.
-func statusPage(addr string) string {
+func statusPage(scheme, addr string) string {
 	if ap, err := netip.ParseAddrPort(addr); err == nil && ap.Addr().IsUnspecified() {
 		addr = fmt.Sprintf("localhost:%d", ap.Port())
 	}
-	return "http://" + addr + "/status"
+	return scheme + "://" + addr + "/status"
+}
+
+// loadClientCerts loads the certificate for HTTPS, if there is one. Unlike the cluster's, it must
+// be valid: no client could reach the node to find out what is wrong.
+func (n *daemon) loadClientCerts() (err error) {
+	h := n.config.HTTP
+	if h.TLSCertFile == "" {
+		return nil
+	}
+	n.clientCerts, err = certs.LoadValid(certs.Files{Cert: h.TLSCertFile, Key: h.TLSKeyFile})
+	if err != nil {
+		return fmt.Errorf("cannot serve HTTPS: %w", err)
+	}
+	n.watch(n.clientCerts)
+	return nil
+}
+
+// watch reloads certificates until the node stops.
+func (n *daemon) watch(r *certs.Reloader) {
+	ctx, stop := context.WithCancel(context.Background())
+	go r.Watch(ctx, n.logger)
+	n.onStop(stop)
 }
 
 // serveStartup starts serving health checks while the node recovers.
 func (n *daemon) serveStartup() error {
-	n.startup = newStartupServer(n.listeners.main, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
+	n.startup = newStartupServer(n.listeners.main, n.clientCerts, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
 	n.onStop(n.startup.close)
 	if ln := n.listeners.metrics; ln != nil {
-		n.opsStartup = newStartupServer(ln, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
+		n.opsStartup = newStartupServer(ln, nil, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
 		n.onStop(n.opsStartup.close)
 	}
 	return nil
@@ -249,6 +274,8 @@ func (n *daemon) openObserver() (err error) {
 		AuthQueued:     n.authQueued,
 		LogDropped:     n.logDropped,
 		Stalled:        n.watchdog.stalled.Load,
+		ClientCerts:    n.clientCerts,
+		ClusterCerts:   n.certificates,
 	}})
 	if err != nil {
 		return err
@@ -449,6 +476,7 @@ func (n *daemon) serverOptions() server.Options {
 		NodeID:         n.config.Cluster.NodeID,
 		NodeAddr:       n.config.Cluster.Addr,
 		MaxHeaderBytes: h.MaxHeaderBytes,
+		TLS:            n.clientCerts,
 		TrustedProxies: h.Proxies(),
 		AllowedHosts:   n.config.OwnHosts(),
 		MetricsUsers:   h.MetricsUsers,

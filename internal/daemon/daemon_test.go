@@ -82,7 +82,7 @@ func TestStatusPageAddress(t *testing.T) {
 		"127.0.0.1:7942": "http://127.0.0.1:7942/status", "[::]:7942": "http://localhost:7942/status",
 		"0.0.0.0:80": "http://localhost:80/status", "[::1]:80": "http://[::1]:80/status",
 	} {
-		require.Equal(t, want, statusPage(addr))
+		require.Equal(t, want, statusPage("http", addr))
 	}
 }
 

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"runtime"
 	"time"
@@ -31,9 +30,7 @@ func (n *daemon) openPort() (err error) {
 		if err != nil {
 			return err
 		}
-		ctx, stop := context.WithCancel(context.Background())
-		go n.certificates.Watch(ctx, n.logger)
-		n.onStop(stop)
+		n.watch(n.certificates)
 	}
 
 	n.port, err = tcp.Open(n.listeners.peers, tcp.Config{
@@ -153,7 +150,7 @@ func (n *daemon) remoteSettings() remote.Settings {
 	s := remote.Settings{
 		Secret:         string(secrets.ClusterSecret),
 		PreviousSecret: string(secrets.ClusterSecretPrevious),
-		HopEncrypted:   r.APIHopEncrypted,
+		HopEncrypted:   r.APIHopEncrypted || n.clientCerts != nil,
 		HeldBytes:      r.MaxHeldBytes,
 		Event:          n.observer.ListenRemotes,
 	}
@@ -169,6 +166,9 @@ func (n *daemon) remoteSettings() remote.Settings {
 func (n *daemon) degraded() (reasons []string) {
 	if n.observer.Metrics.WritesFailing() {
 		reasons = append(reasons, "writes_failing")
+	}
+	if n.clientCerts != nil && time.Now().After(n.clientCerts.Current().NotAfter) {
+		reasons = append(reasons, "http_tls_certificate_expired")
 	}
 	if n.certificates == nil {
 		return reasons

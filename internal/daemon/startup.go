@@ -5,12 +5,15 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"sync/atomic"
 	"time"
 
+	"narad/internal/certs"
 	"narad/server"
+	"narad/server/httpfront"
 )
 
 // maxStartupRequests is the maximum number of requests that may wait for startup. Further requests
@@ -35,15 +38,21 @@ type startupServer struct {
 	waiting atomic.Int64 // requests waiting for the node
 }
 
-// newStartupServer starts to serve ln.
-func newStartupServer(ln net.Listener, headerBytes int, blocker func() error) *startupServer {
+// newStartupServer starts to serve ln, with TLS unless secure is nil.
+func newStartupServer(
+	ln net.Listener, secure *certs.Reloader, headerBytes int, blocker func() error,
+) *startupServer {
 	s := &startupServer{
 		ln: ln, blocker: blocker, done: make(chan struct{}), open: make(chan struct{}),
 	}
 	s.web = &http.Server{Handler: s, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: headerBytes}
+	var from net.Listener = acceptor{s}
+	if secure != nil {
+		from = httpfront.ListenTLS(from, secure, s.web.ReadHeaderTimeout, slog.New(slog.DiscardHandler))
+	}
 	go func() {
 		defer close(s.done)
-		s.web.Serve(acceptor{s})
+		s.web.Serve(from)
 	}()
 	return s
 }

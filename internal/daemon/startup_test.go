@@ -12,7 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"narad/internal/certs"
 	"narad/internal/config"
+	"narad/internal/testcluster"
 
 	"github.com/stretchr/testify/require"
 )
@@ -26,7 +28,7 @@ func TestStartup(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer ln.Close()
-	o := newStartupServer(ln, 1<<16, func() error { return nil })
+	o := newStartupServer(ln, nil, 1<<16, func() error { return nil })
 	get := func(path string) (int, string) {
 		resp, err := http.Get("http://" + ln.Addr().String() + path)
 		if err != nil {
@@ -64,7 +66,7 @@ func TestStartup(t *testing.T) {
 func TestStartupFails(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	o := newStartupServer(ln, 1<<16, func() error { return nil })
+	o := newStartupServer(ln, nil, 1<<16, func() error { return nil })
 	status := make(chan int, 1)
 	go func() {
 		defer close(status)
@@ -98,4 +100,24 @@ func TestBlockedStartRespondsWithReason(t *testing.T) {
 		require.Equal(t, "unavailable", w.Header().Get("X-Narad-Error-Code"))
 		require.Equal(t, "no_effect", w.Header().Get("X-Narad-Outcome"))
 	})
+}
+
+// A liveness probe over HTTPS succeeds during recovery. (TLS-01)
+func TestStartupWithTLS(t *testing.T) {
+	ca, dir := testcluster.NewAuthority(), t.TempDir()
+	require.NoError(t, ca.Write(dir, ca.Issue(time.Now().Add(time.Hour))))
+	files, err := certs.Load(certs.Files{Cert: dir + "/tls.crt", Key: dir + "/tls.key"})
+	require.NoError(t, err)
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer ln.Close()
+	defer newStartupServer(ln, files, 1<<16, func() error { return nil }).close()
+
+	web := http.Client{Transport: &http.Transport{TLSClientConfig: ca.ClientConfig()}}
+	for scheme, want := range map[string]int{"https": 200, "http": 400} {
+		resp, err := web.Get(scheme + "://" + ln.Addr().String() + "/healthz")
+		require.NoError(t, err)
+		resp.Body.Close()
+		require.Equal(t, want, resp.StatusCode)
+	}
 }

@@ -17,6 +17,9 @@ type connKey struct{}
 // withConn returns the context for a connection's requests. It ends on eviction, because neither
 // transport watches for a disconnect while a body is unread.
 func withConn(ctx context.Context, c net.Conn) context.Context {
+	if secure, ok := c.(*tlsConn); ok {
+		c = secure.raw.Conn
+	}
 	if c, ok := c.(*broker.Conn); ok {
 		ctx = c.Context()
 	}

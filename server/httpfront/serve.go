@@ -1,6 +1,6 @@
 // Package httpfront is what the HTTP fronts of a node share. [Serve] runs a listener, with
-// connection limits, timeouts and graceful shutdown. [Exchange] reads a request's body within the
-// broker's limits on memory, and finds out whether a response reached its client.
+// connection limits, timeouts, TLS and graceful shutdown. [Exchange] reads a request's body within
+// the broker's limits on memory, and finds out whether a response reached its client.
 package httpfront
 
 import (
@@ -14,11 +14,15 @@ import (
 	"time"
 
 	"narad/internal/broker"
+	"narad/internal/certs"
 	"narad/server/internal/plainhttp"
 )
 
 // Options configures a listener. Zero fields take their defaults.
 type Options struct {
+	// TLS, if set, makes the listener serve HTTPS only. A handshake may take HeaderTimeout. Loops
+	// is then ignored, because a loop cannot tell what crypto/tls has buffered.
+	TLS *certs.Reloader
 	// TrustedProxies are the peers whose X-Forwarded-For header gives the client's address.
 	TrustedProxies []netip.Prefix
 	// MaxHeaderBytes limits the request line and headers. Default 64 KiB.
@@ -81,12 +85,19 @@ func newFront(b *broker.Broker, ln net.Listener, h http.Handler, o Options) *pla
 		IdleTimeout:       o.IdleTimeout,
 		ErrorLog:          slog.NewLogLogger(b.Logger().Handler(), slog.LevelDebug),
 	}
+	wrap := b.Limit
+	if o.TLS != nil {
+		o.Loops = 0
+		wrap = func(ln net.Listener) net.Listener {
+			return ListenTLS(b.Limit(ln), o.TLS, o.HeaderTimeout, b.Logger())
+		}
+	}
 	return plainhttp.New(fallback, ln, plainhttp.Options{
 		Loops:   o.Loops,
 		IsPlain: o.IsPlain,
 		Commit:  o.Commit,
 		Logger:  b.Logger(),
-		Wrap:    b.Limit,
+		Wrap:    wrap,
 	})
 }
 

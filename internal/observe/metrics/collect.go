@@ -291,7 +291,12 @@ var (
 	descWaiting    = describe("committer_oldest_unpersisted_ack_seconds",
 		"Age of the oldest ack that is not yet in the page cache, or not yet on disk. A power loss undoes acks of this age.",
 		"stage")
-	descAuthQueued = describe("auth_verify_queued", "Logins awaiting verification.")
+	descAuthQueued    = describe("auth_verify_queued", "Logins awaiting verification.")
+	descClientCertEnd = describe("http_tls_cert_not_after_seconds",
+		"Expiry of the HTTPS certificate in use, and of its issuer if the file has it, as Unix time.", "kind")
+	descReloadFailing = describe("tls_cert_reload_failing",
+		"1 while a listener's certificate files are unusable, so that it keeps the previous certificate.",
+		"listener")
 )
 
 // vitalsCollector exports the values that the poller loops have read.
@@ -302,7 +307,7 @@ func (c *vitalsCollector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descWALFailed, descRefused, descProduce, descStalled, descBacklog, descSpillLogs,
 		descOpenLogs, descAvailable, descCapacity, descDataDir, descOrphans, descTopics,
-		descPartitions, descWaiting, descAuthQueued,
+		descPartitions, descWaiting, descAuthQueued, descClientCertEnd, descReloadFailing,
 	} {
 		to <- d
 	}
@@ -314,6 +319,7 @@ func (c *vitalsCollector) Collect(to chan<- prometheus.Metric) {
 	gauge(to, descWALFailed, boolValue(v.walFailed.Load()))
 	gauge(to, descProduce, boolValue(v.diskFull.Load()))
 	gauge(to, descStalled, boolValue(c.m.diskStalled()))
+	c.collectCertificates(to)
 	gauge(to, descBacklog, float64(v.backlog.Load()))
 	gauge(to, descSpillLogs, float64(len(v.spillLogs())))
 
@@ -384,4 +390,20 @@ func (m *Metrics) unpersisted() (cache, disk time.Duration) {
 		}
 	}
 	return cache, disk
+}
+
+func (c *vitalsCollector) collectCertificates(to chan<- prometheus.Metric) {
+	if r := c.m.config.ClusterCerts; r != nil {
+		gauge(to, descReloadFailing, boolValue(r.Failing()), "cluster")
+	}
+	r := c.m.config.ClientCerts
+	if r == nil {
+		return
+	}
+	gauge(to, descReloadFailing, boolValue(r.Failing()), "http")
+	current := r.Current()
+	gauge(to, descClientCertEnd, float64(current.NotAfter.Unix()), "leaf")
+	if !current.IssuerNotAfter.IsZero() {
+		gauge(to, descClientCertEnd, float64(current.IssuerNotAfter.Unix()), "ca")
+	}
 }

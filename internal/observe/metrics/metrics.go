@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"narad/engine"
+	"narad/internal/certs"
 )
 
 // Config configures the metrics. Zero values select defaults.
@@ -38,6 +39,8 @@ type Config struct {
 	// LogDropped returns the number of lines that the log's output has dropped, for
 	// log_lines_dropped_total. It may be nil.
 	LogDropped func() uint64
+	// ClientCerts and ClusterCerts are the certificates of the two listeners. Either may be nil.
+	ClientCerts, ClusterCerts *certs.Reloader
 	// Started is the process start time, for boot_duration_seconds. Default: when New is called.
 	Started time.Time
 }

@@ -26,7 +26,9 @@ import (
 	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/broker"
+	"narad/internal/certs"
 	"narad/internal/dispatch"
+	"narad/internal/testcluster"
 	"narad/segment"
 	"narad/server"
 	"narad/wal"
@@ -37,7 +39,12 @@ var planted = errors.New("planted")
 
 // workload returns a node that has seen a bit of everything.
 func workload(t *testing.T) *rig {
+	ca, dir := testcluster.NewAuthority(), t.TempDir()
+	require.NoError(t, ca.Write(dir, ca.Issue(time.Now().Add(time.Hour))))
+	files, err := certs.Load(certs.Files{Cert: dir + "/tls.crt", Key: dir + "/tls.key"})
+	require.NoError(t, err)
 	r := newRig(t, Config{
+		ClientCerts: files, ClusterCerts: files,
 		AuthQueued: func() int { return 2 },
 		Raft: func() RaftStatus {
 			return RaftStatus{State: "leader", Term: 3, HasLeader: true, Voters: 1, LastIndex: 9, ApplyErrors: map[string]uint64{"storage": 1}}
@@ -56,7 +63,7 @@ func workload(t *testing.T) *rig {
 	ahead := r.consume("orders", 1)
 	require.NoError(t, r.e.Ack("orders", ahead.Handle))
 	r.dispatched()
-	_, err := r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
+	_, err = r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
 	require.NoError(t, err)
 
 	// Inject the events that would take too long or need a broken disk.
