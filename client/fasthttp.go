@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"net/http"
 	"strings"
@@ -28,11 +29,13 @@ type poolKey struct {
 	messages bool
 }
 
-func newFastTransport(nodes []*node, h *headers, connections int) *fastTransport {
+func newFastTransport(
+	nodes []*node, h *headers, connections int, roots *x509.CertPool,
+) *fastTransport {
 	t := &fastTransport{pools: map[poolKey]*pool{}, headers: h}
 	for _, n := range nodes {
-		t.pools[poolKey{n, true}] = newPool(&n.url, connections)
-		t.pools[poolKey{n, false}] = newPool(&n.url, connections)
+		t.pools[poolKey{n, true}] = newPool(&n.url, connections, roots)
+		t.pools[poolKey{n, false}] = newPool(&n.url, connections, roots)
 	}
 	return t
 }

@@ -3,6 +3,8 @@ package client
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -20,10 +22,11 @@ type stdTransport struct {
 }
 
 // newHTTPClient returns the default for Options.HTTP.
-func newHTTPClient(connections int) *http.Client {
+func newHTTPClient(connections int, roots *x509.CertPool) *http.Client {
 	return &http.Client{CheckRedirect: noRedirect, Transport: &http.Transport{
 		Proxy:               proxyFromEnvironment,
 		DialContext:         dialer.DialContext,
+		TLSClientConfig:     &tls.Config{RootCAs: roots},
 		TLSHandshakeTimeout: handshakeTimeout,
 		MaxIdleConnsPerHost: connections,
 		IdleConnTimeout:     idleTimeout,
@@ -40,6 +43,8 @@ func (t *stdTransport) closeIdle() { t.client.CloseIdleConnections() }
 func (t *stdTransport) roundTrip(ctx context.Context, n *node, op *call) (response, error) {
 	resp, err := t.send(ctx, n, op)
 	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" {
+		err = unsentError{err}
+	} else if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		err = unsentError{err}
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"net"
 	"net/url"
 	"slices"
@@ -40,12 +41,12 @@ type pool struct {
 	expiry *time.Timer // runs expire; nil only if idle is empty
 }
 
-func newPool(u *url.URL, maxIdle int) *pool {
+func newPool(u *url.URL, maxIdle int, roots *x509.CertPool) *pool {
 	p := &pool{maxIdle: maxIdle}
 	port := "80"
 	if u.Scheme == "https" {
 		port = "443"
-		p.tls = &tls.Config{ServerName: u.Hostname()}
+		p.tls = &tls.Config{ServerName: u.Hostname(), RootCAs: roots}
 	}
 	p.address = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port))
 	return p

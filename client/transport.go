@@ -2,11 +2,14 @@ package client
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"slices"
 	"time"
 )
@@ -40,17 +43,43 @@ var dialer = net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}
 // proxyFromEnvironment is a variable for tests, because net/http reads the environment only once.
 var proxyFromEnvironment = http.ProxyFromEnvironment
 
+// maxCAFileBytes is several times the size of a bundle of all public authorities.
+const maxCAFileBytes = 4 << 20
+
+// readAuthorities reads Options.CAFile. For an empty path it returns nil, which means the system's.
+func readAuthorities(path string) (*x509.CertPool, error) {
+	if path == "" {
+		return nil, nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("client: cannot read the CA file: %w", err)
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, maxCAFileBytes+1))
+	roots := x509.NewCertPool()
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("client: cannot read the CA file: %w", err)
+	case len(text) > maxCAFileBytes:
+		return nil, fmt.Errorf("client: the CA file %s is larger than %d bytes", path, maxCAFileBytes)
+	case !roots.AppendCertsFromPEM(text):
+		return nil, fmt.Errorf("client: the CA file %s holds no PEM certificate", path)
+	}
+	return roots, nil
+}
+
 // newTransport returns the cheapest transport that can reach the nodes. Proxies are left to
 // net/http, which knows their protocols.
-func newTransport(o Options, nodes []*node) roundTripper {
+func newTransport(o Options, nodes []*node, roots *x509.CertPool) roundTripper {
 	h := newHeaders(o)
 	switch {
 	case o.HTTP != nil:
 		return &stdTransport{o.HTTP, h}
 	case !canProbe || slices.ContainsFunc(nodes, needsProxy):
-		return &stdTransport{newHTTPClient(o.Connections), h}
+		return &stdTransport{newHTTPClient(o.Connections, roots), h}
 	}
-	return newFastTransport(nodes, h, o.Connections)
+	return newFastTransport(nodes, h, o.Connections, roots)
 }
 
 // needsProxy reports whether the environment names a proxy for n. An invalid one counts, so that

@@ -413,6 +413,6 @@ func TestWithScheme(t *testing.T) {
 		"127.0.0.1:7942": "http://127.0.0.1:7942", "a:1, b:2": "http://a:1,http://b:2", "https://a:1": "https://a:1", "http://a/b": "http://a/b",
 		"http://[::1]:7": "http://[::1]:7", "[::1]:7": "http://[::1]:7", "nowhere": "nowhere",
 	} {
-		require.Equal(t, want, withScheme(given))
+		require.Equal(t, want, withScheme(given, "http"))
 	}
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +25,7 @@ const (
 	envServer   = "NARAD_ADDR"
 	envUser     = "NARAD_USER"
 	envPassword = "NARAD_PASS"
+	envCACert   = "NARAD_CACERT"
 )
 
 // queryTimeout is how long a read-only request waits for one node. It leaves a healthy node time to
@@ -37,6 +40,7 @@ const stdinOrder = " (first line, or second with --password-stdin)"
 type globalFlags struct {
 	server, user, password string
 	passwordStdin          bool
+	caCert                 string
 	context                string
 	flags                  *pflag.FlagSet
 }
@@ -49,6 +53,8 @@ func (g *globalFlags) add(f *pflag.FlagSet) {
 		"password ("+envPassword+"); visible to other local users in the process list")
 	f.BoolVar(&g.passwordStdin, "password-stdin", false, "read the password from the first "+
 		"line of standard input")
+	f.StringVar(&g.caCert, "cacert", "",
+		"PEM file of the authorities to trust for https, instead of the system's ("+envCACert+")")
 	f.StringVar(&g.context, "ctx", "", "name of a context, as saved with \"narad ctx add\"")
 	g.flags = f
 }
@@ -58,20 +64,33 @@ type login struct {
 	Server   string `json:"server"`
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
+	CACert   string `json:"cacert,omitempty"` // a path
+}
+
+// scheme returns the scheme for a server that was given without one. Whoever names an authority
+// does not expect the password to be sent unencrypted.
+func (l login) scheme() string {
+	if l.CACert != "" {
+		return "https"
+	}
+	return "http"
 }
 
 // givenLogin returns the server and the credentials from flags and the environment. Missing ones
 // are empty.
 func (a *app) givenLogin() (l login, err error) {
 	g := &a.global
-	l = login{os.Getenv(envServer), os.Getenv(envUser), os.Getenv(envPassword)}
+	l = login{os.Getenv(envServer), os.Getenv(envUser), os.Getenv(envPassword), os.Getenv(envCACert)}
 	if g.flags.Changed("server") {
 		l.Server = g.server
 	}
 	if g.flags.Changed("user") {
 		l.User = g.user
 	}
-	l.Server = withScheme(l.Server)
+	if g.flags.Changed("cacert") {
+		l.CACert = g.caCert
+	}
+	l.Server = withScheme(l.Server, l.scheme())
 
 	switch {
 	case g.flags.Changed("password") && g.passwordStdin:
@@ -101,7 +120,7 @@ func (a *app) login() (login, error) {
 		l = l.filledFrom(saved)
 	}
 	if l.Server == "" {
-		l.Server = client.DefaultServer
+		l.Server = l.scheme() + strings.TrimPrefix(client.DefaultServer, "http")
 	}
 
 	if l.User != "" && l.Password == "" {
@@ -118,6 +137,9 @@ func (l login) filledFrom(saved login) login {
 		return l
 	}
 	l.Server = saved.Server
+	if l.CACert == "" {
+		l.CACert = saved.CACert
+	}
 	if l.User == "" {
 		l.User = saved.User
 	}
@@ -170,6 +192,7 @@ func (a *app) clientOf(l login) (*client.Client, error) {
 		Name:         "narad-cli",
 		Username:     l.User,
 		Password:     l.Password,
+		CAFile:       l.CACert,
 		QueryTimeout: queryTimeout,
 	}
 	c, err := client.New(l.Server, o)
@@ -186,13 +209,13 @@ func (a *app) clientOf(l login) (*client.Client, error) {
 }
 
 // withScheme turns each host:port in a list into a URL and leaves everything else unchanged.
-func withScheme(servers string) string {
+func withScheme(servers, scheme string) string {
 	nodes := strings.Split(servers, ",")
 	for i, node := range nodes {
 		host, port, err := net.SplitHostPort(strings.TrimSpace(node))
 		// A URL such as http://host also splits, into a "port" that has slashes.
 		if err == nil && !strings.Contains(port, "/") {
-			nodes[i] = "http://" + net.JoinHostPort(host, port)
+			nodes[i] = scheme + "://" + net.JoinHostPort(host, port)
 		}
 	}
 	return strings.Join(nodes, ",")
@@ -205,6 +228,10 @@ func withAdvice(err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED) && errors.As(err, &dial):
 		return fmt.Errorf("no server is listening on %v: start one with \"narad server start --dev\", "+
 			"or choose another server with --server", dial.Addr)
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return fmt.Errorf("%w; pass the certificate of its authority with --cacert or %s", err, envCACert)
+	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, http.ErrSchemeMismatch):
+		return fmt.Errorf("%w; the server may not serve HTTPS: try an http:// URL", err)
 	case isUnknownRoute(err):
 		return fmt.Errorf("%w; it may run an older release, or --server may be wrong", err)
 	case errors.Is(err, client.ErrUnauthorized):

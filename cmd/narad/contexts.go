@@ -101,9 +101,9 @@ func (a *app) contextCommand() *cobra.Command {
 		&cobra.Command{
 			Use:   "add NAME",
 			Short: "Save a server and credentials as a context",
-			Long: `Save --server, --user and --password-stdin, or their environment variables, as a context, replacing
-any context of the same name. The first context saved becomes the default. The contexts file is
-readable only by you.`,
+			Long: `Save --server, --user, --password-stdin and the path of --cacert, or their environment variables, as
+a context, replacing any context of the same name. The first context saved becomes the default. The
+contexts file is readable only by you.`,
 			Args: args(1, 1, "one name"),
 			RunE: func(_ *cobra.Command, names []string) error { return a.addContext(names[0]) },
 		},
@@ -144,8 +144,13 @@ func (a *app) addContext(name string) error {
 	if l.Server == "" {
 		return usagef("ctx add needs --server")
 	}
+	if l.CACert != "" { // the context will be used from other directories
+		if l.CACert, err = filepath.Abs(l.CACert); err != nil {
+			return err
+		}
+	}
 	// New only validates; it does not connect.
-	if _, err := client.New(l.Server, client.Options{Username: l.User}); err != nil {
+	if _, err := client.New(l.Server, client.Options{Username: l.User, CAFile: l.CACert}); err != nil {
 		return usageError{err}
 	}
 	c, err := a.loadContexts()

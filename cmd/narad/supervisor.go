@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"narad/internal/config"
 	"narad/internal/observe/eventlog"
 )
 
@@ -51,8 +53,9 @@ func (r *devRun) supervise(flags *pflag.FlagSet) (err error) {
 
 	s := &supervisor{app: a, ended: make(chan *devNode, r.nodes)}
 	defer func() { err = errors.Join(err, s.stopAll()) }()
+	scheme := r.scheme(flags)
 	for i := 1; i <= r.nodes; i++ {
-		n := r.newNode(i, flags)
+		n := r.newNode(i, scheme, flags)
 		if err := s.start(n); err != nil {
 			return fmt.Errorf("cannot start %s: %w", n.name, err)
 		}
@@ -63,9 +66,22 @@ func (r *devRun) supervise(flags *pflag.FlagSet) (err error) {
 	return s.watch(ctx, r.dir)
 }
 
+// scheme returns the URL scheme of the nodes. It leaves it to them to report a bad configuration.
+func (r *devRun) scheme(flags *pflag.FlagSet) string {
+	from := developmentMode(flags)
+	if r.addSources(flags, &from) != nil {
+		return "http"
+	}
+	c, err := config.Load(from)
+	if err != nil {
+		return "http"
+	}
+	return c.HTTP.Scheme()
+}
+
 // newNode describes node i, which gets the supervisor's own flags plus --node.
-func (r *devRun) newNode(i int, flags *pflag.FlagSet) *devNode {
-	n := &devNode{name: devName(i), url: "http://" + loopbackAddr(r.portOf(i))}
+func (r *devRun) newNode(i int, scheme string, flags *pflag.FlagSet) *devNode {
+	n := &devNode{name: devName(i), url: scheme + "://" + loopbackAddr(r.portOf(i))}
 	n.args = []string{"server", "start", fmt.Sprintf("--node=%d", i)}
 	flags.Visit(func(f *pflag.Flag) {
 		if f.Name != "node" {
@@ -155,7 +171,10 @@ func (s *supervisor) watch(ctx context.Context, dir string) error {
 
 // ready reports whether every node passes its readiness check.
 func (s *supervisor) ready() bool {
-	web := http.Client{Timeout: time.Second}
+	// The probe carries no secret and stays on this machine, so any certificate will do.
+	web := http.Client{Timeout: time.Second, Transport: &http.Transport{
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
+	}}
 	for _, n := range s.nodes {
 		resp, err := web.Get(n.url + "/readyz")
 		if err != nil {

@@ -1,14 +1,21 @@
 // A Narad worker, for Node 18 or later. Usage: node worker.mjs TOPIC
 
+import { readFileSync } from "node:fs";
+import http from "node:http";
+import https from "node:https";
+import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 const { NARAD_ADDR = "http://127.0.0.1:7942", NARAD_USER, NARAD_PASS } = process.env;
 const { DRAIN_SECONDS = 8 } = process.env; // how long a job may go on after a signal
+const { NARAD_CACERT } = process.env; // the authorities to trust instead of the default ones
+const ca = NARAD_CACERT ? readFileSync(NARAD_CACERT) : undefined;
 const servers = NARAD_ADDR.split(",").map((address) => address.trim().replace(/\/+$/, ""));
 const headers = { "X-Narad-Client": "worker.mjs" };
 if (NARAD_USER) {
   headers.Authorization = "Basic " + Buffer.from(`${NARAD_USER}:${NARAD_PASS}`).toString("base64");
 }
+for (const module of [http, https]) module.globalAgent = new module.Agent({ keepAlive: true });
 
 let current = 0; // the index of the server in use
 let running = null; // the receipt handle of the job in progress
@@ -22,6 +29,16 @@ async function handle(message) {
   console.log(`job ${n} done`);
 }
 
+// Unlike fetch, the http modules can be given an authority.
+async function send(url, method, timeoutMs) {
+  const { request } = url.startsWith("https:") ? https : http;
+  const options = { method, headers, ca, signal: AbortSignal.timeout(Math.ceil(timeoutMs)) };
+  const response = await new Promise((resolve, reject) => {
+    request(url, options, resolve).on("error", reject).end();
+  });
+  return { status: response.statusCode, body: await text(response) };
+}
+
 // Tries the servers in turn. Returns the status and the body, or status 0 once giveUp().
 async function call(method, path, timeoutMs, giveUp) {
   for (let attempt = 1; !giveUp(); attempt++) {
@@ -29,10 +46,8 @@ async function call(method, path, timeoutMs, giveUp) {
     const url = `${servers[server]}/v1/topics/${process.argv[2]}${path}`;
     let problem;
     try {
-      const signal = AbortSignal.timeout(Math.ceil(timeoutMs));
-      const response = await fetch(url, { method, headers, signal });
-      const [status, body] = [response.status, await response.text()];
-      if (response.ok || status === 410) return { status, body };
+      const { status, body } = await send(url, method, timeoutMs);
+      if (status < 300 || status === 410) return { status, body };
       problem = `${status} ${body.trim()}`;
       if (status < 500 && status !== 421 && status !== 429) {
         console.error(problem);

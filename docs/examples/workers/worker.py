@@ -7,6 +7,7 @@ import json
 import os
 import re
 import signal
+import ssl
 import sys
 import threading
 import time
@@ -16,6 +17,8 @@ import urllib.request
 
 SERVERS = os.environ.get("NARAD_ADDR", "http://127.0.0.1:7942").split(",")
 DRAIN = float(os.environ.get("DRAIN_SECONDS", 8))  # how long a job may go on after a signal
+CACERT = os.environ.get("NARAD_CACERT")  # the authorities to trust instead of the system's
+TLS = ssl.create_default_context(cafile=CACERT) if CACERT else None
 HEADERS = {"X-Narad-Client": "worker.py"}
 if "NARAD_USER" in os.environ:
     login = f"{os.environ['NARAD_USER']}:{os.environ['NARAD_PASS']}"
@@ -37,7 +40,7 @@ def handle(message):
 
 def send(request, timeout):
     try:
-        response = urllib.request.urlopen(request, timeout=timeout)
+        response = urllib.request.urlopen(request, timeout=timeout, context=TLS)
     except urllib.error.HTTPError as error:
         response = error
     with response:
