@@ -2,6 +2,7 @@ package load
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -209,4 +210,15 @@ func TestProcess(t *testing.T) {
 	require.NoError(t, s.Stop())
 	_, err = StartNarad(path, t.TempDir(), "--no-such-flag")
 	require.ErrorContains(t, err, "no-such-flag")
+}
+
+func TestProcessWithTLS(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	path, err := FindServer("", t.TempDir())
+	require.NoError(t, err)
+	s, err := StartNaradTLS(path, t.TempDir())
+	require.NoError(t, err)
+	r, err := RunServer(brief(Full), s)
+	require.NoError(t, errors.Join(err, s.Stop()))
+	clean(t, r)
 }

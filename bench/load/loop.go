@@ -1,6 +1,7 @@
 package load
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -18,9 +19,37 @@ type loop struct {
 }
 
 // startLoop starts the sessions. A session ends when its next method returns never.
-func startLoop(hosts []string, all []session) (*loop, error) {
+func startLoop(hosts []string, secure *tls.Config, all []session) (*loop, error) {
+	conns, err := dialAll(hosts, secure, len(all))
+	if err != nil {
+		return nil, err
+	}
 	l := &loop{errs: make(chan error, 1)}
-	return l, driveAll(l, hosts, all)
+	if secure != nil { // driveAll uses the sockets directly
+		driveEach(l, conns, all)
+		return l, nil
+	}
+	return l, driveAll(l, conns, all)
+}
+
+// driveEach runs each session in a goroutine.
+func driveEach(l *loop, conns []net.Conn, all []session) {
+	var live atomic.Int64 // sessions that have not ended
+	live.Store(int64(len(all)))
+	for i, s := range all {
+		l.group.Go(func() {
+			defer live.Add(-1)
+			if err := drive(s, conns[i]); err != nil && !l.abandoned.Load() {
+				l.fail(err)
+			}
+		})
+	}
+	l.group.Go(func() { // closing the connections unblocks sessions that are awaiting a response
+		for !l.abandoned.Load() && live.Load() > 0 {
+			time.Sleep(10 * time.Millisecond)
+		}
+		closeAll(conns)
+	})
 }
 
 // wait waits for all sessions to end and returns the first error.
@@ -43,11 +72,15 @@ func (l *loop) fail(err error) {
 }
 
 // dialAll opens n connections, round-robin over hosts. Loopback connections use different source
-// addresses, because the server applies its per-client limits by address.
-func dialAll(hosts []string, n int) ([]net.Conn, error) {
+// addresses, because the server applies its per-client limits by address. They use TLS unless
+// secure is nil.
+func dialAll(hosts []string, secure *tls.Config, n int) ([]net.Conn, error) {
 	conns := make([]net.Conn, 0, n)
 	for i := range n {
 		c, err := dialFrom(hosts[i%len(hosts)], i)
+		if err == nil && secure != nil {
+			c, err = handshake(c, secure)
+		}
 		if err != nil {
 			closeAll(conns)
 			return nil, fmt.Errorf("load: %w", err)
@@ -69,6 +102,16 @@ func dialFrom(host string, i int) (net.Conn, error) {
 		}
 	}
 	return d.Dial("tcp", host)
+}
+
+// handshake starts TLS on c, so that no measurement includes that. It closes c on failure.
+func handshake(c net.Conn, config *tls.Config) (net.Conn, error) {
+	secure := tls.Client(c, config)
+	if err := secure.Handshake(); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return secure, nil
 }
 
 func closeAll(conns []net.Conn) {

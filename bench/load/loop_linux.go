@@ -12,11 +12,7 @@ import (
 )
 
 // driveAll runs all sessions on a single epoll thread.
-func driveAll(l *loop, hosts []string, all []session) error {
-	conns, err := dialAll(hosts, len(all))
-	if err != nil {
-		return err
-	}
+func driveAll(l *loop, conns []net.Conn, all []session) (err error) {
 	p := &poller{loop: l, live: len(all)}
 	if p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return err

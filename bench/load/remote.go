@@ -29,13 +29,13 @@ func (t *remote) batches() bool {
 		return t.supportsBatches
 	}
 	t.asked = true
-	url := "http://" + t.server.Host + "/v1/topics/there-is-no-such-topic/consume?max=2"
+	url := t.server.url("/v1/topics/there-is-no-such-topic/consume?max=2")
 	r, err := http.NewRequest(http.MethodGet, url, nil)
 	if err != nil {
 		return false
 	}
 	r.Header.Set("X-Narad-Client", "narad-bench")
-	a, err := http.DefaultClient.Do(r)
+	a, err := t.server.client().Do(r)
 	if err != nil {
 		return false
 	}
@@ -69,7 +69,7 @@ func (t *remote) start(
 		c.ask = consumeRequest(t.server.Host, topic, pollWait, batch)
 		all = append(all, c)
 	}
-	l, err := startLoop(t.hosts, all)
+	l, err := startLoop(t.hosts, t.server.tls, all)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -88,7 +88,7 @@ func (t *remote) parkAt(hosts []string) (func(), error) {
 			return nil, err
 		}
 	}
-	conns, err := dialAll(hosts, n)
+	conns, err := dialAll(hosts, t.server.tls, n)
 	if err != nil {
 		return nil, err
 	}

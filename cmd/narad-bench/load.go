@@ -16,6 +16,7 @@ import (
 type serverFlags struct {
 	url, narad string
 	args       []string
+	tls        bool
 }
 
 func (s *serverFlags) add(c *cobra.Command) {
@@ -39,6 +40,9 @@ With --matrix it runs every configuration in the benchmark report.
 By default each client waits for a response before sending its next request. With --rate, messages
 are scheduled at a constant rate, and latency is measured from the scheduled time.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if server.tls && (embedded || server.url != "") {
+				return errors.New("--tls starts a server, so it cannot be used with --embedded or --url")
+			}
 			s.Mode = load.Mode(mode)
 			if err := s.Validate(); err != nil {
 				return err
@@ -60,6 +64,8 @@ are scheduled at a constant rate, and latency is measured from the scheduled tim
 	f.StringVar(&server.url, "url", "", "URL of a running server, such as http://127.0.0.1:7942")
 	f.BoolVar(&embedded, "embedded", false, "use an engine in this process instead of a server")
 	f.BoolVar(&matrix, "matrix", false, "run every configuration of the benchmark report")
+	f.BoolVar(&server.tls, "tls", false, "start the server with a certificate and use HTTPS; "+
+		"the load generator then needs more CPU too")
 	f.StringVar(&mode, "mode", "full", "operations to measure: produce, drain (consume and "+
 		"ack), full (all three) or idle")
 	f.IntVar(&s.Clients, "clients", 64, "number of connections; in full mode, half of them produce")
@@ -110,6 +116,9 @@ func (a *app) server(dir string, f serverFlags) (*load.Server, error) {
 	data, err := os.MkdirTemp(dir, "server-")
 	if err != nil {
 		return nil, err
+	}
+	if f.tls {
+		return load.StartNaradTLS(path, data, f.args...)
 	}
 	return load.StartNarad(path, data, f.args...)
 }
