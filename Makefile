@@ -116,7 +116,7 @@ isolation: build ## measure a bystander's p99 under each kind of attack; needs a
 	bin/narad-bench isolation
 
 # The tests mostly wait, so several run at once. Debian installs haproxy in /usr/sbin.
-deploy-test: ## run deploy/ with helm, docker-compose, haproxy and prometheus; QUICK=1 skips the slow parts
+deploy-test: ## run deploy/ with helm, docker-compose, haproxy, nginx and prometheus; QUICK=1 skips the slow parts
 	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
 		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy $(if $(QUICK),-short)
 

@@ -13,6 +13,7 @@ scrape_configs:
     basic_auth:
       username: prometheus
       password_file: narad-password # relative to this file
+    # If the nodes serve HTTPS, add "scheme: https" and "tls_config: {ca_file: ca.crt}".
     # Each node reports only itself, so list them all, and not the load balancer. With the Helm
     # chart they are narad-0.narad-headless.NAMESPACE.svc:7942 and so on.
     static_configs:

@@ -11,7 +11,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"narad/client"
-	"narad/internal/testcluster"
 )
 
 const chart = "../helm/narad"
@@ -174,10 +173,10 @@ func TestChartBoots(t *testing.T) {
 		if testing.Short() {
 			t.Skip("boots a second cluster")
 		}
-		r := render(t, "prod", "image=narad,replicas=4,auth.existingSecret=mine,clusterTLSSecret=tls")
-		cert, key := selfSigned(t)
+		r := render(t, "prod", "image=narad,replicas=4,auth.existingSecret=mine,clusterTLSSecret=tls,https.secret=tls")
+		pair := issue()
 		r.addSecret("mine", map[string]any{"admin-password": adminPassword, "cluster-secret": clusterSecret})
-		r.addSecret("tls", map[string]any{"tls.crt": cert, "tls.key": key, "ca.crt": cert})
+		r.addSecret("tls", map[string]any{"tls.crt": pair.Cert, "tls.key": pair.Key, "ca.crt": authority.PEM})
 		checkRelease(t, r, "prod-narad")
 	})
 }
@@ -189,11 +188,11 @@ func checkRelease(t *testing.T, r release, name string) {
 		for _, kind := range []string{"livenessProbe", "readinessProbe"} {
 			get := main.at(kind + ".httpGet")
 			port := main.at("ports").find(get.at("port")).at("containerPort")
-			probe := testcluster.Node{Endpoint: testcluster.Endpoint{API: c.dns.Replace(n.host + ":" + port.String())}}
-			require.NoError(t, n.Await(func() error { _, err := probe.Get(get.at("path").String()); return err }))
+			url := fmt.Sprint(get.at("scheme"), "://", c.dns.Replace(n.host+":"+port.String()), get.at("path"))
+			require.NoError(t, n.Await(func() error { return probe(url) }))
 		}
 	}
-	stranger, err := client.New("http://"+c.nodes[0].API, client.Options{})
+	stranger, err := client.New(c.nodes[0].url(), client.Options{HTTP: web})
 	require.NoError(t, err)
 	_, err = stranger.Topics(t.Context())
 	require.ErrorIs(t, err, client.ErrUnauthorized)

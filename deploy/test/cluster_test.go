@@ -1,17 +1,14 @@
 package test
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"flag"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,6 +27,19 @@ const (
 	adminPassword = "the admin's password"
 	clusterSecret = "the secret of a test"
 )
+
+// authority issues every certificate, and web trusts it. web keeps no connections, because nodes
+// restart.
+var (
+	authority = testcluster.NewAuthority()
+	web       = &http.Client{Timeout: testcluster.Timeout, Transport: &http.Transport{
+		TLSClientConfig: authority.ClientConfig(), DisableKeepAlives: true,
+	}}
+)
+
+func issue(addresses ...string) testcluster.KeyPair {
+	return authority.Issue(time.Now().AddDate(0, 6, 0), addresses...)
+}
 
 // needs skips the test unless it was asked for and the programs are installed.
 func needs(t *testing.T, programs ...string) {
@@ -79,7 +89,7 @@ func boot(t *testing.T, containers []container) *cluster {
 	}
 	c.dns = strings.NewReplacer(names...)
 	for _, n := range c.nodes {
-		own := strings.NewReplacer("=:7942", "="+n.API, "=:7943", "="+n.Peer,
+		own := strings.NewReplacer("=:7942", "="+n.API, "=:7943", "="+n.Peer, "localhost:7942", n.API,
 			"/var/lib/", n.root+"/var/lib/", "/etc/", n.root+"/etc/")
 		for _, list := range [][]string{n.args, n.env} {
 			for i := range list {
@@ -88,6 +98,10 @@ func boot(t *testing.T, containers []container) *cluster {
 		}
 		for path, text := range n.files {
 			write(t, n.root+path, text)
+		}
+		if _, mounted := n.files["/etc/narad-https/tls.crt"]; mounted { // it must name this address
+			host, _, _ := strings.Cut(n.API, ":")
+			require.NoError(t, authority.Write(n.root+"/etc/narad-https", issue(host)))
 		}
 		binary, err := testcluster.Binary()
 		require.NoError(t, err)
@@ -110,13 +124,33 @@ func (c *cluster) start(nodes ...*node) {
 		n.Process = launch(c.t, n.root, n.env, n.args...)
 	}
 	for _, n := range nodes {
-		probe := testcluster.Node{ID: n.host, Endpoint: n.Endpoint}
-		require.NoError(c.t, n.Await(func() error { _, err := probe.Get("/readyz"); return err }))
+		require.NoError(c.t, n.Await(func() error { return probe(n.url() + "/readyz") }))
 	}
 	require.NoError(c.t, nodes[0].Await(func() error {
 		time.Sleep(100 * time.Millisecond) // each attempt is a process
 		return nodes[0].sh("narad cluster status")
 	}))
+}
+
+// url returns the node's URL for clients.
+func (n *node) url() string {
+	if slices.ContainsFunc(n.env, func(v string) bool { return strings.HasPrefix(v, "NARAD_HTTP_TLS_") }) {
+		return "https://" + n.API
+	}
+	return "http://" + n.API
+}
+
+// probe fails unless a GET returns 200.
+func probe(url string) error {
+	resp, err := web.Get(url)
+	if err != nil {
+		return err
+	}
+	resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("GET %s: %s", url, resp.Status)
+	}
+	return nil
 }
 
 // sh runs a script with the node's environment and the admin's credentials.
@@ -128,7 +162,11 @@ func (n *node) sh(script string) error {
 
 // admin returns a client that talks to the node directly.
 func (n *node) admin() *client.Client {
-	c, err := client.New("http://"+n.API, client.Options{Username: "admin", Password: adminPassword})
+	o := client.Options{Username: "admin", Password: adminPassword}
+	if strings.HasPrefix(n.url(), "https:") {
+		o.CAFile = n.root + "/etc/narad-https/ca.crt"
+	}
+	c, err := client.New(n.url(), o)
 	require.NoError(n.t, err)
 	n.t.Cleanup(c.Close)
 	return c
@@ -183,22 +221,4 @@ func guide(t *testing.T, heading string) string {
 func write(t *testing.T, path, text string) {
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-}
-
-// selfSigned returns a PEM certificate for the host name "narad", and its key.
-func selfSigned(t *testing.T) (cert, key string) {
-	public, private, err := ed25519.GenerateKey(nil)
-	require.NoError(t, err)
-	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "narad"}, DNSNames: []string{"narad"},
-		NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	require.NoError(t, err)
-	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
-	require.NoError(t, err)
-	encode := func(kind string, b []byte) string {
-		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}))
-	}
-	return encode("CERTIFICATE", der), encode("PRIVATE KEY", keyDER)
 }

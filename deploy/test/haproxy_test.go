@@ -2,8 +2,6 @@ package test
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net/http"
 	"slices"
@@ -22,7 +20,7 @@ import (
 // A rolling restart behind haproxy.cfg fails no produce and loses no message. (AVL-02)
 func TestRollingRestart(t *testing.T) {
 	needs(t, "haproxy")
-	require.Empty(t, rollingRestart(t))
+	require.Empty(t, rollingRestart(t, (*cluster).haproxy))
 }
 
 // The same restart fails produces with a weaker configuration, so the test above can fail.
@@ -31,17 +29,17 @@ func TestRollingRestartNeedsRedispatch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for HAProxy's retries to run out")
 	}
-	require.NotEmpty(t, rollingRestart(t, "option redispatch 1", ""))
+	require.NotEmpty(t, rollingRestart(t, (*cluster).haproxy, "option redispatch 1", ""))
 }
 
 // rollingRestart restarts each node under load, and returns the errors of the produces that failed.
-// The clients do not retry. edits are pairs of strings to replace in haproxy.cfg.
-func rollingRestart(t *testing.T, edits ...string) (failures []error) {
+// The clients do not retry. edits are pairs of strings to replace in the proxy's configuration.
+func rollingRestart(t *testing.T, proxy func(*cluster, ...string) [2]*client.Client, edits ...string) (failures []error) {
 	c := boot(t, composeNodes(t))
 	// A consume whose response is lost leaves a lease, so keep those short.
 	_, err := c.nodes[0].admin().CreateTopic(t.Context(), client.TopicSpec{Name: "orders", VisibilityMs: 2000})
 	require.NoError(t, err)
-	clients := c.haproxy(edits...)
+	clients := proxy(c, edits...)
 	received := receive(t, clients[0])
 
 	var (
@@ -93,23 +91,25 @@ func rollingRestart(t *testing.T, edits ...string) (failures []error) {
 }
 
 // haproxy starts HAProxy in front of the nodes. It returns an HTTP/1.1 and an HTTP/2 client.
-func (c *cluster) haproxy(edits ...string) (clients [2]*client.Client) {
+func (c *cluster) haproxy(edits ...string) [2]*client.Client {
 	t, dir, addr := c.t, c.t.TempDir(), c.endpoint().API
-	cert, key := selfSigned(t)
-	write(t, dir+"/narad.pem", cert+key)
+	pair := issue()
+	write(t, dir+"/narad.pem", pair.Cert+pair.Key)
 	edits = append(edits, "bind :8443", "bind "+addr, "/etc/haproxy", dir, "log stdout", "log stderr")
 	write(t, dir+"/haproxy.cfg", c.dns.Replace(shipped(t, "haproxy.cfg", edits...)))
 	_, err := run(dir, nil, "haproxy", "-c", "-dW", "-f", "haproxy.cfg") // -dW: fail on a warning
 	require.NoError(t, err)
-	proxy := launch(t, dir, nil, "haproxy", "-db", "-f", "haproxy.cfg")
+	return clientsOf(t, launch(t, dir, nil, "haproxy", "-db", "-f", "haproxy.cfg"), addr)
+}
 
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(cert))
+// clientsOf waits for a proxy and returns two clients, of which the second prefers HTTP/2.
+func clientsOf(t *testing.T, proxy *testcluster.Process, addr string) (clients [2]*client.Client) {
 	for i := range clients {
+		var err error
 		clients[i], err = client.New("https://"+addr, client.Options{
 			Username: "admin", Password: adminPassword, Attempts: 1,
 			HTTP: &http.Client{Transport: &http.Transport{
-				TLSClientConfig:   &tls.Config{RootCAs: roots, ServerName: "narad"},
+				TLSClientConfig:   authority.ClientConfig(),
 				ForceAttemptHTTP2: i == 1, MaxIdleConnsPerHost: 16,
 			}},
 		})

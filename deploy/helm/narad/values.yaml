@@ -13,6 +13,15 @@ auth:
   adminPassword: "" # used only by the first start
   clusterSecret: ""
 
+https:
+  # A Secret with tls.crt and tls.key. With it, port 7942 serves HTTPS only. A renewed Secret needs
+  # no restart. The certificate must name the Service, and the pods if Prometheus scrapes them.
+  secret: ""
+  # These two are for the CLI inside the pods. The certificate must have this name too.
+  cliHost: localhost
+  # The Secret's key that holds the authority. Empty means a public authority.
+  caKey: ca.crt
+
 # A Secret with tls.crt, tls.key and ca.crt, for mutual TLS between nodes. Without it the nodes still
 # use TLS, and authenticate each other with the cluster secret. A renewed Secret needs no restart.
 clusterTLSSecret: ""
@@ -43,7 +52,7 @@ resources:
 terminationGracePeriodSeconds: 30
 
 service:
-  type: ClusterIP # the API is plain HTTP, so expose it only behind TLS
+  type: ClusterIP # without https.secret, expose it only behind TLS
   annotations: {}
 
 # Closes the cluster port to everything but the nodes.

@@ -67,3 +67,7 @@ securityContext:
 {{- define "narad.dataDir" -}}
 /var/lib/narad/data
 {{- end -}}
+
+{{- define "narad.scheme" -}}
+{{ if .Values.https.secret }}https{{ else }}http{{ end }}
+{{- end }}

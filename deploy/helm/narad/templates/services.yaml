@@ -9,7 +9,7 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "narad.selector" . | nindent 4 }}
   ports:
-    - {name: http, port: 7942, targetPort: http}
+    - {name: http, port: 7942, targetPort: http, appProtocol: {{ include "narad.scheme" . }}}
 ---
 # For peers and Prometheus: one DNS name per node.
 apiVersion: v1
@@ -23,5 +23,5 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "narad.selector" . | nindent 4 }}
   ports:
-    - {name: http, port: 7942, targetPort: http}
+    - {name: http, port: 7942, targetPort: http, appProtocol: {{ include "narad.scheme" . }}}
     - {name: cluster, port: 7943, targetPort: cluster}

@@ -68,6 +68,14 @@ spec:
             - {name: NARAD_CLUSTER_TLS_KEY_FILE, value: /etc/narad-tls/tls.key}
             - {name: NARAD_CLUSTER_TLS_CA_FILE, value: /etc/narad-tls/ca.crt}
             {{- end }}
+            {{- if .Values.https.secret }}
+            - {name: NARAD_HTTP_TLS_CERT_FILE, value: /etc/narad-https/tls.crt}
+            - {name: NARAD_HTTP_TLS_KEY_FILE, value: /etc/narad-https/tls.key}
+            - {name: NARAD_ADDR, value: "https://{{ .Values.https.cliHost }}:7942"}
+            {{- with .Values.https.caKey }}
+            - {name: NARAD_CACERT, value: "/etc/narad-https/{{ . }}"}
+            {{- end }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -77,12 +85,12 @@ spec:
           # /healthz responds during recovery, so a long one needs no startup probe. It ignores the
           # quorum and the disk, which a restart would not bring back.
           livenessProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http, scheme: {{ include "narad.scheme" . | upper }}}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz, port: http, scheme: {{ include "narad.scheme" . | upper }}}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
@@ -96,11 +104,18 @@ spec:
             {{- if .Values.clusterTLSSecret }}
             - {name: tls, mountPath: /etc/narad-tls, readOnly: true}
             {{- end }}
+            {{- if .Values.https.secret }}
+            - {name: https, mountPath: /etc/narad-https, readOnly: true}
+            {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
         {{- with .Values.clusterTLSSecret }}
         - name: tls
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with .Values.https.secret }}
+        - name: https
           secret: {secretName: {{ . }}, defaultMode: 0440}
         {{- end }}
   volumeClaimTemplates:
