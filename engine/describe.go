@@ -24,7 +24,7 @@ type cachedState struct {
 	open      ledger.Stats
 	openAt    env.Instant // when open was counted
 
-	head   int64 // the lowest unsettled offset when LoadStats ran
+	head   int64 // the lowest unsettled offset when LoadStats or loadHead ran
 	headMs int64 // its commit time, 0 if not known
 }
 
@@ -143,6 +143,10 @@ func (p *partition) view() private.PartitionView {
 	v := private.PartitionView{Partition: p.index, Elsewhere: !p.here(), Open: p.log != nil, Shift: p.shift}
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
+	}
+
+	if now := p.topic.settings.Load(); now.DeliveryPaused && now.RetentionMs > 0 {
+		v.PausedExpiring = p.expiring.Load()
 	}
 
 	s := p.cached

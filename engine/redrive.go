@@ -103,6 +103,9 @@ func (r *redrive) check() error {
 	if err := r.checkTracked(r.Topic); err != nil {
 		return err
 	}
+	if t, err := r.engine.topic(r.Topic); err == nil && t.settings.Load().DeliveryPaused {
+		return fmt.Errorf("%w: topic %s is paused; resume it before a redrive", ErrInvalid, r.Topic)
+	}
 	if r.To == "" {
 		return nil
 	}

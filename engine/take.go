@@ -195,6 +195,9 @@ func (p *partition) reserve(
 			return 0 // MOV-02
 		}
 		expired := p.sweepLocked(now)
+		if p.queue.deliveryPaused() {
+			return expired // PAU-01
+		}
 		if t := p.queue.tracker; t != nil && mayRefill {
 			_, refill = t.ledger.NextRefill(hw, false)
 			if refill {

@@ -26,6 +26,8 @@ type Topic struct {
 	MaxAckedAhead int
 	DeleteAcked   bool
 
+	DeliveryPaused bool // see [TopicPatch.DeliveryPaused]
+
 	// The fields below are zero in a plain topic.
 
 	Tracked          bool
@@ -58,6 +60,7 @@ func topicOf(t metastore.Topic) Topic {
 		MaxInFlight:     int(t.MaxInFlight),
 		MaxAckedAhead:   int(t.MaxAckedAhead),
 		DeleteAcked:     t.DeleteAcked,
+		DeliveryPaused:  t.DeliveryPaused,
 		Tracked:         t.Tracked,
 		Backoff:         backoff,
 		MaxDeliveries:   int(t.MaxDeliveries),
@@ -251,6 +254,12 @@ type TopicPatch struct {
 	// patch makes tracked. 0 means the default.
 	Visibility *time.Duration
 
+	// DeliveryPaused pauses or resumes the topic. Once [Engine.AlterTopic] has paused it, no lease
+	// is granted: consumes find nothing, and those that wait are served when it is resumed.
+	// Produces, replays, fan-out, existing leases and retention are unaffected. The pause survives
+	// restarts, purges and other patches.
+	DeliveryPaused *bool
+
 	Tracked *bool            // false is invalid for a topic that is or becomes tracked
 	Backoff *[]time.Duration // empty means none
 	// To remove the dead-letter topic, set MaxDeliveries to 0 and DeadLetterTopic to "".
@@ -335,6 +344,7 @@ func (patch TopicPatch) apply(t metastore.Topic) (metastore.Topic, error) {
 	}
 	after.ID = t.ID
 	after.CreatedAt = t.CreatedAt
+	after.DeliveryPaused = valueOr(patch.DeliveryPaused, t.DeliveryPaused)
 	after.ModifiedAt = t.ModifiedAt
 	if patch.modifies(t, after) {
 		after.ModifiedAt = max(patch.nowSeconds, t.ModifiedAt, t.CreatedAt) // clocks may differ

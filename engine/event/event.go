@@ -191,6 +191,12 @@ type (
 		Bytes       int64
 		Oldest      int64
 	}
+	// PausedExpiring reports that a paused partition has an unsettled message that has used three
+	// quarters of its retention. It is not repeated while that remains so.
+	PausedExpiring struct {
+		Key         base.Key
+		RetentionMs int64
+	}
 	// RetentionHeld reports that expired segments stay, because a message below the offset Below
 	// has a delay or a pause. It is not repeated while that lasts.
 	RetentionHeld struct {
@@ -316,6 +322,7 @@ func (HandleRefused) IsEvent()    {}
 func (CorruptSkipped) IsEvent()   {}
 func (FrontierJumped) IsEvent()   {}
 func (RetentionRemoved) IsEvent() {}
+func (PausedExpiring) IsEvent()   {}
 func (RetentionHeld) IsEvent()    {}
 func (RetentionFailed) IsEvent()  {}
 func (RetentionRun) IsEvent()     {}

@@ -11,6 +11,11 @@ type (
 	TopicOpened struct{ Topic metastore.Topic }
 	// TopicAltered reports settings that are durable and about to take effect.
 	TopicAltered struct{ Topic metastore.Topic }
+	// TopicPaused reports that a pause, or a resume if Paused is false, has taken effect here.
+	TopicPaused struct {
+		Name   string
+		Paused bool
+	}
 	// TopicDeleted reports that a topic has been durably deleted. Its partitions close shortly
 	// after.
 	TopicDeleted struct {
@@ -97,6 +102,7 @@ const (
 
 func (TopicOpened) IsEvent()       {}
 func (TopicAltered) IsEvent()      {}
+func (TopicPaused) IsEvent()       {}
 func (TopicDeleted) IsEvent()      {}
 func (TopicPurged) IsEvent()       {}
 func (RetireFailed) IsEvent()      {}

@@ -76,7 +76,7 @@ func (t *Topic) level() int {
 	if t.DurableLeases || t.Annotations != (Annotations{}) {
 		return LevelSQS
 	}
-	if t.DeleteAcked {
+	if t.DeleteAcked || t.DeliveryPaused {
 		return LevelQueueControls
 	}
 	return LevelMembers

@@ -23,6 +23,8 @@ type Topic struct {
 	Owner string `json:"owner,omitempty"`
 	// DeleteAcked removes messages once they are settled, without waiting for the retention.
 	DeleteAcked bool `json:"delete_acked,omitempty"`
+	// DeliveryPaused stops new leases. It is unrelated to [Pause], which stops a fan-out link.
+	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	Retry
 	Annotations
 }

@@ -48,6 +48,9 @@ type PartitionView struct {
 	OverdueMs               int64 `json:",omitzero"` // how long the first waiting message has been due
 	// LedgerFailing reports that the last attempt to write the ledger's journal or a run failed.
 	LedgerFailing bool `json:",omitzero"`
+	// PausedExpiring reports that the topic is paused and retention will soon remove unsettled
+	// messages of this partition.
+	PausedExpiring bool `json:",omitzero"`
 	// Written reports that the lease table is open and fully written to its files, though not
 	// necessarily synced.
 	Written bool

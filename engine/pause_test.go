@@ -1,0 +1,147 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/internal/private"
+)
+
+func (l *lab) alter(name string, patch TopicPatch) {
+	l.call(func(e *core) {
+		_, err := e.AlterTopic(name, patch)
+		require.NoError(l.t, err)
+	})
+}
+
+func (l *lab) requireNoLease(name string) {
+	l.call(func(e *core) {
+		_, err := e.Consume(&private.ConsumeRequest{Topic: name})
+		require.ErrorIs(l.t, err, ErrEmpty)
+		_, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: name, Partition: Pin(0)}, 10, nil)
+		require.ErrorIs(l.t, err, ErrEmpty)
+	})
+}
+
+// PAU-01, PAU-03: leases that exist work as before, and a long poll sleeps until the resume.
+func TestPauseStopsOnlyNewLeases(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Visibility: 2 * time.Second, Tracked: tracked})
+			l.produce("t", "acked", "nacked", "expired")
+			acked, nacked := l.mustConsume("t"), l.mustConsume("t")
+			l.mustConsume("t")
+
+			l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+			l.produce("t", "new")
+			l.call(func(e *core) {
+				require.NoError(t, e.Extend("t", acked.Handle))
+				require.NoError(t, e.Ack("t", acked.Handle))
+				require.NoError(t, e.Nack("t", nacked.Handle))
+			})
+			l.requireNoLease("t")
+
+			var d *Delivery
+			var err error
+			wait := l.start(func(e *core) {
+				d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 20 * time.Second})
+			})
+			l.sleep(5 * time.Second)
+			passes := count[event.PumpPass](l)
+			l.sleep(10 * time.Second)
+			require.Nil(t, d)
+			require.Equal(t, passes, count[event.PumpPass](l), "the pump is not idle")
+
+			l.alter("t", TopicPatch{DeliveryPaused: new(false)})
+			resumed := l.w.Now()
+			wait()
+			require.NoError(t, err)
+			require.Less(t, l.w.Now().Sub(resumed), 100*time.Millisecond)
+			got := []string{string(d.Payload), string(l.mustConsume("t").Payload), string(l.mustConsume("t").Payload)}
+			require.ElementsMatch(t, []string{"nacked", "expired", "new"}, got)
+			require.Equal(t, 2, count[event.TopicPaused](l))
+		})
+	}
+}
+
+// PAU-04
+func TestPauseOutlastsOtherChanges(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+		for _, change := range []func(){
+			func() { l.alter("t", TopicPatch{MaxInFlight: new(5), Tracked: new(true)}) },
+			func() { l.call(func(e *core) { _, err := e.PurgeTopic("t"); require.NoError(t, err) }) },
+			func() { l.m.PowerLoss(); l.mustBoot() },
+		} {
+			change()
+			l.produce("t", "a")
+			l.requireNoLease("t")
+		}
+		l.call(func(e *core) {
+			_, err := e.Redrive(RedriveRequest{Topic: "t"})
+			require.ErrorContains(t, err, "topic t is paused")
+		})
+		l.alter("t", TopicPatch{DeliveryPaused: new(false)})
+		l.mustConsume("t")
+	})
+}
+
+// PAU-05: the warning counts from the oldest unacked message, even if nothing has used the
+// partition since it went idle or the engine restarted.
+func TestPauseWarnsBeforeRetention(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		for _, restart := range []bool{false, true} {
+			inHours(t, func(l *lab) {
+				expiring := func() (is bool) {
+					l.call(func(e *core) {
+						v, err := e.Describe("t")
+						require.NoError(t, err)
+						require.False(t, v.Partitions[1].PausedExpiring, "an empty partition")
+						is = v.Partitions[0].PausedExpiring
+					})
+					return is
+				}
+				send := func() {
+					l.call(func(e *core) {
+						require.NoError(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: []byte("a")}))
+					})
+					l.sleep(time.Second)
+				}
+				l.mustBoot()
+				l.topic(TopicSpec{Name: "t", Partitions: 2, Retention: time.Hour, Tracked: tracked})
+				send()
+				d := l.mustConsume("t")
+				l.call(func(e *core) { require.NoError(t, e.Ack("t", d.Handle)) })
+				l.sleep(10 * time.Minute)
+				send()
+				l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+				if restart {
+					l.m.CrashProcess()
+					l.mustBoot()
+				}
+
+				l.sleep(43 * time.Minute)
+				require.False(t, expiring())
+				l.sleep(4 * time.Minute)
+				require.True(t, expiring())
+				l.sleep(5 * time.Minute)
+				require.Equal(t, 1, count[event.PausedExpiring](l))
+
+				l.alter("t", TopicPatch{Retention: new(2 * time.Hour)})
+				l.sleep(2 * time.Minute)
+				require.False(t, expiring())
+				l.sleep(40 * time.Minute)
+				require.True(t, expiring())
+				l.alter("t", TopicPatch{DeliveryPaused: new(false)})
+				require.False(t, expiring())
+				l.mustConsume("t")
+			})
+		}
+	}
+}
