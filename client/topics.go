@@ -105,6 +105,8 @@ type Topic struct {
 	SchemaVersion int             `json:"schema_version,omitempty"` // 0 if there is no schema
 	Schema        json.RawMessage `json:"schema,omitempty"`
 	Retry
+	// DeliveryPaused is set between [Client.PauseTopic] and [Client.ResumeTopic].
+	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	// Consumers is the number of consume requests waiting for a message.
 	Consumers      int              `json:"waiting_consumers,omitempty"`
 	PartitionStats []PartitionStats `json:"partition_stats,omitempty"`
@@ -125,6 +127,9 @@ type PartitionStats struct {
 	Owner         string `json:"owner_node,omitempty"`
 	Status        string `json:"status"` // "ok" or "owner_unavailable"
 	Liveness      string `json:"owner_liveness,omitempty"`
+	// PausedExpiring reports that the topic is paused, and that an unacked message has used three
+	// quarters of its retention.
+	PausedExpiring bool `json:"paused_expiring,omitempty"`
 	// Spilled is the number of accepted messages spilled while the partition is unavailable.
 	Spilled  int64 `json:"parked_messages,omitempty"`
 	*Backlog       // nil if unknown
@@ -205,6 +210,39 @@ func (c *Client) PurgeTopic(ctx context.Context, name string, o PurgeOptions) (t
 	}
 	err = c.change(ctx, op, nil, &t)
 	return t, err
+}
+
+// PauseTopic stops the delivery of a topic's messages until [Client.ResumeTopic]. Once it returns
+// nil, no node grants a new lease: consumes find nothing, and [Client.Work] idles. Produces,
+// existing leases and retention are unaffected. It needs the right to change the topic.
+//
+// If an owner of a partition does not confirm, the topic is paused but that node may still deliver;
+// see [Error.Unconfirmed]. Calling PauseTopic again checks again. An attempt with an unknown
+// outcome is not retried, because it could take effect after a later resume.
+func (c *Client) PauseTopic(ctx context.Context, name string) (Topic, error) {
+	return c.setPaused(ctx, topicPath(name, "/pause"))
+}
+
+// ResumeTopic ends a pause, and wakes the consumers that are waiting. It fails as
+// [Client.PauseTopic] does. Resuming a topic that is not paused does nothing.
+func (c *Client) ResumeTopic(ctx context.Context, name string) (Topic, error) {
+	return c.setPaused(ctx, topicPath(name, "/resume"))
+}
+
+func (c *Client) setPaused(ctx context.Context, path string) (t Topic, err error) {
+	op := call{method: http.MethodPost, path: path, want: http.StatusOK, wait: endWait, atMostOnce: true}
+	err = c.change(ctx, op, nil, &t)
+	return t, err
+}
+
+// Unconfirmed returns the nodes that did not confirm a [Client.PauseTopic] or [Client.ResumeTopic]
+// that has otherwise taken effect. It returns nil for any other error.
+func (e *Error) Unconfirmed() []string {
+	var details struct {
+		Nodes []string `json:"unconfirmed_nodes"`
+	}
+	_ = json.Unmarshal(e.Body, &details) // a proxy's body need not be JSON
+	return details.Nodes
 }
 
 // Topic describes a topic, including its partitions. It returns [ErrNotFound] if there is none.

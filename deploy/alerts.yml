@@ -102,6 +102,11 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations: {summary: 'Add consumers, or find out why they are failing: `narad_leases_ended_total` shows the causes. Set this alert''s threshold well below the retention.'}
+      - alert: A paused topic is about to lose messages
+        expr: 'max by (topic) (narad_topic_paused_expiring_partitions) > 0'
+        for: 0s
+        labels: {severity: page}
+        annotations: {summary: 'Resume the topic, or increase its retention (`narad topic edit --retention`). Its oldest unacked messages have less than a quarter of the retention left.'}
       - alert: Retention is removing unconsumed messages
         expr: 'max by (topic) (narad_consumer_dropped_messages and narad_consumer_frontier >= 0) > 0'
         for: 10m

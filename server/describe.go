@@ -22,6 +22,8 @@ type topicBody struct {
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
 	DeleteAcked   bool             `json:"delete_acked,omitempty"`
+	// DeliveryPaused is the topic's own pause. linksBody.Paused is that of the link to its parent.
+	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	metastore.Retry
 	linksBody
 }
@@ -50,6 +52,7 @@ type partitionBody struct {
 	OwnerNode       string `json:"owner_node"`
 	Status          string `json:"status"`
 	OwnerLiveness   string `json:"owner_liveness,omitempty"`
+	PausedExpiring  bool   `json:"paused_expiring,omitempty"`
 	// Spilled counts accepted messages spilled while the partition is unavailable.
 	Spilled      int64 `json:"parked_messages,omitempty"`
 	*backlogBody       // nil if unknown
@@ -76,18 +79,19 @@ type retriesBody struct {
 // topicBodyOf returns the wire form of t, without the names that the user may not see.
 func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 	return topicBody{
-		Name:          t.Name,
-		ID:            t.ID,
-		Partitions:    t.Partitions,
-		RetentionMs:   t.RetentionMs,
-		VisibilityMs:  t.VisibilityMs,
-		MaxInFlight:   t.MaxInFlight,
-		MaxAckedAhead: t.MaxAckedAhead,
-		DeleteAcked:   t.DeleteAcked,
-		CreatedAt:     t.CreatedAt,
-		Owner:         t.Owner,
-		Retry:         x.call.HideTarget(t.Retry),
-		linksBody:     x.hideLinks(linksOf(x.s.state(), t.Name)),
+		Name:           t.Name,
+		ID:             t.ID,
+		Partitions:     t.Partitions,
+		RetentionMs:    t.RetentionMs,
+		VisibilityMs:   t.VisibilityMs,
+		MaxInFlight:    t.MaxInFlight,
+		MaxAckedAhead:  t.MaxAckedAhead,
+		DeleteAcked:    t.DeleteAcked,
+		DeliveryPaused: t.DeliveryPaused,
+		CreatedAt:      t.CreatedAt,
+		Owner:          t.Owner,
+		Retry:          x.call.HideTarget(t.Retry),
+		linksBody:      x.hideLinks(linksOf(x.s.state(), t.Name)),
 	}
 }
 
@@ -149,6 +153,7 @@ func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 		OwnerNode:       cmp.Or(p.Owner, s.opts.NodeID), // a single node reports no owner
 		Status:          statusOK,
 		Spilled:         p.SpilledMessages,
+		PausedExpiring:  p.PausedExpiring,
 	}
 	switch {
 	case p.Missing != "":

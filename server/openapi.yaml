@@ -208,6 +208,32 @@ paths:
           description: The topic, with a new id.
           content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/pause:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: pauseTopic
+      tags: [topics]
+      summary: Stop delivering a topic's messages
+      description: If an owner of a partition does not confirm, the change stands, but the response is a 503 that names the node in unconfirmed_nodes.
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "200":
+          description: The topic. No node grants a new lease on it.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/resume:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: resumeTopic
+      tags: [topics]
+      summary: Deliver a paused topic's messages again
+      description: If an owner of a partition does not confirm, the change stands, but the response is a 503 that names the node in unconfirmed_nodes.
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "200":
+          description: The topic. Every node delivers its messages.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/schema:
     parameters: [{$ref: "#/components/parameters/topic"}]
     get:
@@ -656,6 +682,7 @@ components:
       required: [error]
       properties:
         error: {type: string}
+        unconfirmed_nodes: {type: array, items: {type: string}, description: The owners that did not confirm a pause or resume.}
         limit: {type: string, description: The limit that refused the request.}
         reasons: {type: array, items: {$ref: "#/components/schemas/Reason"}, description: Why a change to the cluster was refused.}
         class: {type: string, description: How a check of a remote failed.}
@@ -866,7 +893,8 @@ components:
             attach_epoch: {type: string}
             attach_offsets: {type: array, items: {type: integer, format: int64}}
             fanout_delay_ms: {type: integer, format: int64}
-            paused: {type: boolean}
+            paused: {type: boolean, description: Copying from the parent is paused.}
+            delivery_paused: {type: boolean, description: The topic is paused and grants no new lease.}
             remote: {$ref: "#/components/schemas/RemoteLink"}
     TopicPage:
       type: object
@@ -896,6 +924,7 @@ components:
         status: {type: string, description: ok or owner_unavailable. In the second case the numbers are meaningless.}
         owner_node: {type: string}
         owner_liveness: {type: string}
+        paused_expiring: {type: boolean, description: The topic is paused and an unacked message has used three quarters of its retention.}
         segments: {type: integer}
         size_bytes: {type: integer, format: int64}
         oldest_offset: {type: integer, format: int64}

@@ -152,6 +152,8 @@ func (s *Server) topicRoutes() []route {
 		{"PATCH /v1/topics/{topic}", s.patchTopic},
 		{patternDelete, s.withLongDeadline(s.deleteTopic)},
 		{"POST /v1/topics/{topic}/purge", s.withLongDeadline(s.purgeTopic)},
+		{"POST /v1/topics/{topic}/pause", s.withLongDeadline(s.setDeliveryPaused(true))},
+		{"POST /v1/topics/{topic}/resume", s.withLongDeadline(s.setDeliveryPaused(false))},
 	}
 }
 

@@ -239,15 +239,8 @@ func (s *Server) purgeTopic(x *exchange) error {
 	if err := x.onlyParams("force"); err != nil {
 		return err
 	}
-	body, err := x.body(maxAckBody)
-	if err != nil {
+	if err := x.noFields(); err != nil {
 		return err
-	}
-	// Reject any field in the body. Ignoring a filter would discard more than the client meant to.
-	if len(body) > 0 {
-		if err := decodeStrict(body, &struct{}{}); err != nil {
-			return err
-		}
 	}
 	force, err := x.flagParam("force")
 	if err != nil {
@@ -258,4 +251,31 @@ func (s *Server) purgeTopic(x *exchange) error {
 		return err
 	}
 	return x.value(http.StatusOK, x.topicBodyOf(&t))
+}
+
+// setDeliveryPaused returns the handler that pauses a topic, or the one that resumes it.
+func (s *Server) setDeliveryPaused(paused bool) handler {
+	return func(x *exchange) error {
+		if err := x.onlyParams(); err != nil {
+			return err
+		}
+		if err := x.noFields(); err != nil {
+			return err
+		}
+		t, err := x.call.SetDeliveryPaused(x.topic, paused)
+		if err != nil {
+			return err
+		}
+		return x.value(http.StatusOK, x.topicBodyOf(&t))
+	}
+}
+
+// noFields rejects any field in the body. Ignoring a filter would affect more messages than the
+// client meant to.
+func (x *exchange) noFields() error {
+	body, err := x.body(maxAckBody)
+	if err != nil || len(body) == 0 {
+		return err
+	}
+	return decodeStrict(body, &struct{}{})
 }

@@ -79,6 +79,11 @@ func (t backlogTable) row(first any, b *backlog, rest ...any) {
 
 // noteOn explains why a topic has a backlog, or returns "" if the reason is unknown.
 func noteOn(t client.Topic) string {
+	if t.DeliveryPaused {
+		expiring := func(p client.PartitionStats) bool { return p.PausedExpiring }
+		return health.PausedNote(slices.ContainsFunc(t.PartitionStats, expiring))
+	}
+
 	var reasons []string
 	for _, p := range t.PartitionStats {
 		reasons = append(reasons, whyBlocked(t, p))

@@ -136,39 +136,6 @@ func (a *app) printChildren(children []client.Child) error {
 	return t.flush()
 }
 
-func (a *app) pauseCommand() *cobra.Command {
-	var reason string
-	cmd := &cobra.Command{
-		Use:   "pause PARENT CHILD",
-		Short: "Pause copying to a child topic",
-		Args:  args(2, 2, "a parent and a child"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			body := map[string]any{"reason": reason}
-			path := childrenPath(names[0], names[1], "/pause")
-			return a.send(cmd.Context(), http.MethodPost, path, nil, body)
-		},
-	}
-	cmd.Flags().StringVar(&reason, "reason", "", "reason to show to other operators")
-	return cmd
-}
-
-func (a *app) resumeCommand() *cobra.Command {
-	var accept bool
-	cmd := &cobra.Command{
-		Use:   "resume PARENT CHILD",
-		Short: "Resume copying to a child topic",
-		Args:  args(2, 2, "a parent and a child"),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			body := map[string]any{"accept_target": accept}
-			path := childrenPath(names[0], names[1], "/resume")
-			return a.send(cmd.Context(), http.MethodPost, path, nil, body)
-		},
-	}
-	cmd.Flags().BoolVar(&accept, "accept-target", false,
-		"resume even if the remote topic was recreated")
-	return cmd
-}
-
 func (a *app) skipCommand() *cobra.Command {
 	var partition int
 	var offset int64

@@ -67,8 +67,8 @@ var examples = map[string][]string{
 	},
 	"topic detach":   {"narad topic detach orders audit"},
 	"topic children": {"narad topic children orders"},
-	"topic pause":    {"narad topic pause orders audit --reason maintenance"},
-	"topic resume":   {"narad topic resume orders audit"},
+	"topic pause":    {"narad topic pause orders", "narad topic pause orders audit --reason maintenance"},
+	"topic resume":   {"narad topic resume orders", "narad topic resume orders audit"},
 	"topic skip":     {"narad topic skip orders orders-dr --partition 2 --offset 17"},
 	"topic wait":     {"narad topic wait orders audit --lag-zero --timeout 5m"},
 

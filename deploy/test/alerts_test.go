@@ -68,6 +68,11 @@ var alertCases = map[string]struct {
 		`narad_consumer_dropped_messages{topic="unread",partition="0"}`: "9x20",
 		`narad_consumer_frontier{topic="unread",partition="0"}`:         "-1x20",
 	}},
+	"A paused topic is about to lose messages": {5, series{
+		`narad_topic_paused_expiring_partitions{instance="a",topic="t"}`:     raised,
+		`narad_topic_paused_expiring_partitions{instance="b",topic="t"}`:     raised,
+		`narad_topic_paused_expiring_partitions{instance="a",topic="young"}`: "0x20",
+	}},
 	"Consumers have skipped removed messages": {5, series{`narad_consumer_retention_skipped_messages_total{topic="t",partition="0"}`: raised}},
 	"Dead letters are arriving":               {5, series{`narad_dead_letters_total{topic="t",reason="rejected"}`: raised}},
 	"Dying messages are stuck": {10, series{

@@ -61,6 +61,7 @@ type Messages interface {
 type Topics interface {
 	CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (metastore.Topic, error)
 	AlterTopic(name string, patch engine.TopicPatch, guards ...metastore.Guard) (metastore.Topic, error)
+	SetDeliveryPaused(name string, paused bool, guards ...metastore.Guard) (metastore.Topic, error)
 	DeleteTopic(name string, guards ...metastore.Guard) error
 	PurgeTopic(name string, guards ...metastore.Guard) (metastore.Topic, error)
 	TopicStats(topic string, partition int32) (cluster.TopicStats, error)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"narad/cluster"
 	"narad/cluster/fanout"
 	"narad/engine"
 	"narad/internal/auth"
@@ -255,6 +256,33 @@ func (c *Call) precheckSchema(t *metastore.Topic, change TopicChange) error {
 
 func (c *Call) appendSchema(t *metastore.Topic, change TopicChange, guard metastore.Guard) error {
 	return c.b.schemas.append(c.client.Context(), c.tenant().Name, t, change.SchemaBase, change.Schema, guard)
+}
+
+// SetDeliveryPaused pauses or resumes a topic, and returns its settings. If some of its owners do
+// not confirm that, the change stands and the error names them in the field unconfirmed_nodes.
+func (c *Call) SetDeliveryPaused(name string, paused bool) (metastore.Topic, error) {
+	t, err := c.Managed(name)
+	if err != nil {
+		return t, err
+	}
+	t, err = c.b.queue.SetDeliveryPaused(name, paused, c.Guard)
+	unconfirmed, partly := errors.AsType[*cluster.UnconfirmedError](err)
+	if err != nil && !partly {
+		return t, err
+	}
+
+	text := "topic resumed on request"
+	if paused {
+		text = "topic paused on request"
+	}
+	if !partly {
+		c.b.opts.Logger.Info(text, "topic", name, "user", c.User())
+		return t, nil
+	}
+	c.b.opts.Logger.Warn(text, "topic", name, "user", c.User(), "unconfirmed_nodes", unconfirmed.Nodes)
+	e := Errorf(CodeChangeUncertain, "%v", unconfirmed)
+	e.Fields = map[string]any{"unconfirmed_nodes": unconfirmed.Nodes}
+	return t, e
 }
 
 // DeleteTopic deletes a topic and its messages. Unless force is set, its remote children must have

@@ -49,6 +49,15 @@ const idleFor = 10 * time.Second
 // NoConsumers is the note on a topic that is [Backlog.Idle].
 const NoConsumers = "no consumers"
 
+// PausedNote returns the note on a paused topic. expiring means that some partition has unsettled
+// messages in the last quarter of their retention.
+func PausedNote(expiring bool) string {
+	if expiring {
+		return "paused, and retention is about to remove its messages"
+	}
+	return "paused"
+}
+
 // Idle reports whether a topic's messages have been waiting without a consumer.
 func (b Backlog) Idle() bool {
 	return b.Waiting > 0 && b.Leased == 0 && b.Consumers == 0 && b.Age >= idleFor

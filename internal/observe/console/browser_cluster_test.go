@@ -118,6 +118,13 @@ func (c consoleTest) sendAndPurge() {
 	c.click("#peek-go")
 	c.shows("#peeked", `{"test": true}`)
 
+	c.click("#pause")
+	c.click("dialog [type=submit]")
+	c.shows("#pause", "Resume")
+	c.click("#pause")
+	c.click("dialog [type=submit]")
+	c.shows("#toast", "Resumed jobs.")
+
 	c.click("#purge")
 	c.do(chromedp.SendKeys(chromedp.CSS("dialog input"), "job"))
 	require.Equal(c.t, 1, c.count("dialog [type=submit]:disabled"))

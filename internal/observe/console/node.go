@@ -147,6 +147,9 @@ func describePartition(t *private.TopicView, p *private.PartitionView, ageS floa
 		First:  max(p.Committed+1, p.Oldest),
 		High:   p.HighWatermark,
 	}
+	if p.PausedExpiring {
+		s.Expiring = 1
+	}
 	switch {
 	case t.Refused != "" || p.Refused != "":
 		s.Unavailable = 1

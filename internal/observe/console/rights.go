@@ -26,3 +26,5 @@ func (may rights) consume(t *metastore.Topic) bool { return may(auth.Consume, t.
 func (may rights) produce(t *metastore.Topic) bool { return may(auth.Produce, t.Name, t.Owner) }
 
 func (may rights) purge(t *metastore.Topic) bool { return may(auth.Purge, t.Name, t.Owner) }
+
+func (may rights) manage(t *metastore.Topic) bool { return may(auth.Manage, t.Name, t.Owner) }

@@ -27,7 +27,8 @@ type figures struct {
 	Spilled     int64   `json:"spilled,omitzero"`
 	Consumers   int     `json:"consumers,omitzero"` // in a long poll
 	Bytes       int64   `json:"bytes,omitzero"`
-	AgeS        float64 `json:"age_s,omitzero"` // of the oldest unacked message
+	AgeS        float64 `json:"age_s,omitzero"`           // of the oldest unacked message
+	Expiring    int     `json:"paused_expiring,omitzero"` // paused partitions that are about to lose messages
 }
 
 func (f *figures) add(more figures) {
@@ -43,6 +44,7 @@ func (f *figures) add(more figures) {
 	f.Spilled += more.Spilled
 	f.Consumers += more.Consumers
 	f.Bytes += more.Bytes
+	f.Expiring += more.Expiring
 	f.AgeS = max(f.AgeS, more.AgeS)
 }
 
@@ -84,7 +86,8 @@ func (h *history) add(more history) {
 
 type (
 	topicStatus struct {
-		Name string `json:"name"`
+		Name   string `json:"name"`
+		Paused bool   `json:"delivery_paused,omitzero"`
 		figures
 		History history         `json:"history"`
 		Sources []string        `json:"dead_letter_sources,omitempty"` // those that the user may read
@@ -122,6 +125,7 @@ type (
 // topic adds up what the members report about a topic, or only what node reports if it is set.
 func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 	t := &topicDetail{topicStatus: topicStatus{Name: info.Name}, Parts: []partitionStatus{}}
+	t.Paused = info.DeliveryPaused
 	t.blocked = make([]string, info.Partitions)
 
 	// Any member can have consumers, and can spill messages for any partition.
@@ -230,6 +234,7 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 	t.May = map[string]bool{
 		"peek":    r.may.consume(info),
 		"send":    r.may.produce(info),
+		"pause":   r.may.manage(info),
 		"purge":   r.may.purge(info),
 		"redrive": r.may.consume(info) && slices.ContainsFunc(t.Sources, mayProduceTo),
 	}
@@ -239,6 +244,11 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 func (t *topicStatus) explain() {
 	if t.Missed > 0 {
 		t.Notes.Add(true, "%d lost to retention", t.Missed)
+	}
+	if t.Paused { // which explains any backlog
+		expiring := t.Expiring > 0
+		t.Notes.Add(expiring, "%s", health.PausedNote(expiring))
+		return
 	}
 	for _, why := range health.PartitionNotes(t.blocked) {
 		t.Notes.Add(false, "%s", why)

@@ -47,6 +47,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelInfo, "expired messages removed",
 			partitionAttrs(v.Key, "messages", v.Records, "segments", v.Segments, "bytes", v.Bytes,
 				"oldest", v.Oldest)
+	case event.PausedExpiring:
+		return slog.LevelWarn, "retention is about to remove messages of a paused topic: resume it, or increase its retention",
+			partitionAttrs(v.Key, "retention_ms", v.RetentionMs)
 	case event.RetentionHeld:
 		return slog.LevelWarn, "retention is waiting for a delayed or paused message; later messages stay on the disk too",
 			partitionAttrs(v.Key, "below_offset", v.Below)
@@ -97,6 +100,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 		return slog.LevelError, "WAL record matches no topic; keeping it",
 			[]any{"record", v.Seq, "error", v.Err}
 	case event.TopicCreated, event.TopicDeleted, event.TopicPurged, event.TopicAltered,
+		event.TopicPaused,
 		event.RetireFailed, event.DirectoryKept, event.TidyFailed:
 		return topicLine(v)
 	case dispatch.SpillBegan, dispatch.Spilled, dispatch.SpillDelivered, dispatch.SpillEnded,
@@ -155,6 +159,11 @@ func topicLine(v engine.Event) (level slog.Level, text string, attrs []any) {
 			[]any{"topic", v.Topic.Name, "id", v.Topic.ID, "partitions", v.Topic.Partitions,
 				"retention_ms", v.Topic.RetentionMs, "max_in_flight", v.Topic.MaxInFlight,
 				"max_acked_ahead", v.Topic.MaxAckedAhead}
+	case event.TopicPaused:
+		if v.Paused {
+			return slog.LevelInfo, "topic paused", []any{"topic", v.Name}
+		}
+		return slog.LevelInfo, "topic resumed", []any{"topic", v.Name}
 	case event.RetireFailed:
 		return slog.LevelError, "could not rename a deleted topic's directory; retrying",
 			[]any{"topic", v.Name, "id", v.Incarnation, "error", v.Err}

@@ -91,7 +91,11 @@ var (
 
 	descTopicBytes = describe("topic_bytes",
 		"Total size of the topic's segments on this node.", "topic")
-	descParked = describe("parked_consumers", "Consumes waiting for a message.", "topic")
+	descParked         = describe("parked_consumers", "Consumes waiting for a message.", "topic")
+	descPaused         = describe("topic_paused", "1 while the topic is paused on this node.", "topic")
+	descPausedExpiring = describe("topic_paused_expiring_partitions",
+		"Partitions of a paused topic with an unsettled message that has used three quarters of its retention.",
+		"topic")
 )
 
 // topicCollector exports the topic and partition series.
@@ -108,7 +112,7 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		descAckBad, descUnstored,
 		// Gauges.
 		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
-		descSize, descSegments, descTopicBytes, descParked,
+		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
 		// Tracked topics.
 		descDelayed, descDying, descLedgerFailing, descFailures, descDuplicates, descDeadLetters,
 		descLedgerErrors,
@@ -205,6 +209,7 @@ func collectView(
 ) {
 	name := v.Topic.Name
 	var bytes int64
+	expiring := 0
 	for i := range v.Partitions {
 		p := &v.Partitions[i]
 		partition := strconv.Itoa(int(p.Partition))
@@ -213,6 +218,9 @@ func collectView(
 			continue
 		}
 
+		if p.PausedExpiring {
+			expiring++
+		}
 		gauge(to, descInflight, float64(p.Leases), name, partition)
 		if p.LogKnown {
 			bytes += p.Bytes
@@ -241,6 +249,8 @@ func collectView(
 	}
 	gauge(to, descTopicBytes, float64(bytes), name)
 	gauge(to, descParked, float64(v.Parked), name)
+	gauge(to, descPaused, boolValue(v.Topic.DeliveryPaused), name)
+	gauge(to, descPausedExpiring, float64(expiring), name)
 }
 
 func spilledMessages(p *private.PartitionView) int64 {

@@ -295,6 +295,17 @@ func TestSeriesOfSuccessors(t *testing.T) {
 	require.Equal(t, 0.0, value(t, gather(t, r), "narad_messages_produced_total", "partition=3 topic=t"))
 }
 
+func TestPausedGauge(t *testing.T) {
+	r := newRig(t, Config{})
+	r.topic("t", 1)
+	for _, paused := range []bool{true, false} {
+		_, err := r.e.AlterTopic("t", engine.TopicPatch{DeliveryPaused: &paused})
+		require.NoError(t, err)
+		r.poll()
+		require.Equal(t, boolValue(paused), value(t, gather(t, r), "narad_topic_paused", "topic=t"))
+	}
+}
+
 // After a restart, lag is reported for partitions that have no consumer and no open log (OBS-10).
 func TestLagOfClosedPartitions(t *testing.T) {
 	r := newRig(t, Config{})

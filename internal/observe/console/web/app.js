@@ -1,7 +1,7 @@
 // The console. It polls status/data and renders one of three views, which the URL's fragment
 // selects: the cluster, a topic or a node.
 import { at, chart, draw, last, make, number, plural, point, rate, render, request, size, span, tag } from "./ui.js";
-import { forgetPeek, partitionOptions, peek, purge, redrive, send } from "./messages.js";
+import { forgetPeek, partitionOptions, pause, peek, purge, redrive, send } from "./messages.js";
 
 const everyMs = 2000;
 const staleAfterMs = 7000; // allows for the wait on an unresponsive member
@@ -193,6 +193,7 @@ function partitionTable(s, t) {
 const actions = {
   redrive: { run: redrive, label: "Redrive", needs: "the consume grant, and the produce grant on a source" },
   send: { run: send, label: "Send a message", needs: "the produce grant" },
+  pause: { run: pause, label: "Pause", paused: "Resume", needs: "ownership of the topic, or the admin grant" },
   purge: { run: purge, label: "Purge", needs: "the purge grant, or ownership of the topic" },
 };
 
@@ -210,7 +211,7 @@ function topicView(s) {
       sources?.map((source, i) => [i ? ", " : " · dead letters of ", topicLink(source)]),
     ],
     actions: Object.entries(actions).filter(([id]) => id !== "redrive" || sources).map(([id, a]) =>
-      make("button", { type: "button", id, class: id === "redrive" && "primary", disabled: !t.may[id] && "", title: !t.may[id] && "This needs " + a.needs }, a.label)),
+      make("button", { type: "button", id, class: id === "redrive" && "primary", disabled: !t.may[id] && "", title: !t.may[id] && "This needs " + a.needs }, (t.delivery_paused && a.paused) || a.label)),
     problems: [...(t.unavailable ? [{ severe: true, text: unavailable(t) }] : []), ...(t.notes ?? [])]
       .map((p) => ({ ...p, text: p.text[0].toUpperCase() + p.text.slice(1) + "." })),
     summary: [tiles(backlogTiles(t)), charts(flowCharts(s, t))],

@@ -215,6 +215,21 @@ export function redrive(topic) {
   });
 }
 
+// Pauses a topic, or resumes it if it is paused.
+export function pause(topic) {
+  const [verb, route, text] = topic.delivery_paused
+    ? ["Resume", "/resume", `Consumers receive its messages again, starting with the ${number(topic.waiting)} waiting.`]
+    : ["Pause", "/pause", "Consumers receive no more of its messages until it is resumed. Produces and acks still work" +
+      (topic.retention_ms ? ", and retention still removes old messages." : ".")];
+  return dialog({
+    title: `${verb} ${topic.name}`, verb, text, fields: [], ready: () => true,
+    async act() {
+      await request(path(topic, route), {}, { method: "POST" });
+      return `${verb}d ${topic.name}.`;
+    },
+  });
+}
+
 export function purge(topic) {
   const name = make("input", { autocomplete: "off", spellcheck: "false", autocapitalize: "off" });
   return dialog({

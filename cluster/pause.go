@@ -1,0 +1,82 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/engine"
+	"narad/internal/metastore"
+)
+
+// pauseWait is how long a pause or resume waits for the topic's owners.
+const pauseWait = 5 * time.Second
+
+// UnconfirmedError reports a pause or resume that is durable, but that some owners of the topic's
+// partitions have not confirmed. They apply it when they next hear from the leader.
+type UnconfirmedError struct {
+	Topic  string
+	Paused bool
+	Nodes  []string // sorted
+}
+
+func (e *UnconfirmedError) Error() string {
+	state, risk := "resumed", "may not be delivering its messages yet"
+	if e.Paused {
+		state, risk = "paused", "may still deliver its messages"
+	}
+	return fmt.Sprintf("topic %s is %s, but %s did not confirm that and %s; repeat the request to check again",
+		e.Topic, state, strings.Join(e.Nodes, ", "), risk)
+}
+
+// Unwrap returns [metastore.ErrUncertain].
+func (e *UnconfirmedError) Unwrap() error { return metastore.ErrUncertain }
+
+// SetDeliveryPaused pauses or resumes a topic; see [engine.TopicPatch.DeliveryPaused]. Once a pause
+// has returned nil, no node grants a lease on the topic (PAU-02). If an owner does not confirm the
+// change, the error is an [*UnconfirmedError]. Repeating the call asks the owners again.
+func (n *Node) SetDeliveryPaused(
+	name string, paused bool, guards ...metastore.Guard,
+) (metastore.Topic, error) {
+	if err := n.CatchUp(); err != nil {
+		return metastore.Topic{}, err
+	}
+	t, err := n.Engine.AlterTopic(name, engine.TopicPatch{DeliveryPaused: &paused}, guards...)
+	if err != nil || n.SingleNode() {
+		return t, err
+	}
+	if nodes := n.unconfirmedOwners(name); len(nodes) > 0 {
+		return t, &UnconfirmedError{Topic: name, Paused: paused, Nodes: nodes}
+	}
+	return t, nil
+}
+
+// unconfirmedOwners waits for a topic's owners to apply this node's current state, and returns
+// those that did not. It asks dead ones too, because one that is only cut off still serves its
+// partitions. Other members do not matter: a replica is durable, and a node learns that it has
+// become an owner only from a later state.
+func (n *Node) unconfirmedOwners(topic string) []string {
+	state, until := n.State(), n.env.Now().Add(pauseWait)
+	version := state.Sequence()
+	placement := state.Placement(topic)
+	var rest []string
+	for p := range int32(placement.Len()) {
+		if owner, _ := placement.Owner(p); owner != "" && !slices.Contains(rest, owner) {
+			rest = append(rest, owner)
+		}
+	}
+	if n.Engine.AwaitApplied(version, n.env.Now().Add(followWait)) {
+		rest = slices.DeleteFunc(rest, func(id string) bool { return id == n.ID() })
+	}
+
+	// As after any change, the members that own nothing get a moment to show it to their clients.
+	_ = n.Spread(nil)
+	rest = n.lagging(rest, version)
+	for len(rest) > 0 && n.env.Now() < until && !n.stopping.Load() {
+		n.env.Sleep(spreadRetry)
+		rest = n.lagging(rest, version)
+	}
+	slices.Sort(rest)
+	return rest
+}

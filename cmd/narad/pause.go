@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/spf13/cobra"
+)
+
+func (a *app) pauseCommand() *cobra.Command {
+	var reason string
+	cmd := &cobra.Command{
+		Use:   "pause TOPIC [CHILD]",
+		Short: "Pause a topic's deliveries, or copying to its child",
+		Long: `Stop delivering a topic's messages. Produces and acks still work, and consumers wait. Retention
+does not wait: it removes old messages from a paused topic too. If a node does not confirm the
+pause, the command names it and fails; that node may still deliver until it reaches the others.
+
+With CHILD, pause only the copying from TOPIC to that child.`,
+		Args: args(1, 2, "a topic, or a parent and a child"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if len(names) == 2 {
+				body := map[string]any{"reason": reason}
+				path := childrenPath(names[0], names[1], "/pause")
+				return a.send(cmd.Context(), http.MethodPost, path, nil, body)
+			}
+			if cmd.Flags().Changed("reason") {
+				return usagef("--reason needs a parent and a child")
+			}
+			return a.pauseTopic(cmd.Context(), names[0])
+		},
+	}
+	cmd.Flags().StringVar(&reason, "reason", "", "with CHILD: reason to show to other operators")
+	return cmd
+}
+
+func (a *app) pauseTopic(ctx context.Context, name string) error {
+	c, err := a.client()
+	if err != nil {
+		return err
+	}
+	t, err := c.PauseTopic(ctx, name)
+	if err != nil {
+		return err
+	}
+	if t.RetentionMs > 0 {
+		a.note("retention still removes messages that are older than %s", millisText(t.RetentionMs))
+	}
+	return a.print("paused topic %s\n", t.Name)
+}
+
+func (a *app) resumeCommand() *cobra.Command {
+	var accept bool
+	cmd := &cobra.Command{
+		Use:   "resume TOPIC [CHILD]",
+		Short: "Resume a topic's deliveries, or copying to its child",
+		Args:  args(1, 2, "a topic, or a parent and a child"),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if len(names) == 2 {
+				body := map[string]any{"accept_target": accept}
+				path := childrenPath(names[0], names[1], "/resume")
+				return a.send(cmd.Context(), http.MethodPost, path, nil, body)
+			}
+			if accept {
+				return usagef("--accept-target needs a parent and a child")
+			}
+			return a.resumeTopic(cmd.Context(), names[0])
+		},
+	}
+	cmd.Flags().BoolVar(&accept, "accept-target", false,
+		"with CHILD: resume even if the remote topic was recreated")
+	return cmd
+}
+
+func (a *app) resumeTopic(ctx context.Context, name string) error {
+	c, err := a.client()
+	if err != nil {
+		return err
+	}
+	t, err := c.ResumeTopic(ctx, name)
+	if err != nil {
+		return err
+	}
+	return a.print("resumed topic %s\n", t.Name)
+}
