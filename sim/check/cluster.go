@@ -50,6 +50,8 @@ type Nodes struct {
 	// freezes holds, for each frozen partition, when it froze or its source last heard from the
 	// target.
 	freezes map[metastore.PartitionEpoch]env.Instant
+
+	pausePromises map[string]pausePromise
 }
 
 // Observer lets additional checkers follow a cluster. Any function may be nil, and none may block.

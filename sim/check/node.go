@@ -49,25 +49,27 @@ type Node struct {
 	booted      env.Instant // when the current run started, and later when it began serving
 	pausedFrom  env.Instant // start of the last pause, or of the first of several close ones
 	pausedUntil env.Instant // end of the last pause
-	frozenUntil env.Instant // end of the last one of at least minFreeze
-	parts       map[engine.Key]*partition
-	order       []*partition
-	log         walShadow
-	spill       spillShadow
-	reroutes    rerouteShadow
-	outages     outages // of the current run
-	tail        walTail
-	waiters     map[topicKey]*waitShadow // of the current run
-	topics      []topicKey               // the keys of waiters, in the order of their first event
-	waitedAt    int64                    // true time of the last event about a parked request
-	producing   []response               // the produces in progress, with the times at which they began
-	accepted    []event.Accepted         // accepted records that AcceptedAs has not matched yet
-	turns       map[topicKey]*turn
-	ticks       tickShadow
-	cycle       lifecycle
-	expected    expected
-	inert       map[int64]inert   // by task
-	taken       map[int64][]taken // leases taken by consumes in progress, by task
+
+	pausePromises map[string]pausePromise // of topics, in single-node mode
+	frozenUntil   env.Instant             // end of the last one of at least minFreeze
+	parts         map[engine.Key]*partition
+	order         []*partition
+	log           walShadow
+	spill         spillShadow
+	reroutes      rerouteShadow
+	outages       outages // of the current run
+	tail          walTail
+	waiters       map[topicKey]*waitShadow // of the current run
+	topics        []topicKey               // the keys of waiters, in the order of their first event
+	waitedAt      int64                    // true time of the last event about a parked request
+	producing     []response               // the produces in progress, with the times at which they began
+	accepted      []event.Accepted         // accepted records that AcceptedAs has not matched yet
+	turns         map[topicKey]*turn
+	ticks         tickShadow
+	cycle         lifecycle
+	expected      expected
+	inert         map[int64]inert   // by task
+	taken         map[int64][]taken // leases taken by consumes in progress, by task
 
 	settling   []int64               // the tasks that are in an ack, extend or nack
 	forwarding map[int64]*forwarding // the latest of each task

@@ -214,6 +214,7 @@ func (n *Node) leased(p *partition, v event.Leased) {
 	n.Leases++
 	p.passed = 0
 	n.touched(p, v.At)
+	n.failPart(p, n.checkNotPaused(p, v))
 
 	lease := model.Lease{Nonce: int64(v.Lease.Nonce), Expiry: int64(v.Lease.Expiry)}
 	inFlight, ahead := int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead)

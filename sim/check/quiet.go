@@ -60,7 +60,7 @@ func (n *Node) Empty(topic string, partition int32, asked env.Instant) error {
 			continue
 		}
 		committed, open := p.model.Committed()
-		if !open || committed+1 >= p.model.HW || !n.serves(p) {
+		if !open || committed+1 >= p.model.HW || !n.delivers(p) {
 			continue
 		}
 		if p.model.Tracked() {

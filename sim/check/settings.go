@@ -67,9 +67,10 @@ func (n *Node) Altered(patch engine.TopicPatch, t metastore.Topic) {
 func (n *Node) altered(t metastore.Topic) {
 	n.Topic(t)
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
-	// A change of only the retry settings is not the one that Altering has announced.
-	onlyRetry := t.Tracked && settingsOf(t) == settingsOf(s.topic)
-	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !onlyRetry {
+	// A change of only the retry settings or the pause is not the one that Altering has announced.
+	pauses := t.DeliveryPaused != s.topic.DeliveryPaused
+	unannounced := (t.Tracked || pauses) && settingsOf(t) == settingsOf(s.topic)
+	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !unannounced {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {
 			n.fail(model.Violate("AVL-01",
 				"topic %s was altered from %+v to %+v, but the request was %s",

@@ -130,7 +130,8 @@ func (n *Node) tokenSpent(s *waitShadow, token event.Token) error {
 	v := token.Event
 	available := 0
 	for _, p := range n.order {
-		if p.key.Topic == token.Topic && p.topic.ID == token.Incarnation && !p.left {
+		if p.key.Topic == token.Topic && p.topic.ID == token.Incarnation && !p.left &&
+			!n.topicOf(p).DeliveryPaused {
 			if p.model.Tracked() {
 				available += p.model.MayOffer(int(p.topic.MaxInFlight), n.time())
 			} else {

@@ -523,7 +523,7 @@ func (n *Node) deadLettered(p *partition, e ledger.Entry) {
 func (n *Node) checkOnTime(p *partition, waits bool) {
 	offset, _, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
 	switch {
-	case !due || !waits || !n.serves(p) || p.gone:
+	case !due || !waits || !n.delivers(p) || p.gone:
 		p.stuckAt = 0
 	case p.stuckAt == 0 || p.stuckOffset != offset || p.stuckAt < int64(n.pausedUntil):
 		p.stuckAt = n.now()

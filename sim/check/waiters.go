@@ -180,7 +180,7 @@ func (n *Node) Quiet(monotonic env.Instant) {
 				continue
 			}
 			offset, ok := p.model.Reservable(int(p.topic.MaxInFlight), int(p.topic.MaxAckedAhead))
-			if ok && !p.model.Tracked() && n.serves(p) && s.waitsFor(p.key.Partition) {
+			if ok && !p.model.Tracked() && n.delivers(p) && s.waitsFor(p.key.Partition) {
 				n.failPart(p, model.Violate("INV-17",
 					"at quiescence, offset %d is available but %d waiters are parked (%d of them pinned)",
 					offset, shared+pinned, pinned))

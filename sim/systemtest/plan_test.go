@@ -183,6 +183,10 @@ func newPlan(seed uint64) plan {
 	if p.has("workers") {
 		p.addFreezes(rng)
 	}
+	// A stream of its own leaves the rest of each plan as it was.
+	if rand.New(rand.NewPCG(seed, 43)).IntN(3) == 0 && p.admits("pauses") {
+		p.Features = append(p.Features, "pauses") // new topics are paused and resumed
+	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p
@@ -213,6 +217,9 @@ func (p plan) admits(feature string) bool {
 		return p.Nodes > 1
 	case "imported":
 		return p.Nodes == 1 || p.has("grown")
+	case "pauses":
+		// These faults start nodes from older metadata, which lacks the pause.
+		return !slices.ContainsFunc([]string{"recover", "restore", "resurrect", "raft-rot"}, p.enables)
 	case "purges":
 		// A recovery may undo a purge. A restored volume cannot tell one from a rollback, so it
 		// quarantines the purged messages, and is degraded until an operator removes them.

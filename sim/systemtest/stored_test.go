@@ -84,6 +84,11 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 			r.purgeAndRefill(fmt.Sprint("purged-", i), pause)
 		}
 	})
+	repeat("pauses", func(i int, pause func()) {
+		if i < 3 {
+			r.pauseAndResume(fmt.Sprint("paused-", i), pause)
+		}
+	})
 	repeat("bad-changes", r.changeBadly)
 	repeat("intruder", r.intrude)
 	repeat("children", r.attachAndDetach)

@@ -112,6 +112,7 @@ func (f *clusterRun) script() {
 	f.clients.Wait()
 
 	f.heal()
+	f.nodes[0].resumeAll()
 	f.age()
 	f.drainAll()
 	if f.playScenario() {
@@ -136,6 +137,9 @@ func (f *clusterRun) startTraffic() {
 		if p.traffic != nil {
 			f.clients.Go("actor", p.traffic)
 		}
+	}
+	if f.plan.Pauses {
+		f.clients.Go("pauser", f.nodes[0].pauseLoop)
 	}
 	f.nodes[0].startTracked()
 	f.clients.Go("watch", f.watchNodes)

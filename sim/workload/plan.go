@@ -35,6 +35,7 @@ type plan struct {
 	ReadErrors  int           // failing reads of partition logs, in ppm
 	// Churn is the maximum pause between topic changes. 0 disables them.
 	Churn    time.Duration
+	Pauses   bool          // an operator pauses and resumes topics
 	FaultGap time.Duration // maximum time between disk fault periods; 0 disables them
 	Faults   []int         // indexes into faultKinds
 	Aimed    int           // individually targeted faults per period
@@ -102,14 +103,14 @@ func (p plan) String() string {
 		"files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t "+
 		"cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v "+
 		"kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t "+
-		"linger=%q habits=%+v",
+		"pauses=%t linger=%q habits=%+v",
 		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.Frame,
 		p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid,
 		p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap,
 		p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads,
 		p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot,
 		p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps,
-		p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe()
+		p.Pauses, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe()
 }
 
 // policyOf derives the scheduling policy directly from the seed, because it is needed before the

@@ -59,6 +59,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 		track(w, &p)
 		p.Annotated = profile.annotates(seed)
 	}
+	p.Pauses = profile.pauses(seed)
 	return p
 }
 

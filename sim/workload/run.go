@@ -284,6 +284,9 @@ func (r *run) startTasks() {
 		if r.plan.Churn > 0 {
 			r.clients.Go(n.name+" operator", n.operateLoop)
 		}
+		if r.plan.Pauses {
+			r.clients.Go(n.name+" pauser", n.pauseLoop)
+		}
 		if r.plan.Policy.Linger == idlePoint {
 			r.clients.Go(n.name+" returner", n.returnLoop)
 		}
@@ -329,6 +332,9 @@ func (r *run) script() {
 	r.heal()
 	if r.plan.Churn > 0 {
 		r.settleTopics()
+	}
+	for _, n := range r.nodes {
+		n.resumeAll()
 	}
 	if !r.drain() {
 		return
