@@ -35,6 +35,7 @@ var simulated = []string{
 	"internal/openfiles",
 	"internal/record",
 	"internal/routing",
+	"internal/secretbox",
 	"internal/statefile",
 	"internal/topicdir",
 	"internal/transport/rpc",
