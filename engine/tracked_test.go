@@ -93,7 +93,7 @@ func TestPoisonMessage(t *testing.T) {
 			l.apply(d, private.Action{Op: private.OpNack})
 			d = l.consumeAfter(l.w.Now(), pause)
 		}
-		require.True(t, d.Isolated)
+		require.False(t, d.Isolated, "it was only nacked")
 		letter, err := l.consume("dead", 31*time.Second)
 		require.NoError(t, err)
 		require.Equal(t, &Delivery{
@@ -249,28 +249,53 @@ func TestVisibilityPerConsume(t *testing.T) {
 	})
 }
 
-// A message's last delivery shares its batch with no other.
+// RTY-09: a last delivery shares its batch with no other, unless the owner knows that all earlier
+// ones were nacked.
 func TestLastDeliveryIsIsolated(t *testing.T) {
-	inWorld(t, func(l *lab) {
+	nack := func(l *lab, batch []*Delivery) {
+		for _, d := range batch {
+			l.apply(d, private.Action{Op: private.OpNack})
+		}
+	}
+	expire := func(l *lab, _ []*Delivery) { l.sleep(31 * time.Second) }
+	nackAndRestart := func(l *lab, batch []*Delivery) {
+		nack(l, batch)
+		l.close()
 		l.mustBoot()
-		l.retrying(3)
-		l.send(delayed(3, 0)...)
-		l.sleep(time.Second)
-		var sizes []int
-		l.call(func(e *core) {
-			for {
-				batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
-				if err != nil {
-					return
-				}
-				sizes = append(sizes, len(batch))
-				for _, d := range batch {
-					require.NoError(t, e.Nack("t", d.Handle))
-				}
+	}
+	for name, tc := range map[string]struct {
+		failures []func(*lab, []*Delivery)
+		isolated bool
+	}{
+		"only nacks":   {[]func(*lab, []*Delivery){nack, nack}, false},
+		"expiry first": {[]func(*lab, []*Delivery){expire, nack}, true},
+		"expiry last":  {[]func(*lab, []*Delivery){nack, expire}, true},
+		"forgotten":    {[]func(*lab, []*Delivery){nackAndRestart, nack}, true},
+	} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.retrying(3)
+			l.send(delayed(3, 0)...)
+			consume := func() (batch []*Delivery) {
+				l.sleep(time.Second)
+				l.call(func(e *core) {
+					var err error
+					batch, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: "t"}, 10, nil)
+					require.NoError(t, err, name)
+				})
+				return batch
 			}
+			for _, fail := range tc.failures {
+				batch := consume()
+				require.Len(t, batch, 3, name)
+				fail(l, batch)
+			}
+			last := consume()
+			require.Equal(t, 3, last[0].DeliveryCount, name)
+			require.Equal(t, tc.isolated, last[0].Isolated, name)
+			require.Equal(t, tc.isolated, len(last) == 1, name)
 		})
-		require.Equal(t, []int{3, 3, 1, 1, 1}, sizes)
-	})
+	}
 }
 
 // RTY-11, RTY-12: a produce with the same ID and user is dropped within the window, also after a

@@ -122,6 +122,9 @@ type openEntry struct {
 	offered    bool          // the current lease is on its way to a consumer, or has reached it
 	confirmed  bool          // the current lease has reached its consumer
 	adopted    bool          // the current lease is older than the ledger
+	// nacks is how many of the failures are known to be no expiries. It is not saved, so a restart,
+	// a move or a spill errs towards isolation.
+	nacks int32
 }
 
 // New returns a ledger with the entries of s that are not in settled, the state from
@@ -229,7 +232,7 @@ func (l *Ledger) add(e Entry) {
 	}
 
 	l.endLease(e.Offset)
-	l.open[e.Offset] = openEntry{Entry: e}
+	l.open[e.Offset] = openEntry{Entry: e, nacks: l.open[e.Offset].nacks}
 	switch {
 	case e.Dying != 0:
 		l.dying = append(l.dying, e.Offset)
@@ -291,11 +294,14 @@ const minIsolatingLimit = 3
 
 // Delivery returns the number of the delivery that a leased offset is about to have, from 1, and
 // whether it must be alone in its batch. A message that kills its worker takes the rest of the
-// batch with it, so the last delivery is isolated unless MaxDeliveries is too low for batching.
+// batch with it, and their leases expire. So the last delivery is isolated if an earlier one may
+// have expired, unless MaxDeliveries is too low for batching.
 func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
-	count = int(l.open[offset].Failures) + 1
+	e := l.open[offset]
+	count = int(e.Failures) + 1
 	limit := int(l.policy.MaxDeliveries)
-	return count, limit >= minIsolatingLimit && count >= limit
+	mayHaveExpired := e.nacks < e.Failures
+	return count, limit >= minIsolatingLimit && count >= limit && mayHaveExpired
 }
 
 // SetVisibility records the length of an offset's lease.
@@ -345,7 +351,7 @@ func (l *Ledger) Visibility(offset int64) time.Duration {
 func (l *Ledger) Unconfirm() {
 	for offset, e := range l.open { // order-free: each entry is updated on its own
 		if e.offered {
-			l.open[offset] = openEntry{Entry: e.Entry}
+			l.open[offset] = openEntry{Entry: e.Entry, nacks: e.nacks}
 		}
 	}
 }
@@ -368,7 +374,7 @@ func (l *Ledger) SetStalled(stalled bool) { l.stalled = stalled }
 // Expire ends a lease that has run out.
 func (l *Ledger) Expire(offset int64) {
 	if l.open[offset].confirmed && !l.stalled {
-		l.Fail(offset, inflight.Retry{})
+		l.fail(offset, inflight.Retry{})
 	} else {
 		l.Release(offset)
 	}
@@ -376,6 +382,15 @@ func (l *Ledger) Expire(offset int64) {
 
 // Fail counts a failure of a leased offset, unless r says Requeue, and schedules its next delivery.
 func (l *Ledger) Fail(offset int64, r inflight.Retry) {
+	if e := l.open[offset]; !r.Requeue && e.nacks < math.MaxInt32 {
+		e.nacks++
+		l.open[offset] = e
+	}
+	l.fail(offset, r)
+}
+
+// fail is what a nack and an expiry have in common.
+func (l *Ledger) fail(offset int64, r inflight.Retry) {
 	e := l.open[offset].Entry
 	overdue := l.IsOverdue(offset)
 	if overdue && r.Requeue && r.Pause == 0 {

@@ -102,6 +102,7 @@ func (h hop) explains(topic string, note *record.DeadLetter) bool {
 type terms struct {
 	tracked     bool // it was granted from a ledger
 	least, most int  // bounds on the message's failures
+	expired     bool // one of them is certainly an expired lease
 	undone      Cause
 	limit       int           // max_deliveries, or 0 if that has changed since
 	delivered   bool          // its owner has passed it on
@@ -273,7 +274,10 @@ func (n *Node) received(id int, d *engine.Delivery, visibility time.Duration, ba
 	case t.limit > 0 && failures >= t.limit:
 		return model.Violate("RTY-09",
 			"message %d has delivery count %d, but max_deliveries is %d", id, d.DeliveryCount, t.limit)
-	case t.limit >= 3 && d.DeliveryCount == t.limit && batch > 1:
+	case t.limit >= 3 && d.DeliveryCount == t.limit && t.expired && !d.Isolated:
+		return model.Violate("RTY-09",
+			"the last delivery of message %d is not isolated, although a lease has expired", id)
+	case d.Isolated && batch > 1:
 		return model.Violate("RTY-09", "the last delivery of message %d shares its batch with %d others", id, batch-1)
 	case visibility > 0 && t.length != visibility, visibility == 0 && t.length != t.standard:
 		return model.Violate("INV-05",

@@ -204,6 +204,7 @@ func (n *Node) leasedTracked(p *partition, v event.Leased, now model.Time) {
 		tracked:  p.model.Tracked(),
 		undone:   Cause(m.Undone),
 		limit:    p.model.Policy().MaxDeliveries,
+		expired:  m.HasExpired(),
 		began:    v.At,
 		standard: length,
 		length:   length,
@@ -353,7 +354,7 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 		case stalled:
 			n.checkStalled(p, o)
 		case t.confirmed:
-			p.model.Fail(o, model.Retry{}, now)
+			p.model.Fail(o, model.Retry{Expired: true}, now)
 		default:
 			ago := at - lease.Expiry // both are on the owner's clock
 			n.checkUncounted(p, o, t, env.Instant(now.True-ago))

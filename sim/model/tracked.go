@@ -38,6 +38,7 @@ type Retry struct {
 	Pause            time.Duration
 	HasPause, Reject bool
 	Error            string
+	Expired          bool // there was no nack: the lease ran out
 }
 
 // wait is a delay or a pause.
@@ -66,6 +67,7 @@ type progress struct {
 	pause    wait // after the last failure
 	lapsed   bool // an earlier wait may have ended beyond its retention, so this one is not awaited
 	doomed   bool // it must go to the dead-letter topic, whatever its failures
+	expired  bool // one of the failures is an expired lease
 	settled  bool
 	lastText int // index in Message.texts of the last failure's
 }
@@ -93,6 +95,9 @@ type Message struct {
 
 // Failures returns the bounds on the number of failures that the owner has counted.
 func (m *Message) Failures() (least, most int) { return m.least.failures, m.failures }
+
+// HasExpired reports whether the failures that the owner certainly remembers include an expiry.
+func (m *Message) HasExpired() bool { return m.least.expired }
 
 // MayDie reports the reasons for which the message may be dead-lettered.
 func (m *Message) MayDie() (exhausted, rejected, outlasting bool) {
@@ -252,6 +257,7 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 		pause:    wait{now, shortest},
 		lapsed:   lapsed,
 		doomed:   doomed,
+		expired:  m.least.expired || r.Expired,
 		lastText: len(m.texts),
 	}
 	// Clip, because a successor's model shares the array.
