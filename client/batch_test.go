@@ -65,12 +65,12 @@ func TestProduceBatch(t *testing.T) {
 	})
 }
 
-// If the server does not support batches, the client falls back to single messages from then on. A
+// If the server does not support batches, the client falls back to single messages for a while. A
 // 404 for an unknown topic does not trigger the fallback.
 func TestBatchFallsBack(t *testing.T) {
 	old := func(q request) reply {
 		if strings.HasSuffix(q.path, "/batch") {
-			return reply{status: 404, body: "404 page not found\n"}
+			return reply{status: 404, body: "404 page not found\n", foreign: true}
 		}
 		return reply{status: 202}
 	}
@@ -78,8 +78,11 @@ func TestBatchFallsBack(t *testing.T) {
 	virtual(t, oneNode, Options{}, old, func(t *testing.T, c *Client, tr *transport) {
 		require.NoError(t, c.ProduceBatch(t.Context(), "t", messages))
 		require.NoError(t, c.ProduceBatch(t.Context(), "t", messages))
-		require.Equal(t, 1, tr.count("/batch"))
-		require.Len(t, tr.requests, 5)
+		require.Equal(t, c.opts.Attempts, tr.count("/batch"))
+		require.Len(t, tr.requests, c.opts.Attempts+4)
+		time.Sleep(noBatchesFor)
+		require.NoError(t, c.ProduceBatch(t.Context(), "t", messages))
+		require.Equal(t, 2*c.opts.Attempts, tr.count("/batch"))
 	})
 	virtual(t, oneNode, Options{}, func(request) reply { return reply{status: 404, body: `{"error":"no topic"}`} }, func(t *testing.T, c *Client, tr *transport) {
 		require.ErrorIs(t, c.ProduceBatch(t.Context(), "t", messages), ErrNotFound)

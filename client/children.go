@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"time"
 )
 
@@ -56,8 +55,4 @@ func (c *Client) Pause(ctx context.Context, parent, child, reason string) error 
 func (c *Client) Resume(ctx context.Context, parent, child string) error {
 	op := call{method: http.MethodPost, path: childPath(parent, child) + "/resume", want: http.StatusOK}
 	return c.change(ctx, op, struct{}{}, nil)
-}
-
-func childPath(parent, child string) string {
-	return topicPath(parent, "/children/"+url.PathEscape(child))
 }

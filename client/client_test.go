@@ -45,6 +45,9 @@ func status(code int) func(http.ResponseWriter, *http.Request) { return text(cod
 
 func text(code int, body string) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) {
+		if code >= 400 {
+			w.Header().Set("X-Narad-Error-Code", "test")
+		}
 		w.WriteHeader(code)
 		io.WriteString(w, body)
 	}
@@ -62,7 +65,7 @@ func TestStatusesAndRetries(t *testing.T) {
 	}{
 		{400, ErrBadRequest, 1}, {401, ErrUnauthorized, 1}, {403, ErrForbidden, 1}, {404, ErrNotFound, 1}, {405, ErrBadRequest, 1},
 		{409, ErrExists, 1}, {410, ErrLeaseLost, 1}, {412, ErrBadRequest, 1}, {413, ErrTooLarge, 1}, {415, ErrBadRequest, 1},
-		{431, ErrBadRequest, 1}, {301, ErrBadRequest, 1}, {200, ErrBadRequest, 1},
+		{431, ErrBadRequest, 1}, {301, ErrUnavailable, 4}, {200, ErrUnavailable, 4},
 		{421, ErrUnavailable, 4}, {429, ErrTooMany, 4}, {500, ErrServer, 4}, {501, ErrServer, 4}, {502, ErrServer, 4}, {503, ErrUnavailable, 4},
 	} {
 		f := newFake(t, Options{}, text(c.status, `{"error":"the text"}`))
@@ -192,14 +195,6 @@ func TestTopicsFollowsPages(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, topics, 3)
 	require.Equal(t, "c", f.last.URL.Query().Get("page_token"))
-}
-
-func TestRedirectsAreNotFollowed(t *testing.T) {
-	f := newFake(t, Options{}, func(w http.ResponseWriter, r *http.Request) {
-		http.Redirect(w, r, "/elsewhere", http.StatusTemporaryRedirect)
-	})
-	require.ErrorIs(t, f.client.Ack(t.Context(), "t", "0:0:1"), ErrBadRequest)
-	require.Equal(t, int32(1), f.calls.Load())
 }
 
 func TestNewRejectsInvalidOptions(t *testing.T) {

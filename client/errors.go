@@ -29,7 +29,8 @@ var (
 	ErrTooLarge = errors.New("too large")
 	// ErrTooMany reports too many concurrent requests or too many failed logins.
 	ErrTooMany = errors.New("too many requests")
-	// ErrUnavailable reports that the server is temporarily unable to serve the request.
+	// ErrUnavailable reports that the server is temporarily unable to serve the request, or that
+	// something else, such as a proxy, has responded in its place.
 	ErrUnavailable = errors.New("unavailable")
 	// ErrServer reports a server failure. The operation may have taken effect.
 	ErrServer = errors.New("server error")
@@ -49,6 +50,7 @@ type Error struct {
 	Body       []byte        // response body; some errors carry extra fields
 
 	outcome   string // what the server says about the last attempt; empty from a proxy
+	foreign   bool   // the response is not recognizably Narad's
 	replay    bool   // the operation was a replay: 410 means ErrOffsetGone
 	abandoned bool   // the caller's context was cancelled
 	uncertain bool   // an earlier attempt may have taken effect
@@ -57,6 +59,13 @@ type Error struct {
 func (e *Error) Error() string {
 	if e.Status == 0 {
 		return fmt.Sprintf("no response from the server: %v", e.Cause)
+	}
+	if e.foreign && e.Status < http.StatusInternalServerError {
+		text := fmt.Sprintf("got a %d response that does not seem to be from Narad", e.Status)
+		if e.Text != "" {
+			text += ": " + e.Text
+		}
+		return text
 	}
 	if e.Text == "" {
 		return fmt.Sprintf("the server responded %d %s", e.Status, http.StatusText(e.Status))
@@ -73,6 +82,10 @@ func (e *Error) Unwrap() []error {
 }
 
 func (e *Error) kind() error {
+	temporary := e.Status >= http.StatusInternalServerError || e.Status == http.StatusTooManyRequests
+	if e.foreign && !temporary {
+		return ErrUnavailable
+	}
 	switch e.Status {
 	case 0:
 		return ErrNoResponse
@@ -110,10 +123,12 @@ func (e *Error) NotDone() bool {
 		return false
 	case e.Unsent:
 		return true
+	case e.foreign:
+		return false
 	case e.outcome != "":
 		return e.outcome == "no_effect"
 	}
-	// The response is from a proxy or an older server, so a 5xx proves nothing.
+	// The response has no outcome, as from an older server, so a 5xx proves nothing.
 	return e.Status >= 400 && e.Status < 500 && e.Status != 499
 }
 
@@ -131,9 +146,9 @@ func mayBeSettled(e *Error) bool {
 	return false
 }
 
-func isGone(e *Error) bool { return e.Status == http.StatusGone }
+func isGone(e *Error) bool { return e.Status == http.StatusGone && !e.foreign }
 
-func isAbsent(e *Error) bool { return e.Status == http.StatusNotFound }
+func isAbsent(e *Error) bool { return e.Status == http.StatusNotFound && !e.foreign }
 
 // retryable reports whether a retry may succeed.
 func retryable(err error) bool {

@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -71,9 +70,14 @@ func (k batchKey) call(buf *buffer, items [][]byte) call {
 		return batchCall(k.topic, k.query, buf.bytes)
 	}
 	buf.bytes = appendList(buf.bytes, "receipt_handles", items)
+	return leaseBatchCall(k.topic, k.query, buf.bytes, &leaseResults{n: len(items)})
+}
+
+// leaseBatchCall returns the request for an encoded batch of receipt handles.
+func leaseBatchCall(topic, query string, body []byte, results *leaseResults) call {
 	return call{
-		method: http.MethodPost, path: topicPath(k.topic, "/ack"), query: k.query,
-		kind: jsonBody, body: buf.bytes, want: http.StatusOK,
+		method: http.MethodPost, path: topicPath(topic, "/ack"), query: query,
+		kind: jsonBody, body: body, want: http.StatusOK, into: results, onLease: true,
 	}
 }
 
@@ -91,39 +95,47 @@ func appendList(dst []byte, name string, elements [][]byte) []byte {
 
 // split turns the successful response to a batch of n items into the responses that they would have
 // got alone.
-func (k batchKey) split(a response, n int) ([]response, error) {
-	if k.leases {
-		return splitResults(a, n)
+func split(op *call, a response, n int) []response {
+	if results, ok := op.into.(*leaseResults); ok {
+		return results.each
 	}
-	each := response{status: a.status, hasID: listsIDs(a, n)}
-	return slices.Repeat([]response{each}, n), nil
+	each := response{status: a.status, ok: true, hasID: listsIDs(a, n)}
+	return slices.Repeat([]response{each}, n)
 }
 
-// splitResults is [batchKey.split] for leases.
-func splitResults(a response, n int) ([]response, error) {
+// leaseResults is the decoder of a batch of n leases.
+type leaseResults struct {
+	n    int
+	each []response // what each lease would have got alone
+}
+
+func (l *leaseResults) decode(body []byte) error {
 	// Nearly always every lease has succeeded, which is much cheaper to recognize than to parse.
 	const success = `{"status":204}`
-	if bytes.Count(a.body, []byte(success)) == n && bytes.Count(a.body, []byte(`"status"`)) == n {
-		return slices.Repeat([]response{{status: http.StatusNoContent}}, n), nil
+	n := l.n
+	if bytes.Count(body, []byte(success)) == n && bytes.Count(body, []byte(`"status"`)) == n {
+		l.each = slices.Repeat([]response{{status: http.StatusNoContent, ok: true}}, n)
+		return nil
 	}
 
 	var batch struct{ Results []json.RawMessage }
-	if err := a.decode(&batch); err != nil {
-		return nil, err
+	if err := json.Unmarshal(body, &batch); err != nil {
+		return err
 	}
 	if len(batch.Results) != n {
-		return nil, fmt.Errorf("client: sent %d handles but received %d results", n, len(batch.Results))
+		return errForeign
 	}
-	responses := make([]response, n)
-	for i, body := range batch.Results {
+	l.each = make([]response, n)
+	for i, result := range batch.Results {
 		var r struct {
 			Status        int
 			Code, Outcome string
 		}
-		if err := (response{body: body}).decode(&r); err != nil {
-			return nil, err
+		if err := json.Unmarshal(result, &r); err != nil {
+			return err
 		}
-		responses[i] = response{status: r.Status, body: body, code: r.Code, outcome: r.Outcome}
+		ok := r.Status == http.StatusNoContent || r.Status == http.StatusOK
+		l.each[i] = response{status: r.Status, ok: ok, body: result, code: r.Code, outcome: r.Outcome}
 	}
-	return responses, nil
+	return nil
 }

@@ -8,8 +8,10 @@ import (
 )
 
 const (
-	// laneWidth is the number of requests that a lane has in flight before calls start to wait.
-	laneWidth = 2
+	// laneWidth is the number of requests that a lane of produces has in flight before calls start to
+	// wait. The second one keeps the disk busy. Acks wait for no disk, and merge better behind one.
+	laneWidth      = 2
+	leaseLaneWidth = 1
 	// maxHold is the longest that a call waits for the requests ahead of it. It matters only if
 	// they are slow or stuck.
 	maxHold = 20 * time.Millisecond
@@ -44,7 +46,20 @@ type laneKey struct {
 type lane struct {
 	key      laneKey
 	inFlight int
-	waiting  *group // nil unless inFlight is at least laneWidth
+	lastSent time.Time // when the newest request left
+	waiting  *group    // nil unless the lane is full
+}
+
+func (l *lane) full() bool {
+	if l.key.leases {
+		return l.inFlight >= leaseLaneWidth
+	}
+	return l.inFlight >= laneWidth
+}
+
+// stuck reports whether the lane's requests are too old to be worth waiting for.
+func (l *lane) stuck(now time.Time) bool {
+	return l.waiting == nil && now.Sub(l.lastSent) >= maxHold
 }
 
 // group is the calls that share one request.
@@ -63,10 +78,10 @@ type group struct {
 	err       error
 }
 
-// roundTrip is like [roundTripper.roundTrip], but may send op as part of a batch.
+// roundTrip is like [exchange], but may send op as part of a batch.
 func (m *merger) roundTrip(ctx context.Context, n *node, op *call) (response, error) {
 	if op.item == nil || ctx.Err() != nil {
-		return m.transport.roundTrip(ctx, n, op)
+		return exchange(ctx, m.transport, n, op)
 	}
 	key := laneKey{n, op.item.key()}
 
@@ -80,7 +95,7 @@ func (m *merger) roundTrip(ctx context.Context, n *node, op *call) (response, er
 	}
 	if g == nil {
 		defer m.leave(l)
-		return m.transport.roundTrip(ctx, n, op)
+		return exchange(ctx, m.transport, n, op)
 	}
 
 	if err := m.await(ctx, l, g, i); err != nil {
@@ -88,7 +103,7 @@ func (m *merger) roundTrip(ctx context.Context, n *node, op *call) (response, er
 	}
 	if g.refused {
 		// The reason may be another caller's message, or the size of the batch.
-		return m.transport.roundTrip(ctx, n, op)
+		return exchange(ctx, m.transport, n, op)
 	}
 	return g.responses[i], nil
 }
@@ -97,15 +112,17 @@ func (m *merger) roundTrip(ctx context.Context, n *node, op *call) (response, er
 // request and then call leave. Otherwise a copy of the encoded item becomes g.items[i], or if it is
 // nil, enter does nothing and returns no lane.
 func (m *merger) enter(key laneKey, encoded []byte) (l *lane, g *group, i int) {
+	now := time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	l = m.lanes[key]
-	if l == nil {
+	if l == nil || l.stuck(now) {
 		l = &lane{key: key}
 		m.lanes[key] = l
 	}
-	if l.inFlight < laneWidth {
+	if !l.full() {
 		l.inFlight++
+		l.lastSent = now
 		return l, nil, 0
 	}
 	if encoded == nil {
@@ -165,6 +182,7 @@ func (m *merger) dispatchLocked(l *lane) {
 	g := l.waiting
 	l.waiting = nil
 	l.inFlight++
+	l.lastSent = time.Now()
 	g.hold.Stop()
 	ctx, cancel := context.WithCancel(context.Background())
 	g.cancel = cancel
@@ -184,14 +202,14 @@ func (m *merger) send(ctx context.Context, key laneKey, g *group) {
 	defer body.free()
 	op := key.call(body, items)
 	g.encoded.free()
-	a, err := m.transport.roundTrip(ctx, key.node, &op)
+	a, err := exchange(ctx, m.transport, key.node, &op)
 
 	var responses []response
 	switch {
 	case err != nil:
-	case op.succeedsWith(a.status):
-		responses, err = key.split(a, len(items))
-	case a.asError().NotDone():
+	case a.ok:
+		responses = split(&op, a, len(items))
+	case a.asError().NotDone(), a.asError().noRoute():
 		g.refused = true
 		return
 	default:

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,7 +61,7 @@ func isBatch(q request) bool { return strings.HasSuffix(q.path, "/batch") }
 func TestMergedProducesKeepTheirFields(t *testing.T) {
 	accept := func(q request) reply {
 		ids := strings.Repeat(`,"x"`, strings.Count(q.body, `"payload"`))
-		return reply{status: 202, body: `{"ids":[` + ids[1:] + `]}`}
+		return reply{status: 202, body: `{"accepted":1,"ids":[` + ids[1:] + `]}`}
 	}
 	virtual(t, oneNode, Options{}, behindFillers(tick, accept), func(t *testing.T, c *Client, tr *transport) {
 		fillLane(t, c)
@@ -232,9 +233,7 @@ func TestMergedAcks(t *testing.T) {
 		ack := func(handle string) <-chan result {
 			return launch(func() error { return c.Ack(t.Context(), "t", handle) })
 		}
-		for range laneWidth {
-			ack("0:filler")
-		}
+		ack("0:filler")
 		ack("1:frozen")
 		done, lost, unknown := ack("0:204"), ack("0:410"), ack("0:502")
 		require.ErrorIs(t, c.Nack(t.Context(), "t", "0:204"), ErrLeaseLost, "a nack is not sent with acks")
@@ -244,5 +243,54 @@ func TestMergedAcks(t *testing.T) {
 		require.ErrorIs(t, err, ErrLeaseLost)
 		require.Equal(t, "text c", asError(err).Text+" "+asError(err).Code)
 		require.NoError(t, (<-unknown).err, "the retry finds the lease gone")
+	})
+}
+
+func TestAcksWaitBehindOneRequest(t *testing.T) {
+	respond := func(q request) reply {
+		switch {
+		case strings.Contains(q.query, "frozen"):
+			return reply{status: 204, after: time.Second}
+		case q.body == "":
+			return reply{status: 204, after: tick}
+		}
+		return reply{status: 200, body: `{"results":[{"status":204},{"status":204}]}`}
+	}
+	virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
+		ack := func(handle string) <-chan result {
+			return launch(func() error { return c.Ack(t.Context(), "t", handle) })
+		}
+		for _, r := range []<-chan result{ack("0:1"), ack("0:2"), ack("0:3")} {
+			require.Equal(t, result{nil, tick}, <-r)
+		}
+		require.Len(t, tr.requests, 2)
+
+		// Nothing waits for a request that is already late.
+		ack("1:frozen")
+		time.Sleep(maxHold)
+		require.Equal(t, result{nil, maxHold + 2*tick}, <-ack("1:1"))
+	})
+}
+
+// A throttled batch has stored nothing, so each message is stored once, after the Retry-After.
+func TestThrottledMergedProduces(t *testing.T) {
+	var stored atomic.Int32
+	respond := func(q request) reply {
+		if q.at < time.Second {
+			header := http.Header{"Retry-After": {"1"}, "X-Narad-Outcome": {"no_effect"}}
+			return reply{status: 429, header: header, after: tick}
+		}
+		stored.Add(int32(max(strings.Count(q.body, `"payload"`), 1)))
+		return reply{status: 202, after: tick}
+	}
+	virtual(t, oneNode, Options{Attempts: 2}, respond, func(t *testing.T, c *Client, _ *transport) {
+		var results []<-chan result
+		for range 50 {
+			results = append(results, launchProduce(t.Context(), c, "x"))
+		}
+		for _, r := range results {
+			require.NoError(t, (<-r).err)
+		}
+		require.EqualValues(t, 50, stored.Load())
 	})
 }

@@ -21,9 +21,17 @@ type stdTransport struct {
 	headers *headers
 }
 
+// newStdTransport returns a transport that uses a copy of client. It follows no redirects, which can
+// turn a produce into a GET, or send a DELETE to another object.
+func newStdTransport(client *http.Client, h *headers) *stdTransport {
+	own := *client
+	own.CheckRedirect = noRedirect
+	return &stdTransport{&own, h}
+}
+
 // newHTTPClient returns the default for Options.HTTP.
 func newHTTPClient(connections int, roots *x509.CertPool) *http.Client {
-	return &http.Client{CheckRedirect: noRedirect, Transport: &http.Transport{
+	return &http.Client{Transport: &http.Transport{
 		Proxy:               proxyFromEnvironment,
 		DialContext:         dialer.DialContext,
 		TLSClientConfig:     &tls.Config{RootCAs: roots},
@@ -42,11 +50,6 @@ func (t *stdTransport) closeIdle() { t.client.CloseIdleConnections() }
 
 func (t *stdTransport) roundTrip(ctx context.Context, n *node, op *call) (response, error) {
 	resp, err := t.send(ctx, n, op)
-	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" {
-		err = unsentError{err}
-	} else if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		err = unsentError{err}
-	}
 	if err != nil {
 		return response{}, err
 	}
@@ -55,9 +58,11 @@ func (t *stdTransport) roundTrip(ctx context.Context, n *node, op *call) (respon
 		op.responding()
 	}
 
-	body, err := readResponse(resp)
-	if err != nil {
-		return response{}, err
+	var body []byte
+	if op.method != http.MethodHead { // its Content-Length is that of a GET
+		if body, err = readResponse(resp); err != nil {
+			return response{}, err
+		}
 	}
 	return newResponse(resp.StatusCode, body, resp.Header.Get), nil
 }
@@ -94,17 +99,32 @@ func (t *stdTransport) send(ctx context.Context, n *node, op *call) (*http.Respo
 		waitIfSecond()
 		cancel()
 	})
-	// The hook runs again after a redirect.
-	trace := &httptrace.ClientTrace{GotFirstResponseByte: sync.OnceFunc(waitIfSecond)}
-	return t.client.Do(t.request(httptrace.WithClientTrace(detached, trace), n, op))
+	var connecting, connected atomic.Bool
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) { connecting.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+		// The hook runs again if a transport repeats the request.
+		GotFirstResponseByte: sync.OnceFunc(waitIfSecond),
+	}
+	resp, err := t.client.Do(t.request(httptrace.WithClientTrace(detached, trace), n, op))
+
+	// Without a connection nothing was sent, whether the dial, a proxy or the handshake has failed.
+	// A transport that calls no hooks shows it only by its error.
+	failed, ok := errors.AsType[*net.OpError](err)
+	dialFailed := ok && failed.Op == "dial"
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	if err != nil && !connected.Load() && (connecting.Load() || dialFailed || untrusted) {
+		err = unsentError{err}
+	}
+	return resp, err
 }
 
-// request builds a request by hand, because [http.NewRequest] would reparse the URL and copy the
-// headers.
+// request builds a request by hand, because [http.NewRequest] would reparse the URL. It copies the
+// headers, to which a cookie jar or a transport may add.
 func (t *stdTransport) request(ctx context.Context, n *node, op *call) *http.Request {
 	u := op.url(n)
 	r := &http.Request{
-		Method: op.method, URL: &u, Host: u.Host, Header: t.headers[op.kind],
+		Method: op.method, URL: &u, Host: u.Host, Header: t.headers[op.kind].Clone(),
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 	}
 	if len(op.body) > 0 {

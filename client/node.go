@@ -142,7 +142,7 @@ func isNodeFailure(err error) bool {
 		http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return true
 	}
-	return false
+	return e.foreign
 }
 
 // isAbandoned reports whether an attempt ended because its context did.

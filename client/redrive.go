@@ -45,12 +45,9 @@ func (c *Client) Redrive(
 		q.add("max", strconv.Itoa(o.Max))
 	}
 	q.addInt("partition", o.Partition)
-	a, err := c.do(ctx, call{
+	_, err = c.do(ctx, call{
 		method: http.MethodPost, path: topicPath(topic, "/redrive"), query: q.String(),
-		wait: redriveWait, want: http.StatusOK,
+		wait: redriveWait, want: http.StatusOK, into: jsonResponse{&result},
 	})
-	if err == nil {
-		err = a.decode(&result)
-	}
 	return result, err
 }

@@ -287,7 +287,7 @@ func TestRoutes(t *testing.T) {
 			return c.Call(context.Background(), http.MethodPost, "/v1/x", nil, map[string]int{"a": 1}, nil)
 		}},
 	} {
-		virtual(t, oneNode, Options{}, func(request) reply { return reply{status: c.status, body: "{}"} }, func(t *testing.T, k *Client, tr *transport) {
+		virtual(t, oneNode, Options{}, func(request) reply { return reply{status: c.status, body: `{"name":"t"}`} }, func(t *testing.T, k *Client, tr *transport) {
 			require.NoError(t, c.op(k), c.want)
 			require.Equal(t, []string{c.want}, tr.paths())
 			require.Equal(t, c.body, tr.requests[0].body)

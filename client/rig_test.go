@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"io"
+	"maps"
 	"net/http"
 	"strings"
 	"sync"
@@ -38,6 +39,21 @@ type reply struct {
 	header http.Header
 	after  time.Duration // response latency
 	err    error         // returned instead of a response
+	// foreign sends the reply as it is. Otherwise it gets what marks a response as Narad's.
+	foreign bool
+}
+
+// fromNarad fills in the code of an error, and the body of an accepted batch.
+func (a reply) fromNarad(q request) reply {
+	if a.status >= 400 {
+		header := http.Header{"X-Narad-Error-Code": {"test"}}
+		maps.Copy(header, a.header)
+		a.header = header
+	}
+	if a.status == 202 && a.body == "" && isBatch(q) {
+		a.body = `{"accepted":1}`
+	}
+	return a
 }
 
 var epoch time.Time
@@ -59,6 +75,9 @@ func (tr *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if a.err != nil {
 		return nil, a.err
+	}
+	if !a.foreign {
+		a = a.fromNarad(q)
 	}
 	return &http.Response{
 		StatusCode: a.status, Header: a.header, Body: io.NopCloser(bytes.NewReader([]byte(a.body))), ContentLength: int64(len(a.body)), Request: r,
@@ -90,7 +109,7 @@ func virtual(t *testing.T, nodes string, o Options, respond func(request) reply,
 	synctest.Test(t, func(t *testing.T) {
 		epoch = time.Now()
 		tr := &transport{respond: respond}
-		o.HTTP = &http.Client{Transport: tr, CheckRedirect: noRedirect}
+		o.HTTP = &http.Client{Transport: tr}
 		c, err := New(nodes, o)
 		require.NoError(t, err)
 		test(t, c, tr)

@@ -1,10 +1,12 @@
 package client_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,7 +34,7 @@ func serve(t *testing.T) (*client.Client, *engine.Internals) {
 
 	var sawBatch atomic.Bool
 	merged := make(chan struct{})
-	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	web := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case strings.HasSuffix(r.URL.Path, "/batch") && !sawBatch.Swap(true):
 			close(merged)
@@ -41,6 +43,8 @@ func serve(t *testing.T) (*client.Client, *engine.Internals) {
 		}
 		api.ServeHTTP(w, r)
 	}))
+	web.Config.MaxHeaderBytes = 4096 // the lowest that a server can be set to
+	web.Start()
 	t.Cleanup(web.Close)
 	c, err := client.New(web.URL, client.Options{Attempts: 1})
 	require.NoError(t, err)
@@ -98,4 +102,63 @@ func TestInvalidMessagesFailAlone(t *testing.T) {
 		calls.Go(func() { assert.ErrorIs(t, c.Produce(t.Context(), tc.m), tc.want) })
 	}
 	calls.Wait()
+}
+
+// DEL-17
+func TestConsumeReturnsExactBytes(t *testing.T) {
+	c, _ := serve(t)
+	ctx := t.Context()
+	_, err := c.CreateTopic(ctx, client.TopicSpec{Name: "t"})
+	require.NoError(t, err)
+	for _, text := range []string{
+		"{}\n", " \t[1, 2]\r\n", " 7", "null ", "null", `"a" `, "\n\"a\"", " text ", " ", "\xff ", `{"payload": 1 ,"a":2}`,
+	} {
+		m := client.Outgoing{Key: []byte(`"payload": `), Payload: []byte(text)}
+		require.NoError(t, c.ProduceBatch(ctx, "t", []client.Outgoing{m, m}))
+		one, err := c.Consume(ctx, "t", client.ConsumeOptions{Wait: time.Minute})
+		require.NoError(t, err)
+		require.Equal(t, text, string(one.Payload))
+		batch, err := c.ConsumeBatch(ctx, "t", client.ConsumeOptions{Wait: time.Minute})
+		require.NoError(t, err)
+		require.Equal(t, text, string(batch[0].Payload))
+	}
+}
+
+func TestLoneProduceTakesALongKey(t *testing.T) {
+	c, _ := serve(t)
+	_, err := c.CreateTopic(t.Context(), client.TopicSpec{Name: "t"})
+	require.NoError(t, err)
+	key := []byte(strings.Repeat("\xff", 64<<10))
+	require.NoError(t, c.Produce(t.Context(), client.Outgoing{Topic: "t", Key: key, Payload: []byte("x")}))
+	m, err := c.Consume(t.Context(), "t", client.ConsumeOptions{Wait: time.Minute})
+	require.NoError(t, err)
+	require.Equal(t, key, m.Key)
+}
+
+// Each run produces its successor and then fails once, so every successor is produced twice.
+func TestRecurringJob(t *testing.T) {
+	c, _ := serve(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := c.CreateTopic(ctx, client.TopicSpec{Name: "t", Retry: client.Retry{Tracked: true}})
+	require.NoError(t, err)
+	run := func(n int) client.Outgoing {
+		return client.Outgoing{Topic: "t", ID: fmt.Sprint(n), Payload: []byte("x"), Delay: 10 * time.Millisecond}
+	}
+	require.NoError(t, c.ProduceBatch(ctx, "t", []client.Outgoing{run(0)}))
+
+	var started []string
+	o := client.WorkOptions{Workers: 1, Wait: 50 * time.Millisecond}
+	require.NoError(t, c.Work(ctx, "t", o, func(ctx context.Context, m *client.Message) error {
+		n, _ := strconv.Atoi(m.ID)
+		assert.NoError(t, c.Produce(ctx, run(n+1)))
+		if m.DeliveryCount > 1 {
+			return nil
+		}
+		if started = append(started, m.ID); len(started) == 5 {
+			cancel()
+		}
+		return client.RetryAfter(0)
+	}))
+	require.Equal(t, []string{"0", "1", "2", "3", "4"}, started)
 }

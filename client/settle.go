@@ -126,7 +126,7 @@ func settleCall(topic, handle string, v action) call {
 	v.addParams(&q)
 	op := call{
 		method: http.MethodPost, path: topicPath(topic, "/ack"), query: q.String(),
-		want: http.StatusNoContent, item: newLeaseItem(topic, handle, v),
+		want: http.StatusNoContent, item: newLeaseItem(topic, handle, v), onLease: true,
 	}
 	if v.ends() {
 		// If a retry finds the lease gone, the attempt whose outcome is unknown probably ended it.

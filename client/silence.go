@@ -24,6 +24,9 @@ var errLeftSilentNode = errors.New("responds neither to the request nor to a hea
 // attempt makes one attempt against n, and records what it shows about the node. If mayLeave is
 // set, the caller would retry elsewhere, so the attempt fails as soon as n proves silent.
 func (c *Client) attempt(ctx context.Context, n *node, op call, mayLeave bool) (response, error) {
+	if err := checkPath(op.path); err != nil {
+		return response{}, err
+	}
 	hasQueryTimeout := op.readOnly && c.opts.QueryTimeout > 0
 	if len(c.nodes) == 1 || hasQueryTimeout {
 		a, err := c.once(ctx, n, op)

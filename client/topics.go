@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"net/url"
 	"time"
 )
 
@@ -284,17 +283,15 @@ func (c *Client) Topics(ctx context.Context) ([]Topic, error) {
 
 // get sends a GET request and decodes the response.
 func (c *Client) get(ctx context.Context, path, query string, into any) error {
-	a, err := c.do(ctx, call{
+	_, err := c.do(ctx, call{
 		method:   http.MethodGet,
 		path:     path,
 		query:    query,
 		want:     http.StatusOK,
+		into:     jsonResponse{into},
 		readOnly: true,
 	})
-	if err != nil {
-		return err
-	}
-	return a.decode(into)
+	return err
 }
 
 // delete sends a DELETE request. A 404 after an attempt with an unknown outcome counts as success.
@@ -313,11 +310,9 @@ func (c *Client) change(ctx context.Context, op call, body, into any) (err error
 		}
 		op.kind = jsonBody
 	}
-	a, err := c.do(ctx, op)
-	if err != nil || into == nil {
-		return err
+	if into != nil {
+		op.into = jsonResponse{into}
 	}
-	return a.decode(into)
+	_, err = c.do(ctx, op)
+	return err
 }
-
-func topicPath(name, verb string) string { return "/v1/topics/" + url.PathEscape(name) + verb }

@@ -15,11 +15,14 @@ import (
 
 func TestProduceToATrackedTopic(t *testing.T) {
 	old := false
-	respond := func(request) reply {
-		if old {
-			return reply{status: 202, body: `{"accepted":1}`}
+	respond := func(q request) reply {
+		switch {
+		case old:
+			return reply{status: 202}
+		case isBatch(q):
+			return reply{status: 202, body: `{"accepted":1,"ids":["a"]}`}
 		}
-		return reply{status: 202, body: `{"accepted":1,"ids":["a"]}`, header: http.Header{"X-Narad-Id": {"a"}}}
+		return reply{status: 202, header: http.Header{"X-Narad-Id": {"a"}}}
 	}
 	virtual(t, "http://a", Options{}, respond, func(t *testing.T, c *Client, tr *transport) {
 		for want, m := range map[string]Outgoing{

@@ -75,9 +75,9 @@ func newTransport(o Options, nodes []*node, roots *x509.CertPool) roundTripper {
 	h := newHeaders(o)
 	switch {
 	case o.HTTP != nil:
-		return &stdTransport{o.HTTP, h}
+		return newStdTransport(o.HTTP, h)
 	case !canProbe || slices.ContainsFunc(nodes, needsProxy):
-		return &stdTransport{newHTTPClient(o.Connections, roots), h}
+		return newStdTransport(newHTTPClient(o.Connections, roots), h)
 	}
 	return newFastTransport(nodes, h, o.Connections, roots)
 }
@@ -118,7 +118,7 @@ func newHeaders(o Options) *headers {
 // url returns the URL of the call at n.
 func (op *call) url(n *node) url.URL {
 	u := n.url
-	u.RawPath = u.Path + op.path
+	u.RawPath = u.EscapedPath() + op.path
 	if plain, err := url.PathUnescape(u.RawPath); err == nil {
 		u.Path = plain
 	}

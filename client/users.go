@@ -106,5 +106,3 @@ func (c *Client) AccessKeys(ctx context.Context, user string) (all []AccessKey, 
 func (c *Client) DeleteAccessKey(ctx context.Context, user, id string) error {
 	return c.delete(ctx, userPath(user, "/keys/"+url.PathEscape(id)), 0)
 }
-
-func userPath(name, verb string) string { return "/v1/users/" + url.PathEscape(name) + verb }

@@ -163,7 +163,6 @@ func (w *work) receive(f *fetch) {
 	w.unclaim(f)
 	w.inFlight--
 	w.terms = f.terms
-	described := f.terms != leaseTerms{} // so the URL is right
 	for _, j := range f.jobs {
 		w.accept(j)
 	}
@@ -179,7 +178,7 @@ func (w *work) receive(f *fetch) {
 	case f.err == nil:
 		w.failures = 0
 	case w.leasing.ended():
-	case retryable(f.err), described && isGatewayOutage(f.err):
+	case retryable(f.err):
 		w.opts.Report(f.err)
 		w.failures++
 		w.backoff = time.After(w.client.backoff(w.failures, asError(f.err)))

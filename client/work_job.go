@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -221,6 +220,7 @@ func (j *job) persist(a action) error {
 	c, settling := j.work.client, j.work.settling.ctx
 	op := settleCall(j.work.topic, j.handle, a)
 	op.trail = &j.trail
+	op.maxPause = j.length / 10
 	mayBeDone := false // as in Client.do
 	for tries := 1; ; tries++ {
 		ctx, cancel := context.WithTimeout(settling, max(j.renewEvery(), minLeaseTimeout))
@@ -238,7 +238,7 @@ func (j *job) persist(a action) error {
 
 		e := asError(err)
 		mayBeDone = mayBeDone || (a.ends() && mayBeSettled(e))
-		pause := min(c.backoff(tries, e), j.length/10)
+		pause := min(c.backoff(tries, e), op.maxPause)
 		if !j.stillWants(a) || !sleep(settling, pause) {
 			return err
 		}
@@ -255,14 +255,7 @@ func (j *job) stillWants(a action) bool {
 
 // isTransient reports whether a request with a deadline of its own may succeed if it is repeated.
 func isTransient(err error) bool {
-	return retryable(err) || errors.Is(err, context.DeadlineExceeded) || isGatewayOutage(err)
-}
-
-// isGatewayOutage reports whether err, on a route that is known to exist, is a proxy's way of
-// saying that it has no backend or has timed out.
-func isGatewayOutage(err error) bool {
-	e := asError(err)
-	return e.noRoute() || e.Status == http.StatusRequestTimeout
+	return retryable(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // report passes an error about the message to WorkOptions.Report.

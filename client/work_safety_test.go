@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"runtime"
 	"strings"
 	"sync"
@@ -434,10 +435,8 @@ func TestWorkLearnsOfShorterLeases(t *testing.T) {
 	})
 }
 
-// While it has no backend, an ingress may respond that it knows no such route. From the start, that
-// is more likely a wrong URL.
-func TestWorkOutlastsAGatewayWithoutARoute(t *testing.T) {
-	for _, failure := range []reply{{status: 404, body: "404 page not found\n"}, {status: 408}} {
+func TestWorkOutlastsAProxy(t *testing.T) {
+	for _, failure := range proxyReplies {
 		q := newFakeQueue()
 		respond := func(r request) reply {
 			if r.at < time.Second || (r.at > 5*time.Second && r.at < 10*time.Second) {
@@ -446,14 +445,38 @@ func TestWorkOutlastsAGatewayWithoutARoute(t *testing.T) {
 			return q.respond(r)
 		}
 		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
-			require.Error(t, c.Work(t.Context(), "t", WorkOptions{}, taking(0)))
-			time.Sleep(time.Second)
-			stop := startWork(t, c, "t", WorkOptions{}, taking(0))
+			q.addMany("t", 1) // its ack meets the second outage
+			stop := startWork(t, c, "t", WorkOptions{}, taking(4500*time.Millisecond))
 			time.Sleep(15 * time.Second)
 			q.addMany("t", 1)
-			time.Sleep(5 * time.Second)
+			time.Sleep(10 * time.Second)
 			stop()
-			require.Equal(t, 1, q.count(isAcked))
+			require.Equal(t, 2, q.count(isAcked), "%+v", failure)
+			require.Zero(t, q.count(hasFailed), "%+v", failure)
 		})
+	}
+}
+
+// One node's Retry-After outlasts the lease, whether or not there are others to ask.
+func TestRetryAfterDoesNotCostALease(t *testing.T) {
+	for _, nodes := range []string{oneNode, "http://a,http://b,http://c"} {
+		for _, status := range []int{429, 503} {
+			q := newFakeQueue()
+			var requests atomic.Int32
+			respond := func(r request) reply {
+				if strings.HasSuffix(r.path, "/ack") && requests.Add(1)%3 != 0 {
+					return reply{status: status, header: http.Header{"Retry-After": {"60"}}}
+				}
+				return q.respond(r)
+			}
+			virtual(t, nodes, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+				q.addMany("t", 1)
+				stop := startWork(t, c, "t", WorkOptions{Visibility: 3 * time.Second}, taking(10*time.Second))
+				time.Sleep(20 * time.Second)
+				stop()
+				require.Equal(t, 1, q.count(isAcked))
+				require.Zero(t, q.count(hasFailed))
+			})
+		}
 	}
 }

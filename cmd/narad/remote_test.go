@@ -140,8 +140,8 @@ func TestTwoClusters(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		if want, found := missing[string(m.Key)]; found { // consume strips whitespace around JSON
-			require.True(t, strings.TrimSpace(want) == string(m.Payload), "%.40q is %.40q", want, m.Payload)
+		if want, found := missing[string(m.Key)]; found {
+			require.True(t, want == string(m.Payload), "%.40q is %.40q", want, m.Payload)
 			delete(missing, string(m.Key))
 		}
 	}

@@ -95,3 +95,24 @@ func TestPeekFollowsAPurge(t *testing.T) {
 		t.Fatal("the new message was not printed")
 	}
 }
+
+func TestSubOutlastsAMaintenancePage(t *testing.T) {
+	h := newHandler(t)
+	var consumes atomic.Int32
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "consume") {
+			if n := consumes.Add(1); n > 1 && n <= 5 {
+				io.WriteString(w, "<html>Back soon</html>")
+				return
+			}
+		}
+		h.ServeHTTP(w, r)
+	}))
+	defer web.Close()
+	s := "--server=" + web.URL
+	require.Equal(t, 0, narad("", s, "topic", "add", "t").status)
+	require.Equal(t, 0, narad("", s, "pub", "t", "m", "--count=2").status)
+	r := narad("", s, "sub", "t", "--raw", "--count=2")
+	require.Equal(t, exitOK, r.status, r.stderr)
+	require.Equal(t, "m\nm\n", r.stdout)
+}
