@@ -12,10 +12,11 @@ import (
 // cachedState is the last known state of a partition's log and consumer state, captured when they
 // were closed or read from their files. Neither changes while closed. The caller provides locking.
 type cachedState struct {
-	log    bool // the next three fields are known
-	oldest int64
-	hw     int64
-	extent segment.Extent
+	log       bool // the next four fields are known
+	oldest    int64
+	oldestEnd int64
+	hw        int64
+	extent    segment.Extent
 
 	consumer  bool // the fields from here to openAt are known
 	committed int64
@@ -32,6 +33,7 @@ type cachedState struct {
 func (s *cachedState) noteLog(log *segment.Log) {
 	s.log = true
 	s.oldest = log.Oldest()
+	s.oldestEnd = log.OldestEnd()
 	s.hw = log.HighWatermark()
 	s.extent = log.Extent()
 }
@@ -53,6 +55,7 @@ func (s *cachedState) noteTable(q *queueState) {
 func (s *cachedState) fill(v *private.PartitionView) {
 	v.LogKnown = s.log
 	v.Oldest = s.oldest
+	v.OldestEnd = s.oldestEnd
 	v.HighWatermark = s.hw
 	v.Segments = s.extent.Segments
 	v.Bytes = s.extent.Bytes
@@ -162,6 +165,7 @@ func (p *partition) view() private.PartitionView {
 		}
 	}
 	s.fill(&v)
+	p.fillPin(&v)
 	if v.Waiting > 0 { // messages keep waiting while the partition is closed
 		v.OverdueMs = s.open.OverdueMs + p.topic.engine.env.Now().Sub(s.openAt).Milliseconds()
 	}

@@ -34,10 +34,12 @@ func (e *core) startSweeper() {
 	})
 }
 
-// sweep does the work that no request triggers: it expires leases, retries refused partitions, and
-// drops stale waiters and queue states.
+// sweep does the work that no request triggers: it expires leases, retries refused partitions,
+// drops stale waiters and queue states, and wakes the reclaimer.
 func (e *core) sweep() {
+	reclaim := false
 	for _, t := range e.allTopics() {
+		reclaim = reclaim || t.settings.Load().DeleteAcked
 		for _, part := range t.partitions() {
 			part.sweep()
 		}
@@ -45,6 +47,9 @@ func (e *core) sweep() {
 		t.waiting.Sweep()
 	}
 	e.queueStates.sweep()
+	if reclaim {
+		e.wakeReclaimer()
+	}
 }
 
 func (p *partition) sweep() {

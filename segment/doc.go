@@ -34,7 +34,7 @@
 //	    different frame at the recorded end, it rejects the log. No crash, failed commit or
 //	    failed sync produces that state.
 //	G11 Each record that came from a WAL can be found by its origin (Stored). Retention keeps
-//	    records that may still be resent (Options.MayResend).
+//	    records that may still be resent (Options.MayResend); RemoveWhile leaves that to its caller.
 //
 // # On-disk format
 //

@@ -37,6 +37,7 @@ type (
 		Bytes    int64
 		Oldest   int64
 		LastMs   int64 // commit time of the newest removed record, in Unix milliseconds
+		Early    bool  // by RemoveWhile, not because of their age
 	}
 	// Poisoned reports that the log rejects commits until it is reopened.
 	Poisoned struct{ Err error }

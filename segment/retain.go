@@ -46,6 +46,11 @@ type Keep func(end int64) (bool, error)
 // first. If keep returns true, that segment and all later ones stay. If it fails, RetainUnless
 // returns its error. keep may be nil. It may read the log, but must not close it.
 func (l *Log) RetainUnless(cutoffMs int64, keep Keep) (Retained, error) {
+	return l.remove(func(r *Retained) error { return l.retain(cutoffMs, keep, r) })
+}
+
+// remove runs do, which removes segments, while the log is open and no other removal runs.
+func (l *Log) remove(do func(*Retained) error) (Retained, error) {
 	l.retaining.Lock()
 	defer l.retaining.Unlock()
 	l.mu.Lock()
@@ -58,7 +63,7 @@ func (l *Log) RetainUnless(cutoffMs int64, keep Keep) (Retained, error) {
 	defer l.leave()
 
 	var r Retained
-	err := l.retain(cutoffMs, keep, &r)
+	err := do(&r)
 	r.Oldest = l.oldest.Load()
 	if err != nil {
 		return r, fmt.Errorf("segment: retain: %w", err)
@@ -152,7 +157,11 @@ func (l *Log) removeExpired(cutoff int64, keep Keep, r *Retained) error {
 		return nil
 	}
 
-	v := l.detach(n, newest)
+	return l.finishRemoval(l.detach(n, newest), r)
+}
+
+// finishRemoval reports detached segments, adds them to r and deletes their files.
+func (l *Log) finishRemoval(v Removed, r *Retained) error {
 	r.Segments += v.Segments
 	r.Records += v.Records
 	r.Bytes += v.Bytes

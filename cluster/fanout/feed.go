@@ -223,6 +223,11 @@ func (d *feed) firstCursor(
 		c.Next = log.Oldest
 	}
 
+	// Messages that came and went while the link was being attached were never owed to the child.
+	if t, _ := s.Topic(d.at.Topic); t.DeleteAcked && !saved {
+		c.Next = max(c.Next, log.Oldest)
+	}
+
 	name := Cursor{d.at, l.Child, l.Epoch}
 	// An older metastore may lack partitions of the child, and copies for them would fail forever.
 	if now := layoutOf(s, name); max(c.Layout.Partitions, c.Grown.Partitions) > now.Partitions {
@@ -285,9 +290,15 @@ func (d *feed) save() error {
 	defer d.saving.Unlock()
 	d.mu.Lock()
 	file := d.fileLocked()
+	sources := make([]uint32, len(d.workers))
+	for i, w := range d.workers {
+		if sink, local := w.sink.(*localSink); local {
+			sources[i] = sink.source
+		}
+	}
 	d.unsaved = false // before the write, so that a cursor that moves during it is saved later
 	d.mu.Unlock()
-	err := d.fanout.engine.InDirectory(d.at, file.Write)
+	err := d.fanout.engine.SaveCursors(d.at, file, sources)
 	if err != nil {
 		d.mu.Lock()
 		d.unsaved = true

@@ -197,6 +197,10 @@ type (
 		Key         base.Key
 		RetentionMs int64
 	}
+	// Reclaimed reports that settled segments were removed from a topic that deletes acked messages.
+	Reclaimed RetentionRemoved
+	// ReclaimFailed reports that settled segments could not be examined or removed. It is retried.
+	ReclaimFailed RetentionFailed
 	// RetentionHeld reports that expired segments stay, because a message below the offset Below
 	// has a delay or a pause. It is not repeated while that lasts.
 	RetentionHeld struct {
@@ -323,6 +327,8 @@ func (CorruptSkipped) IsEvent()   {}
 func (FrontierJumped) IsEvent()   {}
 func (RetentionRemoved) IsEvent() {}
 func (PausedExpiring) IsEvent()   {}
+func (Reclaimed) IsEvent()        {}
+func (ReclaimFailed) IsEvent()    {}
 func (RetentionHeld) IsEvent()    {}
 func (RetentionFailed) IsEvent()  {}
 func (RetentionRun) IsEvent()     {}

@@ -26,10 +26,11 @@ type PartitionView struct {
 
 	Shift age.Shift // corrects the commit times of records moved here from another node
 
-	// LogKnown reports whether the following five fields are valid. They are once the log has been
+	// LogKnown reports whether the following six fields are valid. They are once the log has been
 	// opened in this run.
 	LogKnown      bool
 	Oldest        int64 // lowest retained offset
+	OldestEnd     int64 `json:"-"` // the offset after the oldest segment
 	HighWatermark int64 // the next offset
 	Segments      int
 	Bytes         int64
@@ -54,6 +55,11 @@ type PartitionView struct {
 	// Written reports that the lease table is open and fully written to its files, though not
 	// necessarily synced.
 	Written bool
+
+	// PinnedBytes estimates the size of the acked messages that are still on disk, in a topic that
+	// deletes them. Unless it is 0, Pin says why.
+	PinnedBytes int64   `json:",omitzero"`
+	Pin         DiskPin `json:",omitzero"`
 
 	// Spilled describes the spill log that holds messages while the partition is unavailable, or is
 	// nil.

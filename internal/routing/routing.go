@@ -45,6 +45,9 @@ type Cluster interface {
 	// MembershipValid reports whether the node's membership lease is valid, which guarantees that
 	// it knows of every acknowledged deletion and purge.
 	MembershipValid() bool
+	// Senders asks every other member for its report, and waits about two seconds at most. If one
+	// does not respond, it returns that member's name, and the reports are invalid.
+	Senders() (reports []Senders, silent string)
 }
 
 // AddressOf returns a partition's address, which is the same in every epoch.

@@ -53,6 +53,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.RetentionHeld:
 		return slog.LevelWarn, "retention is waiting for a delayed or paused message; later messages stay on the disk too",
 			partitionAttrs(v.Key, "below_offset", v.Below)
+	case event.ReclaimFailed:
+		return slog.LevelWarn, "could not remove acked messages; retrying",
+			partitionAttrs(v.Key, "error", v.Err)
 	case event.RetentionFailed:
 		return slog.LevelWarn, "could not remove expired messages; retrying",
 			partitionAttrs(v.Key, "error", v.Err)

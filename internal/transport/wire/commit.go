@@ -11,6 +11,9 @@ import (
 // OpCommit stores accepted messages at their partition's owner: [Commit] → [Committed].
 var OpCommit = newOp(20, "commit")
 
+// OpSenders asks what a node may still send to partitions: nothing → [Report].
+var OpSenders = newOp(27, "senders")
+
 // MaxCommitRecords bounds the records of one commit.
 const MaxCommitRecords = 1 << 16
 

@@ -1,0 +1,292 @@
+package engine
+
+import (
+	"math"
+	"time"
+
+	"narad/committer"
+	"narad/engine/event"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/segment"
+)
+
+// The reclaimer removes the segments of topics with DeleteAcked, oldest first. A segment goes when
+//
+//   - the frontier in a synced consumer.ahead has passed it (RCL-01),
+//   - the saved cursor of every child has passed it, and the partition is not moving (RCL-03),
+//   - no sender can resend one of its records (senders.go), and
+//   - deduplication does not need it (reclaim_dedup.go).
+//
+// All of this is learned anew in each run, from writes that the run has itself made durable, so the
+// reclaimer has no file. The sweeper starts it, so an engine without such a topic has no task for it.
+
+const (
+	// The active segment is sealed early if it is settled and has been quiet for sealAfter, or if
+	// consumers are within it and it has sealBytes. Only a log's sole segment is sealed, so a pinned
+	// partition rolls no more often than any other (RCL-06).
+	sealAfter = 5 * time.Second
+	sealBytes = 4 << 20
+	// reclaimBackoff is the pause after a failure.
+	reclaimBackoff = 10 * time.Second
+)
+
+// reclaimState is what the reclaimer remembers about a partition's open log.
+type reclaimState struct {
+	log      *segment.Log
+	openedAt int64 // the high watermark when the reclaimer first saw log
+
+	end        int64       // the high watermark in the last round
+	quietSince env.Instant // when that last changed
+
+	last    idempotentRecord // of the segment examined last
+	flush   *flush           // in progress, or nil
+	flushed int64            // the last flush has released the offsets below this
+
+	retryAt env.Instant // after a failure
+}
+
+// wakeReclaimer runs a round of the reclaimer. Only the sweeper calls it.
+func (e *core) wakeReclaimer() {
+	if e.reclaimer == nil {
+		e.reclaimer = e.env.NewLoop()
+		e.reclaimer.Start("reclaimer", e.reclaim)
+	}
+	e.reclaimer.Wake()
+}
+
+// stopReclaimer must follow the end of the sweeper.
+func (e *core) stopReclaimer() {
+	if e.reclaimer != nil {
+		e.reclaimer.Stop()
+	}
+}
+
+// reclaim is one round. It reads the frontiers before it surveys the senders, so that each report
+// is newer than the records that it releases.
+func (e *core) reclaim() env.Instant {
+	type candidate struct {
+		p       *partition
+		settled int64
+	}
+	var candidates []candidate
+	for _, t := range e.allTopics() {
+		if !t.settings.Load().DeleteAcked {
+			continue
+		}
+		for _, p := range t.partitions() {
+			if e.gate.isClosed() || !p.phase().HasFiles() || e.env.Now() < p.reclaiming.retryAt {
+				continue
+			}
+			settled, pin, err := p.prepareReclaim()
+			if settled > 0 {
+				candidates = append(candidates, candidate{p, settled})
+			} else {
+				p.noteReclaim(pin, err)
+			}
+		}
+	}
+	if len(candidates) == 0 {
+		return env.Forever
+	}
+
+	s, pin := e.survey()
+	for _, c := range candidates {
+		if pin.By != "" {
+			c.p.noteReclaim(pin, nil)
+		} else if !e.gate.isClosed() {
+			c.p.noteReclaim(c.p.reclaim(s, c.settled))
+		}
+	}
+	return env.Forever
+}
+
+// prepareReclaim seals the active segment if that is due. If the oldest segment is sealed and may
+// go as far as this node knows, it returns the offset below which all is durably settled.
+// Otherwise it returns 0, and the pin if it is not just the consumers.
+func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err error) {
+	e, r := p.topic.engine, &p.reclaiming
+	if err := p.loadStats(); err != nil {
+		return 0, pin, err
+	}
+	v := p.view()
+	consumed := v.LogKnown && v.ConsumerKnown && v.Committed >= v.Oldest
+	oldestSettled := v.Committed+1 >= v.OldestEnd
+	large := v.Open && v.Segments == 1 && v.Bytes >= sealBytes
+	if !consumed || (!oldestSettled && !large) {
+		return 0, pin, nil // the partition may stay closed, or go idle
+	}
+	if pin = p.movePin(e.meta.State()); pin.By != "" {
+		return 0, pin, nil
+	}
+
+	p.stamp(e.env.Now()) // it stays open until the segment has gone
+	log, err := p.open()
+	if err != nil {
+		return 0, pin, err
+	}
+	end := log.HighWatermark()
+	if r.log != log {
+		*r = reclaimState{log: log, openedAt: end}
+	}
+	if r.end != end {
+		r.end, r.quietSince = end, e.env.Now()
+	}
+	settled = p.durablySettled()
+
+	quiet := e.env.Now().Sub(r.quietSince) >= sealAfter
+	if log.Extent().Segments == 1 && (large || quiet) {
+		if err := log.Seal(); err != nil {
+			return 0, pin, err
+		}
+	}
+	copied := p.durablyCopied(e.meta.State())
+	switch oldestEnd := log.OldestEnd(); {
+	case log.Extent().Segments == 1 || settled < oldestEnd:
+		return 0, pin, nil
+	case copied < oldestEnd:
+		return 0, private.DiskPin{By: private.PinChild}, nil
+	}
+	return settled, pin, nil
+}
+
+// durablySettled returns the offset below which no crash can bring a message back.
+func (p *partition) durablySettled() int64 {
+	p.queue.mu.Lock()
+	open := p.queue.holder == p
+	settled := p.queue.durable
+	p.queue.mu.Unlock()
+	if !open {
+		return 0
+	}
+	if settled == 0 {
+		// A recovered frontier may be only in the page cache, and no ack may come to have it synced.
+		p.topic.engine.committer.Dirty(p.key)
+	}
+	return settled
+}
+
+// writtenOut records a durable frontier. Dropping a lease table waits for its writeouts, so v is
+// never credited to a later table.
+func (e *core) writtenOut(v committer.WrittenOut) {
+	q := e.queueStates.at(v.Key)
+	if q == nil || v.Err != nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.table != nil {
+		q.durable = v.Committed + 1
+	}
+}
+
+// durablyCopied returns the offset below which no child will read the log again.
+func (p *partition) durablyCopied(s *metastore.State) int64 {
+	copied := int64(math.MaxInt64)
+	for _, l := range s.Children(p.key.Topic) {
+		c, _ := p.savedCursor(l) // a link without one holds everything
+		copied = min(copied, c.next)
+	}
+	return copied
+}
+
+// movePin returns a pin if a target may be copying the partition.
+func (p *partition) movePin(s *metastore.State) private.DiskPin {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	if p.permit != env.Forever || p.halted() || s.Placement(p.key.Topic).Of(p.index).Target != "" {
+		return private.DiskPin{By: private.PinMove}
+	}
+	return private.DiskPin{}
+}
+
+// reclaim removes the segments below settled that nothing needs, and returns what holds the next.
+func (p *partition) reclaim(s survey, settled int64) (pin private.DiskPin, err error) {
+	e, r := p.topic.engine, &p.reclaiming
+	if t, _ := s.state.Topic(p.key.Topic); t.ID != p.topic.info.ID || !t.DeleteAcked {
+		return pin, nil
+	}
+	r.advanceFlush(p.key.Topic, s, min(settled, p.durablyCopied(s.state)))
+
+	removed, err := r.log.RemoveWhile(func(span segment.Span) (unneeded bool, err error) {
+		if span.End > settled {
+			return false, nil
+		}
+		pin, err = p.pinOf(s, span, settled)
+		return pin.By == "", err
+	})
+	if removed.Segments > 0 {
+		e.emit(event.Reclaimed{
+			Key:         p.key,
+			Incarnation: p.topic.info.ID,
+			Segments:    removed.Segments,
+			Records:     removed.Records,
+			Bytes:       removed.Bytes,
+			Oldest:      removed.Oldest,
+		})
+	}
+	return pin, err
+}
+
+// pinOf returns what still needs a settled segment, if anything does.
+func (p *partition) pinOf(s survey, span segment.Span, settled int64) (private.DiskPin, error) {
+	state := p.topic.engine.meta.State() // a link or a move may have begun since the survey
+	if pin := p.movePin(state); pin.By != "" {
+		return pin, nil
+	}
+	copied := p.durablyCopied(state)
+	if copied < span.End {
+		return private.DiskPin{By: private.PinChild}, nil
+	}
+	if pin := s.resender(p.key.Topic, span.Sources); pin.By != "" {
+		return pin, nil
+	}
+	if needed, err := p.reclaiming.dedupNeeds(p, s, span, min(settled, copied)); needed || err != nil {
+		return private.DiskPin{By: private.PinDedup}, err
+	}
+	return private.DiskPin{}, nil
+}
+
+// noteReclaim publishes the outcome of a round.
+func (p *partition) noteReclaim(pin private.DiskPin, err error) {
+	e, r := p.topic.engine, &p.reclaiming
+	if isRefusal(err) && !transient(err) && p.phase().HasFiles() {
+		pin = private.DiskPin{By: private.PinError}
+		r.retryAt = e.env.Now().Add(reclaimBackoff)
+		e.emit(event.ReclaimFailed{Key: p.key, Err: err})
+		if r.log != nil && r.log.Err() != nil {
+			p.dropLog(r.log)
+		}
+	}
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.pin = pin
+	if r.log != p.log {
+		*r = reclaimState{retryAt: r.retryAt} // let go of a closed log
+	}
+}
+
+// fillPin completes a view with the acked messages that are still on disk. Their size and its cause
+// come from the same snapshot, so there is never one without the other (RCL-07). It requires
+// p.queue.mu.
+func (p *partition) fillPin(v *private.PartitionView) {
+	stored := v.HighWatermark - v.Oldest
+	if !p.topic.settings.Load().DeleteAcked || !v.ConsumerKnown || stored == 0 {
+		return
+	}
+	open := v.HighWatermark - max(v.Committed+1, v.Oldest) - int64(v.AckedAhead)
+	if v.Tracked {
+		open = v.Waiting + v.Delayed + v.Dying + int64(v.Leases)
+	}
+	v.PinnedBytes = int64(float64(v.Bytes) * float64(max(stored-open, 0)) / float64(stored))
+	switch {
+	case v.PinnedBytes == 0:
+	case p.pin.By != "":
+		v.Pin = p.pin
+	case v.Committed+1 < v.OldestEnd:
+		v.Pin.By = private.PinUnacked
+	default:
+		v.Pin.By = private.PinPending
+	}
+}

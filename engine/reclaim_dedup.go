@@ -1,0 +1,157 @@
+package engine
+
+import (
+	"cmp"
+
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/segment"
+)
+
+// A repeat is dropped only if its original can be read: when the repeat is committed, when the
+// intake examines it, and when it is copied to a child. A segment with idempotent records therefore
+// stays until no repeat of them is left anywhere (RCL-05). That is so once DedupRecords later
+// records are settled and copied too, or once their window has ended and a flush has followed it.
+
+// flush waits out the window of the records below an offset, and then follows the messages that were
+// accepted by then on their way: out of every WAL, out of the parent if there is one, and through
+// this partition. Each stage starts in a later survey than the one that ended the stage before,
+// because reports are not simultaneous.
+//
+// The window is measured on the monotonic clock, and so starts again after a restart. Commit times
+// would not do: a wall clock that was once ahead leaves them in the future.
+type flush struct {
+	below int64
+	began env.Instant
+	stage flushStage
+	goals map[uint32]uint64 // by source: its end when the stage first saw it
+	end   int64             // the high watermark when flushLog began
+}
+
+type flushStage int
+
+const (
+	flushWindow flushStage = iota
+	flushWALs
+	flushParent
+	flushLog
+)
+
+// idempotentRecord describes the last idempotent record of a segment.
+type idempotentRecord struct {
+	segmentEnd int64
+	found      bool
+	offset     int64
+	records    int64 // the DedupRecords that it was accepted under
+}
+
+// dedupReach returns the widest limits that a repeat accepted now could bring to a topic.
+func dedupReach(s *metastore.State, name string) (windowMs, records int64) {
+	t, _ := s.Topic(name)
+	own := dedupOf(&t, AnyPartition)
+	parent, isChild := s.Topic(s.Parent(name))
+	if !isChild {
+		return own.WindowMs, own.Records
+	}
+	// The records of all the parent's partitions may come between two copies.
+	copied := dedupOf(&parent, AnyPartition)
+	copies := max(copied.Records*int64(parent.Partitions), metastore.DefaultDedupRecords)
+	return max(own.WindowMs, copied.WindowMs), max(own.Records, min(copies, metastore.MaxDedupRecords))
+}
+
+// dedupNeeds reports whether a repeat may still need a record of the segment. Everything below
+// limit is durably settled and copied. It starts the flush that will release the segment.
+func (r *reclaimState) dedupNeeds(p *partition, s survey, span segment.Span, limit int64) (bool, error) {
+	last, err := r.lastIdempotent(p, span)
+	if err != nil || !last.found || last.offset < r.flushed {
+		return false, err
+	}
+	_, records := dedupReach(s.state, p.key.Topic)
+	if limit-last.offset > max(records, last.records) {
+		return false, nil
+	}
+
+	if r.flush == nil {
+		r.flush = &flush{below: r.log.HighWatermark()}
+		r.flush.began = p.topic.engine.env.Now() // after those records were accepted
+	}
+	return true, nil
+}
+
+// lastIdempotent searches a segment backwards, and remembers the result for the next round.
+func (r *reclaimState) lastIdempotent(p *partition, span segment.Span) (idempotentRecord, error) {
+	if r.last.segmentEnd == span.End {
+		return r.last, nil
+	}
+	p.queue.mu.Lock()
+	noneSinceOpen := p.log == r.log && p.dedup.Load() == nil
+	p.queue.mu.Unlock()
+	end := span.End
+	if noneSinceOpen {
+		end = min(end, r.openedAt)
+	}
+
+	last := idempotentRecord{segmentEnd: span.End}
+	for offset := end - 1; offset >= span.Base && p.tracked(); offset-- {
+		if p.topic.engine.gate.isClosed() {
+			return last, segment.ErrClosed
+		}
+		rec, err := r.log.View(offset)
+		if limitOfRead(err) != "" {
+			continue // an unreadable original suppresses nothing
+		}
+		if err != nil {
+			return last, err
+		}
+		if isIdempotent(rec) {
+			last.found, last.offset = true, offset
+			last.records = p.dedupLimits(&rec).Records
+			break
+		}
+	}
+	r.last = last
+	return last, nil
+}
+
+// advanceFlush takes the flush, if there is one, at most one stage further.
+func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
+	f := r.flush
+	if f == nil {
+		return
+	}
+	switch f.stage {
+	case flushWindow:
+		if windowMs, _ := dedupReach(s.state, topic); s.began.Sub(f.began) > millis(windowMs) {
+			f.stage = flushWALs
+		}
+	case flushWALs:
+		// A spilled repeat may be waiting for the topic itself or for its parent.
+		parent := cmp.Or(s.state.Parent(topic), topic)
+		if f.passed(append(s.wals(topic), s.wals(parent)...)) {
+			f.stage, f.goals = flushParent, nil
+		}
+	case flushParent:
+		if feeds, complete := s.feeds(topic); f.passed(feeds) && complete {
+			f.stage, f.end = flushLog, r.log.HighWatermark()
+		}
+	case flushLog:
+		if limit >= f.end {
+			r.flushed, r.flush = f.below, nil
+		}
+	}
+}
+
+// passed reports whether all senders have reached their goals.
+func (f *flush) passed(senders []sender) bool {
+	if f.goals == nil {
+		f.goals = map[uint32]uint64{}
+	}
+	all := true
+	for _, s := range senders {
+		if _, seen := f.goals[s.Source]; !seen {
+			f.goals[s.Source] = s.End
+		}
+		all = all && s.Passed(f.goals[s.Source])
+	}
+	return all
+}

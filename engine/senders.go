@@ -1,0 +1,182 @@
+package engine
+
+import (
+	"slices"
+
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/dispatch"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/internal/topicdir"
+	"narad/segment"
+)
+
+// A partition recognizes a resent record only by finding its origin in the log, so a record must
+// stay until its sender has durably passed it (RCL-04). Senders are the WALs of all nodes, with
+// their spill logs, and the partitions of a parent.
+
+// savedCursor is a fan-out cursor that is known to be durable.
+type savedCursor struct {
+	link   string // the link's epoch
+	next   int64
+	source uint32 // of its copies' origins; 0 for a remote child
+}
+
+// SaveCursors durably replaces a partition's fan-out cursors. sources has the source that each
+// cursor's copies name in their origins, or 0 for a remote child.
+func (e *core) SaveCursors(a dispatch.Address, file topicdir.Cursors, sources []uint32) error {
+	saved := make([]savedCursor, len(file.Cursors))
+	for i, c := range file.Cursors {
+		saved[i] = savedCursor{link: c.Epoch, next: c.Next, source: sources[i]}
+	}
+	return e.at(a, func(p *partition) error {
+		return e.InDirectory(a, func(dir vfs.Dir) error {
+			if err := file.Write(dir); err != nil {
+				return err
+			}
+			p.queue.mu.Lock()
+			defer p.queue.mu.Unlock()
+			p.cursors = saved
+			return nil
+		})
+	})
+}
+
+// savedCursor returns a link's durable cursor, if this process has saved one.
+func (p *partition) savedCursor(l metastore.Link) (savedCursor, bool) {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	i := slices.IndexFunc(p.cursors, func(c savedCursor) bool { return c.link == l.Epoch })
+	if i < 0 {
+		return savedCursor{}, false
+	}
+	return p.cursors[i], true
+}
+
+// Senders reports what this node may still send. It may read spill logs.
+func (e *core) Senders() (routing.Senders, error) {
+	if !e.gate.enter() {
+		return routing.Senders{}, ErrClosed
+	}
+	defer e.gate.leave()
+	_, durable := e.wal.Checkpoint()
+	report := routing.Senders{
+		WAL:     routing.Sender{Source: e.wal.Origin(durable).Source(), Floor: durable, End: e.wal.Next()},
+		Spilled: e.dispatcher.SpillFloors(),
+	}
+	// This replica may not know yet which children delete acked messages, so all are reported.
+	state := e.meta.State()
+	for _, t := range e.allTopics() {
+		for _, l := range state.Children(t.info.Name) {
+			if l.Remote == nil {
+				report.Feeds = t.appendFeeds(report.Feeds, l)
+			}
+		}
+	}
+	return report, nil
+}
+
+// appendFeeds appends the local partitions whose cursor for l is known.
+func (t *topic) appendFeeds(feeds []routing.Feed, l metastore.Link) []routing.Feed {
+	for _, p := range t.partitions() {
+		c, saved := p.savedCursor(l)
+		if !saved {
+			continue
+		}
+		if v := p.view(); v.LogKnown {
+			feeds = append(feeds, routing.Feed{
+				Sender: routing.Sender{Source: c.source, Floor: uint64(c.next), End: uint64(v.HighWatermark)},
+				Link:   l.Epoch, Parent: t.info.ID, Partition: p.index,
+			})
+		}
+	}
+	return feeds
+}
+
+// survey is what all nodes have reported in one round. The reports are not simultaneous; each is
+// only known to be newer than the start of the survey.
+type survey struct {
+	began   env.Instant
+	state   *metastore.State // confirmed after the start of the survey
+	reports []routing.Senders
+}
+
+// survey asks all nodes. If one does not respond, it returns the pin that this causes.
+func (e *core) survey() (survey, private.DiskPin) {
+	s := survey{began: e.env.Now()}
+	// A stale replica may lack a member or a child, or the end of the setting (RCL-03).
+	if e.opts.Cluster != nil && (e.isProvisional() || e.meta.Confirm() != nil) {
+		return s, private.DiskPin{By: private.PinQuorum}
+	}
+	s.state = e.meta.State()
+	if e.opts.Cluster != nil {
+		var silent string
+		if s.reports, silent = e.opts.Cluster.Senders(); silent != "" {
+			return s, private.DiskPin{By: private.PinNode, Node: silent}
+		}
+	}
+	own, err := e.Senders()
+	if err != nil {
+		return s, private.DiskPin{By: private.PinPending}
+	}
+	s.reports = append(s.reports, own)
+	return s, private.DiskPin{}
+}
+
+// sender is a source of records, with the pin that it causes while it is behind.
+type sender struct {
+	routing.Sender
+	pin private.DiskPin
+}
+
+// wals returns the WALs as senders to a topic.
+func (s survey) wals(topic string) (all []sender) {
+	for _, r := range s.reports {
+		wal := sender{r.WAL, private.DiskPin{By: private.PinIngress, Node: r.Node}}
+		if floor, spilled := r.Spilled[topic]; spilled {
+			wal.Floor = min(wal.Floor, floor)
+		}
+		all = append(all, wal)
+	}
+	return all
+}
+
+// feeds returns the partitions of a topic's parent, if it has one. complete is false if no node has
+// reported one of them, as happens when it moves between two reports.
+func (s survey) feeds(topic string) (all []sender, complete bool) {
+	parent, isChild := s.state.Topic(s.state.Parent(topic))
+	if !isChild {
+		return nil, true
+	}
+	link, _ := s.state.Link(parent.Name, topic)
+	reported := make([]bool, parent.Partitions)
+	for _, r := range s.reports {
+		for _, f := range r.Feeds {
+			known := f.Partition >= 0 && f.Partition < parent.Partitions
+			if known && f.Link == link.Epoch && f.Parent == parent.ID {
+				all = append(all, sender{f.Sender, private.DiskPin{By: private.PinParent, Node: r.Node}})
+				reported[f.Partition] = true
+			}
+		}
+	}
+	return all, !slices.Contains(reported, false)
+}
+
+// resender returns the pin of a sender that may resend a record below the ceilings, if there is
+// one. The records must have been committed before the survey.
+func (s survey) resender(topic string, ceilings []segment.Ceiling) private.DiskPin {
+	feeds, complete := s.feeds(topic)
+	if !complete {
+		return private.DiskPin{By: private.PinParent}
+	}
+	for _, from := range append(s.wals(topic), feeds...) {
+		for _, c := range ceilings {
+			if c.Source == from.Source && !from.Passed(c.Next) {
+				return from.pin
+			}
+		}
+	}
+	return private.DiskPin{}
+}

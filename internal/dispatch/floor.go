@@ -1,0 +1,77 @@
+package dispatch
+
+import (
+	"math"
+
+	"narad/internal/record"
+	"narad/wal"
+)
+
+// SpillFloors returns, for each topic that has a spill log, a sequence number of the WAL below
+// which none of its spilled messages lies. A message is spilled before the checkpoint passes it, so
+// the caller must read the checkpoint first. SpillFloors reads the logs of previous runs once, and
+// returns 0 for one that it cannot read.
+func (d *Dispatcher) SpillFloors() map[string]uint64 {
+	var spills []*spillLog
+	d.mu.Lock()
+	for _, p := range d.spills {
+		if p.queue.spill == p && !p.queue.retired {
+			spills = append(spills, p)
+		}
+	}
+	d.mu.Unlock()
+
+	floors := map[string]uint64{}
+	for _, p := range spills {
+		floor := p.lowestOrigin()
+		if other, found := floors[p.at.Topic]; !found || floor < other {
+			floors[p.at.Topic] = floor
+		}
+	}
+	return floors
+}
+
+// lowestOrigin returns a lower bound on the origins of the records that the log may yet deliver.
+func (p *spillLog) lowestOrigin() uint64 {
+	p.file.Lock()
+	defer p.file.Unlock()
+	if !p.inherited {
+		return p.lowest
+	}
+	if p.log == nil && !p.staysOpen() { // open it for this read only (spillfiles.go)
+		p.d.permits.write.acquire()
+		defer p.d.permits.write.release()
+		defer p.suspend()
+	}
+	log, err := p.open()
+	if err != nil {
+		return 0
+	}
+	lowest, err := scanOrigins(log)
+	if err != nil {
+		return 0
+	}
+	p.lowest = min(p.lowest, lowest)
+	p.inherited = false
+	return p.lowest
+}
+
+// scanOrigins returns the lowest origin from a spill log's durable checkpoint on. A dedup log is
+// not in order, so its first record would not do.
+func scanOrigins(log *wal.Log) (lowest uint64, err error) {
+	_, durable := log.Checkpoint()
+	reader := log.NewReader(durable)
+	defer reader.Close()
+	lowest = math.MaxUint64
+	for {
+		_, payload, ok, err := reader.Next()
+		if err != nil || !ok {
+			return lowest, err
+		}
+		origin, _, err := record.ParseSpilled(payload)
+		if err != nil {
+			return 0, err
+		}
+		lowest = min(lowest, origin.Seq)
+	}
+}
