@@ -130,8 +130,14 @@ type PartitionStats struct {
 	// quarters of its retention.
 	PausedExpiring bool `json:"paused_expiring,omitempty"`
 	// Spilled is the number of accepted messages spilled while the partition is unavailable.
-	Spilled  int64 `json:"parked_messages,omitempty"`
-	*Backlog       // nil if unknown
+	Spilled int64 `json:"parked_messages,omitempty"`
+	// PinnedBytes estimates the size of the acked messages that a topic with DeleteAcked still
+	// stores. Unless it is 0, PinnedBy gives the cause, such as "unacked", "child" or "node", and
+	// PinnedNode the other node concerned, if any.
+	PinnedBytes int64  `json:"pinned_bytes,omitempty"`
+	PinnedBy    string `json:"pinned_by,omitempty"`
+	PinnedNode  string `json:"pinned_node,omitempty"`
+	*Backlog           // nil if unknown
 }
 
 // Backlog counts a partition's unacked messages.

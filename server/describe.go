@@ -54,8 +54,12 @@ type partitionBody struct {
 	OwnerLiveness   string `json:"owner_liveness,omitempty"`
 	PausedExpiring  bool   `json:"paused_expiring,omitempty"`
 	// Spilled counts accepted messages spilled while the partition is unavailable.
-	Spilled      int64 `json:"parked_messages,omitempty"`
-	*backlogBody       // nil if unknown
+	Spilled int64 `json:"parked_messages,omitempty"`
+	// PinnedBytes estimates the acked messages that a topic with delete_acked still stores.
+	PinnedBytes  int64  `json:"pinned_bytes,omitempty"`
+	PinnedBy     string `json:"pinned_by,omitempty"`
+	PinnedNode   string `json:"pinned_node,omitempty"`
+	*backlogBody        // nil if unknown
 }
 
 // backlogBody shows how much work consumers have left in a partition.
@@ -154,6 +158,9 @@ func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 		Status:          statusOK,
 		Spilled:         p.SpilledMessages,
 		PausedExpiring:  p.PausedExpiring,
+		PinnedBytes:     p.PinnedBytes,
+		PinnedBy:        string(p.Pin.By),
+		PinnedNode:      p.Pin.Node,
 	}
 	switch {
 	case p.Missing != "":

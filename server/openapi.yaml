@@ -939,6 +939,9 @@ components:
         delayed_messages: {type: integer, format: int64, description: Waiting for a delay or a backoff to end.}
         dying_messages: {type: integer, format: int64, description: On their way to the dead-letter topic.}
         parked_messages: {type: integer, format: int64, description: Spilled because the partition rejects commits.}
+        pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}
+        pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, error], description: Why those are still stored.}
+        pinned_node: {type: string, description: The other node that pinned_by refers to.}
     SchemaHistory:
       type: object
       required: [topic, version, versions]

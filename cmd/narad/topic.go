@@ -1,8 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -303,6 +306,7 @@ func (a *app) printTopic(t client.Topic) error {
 	w := a.table()
 	addSettingRows(w, t)
 	addBacklogRows(w, t)
+	addPinnedRows(w, t)
 	if err := w.flush(); err != nil {
 		return err
 	}
@@ -358,6 +362,38 @@ func addBacklogRows(w table, t client.Topic) {
 	}
 	if note := noteOn(t); note != "" {
 		w.row("note", note)
+	}
+}
+
+// pinTexts explains the values of [client.PartitionStats.PinnedBy].
+var pinTexts = map[string]string{
+	"pending": "about to be removed",
+	"unacked": "behind or beside an unacked message",
+	"child":   "until the children have copied them",
+	"move":    "until the partition has moved",
+	"dedup":   "while their IDs may be repeated",
+	"ingress": "while an ingress WAL or spill log may resend them",
+	"parent":  "while the parent may resend them",
+	"node":    "until a silent node returns or is removed",
+	"quorum":  "until the cluster has a leader",
+	"error":   "after a failure; see the owner's log",
+}
+
+// addPinnedRows adds a row for each reason why acked messages are still on disk.
+func addPinnedRows(w table, t client.Topic) {
+	sizes := map[string]int64{}
+	for _, p := range t.PartitionStats {
+		if p.PinnedBytes == 0 {
+			continue
+		}
+		why := cmp.Or(pinTexts[p.PinnedBy], p.PinnedBy)
+		if p.PinnedNode != "" {
+			why += " (" + p.PinnedNode + ")"
+		}
+		sizes[why] += p.PinnedBytes
+	}
+	for _, why := range slices.Sorted(maps.Keys(sizes)) {
+		w.row("pinned", sizeText(sizes[why])+" of acked messages, "+why)
 	}
 }
 

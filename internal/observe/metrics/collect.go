@@ -42,6 +42,13 @@ var (
 		"Messages removed by retention, settled or not.", "topic", "partition", "reason")
 	descExpiredBytes = describe("storage_retention_bytes_deleted_total",
 		"Bytes of segments removed by retention.", "topic", "partition", "reason")
+	descReclaimed = describe("storage_acked_messages_deleted_total",
+		"Messages removed because they were acked, in a topic with delete_acked.", byPartition...)
+	descReclaimedBytes = describe("storage_acked_bytes_deleted_total",
+		"Bytes of segments removed because their messages were acked.", byPartition...)
+	descPinned = describe("partition_pinned_bytes",
+		"Estimated size of the acked messages that a topic with delete_acked still stores, by cause.",
+		"topic", "partition", "cause")
 	descFlushBytes = describe("storage_flush_bytes_total",
 		"Bytes of frames written to the partition log.", byPartition...)
 	descFsync = describe("storage_fsync_duration_seconds",
@@ -107,12 +114,14 @@ func (c *topicCollector) Describe(to chan<- *prometheus.Desc) {
 		// Counters of partitions.
 		descProduced, descProducedBytes, descConsumed, descConsumedBytes, descAcked, descCorrupt,
 		descJumps, descJumped, descExpired, descExpiredBytes, descFlushBytes, descFsync, descFlush,
+		descReclaimed, descReclaimedBytes,
 		// Counters of topics.
 		descExtended, descNack, descEnded, descWithheld, descRejected, descWait, descEmpty,
 		descAckBad, descUnstored,
 		// Gauges.
 		descLag, descAge, descDropped, descInflight, descAhead, descSpilled, descHW, descFrontier,
 		descSize, descSegments, descTopicBytes, descParked, descPaused, descPausedExpiring,
+		descPinned,
 		// Tracked topics.
 		descDelayed, descDying, descLedgerFailing, descFailures, descDuplicates, descDeadLetters,
 		descLedgerErrors,
@@ -198,6 +207,10 @@ func (p *partSeries) collect(to chan<- prometheus.Metric, topic, partition strin
 	count(to, descJumped, p.jumped.Load(), topic, partition)
 	count(to, descExpired, p.expired.Load(), topic, partition, "age")
 	count(to, descExpiredBytes, p.expiredBytes.Load(), topic, partition, "age")
+	if n := p.reclaimed.Load(); n > 0 { // ordinary topics do without these series
+		count(to, descReclaimed, n, topic, partition)
+		count(to, descReclaimedBytes, p.reclaimedBytes.Load(), topic, partition)
+	}
 	count(to, descFlushBytes, p.flushedBytes.Load(), topic, partition)
 	histogram(to, descFsync, p.fsync, topic, partition)
 	histogram(to, descFlush, p.flush, topic, partition)
@@ -227,6 +240,9 @@ func collectView(
 			gauge(to, descHW, float64(p.HighWatermark), name, partition)
 			gauge(to, descSize, float64(p.Bytes), name, partition)
 			gauge(to, descSegments, float64(p.Segments), name, partition)
+		}
+		if p.PinnedBytes > 0 {
+			gauge(to, descPinned, float64(p.PinnedBytes), name, partition, string(p.Pin.By))
 		}
 		if p.ConsumerKnown {
 			gauge(to, descFrontier, float64(p.Committed), name, partition)

@@ -138,6 +138,11 @@ func (m *Metrics) countRare(v engine.Event) {
 			p.expired.Add(uint64(v.Records))
 			p.expiredBytes.Add(uint64(v.Bytes))
 		}
+	case event.Reclaimed:
+		if p := m.topics.part(v.Key); p != nil {
+			p.reclaimed.Add(uint64(v.Records))
+			p.reclaimedBytes.Add(uint64(v.Bytes))
+		}
 	case event.RetentionRun:
 		m.node.retentionRun.took(v.Took)
 		m.node.swept.Add(float64(v.Opened))

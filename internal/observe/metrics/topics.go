@@ -69,15 +69,16 @@ var produceRefusals = [...]string{"schema", "delayed_child", "remote_child", "ot
 type partSeries struct {
 	elsewhere atomic.Bool // another node owns the partition and exports its series
 
-	produced, producedBytes atomic.Uint64
-	consumed, consumedBytes atomic.Uint64
-	acked                   atomic.Uint64
-	corrupt                 atomic.Uint64
-	jumps, jumped           atomic.Uint64 // times that retention passed the consumers; messages lost
-	expired, expiredBytes   atomic.Uint64 // removed by retention
-	flushedBytes            atomic.Uint64
-	fsync, flush            *hist
-	late                    lateness
+	produced, producedBytes   atomic.Uint64
+	consumed, consumedBytes   atomic.Uint64
+	acked                     atomic.Uint64
+	corrupt                   atomic.Uint64
+	jumps, jumped             atomic.Uint64 // times that retention passed the consumers; messages lost
+	expired, expiredBytes     atomic.Uint64 // removed by retention
+	reclaimed, reclaimedBytes atomic.Uint64 // removed once acked
+	flushedBytes              atomic.Uint64
+	fsync, flush              *hist
+	late                      lateness
 }
 
 func newTopicSeries(name string, partitions int32) *topicSeries {
