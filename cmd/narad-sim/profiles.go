@@ -16,6 +16,8 @@ var profiles = []struct {
 	{workload.ClusterProfile, "three to five nodes, network partitions and partition moves"},
 	{workload.TrackedProfile, "node, with delays, retries and dead letters in every seed"},
 	{workload.TrackedClusterProfile, "cluster, with the same"},
+	{workload.ReclaimProfile, "node, with topics that delete acked messages"},
+	{workload.ReclaimClusterProfile, "cluster, with the same"},
 	{workload.CancelProfile, "consumers that disconnect early"},
 	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},
 	{workload.SparseProfile, "seconds between messages, so that every consumer waits"},

@@ -7,6 +7,7 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/move"
+	"narad/engine/event"
 	"narad/env"
 	"narad/internal/metastore"
 	"narad/sim/model"
@@ -177,8 +178,10 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 	c.last[way] = k.Origin.Seq
 }
 
-func (c *Children) see(n *Node, event any) {
-	switch v := event.(type) {
+func (c *Children) see(n *Node, e any) {
+	switch v := e.(type) {
+	case event.Log:
+		c.seeReclaimed(v)
 	case move.Reingesting:
 		for _, m := range v.Messages {
 			if id, _ := MessageID(m.Payload); c.children[v.Place.Topic] != nil {

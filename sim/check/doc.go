@@ -73,6 +73,8 @@
 // Tracked topics (RTY-02 to RTY-14) have their own model of what may be leased. retries.go follows
 // their messages, tracked.go their partitions, and ledger.go their files and memory.
 //
+// Topics that delete acked messages (RCL-01 to RCL-05) are checked in reclaim.go.
+//
 // A corrupt frame may lose its own records and no others (corruption.go, LOG-12).
 //
 // A failing disk excuses exactly two things (faults.go). After a failed prime, window write or

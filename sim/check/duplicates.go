@@ -28,6 +28,9 @@ type dedupSettings struct {
 
 // idempotence is the part of a [Copy] that only a record with a hash needs.
 type idempotence struct {
+	// reclaimedUnder holds its topic's limits when it was removed as acked, or is nil.
+	reclaimedUnder *dedupSettings
+
 	sentMs int64
 	limits dedupSettings // when it was accepted
 
@@ -192,6 +195,8 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 		case p.lostAny(k.possibleOriginals(twin, twins)),
 			k.inChild && n.mayHaveLostOriginal(k.source):
 			cause = "first copy damaged or removed"
+		case k.outgrew(k.possibleOriginals(twin, twins)):
+			cause = "first copy deleted before the limits were raised"
 		case k.outlives(twin) && !slices.Contains(k.acked, twin):
 			cause = "first copy unacked after half the retention"
 		}

@@ -13,11 +13,12 @@ import (
 
 // recordAges tracks the ages of a partition's records, for topics with retention (INV-29).
 type recordAges struct {
-	low     int64 // the log's last reported start offset
-	highest int64 // the highest value of low so far: a crash may undo a removal
-	durable int64 // the lowest offset after the last completed removal
-	records []written
-	jumps   []jump
+	low       int64 // the log's last reported start offset
+	highest   int64 // the highest value of low so far: a crash may undo a removal
+	reclaimed int64 // like highest, which it does not raise, for the removal of acked messages
+	durable   int64 // the lowest offset after the last completed removal
+	records   []written
+	jumps     []jump
 	// ahead is how far a former owner's clock was ahead. Its records are retained that much longer.
 	ahead int64
 
@@ -31,7 +32,7 @@ type recordAges struct {
 // nothing. The copy may predate the last removals.
 func (k *recordAges) movedTo(n *Node, end int64) recordAges {
 	end = min(end, int64(len(k.records)))
-	moved := recordAges{highest: k.highest, records: slices.Clone(k.records[:end])}
+	moved := recordAges{highest: k.highest, reclaimed: k.reclaimed, records: slices.Clone(k.records[:end])}
 	for i := range moved.records {
 		moved.ahead = max(moved.ahead, k.ahead+moved.records[i].wall-n.wallOffset())
 		moved.records[i].wall = n.wallOffset()
@@ -116,13 +117,18 @@ func (n *Node) seeRetention(v engine.Event) {
 	case dispatch.Recognised:
 		n.keptAt(v.Key, v.Seq, v.Offset)
 	case event.Log:
-		if p := n.keeps(v.Key); p != nil && v.Incarnation == p.topic.ID {
+		p := n.parts[v.Key]
+		shrinks := p != nil && (p.topic.RetentionMs > 0 || p.topic.DeleteAcked)
+		if shrinks && v.Incarnation == p.topic.ID {
 			n.failPart(p, n.aged(p, v.Event))
 		}
 	case event.RetentionRemoved:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		n.Removed.Segments += int64(v.Segments)
 		n.Removed.Records += v.Records
+		p.ages.durable = max(p.ages.durable, v.Oldest)
+	case event.Reclaimed:
+		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		p.ages.durable = max(p.ages.durable, v.Oldest)
 	case event.LeaseTableOpened:
 		if p := n.keeps(v.Key); p != nil {
@@ -149,7 +155,7 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 		since := n.now() - min(max(took, 0), int64(longest))
 		k.write(v.Next, written{since, n.now(), n.wallOffset(), n.run})
 	case segment.Recovered:
-		if v.Oldest < k.durable || v.Oldest > k.highest {
+		if v.Oldest < k.durable || v.Oldest > max(k.highest, k.reclaimed) {
 			return model.Violate("INV-29",
 				"the log starts at offset %d, but a completed removal had advanced it to %d, and nothing was removed from %d on",
 				v.Oldest, k.durable, k.highest)
@@ -165,6 +171,9 @@ func (n *Node) aged(p *partition, v segment.Event) error {
 		k.write(v.Next, s)
 	case segment.Removed:
 		k.low = v.Oldest
+		if v.Early {
+			return n.reclaimed(p, v)
+		}
 		k.highest = max(k.highest, v.Oldest)
 		return n.checkOldEnough(p, v.Oldest-v.Records, v.Oldest-1)
 	}

@@ -187,6 +187,9 @@ func newPlan(seed uint64) plan {
 	if rand.New(rand.NewPCG(seed, 43)).IntN(3) == 0 && p.admits("pauses") {
 		p.Features = append(p.Features, "pauses") // new topics are paused and resumed
 	}
+	if rand.New(rand.NewPCG(seed, 44)).IntN(3) == 0 {
+		p.Features = append(p.Features, "delete-acked") // in the traffic's topics and the replica
+	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p

@@ -125,6 +125,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 			r.stopWorkers()
 			r.checkRemote()
 			r.checkStored()
+			r.checkReclaimed()
 			r.checkCounters(r.checkHistories())
 			r.awaitNoDelays()
 			r.checkConformance()
@@ -170,6 +171,7 @@ func (r *run) setUp() bool {
 	}
 	for _, name := range slices.Backward(r.traffic.Topics()) { // the dead-letter topic comes first
 		spec := client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()}
+		spec.DeleteAcked = r.plan.has("delete-acked")
 		if name == parent && r.startsTracked() {
 			spec.Retry = torture.Retry()
 			r.traffic.Track()

@@ -39,7 +39,7 @@ const stalePayload = "<sent before the purge>"
 
 func (r *run) setUpStored() {
 	if r.plan.has("children") {
-		r.create(client.TopicSpec{Name: "replica", Parent: parent})
+		r.create(client.TopicSpec{Name: "replica", Parent: parent, DeleteAcked: r.plan.has("delete-acked")})
 		r.children = append(r.children, child{"replica", 0, 0, forever, forever})
 	}
 	if r.plan.has("slow-moves") {

@@ -115,6 +115,9 @@ func (f *clusterRun) script() {
 	f.nodes[0].resumeAll()
 	f.age()
 	f.drainAll()
+	if !f.awaitReclaimed() {
+		return
+	}
 	if f.playScenario() {
 		f.drainAll()
 	}

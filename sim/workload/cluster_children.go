@@ -87,9 +87,10 @@ func (y *fanoutOperator) request(
 func (y *fanoutOperator) attach(child string) {
 	delayMs := pick[int64](y.w, 0, 0, 0, 1, 300, 4000)
 	spec := engine.TopicSpec{
-		Name:       child,
-		Partitions: pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)),
-		Visibility: 2 * time.Second,
+		Name:        child,
+		Partitions:  pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)),
+		Visibility:  2 * time.Second,
+		DeleteAcked: y.plan.Reclaim,
 	}
 	done := y.children.Attaching(child)
 	if y.request("attach", func(b *broker.Node, parent metastore.Topic) error {

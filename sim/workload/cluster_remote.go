@@ -83,6 +83,10 @@ func withRemoteChild(f *clusterRun) part {
 		}
 	}
 	committed := func(before, after *metastore.State) {
+		_, wasAttached := before.Link(c.parent, remoteName)
+		if _, attached := after.Link(c.parent, remoteName); attached && !wasAttached {
+			c.owed = slices.DeleteFunc(c.owed, c.check.Reclaimable)
+		}
 		was, is := before.Placement(c.parent), after.Placement(c.parent)
 		for i := range int32(min(was.Len(), is.Len())) {
 			if was.Of(i).Lineage != is.Of(i).Lineage {

@@ -47,6 +47,7 @@ type plan struct {
 	IdleAfter    time.Duration // idle timeout for partitions; 0: the default
 	Retention    time.Duration // topic retention; 0: none
 	WallJumps    bool
+	Reclaim      bool // some topics delete acked messages
 	// Wide is the number of messages to ack ahead in one partition.
 	Wide int
 	Gaps bool          // episodes at retention gaps

@@ -60,6 +60,9 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 		p.Annotated = profile.annotates(seed)
 	}
 	p.Pauses = profile.pauses(seed)
+	if profile.reclaims() {
+		deleteAcked(w, &p)
+	}
 	return p
 }
 

@@ -51,7 +51,7 @@ func Profiles() []Profile {
 	for _, f := range profileSpecs {
 		list = append(list, f.profile)
 	}
-	return append(list, TrackedProfile, TrackedClusterProfile)
+	return append(list, TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile)
 }
 
 // Options configure a run. The zero value runs seed 0 of NodeProfile.
@@ -336,7 +336,7 @@ func (r *run) script() {
 	for _, n := range r.nodes {
 		n.resumeAll()
 	}
-	if !r.drain() {
+	if !r.drain() || !r.awaitReclaimed() {
 		return
 	}
 

@@ -29,12 +29,12 @@ const (
 	TrackedClusterProfile Profile = "tracked-cluster"
 )
 
-// Base returns the profile that p adds tracked topics to, or else p.
+// Base returns the profile that p adds tracked or delete-acked topics to, or else p.
 func (p Profile) Base() Profile {
 	switch p {
-	case TrackedProfile, "":
+	case TrackedProfile, ReclaimProfile, "":
 		return NodeProfile
-	case TrackedClusterProfile:
+	case TrackedClusterProfile, ReclaimClusterProfile:
 		return ClusterProfile
 	}
 	return p
@@ -43,7 +43,7 @@ func (p Profile) Base() Profile {
 // tracks reports whether a seed has tracked topics. It makes no choice, so that other seeds are not
 // affected.
 func (p Profile) tracks(seed uint64) bool {
-	mixed := p == "" || p == NodeProfile || p == ClusterProfile
+	mixed := p == "" || p == NodeProfile || p == ClusterProfile || p.reclaims()
 	drawn := seed*0xbf58476d1ce4e5b9>>44%3 == 0 // a hash picks one seed in three
 	return p == TrackedProfile || p == TrackedClusterProfile || (mixed && drawn)
 }

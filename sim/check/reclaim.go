@@ -1,0 +1,111 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/engine/event"
+	"narad/segment"
+	"narad/sim/model"
+)
+
+// A topic that deletes acked messages gets no excuse for it: recordAges.highest, which excuses
+// losses and repeats, follows retention alone. All other checks therefore still demand that children
+// get every record, that none is stored twice, and that the frontier never jumps.
+
+// reclaimed checks an early removal: nothing unsettled goes, even after a power loss (RCL-01).
+func (n *Node) reclaimed(p *partition, v segment.Removed) error {
+	p.ages.reclaimed = max(p.ages.reclaimed, v.Oldest)
+	if p.gone {
+		return nil
+	}
+	n.Goal("RCL-01 removed")
+	if !p.topic.DeleteAcked {
+		return model.Violate("RCL-01", "offsets below %d were removed early from an ordinary topic", v.Oldest)
+	}
+	if durable := p.model.Durable; durable == nil || durable.Committed+1 < v.Oldest {
+		return model.Violate("RCL-01",
+			"offsets below %d were removed, but the durable consumer state is %+v", v.Oldest, durable)
+	}
+
+	t := n.topicOf(p)
+	for _, k := range p.records[min(v.Oldest-v.Records, int64(len(p.records))):] {
+		if k != nil && k.Offset < v.Oldest && k.hashed {
+			k.reclaimedUnder = &dedupSettings{t.Name, t.DedupWindowMs, int64(t.DedupRecords)}
+			n.Goal("RCL-05 removed")
+		}
+	}
+	return nil
+}
+
+// outgrew reports whether k has wider limits than its topic had when one of the earlier records was
+// removed. Raising a limit cannot bring a record back. In a child, the parent's records count.
+func (k *Copy) outgrew(earlier []*Copy) bool {
+	return slices.ContainsFunc(earlier, func(twin *Copy) bool {
+		was := twin.reclaimedUnder
+		return was != nil && (k.limits.windowMs > was.windowMs || k.limits.records > was.records)
+	})
+}
+
+// seeReclaimed checks that a parent removes nothing that a child lacks (RCL-03).
+func (c *Children) seeReclaimed(v event.Log) {
+	removed, ok := v.Event.(segment.Removed)
+	if !ok || !removed.Early {
+		return
+	}
+	for _, l := range c.links {
+		for _, k := range l.owed {
+			gone := k.home() == incKey{v.Key, v.Incarnation} && k.Offset < removed.Oldest && !k.Behind
+			if gone && !l.ended && !c.has(l, k) {
+				c.nodes.World.Fail(model.Violate("RCL-03", "%v was removed, but %s does not have it", k, l.Child))
+			}
+		}
+	}
+}
+
+// MayBeReclaimed reports whether some owner of a partition has removed an offset as acked.
+func (c *Nodes) MayBeReclaimed(key engine.Key, offset int64) bool {
+	removed := func(p *partition) bool { return p.key == key && offset < p.ages.reclaimed }
+	return slices.ContainsFunc(c.all, func(n *Node) bool { return slices.ContainsFunc(n.order, removed) })
+}
+
+// Reclaimable reports whether a record is durably settled in a topic that deletes acked messages. A
+// child that is attached now has no claim to it.
+func (c *Nodes) Reclaimable(k *Copy) bool {
+	p := c.shadow(k.home())
+	settled := p.model.Durable != nil && k.Offset <= p.model.Durable.Committed
+	return k.Offset < p.ages.reclaimed || (p.topic.DeleteAcked && settled)
+}
+
+// longestWindow is the longest deduplication window that a run waits for.
+const longestWindow = time.Minute
+
+// Unreclaimed describes a record that a drained node should remove and has not, or returns ""
+// (RCL-02).
+func (n *Node) Unreclaimed() string {
+	for _, p := range n.order {
+		if !p.topic.DeleteAcked || p.gone || p.left || p.ages.low >= p.model.HW {
+			continue
+		}
+		rest := p.records[min(p.ages.low, int64(len(p.records))):]
+		hasID := func(k *Copy) bool { return k != nil && k.hashed }
+		if n.dedupWindow(p) > longestWindow && slices.ContainsFunc(rest, hasID) {
+			continue
+		}
+		return fmt.Sprintf("%s %s/%d still has offsets %d to %d",
+			n.name, p.key.Topic, p.key.Partition, p.ages.low, p.model.HW-1)
+	}
+	return ""
+}
+
+// dedupWindow returns the window of a partition's topic, or of its parent if that is longer.
+func (n *Node) dedupWindow(p *partition) time.Duration {
+	ms := n.topicOf(p).DedupWindowMs
+	if c := n.cluster; c != nil {
+		parent, _ := c.state.Topic(c.state.Parent(p.key.Topic))
+		ms = max(ms, parent.DedupWindowMs)
+	}
+	return time.Duration(ms) * time.Millisecond
+}

@@ -1,0 +1,61 @@
+package workload
+
+import (
+	"cmp"
+	"time"
+
+	"narad/sim"
+)
+
+// These profiles run the plans of the node and cluster profiles, one in three of them tracked, with
+// topics that delete acked messages.
+const (
+	ReclaimProfile        Profile = "reclaim"
+	ReclaimClusterProfile Profile = "reclaim-cluster"
+)
+
+// reclaimLimit bounds the time from the last ack until a quiet topic is empty.
+const reclaimLimit = 2 * time.Minute
+
+func (p Profile) reclaims() bool { return p == ReclaimProfile || p == ReclaimClusterProfile }
+
+// deleteAcked makes the first topic, and most others, delete acked messages.
+func deleteAcked(w *sim.World, p *plan) {
+	// These runs damage records or count on where they are, and need them to stay.
+	if p.Wide > 0 || p.Lies > 0 || p.Rot > 0 || p.Retention > 0 {
+		return
+	}
+	p.Reclaim = true
+	p.Segment = pick[int64](w, 1<<12, 1<<12, 1<<12, 64<<20)
+	p.Size = max(p.Size, pick(w, 600, 3000))
+	for i := range p.Topics {
+		spec := &p.Topics[i]
+		spec.DeleteAcked = i == 0 || w.Chance(3, 4)
+		if spec.Tracked { // the default window would outlast the run
+			spec.DedupWindow = cmp.Or(spec.DedupWindow, 5*time.Second)
+		}
+	}
+}
+
+// awaitReclaimed waits until the drained topics are empty. On timeout it fails the run and returns
+// false.
+func (r *run) awaitReclaimed() bool {
+	for end := r.e.Now().Add(reclaimLimit); r.plan.Reclaim; r.e.Sleep(time.Second) {
+		left := ""
+		nodes := r.nodes
+		if r.cluster != nil {
+			nodes = r.cluster.present()
+		}
+		for _, n := range nodes {
+			left = cmp.Or(left, n.check.Unreclaimed())
+		}
+		if left == "" {
+			break
+		}
+		if r.e.Now() > end {
+			r.fail("RCL-02", "%v after everything was acked, %s", reclaimLimit, left)
+			return false
+		}
+	}
+	return true
+}
