@@ -65,7 +65,7 @@ func TestVersionFlag(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	for _, args := range [][]string{
-		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"retries", "--rounds", "0"}, {"all"}, {"nothing"},
+		{"load", "--mode", "sideways"}, {"load", "--clients", "-1"}, {"load", "--url", "ftp://x"}, {"load", "extra"}, {"retries", "--rounds", "0"}, {"reclaim", "--bytes", "0"}, {"all"}, {"nothing"},
 		{"load", "--dir", filepath.Join(t.TempDir(), "missing")},
 	} {
 		_, err := execute(t, args...)

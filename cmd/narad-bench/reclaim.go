@@ -1,0 +1,47 @@
+package main
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"narad/bench/load"
+	"narad/bench/report"
+)
+
+func (a *app) reclaimCommand() *cobra.Command {
+	var server serverFlags
+	o := load.ReclaimOptions{Progress: a.progress}
+	c := &cobra.Command{
+		Use: "reclaim", Short: "Measure the disk use of a topic that deletes acked messages", Args: cobra.NoArgs,
+		Long: `Send messages through an ordinary topic and through one with --delete-acked, with consumers that
+keep up. Report the throughput, the largest size of the data directory, its size once idle, and
+any lost messages.
+
+The ordinary topic needs about 1.1 times --bytes of disk.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.Bytes < 1 || o.Kills < 0 {
+				return errors.New("--bytes must be positive, and --kills must not be negative")
+			}
+			if a.quick {
+				o.Bytes = min(o.Bytes, 10e6)
+			}
+			return a.report(cmd.Context(), "reclaim", func(dir string) (_ []report.Section, err error) {
+				o.Dir, o.Args = dir, server.args
+				if o.Narad, err = load.FindServer(server.narad, dir); err != nil {
+					return nil, err
+				}
+				return load.Reclaim(o)
+			})
+		},
+	}
+	server.add(c)
+	f := c.Flags()
+	f.Int64Var(&o.Bytes, "bytes", 5e9, "payload bytes to send through each topic")
+	f.IntVar(&o.Kills, "kills", 0, "how often to kill the server under load")
+	f.IntVar(&o.Spec.Size, "size", 1000, "payload size in bytes")
+	f.IntVar(&o.Spec.Clients, "clients", 16, "connections; half of them produce")
+	f.IntVar(&o.Spec.Batch, "batch", 100, "messages per request")
+	f.BoolVar(&o.Spec.Tracked, "tracked", false, "use tracked topics")
+	return c
+}
