@@ -2,6 +2,7 @@ package broker
 
 import (
 	"narad/cluster"
+	"narad/engine"
 	"narad/internal/auth"
 	"narad/internal/metastore"
 )
@@ -17,6 +18,37 @@ func (c *Call) ReadTopic(name string) (metastore.Topic, error) {
 		return t, denied
 	}
 	return t, err
+}
+
+// DurableTopic returns a topic that has durable leases, if the user may read it or, for any other
+// a, is authorized as by [Call.Authorize]. It catches up with the leader before it returns
+// engine.ErrTopicNotFound or engine.ErrNotDurable.
+func (c *Call) DurableTopic(a auth.Action, name string) (metastore.Topic, error) {
+	if a != auth.Read {
+		if err := c.Authorize(a, name); err != nil {
+			return metastore.Topic{}, err
+		}
+	}
+	t, found := c.b.state().Topic(name)
+	if !t.DurableLeases && c.b.clustered {
+		c.client.Detach()
+		if err := c.b.catchUp(); err != nil {
+			return t, err
+		}
+		t, found = c.b.state().Topic(name)
+	}
+	if a == auth.Read {
+		if err := c.Require(a, name, t.Owner); err != nil {
+			return metastore.Topic{}, err
+		}
+	}
+	switch {
+	case !found:
+		return t, engine.ErrTopicNotFound
+	case !t.DurableLeases:
+		return t, engine.ErrNotDurable
+	}
+	return t, nil
 }
 
 // DescribeTopic returns the statistics of one partition of a topic, or of all for
@@ -38,28 +70,36 @@ func (c *Call) DescribeTopic(name string, partition int32) (cluster.TopicStats, 
 // first limit topics, and all remote children. It filters before it counts, because a page token,
 // or even a gap, would reveal the other names. The topics must not be modified.
 func (c *Call) ListTopics(after string, limit int) ([]*metastore.Topic, []metastore.ParentLink, error) {
-	if err := c.ReserveRead(LargestRead); err != nil {
+	topics, err := c.FindTopics(after, limit, func(*metastore.Topic) bool { return true })
+	if err != nil {
 		return nil, nil, err
-	}
-	state := c.b.state()
-
-	var topics []*metastore.Topic
-	for t := range state.AllTopics() {
-		if len(topics) == limit {
-			break
-		}
-		if t.Name > after && c.May(auth.Read, t.Name, t.Owner) {
-			topics = append(topics, t)
-		}
 	}
 
 	var remote []metastore.ParentLink
-	for _, link := range state.RemoteChildren() {
+	for _, link := range c.b.state().RemoteChildren() {
 		if link.Child > after && c.May(auth.Read, link.Child, "") {
 			remote = append(remote, link)
 		}
 	}
 	return topics, remote, nil
+}
+
+// FindTopics is like [Call.ListTopics] for the local topics that match.
+func (c *Call) FindTopics(
+	after string, limit int, match func(*metastore.Topic) bool,
+) (topics []*metastore.Topic, err error) {
+	if err := c.ReserveRead(LargestRead); err != nil {
+		return nil, err
+	}
+	for t := range c.b.state().AllTopics() {
+		if len(topics) == limit {
+			break
+		}
+		if t.Name > after && match(t) && c.May(auth.Read, t.Name, t.Owner) {
+			topics = append(topics, t)
+		}
+	}
+	return topics, nil
 }
 
 // RefuseRemoteChild returns the error for a call that took a remote child for a topic. The caller

@@ -25,6 +25,9 @@ type Annotations struct {
 	// ModifiedAt is when the settings or properties were last changed, in Unix seconds. It stays 0
 	// in a topic that has never been given properties.
 	ModifiedAt int64 `json:"modified_at,omitempty"`
+	// RedriveTasks is the broker's record of the tasks that empty this topic. It names users and
+	// other topics, so clients do not see it.
+	RedriveTasks string `json:"redrive_tasks,omitempty"`
 }
 
 // Validate returns an error wrapping ErrInvalid if a topic cannot have these annotations.

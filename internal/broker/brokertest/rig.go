@@ -33,7 +33,7 @@ type Front interface {
 	// one.
 	ReplaceCredential(user string)
 
-	// Produce reads body only once the request has been admitted.
+	// Produce reads body only once the request has been admitted, unless the front is a [BodyFirst].
 	Produce(user, topic string, body io.Reader) error
 	// Receive returns the receipt handle of one message, or "" if there is none. The client
 	// disconnects when ctx is cancelled.
@@ -54,6 +54,10 @@ type Front interface {
 	Delete(user, topic string) error
 }
 
+// BodyFirst marks a [Front] that cannot admit a produce before it has the body, because the body
+// names the topic.
+type BodyFirst interface{ ReadsBodyFirst() }
+
 // NewFront returns a front for b.
 type NewFront func(t *testing.T, b *broker.Broker) Front
 
@@ -66,6 +70,8 @@ type rig struct {
 	users  *auth.Authenticator
 	// beforeDelete, if set, runs between the checks of a deletion and its proposal.
 	beforeDelete func()
+	// beforeStore, if set, runs once, between the admission of a produce and its append.
+	beforeStore func()
 }
 
 // hookedQueue runs a rig's hooks.
@@ -79,6 +85,23 @@ func (q hookedQueue) DeleteTopic(name string, guards ...metastore.Guard) error {
 		q.r.beforeDelete()
 	}
 	return q.Queue.DeleteTopic(name, guards...)
+}
+
+func (q hookedQueue) Produce(m engine.Message) error {
+	q.r.storing()
+	return q.Queue.Produce(m)
+}
+
+func (q hookedQueue) ProduceBatch(topic string, messages []engine.Message) error {
+	q.r.storing()
+	return q.Queue.ProduceBatch(topic, messages)
+}
+
+func (r *rig) storing() {
+	if hook := r.beforeStore; hook != nil {
+		r.beforeStore = nil
+		hook()
+	}
 }
 
 func newRig(t *testing.T, o broker.Options, newFront NewFront) *rig {

@@ -48,8 +48,9 @@ func Run(t *testing.T, newFront NewFront) {
 	run("shutdown", defaults, testShutdown)
 }
 
-// staleHandle is a well-formed handle for a lease that does not exist.
-const staleHandle = "0:0:1"
+// StaleHandle is a well-formed native handle for a lease that does not exist. A front with handles
+// of its own substitutes one.
+const StaleHandle = "0:0:1"
 
 func testGrants(r *rig) {
 	users := []string{metastore.ActionProduce, metastore.ActionConsume, metastore.ActionCreate, metastore.ActionPurge}
@@ -94,7 +95,7 @@ func testOwnership(r *rig) {
 	r.addUser("ann", grant("create", "mine"))
 	require.NoError(r.t, r.Create("ann", "mine", 3, ""))
 	r.refused(r.produce("ann", "mine"), broker.CodePermissionDenied)
-	r.refused(r.Ack("ann", "mine", staleHandle), broker.CodePermissionDenied)
+	r.refused(r.Ack("ann", "mine", StaleHandle), broker.CodePermissionDenied)
 	require.NoError(r.t, r.Purge("ann", "mine"))
 	require.NoError(r.t, r.Delete("ann", "mine"))
 }
@@ -216,10 +217,16 @@ func testConsumeLimit(r *rig) {
 
 func testProduceLimit(r *rig) {
 	r.addUser("ann", grant("produce", "orders"))
-	require.NoError(r.t, r.Produce("ann", "orders", lateBody(func() {
+	meanwhile := func() {
 		r.refused(r.produce("ann", "orders"), broker.CodeTooManyRequests)
 		require.NoError(r.t, r.produce("root", "orders"))
-	})))
+	}
+	if _, bodyFirst := r.Front.(BodyFirst); !bodyFirst {
+		require.NoError(r.t, r.Produce("ann", "orders", lateBody(meanwhile)))
+	}
+	r.beforeStore = meanwhile
+	require.NoError(r.t, r.produce("ann", "orders"))
+	require.Nil(r.t, r.beforeStore, "the hook did not run")
 	require.NoError(r.t, r.produce("ann", "orders"))
 	require.Zero(r.t, r.broker.Producing())
 }
@@ -251,7 +258,7 @@ func testStaleAcks(r *rig) {
 	r.broker.Limits().Failures.Burst = 10 * time.Millisecond
 	began := time.Now()
 	for range 100 {
-		r.refused(r.Ack("root", "orders", staleHandle), broker.CodeLeaseGone)
+		r.refused(r.Ack("root", "orders", StaleHandle), broker.CodeLeaseGone)
 	}
 	require.Equal(r.t, 90*time.Millisecond, time.Since(began))
 }
