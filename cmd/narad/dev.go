@@ -20,6 +20,7 @@ import (
 
 const (
 	devPort      = 7942
+	devSQSPort   = 9324
 	devDataDir   = "~/.narad/data"
 	devLogFormat = "text"
 	devMinNodes  = 3
@@ -32,20 +33,24 @@ const (
 type devRun struct {
 	serveRun
 	dev   bool
+	sqs   bool
 	nodes int
 	only  int // 1-based index of the node to run; 0 runs all
 
-	port int    // HTTP port of the first node
-	dir  string // parent of the nodes' data directories
+	port    int    // HTTP port of the first node
+	sqsPort int    // SQS port of the first node; 0 for none
+	dir     string // parent of the nodes' data directories
 }
 
 func (a *app) serverStartCommand() *cobra.Command {
 	r := devRun{serveRun: serveRun{app: a}}
 	cmd := &cobra.Command{
-		Use:   "start [--dev [--nodes 3]]",
+		Use:   "start [--dev [--sqs] [--nodes 3]]",
 		Short: "Run a server; with --dev, a development server or cluster",
 		Long: `Run a server. With --dev it is a development server: it listens only on a loopback address,
 needs no credentials, logs as text, and by default stores its data in ~/.narad/data.
+
+With --sqs it also serves the SQS API, on port 9324. The nodes of a cluster use consecutive ports.
 
 With --nodes it runs a cluster with one process per node, and stops them together. The nodes listen
 on every second port starting at --port, and by default store their data under ~/.narad/cluster. If
@@ -57,6 +62,7 @@ you kill a node, the others keep running; restart it with the same command plus 
 	}
 	f := cmd.Flags()
 	f.BoolVar(&r.dev, "dev", false, "run a development server")
+	f.BoolVar(&r.sqs, "sqs", false, "with --dev, also serve the SQS API, on port 9324")
 	f.IntVar(&r.nodes, "nodes", 1, "number of development nodes: 1, or 3 to 9")
 	f.IntVar(&r.only, "node", 0, "run only this node (1-based)")
 	f.BoolVar(&a.supervised, "supervised", false, "stop when standard input is closed")
@@ -64,7 +70,7 @@ you kill a node, the others keep running; restart it with the same command plus 
 	r.addCommonFlags(f)
 	for _, flag := range serveFlags {
 		switch flag.name {
-		case "port", "data-dir", "log-level", "log-format", "pprof-addr":
+		case "port", "sqs-addr", "data-dir", "log-level", "log-format", "pprof-addr":
 			f.String(flag.name, "", flag.usage)
 		}
 	}
@@ -78,8 +84,10 @@ func (r *devRun) start(flags *pflag.FlagSet) error {
 	r.loopback = r.dev
 	singleNode := r.nodes == 1 && r.only == 0
 	switch {
+	case r.sqs && !r.dev:
+		return usagef("--sqs needs --dev; any other server needs --sqs-addr")
 	case singleNode && r.dev:
-		return r.run(flags, developmentMode(flags))
+		return r.run(flags, r.developmentMode(flags))
 	case singleNode:
 		return r.run(flags, config.Sources{})
 	}
@@ -97,20 +105,24 @@ func (r *devRun) start(flags *pflag.FlagSet) error {
 }
 
 // developmentMode returns the development server's defaults. The cluster port is --port plus one.
-func developmentMode(flags *pflag.FlagSet) config.Sources {
+func (r *devRun) developmentMode(flags *pflag.FlagSet) config.Sources {
 	port, err := strconv.Atoi(flags.Lookup("port").Value.String())
 	if err != nil || port <= 0 || port >= 65535 {
 		port = devPort
 	}
-	return config.Sources{ModeName: "server start --dev", Mode: map[string]string{
+	mode := map[string]string{
 		"http.addr": loopbackAddr(devPort), "cluster.addr": loopbackAddr(port + 1),
 		"storage.data_dir": devDataDir, "log.format": devLogFormat, "security.enabled": "false",
-	}}
+	}
+	if r.sqs {
+		mode["sqs.addr"] = loopbackAddr(devSQSPort)
+	}
+	return config.Sources{ModeName: "server start --dev", Mode: mode}
 }
 
 func loopbackAddr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-// readClusterFlags validates the flags of a development cluster, and sets r.port and r.dir.
+// readClusterFlags validates the flags of a development cluster, and sets its ports and r.dir.
 func (r *devRun) readClusterFlags(flags *pflag.FlagSet) (err error) {
 	highest := 65536 - 2*r.nodes // each node takes two ports
 	r.port, err = strconv.Atoi(cmp.Or(flags.Lookup("port").Value.String(), fmt.Sprint(devPort)))
@@ -128,6 +140,18 @@ func (r *devRun) readClusterFlags(flags *pflag.FlagSet) (err error) {
 		return usagef("--print-config, --check-config and --pprof-addr apply to one node: add --node")
 	}
 
+	if r.sqs {
+		r.sqsPort = devSQSPort
+	}
+	if addr := flags.Lookup("sqs-addr").Value.String(); addr != "" {
+		port, isLoopback := strings.CutPrefix(addr, "127.0.0.1:")
+		r.sqsPort, err = strconv.Atoi(port)
+		if !isLoopback || err != nil || r.sqsPort < 1 || r.sqsPort+r.nodes > 65536 {
+			return usagef("--sqs-addr must be 127.0.0.1 with a port of 1 to %d for %d nodes",
+				65536-r.nodes, r.nodes)
+		}
+	}
+
 	given := flags.Lookup("data-dir").Value.String()
 	r.dir, err = expandHome(cmp.Or(given, os.Getenv("NARAD_DATA_DIR"), "~/.narad/cluster"))
 	return err
@@ -137,6 +161,14 @@ func devName(node int) string { return fmt.Sprintf("node%d", node) }
 
 // portOf returns a node's HTTP port. Its cluster port is the next one.
 func (r *devRun) portOf(node int) int { return r.port + 2*(node-1) }
+
+// sqsAddrOf returns the address of a node's SQS listener, or "" if it has none.
+func (r *devRun) sqsAddrOf(node int) string {
+	if r.sqsPort == 0 {
+		return ""
+	}
+	return loopbackAddr(r.sqsPort + node - 1)
+}
 
 // runNode runs one node of the cluster in this process.
 func (r *devRun) runNode(flags *pflag.FlagSet) error {
@@ -149,13 +181,14 @@ func (r *devRun) runNode(flags *pflag.FlagSet) error {
 		peers = append(peers, devName(node)+"@"+loopbackAddr(r.portOf(node)+1))
 	}
 
-	from := developmentMode(flags)
+	from := r.developmentMode(flags)
 	from.Mode["log.level"] = "warn" // the nodes share one terminal
 	from.Mode["NARAD_CLUSTER_SECRET"] = secret
 	for _, set := range []struct{ key, value string }{
 		{"cluster.node_id", devName(r.only)},
 		{"http.addr", loopbackAddr(r.portOf(r.only))},
 		{"cluster.addr", loopbackAddr(r.portOf(r.only) + 1)},
+		{"sqs.addr", r.sqsAddrOf(r.only)},
 		{"cluster.peers", strings.Join(peers, ",")},
 		{"storage.data_dir", filepath.Join(r.dir, devName(r.only))},
 	} {

@@ -29,6 +29,7 @@ const maxConfigFile = 1 << 20
 var serveFlags = []struct{ name, key, usage string }{
 	{"addr", "http.addr", "address to listen on, as host:port (NARAD_HTTP_ADDR)"},
 	{"port", "http.port", "port to listen on, keeping the configured host"},
+	{"sqs-addr", "sqs.addr", "address for the SQS API, as host:port (NARAD_SQS_ADDR)"},
 	{"cluster-port", "cluster.port", "cluster port, keeping the configured host"},
 	{"node-id", "cluster.node_id", "name of this node (NARAD_NODE_ID)"},
 	{"data-dir", "storage.data_dir", "data directory (NARAD_DATA_DIR)"},
@@ -86,7 +87,8 @@ func showServeDefaults(flags *pflag.FlagSet, dev map[string]string) {
 		"addr": d.HTTP.Addr, "port": strings.TrimPrefix(d.HTTP.Addr, ":"),
 		"cluster-port": strings.TrimPrefix(d.Cluster.Addr, ":"), "node-id": "the host name",
 		"data-dir": d.Storage.DataDir, "log-level": d.Log.Level, "log-format": d.Log.Format,
-		"pprof-addr": "none", "consumer-offset-commit-interval": durationText(d.Storage.CommitInterval),
+		"sqs-addr": "none", "pprof-addr": "none",
+		"consumer-offset-commit-interval": durationText(d.Storage.CommitInterval),
 	} {
 		if other, ok := dev[name]; ok {
 			value += "; with --dev, " + other
@@ -116,9 +118,11 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	if err != nil {
 		return usageError{err}
 	}
-	if r.loopback && !config.Loopback(c.HTTP.Addr) {
-		return usagef("http.addr is %s (from %s), but a development server may only listen on "+
-			"a loopback address", c.HTTP.Addr, c.Origin("http.addr"))
+	for _, l := range []struct{ key, addr string }{{"http.addr", c.HTTP.Addr}, {"sqs.addr", c.SQS.Addr}} {
+		if r.loopback && l.addr != "" && !config.Loopback(l.addr) {
+			return usagef("%s is %s (from %s), but a development server may only listen on "+
+				"a loopback address", l.key, l.addr, c.Origin(l.key))
+		}
 	}
 	shown := c.Storage.DataDir // messages name the directory as the user wrote it
 	if c.Storage.DataDir, err = expandHome(shown); err != nil {

@@ -35,6 +35,7 @@ type supervisor struct {
 // devNode is the process of one node.
 type devNode struct {
 	name, url string
+	sqsURL    string   // empty without an SQS listener
 	args      []string // arguments that run this node on its own
 	pid       int
 	input     io.Closer // closing it stops the node
@@ -68,7 +69,7 @@ func (r *devRun) supervise(flags *pflag.FlagSet) (err error) {
 
 // scheme returns the URL scheme of the nodes. It leaves it to them to report a bad configuration.
 func (r *devRun) scheme(flags *pflag.FlagSet) string {
-	from := developmentMode(flags)
+	from := r.developmentMode(flags)
 	if r.addSources(flags, &from) != nil {
 		return "http"
 	}
@@ -82,6 +83,9 @@ func (r *devRun) scheme(flags *pflag.FlagSet) string {
 // newNode describes node i, which gets the supervisor's own flags plus --node.
 func (r *devRun) newNode(i int, scheme string, flags *pflag.FlagSet) *devNode {
 	n := &devNode{name: devName(i), url: scheme + "://" + loopbackAddr(r.portOf(i))}
+	if addr := r.sqsAddrOf(i); addr != "" {
+		n.sqsURL = scheme + "://" + addr
+	}
 	n.args = []string{"server", "start", fmt.Sprintf("--node=%d", i)}
 	flags.Visit(func(f *pflag.Flag) {
 		if f.Name != "node" {
@@ -133,9 +137,13 @@ func (s *supervisor) relay(n *devNode, log *bufio.Reader) {
 }
 
 func (s *supervisor) printNodes() error {
-	t := s.app.table("NODE", "SERVER", "PID")
+	columns := []string{"NODE", "SERVER", "PID"}
+	if s.nodes[0].sqsURL != "" {
+		columns = append(columns, "SQS")
+	}
+	t := s.app.table(columns...)
 	for _, n := range s.nodes {
-		t.row(n.name, n.url, n.pid)
+		t.row([]any{n.name, n.url, n.pid, n.sqsURL}[:len(columns)]...)
 	}
 	return t.flush()
 }

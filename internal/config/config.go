@@ -8,6 +8,7 @@ import (
 // Config is the complete configuration of a node. [Load] returns one in which every field is set.
 type Config struct {
 	HTTP     HTTP
+	SQS      SQS
 	Cluster  Cluster
 	Storage  Storage
 	Topic    Topic
@@ -49,6 +50,13 @@ func (h HTTP) Scheme() string {
 		return "https"
 	}
 	return "http"
+}
+
+// SQS configures the listener for SQS clients. It shares the certificate, the timeouts and the
+// limits of [HTTP].
+type SQS struct {
+	Addr      string // host:port; empty: none
+	PublicURL string // scheme and host of queue URLs; empty: those of each request
 }
 
 // Cluster configures this node and its peers.

@@ -109,6 +109,7 @@ func TestEveryKey(t *testing.T) {
 	other["remotes.allowed_hosts"], other["remotes.allowed_ports"] = "*.example", "443,8443"
 	other["remotes.allow_addresses"] = "10.0.0.0/8,::1"
 	other["cluster.advertise_addr"] = "h:5"
+	other["sqs.addr"], other["sqs.public_url"] = ":9324", "https://sqs.example"
 	needed := map[string]string{"NARAD_CLUSTER_SECRET": "secret", "cluster.advertise_addr": "h:4"}
 	for _, name := range []string{"cert", "key", "ca"} {
 		key := "security.cluster_tls_" + name + "_file"

@@ -222,6 +222,13 @@ func isAddr(s string) bool {
 
 func isAddrOrEmpty(s string) bool { return s == "" || isAddr(s) }
 
+// isOriginOrEmpty accepts an HTTP or HTTPS URL that has only a host and a port.
+func isOriginOrEmpty(s string) bool {
+	scheme, host, _ := strings.Cut(strings.TrimSuffix(s, "/"), "://")
+	isHTTP := scheme == "http" || scheme == "https"
+	return s == "" || (isHTTP && host != "" && !strings.ContainsAny(host, "/?#@ "))
+}
+
 // isPort reports whether s is a port number of at least lo. Only a listener may use port 0.
 func isPort(s string, lo uint64) bool {
 	n, err := strconv.ParseUint(s, 10, 16)

@@ -53,6 +53,11 @@ func (l *loader) rules() {
 			"address has full access",
 			l.loaded.Origin("security.enabled"), c.HTTP.Addr)
 	}
+	if !c.Security.Enabled && c.SQS.Addr != "" && !Loopback(c.SQS.Addr) {
+		l.warn("security is off (from %s) and sqs.addr is %s: anyone who can reach this "+
+			"address has full access to all queues",
+			l.loaded.Origin("security.enabled"), c.SQS.Addr)
+	}
 	if c.HTTP.PprofAddr != "" && !Loopback(c.HTTP.PprofAddr) {
 		l.warn("http.pprof_addr is %s: the profiler exposes the server's memory to "+
 			"anyone who can reach this address",
@@ -67,7 +72,7 @@ func (l *loader) conflict(key, reason string) {
 
 // addresses rejects two listeners on the same address.
 func (l *loader) addresses() {
-	keys := []string{"http.addr", "cluster.addr", "http.metrics_addr", "http.pprof_addr"}
+	keys := []string{"http.addr", "cluster.addr", "http.metrics_addr", "http.pprof_addr", "sqs.addr"}
 	for i, key := range keys {
 		for _, earlier := range keys[:i] {
 			if collide(l.value(earlier), l.value(key)) {
@@ -115,7 +120,11 @@ func Loopback(addr string) bool {
 // nodes. The node ID is among them because it defaults to the hostname.
 func (c *Config) OwnHosts() []string {
 	hosts := append([]string{c.Cluster.NodeID}, c.HTTP.AllowedHosts...)
-	addrs := append([]string{c.HTTP.Addr, c.Cluster.AdvertiseAddr}, c.Cluster.Peers...)
+	addrs := append([]string{c.HTTP.Addr, c.SQS.Addr, c.Cluster.AdvertiseAddr}, c.Cluster.Peers...)
+	if _, host, found := strings.Cut(strings.TrimSuffix(c.SQS.PublicURL, "/"), "://"); found {
+		host, _, _ = strings.Cut(host, ":")
+		hosts = append(hosts, host)
+	}
 	for _, addr := range addrs {
 		addr = addr[strings.IndexByte(addr, '@')+1:] // a peer's entry starts with its ID
 		host, _, _ := net.SplitHostPort(addr)

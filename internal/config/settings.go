@@ -98,6 +98,14 @@ var settings = []setting{
 		"", allowedAddr+"; empty for none", isAddrOrEmpty).
 		means("Listen address for pprof. It is unauthenticated, so use a loopback address."),
 
+	text("sqs.addr", "NARAD_SQS_ADDR", func(c *Config) *string { return &c.SQS.Addr },
+		"", allowedAddr+"; empty for none", isAddrOrEmpty).
+		means("Listen address of the SQS API, usually `:9324`. It shares the certificate, timeouts " +
+			"and limits of `http.addr`."),
+	text("sqs.public_url", "NARAD_SQS_PUBLIC_URL", func(c *Config) *string { return &c.SQS.PublicURL },
+		"", "http://host[:port] or https://host[:port]; empty to use each request's", isOriginOrEmpty).
+		means("The start of queue URLs. Set it behind a proxy that terminates TLS."),
+
 	text("cluster.node_id", "NARAD_NODE_ID", func(c *Config) *string { return &c.Cluster.NodeID },
 		"", "1 to 255 characters of A-Z a-z 0-9 . _ -", isNodeID).
 		means("This node's ID. Never change it for an existing data directory. Default: the hostname."),

@@ -26,6 +26,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env/vfs"
@@ -40,6 +42,8 @@ import (
 	"narad/internal/schema"
 	"narad/internal/transport/tcp"
 	"narad/server"
+	"narad/server/httpfront"
+	"narad/server/sqs"
 )
 
 // Options configures [Run]. Only Config is required.
@@ -98,7 +102,7 @@ type daemon struct {
 	memory     memoryShares
 	host       Host
 
-	listeners    struct{ main, peers, metrics, pprof net.Listener }
+	listeners    struct{ main, sqs, peers, metrics, pprof net.Listener }
 	startup      *startupServer
 	opsStartup   *startupServer // nil without a metrics listener
 	watchdog     watchdog
@@ -141,6 +145,17 @@ func (n *daemon) run(ctx context.Context) (err error) {
 		return err
 	}
 
+	// These end when the broker stops, which Serve makes it do.
+	var others errgroup.Group
+	others.Go(func() error {
+		n.broker.RunRedriveTasks()
+		return nil
+	})
+	if ln := n.listeners.sqs; ln != nil {
+		n.logger.Info("listening", "listener", "sqs", "addr", ln.Addr().String())
+		others.Go(func() error { return sqs.New(n.broker, n.sqsOptions()).Serve(ctx, ln) })
+	}
+
 	addr := n.listeners.main.Addr().String()
 	n.logger.Info("serving", "addr", addr, "status_page", statusPage(n.config.HTTP.Scheme(), addr),
 		"data_dir", n.displayDir, "node", n.config.Cluster.NodeID, "security", n.config.Security.Enabled,
@@ -151,6 +166,7 @@ func (n *daemon) run(ctx context.Context) (err error) {
 
 	context.AfterFunc(ctx, n.node.BeginShutdown)
 	err = n.server.Serve(ctx, n.listeners.main)
+	err = errors.Join(err, others.Wait())
 	n.startup.close() // its remaining requests still use the other components
 	n.logger.Info("stopping")
 	return errors.Join(err, failureOf(ctx))
@@ -492,6 +508,25 @@ func (n *daemon) serverOptions() server.Options {
 	}
 }
 
+// sqsOptions returns the options of the SQS listener.
+func (n *daemon) sqsOptions() sqs.Options {
+	h := n.config.HTTP
+	return sqs.Options{
+		Listener: httpfront.Options{
+			TLS:            n.clientCerts,
+			TrustedProxies: h.Proxies(),
+			MaxHeaderBytes: h.MaxHeaderBytes,
+			ReadTimeout:    h.ReadTimeout,
+			WriteTimeout:   h.WriteTimeout,
+			IdleTimeout:    h.IdleTimeout,
+			Grace:          h.ShutdownGrace,
+		},
+		NoDirect:     !h.Direct,
+		AllowedHosts: n.config.OwnHosts(),
+		PublicURL:    n.config.SQS.PublicURL,
+	}
+}
+
 // orNegative converts a limit for the server: "no limit" is 0 in the configuration, but negative in
 // the server's options.
 func orNegative[T int | int64](limit T) T {
@@ -598,6 +633,7 @@ func (n *daemon) listen() (err error) {
 		into *net.Listener
 	}{
 		{n.config.HTTP.Addr, &n.listeners.main},
+		{n.config.SQS.Addr, &n.listeners.sqs},
 		{forPeers, &n.listeners.peers},
 		{n.config.HTTP.MetricsAddr, &n.listeners.metrics},
 		{n.config.HTTP.PprofAddr, &n.listeners.pprof},

@@ -60,6 +60,7 @@ cluster/node, internal/schema, internal/auth < internal/broker # its rules hold 
 internal/broker < internal/broker/brokertest # a conformance suite depends on no front
 internal/broker, internal/certs, server/internal/plainhttp < server/httpfront # every HTTP front has the same listener and limits
 server/httpfront < server # production links no simulator
+server/httpfront < server/sqs # fronts share the broker, not each other's code
 NONE < server/conformance, client # black-box users share no code with the server
 NONE < internal/webstyle # a style sheet is independent of the pages
 cluster < internal/health # the CLI and the console share its words
@@ -71,7 +72,7 @@ internal/observe/eventlog, internal/observe/console, internal/observe/tracing < 
 NONE < internal/version # all binaries report their build in the same way
 NONE < internal/config # configuration is validated before anything starts
 internal/topicdir < internal/inspect # it reads files without running a broker
-server, internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < internal/daemon # the server does not depend on the CLI
+server, server/sqs, internal/config, internal/observe, internal/metastore/raft, internal/transport/tcp, cluster/remote/https < internal/daemon # the server does not depend on the CLI
 NONE < sim/systemtest # it has only tests, so no binary links the simulator through it
 client, internal/inspect, internal/daemon, internal/version < cmd/narad # the shipped binary contains no simulator
 
@@ -113,7 +114,7 @@ NONE < internal/tidy # it reads source files
 // "packages # why".
 const outside = `
 env/vfs # the real file system
-server, client, server/httpfront, server/internal/plainhttp, server/conformance # HTTP
+server, client, server/httpfront, server/sqs, server/internal/plainhttp, server/conformance # HTTP
 internal/broker # wraps the listeners that fronts hand it; see TestBrokerKnowsNoHTTP
 internal/schema # net/url decodes references; nothing is opened
 internal/metastore/raft # bbolt files and sockets

@@ -1,0 +1,268 @@
+package sqs
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"narad/engine"
+	"narad/internal/metastore"
+)
+
+// A queue attribute is a setting of its topic, a property under the attribute's name, or both. The
+// native API can change the settings, so they take precedence when an attribute is read.
+
+// numericAttribute is a queue attribute whose value is an integer.
+type numericAttribute struct {
+	name               string
+	initial, low, high int
+}
+
+var (
+	visibilityTimeout  = numericAttribute{"VisibilityTimeout", 30, 0, maxVisibility}
+	retentionPeriod    = numericAttribute{"MessageRetentionPeriod", 4 * 86_400, 60, 14 * 86_400}
+	delaySeconds       = numericAttribute{"DelaySeconds", 0, 0, maxDelay}
+	maximumMessageSize = numericAttribute{"MaximumMessageSize", maxMessageBytes, 1024, maxMessageBytes}
+	receiveWait        = numericAttribute{"ReceiveMessageWaitTimeSeconds", 0, 0, maxWait}
+	keyReusePeriod     = numericAttribute{"KmsDataKeyReusePeriodSeconds", 300, 60, 86_400}
+
+	numericAttributes = []numericAttribute{
+		visibilityTimeout, retentionPeriod, delaySeconds, maximumMessageSize, receiveWait, keyReusePeriod,
+	}
+)
+
+// of returns the attribute's property in t, or its default.
+func (a numericAttribute) of(t *metastore.Topic) int {
+	if text, found := t.Properties.Get(a.name); found {
+		if n, ok := a.parse(text); ok {
+			return n
+		}
+	}
+	return a.initial
+}
+
+func (a numericAttribute) parse(text string) (n int, ok bool) {
+	n, err := strconv.Atoi(text)
+	return n, err == nil && a.low <= n && n <= a.high
+}
+
+const (
+	redrivePolicyName = "RedrivePolicy"
+	managedSSEName    = "SqsManagedSseEnabled"
+	kmsKeyName        = "KmsMasterKeyId"
+)
+
+var (
+	// inertAttributes are stored and have no effect. Tools such as Terraform read them back.
+	inertAttributes = []string{"Policy", "RedriveAllowPolicy", managedSSEName, kmsKeyName, keyReusePeriod.name}
+	fifoAttributes  = []string{"FifoQueue", "ContentBasedDeduplication", "DeduplicationScope", "FifoThroughputLimit"}
+)
+
+const noFIFO = "Narad has only standard queues, and does not support FIFO queues."
+
+// A topic's visibility timeout and retention have higher minimums than a queue's.
+const zeroVisibility = time.Millisecond
+
+func retentionFor(period int) time.Duration { return max(seconds(period), time.Hour) }
+
+// normalize validates the queue attributes of a request, and returns them in the form in which they
+// are read back. An empty value removes its attribute.
+func normalize(given map[string]string) (map[string]string, error) {
+	attributes := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		value, err := normalizeOne(name, given[name])
+		if err != nil {
+			return nil, err
+		}
+		attributes[name] = value
+	}
+	if attributes[managedSSEName] == "true" && attributes[kmsKeyName] != "" {
+		return nil, invalidAttributeName.errorf("A queue cannot have both %s and %s.", managedSSEName, kmsKeyName)
+	}
+	return attributes, nil
+}
+
+func normalizeOne(name, value string) (string, error) {
+	invalid := func(rule string) (string, error) {
+		return "", invalidAttributeValue.errorf("Invalid value for the parameter %s. It must be %s.", name, rule)
+	}
+	for _, a := range numericAttributes {
+		if a.name != name {
+			continue
+		}
+		n, ok := a.parse(value)
+		if !ok {
+			return invalid("an integer from " + strconv.Itoa(a.low) + " to " + strconv.Itoa(a.high))
+		}
+		return strconv.Itoa(n), nil
+	}
+
+	switch name {
+	case redrivePolicyName:
+		_, err := parseRedrivePolicy(value)
+		return value, err
+	case "Policy", "RedriveAllowPolicy":
+		if value != "" && !isJSONObject(value) {
+			return invalid("a JSON object")
+		}
+		return value, nil
+	case managedSSEName:
+		value = strings.ToLower(value)
+		if value != "true" && value != "false" {
+			return invalid("true or false")
+		}
+		return value, nil
+	case kmsKeyName:
+		if !isText([]byte(value)) {
+			return invalid("text")
+		}
+		return value, nil
+	}
+	return "", unknownAttribute(name)
+}
+
+func unknownAttribute(name string) error {
+	if slices.Contains(fifoAttributes, name) {
+		return invalidAttributeName.errorf("Unknown Attribute %s. %s", name, noFIFO)
+	}
+	return invalidAttributeName.errorf("Unknown Attribute %.256s.", name)
+}
+
+func isJSONObject(text string) bool {
+	b := []byte(strings.TrimSpace(text))
+	return json.Valid(b) && b[0] == '{' && isText(b)
+}
+
+// redrivePolicy is a queue's link to its dead-letter queue. The zero value means none.
+type redrivePolicy struct {
+	target      string
+	maxReceives int
+}
+
+// wirePolicy is a redrive policy in JSON. Its count may be a number or a string.
+type wirePolicy struct {
+	ARN         string      `json:"deadLetterTargetArn"`
+	MaxReceives json.Number `json:"maxReceiveCount"`
+}
+
+func parseRedrivePolicy(text string) (p redrivePolicy, err error) {
+	if text == "" {
+		return p, nil
+	}
+	var wire wirePolicy
+	if !isJSONObject(text) || json.Unmarshal([]byte(text), &wire) != nil {
+		return p, invalidValue(redrivePolicyName, text,
+			"Must be a JSON object with deadLetterTargetArn and maxReceiveCount.")
+	}
+	target, ok := queueOfARN(wire.ARN)
+	if !ok {
+		return p, invalidValue(redrivePolicyName, text, "deadLetterTargetArn must be the ARN of a queue.")
+	}
+	count, err := strconv.Atoi(wire.MaxReceives.String())
+	if err != nil || count < 1 || count > metastore.MaxMaxDeliveries {
+		return p, invalidValue(redrivePolicyName, text, "maxReceiveCount must be from 1 to %d.",
+			metastore.MaxMaxDeliveries)
+	}
+	return redrivePolicy{target, count}, nil
+}
+
+// A redrive policy is stored with this in place of its target's name, because every user who may
+// read a topic sees its properties.
+const targetPlaceholder = `:*"`
+
+// patchFor returns the change that gives a topic normalized attributes.
+func patchFor(attributes map[string]string) engine.TopicPatch {
+	edit := &engine.MapEdit{Set: map[string]string{}}
+	patch := engine.TopicPatch{Properties: edit}
+	for name, value := range attributes {
+		switch name {
+		case visibilityTimeout.name:
+			n, _ := visibilityTimeout.parse(value)
+			patch.Visibility = new(max(seconds(n), zeroVisibility))
+			continue
+		case retentionPeriod.name:
+			n, _ := retentionPeriod.parse(value)
+			patch.Retention = new(retentionFor(n))
+		case redrivePolicyName:
+			p, _ := parseRedrivePolicy(value)
+			patch.DeadLetterTopic, patch.MaxDeliveries = &p.target, &p.maxReceives
+			value = strings.ReplaceAll(value, ":"+p.target+`"`, targetPlaceholder)
+			if stored, _ := parseRedrivePolicy(value); stored.target != "*" { // the ARN has escapes
+				value = ""
+			}
+		}
+		if value == "" {
+			edit.Remove = append(edit.Remove, name)
+		} else {
+			edit.Set[name] = value
+		}
+	}
+	return patch
+}
+
+// attributesOf returns the attributes of a queue, except for its counts.
+func (x *exchange) attributesOf(t *metastore.Topic) map[string]string {
+	retention := retentionPeriod.of(t)
+	switch {
+	case t.RetentionMs == 0: // forever
+		retention = retentionPeriod.high
+	case t.RetentionMs != retentionFor(retention).Milliseconds():
+		retention = int(t.RetentionMs / 1000)
+	}
+	attributes := map[string]string{
+		"QueueArn":              x.arnOf(t.Name),
+		"CreatedTimestamp":      strconv.FormatInt(t.CreatedAt, 10),
+		"LastModifiedTimestamp": strconv.FormatInt(max(t.ModifiedAt, t.CreatedAt), 10),
+		visibilityTimeout.name:  strconv.FormatInt(t.VisibilityMs/1000, 10),
+		retentionPeriod.name:    strconv.Itoa(retention),
+		managedSSEName:          "false",
+	}
+	for _, a := range []numericAttribute{delaySeconds, maximumMessageSize, receiveWait} {
+		attributes[a.name] = strconv.Itoa(a.of(t))
+	}
+	for _, name := range inertAttributes {
+		if value, found := t.Properties.Get(name); found {
+			attributes[name] = value
+		}
+	}
+	if target := x.call.HideTarget(t.Retry).DeadLetterTopic; target != "" {
+		attributes[redrivePolicyName] = x.redrivePolicyOf(t)
+	}
+	return attributes
+}
+
+// redrivePolicyOf returns the policy as it was set, unless the native API has changed it since.
+func (x *exchange) redrivePolicyOf(t *metastore.Topic) string {
+	stored, _ := t.Properties.Get(redrivePolicyName)
+	text := strings.ReplaceAll(stored, targetPlaceholder, ":"+t.DeadLetterTopic+`"`)
+	p, _ := parseRedrivePolicy(text)
+	if p.target == t.DeadLetterTopic && p.maxReceives == int(t.MaxDeliveries) {
+		return text
+	}
+	count := json.Number(strconv.Itoa(int(t.MaxDeliveries)))
+	b, _ := json.Marshal(wirePolicy{x.arnOf(t.DeadLetterTopic), count}) // it cannot fail
+	return string(b)
+}
+
+// sameAttribute reports whether two normalized values of an attribute mean the same.
+func sameAttribute(name, a, b string) bool {
+	if name != redrivePolicyName {
+		return a == b
+	}
+	p, _ := parseRedrivePolicy(a)
+	q, _ := parseRedrivePolicy(b)
+	return p == q
+}
+
+// warnOfInert logs the attributes that a user may wrongly believe to protect a queue.
+func (x *exchange) warnOfInert(attributes map[string]string) {
+	for _, name := range inertAttributes {
+		if value := attributes[name]; value != "" && value != "false" && name != keyReusePeriod.name {
+			x.s.broker.Logger().Warn("an SQS queue attribute is stored but has no effect",
+				"topic", x.queue, "attribute", name)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package sqs
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+
+	"narad/engine"
+	"narad/internal/broker"
+)
+
+// fault is a kind of error that SQS clients know.
+type fault struct {
+	shape  string // its type in the JSON protocol
+	code   string // its code in the Query protocol, which JSON clients get in a header
+	status int
+}
+
+// plainFault returns a fault whose code is its type.
+func plainFault(shape string, status int) *fault { return &fault{shape, shape, status} }
+
+// serviceFault returns a fault whose code has the service's prefix.
+func serviceFault(shape string) *fault {
+	return &fault{shape, "AWS.SimpleQueueService." + shape, http.StatusBadRequest}
+}
+
+var (
+	noSuchQueue      = &fault{"QueueDoesNotExist", "AWS.SimpleQueueService.NonExistentQueue", 400}
+	queueExists      = &fault{"QueueNameExists", "QueueAlreadyExists", 400}
+	invalidParameter = &fault{"InvalidParameterValueException", "InvalidParameterValue", 400}
+	missingParameter = &fault{"MissingRequiredParameterException", "MissingParameter", 400}
+
+	emptyBatch     = serviceFault("EmptyBatchRequest")
+	tooManyEntries = serviceFault("TooManyEntriesInBatchRequest")
+	repeatedID     = serviceFault("BatchEntryIdsNotDistinct")
+	invalidID      = serviceFault("InvalidBatchEntryId")
+	batchTooLong   = serviceFault("BatchRequestTooLong")
+	unsupported    = serviceFault("UnsupportedOperation")
+
+	invalidAttributeName  = plainFault("InvalidAttributeName", 400)
+	invalidAttributeValue = plainFault("InvalidAttributeValue", 400)
+	invalidContents       = plainFault("InvalidMessageContents", 400)
+	invalidReceipt        = plainFault("ReceiptHandleIsInvalid", 400)
+	noSuchResource        = plainFault("ResourceNotFoundException", 404)
+	overLimit             = plainFault("OverLimit", 403)
+
+	invalidAction    = plainFault("InvalidAction", 400)
+	unknownOperation = plainFault("UnknownOperationException", 404)
+	malformedJSON    = plainFault("SerializationException", 400)
+	malformedQuery   = plainFault("MalformedQueryString", 400)
+
+	missingToken        = plainFault("MissingAuthenticationToken", 403)
+	incompleteSignature = plainFault("IncompleteSignature", 400)
+	unknownKey          = plainFault("InvalidClientTokenId", 403)
+	wrongSignature      = plainFault("SignatureDoesNotMatch", 403)
+	accessDenied        = plainFault("AccessDenied", 403)
+
+	internalError = plainFault("InternalError", 500)
+	unavailable   = plainFault("ServiceUnavailable", 503)
+)
+
+// faults maps the broker's codes. Those that are not listed mean unavailable (Q2), which includes
+// the refusals of limits.
+var faults = map[broker.Code]*fault{
+	broker.CodeInvalidArgument:    invalidParameter,
+	broker.CodeSchemaRejected:     invalidParameter,
+	broker.CodeTooLarge:           invalidParameter,
+	broker.CodeNoDeadLetterTopic:  invalidParameter,
+	broker.CodeTargetNotFound:     invalidParameter,
+	broker.CodeConflict:           invalidParameter,
+	broker.CodePreconditionFailed: invalidParameter,
+	broker.CodeLeaseGone:          invalidParameter,
+	broker.CodeUnauthenticated:    unknownKey,
+	broker.CodePermissionDenied:   accessDenied,
+	broker.CodeTopicNotFound:      noSuchQueue,
+	broker.CodeNotTracked:         noSuchQueue,
+	broker.CodeNotFound:           noSuchResource,
+	broker.CodeTopicExists:        queueExists,
+	broker.CodeNameClash:          queueExists,
+	broker.CodeQuotaExceeded:      overLimit,
+	broker.CodeNotSupported:       unsupported,
+	broker.CodeProduceFailed:      internalError,
+	broker.CodePartitionRefused:   internalError,
+	broker.CodeInternal:           internalError,
+}
+
+// party returns who is to blame, in SQS's words.
+func (f *fault) party() string {
+	if f.status < http.StatusInternalServerError {
+		return "Sender"
+	}
+	return "Receiver"
+}
+
+// apiError is an error as the client gets it. Like the native API's errors, it also has a code of
+// the broker and an outcome.
+type apiError struct {
+	*fault
+	text    string
+	native  broker.Code
+	outcome broker.Outcome
+}
+
+func (e *apiError) Error() string { return e.text }
+
+// errorf returns the error for a request that the front refuses, before it has any effect.
+func (f *fault) errorf(format string, args ...any) error {
+	e := &apiError{f, fmt.Sprintf(format, args...), broker.CodeInvalidArgument, broker.NoEffect}
+	switch f {
+	case missingToken, incompleteSignature:
+		e.native = broker.CodeUnauthenticated
+	case queueExists:
+		e.native = broker.CodeTopicExists
+	case noSuchResource:
+		e.native = broker.CodeNotFound
+	}
+	return e
+}
+
+// The next two have SQS's wording, because applications match it.
+
+func invalidValue(name, value, reason string, args ...any) error {
+	return invalidParameter.errorf("Value %.1024s for parameter %s is invalid. Reason: %s",
+		value, name, fmt.Sprintf(reason, args...))
+}
+
+func missing(name string) error {
+	return missingParameter.errorf("The request must contain the parameter %s.", name)
+}
+
+const notAQueue = "A topic with this name exists, but is not a queue. " +
+	"To make it one, set durable_leases on it through the native API."
+
+// explain classifies err for the client, and logs it if the client is not told its cause.
+func (x *exchange) explain(err error) *apiError {
+	if e, ours := errors.AsType[*apiError](err); ours {
+		return e
+	}
+	cause := x.call.Explain(err, x.queue)
+	if x.s.broker.ShouldLog(&cause) {
+		x.s.broker.Logger().Error("request failed",
+			"protocol", protocol, "route", x.route(), "topic", x.queue, "error", cause.Cause)
+	}
+
+	e := &apiError{faults[cause.Code], cause.Text, cause.Code, cause.Outcome}
+	switch {
+	case errors.Is(err, broker.ErrSignature):
+		e.fault = wrongSignature
+	case errors.Is(err, engine.ErrBadReceipt):
+		e.fault = invalidReceipt
+	case errors.Is(err, engine.ErrNotDurable):
+		e.fault = noSuchQueue
+		e.text = "The specified queue does not exist. " + notAQueue
+	case e.fault == noSuchQueue:
+		e.text = "The specified queue does not exist."
+	case e.fault == nil:
+		e.fault = unavailable
+	}
+	return e
+}

@@ -1,0 +1,132 @@
+package sqs
+
+import (
+	"slices"
+	"time"
+
+	"narad/engine"
+	"narad/internal/auth"
+	"narad/internal/broker"
+	"narad/internal/metastore"
+	"narad/server/internal/plainhttp"
+)
+
+func sendMessage(x *exchange) error {
+	t, err := x.open(auth.Produce)
+	if err != nil {
+		return err
+	}
+	x.messages = x.messageRoom[:0]
+	if err := x.addMessage(&t, &x.q.entry); err != nil {
+		return err
+	}
+	x.q.entries = nil // writeSent tells a batch by them
+	return x.store()
+}
+
+// sendMessageBatch stores the valid entries with one sync.
+func sendMessageBatch(x *exchange) error {
+	t, err := x.open(auth.Produce)
+	if err != nil {
+		return err
+	}
+	entries := x.q.entries
+	if err := checkBatch(entries); err != nil {
+		return err
+	}
+	total := 0
+	for i := range entries {
+		total += entries[i].size()
+	}
+	if total > maxMessageBytes {
+		return batchTooLong.errorf("Batch requests cannot be longer than %d bytes. You have sent %d bytes.",
+			maxMessageBytes, total)
+	}
+
+	x.messages = x.messageRoom[:0]
+	for i := range entries {
+		entries[i].err = x.addMessage(&t, &entries[i])
+	}
+	if len(x.messages) == 0 {
+		x.writeSent()
+		return nil
+	}
+	return x.store()
+}
+
+// addMessage appends e to x.messages if it is valid.
+func (x *exchange) addMessage(t *metastore.Topic, e *entry) error {
+	if err := e.checkMessage(maximumMessageSize.of(t)); err != nil {
+		return err
+	}
+	m := engine.Message{
+		Payload:    e.body,
+		Delay:      seconds(e.delay.or(delaySeconds.of(t))),
+		Attributes: slices.Clone(e.attributes), // the checksum is of the user's own
+	}
+	add := func(name, value string) {
+		m.Attributes = append(m.Attributes, engine.Attribute{Name: name, Type: "String", Value: value})
+	}
+	if user := x.call.User(); user != "" {
+		add(senderAttribute, user)
+	}
+	if e.groupID != nil {
+		add(groupAttribute, *e.groupID)
+	}
+	if len(e.system) > 0 {
+		add(traceAttribute, e.system[0].Value)
+	} else if trace := x.r.Header["X-Amzn-Trace-Id"]; len(trace) > 0 && isTraceHeader(trace[0]) {
+		add(traceAttribute, trace[0])
+	}
+	x.messages = append(x.messages, m)
+	return nil
+}
+
+func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
+
+// store stores x.messages. On an event loop it leaves that to storeRound and Finish, so that the
+// sends of a round share one sync.
+func (x *exchange) store() error {
+	if err := x.call.PrepareBatch(x.queue, x.messages, int(x.BytesRead())); err != nil {
+		return err
+	}
+	if a, ok := x.w.(*plainhttp.Response); ok && a.Defer(x) {
+		x.deferred = true
+		return nil
+	}
+	return x.finishSend()
+}
+
+// storeRound stores the messages of the sends that one round of the event loop has deferred.
+func (s *Server) storeRound(sends []plainhttp.Deferred) {
+	s.broker.StoreGroup(len(sends), func(i int) *broker.Call { return &sends[i].(*exchange).call })
+}
+
+// Finish implements [plainhttp.Deferred].
+func (x *exchange) Finish() { x.end(x.finishSend()) }
+
+// finishSend stores the messages, unless storeRound has, and writes the result.
+func (x *exchange) finishSend() error {
+	if err := x.call.FinishBatch(); err != nil {
+		return err
+	}
+	x.writeSent()
+	return nil
+}
+
+// writeSent writes the result of a send whose messages have been stored.
+func (x *exchange) writeSent() {
+	stored := x.messages
+	write := func(e *entry) {
+		x.out.text("MessageId", stored[0].ID)
+		stored = stored[1:]
+		x.out.text("MD5OfMessageBody", checksum(e.body))
+		writeChecksum(x.out, "MD5OfMessageAttributes", e.attributes)
+		writeChecksum(x.out, "MD5OfMessageSystemAttributes", e.system)
+	}
+	if len(x.q.entries) == 0 {
+		write(&x.q.entry)
+		return
+	}
+	x.writeBatch(sentEntries, write)
+}

@@ -1,0 +1,85 @@
+package sqs
+
+import (
+	"errors"
+
+	"narad/engine"
+	"narad/internal/auth"
+	"narad/internal/broker"
+)
+
+func deleteMessage(x *exchange) error         { return x.settleOne(false) }
+func changeVisibility(x *exchange) error      { return x.settleOne(true) }
+func deleteMessageBatch(x *exchange) error    { return x.settleBatch(false, deletedEntries) }
+func changeVisibilityBatch(x *exchange) error { return x.settleBatch(true, changedEntries) }
+
+func (x *exchange) settleOne(change bool) error {
+	if _, err := x.open(auth.Consume); err != nil {
+		return err
+	}
+	// It is optional in a batch, where some SDKs leave out a 0.
+	if change && !x.q.visibility.given {
+		return missing("VisibilityTimeout")
+	}
+	entries := append(x.entryRoom[:0], x.q.entry)
+	if err := x.settle(entries, change); err != nil {
+		return err
+	}
+	return entries[0].err
+}
+
+func (x *exchange) settleBatch(change bool, successful *collection) error {
+	if _, err := x.open(auth.Consume); err != nil {
+		return err
+	}
+	if err := checkBatch(x.q.entries); err != nil {
+		return err
+	}
+	if err := x.settle(x.q.entries, change); err != nil {
+		return err
+	}
+	x.writeBatch(successful, nil)
+	return nil
+}
+
+// settle deletes messages, or changes their visibility, and leaves each result in its entry.
+func (x *exchange) settle(entries []entry, change bool) (err error) {
+	items := x.receiptRoom[:len(entries)]
+	for i := range entries {
+		items[i] = entries[i].receiptItem(change)
+	}
+	x.call.ReleaseCPU() // the rest may wait for another node
+	if change {
+		err = x.call.ChangeVisibility(x.queue, items)
+	} else {
+		err = x.call.DeleteMessages(x.queue, items)
+	}
+
+	for i := range entries {
+		e := &entries[i]
+		e.err = items[i].Err
+		if errors.Is(e.err, engine.ErrMessageGone) {
+			gone := invalidValue("ReceiptHandle", e.receipt,
+				"Message does not exist or is not available for visibility timeout change.")
+			e.err = &broker.Error{Code: broker.CodeLeaseGone, Text: gone.Error()}
+		}
+	}
+	return err
+}
+
+// receiptItem parses an entry. The item has an error if the entry is invalid.
+func (e *entry) receiptItem(change bool) (item broker.ReceiptItem) {
+	receipt, err := engine.ParseReceipt(e.receipt)
+	switch {
+	case e.receipt == "":
+		item.Err = missing("ReceiptHandle")
+	case err != nil:
+		item.Err = invalidReceipt.errorf("The input receipt handle \"%.1024s\" is not a valid receipt handle.",
+			e.receipt)
+	case change:
+		item.Err = e.visibility.check("VisibilityTimeout", 0, maxVisibility)
+		item.Visibility = seconds(e.visibility.value)
+	}
+	item.Receipt = receipt
+	return item
+}
