@@ -13,9 +13,9 @@
 //
 // A call of [Client.Produce], or of [Client.Ack] or another operation on one lease, is sent at once
 // unless others like it are in flight to the same node: two produces to its topic, or one request
-// about leases of its partition. It then waits until one of them ends, but at most 20 ms, and leaves
-// in one batch with the others that have arrived meanwhile. Use one Client for all goroutines to
-// benefit.
+// about leases of its partition. It then waits until one of them ends, but at most 20 ms, and
+// leaves in one batch with the others that have arrived meanwhile. Use one Client for all
+// goroutines to benefit.
 //
 // Each call keeps its own result, context and retries. If the server refuses a batch, for example
 // because one message is invalid, each call is sent again alone. A call whose context ends while it
@@ -30,9 +30,10 @@
 // one, and a node that fails five times in a row is avoided for two seconds if another is usable.
 // A call about a lease tries the other nodes before it waits for a Retry-After.
 //
-// A response that is not recognizably Narad's, such as a proxy's page or a redirect, is retried too,
-// whatever its status. Its outcome is unknown, and its kind is [ErrUnavailable] unless the status
-// is 429 or 5xx. Only 413, 414 and 431 are believed from anyone. All other outcomes are final.
+// A response that is not recognizably Narad's, such as a proxy's page or a redirect, is retried
+// too, whatever its status. Its outcome is unknown, and its kind is [ErrUnavailable] unless the
+// status is 429 or 5xx. Only 413, 414 and 431 are believed from anyone. All other outcomes are
+// final.
 //
 // With several nodes, the client also avoids one whose response is half a second overdue, until it
 // responds to a health check. If that takes two seconds, the attempt is retried at another node.

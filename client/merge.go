@@ -8,8 +8,9 @@ import (
 )
 
 const (
-	// laneWidth is the number of requests that a lane of produces has in flight before calls start to
-	// wait. The second one keeps the disk busy. Acks wait for no disk, and merge better behind one.
+	// laneWidth is the number of requests that a lane of produces has in flight before calls start
+	// to wait. The second one keeps the disk busy. Acks wait for no disk, and merge better behind
+	// one.
 	laneWidth      = 2
 	leaseLaneWidth = 1
 	// maxHold is the longest that a call waits for the requests ahead of it. It matters only if

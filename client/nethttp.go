@@ -21,8 +21,8 @@ type stdTransport struct {
 	headers *headers
 }
 
-// newStdTransport returns a transport that uses a copy of client. It follows no redirects, which can
-// turn a produce into a GET, or send a DELETE to another object.
+// newStdTransport returns a transport that uses a copy of client. It follows no redirects, which
+// can turn a produce into a GET, or send a DELETE to another object.
 func newStdTransport(client *http.Client, h *headers) *stdTransport {
 	own := *client
 	own.CheckRedirect = noRedirect
