@@ -253,7 +253,8 @@ func (n *daemon) watch(r *certs.Reloader) {
 
 // serveStartup starts serving health checks while the node recovers.
 func (n *daemon) serveStartup() error {
-	n.startup = newStartupServer(n.listeners.main, n.clientCerts, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
+	n.startup = newStartupServer(n.listeners.main, n.clientCerts, n.config.HTTP.MaxHeaderBytes,
+		n.startBlocker)
 	n.onStop(n.startup.close)
 	if ln := n.listeners.metrics; ln != nil {
 		n.opsStartup = newStartupServer(ln, nil, n.config.HTTP.MaxHeaderBytes, n.startBlocker)
