@@ -202,14 +202,18 @@ func (t *tracker) applyToLease(
 	case a.Delete:
 		_, effect = table.Ack(now, lease.Offset, lease.Nonce)
 		p.reportDeleted(a.Receipt, now)
+	case lease.Nonce != a.Receipt.Nonce && !t.ledger.Confirmed(lease.Offset):
+		// This lease may never reach a consumer, and giving it back would undo the change.
+		_, effect = table.Release(lease.Offset, lease.Nonce)
+		if !t.ledger.IsDying(lease.Offset) && t.ledger.Seize(lease.Offset) {
+			t.ledger.Hide(lease.Offset, a.Visibility)
+		}
 	case a.Visibility == 0:
 		_, effect = table.NackWith(now, lease.Offset, lease.Nonce, inflight.Retry{HasPause: true})
 	default:
 		lease.Expiry, _, effect = table.ExtendFor(now, lease.Offset, lease.Nonce, a.Visibility)
 		t.ledger.Renew(lease.Offset, lease.Expiry)
-		if lease.Nonce == a.Receipt.Nonce {
-			t.ledger.Confirm(lease.Offset)
-		}
+		t.ledger.Confirm(lease.Offset)
 	}
 	return effect
 }

@@ -22,6 +22,59 @@ var sample = State{
 	Runs:    []Run{{ID: 0xabc, Count: 9, Cursor: 2, Low: 5, High: 30, NextMs: 7000, LastMs: 8000}},
 }
 
+// received has a durable lease, and an entry whose lease has ended.
+var received = State{
+	Mark: 40, ClockMs: 5000, WallMs: 1_700_000_000_000,
+	Entries: []Entry{
+		{Offset: 0, DueMs: 4000, ArrivedMs: 4000, FirstMs: 1_699_999_999_500},
+		{Offset: 39, DueMs: 9000, ArrivedMs: -4500, FirstMs: 1_699_999_999_900, Failures: 2},
+	},
+	Leases: map[int64]Lease{0: {Nonce: 1 << 62, UntilMs: 35_000, VisibilityMs: 30_000, Confirmed: true}},
+}
+
+// SQS-01, SQS-04
+func TestReceivedEntriesAreStored(t *testing.T) {
+	journal := Encode(identity, received)
+	require.Equal(t, "4e4c444701000000070000000000000033000000bfbc9b3c50904e80a0abfef962000400d00fd00f00004ebf3eb8940104000001e80780808080808080808001e0d403e0d403024fc80100", hex.EncodeToString(journal))
+	s, _, err := Decode(identity, journal)
+	require.NoError(t, err)
+	require.Equal(t, received, s)
+
+	// A batch that repeats an entry without its lease ends that.
+	ended := received
+	ended.Leases = nil
+	journal, _ = appendBatch(journal, checkpointSum(journal), Batch{State: ended})
+	s, _, err = Decode(identity, journal)
+	require.NoError(t, err)
+	require.Equal(t, ended, s)
+
+	b := new(Run).appendEntry(nil, received.Entries[1])
+	require.Equal(t, "2700000000002823000000006ceeffffffff9c67e5cf8b01020000025703c510", hex.EncodeToString(b))
+	entries, err := DecodeRun(Run{}, b)
+	require.NoError(t, err)
+	require.Equal(t, received.Entries[1:], entries)
+}
+
+func TestQueueRemovesAnySlot(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var q queue
+		var want []slot
+		for offset, dueMs := range rapid.SliceOfN(rapid.Int64Range(0, 9), 1, 30).Draw(t, "due") {
+			q.push(slot{dueMs, int64(offset)})
+			want = append(want, slot{dueMs, int64(offset)})
+		}
+		gone := rapid.IntRange(0, len(want)-1).Draw(t, "gone")
+		require.True(t, q.remove(int64(gone)))
+		require.False(t, q.remove(int64(gone)))
+		want = slices.Delete(want, gone, gone+1)
+		slices.SortFunc(want, slot.compare)
+		for _, s := range want {
+			require.Equal(t, s, q.pop())
+		}
+		require.Empty(t, q)
+	})
+}
+
 func TestFormatsAreFrozen(t *testing.T) {
 	require.Equal(t, "4e4c44470100000007000000000000002a00000011a82b8250904e80a0abfef96202bc0a00000000000012040a3cb06d807d0406d00fd00f000048bf3ee807040400", hex.EncodeToString(Encode(identity, sample)))
 	run := Run{ID: 0xabc}
@@ -65,6 +118,7 @@ func TestDecodeRunRejectsMisplacedEntries(t *testing.T) {
 // decodes must encode again, and make a ledger that keeps its frontier below its entries.
 func FuzzJournal(f *testing.F) {
 	f.Add(Encode(identity, sample)[headerSize+batchHead:])
+	f.Add(Encode(identity, received)[headerSize+batchHead:])
 	f.Fuzz(func(t *testing.T, body []byte) {
 		Decode(identity, body)
 		b := Encode(identity, State{})[:headerSize]
@@ -87,6 +141,7 @@ func FuzzJournal(f *testing.F) {
 
 func FuzzRun(f *testing.F) {
 	f.Add(new(Run).appendEntry(nil, sample.Entries[0]))
+	f.Add(new(Run).appendEntry(nil, received.Entries[1]))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		entries, err := DecodeRun(Run{}, b)
 		if err != nil {

@@ -128,6 +128,9 @@ func DecodeRun(r Run, b []byte) ([]Entry, error) {
 		if b[27] == receivedFormat {
 			e.Offset, e.DueMs = int48(b), int48(b[6:])
 			e.ArrivedMs, e.FirstMs = int48(b[12:]), int48(b[18:])
+			if e.FirstMs == 0 {
+				return nil, &DamageError{r.Name(), i * runEntrySize, "an entry lacks its first receive"}
+			}
 		}
 		entries = append(entries, e)
 		b = b[runEntrySize:]

@@ -54,6 +54,9 @@ const (
 // planFor generates a plan for a profile. Most runs of the node profile borrow the adjustments of
 // another profile.
 func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
+	if profile.hasDurableLeases(seed) {
+		return durablePlan(w, policy, profile)
+	}
 	p := plainPlan(w, seed, policy, profile.Base())
 	if profile.tracks(seed) {
 		track(w, &p)

@@ -216,6 +216,9 @@ func Run(o Options) Result {
 // drive runs the simulation and then the final checks.
 func (r *run) drive() error {
 	r.clients = r.e.NewGroup()
+	if r.plan.Variant == durableVariant {
+		return r.driveDurable()
+	}
 	for i := range r.plan.Machines {
 		r.addNode(fmt.Sprintf("n%d", i+1))
 	}

@@ -1,0 +1,201 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/ledger"
+	"narad/internal/private"
+)
+
+func (l *lab) deleteMessage(d *Delivery) (err error) {
+	a := private.ReceiptAction{Receipt: d.Durable.Receipt, Delete: true}
+	l.call(func(e *core) { err = e.ApplyReceipt(d.Topic, a) })
+	return err
+}
+
+func (l *lab) changeVisibility(d *Delivery, visibility time.Duration) (err error) {
+	a := private.ReceiptAction{Receipt: d.Durable.Receipt, Visibility: visibility}
+	l.call(func(e *core) { err = e.ApplyReceipt(d.Topic, a) })
+	return err
+}
+
+func (l *lab) counts() (c Counts) {
+	l.t.Helper()
+	l.call(func(e *core) {
+		var err error
+		e.FlushDispatch("t")
+		c, err = e.CountHere("t")
+		require.NoError(l.t, err)
+	})
+	return c
+}
+
+var durableSpec = TopicSpec{Name: "t", Partitions: 1, DurableLeases: true}
+
+// SQS-01, SQS-04
+func TestLeaseOutlastsRestart(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "acked", "forgotten")
+		acked, forgotten := l.mustConsume("t"), l.mustConsume("t")
+		start := l.w.Now()
+		l.apply(forgotten, private.Action{Op: private.OpExtend, For: time.Minute})
+		l.close()
+		l.sleep(10 * time.Second)
+		l.mustBoot()
+		require.NoError(t, l.ack(acked))
+
+		again := l.consumeAfter(start, time.Minute)
+		require.Equal(t, 2, again.DeliveryCount)
+		require.Equal(t, forgotten.Durable.FirstReceived, again.Durable.FirstReceived)
+
+		// RTY-08: nobody could have acked this one in time.
+		l.close()
+		l.sleep(time.Minute)
+		l.mustBoot()
+		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+	})
+}
+
+// SQS-02, SQS-05: most of these messages are in runs when their receipts are used.
+func TestReceiptsReachSpilledMessages(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(durableSpec)
+		l.send(delayed(40, 0)...)
+		var ds []*Delivery
+		for range 40 {
+			ds = append(ds, l.mustConsume("t"))
+		}
+		l.sleep(time.Minute)
+		require.Equal(t, Counts{Visible: 40}, l.counts())
+		require.Less(t, l.engine.trackers.all()[0].ledger.InMemory(), 10)
+
+		kept := ds[30]
+		for _, d := range ds {
+			if d == kept {
+				require.NoError(t, l.changeVisibility(d, 5*time.Minute))
+				continue
+			}
+			require.NoError(t, l.deleteMessage(d))
+			require.ErrorIs(t, l.deleteMessage(d), ErrMessageGone)
+			require.ErrorIs(t, l.changeVisibility(d, 0), ErrMessageGone)
+		}
+		l.close()
+		require.NoError(t, l.boot(tiny))
+		require.Equal(t, Counts{NotVisible: 1}, l.counts())
+		l.requireEmpty("t", 4*time.Minute)
+		require.NoError(t, l.changeVisibility(kept, 0))
+		again := l.mustConsume("t")
+		require.Equal(t, kept.Offset, again.Offset)
+		require.Equal(t, 2, again.DeliveryCount)
+		require.Equal(t, kept.Durable.FirstReceived, again.Durable.FirstReceived)
+	})
+}
+
+// SQS-02: without its journal, the ledger has not reached the message.
+func TestReceiptBeyondTheMark(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(durableSpec)
+		l.send(delayed(40, 0)...)
+		var last *Delivery
+		for range 40 {
+			last = l.mustConsume("t")
+		}
+		l.close()
+		l.editPartition(ledger.Quarantine)
+		require.NoError(t, l.boot(tiny))
+		require.NoError(t, l.deleteMessage(last))
+		require.Equal(t, Counts{Visible: 39}, l.counts())
+	})
+}
+
+// SQS-02: a lease that is given back must not undo a change that was made meanwhile.
+func TestVisibilityOutlastsUnsentLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		old := l.mustConsume("t")
+		l.sleep(time.Minute)
+		unsent, err := l.batch(&private.ConsumeRequest{Topic: "t", Tentative: true}, 1)
+		require.NoError(t, err)
+		start := l.w.Now()
+		require.NoError(t, l.changeVisibility(old, 5*time.Minute))
+		l.call(func(e *core) { _ = e.Apply("t", unsent[0].Handle, private.Action{Op: private.OpGiveBack}) })
+		require.Equal(t, 2, l.consumeAfter(start, 5*time.Minute).DeliveryCount)
+	})
+}
+
+// SQS-03
+func TestReceiptFromBeforeAPurge(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		old := l.mustConsume("t")
+		l.purge("t")
+		l.produce("t", "job")
+		current := l.mustConsume("t")
+		require.ErrorIs(t, l.deleteMessage(old), ErrMessageGone)
+		old.Durable.Receipt.Incarnation = current.Durable.Receipt.Incarnation
+		require.ErrorIs(t, l.deleteMessage(old), ErrMessageGone)
+		require.NoError(t, l.ack(current))
+	})
+}
+
+// SQS-04
+func TestLastReceivesComeTogether(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "dead", Partitions: 1, DurableLeases: true})
+		spec := durableSpec
+		spec.MaxDeliveries, spec.DeadLetterTopic = 3, "dead"
+		l.topic(spec)
+		l.send(delayed(10, 0)...)
+		require.Equal(t, Counts{Visible: 10}, l.counts())
+		for range 3 {
+			ds, err := l.batch(&private.ConsumeRequest{Topic: "t"}, 10)
+			require.NoError(t, err)
+			require.Len(t, ds, 10)
+			for _, d := range ds {
+				require.NoError(t, l.changeVisibility(d, 0))
+			}
+		}
+		require.Equal(t, 4, l.mustConsume("dead").ReceiveCount())
+	})
+}
+
+// SQS-05
+func TestCountSeesDelaysBehindABacklog(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(durableSpec)
+		l.send(delayed(50, 0)...)
+		l.send(delayed(7, time.Minute)...)
+		require.Equal(t, Counts{Visible: 50, Delayed: 7}, l.counts())
+	})
+}
+
+func TestDurableLeasesSetting(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.produce("t", "a", "b")
+		require.Nil(t, l.mustConsume("t").Durable)
+		require.ErrorIs(t, l.deleteMessage(&Delivery{Topic: "t", Durable: &DurableLease{}}), ErrNotDurable)
+
+		_, err := l.change(TopicPatch{DurableLeases: new(true), MaxInFlight: new(MaxDurableLeases + 1)})
+		require.ErrorIs(t, err, ErrInvalid)
+		_, err = l.change(TopicPatch{DurableLeases: new(true)})
+		require.NoError(t, err)
+		require.NoError(t, l.deleteMessage(l.mustConsume("t")))
+		_, err = l.change(TopicPatch{DurableLeases: new(false)})
+		require.ErrorIs(t, err, ErrInvalid)
+	})
+}

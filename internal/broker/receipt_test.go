@@ -1,0 +1,97 @@
+package broker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine"
+)
+
+// collector is an [Encoder] that keeps the deliveries.
+type collector struct{ ds []*engine.Delivery }
+
+func (c *collector) Begin()                          { c.ds = nil }
+func (c *collector) Estimate(*engine.Delivery) int64 { return 1 }
+func (c *collector) Size() int                       { return len(c.ds) }
+func (c *collector) Send(bool) SendResult            { return Sent }
+func (c *collector) Append(d *engine.Delivery) bool {
+	c.ds = append(c.ds, d)
+	return true
+}
+
+func (r *rig) do(operation func(*Call) error) {
+	r.t.Helper()
+	c := r.begin()
+	defer c.End(Request{})
+	require.NoError(r.t, operation(c))
+}
+
+// receiveOne waits for a message.
+func (r *rig) receiveOne(request ReceiveRequest) *engine.Delivery {
+	r.t.Helper()
+	request.Max, request.Wait = 1, time.Hour
+	var got collector
+	r.do(func(c *Call) error { return c.Receive(request, &got) })
+	return got.ds[0]
+}
+
+// SQS-02, SQS-04
+func TestReceiptsThroughTheBroker(t *testing.T) {
+	r := newRig(t, Options{})
+	_, err := r.engine.CreateTopic(engine.TopicSpec{Name: "q", DurableLeases: true, Visibility: 2 * time.Hour})
+	require.NoError(t, err)
+	require.NoError(t, r.engine.Produce(engine.Message{Topic: "q", Payload: []byte("job")}))
+	counts := func() (got Counts) {
+		r.do(func(c *Call) (err error) {
+			got, err = c.CountMessages("q")
+			return err
+		})
+		return got
+	}
+
+	first := r.receiveOne(ReceiveRequest{Topic: "q", ZeroVisibility: true})
+	require.Equal(t, Counts{Visible: 1}, counts())
+	second := r.receiveOne(ReceiveRequest{Topic: "q"})
+	require.Equal(t, Counts{NotVisible: 1}, counts())
+	require.Equal(t, 2, second.ReceiveCount())
+
+	old := first.Durable.Receipt
+	items := []ReceiptItem{{Err: engine.ErrBadReceipt}, {Receipt: old, Visibility: 13 * time.Hour}, {Receipt: old}}
+	r.do(func(c *Call) error { return c.ChangeVisibility("q", items) })
+	require.ErrorIs(t, items[0].Err, engine.ErrBadReceipt)
+	require.ErrorIs(t, items[1].Err, engine.ErrInvalid)
+	require.NoError(t, items[2].Err)
+	require.Equal(t, Counts{Visible: 1}, counts())
+
+	items = []ReceiptItem{{Receipt: old}, {Receipt: old}}
+	r.do(func(c *Call) error { return c.DeleteMessages("q", items) })
+	require.Equal(t, []ReceiptItem{{Receipt: old}, {Receipt: old}}, items)
+	r.do(func(c *Call) error { return c.ChangeVisibility("q", items) })
+	require.ErrorIs(t, items[0].Err, engine.ErrMessageGone)
+	require.Equal(t, Counts{}, counts())
+}
+
+// lingering is a [Queue] whose dispatcher holds a message back until it is flushed.
+type lingering struct {
+	Queue
+	flush func()
+}
+
+func (q lingering) Undispatched(string) bool { return true }
+func (q lingering) FlushDispatch(string)     { q.flush() }
+
+// SQS-05
+func TestEmptyReceiveFlushesFirst(t *testing.T) {
+	r := newRig(t, Options{})
+	_, err := r.engine.CreateTopic(engine.TopicSpec{Name: "q", DurableLeases: true})
+	require.NoError(t, err)
+	r.queue = lingering{r.queue, func() {
+		require.NoError(t, r.engine.Produce(engine.Message{Topic: "q", Payload: []byte("job")}))
+		require.True(t, r.engine.AwaitDispatched(r.engine.Now().Add(time.Hour)))
+	}}
+	var got collector
+	r.do(func(c *Call) error { return c.Receive(ReceiveRequest{Topic: "q", Max: 10, Flush: true}, &got) })
+	require.Len(t, got.ds, 1)
+}

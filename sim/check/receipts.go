@@ -1,0 +1,174 @@
+package check
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"narad/engine"
+	"narad/env"
+	"narad/sim/model"
+)
+
+// Receipts checks a topic with durable leases from the outside: it sees only what one client asks
+// and is told, and when processes crash. Times are true times. A crash may undo what was answered
+// within Window before it, and a graceful stop or a move undoes nothing.
+type Receipts struct {
+	Now    func() env.Instant
+	Window time.Duration
+
+	copies  map[copyID]*received
+	crashes []env.Instant
+}
+
+type copyID struct {
+	partition int32
+	offset    int64
+}
+
+// promise is the time span of a call whose effect the client relies on. The zero value is none.
+type promise struct{ asked, answered env.Instant }
+
+// received is what the client knows about a stored copy of a message.
+type received struct {
+	latest engine.Receipt
+
+	first    time.Time
+	firstSet promise
+
+	hiddenUntil env.Instant
+	hidden      promise
+	leased      bool // it is hidden by the lease of latest
+
+	deleted      promise
+	mayBeDeleted bool
+	// inDoubt is set for good after a call without an answer, which may take effect at any time.
+	inDoubt bool
+}
+
+// Crashed notes that a process has crashed.
+func (c *Receipts) Crashed() { c.crashes = append(c.crashes, c.Now()) }
+
+// holds reports whether p was made, and no crash can have undone it.
+func (c *Receipts) holds(p promise) bool {
+	for _, at := range c.crashes {
+		if p.asked <= at && at <= p.answered.Add(c.Window) {
+			return false
+		}
+	}
+	return p != promise{}
+}
+
+func (c *Receipts) isHidden(m *received) bool {
+	return !m.inDoubt && c.holds(m.hidden) && c.Now() < m.hiddenUntil
+}
+
+func (c *Receipts) hide(m *received, asked env.Instant, d time.Duration) {
+	m.hiddenUntil = asked.Add(d - d/1000) // allows for clock drift
+	m.hidden = promise{asked, c.Now()}
+}
+
+func (c *Receipts) of(r engine.Receipt) *received { return c.copies[copyID{r.Partition, r.Offset}] }
+
+func nameOf(r engine.Receipt) string {
+	return fmt.Sprintf("offset %d of partition %d", r.Offset, r.Partition)
+}
+
+// Received checks a delivery of a consume that began at asked, for the given visibility.
+func (c *Receipts) Received(d *engine.Delivery, asked env.Instant, visibility time.Duration) error {
+	if d.Durable == nil {
+		return model.Violate("SQS-02", "offset %d of partition %d has no receipt", d.Offset, d.Partition)
+	}
+	r := d.Durable.Receipt
+	if c.copies == nil {
+		c.copies = map[copyID]*received{}
+	}
+	if c.of(r) == nil {
+		c.copies[copyID{r.Partition, r.Offset}] = &received{}
+	}
+
+	m := c.of(r)
+	switch first := d.Durable.FirstReceived; {
+	case c.holds(m.deleted):
+		return model.Violate("SQS-02", "%s was delivered after its deletion", nameOf(r))
+	case c.isHidden(m):
+		return model.Violate("SQS-01", "%s was delivered %v before the end of its visibility timeout",
+			nameOf(r), m.hiddenUntil.Sub(c.Now()))
+	case r == m.latest:
+		return model.Violate("SQS-02", "two receives of %s have the same receipt", nameOf(r))
+	case first.IsZero(), c.holds(m.firstSet) && !first.Equal(m.first):
+		return model.Violate("SQS-04", "the first receive of %s changed from %v to %v",
+			nameOf(r), m.first, first)
+	case !c.holds(m.firstSet):
+		m.first, m.firstSet = first, promise{asked, c.Now()}
+	}
+	m.latest, m.leased = r, true
+	m.deleted = promise{}
+	c.hide(m, asked, visibility)
+	return nil
+}
+
+// Deleted checks the result of a deletion that began at asked.
+func (c *Receipts) Deleted(r engine.Receipt, asked env.Instant, err error) error {
+	m := c.of(r)
+	gone := errors.Is(err, engine.ErrMessageGone)
+	if gone && !m.mayBeDeleted {
+		return model.Violate("SQS-02", "%s is gone, although nobody has deleted it", nameOf(r))
+	}
+	m.mayBeDeleted = true
+	if (err == nil || gone) && !c.holds(m.deleted) {
+		m.deleted = promise{asked, c.Now()}
+	}
+	return nil
+}
+
+// Acked checks the result of an ack with the handle of the delivery that has the receipt r.
+func (c *Receipts) Acked(r engine.Receipt, asked env.Instant, err error) error {
+	m := c.of(r)
+	if !errors.Is(err, engine.ErrLeaseGone) {
+		return c.Deleted(r, asked, err)
+	}
+	if r == m.latest && m.leased && !m.mayBeDeleted && c.isHidden(m) {
+		return model.Violate("SQS-01", "the lease on %s is gone %v early",
+			nameOf(r), m.hiddenUntil.Sub(c.Now()))
+	}
+	return nil
+}
+
+// Changed checks the result of a change of visibility that began at asked.
+func (c *Receipts) Changed(
+	r engine.Receipt, asked env.Instant, visibility time.Duration, err error,
+) error {
+	m := c.of(r)
+	switch gone := errors.Is(err, engine.ErrMessageGone); {
+	case gone && !m.mayBeDeleted:
+		return model.Violate("SQS-02", "%s is gone, although nobody has deleted it", nameOf(r))
+	case err == nil && c.holds(m.deleted):
+		return model.Violate("SQS-02", "the visibility of %s was changed after its deletion", nameOf(r))
+	case err == nil:
+		m.leased = m.leased && r == m.latest && c.isHidden(m)
+		c.hide(m, asked, visibility)
+	case !gone && !errors.Is(err, engine.ErrUnavailable):
+		m.inDoubt = true
+	}
+	return nil
+}
+
+// Forged checks the result of a call with a receipt that names no message of its topic.
+func (c *Receipts) Forged(r engine.Receipt, err error) error {
+	if err == nil {
+		return model.Violate("SQS-03", "a forged receipt for %s was accepted", nameOf(r))
+	}
+	return nil
+}
+
+// Open returns the number of copies that were received before since but not after, and that nobody
+// has tried to delete.
+func (c *Receipts) Open(since env.Instant) (n int) {
+	for _, m := range c.copies { // order-free: a count
+		if !m.mayBeDeleted && m.hidden.asked < since {
+			n++
+		}
+	}
+	return n
+}

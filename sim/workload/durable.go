@@ -1,0 +1,391 @@
+package workload
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/sim"
+	"narad/sim/check"
+	"narad/sim/quorum"
+)
+
+// An eighth of the seeds of the tracked profiles run a queue with durable leases instead. One
+// client uses it as an SQS consumer would, with receipts of any age and through any node, while
+// nodes restart and crash and partitions move. The ledgers are tiny, so that most entries are in
+// runs. check.Receipts judges what the client is told.
+
+// hasDurableLeases reports whether a seed is one of those. Like tracks, it makes no choice.
+func (p Profile) hasDurableLeases(seed uint64) bool {
+	return (p == TrackedProfile || p == TrackedClusterProfile) && seed*0x94d049bb133111eb>>61 == 5
+}
+
+const (
+	durableVariant = "durable leases"
+	// longestHide is the longest delay or visibility timeout during the traffic.
+	longestHide = 40 * time.Second
+)
+
+// durablePlan returns the plan of a run with durable leases. Its second topic gets the receipts of
+// the first.
+func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
+	spec := engine.TopicSpec{Name: "queue", Partitions: 1 + w.Choose(2), DurableLeases: true}
+	other := spec
+	other.Name = "other"
+	p := plan{
+		Variant:  durableVariant,
+		Machines: 1,
+		Policy:   policy,
+		Traffic:  pick(w, 30*time.Second, 90*time.Second),
+		Interval: time.Second,
+		Tick:     100 * time.Millisecond,
+		Topics:   []engine.TopicSpec{spec, other},
+		Crashes:  w.Choose(2),
+		Tracked:  trackedPlan{Entries: pick(w, 8, 8, 64), Delayed: pick(w, 0, 30)},
+	}
+	p.Policy.Linger = pick(w, "", "engine: run written, not in the ledger", "engine: reserved, not read")
+	p.Policy.LingerFor = 60 * time.Millisecond
+	if profile == TrackedClusterProfile {
+		p.Machines = 3
+	}
+	return p
+}
+
+// durableRun is the state of a run with durable leases.
+type durableRun struct {
+	*run
+	check   *check.Receipts
+	servers []*server
+	quorum  *quorum.Quorum // nil for a single node
+
+	got    []*engine.Delivery // every delivery so far
+	unseen map[string]bool    // the payloads that were accepted and never delivered
+	sent   int
+}
+
+// server is a machine, and its node while that is open.
+type server struct {
+	m    *sim.Machine
+	node *broker.Node
+}
+
+func (r *run) driveDurable() error {
+	d := &durableRun{run: r, unseen: map[string]bool{}}
+	d.check = &check.Receipts{Now: r.w.Now, Window: 2 * r.plan.Interval}
+	if r.plan.Policy.Starve {
+		d.check.Window = stepTimeout
+	}
+	var machines []*sim.Machine
+	for i := range r.plan.Machines {
+		m := r.w.Machine(fmt.Sprint("n", i+1), sim.MachineConfig{Latency: calm(), RatePPM: r.rate()})
+		m.JumpWall(pick(r.w, 0, time.Hour, -time.Hour))
+		machines = append(machines, m)
+		d.servers = append(d.servers, &server{m: m})
+	}
+	if len(machines) > 1 {
+		d.quorum = quorum.New(r.w, machines...)
+	}
+	r.w.Go("script", d.script)
+	return r.w.Run(r.watch.limit(time.Hour))
+}
+
+func (d *durableRun) script() {
+	for _, s := range d.servers {
+		d.start(s)
+	}
+	for _, spec := range d.plan.Topics {
+		d.insist("create a topic", func(n *broker.Node) error {
+			if _, err := n.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
+				return err
+			}
+			return nil
+		})
+	}
+
+	d.clients.Go("nemesis", d.nemesis)
+	for end := d.e.Now().Add(d.plan.Traffic); d.e.Now() < end; {
+		d.step()
+		d.e.Sleep(d.w.Duration(0, pick(d.w, 10*time.Millisecond, time.Second)))
+	}
+	d.stopping = true
+	d.clients.Wait()
+	d.finish()
+	d.w.Stop()
+}
+
+// start opens a server's node in a new process.
+func (d *durableRun) start(s *server) {
+	opened := d.e.NewEvent()
+	s.m.Boot(func(e *env.Env) {
+		var o broker.Options
+		o.Engine = engine.Options{
+			Env: e, CommitInterval: d.plan.Interval, TickInterval: d.plan.Tick,
+			LedgerEntries: d.plan.Tracked.Entries,
+		}
+		if d.quorum != nil {
+			o.Store, o.Net, o.Expected = d.quorum.Open(s.m), s.m.Net(), len(d.servers)
+		}
+		n, err := broker.Open("data", o)
+		if err != nil {
+			d.fail("INV-02", "%s failed to start: %v", s.m.Name(), err)
+		}
+		s.node = n
+		opened.Set()
+	})
+	opened.Wait()
+}
+
+// restart stops a server gracefully, and starts it again after a while.
+func (d *durableRun) restart(s *server) {
+	n, proc := s.node, s.m.Process()
+	s.node = nil
+	proc.Call("stop", env.Forever, func() {
+		if err := n.Close(); err != nil {
+			d.fail("INV-10", "%s failed to stop: %v", s.m.Name(), err)
+		}
+		if d.quorum != nil {
+			n.Store().Close()
+		}
+	})
+	proc.Wait()
+	d.stops++
+	d.e.Sleep(d.w.Duration(0, 2*time.Second))
+	d.start(s)
+}
+
+func (d *durableRun) nemesis() {
+	for d.rest(15*time.Second) && d.mayStrike() {
+		s := pick(d.w, d.servers...)
+		switch roll := d.w.Choose(4); {
+		case roll == 0 && d.plan.Crashes > 0:
+			proc := s.m.Process()
+			s.node = nil
+			d.check.Crashed()
+			if d.w.Chance(1, 2) {
+				s.m.PowerLoss()
+			} else {
+				s.m.CrashProcess()
+			}
+			proc.Wait()
+			d.start(s)
+		case roll >= 2 && d.quorum != nil:
+			d.move(s)
+		default:
+			d.restart(s)
+		}
+	}
+}
+
+// move asks for a partition to be moved to a server. It does not matter if that is refused.
+func (d *durableRun) move(to *server) {
+	spec := d.plan.Topics[0]
+	partition := int32(d.w.Choose(spec.Partitions))
+	_ = d.call(func(n *broker.Node) error {
+		return n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+			t, _ := s.Topic(spec.Name)
+			at := metastore.PartitionEpoch{
+				Topic: t.Name, Incarnation: t.ID, Partition: partition,
+				Epoch: s.Placement(t.Name).Of(partition).Epoch,
+			}
+			return metastore.SetTarget(at, to.m.Name()), nil
+		})
+	})
+}
+
+// call runs fn at any server.
+func (d *durableRun) call(fn func(*broker.Node) error) error {
+	s := pick(d.w, d.servers...)
+	n := s.node
+	if n == nil {
+		return engine.ErrUnavailable
+	}
+	d.requests++
+	var err error
+	if s.m.Process().Call("request", env.Forever, func() { err = fn(n) }) != sim.Done {
+		return engine.ErrOutcomeUnknown
+	}
+	return err
+}
+
+// insist repeats a call until it succeeds.
+func (d *durableRun) insist(what string, fn func(*broker.Node) error) {
+	end := d.e.Now().Add(drainLimit)
+	for err := d.call(fn); err != nil; err = d.call(fn) {
+		if d.e.Now() > end {
+			d.fail("SQS-05", "could not %s without faults: %v", what, err)
+		}
+		d.e.Sleep(500 * time.Millisecond)
+	}
+}
+
+func (d *durableRun) verify(err error) {
+	if err != nil {
+		d.w.Fail(err)
+	}
+}
+
+func (d *durableRun) drawHide() time.Duration {
+	return pick(d.w, 300*time.Millisecond, 3*time.Second, longestHide)
+}
+
+// step makes one call.
+func (d *durableRun) step() {
+	roll := d.w.Choose(12)
+	switch {
+	case roll == 0 || (roll == 1 && len(d.got) == 0):
+		d.send()
+		return
+	case roll <= 3 || len(d.got) == 0:
+		d.receive(d.drawHide(), 0)
+		return
+	}
+
+	recent := d.got[max(len(d.got)-10, 0):]
+	got := pick(d.w, pick(d.w, d.got, recent)...)
+	r, asked := got.Durable.Receipt, d.e.Now()
+	switch roll {
+	case 4, 5:
+		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Delete: true})
+		d.verify(d.check.Deleted(r, asked, err))
+	case 6:
+		err := d.call(func(n *broker.Node) error { return n.Ack(got.Topic, got.Handle) })
+		d.verify(d.check.Acked(r, asked, err))
+	case 7:
+		d.forge(r)
+	default:
+		visibility := pick(d.w, 0, d.drawHide(), d.drawHide())
+		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Visibility: visibility})
+		d.verify(d.check.Changed(r, asked, visibility, err))
+	}
+}
+
+func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
+	err := d.call(func(n *broker.Node) error {
+		return n.ApplyReceipts(topic, []private.ReceiptAction{a})[0]
+	})
+	if d.w.Logging() {
+		d.w.Logf("client: %s %+v: %v", topic, a, err)
+	}
+	return err
+}
+
+// send produces the same messages to each topic.
+func (d *durableRun) send() {
+	messages := make([]engine.Message, d.batchOf(1+d.w.Choose(12)))
+	for i := range messages {
+		d.sent++
+		messages[i] = engine.Message{
+			Partition: engine.Pin(int32(d.w.Choose(d.plan.Topics[0].Partitions))),
+			Payload:   []byte(strconv.Itoa(d.sent)),
+		}
+		if percent(d.w, d.plan.Tracked.Delayed) {
+			messages[i].Delay = d.drawHide()
+		}
+	}
+	for i, spec := range d.plan.Topics {
+		err := d.call(func(n *broker.Node) error { return n.ProduceBatch(spec.Name, messages) })
+		for _, m := range messages {
+			if i == 0 && err == nil {
+				d.unseen[string(m.Payload)] = true
+			}
+		}
+	}
+}
+
+// receive consumes a batch, and returns how many messages it has.
+func (d *durableRun) receive(visibility, wait time.Duration) int {
+	request := &private.ConsumeRequest{Topic: d.plan.Topics[0].Name, Visibility: visibility, Wait: wait}
+	asked := d.e.Now()
+	var ds []*engine.Delivery
+	if d.call(func(n *broker.Node) (err error) {
+		ds, err = n.ConsumeBatch(request, 10, nil)
+		return err
+	}) != nil {
+		return 0
+	}
+	for _, got := range ds {
+		if d.w.Logging() {
+			d.w.Logf("client: received %v for %v", got.Handle, visibility)
+		}
+		d.verify(d.check.Received(got, asked, visibility))
+		delete(d.unseen, string(got.Payload))
+	}
+	d.got = append(d.got, ds...)
+	return len(ds)
+}
+
+// forge tries to delete a message with the receipt of another.
+func (d *durableRun) forge(r engine.Receipt) {
+	topic := d.plan.Topics[0].Name
+	switch d.w.Choose(3) {
+	case 0:
+		r.Offset++
+	case 1:
+		r.Sum++
+		r.Nonce++
+	case 2:
+		other := d.plan.Topics[len(d.plan.Topics)-1].Name
+		if other == topic {
+			return // the run has been shrunk
+		}
+		topic = other
+		if d.w.Chance(1, 2) {
+			_ = d.call(func(n *broker.Node) error {
+				t, err := n.Topic(other)
+				r.Incarnation = cmp.Or(t.ID, r.Incarnation)
+				return err
+			})
+		}
+	}
+	d.verify(d.check.Forged(r, d.apply(topic, private.ReceiptAction{Receipt: r, Delete: true})))
+}
+
+// finish leases every open message. The leases must outlast a restart of all nodes, and be counted
+// until their messages are deleted.
+func (d *durableRun) finish() {
+	d.e.Sleep(stepTimeout) // for calls that were given up on
+	began, first := d.e.Now(), len(d.got)
+	for last := began; d.e.Now() < last.Add(longestHide+stepTimeout); {
+		if d.receive(time.Hour, 5*time.Second) > 0 {
+			last = d.e.Now()
+		}
+		d.e.Sleep(100 * time.Millisecond)
+	}
+	if missing := len(d.unseen) + d.check.Open(began); missing > 0 {
+		d.fail("SQS-03", "%d messages that nobody has deleted are not delivered", missing)
+	}
+
+	held := d.got[first:]
+	for _, s := range d.servers {
+		d.restart(s)
+	}
+	d.awaitCounts(engine.Counts{NotVisible: int64(len(held))})
+	for _, got := range held {
+		a := []private.ReceiptAction{{Receipt: got.Durable.Receipt, Delete: true}}
+		d.insist("delete a message", func(n *broker.Node) error {
+			if err := n.ApplyReceipts(got.Topic, a)[0]; !errors.Is(err, engine.ErrMessageGone) {
+				return err
+			}
+			return nil
+		})
+	}
+	d.awaitCounts(engine.Counts{})
+}
+
+// awaitCounts waits for the counts, which leave out the owners that do not answer in time.
+func (d *durableRun) awaitCounts(want engine.Counts) {
+	d.insist(fmt.Sprintf("count %+v", want), func(n *broker.Node) error {
+		got, err := n.Count(d.plan.Topics[0].Name)
+		if err == nil && got != want {
+			return fmt.Errorf("got %+v", got)
+		}
+		return err
+	})
+}
