@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"time"
 
+	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
@@ -148,7 +149,6 @@ func (p *partition) applyReceipt(a private.ReceiptAction) error {
 		if err := t.fetchAndApply(log, a); err != errOutOfReach {
 			return err
 		}
-		t.spill() // makes room for the intake
 	}
 	return errOutOfReach
 }
@@ -197,7 +197,8 @@ func (t *tracker) tryReceipt(a private.ReceiptAction, checked bool) (err error) 
 func (t *tracker) applyToLease(
 	a private.ReceiptAction, lease inflight.Lease, now env.Instant,
 ) (effect inflight.Effect) {
-	p, table := t.p, t.p.queue.table
+	p, e, table := t.p, t.p.topic.engine, t.p.queue.table
+	ended := event.LeaseEnded{Key: p.key, Offset: lease.Offset, Nonce: lease.Nonce, At: now}
 	switch {
 	case a.Delete:
 		_, effect = table.Ack(now, lease.Offset, lease.Nonce)
@@ -205,15 +206,20 @@ func (t *tracker) applyToLease(
 	case lease.Nonce != a.Receipt.Nonce && !t.ledger.Confirmed(lease.Offset):
 		// This lease may never reach a consumer, and giving it back would undo the change.
 		_, effect = table.Release(lease.Offset, lease.Nonce)
+		ended.Cause = event.CauseUnsent
+		e.emit(ended)
 		if !t.ledger.IsDying(lease.Offset) && t.ledger.Seize(lease.Offset) {
 			t.ledger.Hide(lease.Offset, a.Visibility)
 		}
 	case a.Visibility == 0:
 		_, effect = table.NackWith(now, lease.Offset, lease.Nonce, inflight.Retry{HasPause: true})
+		ended.Cause = event.CauseNack
+		e.emit(ended)
 	default:
 		lease.Expiry, _, effect = table.ExtendFor(now, lease.Offset, lease.Nonce, a.Visibility)
 		t.ledger.Renew(lease.Offset, lease.Expiry)
 		t.ledger.Confirm(lease.Offset)
+		e.emit(event.LeaseExtended{Key: p.key, Lease: lease, At: now})
 	}
 	return effect
 }
@@ -255,6 +261,11 @@ func (t *tracker) fetchAndApply(log *segment.Log, a private.ReceiptAction) error
 	case hasRoom:
 		err = t.intake(log, refill) // the ledger ignores it if another refill gets there first
 		t.p.wake()
+	default:
+		var s *ledger.Spill
+		if t.onLedger(func(l *ledger.Ledger) { s = l.BeginSpill() }); s != nil {
+			err = t.p.explainDamage(t.finishSpill(s))
+		}
 	}
 	if err != nil {
 		return err
