@@ -126,13 +126,17 @@ func (r *run) configure(m *machine) *config.Loaded {
 	if r.plan.has("spills") {
 		storage["ledger_entries"] = 8
 	}
+	sqs := map[string]any{}
+	if r.plan.has("sqs") {
+		sqs["addr"] = m.ip + sqsPort
+	}
 	return must(config.Load(config.Sources{
 		Hostname: m.name,
 		Environ:  []string{"NARAD_CLUSTER_SECRET=" + clusterSecret, "NARAD_ADMIN_PASSWORD=" + rootPassword},
 		File: must(json.Marshal(map[string]any{
 			"cluster": cluster, "fanout": fanout, "security": security, "remotes": remotes,
 			"http":    map[string]any{"addr": m.ip + ":7942", "direct": !r.plan.has("net-http")},
-			"storage": storage,
+			"storage": storage, "sqs": sqs,
 		})),
 	}))
 }

@@ -259,7 +259,6 @@ const emptyTopic = "empty"
 // revokeDuringPoll takes a user's grant, password or account away, and checks that the user's long
 // poll ends soon after its node has learned of that.
 func (r *run) revokeDuringPoll(i int) {
-	const wait, limit = 10 * time.Second, 4 * time.Second
 	ctx, name, p := context.Background(), fmt.Sprint("reader-", i), r.any()
 	grants := []client.Grant{{Action: "consume", Patterns: []string{emptyTopic}}}
 	if _, err := p.client.CreateUser(ctx, name, "password", grants); err != nil {
@@ -270,7 +269,7 @@ func (r *run) revokeDuringPoll(i int) {
 	defer clients.Wait()
 	var ended atomic.Bool
 	clients.Go(func() {
-		r.clientOf(p, name, "password").Consume(ctx, emptyTopic, client.ConsumeOptions{Wait: wait})
+		r.clientOf(p, name, "password").Consume(ctx, emptyTopic, client.ConsumeOptions{Wait: revokedPollWait})
 		ended.Store(true)
 	})
 	clients.Go(func() {
@@ -283,10 +282,20 @@ func (r *run) revokeDuringPoll(i int) {
 			r.any().client.DeleteUser(ctx, name)
 		}
 	})
-	for began, revoked := r.now(), (streak{}); !ended.Load(); time.Sleep(500 * time.Millisecond) {
+	r.checkPollEnds(p, name, &ended, func() bool {
 		u, _ := p.broker.Load().State().User(name)
 		newPassword := created.Name != "" && !bytes.Equal(u.PasswordHash, created.PasswordHash)
-		if revoked.exceeds(limit, r.now(), len(u.Grants) == 0 || newPassword) &&
+		return len(u.Grants) == 0 || newPassword
+	})
+}
+
+const revokedPollWait = 10 * time.Second
+
+// checkPollEnds waits for a user's long poll at p to end, which it must soon after isRevoked holds.
+func (r *run) checkPollEnds(p *process, name string, ended *atomic.Bool, isRevoked func() bool) {
+	const limit = 4 * time.Second
+	for began, revoked := r.now(), (streak{}); !ended.Load(); time.Sleep(500 * time.Millisecond) {
+		if revoked.exceeds(limit, r.now(), isRevoked()) &&
 			!r.excuse("poll outlived its grant", r.cause(p.name, began, []string{"power-loss", "hung-disk", "freeze"})) {
 			r.violation("the long poll of %s at %s has outlived its grant by %v", name, p.name, limit)
 		}

@@ -451,6 +451,10 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	invalid := f.status == http.StatusBadRequest || f.status == http.StatusConflict
 	provoked := t.r.plan.has("bursts") && (invalid || gaveUp)
 	produceFailed := produces && f.status != http.StatusAccepted && !provoked
+	if strings.HasPrefix(req.Header.Get("X-Amz-Target"), "AmazonSQS.SendMessage") {
+		f.request += "produce" // the same rules apply
+		produceFailed = f.status != http.StatusOK
+	}
 	if f.status == http.StatusInternalServerError || produceFailed {
 		if err == nil {
 			body, _ := io.ReadAll(resp.Body)
@@ -511,7 +515,7 @@ func (r *run) checkCounters(history *torture.Report) {
 			r.violation("%s counts %d accepted produces; clients saw %d, and %d without a response",
 				p.name, counted, low, p.unanswered.Load())
 		}
-		committed += sum(metrics, `narad_messages_produced_total\{.*topic="torture-\d"\}`)
+		committed += sum(metrics, `narad_messages_produced_total\{.*topic="(?:torture-\d|`+torture.QueueTopic+`)"\}`)
 	}
 	for _, topic := range r.traffic.Topics() {
 		t, _ := r.any().client.Topic(context.Background(), topic) // an error shows in the totals

@@ -190,6 +190,9 @@ func newPlan(seed uint64) plan {
 	if rand.New(rand.NewPCG(seed, 44)).IntN(3) == 0 {
 		p.Features = append(p.Features, "delete-acked") // in the traffic's topics and the replica
 	}
+	if rand.New(rand.NewPCG(seed, 45)).IntN(3) == 0 {
+		p.Features = append(p.Features, "sqs") // AWS's SDK uses a queue; with "users" it has a key
+	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p

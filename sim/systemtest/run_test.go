@@ -43,7 +43,8 @@ type run struct {
 	cert      certificate
 	remote    *remoteCluster // nil without the feature
 	traffic   *torture.Traffic
-	workers   *torture.Workers // nil without the feature
+	workers   *torture.Workers                 // nil without the feature
+	accessKey atomic.Pointer[client.AccessKey] // of the root user; nil without the feature "sqs"
 	processes sync.WaitGroup
 	addresses atomic.Int64
 	operating lock         // held by the operator, who does one thing at a time
@@ -97,7 +98,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	load := torture.Config{
 		Seed: p.Seed, Topics: 2, Partitions: partitions, Producers: 2, Consumers: 3, Rate: 4,
 		Backlog: 500, Visibility: visibility, Poison: 8,
-		Bursts: p.has("bursts"), Workers: p.has("workers"),
+		Bursts: p.has("bursts"), Workers: p.has("workers"), Queue: p.has("sqs"),
 	}
 	if p.has("tracked") {
 		load.Tracked = 1
@@ -170,6 +171,9 @@ func (r *run) setUp() bool {
 		r.checkImported(embedded)
 	}
 	for _, name := range slices.Backward(r.traffic.Topics()) { // the dead-letter topic comes first
+		if name == torture.QueueTopic {
+			continue
+		}
 		spec := client.TopicSpec{Name: name, Partitions: partitions, VisibilityMs: visibility.Milliseconds()}
 		spec.DeleteAcked = r.plan.has("delete-acked")
 		if name == parent && r.startsTracked() {
@@ -183,6 +187,7 @@ func (r *run) setUp() bool {
 	}
 	r.create(client.TopicSpec{Name: probeTopic})
 	r.create(client.TopicSpec{Name: emptyTopic})
+	r.setUpSQS()
 	r.setUpStored()
 	r.setUpRemote()
 	if r.plan.has("grown") {
@@ -382,11 +387,14 @@ func (r *run) any() *process {
 }
 
 func (r *run) publish() {
-	nodes := map[string]*client.Client{}
+	nodes, queues := map[string]*client.Client{}, map[string]torture.Queue{}
 	for _, p := range r.latest() {
 		nodes[p.name] = p.client
+		if key := r.accessKey.Load(); key != nil {
+			queues[p.name] = queue{r, p, p.sdk(*key)}
+		}
 	}
-	r.traffic.SetNodes(nodes)
+	r.traffic.SetNodes(nodes, queues)
 }
 
 // begin records the start of a fault on a machine.

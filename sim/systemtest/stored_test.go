@@ -99,6 +99,7 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 	})
 	repeat("redrive", func(i int, _ func()) { r.traffic.Redrive(1 + i%3) })
 	repeat("users", func(i int, _ func()) { r.revokeDuringPoll(i) })
+	repeat("sqs", func(i int, _ func()) { r.revokeKeyDuringPoll(i) })
 }
 
 // purgeAndRefill purges a new topic. Its earlier messages must be gone, and later ones must stay.

@@ -199,6 +199,8 @@ type consumer struct {
 	run  *run
 	rng  *rand.Rand
 	held []holding
+
+	ofQueue bool // it reads QueueTopic, in batches, and no other topic
 }
 
 func (c *consumer) below(d time.Duration) time.Duration { return below(c.rng, d) }
@@ -213,13 +215,15 @@ func (c *consumer) loop() {
 		if c.rng.IntN(30) == 0 && !r.Prompt {
 			ctx, cancel = context.WithTimeout(ctx, c.below(30*time.Millisecond))
 		}
-		topic, wait := topicName(c.rng.IntN(r.Topics)), 500*time.Millisecond
-		if r.Tracked > 0 && c.rng.IntN(16) == 0 { // seldom, so that redrives find some
+		topic, limit, wait := topicName(c.rng.IntN(r.Topics)), 1, 500*time.Millisecond
+		if c.ofQueue {
+			topic, limit = QueueTopic, 1+c.rng.IntN(10)
+		} else if r.Tracked > 0 && c.rng.IntN(16) == 0 { // seldom, so that redrives find some
 			topic, wait = DeadLetterTopic, 0
 		}
-		d, got := c.consume(ctx, topic, wait)
+		batch := c.consumeUpTo(ctx, topic, limit, wait)
 		cancel()
-		if got {
+		for _, d := range batch {
 			c.handle(d)
 		}
 	}
@@ -267,24 +271,59 @@ func (c *consumer) handle(d delivery) {
 
 // consume asks the current server for a message.
 func (c *consumer) consume(ctx context.Context, topic string, wait time.Duration) (delivery, bool) {
+	if batch := c.consumeUpTo(ctx, topic, 1, wait); len(batch) > 0 {
+		return batch[0], true
+	}
+	return delivery{}, false
+}
+
+// consumeUpTo is consume for up to limit messages. Only the queue returns more than one.
+func (c *consumer) consumeUpTo(
+	ctx context.Context, topic string, limit int, wait time.Duration,
+) (batch []delivery) {
 	r := c.run
 	l := r.now()
 	call := r.clock()
-	m, err := l.client.Consume(ctx, topic, client.ConsumeOptions{Wait: wait})
+	messages, err := l.receive(ctx, topic, limit, wait)
 	ret := r.clock()
+	if errors.Is(err, client.ErrEmpty) {
+		return nil
+	}
 	if err != nil {
 		r.mu.Lock()
 		r.noteStatus(l, "consume", err)
-		if !errors.Is(err, client.ErrEmpty) && outcomeOf(err) == unknown {
+		if outcomeOf(err) == unknown && topic != QueueTopic { // only failure counts need them
 			r.history.lostConsumes = append(r.history.lostConsumes, lostConsume{topic, call, r.clock()})
 		}
 		r.mu.Unlock()
-		if !errors.Is(err, client.ErrEmpty) {
-			time.Sleep(r.retryPause)
-		}
-		return delivery{}, false
+		time.Sleep(r.retryPause)
+		return nil
 	}
+	for i := range messages {
+		if d, known := r.noteDelivery(l, topic, &messages[i], call, ret); known {
+			batch = append(batch, d)
+		}
+	}
+	return batch
+}
 
+func (l *server) receive(
+	ctx context.Context, topic string, limit int, wait time.Duration,
+) ([]client.Message, error) {
+	if topic == QueueTopic {
+		return l.queue.Receive(ctx, limit, wait)
+	}
+	m, err := l.client.Consume(ctx, topic, client.ConsumeOptions{Wait: wait})
+	if err != nil {
+		return nil, err
+	}
+	return []client.Message{*m}, nil
+}
+
+// noteDelivery checks and records a message that a consumer got.
+func (r *run) noteDelivery(
+	l *server, topic string, m *client.Message, call, ret time.Duration,
+) (delivery, bool) {
 	d := delivery{
 		copy:    copyID{topic, m.Partition, m.Offset},
 		handle:  m.Handle,
@@ -340,7 +379,8 @@ func (r *run) checkDelivery(d delivery, m *client.Message) {
 			fmt.Sprintf("%v: message %d has topic %q and key %q, but was produced to %q with %q",
 				d.copy, d.message, m.Topic, m.Key, s.topic, s.key))
 	}
-	if !strings.HasPrefix(m.Handle, fmt.Sprintf("%d:%d:", m.Partition, m.Offset)) {
+	position := fmt.Sprintf("%d:%d:", m.Partition, m.Offset)
+	if d.copy.topic != QueueTopic && !strings.HasPrefix(m.Handle, position) {
 		r.violations = append(r.violations, fmt.Sprintf("%v: handle %q", d.copy, m.Handle))
 	}
 }
@@ -371,6 +411,9 @@ func (r *run) settleAt(l *server, d delivery, what verb) outcome {
 			return l.client.NackAfter(ctx, topic, handle, postponement)
 		},
 	}[what]
+	if d.copy.topic == QueueTopic {
+		do = func(_ context.Context, _, handle string) error { return r.settleInQueue(l, handle, what) }
+	}
 	call := r.clock()
 	err := do(context.Background(), d.copy.topic, d.handle)
 	s := settleOp{d.copy, d.handle, what, l.number, call, r.clock(), unknown}

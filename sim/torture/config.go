@@ -42,6 +42,8 @@ type Config struct {
 	Bursts bool
 	// Workers adds the [Workers] to a [Traffic]. The plan [Deploy] implies it.
 	Workers bool
+	// Queue adds SQS clients and their [QueueTopic] to a [Traffic].
+	Queue bool
 
 	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk only apply to a single node, and the
 	// next three fields only to a cluster.

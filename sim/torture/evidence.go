@@ -70,6 +70,15 @@ func (f *Fault) hits(c copyID) bool {
 	return slices.Contains(f.Partitions, Partition{c.topic, c.partition})
 }
 
+// endsLeasesOf reports whether the fault may end a lease on c early. The queue's leases are stored,
+// with their wall-clock expiry, and so outlast a graceful stop or a move.
+func (f *Fault) endsLeasesOf(c copyID) bool {
+	if c.topic == QueueTopic {
+		return f.Effects&SkewsClock != 0 || (f.Effects&(UndoesAcks|Diverges) != 0 && f.hits(c))
+	}
+	return f.Effects&EndsLeases != 0 && f.hits(c)
+}
+
 // Evidence is what the owner of a [Traffic] knows about its faults. Nothing else excuses an
 // anomaly.
 type Evidence struct {
@@ -252,11 +261,11 @@ func (e *evidence) leaseEnds(leases []*lease, until time.Duration) (ends []Fault
 	}
 	for _, f := range e.Faults {
 		overlaps := f.To >= from && f.From <= until
-		if f.Effects&EndsLeases == 0 || !overlaps || !f.hits(leases[0].delivery.copy) {
+		if !overlaps || !f.endsLeasesOf(leases[0].delivery.copy) {
 			continue
 		}
 		times := 1
-		if f.repeated {
+		if f.repeated || f.Effects&SkewsClock != 0 {
 			times = len(leases)
 		}
 		ends = append(ends, slices.Repeat([]Fault{f}, times)...)

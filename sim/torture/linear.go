@@ -41,8 +41,11 @@ type linear struct {
 func (h *history) linearize(end time.Duration) (v linear) {
 	c := h.newChecker()
 	byCopy := c.byCopy
-	spec := model.Copy()
 	for _, copy := range sorted(byCopy) {
+		spec := model.Copy()
+		if copy.topic == QueueTopic {
+			spec = model.QueueCopy()
+		}
 		ops := c.operations(byCopy[copy], end)
 		switch verdict, info := porcupine.CheckOperationsVerbose(spec, ops, copyBudget); verdict {
 		case porcupine.Ok:

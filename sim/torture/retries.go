@@ -38,6 +38,10 @@ func (c *checker) retries(leases []*lease) {
 			c.violation("RTY-05: %v was delivered at %v, %v before its delay had passed",
 				d.copy, d.ret, d.due-d.ret)
 		}
+		if d.copy.topic == QueueTopic { // it has neither a limit nor pauses
+			c.receiveCounts(leases, d)
+			continue
+		}
 		if d.count > maxDeliveries && d.copy.topic != DeadLetterTopic {
 			c.violation("RTY-09: %v has delivery count %d, above the limit of %d",
 				d.copy, d.count, maxDeliveries)

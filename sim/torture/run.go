@@ -21,6 +21,7 @@ type server struct {
 	name       string // the node; only set by a [Traffic]
 	process    *testcluster.Process
 	client     *client.Client
+	queue      Queue        // only with Config.Queue
 	ending     atomic.Bool  // the cluster node is about to exit, so its requests may fail
 	noResponse atomic.Int32 // produces that got no response before that
 }
@@ -254,6 +255,9 @@ func (r *run) underLoad(faults func() error) error {
 	for i := range r.Producers {
 		rng := rand.New(rand.NewPCG(r.Seed, uint64(1+i)))
 		r.clients.Go(func() { r.produceLoop(rng) })
+	}
+	if r.Queue {
+		r.startQueueClients()
 	}
 	if r.Bursts {
 		r.clients.Go(func() { r.burstLoop(rand.New(rand.NewPCG(r.Seed, 1<<22))) })

@@ -41,6 +41,9 @@ func (r *run) topics() (names []string) {
 	for i := range r.Topics {
 		names = append(names, topicName(i))
 	}
+	if r.Queue {
+		names = append(names, QueueTopic)
+	}
 	if r.Tracked > 0 {
 		names = append(names, DeadLetterTopic)
 	}
@@ -141,7 +144,7 @@ func (r *run) redrive(limit int) {
 	r.history.redrives = append(r.history.redrives, op)
 }
 
-// Tracking counts what the clients observed in tracked topics.
+// Tracking counts what the clients observed in tracked topics, other than [QueueTopic].
 type Tracking struct {
 	Messages int // accepted
 	Poison   int // of those, the ones that consumers never ack outside the dead-letter topic
@@ -164,6 +167,9 @@ func (r *run) countTracked() (t Tracking) {
 	t.Failures.Max = len(h.lostConsumes)
 	for _, l := range h.newChecker().order {
 		d := l.delivery
+		if d.copy.topic == QueueTopic {
+			continue
+		}
 		dead[d.message] = dead[d.message] || d.dead != nil
 		failed := func(s *settleOp) bool { return s.verb.fails() && s.outcome == ok }
 		if d.count > 0 && slices.ContainsFunc(l.settles, failed) {
@@ -182,7 +188,7 @@ func (r *run) countTracked() (t Tracking) {
 	for number, s := range r.messages {
 		t.Repeats.Min += max(s.attempts.OK-1, 0)
 		t.Repeats.Max += s.repeats()
-		if !s.tracked || s.attempts.OK == 0 {
+		if !s.tracked || s.topic == QueueTopic || s.attempts.OK == 0 {
 			continue
 		}
 		t.Messages++

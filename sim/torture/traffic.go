@@ -68,11 +68,11 @@ func (t *Traffic) CheckCopy(m *client.Message) {
 }
 
 // SetNodes sets the nodes that get requests, by name. There must be at least one, and their clients
-// must not retry.
-func (t *Traffic) SetNodes(nodes map[string]*client.Client) {
+// must not retry. With Config.Queue, each also needs an entry in queues.
+func (t *Traffic) SetNodes(nodes map[string]*client.Client, queues map[string]Queue) {
 	var targets []*server
 	for name, c := range nodes {
-		targets = append(targets, &server{name: name, client: c})
+		targets = append(targets, &server{name: name, client: c, queue: queues[name]})
 	}
 	t.r.targets.Store(&targets)
 }
