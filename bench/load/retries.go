@@ -13,15 +13,20 @@ import (
 	"narad/bench/report"
 )
 
-// RetriesOptions configure Retries.
-type RetriesOptions struct {
+// CompareOptions configure a benchmark whose two arms run alternately.
+type CompareOptions struct {
 	Dir      string        // for data directories
 	Narad    string        // path of the narad binary
 	Args     []string      // additional arguments for it
 	Rounds   int           // how often each arm runs
 	Duration time.Duration // of one run
-	Delayed  int           // number of delayed messages; 0 skips that comparison
 	Progress func(format string, args ...any)
+}
+
+// RetriesOptions configure Retries.
+type RetriesOptions struct {
+	CompareOptions
+	Delayed int // number of delayed messages; 0 skips that comparison
 }
 
 // Titles of the sections that Retries returns. The data of each is a list of [Comparison].
@@ -86,7 +91,7 @@ func (s *figures) addResult(arm int, r Result) {
 }
 
 // compare runs two arms alternately. Each goes first in every other round.
-func (o RetriesOptions) compare(
+func (o CompareOptions) compare(
 	title string, arms [2]string, run func(arm int, s *figures) error,
 ) (report.Section, error) {
 	section := report.Section{Title: title}
@@ -161,7 +166,7 @@ func (o RetriesOptions) trackedArm(arm int, s *figures) error {
 }
 
 // serve runs a server on dir while use runs.
-func (o RetriesOptions) serve(dir string, use func(*Server) error) error {
+func (o CompareOptions) serve(dir string, use func(*Server) error) error {
 	server, err := StartNarad(o.Narad, dir, o.Args...)
 	if err != nil {
 		return err

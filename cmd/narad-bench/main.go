@@ -6,6 +6,7 @@
 //	narad-bench cluster   three nodes compared with one; consumers that wait at another node
 //	narad-bench retries   tracked topics compared with plain ones; many delayed messages
 //	narad-bench reclaim   the disk use and throughput of a topic that deletes acked messages
+//	narad-bench sqs       the SQS front compared with the native API; many idle queues
 //	narad-bench isolation a bystander's latency under each kind of attack
 //	narad-bench all       load, retries and cadence, into one directory
 //
@@ -99,7 +100,7 @@ func (a *app) root() *cobra.Command {
 		"write a CPU profile of this process to this file, for go tool pprof")
 	root.AddCommand(a.cadenceCommand(), a.trafficCommand(), a.loadCommand(), a.clusterCommand(),
 		a.retriesCommand(), a.isolationCommand(), a.attackCommand(), a.allCommand(),
-		a.compareCommand(), a.reclaimCommand())
+		a.compareCommand(), a.reclaimCommand(), a.sqsCommand())
 	return root
 }
 

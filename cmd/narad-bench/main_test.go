@@ -57,6 +57,14 @@ func TestRetries(t *testing.T) {
 	require.Contains(t, text, "A restart with delayed messages compared with none")
 }
 
+func TestSQS(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	text, err := execute(t, "sqs", "--quick", "--dir", t.TempDir())
+	require.NoError(t, err)
+	require.Contains(t, text, "The SQS front compared with the native API")
+	require.Contains(t, text, "Idle queues compared with none")
+}
+
 func TestVersionFlag(t *testing.T) {
 	text, err := execute(t, "--version")
 	require.NoError(t, err)

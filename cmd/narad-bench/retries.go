@@ -12,7 +12,8 @@ import (
 
 func (a *app) retriesCommand() *cobra.Command {
 	var server serverFlags
-	o := load.RetriesOptions{Progress: a.progress}
+	var o load.RetriesOptions
+	o.Progress = a.progress
 	c := &cobra.Command{
 		Use: "retries", Short: "Measure the cost of tracked topics and of delayed messages", Args: cobra.NoArgs,
 		Long: `Compare the produce-consume-ack flow of a tracked topic with that of a plain one, embedded and over
