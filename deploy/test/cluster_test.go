@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { testcluster.Main(m) }
 
 const (
 	adminPassword = "the admin's password"
-	clusterSecret = "the secret of a test"
+	clusterSecret = "the secret of a test that is long enough for access keys"
 )
 
 // authority issues every certificate, and web trusts it. web keeps no connections, because nodes
@@ -69,6 +69,7 @@ type node struct {
 	*testcluster.Process // the latest run
 	t                    *testing.T
 	root                 string // stands in for the container's file system
+	sqs                  string // stands in for its port 9324
 }
 
 type cluster struct {
@@ -83,14 +84,14 @@ func boot(t *testing.T, containers []container) *cluster {
 	c := &cluster{t: t, network: testcluster.Loopback()}
 	var names []string
 	for _, from := range containers {
-		n := &node{container: from, Endpoint: c.endpoint(), t: t, root: t.TempDir()}
+		n := &node{container: from, Endpoint: c.endpoint(), t: t, root: t.TempDir(), sqs: c.endpoint().API}
 		names = append(names, n.host+":7942", n.API, n.host+":7943", n.Peer)
 		c.nodes = append(c.nodes, n)
 	}
 	c.dns = strings.NewReplacer(names...)
 	for _, n := range c.nodes {
 		own := strings.NewReplacer("=:7942", "="+n.API, "=:7943", "="+n.Peer, "localhost:7942", n.API,
-			"/var/lib/", n.root+"/var/lib/", "/etc/", n.root+"/etc/")
+			"=:9324", "="+n.sqs, "/var/lib/", n.root+"/var/lib/", "/etc/", n.root+"/etc/")
 		for _, list := range [][]string{n.args, n.env} {
 			for i := range list {
 				list[i] = own.Replace(c.dns.Replace(list[i]))

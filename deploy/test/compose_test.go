@@ -9,27 +9,35 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// composeNodes returns the nodes of compose.yaml. The other tests use them, so that they need no
-// helm and find the host names of haproxy.cfg and prometheus.yml.
-func composeNodes(t *testing.T) (nodes []container) {
-	var file struct {
-		Services map[string]struct {
-			Command     []string
-			Environment map[string]string
-		}
-	}
+// composeNodes returns the nodes of compose.yaml, with the environment that more files add. The
+// other tests use them, so that they need no helm and find the host names of haproxy.cfg and
+// prometheus.yml.
+func composeNodes(t *testing.T, more ...string) []container {
 	given := map[string]string{"NARAD_ADMIN_PASSWORD": adminPassword, "NARAD_CLUSTER_SECRET": clusterSecret}
-	text := os.Expand(shipped(t, "compose.yaml", "172.29.42.2", "127.0.0.1"), func(variable string) string {
+	texts := []string{os.Expand(shipped(t, "compose.yaml", "172.29.42.2", "127.0.0.1"), func(variable string) string {
 		name, _, _ := strings.Cut(variable, ":?")
 		return given[name]
-	})
-	require.NoError(t, yaml.Unmarshal([]byte(text), &file))
-	for _, name := range []string{"narad-0", "narad-1", "narad-2"} {
-		n := container{host: name, args: file.Services[name].Command}
-		for key, value := range file.Services[name].Environment {
-			n.env = append(n.env, key+"="+value)
+	})}
+	for _, name := range more {
+		texts = append(texts, shipped(t, name))
+	}
+
+	nodes := []container{{host: "narad-0"}, {host: "narad-1"}, {host: "narad-2"}}
+	for _, text := range texts {
+		var file struct {
+			Services map[string]struct {
+				Command     []string
+				Environment map[string]string
+			}
 		}
-		nodes = append(nodes, n)
+		require.NoError(t, yaml.Unmarshal([]byte(text), &file))
+		for i := range nodes {
+			n := &nodes[i]
+			n.args = append(n.args, file.Services[n.host].Command...)
+			for key, value := range file.Services[n.host].Environment {
+				n.env = append(n.env, key+"="+value)
+			}
+		}
 	}
 	return nodes
 }
@@ -43,4 +51,11 @@ func TestComposeFile(t *testing.T) {
 
 	_, err = run("..", []string{"NARAD_ADMIN_PASSWORD=a", "NARAD_CLUSTER_SECRET="}, command...)
 	require.ErrorContains(t, err, "openssl rand")
+
+	out, err = run("..", []string{"NARAD_ADMIN_PASSWORD=a", "NARAD_CLUSTER_SECRET=b"},
+		"docker-compose", "--env-file", os.DevNull, "-f", "compose.yaml", "-f", "compose.sqs.yaml", "config")
+	require.NoError(t, err)
+	for _, merged := range []string{"NARAD_NODE_ID", "NARAD_SQS_ADDR", "7946", "9326"} {
+		require.Contains(t, out, merged)
+	}
 }

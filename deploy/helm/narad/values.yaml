@@ -26,6 +26,13 @@ https:
 # use TLS, and authenticate each other with the cluster secret. A renewed Secret needs no restart.
 clusterTLSSecret: ""
 
+sqs:
+  # Serves the SQS API on port 9324 of the Service. Access keys need a cluster secret of at least 32
+  # characters.
+  enabled: false
+  # The scheme and host of queue URLs. Set it behind a proxy that ends TLS.
+  publicURL: ""
+
 # The configuration file; deploy/narad.json lists every key. The chart sets the node ID, the
 # addresses, the peers and the data directory itself.
 config:

@@ -9,7 +9,11 @@ spec:
     matchLabels: {{- include "narad.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 7942}]
+    - ports:
+        - port: 7942
+        {{- if .Values.sqs.enabled }}
+        - port: 9324
+        {{- end }}
     - ports: [{port: 7943}]
       from:
         - podSelector:

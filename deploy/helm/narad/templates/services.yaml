@@ -10,6 +10,9 @@ spec:
   selector: {{- include "narad.selector" . | nindent 4 }}
   ports:
     - {name: http, port: 7942, targetPort: http, appProtocol: {{ include "narad.scheme" . }}}
+    {{- if .Values.sqs.enabled }}
+    - {name: sqs, port: 9324, targetPort: sqs, appProtocol: {{ include "narad.scheme" . }}}
+    {{- end }}
 ---
 # For peers and Prometheus: one DNS name per node.
 apiVersion: v1

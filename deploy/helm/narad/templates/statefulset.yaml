@@ -76,12 +76,21 @@ spec:
             - {name: NARAD_CACERT, value: "/etc/narad-https/{{ . }}"}
             {{- end }}
             {{- end }}
+            {{- if .Values.sqs.enabled }}
+            - {name: NARAD_SQS_ADDR, value: ":9324"}
+            {{- with .Values.sqs.publicURL }}
+            - {name: NARAD_SQS_PUBLIC_URL, value: {{ quote . }}}
+            {{- end }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - {name: http, containerPort: 7942}
             - {name: cluster, containerPort: 7943}
+            {{- if .Values.sqs.enabled }}
+            - {name: sqs, containerPort: 9324}
+            {{- end }}
           # /healthz responds during recovery, so a long one needs no startup probe. It ignores the
           # quorum and the disk, which a restart would not bring back.
           livenessProbe:

@@ -1,0 +1,13 @@
+# Adds the SQS API to compose.yaml, on the ports 9324, 9325 and 9326:
+#
+#   docker compose -f compose.yaml -f compose.sqs.yaml up -d
+services:
+  narad-0:
+    environment: &environment {NARAD_SQS_ADDR: ":9324"}
+    ports: ["127.0.0.1:9324:9324"]
+  narad-1:
+    environment: *environment
+    ports: ["127.0.0.1:9325:9324"]
+  narad-2:
+    environment: *environment
+    ports: ["127.0.0.1:9326:9324"]
