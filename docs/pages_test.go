@@ -169,10 +169,11 @@ type shell struct {
 	out   *bufio.Reader
 }
 
-// wrapper stands in for narad. It moves the defaults that a page does not spell out: the port, and
+// wrapper stands in for narad. It moves the defaults that a page does not spell out: the ports, and
 // the directories in the user's home.
 const wrapper = `#!/bin/sh
 [ "$1 $2" = "server start" ] && set -- "$@" --port %d
+case " $* " in *" --sqs "*) set -- "$@" --sqs-addr 127.0.0.1:%d ;; esac
 HOME=$TMPDIR NARAD_CONFIG_DIR=$TMPDIR exec "$GOBIN/narad" "$@"
 `
 
@@ -189,8 +190,9 @@ func newShell(t *testing.T, bin string) *shell {
 	checkout, err := filepath.Abs("..")
 	require.NoError(t, err)
 	require.NoError(t, os.Symlink(filepath.Join(checkout, "docs"), filepath.Join(dir, "docs")))
-	var ports []string
-	for i := range portsPerPage {
+	sqsPort := port + portsPerPage - 1
+	ports := []string{defaultSQSPort, strconv.Itoa(sqsPort)}
+	for i := range portsPerPage - 1 {
 		ports = append(ports, strconv.Itoa(defaultPort+i), strconv.Itoa(port+i))
 	}
 
@@ -198,7 +200,7 @@ func newShell(t *testing.T, bin string) *shell {
 	cmd := exec.CommandContext(ctx, "bash")
 	cmd.Dir = dir
 	cmd.Env = append(cleanEnv(), "PATH="+dir+":"+bin+":"+os.Getenv("PATH"), "GOBIN="+bin, "TMPDIR="+dir,
-		"CHECKOUT="+checkout, fmt.Sprint("NARAD_ADDR=http://127.0.0.1:", port), "WRAPPER="+fmt.Sprintf(wrapper, port))
+		"CHECKOUT="+checkout, fmt.Sprint("NARAD_ADDR=http://127.0.0.1:", port), "WRAPPER="+fmt.Sprintf(wrapper, port, sqsPort))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	in, err := cmd.StdinPipe()
@@ -215,12 +217,15 @@ func newShell(t *testing.T, bin string) *shell {
 	return &shell{dir, strings.NewReplacer(ports...), in, bufio.NewReader(out)}
 }
 
-// cleanEnv returns the environment without the user's settings for Narad and for proxies.
+// cleanEnv returns the environment without the user's settings for Narad, AWS and proxies.
 func cleanEnv() []string {
-	return slices.DeleteFunc(os.Environ(), regexp.MustCompile(`(?i)^(NARAD_\w*|\w*_PROXY)=`).MatchString)
+	return slices.DeleteFunc(os.Environ(), regexp.MustCompile(`(?i)^(NARAD_\w*|AWS_\w*|\w*_PROXY)=`).MatchString)
 }
 
-const defaultPort, portsPerPage = 7942, 6
+const (
+	defaultPort, defaultSQSPort = 7942, "9324"
+	portsPerPage                = 7 // two for each of three nodes, and one for SQS
+)
 
 var (
 	firstPort = 20_000 + rand.IntN(10_000) // above cmd/narad's tests, below the ephemeral range
