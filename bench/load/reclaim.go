@@ -131,7 +131,11 @@ func (a *reclaimArm) start() (err error) {
 		return err
 	}
 	a.runner.t = &remote{server: a.server, hosts: []string{a.server.Host}}
-	return nil
+	// A server that is still recovering is healthy, but closes each connection after one response.
+	return a.server.process.Await(func() error {
+		_, _, err := a.server.call(http.MethodGet, "/readyz", nil)
+		return err
+	})
 }
 
 func (a *reclaimArm) createTopic() error {
@@ -157,9 +161,9 @@ func (a *reclaimArm) sendAndKill(n int64) error {
 	r.phase.produce.Store(false)
 	r.phase.consume.Store(false)
 	abandon()
-	_ = wait() // the connections were reset
-	if err := errors.Join(stuck, killed); err != nil {
-		return err
+	broken := wait() // expected after a kill, unless it had stopped the load before
+	if stuck != nil || killed != nil {
+		return errors.Join(stuck, killed, broken)
 	}
 
 	r.history.unanswered.Add(r.history.sending.Swap(0) * int64(a.Spec.Batch))
@@ -179,7 +183,8 @@ func (a *reclaimArm) awaitAccepted(n int64) error {
 		if accepted != last {
 			last, since = accepted, time.Now()
 		} else if time.Since(since) > stuckLimit {
-			return fmt.Errorf("load: no message was accepted for %v", stuckLimit)
+			return fmt.Errorf("load: no message was accepted for %v, after %d of which %d were acked",
+				stuckLimit, accepted, h.settled.Load())
 		}
 		a.watchDisk()
 	}
