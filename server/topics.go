@@ -147,6 +147,7 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 	spec := d.Spec(q.Name)
 	spec.MaxInFlight = capOf(q.MaxInFlight, d.MaxInFlight)
 	spec.MaxAckedAhead = capOf(q.MaxAckedAhead, d.MaxAckedAhead)
+	spec.DeleteAcked = q.DeleteAcked
 	if q.Partitions != nil {
 		n := *q.Partitions
 		if n < minPartitions || n > int64(d.MaxPartitions) {
