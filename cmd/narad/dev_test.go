@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -89,4 +90,21 @@ func TestDevelopmentClusterReportsPortInUse(t *testing.T) {
 	status, out := runToExit(t, t.TempDir(), "server", "start", "--dev", "--nodes=3", fmt.Sprint("--port=", port))
 	require.Equal(t, exitFailed, status)
 	require.Contains(t, out, "node2 | narad: the address "+taken.Addr().String()+" is in use")
+}
+
+func TestDevelopmentSQS(t *testing.T) {
+	start := func(flags string) result {
+		args := []string{"server", "start", "--print-config", "--data-dir", t.TempDir()}
+		return narad("", append(args, strings.Fields(flags)...)...)
+	}
+	for flags, want := range map[string]string{
+		"--dev":                          `sqs.addr +the default`,
+		"--dev --sqs":                    `sqs.addr +127.0.0.1:9324 `,
+		"--dev --sqs --nodes 3 --node 3": `sqs.addr +127.0.0.1:9326 `,
+		"--dev --sqs-addr 127.0.0.1:5000 --nodes 3 --node 2": `sqs.addr +127.0.0.1:5001 `,
+	} {
+		require.Regexp(t, want, start(flags).stdout, flags)
+	}
+	require.Contains(t, start("--sqs").stderr, "--sqs needs --dev")
+	require.Contains(t, start("--dev --sqs-addr :9324").stderr, "loopback")
 }

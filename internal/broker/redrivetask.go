@@ -169,10 +169,10 @@ func (c *Call) RedriveTasks(topic string) ([]RedriveTask, error) {
 	if err := c.b.catchUp(); err != nil { // the task may have been started at another node
 		return nil, err
 	}
-	t, err := c.ReadTopic(topic)
-	if err != nil {
+	if _, err := c.ReadTopic(topic); err != nil {
 		return nil, err
 	}
+	t, _ := c.b.state().Topic(topic) // the engine's copy follows only its own settings
 	tasks := tasksOf(&t)
 	for i := range tasks {
 		if !c.MaySee(tasks[i].To) {

@@ -51,6 +51,12 @@ func TestConfigReachesComponents(t *testing.T) {
 	require.Equal(t, []int64{20, 3600001}, []int64{b.MaxBatchBodyBytes, b.Topics.RetentionMs})
 	require.True(t, s.MetricsOpen && s.MetricsAway && s.NoDirect)
 	require.Equal(t, "n1", s.NodeID)
+
+	q := n.sqsOptions()
+	require.Equal(t, []time.Duration{s.ReadTimeout, s.WriteTimeout, s.IdleTimeout, s.Grace},
+		[]time.Duration{q.Listener.ReadTimeout, q.Listener.WriteTimeout, q.Listener.IdleTimeout, q.Listener.Grace})
+	require.Equal(t, s.MaxHeaderBytes, q.Listener.MaxHeaderBytes)
+	require.True(t, q.NoDirect)
 }
 
 // Zero turns off a limit or an interval; it does not mean the default.

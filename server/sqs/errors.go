@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/broker"
+	"narad/server/httpfront"
 )
 
 // fault is a kind of error that SQS clients know.
@@ -129,7 +130,7 @@ func missing(name string) error {
 }
 
 const notAQueue = "A topic with this name exists, but is not a queue. " +
-	"To make it one, set durable_leases on it through the native API."
+	"To make it one, run: narad topic edit NAME --durable-leases"
 
 // explain classifies err for the client, and logs it if the client is not told its cause.
 func (x *exchange) explain(err error) *apiError {
@@ -153,7 +154,7 @@ func (x *exchange) explain(err error) *apiError {
 		e.text = "The specified queue does not exist. " + notAQueue
 	case e.fault == noSuchQueue:
 		e.text = "The specified queue does not exist."
-	case e.fault == nil:
+	case e.fault == nil, errors.Is(err, httpfront.ErrBodyUnread): // perhaps a timeout
 		e.fault = unavailable
 	}
 	return e

@@ -65,7 +65,7 @@ const (
 type encoder struct{ x *exchange }
 
 // Begin takes no buffer, because the receive may wait for long.
-func (e encoder) Begin() { e.x.appended = false }
+func (e encoder) Begin() { e.x.appended, e.x.unreceipted = false, false }
 
 func (e encoder) Size() int {
 	if !e.x.appended {
@@ -84,6 +84,10 @@ var encodingAttribute = engine.Attribute{Name: "Narad.BodyEncoding", Type: "Stri
 
 func (e encoder) Append(d *engine.Delivery) bool {
 	x, w := e.x, e.x.out
+	if d.Durable == nil {
+		x.unreceipted = true
+		return true
+	}
 	if !x.appended {
 		x.appended = true
 		w.begin(x.Buffer(max(receiveBuffer, e.Estimate(d))), x.action)
@@ -111,10 +115,18 @@ func (e encoder) Append(d *engine.Delivery) bool {
 	return true
 }
 
+// errNoReceipt means that the owner of a message does not know its topic as a queue: that has only
+// just become one, or has just been replaced.
+var errNoReceipt = broker.Errorf(broker.CodeTopicChanged, "the queue has just changed; retry")
+
 func (e encoder) Send(tracked bool) broker.SendResult {
 	x := e.x
 	if x.Disconnected() {
 		x.fail(broker.ErrClientLeft)
+		return broker.Lost
+	}
+	if x.unreceipted {
+		x.fail(errNoReceipt)
 		return broker.Lost
 	}
 	x.out.close(messageList)

@@ -88,7 +88,9 @@ type exchange struct {
 	// loop's round.
 	messages []engine.Message
 	deferred bool
-	appended bool // a receive has begun its list of messages
+
+	appended    bool // a receive has begun its list of messages
+	unreceipted bool // it has met a message without a receipt; see errNoReceipt
 
 	status  int // 0 until the response has begun
 	written int64
