@@ -33,7 +33,7 @@ type Front interface {
 	// one.
 	ReplaceCredential(user string)
 
-	// Produce reads body only once the request has been admitted, unless the front is a [BodyFirst].
+	// Produce reads body only once the request has been admitted; but see [BodyFirst].
 	Produce(user, topic string, body io.Reader) error
 	// Receive returns the receipt handle of one message, or "" if there is none. The client
 	// disconnects when ctx is cancelled.
