@@ -63,7 +63,7 @@ type TopicPatch struct {
 	MaxAckedAhead *int `json:"max_acked_ahead_per_partition,omitempty"`
 	// Partitions may only grow.
 	Partitions *int `json:"partitions,omitempty"`
-	// DeleteAcked is [TopicSpec.DeleteAcked]. True also removes the messages that are already acked.
+	// DeleteAcked is [TopicSpec.DeleteAcked]. True also removes messages that are already acked.
 	DeleteAcked *bool `json:"delete_acked,omitempty"`
 	// Schema is the new version of the topic's schema.
 	Schema json.RawMessage `json:"schema,omitempty"`

@@ -20,12 +20,12 @@ import (
 //   - deduplication does not need it (reclaim_dedup.go).
 //
 // All of this is learned anew in each run, from writes that the run has itself made durable, so the
-// reclaimer has no file. The sweeper starts it, so an engine without such a topic has no task for it.
+// reclaimer has no file. The sweeper starts it once there is such a topic.
 
 const (
 	// The active segment is sealed early if it is settled and has been quiet for sealAfter, or if
-	// consumers are within it and it has sealBytes. Only a log's sole segment is sealed, so a pinned
-	// partition rolls no more often than any other (RCL-06).
+	// consumers are within it and it has sealBytes. Only a log's sole segment is sealed, so a
+	// pinned partition rolls no more often than any other (RCL-06).
 	sealAfter = 5 * time.Second
 	sealBytes = 4 << 20
 	// reclaimBackoff is the pause after a failure.
@@ -161,7 +161,7 @@ func (p *partition) durablySettled() int64 {
 		return 0
 	}
 	if settled == 0 {
-		// A recovered frontier may be only in the page cache, and no ack may come to have it synced.
+		// A recovered frontier may be only in the page cache, and no ack may come to sync it.
 		p.topic.engine.committer.Dirty(p.key)
 	}
 	return settled

@@ -13,7 +13,7 @@ import (
 // stays until no repeat of them is left anywhere (RCL-05). That is so once DedupRecords later
 // records are settled and copied too, or once their window has ended and a flush has followed it.
 
-// flush waits out the window of the records below an offset, and then follows the messages that were
+// flush waits out the window of the records below an offset, then follows the messages that were
 // accepted by then on their way: out of every WAL, out of the parent if there is one, and through
 // this partition. Each stage starts in a later survey than the one that ended the stage before,
 // because reports are not simultaneous.

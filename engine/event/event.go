@@ -197,7 +197,7 @@ type (
 		Key         base.Key
 		RetentionMs int64
 	}
-	// Reclaimed reports that settled segments were removed from a topic that deletes acked messages.
+	// Reclaimed reports the removal of settled segments from a topic that deletes acked messages.
 	Reclaimed RetentionRemoved
 	// ReclaimFailed reports that settled segments could not be examined or removed. It is retried.
 	ReclaimFailed RetentionFailed

@@ -12,7 +12,7 @@ import (
 )
 
 // A topic that deletes acked messages gets no excuse for it: recordAges.highest, which excuses
-// losses and repeats, follows retention alone. All other checks therefore still demand that children
+// losses and repeats, follows retention alone. All other checks thus still demand that children
 // get every record, that none is stored twice, and that the frontier never jumps.
 
 // reclaimed checks an early removal: nothing unsettled goes, even after a power loss (RCL-01).

@@ -63,6 +63,8 @@ func workload(t *testing.T) *rig {
 	ahead := r.consume("orders", 1)
 	require.NoError(t, r.e.Ack("orders", ahead.Handle))
 	r.dispatched()
+	_, err = r.e.AlterTopic("orders", engine.TopicPatch{DeleteAcked: new(true)}) // its open messages pin it
+	require.NoError(t, err)
 	_, err = r.e.CreateTopic(engine.TopicSpec{Name: "jobs", Partitions: 1, Tracked: true})
 	require.NoError(t, err)
 
@@ -71,6 +73,7 @@ func workload(t *testing.T) *rig {
 	for _, v := range []engine.Event{
 		event.LeasesExpired{Key: key, Count: 2}, event.CorruptSkipped{Key: key, Offset: 4, Err: planted},
 		event.FrontierJumped{Key: key, From: 3, Oldest: 10}, event.RetentionRemoved{Key: key, Records: 7, Bytes: 70, Segments: 1},
+		event.Reclaimed{Key: key, Records: 2, Bytes: 20, Segments: 1},
 		event.RetentionRun{Took: time.Second, Opened: 1}, dispatch.DispatchFailed{Key: key, Records: 1, Err: planted},
 		event.Withheld{Key: key, Outcome: inflight.AllReserved}, event.Log{Key: key, Event: segment.Poisoned{Err: planted}},
 		event.WAL{Event: wal.RollFailed{Err: planted}}, event.Consumer{Event: committer.Abandoned{Key: ckey}},
