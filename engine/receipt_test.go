@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/internal/ledger"
 	"narad/internal/private"
 )
@@ -35,7 +36,7 @@ func (l *lab) counts() (c Counts) {
 
 var durableSpec = TopicSpec{Name: "t", Partitions: 1, DurableLeases: true}
 
-// SQS-01, SQS-04
+// SQS-10, SQS-13
 func TestLeaseOutlastsRestart(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -61,7 +62,7 @@ func TestLeaseOutlastsRestart(t *testing.T) {
 	})
 }
 
-// SQS-02, SQS-05: most of these messages are in runs when their receipts are used.
+// SQS-11, SQS-14: most of these messages are in runs when their receipts are used.
 func TestReceiptsReachSpilledMessages(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
@@ -97,7 +98,7 @@ func TestReceiptsReachSpilledMessages(t *testing.T) {
 	})
 }
 
-// SQS-02: without its journal, the ledger has not reached the message.
+// SQS-11: without its journal, the ledger has not reached the message.
 func TestReceiptBeyondTheMark(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
@@ -115,7 +116,7 @@ func TestReceiptBeyondTheMark(t *testing.T) {
 	})
 }
 
-// SQS-02: a lease that is given back must not undo a change that was made meanwhile.
+// SQS-11: a lease that is given back must not undo a change that was made meanwhile.
 func TestVisibilityOutlastsUnsentLease(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -132,7 +133,7 @@ func TestVisibilityOutlastsUnsentLease(t *testing.T) {
 	})
 }
 
-// SQS-03
+// SQS-12
 func TestReceiptFromBeforeAPurge(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -149,7 +150,7 @@ func TestReceiptFromBeforeAPurge(t *testing.T) {
 	})
 }
 
-// SQS-04
+// SQS-13
 func TestLastReceivesComeTogether(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
@@ -171,7 +172,7 @@ func TestLastReceivesComeTogether(t *testing.T) {
 	})
 }
 
-// SQS-05
+// SQS-14
 func TestCountSeesDelaysBehindABacklog(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
@@ -197,5 +198,23 @@ func TestDurableLeasesSetting(t *testing.T) {
 		require.NoError(t, l.deleteMessage(l.mustConsume("t")))
 		_, err = l.change(TopicPatch{DurableLeases: new(false)})
 		require.ErrorIs(t, err, ErrInvalid)
+	})
+}
+
+// SQS-10: the partition is sealed after a lease has been reserved, and before it is handed out.
+func TestSealEndsUnsentDurableLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		require.Equal(t, Counts{Visible: 1}, l.counts())
+		p := l.engine.trackers.all()[0].p
+		seal := func(int) {
+			p.queue.mu.Lock()
+			defer p.queue.mu.Unlock()
+			p.enter(event.Sealed)
+		}
+		_, err := l.batch(&private.ConsumeRequest{Topic: "t", Holding: seal}, 1)
+		require.ErrorIs(t, err, ErrEmpty)
 	})
 }

@@ -37,7 +37,7 @@ func (r *rig) receiveOne(request ReceiveRequest) *engine.Delivery {
 	return got.ds[0]
 }
 
-// SQS-02, SQS-04
+// SQS-11, SQS-13
 func TestReceiptsThroughTheBroker(t *testing.T) {
 	r := newRig(t, Options{})
 	_, err := r.engine.CreateTopic(engine.TopicSpec{Name: "q", DurableLeases: true, Visibility: 2 * time.Hour})
@@ -82,7 +82,7 @@ type lingering struct {
 func (q lingering) Undispatched(string) bool { return true }
 func (q lingering) FlushDispatch(string)     { q.flush() }
 
-// SQS-05
+// SQS-14
 func TestEmptyReceiveFlushesFirst(t *testing.T) {
 	r := newRig(t, Options{})
 	_, err := r.engine.CreateTopic(engine.TopicSpec{Name: "q", DurableLeases: true})

@@ -32,7 +32,7 @@ var received = State{
 	Leases: map[int64]Lease{0: {Nonce: 1 << 62, UntilMs: 35_000, VisibilityMs: 30_000, Confirmed: true}},
 }
 
-// SQS-01, SQS-04
+// SQS-10, SQS-13
 func TestReceivedEntriesAreStored(t *testing.T) {
 	journal := Encode(identity, received)
 	require.Equal(t, "4e4c444701000000070000000000000033000000bfbc9b3c50904e80a0abfef962000400d00fd00f00004ebf3eb8940104000001e80780808080808080808001e0d403e0d403024fc80100", hex.EncodeToString(journal))

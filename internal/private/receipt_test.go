@@ -10,7 +10,7 @@ import (
 
 var receipt = Receipt{Incarnation: "0123456789abcdef", Partition: 2, Offset: 70_000, Sum: 1<<64 - 2, Nonce: 1 << 62}
 
-// SQS-03
+// SQS-12
 func TestAlteredReceiptIsRefused(t *testing.T) {
 	text := receipt.String()
 	require.Equal(t, "AQAAAAIAAAAAAAERcP_________-QAAAAAAAAAAwMTIzNDU2Nzg5YWJjZGVmXlI08g", text, "clients hold receipts across upgrades")
@@ -28,7 +28,7 @@ func TestAlteredReceiptIsRefused(t *testing.T) {
 	}
 }
 
-// SQS-03: each receipt has one text. The input is also tried as a body with a correct checksum.
+// SQS-12: each receipt has one text. The input is also tried as a body with a correct checksum.
 func FuzzParseReceipt(f *testing.F) {
 	b, _ := receiptEncoding.DecodeString(receipt.String())
 	f.Add(b[:receiptBody])

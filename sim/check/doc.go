@@ -75,7 +75,7 @@
 //
 // Topics that delete acked messages (RCL-01 to RCL-05) are checked in reclaim.go.
 //
-// Durable leases (SQS-01 to SQS-04) are checked from the client's side, in receipts.go.
+// Durable leases (SQS-10 to SQS-13) are checked from the client's side, in receipts.go.
 //
 // A corrupt frame may lose its own records and no others (corruption.go, LOG-12).
 //

@@ -77,7 +77,7 @@ func nameOf(r engine.Receipt) string {
 // Received checks a delivery of a consume that began at asked, for the given visibility.
 func (c *Receipts) Received(d *engine.Delivery, asked env.Instant, visibility time.Duration) error {
 	if d.Durable == nil {
-		return model.Violate("SQS-02", "offset %d of partition %d has no receipt", d.Offset, d.Partition)
+		return model.Violate("SQS-11", "offset %d of partition %d has no receipt", d.Offset, d.Partition)
 	}
 	r := d.Durable.Receipt
 	if c.copies == nil {
@@ -90,14 +90,14 @@ func (c *Receipts) Received(d *engine.Delivery, asked env.Instant, visibility ti
 	m := c.of(r)
 	switch first := d.Durable.FirstReceived; {
 	case c.holds(m.deleted):
-		return model.Violate("SQS-02", "%s was delivered after its deletion", nameOf(r))
+		return model.Violate("SQS-11", "%s was delivered after its deletion", nameOf(r))
 	case c.isHidden(m):
-		return model.Violate("SQS-01", "%s was delivered %v before the end of its visibility timeout",
+		return model.Violate("SQS-10", "%s was delivered %v before the end of its visibility timeout",
 			nameOf(r), m.hiddenUntil.Sub(c.Now()))
 	case r == m.latest:
-		return model.Violate("SQS-02", "two receives of %s have the same receipt", nameOf(r))
+		return model.Violate("SQS-11", "two receives of %s have the same receipt", nameOf(r))
 	case first.IsZero(), c.holds(m.firstSet) && !first.Equal(m.first):
-		return model.Violate("SQS-04", "the first receive of %s changed from %v to %v",
+		return model.Violate("SQS-13", "the first receive of %s changed from %v to %v",
 			nameOf(r), m.first, first)
 	case !c.holds(m.firstSet):
 		m.first, m.firstSet = first, promise{asked, c.Now()}
@@ -113,7 +113,7 @@ func (c *Receipts) Deleted(r engine.Receipt, asked env.Instant, err error) error
 	m := c.of(r)
 	gone := errors.Is(err, engine.ErrMessageGone)
 	if gone && !m.mayBeDeleted {
-		return model.Violate("SQS-02", "%s is gone, although nobody has deleted it", nameOf(r))
+		return model.Violate("SQS-11", "%s is gone, although nobody has deleted it", nameOf(r))
 	}
 	m.mayBeDeleted = true
 	if (err == nil || gone) && !c.holds(m.deleted) {
@@ -129,7 +129,7 @@ func (c *Receipts) Acked(r engine.Receipt, asked env.Instant, err error) error {
 		return c.Deleted(r, asked, err)
 	}
 	if r == m.latest && m.leased && !m.mayBeDeleted && c.isHidden(m) {
-		return model.Violate("SQS-01", "the lease on %s is gone %v early",
+		return model.Violate("SQS-10", "the lease on %s is gone %v early",
 			nameOf(r), m.hiddenUntil.Sub(c.Now()))
 	}
 	return nil
@@ -142,9 +142,9 @@ func (c *Receipts) Changed(
 	m := c.of(r)
 	switch gone := errors.Is(err, engine.ErrMessageGone); {
 	case gone && !m.mayBeDeleted:
-		return model.Violate("SQS-02", "%s is gone, although nobody has deleted it", nameOf(r))
+		return model.Violate("SQS-11", "%s is gone, although nobody has deleted it", nameOf(r))
 	case err == nil && c.holds(m.deleted):
-		return model.Violate("SQS-02", "the visibility of %s was changed after its deletion", nameOf(r))
+		return model.Violate("SQS-11", "the visibility of %s was changed after its deletion", nameOf(r))
 	case err == nil:
 		m.leased = m.leased && r == m.latest && c.isHidden(m)
 		c.hide(m, asked, visibility)
@@ -157,7 +157,7 @@ func (c *Receipts) Changed(
 // Forged checks the result of a call with a receipt that names no message of its topic.
 func (c *Receipts) Forged(r engine.Receipt, err error) error {
 	if err == nil {
-		return model.Violate("SQS-03", "a forged receipt for %s was accepted", nameOf(r))
+		return model.Violate("SQS-12", "a forged receipt for %s was accepted", nameOf(r))
 	}
 	return nil
 }

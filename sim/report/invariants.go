@@ -55,11 +55,11 @@ var rules = map[string]string{
 	"RTY-13": "Memory does not grow with the number of delayed messages.",
 	"RTY-14": "Everything up to the frontier of a tracked partition is settled.",
 
-	"SQS-01": "A durable lease lasts through a restart or a move. A crash undoes only what lies within the ack window.",
-	"SQS-02": "A receipt deletes or hides its message for as long as that is open, and a deleted message stays deleted.",
-	"SQS-03": "A stale or forged receipt settles no other message.",
-	"SQS-04": "The time of a message's first receive does not change.",
-	"SQS-05": "The counts of a queue at rest are exact.",
+	"SQS-10": "A durable lease lasts through a restart or a move. A crash undoes only what lies within the ack window.",
+	"SQS-11": "A receipt deletes or hides its message for as long as that is open, and a deleted message stays deleted.",
+	"SQS-12": "A stale or forged receipt settles no other message.",
+	"SQS-13": "The time of a message's first receive does not change.",
+	"SQS-14": "The counts of a queue at rest are exact.",
 
 	"API-02":  "An empty consume request waits for its full wait time, and not much longer.",
 	"AVL-16":  "Messages produced after a volume was restored to an older state are delivered.",

@@ -219,7 +219,7 @@ func (d *durableRun) insist(what string, fn func(*broker.Node) error) {
 	end := d.e.Now().Add(drainLimit)
 	for err := d.call(fn); err != nil; err = d.call(fn) {
 		if d.e.Now() > end {
-			d.fail("SQS-05", "could not %s without faults: %v", what, err)
+			d.fail("SQS-14", "could not %s without faults: %v", what, err)
 		}
 		d.e.Sleep(500 * time.Millisecond)
 	}
@@ -359,7 +359,7 @@ func (d *durableRun) finish() {
 		d.e.Sleep(100 * time.Millisecond)
 	}
 	if missing := len(d.unseen) + d.check.Open(began); missing > 0 {
-		d.fail("SQS-03", "%d messages that nobody has deleted are not delivered", missing)
+		d.fail("SQS-12", "%d messages that nobody has deleted are not delivered", missing)
 	}
 
 	held := d.got[first:]
