@@ -15,6 +15,7 @@ RUNS ?= 100
 FIRST ?= 1
 REPEAT ?= 1
 BUDGET ?= 0
+TASKS ?= 10000
 VERSION ?= $(shell git describe --tags --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
@@ -27,7 +28,7 @@ ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Fli
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
 .PHONY: help build short test long soak lint race race-long sim determinism crash mutants \
-	refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test isolation dist
+	refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test isolation dist
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' Makefile
@@ -119,6 +120,11 @@ isolation: build ## measure a bystander's p99 under each kind of attack; needs a
 deploy-test: ## run deploy/ with helm, docker-compose, haproxy, nginx and prometheus; QUICK=1 skips the slow parts
 	PATH="$$PATH:/usr/sbin:$(CURDIR)/bin/tools/bin" \
 		go test -v -count 1 -timeout 30m -parallel 6 ./deploy/test -deploy $(if $(QUICK),-short)
+
+sqs-test: ## run real SQS clients, which it installs with micromamba, npm and apt; QUICK=1 runs boto3 and Celery
+	.ci/sqs-tools $(if $(QUICK),quick)
+	go test -v -count 1 -timeout 40m -parallel 3 ./server/sqs/clienttest \
+		-tools $(CURDIR)/bin/sqs-tools -tasks $(TASKS) $(if $(QUICK),-short)
 
 dist: ## cross-compile release archives into dist/
 	.ci/dist $(VERSION) $(PLATFORMS)

@@ -104,6 +104,7 @@ bench/load < bench # it measures the engine without HTTP
 bench/load, client < bench/compare # it treats every server as a black box
 bench, bench/compare, internal/version < cmd/narad-bench # it shares no code with the server that it starts
 engine < fuzz # cross-package targets, without HTTP
+NONE < server/sqs/clienttest # it has only tests, which treat the server as a black box
 NONE < deploy/test # it has only tests, which treat the server as a black box
 NONE < internal/testsize # only tests import it
 NONE < docs # its tests run the commands in the pages

@@ -1,0 +1,161 @@
+package clienttest
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/testcluster"
+)
+
+// celery is the application in testdata/jobs.py, with running workers.
+type celery struct {
+	*service
+	workers []*testcluster.Process
+}
+
+func startCelery(s *service, workers int, visibility time.Duration) *celery {
+	s.copy("jobs.py")
+	s.env = append(s.env, fmt.Sprint("VISIBILITY=", visibility.Seconds()), "C_FORCE_ROOT=1")
+	c := &celery{service: s}
+	for i := range workers {
+		command := fmt.Sprint("-m celery -A jobs worker --concurrency 2 --loglevel warning --hostname w", i)
+		w, err := testcluster.Run(s.dir, s.env, append([]string{tool("python/bin/python")}, strings.Fields(command)...))
+		require.NoError(s.t, err)
+		c.workers = append(c.workers, w)
+		s.t.Cleanup(func() {
+			if s.t.Failed() {
+				s.t.Logf("log of worker %d:\n%s", i, tail(w.Log()))
+			}
+			w.Kill()
+		})
+	}
+	return c
+}
+
+func jobs(args ...any) []string {
+	return append([]string{tool("python/bin/python"), "jobs.py"}, strings.Fields(fmt.Sprintln(args...))...)
+}
+
+// runs returns how often each task has run.
+func (c *celery) runs() map[string]int {
+	text, _ := os.ReadFile(filepath.Join(c.dir, "runs")) // the first task creates it
+	runs := map[string]int{}
+	for line := range strings.Lines(string(text)) {
+		if name, whole := strings.CutSuffix(line, "\n"); whole {
+			runs[name]++
+		}
+	}
+	return runs
+}
+
+// await waits until n different tasks have run. No worker may exit meanwhile.
+func (c *celery) await(n int) {
+	c.t.Helper()
+	last, progress := 0, time.Now()
+	for {
+		for i, w := range c.workers {
+			require.False(c.t, w.Ended(), "worker %d has exited", i)
+		}
+		done := len(c.runs())
+		if done >= n {
+			return
+		}
+		if done > last {
+			last, progress = done, time.Now()
+		}
+		require.Less(c.t, time.Since(progress), patience/2, "only %d of %d tasks have run", done, n)
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// finish waits until n tasks have run and the queue is empty, stops the workers, and returns runs.
+func (c *celery) finish(n int) map[string]int {
+	c.t.Helper()
+	c.await(n)
+	c.run(jobs("await-held", 0)...)
+	c.await(n)
+	for _, w := range c.workers {
+		require.NoError(c.t, w.Stop())
+	}
+	return c.runs()
+}
+
+func once(prefix string, n int) map[string]int {
+	runs := map[string]int{}
+	for i := range n {
+		runs[fmt.Sprint(prefix, i)] = 1
+	}
+	return runs
+}
+
+func TestCelery(t *testing.T) {
+	needs(t)
+	c := startCelery(secured(t, 1), 1, 30*time.Minute)
+	c.run(jobs("send", "plain", 50, 0)...)
+	c.run(jobs("send", "countdown", 1, 2)...)
+	c.run(jobs("send-flaky")...)
+
+	want := once("plain", 50)
+	want["countdown0"] = 1
+	want["flaky-attempt"], want["flaky"] = 3, 1
+	require.Equal(t, want, c.finish(len(want)))
+}
+
+// SQS-22
+func TestCeleryLosesNoTaskInACluster(t *testing.T) {
+	needsAll(t)
+	// A task whose delivery is lost in a kill returns after the visibility timeout.
+	c := startCelery(secured(t, 3), 2, 30*time.Second)
+	kill, stop := (*testcluster.Node).Kill, (*testcluster.Node).Stop
+	faults := []func(*testcluster.Node) error{kill, kill, kill, stop, stop, stop}
+
+	// Each fault has its own share of the tasks, so that it strikes while they are sent and run.
+	share := *tasks / len(faults)
+	for i, fault := range faults {
+		count := share
+		if i == len(faults)-1 {
+			count += *tasks % len(faults)
+		}
+		sent := make(chan error, 1)
+		go func() {
+			out, err := c.try(jobs("send", fmt.Sprint("share", i, "-"), count, 0)...)
+			if err != nil {
+				err = fmt.Errorf("%w\n%s", err, out)
+			}
+			sent <- err
+		}()
+		for c.runs()[fmt.Sprint("share", i, "-", share/10)] == 0 && len(sent) == 0 {
+			time.Sleep(50 * time.Millisecond)
+		}
+		c.restart(i%len(c.nodes), fault)
+		require.NoError(t, <-sent)
+	}
+
+	runs := c.finish(*tasks)
+	require.Len(t, runs, *tasks)
+	repeats := 0
+	for _, n := range runs {
+		repeats += n - 1
+	}
+	t.Logf("%d tasks, %d repeated runs", *tasks, repeats)
+}
+
+// SQS-22: a worker holds a countdown task as a lease, and would get it again if that were lost.
+func TestCeleryCountdownsSurviveARollingRestart(t *testing.T) {
+	needsAll(t)
+	const count, countdown = 60, 60
+	c := startCelery(secured(t, 3), 2, 30*time.Minute)
+	c.run(jobs("send", "countdown", count, countdown)...)
+	c.run(jobs("await-held", count)...)
+	for i := range c.nodes {
+		c.restart(i, (*testcluster.Node).Stop)
+	}
+	t.Logf("%d of %d tasks were held throughout", count-len(c.runs()), count)
+	require.Equal(t, once("countdown", count), c.finish(count))
+}
