@@ -96,7 +96,7 @@ func TestRetainRemovesWholeSegments(t *testing.T) {
 		require.Equal(t, step.oldest, l.Oldest())
 		require.Equal(t, step.oldest, logFiles(t, l.dir)[0])
 		if reported := l.removed(); step.segments > 0 {
-			require.Equal(t, []Removed{{step.segments, r.Records, r.Bytes, step.oldest, step.cutoff - 1}}, reported)
+			require.Equal(t, []Removed{{step.segments, r.Records, r.Bytes, step.oldest, step.cutoff - 1, false}}, reported)
 		} else {
 			require.Empty(t, reported)
 		}
