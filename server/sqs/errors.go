@@ -132,6 +132,14 @@ func missing(name string) error {
 const notAQueue = "A topic with this name exists, but is not a queue. " +
 	"To make it one, run: narad topic edit NAME --durable-leases"
 
+var errQueueChanged = broker.Errorf(broker.CodeTopicChanged, "the queue has just changed; retry")
+
+// queueExists reports whether the local replica has the request's queue.
+func (x *exchange) queueExists() bool {
+	t, _ := x.s.broker.Node().Metastore().Get(x.queue)
+	return t.DurableLeases
+}
+
 // explain classifies err for the client, and logs it if the client is not told its cause.
 func (x *exchange) explain(err error) *apiError {
 	if e, ours := errors.AsType[*apiError](err); ours {
@@ -149,6 +157,9 @@ func (x *exchange) explain(err error) *apiError {
 		e.fault = wrongSignature
 	case errors.Is(err, engine.ErrBadReceipt):
 		e.fault = invalidReceipt
+	case e.fault == noSuchQueue && x.queueExists(): // a purge, or an owner whose replica lags
+		e.fault = unavailable
+		e.text = errQueueChanged.Text
 	case errors.Is(err, engine.ErrNotDurable):
 		e.fault = noSuchQueue
 		e.text = "The specified queue does not exist. " + notAQueue

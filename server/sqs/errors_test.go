@@ -175,10 +175,21 @@ func TestOnlyLastingConditionsAreClientErrors(t *testing.T) {
 		broker.CodeUnavailable, broker.CodeShuttingDown, broker.CodeDiskFull, broker.CodeNoLeader,
 		broker.CodeOwnerDown, broker.CodeOwnerSilent, broker.CodeAckNotApplied, broker.CodeChangeUncertain,
 	}
-	x := &exchange{s: newRig(t, broker.Options{}).server}
+	r := newRig(t, broker.Options{})
+	x := &exchange{s: r.server, queue: "q"}
 	x.call.BeginProbe(x.s.broker, x)
 	for _, code := range passing {
 		require.Equal(t, unavailable, x.explain(broker.Errorf(code, "")).fault, code)
+	}
+
+	// An owner may not know a queue that the node which was asked knows.
+	unknown := []error{engine.ErrTopicNotFound, engine.ErrNotDurable}
+	for _, err := range unknown {
+		require.Equal(t, noSuchQueue, x.explain(err).fault)
+	}
+	r.create("q", nil)
+	for _, err := range unknown {
+		require.Equal(t, unavailable, x.explain(err).fault)
 	}
 }
 

@@ -159,6 +159,8 @@ func TestMessageWithoutReceiptIsReleased(t *testing.T) {
 		require.Equal(t, "ServiceUnavailable", errorOf(r.serve(r.key.jsonRequest("ReceiveMessage", object{"QueueUrl": "q"}))))
 
 		r.server = usual
-		require.Equal(t, "1", r.receive("q")[0].Attributes["ApproximateReceiveCount"])
+		again := r.receive("q")
+		require.Len(t, again, 1)
+		require.Equal(t, "1", again[0].Attributes["ApproximateReceiveCount"])
 	})
 }

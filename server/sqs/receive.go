@@ -115,18 +115,14 @@ func (e encoder) Append(d *engine.Delivery) bool {
 	return true
 }
 
-// errNoReceipt means that the owner of a message does not know its topic as a queue: that has only
-// just become one, or has just been replaced.
-var errNoReceipt = broker.Errorf(broker.CodeTopicChanged, "the queue has just changed; retry")
-
 func (e encoder) Send(tracked bool) broker.SendResult {
 	x := e.x
 	if x.Disconnected() {
 		x.fail(broker.ErrClientLeft)
 		return broker.Lost
 	}
-	if x.unreceipted {
-		x.fail(errNoReceipt)
+	if x.unreceipted { // to the owner, the topic is not a queue yet, or no longer
+		x.fail(errQueueChanged)
 		return broker.Lost
 	}
 	x.out.close(messageList)

@@ -90,7 +90,7 @@ type exchange struct {
 	deferred bool
 
 	appended    bool // a receive has begun its list of messages
-	unreceipted bool // it has met a message without a receipt; see errNoReceipt
+	unreceipted bool // it has met a message without a receipt
 
 	status  int // 0 until the response has begun
 	written int64
