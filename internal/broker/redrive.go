@@ -36,7 +36,14 @@ func (c *Call) Redrive(r engine.RedriveRequest) (result engine.RedriveResult, er
 	c.countProducing()
 
 	c.acting = true
-	r.AllowRecord = c.mayRedrive
+	alsoAllows := r.AllowRecord
+	r.AllowRecord = func(to *metastore.Topic, d *engine.Delivery) (bool, error) {
+		allowed, err := c.mayRedrive(to, d)
+		if !allowed || alsoAllows == nil {
+			return allowed, err
+		}
+		return alsoAllows(to, d)
+	}
 	result, err = c.b.queue.Redrive(r)
 	c.partlyDone = result.Moved > 0
 	return result, err

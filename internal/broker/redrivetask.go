@@ -265,7 +265,17 @@ func (b *Broker) runRound(topic string, task *RedriveTask) (moved int64) {
 		return 0
 	}
 	limit := min(left, int64(cmp.Or(task.PerSecond, engine.MaxRedrive)), engine.MaxRedrive)
-	result, err := b.redriveAs(task.User, engine.RedriveRequest{Topic: topic, To: task.To, Max: int(limit)})
+	r := engine.RedriveRequest{Topic: topic, To: task.To, Max: int(limit)}
+	result, err := b.redriveAs(task.User, r)
+	if err == nil && result.Moved == 0 && result.Refused > 0 && r.Max < engine.MaxRedrive {
+		// Refused messages have used the round up. Look behind them, but move no more.
+		r.Max = engine.MaxRedrive
+		r.AllowRecord = func(*metastore.Topic, *engine.Delivery) (bool, error) {
+			limit--
+			return limit >= 0, nil
+		}
+		result, err = b.redriveAs(task.User, r)
+	}
 	moved = int64(result.Moved)
 
 	switch {

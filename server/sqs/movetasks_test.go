@@ -111,3 +111,23 @@ func TestMoveTaskHasItsUsersGrants(t *testing.T) {
 		require.Equal(t, "9", r.visible("dead"))
 	})
 }
+
+// Messages without a source fail a task only once it has moved the others. (SQS-07)
+func TestMoveTaskLooksBehindRefusedMessages(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, r *rig) {
+		for range 3 {
+			r.do("SendMessageBatch", object{"QueueUrl": "dead", "Entries": numbered(10, object{"MessageBody": "x"})})
+		}
+		start := object{"SourceArn": arn("dead"), "MaxNumberOfMessagesPerSecond": 1}
+		for _, m := range r.receive("dead") { // sends the first ten to the back
+			time.Sleep(time.Second)
+			r.do("ChangeMessageVisibility", object{"QueueUrl": "dead", "ReceiptHandle": m.ReceiptHandle, "VisibilityTimeout": 0})
+		}
+		r.do("StartMessageMoveTask", start)
+		time.Sleep(2500 * time.Millisecond)
+		r.requireTask("RUNNING", 3)
+		time.Sleep(time.Minute)
+		r.requireTask("FAILED", 10)
+		require.Equal(t, "30", r.visible("dead"))
+	})
+}
