@@ -295,7 +295,12 @@ func (o SQSOptions) idleArm(arm int, s *figures) error {
 					return err
 				}
 			}
-			time.Sleep(o.Idle / 2) // acks are synced, and segments deleted, some time after the load
+			for i := range arm * o.Queues {
+				if err := server.awaitReclaimed("idle-" + strconv.Itoa(i)); err != nil {
+					return err
+				}
+			}
+			time.Sleep(o.Idle / 2) // for the rest of the deferred work
 			began := time.Now()
 			before, _ := server.CPU()
 			time.Sleep(o.Idle)
@@ -305,4 +310,15 @@ func (o SQSOptions) idleArm(arm int, s *figures) error {
 		}
 		return nil
 	})
+}
+
+// awaitReclaimed waits until a topic has deleted its acked messages. It is not idle before that.
+func (s *Server) awaitReclaimed(topic string) error {
+	for began := time.Now(); time.Since(began) < stuckLimit; time.Sleep(100 * time.Millisecond) {
+		_, reply, err := s.call("GET", "/v1/topics/"+topic, nil)
+		if err != nil || !bytes.Contains(reply, []byte(`"pinned_by"`)) {
+			return err
+		}
+	}
+	return fmt.Errorf("load: %s still stores acked messages after %v", topic, stuckLimit)
 }
