@@ -112,6 +112,10 @@ func (w *worker) serve(node int, clientName string) string {
 			if next.status == 0 {
 				panic(http.ErrAbortHandler)
 			}
+			out.Header().Set("Location", "/login") // only a redirect gives it a meaning
+			if strings.HasPrefix(next.body, `{"error":`) {
+				out.Header().Set("X-Narad-Error-Code", "some_code")
+			}
 			out.WriteHeader(next.status)
 			io.WriteString(out, next.body)
 		case <-r.Context().Done():
@@ -167,6 +171,27 @@ func TestWorkersHandleErrors(t *testing.T) {
 		require.Regexp(t, `retrying: .*\nretrying: 503 .*\nretrying: 429 .*\njob 7 done\n`+
 			`(retrying: 421 .*\n)?retrying: 502 .*\nthe lease is gone.*\n403 .*no grant`, w.wait(1))
 	})
+}
+
+// A page is neither a success nor a refusal, and a redirect must not be sent the password.
+func TestWorkersOutlastAProxysPages(t *testing.T) {
+	const page = "<html>Back soon</html>"
+	for name, foreign := range map[string]response{
+		"page": {200, page}, "other JSON": {200, "{}"}, "redirect": {302, ""},
+		"not found": {404, page}, "gone": {410, page},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachWorker(t, func(t *testing.T, w *worker) {
+				w.expect(describe).respond(foreign.status, foreign.body)
+				w.expect(describe).respond(200, plainTopic)
+				w.expect(consume).respond(foreign.status, foreign.body)
+				w.expect(consume).respond(200, delivery(`{"n":7}`))
+				w.expect(ack).respond(foreign.status, foreign.body)
+				w.expect(ack).respond(204, "")
+				w.expect(consume)
+			})
+		})
+	}
 }
 
 func TestWorkersSurviveAnyMessage(t *testing.T) {

@@ -36,20 +36,24 @@ async function send(url, method, timeoutMs) {
   const response = await new Promise((resolve, reject) => {
     request(url, options, resolve).on("error", reject).end();
   });
-  return { status: response.statusCode, body: await text(response) };
+  const hasCode = "x-narad-error-code" in response.headers;
+  return { status: response.statusCode, body: await text(response), hasCode };
 }
 
 // Tries the servers in turn. Returns the status and the body, or status 0 once giveUp().
-async function call(method, path, timeoutMs, giveUp) {
+// A proxy may respond in Narad's place, so a 200 must have the JSON field, and an error a code.
+async function call(method, path, timeoutMs, giveUp, field) {
   for (let attempt = 1; !giveUp(); attempt++) {
     const server = current;
     const url = `${servers[server]}/v1/topics/${process.argv[2]}${path}`;
     let problem;
     try {
-      const { status, body } = await send(url, method, timeoutMs);
-      if (status < 300 || status === 410) return { status, body };
-      problem = `${status} ${body.trim()}`;
-      if (status < 500 && status !== 421 && status !== 429) {
+      const { status, body, hasCode } = await send(url, method, timeoutMs);
+      const hasField = status === 200 && field && body.includes(`"${field}":`);
+      const leaseGone = status === 410 && hasCode;
+      if (status === 204 || hasField || leaseGone) return { status, body };
+      problem = `${status} ${body.trim().slice(0, 200)}`;
+      if (hasCode && status < 500 && status !== 421 && status !== 429) {
         console.error(problem);
         process.exit(1);
       }
@@ -103,14 +107,14 @@ async function stop() {
 
 async function main() {
   process.on("SIGTERM", stop).on("SIGINT", stop);
-  const described = await call("GET", "?partition=0", 7000, () => stopping);
+  const described = await call("GET", "?partition=0", 7000, () => stopping, "visibility_timeout_ms");
   if (described.status === 0) return;
   const topic = JSON.parse(described.body);
   const leaseMs = Math.min(topic.visibility_timeout_ms, 12 * 3600 * 1000);
   // The wait is short because a stop lets it finish. A tracked topic's timeout can change.
   const consume = "/consume?wait=2s" + (topic.tracked ? `&visibility=${leaseMs}ms` : "");
   while (!stopping) {
-    const { status, body } = await call("GET", consume, 7000, () => stopping);
+    const { status, body } = await call("GET", consume, 7000, () => stopping, "receipt_handle");
     if (status === 200 && !(await run(JSON.parse(body), leaseMs, topic.tracked))) {
       console.error("the lease is gone: the job may run again");
     }

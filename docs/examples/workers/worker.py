@@ -11,7 +11,6 @@ import ssl
 import sys
 import threading
 import time
-import urllib.error
 import urllib.parse
 import urllib.request
 
@@ -19,6 +18,12 @@ SERVERS = os.environ.get("NARAD_ADDR", "http://127.0.0.1:7942").split(",")
 DRAIN = float(os.environ.get("DRAIN_SECONDS", 8))  # how long a job may go on after a signal
 CACERT = os.environ.get("NARAD_CACERT")  # the authorities to trust instead of the system's
 TLS = ssl.create_default_context(cafile=CACERT) if CACERT else None
+# Unlike urlopen, this follows no redirect, which would take the password to another host.
+OPENER = urllib.request.OpenerDirector()
+OPENER.add_handler(urllib.request.ProxyHandler())
+OPENER.add_handler(urllib.request.HTTPHandler())
+OPENER.add_handler(urllib.request.HTTPSHandler(context=TLS))
+OPENER.add_handler(urllib.request.UnknownHandler())
 HEADERS = {"X-Narad-Client": "worker.py"}
 if "NARAD_USER" in os.environ:
     login = f"{os.environ['NARAD_USER']}:{os.environ['NARAD_PASS']}"
@@ -38,17 +43,18 @@ def handle(message):
     print(f"job {job['n']} done", flush=True)
 
 
-def send(request, timeout):
-    try:
-        response = urllib.request.urlopen(request, timeout=timeout, context=TLS)
-    except urllib.error.HTTPError as error:
-        response = error
-    with response:
-        return response.status, response.read().decode(errors="replace")
+def send(method, url, timeout):
+    request = urllib.request.Request(url, None, HEADERS, method=method)
+    with OPENER.open(request, timeout=timeout) as response:
+        body = response.read().decode(errors="replace")
+        return response.status, body, "X-Narad-Error-Code" in response.headers
 
 
-def call(method, path, timeout, give_up):
-    """Tries the servers in turn. Returns the status and the body, or status 0 once give_up()."""
+def call(method, path, timeout, give_up, field=None):
+    """Tries the servers in turn. Returns the status and the body, or status 0 once give_up().
+
+    A proxy may respond in Narad's place, so a 200 must have the JSON field, and an error a code.
+    """
     global current
     for attempt in itertools.count(1):
         if give_up():
@@ -56,11 +62,13 @@ def call(method, path, timeout, give_up):
         server = current
         url = f"{SERVERS[server].strip().rstrip('/')}/v1/topics/{sys.argv[1]}{path}"
         try:
-            status, body = send(urllib.request.Request(url, None, HEADERS, method=method), timeout)
-            if status < 300 or status == 410:
+            status, body, has_code = send(method, url, timeout)
+            has_field = status == 200 and field and f'"{field}":' in body
+            lease_gone = status == 410 and has_code
+            if status == 204 or has_field or lease_gone:
                 return status, body
-            problem = f"{status} {body.strip()}"
-            if status < 500 and status not in (421, 429):
+            problem = f"{status} {body.strip()[:200]}"
+            if has_code and status < 500 and status not in (421, 429):
                 sys.exit(problem)
         except (OSError, http.client.HTTPException) as error:
             problem = error
@@ -121,7 +129,7 @@ def main():
     for number in signal.SIGTERM, signal.SIGINT:
         signal.signal(number, lambda *_: stopping.set())
     threading.Thread(target=drain, daemon=True).start()
-    status, body = call("GET", "?partition=0", 7, stopping.is_set)
+    status, body = call("GET", "?partition=0", 7, stopping.is_set, "visibility_timeout_ms")
     if status == 0:
         return
     topic = json.loads(body)
@@ -130,7 +138,7 @@ def main():
     # The wait is short because a stop lets it finish. A tracked topic's timeout can change.
     consume = "/consume?wait=2s" + (f"&visibility={lease_ms}ms" if tracked else "")
     while not stopping.is_set():
-        status, body = call("GET", consume, 7, stopping.is_set)
+        status, body = call("GET", consume, 7, stopping.is_set, "receipt_handle")
         if status == 200 and not run(body, lease_ms / 1000, tracked):
             print("the lease is gone: the job may run again", file=sys.stderr)
 
