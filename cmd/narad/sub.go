@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,7 +36,7 @@ type subscription struct {
 	raw        bool
 	count      int
 
-	reached bool // a request has succeeded, so the address and the credentials are right
+	reached bool // the server or its proxy has responded, so the address is right
 	down    bool // the last request failed, and is being retried
 }
 
@@ -60,7 +61,8 @@ unchanged, as does a terminal with --raw.
 With --peek the command reads messages without consuming them. It starts at --from and continues
 with new messages as they arrive.
 
-Once it has reached the server, the command waits out restarts and outages.`,
+Once it has reached the server, the command waits out restarts and outages. It also waits for a
+server that is starting or busy, but exits if nothing responds to its first request.`,
 		Args: args(1, 1, "the name of one topic"),
 		RunE: func(cmd *cobra.Command, names []string) (err error) {
 			switch {
@@ -144,12 +146,12 @@ func (s *subscription) consume(ctx context.Context) (*client.Message, error) {
 	return m, err
 }
 
-// retry repeats a request until it succeeds or is rejected, or ctx is done. It does not repeat the
-// command's first request, whose failure more likely means a wrong address.
+// retry repeats a request until it succeeds or is rejected, or ctx is done. It repeats the
+// command's first request only if the server is busy. Other failures suggest a wrong address.
 func (s *subscription) retry(ctx context.Context, request func() error) error {
 	for {
 		err := request()
-		neverReached := err != nil && !s.reached
+		neverReached := err != nil && !s.reached && !isBusy(err)
 		interrupted := isTemporary(err) && ctx.Err() != nil
 		if neverReached || interrupted {
 			return err
@@ -176,6 +178,12 @@ func (s *subscription) retry(ctx context.Context, request func() error) error {
 func isTemporary(err error) bool {
 	return errors.Is(err, client.ErrNoResponse) || errors.Is(err, client.ErrUnavailable) ||
 		errors.Is(err, client.ErrServer) || errors.Is(err, client.ErrTooMany)
+}
+
+// isBusy reports whether a server, or a proxy on its behalf, has asked for a request to be retried.
+func isBusy(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && (e.Status >= http.StatusInternalServerError || e.Status == http.StatusTooManyRequests)
 }
 
 // handle prints a message and acks it, even after an interrupt. If printing fails, it releases

@@ -116,3 +116,23 @@ func TestSubOutlastsAMaintenancePage(t *testing.T) {
 	require.Equal(t, exitOK, r.status, r.stderr)
 	require.Equal(t, "m\nm\n", r.stdout)
 }
+
+func TestSubWaitsForAServerThatIsNotReady(t *testing.T) {
+	for status, want := range map[int]int{502: exitOK, 503: exitOK, 429: exitOK, 404: exitFailed} {
+		h := newHandler(t)
+		var consumes atomic.Int32
+		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "consume") && consumes.Add(1) <= 4 {
+				w.WriteHeader(status)
+				return
+			}
+			h.ServeHTTP(w, r)
+		}))
+		t.Cleanup(web.Close)
+		s := "--server=" + web.URL
+		require.Equal(t, 0, narad("", s, "topic", "add", "t").status)
+		require.Equal(t, 0, narad("", s, "pub", "t", "m").status)
+		r := narad("", s, "sub", "t", "--count=1")
+		require.Equal(t, want, r.status, "after %d: %s", status, r.stderr)
+	}
+}
