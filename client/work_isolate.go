@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// A crash fails every message that the process has leased, started or not. The exception is the
-// last delivery of a message that may have been through a crash before, which the server marks as
-// isolated and counts only from its start (see job.confirm). When one arrives, all of the client's
-// calls to Work pause: they start nothing, release what they have not started, and finish the rest.
-// Then the last delivery runs alone.
+// A crash fails every message that the process has leased, started or not. The exception is a last
+// delivery, which counts only once it has been started alone (see job.confirm). The server asks for
+// that, by marking it as isolated, if the message may have been through a crash before. When one
+// arrives, all of the client's calls to Work pause: they start nothing, release what they have not
+// started, and finish the rest. Then the last delivery runs alone.
 
 // isolate pauses the client for a last delivery, and has it started once the client is quiet.
 func (w *work) isolate(j *job) {

@@ -71,7 +71,7 @@ paths:
         - {$ref: "#/components/parameters/partition"}
         - {name: max, in: query, schema: {type: integer, minimum: 1, maximum: 100}, description: Returns a batch. Needs X-Narad-Client.}
         - {$ref: "#/components/parameters/visibility"}
-        - {name: tentative, in: query, schema: {type: boolean, default: false}, description: "If true, the expiry of an isolated delivery is a failure only after an extend with a visibility."}
+        - {name: tentative, in: query, schema: {type: boolean, default: false}, description: "If true, the expiry of a last delivery that is or can become isolated is a failure only after an extend with a visibility."}
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Reads this message of the partition without a lease.}
         - {$ref: "#/components/parameters/client"}
       responses:

@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/inflight"
 	"narad/internal/auth"
+	"narad/internal/ledger"
 	"narad/internal/private"
 )
 
@@ -22,8 +23,8 @@ type ReceiveRequest struct {
 	Visibility time.Duration
 	// Max is the size of a batch. Zero asks for a single message.
 	Max int
-	// Tentative leaves it to the consumer to confirm an isolated delivery, by extending its lease
-	// with a length. Until then an expiry is no failure (RTY-08).
+	// Tentative leaves it to the consumer to confirm a last delivery that is or can become
+	// isolated, by extending its lease with a length. Until then an expiry is no failure (RTY-08).
 	Tentative bool
 	// ZeroVisibility counts the messages as received, and leaves them visible. It needs a tracked
 	// topic, and Visibility must be 0.
@@ -378,15 +379,28 @@ func (c *Call) send(ds ...*engine.Delivery) error {
 		c.receive.encoder.Send(false)
 		return nil
 	}
-	consumerConfirms := c.receive.tentative && ds[0].Isolated // it is alone in its batch
 	switch result := c.receive.encoder.Send(tracked); {
 	case result == Lost:
 		c.b.giveBack(ds...)
-	case result == Sent && tracked && !consumerConfirms:
+	case result == Sent && tracked:
 		// Without the copy, ds would escape and be allocated for plain topics too.
-		c.b.queue.Confirm(slices.Clone(ds))
+		c.confirm(slices.Clone(ds))
 	}
 	return nil
+}
+
+// confirm makes the expiry of the leases in ds count, except for the last deliveries of a tentative
+// receive. One that is not isolated runs beside other jobs, so its expiry does not show which of
+// them has crashed. It is repeated in isolation instead (RTY-09). confirm modifies ds.
+func (c *Call) confirm(ds []*engine.Delivery) {
+	if c.receive.tentative {
+		t, _ := c.b.state().Topic(ds[0].Topic)
+		ds = slices.DeleteFunc(ds, func(d *engine.Delivery) bool {
+			isolatedNext := d.Durable == nil && ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries))
+			return d.Isolated || isolatedNext
+		})
+	}
+	c.b.queue.Confirm(ds)
 }
 
 // renewLeases extends the leases if the call has waited for a limit since their owner last checked

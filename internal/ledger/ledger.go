@@ -122,8 +122,8 @@ type openEntry struct {
 	offered    bool          // the current lease is on its way to a consumer, or has reached it
 	confirmed  bool          // the current lease has reached its consumer
 	adopted    bool          // the current lease is older than the ledger
-	// nacks is how many of the failures are known to be no expiries. It is not saved, so a restart,
-	// a move or a spill errs towards isolation.
+	// nacks is how many of the failures are nacks since the last expiry. It is not saved, so a
+	// restart, a move or a spill errs towards isolation.
 	nacks int32
 }
 
@@ -292,6 +292,12 @@ func (l *Ledger) Available() int64 { return int64(len(l.ready)) }
 // minIsolatingLimit is the lowest Policy.MaxDeliveries at which a last delivery is isolated.
 const minIsolatingLimit = 3
 
+// MayIsolate reports whether the delivery with the given count is isolated once a lease of its
+// message has expired.
+func MayIsolate(count, maxDeliveries int) bool {
+	return maxDeliveries >= minIsolatingLimit && count >= maxDeliveries
+}
+
 // Delivery returns the number of the delivery that a leased offset is about to have, from 1, and
 // whether it must be alone in its batch. A message that kills its worker takes the rest of the
 // batch with it, and their leases expire. So the last delivery is isolated if an earlier one may
@@ -299,9 +305,8 @@ const minIsolatingLimit = 3
 func (l *Ledger) Delivery(offset int64) (count int, isolated bool) {
 	e := l.open[offset]
 	count = int(e.Failures) + 1
-	limit := int(l.policy.MaxDeliveries)
 	mayHaveExpired := e.nacks < e.Failures
-	return count, limit >= minIsolatingLimit && count >= limit && mayHaveExpired
+	return count, MayIsolate(count, int(l.policy.MaxDeliveries)) && mayHaveExpired
 }
 
 // SetVisibility records the length of an offset's lease.
@@ -378,6 +383,16 @@ func (l *Ledger) Expire(offset int64) {
 	} else {
 		l.Release(offset)
 	}
+	l.suspect(offset)
+}
+
+// suspect has the last delivery of a message that has failed isolated. An expiry needs this even if
+// it is no failure: a tentative consumer confirms only an isolated last delivery, so a message that
+// crashes it on any other would never die.
+func (l *Ledger) suspect(offset int64) {
+	e := l.open[offset]
+	e.nacks = 0
+	l.open[offset] = e
 }
 
 // Fail counts a failure of a leased offset, unless r says Requeue, and schedules its next delivery.

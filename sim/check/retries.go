@@ -102,7 +102,7 @@ func (h hop) explains(topic string, note *record.DeadLetter) bool {
 type terms struct {
 	tracked     bool // it was granted from a ledger
 	least, most int  // bounds on the message's failures
-	expired     bool // one of them is certainly an expired lease
+	expired     bool // a lease has certainly expired as one of them, or after one
 	undone      Cause
 	limit       int           // max_deliveries, or 0 if that has changed since
 	delivered   bool          // its owner has passed it on

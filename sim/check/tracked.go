@@ -354,11 +354,12 @@ func (n *Node) expiredTracked(p *partition, at int64, stalled bool, now model.Ti
 		case stalled:
 			n.checkStalled(p, o)
 		case t.confirmed:
-			p.model.Fail(o, model.Retry{Expired: true}, now)
+			p.model.Fail(o, model.Retry{}, now)
 		default:
 			ago := at - lease.Expiry // both are on the owner's clock
 			n.checkUncounted(p, o, t, env.Instant(now.True-ago))
 		}
+		p.model.Message(o).Expired()
 	}
 }
 

@@ -38,7 +38,6 @@ type Retry struct {
 	Pause            time.Duration
 	HasPause, Reject bool
 	Error            string
-	Expired          bool // there was no nack: the lease ran out
 }
 
 // wait is a delay or a pause.
@@ -67,7 +66,7 @@ type progress struct {
 	pause    wait // after the last failure
 	lapsed   bool // an earlier wait may have ended beyond its retention, so this one is not awaited
 	doomed   bool // it must go to the dead-letter topic, whatever its failures
-	expired  bool // one of the failures is an expired lease
+	expired  bool // a lease has expired as one of the failures, or after one
 	settled  bool
 	lastText int // index in Message.texts of the last failure's
 }
@@ -96,8 +95,12 @@ type Message struct {
 // Failures returns the bounds on the number of failures that the owner has counted.
 func (m *Message) Failures() (least, most int) { return m.least.failures, m.failures }
 
-// HasExpired reports whether the failures that the owner certainly remembers include an expiry.
+// HasExpired reports whether a lease has expired as one of the failures that the owner certainly
+// remembers, or after one of them.
 func (m *Message) HasExpired() bool { return m.least.expired }
+
+// Expired records that a lease has expired, whether or not that is a failure.
+func (m *Message) Expired() { m.least.expired = m.least.failures > 0 }
 
 // MayDie reports the reasons for which the message may be dead-lettered.
 func (m *Message) MayDie() (exhausted, rejected, outlasting bool) {
@@ -257,7 +260,7 @@ func (p *Partition) Fail(offset int64, r Retry, now Time) {
 		pause:    wait{now, shortest},
 		lapsed:   lapsed,
 		doomed:   doomed,
-		expired:  m.least.expired || r.Expired,
+		expired:  m.least.expired,
 		lastText: len(m.texts),
 	}
 	// Clip, because a successor's model shares the array.
