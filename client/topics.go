@@ -218,8 +218,9 @@ func (c *Client) PurgeTopic(ctx context.Context, name string, o PurgeOptions) (t
 }
 
 // PauseTopic stops the delivery of a topic's messages until [Client.ResumeTopic]. Once it returns
-// nil, no node grants a new lease: consumes find nothing, and [Client.Work] idles. Produces,
-// existing leases and retention are unaffected. It needs the right to change the topic.
+// nil, no node grants a new lease: consumes find nothing, and [Client.Work] idles once it has
+// handled what it had prefetched. Produces, existing leases and retention are unaffected. It needs
+// the right to change the topic.
 //
 // If an owner of a partition does not confirm, the topic is paused but that node may still deliver;
 // see [Error.Unconfirmed]. Calling PauseTopic again checks again. An attempt with an unknown

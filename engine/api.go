@@ -197,7 +197,8 @@ func (e *Engine) Replay(ctx context.Context, topic string, partition int32, offs
 //
 // Redrive does not wait for messages. It starts no further batch after about ten seconds, or once
 // ctx has ended, in which case it returns ctx.Err(). The result is valid even with an error. The
-// other errors are those of [Engine.Consume] and [Engine.Produce].
+// other errors are [ErrPaused] if r.Topic is paused, and those of [Engine.Consume] and
+// [Engine.Produce].
 func (e *Engine) Redrive(ctx context.Context, r RedriveRequest) (RedriveResult, error) {
 	if err := ctx.Err(); err != nil {
 		return RedriveResult{}, err

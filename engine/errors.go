@@ -25,6 +25,8 @@ var (
 	ErrTopicChanged = errors.New("the topic was replaced concurrently")
 	// ErrNotTracked reports a request that needs a tracked topic; see [TopicSpec.Tracked].
 	ErrNotTracked = errors.New("the topic is not tracked")
+	// ErrPaused reports a redrive out of a paused topic; see [TopicPatch.DeliveryPaused].
+	ErrPaused = errors.New("the topic is paused")
 	// ErrNoDeadLetterTopic reports a rejection in a topic that has no dead-letter topic. The lease
 	// is still live.
 	ErrNoDeadLetterTopic = errors.New("the topic has no dead-letter topic")

@@ -85,7 +85,7 @@ func TestPauseOutlastsOtherChanges(t *testing.T) {
 		}
 		l.call(func(e *core) {
 			_, err := e.Redrive(RedriveRequest{Topic: "t"})
-			require.ErrorContains(t, err, "topic t is paused")
+			require.ErrorIs(t, err, ErrPaused)
 		})
 		l.alter("t", TopicPatch{DeliveryPaused: new(false)})
 		l.mustConsume("t")

@@ -104,7 +104,7 @@ func (r *redrive) check() error {
 		return err
 	}
 	if t, err := r.engine.topic(r.Topic); err == nil && t.settings.Load().DeliveryPaused {
-		return fmt.Errorf("%w: topic %s is paused; resume it before a redrive", ErrInvalid, r.Topic)
+		return fmt.Errorf("%w: resume %s before a redrive", ErrPaused, r.Topic)
 	}
 	if r.To == "" {
 		return nil

@@ -116,6 +116,7 @@ var (
 		{engine.ErrTopicNotFound, CodeTopicNotFound},
 		{engine.ErrTopicExists, CodeTopicExists},
 		{engine.ErrNotTracked, CodeNotTracked},
+		{engine.ErrPaused, CodeConflict},
 		{engine.ErrNoDeadLetterTopic, CodeNoDeadLetterTopic},
 		{engine.ErrLeaseGone, CodeLeaseGone},
 		{engine.ErrMessageGone, CodeLeaseGone},
