@@ -269,9 +269,17 @@ func (a *app) topicListCommand() *cobra.Command {
 }
 
 func (a *app) printTopics(topics []client.Topic) error {
-	w := a.table("TOPIC", "PARTS", "RETENTION", "VISIBILITY")
+	columns := []string{"TOPIC", "PARTS", "RETENTION", "VISIBILITY"}
+	if slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeliveryPaused }) {
+		columns = append(columns, "NOTE")
+	}
+	w := a.table(columns...)
 	for _, t := range topics {
-		w.row(t.Name, t.Partitions, retentionText(t.RetentionMs), millisText(t.VisibilityMs))
+		row := []any{t.Name, t.Partitions, retentionText(t.RetentionMs), millisText(t.VisibilityMs)}
+		if t.DeliveryPaused {
+			row = append(row, "paused")
+		}
+		w.row(row...)
 	}
 	return w.flush()
 }
