@@ -118,10 +118,12 @@ func (c consoleTest) sendAndPurge() {
 	c.click("#peek-go")
 	c.shows("#peeked", `{"test": true}`)
 
-	c.click("#pause")
+	c.click("#delivery")
 	c.click("dialog [type=submit]")
-	c.shows("#pause", "Resume")
-	c.click("#pause")
+	c.shows("#delivery", "Resume")
+	_, err := c.api.Consume(c.t.Context(), "jobs", client.ConsumeOptions{})
+	require.ErrorIs(c.t, err, client.ErrEmpty)
+	c.click("#delivery")
 	c.click("dialog [type=submit]")
 	c.shows("#toast", "Resumed jobs.")
 

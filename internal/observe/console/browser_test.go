@@ -193,7 +193,7 @@ func TestPageInABrowser(t *testing.T) {
 	require.Equal(t, 3, p.count("#parts tbody tr"))
 
 	p.click("#pause")
-	p.shows("#live", "paused")
+	p.shows("#live", "frozen")
 	p.click("#pause")
 	p.shows("#live", "live")
 

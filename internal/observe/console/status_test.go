@@ -106,7 +106,7 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 	require.Equal(t, health.Problems{{Text: "secret-dead: 3 dead letters.", Topic: "secret-dead"}}, s.Problems)
 	require.EqualValues(t, 3, s.Totals.DeadLetters)
 	require.NotEmpty(t, s.Totals.History.Waiting)
-	require.Equal(t, map[string]bool{"peek": true, "send": true, "redrive": true, "purge": true, "pause": true}, s.Topic.May)
+	require.Equal(t, map[string]bool{"peek": true, "send": true, "redrive": true, "purge": true, "delivery": true}, s.Topic.May)
 
 	mine := func(a auth.Action, topic, _ string) bool {
 		return topic == "mine" && (a == auth.Read || a == auth.Consume)
@@ -121,7 +121,7 @@ func TestStatusShowsOnlyReadableTopics(t *testing.T) {
 		require.Empty(t, s.Nodes)
 		require.Equal(t, totalStatus{Topics: 1, figures: figures{Partitions: 3}}, s.Totals)
 	}
-	require.Equal(t, map[string]bool{"peek": true, "send": false, "redrive": false, "purge": false, "pause": false},
+	require.Equal(t, map[string]bool{"peek": true, "send": false, "redrive": false, "purge": false, "delivery": false},
 		askData(t, r, "topic=mine", mine).Topic.May)
 	require.Equal(t, 403, ask(t, r, "/status/data?node=n1", mine).StatusCode)
 }

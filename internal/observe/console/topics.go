@@ -232,11 +232,11 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 
 	mayProduceTo := func(source string) bool { return r.may.produce(r.byName[source]) }
 	t.May = map[string]bool{
-		"peek":    r.may.consume(info),
-		"send":    r.may.produce(info),
-		"pause":   r.may.manage(info),
-		"purge":   r.may.purge(info),
-		"redrive": r.may.consume(info) && slices.ContainsFunc(t.Sources, mayProduceTo),
+		"peek":     r.may.consume(info),
+		"send":     r.may.produce(info),
+		"delivery": r.may.manage(info),
+		"purge":    r.may.purge(info),
+		"redrive":  r.may.consume(info) && slices.ContainsFunc(t.Sources, mayProduceTo),
 	}
 }
 

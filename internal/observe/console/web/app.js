@@ -193,7 +193,7 @@ function partitionTable(s, t) {
 const actions = {
   redrive: { run: redrive, label: "Redrive", needs: "the consume grant, and the produce grant on a source" },
   send: { run: send, label: "Send a message", needs: "the produce grant" },
-  pause: { run: pause, label: "Pause", paused: "Resume", needs: "ownership of the topic, or the admin grant" },
+  delivery: { run: pause, label: "Pause delivery", paused: "Resume delivery", needs: "ownership of the topic, or the admin grant" },
   purge: { run: purge, label: "Purge", needs: "the purge grant, or ownership of the topic" },
 };
 
@@ -255,12 +255,12 @@ function show() {
 function showFreshness() {
   const ms = shown ? Date.now() - shown.time : 0, stale = Boolean(failure) || ms > staleAfterMs;
   document.body.classList.toggle("outdated", stale);
-  const [text, kind] = paused ? ["paused", ""] : stale ? ["stale", "bad"] : shown ? ["live", "good"] : ["loading", ""];
+  const [text, kind] = paused ? ["frozen", ""] : stale ? ["stale", "bad"] : shown ? ["live", "good"] : ["loading", ""];
   at("live").className = "state " + kind;
   render(at("live"), text);
   at("stale").hidden = !stale;
   render(at("stale"), shown && `These figures are ${span(Math.max(ms / 1000, 1))} old. `,
-    paused ? "Updates are paused." : failure ? `Cannot update: ${failure}.` : "Waiting for the server.");
+    paused ? "This page is not updating." : failure ? `Cannot update: ${failure}.` : "Waiting for the server.");
 }
 
 async function update() {
@@ -328,7 +328,7 @@ setTheme(rememberTheme());
 at("theme").onclick = () => setTheme(rememberTheme(getComputedStyle(document.documentElement).colorScheme === "dark" ? "light" : "dark"));
 at("pause").onclick = () => {
   paused = !paused;
-  at("pause").textContent = paused ? "Resume" : "Pause";
+  at("pause").textContent = paused ? "Unfreeze" : "Freeze";
   update();
 };
 at("q").oninput = () => {
