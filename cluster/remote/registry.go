@@ -87,8 +87,8 @@ func (m *Remotes) put(
 	}
 	if e.Password != nil {
 		if !m.opts.HopEncrypted {
-			return fmt.Errorf("%w: put TLS in front of the node, and set remotes.api_hop_encrypted",
-				ErrPrecondition)
+			return fmt.Errorf("%w: set http.tls_cert_file, or put TLS in front of the node and set "+
+				"remotes.api_hop_encrypted", ErrPrecondition)
 		}
 		if err := m.CheckCanEncrypt(); err != nil {
 			return err

@@ -133,6 +133,10 @@ func (r *serveRun) run(flags *pflag.FlagSet, from config.Sources) error {
 	case r.print:
 		return r.app.printConfig(c)
 	case r.check:
+		// A running node survives bad files, so they may otherwise show only at its restart.
+		if _, err := daemon.ClientCerts(c.HTTP); err != nil {
+			return err
+		}
 		return r.app.printWarnings(c)
 	}
 	return r.app.serve(c, shown)

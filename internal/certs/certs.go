@@ -4,6 +4,8 @@ package certs
 import (
 	"bytes"
 	"context"
+	"crypto/ecdsa"
+	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -71,7 +73,8 @@ func (r *Reloader) Current() *Bundle { return r.current.Load() }
 
 // Reload switches to the files' content if it has changed. It keeps the previous bundle and returns
 // an error if a file is unreadable or incomplete, or if the certificate does not match the key, is
-// not valid now, or is no longer issued by the CA.
+// not valid now, or is no longer issued by the CA. Without a CA file, the certificate's key and
+// usage must also suit common HTTPS clients.
 func (r *Reloader) Reload() (changed bool, err error) {
 	defer func() { r.failing.Store(err != nil) }()
 	before := r.Current()
@@ -283,6 +286,28 @@ func (f Files) checkReplacement(before, next *Bundle) error {
 		return fmt.Errorf("the certificate %s was not issued by any authority in %s", f.Cert, f.CA)
 	case issuerKnown && now.After(next.IssuerNotAfter):
 		return fmt.Errorf("an issuer of the certificate %s expired at %v", f.Cert, next.IssuerNotAfter)
+	case f.CA == "" && !hasStrongKey(leaf):
+		return fmt.Errorf("the certificate %s has a key that clients refuse: "+
+			"RSA needs 2048 bits, and ECDSA 256", f.Cert)
+	case f.CA == "" && !allowsServers(leaf):
+		return fmt.Errorf("the certificate %s is not for servers: "+
+			"its extended key usage lacks serverAuth", f.Cert)
 	}
 	return nil
+}
+
+func hasStrongKey(cert *x509.Certificate) bool {
+	switch key := cert.PublicKey.(type) {
+	case *rsa.PublicKey:
+		return key.N.BitLen() >= 2048
+	case *ecdsa.PublicKey:
+		return key.Params().BitSize >= 256
+	}
+	return true
+}
+
+func allowsServers(cert *x509.Certificate) bool {
+	unrestricted := len(cert.ExtKeyUsage) == 0 && len(cert.UnknownExtKeyUsage) == 0
+	return unrestricted || slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth) ||
+		slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageAny)
 }

@@ -1,8 +1,12 @@
 package certs
 
 import (
+	"crypto"
+	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/rsa"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -112,4 +116,36 @@ func TestWatch(t *testing.T) {
 		require.Equal(t, 1, strings.Count(log.String(), "certificate not reloaded"))
 		require.Equal(t, 1, strings.Count(log.String(), "certificate reloaded"))
 	})
+}
+
+// A well-formed certificate with which clients cannot connect replaces no working one. (TLS-03)
+func TestCertificateThatClientsRefuse(t *testing.T) {
+	first := issue(t, nil, year)
+	files := load(t, contents{first.certPEM, first.keyPEM, first.certPEM}).files
+	r, err := LoadValid(Files{Cert: files.Cert, Key: files.Key})
+	require.NoError(t, err)
+	reload := func(key crypto.Signer, usage ...x509.ExtKeyUsage) error {
+		template := &x509.Certificate{NotAfter: first.NotAfter, ExtKeyUsage: usage}
+		cert, err := x509.CreateCertificate(rand.Reader, template, first.Certificate, key.Public(), first.key)
+		require.NoError(t, err)
+		der, err := x509.MarshalPKCS8PrivateKey(key)
+		require.NoError(t, err)
+		write(t, files, contents{
+			cert: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})),
+			key:  string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})),
+		})
+		_, err = r.Reload()
+		return err
+	}
+	shortRSA, err := rsa.GenerateKey(rand.Reader, 1024)
+	require.NoError(t, err)
+	shortEC, err := ecdsa.GenerateKey(elliptic.P224(), rand.Reader)
+	require.NoError(t, err)
+
+	before := r.Current()
+	require.ErrorContains(t, reload(shortRSA), "a key that clients refuse")
+	require.ErrorContains(t, reload(shortEC), "a key that clients refuse")
+	require.ErrorContains(t, reload(first.key, x509.ExtKeyUsageClientAuth), "not for servers")
+	require.Same(t, before, r.Current())
+	require.NoError(t, reload(first.key, x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth))
 }

@@ -229,19 +229,25 @@ func statusPage(scheme, addr string) string {
 	return scheme + "://" + addr + "/status"
 }
 
-// loadClientCerts loads the certificate for HTTPS, if there is one. Unlike the cluster's, it must
-// be valid: no client could reach the node to find out what is wrong.
-func (n *daemon) loadClientCerts() (err error) {
-	h := n.config.HTTP
+// ClientCerts loads the certificate for HTTPS, or returns nil if there is none. Unlike the
+// cluster's, it must be valid: no client could reach the node to find out what is wrong.
+func ClientCerts(h config.HTTP) (*certs.Reloader, error) {
 	if h.TLSCertFile == "" {
-		return nil
+		return nil, nil
 	}
-	n.clientCerts, err = certs.LoadValid(certs.Files{Cert: h.TLSCertFile, Key: h.TLSKeyFile})
+	r, err := certs.LoadValid(certs.Files{Cert: h.TLSCertFile, Key: h.TLSKeyFile})
 	if err != nil {
-		return fmt.Errorf("cannot serve HTTPS: %w", err)
+		return nil, fmt.Errorf("cannot serve HTTPS: %w", err)
 	}
-	n.watch(n.clientCerts)
-	return nil
+	return r, nil
+}
+
+func (n *daemon) loadClientCerts() (err error) {
+	n.clientCerts, err = ClientCerts(n.config.HTTP)
+	if n.clientCerts != nil {
+		n.watch(n.clientCerts)
+	}
+	return err
 }
 
 // watch reloads certificates until the node stops.
