@@ -48,4 +48,6 @@ func TestCAFile(t *testing.T) {
 		_, err := New(web.URL, o)
 		require.ErrorContains(t, err, want)
 	}
+	_, err := New(web.URL+",http://narad:7942", Options{CAFile: path})
+	require.ErrorContains(t, err, "http://narad:7942 is not encrypted")
 }

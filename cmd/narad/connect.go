@@ -77,7 +77,7 @@ func (l login) scheme() string {
 }
 
 // givenLogin returns the server and the credentials from flags and the environment. Missing ones
-// are empty.
+// are empty, and the server may lack its scheme.
 func (a *app) givenLogin() (l login, err error) {
 	g := &a.global
 	l = login{os.Getenv(envServer), os.Getenv(envUser), os.Getenv(envPassword), os.Getenv(envCACert)}
@@ -90,7 +90,6 @@ func (a *app) givenLogin() (l login, err error) {
 	if g.flags.Changed("cacert") {
 		l.CACert = g.caCert
 	}
-	l.Server = withScheme(l.Server, l.scheme())
 
 	switch {
 	case g.flags.Changed("password") && g.passwordStdin:
@@ -112,13 +111,18 @@ func (a *app) login() (login, error) {
 	if err != nil {
 		return l, err
 	}
+	var saved login
 	if l.Server == "" || a.global.context != "" {
-		saved, err := a.chosenContext()
-		if err != nil {
+		if saved, err = a.chosenContext(); err != nil {
 			return l, err
 		}
-		l = l.filledFrom(saved)
 	}
+	// The authority is no secret, so it also applies to another server. It decides the scheme.
+	if l.CACert == "" && !a.global.flags.Changed("cacert") {
+		l.CACert = saved.CACert
+	}
+	l.Server = withScheme(l.Server, l.scheme())
+	l = l.filledFrom(saved)
 	if l.Server == "" {
 		l.Server = l.scheme() + strings.TrimPrefix(client.DefaultServer, "http")
 	}
@@ -137,9 +141,6 @@ func (l login) filledFrom(saved login) login {
 		return l
 	}
 	l.Server = saved.Server
-	if l.CACert == "" {
-		l.CACert = saved.CACert
-	}
 	if l.User == "" {
 		l.User = saved.User
 	}

@@ -144,6 +144,7 @@ func (a *app) addContext(name string) error {
 	if l.Server == "" {
 		return usagef("ctx add needs --server")
 	}
+	l.Server = withScheme(l.Server, l.scheme())
 	if l.CACert != "" { // the context will be used from other directories
 		if l.CACert, err = filepath.Abs(l.CACert); err != nil {
 			return err

@@ -254,6 +254,12 @@ func TestBadCertificateAtStart(t *testing.T) {
 	} {
 		require.ErrorContains(t, n.start(pair), want)
 		require.NoDirExists(t, filepath.Join(n.dir, testcluster.DataDir))
+
+		check := exec.Command(n.binary, "serve", "--check-config")
+		check.Env = testcluster.HTTPSEnv(filepath.Join(n.dir, "live"))
+		out, err := check.CombinedOutput()
+		require.Error(t, err)
+		require.Contains(t, string(out), want)
 	}
 }
 
@@ -277,6 +283,10 @@ func TestCommandsOverHTTPS(t *testing.T) {
 		{n.dir, login, "ctx add prod -s " + n.url + " --cacert live/ca.crt", ""},
 		{"/", "", "cluster status", ""},
 		{"/", "", "user ls", ""},
+		{"/", "", "--ctx prod -s " + n.addr + " user ls", ""},
+		{"/", "", "--cacert= user ls", "certificate"},
+		{"/", "", "--ctx prod -s http://" + n.addr + " -u admin -p secret user ls", "is not encrypted"},
+		{n.dir, login + "NARAD_CACERT=live/ca.crt", "-s http://" + n.addr + " user ls", "is not encrypted"},
 	} {
 		out, err := narad(c.dir, c.env, strings.Fields(c.args)...)
 		require.Equal(t, c.failure != "", err != nil, "%s: %s", c.args, out)
@@ -285,4 +295,23 @@ func TestCommandsOverHTTPS(t *testing.T) {
 
 	_, err := n.do("POST", "/v1/topics/orders/produce", "https://elsewhere.example")
 	require.ErrorContains(t, err, "cross-site")
+}
+
+// TLS-06
+func TestWorkersRefusePlainHTTPWithAnAuthority(t *testing.T) {
+	caFile := filepath.Join(t.TempDir(), "ca.crt")
+	require.NoError(t, os.WriteFile(caFile, []byte(testcluster.NewAuthority().PEM), 0o600))
+	server := newRecorder(t, always(400, "the worker has sent a request"))
+	for program, file := range map[string]string{"python3": "worker.py", "node": "worker.mjs"} {
+		t.Run(program, func(t *testing.T) {
+			if _, err := exec.LookPath(program); err != nil {
+				t.Skipf("needs %s", program)
+			}
+			cmd := exec.Command(program, "../../docs/examples/workers/"+file, "jobs")
+			cmd.Env = append(os.Environ(), "no_proxy=*", "NARAD_ADDR="+server.url, "NARAD_CACERT="+caFile)
+			out, err := cmd.CombinedOutput()
+			require.Error(t, err)
+			require.Contains(t, string(out), "needs https:// URLs")
+		})
+	}
 }

@@ -11,6 +11,10 @@ const { DRAIN_SECONDS = 8 } = process.env; // how long a job may go on after a s
 const { NARAD_CACERT } = process.env; // the authorities to trust instead of the default ones
 const ca = NARAD_CACERT ? readFileSync(NARAD_CACERT) : undefined;
 const servers = NARAD_ADDR.split(",").map((address) => address.trim().replace(/\/+$/, ""));
+if (ca && !servers.every((server) => server.startsWith("https://"))) {
+  console.error("NARAD_CACERT needs https:// URLs in NARAD_ADDR");
+  process.exit(1);
+}
 const headers = { "X-Narad-Client": "worker.mjs" };
 if (NARAD_USER) {
   headers.Authorization = "Basic " + Buffer.from(`${NARAD_USER}:${NARAD_PASS}`).toString("base64");

@@ -24,6 +24,8 @@ OPENER.add_handler(urllib.request.ProxyHandler())
 OPENER.add_handler(urllib.request.HTTPHandler())
 OPENER.add_handler(urllib.request.HTTPSHandler(context=TLS))
 OPENER.add_handler(urllib.request.UnknownHandler())
+if CACERT and not all(server.strip().startswith("https://") for server in SERVERS):
+    sys.exit("NARAD_CACERT needs https:// URLs in NARAD_ADDR")
 HEADERS = {"X-Narad-Client": "worker.py"}
 if "NARAD_USER" in os.environ:
     login = f"{os.environ['NARAD_USER']}:{os.environ['NARAD_PASS']}"
