@@ -81,11 +81,10 @@ func (w *work) startFetches() {
 
 // runFetch performs f and hands it to dispatch. If Work has stopped, it releases the messages.
 func (w *work) runFetch(f *fetch) {
-	// A fetch that is stuck at one node must not keep Work from asking the others.
-	if len(w.client.nodes) > 1 {
-		timer := time.AfterFunc(w.opts.Wait+overdueAfter, func() { send(w.leasing, w.overdue, f) })
-		defer timer.Stop()
-	}
+	// A fetch that is stuck at one node must not keep Work from asking the others. Even a single
+	// address may have several nodes behind it.
+	timer := time.AfterFunc(w.opts.Wait+overdueAfter, func() { send(w.leasing, w.overdue, f) })
+	defer timer.Stop()
 
 	f.err = w.consume(f)
 	if !send(w.leasing, w.fetched, f) {

@@ -286,6 +286,28 @@ func TestWorkAvoidsAFrozenNode(t *testing.T) {
 	}
 }
 
+// One address may be a load balancer, and one of its connections may lead to a frozen node.
+func TestWorkOutlastsASilentConnection(t *testing.T) {
+	for _, route := range []string{"/t", "/consume"} {
+		q := newFakeQueue()
+		q.addMany("t", 40)
+		var swallowed atomic.Bool
+		respond := func(r request) reply {
+			if strings.HasSuffix(r.path, route) && !swallowed.Swap(true) {
+				return reply{status: 503, after: time.Hour}
+			}
+			return q.respond(r)
+		}
+		virtual(t, oneNode, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+			stop := startWork(t, c, "t", WorkOptions{}, taking(100*time.Millisecond))
+			time.Sleep(3 * time.Second)
+			acked := q.count(isAcked)
+			stop()
+			require.Equal(t, 40, acked, route)
+		})
+	}
+}
+
 // Acks that cannot reach a partition's owner keep no worker from the other partitions.
 func TestStuckAcksDoNotHoldWorkers(t *testing.T) {
 	q := newFakeQueue()
