@@ -50,3 +50,12 @@ func TestPauseWithAnOwnerCutOff(t *testing.T) {
 		}
 	})
 }
+
+func TestRedriveOutOfAPausedTopic(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {
+		at := c.Leader()
+		sendTo(t, at, "POST ", `{"name":"t","tracked":true}`, 201)
+		sendTo(t, at, "POST /t/pause", "", 200)
+		require.Contains(t, sendTo(t, at, "POST /t/redrive", "", 409), "resume t before a redrive")
+	})
+}

@@ -10,14 +10,13 @@ import (
 
 func TestPauseCommand(t *testing.T) {
 	s := served(t)
-	require.Equal(t, 0, narad("", s, "topic", "add", "orders", "--tracked").status)
+	require.Equal(t, 0, narad("", s, "topic", "add", "orders").status)
 	r := narad("", s, "topic", "pause", "orders")
 	require.Equal(t, "paused topic orders\n", r.stdout)
 	require.Contains(t, r.stderr, "retention still removes")
 	require.Equal(t, 0, narad("", s, "pub", "orders", "a").status)
 	require.Regexp(t, `note +paused\n`, narad("", s, "topic", "info", "orders").stdout)
 	require.Regexp(t, `NOTE\norders .* paused\n`, narad("", s, "topic", "ls").stdout)
-	require.Contains(t, narad("", s, "redrive", "orders").stderr, "409: the topic is paused")
 	require.Equal(t, "resumed topic orders\n", narad("", s, "topic", "resume", "orders").stdout)
 	require.Equal(t, "a\n", narad("", s, "sub", "orders", "--raw", "--count=1").stdout)
 
