@@ -2,11 +2,14 @@ package broker
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/inflight"
+	"narad/internal/private"
 )
 
 // collector is an [Encoder] that keeps the deliveries.
@@ -71,6 +74,27 @@ func TestReceiptsThroughTheBroker(t *testing.T) {
 	r.do(func(c *Call) error { return c.ChangeVisibility("q", items) })
 	require.ErrorIs(t, items[0].Err, engine.ErrMessageGone)
 	require.Equal(t, Counts{}, counts())
+}
+
+// deaf is a [Queue] that loses its nacks.
+type deaf struct{ Queue }
+
+func (deaf) ApplyBatch(string, []inflight.Handle, private.Action) []error { return nil }
+
+func TestZeroVisibilityHidesNothingForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Options{})
+		spec := engine.TopicSpec{Name: "q", DurableLeases: true, Visibility: 2 * time.Hour}
+		_, err := r.engine.CreateTopic(spec)
+		require.NoError(t, err)
+		require.NoError(t, r.engine.Produce(engine.Message{Topic: "q", Payload: []byte("job")}))
+		r.queue = deaf{r.queue}
+
+		began := time.Now()
+		r.receiveOne(ReceiveRequest{Topic: "q", ZeroVisibility: true})
+		r.receiveOne(ReceiveRequest{Topic: "q"})
+		require.Less(t, time.Since(began), time.Minute)
+	})
 }
 
 // lingering is a [Queue] whose dispatcher holds a message back until it is flushed.

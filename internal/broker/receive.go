@@ -195,10 +195,18 @@ func (c *Call) queuedForMemory() bool {
 	return pool != nil && pool.Contended() && !c.memory.Try(1)
 }
 
+// zeroVisibilityLease is how long a receive with [ReceiveRequest.ZeroVisibility] may hold its
+// messages. The topic's default could hide them for hours if the call fails to end the leases.
+const zeroVisibilityLease = 5 * time.Second
+
 // newConsumeRequest returns a request for r that does not wait.
 func (c *Call) newConsumeRequest(r *ReceiveRequest) *private.ConsumeRequest {
+	visibility := r.Visibility
+	if r.ZeroVisibility {
+		visibility = zeroVisibilityLease
+	}
 	return &private.ConsumeRequest{
-		Topic: r.Topic, Partition: r.Partition, Visibility: r.Visibility,
+		Topic: r.Topic, Partition: r.Partition, Visibility: visibility,
 		Tentative: true, Holding: c.accountForRead,
 	}
 }
