@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/metastore"
 	"narad/internal/private"
 )
 
@@ -19,7 +20,8 @@ type ReceiptItem struct {
 }
 
 // DeleteMessages is [engine.Engine.Delete] for each item, at the owner of its partition. If it
-// returns an error, it has applied nothing. Otherwise the results are in items.
+// returns an error, it has applied nothing. Otherwise the results are in items. The receipt of
+// another existing topic gets engine.ErrBadReceipt, because its message will be delivered again.
 func (c *Call) DeleteMessages(topic string, items []ReceiptItem) error {
 	return c.applyReceipts(topic, items, true)
 }
@@ -34,7 +36,8 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 		return err
 	}
 	c.client.Detach() // a receipt may need the disk
-	if _, err := c.b.queue.Topic(topic); err != nil {
+	t, err := c.b.queue.Topic(topic)
+	if err != nil {
 		return err
 	}
 	if err := c.takeForwardSlots(len(items)); err != nil {
@@ -59,6 +62,9 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 			item.Err = ackError(results[0])
 			results = results[1:]
 		}
+		if errors.Is(item.Err, engine.ErrMessageGone) && c.b.isForeign(item.Receipt, &t) {
+			item.Err = errForeignReceipt
+		}
 		if isClientFault(item.Err) {
 			stale++
 		}
@@ -68,6 +74,23 @@ func (c *Call) applyReceipts(topic string, items []ReceiptItem, remove bool) err
 	}
 	c.paceStale(stale, len(items))
 	return nil
+}
+
+var errForeignReceipt = &Error{
+	Code: CodeInvalidArgument, Text: "the receipt is of another queue", Cause: engine.ErrBadReceipt,
+}
+
+// isForeign reports whether r is of a topic other than t that still exists.
+func (b *Broker) isForeign(r engine.Receipt, t *metastore.Topic) bool {
+	if r.Incarnation == t.ID {
+		return false
+	}
+	for other := range b.state().AllTopics() {
+		if other.ID == r.Incarnation {
+			return other.Name != t.Name
+		}
+	}
+	return false
 }
 
 // Counts is the result of [Call.CountMessages].

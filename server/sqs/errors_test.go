@@ -168,6 +168,25 @@ func TestRefusals(t *testing.T) {
 	require.Zero(t, r.broker.Producing())
 }
 
+// A delete at the wrong queue must not report success, because the message comes again. (SQS-12)
+func TestReceiptOfAnotherQueue(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.create("q", nil)
+		r.create("other", nil)
+		r.send("q", "job")
+		handle := r.receive("q")[0].ReceiptHandle
+		members := object{"QueueUrl": "other", "ReceiptHandle": handle, "VisibilityTimeout": 0}
+		for _, action := range []string{"DeleteMessage", "ChangeMessageVisibility"} {
+			w := r.serve(r.key.jsonRequest(action, members))
+			require.Equal(t, "ReceiptHandleIsInvalid", errorOf(w), action)
+		}
+		require.Equal(t, "1", r.attributes("q")[countNames[1]])
+
+		r.do("PurgeQueue", object{"QueueUrl": "q"})
+		r.do("DeleteMessage", object{"QueueUrl": "q", "ReceiptHandle": handle})
+	})
+}
+
 // SQS-03
 func TestOnlyLastingConditionsAreClientErrors(t *testing.T) {
 	passing := []broker.Code{
