@@ -45,6 +45,13 @@ const (
 	TaskFailed    TaskStatus = "failed"
 )
 
+// Errors of [Call.StartRedriveTask] and [Call.CancelRedriveTask].
+var (
+	ErrNotDeadLetterTopic = Errorf(CodeConflict, "no topic sends its dead letters to this one")
+	ErrTaskRunning        = Errorf(CodeConflict, "a task is already moving the topic's messages")
+	ErrNoSuchTask         = Errorf(CodeNotFound, "no such task is running")
+)
+
 // KeptRedriveTasks is how many tasks a topic remembers.
 const KeptRedriveTasks = 10
 
@@ -99,7 +106,7 @@ func (c *Call) StartRedriveTask(topic, to string, perSecond int) (task RedriveTa
 		return task, Errorf(CodeInvalidArgument, "a redrive must go to another topic")
 	}
 	if !isDeadLetterTopic(c.b.state(), topic) {
-		return task, Errorf(CodeConflict, "%s is not the dead-letter topic of any topic", topic)
+		return task, ErrNotDeadLetterTopic
 	}
 	if _, err := c.CountMessages(topic); err != nil { // for its flush
 		return task, err
@@ -115,7 +122,7 @@ func (c *Call) StartRedriveTask(topic, to string, perSecond int) (task RedriveTa
 	}
 	return task, editTasks(c.Store(), topic, func(tasks []RedriveTask) ([]RedriveTask, error) {
 		if _, running := runningTask(tasks); running {
-			return nil, Errorf(CodeConflict, "a task is already moving the messages of %s", topic)
+			return nil, ErrTaskRunning
 		}
 		return slices.Insert(tasks[:min(len(tasks), KeptRedriveTasks-1)], 0, task), nil
 	})
@@ -154,7 +161,7 @@ func (c *Call) CancelRedriveTask(topic, id string) (task RedriveTask, err error)
 	err = editTasks(c.Store(), topic, func(tasks []RedriveTask) ([]RedriveTask, error) {
 		running, found := runningTask(tasks)
 		if !found || running.ID != id {
-			return nil, Errorf(CodeNotFound, "no such task is running")
+			return nil, ErrNoSuchTask
 		}
 		running.Status = TaskCancelled
 		task = *running

@@ -107,10 +107,12 @@ func refusePermissions(*exchange) error {
 const maxBatch = 10
 
 // checkBatch makes the checks that fail a batch as a whole.
-func checkBatch(entries []entry) error {
+func (x *exchange) checkBatch() error {
+	entries := x.q.entries
 	switch n := len(entries); {
 	case n == 0:
-		return emptyBatch.errorf("There should be at least one entry in the request.")
+		return emptyBatch.errorf("There should be at least one %sRequestEntry in the request.",
+			x.action.name)
 	case n > maxBatch:
 		return tooManyEntries.errorf("Maximum number of entries per request are %d. You have sent %d.",
 			maxBatch, n)
@@ -118,7 +120,8 @@ func checkBatch(entries []entry) error {
 	for i := range entries {
 		id := entries[i].id
 		if !isName(id) {
-			return invalidID.errorf("A batch entry id must have %s.", nameRule)
+			return invalidID.errorf("A batch entry id can only contain alphanumeric characters, " +
+				"hyphens and underscores. It can be at most 80 letters long.")
 		}
 		for j := range i {
 			if entries[j].id == id {

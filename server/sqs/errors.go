@@ -157,6 +157,13 @@ func (x *exchange) explain(err error) *apiError {
 		e.fault = wrongSignature
 	case errors.Is(err, engine.ErrBadReceipt):
 		e.fault = invalidReceipt
+	case errors.Is(err, broker.ErrNotDeadLetterTopic):
+		e.text = "Source queue must be configured as a Dead Letter Queue."
+	case errors.Is(err, broker.ErrTaskRunning):
+		e.text = "There is already a task running. " +
+			"Only one active task is allowed for each source queue arn at a given time."
+	case errors.Is(err, broker.ErrNoSuchTask):
+		e.text = "Task does not exist."
 	case e.fault == noSuchQueue && x.queueExists(): // a purge, or an owner whose replica lags
 		e.fault = unavailable
 		e.text = errQueueChanged.Text

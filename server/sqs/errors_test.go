@@ -121,9 +121,12 @@ func TestRefusals(t *testing.T) {
 		{send, attribute("a", "String", ""), badValue, ""},
 		{send, attribute("a", "String", "\b"), badValue, ""},
 		{send, attribute("a", "Number", "one"), badValue, ""},
+		{send, attribute("a", "Number", "-1e127"), badValue, ""},
+		{send, attribute("a", "Number", "1e-999"), badValue, ""},
+		{send, attribute("a", "Number", strings.Repeat("1", 39)), badValue, ""},
 		{send, attribute("a", "Binary", "in the wrong member"), badValue, ""},
 
-		{batches, object{"Entries": []object{}}, service + "EmptyBatchRequest", ""},
+		{batches, object{"Entries": []object{}}, service + "EmptyBatchRequest", "BatchRequestEntry"},
 		{batches, object{"Entries": numbered(11, message("", 0))}, service + "TooManyEntriesInBatchRequest", ""},
 		{batches, object{"Entries": []object{message("Id", "a"), message("Id", "a")}}, service + "BatchEntryIdsNotDistinct", ""},
 		{batches, object{"Entries": []object{message("Id", "a"), message("Id", "a.b")}}, service + "InvalidBatchEntryId", ""},
@@ -131,7 +134,7 @@ func TestRefusals(t *testing.T) {
 			service + "BatchRequestTooLong", ""},
 
 		{"ReceiveMessage", object{"MaxNumberOfMessages": 0}, badValue, ""},
-		{"ReceiveMessage", object{"MaxNumberOfMessages": 11}, badValue, ""},
+		{"ReceiveMessage", object{"MaxNumberOfMessages": 11}, badValue, "between 1 and 10"},
 		{"ReceiveMessage", object{"WaitTimeSeconds": 21}, badValue, ""},
 		{"ReceiveMessage ChangeMessageVisibility", object{"ReceiptHandle": receipt, "VisibilityTimeout": -1}, badValue, ">= 0"},
 		{"ChangeMessageVisibility", object{"ReceiptHandle": receipt}, "MissingParameter", ""},
@@ -139,7 +142,7 @@ func TestRefusals(t *testing.T) {
 		{"DeleteMessage ChangeMessageVisibility", object{"ReceiptHandle": "x", "VisibilityTimeout": 1}, "ReceiptHandleIsInvalid", ""},
 
 		{"StartMessageMoveTask ListMessageMoveTasks", object{"SourceArn": arn("absent")}, "ResourceNotFoundException", ""},
-		{"StartMessageMoveTask", object{"SourceArn": arn("q")}, badValue, "dead-letter"},
+		{"StartMessageMoveTask", object{"SourceArn": arn("q")}, badValue, "Dead Letter Queue"},
 		{"StartMessageMoveTask", object{"SourceArn": arn("q"), "MaxNumberOfMessagesPerSecond": 501}, badValue, "500"},
 		{"CancelMessageMoveTask", object{"TaskHandle": "x"}, badValue, ""},
 	} {
@@ -166,6 +169,13 @@ func TestRefusals(t *testing.T) {
 	require.Empty(t, r.receive("q"))
 	require.Empty(t, r.receive("small"))
 	require.Zero(t, r.broker.Producing())
+}
+
+func TestNumbersAtTheLimits(t *testing.T) {
+	long := "00" + strings.Repeat("9", 38) + ".00"
+	for _, s := range []string{"0", "-0.0e999", ".5", "1e126", "-1E-128", long} {
+		assert.True(t, isNumber(s), s)
+	}
 }
 
 // A delete at the wrong queue must not report success, because the message comes again. (SQS-12)

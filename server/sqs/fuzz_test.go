@@ -18,7 +18,8 @@ func checkDecoded(t *testing.T, q *request, err error) {
 	if attributesErr == nil {
 		patchFor(q.attributes)
 	}
-	errs := []error{err, attributesErr, checkTags(q.tags), checkBatch(q.entries)}
+	x := exchange{action: actions["SendMessageBatch"], q: *q}
+	errs := []error{err, attributesErr, checkTags(q.tags), x.checkBatch()}
 	entries := append(q.entries, q.entry)
 	for _, e := range entries {
 		errs = append(errs, e.checkMessage(maxMessageBytes), e.receiptItem(true).Err)

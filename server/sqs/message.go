@@ -4,8 +4,10 @@ import (
 	"crypto/md5"
 	"encoding/binary"
 	"encoding/hex"
+	"math"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -56,8 +58,6 @@ func isText(b []byte) bool {
 	return true
 }
 
-const nameRule = "1 to 80 alphanumeric characters, hyphens or underscores"
-
 // isName reports whether s may be the name of a new queue, or the ID of a batch entry.
 func isName(s string) bool {
 	return s != "" && len(s) <= 80 && !strings.ContainsFunc(s, notInName)
@@ -84,7 +84,19 @@ func isAttributeName(name string) bool {
 	return true
 }
 
-var decimal = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$`)
+var decimal = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$`)
+
+// isNumber reports whether s may be the value of a Number attribute.
+func isNumber(s string) bool {
+	match := decimal.FindStringSubmatch(s)
+	if match == nil {
+		return false
+	}
+	significant := strings.Trim(strings.Replace(match[1], ".", "", 1), "0")
+	f, _ := strconv.ParseFloat(s, 64) // infinite if it is too large
+	f = math.Abs(f)
+	return significant == "" || (len(significant) <= 38 && 1e-128 <= f && f <= 1e126)
+}
 
 // checkAttribute returns an error unless SQS accepts a as a message attribute.
 func checkAttribute(a engine.Attribute) error {
@@ -101,8 +113,8 @@ func checkAttribute(a engine.Attribute) error {
 		problem = "must have a type of at most 256 bytes, without control characters."
 	case a.Value == "":
 		problem = "must contain a non-empty value of type '" + base + "'."
-	case base == "Number" && !decimal.MatchString(a.Value):
-		problem = "must contain a number."
+	case base == "Number" && !isNumber(a.Value):
+		problem = "must contain a number of at most 38 digits: 0, or from 1e-128 to 1e126 in size."
 	case base == "String" && !isText([]byte(a.Value)):
 		problem = "contains an invalid character."
 	default:

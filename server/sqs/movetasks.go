@@ -114,7 +114,9 @@ func listMoveTasks(x *exchange) (err error) {
 		}
 		w.literal("ApproximateNumberOfMessagesMoved", strconv.FormatInt(task.Moved, 10))
 		w.literal("ApproximateNumberOfMessagesToMove", strconv.FormatInt(task.Total, 10))
-		if task.Failure != "" {
+		if f := faults[broker.Code(task.Failure)]; f != nil {
+			w.text("FailureReason", f.code)
+		} else if task.Failure != "" {
 			w.text("FailureReason", task.Failure)
 		}
 		w.literal("StartedTimestamp", strconv.FormatInt(task.StartedAtMs, 10))

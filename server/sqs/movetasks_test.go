@@ -105,6 +105,23 @@ func TestMoveTaskIsCancelled(t *testing.T) {
 	})
 }
 
+// SQS-07
+func TestMoveTaskLosesItsDestination(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, r *rig) {
+		r.create("other", nil)
+		start := object{
+			"SourceArn": arn("dead"), "DestinationArn": arn("other"), "MaxNumberOfMessagesPerSecond": 1,
+		}
+		r.do("StartMessageMoveTask", start)
+		time.Sleep(500 * time.Millisecond)
+		r.do("DeleteQueue", object{"QueueUrl": "other"})
+		time.Sleep(time.Minute)
+		r.requireTask("FAILED", 1)
+		require.Equal(t, noSuchQueue.code, r.do("ListMessageMoveTasks", start).Results[0].FailureReason)
+		require.Equal(t, "9", r.visible("dead"))
+	})
+}
+
 // SQS-04, SQS-07
 func TestMoveTaskHasItsUsersGrants(t *testing.T) {
 	withDeadLetters(t, func(t *testing.T, r *rig) {

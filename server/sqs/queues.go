@@ -28,7 +28,8 @@ func createQueue(x *exchange) error {
 	case strings.HasSuffix(x.queue, ".fifo"):
 		return invalidValue("QueueName", x.queue, "%s", noFIFO)
 	case !isName(x.queue):
-		return invalidValue("QueueName", x.queue, "Must have %s.", nameRule)
+		return invalidParameter.errorf("Can only include alphanumeric characters, hyphens, " +
+			"or underscores. 1 to 80 in length")
 	}
 	attributes, err := normalize(x.q.attributes)
 	if err != nil {

@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"cmp"
 	"encoding/base64"
 	"strconv"
 
@@ -48,11 +49,18 @@ func (n number) or(fallback int) int {
 	return fallback
 }
 
+// rangeReasons has the members for which SQS words a range differently.
+var rangeReasons = map[string]string{
+	"DelaySeconds":        "DelaySeconds must be >= %d and <= %d.",
+	"MaxNumberOfMessages": "Must be between %d and %d, if provided.",
+	"MaxResults":          "MaxResults must be an integer between %d and %d.",
+}
+
 // check returns an error if the member is present and out of range.
 func (n number) check(name string, low, high int) error {
 	if n.given && (n.value < low || n.value > high) {
-		return invalidValue(name, strconv.Itoa(n.value),
-			"Must be >= %d and <= %d, if provided.", low, high)
+		reason := cmp.Or(rangeReasons[name], "Must be >= %d and <= %d, if provided.")
+		return invalidValue(name, strconv.Itoa(n.value), reason, low, high)
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func sendMessageBatch(x *exchange) error {
 		return err
 	}
 	entries := x.q.entries
-	if err := checkBatch(entries); err != nil {
+	if err := x.checkBatch(); err != nil {
 		return err
 	}
 	total := 0

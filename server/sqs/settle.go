@@ -32,7 +32,7 @@ func (x *exchange) settleBatch(change bool, successful *collection) error {
 	if _, err := x.open(auth.Consume); err != nil {
 		return err
 	}
-	if err := checkBatch(x.q.entries); err != nil {
+	if err := x.checkBatch(); err != nil {
 		return err
 	}
 	if err := x.settle(x.q.entries, change); err != nil {
