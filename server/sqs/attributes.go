@@ -63,9 +63,12 @@ var (
 
 const noFIFO = "Narad has only standard queues, and does not support FIFO queues."
 
-// A topic's visibility timeout and retention have higher minimums than a queue's.
-const zeroVisibility = time.Millisecond
+// zeroVisibility is the topic's visibility timeout that stands for a queue's 0. It is the longest
+// that is 0 in whole seconds, because a receive must read its messages within that time, whatever
+// visibility it asks for.
+const zeroVisibility = time.Second - time.Millisecond
 
+// retentionFor allows for a topic's minimum retention, which is higher than a queue's.
 func retentionFor(period int) time.Duration { return max(seconds(period), time.Hour) }
 
 // normalize validates the queue attributes of a request, and returns them in the form in which they

@@ -58,6 +58,19 @@ func TestAttributesReadBack(t *testing.T) {
 	})
 }
 
+// Every lease begins with the topic's visibility timeout, so that must outlast a slow read. (SQS-01)
+func TestZeroVisibilityLeavesTimeToRead(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.create("q", object{"VisibilityTimeout": "0"})
+		r.send("q", "job")
+		slowRead := func(int) { time.Sleep(100 * time.Millisecond) }
+		_, err := r.node.Consume(&private.ConsumeRequest{
+			Topic: "q", Wait: time.Minute, Visibility: time.Minute, Holding: slowRead,
+		})
+		require.NoError(t, err)
+	})
+}
+
 // A queue's attributes are defaults, which an explicit 0 overrides. (SQS-01)
 func TestQueueDefaults(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
