@@ -329,7 +329,8 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 			limit = event.LimitMemory
 		}
 	}
-	if limit != "" && reachedMs >= sinceMs && offset < end {
+	harmless := limit == event.LimitRetention && p.onlyReclaimedSince(sinceMs)
+	if limit != "" && !harmless && reachedMs >= sinceMs && offset < end {
 		p.reportDedupLimit(limit, end-offset)
 	}
 

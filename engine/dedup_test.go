@@ -318,3 +318,23 @@ func acceptedAt(payload string, sentMs, windowMs int64) segment.Record {
 	}
 	return segment.Record{Payload: []byte(payload), Fields: a.Append(nil)}
 }
+
+// A log that starts late because acked messages were deleted lacks no original.
+func TestDeletingAckedMessagesIsNoDedupLimit(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true})
+		l.send(Message{Payload: []byte("gone")})
+		require.Equal(t, "gone", l.delivered())
+		l.sleep(20 * time.Second)
+		require.Equal(t, 1, count[event.Reclaimed](l))
+
+		l.send(withID("a", "a1"))
+		l.sleep(time.Second)
+		l.close()
+		l.mustBoot()
+		l.send(withID("a", "a2"))
+		require.Equal(t, "a1", l.delivered())
+		require.Empty(t, l.dedupLimits())
+	})
+}

@@ -23,10 +23,11 @@ import (
 // reclaimer has no file. The sweeper starts it once there is such a topic.
 
 const (
-	// The active segment is sealed early if it is settled and has been quiet for sealAfter, or if
-	// consumers are within it and it has sealBytes. Only a log's sole segment is sealed, so a
-	// pinned partition rolls no more often than any other (RCL-06).
+	// The active segment is sealed early if it is settled and has been quiet for sealAfter or in use
+	// for sealEvery, or if consumers are within it and it has sealBytes. Only a log's sole segment
+	// is sealed, so a pinned partition rolls no more often than any other (RCL-06).
 	sealAfter = 5 * time.Second
+	sealEvery = time.Minute
 	sealBytes = 4 << 20
 	// reclaimBackoff is the pause after a failure.
 	reclaimBackoff = 10 * time.Second
@@ -39,10 +40,12 @@ type reclaimState struct {
 
 	end        int64       // the high watermark in the last round
 	quietSince env.Instant // when that last changed
+	sealedAt   env.Instant // when the reclaimer last sealed log, or first saw it
 
-	last    idempotentRecord // of the segment examined last
-	flush   *flush           // in progress, or nil
-	flushed int64            // the last flush has released the offsets below this
+	last     idempotentRecord // of the segment examined last
+	flush    *flush           // in progress, or nil
+	flushed  int64            // the last flush has released the offsets below this
+	windowMs int64            // the deduplication window that flush and flushed are based on
 
 	retryAt env.Instant // after a failure
 }
@@ -128,7 +131,7 @@ func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err er
 	}
 	end := log.HighWatermark()
 	if r.log != log {
-		*r = reclaimState{log: log, openedAt: end}
+		*r = reclaimState{log: log, openedAt: end, sealedAt: e.env.Now()}
 	}
 	if r.end != end {
 		r.end, r.quietSince = end, e.env.Now()
@@ -136,10 +139,12 @@ func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err er
 	settled = p.durablySettled()
 
 	quiet := e.env.Now().Sub(r.quietSince) >= sealAfter
-	if log.Extent().Segments == 1 && (large || quiet) {
+	old := e.env.Now().Sub(r.sealedAt) >= sealEvery // a trickle is neither quiet nor large
+	if log.Extent().Segments == 1 && (large || quiet || old) {
 		if err := log.Seal(); err != nil {
 			return 0, pin, err
 		}
+		r.sealedAt = e.env.Now()
 	}
 	copied := p.durablyCopied(e.meta.State())
 	switch oldestEnd := log.OldestEnd(); {

@@ -59,6 +59,14 @@ func dedupReach(s *metastore.State, name string) (windowMs, records int64) {
 	return max(own.WindowMs, copied.WindowMs), max(own.Records, min(copies, metastore.MaxDedupRecords))
 }
 
+// onlyReclaimedSince reports whether a removed record that was sent after sinceMs can only have
+// been removed by the reclaimer, which leaves the originals that repeats need.
+func (p *partition) onlyReclaimedSince(sinceMs int64) bool {
+	t := p.topic.settings.Load()
+	ageMs := p.topic.engine.env.Wall().UnixMilli() - sinceMs
+	return t.DeleteAcked && (t.RetentionMs == 0 || ageMs < t.RetentionMs)
+}
+
 // dedupNeeds reports whether a repeat may still need a record of the segment. Everything below
 // limit is durably settled and copied. It starts the flush that will release the segment.
 func (r *reclaimState) dedupNeeds(p *partition, s survey, span segment.Span, limit int64) (bool, error) {
@@ -115,13 +123,19 @@ func (r *reclaimState) lastIdempotent(p *partition, span segment.Span) (idempote
 
 // advanceFlush takes the flush, if there is one, at most one stage further.
 func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
+	windowMs, _ := dedupReach(s.state, topic)
+	if windowMs > r.windowMs { // a longer window covers all the originals that are still here
+		r.flush, r.flushed = nil, 0
+	}
+	r.windowMs = windowMs
+
 	f := r.flush
 	if f == nil {
 		return
 	}
 	switch f.stage {
 	case flushWindow:
-		if windowMs, _ := dedupReach(s.state, topic); s.began.Sub(f.began) > millis(windowMs) {
+		if s.began.Sub(f.began) > millis(windowMs) {
 			f.stage = flushWALs
 		}
 	case flushWALs:

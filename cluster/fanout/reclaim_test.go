@@ -210,3 +210,40 @@ func TestRecordLimitReleasesOriginals(t *testing.T) {
 		f.awaitFreed("parent")
 	})
 }
+
+// RCL-05: the window is raised after the old one has ended, but while the original is still there.
+func TestRaisedWindowKeepsAnOriginal(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.alter("parent", engine.TopicPatch{DeleteAcked: new(true), DedupWindow: new(30 * time.Second)})
+		m := engine.Message{Partition: engine.Pin(0), ID: "once"}
+		f.send(m)
+		require.Len(t, f.drain("parent"), 1)
+		f.Sleep(10 * time.Second)
+		f.send(engine.Message{Partition: engine.Pin(0)}) // holds up the flush
+		f.Sleep(time.Minute)
+		f.requirePinned("parent", private.PinDedup)
+
+		f.alter("parent", engine.TopicPatch{DedupWindow: new(time.Hour)})
+		require.Len(t, f.drain("parent"), 1)
+		f.Sleep(20 * time.Second)
+		f.send(m)
+		require.Empty(t, f.drain("parent"))
+	})
+}
+
+// RCL-02: a partition that is never quiet is freed too, but does not roll for each message.
+func TestTrickleIsFreed(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.alter("parent", deleteAcked)
+		floors := map[int64]bool{}
+		for range 75 {
+			f.produce(0, 1)
+			d, err := f.at.Consume("parent", 0, time.Second)
+			require.NoError(t, err)
+			require.NoError(t, f.at.Ack(d))
+			f.Sleep(2 * time.Second)
+			floors[f.first("parent").Oldest] = true
+		}
+		require.Len(t, floors, 3, "one removal a minute")
+	})
+}
