@@ -58,7 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster]
+        profile: [node, cluster, reclaim, reclaim-cluster]
         shard: [1, 2, 3, 4, 5, 6, 7, 8]
     steps:
       - uses: actions/download-artifact@v4
@@ -81,14 +81,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster]
+        profile: [node, cluster, reclaim, reclaim-cluster]
     steps:
       - uses: actions/download-artifact@v4
         with:
           name: narad-sim
       - uses: actions/download-artifact@v4
         with:
-          pattern: shard-${{ matrix.profile }}-*
+          pattern: shard-${{ matrix.profile }}-[0-9]*
           path: shards
       - run: chmod +x narad-sim && ./narad-sim merge --junit report.xml --json report.json shards
       - uses: actions/upload-artifact@v4

@@ -22,7 +22,8 @@ func (n *Node) reclaimed(p *partition, v segment.Removed) error {
 		return nil
 	}
 	n.Goal("RCL-01 removed")
-	if !p.topic.DeleteAcked {
+	t := n.topicOf(p)
+	if !t.DeleteAcked && v.Oldest > p.ages.keptFrom {
 		return model.Violate("RCL-01", "offsets below %d were removed early from an ordinary topic", v.Oldest)
 	}
 	if durable := p.model.Durable; durable == nil || durable.Committed+1 < v.Oldest {
@@ -30,22 +31,38 @@ func (n *Node) reclaimed(p *partition, v segment.Removed) error {
 			"offsets below %d were removed, but the durable consumer state is %+v", v.Oldest, durable)
 	}
 
-	t := n.topicOf(p)
+	limits := dedupSettings{t.Name, n.dedupWindow(p).Milliseconds(), int64(t.DedupRecords)}
 	for _, k := range p.records[min(v.Oldest-v.Records, int64(len(p.records))):] {
 		if k != nil && k.Offset < v.Oldest && k.hashed {
-			k.reclaimedUnder = &dedupSettings{t.Name, t.DedupWindowMs, int64(t.DedupRecords)}
+			k.reclaimedUnder = &limits
 			n.Goal("RCL-05 removed")
 		}
 	}
 	return nil
 }
 
-// outgrew reports whether k has wider limits than its topic had when one of the earlier records was
-// removed. Raising a limit cannot bring a record back. In a child, the parent's records count.
+// deleteAckedSet follows an edit. A removal may be under way when the setting is turned off, but
+// only of records that are already stored.
+func (p *partition) deleteAckedSet(on bool) {
+	if on {
+		p.topic.DeleteAcked = true // from now on, records may be missing
+	} else {
+		p.ages.keptFrom = p.model.HW
+	}
+}
+
+// outgrew reports whether one of the earlier records was removed under limits that did not reach as
+// far as k. Raising a limit cannot bring a record back. The record limit of a child is never
+// reached in a run.
 func (k *Copy) outgrew(earlier []*Copy) bool {
 	return slices.ContainsFunc(earlier, func(twin *Copy) bool {
 		was := twin.reclaimedUnder
-		return was != nil && (k.limits.windowMs > was.windowMs || k.limits.records > was.records)
+		if was == nil {
+			return false
+		}
+		tooLate := k.limits.windowMs > was.windowMs && k.sentMs-twin.sentMs > was.windowMs
+		tooFar := k.limits.records > was.records && k.Offset-twin.Offset > was.records
+		return tooLate || (tooFar && !k.inChild)
 	})
 }
 
@@ -86,7 +103,7 @@ const longestWindow = time.Minute
 // (RCL-02).
 func (n *Node) Unreclaimed() string {
 	for _, p := range n.order {
-		if !p.topic.DeleteAcked || p.gone || p.left || p.ages.low >= p.model.HW {
+		if p.gone || p.left || !n.topicOf(p).DeleteAcked || p.ages.low >= p.model.HW {
 			continue
 		}
 		rest := p.records[min(p.ages.low, int64(len(p.records))):]

@@ -16,6 +16,7 @@ type recordAges struct {
 	low       int64 // the log's last reported start offset
 	highest   int64 // the highest value of low so far: a crash may undo a removal
 	reclaimed int64 // like highest, which it does not raise, for the removal of acked messages
+	keptFrom  int64 // the high watermark when that removal was last turned off
 	durable   int64 // the lowest offset after the last completed removal
 	records   []written
 	jumps     []jump

@@ -67,9 +67,9 @@ func (n *Node) Altered(patch engine.TopicPatch, t metastore.Topic) {
 func (n *Node) altered(t metastore.Topic) {
 	n.Topic(t)
 	s := n.cycle.known[topicKey{t.Name, t.ID}]
-	// A change of only the retry settings or the pause is not the one that Altering has announced.
-	pauses := t.DeliveryPaused != s.topic.DeliveryPaused
-	unannounced := (t.Tracked || pauses) && settingsOf(t) == settingsOf(s.topic)
+	// A change of only the retry settings or a switch is not the one that Altering has announced.
+	switched := t.DeliveryPaused != s.topic.DeliveryPaused || t.DeleteAcked != s.topic.DeleteAcked
+	unannounced := (t.Tracked || switched) && settingsOf(t) == settingsOf(s.topic)
 	if a := n.cycle.altering[t.Name]; a != nil && a.open == 1 && !s.doubtful && !unannounced {
 		if want := patched(s.topic, a.patch); settingsOf(t) != want {
 			n.fail(model.Violate("AVL-01",
@@ -105,8 +105,12 @@ func (n *Node) settingsReopened(s *topicShadow, t metastore.Topic) {
 
 // recordSettings records the current settings of a topic.
 func (n *Node) recordSettings(s *topicShadow, t metastore.Topic) {
+	was := s.topic
 	s.topic = t
 	for _, p := range n.order {
+		if p.is(s.key) && was.DeleteAcked != t.DeleteAcked {
+			p.deleteAckedSet(t.DeleteAcked)
+		}
 		if p.is(s.key) && p.topic.RetentionMs != t.RetentionMs {
 			p.retentionChanged(t.RetentionMs, n.now())
 		}

@@ -113,6 +113,7 @@ func (f *clusterRun) script() {
 
 	f.heal()
 	f.nodes[0].resumeAll()
+	f.nodes[0].switchAllOn()
 	f.age()
 	f.drainAll()
 	if !f.awaitReclaimed() {
@@ -143,6 +144,9 @@ func (f *clusterRun) startTraffic() {
 	}
 	if f.plan.Pauses {
 		f.clients.Go("pauser", f.nodes[0].pauseLoop)
+	}
+	if f.plan.Switches {
+		f.clients.Go("switcher", f.nodes[0].switchLoop)
 	}
 	f.nodes[0].startTracked()
 	f.clients.Go("watch", f.watchNodes)

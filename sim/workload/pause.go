@@ -6,6 +6,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/env"
 	"narad/internal/metastore"
 )
 
@@ -70,10 +71,12 @@ func (n *node) setPaused(name string, paused bool) bool {
 		}
 	})
 	waiting = false
+	return got == responded && n.switched(err, asked)
+}
 
-	switch {
-	case got != responded:
-		return false
+// switched checks the response to a change of one setting, and reports whether it is done.
+func (n *node) switched(err error, asked env.Instant) bool {
+	switch f := n.run.cluster; {
 	case err == nil || errors.Is(err, engine.ErrTopicNotFound):
 		return true
 	case f != nil:

@@ -48,6 +48,7 @@ type plan struct {
 	Retention    time.Duration // topic retention; 0: none
 	WallJumps    bool
 	Reclaim      bool // some topics delete acked messages
+	Switches     bool // and edits turn that off and on
 	// Wide is the number of messages to ack ahead in one partition.
 	Wide int
 	Gaps bool          // episodes at retention gaps

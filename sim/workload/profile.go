@@ -65,6 +65,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	p.Pauses = profile.pauses(seed)
 	if profile.reclaims() {
 		deleteAcked(w, &p)
+		p.Switches = p.Reclaim && seed%4 == 3
 	}
 	return p
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"narad/engine"
 	"narad/sim"
 )
 
@@ -35,6 +36,42 @@ func deleteAcked(w *sim.World, p *plan) {
 			spec.DedupWindow = cmp.Or(spec.DedupWindow, 5*time.Second)
 		}
 	}
+}
+
+// switchLoop turns the setting off and on until the traffic ends.
+func (n *node) switchLoop() {
+	r := n.run
+	n.createTopics()
+	for r.rest(r.plan.Traffic / 4) {
+		n.setDeleteAcked(pick(r.w, r.plan.Topics...).Name, r.w.Chance(1, 2))
+	}
+}
+
+// switchAllOn makes every topic delete its acked messages. No fault may be active.
+func (n *node) switchAllOn() {
+	for _, spec := range n.run.plan.Topics {
+		for n.run.plan.Switches && !n.setDeleteAcked(spec.Name, true) {
+			n.run.e.Sleep(200 * time.Millisecond)
+		}
+	}
+}
+
+// setDeleteAcked edits a topic, in a cluster at any node, and reports whether that is done.
+func (n *node) setDeleteAcked(name string, on bool) bool {
+	f := n.run.cluster
+	if f != nil {
+		n = f.anyNode()
+	}
+	var err error
+	asked, patch := n.run.e.Now(), engine.TopicPatch{DeleteAcked: &on}
+	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
+		if f != nil {
+			_, err = n.member.AlterTopic(name, patch)
+		} else {
+			_, err = eng.AlterTopic(name, patch)
+		}
+	})
+	return got == responded && n.switched(err, asked)
 }
 
 // awaitReclaimed waits until the drained topics are empty. On timeout it fails the run and returns

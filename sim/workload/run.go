@@ -290,6 +290,9 @@ func (r *run) startTasks() {
 		if r.plan.Pauses {
 			r.clients.Go(n.name+" pauser", n.pauseLoop)
 		}
+		if r.plan.Switches {
+			r.clients.Go(n.name+" switcher", n.switchLoop)
+		}
 		if r.plan.Policy.Linger == idlePoint {
 			r.clients.Go(n.name+" returner", n.returnLoop)
 		}
@@ -338,6 +341,7 @@ func (r *run) script() {
 	}
 	for _, n := range r.nodes {
 		n.resumeAll()
+		n.switchAllOn()
 	}
 	if !r.drain() || !r.awaitReclaimed() {
 		return
