@@ -12,16 +12,18 @@ import (
 // cachedState is the last known state of a partition's log and consumer state, captured when they
 // were closed or read from their files. Neither changes while closed. The caller provides locking.
 type cachedState struct {
-	log       bool // the next four fields are known
+	// The flags are adjacent to save padding.
+	log      bool // the four fields from oldest are known
+	consumer bool // the fields from committed to openAt are known
+	tracked  bool
+
 	oldest    int64
 	oldestEnd int64
 	hw        int64
 	extent    segment.Extent
 
-	consumer  bool // the fields from here to openAt are known
 	committed int64
 	ahead     int
-	tracked   bool
 	open      ledger.Stats
 	openAt    env.Instant // when open was counted
 

@@ -50,6 +50,29 @@ type reclaimState struct {
 	retryAt env.Instant // after a failure
 }
 
+// reclaimInfo is allocated on first use, which keeps other partitions small. queueState.mu guards
+// cursors and pin, and the reclaimer owns state.
+type reclaimInfo struct {
+	cursors []savedCursor   // the fan-out cursors that this process has last made durable
+	pin     private.DiskPin // what stopped the reclaimer in its last round, besides consumers
+	state   reclaimState
+}
+
+// reclaimInfo requires p.queue.mu.
+func (p *partition) reclaimInfo() *reclaimInfo {
+	if p.reclaimed == nil {
+		p.reclaimed = &reclaimInfo{}
+	}
+	return p.reclaimed
+}
+
+// reclaiming returns the state that only the reclaimer may use.
+func (p *partition) reclaiming() *reclaimState {
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	return &p.reclaimInfo().state
+}
+
 // wakeReclaimer runs a round of the reclaimer. Only the sweeper calls it.
 func (e *core) wakeReclaimer() {
 	if e.reclaimer == nil {
@@ -79,7 +102,7 @@ func (e *core) reclaim() env.Instant {
 			continue
 		}
 		for _, p := range t.partitions() {
-			if e.gate.isClosed() || !p.phase().HasFiles() || e.env.Now() < p.reclaiming.retryAt {
+			if e.gate.isClosed() || !p.phase().HasFiles() || e.env.Now() < p.reclaiming().retryAt {
 				continue
 			}
 			settled, pin, err := p.prepareReclaim()
@@ -109,7 +132,7 @@ func (e *core) reclaim() env.Instant {
 // go as far as this node knows, it returns the offset below which all is durably settled.
 // Otherwise it returns 0, and the pin if it is not just the consumers.
 func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err error) {
-	e, r := p.topic.engine, &p.reclaiming
+	e, r := p.topic.engine, p.reclaiming()
 	if err := p.loadStats(); err != nil {
 		return 0, pin, err
 	}
@@ -208,7 +231,7 @@ func (p *partition) movePin(s *metastore.State) private.DiskPin {
 
 // reclaim removes the segments below settled that nothing needs, and returns what holds the next.
 func (p *partition) reclaim(s survey, settled int64) (pin private.DiskPin, err error) {
-	e, r := p.topic.engine, &p.reclaiming
+	e, r := p.topic.engine, p.reclaiming()
 	if t, _ := s.state.Topic(p.key.Topic); t.ID != p.topic.info.ID || !t.DeleteAcked {
 		return pin, nil
 	}
@@ -247,7 +270,7 @@ func (p *partition) pinOf(s survey, span segment.Span, settled int64) (private.D
 	if pin := s.resender(p.key.Topic, span.Sources); pin.By != "" {
 		return pin, nil
 	}
-	if needed, err := p.reclaiming.dedupNeeds(p, s, span, min(settled, copied)); needed || err != nil {
+	if needed, err := p.reclaiming().dedupNeeds(p, s, span, min(settled, copied)); needed || err != nil {
 		return private.DiskPin{By: private.PinDedup}, err
 	}
 	return private.DiskPin{}, nil
@@ -255,7 +278,7 @@ func (p *partition) pinOf(s survey, span segment.Span, settled int64) (private.D
 
 // noteReclaim publishes the outcome of a round.
 func (p *partition) noteReclaim(pin private.DiskPin, err error) {
-	e, r := p.topic.engine, &p.reclaiming
+	e, r := p.topic.engine, p.reclaiming()
 	if isRefusal(err) && !transient(err) && p.phase().HasFiles() {
 		pin = private.DiskPin{By: private.PinError}
 		r.retryAt = e.env.Now().Add(reclaimBackoff)
@@ -266,7 +289,7 @@ func (p *partition) noteReclaim(pin private.DiskPin, err error) {
 	}
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	p.pin = pin
+	p.reclaimed.pin = pin
 	if r.log != p.log {
 		*r = reclaimState{retryAt: r.retryAt} // let go of a closed log
 	}
@@ -287,8 +310,8 @@ func (p *partition) fillPin(v *private.PartitionView) {
 	v.PinnedBytes = int64(float64(v.Bytes) * float64(max(stored-open, 0)) / float64(stored))
 	switch {
 	case v.PinnedBytes == 0:
-	case p.pin.By != "":
-		v.Pin = p.pin
+	case p.reclaimed != nil && p.reclaimed.pin.By != "":
+		v.Pin = p.reclaimed.pin
 	case v.Committed+1 < v.OldestEnd:
 		v.Pin.By = private.PinUnacked
 	default:

@@ -38,7 +38,7 @@ func (e *core) SaveCursors(a dispatch.Address, file topicdir.Cursors, sources []
 			}
 			p.queue.mu.Lock()
 			defer p.queue.mu.Unlock()
-			p.cursors = saved
+			p.reclaimInfo().cursors = saved
 			return nil
 		})
 	})
@@ -48,11 +48,12 @@ func (e *core) SaveCursors(a dispatch.Address, file topicdir.Cursors, sources []
 func (p *partition) savedCursor(l metastore.Link) (savedCursor, bool) {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
-	i := slices.IndexFunc(p.cursors, func(c savedCursor) bool { return c.link == l.Epoch })
+	cursors := p.reclaimInfo().cursors
+	i := slices.IndexFunc(cursors, func(c savedCursor) bool { return c.link == l.Epoch })
 	if i < 0 {
 		return savedCursor{}, false
 	}
-	return p.cursors[i], true
+	return cursors[i], true
 }
 
 // Senders reports what this node may still send. It may read spill logs.
