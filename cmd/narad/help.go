@@ -86,7 +86,11 @@ var examples = map[string][]string{
 	"redrive": {"narad redrive jobs-dead", "narad redrive jobs-dead --to jobs-v2 --max 10"},
 	"bench":   {"narad bench --count 100000 --batch 100 --consume"},
 
-	"user": {"narad -u admin user add billing --grant produce:invoices", "narad -u admin user ls"},
+	"user":         {"narad -u admin user add billing --grant produce:invoices", "narad -u admin user ls"},
+	"user key":     {"narad -u admin user key add billing", "narad -u admin user key ls billing"},
+	"user key add": {"narad -u admin user key add billing"},
+	"user key ls":  {"narad -u admin user key ls billing"},
+	"user key rm":  {"narad -u admin user key rm billing KEY_ID"},
 	"user add": {
 		"narad -u admin user add billing --grant produce:invoices --grant 'consume:orders-*'",
 	},

@@ -8,6 +8,7 @@
 //	narad redrive                      move dead letters back to their topics
 //	narad bench                        measure a server
 //	narad user add|grant|ls|rm|passwd  manage users
+//	narad user key add|ls|rm           manage access keys for SQS clients
 //	narad ctx add|select|ls|rm         save servers with credentials
 //	narad cluster, narad remote        manage nodes and other clusters, if the server has them
 //	narad inspect                      read the files of a data directory

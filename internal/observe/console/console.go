@@ -7,8 +7,8 @@
 // take one per topic and give no history.
 //
 // For each request the node adds up the topics that the user may read; other topics count nowhere.
-// The package changes nothing. To peek, send, redrive, pause and purge, the page calls the public API,
-// which checks the grants.
+// The package changes nothing. To peek, send, redrive, pause and purge, the page calls the public
+// API, which checks the grants.
 package console
 
 import (
