@@ -244,7 +244,7 @@ func (p *partition) reclaim(s survey, settled int64) (pin private.DiskPin, err e
 		pin, err = p.pinOf(s, span, settled)
 		return pin.By == "", err
 	})
-	if removed.Segments > 0 {
+	if removed.Segments > 0 && err == nil { // after a failure, the files may still be there
 		e.emit(event.Reclaimed{
 			Key:         p.key,
 			Incarnation: p.topic.info.ID,
