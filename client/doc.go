@@ -20,7 +20,8 @@
 // Each call keeps its own result, context and retries. If the server refuses a batch, for example
 // because one message is invalid, each call is sent again alone. A call whose context ends while it
 // waits is never sent. Messages of more than about 12 KiB always travel alone. Leases, and
-// messages with a Partition, share a request only with those of the same partition.
+// messages with a Partition, share a request only with those of the same partition. Messages that
+// need a tracked topic share none with those that do not.
 //
 // # Retries
 //

@@ -23,6 +23,9 @@ type batchKey struct {
 	// partition is that of a lease, or the one that a message is pinned to. A partition that has
 	// failed, or whose owner is silent, would otherwise fail or hold up the whole batch.
 	partition string
+	// needsTracked keeps plain messages apart. A node asks the leader before it refuses the others
+	// in a plain topic, and a produce that is valid must not wait for that.
+	needsTracked bool
 }
 
 // produceItem is the item of a produce.
@@ -30,6 +33,7 @@ type produceItem Outgoing
 
 func (m *produceItem) key() batchKey {
 	key := batchKey{topic: m.Topic, query: Outgoing(*m).batchQuery()}
+	key.needsTracked = Outgoing(*m).needsTracked()
 	if m.Partition != nil {
 		key.partition = strconv.Itoa(*m.Partition)
 	}

@@ -64,9 +64,13 @@ func TestMergedProducesKeepTheirFields(t *testing.T) {
 		return reply{status: 202, body: `{"accepted":1,"ids":[` + ids[1:] + `]}`}
 	}
 	virtual(t, oneNode, Options{}, behindFillers(tick, accept), func(t *testing.T, c *Client, tr *transport) {
-		fillLane(t, c)
+		for range laneWidth {
+			launch(func() error {
+				return c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("filler"), ID: "f"})
+			})
+		}
 		messages := []Outgoing{
-			{Topic: "t", Payload: []byte(`{"a": 1.50}`), Key: []byte("\xff")},
+			{Topic: "t", Payload: []byte(`{"a": 1.50}`), Key: []byte("\xff"), ID: "b"},
 			{Topic: "t", Payload: []byte(" {} "), ID: "a", Delay: time.Second},
 			{Topic: "t", Payload: []byte("\x00"), Headers: map[string]string{"h": " v "}},
 		}
@@ -84,12 +88,20 @@ func TestMergedProducesKeepTheirFields(t *testing.T) {
 	})
 }
 
-func TestOnlyTrackedMessageIsIgnoredByOldServer(t *testing.T) {
-	virtual(t, oneNode, Options{}, behindFillers(tick, statuses(202)), func(t *testing.T, c *Client, _ *transport) {
+// INV-31: a node without a leader takes seconds to refuse a delay in a plain topic.
+func TestPlainMessageDoesNotWaitForTrackedOne(t *testing.T) {
+	respond := func(q request) reply {
+		if strings.Contains(q.body, "doubtful") {
+			return reply{status: 202, after: time.Second} // from an old server
+		}
+		return reply{status: 202}
+	}
+	virtual(t, oneNode, Options{}, behindFillers(tick, respond), func(t *testing.T, c *Client, _ *transport) {
 		fillLane(t, c)
 		plain := launchProduce(t.Context(), c, "x")
-		require.ErrorIs(t, c.Produce(t.Context(), Outgoing{Topic: "t", Payload: []byte("x"), ID: "a"}), ErrIgnored)
-		require.NoError(t, (<-plain).err)
+		delayed := Outgoing{Topic: "t", Payload: []byte(`["doubtful"]`), Delay: time.Second}
+		require.ErrorIs(t, c.Produce(t.Context(), delayed), ErrIgnored)
+		require.Equal(t, result{nil, tick}, <-plain)
 	})
 }
 
