@@ -3,6 +3,7 @@ package systemtest
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -449,6 +450,8 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	// The callers of a burst check their own results. Some send invalid messages or give up early.
 	gaveUp := req.Context().Err() != nil && t.r.now()-f.call < time.Second
 	invalid := f.status == http.StatusBadRequest || f.status == http.StatusConflict
+	// A node asks the leader before it refuses a delay in a plain topic, so that may fail too.
+	invalid = invalid || (f.status == http.StatusServiceUnavailable && hasOnlyInvalidDelay(req))
 	provoked := t.r.plan.has("bursts") && (invalid || gaveUp)
 	produceFailed := produces && f.status != http.StatusAccepted && !provoked
 	if strings.HasPrefix(req.Header.Get("X-Amz-Target"), "AmazonSQS.SendMessage") {
@@ -467,6 +470,22 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		t.r.failures = append(t.r.failures, f)
 	}
 	return resp, err
+}
+
+// hasOnlyInvalidDelay reports whether req produces one message, with [torture.InvalidDelay].
+func hasOnlyInvalidDelay(req *http.Request) bool {
+	if !strings.HasSuffix(req.URL.Path, "/produce/batch") || req.GetBody == nil {
+		return req.URL.Query().Get("delay") == torture.InvalidDelay.String()
+	}
+	var batch struct {
+		Messages []struct {
+			DelayMs int64 `json:"delay_ms"`
+		}
+	}
+	body := must(req.GetBody())
+	defer body.Close()
+	return json.NewDecoder(body).Decode(&batch) == nil && len(batch.Messages) == 1 &&
+		batch.Messages[0].DelayMs == torture.InvalidDelay.Milliseconds()
 }
 
 // checkFailures checks that a 500 is due to a failing disk, and that a produce fails only because

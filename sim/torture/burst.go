@@ -21,6 +21,9 @@ const (
 	burstWait  = 300 * time.Millisecond // of a burst's consumes
 )
 
+// InvalidDelay is the delay of a message that bursts send, and that no topic accepts.
+const InvalidDelay = 10_000 * time.Hour
+
 // errGaveUp marks the error of a caller whose own deadline has passed.
 var errGaveUp = errors.New("the caller gave up")
 
@@ -56,7 +59,7 @@ func (r *run) burst(rng *rand.Rand) {
 	for _, m := range []client.Outgoing{
 		{Topic: topic},
 		{Topic: topic, Payload: []byte("no such partition"), Partition: new(r.Partitions)},
-		{Topic: topic, Payload: []byte("too late"), Partition: &crowded, Delay: 10_000 * time.Hour},
+		{Topic: topic, Payload: []byte("too late"), Partition: &crowded, Delay: InvalidDelay},
 	} {
 		if rng.IntN(2) == 0 {
 			calls = append(calls, func() { r.sendInvalid(l, m) })
