@@ -121,7 +121,11 @@ func (c *checker) mayBeUncounted(l *lease) bool {
 	return d.process < len(c.deaths) && c.deaths[d.process].stopped > c.visibility/2
 }
 
-// freezeDuring returns a fault that froze a lease's owner before the lease can have expired, or "".
+// expiryLatency is how long an owner may take to notice an expiry: one round of its ledger timer.
+// If it freezes before that, it cannot tell whether the lease ended before the freeze (RTY-08).
+const expiryLatency = 100 * time.Millisecond
+
+// freezeDuring returns a fault that froze a lease's owner before it had to notice the expiry, or "".
 func (c *checker) freezeDuring(l *lease) string {
 	d, renewed := l.delivery, l.delivery.ret
 	for _, s := range l.settles {
@@ -130,7 +134,7 @@ func (c *checker) freezeDuring(l *lease) string {
 		}
 	}
 	onOwner := func(f *Fault) bool { return f.hits(d.copy) }
-	return c.evidence.find(Freezes, d.call, renewed+c.visibility, onOwner)
+	return c.evidence.find(Freezes, d.call, renewed+c.visibility+expiryLatency, onOwner)
 }
 
 // pauseAfter returns the shortest pause after a delivery has failed in the given way.
