@@ -398,6 +398,8 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 		cause = "received at the end of its lease"
 	case t.ownerClosing:
 		cause = "its owner was stopping"
+	case p.gone: // the report names a topic that no longer exists
+		cause = "its topic was deleted"
 	case n.cluster == nil:
 	case t.via != n:
 		cause = n.cluster.CauseOrLag(t.received, n, t.via)
