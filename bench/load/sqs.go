@@ -22,6 +22,9 @@ type SQSOptions struct {
 	Clients int           // each has one connection
 	Queues  int           // number of idle queues; 0 skips that comparison
 	Idle    time.Duration // how long an idle server is watched
+	// Settle is the wait before that. A partition is not idle until a minute after its last ack,
+	// when its consumer.offset has been written and synced.
+	Settle time.Duration
 }
 
 const (
@@ -285,10 +288,13 @@ func (o SQSOptions) idleArm(arm int, s *figures) error {
 		c := newFlowClient(sqsHost)
 		for _, phase := range []struct {
 			of      string
+			used    bool
 			prepare func(queue string) error
 		}{
-			{"never used", c.createQueue},
-			{"after one batch each", func(queue string) error { return c.flow(new(sqsDialect(queue))) }},
+			{"never used", false, c.createQueue},
+			{"after one batch each", true, func(queue string) error {
+				return c.flow(new(sqsDialect(queue)))
+			}},
 		} {
 			for i := range arm * o.Queues {
 				if err := phase.prepare("idle-" + strconv.Itoa(i)); err != nil {
@@ -300,7 +306,10 @@ func (o SQSOptions) idleArm(arm int, s *figures) error {
 					return err
 				}
 			}
-			time.Sleep(o.Idle / 2) // for the rest of the deferred work
+			if arm > 0 && phase.used {
+				time.Sleep(o.Settle)
+			}
+			time.Sleep(o.Idle / 2)
 			began := time.Now()
 			before, _ := server.CPU()
 			time.Sleep(o.Idle)

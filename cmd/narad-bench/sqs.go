@@ -20,14 +20,16 @@ func (a *app) sqsCommand() *cobra.Command {
 native API on a tracked topic. Then compare the CPU usage of a server that has many idle queues with
 that of one that has none.
 
-The arms run alternately, and each ratio is the median over the rounds. The defaults take about five
+The arms run alternately, and each ratio is the median over the rounds. The defaults take about eight
 minutes.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Rounds < 1 || o.Clients < 1 || o.Duration <= 0 || o.Idle <= 0 || o.Queues < 0 {
 				return errors.New("--rounds, --clients, --duration and --idle must be positive, " +
 					"and --queues must not be negative")
 			}
+			o.Settle = time.Minute
 			if a.quick {
+				o.Settle = 0
 				o.Rounds = 1
 				o.Duration, o.Idle = 50*time.Millisecond, 50*time.Millisecond
 				o.Queues = min(o.Queues, 5)
