@@ -315,7 +315,7 @@ func (t *dedupTable) rebuild(end, horizon, sinceMs int64) error {
 		if distance, hasVerdict := r.Fields.Verdict(); isIdempotent(r) && distance == 0 {
 			seen = p.appendSightings(seen, offset-1, &r)
 			noVerdict.note(offset-1, &r, hasVerdict)
-			t.size.Store(int64(len(seen))) // after a restart, many tables grow at once
+			t.setSize(len(seen)) // after a restart, many tables grow at once
 		}
 		bytes += r.Size()
 		reachedMs = cmp.Or(r.Fields.SentMs(), r.CommittedMs, reachedMs)
@@ -382,9 +382,17 @@ func (u *recordsWithoutVerdict) note(offset int64, r *segment.Record, hasVerdict
 func (t *dedupTable) limit() {
 	limit := t.p.topic.engine.trackers.dedupLimit.Load()
 	t.originals.Limit(int(limit))
-	t.size.Store(int64(t.originals.Size()))
+	t.setSize(t.originals.Size())
 	if t.originals.AtLimit() && limit < t.horizon {
 		t.p.reportDedupLimit(event.LimitMemory, limit)
+	}
+}
+
+// setSize publishes the table's size for shareDedup.
+func (t *dedupTable) setSize(n int) {
+	if t.size.Swap(int64(n)) != int64(n) {
+		t.p.topic.engine.trackers.dedupResized.Store(true)
+		t.p.queue.rouse() // the timer may be asleep
 	}
 }
 
@@ -402,9 +410,13 @@ func (s *trackers) shareDedup() {
 	limit := int64(ledger.DedupLimit(sizes, s.engine.opts.DedupEntries))
 	s.dedupLimit.Store(limit)
 	for _, t := range tables {
-		if t.size.Load() > limit && t.mu.TryLock() {
+		switch {
+		case t.size.Load() <= limit:
+		case t.mu.TryLock():
 			t.limit()
 			t.mu.Unlock()
+		default:
+			s.dedupResized.Store(true) // look again in the next round
 		}
 	}
 }

@@ -189,6 +189,7 @@ func (t *tracker) noteWrite(err error) {
 // noteRead records that changes have been taken from the ledger. It requires p.queue.mu.
 func (t *tracker) noteRead(runs []ledger.Run) {
 	t.unsynced = true
+	t.p.queue.rouse()
 	if p := t.p; p.topic.engine.detailed() {
 		p.topic.engine.emit(event.LedgerRead{
 			Key:         p.key,

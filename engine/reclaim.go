@@ -102,6 +102,9 @@ func (e *core) reclaim() env.Instant {
 			continue
 		}
 		for _, p := range t.partitions() {
+			if p.emptied.Load() {
+				continue
+			}
 			if e.gate.isClosed() || !p.phase().HasFiles() || e.env.Now() < p.reclaiming().retryAt {
 				continue
 			}
@@ -136,7 +139,11 @@ func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err er
 	if err := p.loadStats(); err != nil {
 		return 0, pin, err
 	}
+	p.emptied.Store(true) // before the view, so that a concurrent commit has the last word
 	v := p.view()
+	if !v.LogKnown || v.Oldest < v.HighWatermark {
+		p.emptied.Store(false)
+	}
 	consumed := v.LogKnown && v.ConsumerKnown && v.Committed >= v.Oldest
 	oldestSettled := v.Committed+1 >= v.OldestEnd
 	large := v.Open && v.Segments == 1 && v.Bytes >= sealBytes

@@ -53,6 +53,9 @@ func (e *core) sweep() {
 }
 
 func (p *partition) sweep() {
+	if p.queue.resting.Load() != nil {
+		return
+	}
 	effect, _ := p.onTable(func(table *inflight.Table) inflight.Effect {
 		// In a tracked topic the sweep also looks after the ledger, so it runs without leases too.
 		if table.Leases() == 0 && !p.tracked() {
@@ -69,6 +72,7 @@ func (p *partition) sweepLocked(now env.Instant) inflight.Effect {
 	p.queue.trackIfDue()
 	stalled := false
 	if t := p.queue.tracker; t != nil {
+		p.queue.rouse()
 		stalled = p.topic.engine.trackers.stalls.isRecent(now)
 		t.ledger.SetStalled(stalled)
 	}

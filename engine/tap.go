@@ -22,6 +22,7 @@ func (p *partition) notifyWatcher() {
 
 // advanced is the log's callback for a higher high watermark.
 func (p *partition) advanced() {
+	p.logChanged()
 	p.topic.notify()
 	p.notifyWatcher()
 }

@@ -50,6 +50,8 @@ type tracker struct {
 
 	journalRetry, spillRetry, forwardRetry retryState
 
+	enlisted bool // it is in trackers.awake; guarded by trackers.mu
+
 	refillJob, spillJob, forwardJob, appendJob, syncJob, checkpointJob *job
 }
 

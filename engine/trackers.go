@@ -20,10 +20,14 @@ import (
 // Two loops find the work, and do no I/O. The timer expires leases, notices due messages and wakes
 // the pump. The ticker notices changes for the journals. Each kind of I/O has a pool, in which a
 // partition has one job, so neither a slow partition nor a slow kind of work holds up the others.
+//
+// A ledger without open messages rests: the loops leave it out until its partition is used again,
+// and they sleep while all ledgers rest.
 type trackers struct {
 	engine        *core
 	timer, ticker *env.Loop
 	dedupLimit    atomic.Int64 // for each deduplication table; set by the timer
+	dedupResized  atomic.Bool  // dedupLimit may be out of date
 	lateReportAt  env.Instant  // the earliest time for the next LedgersLate; owned by the ticker
 	stalls        stallDetector
 
@@ -31,8 +35,10 @@ type trackers struct {
 
 	mu      sync.Mutex // guards the fields below; ordered after queueState.mu
 	open    []*tracker // replaced, never modified
+	awake   []*tracker // those in the loops' rounds; appended to or replaced
 	ready   bool       // the engine has recovered and is not closing
 	started bool
+	asleep  bool // the timer has found no ledger awake, and waits for one
 }
 
 // wantedLedger is a closed partition whose ledger should be opened.
@@ -83,7 +89,7 @@ func (s *trackers) update(change func()) {
 	}
 	s.started = true
 	s.stalls.beat(s.engine.env.Now())
-	s.timer.Every("ledger timer", timerInterval, s.tick)
+	s.timer.Start("ledger timer", s.tick)
 	s.ticker.Start("ledger ticker", s.requestWrites)
 }
 
@@ -113,14 +119,100 @@ func (s *trackers) add(t *tracker) {
 	t.appendJob = s.appends.newJob(t.append)
 	t.syncJob = s.syncs.newJob(t.sync)
 	t.checkpointJob = s.checkpoints.newJob(t.checkpoint)
-	s.update(func() { s.open = append(slices.Clip(s.open), t) })
+	s.update(func() {
+		s.open = append(slices.Clip(s.open), t)
+		s.enlist(t)
+	})
+	s.dedupResized.Store(true) // the log may have a table already
+}
+
+// enlist includes t in the loops' rounds. It requires s.mu.
+func (s *trackers) enlist(t *tracker) {
+	if t.enlisted {
+		return
+	}
+	t.enlisted = true
+	s.awake = append(s.awake, t)
+	if !s.started || !s.ready {
+		return
+	}
+	if len(s.awake) == 1 {
+		s.ticker.Wake()
+	}
+	if s.asleep {
+		s.asleep = false
+		s.stalls.beat(s.engine.env.Now())
+		s.timer.Wake()
+	}
+}
+
+// rouse ends the rest of q's ledger, if it has one. Whatever may give a ledger work must call it.
+// It does not block, and may be called with or without q.mu.
+func (q *queueState) rouse() {
+	t := q.resting.Load()
+	if t == nil {
+		return
+	}
+	s := &t.p.topic.engine.trackers
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if q.resting.CompareAndSwap(t, nil) {
+		s.enlist(t)
+	}
+}
+
+// restIfDone lets the ledger rest if neither loop can find work in it. It requires p.queue.mu.
+func (t *tracker) restIfDone() {
+	p, q := t.p, t.p.queue
+	failing := t.journalRetry.failing.Load() || t.spillRetry.failing.Load() ||
+		t.forwardRetry.failing.Load()
+	hw := p.highWatermark()
+	if q.tracker != t || failing || t.unsynced || !t.ledger.IsDrained(hw) {
+		return
+	}
+	// It starts again with the share of a new ledger.
+	t.ledger.SetShare(ledger.Share{Capacity: p.topic.engine.trackers.capacity()})
+	q.resting.Store(t)
+	if p.highWatermark() != hw { // commits do not take q.mu, so this one may have seen no rest
+		q.rouse()
+	}
+}
+
+func (t *tracker) isResting() bool { return t.p.queue.resting.Load() == t }
+
+// nextRound drops the resting ledgers from the rounds, and returns the others. If the last round
+// was already empty, it reports that the timer may sleep.
+func (s *trackers) nextRound() (awake []*tracker, sleep bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.awake) == 0 {
+		s.asleep = true
+		s.stalls.stop() // there is no lease that could expire
+		return nil, true
+	}
+	if slices.ContainsFunc(s.awake, (*tracker).isResting) {
+		s.awake = slices.DeleteFunc(slices.Clone(s.awake), func(t *tracker) bool {
+			t.enlisted = !t.isResting()
+			return !t.enlisted
+		})
+	}
+	return s.awake, false
+}
+
+// inRounds returns the trackers that are awake. The caller must not modify the slice.
+func (s *trackers) inRounds() []*tracker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.awake
 }
 
 func (s *trackers) remove(t *tracker) {
 	s.update(func() {
 		isT := func(other *tracker) bool { return other == t }
 		s.open = slices.DeleteFunc(slices.Clone(s.open), isT)
+		s.awake = slices.DeleteFunc(slices.Clone(s.awake), isT)
 	})
+	s.dedupResized.Store(true)
 }
 
 // all returns the open trackers. The caller must not modify the slice.
@@ -159,14 +251,20 @@ func (s *trackers) want(p *partition, ifBusy bool) {
 }
 
 // tick is one round of the timer.
-func (s *trackers) tick() {
+func (s *trackers) tick() env.Instant {
 	s.stalls.beat(s.engine.env.Now())
-	s.shareDedup()
-	all := s.all()
-	shares := s.shareEntries(all)
-	for i, t := range all {
+	if s.dedupResized.Swap(false) {
+		s.shareDedup()
+	}
+	awake, sleep := s.nextRound()
+	if sleep {
+		return env.Forever
+	}
+	shares := s.shareEntries(awake)
+	for i, t := range awake {
 		t.tick(shares[i])
 	}
+	return s.engine.env.Now().Add(timerInterval)
 }
 
 // tick gives a ledger its share of the memory and requests the work that is due. onLedger expires
@@ -207,6 +305,10 @@ func (t *tracker) tick(share ledger.Share) {
 	if forward || t.forwardRetry.failing.Load() {
 		t.forwardJob.request()
 	}
+
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	t.restIfDone()
 }
 
 // refillInBackground is one turn of refilling ahead of the consumers.
@@ -290,8 +392,12 @@ func (s *trackers) requestWrites() env.Instant {
 	e := s.engine
 	now := e.env.Now()
 	tick := min(e.opts.TickInterval, e.opts.CommitInterval)
+	awake := s.inRounds()
+	if len(awake) == 0 {
+		return env.Forever
+	}
 	var late event.LedgersLate
-	for _, t := range s.all() {
+	for _, t := range awake {
 		unwritten, unsynced, dirty := t.lag(now)
 		if dirty {
 			t.appendJob.request()

@@ -129,3 +129,32 @@ func TestFullDiskHidesNoDueMessage(t *testing.T) {
 		require.EqualValues(t, later, l.stats().Delayed)
 	})
 }
+
+// A drained partition gets no rounds of the timer or the reclaimer, and is on time when used again.
+func TestDrainedPartitionRests(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{
+			Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true, Visibility: 2 * time.Second,
+		})
+		for range 2 {
+			start := l.w.Now()
+			l.send(Message{Topic: "t", Payload: []byte("a"), Delay: time.Second})
+			l.sleep(500 * time.Millisecond)
+			s := &l.engine.trackers
+			p := s.all()[0].p
+			require.EqualValues(t, 1, p.view().Delayed, "the commit alone has ended the rest")
+			l.consumeAfter(start, time.Second)
+			d := l.mustConsume("t")
+			require.Equal(t, 2, d.DeliveryCount, "the timer's sleep is no stall")
+			require.NoError(t, l.ack(d))
+
+			l.sleep(20 * time.Second)
+			v := p.view()
+			require.Equal(t, v.HighWatermark, v.Oldest)
+			require.True(t, p.emptied.Load())
+			require.Empty(t, s.inRounds())
+			require.True(t, s.asleep)
+		}
+	})
+}

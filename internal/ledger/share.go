@@ -19,6 +19,13 @@ func (l *Ledger) Demand() Demand {
 	return d
 }
 
+// IsDrained reports whether all messages below hw are settled and journaled, and no recent traffic
+// gives the ledger a demand. The passing of time then changes nothing in it.
+func (l *Ledger) IsDrained(hw int64) bool {
+	isEmpty := len(l.open) == 0 && len(l.runs) == 0 && l.spill == nil
+	return isEmpty && l.mark >= hw && l.traffic == 0 && !l.Changed()
+}
+
 // Share is a ledger's part of that memory, in entries.
 type Share struct {
 	Capacity int // see [Options.Capacity]
