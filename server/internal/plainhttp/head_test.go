@@ -51,7 +51,7 @@ func TestDate(t *testing.T) {
 	c := unserved()
 	c.began = time.Now().Add(-time.Hour)
 	before := time.Now().Truncate(time.Second)
-	_, text, _ := strings.Cut(string(c.response.appendHead(nil, 0, false)), "\r\nDate: ")
+	_, text, _ := strings.Cut(string(c.response.appendHead(nil, 0, "")), "\r\nDate: ")
 	text, _, _ = strings.Cut(text, "\r\n")
 	at, err := http.ParseTime(text)
 	require.NoError(t, err)
