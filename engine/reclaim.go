@@ -23,9 +23,9 @@ import (
 // reclaimer has no file. The sweeper starts it once there is such a topic.
 
 const (
-	// The active segment is sealed early if it is settled and has been quiet for sealAfter or in use
-	// for sealEvery, or if consumers are within it and it has sealBytes. Only a log's sole segment
-	// is sealed, so a pinned partition rolls no more often than any other (RCL-06).
+	// The active segment is sealed early if it is settled and has been quiet for sealAfter or in
+	// use for sealEvery, or if consumers are within it and it has sealBytes. Only a log's sole
+	// segment is sealed, so a pinned partition rolls no more often than any other (RCL-06).
 	sealAfter = 5 * time.Second
 	sealEvery = time.Minute
 	sealBytes = 4 << 20

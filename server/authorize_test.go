@@ -142,6 +142,8 @@ func TestChangesAreGuarded(t *testing.T) {
 		check("DELETE /topics/t/children/c", "")
 		check("POST /topics/t/children", `{"child":"c"}`)
 		check("PATCH /topics/c", `{"partitions":4}`)
+		check("POST /topics/c/pause", "")
+		check("POST /topics/c/resume", "")
 		check("POST /topics/c/purge", "")
 		check("DELETE /topics/c", "")
 

@@ -78,6 +78,9 @@ func TestPlansDiffer(t *testing.T) {
 		see("", reflect.ValueOf(planFor(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)))
 	}
 	fixed := map[string]bool{"Cluster": true, "Machines": true, "Parked": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
+	for _, name := range []string{"Reclaim", "Switches", "Annotated"} { // only other profiles draw these
+		fixed[name] = true
+	}
 	for name, seen := range values { // order-free: each on its own
 		require.True(t, fixed[name] || len(seen) > 1, "%s is the same in every plan", name)
 	}
