@@ -47,7 +47,15 @@ type reclaimState struct {
 	flushed  int64            // the last flush has released the offsets below this
 	windowMs int64            // the deduplication window that flush and flushed are based on
 
-	retryAt env.Instant // after a failure
+	// The fields below outlast log.
+	records    int64       // the highest DedupRecords that a repeat on its way may have
+	unfinished bool        // a failed removal may have left files behind
+	retryAt    env.Instant // after a failure
+}
+
+// forgetLog clears what r knows about its log.
+func (r *reclaimState) forgetLog() {
+	*r = reclaimState{records: r.records, unfinished: r.unfinished, retryAt: r.retryAt}
 }
 
 // reclaimInfo is allocated on first use, which keeps other partitions small. queueState.mu guards
@@ -136,6 +144,14 @@ func (e *core) reclaim() env.Instant {
 // Otherwise it returns 0, and the pin if it is not just the consumers.
 func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err error) {
 	e, r := p.topic.engine, p.reclaiming()
+	r.noteLimits(e.meta.State(), p.key.Topic)
+	if r.unfinished {
+		if pin = p.movePin(e.meta.State()); pin.By == "" {
+			err = p.finishRemoval()
+		}
+		r.unfinished = pin.By != "" || err != nil
+		return 0, pin, err
+	}
 	if err := p.loadStats(); err != nil {
 		return 0, pin, err
 	}
@@ -161,7 +177,8 @@ func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err er
 	}
 	end := log.HighWatermark()
 	if r.log != log {
-		*r = reclaimState{log: log, openedAt: end, sealedAt: e.env.Now()}
+		r.forgetLog()
+		r.log, r.openedAt, r.sealedAt = log, end, e.env.Now()
 	}
 	if r.end != end {
 		r.end, r.quietSince = end, e.env.Now()
@@ -184,6 +201,16 @@ func (p *partition) prepareReclaim() (settled int64, pin private.DiskPin, err er
 		return 0, private.DiskPin{By: private.PinChild}, nil
 	}
 	return settled, pin, nil
+}
+
+// finishRemoval deletes the files that a failed removal has left behind. Their segments are no
+// longer in the log, so nothing else would come back to them.
+func (p *partition) finishRemoval() error {
+	log, err := p.open()
+	if err == nil {
+		_, err = log.RemoveWhile(func(segment.Span) (bool, error) { return false, nil })
+	}
+	return err
 }
 
 // durablySettled returns the offset below which no crash can bring a message back.
@@ -251,7 +278,8 @@ func (p *partition) reclaim(s survey, settled int64) (pin private.DiskPin, err e
 		pin, err = p.pinOf(s, span, settled)
 		return pin.By == "", err
 	})
-	if removed.Segments > 0 && err == nil { // after a failure, the files may still be there
+	r.unfinished = removed.Segments > 0 && err != nil
+	if removed.Segments > 0 && err == nil {
 		e.emit(event.Reclaimed{
 			Key:         p.key,
 			Incarnation: p.topic.info.ID,
@@ -298,7 +326,7 @@ func (p *partition) noteReclaim(pin private.DiskPin, err error) {
 	defer p.queue.mu.Unlock()
 	p.reclaimed.pin = pin
 	if r.log != p.log {
-		*r = reclaimState{retryAt: r.retryAt} // let go of a closed log
+		r.forgetLog() // it has been closed
 	}
 }
 

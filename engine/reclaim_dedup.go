@@ -26,6 +26,8 @@ type flush struct {
 	stage flushStage
 	goals map[uint32]uint64 // by source: its end when the stage first saw it
 	end   int64             // the high watermark when flushLog began
+
+	records int64 // the highest DedupRecords since it began
 }
 
 type flushStage int
@@ -75,12 +77,12 @@ func (r *reclaimState) dedupNeeds(p *partition, s survey, span segment.Span, lim
 		return false, err
 	}
 	_, records := dedupReach(s.state, p.key.Topic)
-	if limit-last.offset > max(records, last.records) {
+	if limit-last.offset > max(records, r.records, last.records) {
 		return false, nil
 	}
 
 	if r.flush == nil {
-		r.flush = &flush{below: r.log.HighWatermark()}
+		r.flush = &flush{below: r.log.HighWatermark(), records: records}
 		r.flush.began = p.topic.engine.env.Now() // after those records were accepted
 	}
 	return true, nil
@@ -121,21 +123,30 @@ func (r *reclaimState) lastIdempotent(p *partition, span segment.Span) (idempote
 	return last, nil
 }
 
-// advanceFlush takes the flush, if there is one, at most one stage further.
-func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
-	windowMs, _ := dedupReach(s.state, topic)
+// noteLimits takes in the current limits. A repeat keeps those that it was accepted under, so a
+// lowered limit applies only once a flush has followed such repeats.
+func (r *reclaimState) noteLimits(s *metastore.State, topic string) {
+	windowMs, records := dedupReach(s, topic)
 	if windowMs > r.windowMs { // a longer window covers all the originals that are still here
 		r.flush, r.flushed = nil, 0
 	}
 	r.windowMs = windowMs
+	r.records = max(r.records, records)
+	if f := r.flush; f != nil {
+		f.records = max(f.records, records)
+	}
+}
 
+// advanceFlush takes the flush, if there is one, at most one stage further.
+func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
+	r.noteLimits(s.state, topic)
 	f := r.flush
 	if f == nil {
 		return
 	}
 	switch f.stage {
 	case flushWindow:
-		if s.began.Sub(f.began) > millis(windowMs) {
+		if s.began.Sub(f.began) > millis(r.windowMs) {
 			f.stage = flushWALs
 		}
 	case flushWALs:
@@ -150,7 +161,7 @@ func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
 		}
 	case flushLog:
 		if limit >= f.end {
-			r.flushed, r.flush = f.below, nil
+			r.flushed, r.records, r.flush = f.below, f.records, nil
 		}
 	}
 }

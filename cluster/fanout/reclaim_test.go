@@ -211,6 +211,33 @@ func TestRecordLimitReleasesOriginals(t *testing.T) {
 	})
 }
 
+// RCL-05: a repeat keeps the limit that it was accepted under, although that is lowered again.
+func TestLoweredRecordLimitKeepsAnOriginal(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.alter("parent", engine.TopicPatch{DeleteAcked: new(true), DedupRecords: new(3)})
+		f.createChild(1, 0)
+		m := engine.Message{Partition: engine.Pin(0), ID: "once"}
+		f.send(m)
+		f.drain("parent")
+		f.requirePinned("parent", private.PinDedup)
+
+		f.alter("parent", engine.TopicPatch{DedupRecords: new(100)})
+		f.produce(0, 4)
+		require.Len(t, f.drain("parent"), 4)
+		require.Len(t, f.drain("child"), 5)
+		f.Sleep(10 * time.Second)
+		f.pause(true)
+		f.send(m)
+		f.alter("parent", engine.TopicPatch{DedupRecords: new(3)})
+		f.Sleep(20 * time.Second)
+
+		f.pause(false)
+		f.awaitLevel()
+		require.Empty(t, f.drain("child"))
+		require.Empty(t, f.drain("parent"))
+	})
+}
+
 // RCL-05: the window is raised after the old one has ended, but while the original is still there.
 func TestRaisedWindowKeepsAnOriginal(t *testing.T) {
 	report(t, singleNode, func(f *rig) {
