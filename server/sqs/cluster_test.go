@@ -28,6 +28,8 @@ func TestCluster(t *testing.T) {
 
 	var clients []*sdk.Client
 	for _, n := range cluster.Nodes {
+		_, err := n.Process().Serving() // the log has named the listeners by then
+		require.NoError(t, err)
 		c := newClient(n.Process().Listener("sqs"), key{"any", "any"})
 		clients = append(clients, sdk.New(c.Options(), func(o *sdk.Options) {
 			o.Retryer = retry.AddWithMaxAttempts(retry.NewStandard(), 10) // an election may intervene

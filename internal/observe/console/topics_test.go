@@ -134,6 +134,7 @@ func TestStatusOfATrackedTopic(t *testing.T) {
 	}
 	awaitFailing(true)
 	require.Contains(t, askData(t, r, "", everything).Problems[0].Text, "Ledgers that cannot be written: 1")
-	require.NoError(t, os.RemoveAll(obstacle))
+	// RemoveAll takes several steps, between which a checkpoint can reuse the name.
+	require.NoError(t, os.Rename(obstacle, filepath.Join(t.TempDir(), "obstacle")))
 	awaitFailing(false)
 }

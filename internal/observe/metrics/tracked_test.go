@@ -126,7 +126,8 @@ func TestLedgerFailing(t *testing.T) {
 	r.consume("jobs", 0)
 	r.await("narad_ledger_failing", "partition=0 topic=jobs", 1)
 	r.await("narad_ledger_errors_total", "op=journal topic=jobs", 1)
-	require.NoError(t, os.RemoveAll(obstacle))
+	// RemoveAll takes several steps, between which a checkpoint can reuse the name.
+	require.NoError(t, os.Rename(obstacle, filepath.Join(t.TempDir(), "obstacle")))
 	r.await("narad_ledger_failing", "partition=0 topic=jobs", 0)
 }
 
