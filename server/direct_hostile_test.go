@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -156,6 +157,8 @@ func TestDirectNothingAfterPartialResponse(t *testing.T) {
 		}
 		require.Equal(t, count, leases())
 		require.Eventually(t, func() bool { return leases() == 0 }, testTimeout, time.Millisecond, "they are released when the response cannot be sent")
+		// The emulated socket offers what it had accepted until the server has closed it.
+		synctest.Wait()
 		rest, err := io.ReadAll(c)
 		require.NoError(t, err)
 		require.Empty(t, rest)
