@@ -1,6 +1,7 @@
 package report
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,6 +32,8 @@ const (
 	Same  Outcome = "still fails"
 	Gone  Outcome = "passes"
 	Other Outcome = "fails differently"
+	// TooLong is unknown: the run was cut off; see longerBy.
+	TooLong Outcome = "runs much longer"
 )
 
 // Call is a client call and the outcome of the run without it.
@@ -108,11 +111,13 @@ func (x *explorer) run(l workload.Limits, watch *workload.Watch) Outcome {
 	o.Watch = watch
 	o.MaxSteps = longerBy*x.r.Result.Stats.Steps + 1000
 	x.found.Runs++
-	switch workload.Fingerprint(x.world(o).Err) {
-	case x.want:
+	switch err := x.world(o).Err; {
+	case workload.Fingerprint(err) == x.want:
 		return Same
-	case "":
+	case err == nil:
 		return Gone
+	case errors.Is(err, sim.ErrSteps):
+		return TooLong
 	}
 	return Other
 }

@@ -67,6 +67,10 @@ func TestExplore(t *testing.T) {
 		slices.Sort(l.Without)
 		o := r.Case.Options()
 		o.Choices, o.Limits = r.Result.Choices, &l
+		if c.Without == TooLong {
+			require.Greater(t, planted(o).Stats.Steps, longerBy*r.Result.Stats.Steps)
+			continue
+		}
 		again := workload.Fingerprint(planted(o).Err)
 		require.Equal(t, c.Without == Same, again == "INV-00: an ack was undone", "without call %d the run %s", c.Number, c.Without)
 	}
