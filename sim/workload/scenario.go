@@ -68,7 +68,7 @@ func (n *node) playScenario() {
 	s := &stage{
 		r, n, engine.TopicSpec{Name: "scene", Partitions: sc.partitions, Visibility: sc.visibility},
 	}
-	if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 4) {
+	if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 2) {
 		sc = pick(r.w, trackedScenarios...)
 		s.spec = engine.TopicSpec{
 			Name:       "scene",
