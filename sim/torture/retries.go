@@ -125,7 +125,8 @@ func (c *checker) mayBeUncounted(l *lease) bool {
 // If it freezes before that, it cannot tell whether the lease ended before the freeze (RTY-08).
 const expiryLatency = 100 * time.Millisecond
 
-// freezeDuring returns a fault that froze a lease's owner before it had to notice the expiry, or "".
+// freezeDuring returns a fault that froze a lease's owner before it had to notice the expiry. It
+// returns "" if there is none.
 func (c *checker) freezeDuring(l *lease) string {
 	d, renewed := l.delivery, l.delivery.ret
 	for _, s := range l.settles {
