@@ -74,7 +74,9 @@ func (c *Children) seeReclaimed(v event.Log) {
 	}
 	for _, l := range c.links {
 		for _, k := range l.owed {
-			gone := k.home() == incKey{v.Key, v.Incarnation} && k.Offset < removed.Oldest && !k.Behind
+			// After a wipe or a promotion, another record has its offset.
+			inThisLog := k.home() == incKey{v.Key, v.Incarnation} && !k.Node.destroyed && !k.Behind
+			gone := inThisLog && k.Offset < removed.Oldest
 			if gone && !l.ended && !c.has(l, k) {
 				c.nodes.World.Fail(model.Violate("RCL-03", "%v was removed, but %s does not have it", k, l.Child))
 			}
