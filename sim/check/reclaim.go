@@ -119,6 +119,21 @@ func (n *Node) Unreclaimed() string {
 	return ""
 }
 
+// Unsettled describes an open partition that deletes acked messages and has other records, or
+// returns "". A drain can leave such records: it ends once one copy of each message is acked.
+func (n *Node) Unsettled() string {
+	for _, p := range n.order {
+		if p.gone || p.left || !n.topicOf(p).DeleteAcked {
+			continue
+		}
+		if frontier, open := p.model.Committed(); open && frontier < p.model.HW-1 {
+			return fmt.Sprintf("%s %s/%d is acked only up to offset %d of %d",
+				n.name, p.key.Topic, p.key.Partition, frontier, p.model.HW-1)
+		}
+	}
+	return ""
+}
+
 // dedupWindow returns the window of a partition's topic, or of its parent if that is longer.
 func (n *Node) dedupWindow(p *partition) time.Duration {
 	ms := n.topicOf(p).DedupWindowMs

@@ -116,6 +116,9 @@ func (f *clusterRun) script() {
 	f.nodes[0].switchAllOn()
 	f.age()
 	f.drainAll()
+	if f.plan.Reclaim && f.unsettled() != "" {
+		f.drainUntil(f.unsettled)
+	}
 	if !f.awaitReclaimed() {
 		return
 	}
@@ -216,7 +219,10 @@ func (f *clusterRun) unready() string {
 }
 
 // drainAll consumes and acks until no message is left.
-func (f *clusterRun) drainAll() {
+func (f *clusterRun) drainAll() { f.drainUntil(f.pending) }
+
+// drainUntil consumes from all topics until pending returns "".
+func (f *clusterRun) drainUntil(pending func() string) {
 	f.drained = false
 	for topic := range f.plan.Topics {
 		f.clients.Go("drainer", func() { f.drainLoop(topic) })
@@ -226,7 +232,7 @@ func (f *clusterRun) drainAll() {
 			f.clients.Go("drainer", p.drain)
 		}
 	}
-	f.await("INV-02", "not everything was delivered and acked", drainLimit, f.pending)
+	f.await("INV-02", "not everything was delivered and acked", drainLimit, pending)
 	f.drained = true
 	f.clients.Wait()
 	if f.orphaned {

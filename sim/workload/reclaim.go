@@ -74,6 +74,15 @@ func (n *node) setDeleteAcked(name string, on bool) bool {
 	return got == responded && n.switched(err, asked)
 }
 
+// unsettled describes a second copy of a message that would keep its partition from becoming empty,
+// or returns "".
+func (f *clusterRun) unsettled() (left string) {
+	for _, n := range f.present() {
+		left = cmp.Or(left, n.check.Unsettled())
+	}
+	return left
+}
+
 // awaitReclaimed waits until the drained topics are empty. On timeout it fails the run and returns
 // false.
 func (r *run) awaitReclaimed() bool {
