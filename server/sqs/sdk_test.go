@@ -162,7 +162,7 @@ func TestSDKBatches(t *testing.T) {
 		})
 		require.NoError(t, err)
 		require.Len(t, changed.Successful, 1)
-		require.Equal(t, "InvalidParameterValue", *changed.Failed[0].Code)
+		require.Equal(t, "ReceiptHandleIsInvalid", *changed.Failed[0].Code, "unlike a single request's")
 		require.Equal(t, messages[1].Body, receiveAll(t, c, url, 1)[0].Body)
 	})
 }

@@ -13,6 +13,11 @@ func changeVisibility(x *exchange) error      { return x.settleOne(true) }
 func deleteMessageBatch(x *exchange) error    { return x.settleBatch(false, deletedEntries) }
 func changeVisibilityBatch(x *exchange) error { return x.settleBatch(true, changedEntries) }
 
+// errMessageGone fails a batch entry that changes the visibility of a deleted message. Clients
+// ignore it by its code. SQS gives a single request another code.
+var errMessageGone = invalidReceipt.errorf(
+	"Message does not exist or is not available for visibility timeout change")
+
 func (x *exchange) settleOne(change bool) error {
 	if _, err := x.open(auth.Consume); err != nil {
 		return err
@@ -24,6 +29,10 @@ func (x *exchange) settleOne(change bool) error {
 	entries := append(x.entryRoom[:0], x.q.entry)
 	if err := x.settle(entries, change); err != nil {
 		return err
+	}
+	if entries[0].err == errMessageGone {
+		gone := invalidValue("ReceiptHandle", x.q.receipt, "%s.", errMessageGone)
+		return &broker.Error{Code: broker.CodeLeaseGone, Text: gone.Error()}
 	}
 	return entries[0].err
 }
@@ -59,9 +68,7 @@ func (x *exchange) settle(entries []entry, change bool) (err error) {
 		e := &entries[i]
 		e.err = items[i].Err
 		if errors.Is(e.err, engine.ErrMessageGone) {
-			gone := invalidValue("ReceiptHandle", e.receipt,
-				"Message does not exist or is not available for visibility timeout change.")
-			e.err = &broker.Error{Code: broker.CodeLeaseGone, Text: gone.Error()}
+			e.err = errMessageGone
 		}
 	}
 	return err
