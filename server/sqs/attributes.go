@@ -226,6 +226,9 @@ func (x *exchange) attributesOf(t *metastore.Topic) map[string]string {
 	for _, a := range []numericAttribute{delaySeconds, maximumMessageSize, receiveWait} {
 		attributes[a.name] = strconv.Itoa(a.of(t))
 	}
+	if _, found := t.Properties.Get(kmsKeyName); found {
+		attributes[keyReusePeriod.name] = strconv.Itoa(keyReusePeriod.initial)
+	}
 	for _, name := range inertAttributes {
 		if value, found := t.Properties.Get(name); found {
 			attributes[name] = value
@@ -248,6 +251,21 @@ func (x *exchange) redrivePolicyOf(t *metastore.Topic) string {
 	count := json.Number(strconv.Itoa(int(t.MaxDeliveries)))
 	b, _ := json.Marshal(wirePolicy{x.arnOf(t.DeadLetterTopic), count}) // it cannot fail
 	return string(b)
+}
+
+// isUnsetDefault reports whether t lacks an attribute that SQS gives this value by default. Such a
+// queue does not read back with the value, because it is not encrypted.
+func isUnsetDefault(t *metastore.Topic, name, value string) bool {
+	if _, set := t.Properties.Get(name); set {
+		return false
+	}
+	switch name {
+	case managedSSEName:
+		return value == "true"
+	case keyReusePeriod.name:
+		return value == strconv.Itoa(keyReusePeriod.initial)
+	}
+	return false
 }
 
 // sameAttribute reports whether two normalized values of an attribute mean the same.

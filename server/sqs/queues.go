@@ -56,7 +56,8 @@ func createQueue(x *exchange) error {
 
 	current := x.attributesOf(&t)
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
-		if !sameAttribute(name, attributes[name], current[name]) {
+		value := attributes[name]
+		if !sameAttribute(name, value, current[name]) && !isUnsetDefault(&t, name, value) {
 			return queueExists.errorf("A queue already exists with the same name and a different "+
 				"value for attribute %s", name)
 		}

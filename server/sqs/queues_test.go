@@ -58,6 +58,29 @@ func TestAttributesReadBack(t *testing.T) {
 	})
 }
 
+// Applications that create their queues at every start may spell out SQS's defaults. (SQS-01)
+func TestCreateWithDefaults(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		const period, sse = "KmsDataKeyReusePeriodSeconds", "SqsManagedSseEnabled"
+		create := func(queue, name, value string) string {
+			members := object{"QueueName": queue, "Attributes": object{name: value}}
+			return errorOf(r.serve(r.key.jsonRequest("CreateQueue", members)))
+		}
+		r.create("unset", nil)
+		require.Empty(t, create("unset", period, "300"))
+		require.Empty(t, create("unset", sse, "true"))
+		require.Empty(t, create("unset", sse, "false"))
+		require.Equal(t, queueExists.code, create("unset", period, "60"))
+
+		r.create("set", object{period: "60", sse: "false"})
+		require.Equal(t, queueExists.code, create("set", period, "300"))
+		require.Equal(t, queueExists.code, create("set", sse, "true"))
+
+		r.create("keyed", object{"KmsMasterKeyId": "k"})
+		require.Equal(t, "300", r.attributes("keyed")[period])
+	})
+}
+
 // Every lease begins with the topic's visibility timeout, so that must outlast a slow read. (SQS-01)
 func TestZeroVisibilityLeavesTimeToRead(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
