@@ -4,6 +4,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 	"narad/internal/admit"
 	"narad/internal/auth"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/sigv4"
 )
 
@@ -124,6 +126,69 @@ func TestUnknownKeyCatchesUp(t *testing.T) {
 	require.NoError(t, r.loginSigned(id, secret))
 	catchUp = func() error { return engine.ErrUnavailable }
 	require.NoError(t, r.loginSigned(id, secret), "a known key needs no leader")
+}
+
+// SQS-32
+func TestDenialCatchesUp(t *testing.T) {
+	for action, name := range map[auth.Action]string{
+		auth.Produce: "produce", auth.Consume: "consume", auth.Create: "create", auth.Read: "consume",
+	} {
+		r, _ := withAnn(t)
+		_, err := r.engine.CreateTopic(engine.TopicSpec{Name: "q", DurableLeases: true})
+		require.NoError(t, err)
+		var catchUp func() error
+		r.Broker = New(lagging{r.queue, func() error { return catchUp() }}, r.opts)
+		open := func() error {
+			c := r.begin()
+			require.NoError(t, c.Login("ann", "pw"))
+			_, err := c.DurableTopic(action, "q")
+			return err
+		}
+
+		catchUp = func() error { return nil }
+		require.Equal(t, CodePermissionDenied, codeOf(open()))
+		catchUp = func() error { return engine.ErrUnavailable }
+		require.Equal(t, CodeUnavailable, codeOf(open()))
+		catchUp = func() error {
+			return r.engine.Metastore().SetGrants("ann", []metastore.Grant{{Action: name, Patterns: []string{"q"}}}, 1)
+		}
+		require.NoError(t, open())
+		catchUp = func() error { return engine.ErrUnavailable }
+		require.NoError(t, open(), "a known grant needs no leader")
+	}
+}
+
+// SQS-33
+func TestSenderCannotBeForged(t *testing.T) {
+	r, _ := withAnn(t, metastore.Grant{Action: "produce", Patterns: []string{"q"}})
+	_, err := r.engine.CreateTopic(engine.TopicSpec{Name: "q", DurableLeases: true})
+	require.NoError(t, err)
+	single := func(c *Call, m engine.Message) error {
+		_, err := c.Produce(m)
+		return err
+	}
+	batch := func(c *Call, m engine.Message) error {
+		require.NoError(t, c.PrepareBatch("q", []engine.Message{m}, 0))
+		return c.FinishBatch()
+	}
+	for _, produce := range []func(*Call, engine.Message) error{single, batch} {
+		for _, sender := range []string{"ann", "root"} {
+			sent := []engine.Attribute{
+				{Name: SenderAttribute, Type: "String", Value: sender}, {Name: "a", Type: "String", Value: "b"},
+			}
+			c := r.begin()
+			require.NoError(t, c.Login("ann", "pw"))
+			m := engine.Message{Topic: "q", Payload: []byte("job"), Attributes: slices.Clone(sent)}
+			require.NoError(t, produce(c, m))
+
+			d, err := r.engine.Consume(&private.ConsumeRequest{Topic: "q", Wait: time.Minute, Visibility: time.Hour})
+			require.NoError(t, err)
+			if sender != "ann" {
+				sent = sent[1:]
+			}
+			require.Equal(t, sent, d.Attributes)
+		}
+	}
 }
 
 // SQS-30

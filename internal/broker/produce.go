@@ -74,6 +74,7 @@ func (c *Call) PrepareProduce(m engine.Message) error {
 		return err
 	}
 	m.User = c.User()
+	c.dropFalseSender(&m)
 	c.produce.given = m
 	return c.prepare()
 }
@@ -196,9 +197,24 @@ func (c *Call) PrepareBatch(topic string, messages []engine.Message, bodySize in
 	for i := range messages {
 		messages[i].Topic = topic
 		messages[i].User = c.User()
+		c.dropFalseSender(&messages[i])
 	}
 	c.produce.prepared = messages
 	return c.prepareBatch()
+}
+
+// SenderAttribute is the attribute that names the user who produced a message. Consumers trust it.
+const SenderAttribute = "AWS.SenderId"
+
+// dropFalseSender removes a [SenderAttribute] that names anyone but the call's user. It is not an
+// error, because a remote child forwards the names of another cluster's users.
+func (c *Call) dropFalseSender(m *engine.Message) {
+	if len(m.Attributes) == 0 || !c.b.Secured() {
+		return
+	}
+	m.Attributes = slices.DeleteFunc(m.Attributes, func(a engine.Attribute) bool {
+		return a.Name == SenderAttribute && a.Value != c.User()
+	})
 }
 
 // FinishBatch is like [Call.FinishProduce], after [Call.PrepareBatch].

@@ -20,29 +20,32 @@ func (c *Call) ReadTopic(name string) (metastore.Topic, error) {
 	return t, err
 }
 
-// DurableTopic returns a topic that has durable leases, if the user may read it or, for any other
-// a, is authorized as by [Call.Authorize]. It catches up with the leader before it returns
-// engine.ErrTopicNotFound or engine.ErrNotDurable.
+// DurableTopic returns a topic that has durable leases, if the user may perform a on it. A produce
+// or consume is authorized as by [Call.Authorize]. Clients give up for good on a missing topic or
+// grant, so it catches up with the leader before it returns an error.
 func (c *Call) DurableTopic(a auth.Action, name string) (metastore.Topic, error) {
-	if a != auth.Read {
-		if err := c.Authorize(a, name); err != nil {
-			return metastore.Topic{}, err
-		}
+	t, err := c.localDurableTopic(a, name)
+	if err == nil || !c.b.clustered {
+		return t, err
 	}
+	c.client.Detach()
+	if err := c.b.catchUp(); err != nil {
+		return metastore.Topic{}, err
+	}
+	return c.localDurableTopic(a, name)
+}
+
+// localDurableTopic is [Call.DurableTopic] according to this node's replica.
+func (c *Call) localDurableTopic(a auth.Action, name string) (_ metastore.Topic, err error) {
 	t, found := c.b.state().Topic(name)
-	if !t.DurableLeases && c.b.clustered {
-		c.client.Detach()
-		if err := c.b.catchUp(); err != nil {
-			return t, err
-		}
-		t, found = c.b.state().Topic(name)
-	}
-	if a == auth.Read {
-		if err := c.Require(a, name, t.Owner); err != nil {
-			return metastore.Topic{}, err
-		}
+	if a == auth.Produce || a == auth.Consume {
+		err = c.Authorize(a, name)
+	} else {
+		err = c.Require(a, name, t.Owner)
 	}
 	switch {
+	case err != nil:
+		return metastore.Topic{}, err
 	case !found:
 		return t, engine.ErrTopicNotFound
 	case !t.DurableLeases:

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"narad/engine"
+	"narad/internal/broker"
 )
 
 // Limits of a message.
@@ -28,7 +29,7 @@ const (
 
 // System attributes are stored as attributes whose names SQS forbids to its users.
 const (
-	senderAttribute = "AWS.SenderId"
+	senderAttribute = broker.SenderAttribute
 	traceAttribute  = "AWS.TraceHeader"
 	groupAttribute  = "AWS.MessageGroupId"
 )

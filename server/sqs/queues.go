@@ -38,12 +38,9 @@ func createQueue(x *exchange) error {
 	if err := checkTags(x.q.tags); err != nil {
 		return err
 	}
-	if err := x.call.Require(auth.Create, x.queue, ""); err != nil {
-		return err
-	}
 
 	// Many clients create their queues at every start, which should need no quorum.
-	t, err := x.call.DurableTopic(auth.Read, x.queue)
+	t, err := x.call.DurableTopic(auth.Create, x.queue)
 	if errors.Is(err, engine.ErrTopicNotFound) {
 		t, err = x.create(attributes)
 	}
