@@ -88,7 +88,9 @@ type rates struct {
 	topics  map[metrics.SeriesID]*topicRates
 }
 
-func newRates(m *metrics.Metrics) *rates { return &rates{metrics: m} }
+func newRates(m *metrics.Metrics) *rates {
+	return &rates{metrics: m, topics: map[metrics.SeriesID]*topicRates{}}
+}
 
 func (r *rates) run(stop <-chan struct{}) {
 	tick := time.NewTicker(rateStep)
@@ -135,25 +137,35 @@ func (r *rates) sample(now time.Time) {
 // sampleTopics samples each topic, and forgets deleted ones. The caller holds r.mu.
 func (r *rates) sampleTopics(topics []metrics.TopicTraffic, seconds float64) {
 	waiting := map[string]int64{}
-	for _, t := range r.metrics.Topics() {
+	views := r.metrics.Topics()
+	for v := range views {
+		t := &views[v]
 		for i := range t.Partitions {
-			waiting[t.Topic.Name] += waitingIn(&t.Partitions[i])
+			if n := waitingIn(&t.Partitions[i]); n != 0 {
+				waiting[t.Topic.Name] += n
+			}
 		}
 	}
 
-	live := make(map[metrics.SeriesID]*topicRates, len(r.topics))
 	for _, totals := range topics {
 		t := r.topics[totals.Series]
 		if t == nil {
 			t = &topicRates{}
 			t.in.last = totals.Produced
 			t.acked.last = totals.Acked
+			r.topics[totals.Series] = t
 		} else {
 			t.in.sample(totals.Produced, seconds)
 			t.acked.sample(totals.Acked, seconds)
 			t.waiting.push(float64(waiting[totals.Name]))
 		}
-		live[totals.Series] = t
+	}
+	if len(r.topics) == len(topics) {
+		return
+	}
+	live := make(map[metrics.SeriesID]*topicRates, len(topics))
+	for _, totals := range topics {
+		live[totals.Series] = r.topics[totals.Series]
 	}
 	r.topics = live
 }

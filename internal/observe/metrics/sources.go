@@ -66,10 +66,9 @@ func (v *vitals) readIngress(e *engine.Internals) {
 // reconcile describes all topics. It also adds and removes counters, so that they match the
 // existing topics.
 func (m *Metrics) reconcile(e *engine.Internals) {
-	topics := e.Topics("", 0)
-	views := make([]private.TopicView, 0, len(topics))
-	known := make(map[string]bool, len(topics))
-	for _, t := range topics {
+	state := e.Metastore().State()
+	views := make([]private.TopicView, 0, state.Topics())
+	for t := range state.AllTopics() {
 		view, err := e.Describe(t.Name)
 		if errors.Is(err, engine.ErrClosed) {
 			return
@@ -78,18 +77,16 @@ func (m *Metrics) reconcile(e *engine.Internals) {
 			continue // deleted in the meantime
 		}
 		views = append(views, view)
-		known[t.Name] = true
 		m.topics.add(&view.Topic)
 		m.topics.place(&view)
 	}
 
 	// A topic may have been created since the listing above, so ask again before removing.
-	for _, s := range m.topics.all() {
-		if known[s.name] {
-			continue
-		}
-		if _, err := e.Topic(s.name); errors.Is(err, engine.ErrTopicNotFound) {
-			m.topics.remove(s.name)
+	if all := m.topics.all(); len(all) != len(views) {
+		for _, s := range all {
+			if _, err := e.Topic(s.name); errors.Is(err, engine.ErrTopicNotFound) {
+				m.topics.remove(s.name)
+			}
 		}
 	}
 

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -107,7 +108,9 @@ func (m *Metrics) Traffic() Traffic {
 		SyncTime: time.Duration(m.wal.syncNanos.Load()),
 		Backlog:  m.vitals.backlog.Load(),
 	}
-	for _, s := range m.topics.all() {
+	series := m.topics.all()
+	all.Topics = slices.Grow(all.Topics, len(series))
+	for _, s := range series {
 		t := TopicTraffic{Name: s.name, Series: s.id}
 		for _, p := range *s.parts.Load() {
 			t.Produced += p.produced.Load()

@@ -161,9 +161,13 @@ func (t *topicTable) all() []*topicSeries {
 
 // place records which of a topic's partitions are on other nodes.
 func (t *topicTable) place(view *private.TopicView) {
+	topic := t.topic(view.Topic.Name)
+	if topic == nil {
+		return
+	}
 	for i := range view.Partitions {
 		p := &view.Partitions[i]
-		if s := t.part(engine.Key{Topic: view.Topic.Name, Partition: p.Partition}); s != nil {
+		if s := topic.part(p.Partition); s != nil {
 			s.elsewhere.Store(p.Elsewhere)
 		}
 	}
