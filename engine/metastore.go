@@ -92,7 +92,8 @@ func metaError(op, topic string, err error) error {
 		return err
 	case errors.Is(err, metastore.ErrExists), errors.As(err, &clash):
 		return fmt.Errorf("%w: %w", ErrTopicExists, err)
-	case errors.Is(err, metastore.ErrLinkConflict), errors.Is(err, ErrRetryConflict):
+	case errors.Is(err, metastore.ErrLinkConflict), errors.Is(err, ErrRetryConflict),
+		errors.Is(err, metastore.ErrReplication):
 		return err
 	case errors.Is(err, metastore.ErrNotFound):
 		return fmt.Errorf("%w: %w", ErrTopicNotFound, err)

@@ -159,6 +159,8 @@ func (s TopicSpec) validate() error {
 	switch {
 	case s.Partitions < 1 || s.Partitions > MaxPartitions:
 		return outOfRange("partitions", s.Partitions, fmt.Sprintf("1 to %d", MaxPartitions))
+	case s.Replicas != 0 && s.Replicas != 1 && s.Replicas != metastore.ReplicationFactor:
+		return outOfRange("replicas", s.Replicas, "1 or 3")
 	case s.Visibility < time.Millisecond || s.Visibility%time.Millisecond != 0:
 		return outOfRange("visibility timeout", s.Visibility, "a positive whole number of milliseconds")
 	case s.Retention%time.Millisecond != 0:
@@ -238,6 +240,9 @@ func (s TopicSpec) record() (metastore.Topic, error) {
 		Owner:         s.Owner,
 		Retry:         s.retry(),
 		Annotations:   s.annotations(),
+	}
+	if s.Replicas > 1 {
+		t.Replicas = metastore.ReplicationFactor
 	}
 	return t, s.validate()
 }
@@ -385,6 +390,7 @@ func (patch TopicPatch) specFor(t metastore.Topic) TopicSpec {
 		Properties:      patch.Properties.applyTo(now.Properties),
 		Tags:            patch.Tags.applyTo(now.Tags),
 	}
+	spec.Replicas = int(t.Replicas)
 	if patch.Retention != nil {
 		spec.Retention = *patch.Retention
 	} else {

@@ -141,6 +141,7 @@ var (
 		{metastore.ErrLinkConflict, CodeConflict},
 		{metastore.ErrRetryConflict, CodeConflict},
 		{metastore.ErrOlderMember, CodeConflict},
+		{metastore.ErrReplication, CodeConflict},
 		{metastore.ErrNotFound, CodeTopicNotFound},
 		{metastore.ErrUserNotFound, CodeNotFound},
 		{metastore.ErrAccessKeyNotFound, CodeNotFound},

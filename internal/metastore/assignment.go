@@ -22,6 +22,11 @@ type Assignment struct {
 	// Lineage is the last epoch that may have started without the log's tail, or 0. An offset from
 	// an earlier lineage may now refer to a different record.
 	Lineage uint64 `json:"lineage,omitempty"`
+	// Group is the replication group of a replicated partition, for life, and otherwise 0. Owner and
+	// Volume are then not stored: the queries fill in the group's leader, and add its term to Epoch.
+	Group int `json:"group,omitempty"`
+
+	group *Group // filled in by the queries
 }
 
 // ErrNoReceiver means that partitions cannot be assigned because every member is dead or draining.
@@ -48,6 +53,9 @@ func (s *State) receivers() []Member {
 // state.
 func (s *State) assign(e *entry, avoidTargets bool) error {
 	missing := int(e.Partitions) - len(e.Assignments)
+	if e.Replicated() && missing > 0 {
+		return s.assignToGroups(e)
+	}
 	if len(s.members) == 0 || missing == 0 {
 		return nil
 	}
@@ -120,7 +128,9 @@ func (a *Assignment) replaceVolume(m Member) {
 // renewed returns the assignments for a topic's next incarnation: same owners, no moves.
 func renewed(before []Assignment) (after []Assignment) {
 	for _, a := range before {
-		after = append(after, Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: a.Epoch + 1})
+		after = append(after, Assignment{
+			Owner: a.Owner, Volume: a.Volume, Epoch: a.Epoch + 1, Group: a.Group,
+		})
 	}
 	return after
 }

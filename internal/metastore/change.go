@@ -34,6 +34,7 @@ type Change struct {
 	Base       int             `json:"base,omitempty"` // latest schema version before an append
 	User       *userRecord     `json:"user,omitempty"`
 	Move       *moveStep       `json:"move,omitempty"`
+	Group      *groupStep      `json:"group,omitempty"`
 	Member     *Member         `json:"member,omitempty"`
 	Remote     *Remote         `json:"remote,omitempty"`
 	AccessKey  *AccessKey      `json:"access_key,omitempty"`

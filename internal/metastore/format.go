@@ -137,11 +137,14 @@ type snapshotPayload struct {
 	Members []Member      `json:"members,omitempty"`
 	Ends    []End         `json:"ends,omitempty"`
 	Remotes []*Remote     `json:"remotes,omitempty"`
+	Groups  []*Group      `json:"groups,omitempty"`
 }
 
 // encodeSnapshot returns the bytes of a snapshot file.
 func encodeSnapshot(store identity, s *State) ([]byte, error) {
-	payload, err := encodeJSON(snapshotPayload{s.entries, s.users, s.members, s.ends, s.remotes})
+	payload, err := encodeJSON(snapshotPayload{
+		s.entries, s.users, s.members, s.ends, s.remotes, s.groups,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +182,7 @@ func parseSnapshot(b []byte) (identity, *State, error) {
 	}
 	read := State{
 		sequence: h.sequence, entries: p.Topics, users: p.Users, members: p.Members, ends: p.Ends,
-		remotes: p.Remotes,
+		remotes: p.Remotes, groups: p.Groups,
 	}
 	s, err := read.checked()
 	if err != nil {

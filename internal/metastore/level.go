@@ -20,9 +20,10 @@ const (
 	LevelRemainingDelay = 8
 	LevelQueueControls  = 9  // paused topics, and topics that delete acked messages
 	LevelSQS            = 10 // durable leases, queue properties and access keys
+	LevelReplicas       = 11 // replicated topics and their groups
 
 	// Level is this binary's feature level.
-	Level = LevelSQS
+	Level = LevelReplicas
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.
@@ -63,6 +64,8 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelMoves, (*State).stepMove}
 	case opCreateKey, opReencryptKey, opDeleteKey:
 		return wideChange{LevelSQS, (*State).changeAccessKey}
+	case opReplaceSeat, opRenewSeat, opConverged, opPrefer:
+		return wideChange{LevelReplicas, (*State).stepGroup}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}
 	case opEndsKnown:
@@ -73,6 +76,9 @@ func (c *Change) wide() wideChange {
 
 // level returns the lowest feature level at which a member honors t's settings.
 func (t *Topic) level() int {
+	if t.Replicated() {
+		return LevelReplicas
+	}
 	if t.DurableLeases || t.Annotations != (Annotations{}) {
 		return LevelSQS
 	}
@@ -82,8 +88,11 @@ func (t *Topic) level() int {
 	return LevelMembers
 }
 
-// topicLevel returns the highest [Topic.level] of any topic.
+// topicLevel returns the highest [Topic.level] of any topic. Groups outlive their topics.
 func (s *State) topicLevel() int {
+	if len(s.groups) > 0 {
+		return LevelReplicas
+	}
 	level := LevelMembers
 	for _, e := range s.entries {
 		level = max(level, e.level())

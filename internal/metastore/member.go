@@ -95,6 +95,7 @@ func (s *State) putMember(c *Change) error {
 	s.members[at] = m
 	if before.Volume != m.Volume {
 		s.reassign(func(_ *entry, a *Assignment) { a.replaceVolume(m) })
+		s.renewSeats(m)
 	} else if before.Dead && !m.Dead {
 		s.revive(m.ID)
 	}
@@ -109,12 +110,16 @@ func (s *State) checkMembers() error {
 		}
 	}
 	for _, e := range s.entries {
-		if len(s.members) > 0 && len(e.Assignments) != int(e.Partitions) {
+		needsAssignments := len(s.members) > 0 || e.Replicated()
+		if needsAssignments && len(e.Assignments) != int(e.Partitions) {
 			return fmt.Errorf("topic %s has %d partitions and %d assignments",
 				e.Name, e.Partitions, len(e.Assignments))
 		}
 		for _, a := range e.Assignments {
-			if _, found := s.Member(a.Owner); !found {
+			if a.Replicated() != e.Replicated() || (a.Replicated() && s.Group(a.Group) == nil) {
+				return fmt.Errorf("topic %s has %d replicas and group %d", e.Name, e.Replicas, a.Group)
+			}
+			if _, found := s.Member(a.Owner); !found && !a.Replicated() {
 				return fmt.Errorf("topic %s: owner %s: %w", e.Name, a.Owner, ErrMemberNotFound)
 			}
 		}

@@ -111,6 +111,9 @@ func (s *State) stepMove(c *Change) error {
 	if !found {
 		return ErrNotFound
 	}
+	if a.Replicated() {
+		return fmt.Errorf("%w: a replicated partition does not move", ErrInvalid)
+	}
 	expectsMove := c.Op != opSetTarget
 	if a.Epoch != c.Move.Epoch || a.Moving() != expectsMove {
 		return ErrAssignmentChanged
@@ -203,7 +206,7 @@ func (s *State) Recovered(nowMs int64) *State {
 		edited.Assignments = slices.Clone(e.Assignments)
 		for p, a := range e.Assignments {
 			epoch := a.Epoch + uint64(max(nowMs, recoveryGap))
-			edited.Assignments[p] = Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: epoch}
+			edited.Assignments[p] = Assignment{Owner: a.Owner, Volume: a.Volume, Epoch: epoch, Group: a.Group}
 			edited.takeOver(int32(p), 0)
 		}
 		next.entries[i] = &edited

@@ -7,7 +7,7 @@ import (
 )
 
 // This file answers every question that other packages ask about where partitions are. They fall
-// into three kinds, which have the same answer only because a partition has a single copy:
+// into three kinds, which have the same answer only if a partition has a single copy:
 //
 //   - Routing: which member serves the partition? See [Placement.Owner] and [Placement.Serves].
 //   - Storage: which volume keeps its directory? See [Assignment.HeldBy].
@@ -20,13 +20,14 @@ import (
 // obtain and to copy. The zero value has no partitions.
 type Placement struct {
 	assignments []Assignment // by partition; shared with the state
+	state       *State       // resolves those of replicated partitions
 }
 
 // Placement returns a topic's placement. It is empty if the topic does not exist, or if the state
 // has no members, as on a single node.
 func (s *State) Placement(topic string) Placement {
 	if e := s.entry(topic); e != nil {
-		return Placement{e.Assignments}
+		return Placement{e.Assignments, s}
 	}
 	return Placement{}
 }
@@ -43,14 +44,14 @@ func (p Placement) Of(partition int32) Assignment {
 	if !p.has(partition) {
 		return Assignment{}
 	}
-	return p.assignments[partition]
+	return p.state.resolve(p.assignments[partition])
 }
 
 // All yields each partition with its assignment, in order.
 func (p Placement) All() iter.Seq2[int32, Assignment] {
 	return func(yield func(int32, Assignment) bool) {
 		for i, a := range p.assignments {
-			if !yield(int32(i), a) {
+			if !yield(int32(i), p.state.resolve(a)) {
 				return
 			}
 		}
@@ -63,7 +64,11 @@ func (p Placement) Owner(partition int32) (member string, found bool) {
 	if !p.has(partition) {
 		return "", false
 	}
-	return p.assignments[partition].Owner, true
+	a := &p.assignments[partition]
+	if a.Replicated() {
+		return p.state.Leader(a.Group).Member, true
+	}
+	return a.Owner, true
 }
 
 // Serves reports whether a partition exists and the member is its owner.
@@ -74,7 +79,7 @@ func (p Placement) Serves(member string, partition int32) bool {
 
 // Owners returns the members that serve any partition, in the order of their first partitions.
 func (p Placement) Owners() (members []string) {
-	for _, a := range p.assignments {
+	for _, a := range p.All() {
 		if !slices.Contains(members, a.Owner) {
 			members = append(members, a.Owner)
 		}
@@ -104,7 +109,16 @@ func (p Placement) Equal(other Placement) bool {
 
 // HeldBy reports whether the partition's directory belongs on a volume. Storage goes by volume, not
 // by member, because a member that returns with an empty disk keeps its ID.
-func (a Assignment) HeldBy(volume string) bool { return a.Volume == volume }
+func (a Assignment) HeldBy(volume string) bool {
+	if a.group != nil {
+		_, seated := a.group.SeatOn(volume)
+		return seated
+	}
+	return a.Volume == volume
+}
+
+// Replicated reports whether the partition belongs to a replication group. It then never moves.
+func (a Assignment) Replicated() bool { return a.Group != 0 }
 
 // Moving reports whether the partition has a target. Its owner serves it until the flip.
 func (a Assignment) Moving() bool { return a.Target != "" }
@@ -128,16 +142,17 @@ func (s *State) Assignment(at PartitionEpoch) (a Assignment, found bool) {
 	if e == nil || e.ID != at.Incarnation {
 		return Assignment{}, false
 	}
-	p := Placement{e.Assignments}
+	p := Placement{e.Assignments, s}
 	return p.Of(at.Partition), p.has(at.Partition)
 }
 
-// Partitions yields every assigned partition in its current epoch, by topic and partition.
+// Partitions yields every assigned partition that has a single copy, in its current epoch, by topic
+// and partition. [State.Groups] says where the others are.
 func (s *State) Partitions() iter.Seq2[PartitionEpoch, Assignment] {
 	return func(yield func(PartitionEpoch, Assignment) bool) {
 		for _, e := range s.entries {
 			for p, a := range e.Assignments {
-				if !yield(PartitionEpoch{e.Name, e.ID, int32(p), a.Epoch}, a) {
+				if !a.Replicated() && !yield(PartitionEpoch{e.Name, e.ID, int32(p), a.Epoch}, a) {
 					return
 				}
 			}
@@ -157,7 +172,7 @@ func (s *State) Moves() (moves []Move) {
 	return moves
 }
 
-// Load counts one member's partitions.
+// Load counts one member's partitions that have a single copy.
 type Load struct {
 	Owned    int // includes Outbound
 	Outbound int
@@ -182,8 +197,14 @@ func (s *State) Load(member string) (l Load) {
 	return l
 }
 
-// Involves reports whether a member is the owner or the target of any partition.
+// Involves reports whether a member is the owner or the target of any partition, or has a seat in
+// a group.
 func (s *State) Involves(member string) bool {
+	for _, g := range s.groups {
+		if _, seated := g.SeatOf(member); seated {
+			return true
+		}
+	}
 	for _, e := range s.entries {
 		for i := range e.Assignments {
 			if e.Assignments[i].Involves(member) {

@@ -1,6 +1,7 @@
 package metastore
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
@@ -29,6 +30,12 @@ type Record struct {
 	Value  []byte
 }
 
+// groupPrefix starts the key of a group's record, which is in MemberBucket, ahead of the members. A
+// bucket of its own would change the files of clusters that replicate nothing.
+const groupPrefix = "\x00group-"
+
+func groupKey(g *Group) string { return fmt.Sprintf("%s%02d", groupPrefix, g.Number) }
+
 func schemaKey(topic string, version int) []byte {
 	return binary.BigEndian.AppendUint32(append([]byte(topic), 0), uint32(version))
 }
@@ -48,6 +55,7 @@ func (s *State) Changed(before *State) ([]Record, error) {
 	var d difference
 	compare(before.entries, s.entries, func(e *entry) string { return e.Name }, d.topic)
 	compare(before.users, s.users, func(u *userRecord) string { return u.Name }, d.user)
+	compare(before.groups, s.groups, groupKey, d.group)
 	compare(before.members, s.members, func(m Member) string { return m.ID }, d.member)
 	compare(before.ends, s.ends, func(e End) string { return e.Topic }, d.end)
 	compare(before.remotes, s.remotes, func(r *Remote) string { return r.Name }, d.remote)
@@ -123,6 +131,9 @@ func (d *difference) user(name string, _, now *userRecord) {
 	d.put(UserBucket, name, now)
 }
 
+// group writes a group's record. Groups are never deleted.
+func (d *difference) group(key string, _, now *Group) { d.put(MemberBucket, key, now) }
+
 // member writes a member record. Members are never deleted.
 func (d *difference) member(id string, _, now Member) { d.put(MemberBucket, id, now) }
 
@@ -172,6 +183,9 @@ func (s *State) load(r Record) error {
 		s.users = append(s.users, u)
 		return sameKey(r, u.Name)
 	case MemberBucket:
+		if bytes.HasPrefix(r.Key, []byte(groupPrefix)) {
+			return s.loadGroup(r)
+		}
 		var m Member
 		if err := decodeStrict(r.Value, &m); err != nil {
 			return err
@@ -196,6 +210,15 @@ func (s *State) load(r Record) error {
 		return s.loadSchema(r)
 	}
 	return fmt.Errorf("unknown bucket")
+}
+
+func (s *State) loadGroup(r Record) error {
+	g := &Group{}
+	if err := decodeStrict(r.Value, g); err != nil {
+		return err
+	}
+	s.groups = append(s.groups, g)
+	return sameKey(r, groupKey(g))
 }
 
 func sameKey(r Record, name string) error {

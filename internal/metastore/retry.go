@@ -135,6 +135,9 @@ func (s *State) propagateRetry(name string, before *entry) error {
 		if err := s.Knows(e.level()); err != nil {
 			return err
 		}
+		if err := s.checkReplication(e); err != nil {
+			return err
+		}
 	}
 	switch {
 	case e == nil:

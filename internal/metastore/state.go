@@ -17,6 +17,8 @@ type State struct {
 	members  []Member      // sorted by ID; shared between states
 	ends     []End         // sorted by name; shared between states
 	remotes  []*Remote     // sorted by name; shared between states
+	groups   []*Group      // by number; shared between states
+	leaders  *Leaders      // see WithLeaders; usually nil
 	schemas  int64         // total schema size in bytes
 }
 
@@ -100,7 +102,8 @@ func (s *State) checked() (*State, error) {
 		folded[foldName(e.Name)] = e.Name
 		s.schemas += schemaBytes(e.Schemas)
 	}
-	if err := errors.Join(s.checkMembers(), errors.Join(s.checkLinks(), s.checkRemotes())); err != nil {
+	err := errors.Join(s.checkMembers(), s.checkGroups(), s.checkLinks(), s.checkRemotes())
+	if err != nil {
 		return nil, err
 	}
 	if err := s.checkRetry(); err != nil { // relies on valid fan-out links
@@ -330,7 +333,7 @@ func (b *builder) involvesOthers(c *Change) bool {
 		return false
 	}
 	e := b.entries[c.Topic.Name]
-	if e.isLinked() || c.Topic.DeadLetterTopic != "" {
+	if e.isLinked() || c.Topic.DeadLetterTopic != "" || c.Topic.Replicated() {
 		return true
 	}
 	// Any tracked topic may be another's dead-letter topic, which must exist and have no schema

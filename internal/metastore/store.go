@@ -25,6 +25,8 @@ type Topic struct {
 	DeleteAcked bool `json:"delete_acked,omitempty"`
 	// DeliveryPaused stops new leases. It is unrelated to [Pause], which stops a fan-out link.
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
+	// Replicas is [ReplicationFactor] for a replicated topic, and otherwise 0. It never changes.
+	Replicas int32 `json:"replicas,omitempty"`
 	Retry
 	Annotations
 }

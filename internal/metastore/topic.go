@@ -18,6 +18,8 @@ func (t *Topic) check() error {
 		return fmt.Errorf("%w topic: visibility timeout of %d ms", ErrInvalid, t.VisibilityMs)
 	case t.MaxInFlight <= 0 || t.MaxAckedAhead <= 0:
 		return fmt.Errorf("%w topic: caps %d and %d", ErrInvalid, t.MaxInFlight, t.MaxAckedAhead)
+	case t.Replicas != 0 && t.Replicas != ReplicationFactor:
+		return fmt.Errorf("%w topic: %d replicas", ErrInvalid, t.Replicas)
 	}
 	if err := t.Retry.Validate(t.Name); err != nil {
 		return err
@@ -46,6 +48,8 @@ func (t *Topic) checkChange(to *Topic) error {
 	switch {
 	case to.Name != t.Name || to.ID != t.ID || to.CreatedAt != t.CreatedAt || to.Owner != t.Owner:
 		return fmt.Errorf("%w topic: name, id, creation time and owner cannot change", ErrInvalid)
+	case to.Replicas != t.Replicas:
+		return fmt.Errorf("%w topic: the number of replicas cannot change", ErrInvalid)
 	case t.DurableLeases && !to.DurableLeases:
 		return fmt.Errorf("%w topic: durable leases cannot be turned off", ErrInvalid)
 	case t.Tracked && !to.Tracked:
