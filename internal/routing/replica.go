@@ -1,0 +1,83 @@
+package routing
+
+import "errors"
+
+// The interfaces below join an engine to the replicated logs of its cluster. Each replicated
+// partition belongs to one group, whose log carries entries that only the engine understands.
+
+var (
+	// ErrReplicaDamaged reports that a replica lacks records or state that it once had, or cannot
+	// read them. [Replica.Fill] mends it.
+	ErrReplicaDamaged = errors.New("the replica is damaged")
+	// ErrNotReady reports that a replica cannot take an entry yet, usually because its metastore is
+	// behind. The call can be repeated.
+	ErrNotReady = errors.New("the replica is not ready")
+)
+
+// Proposal is an entry for a group's log, and the outcome of proposing it.
+type Proposal struct {
+	Group int // as in the partition's assignment
+	Entry []byte
+	// Err is nil if the entry is committed. It matches private.ErrOutcomeUnknown unless the entry is
+	// known to be in no log, and is returned to the producer.
+	Err error
+}
+
+// Groups is an engine's view of all groups, whether or not its node has a replica of them.
+type Groups interface {
+	// Propose passes each entry to its group's leader, and returns once each has an outcome. It
+	// takes ownership of the entries.
+	Propose(batch []Proposal)
+	// Repair reports that a reader has found the local replica damaged. It must not block.
+	Repair(group int, cause error)
+}
+
+// Term is one node's leadership of a group, from [Replica.Lead] to [Replica.StepDown].
+type Term interface {
+	// Propose appends an entry to the log, without blocking, and takes ownership of it. After an
+	// error the entry is in no log.
+	Propose(entry []byte) (index uint64, err error)
+	// Await waits until the local replica has applied an index, or the term ends.
+	Await(index uint64) error
+	// Hurry has the committed entries applied without delay. It must not block.
+	Hurry()
+	// Epoch returns the epoch that the assignments of the group's partitions add for this term.
+	Epoch() uint64
+	// AheadMs returns by how much this node's wall clock may be ahead of those of the other
+	// replicas. It is never negative.
+	AheadMs() int64
+}
+
+// Replica is an engine's copy of the partitions of one group. Calls must not overlap, except for
+// Sequence, Awaited and Serve. After the engine has closed they fail or do nothing.
+type Replica interface {
+	// Apply applies committed entries, of which the last has the given index. It is idempotent, and
+	// older entries over a newer state converge. It fails with [ErrNotReady], [ErrReplicaDamaged] or
+	// an I/O error, and the same entries must then be applied again.
+	Apply(entries [][]byte, last uint64) error
+	// Sync makes everything that was applied durable.
+	Sync() error
+	// Fill brings the replica up to another one, and mends it. fetch calls Serve there.
+	Fill(fetch func(request []byte) ([]byte, error)) error
+	// Serve answers a request of Fill.
+	Serve(request []byte) ([]byte, error)
+	// Discard durably empties the replica. If quarantine is set, its files are kept until the next
+	// Fill has replaced them.
+	Discard(quarantine bool) error
+
+	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like
+	// Apply, and then serves nothing.
+	Lead(Term) error
+	// Tick proposes the consumer state that has changed. A leader calls it every 100 ms.
+	Tick()
+	// Seal stops leases and acks, and proposes the final consumer state, before a handover.
+	Seal()
+	// StepDown stops serving, and drops all leases.
+	StepDown()
+	// Sequence must be called for every entry that the leader appends, in log order. It assigns
+	// offsets and timestamps in place, and does not block. After nil the entry must be appended,
+	// and after an error it must not. The errors are [ErrNotReady] and final ones for the proposer.
+	Sequence(entry []byte) error
+	// Awaited reports whether entries should be applied without delay. It does not block.
+	Awaited() bool
+}
