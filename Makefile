@@ -9,6 +9,7 @@ PKG ?= ./...
 DAY ?= $(shell echo $$(( $$(date +%s) / 86400 )))
 SEEDS ?= 1500
 PART ?= 0/1
+SAMPLE ?= 200
 FUZZTIME ?= 3s
 CRASHTIME ?= 10m
 RUNS ?= 100
@@ -27,7 +28,7 @@ CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/ra
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
-.PHONY: help build short test long soak lint race race-long sim determinism crash mutants \
+.PHONY: help build short test long soak lint race race-long sim determinism crash mutants mutate \
 	refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test isolation dist
 
 help: ## list the targets
@@ -99,6 +100,9 @@ crash: build ## restart a real server after power losses for CRASHTIME; needs FU
 
 mutants: build ## check that every planted bug is caught; PART=k/n runs a share
 	$(SIM) mutants -seeds 2000 -part $(PART)
+
+mutate: build ## score SAMPLE automatic mutants, or with DIFF=main those of a change; see bin/mutate
+	$(SIM) mutate $(if $(DIFF),--diff $(DIFF),--sample $(SAMPLE) --sample-seed $(DAY))
 
 refresh-mutants: ## adapt the mutant patches after a refactoring
 	go run ./cmd/narad-sim mutants -refresh

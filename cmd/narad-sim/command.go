@@ -98,7 +98,7 @@ consumers use it over HTTP. Kill, pause and stop it repeatedly, then check the
 clients' history for lost messages and other violations.`,
 		Example: `  narad-sim torture --kills 20 --report torture.html
   narad-sim torture --nodes 3 --plan rolling`,
-	}), bind(&crashFlags{}, crashCommand()))
+	}), bind(&crashFlags{}, crashCommand()), bind(&mutateFlags{}, mutateCommand()))
 	return root
 }
 

@@ -7,6 +7,7 @@
 //	narad-sim merge DIR   combine the results of a campaign that ran with --shard
 //	narad-sim crash       crash-test any program
 //	narad-sim mutants     inject known bugs and report which check catches each
+//	narad-sim mutate      drop each condition in turn, and report what no check notices
 //	narad-sim torture     kill real servers under client load
 //
 // See "narad-sim --help" and docs/internals/simulator.md for shrinking and explaining failures.

@@ -35,6 +35,9 @@ func command(args string) string {
 	if planted != "" {
 		args += " -mutant " + planted
 	}
+	if id := os.Getenv(mutants.DroppedVariable); id != "" {
+		args = "mutate --only " + id + " -- " + args
+	}
 	return "go run ./cmd/narad-sim " + args
 }
 

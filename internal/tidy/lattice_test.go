@@ -94,7 +94,8 @@ sim/disk, internal/faultdisk < sim/crash # it treats the program under test as a
 client < sim/crash/serve # it treats the server as a black box
 client < docs/examples/worker # an example uses only the supported API
 sim/workload, sim/crash, internal/webstyle < sim/report # no run depends on its report
-NONE < sim/mutants # mutants are text patches, built as overlays
+internal/webstyle < sim/mutants # mutants are edits of the source text, built as overlays
+NONE < sim/mutants/probe # any instrumented package may import it
 sim/report, sim/mutants, sim/torture, internal/version < cmd/narad-sim # the simulator binary contains no server
 
 env/vfs, internal/webstyle < bench/report # it renders results regardless of their subject
@@ -130,6 +131,7 @@ internal/observe/metrics, internal/observe/console, internal/observe/tracing # s
 bench, bench/report, bench/load, bench/compare # measure real disks, processes and sockets
 sim # prints stacks when a run is stuck
 sim/mutants # builds and runs mutated binaries
+sim/mutants/probe # reports to the process that started it
 sim/disk # Export writes an image to a real directory
 internal/faultdisk # mounts a file system
 internal/testcluster, sim/torture, sim/crash, sim/crash/serve # start, load and kill processes

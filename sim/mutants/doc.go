@@ -24,5 +24,9 @@
 // may have moved but must still match exactly once; otherwise the patch is stale, which is an
 // error. After a refactoring, [Tree.Refresh] adapts stale patches.
 //
+// The package also makes mutants automatically. [Instrument] wraps every condition in a probe,
+// again in an overlay, so that one binary can drop any of them. A [Runner] surveys the seeds in
+// which each condition decides, and runs its mutant on those. README.md defines the terms.
+//
 // This package is not a stable API.
 package mutants

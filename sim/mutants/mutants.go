@@ -178,6 +178,11 @@ func (m Mutant) Overlay(root, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	return writeOverlay(root, dir, changed)
+}
+
+// writeOverlay is [Mutant.Overlay] for any changed files.
+func writeOverlay(root, dir string, changed map[string][]byte) (string, error) {
 	replace := map[string]string{}
 	for name, text := range changed { // order-free: builds a map
 		copyName := filepath.Join(dir, strings.ReplaceAll(name, "/", "_"))

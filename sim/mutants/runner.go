@@ -1,0 +1,390 @@
+package mutants
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// SystemProfile stands for whole-node runs (sim/systemtest) among the simulator's profiles.
+const SystemProfile = "system"
+
+// DroppedVariable names the environment variable that tells an instrumented simulator the ID of its
+// mutant, for the commands that it suggests.
+const DroppedVariable = "NARAD_DROPPED"
+
+const (
+	// surveyCPU limits a run without a mutant.
+	surveyCPU = 5 * time.Minute
+	// slowdown is how many times longer than in the survey a run may take, before its timeout.
+	slowdown = 5
+	// blockedTimeout ends a run that uses no CPU, and that no watchdog of its own has ended.
+	blockedTimeout = 15 * time.Minute
+)
+
+// Run is one seed of one profile.
+type Run struct {
+	Profile string `json:"profile"`
+	Seed    uint64 `json:"seed"`
+}
+
+func (r Run) String() string { return fmt.Sprintf("%s seed %d", r.Profile, r.Seed) }
+
+// trialKey determines a trial, given the binary.
+type trialKey struct {
+	Run
+	Site    string        `json:"site,omitempty"` // the ID of the dropped site; empty in the survey
+	Timeout time.Duration `json:"timeout,omitempty"`
+}
+
+// trial is the result of one process.
+type trial struct {
+	trialKey
+	CPU   float64 `json:"cpu"`             // seconds
+	Trace string  `json:"trace,omitempty"` // the trace hash; empty for a whole-node run
+	By    string  `json:"by,omitempty"`    // what failed the run; empty if it passed
+	Error string  `json:"error,omitempty"`
+	Marks string  `json:"marks,omitempty"` // in the survey, a mark for each site
+}
+
+// The marks of a trial.
+const (
+	markUnreached = '.'
+	markReached   = 'r'
+	markDecided   = 'D'
+)
+
+// program is an instrumented binary, with the trials that it has run in this process or before.
+type program struct {
+	path    string
+	journal *os.File
+
+	mu     sync.Mutex
+	trials map[trialKey]trial
+}
+
+// Runner runs an instrumented source tree. Each run is a process of its own, which contains a
+// mutant's damage. Results are saved under the hash of the binary, so that nothing runs twice.
+//
+// Survey and Judge may each be called concurrently, but the survey must be complete before Judge.
+type Runner struct {
+	source            *Source
+	simulator, system *program // system may be nil
+
+	mu     sync.Mutex
+	survey []trial // the runs that pass without a mutant
+}
+
+// Build compiles the instrumented simulator into dir, and with system the whole-node test too. It
+// loads the results saved there, and deletes those of other builds. The caller must call Close.
+func (s *Source) Build(dir string, system bool) (*Runner, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
+	work, err := os.MkdirTemp("", "narad-mutate-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(work)
+	overlay, err := writeOverlay(s.Root, work, s.probed)
+	if err != nil {
+		return nil, err
+	}
+
+	build := func(name, verb string, args ...string) (*program, error) {
+		binary := filepath.Join(dir, name)
+		// Without a version stamp, a commit that changes no code keeps the saved results.
+		args = append([]string{"-buildvcs=false", "-o", binary}, args...)
+		if out, err := goCommand(s.Root, verb, overlay, args...).CombinedOutput(); err != nil {
+			return nil, fmt.Errorf("the instrumented source does not build: %w\n%s", err, out)
+		}
+		return openProgram(binary)
+	}
+	r := &Runner{source: s}
+	if r.simulator, err = build("simulator", "build", "./cmd/narad-sim"); err != nil {
+		return nil, err
+	}
+	if system {
+		if r.system, err = build("system", "test", "-vet=off", "-c", "./sim/systemtest"); err != nil {
+			return nil, errors.Join(err, r.Close())
+		}
+	}
+	return r, nil
+}
+
+// openProgram reads the binary's journals, which are named BINARY-HASH-*.jsonl, and starts another.
+// No two processes share a journal, so the shards of a campaign can be copied into one directory.
+func openProgram(binary string) (*program, error) {
+	code, err := os.ReadFile(binary)
+	if err != nil {
+		return nil, err
+	}
+	dir, name := filepath.Split(binary)
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	p := &program{path: binary, trials: map[trialKey]trial{}}
+	prefix := name + "-" + shortHash(code) + "-"
+	for _, e := range entries {
+		if isJournal, _ := filepath.Match(name+"-*.jsonl", e.Name()); !isJournal {
+			continue
+		}
+		if strings.HasPrefix(e.Name(), prefix) {
+			err = p.load(filepath.Join(dir, e.Name()))
+		} else {
+			err = os.RemoveAll(filepath.Join(dir, e.Name()))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	p.journal, err = os.CreateTemp(dir, prefix+"*.jsonl")
+	return p, err
+}
+
+func (p *program) load(journal string) error {
+	text, err := os.ReadFile(journal)
+	for line := range bytes.Lines(text) {
+		var t trial
+		if json.Unmarshal(line, &t) == nil { // a kill can tear the last line
+			p.trials[t.trialKey] = t
+		}
+	}
+	return err
+}
+
+func (p *program) saved(key trialKey) (trial, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t, ok := p.trials[key]
+	return t, ok
+}
+
+func (p *program) save(t trial) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.trials[t.trialKey] = t
+	return json.NewEncoder(p.journal).Encode(t)
+}
+
+// Close closes the journals.
+func (r *Runner) Close() error {
+	err := r.simulator.journal.Close()
+	if r.system != nil {
+		err = errors.Join(err, r.system.journal.Close())
+	}
+	return err
+}
+
+// Command returns a command that runs the simulator with one site dropped, and without limits.
+func (r *Runner) Command(site Site, args ...string) *exec.Cmd {
+	cmd := exec.Command(r.simulator.path, args...)
+	cmd.Env = append(os.Environ(), fmt.Sprint("NARAD_PROBE=", site.index), DroppedVariable+"="+site.ID)
+	return cmd
+}
+
+// Survey records which sites decide in a run. If the run fails without any mutant, Survey returns
+// the reason, and no mutant is tried on it.
+func (r *Runner) Survey(ctx context.Context, run Run) (failure string, err error) {
+	t, err := r.try(ctx, trialKey{Run: run}, -1, surveyCPU)
+	if err != nil || t.By != "" {
+		return t.Error, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.survey = append(r.survey, t)
+	return "", nil
+}
+
+// Surveyed returns what the survey knows of a site.
+func (r *Runner) Surveyed(site Site) Finding {
+	f := Finding{Site: site, Status: Unreached}
+	for _, t := range r.survey {
+		switch t.Marks[site.index] {
+		case markDecided:
+			f.Decides++
+		case markReached:
+			f.Status = Undecided
+		}
+	}
+	if f.Decides > 0 {
+		f.Status = Untried
+	}
+	return f
+}
+
+// Judge drops a site in the runs in which it decides, until one fails or they have used budget CPU
+// time. In any other run the mutant would change nothing. A run hangs if it takes timeout more CPU
+// time than five times what it took in the survey.
+func (r *Runner) Judge(ctx context.Context, site Site, budget, timeout time.Duration) (Finding, error) {
+	f := r.Surveyed(site)
+	f.Selected = true
+	for _, base := range r.schedule(site) {
+		if f.CPUSeconds >= budget.Seconds() {
+			break
+		}
+		limit := timeout + time.Duration(slowdown*base.CPU*float64(time.Second))
+		t, err := r.try(ctx, trialKey{base.Run, site.ID, timeout}, site.index, limit)
+		if err != nil {
+			return f, err
+		}
+		f.Status = Survived
+		f.Tried++
+		f.CPUSeconds += t.CPU
+		if t.By != "" {
+			f.Status, f.Run, f.By, f.Error = Caught, t.Run, t.By, t.Error
+			break
+		}
+		if t.Trace != base.Trace {
+			f.Diverged++
+			f.Run = cmp.Or(f.Run, t.Run)
+		}
+	}
+	return f, nil
+}
+
+// schedule returns the runs in which a site decides, in an order that gives each profile an equal
+// share of any budget.
+func (r *Runner) schedule(site Site) (runs []trial) {
+	for _, t := range r.survey {
+		if t.Marks[site.index] == markDecided {
+			runs = append(runs, t)
+		}
+	}
+	slices.SortFunc(runs, func(a, b trial) int {
+		return cmp.Or(cmp.Compare(a.Seed, b.Seed), cmp.Compare(a.Profile, b.Profile))
+	})
+	spent := map[string]float64{} // by profile
+	start := map[Run]float64{}
+	for _, t := range runs {
+		start[t.Run] = spent[t.Profile]
+		spent[t.Profile] += t.CPU
+	}
+	slices.SortStableFunc(runs, func(a, b trial) int { return cmp.Compare(start[a.Run], start[b.Run]) })
+	return runs
+}
+
+// try returns a saved trial, or else runs it. dropped is the index of the site, or -1 for a survey.
+func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Duration) (trial, error) {
+	p := r.simulator
+	if key.Profile == SystemProfile {
+		p = r.system
+	}
+	if t, ok := p.saved(key); ok {
+		return t, nil
+	}
+	t := trial{trialKey: key}
+	work, err := os.MkdirTemp("", "narad-mutate-")
+	if err != nil {
+		return t, err
+	}
+	defer os.RemoveAll(work)
+	var marksFile string
+	if dropped < 0 {
+		marksFile = filepath.Join(work, "marks")
+		if err := os.WriteFile(marksFile, make([]byte, 2*len(r.source.Sites)), 0o600); err != nil {
+			return t, err
+		}
+	}
+
+	limited, cancel := context.WithTimeout(ctx, blockedTimeout)
+	defer cancel()
+	seed := fmt.Sprint(key.Seed)
+	args := []string{"-quiet", "-seed", seed, "-profile", key.Profile}
+	if p == r.system {
+		args = []string{"-test.run=^TestSystem$", "-worker", work, "-first", seed}
+	}
+	cmd := exec.CommandContext(limited, p.path, args...)
+	cmd.Env = append(os.Environ(), "TMPDIR="+work,
+		"GOMAXPROCS=1", "GOGC=400", "GOMEMLIMIT=2GiB", "GODEBUG=asyncpreemptoff=1",
+		fmt.Sprintf("NARAD_PROBE=%d %.0f %q", dropped, math.Ceil(cpu.Seconds()), marksFile))
+	out, err := cmd.CombinedOutput()
+	t.CPU = cpuSeconds(cmd)
+	// The kernel enforces the limit by sampling, so the reported time can fall short of it.
+	outOfTime := t.CPU >= cpu.Seconds()/2 || limited.Err() != nil
+	switch {
+	case ctx.Err() != nil:
+		return t, ctx.Err()
+	case failedToRun(err):
+		return t, err
+	case !cmd.ProcessState.Exited() && outOfTime:
+		t.By, t.Error = byHang, fmt.Sprintf("killed after %.1f CPU seconds", t.CPU)
+	case err != nil:
+		if t.By, t.Error = classify(string(out)); t.By == "" {
+			return t, fmt.Errorf("%v gave no verdict (%w): %s", key.Run, err, firstLine(string(out)))
+		}
+	}
+	if match := traceHash.FindSubmatch(out); match != nil {
+		t.Trace = string(match[1])
+	}
+	if marksFile != "" {
+		if t.Marks, err = readMarks(marksFile); err != nil {
+			return t, err
+		}
+	}
+	return t, p.save(t)
+}
+
+// readMarks converts the file that package probe has written.
+func readMarks(file string) (string, error) {
+	raw, err := os.ReadFile(file)
+	marks := bytes.Repeat([]byte{markUnreached}, len(raw)/2)
+	for i := range marks {
+		switch {
+		case raw[2*i+1] != 0:
+			marks[i] = markDecided
+		case raw[2*i] != 0:
+			marks[i] = markReached
+		}
+	}
+	return string(marks), err
+}
+
+// What catches a mutant, other than a numbered requirement.
+const (
+	byAssertion = "assertion"
+	byHang      = "hang"
+	byPanic     = "panic"
+	byCheck     = "check"
+)
+
+var (
+	traceHash = regexp.MustCompile(`(?m)^seed \d+, hash (\w+),`)
+	// failureLine matches the reason that the simulator, a test or the runtime gives for a failure.
+	failureLine = regexp.MustCompile(`(?m)^FAIL  seed \d+ in \S+ (.*)|^--- FAIL: .*\n\s*(.*)|` +
+		`^((?:panic|fatal error): .*|sim: blocked for real.*)`)
+	hangText = regexp.MustCompile(`step limit reached|blocked for real|deadlock|livelock`)
+)
+
+// classify returns what failed a run and the first line of the reason, given the output. Both are
+// empty if the output has no verdict, as after a usage error.
+func classify(out string) (by, reason string) {
+	match := failureLine.FindStringSubmatch(out)
+	if match == nil {
+		return "", ""
+	}
+	reason = cmp.Or(match[1:]...)
+	switch {
+	case strings.Contains(reason, "invariant violated: "):
+		return byAssertion, reason
+	case hangText.MatchString(reason):
+		return byHang, reason
+	case match[3] != "" || strings.Contains(reason, " panicked: "):
+		return byPanic, reason
+	}
+	return cmp.Or(requirementID.FindString(reason), byCheck), reason
+}
