@@ -125,7 +125,7 @@ func (e *Endpoint) newPending() *Pending {
 
 // start encodes a call into p and hands it to its link.
 func (e *Endpoint) start(p *Pending, c Call) {
-	p.link = e.link(route{c.Peer, c.Bulk})
+	p.link = e.link(c.route())
 	p.op, p.late = c.Op, c.Late
 	p.body = wire.Append(p.body, c.Body)
 	p.asking = false
@@ -205,4 +205,11 @@ func (p *Pending) parseReply(status wire.Status, body []byte) Reply {
 		return p.failure(ErrNotSent, errors.New(string(body)))
 	}
 	return Reply{err: &wire.Error{Status: status, Text: string(body)}}
+}
+
+func (c Call) route() route {
+	if c.Bulk {
+		return route{c.Peer, bulkLane}
+	}
+	return route{c.Peer, callLane}
 }

@@ -29,8 +29,6 @@ const (
 	maxBacklog = 4 * wire.MaxBody // bytes that may be queued for the writer
 	maxPending = 2 * wire.MaxBody // bytes of replies that may wait for room, if they can be undone
 	maxReused  = 1 << 20          // larger buffers are not reused
-
-	bulkLane = 1 // the code of the hello frame
 )
 
 var (

@@ -6,6 +6,9 @@
 // reader, a writer that sends all queued frames at once, and a watcher that detects a silent peer.
 // On a quiet session, the task that queues a frame writes it too, provided that it cannot block.
 //
+// A post is a one-way message, which may be lost. Posts have a third session, opened by the first
+// of them, so that a Raft heartbeat waits behind neither calls nor copies.
+//
 // Invariants:
 //
 //   - A request is sent at most once. After [ErrNotSent], no handler has seen it or ever will.

@@ -26,8 +26,8 @@ type Options struct {
 	TimingOut func(PeerTimingOut)
 }
 
-// Change reports that a non-bulk session started or ended. Up and down alternate for each peer and
-// direction. An inbound session is up before its first request and down after its last.
+// Change reports that a session for ordinary calls started or ended. Up and down alternate for each
+// peer and direction. An inbound session is up before its first request and down after its last.
 type Change struct {
 	Peer    string
 	Up      bool
@@ -37,10 +37,19 @@ type Change struct {
 // Observer is called when one of this node's calls finishes.
 type Observer func(op wire.Op, took time.Duration, err error)
 
+// lane is the purpose of a session, and the code of its hello frame.
+type lane uint16
+
+const (
+	callLane lane = iota
+	bulkLane
+	postLane
+)
+
 // route identifies one lane to one peer.
 type route struct {
 	peer string
-	bulk bool
+	lane lane
 }
 
 // Endpoint makes one node's calls and serves those of its peers.
@@ -152,9 +161,9 @@ func (e *Endpoint) Close() {
 	e.tasks.Wait()
 }
 
-// announce reports a session's start or end to the watchers, unless it is on the bulk lane.
+// announce reports the start or end of a session on the call lane to the watchers.
 func (e *Endpoint) announce(r route, c Change) {
-	if r.bulk {
+	if r.lane != callLane {
 		return
 	}
 	e.mu.Lock()

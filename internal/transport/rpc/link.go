@@ -147,7 +147,7 @@ func (l *link) run() {
 		if now.Sub(began) >= maxBackoff { // the session lasted, or the dial itself was a long pause
 			backoff = minBackoff
 		}
-		if l.bulk || errors.Is(err, errNoAddress) {
+		if l.lane == bulkLane || errors.Is(err, errNoAddress) {
 			l.wake.Park() // redial only when a call needs it
 		} else {
 			l.wake.ParkUntil(now.Add(backoff))
@@ -171,7 +171,7 @@ func (l *link) dialFailed(err error, began env.Instant) {
 	now := l.e.env.Now()
 	l.failure = err
 	l.retryAt = now.Add(minBackoff)
-	if now.Sub(began) >= dialTimeout && !l.bulk {
+	if now.Sub(began) >= dialTimeout && l.lane != bulkLane {
 		l.retryAt = env.Forever // the peer is unresponsive, so a call would only time out
 	}
 	l.failQueuedLocked(err)
@@ -207,10 +207,10 @@ func (l *link) attach(c *conn) {
 	l.failure = nil
 	l.sent = map[uint64]*Pending{}
 
-	hello := wire.Header{Kind: wire.FrameHello}
-	if l.bulk {
-		hello.Code = bulkLane
+	if l.lane == postLane {
+		c.expect(l.e.env.Now()) // no reply would ever show that the peer is gone, so keep pinging
 	}
+	hello := wire.Header{Kind: wire.FrameHello, Code: uint16(l.lane)}
 	_ = c.send(hello, nil, false) // the reader sees any failure
 	for _, number := range l.orphans {
 		c.signal(wire.FrameCancel, number)

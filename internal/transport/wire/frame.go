@@ -28,6 +28,7 @@ const (
 	FrameCancel                       // the caller has stopped waiting
 	FramePing                         // with a call number, it asks how much of that call's budget is left
 	FramePong                         // the code is one of those below
+	FramePost                         // the code is an Op; there is no reply
 )
 
 // Codes of a [FramePong].

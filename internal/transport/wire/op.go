@@ -12,6 +12,7 @@ import "fmt"
 //	60 to 79  children
 //	80 to 99  operator queries
 //	100 to 109  resumed moves
+//	110 to 119  replica groups
 type Op uint8
 
 var opNames [256]string
