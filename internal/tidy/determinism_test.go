@@ -17,6 +17,7 @@ var simulated = []string{
 	"cluster",
 	"cluster/consume",
 	"cluster/fanout",
+	"cluster/group",
 	"cluster/move",
 	"cluster/node",
 	"cluster/remote",

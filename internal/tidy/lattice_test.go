@@ -48,6 +48,7 @@ env, internal/transport/wire < internal/transport/rpc # it uses no socket, so th
 NONE < internal/rawsock # two system calls
 NONE < internal/certs # any TLS listener or dialler can reload its files
 env, internal/rawsock, internal/certs < internal/transport/tcp # the simulator replaces only this layer of the transport
+wal, internal/transport/rpc < cluster/group # its entries are opaque, so it knows neither the engine nor the metastore
 engine, internal/transport/rpc < cluster/consume, cluster/fanout # they need only the engine and RPCs
 cluster/fanout, internal/secretbox < cluster/remote # it uses no socket, so the simulator runs it
 cluster/remote < cluster/remote/https # sockets to other clusters; only binaries link it

@@ -79,6 +79,13 @@ var beyond = map[string]string{
 	"metastore: change planned, not proposed": "only with several voters, profile replicated",
 }
 
-// elsewhere lists the points that no simulated machine reaches, because its disk has no device
-// cache to flush.
-var elsewhere = []string{"committer: at the device, not flushed"}
+// elsewhere lists the points that no workload reaches.
+var elsewhere = []string{
+	"committer: at the device, not flushed", // a simulated disk has no device cache to flush
+
+	// Package group's own simulation crashes at these.
+	"group: appended, not acknowledged",
+	"group: applied, not synced",
+	"group: bases written, checkpoint not moved",
+	"group: filled, not recorded",
+}

@@ -1,0 +1,202 @@
+package group
+
+import (
+	"errors"
+	"slices"
+
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/wal"
+)
+
+const (
+	// Count is the number of groups in a cluster. They are numbered from 0.
+	Count = 12
+	// MaxEntry is the size in bytes of the largest proposal.
+	MaxEntry = wire.MaxBody - 64<<10
+	// DirName is the directory of the WAL, in the data directory.
+	DirName = "groups"
+	// LostDirName is where the last WAL that was found corrupt is kept.
+	LostDirName = "groups.lost"
+)
+
+// Errors of a proposal. After all but ErrUnknown, the entry is in no log and never will be.
+var (
+	ErrUnknown   = errors.New("the replica group lost its leader, so the outcome is unknown")
+	ErrNoLeader  = errors.New("the replica group has no leader")
+	ErrNotLeader = errors.New("this node no longer leads the replica group")
+	ErrTooLarge  = errors.New("the entry is too large to replicate")
+	ErrClosed    = errors.New("the node is stopping")
+)
+
+// Errors that a [StateMachine] returns, possibly wrapped.
+var (
+	// ErrRetry from Sequence asks for the same proposal again later.
+	ErrRetry = errors.New("the leader is not ready for the entry")
+	// ErrDamaged from Apply, Sync or Lead asks for a Fill.
+	ErrDamaged = errors.New("the replica is damaged")
+)
+
+// Entry is a committed entry. Data may be retained, but not modified.
+type Entry struct {
+	Index, Term uint64
+	Data        []byte
+}
+
+// StateMachine is the application of one group on one node. Its methods run one at a time and may
+// do I/O, unless they say otherwise. Those that fail are tried again.
+type StateMachine interface {
+	// Apply applies entries in order. They come again after an error, those since the last Sync
+	// come again after a restart, and after a Fill the state may be ahead of them. Replaying the
+	// log from an older position must therefore converge on the same state. Apply should fail
+	// rather than wait.
+	Apply(entries []Entry) error
+	// Sync makes the state durable.
+	Sync() error
+	// Fill brings the state up to another replica's, as of any time after the call began, and mends
+	// any damage. fetch calls Serve there. Fill never runs between Lead and StepDown.
+	Fill(fetch func(request []byte) ([]byte, error)) error
+	// Discard durably drops the state, of which there may be none. lost is false if the group has
+	// moved to other members, and true if the state might be worth quarantining.
+	Discard(lost bool) error
+
+	// Lead starts serving. Every entry of the log has been applied. Unless it fails, StepDown
+	// follows.
+	Lead(l *Leadership) error
+	// Tick is called every 100 ms between Lead and StepDown.
+	Tick()
+	// Seal precedes StepDown in a graceful handover. It stops serving and proposes the final state.
+	Seal()
+	// StepDown stops serving. Lead may follow, even in the same term.
+	StepDown()
+
+	// Sequence is called on the leader for each proposal, in log order. It returns the entry to
+	// append, which may be its argument, modified, and may be up to 32 KiB longer. If it fails it
+	// must change nothing, and the proposer gets the error. It runs under the node's mutex, so it
+	// must neither block nor call this package.
+	Sequence(entry []byte) ([]byte, error)
+	// Awaited reports whether a leader should apply entries as soon as they are committed, instead
+	// of at the next tick. It runs under the node's mutex.
+	Awaited() bool
+	// Serve answers a request of another replica's Fill with at most [MaxEntry] bytes. It runs
+	// concurrently with all other methods.
+	Serve(request []byte) ([]byte, error)
+}
+
+// Replica is a member's seat in a group.
+type Replica struct {
+	Member string
+	ID     uint64 // what the member last reported from [Node.ID], or 0
+	// Since is the Version of the placement that gave the member's volume this seat. A replica that
+	// was created earlier is discarded.
+	Since uint64
+}
+
+// Placement says where a group should be. It comes from the metastore.
+type Placement struct {
+	// Version rises whenever the placement changes. Each rise costs the group an entry.
+	Version uint64
+	// Lineage is 0 until the group is founded. A higher one founds it again: its founders keep
+	// their whole log, and all other replicas are discarded.
+	Lineage uint64
+	// Founders are the first voters of the lineage, and never change within it. Either all of them
+	// are new, or there is only one.
+	Founders []Replica
+	// Wanted are the replicas that should vote.
+	Wanted []Replica
+	// Leaving are replicas that must keep running until the group is [Status.Settled]. A member
+	// that is in neither list discards its replica.
+	Leaving []Replica
+	// Preferred is the member that should lead, if any.
+	Preferred string
+}
+
+// seat returns a member's entry in Wanted or Leaving.
+func (p *Placement) seat(member string) (Replica, bool) {
+	for _, list := range [][]Replica{p.Wanted, p.Leaving} {
+		if i := slices.IndexFunc(list, func(r Replica) bool { return r.Member == member }); i >= 0 {
+			return list[i], true
+		}
+	}
+	return Replica{}, false
+}
+
+func hasID(list []Replica, id uint64) bool {
+	return slices.ContainsFunc(list, func(r Replica) bool { return r.ID == id })
+}
+
+// Options configure a node.
+type Options struct {
+	Env   *env.Env
+	Dir   vfs.Dir // the data directory, which the node does not close
+	Self  string  // this member's name
+	Calls *rpc.Endpoint
+	// Machine returns a group's state machine. Start calls it once for each group.
+	Machine func(group int) StateMachine
+	// Changed, if set, is called after [Node.Leader] or [Node.ID] has changed for any group. It
+	// runs in a task of its own, and one call may cover several changes.
+	Changed func()
+	// Event, if set, receives events. It must neither block nor call this package.
+	Event func(Event)
+	// WAL configures the log that the groups share.
+	WAL wal.Options
+	// TailBytes is how much of each group's synced log is kept in memory, so that a follower can
+	// catch up without a fill. The default is 8 MiB.
+	TailBytes int
+}
+
+// Leader is the last member known to have led a group.
+type Leader struct {
+	Member        string // "" if there was none
+	Lineage, Term uint64
+	Live          bool // it was serving within the last second
+}
+
+// Status describes a group as one node sees it.
+type Status struct {
+	Leader Leader
+	// The local replica, if there is one.
+	ID, Term, Commit, Applied uint64
+	Err                       error // why it cannot keep up, if it cannot
+
+	// The other fields are set only on the Raft leader.
+	Replicas []ReplicaStatus
+	Version  uint64 // of the placement
+	// Settled reports that the voters are exactly the wanted replicas, and all are current. The
+	// group then survives the loss of any one.
+	Settled bool
+}
+
+// ReplicaStatus is a leader's view of a replica.
+type ReplicaStatus struct {
+	Replica
+	Voter   bool
+	Current bool   // it is responding, healthy, and less than a second behind
+	Lag     uint64 // committed entries that it has not acknowledged
+}
+
+// Event reports something that happened to a group on this node.
+type Event struct {
+	Kind  EventKind
+	Group int // -1 if it concerns the WAL, and so every group
+	Term  uint64
+	Err   error
+}
+
+// EventKind is the kind of an [Event]. Its value is a phrase for logs.
+type EventKind string
+
+// Kinds of event.
+const (
+	Created      EventKind = "replica created"
+	Discarded    EventKind = "replica discarded" // Err is why, unless the group has moved
+	Founded      EventKind = "group founded"
+	Leading      EventKind = "leading"
+	HandingOver  EventKind = "handing over"
+	SteppedDown  EventKind = "stepped down"
+	Reconfigured EventKind = "membership changed"
+	Filled       EventKind = "replica filled"
+	Failing      EventKind = "replica failing" // once for each run of failures
+)

@@ -1,0 +1,210 @@
+package group
+
+import (
+	"errors"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"narad/env"
+)
+
+const (
+	syncEvery = time.Second
+	// applyBytes limits one call of Apply, so that a backlog does not hold up the task's other work.
+	applyBytes = 4 << 20
+)
+
+// round is a round of the apply task. Its steps hold the node's mutex except while they wait, after
+// which the replica may have been deposed or stopped.
+func (g *group) round() env.Instant {
+	n := g.n
+	n.mu.Lock()
+	err := g.work()
+	r := g.replica
+	switch {
+	case n.closed:
+	case err == nil:
+		g.err, g.failing = nil, env.Forever
+	case errors.Is(err, ErrDamaged) && r != nil && r.damage == nil:
+		r.noteDamage(err)
+	default:
+		if g.err == nil {
+			g.emit(Failing, err)
+		}
+		g.err, g.failing = err, min(g.failing, n.env.Now())
+	}
+	more := err == nil && r != nil && r.backlog > eagerBytes && !r.installing && !r.needsFill()
+	n.unlock()
+	if more {
+		return env.Again
+	}
+	return env.Forever
+}
+
+// call runs a method of the state machine without the mutex.
+func (g *group) call(method func() error) error {
+	g.working = g.n.env.Now()
+	g.n.unlock()
+	err := method()
+	g.n.mu.Lock()
+	g.working = env.Forever
+	return err
+}
+
+// tell is call for a method that cannot fail.
+func (g *group) tell(method func()) {
+	_ = g.call(func() error {
+		method()
+		return nil
+	})
+}
+
+func (g *group) work() error {
+	if l := g.leadership; l != nil && l.ended {
+		g.stepDown()
+	}
+	if g.n.closed || g.placement == nil {
+		return nil
+	}
+	if err := g.followPlacement(); err != nil {
+		return err
+	}
+	r := g.replica
+	if r == nil || r.installing {
+		return nil
+	}
+	if r.needsFill() {
+		g.seal()
+		if r.lead != nil { // the timer takes the leadership away first
+			return nil
+		}
+		return r.fill()
+	}
+
+	err := g.applyCommitted(r)
+	g.seal()
+	if err != nil || g.replica != r {
+		return err
+	}
+	if r.mayLead() {
+		if err := g.beginLeadership(r); err != nil {
+			return err
+		}
+	}
+	if l := g.leadership; l != nil && l.open && g.tickDue {
+		g.tickDue = false
+		g.tell(g.machine.Tick)
+	}
+	if g.log.synced.Index < g.log.applied.Index && g.n.env.Now() >= g.syncAt {
+		return g.sync()
+	}
+	return nil
+}
+
+func (g *group) applyCommitted(r *replica) error {
+	l := g.log
+	if l.applied.Index == r.committed {
+		return nil
+	}
+	entries, err := l.Entries(l.applied.Index+1, r.committed+1, applyBytes)
+	mustSucceed(err)
+	if err := g.apply(entries); err != nil {
+		return err
+	}
+	r.backlog -= sizeOf(entries...)
+	if l.applied.Index < r.committed && g.leadership == nil && r.lead != nil {
+		g.task.Wake() // the group is waiting for its leader
+	}
+	if g.leadership != nil {
+		g.leadership.release()
+	}
+	return nil
+}
+
+// apply applies the next entries, leaving out those that Raft made for itself.
+func (g *group) apply(entries []*pb.Entry) error {
+	batch := make([]Entry, 0, len(entries))
+	for _, e := range entries {
+		if !isChange(e) && len(e.Data) > 0 {
+			batch = append(batch, Entry{Index: e.GetIndex(), Term: e.GetTerm(), Data: e.Data})
+		}
+	}
+	if len(batch) > 0 {
+		err := g.call(func() error {
+			err := g.machine.Apply(batch)
+			g.n.env.Point("group: applied, not synced")
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	g.log.applied = g.log.applied.after(entries)
+	return nil
+}
+
+func (g *group) sync() error {
+	if err := g.call(g.machine.Sync); err != nil {
+		return err
+	}
+	g.syncAt = g.n.env.Now().Add(syncEvery)
+	g.log.markSynced(g.n.o.TailBytes)
+	return nil
+}
+
+// mayLead reports whether the state machine should begin to lead (G3). A single voter, as after a
+// group is founded again, would commit on one disk (G1).
+func (r *replica) mayLead() bool {
+	g := r.g
+	if r.lead == nil || r.lead.handover != nil || g.leadership != nil {
+		return false
+	}
+	transferring := r.raw.BasicStatus().LeadTransferee != 0 // Raft would drop proposals
+	return g.log.applied.Index == r.last && len(r.config.Voters) > 1 && !transferring &&
+		!r.needsFill()
+}
+
+func (g *group) beginLeadership(r *replica) error {
+	l := &Leadership{Group: g.number, Lineage: r.lineage, Term: r.term, Previous: g.previous, r: r}
+	g.leadership = l
+	if err := g.call(func() error { return g.machine.Lead(l) }); err != nil {
+		l.open, l.ended = false, true // not end, whose waking would retry without a pause
+		l.release()
+		g.leadership = nil
+		r.reluctantUntil = g.n.env.Now().Add(handoverBackoff)
+		return err
+	}
+	g.emit(Leading, nil)
+	if !l.ended && r.lead.handover == nil {
+		l.open = true
+		g.announce(l)
+	}
+	return nil
+}
+
+// seal ends the leadership gracefully, if a handover has begun.
+func (g *group) seal() {
+	r := g.replica
+	if r == nil || r.lead == nil || r.lead.handover == nil {
+		return
+	}
+	if l := g.leadership; l != nil && !l.ended {
+		g.tell(g.machine.Seal)
+	}
+	g.stepDown()
+	if g.replica == r {
+		r.transferIfDrained()
+		r.advance(false)
+	}
+}
+
+// stepDown ends the leadership, if there is one.
+func (g *group) stepDown() {
+	if l := g.leadership; l != nil {
+		l.end()
+		g.tell(g.machine.StepDown)
+		g.leadership = nil
+		g.emit(SteppedDown, nil)
+	}
+}

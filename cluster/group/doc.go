@@ -1,0 +1,40 @@
+// Package group replicates the logs of [Count] replica groups with etcd's Raft library. Entries are
+// opaque: a [StateMachine] gives them their meaning, and a [Placement] says which members should
+// hold a group.
+//
+// # Tasks
+//
+// One mutex guards all Raft state. The task that brings an input (a proposal, a frame, a tick or a
+// finished write) steps Raft, and posts one frame to each peer as it unlocks. One task appends for
+// all groups to a shared WAL, so that they share a sync. One task per group calls the state
+// machine. Nothing runs, and no file exists, before [Node.Start].
+//
+// # Invariants
+//
+//	G1  A proposal succeeds only once it is committed, by at least two voters. It is tried again
+//	    only while it is known to be in no log.
+//	G2  A vote or an acknowledgement is sent only after the sync of what it vouches for.
+//	G3  A state machine leads only after it has applied the leader's whole log, which ends with an
+//	    entry of the leader's term. Whatever it sequences is appended in that order.
+//	G4  The WAL holds every entry above a replica's base. The base advances only to an index that
+//	    the state machine has applied and synced, or directly after a fill.
+//	G5  A snapshot has no data. Raft sees it only after the state machine has been filled, from a
+//	    replica that has applied at least as much, and synced. Nothing is applied between the start
+//	    of a fill and the end of a successful one, even across a restart.
+//	G6  A Raft ID is drawn at random, and stored in the log that it names before anyone learns it.
+//	    A replica that may have lost any part of that log never uses the ID again. Messages for
+//	    another ID or lineage are dropped.
+//	G7  A replica that cannot write or apply hands over, does not campaign and accepts no entries.
+//	    It still votes.
+//	G8  Membership changes by one replica at a time, never following a placement older than the
+//	    last change did. A group is settled only when every voter would still know the
+//	    configuration after a restart.
+//	G9  All randomness comes from the Env. The library's election timer draws from crypto/rand, so
+//	    only leaders are ticked and this package decides when to campaign.
+//
+// # Reading order
+//
+// api.go has the contracts. A proposal goes through propose.go, replica.go (Raft), store.go (the
+// WAL) and apply.go. timer.go has elections and handovers, fill.go catch-up, and members.go the
+// life of a replica and the changes of a configuration. format.go has all bytes on disk and wire.
+package group

@@ -1,0 +1,188 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+)
+
+// fetchBudget is the timeout of one request of a fill, not counting the transfer.
+const fetchBudget = 10 * time.Second
+
+var (
+	errNoSource  = errors.New("no other replica is known to fill from")
+	errNotSource = wire.Errorf(wire.Unavailable, "the replica cannot serve a fill")
+)
+
+// Repair has the node's replica of a group filled from another, because its state machine has found
+// damage outside Apply. A leader hands over first. The Raft log is intact, so the replica keeps its
+// ID and its vote. Repair does not wait.
+func (n *Node) Repair(group int, cause error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.groups != nil && n.groups[group].replica != nil {
+		n.groups[group].replica.noteDamage(errors.Join(ErrDamaged, cause))
+	}
+}
+
+func (r *replica) noteDamage(err error) {
+	if r.damage == nil {
+		r.g.emit(Failing, err)
+		r.g.task.Wake()
+	}
+	r.damage = err
+	r.repairs++
+}
+
+func (r *replica) needsFill() bool {
+	if m := r.snapshot; m != nil && (m.GetTerm() < r.term || !r.lacks(positionOf(m.Snapshot))) {
+		r.snapshot = nil // it has been overtaken
+	}
+	return r.snapshot != nil || r.damage != nil || r.g.log.state.NeedsFill
+}
+
+// fill brings the state machine up to date from another replica, and then shows Raft the snapshot
+// that called for it, if one did (G5).
+func (r *replica) fill() error {
+	g := r.g
+	g.stepDown()
+	if !g.log.state.NeedsFill {
+		if err := g.save(false, func(s *state) { s.NeedsFill = true }); err != nil {
+			return err
+		}
+	}
+	snapshot, repairs := r.snapshot, r.repairs
+	r.snapshot = nil // the leader repeats it
+	request := fetchRequest{Group: g.number, Lineage: r.lineage, Applied: g.log.applied.Index}
+	if snapshot != nil {
+		request.ID = snapshot.GetFrom()
+		request.Applied = max(request.Applied, positionOf(snapshot.Snapshot).Index)
+	} else if request.ID = r.source(); request.ID == 0 {
+		return errNoSource
+	}
+	member := r.contact(request.ID).member
+	err := g.call(func() error {
+		err := g.machine.Fill(func(data []byte) ([]byte, error) { return r.fetch(member, request, data) })
+		if err == nil {
+			err = g.machine.Sync()
+		}
+		g.n.env.Point("group: filled, not recorded")
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("filling from %s: %w", member, err)
+	}
+	if g.replica != r {
+		return nil
+	}
+
+	g.emit(Filled, nil)
+	if r.repairs == repairs {
+		r.damage = nil
+	}
+	// A snapshot that came meanwhile is already stale. If the leader's tail does not reach back to
+	// this one, it sends another.
+	r.snapshot = nil
+	if snapshot != nil {
+		r.step(snapshot)
+	}
+	if r.installing { // that write ends the need
+		return nil
+	}
+	return g.save(false, func(s *state) { s.NeedsFill = false })
+}
+
+// source returns a replica to fill from, or 0. The leader is the best one, but there may be none.
+func (r *replica) source() uint64 {
+	if r.leader != 0 && r.leader != r.id {
+		return r.leader
+	}
+	others := slices.DeleteFunc(r.config.all(), func(o Replica) bool { return o.Member == r.g.n.o.Self })
+	if len(others) == 0 {
+		return 0
+	}
+	r.fills++
+	return others[r.fills%len(others)].ID
+}
+
+func (r *replica) fetch(member string, request fetchRequest, data []byte) ([]byte, error) {
+	g, n := r.g, r.g.n
+	request.Data = data
+	call := n.o.Calls.Start(rpc.Call{
+		Peer: member, Op: wire.OpGroupFetch, Body: &request, Budget: fetchBudget, Bulk: true,
+	})
+	// A fill can be long, and a source can hang. Give up as soon as the replica has no more use for
+	// it, or there is a leader to ask instead of a silent source.
+	for !call.Await(n.env.Now().Add(tick)) {
+		n.mu.Lock()
+		silent := n.env.Now() > r.contact(request.ID).heard.Add(patience)
+		replaced := silent && r.leader != 0 && r.leader != request.ID
+		abandon := g.replica != r || replaced
+		n.mu.Unlock()
+		if abandon {
+			call.Cancel()
+		}
+	}
+	var reply wire.Raw
+	if err := call.Wait(&reply); err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if g.replica != r || g.obsolete() != nil {
+		return nil, rpc.ErrCancelled
+	}
+	return reply, nil
+}
+
+func (n *Node) serveFetch(r *rpc.Request) (wire.Message, error) {
+	var request fetchRequest
+	if err := r.Decode(&request); err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	source := n.sourceFor(&request)
+	if source == nil {
+		n.mu.Unlock()
+		return nil, errNotSource
+	}
+	n.serving++
+	repairs := source.repairs
+	n.mu.Unlock()
+
+	reply, err := source.g.machine.Serve(request.Data)
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.serving--
+	if n.closed && n.serving == 0 {
+		n.served.Set()
+	}
+	if errors.Is(err, ErrDamaged) {
+		source.noteDamage(err)
+	} else if n.sourceFor(&request) != source || source.repairs != repairs {
+		err = errNotSource // it may have read a state that was being discarded or filled
+	}
+	return new(wire.Raw(reply)), err
+}
+
+// sourceFor returns the replica that can answer a request, or nil. Each request is checked, because
+// a source that restarts during a fill goes back to its last sync.
+func (n *Node) sourceFor(request *fetchRequest) *replica {
+	if n.groups == nil {
+		return nil
+	}
+	g := n.groups[request.Group]
+	r := g.replica
+	if r == nil || r.id != request.ID || r.lineage != request.Lineage {
+		return nil
+	}
+	if r.damage != nil || g.log.state.NeedsFill || g.log.applied.Index < request.Applied {
+		return nil
+	}
+	return r
+}

@@ -1,0 +1,334 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+)
+
+const defaultTailBytes = 8 << 20
+
+// Node runs one member's replicas, and knows the leaders of all groups. It is safe for concurrent
+// use, except that Start and Close must not overlap.
+type Node struct {
+	o       Options
+	env     *env.Env
+	leaders [Count]atomic.Pointer[Leader] // written under mu
+	store   store
+
+	timer, writer, notifier *env.Loop
+
+	mu      sync.Mutex // guards the fields below, and the groups; usually released with unlock
+	groups  []*group   // nil before Start
+	closed  bool
+	resigns bool
+	random  *env.Stream
+	members []string
+	peers   []*peer
+	ticks   int
+	changed bool // Options.Changed is due
+
+	writes   []write     // for the write task
+	writing  env.Instant // since when it has been appending, or env.Forever
+	writeErr error       // of its last attempt
+
+	parked    []*proposal // in no log, waiting for a leader
+	forwarded []*proposal // waiting for a leader's answer
+	number    uint64      // of the last forwarded proposal
+
+	serving int        // calls of StateMachine.Serve in progress
+	served  *env.Event // set once the node is closed and there are none
+}
+
+// group is what a node has of a group, whether or not it holds a replica.
+type group struct {
+	n       *Node
+	number  int
+	machine StateMachine
+	task    *env.Loop // the apply task
+
+	placement *Placement  // nil before Place
+	announced env.Instant // when its leader last did
+	previous  string      // the last leader other than this node
+	log       *raftLog    // only the write task replaces it
+	replica   *replica    // nil unless one is running
+	lost      error       // why the log's ID must not be used again
+
+	// Only the apply task changes these, apart from tickDue.
+	leadership *Leadership // the state machine has had Lead but not StepDown
+	tickDue    bool
+	clean      bool        // the state machine is known to be empty
+	err        error       // why the last round failed
+	failing    env.Instant // since when rounds have been failing, or env.Forever
+	working    env.Instant // since when the state machine has been called, or env.Forever
+	syncAt     env.Instant // when the next Sync is due
+}
+
+// New returns a node that does nothing before [Node.Start]. It registers handlers with o.Calls,
+// which must not be serving yet.
+func New(o Options) *Node {
+	o.TailBytes = cmp.Or(o.TailBytes, defaultTailBytes)
+	n := &Node{
+		o: o, env: o.Env, writing: env.Forever, served: o.Env.NewEvent(),
+		timer: o.Env.NewLoop(), writer: o.Env.NewLoop(), notifier: o.Env.NewLoop(),
+	}
+	o.Calls.Handle(wire.OpGroupFrame, rpc.Inline, n.receive)
+	o.Calls.Handle(wire.OpGroupFetch, rpc.Transfers, n.serveFetch)
+	return n
+}
+
+// Start opens or creates the WAL and starts the node's tasks. Replicas run from the first
+// [Node.Place]. Start may be called again only after it has failed.
+func (n *Node) Start() error {
+	logs, err := n.load()
+	if err != nil {
+		return fmt.Errorf("opening the Raft log in %s: %w", DirName, err)
+	}
+	groups := make([]*group, Count)
+	for i := range groups {
+		groups[i] = &group{
+			n: n, number: i, machine: n.o.Machine(i), task: n.env.NewLoop(), log: logs[i],
+			failing: env.Forever, working: env.Forever,
+		}
+	}
+	random := n.env.Stream("groups")
+	n.mu.Lock()
+	n.groups, n.random = groups, random
+	n.number = random.Uint64() >> 1 // so that an answer to the last run's proposal matches none
+	n.mu.Unlock()
+
+	n.writer.Start("group write", n.writeRound)
+	n.notifier.Start("group notify", n.notifyRound)
+	n.timer.Every("group timer", tick, n.tick)
+	for _, g := range groups {
+		g.task.Start("group apply", g.round)
+	}
+	return nil
+}
+
+// Place tells the node the cluster's members, and each group's placement by number. It retains its
+// arguments, which must not be modified. A placement older than the group's last is ignored.
+func (n *Node) Place(members []string, groups []Placement) {
+	n.mu.Lock()
+	defer n.unlock()
+	n.members = members
+	for i, g := range n.groups[:min(len(n.groups), len(groups))] {
+		if g.placement == nil || groups[i].Version > g.placement.Version {
+			g.placement = &groups[i]
+			g.task.Wake()
+		}
+	}
+}
+
+// ID returns the Raft ID of the node's replica of a group, or 0 if it has none. The ID is durable.
+// It has no effect until it appears in the group's placement.
+func (n *Node) ID(group int) uint64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.groups == nil {
+		return 0
+	}
+	g := n.groups[group]
+	if g.placement == nil || g.obsolete() != nil {
+		return 0
+	}
+	return g.log.state.ID
+}
+
+// Leader returns a group's last known leader, even if this node has no replica. It takes no lock.
+func (n *Node) Leader(group int) Leader {
+	if l := n.leaders[group].Load(); l != nil {
+		return *l
+	}
+	return Leader{}
+}
+
+// Status describes a group.
+func (n *Node) Status(group int) Status {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	s := Status{Leader: n.Leader(group)}
+	if n.groups == nil {
+		return s
+	}
+	g := n.groups[group]
+	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
+	if r := g.replica; r != nil {
+		s.Term, s.Commit = r.term, r.committed
+		if r.lead != nil {
+			s.Replicas, s.Version = r.replicas(), g.placement.Version
+			s.Settled = r.settled(s.Replicas)
+		}
+	}
+	return s
+}
+
+// Resign hands over the groups that the node leads, and keeps it from leading again. It reports
+// whether all had another leader by until. It does not wait for a group in which no other voter is
+// current.
+func (n *Node) Resign(until env.Instant) bool {
+	for {
+		waiting, stuck := false, false
+		n.mu.Lock()
+		n.resigns = true
+		for _, g := range n.groups {
+			r := g.replica
+			switch {
+			case r == nil:
+			case r.lead != nil:
+				r.manageHandover()
+				waiting = waiting || r.lead.handover != nil
+				stuck = stuck || r.lead.handover == nil
+			case n.env.Now() < r.handedOver.Add(patience):
+				// The successor may still need this node's vote, and its acknowledgement.
+				waiting = waiting || !n.Leader(g.number).Live
+			}
+		}
+		n.unlock()
+		if !waiting || n.env.Now() >= until {
+			return !waiting && !stuck
+		}
+		n.env.Sleep(tick / 10)
+	}
+}
+
+// Close fails the proposals in progress, stops the node and closes the WAL. State machines that
+// lead are stepped down, and none is called afterwards. Close is idempotent.
+func (n *Node) Close() error {
+	n.mu.Lock()
+	if n.closed {
+		n.mu.Unlock()
+		return nil
+	}
+	n.closed = true
+	groups := n.groups
+	for _, g := range groups {
+		g.stopReplica()
+	}
+	for _, p := range n.parked {
+		p.finish(ErrClosed)
+	}
+	for _, p := range n.forwarded {
+		p.finish(ErrUnknown)
+	}
+	n.parked, n.forwarded = nil, nil
+	if n.serving == 0 {
+		n.served.Set()
+	}
+	n.unlock()
+
+	n.timer.Stop()
+	n.served.Wait()
+	for _, g := range groups {
+		g.task.Stop() // before the write task, for which it may be waiting
+		n.mu.Lock()
+		g.stepDown()
+		n.mu.Unlock()
+	}
+	n.writer.Stop()
+	n.notifier.Stop()
+	if n.store.wal == nil {
+		return nil
+	}
+	return n.store.wal.Close()
+}
+
+// unlock lets Raft act on the proposals made under the mutex, releases it, and sends the frames.
+func (n *Node) unlock() {
+	for _, g := range n.groups {
+		if r := g.replica; r != nil && r.lead != nil && len(r.lead.unstepped) > 0 {
+			r.advance(false)
+		}
+	}
+	posted := make([]string, 0, 8)
+	for _, p := range n.peers {
+		n.post(p)
+		if p.posted {
+			p.posted = false
+			posted = append(posted, p.name)
+		}
+	}
+	n.mu.Unlock()
+	for _, name := range posted {
+		n.o.Calls.Flush(name)
+	}
+}
+
+func (n *Node) emit(e Event) {
+	if n.o.Event != nil {
+		n.o.Event(e)
+	}
+}
+
+func (g *group) emit(kind EventKind, err error) {
+	g.n.emit(Event{Kind: kind, Group: g.number, Term: g.log.state.Term, Err: err})
+}
+
+func (n *Node) noteChange() {
+	n.changed = true
+	n.notifier.Wake()
+}
+
+func (n *Node) notifyRound() env.Instant {
+	n.mu.Lock()
+	changed := n.changed
+	n.changed = false
+	n.mu.Unlock()
+	if changed && n.o.Changed != nil {
+		n.o.Changed()
+	}
+	return env.Forever
+}
+
+// noteLeader records an announcement, unless a later leader is known.
+func (g *group) noteLeader(member string, lineage, term uint64) {
+	n := g.n
+	known := n.Leader(g.number)
+	if cmp.Or(cmp.Compare(lineage, known.Lineage), cmp.Compare(term, known.Term)) < 0 {
+		return
+	}
+	g.announced = n.env.Now()
+	if member != n.o.Self {
+		g.previous = member
+	}
+	if l := (Leader{Member: member, Lineage: lineage, Term: term, Live: true}); l != known {
+		n.leaders[g.number].Store(new(l))
+		n.noteChange()
+		n.retryParked()
+	}
+}
+
+// doubtLeader records that the known leader may have stopped serving.
+func (g *group) doubtLeader() {
+	if l := g.n.Leader(g.number); l.Live {
+		l.Live = false
+		g.n.leaders[g.number].Store(new(l))
+		g.n.noteChange()
+	}
+}
+
+// announce tells every member that this node is serving as the group's leader.
+func (g *group) announce(l *Leadership) {
+	n := g.n
+	g.noteLeader(n.o.Self, l.Lineage, l.Term)
+	for _, member := range n.members {
+		if member != n.o.Self {
+			n.send(member, item{Kind: itemAnnounce, Group: g.number, Lineage: l.Lineage, Term: l.Term})
+		}
+	}
+}
+
+// peer returns the named peer, adding it on first use.
+func (n *Node) peer(name string) *peer {
+	if i := slices.IndexFunc(n.peers, func(p *peer) bool { return p.name == name }); i >= 0 {
+		return n.peers[i]
+	}
+	n.peers = append(n.peers, &peer{name: name})
+	return n.peers[len(n.peers)-1]
+}

@@ -1,0 +1,108 @@
+package group
+
+import (
+	"slices"
+	"time"
+
+	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+)
+
+// frameBytes is the size beyond which a frame takes no further item.
+const frameBytes = 1 << 20
+
+// peer is another member.
+type peer struct {
+	name     string
+	frame    []byte      // being built; empty while the mutex is free
+	item     item        // scratch space
+	forwards []*proposal // in frame
+	posted   bool        // a flush is due
+
+	heard   bool
+	wall    env.Wall    // in its last frame
+	heardAt env.Instant // when that arrived
+}
+
+// send adds an item to the frame for a member.
+func (n *Node) send(member string, it item) {
+	p := n.peer(member)
+	if len(p.frame)+len(it.Data)+sizeOf(it.Message.GetEntries()...) > frameBytes {
+		n.post(p)
+	}
+	if len(p.frame) == 0 {
+		p.frame = wire.Append(p.frame, &frame{Wall: n.env.Wall()})
+	}
+	p.item = it
+	p.frame = wire.Append(p.frame, &p.item)
+	p.item = item{}
+}
+
+// post passes the peer's frame to the transport. Raft makes up for a frame that is lost.
+func (n *Node) post(p *peer) {
+	if len(p.frame) == 0 {
+		return
+	}
+	if n.o.Calls.Post(p.name, wire.OpGroupFrame, p.frame) {
+		p.posted = true
+		n.forwarded = append(n.forwarded, p.forwards...)
+	} else {
+		n.parked = append(n.parked, p.forwards...)
+	}
+	clear(p.forwards)
+	p.frame, p.forwards = p.frame[:0], p.forwards[:0]
+	if cap(p.frame) > maxReused {
+		p.frame = nil
+	}
+}
+
+// receive handles a frame.
+func (n *Node) receive(r *rpc.Request) (wire.Message, error) {
+	var f frame
+	if err := r.Decode(&f); err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	defer n.unlock()
+	if n.groups == nil || n.closed {
+		return nil, nil
+	}
+	p := n.peer(r.Peer)
+	p.heard, p.wall, p.heardAt = true, f.Wall, n.env.Now()
+	for i := range f.Items {
+		it := &f.Items[i]
+		g := n.groups[it.Group]
+		switch it.Kind {
+		case itemRaft:
+			if g.replica != nil {
+				g.replica.receive(r.Peer, it)
+			}
+		case itemAnnounce:
+			g.noteLeader(r.Peer, it.Lineage, it.Term)
+		case itemForward:
+			n.submit(&proposal{g: g, entry: slices.Clone(it.Data), origin: r.Peer, number: it.Number})
+		case itemResult:
+			n.answered(r.Peer, it)
+		}
+	}
+	return nil, nil
+}
+
+// Skew returns how far this node's wall clock is ahead of a member's, going by the member's last
+// frame. It errs high by that frame's latency, so a time that is converted with it errs late. It
+// reports false if no frame has arrived since Start.
+func (n *Node) Skew(member string) (time.Duration, bool) {
+	if member == n.o.Self {
+		return 0, true
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.peer(member)
+	if !p.heard {
+		return 0, false
+	}
+	// The monotonic clock bridges the time since, in which this node's wall clock may have jumped.
+	elapsed := n.env.Now().Sub(p.heardAt)
+	return time.Duration(n.env.Wall()-p.wall) - elapsed, true
+}

@@ -1,0 +1,287 @@
+package group
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"narad/env"
+	"narad/internal/transport/wire"
+)
+
+const (
+	// proposeTimeout bounds the wait for a leader, and then the wait for its answer.
+	proposeTimeout = 5 * time.Second
+	// answerGrace is how long a leader's answer may trail the news that it no longer leads.
+	answerGrace = 3 * tick
+)
+
+// Proposal is an entry to be committed, and the result.
+type Proposal struct {
+	Group int
+	Entry []byte // the node takes ownership
+	// Err is nil once the entry is committed. Otherwise it is one of this package's errors or that
+	// of [StateMachine.Sequence], which comes from another node as a [wire.Error].
+	Err error
+}
+
+// proposal is a Proposal in progress. It is in exactly one of Node.parked, peer.forwards,
+// Node.forwarded and lead.pending.
+type proposal struct {
+	g     *group
+	entry []byte
+
+	// Either a local caller waits for it, or a peer does.
+	call     *call
+	result   *error
+	deadline env.Instant // for finding a leader
+	origin   string
+
+	number   uint64      // of its last forwarding
+	sentTo   Leader      // likewise
+	answerBy env.Instant // likewise
+	index    uint64      // in the leader's log
+}
+
+// call is a call of Propose.
+type call struct {
+	open int // proposals
+	done *env.Event
+}
+
+// Propose passes each entry to its group's leader, and blocks until all have a result. It waits up
+// to 5 s for a leader. Entries may be committed in any order.
+func (n *Node) Propose(batch ...*Proposal) {
+	if len(batch) == 0 {
+		return
+	}
+	c := &call{open: len(batch), done: n.env.NewEvent()}
+	proposals := make([]proposal, len(batch))
+	deadline := n.env.Now().Add(proposeTimeout)
+	n.mu.Lock()
+	for i, b := range batch {
+		p := &proposals[i]
+		*p = proposal{entry: b.Entry, call: c, result: &b.Err, deadline: deadline}
+		switch {
+		case len(b.Entry) > MaxEntry:
+			p.finish(ErrTooLarge)
+		case n.closed:
+			p.finish(ErrClosed)
+		case n.groups == nil:
+			p.finish(ErrNoLeader)
+		default:
+			p.g = n.groups[b.Group]
+			n.submit(p)
+		}
+	}
+	n.unlock()
+	c.done.Wait()
+}
+
+// submit appends, forwards or parks a proposal that is in no log.
+func (n *Node) submit(p *proposal) {
+	g := p.g
+	if l := g.leadership; l != nil && l.accepts() {
+		var err error
+		p.index, err = l.r.propose(p.entry)
+		if err == nil {
+			l.r.lead.pending = append(l.r.lead.pending, p)
+			return
+		}
+		if !errors.Is(err, ErrRetry) {
+			p.finish(err)
+			return
+		}
+	}
+	leader := n.Leader(g.number)
+	switch {
+	case p.call == nil:
+		p.finish(ErrRetry) // its origin looks for the leader
+	case leader.Live && leader.Member != n.o.Self:
+		n.number++
+		p.number, p.sentTo, p.answerBy = n.number, leader, n.env.Now().Add(proposeTimeout)
+		n.send(leader.Member, item{Kind: itemForward, Group: g.number, Number: p.number, Data: p.entry})
+		to := n.peer(leader.Member)
+		to.forwards = append(to.forwards, p)
+	default:
+		n.parked = append(n.parked, p)
+	}
+}
+
+func (n *Node) retryParked() {
+	parked := n.parked
+	n.parked = nil
+	for _, p := range parked {
+		if n.env.Now() >= p.deadline {
+			p.finish(ErrNoLeader)
+		} else {
+			n.submit(p)
+		}
+	}
+}
+
+// finish gives a proposal its result.
+func (p *proposal) finish(err error) {
+	if p.call != nil {
+		*p.result = err
+		p.call.open--
+		if p.call.open == 0 {
+			p.call.done.Set()
+		}
+		return
+	}
+	it := item{Kind: itemResult, Group: p.g.number, Number: p.number}
+	switch {
+	case err == nil:
+		it.Outcome = outcomeCommitted
+	case errors.Is(err, ErrRetry):
+		it.Outcome = outcomeRetry
+	case errors.Is(err, ErrUnknown):
+		it.Outcome = outcomeUnknown
+	default:
+		it.Outcome = outcomeRejected
+		it.Status, it.Data = cmp.Or(wire.StatusOf(err), wire.Failed), []byte(err.Error())
+	}
+	p.g.n.send(p.origin, it)
+}
+
+// answered handles the result of a forwarded proposal.
+func (n *Node) answered(from string, it *item) {
+	i := slices.IndexFunc(n.forwarded, func(p *proposal) bool {
+		return p.number == it.Number && p.sentTo.Member == from
+	})
+	if i < 0 {
+		return
+	}
+	p := n.forwarded[i]
+	n.forwarded = slices.Delete(n.forwarded, i, i+1)
+	switch it.Outcome {
+	case outcomeCommitted:
+		p.finish(nil)
+	case outcomeRetry:
+		n.parked = append(n.parked, p)
+	case outcomeRejected:
+		p.finish(&wire.Error{Status: it.Status, Text: string(it.Data)})
+	case outcomeUnknown:
+		p.finish(ErrUnknown)
+	}
+}
+
+// expireForwarded gives up on answers that are overdue. Their proposals may be in a log, so they
+// cannot be tried again (G1).
+func (n *Node) expireForwarded() {
+	now := n.env.Now()
+	n.forwarded = slices.DeleteFunc(n.forwarded, func(p *proposal) bool {
+		if n.Leader(p.g.number) != p.sentTo {
+			p.answerBy = min(p.answerBy, now.Add(answerGrace))
+		}
+		if now < p.answerBy {
+			return false
+		}
+		p.finish(ErrUnknown)
+		return true
+	})
+}
+
+// propose sequences an entry and gives it the next index. The replica must have a leadership that
+// has not ended, which ensures that Raft takes the entry. Raft sees it before any other input,
+// together with its neighbours, so that they share a message.
+func (r *replica) propose(entry []byte) (index uint64, err error) {
+	if entry, err = r.g.machine.Sequence(entry); err != nil {
+		return 0, err
+	}
+	r.lead.unstepped = append(r.lead.unstepped, &pb.Entry{Data: entry})
+	r.last++
+	return r.last, nil
+}
+
+// Leadership is a state machine's turn as the leader, from Lead to StepDown. It is safe for
+// concurrent use.
+type Leadership struct {
+	Group         int
+	Lineage, Term uint64
+	Previous      string // the last other member known to have led, or ""
+
+	r *replica
+
+	// Guarded by the node's mutex.
+	open    bool // Lead has returned and no handover has begun
+	ended   bool
+	waiters []waiter
+}
+
+type waiter struct {
+	index uint64
+	done  *env.Event
+	err   *error
+}
+
+// accepts reports whether the leadership takes proposals other than its own.
+func (l *Leadership) accepts() bool { return l.open && l.r.g.unfit() == nil }
+
+// Propose appends an entry without waiting for it, and takes ownership of it. It fails with the
+// error of Sequence, with [ErrTooLarge], or for good with [ErrNotLeader]. What is committed of a
+// leadership's entries is a prefix.
+func (l *Leadership) Propose(entry []byte) (index uint64, err error) {
+	n := l.r.g.n
+	n.mu.Lock()
+	defer n.unlock()
+	switch {
+	case l.ended:
+		return 0, ErrNotLeader
+	case len(entry) > MaxEntry:
+		return 0, ErrTooLarge
+	}
+	return l.r.propose(entry)
+}
+
+// Await blocks until the entry that Propose put at index has been applied on this node. It returns
+// [ErrUnknown] if the leadership ends first. A method of the state machine must not call it.
+func (l *Leadership) Await(index uint64) (err error) {
+	g := l.r.g
+	done := g.n.env.NewEvent()
+	g.n.mu.Lock()
+	l.waiters = append(l.waiters, waiter{index, done, &err})
+	l.release()
+	g.n.mu.Unlock()
+	l.Hurry()
+	done.Wait()
+	return err
+}
+
+// release wakes the waiters that have their answer.
+func (l *Leadership) release() {
+	l.waiters = slices.DeleteFunc(l.waiters, func(w waiter) bool {
+		switch {
+		case l.ended: // another leader's entry may have taken the index
+			*w.err = ErrUnknown
+		case w.index > l.r.g.log.applied.Index:
+			return false
+		}
+		w.done.Set()
+		return true
+	})
+}
+
+// end makes the leadership refuse proposals. The apply task then calls StepDown.
+func (l *Leadership) end() {
+	if l.ended {
+		return
+	}
+	g := l.r.g
+	l.open, l.ended = false, true
+	l.release()
+	if g.n.Leader(g.number).Member == g.n.o.Self {
+		g.doubtLeader()
+	}
+	g.task.Wake()
+}
+
+// Hurry has the committed entries applied now rather than at the next tick. It takes no lock.
+func (l *Leadership) Hurry() { l.r.g.task.Wake() }
+
+// Skew is [Node.Skew].
+func (l *Leadership) Skew(member string) (time.Duration, bool) { return l.r.g.n.Skew(member) }

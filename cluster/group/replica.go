@@ -1,0 +1,365 @@
+package group
+
+import (
+	"fmt"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"narad/env"
+)
+
+// Limits on what a leader sends a follower that has not acknowledged it.
+const (
+	messageBytes     = 1 << 20
+	inflightBytes    = 4 << 20
+	inflightMessages = 256
+)
+
+// replica is a running Raft node. It has one ID and one lineage. The node's mutex guards it.
+type replica struct {
+	g           *group
+	id, lineage uint64
+	raw         *raft.RawNode
+	contacts    map[uint64]*contact // by Raft ID
+
+	term        uint64
+	leader      uint64 // the ID of the term's leader, or 0
+	last        uint64 // the last index, including entries that are not durable
+	committed   uint64 // the last index that is both committed and durable here
+	backlog     int    // the size of the entries that are committed but not applied
+	config      config // as of committed
+	configIndex uint64
+	lead        *lead // nil unless Raft has made it the leader
+
+	heard          env.Instant // from a leader
+	campaignAt     env.Instant
+	campaigns      int // since it last heard from a leader
+	reluctantUntil env.Instant
+	handedOver     env.Instant
+
+	damage     error       // why it needs a fill, if the state machine said so
+	repairs    int         // how often it has said so
+	snapshot   *pb.Message // the latest MsgSnap, which Raft has not seen
+	installing bool        // Raft has taken a snapshot, which is not durable yet
+	fills      int         // attempts, to take the sources in turn
+}
+
+// contact is what a replica knows of another.
+type contact struct {
+	member       string
+	heard        env.Instant
+	willing      bool // to lead, as of its last message
+	snapshotSent env.Instant
+}
+
+// lead is the part of a replica that lasts as long as it is the Raft leader.
+type lead struct {
+	first     uint64      // the index of the term's first entry
+	unstepped []*pb.Entry // proposed, but not yet shown to Raft
+	pending   []*proposal // in the log, by index
+	changing  uint64      // the index of the last configuration change proposed
+	advanced  env.Instant // when the commit index last rose or had nowhere to go
+	marks     [2]uint64   // the commit index up to a second ago, and half a second later
+	handover  *handover
+	retryAt   env.Instant // after a failed handover
+}
+
+// storage is Raft's view of a replica's log, which a snapshot replaces.
+type storage struct{ r *replica }
+
+func (s storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
+	return s.r.g.log.Entries(lo, hi, maxSize)
+}
+
+func (s storage) Term(index uint64) (uint64, error) { return s.r.g.log.Term(index) }
+func (s storage) FirstIndex() (uint64, error)       { return s.r.g.log.start + 1, nil }
+func (s storage) LastIndex() (uint64, error)        { return s.r.g.log.last(), nil }
+
+func (s storage) InitialState() (*pb.HardState, *pb.ConfState, error) {
+	l := s.r.g.log
+	hard := &pb.HardState{
+		Term: new(l.state.Term), Vote: new(l.state.Vote), Commit: new(l.knownCommit()),
+	}
+	return hard, l.applied.Config.confState(), nil
+}
+
+func (s storage) Snapshot() (*pb.Snapshot, error) {
+	applied := s.r.g.log.applied
+	if applied.Index < s.r.configIndex { // a new learner ignores a snapshot that does not name it
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
+	}
+	return applied.snapshot(), nil
+}
+
+func (g *group) startReplica() {
+	l := g.log
+	r := &replica{
+		g: g, id: l.state.ID, lineage: l.state.Lineage, contacts: map[uint64]*contact{},
+		term: l.state.Term, last: l.last(), committed: l.applied.Index,
+		heard: g.n.env.Now(), handedOver: env.Again,
+	}
+	r.setConfig(l.applied.Config, l.applied.Index)
+	raw, err := raft.NewRawNode(&raft.Config{
+		ID: r.id, Storage: storage{r}, Applied: l.applied.Index, Logger: quietLogger{},
+		ElectionTick: electionTicks, HeartbeatTick: 1, PreVote: true, CheckQuorum: true,
+		MaxSizePerMsg: messageBytes, MaxInflightMsgs: inflightMessages, MaxInflightBytes: inflightBytes,
+		AsyncStorageWrites: true, StepDownOnRemoval: true,
+		DisableProposalForwarding: true, // the library's forwarding reports no result
+	})
+	mustSucceed(err)
+	r.raw = raw
+	g.replica = r
+
+	// A pre-vote disturbs no leader, so there is no need to wait for silence first.
+	r.campaignAt = r.heard
+	if g.placement.Preferred != g.n.o.Self {
+		r.campaignAt = r.heard.Add(2*tick + r.jitter())
+	}
+	r.advance(false)
+}
+
+// stopReplica stops the group's replica, if it has one. Its writes are still completed.
+func (g *group) stopReplica() {
+	if r := g.replica; r != nil {
+		r.stopLeading()
+		g.replica = nil
+	}
+}
+
+func (r *replica) setConfig(c config, index uint64) {
+	r.config, r.configIndex = c, index
+	for _, other := range c.all() {
+		r.contact(other.ID).member = other.Member
+	}
+}
+
+func (r *replica) contact(id uint64) *contact {
+	c := r.contacts[id]
+	if c == nil {
+		c = &contact{}
+		r.contacts[id] = c
+	}
+	return c
+}
+
+// receive handles a Raft message from a member.
+func (r *replica) receive(member string, it *item) {
+	g, m := r.g, it.Message
+	if m.GetTo() != r.id || it.Lineage != r.lineage {
+		return
+	}
+	now := g.n.env.Now()
+	from := r.contact(m.GetFrom())
+	from.member, from.heard, from.willing = member, now, !it.Reluctant
+
+	kind := m.GetType()
+	fromLeader := kind == pb.MsgApp || kind == pb.MsgHeartbeat || kind == pb.MsgSnap
+	if fromLeader && m.GetTerm() >= r.term {
+		r.postponeCampaign()
+	}
+	switch {
+	case kind == pb.MsgHeartbeat && m.GetTerm() >= r.term && m.GetCommit() > r.last:
+		// A heartbeat commits only what this replica has acknowledged. The WAL cannot tell a corrupt
+		// last write from a torn one, nor an old copy of itself from the current one.
+		g.lost = fmt.Errorf("%w: it ends at %d, but had reached %d", errLogLost, r.last, m.GetCommit())
+		g.stopReplica()
+		g.task.Wake()
+	case kind == pb.MsgSnap && m.GetTerm() >= r.term && r.lacks(positionOf(m.Snapshot)):
+		r.snapshot = m
+		g.task.Wake()
+	case kind == pb.MsgSnap:
+		// Raft would go by its own log, which includes unfinished writes, and might install it.
+		r.step(&pb.Message{
+			Type: pb.MsgApp.Enum(), From: m.From, To: m.To, Term: m.Term,
+			Index: m.Snapshot.Metadata.Index, LogTerm: m.Snapshot.Metadata.Term,
+		})
+	case kind == pb.MsgApp && len(m.Entries) > 0 && g.unfit() != nil: // G7
+	case kind == pb.MsgTimeoutNow && r.reluctant():
+	default:
+		r.step(m)
+	}
+}
+
+// lacks reports whether the replica's log does not lead up to a position.
+func (r *replica) lacks(p position) bool {
+	term, err := r.g.log.Term(p.Index)
+	return p.Index > r.committed && (err != nil || term != p.Term)
+}
+
+// step gives Raft a message and acts on the result.
+func (r *replica) step(m *pb.Message) {
+	r.stepProposals()
+	_ = r.raw.Step(m) // it fails for a response from a replica that has been removed
+	r.advance(m.GetType() == pb.MsgHeartbeatResp || m.GetReject())
+}
+
+func (r *replica) stepProposals() {
+	if r.lead == nil || len(r.lead.unstepped) == 0 {
+		return
+	}
+	entries := r.lead.unstepped
+	r.lead.unstepped = nil
+	mustSucceed(r.raw.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: new(r.id), Entries: entries}))
+}
+
+// advance does all that Raft asks for, without blocking. It must follow every input, so that the
+// replica's fields are never out of date.
+//
+// Raft announces each commit with an empty append to each follower. That would double the number of
+// frames, and the next append or heartbeat says the same. So empty appends are dropped, unless they
+// are probing for the end of a follower's log.
+func (r *replica) advance(probing bool) {
+	for r.stepProposals(); r.raw.HasReady(); r.stepProposals() {
+		ready := r.raw.Ready()
+		if ready.Snapshot != nil {
+			at := positionOf(ready.Snapshot)
+			r.installing, r.last = true, at.Index
+			r.setConfig(at.Config, at.Index)
+		}
+		if len(ready.Entries) > 0 {
+			r.last = ready.Entries[len(ready.Entries)-1].GetIndex()
+		}
+		if ready.SoftState != nil || ready.MustSync {
+			r.noteRole()
+		}
+		for _, m := range ready.Messages {
+			switch {
+			case m.GetTo() == raft.LocalAppendThread:
+				onlyCommit := !ready.MustSync && m.Snapshot == nil && len(m.Responses) == 0
+				if !onlyCommit {
+					r.g.n.enqueue(write{g: r.g, from: r, message: m})
+				}
+			case m.GetTo() == raft.LocalApplyThread:
+				r.commit(m.Entries)
+				for _, response := range m.Responses {
+					mustSucceed(r.raw.Step(response))
+				}
+			case m.GetType() != pb.MsgApp || len(m.Entries) > 0 || probing:
+				r.send(m)
+			}
+		}
+		r.transferIfDrained()
+	}
+}
+
+func (r *replica) send(m *pb.Message) {
+	n, to := r.g.n, r.contact(m.GetTo())
+	if m.GetType() == pb.MsgSnap {
+		to.snapshotSent = n.env.Now()
+	}
+	if to.member == n.o.Self { // a former replica of this node
+		return
+	}
+	n.send(to.member, item{
+		Kind: itemRaft, Group: r.g.number, Lineage: r.lineage, Reluctant: r.reluctant(), Message: m,
+	})
+}
+
+// stored delivers the responses to a write that has become durable.
+func (r *replica) stored(write *pb.Message) {
+	if write.Snapshot != nil {
+		r.installing, r.committed, r.backlog = false, r.g.log.applied.Index, 0
+		r.g.task.Wake()
+	}
+	for _, m := range write.Responses {
+		if m.GetTo() == r.id {
+			r.step(m)
+			continue
+		}
+		if m.GetType() == pb.MsgVoteResp && !m.GetReject() {
+			r.campaignAt = max(r.campaignAt, r.g.n.env.Now().Add(patience/2+r.jitter()))
+		}
+		r.send(m)
+	}
+}
+
+// noteRole follows a change of term, leader or role.
+func (r *replica) noteRole() {
+	s := r.raw.BasicStatus()
+	leads := s.RaftState == raft.StateLeader
+	if s.GetTerm() != r.term || !leads {
+		r.stopLeading()
+	}
+	r.term, r.leader = s.GetTerm(), s.Lead
+	if known := r.g.n.Leader(r.g.number); known.Lineage == r.lineage && known.Term < r.term {
+		r.g.doubtLeader()
+	}
+	if leads && r.lead == nil {
+		r.lead = &lead{first: r.last, advanced: r.g.n.env.Now()}
+	}
+}
+
+func (r *replica) stopLeading() {
+	if r.lead == nil {
+		return
+	}
+	for _, p := range r.lead.pending {
+		p.finish(ErrUnknown)
+	}
+	if r.lead.handover != nil {
+		r.handedOver = r.g.n.env.Now()
+	}
+	r.lead = nil
+	r.postponeCampaign()
+	if l := r.g.leadership; l != nil {
+		l.end()
+	}
+}
+
+// commit takes committed entries from Raft. Configuration changes take effect and proposals succeed
+// here, so that neither waits for the state machine.
+func (r *replica) commit(entries []*pb.Entry) {
+	g := r.g
+	for _, e := range entries {
+		if isChange(e) {
+			change, result, err := decodeChange(e.Data)
+			mustSucceed(err)
+			r.raw.ApplyConfChange(change)
+			r.setConfig(result, e.GetIndex())
+			if !result.Confirmed {
+				g.emit(Reconfigured, nil)
+			}
+		}
+	}
+	r.committed = entries[len(entries)-1].GetIndex()
+	r.backlog += sizeOf(entries...)
+	urgent := r.backlog > eagerBytes
+	if r.lead != nil {
+		r.lead.advanced = g.n.env.Now()
+		done := 0
+		for ; done < len(r.lead.pending) && r.lead.pending[done].index <= r.committed; done++ {
+			r.lead.pending[done].finish(nil)
+		}
+		r.lead.pending = slices.Delete(r.lead.pending, 0, done)
+		l := g.leadership
+		urgent = urgent || l == nil || len(l.waiters) > 0 || l.open && g.machine.Awaited()
+	}
+	if urgent {
+		g.task.Wake()
+	}
+}
+
+// mustSucceed checks the result of a call that can fail only if this package misuses it.
+func mustSucceed(err error) {
+	if err != nil {
+		panic("group: " + err.Error())
+	}
+}
+
+// quietLogger drops the library's log, which events replace, and keeps its panics.
+type quietLogger struct{}
+
+func (quietLogger) Debug(...any)                   {}
+func (quietLogger) Debugf(string, ...any)          {}
+func (quietLogger) Info(...any)                    {}
+func (quietLogger) Infof(string, ...any)           {}
+func (quietLogger) Warning(...any)                 {}
+func (quietLogger) Warningf(string, ...any)        {}
+func (quietLogger) Error(...any)                   {}
+func (quietLogger) Errorf(string, ...any)          {}
+func (quietLogger) Fatal(v ...any)                 { panic(fmt.Sprint(v...)) }
+func (quietLogger) Fatalf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }
+func (quietLogger) Panic(v ...any)                 { panic(fmt.Sprint(v...)) }
+func (quietLogger) Panicf(format string, v ...any) { panic(fmt.Sprintf(format, v...)) }

@@ -1,0 +1,357 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/transport/wire"
+	"narad/wal"
+)
+
+const (
+	checkpointEvery = time.Second
+	// cutsKept is the age of the cut that a checkpoint moves to, in checkpoints. By then a healthy
+	// replica has applied and synced what came before it, so nothing has to be written twice.
+	cutsKept = 3
+	// maxReused is the size of the largest buffer that is kept for reuse.
+	maxReused = 4 << 20
+)
+
+var errLogLost = errors.New("part of the Raft log is lost")
+
+// write is a change to a group's log. It is either Raft's, or one that the apply task waits for.
+type write struct {
+	g *group
+
+	from    *replica
+	message *pb.Message // a MsgStorageAppend
+
+	edit  func(*state)
+	reset bool // drop the entries too
+	done  *env.Event
+
+	result state // after the write
+}
+
+// cut is a place in the WAL, and each group's last index there.
+type cut struct {
+	seq  uint64
+	last [Count]uint64
+}
+
+// store is the WAL, and the state of the write task, which alone uses it.
+type store struct {
+	wal          *wal.Log // nil after a failure, until it is reopened
+	buffer       []byte
+	records      [][]byte // in buffer
+	record       record   // scratch space
+	cuts         []cut    // oldest first
+	checkpointAt env.Instant
+	idle         int // checkpoints since the last write
+}
+
+func (s *store) add(r record) {
+	from := len(s.buffer)
+	s.record = r
+	s.buffer = wire.Append(s.buffer, &s.record)
+	s.records = append(s.records, s.buffer[from:])
+}
+
+func (s *store) addEntries(g *group, entries []*pb.Entry) {
+	for _, e := range entries {
+		s.add(record{Kind: recordEntry, Group: g.number, Entry: e})
+	}
+}
+
+func (n *Node) openWAL() (*wal.Log, error) {
+	if err := n.o.Dir.Mkdir(DirName); err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, err
+	}
+	if err := n.o.Dir.Sync(); err != nil {
+		return nil, err
+	}
+	dir, err := n.o.Dir.OpenDir(DirName)
+	if err != nil {
+		return nil, err
+	}
+	return wal.Open(n.env, dir, n.o.WAL)
+}
+
+// load opens the WAL and returns each group's log. A WAL that has lost a record is set aside: the
+// record may have been any group's vote or entry, so every replica must start again (G6).
+func (n *Node) load() ([]*raftLog, error) {
+	logs, err := n.openAndReplay()
+	if _, corrupt := errors.AsType[*wal.CorruptError](err); !corrupt && !errors.Is(err, errLogLost) {
+		return logs, err
+	}
+	n.emit(Event{Kind: Discarded, Group: -1, Err: err})
+	if err := vfs.RemoveAll(n.o.Dir, LostDirName); err != nil {
+		return nil, err
+	}
+	if err := n.o.Dir.Rename(DirName, LostDirName); err != nil {
+		return nil, err
+	}
+	return n.openAndReplay()
+}
+
+func (n *Node) openAndReplay() ([]*raftLog, error) {
+	w, err := n.openWAL()
+	if err != nil {
+		return nil, err
+	}
+	logs, err := replayWAL(w)
+	if err != nil {
+		w.Close()
+		return nil, err
+	}
+	n.store.wal = w
+	return logs, nil
+}
+
+func replayWAL(w *wal.Log) ([]*raftLog, error) {
+	var replays [Count]replay
+	from, _ := w.Checkpoint()
+	reader := w.NewReader(from)
+	defer reader.Close()
+	for want := from; want < w.Next(); want++ {
+		seq, payload, ok, err := reader.Next()
+		if err != nil {
+			return nil, err
+		}
+		if !ok || seq != want { // the reader skips corrupt records
+			return nil, fmt.Errorf("%w: record %d is corrupt", errLogLost, want)
+		}
+		var r record
+		if err := wire.Decode(payload, &r); err != nil {
+			// Its checksum is right, so this is no damage, and discarding would be the wrong answer.
+			return nil, fmt.Errorf("record %d may be from a newer release: %w", seq, err)
+		}
+		replays[r.Group].add(&r)
+	}
+	logs := make([]*raftLog, Count)
+	for i := range logs {
+		var err error
+		if logs[i], err = replays[i].finish(); err != nil {
+			return nil, fmt.Errorf("%w: group %d: %v", errLogLost, i, err)
+		}
+	}
+	return logs, nil
+}
+
+// save durably changes the group's state, after all of Raft's earlier writes. The caller holds the
+// mutex, which save releases while it waits. It fails only if the node is closing.
+func (g *group) save(reset bool, edit func(*state)) error {
+	n := g.n
+	if n.closed {
+		return ErrClosed
+	}
+	done := n.env.NewEvent()
+	n.enqueue(write{g: g, edit: edit, reset: reset, done: done})
+	n.unlock()
+	done.Wait()
+	n.mu.Lock()
+	if n.closed {
+		return ErrClosed
+	}
+	return nil
+}
+
+func (n *Node) enqueue(w write) {
+	if len(n.writes) == 0 {
+		n.writer.Wake()
+	}
+	n.writes = append(n.writes, w)
+}
+
+// writeRound is a round of the write task.
+func (n *Node) writeRound() env.Instant {
+	s := &n.store
+	n.mu.Lock()
+	writes := n.writes
+	n.writes = nil
+	n.mu.Unlock()
+
+	if len(writes) > 0 {
+		s.idle = 0
+		n.encode(writes)
+		stored := n.appendRecords()
+		n.env.Point("group: appended, not acknowledged")
+		n.mu.Lock()
+		for i := range writes {
+			if stored {
+				writes[i].finish()
+			}
+			if done := writes[i].done; done != nil {
+				done.Set()
+			}
+		}
+		n.unlock()
+	}
+	if now := n.env.Now(); now >= s.checkpointAt {
+		s.checkpointAt = now.Add(checkpointEvery)
+		n.checkpoint()
+	}
+	return s.checkpointAt
+}
+
+// encode turns writes into records. A state precedes its entries, because a crash keeps a prefix of
+// the records, and a log must not be ahead of its term.
+func (n *Node) encode(writes []write) {
+	var states [Count]*state // only this task changes them
+	for i := range writes {
+		w := &writes[i]
+		s := states[w.g.number]
+		if s == nil {
+			s = &w.g.log.state
+		}
+		w.result = *s
+		states[w.g.number] = &w.result
+
+		m := w.message
+		voted := m.GetTerm() != 0 && (m.GetTerm() != s.Term || m.GetVote() != s.Vote)
+		if voted {
+			w.result.Term, w.result.Vote = m.GetTerm(), m.GetVote()
+		}
+		if m.GetSnapshot() != nil {
+			w.result.Base, w.result.NeedsFill = positionOf(m.Snapshot), false
+			w.reset = true
+		}
+		if w.edit != nil {
+			w.edit(&w.result)
+		}
+		switch {
+		case w.reset:
+			n.store.add(record{Kind: recordReset, Group: w.g.number, State: w.result})
+		case voted || w.edit != nil:
+			n.store.add(record{Kind: recordState, Group: w.g.number, State: w.result})
+		}
+		n.store.addEntries(w.g, m.GetEntries())
+	}
+}
+
+// finish shows a durable write to the rest of the node, and releases the responses that had to wait
+// for it (G2).
+func (w *write) finish() {
+	g := w.g
+	if w.reset {
+		g.log = newLog(w.result)
+	}
+	g.log.state = w.result
+	g.log.append(w.message.GetEntries())
+	if w.from != nil && w.from == g.replica {
+		w.from.stored(w.message)
+	}
+}
+
+// appendRecords makes the encoded records durable. Raft cannot take a write back, so it tries until
+// it succeeds or the node closes. Replay is not affected by what a failed attempt leaves behind.
+func (n *Node) appendRecords() bool {
+	s := &n.store
+	defer func() {
+		clear(s.records)
+		s.records, s.buffer = s.records[:0], s.buffer[:0]
+		if cap(s.buffer) > maxReused {
+			s.buffer = nil
+		}
+	}()
+	for {
+		n.mu.Lock()
+		closed := n.closed
+		n.writing = min(n.writing, n.env.Now())
+		n.mu.Unlock()
+		if closed {
+			return false
+		}
+		err := n.tryAppend()
+		n.mu.Lock()
+		if err != nil && n.writeErr == nil {
+			n.emit(Event{Kind: Failing, Group: -1, Err: err})
+		}
+		n.writeErr = err
+		if err == nil {
+			n.writing = env.Forever
+		}
+		n.mu.Unlock()
+		if err == nil {
+			return true
+		}
+		n.env.Sleep(tick)
+	}
+}
+
+func (n *Node) tryAppend() (err error) {
+	s := &n.store
+	if len(s.records) == 0 {
+		return nil
+	}
+	if s.wal == nil {
+		if s.wal, err = n.openWAL(); err != nil {
+			return err
+		}
+	}
+	_, err = s.wal.Append(s.records...)
+	if err != nil && s.wal.Err() != nil { // only reopening ends that
+		s.wal.Close()
+		s.wal = nil
+	}
+	return err
+}
+
+// checkpoint lets the WAL drop what lies before an old cut. It first writes again whatever is still
+// needed from there: each group's state, and the entries of a group that is stuck (G4).
+func (n *Node) checkpoint() {
+	s := &n.store
+	if s.wal == nil {
+		return
+	}
+	var states [Count]state
+	var stuck [Count][]*pb.Entry
+	next := cut{seq: s.wal.Next()}
+	n.mu.Lock()
+	for i, g := range n.groups {
+		l := g.log
+		next.last[i] = l.last()
+		states[i] = l.state
+		states[i].Base = l.synced
+		if l.synced.Index != l.state.Base.Index {
+			s.idle = 0
+		}
+		if len(s.cuts) == cutsKept && l.synced.Index < s.cuts[0].last[i] {
+			stuck[i] = slices.Clone(l.between(l.synced.Index, l.last()))
+		}
+	}
+	n.mu.Unlock()
+	if s.idle > cutsKept {
+		return
+	}
+	s.idle++
+	s.cuts = append(s.cuts, next)
+	if len(s.cuts) <= cutsKept {
+		return
+	}
+
+	for i, g := range n.groups {
+		if states[i].ID != 0 {
+			s.add(record{Kind: recordState, Group: i, State: states[i]})
+			s.addEntries(g, stuck[i])
+		}
+	}
+	if !n.appendRecords() {
+		return
+	}
+	n.mu.Lock()
+	for i, g := range n.groups {
+		g.log.state = states[i]
+	}
+	n.mu.Unlock()
+	n.env.Point("group: bases written, checkpoint not moved")
+	_ = s.wal.SetCheckpoint(s.cuts[0].seq) // the next one makes up for a failure
+	s.cuts = slices.Delete(s.cuts, 0, 1)
+}

@@ -1,0 +1,254 @@
+package group
+
+import (
+	"errors"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"narad/env"
+)
+
+const (
+	// tick is the interval of heartbeats, and of a leader's applying.
+	tick = 100 * time.Millisecond
+	// followerTicks is the interval of a follower's applying, which only has to keep up.
+	followerTicks = 5
+	// patience is how long a replica may be silent or failing before others act.
+	electionTicks = 10
+	patience      = electionTicks * tick
+	// stallTimeout is how long a write, a call of the state machine or a commit may take.
+	stallTimeout = 5 * time.Second
+	// handoverTimeout bounds the pause of a handover that does not succeed, and handoverBackoff
+	// spaces such pauses.
+	handoverTimeout = 2 * time.Second
+	handoverBackoff = 5 * time.Second
+
+	// Committed entries are applied at once from eagerBytes, and hold up new ones from maxBacklog.
+	eagerBytes = 4 << 20
+	maxBacklog = 64 << 20
+)
+
+var (
+	errWriteStalled = errors.New("a write to the Raft log is taking too long")
+	errApplyStalled = errors.New("applying the Raft log is taking too long")
+	errBacklog      = errors.New("too many committed entries wait to be applied")
+	errNeedsFill    = errors.New("the replica is being filled from another")
+)
+
+func (n *Node) tick() {
+	n.mu.Lock()
+	defer n.unlock()
+	if n.closed {
+		return
+	}
+	n.ticks++
+	for _, g := range n.groups {
+		if r := g.replica; r != nil && r.lead != nil {
+			r.tickLeader()
+		} else if r != nil {
+			r.tickFollower()
+		}
+		if l := g.leadership; l != nil && l.open {
+			g.announce(l)
+			g.tickDue = true
+		}
+		if n.env.Now() > g.announced.Add(patience) {
+			g.doubtLeader()
+		}
+		leads := g.replica != nil && g.replica.lead != nil
+		if leads || g.err != nil || (n.ticks+g.number)%followerTicks == 0 {
+			g.task.Wake()
+		}
+	}
+	n.expireForwarded()
+	n.retryParked()
+}
+
+// unfit returns why the group's replica cannot take more entries, or nil (G7).
+func (g *group) unfit() error {
+	n, r := g.n, g.replica
+	now := n.env.Now()
+	switch {
+	case n.writeErr != nil:
+		return n.writeErr
+	case now > n.writing.Add(stallTimeout):
+		return errWriteStalled
+	case r != nil && r.damage != nil:
+		return r.damage
+	case now > g.failing.Add(patience):
+		return g.err
+	case g.log.state.NeedsFill:
+		return errNeedsFill
+	case now > g.working.Add(stallTimeout):
+		return errApplyStalled
+	case r != nil && r.backlog > maxBacklog:
+		return errBacklog
+	}
+	return nil
+}
+
+// reluctant reports whether the replica should not be handed the leadership.
+func (r *replica) reluctant() bool {
+	n := r.g.n
+	return n.resigns || n.env.Now() < r.reluctantUntil || r.g.unfit() != nil
+}
+
+// jitter returns a random delay that separates candidates. It widens if elections keep failing, as
+// they do on disks that take longer than that to store a vote.
+func (r *replica) jitter() time.Duration {
+	spread := 3 * tick << min(r.campaigns/2, 2)
+	return time.Duration(r.g.n.random.IntN(int(spread)))
+}
+
+func (r *replica) postponeCampaign() {
+	r.heard, r.campaignAt, r.campaigns = r.g.n.env.Now(), env.Forever, 0
+}
+
+// tickFollower stands in for the library's election timer (G9).
+func (r *replica) tickFollower() {
+	now := r.g.n.env.Now()
+	if now >= r.heard.Add(patience) {
+		if r.campaignAt == env.Forever {
+			r.campaignAt = now.Add(r.jitter()) // at least a tick later, when the others are ready too
+		}
+		if r.leader != 0 {
+			_ = r.raw.ForgetLeader() // without ticks, it would ignore candidates for ever
+		}
+	}
+	if now >= r.campaignAt && !r.g.n.resigns && r.g.unfit() == nil {
+		r.campaigns++
+		r.campaignAt = now.Add(2*tick + r.jitter())
+		_ = r.raw.Campaign()
+	}
+	r.advance(false)
+}
+
+func (r *replica) tickLeader() {
+	r.stepProposals()
+	r.raw.Tick()
+	r.advance(false)
+	if r.lead == nil {
+		return
+	}
+	now := r.g.n.env.Now()
+	if r.committed == r.last {
+		r.lead.advanced = now
+	}
+	if now > r.lead.advanced.Add(stallTimeout) { // the followers respond, but take no entries
+		r.abdicate()
+		return
+	}
+	if r.g.n.ticks%(electionTicks/2) == 0 {
+		r.lead.marks = [2]uint64{r.lead.marks[1], r.committed}
+	}
+
+	// Raft waits for ever for the answer to a snapshot. Repeating one is cheap, and gives a replica
+	// that has just been filled a recent position for its next round.
+	var overdue []uint64
+	r.raw.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		if p.State == tracker.StateSnapshot && now > r.contact(id).snapshotSent.Add(patience/2) {
+			overdue = append(overdue, id)
+		}
+	})
+	for _, id := range overdue {
+		r.raw.ReportSnapshot(id, raft.SnapshotFailure)
+	}
+	r.reconfigure()
+	r.manageHandover()
+}
+
+// abdicate makes a leader a follower. The library has no call for that, but its leader steps down
+// within two election timeouts of hearing from nobody.
+func (r *replica) abdicate() {
+	r.stepProposals()
+	for r.raw.BasicStatus().RaftState == raft.StateLeader {
+		if len(r.config.Voters) == 1 {
+			return // it is its own quorum
+		}
+		r.raw.Tick()
+	}
+	r.reluctantUntil = r.g.n.env.Now().Add(handoverBackoff)
+	r.advance(false)
+}
+
+// handover is a transfer of leadership that undoes nothing. The leader stops taking proposals, has
+// the state machine seal, waits until its whole log is committed, and only then tells Raft.
+type handover struct {
+	to          uint64
+	deadline    env.Instant
+	transferred bool
+}
+
+// manageHandover begins a handover if one is called for, and ends one that takes too long.
+func (r *replica) manageHandover() {
+	g := r.g
+	now := g.n.env.Now()
+	// A full backlog only slows the proposers. Another leader would have as much to apply.
+	err := g.unfit()
+	unfit := err != nil && !errors.Is(err, errBacklog)
+	if h := r.lead.handover; h != nil {
+		if now < h.deadline {
+			return
+		}
+		r.lead.handover, r.lead.retryAt = nil, now.Add(handoverBackoff)
+		if l := g.leadership; l != nil {
+			l.end()
+		}
+		if unfit {
+			r.abdicate()
+		}
+		return
+	}
+
+	to := r.successor(unfit)
+	switch {
+	case unfit && (to == 0 || g.n.writeErr != nil || errors.Is(err, errWriteStalled)):
+		r.abdicate()
+	case to != 0 && (unfit || now >= r.lead.retryAt):
+		r.lead.handover = &handover{to: to, deadline: now.Add(handoverTimeout)}
+		g.emit(HandingOver, err)
+		if l := g.leadership; l != nil {
+			l.open = false
+		}
+		g.task.Wake()
+	}
+}
+
+// successor returns the replica to hand over to, or 0 to stay.
+func (r *replica) successor(unfit bool) uint64 {
+	g, p := r.g, r.g.placement
+	// Following an older placement than the successor's, this replica would get the group back.
+	upToDate := r.config.Version == p.Version
+	unwanted := upToDate && !hasID(p.Wanted, r.id)
+	mustGo := unfit || g.n.resigns || g.n.env.Now() < r.reluctantUntil
+	if !mustGo && !unwanted && (p.Preferred == "" || p.Preferred == g.n.o.Self) {
+		return 0
+	}
+	var best uint64
+	for _, s := range r.replicas() {
+		wanted := hasID(p.Wanted, s.ID)
+		switch {
+		case s.ID == r.id || !s.Voter || !s.Current:
+		case s.Member == p.Preferred && wanted && (upToDate || mustGo):
+			return s.ID
+		case wanted && (unwanted || mustGo), mustGo && best == 0:
+			best = s.ID
+		}
+	}
+	return best
+}
+
+// transferIfDrained completes a handover once nothing is left that it could undo.
+func (r *replica) transferIfDrained() {
+	if r.lead == nil || r.lead.handover == nil {
+		return
+	}
+	h := r.lead.handover
+	if !h.transferred && r.g.leadership == nil && r.committed == r.last {
+		h.transferred = true
+		_ = r.raw.Step(&pb.Message{Type: pb.MsgTransferLeader.Enum(), From: new(h.to)})
+	}
+}
