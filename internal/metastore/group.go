@@ -14,10 +14,11 @@ const (
 	ReplicationFactor = 3
 )
 
-// Group operations. Each names the revision of the group that it was planned for.
+// Group operations.
 const (
+	opReportSeats = "report-seats"
+	// These name the revision of the group that they were planned for, and fail in any other.
 	opReplaceSeat = "replace-seat"
-	opRenewSeat   = "renew-seat"
 	opConverged   = "group-converged"
 	opPrefer      = "prefer-leader"
 )
@@ -33,9 +34,12 @@ var (
 type Seat struct {
 	Member string `json:"member"`
 	Volume string `json:"volume"`
-	// ID is the replica's Raft ID. A group never reuses one: a replica that has lost anything comes
-	// back as a stranger, so that nobody relies on what it once acknowledged.
-	ID uint64 `json:"id"`
+	// ID is the Raft ID that the replica has reported, or 0. A replica that has lost its log draws a
+	// new one, so that nobody relies on what it once acknowledged.
+	ID uint64 `json:"id,omitempty"`
+	// Since is the revision in which the volume got the seat. A replica that is older is left over
+	// from an earlier seat, or comes from a backup, and must start again.
+	Since uint64 `json:"since"`
 }
 
 // Group says where the replicas of a Raft group should be. The group's own log has the
@@ -43,11 +47,13 @@ type Seat struct {
 // in a state.
 type Group struct {
 	Number int `json:"number"`
-	// Revision grows with each change to Seats.
+	// Revision grows with each change.
 	Revision uint64 `json:"revision"`
-	// Founders are the Raft IDs of the group's first configuration.
-	Founders []uint64 `json:"founders"`
-	Seats    []Seat   `json:"seats"`
+	// Founders is the first configuration of the current lineage. It is empty until every seat has an
+	// ID. A recovery starts another lineage.
+	Founders []Seat `json:"founders,omitempty"`
+	Lineage  uint64 `json:"lineage,omitempty"`
+	Seats    []Seat `json:"seats"`
 	// Leaving lists intact replicas that are being replaced. They take part until the group has
 	// converged. A Raft ID in neither list is lost.
 	Leaving []Seat `json:"leaving,omitempty"`
@@ -55,7 +61,6 @@ type Group struct {
 	Converging bool `json:"converging,omitempty"`
 	// Preferred is the member in Seats that should lead.
 	Preferred string `json:"preferred"`
-	LastID    uint64 `json:"last_id"` // the highest Raft ID ever given out
 }
 
 // Leader is what a node knows about the leader of a group. The zero value means nothing.
@@ -69,10 +74,13 @@ type Leaders [Groups + 1]Leader
 
 // groupStep is the argument of a group operation.
 type groupStep struct {
-	Number   int    `json:"number"`
-	Revision uint64 `json:"revision"`
-	ID       uint64 `json:"id,omitempty"`
-	Member   string `json:"member,omitempty"`
+	Number   int    `json:"number,omitempty"`
+	Revision uint64 `json:"revision,omitempty"`
+	From     string `json:"from,omitempty"` // member IDs
+	To       string `json:"to,omitempty"`
+
+	Volume string   `json:"volume,omitempty"`
+	IDs    []uint64 `json:"ids,omitempty"` // one for each group
 }
 
 // Replicated reports whether the topic's partitions belong to groups.
@@ -193,107 +201,179 @@ func (s *State) foundGroups() error {
 			ErrReplication, ReplicationFactor, max(len(members), 1))
 	}
 	for i := range Groups {
-		g := &Group{Number: i + 1, Revision: 1, Preferred: members[i%len(members)].ID}
+		g := &Group{Number: i + 1, Revision: 1, Converging: true}
 		for k := range ReplicationFactor {
-			seat := g.newSeat(members[(i+k)%len(members)])
-			g.Seats = append(g.Seats, seat)
-			g.Founders = append(g.Founders, seat.ID)
+			m := members[(i+k)%len(members)]
+			g.Seats = append(g.Seats, Seat{Member: m.ID, Volume: m.Volume, Since: g.Revision})
 		}
+		g.Preferred = g.Seats[0].Member
 		s.groups = append(s.groups, g)
 	}
 	return nil
 }
 
-func (g *Group) newSeat(m Member) Seat {
-	g.LastID++
-	return Seat{Member: m.ID, Volume: m.Volume, ID: g.LastID}
-}
-
-// editGroup replaces a group with a copy, which it returns for modification.
+// editGroup replaces a group with its next revision, which it returns for modification.
 func (s *State) editGroup(number int) *Group {
 	g := *s.Group(number)
+	g.Revision++
 	g.Seats, g.Leaving = slices.Clone(g.Seats), slices.Clone(g.Leaving)
 	s.groups = slices.Clone(s.groups)
 	s.groups[number-1] = &g
 	return &g
 }
 
-// renew declares a member's replica lost. Unless it was leaving, it starts again with a new ID.
-func (g *Group) renew(m Member) {
-	isMember := func(s Seat) bool { return s.Member == m.ID }
-	g.Leaving = slices.DeleteFunc(g.Leaving, isMember)
-	if at := slices.IndexFunc(g.Seats, isMember); at >= 0 {
-		g.Seats[at] = g.newSeat(m)
+// reseat replaces the replica of a member, whose previous one is lost. A leaving member is not
+// given another.
+func (g *Group) reseat(seat Seat) {
+	sameMember := func(s Seat) bool { return s.Member == seat.Member }
+	g.Leaving = slices.DeleteFunc(g.Leaving, sameMember)
+	if at := slices.IndexFunc(g.Seats, sameMember); at >= 0 {
+		g.Seats[at] = seat
 	}
-	g.Revision++
 	g.Converging = true
+
+	unreported := func(s Seat) bool { return s.ID == 0 }
+	if len(g.Founders) == 0 && !slices.ContainsFunc(g.Seats, unreported) {
+		g.Founders = slices.Clone(g.Seats)
+		g.Lineage++
+	}
 }
 
-// renewSeats renews every seat of a member that has a new volume.
+// renewSeats moves the seats of a member to its new volume.
 func (s *State) renewSeats(m Member) {
 	for _, g := range s.groups {
-		if _, seated := g.SeatOf(m.ID); seated {
-			s.editGroup(g.Number).renew(m)
+		if seat, seated := g.SeatOf(m.ID); seated && seat.Volume != m.Volume {
+			g = s.editGroup(g.Number)
+			g.reseat(Seat{Member: m.ID, Volume: m.Volume, Since: g.Revision})
 		}
 	}
 }
 
-func (g *Group) step(op string, id uint64, member string) Change {
-	return Change{Op: op, Group: &groupStep{g.Number, g.Revision, id, member}}
+// ReportSeats returns a plan that records the Raft IDs of a volume's replicas. ids has one for each
+// group, in order, which is 0 if the volume has no replica.
+func ReportSeats(volume string, ids []uint64) Plan {
+	return func(s *State) (Change, error) {
+		for i, g := range s.groups {
+			if g.lacksID(volume, ids[i]) {
+				return Change{Op: opReportSeats, Group: &groupStep{Volume: volume, IDs: ids}}, nil
+			}
+		}
+		return Change{}, nil
+	}
 }
 
-// Replace returns a change that gives the seat with a Raft ID to another member. Errors:
-// ErrGroupChanged, ErrNoReceiver.
-func (g *Group) Replace(id uint64, member string) Change { return g.step(opReplaceSeat, id, member) }
+// lacksID reports whether a volume has a seat that does not show the ID of its replica.
+func (g *Group) lacksID(volume string, id uint64) bool {
+	seat, seated := g.SeatOn(volume)
+	return seated && id != 0 && id != seat.ID
+}
 
-// Renew returns a change that declares the replica with a Raft ID lost, and has its volume start
-// again. Error: ErrGroupChanged.
-func (g *Group) Renew(id uint64) Change { return g.step(opRenewSeat, id, "") }
+func (s *State) reportSeats(c *Change) error {
+	if c.Group == nil || len(c.Group.IDs) != len(s.groups) {
+		return fmt.Errorf("%w: %s needs an ID for each group", ErrInvalid, c.Op)
+	}
+	for i, g := range s.groups {
+		if id := c.Group.IDs[i]; g.lacksID(c.Group.Volume, id) {
+			seat, _ := g.SeatOn(c.Group.Volume)
+			seat.ID = id
+			s.editGroup(g.Number).reseat(seat)
+		}
+	}
+	return nil
+}
+
+func (g *Group) step(op, from, to string) Change {
+	return Change{Op: op, Group: &groupStep{Number: g.Number, Revision: g.Revision, From: from, To: to}}
+}
+
+// Replace returns a change that gives one member's seat to another. Errors: ErrGroupChanged,
+// ErrNoReceiver.
+func (g *Group) Replace(from, to string) Change { return g.step(opReplaceSeat, from, to) }
 
 // Converged returns a change that records that the group's voters are exactly its seats, which
 // releases the leaving ones. Error: ErrGroupChanged.
-func (g *Group) Converged() Change { return g.step(opConverged, 0, "") }
+func (g *Group) Converged() Change { return g.step(opConverged, "", "") }
 
 // Prefer returns a change that sets the preferred leader. Error: ErrGroupChanged.
-func (g *Group) Prefer(member string) Change { return g.step(opPrefer, 0, member) }
+func (g *Group) Prefer(member string) Change { return g.step(opPrefer, "", member) }
 
-// stepGroup applies a group operation.
+// stepGroup applies an operation on one group.
 func (s *State) stepGroup(c *Change) error {
 	step := c.Group
 	if step == nil || s.Group(step.Number) == nil {
 		return fmt.Errorf("%w: %s is missing its group", ErrInvalid, c.Op)
 	}
-	g := s.editGroup(step.Number)
-	seat, seated := g.find(func(s Seat) bool { return s.ID == step.ID })
-	switch {
-	case g.Revision != step.Revision:
+	if s.Group(step.Number).Revision != step.Revision {
 		return ErrGroupChanged
+	}
+	switch g := s.editGroup(step.Number); {
 	case c.Op == opConverged:
 		g.Leaving, g.Converging = nil, false
-	case c.Op == opPrefer && g.Wants(step.Member):
-		g.Preferred = step.Member
-	case c.Op == opRenewSeat && seated:
-		g.renew(Member{ID: seat.Member, Volume: seat.Volume})
-	case c.Op == opReplaceSeat && g.Wants(seat.Member):
-		to, found := s.Member(step.Member)
+	case c.Op == opPrefer && g.Wants(step.To):
+		g.Preferred = step.To
+	case c.Op == opReplaceSeat && g.Wants(step.From):
+		to, found := s.Member(step.To)
 		if _, taken := g.SeatOf(to.ID); !found || !to.Receives() || taken {
-			return fmt.Errorf("member %q: %w", step.Member, ErrNoReceiver)
+			return fmt.Errorf("member %q: %w", step.To, ErrNoReceiver)
 		}
-		g.replace(seat, to)
+		g.replace(step.From, to)
 	default:
 		return ErrGroupChanged
 	}
 	return nil
 }
 
-func (g *Group) replace(old Seat, to Member) {
-	g.Seats[slices.Index(g.Seats, old)] = g.newSeat(to)
-	g.Leaving = append(g.Leaving, old)
-	if g.Preferred == old.Member {
+func (g *Group) replace(from string, to Member) {
+	old, _ := g.SeatOf(from)
+	g.Seats[slices.Index(g.Seats, old)] = Seat{Member: to.ID, Volume: to.Volume, Since: g.Revision}
+	if old.ID != 0 {
+		g.Leaving = append(g.Leaving, old)
+	}
+	if g.Preferred == from {
 		g.Preferred = to.ID
 	}
-	g.Revision++
 	g.Converging = true
+}
+
+// Refounded returns the state in which a member, which is about to get a new volume, is the only
+// founder of each group. It is for a recovery at nowMs (Unix milliseconds). The other replicas count
+// as lost. The error wraps ErrReplication if a partition has no replica on that member.
+func (s *State) Refounded(member, volume string, nowMs int64) (*State, error) {
+	next := *s
+	for _, before := range s.groups {
+		g := next.editGroup(before.Number)
+		// The lost cluster may have gone further than s; see Recovered.
+		g.Revision += uint64(max(nowMs, recoveryGap))
+		g.Lineage += uint64(max(nowMs, recoveryGap))
+		g.Founders, g.Leaving, g.Converging = nil, nil, true
+		for i := range g.Seats {
+			g.Seats[i].ID, g.Seats[i].Since = 0, g.Revision
+		}
+
+		survivor, _ := before.SeatOf(member)
+		if survivor.ID == 0 || len(before.Founders) == 0 {
+			if topic, used := s.topicIn(g.Number); used && len(before.Founders) > 0 {
+				return nil, fmt.Errorf("%w: %s has no replica of some partitions of %s; recover a node "+
+					"that has them all, or restore the lost nodes", ErrReplication, member, topic)
+			}
+			continue // it holds nothing, and is founded afresh
+		}
+		survivor.Volume = volume
+		at := slices.IndexFunc(g.Seats, func(s Seat) bool { return s.Member == member })
+		g.Seats[max(at, 0)] = survivor // one that was leaving stays after all
+		g.Founders, g.Preferred = []Seat{survivor}, member
+	}
+	return &next, nil
+}
+
+// topicIn returns the name of a topic that has a partition in a group.
+func (s *State) topicIn(group int) (name string, found bool) {
+	for _, e := range s.entries {
+		if slices.ContainsFunc(e.Assignments, func(a Assignment) bool { return a.Group == group }) {
+			return e.Name, true
+		}
+	}
+	return "", false
 }
 
 // checkGroups validates the groups of a loaded state.

@@ -64,7 +64,9 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelMoves, (*State).stepMove}
 	case opCreateKey, opReencryptKey, opDeleteKey:
 		return wideChange{LevelSQS, (*State).changeAccessKey}
-	case opReplaceSeat, opRenewSeat, opConverged, opPrefer:
+	case opReportSeats:
+		return wideChange{LevelReplicas, (*State).reportSeats}
+	case opReplaceSeat, opConverged, opPrefer:
 		return wideChange{LevelReplicas, (*State).stepGroup}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}

@@ -93,11 +93,14 @@ func (p Placement) EverMoved() bool {
 	return slices.ContainsFunc(p.assignments, func(a Assignment) bool { return a.Epoch > 1 })
 }
 
-// Generation returns a number that grows whenever a partition is added or enters a new epoch.
-// Starting a move does not change it.
+// Generation returns a number that grows whenever a partition is added, enters a new epoch, or
+// may have left a volume of its group. Starting a move does not change it.
 func (p Placement) Generation() (sum uint64) {
 	for _, a := range p.assignments {
 		sum += a.Epoch
+		if a.Replicated() {
+			sum += p.state.Group(a.Group).Revision
+		}
 	}
 	return sum
 }

@@ -113,8 +113,10 @@ func Recover(dataDir string) (kept Summary, err error) {
 			return initialState{}, errors.New("the volume has no metadata: recover another node")
 		}
 		old, _ := kept.configuration.ofNode(kept.Node)
-		state := kept.state.Recovered(time.Now().UnixMilli())
-		return firstServer(kept.configuration.cluster(), kept.Node, addrOf(old), state), nil
+		nowMs := time.Now().UnixMilli()
+		first := firstServer(kept.configuration.cluster(), kept.Node, addrOf(old), nil)
+		first.state, err = kept.state.Recovered(nowMs).Refounded(kept.Node, first.volume.Name, nowMs)
+		return first, err
 	})
 	return kept, err
 }
