@@ -62,8 +62,10 @@ func (n *Node) unconfirmedOwners(topic string) []string {
 	placement := state.Placement(topic)
 	var rest []string
 	for p := range int32(placement.Len()) {
-		if owner, _ := placement.Owner(p); owner != "" && !slices.Contains(rest, owner) {
-			rest = append(rest, owner)
+		for _, id := range mayServe(state, placement.Of(p)) {
+			if !slices.Contains(rest, id) {
+				rest = append(rest, id)
+			}
 		}
 	}
 	if n.Engine.AwaitApplied(version, n.env.Now().Add(followWait)) {
@@ -79,4 +81,15 @@ func (n *Node) unconfirmedOwners(topic string) []string {
 	}
 	slices.Sort(rest)
 	return rest
+}
+
+// mayServe returns the members that can serve a partition without a change to the metastore.
+func mayServe(s *metastore.State, a metastore.Assignment) (ids []string) {
+	if !a.Replicated() {
+		return []string{a.Owner}
+	}
+	for _, seat := range s.Group(a.Group).Holders() {
+		ids = append(ids, seat.Member)
+	}
+	return ids
 }

@@ -223,6 +223,8 @@ func (l *leftover) removeOrQuarantine() error {
 		return l.remove()
 	case l.Kind == topicdir.Quarantined, !found:
 		return nil
+	case a.Replicated(): // the group has converged without this copy
+		return l.discard()
 	case l.Kind != topicdir.Incoming: // no move needs an old copy
 	case a.MovingTo(me) && a.Epoch == l.Epoch: // the move is in progress
 		return nil
@@ -268,8 +270,12 @@ func (l *leftover) reingestAndDispose(common int64, a metastore.Assignment) erro
 		// The owner lacks records although the metastore shows no takeover, so trust none of them.
 		return l.reingestAndDispose(0, a)
 	}
+	return l.discard()
+}
 
-	// Rename first, so that a half-removed copy is not taken for a damaged one after a crash.
+// discard removes the copy. It renames it first, so that a half-removed copy is not taken for a
+// damaged one after a crash.
+func (l *leftover) discard() error {
 	if err := l.become(topicdir.Spare); err != nil {
 		return err
 	}

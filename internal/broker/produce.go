@@ -92,6 +92,7 @@ func (c *Call) prepare() error {
 	if err != nil {
 		return err
 	}
+	c.leaveRoundFor(&t)
 
 	if len(m.Payload) > 0 { // the engine rejects empty payloads
 		if err := c.TakeCPU(len(m.Payload)); err != nil {
@@ -109,6 +110,14 @@ func (c *Call) prepare() error {
 	c.produce.single[0] = m
 	c.produce.prepared = c.produce.single[:]
 	return nil
+}
+
+// leaveRoundFor keeps a produce to a replicated topic out of the front's shared round. It waits for
+// peers, and a group without a leader must not hold up the other requests.
+func (c *Call) leaveRoundFor(t *metastore.Topic) {
+	if t.Replicated() {
+		c.client.Detach()
+	}
 }
 
 // FinishProduce is the second half of [Call.Produce]. It stores the message unless StoreGroup has,
@@ -252,6 +261,7 @@ func (c *Call) prepareBatch() error {
 	if err != nil {
 		return err
 	}
+	c.leaveRoundFor(&t)
 
 	for i := range messages {
 		m := &messages[i]
