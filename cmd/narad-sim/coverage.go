@@ -55,7 +55,7 @@ func goalTable(reached map[string]int, scope check.Scope) string {
 
 	var others []string
 	for _, name := range slices.Sorted(maps.Keys(reached)) {
-		if !check.IsGoal(name) {
+		if !check.IsGoal(name) && !strings.HasPrefix(name, workload.UseGoal) {
 			others = append(others, fmt.Sprintf("%s %d", name, reached[name]))
 		}
 	}
@@ -218,9 +218,34 @@ func pairTable(s workload.Summary) string {
 	return strings.Replace(b.String(), "\n\n", "\n", 1) + "\n"
 }
 
-func ids(goals []check.Goal) (list []string) {
-	for _, g := range goals {
+// missedGoals lists the goals that a campaign has not reached. The node profile must also use the
+// engine's whole API.
+func missedGoals(reached map[string]int, scope check.Scope) (list []string) {
+	for _, g := range check.Unreached(reached, scope) {
 		list = append(list, g.ID)
 	}
+	if scope == check.OneNode {
+		list = append(list, workload.Unused(reached)...)
+	}
 	return list
+}
+
+// usageTable shows how many seeds used each method and request field of the engine.
+func usageTable(reached map[string]int) string {
+	var b strings.Builder
+	b.WriteString("\nengine methods and request fields: seeds that used each")
+	last := ""
+	for _, name := range workload.API() {
+		owner, member, _ := strings.Cut(name, ".")
+		if owner != last {
+			fmt.Fprintf(&b, "\n  %s:", owner)
+			last = owner
+		}
+		if n := reached[workload.UseGoal+name]; n > 0 {
+			fmt.Fprintf(&b, " %s %d", member, n)
+		} else {
+			fmt.Fprintf(&b, " %s NEVER", member)
+		}
+	}
+	return b.String() + "\n"
 }

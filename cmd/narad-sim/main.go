@@ -32,7 +32,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"narad/sim/check"
 	"narad/sim/mutants"
 	"narad/sim/report"
 	"narad/sim/workload"
@@ -254,7 +253,7 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 	// Only a whole campaign can be expected to reach every goal.
 	var missed []string
 	if !s.Stopped && f.shard.Of == 0 && goalsRequired(f.goals, f.campaign) {
-		missed = ids(check.Unreached(s.Total.Goals, scopeOf(f.campaign)))
+		missed = missedGoals(s.Total.Goals, scopeOf(f.campaign))
 	}
 	v := campaignVerdict(s, f.campaign, missed)
 	switch {
@@ -269,6 +268,7 @@ func summarize(f flags, s workload.Summary, hashes []string) int {
 		fmt.Print(
 			table(s, f.campaign),
 			goalTable(s.Total.Goals, scopeOf(f.campaign)),
+			usageTable(s.Total.Goals),
 			faultTable(s.Total.Stats),
 			pointTable(s.Total.Stats),
 			excuseTable(s.Total),

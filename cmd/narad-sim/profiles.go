@@ -12,7 +12,7 @@ var profiles = []struct {
 	name workload.Profile
 	what string
 }{
-	{workload.NodeProfile, "one node; each seed borrows from the single-node profiles"},
+	{workload.NodeProfile, "one node; each seed combines single-node profiles and features"},
 	{workload.ClusterProfile, "three to five nodes, network partitions and partition moves"},
 	{workload.TrackedProfile, "node, with delays, retries and dead letters in every seed"},
 	{workload.TrackedClusterProfile, "cluster, with the same"},

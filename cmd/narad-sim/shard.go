@@ -332,7 +332,7 @@ func mergeShards(shards map[int]*shardFile) *shardFile {
 
 	// An incomplete campaign is expected to miss goals, so it reports only what is incomplete.
 	scope := scopeOf(workload.Campaign{Profile: all.Campaign.Profile})
-	missed := ids(check.Unreached(all.Goals, scope))
+	missed := missedGoals(all.Goals, scope)
 	if all.Campaign.Goals && len(all.Problems) == 0 && len(missed) > 0 {
 		all.Problems = append(all.Problems, "goals never reached: "+strings.Join(missed, ", "))
 	}

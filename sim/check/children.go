@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"time"
 
 	"narad/cluster/fanout"
 	"narad/cluster/move"
@@ -22,6 +23,7 @@ type Children struct {
 	children  map[string]*childShadow
 	last      map[stream]uint64
 	visibleAt map[*Copy]env.Instant // true time at which each parent record became visible
+	stampedAt map[*Copy]env.Instant // and, no later than that, at which it got its commit time
 	// A promoted copy may repeat records. A dead node may deliver old messages after an attach.
 	promoted, died bool
 	moved          bool // a parent partition has moved
@@ -59,6 +61,7 @@ func NewChildren(nodes *Nodes, parent string, names []string) *Children {
 		last:     map[stream]uint64{},
 	}
 	c.visibleAt = map[*Copy]env.Instant{}
+	c.stampedAt = map[*Copy]env.Instant{}
 	for _, name := range names {
 		c.children[name] = &childShadow{
 			asked:  env.Forever,
@@ -134,8 +137,18 @@ func (c *Children) stored(k *Copy) {
 		if k.Key.Topic == c.parent && !l.ended && !k.Redriven {
 			l.owed = append(l.owed, k)
 			c.visibleAt[k] = c.nodes.now()
+			c.stampedAt[k] = c.stampOf(k)
 		}
 	}
+}
+
+// stampOf returns a true time at or before which a new record got its commit time.
+func (c *Children) stampOf(k *Copy) env.Instant {
+	stamped := env.Instant(k.Record.CommittedMs*int64(time.Millisecond) - k.Node.wallOffset())
+	if raised := stamped > c.nodes.now(); raised {
+		return env.Instant(c.nodes.Messages.list[k.Message].first)
+	}
+	return stamped
 }
 
 // isCopyOf reports whether the child record k equals the parent record and refers to its offset.
@@ -179,6 +192,7 @@ func (c *Children) storedInChild(child *childShadow, k *Copy) {
 }
 
 func (c *Children) see(n *Node, e any) {
+	n.time() // notes any step of its wall clock
 	switch v := e.(type) {
 	case event.Log:
 		c.seeReclaimed(v)
@@ -218,6 +232,9 @@ func recordsAt(n *Node, c fanout.Cursor, from, below int64) []*Copy {
 	return p.records[from:below]
 }
 
+// clockSlackMs allows for the rounding of commit times, and of the difference between two clocks.
+const clockSlackMs = 2
+
 // sending checks that a record is neither early (FAN-08, TIM-03) nor older than its link.
 func (c *Children) sending(n *Node, l *link, k *Copy) {
 	if l.sent[k] && c.has(l, k) {
@@ -231,6 +248,13 @@ func (c *Children) sending(n *Node, l *link, k *Copy) {
 		waited := c.moved && c.nodes.now().Sub(c.visibleAt[k]).Milliseconds() >= l.DelayMs*99/100
 		if age := n.Machine.Wall().UnixMilli() - k.Record.CommittedMs; age <= l.DelayMs && !waited {
 			c.fail("%v was sent to %s after %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
+		}
+		// A new owner whose clock is ahead must not end the delay early either.
+		now := n.time()
+		stepsMs := time.Duration(now.Forward + now.Backward).Milliseconds() // at reboots
+		least := l.DelayMs*99/100 - clockSlackMs - stepsMs
+		if age := c.nodes.now().Sub(c.stampedAt[k]).Milliseconds(); age < least {
+			c.fail("%v was sent to %s after a true %d ms, but the delay is %d ms", k, l.Child, age, l.DelayMs)
 		}
 	}
 

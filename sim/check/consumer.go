@@ -1,6 +1,8 @@
 package check
 
 import (
+	"errors"
+	"io/fs"
 	"maps"
 	"slices"
 	"time"
@@ -24,6 +26,8 @@ type slotShadow struct {
 	// Acks that returned within these spans must survive: durableSafe across any crash, cachedSafe
 	// across process crashes until the next power loss.
 	cachedSafe, durableSafe []span
+	// intact is what the window holds, or nil if a failed write or sync may have damaged it.
+	intact *model.Snapshot
 
 	failures stateFailures
 	reached  reached
@@ -95,6 +99,7 @@ func (n *Node) primed(p *partition, v committer.Primed) {
 		p.failed()
 		return
 	}
+	p.slots.intact = nil
 	p.slots.primed = true
 	p.slots.anchor = v.Anchor
 	p.slots.window = -1
@@ -120,7 +125,7 @@ func (n *Node) windowWritten(p *partition, v committer.WindowWritten) {
 			"slot %d was written while it is the anchor (COM-14)", v.Slot))
 	}
 	if v.Err != nil {
-		p.failed() // the window may be half written
+		p.windowFailed(v.Err)
 		return
 	}
 	p.slots.failures.wrote(p.model.Taken())
@@ -130,14 +135,27 @@ func (n *Node) windowWritten(p *partition, v committer.WindowWritten) {
 	}
 	p.slots.window = v.Slot
 	p.model.WroteWindow()
+	p.slots.intact = p.model.Cached
+}
+
+// windowFailed notes a failed write or sync of the window. One that could not even open the file
+// has left the window as it was, so a later writeout makes that durable.
+func (p *partition) windowFailed(err error) {
+	p.failed()
+	if e, ok := errors.AsType[*fs.PathError](err); !ok || e.Op != "open" {
+		p.slots.intact = nil
+	}
 }
 
 func (n *Node) writtenOut(p *partition, v committer.WrittenOut) {
 	if v.Err != nil {
-		p.failed()
+		p.windowFailed(v.Err)
 		return
 	}
 	p.slots.failures.wroteOut()
+	if p.slots.intact != nil {
+		p.model.Cached = p.slots.intact
+	}
 	if p.slots.window != v.Slot {
 		n.failPart(p, model.Violate("INV-12",
 			"slot %d became the anchor, but the last window was written to slot %d (COM-15)",

@@ -18,8 +18,11 @@ type Receipts struct {
 	Window time.Duration
 
 	copies  map[copyID]*received
-	crashes []env.Instant
+	crashes []undoing
 }
+
+// undoing is the instant of a crash, or the time for which a disk has failed before one.
+type undoing struct{ from, to env.Instant }
 
 type copyID struct {
 	partition int32
@@ -47,12 +50,22 @@ type received struct {
 }
 
 // Crashed notes that a process has crashed.
-func (c *Receipts) Crashed() { c.crashes = append(c.crashes, c.Now()) }
+func (c *Receipts) Crashed() { c.crashes = append(c.crashes, undoing{c.Now(), c.Now()}) }
+
+// DiskFails notes that nothing can be made durable until end is called.
+func (c *Receipts) DiskFails() (end func()) {
+	i := len(c.crashes)
+	c.crashes = append(c.crashes, undoing{c.Now(), env.Forever})
+	return func() { c.crashes[i].to = c.Now() }
+}
+
+// Purged forgets all messages.
+func (c *Receipts) Purged() { clear(c.copies) }
 
 // holds reports whether p was made, and no crash can have undone it.
 func (c *Receipts) holds(p promise) bool {
 	for _, at := range c.crashes {
-		if p.asked <= at && at <= p.answered.Add(c.Window) {
+		if p.asked <= at.to && at.from <= p.answered.Add(c.Window) {
 			return false
 		}
 	}

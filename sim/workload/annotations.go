@@ -9,11 +9,24 @@ import (
 	"narad/internal/metastore"
 )
 
-// A third of the seeds of the two tracked profiles give messages typed attributes, and topics
-// properties and tags. They draw them from a stream of their own, so other seeds are not affected.
+// A third of the runs with tracked topics give messages typed attributes, and topics an owner, a
+// schema, properties and tags. The engine only stores these.
 
-func (p Profile) annotates(seed uint64) bool {
-	return (p == TrackedProfile || p == TrackedClusterProfile) && seed%3 == 2
+const topicOwner = "owner"
+
+func annotateTopics(p *plan) {
+	p.Annotated = true
+	for i := range p.Topics {
+		if spec := &p.Topics[i]; spec.Tracked {
+			if i == 0 { // a dead-letter topic cannot have one
+				spec.Schema = []byte("{}")
+			}
+			if p.Cluster == nil {
+				spec.Owner = topicOwner
+			}
+			spec.Tags, spec.Properties = map[string]string{"tag0": ""}, map[string]string{"last": ""}
+		}
+	}
 }
 
 // annotations is the state of an annotated run.

@@ -85,6 +85,9 @@ func (r *run) driveCluster() error {
 	for _, name := range f.plan.Cluster.Features {
 		f.check.Goal(FeatureGoal + string(name))
 	}
+	for _, name := range f.plan.Mix {
+		f.check.Goal(FeatureGoal + name)
+	}
 	for _, build := range partBuilders {
 		p := build(f)
 		f.parts = append(f.parts, p)

@@ -55,7 +55,8 @@ func (y *fanoutOperator) manage(child string) {
 		if y.quorum.State().Parent(child) == "" {
 			y.attach(child)
 		} else {
-			pick(y.w, y.detach, y.togglePause, y.grow, y.crashInCopy, y.crashInCopy, y.remove)(child)
+			pick(y.w, y.detach, y.togglePause, y.grow, y.crashInCopy, y.crashInCopy, y.remove,
+				y.moveParent, y.moveParent)(child)
 		}
 		if y.quorum.State().Parent(child) == "" {
 			y.during(y.pause(time.Second))
@@ -85,7 +86,7 @@ func (y *fanoutOperator) request(
 }
 
 func (y *fanoutOperator) attach(child string) {
-	delayMs := pick[int64](y.w, 0, 0, 0, 1, 300, 4000)
+	delayMs := pick[int64](y.w, 0, 0, 0, 1, 300, 4000, 10_000)
 	spec := engine.TopicSpec{
 		Name:        child,
 		Partitions:  pick(y.w, y.plan.Topics[0].Partitions, 1+y.w.Choose(4)),
@@ -139,6 +140,14 @@ func (y *fanoutOperator) grow(child string) {
 		return err
 	})
 	y.crashInCopy(child)
+}
+
+// moveParent moves a partition of the parent, and with it the child's cursor and backlog.
+func (y *fanoutOperator) moveParent(string) {
+	if all := y.quorum.State().Placement(y.parent); all.Len() > 0 && y.mayStrike() {
+		partition := int32(y.w.Choose(all.Len()))
+		y.beginMove(y.parent, partition, y.other(y.named(all.Of(partition).Owner)))
+	}
 }
 
 // crashInCopy crashes a node after it copies records to a child but before it advances the cursor.

@@ -36,9 +36,9 @@ type queue interface {
 // front returns the queue that clients of eng use. Call it from the node's process.
 func (n *node) front(eng *engine.Internals) queue {
 	if n.member == nil {
-		return eng
+		return notedQueue{eng, &n.run.usage}
 	}
-	return n.member
+	return notedQueue{n.member, &n.run.usage}
 }
 
 // site names the scope in which the node's topics exist.
@@ -128,7 +128,7 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	f, topic := n.run.cluster, messages[0].Topic
 	responded := n.check.Producing(ids)
 	if f == nil {
-		err := send(eng, messages)
+		err := send(n.front(eng), messages)
 		responded(err)
 		return err
 	}
@@ -139,7 +139,7 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	rolls, before := f.rollTime(messages), n.rollsEnded
 	n.rollsBegun += rolls
 	confirmed := n.confirms()
-	err := send(n.member, messages)
+	err := send(n.front(eng), messages)
 	responded(err)
 	confirmed(err)
 	n.rollsEnded += rolls

@@ -259,6 +259,7 @@ func (f *clusterRun) sourceAway() {
 	if serving {
 		c.sweep(0)
 	}
+	f.e.Sleep(pick(f.w, 0, 2*f.plan.Interval, 2*f.plan.Interval)) // for the acks to become durable
 	if f.w.Chance(1, 2) {
 		from.m.PowerLoss()
 	}

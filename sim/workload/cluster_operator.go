@@ -97,8 +97,8 @@ func (f *clusterRun) alter(spec engine.TopicSpec) {
 	patch := pick(f.w, (&operator{node: n}).caps(spec), engine.TopicPatch{Partitions: &more})
 	var err error
 	asked := f.e.Now()
-	got := n.call("alter topic", changeTimeout, func(*engine.Internals) {
-		_, err = n.member.AlterTopic(spec.Name, patch)
+	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
+		_, err = n.alterTopic(eng, spec.Name, patch)
 	})
 	// The topic may already have more partitions.
 	rejected := errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrTopicNotFound)

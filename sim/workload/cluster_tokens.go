@@ -119,20 +119,40 @@ func (f *clusterRun) lostNotification() {
 	}
 }
 
-// olderOwner makes an owner reject a claim's optional fields (S-33).
+// olderOwner makes an owner reject a claim's optional fields (S-33), and then upgrades it. Within
+// two minutes it must get them again (CON-45).
 func (f *clusterRun) olderOwner() {
 	if f.plan.Tracked.Entries > 0 {
 		return // such an owner cannot be a member of a cluster with tracked topics
 	}
 	calm := f.stopFaults()
-	_, served := f.parkAt(f.other(f.ownerOf(0)), engine.MaxConsumeBatch)
-	end := f.intercept(f.ownerOf(0), wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {
-		var m wire.Consume
-		if r.Decode(&m) != nil || m.Claim != 0 || m.Max != 0 {
-			return nil, wire.ErrTrailing
-		}
-		return nil, nil
-	})
-	defer end()
-	f.servedWithin(50*time.Millisecond, calm, served)
+	owner := f.ownerOf(0)
+	at := f.other(owner)
+	upgraded, oldForm, newForm := false, false, false
+	serve := func() {
+		_, served := f.parkAt(at, engine.MaxConsumeBatch)
+		defer f.intercept(owner, wire.OpConsume, func(r *rpc.Request) (wire.Message, error) {
+			var m wire.Consume
+			hasOptions := r.Decode(&m) != nil || m.Claim != 0 || m.Max != 0
+			if hasOptions && !upgraded {
+				return nil, wire.ErrTrailing
+			}
+			if upgraded && r.Peer == at.name {
+				oldForm, newForm = oldForm || !hasOptions, newForm || hasOptions
+			}
+			return nil, nil
+		})()
+		f.servedWithin(50*time.Millisecond, calm, served)
+	}
+	serve()
+
+	upgraded = true
+	f.e.Sleep(2 * time.Minute)
+	if calm = f.stopFaults(); owner.engine == nil || f.ownerOf(0) != owner {
+		return
+	}
+	serve()
+	if calm && oldForm && !newForm {
+		f.fail("CON-45", "%s still sends the old form of a consume two minutes after a refusal", at.name)
+	}
 }

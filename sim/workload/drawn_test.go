@@ -4,10 +4,12 @@ import (
 	"os"
 	"reflect"
 	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/engine"
 	"narad/sim"
 	"narad/sim/disk"
 )
@@ -78,11 +80,39 @@ func TestPlansDiffer(t *testing.T) {
 		see("", reflect.ValueOf(planFor(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)))
 	}
 	fixed := map[string]bool{"Cluster": true, "Machines": true, "Parked": true, "Policy.ChangeGap": true, "Latency.Meta.Min": true, "Latency.Meta.Max": true, "Latency.Stall.Max": true}
-	for _, name := range []string{"Reclaim", "Switches", "Annotated"} { // only other profiles draw these
-		fixed[name] = true
-	}
 	for name, seen := range values { // order-free: each on its own
 		require.True(t, fixed[name] || len(seen) > 1, "%s is the same in every plan", name)
 	}
 	require.Len(t, values["Personality"], len([]disk.Personality{disk.Adversarial, disk.Ordered}))
+}
+
+// The node profile combines every feature with every disk fault, and with every shape.
+func TestDimensionsMeet(t *testing.T) {
+	met := map[[2]string]bool{}
+	for seed := uint64(1); seed <= 6000; seed++ {
+		policy := policyOf(seed, NodeProfile)
+		p := planFor(sim.New(sim.Options{Seed: seed, Policy: policy}), seed, policy, NodeProfile)
+		for _, a := range p.Mix {
+			for _, b := range p.Mix {
+				met[[2]string{a, b}] = true
+			}
+		}
+	}
+	for _, o := range slices.Concat(diskTroubles, shapes) {
+		for _, f := range slices.Concat(sharedFeatures, []feature{topicChanges, inspecting}) {
+			require.True(t, met[[2]string{string(o.name), string(f)}], "%s never meets %s", f, o.name)
+		}
+	}
+}
+
+func TestUnusedAPI(t *testing.T) {
+	require.Subset(t, API(), []string{"Engine.Redrive", "Message.Delay", "TopicPatch.Backoff"})
+
+	var u usage
+	u.note("AlterTopic", &engine.TopicPatch{DedupRecords: new(0)}, nil)
+	u.note("Redrive", &engine.RedriveRequest{To: "refused"}, engine.ErrInvalid)
+	goals := map[string]int{}
+	u.addTo(goals)
+	used := []string{"Engine.AlterTopic", "TopicPatch.DedupRecords"}
+	require.ElementsMatch(t, API(), append(Unused(goals), used...))
 }

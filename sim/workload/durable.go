@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -17,42 +18,44 @@ import (
 	"narad/sim/quorum"
 )
 
-// An eighth of the seeds of the tracked profiles run a queue with durable leases instead. One
-// client uses it as an SQS consumer would, with receipts of any age and through any node, while
-// nodes restart and crash and partitions move. The ledgers are tiny, so that most entries are in
-// runs. check.Receipts judges what the client is told.
+// Some seeds of the node and cluster profiles run a queue with durable leases instead. One client
+// uses it as an SQS consumer would, with receipts of any age and through any node, and pauses,
+// purges and edits it. Meanwhile nodes restart, crash and freeze, disks and links fail, and
+// partitions move. The ledgers are tiny, so that most entries are in runs. check.Receipts judges
+// what the client is told.
 
-// hasDurableLeases reports whether a seed is one of those. Like tracks, it makes no choice.
+// hasDurableLeases reports whether a seed is one of those: one in 16, and twice as many in the
+// tracked profiles.
 func (p Profile) hasDurableLeases(seed uint64) bool {
-	return (p == TrackedProfile || p == TrackedClusterProfile) && seed*0x94d049bb133111eb>>61 == 5
+	mixed := p.Base() == NodeProfile || p.Base() == ClusterProfile
+	return (mixed && seed%16 == 14) || (p.tracks() && seed%16 == 6)
 }
 
-const (
-	durableVariant = "durable leases"
-	// longestHide is the longest delay or visibility timeout during the traffic.
-	longestHide = 40 * time.Second
-)
+// longestHide is the longest delay or visibility timeout during the traffic.
+const longestHide = 40 * time.Second
 
 // durablePlan returns the plan of a run with durable leases. Its second topic gets the receipts of
 // the first.
 func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	spec := engine.TopicSpec{Name: "queue", Partitions: 1 + w.Choose(2), DurableLeases: true}
+	spec.DeleteAcked = w.Chance(1, 3) || profile.reclaims()
 	other := spec
 	other.Name = "other"
 	p := plan{
-		Variant:  durableVariant,
+		Mix:      []string{string(durableLeases)},
+		Segment:  pick[int64](w, 64<<20, 1<<12),
 		Machines: 1,
 		Policy:   policy,
 		Traffic:  pick(w, 30*time.Second, 90*time.Second),
 		Interval: time.Second,
 		Tick:     100 * time.Millisecond,
 		Topics:   []engine.TopicSpec{spec, other},
-		Crashes:  w.Choose(2),
+		Crashes:  1,
 		Tracked:  trackedPlan{Entries: pick(w, 8, 8, 64), Delayed: pick(w, 0, 30)},
 	}
 	p.Policy.Linger = pick(w, "", "engine: run written, not in the ledger", "engine: reserved, not read")
 	p.Policy.LingerFor = 60 * time.Millisecond
-	if profile == TrackedClusterProfile {
+	if profile.Base() == ClusterProfile {
 		p.Machines = 3
 	}
 	return p
@@ -65,7 +68,10 @@ type durableRun struct {
 	servers []*server
 	quorum  *quorum.Quorum // nil for a single node
 
-	got    []*engine.Delivery // every delivery so far
+	topic  engine.Incarnation // of the queue
+	paused bool               // every owner has confirmed a pause
+	purged []engine.Receipt   // of earlier incarnations
+	got    []*engine.Delivery // every delivery of this incarnation
 	unseen map[string]bool    // the payloads that were accepted and never delivered
 	sent   int
 }
@@ -101,23 +107,92 @@ func (d *durableRun) script() {
 		d.start(s)
 	}
 	for _, spec := range d.plan.Topics {
-		d.insist("create a topic", func(n *broker.Node) error {
-			if _, err := n.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
-				return err
-			}
-			return nil
-		})
+		d.create(spec)
 	}
 
 	d.clients.Go("nemesis", d.nemesis)
 	for end := d.e.Now().Add(d.plan.Traffic); d.e.Now() < end; {
 		d.step()
+		if d.w.Chance(1, 40) {
+			d.operate()
+		}
 		d.e.Sleep(d.w.Duration(0, pick(d.w, 10*time.Millisecond, time.Second)))
 	}
 	d.stopping = true
 	d.clients.Wait()
 	d.finish()
 	d.w.Stop()
+}
+
+// create creates a topic with durable leases, or turns them on afterwards.
+func (d *durableRun) create(spec engine.TopicSpec) {
+	later := d.w.Chance(1, 2)
+	spec.DurableLeases, spec.Tracked = !later, later
+	d.insist("create a topic", func(n *broker.Node) error {
+		_, err := n.CreateTopic(spec)
+		d.usage.note("CreateTopic", &spec, err)
+		if errors.Is(err, engine.ErrTopicExists) {
+			return nil
+		}
+		return err
+	})
+	d.insist("turn on durable leases", func(n *broker.Node) error {
+		patch := engine.TopicPatch{DurableLeases: new(true)}
+		t, err := n.AlterTopic(spec.Name, patch)
+		d.usage.note("AlterTopic", &patch, err)
+		d.topic = cmp.Or(d.topic, t.ID)
+		return err
+	})
+	d.e.Sleep(stepTimeout) // until every owner knows
+}
+
+// operate pauses, resumes, edits or purges the queue.
+func (d *durableRun) operate() {
+	name := d.plan.Topics[0].Name
+	switch d.w.Choose(5) {
+	case 0, 1:
+		d.paused = d.call(func(n *broker.Node) error {
+			_, err := n.SetDeliveryPaused(name, true)
+			return err
+		}) == nil
+		for range d.w.Choose(8) {
+			d.step()
+		}
+		d.resume()
+	case 2, 3:
+		patch := pick(d.w, engine.TopicPatch{DeleteAcked: new(d.w.Chance(1, 2))},
+			engine.TopicPatch{Visibility: new(d.drawHide())},
+			engine.TopicPatch{Backoff: new(drawBackoff(d.w, time.Second))})
+		_ = d.call(func(n *broker.Node) error { // no promise depends on these
+			_, err := n.AlterTopic(name, patch)
+			return err
+		})
+	case 4:
+		d.purge()
+	}
+}
+
+func (d *durableRun) resume() {
+	d.paused = false
+	d.insist("resume the queue", func(n *broker.Node) error {
+		_, err := n.SetDeliveryPaused(d.plan.Topics[0].Name, false)
+		return err
+	})
+}
+
+// purge empties the queue. From then on its receipts must be worthless (SQS-12).
+func (d *durableRun) purge() {
+	d.insist("purge the queue", func(n *broker.Node) error {
+		t, err := n.PurgeTopic(d.plan.Topics[0].Name)
+		d.topic = t.ID
+		return err
+	})
+	for _, got := range d.got {
+		d.purged = append(d.purged, got.Durable.Receipt)
+	}
+	d.got = nil
+	clear(d.unseen)
+	d.check.Purged()
 }
 
 // start opens a server's node in a new process.
@@ -127,7 +202,7 @@ func (d *durableRun) start(s *server) {
 		var o broker.Options
 		o.Engine = engine.Options{
 			Env: e, CommitInterval: d.plan.Interval, TickInterval: d.plan.Tick,
-			LedgerEntries: d.plan.Tracked.Entries,
+			LedgerEntries: d.plan.Tracked.Entries, SegmentBytes: d.plan.Segment,
 		}
 		if d.quorum != nil {
 			o.Store, o.Net, o.Expected = d.quorum.Open(s.m), s.m.Net(), len(d.servers)
@@ -160,27 +235,68 @@ func (d *durableRun) restart(s *server) {
 	d.start(s)
 }
 
+// nemesis strikes one server at a time. It begins with a process crash, so that every seed has one.
 func (d *durableRun) nemesis() {
-	for d.rest(15*time.Second) && d.mayStrike() {
+	strikes := []func(*server){d.restart, d.restart, d.crash, d.freeze, d.failDisk}
+	if d.quorum != nil {
+		strikes = append(strikes, d.move, d.move, d.move, d.move, d.isolate)
+	}
+	for first := true; d.rest(15*time.Second) && d.mayStrike(); first = false {
 		s := pick(d.w, d.servers...)
-		switch roll := d.w.Choose(4); {
-		case roll == 0 && d.plan.Crashes > 0:
-			proc := s.m.Process()
-			s.node = nil
-			d.check.Crashed()
-			if d.w.Chance(1, 2) {
-				s.m.PowerLoss()
-			} else {
-				s.m.CrashProcess()
-			}
-			proc.Wait()
-			d.start(s)
-		case roll >= 2 && d.quorum != nil:
-			d.move(s)
-		default:
-			d.restart(s)
+		if first {
+			d.kill(s, s.m.CrashProcess)
+		} else {
+			pick(d.w, strikes...)(s)
 		}
 	}
+}
+
+func (d *durableRun) crash(s *server) {
+	d.kill(s, pick(d.w, s.m.CrashProcess, func() { s.m.PowerLoss() }))
+}
+
+// kill ends a server's process, and starts it again.
+func (d *durableRun) kill(s *server, how func()) {
+	proc := s.m.Process()
+	s.node = nil
+	d.check.Crashed()
+	how()
+	proc.Wait()
+	s.m.ClearFaults()
+	d.start(s)
+}
+
+func (d *durableRun) freeze(s *server) {
+	length := d.w.Duration(0, 5*time.Second)
+	s.m.Pause(length)
+	d.e.Sleep(length + d.check.Window) // it writes nothing while it is frozen
+}
+
+func (d *durableRun) isolate(s *server) {
+	eachLink := func(do func(from, to string)) {
+		for _, other := range d.servers {
+			if other != s {
+				do(s.m.Name(), other.m.Name())
+				do(other.m.Name(), s.m.Name())
+			}
+		}
+	}
+	eachLink(d.w.Net().Partition)
+	d.e.Sleep(d.w.Duration(0, 8*time.Second))
+	eachLink(d.w.Net().Reopen)
+}
+
+// failDisk makes one kind of file operation fail for a while. Then the server crashes, as it must
+// if its WAL has failed.
+func (d *durableRun) failDisk(s *server) {
+	kind := pick(d.w, ledgerFaults, pick(d.w, faultKinds...))
+	faults := kind.plan(pick(d.w, 30_000, 300_000, 1_000_000))
+	faults.Only = kind.only
+	end := d.check.DiskFails()
+	s.m.SetFaults(faults)
+	d.e.Sleep(d.w.Duration(0, 5*time.Second))
+	d.crash(s)
+	end()
 }
 
 // move asks for a partition to be moved to a server. It does not matter if that is refused.
@@ -270,6 +386,11 @@ func (d *durableRun) apply(topic string, a private.ReceiptAction) error {
 	err := d.call(func(n *broker.Node) error {
 		return n.ApplyReceipts(topic, []private.ReceiptAction{a})[0]
 	})
+	if a.Delete {
+		d.usage.note("Delete", nil, err)
+	} else {
+		d.usage.note("ChangeVisibility", nil, err)
+	}
 	if d.w.Logging() {
 		d.w.Logf("client: %s %+v: %v", topic, a, err)
 	}
@@ -290,7 +411,11 @@ func (d *durableRun) send() {
 		}
 	}
 	for i, spec := range d.plan.Topics {
-		err := d.call(func(n *broker.Node) error { return n.ProduceBatch(spec.Name, messages) })
+		err := d.call(func(n *broker.Node) error {
+			messages[0].ID = n.NewMessageID() // as the SQS front does, to return it
+			d.usage.note("NewMessageID", nil, nil)
+			return n.ProduceBatch(spec.Name, messages)
+		})
 		for _, m := range messages {
 			if i == 0 && err == nil {
 				d.unseen[string(m.Payload)] = true
@@ -310,6 +435,13 @@ func (d *durableRun) receive(visibility, wait time.Duration) int {
 	}) != nil {
 		return 0
 	}
+	// An owner that has not heard of a purge may still serve the old incarnation.
+	ds = slices.DeleteFunc(ds, func(got *engine.Delivery) bool {
+		return d.quorum != nil && got.Durable != nil && got.Durable.Receipt.Incarnation != d.topic
+	})
+	if d.paused && len(ds) > 0 {
+		d.fail("PAU-01", "a paused queue has delivered %d messages", len(ds))
+	}
 	for _, got := range ds {
 		if d.w.Logging() {
 			d.w.Logf("client: received %v for %v", got.Handle, visibility)
@@ -324,7 +456,12 @@ func (d *durableRun) receive(visibility, wait time.Duration) int {
 // forge tries to delete a message with the receipt of another.
 func (d *durableRun) forge(r engine.Receipt) {
 	topic := d.plan.Topics[0].Name
-	switch d.w.Choose(3) {
+	switch d.w.Choose(4) {
+	case 3:
+		if len(d.purged) == 0 || d.quorum != nil { // an owner may not have heard of the purge
+			return
+		}
+		r = pick(d.w, d.purged...)
 	case 0:
 		r.Offset++
 	case 1:
@@ -383,6 +520,7 @@ func (d *durableRun) finish() {
 func (d *durableRun) awaitCounts(want engine.Counts) {
 	d.insist(fmt.Sprintf("count %+v", want), func(n *broker.Node) error {
 		got, err := n.Count(d.plan.Topics[0].Name)
+		d.usage.note("Count", nil, err)
 		if err == nil && got != want {
 			return fmt.Errorf("got %+v", got)
 		}

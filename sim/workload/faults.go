@@ -210,7 +210,8 @@ var faultKinds = []faultKind{
 func (n *node) faultWindows() {
 	r := n.run
 	for {
-		r.e.Sleep(r.duration(r.plan.FaultGap/10, r.plan.FaultGap))
+		gap := r.plan.every(r.plan.FaultGap)
+		r.sleep(r.duration(gap/10, gap))
 		if r.stopping || r.draining {
 			return
 		}
@@ -368,7 +369,7 @@ func (n *node) failAndDie(only func(path string) bool) {
 func (n *node) lookupErrors() {
 	r := n.run
 	for !r.stopping {
-		r.e.Sleep(r.pause(300 * time.Millisecond))
+		r.sleep(r.pause(r.plan.every(300 * time.Millisecond)))
 		if !n.inService() || r.stopping {
 			continue
 		}

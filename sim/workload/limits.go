@@ -46,6 +46,9 @@ func (l *Limits) cut(p plan) plan {
 	p.Consumers = min(p.Consumers, l.Consumers)
 	p.Size = min(p.Size, max(l.Size, 1))
 	p.Topics = p.Topics[:min(len(p.Topics), max(l.Topics, 1))]
+	if len(p.Topics) == 1 {
+		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 0, ""
+	}
 	for i := range p.Topics {
 		p.Topics[i].Partitions = min(p.Topics[i].Partitions, max(l.Partitions, 1))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"narad/committer"
 	"narad/engine"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/segment"
@@ -54,6 +55,7 @@ func isCorruption(err error) bool {
 	return isA[*engine.CorruptError](err) || isA[*wal.CorruptError](err) ||
 		isA[*segment.CorruptError](err) || isA[*segment.DamageError](err) ||
 		isA[*metastore.CorruptError](err) || isA[*committer.CorruptError](err) ||
+		isA[*ledger.DamageError](err) ||
 		errors.Is(err, record.ErrChecksum)
 }
 
@@ -85,7 +87,7 @@ var lyingFaults = []sim.Fault{sim.LostWrite, sim.Misdirected, sim.BitRot}
 func (n *node) lieLoop() {
 	r := n.run
 	for !r.stopping {
-		r.e.Sleep(r.pause(300 * time.Millisecond))
+		r.sleep(r.pause(r.plan.every(300 * time.Millisecond)))
 		if r.stopping {
 			return
 		}

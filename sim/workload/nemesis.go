@@ -137,6 +137,7 @@ func (n *node) stopGracefully() (stopped bool) {
 	var err error
 	outcome := proc.Call("close", n.run.e.Now().Add(time.Minute), func() {
 		err = n.close(eng)
+		n.run.usage.note("Close", nil, err)
 		if err == nil {
 			n.engine = nil
 			n.check.Stopped() // from this instant, a crash loses nothing

@@ -2,10 +2,13 @@ package workload
 
 import (
 	"cmp"
+	"errors"
+	"slices"
 	"time"
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/sim"
 	"narad/sim/check"
 	"narad/sim/disk"
@@ -284,7 +287,7 @@ func (n *node) createTopics() {
 	if n.run.cluster != nil {
 		return // clusterRun.script has created them
 	}
-	for _, spec := range n.run.plan.Topics {
+	for _, spec := range slices.Backward(n.run.plan.Topics) { // dead-letter topics first
 		for !n.createTopic(spec) {
 			n.run.e.Sleep(50 * time.Millisecond)
 		}
@@ -294,7 +297,14 @@ func (n *node) createTopics() {
 
 func (n *node) createTopic(spec engine.TopicSpec) (exists bool) {
 	return n.topicOp(0, spec.Name, model.TopicCreate, func(eng *engine.Internals) (string, error) {
+		if spec.Owner != "" {
+			err := eng.Metastore().CreateUser(metastore.User{Name: spec.Owner, PasswordHash: []byte("x")})
+			if err != nil && !errors.Is(err, metastore.ErrUserExists) {
+				return "", err
+			}
+		}
 		t, err := eng.CreateTopic(spec)
+		n.run.usage.note("CreateTopic", &spec, err)
 		return string(t.ID), err
 	})
 }

@@ -181,7 +181,7 @@ func (o *operator) alter(name string, patch engine.TopicPatch) bool {
 	boot := n.boots
 	got := n.call("alter topic", time.Minute, func(eng *engine.Internals) {
 		var t metastore.Topic
-		if t, err = eng.AlterTopic(name, patch); err == nil && boot == n.boots {
+		if t, err = n.alterTopic(eng, name, patch); err == nil && boot == n.boots {
 			n.check.Altered(patch, t)
 		}
 	})
@@ -227,6 +227,13 @@ var topicCalls = [...]string{
 	model.TopicPurge:  "purge topic",
 }
 
+var topicMethods = [...]string{
+	model.TopicCreate: "CreateTopic",
+	model.TopicGet:    "Topic",
+	model.TopicDelete: "DeleteTopic",
+	model.TopicPurge:  "PurgeTopic",
+}
+
 // topicOp sends a topic request and records it in the history. It reports whether the outcome is
 // known.
 func (n *node) topicOp(
@@ -267,6 +274,7 @@ func (n *node) topicOp(
 	case err != nil:
 		r.fail("AVL-01", "%s: %s %s: %v", n.name, topicCalls[op], name, err)
 	}
+	r.usage.note(topicMethods[op], nil, err)
 	n.check.Changed(name, true)
 	n.topics.of(name).Add(client, op, out, call, ret)
 	return true

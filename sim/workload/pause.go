@@ -10,14 +10,6 @@ import (
 	"narad/internal/metastore"
 )
 
-// pauses reports whether a seed pauses topics. It makes no choice, so that other seeds are not
-// affected.
-func (p Profile) pauses(seed uint64) bool {
-	mixed := p.Base() == NodeProfile || p.Base() == ClusterProfile
-	// A hash picks one seed in ten. This remainder spares the seeds of the saved regressions.
-	return mixed && seed*0x94d049bb133111eb>>40%10 == 2
-}
-
 // pauseLoop pauses one topic at a time and resumes it, until the traffic ends.
 func (n *node) pauseLoop() {
 	r := n.run
@@ -59,7 +51,7 @@ func (n *node) setPaused(name string, paused bool) bool {
 		if f != nil {
 			t, err = n.member.SetDeliveryPaused(name, paused)
 		} else {
-			t, err = eng.AlterTopic(name, engine.TopicPatch{DeliveryPaused: &paused})
+			t, err = n.alterTopic(eng, name, engine.TopicPatch{DeliveryPaused: &paused})
 		}
 		if !paused || !waiting { // a response that nobody awaits promises nothing
 			return

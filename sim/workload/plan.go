@@ -70,11 +70,12 @@ type plan struct {
 	ColdRetention time.Duration
 	// DispatchBytes limits the bytes between the WAL and the partition logs. 0 selects the default.
 	DispatchBytes int
-	CacheBytes    int64  // cache of partition logs; 0: the default
-	Preallocate   bool   // preallocate WAL files
-	Writeback     int    // ppm of writes after which the kernel writes pages back
-	Evict         int    // ppm of reads before which the pages of the file are evicted
-	Variant       string // the profile that adjusted the plan
+	CacheBytes    int64    // cache of partition logs; 0: the default
+	Preallocate   bool     // preallocate WAL files
+	Writeback     int      // ppm of writes after which the kernel writes pages back
+	Evict         int      // ppm of reads before which the pages of the file are evicted
+	Mix           []string // the options and features that were drawn; see dimensions.go
+	Inspects      bool     // a client reads the statistics
 	Clients       clientMix
 	Tracked       trackedPlan
 	Cluster       *clusterPlan // nil in single-node mode
@@ -101,14 +102,14 @@ type clientMix struct {
 func (p plan) String() string {
 	return fmt.Sprintf("machines=%d disk=%d policy=%+v traffic=%v D=%v T=%v segment=%d frame=%d "+
 		"wal=%d topics=%d producers=%d consumers=%d think=%v size=%d crashes=%d grid=%v "+
-		"variant=%s wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v "+
+		"mix=%q wait=%v pause=%v parked=%d read errors=%d churn=%v idle=%v faults=%v "+
 		"files=%d lookup errors=%t retention=%v wall jumps=%t codec=%v/%v shared=%t "+
 		"cold=%v dispatch=%d cache=%d prealloc=%t writeback=%d evict=%d rot=%v "+
 		"kinds=%v aimed=%d starts=%t arm=%q garbage=%t lies=%d stuck=%v wide=%d gaps=%t "+
 		"pauses=%t linger=%q habits=%+v",
 		p.Machines, p.Personality, p.Policy, p.Traffic, p.Interval, p.Tick, p.Segment, p.Frame,
 		p.WALSegment, len(p.Topics), p.Producers, p.Consumers, p.Think, p.Size, p.Crashes, p.Grid,
-		p.Variant, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap,
+		p.Mix, p.Wait, p.Pause, p.Parked, p.ReadErrors, p.Churn, p.IdleAfter, p.FaultGap,
 		p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads,
 		p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot,
 		p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps,

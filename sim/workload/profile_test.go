@@ -27,25 +27,25 @@ func TestProfiles(t *testing.T) {
 	seeds := map[Profile]int{SlowDiskProfile: 20, LockstepProfile: 20, BigProfile: 3, ParkedProfile: 15, GapProfile: 40, RotProfile: 20, WideProfile: 2}
 	quick := []Profile{SparseProfile, CapsProfile, ChurnProfile}
 	slow := []Profile{BigProfile, ParkedProfile, WideProfile}
-	for _, f := range profileSpecs {
-		t.Run(string(f.profile), func(t *testing.T) {
+	for _, profile := range optionProfiles {
+		t.Run(string(profile), func(t *testing.T) {
 			n := 10
-			if seeds[f.profile] > 0 {
-				n = seeds[f.profile]
+			if seeds[profile] > 0 {
+				n = seeds[profile]
 			}
-			if slices.Contains(slow, f.profile) {
+			if slices.Contains(slow, profile) {
 				testsize.Require(t, testsize.Long)
-			} else if !slices.Contains(quick, f.profile) {
+			} else if !slices.Contains(quick, profile) {
 				testsize.Require(t, testsize.Default)
 			}
-			s := Campaign{Profile: f.profile, First: 1, Seeds: testsize.Pick(1, 1, n)}.Run(func(r Result) {
+			s := Campaign{Profile: profile, First: 1, Seeds: testsize.Pick(1, 1, n)}.Run(func(r Result) {
 				require.NoError(t, r.Err, "seed %d", r.Seed)
 			})
 			if !testsize.AtLeast(testsize.Long) {
 				return // too few seeds to reach every goal
 			}
 			require.Positive(t, s.Total.QuiescenceChecks, "no node was ever quiescent")
-			for _, goal := range reaches[f.profile] {
+			for _, goal := range reaches[profile] {
 				require.Positive(t, s.Total.Goals[goal], "%s was never reached", goal)
 			}
 		})

@@ -8,8 +8,8 @@ import (
 	"narad/sim"
 )
 
-// These profiles run the plans of the node and cluster profiles, one in three of them tracked, with
-// topics that delete acked messages.
+// These profiles run the plans of the node and cluster profiles, with topics that delete acked
+// messages in every seed.
 const (
 	ReclaimProfile        Profile = "reclaim"
 	ReclaimClusterProfile Profile = "reclaim-cluster"
@@ -22,11 +22,8 @@ func (p Profile) reclaims() bool { return p == ReclaimProfile || p == ReclaimClu
 
 // deleteAcked makes the first topic, and most others, delete acked messages.
 func deleteAcked(w *sim.World, p *plan) {
-	// These runs damage records or count on where they are, and need them to stay.
-	if p.Wide > 0 || p.Lies > 0 || p.Rot > 0 || p.Retention > 0 {
-		return
-	}
 	p.Reclaim = true
+	p.Switches = w.Chance(1, 3)
 	p.Segment = pick[int64](w, 1<<12, 1<<12, 1<<12, 64<<20)
 	p.Size = max(p.Size, pick(w, 600, 3000))
 	for i := range p.Topics {
@@ -58,18 +55,13 @@ func (n *node) switchAllOn() {
 
 // setDeleteAcked edits a topic, in a cluster at any node, and reports whether that is done.
 func (n *node) setDeleteAcked(name string, on bool) bool {
-	f := n.run.cluster
-	if f != nil {
+	if f := n.run.cluster; f != nil {
 		n = f.anyNode()
 	}
 	var err error
 	asked, patch := n.run.e.Now(), engine.TopicPatch{DeleteAcked: &on}
 	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
-		if f != nil {
-			_, err = n.member.AlterTopic(name, patch)
-		} else {
-			_, err = eng.AlterTopic(name, patch)
-		}
+		_, err = n.alterTopic(eng, name, patch)
 	})
 	return got == responded && n.switched(err, asked)
 }

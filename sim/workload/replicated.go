@@ -23,7 +23,7 @@ func replicated(w *sim.World, p *plan) {
 
 // openEngine opens a single node's engine, on a replica of the quorum if the profile has one.
 func (n *node) openEngine(e *env.Env) (*engine.Internals, error) {
-	if n.run.plan.Variant == string(ReplicatedProfile) {
+	if n.run.plan.isReplicated() {
 		if n.quorum == nil {
 			n.quorum = quorum.New(n.run.w)
 			n.quorum.Inject = n.metastoreFault

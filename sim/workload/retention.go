@@ -23,11 +23,12 @@ func shortRetention(w *sim.World, p *plan) {
 	p.Segment = pick[int64](w, 64<<20, 64<<20, 1<<14, 1<<12)
 	p.Size = pick(w, 50, 3000)
 	p.IdleAfter = pick(w, 0, 10*time.Second, 10*time.Minute)
+	p.Churn = 0 // at a rate for seconds, if a fault has set it
 	p.WallJumps = w.Choose(3) == 0
 	p.Clients.Replay = 20
 	p.Clients.Late = 0
 	for i := range p.Topics {
-		p.Topics[i].RetentionMs = time.Hour.Milliseconds()
+		p.Topics[i].Retention = time.Hour
 		p.Topics[i].Visibility = pick(w, 5*time.Second, 2*time.Minute, 80*time.Minute)
 	}
 }
@@ -55,7 +56,7 @@ func retentionGap(w *sim.World, p *plan) {
 	p.Clients.Replay = 20
 	p.Clients.Late = 0
 	for i := range p.Topics {
-		p.Topics[i].RetentionMs = time.Hour.Milliseconds()
+		p.Topics[i].Retention = time.Hour
 		p.Topics[i].Partitions = 1 + w.Choose(2)
 	}
 	p.Policy.Linger = pick(w, "engine: log resolved, nothing reserved", "engine: reserved, not read")
@@ -200,7 +201,7 @@ func (n *node) tuneLoop() {
 	}
 }
 
-// every stretches the interval of a periodic check in runs that last hours.
+// every stretches the interval of a periodic check or fault in runs that last hours.
 func (p *plan) every(d time.Duration) time.Duration {
 	if p.Retention >= time.Hour {
 		return 300 * d

@@ -61,7 +61,7 @@ func (n *node) rotLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.e.Sleep(r.pause(r.plan.Rot))
+		r.sleep(r.pause(r.plan.every(r.plan.Rot)))
 		if r.stopping || n.engine == nil || !r.mayStrike() {
 			continue
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"narad/env"
@@ -17,7 +18,7 @@ type Profile string
 
 // The profiles.
 const (
-	// NodeProfile is one node, with a random plan that usually mixes in one of the profiles below.
+	// NodeProfile is one node, with a random plan that combines the profiles below.
 	NodeProfile Profile = "node"
 	// LongProfile runs three independent nodes for ten calm minutes, to measure simulation speed.
 	LongProfile      Profile = "long"
@@ -48,10 +49,16 @@ const (
 // Profiles lists all profiles.
 func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
-	for _, f := range profileSpecs {
-		list = append(list, f.profile)
-	}
-	return append(list, TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile)
+	return append(append(list, optionProfiles...),
+		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile)
+}
+
+// optionProfiles are the profiles that apply one [option] to the base plan.
+var optionProfiles = []Profile{
+	CancelProfile, PinnedProfile, SparseProfile, CapsProfile, SlowDiskProfile, ReadErrorProfile,
+	LockstepProfile, BigProfile, ChurnProfile, DiskFaultProfile, FewFilesProfile, GapProfile,
+	RotProfile, StuckProfile, GarbageProfile, LyingProfile, WideProfile, RetentionProfile,
+	ParkedProfile, SwarmProfile, ReplicatedProfile, ClusterProfile,
 }
 
 // Options configure a run. The zero value runs seed 0 of NodeProfile.
@@ -123,7 +130,9 @@ type run struct {
 	switched    bool       // the first topic began plain, and has been made tracked
 	sharing     []identity // of the messages that have the shared ID
 	annotations annotations
-	nextID      int // number of clients so far
+	usage       usage
+	idempotent  []sentMessage // the latest ones, oldest first
+	nextID      int           // number of clients so far
 
 	limits     *Limits
 	watch      *Watch
@@ -216,7 +225,7 @@ func Run(o Options) Result {
 // drive runs the simulation and then the final checks.
 func (r *run) drive() error {
 	r.clients = r.e.NewGroup()
-	if r.plan.Variant == durableVariant {
+	if slices.Contains(r.plan.Mix, string(durableLeases)) {
 		return r.driveDurable()
 	}
 	for i := range r.plan.Machines {
@@ -289,6 +298,9 @@ func (r *run) startTasks() {
 		}
 		if r.plan.Pauses {
 			r.clients.Go(n.name+" pauser", n.pauseLoop)
+		}
+		if r.plan.Inspects {
+			r.clients.Go(n.name+" inspector", n.inspectLoop)
 		}
 		if r.plan.Switches {
 			r.clients.Go(n.name+" switcher", n.switchLoop)
@@ -378,6 +390,7 @@ func (r *run) result(o Options, err error) Result {
 	res.Histories = r.verdict.Checked
 	res.UnknownHistories = r.verdict.Unknown
 	res.Checks = r.messages.Checks()
+	r.usage.addTo(res.Goals)
 	for _, n := range r.checkers {
 		res.Checks.Add(n.Checks())
 		res.Leases += n.Leases

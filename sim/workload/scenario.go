@@ -57,7 +57,7 @@ func (n *node) playScenario() {
 	r := n.run
 	// Rolls from 1 select a scenario. 0, which a shrunk run prefers, and the rest select none.
 	roll := r.w.Choose(len(scenarios) * 100 / scenarioPercent)
-	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.Variant == string(ReplicatedProfile)
+	unreliable := r.plan.Lies > 0 || r.plan.Garbage || r.plan.isReplicated()
 	if roll == 0 || roll > len(scenarios) || unreliable {
 		return
 	}

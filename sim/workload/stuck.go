@@ -40,7 +40,7 @@ func (n *node) stuckLoop() {
 	r := n.run
 	n.createTopics()
 	for !r.stopping {
-		r.e.Sleep(r.pause(time.Second))
+		r.sleep(r.pause(r.plan.every(time.Second)))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
 		dir := fmt.Sprintf("data/topics/%s/p%05d/", spec.Name, r.w.Choose(spec.Partitions))
 		if r.w.Choose(2) == 0 {

@@ -37,7 +37,7 @@ var clusterFeatures = []struct {
 	oneIn  int
 	adjust func(*sim.World, *plan) // may be nil
 }{
-	{children, 3, nil},
+	{children, 2, nil},
 	{remoteChild, 4, nil},
 	{clockSkew, 3, nil},
 	{olderPeer, 8, nil},
@@ -51,7 +51,7 @@ var clusterFeatures = []struct {
 			p.Topics[0].RetentionMs *= 24 // the minimum for its parent
 		}
 	}},
-	{"topic changes", 3, func(w *sim.World, p *plan) {
+	{topicChanges, 3, func(w *sim.World, p *plan) {
 		p.Churn = p.Traffic / time.Duration(1+w.Choose(5))
 	}},
 	{"idle eviction", 3, func(_ *sim.World, p *plan) { p.IdleAfter = time.Second }},
@@ -88,9 +88,13 @@ type Pair struct{ Feature, Fault string }
 
 // Pairs lists every combination of a feature and a fault.
 func Pairs() (all []Pair) {
+	features := slices.Clone(sharedFeatures)
 	for _, f := range clusterFeatures {
+		features = append(features, f.name)
+	}
+	for _, f := range features {
 		for _, s := range clusterStrikes {
-			all = append(all, Pair{string(f.name), s.name})
+			all = append(all, Pair{string(f), s.name})
 		}
 	}
 	return all

@@ -40,13 +40,7 @@ func (p Profile) Base() Profile {
 	return p
 }
 
-// tracks reports whether a seed has tracked topics. It makes no choice, so that other seeds are not
-// affected.
-func (p Profile) tracks(seed uint64) bool {
-	mixed := p == "" || p == NodeProfile || p == ClusterProfile || p.reclaims()
-	drawn := seed*0xbf58476d1ce4e5b9>>44%3 == 0 // a hash picks one seed in three
-	return p == TrackedProfile || p == TrackedClusterProfile || (mixed && drawn)
-}
+func (p Profile) tracks() bool { return p == TrackedProfile || p == TrackedClusterProfile }
 
 // trackedPlan holds the parts of a plan that only tracked topics need.
 type trackedPlan struct {
@@ -77,10 +71,6 @@ var trackedPoints = []string{
 
 // track adds tracked topics to a plan.
 func track(w *sim.World, p *plan) {
-	// A wide run is about acks ahead, which tracked topics lack. A lying disk would damage ledgers.
-	if p.Wide > 0 || p.Lies > 0 {
-		return
-	}
 	t := &p.Tracked
 	*t = trackedPlan{
 		Entries: pick(w, 8, 8, 16, 64),
@@ -89,7 +79,7 @@ func track(w *sim.World, p *plan) {
 		Changes: p.Traffic / pick[time.Duration](w, 1, 3, 12),
 		Redrive: p.Traffic / 16 * pick[time.Duration](w, 0, 1, 4),
 		Delayed: pick(w, 10, 50, 90),
-		Named:   pick(w, 10, 60),
+		Named:   pick(w, 10, 60, 90),
 		Poison:  pick(w, 0, 3, 15),
 	}
 	if p.Cluster != nil {
@@ -107,6 +97,10 @@ func track(w *sim.World, p *plan) {
 			spec.Backoff = drawBackoff(w, t.Horizon)
 			spec.DedupWindow, spec.DedupRecords = drawDedup(w)
 		}
+	}
+	// A topic can be created with its link only if the dead-letter topic is sure to exist.
+	if first := &p.Topics[0]; first.Tracked && !p.changes() && w.Chance(1, 2) {
+		first.MaxDeliveries, first.DeadLetterTopic = pick(w, 1, 3, 5), p.Topics[1].Name
 	}
 	if p.Policy.Linger != "" && w.Chance(1, 2) && p.Policy.Linger != idlePoint {
 		p.Policy.Linger = pick(w, trackedPoints...)
@@ -202,12 +196,17 @@ func (n *node) repeat(ids []int, messages []engine.Message) {
 	messages = slices.DeleteFunc(slices.Clone(messages), func(m engine.Message) bool {
 		return m.ID == "" || m.NoDedup
 	})
-	if len(messages) == 0 || !r.w.Chance(1, 3) {
+	if len(messages) == 0 {
 		return
 	}
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id int) bool {
 		return !r.messages.IsIdempotent(id)
 	})
+	r.idempotent = append(r.idempotent, sentMessage{ids[0], messages[0]})
+	r.idempotent = r.idempotent[max(len(r.idempotent)-keptIdempotent, 0):]
+	if !r.w.Chance(1, 3) {
+		return
+	}
 	r.clients.Go(n.name+" repeater", func() {
 		r.e.Sleep(pick(r.w, 0, r.duration(0, 300*time.Millisecond), r.duration(0, 3*time.Second)))
 		n.produce(ids, messages)
@@ -217,6 +216,24 @@ func (n *node) repeat(ids []int, messages []engine.Message) {
 			n.produce(ids, messages)
 		}
 	})
+}
+
+// keptIdempotent is how many idempotent messages a run keeps for repeatRecent.
+const keptIdempotent = 40
+
+type sentMessage struct {
+	id      int
+	message engine.Message
+}
+
+// repeatRecent sends some recent idempotent messages again, so that a change of the settings falls
+// between an original and its repeat.
+func (n *node) repeatRecent() {
+	r := n.run
+	for range min(len(r.idempotent), 4) {
+		m := pick(r.w, r.idempotent...)
+		n.produce([]int{m.id}, []engine.Message{m.message})
+	}
 }
 
 // drawVisibility returns the length of a lease that a consumer asks for.
@@ -383,7 +400,7 @@ func (n *node) retuneLoop() {
 		if !spec.Tracked && r.e.Now().Sub(0) < t.Switch {
 			continue
 		}
-		switch r.w.Choose(8) {
+		switch r.w.Choose(9) {
 		case 0, 1: // messages that have failed before die, and some are revived
 			if patch.MaxDeliveries != nil {
 				n.retune(spec, engine.TopicPatch{
@@ -395,7 +412,7 @@ func (n *node) retuneLoop() {
 			patch = engine.TopicPatch{MaxDeliveries: new(0), DeadLetterTopic: new("")}
 		case 2:
 			patch = engine.TopicPatch{Backoff: new(drawBackoff(r.w, t.Horizon))}
-		case 3:
+		case 3, 5:
 			window, records := drawDedup(r.w)
 			patch = engine.TopicPatch{DedupWindow: &window, DedupRecords: &records}
 		case 4:
@@ -406,6 +423,9 @@ func (n *node) retuneLoop() {
 		}
 		if n.retune(spec, patch) && i == 0 {
 			r.switched = true
+		}
+		if patch.DedupRecords != nil {
+			r.clients.Go(n.name+" repeater", n.repeatRecent)
 		}
 		if r.plan.Crashes > 0 && !r.stopping && r.w.Chance(1, 3) && r.mayStrike() {
 			n.next().m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, trackedPoints...),
@@ -433,11 +453,7 @@ func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
 	var after metastore.Topic
 	var err error
 	got := n.call("alter topic", changeTimeout, func(eng *engine.Internals) {
-		if n.member != nil {
-			after, err = n.member.AlterTopic(spec.Name, patch)
-		} else {
-			after, err = eng.AlterTopic(spec.Name, patch)
-		}
+		after, err = n.alterTopic(eng, spec.Name, patch)
 	})
 	if got == responded && err == nil {
 		checkAnnotations(after)
@@ -452,7 +468,7 @@ func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
 func (n *node) delayLoop() {
 	r, t := n.run, n.run.plan.Tracked
 	n.createTopics()
-	for r.rest(r.plan.Traffic / 2) {
+	for gap := r.plan.Traffic / pick[time.Duration](r.w, 2, 2, 8); r.rest(gap); {
 		spec := r.plan.Topics[0]
 		if !r.isTracked(spec) {
 			continue
@@ -481,15 +497,34 @@ func (n *node) redriveLoop() {
 	n.createTopics()
 	for len(r.plan.Topics) > 1 && r.rest(r.plan.Tracked.Redrive) {
 		n := n.next()
-		c := n.newConsumer(1 + r.w.Choose(len(r.plan.Topics)-1))
-		request := engine.RedriveRequest{Topic: c.spec.Name, Max: r.batchOf(1 + r.w.Choose(30))}
+		from := 1 + r.w.Choose(len(r.plan.Topics)-1)
+		c, request := n.newConsumer(from), r.drawRedrive(from)
+		c.partition = request.Partition.Index()
 		n.call("redrive", time.Minute, func(eng *engine.Internals) {
-			result, _ := eng.RedriveThrough(&redriver{consumer: c, eng: eng}, request)
+			result, err := eng.RedriveThrough(&redriver{consumer: c, eng: eng}, request)
 			if result.Moved > 0 {
+				r.usage.note("Redrive", &request, err)
 				n.check.Goal("RTY-10 redriven")
 			}
 		})
 	}
+}
+
+// drawRedrive returns a request to redrive one of the plan's topics.
+func (r *run) drawRedrive(topic int) engine.RedriveRequest {
+	spec := r.plan.Topics[topic]
+	request := engine.RedriveRequest{Topic: spec.Name, Max: r.batchOf(1 + r.w.Choose(30))}
+	if r.w.Chance(1, 3) {
+		request.Partition = engine.Pin(int32(r.w.Choose(spec.Partitions)))
+	}
+	if r.w.Chance(1, 2) {
+		request.To = pick(r.w, r.plan.Topics[:topic]...).Name
+		// The checkers follow a message only back to a topic that it has failed in.
+		request.Allow = func(to engine.Topic, d *engine.Delivery) (bool, error) {
+			return d.DeadLetter != nil && d.DeadLetter.Topic == to.Name, nil
+		}
+	}
+	return request
 }
 
 // redriver is the data path of one redrive. It reports to the checkers like any other client.

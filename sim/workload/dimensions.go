@@ -1,0 +1,163 @@
+package workload
+
+import (
+	"slices"
+	"time"
+
+	"narad/sim"
+)
+
+// A seed of the node profile draws the shape of its traffic, the fault of its disk and each feature
+// independently, so that every feature meets every fault. Crashes, power losses, pauses and stops
+// are in every run. A cluster seed adds the same features to those of swarm.go.
+
+// option is one value of a dimension.
+type option struct {
+	name   Profile // a profile of this name, if there is one, has only this option
+	share  int     // percentage of the seeds; the rest of a dimension is the base plan
+	adjust func(*sim.World, *plan)
+}
+
+var shapes = []option{
+	{CancelProfile, 6, cancelStorm},
+	{PinnedProfile, 6, pinnedMix},
+	{SparseProfile, 6, sparseStream},
+	{CapsProfile, 9, capPressure},
+	{LockstepProfile, 6, lockstep},
+	{BigProfile, 1, bigMessages},
+	{ChurnProfile, 12, churn},
+	{GapProfile, 8, retentionGap},
+	{RetentionProfile, 1, shortRetention},
+	{"crowd", 3, crowd},
+	{"large batches", 4, largeBatches},
+}
+
+// diskTroubles exclude each other, because each controls the machine's one fault plan.
+var diskTroubles = []option{
+	{SlowDiskProfile, 6, slowDisk},
+	{ReadErrorProfile, 4, readErrors},
+	{DiskFaultProfile, 12, diskFaults},
+	{"any fault", 8, anyFault},
+	{FewFilesProfile, 9, fewFiles},
+	{RotProfile, 4, rot},
+	{StuckProfile, 7, stuck},
+	{GarbageProfile, 2, garbage},
+	{LyingProfile, 4, lies},
+}
+
+// unmixed are the profiles that the node profile does not draw by chance.
+var unmixed = []option{
+	{WideProfile, 0, wide},
+	{ParkedProfile, 0, manyParked},
+	{SwarmProfile, 0, swarm},
+	{ReplicatedProfile, 0, replicated},
+	{ClusterProfile, 0, clustered},
+}
+
+// The features that both single nodes and clusters draw.
+const (
+	topicChanges  feature = "topic changes"
+	tracking      feature = "tracked topics"
+	annotating    feature = "attributes and tags"
+	pausing       feature = "pauses"
+	deletingAcked feature = "delete acked"
+	inspecting    feature = "statistics"
+	durableLeases feature = "durable leases"
+)
+
+var sharedFeatures = []feature{tracking, annotating, pausing, deletingAcked}
+
+// Every wideSeeds-th seed of the node profile uses WideProfile, which is needed for coverage but
+// too slow to leave to chance.
+const wideSeeds = 25
+
+// planFor generates a plan for a profile.
+func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
+	if profile.hasDurableLeases(seed) {
+		return durablePlan(w, policy, profile)
+	}
+	p := drawPlan(w, policy)
+	switch base := profile.Base(); {
+	case base == NodeProfile && seed%wideSeeds == wideSeeds/2:
+		p.Mix = []string{string(WideProfile)}
+		widen(w, &p, [...]int{wideTorn, wideTorn, wideFull}[seed/wideSeeds%3])
+	case base == NodeProfile:
+		mixNode(w, &p)
+		addFeatures(w, &p, profile)
+	case base == ClusterProfile:
+		p.apply(w, optionNamed(base))
+		addFeatures(w, &p, profile)
+	default:
+		p.apply(w, optionNamed(base))
+	}
+	return p
+}
+
+// mixNode draws the dimensions that only a single node has.
+func mixNode(w *sim.World, p *plan) {
+	trouble, shape := draw(w, diskTroubles), draw(w, shapes)
+	if at := p.Policy.Linger; at == pumpsPoint || (at != "" && w.Chance(2, 5)) {
+		// Simultaneous events are the most likely to race with a task that is held at a point.
+		shape = optionNamed(LockstepProfile)
+	}
+	p.apply(w, trouble)
+	p.apply(w, shape) // last, because it decides how much there is to simulate
+
+	if p.Churn == 0 && w.Chance(1, 8) {
+		p.Churn = p.Traffic / pick[time.Duration](w, 3, 10, 30)
+	}
+	p.note(topicChanges, p.Churn > 0)
+	p.Inspects = p.note(inspecting, w.Chance(1, 6))
+}
+
+// addFeatures enables each shared feature by chance, or because the profile is named after it.
+func addFeatures(w *sim.World, p *plan, profile Profile) {
+	if p.note(tracking, w.Chance(1, 3) || profile.tracks()) {
+		track(w, p)
+		if p.note(annotating, w.Chance(1, 3)) {
+			annotateTopics(p)
+		}
+	}
+	p.Pauses = p.note(pausing, w.Chance(1, 8))
+	if p.note(deletingAcked, w.Chance(1, 7) || profile.reclaims()) {
+		deleteAcked(w, p)
+	}
+}
+
+// draw picks an option by its share, or the zero option. Choice 0 picks none.
+func draw(w *sim.World, dimension []option) option {
+	roll := 99 - w.Choose(100)
+	for _, o := range dimension {
+		if roll < o.share {
+			return o
+		}
+		roll -= o.share
+	}
+	return option{}
+}
+
+func optionNamed(name Profile) option {
+	for _, o := range slices.Concat(shapes, diskTroubles, unmixed) {
+		if o.name == name {
+			return o
+		}
+	}
+	return option{}
+}
+
+func (p *plan) apply(w *sim.World, o option) {
+	if o.adjust != nil {
+		o.adjust(w, p)
+		p.Mix = append(p.Mix, string(o.name))
+	}
+}
+
+// note adds a feature to the plan's mix if it is on, and returns on.
+func (p *plan) note(f feature, on bool) bool {
+	if on {
+		p.Mix = append(p.Mix, string(f))
+	}
+	return on
+}
+
+func (p *plan) isReplicated() bool { return slices.Contains(p.Mix, string(ReplicatedProfile)) }
