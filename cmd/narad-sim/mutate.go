@@ -162,7 +162,7 @@ func (f *mutateFlags) run() int {
 	defer stop()
 	var v verdict
 	err = f.survey(ctx, runner, &v)
-	if err == nil {
+	if anyPassed := len(v.failures) < len(f.runs); err == nil && anyPassed {
 		err = f.mutate(ctx, runner, sites, &v)
 	}
 	v.interrupted = ctx.Err() != nil

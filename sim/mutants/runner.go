@@ -21,6 +21,8 @@ import (
 // SystemProfile stands for whole-node runs (sim/systemtest) among the simulator's profiles.
 const SystemProfile = "system"
 
+const systemPackage = "./sim/systemtest"
+
 // DroppedVariable names the environment variable that tells an instrumented simulator the ID of its
 // mutant, for the commands that it suggests.
 const DroppedVariable = "NARAD_DROPPED"
@@ -118,7 +120,7 @@ func (s *Source) Build(dir string, system bool) (*Runner, error) {
 		return nil, err
 	}
 	if system {
-		if r.system, err = build("system", "test", "-vet=off", "-c", "./sim/systemtest"); err != nil {
+		if r.system, err = build("system", "test", "-vet=off", "-c", systemPackage); err != nil {
 			return nil, errors.Join(err, r.Close())
 		}
 	}
@@ -305,10 +307,13 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 	defer cancel()
 	seed := fmt.Sprint(key.Seed)
 	args := []string{"-quiet", "-seed", seed, "-profile", key.Profile}
+	dir := work
 	if p == r.system {
 		args = []string{"-test.run=^TestSystem$", "-worker", work, "-first", seed}
+		dir = filepath.Join(r.source.Root, systemPackage) // it reads test data
 	}
 	cmd := exec.CommandContext(limited, p.path, args...)
+	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "TMPDIR="+work,
 		"GOMAXPROCS=1", "GOGC=400", "GOMEMLIMIT=2GiB", "GODEBUG=asyncpreemptoff=1",
 		fmt.Sprintf("NARAD_PROBE=%d %.0f %q", dropped, math.Ceil(cpu.Seconds()), marksFile))
