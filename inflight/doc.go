@@ -46,7 +46,8 @@
 //	    leases, so expiry does not depend on Expire being called in time.
 //	I4  Ack, Extend, Nack, Release and SkipCorrupt affect only the live lease with the given nonce.
 //	I5  Each live lease has at least one entry with its nonce and expiry in the deadline heap. Any
-//	    other entry is stale and releases nothing. There are at most max(64, lease slots) of those.
+//	    other entry is stale and releases nothing. Each grant or extension leaves at most
+//	    max(64, lease slots) of those.
 //	I6  Reserve requires fewer than MaxInFlight leases. Once MaxAckedAhead offsets are acked ahead,
 //	    it leases only committed+1. Acks are never rejected by a cap, so fewer than
 //	    MaxInFlight+MaxAckedAhead offsets are acked ahead, and no leased offset exceeds

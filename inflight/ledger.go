@@ -19,6 +19,8 @@ type Ledger interface {
 	Available() int64
 	// Take returns the next offset to lease.
 	Take() (offset int64, ok bool)
+	// Taken returns how many offsets were taken or adopted as leased, and have not been ended.
+	Taken() int
 	// Settle is called when an offset is acked or skipped.
 	Settle(offset int64)
 	// Release is called when a lease ends whose message never reached a consumer.

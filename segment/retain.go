@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"narad/env/vfs"
+	"narad/internal/invariant"
 	"narad/internal/record"
 )
 
@@ -198,6 +199,9 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 
 	l.cache.dropBelow(v.Oldest)
 	l.oldest.Store(v.Oldest)
+	if invariant.Enabled() {
+		l.verifyLocked()
+	}
 	l.mu.Unlock()
 	closeAll(files)
 	return v

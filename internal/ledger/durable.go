@@ -7,6 +7,7 @@ import (
 
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/invariant"
 )
 
 // In a topic with durable leases, the caller tells the ledger about each lease that it hands out.
@@ -154,6 +155,7 @@ func (l *Ledger) RunsOver(offset int64) (runs []Run) {
 // [Ledger.EndSpill] then puts into memory. It returns nil if the ledger no longer has the run. No
 // other spill may be pending.
 func (l *Ledger) BeginRecall(runID uint64, offset int64) *Spill {
+	invariant.Check(l.spill == nil, "ledger: one spill is pending at a time")
 	i := slices.IndexFunc(l.runs, func(r *openRun) bool { return r.ID == runID })
 	if i < 0 {
 		return nil

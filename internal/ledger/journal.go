@@ -12,6 +12,7 @@ import (
 
 	"narad/env/vfs"
 	"narad/inflight"
+	"narad/internal/invariant"
 	"narad/internal/record"
 )
 
@@ -440,6 +441,7 @@ func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 
 // Append writes b to the page cache. [End.Sync] makes it durable.
 func (j *Journal) Append(dir vfs.Dir, b Batch) error {
+	invariant.Check(j.CanAppend(), "ledger: a checkpoint follows a restart or a failed write (L4)")
 	end := j.end
 	j.end = End{} // until the write has succeeded (L4)
 	f, err := dir.Open(JournalName)

@@ -8,6 +8,7 @@ import (
 
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/invariant"
 	"narad/internal/record"
 )
 
@@ -113,6 +114,8 @@ type Ledger struct {
 	changes
 
 	stalled bool // see SetStalled
+
+	audit invariant.Audit
 }
 
 // openEntry is an entry in memory.
@@ -261,6 +264,9 @@ func (l *Ledger) Advance(now env.Instant) (due bool) {
 		l.ready.push(l.delayed.pop())
 		due = true
 	}
+	if l.audit.Due(l.auditSize()) {
+		l.verify()
+	}
 	return due
 }
 
@@ -363,6 +369,9 @@ func (l *Ledger) Unconfirm() {
 
 // Settle removes a leased offset's entry.
 func (l *Ledger) Settle(offset int64) {
+	if invariant.Enabled() {
+		l.verifyOpen(offset)
+	}
 	delete(l.open, offset)
 	delete(l.errors, offset)
 	delete(l.leases, offset)

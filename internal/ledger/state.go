@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"narad/env"
+	"narad/internal/invariant"
 )
 
 // State is the persistent part of a ledger. A leased message is just open, unless its lease is
@@ -131,6 +132,7 @@ func (l *Ledger) Checkpoint(now env.Instant, wallMs int64) State {
 
 // Batch returns the changes since the last Batch or Checkpoint. NeedsCheckpoint must be false.
 func (l *Ledger) Batch(now env.Instant, wallMs int64) Batch {
+	invariant.Check(!l.stale, "ledger: a batch holds every change since the last one (L2)")
 	b := Batch{State: State{Mark: l.mark, ClockMs: l.clockAt(now), WallMs: wallMs}}
 
 	// The entries that earlier batches cover, and that have changed since.

@@ -31,6 +31,7 @@ var simulated = []string{
 	"internal/dispatch",
 	"internal/private",
 	"internal/fifo",
+	"internal/invariant",
 	"internal/metastore",
 	"internal/minheap",
 	"internal/openfiles",

@@ -17,7 +17,7 @@ import (
 // must be listed, and planned ones may be.
 const lattice = `
 NONE < env/vfs # a disk has no clock and no tasks, so it can be simulated below both
-NONE < internal/fifo, internal/minheap, internal/base # generic containers and identifiers
+NONE < internal/fifo, internal/minheap, internal/base, internal/invariant # generic containers, identifiers and assertions
 env/vfs, internal/base < internal/statefile # formats of small files
 env/vfs < internal/openfiles # descriptors are counted regardless of content
 internal/base < internal/record # formats are fuzzed and read without an environment
@@ -25,11 +25,11 @@ env/vfs, internal/fifo, internal/minheap < env # the seam between the queue and 
 env/vfs < env/vfs/vfstest # a conformance suite depends on no implementation
 env < env/envtest # a conformance suite depends on no implementation
 
-env, internal/record < wal, segment # each log owns its files; siblings meet in dispatch and engine only
-env, internal/record < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
+env, internal/record, internal/invariant < wal, segment # each log owns its files; siblings meet in dispatch and engine only
+env, internal/record, internal/invariant < inflight, committer # leases and offsets are tested separately; siblings meet in engine only
 inflight < internal/ledger # it decides what is due, and never reads a message
 env, internal/base < internal/metastore # metadata is independent of message storage
-env < internal/waitqueue, internal/age # waiters and message ages depend only on tasks and clocks
+env, internal/invariant < internal/waitqueue, internal/age # waiters and message ages depend only on tasks and clocks
 NONE < internal/admit # it counts units, whatever the resource
 internal/admit < internal/schema # documents and messages are plain bytes
 NONE < internal/secretbox, internal/sigv4 # cryptography knows no users or remotes
@@ -108,7 +108,7 @@ bench, bench/compare, internal/version < cmd/narad-bench # it shares no code wit
 engine < fuzz # cross-package targets, without HTTP
 NONE < server/sqs/clienttest # it has only tests, which treat the server as a black box
 NONE < deploy/test # it has only tests, which treat the server as a black box
-NONE < internal/testsize # only tests import it
+internal/invariant < internal/testsize # only tests import it
 NONE < docs # its tests run the commands in the pages
 NONE < internal/tidy # it reads source files
 `

@@ -3,6 +3,8 @@ package waitqueue
 import (
 	"sync"
 	"sync/atomic"
+
+	"narad/internal/invariant"
 )
 
 // Any is the partition of an entry that takes messages from all partitions.
@@ -67,6 +69,7 @@ type Queue struct {
 	retired    bool              // the topic is gone, and no request may join
 	tokens     map[string]*token // by holder; queued or popped
 	holds      map[HoldID]*Hold  // those that have not ended
+	audit      invariant.Audit
 }
 
 // Present reports whether an entry may be in the queue. It takes no lock and allocates nothing
@@ -124,6 +127,7 @@ func (q *Queue) joinLocked(e *Entry) {
 	q.ringOf(e.partition).pushBack(e)
 	q.count(e.partition, 1)
 	q.present.Store(true)
+	q.checkLocked(e.partition)
 }
 
 // Pop removes the first entry of a partition's FIFO and returns it, or nil if there is none.
@@ -135,6 +139,7 @@ func (q *Queue) Pop(partition int32) *Entry {
 		e.state = popped
 		q.count(partition, -1)
 	}
+	q.checkLocked(partition)
 	return e
 }
 
@@ -149,10 +154,12 @@ func (q *Queue) PutBack(e *Entry) (back, missed bool) {
 		q.present.Store(q.live > 0)
 		return false, false
 	}
+	invariant.Check(e.state == popped, "waitqueue: only a popped entry is put back")
 	e.state = queued
 	q.ringOf(e.partition).pushFront(e)
 	q.count(e.partition, 1)
 	wasPresent := q.present.Swap(true)
+	q.checkLocked(e.partition)
 	return true, !wasPresent
 }
 
@@ -166,6 +173,7 @@ func (q *Queue) Serve(e *Entry, onServed func()) bool {
 	if e.state == left {
 		return false
 	}
+	invariant.Check(e.state == popped, "waitqueue: an entry is served once, after it is popped")
 	e.state = served
 	onServed()
 	e.party.Wake()
@@ -189,11 +197,13 @@ func (q *Queue) Leave(e *Entry, gone func()) bool {
 // to serve it or put it back.
 func (q *Queue) leaveLocked(e *Entry) {
 	was := e.state
+	invariant.Check(was != served, "waitqueue: an entry is served or leaves, never both")
 	e.state = left
 	if was == queued {
 		q.count(e.partition, -1)
 		q.ringOf(e.partition).leave()
 		q.present.Store(q.live > 0)
+		q.checkLocked(e.partition)
 	}
 }
 

@@ -127,6 +127,11 @@ func (o *Outcome) recordReport(m Mutant, r report) {
 		o.By = "an unnumbered check, a panic or a hang"
 	}
 	o.Expected = slices.Contains(m.Expect, o.By)
+	// An assertion stops a bug at its source, before the check that the header names can see it.
+	if strings.Contains(o.Error, "invariant violated: ") {
+		o.By = "an assertion"
+		o.Expected = true
+	}
 }
 
 // failedToRun reports whether err, from running a command, is anything but its exit status.

@@ -1,0 +1,89 @@
+package ledger
+
+import (
+	"math"
+
+	"narad/internal/invariant"
+	"narad/internal/record"
+)
+
+// A ledger's entries come from files, which may have been copied from a peer. The assertions about
+// them are therefore never on in production.
+
+// Taken implements [inflight.Ledger]. It takes time linear in the pending spill.
+func (l *Ledger) Taken() int {
+	n := len(l.open) - len(l.ready) - len(l.delayed) - len(l.dying)
+	if l.spill != nil {
+		for _, e := range l.spill.Entries {
+			if _, open := l.open[e.Offset]; open { // retention may have dropped it
+				n--
+			}
+		}
+	}
+	return n
+}
+
+// verifyOpen asserts that an offset whose lease ends has an entry.
+func (l *Ledger) verifyOpen(offset int64) {
+	_, open := l.open[offset]
+	invariant.Check(open, "ledger: a leased offset has an entry (L1)")
+}
+
+// auditSize returns the cost of verify. An entry takes several map lookups.
+func (l *Ledger) auditSize() int { return 4*len(l.open) + len(l.errors) + len(l.runs) }
+
+// verify asserts the invariants in the package comment that concern memory.
+func (l *Ledger) verify() {
+	invariant.Check(l.low <= l.mark, "ledger: the frontier is below the mark (L1)")
+	invariant.Check(l.journaled <= l.mark, "ledger: the mark never decreases (L2)")
+	for offset, e := range l.open { // order-free: assertions
+		invariant.Check(e.Offset == offset && offset < l.mark,
+			"ledger: no offset at or above the mark has an entry (L1)")
+		invariant.Check(!l.isSettled(offset), "ledger: a settled offset has no entry (L1)")
+	}
+	l.verifyQueue(l.ready, true)
+	l.verifyQueue(l.delayed, false)
+	for _, offset := range l.dying {
+		invariant.Check(l.open[offset].Dying != 0 && l.policy.MaxDeliveries > 0,
+			"ledger: a dying entry has a reason and a dead-letter topic")
+	}
+	for offset := range l.leases { // order-free: assertions
+		l.verifyOpen(offset)
+	}
+	for offset, text := range l.errors { // order-free: assertions
+		invariant.Check(offset >= l.oldest && len(text) <= record.MaxError,
+			"ledger: error texts are short, and go with their messages (L8)")
+	}
+	l.verifyRuns()
+}
+
+// verifyQueue asserts that q is a heap of deliverable entries, all due or all not yet due.
+func (l *Ledger) verifyQueue(q queue, due bool) {
+	limit := l.policy.MaxDeliveries
+	for i, s := range q {
+		invariant.Check(!s.before(q[(i-1)/2]), "ledger: a queue is a heap")
+		invariant.Check((s.dueMs <= l.nowMs) == due, "ledger: exactly the due entries are ready")
+		e, open := l.open[s.offset]
+		invariant.Check(open && e.DueMs == s.dueMs, "ledger: a queued offset has its entry (L1)")
+		invariant.Check(e.Dying == 0 && (limit == 0 || e.Failures < limit),
+			"ledger: a queued entry has a delivery left")
+		_, leased := l.leases[s.offset]
+		invariant.Check(!leased && !e.offered, "ledger: a queued entry is not leased")
+	}
+}
+
+func (l *Ledger) verifyRuns() {
+	low := int64(math.MaxInt64)
+	for _, r := range l.runs {
+		low = min(low, r.Low)
+		invariant.Check(r.Cursor < r.Count, "ledger: an exhausted run is dropped")
+		invariant.Check(r.High <= l.mark, "ledger: a run lies below the mark (L1)")
+		if r.merging {
+			invariant.Check(l.spill != nil, "ledger: only a pending spill merges runs")
+		} else {
+			invariant.Check(l.earliest != nil && l.earliest.NextMs <= r.NextMs,
+				"ledger: the run that is due first is known")
+		}
+	}
+	invariant.Check(l.runsLow == low, "ledger: the lowest offset in a run is known")
+}
