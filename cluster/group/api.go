@@ -98,8 +98,8 @@ type Replica struct {
 type Placement struct {
 	// Version rises whenever the placement changes. Each rise costs the group an entry.
 	Version uint64
-	// Lineage is 0 until the group is founded. A higher one founds it again: its founders keep
-	// their whole log, and all other replicas are discarded.
+	// Lineage is 0 until the group is founded. A higher one founds it again: a sole founder
+	// keeps its whole log, and all other replicas of the old lineage are discarded.
 	Lineage uint64
 	// Founders are the first voters of the lineage, and never change within it. Either all of them
 	// are new, or there is only one.

@@ -43,12 +43,15 @@ func (g *group) round() env.Instant {
 }
 
 // call runs a method of the state machine without the mutex.
-func (g *group) call(method func() error) error {
-	g.working = g.n.env.Now()
+func (g *group) call(method func() error) error { return g.callWithin(stallTimeout, method) }
+
+// callWithin is call, with the time after which the replica is unfit.
+func (g *group) callWithin(limit time.Duration, method func() error) error {
+	g.overdue = g.n.env.Now().Add(limit)
 	g.n.unlock()
 	err := method()
 	g.n.mu.Lock()
-	g.working = env.Forever
+	g.overdue = env.Forever
 	return err
 }
 
@@ -110,6 +113,10 @@ func (g *group) applyCommitted(r *replica) error {
 	entries, err := l.Entries(l.applied.Index+1, r.committed+1, applyBytes)
 	mustSucceed(err)
 	if err := g.apply(entries); err != nil {
+		if now := g.n.env.Now(); now > g.failing.Add(patience) {
+			// A fill can skip the entry, and make the replica look well until the next one.
+			r.reluctantUntil = now.Add(handoverBackoff)
+		}
 		return err
 	}
 	r.backlog -= sizeOf(entries...)
@@ -168,7 +175,7 @@ func (r *replica) mayLead() bool {
 func (g *group) beginLeadership(r *replica) error {
 	l := &Leadership{Group: g.number, Lineage: r.lineage, Term: r.term, Previous: g.previous, r: r}
 	g.leadership = l
-	if err := g.call(func() error { return g.machine.Lead(l) }); err != nil {
+	if err := g.callWithin(leadTimeout, func() error { return g.machine.Lead(l) }); err != nil {
 		l.open, l.ended = false, true // not end, whose waking would retry without a pause
 		l.release()
 		g.leadership = nil

@@ -28,7 +28,8 @@ func (g *group) obsolete() error {
 		return nil
 	}
 	seat, seated := p.seat(g.n.o.Self)
-	superseded := s.Lineage != 0 && s.Lineage < p.Lineage && !hasID(p.Founders, s.ID)
+	survivor := len(p.Founders) == 1 && p.Founders[0].ID == s.ID
+	superseded := s.Lineage != 0 && s.Lineage < p.Lineage && !survivor
 	switch {
 	case !seated:
 		return errMoved

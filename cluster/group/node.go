@@ -31,6 +31,7 @@ type Node struct {
 	random  *env.Stream
 	members []string
 	peers   []*peer
+	tickAt  env.Instant
 	ticks   int
 	changed bool // Options.Changed is due
 
@@ -66,7 +67,7 @@ type group struct {
 	clean      bool        // the state machine is known to be empty
 	err        error       // why the last round failed
 	failing    env.Instant // since when rounds have been failing, or env.Forever
-	working    env.Instant // since when the state machine has been called, or env.Forever
+	overdue    env.Instant // when the call of the state machine is, or env.Forever
 	syncAt     env.Instant // when the next Sync is due
 }
 
@@ -94,7 +95,7 @@ func (n *Node) Start() error {
 	for i := range groups {
 		groups[i] = &group{
 			n: n, number: i, machine: n.o.Machine(i), task: n.env.NewLoop(), log: logs[i],
-			failing: env.Forever, working: env.Forever,
+			failing: env.Forever, overdue: env.Forever,
 		}
 	}
 	random := n.env.Stream("groups")
@@ -105,7 +106,7 @@ func (n *Node) Start() error {
 
 	n.writer.Start("group write", n.writeRound)
 	n.notifier.Start("group notify", n.notifyRound)
-	n.timer.Every("group timer", tick, n.tick)
+	n.timer.Start("group timer", n.timerRound)
 	for _, g := range groups {
 		g.task.Start("group apply", g.round)
 	}
@@ -179,15 +180,17 @@ func (n *Node) Resign(until env.Instant) bool {
 		n.resigns = true
 		for _, g := range n.groups {
 			r := g.replica
+			if r != nil && r.lead != nil {
+				r.manageHandover()
+			}
 			switch {
 			case r == nil:
-			case r.lead != nil:
-				r.manageHandover()
-				waiting = waiting || r.lead.handover != nil
-				stuck = stuck || r.lead.handover == nil
-			case n.env.Now() < r.handedOver.Add(patience):
-				// The successor may still need this node's vote, and its acknowledgement.
-				waiting = waiting || !n.Leader(g.number).Live
+			case r.lead == nil:
+				waiting = waiting || r.stillNeeded()
+			case r.lead.handover == nil:
+				stuck = true
+			default:
+				waiting = true
 			}
 		}
 		n.unlock()
@@ -196,6 +199,13 @@ func (n *Node) Resign(until env.Instant) bool {
 		}
 		n.env.Sleep(tick / 10)
 	}
+}
+
+// stillNeeded reports whether a replica that has handed over should keep running. Its successor may
+// need its vote, and the proposals that are on their way to it need to be sent back.
+func (r *replica) stillNeeded() bool {
+	since := r.g.n.env.Now().Sub(r.handedOver)
+	return since < answerGrace || since < patience && !r.g.n.Leader(r.g.number).Live
 }
 
 // Close fails the proposals in progress, stops the node and closes the WAL. State machines that

@@ -31,12 +31,30 @@ func (n *Node) send(member string, it item) {
 	if len(p.frame)+len(it.Data)+sizeOf(it.Message.GetEntries()...) > frameBytes {
 		n.post(p)
 	}
-	if len(p.frame) == 0 {
-		p.frame = wire.Append(p.frame, &frame{Wall: n.env.Wall()})
-	}
+	n.beginFrame(p)
 	p.item = it
 	p.frame = wire.Append(p.frame, &p.item)
 	p.item = item{}
+}
+
+func (n *Node) beginFrame(p *peer) {
+	if len(p.frame) == 0 {
+		p.frame = wire.Append(p.frame, &frame{Wall: n.env.Wall()})
+	}
+}
+
+// greetPeers sends every member a frame now and then, even an empty one. Two followers have nothing
+// to say to each other, but an election must not wait for their session, and each may need the
+// other's clock.
+func (n *Node) greetPeers() {
+	if n.ticks%followerTicks != 1 {
+		return
+	}
+	for _, member := range n.members {
+		if member != n.o.Self {
+			n.beginFrame(n.peer(member))
+		}
+	}
 }
 
 // post passes the peer's frame to the transport. Raft makes up for a frame that is lost.

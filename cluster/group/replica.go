@@ -98,7 +98,7 @@ func (g *group) startReplica() {
 	r := &replica{
 		g: g, id: l.state.ID, lineage: l.state.Lineage, contacts: map[uint64]*contact{},
 		term: l.state.Term, last: l.last(), committed: l.applied.Index,
-		heard: g.n.env.Now(), handedOver: env.Again,
+		heard: g.n.env.Now(), handedOver: g.n.env.Now().Add(-patience),
 	}
 	r.setConfig(l.applied.Config, l.applied.Index)
 	raw, err := raft.NewRawNode(&raft.Config{

@@ -2,6 +2,7 @@ package group
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -21,6 +22,8 @@ const (
 	patience      = electionTicks * tick
 	// stallTimeout is how long a write, a call of the state machine or a commit may take.
 	stallTimeout = 5 * time.Second
+	// leadTimeout replaces it for Lead, which may have much to read, and no less on another replica.
+	leadTimeout = time.Minute
 	// handoverTimeout bounds the pause of a handover that does not succeed, and handoverBackoff
 	// spaces such pauses.
 	handoverTimeout = 2 * time.Second
@@ -38,12 +41,29 @@ var (
 	errNeedsFill    = errors.New("the replica is being filled from another")
 )
 
-func (n *Node) tick() {
+// timerRound is a round of the timer task. Campaigns do not wait for a tick, which would undo
+// their jitter.
+func (n *Node) timerRound() env.Instant {
 	n.mu.Lock()
 	defer n.unlock()
 	if n.closed {
-		return
+		return env.Forever
 	}
+	if now := n.env.Now(); now >= n.tickAt {
+		n.tickAt = now.Add(tick)
+		n.tick()
+	}
+	next := n.tickAt
+	for _, g := range n.groups {
+		if r := g.replica; r != nil && r.lead == nil {
+			r.campaignIfDue()
+			next = min(next, r.campaignAt)
+		}
+	}
+	return next
+}
+
+func (n *Node) tick() {
 	n.ticks++
 	for _, g := range n.groups {
 		if r := g.replica; r != nil && r.lead != nil {
@@ -63,6 +83,7 @@ func (n *Node) tick() {
 			g.task.Wake()
 		}
 	}
+	n.greetPeers()
 	n.expireForwarded()
 	n.retryParked()
 }
@@ -82,7 +103,7 @@ func (g *group) unfit() error {
 		return g.err
 	case g.log.state.NeedsFill:
 		return errNeedsFill
-	case now > g.working.Add(stallTimeout):
+	case now > g.overdue:
 		return errApplyStalled
 	case r != nil && r.backlog > maxBacklog:
 		return errBacklog
@@ -96,34 +117,46 @@ func (r *replica) reluctant() bool {
 	return n.resigns || n.env.Now() < r.reluctantUntil || r.g.unfit() != nil
 }
 
-// jitter returns a random delay that separates candidates. It widens if elections keep failing, as
-// they do on disks that take longer than that to store a vote.
+// jitter returns a delay that separates candidates. Each voter has its own slot, so that the first
+// election after a failure is not split. The random part widens if elections keep failing, as they
+// do on disks that take longer than a slot to store a vote.
 func (r *replica) jitter() time.Duration {
-	spread := 3 * tick << min(r.campaigns/2, 2)
-	return time.Duration(r.g.n.random.IntN(int(spread)))
+	slot := max(slices.IndexFunc(r.config.Voters, func(v Replica) bool { return v.ID == r.id }), 0)
+	spread := tick / 4 << min(r.campaigns, 6)
+	return time.Duration(slot)*tick + time.Duration(r.g.n.random.IntN(int(spread)))
 }
 
 func (r *replica) postponeCampaign() {
 	r.heard, r.campaignAt, r.campaigns = r.g.n.env.Now(), env.Forever, 0
 }
 
-// tickFollower stands in for the library's election timer (G9).
+// tickFollower and campaignIfDue stand in for the library's election timer (G9). A follower gives
+// up on its leader a tick early, so that all have done so when the first of them campaigns.
 func (r *replica) tickFollower() {
+	due := r.heard.Add(patience)
+	if r.g.n.env.Now().Add(tick) < due {
+		return
+	}
+	if r.campaignAt == env.Forever {
+		r.campaignAt = due.Add(r.jitter())
+	}
+	if r.leader != 0 {
+		_ = r.raw.ForgetLeader() // without ticks, it would ignore candidates for ever
+		r.advance(false)
+	}
+}
+
+func (r *replica) campaignIfDue() {
 	now := r.g.n.env.Now()
-	if now >= r.heard.Add(patience) {
-		if r.campaignAt == env.Forever {
-			r.campaignAt = now.Add(r.jitter()) // at least a tick later, when the others are ready too
-		}
-		if r.leader != 0 {
-			_ = r.raw.ForgetLeader() // without ticks, it would ignore candidates for ever
-		}
+	if now < r.campaignAt {
+		return
 	}
-	if now >= r.campaignAt && !r.g.n.resigns && r.g.unfit() == nil {
+	r.campaignAt = now.Add(2*tick + r.jitter())
+	if !r.g.n.resigns && r.g.unfit() == nil {
 		r.campaigns++
-		r.campaignAt = now.Add(2*tick + r.jitter())
 		_ = r.raw.Campaign()
+		r.advance(false)
 	}
-	r.advance(false)
 }
 
 func (r *replica) tickLeader() {

@@ -1,0 +1,338 @@
+package group
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"narad/env"
+	"narad/internal/testsize"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/sim"
+)
+
+// scenario runs a test with each size of tail, on disks that never stall.
+func scenario(t *testing.T, test func(r *rig)) {
+	t.Helper()
+	for i := range testsize.Pick[uint64](3, 3, 6, 150) {
+		simulate(t, testsize.Seed()+i, sim.Policy{}, func(r *rig) {
+			latency := sim.DefaultLatency()
+			latency.Stalls = 0
+			for _, m := range r.members {
+				m.SetLatency(latency)
+			}
+			r.e.Sleep(patience)
+			r.awaitSettled()
+			test(r)
+		})
+	}
+}
+
+// followers returns the other two replicas of group 0.
+func (r *rig) followers() (*member, *member) {
+	leader := r.leader(0)
+	list := slices.DeleteFunc(slices.Clone(r.members[:3]), func(m *member) bool { return m == leader })
+	return list[0], list[1]
+}
+
+// commit commits messages to group 0 through the member that has no replica.
+func (r *rig) commit(count int) {
+	for range count {
+		err := r.propose(r.members[3], 0)
+		r.check(err == nil, "a proposal failed: %v", err)
+	}
+}
+
+func (r *rig) awaitSuccessor(old *member, limit time.Duration) {
+	r.await("another leader", limit, func() bool {
+		l := r.members[3].node.Leader(0)
+		return l.Live && l.Member != old.Name()
+	})
+}
+
+func TestNodeIsInertBeforeStart(t *testing.T) {
+	w := sim.New(sim.Options{})
+	m := w.Machine("a", sim.MachineConfig{})
+	m.Boot(func(e *env.Env) {
+		calls := rpc.New(rpc.Options{Env: e, Net: m.Net()})
+		tasks, drawn := w.Stats().Tasks, w.Drawn()
+		n := New(Options{Env: e, Calls: calls})
+		p := &Proposal{}
+		n.Propose(p)
+		require.ErrorIs(t, p.Err, ErrNoLeader)
+		require.Zero(t, n.Status(0))
+		require.True(t, n.Resign(env.Forever))
+		require.NoError(t, n.Close())
+		require.Equal(t, tasks, w.Stats().Tasks)
+		require.Equal(t, drawn, w.Drawn())
+	})
+	require.NoError(t, w.Run(time.Minute))
+	require.Zero(t, w.Stats().DiskOps)
+}
+
+func TestLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
+	for name, fault := range map[string]func(m *member){ // order-free: each on its own
+		"dead":     func(m *member) { m.PowerLoss() },
+		"wiped":    func(m *member) { m.destroy(m.Wipe) },
+		"hung":     func(m *member) { m.Pause(10 * time.Second) },
+		"isolated": func(m *member) { m.r.w.Net().Isolate(m.Name()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			scenario(t, func(r *rig) {
+				r.produce()
+				r.e.Sleep(patience)
+				old, began := r.leader(0), r.w.Now()
+				fault(old)
+				r.awaitSuccessor(old, 2*time.Second)
+				if name == "isolated" {
+					r.e.Sleep(began.Add(2*time.Second + tick).Sub(r.w.Now()))
+					r.check(old.toys[0].l == nil, "an isolated leader still serves")
+				}
+			})
+		})
+	}
+}
+
+func TestMinorityRefuses(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		a, b := r.followers()
+		a.CrashProcess()
+		b.CrashProcess()
+		r.check(errors.Is(r.propose(leader, 0), ErrUnknown), "the first outcome should be unknown")
+		r.check(errors.Is(r.propose(leader, 0), ErrNoLeader), "the second should be a refusal")
+		r.check(!leader.node.Status(0).Settled, "a minority is settled")
+	})
+}
+
+// Rolling restarts, moves and a new preference fail no proposal and undo no state.
+func TestHandoverUndoesNothing(t *testing.T) {
+	scenario(t, func(r *rig) {
+		busy := true
+		for range 4 {
+			r.w.Go("producer", func() {
+				for ; busy; r.e.Sleep(r.w.Duration(0, tick)) {
+					r.commit(1)
+				}
+			})
+		}
+		for _, cause := range []func(old *member){
+			func(old *member) { r.check(old.stop(), "Resign failed"); r.bootAll() },
+			func(*member) {
+				next, _ := r.followers()
+				r.change(0, func(p *Placement) { p.Preferred = next.Name() })
+			},
+			func(old *member) { r.move(0, slices.Index(names, old.Name())) },
+		} {
+			old := r.leader(0)
+			cause(old)
+			r.awaitSuccessor(old, 5*time.Second)
+			r.awaitSettled()
+			r.e.Sleep(patience)
+		}
+		busy = false
+		r.e.Sleep(patience)
+		acks := r.leader(0).toys[0].Acks
+		r.check(acks == len(r.committed[0]), "%d of %d acks are left", acks, len(r.committed[0]))
+	})
+}
+
+func TestUnfitLeaderHandsOver(t *testing.T) {
+	for name, fault := range map[string]func(m *member){ // order-free: each on its own
+		"apply":  func(m *member) { m.broken = true },
+		"write":  func(m *member) { m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000}) },
+		"damage": func(m *member) { m.node.Repair(0, errToy) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			scenario(t, func(r *rig) {
+				old := r.leader(0)
+				r.change(0, func(p *Placement) { p.Preferred = old.Name() })
+				id := old.node.ID(0)
+				r.produce()
+				r.e.Sleep(patience)
+				fault(old)
+				r.awaitSuccessor(old, 4*time.Second)
+				if name != "damage" {
+					last := old.node.groups[0].log.last()
+					r.commit(5)
+					r.e.Sleep(patience)
+					r.check(old.node.groups[0].log.last() == last, "an unfit replica takes entries")
+					r.check(old.node.Status(0).Err != nil && !r.settled(), "the status hides it")
+				}
+				r.heal()
+				r.await("its return", 10*time.Second, func() bool { return r.leader(0) == old })
+				r.check(old.node.ID(0) == id, "an intact log lost its ID")
+			})
+		})
+	}
+}
+
+// Each loss makes the replica start again under a new ID, with the others' data.
+func TestLostLogGetsNewID(t *testing.T) {
+	for name, tamper := range map[string]func(m *member, backup func()){ // order-free: as above
+		"wiped": func(m *member, _ func()) { m.Wipe() },
+		"corrupt": func(m *member, _ func()) {
+			// The commits after the backup are recent enough to be above the checkpoint.
+			for _, path := range m.segments() {
+				b, _ := m.Disk().DurableFile(path)
+				if at := bytes.Index(b, message(m.r.proposed-5)); at >= 0 {
+					_, file, _ := m.Disk().Lookup(m.Disk().Root(), path)
+					m.Rot(path, file, int64(at)*8)
+				}
+			}
+		},
+		"restored secretly": func(_ *member, restore func()) { restore() },
+		"restored": func(m *member, restore func()) {
+			restore()
+			m.r.change(0, func(p *Placement) {
+				p.Wanted[slices.Index(names, m.Name())] = Replica{Member: m.Name(), Since: p.Version}
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			scenario(t, func(r *rig) {
+				m, _ := r.followers()
+				id, backup := m.node.ID(0), m.Disk().Durable()
+				r.commit(10)
+				r.e.Sleep(2 * tick)
+				m.destroy(func() { tamper(m, func() { m.ReplaceDisk(backup) }) })
+				r.bootAll()
+				r.await("a new ID", 5*time.Second, func() bool {
+					return m.up() && m.node.ID(0) != id && m.node.ID(0) != 0
+				})
+				if name == "corrupt" {
+					_, _, err := m.Disk().Lookup(m.Disk().Root(), "data/"+LostDirName)
+					r.check(err == nil, "the corrupt WAL was not set aside")
+				}
+			})
+		})
+	}
+}
+
+// Once a group is settled it survives the next loss, even if the others restart at that instant.
+func TestSettledGroupSurvivesItsLeader(t *testing.T) {
+	scenario(t, func(r *rig) {
+		for range 3 {
+			leader := r.leader(0)
+			leader.destroy(leader.Wipe)
+			for _, m := range r.members {
+				m.PowerLoss()
+			}
+			r.bootAll()
+			r.awaitSettled()
+		}
+	})
+}
+
+func TestRefoundFromOneSurvivor(t *testing.T) {
+	scenario(t, func(r *rig) {
+		survivor, other := r.followers()
+		leader := r.leader(0)
+		r.w.Net().Isolate(other.Name())
+		r.await("group 1 to recover", 5*time.Second, func() bool { return r.leader(1) != other })
+		r.commit(20) // the survivor has the last of them, and does not know that it is committed
+		leader.destroy(leader.Wipe)
+		for g := range testGroups {
+			r.change(g, func(p *Placement) {
+				seat, _ := p.seat(survivor.Name())
+				p.Lineage, p.Founders = 2, []Replica{seat}
+			})
+		}
+		r.e.Sleep(2 * patience)
+		r.check(errors.Is(r.propose(survivor, 0), ErrNoLeader), "a single voter takes proposals")
+	})
+}
+
+// The WAL stays small while one group is stuck, and still has that group's entries.
+func TestStuckGroupSurvivesCheckpoints(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		m.broken = true
+		r.commit(5)
+		r.e.Sleep(10 * time.Second)
+		m.PowerLoss()
+		r.heal()
+		r.produce()
+		r.e.Sleep(30 * time.Second)
+		r.check(len(m.segments()) <= 4, "the WAL has %d segments", len(m.segments()))
+	})
+}
+
+func TestLeadership(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(1)
+		machine, l := m.toys[1], m.toys[1].l
+		entry := func() []byte { return wire.Append(nil, &toyEntry{Message: message(0)}) }
+		m.Process().Call("own", env.Forever, func() {
+			index, err := l.Propose(entry())
+			r.check(err == nil && l.Await(index) == nil, "an own proposal failed")
+			r.check(bytes.Equal(machine.Last, message(0)), "Await returned before Apply")
+
+			r.w.Net().Isolate(m.Name())
+			index, _ = l.Propose(wire.Append(nil, &toyEntry{}))
+			r.check(errors.Is(l.Await(index), ErrUnknown), "Await outlived the leadership")
+			_, err = l.Propose(entry())
+			r.check(errors.Is(err, ErrNotLeader), "an ended leadership proposes")
+		})
+	})
+}
+
+func TestRejectionsReachTheProposer(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.members[3]
+		bad, large := &Proposal{Entry: []byte{0xff}}, &Proposal{Entry: make([]byte, MaxEntry+1)}
+		m.Process().Call("propose", env.Forever, func() { m.node.Propose(bad, large) })
+		r.check(wire.StatusOf(bad.Err) == wire.Invalid, "got %v", bad.Err)
+		r.check(errors.Is(large.Err, ErrTooLarge), "got %v", large.Err)
+	})
+}
+
+func TestSkewFollowsJumpsAndErrsLate(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		m, _ := r.followers()
+		leader.JumpWall(-time.Minute)
+		r.e.Sleep(patience)
+		want := time.Duration(m.Wall()-leader.Wall()) + time.Hour
+		leader.PowerLoss()
+		r.e.Sleep(patience)
+		m.JumpWall(time.Hour)
+		got, ok := m.node.Skew(leader.Name())
+		r.check(ok && got >= want && got < want+tick, "the skew is %v, not %v", got, want)
+	})
+}
+
+func TestNextChange(t *testing.T) {
+	a, b, c, d := Replica{"a", 1, 0}, Replica{"b", 2, 0}, Replica{"c", 3, 0}, Replica{"d", 4, 0}
+	voter := func(r Replica) ReplicaStatus { return ReplicaStatus{Replica: r, Voter: true, Current: true} }
+	silent := func(r Replica) ReplicaStatus { return ReplicaStatus{Replica: r, Voter: true} }
+	learner, filling := ReplicaStatus{Replica: d, Current: true}, ReplicaStatus{Replica: d}
+	lost := &Placement{Wanted: []Replica{a, b, d}}
+	moving := &Placement{Wanted: []Replica{a, b, d}, Leaving: []Replica{c}}
+	const none = pb.ConfChangeUpdateNode
+	for _, test := range []struct {
+		name    string
+		p       *Placement
+		others  []ReplicaStatus
+		kind    pb.ConfChangeType
+		subject Replica
+	}{
+		{"a lost voter goes first", lost, []ReplicaStatus{voter(b), silent(c)}, pb.ConfChangeRemoveNode, c},
+		{"unless it is needed", lost, []ReplicaStatus{silent(b), voter(c), filling}, none, Replica{}},
+		{"two voters stay", lost, []ReplicaStatus{voter(c), filling}, pb.ConfChangeAddLearnerNode, b},
+		{"a leaving one stays", moving, []ReplicaStatus{voter(b), voter(c)}, pb.ConfChangeAddLearnerNode, d},
+		{"a learner must be current", moving, []ReplicaStatus{voter(b), voter(c), filling}, none, Replica{}},
+		{"then it votes", moving, []ReplicaStatus{voter(b), voter(c), learner}, pb.ConfChangeAddNode, d},
+		{"and replaces", moving, []ReplicaStatus{voter(b), voter(c), voter(d)}, pb.ConfChangeRemoveNode, c},
+	} {
+		kind, subject := nextChange(test.p, append(test.others, voter(a)), a.ID)
+		require.Equal(t, test.kind, kind, test.name)
+		require.Equal(t, test.subject, subject, test.name)
+	}
+}

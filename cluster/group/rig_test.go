@@ -1,0 +1,406 @@
+package group
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/env"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/sim"
+	"narad/wal"
+)
+
+const testGroups = 2
+
+var names = []string{"a", "b", "c", "d"}
+
+// rig is a simulated cluster with a toy metastore. Its checks run all the time.
+type rig struct {
+	w       *sim.World
+	e       *env.Env // the outer world's
+	members []*member
+	tail    int
+	faulty  bool // Sequence and the metastore misbehave too
+
+	placements []Placement // replaced, never modified
+	events     map[EventKind]int
+	terms      map[[3]uint64]*member
+
+	messages  [testGroups][]byte // the longest log that any replica has applied
+	proposed  int
+	committed [testGroups][]int
+	refused   []int // with an error that promises that they are in no log
+	unknown   int
+	destroyed int // volumes
+	producing bool
+}
+
+type member struct {
+	*sim.Machine
+	r      *rig
+	node   *Node // nil until it has started
+	calls  *rpc.Endpoint
+	toys   [Count]*toy
+	broken bool  // Apply fails
+	before *Node // the last run's, unless the disk has been tampered with
+}
+
+// simulate runs a test against founded groups on a, b and c, and then [rig.verify].
+func simulate(t *testing.T, seed uint64, policy sim.Policy, test func(r *rig)) *rig {
+	t.Helper()
+	o := sim.Options{Seed: seed, Policy: policy, Watchdog: -1}
+	if os.Getenv("NARAD_GROUP_LOG") != "" {
+		o.Log = os.Stdout
+	}
+	w := sim.New(o)
+	r := &rig{
+		w: w, e: w.Env(), tail: []int{1, 2000, 1 << 20}[seed%3],
+		events: map[EventKind]int{}, terms: map[[3]uint64]*member{},
+	}
+	for i, name := range names {
+		machine := w.Machine(name, sim.MachineConfig{WallOffset: time.Duration(i) * time.Hour})
+		r.members = append(r.members, &member{Machine: machine, r: r})
+	}
+	for range testGroups {
+		wanted := []Replica{{Member: "a"}, {Member: "b"}, {Member: "c"}}
+		r.placements = append(r.placements, Placement{Version: 1, Wanted: wanted})
+	}
+	finished := false
+	w.Go("test", func() {
+		r.awaitBoot()
+		r.awaitSettled()
+		test(r)
+		r.verify()
+		finished = true
+		w.Stop()
+	})
+	require.NoError(t, w.Run(time.Hour), "seed %d", seed)
+	require.True(t, finished, "seed %d", seed)
+	return r
+}
+
+func (r *rig) check(ok bool, format string, args ...any) {
+	if !ok {
+		r.w.Fail(fmt.Errorf("at %v: %s", time.Duration(r.w.Now()), fmt.Sprintf(format, args...)))
+	}
+}
+
+func (r *rig) member(name string) *member { return r.members[slices.Index(names, name)] }
+
+func (m *member) up() bool { return m.node != nil && m.Process().Alive() }
+
+func (r *rig) bootAll() {
+	for _, m := range r.members {
+		if m.Process() == nil || !m.Process().Alive() {
+			m.node = nil
+			m.Boot(m.main)
+		}
+	}
+}
+
+func (r *rig) awaitBoot() {
+	r.await("all to boot", time.Minute, func() bool {
+		r.bootAll()
+		return !slices.ContainsFunc(r.members, func(m *member) bool { return !m.up() })
+	})
+}
+
+func (m *member) main(e *env.Env) {
+	r := m.r
+	dir, err := e.FS().OpenRoot("data", true)
+	for i := 0; i < Count && err == nil; i++ {
+		m.toys[i] = &toy{m: m, dir: dir, group: i}
+		err = m.toys[i].load()
+	}
+	if err != nil {
+		return
+	}
+	m.calls = rpc.New(rpc.Options{Env: e, Net: m.Net(), Addr: func(name string) string { return name }})
+	n := New(Options{
+		Env: e, Dir: dir, Self: m.Name(), Calls: m.calls, TailBytes: r.tail,
+		WAL:     wal.Options{SegmentBytes: 8 << 10},
+		Machine: func(group int) StateMachine { return m.toys[group] },
+		Event: func(e Event) {
+			r.events[e.Kind]++
+			r.w.Logf("EVENT %+v", e)
+		},
+	})
+	m.calls.Serve()
+	for n.Start() != nil {
+		e.Sleep(time.Second)
+	}
+	m.checkRecovery(n)
+	m.node, m.before = n, n
+	for !n.closed {
+		placements := r.placements
+		if r.faulty && r.w.Chance(1, 10) {
+			e.Sleep(r.w.Duration(0, 3*time.Second))
+		}
+		n.Place(names, placements)
+		for g := range testGroups {
+			r.report(g, m.Name(), n.ID(g), n.Status(g))
+		}
+		e.Sleep(tick)
+	}
+}
+
+// checkRecovery compares the replayed logs with what the last run took to be durable.
+func (m *member) checkRecovery(n *Node) {
+	for g := 0; g < testGroups && m.before != nil; g++ {
+		old, l := m.before.groups[g].log, n.groups[g].log
+		if old.state.ID != l.state.ID {
+			m.r.check(old.state.ID == 0 || m.before.groups[g].obsolete() != nil, "a restart lost a replica")
+			continue
+		}
+		m.r.check(l.state.Term >= old.state.Term, "a restart lost a term")
+		if l.state.Term > old.state.Term {
+			continue
+		}
+		m.r.check(old.state.Vote == 0 || l.state.Vote == old.state.Vote, "a restart lost a vote")
+		was, _ := old.Term(old.last())
+		is, _ := l.Term(old.last())
+		kept := is == was || old.last() < l.start
+		m.r.check(kept || was < old.state.Term, "a restart lost entry %d", old.last())
+	}
+}
+
+// change edits a group's placement.
+func (r *rig) change(group int, edit func(p *Placement)) {
+	r.placements = slices.Clone(r.placements)
+	p := &r.placements[group]
+	p.Version++
+	p.Wanted, p.Leaving = slices.Clone(p.Wanted), slices.Clone(p.Leaving)
+	edit(p)
+	r.w.Logf("EVENT group %d is placed %+v", group, *p)
+}
+
+// report does the metastore's part: it records IDs, founds groups and releases leaving replicas.
+func (r *rig) report(group int, name string, id uint64, s Status) {
+	p := r.placements[group]
+	if s.Settled && s.Version == p.Version && len(p.Leaving) > 0 {
+		r.change(group, func(p *Placement) { p.Leaving = nil })
+	}
+	i := slices.IndexFunc(p.Wanted, func(w Replica) bool { return w.Member == name })
+	if i < 0 || id == 0 || p.Wanted[i].ID == id {
+		return
+	}
+	r.change(group, func(p *Placement) {
+		p.Wanted[i].ID = id
+		if p.Lineage == 0 && !hasID(p.Wanted, 0) {
+			p.Lineage, p.Founders = 1, p.Wanted
+		}
+	})
+}
+
+// move gives the seat of a group's i-th replica to the member that has none.
+func (r *rig) move(group, i int) {
+	r.change(group, func(p *Placement) {
+		for _, name := range names {
+			if _, seated := p.seat(name); !seated {
+				p.Leaving = append(p.Leaving, p.Wanted[i])
+				p.Wanted[i] = Replica{Member: name, Since: p.Version}
+				return
+			}
+		}
+	})
+}
+
+// leader returns the member that serves a group in the highest term, or nil.
+func (r *rig) leader(group int) (leader *member) {
+	term := uint64(0)
+	for _, m := range r.members {
+		if m.up() && m.toys[group].l != nil && m.toys[group].l.Term > term {
+			leader, term = m, m.toys[group].l.Term
+		}
+	}
+	return leader
+}
+
+func (r *rig) settled() bool {
+	for g, p := range r.placements {
+		m := r.leader(g)
+		if m == nil || len(p.Leaving) > 0 {
+			return false
+		}
+		if s := m.node.Status(g); !s.Settled || s.Version != p.Version || !s.Leader.Live {
+			return false
+		}
+		for _, w := range p.Wanted { // a leader takes a second to notice a loss
+			if m := r.member(w.Member); !m.up() || m.node.groups[g].log.state.ID != w.ID || m.toys[g].damaged {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func (r *rig) await(what string, limit time.Duration, condition func() bool) {
+	for until := r.w.Now().Add(limit); !condition(); r.e.Sleep(tick / 4) {
+		if r.w.Now() > until {
+			for _, m := range r.members {
+				for g := 0; g < testGroups && m.up(); g++ {
+					what += fmt.Sprintf("\n%s %d: %+v", m.Name(), g, m.node.Status(g))
+				}
+			}
+			r.check(false, "waited %v in vain for %s\n%+v", limit, what, r.placements)
+		}
+	}
+}
+
+func (r *rig) awaitSettled() { r.await("the groups to settle", 40*time.Second, r.settled) }
+
+// agree checks a replica's messages against all others'.
+func (r *rig) agree(t *toy) {
+	short, long := t.Messages, r.messages[t.group]
+	if len(short) > len(long) {
+		short, long = long, slices.Clone(short)
+	}
+	r.check(bytes.HasPrefix(long, short), "%s disagrees with another replica", t.m.Name())
+	r.messages[t.group] = long
+}
+
+var errDown = errors.New("the member is down")
+
+// propose proposes a new message through a member, and records the result.
+func (r *rig) propose(m *member, group int) error {
+	if !m.up() {
+		return errDown
+	}
+	r.proposed++
+	id, destroyed, n := r.proposed, r.destroyed, m.node
+	p := &Proposal{Group: group, Entry: wire.Append(nil, &toyEntry{Message: message(id)})}
+	if m.Process().Call("propose", env.Forever, func() { n.Propose(p) }) != sim.Done {
+		return errDown
+	}
+	switch {
+	case p.Err == nil:
+		r.committed[group] = append(r.committed[group], id)
+		if !r.faulty { // otherwise a fill may have dropped a copy since
+			r.check(r.copies(group, id)+r.destroyed-destroyed >= 2, "message %d is not on two disks", id)
+		}
+	case errors.Is(p.Err, ErrUnknown):
+		r.unknown++
+	default:
+		r.refused = append(r.refused, id)
+	}
+	return p.Err
+}
+
+// copies counts the disks on which a message would survive a power loss.
+func (r *rig) copies(group, id int) (count int) {
+	for _, m := range r.members {
+		paths := append(m.segments(), fmt.Sprint("data/toy", group))
+		if slices.ContainsFunc(paths, func(path string) bool {
+			b, _ := m.Disk().DurableFile(path)
+			return bytes.Contains(b, message(id))
+		}) {
+			count++
+		}
+	}
+	return count
+}
+
+// segments returns the paths of the WAL's segments, oldest first.
+func (m *member) segments() (paths []string) {
+	_, dir, err := m.Disk().Lookup(m.Disk().Root(), "data/"+DirName)
+	if err != nil {
+		return nil
+	}
+	files, _ := m.Disk().List(dir)
+	for _, f := range files {
+		if _, ok := wal.ParseSegmentName(f.Name); ok {
+			paths = append(paths, "data/"+DirName+"/"+f.Name)
+		}
+	}
+	return paths
+}
+
+// produce proposes through random members in the background, until verify.
+func (r *rig) produce() {
+	r.producing = true
+	for i := range 2 * testGroups {
+		r.w.Go("producer", func() {
+			for r.producing {
+				_ = r.propose(r.members[r.w.Choose(len(names))], i%testGroups)
+				r.e.Sleep(r.w.Duration(0, 3*tick))
+			}
+		})
+	}
+}
+
+func (r *rig) heal() {
+	r.w.Net().Heal()
+	for _, m := range r.members {
+		m.ClearFaults()
+		m.Disarm()
+		m.broken = false
+	}
+	r.bootAll()
+}
+
+// destroy stops a member and tampers with its disk.
+func (m *member) destroy(tamper func()) {
+	m.PowerLoss()
+	m.before = nil
+	m.r.destroyed++
+	tamper()
+}
+
+// stop stops a member gracefully, and reports whether it handed everything over.
+func (m *member) stop() (resigned bool) {
+	n, calls, p := m.node, m.calls, m.Process()
+	p.Call("stop", env.Forever, func() {
+		resigned = n.Resign(p.Env().Now().Add(3 * time.Second))
+		_ = n.Close()
+		calls.Close()
+	})
+	m.r.check(p.WaitUntil(m.r.w.Now().Add(time.Minute)), "a task outlives Close")
+	return resigned
+}
+
+// verify heals the cluster. It must then settle, commit, and hold each message as promised.
+func (r *rig) verify() {
+	r.heal()
+	r.awaitBoot()
+	for g := range testGroups {
+		r.await("a commit", time.Minute, func() bool { return r.propose(r.members[3], g) == nil })
+	}
+	r.producing = false
+	r.e.Sleep(2 * proposeTimeout)
+	r.await("the replicas to be equal", time.Minute, func() bool {
+		for g, p := range r.placements {
+			for _, m := range r.members {
+				var want toyState
+				if _, seated := p.seat(m.Name()); seated && r.leader(g) != nil {
+					want = r.leader(g).toys[g].toyState
+					want.Messages = r.messages[g]
+				}
+				if !bytes.Equal(wire.Append(nil, &want), wire.Append(nil, &m.toys[g].toyState)) {
+					return false
+				}
+			}
+		}
+		return r.settled()
+	})
+	for g, messages := range r.messages {
+		stored := map[string]bool{}
+		for m := range slices.Chunk(messages, messageSize) {
+			r.check(!stored[string(m)], "message %q is stored twice", m)
+			stored[string(m)] = true
+		}
+		for _, id := range r.committed[g] {
+			r.check(stored[string(message(id))], "message %d was committed and is lost", id)
+		}
+		for _, id := range r.refused {
+			r.check(!stored[string(message(id))], "message %d was refused and is stored", id)
+		}
+	}
+}
