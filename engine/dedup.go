@@ -401,10 +401,20 @@ func (t *dedupTable) setSize(n int) {
 func (s *trackers) shareDedup() {
 	var tables []*dedupTable
 	var sizes []int
-	for _, t := range s.all() {
-		if table := t.p.dedup.Load(); table != nil {
+	add := func(p *partition) {
+		if table := p.dedup.Load(); table != nil {
 			tables = append(tables, table)
 			sizes = append(sizes, int(table.size.Load()))
+		}
+	}
+	for _, t := range s.all() {
+		add(t.p)
+	}
+	for _, t := range s.engine.allTopics() {
+		for _, p := range t.partitions() {
+			if p.replica != nil && !p.here() { // a follower has a table but no ledger
+				add(p)
+			}
 		}
 	}
 	limit := int64(ledger.DedupLimit(sizes, s.engine.opts.DedupEntries))

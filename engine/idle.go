@@ -84,5 +84,8 @@ func (p *partition) isIdle() bool {
 	if table.Leases() > 0 || table.Skipped() > 0 {
 		return false // these exist only in memory
 	}
+	if p.replica != nil {
+		return p.replica.isSaved()
+	}
 	return table.Version() == p.queue.stored && e.committer.Exact(p.key)
 }

@@ -31,7 +31,9 @@ func (e *core) Backlog() int64 {
 
 // AwaitDispatched waits until every message accepted before the call has been committed, spilled or
 // discarded. It returns false if the deadline passes or the engine closes first.
-func (e *core) AwaitDispatched(until env.Instant) bool { return e.dispatcher.Flush(until) }
+func (e *core) AwaitDispatched(until env.Instant) bool {
+	return e.dispatcher.Flush(until) && e.awaitProposed(until)
+}
 
 // isProvisional reports whether this node's membership lease has expired, so that a topic may have
 // ended without its knowledge. A produce must check this before looking up the topic, because the

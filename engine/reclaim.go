@@ -222,7 +222,7 @@ func (p *partition) durablySettled() int64 {
 	if !open {
 		return 0
 	}
-	if settled == 0 {
+	if settled == 0 && p.replica == nil {
 		// A recovered frontier may be only in the page cache, and no ack may come to sync it.
 		p.topic.engine.committer.Dirty(p.key)
 	}

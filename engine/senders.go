@@ -32,6 +32,9 @@ func (e *core) SaveCursors(a dispatch.Address, file topicdir.Cursors, sources []
 		saved[i] = savedCursor{link: c.Epoch, next: c.Next, source: sources[i]}
 	}
 	return e.at(a, func(p *partition) error {
+		if p.replica != nil {
+			return p.replica.saveCursors(file, saved)
+		}
 		return e.InDirectory(a, func(dir vfs.Dir) error {
 			if err := file.Write(dir); err != nil {
 				return err

@@ -91,6 +91,9 @@ func (p *partition) readLedger(dir vfs.Dir) (s storedLedger, err error) {
 	if p.tracked() {
 		s.State, s.Report, err = ledger.Read(dir, p.identity())
 	}
+	if s.Found && p.replica != nil {
+		s.WallMs = p.replica.localWallMs(s.WallMs)
+	}
 	return s, p.explainDamage(err)
 }
 
@@ -299,7 +302,7 @@ func (t *tracker) close(flush bool) error {
 	defer t.spilling.Unlock()
 	t.syncing.Lock()
 	defer t.syncing.Unlock()
-	if flush {
+	if flush && t.p.replica == nil {
 		return t.flush()
 	}
 	t.writing.Lock() // waits for an append

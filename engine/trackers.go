@@ -399,7 +399,7 @@ func (s *trackers) requestWrites() env.Instant {
 	var late event.LedgersLate
 	for _, t := range awake {
 		unwritten, unsynced, dirty := t.lag(now)
-		if dirty {
+		if dirty && t.p.replica == nil { // a replica's changes are proposed instead
 			t.appendJob.request()
 		}
 		isLate := unwritten >= lateTicks*tick || unsynced >= lateIntervals*e.opts.CommitInterval

@@ -26,7 +26,8 @@
 //	    valid.
 //	G7  A corrupt frame loses only its own offsets. Reading one returns a CorruptError, and only
 //	    after the bytes have been read twice.
-//	G8  Commit times never decrease from one offset to the next.
+//	G8  Commit times never decrease from one offset to the next. In a replica, that is up to the
+//	    caller (replica.go).
 //	G9  Retention removes a prefix, so the log is always one range [oldest, high watermark), even
 //	    after a crash during removal. Reading a removed offset returns a FloorError, never a
 //	    corruption error.

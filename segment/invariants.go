@@ -11,7 +11,7 @@ func (l *Log) checkPublishLocked(active *segment, w *writer) {
 	invariant.Check(active == l.segs[len(l.segs)-1] && w.frames[0].At == active.size,
 		"segment: frames are appended to the newest file")
 	invariant.Check(w.frames[0].Offset == l.hw.Load(), "segment: offsets are dense (G2)")
-	invariant.Check(w.stamp >= l.floor, "segment: commit times never decrease (G8)")
+	invariant.Check(w.stamp >= l.floor || l.opt.Replica, "segment: commit times never decrease (G8)")
 }
 
 // auditSizeLocked returns the number of items that verifyLocked visits.

@@ -421,15 +421,23 @@ func (j *Journal) End() End { return j.end }
 func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 	b := Encode(j.Identity, s)
 	j.end = End{} // until the write has succeeded (L4)
+	end := End{Checkpoint: checkpointSum(b), Size: int64(len(b)), Mark: s.Mark}
+	if err := replaceJournal(dir, b, end); err != nil {
+		return err
+	}
+	j.sum = end.Checkpoint
+	j.limit = growthFactor*end.Size + minGrowth
+	j.end = end
+	return nil
+}
+
+// replaceJournal durably replaces the journal with b, and records its end.
+func replaceJournal(dir vfs.Dir, b []byte, end End) error {
 	if err := vfs.ReplaceFile(dir, JournalName, b); err != nil {
 		dir.Remove(JournalName + ".tmp") // on a full disk, consumer.ahead needs its space
 		return err
 	}
-
-	j.sum = checkpointSum(b)
-	j.limit = growthFactor*int64(len(b)) + minGrowth
-	j.end = End{Checkpoint: j.sum, Size: int64(len(b)), Mark: s.Mark}
-	j.end.write(func(name string) (vfs.File, error) {
+	end.write(func(name string) (vfs.File, error) {
 		f, err := dir.Open(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			return dir.Create(name)
@@ -444,6 +452,17 @@ func (j *Journal) Append(dir vfs.Dir, b Batch) error {
 	invariant.Check(j.CanAppend(), "ledger: a checkpoint follows a restart or a failed write (L4)")
 	end := j.end
 	j.end = End{} // until the write has succeeded (L4)
+	data, sum := appendBatch(nil, j.sum, b)
+	if err := writeAt(dir, data, end.Size); err != nil {
+		return err
+	}
+	j.sum = sum
+	j.end = End{Checkpoint: end.Checkpoint, Size: end.Size + int64(len(data)), Mark: b.Mark}
+	return nil
+}
+
+// writeAt appends data to a journal that must have the given size.
+func writeAt(dir vfs.Dir, data []byte, size int64) error {
 	f, err := dir.Open(JournalName)
 	if err != nil {
 		return err
@@ -454,15 +473,9 @@ func (j *Journal) Append(dir vfs.Dir, b Batch) error {
 	if err != nil {
 		return err
 	}
-	if found != end.Size {
-		return fmt.Errorf("%s has %d bytes instead of %d", JournalName, found, end.Size)
+	if found != size {
+		return fmt.Errorf("%s has %d bytes instead of %d", JournalName, found, size)
 	}
-
-	data, sum := appendBatch(nil, j.sum, b)
-	if _, err := f.WriteAt(data, end.Size); err != nil {
-		return err
-	}
-	j.sum = sum
-	j.end = End{Checkpoint: end.Checkpoint, Size: end.Size + int64(len(data)), Mark: b.Mark}
-	return nil
+	_, err = f.WriteAt(data, size)
+	return err
 }

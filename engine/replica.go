@@ -1,0 +1,322 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"narad/committer"
+	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/inflight"
+	"narad/internal/dispatch"
+	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/internal/routing"
+	"narad/segment"
+)
+
+// A replicated partition has ordinary files on three nodes, which only the entries of its group's
+// log change (replica_apply.go). To the rest of the engine it is Elsewhere, unless this node leads
+// the group. It is then Serving and is consumed like any other, except that its lease table and
+// ledger are proposed to the log instead of written (replica_lead.go).
+//
+//	produce ─► entry ─► the leader assigns offsets ─► committed ─► Apply ─► partition log
+//	lease table, ledger ─► Tick ─► entries ─► committed ─► Apply ─► memory ─► Sync ─► files
+//
+//	R1  An offset has one record and commit time on all replicas, which the leader assigns. Apply
+//	    skips what a log has and stops at a hole. Only the verdict on a duplicate is a replica's own.
+//	R2  The files hold only committed state, so a deposed leader has nothing to repair. The
+//	    exceptions are harmless: a run that no journal names, and the removal of old records.
+//	R3  Consumer state is applied after the records that it covers, and a checkpoint after its runs.
+//	R4  Entries converge: after any state, the entries from an earlier one on lead to the same end.
+//	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
+//	    and neither leads nor serves as a source until a fill has mended it (replica_fill.go).
+//	R6  A new leader takes every time that it inherits to be as late as it can have been.
+
+// replicas holds the node's part of each group.
+type replicas struct {
+	log    atomic.Pointer[routing.Groups]
+	mu     sync.Mutex // guards groups; ordered last
+	groups map[int]*replicaGroup
+}
+
+// AttachGroups gives the engine the logs for its replicated topics.
+func (e *core) AttachGroups(g routing.Groups) { e.replicas.log.Store(&g) }
+
+// Replica returns the engine's copy of a group's partitions.
+func (e *core) Replica(group int) routing.Replica { return e.group(group) }
+
+func (e *core) group(number int) *replicaGroup {
+	s := &e.replicas
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.groups == nil {
+		s.groups = map[int]*replicaGroup{}
+	}
+	if s.groups[number] == nil {
+		s.groups[number] = &replicaGroup{engine: e, number: number}
+	}
+	return s.groups[number]
+}
+
+// replicaGroup implements [routing.Replica].
+type replicaGroup struct {
+	engine  *core
+	number  int
+	applied atomic.Uint64 // the index of the last entry applied
+	waiters atomic.Int32  // tasks that wait for an entry to be applied
+
+	mu      sync.Mutex   // guards the fields below; ordered last
+	members []*replica   // those that have had a directory here; replaced, never modified
+	term    routing.Term // nil unless this node leads the group
+}
+
+// replica is what a replicated partition adds to an ordinary one.
+type replica struct {
+	p      *partition
+	group  atomic.Pointer[replicaGroup] // nil until the assignment is known
+	held   atomic.Bool                  // it has a directory here; changes under queueState.fence
+	tenure atomic.Pointer[tenure]       // nil unless it is led here; likewise
+	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once mended
+
+	// queueState.fence guards the fields below.
+	state   *appliedState // nil until it is needed
+	partial bool          // a fill has emptied it, and has not finished
+	fetched []uint64      // the runs that an unfinished fill has copied
+}
+
+// appliedState is the consumer state as of the last entry applied.
+type appliedState struct {
+	acks    inflight.State
+	journal ledger.Mirror
+	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
+	arriving []uint64
+
+	unsaved     bool // something below is not in the files
+	acksChanged bool
+	removeRuns  bool // a checkpoint may have dropped some
+}
+
+// newReplica returns nil for a partition of an ordinary topic.
+func newReplica(p *partition) *replica {
+	if !p.topic.info.Replicated() {
+		return nil
+	}
+	r, e := &replica{p: p}, p.topic.engine
+	at := metastore.PartitionEpoch{Topic: p.key.Topic, Incarnation: p.topic.info.ID, Partition: p.index}
+	if a, _ := e.meta.State().Assignment(at); a.Replicated() {
+		r.group.Store(e.group(a.Group))
+	}
+	return r
+}
+
+// held returns the partitions that have a directory here.
+func (g *replicaGroup) held() []*replica {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	gone := func(r *replica) bool { return !r.held.Load() || r.p.phase() == event.Retired }
+	if slices.ContainsFunc(g.members, gone) {
+		g.members = slices.DeleteFunc(slices.Clone(g.members), gone)
+	}
+	return g.members
+}
+
+// each runs do under the fence of each partition that has a directory here, and keeps the engine
+// open meanwhile.
+func (g *replicaGroup) each(do func(*replica) error) (err error) {
+	if !g.engine.gate.enter() {
+		return ErrClosed
+	}
+	defer g.engine.gate.leave()
+	for _, r := range g.held() {
+		if failed := r.fenced(func() error { return do(r) }); failed != errRetired {
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// find returns the partition that an entry is for. It returns errRetired if that has ended.
+func (g *replicaGroup) find(at dispatch.Address, version uint64) (*replica, error) {
+	e := g.engine
+	known := e.AppliedVersion() >= version // read first, since the engine may catch up meanwhile
+	p, err := (&router{engine: e}).find(at)
+	switch {
+	case err != nil && known:
+		return nil, errRetired
+	case err != nil:
+		return nil, fmt.Errorf("%w: the metastore is behind version %d", routing.ErrNotReady, version)
+	case p.replica == nil || p.replica.group.Load() != g:
+		return nil, fmt.Errorf("%w: %s is not in group %d", routing.ErrNotReady, p.key, g.number)
+	}
+	return p.replica, nil
+}
+
+// hold starts using the partition's directory. It requires e.changing.
+func (r *replica) hold(a metastore.Assignment) {
+	if r.held.Load() {
+		return
+	}
+	g := r.p.topic.engine.group(a.Group)
+	r.group.Store(g)
+	r.p.queue.fence.Lock()
+	defer r.p.queue.fence.Unlock()
+	g.mu.Lock()
+	r.held.Store(true)
+	if !slices.Contains(g.members, r) {
+		g.members = append(slices.Clip(g.members), r)
+	}
+	g.mu.Unlock()
+	_ = r.check(r.lead()) // the next tick tries again
+}
+
+// release closes a partition whose directory does not belong here. It requires e.changing.
+func (r *replica) release() {
+	if !r.held.Load() {
+		return
+	}
+	r.p.queue.fence.Lock()
+	defer r.p.queue.fence.Unlock()
+	r.held.Store(false)
+	r.forget()
+}
+
+// forget closes the partition, and drops all that is known about its files. It requires the fence.
+func (r *replica) forget() {
+	r.follow()
+	_ = r.p.shut(event.Elsewhere) // all records are durable
+	r.p.forgetLog()
+	r.p.hadJournal.Store(false)
+	r.state, r.partial, r.fetched = nil, false, nil
+	r.damage.Store(nil)
+}
+
+// fenced runs do under the fence if the partition has a directory here, and notes any damage. It
+// returns errRetired, as is, if the incarnation has ended.
+func (r *replica) fenced(do func() error) error {
+	p := r.p
+	p.queue.fence.Lock()
+	defer p.queue.fence.Unlock()
+	switch phase := p.phase(); {
+	case phase == event.Retired || phase == event.Closed:
+		return p.absent()
+	case !r.held.Load():
+		return r.notHeld()
+	}
+	return r.check(do())
+}
+
+func (r *replica) notHeld() error {
+	return fmt.Errorf("%w: %s has no directory here", routing.ErrNotReady, r.p.key)
+}
+
+// check returns err, or the partition's damage if err shows that it has lost something.
+func (r *replica) check(err error) error {
+	if err == nil || errors.Is(err, routing.ErrReplicaDamaged) {
+		return err
+	}
+	_, inLog := errors.AsType[*segment.DamageError](err)
+	_, inLedger := errors.AsType[*ledger.DamageError](err)
+	_, inFiles := errors.AsType[*CorruptError](err)
+	if inLog || inLedger || inFiles || errors.Is(err, segment.ErrHole) || errors.Is(err, fs.ErrNotExist) {
+		return r.damaged(err)
+	}
+	return err
+}
+
+// damaged marks the partition as damaged, and asks for a fill. The result does not wrap cause,
+// because readers skip a record whose error is a [segment.CorruptError] (R5).
+func (r *replica) damaged(cause error) error {
+	err := fmt.Errorf("%w: %s: %s", routing.ErrReplicaDamaged, r.p.key, cause.Error())
+	if r.p.phase() == event.Retired || !r.held.Load() {
+		return err // its files are being removed
+	}
+	r.damage.Store(&err)
+	if log := r.p.topic.engine.replicas.log.Load(); log != nil {
+		(*log).Repair(r.group.Load().number, err)
+	}
+	return err
+}
+
+// open returns the log and the applied state, in any phase. It requires the fence.
+func (r *replica) open() (*segment.Log, *appliedState, error) {
+	if r.partial {
+		return nil, nil, fmt.Errorf("%w: %s: %w", routing.ErrReplicaDamaged, r.p.key, errPartial)
+	}
+	return r.openPartial()
+}
+
+// openPartial is like open, but lets a fill go on with what it has begun.
+func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
+	p := r.p
+	if err := r.damage.Load(); err != nil {
+		return nil, nil, *err
+	}
+	p.stamp(p.topic.engine.env.Now())
+	p.queue.mu.Lock()
+	log := p.log
+	p.queue.mu.Unlock()
+	var err error
+	if log == nil {
+		log, err = p.loadLog()
+	}
+	if err == nil && r.state == nil {
+		err = r.inDir(func(dir vfs.Dir) error { return r.load(dir, log.HighWatermark()) })
+	}
+	return log, r.state, err
+}
+
+// load reads the applied state, and checks it against the end of the log.
+func (r *replica) load(dir vfs.Dir, hw int64) error {
+	p := r.p
+	if _, err := dir.Stat(fillMark); err == nil {
+		return r.damaged(errPartial)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	acks, report, err := committer.Recover(dir, p.identity(), hw)
+	if err != nil {
+		return err
+	}
+	s := &appliedState{acks: inflight.State{Committed: acks.Committed, Ahead: acks.Ahead}}
+	s.journal.Identity = p.identity()
+	if err := s.journal.Load(dir); err != nil {
+		return err
+	}
+	found := s.journal.Bytes() != nil
+	switch {
+	case report.Clamped || s.journal.Mark() > hw:
+		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
+	case !found && p.hadJournal.Load():
+		return r.damaged(errors.New("its ledger is missing"))
+	case found:
+		p.seenTracked.Store(true)
+		s.unsaved = true // it may have a torn tail
+	}
+	p.ownsJournal.Store(true) // so that nothing else rewrites it
+	r.state = s
+	return nil
+}
+
+// inDir runs do on the partition's directory, under its naming lock. It requires the fence.
+func (r *replica) inDir(do func(vfs.Dir) error) error {
+	p := r.p
+	dir, err := p.topic.engine.root.OpenDir(p.path())
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	p.queue.naming.Lock()
+	defer p.queue.naming.Unlock()
+	return do(dir)
+}
+
+// entry returns an entry for the partition.
+func (r *replica) entry(kind entryKind, offset int64) entry {
+	version := r.p.topic.engine.meta.Version()
+	return entry{kind: kind, offset: offset, version: version, at: r.p.Address()}
+}

@@ -1,0 +1,273 @@
+package engine
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"narad/committer"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/internal/topicdir"
+	"narad/segment"
+)
+
+// changes is what a call of Apply has for one partition.
+type changes struct {
+	replica *replica
+	entries []entry
+}
+
+// Apply implements [routing.Replica]. Each partition gets one commit, however many entries it has.
+func (g *replicaGroup) Apply(entries [][]byte, last uint64) error {
+	if !g.engine.gate.enter() {
+		return ErrClosed
+	}
+	defer g.engine.gate.leave()
+
+	var all []changes
+	for _, b := range entries {
+		x, err := parseEntry(b)
+		if err != nil {
+			return err
+		}
+		r, err := g.find(x.at, x.version)
+		if err == errRetired {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(all, func(c changes) bool { return c.replica == r })
+		if i < 0 {
+			i, all = len(all), append(all, changes{replica: r})
+		}
+		all[i].entries = append(all[i].entries, x)
+	}
+
+	for _, c := range all {
+		err := c.replica.fenced(func() error {
+			if _, _, err := c.replica.open(); err != nil {
+				return err
+			}
+			return c.replica.apply(c.entries)
+		})
+		if err != nil && err != errRetired {
+			return err
+		}
+	}
+	g.applied.Store(last)
+	return nil
+}
+
+// apply applies a partition's entries, the records first (R3). It requires the fence.
+func (r *replica) apply(entries []entry) error {
+	log, s, err := r.openPartial()
+	if err != nil {
+		return err
+	}
+	var records []segment.Record
+	var base int64
+	for _, x := range entries {
+		if x.kind != entryRecords {
+			continue
+		}
+		if x.offset != base+int64(len(records)) {
+			if err := r.commit(log, base, records); err != nil {
+				return err
+			}
+			base, records = x.offset, nil
+		}
+		if records, err = x.appendRecords(records); err != nil {
+			return err
+		}
+	}
+	if err := r.commit(log, base, records); err != nil {
+		return err
+	}
+
+	r.p.topic.engine.env.Point("engine: records applied, consumer state not")
+	for _, x := range entries {
+		if err := r.applyState(log, s, x); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// commit stores the records that belong at the offsets from base on.
+func (r *replica) commit(log *segment.Log, base int64, records []segment.Record) error {
+	if len(records) == 0 {
+		return nil
+	}
+	p, e := r.p, r.p.topic.engine
+	size := diskSize(records)
+	if err := e.space.acquire(size, true); err != nil {
+		return err
+	}
+	defer e.space.release(size)
+
+	for i := range records {
+		// A message gets its ID from its origin if its topic becomes tracked later.
+		if o := &records[i].Origin; o.IsZero() {
+			*o = segment.Origin{Log: p.identity(), Seq: uint64(base) + uint64(i)}
+		}
+	}
+	p.noteFields(records)
+	t := r.tenure.Load()
+	if t != nil {
+		r.restartDelays(records)
+	}
+	if err := log.CommitAt(base, records); err != nil {
+		return r.logFailed(log, err)
+	}
+	if t != nil {
+		e.trackers.want(p, false) // delays run, and are counted, without a consumer
+	}
+	return nil
+}
+
+// logFailed returns the error of a write, and has a poisoned log recovered before the next.
+func (r *replica) logFailed(log *segment.Log, err error) error {
+	if log.Err() != nil {
+		r.p.dropLog(log)
+	}
+	return err
+}
+
+// applyState applies an entry other than records.
+func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err error) {
+	p := r.p
+	switch x.kind {
+	case entryRecords:
+		return nil
+	case entryAcks:
+		return r.applyAcks(log, s, x)
+	case entryOldest:
+		if x.offset <= log.Oldest() {
+			return nil
+		}
+		_, err := log.RemoveBelow(x.offset)
+		return r.logFailed(log, err)
+	case entryCheckpoint:
+		p.seenTracked.Store(true)
+		if err = s.journal.Reset(x.body); err == nil {
+			s.arriving, s.removeRuns = nil, true
+		}
+	case entryBatch:
+		err = s.journal.Append(ledger.Position{Checkpoint: uint32(x.id), At: x.offset}, x.body)
+	case entryRun:
+		if !slices.Contains(s.arriving, x.id) {
+			s.arriving = append(s.arriving, x.id)
+		}
+		if t := r.tenure.Load(); t != nil && t.names(x.id) {
+			return nil // the chunk was read from this very file
+		}
+		return r.writeChunk(x)
+	case entryCursors:
+		var file topicdir.Cursors
+		if json.Unmarshal(x.body, &file) != nil {
+			return errBadEntry
+		}
+		return r.inDir(file.Write)
+	default:
+		return errBadEntry
+	}
+
+	s.unsaved = true
+	if hw := log.HighWatermark(); err == nil && s.journal.Mark() > hw {
+		return r.damaged(fmt.Errorf("its ledger passes the end of its log at offset %d", hw))
+	}
+	return err
+}
+
+func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry) error {
+	acks, end, err := x.acks()
+	if err != nil {
+		return err
+	}
+	if hw := log.HighWatermark(); end > hw {
+		return r.damaged(fmt.Errorf("its acks pass the end of its log at offset %d", hw))
+	}
+	s.acks, s.acksChanged, s.unsaved = acks, true, true
+
+	q := r.p.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.table != nil {
+		q.durable = x.offset // a majority has synced the entry
+	}
+	return nil
+}
+
+func (r *replica) writeChunk(x entry) error {
+	return r.inDir(func(dir vfs.Dir) error { return ledger.WriteChunk(dir, x.id, x.offset, x.body) })
+}
+
+// Sync implements [routing.Replica]. It also closes the partitions that a follower has not used for
+// a while; a leader's are left to the idle closer.
+func (g *replicaGroup) Sync() error {
+	e := g.engine
+	idleSince := e.env.Now().Add(-e.opts.IdleAfter)
+	if e.trackers.dedupResized.Swap(false) {
+		e.trackers.shareDedup() // a node that leads nothing has no ledger, and so no timer
+	}
+	return g.each(func(r *replica) error {
+		if err := r.save(); err != nil {
+			return err
+		}
+		idle := env.Instant(r.p.used.Load()) < idleSince
+		if idle && !r.partial && r.state != nil && len(r.state.arriving) == 0 && r.tenure.Load() == nil {
+			r.state = nil
+			_ = r.p.shut(r.p.phase()) // all records are durable
+		}
+		return nil
+	})
+}
+
+// save makes the applied state durable, and removes the runs that it no longer names. It requires
+// the fence.
+func (r *replica) save() error {
+	s := r.state
+	if s == nil || !s.unsaved {
+		return nil
+	}
+	return r.inDir(func(dir vfs.Dir) error {
+		if s.acksChanged {
+			acks := committer.State{Committed: s.acks.Committed, Ahead: s.acks.Ahead}
+			if err := committer.Seed(dir, r.p.identity(), acks); err != nil {
+				return err
+			}
+			s.acksChanged = false
+		}
+		if err := s.journal.Save(dir); err != nil {
+			return err
+		}
+		if s.removeRuns {
+			r.p.topic.engine.env.Point("engine: replicated ledger saved, runs not removed")
+			_ = ledger.RemoveRuns(dir, r.needsRun) // a failure leaves garbage for the next time
+		}
+		s.unsaved, s.removeRuns = false, false
+		return nil
+	})
+}
+
+// needsRun reports whether a run is named by the applied journal, or may be by a later one.
+func (r *replica) needsRun(id uint64) bool {
+	s := r.state
+	if hasRun(s.journal.Runs(), id) || slices.Contains(s.arriving, id) || slices.Contains(r.fetched, id) {
+		return true
+	}
+	if t := r.tenure.Load(); t != nil && t.names(id) {
+		return true
+	}
+	q := r.p.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.tracker != nil && q.tracker.ledger.Uses(id)
+}
+
+func hasRun(runs []ledger.Run, id uint64) bool {
+	return slices.ContainsFunc(runs, func(r ledger.Run) bool { return r.ID == id })
+}

@@ -1,0 +1,466 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"narad/engine/event"
+	"narad/env"
+	"narad/inflight"
+	"narad/internal/age"
+	"narad/internal/ledger"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/segment"
+)
+
+const (
+	// A run goes through the log in chunks of chunkBytes, and chunksPerTick of them at a time.
+	chunkBytes    = 256 << 10
+	chunksPerTick = 4
+	// commitMarginMs is how long after its commit time an inherited record is taken to have been
+	// accepted. A leader that is without a majority for that long steps down.
+	commitMarginMs = 2000
+)
+
+// tenure is a partition's state during one term as its leader.
+type tenure struct {
+	term    routing.Term
+	aheadMs int64 // see [routing.Term.AheadMs]
+
+	// queueState.mu guards the fields from here to copying.
+	next    int64 // the offset for the next record that is proposed
+	stampMs int64 // the commit time of the last one
+
+	table    *inflight.Table // the lease table whose state was proposed last
+	version  uint64          // of that state
+	shipping bool            // state has been taken and is not all proposed yet
+	index    uint64          // of the last entry with state
+
+	copying map[uint32]*env.Mutex // by source; see commitOnce
+
+	// The fields below belong to the group's task.
+	oldest  int64    // the last that was proposed
+	tracker *tracker // the one that chain encodes
+	chain   ledger.Chain
+	runs    []ledger.Run // named by the last checkpoint that was proposed or inherited
+	waiting *checkpoint  // nil unless one waits for its runs to be proposed
+}
+
+// checkpoint is a ledger's state on its way into the log.
+type checkpoint struct {
+	data   []byte
+	runs   []ledger.Run
+	unsent []ledger.Run // those that the other replicas lack
+	at     int64        // in the first of them
+}
+
+// names reports whether a checkpoint of this term, proposed or not, names a run.
+func (t *tenure) names(id uint64) bool {
+	return hasRun(t.runs, id) || t.waiting != nil && hasRun(t.waiting.runs, id)
+}
+
+func (g *replicaGroup) setTerm(term routing.Term) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.term = term
+}
+
+func (g *replicaGroup) currentTerm() routing.Term {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.term
+}
+
+// Lead implements [routing.Replica].
+func (g *replicaGroup) Lead(term routing.Term) error {
+	// Whatever can fail comes first, so that nothing is served by a leader that gives up.
+	err := g.each(func(r *replica) error {
+		if _, _, err := r.open(); err != nil {
+			return err
+		}
+		return r.save()
+	})
+	if err != nil {
+		return err
+	}
+	g.setTerm(term)
+	if err = g.each((*replica).lead); err != nil {
+		g.StepDown()
+	}
+	return err
+}
+
+// lead starts serving the partition from its files, if this node leads its group and it is not
+// served yet. It requires the fence.
+func (r *replica) lead() error {
+	p, e := r.p, r.p.topic.engine
+	term := r.group.Load().currentTerm()
+	if term == nil || r.tenure.Load() != nil {
+		return nil
+	}
+	log, s, err := r.open()
+	if err == nil {
+		err = r.save()
+	}
+	if err != nil {
+		return err
+	}
+
+	t := &tenure{
+		term: term, aheadMs: term.AheadMs(),
+		next: log.HighWatermark(), stampMs: log.LastMs(), runs: s.journal.Runs(),
+	}
+	p.queue.mu.Lock()
+	r.tenure.Store(t)
+	p.cached = cachedState{}
+	p.shift = age.Shift{AtMs: e.env.Wall().UnixMilli(), ByMs: t.aheadMs + commitMarginMs} // R6
+	p.enter(event.Serving)
+	p.queue.mu.Unlock()
+	p.refusal.Store(nil)
+	p.topic.notify()
+	p.notifyWatcher()
+	e.trackers.want(p, true)
+	return nil
+}
+
+// restartDelays makes the delays of records that are being applied count from now. Their commit
+// time is from before their replication, and so before their producer's response (RTY-05).
+func (r *replica) restartDelays(records []segment.Record) {
+	i := slices.IndexFunc(records, func(r segment.Record) bool { return r.Fields.DelayMs() > 0 })
+	if i < 0 {
+		return
+	}
+	p := r.p
+	nowMs := p.topic.engine.env.Wall().UnixMilli()
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	p.shift = age.Shift{AtMs: nowMs, ByMs: max(p.shift.ByMs, nowMs-records[i].CommittedMs)}
+}
+
+// localWallMs converts the wall clock reading in a journal, which may be another node's (R6).
+func (r *replica) localWallMs(ms int64) int64 {
+	if t := r.tenure.Load(); t != nil {
+		return ms + t.aheadMs
+	}
+	return ms
+}
+
+// StepDown implements [routing.Replica].
+func (g *replicaGroup) StepDown() {
+	g.setTerm(nil)
+	_ = g.each(func(r *replica) error { // it fails only if the engine has closed
+		r.follow()
+		return nil
+	})
+}
+
+// follow stops serving the partition. Its log stays open. It requires the fence.
+func (r *replica) follow() {
+	p := r.p
+	if r.tenure.Load() == nil {
+		return
+	}
+	p.queue.mu.Lock()
+	r.tenure.Store(nil)
+	p.enter(event.Elsewhere)
+	p.queue.mu.Unlock()
+	p.drop(event.DropLeft)
+
+	p.queue.mu.Lock()
+	p.cached = cachedState{}
+	if info := p.reclaimed; info != nil {
+		info.cursors, info.pin = nil, private.DiskPin{}
+	}
+	p.queue.mu.Unlock()
+	p.refusal.Store(nil)
+	p.topic.notify() // requests waiting on this partition must go elsewhere
+}
+
+// Sequence implements [routing.Replica].
+func (g *replicaGroup) Sequence(b []byte) error {
+	x, err := parseEntry(b)
+	if err != nil || x.kind != entryRecords {
+		return err
+	}
+	e := g.engine
+	r, err := g.find(x.at, x.version)
+	switch {
+	case err == errRetired:
+		return ErrTopicChanged
+	case err != nil:
+		return err
+	case e.space.full():
+		return ErrDiskFull
+	}
+
+	q := r.p.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	t := r.tenure.Load()
+	if t == nil {
+		return routing.ErrNotReady
+	}
+	t.stampMs = max(t.stampMs, e.env.Wall().UnixMilli())
+	placeEntry(b, t.next, t.stampMs)
+	t.next += int64(x.id)
+	return nil
+}
+
+// Awaited implements [routing.Replica]. With durable leases, a receive that follows a send expects
+// its message without waiting.
+func (g *replicaGroup) Awaited() bool {
+	now := g.engine.env.Now()
+	return g.waiters.Load() > 0 || slices.ContainsFunc(g.held(), func(r *replica) bool {
+		return r.p.topic.awaited(now) || r.p.topic.durable()
+	})
+}
+
+// hurry has the records applied that are committed for the partitions led here.
+func (t *topic) hurry() {
+	for _, p := range t.partitions() {
+		if led, behind := p.replica.unapplied(math.MaxInt64); behind {
+			led.term.Hurry()
+		}
+	}
+}
+
+// unapplied reports whether the partition is led here, and has proposed records below end that are
+// not in its log yet.
+func (r *replica) unapplied(end int64) (*tenure, bool) {
+	t := r.tenure.Load()
+	if t == nil {
+		return nil, false
+	}
+	r.p.queue.mu.Lock()
+	defer r.p.queue.mu.Unlock()
+	return t, r.p.highWatermark() < min(t.next, end)
+}
+
+// awaitProposed waits until the records that this node has proposed as a leader are visible. It
+// returns false if the deadline passes first.
+func (e *core) awaitProposed(until env.Instant) bool {
+	for _, topic := range e.allTopics() {
+		for _, p := range topic.partitions() {
+			if p.replica != nil && !p.replica.awaitProposed(until) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func (r *replica) awaitProposed(until env.Instant) bool {
+	p, e := r.p, r.p.topic.engine
+	t := r.tenure.Load()
+	if t == nil {
+		return true
+	}
+	p.queue.mu.Lock()
+	end := t.next
+	p.queue.mu.Unlock()
+	for ; e.env.Now() < until; e.env.Sleep(drainPoll) {
+		t, behind := r.unapplied(end)
+		if !behind {
+			return true
+		}
+		t.term.Hurry()
+	}
+	return false
+}
+
+// Tick implements [routing.Replica].
+func (g *replicaGroup) Tick() {
+	if !g.engine.gate.enter() {
+		return
+	}
+	defer g.engine.gate.leave()
+	for _, r := range g.held() {
+		if t := r.tenure.Load(); t != nil {
+			r.ship(t, chunksPerTick)
+		} else {
+			_ = r.fenced(r.lead) // it arrived during the term, and could not be opened then
+		}
+	}
+}
+
+// Seal implements [routing.Replica].
+func (g *replicaGroup) Seal() {
+	g.setTerm(nil)
+	_ = g.each(func(r *replica) error { // it fails only if the engine has closed
+		t := r.tenure.Load()
+		if t == nil {
+			return nil
+		}
+		r.p.queue.mu.Lock()
+		r.p.enter(event.Sealed)
+		r.p.queue.mu.Unlock()
+		if t.waiting != nil {
+			r.ship(t, math.MaxInt) // the ledger may have changed since that checkpoint
+		}
+		r.ship(t, math.MaxInt)
+		return nil
+	})
+}
+
+// ship proposes what has changed since the last call, with at most the given number of chunks. Any
+// state that was once true is safe, so nothing waits for these entries.
+func (r *replica) ship(t *tenure, chunks int) {
+	p := r.p
+	c, changed := r.takeChanges(t)
+	if !changed && t.waiting == nil {
+		return
+	}
+
+	var index uint64
+	var failed error
+	propose := func(x entry) {
+		if failed == nil {
+			index, failed = t.term.Propose(x.encode(0))
+		}
+	}
+	if c.acks != nil {
+		propose(r.entry(entryAcks, 0).withAcks(*c.acks))
+	}
+	if c.oldest > t.oldest {
+		propose(r.entry(entryOldest, c.oldest))
+		t.oldest = c.oldest
+	}
+	if c.batch != nil {
+		data, at := t.chain.Batch(*c.batch)
+		x := r.entry(entryBatch, at.At)
+		x.id, x.body = uint64(at.Checkpoint), data
+		propose(x)
+	}
+	if s := c.checkpoint; s != nil {
+		sent := func(run ledger.Run) bool { return hasRun(t.runs, run.ID) }
+		t.waiting = &checkpoint{
+			data: t.chain.Checkpoint(p.identity(), *s), runs: s.Runs,
+			unsent: slices.DeleteFunc(slices.Clone(s.Runs), sent),
+		}
+	}
+	if t.waiting != nil {
+		r.shipCheckpoint(t, chunks, propose)
+	}
+
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	t.index = max(t.index, index)
+	t.shipping = t.waiting != nil
+	if failed != nil { // start over, in case the term goes on
+		t.table, t.tracker, t.oldest, t.runs, t.waiting = nil, nil, 0, nil, nil
+		if tr := p.queue.tracker; tr != nil {
+			tr.unsynced = true
+		}
+	}
+}
+
+// stateChanges is what a leader has yet to propose. The pointers are nil if nothing has changed.
+type stateChanges struct {
+	acks       *inflight.State
+	oldest     int64
+	batch      *ledger.Batch
+	checkpoint *ledger.State
+}
+
+func (r *replica) takeChanges(t *tenure) (c stateChanges, changed bool) {
+	p, q, e := r.p, r.p.queue, r.p.topic.engine
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !p.phase().HasFiles() {
+		return c, false // the lease table may be a successor's
+	}
+	c.oldest = p.cached.oldest
+	if p.log != nil {
+		c.oldest = p.log.Oldest()
+	}
+	if q.table != nil && (q.table != t.table || q.table.Version() != t.version) {
+		c.acks = new(q.table.Snapshot(nil))
+		t.version, q.stored = q.table.Version(), q.table.Version()
+	}
+	t.table = q.table
+
+	tr := q.tracker
+	if tr != t.tracker {
+		t.tracker, t.chain = tr, ledger.Chain{} // each ledger starts with a checkpoint
+	}
+	if tr != nil && t.waiting == nil && (tr.ledger.Changed() || tr.unsynced) {
+		now, wallMs := e.env.Now(), e.env.Wall().UnixMilli()
+		if t.chain.NeedsCheckpoint() || tr.ledger.NeedsCheckpoint() {
+			c.checkpoint = new(tr.ledger.Checkpoint(now, wallMs))
+		} else {
+			c.batch = new(tr.ledger.Batch(now, wallMs))
+		}
+		tr.unsynced, tr.unwrittenAt, tr.unsyncedAt = false, env.Forever, env.Forever
+	}
+	changed = c.acks != nil || c.oldest > t.oldest || c.batch != nil || c.checkpoint != nil
+	t.shipping = t.shipping || changed
+	return c, changed
+}
+
+// shipCheckpoint proposes chunks of the waiting checkpoint's new runs, and after the last of them
+// the checkpoint itself (R3).
+func (r *replica) shipCheckpoint(t *tenure, chunks int, propose func(entry)) {
+	c := t.waiting
+	for ; len(c.unsent) > 0; chunks-- {
+		if chunks == 0 {
+			return
+		}
+		run := c.unsent[0]
+		x, err := r.readChunk(run.ID, c.at, run.Size())
+		if err != nil {
+			_ = r.p.noteOutcome(err) // reports it; the next tick tries again
+			return
+		}
+		propose(x)
+		if c.at += int64(len(x.body)); c.at == run.Size() {
+			c.unsent, c.at = c.unsent[1:], 0
+		}
+	}
+	x := r.entry(entryCheckpoint, 0)
+	x.body = c.data
+	propose(x)
+	t.runs, t.waiting = c.runs, nil
+}
+
+// readChunk returns the entry for the chunk at a position in a run of the given size.
+func (r *replica) readChunk(id uint64, at, size int64) (entry, error) {
+	name := ledger.Run{ID: id}.Name()
+	f, err := r.p.topic.engine.root.Open(r.p.path() + "/" + name)
+	if err != nil {
+		return entry{}, err
+	}
+	defer f.Close()
+	x := r.entry(entryRun, at)
+	x.id, x.body = id, make([]byte, max(min(chunkBytes, size-at), 0))
+	if n, err := f.ReadAt(x.body, at); n < len(x.body) {
+		return entry{}, fmt.Errorf("read %s: %w", name, err)
+	}
+	return x, nil
+}
+
+// isSaved reports whether the files hold the state of the open lease table and of what has been
+// taken from its ledger. It requires the fence and p.queue.mu.
+func (r *replica) isSaved() bool {
+	t, table := r.tenure.Load(), r.p.queue.table
+	proposed := t != nil && !t.shipping && t.table == table && t.version == table.Version()
+	return proposed && r.group.Load().applied.Load() >= t.index && !r.state.unsaved
+}
+
+// proposeAndApply appends an entry as the leader, and waits until it is applied here.
+func (r *replica) proposeAndApply(t *tenure, b []byte) error {
+	g := r.group.Load()
+	g.waiters.Add(1)
+	defer g.waiters.Add(-1)
+	index, err := t.term.Propose(b)
+	if err == nil {
+		err = t.term.Await(index)
+	}
+	if err != nil && !errors.Is(err, ErrDiskFull) && !errors.Is(err, ErrTopicChanged) {
+		// The callers repeat their requests whatever became of the entry.
+		return fmt.Errorf("%w: %w", private.ErrElsewhere, err)
+	}
+	return err
+}

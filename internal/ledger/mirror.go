@@ -1,0 +1,184 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"slices"
+
+	"narad/env/vfs"
+)
+
+// The journal of a replicated partition travels as bytes. The leader's [Chain] encodes them, and
+// the [Mirror] of every replica, the leader's included, puts them together and writes the file.
+
+// minChainGrowth replaces minGrowth for a chain, because mirrors keep all of it in memory.
+const minChainGrowth = 64 << 10
+
+// Position is where a batch belongs.
+type Position struct {
+	Checkpoint uint32 // as in [End]
+	At         int64  // in bytes
+}
+
+// Chain encodes a journal piece by piece. The zero value needs a checkpoint.
+type Chain struct {
+	next  Position
+	limit int64
+	sum   uint32
+}
+
+// NeedsCheckpoint reports whether the next piece must be a checkpoint.
+func (c *Chain) NeedsCheckpoint() bool { return c.next.At == 0 || c.next.At > c.limit }
+
+// Checkpoint starts a new journal, and returns its bytes.
+func (c *Chain) Checkpoint(identity uint64, s State) []byte {
+	b := Encode(identity, s)
+	c.sum = checkpointSum(b)
+	c.next = Position{Checkpoint: c.sum, At: int64(len(b))}
+	c.limit = 2*int64(len(b)) + minChainGrowth
+	return b
+}
+
+// Batch returns the bytes that continue the journal with b, and their position.
+func (c *Chain) Batch(b Batch) (data []byte, at Position) {
+	at = c.next
+	data, c.sum = appendBatch(nil, c.sum, b)
+	c.next.At += int64(len(data))
+	return data, at
+}
+
+// Mirror is a replica's copy of a journal. It changes in memory, and [Mirror.Save] writes it. The
+// zero value, with Identity set, has no journal. It is not safe for concurrent use.
+type Mirror struct {
+	Identity uint64
+
+	data    []byte
+	sum     uint32 // of the last batch
+	mark    int64
+	runs    []Run // those of the checkpoint; a batch only moves their cursors
+	saved   int64 // how much of data is known to be durable; 0 if the file must be replaced (L4)
+	unsaved bool
+}
+
+// Load reads the journal in dir, if there is one. Errors are as for [Read].
+func (m *Mirror) Load(dir vfs.Dir) error {
+	end, err := ReadEnd(dir)
+	if err != nil {
+		return err
+	}
+	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && end.Size > 0:
+		return &DamageError{JournalName, 0, "it is missing"}
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	}
+	torn, err := m.reset(end, b)
+	m.unsaved = torn
+	return err
+}
+
+// Reset replaces the journal with a copy of b, a checkpoint and any number of batches.
+func (m *Mirror) Reset(b []byte) error {
+	_, err := m.reset(End{}, slices.Clone(b))
+	return err
+}
+
+func (m *Mirror) reset(end End, b []byte) (torn bool, err error) {
+	s, report, err := end.Decode(m.Identity, b)
+	if err != nil {
+		return false, err
+	}
+	b = b[:int64(len(b))-report.Torn]
+	*m = Mirror{Identity: m.Identity, data: b, mark: s.Mark, runs: s.Runs, unsaved: true}
+	for rest := b[headerSize:]; len(rest) > 0; {
+		m.sum = binary.LittleEndian.Uint32(rest[4:])
+		rest = rest[batchHead+int(binary.LittleEndian.Uint32(rest)):]
+	}
+	return report.Torn > 0, nil
+}
+
+// Append adds a batch at its position. It ignores one that the journal has already, and one of
+// another journal, which can only be an earlier one that is being replayed. If something is missing
+// before the batch, it returns a [*DamageError].
+func (m *Mirror) Append(at Position, batch []byte) error {
+	size := int64(len(m.data))
+	if size == 0 {
+		return &DamageError{JournalName, 0, "it is missing"}
+	}
+	if m.saved == 0 {
+		m.unsaved = true // an earlier process may have left this very batch in the page cache
+	}
+	if at.Checkpoint != checkpointSum(m.data) || at.At < size {
+		return nil
+	}
+	body, sum, ok := cutBatch(batch, m.sum)
+	if at.At > size || !ok || len(batch) != batchHead+len(body) {
+		return &DamageError{JournalName, size, "the next batch does not continue it"}
+	}
+	m.data = append(m.data, batch...)
+	m.sum = sum
+	m.mark, _ = binary.Varint(body)
+	m.unsaved = true
+	return nil
+}
+
+// Bytes returns the journal, or nil if there is none. The caller must not modify it.
+func (m *Mirror) Bytes() []byte { return m.data }
+
+// Mark returns the mark of the last batch.
+func (m *Mirror) Mark() int64 { return m.mark }
+
+// Runs returns the runs that the journal names. The caller must not modify them.
+func (m *Mirror) Runs() []Run { return m.runs }
+
+// Save makes the journal durable in dir. The caller must hold the directory's naming lock.
+func (m *Mirror) Save(dir vfs.Dir) (err error) {
+	if !m.unsaved {
+		return nil
+	}
+	end := End{Checkpoint: checkpointSum(m.data), Size: int64(len(m.data)), Mark: m.mark}
+	from := m.saved
+	m.saved = 0 // until the write has succeeded (L4)
+	if from == 0 {
+		err = replaceJournal(dir, m.data, end)
+	} else if err = writeAt(dir, m.data[from:], from); err == nil {
+		err = end.Sync(dir)
+	}
+	if err != nil {
+		return err
+	}
+	m.saved, m.unsaved = end.Size, false
+	return nil
+}
+
+// WriteChunk durably writes part of a run that another replica has written. It is idempotent. The
+// caller must hold the directory's naming lock.
+func WriteChunk(dir vfs.Dir, id uint64, at int64, data []byte) error {
+	name := Run{ID: id}.Name()
+	f, err := dir.Open(name)
+	created := errors.Is(err, fs.ErrNotExist)
+	if created {
+		f, err = dir.Create(name)
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// The name comes first, so that a file that is found again has a durable one (vfs D4).
+	if created || at == 0 {
+		if err := dir.Sync(); err != nil {
+			if created {
+				dir.Remove(name)
+			}
+			return err
+		}
+	}
+	if _, err := f.WriteAt(data, at); err != nil {
+		return err
+	}
+	return f.Sync()
+}
