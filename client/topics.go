@@ -25,6 +25,9 @@ type TopicSpec struct {
 	// DeleteAcked frees the disk space of messages soon after they are acked, without waiting for
 	// the retention. They can then no longer be replayed.
 	DeleteAcked bool `json:"delete_acked,omitempty"`
+	// Replicas is the number of copies of each message: 1, the default, or 3. It cannot be changed.
+	// Three copies are experimental, and a server that has not enabled them fails with [ErrExists].
+	Replicas int `json:"replicas,omitempty"`
 	Retry
 }
 
@@ -95,7 +98,8 @@ type Topic struct {
 	MaxInFlight   int             `json:"max_in_flight_per_partition"`
 	MaxAckedAhead int             `json:"max_acked_ahead_per_partition"`
 	DeleteAcked   bool            `json:"delete_acked,omitempty"`
-	CreatedAt     int64           `json:"created_at"` // Unix seconds
+	Replicas      int             `json:"replicas,omitempty"` // 0 for a single copy
+	CreatedAt     int64           `json:"created_at"`         // Unix seconds
 	Owner         string          `json:"owner,omitempty"`
 	Role          string          `json:"role,omitempty"` // standalone, parent or child
 	Parent        string          `json:"parent,omitempty"`

@@ -23,6 +23,7 @@ func (c *controller) planRound() env.Instant {
 	}
 	if leads {
 		c.plan(term)
+		c.planSeats(term)
 		c.removeDrained(term)
 		c.stepDownIfFaulty()
 	}

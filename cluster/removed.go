@@ -20,6 +20,7 @@ const removalCheckEvery = 3 * time.Second
 // to hand them over. It therefore fetches an in-memory copy of the state from a member.
 type replica struct {
 	metastore.Replicated
+	overlay
 	node     *Node
 	nextPeer atomic.Uint32 // selects the member to ask; incremented on failure
 

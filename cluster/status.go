@@ -39,6 +39,7 @@ type Status struct {
 
 	Forked          []string       `json:",omitempty"` // see Options.Forked
 	StalledChildren []StalledChild `json:",omitempty"`
+	Groups          []GroupStatus  `json:",omitempty"`
 }
 
 // StalledChild is a remote child that ships nothing from some of a node's partitions.
@@ -84,6 +85,7 @@ func (n *Node) Status() Status {
 		if stuck := n.controller.stuck.Load(); stuck != nil {
 			status.Stuck = *stuck
 		}
+		status.Groups = n.Groups()
 		status.FailedBeats = n.heartbeater.failures.Load()
 		status.VerdictRefused = status.Silence != nil && n.controller.refused.Load()
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"narad/engine/event"
+	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/statefile"
 	"narad/internal/topicdir"
@@ -14,6 +15,10 @@ import (
 // change topics only through the engine. [Engine.Close] closes the store unless it came from
 // Options.Metastore.
 func (e *core) Metastore() metastore.Store { return e.meta }
+
+// Root returns the data directory, for the parts of a node that keep their own files in it. The
+// engine closes it.
+func (e *core) Root() vfs.Dir { return e.root }
 
 // openMetastore opens the engine's own metastore unless Options.Metastore is set, and starts
 // serving its topics.

@@ -22,6 +22,7 @@ type topicBody struct {
 	CreatedAt     int64            `json:"created_at"` // Unix seconds
 	Owner         string           `json:"owner,omitempty"`
 	DeleteAcked   bool             `json:"delete_acked,omitempty"`
+	Replicas      int32            `json:"replicas,omitempty"`
 	// DeliveryPaused is the topic's own pause. linksBody.Paused is that of the link to its parent.
 	DeliveryPaused bool `json:"delivery_paused,omitempty"`
 	metastore.Retry
@@ -91,6 +92,7 @@ func (x *exchange) topicBodyOf(t *metastore.Topic) topicBody {
 		MaxInFlight:    t.MaxInFlight,
 		MaxAckedAhead:  t.MaxAckedAhead,
 		DeleteAcked:    t.DeleteAcked,
+		Replicas:       t.Replicas,
 		DeliveryPaused: t.DeliveryPaused,
 		CreatedAt:      t.CreatedAt,
 		Owner:          t.Owner,

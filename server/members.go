@@ -45,6 +45,7 @@ type nodeStatusBody struct {
 	Faulty          bool                   `json:"faulty,omitempty"`
 	Degraded        []string               `json:"degraded,omitempty"`
 	Refused         int                    `json:"partitions_refused,omitempty"`
+	Groups          []cluster.GroupStatus  `json:"groups,omitempty"`
 	BrokenLinks     []cluster.BrokenLink   `json:"broken_links,omitempty"`
 	Forked          []string               `json:"forked_from,omitempty"`
 	StalledChildren []cluster.StalledChild `json:"stalled_children,omitempty"`
@@ -124,6 +125,7 @@ func newNodeStatusBody(v cluster.MemberView) *nodeStatusBody {
 		Faulty:          v.Status.Faulty,
 		Degraded:        v.Status.Degraded,
 		Refused:         v.Status.Refused,
+		Groups:          v.Status.Groups,
 		BrokenLinks:     v.BrokenLinks,
 		Forked:          v.Status.Forked,
 		StalledChildren: v.Status.StalledChildren,

@@ -870,6 +870,7 @@ components:
             parent: {type: string, description: Creates the topic as a child of this one.}
             fanout_delay_ms: {type: integer, format: int64}
             owner: {nullable: true, description: Ignored.}
+            replicas: {type: integer, description: "1 or 3, for good. 3 is experimental, and refused unless the server has enabled it."}
     TopicChange:
       allOf:
         - {$ref: "#/components/schemas/TopicSettings"}
@@ -887,6 +888,7 @@ components:
             id: {type: string, description: Changes when the topic is purged or recreated.}
             created_at: {type: integer, format: int64}
             owner: {type: string}
+            replicas: {type: integer, description: Omitted for a single copy.}
             role: {type: string, enum: [standalone, parent, child]}
             children: {type: array, items: {type: string}}
             parent: {type: string}
@@ -1153,6 +1155,7 @@ components:
         faulty: {type: boolean}
         degraded: {type: array, items: {type: string}}
         partitions_refused: {type: integer}
+        groups: {type: array, items: {$ref: "#/components/schemas/GroupStatus"}}
         broken_links: {type: array, items: {$ref: "#/components/schemas/BrokenLink"}}
         forked_from: {type: array, items: {type: string}}
         stalled_children: {type: array, items: {$ref: "#/components/schemas/StalledChild"}}
@@ -1182,6 +1185,18 @@ components:
         copies: {type: integer}
         bytes: {type: integer, format: int64}
         list: {type: array, items: {$ref: "#/components/schemas/QuarantinedCopy"}}
+    GroupStatus:
+      type: object
+      description: What one node knows about a replication group. A cluster has none until it has a replicated topic.
+      required: [group]
+      properties:
+        group: {type: integer}
+        leader: {type: string, description: Omitted if the node has not heard from one for a second.}
+        term: {type: integer, format: int64}
+        error: {type: string, description: Why the node's own replica is unfit.}
+        complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
+        missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
+        lag: {type: integer, format: int64, description: "Only from the leader: the entries that the slowest replica lacks."}
     QuarantinedCopy:
       type: object
       required: [kind, topic, partition, dir, bytes]

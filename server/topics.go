@@ -36,6 +36,7 @@ type createRequest struct {
 	MaxInFlight   *int64          `json:"max_in_flight_per_partition"`
 	MaxAckedAhead *int64          `json:"max_acked_ahead_per_partition"`
 	DeleteAcked   bool            `json:"delete_acked"`
+	Replicas      *int64          `json:"replicas"`
 	Owner         json.RawMessage `json:"owner"` // ignored
 	Schema        json.RawMessage `json:"schema"`
 	Parent        *string         `json:"parent"`
@@ -154,6 +155,12 @@ func (s *Server) spec(q *createRequest) (engine.TopicSpec, error) {
 			return spec, badPartitions(n, d)
 		}
 		spec.Partitions = int(n)
+	}
+	if q.Replicas != nil {
+		if n := *q.Replicas; n != 1 && n != metastore.ReplicationFactor {
+			return spec, badf("replicas is %d, must be 1 or %d", n, metastore.ReplicationFactor)
+		}
+		spec.Replicas = int(*q.Replicas)
 	}
 	if q.RetentionMs != nil {
 		spec.RetentionMs = *q.RetentionMs

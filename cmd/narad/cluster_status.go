@@ -40,6 +40,9 @@ func (a *app) printHealth(list health.Cluster) error {
 				m.ID, m.Outbound, m.Partitions))
 		}
 	}
+	if leaders := list.GroupLeaders(); leaders != "" {
+		lines = append(lines, leaders)
+	}
 	problems := list.Problems()
 	for _, p := range append(list.Notices(), problems...) {
 		lines = append(lines, p.Text)

@@ -75,6 +75,7 @@ func (a *app) topicAddCommand() *cobra.Command {
 	var t topicFlags
 	var parent string
 	var delay time.Duration
+	var replicas int
 	cmd := &cobra.Command{
 		Use:   "add TOPIC",
 		Short: "Create a topic",
@@ -86,6 +87,7 @@ topic with --parent has as many partitions as its parent by default.`,
 			if err != nil {
 				return err
 			}
+			spec.Replicas = replicas
 			spec.Parent = parent
 			spec.FanoutDelayMs = delay.Milliseconds()
 
@@ -96,7 +98,7 @@ topic with --parent has as many partitions as its parent by default.`,
 			create := func() (client.Topic, error) {
 				return c.CreateTopic(cmd.Context(), spec)
 			}
-			made, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, create)
+			made, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, replicas, create)
 			if err != nil {
 				return err
 			}
@@ -112,6 +114,8 @@ topic with --parent has as many partitions as its parent by default.`,
 	showDefault(t.flags, "max-acked-ahead", d.DefaultMaxAckedAhead)
 	cmd.Flags().StringVar(&parent, "parent", "", "topic whose messages are copied into this one")
 	durationVar(cmd.Flags(), &delay, "delay", 0, "delay before each message is copied from --parent")
+	cmd.Flags().IntVar(&replicas, "replicas", 0, "number of copies of each message: 1 or 3")
+	cmd.Flags().Lookup("replicas").Hidden = true // experimental
 	return cmd
 }
 
@@ -168,7 +172,7 @@ everything that the old one accepts. The visibility timeout can be changed only 
 			edit := func() (client.Topic, error) {
 				return c.PatchTopic(cmd.Context(), names[0], patch)
 			}
-			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, edit)
+			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, 0, edit)
 			if err != nil {
 				return err
 			}
@@ -330,6 +334,9 @@ func addSettingRows(w table, t client.Topic) {
 	w.row("created", time.Unix(t.CreatedAt, 0).UTC().Format(time.RFC3339))
 	if t.Owner != "" {
 		w.row("owner", t.Owner)
+	}
+	if t.Replicas > 1 {
+		w.row("replicas", fmt.Sprint(t.Replicas))
 	}
 	w.row("retention", retentionText(t.RetentionMs))
 	if t.DeleteAcked {

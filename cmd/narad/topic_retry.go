@@ -92,17 +92,19 @@ func (r *retryFlags) addTo(p *client.TopicPatch, f *pflag.FlagSet) error {
 }
 
 // withDeadLetterTopic makes a change that names target as a dead-letter topic, and creates target
-// if it is missing. It tries the change first, because the server reports a missing target only
-// once the settings are valid. If the change is still rejected, it deletes target again.
+// with that many replicas if it is missing. It tries the change first, because the server reports a
+// missing target only once the settings are valid. If the change is still rejected, it deletes
+// target again.
 func (a *app) withDeadLetterTopic(
-	ctx context.Context, c *client.Client, target string, change func() (client.Topic, error),
+	ctx context.Context, c *client.Client, target string, replicas int,
+	change func() (client.Topic, error),
 ) (client.Topic, error) {
 	t, err := change()
 	if !hasCode(err, broker.CodeTargetNotFound) {
 		return t, err
 	}
 
-	spec := client.TopicSpec{Name: target, Retry: client.Retry{Tracked: true}}
+	spec := client.TopicSpec{Name: target, Replicas: replicas, Retry: client.Retry{Tracked: true}}
 	_, createErr := c.CreateTopic(ctx, spec)
 	t, err = change() // even after an error, because someone else may have created target
 	if createErr != nil {

@@ -51,11 +51,14 @@ type Line struct {
 	Key, Value, Origin string
 }
 
-// Lines returns every key with its value and origin. Secrets appear as "(set)" or "(not set)".
+// Lines returns every key with its value and origin. Secrets appear as "(set)" or "(not set)", and
+// experimental keys only if they are in use.
 func (l *Loaded) Lines() []Line {
 	var lines []Line
 	for _, s := range settings {
-		lines = append(lines, Line{s.name(), s.get(&l.Config), l.Origin(s.name())})
+		if value := s.get(&l.Config); !s.experimental() || value != s.initial {
+			lines = append(lines, Line{s.name(), value, l.Origin(s.name())})
+		}
 	}
 	return lines
 }

@@ -140,6 +140,8 @@ var settings = []setting{
 	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
 		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
 		means("Combined rate limit for partition moves to and from this node."),
+	boolean("cluster.experimental_replicas", "NARAD_CLUSTER_EXPERIMENTAL_REPLICAS",
+		func(c *Config) *bool { return &c.Cluster.Replicas }, false),
 
 	text("storage.data_dir", "NARAD_DATA_DIR",
 		func(c *Config) *string { return &c.Storage.DataDir },
@@ -325,11 +327,14 @@ var foreign = map[string]bool{
 	"NARAD_KILLS":  true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
 }
 
-// Table returns the documentation of all keys as a Markdown table.
+// Table returns the documentation of all keys but the experimental ones as a Markdown table.
 func Table() string {
 	var b strings.Builder
 	b.WriteString("| key | variable | default | allowed | meaning |\n|---|---|---|---|---|\n")
 	for _, s := range settings {
+		if s.experimental() {
+			continue
+		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n",
 			code(s.key), code(s.env), code(s.initial), strings.ReplaceAll(s.allowed, "|", "\\|"), s.doc)
 	}

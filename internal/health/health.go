@@ -38,6 +38,7 @@ type Member struct {
 		Faulty      bool                   `json:"faulty"`
 		Degraded    []string               `json:"degraded"`
 		Refused     int                    `json:"partitions_refused"`
+		Groups      []cluster.GroupStatus  `json:"groups"`
 		BrokenLinks []cluster.BrokenLink   `json:"broken_links"`
 		Forked      []string               `json:"forked_from"`
 		Stalled     []cluster.StalledChild `json:"stalled_children"`
@@ -66,6 +67,7 @@ func MemberOf(v cluster.MemberView) Member {
 		r.Degraded = s.Degraded
 		r.Refused = s.Refused
 		r.BrokenLinks = v.BrokenLinks
+		r.Groups = s.Groups
 		r.Forked = s.Forked
 		r.Stalled = s.StalledChildren
 		r.Quarantine.Copies = len(s.Work.Quarantined)
@@ -132,6 +134,7 @@ func (c Cluster) Problems() (all Problems) {
 			all = append(all, childProblem(child, "is stuck"))
 		}
 	}
+	all = append(all, c.groupProblems()...)
 	if len(c.Members) == 2 {
 		all.Add(false, "A two-member cluster loses quorum if either fails: add a node.")
 	}

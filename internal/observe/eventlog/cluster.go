@@ -5,6 +5,7 @@ import (
 
 	"narad/cluster"
 	"narad/cluster/fanout"
+	"narad/cluster/group"
 	"narad/cluster/move"
 	"narad/cluster/remote"
 	"narad/internal/metastore"
@@ -28,6 +29,10 @@ func (l *Log) ListenCluster(v cluster.Event) {
 			"from", v.From, "to", v.To, "reason", v.Code, "error", v.Message)
 	case cluster.MoveEnded:
 		l.moveEnded(v)
+	case cluster.GroupsFailed:
+		l.report(slog.LevelError, "cannot start this node's replicas; retrying", "error", v.Err)
+	case group.Event:
+		l.groupEvent(v)
 	case move.Reingesting:
 		l.report(slog.LevelWarn, "re-ingesting messages from an old copy because the owner may lack them",
 			"topic", v.Place.Topic, "partition", v.Place.Partition, "messages", len(v.Messages))
@@ -40,6 +45,19 @@ func (l *Log) ListenCluster(v cluster.Event) {
 				"dir", v.Dir)
 		}
 	}
+}
+
+func (l *Log) groupEvent(v group.Event) {
+	level := slog.LevelInfo
+	var attrs []any
+	if v.Group >= 0 {
+		attrs = append(attrs, "group", v.Group+1, "term", v.Term) // numbered as in the metastore
+	}
+	if v.Err != nil {
+		level = slog.LevelWarn
+		attrs = append(attrs, "error", v.Err)
+	}
+	l.report(level, "replication: "+string(v.Kind), attrs...)
 }
 
 func (l *Log) moveEnded(v cluster.MoveEnded) {

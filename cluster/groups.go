@@ -1,0 +1,268 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"narad/cluster/group"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/wal"
+)
+
+const (
+	// groupsRetry is the delay after a failure to start the groups or to report on them.
+	groupsRetry = time.Second
+	// convergedPoll is how often a leader checks a group that is changing its replicas.
+	convergedPoll = 200 * time.Millisecond
+	// resignBudget is how long Close may spend handing over the groups that this node leads.
+	resignBudget = 3 * time.Second
+)
+
+var errReplicasDisabled = fmt.Errorf("%w: replicated topics are experimental, and this node has not "+
+	"set cluster.experimental_replicas", metastore.ErrReplication)
+
+// ReplicaSettings configure replicated topics.
+type ReplicaSettings struct {
+	// Enabled lets this node create them. It serves the ones that exist regardless.
+	Enabled bool
+	// TailBytes is [group.Options.TailBytes].
+	TailBytes int
+}
+
+// GroupsFailed reports that the node could not open its replicas. It keeps trying.
+type GroupsFailed struct{ Err error }
+
+// groups joins the replication groups to the rest of the node. The metastore's seats go down to
+// package group, whose Raft IDs and progress go back up, and whose leaders go to the overlay. It has
+// no task or file until the cluster has groups.
+//
+// The metastore numbers the groups from 1, and package group from 0.
+type groups struct {
+	node    *Node
+	overlay *overlay
+	raft    *group.Node
+	unwatch func()
+
+	placer   *env.Loop // never waits for the metastore, so that groups work without its quorum
+	reporter *env.Loop
+	begun    atomic.Bool           // the loops have been started
+	running  atomic.Bool           // raft has been started
+	failure  atomic.Pointer[error] // why it has not
+
+}
+
+func newGroups(n *Node, o *overlay) *groups {
+	g := &groups{
+		node: n, overlay: o, unwatch: func() {},
+		placer: n.env.NewLoop(), reporter: n.env.NewLoop(),
+	}
+	e := n.opts.Engine
+	g.raft = group.New(group.Options{
+		Env: n.env, Dir: n.Engine.Root(), Self: n.ID(), Calls: n.calls,
+		Machine:   g.machine,
+		Changed:   g.changed,
+		Event:     func(v group.Event) { n.Emit(v) },
+		WAL:       wal.Options{SegmentBytes: e.WALSegmentBytes, Preallocate: e.WALPreallocate},
+		TailBytes: n.opts.Replicas.TailBytes,
+	})
+	return g
+}
+
+func (g *groups) start() {
+	g.unwatch = g.node.store.Watch(g.wake)
+	g.wake()
+}
+
+// wake makes both loops look at the latest state.
+func (g *groups) wake() {
+	if len(g.node.store.State().Groups()) == 0 {
+		return
+	}
+	if !g.begun.Swap(true) {
+		g.placer.Start("group placer", g.place)
+		g.reporter.Start("group reporter", g.report)
+	}
+	g.placer.Wake()
+	g.reporter.Wake()
+}
+
+// resign hands over the groups that this node leads, so that a restart undoes no acks.
+func (g *groups) resign() {
+	if g.running.Load() {
+		g.raft.Resign(g.node.env.Now().Add(resignBudget)) // failing that, the others hold elections
+	}
+}
+
+func (g *groups) close() error {
+	g.unwatch()
+	g.placer.Stop()
+	g.reporter.Stop()
+	return g.raft.Close()
+}
+
+// place passes the metastore's groups to package group, which it starts first.
+func (g *groups) place() env.Instant {
+	n := g.node
+	s := n.State()
+	// Until the member record has this volume, its seats describe the volume that was lost.
+	if me, _ := s.Member(n.ID()); me.Volume != n.Volume() {
+		return env.Forever
+	}
+	if !g.running.Load() {
+		if err := g.raft.Start(); err != nil {
+			g.failure.Store(&err)
+			n.Emit(GroupsFailed{err})
+			return n.env.Now().Add(groupsRetry)
+		}
+		g.running.Store(true)
+	}
+
+	var members []string
+	for _, m := range s.Members() {
+		if !m.Removed {
+			members = append(members, m.ID)
+		}
+	}
+	var placements []group.Placement
+	for _, wanted := range s.Groups() {
+		placements = append(placements, placementOf(wanted))
+	}
+	g.raft.Place(members, placements)
+	g.reporter.Wake()
+	return env.Forever
+}
+
+func placementOf(g *metastore.Group) group.Placement {
+	replicas := func(seats []metastore.Seat) (all []group.Replica) {
+		for _, s := range seats {
+			all = append(all, group.Replica{Member: s.Member, ID: s.ID, Since: s.Since})
+		}
+		return all
+	}
+	p := group.Placement{
+		Version: g.Revision, Preferred: g.Preferred,
+		Founders: replicas(g.Founders), Wanted: replicas(g.Seats), Leaving: replicas(g.Leaving),
+	}
+	if len(g.Founders) > 0 {
+		p.Lineage = g.Lineage
+	}
+	return p
+}
+
+// changed is called when a leader or one of this node's Raft IDs has changed.
+func (g *groups) changed() {
+	var leaders metastore.Leaders
+	for i := range group.Count {
+		l := g.raft.Leader(i)
+		leaders[i+1] = metastore.Leader{Member: l.Member, Term: l.Term}
+	}
+	g.overlay.setLeaders(leaders)
+	g.reporter.Wake()
+}
+
+// report records this node's Raft IDs in the metastore, and which of the groups that it leads have
+// converged. It proposes nothing if the metastore knows all that.
+func (g *groups) report() env.Instant {
+	n := g.node
+	if !g.running.Load() {
+		return env.Forever
+	}
+	for _, plan := range []metastore.Plan{g.planIDs, g.planConverged} {
+		if change, _ := plan(n.State()); change.IsNone() {
+			continue
+		}
+		if leader, _ := n.store.Leader(); leader == "" || n.store.Propose(plan) != nil {
+			return n.env.Now().Add(groupsRetry)
+		}
+		return env.Again
+	}
+	if slices.ContainsFunc(n.State().Groups(), func(g *metastore.Group) bool { return g.Converging }) {
+		return n.env.Now().Add(convergedPoll)
+	}
+	return env.Forever
+}
+
+func (g *groups) planIDs(s *metastore.State) (metastore.Change, error) {
+	ids := make([]uint64, group.Count)
+	for i := range ids {
+		ids[i] = g.raft.ID(i)
+	}
+	return metastore.ReportSeats(g.node.Volume(), ids)(s)
+}
+
+func (g *groups) planConverged(s *metastore.State) (metastore.Change, error) {
+	for i, wanted := range s.Groups() {
+		if wanted.Converging && isSettled(g.raft.Status(i), wanted) {
+			return wanted.Converged(), nil
+		}
+	}
+	return metastore.Change{}, nil
+}
+
+// isSettled reports whether this node leads a group whose voters are the wanted ones, all current.
+func isSettled(s group.Status, wanted *metastore.Group) bool {
+	return s.Settled && s.Version == wanted.Revision
+}
+
+// GroupStatus is what one node knows about a replication group.
+type GroupStatus struct {
+	Group  int    `json:"group"`
+	Leader string `json:"leader,omitempty"` // empty unless it has been heard from within a second
+	Term   uint64 `json:"term,omitempty"`
+	Error  string `json:"error,omitempty"` // why this node's replica is unfit
+
+	// Only the leader fills in the rest.
+
+	// Complete means that the wanted replicas are current, and are the only voters. The group then
+	// survives the loss of any of them.
+	Complete bool     `json:"complete,omitempty"`
+	Missing  []string `json:"missing,omitempty"` // wanted members that are not current voters
+	Lag      uint64   `json:"lag,omitempty"`     // entries that the slowest replica lacks
+}
+
+// Groups describes the replication groups. There are none until a replicated topic is created. It
+// does no I/O.
+func (n *Node) Groups() (all []GroupStatus) {
+	if n.SingleNode() {
+		return nil
+	}
+	for _, wanted := range n.State().Groups() {
+		all = append(all, n.groups.status(wanted))
+	}
+	return all
+}
+
+func (g *groups) status(wanted *metastore.Group) GroupStatus {
+	status := GroupStatus{Group: wanted.Number}
+	if !g.running.Load() {
+		if err := g.failure.Load(); err != nil {
+			status.Error = (*err).Error()
+		}
+		return status
+	}
+	s := g.raft.Status(wanted.Number - 1)
+	if s.Err != nil {
+		status.Error = s.Err.Error()
+	}
+	if s.Leader.Live {
+		status.Leader, status.Term = s.Leader.Member, s.Leader.Term
+	}
+	if status.Leader != g.node.ID() {
+		return status
+	}
+
+	status.Complete = isSettled(s, wanted) && !wanted.Converging
+	for _, seat := range wanted.Seats {
+		isCurrent := func(r group.ReplicaStatus) bool { return r.ID == seat.ID && r.Voter && r.Current }
+		if !slices.ContainsFunc(s.Replicas, isCurrent) {
+			status.Missing = append(status.Missing, seat.Member)
+		}
+	}
+	for _, r := range s.Replicas {
+		status.Lag = max(status.Lag, r.Lag)
+	}
+	return status
+}

@@ -1,0 +1,70 @@
+package cluster
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"narad/internal/metastore"
+)
+
+// overlay is what a node knows about the leaders of the replication groups. It is part of the
+// node's store, so that consumes, acks and tokens find a replicated partition's leader just as they
+// find any other partition's owner.
+type overlay struct {
+	leaders atomic.Pointer[metastore.Leaders] // nil until the first is known
+	view    atomic.Pointer[overlaid]
+
+	watchMu  sync.Mutex // guards watchers
+	watchers []*func()  // copy-on-write
+}
+
+// overlaid caches a view, because readers recognize an unchanged state by its address.
+type overlaid struct {
+	stored  *metastore.State
+	leaders *metastore.Leaders
+	state   *metastore.State
+}
+
+// State implements [metastore.Store].
+func (r *replica) State() *metastore.State {
+	stored, leaders := r.Replicated.State(), r.leaders.Load()
+	if leaders == nil {
+		return stored
+	}
+	v := r.view.Load()
+	if v == nil || v.stored != stored || v.leaders != leaders {
+		v = &overlaid{stored, leaders, stored.WithLeaders(leaders)}
+		r.view.Store(v)
+	}
+	return v.state
+}
+
+// Watch implements [metastore.Store]. fn is also called when a group has a new leader.
+func (r *replica) Watch(fn func()) (cancel func()) {
+	unwatch := r.Replicated.Watch(fn)
+	r.watchMu.Lock()
+	defer r.watchMu.Unlock()
+	r.watchers = append(slices.Clip(r.watchers), &fn)
+	return func() {
+		unwatch()
+		r.watchMu.Lock()
+		defer r.watchMu.Unlock()
+		isMine := func(w *func()) bool { return w == &fn }
+		r.watchers = slices.DeleteFunc(slices.Clone(r.watchers), isMine)
+	}
+}
+
+// setLeaders publishes the leaders, if they have changed. Calls must not overlap.
+func (o *overlay) setLeaders(leaders metastore.Leaders) {
+	if known := o.leaders.Load(); known != nil && *known == leaders {
+		return
+	}
+	o.leaders.Store(&leaders)
+	o.watchMu.Lock()
+	watchers := o.watchers
+	o.watchMu.Unlock()
+	for _, fn := range watchers {
+		(*fn)()
+	}
+}

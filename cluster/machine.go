@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+
+	"narad/cluster/group"
+	"narad/engine"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/internal/transport/wire"
+)
+
+// This file adapts package group and the engine to each other. Neither imports the other.
+
+// machine is the engine's copy of one group's partitions, as a [group.StateMachine].
+type machine struct {
+	routing.Replica
+	node *Node
+}
+
+func (g *groups) machine(index int) group.StateMachine {
+	return machine{g.node.Engine.Replica(index + 1), g.node}
+}
+
+func (m machine) Apply(entries []group.Entry) error {
+	data := make([][]byte, len(entries))
+	for i, e := range entries {
+		data[i] = e.Data
+	}
+	return toGroup(m.Replica.Apply(data, entries[len(entries)-1].Index))
+}
+
+func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
+
+func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
+
+// toGroup marks the errors after which a replica must be refilled.
+func toGroup(err error) error {
+	if errors.Is(err, routing.ErrReplicaDamaged) {
+		return fmt.Errorf("%w: %w", group.ErrDamaged, err)
+	}
+	return err
+}
+
+// Sequence gives a refusal the form in which it can travel to the proposer; see fromGroup.
+func (m machine) Sequence(entry []byte) ([]byte, error) {
+	switch err := m.Replica.Sequence(entry); {
+	case err == nil:
+		return entry, nil
+	case errors.Is(err, routing.ErrNotReady):
+		return nil, group.ErrRetry
+	case errors.Is(err, engine.ErrTopicChanged):
+		return nil, wire.Errorf(wire.Conflict, "%v", err)
+	case errors.Is(err, engine.ErrDiskFull): // another node's, as far as most producers know
+		return nil, wire.Errorf(wire.Unavailable, "%v", err)
+	default:
+		return nil, toPeer(err)
+	}
+}
+
+// term implements [routing.Term].
+type term struct {
+	*group.Leadership
+	node *Node
+}
+
+func (t term) Epoch() uint64 { return t.Term }
+
+func (t term) AheadMs() (ahead int64) {
+	for _, m := range t.node.State().Members() {
+		if skew, known := t.Skew(m.ID); known {
+			ahead = max(ahead, skew.Milliseconds())
+		}
+	}
+	return ahead
+}
+
+// Propose implements [routing.Groups].
+func (g *groups) Propose(batch []routing.Proposal) {
+	proposals := make([]*group.Proposal, len(batch))
+	for i, p := range batch {
+		proposals[i] = &group.Proposal{Group: p.Group - 1, Entry: p.Entry}
+	}
+	g.raft.Propose(proposals...)
+
+	outdated := false
+	for i, p := range proposals {
+		batch[i].Err = fromGroup(p.Err)
+		outdated = outdated || errors.Is(batch[i].Err, engine.ErrTopicChanged)
+	}
+	if outdated {
+		_ = g.node.CatchUp() // the producer starts over, and should find the new incarnation
+	}
+}
+
+// fromGroup converts the outcome of a proposal to the error that its producer gets.
+func fromGroup(err error) error {
+	switch status := wire.StatusOf(err); {
+	case err == nil:
+		return nil
+	case errors.Is(err, group.ErrNoLeader), errors.Is(err, group.ErrClosed):
+		return fmt.Errorf("%w: %w", engine.ErrUnavailable, err)
+	case errors.Is(err, group.ErrTooLarge):
+		return fmt.Errorf("%w: %w", engine.ErrInvalid, err)
+	case status == wire.Conflict:
+		return &textError{err.Error(), engine.ErrTopicChanged}
+	case status == 0, status == wire.Failed:
+		return private.OutcomeUnknown(fmt.Errorf("%w: %w", engine.ErrProduceFailed, err))
+	}
+	return fromOwner(err)
+}
+
+// Repair implements [routing.Groups].
+func (g *groups) Repair(number int, cause error) { g.raft.Repair(number-1, cause) }

@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/metastore"
+)
+
+func TestSeatPlanner(t *testing.T) {
+	var store *metastore.Replica
+	store = metastore.NewReplica(func(plan metastore.Plan) error {
+		change, err := plan(store.State())
+		if err != nil || change.IsNone() {
+			return err
+		}
+		next, err := store.State().Apply(change)
+		if err == nil {
+			store.Publish(next)
+		}
+		return err
+	})
+	apply := func(c metastore.Change) {
+		require.NoError(t, store.Propose(func(*metastore.State) (metastore.Change, error) { return c, nil }))
+	}
+	put := func(m metastore.Member) {
+		m.Volume, m.Level = m.ID, metastore.Level
+		apply(metastore.PutMember(m))
+	}
+	var gone, unhealthy string
+	p := seatPlanner{
+		gone:    func(id string) bool { return id == gone },
+		healthy: func(id string) bool { return id != unhealthy },
+	}
+	// run lets the planner and the groups work until they are done. It returns the seats and the
+	// preferred leaders of the members a to e, and the most groups that converged at once.
+	run := func() (seats, leads [5]int, most int) {
+		for range 100 {
+			for c := p.next(store.State()); !c.IsNone(); c = p.next(store.State()) {
+				apply(c)
+			}
+			for i, m := range store.State().Members() {
+				ids := slices.Repeat([]uint64{uint64(i + 1)}, metastore.Groups)
+				require.NoError(t, store.Propose(metastore.ReportSeats(m.Volume, ids)))
+			}
+			converging := 0
+			for _, g := range store.State().Groups() {
+				if g.Converging {
+					converging++
+					apply(g.Converged())
+				}
+			}
+			most = max(most, converging)
+		}
+		for _, g := range store.State().Groups() {
+			leads[g.Preferred[0]-'a']++
+			for _, seat := range g.Holders() {
+				seats[seat.Member[0]-'a']++
+			}
+		}
+		return seats, leads, most
+	}
+	expect := func(why string, wantSeats [5]int, wantMost int) {
+		t.Helper()
+		seats, leads, most := run()
+		require.Equal(t, wantSeats, seats, why)
+		require.Equal(t, wantMost, most, why)
+		require.LessOrEqual(t, slices.Max(leads[:]), 4, why)
+	}
+
+	for _, id := range []string{"a", "b", "c"} {
+		put(metastore.Member{ID: id})
+	}
+	require.NoError(t, store.Create(metastore.Topic{
+		Name: "t", ID: "00000000000000aa", Partitions: 3, Replicas: 3,
+		VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1,
+	}))
+	expect("founded", [5]int{12, 12, 12}, 12)
+	require.NotNil(t, keepsReplicas(store.State(), "a"))
+
+	unhealthy = "d"
+	put(metastore.Member{ID: "d"})
+	expect("a newcomer with a fault gets nothing", [5]int{12, 12, 12}, 0)
+	unhealthy = ""
+	expect("growing", [5]int{9, 9, 9, 9}, maxConverging)
+	require.Nil(t, keepsReplicas(store.State(), "a"))
+
+	put(metastore.Member{ID: "b", Dead: true})
+	expect("a restart moves nothing", [5]int{9, 9, 9, 9}, 0)
+	gone = "b"
+	expect("a lost member is replaced at once", [5]int{12, 0, 12, 12}, 9)
+
+	put(metastore.Member{ID: "a", Draining: true})
+	expect("three copies come before a decommission", [5]int{12, 0, 12, 12}, 0)
+	put(metastore.Member{ID: "e"})
+	expect("decommission", [5]int{0, 0, 12, 12, 12}, maxConverging)
+}

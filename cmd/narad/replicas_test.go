@@ -1,0 +1,107 @@
+package main
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/client"
+	"narad/internal/testcluster"
+	"narad/internal/testsize"
+)
+
+const withReplicas = "NARAD_CLUSTER_EXPERIMENTAL_REPLICAS=true"
+
+var sixPartitions = []int{0, 1, 2, 3, 4, 5}
+
+// newReplicated starts three nodes with the replicated topic "orders".
+func newReplicated(t *testing.T) *processes {
+	c := newProcesses(t, 3, withReplicas)
+	c.start(c.Nodes...)
+	c.healthy(c.Nodes[0])
+	c.until(func() error {
+		r := narad("", "topic", "add", "orders", "--replicas", "3", "--partitions", "6",
+			"--visibility", "2s", "--server", c.Nodes[0].URL())
+		_, err := c.at(c.Nodes[0]).Topic(t.Context(), "orders") // the first attempt may have worked
+		return unless(err == nil, r)
+	})
+	c.command(c.Nodes[0], "cluster status", exitOK, "Replication groups: n")
+	return c
+}
+
+func (c *processes) destroy(n *testcluster.Node) {
+	c.t.Helper()
+	require.NoError(c.t, n.Kill())
+	require.NoError(c.t, n.Wipe())
+}
+
+// Every disk is lost in turn, so the first messages survive only if each node is refilled.
+func TestReplicasSurviveLostDisks(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t)
+	for i, victim := range c.Nodes {
+		survivor := c.Nodes[(i+1)%3]
+		c.produce(victim, "orders", sixPartitions...)
+		c.destroy(victim)
+		c.produce(survivor, "orders", sixPartitions...)
+		c.command(survivor, "cluster status", exitFailed, "lack a current copy on "+victim.ID)
+		if i == len(c.Nodes)-1 {
+			c.drain(survivor, "orders")
+		}
+		c.start(victim)
+		c.healthy(survivor)
+	}
+
+	// Without a majority nothing is accepted, and ordinary topics are not held up.
+	alone := c.Nodes[0]
+	c.create(alone, "ordinary", 3)
+	require.NoError(t, c.Nodes[1].Kill())
+	require.NoError(t, c.Nodes[2].Kill())
+	refused := make(chan error)
+	go func() {
+		refused <- c.at(alone).Produce(t.Context(), client.Outgoing{Topic: "orders", Payload: []byte("x")})
+	}()
+	c.produce(alone, "ordinary", 0, 1, 2)
+	require.Contains(t, []int{http.StatusInternalServerError, http.StatusServiceUnavailable}, statusIn(<-refused))
+}
+
+func TestReplicasFollowTheMembers(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t)
+	leaving, staying := c.Nodes[0], c.Nodes[1]
+	c.produce(leaving, "orders", sixPartitions...)
+	added := c.add()
+	c.start(added)
+	c.command(staying, "cluster decommission "+leaving.ID, exitOK, "")
+	c.until(func() error {
+		left, err := filepath.Glob(filepath.Join(leaving.Dir, testcluster.DataDir, "topics/orders/p*"))
+		return unless(err == nil && len(left) == 0, left)
+	})
+	c.until(func() error {
+		r := narad("", "cluster", "status", "--server", staying.URL())
+		return unless(r.status == exitOK && !strings.Contains(r.stdout, leaving.ID+" "), r)
+	})
+	require.NoError(t, leaving.Stop())
+	c.destroy(staying)
+	c.drain(added, "orders")
+}
+
+func TestReplicasRecoverFromOneNode(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t)
+	survivor := c.Nodes[0]
+	c.destroy(c.Nodes[2])
+	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
+	c.destroy(c.Nodes[1])
+	require.NoError(t, survivor.Kill())
+	r := narad("", "cluster", "recover", "--force", "--data-dir", filepath.Join(survivor.Dir, testcluster.DataDir))
+	require.Equal(t, exitOK, r.status, r)
+	c.start(survivor)
+	c.start(c.Nodes[1:]...)
+	c.healthy(survivor)
+	c.destroy(survivor)
+	c.drain(c.Nodes[1], "orders")
+}
