@@ -212,7 +212,12 @@ type GroupStatus struct {
 	Group  int    `json:"group"`
 	Leader string `json:"leader,omitempty"` // empty unless it has been heard from within a second
 	Term   uint64 `json:"term,omitempty"`
-	Error  string `json:"error,omitempty"` // why this node's replica is unfit
+
+	// These describe this node's replica, if it has one.
+
+	ID      uint64 `json:"id,omitempty,string"`
+	Applied uint64 `json:"applied,omitempty"` // 0 until it has been filled
+	Error   string `json:"error,omitempty"`   // why it is unfit
 
 	// Only the leader fills in the rest.
 
@@ -244,6 +249,7 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 		return status
 	}
 	s := g.raft.Status(wanted.Number - 1)
+	status.ID, status.Applied = s.ID, s.Applied
 	if s.Err != nil {
 		status.Error = s.Err.Error()
 	}

@@ -483,6 +483,20 @@ paths:
           description: Refused; see reasons.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/groups/refound:
+    post:
+      operationId: refoundGroups
+      tags: [cluster]
+      summary: Revive the replication groups that have lost two disks (experimental)
+      parameters: [{$ref: "#/components/parameters/client"}]
+      responses:
+        "200":
+          description: The groups that now start again from their last replica.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Refounded"}}}
+        "409":
+          description: Refused; see reasons.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/cluster/moves:
     get:
       operationId: listMoves
@@ -1193,6 +1207,8 @@ components:
         group: {type: integer}
         leader: {type: string, description: Omitted if the node has not heard from one for a second.}
         term: {type: integer, format: int64}
+        id: {type: string, description: The Raft ID of the node's own replica.}
+        applied: {type: integer, format: int64, description: The last entry that it has applied.}
         error: {type: string, description: Why the node's own replica is unfit.}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
@@ -1217,6 +1233,11 @@ components:
         voter: {type: boolean}
         owned_partitions: {type: integer}
         inbound_moves: {type: integer}
+    Refounded:
+      type: object
+      required: [groups]
+      properties:
+        groups: {type: array, items: {type: integer}}
     Forgotten:
       type: object
       required: [id, voter]

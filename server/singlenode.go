@@ -34,6 +34,8 @@ func (singleNode) Joining() []metastore.Server                 { return nil }
 func (singleNode) Blocked(cluster.MemberView) []cluster.Reason { return nil }
 func (singleNode) Moves() []cluster.Move                       { return nil }
 
+func (singleNode) RefoundGroups(...metastore.Guard) ([]int, error) { return nil, nil }
+
 func (n singleNode) MayDecommission(id string) error { return n.forSelf(id, errOnlyMember) }
 
 func (n singleNode) Decommission(id string, _ ...metastore.Guard) error {

@@ -17,9 +17,9 @@ const withReplicas = "NARAD_CLUSTER_EXPERIMENTAL_REPLICAS=true"
 
 var sixPartitions = []int{0, 1, 2, 3, 4, 5}
 
-// newReplicated starts three nodes with the replicated topic "orders".
-func newReplicated(t *testing.T) *processes {
-	c := newProcesses(t, 3, withReplicas)
+// newReplicated starts a cluster with the replicated topic "orders".
+func newReplicated(t *testing.T, nodes int) *processes {
+	c := newProcesses(t, nodes, withReplicas)
 	c.start(c.Nodes...)
 	c.healthy(c.Nodes[0])
 	c.until(func() error {
@@ -41,7 +41,7 @@ func (c *processes) destroy(n *testcluster.Node) {
 // Every disk is lost in turn, so the first messages survive only if each node is refilled.
 func TestReplicasSurviveLostDisks(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	c := newReplicated(t)
+	c := newReplicated(t, 3)
 	for i, victim := range c.Nodes {
 		survivor := c.Nodes[(i+1)%3]
 		c.produce(victim, "orders", sixPartitions...)
@@ -70,7 +70,7 @@ func TestReplicasSurviveLostDisks(t *testing.T) {
 
 func TestReplicasFollowTheMembers(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	c := newReplicated(t)
+	c := newReplicated(t, 3)
 	leaving, staying := c.Nodes[0], c.Nodes[1]
 	c.produce(leaving, "orders", sixPartitions...)
 	added := c.add()
@@ -91,7 +91,7 @@ func TestReplicasFollowTheMembers(t *testing.T) {
 
 func TestReplicasRecoverFromOneNode(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	c := newReplicated(t)
+	c := newReplicated(t, 3)
 	survivor := c.Nodes[0]
 	c.destroy(c.Nodes[2])
 	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
@@ -104,4 +104,24 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	c.healthy(survivor)
 	c.destroy(survivor)
 	c.drain(c.Nodes[1], "orders")
+}
+
+// Five nodes keep their metadata through the loss of two, but some groups do not keep their quorum.
+func TestReplicasRefoundAfterTwoLostDisks(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 5)
+	survivor, lost := c.Nodes[0], c.Nodes[1:3]
+	c.command(survivor, "cluster refound --force", exitOK, "refounded 0 ")
+	c.destroy(lost[0])
+	c.produce(survivor, "orders", sixPartitions...) // so the survivors are part of every majority
+	c.destroy(lost[1])
+	c.command(survivor, "cluster refound --force", exitFailed, "may have the best copy")
+	c.start(lost...)
+	c.command(survivor, "cluster status", exitFailed, "narad cluster refound")
+	c.until(func() error {
+		narad("", "cluster", "refound", "--force", "--server", survivor.URL())
+		r := narad("", "cluster", "status", "--server", survivor.URL())
+		return unless(r.status == exitOK, r)
+	})
+	c.drain(lost[0], "orders")
 }

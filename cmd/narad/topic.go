@@ -172,7 +172,11 @@ everything that the old one accepts. The visibility timeout can be changed only 
 			edit := func() (client.Topic, error) {
 				return c.PatchTopic(cmd.Context(), names[0], patch)
 			}
-			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, 0, edit)
+			var now client.Topic // a new dead-letter topic needs as many replicas
+			if t.retry.deadLetter != "" {
+				now, _ = c.Topic(cmd.Context(), names[0]) // the edit reports any problem
+			}
+			changed, err := a.withDeadLetterTopic(cmd.Context(), c, t.retry.deadLetter, now.Replicas, edit)
 			if err != nil {
 				return err
 			}

@@ -9,6 +9,9 @@ import (
 	"narad/cluster"
 )
 
+const noLeader = `Replicated partitions have no leader. If two of their disks are lost, start those ` +
+	`nodes empty and run "narad cluster refound"`
+
 // groups returns the state of each replication group as its leader reports it. A group without a
 // leader has only its number set.
 func (c Cluster) groups() (all []cluster.GroupStatus) {
@@ -58,7 +61,7 @@ func (c Cluster) groupProblems() (all Problems) {
 	for _, g := range c.groups() {
 		switch {
 		case g.Leader == "":
-			add(g.Group, Problem{Severe: true, Text: "Replicated partitions have no leader"})
+			add(g.Group, Problem{Severe: true, Text: noLeader})
 		case len(g.Missing) > 0:
 			text := "Replicated partitions lack a current copy on " + strings.Join(g.Missing, " and ")
 			add(g.Group, Problem{Text: text})

@@ -21,6 +21,7 @@ const (
 	opReplaceSeat = "replace-seat"
 	opConverged   = "group-converged"
 	opPrefer      = "prefer-leader"
+	opRefound     = "refound-group"
 )
 
 var (
@@ -297,6 +298,10 @@ func (g *Group) Converged() Change { return g.step(opConverged, "", "") }
 // Prefer returns a change that sets the preferred leader. Error: ErrGroupChanged.
 func (g *Group) Prefer(member string) Change { return g.step(opPrefer, "", member) }
 
+// Refound returns a change that starts a new lineage whose only founder is a member's replica. Error:
+// ErrGroupChanged.
+func (g *Group) Refound(member string) Change { return g.step(opRefound, "", member) }
+
 // stepGroup applies an operation on one group.
 func (s *State) stepGroup(c *Change) error {
 	step := c.Group
@@ -306,7 +311,11 @@ func (s *State) stepGroup(c *Change) error {
 	if s.Group(step.Number).Revision != step.Revision {
 		return ErrGroupChanged
 	}
-	switch g := s.editGroup(step.Number); {
+	g := s.editGroup(step.Number)
+	switch seat, _ := g.SeatOf(step.To); {
+	case c.Op == opRefound && seat.ID != 0:
+		g.Lineage++
+		g.refound(seat)
 	case c.Op == opConverged:
 		g.Leaving, g.Converging = nil, false
 	case c.Op == opPrefer && g.Wants(step.To):
@@ -335,6 +344,20 @@ func (g *Group) replace(from string, to Member) {
 	g.Converging = true
 }
 
+// refound makes a replica the only founder, and has the others start again. Without a survivor, the
+// group is founded as a new one is. The caller raises the lineage.
+func (g *Group) refound(survivor Seat) {
+	g.Founders, g.Leaving, g.Converging = nil, nil, true
+	for i := range g.Seats {
+		g.Seats[i].ID, g.Seats[i].Since = 0, g.Revision
+	}
+	if survivor.ID != 0 {
+		at := slices.IndexFunc(g.Seats, func(s Seat) bool { return s.Member == survivor.Member })
+		g.Seats[max(at, 0)] = survivor // one that was leaving stays after all
+		g.Founders, g.Preferred = []Seat{survivor}, survivor.Member
+	}
+}
+
 // Refounded returns the state in which a member, which is about to get a new volume, is the only
 // founder of each group. It is for a recovery at nowMs (Unix milliseconds). The other replicas count
 // as lost. The error wraps ErrReplication if a partition has no replica on that member.
@@ -345,23 +368,17 @@ func (s *State) Refounded(member, volume string, nowMs int64) (*State, error) {
 		// The lost cluster may have gone further than s; see Recovered.
 		g.Revision += uint64(max(nowMs, recoveryGap))
 		g.Lineage += uint64(max(nowMs, recoveryGap))
-		g.Founders, g.Leaving, g.Converging = nil, nil, true
-		for i := range g.Seats {
-			g.Seats[i].ID, g.Seats[i].Since = 0, g.Revision
-		}
 
-		survivor, _ := before.SeatOf(member)
-		if survivor.ID == 0 || len(before.Founders) == 0 {
-			if topic, used := s.topicIn(g.Number); used && len(before.Founders) > 0 {
+		var survivor Seat
+		if len(before.Founders) > 0 { // otherwise it has never held anything
+			survivor, _ = before.SeatOf(member)
+			if topic, used := s.topicIn(g.Number); used && survivor.ID == 0 {
 				return nil, fmt.Errorf("%w: %s has no replica of some partitions of %s; recover a node "+
 					"that has them all, or restore the lost nodes", ErrReplication, member, topic)
 			}
-			continue // it holds nothing, and is founded afresh
 		}
 		survivor.Volume = volume
-		at := slices.IndexFunc(g.Seats, func(s Seat) bool { return s.Member == member })
-		g.Seats[max(at, 0)] = survivor // one that was leaving stays after all
-		g.Founders, g.Preferred = []Seat{survivor}, member
+		g.refound(survivor)
 	}
 	return &next, nil
 }

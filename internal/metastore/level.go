@@ -66,7 +66,7 @@ func (c *Change) wide() wideChange {
 		return wideChange{LevelSQS, (*State).changeAccessKey}
 	case opReportSeats:
 		return wideChange{LevelReplicas, (*State).reportSeats}
-	case opReplaceSeat, opConverged, opPrefer:
+	case opReplaceSeat, opConverged, opPrefer, opRefound:
 		return wideChange{LevelReplicas, (*State).stepGroup}
 	case opPutMember:
 		return wideChange{LevelMembers, (*State).putMember}

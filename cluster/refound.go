@@ -1,0 +1,81 @@
+package cluster
+
+import (
+	"slices"
+
+	"narad/internal/metastore"
+)
+
+// RefoundGroups revives the replication groups that have lost all their replicas but one, which
+// becomes the only voter until the others are refilled. What that replica lacks is lost. It returns
+// the numbers of those groups. The node must have peers.
+//
+// Every member with a seat in a leaderless group must respond, and all but one must report an empty
+// replica. Nothing better then exists anywhere, and a group that is merely down is never touched.
+// Otherwise the error is a [Refusal].
+func (n *Node) RefoundGroups(guards ...metastore.Guard) (refounded []int, err error) {
+	store := metastore.Guarded(n.store, guards...)
+	propose := func(c metastore.Change) error {
+		return store.Propose(func(*metastore.State) (metastore.Change, error) { return c, nil })
+	}
+	// The reports must be newer than the state, whose revisions the changes name.
+	if err := n.Spread(propose(metastore.Change{})); err != nil {
+		return nil, err
+	}
+	s := n.State()
+	reports := n.liveReports()
+
+	var changes []metastore.Change
+	var blocked Refusal
+	for _, g := range s.Groups() {
+		survivor, why := soleSurvivor(g, reports)
+		if survivor != "" {
+			changes = append(changes, g.Refound(survivor))
+			refounded = append(refounded, g.Number)
+		}
+		if len(why) > 0 && !slices.Contains(blocked, why[0]) {
+			blocked = append(blocked, why...)
+		}
+	}
+	if len(blocked) > 0 {
+		return nil, blocked
+	}
+	for i, c := range changes {
+		if err := propose(c); err != nil {
+			return refounded[:i], err
+		}
+	}
+	return refounded, n.Spread(nil)
+}
+
+// soleSurvivor returns the member with the only replica of a group that has lost its other ones. It
+// returns neither a member nor a refusal if the group does not need to be founded again.
+func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refusal) {
+	var silent, intact []string
+	for _, seat := range g.Holders() {
+		r := reports[seat.Member]
+		if r == nil || r.Volume != seat.Volume || len(r.Groups) < g.Number {
+			silent = append(silent, seat.Member)
+			continue
+		}
+		isFounder := slices.Contains(g.Founders, seat)
+		switch status := r.Groups[g.Number-1]; {
+		case status.Leader != "":
+			return "", nil
+		case seat.ID == 0 || status.ID != seat.ID: // it has not opened its replica
+			silent = append(silent, seat.Member)
+		case status.Applied > 0 || isFounder:
+			intact = append(intact, seat.Member)
+		}
+	}
+	switch {
+	case len(g.Founders) == 0 || len(intact) > 1:
+		return "", nil
+	case len(silent) > 0:
+		return "", refusal("replica_unknown", "%s may have the best copy of some partitions: "+
+			"start it, with an empty volume if its data is lost", silent[0])
+	case len(intact) == 0: // everything is lost, but the partitions must work again
+		return g.Preferred, nil
+	}
+	return intact[0], nil
+}

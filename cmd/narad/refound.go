@@ -1,0 +1,38 @@
+package main
+
+import (
+	"net/http"
+
+	"github.com/spf13/cobra"
+)
+
+func (a *app) refoundCommand() *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:    "refound",
+		Short:  "Revive replicated partitions that have lost two of their three disks",
+		Hidden: true, // replicated topics are experimental
+		Args:   noArgs,
+		Long: `Revive replicated partitions that have lost two of their three disks, in a cluster that still has a
+leader. Start the affected nodes first, with empty data directories. Each partition continues from
+its last copy, and the messages that this copy lacks are lost.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			const question = "Give up the messages that were only on the lost disks?"
+			if err := a.confirmOr(force, question, "nothing was changed"); err != nil {
+				return err
+			}
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			var result struct{ Groups []int }
+			err = c.Call(cmd.Context(), http.MethodPost, "/v1/cluster/groups/refound", nil, nil, &result)
+			if err != nil {
+				return err
+			}
+			return a.print("refounded %d replication groups\n", len(result.Groups))
+		},
+	}
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "skip the confirmation prompt")
+	return cmd
+}

@@ -1,0 +1,34 @@
+package health
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+)
+
+func TestGroups(t *testing.T) {
+	var c Cluster
+	require.Empty(t, c.GroupLeaders())
+	report := func(id string, groups ...cluster.GroupStatus) {
+		m := Member{ID: id}
+		for i, g := range groups {
+			g.Group = i + 1
+			m.Report.Groups = append(m.Report.Groups, g)
+		}
+		c.Members = append(c.Members, m)
+	}
+	whole := cluster.GroupStatus{Leader: "a", Term: 1, Complete: true}
+	short := cluster.GroupStatus{Leader: "b", Term: 2, Missing: []string{"c"}}
+	hearsay := cluster.GroupStatus{Leader: "c", Term: 1}
+	report("a", whole, whole, cluster.GroupStatus{Error: "disk full"}, hearsay) // deposed in group 2
+	report("b", cluster.GroupStatus{Leader: "a", Term: 1}, short, short, hearsay)
+
+	require.Equal(t, "Replication groups: a leads 1; b leads 2, 3.", c.GroupLeaders())
+	require.Equal(t, Problems{
+		{Text: "Replicated partitions lack a current copy on c (group 2, 3)."},
+		{Severe: true, Text: noLeader + " (group 4)."},
+		{Severe: true, Node: "a", Text: "a cannot keep its copy: disk full (group 3)."},
+	}, c.groupProblems())
+}
