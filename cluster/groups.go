@@ -36,8 +36,8 @@ type ReplicaSettings struct {
 type GroupsFailed struct{ Err error }
 
 // groups joins the replication groups to the rest of the node. The metastore's seats go down to
-// package group, whose Raft IDs and progress go back up, and whose leaders go to the overlay. It has
-// no task or file until the cluster has groups.
+// package group, whose Raft IDs and progress go back up, and whose leaders go to the overlay. It
+// has no task or file until the cluster has groups.
 //
 // The metastore numbers the groups from 1, and package group from 0.
 type groups struct {
@@ -215,7 +215,7 @@ type GroupStatus struct {
 
 	// These describe this node's replica, if it has one.
 
-	ID      uint64 `json:"id,omitempty,string"`
+	ID      uint64 `json:"id,omitempty"`
 	Applied uint64 `json:"applied,omitempty"` // 0 until it has been filled
 	Error   string `json:"error,omitempty"`   // why it is unfit
 

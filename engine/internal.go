@@ -86,8 +86,8 @@ type specInternals struct {
 	// RetentionMs, unless 0, replaces Retention. The HTTP API and the metastore allow any int64 of
 	// milliseconds, whereas a time.Duration ends at 292 years.
 	RetentionMs int64
-	// Replicas is the number of copies of each partition: 1, the default, or 3, which needs a cluster
-	// of at least three nodes. It is fixed at creation.
+	// Replicas is the number of copies of each partition: 1, the default, or 3, which needs a
+	// cluster of at least three nodes. It is fixed at creation.
 	Replicas int
 }
 

@@ -1207,7 +1207,7 @@ components:
         group: {type: integer}
         leader: {type: string, description: Omitted if the node has not heard from one for a second.}
         term: {type: integer, format: int64}
-        id: {type: string, description: The Raft ID of the node's own replica.}
+        id: {type: integer, format: int64, description: The Raft ID of the node's own replica.}
         applied: {type: integer, format: int64, description: The last entry that it has applied.}
         error: {type: string, description: Why the node's own replica is unfit.}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}

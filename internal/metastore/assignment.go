@@ -22,8 +22,9 @@ type Assignment struct {
 	// Lineage is the last epoch that may have started without the log's tail, or 0. An offset from
 	// an earlier lineage may now refer to a different record.
 	Lineage uint64 `json:"lineage,omitempty"`
-	// Group is the replication group of a replicated partition, for life, and otherwise 0. Owner and
-	// Volume are then not stored: the queries fill in the group's leader, and add its term to Epoch.
+	// Group is the replication group of a replicated partition, for life, and otherwise 0. Owner
+	// and Volume are then not stored: the queries fill in the group's leader, and add its term to
+	// Epoch.
 	Group int `json:"group,omitempty"`
 
 	group *Group // filled in by the queries

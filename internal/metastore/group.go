@@ -35,8 +35,8 @@ var (
 type Seat struct {
 	Member string `json:"member"`
 	Volume string `json:"volume"`
-	// ID is the Raft ID that the replica has reported, or 0. A replica that has lost its log draws a
-	// new one, so that nobody relies on what it once acknowledged.
+	// ID is the Raft ID that the replica has reported, or 0. A replica that has lost its log draws
+	// a new one, so that nobody relies on what it once acknowledged.
 	ID uint64 `json:"id,omitempty"`
 	// Since is the revision in which the volume got the seat. A replica that is older is left over
 	// from an earlier seat, or comes from a backup, and must start again.
@@ -50,8 +50,8 @@ type Group struct {
 	Number int `json:"number"`
 	// Revision grows with each change.
 	Revision uint64 `json:"revision"`
-	// Founders is the first configuration of the current lineage. It is empty until every seat has an
-	// ID. A recovery starts another lineage.
+	// Founders is the first configuration of the current lineage. It is empty until every seat has
+	// an ID. A recovery starts another lineage.
 	Founders []Seat `json:"founders,omitempty"`
 	Lineage  uint64 `json:"lineage,omitempty"`
 	Seats    []Seat `json:"seats"`
@@ -298,8 +298,8 @@ func (g *Group) Converged() Change { return g.step(opConverged, "", "") }
 // Prefer returns a change that sets the preferred leader. Error: ErrGroupChanged.
 func (g *Group) Prefer(member string) Change { return g.step(opPrefer, "", member) }
 
-// Refound returns a change that starts a new lineage whose only founder is a member's replica. Error:
-// ErrGroupChanged.
+// Refound returns a change that starts a new lineage whose only founder is a member's replica.
+// Error: ErrGroupChanged.
 func (g *Group) Refound(member string) Change { return g.step(opRefound, "", member) }
 
 // stepGroup applies an operation on one group.
@@ -359,8 +359,8 @@ func (g *Group) refound(survivor Seat) {
 }
 
 // Refounded returns the state in which a member, which is about to get a new volume, is the only
-// founder of each group. It is for a recovery at nowMs (Unix milliseconds). The other replicas count
-// as lost. The error wraps ErrReplication if a partition has no replica on that member.
+// founder of each group. It is for a recovery at nowMs (Unix milliseconds). The other replicas
+// count as lost. The error wraps ErrReplication if a partition has no replica on that member.
 func (s *State) Refounded(member, volume string, nowMs int64) (*State, error) {
 	next := *s
 	for _, before := range s.groups {
