@@ -444,6 +444,30 @@ func TestRetryAfterAnUncertainListWrite(t *testing.T) {
 	})
 }
 
+// A topic is deleted while a node keeps failing to finish its directory, and so has no list for it.
+func TestUnlistedDirectoryIsRemoved(t *testing.T) {
+	for _, failing := range []string{"topics/u", topicdir.ListDir} {
+		runScenario(t, func(s *stage) {
+			s.arm("disk", 0)
+			s.m.Machine.SetFaults(sim.FaultPlan{SyncDirEIO: 1e6, Only: func(path string) bool {
+				return strings.HasSuffix(path, failing)
+			}})
+			s.other.Create(engine.TopicSpec{Name: "u", Partitions: 6})
+			s.Sleep(time.Second)
+			require.Contains(t, s.names(s.m, "topics"), "u")
+
+			s.m.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1e6, Only: ofTheTree.MatchString})
+			s.change(func(e *engine.Internals) (metastore.Topic, error) {
+				return s.topic, e.DeleteTopic("u")
+			})
+			s.Sleep(time.Second)
+			s.m.Machine.ClearFaults()
+			s.Sleep(10 * time.Second)
+			require.Equal(t, []string{"t"}, s.names(s.m, "topics"))
+		})
+	}
+}
+
 func (s *stage) arm(damage string, step int) (left *int) {
 	for s.Leader() == s.m { // the change itself succeeds
 		s.Quorum.Depose()
