@@ -453,6 +453,7 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	// A node asks the leader before it refuses a delay in a plain topic, so that may fail too.
 	invalid = invalid || (f.status == http.StatusServiceUnavailable && hasOnlyInvalidDelay(req))
 	provoked := t.r.plan.has("bursts") && (invalid || gaveUp)
+	provoked = provoked || (f.status == http.StatusBadRequest && torture.MustBeRefused(req.Context()))
 	produceFailed := produces && f.status != http.StatusAccepted && !provoked
 	if strings.HasPrefix(req.Header.Get("X-Amz-Target"), "AmazonSQS.SendMessage") {
 		f.request += "produce" // the same rules apply

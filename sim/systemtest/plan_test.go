@@ -23,7 +23,6 @@ var features = []string{
 	"slow-moves",  // more data, at the lowest move rate
 	"snapshots",   // frequent Raft snapshots, and a short log
 	"batches",     // batch produces
-	"net-http",    // the event loop is off
 	"conformance", // a sample of the HTTP conformance cases, after the faults
 	"grown",       // the cluster starts as a single node
 	"remote",      // a remote child, which copies to a second cluster
@@ -192,6 +191,9 @@ func newPlan(seed uint64) plan {
 	}
 	if rand.New(rand.NewPCG(seed, 45)).IntN(3) == 0 {
 		p.Features = append(p.Features, "sqs") // AWS's SDK uses a queue; with "users" it has a key
+	}
+	if rand.New(rand.NewPCG(seed, 46)).IntN(6) == 0 {
+		p.Features = append(p.Features, "net-http") // the event loop, which is the default, is off
 	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })

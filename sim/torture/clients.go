@@ -21,9 +21,12 @@ func (r *run) produceLoop(rng *rand.Rand) {
 			time.Sleep(2 * r.retryPause)
 			continue
 		}
-		if r.batches && rng.IntN(8) == 0 {
+		switch {
+		case r.volleys && rng.IntN(24) == 0:
+			r.volley(rng)
+		case r.batches && rng.IntN(8) == 0:
 			r.sendBatch(rng)
-		} else {
+		default:
 			m, number := r.newMessage(rng)
 			r.repeat(m, number, r.send(m, number), rng)
 		}

@@ -41,6 +41,7 @@ type run struct {
 	retryPause           time.Duration
 	workers              *Workers    // nil until they start
 	batches              bool        // some produces are batches
+	volleys              bool        // see volley.go
 	callerChecksStatuses bool        // set for a Traffic
 	tracking             atomic.Bool // the topics that will be tracked are so by now
 

@@ -16,11 +16,11 @@ import (
 type Traffic struct{ r *run }
 
 // NewTraffic returns idle clients. Only the fields of c that describe the load apply. With batches,
-// some produces carry several messages.
+// some produces carry several messages. Producers also send volleys: see [MustBeRefused].
 func NewTraffic(c Config, batches bool) *Traffic {
 	c.Nodes = 3 // any cluster
 	r := newRun(context.Background(), c)
-	r.batches = batches
+	r.batches, r.volleys = batches, true
 	r.retryPause = 100 * time.Millisecond
 	r.callerChecksStatuses = true
 	r.history.evidence = &evidence{run: r}
