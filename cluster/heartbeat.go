@@ -60,6 +60,7 @@ func (h *heartbeater) beat() env.Instant {
 		h.failures.Add(1)
 		return n.env.Now().Add(heartbeatRetry)
 	}
+	n.env.Point("cluster: heartbeat acknowledged, lease not renewed")
 	h.confirmed.Store(&sent)
 	h.failures.Store(0)
 	return sent.Add(heartbeatEvery)

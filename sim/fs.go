@@ -76,7 +76,18 @@ func (d *dir) Mkdir(name string) error {
 
 // Create implements vfs.Dir.
 func (d *dir) Create(name string) (vfs.File, error) {
-	return d.open(OpCreate, name, d.inner.Create)
+	return d.open(OpCreate, name, func(name string) (vfs.File, error) {
+		f, err := d.inner.Create(name)
+		return f, d.reportName(name, err)
+	})
+}
+
+// reportName calls Machine.OnName unless the operation failed with err, which it returns.
+func (d *dir) reportName(name string, err error) error {
+	if onName := d.p.machine.OnName; err == nil && onName != nil {
+		onName(d.at(name))
+	}
+	return err
 }
 
 // Open implements vfs.Dir.
@@ -118,7 +129,9 @@ func (d *dir) List() (infos []vfs.Info, err error) {
 
 // Rename implements vfs.Dir.
 func (d *dir) Rename(source, target string) error {
-	return d.named(OpRename, target, func() error { return d.inner.Rename(source, target) })
+	return d.named(OpRename, target, func() error {
+		return d.reportName(target, d.inner.Rename(source, target))
+	})
 }
 
 // Remove implements vfs.Dir.
@@ -137,6 +150,9 @@ func (d *dir) Sync() error {
 	a, err := d.p.enter(OpSyncDir, d.path, d.kind, 0)
 	if err != nil {
 		return err
+	}
+	if onSyncDir := d.p.machine.OnSyncDir; onSyncDir != nil {
+		onSyncDir(d.path)
 	}
 	if a.fault != NamesLost {
 		return a.sync(d.inner)

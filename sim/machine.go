@@ -55,6 +55,12 @@ type Machine struct {
 	// OnRemove, if set, is called at the instant a process on this machine removes a file or
 	// directory. It must not park.
 	OnRemove func(path string)
+	// OnName, if set, is called at the instant a process creates a file or renames one to path.
+	// OnSyncDir is called when it begins to sync a directory. Neither may park.
+	OnName, OnSyncDir func(path string)
+	// Hold, if set, is called by each task that passes a point. The task then waits there for the
+	// true time that Hold returns, keeping its locks. Hold must not park.
+	Hold func(point string) time.Duration
 
 	w           *World
 	id          int

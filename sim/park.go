@@ -229,6 +229,12 @@ func (b *backend) Point(name string) {
 			w.self("Point") // unwinds if the crash killed this process
 			return
 		}
+		if hold := p.machine.Hold; hold != nil {
+			if d := hold(name); d > 0 {
+				w.holdAt(t, at, d)
+				return
+			}
+		}
 		if name == w.sched.Linger {
 			w.linger(t, at)
 			return

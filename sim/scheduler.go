@@ -139,8 +139,13 @@ func (w *World) linger(t *task, at *place) {
 		w.reschedulePoint(t, at)
 		return
 	}
+	w.holdAt(t, at, w.Duration(0, w.sched.LingerFor))
+}
+
+// holdAt keeps the running task at a point for d of true time.
+func (w *World) holdAt(t *task, at *place, d time.Duration) {
 	at.Lingered++
-	w.delay(t, w.Duration(0, w.sched.LingerFor))
+	w.delay(t, d)
 	t.at = at
 	w.suspend(t)
 	t.at = nil

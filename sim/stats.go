@@ -84,7 +84,7 @@ func (s *Stats) lost(r disk.Report) {
 type PlaceCount struct {
 	Passed   int64 // visits
 	Switched int64 // points only: visits during which other tasks ran
-	Lingered int64 // points only: visits delayed by Policy.Linger
+	Lingered int64 // points only: visits delayed by Policy.Linger or Machine.Hold
 	// crashes, indexed by CrashKind, that hit while a task was here
 	Crashed [2]int64
 }

@@ -67,6 +67,7 @@ func (s *source) offer() error {
 	if me, _ := s.node.State().Member(s.from); me.Dead || !s.active() || s.node.Engine.Halted(s.at) {
 		return errors.New("the source is marked dead or is cancelling the move")
 	}
+	s.env.Point("move: source confirmed, partition not offered")
 	if err := s.node.Engine.Offer(s.at, asked.Add(Permit)); err != nil {
 		if view, _ := s.node.Engine.Describe(s.at.Topic); view.Refused != "" {
 			return errors.New("the source cannot open the topic: " + view.Refused)
@@ -111,6 +112,7 @@ func (m *Mover) serveSeal(r *rpc.Request) (wire.Message, error) {
 		return nil, err
 	}
 	s.sealed.Store(true)
+	m.env.Point("move: seal admitted, partition not sealed")
 	if err := m.node.Engine.Seal(s.at, Grace); err != nil {
 		return nil, err
 	}
@@ -132,6 +134,7 @@ func (s *source) manifest() (wire.Message, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.env.Point("move: cursors read, files not listed")
 	m, presentMs, err := s.node.Engine.Manifest(s.at)
 	if err != nil {
 		return nil, err

@@ -122,6 +122,7 @@ func (t *target) attempt() error {
 	}
 
 	t.setPhase(flipPending)
+	t.env.Point("move: copy complete, flip not proposed")
 	if c.Sealed {
 		return t.propose(metastore.Flip(t.at))
 	}

@@ -22,6 +22,7 @@ const (
 	Down        Cause = "node down or just restarted"
 	PowerLoss   Cause = "half-open session after a power loss"
 	Paused      Cause = "paused process"
+	HeldTask    Cause = "task held at a point"
 	DiskFault   Cause = "disk errors"
 	DiskFull    Cause = "full disk"
 	DiskHung    Cause = "hung disk"

@@ -83,6 +83,9 @@
 // writeout, that partition's INV-08 and INV-09 windows start at the last successful write or sync.
 // After a WAL failure, produces may fail until a restart (WAL-11).
 //
+// A task that the simulator holds at a point extends the deadlines of the work that waits for it,
+// and in a cluster counts as a fault of its node (holds.go).
+//
 // counts.go counts how often the main checks run. The checks themselves are tested by this
 // package and by sim/mutants.
 package check

@@ -60,6 +60,38 @@ type walTail struct {
 	torn    map[base.Key]bool // partitions whose last window write, or a sync of it, failed
 	latched bool              // a WAL write or sync failed in this run (WAL-11)
 	logs    map[*partition]logTail
+	named   newName
+}
+
+// newName is a WAL segment whose creator has yet to sync the directory.
+type newName struct {
+	path string
+	task int64
+	run  int
+}
+
+// Named records that the running task has created a file, or renamed one, at the given path.
+func (n *Node) Named(file string) {
+	if n.serving && path.Dir(file) == ingressPath && strings.HasSuffix(file, walSuffix) {
+		n.tail.named = newName{file, n.World.Current().ID(), n.run}
+	}
+}
+
+// SyncsDir checks a directory sync that the running task begins. A sync that fails may drop the
+// directory's new entries for good, and only its caller learns of that. If it covers another task's
+// new WAL segment, that task's own sync then succeeds, and it accepts messages into a file without
+// a name (WAL-02). Like the other checks here, this one does not wait for the fault.
+func (n *Node) SyncsDir(dir string) {
+	named := n.tail.named
+	if dir != ingressPath || named.path == "" || named.run != n.run {
+		return
+	}
+	n.tail.named = newName{}
+	if task := n.World.Current(); task.ID() != named.task {
+		n.fail(model.Violate("INV-03",
+			"task %q syncs the WAL's directory before the creator of %s does, who would not learn of a failure",
+			task.Name(), path.Base(named.path)))
+	}
 }
 
 // logTail is the end of an open partition log.

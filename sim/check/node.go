@@ -50,6 +50,8 @@ type Node struct {
 	pausedFrom  env.Instant // start of the last pause, or of the first of several close ones
 	pausedUntil env.Instant // end of the last pause
 
+	taskHolds []Hold // of all runs, oldest first
+
 	pausePromises map[string]pausePromise // of topics, in single-node mode
 	frozenUntil   env.Instant             // end of the last one of at least minFreeze
 	parts         map[engine.Key]*partition
@@ -312,13 +314,14 @@ func (n *Node) see(v engine.Event) {
 	case dispatch.Dispatched:
 		n.log.dispatched(v.Seq)
 		if n.cluster == nil {
-			n.recommitted(n.parts[v.Key], v)
-			n.inOrder(n.parts[v.Key], v)
+			p := n.committedTo(v.Key, v.Incarnation)
+			n.recommitted(p, v)
+			n.inOrder(p, v)
 		}
 	case dispatch.Recognised:
 		n.log.dispatched(v.Seq)
 		if n.cluster == nil {
-			n.recognised(n.parts[v.Key], v)
+			n.recognised(n.committedTo(v.Key, v.Incarnation), v)
 		}
 	case event.Token:
 		n.seeToken(v)
@@ -358,6 +361,12 @@ func (n *Node) see(v engine.Event) {
 			n.seeTable(v)
 		}
 	}
+}
+
+// committedTo returns the partition that the dispatcher reports a commit to. Its topic may have
+// been purged since that commit.
+func (n *Node) committedTo(key engine.Key, id base.Incarnation) *partition {
+	return cmp.Or(n.cycle.all[incKey{key, id}], n.parts[key])
 }
 
 func (n *Node) seeWAL(v wal.Event) {

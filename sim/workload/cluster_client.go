@@ -150,7 +150,8 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	}
 	me, _ := n.member.State().Member(n.name)
 	overlapping := n.rollsBegun - before // this produce, and those that ran at the same time
-	slow := took > maxProduceTime+overlapping && n.check.Runs(start) && !n.faulted
+	held := n.check.HeldFor(start, check.Hold.DelaysProduces)
+	slow := took > maxProduceTime+overlapping+held && n.check.Runs(start) && !n.faulted
 	leaving := me.Draining || me.Removed
 	failed := slow || errors.Is(err, engine.ErrUnavailable)
 	if knew() && !n.stalled("refused produce", err) && !leaving && failed {
@@ -194,7 +195,8 @@ func (n *node) inBudget(topic string) (end func()) {
 		n.check.Responds()
 		// An ack for an unknown partition may wait for the leader.
 		took := r.e.Now().Sub(start)
-		if took > ackBudget && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
+		late := took > ackBudget+n.check.AckHeldFor(start)
+		if late && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
 			r.fail("INV-27", "%s: an ack took %v", n.name, took)
 		}
 	}

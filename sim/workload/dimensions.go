@@ -90,6 +90,9 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	default:
 		p.apply(w, optionNamed(base))
 	}
+	if profile.holds(seed) {
+		drawHolds(w, &p)
+	}
 	return p
 }
 

@@ -54,6 +54,8 @@ type node struct {
 	calls        int // requests in progress
 	// calledAt is the true time at which the newest request began or ended.
 	calledAt env.Instant
+	// nextHold is the true time from which each point may hold a task again.
+	nextHold map[string]env.Instant
 	// These make up the node's metastore if it has several voters.
 	quorum *quorum.Quorum
 	store  *quorum.Store
@@ -74,6 +76,9 @@ func (r *run) addNode(name string) {
 	})
 	n.newChecker()
 	n.m.OnCrash = n.crashed
+	if len(r.plan.Holds) > 0 {
+		n.m.Hold = n.hold
+	}
 	n.m.Mark(phaseDown)
 	r.nodes = append(r.nodes, n)
 }
@@ -94,6 +99,7 @@ func (n *node) newChecker() {
 		ReadErrors:   r.plan.ReadErrors > 0,
 	})
 	n.m.OnRemove = n.check.Unlinked
+	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
 	r.checkers = append(r.checkers, n.check)
 }
 

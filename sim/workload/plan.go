@@ -49,6 +49,9 @@ type plan struct {
 	WallJumps    bool
 	Reclaim      bool // some topics delete acked messages
 	Switches     bool // and edits turn that off and on
+	// Holds are the points at which tasks are held now and then, for at most HoldFor.
+	Holds   []string
+	HoldFor time.Duration
 	// Wide is the number of messages to ack ahead in one partition.
 	Wide int
 	Gaps bool          // episodes at retention gaps
@@ -113,7 +116,8 @@ func (p plan) String() string {
 		p.Files, p.LookupErrors, p.Retention, p.WallJumps, p.Codec, p.Level, p.SharedReads,
 		p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot,
 		p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps,
-		p.Pauses, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe()
+		p.Pauses, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe() +
+		p.describeHolds()
 }
 
 // policyOf derives the scheduling policy directly from the seed, because it is needed before the

@@ -8,10 +8,16 @@ func Points() []string { return slices.Concat(points, trackedPoints, clusterPoin
 
 // clusterPoints are only reached by cluster runs.
 var clusterPoints = []string{
+	"cluster: commit received, not stored",
+	"cluster: heartbeat acknowledged, lease not renewed",
 	"consume: wait over, still registered",
 	"engine: partitions closed, directories not arranged",
 	"fanout: copied, cursor not moved",
 	"fanout: log found, not read",
+	"move: copy complete, flip not proposed",
+	"move: cursors read, files not listed",
+	"move: seal admitted, partition not sealed",
+	"move: source confirmed, partition not offered",
 	"waitqueue: token popped, not spent",
 }
 
@@ -21,6 +27,8 @@ var points = []string{
 	"committer: snapshot taken, not written",
 	"committer: window synced, not flipped",
 	"committer: window written, not synced",
+	"dispatch: batch packed, not sent",
+	"dispatch: commit returned, not recorded",
 	"engine: acked, not reported",
 	"engine: consumer state read, lease table not stored",
 	"engine: directory quarantined, consumer state not dropped",

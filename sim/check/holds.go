@@ -1,0 +1,82 @@
+package check
+
+import (
+	"strings"
+	"time"
+
+	"narad/env"
+	"narad/sim"
+)
+
+// Hold is a period in which the simulator keeps a task waiting at a point. It excuses no wrong
+// action. It only extends the deadlines of work that has to wait for that task.
+type Hold struct {
+	Task        sim.Task
+	Point       string
+	From, Until env.Instant // in true time
+}
+
+// Held records a hold that begins now.
+func (n *Node) Held(h Hold) {
+	n.taskHolds = append(n.taskHolds, h)
+	n.Goal("a task was held at a point")
+	if n.cluster != nil && !h.inBackground() {
+		n.cluster.faults = append(n.cluster.faults,
+			&fault{cause: HeldTask, node: n.name, until: h.Until.Add(aftermath)})
+	}
+}
+
+// at reports whether the hold's point begins with one of the prefixes.
+func (h Hold) at(prefixes ...string) bool {
+	for _, prefix := range prefixes {
+		if strings.HasPrefix(h.Point, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+// inBackground reports whether no request can be waiting for the held task.
+func (h Hold) inBackground() bool {
+	return h.at("wal: checkpoint about to be synced", "wal: segment prepared")
+}
+
+// DelaysProduces reports whether a produce may have to wait for the held task.
+func (h Hold) DelaysProduces() bool {
+	return h.at("wal: batch", "wal: segment created", "wal: segment removed")
+}
+
+// delaysConsumes reports whether a consume may have to wait for the held task: the pump or a
+// consume on its way through the engine, or a task that opens or closes a partition.
+func (h Hold) delaysConsumes() bool {
+	return h.Task.Name() == "pump" || h.Task.Name() == "consume" || h.locksPartition()
+}
+
+// locksPartition reports whether the held task is opening, closing or retiring a partition, which
+// keeps requests out of it.
+func (h Hold) locksPartition() bool {
+	return h.at("engine: consumer state read", "engine: topic retired",
+		"engine: directory quarantined", "engine: idle partition closed",
+		"segment: recovered", "segment: tail cut", "segment: closed")
+}
+
+// AckHeldFor returns for how long holds have delayed the ack that the running task began at the
+// given true time.
+func (n *Node) AckHeldFor(since env.Instant) time.Duration {
+	task := n.World.Current()
+	return n.HeldFor(since, func(h Hold) bool { return h.Task == task || h.locksPartition() })
+}
+
+// HeldFor returns for how long since the given true time some task was held in a way that delays
+// selects. Holds that overlap count once.
+func (n *Node) HeldFor(since env.Instant, delays func(Hold) bool) (total time.Duration) {
+	now := n.World.Now()
+	for _, h := range n.taskHolds { // in the order of From
+		from, until := max(h.From, since), min(h.Until, now)
+		if from < until && delays(h) {
+			total += until.Sub(from)
+			since = until
+		}
+	}
+	return total
+}

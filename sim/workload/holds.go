@@ -1,0 +1,71 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/env"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// A race window of microseconds seldom meets a timeout, a tick or a fault. A third of the seeds of
+// the node and cluster profiles therefore hold tasks for seconds, at a random subset of the points.
+
+// holds reports whether a seed of the profile holds tasks.
+func (p Profile) holds(seed uint64) bool {
+	mixed := p.Base() == NodeProfile || p.Base() == ClusterProfile
+	return mixed && seed*0xd6e8feb86659fd93>>40%3 == 0
+}
+
+// drawHolds picks the points at which tasks are held. Windows that race with each other tend to be
+// in one package, so it takes most points of one package, and a few of the others.
+func drawHolds(w *sim.World, p *plan) {
+	all := points
+	if p.Tracked.Entries > 0 {
+		all = slices.Concat(all, trackedPoints)
+	}
+	if p.Cluster != nil {
+		all = slices.Concat(all, clusterPoints)
+	}
+	focus, _, _ := strings.Cut(pick(w, all...), ":")
+	for _, point := range all {
+		odds := 10
+		if strings.HasPrefix(point, focus) {
+			odds = 75
+		}
+		if percent(w, odds) {
+			p.Holds = append(p.Holds, point)
+		}
+	}
+	p.HoldFor = pick(w, 400*time.Millisecond, 2*time.Second, 2*time.Second, 8*time.Second)
+}
+
+func (p plan) describeHolds() string {
+	if len(p.Holds) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" hold for=%v at=%q", p.HoldFor, p.Holds)
+}
+
+// hold is the machine's Hold. After a hold the point lets tasks pass for a while, so that a busy
+// point does not stop the node, and a rare one holds nearly every task that reaches it.
+func (n *node) hold(point string) time.Duration {
+	r := n.run
+	now := r.w.Now()
+	if r.draining || now < n.nextHold[point] || !slices.Contains(r.plan.Holds, point) {
+		return 0
+	}
+	if !r.mayLinger() || !r.w.Chance(1, 2) {
+		return 0
+	}
+	d := r.duration(0, r.plan.HoldFor)
+	if n.nextHold == nil {
+		n.nextHold = map[string]env.Instant{}
+	}
+	n.nextHold[point] = now.Add(d + r.w.Duration(0, r.plan.Traffic/2))
+	n.check.Held(check.Hold{Task: r.w.Current(), Point: point, From: now, Until: now.Add(d)})
+	return d
+}
