@@ -116,7 +116,9 @@ func (d *durableRun) script() {
 		if d.w.Chance(1, 40) {
 			d.operate()
 		}
-		d.e.Sleep(d.w.Duration(0, pick(d.w, 10*time.Millisecond, time.Second)))
+		// A replay that has run out of choices draws zeros, which must not stop the clock.
+		longest := pick(d.w, time.Second, 10*time.Millisecond)
+		d.e.Sleep(longest - d.w.Duration(0, longest))
 	}
 	d.stopping = true
 	d.clients.Wait()
