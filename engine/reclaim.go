@@ -49,13 +49,16 @@ type reclaimState struct {
 
 	// The fields below outlast log.
 	records    int64       // the highest DedupRecords that a repeat on its way may have
+	inherited  bool        // no flush has yet followed the repeats of earlier processes and owners
 	unfinished bool        // a failed removal may have left files behind
 	retryAt    env.Instant // after a failure
 }
 
 // forgetLog clears what r knows about its log.
 func (r *reclaimState) forgetLog() {
-	*r = reclaimState{records: r.records, unfinished: r.unfinished, retryAt: r.retryAt}
+	*r = reclaimState{
+		records: r.records, inherited: r.inherited, unfinished: r.unfinished, retryAt: r.retryAt,
+	}
 }
 
 // reclaimInfo is allocated on first use, which keeps other partitions small. queueState.mu guards

@@ -81,7 +81,11 @@ func (r *reclaimState) dedupNeeds(p *partition, s survey, span segment.Span, lim
 		return false, nil
 	}
 
-	if r.flush == nil {
+	switch {
+	case r.flush != nil:
+	case r.inherited:
+		r.flush = &flush{below: r.flushed, records: records, stage: flushWALs}
+	default:
 		r.flush = &flush{below: r.log.HighWatermark(), records: records}
 		r.flush.began = p.topic.engine.env.Now() // after those records were accepted
 	}
@@ -131,6 +135,12 @@ func (r *reclaimState) noteLimits(s *metastore.State, topic string) {
 		r.flush, r.flushed = nil, 0
 	}
 	r.windowMs = windowMs
+	if r.records == 0 {
+		// The limit may have been higher before this restart or move. Repeats that were accepted
+		// then are already on their way, so the flush that follows them need not wait for a window.
+		r.records = metastore.MaxDedupRecords
+		r.inherited = true
+	}
 	r.records = max(r.records, records)
 	if f := r.flush; f != nil {
 		f.records = max(f.records, records)
@@ -162,6 +172,7 @@ func (r *reclaimState) advanceFlush(topic string, s survey, limit int64) {
 	case flushLog:
 		if limit >= f.end {
 			r.flushed, r.records, r.flush = f.below, f.records, nil
+			r.inherited = false
 		}
 	}
 }

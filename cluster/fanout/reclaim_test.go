@@ -211,8 +211,14 @@ func TestRecordLimitReleasesOriginals(t *testing.T) {
 	})
 }
 
-// RCL-05: a repeat keeps the limit that it was accepted under, although that is lowered again.
+// RCL-05: a repeat keeps the limit that it was accepted under, although that is lowered again and
+// a new process has never seen the higher one.
 func TestLoweredRecordLimitKeepsAnOriginal(t *testing.T) {
+	t.Run("same process", func(t *testing.T) { lowerRecordLimit(t, false) })
+	t.Run("restart", func(t *testing.T) { lowerRecordLimit(t, true) })
+}
+
+func lowerRecordLimit(t *testing.T, restart bool) {
 	report(t, singleNode, func(f *rig) {
 		f.alter("parent", engine.TopicPatch{DeleteAcked: new(true), DedupRecords: new(3)})
 		f.createChild(1, 0)
@@ -229,6 +235,9 @@ func TestLoweredRecordLimitKeepsAnOriginal(t *testing.T) {
 		f.pause(true)
 		f.send(m)
 		f.alter("parent", engine.TopicPatch{DedupRecords: new(3)})
+		if restart {
+			f.restart(f.ownerOf("parent"))
+		}
 		f.Sleep(20 * time.Second)
 
 		f.pause(false)
