@@ -256,8 +256,7 @@ func (f *clusterRun) sourceAway() {
 		c.ack(h)
 	}
 	f.e.Sleep(200 * time.Millisecond)
-	if serving {
-		c.sweep(0)
+	for serving && c.sweep(0) {
 	}
 	f.e.Sleep(pick(f.w, 0, 2*f.plan.Interval, 2*f.plan.Interval)) // for the acks to become durable
 	if f.w.Chance(1, 2) {
@@ -271,7 +270,7 @@ func (f *clusterRun) sourceAway() {
 	c.sweep(0)
 	f.send(to, 0, 2)
 	fate := "S-44 returned"
-	if f.w.Chance(1, 2) {
+	if f.w.Chance(1, 3) {
 		f.wipe(from)
 		fate = "S-44 lost"
 	}

@@ -220,8 +220,9 @@ func (n *node) faultWindows() {
 			continue
 		}
 		kind := faultKinds[r.plan.Faults[r.w.Choose(len(r.plan.Faults))]]
-		if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 3) {
-			kind = pick(r.w, ledgerFaults, ledgerFaults, faultKinds[faultsNamed("a full disk")[0]])
+		if r.plan.Tracked.Entries > 0 && r.w.Chance(1, 2) {
+			kind = pick(r.w, ledgerFaults, ledgerFaults, runFaults, runFaults,
+				faultKinds[faultsNamed("a full disk")[0]])
 		}
 		plan := kind.plan(pick(r.w, 30_000, 300_000, 1_000_000))
 		affected := func(path string) bool { return (starts || n.inService()) && kind.only(path) }

@@ -788,3 +788,9 @@ var ledgerFaults = faultKind{
 	"ledgers", func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName) },
 	updateFaults,
 }
+
+// runFaults spares the journal, so that a ledger goes on working while its spills fail.
+var runFaults = faultKind{
+	"ledger runs", func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName+"-") },
+	updateFaults,
+}
