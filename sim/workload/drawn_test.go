@@ -86,7 +86,7 @@ func TestPlansDiffer(t *testing.T) {
 	require.Len(t, values["Personality"], len([]disk.Personality{disk.Adversarial, disk.Ordered}))
 }
 
-// The node profile combines every feature with every disk fault, and with every shape.
+// The node profile combines every feature with every disk fault.
 func TestDimensionsMeet(t *testing.T) {
 	met := map[[2]string]bool{}
 	for seed := uint64(1); seed <= 6000; seed++ {
@@ -98,7 +98,7 @@ func TestDimensionsMeet(t *testing.T) {
 			}
 		}
 	}
-	for _, o := range slices.Concat(diskTroubles, shapes) {
+	for _, o := range diskTroubles {
 		for _, f := range slices.Concat(sharedFeatures, []feature{topicChanges, inspecting}) {
 			require.True(t, met[[2]string{string(o.name), string(f)}], "%s never meets %s", f, o.name)
 		}

@@ -116,9 +116,7 @@ func (d *durableRun) script() {
 		if d.w.Chance(1, 40) {
 			d.operate()
 		}
-		// A replay that has run out of choices draws zeros, which must not stop the clock.
-		longest := pick(d.w, time.Second, 10*time.Millisecond)
-		d.e.Sleep(longest - d.w.Duration(0, longest))
+		d.e.Sleep(d.pause(pick(d.w, time.Second, 10*time.Millisecond)))
 	}
 	d.stopping = true
 	d.clients.Wait()
