@@ -19,6 +19,11 @@ func stuck(w *sim.World, p *plan) {
 	if w.Choose(3) == 0 { // spill logs disappear with their topics
 		p.Churn = 3 * time.Second
 	}
+	if w.Chance(2, 3) { // spill logs are then being written whenever a partition recovers
+		p.Latency.Sync = sim.Range{Min: 10 * time.Millisecond, Max: 100 * time.Millisecond}
+		p.Latency.Waits = 1_000_000
+		p.Think = min(p.Think, 100*time.Millisecond)
+	}
 	for i := range p.Topics {
 		p.Topics[i].Partitions = max(2, p.Topics[i].Partitions)
 	}
