@@ -365,10 +365,9 @@ func TestFailedRemove(t *testing.T) {
 	}
 	r.failOnce("remove", segmentSuffix, 0, syscall.EIO)
 	require.NoError(t, l.SetCheckpoint(4))
-	require.Eventually(t, func() bool { return len(eventsOf[SegmentRemoved](r)) == 1 }, time.Minute, time.Millisecond)
+	// The removal is retried although the log stays idle.
+	require.Eventually(t, func() bool { return len(r.names()) == 3 }, time.Minute, time.Millisecond)
 	require.ErrorIs(t, eventsOf[SegmentRemoved](r)[0].Err, syscall.EIO)
-	require.NoError(t, l.SetCheckpoint(5))
-	require.Eventually(t, func() bool { return len(r.names()) == 2 }, time.Minute, time.Millisecond)
 	require.NoError(t, l.Close())
 }
 
