@@ -124,8 +124,20 @@ func (t *tracker) checkpointDue() bool {
 	defer t.p.queue.mu.Unlock()
 	cannotAppend := t.ledger.NeedsCheckpoint() || !t.journal.CanAppend()
 	changesBlocked := t.ledger.Changed() && cannotAppend
-	return t.rewrite || t.journal.IsLong() || changesBlocked
+	return t.rewrite || t.journal.IsLong() || changesBlocked || t.cleanupDue()
 }
+
+// cleanupBackoff is the pause between checkpoints whose only purpose is to remove runs.
+const cleanupBackoff = 5 * time.Second
+
+// cleanupDue reports whether a checkpoint should remove the runs that the last one left. It
+// requires p.queue.mu.
+func (t *tracker) cleanupDue() bool {
+	return t.p.topic.engine.env.Now() >= t.cleanupAt && !t.p.mayBeCopied()
+}
+
+// mayBeCopied reports whether a move's target may be reading the files. It requires p.queue.mu.
+func (p *partition) mayBeCopied() bool { return p.permit != env.Forever || p.halted() }
 
 // checkpoint replaces the journal if that is due.
 func (t *tracker) checkpoint() {
@@ -238,14 +250,25 @@ func (t *tracker) replaceJournal(dir vfs.Dir, s ledger.State) error {
 		return err
 	}
 	p.topic.engine.env.Point("engine: ledger checkpointed, runs not removed")
-	// A failure leaves garbage for the next checkpoint.
-	_ = ledger.RemoveRuns(dir, func(id uint64) bool {
+	spared := false
+	err := ledger.RemoveRuns(dir, func(id uint64) bool {
 		p.queue.mu.Lock()
 		defer p.queue.mu.Unlock()
-		moving := p.permit != env.Forever || p.halted() // the target may be copying the run
 		inCheckpoint := slices.ContainsFunc(s.Runs, func(r ledger.Run) bool { return r.ID == id })
-		return moving || t.ledger.Uses(id) || inCheckpoint
+		if t.ledger.Uses(id) || inCheckpoint {
+			return true
+		}
+		spared = spared || p.mayBeCopied()
+		return spared
 	})
+
+	// A ledger that has drained would write no further checkpoint of its own accord.
+	p.queue.mu.Lock()
+	defer p.queue.mu.Unlock()
+	t.cleanupAt = env.Forever
+	if spared || err != nil {
+		t.cleanupAt = p.topic.engine.env.Now().Add(cleanupBackoff)
+	}
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -137,6 +138,29 @@ func TestMissingRunIsReported(t *testing.T) {
 		require.NoError(t, l.boot(tiny))
 		l.sleep(time.Second)
 		require.Equal(t, []event.LedgerLoss{event.LossRun}, l.losses())
+	})
+}
+
+// A run that could not be removed goes later, although the drained ledger has nothing to write.
+func TestFailedRunRemovalIsRetried(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		isRun := func(name string) bool { return strings.HasSuffix(name, ".run") }
+		hasRuns := func() bool { return slices.ContainsFunc(l.partitionFiles(), isRun) }
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(10, 5*time.Second)...)
+		l.sleep(time.Second)
+		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: isRun})
+		l.sleep(5 * time.Second)
+		for range 10 {
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.sleep(time.Minute)
+		require.True(t, hasRuns())
+
+		l.m.ClearFaults()
+		l.sleep(2 * cleanupBackoff)
+		require.False(t, hasRuns())
 	})
 }
 

@@ -31,10 +31,13 @@ type tracker struct {
 	p     *partition
 	dirID vfs.ID
 
-	ledger   *ledger.Ledger // guarded by p.queue.mu, like the three fields below
+	ledger   *ledger.Ledger // guarded by p.queue.mu, like the four fields below
 	unsynced bool           // the journal is behind what has been taken from the ledger
 	// The first ticks that found something unwritten and unsynced, or env.Forever; see lag.
 	unwrittenAt, unsyncedAt env.Instant
+	// cleanupAt is when to try again to remove the runs that a checkpoint had to leave, or
+	// env.Forever if it left none.
+	cleanupAt env.Instant
 
 	refilling *env.Mutex // held during a refill
 
@@ -184,6 +187,7 @@ func (p *partition) track(stored storedLedger) {
 		syncAt:      env.Forever,
 		unwrittenAt: env.Forever,
 		unsyncedAt:  env.Forever,
+		cleanupAt:   env.Forever,
 	}
 	mayBeUnsynced := stored.Found && p.inheritsJournal()
 	t.rewrite = stored.incomplete || mayBeUnsynced
@@ -314,7 +318,8 @@ func (t *tracker) close(flush bool) error {
 // requires p.queue.mu.
 func (t *tracker) isIdle() bool {
 	s := t.ledger.Stats(0)
-	return !t.unsynced && !t.ledger.Changed() && s.Delayed == 0 && s.Dying == 0
+	waits := s.Delayed > 0 || s.Dying > 0 || t.cleanupAt != env.Forever
+	return !t.unsynced && !t.ledger.Changed() && !waits
 }
 
 // openDir opens the directory that the ledger was read from.

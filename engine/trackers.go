@@ -167,7 +167,8 @@ func (t *tracker) restIfDone() {
 	failing := t.journalRetry.failing.Load() || t.spillRetry.failing.Load() ||
 		t.forwardRetry.failing.Load()
 	hw := p.highWatermark()
-	if q.tracker != t || failing || t.unsynced || !t.ledger.IsDrained(hw) {
+	unfinished := failing || t.unsynced || t.cleanupAt != env.Forever
+	if q.tracker != t || unfinished || !t.ledger.IsDrained(hw) {
 		return
 	}
 	// It starts again with the share of a new ledger.
@@ -272,9 +273,10 @@ func (s *trackers) tick() env.Instant {
 func (t *tracker) tick(share ledger.Share) {
 	p := t.p
 	var jumpTo int64 // the log's oldest offset, if retention has removed open messages
-	var wake, refill, spill, forward bool
+	var wake, refill, spill, forward, cleanup bool
 	t.onLedger(func(l *ledger.Ledger) {
 		l.SetShare(share)
+		cleanup = t.cleanupDue()
 		hw := p.highWatermark()
 		if p.log != nil {
 			if oldest := p.log.Oldest(); oldest > l.Frontier()+1 {
@@ -297,6 +299,9 @@ func (t *tracker) tick(share ledger.Share) {
 	}
 	if refill {
 		t.refillJob.request()
+	}
+	if cleanup {
+		t.checkpointJob.request()
 	}
 	// A job that finds nothing left to do ends the failure.
 	if spill || t.spillRetry.failing.Load() {
