@@ -43,6 +43,7 @@
 //	INV-29  retention                          retention.go  at each removal, jump and recovery
 //	INV-31  a produce is accepted              workload      at each produce on a healthy disk
 //	INV-32  removed topics leave nothing       lifecycle.go  at the end
+//	INV-32  unneeded files are removed         leftovers.go  after the drain
 //	INV-34  no order is promised               order.go      each way of reordering is a goal
 //	ORD-02  no record overtakes another        partition.go  at each commit
 //

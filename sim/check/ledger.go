@@ -161,11 +161,8 @@ func (n *Node) runUnlinked(file string) {
 		return
 	}
 	named := func(r ledger.Run) bool { return r.ID == id }
-	b, _ := n.Machine.Disk().DurableFile(p.journalPath())
-	durable, _, _ := ledger.Decode(p.identity(), b)
 	nameAtRisk := n.Machine.Disk().AtRisk(p.journalPath(), 0, 0) != ""
-	if slices.ContainsFunc(durable.Runs, named) ||
-		(nameAtRisk && slices.ContainsFunc(p.journal.runs, named)) {
+	if n.journalNames(p, id) || (nameAtRisk && slices.ContainsFunc(p.journal.runs, named)) {
 		n.failPart(p, model.Violate("RTY-03",
 			"%s was removed while a power loss could leave a journal that names it", path.Base(file)))
 	}

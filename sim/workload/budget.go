@@ -63,9 +63,31 @@ func (r *run) checkRates() {
 	s.units = units
 }
 
+// cleanupLimit is how long a drained node may take to remove the files that it no longer needs.
+const cleanupLimit = time.Minute
+
+// awaitCleanup waits until no running node has such a file, or else fails the run.
+func (r *run) awaitCleanup() {
+	end := r.e.Now().Add(cleanupLimit)
+	for _, n := range r.nodes {
+		for n.engine != nil {
+			left := n.check.Leftover()
+			if left == "" {
+				break
+			}
+			if r.e.Now() > end {
+				r.fail("INV-32", "%v after the drain, %s", cleanupLimit, left)
+				return
+			}
+			r.e.Sleep(250 * time.Millisecond)
+		}
+	}
+}
+
 // checkRetainedState checks that the resources held by a drained node depend on its partitions and
 // peers, not on past traffic.
 func (r *run) checkRetainedState() {
+	r.awaitCleanup()
 	for _, n := range r.nodes {
 		if n.engine == nil {
 			continue

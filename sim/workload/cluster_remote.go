@@ -9,9 +9,12 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/env"
+	"narad/internal/base"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim/check"
@@ -27,18 +30,32 @@ type remoteCluster struct {
 	failures int // percentage of requests that fail from the attach until the traffic ends
 
 	owed     []*check.Copy
-	received map[int]*arrival // by message
-	// These are when a request last failed, and when a parent partition was last taken over.
-	failedAt, takeoverAt env.Instant
-	// the names of the nodes that have lost a partition of the parent in a takeover
-	deposed map[string]bool
+	received map[int]*arrival      // by message
+	records  map[int][]*check.Copy // in the parent, by message
+	sources  map[dispatch.Address]*remoteSource
+	failedAt env.Instant // when a request last failed
+}
+
+// remoteSource is what has happened to one partition of the parent.
+type remoteSource struct {
+	cursor     int64           // the offset after the last batch that was reported as copied
+	takeoverAt env.Instant     // when it was last taken over
+	deposed    map[string]bool // the nodes that lost it in a takeover and have not regained it
+}
+
+func (c *remoteCluster) source(id base.Incarnation, partition int32) *remoteSource {
+	at := dispatch.Address{Topic: c.parent, Incarnation: id, Partition: partition}
+	if c.sources[at] == nil {
+		c.sources[at] = &remoteSource{deposed: map[string]bool{}}
+	}
+	return c.sources[at]
 }
 
 // arrival records when the remote cluster stored a message.
 type arrival struct {
 	count int
 	first env.Instant
-	lost  bool // a response to it was lost
+	lost  int // responses to it that were lost, each of which excuses one repeat
 	from  []*check.Node
 }
 
@@ -73,13 +90,20 @@ func withRemoteChild(f *clusterRun) part {
 		batchMax:   pick(f.w, 100, 100, 1000),
 		failures:   pick(f.w, 0, 5, 30),
 		received:   map[int]*arrival{},
-		deposed:    map[string]bool{},
+		records:    map[int][]*check.Copy{},
+		sources:    map[dispatch.Address]*remoteSource{},
 	}
 	f.far = c
 	f.w.Logf("remote cluster: batches of %d, %d%% of requests fail", c.batchMax, c.failures)
 	stored := func(k *check.Copy) {
 		if k.Key.Topic == c.parent && !k.Redriven {
 			c.owed = append(c.owed, k)
+			c.records[k.Message] = append(c.records[k.Message], k)
+		}
+	}
+	see := func(_ *check.Node, e any) {
+		if v, ok := e.(fanout.Copied); ok && v.Child == remoteName {
+			c.source(v.Parent.Incarnation, v.Parent.Partition).cursor = v.Below
 		}
 	}
 	committed := func(before, after *metastore.State) {
@@ -88,15 +112,18 @@ func withRemoteChild(f *clusterRun) part {
 			c.owed = slices.DeleteFunc(c.owed, c.check.Reclaimable)
 		}
 		was, is := before.Placement(c.parent), after.Placement(c.parent)
+		parent, _ := before.Topic(c.parent)
 		for i := range int32(min(was.Len(), is.Len())) {
+			s := c.source(parent.ID, i)
 			if was.Of(i).Lineage != is.Of(i).Lineage {
-				c.takeoverAt = c.e.Now()
-				c.deposed[was.Of(i).Owner] = true
+				s.takeoverAt = c.e.Now()
+				s.deposed[was.Of(i).Owner] = true
 			}
+			delete(s.deposed, is.Of(i).Owner)
 		}
 	}
 	return part{
-		Observer: check.Observer{Stored: stored, Committed: committed},
+		Observer: check.Observer{Event: see, Stored: stored, Committed: committed},
 		traffic:  c.keepAttached,
 		pending:  c.pending,
 	}
@@ -218,30 +245,45 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 		c.check.Goal("INV-33 remote")
 	}
 	a.count++
-	if a.count > copies && !c.check.Excuse("duplicate in remote child", c.duplicateCause(a, from)) {
-		c.fail("INV-33", "the remote cluster got message %d %d times, although its sender had no fault",
-			id, a.count)
+	if a.count > copies {
+		cause := c.duplicateCause(id, a.count-copies, from)
+		if !c.check.Excuse("duplicate in remote child", cause) {
+			c.fail("INV-33", "the remote cluster got message %d %d times, although its sender had no fault",
+				id, a.count)
+		}
 	}
-	a.lost = a.lost || responseLost
+	if responseLost {
+		a.lost++
+	}
 	a.from = append(a.from, from)
 }
 
-// duplicateCause returns why a message may arrive again, this time from sender, or "". A move alone
-// is no cause, because it carries the cursors.
-func (c *remoteCluster) duplicateCause(a *arrival, sender *check.Node) check.Cause {
+// duplicateCause returns why a message may have been repeated that many times, this time by sender,
+// or "". A takeover counts only for the records of its partition. A move alone is no cause, because
+// it carries the cursors, and even with a failed batch it repeats nothing below them.
+func (c *remoteCluster) duplicateCause(id, repeats int, sender *check.Node) check.Cause {
+	a := c.received[id]
+	var promoted, deposed, aboveCursor bool
+	for _, k := range c.records[id] {
+		s := c.source(k.Incarnation, k.Key.Partition)
+		promoted = promoted || s.takeoverAt >= a.first
+		deposed = deposed || s.deposed[sender.Name()]
+		aboveCursor = aboveCursor || k.Offset >= s.cursor
+	}
+
 	// Another lane of the same batch may have failed before the message arrived.
 	const batchTime = time.Second
 	switch cause := c.check.Cause(a.first, a.from...); {
-	case a.lost:
+	case repeats <= a.lost:
 		return "lost response"
-	case c.takeoverAt >= a.first:
+	case promoted:
 		return "parent copy promoted"
-	case c.deposed[sender.Name()] && c.check.Cause(a.first, sender) == check.Down:
+	case deposed && c.check.Cause(a.first, sender) == check.Down:
 		// It resumes from its own cursor until it learns of the takeover.
 		return "former owner returned after a promotion"
 	case cause != check.Move && cause != check.Membership:
 		return cause
-	case c.failedAt >= a.first.Add(-batchTime):
+	case aboveCursor && c.failedAt >= a.first.Add(-batchTime):
 		return "a move interrupted a failed batch"
 	case !c.check.Prompt:
 		return check.Delays
