@@ -22,7 +22,8 @@ func planted(o workload.Options) workload.Result {
 	return r
 }
 
-// smallFailing records a small run with the planted failure.
+// smallFailing records and explores a small run whose planted failure requires some client call.
+// Not every one does: scenarios make calls that cannot be omitted.
 func smallFailing(t *testing.T) *Recording {
 	o := workload.Options{Profile: workload.NodeProfile}
 	for o.Seed = 1; o.Seed < 400; o.Seed++ {
@@ -31,7 +32,11 @@ func smallFailing(t *testing.T) *Recording {
 			c := workload.NewCase(o, p)
 			r := Record(c, c.Options())
 			r.Result.Err = p.Err
-			return r
+			require.NoError(t, r.explore(planted, none))
+			require.NotNil(t, r.Needed)
+			if r.Needed.neededCalls() > 0 {
+				return r
+			}
 		}
 	}
 	t.Fatal("no seed has the planted failure")
@@ -53,13 +58,9 @@ func none(workload.Case, shrink.NeighbourOptions) ([]shrink.Decision, error) { r
 // The report correctly names the fault and the calls that the failure requires.
 func TestExplore(t *testing.T) {
 	r := smallFailing(t)
-	require.NoError(t, r.explore(planted, none))
 	n := r.Needed
-	require.NotNil(t, n)
 	require.Equal(t, Gone, n.Spared["fault"], "no ack is undone without a crash")
 	require.Regexp(t, `the (process crash|power loss) of n1 at \d`, n.Fault)
-	require.NotEmpty(t, n.Calls)
-	require.Positive(t, n.neededCalls())
 	require.Less(t, n.neededCalls(), len(n.Calls), "not every call of a random run matters")
 	for _, c := range n.Calls {
 		l := *r.Case.Limits

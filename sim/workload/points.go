@@ -91,6 +91,12 @@ var beyond = map[string]string{
 var elsewhere = []string{
 	"committer: at the device, not flushed", // a simulated disk has no device cache to flush
 
+	// Only replicated topics have these.
+	"engine: fill marked, files not removed",
+	"engine: records applied, consumer state not",
+	"engine: records filled, consumer state not",
+	"engine: replicated ledger saved, runs not removed",
+
 	// Package group's own simulation crashes at these.
 	"group: appended, not acknowledged",
 	"group: applied, not synced",
