@@ -28,7 +28,7 @@ import (
 //	lease table, ledger ─► Tick ─► entries ─► committed ─► Apply ─► memory ─► Sync ─► files
 //
 //	R1  An offset has one record and commit time on all replicas, which the leader assigns. Apply
-//	    skips what a log has and stops at a hole. Only the verdict on a duplicate is a replica's own.
+//	    skips what a log has and stops at a hole. Only a duplicate's verdict is a replica's own.
 //	R2  The files hold only committed state, so a deposed leader has nothing to repair. The
 //	    exceptions are harmless: a run that no journal names, and the removal of old records.
 //	R3  Consumer state is applied after the records that it covers, and a checkpoint after its runs.

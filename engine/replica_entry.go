@@ -14,7 +14,7 @@ import (
 // An entry changes one replicated partition. The requests and responses of a fill have the same
 // format. The log that carries an entry has the checksum.
 //
-//	kind (1 byte), offset (8, little-endian), time (8)   fixed, so that the leader sets them in place
+//	kind (1 byte), offset (8, little-endian), time (8)   fixed, so the leader sets them in place
 //	id, metastore version, partition                     uvarints
 //	topic, incarnation                                   each a uvarint length and the bytes
 //	body                                                 the rest

@@ -34,7 +34,8 @@ func (l *Log) LastMs() int64 {
 }
 
 // RemoveBelow removes the segments that end at or below oldest. If the active segment starts below
-// it, that is sealed first, so that a quiet log shrinks too. It is otherwise like [Log.RemoveWhile].
+// it, that is sealed first, so that a quiet log shrinks too. It is otherwise like
+// [Log.RemoveWhile].
 func (l *Log) RemoveBelow(oldest int64) (Retained, error) {
 	l.mu.Lock()
 	seal := len(l.segs) > 0 && l.segs[len(l.segs)-1].base < oldest

@@ -11,7 +11,8 @@ import (
 
 const (
 	syncEvery = time.Second
-	// applyBytes limits one call of Apply, so that a backlog does not hold up the task's other work.
+	// applyBytes limits one call of Apply, so that a backlog does not hold up the task's other
+	// work.
 	applyBytes = 4 << 20
 )
 

@@ -300,7 +300,7 @@ func messageFields(c *wire.Codec, p **pb.Message) {
 	// The library takes a message without a term for a local one.
 	c.Check(slices.Contains(peerMessages, kind) && term > 0)
 	c.Check(validID(from) && validID(to) && from != to)
-	for i, e := range entries {
+	for i, e := range entries { // order-free: a slice
 		c.Check(e.GetIndex() == index+1+uint64(i))
 	}
 	*p = &pb.Message{

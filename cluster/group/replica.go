@@ -161,8 +161,8 @@ func (r *replica) receive(member string, it *item) {
 	}
 	switch {
 	case kind == pb.MsgHeartbeat && m.GetTerm() >= r.term && m.GetCommit() > r.last:
-		// A heartbeat commits only what this replica has acknowledged. The WAL cannot tell a corrupt
-		// last write from a torn one, nor an old copy of itself from the current one.
+		// A heartbeat commits only what this replica has acknowledged. The WAL cannot tell a
+		// corrupt last write from a torn one, nor an old copy of itself from the current one.
 		g.lost = fmt.Errorf("%w: it ends at %d, but had reached %d", errLogLost, r.last, m.GetCommit())
 		g.stopReplica()
 		g.task.Wake()
@@ -224,7 +224,7 @@ func (r *replica) advance(probing bool) {
 		if ready.SoftState != nil || ready.MustSync {
 			r.noteRole()
 		}
-		for _, m := range ready.Messages {
+		for _, m := range ready.Messages { // order-free: a slice
 			switch {
 			case m.GetTo() == raft.LocalAppendThread:
 				onlyCommit := !ready.MustSync && m.Snapshot == nil && len(m.Responses) == 0
@@ -233,7 +233,7 @@ func (r *replica) advance(probing bool) {
 				}
 			case m.GetTo() == raft.LocalApplyThread:
 				r.commit(m.Entries)
-				for _, response := range m.Responses {
+				for _, response := range m.Responses { // order-free: a slice
 					mustSucceed(r.raw.Step(response))
 				}
 			case m.GetType() != pb.MsgApp || len(m.Entries) > 0 || probing:
@@ -263,7 +263,7 @@ func (r *replica) stored(write *pb.Message) {
 		r.installing, r.committed, r.backlog = false, r.g.log.applied.Index, 0
 		r.g.task.Wake()
 	}
-	for _, m := range write.Responses {
+	for _, m := range write.Responses { // order-free: a slice
 		if m.GetTo() == r.id {
 			r.step(m)
 			continue

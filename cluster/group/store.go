@@ -130,7 +130,8 @@ func replayWAL(w *wal.Log) ([]*raftLog, error) {
 		}
 		var r record
 		if err := wire.Decode(payload, &r); err != nil {
-			// Its checksum is right, so this is no damage, and discarding would be the wrong answer.
+			// Its checksum is right, so this is no damage, and discarding would be the wrong
+			// answer.
 			return nil, fmt.Errorf("record %d may be from a newer release: %w", seq, err)
 		}
 		replays[r.Group].add(&r)

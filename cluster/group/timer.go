@@ -22,7 +22,8 @@ const (
 	patience      = electionTicks * tick
 	// stallTimeout is how long a write, a call of the state machine or a commit may take.
 	stallTimeout = 5 * time.Second
-	// leadTimeout replaces it for Lead, which may have much to read, and no less on another replica.
+	// leadTimeout replaces it for Lead, which may have much to read, and no less on another
+	// replica.
 	leadTimeout = time.Minute
 	// handoverTimeout bounds the pause of a handover that does not succeed, and handoverBackoff
 	// spaces such pauses.

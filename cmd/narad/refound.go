@@ -16,6 +16,7 @@ func (a *app) refoundCommand() *cobra.Command {
 		Long: `Revive replicated partitions that have lost two of their three disks, in a cluster that still has a
 leader. Start the affected nodes first, with empty data directories. Each partition continues from
 its last copy, and the messages that this copy lacks are lost.`,
+		Example: `  narad cluster refound`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			const question = "Give up the messages that were only on the lost disks?"
 			if err := a.confirmOr(force, question, "nothing was changed"); err != nil {

@@ -18,8 +18,8 @@ var (
 type Proposal struct {
 	Group int // as in the partition's assignment
 	Entry []byte
-	// Err is nil if the entry is committed. It matches private.ErrOutcomeUnknown unless the entry is
-	// known to be in no log, and is returned to the producer.
+	// Err is nil if the entry is committed. It matches private.ErrOutcomeUnknown unless the entry
+	// is known to be in no log, and is returned to the producer.
 	Err error
 }
 
@@ -52,8 +52,8 @@ type Term interface {
 // Sequence, Awaited and Serve. After the engine has closed they fail or do nothing.
 type Replica interface {
 	// Apply applies committed entries, of which the last has the given index. It is idempotent, and
-	// older entries over a newer state converge. It fails with [ErrNotReady], [ErrReplicaDamaged] or
-	// an I/O error, and the same entries must then be applied again.
+	// older entries over a newer state converge. It fails with [ErrNotReady], [ErrReplicaDamaged]
+	// or an I/O error, and the same entries must then be applied again.
 	Apply(entries [][]byte, last uint64) error
 	// Sync makes everything that was applied durable.
 	Sync() error
