@@ -34,7 +34,7 @@ func smallFailing(t *testing.T) *Recording {
 			r.Result.Err = p.Err
 			require.NoError(t, r.explore(planted, none))
 			require.NotNil(t, r.Needed)
-			if r.Needed.neededCalls() > 0 {
+			if r.Needed.neededCalls() > 0 && r.Needed.Spared["fault"] != TooLong {
 				return r
 			}
 		}
