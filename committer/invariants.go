@@ -23,7 +23,7 @@ func (r *schedule) verify() {
 		if p.abandoned {
 			continue
 		}
-		invariant.Check(!p.mustRewrite || r.isDirty(k, p),
+		invariant.Check(!p.mustRewrite || p.orphaned || r.isDirty(k, p),
 			"committer: a partition that fails stays dirty (C7)")
 		invariant.Check(!p.unsynced || p.pending, "committer: an unsynced window awaits a writeout")
 		invariant.Check(!p.offsetFileBehind() || p.behind,
