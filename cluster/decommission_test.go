@@ -76,6 +76,20 @@ func TestMemberIsListedWhileItVotes(t *testing.T) {
 	})
 }
 
+// Likewise, a forgotten node no longer votes when the operator is told so.
+func TestForgetWaitsForTheVoterToGo(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		fresh := c.Add()
+		fresh.Start()
+		fresh.AwaitReady()
+		awaitServers(c, 4)
+		fresh.Kill()
+		c.Sleep(time.Minute)
+		require.NoError(t, forget(c, fresh.ID))
+		require.Len(t, c.Quorum.Servers(), 3)
+	})
+}
+
 func TestAllMembersAreReplaced(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 12})
