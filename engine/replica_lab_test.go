@@ -1,0 +1,418 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/committer"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/segment"
+	"narad/sim"
+)
+
+// trio is three engines joined by an ideal log: an entry is committed once the leader has appended
+// it. All groups share that log and its leader.
+type trio struct {
+	t       *testing.T
+	w       *sim.World
+	options Options
+	meta    *metastore.State
+	nodes   []*peer
+
+	log    []routing.Proposal
+	base   int // the entries below it are compacted
+	leader *peer
+	term   int
+}
+
+// peer is one engine of a trio, with the task that stands in for its groups.
+type peer struct {
+	*lab
+	routing.Cluster // only the methods below are used
+	c               *trio
+	name            string
+	store           *metastore.Replica
+
+	applied, synced int
+	leads           int  // the term that it serves, or 0
+	cut             bool // it hears nothing, and its proposals go nowhere
+	staleMeta       bool
+	needsFill       bool
+	repairs         int
+	onFetch         func() // runs before each request of a fill
+	jobs            []func()
+}
+
+const trioStep = 10 * time.Millisecond
+
+// inTrio runs a scenario with node 0 as the leader. The nodes' wall clocks are a minute apart.
+func inTrio(t *testing.T, o Options, scenario func(c *trio)) {
+	t.Helper()
+	c := &trio{t: t, w: sim.New(sim.Options{Seed: 1}), options: o, meta: &metastore.State{}}
+	for i := range 3 {
+		config := sim.MachineConfig{Latency: sim.DefaultLatency(), WallOffset: time.Duration(i) * time.Minute}
+		config.Latency.Stalls = 0
+		n := &peer{lab: &lab{t: t, w: c.w}, c: c, name: fmt.Sprint("n", i)}
+		n.m = c.w.Machine(n.name, config)
+		c.nodes = append(c.nodes, n)
+		member := metastore.Member{ID: n.name, Volume: n.name, Level: metastore.Level}
+		var err error
+		c.meta, err = c.meta.Apply(metastore.PutMember(member))
+		require.NoError(t, err)
+	}
+	c.w.Go("script", func() {
+		for _, n := range c.nodes {
+			n.up()
+		}
+		c.elect(0)
+		scenario(c)
+		c.w.Stop()
+	})
+	require.NoError(t, c.w.Run(24*time.Hour))
+}
+
+type peerStore struct{ *metastore.Replica }
+
+func (peerStore) Close() error { return nil }
+
+// up starts the engine. It applies again what it had not synced.
+func (n *peer) up() {
+	n.store = metastore.NewReplica(func(plan metastore.Plan) error {
+		change, err := plan(n.c.meta)
+		next := n.c.meta
+		if err == nil && change.Op != "" {
+			next, err = next.Apply(change)
+		}
+		if err == nil {
+			n.c.meta = next
+			n.store.Publish(next)
+		}
+		return err
+	})
+	n.store.Publish(n.c.meta)
+	o := n.c.options
+	o.Metastore, o.Cluster = peerStore{n.store}, n
+	n.applied, n.leads, n.jobs, n.needsFill = n.synced, 0, nil, false
+	require.NoError(n.t, n.boot(o))
+	n.call(func(e *core) {
+		e.AttachGroups(n)
+		e.env.Go("groups", func() {
+			for step := 0; ; step++ {
+				n.step(e, step)
+				e.env.Sleep(trioStep)
+			}
+		})
+	})
+}
+
+func (n *peer) Volume() string                       { return n.name }
+func (n *peer) MembershipValid() bool                { return true }
+func (n *peer) Senders() ([]routing.Senders, string) { return nil, "" }
+
+func (n *peer) Repair(int, error) {
+	n.needsFill = true
+	n.repairs++
+}
+
+// on runs do on another peer's task, for a task of n.
+func (n *peer) on(other *peer, do func()) {
+	done := false
+	other.jobs = append(other.jobs, func() {
+		do()
+		done = true
+	})
+	for !done {
+		n.engine.env.Sleep(time.Millisecond)
+	}
+}
+
+func (n *peer) Propose(batch []routing.Proposal) {
+	for i := range batch {
+		p := &batch[i]
+		for p.Err = routing.ErrNotReady; errors.Is(p.Err, routing.ErrNotReady); {
+			leader := n.c.leader
+			n.on(leader, func() { _, p.Err = peerTerm{leader, p.Group}.Propose(p.Entry) })
+		}
+	}
+}
+
+type peerTerm struct {
+	n     *peer
+	group int
+}
+
+func (t peerTerm) Propose(entry []byte) (uint64, error) {
+	c := t.n.c
+	if err := t.n.engine.Replica(t.group).Sequence(entry); err != nil {
+		return 0, err
+	}
+	if t.n.leads != c.term {
+		return uint64(len(c.log) + 1), nil // it is never committed
+	}
+	c.log = append(c.log, routing.Proposal{Group: t.group, Entry: entry})
+	return uint64(len(c.log)), nil
+}
+
+func (t peerTerm) Await(index uint64) error {
+	for term := t.n.leads; uint64(t.n.applied) < index; t.n.engine.env.Sleep(time.Millisecond) {
+		if term != t.n.c.term {
+			return ErrOutcomeUnknown
+		}
+	}
+	return nil
+}
+
+func (peerTerm) Hurry() {}
+
+func (peerTerm) Epoch() uint64 { return 0 }
+
+func (t peerTerm) AheadMs() int64 {
+	return t.n.m.Wall().UnixMilli() - t.n.c.nodes[0].m.Wall().UnixMilli()
+}
+
+// groups calls do for each group until it fails.
+func (n *peer) groups(do func(group int, r routing.Replica) error) error {
+	for group := 1; group <= metastore.Groups; group++ {
+		if err := do(group, n.engine.Replica(group)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (n *peer) always(do func(routing.Replica)) {
+	_ = n.groups(func(_ int, r routing.Replica) error { do(r); return nil })
+}
+
+// step does what the groups' tasks would.
+func (n *peer) step(e *core, step int) {
+	c := n.c
+	for len(n.jobs) > 0 {
+		job := n.jobs[0]
+		n.jobs = n.jobs[1:]
+		job()
+	}
+	if n.leads != 0 && step%10 == 0 {
+		n.always(routing.Replica.Tick)
+	}
+	if n.cut {
+		return
+	}
+	if !n.staleMeta {
+		n.store.Publish(c.meta)
+	}
+	if n.leads != 0 && n.leads != c.term {
+		n.always(routing.Replica.StepDown)
+		n.leads = 0
+	}
+
+	err := n.catchUp()
+	if err == nil && c.leader == n && n.leads == 0 && n.applied == len(c.log) {
+		n.leads = c.term
+		err = n.groups(func(group int, r routing.Replica) error { return r.Lead(peerTerm{n, group}) })
+		if err != nil {
+			n.always(routing.Replica.StepDown)
+			n.leads = 0
+		}
+	}
+	if err == nil && step%100 == 0 {
+		if err = n.groups(func(_ int, r routing.Replica) error { return r.Sync() }); err == nil {
+			n.synced = n.applied
+		}
+	}
+	if errors.Is(err, routing.ErrReplicaDamaged) {
+		n.needsFill = true
+	} else if !errors.Is(err, routing.ErrNotReady) {
+		require.NoError(n.t, err)
+	}
+}
+
+// catchUp fills the replicas if they need it, and applies the log.
+func (n *peer) catchUp() error {
+	c := n.c
+	if source := c.leader; source != nil && source != n && source.leads != 0 && (n.needsFill || n.applied < c.base) {
+		index := source.applied
+		err := n.groups(func(group int, r routing.Replica) error {
+			err := r.Fill(func(request []byte) (reply []byte, err error) {
+				if n.onFetch != nil {
+					n.onFetch()
+				}
+				n.on(source, func() { reply, err = source.engine.Replica(group).Serve(request) })
+				return reply, err
+			})
+			return errors.Join(err, r.Sync())
+		})
+		if err != nil {
+			return err
+		}
+		n.needsFill = false
+		n.applied = max(n.applied, index)
+		n.synced = n.applied
+	}
+	if n.applied < c.base {
+		return routing.ErrNotReady
+	}
+
+	end := len(c.log)
+	err := n.groups(func(group int, r routing.Replica) error {
+		var entries [][]byte
+		for _, p := range c.log[n.applied:end] {
+			if p.Group == group {
+				entries = append(entries, p.Entry)
+			}
+		}
+		return r.Apply(entries, uint64(end))
+	})
+	if err == nil {
+		n.applied = end
+	}
+	return err
+}
+
+func (c *trio) sleep(d time.Duration) { c.w.Env().Sleep(d) }
+
+func (c *trio) await(what string, cond func() bool) {
+	c.t.Helper()
+	for until := c.w.Now().Add(time.Minute); !cond(); c.sleep(trioStep) {
+		require.Less(c.t, c.w.Now(), until, "waiting until %s", what)
+	}
+}
+
+// elect makes a node the leader, and returns it once it serves.
+func (c *trio) elect(i int) *peer {
+	c.t.Helper()
+	c.term++
+	c.leader = c.nodes[i]
+	c.await("the leader serves", func() bool { return c.leader.leads == c.term })
+	c.sleep(200 * time.Millisecond)
+	return c.leader
+}
+
+// compact drops the log that the leader has synced, once that is all of it.
+func (c *trio) compact() {
+	c.sleep(2 * time.Second)
+	c.base = c.leader.synced
+}
+
+// topic creates a replicated topic with one partition.
+func (c *trio) topic(spec TopicSpec) {
+	spec.Partitions, spec.Replicas = 1, 3
+	c.leader.topic(spec)
+	c.sleep(200 * time.Millisecond)
+}
+
+// drain acks the leader's messages, and returns their payloads.
+func (c *trio) drain(topic string) (payloads []string) {
+	for {
+		d, err := c.leader.consume(topic, 500*time.Millisecond)
+		if errors.Is(err, ErrEmpty) {
+			return payloads
+		}
+		require.NoError(c.t, err)
+		require.NoError(c.t, c.leader.ack(d))
+		payloads = append(payloads, string(d.Payload))
+	}
+}
+
+// replicaFiles is what one node has on disk for a partition.
+type replicaFiles struct {
+	oldest, end int64
+	records     []segment.Record
+	acks        committer.State
+	ledger      ledger.State
+}
+
+// files reads a topic's partition, and checks that its state names only what it has.
+func (n *peer) files(topic string) (f replicaFiles) {
+	n.call(func(e *core) {
+		t, err := e.topic(topic)
+		require.NoError(n.t, err)
+		p := t.partitions()[0]
+		require.NoError(n.t, p.replica.fenced(func() error {
+			log, _, err := p.replica.open()
+			require.NoError(n.t, err, n.name)
+			f.oldest, f.end = log.Oldest(), log.HighWatermark()
+			for offset := f.oldest; offset < f.end; offset++ {
+				r, err := log.Read(offset)
+				require.NoError(n.t, err)
+				f.records = append(f.records, r)
+			}
+			return p.replica.inDir(func(dir vfs.Dir) error {
+				acks, report, err := committer.Recover(dir, p.identity(), f.end)
+				require.NoError(n.t, err)
+				require.False(n.t, report.Clamped)
+				f.acks = committer.State{Committed: acks.Committed, Ahead: acks.Ahead}
+				f.ledger, _, err = ledger.Read(dir, p.identity())
+				require.NoError(n.t, err)
+				require.LessOrEqual(n.t, f.ledger.Mark, f.end)
+				for _, run := range f.ledger.Runs {
+					_, err := ledger.ReadRun(dir, run, int(run.Count))
+					require.NoError(n.t, err, n.name)
+				}
+				files, err := dir.List()
+				runs := slices.DeleteFunc(files, func(f vfs.Info) bool {
+					_, isRun := ledger.ParseRunName(f.Name)
+					return !isRun
+				})
+				require.Len(n.t, runs, len(f.ledger.Runs), "%s keeps runs that it does not need", n.name)
+				return err
+			})
+		}))
+	})
+	return f
+}
+
+// agree waits until all nodes have synced the log, requires that they have the same records and
+// consumer state, and returns the leader's.
+func (c *trio) agree(topic string) replicaFiles {
+	c.t.Helper()
+	c.sleep(time.Second)
+	c.await("all have synced", func() bool {
+		return !slices.ContainsFunc(c.nodes, func(n *peer) bool { return n.synced < len(c.log) || n.needsFill })
+	})
+	want := c.leader.files(topic)
+	for _, n := range c.nodes {
+		got := n.files(topic)
+		require.Equal(c.t, want.end, got.end, n.name)
+		shared := want.end - max(want.oldest, got.oldest)
+		for i := range int(shared) {
+			require.Equal(c.t, want.records[len(want.records)-1-i], got.records[len(got.records)-1-i], n.name)
+		}
+		require.Equal(c.t, want.acks, got.acks, n.name)
+		require.Equal(c.t, want.ledger, got.ledger, n.name)
+	}
+	return want
+}
+
+// refuses requires that a node serves nothing of a topic.
+func (n *peer) refuses(topic string) {
+	n.t.Helper()
+	n.call(func(e *core) {
+		_, err := e.Replay(topic, 0, 0)
+		require.ErrorIs(n.t, err, private.ErrElsewhere)
+		_, err = e.Consume(&private.ConsumeRequest{Topic: topic})
+		require.Error(n.t, err)
+	})
+}
+
+// wipe replaces a node's disk with an empty one, and restarts it.
+func (n *peer) wipe() {
+	n.m.PowerLoss()
+	n.m.Wipe()
+	n.synced = 0
+	n.up()
+}
+
+func (n *peer) send(messages ...Message) {
+	n.t.Helper()
+	n.call(func(e *core) { require.NoError(n.t, e.ProduceBatch("t", messages)) })
+}

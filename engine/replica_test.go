@@ -1,0 +1,475 @@
+package engine
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/env/vfs"
+	"narad/inflight"
+	"narad/internal/dispatch"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/internal/testsize"
+	"narad/internal/topicdir"
+	"narad/segment"
+	"narad/sim"
+)
+
+func numberedPayloads(from, to int) (payloads []string) {
+	for i := from; i < to; i++ {
+		payloads = append(payloads, fmt.Sprint("message ", i))
+	}
+	return payloads
+}
+
+// delayedMessages returns messages that are all due after d.
+func delayedMessages(n int, d time.Duration) (messages []Message) {
+	for _, p := range numberedPayloads(0, n) {
+		messages = append(messages, Message{Payload: []byte(p), Delay: d})
+	}
+	return messages
+}
+
+func TestReplicasAgreeAcrossLeadersAndPowerLosses(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		for round := range 6 {
+			leader := c.elect(2 - round%3) // mostly to a node whose clock is behind
+			other := c.nodes[round%2]
+			other.produce("t", numberedPayloads(10*round, 10*round+10)...)
+			if other != leader {
+				other.refuses("t")
+				other.m.PowerLoss()
+				other.up()
+			}
+			require.Equal(t, numberedPayloads(10*round, 10*round+10), c.drain("t"))
+		}
+		files := c.agree("t")
+		require.EqualValues(t, 59, files.acks.Committed)
+		for i, r := range files.records[1:] {
+			require.GreaterOrEqual(t, r.CommittedMs, files.records[i].CommittedMs)
+			require.NotEqual(t, r.Attributes().ID, files.records[i].Attributes().ID)
+		}
+		for _, n := range c.nodes {
+			require.Zero(t, n.repairs)
+		}
+	})
+}
+
+func TestDeposedLeaderLeavesNoTrace(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true, Backoff: []time.Duration{time.Hour}})
+		old := c.leader
+		old.produce("t", "a", "b", "c")
+		c.agree("t")
+		old.cut = true
+		c.elect(1)
+
+		require.NoError(t, old.ack(old.mustConsume("t")))
+		failed, held := old.mustConsume("t"), old.mustConsume("t")
+		old.call(func(e *core) { require.NoError(t, e.Nack("t", failed.Handle)) })
+		c.sleep(3 * time.Second)
+		old.cut = false
+		c.agree("t")
+		require.ErrorIs(t, old.ack(held), private.ErrElsewhere)
+
+		c.elect(0)
+		require.ErrorIs(t, old.ack(held), ErrLeaseGone)
+		require.Equal(t, []string{"a", "b", "c"}, c.drain("t"))
+	})
+}
+
+func TestHandoverUndoesNoAck(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		old := c.leader
+		old.produce("t", "a", "b", "c")
+		a, b := old.mustConsume("t"), old.mustConsume("t")
+		old.call(func(e *core) {
+			require.NoError(t, e.Ack("t", b.Handle))
+			old.always(routing.Replica.Seal)
+			require.ErrorIs(t, e.Ack("t", a.Handle), private.ErrFrozen)
+		})
+		c.elect(1)
+		require.Equal(t, []string{"a", "c"}, c.drain("t"))
+	})
+}
+
+func TestReplicaWaitsForItsMetastoreAndSkipsPurgedEntries(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.nodes[1].staleMeta, c.nodes[2].cut = true, true
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "purged")
+		c.leader.call(func(e *core) {
+			_, err := e.PurgeTopic("t")
+			require.NoError(t, err)
+		})
+		c.leader.produce("t", "kept")
+		c.sleep(2 * time.Second)
+		c.nodes[1].staleMeta, c.nodes[2].cut = false, false
+		require.Len(t, c.agree("t").records, 1)
+		c.elect(1)
+		require.Equal(t, []string{"kept"}, c.drain("t"))
+	})
+}
+
+func TestIdleReplicasKeepTheirState(t *testing.T) {
+	inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		for round := range 3 {
+			c.leader.produce("t", numberedPayloads(round, round+1)...)
+			require.Equal(t, numberedPayloads(round, round+1), c.drain("t"))
+			c.sleep(5 * time.Second)
+			for _, n := range c.nodes {
+				n.call(func(e *core) {
+					v, err := e.Describe("t")
+					require.NoError(t, err)
+					require.False(t, v.Partitions[0].Open, n.name)
+				})
+			}
+		}
+		c.agree("t")
+	})
+}
+
+func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
+	specs := map[string]TopicSpec{
+		"retention":    {Name: "t", Retention: time.Hour},
+		"delete acked": {Name: "t", DeleteAcked: true},
+	}
+	for name, spec := range specs {
+		t.Run(name, func(t *testing.T) {
+			if !spec.DeleteAcked {
+				testsize.Require(t, testsize.Long) // it simulates an hour
+			}
+			inTrio(t, Options{}, func(c *trio) {
+				c.topic(spec)
+				c.leader.produce("t", "a", "b")
+				if spec.DeleteAcked {
+					c.drain("t")
+					c.sleep(20 * time.Second)
+				} else {
+					c.sleep(time.Hour + 10*time.Minute)
+				}
+				for _, n := range c.nodes {
+					require.EqualValues(t, 2, n.files("t").oldest, n.name)
+				}
+				c.elect(2).produce("t", "c")
+				require.Equal(t, []string{"c"}, c.drain("t"))
+				require.EqualValues(t, 3, c.agree("t").end)
+			})
+		})
+	}
+}
+
+// The source reclaims, spills and takes messages between any two requests of the fill.
+func TestFillWhileTheSourceChanges(t *testing.T) {
+	inTrio(t, Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *trio) {
+		c.topic(TopicSpec{Name: "big", DeleteAcked: true})
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.topic(TopicSpec{Name: "purged"})
+		source, n := c.leader, c.nodes[2]
+		source.produce("purged", "old")
+		for range 8 {
+			source.produce("big", string(bytes.Repeat([]byte("x"), 600<<10)))
+		}
+		for range 10 {
+			source.send(delayedMessages(1000, time.Hour)...)
+		}
+		c.sleep(10 * time.Second) // until the runs are merged
+		c.compact()
+		require.NotEmpty(t, source.files("t").ledger.Runs)
+
+		fetches, served := 0, 0
+		n.onFetch = func() {
+			for fetches++; served < min(fetches, 20); {
+				n.engine.env.Sleep(trioStep)
+			}
+		}
+		n.wipe()
+		sent := 10_000
+		for ; served < 20; served++ {
+			c.await("the next request", func() bool { return fetches > served })
+			switch served {
+			case 3: // one response with records has arrived
+				require.Len(t, c.drain("big"), 8)
+				c.sleep(20 * time.Second)
+				require.EqualValues(t, 8, source.files("big").oldest)
+				source.produce("big", "after")
+			case 9:
+				source.call(func(e *core) {
+					_, err := e.PurgeTopic("purged")
+					require.NoError(t, err)
+				})
+				source.produce("purged", "new")
+			default:
+				source.send(delayedMessages(1000, time.Hour)...)
+				sent += 1000
+			}
+			c.sleep(300 * time.Millisecond)
+		}
+		c.agree("big")
+		c.agree("purged")
+		require.NotEmpty(t, c.agree("t").ledger.Runs)
+
+		c.elect(2)
+		require.Equal(t, []string{"after"}, c.drain("big"))
+		require.Equal(t, []string{"new"}, c.drain("purged"))
+		n.call(func(e *core) {
+			stats, err := e.Stats("t")
+			require.NoError(t, err)
+			require.EqualValues(t, sent, stats[0].Delayed)
+		})
+	})
+}
+
+// corrupt flips a byte in the first record of a node's copy, and restarts the node.
+func (n *peer) corrupt(topic string) {
+	n.call(func(e *core) {
+		f, err := e.root.Open(topicdir.PartitionPath(Key{Topic: topic}) + "/" + segment.File{}.Name())
+		require.NoError(n.t, err)
+		_, err = f.WriteAt([]byte{0xff}, 40)
+		require.NoError(n.t, err)
+		require.NoError(n.t, f.Sync())
+	})
+	n.m.PowerLoss()
+	n.up()
+}
+
+func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
+	points := []string{
+		"", "engine: fill marked, files not removed", "engine: records filled, consumer state not",
+	}
+	for _, point := range points {
+		t.Run(point, func(t *testing.T) {
+			inTrio(t, Options{}, func(c *trio) {
+				c.topic(TopicSpec{Name: "t"})
+				for _, p := range numberedPayloads(0, 3) {
+					c.leader.produce("t", p)
+					c.agree("t")
+				}
+				n := c.nodes[1]
+				n.corrupt("t")
+				c.elect(1)
+				_, err := n.consume("t", 0)
+				require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+				require.True(t, n.needsFill)
+
+				if point != "" {
+					n.m.ArmCrashAt(sim.PowerFailure, point, 1)
+					c.elect(0)
+					c.await("the crash", func() bool { return !n.proc.Alive() })
+					c.term++
+					c.leader = n
+					n.up()
+					c.sleep(time.Second)
+					require.Zero(t, n.leads, "it leads with half a copy")
+				}
+				c.elect(0)
+				c.agree("t")
+				c.elect(1)
+				require.Equal(t, numberedPayloads(0, 3), c.drain("t"))
+			})
+		})
+	}
+}
+
+func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		n := c.nodes[1]
+		n.call(func(e *core) {
+			require.NoError(t, vfs.RemoveAll(e.root, topicdir.PartitionPath(Key{Topic: "t"})))
+		})
+		n.m.CrashProcess()
+		n.up()
+		c.leader.produce("t", "b")
+		require.Len(t, c.agree("t").records, 2)
+	})
+}
+
+func TestDiscardedReplicaStartsOver(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.leader.produce("t", "a", "b")
+		require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		n.call(func(*core) {
+			require.NoError(t, n.groups(func(_ int, r routing.Replica) error { return r.Discard(true) }))
+		})
+		require.Zero(t, n.files("t").end)
+
+		// The first entry that it gets leaves a hole.
+		c.leader.produce("t", "c")
+		n.cut = false
+		require.Len(t, c.agree("t").records, 3)
+		c.elect(1)
+		require.Equal(t, []string{"b", "c"}, c.drain("t"))
+	})
+}
+
+func TestFailoverCutsNoDelayShort(t *testing.T) {
+	// The new leader finds the messages in the ledger, or only in the log.
+	for _, after := range []time.Duration{5 * time.Second, 0} {
+		inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t", Tracked: true})
+			const delay = 90 * time.Second
+			c.leader.send(delayedMessages(1000, delay)...)
+			due := c.w.Now().Add(delay)
+			c.sleep(after)
+			c.leader.m.PowerLoss()
+			n := c.elect(2) // its clock is two minutes ahead
+
+			_, err := n.consume("t", due.Sub(c.w.Now()))
+			require.ErrorIs(t, err, ErrEmpty)
+			n.mustConsume("t")
+			require.Len(t, c.drain("t"), 999)
+		})
+	}
+}
+
+func TestDelayCountsFromTheCommit(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.leader.cut = true // it applies nothing, as if the entry were not committed
+		c.leader.send(delayedMessages(1, 10*time.Second)...)
+		c.sleep(4 * time.Second)
+		c.leader.cut = false
+		_, err := c.leader.consume("t", 10*time.Second)
+		require.ErrorIs(t, err, ErrEmpty)
+		c.leader.mustConsume("t")
+	})
+}
+
+func TestRetriesSurviveFailovers(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "dead", Tracked: true})
+		c.topic(TopicSpec{Name: "t", MaxDeliveries: 3, DeadLetterTopic: "dead"})
+		for i := range 3 {
+			n := c.elect(i)
+			n.send(Message{ID: "once", Payload: []byte("a")})
+			d := n.mustConsume("t")
+			require.Equal(t, i+1, d.DeliveryCount)
+			n.call(func(e *core) { require.NoError(t, e.Nack("t", d.Handle)) })
+			c.sleep(time.Second)
+		}
+		require.Len(t, c.agree("dead").records, 1)
+		require.Empty(t, c.drain("t"))
+
+		c.elect(0).call(func(e *core) {
+			_, err := e.Redrive(RedriveRequest{Topic: "dead"})
+			require.NoError(t, err)
+		})
+		c.sleep(time.Second)
+		c.elect(1)
+		require.Empty(t, c.drain("dead"))
+		require.Equal(t, []string{"a"}, c.drain("t"))
+		c.agree("t")
+	})
+}
+
+func TestDurableLeaseSurvivesAFailover(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", DurableLeases: true})
+		c.leader.produce("t", "a")
+		d := c.leader.mustConsume("t")
+		c.sleep(time.Second)
+		c.elect(2)
+		require.Empty(t, c.drain("t"))
+		require.NoError(t, c.leader.ack(d))
+		require.Empty(t, c.agree("t").ledger.Entries)
+	})
+}
+
+func TestCopiesAndCursorsAreReplicated(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		info, _ := c.meta.Topic("t")
+		at := dispatch.Address{Topic: "t", Incarnation: info.ID}
+		var copies []segment.Record
+		for i, p := range numberedPayloads(0, 3) {
+			origin := segment.Origin{Log: 1 << 63, Seq: uint64(i)}
+			copies = append(copies, segment.Record{Payload: []byte(p), Origin: origin, CommittedMs: 7})
+			n := c.elect(i)
+			commit := func(e *core) {
+				_, err := e.CommitHere(routing.Commit{At: at, Records: copies})
+				require.NoError(t, err)
+			}
+			wait := n.start(commit) // a call that was given up, and its retry
+			n.call(commit)
+			wait()
+		}
+		cursors := topicdir.Cursors{Incarnation: info.ID, Cursors: []topicdir.Cursor{{Child: "c", Next: 2}}}
+		c.leader.call(func(e *core) { require.NoError(t, e.SaveCursors(at, cursors, []uint32{1})) })
+		c.compact()
+		c.nodes[0].wipe()
+		c.agree("t")
+
+		c.elect(0).call(func(e *core) {
+			receipt, err := e.CommitHere(routing.Commit{At: at, Records: copies})
+			require.NoError(t, err)
+			require.Len(t, receipt.Had, 3)
+			require.NoError(t, e.InDirectory(at, func(dir vfs.Dir) error {
+				found, err := topicdir.ReadCursors(dir)
+				require.Equal(t, cursors, found)
+				return err
+			}))
+		})
+		require.Equal(t, numberedPayloads(0, 3), c.drain("t"))
+	})
+}
+
+func TestPartlyStoredBatchHasAnUnknownOutcome(t *testing.T) {
+	refused, stored := routing.Proposal{Err: ErrUnavailable}, routing.Proposal{}
+	require.Equal(t, ErrUnavailable, outcomeOf([]routing.Proposal{refused, refused}))
+	for _, other := range []routing.Proposal{stored, {Err: ErrOutcomeUnknown}} {
+		err := outcomeOf([]routing.Proposal{refused, other})
+		require.ErrorIs(t, err, ErrOutcomeUnknown)
+		require.NotErrorIs(t, err, ErrUnavailable)
+	}
+}
+
+// FuzzEntry checks that no bytes crash the decoders, and that what they accept survives encoding.
+func FuzzEntry(f *testing.F) {
+	x := entry{offset: 5, stampMs: 1000, version: 9, at: dispatch.Address{Topic: "t", Incarnation: "ab"}}
+	records := x.encodeRecords([]segment.Record{
+		{Key: []byte("k"), Payload: []byte("p"), CommittedMs: 1001, Origin: segment.Origin{Log: 1, Seq: 2}}, {},
+	})
+	f.Add(records)
+	f.Add(appendSized(nil, records))
+	f.Add(x.withAcks(inflight.State{Committed: -1, Ahead: []int64{1, 2, 90}}).encode(0))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		_, _ = parseEntries(b)
+		x, err := parseEntry(b)
+		if err != nil {
+			return
+		}
+		again, err := parseEntry(x.encode(0))
+		require.NoError(t, err)
+		require.Equal(t, x, again)
+		if s, _, err := x.acks(); err == nil {
+			same, _, err := x.withAcks(s).acks()
+			require.NoError(t, err)
+			require.Equal(t, s, same)
+		}
+		if x.kind != entryRecords {
+			return
+		}
+		if records, err := x.appendRecords(nil); err == nil {
+			x.body = nil
+			again, err := parseEntry(x.encodeRecords(records))
+			require.NoError(t, err)
+			same, err := again.appendRecords(nil)
+			require.NoError(t, err)
+			require.Equal(t, records, same)
+		}
+	})
+}
