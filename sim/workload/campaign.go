@@ -177,7 +177,7 @@ func (c Campaign) sample() (runs []Options) {
 		return nil
 	}
 	for _, p := range Profiles() {
-		if p == c.Profile {
+		if p == c.Profile || p == ReplicasProfile { // the feature is experimental
 			continue
 		}
 		seeds := uint64(1)

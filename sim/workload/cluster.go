@@ -22,6 +22,7 @@ type clusterRun struct {
 	topics      topicHistories
 	parts       []part
 	fanout      fanout.Settings
+	replicas    *replicasRun      // nil without replicated topics
 	far         *remoteCluster    // nil without a remote child
 	cuts        map[[2]string]int // number of active faults on each directed link
 	cancelled   map[string]bool   // nodes whose decommission an operator has tried to cancel
@@ -87,6 +88,9 @@ func (r *run) driveCluster() error {
 	}
 	for _, name := range f.plan.Mix {
 		f.check.Goal(FeatureGoal + name)
+	}
+	if f.plan.hasReplicas() {
+		return f.driveReplicas()
 	}
 	for _, build := range partBuilders {
 		p := build(f)

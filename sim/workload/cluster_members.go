@@ -165,6 +165,10 @@ func (f *clusterRun) intoTheMove() {
 
 // move moves a partition. Most moves are aborted or hit by a fault on their source or target.
 func (f *clusterRun) move(_ *node, d time.Duration) {
+	if f.replicas != nil {
+		f.replicas.strikeLeader(d)
+		return
+	}
 	names := f.quorum.State().TopicNames()
 	if len(names) == 0 {
 		return

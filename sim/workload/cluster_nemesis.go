@@ -316,7 +316,9 @@ func (f *clusterRun) failTopic(n *node) (end func()) {
 			ends = append(ends, f.check.Fault(check.DiskFault, n.name), n.m.ClearFaults, f.breakDisk(n))
 		}
 	}
-	f.send(n, 0, 1)
+	if f.replicas == nil {
+		f.send(n, 0, 1)
+	}
 	return func() { callAll(ends) }
 }
 
@@ -387,6 +389,9 @@ func (f *clusterRun) failRenames(n *node, d time.Duration) {
 // wipeVolume wipes a volume if the other voters can replace it.
 func (f *clusterRun) wipeVolume(n *node, d time.Duration) {
 	if n.gone || !f.allVote() || len(f.present()) < 3 {
+		return
+	}
+	if f.replicas != nil && f.replicas.incomplete() != "" {
 		return
 	}
 	f.wipe(n)

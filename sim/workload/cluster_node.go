@@ -77,7 +77,7 @@ func (f *clusterRun) switchOn(n *node) {
 func (f *clusterRun) join() *node {
 	f.addNode(fmt.Sprintf("n%d", len(f.nodes)+1))
 	n := f.nodes[len(f.nodes)-1]
-	n.topicsMade = true
+	n.topicsMade = f.replicas == nil // whose clients are not the node's
 	f.registerNode(n)
 	f.check.Fault(check.Membership, n.name)()
 	f.switchOn(n)
@@ -135,6 +135,9 @@ func (n *node) open(e *env.Env) (*engine.Internals, error) {
 	}
 	o.Engine.MinFreeBytes = minFree
 	o.Engine.Stalled = func() bool { return n.hungSince < f.e.Now().Add(-stallTimeout) }
+	if f.replicas != nil {
+		return n.openReplica(o)
+	}
 
 	n.watchAdoptions(o.Store)
 	n.check.Follows(o.Store)

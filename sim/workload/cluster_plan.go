@@ -20,6 +20,7 @@ type clusterPlan struct {
 	Features  []feature
 	AckWindow int
 	MoveRate  int64 // bytes per second
+	TailBytes int   // of each group's log in memory; 0 without replicated topics
 }
 
 func (c *clusterPlan) describe() string {

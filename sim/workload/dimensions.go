@@ -52,6 +52,7 @@ var unmixed = []option{
 	{SwarmProfile, 0, swarm},
 	{ReplicatedProfile, 0, replicated},
 	{ClusterProfile, 0, clustered},
+	{ReplicasProfile, 0, withReplicas},
 }
 
 // The features that both single nodes and clusters draw.

@@ -62,7 +62,7 @@ type node struct {
 }
 
 func (r *run) addNode(name string) {
-	n := &node{run: r, name: name}
+	n := &node{run: r, name: name, blackBox: r.plan.hasReplicas()}
 	n.m = r.w.Machine(name, sim.MachineConfig{
 		Personality: r.plan.Personality,
 		RatePPM:     r.rate(),

@@ -50,7 +50,7 @@ const (
 func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
 	return append(append(list, optionProfiles...),
-		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile)
+		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile)
 }
 
 // optionProfiles are the profiles that apply one [option] to the base plan.
@@ -386,6 +386,9 @@ func (r *run) result(o Options, err error) Result {
 		EndedEarly:    r.over,
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
+	if r.plan.hasReplicas() {
+		res.Tried, res.Accepted, res.Acked = r.cluster.replicas.judge.Counts()
+	}
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
 	res.Histories = r.verdict.Checked
 	res.UnknownHistories = r.verdict.Unknown

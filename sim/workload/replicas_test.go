@@ -1,0 +1,22 @@
+package workload
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/testsize"
+)
+
+// REP-02, REP-03, REP-04, REP-05, REP-06: replicated topics keep their promises while volumes are
+// destroyed, and a run with the real Raft library repeats exactly.
+func TestReplicasProfile(t *testing.T) {
+	testsize.Require(t, testsize.Default)
+	c := Campaign{Profile: ReplicasProfile, First: 1, Seeds: testsize.Pick(1, 2, 12), Twice: true}
+	s := c.Run(func(r Result) {
+		require.NoError(t, r.Err, "seed %d", r.Seed)
+		require.False(t, r.Diverged, "seed %d", r.Seed)
+		require.Positive(t, r.Accepted, "seed %d", r.Seed)
+	})
+	require.Positive(t, s.Total.Goals["a volume was wiped"])
+}
