@@ -296,3 +296,16 @@ func (c *Children) Pending() string {
 	}
 	return ""
 }
+
+// CaughtUp checks a claim that a link has copied every message that was accepted before asked.
+func (c *Children) CaughtUp(epoch string, parent metastore.Topic, asked env.Instant) {
+	l := c.link(epoch)
+	if l == nil || l.ended || c.died { // a dead node is not waited for
+		return
+	}
+	for _, k := range l.owed {
+		if c.nodes.AcceptedBefore(k.Message, parent, asked) && !c.has(l, k) {
+			c.fail("child %s is said to have caught up, but lacks %v", l.Child, k)
+		}
+	}
+}

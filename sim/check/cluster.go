@@ -50,6 +50,8 @@ type Nodes struct {
 	// freezes holds, for each frozen partition, when it froze or its source last heard from the
 	// target.
 	freezes map[metastore.PartitionEpoch]env.Instant
+	// unwanted holds, for each move that the planner must cancel, since when it has had to.
+	unwanted map[metastore.PartitionEpoch]env.Instant
 
 	pausePromises map[string]pausePromise
 }
@@ -191,6 +193,7 @@ func (c *Nodes) Committed(before, after *metastore.State) {
 	c.followOwners()
 	c.followMembers(before)
 	c.followShares(before)
+	c.followTargets()
 	for _, o := range c.observers {
 		if o.Committed != nil {
 			o.Committed(before, after)

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/sim/model"
 )
 
@@ -107,4 +108,17 @@ func (c *Nodes) CountLosses() {
 			c.Excuse("lost message", c.lossCause(e))
 		}
 	}
+}
+
+// AcceptedBefore reports whether a message got its only 202 before the given time, for this
+// incarnation of its topic, and has neither been lost nor removed since.
+func (c *Nodes) AcceptedBefore(id int, t metastore.Topic, at env.Instant) bool {
+	e := &c.Messages.list[id]
+	r := e.receipt
+	if r == nil || !r.sure || r.Incarnation != t.ID || r.owed.gone || r.node.destroyed {
+		return false
+	}
+	removed := func(k *Copy) bool { return !c.Exists(k) }
+	return e.attempts == 1 && e.open == 0 && e.responded < int64(at) &&
+		!slices.ContainsFunc(e.stored, removed)
 }

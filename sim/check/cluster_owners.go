@@ -49,6 +49,16 @@ func (c *Nodes) shadow(at incKey) *partition {
 	return newPart(at.Key, c.incarnations[topicKey{at.Topic, at.incarnation}].topic)
 }
 
+// Ends returns the high watermark of each partition of a topic, at its current owner.
+func (c *Nodes) Ends(topic string) (ends []int64) {
+	t, _ := c.state.Topic(topic)
+	for i := range t.Partitions {
+		at := incKey{engine.Key{Topic: topic, Partition: i}, t.ID}
+		ends = append(ends, int64(len(c.shadow(at).records)))
+	}
+	return ends
+}
+
 // followOwners applies the committed assignments to the shadows.
 func (c *Nodes) followOwners() {
 	for _, name := range c.state.TopicNames() {

@@ -25,7 +25,6 @@ type clusterRun struct {
 	replicas    *replicasRun      // nil without replicated topics
 	far         *remoteCluster    // nil without a remote child
 	cuts        map[[2]string]int // number of active faults on each directed link
-	cancelled   map[string]bool   // nodes whose decommission an operator has tried to cancel
 	orphaned    bool              // a message was accepted while a majority was down
 	diskFailed  bool              // some disk has failed
 	hasChildren bool
@@ -41,6 +40,9 @@ type part struct {
 	drain func()
 	// pending describes the work that a drain still has to wait for, or returns "".
 	pending func() string
+	// report runs in a node's process after the drain. It describes something that the node reports
+	// wrongly, or returns "".
+	report func(at *node) string
 	// verdict runs after the simulation has ended.
 	verdict func() error
 }
@@ -53,6 +55,7 @@ var partBuilders = []func(*clusterRun) part{
 	withChildren,
 	withRemoteChild,
 	withBursts,
+	withDashboard,
 	members,
 	strikeAfterChanges,
 	freezes,
@@ -65,7 +68,7 @@ const clusterTime = 4 * time.Hour
 func (r *run) driveCluster() error {
 	f := &clusterRun{
 		run: r, check: check.NewNodes(r.w, r.messages),
-		cuts: map[[2]string]int{}, cancelled: map[string]bool{},
+		cuts: map[[2]string]int{},
 	}
 	r.cluster = f
 	f.check.Prompt = r.plan.Cluster.Prompt
@@ -134,6 +137,7 @@ func (f *clusterRun) script() {
 	}
 
 	f.await("INV-32", "a directory is left over", drainLimit, f.check.Residue)
+	f.awaitCleanReports()
 	f.checkRetainedState()
 	f.restartInTurn()
 	f.check.CountLosses()
@@ -167,6 +171,7 @@ func (f *clusterRun) watchNodes() {
 	for !f.stopping {
 		f.e.Sleep(f.plan.Traffic/100 + 37*time.Millisecond)
 		f.check.DeadMarks()
+		f.check.UnwantedMoves()
 		for _, n := range f.nodes {
 			if n.engine == nil || n.check.Closed() {
 				continue

@@ -2,6 +2,8 @@ package workload
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"narad/cluster/fanout"
@@ -36,7 +38,7 @@ func withChildren(f *clusterRun) part {
 	f.hasChildren = true
 	f.fanout = fanout.Settings{BatchRecords: pick(f.w, 0, 1, 5), Linger: pick(f.w, 0, -1, time.Second)}
 	return part{
-		Observer: y.children.Observer(), pending: y.children.Pending,
+		Observer: y.children.Observer(), pending: y.children.Pending, report: y.report,
 		traffic: y.forEach(y.manage), drain: y.forEach(y.drainChild),
 	}
 }
@@ -56,7 +58,7 @@ func (y *fanoutOperator) manage(child string) {
 			y.attach(child)
 		} else {
 			pick(y.w, y.detach, y.togglePause, y.grow, y.crashInCopy, y.crashInCopy, y.remove,
-				y.moveParent, y.moveParent)(child)
+				y.moveParent, y.moveParent, y.awaitChildren)(child)
 		}
 		if y.quorum.State().Parent(child) == "" {
 			y.during(y.pause(time.Second))
@@ -180,4 +182,36 @@ func (y *fanoutOperator) drainChild(child string) {
 		}
 		c.settleBatch(got, model.OpAck, private.OpAck)
 	}
+}
+
+// report demands that no local child of a drained cluster is said to lag.
+func (y *fanoutOperator) report(at *node) string {
+	parent, _ := y.quorum.State().Topic(y.parent)
+	all := at.member.Fanout.Children(parent)
+	if links := y.quorum.State().Children(y.parent); len(all) != len(links) {
+		return fmt.Sprintf("%s lists %d of %d children", at.name, len(all), len(links))
+	}
+	for _, c := range slices.Concat(all, at.member.Fanout.Behind(parent)) {
+		if c.Remote == nil && (c.Lag > 0 || !c.Complete) {
+			return fmt.Sprintf("%s reports %+v", at.name, c)
+		}
+	}
+	return ""
+}
+
+// awaitChildren waits for the children, as a delete does. Those that are not said to be
+// behind must have every message that was accepted before (F9).
+func (y *fanoutOperator) awaitChildren(child string) {
+	link, _ := y.quorum.State().Link(y.parent, child)
+	asked := y.e.Now()
+	y.request("await children", func(b *broker.Node, parent metastore.Topic) error {
+		if err := b.CatchUp(); err != nil {
+			return err
+		}
+		isOurs := func(c fanout.Child) bool { return c.Epoch == link.Epoch }
+		if !slices.ContainsFunc(b.Fanout.Behind(parent), isOurs) {
+			y.children.CaughtUp(link.Epoch, parent, asked)
+		}
+		return nil
+	})
 }

@@ -28,11 +28,11 @@ func (f *clusterRun) grow(*node, time.Duration) {
 	}
 }
 
-// decommission retires a node, first adding a replacement if necessary. It sometimes does so
-// during a topic's outage, cancels the decommission, or takes the node down for long enough to be
-// marked dead.
+// decommission retires a node, usually after adding a replacement if one is needed. It sometimes
+// does so during a topic's outage, or for two nodes at once. The decommission may be cancelled, or
+// the node may die, at any step.
 func (f *clusterRun) decommission(n *node, d time.Duration) {
-	if len(f.present()) == 3 {
+	if len(f.present()) == minVoters && f.w.Chance(5, 6) {
 		f.grow(n, d)
 	}
 	for !f.stopping && !f.allVote() {
@@ -46,25 +46,123 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 			end()
 		})
 	}
-	f.administer("decommission", func(at *node) error { return at.member.Decommission(n.name) })
+	f.askToLeave(n)
+	if f.w.Chance(1, 4) {
+		pick(f.w, f.askToLeave, f.askToLeave, f.forget)(pick(f.w, f.nodes...))
+	}
+
+	if f.w.Chance(1, 2) {
+		f.awaitLastStep(n)
+	} else {
+		f.during(pick(f.w, 0, f.w.Duration(0, 3*time.Second)))
+	}
 	switch f.w.Choose(4) {
 	case 1:
-		f.during(f.w.Duration(0, 3*time.Second))
-		f.cancelDecommission(n.name)
-	case 2:
+		f.cancelDecommission(n)
+	case 2, 3:
 		if !f.stopping && !f.staying && f.mayStrike() {
-			defer n.keepDown()()
-			n.m.CrashProcess()
-			f.e.Sleep(f.w.Duration(25*time.Second, 45*time.Second)) // even after the traffic ends
+			f.loseLeaver(n)
 		}
 	}
 }
 
-func (f *clusterRun) cancelDecommission(name string) {
-	f.cancelled[name] = true
-	f.administer("cancel decommission", func(at *node) error {
-		return at.member.CancelDecommission(name)
+// minVoters is how many voters a decommission must leave (AVL-18).
+const minVoters = 3
+
+func (f *clusterRun) askToLeave(n *node) {
+	n.leavesAsNonVoter = n.leavesAsNonVoter || !f.votes(n)
+	f.administer("decommission", func(at *node) error { return at.member.Decommission(n.name) })
+	f.pollMembers(f.anyNode())
+}
+
+// votes reports whether a node's current volume is a voter.
+func (f *clusterRun) votes(n *node) bool {
+	return slices.ContainsFunc(f.quorum.Servers(), func(s metastore.Server) bool {
+		return s.Voter && s.Volume == f.quorum.Volume(n.m)
 	})
+}
+
+// awaitLastStep waits until a leaving node has no partitions, and then for a part of the planner's
+// round that removes it.
+func (f *clusterRun) awaitLastStep(n *node) {
+	for !f.stopping {
+		s := f.quorum.State()
+		if m, _ := s.Member(n.name); !m.Draining || !s.Involves(n.name) {
+			break
+		}
+		f.e.Sleep(50 * time.Millisecond)
+	}
+	f.during(f.w.Duration(0, time.Second))
+}
+
+// loseLeaver crashes or isolates a leaving node for about as long as it takes to be marked dead,
+// even if the traffic ends. An operator then looks into it, and often forgets the node.
+func (f *clusterRun) loseLeaver(n *node) {
+	if f.w.Chance(1, 3) {
+		defer f.isolate(n)()
+	} else {
+		defer n.keepDown()()
+		n.m.CrashProcess()
+	}
+	f.e.Sleep(f.w.Duration(25*time.Second, 45*time.Second))
+	f.pollMembers(f.anyNode())
+	if f.w.Chance(2, 3) {
+		f.forget(n)
+	}
+}
+
+// forget asks to remove a node without waiting for it. The cluster lets an operator go below three
+// voters this way, but the other strikes need that many.
+func (f *clusterRun) forget(n *node) {
+	keepsEnough := func(s *metastore.State) error {
+		if staying(s, n.name) < minVoters {
+			return cluster.Refusal{{Message: "the workload needs more nodes"}}
+		}
+		return nil
+	}
+	n.forgotten = true
+	f.administer("forget", func(at *node) error {
+		_, err := at.member.Forget(n.name, keepsEnough)
+		return err
+	})
+}
+
+// staying counts the members that are neither leaving nor removed, apart from one.
+func staying(s *metastore.State, except string) (count int) {
+	for _, m := range s.Members() {
+		if m.ID != except && !m.Draining && !m.Removed {
+			count++
+		}
+	}
+	return count
+}
+
+func (f *clusterRun) cancelDecommission(n *node) {
+	n.recalled = true
+	f.administer("cancel decommission", func(at *node) error {
+		return at.member.CancelDecommission(n.name)
+	})
+}
+
+// checkMemberChange checks the steps of a member's removal (AVL-18).
+func (f *clusterRun) checkMemberChange(was, m metastore.Member, s *metastore.State) {
+	n := f.named(m.ID)
+	begins := m.Draining && !was.Draining
+	removed := m.Removed && !was.Removed
+	switch {
+	case begins && was.Removed:
+		f.fail("AVL-18", "%s is being decommissioned after its removal", m.ID)
+	case begins && staying(s, m.ID) < minVoters && f.votes(n) && !n.leavesAsNonVoter:
+		f.fail("AVL-18", "the decommission of %s leaves %d members", m.ID, staying(s, m.ID))
+	case begins && m.Dead && s.Load(m.ID).Owned > 0:
+		f.fail("AVL-18", "%s is being decommissioned although it is dead and owns partitions", m.ID)
+	case removed && s.Involves(m.ID):
+		f.fail("AVL-18", "%s was removed although it has partitions", m.ID)
+	case removed && !was.Draining && !(n.forgotten && was.Dead):
+		f.fail("AVL-18", "%s was removed, although it was neither leaving nor dead and forgotten", m.ID)
+	case was.Draining && !m.Draining && !removed && !n.recalled:
+		f.fail("AVL-18", "the decommission of %s ended without a cancel or a removal", m.ID)
+	}
 }
 
 // administer sends an operator request to a random node. The cluster may reject it.
@@ -91,12 +189,9 @@ func members(f *clusterRun) (p part) {
 	p.Committed = func(before, after *metastore.State) {
 		for _, m := range after.Members() {
 			was, _ := before.Member(m.ID)
-			switch {
-			case m.Removed && !was.Removed:
-				f.w.Go("operator", func() { f.switchOff(f.named(m.ID), m.Volume) })
-			case was.Draining && !m.Draining && !f.cancelled[m.ID]:
-				f.fail("decommission", "the decommission of %s ended without a cancel or a removal",
-					m.ID)
+			f.checkMemberChange(was, m, after)
+			if m.Removed && !was.Removed {
+				f.w.Go("operator", func() { f.switchOff(f.named(m.ID), m) })
 			}
 		}
 	}
@@ -104,15 +199,11 @@ func members(f *clusterRun) (p part) {
 	// although too few voters remain. The cluster then blocks it, and the operator cancels it.
 	p.drain = func() {
 		for ; !f.drained; f.e.Sleep(time.Second) {
-			all := slices.DeleteFunc(slices.Clone(f.quorum.State().Members()),
-				func(m metastore.Member) bool { return m.Removed })
-			staying := slices.DeleteFunc(slices.Clone(all), func(m metastore.Member) bool {
-				return m.Draining
-			})
+			all := f.quorum.State().Members()
 			i := slices.IndexFunc(all, func(m metastore.Member) bool { return m.Draining })
-			if i >= 0 && len(staying) < 3 {
+			if i >= 0 && staying(f.quorum.State(), "") < minVoters {
 				f.check.Excuse("blocked decommission", "fewer than three voters would remain")
-				f.cancelDecommission(all[i].ID)
+				f.cancelDecommission(f.named(all[i].ID))
 			}
 		}
 	}
@@ -127,8 +218,10 @@ func members(f *clusterRun) (p part) {
 	return p
 }
 
-// switchOff shuts a removed node down for good, once its volume has left the quorum.
-func (f *clusterRun) switchOff(n *node, volume string) {
+// switchOff shuts a removed node down for good, once its volume has left the quorum. Only a node
+// that was forgotten may take messages with it.
+func (f *clusterRun) switchOff(n *node, m metastore.Member) {
+	volume := m.Volume
 	defer f.check.Fault(check.Membership, n.name)()
 	onVolume := func(s metastore.Server) bool { return s.Volume == volume }
 	for slices.ContainsFunc(f.quorum.Servers(), onVolume) {
@@ -142,6 +235,10 @@ func (f *clusterRun) switchOff(n *node, volume string) {
 		n.m.PowerLoss()
 		n.abandonLocalAcks() // there is no next boot to do it
 		n.check.Retire()
+		if n.forgotten && m.Dead {
+			f.check.Goal("a node was forgotten")
+			n.check.Destroy()
+		}
 	}
 }
 
@@ -179,18 +276,35 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	from := f.named(all.Of(partition).Owner)
 	to := f.other(from)
 	f.beginMove(topic, partition, to)
+	if topic == f.plan.Topics[0].Name && int(partition) < f.plan.Topics[0].Partitions {
+		f.clients.Go("producer", func() { f.trickle(from, partition) })
+	}
 	f.intoTheMove()
 	abort := func(*node, time.Duration) {
 		f.administer("abort move", func(at *node) error {
-			_, err := at.member.AbortMove(topic, partition, "")
+			_, err := at.member.AbortMove(topic, partition, pick(f.w, "", "", to.name, from.name))
 			return err
 		})
 	}
 	if f.w.Chance(3, 4) {
 		strike := pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode,
-			f.stallReplica, f.failDisk, f.wipeVolume)
+			f.stallReplica, f.failDisk, f.wipeVolume, f.decommission)
 		strike(pick(f.w, from, to), d)
 	}
+}
+
+// trickle produces to a partition of the first topic while it begins to move, so that the target
+// has to extend files that it has already copied.
+func (f *clusterRun) trickle(at *node, partition int32) {
+	for range pick(f.w, 0, 8) {
+		f.send(at, partition, 1)
+		f.e.Sleep(f.w.Duration(0, f.plan.Cluster.Lag/4+10*time.Millisecond))
+	}
+}
+
+// crashSoon crashes a node at one of its next file calls.
+func (f *clusterRun) crashSoon(n *node, _ time.Duration) {
+	n.m.ArmCrash(sim.CrashKind(f.w.Choose(2)), 1+f.w.Choose(20))
 }
 
 // freezes checks that no partition stays frozen for too long. In half of the runs it also strikes
@@ -221,7 +335,8 @@ func freezes(f *clusterRun) (p part) {
 		strikes = f.w.Chance(1, 2)
 		f.clients.Go("nemesis", func() {
 			f.e.Sleep(f.w.Duration(0, 5*time.Millisecond))
-			strike := pick(f.w, f.pauseNode, f.pauseNode, f.hangDisk, f.takeDown, f.cutOff, f.cutOneWay)
+			strike := pick(f.w, f.pauseNode, f.pauseNode, f.hangDisk, f.takeDown, f.cutOff, f.cutOneWay,
+				f.crashSoon, f.failDisk)
 			strike(n, d)
 			striking = false
 		})

@@ -27,6 +27,9 @@ type membership struct {
 	hungSince  env.Instant // Forever unless its disk is hung
 	diskFaults int         // those in progress
 	gone       bool        // it will never run again
+	// These record what operators have asked for, whether or not it happened.
+	recalled, forgotten bool // its decommission was cancelled; it was forgotten
+	leavesAsNonVoter    bool
 	// These add up rollTime over the produces that the newest process has begun and ended.
 	rollsBegun, rollsEnded time.Duration
 }

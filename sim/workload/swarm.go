@@ -29,6 +29,7 @@ const (
 	olderPeer   feature = "older peer" // the second node does not support ack batches
 	spaceFloor  feature = "free-space floor"
 	bursts      feature = "bursts"
+	dashboard   feature = "dashboard" // statistics and the members' status are polled
 )
 
 // clusterFeatures lists the features, each enabled in one of every oneIn runs.
@@ -43,6 +44,7 @@ var clusterFeatures = []struct {
 	{olderPeer, 8, nil},
 	{spaceFloor, 6, nil},
 	{bursts, 4, nil},
+	{dashboard, 2, nil},
 	{retention, 4, func(_ *sim.World, p *plan) {
 		for i := range p.Topics {
 			p.Topics[i].RetentionMs = time.Hour.Milliseconds()
