@@ -11,7 +11,6 @@ import (
 
 	"narad/cluster/fanout"
 	"narad/cluster/remote"
-	"narad/engine"
 	"narad/env"
 	"narad/internal/base"
 	"narad/internal/dispatch"
@@ -29,11 +28,24 @@ type remoteCluster struct {
 	batchMax int // 100 for an older release, which also lacks compression
 	failures int // percentage of requests that fail from the attach until the traffic ends
 
+	password  string
+	lockedOut bool         // no request has had the password since it changed
+	topicID   string       // of the target
+	trouble   remote.Class // one of remoteTroubles, or ""
+	// Once rejection is set, the next new message is rejected in that way, until a drain ends or it
+	// has been skipped twice.
+	rejection remote.Class
+	rejected  int // that message, or -1
+	rejecting bool
+	caused    map[remote.Class]bool // the states that the link has had a reason to be in
+	targets   []string              // the topic IDs that the link has had
+	shippedAt env.Instant           // the link was said to have shipped what was accepted before
+
 	owed     []*check.Copy
 	received map[int]*arrival      // by message
 	records  map[int][]*check.Copy // in the parent, by message
 	sources  map[dispatch.Address]*remoteSource
-	failedAt env.Instant // when a request last failed
+	failedAt env.Instant // when a request or a batch last failed
 }
 
 // remoteSource is what has happened to one partition of the parent.
@@ -89,6 +101,10 @@ func withRemoteChild(f *clusterRun) part {
 		parent:     f.plan.Topics[0].Name,
 		batchMax:   pick(f.w, 100, 100, 1000),
 		failures:   pick(f.w, 0, 5, 30),
+		password:   remotePassword,
+		topicID:    "one",
+		rejected:   -1,
+		caused:     map[remote.Class]bool{},
 		received:   map[int]*arrival{},
 		records:    map[int][]*check.Copy{},
 		sources:    map[dispatch.Address]*remoteSource{},
@@ -108,8 +124,16 @@ func withRemoteChild(f *clusterRun) part {
 	}
 	committed := func(before, after *metastore.State) {
 		_, wasAttached := before.Link(c.parent, remoteName)
-		if _, attached := after.Link(c.parent, remoteName); attached && !wasAttached {
+		link, attached := after.Link(c.parent, remoteName)
+		if attached && !wasAttached {
 			c.owed = slices.DeleteFunc(c.owed, c.check.Reclaimable)
+			c.shippedAt = 0
+		}
+		if attached && !slices.Contains(c.targets, link.Remote.TargetID) {
+			c.targets = append(c.targets, link.Remote.TargetID)
+		}
+		if attached && len(link.Remote.Skips) > 1 {
+			c.rejecting = false
 		}
 		was, is := before.Placement(c.parent), after.Placement(c.parent)
 		parent, _ := before.Topic(c.parent)
@@ -124,8 +148,10 @@ func withRemoteChild(f *clusterRun) part {
 	}
 	return part{
 		Observer: check.Observer{Event: see, Stored: stored, Committed: committed},
-		traffic:  c.keepAttached,
+		traffic:  c.administrate,
+		drain:    c.repairAll,
 		pending:  c.pending,
+		report:   c.report,
 	}
 }
 
@@ -137,38 +163,18 @@ func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 	return remote.Settings{
 		Secret:       "a cluster secret of enough length",
 		HopEncrypted: true,
-		Connector:    remoteConn{c, n.check, e},
+		Connector:    remoteConn{far: c, from: n.check, env: e},
+		Event: func(v remote.Event) {
+			if _, failed := v.(remote.Reread); failed {
+				c.failedAt = c.w.Now()
+			}
+		},
 	}
 }
 
 func (c *remoteCluster) attached() bool {
 	_, found := c.quorum.State().Link(c.parent, remoteName)
 	return found
-}
-
-// keepAttached creates the link, and recreates it if the parent is deleted. Any attempt may fail.
-func (c *remoteCluster) keepAttached() {
-	for c.during(c.pause(c.plan.Traffic / 2)); !c.stopping; c.during(2 * time.Second) {
-		if c.attached() {
-			continue
-		}
-		n := c.anyNode()
-		lanes := pick(c.w, 1, 1, 3)
-		n.call("attach", changeTimeout, func(*engine.Internals) { c.attach(n, lanes) })
-	}
-}
-
-// attach creates the remote and the link, inside n's process.
-func (c *remoteCluster) attach(n *node, lanes int) {
-	edit := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(remotePassword)}
-	_ = n.member.Remotes.Create(remoteName, edit, "") // it may exist from an earlier attempt
-	parent, err := n.member.Topic(c.parent)
-	if err != nil {
-		return
-	}
-	link := metastore.RemoteLink{Name: remoteName, Topic: "copy", Lanes: lanes, From: remote.FromEarliest}
-	_, err = n.member.Remotes.Attach(parent, remote.Spec{Child: remoteName, RemoteLink: link})
-	c.w.Logf("attach remote child: %v", err)
 }
 
 // pending names a record that the remote cluster must still get, or returns "".
@@ -178,32 +184,50 @@ func (c *remoteCluster) pending() string {
 	}
 	parent, _ := c.quorum.State().Topic(c.parent)
 	c.owed = slices.DeleteFunc(c.owed, func(k *check.Copy) bool {
-		return c.received[k.Message] != nil || k.Incarnation != parent.ID || !c.check.Exists(k)
+		gone := k.Incarnation != parent.ID || !c.check.Exists(k)
+		return c.received[k.Message] != nil || gone || c.wasSkipped(k)
 	})
 	if len(c.owed) > 0 {
 		return fmt.Sprintf("the remote child is missing %v (INV-33)", c.owed[0])
 	}
-	return ""
+	return c.broken()
 }
 
 // decoder starts no goroutines, and DecodeAll is safe for concurrent use.
 var decoder, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1))
 
 // serve responds to one request as a Narad server would.
-func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost bool) remote.Response {
+func (c *remoteCluster) serve(conn remoteConn, q remote.Request, responseLost bool) remote.Response {
 	reject := func(status int, text string) remote.Response {
-		return remote.Response{Status: status, Body: fmt.Appendf(nil, `{"error":%q}`, text)}
+		return respond(status, `{"error":%q}`, text)
 	}
+	if q.Password == c.password {
+		c.lockedOut = false
+	}
+	aboutUsers := strings.HasPrefix(q.Path, "/v1/users")
 	switch {
-	case q.Password != remotePassword:
+	case c.trouble == remote.RedirectRefused:
+		return respond(307, "")
+	case c.trouble == remote.Edge:
+		return respond(pick(c.w, 200, 202, 404), "<html>")
+	case c.trouble == remote.TargetSecurityOff && q.Password == "":
+		return respond(200, "{}")
+	case q.Password != c.password:
 		return reject(401, "unauthorized")
-	case strings.HasPrefix(q.Path, "/v1/users"):
+	case aboutUsers && c.trouble == remote.AdminCredential:
+		return respond(200, "{}")
+	case aboutUsers, c.trouble == remote.Forbidden && q.Body != nil:
 		return reject(403, "forbidden")
+	case c.trouble == remote.TargetMissing:
+		return reject(404, "topic not found")
+	case strings.HasSuffix(q.Path, "/children") && c.trouble == remote.TargetHasRemotes:
+		return respond(200, `{"children":[{},{"remote":{}}]}`)
+	case strings.HasSuffix(q.Path, "/children"):
+		return respond(200, `{"children":[{}]}`)
 	case q.Body == nil:
-		return remote.Response{
-			Status: 200,
-			Body:   fmt.Appendf(nil, `{"id":"one","tracked":%t}`, c.plan.Tracked.Entries > 0),
-		}
+		return c.describeTopic(conn)
+	case c.trouble == remote.NoBatchProduce:
+		return respond(pick(c.w, 404, 405), "")
 	case q.Zstd && c.batchMax == 100:
 		return reject(415, "unsupported encoding")
 	case q.Zstd:
@@ -219,13 +243,55 @@ func (c *remoteCluster) serve(from *check.Node, q remote.Request, responseLost b
 	if len(batch.Messages) == 0 {
 		return reject(400, "the batch is empty")
 	}
+	isTarget := func(id string) bool { return slices.Contains(c.targets, id) }
+	if !slices.ContainsFunc(*conn.checked, isTarget) {
+		c.fail("FAN-16", "%s sent records to a target that has not passed its check", conn.from.Name())
+	}
+	if i := slices.IndexFunc(batch.Messages, c.rejects); i >= 0 {
+		if c.rejection == remote.RecordTooLarge {
+			return reject(413, "the body is too large")
+		}
+		return reject(400, fmt.Sprintf("message %d: invalid", i))
+	}
 	for _, m := range batch.Messages {
-		c.store(from, m, responseLost)
+		c.store(conn.from, m, responseLost)
 	}
 	return remote.Response{
 		Status: 202,
 		Body:   fmt.Appendf(nil, `{"accepted":%d,"ids":["any"]}`, len(batch.Messages)),
 	}
+}
+
+// describeTopic responds to a request for the target's description.
+func (c *remoteCluster) describeTopic(conn remoteConn) remote.Response {
+	more := ""
+	switch c.trouble {
+	case remote.TargetIsStub:
+		more = `,"remote":{}`
+	case remote.TargetIsDelayChild:
+		more = `,"fanout_delay_ms":1`
+	default:
+		if !slices.Contains(*conn.checked, c.topicID) {
+			*conn.checked = append(*conn.checked, c.topicID)
+		}
+		if c.trouble == remote.TargetHasRemotes || c.batchMax > 100 {
+			more = `,"children":["next"]`
+		}
+	}
+	return respond(200, `{"id":%q,"tracked":%t%s}`, c.topicID, c.plan.Tracked.Entries > 0, more)
+}
+
+func respond(status int, format string, args ...any) remote.Response {
+	return remote.Response{Status: status, Body: fmt.Appendf(nil, format, args...)}
+}
+
+// rejects reports whether the remote cluster finds a message unacceptable.
+func (c *remoteCluster) rejects(m remoteMessage) bool {
+	id, _ := check.MessageID(m.Payload)
+	if c.rejection != "" && c.rejected < 0 && c.received[id] == nil && !c.stopping {
+		c.rejected, c.rejecting = id, true
+	}
+	return c.rejecting && id == c.rejected
 }
 
 // store checks a message that has arrived, and that any repeat of it has a cause.
@@ -243,6 +309,7 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 		a = &arrival{first: c.e.Now()}
 		c.received[id] = a
 		c.check.Goal("INV-33 remote")
+		c.checkNotShipped(id)
 	}
 	a.count++
 	if a.count > copies {
@@ -256,6 +323,14 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 		a.lost++
 	}
 	a.from = append(a.from, from)
+}
+
+// checkNotShipped checks that a message which has only now arrived was not said to be shipped.
+func (c *remoteCluster) checkNotShipped(id int) {
+	parent, _ := c.quorum.State().Topic(c.parent)
+	if id != c.rejected && c.check.AcceptedBefore(id, parent, c.shippedAt) {
+		c.fail("FAN-16", "the remote child was said to lack nothing, but it lacked message %d", id)
+	}
 }
 
 // duplicateCause returns why a message may have been repeated that many times, this time by sender,
@@ -296,11 +371,17 @@ type remoteConn struct {
 	far  *remoteCluster
 	from *check.Node
 	env  *env.Env
+	// checked holds the IDs of the usable topics that were described over this connection.
+	checked *[]string
 }
 
-func (c remoteConn) Connect(*metastore.Remote) (remote.Conn, error) { return c, nil }
-func (c remoteConn) Restricted() bool                               { return true }
-func (c remoteConn) Close()                                         {}
+func (c remoteConn) Connect(*metastore.Remote) (remote.Conn, error) {
+	c.checked = new([]string)
+	return c, nil
+}
+
+func (c remoteConn) Restricted() bool { return true }
+func (c remoteConn) Close()           {}
 
 // Prepare implements [remote.Conn]. Half of the failures are refusals; in the others the request is
 // served and its response is lost.
@@ -310,13 +391,13 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 	return func() (remote.Response, error) {
 		c.env.Sleep(w.Duration(time.Millisecond, 40*time.Millisecond))
 		if c.far.stopping || !c.far.attached() || !percent(w, c.far.failures) {
-			return c.far.serve(c.from, q, false), nil
+			return c.far.serve(c, q, false), nil
 		}
 		c.far.failedAt = w.Now()
 		if w.Chance(1, 2) {
 			return remote.Response{Status: pick(w, 503, 429, 502)}, nil
 		}
-		c.far.serve(c.from, q, true)
+		c.far.serve(c, q, true)
 		cancelled.WaitUntil(c.env.Now().Add(w.Duration(0, 5*time.Second)))
 		return remote.Response{}, &remote.Failure{Class: remote.Unavailable, TimedOut: true}
 	}, cancelled.Set
