@@ -52,6 +52,8 @@ type Nodes struct {
 	freezes map[metastore.PartitionEpoch]env.Instant
 	// unwanted holds, for each move that the planner must cancel, since when it has had to.
 	unwanted map[metastore.PartitionEpoch]env.Instant
+	// orphaned holds, for each move whose source has been marked dead, when that first happened.
+	orphaned map[metastore.PartitionEpoch]env.Instant
 
 	pausePromises map[string]pausePromise
 }
@@ -85,6 +87,7 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 		requesters:   map[string]*requester{},
 		owedShare:    map[string]bool{},
 		freezes:      map[metastore.PartitionEpoch]env.Instant{},
+		orphaned:     map[metastore.PartitionEpoch]env.Instant{},
 	}
 }
 
@@ -194,6 +197,7 @@ func (c *Nodes) Committed(before, after *metastore.State) {
 	c.followMembers(before)
 	c.followShares(before)
 	c.followTargets()
+	c.followPromotions(before)
 	for _, o := range c.observers {
 		if o.Committed != nil {
 			o.Committed(before, after)

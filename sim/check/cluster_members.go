@@ -12,6 +12,8 @@ import (
 // and the lag of its replica.
 const cancelWithin = 3 * time.Second
 
+const promoteAfter = 2 * time.Minute
+
 // followTargets notes since when each move has had a live source and a target that is leaving.
 func (c *Nodes) followTargets() {
 	unwanted := map[metastore.PartitionEpoch]env.Instant{}
@@ -39,9 +41,30 @@ func (c *Nodes) UnwantedMoves() {
 		}
 		cause := c.Cause(since)
 		if (cause == Move || cause == Membership) && c.StableLeader(since.Add(-aftermath)) != "" {
-			c.World.Fail(model.Violate("MOV-16", "%s/%d still moves to %s, which has been leaving for %v",
-				m.PartitionEpoch.Topic, m.PartitionEpoch.Partition, m.Assignment.Target,
-				c.now().Sub(since)))
+			c.World.Fail(model.Violate("MOV-16", "%v still moves to %s, which has been leaving for %v",
+				m.PartitionEpoch.Key(), m.Assignment.Target, c.now().Sub(since)))
+		}
+	}
+}
+
+// followPromotions checks that a copy is promoted only after its source has been marked dead for
+// two minutes of the move (MOV-10, TIM-08).
+func (c *Nodes) followPromotions(before *metastore.State) {
+	for _, m := range before.Moves() {
+		a, _ := c.state.Assignment(m.PartitionEpoch)
+		if !a.CopiedIn(m.PartitionEpoch.Epoch) || a.Lineage != a.Since {
+			continue
+		}
+		since, dead := c.orphaned[m.PartitionEpoch]
+		if !dead || !lasted(c.now().Sub(since), promoteAfter) {
+			c.World.Fail(model.Violate("MOV-10", "%v was promoted before %s had been dead for %v",
+				m.PartitionEpoch.Key(), m.Assignment.Owner, promoteAfter))
+		}
+	}
+	for _, m := range c.moves {
+		_, known := c.orphaned[m.PartitionEpoch]
+		if from, _ := c.state.Member(m.Assignment.Owner); from.Dead && !known {
+			c.orphaned[m.PartitionEpoch] = c.now()
 		}
 	}
 }

@@ -232,8 +232,7 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 }
 
 // unconfirmed explains a commit that was postponed because its partition has no directory yet, and
-// the owner may not create one: it has restarted, and there has been no quorum to confirm its
-// replica.
+// the owner may not create one: it has restarted, and has reached no quorum to confirm its replica.
 func (c *Nodes) unconfirmed(call *call, err error) Cause {
 	if len(call.path) == 0 || call.path[1].run == 1 || !errors.Is(err, dispatch.ErrLater) {
 		return ""
@@ -241,7 +240,9 @@ func (c *Nodes) unconfirmed(call *call, err error) Cause {
 	owner := call.path[1]
 	p := owner.cycle.all[homeAt(call.At)]
 	hasDirectory := p != nil && p.hereIn != 0 && !p.left // one from an earlier run must be served
-	if hasDirectory || c.StableLeader(call.began.Add(-aftermath)) != "" {
+	cause := c.heartbeatCause(call.began, owner)
+	cutOff := cause != "" && cause != Move && cause != Membership
+	if hasDirectory || c.StableLeader(call.began.Add(-aftermath)) != "" && !cutOff {
 		return ""
 	}
 	// An owner that was confirmed before the quorum was lost needs none to create a directory.

@@ -9,11 +9,13 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/check"
+	"narad/sim/disk"
 )
 
 // This file holds the operator actions that add and decommission nodes and move partitions.
@@ -70,6 +72,7 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 const minVoters = 3
 
 func (f *clusterRun) askToLeave(n *node) {
+	n.leaveRequests++
 	n.leavesAsNonVoter = n.leavesAsNonVoter || !f.votes(n)
 	f.administer("decommission", func(at *node) error { return at.member.Decommission(n.name) })
 	f.pollMembers(f.anyNode())
@@ -139,8 +142,14 @@ func staying(s *metastore.State, except string) (count int) {
 
 func (f *clusterRun) cancelDecommission(n *node) {
 	n.recalled = true
+	was, _ := f.quorum.State().Member(n.name)
 	f.administer("cancel decommission", func(at *node) error {
-		return at.member.CancelDecommission(n.name)
+		err := at.member.CancelDecommission(n.name)
+		m, _ := f.quorum.State().Member(n.name)
+		if err == nil && was.Draining && m.Draining && n.leaveRequests == 1 {
+			f.fail("AVL-18", "%s is still leaving after its decommission was cancelled", n.name)
+		}
+		return err
 	})
 }
 
@@ -281,16 +290,33 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	}
 	f.intoTheMove()
 	abort := func(*node, time.Duration) {
-		f.administer("abort move", func(at *node) error {
-			_, err := at.member.AbortMove(topic, partition, pick(f.w, "", "", to.name, from.name))
-			return err
-		})
+		if f.w.Chance(1, 3) { // a typing error
+			f.abortMove(pick(f.w, topic, topic, "nowhere"), int32(f.w.Choose(8))-1, "")
+		}
+		f.abortMove(topic, partition, pick(f.w, "", "", to.name, from.name))
 	}
 	if f.w.Chance(3, 4) {
 		strike := pick(f.w, abort, f.takeDown, f.takeDown, f.cutOff, f.cutOneWay, f.pauseNode,
 			f.stallReplica, f.failDisk, f.wipeVolume, f.decommission)
 		strike(pick(f.w, from, to), d)
 	}
+}
+
+// abortMove asks to cancel a move. If that succeeds, that move and no other must have ended.
+func (f *clusterRun) abortMove(topic string, partition int32, target string) {
+	f.administer("abort move", func(at *node) error {
+		m, err := at.member.AbortMove(topic, partition, target)
+		if err != nil {
+			return err
+		}
+		a, _ := f.quorum.State().Assignment(m.PartitionEpoch)
+		named := m.Topic == topic && m.Partition == partition && (target == "" || target == m.To.ID)
+		if !named || a.Epoch == m.Epoch {
+			f.fail("MOV-16", "aborting the move of %s/%d to %q returned %+v, and left %+v",
+				topic, partition, target, m, a)
+		}
+		return nil
+	})
 }
 
 // trickle produces to a partition of the first topic while it begins to move, so that the target
@@ -395,6 +421,78 @@ func (f *clusterRun) sourceAway() {
 	}
 	if a := f.quorum.State().Placement(c.spec.Name).Of(0); a.Owner == to.name && a.Lineage == a.Epoch {
 		f.check.Goal(fate)
+	}
+}
+
+// damagedCopy moves a partition whose copy is damaged on the way, and on the target's disk before
+// the freeze. The target must notice and copy again. It may give up after a second bad copy.
+func (f *clusterRun) damagedCopy() {
+	calm := f.stopFaults()
+	from := f.ownerOf(0)
+	to := f.other(from)
+	topic := f.plan.Topics[0].Name
+	f.awaitStored(time.Minute, f.send(from, 0, 5))
+
+	garble := f.w.Chance(1, 2)
+	_, serveChunk := from.member.Calls().Handler(wire.OpChunk)
+	defer f.intercept(from, wire.OpChunk, func(r *rpc.Request) (wire.Message, error) {
+		reply, err := serveChunk(r)
+		if chunk, ok := reply.(*wire.Chunk); ok && err == nil && garble && len(chunk.Data) > 0 {
+			garble = false
+			chunk.Data = slices.Clone(chunk.Data)
+			chunk.Data[f.w.Choose(len(chunk.Data))] ^= 1
+			chunk.Data = pick(f.w, chunk.Data, chunk.Data, nil)
+		}
+		return reply, err
+	})()
+
+	copies := pick(f.w, 1, 1, 2)
+	left := copies
+	defer f.intercept(from, wire.OpSeal, func(r *rpc.Request) (wire.Message, error) {
+		var at wire.Place
+		if r.Decode(&at) != nil || at.Topic != topic || at.Partition != 0 || r.Peer != to.name || left == 0 {
+			return nil, nil
+		}
+		left--
+		f.damageLog(to, fmt.Sprintf("data/topics/%s/p00000.incoming-%d", topic, at.Epoch))
+		return nil, wire.Errorf(wire.Unavailable, "intercepted")
+	})()
+
+	f.beginMove(topic, 0, to)
+	moving := func() bool { return f.quorum.State().Placement(topic).Of(0).Target != "" }
+	epoch := f.quorum.State().Placement(topic).Of(0).Epoch
+	for end := f.e.Now().Add(time.Minute); moving() && f.e.Now() < end; {
+		f.e.Sleep(100 * time.Millisecond)
+	}
+	a := f.quorum.State().Placement(topic).Of(0)
+	if calm && copies == 1 && left == 0 && f.plan.Cluster.MoveRate == 0 && !a.CopiedIn(epoch) {
+		f.fail("MOV-01", "%s/0 did not move to %s after one damaged copy: %+v", topic, to.name, a)
+	}
+}
+
+// damageLog removes, shortens or extends a segment in a directory of n.
+func (f *clusterRun) damageLog(n *node, path string) {
+	dir, err := disk.FS(n.m.Disk()).OpenRoot(path, false)
+	if err != nil {
+		return // the move has ended
+	}
+	defer dir.Close()
+	entries, _ := dir.List()
+	entries = slices.DeleteFunc(entries, func(e vfs.Info) bool {
+		return !isPartitionLog(path + "/" + e.Name)
+	})
+	if len(entries) == 0 {
+		return
+	}
+	e := pick(f.w, entries...)
+	f.w.Logf("nemesis: %s/%s on %s is damaged", path, e.Name, n.name)
+	if f.w.Chance(1, 3) {
+		err = errors.Join(dir.Remove(e.Name), dir.Sync())
+	} else if file, openErr := dir.Open(e.Name); openErr == nil {
+		err = errors.Join(file.Truncate(pick(f.w, e.Size/2, e.Size+100)), file.Sync(), file.Close())
+	}
+	if err != nil {
+		f.w.Fail(fmt.Errorf("workload: damaging %s: %w", path, err))
 	}
 }
 

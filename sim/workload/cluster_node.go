@@ -29,6 +29,7 @@ type membership struct {
 	gone       bool        // it will never run again
 	// These record what operators have asked for, whether or not it happened.
 	recalled, forgotten bool // its decommission was cancelled; it was forgotten
+	leaveRequests       int
 	leavesAsNonVoter    bool
 	// These add up rollTime over the produces that the newest process has begun and ended.
 	rollsBegun, rollsEnded time.Duration

@@ -29,6 +29,7 @@ var clusterScenarios = []clusterScenario{
 	{"leaving consumers", (*clusterRun).leavingConsumers},
 	{"provisional producer", (*clusterRun).provisionalProducer},
 	{"decommission with a backlog", (*clusterRun).leaverWithBacklog},
+	{"damaged copy", (*clusterRun).damagedCopy},
 	{"source away", (*clusterRun).sourceAway},
 	{"source away", (*clusterRun).sourceAway}, // listed twice because it has two outcomes
 }
