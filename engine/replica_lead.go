@@ -29,6 +29,9 @@ const (
 type tenure struct {
 	term    routing.Term
 	aheadMs int64 // see [routing.Term.AheadMs]
+	beganMs int64 // this node's wall clock when the tenure began
+	// inheritedMs is the wall clock reading in the journal that it began with, or 0.
+	inheritedMs int64
 
 	// queueState.mu guards the fields from here to copying.
 	next    int64 // the offset for the next record that is proposed
@@ -110,13 +113,20 @@ func (r *replica) lead() error {
 	}
 
 	t := &tenure{
-		term: term, aheadMs: term.AheadMs(),
+		term: term, aheadMs: term.AheadMs(), beganMs: e.env.Wall().UnixMilli(),
 		next: log.HighWatermark(), stampMs: log.LastMs(), runs: s.journal.Runs(),
+	}
+	if b := s.journal.Bytes(); b != nil {
+		inherited, _, err := ledger.End{}.Decode(p.identity(), b)
+		if err != nil {
+			return err
+		}
+		t.inheritedMs = inherited.WallMs
 	}
 	p.queue.mu.Lock()
 	r.tenure.Store(t)
 	p.cached = cachedState{}
-	p.shift = age.Shift{AtMs: e.env.Wall().UnixMilli(), ByMs: t.aheadMs + commitMarginMs} // R6
+	p.shift = age.Shift{AtMs: t.beganMs, ByMs: t.aheadMs + commitMarginMs} // R6
 	p.enter(event.Serving)
 	p.queue.mu.Unlock()
 	p.refusal.Store(nil)
@@ -140,12 +150,17 @@ func (r *replica) restartDelays(records []segment.Record) {
 	p.shift = age.Shift{AtMs: nowMs, ByMs: max(p.shift.ByMs, nowMs-records[i].CommittedMs)}
 }
 
-// localWallMs converts the wall clock reading in a journal, which may be another node's (R6).
+// localWallMs converts the wall clock reading in a journal, which may be another node's (R6). The
+// result is never in the future, or no time would pass for a partition that is closed while idle.
 func (r *replica) localWallMs(ms int64) int64 {
-	if t := r.tenure.Load(); t != nil {
-		return ms + t.aheadMs
+	t := r.tenure.Load()
+	switch {
+	case t == nil || ms != t.inheritedMs:
+		return ms // this node's own
+	case ms > r.p.topic.engine.env.Wall().UnixMilli():
+		return t.beganMs
 	}
-	return ms
+	return age.Shift{AtMs: t.beganMs, ByMs: t.aheadMs}.Local(ms)
 }
 
 // StepDown implements [routing.Replica].

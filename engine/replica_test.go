@@ -336,6 +336,27 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 	}
 }
 
+// Time passes for a partition that is closed while idle, whichever clock its journal was written by.
+func TestDelayEndsOnAnIdleLeader(t *testing.T) {
+	for _, leaders := range [][2]int{{2, 2}, {0, 2}, {2, 0}} {
+		inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t", Tracked: true})
+			c.elect(leaders[0]).send(delayedMessages(1, 30*time.Second)...)
+			c.sleep(2 * time.Second)
+			n := c.leader
+			if leaders[1] != leaders[0] {
+				n = c.elect(leaders[1])
+			}
+			c.sleep(20 * time.Second)
+			_, err := n.consume("t", 0)
+			require.ErrorIs(t, err, ErrEmpty, leaders)
+			c.sleep(15 * time.Second)
+			_, err = n.consume("t", time.Second)
+			require.NoError(t, err, leaders)
+		})
+	}
+}
+
 func TestDelayCountsFromTheCommit(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t", Tracked: true})
