@@ -21,6 +21,7 @@ type Replicas struct {
 
 	sent    []*sentCopy
 	records map[place]stamped
+	order   []place        // the keys of records
 	final   map[place]bool // acked while no leader could fail
 }
 
@@ -104,7 +105,10 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 	if was, seen := c.records[at]; seen && was != got {
 		return model.Violate("REP-05", "%v held %+v, and now holds %+v", at, was, got)
 	}
-	c.records[at] = got
+	if _, seen := c.records[at]; !seen {
+		c.records[at] = got
+		c.order = append(c.order, at)
+	}
 	if c.final[at] {
 		return model.Violate("REP-04", "the ack of message %d at %v was undone", id, at)
 	}
@@ -122,6 +126,28 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 		return model.Violate("REP-05", "message %d is at both %v and %v", id, *m.first, at)
 	}
 	return nil
+}
+
+// Seen returns the records that have been delivered and not purged.
+func (c *Replicas) Seen() (all []engine.Delivery) {
+	for _, at := range c.order {
+		if r := c.records[at]; at.incarnation == "" || at.incarnation == c.Current() {
+			all = append(all, engine.Delivery{
+				Topic: at.topic, Partition: at.partition, Offset: at.offset,
+				Payload: c.sent[r.id].Payload, Timestamp: time.UnixMilli(r.ms),
+			})
+		}
+	}
+	return all
+}
+
+// Replayed checks a replay of a record that Seen returned.
+func (c *Replicas) Replayed(was engine.Delivery, d *engine.Delivery) error {
+	if string(d.Payload) == string(was.Payload) && d.Timestamp.Equal(was.Timestamp) {
+		return nil
+	}
+	return model.Violate("REP-05", "offset %d of %s/%d held %.10q of %v, and now holds %.10q of %v",
+		was.Offset, was.Topic, was.Partition, was.Payload, was.Timestamp, d.Payload, d.Timestamp)
 }
 
 // Acked records an ack that may have succeeded. final means that it did, and that no leader will

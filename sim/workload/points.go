@@ -87,17 +87,17 @@ var beyond = map[string]string{
 	"metastore: change planned, not proposed": "only with several voters, profile replicated",
 }
 
-// elsewhere lists the points that no workload reaches.
-var elsewhere = []string{
+// elsewhere lists the points that Points leaves out.
+var elsewhere = append([]string{
 	"committer: at the device, not flushed", // a simulated disk has no device cache to flush
+}, replicaPoints...)
 
-	// Only replicated topics have these.
+// replicaPoints are only reached by ReplicasProfile.
+var replicaPoints = []string{
 	"engine: fill marked, files not removed",
 	"engine: records applied, consumer state not",
 	"engine: records filled, consumer state not",
 	"engine: replicated ledger saved, runs not removed",
-
-	// Package group's own simulation crashes at these.
 	"group: appended, not acknowledged",
 	"group: applied, not synced",
 	"group: bases written, checkpoint not moved",

@@ -28,6 +28,7 @@ const (
 	redrives    feature = "redrives"
 	idempotence feature = "idempotent produce"
 	purges      feature = "purges"
+	bitFlips    feature = "bit flips"
 )
 
 func withReplicas(w *sim.World, p *plan) {
@@ -46,6 +47,7 @@ func withReplicas(w *sim.World, p *plan) {
 	spec.DeleteAcked = on(deletingAcked)
 	p.Pauses = on(pausing)
 	on(purges)
+	on(bitFlips)
 	spec.Tracked = slices.Contains([]bool{on(delays), on(idempotence), on(deadLetters)}, true)
 	p.Topics = []engine.TopicSpec{spec}
 	if spec.Tracked {
@@ -66,8 +68,9 @@ func (p *plan) hasReplicas() bool { return p.Cluster != nil && p.Cluster.TailByt
 // replicasRun is the state of a run with replicated topics.
 type replicasRun struct {
 	*clusterRun
-	judge *check.Replicas
-	calm  bool // no leader will fail, so acks are final
+	judge   *check.Replicas
+	calm    bool // no leader will fail, so acks are final
+	expired bool // the retention has passed
 }
 
 // driveReplicas takes over from driveCluster once the nodes are registered.
@@ -120,6 +123,7 @@ func (r *replicasRun) script() {
 		})
 	}
 	r.clients.Go("nemesis", r.nemesis)
+	r.clients.Go("nemesis", r.aim)
 	r.clients.Go("operator", r.operate)
 	r.sleep(r.plan.Traffic)
 	r.stopping = true
@@ -129,7 +133,9 @@ func (r *replicasRun) script() {
 	r.calm = r.plan.Cluster.Prompt
 	r.drain()
 	r.handOver()
+	r.expire()
 	r.loseLeader()
+	r.replay()
 	r.w.Stop()
 }
 
@@ -205,6 +211,31 @@ func (r *replicasRun) operate() {
 	}
 }
 
+// aim arms crashes in the narrow windows of replication, and corrupts one copy of a frame. It stops
+// at one, because a fill might not mend it before the others were corrupted too.
+func (r *replicasRun) aim() {
+	flip := r.uses(bitFlips)
+	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
+		n, spec := r.anyNode(), r.plan.Topics[0]
+		if r.plan.Crashes > 0 {
+			n.m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, replicaPoints...), 1+r.w.Choose(3))
+		}
+		if !flip || r.incomplete() != "" {
+			continue
+		}
+		key := engine.Key{Topic: spec.Name, Partition: int32(r.w.Choose(spec.Partitions))}
+		frames, err := framesOf(n.m.Disk(), key)
+		r.report(err)
+		if len(frames) > 0 {
+			f := pick(r.w, frames...)
+			r.w.Logf("nemesis: a bit flips in the frame at offset %d of %v on %s", f.base, key, n.name)
+			n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
+			r.check.Goal("a replica was corrupted")
+			flip = false
+		}
+	}
+}
+
 // produce sends a message or a batch, and repeats it if it is idempotent.
 func (r *replicasRun) produce(n *node) {
 	spec, first := r.plan.Topics[0], r.judge.Next()
@@ -217,7 +248,7 @@ func (r *replicasRun) produce(n *node) {
 	for i := range batch {
 		m := &batch[i]
 		m.Topic, m.Incarnation = spec.Name, r.incarnation()
-		m.Payload = fmt.Append(nil, first+i, " ", strings.Repeat("x", r.w.Choose(r.plan.Size)))
+		m.Payload = fmt.Appendf(nil, "m%09d %s", first+i, strings.Repeat("x", r.w.Choose(r.plan.Size)))
 		switch r.w.Choose(3) {
 		case 1:
 			m.Key = fmt.Append(nil, r.w.Choose(5))
@@ -247,9 +278,9 @@ func (r *replicasRun) produce(n *node) {
 	}
 }
 
-func (r *replicasRun) report(violation error) {
-	if violation != nil {
-		r.w.Fail(violation)
+func (r *replicasRun) report(err error) {
+	if err != nil {
+		r.w.Fail(err)
 	}
 }
 
@@ -262,8 +293,7 @@ func (r *replicasRun) consume(spec engine.TopicSpec) bool {
 	_, err := r.try(r.anyNode(), "consume", func(b *broker.Node) (err error) {
 		got, err = b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
-			id := -1
-			_, _ = fmt.Sscan(string(d.Payload), &id) // the judge rejects -1
+			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
 			r.w.Logf("client: got message %d at %s/%d/%d", id, d.Topic, d.Partition, d.Offset)
 			r.report(r.judge.Delivered(id, d))
 			ids = append(ids, id)
@@ -351,6 +381,35 @@ func (r *replicasRun) loseLeader() {
 	}
 	r.awaitComplete()
 	r.drain()
+}
+
+// expire occasionally lets all records pass their retention, so that the last fill finds none.
+func (r *replicasRun) expire() {
+	if r.has(retention) && r.w.Chance(1, 12) {
+		r.expired = true
+		r.e.Sleep(70 * time.Minute)
+		r.check.Goal("replicated records expired")
+	}
+}
+
+// replay reads every record that was delivered again, from whichever replica leads now.
+func (r *replicasRun) replay() {
+	mayBeGone := r.expired || r.uses(deletingAcked)
+	for _, was := range r.judge.Seen() {
+		r.await("REP-05", "a record cannot be read", drainLimit, func() string {
+			_, err := r.try(r.anyNode(), "replay", func(b *broker.Node) error {
+				d, err := b.Replay(was.Topic, was.Partition, was.Offset)
+				if err == nil {
+					r.report(r.judge.Replayed(was, d))
+				}
+				return err
+			})
+			if err == nil || mayBeGone && errors.Is(err, engine.ErrOffsetGone) {
+				return ""
+			}
+			return fmt.Sprintf("offset %d of %s/%d: %v", was.Offset, was.Topic, was.Partition, err)
+		})
+	}
 }
 
 // leader returns the node that leads a group in the highest term, or nil.
