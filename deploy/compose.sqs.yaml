@@ -1,9 +1,13 @@
 # Adds the SQS API to compose.yaml, on the ports 9324, 9325 and 9326:
 #
 #   docker compose -f compose.yaml -f compose.sqs.yaml up -d
+#
+# With NARAD_SQS_REPLICAS=3 in the environment, new queues keep three copies of each message.
 services:
   narad-0:
-    environment: &environment {NARAD_SQS_ADDR: ":9324"}
+    environment: &environment
+      NARAD_SQS_ADDR: ":9324"
+      NARAD_SQS_REPLICAS: "${NARAD_SQS_REPLICAS:-1}"
     ports: ["127.0.0.1:9324:9324"]
   narad-1:
     environment: *environment

@@ -14,10 +14,14 @@ import (
 // prometheus.yml.
 func composeNodes(t *testing.T, more ...string) []container {
 	given := map[string]string{"NARAD_ADMIN_PASSWORD": adminPassword, "NARAD_CLUSTER_SECRET": clusterSecret}
-	texts := []string{os.Expand(shipped(t, "compose.yaml", "172.29.42.2", "127.0.0.1"), func(variable string) string {
+	interpolate := func(variable string) string {
+		if _, fallback, found := strings.Cut(variable, ":-"); found {
+			return fallback
+		}
 		name, _, _ := strings.Cut(variable, ":?")
 		return given[name]
-	})}
+	}
+	texts := []string{shipped(t, "compose.yaml", "172.29.42.2", "127.0.0.1")}
 	for _, name := range more {
 		texts = append(texts, shipped(t, name))
 	}
@@ -30,7 +34,7 @@ func composeNodes(t *testing.T, more ...string) []container {
 				Environment map[string]string
 			}
 		}
-		require.NoError(t, yaml.Unmarshal([]byte(text), &file))
+		require.NoError(t, yaml.Unmarshal([]byte(os.Expand(text, interpolate)), &file))
 		for i := range nodes {
 			n := &nodes[i]
 			n.args = append(n.args, file.Services[n.host].Command...)

@@ -17,6 +17,9 @@ func TestChartSQS(t *testing.T) {
 	off, err := template("narad", minimal)
 	require.NoError(t, err)
 	require.NotContains(t, off, "9324")
+	replicated, err := template("narad", minimal+",sqs.enabled=true,sqs.queueReplicas=3")
+	require.NoError(t, err)
+	require.Contains(t, replicated, `{name: NARAD_SQS_REPLICAS, value: "3"}`)
 
 	r := render(t, "narad", minimal+",sqs.enabled=true,sqs.publicURL=https://sqs.example")
 	target := r["Service/narad"].at("spec.ports").find(object{"sqs"}).at("targetPort")

@@ -57,6 +57,7 @@ func (h HTTP) Scheme() string {
 type SQS struct {
 	Addr      string // host:port; empty: none
 	PublicURL string // scheme and host of queue URLs; empty: those of each request
+	Replicas  int    // copies of each message in a new queue: 1 or 3
 }
 
 // Cluster configures this node and its peers.

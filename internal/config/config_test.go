@@ -47,6 +47,7 @@ func TestDefaults(t *testing.T) {
 			Addr: ":7942", ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute, ShutdownGrace: 10 * time.Second,
 			MaxConsumeWait: 10 * time.Second, MaxHeaderBytes: 65536, MaxConnections: 4096, Direct: true, MaxConsumes: 1024, MaxBatchBytes: 268435456,
 		},
+		SQS:     SQS{Replicas: 1},
 		Cluster: Cluster{NodeID: "node-1", Addr: ":7943", SnapshotThreshold: 8192, SnapshotInterval: 2 * time.Minute, TrailingLogs: 10240, MoveRate: 32 << 20},
 		Storage: Storage{
 			DataDir: "data", Codec: "none", CompressionLevel: "fastest", IdleEviction: 30 * time.Minute, ColdWalk: 5 * time.Minute,
@@ -110,7 +111,9 @@ func TestEveryKey(t *testing.T) {
 	other["remotes.allow_addresses"] = "10.0.0.0/8,::1"
 	other["cluster.advertise_addr"] = "h:5"
 	other["sqs.addr"], other["sqs.public_url"] = ":9324", "https://sqs.example"
+	other["sqs.replicas"] = "3"
 	needed := map[string]string{"NARAD_CLUSTER_SECRET": "secret", "cluster.advertise_addr": "h:4"}
+	needed["cluster.peers"] = "a@h:1,b@h:2,d@h:3"
 	for _, name := range []string{"cert", "key", "ca"} {
 		key := "security.cluster_tls_" + name + "_file"
 		needed[key], other[key] = "a.pem", "b.pem"

@@ -65,6 +65,18 @@ func number[T integer](
 	}
 }
 
+// oneOf is an integer setting with two allowed values.
+func oneOf(key, env string, field func(*Config) *int, initial, other int) setting {
+	s := number(key, env, field, initial, min(initial, other), max(initial, other), "")
+	s.allowed = fmt.Sprintf("%d or %d", initial, other)
+	store := s.set
+	s.set = func(c *Config, text string) bool {
+		n, _ := strconv.Atoi(text)
+		return (n == initial || n == other) && store(c, text)
+	}
+	return s
+}
+
 // inRange reports whether n is in [lo, hi], or is 0 and zero gives that a meaning.
 func inRange[T integer](n, lo, hi T, zero string) bool {
 	if n == 0 && zero != "" {

@@ -46,6 +46,9 @@ func (l *loader) rules() {
 		l.conflict("http.metrics_users", "it must be empty if http.metrics_unauthenticated or "+
 			"http.metrics_addr serves /metrics without credentials")
 	}
+	if c.SQS.Replicas > 1 && len(c.Cluster.Peers) == 0 {
+		l.conflict("sqs.replicas", "it must be 1 on a single node; three copies need cluster.peers")
+	}
 	l.addresses()
 
 	if !c.Security.Enabled && !Loopback(c.HTTP.Addr) {

@@ -105,6 +105,9 @@ var settings = []setting{
 	text("sqs.public_url", "NARAD_SQS_PUBLIC_URL", func(c *Config) *string { return &c.SQS.PublicURL },
 		"", "http://host[:port] or https://host[:port]; empty to use each request's", isOriginOrEmpty).
 		means("The start of queue URLs. Set it behind a proxy that terminates TLS."),
+	oneOf("sqs.replicas", "NARAD_SQS_REPLICAS", func(c *Config) *int { return &c.SQS.Replicas }, 1, 3).
+		means("Number of copies of each message in the queues that this node creates. " +
+			"Existing queues keep theirs."),
 
 	text("cluster.node_id", "NARAD_NODE_ID", func(c *Config) *string { return &c.Cluster.NodeID },
 		"", "1 to 255 characters of A-Z a-z 0-9 . _ -", isNodeID).

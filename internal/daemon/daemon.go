@@ -531,6 +531,7 @@ func (n *daemon) sqsOptions() sqs.Options {
 		NoDirect:     !h.Direct,
 		AllowedHosts: n.config.OwnHosts(),
 		PublicURL:    n.config.SQS.PublicURL,
+		Replicas:     n.config.SQS.Replicas,
 	}
 }
 

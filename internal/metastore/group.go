@@ -27,6 +27,8 @@ const (
 var (
 	// ErrReplication means that a change is impossible for a replicated topic, or in this cluster.
 	ErrReplication = errors.New("cannot replicate")
+	// ErrTooFewNodes is the ErrReplication of a cluster that cannot found its groups yet.
+	ErrTooFewNodes = fmt.Errorf("%w: too few nodes", ErrReplication)
 	// ErrGroupChanged means that a group is not in the revision that the change expected.
 	ErrGroupChanged = errors.New("the replication group has changed")
 )
@@ -198,8 +200,8 @@ func (s *State) assignToGroups(e *entry) error {
 func (s *State) foundGroups() error {
 	members := s.receivers()
 	if len(members) < ReplicationFactor {
-		return fmt.Errorf("%w: %d replicas need as many live nodes, but there are %d; add nodes",
-			ErrReplication, ReplicationFactor, max(len(members), 1))
+		return fmt.Errorf("%w: %d replicas need as many live nodes, not %d; start or add nodes",
+			ErrTooFewNodes, ReplicationFactor, max(len(members), 1))
 	}
 	for i := range Groups {
 		g := &Group{Number: i + 1, Revision: 1, Converging: true}

@@ -1,6 +1,8 @@
 package sqs
 
 import (
+	"os/exec"
+	"strconv"
 	"testing"
 	"time"
 
@@ -15,6 +17,15 @@ import (
 
 func TestMain(m *testing.M) { testcluster.Main(m) }
 
+func clientOf(t *testing.T, n *testcluster.Node) *sdk.Client {
+	_, err := n.Process().Serving() // the log has named the listeners by then
+	require.NoError(t, err)
+	c := newClient(n.Process().Listener("sqs"), key{"any", "any"})
+	return sdk.New(c.Options(), func(o *sdk.Options) {
+		o.Retryer = retry.AddWithMaxAttempts(retry.NewStandard(), 10) // an election may intervene
+	})
+}
+
 // Each step goes to another node than the one before. (SQS-06)
 func TestCluster(t *testing.T) {
 	testsize.Require(t, testsize.Long) // builds the binary
@@ -28,12 +39,7 @@ func TestCluster(t *testing.T) {
 
 	var clients []*sdk.Client
 	for _, n := range cluster.Nodes {
-		_, err := n.Process().Serving() // the log has named the listeners by then
-		require.NoError(t, err)
-		c := newClient(n.Process().Listener("sqs"), key{"any", "any"})
-		clients = append(clients, sdk.New(c.Options(), func(o *sdk.Options) {
-			o.Retryer = retry.AddWithMaxAttempts(retry.NewStandard(), 10) // an election may intervene
-		}))
+		clients = append(clients, clientOf(t, n))
 	}
 	turn := 0
 	next := func() *sdk.Client {
@@ -82,4 +88,100 @@ func TestCluster(t *testing.T) {
 	for _, n := range cluster.Nodes {
 		require.NoError(t, n.Stop())
 	}
+}
+
+// Messages go through a queue, its dead-letter queue and back. A node loses its disk at each stage,
+// so none of the first copies is left. A failover may repeat a message. (SQS-15)
+func TestReplicatedQueues(t *testing.T) {
+	testsize.Require(t, testsize.Long) // builds the binary
+	binary, err := testcluster.Binary()
+	require.NoError(t, err)
+	cluster, err := testcluster.Launch(testcluster.Config{
+		Binary: binary, Dir: t.TempDir(), Nodes: 3,
+		Env: []string{
+			"NARAD_SQS_ADDR=127.0.0.1:0", "NARAD_SQS_REPLICAS=3",
+			"NARAD_CLUSTER_EXPERIMENTAL_REPLICAS=true",
+		},
+	})
+	require.NoError(t, err)
+	defer cluster.Close()
+	nodes, ctx, q, dead := cluster.Nodes, t.Context(), new("q"), new("dead")
+
+	until := func(what string, done func() bool) {
+		t.Helper()
+		for end := time.Now().Add(3 * testTimeout); !done(); time.Sleep(50 * time.Millisecond) {
+			require.True(t, time.Now().Before(end), "timed out waiting for %s", what)
+		}
+	}
+	succeeds := func(args ...string) func() bool {
+		return func() bool {
+			return exec.Command(binary, append(args, "--server", nodes[0].URL())...).Run() == nil
+		}
+	}
+	destroy := func(n *testcluster.Node) {
+		until("three copies", succeeds("cluster", "status"))
+		require.NoError(t, n.Kill())
+		require.NoError(t, n.Wipe())
+	}
+	c := clientOf(t, nodes[0])
+	create := func(name *string, target string) error {
+		_, err := c.CreateQueue(ctx, &sdk.CreateQueueInput{
+			QueueName: name, Attributes: map[string]string{"RedrivePolicy": target, "VisibilityTimeout": "1"},
+		})
+		return err
+	}
+	receive := func() []types.Message {
+		out, err := c.ReceiveMessage(ctx, &sdk.ReceiveMessageInput{QueueUrl: q, MaxNumberOfMessages: 10})
+		if err != nil {
+			return nil
+		}
+		return out.Messages
+	}
+
+	until("a queue with one copy", func() bool {
+		succeeds("topic", "add", "single", "--durable-leases")()
+		return succeeds("topic", "info", "single")()
+	})
+	require.NoError(t, create(dead, ""))
+	err = create(q, policy("single"))
+	requireCode(t, "InvalidParameterValue", err)
+	require.ErrorContains(t, err, "single has one copy")
+	require.NoError(t, create(q, policy("dead")))
+	const messages = 7
+	for i := range messages {
+		_, err = c.SendMessage(ctx, &sdk.SendMessageInput{QueueUrl: q, MessageBody: new(strconv.Itoa(i))})
+		require.NoError(t, err)
+	}
+
+	destroy(nodes[0])
+	c = clientOf(t, nodes[1])
+	until("the dead letters", func() bool {
+		receive()
+		out, err := c.GetQueueAttributes(ctx, &sdk.GetQueueAttributesInput{
+			QueueUrl: dead, AttributeNames: []types.QueueAttributeName{"All"},
+		})
+		if err != nil {
+			return false
+		}
+		visible, _ := strconv.Atoi(out.Attributes[countNames[0]])
+		return visible >= messages
+	})
+	require.NoError(t, testcluster.StartAll(nodes[0]))
+	destroy(nodes[1])
+	require.NoError(t, testcluster.StartAll(nodes[1]))
+	destroy(nodes[2])
+
+	c = clientOf(t, nodes[0])
+	deleted := map[string]bool{}
+	until("the redriven messages", func() bool {
+		// This fails while a task is running. Another one is needed if a receive times out.
+		_, _ = c.StartMessageMoveTask(ctx, &sdk.StartMessageMoveTaskInput{SourceArn: new(arn("dead"))})
+		for _, m := range receive() {
+			_, err := c.DeleteMessage(ctx, &sdk.DeleteMessageInput{QueueUrl: q, ReceiptHandle: m.ReceiptHandle})
+			if err == nil {
+				deleted[*m.Body] = true
+			}
+		}
+		return len(deleted) == messages
+	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/broker"
+	"narad/internal/metastore"
 	"narad/server/httpfront"
 )
 
@@ -164,6 +165,8 @@ func (x *exchange) explain(err error) *apiError {
 			"Only one active task is allowed for each source queue arn at a given time."
 	case errors.Is(err, broker.ErrNoSuchTask):
 		e.text = "Task does not exist."
+	case errors.Is(err, metastore.ErrTooFewNodes): // not the client's fault, and the nodes may return
+		e.fault = unavailable
 	case e.fault == noSuchQueue && x.queueExists(): // a purge, or an owner whose replica lags
 		e.fault = unavailable
 		e.text = errQueueChanged.Text

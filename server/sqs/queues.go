@@ -79,6 +79,7 @@ func (x *exchange) create(attributes map[string]string) (t metastore.Topic, err 
 		Properties:      patch.Properties.Set,
 		Tags:            x.q.tags,
 	}
+	spec.Replicas = x.s.opts.Replicas
 	err = x.change(func() error {
 		t, err = x.call.CreateTopic(broker.NewTopic{Spec: spec})
 		return err

@@ -36,6 +36,8 @@ type Options struct {
 	AllowedHosts []string
 	// PublicURL is the scheme and host of queue URLs. By default each request supplies them.
 	PublicURL string
+	// Replicas is the number of copies of each message in a new queue: 1, the default, or 3.
+	Replicas int
 }
 
 // Server is an [http.Handler] that serves a broker's queues. It is safe for concurrent use.

@@ -32,6 +32,8 @@ sqs:
   enabled: false
   # The scheme and host of queue URLs. Set it behind a proxy that ends TLS.
   publicURL: ""
+  # The number of copies of each message in a new queue: 1 or 3. Existing queues keep theirs.
+  queueReplicas: 1
 
 # The configuration file; deploy/narad.json lists every key. The chart sets the node ID, the
 # addresses, the peers and the data directory itself.

@@ -78,6 +78,7 @@ spec:
             {{- end }}
             {{- if .Values.sqs.enabled }}
             - {name: NARAD_SQS_ADDR, value: ":9324"}
+            - {name: NARAD_SQS_REPLICAS, value: {{ quote .Values.sqs.queueReplicas }}}
             {{- with .Values.sqs.publicURL }}
             - {name: NARAD_SQS_PUBLIC_URL, value: {{ quote . }}}
             {{- end }}
