@@ -264,6 +264,8 @@ func TestConflictingKeys(t *testing.T) {
 	for _, c := range []struct{ text, wantMsg string }{
 		{`{"http":{"write_timeout":"10s"}}`, "http.write_timeout is 10s (from the file narad.json, line 1): it must be more than http.max_consume_wait, which is 10s (from the default)"},
 		{`{"http":{"max_consume_wait":"0s","shutdown_grace":"30s"}}`, "http.write_timeout is 30s (from the default): it must be more than http.max_consume_wait, which is 30s"},
+		{`{"sqs":{"replicas":3}}`, "it must be 1 on a single node"},
+		{`{"sqs":{"replicas":2}}`, "it must be 1 or 3"},
 		{`{"http":{"shutdown_grace":"9s"}}`, "it must be at least http.max_consume_wait"},
 		{`{"topic":{"default_partitions":9,"max_partitions":8}}`, "at most topic.max_partitions, which is 8"},
 		{`{"http":{"addr":":7943"}}`, "cluster.addr is :7943 (from the default): it must differ from http.addr"},
