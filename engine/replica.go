@@ -242,6 +242,21 @@ func (r *replica) damaged(cause error) error {
 	return err
 }
 
+// reportRefusal tells the groups that this node's copies of a refused topic are unusable. It would
+// otherwise lead partitions that it cannot serve, and count as one of their three copies.
+func (t *topic) reportRefusal(placement metastore.Placement) {
+	e := t.engine
+	cause, log := t.whyRefused(), e.replicas.log.Load()
+	if cause == nil || log == nil {
+		return
+	}
+	for _, a := range placement.All() {
+		if a.Replicated() && a.HeldBy(e.opts.Cluster.Volume()) {
+			(*log).Repair(a.Group, cause)
+		}
+	}
+}
+
 // open returns the log and the applied state, in any phase. It requires the fence.
 func (r *replica) open() (*segment.Log, *appliedState, error) {
 	if r.partial {

@@ -294,6 +294,18 @@ func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
 	})
 }
 
+func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.agree("t")
+		n := c.nodes[1]
+		n.call(func(e *core) { require.NoError(t, vfs.RemoveAll(e.root, topicdir.Path("t"))) })
+		n.m.CrashProcess()
+		n.up()
+		c.await("a request for a repair", func() bool { return n.repairs > 0 })
+	})
+}
+
 func TestDiscardedReplicaStartsOver(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t", Tracked: true})
