@@ -12,6 +12,7 @@ import (
 // add records a finding for n. At most maxFindings are kept per file, but the totals count all.
 func (x *inspector) add(n *Node, f Finding) {
 	f.File = n.file
+	x.allowForCopies(&f)
 	if f.Severity.rank() > n.Worst.rank() {
 		n.Worst = f.Severity
 	}

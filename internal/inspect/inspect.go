@@ -110,6 +110,9 @@ func (x *inspector) enter() (unlock func(), err error) {
 		x.clean = true
 		x.readMark(root)
 	}
+	if x.inGroups(".") {
+		x.mark.WALNext = 0 // it is the end of another log
+	}
 	if !x.o.Verify {
 		return unlock, root.Close()
 	}
@@ -203,7 +206,11 @@ func (x *inspector) directory(d vfs.Dir) (*Node, error) {
 		x.dataDirectory(d, n, entries)
 	case KindIngressDir:
 		x.loadTopics()
-		x.ingressDirectory(d, n, entries)
+		if x.inGroups(n.file) {
+			x.groupsDirectory(d, n, entries)
+		} else {
+			x.ingressDirectory(d, n, entries)
+		}
 	case KindMetastoreDir:
 		x.metastoreDirectory(d, n, entries)
 	case KindTopicsDir:
@@ -213,6 +220,7 @@ func (x *inspector) directory(d vfs.Dir) (*Node, error) {
 		x.loadTopics()
 		x.topicDirectory(d, n, entries)
 	case KindPartitionDir:
+		x.loadTopics()
 		x.partitionDirectory(d, n, entries, x.ownerAbove())
 	default:
 		return nil, fmt.Errorf("%s is not a Narad data, topic or partition directory", x.path)

@@ -44,6 +44,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 	for _, e := range entries {
 		c := x.child(n, e)
 		switch {
+		case e.Name == fillMarkName, e.Name == discardedName:
+			x.fillEntry(d, c)
 		case e.Dir:
 			x.orphan(d, c)
 		case c.Kind == KindLog:
@@ -247,7 +249,9 @@ func (x *inspector) partitionSummary(n *Node) {
 	} else {
 		n.Summary = offsets(p.Oldest, p.HighWatermark)
 	}
-	if p.Lost > 0 {
+	if p.Lost > 0 && x.inReplica(n.file) {
+		n.Summary += fmt.Sprintf(", %d missing from this copy", p.Lost)
+	} else if p.Lost > 0 {
 		n.Summary += fmt.Sprintf(", %d LOST", p.Lost)
 		if p.Consumer != nil {
 			n.Summary += fmt.Sprintf(" (%d unconsumed)", p.LostUnsettled)

@@ -93,6 +93,7 @@ const (
 	KindKeptDir      Kind = "kept_topic_directory"
 	KindPartitionDir Kind = "partition_directory"
 	KindIngressDir   Kind = "ingress_directory"
+	KindGroupsDir    Kind = "groups_directory"
 	KindMetastoreDir Kind = "metastore_directory"
 	KindWAL          Kind = "wal_segment"
 	KindCheckpoint   Kind = "wal_checkpoint"

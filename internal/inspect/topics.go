@@ -30,6 +30,10 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 			x.descend(d, c, x.metastoreDirectory)
 		case e.Dir && e.Name == raftName:
 			x.raftDirectory(d, c)
+		case e.Dir && e.Name == groupsName:
+			x.descend(d, c, x.groupsDirectory)
+		case e.Dir && e.Name == lostGroupsName:
+			x.lostGroupsDirectory(d, c)
 		case e.Dir && e.Name == topicdir.ListDir:
 			x.descend(d, c, x.listDirectory)
 		case !e.Dir && c.Kind == KindClean:
@@ -52,6 +56,7 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 		}
 	}
 
+	x.checkGroups(n, entries)
 	for _, name := range required(entries) {
 		if !has(entries, name) {
 			x.damage(n, -1, 0, "missing-directory",
@@ -195,11 +200,14 @@ func (x *inspector) topicsDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	n.Summary = plural(int64(served), "topic", "topics")
 	for _, name := range x.topicNames() {
 		if !has(entries, name) && len(x.expected(x.topics[name])) > 0 {
+			effect := "The broker refuses the topic, whose messages are all gone; " +
+				"other topics are unaffected."
+			advice := "Restore topics/" + name + " from a volume snapshot, or delete the topic."
+			if x.replicated(name) {
+				effect, advice = effectReplicatedTopic, adviceReplicatedTopic
+			}
 			x.damage(n, -1, 0, "topic-missing",
-				fmt.Sprintf("topic %s is in the metastore but has no directory", name),
-				"The broker refuses the topic, whose messages are all gone; "+
-					"other topics are unaffected.",
-				"Restore topics/"+name+" from a volume snapshot, or delete the topic.")
+				fmt.Sprintf("topic %s is in the metastore but has no directory", name), effect, advice)
 		}
 	}
 }
@@ -266,6 +274,8 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 				break
 			}
 			found++
+		case e.Dir && strings.HasSuffix(e.Name, "."+fillMarkName):
+			x.fillEntry(d, x.child(n, e))
 		case e.Dir && strings.Contains(e.Name, ".quarantine"):
 			c := x.child(n, e)
 			c.Kind = KindOther
@@ -286,12 +296,18 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	if t == nil {
 		return
 	}
+	if t.Replicated() {
+		n.Summary = "replicated " + n.Summary
+	}
 	for _, i := range x.expected(*t) {
 		if name := fmt.Sprintf("p%05d", i); !has(entries, name) {
+			effect := "All its messages are gone, and new messages for it cannot be dispatched."
+			advice := "Restore " + name + " from a volume snapshot."
+			if t.Replicated() {
+				effect, advice = effectReplica, adviceReplica
+			}
 			x.damage(n, -1, 0, "partition-missing",
-				fmt.Sprintf("partition %d has no directory", i),
-				"All its messages are gone, and new messages for it cannot be dispatched.",
-				"Restore "+name+" from a volume snapshot.")
+				fmt.Sprintf("partition %d has no directory", i), effect, advice)
 		}
 	}
 }

@@ -30,6 +30,7 @@ type walScan struct {
 	seg    *WALSegment
 	sealed bool   // another segment follows
 	deep   bool   // verify and decode each frame, not just its header
+	opaque bool   // the payloads are not messages
 	end    uint64 // first record of the next segment, if sealed
 	point  uint64 // the checkpoint: records below it are dispatched
 	ingest *ingest
@@ -58,6 +59,7 @@ type ingest struct {
 // run reads the file and reports its findings. It also counts intact frames after damage.
 func (w *walScan) run() {
 	w.seg.Sealed = w.sealed
+	w.opaque = w.x.inGroups(w.n.file)
 	w.seq = w.seg.First
 	w.budget = searchBudget + w.s.size
 	if err := w.scan(); err != nil {
@@ -153,7 +155,9 @@ func (w *walScan) frame() (ok bool, cause, err error) {
 		if cause != nil {
 			return false, cause, nil
 		}
-		w.record(payload)
+		if !w.opaque {
+			w.record(payload)
+		}
 	}
 	w.seg.Records++
 	w.seq++
