@@ -15,6 +15,7 @@ import (
 	"narad/internal/inspect"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
+	"narad/internal/metastore/raft"
 	"narad/internal/topicdir"
 )
 
@@ -87,6 +88,9 @@ func (r *ledgerRepair) run(dataDir string) error {
 		return err
 	}
 
+	if err := r.checkCopies(dataDir); err != nil {
+		return err
+	}
 	if err := r.check(dir, base.Incarnation(id)); err != nil {
 		return err
 	}
@@ -99,6 +103,18 @@ func (r *ledgerRepair) run(dataDir string) error {
 	}
 	return r.print("The ledger is quarantined as %s/ledger*%s. Start the node now.\n", path,
 		ledger.QuarantineSuffix)
+}
+
+// checkCopies refuses a replicated partition, whose node takes a missing ledger for damage.
+func (r *ledgerRepair) checkCopies(dataDir string) error {
+	topics, _, _, _ := raft.Read(dataDir) // the repair itself needs no metastore
+	for _, t := range topics {
+		if t.Name == r.topic && t.Replicated() {
+			return errors.New("the topic is replicated, so nothing was changed: start the node, " +
+				"which replaces a damaged ledger from another copy without undoing acks")
+		}
+	}
+	return nil
 }
 
 // check returns nil if the ledger in dir should be replaced: it is damaged, or --force is set.

@@ -33,6 +33,20 @@ type Summary struct {
 	configuration configuration
 }
 
+// Replicated reports whether any topic is replicated.
+func (s Summary) Replicated() bool {
+	return slices.ContainsFunc(s.state.TopicNames(), func(name string) bool {
+		t, _ := s.state.Topic(name)
+		return t.Replicated()
+	})
+}
+
+// CheckReplicas returns the error of [Recover] for a node that lacks some replicated partitions.
+func (s Summary) CheckReplicas() error {
+	_, err := s.state.Refounded(s.Node, "", 0)
+	return err
+}
+
 // Describe returns the metadata that [Recover] would keep. It changes nothing. The node must be
 // stopped.
 func Describe(dataDir string) (Summary, error) {
