@@ -141,7 +141,20 @@ type PartitionStats struct {
 	PinnedBytes int64  `json:"pinned_bytes,omitempty"`
 	PinnedBy    string `json:"pinned_by,omitempty"`
 	PinnedNode  string `json:"pinned_node,omitempty"`
-	*Backlog           // nil if unknown
+	// Replication is nil unless the topic is replicated. Owner is then the leader of its copies.
+	Replication *Replication `json:"replication,omitempty"`
+	*Backlog                 // nil if unknown
+}
+
+// Replication describes the copies of a replicated partition. Missing and Lag are known only if the
+// partition's Status is "ok".
+type Replication struct {
+	Group   int      `json:"group"`             // shared with other partitions
+	Nodes   []string `json:"nodes"`             // those that should have a copy
+	Missing []string `json:"missing,omitempty"` // those whose copies are absent or not current
+	// Lag is the number of entries in the group's log that the slowest copy lacks. An entry holds
+	// a batch of messages or of acks.
+	Lag int64 `json:"lag,omitempty"`
 }
 
 // Backlog counts a partition's unacked messages.

@@ -41,7 +41,22 @@ groups:
         expr: 'min by (node) (narad_member_alive) == 0'
         for: 2m
         labels: {severity: page}
-        annotations: {summary: 'Start the node (docs/operations/cluster.md#when-nodes-fail). Messages in its partitions are unavailable until it returns. New messages go to other nodes.'}
+        annotations: {summary: 'Start the node (docs/operations/cluster.md#when-nodes-fail). Its unreplicated messages are unavailable until it returns. New messages go to other nodes.'}
+      - alert: Replicated partitions have no leader
+        expr: 'count(max by (group) (narad_replication_has_leader) == 0) > 0'
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: 'Start their nodes (docs/operations/cluster.md#replicated-partitions-have-no-leader); each needs two of its three. Until then its produces get 503 and it delivers nothing.'}
+      - alert: Replicated partitions lack a copy
+        expr: 'max(narad_replication_missing_copies) > 0'
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: 'Start or replace the node (docs/operations/cluster.md#replicated-partitions-lack-a-copy) that `narad cluster status` names. Messages keep flowing, but another failure would stop them.'}
+      - alert: A node cannot keep its copies
+        expr: 'max by (instance) (narad_replication_copy_failing) == 1'
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: 'Free space or repair the disk (docs/operations/cluster.md#a-node-cannot-keep-its-copies). `narad cluster status` gives the cause. The other two copies keep serving.'}
       - alert: The leader is missing most heartbeats
         expr: 'narad_dead_marking_refused == 1'
         for: 1m

@@ -57,10 +57,12 @@ type partitionBody struct {
 	// Spilled counts accepted messages spilled while the partition is unavailable.
 	Spilled int64 `json:"parked_messages,omitempty"`
 	// PinnedBytes estimates the acked messages that a topic with delete_acked still stores.
-	PinnedBytes  int64  `json:"pinned_bytes,omitempty"`
-	PinnedBy     string `json:"pinned_by,omitempty"`
-	PinnedNode   string `json:"pinned_node,omitempty"`
-	*backlogBody        // nil if unknown
+	PinnedBytes int64  `json:"pinned_bytes,omitempty"`
+	PinnedBy    string `json:"pinned_by,omitempty"`
+	PinnedNode  string `json:"pinned_node,omitempty"`
+	// Replication is nil unless the topic is replicated.
+	Replication  *cluster.Replication `json:"replication,omitempty"`
+	*backlogBody                      // nil if unknown
 }
 
 // backlogBody shows how much work consumers have left in a partition.
@@ -163,6 +165,7 @@ func (s *Server) partitionBodyOf(p *cluster.PartitionStats) partitionBody {
 		PinnedBytes:     p.PinnedBytes,
 		PinnedBy:        string(p.Pin.By),
 		PinnedNode:      p.Pin.Node,
+		Replication:     p.Replication,
 	}
 	switch {
 	case p.Missing != "":

@@ -958,6 +958,16 @@ components:
         pinned_bytes: {type: integer, format: int64, description: "With delete_acked, about how much of size_bytes is acked messages."}
         pinned_by: {type: string, enum: [pending, unacked, child, move, dedup, ingress, parent, node, quorum, error], description: Why those are still stored.}
         pinned_node: {type: string, description: The other node that pinned_by refers to.}
+        replication: {$ref: "#/components/schemas/Replication"}
+    Replication:
+      type: object
+      description: The copies of a partition of a replicated topic. Its owner_node is their leader.
+      required: [group, nodes]
+      properties:
+        group: {type: integer, description: The replication group that the partition belongs to.}
+        nodes: {type: array, items: {type: string}, description: The nodes that should have a copy.}
+        missing: {type: array, items: {type: string}, description: Those whose copies are absent or not current. Unknown unless the status is ok.}
+        lag: {type: integer, format: int64, description: The entries of the group's log that the slowest copy lacks.}
     SchemaHistory:
       type: object
       required: [topic, version, versions]

@@ -77,7 +77,7 @@ func (t backlogTable) row(first any, b *backlog, rest ...any) {
 	t.table.row(append(cells, rest...)...)
 }
 
-// noteOn explains why a topic has a backlog, or returns "" if the reason is unknown.
+// noteOn explains why a topic has a backlog, and which copies it lacks. It may return "".
 func noteOn(t client.Topic) string {
 	if t.DeliveryPaused {
 		expiring := func(p client.PartitionStats) bool { return p.PausedExpiring }
@@ -99,6 +99,15 @@ func noteOn(t client.Topic) string {
 	}
 	if all.Idle() {
 		notes = append(notes, health.NoConsumers)
+	}
+	var missing []string
+	for _, p := range t.PartitionStats {
+		if p.Replication != nil {
+			missing = append(missing, p.Replication.Missing...)
+		}
+	}
+	if len(missing) > 0 {
+		notes = append(notes, health.MissingCopies(missing))
 	}
 	return strings.Join(notes, "; ")
 }
@@ -125,7 +134,7 @@ func whyBlocked(t client.Topic, p client.PartitionStats) string {
 	})
 }
 
-// partitionState returns "ok", "blocked" or "unavailable", with the reason.
+// partitionState returns "ok", "degraded", "blocked" or "unavailable", with the reason.
 func partitionState(t client.Topic, p client.PartitionStats) string {
 	switch why := whyBlocked(t, p); {
 	case p.Spilled > 0:
@@ -137,6 +146,8 @@ func partitionState(t client.Topic, p client.PartitionStats) string {
 		return "unavailable"
 	case why != "":
 		return "blocked: " + why
+	case p.Replication != nil && len(p.Replication.Missing) > 0:
+		return "degraded: " + health.MissingCopies(p.Replication.Missing)
 	}
 	return "ok"
 }

@@ -17,7 +17,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Args:  noArgs,
 		Long: `Check the health of every node. The cluster is healthy if it has a leader, no move or remote
 child is stuck, and every member is a ready voter that has disk space, can store messages and acks,
-serves all its partitions and can reach every other member. Otherwise the exit status is 1.`,
+serves all its partitions and can reach every other member. Every replicated partition must have a
+leader and three current copies. Otherwise the exit status is 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list health.Cluster
 			if _, err := a.getCluster(cmd.Context(), membersPath, true, &list); err != nil {

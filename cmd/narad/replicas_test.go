@@ -29,6 +29,7 @@ func newReplicated(t *testing.T, nodes int) *processes {
 		return unless(err == nil, r)
 	})
 	c.command(c.Nodes[0], "cluster status", exitOK, "Replication groups: n")
+	c.command(c.Nodes[0], "topic ls", exitOK, "REPLICAS")
 	return c
 }
 
@@ -47,7 +48,8 @@ func TestReplicasSurviveLostDisks(t *testing.T) {
 		c.produce(victim, "orders", sixPartitions...)
 		c.destroy(victim)
 		c.produce(survivor, "orders", sixPartitions...)
-		c.command(survivor, "cluster status", exitFailed, "lack a current copy on "+victim.ID)
+		c.command(survivor, "cluster status", exitFailed, "have no current copy on "+victim.ID)
+		c.command(survivor, "topic info orders", exitOK, "degraded: no current copy on "+victim.ID)
 		if i == len(c.Nodes)-1 {
 			c.drain(survivor, "orders")
 		}
@@ -97,8 +99,16 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
 	c.destroy(c.Nodes[1])
 	require.NoError(t, survivor.Kill())
-	r := narad("", "cluster", "recover", "--force", "--data-dir", filepath.Join(survivor.Dir, testcluster.DataDir))
+	dataDir := filepath.Join(survivor.Dir, testcluster.DataDir)
+	r := narad("", "inspect", "--verify", dataDir)
 	require.Equal(t, exitOK, r.status, r)
+	require.Contains(t, r.stdout, "Raft log of the replicated topics")
+	require.NotContains(t, r.stdout, "unknown")
+	r = narad("", "repair-ledger", "orders", "0", "--force", "--data-dir", dataDir)
+	require.Contains(t, r.stderr, "the topic is replicated")
+	r = narad("", "cluster", "recover", "--force", "--data-dir", dataDir)
+	require.Equal(t, exitOK, r.status, r)
+	require.Contains(t, r.stdout, "Replicated topics continue from this node's copies")
 	c.start(survivor)
 	c.start(c.Nodes[1:]...)
 	c.healthy(survivor)

@@ -278,12 +278,19 @@ func (a *app) topicListCommand() *cobra.Command {
 
 func (a *app) printTopics(topics []client.Topic) error {
 	columns := []string{"TOPIC", "PARTS", "RETENTION", "VISIBILITY"}
+	replicated := slices.ContainsFunc(topics, func(t client.Topic) bool { return t.Replicas > 1 })
+	if replicated {
+		columns = append(columns, "REPLICAS")
+	}
 	if slices.ContainsFunc(topics, func(t client.Topic) bool { return t.DeliveryPaused }) {
 		columns = append(columns, "NOTE")
 	}
 	w := a.table(columns...)
 	for _, t := range topics {
 		row := []any{t.Name, t.Partitions, retentionText(t.RetentionMs), millisText(t.VisibilityMs)}
+		if replicated {
+			row = append(row, max(t.Replicas, 1))
+		}
 		if t.DeliveryPaused {
 			row = append(row, "paused")
 		}
@@ -417,16 +424,41 @@ func addPinnedRows(w table, t client.Topic) {
 }
 
 func (a *app) printPartitions(t client.Topic) error {
-	w := a.backlogTable(t.Tracked, "PARTITION", "OFFSETS", "SIZE", "OWNER", "STATUS")
+	holders := []string{"OWNER"}
+	if t.Replicas > 1 {
+		holders = []string{"GROUP", "LEADER", "COPIES", "LAG"}
+	}
+	columns := slices.Concat([]string{"OFFSETS", "SIZE"}, holders, []string{"STATUS"})
+	w := a.backlogTable(t.Tracked, "PARTITION", columns...)
 	for _, p := range t.PartitionStats {
-		if p.Status != "ok" {
-			w.row(p.Index, nil, "-", "-", p.Owner, partitionState(t, p))
-			continue
+		var b *backlog
+		cells := []any{"-", "-"}
+		if p.Status == "ok" {
+			b, cells = new(backlogIn(p)), []any{offsetsText(p), sizeText(p.Size)}
 		}
-		w.row(p.Index, new(backlogIn(p)), offsetsText(p), sizeText(p.Size), p.Owner,
-			partitionState(t, p))
+		if t.Replicas > 1 {
+			cells = append(cells, replicationCells(p)...)
+		} else {
+			cells = append(cells, p.Owner)
+		}
+		w.row(p.Index, b, append(cells, partitionState(t, p))...)
 	}
 	return w.flush()
+}
+
+// replicationCells returns the columns GROUP, LEADER, COPIES and LAG.
+func replicationCells(p client.PartitionStats) []any {
+	r := p.Replication
+	switch {
+	case r == nil: // the topic has just been deleted
+		return []any{"-", p.Owner, "-", "-"}
+	case p.Status != "ok":
+		return []any{r.Group, p.Owner, "-", "-"}
+	}
+	current := slices.DeleteFunc(slices.Clone(r.Nodes), func(node string) bool {
+		return slices.Contains(r.Missing, node)
+	})
+	return []any{r.Group, p.Owner, strings.Join(current, ","), r.Lag}
 }
 
 // offsetsText formats the range of offsets that a partition stores, including its last one.

@@ -43,6 +43,19 @@ var alertCases = map[string]struct {
 		`narad_member_alive{instance="b",node="c"}`: lowered,
 		`narad_member_alive{instance="a",node="b"}`: "1x9",
 	}},
+	"Replicated partitions have no leader": {6, series{
+		`narad_replication_has_leader{instance="a",group="1"}`: lowered,
+		`narad_replication_has_leader{instance="a",group="2"}`: "0x9", // only this node is cut off
+		`narad_replication_has_leader{instance="b",group="2"}`: "1x9",
+	}},
+	"Replicated partitions lack a copy": {20, series{ // the leader changes meanwhile
+		`narad_replication_missing_copies{instance="a",group="1"}`: "0x4 1x4 stale",
+		`narad_replication_missing_copies{instance="b",group="1"}`: "_x10 1x20",
+	}},
+	"A node cannot keep its copies": {10, series{
+		`narad_replication_copy_failing{instance="a",group="1"}`: raised,
+		`narad_replication_copy_failing{instance="a",group="2"}`: raised,
+	}},
 	"The leader is missing most heartbeats": {6, series{`narad_dead_marking_refused`: raised}},
 	"A move is blocked":                     {15, series{`narad_moves_blocked{reason="source_dead"}`: raised}},
 	"A decommission is blocked":             {65, series{`narad_decommission_blocked{node="c",reason="no_leader"}`: raised}},

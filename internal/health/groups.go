@@ -12,9 +12,16 @@ import (
 const noLeader = `Replicated partitions have no leader. If two of their disks are lost, start those ` +
 	`nodes empty and run "narad cluster refound"`
 
-// groups returns the state of each replication group as its leader reports it. A group without a
+// MissingCopies returns the note on replicated partitions that lack the copies of these nodes,
+// which may repeat.
+func MissingCopies(nodes []string) string {
+	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
+	return "no current copy on " + strings.Join(nodes, " and ")
+}
+
+// Groups returns the state of each replication group as its leader reports it. A group without a
 // leader has only its number set.
-func (c Cluster) groups() (all []cluster.GroupStatus) {
+func (c Cluster) Groups() (all []cluster.GroupStatus) {
 	for _, m := range c.Members {
 		for i, g := range m.Report.Groups {
 			if i == len(all) {
@@ -31,7 +38,7 @@ func (c Cluster) groups() (all []cluster.GroupStatus) {
 // GroupLeaders says who leads the replication groups, or returns "" if none has a leader.
 func (c Cluster) GroupLeaders() string {
 	led := map[string][]int{}
-	for _, g := range c.groups() {
+	for _, g := range c.Groups() {
 		led[g.Leader] = append(led[g.Leader], g.Group)
 	}
 	var parts []string
@@ -50,35 +57,40 @@ func (c Cluster) GroupLeaders() string {
 // a sentence, because one node's fault affects many.
 func (c Cluster) groupProblems() (all Problems) {
 	var affected [][]int // the groups of each problem
-	add := func(group int, p Problem) {
+	var lags []uint64    // and their largest lag
+	add := func(g cluster.GroupStatus, p Problem) {
 		at := slices.Index(all, p)
 		if at < 0 {
 			at = len(all)
-			all, affected = append(all, p), append(affected, nil)
+			all, affected, lags = append(all, p), append(affected, nil), append(lags, 0)
 		}
-		affected[at] = append(affected[at], group)
+		affected[at] = append(affected[at], g.Group)
+		lags[at] = max(lags[at], g.Lag)
 	}
-	for _, g := range c.groups() {
+	for _, g := range c.Groups() {
 		switch {
 		case g.Leader == "":
-			add(g.Group, Problem{Severe: true, Text: noLeader})
+			add(g, Problem{Severe: true, Text: noLeader})
 		case len(g.Missing) > 0:
-			text := "Replicated partitions lack a current copy on " + strings.Join(g.Missing, " and ")
-			add(g.Group, Problem{Text: text})
+			add(g, Problem{Text: "Replicated partitions have " + MissingCopies(g.Missing)})
 		case !g.Complete:
-			add(g.Group, Problem{Text: "Replicated partitions are changing nodes"})
+			add(g, Problem{Text: "Replicated partitions are changing nodes"})
 		}
 	}
 	for _, m := range c.Members {
 		for _, g := range m.Report.Groups {
 			if g.Error != "" {
 				text := fmt.Sprintf("%s cannot keep its copy: %s", m.ID, g.Error)
-				add(g.Group, Problem{Severe: true, Node: m.ID, Text: text})
+				add(g, Problem{Severe: true, Node: m.ID, Text: text})
 			}
 		}
 	}
 	for i := range all {
-		all[i].Text += fmt.Sprintf(" (group %s).", numbers(affected[i]))
+		detail := "group " + numbers(affected[i])
+		if lags[i] > 0 {
+			detail += fmt.Sprintf("; lag up to %d", lags[i])
+		}
+		all[i].Text += " (" + detail + ")."
 	}
 	return all
 }

@@ -185,8 +185,12 @@ func (c Cluster) problemsOf(m Member) (all Problems) {
 	// Only the first of these is reported, because it may well be the cause of the others.
 	switch {
 	case m.StatusError != "":
-		all.Add(true, "%s is not responding; its messages are unavailable until it returns (%s).",
-			m.ID, m.StatusError)
+		messages := "messages"
+		if len(c.Groups()) > 0 {
+			messages = "unreplicated messages"
+		}
+		all.Add(true, "%s is not responding; its %s are unavailable until it returns (%s).",
+			m.ID, messages, m.StatusError)
 	case m.Status != "alive":
 		all.Add(true, "%s is responding, but its heartbeats are not reaching the leader.", m.ID)
 	case m.Draining && !m.Report.Faulty: // expected to be unready and lose its vote

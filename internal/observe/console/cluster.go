@@ -168,6 +168,8 @@ type clusterView struct {
 	views      []private.TopicView
 	samples    int
 	assignment func(topic string, partition int32) metastore.Assignment
+	state      *metastore.State      // nil on a single node
+	groups     []cluster.GroupStatus // as their leaders report them
 }
 
 // clusterView gathers the members' reports for one request.
@@ -198,10 +200,16 @@ func (c *Console) viewOfPeers(peers *Cluster) *clusterView {
 	view := &clusterView{
 		peers:   peers,
 		members: members,
+		state:   state,
 		assignment: func(topic string, partition int32) metastore.Assignment {
 			return state.Placement(topic).Of(partition)
 		},
 	}
+	var reports health.Cluster
+	for i := range members {
+		reports.Members = append(reports.Members, members[i].health())
+	}
+	view.groups = reports.Groups()
 	for _, m := range peers.Moves() {
 		view.moves = append(view.moves, moveStatus{
 			Topic:     m.Topic,

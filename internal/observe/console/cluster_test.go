@@ -101,3 +101,38 @@ func TestRounds(t *testing.T) {
 		require.Equal(t, reportWait, time.Since(began), "an old round is not shown")
 	})
 }
+
+func TestReplicatedTopic(t *testing.T) {
+	state := &metastore.State{}
+	apply := func(c metastore.Change) {
+		var err error
+		state, err = state.Apply(c)
+		require.NoError(t, err)
+	}
+	for _, id := range []string{"a", "b", "c"} {
+		apply(metastore.PutMember(metastore.Member{ID: id, Volume: id, Level: metastore.Level}))
+	}
+	store := metastore.NewReplica(func(plan metastore.Plan) error {
+		change, err := plan(state)
+		apply(change)
+		return err
+	})
+	store.Publish(state)
+	info := metastore.Topic{
+		Name: "t", ID: "0123456789abcdef", Partitions: 3, Replicas: 3,
+		VisibilityMs: 1000, MaxInFlight: 1, MaxAckedAhead: 1,
+	}
+	require.NoError(t, store.Create(info))
+
+	view := clusterView{
+		state:      state,
+		groups:     []cluster.GroupStatus{{Group: 1}, {Group: 2, Missing: []string{"c"}, Lag: 5}},
+		assignment: func(topic string, p int32) metastore.Assignment { return state.Placement(topic).Of(p) },
+	}
+	topic := view.topic(&info, "")
+	topic.explain()
+	require.Equal(t, health.Problems{{Text: "no current copy on c"}}, topic.Notes)
+	require.Equal(t,
+		&cluster.Replication{Group: 2, Nodes: []string{"a", "b", "c"}, Missing: []string{"c"}, Lag: 5},
+		topic.Parts[1].Replication)
+}

@@ -86,14 +86,16 @@ func (h *history) add(more history) {
 
 type (
 	topicStatus struct {
-		Name   string `json:"name"`
-		Paused bool   `json:"delivery_paused,omitzero"`
+		Name     string `json:"name"`
+		Paused   bool   `json:"delivery_paused,omitzero"`
+		Replicas int32  `json:"replicas,omitzero"`
 		figures
 		History history         `json:"history"`
 		Sources []string        `json:"dead_letter_sources,omitempty"` // those that the user may read
 		Notes   health.Problems `json:"notes,omitempty"`               // other than unavailable partitions
 
 		blocked []string // by partition: the limit that it has reached, if any
+		missing []string // the nodes that lack a current copy, once for each partition
 	}
 	topicDetail struct {
 		topicStatus
@@ -116,6 +118,8 @@ type (
 		Note   string `json:"note,omitempty"` // why it is unavailable or blocked
 		Owner  string `json:"owner,omitempty"`
 		Target string `json:"target,omitempty"` // of a move
+		// Replication is nil unless the topic is replicated. Owner is then the leader.
+		Replication *cluster.Replication `json:"replication,omitempty"`
 		// StaleS is the age of the figures if they are the last ones from an unresponsive owner. No
 		// sum includes those.
 		StaleS float64 `json:"stale_s,omitzero"`
@@ -126,6 +130,7 @@ type (
 func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 	t := &topicDetail{topicStatus: topicStatus{Name: info.Name}, Parts: []partitionStatus{}}
 	t.Paused = info.DeliveryPaused
+	t.Replicas = info.Replicas
 	t.blocked = make([]string, info.Partitions)
 
 	// Any member can have consumers, and can spill messages for any partition.
@@ -156,6 +161,10 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 		p.Owner = owner
 		p.Target = a.Target
 		p.Spilled = spilled[i]
+		if a.Replicated() {
+			p.Replication = c.replication(a)
+			t.missing = append(t.missing, p.Replication.Missing...)
+		}
 
 		if p.StaleS > 0 {
 			t.add(figures{Partitions: 1, Unavailable: 1, Spilled: p.Spilled})
@@ -168,6 +177,17 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 		t.Parts = append(t.Parts, p)
 	}
 	return t
+}
+
+// replication describes the copies of a replicated partition.
+func (c *clusterView) replication(a metastore.Assignment) *cluster.Replication {
+	r := cluster.ReplicationOf(c.state, a)
+	for _, g := range c.groups {
+		if g.Group == r.Group {
+			r.Missing, r.Lag = g.Missing, g.Lag
+		}
+	}
+	return r
 }
 
 // partition returns the owner's report. Ignoring the others counts a moving partition only once.
@@ -244,6 +264,9 @@ func (r readableTopics) describe(t *topicDetail, info *metastore.Topic) {
 func (t *topicStatus) explain() {
 	if t.Missed > 0 {
 		t.Notes.Add(true, "%d lost to retention", t.Missed)
+	}
+	if len(t.missing) > 0 {
+		t.Notes.Add(false, "%s", health.MissingCopies(t.missing))
 	}
 	if t.Paused { // which explains any backlog
 		expiring := t.Expiring > 0

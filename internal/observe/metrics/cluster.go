@@ -49,6 +49,7 @@ type peerMetrics struct {
 // polledCluster holds the values that may be slow to read.
 type polledCluster struct {
 	cluster.Status
+	self    string
 	leads   bool                        // this node is the leader
 	blocked map[string][]cluster.Reason // by draining member
 }
@@ -97,7 +98,7 @@ func (m *Metrics) clusterLoops() []*loop {
 
 // poll reads the cluster's state. It calls the other members only during a decommission.
 func (c *Cluster) poll(self string) *polledCluster {
-	p := &polledCluster{Status: c.Status(), blocked: map[string][]cluster.Reason{}}
+	p := &polledCluster{Status: c.Status(), self: self, blocked: map[string][]cluster.Reason{}}
 	draining := false
 	for _, v := range c.Members() {
 		if v.Leader && v.ID == self {

@@ -37,8 +37,13 @@ func (l leader) AskMembers(bool) []cluster.MemberView {
 func (l leader) Moves() []cluster.Move        { return []cluster.Move{{From: deadMember, To: l.self}} }
 func (leader) Confirmed() (env.Instant, bool) { return env.OS().Now().Add(-time.Hour), true }
 
-func (leader) Status() cluster.Status {
+func (l leader) Status() cluster.Status {
 	return cluster.Status{
+		Groups: []cluster.GroupStatus{
+			{Group: 1, Leader: l.self.ID, Missing: []string{"b"}, Lag: 6},
+			{Group: 2, Leader: "c"},
+			{Group: 3, Error: "the disk is full"},
+		},
 		Work:  cluster.Work{Quarantined: []cluster.QuarantinedCopy{{Bytes: 3}, {Bytes: 4}}},
 		Stuck: []cluster.StuckMove{{Reason: cluster.Reason{Code: cluster.TargetFull}}},
 	}
@@ -81,12 +86,20 @@ func TestClusterSeries(t *testing.T) {
 		{"decommission_blocked", "node=b reason=owner_dead"}:              1,
 		{"moves_blocked", "reason=source_dead"}:                           1,
 		{"moves_blocked", "reason=target_full"}:                           1,
+		{"replication_leader", "group=1"}:                                 1,
+		{"replication_leader", "group=2"}:                                 0,
+		{"replication_has_leader", "group=2"}:                             1,
+		{"replication_has_leader", "group=3"}:                             0,
+		{"replication_copy_failing", "group=3"}:                           1,
+		{"replication_missing_copies", "group=1"}:                         1,
+		{"replication_lag_entries", "group=1"}:                            6,
 		{"moves_bytes_total", ""}:                                         9,
 		{"quarantined_bytes", ""}:                                         7,
 		{"raft_tls_cert_not_after_seconds", "kind=leaf"}:                  77,
 	} {
 		require.Equal(t, want, value(t, families, "narad_"+series[0], series[1]), series)
 	}
+	require.Len(t, families["narad_replication_missing_copies"].GetMetric(), 1)
 	beat := value(t, families, "narad_member_heartbeat_last_success_timestamp_seconds", "")
 	require.InDelta(t, time.Now().Add(-time.Hour).Unix(), beat, 120)
 }

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -34,6 +35,16 @@ var (
 		"1 while so many voters are silent that none is marked dead. Leader only.")
 	descColocated = describe("colocated_child_partitions",
 		"Child partitions on the same node as their parent partition. Leader only.")
+
+	descGroupHasLeader = describe("replication_has_leader",
+		"0 while this node knows no live leader of a replication group.", "group")
+	descGroupLeads   = describe("replication_leader", "1 if this node leads the group.", "group")
+	descGroupFailing = describe("replication_copy_failing",
+		"1 while this node cannot write, apply or refill its copy.", "group")
+	descGroupMissing = describe("replication_missing_copies",
+		"Copies that are absent or not current. Only from the group's leader.", "group")
+	descGroupLag = describe("replication_lag_entries",
+		"Log entries that the slowest copy lacks. Only from the group's leader.", "group")
 )
 
 // moveObstacles are the values of the reason label on moves_blocked.
@@ -68,6 +79,7 @@ func (p *peerMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 
 	polled.collectMoves(to, c.Moves())
+	polled.collectGroups(to)
 	if polled.leads {
 		polled.collectLeader(to, c.State())
 	}
@@ -107,6 +119,20 @@ func (p *polledCluster) collectMoves(to chan<- prometheus.Metric, all []cluster.
 	gauge(to, descMoving, float64(len(p.Work.Moves)))
 	gauge(to, descQuarantined, float64(len(p.Work.Quarantined)))
 	gauge(to, descQuarantinedBytes, float64(p.Work.QuarantinedBytes()))
+}
+
+// collectGroups exports the series of the replication groups, if the cluster has any.
+func (p *polledCluster) collectGroups(to chan<- prometheus.Metric) {
+	for _, g := range p.Groups {
+		number, leads := strconv.Itoa(g.Group), g.Leader == p.self
+		gauge(to, descGroupHasLeader, boolValue(g.Leader != ""), number)
+		gauge(to, descGroupLeads, boolValue(leads), number)
+		gauge(to, descGroupFailing, boolValue(g.Error != ""), number)
+		if leads {
+			gauge(to, descGroupMissing, float64(len(g.Missing)), number)
+			gauge(to, descGroupLag, float64(g.Lag), number)
+		}
+	}
 }
 
 // collectLeader exports the series that only the leader has.

@@ -174,6 +174,12 @@ function extent(p, most) {
     }));
 }
 
+const copies = ({ nodes, missing = [] }) => named(nodes.filter((n) => !missing.includes(n)).join(", "), missing.map((n) => tag("missing on " + n, "warn")));
+const copyColumns = [
+  { label: "Copies", text: true, cell: (p) => (p.replication && !p.unavailable ? copies(p.replication) : "–") },
+  { label: "Lag", wide: true, cell: (p) => (p.replication && !p.unavailable ? number(p.replication.lag) : "–") },
+];
+
 function partitionTable(s, t) {
   const most = Math.max(...t.parts.map(unsettled), 1), trouble = (p) => (p.unavailable ? 2 : p.note ? 1 : 0);
   const offset = (name) => figure((p) => number(p[name]));
@@ -182,7 +188,8 @@ function partitionTable(s, t) {
       { label: "Partition", text: true, cell: (p) => named(String(p.partition),
         p.unavailable ? tag("unavailable" + (p.note ? ": " + p.note : ""), "bad") : p.note && tag("blocked: " + p.note, "warn"),
         p.stale_s && tag(`as of ${span(p.stale_s)} ago`), p.target && tag("moving to " + p.target), countTags(p)) },
-      { label: "Owner", text: true, cell: (p) => nodeLink(s, p.owner) || "–" },
+      { label: t.replicas ? "Leader" : "Owner", text: true, cell: (p) => nodeLink(s, p.owner) || "–" },
+      ...(t.replicas ? copyColumns : []),
       { label: `0 to ${number(most)} messages`, text: true, wide: true, cell: (p) => extent(p, most) }, waiting, leased, oldest,
       { label: "First unacked", wide: true, cell: offset("first_unconsumed_offset") },
       { label: "Next offset", wide: true, cell: offset("high_watermark") }, bytes,
@@ -205,6 +212,7 @@ function topicView(s) {
     title: t.name,
     about: [
       t.retention_ms ? "retention " + span(t.retention_ms / 1000) : "kept forever", " · visibility timeout " + span(t.visibility_timeout_ms / 1000),
+      t.replicas && ` · ${t.replicas} copies`,
       t.delete_acked && " · deletes acked messages",
       t.tracked && " · tracked", t.max_deliveries && ` · at most ${t.max_deliveries === 1 ? "1 delivery" : t.max_deliveries + " deliveries"}`,
       t.dead_letter_topic && [", then ", topicLink(t.dead_letter_topic)],
