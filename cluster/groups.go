@@ -64,6 +64,7 @@ func newGroups(n *Node, o *overlay) *groups {
 		Env: n.env, Dir: n.Engine.Root(), Self: n.ID(), Calls: n.calls,
 		Machine:   g.machine,
 		Changed:   g.changed,
+		Full:      n.diskFull,
 		Event:     func(v group.Event) { n.Emit(v) },
 		WAL:       wal.Options{SegmentBytes: e.WALSegmentBytes, Preallocate: e.WALPreallocate},
 		TailBytes: n.opts.Replicas.TailBytes,

@@ -35,10 +35,15 @@ func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
 
 func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 
-// toGroup marks the errors after which a replica must be refilled.
+func (m machine) Discard(lost bool) error { return toGroup(m.Replica.Discard(lost)) }
+
+// toGroup marks the errors after which a replica must be refilled, and those that pass by themselves.
 func toGroup(err error) error {
-	if errors.Is(err, routing.ErrReplicaDamaged) {
-		return fmt.Errorf("%w: %w", group.ErrDamaged, err)
+	switch {
+	case errors.Is(err, routing.ErrReplicaDamaged):
+		return &textError{err.Error(), group.ErrDamaged}
+	case errors.Is(err, routing.ErrNotReady):
+		return &textError{err.Error(), group.ErrRetry}
 	}
 	return err
 }

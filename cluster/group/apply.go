@@ -26,14 +26,17 @@ func (g *group) round() env.Instant {
 	switch {
 	case n.closed:
 	case err == nil:
-		g.err, g.failing = nil, env.Forever
+		g.err, g.failing, g.reported = nil, env.Forever, false
 	case errors.Is(err, ErrDamaged) && r != nil && r.damage == nil:
 		r.noteDamage(err)
 	default:
-		if g.err == nil {
+		now := n.env.Now()
+		g.err, g.failing = err, min(g.failing, now)
+		routine := errors.Is(err, ErrRetry) && now <= g.failing.Add(patience)
+		if !g.reported && !routine {
+			g.reported = true
 			g.emit(Failing, err)
 		}
-		g.err, g.failing = err, min(g.failing, n.env.Now())
 	}
 	more := err == nil && r != nil && r.backlog > eagerBytes && !r.installing && !r.needsFill()
 	n.unlock()

@@ -20,12 +20,12 @@ var (
 
 // Repair has the node's replica of a group filled from another, because its state machine has found
 // damage outside Apply. A leader hands over first. The Raft log is intact, so the replica keeps its
-// ID and its vote. Repair does not wait.
+// ID and its vote. cause must not be nil. Repair does not wait.
 func (n *Node) Repair(group int, cause error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.groups != nil && n.groups[group].replica != nil {
-		n.groups[group].replica.noteDamage(errors.Join(ErrDamaged, cause))
+		n.groups[group].replica.noteDamage(cause)
 	}
 }
 

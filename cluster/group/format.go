@@ -208,7 +208,7 @@ func (m *frame) Fields(c *wire.Codec) {
 type itemKind uint8
 
 const (
-	itemRaft     itemKind = iota + 1 // Lineage, Reluctant, Message
+	itemRaft     itemKind = iota + 1 // Lineage, Reluctant, Full, Message
 	itemAnnounce                     // Lineage, Term: the sender is serving as the leader
 	itemForward                      // Number, Data: a proposal
 	itemResult                       // Number, Outcome; for outcomeRejected also Status, Data
@@ -230,6 +230,7 @@ type item struct {
 	Group         int
 	Lineage, Term uint64
 	Reluctant     bool // the sender should not be made the leader
+	Full          bool // it would refuse proposals for lack of space
 	Message       *pb.Message
 	Number        uint64
 	Outcome       outcome
@@ -244,6 +245,7 @@ func (m *item) Fields(c *wire.Codec) {
 	case itemRaft:
 		wire.Int(c, &m.Lineage)
 		wire.Bool(c, &m.Reluctant)
+		wire.Bool(c, &m.Full)
 		messageFields(c, &m.Message)
 	case itemAnnounce:
 		wire.Int(c, &m.Lineage)

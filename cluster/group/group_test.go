@@ -173,6 +173,34 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 	}
 }
 
+// A leader that is short of space can still apply, so only Options.Full makes it hand over. If all
+// are, one must go on serving the consumers that free space, and still stop gracefully.
+func TestFullLeaderHandsOver(t *testing.T) {
+	scenario(t, func(r *rig) {
+		old := r.leader(0)
+		r.change(0, func(p *Placement) { p.Preferred = old.Name() })
+		stays := func(why string) {
+			term := r.members[3].node.Leader(0)
+			r.e.Sleep(2 * handoverBackoff)
+			r.check(r.members[3].node.Leader(0) == term && r.settled(), "%s", why)
+		}
+		old.full = true
+		r.awaitSuccessor(old, patience)
+		stays("the group returns to a full replica")
+
+		for _, m := range r.members {
+			m.full = true
+		}
+		r.e.Sleep(patience)
+		stays("full replicas take turns")
+		r.check(r.leader(0).stop(), "Resign failed")
+		r.awaitBoot()
+
+		old.full = false
+		r.await("its return", 10*time.Second, func() bool { return r.leader(0) == old })
+	})
+}
+
 // Each loss makes the replica start again under a new ID, with the others' data.
 func TestLostLogGetsNewID(t *testing.T) {
 	for name, tamper := range map[string]func(m *member, backup func()){ // order-free: as above

@@ -28,6 +28,7 @@ type Node struct {
 	groups  []*group   // nil before Start
 	closed  bool
 	resigns bool
+	full    bool // Options.Full, as of the last tick
 	random  *env.Stream
 	members []string
 	peers   []*peer
@@ -66,6 +67,7 @@ type group struct {
 	tickDue    bool
 	clean      bool        // the state machine is known to be empty
 	err        error       // why the last round failed
+	reported   bool        // the Failing event for it has been emitted
 	failing    env.Instant // since when rounds have been failing, or env.Forever
 	overdue    env.Instant // when the call of the state machine is, or env.Forever
 	syncAt     env.Instant // when the next Sync is due

@@ -51,6 +51,7 @@ type contact struct {
 	member       string
 	heard        env.Instant
 	willing      bool // to lead, as of its last message
+	full         bool // likewise; see Options.Full
 	snapshotSent env.Instant
 }
 
@@ -152,7 +153,7 @@ func (r *replica) receive(member string, it *item) {
 	}
 	now := g.n.env.Now()
 	from := r.contact(m.GetFrom())
-	from.member, from.heard, from.willing = member, now, !it.Reluctant
+	from.member, from.heard, from.willing, from.full = member, now, !it.Reluctant, it.Full
 
 	kind := m.GetType()
 	fromLeader := kind == pb.MsgApp || kind == pb.MsgHeartbeat || kind == pb.MsgSnap
@@ -253,7 +254,8 @@ func (r *replica) send(m *pb.Message) {
 		return
 	}
 	n.send(to.member, item{
-		Kind: itemRaft, Group: r.g.number, Lineage: r.lineage, Reluctant: r.reluctant(), Message: m,
+		Kind: itemRaft, Group: r.g.number, Lineage: r.lineage, Message: m,
+		Reluctant: r.reluctant(), Full: n.full,
 	})
 }
 

@@ -49,7 +49,8 @@ type member struct {
 	node   *Node // nil until it has started
 	calls  *rpc.Endpoint
 	toys   [Count]*toy
-	broken bool  // Apply fails
+	broken bool // Apply fails
+	full   bool
 	before *Node // the last run's, unless the disk has been tampered with
 }
 
@@ -128,6 +129,7 @@ func (m *member) main(e *env.Env) {
 		Env: e, Dir: dir, Self: m.Name(), Calls: m.calls, TailBytes: r.tail,
 		WAL:     wal.Options{SegmentBytes: 8 << 10},
 		Machine: func(group int) StateMachine { return m.toys[group] },
+		Full:    func() bool { return m.full },
 		Event: func(e Event) {
 			r.events[e.Kind]++
 			r.w.Logf("EVENT %+v", e)

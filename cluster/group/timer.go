@@ -66,6 +66,7 @@ func (n *Node) timerRound() env.Instant {
 
 func (n *Node) tick() {
 	n.ticks++
+	n.full = n.o.Full != nil && n.o.Full()
 	for _, g := range n.groups {
 		if r := g.replica; r != nil && r.lead != nil {
 			r.tickLeader()
@@ -258,7 +259,8 @@ func (r *replica) successor(unfit bool) uint64 {
 	upToDate := r.config.Version == p.Version
 	unwanted := upToDate && !hasID(p.Wanted, r.id)
 	mustGo := unfit || g.n.resigns || g.n.env.Now() < r.reluctantUntil
-	if !mustGo && !unwanted && (p.Preferred == "" || p.Preferred == g.n.o.Self) {
+	leaves := mustGo || unwanted
+	if !leaves && !g.n.full && (p.Preferred == "" || p.Preferred == g.n.o.Self) {
 		return 0
 	}
 	var best uint64
@@ -266,9 +268,13 @@ func (r *replica) successor(unfit bool) uint64 {
 		wanted := hasID(p.Wanted, s.ID)
 		switch {
 		case s.ID == r.id || !s.Voter || !s.Current:
+		case r.contact(s.ID).full: // only as a last resort
+			if best == 0 && (mustGo || unwanted && wanted) {
+				best = s.ID
+			}
 		case s.Member == p.Preferred && wanted && (upToDate || mustGo):
 			return s.ID
-		case wanted && (unwanted || mustGo), mustGo && best == 0:
+		case wanted && (leaves || g.n.full), mustGo && best == 0:
 			best = s.ID
 		}
 	}
