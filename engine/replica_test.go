@@ -3,6 +3,7 @@ package engine
 import (
 	"bytes"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -246,9 +247,11 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 	}
 	for _, point := range points {
 		t.Run(point, func(t *testing.T) {
-			inTrio(t, Options{}, func(c *trio) {
+			// Recovery reads only the newest segment, so a read is the first to find the damage.
+			inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
 				c.topic(TopicSpec{Name: "t"})
-				for _, p := range numberedPayloads(0, 3) {
+				payloads := []string{strings.Repeat("a", 4096), "b", "c"}
+				for _, p := range payloads {
 					c.leader.produce("t", p)
 					c.agree("t")
 				}
@@ -272,10 +275,27 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 				c.elect(0)
 				c.agree("t")
 				c.elect(1)
-				require.Equal(t, numberedPayloads(0, 3), c.drain("t"))
+				require.Equal(t, payloads, c.drain("t"))
 			})
 		})
 	}
+}
+
+// A follower's records are never read, so it would count as a copy for as long as it follows.
+func TestCorruptionThatRecoveryFindsIsMended(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		for _, p := range numberedPayloads(0, 3) {
+			c.leader.produce("t", p)
+			c.agree("t")
+		}
+		n, filled := c.nodes[1], false
+		n.onFetch = func() { filled = true }
+		n.corrupt("t")
+		c.leader.produce("t", "more")
+		c.await("it is filled", func() bool { return filled })
+		require.Len(t, c.agree("t").records, 4)
+	})
 }
 
 func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
