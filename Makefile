@@ -16,6 +16,7 @@ RUNS ?= 100
 FIRST ?= 1
 REPEAT ?= 1
 BUDGET ?= 0
+WIPES ?= 50
 TASKS ?= 10000
 VERSION ?= $(shell git describe --tags --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
@@ -28,7 +29,7 @@ CONCURRENT := ^narad/(cmd/narad|bench/load|client|server.*|internal/metastore/ra
 ENUMERATIONS := Proof|Enumer|Crash|Every|SimulatedRestarts|Histories|Program|Flip
 SEQUENTIAL := ^narad/(engine|wal|segment|cluster/move|sim/workload|sim/internal/modelcheck/.*|internal/tidy|.*/systemtest)$$
 
-.PHONY: help build short test long soak lint race race-long sim determinism crash mutants mutate \
+.PHONY: help build short test long soak lint race race-long sim determinism crash wipe-test mutants mutate \
 	refresh-mutants fuzz system-test browser-test sim-coverage bench bench-smoke deploy-test sqs-test isolation dist
 
 help: ## list the targets
@@ -97,6 +98,11 @@ crash: build ## restart a real server after power losses for CRASHTIME; needs FU
 	go build -o bin/crash-serve ./sim/crash/serve
 	$(SIM) crash --time $(CRASHTIME) --seed $(DAY) --check-timeout 1m \
 		--workload 'bin/crash-serve load bin/narad' --check 'bin/crash-serve verify bin/narad'
+
+wipe-test: build ## delete WIPES disks under replicated topics, in real clusters of three and five nodes
+	for nodes in 3 5; do \
+		$(SIM) torture -binary bin/narad -plan wipe -nodes $$nodes -kills $(WIPES) -rate 300; \
+	done
 
 mutants: build ## check that every planted bug is caught; PART=k/n runs a share
 	$(SIM) mutants -seeds 2000 -part $(PART)

@@ -52,7 +52,8 @@ func (f *tortureFlags) register(set *pflag.FlagSet) {
 		"inject the mutant `name` into the server; the run should then report a violation")
 	set.IntVar(&c.Nodes, "nodes", 1, "number of nodes: 1, or 3 to 9; in a cluster --kills counts all faults")
 	set.StringVar((*string)(&c.Plan), "plan", "storm",
-		"cluster fault plan: storm, calm, rolling, outage, replace, churn or deploy")
+		"cluster fault plan: storm, calm, rolling, outage, replace, churn, deploy or wipe")
+	set.BoolVar(&c.Replicated, "replicated", false, "give the topics three copies; --plan wipe implies it")
 	set.Int64Var(&c.Ballast, "ballast", 0, "bytes to preload into the cluster's partitions, for --plan replace")
 	set.BoolVar(&c.Prompt, "prompt", false,
 		"ack every message immediately, instead of nacking, dropping or holding some")
@@ -75,9 +76,11 @@ func (f *tortureFlags) validate(set *pflag.FlagSet) error {
 	case c.Nodes != 1 && (c.Nodes < 3 || c.Nodes > 9):
 		return fmt.Errorf("--nodes must be 1, or 3 to 9, not %d", c.Nodes)
 	case !c.Plan.Valid():
-		return fmt.Errorf("--plan must be storm, calm, rolling, outage, replace, churn or deploy, not %q", c.Plan)
-	case c.Nodes == 1 && (c.Plan != torture.Storm || c.Ballast != 0 || f.proxy):
-		return errors.New("--plan, --ballast and --proxy require --nodes")
+		return fmt.Errorf("--plan must be storm, calm, rolling, outage, replace, churn, deploy or wipe, not %q", c.Plan)
+	case c.Nodes == 1 && (c.Plan != torture.Storm || c.Ballast != 0 || f.proxy || c.Replicated):
+		return errors.New("--plan, --ballast, --proxy and --replicated require --nodes")
+	case c.Replicated && !c.Plan.Replicable():
+		return errors.New("--replicated requires --plan calm, rolling, replace, deploy or wipe")
 	case c.Nodes > 1 && (c.FaultyDisk || c.Partitions < c.Nodes):
 		return errors.New("a cluster does not support --disk, and needs at least as many --partitions as --nodes")
 	case c.Binary != "" && f.mutant != "":
@@ -135,7 +138,7 @@ func cannotTorture(err error) int {
 // chooseNetwork picks a way to partition the network. If it returns a command, the caller must run
 // that instead: it repeats this command line inside a network namespace.
 func (f *tortureFlags) chooseNetwork() *exec.Cmd {
-	if f.config.Nodes == 1 || f.config.Plan != torture.Storm {
+	if f.config.Nodes == 1 || !f.config.Plan.CutsLinks() {
 		return nil
 	}
 	f.config.Network = testcluster.Namespaces()
@@ -186,6 +189,9 @@ func (f *tortureFlags) verdict(r *torture.Report, err error) verdict {
 	}
 	if c := f.config; c.Nodes > 1 {
 		v.next += fmt.Sprintf(" -nodes %d -plan %s", c.Nodes, c.Plan)
+	}
+	if f.config.Replicated {
+		v.next += " -replicated"
 	}
 	if f.mutant != "" {
 		v.missed = true // unless there are failures, which take precedence

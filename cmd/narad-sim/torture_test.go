@@ -20,6 +20,7 @@ func TestTortureFlags(t *testing.T) {
 	for _, wrong := range [][]string{
 		{"-kills", "0"}, {"-visibility", "1ms"}, {"more"}, {"-nothing"}, {"-mutant", "x", "-binary", "y"}, {"-mutant", "there-is-none"}, {"-window", "0s"},
 		{"-tracked", "4"}, {"-nodes", "2"}, {"-plan", "calm"}, {"-nodes", "3", "-plan", "x"}, {"-nodes", "3", "-disk"},
+		{"-replicated"}, {"-nodes", "3", "-replicated"},
 	} {
 		require.Equal(t, 2, runTorture(wrong), "%v", wrong)
 	}

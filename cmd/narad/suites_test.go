@@ -82,3 +82,9 @@ func TestSuiteStorm(t *testing.T) {
 	testsize.Require(t, testsize.Soak) // it kills nodes and cuts links for minutes
 	suite(t, torture.Config{Plan: torture.Storm, Kills: 10, Stops: true, Network: testcluster.Proxies()})
 }
+
+// REP-02, REP-05: no message of a replicated topic is lost with a disk, or stored twice.
+func TestSuiteWipes(t *testing.T) {
+	testsize.Require(t, testsize.Soak) // on a busy machine, leaders also change without a fault
+	suite(t, torture.Config{Plan: torture.Wipe, Kills: 10, Network: testcluster.Proxies()})
+}

@@ -156,7 +156,7 @@ func (r *run) noteStatus(l *server, what string, err error) {
 	}
 	expected := r.expects(e.Status)
 	if r.Nodes > 1 {
-		expected = l.mayFail(what, e.Status)
+		expected = l.mayFail(what, e.Status) || r.failoverExplains(what, e.Status)
 	}
 	if !expected {
 		r.statuses[fmt.Sprintf("%s: %v", what, err)]++
@@ -177,6 +177,14 @@ func (l *server) mayFail(what string, status int) bool {
 		return what == "settle" || l.ending.Load()
 	}
 	return what == "settle" && (status == http.StatusGone || status == http.StatusBadGateway)
+}
+
+// failoverExplains reports whether a replicated topic may fail a request with this status, which it
+// may not if its leaders only change gracefully (REP-03).
+func (r *run) failoverExplains(what string, status int) bool {
+	failsOver := r.Replicated && (r.Plan == Wipe || r.Plan == Deploy)
+	return failsOver && what == "produce" &&
+		(status == http.StatusInternalServerError || status == http.StatusServiceUnavailable)
 }
 
 // expects reports whether a single-node server may currently return this status.

@@ -26,6 +26,7 @@ type clusterRun struct {
 	owned      map[string][]Partition
 	figures    [][2]string
 	logs       []*testcluster.Process // every process ever started
+	healthy    bool                   // there has been no fault since awaitHealth
 }
 
 // runCluster is Run for more than one node.
@@ -33,6 +34,9 @@ func (r *run) runCluster() (*Report, error) {
 	plan := plans[r.Plan]
 	if plan == nil {
 		return nil, fmt.Errorf("torture: unknown plan %q", r.Plan)
+	}
+	if r.Replicated && !r.Plan.Replicable() {
+		return nil, fmt.Errorf("torture: plan %q does not support replicated topics", r.Plan)
 	}
 	nodes, err := testcluster.New(testcluster.Config{
 		Binary: r.Binary, Dir: r.Dir, Nodes: r.Nodes, Network: r.Network, Env: []string{smallLedgers},
@@ -54,9 +58,15 @@ func (r *run) runCluster() (*Report, error) {
 			return nil, err
 		}
 	}
+	if r.Replicated && r.Plan != Calm {
+		c.noteFault(moving, "", 0) // groups return to their preferred leaders at unknown times
+	}
 	r.reportProgress("checking")
 	v := r.check(r.clock())
 	v.Shape = fmt.Sprintf("%d nodes, plan %s, %s", r.Nodes, r.Plan, v.Shape)
+	if r.Replicated {
+		v.Shape += ", three copies"
+	}
 	v.Figures = c.figures
 	return v, nil
 }
@@ -156,11 +166,15 @@ const cutLinger = 10 * time.Second
 func (c *clusterRun) noteFault(kind faultKind, node string, from time.Duration) {
 	e := c.history.evidence
 	e.Faults = append(e.Faults, c.effectsOf(kind, node, from, c.clock())...)
+	c.healthy = false
 	c.reportProgress("under load")
 }
 
 // effectsOf returns what the delivery contract allows after a fault.
 func (c *clusterRun) effectsOf(kind faultKind, node string, from, to time.Duration) []Fault {
+	if c.Replicated {
+		return []Fault{c.replicatedEffects(kind, from, to)}
+	}
 	onOwned := Fault{Cause: string(kind), Partitions: c.owned[node], From: from, To: to, certain: true}
 	onAll := onOwned
 	onAll.Partitions = c.partitions

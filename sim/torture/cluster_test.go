@@ -87,3 +87,31 @@ func TestStopEndsLeases(t *testing.T) {
 		require.Equal(t, moved, v.Passed(), v.Violations)
 	}
 }
+
+// No fault excuses a second copy in a replicated topic, and a graceful one no undone ack.
+func TestReplicatedFaultsExplainLess(t *testing.T) {
+	const s = time.Second
+	first, beside := copyID{"t", 0, 0}, copyID{"t", 1, 0}
+	passes := func(kind faultKind, at time.Duration, again copyID) bool {
+		r := twoOwners(2 * s)
+		r.Replicated, r.healthy, r.messages = true, true, []sent{{}}
+		r.history = history{
+			visibility: time.Minute,
+			produced:   []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
+			deliveries: []delivery{deliveryAt(first, "0:0:1", 10*s), deliveryAt(again, "0:0:2", 20*s)},
+			settled: []settleOp{
+				{first, "0:0:1", ack, 0, 10*s + 1, 10*s + 2, ok}, {again, "0:0:2", ack, 0, 21 * s, 21 * s, ok},
+			},
+			evidence: &evidence{Evidence: Evidence{Faults: r.effectsOf(kind, "b", at, at)}, run: r.run},
+		}
+		var v Report
+		v.check(&r.history, time.Minute)
+		return v.Passed()
+	}
+	for _, kind := range []faultKind{killed, stopped, frozen, moving, cutOff} {
+		require.Equal(t, kind != stopped && kind != moving, passes(kind, 11*s, first), kind)
+		require.Equal(t, kind == frozen || kind == cutOff, passes(kind, 9*s, first), "%s, before the ack", kind)
+		require.False(t, passes(kind, 15*s, first), "%s, long after the ack", kind)
+		require.False(t, passes(kind, 9*s, beside), "%s, a second copy", kind)
+	}
+}

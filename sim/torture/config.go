@@ -46,11 +46,13 @@ type Config struct {
 	Queue bool
 
 	// Nodes is 3 or more for a cluster. Pauses and FaultyDisk only apply to a single node, and the
-	// next three fields only to a cluster.
+	// next four fields only to a cluster.
 	Nodes   int
 	Plan    Plan                 // default Storm
 	Network testcluster.Cuttable // nil disables network partitions
 	Ballast int64                // bytes of acked messages to preload into the partitions
+	// Replicated gives all topics three copies. See [Plan.Replicable]; the plan [Wipe] implies it.
+	Replicated bool
 
 	// Window is the maximum age of an ack that a kill may lose, not counting time spent paused. The
 	// default is one 100 ms tick plus 2 s for a busy machine.
@@ -77,6 +79,7 @@ func (c Config) withDefaults() Config {
 	if c.Nodes > 1 && c.Plan == Deploy {
 		c.Workers = true
 	}
+	c.Replicated = c.Replicated || c.Plan == Wipe
 	c.Poison = cmp.Or(c.Poison, 100)
 	c.Kills = cmp.Or(c.Kills, 200)
 	c.Topics = cmp.Or(c.Topics, 3)

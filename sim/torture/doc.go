@@ -3,7 +3,7 @@
 // clients observed. Optionally the disk fails for a while or fills up. This package is not a stable
 // API.
 //
-// A cluster follows a [Plan] that kills, stops, freezes, partitions or replaces its nodes.
+// A cluster follows a [Plan] that kills, stops, freezes, partitions, wipes or replaces its nodes.
 // [Workers] run jobs through client.Work meanwhile, and have checks of their own (jobs.go).
 //
 // SIGKILL leaves all written data in the page cache. Power losses are covered by the simulator and

@@ -32,6 +32,8 @@ const (
 	SkewsClock
 	// Freezes: Fault.Node does not run at all, so the leases that expire meanwhile are no failures.
 	Freezes
+	// Deposes: a replicated partition's old leader may grant and settle leases beside the new one.
+	Deposes
 )
 
 // Partition names a partition of a topic.
@@ -241,6 +243,23 @@ func (e *evidence) diverged(leases []*lease, anomaly string) bool {
 	return e.excuse(anomaly, e.find(Diverges, first.call, until, func(f *Fault) bool {
 		return f.hits(first.copy)
 	}))
+}
+
+// twoLeaders reports whether a deposed leader can have served one of a copy's requests while
+// another leader had leased it too.
+func (e *evidence) twoLeaders(leases []*lease) bool {
+	if e == nil || len(leases) < 2 {
+		return false
+	}
+	hits := func(f *Fault) bool { return f.hits(leases[0].delivery.copy) }
+	var cause string
+	for _, l := range leases {
+		cause = cmp.Or(cause, e.find(Deposes, l.delivery.call, l.delivery.ret, hits))
+		for _, s := range l.settles {
+			cause = cmp.Or(cause, e.find(Deposes, s.call, s.ret, hits))
+		}
+	}
+	return e.excuse("leased by two leaders", cause)
 }
 
 // acked reports whether an ack of the lease succeeded.

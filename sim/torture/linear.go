@@ -53,7 +53,7 @@ func (h *history) linearize(end time.Duration) (v linear) {
 		case porcupine.Unknown:
 			v.unknown++
 		default:
-			if h.evidence.diverged(byCopy[copy], "not linearizable") {
+			if h.evidence.diverged(byCopy[copy], "not linearizable") || h.evidence.twoLeaders(byCopy[copy]) {
 				continue
 			}
 			v.illegal = append(v.illegal, copy)

@@ -24,16 +24,25 @@ const (
 	Replace Plan = "replace" // each original node is replaced by a new one and decommissioned
 	Churn   Plan = "churn"   // each node in turn is killed, and then as for Replace
 	Deploy  Plan = "deploy"  // each node in turn is frozen, while the [Workers] are redeployed
+	Wipe    Plan = "wipe"    // Config.Kills nodes lose their disks, amid freezes, cuts and kills
 )
 
 var plans = map[Plan]func(*clusterRun) error{
 	Calm: (*clusterRun).calm, Rolling: (*clusterRun).rolling, Outage: (*clusterRun).outage,
 	Storm: (*clusterRun).storm, Replace: (*clusterRun).replace, Churn: (*clusterRun).churn,
-	Deploy: (*clusterRun).deploy,
+	Deploy: (*clusterRun).deploy, Wipe: (*clusterRun).wipe,
 }
 
 // Valid reports whether there is such a plan.
 func (p Plan) Valid() bool { return plans[p] != nil }
+
+// Replicable reports whether the plan can run with Config.Replicated.
+func (p Plan) Replicable() bool {
+	return slices.Contains([]Plan{Calm, Rolling, Replace, Deploy, Wipe}, p)
+}
+
+// CutsLinks reports whether the plan uses Config.Network.
+func (p Plan) CutsLinks() bool { return p == Storm || p == Wipe }
 
 // flow waits until clients have acked that many seconds' worth of messages at the target rate, so
 // that a slow machine does not weaken the test.
@@ -58,6 +67,11 @@ func (c *clusterRun) rolling() error {
 	for _, n := range c.running() {
 		if err := errors.Join(c.flow(0.5), c.bounce(stopped, time.Second, n)); err != nil {
 			return err
+		}
+		if c.Replicated { // as an operator would, so that each group keeps its majority
+			if err := c.awaitHealth(); err != nil {
+				return err
+			}
 		}
 	}
 	return c.flow(0.5)
@@ -184,7 +198,7 @@ func (c *clusterRun) storm() (err error) {
 		nodes := c.shuffled()
 		switch n := c.rng.IntN(10); {
 		case n < 4 && c.Network != nil:
-			err = c.cut(nodes[0], nodes[1:2+c.rng.IntN(len(nodes)-1)])
+			err = c.cut(nodes[0], nodes[1:2+c.rng.IntN(len(nodes)-1)], c.faultDuration())
 		case n < 6 && c.Stops:
 			err = c.bounce(stopped, c.faultDuration(), nodes[0])
 		case n < 7:
@@ -216,7 +230,7 @@ func (c *clusterRun) faultDuration() time.Duration {
 }
 
 // cut temporarily blocks traffic between a node and others, in one or both directions.
-func (c *clusterRun) cut(n *testcluster.Node, others []*testcluster.Node) error {
+func (c *clusterRun) cut(n *testcluster.Node, others []*testcluster.Node, d time.Duration) error {
 	defer c.noteFault(cutOff, n.ID, c.clock())
 	c.cuts++
 	way := c.rng.IntN(4)
@@ -234,6 +248,6 @@ func (c *clusterRun) cut(n *testcluster.Node, others []*testcluster.Node) error 
 	if err := set(true); err != nil {
 		return err
 	}
-	time.Sleep(c.faultDuration())
+	time.Sleep(d)
 	return set(false)
 }

@@ -35,6 +35,9 @@ func (c *clusterRun) replace() error {
 		c.figure(old.ID+" replaced", "join and balance in %v, decommission in %v",
 			rounded(joined.Sub(began)), rounded(time.Since(joined)))
 	}
+	if c.Replicated { // replicas are filled, and nothing moves
+		return c.flow(0.5)
+	}
 	return errors.Join(c.flow(0.5), c.moveFigures())
 }
 
@@ -126,8 +129,11 @@ func (c *clusterRun) decommission(n *testcluster.Node) error {
 }
 
 // awaitBalance waits until every running node is a voter with its share of partitions, and none is
-// moving.
+// moving. With replicated topics it waits for a healthy cluster.
 func (c *clusterRun) awaitBalance() error {
+	if c.Replicated {
+		return c.awaitHealth()
+	}
 	share := (len(c.topics()) + len(c.jobTopics())) * c.Partitions / len(c.servers)
 	return await("a balanced cluster", moveTimeout, func() error {
 		members, err := c.members()

@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,6 +61,7 @@ type run struct {
 	stopping   atomic.Bool     // the server is shutting down, so it may return 503
 
 	killed     int // kills while serving
+	wiped      int // of those, with the loss of the disk
 	stopped    int // stops by SIGTERM, under load
 	starting   int // kills during startup
 	pauses     int
@@ -156,6 +158,9 @@ func (r *run) createTopics() error {
 		specs = append(specs, spec)
 	}
 	for _, spec := range specs {
+		if r.Replicated {
+			spec.Replicas = 3
+		}
 		_, err := r.now().client.CreateTopic(context.Background(), spec)
 		existsInCluster := r.Nodes > 1 && errors.Is(err, client.ErrExists)
 		if err != nil && !existsInCluster {
@@ -200,7 +205,7 @@ func (r *run) reportProgress(phase string) {
 		return
 	}
 	r.mu.Lock()
-	p := Progress{phase, r.killed, r.Kills, r.accepted, r.acked, r.starting, r.clock()}
+	p := Progress{phase, cmp.Or(r.wiped, r.killed), r.Kills, r.accepted, r.acked, r.starting, r.clock()}
 	r.mu.Unlock()
 	r.Progress(p)
 }
