@@ -27,7 +27,7 @@ import (
 
 // Options select what Run measures. There are no defaults.
 type Options struct {
-	Systems   []string      // from [Systems]; ratios refer to the first that is installed
+	Systems   []string      // from [Systems]; ratios refer to the first with as many copies
 	Workloads []string      // from [Workloads]
 	Clients   []int         // numbers of producers
 	Duration  time.Duration // measured time of a run
@@ -39,8 +39,14 @@ type Options struct {
 
 // Systems returns the names of the supported systems.
 func Systems() []string {
-	return []string{"narad", "redis", "redis-pipelined", "nats", "rabbitmq", "postgres"}
+	return []string{
+		"narad", "redis", "redis-pipelined", "nats", "rabbitmq", "postgres",
+		"narad" + replicated, "nats" + replicated, "rabbitmq" + replicated,
+	}
 }
+
+// replicated is the suffix of the systems that keep a copy of each message on each of three nodes.
+const replicated = "-replicated"
 
 // The workloads.
 const (
@@ -94,8 +100,10 @@ func subset(flag string, given, known []string) error {
 type system struct {
 	name, version string
 	settings      string // how the server and its client are set up
+	replication   string // what differs with three copies
 	produce, ack  string // what a confirmed produce and an ack guarantee
-	clusters      bool   // it can run on several nodes
+	clusters      bool   // it can keep one copy on several nodes
+	replicated    bool
 	// overhead is roughly how long it takes to start and stop, for the estimate.
 	overhead time.Duration
 	// start starts the servers and waits until they are ready.
@@ -204,26 +212,49 @@ func (o Options) find(dir string) (found []system, skipped []string, err error) 
 		"redis": findRedis, "redis-pipelined": findPipelinedRedis,
 		"nats": findNATS, "rabbitmq": findRabbitMQ, "postgres": findPostgres,
 	}
+	var narads []system
 	for _, name := range o.Systems {
-		if name == "narad" {
-			builds, err := findNarad(dir, o.Narad)
-			if err != nil {
-				return nil, nil, err
+		program, replicates := strings.CutSuffix(name, replicated)
+		var builds []system
+		var unfit error
+		switch {
+		case replicates && o.Nodes == 1:
+			unfit = errors.New("it needs --nodes 3")
+		case program == "narad":
+			if narads == nil {
+				if narads, err = findNarad(dir, o.Narad); err != nil {
+					return nil, nil, err
+				}
 			}
-			found = append(found, builds...)
+			builds = narads
+		default:
+			builds = make([]system, 1)
+			builds[0], unfit = others[program](dir)
+			if unfit == nil && o.Nodes > 1 && !replicates && !builds[0].clusters {
+				unfit = errors.New("this command runs it on one node only")
+			}
+		}
+		if unfit != nil {
+			skipped = append(skipped, fmt.Sprintf("Skipped %s: %v.", name, unfit))
 			continue
 		}
-		s, err := others[name](dir)
-		if err == nil && o.Nodes > 1 && !s.clusters {
-			err = errors.New("this command runs it on one node only")
+		for _, s := range builds {
+			if replicates {
+				s = s.withReplicas()
+			}
+			found = append(found, s)
 		}
-		if err != nil {
-			skipped = append(skipped, fmt.Sprintf("Skipped %s: %v.", name, err))
-			continue
-		}
-		found = append(found, s)
 	}
 	return found, skipped, nil
+}
+
+// withReplicas returns the variant of a system that keeps three copies.
+func (s system) withReplicas() system {
+	s.name += " ×3"
+	s.replicated = true
+	s.settings += " " + s.replication
+	s.produce = "synced on two of the three nodes before the confirmation."
+	return s
 }
 
 func (o Options) rounds(ctx context.Context, dir string, systems []system) (samples []Sample, failed []error) {
@@ -263,7 +294,10 @@ func (o Options) rounds(ctx context.Context, dir string, systems []system) (samp
 
 // measure executes one run on new servers.
 func (o Options) measure(ctx context.Context, dir string, s system, r row) (res load.Result, err error) {
-	group := &servers{ctx: ctx, dir: filepath.Join(dir, "run"), nodes: o.Nodes}
+	group := &servers{ctx: ctx, dir: filepath.Join(dir, "run"), nodes: o.Nodes, copies: 1}
+	if s.replicated {
+		group.copies = o.Nodes
+	}
 	if err := os.Mkdir(group.dir, 0o700); err != nil {
 		return res, err
 	}

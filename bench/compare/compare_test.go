@@ -61,13 +61,14 @@ func TestFindNamesSkippedSystems(t *testing.T) {
 	script := "#!/bin/sh\necho nats-server: v2.9.10\n"
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "nats-server"), []byte(script), 0o700))
 	o := options(t)
-	o.Systems = []string{"redis", "nats"}
+	o.Systems = []string{"redis", "nats", "narad-replicated"}
 	found, skipped, err := o.find(t.TempDir())
 	require.NoError(t, err)
 	require.Empty(t, found)
-	require.Len(t, skipped, 2)
+	require.Len(t, skipped, 3)
 	require.Equal(t, "Skipped redis: redis-server is not in PATH.", skipped[0])
 	require.Contains(t, skipped[1], "needs NATS 2.10 or later")
+	require.Equal(t, "Skipped narad-replicated: it needs --nodes 3.", skipped[2])
 }
 
 // Debian's redis-server is a link to redis-check-rdb, which acts on the name that it is called by.
@@ -104,6 +105,22 @@ func TestSectionPairsRounds(t *testing.T) {
 		"flow 16|||", "· A|550 (200–900)||1.00 s", "· B|300 (100–400)|1.75 (0.50–3.00)|1.00 s",
 		"paced 100/s|||", "· A|100||4.00 ms", "· B|100|0.25|1.00 ms",
 	}, got)
+}
+
+// Three copies are compared with three copies, and one with one.
+func TestSectionComparesLikeWithLike(t *testing.T) {
+	o, r := options(t), row{flow, 16}
+	a, b := system{name: "A"}, system{name: "B"}
+	systems := []system{a, b, a.withReplicas(), b.withReplicas()}
+	var samples []Sample
+	for i, rate := range []float64{800, 400, 300, 100} {
+		samples = append(samples, Sample{systems[i].name, r.String(), 1, load.Result{Spec: o.spec(r), Acked: rate}})
+	}
+	var got []string
+	for _, cells := range o.section(systems, samples).Table.Rows[1:] {
+		got = append(got, cells[0]+"|"+cells[2])
+	}
+	require.Equal(t, []string{"· A|", "· B|2.00", "· A ×3|", "· B ×3|3.00"}, got)
 }
 
 // An interrupt during the start ends the server and its children, and removes their files.

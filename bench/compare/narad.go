@@ -42,6 +42,8 @@ func findNarad(dir string, binaries []string) (builds []system, err error) {
 			name: name, version: strings.TrimSpace(version), clusters: true, overhead: 700 * time.Millisecond,
 			settings: "narad serve and a topic with default settings, without authentication; package " +
 				fmt.Sprintf("client, Produce, and Work with a prefetch of %d, which acks in the background.", prefetch),
+			replication: "The topic has three replicas. A node stores a message in a partition that it " +
+				"leads, and acks are replicated every 100 ms.",
 			produce: "synced before the response.",
 			ack: "confirmed but not yet durable. It is written within about 100 ms and synced within " +
 				"about 1 s; a crash before that redelivers the message.",
@@ -68,7 +70,11 @@ func startNarad(g *servers, path string) (connect, error) {
 			return nil, err
 		}
 		context.AfterFunc(ctx, c.Close)
-		if _, err := c.CreateTopic(ctx, client.TopicSpec{Name: queueName}); err != nil {
+		topic := client.TopicSpec{Name: queueName}
+		if g.copies > 1 { // older builds reject the field
+			topic.Replicas = g.copies
+		}
+		if _, err := c.CreateTopic(ctx, topic); err != nil {
 			return nil, err
 		}
 		for _, n := range cluster.Nodes {
@@ -77,6 +83,13 @@ func startNarad(g *servers, path string) (connect, error) {
 				return err
 			})
 			if err != nil {
+				return nil, err
+			}
+		}
+		if g.copies > 1 {
+			// Until then, a group may have only two replicas at work.
+			status := func() error { return exec.Command(path, "cluster", "status", "--server", urls[0]).Run() }
+			if err := g.await(cluster.Nodes[0].Process(), status); err != nil {
 				return nil, err
 			}
 		}

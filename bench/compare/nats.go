@@ -24,10 +24,11 @@ func findNATS(string) (system, error) {
 	}
 	return system{
 		name: "NATS", version: version, clusters: true, overhead: 400 * time.Millisecond,
-		settings: "a JetStream file stream with one replica and a durable pull consumer; sync_interval " +
+		settings: "a JetStream file stream and a durable pull consumer; sync_interval " +
 			"always (the default is 2 minutes); " + library("nats.go", "github.com/nats-io/nats.go") +
 			", a shared connection per node, Publish, Consume with its default prefetch, Ack.",
-		produce: "synced before the response.",
+		replication: "The stream and the consumer have three replicas, and clients use only their leaders.",
+		produce:     "synced before the response.",
 		ack: "not confirmed. Consumer state is synced in the background, about " +
 			"every 100 ms; a crash before that redelivers the message.",
 		start: func(g *servers) (connect, error) { return startNATS(g, path) },
@@ -76,8 +77,20 @@ func startNATS(g *servers, path string) (connect, error) {
 				return nil, err
 			}
 			q.nodes = append(q.nodes, js)
-			// A cluster refuses or ignores requests until it has elected a leader.
-			if err := g.await(p, func() error { return q.join(ctx, js, s) }); err != nil {
+		}
+
+		// A cluster refuses or ignores requests until it has elected a leader.
+		var producers, consumers []jetstream.JetStream
+		err := g.await(p, func() (err error) {
+			producers, consumers, err = q.create(ctx, g.copies, s.Mode)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		q.nodes = producers
+		for _, js := range consumers {
+			if err := g.await(p, func() error { return q.subscribe(ctx, js) }); err != nil {
 				return nil, err
 			}
 		}
@@ -85,25 +98,62 @@ func startNATS(g *servers, path string) (connect, error) {
 	}, nil
 }
 
+const natsConsumer = "workers"
+
 type natsQueue struct {
 	nodes    []jetstream.JetStream
 	turn     atomic.Uint32 // round-robin counter
 	messages chan jetstream.Msg
 }
 
-// join creates the stream and the consumer unless they exist, and subscribes through js.
-func (q *natsQueue) join(ctx context.Context, js jetstream.JetStream, s load.Spec) error {
-	attempt, cancel := context.WithTimeout(ctx, time.Second)
+// create creates the stream and the consumer unless they exist. It returns the nodes at which to
+// produce and to consume.
+func (q *natsQueue) create(
+	ctx context.Context, copies int, mode load.Mode,
+) (producers, consumers []jetstream.JetStream, err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	// As in Narad and Redis, an ack does not delete the message. Work-queue retention would add a
 	// write to each ack.
-	stream, err := js.CreateStream(attempt, jetstream.StreamConfig{Name: queueName, Storage: jetstream.FileStorage})
-	if err != nil || s.Mode == load.Produce {
-		return err
-	}
-	consumer, err := stream.CreateOrUpdateConsumer(attempt, jetstream.ConsumerConfig{
-		Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1,
+	stream, err := q.nodes[0].CreateStream(ctx, jetstream.StreamConfig{
+		Name: queueName, Storage: jetstream.FileStorage, Replicas: copies,
 	})
+	if err != nil {
+		return nil, nil, err
+	}
+	producers, err = q.nodesFor(stream.CachedInfo().Cluster, copies)
+	if err != nil || mode == load.Produce {
+		return producers, nil, err
+	}
+	consumer, err := stream.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{
+		Durable: natsConsumer, AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1,
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	consumers, err = q.nodesFor(consumer.CachedInfo().Cluster, copies)
+	return producers, consumers, err
+}
+
+// nodesFor returns the nodes through which to use a stream or a consumer. A Narad node passes a
+// message to a leader in the same process, so NATS is spared that hop too.
+func (q *natsQueue) nodesFor(c *jetstream.ClusterInfo, copies int) ([]jetstream.JetStream, error) {
+	if copies == 1 {
+		return q.nodes, nil
+	}
+	for _, js := range q.nodes {
+		if c != nil && js.Conn().ConnectedServerName() == c.Leader && len(c.Replicas) == copies-1 {
+			return []jetstream.JetStream{js}, nil
+		}
+	}
+	return nil, fmt.Errorf("the replicas are not ready: %+v", c)
+}
+
+// subscribe passes the messages that js receives to q.messages, until ctx is done.
+func (q *natsQueue) subscribe(ctx context.Context, js jetstream.JetStream) error {
+	attempt, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	consumer, err := js.Consumer(attempt, queueName, natsConsumer)
 	if err != nil {
 		return err
 	}

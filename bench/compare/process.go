@@ -25,12 +25,13 @@ const startLimit = 3 * time.Minute
 
 // servers holds the processes of one run.
 type servers struct {
-	ctx   context.Context // done after an interrupt
-	dir   string          // working directory, initially empty
-	nodes int
-	user  *syscall.Credential // nil: the current user
-	pids  []int
-	stops []func() error
+	ctx    context.Context // done after an interrupt
+	dir    string          // working directory, initially empty
+	nodes  int
+	copies int                 // of each message
+	user   *syscall.Credential // nil: the current user
+	pids   []int
+	stops  []func() error
 }
 
 // run starts a process that stop ends with the given signal.

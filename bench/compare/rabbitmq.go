@@ -1,7 +1,9 @@
 package compare
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"narad/bench/load"
+	"narad/internal/testcluster"
 )
 
 // rabbitPrefetch is the top of the range that RabbitMQ's guide recommends for throughput.
@@ -39,10 +42,11 @@ func findRabbitMQ(string) (system, error) {
 	epmd, err := lookPath("epmd")
 	return system{
 		name: "RabbitMQ", version: version, overhead: 6 * time.Second,
-		settings: "a quorum queue with one member and publisher confirms; " +
+		settings: "a quorum queue with publisher confirms; " +
 			library("amqp091-go", "github.com/rabbitmq/amqp091-go") + fmt.Sprintf(", one connection with "+
 			"a channel per producer, another for the consumers with a prefetch of %d.", rabbitPrefetch),
-		produce: "synced before the confirmation.",
+		replication: "The queue has three members, and clients use only its leader.",
+		produce:     "synced before the confirmation.",
 		ack: "not confirmed, because AMQP has no response to an ack. It is synced shortly afterwards; " +
 			"a crash before that redelivers the message.",
 		start: func(g *servers) (connect, error) { return startRabbitMQ(g, path, epmd) },
@@ -50,11 +54,11 @@ func findRabbitMQ(string) (system, error) {
 }
 
 func startRabbitMQ(g *servers, path, epmd string) (connect, error) {
-	ports, err := freePorts(3)
+	ports, err := freePorts(2*g.nodes + 1)
 	if err != nil {
 		return nil, err
 	}
-	port, peerPort, epmdPort := ports[0], ports[1], ports[2]
+	epmdPort, ports, peerPorts := ports[0], ports[1:1+g.nodes], ports[1+g.nodes:]
 	// Erlang would otherwise start its port mapper as a daemon, which outlives the server.
 	p, err := g.run(syscall.SIGKILL, nil, epmd, "-address", "127.0.0.1", "-port", epmdPort)
 	if err != nil {
@@ -63,27 +67,72 @@ func startRabbitMQ(g *servers, path, epmd string) (connect, error) {
 	if err := g.awaitPort(p, epmdPort); err != nil {
 		return nil, err
 	}
-	config := filepath.Join(g.dir, "rabbitmq.conf")
-	if err := os.WriteFile(config, []byte("listeners.tcp.1 = "+loopback(port)+"\n"), 0o600); err != nil {
+	// The nodes share their home directory, and would race to create this file.
+	if err := os.WriteFile(filepath.Join(g.dir, ".erlang.cookie"), []byte(rand.Text()), 0o400); err != nil {
 		return nil, err
 	}
-	p, err = g.run(syscall.SIGKILL, []string{
-		"RUNNING_UNDER_SYSTEMD=true", // the script execs the server instead of forking it
-		"LANG=C.UTF-8", "ERL_EPMD_PORT=" + epmdPort, "RABBITMQ_DIST_PORT=" + peerPort,
-		"RABBITMQ_NODENAME=narad-bench@localhost", "RABBITMQ_LOGS=-", "RABBITMQ_CONFIG_FILE=" + config,
-		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
-		"RABBITMQ_MNESIA_BASE=" + filepath.Join(g.dir, "data"), "RABBITMQ_LOG_BASE=" + g.dir,
-		// These files do not exist. Naming them keeps the system's configuration out.
-		"RABBITMQ_CONF_ENV_FILE=" + filepath.Join(g.dir, "env.conf"),
-		"RABBITMQ_ADVANCED_CONFIG_FILE=" + filepath.Join(g.dir, "advanced.config"),
-		"RABBITMQ_ENABLED_PLUGINS_FILE=" + filepath.Join(g.dir, "enabled_plugins"),
-	}, path)
-	if err != nil {
-		return nil, err
+
+	var names []string
+	var peers string
+	for i := range g.nodes {
+		names = append(names, fmt.Sprintf("narad-bench-%d@localhost", i+1))
+		peers += fmt.Sprintf("cluster_formation.classic_config.nodes.%d = %s\n", i+1, names[i])
 	}
+	var nodes []*testcluster.Process
+	for i, name := range names {
+		config, settings := filepath.Join(g.dir, name+".conf"), "listeners.tcp.1 = "+loopback(ports[i])+"\n"
+		if g.nodes > 1 {
+			settings += peers
+		}
+		if err := os.WriteFile(config, []byte(settings), 0o600); err != nil {
+			return nil, err
+		}
+		p, err := g.run(syscall.SIGKILL, []string{
+			"RUNNING_UNDER_SYSTEMD=true", // the script execs the server instead of forking it
+			"LANG=C.UTF-8", "ERL_EPMD_PORT=" + epmdPort, "RABBITMQ_DIST_PORT=" + peerPorts[i],
+			"RABBITMQ_NODENAME=" + name, "RABBITMQ_LOGS=-", "RABBITMQ_CONFIG_FILE=" + config,
+			"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+			"RABBITMQ_MNESIA_BASE=" + filepath.Join(g.dir, "data"), "RABBITMQ_LOG_BASE=" + g.dir,
+			// These files do not exist. Naming them keeps the system's configuration out.
+			"RABBITMQ_CONF_ENV_FILE=" + filepath.Join(g.dir, "env.conf"),
+			"RABBITMQ_ADVANCED_CONFIG_FILE=" + filepath.Join(g.dir, "advanced.config"),
+			"RABBITMQ_ENABLED_PLUGINS_FILE=" + filepath.Join(g.dir, "enabled_plugins"),
+		}, path)
+		if err != nil {
+			return nil, err
+		}
+		nodes = append(nodes, p)
+	}
+	for i, p := range nodes {
+		if err := g.awaitPort(p, ports[i]); err != nil {
+			return nil, err
+		}
+	}
+
 	return func(ctx context.Context, s load.Spec) (load.Queue, error) {
-		return connectRabbitMQ(ctx, "amqp://guest:guest@"+loopback(port), s)
-	}, g.awaitPort(p, port)
+		q, err := connectRabbitMQ(ctx, rabbitURL(ports[0]), s) // the declaring node leads the queue
+		for _, port := range ports[1:] {
+			err = cmp.Or(err, findRabbitQueue(rabbitURL(port)))
+		}
+		return q, err
+	}, nil
+}
+
+func rabbitURL(port string) string { return "amqp://guest:guest@" + loopback(port) }
+
+// findRabbitQueue fails unless a node knows the queue. One that has not joined the cluster has no
+// member of it, and RabbitMQ declares the queue with fewer members without saying so.
+func findRabbitQueue(url string) error {
+	conn, err := amqp.Dial(url)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ch, err := conn.Channel()
+	if err == nil {
+		_, err = ch.QueueDeclarePassive(queueName, true, false, false, false, nil)
+	}
+	return err
 }
 
 type rabbitQueue struct {

@@ -72,7 +72,7 @@ func ratio(v float64) string {
 func (o Options) section(systems []system, samples []Sample) report.Section {
 	s := report.Section{Title: "One node, 1 KiB messages, synced before the confirmation", Data: samples}
 	if o.Nodes > 1 {
-		s.Title = "Three nodes, one copy of each 1 KiB message, synced before the confirmation"
+		s.Title = "Three nodes, one copy of each 1 KiB message or three (×3), synced before the confirmation"
 	}
 	s.Table.Columns = []string{"run", "messages/s", "ratio", "p50", "p99", "CPU µs", "cores", "client µs"}
 	plots := map[string]*report.Plot{
@@ -84,15 +84,15 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 			continue
 		}
 		s.Table.Add(r, "", "", "", "", "", "", "")
-		base := cellOf(samples, systems[0], r)
 		for i, sys := range systems {
 			c := cellOf(samples, sys, r)
 			if len(c) == 0 {
 				continue
 			}
 			var leads []float64
-			if i > 0 {
-				leads = c.leads(base)
+			base := slices.IndexFunc(systems, func(b system) bool { return b.replicated == sys.replicated })
+			if i > base {
+				leads = c.leads(cellOf(samples, systems[base], r))
 			}
 			s.Table.Add("· "+sys.name, spread(c.values(Sample.Messages), report.Number), spread(leads, ratio),
 				time.Duration(c.median(func(x Sample) float64 { return float64(latency(x.Result).P50) })),
@@ -111,6 +111,10 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 			s.Plots = append(s.Plots, *p)
 		}
 	}
+	first := systems[0].name
+	if i := slices.IndexFunc(systems, func(b system) bool { return b.replicated != systems[0].replicated }); i >= 0 {
+		first += " or " + systems[i].name + ", whichever keeps as many copies,"
+	}
 	s.Notes = []string{
 		fmt.Sprintf("Median (range) over the rounds. Rounds: %d; each run lasts %v after a warm-up of %v. "+
 			"“produce N” has N producers that each wait for their confirmation. “flow N” adds N consumers "+
@@ -119,7 +123,7 @@ func (o Options) section(systems []system, samples []Sample) report.Section {
 		fmt.Sprintf("A ratio above 1 means that %s was faster within a round: by throughput, or by p50 "+
 			"when paced. p50 and p99 are the time until the confirmation in produce, and otherwise until "+
 			"the delivery, which in a flow includes a backlog of up to 1,024 messages or 8 per producer.",
-			systems[0].name),
+			first),
 		"CPU µs (per message) and cores are those of the servers; client µs is that of the client " +
 			"library and the load generator, on the same machine. In every flow and paced run in the " +
 			"table, each confirmed message was delivered exactly once.",

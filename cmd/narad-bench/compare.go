@@ -25,6 +25,9 @@ PostgreSQL that is installed. Every system syncs a message to disk before confir
 through its standard Go client, as its documentation recommends. Redis runs twice: plain, and with
 concurrent calls pipelined. The systems take turns, each run on a new server under --dir.
 
+With --nodes 3, Narad and NATS run with one copy of each message. Narad, NATS and RabbitMQ also run
+with three, as narad-replicated, nats-replicated and rabbitmq-replicated.
+
 Workloads, all with 1 KiB messages:
   produce  each client sends a message and waits for the confirmation
   flow     as many consumers as producers; each message is produced, consumed and acked
@@ -35,7 +38,7 @@ Debian installs them. It does not touch servers that are already running.`,
 		Example: `  narad-bench compare
   narad-bench compare --systems narad,redis --workloads produce --clients 16,64 --duration 3s
   narad-bench compare --systems narad --narad ./new --narad ./old
-  narad-bench compare --nodes 3`,
+  narad-bench compare --nodes 3 --systems narad-replicated,nats-replicated`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.quick {
 				o.Rounds, o.Duration = 1, compare.MinDuration
@@ -63,12 +66,12 @@ Debian installs them. It does not touch servers that are already running.`,
 		},
 	}
 	f := c.Flags()
-	f.StringSliceVar(&o.Systems, "systems", compare.Systems(), "systems to run; the ratios refer to the first")
+	f.StringSliceVar(&o.Systems, "systems", compare.Systems(), "systems to run; a ratio refers to the first that keeps as many copies")
 	f.StringSliceVar(&o.Workloads, "workloads", compare.Workloads(), "workloads to run")
 	f.IntSliceVar(&o.Clients, "clients", []int{1, 16, 64, 256}, "numbers of producers, in produce and flow")
 	f.DurationVar(&o.Duration, "duration", 4*time.Second, "measured time of each run")
 	f.IntVar(&o.Rounds, "rounds", 3, "number of runs behind each median")
-	f.IntVar(&o.Nodes, "nodes", 1, "number of servers, 1 or 3; only Narad and NATS run with 3")
+	f.IntVar(&o.Nodes, "nodes", 1, "number of servers, 1 or 3")
 	f.StringArrayVar(&o.Narad, "narad", nil,
 		strings.Replace(naradUsage, ";", "; repeat it to compare builds;", 1))
 	f.StringVar(&out, "out", "figures", `directory for the table and the plot; "" writes no files`)
