@@ -37,7 +37,7 @@ func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead
 
 func (m machine) Discard(lost bool) error { return toGroup(m.Replica.Discard(lost)) }
 
-// toGroup marks the errors after which a replica must be refilled, and those that pass by themselves.
+// toGroup marks the errors after which a replica must be refilled, and the transient ones.
 func toGroup(err error) error {
 	switch {
 	case errors.Is(err, routing.ErrReplicaDamaged):

@@ -33,8 +33,8 @@ var (
 
 // Errors that a [StateMachine] returns, possibly wrapped.
 var (
-	// ErrRetry from Sequence asks for the same proposal again later. From another method, it marks a
-	// failure that is routine unless it lasts.
+	// ErrRetry from Sequence asks for the same proposal again later. From another method, it marks
+	// a failure that is routine unless it lasts.
 	ErrRetry = errors.New("the leader is not ready for the entry")
 	// ErrDamaged from Apply, Sync or Lead asks for a Fill.
 	ErrDamaged = errors.New("the replica is damaged")
@@ -142,8 +142,8 @@ type Options struct {
 	// Event, if set, receives events. It must neither block nor call this package.
 	Event func(Event)
 	// Full, if set, reports whether the state machines refuse proposals for lack of space. The node
-	// then leads only groups whose other replicas are full too, since consumers must be able to free
-	// space. It is called every tick under the node's mutex, and must not block.
+	// then leads only groups whose other replicas are full too, since consumers must be able to
+	// free space. It is called every tick under the node's mutex, and must not block.
 	Full func() bool
 	// WAL configures the log that the groups share.
 	WAL wal.Options
