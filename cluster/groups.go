@@ -257,11 +257,12 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 	if s.Leader.Live {
 		status.Leader, status.Term = s.Leader.Member, s.Leader.Term
 	}
-	if status.Leader != g.node.ID() {
+	serving := status.Leader == g.node.ID()
+	if !serving && len(s.Replicas) == 0 { // a refounded group's leader serves once it has a peer
 		return status
 	}
 
-	status.Complete = isSettled(s, wanted) && !wanted.Converging
+	status.Complete = serving && isSettled(s, wanted) && !wanted.Converging
 	for _, seat := range wanted.Seats {
 		isCurrent := func(r group.ReplicaStatus) bool { return r.ID == seat.ID && r.Voter && r.Current }
 		if !slices.ContainsFunc(s.Replicas, isCurrent) {

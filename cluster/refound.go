@@ -60,7 +60,7 @@ func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refus
 		}
 		isFounder := slices.Contains(g.Founders, seat)
 		switch status := r.Groups[g.Number-1]; {
-		case status.Leader != "":
+		case status.Leader != "", len(status.Missing) > 0: // the latter: it is refilling the others
 			return "", nil
 		case seat.ID == 0 || status.ID != seat.ID: // it has not opened its replica
 			silent = append(silent, seat.Member)
