@@ -16,19 +16,54 @@ import (
 // machine is the engine's copy of one group's partitions, as a [group.StateMachine].
 type machine struct {
 	routing.Replica
-	node *Node
+	node  *Node
+	index int
 }
 
 func (g *groups) machine(index int) group.StateMachine {
-	return machine{g.node.Engine.Replica(index + 1), g.node}
+	return machine{g.node.Engine.Replica(index + 1), g.node, index}
 }
 
 func (m machine) Apply(entries []group.Entry) error {
-	data := make([][]byte, len(entries))
+	data := make([][]byte, 0, len(entries))
 	for i, e := range entries {
-		data[i] = e.Data
+		data = append(data, e.Data)
+		if i+1 < len(entries) && entries[i+1].Term == e.Term {
+			continue
+		}
+		if err := m.Replica.Apply(data, e.Index, m.clockOf(e.Term)); err != nil {
+			return toGroup(err)
+		}
+		data = data[:0]
 	}
-	return toGroup(m.Replica.Apply(data, entries[len(entries)-1].Index))
+	return nil
+}
+
+// clockOf describes the wall clock of the leader of a term.
+func (m machine) clockOf(term uint64) routing.Clock {
+	raft := m.node.groups.raft
+	if leader := raft.Leader(m.index); leader.Term == term {
+		if skew, known := raft.Skew(leader.Member); known {
+			return routing.Clock{Term: term, AheadMs: skew.Milliseconds(), Measured: true}
+		}
+	}
+	ahead, complete := m.node.groups.aheadMs()
+	if !complete {
+		ahead = routing.UnknownClock.AheadMs
+	}
+	return routing.Clock{Term: term, AheadMs: ahead}
+}
+
+// aheadMs returns how far this node's wall clock is ahead of the slowest one that it knows, which
+// may be its own. complete is false unless it has heard from every member.
+func (g *groups) aheadMs() (ahead int64, complete bool) {
+	complete = true
+	for _, m := range g.node.State().Members() {
+		skew, known := g.raft.Skew(m.ID)
+		ahead = max(ahead, skew.Milliseconds())
+		complete = complete && (known || m.Removed)
+	}
+	return ahead, complete
 }
 
 func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
@@ -70,14 +105,10 @@ type term struct {
 	node *Node
 }
 
-func (t term) Epoch() uint64 { return t.Term }
+func (t term) Number() uint64 { return t.Term }
 
-func (t term) AheadMs() (ahead int64) {
-	for _, m := range t.node.State().Members() {
-		if skew, known := t.Skew(m.ID); known {
-			ahead = max(ahead, skew.Milliseconds())
-		}
-	}
+func (t term) AheadMs() int64 {
+	ahead, _ := t.node.groups.aheadMs()
 	return ahead
 }
 

@@ -149,6 +149,11 @@ func (p *partition) view() private.PartitionView {
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}
+	if p.replica != nil {
+		if t := p.replica.tenure.Load(); t != nil {
+			v.Term = t.term.Number()
+		}
+	}
 
 	if now := p.topic.settings.Load(); now.DeliveryPaused && now.RetentionMs > 0 {
 		v.PausedExpiring = p.expiring.Load()

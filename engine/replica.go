@@ -35,11 +35,14 @@ import (
 //	R4  Entries converge: after any state, the entries from an earlier one on lead to the same end.
 //	R5  A replica never skips a corrupt record and never clamps its state. It reports the damage,
 //	    and neither leads nor serves as a source until a fill has mended it (replica_fill.go).
-//	R6  A new leader takes every time that it inherits to be as late as it can have been.
+//	R6  A new leader takes every time that it inherits to be as late as it can have been
+//	    (replica_clock.go).
 
 // replicas holds the node's part of each group.
 type replicas struct {
-	log    atomic.Pointer[routing.Groups]
+	log         atomic.Pointer[routing.Groups]
+	lastCursors atomic.Pointer[LastCursors]
+
 	mu     sync.Mutex // guards groups; ordered last
 	groups map[int]*replicaGroup
 }
@@ -87,18 +90,24 @@ type replica struct {
 	state   *appliedState // nil until it is needed
 	partial bool          // a fill has emptied it, and has not finished
 	fetched []uint64      // the runs that an unfinished fill has copied
+	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
+	// gives this node another tenure in that term.
+	cursors     []savedCursor
+	cursorsTerm uint64
 }
 
 // appliedState is the consumer state as of the last entry applied.
 type appliedState struct {
 	acks    inflight.State
 	journal ledger.Mirror
+	clocks  leaderClocks
 	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
 	arriving []uint64
 
-	unsaved     bool // something below is not in the files
-	acksChanged bool
-	removeRuns  bool // a checkpoint may have dropped some
+	unsaved       bool // something below is not in the files
+	acksChanged   bool
+	clocksChanged bool
+	removeRuns    bool // a checkpoint may have dropped some
 }
 
 // newReplica returns nil for a partition of an ordinary topic.
@@ -300,6 +309,9 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	s := &appliedState{acks: inflight.State{Committed: acks.Committed, Ahead: acks.Ahead}}
 	s.journal.Identity = p.identity()
 	if err := s.journal.Load(dir); err != nil {
+		return err
+	}
+	if err := r.loadClocks(dir, s); err != nil {
 		return err
 	}
 	found := s.journal.Bytes() != nil

@@ -9,6 +9,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/ledger"
+	"narad/internal/routing"
 	"narad/internal/topicdir"
 	"narad/segment"
 )
@@ -20,7 +21,7 @@ type changes struct {
 }
 
 // Apply implements [routing.Replica]. Each partition gets one commit, however many entries it has.
-func (g *replicaGroup) Apply(entries [][]byte, last uint64) error {
+func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) error {
 	if !g.engine.gate.enter() {
 		return ErrClosed
 	}
@@ -51,7 +52,7 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64) error {
 			if _, _, err := c.replica.open(); err != nil {
 				return err
 			}
-			return c.replica.apply(c.entries)
+			return c.replica.apply(c.entries, from)
 		})
 		if err != nil && err != errRetired {
 			return err
@@ -62,7 +63,7 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64) error {
 }
 
 // apply applies a partition's entries, the records first (R3). It requires the fence.
-func (r *replica) apply(entries []entry) error {
+func (r *replica) apply(entries []entry, from routing.Clock) error {
 	log, s, err := r.openPartial()
 	if err != nil {
 		return err
@@ -70,6 +71,7 @@ func (r *replica) apply(entries []entry) error {
 	var records []segment.Record
 	var base int64
 	for _, x := range entries {
+		r.noteClock(s, x, from)
 		if x.kind != entryRecords {
 			continue
 		}
@@ -240,6 +242,12 @@ func (r *replica) save() error {
 				return err
 			}
 			s.acksChanged = false
+		}
+		if s.clocksChanged {
+			if err := clockFile.Write(dir, topicdir.LeaderClockName, s.clocks); err != nil {
+				return err
+			}
+			s.clocksChanged = false
 		}
 		if err := s.journal.Save(dir); err != nil {
 			return err

@@ -19,6 +19,8 @@ import (
 //	topic, incarnation                                   each a uvarint length and the bytes
 //	body                                                 the rest
 //
+// The time of a checkpoint or a batch is the wall clock reading in it.
+//
 // A record in a body is its commit time minus the entry's (a varint), its origin (two uvarints),
 // and its key, fields and payload, each with its length.
 type entryKind byte

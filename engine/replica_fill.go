@@ -98,7 +98,15 @@ func (r *replica) fill(source fillSource) error {
 	if state[0].kind != replyEnd {
 		return errBadEntry
 	}
+	// The source describes the clocks of its leaders by what they would read now.
+	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
+	clocks := leaderClocks{Records: skew{AheadMs: max(nowMs-state[0].stampMs, 0)}}
 	end, state := state[0].offset, state[1:]
+	for _, x := range state {
+		if x.kind == entryCheckpoint {
+			clocks.Journal.AheadMs = nowMs - x.stampMs
+		}
+	}
 
 	// A damaged copy is given up only now that an intact one is known to exist.
 	var next int64
@@ -133,10 +141,11 @@ func (r *replica) fill(source fillSource) error {
 	r.p.topic.engine.env.Point("engine: records filled, consumer state not")
 	return r.fenced(func() error {
 		state = slices.DeleteFunc(state, func(x entry) bool { return x.kind == replyRunSize })
-		if err := r.apply(state); err != nil {
+		if err := r.apply(state, routing.UnknownClock); err != nil {
 			return err
 		}
 		r.state.arriving, r.fetched = runs, nil
+		r.state.clocks, r.state.clocksChanged = clocks, true
 		if err := r.save(); err != nil {
 			return err
 		}
@@ -163,7 +172,7 @@ func (r *replica) fillRecords(source fillSource, next int64) (int64, error) {
 				return err
 			}
 		}
-		return r.apply(reply[:1])
+		return r.apply(reply[:1], routing.UnknownClock)
 	})
 }
 
@@ -408,12 +417,15 @@ func (r *replica) serve(x entry) (reply []byte, err error) {
 // serveState describes the applied state. It requires the fence.
 func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, err error) {
 	add := func(x entry) { reply = appendSized(reply, x.encode(0)) }
-	add(r.entry(replyEnd, log.HighWatermark()))
+	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
+	end := r.entry(replyEnd, log.HighWatermark())
+	end.stampMs = nowMs - s.clocks.Records.AheadMs
+	add(end)
 	add(r.entry(entryOldest, log.Oldest()))
 	add(r.entry(entryAcks, 0).withAcks(s.acks))
 	if journal := s.journal.Bytes(); journal != nil {
 		x := r.entry(entryCheckpoint, 0)
-		x.body = journal
+		x.body, x.stampMs = journal, nowMs-s.clocks.Journal.AheadMs-clockSlackMs
 		add(x)
 	}
 

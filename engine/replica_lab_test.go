@@ -173,7 +173,7 @@ func (t peerTerm) Await(index uint64) error {
 
 func (peerTerm) Hurry() {}
 
-func (peerTerm) Epoch() uint64 { return 0 }
+func (t peerTerm) Number() uint64 { return uint64(t.n.leads) }
 
 func (t peerTerm) AheadMs() int64 {
 	return t.n.m.Wall().UnixMilli() - t.n.c.nodes[0].m.Wall().UnixMilli()
@@ -270,7 +270,7 @@ func (n *peer) catchUp() error {
 				entries = append(entries, p.Entry)
 			}
 		}
-		return r.Apply(entries, uint64(end))
+		return r.Apply(entries, uint64(end), routing.UnknownClock)
 	})
 	if err == nil {
 		n.applied = end

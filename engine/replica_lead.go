@@ -5,33 +5,31 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
-	"narad/internal/age"
 	"narad/internal/ledger"
 	"narad/internal/private"
 	"narad/internal/routing"
-	"narad/segment"
 )
 
 const (
 	// A run goes through the log in chunks of chunkBytes, and chunksPerTick of them at a time.
 	chunkBytes    = 256 << 10
 	chunksPerTick = 4
-	// commitMarginMs is how long after its commit time an inherited record is taken to have been
-	// accepted. A leader that is without a majority for that long steps down.
-	commitMarginMs = 2000
+	// sealPatience is how long a handover waits for batches on their way to remote children.
+	sealPatience = 500 * time.Millisecond
 )
 
 // tenure is a partition's state during one term as its leader.
 type tenure struct {
 	term    routing.Term
-	aheadMs int64 // see [routing.Term.AheadMs]
 	beganMs int64 // this node's wall clock when the tenure began
-	// inheritedMs is the wall clock reading in the journal that it began with, or 0.
-	inheritedMs int64
+	// inheritedMs is the wall clock reading in the journal that it began with, or 0. This node's
+	// clock was aheadMs ahead of that one.
+	inheritedMs, aheadMs int64
 
 	// queueState.mu guards the fields from here to copying.
 	next    int64 // the offset for the next record that is proposed
@@ -55,6 +53,7 @@ type tenure struct {
 // checkpoint is a ledger's state on its way into the log.
 type checkpoint struct {
 	data   []byte
+	wallMs int64 // the reading in it
 	runs   []ledger.Run
 	unsent []ledger.Run // those that the other replicas lack
 	at     int64        // in the first of them
@@ -113,7 +112,7 @@ func (r *replica) lead() error {
 	}
 
 	t := &tenure{
-		term: term, aheadMs: term.AheadMs(), beganMs: e.env.Wall().UnixMilli(),
+		term: term, aheadMs: s.clocks.Journal.AheadMs, beganMs: e.env.Wall().UnixMilli(),
 		next: log.HighWatermark(), stampMs: log.LastMs(), runs: s.journal.Runs(),
 	}
 	if b := s.journal.Bytes(); b != nil {
@@ -123,10 +122,14 @@ func (r *replica) lead() error {
 		}
 		t.inheritedMs = inherited.WallMs
 	}
+	shift := t.inheritedShift(s.clocks)
 	p.queue.mu.Lock()
 	r.tenure.Store(t)
+	if r.cursors != nil && r.cursorsTerm == term.Number() {
+		p.reclaimInfo().cursors = r.cursors
+	}
 	p.cached = cachedState{}
-	p.shift = age.Shift{AtMs: t.beganMs, ByMs: t.aheadMs + commitMarginMs} // R6
+	p.shift = shift
 	p.enter(event.Serving)
 	p.queue.mu.Unlock()
 	p.refusal.Store(nil)
@@ -134,33 +137,6 @@ func (r *replica) lead() error {
 	p.notifyWatcher()
 	e.trackers.want(p, true)
 	return nil
-}
-
-// restartDelays makes the delays of records that are being applied count from now. Their commit
-// time is from before their replication, and so before their producer's response (RTY-05).
-func (r *replica) restartDelays(records []segment.Record) {
-	i := slices.IndexFunc(records, func(r segment.Record) bool { return r.Fields.DelayMs() > 0 })
-	if i < 0 {
-		return
-	}
-	p := r.p
-	nowMs := p.topic.engine.env.Wall().UnixMilli()
-	p.queue.mu.Lock()
-	defer p.queue.mu.Unlock()
-	p.shift = age.Shift{AtMs: nowMs, ByMs: max(p.shift.ByMs, nowMs-records[i].CommittedMs)}
-}
-
-// localWallMs converts the wall clock reading in a journal, which may be another node's (R6). The
-// result is never in the future, or no time would pass for a partition that is closed while idle.
-func (r *replica) localWallMs(ms int64) int64 {
-	t := r.tenure.Load()
-	switch {
-	case t == nil || ms != t.inheritedMs:
-		return ms // this node's own
-	case ms > r.p.topic.engine.env.Wall().UnixMilli():
-		return t.beganMs
-	}
-	return age.Shift{AtMs: t.beganMs, ByMs: t.aheadMs}.Local(ms)
 }
 
 // StepDown implements [routing.Replica].
@@ -175,7 +151,8 @@ func (g *replicaGroup) StepDown() {
 // follow stops serving the partition. Its log stays open. It requires the fence.
 func (r *replica) follow() {
 	p := r.p
-	if r.tenure.Load() == nil {
+	t := r.tenure.Load()
+	if t == nil {
 		return
 	}
 	p.queue.mu.Lock()
@@ -187,6 +164,7 @@ func (r *replica) follow() {
 	p.queue.mu.Lock()
 	p.cached = cachedState{}
 	if info := p.reclaimed; info != nil {
+		r.cursors, r.cursorsTerm = info.cursors, t.term.Number()
 		info.cursors, info.pin = nil, private.DiskPin{}
 	}
 	p.queue.mu.Unlock()
@@ -304,6 +282,10 @@ func (g *replicaGroup) Tick() {
 // Seal implements [routing.Replica].
 func (g *replicaGroup) Seal() {
 	g.setTerm(nil)
+	until := g.engine.env.Now().Add(sealPatience)
+	for _, r := range g.held() {
+		r.proposeLastCursors(until)
+	}
 	_ = g.each(func(r *replica) error { // it fails only if the engine has closed
 		t := r.tenure.Load()
 		if t == nil {
@@ -346,13 +328,13 @@ func (r *replica) ship(t *tenure, chunks int) {
 	if c.batch != nil {
 		data, at := t.chain.Batch(*c.batch)
 		x := r.entry(entryBatch, at.At)
-		x.id, x.body = uint64(at.Checkpoint), data
+		x.id, x.body, x.stampMs = uint64(at.Checkpoint), data, c.batch.WallMs
 		propose(x)
 	}
 	if s := c.checkpoint; s != nil {
 		sent := func(run ledger.Run) bool { return hasRun(t.runs, run.ID) }
 		t.waiting = &checkpoint{
-			data: t.chain.Checkpoint(p.identity(), *s), runs: s.Runs,
+			data: t.chain.Checkpoint(p.identity(), *s), wallMs: s.WallMs, runs: s.Runs,
 			unsent: slices.DeleteFunc(slices.Clone(s.Runs), sent),
 		}
 	}
@@ -435,7 +417,7 @@ func (r *replica) shipCheckpoint(t *tenure, chunks int, propose func(entry)) {
 		}
 	}
 	x := r.entry(entryCheckpoint, 0)
-	x.body = c.data
+	x.body, x.stampMs = c.data, c.wallMs
 	propose(x)
 	t.runs, t.waiting = c.runs, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/dispatch"
 	"narad/internal/private"
 	"narad/internal/routing"
 	"narad/internal/topicdir"
@@ -165,16 +166,16 @@ func (r *replica) turnOf(t *tenure, source uint32) *env.Mutex {
 }
 
 // saveCursors is [core.SaveCursors] through the group's log.
-func (r *replica) saveCursors(file topicdir.Cursors, saved []savedCursor) (err error) {
+func (r *replica) saveCursors(term uint64, file topicdir.Cursors, saved []savedCursor) error {
 	t := r.tenure.Load()
-	if t == nil {
+	if t == nil || t.term.Number() != term { // another leader may have saved newer ones
 		return private.ErrElsewhere
 	}
-	x := r.entry(entryCursors, 0)
-	if x.body, err = json.Marshal(file); err != nil {
+	b, err := r.encodeCursors(file)
+	if err != nil {
 		return err
 	}
-	if err := r.proposeAndApply(t, x.encode(0)); err != nil {
+	if err := r.proposeAndApply(t, b); err != nil {
 		return err
 	}
 	r.p.queue.mu.Lock()
@@ -183,4 +184,30 @@ func (r *replica) saveCursors(file topicdir.Cursors, saved []savedCursor) (err e
 		r.p.reclaimInfo().cursors = saved
 	}
 	return nil
+}
+
+func (r *replica) encodeCursors(file topicdir.Cursors) (b []byte, err error) {
+	x := r.entry(entryCursors, 0)
+	x.body, err = json.Marshal(file)
+	return x.encode(0), err
+}
+
+// LastCursors returns the fan-out cursors of a partition that is about to be handed over, if it has
+// any in that term. It waits for batches on their way to remote children, but not beyond until.
+type LastCursors func(a dispatch.Address, term uint64, until env.Instant) (topicdir.Cursors, bool)
+
+// WatchHandovers sets the function that a leader asks before it hands a partition over.
+func (e *core) WatchHandovers(fn LastCursors) { e.replicas.lastCursors.Store(&fn) }
+
+// proposeLastCursors keeps the next leader from repeating records to a remote child.
+func (r *replica) proposeLastCursors(until env.Instant) {
+	t, last := r.tenure.Load(), r.p.topic.engine.replicas.lastCursors.Load()
+	if t == nil || last == nil {
+		return
+	}
+	if file, ok := (*last)(r.p.Address(), t.term.Number(), until); ok {
+		if b, err := r.encodeCursors(file); err == nil {
+			_, _ = t.term.Propose(b) // it fails only if the term has ended
+		}
+	}
 }

@@ -368,6 +368,28 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 	}
 }
 
+// REP-06: the new leader's clock is ahead of the old one's, and further ahead of the third, or it is
+// behind. It has restarted since the last reading, and the old leader is gone.
+func TestFailoverMakesNoDelayLate(t *testing.T) {
+	for _, leaders := range [][2]int{{1, 2}, {2, 0}} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t", Tracked: true})
+			c.elect(leaders[0]).send(delayedMessages(1, 5*time.Minute)...)
+			due := c.w.Now().Add(5 * time.Minute)
+			c.sleep(3 * time.Minute)
+			c.nodes[leaders[1]].m.CrashProcess()
+			c.nodes[leaders[1]].up()
+			c.leader.m.PowerLoss()
+			n := c.elect(leaders[1])
+
+			_, err := n.consume("t", due.Sub(c.w.Now()))
+			require.ErrorIs(t, err, ErrEmpty, leaders)
+			_, err = n.consume("t", time.Second)
+			require.NoError(t, err, leaders)
+		})
+	}
+}
+
 // Time passes for a partition that is closed while idle, whichever clock its journal was written by.
 func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 	for _, leaders := range [][2]int{{2, 2}, {0, 2}, {2, 0}} {
@@ -461,7 +483,10 @@ func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 			wait()
 		}
 		cursors := topicdir.Cursors{Incarnation: info.ID, Cursors: []topicdir.Cursor{{Child: "c", Next: 2}}}
-		c.leader.call(func(e *core) { require.NoError(t, e.SaveCursors(at, cursors, []uint32{1})) })
+		c.leader.call(func(e *core) {
+			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term-1), cursors, []uint32{1}), private.ErrElsewhere)
+			require.NoError(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}))
+		})
 		c.compact()
 		c.nodes[0].wipe()
 		c.agree("t")

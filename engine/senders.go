@@ -25,15 +25,18 @@ type savedCursor struct {
 }
 
 // SaveCursors durably replaces a partition's fan-out cursors. sources has the source that each
-// cursor's copies name in their origins, or 0 for a remote child.
-func (e *core) SaveCursors(a dispatch.Address, file topicdir.Cursors, sources []uint32) error {
+// cursor's copies name in their origins, or 0 for a remote child. A replicated partition must be
+// led here in the given term.
+func (e *core) SaveCursors(
+	a dispatch.Address, term uint64, file topicdir.Cursors, sources []uint32,
+) error {
 	saved := make([]savedCursor, len(file.Cursors))
 	for i, c := range file.Cursors {
 		saved[i] = savedCursor{link: c.Epoch, next: c.Next, source: sources[i]}
 	}
 	return e.at(a, func(p *partition) error {
 		if p.replica != nil {
-			return p.replica.saveCursors(file, saved)
+			return p.replica.saveCursors(term, file, saved)
 		}
 		return e.InDirectory(a, func(dir vfs.Dir) error {
 			if err := file.Write(dir); err != nil {

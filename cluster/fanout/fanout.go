@@ -89,6 +89,7 @@ func Start(o Options) *Fanout {
 		f.serveQueries(o.Calls)
 	}
 	f.engine.WatchLogs(f.logAdvanced)
+	f.engine.WatchHandovers(f.lastCursors)
 	f.unwatch = f.store.Watch(f.loop.Wake)
 	f.loop.Start("fan-out", f.follow)
 	return f
@@ -113,6 +114,24 @@ func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cur
 		return topicdir.Cursors{}, false
 	}
 	d.drain()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.fileLocked(), len(d.workers) > 0
+}
+
+// lastCursors implements [engine.LastCursors]. Unlike a move, a handover that fails does not end
+// the epoch, so remote children only pause.
+func (f *Fanout) lastCursors(
+	at dispatch.Address, term uint64, until env.Instant,
+) (topicdir.Cursors, bool) {
+	d := f.feedOf(keyOf(at))
+	if d == nil || d.at != at || d.term != term {
+		return topicdir.Cursors{}, false
+	}
+	d.quietUntil.Store(int64(until.Add(drainTimeout)))
+	for len(d.sendingWorkers()) > 0 && f.env.Now() < until {
+		f.env.Sleep(drainPoll)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.fileLocked(), len(d.workers) > 0
@@ -178,7 +197,7 @@ func (f *Fanout) startFeeds(state *metastore.State) {
 		}
 		for _, at := range f.partitionsHere(state, name) {
 			if feeds[keyOf(at)] == nil {
-				d := startFeed(f, at, assignmentOf(state, keyOf(at)))
+				d := startFeed(f, at, state)
 				f.running = append(f.running, d)
 				feeds[keyOf(at)] = d
 			}
@@ -212,9 +231,9 @@ func (f *Fanout) partitionsHere(state *metastore.State, name string) (all []disp
 	return all
 }
 
-// isHere reports whether this node has a partition's directory. A single node has them all.
+// isHere reports whether this node serves a partition. A single node serves them all.
 func (f *Fanout) isHere(a metastore.Assignment) bool {
-	return f.opts.Calls == nil || a.HeldBy(f.opts.Volume)
+	return f.opts.Calls == nil || a.Volume == f.opts.Volume
 }
 
 // assignmentOf returns a partition's assignment, which is zero in single-node mode.

@@ -34,10 +34,12 @@ type feed struct {
 	fanout        *Fanout
 	at            dispatch.Address
 	assignment    metastore.Assignment
+	term          uint64           // of the group's leader, if the partition is replicated
 	before        *metastore.State // the last state applied before this feed started
 	afterCrash    bool             // the previous run did not stop gracefully
 	loop          *env.Loop
 	noLingerUntil atomic.Int64 // env.Instant until which the workers do not linger
+	quietUntil    atomic.Int64 // env.Instant until which a handover keeps them from remote children
 
 	// Owned by the loop.
 	found    *topicdir.Cursors // the cursor file at startup; nil until read
@@ -53,9 +55,10 @@ type feed struct {
 	unsaved bool
 }
 
-func startFeed(f *Fanout, at dispatch.Address, a metastore.Assignment) *feed {
+func startFeed(f *Fanout, at dispatch.Address, state *metastore.State) *feed {
+	a := assignmentOf(state, keyOf(at))
 	d := &feed{
-		fanout: f, at: at, assignment: a,
+		fanout: f, at: at, assignment: a, term: state.Leader(a.Group).Term,
 		before: f.last, afterCrash: f.crashed,
 		loop: f.env.NewLoop(), saving: f.env.NewMutex(),
 	}
@@ -67,6 +70,16 @@ func startFeed(f *Fanout, at dispatch.Address, a metastore.Assignment) *feed {
 func (d *feed) current(state *metastore.State) bool {
 	t, _ := state.Topic(d.at.Topic)
 	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Epoch == d.assignment.Epoch
+}
+
+// status describes the partition's log. A replicated one may have had another leader, and so other
+// cursors, before the metastore's state shows that the feed's epoch has ended.
+func (d *feed) status() (private.PartitionView, error) {
+	log, err := d.fanout.engine.PartitionStatus(d.at)
+	if err == nil && log.Term != d.term {
+		err = private.ErrElsewhere
+	}
+	return log, err
 }
 
 // round is the body of the feed's loop. It runs after each commit to the parent, each metastore
@@ -115,7 +128,7 @@ func (d *feed) follow() error {
 	if state == d.followed || !d.current(state) {
 		return nil
 	}
-	log, err := d.fanout.engine.PartitionStatus(d.at)
+	log, err := d.status()
 	if err != nil {
 		return err
 	}
@@ -158,7 +171,7 @@ func (d *feed) load() error {
 		return errBehind // the directory may still belong to an earlier epoch
 	}
 	// Opening the log clamps the file. Until it opens, the operator may replace the directory.
-	if _, err := d.fanout.engine.PartitionStatus(d.at); err != nil {
+	if _, err := d.status(); err != nil {
 		return err
 	}
 
@@ -255,6 +268,8 @@ func (d *feed) replayReason(l metastore.Link, lineage uint64, saved bool) string
 		return "its cursor is missing"
 	case d.afterCrash && l.Remote != nil: // a local child deduplicates (F3)
 		return "the node did not stop gracefully"
+	case d.assignment.Replicated() && l.Remote != nil:
+		return "the partition has a new leader"
 	}
 	return ""
 }
@@ -298,7 +313,7 @@ func (d *feed) save() error {
 	}
 	d.unsaved = false // before the write, so that a cursor that moves during it is saved later
 	d.mu.Unlock()
-	err := d.fanout.engine.SaveCursors(d.at, file, sources)
+	err := d.fanout.engine.SaveCursors(d.at, d.term, file, sources)
 	if err != nil {
 		d.mu.Lock()
 		d.unsaved = true
@@ -330,6 +345,10 @@ func (d *feed) stop() {
 // aborted move ends the epoch, and with it the feed, but the next feed reads the same file.
 func (d *feed) stillHere() bool {
 	state := d.fanout.store.State()
+	if d.assignment.Replicated() {
+		_, err := d.status()
+		return err == nil
+	}
 	t, _ := state.Topic(d.at.Topic)
 	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Since == d.assignment.Since
 }
@@ -339,10 +358,7 @@ func (d *feed) stillHere() bool {
 func (d *feed) drain() {
 	e := d.fanout.env
 	for until := e.Now().Add(drainTimeout); ; e.Sleep(drainPoll) {
-		d.mu.Lock()
-		idle := func(w *worker) bool { return !w.sending }
-		busy := slices.DeleteFunc(slices.Clone(d.workers), idle)
-		d.mu.Unlock()
+		busy := d.sendingWorkers()
 		if len(busy) == 0 {
 			return
 		}
@@ -352,6 +368,13 @@ func (d *feed) drain() {
 			}
 		}
 	}
+}
+
+func (d *feed) sendingWorkers() []*worker {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	idle := func(w *worker) bool { return !w.sending }
+	return slices.DeleteFunc(slices.Clone(d.workers), idle)
 }
 
 // stopWorkers closes all sinks first, because a worker's loop cannot stop while it is in Send.

@@ -116,7 +116,11 @@ func (f *Fanout) partitionStatus(parent metastore.Topic) []*Partition {
 func inOrder(parent metastore.Topic, found []Partition) []*Partition {
 	all := make([]*Partition, parent.Partitions)
 	for i, p := range found {
-		if p.Partition >= 0 && p.Partition < parent.Partitions {
+		if p.Partition < 0 || p.Partition >= parent.Partitions {
+			continue
+		}
+		// A leader that has been replaced may report too, until it finds out.
+		if other := all[p.Partition]; other == nil || !parent.Replicated() || p.End > other.End {
 			all[p.Partition] = &found[i]
 		}
 	}

@@ -57,7 +57,6 @@ type group struct {
 
 	placement *Placement  // nil before Place
 	announced env.Instant // when its leader last did
-	previous  string      // the last leader other than this node
 	log       *raftLog    // only the write task replaces it
 	replica   *replica    // nil unless one is running
 	lost      error       // why the log's ID must not be used again
@@ -306,9 +305,6 @@ func (g *group) noteLeader(member string, lineage, term uint64) {
 		return
 	}
 	g.announced = n.env.Now()
-	if member != n.o.Self {
-		g.previous = member
-	}
 	if l := (Leader{Member: member, Lineage: lineage, Term: term, Live: true}); l != known {
 		n.leaders[g.number].Store(new(l))
 		n.noteChange()

@@ -203,7 +203,6 @@ func (r *replica) propose(entry []byte) (index uint64, err error) {
 type Leadership struct {
 	Group         int
 	Lineage, Term uint64
-	Previous      string // the last other member known to have led, or ""
 
 	r *replica
 
@@ -282,6 +281,3 @@ func (l *Leadership) end() {
 
 // Hurry has the committed entries applied now rather than at the next tick. It takes no lock.
 func (l *Leadership) Hurry() { l.r.g.task.Wake() }
-
-// Skew is [Node.Skew].
-func (l *Leadership) Skew(member string) (time.Duration, bool) { return l.r.g.n.Skew(member) }

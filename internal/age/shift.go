@@ -10,6 +10,10 @@ import (
 type Shift struct {
 	AtMs int64 `json:"at_ms"` // this node's wall clock when the partition arrived
 	ByMs int64 `json:"by_ms"` // how far the commit times were behind that clock
+
+	// A replicated record is accepted only some time after its commit time. For those from AtMs on,
+	// that was at most LagMs later, and no later than LagAtMs.
+	LagMs, LagAtMs int64 `json:"-"`
 }
 
 // Cutoff corrects a result of [Clock.Cutoff]. Timestamps from a clock that was ahead need no
@@ -23,6 +27,9 @@ func (s Shift) Cutoff(cutoff int64) int64 {
 
 // Local converts a commit time to this node's clock, erring on the late side.
 func (s Shift) Local(committedMs int64) int64 {
+	if committedMs >= s.AtMs {
+		return max(committedMs, min(committedMs+s.LagMs, s.LagAtMs))
+	}
 	shifted := min(committedMs+s.ByMs, s.AtMs) // a moved record is no newer than its arrival
 	return max(committedMs, shifted)
 }

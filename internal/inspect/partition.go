@@ -64,6 +64,8 @@ func (x *inspector) partitionDirectory(d vfs.Dir, n *Node, entries []vfs.Info, o
 			x.aheadFile(d, c, o)
 		case e.Name == topicdir.ManifestName, e.Name == topicdir.ProgressName:
 			c.Kind, c.Summary = KindMoveNote, "move state; not read"
+		case e.Name == topicdir.LeaderClockName:
+			c.Kind, c.Summary = KindClock, "the skew from the last leader's clock; not read"
 		case c.Kind == KindCursors:
 			x.cursorFile(d, c)
 		case c.Kind == KindLedger:

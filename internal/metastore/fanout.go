@@ -130,8 +130,6 @@ func (s *State) checkParent(t *ParentLink) error {
 		return fmt.Errorf("%w: %s", ErrNotFound, t.Parent)
 	case parent.ID != t.ParentID:
 		return fmt.Errorf("%w: %w: %s", ErrLinkConflict, ErrTopicChanged, t.Parent)
-	case parent.Replicated():
-		return errReplicatedLink
 	case parent.Parent != "":
 		return fmt.Errorf("%w: %s is a child, and cannot have children", ErrLinkConflict, t.Parent)
 	case len(parent.Children) >= MaxChildren:
@@ -148,8 +146,6 @@ func (s *State) checkChild(t *Topic) error {
 		return fmt.Errorf("%w: %s", ErrNotFound, t.Name)
 	case child.ID != t.ID:
 		return fmt.Errorf("%w: %w: %s", ErrLinkConflict, ErrTopicChanged, t.Name)
-	case child.Replicated():
-		return errReplicatedLink
 	case child.Parent != "":
 		return fmt.Errorf("%w: %s is a child of %s already", ErrLinkConflict, t.Name, child.Parent)
 	case len(child.Children) > 0:

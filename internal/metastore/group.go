@@ -423,6 +423,3 @@ func (s *State) checkReplication(e *entry) error {
 	}
 	return nil
 }
-
-var errReplicatedLink = fmt.Errorf("%w: a replicated topic cannot be a parent or a child yet",
-	ErrReplication)

@@ -24,6 +24,7 @@ type PartitionView struct {
 	Open      bool   // the log is open
 	Refused   string // why the partition cannot be served; empty if its last use succeeded
 
+	Term  uint64    `json:"-"` // in which this node leads it, if it is replicated
 	Shift age.Shift // corrects the commit times of records moved here from another node
 
 	// LogKnown reports whether the following six fields are valid. They are once the log has been

@@ -1,6 +1,9 @@
 package routing
 
-import "errors"
+import (
+	"errors"
+	"math"
+)
 
 // The interfaces below join an engine to the replicated logs of its cluster. Each replicated
 // partition belongs to one group, whose log carries entries that only the engine understands.
@@ -41,20 +44,32 @@ type Term interface {
 	Await(index uint64) error
 	// Hurry has the committed entries applied without delay. It must not block.
 	Hurry()
-	// Epoch returns the epoch that the assignments of the group's partitions add for this term.
-	Epoch() uint64
+	// Number returns the term, as in [metastore.Leader].
+	Number() uint64
 	// AheadMs returns by how much this node's wall clock may be ahead of those of the other
 	// replicas. It is never negative.
 	AheadMs() int64
 }
 
+// Clock relates this node's wall clock to that of the leader of a term.
+type Clock struct {
+	Term uint64 // 0 if it is not known
+	// AheadMs is how far this node's is ahead at most. It may be negative.
+	AheadMs int64
+	// Measured is set if AheadMs comes from that leader, and is not merely a bound for any member.
+	Measured bool
+}
+
+// UnknownClock says nothing about a leader's clock.
+var UnknownClock = Clock{AheadMs: math.MaxInt64}
+
 // Replica is an engine's copy of the partitions of one group. Calls must not overlap, except for
 // Sequence, Awaited and Serve. After the engine has closed they fail or do nothing.
 type Replica interface {
-	// Apply applies committed entries, of which the last has the given index. It is idempotent, and
-	// older entries over a newer state converge. It fails with [ErrNotReady], [ErrReplicaDamaged]
-	// or an I/O error, and the same entries must then be applied again.
-	Apply(entries [][]byte, last uint64) error
+	// Apply applies committed entries of one term, of which the last has the given index. It is
+	// idempotent, and older entries over a newer state converge. It fails with [ErrNotReady],
+	// [ErrReplicaDamaged] or an I/O error, and the same entries must then be applied again.
+	Apply(entries [][]byte, last uint64, from Clock) error
 	// Sync makes everything that was applied durable.
 	Sync() error
 	// Fill brings the replica up to another one, and mends it. fetch calls Serve there.

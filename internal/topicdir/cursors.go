@@ -11,6 +11,10 @@ import (
 // fan-out child has copied. It is replaced atomically.
 const CursorsName = "fanout.cursors"
 
+// LeaderClockName is the file in a replicated partition's directory that records how far this
+// node's wall clock is from that of the partition's last leader.
+const LeaderClockName = "leader.clock"
+
 const cursorsFile statefile.Kind = "NARADFAN"
 
 // ErrDamaged reports a corrupt cursors file.
