@@ -18,7 +18,7 @@ var profiles = []struct {
 	{workload.TrackedClusterProfile, "cluster, with the same"},
 	{workload.ReclaimProfile, "node, with topics that delete acked messages"},
 	{workload.ReclaimClusterProfile, "cluster, with the same"},
-	{workload.ReplicasProfile, "cluster, with experimental replicated topics and lost disks"},
+	{workload.ReplicasProfile, "cluster, with replicated topics and lost disks"},
 	{workload.CancelProfile, "consumers that disconnect early"},
 	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},
 	{workload.SparseProfile, "seconds between messages, so that every consumer waits"},

@@ -3,6 +3,7 @@ package check
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -11,21 +12,39 @@ import (
 )
 
 // Replicas judges what the clients of replicated topics are told. It knows nothing of disks or
-// faults, so it cannot excuse a loss: only a purge ends the claim of a 202.
+// faults, so it cannot excuse the loss of a replicated message: only a purge ends the claim of a
+// 202.
 type Replicas struct {
 	Now func() env.Instant
-	// Current returns the committed incarnation of the topic that messages are produced to.
-	Current func() engine.Incarnation
+	// Current returns the committed incarnation of a topic.
+	Current func(topic string) engine.Incarnation
+	// Single lists the topics with one copy, which may lose what they had when a volume is lost.
+	Single []string
+	// Children must not change once a message has been produced, except for their times.
+	Children []*ReplicaChild
 	// Redrives is set if a message may be produced again from the dead-letter topic.
 	Redrives bool
+	// Quiet is set while no response can be lost, and Calm while no leader can fail either.
+	Quiet, Calm bool
 
 	sent    []*sentCopy
 	records map[place]stamped
 	order   []place        // the keys of records
-	final   map[place]bool // acked while no leader could fail
+	final   map[place]bool // acked while Calm
+	lostAt  env.Instant    // when a volume was last lost
 }
 
-// place is the position of a record. A dead letter's has no incarnation.
+// ReplicaChild is a link of which at least one end is replicated.
+type ReplicaChild struct {
+	Parent, Name string
+	Delay        time.Duration
+	// Asked is when the attach was first requested, and Attached when it was confirmed. Both are
+	// env.Forever until then.
+	Asked, Attached env.Instant
+	Remote          bool
+}
+
+// place is the position of a record. A dead letter's or a copy's has no incarnation.
 type place struct {
 	topic       string
 	incarnation engine.Incarnation
@@ -40,11 +59,25 @@ type stamped struct {
 
 type sentCopy struct {
 	engine.Message
-	at       env.Instant
-	attempts int // those that may have stored it
-	accepted bool
-	settled  bool // an ack may have succeeded
-	first    *place
+	at, acceptedAt env.Instant // the latter is env.Forever without a 202
+	attempts       int         // those that may have stored it
+	quiet          bool        // it was sent while Quiet, so every delivery has been seen
+	own            sightings   // in its topic; a dead letter counts only as settled
+	copies         []sightings // by child
+}
+
+// sightings is what consumers have seen of a message in one topic.
+type sightings struct {
+	places     []place
+	deliveries int
+	settled    bool // an ack may have succeeded
+}
+
+func (s *sightings) add(at place) {
+	s.deliveries++
+	if !slices.Contains(s.places, at) {
+		s.places = append(s.places, at)
+	}
 }
 
 // delaySlack allows for wall clocks that shift by a second at each boot, and for their drift.
@@ -55,7 +88,25 @@ func (c *Replicas) Next() int { return len(c.sent) }
 
 // New registers the message with the number that Next returned. It must name its incarnation.
 func (c *Replicas) New(m engine.Message) {
-	c.sent = append(c.sent, &sentCopy{Message: m, at: c.Now()})
+	c.sent = append(c.sent, &sentCopy{
+		Message: m, at: c.Now(), acceptedAt: env.Forever, quiet: c.Quiet,
+		copies: make([]sightings, len(c.Children)),
+	})
+}
+
+// VolumeLost notes that the topics with one copy may have lost anything so far.
+func (c *Replicas) VolumeLost() { c.lostAt = c.Now() }
+
+// mayBeLost reports whether a message has been at the mercy of one volume in any of the topics.
+func (c *Replicas) mayBeLost(m *sentCopy, topics ...string) bool {
+	return m.at <= c.lostAt && slices.ContainsFunc(topics, c.isSingle)
+}
+
+func (c *Replicas) isSingle(topic string) bool { return slices.Contains(c.Single, topic) }
+
+// child returns the index of a child, or -1.
+func (c *Replicas) child(name string) int {
+	return slices.IndexFunc(c.Children, func(k *ReplicaChild) bool { return k.Name == name })
 }
 
 // Sending records the start of a produce.
@@ -64,11 +115,13 @@ func (c *Replicas) Sending(id int) { c.sent[id].attempts++ }
 // Responded records the response to a produce.
 func (c *Replicas) Responded(id int, err error) error {
 	m := c.sent[id]
-	m.accepted = m.accepted || err == nil
+	if err == nil {
+		m.acceptedAt = min(m.acceptedAt, c.Now())
+	}
 	if errors.Is(err, engine.ErrUnavailable) && !errors.Is(err, engine.ErrOutcomeUnknown) {
 		m.attempts--
 	}
-	if m.attempts == 0 && m.first != nil {
+	if m.attempts == 0 && m.own.deliveries > 0 {
 		return model.Violate("REP-03", "message %d was delivered, and then refused: %v", id, err)
 	}
 	return nil
@@ -82,48 +135,115 @@ func (c *Replicas) placeOf(id int, d *engine.Delivery) place {
 	return at
 }
 
+// produced checks that a topic may have a message.
+func (c *Replicas) produced(id int, payload []byte, topic string) error {
+	if id < 0 || id >= len(c.sent) || string(payload) != string(c.sent[id].Payload) {
+		return model.Violate("INV-01", "nobody produced %.40q", payload)
+	}
+	m := c.sent[id]
+	if m.attempts == 0 {
+		return model.Violate("REP-03", "message %d was refused, but has reached %s", id, topic)
+	}
+	i := c.child(topic)
+	if i < 0 {
+		return nil
+	}
+	k := c.Children[i]
+	repeated := m.attempts > 1 || m.ID != "" || c.isSingle(m.Topic)
+	if k.Parent != m.Topic || (m.acceptedAt < k.Asked && !repeated && !k.Remote) {
+		return model.Violate("REP-07", "%s has message %d, which it was never owed", topic, id)
+	}
+	return nil
+}
+
 // Delivered checks a delivery of message id.
 func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
-	if id < 0 || id >= len(c.sent) || string(d.Payload) != string(c.sent[id].Payload) {
-		return model.Violate("INV-01", "nobody produced %.40q", d.Payload)
+	if err := c.produced(id, d.Payload, d.Topic); err != nil {
+		return err
 	}
-	m, at := c.sent[id], c.placeOf(id, d)
-	if m.attempts == 0 {
-		return model.Violate("REP-03", "message %d was refused, but is delivered at %v", id, at)
+	m, at, child := c.sent[id], c.placeOf(id, d), c.child(d.Topic)
+	seen, delay := &m.own, m.Delay
+	if child >= 0 {
+		seen, delay = &m.copies[child], delay+c.Children[child].Delay
 	}
-	if age := c.Now().Sub(m.at); age < m.Delay-delaySlack {
-		return model.Violate("REP-06", "message %d came after %v of its %v", id, age, m.Delay)
+	if age := c.Now().Sub(m.at); age < delay-delaySlack {
+		return model.Violate("REP-06", "message %d came to %s after %v of its %v", id, d.Topic, age, delay)
 	}
-	if c.Redrives && m.Incarnation != c.Current() {
+	deadLetter := child < 0 && d.Topic != m.Topic
+	if !deadLetter {
+		seen.add(at)
+	}
+	if c.isSingle(d.Topic) {
+		return nil // its offsets start again with each volume
+	}
+	if m.quiet && !deadLetter && int(d.DeliveryCount) > seen.deliveries {
+		return model.Violate("REP-07", "delivery %d of message %d at %v has a count of %d",
+			seen.deliveries, id, at, d.DeliveryCount)
+	}
+	if c.Redrives && child < 0 && m.Incarnation != c.Current(m.Topic) {
 		return nil // it may be in any incarnation
 	}
+	if err := c.checkRecord(id, at, d); err != nil {
+		return err
+	}
 
+	switch once := m.attempts == 1 || m.ID != ""; {
+	case deadLetter || c.Redrives || child >= 0: // see Repeated
+	case m.Partition.Pinned() && m.Partition.Index() != d.Partition:
+		return model.Violate("REP-05", "message %d was rerouted to %v", id, at)
+	case once && len(seen.places) > 1:
+		return model.Violate("REP-05", "message %d is at all of %v", id, seen.places)
+	}
+	return nil
+}
+
+// checkRecord compares a delivery with the earlier ones from its place.
+func (c *Replicas) checkRecord(id int, at place, d *engine.Delivery) error {
 	if c.records == nil {
 		c.records, c.final = map[place]stamped{}, map[place]bool{}
 	}
 	got := stamped{id, d.Timestamp.UnixMilli()}
-	if was, seen := c.records[at]; seen && was != got {
-		return model.Violate("REP-05", "%v held %+v, and now holds %+v", at, was, got)
-	}
-	if _, seen := c.records[at]; !seen {
+	was, seen := c.records[at]
+	switch {
+	case !seen:
 		c.records[at] = got
 		c.order = append(c.order, at)
-	}
-	if c.final[at] {
+	case was != got:
+		return model.Violate("REP-05", "%v held %+v, and now holds %+v", at, was, got)
+	case c.final[at]:
 		return model.Violate("REP-04", "the ack of message %d at %v was undone", id, at)
 	}
-	if d.Topic != m.Topic || c.Redrives {
-		return nil
-	}
+	return nil
+}
 
-	if m.Partition.Pinned() && m.Partition.Index() != d.Partition {
-		return model.Violate("REP-05", "message %d was rerouted to %v", id, at)
+// Shipped checks a message that has arrived at a remote child. Another cluster cannot recognize a
+// repeat, so a failure may cause one. A graceful handover must not.
+func (c *Replicas) Shipped(child string, id int, payload []byte) error {
+	if err := c.produced(id, payload, child); err != nil {
+		return err
 	}
-	if m.first == nil {
-		m.first = &at
+	m := c.sent[id]
+	seen := &m.copies[c.child(child)]
+	if seen.settled && m.quiet && c.Calm && m.ID == "" {
+		return model.Violate("REP-04", "the remote child got message %d again without any failure", id)
 	}
-	if *m.first != at && (m.attempts == 1 || m.ID != "") {
-		return model.Violate("REP-05", "message %d is at both %v and %v", id, *m.first, at)
+	seen.settled = true
+	return nil
+}
+
+// Repeated checks that no local child has a message more often than its parent. All must have been
+// consumed.
+func (c *Replicas) Repeated() error {
+	for id, m := range c.sent {
+		stored := 1
+		if c.isSingle(m.Topic) { // a dispatcher may reroute a message that was stored after all
+			stored = max(len(m.own.places), 1)
+		}
+		for i, k := range c.Children {
+			if got := m.copies[i].places; len(got) > stored && !c.mayBeLost(m, k.Parent, k.Name) {
+				return model.Violate("REP-07", "message %d is at all of %v", id, got)
+			}
+		}
 	}
 	return nil
 }
@@ -131,7 +251,7 @@ func (c *Replicas) Delivered(id int, d *engine.Delivery) error {
 // Seen returns the records that have been delivered and not purged.
 func (c *Replicas) Seen() (all []engine.Delivery) {
 	for _, at := range c.order {
-		if r := c.records[at]; at.incarnation == "" || at.incarnation == c.Current() {
+		if r := c.records[at]; at.incarnation == "" || at.incarnation == c.Current(at.topic) {
 			all = append(all, engine.Delivery{
 				Topic: at.topic, Partition: at.partition, Offset: at.offset,
 				Payload: c.sent[r.id].Payload, Timestamp: time.UnixMilli(r.ms),
@@ -150,21 +270,43 @@ func (c *Replicas) Replayed(was engine.Delivery, d *engine.Delivery) error {
 		was.Offset, was.Topic, was.Partition, was.Payload, was.Timestamp, d.Payload, d.Timestamp)
 }
 
-// Acked records an ack that may have succeeded. final means that it did, and that no leader will
-// fail before it is committed.
-func (c *Replicas) Acked(id int, d *engine.Delivery, final bool) {
-	c.sent[id].settled = true
-	if final && c.final != nil {
+// Acked records an ack that may have succeeded. confirmed means that it did.
+func (c *Replicas) Acked(id int, d *engine.Delivery, confirmed bool) {
+	if i := c.child(d.Topic); i >= 0 {
+		c.sent[id].copies[i].settled = true
+	} else {
+		c.sent[id].own.settled = true
+	}
+	if confirmed && c.Calm && c.final != nil {
 		c.final[c.placeOf(id, d)] = true
 	}
+}
+
+// owed reports whether a message has been accepted, and not purged.
+func (c *Replicas) owed(m *sentCopy) bool {
+	return m.acceptedAt != env.Forever && m.Incarnation == c.Current(m.Topic)
 }
 
 // Pending describes the first accepted message that has not been acked, or returns "" (REP-02).
 func (c *Replicas) Pending() string {
 	for id, m := range c.sent {
-		if m.accepted && !m.settled && m.Incarnation == c.Current() {
-			return fmt.Sprintf("message %d got a 202 at %v with a delay of %v, and was delivered at %v",
-				id, time.Duration(m.at), m.Delay, m.first)
+		if c.owed(m) && !m.own.settled && !c.mayBeLost(m, m.Topic) {
+			return fmt.Sprintf("message %d was sent to %s at %v with a delay of %v, and delivered at %v",
+				id, m.Topic, time.Duration(m.at), m.Delay, m.own.places)
+		}
+	}
+	return ""
+}
+
+// PendingCopy is like Pending, for the children (REP-07).
+func (c *Replicas) PendingCopy() string {
+	for id, m := range c.sent {
+		for i, k := range c.Children {
+			due := k.Parent == m.Topic && k.Attached <= m.at && c.owed(m)
+			if due && !m.copies[i].settled && !c.mayBeLost(m, k.Parent, k.Name) {
+				return fmt.Sprintf("%s lacks message %d, which was sent at %v and delivered at %v",
+					k.Name, id, time.Duration(m.at), m.own.places)
+			}
 		}
 	}
 	return ""
@@ -173,10 +315,10 @@ func (c *Replicas) Pending() string {
 // Counts returns how many messages were produced, accepted and acked.
 func (c *Replicas) Counts() (tried, accepted, acked int) {
 	for _, m := range c.sent {
-		if m.accepted {
+		if m.acceptedAt != env.Forever {
 			accepted++
 		}
-		if m.settled {
+		if m.own.settled {
 			acked++
 		}
 	}

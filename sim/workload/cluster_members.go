@@ -246,7 +246,7 @@ func (f *clusterRun) switchOff(n *node, m metastore.Member) {
 		n.check.Retire()
 		if n.forgotten && m.Dead {
 			f.check.Goal("a node was forgotten")
-			n.check.Destroy()
+			f.destroy(n)
 		}
 	}
 }

@@ -99,12 +99,20 @@ func (n *node) keepDown() (release func()) {
 func (f *clusterRun) wipe(n *node) {
 	n.m.PowerLoss()
 	f.w.Logf("nemesis: the volume of %s is wiped", n.name)
-	n.check.Destroy()
+	f.destroy(n)
 	n.m.Wipe()
 	n.newChecker()
 	f.registerNode(n)
 	f.check.Fault(check.Membership, n.name)()
 	f.check.Goal("a volume was wiped")
+}
+
+// destroy tells the checkers that a node's volume is lost for good.
+func (f *clusterRun) destroy(n *node) {
+	n.check.Destroy()
+	if f.replicas != nil {
+		f.replicas.judge.VolumeLost()
+	}
 }
 
 // present returns the nodes that have not left permanently.

@@ -296,6 +296,11 @@ func (c *remoteCluster) rejects(m remoteMessage) bool {
 
 // store checks a message that has arrived, and that any repeat of it has a cause.
 func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bool) {
+	if r := c.replicas; r != nil {
+		id, _ := check.MessageID(m.Payload) // the judge compares the whole payload
+		r.report(r.judge.Shipped(remoteName, id, m.Payload))
+		return
+	}
 	id, copies, err := c.messages.Produced(c.parent, m.Key, m.Payload)
 	if err == nil {
 		err = c.messages.Unchanged(id, m.attributes())

@@ -74,7 +74,7 @@ const wideSeeds = 25
 
 // planFor generates a plan for a profile.
 func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
-	if profile.hasDurableLeases(seed) {
+	if profile.hasDurableLeases(seed, policy) {
 		return durablePlan(w, policy, profile)
 	}
 	p := drawPlan(w, policy)

@@ -25,8 +25,12 @@ import (
 // what the client is told.
 
 // hasDurableLeases reports whether a seed is one of those: one in 16, and twice as many in the
-// tracked profiles.
-func (p Profile) hasDurableLeases(seed uint64) bool {
+// tracked profiles. With replicated topics, starving a task can depose a leader at any time, after
+// which no promise would be left to check.
+func (p Profile) hasDurableLeases(seed uint64, policy sim.Policy) bool {
+	if p == ReplicasProfile {
+		return seed%8 == 6 && !policy.Starve
+	}
 	mixed := p.Base() == NodeProfile || p.Base() == ClusterProfile
 	return (mixed && seed%16 == 14) || (p.tracks() && seed%16 == 6)
 }
@@ -39,6 +43,9 @@ const longestHide = 40 * time.Second
 func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	spec := engine.TopicSpec{Name: "queue", Partitions: 1 + w.Choose(2), DurableLeases: true}
 	spec.DeleteAcked = w.Chance(1, 3) || profile.reclaims()
+	if profile == ReplicasProfile {
+		spec.Replicas = metastore.ReplicationFactor
+	}
 	other := spec
 	other.Name = "other"
 	p := plan{
@@ -55,7 +62,7 @@ func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	}
 	p.Policy.Linger = pick(w, "", "engine: run written, not in the ledger", "engine: reserved, not read")
 	p.Policy.LingerFor = 60 * time.Millisecond
-	if profile.Base() == ClusterProfile {
+	if profile.Base() == ClusterProfile || profile == ReplicasProfile {
 		p.Machines = 3
 	}
 	return p
@@ -204,6 +211,7 @@ func (d *durableRun) start(s *server) {
 			Env: e, CommitInterval: d.plan.Interval, TickInterval: d.plan.Tick,
 			LedgerEntries: d.plan.Tracked.Entries, SegmentBytes: d.plan.Segment,
 		}
+		o.Replicas.Enabled = d.replicated()
 		if d.quorum != nil {
 			o.Store, o.Net, o.Expected = d.quorum.Open(s.m), s.m.Net(), len(d.servers)
 		}
@@ -237,6 +245,10 @@ func (d *durableRun) restart(s *server) {
 
 // nemesis strikes one server at a time. It begins with a process crash, so that every seed has one.
 func (d *durableRun) nemesis() {
+	if d.replicated() {
+		d.strikeReplicas()
+		return
+	}
 	strikes := []func(*server){d.restart, d.restart, d.crash, d.freeze, d.failDisk}
 	if d.quorum != nil {
 		strikes = append(strikes, d.move, d.move, d.move, d.move, d.isolate)
@@ -247,6 +259,57 @@ func (d *durableRun) nemesis() {
 			d.kill(s, s.m.CrashProcess)
 		} else {
 			pick(d.w, strikes...)(s)
+		}
+	}
+}
+
+func (d *durableRun) replicated() bool { return d.plan.Topics[0].Replicas > 1 }
+
+// strikeReplicas is the nemesis of a replicated queue. Any failure may depose a leader, which
+// counts as a crash, and a leader without a majority answers in vain. It destroys one volume at the
+// most.
+func (d *durableRun) strikeReplicas() {
+	wipe := func(s *server) {
+		d.kill(s, func() {
+			s.m.PowerLoss()
+			s.m.Wipe()
+		})
+	}
+	strikes := []func(*server){d.crash, d.freeze, d.failDisk, d.isolate, wipe}
+	for d.awaitGroups(); d.rest(20*time.Second) && d.mayStrike(); d.awaitGroups() {
+		s := pick(d.w, d.servers...)
+		if d.w.Chance(1, 3) {
+			d.restart(s)
+			continue
+		}
+		end := d.check.DiskFails()
+		i := d.w.Choose(len(strikes))
+		strikes[i](s)
+		strikes = slices.Delete(strikes, i, i+1)
+		strikes = append(strikes, d.crash)
+		d.awaitGroups()
+		end()
+	}
+}
+
+// awaitGroups waits until every group has had three current voters for longer than it takes a
+// leader to notice a loss.
+func (d *durableRun) awaitGroups() {
+	began := d.e.Now()
+	for since := began; d.e.Now() < since.Add(2*time.Second); d.e.Sleep(100 * time.Millisecond) {
+		complete := 0
+		for _, s := range d.servers {
+			for _, g := range s.node.Groups() {
+				if g.Complete {
+					complete++
+				}
+			}
+		}
+		if complete != metastore.Groups {
+			since = d.e.Now()
+		}
+		if d.e.Now() > began.Add(drainLimit) {
+			d.fail("REP-02", "only %d groups are complete despite having no faults", complete)
 		}
 	}
 }

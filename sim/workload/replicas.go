@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/fanout"
 	broker "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/metastore"
@@ -29,6 +30,9 @@ const (
 	idempotence feature = "idempotent produce"
 	purges      feature = "purges"
 	bitFlips    feature = "bit flips"
+	mixedTopics feature = "ordinary topics"
+	growth      feature = "growth"
+	twoLosses   feature = "two lost volumes" // never with bit flips, which could be in the last copy
 )
 
 func withReplicas(w *sim.World, p *plan) {
@@ -37,7 +41,7 @@ func withReplicas(w *sim.World, p *plan) {
 	c.TailBytes = pick(w, 1<<8, 1<<12, 1<<20) // a short tail makes fills common
 	c.Strikes = append(c.Strikes, "wipe", "wipe")
 	c.Features = slices.DeleteFunc(c.Features, func(f feature) bool {
-		return f == children || f == remoteChild || f == bursts || f == topicChanges
+		return f == bursts || f == topicChanges
 	})
 	p.Churn, p.Traffic, c.Outage = 0, min(p.Traffic, 90*time.Second), min(c.Outage, 80*time.Second)
 	on := func(f feature) bool { return p.note(f, w.Chance(1, 3)) }
@@ -47,11 +51,18 @@ func withReplicas(w *sim.World, p *plan) {
 	spec.DeleteAcked = on(deletingAcked)
 	p.Pauses = on(pausing)
 	on(purges)
-	on(bitFlips)
+	flips := on(bitFlips)
+	on(mixedTopics)
+	on(growth)
+	if p.note(twoLosses, c.Prompt && !flips && w.Chance(1, 4)) {
+		p.Machines = 5 // so that the metastore keeps its majority
+	}
 	spec.Tracked = slices.Contains([]bool{on(delays), on(idempotence), on(deadLetters)}, true)
 	p.Topics = []engine.TopicSpec{spec}
 	if spec.Tracked {
 		p.Tracked.Entries = pick(w, 8, 64)
+	}
+	if spec.Tracked || slices.Contains(c.Features, children) {
 		// A delay rightly follows a wall clock that is set while its leader changes.
 		c.Strikes = slices.DeleteFunc(c.Strikes, func(s string) bool { return s == "clock" })
 	}
@@ -69,8 +80,8 @@ func (p *plan) hasReplicas() bool { return p.Cluster != nil && p.Cluster.TailByt
 type replicasRun struct {
 	*clusterRun
 	judge   *check.Replicas
-	calm    bool // no leader will fail, so acks are final
-	expired bool // the retention has passed
+	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
+	expired bool               // the retention has passed
 }
 
 // driveReplicas takes over from driveCluster once the nodes are registered.
@@ -78,16 +89,23 @@ func (f *clusterRun) driveReplicas() error {
 	r := &replicasRun{clusterRun: f}
 	f.replicas = r
 	r.judge = &check.Replicas{Now: f.w.Now, Current: r.incarnation, Redrives: r.uses(redrives)}
-	f.parts = []part{members(f)}
-	f.quorum.OnCommit = f.parts[0].Committed
+	r.drawTopics()
+	f.parts = []part{members(f), withRemoteChild(f)}
+	f.quorum.OnCommit = func(before, after *metastore.State) {
+		for _, p := range f.parts {
+			if p.Committed != nil {
+				p.Committed(before, after)
+			}
+		}
+	}
 	f.w.Go("script", r.script)
 	return f.w.Run(f.watch.limit(clusterTime))
 }
 
 func (r *replicasRun) uses(f feature) bool { return slices.Contains(r.plan.Mix, string(f)) }
 
-func (r *replicasRun) incarnation() engine.Incarnation {
-	t, _ := r.quorum.State().Topic(r.plan.Topics[0].Name)
+func (r *replicasRun) incarnation(topic string) engine.Incarnation {
+	t, _ := r.quorum.State().Topic(topic)
 	return t.ID
 }
 
@@ -97,28 +115,34 @@ func (r *replicasRun) script() {
 		r.switchOn(n)
 	}
 	r.awaitReady()
-	for _, spec := range slices.Backward(r.plan.Topics) {
-		r.insist("create a topic", func(b *broker.Node) error {
-			if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
-				return err
-			}
-			return nil
-		})
-	}
+	r.createTopics()
 	r.awaitComplete()
+	for _, k := range r.judge.Children {
+		if r.w.Chance(2, 3) {
+			r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
+		} else {
+			r.clients.Go("operator", func() {
+				for r.rest(r.plan.Traffic/3) && r.attach(k) != "" {
+				}
+			})
+		}
+	}
 
 	r.w.Net().Configure(r.plan.Cluster.Net)
 	for range r.plan.Producers {
 		r.clients.Go("producer", func() {
 			for r.rest(r.plan.Think) {
 				r.produce(r.anyNode())
+				if r.uses(mixedTopics) {
+					_ = r.produceOrdinary(r.anyNode()) // the judge has the outcome
+				}
 			}
 		})
 	}
 	for range r.plan.Consumers {
 		r.clients.Go("consumer", func() {
 			for r.rest(r.plan.Pause) {
-				r.consume(pick(r.w, r.plan.Topics[:1+r.w.Choose(len(r.plan.Topics))]...))
+				r.consume(pick(r.w, r.topics[:1+r.w.Choose(len(r.topics))]...))
 			}
 		})
 	}
@@ -130,11 +154,14 @@ func (r *replicasRun) script() {
 	r.clients.Wait()
 
 	r.heal()
-	r.calm = r.plan.Cluster.Prompt
+	r.judge.Quiet, r.judge.Calm = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
 	r.drain()
 	r.handOver()
 	r.expire()
 	r.loseLeader()
+	r.outlastDelay()
+	r.loseMajority()
+	r.loseTwoVolumes()
 	r.replay()
 	r.w.Stop()
 }
@@ -190,13 +217,16 @@ func (r *replicasRun) setPaused(paused bool) {
 	}
 }
 
-// operate pauses, purges and redrives. The judge follows the metastore, so outcomes do not matter.
+// operate pauses, purges, grows and redrives. The judge follows the metastore, so outcomes do not
+// matter.
 func (r *replicasRun) operate() {
 	for r.rest(r.plan.Traffic / 3) {
-		switch f := pick(r.w, pausing, purges, redrives, redrives); {
+		switch f := pick(r.w, pausing, purges, growth, redrives, redrives); {
 		case !r.uses(f):
 		case f == pausing:
 			r.setPaused(r.w.Chance(1, 2))
+		case f == growth:
+			r.grow()
 		case f == purges:
 			_, _ = r.try(r.anyNode(), "purge", func(b *broker.Node) error {
 				_, err := b.PurgeTopic(r.plan.Topics[0].Name)
@@ -247,8 +277,7 @@ func (r *replicasRun) produce(n *node) {
 	named := r.uses(idempotence) && !r.has(clockSkew) && r.w.Chance(2, 3)
 	for i := range batch {
 		m := &batch[i]
-		m.Topic, m.Incarnation = spec.Name, r.incarnation()
-		m.Payload = fmt.Appendf(nil, "m%09d %s", first+i, strings.Repeat("x", r.w.Choose(r.plan.Size)))
+		*m = r.draft(spec.Name)
 		switch r.w.Choose(3) {
 		case 1:
 			m.Key = fmt.Append(nil, r.w.Choose(5))
@@ -264,18 +293,41 @@ func (r *replicasRun) produce(n *node) {
 		r.judge.New(*m)
 	}
 	for again := true; again; n = r.anyNode() {
-		_, _ = r.try(n, "produce", func(b *broker.Node) error {
-			for i := range batch {
-				r.judge.Sending(first + i)
-			}
-			err := send(b, batch)
-			for i := range batch {
-				r.report(r.judge.Responded(first+i, err))
-			}
-			return err
-		})
+		_ = r.submit(n, first, batch...) // the judge has the outcome
 		again = named && r.w.Chance(1, 2) && r.rest(time.Second)
 	}
+}
+
+// draft returns the next message, which the caller must register with the judge.
+func (r *replicasRun) draft(topic string) engine.Message {
+	padding := strings.Repeat("x", r.w.Choose(r.plan.Size))
+	return engine.Message{
+		Topic: topic, Incarnation: r.incarnation(topic),
+		Payload: fmt.Appendf(nil, "m%09d %s", r.judge.Next(), padding),
+	}
+}
+
+// submit makes one attempt to produce registered messages, whose numbers begin with first.
+func (r *replicasRun) submit(n *node, first int, batch ...engine.Message) error {
+	_, err := r.try(n, "produce", func(b *broker.Node) error {
+		for i := range batch {
+			r.judge.Sending(first + i)
+		}
+		err := send(b, batch)
+		r.w.Logf("client: produce of messages %d to %d: %v", first, first+len(batch)-1, err)
+		for i := range batch {
+			r.report(r.judge.Responded(first+i, err))
+		}
+		return err
+	})
+	return err
+}
+
+// produceOne registers a message and makes one attempt to produce it.
+func (r *replicasRun) produceOne(n *node, m engine.Message) error {
+	id := r.judge.Next()
+	r.judge.New(m)
+	return r.submit(n, id, m)
 }
 
 func (r *replicasRun) report(err error) {
@@ -284,13 +336,22 @@ func (r *replicasRun) report(err error) {
 	}
 }
 
-// consume takes some messages and settles them through any node. It reports whether there were any.
-func (r *replicasRun) consume(spec engine.TopicSpec) bool {
+// runningNode picks a node that is up, if there is one.
+func (r *replicasRun) runningNode() *node {
+	up := slices.DeleteFunc(r.present(), func(n *node) bool { return n.engine == nil })
+	if len(up) == 0 {
+		return r.anyNode()
+	}
+	return pick(r.w, up...)
+}
+
+// receive leases some messages through any node, and returns them with their numbers.
+func (r *replicasRun) receive(spec engine.TopicSpec) ([]*engine.Delivery, []int) {
 	req := &private.ConsumeRequest{Topic: spec.Name, Wait: pick(r.w, 0, time.Second)}
 	count := pick(r.w, 1, 5, 30)
 	var got []*engine.Delivery
 	var ids []int
-	_, err := r.try(r.anyNode(), "consume", func(b *broker.Node) (err error) {
+	_, err := r.try(r.runningNode(), "consume", func(b *broker.Node) (err error) {
 		got, err = b.ConsumeBatch(req, count, func(*engine.Delivery) bool { return true })
 		for _, d := range got {
 			id, _ := check.MessageID(d.Payload) // the judge compares the whole payload
@@ -301,115 +362,48 @@ func (r *replicasRun) consume(spec engine.TopicSpec) bool {
 		return err
 	})
 	if err != nil {
-		return false
+		return nil, nil
 	}
+	return got, ids
+}
+
+// consume takes some messages and settles them through any node. It reports whether there were any.
+func (r *replicasRun) consume(spec engine.TopicSpec) bool {
+	got, ids := r.receive(spec)
 	for i, d := range got {
 		switch {
 		case !r.stopping && percent(r.w, r.plan.Clients.Forget):
 		case !r.stopping && percent(r.w, 3*r.plan.Clients.Nack):
 			_, _ = r.try(r.anyNode(), "nack", func(b *broker.Node) error { return b.Nack(d.Topic, d.Handle) })
 		default:
-			outcome, err := r.try(r.anyNode(), "ack", func(b *broker.Node) error {
+			outcome, err := r.try(r.runningNode(), "ack", func(b *broker.Node) error {
 				return b.Ack(d.Topic, d.Handle)
 			})
 			r.w.Logf("client: ack of message %d: %v", ids[i], err)
 			if !outcome.neverSent() && !errors.Is(err, engine.ErrLeaseGone) {
-				r.judge.Acked(ids[i], d, err == nil && r.calm)
+				r.judge.Acked(ids[i], d, err == nil)
 			}
 		}
 	}
-	return true
+	return len(got) > 0
 }
 
 // drain consumes until every accepted message is acked, and nothing more is ready.
 func (r *replicasRun) drain() {
-	r.await("REP-02", "an accepted message is lost", drainLimit, func() string {
-		for _, spec := range r.plan.Topics {
-			for r.consume(spec) {
-			}
-		}
-		return r.judge.Pending()
-	})
-}
-
-// handOver restarts a node gracefully just after some acks, which must stay done (REP-04).
-func (r *replicasRun) handOver() {
-	n := r.anyNode()
-	for range 5 {
-		r.produce(r.anyNode())
-	}
-	for r.consume(r.plan.Topics[0]) {
-	}
-	if !n.stopGracefully() || n.lingers() {
-		r.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
-	}
-	r.drain()
-	r.awaitReady()
-	r.awaitComplete()
-}
-
-// loseLeader destroys a leader's volume just after some produces. Another node must take over in
-// time (REP-03), with every message (REP-02) and every earlier ack (REP-04).
-func (r *replicasRun) loseLeader() {
-	r.await("REP-02", "the voters have not settled", drainLimit, func() string {
-		if !r.allVote() {
-			return "some node has no vote"
-		}
-		return r.incomplete()
-	})
-	r.e.Sleep(time.Second)
-	r.calm = false
-	for range 5 {
-		r.produce(r.anyNode())
-	}
-	number := r.quorum.State().Placement(r.plan.Topics[0].Name).Of(0).Group
-	if n, _ := r.leader(number); n != nil && r.incomplete() == "" {
-		release := n.keepDown()
-		r.wipe(n)
-		limit := time.Minute
-		if r.plan.Cluster.Prompt {
-			limit = 2 * time.Second
-		}
-		r.await("REP-03", "a group has no leader", limit, func() string {
-			if n, _ := r.leader(number); n == nil {
-				return fmt.Sprint("group ", number)
-			}
-			return ""
-		})
-		r.drain()
-		release()
-	}
-	r.awaitComplete()
-	r.drain()
-}
-
-// expire occasionally lets all records pass their retention, so that the last fill finds none.
-func (r *replicasRun) expire() {
-	if r.has(retention) && r.w.Chance(1, 12) {
-		r.expired = true
-		r.e.Sleep(70 * time.Minute)
-		r.check.Goal("replicated records expired")
-	}
-}
-
-// replay reads every record that was delivered again, from whichever replica leads now.
-func (r *replicasRun) replay() {
-	mayBeGone := r.expired || r.uses(deletingAcked)
-	for _, was := range r.judge.Seen() {
-		r.await("REP-05", "a record cannot be read", drainLimit, func() string {
-			_, err := r.try(r.anyNode(), "replay", func(b *broker.Node) error {
-				d, err := b.Replay(was.Topic, was.Partition, was.Offset)
-				if err == nil {
-					r.report(r.judge.Replayed(was, d))
+	sweep := func(pending func() string) func() string {
+		return func() string {
+			for _, spec := range r.topics {
+				for r.consume(spec) {
 				}
-				return err
-			})
-			if err == nil || mayBeGone && errors.Is(err, engine.ErrOffsetGone) {
-				return ""
 			}
-			return fmt.Sprintf("offset %d of %s/%d: %v", was.Offset, was.Topic, was.Partition, err)
-		})
+			return pending()
+		}
 	}
+	r.await("REP-02", "an accepted message is lost", drainLimit, sweep(r.judge.Pending))
+	if r.judge.PendingCopy() != "" {
+		r.await("REP-07", "a child lacks a message", drainLimit, sweep(r.judge.PendingCopy))
+	}
+	r.report(r.judge.Repeated())
 }
 
 // leader returns the node that leads a group in the highest term, or nil.
@@ -457,13 +451,19 @@ func (r *replicasRun) strikeLeader(d time.Duration) {
 
 // openReplica opens a member whose events go only to the log.
 func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
+	f := n.run.cluster
 	o.Replicas = cluster.ReplicaSettings{Enabled: true, TailBytes: n.run.plan.Cluster.TailBytes}
-	o.Listener = func(v cluster.Event) {
-		if w := n.run.w; w.Logging() {
-			w.Logf("%T %+v", v, v)
+	log := func(v any) {
+		if f.w.Logging() {
+			f.w.Logf("%T %+v", v, v)
 		}
 	}
-	member, err := broker.Open("data", broker.Options{Options: o})
+	o.Listener = func(v cluster.Event) { log(v) }
+	settings := f.fanout
+	settings.Event = func(v fanout.Event) { log(v) }
+	member, err := broker.Open("data", broker.Options{
+		Options: o, Fanout: settings, Remote: f.far.settings(n, o.Engine.Env),
+	})
 	if err != nil {
 		o.Store.Close()
 		return nil, err

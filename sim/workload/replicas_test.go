@@ -8,8 +8,8 @@ import (
 	"narad/internal/testsize"
 )
 
-// REP-02, REP-03, REP-04, REP-05, REP-06: replicated topics keep their promises while volumes are
-// destroyed, and a run with the real Raft library repeats exactly.
+// REP-01, REP-02, REP-03, REP-04, REP-05, REP-06, REP-07: replicated topics keep their promises
+// while volumes are destroyed, and a run with the real Raft library repeats exactly.
 func TestReplicasProfile(t *testing.T) {
 	testsize.Require(t, testsize.Default)
 	c := Campaign{Profile: ReplicasProfile, First: 1, Seeds: testsize.Pick(1, 2, 12), Twice: true}

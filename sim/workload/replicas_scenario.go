@@ -1,0 +1,213 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	broker "narad/cluster/node"
+	"narad/engine"
+)
+
+// This file holds the steps that end a run of ReplicasProfile. Each has one known fault, and so can
+// demand more than the traffic does. They begin and end with a drained and complete cluster.
+
+// handOver restarts a node gracefully just after some acks, which must stay done (REP-04). The node
+// then gets its groups back under traffic.
+func (r *replicasRun) handOver() {
+	n := r.anyNode()
+	for range 5 {
+		r.produce(r.anyNode())
+	}
+	for r.consume(r.topics[0]) {
+	}
+	if !n.stopGracefully() || n.lingers() {
+		r.fail("INV-10", "%s did not stop gracefully within a minute", n.name)
+	}
+	for end := r.e.Now().Add(6 * time.Second); r.e.Now() < end; r.e.Sleep(400 * time.Millisecond) {
+		_ = r.produceOne(r.anyNode(), r.draft(r.topics[0].Name)) // the judge has the outcome
+	}
+	r.drain()
+	r.awaitReady()
+	r.awaitComplete()
+}
+
+// awaitVoters waits until both the metastore and the groups would survive the loss of a volume.
+func (r *replicasRun) awaitVoters() {
+	r.await("REP-02", "the voters have not settled", drainLimit, func() string {
+		if !r.allVote() {
+			return "some node has no vote"
+		}
+		return r.incomplete()
+	})
+}
+
+// firstGroup returns the group of the first partition.
+func (r *replicasRun) firstGroup() int {
+	return r.quorum.State().Placement(r.topics[0].Name).Of(0).Group
+}
+
+// loseLeader destroys a leader's volume just after some produces and leases. Another node must take
+// over in time (REP-03), with every message (REP-02) and every earlier ack (REP-04), and without
+// counting a delivery twice (REP-07).
+func (r *replicasRun) loseLeader() {
+	r.awaitVoters()
+	r.e.Sleep(time.Second)
+	r.judge.Calm = false
+	for i := range 5 {
+		r.produce(r.anyNode())
+		if i == 2 {
+			r.receive(r.topics[0])
+		}
+	}
+	number := r.firstGroup()
+	if n, _ := r.leader(number); n != nil && r.incomplete() == "" {
+		release := n.keepDown()
+		r.wipe(n)
+		limit := time.Minute
+		if r.plan.Cluster.Prompt {
+			limit = 2 * time.Second
+		}
+		r.await("REP-03", "a group has no leader", limit, func() string {
+			if n, _ := r.leader(number); n == nil {
+				return fmt.Sprint("group ", number)
+			}
+			return ""
+		})
+		if len(r.judge.Single) == 0 { // otherwise some partitions wait for the node
+			r.drain()
+		}
+		release()
+	}
+	r.awaitComplete()
+	r.drain()
+}
+
+// outlastDelay has a delay span a power loss and the end of its leader. It must end on time,
+// however far apart the wall clocks are (REP-06).
+func (r *replicasRun) outlastDelay() {
+	const third, slack = 20 * time.Second, 10 * time.Second
+	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
+		return
+	}
+	m := r.draft(r.topics[0].Name)
+	m.Partition, m.Delay = engine.Pin(0), 3*third
+	_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+	due := r.e.Now().Add(m.Delay)
+
+	r.e.Sleep(third)
+	for _, n := range pick(r.w, r.present(), []*node{r.anyNode()}) {
+		n.m.PowerLoss()
+	}
+	r.e.Sleep(third)
+	r.awaitComplete()
+	n, _ := r.leader(r.firstGroup())
+	release := n.keepDown()
+	n.m.PowerLoss()
+	r.await("REP-06", "a delay has not ended", max(due.Sub(r.e.Now()), 0)+slack, func() string {
+		r.consume(r.topics[0])
+		return r.judge.Pending()
+	})
+	release()
+	r.awaitComplete()
+	r.drain()
+}
+
+// loseMajority cuts a node off. It must accept no replicated message (REP-02), and meanwhile accept
+// ordinary ones at once (REP-01).
+func (r *replicasRun) loseMajority() {
+	if !r.uses(mixedTopics) || !r.plan.Cluster.Prompt {
+		return
+	}
+	r.awaitReady()
+	n := r.anyNode()
+	end := r.isolate(n)
+	r.clients.Go("producer", func() {
+		if r.produceOne(n, r.draft(r.topics[0].Name)) == nil {
+			r.fail("REP-02", "%s accepted a replicated message without a majority", n.name)
+		}
+	})
+	for range 6 {
+		r.e.Sleep(500 * time.Millisecond)
+		asked := r.e.Now()
+		if err := r.produceOrdinary(n); err != nil || r.e.Now().Sub(asked) > 500*time.Millisecond {
+			r.fail("REP-01", "an ordinary produce at %s, which has no peers, took %v: %v",
+				n.name, r.e.Now().Sub(asked), err)
+		}
+	}
+	r.clients.Wait()
+	end()
+	r.judge.Quiet = false // the connections may be half open for a while
+	r.awaitComplete()
+	r.drain()
+}
+
+// loseTwoVolumes destroys two replicas of a group whose third is current. The operator has it
+// founded again, after which nothing may be missing.
+func (r *replicasRun) loseTwoVolumes() {
+	if !r.uses(twoLosses) || len(r.present()) < 5 {
+		return
+	}
+	r.judge.Quiet = false
+	for range 5 {
+		r.produce(r.anyNode())
+	}
+	r.awaitVoters()
+	r.e.Sleep(2 * time.Second)
+	r.awaitVoters()
+	spared := r.w.Choose(3)
+	for i, seat := range r.quorum.State().Group(r.firstGroup()).Seats {
+		if i != spared {
+			r.wipe(r.named(seat.Member))
+		}
+	}
+	var refounded []int
+	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
+		_, err := r.try(r.anyNode(), "refound", func(b *broker.Node) error {
+			numbers, err := b.RefoundGroups()
+			for _, number := range numbers {
+				if slices.Contains(refounded, number) {
+					r.fail("REP-02", "repeating the request has interrupted the refill of group %d", number)
+				}
+			}
+			refounded = append(refounded, numbers...)
+			return err
+		})
+		if why := r.incomplete(); why != "" {
+			return fmt.Sprintf("%s (%v)", why, err)
+		}
+		return ""
+	})
+	r.check.Goal("a group was founded again")
+	r.drain()
+}
+
+// expire occasionally lets all records pass their retention, so that the last fill finds none.
+func (r *replicasRun) expire() {
+	if r.has(retention) && r.w.Chance(1, 12) {
+		r.expired = true
+		r.e.Sleep(70 * time.Minute)
+		r.check.Goal("replicated records expired")
+	}
+}
+
+// replay reads every record that was delivered again, from whichever replica leads now.
+func (r *replicasRun) replay() {
+	mayBeGone := r.expired || r.uses(deletingAcked)
+	for _, was := range r.judge.Seen() {
+		r.await("REP-05", "a record cannot be read", drainLimit, func() string {
+			_, err := r.try(r.anyNode(), "replay", func(b *broker.Node) error {
+				d, err := b.Replay(was.Topic, was.Partition, was.Offset)
+				if err == nil {
+					r.report(r.judge.Replayed(was, d))
+				}
+				return err
+			})
+			if err == nil || mayBeGone && errors.Is(err, engine.ErrOffsetGone) {
+				return ""
+			}
+			return fmt.Sprintf("offset %d of %s/%d: %v", was.Offset, was.Topic, was.Partition, err)
+		})
+	}
+}

@@ -1,0 +1,123 @@
+package workload
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"narad/cluster/fanout"
+	"narad/cluster/group"
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/env"
+	"narad/internal/metastore"
+	"narad/sim/check"
+)
+
+// This file holds the topics that ReplicasProfile adds to those of the plan: an ordinary one, and
+// children of either kind.
+
+const ordinaryTopic = "ordinary"
+
+func (r *replicasRun) drawTopics() {
+	r.topics = slices.Clone(r.plan.Topics)
+	parent := r.topics[0]
+	add := func(name string, replicas int) {
+		spec := engine.TopicSpec{
+			Name: name, Partitions: pick(r.w, parent.Partitions, 1+r.w.Choose(3)),
+			Visibility: 2 * time.Second, DeleteAcked: parent.DeleteAcked,
+		}
+		spec.Replicas = replicas
+		r.topics = append(r.topics, spec)
+		if replicas == 1 {
+			r.judge.Single = append(r.judge.Single, name)
+		}
+	}
+	link := func(k check.ReplicaChild) {
+		k.Asked, k.Attached = env.Forever, env.Forever
+		r.judge.Children = append(r.judge.Children, &k)
+	}
+
+	if r.uses(mixedTopics) {
+		add(ordinaryTopic, 1)
+	}
+	if r.has(remoteChild) {
+		link(check.ReplicaChild{Parent: parent.Name, Name: remoteName, Remote: true})
+	}
+	if !r.has(children) {
+		return
+	}
+	r.fanout = fanout.Settings{BatchRecords: pick(r.w, 0, 1, 5), Linger: pick(r.w, 0, -1, time.Second)}
+	for _, name := range []string{"kid1", "kid2"}[:1+r.w.Choose(2)] {
+		k := check.ReplicaChild{Parent: parent.Name, Name: name}
+		if !r.has(retention) { // whose hour leaves no room for a delay
+			k.Delay = pick(r.w, 0, 0, 300*time.Millisecond, 10*time.Second)
+		}
+		add(name, pick(r.w, 3, 3, 1))
+		link(k)
+	}
+	if r.uses(mixedTopics) {
+		add("kid3", metastore.ReplicationFactor)
+		link(check.ReplicaChild{Parent: ordinaryTopic, Name: "kid3"})
+	}
+}
+
+// createTopics creates the ordinary topics first, which must not start any group (REP-01).
+func (r *replicasRun) createTopics() {
+	create := func(replicated bool) {
+		for _, spec := range slices.Backward(r.topics) {
+			if replicated != (spec.Replicas > 1) {
+				continue
+			}
+			r.insist("create a topic", func(b *broker.Node) error {
+				if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
+					return err
+				}
+				return nil
+			})
+		}
+	}
+	create(false)
+	for _, n := range r.nodes {
+		d := n.m.Disk()
+		_, _, err := d.Lookup(d.Root(), "data/"+group.DirName)
+		if err == nil || len(r.quorum.State().Groups()) > 0 {
+			r.fail("REP-01", "%s has groups before there is a replicated topic", n.name)
+		}
+	}
+	create(true)
+}
+
+// attach makes one attempt to link a child. It describes the failure, or returns "".
+func (r *replicasRun) attach(k *check.ReplicaChild) string {
+	k.Asked = min(k.Asked, r.e.Now())
+	n := r.anyNode()
+	_, err := r.try(n, "attach", func(b *broker.Node) error {
+		if k.Remote {
+			r.far.attach(n, pick(r.w, 1, 3))
+			return nil
+		}
+		parent, _ := b.State().Topic(k.Parent)
+		child, _ := b.State().Topic(k.Name)
+		return b.Fanout.Attach(parent, child, k.Delay.Milliseconds())
+	})
+	if _, found := r.quorum.State().Link(k.Parent, k.Name); !found {
+		return errors.Join(errors.New("there is no link"), err).Error()
+	}
+	k.Attached = r.e.Now()
+	return ""
+}
+
+// grow adds a partition to a topic. That would send the repeat of an ID to another partition.
+func (r *replicasRun) grow() {
+	if r.uses(idempotence) {
+		return
+	}
+	t, _ := r.quorum.State().Topic(pick(r.w, r.topics...).Name)
+	_, _ = r.try(r.anyNode(), "grow", func(b *broker.Node) error {
+		_, err := b.AlterTopic(t.Name, engine.TopicPatch{Partitions: new(int(t.Partitions) + 1)})
+		return err
+	})
+}
+
+func (r *replicasRun) produceOrdinary(n *node) error { return r.produceOne(n, r.draft(ordinaryTopic)) }
