@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"time"
 
 	"narad/engine"
@@ -37,6 +38,11 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (me
 		return metastore.Topic{}, err
 	}
 	n.awaitForming()
+	if spec.Replicas > 1 {
+		if err := n.checkFounders(); err != nil {
+			return metastore.Topic{}, err
+		}
+	}
 	// Wait first, because others can use the topic as soon as it exists.
 	if err := n.awaitEnd(spec.Name); err != nil {
 		return metastore.Topic{}, err
@@ -46,6 +52,25 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (me
 		err = n.awaitEnd(spec.Name) // a delete may have raced with the create
 	}
 	return t, n.Spread(err)
+}
+
+// checkFounders refuses to found the replication groups while a member that would get seats is
+// silent, but not yet marked dead. A group cannot start until all its founders have responded.
+func (n *Node) checkFounders() error {
+	s := n.State()
+	if n.SingleNode() || len(s.Groups()) > 0 {
+		return nil
+	}
+	for _, m := range s.Members() {
+		if !m.Receives() {
+			continue
+		}
+		if _, err := n.StatusOf(m.ID); err != nil {
+			return fmt.Errorf("%w: the first replicated topic needs %s, which is not responding",
+				metastore.ErrTooFewNodes, m.ID)
+		}
+	}
+	return nil
 }
 
 // awaitForming waits briefly for a new cluster's initial members to join.

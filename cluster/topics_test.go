@@ -184,3 +184,32 @@ func TestVanishedTopicIsQuarantined(t *testing.T) {
 		})
 	}
 }
+
+func TestFirstReplicatedTopicNeedsEveryFounder(t *testing.T) {
+	enable := func(_ *simcluster.Member, o *node.Options) { o.Replicas.Enabled = true }
+	simcluster.Run(t, simcluster.Config{Options: enable}, func(c *simcluster.Cluster) {
+		create := func(name string) error {
+			spec := engine.TopicSpec{Name: name}
+			spec.Replicas = 3
+			return c.Members[0].Try(func(n *node.Node) error {
+				_, err := n.CreateTopic(spec)
+				return err
+			})
+		}
+		third := c.Members[2]
+		third.Kill()
+		require.ErrorIs(t, create("t"), metastore.ErrTooFewNodes)
+		c.Sleep(2 * cluster.DeadAfter)
+		require.ErrorIs(t, create("t"), metastore.ErrTooFewNodes)
+		require.Empty(t, c.Members[0].Node.State().Groups())
+
+		third.Start()
+		third.AwaitReady()
+		c.Sleep(time.Second)
+		require.NoError(t, create("t"))
+		require.NoError(t, produceAt(c.Members[0], "t"))
+		c.Sleep(time.Second)
+		third.Kill()
+		require.NoError(t, create("second"))
+	})
+}
