@@ -68,6 +68,7 @@ func TestReplicasSurviveLostDisks(t *testing.T) {
 	}()
 	c.produce(alone, "ordinary", 0, 1, 2)
 	require.Contains(t, []int{http.StatusInternalServerError, http.StatusServiceUnavailable}, statusIn(<-refused))
+	c.command(alone, "topic info orders", exitOK, "6 of 6 partitions")
 }
 
 func TestReplicasFollowTheMembers(t *testing.T) {

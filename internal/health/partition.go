@@ -13,6 +13,7 @@ var WhyUnavailable = map[string]string{
 	cluster.OwnerUnreachable: "its owner is silent",
 	cluster.OwnerUnknown:     "its owner cannot read it",
 	cluster.OwnerUnassigned:  "it has no owner",
+	cluster.OwnerLeaderless:  "its copies have no leader",
 }
 
 // Backlog describes the unsettled messages of a partition or a topic.

@@ -197,8 +197,12 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 // missing returns an error that says whether the directory or only its incarnation file is missing.
 func (t *Tree) missing(info metastore.Topic, err error) error {
 	if _, statErr := t.root.Stat(Path(info.Name)); errors.Is(statErr, fs.ErrNotExist) {
-		return &CorruptError{File: Path(info.Name), Cause: fmt.Errorf("the directory is missing: "+
-			"restore it from a snapshot, or delete the topic to abandon its messages: %w", err)}
+		remedy := "restore it from a snapshot, or delete the topic to abandon its messages"
+		if info.Replicated() {
+			remedy = `stop the node and run "narad cluster restored", to refill it from other nodes`
+		}
+		cause := fmt.Errorf("the directory is missing: %s: %w", remedy, err)
+		return &CorruptError{File: Path(info.Name), Cause: cause}
 	}
 	return damagedTopic(info, fmt.Errorf("the file is missing: restore the directory from a "+
 		"snapshot, or delete the topic; if the directory is correct, write %s into the file: %w",

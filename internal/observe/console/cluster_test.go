@@ -126,12 +126,13 @@ func TestReplicatedTopic(t *testing.T) {
 
 	view := clusterView{
 		state:      state,
-		groups:     []cluster.GroupStatus{{Group: 1}, {Group: 2, Missing: []string{"c"}, Lag: 5}},
+		groups:     []cluster.GroupStatus{{Group: 1}, {Group: 2, Leader: "b", Missing: []string{"c"}, Lag: 5}},
 		assignment: func(topic string, p int32) metastore.Assignment { return state.Placement(topic).Of(p) },
 	}
 	topic := view.topic(&info, "")
 	topic.explain()
 	require.Equal(t, health.Problems{{Text: "no current copy on c"}}, topic.Notes)
+	require.Equal(t, "its copies have no leader", topic.Parts[0].Note)
 	require.Equal(t,
 		&cluster.Replication{Group: 2, Nodes: []string{"a", "b", "c"}, Missing: []string{"c"}, Lag: 5},
 		topic.Parts[1].Replication)

@@ -162,7 +162,7 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 		p.Target = a.Target
 		p.Spilled = spilled[i]
 		if a.Replicated() {
-			p.Replication = c.replication(a)
+			c.addReplication(&p, a)
 			t.missing = append(t.missing, p.Replication.Missing...)
 		}
 
@@ -179,15 +179,18 @@ func (c *clusterView) topic(info *metastore.Topic, node string) *topicDetail {
 	return t
 }
 
-// replication describes the copies of a replicated partition.
-func (c *clusterView) replication(a metastore.Assignment) *cluster.Replication {
-	r := cluster.ReplicationOf(c.state, a)
-	for _, g := range c.groups {
-		if g.Group == r.Group {
-			r.Missing, r.Lag = g.Missing, g.Lag
-		}
+// addReplication describes the copies of a replicated partition.
+func (c *clusterView) addReplication(p *partitionStatus, a metastore.Assignment) {
+	p.Replication = cluster.ReplicationOf(c.state, a)
+	if a.Group > len(c.groups) { // the reports are older than the groups
+		return
 	}
-	return r
+	g := c.groups[a.Group-1]
+	p.Replication.Missing, p.Replication.Lag = g.Missing, g.Lag
+	if g.Leader == "" {
+		p.Unavailable, p.Unknown = 1, 0
+		p.Note = health.WhyUnavailable[cluster.OwnerLeaderless]
+	}
 }
 
 // partition returns the owner's report. Ignoring the others counts a moving partition only once.
