@@ -26,7 +26,8 @@ type TopicSpec struct {
 	// the retention. They can then no longer be replayed.
 	DeleteAcked bool `json:"delete_acked,omitempty"`
 	// Replicas is the number of copies of each message: 1, the default, or 3. It cannot be changed.
-	// Three copies are experimental, and a server that has not enabled them fails with [ErrExists].
+	// With 3, an accepted message survives the loss of a node and its disk. That needs three nodes
+	// of this release, and a replicated dead-letter topic; otherwise the error is [ErrExists].
 	Replicas int `json:"replicas,omitempty"`
 	Retry
 }

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -21,13 +20,8 @@ const (
 	resignBudget = 3 * time.Second
 )
 
-var errReplicasDisabled = fmt.Errorf("%w: replicated topics are experimental, and this node has not "+
-	"set cluster.experimental_replicas", metastore.ErrReplication)
-
 // ReplicaSettings configure replicated topics.
 type ReplicaSettings struct {
-	// Enabled lets this node create them. It serves the ones that exist regardless.
-	Enabled bool
 	// TailBytes is [group.Options.TailBytes].
 	TailBytes int
 }

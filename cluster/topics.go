@@ -31,9 +31,6 @@ func (n *Node) RefusedTopics() int { return n.Engine.RefusedTopics() }
 // CreateTopic is [engine.Engine.CreateTopic] for the cluster. It can take up to [EndWait] if a
 // topic with that name was just deleted and a member is not responding.
 func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (metastore.Topic, error) {
-	if spec.Replicas > 1 && !n.opts.Replicas.Enabled {
-		return metastore.Topic{}, errReplicasDisabled
-	}
 	if err := n.CatchUp(); err != nil {
 		return metastore.Topic{}, err
 	}

@@ -186,8 +186,7 @@ func TestVanishedTopicIsQuarantined(t *testing.T) {
 }
 
 func TestFirstReplicatedTopicNeedsEveryFounder(t *testing.T) {
-	enable := func(_ *simcluster.Member, o *node.Options) { o.Replicas.Enabled = true }
-	simcluster.Run(t, simcluster.Config{Options: enable}, func(c *simcluster.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		create := func(name string) error {
 			spec := engine.TopicSpec{Name: name}
 			spec.Replicas = 3

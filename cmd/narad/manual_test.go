@@ -37,7 +37,7 @@ func referenceOf(root *cobra.Command) string {
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		for _, c := range cmd.Commands() {
-			if c.Name() == "help" || c.Name() == "completion" || c.Hidden {
+			if c.Name() == "help" || c.Name() == "completion" {
 				continue
 			}
 			if c.HasSubCommands() && !c.HasLocalFlags() {

@@ -9,10 +9,9 @@ import (
 func (a *app) refoundCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use:    "refound",
-		Short:  "Revive replicated partitions that have lost two of their three disks",
-		Hidden: true, // replicated topics are experimental
-		Args:   noArgs,
+		Use:   "refound",
+		Short: "Revive replicated partitions that have lost two of their three disks",
+		Args:  noArgs,
 		Long: `Revive replicated partitions that have lost two of their three disks, in a cluster that still has a
 leader. Start the affected nodes first, with empty data directories. Each partition continues from
 its last copy, and the messages that this copy lacks are lost.`,

@@ -13,13 +13,11 @@ import (
 	"narad/internal/testsize"
 )
 
-const withReplicas = "NARAD_CLUSTER_EXPERIMENTAL_REPLICAS=true"
-
 var sixPartitions = []int{0, 1, 2, 3, 4, 5}
 
 // newReplicated starts a cluster with the replicated topic "orders".
 func newReplicated(t *testing.T, nodes int) *processes {
-	c := newProcesses(t, nodes, withReplicas)
+	c := newProcesses(t, nodes)
 	c.start(c.Nodes...)
 	c.healthy(c.Nodes[0])
 	c.until(func() error {

@@ -114,8 +114,9 @@ topic with --parent has as many partitions as its parent by default.`,
 	showDefault(t.flags, "max-acked-ahead", d.DefaultMaxAckedAhead)
 	cmd.Flags().StringVar(&parent, "parent", "", "topic whose messages are copied into this one")
 	durationVar(cmd.Flags(), &delay, "delay", 0, "delay before each message is copied from --parent")
-	cmd.Flags().IntVar(&replicas, "replicas", 0, "number of copies of each message: 1 or 3")
-	cmd.Flags().Lookup("replicas").Hidden = true // experimental
+	cmd.Flags().IntVar(&replicas, "replicas", 0,
+		"copies of each message: 1, or 3 in a cluster; cannot be changed")
+	showDefault(cmd.Flags(), "replicas", 1)
 	return cmd
 }
 

@@ -71,7 +71,6 @@ type Cluster struct {
 	SnapshotInterval  time.Duration // how often the threshold is checked
 	TrailingLogs      int           // Raft log entries kept after a snapshot
 	MoveRate          int           // bytes per second
-	Replicas          bool          // allow the creation of replicated topics
 }
 
 // Storage configures the data directory and how the engine uses it.

@@ -329,7 +329,7 @@ func TestExample(t *testing.T) {
 	l, err := load(Sources{File: text})
 	require.NoError(t, err)
 	for _, s := range settings {
-		if s.key != "" && s.key != "cluster.node_id" && !s.experimental() {
+		if s.key != "" && s.key != "cluster.node_id" {
 			require.False(t, isDefault(l, s.key), "the example lacks %s", s.key)
 		}
 	}

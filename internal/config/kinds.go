@@ -37,9 +37,6 @@ func (s setting) means(doc string) setting {
 	return s
 }
 
-// experimental reports whether the key turns on an unfinished feature. It is then not documented.
-func (s setting) experimental() bool { return strings.Contains(s.key, ".experimental_") }
-
 type integer interface{ ~int | ~int64 }
 
 // number is an integer setting in [lo, hi]. If zero is not empty, 0 is also allowed and zero

@@ -51,14 +51,11 @@ type Line struct {
 	Key, Value, Origin string
 }
 
-// Lines returns every key with its value and origin. Secrets appear as "(set)" or "(not set)", and
-// experimental keys only if they are in use.
+// Lines returns every key with its value and origin. Secrets appear as "(set)" or "(not set)".
 func (l *Loaded) Lines() []Line {
 	var lines []Line
 	for _, s := range settings {
-		if value := s.get(&l.Config); !s.experimental() || value != s.initial {
-			lines = append(lines, Line{s.name(), value, l.Origin(s.name())})
-		}
+		lines = append(lines, Line{s.name(), s.get(&l.Config), l.Origin(s.name())})
 	}
 	return lines
 }

@@ -107,7 +107,7 @@ var settings = []setting{
 		means("The start of queue URLs. Set it behind a proxy that terminates TLS."),
 	oneOf("sqs.replicas", "NARAD_SQS_REPLICAS", func(c *Config) *int { return &c.SQS.Replicas }, 1, 3).
 		means("Number of copies of each message in the queues that this node creates. " +
-			"Existing queues keep theirs."),
+			"Existing queues keep theirs. See [One copy or three](../guides/replicas.md)."),
 
 	text("cluster.node_id", "NARAD_NODE_ID", func(c *Config) *string { return &c.Cluster.NodeID },
 		"", "1 to 255 characters of A-Z a-z 0-9 . _ -", isNodeID).
@@ -143,8 +143,6 @@ var settings = []setting{
 	number("cluster.move_bytes_per_second", "NARAD_CLUSTER_MOVE_BYTES_PER_SECOND",
 		func(c *Config) *int { return &c.Cluster.MoveRate }, 32<<20, 1<<16, 1<<30, "").
 		means("Combined rate limit for partition moves to and from this node."),
-	boolean("cluster.experimental_replicas", "NARAD_CLUSTER_EXPERIMENTAL_REPLICAS",
-		func(c *Config) *bool { return &c.Cluster.Replicas }, false),
 
 	text("storage.data_dir", "NARAD_DATA_DIR",
 		func(c *Config) *string { return &c.Storage.DataDir },
@@ -330,14 +328,11 @@ var foreign = map[string]bool{
 	"NARAD_KILLS":  true, "NARAD_TEST_SIZE": true, "NARAD_BINARY": true, "NARAD_CONFORMANCE_URL": true,
 }
 
-// Table returns the documentation of all keys but the experimental ones as a Markdown table.
+// Table returns the documentation of all keys as a Markdown table.
 func Table() string {
 	var b strings.Builder
 	b.WriteString("| key | variable | default | allowed | meaning |\n|---|---|---|---|---|\n")
 	for _, s := range settings {
-		if s.experimental() {
-			continue
-		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n",
 			code(s.key), code(s.env), code(s.initial), strings.ReplaceAll(s.allowed, "|", "\\|"), s.doc)
 	}

@@ -105,7 +105,6 @@ func (n *daemon) nodeOptions() node.Options {
 	var o node.Options
 	o.Engine = n.engineOptions()
 	o.Move.Rate = int64(n.config.Cluster.MoveRate)
-	o.Replicas.Enabled = n.config.Cluster.Replicas
 	o.Fanout = fanout.Settings{
 		BatchRecords: n.config.Fanout.MaxBatchRecords,
 		BatchBytes:   n.config.Fanout.MaxBatchBytes,

@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"narad/cluster/node"
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
@@ -51,8 +50,7 @@ func TestClusterMemberDirectory(t *testing.T) {
 }
 
 func TestReplicatedDirectory(t *testing.T) {
-	enable := func(_ *simcluster.Member, o *node.Options) { o.Replicas.Enabled = true }
-	simcluster.Run(t, simcluster.Config{Options: enable}, func(c *simcluster.Cluster) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		m := c.Members[0]
 		spec := engine.TopicSpec{Name: "t"}
 		spec.Replicas = 3

@@ -145,7 +145,6 @@ func (n *Node) environ() []string {
 	if len(peers) > 1 {
 		own = append(own, "NARAD_CLUSTER_ADDR="+n.listen, "NARAD_CLUSTER_SECRET=the secret of a test",
 			"NARAD_CLUSTER_PEERS="+strings.Join(peers, ","))
-		own = append(own, "NARAD_CLUSTER_EXPERIMENTAL_REPLICAS=true")
 	}
 	if len(peers) > len(founders) {
 		own = append(own, "NARAD_CLUSTER_INITIAL_MEMBERS="+strings.Join(founders, ","))

@@ -177,7 +177,7 @@ func (c Campaign) sample() (runs []Options) {
 		return nil
 	}
 	for _, p := range Profiles() {
-		if p == c.Profile || p == ReplicasProfile { // the feature is experimental
+		if p == c.Profile || p == ReplicasProfile { // it has campaigns of its own
 			continue
 		}
 		seeds := uint64(1)

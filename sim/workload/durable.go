@@ -211,7 +211,6 @@ func (d *durableRun) start(s *server) {
 			Env: e, CommitInterval: d.plan.Interval, TickInterval: d.plan.Tick,
 			LedgerEntries: d.plan.Tracked.Entries, SegmentBytes: d.plan.Segment,
 		}
-		o.Replicas.Enabled = d.replicated()
 		if d.quorum != nil {
 			o.Store, o.Net, o.Expected = d.quorum.Open(s.m), s.m.Net(), len(d.servers)
 		}

@@ -452,7 +452,7 @@ func (r *replicasRun) strikeLeader(d time.Duration) {
 // openReplica opens a member whose events go only to the log.
 func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	f := n.run.cluster
-	o.Replicas = cluster.ReplicaSettings{Enabled: true, TailBytes: n.run.plan.Cluster.TailBytes}
+	o.Replicas = cluster.ReplicaSettings{TailBytes: n.run.plan.Cluster.TailBytes}
 	log := func(v any) {
 		if f.w.Logging() {
 			f.w.Logf("%T %+v", v, v)

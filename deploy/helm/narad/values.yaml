@@ -46,7 +46,8 @@ config:
 # More environment variables, such as OTEL_EXPORTER_OTLP_ENDPOINT: a list of {name, value}.
 extraEnv: []
 
-# A volume holds the only copy of its messages, so choose storage that survives its machine.
+# A volume holds the only copy of its unreplicated messages, so choose storage that survives its
+# machine.
 # Kubernetes does not let an upgrade change these values.
 storage:
   size: 50Gi

@@ -89,7 +89,8 @@ func memberLine(before, after metastore.Member) (slog.Level, string) {
 	case before.Volume != after.Volume:
 		return slog.LevelWarn, "member returned with a new or restored data directory"
 	case after.Dead && !before.Dead:
-		return slog.LevelWarn, "member marked dead; its messages are unavailable until it returns"
+		return slog.LevelWarn,
+			"member marked dead; its unreplicated messages are unavailable until it returns"
 	case before.Dead && !after.Dead:
 		return slog.LevelInfo, "member is alive again"
 	case after.Draining && !before.Draining:
