@@ -307,6 +307,22 @@ func TestDeleteAfterAnIncompletePurge(t *testing.T) {
 	}
 }
 
+// INV-32: a directory that was copied from a volume of its own has a lost+found. That does not keep
+// it from being removed with its topic.
+func TestDeleteCopiedMountPoint(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.call(func(e *core) {
+			require.NoError(t, e.root.Mkdir("topics/t/"+vfs.LostFound))
+			require.NoError(t, e.root.Mkdir("topics/t/p00000/"+vfs.LostFound))
+		})
+		l.delete("t")
+		l.sleep(time.Minute)
+		require.Empty(t, l.directories())
+	})
+}
+
 // Foreign files in a data directory are left untouched and break nothing, even on first startup. If
 // a topic takes a foreign directory's name, the directory is quarantined intact.
 func TestForeignNames(t *testing.T) {

@@ -163,7 +163,7 @@ func (t *Tree) empty(dir vfs.Dir) error {
 		if err := t.emptySub(dir, entry.Name); err != nil || t.stopped() {
 			return err
 		}
-		if err := ignoreMissing(dir.Remove(entry.Name)); err != nil {
+		if err := ignoreMissing(removeDir(dir, entry.Name)); err != nil {
 			return err
 		}
 		removedDir = true
@@ -198,6 +198,16 @@ func (t *Tree) emptySub(dir vfs.Dir, name string) error {
 	return t.empty(sub)
 }
 
+// removeDir removes a directory that has been emptied. A mount point keeps its lost+found, but a
+// copy of one may have it too, and loses it unless something is in it.
+func removeDir(parent vfs.Dir, name string) error {
+	err := parent.Remove(name)
+	if errors.Is(err, fs.ErrExist) && parent.Remove(name+"/"+vfs.LostFound) == nil {
+		return parent.Remove(name)
+	}
+	return err
+}
+
 // removeEmpty removes the directory itself if it still has its name.
 func (t *Tree) removeEmpty(name string, id vfs.ID) error {
 	t.opts.Changing.Lock()
@@ -208,7 +218,7 @@ func (t *Tree) removeEmpty(name string, id vfs.ID) error {
 		return nil
 	}
 	if err == nil {
-		err = t.root.Remove(Path(name))
+		err = removeDir(t.root, Path(name))
 	}
 	if err != nil {
 		return err
