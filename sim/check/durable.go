@@ -200,6 +200,9 @@ func (n *Node) durableWAL(v wal.Event) {
 		n.tail.file, n.tail.end = n.newest(ingressPath, walSuffix, v.Next)
 		n.survives("INV-03", "WAL opened", n.tail.file, n.frameAt(v.Checkpoint), wholeFile)
 		n.survives("INV-03", "WAL opened", pointPath, 0, wholeFile)
+		n.checkWALTidy()
+	case wal.TailCut:
+		n.checkCut(v)
 	case wal.SegmentRolled:
 		n.tail.file = walPath(v.First)
 		n.tail.end = 0
@@ -296,6 +299,7 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 		if p.logFile != "" {
 			n.survives("INV-04", "partition log opened", p.logFile, 0, wholeFile)
 		}
+		n.checkLogTidy(p, v.Oldest)
 	case segment.Rolled:
 		tail.end = 0
 		p.logFile = fmt.Sprintf("%s/%020d%s", p.directory(), v.Base, logSuffix)

@@ -2,10 +2,14 @@ package check
 
 import (
 	"fmt"
+	"maps"
+	"path"
 	"slices"
 	"strings"
 
 	"narad/internal/ledger"
+	"narad/sim/model"
+	"narad/wal"
 )
 
 // Leftover describes a file that a drained node no longer needs and has not removed, or returns ""
@@ -16,6 +20,11 @@ func (n *Node) Leftover() string {
 	})
 	if len(segments) > 1 {
 		return fmt.Sprintf("%s has %d WAL segments, from %s", n.name, len(segments), segments[0])
+	}
+	for _, dir := range slices.Sorted(maps.Values(n.spill.dirs)) {
+		if files := n.list(dir); n.cluster == nil && len(files) > 0 {
+			return fmt.Sprintf("%s has %s/%s, although all is delivered", n.name, dir, files[0])
+		}
 	}
 	for _, p := range n.order {
 		if !p.model.Tracked() || n.tampered(p) {
@@ -37,4 +46,36 @@ func (n *Node) journalNames(p *partition, id uint64) bool {
 	b, _ := n.Machine.Disk().DurableFile(p.journalPath())
 	durable, _, _ := ledger.Decode(p.identity(), b)
 	return slices.ContainsFunc(durable.Runs, func(r ledger.Run) bool { return r.ID == id })
+}
+
+// checkWALTidy checks that opening the WAL removed the files that a crash left unfinished (INV-32).
+func (n *Node) checkWALTidy() {
+	for _, name := range n.list(ingressPath) {
+		if ext := path.Ext(name); ext == ".tmp" || ext == ".prep" {
+			n.fail(model.Violate("INV-32", "the WAL was opened, but %s remains", name))
+		}
+	}
+}
+
+// checkCut checks that a torn write is gone from the WAL. Otherwise, once new records have replaced
+// its beginning, the rest could pass for their successors (INV-03).
+func (n *Node) checkCut(v wal.TailCut) {
+	if n.peek(ingressPath+"/"+v.File, v.Offset, make([]byte, 1)) > 0 {
+		n.fail(model.Violate("INV-03", "%s goes on after the cut at byte %d", v.File, v.Offset))
+	}
+}
+
+// checkLogTidy checks that opening a partition log completed what a crash had interrupted: no
+// temporary segment remains, nor one below the oldest offset (INV-32).
+func (n *Node) checkLogTidy(p *partition, oldest int64) {
+	if n.tampered(p) {
+		return
+	}
+	for _, name := range n.list(p.directory()) {
+		base, isSegment := segmentBase(name)
+		if isSegment && int64(base) < oldest || strings.HasSuffix(name, logSuffix+".tmp") {
+			n.failPart(p, model.Violate("INV-32",
+				"the log was opened from offset %d, but %s remains", oldest, name))
+		}
+	}
 }

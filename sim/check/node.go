@@ -70,6 +70,7 @@ type Node struct {
 	ticks         tickShadow
 	cycle         lifecycle
 	expected      expected
+	supply        supply
 	inert         map[int64]inert   // by task
 	taken         map[int64][]taken // leases taken by consumes in progress, by task
 
@@ -290,6 +291,7 @@ func (n *Node) now() int64 { return int64(n.World.Now()) }
 // see passes an engine event to every check.
 func (n *Node) see(v engine.Event) {
 	n.seePromises(v)
+	n.seeSupply(v)
 	n.seeTracked(v)
 	n.seeDurable(v)
 	n.closedLog(v)

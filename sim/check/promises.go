@@ -35,6 +35,9 @@ func (n *Node) cleanStart(v event.Opened) {
 	n.mayBeClean = false
 }
 
+// CleanMarkDamaged records that the next start has no proof of a graceful stop.
+func (n *Node) CleanMarkDamaged() { n.mayBeClean = false }
+
 // near is so small that only one in 2^43 pairs of random nonces is closer.
 const near = 1 << 20
 

@@ -80,6 +80,9 @@ func (s *walShadow) damaged(v wal.Damaged) {
 	}
 }
 
+// IsCheckpointed reports whether a WAL record is below the durable checkpoint.
+func (n *Node) IsCheckpointed(seq uint64) bool { return seq < n.log.synced }
+
 // outOfOrder reports whether a record is committed above one that is not.
 func (s *walShadow) outOfOrder() bool { return len(s.confirmed) > 0 }
 

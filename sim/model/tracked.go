@@ -360,6 +360,20 @@ func (p *Partition) isOpen(offset int64) bool {
 	return !p.IsSettled(offset) && (e.leased || neverSettled)
 }
 
+// Open returns the bounds on the number of open messages, in a log that starts at oldest. Those
+// below it count until the owner finds them gone.
+func (p *Partition) Open(oldest int64) (least, most int64) {
+	for o := p.committed + 1; o < p.HW; o++ {
+		if o >= oldest && p.isOpen(o) {
+			least++
+		}
+		if !p.IsSettled(o) {
+			most++
+		}
+	}
+	return least, most
+}
+
 // Follow records the frontier that the owner reports. It may lag, but everything up to it must be
 // settled (RTY-14).
 func (p *Partition) Follow(committed int64) error {

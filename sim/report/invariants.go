@@ -40,6 +40,10 @@ var rules = map[string]string{
 	"INV-33": "A child receives every record of its parent from the time it is attached: once, in order and never early.",
 	"INV-32": "Unused memory, files and descriptors are freed.",
 	"INV-29": "Retention deletes only old messages, and the frontier jumps over them once.",
+	"INV-35": "An invalid request gets the documented error and changes nothing.",
+	"INV-36": "Damage to redundant bytes costs nothing, and foreign files are left alone.",
+	"CON-28": "A consume gets as many messages as it asks for, if they are available.",
+	"OBS-10": "The figures that a node reports for a partition are true.",
 
 	"RTY-02": "A consume, ack or nack waits for no write.",
 	"RTY-03": "A message of a tracked topic stays open until it is acked, is a duplicate, or is durable on its way to the dead-letter topic. Retention waits for its delay or pause.",

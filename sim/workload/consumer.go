@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -143,6 +144,11 @@ func (q *consumeCall) limit(n int) {
 	}
 }
 
+// room returns how many messages the response may have.
+func (q *consumeCall) room() int {
+	return min(max(q.count, 1), cmp.Or(q.fits, q.count, 1), engine.MaxConsumeBatch)
+}
+
 // ask makes the call inside the node's process, and tells the checkers when it begins and returns.
 func (q *consumeCall) ask(eng *engine.Internals) {
 	n := q.node
@@ -154,7 +160,14 @@ func (q *consumeCall) ask(eng *engine.Internals) {
 	knew := n.knows(q.req.Topic, q.req.Visibility > 0)
 	confirmed := n.confirms()
 	served := q.serve()
+	healthy := n.run.cluster == nil && n.hasHealthyDisk()
+	if healthy {
+		n.check.Supplies(q.req.Topic, q.req.Partition.Index())
+	}
 	q.put(n.front(eng))
+	if healthy && (q.err == nil || errors.Is(q.err, engine.ErrEmpty)) {
+		n.check.Supplied(q.deliveries, q.room())
+	}
 	confirmed(q.err)
 	// This is not deferred, because the call never returns in a dead process.
 	n.check.ConsumeReturned(n.proc.Env().Now())

@@ -63,6 +63,8 @@ const (
 	pausing       feature = "pauses"
 	deletingAcked feature = "delete acked"
 	inspecting    feature = "statistics"
+	misusing      feature = "invalid requests"
+	wearing       feature = "damage at rest"
 	durableLeases feature = "durable leases"
 )
 
@@ -111,7 +113,10 @@ func mixNode(w *sim.World, p *plan) {
 		p.Churn = p.Traffic / pick[time.Duration](w, 3, 10, 30)
 	}
 	p.note(topicChanges, p.Churn > 0)
-	p.Inspects = p.note(inspecting, w.Chance(1, 6))
+	p.Inspects = p.note(inspecting, w.Chance(1, 4))
+	p.Misuses = p.note(misusing, w.Chance(1, 8))
+	// With a disk that breaks its contract, no byte is certain to be redundant.
+	p.Wears = p.note(wearing, w.Chance(1, 6) && p.Lies == 0 && p.Rot == 0 && !p.Garbage)
 }
 
 // addFeatures enables each shared feature by chance, or because the profile is named after it.

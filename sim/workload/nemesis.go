@@ -141,6 +141,9 @@ func (n *node) stopGracefully() (stopped bool) {
 		if err == nil {
 			n.engine = nil
 			n.check.Stopped() // from this instant, a crash loses nothing
+			if n.run.plan.Misuses {
+				n.useClosed(eng)
+			}
 		} else if n.faulted && ioError(err) { // Close reports state that it could not make durable
 			n.check.Goal("a stop was not graceful on a failing disk")
 			n.m.CrashProcess()

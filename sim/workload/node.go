@@ -98,7 +98,7 @@ func (n *node) newChecker() {
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
 	})
-	n.m.OnRemove = n.check.Unlinked
+	n.m.OnRemove = n.removed
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
 	r.checkers = append(r.checkers, n.check)
 }
@@ -168,6 +168,10 @@ func (n *node) boot() {
 		n.m.ArmCrashAt(sim.PowerFailure, arm, 1)
 	}
 
+	if n.run.plan.Wears && !n.run.draining {
+		n.wear()
+	}
+
 	n.killed = false
 	n.abandonLocalAcks()
 	n.boots++
@@ -229,6 +233,13 @@ func (n *node) options(e *env.Env) engine.Options {
 		o.Listener = n.run.watch.listen(n, n.check.Listen())
 	}
 	return o
+}
+
+// hasHealthyDisk reports whether no fault or damage can have reached the node's current process.
+func (n *node) hasHealthyDisk() bool {
+	p := &n.run.plan
+	planned := p.LookupErrors || p.ReadErrors > 0 || p.Rot > 0 || p.Lies > 0
+	return !planned && !n.faulted && !n.garbage
 }
 
 // callOutcome is the result of a request from the client's point of view.
@@ -305,6 +316,9 @@ func (n *node) createTopic(spec engine.TopicSpec) (exists bool) {
 	return n.topicOp(0, spec.Name, model.TopicCreate, func(eng *engine.Internals) (string, error) {
 		if spec.Owner != "" {
 			err := eng.Metastore().CreateUser(metastore.User{Name: spec.Owner, PasswordHash: []byte("x")})
+			if errors.Is(err, metastore.ErrClosed) { // this call does not pass the engine's gate
+				return "", engine.ErrClosed
+			}
 			if err != nil && !errors.Is(err, metastore.ErrUserExists) {
 				return "", err
 			}
@@ -343,6 +357,7 @@ func (n *node) watchQuiet() {
 			n.check.Quiet(n.proc.Env().Now())
 			n.check.MatchesDisk(n.engine.Describe)
 			n.checkCancelled()
+			n.checkFigures()
 		}
 	}
 }

@@ -3,6 +3,7 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -316,7 +317,7 @@ func (r *run) residue() {
 		n.leaks()
 		names, err := listTopics(n.m)
 		if err == nil {
-			err = n.check.Residue(names)
+			err = n.check.Residue(slices.DeleteFunc(names, isStray))
 		}
 		if err != nil {
 			r.w.Fail(err)

@@ -79,6 +79,8 @@ type plan struct {
 	Evict         int      // ppm of reads before which the pages of the file are evicted
 	Mix           []string // the options and features that were drawn; see dimensions.go
 	Inspects      bool     // a client reads the statistics
+	Misuses       bool     // a client sends invalid requests
+	Wears         bool     // files are damaged and added while the node is down
 	Clients       clientMix
 	Tracked       trackedPlan
 	Cluster       *clusterPlan // nil in single-node mode

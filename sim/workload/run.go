@@ -302,6 +302,9 @@ func (r *run) startTasks() {
 		if r.plan.Inspects {
 			r.clients.Go(n.name+" inspector", n.inspectLoop)
 		}
+		if r.plan.Misuses {
+			r.clients.Go(n.name+" careless client", n.misuseLoop)
+		}
 		if r.plan.Switches {
 			r.clients.Go(n.name+" switcher", n.switchLoop)
 		}

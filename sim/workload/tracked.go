@@ -178,8 +178,8 @@ func (n *node) addAttributes(id int, m *engine.Message) {
 	}
 	if w.Chance(1, 3) {
 		m.Headers = map[string]string{
-			"message":                fmt.Sprint(id),
-			pick(w, "a", "trace-id"): pick(w, "", "é"),
+			"message":                    fmt.Sprint(id),
+			pick(w, "a", "trace-id_0.9"): pick(w, "", "é\t"),
 		}
 		m.Attributes = n.run.drawTyped(id)
 	}

@@ -1,10 +1,8 @@
 package workload
 
 import (
-	"errors"
 	"reflect"
 	"slices"
-	"time"
 
 	"narad/engine"
 	"narad/inflight"
@@ -164,30 +162,4 @@ func (n *node) alterTopic(
 	}
 	n.run.usage.note("AlterTopic", &patch, err)
 	return t, err
-}
-
-// inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard
-// does. That must disturb nothing.
-func (n *node) inspectLoop() {
-	r := n.run
-	for r.rest(r.plan.Traffic / 10) {
-		n.call("statistics", time.Minute, n.inspect)
-	}
-}
-
-func (n *node) inspect(eng *engine.Internals) {
-	r := n.run
-	topics := eng.Topics("", 1000)
-	r.usage.note("Topics", nil, nil)
-	for _, t := range topics {
-		stats, err := eng.Stats(t.Name)
-		r.usage.note("Stats", nil, err)
-		switch {
-		case errors.Is(err, engine.ErrClosed):
-			return
-		case err == nil && r.plan.Churn == 0 && len(stats) != int(t.Partitions):
-			r.fail("AVL-01", "%s: topic %s has %d partitions, but statistics for %d",
-				n.name, t.Name, t.Partitions, len(stats))
-		}
-	}
 }

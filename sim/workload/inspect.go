@@ -1,0 +1,59 @@
+package workload
+
+import (
+	"errors"
+	"time"
+
+	"narad/engine"
+	"narad/internal/metastore"
+)
+
+// inspectLoop lists the topics and reads their statistics until the traffic ends, as a dashboard
+// or the metrics collector does. That must disturb nothing.
+func (n *node) inspectLoop() {
+	r := n.run
+	inspect := pick(r.w, n.readStats, n.scrape)
+	for r.rest(r.plan.Traffic / 20) {
+		n.call("statistics", time.Minute, func(eng *engine.Internals) {
+			r.usage.note("Topics", nil, nil)
+			for _, t := range eng.Topics("", 1000) {
+				inspect(eng, t)
+			}
+		})
+	}
+}
+
+// readStats calls Stats, which opens every partition.
+func (n *node) readStats(eng *engine.Internals, t metastore.Topic) {
+	r := n.run
+	stats, err := eng.Stats(t.Name)
+	r.usage.note("Stats", nil, err)
+	switch {
+	case err == nil && r.plan.Churn == 0 && len(stats) != int(t.Partitions):
+		r.fail("AVL-01", "%s: topic %s has %d partitions, but statistics for %d",
+			n.name, t.Name, t.Partitions, len(stats))
+	case err == nil, errors.Is(err, engine.ErrClosed), errors.Is(err, engine.ErrTopicNotFound):
+	case n.hasHealthyDisk():
+		r.fail("OBS-10", "%s: the statistics of %s failed on a healthy disk: %v", n.name, t.Name, err)
+	}
+}
+
+// scrape reads the state of closed partitions from their files, and leaves them closed.
+// [node.checkFigures] judges the result.
+func (n *node) scrape(eng *engine.Internals, t metastore.Topic) {
+	for p := range t.Partitions {
+		_ = eng.LoadStats(t.Name, p) // after an error the figures stay unknown
+	}
+}
+
+// checkFigures compares the engine's figures with the model at quiescence.
+func (n *node) checkFigures() {
+	if !n.run.plan.Inspects {
+		return
+	}
+	for _, spec := range n.run.plan.Topics {
+		if view, err := n.engine.Describe(spec.Name); err == nil {
+			n.check.Described(view)
+		}
+	}
+}
