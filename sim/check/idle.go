@@ -63,7 +63,7 @@ func (n *Node) LastIdled() engine.Key { return n.idled }
 // request, and after is the configured idle timeout. A lease table may only be closed once its
 // files are durable and consumer.offset is up to date, which takes at most another 60 s: 30 s to
 // write consumer.offset and 30 s to sync it. A partition stays open while it has leases, or skipped
-// offsets that exist only in memory.
+// offsets that exist only in memory, or acked messages that it has yet to delete.
 func (n *Node) Idle(since env.Instant, after time.Duration) {
 	if !n.serving || n.closing {
 		return
@@ -78,10 +78,13 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 		}
 	}
 	for _, p := range n.order {
-		_, open := p.model.Committed()
+		committed, open := p.model.Committed()
 		closed := !open && p.openLogs == 0
 		if p.gone || closed || p.model.Leases() > 0 || p.model.Skips() > 0 {
 			continue
+		}
+		if p.topic.DeleteAcked && committed >= p.ages.low {
+			continue // the reclaimer is waiting for whatever pins them
 		}
 		var busy int64
 		if p.model.Tracked() {

@@ -189,11 +189,17 @@ func (k *recordAges) write(next int64, s written) {
 }
 
 // checkOldEnough checks that the newest removed record had reached the retention age (RET-03). The
-// engine cannot know about clock jumps that happened before its process started.
+// engine cannot know about clock jumps that happened before its process started, nor the age of a
+// corrupt record, which is lost in any case (LOG-11).
 func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	n.checked[retentionCheck]++
 	if newest >= int64(len(p.ages.records)) {
 		return model.Violate("INV-29", "offset %d was removed but never written", newest)
+	}
+	for ; newest > first; newest-- {
+		if _, rotten := p.rotten[newest]; !rotten {
+			break
+		}
 	}
 	s := p.ages.records[newest]
 	keep := p.retention()
