@@ -138,7 +138,8 @@ func (e *core) InTopic(at metastore.PartitionEpoch, do func(vfs.Dir) error) erro
 		defer e.changing.Unlock()
 		lingers := slices.ContainsFunc(p.topic.partitions(), func(p *partition) bool {
 			_, listed := e.dirs.Holding(at.Incarnation, p.index)
-			return listed && !p.here()
+			isReplica := p.replica != nil && p.replica.held.Load()
+			return listed && !p.here() && !isReplica
 		})
 		ready := p.topic.placed.Load() && e.follower.cleared.Load() && e.dirs.HasList(at.Incarnation)
 		if lingers || p.phase() == event.Retired || !ready {

@@ -13,6 +13,7 @@ import (
 	"narad/inflight"
 	"narad/internal/dispatch"
 	"narad/internal/private"
+	"narad/internal/metastore"
 	"narad/internal/routing"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -323,6 +324,21 @@ func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
 		n.m.CrashProcess()
 		n.up()
 		c.await("a request for a repair", func() bool { return n.repairs > 0 })
+	})
+}
+
+// The copies of groups that have left a node are removed through InTopic. A partition that the node
+// still follows is not one that has yet to be renamed.
+func TestFollowerCanCleanItsTopicDirectory(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		c.nodes[1].call(func(e *core) {
+			info, _ := e.meta.Get("t")
+			at := metastore.PartitionEpoch{Topic: "t", Incarnation: info.ID}
+			require.NoError(t, e.InTopic(at, func(vfs.Dir) error { return nil }))
+		})
 	})
 }
 
