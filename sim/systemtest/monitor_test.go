@@ -172,6 +172,8 @@ const (
 	// rejoinTime covers the metastore's longest restart backoff, and Raft's for a silent follower.
 	rejoinTime = 15 * time.Second
 	stallTime  = 7 * time.Second // storage.stall_timeout_ms, and the polls that follow it
+	// silenceTime is how long a silent process keeps its volume.
+	silenceTime = 30 * time.Second
 )
 
 // watchHealth checks a node's readiness against the faults.
@@ -212,6 +214,15 @@ func (r *run) shouldBeReady(p *process) bool {
 	faulty := map[string]bool{}
 	for _, f := range r.during(r.now()-rejoinTime, r.now()) {
 		faulty[f.Node] = true
+	}
+	// A peer that missed a node's change of address cannot tell it from a copy, and waits for the
+	// silent process at the old address (V7).
+	for _, cut := range r.during(r.now()-rejoinTime-silenceTime, r.now()) {
+		for _, moved := range r.during(cut.From, cut.To) {
+			if cut.Cause == "isolate" && moved.Cause == "new-address" {
+				faulty[moved.Node] = true
+			}
+		}
 	}
 	lead := 1
 	if n := p.broker.Load(); !n.SingleNode() {

@@ -82,6 +82,7 @@ type sent struct {
 
 	tracked, poison bool // tracked: its producer knew that the topic is
 	id              string
+	copyIDs         map[copyID]string // unless tracked: the ID of each copy in its own topic
 	headers         map[string]string
 	delay           time.Duration
 }

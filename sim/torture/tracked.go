@@ -104,18 +104,32 @@ func (r *run) sendDelayed(n int, longest time.Duration, rng *rand.Rand) {
 }
 
 // checkFields checks that a message has the ID and headers that it was produced with (RTY-04). An
-// ID that the server chose must be the one that was seen first. The caller must hold mu.
+// ID that the server chose must be the one that was seen first. A message that was accepted by a
+// plain topic is named after its WAL record, and so gets another ID if it is ingested again. The
+// history must explain that second copy. The caller must hold mu.
 func (r *run) checkFields(m *client.Message, number int) {
 	s := &r.messages[number]
 	if s.id == "" {
 		s.id = m.ID
 	}
+	at := copyID{m.Topic, m.Partition, m.Offset}
+	if !s.tracked && m.Topic == s.topic && m.ID != "" && s.copyIDs[at] == "" {
+		if s.copyIDs == nil {
+			s.copyIDs = map[copyID]string{}
+		}
+		s.copyIDs[at] = m.ID
+	}
 	wrongID := m.ID != "" && m.ID != s.id
+	if id, stored := s.copyIDs[at]; stored {
+		wrongID = m.ID != "" && m.ID != id
+	} else if slices.Contains(slices.Collect(maps.Values(s.copyIDs)), m.ID) {
+		wrongID = false
+	}
 	missingID := s.tracked && m.ID == ""
 	if wrongID || missingID || !maps.Equal(m.Headers, s.headers) {
 		r.violations = append(r.violations,
 			fmt.Sprintf("RTY-04: %v: message %d has ID %q and headers %q, not %q and %q",
-				copyID{m.Topic, m.Partition, m.Offset}, number, m.ID, m.Headers, s.id, s.headers))
+				at, number, m.ID, m.Headers, s.id, s.headers))
 	}
 }
 
