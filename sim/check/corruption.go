@@ -48,9 +48,10 @@ func (n *Node) IsVisible(key engine.Key, offset int64) bool {
 // IsRotten reports whether an offset was corrupted.
 func (n *Node) IsRotten(key engine.Key, offset int64) bool {
 	p := n.parts[key]
-	if p == nil {
-		return false
-	}
+	return p != nil && p.isRotten(offset)
+}
+
+func (p *partition) isRotten(offset int64) bool {
 	_, rotten := p.rotten[offset]
 	return rotten
 }

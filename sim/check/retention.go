@@ -196,10 +196,9 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 	if newest >= int64(len(p.ages.records)) {
 		return model.Violate("INV-29", "offset %d was removed but never written", newest)
 	}
-	for ; newest > first; newest-- {
-		if _, rotten := p.rotten[newest]; !rotten {
-			break
-		}
+	end := newest + 1
+	for newest > first && p.isRotten(newest) {
+		newest--
 	}
 	s := p.ages.records[newest]
 	keep := p.retention()
@@ -215,7 +214,7 @@ func (n *Node) checkOldEnough(p *partition, first, newest int64) error {
 			"offset %d was removed at age %v, but the retention is %v (RET-03)",
 			newest, time.Duration(age), time.Duration(p.retention()))
 	}
-	return n.checkNotStranded(p, first, newest+1, time.Duration(need))
+	return n.checkNotStranded(p, first, end, time.Duration(need))
 }
 
 func (p *partition) retention() int64 { return p.topic.RetentionMs * int64(time.Millisecond) }
@@ -230,7 +229,7 @@ func (p *partition) retentionChanged(ms, now int64) {
 	p.ages.retentionChanged = now
 }
 
-// Kept checks that no record is older than about twice the retention (RET-05).
+// Kept checks that no readable record is older than about twice the retention (RET-05).
 func (n *Node) Kept() {
 	const grace = 15 * time.Minute // for retention rounds, closed partitions and clock drift
 	if !n.serving || n.closing || n.World.Now() < n.booted.Add(grace) {
@@ -238,16 +237,20 @@ func (n *Node) Kept() {
 	}
 	for _, p := range n.order {
 		k := &p.ages
-		if p.topic.RetentionMs == 0 || p.gone || p.left || k.low >= int64(len(k.records)) {
+		oldest := k.low
+		for p.isRotten(oldest) {
+			oldest++
+		}
+		if p.topic.RetentionMs == 0 || p.gone || p.left || oldest >= int64(len(k.records)) {
 			continue
 		}
 		slack := int64(grace) + n.age.moved + n.age.down + k.ahead
-		age := n.now() - n.keptFrom(p, p.retention()+slack)
+		age := n.now() - n.keptFrom(p, oldest, p.retention()+slack)
 		limit := 2*p.retention() + slack
 		if age > limit && n.now()-k.retentionChanged > limit {
 			n.failPart(p, model.Violate("INV-29",
 				"offset %d still exists at age %v, but the retention is %v (RET-05)",
-				k.low, time.Duration(age), time.Duration(p.retention())))
+				oldest, time.Duration(age), time.Duration(p.retention())))
 		}
 	}
 }

@@ -143,9 +143,9 @@ func (n *Node) checkNotStranded(p *partition, from, below int64, keep time.Durat
 
 // keptFrom returns the true time from which the age of the oldest record counts: the end of the
 // last delay or pause among the records that may share its segment.
-func (n *Node) keptFrom(p *partition, span int64) int64 {
+func (n *Node) keptFrom(p *partition, oldest, span int64) int64 {
 	k := &p.ages
-	from := k.records[k.low].latest
+	from := k.records[oldest].latest
 	if n.Messages == nil || !n.Messages.tracking {
 		return from
 	}
