@@ -159,6 +159,7 @@ func (r *replicasRun) script() {
 	r.handOver()
 	r.expire()
 	r.loseLeader()
+	r.failLeaderDisk()
 	r.outlastDelay()
 	r.loseMajority()
 	r.loseTwoVolumes()

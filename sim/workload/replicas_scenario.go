@@ -8,6 +8,7 @@ import (
 
 	broker "narad/cluster/node"
 	"narad/engine"
+	"narad/sim"
 )
 
 // This file holds the steps that end a run of ReplicasProfile. Each has one known fault, and so can
@@ -80,6 +81,38 @@ func (r *replicasRun) loseLeader() {
 		}
 		release()
 	}
+	r.awaitComplete()
+	r.drain()
+}
+
+// failLeaderDisk makes a leader's writes fail, to its partitions or to all files. It stays in touch
+// with its peers, and must give way to one of them (REP-03).
+func (r *replicasRun) failLeaderDisk() {
+	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 3) {
+		return
+	}
+	n, _ := r.leader(r.firstGroup())
+	if n == nil {
+		return
+	}
+	r.judge.Quiet = false
+	end := r.breakDisk(n)
+	n.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: pick(r.w, nil, isPartitionLog)})
+	accepted := false
+	r.await("REP-03", "a leader that cannot write has not been replaced", 20*time.Second, func() string {
+		if !accepted {
+			m := r.draft(r.topics[0].Name)
+			m.Partition = engine.Pin(0)
+			if err := r.produceOne(r.other(n), m); err != nil {
+				return err.Error()
+			}
+			accepted = true
+		}
+		r.consume(r.topics[0])
+		return r.judge.Pending()
+	})
+	n.m.ClearFaults()
+	end()
 	r.awaitComplete()
 	r.drain()
 }
