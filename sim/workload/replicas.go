@@ -3,6 +3,7 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -160,6 +161,7 @@ func (r *replicasRun) script() {
 	r.expire()
 	r.loseLeader()
 	r.failLeaderDisk()
+	r.corruptLeader()
 	r.outlastDelay()
 	r.loseMajority()
 	r.loseTwoVolumes()
@@ -251,20 +253,25 @@ func (r *replicasRun) aim() {
 		if r.plan.Crashes > 0 {
 			n.m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, replicaPoints...), 1+r.w.Choose(3))
 		}
-		if !flip || r.incomplete() != "" {
-			continue
-		}
-		key := engine.Key{Topic: spec.Name, Partition: int32(r.w.Choose(spec.Partitions))}
-		frames, err := framesOf(n.m.Disk(), key)
-		r.report(err)
-		if len(frames) > 0 {
-			f := pick(r.w, frames...)
-			r.w.Logf("nemesis: a bit flips in the frame at offset %d of %v on %s", f.base, key, n.name)
-			n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
-			r.check.Goal("a replica was corrupted")
-			flip = false
+		if flip && r.incomplete() == "" {
+			flip = !r.flipBit(n, int32(r.w.Choose(spec.Partitions)), math.MaxInt)
 		}
 	}
+}
+
+// flipBit corrupts one of the last frames in a node's copy of a partition, if it has any.
+func (r *replicasRun) flipBit(n *node, partition int32, last int) bool {
+	key := engine.Key{Topic: r.topics[0].Name, Partition: partition}
+	frames, err := framesOf(n.m.Disk(), key)
+	r.report(err)
+	if len(frames) == 0 {
+		return false
+	}
+	f := pick(r.w, frames[max(len(frames)-last, 0):]...)
+	r.w.Logf("nemesis: a bit flips in the frame at offset %d of %v on %s", f.base, key, n.name)
+	n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
+	r.check.Goal("a replica was corrupted")
+	return true
 }
 
 // produce sends a message or a batch, and repeats it if it is idempotent.

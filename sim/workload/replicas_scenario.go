@@ -117,6 +117,28 @@ func (r *replicasRun) failLeaderDisk() {
 	r.drain()
 }
 
+// corruptLeader flips a bit in a leader's copy of a message that nobody has consumed. The node then
+// restarts, so that it has to read the file, and leads again. The message must arrive (REP-02).
+func (r *replicasRun) corruptLeader() {
+	if !r.uses(bitFlips) {
+		return
+	}
+	r.judge.Quiet = false
+	for range 3 {
+		m := r.draft(r.topics[0].Name)
+		m.Partition = engine.Pin(0)
+		_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
+		r.e.Sleep(200 * time.Millisecond)
+	}
+	r.e.Sleep(pick(r.w, 0, 5*time.Second)) // until the group's log no longer has them
+	if n, _ := r.leader(r.firstGroup()); n != nil && r.flipBit(n, 0, 3) {
+		pick(r.w, n.m.CrashProcess, func() { n.stopGracefully() })()
+		r.e.Sleep(5 * time.Second)
+	}
+	r.awaitComplete()
+	r.drain()
+}
+
 // outlastDelay has a delay span a power loss and the end of its leader. It must end on time,
 // however far apart the wall clocks are (REP-06).
 func (r *replicasRun) outlastDelay() {
