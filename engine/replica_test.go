@@ -567,3 +567,28 @@ func FuzzEntry(f *testing.F) {
 		}
 	})
 }
+
+// FuzzServeFill sends a replica any request about a partition that it has.
+func FuzzServeFill(f *testing.F) {
+	for kind := entryRecords; kind <= lastEntryKind; kind++ {
+		f.Add(byte(kind), int64(kind)-int64(askRecords), uint64(1), uint64(0))
+	}
+	f.Fuzz(func(t *testing.T, kind byte, offset int64, id, version uint64) {
+		inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t", Tracked: true})
+			c.leader.send(delayedMessages(200, time.Hour)...)
+			c.sleep(500 * time.Millisecond)
+			c.leader.call(func(e *core) {
+				topic, _ := e.topic("t")
+				r := topic.partitions()[0].replica
+				x := r.entry(entryKind(kind), offset)
+				x.id, x.version = id, version
+				if reply, err := r.group.Load().Serve(x.encode(0)); err == nil {
+					_, err = parseEntries(reply)
+					require.NoError(t, err)
+				}
+			})
+			require.Zero(t, c.leader.repairs)
+		})
+	})
+}

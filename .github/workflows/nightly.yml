@@ -58,7 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas]
         shard: [1, 2, 3, 4, 5, 6, 7, 8]
     steps:
       - uses: actions/download-artifact@v4
@@ -67,7 +67,7 @@ jobs:
       - run: |
           chmod +x narad-sim
           ./narad-sim --profile ${{ matrix.profile }} --first ${{ github.run_number }}000000 \
-            --seeds 200000 --shard ${{ matrix.shard }}/8
+            --seeds ${{ matrix.profile == 'replicas' && 50000 || 200000 }} --shard ${{ matrix.shard }}/8
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
@@ -81,7 +81,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas]
     steps:
       - uses: actions/download-artifact@v4
         with:
