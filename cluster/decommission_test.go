@@ -90,6 +90,25 @@ func TestForgetWaitsForTheVoterToGo(t *testing.T) {
 	})
 }
 
+// A server that died while joining has reported no feature level, which must not keep it there.
+func TestForgetServerThatNeverBecameAMember(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+		fresh := c.Add()
+		fresh.Start()
+		for len(c.Quorum.Servers()) < 4 {
+			c.Sleep(100 * time.Microsecond)
+		}
+		fresh.Kill()
+		c.Sleep(time.Minute)
+		_, isMember := c.Quorum.State().Member(fresh.ID)
+		require.False(t, isMember)
+
+		require.NoError(t, forget(c, fresh.ID))
+		awaitServers(c, 3)
+	})
+}
+
 func TestAllMembersAreReplaced(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 12})
