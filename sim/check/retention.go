@@ -127,7 +127,9 @@ func (n *Node) seeRetention(v engine.Event) {
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		n.Removed.Segments += int64(v.Segments)
 		n.Removed.Records += v.Records
-		p.ages.durable = max(p.ages.durable, v.Oldest)
+		if !v.Incomplete {
+			p.ages.durable = max(p.ages.durable, v.Oldest)
+		}
 	case event.Reclaimed:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		p.ages.durable = max(p.ages.durable, v.Oldest)
