@@ -138,7 +138,7 @@ func placementOf(g *metastore.Group) group.Placement {
 		return all
 	}
 	p := group.Placement{
-		Version: g.Revision, Preferred: g.Preferred,
+		Version: g.Revision, Preferred: g.Preferred, Stranded: g.Stranded,
 		Founders: replicas(g.Founders), Wanted: replicas(g.Seats), Leaving: replicas(g.Leaving),
 	}
 	if len(g.Founders) > 0 {
@@ -213,6 +213,8 @@ type GroupStatus struct {
 	ID      uint64 `json:"id,omitempty"`
 	Applied uint64 `json:"applied,omitempty"` // 0 until it has been filled
 	Error   string `json:"error,omitempty"`   // why it is unfit
+	// End is set while the group waits to be founded again after a recovery.
+	End *group.LogEnd `json:"log_end,omitempty"`
 
 	// Only the leader fills in the rest.
 
@@ -245,6 +247,9 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 	}
 	s := g.raft.Status(wanted.Number - 1)
 	status.ID, status.Applied = s.ID, s.Applied
+	if wanted.Stranded {
+		status.End = &s.End
+	}
 	if s.Err != nil {
 		status.Error = s.Err.Error()
 	}

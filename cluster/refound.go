@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 
+	"narad/cluster/group"
 	"narad/internal/metastore"
 )
 
@@ -28,7 +29,11 @@ func (n *Node) RefoundGroups(guards ...metastore.Guard) (refounded []int, err er
 	var changes []metastore.Change
 	var blocked Refusal
 	for _, g := range s.Groups() {
-		survivor, why := soleSurvivor(g, reports)
+		choose := soleSurvivor
+		if g.Stranded {
+			choose = bestSurvivor
+		}
+		survivor, why := choose(g, reports)
 		if survivor != "" {
 			changes = append(changes, g.Refound(survivor))
 			refounded = append(refounded, g.Number)
@@ -72,10 +77,52 @@ func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refus
 	case len(g.Founders) == 0 || len(intact) > 1:
 		return "", nil
 	case len(silent) > 0:
-		return "", refusal("replica_unknown", "%s may have the best copy of some partitions: "+
-			"start it, with an empty volume if its data is lost", silent[0])
+		return "", mayHaveBestCopy(silent[0])
 	case len(intact) == 0: // everything is lost, but the partitions must work again
 		return g.Preferred, nil
 	}
 	return intact[0], nil
+}
+
+// bestSurvivor returns the member with the best replica of a stranded group. It refuses until all
+// the members with a seat have reported theirs.
+func bestSurvivor(g *metastore.Group, reports map[string]*Status) (best string, _ Refusal) {
+	var bestEnd group.LogEnd
+	for _, seat := range g.Holders() {
+		r := reports[seat.Member]
+		if r == nil || r.Volume != seat.Volume || len(r.Groups) < g.Number {
+			return "", mayHaveBestCopy(seat.Member)
+		}
+		status := r.Groups[g.Number-1]
+		if seat.ID == 0 || status.ID != seat.ID || status.End == nil {
+			return "", mayHaveBestCopy(seat.Member)
+		}
+		if best == "" || status.End.Better(bestEnd) {
+			best, bestEnd = seat.Member, *status.End
+		}
+	}
+	return best, nil
+}
+
+func mayHaveBestCopy(member string) Refusal {
+	return refusal("replica_unknown", "%s may have the best copy of some partitions: "+
+		"start it, with an empty volume if its data is lost", member)
+}
+
+// resumeGroups founds stranded groups again as their members return. It needs no operator, who has
+// already accepted any loss by recovering the cluster. It reports whether there were such groups.
+func (c *controller) resumeGroups() bool {
+	n := c.node
+	groups := n.State().Groups() // read before the reports, as in RefoundGroups
+	if !slices.ContainsFunc(groups, func(g *metastore.Group) bool { return g.Stranded }) {
+		return false
+	}
+	reports := n.liveReports()
+	for _, g := range groups {
+		if best, _ := bestSurvivor(g, reports); g.Stranded && best != "" {
+			refound := func(*metastore.State) (metastore.Change, error) { return g.Refound(best), nil }
+			_ = n.store.Propose(refound) // the next round tries again
+		}
+	}
+	return true
 }

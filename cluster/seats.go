@@ -18,7 +18,7 @@ const (
 // planSeats proposes the seat planner's steps. It asks for reports only if there is work to do.
 func (c *controller) planSeats(term uint64) {
 	n := c.node
-	if len(n.State().Groups()) == 0 {
+	if len(n.State().Groups()) == 0 || c.resumeGroups() {
 		return
 	}
 	p := seatPlanner{

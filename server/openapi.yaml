@@ -1220,6 +1220,14 @@ components:
         id: {type: integer, format: int64, description: The Raft ID of the node's own replica.}
         applied: {type: integer, format: int64, description: The last entry that it has applied.}
         error: {type: string, description: Why the node's own replica is unfit.}
+        log_end:
+          type: object
+          description: Only after a recovery, until the best copy is chosen. The last entry of the node's own replica.
+          properties:
+            filling: {type: boolean, description: The replica was being refilled.}
+            lineage: {type: integer, format: int64}
+            term: {type: integer, format: int64}
+            index: {type: integer, format: int64}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
         lag: {type: integer, format: int64, description: "Only from the leader: the entries that the slowest replica lacks."}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -110,6 +111,9 @@ type Placement struct {
 	// Leaving are replicas that must keep running until the group is [Status.Settled]. A member
 	// that is in neither list discards its replica.
 	Leaving []Replica
+	// Stranded keeps stored replicas from starting until a later placement founds the group again.
+	// They may be backups from different times, which Raft cannot reconcile.
+	Stranded bool
 	// Preferred is the member that should lead, if any.
 	Preferred string
 }
@@ -165,6 +169,7 @@ type Status struct {
 	// The local replica, if there is one.
 	ID, Term, Commit, Applied uint64
 	Err                       error // why it cannot keep up, if it cannot
+	End                       LogEnd
 
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus
@@ -172,6 +177,26 @@ type Status struct {
 	// Settled reports that the voters are exactly the wanted replicas, and all are current. The
 	// group then survives the loss of any one.
 	Settled bool
+}
+
+// LogEnd identifies the last entry that a replica has stored.
+type LogEnd struct {
+	// Filling is set while the replica lacks some of the state that precedes its entries.
+	Filling bool   `json:"filling,omitempty"`
+	Lineage uint64 `json:"lineage"`
+	Term    uint64 `json:"term"`
+	Index   uint64 `json:"index"`
+}
+
+// Better reports whether a replica that ends at e is a better founder than one that ends at other.
+// The best of a majority has every committed entry, as the winner of an election does.
+func (e LogEnd) Better(other LogEnd) bool {
+	if e.Filling != other.Filling {
+		return other.Filling
+	}
+	order := cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
+		cmp.Compare(e.Index, other.Index))
+	return order > 0
 }
 
 // ReplicaStatus is a leader's view of a replica.

@@ -58,7 +58,7 @@ func (g *group) followPlacement() error {
 		case s.ID != 0 && s.Lineage < p.Lineage && p.Version >= s.Created:
 			err = g.join(p)
 		default:
-			if g.replica == nil && s.ID != 0 && s.Lineage != 0 {
+			if g.replica == nil && s.ID != 0 && s.Lineage != 0 && !p.Stranded {
 				g.startReplica()
 			}
 			return nil

@@ -161,6 +161,8 @@ func (n *Node) Status(group int) Status {
 	}
 	g := n.groups[group]
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
+	s.End = LogEnd{Filling: g.log.state.NeedsFill, Lineage: g.log.state.Lineage, Index: g.log.last()}
+	s.End.Term, _ = g.log.Term(s.End.Index) // the log has its own last entry
 	if r := g.replica; r != nil {
 		s.Term, s.Commit = r.term, r.committed
 		if r.lead != nil {

@@ -48,14 +48,14 @@ func (a *app) restoredCommand() *cobra.Command {
 		Short: "Mark a stopped node's data directory as restored from a backup",
 		Long: `Mark a stopped node's data directory as restored from a backup, or its metadata as corrupt. On its
 next start the node rejoins as a new server and fetches the metadata from its peers. Its messages
-are kept, except that replicated ones are copied again. See docs/operations/recovery.md.`,
+are kept, and replicated ones are brought up to date. See docs/operations/recovery.md.`,
 	}, func(dir string) error {
 		if err := raft.Restored(dir); err != nil {
 			return err
 		}
 		if _, err := os.Stat(filepath.Join(dir, groups.DirName)); err == nil {
 			return a.print("Start the node now. It will rejoin as a new server and keep its unreplicated\n" +
-				"messages. Its copies of replicated topics will be replaced from the other nodes.\n")
+				"messages. Replicated topics continue from the best copies in the cluster.\n")
 		}
 		return a.print("Start the node now. It will rejoin as a new server and keep its messages.\n")
 	})
@@ -78,11 +78,7 @@ docs/operations/recovery.md.`,
 		err = a.print("node %s: term %d, entry %d, %d topics, servers %s\n",
 			s.Node, s.Term, s.Index, s.Topics, strings.Join(s.Servers, " "))
 		if err == nil && s.Replicated() {
-			if err := s.CheckReplicas(); err != nil {
-				return err
-			}
-			err = a.print("Replicated topics continue from this node's copies, which replace all others.\n" +
-				"Messages that only other nodes have are lost, so back up their directories first.\n")
+			err = a.print("Replicated topics resume once all nodes have started again, from their best copies.\n")
 		}
 		if err != nil || dryRun {
 			return err

@@ -107,12 +107,37 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	require.Contains(t, r.stderr, "the topic is replicated")
 	r = narad("", "cluster", "recover", "--force", "--data-dir", dataDir)
 	require.Equal(t, exitOK, r.status, r)
-	require.Contains(t, r.stdout, "Replicated topics continue from this node's copies")
+	require.Contains(t, r.stdout, "Replicated topics resume once")
 	c.start(survivor)
 	c.start(c.Nodes[1:]...)
 	c.healthy(survivor)
 	c.destroy(survivor)
 	c.drain(c.Nodes[1], "orders")
+}
+
+// The recovered node has no copy of some partitions, and a stale one of the others.
+func TestReplicasRecoverFromTheBestCopies(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 4)
+	stale, restored, lost := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	require.NoError(t, stale.Kill())
+	c.produce(restored, "orders", sixPartitions...)
+	require.NoError(t, restored.Kill())
+	require.NoError(t, c.Nodes[3].Kill())
+	c.destroy(lost)
+
+	offline := func(n *testcluster.Node, args ...string) {
+		r := narad("", append(args, "--data-dir", filepath.Join(n.Dir, testcluster.DataDir))...)
+		require.Equal(t, exitOK, r.status, r)
+	}
+	offline(stale, "cluster", "recover", "--force")
+	offline(restored, "cluster", "restored")
+	offline(c.Nodes[3], "cluster", "restored")
+	c.start(stale)
+	c.command(stale, "cluster status", exitFailed, "resume once all their nodes are back")
+	c.start(c.Nodes[1:]...)
+	c.healthy(stale)
+	c.drain(stale, "orders")
 }
 
 // Five nodes keep their metadata through the loss of two, but some groups do not keep their quorum.

@@ -12,6 +12,9 @@ import (
 const noLeader = `Replicated partitions have no leader. If two of their disks are lost, start those ` +
 	`nodes empty and run "narad cluster refound"`
 
+const stranded = "Replicated partitions resume once all their nodes are back from the recovery. " +
+	"Start the lost ones with empty directories"
+
 // MissingCopies returns the note on replicated partitions that lack the copies of these nodes,
 // which may repeat.
 func MissingCopies(nodes []string) string {
@@ -20,12 +23,15 @@ func MissingCopies(nodes []string) string {
 }
 
 // Groups returns the state of each replication group as its leader reports it. A group without a
-// leader has only its number set.
+// leader has only its number set, and an End if it is stranded.
 func (c Cluster) Groups() (all []cluster.GroupStatus) {
 	for _, m := range c.Members {
 		for i, g := range m.Report.Groups {
 			if i == len(all) {
 				all = append(all, cluster.GroupStatus{Group: g.Group})
+			}
+			if g.End != nil && all[i].Leader == "" {
+				all[i].End = g.End
 			}
 			if g.Leader == m.ID && g.Term > all[i].Term {
 				all[i] = g
@@ -69,6 +75,8 @@ func (c Cluster) groupProblems() (all Problems) {
 	}
 	for _, g := range c.Groups() {
 		switch {
+		case g.Leader == "" && g.End != nil:
+			add(g, Problem{Severe: true, Text: stranded})
 		case g.Leader == "":
 			add(g, Problem{Severe: true, Text: noLeader})
 		case len(g.Missing) > 0:

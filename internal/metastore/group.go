@@ -62,6 +62,9 @@ type Group struct {
 	Leaving []Seat `json:"leaving,omitempty"`
 	// Converging is set until the group's leader reports that its voters are exactly Seats.
 	Converging bool `json:"converging,omitempty"`
+	// Stranded is set from a recovery until the group is founded again. Meanwhile its replicas do not
+	// run, and keep their seats even on a restored volume, because any may be the best that is left.
+	Stranded bool `json:"stranded,omitempty"`
 	// Preferred is the member in Seats that should lead.
 	Preferred string `json:"preferred"`
 }
@@ -236,7 +239,7 @@ func (g *Group) reseat(seat Seat) {
 	g.Converging = true
 
 	unreported := func(s Seat) bool { return s.ID == 0 }
-	if len(g.Founders) == 0 && !slices.ContainsFunc(g.Seats, unreported) {
+	if len(g.Founders) == 0 && !g.Stranded && !slices.ContainsFunc(g.Seats, unreported) {
 		g.Founders = slices.Clone(g.Seats)
 		g.Lineage++
 	}
@@ -245,9 +248,18 @@ func (g *Group) reseat(seat Seat) {
 // renewSeats moves the seats of a member to its new volume.
 func (s *State) renewSeats(m Member) {
 	for _, g := range s.groups {
-		if seat, seated := g.SeatOf(m.ID); seated && seat.Volume != m.Volume {
-			g = s.editGroup(g.Number)
+		if seat, seated := g.SeatOf(m.ID); !seated || seat.Volume == m.Volume {
+			continue
+		}
+		g = s.editGroup(g.Number)
+		if !g.Stranded {
 			g.reseat(Seat{Member: m.ID, Volume: m.Volume, Since: g.Revision})
+			continue
+		}
+		for _, seats := range [][]Seat{g.Seats, g.Leaving} {
+			if at := slices.IndexFunc(seats, func(s Seat) bool { return s.Member == m.ID }); at >= 0 {
+				seats[at].Volume = m.Volume // if it is empty, it will report another ID
+			}
 		}
 	}
 }
@@ -316,7 +328,6 @@ func (s *State) stepGroup(c *Change) error {
 	g := s.editGroup(step.Number)
 	switch seat, _ := g.SeatOf(step.To); {
 	case c.Op == opRefound && seat.ID != 0:
-		g.Lineage++
 		g.refound(seat)
 	case c.Op == opConverged:
 		g.Leaving, g.Converging = nil, false
@@ -346,53 +357,30 @@ func (g *Group) replace(from string, to Member) {
 	g.Converging = true
 }
 
-// refound makes a replica the only founder, and has the others start again. Without a survivor, the
-// group is founded as a new one is. The caller raises the lineage.
+// refound makes a replica the only founder of a new lineage, and has the others start again.
 func (g *Group) refound(survivor Seat) {
-	g.Founders, g.Leaving, g.Converging = nil, nil, true
+	g.Lineage++
+	g.Leaving, g.Converging, g.Stranded = nil, true, false
 	for i := range g.Seats {
 		g.Seats[i].ID, g.Seats[i].Since = 0, g.Revision
 	}
-	if survivor.ID != 0 {
-		at := slices.IndexFunc(g.Seats, func(s Seat) bool { return s.Member == survivor.Member })
-		g.Seats[max(at, 0)] = survivor // one that was leaving stays after all
-		g.Founders, g.Preferred = []Seat{survivor}, survivor.Member
-	}
+	at := slices.IndexFunc(g.Seats, func(s Seat) bool { return s.Member == survivor.Member })
+	g.Seats[max(at, 0)] = survivor // one that was leaving stays after all
+	g.Founders, g.Preferred = []Seat{survivor}, survivor.Member
 }
 
-// Refounded returns the state in which a member, which is about to get a new volume, is the only
-// founder of each group. It is for a recovery at nowMs (Unix milliseconds). The other replicas
-// count as lost. The error wraps ErrReplication if a partition has no replica on that member.
-func (s *State) Refounded(member, volume string, nowMs int64) (*State, error) {
+// StrandGroups returns the state in which every group waits to be founded again. It is for a
+// recovery at nowMs (Unix milliseconds).
+func (s *State) StrandGroups(nowMs int64) *State {
 	next := *s
 	for _, before := range s.groups {
 		g := next.editGroup(before.Number)
 		// The lost cluster may have gone further than s; see Recovered.
 		g.Revision += uint64(max(nowMs, recoveryGap))
 		g.Lineage += uint64(max(nowMs, recoveryGap))
-
-		var survivor Seat
-		if len(before.Founders) > 0 { // otherwise it has never held anything
-			survivor, _ = before.SeatOf(member)
-			if topic, used := s.topicIn(g.Number); used && survivor.ID == 0 {
-				return nil, fmt.Errorf("%w: %s has no replica of some partitions of %s; recover a node "+
-					"that has them all, or restore the lost nodes", ErrReplication, member, topic)
-			}
-		}
-		survivor.Volume = volume
-		g.refound(survivor)
+		g.Founders, g.Converging, g.Stranded = nil, true, true
 	}
-	return &next, nil
-}
-
-// topicIn returns the name of a topic that has a partition in a group.
-func (s *State) topicIn(group int) (name string, found bool) {
-	for _, e := range s.entries {
-		if slices.ContainsFunc(e.Assignments, func(a Assignment) bool { return a.Group == group }) {
-			return e.Name, true
-		}
-	}
-	return "", false
+	return &next
 }
 
 // checkGroups validates the groups of a loaded state.

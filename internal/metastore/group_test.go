@@ -179,22 +179,24 @@ func TestLeadersOwnPartitions(t *testing.T) {
 	require.Equal(t, []string{"a1", "b1", "c1", "a1"}, describe(g.State))
 }
 
-func TestRefounded(t *testing.T) {
+// After a recovery, restored volumes keep their replicas until one of them founds the group again.
+func TestStrandedGroups(t *testing.T) {
 	g := newGrouped(t, "a", "b", "c")
 	g.found()
 	before := g.Group(1)
-	var err error
-	g.State, err = g.Refounded("b", "b2", 0)
-	require.NoError(t, err)
-	g.must(PutMember(Member{ID: "b", Volume: "b2", Level: Level}))
+	g.State = g.StrandGroups(0)
+	for _, id := range []string{"a", "b", "c"} {
+		g.must(PutMember(Member{ID: id, Volume: id + "2", Level: Level}))
+	}
+	g.report("c2", 9) // it is empty
+	require.Equal(t, []Seat{{"a", "a2", 1, 1}, {"b", "b2", 2, 1}, {"c", "c2", 9, 1}}, g.Group(1).Seats)
+	require.Empty(t, g.Group(1).Founders)
+
+	g.must(g.Group(1).Refound("b"))
 	after := g.Group(1)
+	require.False(t, after.Stranded)
 	require.Equal(t, []Seat{{"b", "b2", 2, 1}}, after.Founders)
 	require.Equal(t, after.Founders[0], after.Seats[1])
 	require.Greater(t, after.Lineage, before.Lineage)
-	require.Equal(t, Seat{"a", "a1", 0, after.Revision}, after.Seats[0])
-
-	g = newGrouped(t, "a", "b", "c", "d", "e")
-	g.found()
-	_, err = g.Refounded("a", "a2", 0)
-	require.ErrorIs(t, err, ErrReplication)
+	require.Equal(t, Seat{"a", "a2", 0, after.Revision}, after.Seats[0])
 }

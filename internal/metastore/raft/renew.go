@@ -41,12 +41,6 @@ func (s Summary) Replicated() bool {
 	})
 }
 
-// CheckReplicas returns the error of [Recover] for a node that lacks some replicated partitions.
-func (s Summary) CheckReplicas() error {
-	_, err := s.state.Refounded(s.Node, "", 0)
-	return err
-}
-
 // Describe returns the metadata that [Recover] would keep. It changes nothing. The node must be
 // stopped.
 func Describe(dataDir string) (Summary, error) {
@@ -129,8 +123,8 @@ func Recover(dataDir string) (kept Summary, err error) {
 		old, _ := kept.configuration.ofNode(kept.Node)
 		nowMs := time.Now().UnixMilli()
 		first := firstServer(kept.configuration.cluster(), kept.Node, addrOf(old), nil)
-		first.state, err = kept.state.Recovered(nowMs).Refounded(kept.Node, first.volume.Name, nowMs)
-		return first, err
+		first.state = kept.state.Recovered(nowMs).StrandGroups(nowMs)
+		return first, nil
 	})
 	return kept, err
 }
