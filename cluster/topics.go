@@ -2,14 +2,19 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine"
 	"narad/internal/metastore"
 )
 
-// formingWait is how long the first topic waits for the initial members.
-const formingWait = 2 * time.Second
+const (
+	// formingWait is how long the first topic waits for the initial members.
+	formingWait = 2 * time.Second
+	// foundingWait is how long the first replicated topic waits for its groups' leaders.
+	foundingWait = 5 * time.Second
+)
 
 // Topic returns a topic's settings. If the name is unknown locally, it checks with the leader.
 func (n *Node) Topic(name string) (t metastore.Topic, err error) {
@@ -35,7 +40,8 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (me
 		return metastore.Topic{}, err
 	}
 	n.awaitForming()
-	if spec.Replicas > 1 {
+	founds := spec.Replicas > 1 && !n.SingleNode() && len(n.State().Groups()) == 0
+	if founds {
 		if err := n.checkFounders(); err != nil {
 			return metastore.Topic{}, err
 		}
@@ -48,17 +54,16 @@ func (n *Node) CreateTopic(spec engine.TopicSpec, guards ...metastore.Guard) (me
 	if err == nil {
 		err = n.awaitEnd(spec.Name) // a delete may have raced with the create
 	}
+	if err == nil && founds {
+		n.awaitGroupLeaders()
+	}
 	return t, n.Spread(err)
 }
 
 // checkFounders refuses to found the replication groups while a member that would get seats is
 // silent, but not yet marked dead. A group cannot start until all its founders have responded.
 func (n *Node) checkFounders() error {
-	s := n.State()
-	if n.SingleNode() || len(s.Groups()) > 0 {
-		return nil
-	}
-	for _, m := range s.Members() {
+	for _, m := range n.State().Members() {
 		if !m.Receives() {
 			continue
 		}
@@ -68,6 +73,16 @@ func (n *Node) checkFounders() error {
 		}
 	}
 	return nil
+}
+
+// awaitGroupLeaders waits briefly for the first elections of new groups. A produce would wait for
+// them too, but requests such as an attach fail without a leader.
+func (n *Node) awaitGroupLeaders() {
+	leaderless := func(g GroupStatus) bool { return g.Leader == "" }
+	until := n.env.Now().Add(foundingWait)
+	for n.env.Now() < until && slices.ContainsFunc(n.Groups(), leaderless) {
+		n.env.Sleep(20 * time.Millisecond)
+	}
 }
 
 // awaitForming waits briefly for a new cluster's initial members to join.

@@ -206,6 +206,11 @@ func TestFirstReplicatedTopicNeedsEveryFounder(t *testing.T) {
 		third.AwaitReady()
 		c.Sleep(time.Second)
 		require.NoError(t, create("t"))
+		c.Members[0].Do(func(n *node.Node) {
+			for _, g := range n.Groups() {
+				require.NotEmpty(t, g.Leader, "the topic must be usable at once")
+			}
+		})
 		require.NoError(t, produceAt(c.Members[0], "t"))
 		c.Sleep(time.Second)
 		third.Kill()
