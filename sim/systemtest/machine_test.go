@@ -129,6 +129,9 @@ func (r *run) configure(m *machine) *config.Loaded {
 	sqs := map[string]any{}
 	if r.plan.has("sqs") {
 		sqs["addr"] = m.ip + sqsPort
+		if r.replicated(torture.QueueTopic) && m.name != remoteMachine {
+			sqs["replicas"] = 3
+		}
 	}
 	return must(config.Load(config.Sources{
 		Hostname: m.name,
@@ -362,6 +365,9 @@ func (r *run) assign(m *machine, at torture.Partition, a metastore.Assignment) {
 	f := torture.Fault{
 		Cause: "move", Effects: torture.EndsLeases | torture.RepeatsForwards,
 		Partitions: []torture.Partition{at}, From: now, To: now,
+	}
+	if a.Replicated() {
+		f.From -= handoverTime
 	}
 	switch {
 	case !known:

@@ -520,7 +520,11 @@ func (r *run) checkFailures() {
 		default:
 			causes = nil
 		}
-		if !r.excuse(fmt.Sprint("status ", f.status), causeAmong(r.during(f.call, f.ret), node, causes)) {
+		cause := causeAmong(r.during(f.call, f.ret), node, causes)
+		if cause == "" && f.status >= http.StatusInternalServerError {
+			cause = r.causeOfRefusal(f)
+		}
+		if !r.excuse(fmt.Sprint("status ", f.status), cause) {
 			r.violation("%s at %s got %d at %v without a cause: %s", f.request, f.node, f.status, f.ret, f.text)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // long poll that began during the pause must get one after the resume (PAU-03).
 func (r *run) pauseAndResume(name string, pause func()) {
 	ctx, began := context.Background(), r.now()
-	if _, err := r.any().client.CreateTopic(ctx, client.TopicSpec{Name: name}); err != nil {
+	if _, err := r.any().client.CreateTopic(ctx, r.withCopies(client.TopicSpec{Name: name})); err != nil {
 		return
 	}
 	for range 6 {

@@ -195,6 +195,9 @@ func newPlan(seed uint64) plan {
 	if rand.New(rand.NewPCG(seed, 46)).IntN(6) == 0 {
 		p.Features = append(p.Features, "net-http") // the event loop, which is the default, is off
 	}
+	if rng := rand.New(rand.NewPCG(seed, 50)); rng.IntN(3) == 0 && p.Nodes >= 3 {
+		p.addReplicas(rng)
+	}
 	slices.Sort(p.Faults)
 	slices.SortFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 	return p

@@ -300,7 +300,7 @@ func (r *run) checkRemote() {
 					name, got, stored, resends, r.shipmentsOf(m.Payload))
 			}
 		case got == 0 && m.Accepted && m.AcceptedAt < r.remote.detaching:
-			if !r.excuse("never shipped", r.destroyer(m.Payload)) {
+			if r.replicated(parent) || !r.excuse("never shipped", r.destroyer(m.Payload)) {
 				r.violation("%s was not shipped before the detach at %v", name, r.remote.detaching)
 			}
 		}

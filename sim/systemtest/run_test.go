@@ -121,7 +121,7 @@ func execute(p plan, scratch, out string) ([]string, map[string]int) {
 	}))
 	if r.setUp() {
 		r.injectFaults()
-		if r.await("the cluster to settle", healTimeout, r.settled) {
+		if r.await("the cluster to settle", healTimeout, r.settled) && r.awaitThreeCopies() {
 			r.drain()
 			r.stopWorkers()
 			r.checkRemote()
@@ -200,11 +200,11 @@ func (r *run) setUp() bool {
 			r.start(m)
 		}
 	}
-	return r.await("the cluster to be ready", time.Minute, r.healthy)
+	return r.await("the cluster to be ready", time.Minute, r.healthy) && r.awaitThreeCopies()
 }
 
 func (r *run) create(spec client.TopicSpec) {
-	if _, err := r.any().client.CreateTopic(context.Background(), spec); err != nil {
+	if _, err := r.any().client.CreateTopic(context.Background(), r.withCopies(spec)); err != nil {
 		r.violation("cannot create %s before any fault: %v", spec.Name, err)
 	}
 }
@@ -270,7 +270,7 @@ func (p *process) isEmpty(topic string) error {
 
 func (r *run) checkHistories() *torture.Report {
 	report := r.traffic.Check(torture.Evidence{
-		Faults: r.evidence(), Destroyed: r.destroyer,
+		Faults: r.evidence(), Destroyed: r.destroyer, Replicated: r.replicated,
 		Excused: func(anomaly, cause string) { r.excuse(anomaly, cause) },
 	})
 	for _, v := range report.Violations {
@@ -463,13 +463,16 @@ func (r *run) evidence() (all []torture.Fault) {
 		}
 		all = append(all, f.Fault)
 	}
+	if r.plan.has("replicas") {
+		all = append(all, r.failovers()...)
+	}
 	return all
 }
 
 func (r *run) ownedBy(node string, from, to time.Duration) (owned []torture.Partition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, topic := range r.topics() {
+	for _, topic := range slices.DeleteFunc(r.topics(), r.replicated) { // see failovers
 		for i := range partitions {
 			at := torture.Partition{Topic: topic, Index: i}
 			if r.plan.Nodes == 1 || slices.ContainsFunc(r.tenures, func(t tenure) bool {

@@ -40,6 +40,7 @@ func (r *run) perform(s step) {
 	}
 	if k.scope == operator {
 		defer r.operating.hold()()
+		defer r.awaitThreeCopies()
 		s.For = min(s.For, 12*time.Second) // so that the actions behind it still meet faults
 	}
 	if !r.gaveUp.Load() {
@@ -193,6 +194,14 @@ func (r *run) rotMessages(s step) {
 		if err != nil || !strings.HasSuffix(f.path, ".log") || len(f.data) == 0 {
 			continue
 		}
+		at := torture.Partition{Topic: r.traffic.Topics()[topic], Index: index}
+		effects := torture.Diverges
+		if r.replicated(at.Topic) {
+			if r.rottedIn(f.path) != "" { // with a wipe, that could destroy all three copies
+				continue
+			}
+			effects = 0
+		}
 		bit := rand.Int64N(int64(len(f.data)) * 8)
 		if s.Variant%3 == 0 { // the last frame, where damage resembles a torn write
 			bit = int64(len(f.data))*8 - 1 - bit%256
@@ -204,8 +213,8 @@ func (r *run) rotMessages(s step) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.faults = append(r.faults, &fault{Fault: torture.Fault{
-			Cause: "bit-rot", Effects: torture.Diverges, From: r.now(), To: forever,
-			Partitions: []torture.Partition{{Topic: r.traffic.Topics()[topic], Index: index}},
+			Cause: "bit-rot", Effects: effects, From: r.now(), To: forever,
+			Partitions: []torture.Partition{at},
 		}})
 		return
 	}
@@ -244,8 +253,8 @@ func (r *run) rottedIn(path string) string {
 // last frame may make it necessary.
 func (r *run) acceptLoss(p *process, at torture.Partition) {
 	dir := fmt.Sprintf("topics/%s/p%05d", at.Topic, at.Index)
-	if r.rottedIn(dir) == "" {
-		r.violation("%s refuses %v, whose files were not damaged", p.name, at)
+	if r.rottedIn(dir) == "" || r.replicated(at.Topic) {
+		r.violation("%s refuses %v, whose files were not damaged or have other copies", p.name, at)
 		return
 	}
 	defer p.control.hold()()
@@ -473,9 +482,14 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 		r.violation("cannot recover %s: %v", first.name, err)
 	}
 	var kept []file
+	mayLose := len(all)
+	if r.plan.has("replicas") {
+		mayLose = 1 // so that no replicated message may be lost
+	}
 	for i, m := range all {
 		v := r.volumeOf(m)
-		if m != first && s.Variant>>i&3 == 0 {
+		if m != first && s.Variant>>i&3 == 0 && mayLose > 0 {
+			mayLose--
 			r.destroy("recover", filesOf(v.disk))
 			r.mount(m, r.newVolume())
 			continue

@@ -72,7 +72,7 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 	}
 	repeat("unconsumed", func(i int, pause func()) {
 		name := fmt.Sprint("unconsumed-", i)
-		if _, err := r.any().client.CreateTopic(context.Background(), client.TopicSpec{Name: name}); err == nil {
+		if _, err := r.any().client.CreateTopic(context.Background(), r.withCopies(client.TopicSpec{Name: name})); err == nil {
 			for range 3 {
 				r.store(name, 0)
 			}
@@ -105,7 +105,7 @@ func (r *run) startStored(clients *sync.WaitGroup) {
 // purgeAndRefill purges a new topic. Its earlier messages must be gone, and later ones must stay.
 func (r *run) purgeAndRefill(name string, pause func()) {
 	ctx := context.Background()
-	if _, err := r.any().client.CreateTopic(ctx, client.TopicSpec{Name: name}); err != nil {
+	if _, err := r.any().client.CreateTopic(ctx, r.withCopies(client.TopicSpec{Name: name})); err != nil {
 		return
 	}
 	for range 3 {
@@ -138,7 +138,7 @@ func (p *process) holdsLease() bool {
 func (r *run) attachAndDetach(i int, pause func()) {
 	ctx, era := context.Background(), r.era.Load()
 	c := child{name: fmt.Sprint("child-", i), requested: r.now()}
-	_, err := r.any().client.CreateTopic(ctx, client.TopicSpec{Name: c.name})
+	_, err := r.any().client.CreateTopic(ctx, r.withCopies(client.TopicSpec{Name: c.name}))
 	if err == nil {
 		_, err = r.any().client.Attach(ctx, parent, c.name, 0)
 	}
@@ -212,7 +212,11 @@ func (r *run) checkStored() {
 		if topics[m.topic] == nil {
 			topics[m.topic], _ = r.consumeAll(r.any, m.topic)
 		}
-		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", destroyerAmong(r.destroyed[m.outlived:], m.payload)) && !r.isQuarantined(m) {
+		var destroyer string
+		if !r.replicated(m.topic) {
+			destroyer = destroyerAmong(r.destroyed[m.outlived:], m.payload)
+		}
+		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", destroyer) && !r.isQuarantined(m) {
 			r.violation("%.40s was accepted, and is gone", m.payload)
 		}
 	}
@@ -260,6 +264,7 @@ func (r *run) checkChild(c child) {
 		}
 		return
 	}
+	safe := r.replicated(parent) && r.replicated(c.name) // from any damage to a volume (REP-07)
 	for _, m := range r.traffic.Messages() {
 		got, name := copies[m.Payload], fmt.Sprintf("%.20q, sent at %v,", m.Payload, m.Sent)
 		delete(copies, m.Payload)
@@ -270,7 +275,7 @@ func (r *run) checkChild(c child) {
 				r.violation("%s is in %s, but was not produced to its parent", name, c.name)
 			}
 		case got > originals:
-			if !r.excuse("copied again", r.cause("", m.Sent, divergences)) {
+			if safe || !r.excuse("copied again", r.cause("", m.Sent, divergences)) {
 				r.violation("%s is in %s %d times, and in the parent %d times", name, c.name, got, originals)
 			}
 		case got > 0 && m.Sent > c.unlinked:
@@ -280,7 +285,8 @@ func (r *run) checkChild(c child) {
 		case got == 0 && m.Accepted && m.Sent > c.linked && m.Resent < c.detaching-acceptTime:
 			// A detach waits only for a child that makes progress.
 			stuck := causeAmong(r.during(c.detaching-rejoinTime, c.unlinked), "", outages)
-			if !r.excuse("copy lost", r.destroyer(m.Payload)) && !r.excuse("detached with lag", stuck) &&
+			destroyed := !safe && r.excuse("copy lost", r.destroyer(m.Payload))
+			if !destroyed && !r.excuse("detached with lag", stuck) &&
 				(c.name == "replica" || !r.excuse("link rolled back", rolledBack)) {
 				r.violation("%s is not in %s, which was attached from %v to %v", name, c.name, c.linked, c.detaching)
 			}

@@ -88,6 +88,9 @@ type Evidence struct {
 	// Destroyed returns the fault that destroyed a stored copy of the payload, or "". It may be
 	// nil.
 	Destroyed func(payload string) (cause string)
+	// Replicated reports whether a topic has three copies, so that no fault excuses the loss of its
+	// messages or a second copy of one. It may be nil.
+	Replicated func(topic string) bool
 	// Excused is called for each anomaly that a fault explains. It may be nil.
 	Excused func(anomaly, cause string)
 }
@@ -134,8 +137,12 @@ func (e *evidence) excuse(anomaly, cause string) bool {
 	return cause != ""
 }
 
+func (e *evidence) replicated(message int) bool {
+	return e.Replicated != nil && e.Replicated(e.run.messages[message].topic)
+}
+
 func (e *evidence) explainsLoss(message int) bool {
-	if e == nil || e.Destroyed == nil {
+	if e == nil || e.Destroyed == nil || e.replicated(message) {
 		return false
 	}
 	for payload, number := range e.run.payloads {
@@ -158,7 +165,7 @@ func (e *evidence) undoing(s *settleOp, d *delivery) *Fault {
 
 // explainsCopies applies "When a message is stored twice" in docs/reference/produce-anywhere.md.
 func (e *evidence) explainsCopies(message int, copies []copyID, leases map[copyID][]*lease) bool {
-	if e == nil {
+	if e == nil || e.replicated(message) {
 		return false
 	}
 	sent, seen := e.run.history.sentAt[message], time.Duration(0)

@@ -122,7 +122,8 @@ func (c *jobChecker) checkEnd(j *job) {
 	switch {
 	case j.letter == nil:
 		lost := j.accepted && !j.has(completed)
-		if lost && (c.Destroyed == nil || !c.excuse("job lost", c.Destroyed(j.payload))) {
+		mayBeDestroyed := c.Destroyed != nil && (c.Replicated == nil || !c.Replicated(jobTopic))
+		if lost && (!mayBeDestroyed || !c.excuse("job lost", c.Destroyed(j.payload))) {
 			c.violation(j, "RTY-03: a job was neither completed nor dead-lettered")
 		}
 	case j.flaw == healthy:

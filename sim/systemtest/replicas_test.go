@@ -1,0 +1,137 @@
+package systemtest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/client"
+	"narad/internal/health"
+	"narad/sim/torture"
+)
+
+const (
+	// failoverWindow is the age of the oldest ack that a failover may undo (REP-04).
+	failoverWindow = time.Second
+	// deposeTime is how long a leader may go on serving after it has lost its majority.
+	deposeTime = 2 * time.Second
+	// handoverTime bounds a graceful handover, from the seal until the new leader is known.
+	handoverTime = 3 * time.Second
+)
+
+// addReplicas gives three copies to some topics, and adds wipes. Either the parent or the other
+// topic of the traffic keeps one copy.
+func (p *plan) addReplicas(rng *rand.Rand) {
+	onOneNode := func(feature string) bool { return feature == "grown" || feature == "imported" }
+	p.Features = slices.DeleteFunc(p.Features, onOneNode)
+	p.Faults = slices.DeleteFunc(p.Faults, func(f string) bool { return f == "wipe" })
+	p.Features, p.Faults = append(p.Features, "replicas"), append(p.Faults, "wipe")
+	if rng.IntN(2) == 0 {
+		p.Features = append(p.Features, "replicated-parent")
+	}
+	for range 1 + rng.IntN(3) {
+		p.Steps = append(p.Steps, step{
+			At: time.Duration(rng.Int64N(int64(faultPeriod))), For: time.Duration(1+rng.IntN(12)) * time.Second,
+			Kind: "wipe", Node: rng.IntN(60), Aim: atAny, Variant: rng.IntN(60),
+		})
+	}
+}
+
+// replicated reports whether a topic has three copies in this run.
+func (r *run) replicated(topic string) bool {
+	family, number, _ := strings.Cut(topic, "-")
+	switch {
+	case !r.plan.has("replicas"):
+		return false
+	case topic == torture.QueueTopic, topic == emptyQueue, topic == "ballast":
+		return true
+	case topic == parent, topic == torture.DeadLetterTopic:
+		return r.plan.has("replicated-parent")
+	case topic == "torture-1":
+		return !r.plan.has("replicated-parent")
+	case topic == "replica":
+		return r.plan.Seed%2 == 0
+	case slices.Contains([]string{"unconsumed", "purged", "paused", "child"}, family):
+		return number[len(number)-1]%2 == 0
+	}
+	isJobTopic := func(spec client.TopicSpec) bool { return spec.Name == topic }
+	return slices.ContainsFunc(r.traffic.JobTopics(), isJobTopic)
+}
+
+// withCopies returns spec with the number of copies that its topic has in this run.
+func (r *run) withCopies(spec client.TopicSpec) client.TopicSpec {
+	if r.replicated(spec.Name) {
+		spec.Replicas = 3
+	}
+	return spec
+}
+
+// awaitThreeCopies waits until "narad cluster status" succeeds, after which the cluster must
+// survive the loss of another volume (REP-02).
+func (r *run) awaitThreeCopies() bool {
+	return !r.plan.has("replicas") || r.await("cluster status to succeed", healTimeout, func() error {
+		var status health.Cluster
+		if err := r.any().admin("GET", "members?detail=true", &status); err != nil {
+			return err
+		}
+		if problems := status.Problems(); len(problems) > 0 {
+			return fmt.Errorf("%+v", problems)
+		}
+		return nil
+	})
+}
+
+// disruptions returns the faults that can depose a leader without a handover, or leave a group
+// without a majority. A graceful stop is one only if another node is stopped too.
+func (r *run) disruptions() (all []fault) {
+	faults := r.during(0, forever)
+	for _, f := range faults {
+		alsoStopped := func(g fault) bool {
+			return g.Cause == "stop" && g.Node != f.Node && g.From <= f.To && g.To+handoverTime >= f.From
+		}
+		ungraceful := f.Effects&(torture.HidesCommits|torture.UndoesAcks) != 0 || f.Cause == "full-disk"
+		if ungraceful || (f.Cause == "stop" && slices.ContainsFunc(faults, alsoStopped)) {
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+// failovers returns what the disruptions allow in the replicated partitions whose leader they have
+// changed. That never includes a lost message, a second copy or a reused offset.
+func (r *run) failovers() (all []torture.Fault) {
+	for _, f := range r.disruptions() {
+		failover := torture.Fault{
+			Cause: "failover after " + f.Cause, Node: f.Node,
+			Effects: torture.EndsLeases | torture.UndoesAcks | torture.Deposes | torture.Unavailable,
+			Since:   f.From - failoverWindow, From: f.From, To: f.To + deposeTime,
+		}
+		for _, change := range r.during(f.From, f.To+rejoinTime) {
+			if change.Cause == "move" && r.replicated(change.Partitions[0].Topic) {
+				failover.Partitions = append(failover.Partitions, change.Partitions[0])
+			}
+		}
+		all = append(all, failover)
+	}
+	return all
+}
+
+// causeOfRefusal returns a disruption that explains why a produce to a replicated topic failed,
+// or "". Unlike an ordinary produce, it needs other nodes.
+func (r *run) causeOfRefusal(f failure) string {
+	topic := torture.QueueTopic
+	if rest, native := strings.CutPrefix(f.request, "POST /v1/topics/"); native {
+		topic, _, _ = strings.Cut(rest, "/")
+	}
+	if !strings.Contains(f.request, "/produce") || !r.replicated(topic) {
+		return ""
+	}
+	for _, d := range r.disruptions() {
+		if d.From <= f.ret && d.To+rejoinTime >= f.call {
+			return d.Cause
+		}
+	}
+	return ""
+}
