@@ -62,8 +62,8 @@ type Group struct {
 	Leaving []Seat `json:"leaving,omitempty"`
 	// Converging is set until the group's leader reports that its voters are exactly Seats.
 	Converging bool `json:"converging,omitempty"`
-	// Stranded is set from a recovery until the group is founded again. Meanwhile its replicas do not
-	// run, and keep their seats even on a restored volume, because any may be the best that is left.
+	// Stranded is set from a recovery until the group is founded again. Meanwhile its replicas do
+	// not run, and keep their seats even on a restored volume, because any may be the best one.
 	Stranded bool `json:"stranded,omitempty"`
 	// Preferred is the member in Seats that should lead.
 	Preferred string `json:"preferred"`
