@@ -39,6 +39,7 @@ type Node struct {
 	writes   []write     // for the write task
 	writing  env.Instant // since when it has been appending, or env.Forever
 	writeErr error       // of its last attempt
+	fastDisk bool        // that attempt succeeded within fastWrite
 
 	parked    []*proposal // in no log, waiting for a leader
 	forwarded []*proposal // waiting for a leader's answer
@@ -252,12 +253,22 @@ func (n *Node) Close() error {
 	return n.store.wal.Close()
 }
 
-// unlock lets Raft act on the proposals made under the mutex, releases it, and sends the frames.
-func (n *Node) unlock() {
+// stepProposals lets Raft act on the proposals that it has not seen.
+func (n *Node) stepProposals() {
 	for _, g := range n.groups {
 		if r := g.replica; r != nil && r.lead != nil && len(r.lead.unstepped) > 0 {
 			r.advance(false)
 		}
+	}
+}
+
+// unlock releases the mutex and sends the frames. While the write task is busy with a fast disk, new
+// proposals wait for it, or for the next tick. They then share a frame and the followers' syncs. On
+// a slow disk, the followers had better start at once.
+func (n *Node) unlock() {
+	busy := n.writing != env.Forever || len(n.writes) > 0
+	if !busy || !n.fastDisk {
+		n.stepProposals()
 	}
 	posted := make([]string, 0, 8)
 	for _, p := range n.peers {

@@ -20,6 +20,8 @@ const (
 	// cutsKept is the age of the cut that a checkpoint moves to, in checkpoints. By then a healthy
 	// replica has applied and synced what came before it, so nothing has to be written twice.
 	cutsKept = 3
+	// fastWrite is the duration of a write below which CPU time matters more than waiting for it.
+	fastWrite = time.Millisecond
 	// maxReused is the size of the largest buffer that is kept for reuse.
 	maxReused = 4 << 20
 )
@@ -175,9 +177,10 @@ func (n *Node) enqueue(w write) {
 func (n *Node) writeRound() env.Instant {
 	s := &n.store
 	n.mu.Lock()
+	n.stepProposals()
 	writes := n.writes
 	n.writes = nil
-	n.mu.Unlock()
+	n.unlock()
 
 	if len(writes) > 0 {
 		s.idle = 0
@@ -193,6 +196,7 @@ func (n *Node) writeRound() env.Instant {
 				done.Set()
 			}
 		}
+		n.stepProposals()
 		n.unlock()
 	}
 	if now := n.env.Now(); now >= s.checkpointAt {
@@ -276,6 +280,7 @@ func (n *Node) appendRecords() bool {
 			n.emit(Event{Kind: Failing, Group: -1, Err: err})
 		}
 		n.writeErr = err
+		n.fastDisk = err == nil && n.env.Now() < n.writing.Add(fastWrite)
 		if err == nil {
 			n.writing = env.Forever
 		}
@@ -351,7 +356,7 @@ func (n *Node) checkpoint() {
 	for i, g := range n.groups {
 		g.log.state = states[i]
 	}
-	n.mu.Unlock()
+	n.unlock() // proposals may have waited for the write
 	n.env.Point("group: bases written, checkpoint not moved")
 	_ = s.wal.SetCheckpoint(s.cuts[0].seq) // the next one makes up for a failure
 	s.cuts = slices.Delete(s.cuts, 0, 1)
