@@ -56,11 +56,13 @@ func newGroups(n *Node, o *overlay) *groups {
 	e := n.opts.Engine
 	g.raft = group.New(group.Options{
 		Env: n.env, Dir: n.Engine.Root(), Self: n.ID(), Calls: n.calls,
-		Machine:   g.machine,
-		Changed:   g.changed,
-		Full:      n.diskFull,
-		Event:     func(v group.Event) { n.Emit(v) },
-		WAL:       wal.Options{SegmentBytes: e.WALSegmentBytes, Preallocate: e.WALPreallocate},
+		Machine: g.machine,
+		Changed: g.changed,
+		Full:    n.diskFull,
+		Event:   func(v group.Event) { n.Emit(v) },
+		WAL: wal.Options{
+			SegmentBytes: e.WALSegmentBytes, Preallocate: e.WALPreallocate, KeepFree: max(e.MinFreeBytes, 0),
+		},
 		TailBytes: n.opts.Replicas.TailBytes,
 	})
 	return g
