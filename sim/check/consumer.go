@@ -73,7 +73,11 @@ func (n *Node) seeConsumer(v committer.Event) {
 	case committer.WrittenOut:
 		n.writtenOut(n.partOf(v.Key), v)
 	case committer.OffsetFileWritten:
-		n.offsetFileWritten(n.partOf(v.Key), v)
+		p := n.partOf(v.Key)
+		if p != nil && v.Err != nil {
+			p.failedAt = n.now()
+		}
+		n.offsetFileWritten(p, v)
 	case committer.TickDone:
 		n.tickDone(v)
 	case committer.TickLate:

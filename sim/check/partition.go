@@ -41,6 +41,7 @@ type partition struct {
 	stale     []deadline     // expiries that an extend has superseded
 	movedAt   int64          // true time of the last activity; see Node.moved
 	expiredAt int64          // true time at which the owner last found expired leases
+	failedAt  int64          // true time of the last failed write of consumer.offset
 	// its lease table was dropped as idle, and the committer does not know yet
 	idling    bool
 	logClosed bool
