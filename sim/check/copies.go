@@ -54,6 +54,9 @@ func (n *Node) seeStored(p *partition, v segment.Event) {
 func (n *Node) recommitted(p *partition, v dispatch.Dispatched) {
 	delete(p.stored.waiting, v.Offset)
 	p.stored.seqs[v.Offset] = v.Seq
+	if n.log.sent[v.Seq] && n.log.storedAs[v.Seq] == (location{p, v.Offset}) {
+		return // a spill log's copy was recognised as this one, before the commit was reported
+	}
 	if n.log.sent[v.Seq] {
 		n.failPart(p, model.Violate("INV-15", "record %d was committed twice without a restart", v.Seq))
 	}
