@@ -464,31 +464,44 @@ func (n *node) retune(spec engine.TopicSpec, patch engine.TopicPatch) bool {
 	return got == responded && err == nil
 }
 
-// delayLoop sends batches of delayed messages to one partition, so that its ledger spills.
+// delayLoop sends waves of delayed messages to one partition, so that its ledger spills, and merges
+// its runs.
 func (n *node) delayLoop() {
-	r, t := n.run, n.run.plan.Tracked
+	r := n.run
 	n.createTopics()
 	for gap := r.plan.Traffic / pick[time.Duration](r.w, 2, 2, 8); r.rest(gap); {
-		spec := r.plan.Topics[0]
-		if !r.isTracked(spec) {
+		if !r.isTracked(r.plan.Topics[0]) {
 			continue
 		}
-		var ids []int
-		var messages []engine.Message
-		for range r.batchOf(10 + r.w.Choose(40)) {
-			id, payload := r.messages.New(n.site(), spec.Name, 0)
-			m := engine.Message{
-				Topic:     spec.Name,
-				Partition: engine.Pin(0),
-				Payload:   payload,
-				Delay:     drawPause(r.w, t.Horizon),
-			}
-			n.check.Sends(id, m)
-			ids = append(ids, id)
-			messages = append(messages, m)
+		if r.w.Chance(1, 2) {
+			n.sendDelayed(10 + r.w.Choose(40))
+			continue
 		}
-		n.produce(ids, messages)
+		for i := 0; i < 10 && r.rest(r.plan.Tracked.Horizon/20); i++ {
+			n.sendDelayed(5 + r.w.Choose(5))
+		}
 	}
+}
+
+// sendDelayed sends one batch of delayed messages to the first partition of the first topic.
+func (n *node) sendDelayed(count int) {
+	r := n.run
+	topic := r.plan.Topics[0].Name
+	var ids []int
+	var messages []engine.Message
+	for range r.batchOf(count) {
+		id, payload := r.messages.New(n.site(), topic, 0)
+		m := engine.Message{
+			Topic:     topic,
+			Partition: engine.Pin(0),
+			Payload:   payload,
+			Delay:     drawPause(r.w, r.plan.Tracked.Horizon),
+		}
+		n.check.Sends(id, m)
+		ids = append(ids, id)
+		messages = append(messages, m)
+	}
+	n.produce(ids, messages)
 }
 
 // redriveLoop redrives the messages of a dead-letter topic from time to time.
