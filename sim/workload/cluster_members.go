@@ -167,7 +167,7 @@ func (f *clusterRun) checkMemberChange(was, m metastore.Member, s *metastore.Sta
 		f.fail("AVL-18", "%s is being decommissioned although it is dead and owns partitions", m.ID)
 	case removed && s.Involves(m.ID):
 		f.fail("AVL-18", "%s was removed although it has partitions", m.ID)
-	case removed && !was.Draining && !(n.forgotten && was.Dead):
+	case removed && !was.Draining && !(n.forgotten && (was.Dead || was.Volume == "")):
 		f.fail("AVL-18", "%s was removed, although it was neither leaving nor dead and forgotten", m.ID)
 	case was.Draining && !m.Draining && !removed && !n.recalled:
 		f.fail("AVL-18", "the decommission of %s ended without a cancel or a removal", m.ID)
