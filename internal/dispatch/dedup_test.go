@@ -8,6 +8,7 @@ import (
 
 	"narad/internal/record"
 	"narad/segment"
+	"narad/sim"
 )
 
 func (r *rig) sendHashed(at Address, payload string) {
@@ -55,6 +56,29 @@ func TestHashedRecordsAreNotRerouted(t *testing.T) {
 			logs, err := r.d.dirs.list()
 			require.NoError(t, err)
 			require.Empty(t, logs)
+		})
+	}
+}
+
+// INV-02: a dedup log that is drained while it is being written keeps the write in progress.
+func TestDedupLogWaitsForItsWriter(t *testing.T) {
+	for recovery := time.Duration(0); recovery < 8*time.Second; recovery += 200 * time.Millisecond {
+		withSiblings(t, func(r *rig, p []*target) {
+			p[0].reach, p[0].failing = Dead, ErrNotStored
+			r.sendHashed(to(0), "A")
+			r.env.Sleep(time.Second)
+			r.machine.SetLatency(sim.Latency{
+				Sync: sim.Range{Min: time.Second, Max: time.Second}, Waits: 1_000_000,
+			})
+			// The partition takes a while to accept A, and is then believed dead again.
+			p[0].reach, p[0].failing, p[0].takes = Remote, nil, 2*time.Second
+			r.env.Sleep(recovery)
+			p[0].reach = Dead
+			r.sendHashed(to(0), "B")
+			r.env.Sleep(5 * time.Second)
+			p[0].reach = Remote
+			r.env.Sleep(time.Minute)
+			require.ElementsMatch(t, []string{"A", "B"}, p[0].payloads(), "recovery after %v", recovery)
 		})
 	}
 }
