@@ -14,6 +14,9 @@ import (
 // Every member with a seat in a leaderless group must respond, and all but one must report an empty
 // replica. Nothing better then exists anywhere, and a group that is merely down is never touched.
 // Otherwise the error is a [Refusal].
+//
+// A last replica that turns out to be damaged can refill nobody. Its group is founded again by each
+// call, which succeeds once the damaged topic has been purged or deleted.
 func (n *Node) RefoundGroups(guards ...metastore.Guard) (refounded []int, err error) {
 	store := metastore.Guarded(n.store, guards...)
 	propose := func(c metastore.Change) error {
@@ -65,7 +68,9 @@ func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refus
 		}
 		isFounder := slices.Contains(g.Founders, seat)
 		switch status := r.Groups[g.Number-1]; {
-		case status.Leader != "", len(status.Missing) > 0: // the latter: it is refilling the others
+		case status.Leader != "":
+			return "", nil
+		case len(status.Missing) > 0 && status.Error == "": // it is refilling the others
 			return "", nil
 		case seat.ID == 0 || status.ID != seat.ID: // it has not opened its replica
 			silent = append(silent, seat.Member)

@@ -33,7 +33,7 @@ const (
 	bitFlips    feature = "bit flips"
 	mixedTopics feature = "ordinary topics"
 	growth      feature = "growth"
-	twoLosses   feature = "two lost volumes" // never with bit flips, which could be in the last copy
+	twoLosses   feature = "two lost volumes" // a quarter of those without random delays
 )
 
 func withReplicas(w *sim.World, p *plan) {
@@ -52,10 +52,10 @@ func withReplicas(w *sim.World, p *plan) {
 	spec.DeleteAcked = on(deletingAcked)
 	p.Pauses = on(pausing)
 	on(purges)
-	flips := on(bitFlips)
+	on(bitFlips)
 	on(mixedTopics)
 	on(growth)
-	if p.note(twoLosses, c.Prompt && !flips && w.Chance(1, 4)) {
+	if p.note(twoLosses, c.Prompt && w.Chance(1, 4)) {
 		p.Machines = 5 // so that the metastore keeps its majority
 	}
 	spec.Tracked = slices.Contains([]bool{on(delays), on(idempotence), on(deadLetters)}, true)

@@ -3,9 +3,12 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"strings"
 	"time"
 
+	"narad/cluster"
 	broker "narad/cluster/node"
 	"narad/engine"
 	"narad/sim"
@@ -199,7 +202,8 @@ func (r *replicasRun) loseMajority() {
 }
 
 // loseTwoVolumes destroys two replicas of a group whose third is current. The operator has it
-// founded again, after which nothing may be missing.
+// founded again, after which nothing may be missing. If the last copy is corrupt, purging its topic
+// must bring the group back.
 func (r *replicasRun) loseTwoVolumes() {
 	if !r.uses(twoLosses) || len(r.present()) < 5 {
 		return
@@ -213,16 +217,25 @@ func (r *replicasRun) loseTwoVolumes() {
 	r.awaitVoters()
 	spared := r.w.Choose(3)
 	for i, seat := range r.quorum.State().Group(r.firstGroup()).Seats {
+		n := r.named(seat.Member)
 		if i != spared {
-			r.wipe(r.named(seat.Member))
+			r.wipe(n)
+		} else if r.uses(bitFlips) && r.flipBit(n, 0, math.MaxInt) {
+			n.m.CrashProcess()
 		}
 	}
 	var refounded []int
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
 		_, err := r.try(r.anyNode(), "refound", func(b *broker.Node) error {
+			if r.uses(bitFlips) && slices.ContainsFunc(b.Groups(), isLastAndDamaged) {
+				r.check.Goal("a last replica was corrupt")
+				if _, err := b.PurgeTopic(r.topics[0].Name); err != nil {
+					return err
+				}
+			}
 			numbers, err := b.RefoundGroups()
 			for _, number := range numbers {
-				if slices.Contains(refounded, number) {
+				if slices.Contains(refounded, number) && !r.uses(bitFlips) {
 					r.fail("REP-02", "repeating the request has interrupted the refill of group %d", number)
 				}
 			}
@@ -236,6 +249,10 @@ func (r *replicasRun) loseTwoVolumes() {
 	})
 	r.check.Goal("a group was founded again")
 	r.drain()
+}
+
+func isLastAndDamaged(g cluster.GroupStatus) bool {
+	return g.Leader == "" && strings.Contains(g.Error, "damaged")
 }
 
 // expire occasionally lets all records pass their retention, so that the last fill finds none.
