@@ -259,7 +259,9 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 		status.Leader, status.Term = s.Leader.Member, s.Leader.Term
 	}
 	serving := status.Leader == g.node.ID()
-	if !serving && len(s.Replicas) == 0 { // a refounded group's leader serves once it has a peer
+	soleFounder := len(wanted.Founders) == 1 && wanted.Founders[0].ID == s.ID
+	founding := soleFounder && (s.Lineage < wanted.Lineage || s.Voters <= 1) // it serves with a peer
+	if !serving && !founding {
 		return status
 	}
 

@@ -168,6 +168,8 @@ type Status struct {
 	Leader Leader
 	// The local replica, if there is one.
 	ID, Term, Commit, Applied uint64
+	Lineage                   uint64
+	Voters                    int   // in its configuration, once it runs
 	Err                       error // why it cannot keep up, if it cannot
 	End                       LogEnd
 

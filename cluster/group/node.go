@@ -164,8 +164,9 @@ func (n *Node) Status(group int) Status {
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
 	s.End = LogEnd{Filling: g.log.state.NeedsFill, Lineage: g.log.state.Lineage, Index: g.log.last()}
 	s.End.Term, _ = g.log.Term(s.End.Index) // the log has its own last entry
+	s.Lineage = g.log.state.Lineage
 	if r := g.replica; r != nil {
-		s.Term, s.Commit = r.term, r.committed
+		s.Term, s.Commit, s.Voters = r.term, r.committed, len(r.config.Voters)
 		if r.lead != nil {
 			s.Replicas, s.Version = r.replicas(), g.placement.Version
 			s.Settled = r.settled(s.Replicas)
