@@ -76,12 +76,20 @@ func (r *run) awaitThreeCopies() bool {
 		if err := r.any().admin("GET", "members?detail=true", &status); err != nil {
 			return err
 		}
+		for i := range status.Members {
+			if r.era.Load() > 0 { // settled judges the messages that a recovery has left spilled
+				report := &status.Members[i].Report
+				report.Degraded = slices.DeleteFunc(report.Degraded, isSpill)
+			}
+		}
 		if problems := status.Problems(); len(problems) > 0 {
 			return fmt.Errorf("%+v", problems)
 		}
 		return nil
 	})
 }
+
+func isSpill(degraded string) bool { return degraded == "messages_parked" }
 
 // disruptions returns the faults that can depose a leader without a handover, or leave a group
 // without a majority. A graceful stop is one only if another node is stopped too.
@@ -132,6 +140,9 @@ func (r *run) causeOfRefusal(f failure) string {
 		if d.From <= f.ret && d.To+rejoinTime >= f.call {
 			return d.Cause
 		}
+	}
+	if strings.Contains(f.text, "membership lease") { // a new process has none until its first heartbeat
+		return causeAmong(r.during(f.call-rejoinTime, f.ret), f.node, []string{"stop"})
 	}
 	return ""
 }
