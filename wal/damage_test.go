@@ -138,6 +138,21 @@ func TestSeveralDamagedPlaces(t *testing.T) {
 	}
 }
 
+// The frame after a corrupt one has a valid checksum, but a flipped bit has raised its sequence
+// number. The records after it are still found.
+func TestDamagedSequenceAfterADamagedRecord(t *testing.T) {
+	payloads := []string{"one", strings.Repeat("two", 500), "three", "four", "five", "six"}
+	whole := segmentOf(1, payloads...)
+	third := len(segmentOf(1, payloads[:2]...))
+	for _, flip := range []byte{0x04, 0x08, 0x10, 0x20} {
+		b := bytes.Clone(whole)
+		b[third-1] ^= 1
+		b[third+15] ^= flip
+		r := writeLog(t, map[string][]byte{segmentName(1): b, checkpointName: point(4)})
+		requireLost(t, r, Options{}, payloads, 2, 3)
+	}
+}
+
 // The error names the missing segment, and creating an empty file with that name lets the log open.
 func TestMissingSegment(t *testing.T) {
 	payloads := samplePayloads()
