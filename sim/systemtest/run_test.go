@@ -452,7 +452,19 @@ func (r *run) evidence() (all []torture.Fault) {
 	faults := r.during(0, forever)
 	for _, f := range faults {
 		if f.Partitions == nil {
-			f.Partitions = r.ownedBy(f.Node, f.From, f.To)
+			// A leader can be slow like any owner. All its other effects need a failover.
+			led := f.Fault
+			led.Effects &= torture.Freezes | torture.Unavailable
+			for _, p := range r.ownedBy(f.Node, f.From, f.To) {
+				if r.replicated(p.Topic) {
+					led.Partitions = append(led.Partitions, p)
+				} else {
+					f.Partitions = append(f.Partitions, p)
+				}
+			}
+			if led.Partitions != nil {
+				all = append(all, led)
+			}
 		}
 		// Acks are not written while the disk is faulty or the process is frozen, and a crashed
 		// process's are not synced until its successor has started.
@@ -472,7 +484,7 @@ func (r *run) evidence() (all []torture.Fault) {
 func (r *run) ownedBy(node string, from, to time.Duration) (owned []torture.Partition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, topic := range slices.DeleteFunc(r.topics(), r.replicated) { // see failovers
+	for _, topic := range r.topics() {
 		for i := range partitions {
 			at := torture.Partition{Topic: topic, Index: i}
 			if r.plan.Nodes == 1 || slices.ContainsFunc(r.tenures, func(t tenure) bool {

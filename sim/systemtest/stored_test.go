@@ -213,7 +213,7 @@ func (r *run) checkStored() {
 			topics[m.topic], _ = r.consumeAll(r.any, m.topic)
 		}
 		var destroyer string
-		if !r.replicated(m.topic) {
+		if !r.replicated(m.topic) || r.lostByRecovery(m) {
 			destroyer = destroyerAmong(r.destroyed[m.outlived:], m.payload)
 		}
 		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", destroyer) && !r.isQuarantined(m) {
@@ -238,10 +238,15 @@ func (r *run) noteSurvivors(files []file) {
 	}
 }
 
+// lostByRecovery reports whether a recovery has lost the topic of a message.
+func (r *run) lostByRecovery(m unconsumed) bool {
+	_, exists := r.any().broker.Load().State().Topic(m.topic)
+	return !exists && m.era != r.era.Load()
+}
+
 // isQuarantined reports whether a recovery has lost a message's topic, but not the message.
 func (r *run) isQuarantined(m unconsumed) bool {
-	_, exists := r.any().broker.Load().State().Topic(m.topic)
-	if exists || m.era == r.era.Load() {
+	if !r.lostByRecovery(m) {
 		return false
 	}
 	// What is left in the ingress WAL does not count, because it is about to be removed.
