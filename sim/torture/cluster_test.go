@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -114,4 +115,25 @@ func TestReplicatedFaultsExplainLess(t *testing.T) {
 		require.False(t, passes(kind, 15*s, first), "%s, long after the ack", kind)
 		require.False(t, passes(kind, 9*s, beside), "%s, a second copy", kind)
 	}
+}
+
+// Porcupine tries every subset of the lease ends before it rejects a history, as it does that of a
+// copy with two leaders. Each fault must therefore add only one to those of the handovers.
+func TestTwoLeadersAreDecidedInTime(t *testing.T) {
+	const s = time.Second
+	r, at := twoOwners(2*s), copyID{"t", 0, 0}
+	r.Replicated, r.messages = true, []sent{{}}
+	e := &evidence{run: r.run}
+	for _, kind := range []faultKind{moving, killed, cutOff, frozen} {
+		e.Faults = append(e.Faults, r.effectsOf(kind, "a", 0, 20*s)...)
+	}
+	h := &history{visibility: time.Minute, sentAt: []time.Duration{0}, evidence: e}
+	for i := range 6 {
+		h.deliveries = append(h.deliveries, deliveryAt(at, fmt.Sprint("0:0:", i+1), time.Duration(i+1)*s))
+	}
+	h.settled = []settleOp{{at, "0:0:5", ack, 0, 7 * s, 7 * s, ok}, {at, "0:0:6", ack, 0, 8 * s, 8 * s, ok}}
+	require.Zero(t, h.linearize(time.Minute))
+
+	e.Faults = e.Faults[:1]
+	require.Equal(t, []copyID{at}, h.linearize(time.Minute).illegal, "a handover excuses two leaders")
 }

@@ -164,12 +164,12 @@ func (c *clusterRun) awaitHealth() error {
 // replicatedEffects is effectsOf for replicated topics. No fault excuses a lost message or a second
 // copy. Clients do not know the leaders, so each fault applies to all partitions.
 func (c *clusterRun) replicatedEffects(kind faultKind, from, to time.Duration) Fault {
-	f := Fault{Cause: string(kind), Partitions: c.partitions, From: from, To: to, repeated: true}
+	f := Fault{Cause: string(kind), Partitions: c.partitions, From: from, To: to}
 	switch {
 	case kind == stopped:
 		f.Effects = EndsLeases
 	case kind == moving:
-		f.Effects = EndsLeases | RepeatsForwards
+		f.Effects, f.repeated = EndsLeases|RepeatsForwards, true
 	case kind == killed && c.healthy:
 		f.Effects, f.Since = EndsLeases|UndoesAcks, from-c.Window
 	default: // a leader may have lost its majority, and still be running
