@@ -18,7 +18,9 @@ import (
 // or ErrUnavailable or ErrOwnerSilent as for [Node.ApplyFor].
 func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []error {
 	results := make([]error, len(actions))
+	before := n.State()
 	byOwner := n.groupReceipts(topic, actions, results)
+	deadline := n.env.Now().Add(AckBudget)
 	calling := n.env.NewGroup()
 	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
 		if owner == n.ID() {
@@ -34,6 +36,9 @@ func (n *Node) ApplyReceipts(topic string, actions []private.ReceiptAction) []er
 		results[i] = n.applyReceipt(topic, actions[i])
 	}
 	calling.Wait()
+	for i, err := range results {
+		n.awaitFailover(err, before, topic, actions[i].Receipt.Partition, deadline)
+	}
 	return results
 }
 
