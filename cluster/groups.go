@@ -250,7 +250,7 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 	s := g.raft.Status(wanted.Number - 1)
 	status.ID, status.Applied = s.ID, s.Applied
 	if wanted.Stranded {
-		status.End = &s.End
+		status.End = s.End
 	}
 	if s.Err != nil {
 		status.Error = s.Err.Error()

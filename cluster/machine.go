@@ -70,6 +70,8 @@ func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
 
 func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 
+func (m machine) Verify() error { return toGroup(m.Replica.Verify()) }
+
 func (m machine) Discard(lost bool) error { return toGroup(m.Replica.Discard(lost)) }
 
 // toGroup marks the errors after which a replica must be refilled, and the transient ones.

@@ -333,10 +333,9 @@ func removeFillMark(dir vfs.Dir) error {
 	return dir.Sync()
 }
 
-// Discard implements [routing.Replica]. The replica then is one that has applied nothing.
-func (g *replicaGroup) Discard(quarantine bool) error {
+// checkPlaced fails unless the engine holds all the directories that the group has on this volume.
+func (g *replicaGroup) checkPlaced() error {
 	e := g.engine
-	// A directory that is put to use later would bring its old contents along.
 	if !e.follower.cleared.Load() || e.AppliedVersion() < e.meta.Version() {
 		return fmt.Errorf("%w: the engine has not caught up with the metastore", routing.ErrNotReady)
 	}
@@ -347,7 +346,35 @@ func (g *replicaGroup) Discard(quarantine bool) error {
 			return r.notHeld()
 		}
 	}
+	return nil
+}
 
+// Verify implements [routing.Replica].
+func (g *replicaGroup) Verify() error {
+	if err := g.checkPlaced(); err != nil {
+		return err
+	}
+	return g.each(func(r *replica) error {
+		log, _, err := r.open()
+		if err != nil {
+			return err
+		}
+		for offset := log.Oldest(); offset < log.HighWatermark() && err == nil; offset++ {
+			_, err = log.View(offset)
+			if g.engine.gate.isClosed() {
+				return ErrClosed
+			}
+		}
+		return err
+	})
+}
+
+// Discard implements [routing.Replica]. The replica then is one that has applied nothing.
+func (g *replicaGroup) Discard(quarantine bool) error {
+	// A directory that is put to use later would bring its old contents along.
+	if err := g.checkPlaced(); err != nil {
+		return err
+	}
 	g.setTerm(nil)
 	return g.each(func(r *replica) error {
 		r.forget()

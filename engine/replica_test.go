@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -240,6 +241,28 @@ func (n *peer) corrupt(topic string) {
 	})
 	n.m.PowerLoss()
 	n.up()
+}
+
+func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
+	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		for _, p := range []string{strings.Repeat("a", 4096), "b", "c"} {
+			c.leader.produce("t", p)
+			c.agree("t")
+		}
+		n := c.nodes[1]
+		verify := func() (err error) {
+			c.await("the replica to be ready", func() bool {
+				n.call(func(e *core) { err = e.Replica(1).Verify() })
+				return !errors.Is(err, routing.ErrNotReady)
+			})
+			return err
+		}
+		require.NoError(t, verify())
+		n.cut = true // so that nothing repairs it first
+		n.corrupt("t")
+		require.ErrorIs(t, verify(), routing.ErrReplicaDamaged)
+	})
 }
 
 func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {

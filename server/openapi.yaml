@@ -1224,7 +1224,7 @@ components:
           type: object
           description: Only after a recovery, until the best copy is chosen. The last entry of the node's own replica.
           properties:
-            filling: {type: boolean, description: The replica was being refilled.}
+            damaged: {type: boolean, description: The replica is corrupt or was being refilled.}
             lineage: {type: integer, format: int64}
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}

@@ -63,6 +63,9 @@ type StateMachine interface {
 	// Discard durably drops the state, of which there may be none. lost is false if the group has
 	// moved to other members, and true if the state might be worth quarantining.
 	Discard(lost bool) error
+	// Verify reads the state, and returns an error wrapping [ErrDamaged] if it needs a fill. It is
+	// called only while the group is stranded, and may take long.
+	Verify() error
 
 	// Lead starts serving. Every entry of the log has been applied. Unless it fails, StepDown
 	// follows.
@@ -169,9 +172,9 @@ type Status struct {
 	// The local replica, if there is one.
 	ID, Term, Commit, Applied uint64
 	Lineage                   uint64
-	Voters                    int   // in its configuration, once it runs
-	Err                       error // why it cannot keep up, if it cannot
-	End                       LogEnd
+	Voters                    int     // in its configuration, once it runs
+	Err                       error   // why it cannot keep up, if it cannot
+	End                       *LogEnd // nil unless the group is stranded and the replica is verified
 
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus
@@ -183,8 +186,8 @@ type Status struct {
 
 // LogEnd identifies the last entry that a replica has stored.
 type LogEnd struct {
-	// Filling is set while the replica lacks some of the state that precedes its entries.
-	Filling bool   `json:"filling,omitempty"`
+	// Damaged is set if the replica lacks some of the state that precedes its entries.
+	Damaged bool   `json:"damaged,omitempty"`
 	Lineage uint64 `json:"lineage"`
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
@@ -193,8 +196,8 @@ type LogEnd struct {
 // Better reports whether a replica that ends at e is a better founder than one that ends at other.
 // The best of a majority has every committed entry, as the winner of an election does.
 func (e LogEnd) Better(other LogEnd) bool {
-	if e.Filling != other.Filling {
-		return other.Filling
+	if e.Damaged != other.Damaged {
+		return other.Damaged
 	}
 	order := cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
 		cmp.Compare(e.Index, other.Index))

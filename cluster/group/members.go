@@ -57,8 +57,13 @@ func (g *group) followPlacement() error {
 			err = g.create(p)
 		case s.ID != 0 && s.Lineage < p.Lineage && p.Version >= s.Created:
 			err = g.join(p)
+		case p.Stranded && s.ID != 0 && g.end == nil:
+			err = g.verify()
+		case p.Stranded:
+			return nil
 		default:
-			if g.replica == nil && s.ID != 0 && s.Lineage != 0 && !p.Stranded {
+			g.end = nil
+			if g.replica == nil && s.ID != 0 && s.Lineage != 0 {
 				g.startReplica()
 			}
 			return nil
@@ -70,6 +75,22 @@ func (g *group) followPlacement() error {
 	return ErrClosed
 }
 
+// verify describes a stranded replica. A damaged one must not be chosen as the founder, because
+// nothing would be left to repair it from.
+func (g *group) verify() error {
+	err := g.call(g.machine.Verify)
+	if err != nil && !errors.Is(err, ErrDamaged) {
+		return err
+	}
+	l := g.log
+	term, _ := l.Term(l.last()) // the log has its own last entry
+	g.end = &LogEnd{
+		Damaged: err != nil || l.state.NeedsFill,
+		Lineage: l.state.Lineage, Term: term, Index: l.last(),
+	}
+	return nil
+}
+
 // discard forgets the replica's ID before its data, so that no crash leaves one without the other.
 func (g *group) discard(cause error) error {
 	g.stopReplica()
@@ -77,7 +98,7 @@ func (g *group) discard(cause error) error {
 	if err := g.save(true, func(s *state) { *s = state{} }); err != nil {
 		return err
 	}
-	g.lost = nil
+	g.lost, g.end = nil, nil
 	g.n.noteChange()
 	lost := !errors.Is(cause, errMoved)
 	if !lost {

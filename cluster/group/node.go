@@ -66,6 +66,7 @@ type group struct {
 	leadership *Leadership // the state machine has had Lead but not StepDown
 	tickDue    bool
 	clean      bool        // the state machine is known to be empty
+	end        *LogEnd     // of a stranded replica, once it has been verified
 	err        error       // why the last round failed
 	reported   bool        // the Failing event for it has been emitted
 	failing    env.Instant // since when rounds have been failing, or env.Forever
@@ -162,8 +163,7 @@ func (n *Node) Status(group int) Status {
 	}
 	g := n.groups[group]
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
-	s.End = LogEnd{Filling: g.log.state.NeedsFill, Lineage: g.log.state.Lineage, Index: g.log.last()}
-	s.End.Term, _ = g.log.Term(s.End.Index) // the log has its own last entry
+	s.End = g.end
 	s.Lineage = g.log.state.Lineage
 	if r := g.replica; r != nil {
 		s.Term, s.Commit, s.Voters = r.term, r.committed, len(r.config.Voters)

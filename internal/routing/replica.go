@@ -79,6 +79,8 @@ type Replica interface {
 	// Discard durably empties the replica. If quarantine is set, its files are kept until the next
 	// Fill has replaced them.
 	Discard(quarantine bool) error
+	// Verify reads every record. Its error wraps ErrReplicaDamaged if the replica needs a fill.
+	Verify() error
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like
 	// Apply, and then serves nothing.

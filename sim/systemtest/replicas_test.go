@@ -133,7 +133,8 @@ func (r *run) causeOfRefusal(f failure) string {
 	if rest, native := strings.CutPrefix(f.request, "POST /v1/topics/"); native {
 		topic, _, _ = strings.Cut(rest, "/")
 	}
-	if !strings.Contains(f.request, "/produce") || !r.replicated(topic) {
+	produces := strings.Contains(f.request, "/produce") || strings.HasSuffix(f.request, "/redrive")
+	if !produces || !r.replicated(topic) {
 		return ""
 	}
 	for _, d := range r.disruptions() {

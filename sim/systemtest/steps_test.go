@@ -483,8 +483,11 @@ func (r *run) loseMajority(all []*machine, s step) (faults []*fault) {
 	}
 	var kept []file
 	mayLose := len(all)
-	if r.plan.has("replicas") {
-		mayLose = 1 // so that no replicated message may be lost
+	switch { // at most one bad copy, so that no replicated message may be lost
+	case r.plan.enables("replicas,bit-rot"):
+		mayLose = 0
+	case r.plan.has("replicas"):
+		mayLose = 1
 	}
 	for i, m := range all {
 		v := r.volumeOf(m)
