@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -243,9 +244,19 @@ func (p *partition) syncInheritedJournal() error {
 	defer p.queue.naming.Unlock()
 	journal := ledger.Journal{Identity: p.identity()}
 	p.reportTorn(stored)
-	err = journal.Checkpoint(dir, stored.State)
-	p.ownsJournal.Store(err == nil)
-	return err
+	if err := journal.Checkpoint(dir, stored.State); err != nil {
+		return err
+	}
+	p.ownsJournal.Store(true)
+
+	// The crash may have undone the removal of a run, and an idle ledger writes no other checkpoint.
+	_ = ledger.RemoveRuns(dir, func(id uint64) bool {
+		p.queue.mu.Lock()
+		defer p.queue.mu.Unlock()
+		named := slices.ContainsFunc(stored.Runs, func(r ledger.Run) bool { return r.ID == id })
+		return named || p.mayBeCopied()
+	})
+	return nil
 }
 
 // trackIfDue attaches a ledger to an open lease table whose topic has become tracked. It requires
