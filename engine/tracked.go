@@ -249,7 +249,8 @@ func (p *partition) syncInheritedJournal() error {
 	}
 	p.ownsJournal.Store(true)
 
-	// The crash may have undone the removal of a run, and an idle ledger writes no other checkpoint.
+	// The crash may have undone the removal of a run, and an idle ledger writes no other
+	// checkpoint.
 	_ = ledger.RemoveRuns(dir, func(id uint64) bool {
 		p.queue.mu.Lock()
 		defer p.queue.mu.Unlock()

@@ -103,8 +103,8 @@ func (s *frameSearch) resume(limit uint64) (best run, ok bool) {
 		if r.first == s.seq+1 && endsAt(at) {
 			return r, true
 		}
-		// The fallback is the first plausible run. But no checksum covers a sequence number, so that
-		// of a lone frame is not believed if the frames after it contradict it.
+		// The fallback is the first plausible run. But no checksum covers a sequence number, so
+		// that of a lone frame is not believed if the frames after it contradict it.
 		contradicted := best.next == best.first+1 && r.first <= best.first
 		if !ok || contradicted {
 			best, ok = r, true

@@ -263,9 +263,9 @@ func (n *Node) stepProposals() {
 	}
 }
 
-// unlock releases the mutex and sends the frames. While the write task is busy with a fast disk, new
-// proposals wait for it, or for the next tick. They then share a frame and the followers' syncs. On
-// a slow disk, the followers had better start at once.
+// unlock releases the mutex and sends the frames. While the write task is busy with a fast disk,
+// new proposals wait for it, or for the next tick. They then share a frame and the followers'
+// syncs. On a slow disk, the followers had better start at once.
 func (n *Node) unlock() {
 	busy := n.writing != env.Forever || len(n.writes) > 0
 	if !busy || !n.fastDisk {

@@ -81,7 +81,12 @@ func TestRemovedSourceHandsOver(t *testing.T) {
 		require.NoError(t, s.Leader().Try(func(n *node.Node) error { _, err := n.Forget(s.source.ID); return err }))
 		s.World.Net().Heal()
 		s.source.Start()
-		require.True(t, work(s.source).Owes)
+		var status cluster.Status
+		for status.Version < s.Quorum.State().Sequence() { // until it learns of its removal
+			s.Sleep(time.Millisecond)
+			s.source.Do(func(n *node.Node) { status = n.Status() })
+		}
+		require.True(t, status.Work.Owes)
 		require.Equal(t, 5, s.drain())
 		require.False(t, work(s.source).Owes)
 	})

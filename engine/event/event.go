@@ -190,7 +190,8 @@ type (
 		Records     int64
 		Bytes       int64
 		Oldest      int64
-		// Incomplete is set if deleting the files failed, so that a crash may bring the records back.
+		// Incomplete is set if deleting the files failed, so that a crash may bring the records
+		// back.
 		Incomplete bool
 	}
 	// PausedExpiring reports that a paused partition has an unsettled message that has used three
