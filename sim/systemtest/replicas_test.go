@@ -121,6 +121,13 @@ func (r *run) failovers() (all []torture.Fault) {
 				failover.Partitions = append(failover.Partitions, change.Partitions[0])
 			}
 		}
+		if f.Effects&torture.EndsLeases != 0 { // the leader has ended, however late a successor comes
+			for _, p := range r.ownedBy(f.Node, f.From, f.From) {
+				if r.replicated(p.Topic) {
+					failover.Partitions = append(failover.Partitions, p)
+				}
+			}
+		}
 		all = append(all, failover)
 	}
 	return all
