@@ -16,6 +16,7 @@ import (
 	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/routing"
+	"narad/internal/topicdir"
 	"narad/segment"
 )
 
@@ -104,6 +105,8 @@ type appliedState struct {
 	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
 	arriving []uint64
 
+	used          bool // the log has had records; see [topicdir.UsedName]
+	usedChanged   bool
 	unsaved       bool // something below is not in the files
 	acksChanged   bool
 	clocksChanged bool
@@ -314,8 +317,13 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if err := r.loadClocks(dir, s); err != nil {
 		return err
 	}
+	if s.used, err = r.wasUsed(); err != nil {
+		return err
+	}
 	found := s.journal.Bytes() != nil
 	switch {
+	case s.used && hw == 0: // as a leader it would assign offsets that the others have, and skip
+		return r.damaged(errors.New("its log is missing"))
 	case report.Clamped || s.journal.Mark() > hw:
 		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
 	case !found && p.hadJournal.Load():
@@ -327,6 +335,36 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s
 	return nil
+}
+
+// wasUsed reports whether the partition is marked as having had records.
+func (r *replica) wasUsed() (bool, error) {
+	_, err := r.p.topic.engine.root.Stat(r.p.path() + topicdir.UsedSuffix)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// markUsed durably sets or removes that mark. It must be set only after a record is durable, and
+// removed before the log is. It requires the fence.
+func (r *replica) markUsed(used bool) error {
+	p := r.p
+	dir, err := p.topic.engine.root.OpenDir(topicdir.Path(p.key.Topic))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	name := topicdir.UsedName(p.index)
+	if used {
+		return vfs.ReplaceFile(dir, name, nil)
+	}
+	if err := dir.Remove(name); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return dir.Sync()
 }
 
 // inDir runs do on the partition's directory, under its naming lock. It requires the fence.

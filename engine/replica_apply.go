@@ -89,6 +89,10 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 		return err
 	}
 
+	if !s.used && log.HighWatermark() > 0 {
+		s.used, s.usedChanged, s.unsaved = true, true, true
+	}
+
 	r.p.topic.engine.env.Point("engine: records applied, consumer state not")
 	for _, x := range entries {
 		if err := r.applyState(log, s, x); err != nil {
@@ -234,6 +238,12 @@ func (r *replica) save() error {
 	s := r.state
 	if s == nil || !s.unsaved {
 		return nil
+	}
+	if s.usedChanged {
+		if err := r.markUsed(true); err != nil {
+			return err
+		}
+		s.usedChanged = false
 	}
 	return r.inDir(func(dir vfs.Dir) error {
 		if s.acksChanged {

@@ -234,6 +234,9 @@ func (r *replica) restart(base int64, quarantine bool) error {
 			return err
 		}
 		p.topic.engine.env.Point("engine: fill marked, files not removed")
+		if err := r.markUsed(false); err != nil {
+			return err
+		}
 		if err := emptyReplica(dir, quarantine); err != nil {
 			return err
 		}
@@ -379,6 +382,9 @@ func (g *replicaGroup) Discard(quarantine bool) error {
 	return g.each(func(r *replica) error {
 		r.forget()
 		if err := r.remakeDir(); err != nil {
+			return err
+		}
+		if err := r.markUsed(false); err != nil {
 			return err
 		}
 		return r.inDir(func(dir vfs.Dir) error {

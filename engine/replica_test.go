@@ -338,6 +338,33 @@ func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
 	})
 }
 
+// An empty directory looks like a new partition. Its node would lead, and assign offset 0 again.
+func TestEmptiedReplicaDoesNotLead(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		c.compact()
+		n := c.nodes[1]
+		n.call(func(e *core) {
+			path := topicdir.PartitionPath(Key{Topic: "t"})
+			require.NoError(t, vfs.RemoveAll(e.root, path))
+			require.NoError(t, e.root.Mkdir(path))
+		})
+		n.m.CrashProcess()
+		c.term++
+		c.leader = n
+		n.up()
+		c.sleep(time.Second)
+		require.Zero(t, n.leads, "it leads with an empty copy")
+
+		c.elect(0).produce("t", "b")
+		require.Len(t, c.agree("t").records, 2)
+		c.elect(1)
+		require.Equal(t, []string{"a", "b"}, c.drain("t"))
+	})
+}
+
 func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t"})

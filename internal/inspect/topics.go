@@ -274,6 +274,9 @@ func (x *inspector) topicDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 				break
 			}
 			found++
+		case !e.Dir && strings.HasSuffix(e.Name, topicdir.UsedSuffix):
+			c := x.child(n, e)
+			c.Kind, c.Summary = KindOther, "marks a replicated partition that has had records"
 		case e.Dir && strings.HasSuffix(e.Name, "."+fillMarkName):
 			x.fillEntry(d, x.child(n, e))
 		case e.Dir && strings.Contains(e.Name, ".quarantine"):

@@ -140,6 +140,11 @@ func (r *arrangement) create(p int32, since uint64) error {
 
 // leave turns a partition into an old copy, which the engine never serves (MOV-08, MOV-12).
 func (r *arrangement) leave(p int32) error {
+	if r.had(UsedName(p)) {
+		if err := ignoreMissing(r.dir.Remove(UsedName(p))); err != nil {
+			return err
+		}
+	}
 	if r.had(partitionName(p)) {
 		old := Copy{Partition: p, Kind: Old, Epoch: r.held[p].Since}
 		if err := old.renameFrom(r.dir, partitionName(p)); err != nil {

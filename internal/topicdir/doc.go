@@ -5,6 +5,7 @@
 //	topics/NAME                  a topic; served only for the incarnation in its incarnation file
 //	topics/NAME/p00003           a partition
 //	topics/NAME/p00003.KIND-7    a copy of that partition from epoch 7 (copies.go)
+//	topics/NAME/p00003.used      a replicated partition has had records here ([UsedName])
 //	topics/NAME.next-ID          a purged topic's new incarnation, before it takes the name
 //	topics/NAME.stale-ID         an ended incarnation, which the cleaner removes (cleaner.go)
 //	topics/NAME.kept-ID          a quarantined orphan that may hold messages (orphans.go)
