@@ -99,6 +99,28 @@ func TestLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 	}
 }
 
+// A voter that campaigned while its vote is being synced would depose the winner, whose log is by
+// then too long for it to vote in return.
+func TestVoterDoesNotCampaignBeforeItsVoteIsStored(t *testing.T) {
+	scenario(t, func(r *rig) {
+		voter, candidate := r.followers()
+		n, from := voter.node, candidate.node.ID(0)
+		voter.Process().Call("vote", env.Forever, func() {
+			n.mu.Lock()
+			defer n.unlock()
+			v := n.groups[0].replica
+			r.check(v.raw.ForgetLeader() == nil, "the voter still has a leader")
+			v.campaignAt = n.env.Now()
+			v.receive(candidate.Name(), &item{Lineage: v.lineage, Message: &pb.Message{
+				Type: pb.MsgVote.Enum(), From: &from, To: &v.id, Term: new(v.term + 1),
+				Index: new(v.last), LogTerm: new(v.term),
+			}})
+			r.check(v.raw.BasicStatus().GetVote() == from, "the vote was refused")
+			r.check(v.campaignAt > n.env.Now(), "the voter is about to campaign")
+		})
+	})
+}
+
 func TestMinorityRefuses(t *testing.T) {
 	scenario(t, func(r *rig) {
 		leader := r.leader(0)

@@ -178,6 +178,11 @@ func (r *replica) receive(member string, it *item) {
 		})
 	case kind == pb.MsgApp && len(m.Entries) > 0 && g.unfit() != nil: // G7
 	case kind == pb.MsgTimeoutNow && r.reluctant():
+	case kind == pb.MsgVote:
+		r.step(m)
+		if s := r.raw.BasicStatus(); s.GetTerm() == m.GetTerm() && s.GetVote() == m.GetFrom() {
+			r.yieldToCandidate() // already now, since the response waits for a sync
+		}
 	default:
 		r.step(m)
 	}
@@ -271,7 +276,7 @@ func (r *replica) stored(write *pb.Message) {
 			continue
 		}
 		if m.GetType() == pb.MsgVoteResp && !m.GetReject() {
-			r.campaignAt = max(r.campaignAt, r.g.n.env.Now().Add(patience/2+r.jitter()))
+			r.yieldToCandidate()
 		}
 		r.send(m)
 	}

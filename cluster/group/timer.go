@@ -132,6 +132,11 @@ func (r *replica) postponeCampaign() {
 	r.heard, r.campaignAt, r.campaigns = r.g.n.env.Now(), env.Forever, 0
 }
 
+// yieldToCandidate gives the replica that this one has voted for the time to win.
+func (r *replica) yieldToCandidate() {
+	r.campaignAt = max(r.campaignAt, r.g.n.env.Now().Add(patience/2+r.jitter()))
+}
+
 // tickFollower and campaignIfDue stand in for the library's election timer (G9). A follower gives
 // up on its leader a tick early, so that all have done so when the first of them campaigns.
 func (r *replica) tickFollower() {
