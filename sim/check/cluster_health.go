@@ -105,6 +105,13 @@ func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
 	return c.causeExcept("", since, nodes...)
 }
 
+// Had reports whether any node has had a fault with this cause since the given time.
+func (c *Nodes) Had(cause Cause, since env.Instant) bool {
+	return slices.ContainsFunc(c.faults, func(f *fault) bool {
+		return f.cause == cause && f.until >= since
+	})
+}
+
 // causeExcept is like Cause, but disregards one cause.
 func (c *Nodes) causeExcept(ignored Cause, since env.Instant, nodes ...*Node) Cause {
 	everywhere := len(nodes) == 0
