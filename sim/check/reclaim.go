@@ -7,6 +7,7 @@ import (
 
 	"narad/engine"
 	"narad/engine/event"
+	"narad/env"
 	"narad/segment"
 	"narad/sim/model"
 )
@@ -102,10 +103,13 @@ func (c *Nodes) Reclaimable(k *Copy) bool {
 const longestWindow = time.Minute
 
 // Unreclaimed describes a record that a drained node should remove and has not, or returns ""
-// (RCL-02).
-func (n *Node) Unreclaimed() string {
+// (RCL-02). A produce that outlived its client may store one after the drain, which nobody acks.
+func (n *Node) Unreclaimed(drained env.Instant) string {
 	for _, p := range n.order {
 		if p.gone || p.left || !n.topicOf(p).DeleteAcked || p.ages.low >= p.model.HW {
+			continue
+		}
+		if k := p.ages.records; len(k) > 0 && k[len(k)-1].earliest > int64(drained) {
 			continue
 		}
 		rest := p.records[min(p.ages.low, int64(len(p.records))):]

@@ -78,14 +78,15 @@ func (f *clusterRun) unsettled() (left string) {
 // awaitReclaimed waits until the drained topics are empty. On timeout it fails the run and returns
 // false.
 func (r *run) awaitReclaimed() bool {
-	for end := r.e.Now().Add(reclaimLimit); r.plan.Reclaim; r.e.Sleep(time.Second) {
+	drained := r.e.Now()
+	for end := drained.Add(reclaimLimit); r.plan.Reclaim; r.e.Sleep(time.Second) {
 		left := ""
 		nodes := r.nodes
 		if r.cluster != nil {
 			nodes = r.cluster.present()
 		}
 		for _, n := range nodes {
-			left = cmp.Or(left, n.check.Unreclaimed())
+			left = cmp.Or(left, n.check.Unreclaimed(drained))
 		}
 		if left == "" {
 			break

@@ -29,6 +29,7 @@ const (
 	olderPeer   feature = "older peer" // the second node does not support ack batches
 	spaceFloor  feature = "free-space floor"
 	bursts      feature = "bursts"
+	large       feature = "large messages"
 	dashboard   feature = "dashboard" // statistics and the members' status are polled
 )
 
@@ -59,7 +60,7 @@ var clusterFeatures = []struct {
 	{"idle eviction", 3, func(_ *sim.World, p *plan) { p.IdleAfter = time.Second }},
 	{"few descriptors", 3, func(_ *sim.World, p *plan) { p.Files = 2 }},
 	{"compression", 8, func(_ *sim.World, p *plan) { p.Codec = record.CodecZstd }},
-	{"large messages", 12, func(_ *sim.World, p *plan) { p.Size, p.Cluster.MoveRate = 40_000, 0 }},
+	{large, 12, func(_ *sim.World, p *plan) { p.Size, p.Cluster.MoveRate = 40_000, 0 }},
 }
 
 // drawFeatures enables each feature by chance, and those that the run's other choices need.
