@@ -25,7 +25,8 @@
 //	    A replica that may have lost any part of that log never uses the ID again. Messages for
 //	    another ID or lineage are dropped.
 //	G7  A replica that cannot write or apply hands over, does not campaign and accepts no entries.
-//	    It still votes. One that is only short of space prefers not to lead.
+//	    It still votes. One that waits for a fill does either if the group could not otherwise
+//	    provide a source. One that is only short of space prefers not to lead.
 //	G8  Membership changes by one replica at a time, never following a placement older than the
 //	    last change did. A group is settled only when every voter would still know the
 //	    configuration after a restart.

@@ -176,7 +176,7 @@ func (r *replica) receive(member string, it *item) {
 			Type: pb.MsgApp.Enum(), From: m.From, To: m.To, Term: m.Term,
 			Index: m.Snapshot.Metadata.Index, LogTerm: m.Snapshot.Metadata.Term,
 		})
-	case kind == pb.MsgApp && len(m.Entries) > 0 && g.unfit() != nil: // G7
+	case kind == pb.MsgApp && len(m.Entries) > 0 && g.unfit() != nil && !r.blocksItsFill(m): // G7
 	case kind == pb.MsgTimeoutNow && r.reluctant():
 	case kind == pb.MsgVote:
 		r.step(m)
@@ -186,6 +186,13 @@ func (r *replica) receive(member string, it *item) {
 	default:
 		r.step(m)
 	}
+}
+
+// blocksItsFill reports whether refusing an append could keep the replica from being filled. Its
+// source must have applied as much as it has, and a new leader may need its acknowledgement to get
+// that far.
+func (r *replica) blocksItsFill(m *pb.Message) bool {
+	return r.needsFill() && m.GetCommit() < r.g.log.applied.Index
 }
 
 // lacks reports whether the replica's log does not lead up to a position.

@@ -159,7 +159,10 @@ func (r *replica) campaignIfDue() {
 		return
 	}
 	r.campaignAt = now.Add(2*tick + r.jitter())
-	if !r.g.n.resigns && r.g.unfit() == nil {
+	// A replica that waits for a fill may have the only log that can win. It passes that log on,
+	// and then gives way.
+	lastResort := r.needsFill() && now > r.heard.Add(stallTimeout)
+	if !r.g.n.resigns && (r.g.unfit() == nil || lastResort) {
 		r.campaigns++
 		_ = r.raw.Campaign()
 		r.advance(false)
