@@ -135,7 +135,8 @@ func (r *replica) lead() error {
 	p.refusal.Store(nil)
 	p.topic.notify()
 	p.notifyWatcher()
-	e.trackers.want(p, true)
+	// The delays of records that the ledger has not reached might otherwise start again each term.
+	e.trackers.want(p, log.HighWatermark() <= s.journal.Mark())
 	return nil
 }
 

@@ -456,6 +456,21 @@ func TestFailoverMakesNoDelayLate(t *testing.T) {
 	}
 }
 
+// The old leader's clock was ahead, so the delay can only run from when a ledger first sees it.
+func TestInheritedDelayRunsWithoutAConsumer(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.elect(2).cut = true // its ledger never gets the record
+		c.leader.send(delayedMessages(1, 30*time.Second)...)
+		c.leader.m.PowerLoss()
+		c.sleep(time.Second)
+		n := c.elect(0)
+		c.sleep(31 * time.Second)
+		_, err := n.consume("t", time.Second)
+		require.NoError(t, err)
+	})
+}
+
 // Time passes for a partition that is closed while idle, whichever clock its journal was written by.
 func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 	for _, leaders := range [][2]int{{2, 2}, {0, 2}, {2, 0}} {
