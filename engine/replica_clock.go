@@ -30,6 +30,8 @@ const (
 type leaderClocks struct {
 	Journal skew `json:"journal"`
 	Records skew `json:"records"` // for the newest record
+	// SlowestMs is the largest skew of any record. The clock that stamped it may no longer exist.
+	SlowestMs int64 `json:"slowest_ms"`
 }
 
 // skew says that this node's wall clock was at most AheadMs ahead of the leader's in a term.
@@ -66,6 +68,7 @@ func (r *replica) noteClock(s *appliedState, x entry, from routing.Clock) {
 		// A commit time can be ahead of the leader's own clock, because it never decreases.
 		from.AheadMs = max(from.AheadMs, 0)
 		changed = s.clocks.Records.observe(from, max(ageMs, 0))
+		s.clocks.SlowestMs = max(s.clocks.SlowestMs, s.clocks.Records.AheadMs)
 	}
 	if changed {
 		s.clocksChanged, s.unsaved = true, true
@@ -86,7 +89,7 @@ func (r *replica) loadClocks(dir vfs.Dir, s *appliedState) error {
 // inheritedShift converts the commit times that a tenure begins with. Older records may be from any
 // member.
 func (t *tenure) inheritedShift(c leaderClocks) age.Shift {
-	return age.Shift{AtMs: t.beganMs, ByMs: max(t.term.AheadMs(), c.Records.AheadMs) + commitMarginMs}
+	return age.Shift{AtMs: t.beganMs, ByMs: max(t.term.AheadMs(), c.SlowestMs) + commitMarginMs}
 }
 
 // restartDelays makes the delays of records that are being applied count from now. Their commit

@@ -100,7 +100,7 @@ func (r *replica) fill(source fillSource) error {
 	}
 	// The source describes the clocks of its leaders by what they would read now.
 	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
-	clocks := leaderClocks{Records: skew{AheadMs: max(nowMs-state[0].stampMs, 0)}}
+	clocks := leaderClocks{SlowestMs: max(nowMs-state[0].stampMs, 0)}
 	end, state := state[0].offset, state[1:]
 	for _, x := range state {
 		if x.kind == entryCheckpoint {
@@ -452,7 +452,7 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 	add := func(x entry) { reply = appendSized(reply, x.encode(0)) }
 	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
 	end := r.entry(replyEnd, log.HighWatermark())
-	end.stampMs = nowMs - s.clocks.Records.AheadMs
+	end.stampMs = nowMs - s.clocks.SlowestMs
 	add(end)
 	add(r.entry(entryOldest, log.Oldest()))
 	add(r.entry(entryAcks, 0).withAcks(s.acks))
