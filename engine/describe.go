@@ -12,10 +12,11 @@ import (
 // cachedState is the last known state of a partition's log and consumer state, captured when they
 // were closed or read from their files. Neither changes while closed. The caller provides locking.
 type cachedState struct {
-	// The flags are adjacent to save padding.
+	// The small fields are adjacent to save padding.
 	log      bool // the four fields from oldest are known
-	consumer bool // the fields from committed to openAt are known
+	consumer bool // ahead, and the fields from committed to openAt, are known
 	tracked  bool
+	ahead    int32 // acks above committed
 
 	oldest    int64
 	oldestEnd int64
@@ -23,7 +24,6 @@ type cachedState struct {
 	extent    segment.Extent
 
 	committed int64
-	ahead     int
 	open      ledger.Stats
 	openAt    env.Instant // when open was counted
 
@@ -45,7 +45,7 @@ func (s *cachedState) noteLog(log *segment.Log) {
 func (s *cachedState) noteTable(q *queueState) {
 	s.consumer = true
 	s.committed = q.table.Committed()
-	s.ahead = q.table.AckedAhead()
+	s.ahead = int32(q.table.AckedAhead())
 	s.tracked = q.tracker != nil
 	if s.tracked {
 		s.open = q.tracker.ledger.Stats(s.hw)
@@ -64,7 +64,7 @@ func (s *cachedState) fill(v *private.PartitionView) {
 	v.FirstMs = s.extent.FirstMs
 	v.ConsumerKnown = s.consumer
 	v.Committed = s.committed
-	v.AckedAhead = s.ahead
+	v.AckedAhead = int(s.ahead)
 	v.Tracked = s.tracked
 	v.Waiting = s.open.Waiting
 	v.Delayed = s.open.Delayed
@@ -78,7 +78,7 @@ func (s *cachedState) noteFiles(state committer.State, head, headMs int64) {
 	s.headMs = headMs
 	s.consumer = true
 	s.committed = state.Committed
-	s.ahead = len(state.Ahead)
+	s.ahead = int32(len(state.Ahead))
 }
 
 // committedAt returns the commit time of offset if noteFiles cached it.

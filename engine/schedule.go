@@ -72,12 +72,6 @@ func (p *partition) checkNotOverdue(h inflight.Handle, a private.Action) error {
 		"delayed again", ErrInvalid, p.key.Topic)
 }
 
-// retentionWait is what the retention task remembers about a partition's scheduled messages.
-type retentionWait struct {
-	reported bool  // the current wait has been reported
-	delayed  int64 // the offset at which the last search beyond the mark found a delayed record
-}
-
 // keepScheduled returns the condition under which an expired segment stays: it has an open message
 // that falls due at cutoff or later. It returns nil for a plain topic.
 func (p *partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
@@ -87,17 +81,17 @@ func (p *partition) keepScheduled(log *segment.Log, cutoff int64) segment.Keep {
 	return func(end int64) (bool, error) {
 		// If all of the segment is settled, the ledger's state does not matter.
 		if v := p.view(); v.ConsumerKnown && v.Committed+1 >= end {
-			p.retained.reported = false
+			p.heldReported = false
 			return false, nil
 		}
 		mark, kept, err := p.ledgerAwaits(end, cutoff)
 		if err == nil && !kept {
 			kept, err = p.logAwaits(log, max(mark, log.Oldest()), end, cutoff)
 		}
-		if kept && !p.retained.reported {
+		if kept && !p.heldReported {
 			p.topic.engine.emit(event.RetentionHeld{Key: p.key, Below: end})
 		}
-		p.retained.reported = kept
+		p.heldReported = kept
 		return kept, err
 	}
 }
@@ -158,7 +152,7 @@ func (p *partition) logAwaits(log *segment.Log, from, end, cutoff int64) (bool, 
 	}
 
 	// Try the record that the last round found, which saves reading the segment every round.
-	if last := p.retained.delayed; from <= last && last < end {
+	if last := p.lastDelayed; from <= last && last < end {
 		if found, err := awaited(last); found || err != nil {
 			return found, err
 		}
@@ -168,7 +162,7 @@ func (p *partition) logAwaits(log *segment.Log, from, end, cutoff int64) (bool, 
 			return false, segment.ErrClosed
 		}
 		if found, err := awaited(offset); found || err != nil {
-			p.retained.delayed = offset
+			p.lastDelayed = offset
 			return found, err
 		}
 	}

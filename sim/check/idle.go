@@ -63,7 +63,7 @@ func (n *Node) LastIdled() engine.Key { return n.idled }
 // request, and after is the configured idle timeout. A lease table may only be closed once its
 // files are durable and consumer.offset is up to date, which takes at most another 60 s: 30 s to
 // write consumer.offset and 30 s to sync it. A partition stays open while it has leases, or skipped
-// offsets that exist only in memory, or acked messages that it has yet to delete.
+// offsets that exist only in memory, or an acked segment that it has yet to delete.
 func (n *Node) Idle(since env.Instant, after time.Duration) {
 	if !n.serving || n.closing {
 		return
@@ -83,8 +83,8 @@ func (n *Node) Idle(since env.Instant, after time.Duration) {
 		if p.gone || closed || p.model.Leases() > 0 || p.model.Skips() > 0 {
 			continue
 		}
-		if p.topic.DeleteAcked && committed >= p.ages.low {
-			continue // the reclaimer is waiting for whatever pins them
+		if p.topic.DeleteAcked && p.ages.hasSettledSegment(committed) {
+			continue // the reclaimer is waiting for whatever pins it
 		}
 		var busy int64
 		if p.model.Tracked() {

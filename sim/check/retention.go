@@ -19,6 +19,7 @@ type recordAges struct {
 	keptFrom  int64 // the high watermark when that removal was last turned off
 	durable   int64 // the lowest offset after the last completed removal
 	records   []written
+	bases     []int64 // the first offsets of the segments that were seen to begin
 	jumps     []jump
 	// ahead is how far a former owner's clock was ahead. Its records are retained that much longer.
 	ahead int64
@@ -34,11 +35,21 @@ type recordAges struct {
 func (k *recordAges) movedTo(n *Node, end int64) recordAges {
 	end = min(end, int64(len(k.records)))
 	moved := recordAges{highest: k.highest, reclaimed: k.reclaimed, records: slices.Clone(k.records[:end])}
+	moved.bases = slices.Clone(k.bases)
 	for i := range moved.records {
 		moved.ahead = max(moved.ahead, k.ahead+moved.records[i].wall-n.wallOffset())
 		moved.records[i].wall = n.wallOffset()
 	}
 	return moved
+}
+
+// hasSettledSegment reports whether the oldest segment has no record above committed.
+func (k *recordAges) hasSettledSegment(committed int64) bool {
+	if committed < k.low {
+		return false
+	}
+	ends := func(base int64) bool { return k.low < base && base <= committed+1 }
+	return committed+1 >= int64(len(k.records)) || slices.ContainsFunc(k.bases, ends)
 }
 
 // written is the time at which a record was written.
@@ -149,6 +160,8 @@ func (n *Node) seeRetention(v engine.Event) {
 func (n *Node) aged(p *partition, v segment.Event) error {
 	k := &p.ages
 	switch v := v.(type) {
+	case segment.Rolled:
+		k.bases = append(k.bases, v.Base)
 	case segment.Committed:
 		// A record's age counts from its timestamp, which is taken as its write begins. One
 		// that was raised to stay monotonic may lie in the future. One that predates the write,

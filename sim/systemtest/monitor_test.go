@@ -219,7 +219,7 @@ func (r *run) shouldBeReady(p *process) bool {
 	// silent process at the old address (V7).
 	for _, cut := range r.during(r.now()-rejoinTime-silenceTime, r.now()) {
 		for _, moved := range r.during(cut.From, cut.To) {
-			if cut.Cause == "isolate" && moved.Cause == "new-address" {
+			if cut.Cause == "isolate" && moved.Cause == "new-address" && cut.Node != moved.Node {
 				faulty[moved.Node] = true
 			}
 		}
