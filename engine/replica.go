@@ -88,9 +88,9 @@ type replica struct {
 	damage atomic.Pointer[error]        // wraps routing.ErrReplicaDamaged; nil once mended
 
 	// queueState.fence guards the fields below.
-	state   *appliedState // nil until it is needed
-	partial bool          // a fill has emptied it, and has not finished
-	fetched []uint64      // the runs that an unfinished fill has copied
+	state   *appliedState    // nil until it is needed
+	partial bool             // a fill has emptied it, and has not finished
+	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
 	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
 	// gives this node another tenure in that term.
 	cursors     []savedCursor

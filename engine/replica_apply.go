@@ -158,7 +158,12 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err er
 		return r.logFailed(log, err)
 	case entryCheckpoint:
 		p.seenTracked.Store(true)
-		if err = s.journal.Reset(x.body); err == nil {
+		if len(x.body) > 0 {
+			err = s.journal.Reset(x.body)
+		} else {
+			err = r.inDir(func(dir vfs.Dir) error { return s.journal.ResetFromRun(dir, x.id) })
+		}
+		if err == nil {
 			s.arriving, s.removeRuns = nil, true
 		}
 	case entryBatch:
@@ -274,7 +279,7 @@ func (r *replica) save() error {
 // needsRun reports whether a run is named by the applied journal, or may be by a later one.
 func (r *replica) needsRun(id uint64) bool {
 	s := r.state
-	if hasRun(s.journal.Runs(), id) || slices.Contains(s.arriving, id) || slices.Contains(r.fetched, id) {
+	if hasRun(s.journal.Runs(), id) || slices.Contains(s.arriving, id) || r.fetched[id] > 0 {
 		return true
 	}
 	if t := r.tenure.Load(); t != nil && t.names(id) {

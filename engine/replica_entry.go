@@ -29,7 +29,7 @@ const (
 	entryRecords    entryKind = 1 + iota // id records from offset on
 	entryAcks                            // all is settled below offset; body: gaps between later acks
 	entryOldest                          // the leader has removed the records below offset
-	entryCheckpoint                      // body: a ledger's journal, which replaces the last one
+	entryCheckpoint                      // body: a ledger's new journal; if empty, the run id has it
 	entryBatch                           // body: the bytes at offset of the journal whose checksum is id
 	entryRun                             // body: the bytes at offset of the run id
 	entryCursors                         // body: the fan-out cursors, in JSON
@@ -47,7 +47,8 @@ const (
 
 const (
 	entryHead = 17 // the fixed part
-	// entryBytes ends an entry with the record that reaches this size.
+	// entryBytes ends an entry with the record that reaches this size. A longer journal travels as
+	// a run.
 	entryBytes = 1 << 20
 	// minEntryRecord is the size of a record without contents.
 	minEntryRecord = 6

@@ -144,7 +144,8 @@ func (r *replica) fill(source fillSource) error {
 		if err := r.apply(state, routing.UnknownClock); err != nil {
 			return err
 		}
-		r.state.arriving, r.fetched = runs, nil
+		isJournal := func(id uint64) bool { return r.state.journal.Prefix(id) != nil }
+		r.state.arriving, r.fetched = slices.DeleteFunc(runs, isJournal), nil
 		r.state.clocks, r.state.clocksChanged = clocks, true
 		if err := r.save(); err != nil {
 			return err
@@ -183,12 +184,12 @@ func (r *replica) fillRuns(source fillSource, state []entry) (ids []uint64, err 
 			continue
 		}
 		ids = append(ids, run.id)
-		done := false
+		var at int64 // an arriving run may have grown since an earlier fill
 		err = r.fenced(func() error {
-			done = slices.Contains(r.fetched, run.id)
+			at = r.fetched[run.id]
 			return nil
 		})
-		for at := int64(0); err == nil && !done && at < run.offset; at += chunkBytes {
+		for ; err == nil && at < run.offset; at += chunkBytes {
 			err = r.fillChunk(source, run, at)
 		}
 		if err != nil {
@@ -211,11 +212,14 @@ func (r *replica) fillChunk(source fillSource, run entry, at int64) error {
 		return errBadEntry
 	}
 	return r.fenced(func() error {
-		err := r.writeChunk(x)
-		if err == nil && at+size == run.offset {
-			r.fetched = append(r.fetched, run.id)
+		if err := r.writeChunk(x); err != nil {
+			return err
 		}
-		return err
+		if r.fetched == nil {
+			r.fetched = map[uint64]int64{}
+		}
+		r.fetched[run.id] = at + size
+		return nil
 	})
 }
 
@@ -456,9 +460,18 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 	add(end)
 	add(r.entry(entryOldest, log.Oldest()))
 	add(r.entry(entryAcks, 0).withAcks(s.acks))
+	addRun := func(id uint64, size int64) {
+		x := r.entry(replyRunSize, size)
+		x.id = id
+		add(x)
+	}
 	if journal := s.journal.Bytes(); journal != nil {
 		x := r.entry(entryCheckpoint, 0)
 		x.body, x.stampMs = journal, nowMs-s.clocks.Journal.AheadMs-clockSlackMs
+		if len(journal) > entryBytes {
+			x.body, x.id = nil, ledger.RunID(journal)
+			addRun(x.id, int64(len(journal)))
+		}
 		add(x)
 	}
 
@@ -473,9 +486,7 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 			if err != nil {
 				return err
 			}
-			x := r.entry(replyRunSize, info.Size)
-			x.id = id
-			add(x)
+			addRun(id, info.Size)
 		}
 
 		cursors, err := topicdir.ReadCursors(dir)
@@ -494,6 +505,9 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 
 // serveChunk returns part of a run. It requires the fence.
 func (r *replica) serveChunk(s *appliedState, x entry) ([]byte, error) {
+	if journal := s.journal.Prefix(x.id); journal != nil {
+		return appendSized(nil, r.journalChunk(journal, x.offset).encode(0)), nil
+	}
 	if !hasRun(s.journal.Runs(), x.id) && !slices.Contains(s.arriving, x.id) {
 		return nil, fmt.Errorf("%w: the ledger of %s has dropped a run", routing.ErrNotReady, r.p.key)
 	}

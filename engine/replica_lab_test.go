@@ -52,7 +52,11 @@ type peer struct {
 	jobs            []func()
 }
 
-const trioStep = 10 * time.Millisecond
+const (
+	trioStep = 10 * time.Millisecond
+	// trioMaxEntry is below the groups' limit, so that a test reaches it cheaply.
+	trioMaxEntry = entryBytes + entryBytes/4
+)
 
 // inTrio runs a scenario with node 0 as the leader. The nodes' wall clocks are a minute apart.
 func inTrio(t *testing.T, o Options, scenario func(c *trio)) {
@@ -152,6 +156,7 @@ type peerTerm struct {
 
 func (t peerTerm) Propose(entry []byte) (uint64, error) {
 	c := t.n.c
+	require.Less(c.t, len(entry), trioMaxEntry)
 	if err := t.n.engine.Replica(t.group).Sequence(entry); err != nil {
 		return 0, err
 	}
@@ -247,6 +252,7 @@ func (n *peer) catchUp() error {
 					n.onFetch()
 				}
 				n.on(source, func() { reply, err = source.engine.Replica(group).Serve(request) })
+				require.Less(c.t, len(reply), trioMaxEntry)
 				return reply, err
 			})
 			return errors.Join(err, r.Sync())

@@ -19,6 +19,9 @@ const (
 	// A run goes through the log in chunks of chunkBytes, and chunksPerTick of them at a time.
 	chunkBytes    = 256 << 10
 	chunksPerTick = 4
+	// maxBatchChanges keeps a ledger's batch within one entry, at under 400 bytes a change. A
+	// checkpoint takes the place of a larger one.
+	maxBatchChanges = 32 << 10
 	// sealPatience is how long a handover waits for batches on their way to remote children.
 	sealPatience = 500 * time.Millisecond
 )
@@ -386,10 +389,11 @@ func (r *replica) takeChanges(t *tenure) (c stateChanges, changed bool) {
 	}
 	if tr != nil && t.waiting == nil && (tr.ledger.Changed() || tr.unsynced) {
 		now, wallMs := e.env.Now(), e.env.Wall().UnixMilli()
-		if t.chain.NeedsCheckpoint() || tr.ledger.NeedsCheckpoint() {
-			c.checkpoint = new(tr.ledger.Checkpoint(now, wallMs))
-		} else {
+		if !t.chain.NeedsCheckpoint() && !tr.ledger.NeedsCheckpoint() {
 			c.batch = new(tr.ledger.Batch(now, wallMs))
+		}
+		if c.batch == nil || len(c.batch.Entries)+len(c.batch.Settled) > maxBatchChanges {
+			c.batch, c.checkpoint = nil, new(tr.ledger.Checkpoint(now, wallMs))
 		}
 		tr.unsynced, tr.unwrittenAt, tr.unsyncedAt = false, env.Forever, env.Forever
 	}
@@ -419,8 +423,22 @@ func (r *replica) shipCheckpoint(t *tenure, chunks int, propose func(entry)) {
 	}
 	x := r.entry(entryCheckpoint, 0)
 	x.body, x.stampMs = c.data, c.wallMs
+	if len(c.data) > entryBytes { // all at once, because later acks wait behind it
+		x.body, x.id = nil, ledger.RunID(c.data)
+		for at := 0; at < len(c.data); at += chunkBytes {
+			propose(r.journalChunk(c.data, int64(at)))
+		}
+	}
 	propose(x)
 	t.runs, t.waiting = c.runs, nil
+}
+
+// journalChunk returns the entry for the chunk at a position in a journal that travels as a run.
+func (r *replica) journalChunk(journal []byte, at int64) entry {
+	size := int64(len(journal))
+	x := r.entry(entryRun, at)
+	x.id, x.body = ledger.RunID(journal), journal[min(at, size):min(at+chunkBytes, size)]
+	return x
 }
 
 // readChunk returns the entry for the chunk at a position in a run of the given size.

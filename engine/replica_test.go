@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -227,6 +228,49 @@ func TestFillWhileTheSourceChanges(t *testing.T) {
 			require.NoError(t, err)
 			require.EqualValues(t, sent, stats[0].Delayed)
 		})
+	})
+}
+
+// A ledger can outgrow any message: in the log, in a replay of its chunks, and in a fill.
+func TestLongJournalIsReplicated(t *testing.T) {
+	if testing.Short() {
+		t.Skip("leases 300,000 messages")
+	}
+	inTrio(t, Options{}, func(c *trio) {
+		const messages = 300_000
+		c.topic(TopicSpec{Name: "t", Tracked: true, MaxInFlight: MaxCap, Visibility: time.Hour})
+		batch := delayedMessages(1000, 0)
+		for range messages / len(batch) {
+			c.leader.send(batch...)
+		}
+		for leased := 0; leased < messages; { // a leased message is never spilled
+			got, err := c.leader.batch(&private.ConsumeRequest{Wait: time.Second}, 100)
+			require.NoError(t, err)
+			leased += len(got)
+		}
+		want := c.agree("t").ledger
+		require.Equal(t, messages, len(want.Entries))
+
+		long := slices.IndexFunc(c.log, func(p routing.Proposal) bool {
+			x, _ := parseEntry(p.Entry)
+			return x.kind == entryCheckpoint && len(x.body) == 0
+		})
+		require.Positive(t, long)
+		n := c.nodes[2]
+		n.onFetch = func() { t.Error("a replay needs no fill") }
+		for _, from := range []int{long - 1, long} {
+			n.m.CrashProcess() // a power loss would bring the removed chunks back
+			n.synced = from
+			n.up()
+			c.await("the replay", func() bool { return n.synced == len(c.log) })
+			require.Equal(t, want, n.files("t").ledger)
+		}
+
+		n.onFetch = nil
+		c.compact()
+		n.wipe()
+		c.await("the fill", func() bool { return n.synced == len(c.log) })
+		require.Equal(t, want, n.files("t").ledger)
 	})
 }
 

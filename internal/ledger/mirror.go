@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"io/fs"
@@ -10,7 +11,8 @@ import (
 )
 
 // The journal of a replicated partition travels as bytes. The leader's [Chain] encodes them, and
-// the [Mirror] of every replica, the leader's included, puts them together and writes the file.
+// the [Mirror] of every replica, the leader's included, puts them together and writes the file. A
+// journal that is too long for one message arrives in chunks, as if it were a run.
 
 // minChainGrowth replaces minGrowth for a chain, because mirrors keep all of it in memory.
 const minChainGrowth = 64 << 10
@@ -84,6 +86,43 @@ func (m *Mirror) Load(dir vfs.Dir) error {
 // Reset replaces the journal with a copy of b, a checkpoint and any number of batches.
 func (m *Mirror) Reset(b []byte) error {
 	_, err := m.reset(End{}, slices.Clone(b))
+	return err
+}
+
+// RunID returns the ID under which a journal travels as a run: its checkpoint's checksum and its
+// size.
+func RunID(journal []byte) uint64 { return uint64(checkpointSum(journal))<<32 | uint64(len(journal)) }
+
+// Prefix returns the start of the journal that has the given [RunID], or nil if there is none. The
+// caller must not modify it.
+func (m *Mirror) Prefix(id uint64) []byte {
+	size := int64(uint32(id))
+	if size < headerSize+batchHead || size > int64(len(m.data)) || uint32(id>>32) != checkpointSum(m.data) {
+		return nil
+	}
+	return m.data[:size]
+}
+
+// ResetFromRun replaces the journal with the one that [WriteChunk] has stored under a [RunID].
+//
+// If that lacks its first chunk, nothing changes. Chunks are durable, and are removed only once the
+// journal or a later one has been saved. So this is a replay that began among them.
+func (m *Mirror) ResetFromRun(dir vfs.Dir, id uint64) error {
+	name := Run{ID: id}.Name()
+	b, err := vfs.ReadFile(dir, name, maxJournal)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && bytes.HasPrefix(b, make([]byte, headerSize)) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if len(b) < headerSize+batchHead || RunID(b) != id {
+		return &DamageError{name, 0, "it is not the journal that it is named after"}
+	}
+	torn, err := m.reset(End{}, b)
+	if torn {
+		return &DamageError{name, int64(len(m.data)), "a batch does not match its checksum"}
+	}
 	return err
 }
 
