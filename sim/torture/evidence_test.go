@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/client"
 )
 
 // A message is accepted by node a at 8 s, acked at 10 s and delivered again at 20 s. Only the
@@ -49,6 +51,18 @@ func TestEvidence(t *testing.T) {
 		}
 		v := traffic.Check(Evidence{Faults: c.faults, Excused: func(string, string) {}})
 		require.Equal(t, c.legal, v.Passed(), "%s: %v", name, v.Violations)
+	}
+}
+
+func TestSecondIDNeedsARecovery(t *testing.T) {
+	for effects, legal := range map[Effect]bool{Diverges: true, ^Diverges: false} {
+		traffic := NewTraffic(Config{}, false)
+		r := traffic.r
+		r.messages, r.history.sentAt = []sent{{topic: "t"}}, []time.Duration{0}
+		r.checkFields(&client.Message{Topic: "t", ID: "a"}, 0)
+		r.checkFields(&client.Message{Topic: "t", Offset: 1, ID: "b"}, 0)
+		v := traffic.Check(Evidence{Faults: []Fault{{Cause: "x", Effects: effects, To: time.Hour}}})
+		require.Equal(t, legal, v.Passed(), v.Violations)
 	}
 }
 

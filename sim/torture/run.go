@@ -51,6 +51,7 @@ type run struct {
 	payloads    map[string]int // message numbers by payload
 	messages    []sent         // by message number
 	violations  []string       // violations that clients detected directly
+	renames     []rename
 	statuses    map[string]int // unexpected responses
 	acked       int
 	accepted    int
@@ -376,6 +377,7 @@ func (r *run) check(drained time.Duration) *Report {
 	v.check(&r.history, drained)
 	v.Tracked = r.countTracked()
 	r.checkJobs(v)
+	r.checkRenames(v)
 	v.Violations = append(v.Violations, r.violations...)
 	for what, n := range r.statuses {
 		v.Violations = append(v.Violations, fmt.Sprintf("unexpected response (%d times): %s", n, what))

@@ -104,9 +104,8 @@ func (r *run) sendDelayed(n int, longest time.Duration, rng *rand.Rand) {
 }
 
 // checkFields checks that a message has the ID and headers that it was produced with (RTY-04). An
-// ID that the server chose must be the one that was seen first. A message that was accepted by a
-// plain topic is named after its WAL record, and so gets another ID if it is ingested again. The
-// history must explain that second copy. The caller must hold mu.
+// ID that the server chose must be the one that was seen first; see checkRenames for the exception.
+// The caller must hold mu.
 func (r *run) checkFields(m *client.Message, number int) {
 	s := &r.messages[number]
 	if s.id == "" {
@@ -118,6 +117,9 @@ func (r *run) checkFields(m *client.Message, number int) {
 			s.copyIDs = map[copyID]string{}
 		}
 		s.copyIDs[at] = m.ID
+		if m.ID != s.id {
+			r.renames = append(r.renames, rename{number, at, r.clock()})
+		}
 	}
 	wrongID := m.ID != "" && m.ID != s.id
 	if id, stored := s.copyIDs[at]; stored {
@@ -130,6 +132,26 @@ func (r *run) checkFields(m *client.Message, number int) {
 		r.violations = append(r.violations,
 			fmt.Sprintf("RTY-04: %v: message %d has ID %q and headers %q, not %q and %q",
 				at, number, m.ID, m.Headers, s.id, s.headers))
+	}
+}
+
+// rename is a copy of a message whose ID differs from the first that was seen.
+type rename struct {
+	message int
+	copy    copyID
+	seen    time.Duration
+}
+
+// checkRenames requires a reason for each rename. A message that a plain topic accepted is named
+// after its WAL record, and so gets another ID only if a recovery or a restore ingests it again.
+func (r *run) checkRenames(v *Report) {
+	e := r.history.evidence
+	for _, x := range r.renames {
+		sent := r.history.sentAt[x.message]
+		if e == nil || !e.excuse("renamed", e.find(Diverges, sent, x.seen, anywhere)) {
+			v.Violations = append(v.Violations,
+				fmt.Sprintf("RTY-04: %v: message %d has a second ID", x.copy, x.message))
+		}
 	}
 }
 

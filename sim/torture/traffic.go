@@ -147,6 +147,7 @@ func (t *Traffic) Check(e Evidence) *Report {
 	v.check(&r.history, r.clock())
 	v.Tracked = r.countTracked()
 	r.checkJobs(v)
+	r.checkRenames(v)
 	v.Violations = append(v.Violations, r.violations...)
 	return v
 }
