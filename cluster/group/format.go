@@ -305,10 +305,14 @@ func messageFields(c *wire.Codec, p **pb.Message) {
 	for i, e := range entries { // order-free: a slice
 		c.Check(e.GetIndex() == index+1+uint64(i))
 	}
+	// Heartbeats are most of what an idle node does, so the numbers share one allocation.
+	v := &struct{ from, to, term, logTerm, index, commit, hint uint64 }{
+		from, to, term, logTerm, index, commit, hint,
+	}
 	*p = &pb.Message{
-		Type: new(kind), From: new(from), To: new(to),
-		Term: new(term), LogTerm: new(logTerm), Index: new(index), Commit: new(commit),
-		Reject: new(reject), RejectHint: new(hint), Context: slices.Clone(context), Entries: entries,
+		Type: new(kind), From: &v.from, To: &v.to,
+		Term: &v.term, LogTerm: &v.logTerm, Index: &v.index, Commit: &v.commit,
+		Reject: new(reject), RejectHint: &v.hint, Context: slices.Clone(context), Entries: entries,
 	}
 	if kind == pb.MsgSnap {
 		(*p).Snapshot = at.snapshot()

@@ -77,7 +77,7 @@ func (n *Node) post(p *peer) {
 
 // receive handles a frame.
 func (n *Node) receive(r *rpc.Request) (wire.Message, error) {
-	var f frame
+	f := frame{Items: make([]item, 0, Count/2)} // a peer's heartbeats, or their responses
 	if err := r.Decode(&f); err != nil {
 		return nil, err
 	}
