@@ -80,7 +80,8 @@ type durableRun struct {
 	purged []engine.Receipt   // of earlier incarnations
 	got    []*engine.Delivery // every delivery of this incarnation
 	unseen map[string]bool    // the payloads that were accepted and never delivered
-	sent   int
+
+	sent, accepted int // messages
 }
 
 // server is a machine, and its node while that is open.
@@ -91,6 +92,7 @@ type server struct {
 
 func (r *run) driveDurable() error {
 	d := &durableRun{run: r, unseen: map[string]bool{}}
+	r.durable = d
 	d.check = &check.Receipts{Now: r.w.Now, Window: 2 * r.plan.Interval}
 	if r.plan.Policy.Starve {
 		d.check.Window = stepTimeout
@@ -481,6 +483,7 @@ func (d *durableRun) send() {
 		for _, m := range messages {
 			if i == 0 && err == nil {
 				d.unseen[string(m.Payload)] = true
+				d.accepted++
 			}
 		}
 	}

@@ -117,6 +117,7 @@ type run struct {
 	messages    *check.Messages
 	nodes       []*node
 	cluster     *clusterRun   // nil in single-node mode
+	durable     *durableRun   // nil unless the run has durable leases
 	checkers    []*check.Node // of all volumes that ever existed
 	verdict     check.Verdict
 	spending    spending
@@ -391,6 +392,9 @@ func (r *run) result(o Options, err error) Result {
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
 	if r.plan.hasReplicas() {
 		res.Tried, res.Accepted, res.Acked = r.cluster.replicas.judge.Counts()
+	}
+	if r.durable != nil {
+		res.Tried, res.Accepted = r.durable.sent, r.durable.accepted
 	}
 	res.RecoveryCrashes = res.Stats.CrashPhases[phaseRecovery]
 	res.Histories = r.verdict.Checked
