@@ -108,6 +108,7 @@ type appliedState struct {
 	used          bool // the log has had records; see [topicdir.UsedName]
 	usedChanged   bool
 	unsaved       bool // something below is not in the files
+	endChanged    bool // the log's bounds file may not have its end
 	acksChanged   bool
 	clocksChanged bool
 	removeRuns    bool // a checkpoint may have dropped some

@@ -75,6 +75,7 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 		if x.kind != entryRecords {
 			continue
 		}
+		s.endChanged, s.unsaved = true, true
 		if x.offset != base+int64(len(records)) {
 			if err := r.commit(log, base, records); err != nil {
 				return err
@@ -243,6 +244,16 @@ func (r *replica) save() error {
 	s := r.state
 	if s == nil || !s.unsaved {
 		return nil
+	}
+	if s.endChanged { // the group's log is about to drop the records (R5)
+		log, _, err := r.openPartial()
+		if err != nil {
+			return err
+		}
+		if err := log.SyncBounds(); err != nil {
+			return err
+		}
+		s.endChanged = false
 	}
 	if s.usedChanged {
 		if err := r.markUsed(true); err != nil {

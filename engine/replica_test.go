@@ -366,6 +366,34 @@ func TestCorruptionThatRecoveryFindsIsMended(t *testing.T) {
 	})
 }
 
+// Recovery must not take a corrupt last frame for a torn one, once the group's log has dropped it.
+func TestCorruptLastRecordIsMended(t *testing.T) {
+	inTrio(t, Options{OpenFiles: 15}, func(c *trio) { // too few to write bounds with each commit
+		c.topic(TopicSpec{Name: "t"})
+		for _, p := range []string{"first", "last"} {
+			c.leader.produce("t", p)
+			c.agree("t")
+		}
+		n := c.nodes[1]
+		n.call(func(e *core) {
+			path := topicdir.PartitionPath(Key{Topic: "t"}) + "/" + segment.File{}.Name()
+			data, err := vfs.ReadFile(e.root, path, 1<<20)
+			require.NoError(t, err)
+			f, err := e.root.Open(path)
+			require.NoError(t, err)
+			_, err = f.WriteAt([]byte{0xff}, int64(bytes.Index(data, []byte("last"))))
+			require.NoError(t, errors.Join(err, f.Sync(), f.Close()))
+		})
+		n.m.CrashProcess()
+		n.up()
+		c.term, c.leader = c.term+1, n
+		c.sleep(time.Second)
+		require.True(t, n.needsFill, "it leads without the record")
+		c.elect(0)
+		require.Len(t, c.agree("t").records, 2)
+	})
+}
+
 func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t"})

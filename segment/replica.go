@@ -25,6 +25,13 @@ func (l *Log) CommitAt(base int64, recs []Record) error {
 	return err
 }
 
+// SyncBounds makes the bounds file durable. From then on [Open] reports a log that has lost any of
+// its present records, where it might have taken a corrupt last frame for a torn one. A closed log
+// returns [ErrClosed].
+func (l *Log) SyncBounds() error {
+	return l.bounds.sync()
+}
+
 // LastMs returns the newest commit time that the log knows of, in Unix milliseconds. It is not
 // positive if there is none.
 func (l *Log) LastMs() int64 {

@@ -135,7 +135,7 @@ func (r *replicasRun) corruptLeader() {
 	}
 	r.e.Sleep(pick(r.w, 0, 5*time.Second)) // until the group's log no longer has them
 	if n, _ := r.leader(r.firstGroup()); n != nil && r.flipBit(n, 0, 3) {
-		pick(r.w, n.m.CrashProcess, func() { n.stopGracefully() })()
+		pick(r.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })()
 		r.e.Sleep(5 * time.Second)
 	}
 	r.awaitComplete()
