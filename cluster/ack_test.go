@@ -243,6 +243,34 @@ func TestAckOfDurableLeaseWaitsForFailover(t *testing.T) {
 	}
 }
 
+// Nor must a pinned consume or a replay, which can be repeated at the successor.
+func TestPinnedRequestFollowsFailover(t *testing.T) {
+	for name, read := range map[string]func(*node.Node) (*engine.Delivery, error){
+		"replay": func(n *node.Node) (*engine.Delivery, error) { return n.Replay("a", 0, 0) },
+		"consume": func(n *node.Node) (*engine.Delivery, error) {
+			return n.Consume(&private.ConsumeRequest{Topic: "a", Partition: engine.Pin(0)})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+				spec := engine.TopicSpec{Name: "a", Partitions: 3}
+				spec.Replicas = 3
+				c.Members[0].Create(spec)
+				c.Sleep(10 * time.Second) // for the preferred leaders
+				leader, front := c.Owner("a", 0), c.Owner("a", 1)
+				leader.Produce("a", 0, "x")
+
+				leader.Kill()
+				front.Do(func(n *node.Node) {
+					d, err := read(n)
+					require.NoError(t, err)
+					require.Equal(t, "x", string(d.Payload))
+				})
+			})
+		})
+	}
+}
+
 // An owner with an empty replica does not know the topic, but that must not cause a 404 (C3).
 func TestAckAtLaggingOwner(t *testing.T) {
 	withAcks(t, 0, func(s *ackScenario) {

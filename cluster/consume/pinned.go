@@ -6,6 +6,7 @@ import (
 
 	"narad/engine"
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -71,7 +72,8 @@ func (s *Service) atOwner(
 		engine.ErrUnavailable, partition, topic)
 }
 
-// forward calls there with the partition's owner, if that is another node and not marked dead.
+// forward calls there with the partition's owner, if that is another node and not marked dead. If
+// a silent leader is replaced in time, the error is ErrElsewhere.
 func (s *Service) forward(topic string, partition int32, there func(owner string) error) error {
 	state := s.opts.Store.State()
 	owner, found := state.Placement(topic).Owner(partition)
@@ -81,5 +83,31 @@ func (s *Service) forward(topic string, partition int32, there func(owner string
 	if m, _ := state.Member(owner); !m.Alive() {
 		return fmt.Errorf("%w: node %s has partition %d", private.ErrOwnerDead, owner, partition)
 	}
-	return there(owner)
+	err := there(owner)
+	if !errors.Is(err, private.ErrOwnerSilent) {
+		return err
+	}
+	if s.AwaitSuccessor(state, topic, partition, s.env.Now().Add(forwardBudget)) {
+		return private.ErrElsewhere
+	}
+	return err
+}
+
+// AwaitSuccessor waits until a replicated partition has a later leader than in before, and reports
+// whether that happened by the deadline. For any other partition it returns false at once. A
+// client's retries would all be spent within a fraction of a failover.
+func (s *Service) AwaitSuccessor(
+	before *metastore.State, topic string, partition int32, deadline env.Instant,
+) bool {
+	was := before.Placement(topic).Of(partition)
+	if !was.Replicated() {
+		return false
+	}
+	for s.opts.Store.State().Placement(topic).Of(partition).Epoch == was.Epoch {
+		if s.env.Now() >= deadline {
+			return false
+		}
+		s.env.Sleep(min(ownerRetry, deadline.Sub(s.env.Now())))
+	}
+	return true
 }
