@@ -564,6 +564,32 @@ func TestDelayEndsOnAnIdleLeader(t *testing.T) {
 	}
 }
 
+// A delay child counts from a record's commit time, whose clock may no longer exist (REP-06).
+func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
+	for _, refilled := range []bool{false, true} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t"})
+			n := c.nodes[2]
+			sentMs := n.m.Wall().UnixMilli()
+			c.leader.send(Message{Topic: "t", Payload: []byte("by the slowest clock")})
+			c.agree("t")
+			c.nodes[0].m.JumpWall(2 * time.Minute)
+			c.elect(1).send(Message{Topic: "t", Payload: []byte("by a better one")})
+			first := c.agree("t").records[0]
+			if refilled {
+				c.compact()
+				n.wipe()
+			}
+
+			c.elect(2).call(func(e *core) {
+				view, err := e.Describe("t")
+				require.NoError(t, err)
+				require.GreaterOrEqual(t, view.Partitions[0].Shift.Local(first.CommittedMs), sentMs)
+			})
+		})
+	}
+}
+
 func TestDelayCountsFromTheCommit(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t", Tracked: true})

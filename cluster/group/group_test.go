@@ -280,6 +280,34 @@ func TestSettledGroupSurvivesItsLeader(t *testing.T) {
 	})
 }
 
+// With one replica lost and one damaged, the third is the only source. It lags, so it needs the
+// damaged one's log to win an election, or its acknowledgement to commit.
+func TestDamagedReplicaHelpsItsSource(t *testing.T) {
+	for _, sourceHasLog := range []bool{false, true} {
+		scenario(t, func(r *rig) {
+			if r.tail == 1 {
+				return // the source would need a fill too, and no intact copy would be left
+			}
+			damaged := r.leader(0)
+			source, lost := r.followers()
+			if !sourceHasLog {
+				source.PowerLoss()
+			}
+			r.commit(1)
+			for sourceHasLog && source.node.Status(0).Commit == damaged.node.Status(0).Commit {
+				r.commit(1)
+			}
+			lost.destroy(lost.Wipe)
+			r.w.Net().Isolate(damaged.Name())
+			r.e.Sleep(3 * patience) // it applies the last entry, and steps down
+			damaged.toys[0].damaged = true
+			damaged.node.Repair(0, ErrDamaged)
+			r.heal()
+			r.awaitSettled()
+		})
+	}
+}
+
 func TestRefoundFromOneSurvivor(t *testing.T) {
 	scenario(t, func(r *rig) {
 		survivor, other := r.followers()
