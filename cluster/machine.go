@@ -72,6 +72,8 @@ func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead
 
 func (m machine) Verify() error { return toGroup(m.Replica.Verify()) }
 
+func (m machine) Quarantine() error { return toGroup(m.Replica.Quarantine()) }
+
 func (m machine) Discard(lost bool) error { return toGroup(m.Replica.Discard(lost)) }
 
 // toGroup marks the errors after which a replica must be refilled, and the transient ones.

@@ -225,7 +225,7 @@ func (r *replica) fillChunk(source fillSource, run entry, at int64) error {
 
 // restart replaces the partition with an empty one whose next offset is base, for a fill. It
 // requires the fence.
-func (r *replica) restart(base int64, quarantine bool) error {
+func (r *replica) restart(base int64, keep bool) error {
 	p := r.p
 	r.forget()
 	r.partial = true
@@ -241,7 +241,7 @@ func (r *replica) restart(base int64, quarantine bool) error {
 		if err := r.markUsed(false); err != nil {
 			return err
 		}
-		if err := emptyReplica(dir, quarantine); err != nil {
+		if err := emptyReplica(dir, keep); err != nil {
 			return err
 		}
 		return segment.StartAt(dir, base)
@@ -286,7 +286,7 @@ func (r *replica) remakeDir() error {
 
 // emptyReplica durably removes a partition's files other than the fill's mark, or moves them to
 // discardedDir. If that already has a file of the same name, the older one stays.
-func emptyReplica(dir vfs.Dir, quarantine bool) error {
+func emptyReplica(dir vfs.Dir, keep bool) error {
 	files, err := dir.List()
 	if err != nil {
 		return err
@@ -295,14 +295,14 @@ func emptyReplica(dir vfs.Dir, quarantine bool) error {
 	if len(files) == 0 {
 		return nil
 	}
-	if quarantine {
+	if keep {
 		if err := vfs.MakeDir(dir, discardedDir); err != nil {
 			return err
 		}
 	}
 	for _, f := range files {
 		to := discardedDir + "/" + f.Name
-		if _, err = dir.Stat(to); quarantine && errors.Is(err, fs.ErrNotExist) {
+		if _, err = dir.Stat(to); keep && errors.Is(err, fs.ErrNotExist) {
 			err = dir.Rename(f.Name, to)
 		} else {
 			err = dir.Remove(f.Name)
@@ -311,7 +311,7 @@ func emptyReplica(dir vfs.Dir, quarantine bool) error {
 			return err
 		}
 	}
-	if quarantine {
+	if keep {
 		kept, err := dir.OpenDir(discardedDir)
 		if err != nil {
 			return err
@@ -376,8 +376,26 @@ func (g *replicaGroup) Verify() error {
 	})
 }
 
+// Quarantine implements [routing.Replica].
+func (g *replicaGroup) Quarantine() error {
+	if err := g.checkPlaced(); err != nil {
+		return err
+	}
+	return g.each(func(r *replica) error {
+		if used, err := r.wasUsed(); !used {
+			return err
+		}
+		r.forget()
+		dir, err := g.engine.root.OpenDir(topicdir.Path(r.p.key.Topic))
+		if err != nil {
+			return err
+		}
+		return errors.Join(topicdir.QuarantinePartition(dir, r.p.index), dir.Close())
+	})
+}
+
 // Discard implements [routing.Replica]. The replica then is one that has applied nothing.
-func (g *replicaGroup) Discard(quarantine bool) error {
+func (g *replicaGroup) Discard(keep bool) error {
 	// A directory that is put to use later would bring its old contents along.
 	if err := g.checkPlaced(); err != nil {
 		return err
@@ -392,7 +410,7 @@ func (g *replicaGroup) Discard(quarantine bool) error {
 			return err
 		}
 		return r.inDir(func(dir vfs.Dir) error {
-			if err := emptyReplica(dir, quarantine); err != nil {
+			if err := emptyReplica(dir, keep); err != nil {
 				return err
 			}
 			return removeFillMark(dir)

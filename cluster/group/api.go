@@ -63,6 +63,9 @@ type StateMachine interface {
 	// Discard durably drops the state, of which there may be none. lost is false if the group has
 	// moved to other members, and true if the state might be worth quarantining.
 	Discard(lost bool) error
+	// Quarantine keeps the state for an operator. It precedes Discard if the group was founded
+	// again without regard to this replica, which may have entries that the founder lacked.
+	Quarantine() error
 	// Verify reads the state, and returns an error wrapping [ErrDamaged] if it needs a fill. It is
 	// called only while the group is stranded, and may take long.
 	Verify() error

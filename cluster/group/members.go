@@ -95,6 +95,11 @@ func (g *group) verify() error {
 func (g *group) discard(cause error) error {
 	g.stopReplica()
 	g.stepDown()
+	if g.missedFounding() {
+		if err := g.call(g.machine.Quarantine); err != nil {
+			return err
+		}
+	}
 	if err := g.save(true, func(s *state) { *s = state{} }); err != nil {
 		return err
 	}
@@ -108,6 +113,13 @@ func (g *group) discard(cause error) error {
 	err := g.call(func() error { return g.machine.Discard(lost) })
 	g.clean = err == nil
 	return err
+}
+
+// missedFounding reports whether the group has a new lineage whose founder was not compared with
+// this replica, as when a disk that was given up for lost comes back.
+func (g *group) missedFounding() bool {
+	lineage := g.log.state.Lineage
+	return lineage != 0 && lineage < g.placement.Lineage && g.end == nil
 }
 
 func (g *group) create(p *Placement) error {

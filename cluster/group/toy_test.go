@@ -133,6 +133,8 @@ func (t *toy) Serve([]byte) ([]byte, error) {
 
 func (t *toy) Verify() error { return nil }
 
+func (t *toy) Quarantine() error { return nil }
+
 func (t *toy) Discard(bool) error {
 	t.m.r.check(t.l == nil, "a leader is being discarded")
 	t.toyState, t.damaged = toyState{}, false

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,6 +13,7 @@ import (
 	"narad/client"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
+	"narad/internal/topicdir"
 )
 
 var sixPartitions = []int{0, 1, 2, 3, 4, 5}
@@ -35,6 +38,15 @@ func (c *processes) destroy(n *testcluster.Node) {
 	c.t.Helper()
 	require.NoError(c.t, n.Kill())
 	require.NoError(c.t, n.Wipe())
+}
+
+func dataDirOf(n *testcluster.Node) string { return filepath.Join(n.Dir, testcluster.DataDir) }
+
+// offline runs a command on the data directory of a stopped node.
+func (c *processes) offline(n *testcluster.Node, args ...string) {
+	c.t.Helper()
+	r := narad("", append(args, "--data-dir", dataDirOf(n))...)
+	require.Equal(c.t, exitOK, r.status, r)
 }
 
 // Every disk is lost in turn, so the first messages survive only if each node is refilled.
@@ -98,7 +110,7 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
 	c.destroy(c.Nodes[1])
 	require.NoError(t, survivor.Kill())
-	dataDir := filepath.Join(survivor.Dir, testcluster.DataDir)
+	dataDir := dataDirOf(survivor)
 	r := narad("", "inspect", "--verify", dataDir)
 	require.Equal(t, exitOK, r.status, r)
 	require.Contains(t, r.stdout, "Raft log of the replicated topics")
@@ -126,18 +138,54 @@ func TestReplicasRecoverFromTheBestCopies(t *testing.T) {
 	require.NoError(t, c.Nodes[3].Kill())
 	c.destroy(lost)
 
-	offline := func(n *testcluster.Node, args ...string) {
-		r := narad("", append(args, "--data-dir", filepath.Join(n.Dir, testcluster.DataDir))...)
-		require.Equal(t, exitOK, r.status, r)
-	}
-	offline(stale, "cluster", "recover", "--force")
-	offline(restored, "cluster", "restored")
-	offline(c.Nodes[3], "cluster", "restored")
+	c.offline(stale, "cluster", "recover", "--force")
+	c.offline(restored, "cluster", "restored")
+	c.offline(c.Nodes[3], "cluster", "restored")
 	c.start(stale)
 	c.command(stale, "cluster status", exitFailed, "resume once all their nodes are back")
 	c.start(c.Nodes[1:]...)
 	c.healthy(stale)
 	c.drain(stale, "orders")
+}
+
+// A recovery goes on without two disks that then come back: one whose node was started empty, and
+// one that the recovered metadata has never heard of. Only they have the messages.
+func TestReplicasThatMissedARecoveryAreKept(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	stale, late, lost := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	backup := filepath.Join(stale.Dir, "backup")
+	require.NoError(t, stale.Stop())
+	require.NoError(t, os.CopyFS(backup, os.DirFS(dataDirOf(stale))))
+	unknown := c.add()
+	c.start(stale, unknown)
+	c.produce(late, "orders", sixPartitions...)
+	has := func(n *testcluster.Node, pattern string) {
+		c.until(func() error {
+			found, err := filepath.Glob(filepath.Join(dataDirOf(n), "topics/orders", pattern))
+			return unless(err == nil && len(found) > 0, n.ID+" lacks "+pattern)
+		})
+	}
+	has(late, "*"+topicdir.UsedSuffix)
+	has(unknown, "*"+topicdir.UsedSuffix)
+
+	require.NoError(t, errors.Join(late.Kill(), unknown.Kill()))
+	c.destroy(stale)
+	c.destroy(lost)
+	away := filepath.Join(late.Dir, "away")
+	require.NoError(t, errors.Join(os.Rename(backup, dataDirOf(stale)), os.Rename(dataDirOf(late), away)))
+	c.offline(stale, "cluster", "recover", "--force")
+	c.start(stale, late, lost)
+	c.healthy(stale)
+
+	c.destroy(late)
+	require.NoError(t, os.Rename(away, dataDirOf(late)))
+	for _, n := range []*testcluster.Node{late, unknown} {
+		c.offline(n, "cluster", "restored")
+		c.start(n)
+		has(n, "*.aside-*/*.log")
+		c.command(stale, "cluster status", exitOK, n.ID+" has quarantined partition copies")
+	}
 }
 
 // Five nodes keep their metadata through the loss of two, but some groups do not keep their quorum.

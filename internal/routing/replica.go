@@ -76,9 +76,12 @@ type Replica interface {
 	Fill(fetch func(request []byte) ([]byte, error)) error
 	// Serve answers a request of Fill.
 	Serve(request []byte) ([]byte, error)
-	// Discard durably empties the replica. If quarantine is set, its files are kept until the next
-	// Fill has replaced them.
-	Discard(quarantine bool) error
+	// Discard durably empties the replica. If keep is set, its files are kept until the next Fill
+	// has replaced them.
+	Discard(keep bool) error
+	// Quarantine turns the partitions that have had records into quarantined copies. Discard must
+	// follow.
+	Quarantine() error
 	// Verify reads every record. Its error wraps ErrReplicaDamaged if the replica needs a fill.
 	Verify() error
 

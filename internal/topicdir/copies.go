@@ -69,6 +69,16 @@ func (c *Copy) Become(topic vfs.Dir, kind Kind) error {
 	return topic.Sync()
 }
 
+// QuarantinePartition durably turns a partition's directory, if it exists, into a quarantined copy.
+// The partition must be closed.
+func QuarantinePartition(topic vfs.Dir, partition int32) error {
+	c := Copy{Partition: partition, Kind: Quarantined}
+	if err := ignoreMissing(c.renameFrom(topic, partitionName(partition))); err != nil {
+		return err
+	}
+	return topic.Sync()
+}
+
 // renameFrom renames a directory to c. A restored volume may already have a copy of that name, in
 // which case c becomes the first duplicate whose name is free.
 func (c *Copy) renameFrom(topic vfs.Dir, from string) error {
