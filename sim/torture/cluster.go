@@ -24,6 +24,7 @@ type clusterRun struct {
 	// begin, because the owners are unknown from then on.
 	partitions []Partition
 	owned      map[string][]Partition
+	inGroup    map[int][]Partition // by replication group
 	figures    [][2]string
 	logs       []*testcluster.Process // every process ever started
 	healthy    bool                   // there has been no fault since awaitHealth
@@ -59,7 +60,9 @@ func (r *run) runCluster() (*Report, error) {
 		}
 	}
 	if r.Replicated && r.Plan != Calm {
-		c.noteFault(moving, "", 0) // groups return to their preferred leaders at unknown times
+		for _, p := range c.logs {
+			r.history.evidence.Faults = append(r.history.evidence.Faults, c.handovers(p.Log())...)
+		}
 	}
 	r.reportProgress("checking")
 	v := r.check(r.clock())
@@ -254,10 +257,14 @@ func (c *clusterRun) learnOwners() error {
 	return await("the owners", testcluster.Timeout, func() error {
 		c.partitions = nil
 		c.owned = map[string][]Partition{}
+		c.inGroup = map[int][]Partition{}
 		return c.eachPartition(c.topics(), func(topic string, p client.PartitionStats) error {
 			partition := Partition{topic, p.Index}
 			c.partitions = append(c.partitions, partition)
 			c.owned[p.Owner] = append(c.owned[p.Owner], partition)
+			if r := p.Replication; r != nil {
+				c.inGroup[r.Group] = append(c.inGroup[r.Group], partition)
+			}
 			return nil
 		})
 	})

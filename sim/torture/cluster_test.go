@@ -117,6 +117,32 @@ func TestReplicatedFaultsExplainLess(t *testing.T) {
 	}
 }
 
+// A replicated partition's lease may end early only when the leader of its group steps down.
+func TestLeaseEndsOnlyWithItsLeader(t *testing.T) {
+	const s = time.Second
+	passes := func(group int, when time.Duration) bool {
+		r, at := twoOwners(2*s), copyID{"t", 0, 0}
+		r.Replicated, r.messages, r.started = true, []sent{{}}, time.Unix(0, 0)
+		r.inGroup = map[int][]Partition{1: {{"t", 0}}, 2: {{"t", 1}}}
+		log := fmt.Sprintf(`{"time":%q,"msg":"replication: stepped down","group":%d}`,
+			r.started.Add(when).Format(time.RFC3339), group)
+		e := &evidence{run: r.run}
+		e.Faults = append(r.effectsOf(moving, "", 0, 30*s), r.handovers(log)...)
+		r.history = history{
+			visibility: time.Minute, produced: []produceOp{{0, ok}}, sentAt: []time.Duration{8 * s},
+			deliveries: []delivery{deliveryAt(at, "0:0:1", 10*s), deliveryAt(at, "0:0:2", 20*s)},
+			settled:    []settleOp{{at, "0:0:2", ack, 0, 21 * s, 21 * s, ok}}, evidence: e,
+		}
+		var v Report
+		v.check(&r.history, time.Minute)
+		return v.Passed()
+	}
+	require.True(t, passes(1, 15*s))
+	require.False(t, passes(2, 15*s), "another group")
+	require.False(t, passes(1, 9*s), "before the lease")
+	require.False(t, passes(1, 25*s), "after the second lease")
+}
+
 // Porcupine tries every subset of the lease ends before it rejects a history, as it does that of a
 // copy with two leaders. Each fault must therefore add only one to those of the handovers.
 func TestTwoLeadersAreDecidedInTime(t *testing.T) {
@@ -124,7 +150,8 @@ func TestTwoLeadersAreDecidedInTime(t *testing.T) {
 	r, at := twoOwners(2*s), copyID{"t", 0, 0}
 	r.Replicated, r.messages = true, []sent{{}}
 	e := &evidence{run: r.run}
-	for _, kind := range []faultKind{moving, killed, cutOff, frozen} {
+	e.Faults = []Fault{{Effects: EndsLeases, Partitions: r.partitions, To: 20 * s, repeated: true}}
+	for _, kind := range []faultKind{killed, cutOff, frozen} {
 		e.Faults = append(e.Faults, r.effectsOf(kind, "a", 0, 20*s)...)
 	}
 	h := &history{visibility: time.Minute, sentAt: []time.Duration{0}, evidence: e}

@@ -2,6 +2,7 @@ package torture
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -20,6 +21,8 @@ const (
 	// longestDisturbance is long enough for an election, and for the old leader to step down.
 	longestDisturbance = 4 * time.Second
 	probeEvery         = 50 * time.Millisecond
+	// logLag is how long after an event a busy node may write it to its log.
+	logLag = 2 * time.Second
 )
 
 // wipe kills a node and deletes its directory, Config.Kills times, and each time only once the
@@ -168,8 +171,7 @@ func (c *clusterRun) replicatedEffects(kind faultKind, from, to time.Duration) F
 	switch {
 	case kind == stopped:
 		f.Effects = EndsLeases
-	case kind == moving:
-		f.Effects, f.repeated = EndsLeases|RepeatsForwards, true
+	case kind == moving: // see handovers
 	case kind == killed && c.healthy:
 		f.Effects, f.Since = EndsLeases|UndoesAcks, from-c.Window
 	default: // a leader may have lost its majority, and still be running
@@ -180,4 +182,25 @@ func (c *clusterRun) replicatedEffects(kind faultKind, from, to time.Duration) F
 		}
 	}
 	return f
+}
+
+// handovers returns a fault for each time that a node's log says it stopped leading a group. Groups
+// return to their preferred leaders at times that clients cannot know.
+func (c *clusterRun) handovers(log string) (all []Fault) {
+	for line := range strings.Lines(log) {
+		var entry struct {
+			Time  time.Time
+			Msg   string
+			Group int
+		}
+		if json.Unmarshal([]byte(line), &entry) != nil || entry.Msg != "replication: stepped down" {
+			continue
+		}
+		at := entry.Time.Sub(c.started)
+		all = append(all, Fault{
+			Cause: "handover", Effects: EndsLeases | RepeatsForwards,
+			Partitions: c.inGroup[entry.Group], From: at - logLag, To: at,
+		})
+	}
+	return all
 }
