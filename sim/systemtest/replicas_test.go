@@ -15,6 +15,8 @@ import (
 const (
 	// failoverWindow is the age of the oldest ack that a failover may undo (REP-04).
 	failoverWindow = time.Second
+	// failoverTime is how long a dead leader may lack a successor (REP-03).
+	failoverTime = 2 * time.Second
 	// deposeTime is how long a leader may go on serving after it has lost its majority.
 	deposeTime = 2 * time.Second
 	// handoverTime bounds a graceful handover, from the seal until the new leader is known.
@@ -107,6 +109,14 @@ func (r *run) disruptions() (all []fault) {
 	return all
 }
 
+// isLoneCrash reports whether a disruption has only ended a process, while the rest of the cluster
+// was well. Every group then keeps its majority, and no leader runs beside its successor.
+func (r *run) isLoneCrash(f fault) bool {
+	isAnother := func(g fault) bool { return g.Cause != "move" && (g.Node != f.Node || g.From != f.From) }
+	crashed := f.Cause == "crash" || f.Cause == "power-loss"
+	return crashed && !slices.ContainsFunc(r.during(f.From-rejoinTime, f.To+handoverTime), isAnother)
+}
+
 // failovers returns what the disruptions allow in the replicated partitions whose leader they have
 // changed. That never includes a lost message, a second copy or a reused offset.
 func (r *run) failovers() (all []torture.Fault) {
@@ -128,6 +138,13 @@ func (r *run) failovers() (all []torture.Fault) {
 				}
 			}
 		}
+		if r.isLoneCrash(f) { // the successor undoes nothing, not even when it hands back
+			crash := failover
+			crash.Cause, crash.To = "failover after a lone crash", f.From
+			crash.Effects = torture.EndsLeases | torture.UndoesAcks
+			failover.Effects = torture.Unavailable
+			all = append(all, crash)
+		}
 		all = append(all, failover)
 	}
 	return all
@@ -145,7 +162,11 @@ func (r *run) causeOfRefusal(f failure) string {
 		return ""
 	}
 	for _, d := range r.disruptions() {
-		if d.From <= f.ret && d.To+rejoinTime >= f.call {
+		until := d.To + rejoinTime
+		if r.isLoneCrash(d) && f.node != d.Node {
+			until = d.From + failoverTime
+		}
+		if d.From <= f.ret && until >= f.call {
 			return d.Cause
 		}
 	}

@@ -31,6 +31,7 @@ type child struct {
 // unconsumed is an accepted message that nobody consumes until the end.
 type unconsumed struct {
 	topic, payload string
+	accepted       time.Duration
 	era            int64
 	outlived       int // how many entries of run.destroyed it is known to have survived
 }
@@ -51,8 +52,10 @@ func (r *run) setUpStored() {
 }
 
 func (r *run) store(topic string, size int) {
-	m := unconsumed{topic, fmt.Sprintf("<%s at %v>%s", topic, r.now(), strings.Repeat(".", size)), r.era.Load(), 0}
+	payload := fmt.Sprintf("<%s at %v>%s", topic, r.now(), strings.Repeat(".", size))
+	m := unconsumed{topic: topic, payload: payload, era: r.era.Load()}
 	if r.any().client.Produce(context.Background(), client.Outgoing{Topic: topic, Payload: []byte(m.payload)}) == nil {
+		m.accepted = r.now()
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.unconsumed = append(r.unconsumed, m)
@@ -213,7 +216,7 @@ func (r *run) checkStored() {
 			topics[m.topic], _ = r.consumeAll(r.any, m.topic)
 		}
 		var destroyer string
-		if !r.replicated(m.topic) || r.lostByRecovery(m) {
+		if !r.replicated(m.topic) || (r.lostByRecovery(m) && r.mayBeUnapplied(m)) {
 			destroyer = destroyerAmong(r.destroyed[m.outlived:], m.payload)
 		}
 		if topics[m.topic][m.payload] == 0 && !r.excuse("message lost", destroyer) && !r.isQuarantined(m) {
@@ -242,6 +245,13 @@ func (r *run) noteSurvivors(files []file) {
 func (r *run) lostByRecovery(m unconsumed) bool {
 	_, exists := r.any().broker.Load().State().Topic(m.topic)
 	return !exists && m.era != r.era.Load()
+}
+
+// mayBeUnapplied reports whether a fault can have kept a replicated message in the Raft logs of the
+// volumes that remain, and so out of their quarantined partitions.
+func (r *run) mayBeUnapplied(m unconsumed) bool {
+	isFault := func(f fault) bool { return f.Cause != "move" }
+	return slices.ContainsFunc(r.during(m.accepted, m.accepted+failoverWindow), isFault)
 }
 
 // isQuarantined reports whether a recovery has lost a message's topic, but not the message.
