@@ -105,10 +105,10 @@ func (c *Nodes) Cause(since env.Instant, nodes ...*Node) Cause {
 	return c.causeExcept("", since, nodes...)
 }
 
-// Had reports whether any node has had a fault with this cause since the given time.
-func (c *Nodes) Had(cause Cause, since env.Instant) bool {
+// Has reports whether any node has a fault with this cause, or is in its aftermath.
+func (c *Nodes) Has(cause Cause) bool {
 	return slices.ContainsFunc(c.faults, func(f *fault) bool {
-		return f.cause == cause && f.until >= since
+		return f.cause == cause && f.until >= c.now()
 	})
 }
 

@@ -196,8 +196,8 @@ func (n *node) inBudget(topic string) (end func()) {
 		// An ack for an unknown partition may wait for the leader.
 		took := r.e.Now().Sub(start)
 		late := took > ackBudget+n.check.AckHeldFor(start)
-		if f := r.cluster; late && f != nil && f.has(large) && f.check.Had(check.BadLink, start) {
-			return // a transfer that is making progress extends the budget (FWD-08)
+		if f := r.cluster; late && f != nil && f.has(large) && f.check.Has(check.BadLink) {
+			return // a slow transfer extends the budget (FWD-08), but ends soon after the fault
 		}
 		if late && knew() && r.plan.Churn == 0 && n.check.Runs(start) {
 			r.fail("INV-27", "%s: an ack took %v", n.name, took)
