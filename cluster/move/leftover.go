@@ -223,8 +223,6 @@ func (l *leftover) removeOrQuarantine() error {
 		return l.remove()
 	case l.Kind == topicdir.Quarantined, !found:
 		return nil
-	case a.Replicated() && l.Epoch < a.Since: // a recovery has gone on without looking at this copy
-		return l.quarantine(nil)
 	case a.Replicated(): // the group has converged without this copy
 		return l.discard()
 	case l.Kind != topicdir.Incoming: // no move needs an old copy

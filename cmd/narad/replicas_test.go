@@ -132,8 +132,26 @@ func TestReplicasRecoverFromTheBestCopies(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 4)
 	stale, restored, lost := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	stored := func(n *testcluster.Node, topic string) (sum int64) {
+		c.until(func() error {
+			info, err := c.at(n).Topic(t.Context(), topic)
+			sum = 0
+			for _, p := range info.PartitionStats {
+				sum += p.HighWatermark
+				err = errors.Join(err, unless(p.Status == "ok", p))
+			}
+			return err
+		})
+		return sum
+	}
+	c.until(func() error {
+		narad("", "topic", "add", "audit", "--replicas", "3", "--parent", "orders", "-s", stale.URL())
+		_, err := c.at(stale).Topic(t.Context(), "audit")
+		return err
+	})
 	require.NoError(t, stale.Kill())
 	c.produce(restored, "orders", sixPartitions...)
+	c.until(func() error { return unless(stored(restored, "audit") >= 6, "copies") }) // not cursors
 	require.NoError(t, restored.Kill())
 	require.NoError(t, c.Nodes[3].Kill())
 	c.destroy(lost)
@@ -146,6 +164,10 @@ func TestReplicasRecoverFromTheBestCopies(t *testing.T) {
 	c.start(c.Nodes[1:]...)
 	c.healthy(stale)
 	c.drain(stale, "orders")
+
+	// REP-07: the child recognizes what it is sent again.
+	c.command(stale, "topic wait orders audit --lag-zero", exitOK, "")
+	require.LessOrEqual(t, stored(stale, "audit"), stored(stale, "orders"))
 }
 
 // A recovery goes on without two disks that then come back: one whose node was started empty, and

@@ -123,6 +123,10 @@ func (a Assignment) HeldBy(volume string) bool {
 // Replicated reports whether the partition belongs to a replication group. It then never moves.
 func (a Assignment) Replicated() bool { return a.Group != 0 }
 
+// Refounded reports whether the partition's group has been founded again, or is waiting to be. It
+// may then lack records that its former replicas have.
+func (a Assignment) Refounded() bool { return a.group != nil && a.group.Lineage > 1 }
+
 // Moving reports whether the partition has a target. Its owner serves it until the flip.
 func (a Assignment) Moving() bool { return a.Target != "" }
 

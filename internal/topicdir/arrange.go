@@ -104,8 +104,10 @@ func (t *Tree) arrangePartition(
 	switch {
 	case t.Holds(id, p, a):
 		return nil
+	case !a.HeldBy(t.volume) && a.Refounded() && t.HasList(id) && t.restored(t.lists[id]):
+		return r.leave(p, Quarantined) // it may have records that the group's founder lacked
 	case !a.HeldBy(t.volume):
-		return r.leave(p)
+		return r.leave(p, Old)
 	case inDoubt && h.Since == a.Since:
 		r.held[p] = h // an earlier round did everything but write the list
 		return nil
@@ -138,15 +140,15 @@ func (r *arrangement) create(p int32, since uint64) error {
 	return nil
 }
 
-// leave turns a partition into an old copy, which the engine never serves (MOV-08, MOV-12).
-func (r *arrangement) leave(p int32) error {
+// leave turns a partition into a copy, which the engine never serves (MOV-08, MOV-12).
+func (r *arrangement) leave(p int32, kind Kind) error {
 	if r.had(UsedName(p)) {
 		if err := ignoreMissing(r.dir.Remove(UsedName(p))); err != nil {
 			return err
 		}
 	}
 	if r.had(partitionName(p)) {
-		old := Copy{Partition: p, Kind: Old, Epoch: r.held[p].Since}
+		old := Copy{Partition: p, Kind: kind, Epoch: r.held[p].Since}
 		if err := old.renameFrom(r.dir, partitionName(p)); err != nil {
 			return err
 		}
@@ -162,7 +164,7 @@ func (r *arrangement) install(p int32, since uint64) (err error) {
 	_, listed := r.held[p]
 	switch {
 	case r.had(incoming):
-		err = r.leave(p) // frees the name, if an older directory has it
+		err = r.leave(p, Old) // frees the name, if an older directory has it
 	case r.had(name) && !listed:
 		// An earlier attempt's sync may have failed, so redo the rename (vfs D4).
 		err = r.dir.Rename(name, incoming)
