@@ -381,7 +381,7 @@ func TestCorruptLastRecordIsMended(t *testing.T) {
 			require.NoError(t, err)
 			f, err := e.root.Open(path)
 			require.NoError(t, err)
-			_, err = f.WriteAt([]byte{0xff}, int64(bytes.Index(data, []byte("last"))))
+			_, err = f.WriteAt([]byte{0xff}, int64(bytes.LastIndex(data, data[:2]))) // the frame's magic
 			require.NoError(t, errors.Join(err, f.Sync(), f.Close()))
 		})
 		n.m.CrashProcess()
