@@ -41,11 +41,8 @@ func (m machine) Apply(entries []group.Entry) error {
 
 // clockOf describes the wall clock of the leader of a term.
 func (m machine) clockOf(term uint64) routing.Clock {
-	raft := m.node.groups.raft
-	if leader := raft.Leader(m.index); leader.Term == term {
-		if skew, known := raft.Skew(leader.Member); known {
-			return routing.Clock{Term: term, AheadMs: skew.Milliseconds(), Measured: true}
-		}
+	if skew, known := m.node.groups.raft.LeaderSkew(m.index, term); known {
+		return routing.Clock{Term: term, AheadMs: skew.Milliseconds(), Measured: true}
 	}
 	ahead, complete := m.node.groups.aheadMs()
 	if !complete {

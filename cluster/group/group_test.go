@@ -386,6 +386,25 @@ func TestSkewFollowsJumpsAndErrsLate(t *testing.T) {
 	})
 }
 
+// Entries of a term may be applied after its leader has come back with another clock.
+func TestLeaderSkewIgnoresItsNextProcess(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		m, _ := r.followers()
+		term := m.node.Leader(0).Term
+		want, _ := m.node.Skew(leader.Name())
+		leader.PowerLoss()
+		leader.JumpWall(time.Hour)
+		r.bootAll()
+		r.await("a frame from the new process", patience, func() bool {
+			skew, _ := m.node.Skew(leader.Name())
+			return skew < want-time.Minute
+		})
+		got, ok := m.node.LeaderSkew(0, term)
+		r.check(ok && (got-want).Abs() < tick, "the skew is %v (%v), not %v", got, ok, want)
+	})
+}
+
 func TestNextChange(t *testing.T) {
 	a, b, c, d := Replica{"a", 1, 0}, Replica{"b", 2, 0}, Replica{"c", 3, 0}, Replica{"d", 4, 0}
 	voter := func(r Replica) ReplicaStatus { return ReplicaStatus{Replica: r, Voter: true, Current: true} }

@@ -20,9 +20,21 @@ type peer struct {
 	forwards []*proposal // in frame
 	posted   bool        // a flush is due
 
-	heard   bool
-	wall    env.Wall    // in its last frame
-	heardAt env.Instant // when that arrived
+	heard bool
+	clock reading // in its last frame
+}
+
+// reading is another node's wall clock, as a frame carried it.
+type reading struct {
+	wall    env.Wall
+	arrived env.Instant
+}
+
+// skew returns how far this node's wall clock is ahead of that one. The monotonic clock bridges the
+// time since the reading, in which this node's wall clock may have jumped.
+func (r reading) skew(e *env.Env) time.Duration {
+	elapsed := e.Now().Sub(r.arrived)
+	return time.Duration(e.Wall()-r.wall) - elapsed
 }
 
 // send adds an item to the frame for a member.
@@ -87,7 +99,7 @@ func (n *Node) receive(r *rpc.Request) (wire.Message, error) {
 		return nil, nil
 	}
 	p := n.peer(r.Peer)
-	p.heard, p.wall, p.heardAt = true, f.Wall, n.env.Now()
+	p.heard, p.clock = true, reading{f.Wall, n.env.Now()}
 	for i := range f.Items {
 		it := &f.Items[i]
 		g := n.groups[it.Group]
@@ -120,7 +132,21 @@ func (n *Node) Skew(member string) (time.Duration, bool) {
 	if !p.heard {
 		return 0, false
 	}
-	// The monotonic clock bridges the time since, in which this node's wall clock may have jumped.
-	elapsed := n.env.Now().Sub(p.heardAt)
-	return time.Duration(n.env.Wall()-p.wall) - elapsed, true
+	return p.clock.skew(n.env), true
+}
+
+// LeaderSkew is like [Node.Skew] for the leader of a group's term, and goes by the last frame that
+// it sent as such. It may have restarted with another clock since. LeaderSkew reports false unless
+// that is the last leader that this node has heard or been.
+func (n *Node) LeaderSkew(group int, term uint64) (time.Duration, bool) {
+	if leader := n.Leader(group); leader.Term == term && leader.Member == n.o.Self {
+		return 0, true
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	r := n.groups[group].replica
+	if r == nil || r.clockTerm != term {
+		return 0, false
+	}
+	return r.clock.skew(n.env), true
 }

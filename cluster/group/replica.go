@@ -33,6 +33,9 @@ type replica struct {
 	configIndex uint64
 	lead        *lead // nil unless Raft has made it the leader
 
+	clock     reading // in the last frame from a leader
+	clockTerm uint64  // of that leader
+
 	heard          env.Instant // from a leader
 	campaignAt     env.Instant
 	campaigns      int // since it last heard from a leader
@@ -159,6 +162,7 @@ func (r *replica) receive(member string, it *item) {
 	fromLeader := kind == pb.MsgApp || kind == pb.MsgHeartbeat || kind == pb.MsgSnap
 	if fromLeader && m.GetTerm() >= r.term {
 		r.postponeCampaign()
+		r.clock, r.clockTerm = g.n.peer(member).clock, m.GetTerm()
 	}
 	switch {
 	case kind == pb.MsgHeartbeat && m.GetTerm() >= r.term && m.GetCommit() > r.last:
