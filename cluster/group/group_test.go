@@ -294,8 +294,9 @@ func TestDamagedReplicaHelpsItsSource(t *testing.T) {
 				source.PowerLoss()
 			}
 			r.commit(1)
-			for sourceHasLog && source.node.Status(0).Commit == damaged.node.Status(0).Commit {
-				r.commit(1)
+			if sourceHasLog {
+				r.e.Sleep(3 * tick) // for the ack, which a leader repeats until it is committed
+				source.PowerLoss()  // it has stored the entries, but not that they are committed
 			}
 			lost.destroy(lost.Wipe)
 			r.w.Net().Isolate(damaged.Name())
