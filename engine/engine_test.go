@@ -366,6 +366,7 @@ func TestOptions(t *testing.T) {
 	for _, bad := range []Options{
 		{CommitInterval: time.Millisecond}, {CommitInterval: time.Hour}, {SegmentBytes: 1}, {WALSegmentBytes: 1},
 		{MaxConsumerFiles: -1}, {DispatchWindow: -1}, {IdleAfter: time.Millisecond}, {FrameBytes: -1},
+		{FrameBytes: 129 << 20}, {RetentionInterval: time.Hour},
 	} {
 		_, err := OpenInternals(t.TempDir(), bad)
 		require.ErrorIs(t, err, ErrInvalid, "%+v", bad)

@@ -2,8 +2,10 @@ package engine
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -691,6 +693,44 @@ func TestPartlyStoredBatchHasAnUnknownOutcome(t *testing.T) {
 		err := outcomeOf([]routing.Proposal{refused, other})
 		require.ErrorIs(t, err, ErrOutcomeUnknown)
 		require.NotErrorIs(t, err, ErrUnavailable)
+	}
+}
+
+// Entries come from peers, so each field is checked before it is used.
+func TestMalformedEntries(t *testing.T) {
+	good := entry{kind: entryOldest, at: dispatch.Address{Topic: "t", Incarnation: "ab"}}
+	with := func(change func(*entry)) []byte {
+		x := good
+		change(&x)
+		return x.encode(0)
+	}
+	whole := good.encode(0)
+	_, err := parseEntry(whole)
+	require.NoError(t, err)
+	for name, b := range map[string][]byte{
+		"cut in the head":      whole[:entryHead-1],
+		"cut after the head":   whole[:entryHead],
+		"cut in a name":        whole[:len(whole)-1],
+		"no kind":              with(func(x *entry) { x.kind = 0 }),
+		"unknown kind":         with(func(x *entry) { x.kind = lastEntryKind + 1 }),
+		"negative offset":      with(func(x *entry) { x.offset = -1 }),
+		"huge offset":          with(func(x *entry) { x.offset = maxEntryOffset + 1 }),
+		"negative partition":   with(func(x *entry) { x.at.Partition = -1 }),
+		"records but no bytes": with(func(x *entry) { x.kind, x.id = entryRecords, 1 }),
+	} {
+		_, err := parseEntry(b)
+		require.ErrorIs(t, err, errBadEntry, name)
+	}
+
+	_, err = parseEntries(nil)
+	require.ErrorIs(t, err, errBadEntry, "an empty reply")
+	for _, size := range []int{minEntryRecord - 1, minEntryRecord + 1} {
+		_, err = entry{id: 1, body: make([]byte, size)}.appendRecords(nil)
+		require.ErrorIs(t, err, errBadEntry, "a record in %d bytes", size)
+	}
+	for _, gap := range [][]byte{{0x80}, binary.AppendUvarint(nil, math.MaxInt64)} {
+		_, _, err = entry{body: gap}.acks()
+		require.ErrorIs(t, err, errBadEntry, "the gap %x", gap)
 	}
 }
 

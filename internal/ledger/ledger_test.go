@@ -181,6 +181,35 @@ func TestDedupAgainstDefinition(t *testing.T) {
 	})
 }
 
+// A checksum does not make a batch well formed: it may come from a peer, or from another version.
+func TestMalformedBatches(t *testing.T) {
+	decode := func(values ...int64) error {
+		var body []byte
+		for _, v := range values {
+			body = binary.AppendVarint(body, v)
+		}
+		b := Encode(1, State{})[:headerSize]
+		sum := crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, body)
+		b = binary.LittleEndian.AppendUint32(b, uint32(len(body)))
+		b = binary.LittleEndian.AppendUint32(b, sum)
+		_, _, err := Decode(1, append(b, body...))
+		return err
+	}
+	// The mark, two clocks, then the runs, the entries and the settled offsets, each with a count.
+	require.NoError(t, decode(5, 0, 0, 0, 0, 1, 4))
+	for name, values := range map[string][]int64{
+		"negative mark":     {-1, 0, 0, 0, 0, 0},
+		"no counts":         {5, 0, 0},
+		"cut run":           {5, 0, 0, 1, 0, 0},
+		"entry at the mark": {5, 0, 0, 0, 1, 5, 0, 0, 0, 0, 0},
+		"ack at the mark":   {5, 0, 0, 0, 0, 1, 5},
+		"cut error text":    {5, 0, 0, 0, 0, 0, 4, 9},
+		"negative text":     {5, 0, 0, 0, 0, 0, 4, -1},
+	} {
+		require.ErrorContains(t, decode(values...), "malformed", name)
+	}
+}
+
 // A search ends at the first sighting that is too old, however often the ID was used before it.
 func TestDedupSkipsOldSightings(t *testing.T) {
 	var d Dedup
