@@ -34,7 +34,7 @@ func (f *fileSystem) OpenRoot(path string, create bool) (vfs.Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &dir{f.p, path, kind, inner}, nil
+	return (&dir{f.p, path, kind, inner}).onPlatform(), nil
 }
 
 // dir is a process's directory handle.
@@ -66,7 +66,7 @@ func (d *dir) OpenDir(name string) (vfs.Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &dir{d.p, path, kind, inner}, nil
+	return (&dir{d.p, path, kind, inner}).onPlatform(), nil
 }
 
 // Mkdir implements vfs.Dir.
@@ -106,7 +106,7 @@ func (d *dir) open(op Op, name string, open func(string) (vfs.File, error)) (vfs
 	if err != nil {
 		return nil, err
 	}
-	return &file{d.p, path, kind, inner}, nil
+	return (&file{d.p, path, kind, inner}).onPlatform(), nil
 }
 
 // Stat implements vfs.Dir.
@@ -146,7 +146,10 @@ func (d *dir) Remove(name string) error {
 }
 
 // Sync implements vfs.Dir.
-func (d *dir) Sync() error {
+func (d *dir) Sync() error { return d.sync(d.inner) }
+
+// sync is a call that syncs the directory, and has its effect through to.
+func (d *dir) sync(to interface{ Sync() error }) error {
 	a, err := d.p.enter(OpSyncDir, d.path, d.kind, 0)
 	if err != nil {
 		return err
@@ -155,7 +158,7 @@ func (d *dir) Sync() error {
 		onSyncDir(d.path)
 	}
 	if a.fault != NamesLost {
-		return a.sync(d.inner)
+		return a.sync(to)
 	}
 	if dead := a.wait(pendingOp{}); dead != nil {
 		return dead
@@ -324,13 +327,16 @@ func (f *file) writeNowhere(a *fsAccess, b []byte, off int64) (int, error) {
 }
 
 // Sync implements vfs.File.
-func (f *file) Sync() error {
+func (f *file) Sync() error { return f.sync(f.inner) }
+
+// sync is a call that syncs the file, and has its effect through to.
+func (f *file) sync(to interface{ Sync() error }) error {
 	a, err := f.p.enter(OpSync, f.path, f.kind, 0)
 	if err != nil {
 		return err
 	}
 	if a.fault != SyncLost && a.fault != SyncVisible {
-		return a.sync(f.inner)
+		return a.sync(to)
 	}
 	if dead := a.wait(pendingOp{}); dead != nil {
 		return dead

@@ -12,6 +12,7 @@ import (
 // an adversarial disk and [DefaultLatency].
 type MachineConfig struct {
 	Personality disk.Personality
+	Platform    Platform
 	RatePPM     int           // clock drift relative to true time, in parts per million
 	WallOffset  time.Duration // initial wall-clock offset
 	// a power loss shifts the wall clock by up to this much in either direction

@@ -26,6 +26,8 @@ type Process struct {
 	port     *port         // nil until the process listens
 	sessions []*session    // the open ones
 	reach    []*env.Waiter // see WatchReach
+
+	atDevice []toDevice // awaiting a flush, on macOS
 }
 
 // String implements fmt.Stringer.

@@ -156,9 +156,10 @@ func (c *cadence) out(k base.Key) *pendingWriteout {
 	return o
 }
 
-// checkNoOverlap checks that consumer state syncs never overlap (COM-09).
+// checkNoOverlap checks that consumer state syncs never overlap (COM-09), unless they share
+// their end.
 func (n *Node) checkNoOverlap(k base.Key, start, end env.Instant) {
-	if start < n.cadence.lastEnd {
+	if start < n.cadence.lastEnd && !n.SharedFlush {
 		n.fail(model.Violate("COM-09",
 			"overlapping syncs: the sync for %v began at %v, but the previous one ended at %v",
 			k, time.Duration(start), time.Duration(n.cadence.lastEnd)))

@@ -2,12 +2,14 @@ package check
 
 import (
 	"maps"
+	"path"
 	"slices"
 
 	"narad/cluster/move"
 	"narad/engine"
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/segment"
 	"narad/sim/model"
@@ -157,6 +159,9 @@ func (n *Node) arrived(v event.PartitionArrived) {
 		p.dropped = true
 		n.addPart(successor)
 		p = successor
+		if v.Assignment.Copied {
+			n.checkCopyDurable(p)
+		}
 	}
 	p.hereIn = n.run
 	p.movedAt = n.now()
@@ -165,6 +170,16 @@ func (n *Node) arrived(v event.PartitionArrived) {
 		p.beginMove()
 	}
 	n.resumed(p, v.Epoch)
+}
+
+// checkCopyDurable checks that a power loss could not take anything from a copy that has become the
+// partition, because its source no longer keeps it (INV-30). An index can be rebuilt.
+func (n *Node) checkCopyDurable(p *partition) {
+	for _, name := range n.list(p.directory()) {
+		if ext := path.Ext(name); ext == logSuffix || ext == ".run" || name == ledger.JournalName {
+			n.survives("INV-30", "a moved partition has arrived", p.directory()+"/"+name, 0, wholeFile)
+		}
+	}
 }
 
 // serves reports whether the node is required to grant leases on the partition.

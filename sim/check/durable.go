@@ -8,6 +8,7 @@ import (
 	"hash/fnv"
 	"io/fs"
 	"path"
+	"strconv"
 	"strings"
 
 	"narad/committer"
@@ -72,6 +73,7 @@ type newName struct {
 
 // Named records that the running task has created a file, or renamed one, at the given path.
 func (n *Node) Named(file string) {
+	n.checkNamed(file)
 	if n.serving && path.Dir(file) == ingressPath && strings.HasSuffix(file, walSuffix) {
 		n.tail.named = newName{file, n.World.Current().ID(), n.run}
 	}
@@ -140,6 +142,10 @@ func (n *Node) seeDurable(v engine.Event) {
 		n.durableTopic("topic purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
 	case event.TopicDeleted:
 		n.durableMetastore("topic deleted")
+	case event.StaleRemoved:
+		n.removedDurably("directory removed", topicsPath+"/"+v.Stale)
+	case dispatch.Rerouted:
+		n.checkRerouteMarked(v)
 	case event.DirQuarantined:
 		n.survives("INV-25", "directory renamed away", topicsPath+"/"+v.Stale, 0, 0)
 	}
@@ -378,6 +384,7 @@ func (n *Node) stampsRise(p *partition, before int64, v segment.Committed) error
 // Otherwise a crash would leave a log whose oldest file is missing (RET-04).
 func (n *Node) Unlinked(file string) {
 	n.runUnlinked(file)
+	n.checkRemovalOrder(file)
 	name := path.Base(file)
 	dir := path.Dir(file)
 	key, inPartition := partitionAt(dir)
@@ -407,8 +414,12 @@ func (n *Node) Unlinked(file string) {
 
 // segmentBase returns the first offset of the segment file with this name.
 func segmentBase(name string) (base uint64, ok bool) {
-	_, err := fmt.Sscanf(name, "%020d.log", &base)
-	return base, err == nil && name == fmt.Sprintf("%020d.log", base)
+	digits, ok := strings.CutSuffix(name, logSuffix)
+	if !ok || len(digits) != 20 {
+		return 0, false
+	}
+	base, err := strconv.ParseUint(digits, 10, 64)
+	return base, err == nil
 }
 
 // partitionAt returns the partition whose directory has this path.
@@ -542,6 +553,7 @@ func (n *Node) durableMetastore(what string) {
 // durableAtStop checks the state after a graceful stop.
 func (n *Node) durableAtStop() {
 	n.allConfirmed()
+	n.checkWALClosed()
 	if left := n.Machine.Disk().Held(""); left > 0 {
 		n.fail(model.Violate("INV-32",
 			"%d files and directories are still open after the engine stopped", left))

@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 
 	"narad/internal/ledger"
 	"narad/sim/model"
@@ -24,6 +25,12 @@ func (n *Node) Leftover() string {
 	for _, dir := range slices.Sorted(maps.Values(n.spill.dirs)) {
 		if files := n.list(dir); n.cluster == nil && len(files) > 0 {
 			return fmt.Sprintf("%s has %s/%s, although all is delivered", n.name, dir, files[0])
+		}
+	}
+	for _, name := range n.list(reroutePath) {
+		isMarker := strings.HasPrefix(path.Ext(name), ".to0")
+		if isMarker && n.cluster == nil && !n.excused("leftover reroute marker", syscall.EIO) {
+			return fmt.Sprintf("%s has %s/%s, although all is delivered", n.name, reroutePath, name)
 		}
 	}
 	for _, p := range n.order {

@@ -32,6 +32,8 @@ type Config struct {
 	Excused func(error) bool
 	// These are set if opening a partition's directory, or reading its log, may fail at any time.
 	LookupErrors, ReadErrors bool
+	// SharedFlush is set if the syncs of a tick end together, with one flush (COM-59).
+	SharedFlush bool
 }
 
 // Node checks one machine's engine across restarts.
@@ -61,6 +63,7 @@ type Node struct {
 	reroutes      rerouteShadow
 	outages       outages // of the current run
 	tail          walTail
+	removals      map[string]removal       // by directory
 	waiters       map[topicKey]*waitShadow // of the current run
 	topics        []topicKey               // the keys of waiters, in the order of their first event
 	waitedAt      int64                    // true time of the last event about a parked request
@@ -119,6 +122,7 @@ func New(c Config) *Node {
 		tick:        min(cmp.Or(c.Tick, 100*time.Millisecond), c.Interval),
 		parts:       map[engine.Key]*partition{},
 		log:         newWALShadow(),
+		removals:    map[string]removal{},
 		spill:       newSpillShadow(),
 		cycle:       newLifecycle(),
 		pausedUntil: never,

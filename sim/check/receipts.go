@@ -41,7 +41,8 @@ type received struct {
 
 	hiddenUntil env.Instant
 	hidden      promise
-	leased      bool // it is hidden by the lease of latest
+	leased      bool          // it is hidden by the lease of latest
+	length      time.Duration // with which that lease began
 
 	deleted      promise
 	mayBeDeleted bool
@@ -115,7 +116,7 @@ func (c *Receipts) Received(d *engine.Delivery, asked env.Instant, visibility ti
 	case !c.holds(m.firstSet):
 		m.first, m.firstSet = first, promise{asked, c.Now()}
 	}
-	m.latest, m.leased = r, true
+	m.latest, m.leased, m.length = r, true, visibility
 	m.deleted = promise{}
 	c.hide(m, asked, visibility)
 	return nil
@@ -137,10 +138,30 @@ func (c *Receipts) Deleted(r engine.Receipt, asked env.Instant, err error) error
 
 // Acked checks the result of an ack with the handle of the delivery that has the receipt r.
 func (c *Receipts) Acked(r engine.Receipt, asked env.Instant, err error) error {
-	m := c.of(r)
 	if !errors.Is(err, engine.ErrLeaseGone) {
 		return c.Deleted(r, asked, err)
 	}
+	return c.leaseGone(r)
+}
+
+// Extended checks the result of an extension with the handle of the delivery that has the receipt
+// r. A length of 0 is that with which the lease began.
+func (c *Receipts) Extended(
+	r engine.Receipt, asked env.Instant, length time.Duration, err error,
+) error {
+	m := c.of(r)
+	switch {
+	case errors.Is(err, engine.ErrLeaseGone):
+		return c.leaseGone(r)
+	case length == 0 && r == m.latest:
+		length = m.length
+	}
+	return c.Changed(r, asked, length, err)
+}
+
+// leaseGone checks that the lease of the delivery that has the receipt r may have ended.
+func (c *Receipts) leaseGone(r engine.Receipt) error {
+	m := c.of(r)
 	if r == m.latest && m.leased && !m.mayBeDeleted && c.isHidden(m) {
 		return model.Violate("SQS-10", "the lease on %s is gone %v early",
 			nameOf(r), m.hiddenUntil.Sub(c.Now()))

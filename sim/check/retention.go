@@ -140,10 +140,12 @@ func (n *Node) seeRetention(v engine.Event) {
 		n.Removed.Records += v.Records
 		if !v.Incomplete {
 			p.ages.durable = max(p.ages.durable, v.Oldest)
+			n.checkRemovedBelow(p, v.Oldest)
 		}
 	case event.Reclaimed:
 		p := n.cycle.all[incKey{v.Key, v.Incarnation}]
 		p.ages.durable = max(p.ages.durable, v.Oldest)
+		n.checkRemovedBelow(p, v.Oldest)
 	case event.LeaseTableOpened:
 		if p := n.keeps(v.Key); p != nil {
 			n.failPart(p, p.jumpsSurvive(v.State.Committed))

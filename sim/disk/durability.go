@@ -45,6 +45,18 @@ func (d *Disk) AtRisk(path string, from, to int64) string {
 	return n.atRisk(from, to)
 }
 
+// ContentsAtRisk is like [Disk.AtRisk] for a whole file, but ignores names.
+func (d *Disk) ContentsAtRisk(path string) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	at, err := d.walk("stat", rootIno, path)
+	if err != nil || at.ino == 0 || d.lied || d.node(at.ino).dir {
+		return ""
+	}
+	n := d.node(at.ino)
+	return n.atRisk(0, n.size)
+}
+
 // atRisk is [Disk.AtRisk] for the size and contents of a file.
 func (n *inode) atRisk(from, to int64) string {
 	minSize := n.durableSize

@@ -42,6 +42,7 @@ var rules = map[string]string{
 	"INV-29": "Retention deletes only old messages, and the frontier jumps over them once.",
 	"INV-35": "An invalid request gets the documented error and changes nothing.",
 	"INV-36": "Damage to redundant bytes costs nothing, and foreign files are left alone.",
+	"INV-37": "Damage at rest is contained and never silent, and a refusal destroys nothing.",
 	"CON-28": "A consume gets as many messages as it asks for, if they are available.",
 	"OBS-10": "The figures that a node reports for a partition are true.",
 

@@ -87,9 +87,11 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 	case base == NodeProfile:
 		mixNode(w, &p)
 		addFeatures(w, &p, profile)
+		setUp(seed, &p)
 	case base == ClusterProfile:
 		p.apply(w, optionNamed(base))
 		addFeatures(w, &p, profile)
+		setUp(seed, &p)
 	default:
 		p.apply(w, optionNamed(base))
 	}
@@ -130,6 +132,25 @@ func addFeatures(w *sim.World, p *plan, profile Profile) {
 	p.Pauses = p.note(pausing, w.Chance(1, 8))
 	if p.note(deletingAcked, w.Chance(1, 7) || profile.reclaims()) {
 		deleteAcked(w, p)
+	}
+}
+
+// setUp derives the platform and the dispatch window from the seed. Like the policy, they take no
+// choice, and so do not change while a run is shrunk.
+func setUp(seed uint64, p *plan) {
+	h := seed * 0xa0761d6478bd642f
+	switch h >> 61 {
+	case 0, 1:
+		p.Platform = sim.Linux
+	case 2:
+		p.Platform = sim.MacOS
+	}
+	// A window of a few messages fills its look-ahead, which otherwise takes 262,144.
+	if h>>40%8 == 0 {
+		p.DispatchWindow = [...]int{4, 16}[h>>32%2]
+		if p.Cluster == nil && p.Retention == 0 {
+			p.Traffic = min(p.Traffic, 10*time.Second) // its many small commits are costly to simulate
+		}
 	}
 }
 

@@ -439,11 +439,25 @@ func (d *durableRun) step() {
 		d.verify(d.check.Acked(r, asked, err))
 	case 7:
 		d.forge(r)
+	case 8:
+		if !d.replicated() {
+			d.extend(got)
+			break
+		}
+		fallthrough
 	default:
 		visibility := pick(d.w, 0, d.drawHide(), d.drawHide())
 		err := d.apply(got.Topic, private.ReceiptAction{Receipt: r, Visibility: visibility})
 		d.verify(d.check.Changed(r, asked, visibility, err))
 	}
+}
+
+// extend extends a lease by its handle, for a new length or for the one that it began with.
+func (d *durableRun) extend(got *engine.Delivery) {
+	a := private.Action{Op: private.OpExtend, For: pick(d.w, 0, 0, d.drawHide())}
+	asked := d.e.Now()
+	err := d.call(func(n *broker.Node) error { return n.Apply(got.Topic, got.Handle, a) })
+	d.verify(d.check.Extended(got.Durable.Receipt, asked, a.For, err))
 }
 
 func (d *durableRun) apply(topic string, a private.ReceiptAction) error {

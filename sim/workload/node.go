@@ -65,6 +65,7 @@ func (r *run) addNode(name string) {
 	n := &node{run: r, name: name, blackBox: r.plan.hasReplicas()}
 	n.m = r.w.Machine(name, sim.MachineConfig{
 		Personality: r.plan.Personality,
+		Platform:    r.plan.Platform,
 		RatePPM:     r.rate(),
 		WallOffset:  r.w.Duration(0, 2*time.Second) - time.Second,
 		WallShift:   time.Second,
@@ -95,6 +96,7 @@ func (n *node) newChecker() {
 		Files:        files(r.plan),
 		Messages:     r.messages,
 		Excused:      func(err error) bool { return n.faulted && ioError(err) },
+		SharedFlush:  r.plan.Platform == sim.MacOS,
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
 	})
@@ -217,6 +219,7 @@ func (n *node) options(e *env.Env) engine.Options {
 		CompressionLevel:      p.Level,
 		WALPreallocate:        p.Preallocate,
 		SharedReads:           p.SharedReads,
+		DispatchWindow:        p.DispatchWindow,
 		DispatchBytes:         p.DispatchBytes,
 		CacheBytes:            p.CacheBytes,
 		LedgerEntries:         p.Tracked.Entries,

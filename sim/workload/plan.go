@@ -15,6 +15,7 @@ import (
 type plan struct {
 	Machines    int
 	Personality disk.Personality
+	Platform    sim.Platform
 	Policy      sim.Policy
 	Traffic     time.Duration // how long clients and faults are active
 	Interval    time.Duration // the commit interval, D
@@ -71,19 +72,20 @@ type plan struct {
 	SharedReads bool         // deliveries share memory with other reads
 	// ColdRetention is the time between two retention checks of closed partitions; 0: the default.
 	ColdRetention time.Duration
-	// DispatchBytes limits the bytes between the WAL and the partition logs. 0 selects the default.
-	DispatchBytes int
-	CacheBytes    int64    // cache of partition logs; 0: the default
-	Preallocate   bool     // preallocate WAL files
-	Writeback     int      // ppm of writes after which the kernel writes pages back
-	Evict         int      // ppm of reads before which the pages of the file are evicted
-	Mix           []string // the options and features that were drawn; see dimensions.go
-	Inspects      bool     // a client reads the statistics
-	Misuses       bool     // a client sends invalid requests
-	Wears         bool     // files are damaged and added while the node is down
-	Clients       clientMix
-	Tracked       trackedPlan
-	Cluster       *clusterPlan // nil in single-node mode
+	// These limit the messages between the WAL and the partition logs. 0 selects the default.
+	DispatchWindow, DispatchBytes int
+
+	CacheBytes  int64    // cache of partition logs; 0: the default
+	Preallocate bool     // preallocate WAL files
+	Writeback   int      // ppm of writes after which the kernel writes pages back
+	Evict       int      // ppm of reads before which the pages of the file are evicted
+	Mix         []string // the options and features that were drawn; see dimensions.go
+	Inspects    bool     // a client reads the statistics
+	Misuses     bool     // a client sends invalid requests
+	Wears       bool     // files are damaged and added while the node is down
+	Clients     clientMix
+	Tracked     trackedPlan
+	Cluster     *clusterPlan // nil in single-node mode
 }
 
 // clientMix holds the percentage of each kind of client misbehaviour. All other messages are acked
@@ -119,7 +121,18 @@ func (p plan) String() string {
 		p.ColdRetention, p.DispatchBytes, p.CacheBytes, p.Preallocate, p.Writeback, p.Evict, p.Rot,
 		p.Faults, p.Aimed, p.FaultyStarts, p.Arm, p.Garbage, p.Lies, p.Stuck, p.Wide, p.Gaps,
 		p.Pauses, p.Policy.Linger, p.Clients) + p.Tracked.describe() + p.Cluster.describe() +
-		p.describeHolds()
+		p.describeHolds() + p.describeSetup()
+}
+
+// describeSetup names the platform and the dispatch window, unless they are the usual ones.
+func (p plan) describeSetup() (text string) {
+	if p.Platform != sim.Portable {
+		text += fmt.Sprint(" platform=", p.Platform)
+	}
+	if p.DispatchWindow > 0 {
+		text += fmt.Sprint(" window=", p.DispatchWindow)
+	}
+	return text
 }
 
 // policyOf derives the scheduling policy directly from the seed, because it is needed before the

@@ -369,6 +369,9 @@ func (r *run) script() {
 	for _, n := range r.nodes {
 		n.playScenario()
 	}
+	if r.plan.Wears && r.mayPlay() {
+		r.damageCopies()
+	}
 	r.w.Stop()
 }
 

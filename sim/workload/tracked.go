@@ -584,7 +584,7 @@ func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op private.
 // trackedScenarios sometimes replace the scenario of a run with tracked topics.
 var trackedScenarios = []scenario{
 	{"a ledger lies beyond the end of its log", 1, time.Minute, ledgerBeyondLog},
-	{"the WAL fails under a dead letter", 1, time.Minute, failedForward},
+	{"the disk fails under a dead letter", 1, time.Minute, failedForward},
 	{"an ID recurs behind a backlog", 1, time.Minute, recurringID},
 	{"the retention is lowered under delayed messages", 1, time.Minute, loweredRetention},
 	{"a delayed message waits for its partition", 1, time.Minute, delayDuringOutage},
@@ -639,11 +639,11 @@ func quarantineIfAny(dir vfs.Dir) error {
 	return nil
 }
 
-// putDelayed produces n messages with a delay to partition 0.
-func (s *stage) putDelayed(n int, delay time.Duration) {
+// putDelayed produces a message to partition 0 for each delay.
+func (s *stage) putDelayed(delays ...time.Duration) {
 	var ids []int
 	var messages []engine.Message
-	for range n {
+	for _, delay := range delays {
 		id, payload := s.run.messages.New(s.node.name, s.spec.Name, 0)
 		m := engine.Message{
 			Topic:     s.spec.Name,
@@ -659,16 +659,19 @@ func (s *stage) putDelayed(n int, delay time.Duration) {
 }
 
 // loweredRetention checks that a shorter retention removes no delayed message, whether it is in the
-// ledger's memory, in a run or behind a backlog (RTY-03).
+// ledger's memory, in a run, among others that are long due, or behind a backlog (RTY-03).
 func loweredRetention(s *stage) {
 	r := s.run
 	s.restart(func() { // shorter ticks over hours would be slow to simulate
 		r.plan.Tick = 100 * time.Millisecond
+		r.plan.Segment = 64 << 20 // one delayed message keeps all the others
 		s.node.check.Ticks(r.plan.Tick)
 	})
-	backlog, delayed := pick(r.w, 0, 40), pick(r.w, 1, 80)
+	backlog, delayed := pick(r.w, 0, 40), pick(r.w, 1, 80, 80)
 	s.putMany(0, backlog)
-	s.putDelayed(delayed, 70*time.Minute)
+	delays := slices.Repeat([]time.Duration{pick(r.w, 70*time.Minute, time.Minute)}, delayed)
+	delays[r.w.Choose(delayed)] = 70 * time.Minute
+	s.putDelayed(delays...)
 	s.stored(0, backlog+delayed)
 	o := &operator{node: s.node}
 	if !o.alter(s.spec.Name, engine.TopicPatch{Retention: new(time.Hour)}) {
@@ -724,7 +727,7 @@ func oldMessage(s *stage) {
 func delayDuringOutage(s *stage) {
 	const delay = 25 * time.Second
 	s.breakFirst()
-	s.putDelayed(1, delay)
+	s.putDelayed(delay)
 	s.run.e.Sleep(12 * time.Second)
 	s.maybeRestart()
 	s.node.m.ClearFaults()
@@ -747,17 +750,24 @@ func delayDuringOutage(s *stage) {
 	s.ack(s.must("RTY-05", 0))
 }
 
-// failedForward checks that a dying message waits until its dead letter can be appended (RTY-03).
+// failedForward checks that a dying message waits until it can be read, and its dead letter can be
+// appended (RTY-03).
 func failedForward(s *stage) {
 	n, r := s.node, s.run
+	s.restart(func() { r.plan.CacheBytes = 1 })
 	dead := &stage{r, n, engine.TopicSpec{Name: "scene-dead", Partitions: 1, Tracked: true}}
 	n.createTopic(dead.spec)
 	n.retune(s.spec, engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name})
 	s.put(0)
 	h := s.must("INV-02", 0)
+	s.put(0) // this one takes its place in the cache
+	s.ack(s.must("INV-02", 0))
 	faults := pick(r.w, sim.FaultPlan{NoSpace: 1e6}, sim.FaultPlan{WriteEIO: 1e6},
 		sim.FaultPlan{SyncLost: 1e6})
 	faults.Only = isWAL
+	if r.w.Chance(1, 2) {
+		faults = sim.FaultPlan{ReadEIO: 1e6, Only: isPartitionLog}
+	}
 	s.fails(faults)
 	s.client().apply(h, private.Action{Op: private.OpReject})
 	r.e.Sleep(stepTimeout)

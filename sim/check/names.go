@@ -1,0 +1,115 @@
+package check
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"path"
+	"strings"
+	"syscall"
+
+	"narad/internal/dispatch"
+	"narad/internal/ledger"
+	"narad/internal/record"
+	"narad/sim/model"
+)
+
+// A missing sync between two changes of names does harm only if power is lost between them, and
+// then only with some luck. These checks therefore follow the renames and removals themselves, and
+// ask the disk whether what each relies on is durable.
+
+const (
+	spillPath   = dataDir + "/ingress/parked"
+	reroutePath = dataDir + "/ingress/detours"
+)
+
+// removal is the newest removal of messages from a directory.
+type removal struct {
+	path string
+	run  int
+}
+
+// checkNamed checks that a file is renamed only once its contents are durable, or a power loss
+// could leave a torn file under the name of an intact one. A new file is empty, and so passes.
+func (n *Node) checkNamed(file string) {
+	setAside := strings.HasSuffix(file, ledger.QuarantineSuffix) || path.Ext(file) == ".prep"
+	if n.cluster != nil || setAside {
+		return
+	}
+	n.checked[durableCheck]++
+	if lost := n.Machine.Disk().ContentsAtRisk(file); lost != "" {
+		n.fail(model.Violate("INV-02",
+			"%s has got its name, but a power loss now could lose part of it: %s", file, lost))
+	}
+}
+
+// checkRemovalOrder checks that the file which describes a directory's messages outlasts them.
+// Otherwise a power loss could bring back messages without an owner, or ones that were delivered.
+func (n *Node) checkRemovalOrder(file string) {
+	dir, name := path.Dir(file), path.Base(file)
+	inSpill, inTopic := path.Dir(dir) == spillPath, path.Dir(dir) == topicsPath
+	_, isSegment := segmentBase(name)
+	switch last := n.removals[dir]; {
+	case isSegment, inSpill && path.Ext(name) == walSuffix, inTopic && isPartitionName(name):
+		n.removals[dir] = removal{file, n.run}
+	case inSpill && name == "checkpoint", inTopic && name == "incarnation":
+		if last.run == n.run {
+			n.removedDurably(file+" was removed", last.path)
+		}
+		delete(n.removals, dir)
+	}
+}
+
+func isPartitionName(name string) bool { return len(name) == len("p00000") && name[0] == 'p' }
+
+// removedDurably is like staysGone for a removal whose sync is not repeated after a failure.
+func (n *Node) removedDurably(what, file string) {
+	if n.Machine.Disk().MayReturn(file) && !n.excused("removal that may be undone", syscall.EIO) {
+		n.staysGone("INV-32", what, file)
+	}
+}
+
+// checkRemovedBelow checks that a removal of segments which is reported as complete has freed their
+// space for good (RET-04).
+func (n *Node) checkRemovedBelow(p *partition, oldest int64) {
+	if n.tampered(p) {
+		return
+	}
+	for _, name := range n.list(p.directory()) {
+		if base, isSegment := segmentBase(name); isSegment && int64(base) < oldest {
+			n.failPart(p, model.Violate("INV-32",
+				"the log was cut to offset %d, but %s remains", oldest, name))
+		}
+	}
+	last := n.removals[p.directory()]
+	if base, _ := segmentBase(path.Base(last.path)); last.run == n.run && int64(base) < oldest {
+		n.staysGone("INV-32", "segments removed", last.path)
+	}
+}
+
+// checkRerouteMarked checks that any later run would learn of a reroute. It could otherwise store
+// the same messages in their own partition too (WAL-20).
+func (n *Node) checkRerouteMarked(v dispatch.Rerouted) {
+	marker := fmt.Sprintf("%s/%s.%s.p%05d.to%05d",
+		reroutePath, v.From.Topic, v.From.Incarnation, v.From.Partition, v.To.Partition)
+	if !n.isThere(marker) && !n.Machine.Disk().Lied() {
+		n.fail(model.Violate("WAL-20", "messages are rerouted, but there is no %s", marker))
+	}
+	n.survives("WAL-20", "messages rerouted", marker, 0, 0)
+}
+
+// checkWALClosed checks that a graceful stop leaves a durable WAL without preallocated space.
+func (n *Node) checkWALClosed() {
+	if n.tail.latched || n.Machine.Disk().Lied() {
+		return
+	}
+	file, size := n.newest(ingressPath, walSuffix, math.MaxUint64)
+	n.survives("INV-10", "engine stopped", file, 0, wholeFile)
+	end, at := make([]byte, record.WALTrailerSize), max(size-record.WALTrailerSize, 0)
+	n.peek(file, at, end)
+	untrimmed := bytes.Equal(end, record.AppendWALTrailer(nil, at))
+	spare := untrimmed || n.isThere(ingressPath+"/next-segment.prep")
+	if spare && !n.excused("preallocated space", syscall.EIO) {
+		n.fail(model.Violate("INV-32", "the engine has stopped, but its WAL keeps preallocated space"))
+	}
+}
