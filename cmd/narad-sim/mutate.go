@@ -45,6 +45,9 @@ module; it needs the go command. See sim/mutants/README.md.`,
 	}
 }
 
+// defaultRuns has the two main profiles, and those that they draw seldom or never.
+const defaultRuns = "node=300,cluster=300,replicas=100,replicated=30,reclaim=30,reclaim-cluster=30"
+
 // mutateFlags are the options of narad-sim mutate.
 type mutateFlags struct {
 	only, kinds     []string
@@ -70,7 +73,7 @@ func (f *mutateFlags) register(set *pflag.FlagSet) {
 	set.IntVar(&f.sample, "sample", 0, "mutate only `n` random sites of the selection")
 	set.Uint64Var(&f.seed, "sample-seed", 1, "the seed of --sample")
 	set.Var(&f.shard, "shard", "run part `k/n` of the mutants, for k from 1 to n")
-	set.StringVar(&f.runList, "runs", fmt.Sprintf("node=%d,cluster=%[1]d,replicas=100", defaultSeeds),
+	set.StringVar(&f.runList, "runs", defaultRuns,
 		"the survey's seeds, as a `list` of PROFILE=COUNT; the profile system runs whole nodes")
 	set.Uint64Var(&f.first, "first", 1, "first seed of each profile")
 	set.BoolVar(&f.surveyOnly, "survey-only", false, "report the sites that never decide, and run no mutant")
