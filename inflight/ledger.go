@@ -60,6 +60,9 @@ func (t *Table) Track(l Ledger, hw int64) {
 			l.Adopt(offset, leased)
 		case leased:
 			t.leases.remove(offset)
+		case offset < hw && t.skipped.has(offset): // no Snapshot has told the ledger
+			l.Adopt(offset, true)
+			l.Settle(offset)
 		}
 	}
 	t.ledger = l

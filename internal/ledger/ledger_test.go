@@ -272,6 +272,19 @@ func TestOffsetsBeyondTheLogAreNotAdopted(t *testing.T) {
 	require.Zero(t, l.Available())
 }
 
+// INV-07: a corrupt offset that a plain table has skipped stays settled when the table is tracked,
+// although no snapshot lists it.
+func TestSkippedOffsetsAreNotTakenInAgain(t *testing.T) {
+	table := inflight.Restore(inflight.Options{}, inflight.State{Committed: -1})
+	table.Reserve(0, 2)
+	corrupt, _, _ := table.Reserve(0, 2)
+	table.SkipCorrupt(corrupt.Offset, corrupt.Nonce)
+	l := New(Options{}, State{}, table.Snapshot(nil))
+	table.Track(l, 2)
+	require.False(t, l.MayBeOpen(corrupt.Offset))
+	require.Equal(t, 1, l.Taken())
+}
+
 // L6: while nothing is forwarded, a backlog of failing messages does not fill the memory.
 func TestIntakePausesForDyingMessages(t *testing.T) {
 	const backlog = 2 * dyingLimit
