@@ -149,6 +149,10 @@ func (r *replicasRun) outlastDelay() {
 	if !r.uses(delays) || !r.has(clockSkew) || !r.plan.Cluster.Prompt {
 		return
 	}
+	// A message whose ack was lost returns, and could keep the ledger from reaching the next one.
+	r.e.Sleep(r.topics[0].Visibility)
+	r.drain()
+
 	m := r.draft(r.topics[0].Name)
 	m.Partition, m.Delay = engine.Pin(0), 3*third
 	_ = r.produceOne(r.anyNode(), m) // the judge has the outcome
