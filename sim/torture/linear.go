@@ -85,7 +85,10 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 		processes[d.process] = true
 		in := h.input(model.OpReserve, d.handle, d.call, d.ret)
 		add(in, model.OK)
-		for _, s := range l.settles {
+		for i, s := range l.settles {
+			if i > 0 && s.repeatsUnknown(l.settles[i-1]) {
+				continue
+			}
 			processes[s.process] = true
 			in := h.input(modelOps[s.verb], s.handle, s.call, s.ret)
 			// The operation took effect before the receiving process exited, or not at all.
@@ -133,6 +136,13 @@ func (c *checker) operations(leases []*lease, end time.Duration) (ops []porcupin
 		return cmp.Compare(a.Call, b.Call)
 	})
 	return ops
+}
+
+// repeatsUnknown reports whether s is a retry of previous, and neither got a response. The first
+// can then take effect whenever the retry can, and each pending operation doubles the search.
+func (s *settleOp) repeatsUnknown(previous *settleOp) bool {
+	return s.outcome == unknown && previous.outcome == unknown &&
+		s.verb == previous.verb && s.handle == previous.handle && s.process == previous.process
 }
 
 func (h *history) input(op model.CopyOp, handle string, call, ret time.Duration) model.CopyInput {
