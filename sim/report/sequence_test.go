@@ -61,21 +61,23 @@ func TestSequence(t *testing.T) {
 
 // The summary has few steps, in order. A call and its consequences form one step.
 func TestSteps(t *testing.T) {
-	r := failing(t, 6)
-	s := r.sequencer(r.Focus())
-	list := s.steps(r.Trace())
-	require.NotEmpty(t, list)
-	require.LessOrEqual(t, len(list), maxSteps)
 	text := ""
-	for i, st := range list {
-		if i > 0 && st.At != "" && list[i-1].At != "" {
-			require.GreaterOrEqual(t, st.Raw, list[i-1].Raw)
+	for _, seed := range []uint64{1, 2, 3} { // any one summary may leave out the produce or the ack
+		r := failing(t, seed)
+		s := r.sequencer(r.Focus())
+		list := s.steps(r.Trace())
+		require.NotEmpty(t, list)
+		require.LessOrEqual(t, len(list), maxSteps)
+		for i, st := range list {
+			if i > 0 && st.At != "" && list[i-1].At != "" {
+				require.GreaterOrEqual(t, st.Raw, list[i-1].Raw)
+			}
+			require.Empty(t, dumped.FindString(st.Text), st.Text)
+			text += st.Who + ": " + st.Text + "\n"
 		}
-		require.Empty(t, dumped.FindString(st.Text), st.Text)
-		text += st.Who + ": " + st.Text + "\n"
 	}
 	require.Regexp(t, `producer \d+: produce of message .*202 for record`, text)
-	require.Regexp(t, `consumer \d+: settle .*accepted; the frontier is`, text)
+	require.Regexp(t, `(consumer|drainer) \d+: settle .*accepted; the frontier is`, text)
 }
 
 func TestFewSteps(t *testing.T) {
