@@ -127,6 +127,10 @@ func (n *peer) Repair(int, error) {
 	n.repairs++
 }
 
+func (n *peer) AheadMs() (int64, bool) {
+	return n.m.Wall().UnixMilli() - n.c.nodes[0].m.Wall().UnixMilli(), true
+}
+
 // on runs do on another peer's task, for a task of n.
 func (n *peer) on(other *peer, do func()) {
 	done := false
@@ -179,10 +183,6 @@ func (t peerTerm) Await(index uint64) error {
 func (peerTerm) Hurry() {}
 
 func (t peerTerm) Number() uint64 { return uint64(t.n.leads) }
-
-func (t peerTerm) AheadMs() int64 {
-	return t.n.m.Wall().UnixMilli() - t.n.c.nodes[0].m.Wall().UnixMilli()
-}
 
 // groups calls do for each group until it fails.
 func (n *peer) groups(do func(group int, r routing.Replica) error) error {

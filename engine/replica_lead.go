@@ -125,7 +125,7 @@ func (r *replica) lead() error {
 		}
 		t.inheritedMs = inherited.WallMs
 	}
-	shift := t.inheritedShift(s.clocks)
+	shift := r.inheritedShift(t)
 	p.queue.mu.Lock()
 	r.tenure.Store(t)
 	if r.cursors != nil && r.cursorsTerm == term.Number() {

@@ -592,6 +592,25 @@ func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
 	}
 }
 
+// Records that are old when a replica applies them say nothing about the clocks.
+func TestOutageIsNotTakenForASkew(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n := c.nodes[1]
+		n.m.PowerLoss()
+		c.leader.produce("t", "old")
+		c.sleep(10 * time.Minute)
+		n.up()
+		c.agree("t")
+
+		c.elect(1).call(func(e *core) {
+			view, err := e.Describe("t")
+			require.NoError(t, err)
+			require.EqualValues(t, time.Minute.Milliseconds()+commitMarginMs, view.Partitions[0].Shift.ByMs)
+		})
+	})
+}
+
 func TestDelayCountsFromTheCommit(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t", Tracked: true})
