@@ -156,8 +156,8 @@ func (c *cadence) out(k base.Key) *pendingWriteout {
 	return o
 }
 
-// checkNoOverlap checks that consumer state syncs never overlap (COM-09), unless they share
-// their end.
+// checkNoOverlap checks that consumer state syncs never overlap (COM-09). It checks nothing on a
+// platform where they share one flush.
 func (n *Node) checkNoOverlap(k base.Key, start, end env.Instant) {
 	if start < n.cadence.lastEnd && !n.SharedFlush {
 		n.fail(model.Violate("COM-09",
