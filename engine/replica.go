@@ -318,6 +318,9 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if err := r.loadClocks(dir, s); err != nil {
 		return err
 	}
+	if s.arriving, err = unnamedRuns(dir, s.journal.Runs()); err != nil {
+		return err
+	}
 	if s.used, err = r.wasUsed(); err != nil {
 		return err
 	}
@@ -336,6 +339,18 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s
 	return nil
+}
+
+// unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint
+// tells those that were arriving from garbage. Empty ones are left out, since a fill copies chunks.
+func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
+	files, err := dir.List()
+	for _, f := range files {
+		if id, ok := ledger.ParseRunName(f.Name); ok && f.Size > 0 && !hasRun(named, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids, err
 }
 
 // wasUsed reports whether the partition is marked as having had records.

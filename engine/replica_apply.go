@@ -230,7 +230,7 @@ func (g *replicaGroup) Sync() error {
 			return err
 		}
 		idle := env.Instant(r.p.used.Load()) < idleSince
-		if idle && !r.partial && r.state != nil && len(r.state.arriving) == 0 && r.tenure.Load() == nil {
+		if idle && !r.partial && r.state != nil && r.tenure.Load() == nil {
 			r.state = nil
 			_ = r.p.shut(r.p.phase()) // all records are durable
 		}

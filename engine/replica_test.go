@@ -276,6 +276,39 @@ func TestLongJournalIsReplicated(t *testing.T) {
 	})
 }
 
+// A receiver never gets a run's earlier chunks from the log, so its source must not forget them.
+func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		replicaOf := func(e *core) *replica {
+			topic, err := e.topic("t")
+			require.NoError(t, err)
+			return topic.partitions()[0].replica
+		}
+		const id = 42
+		c.leader.call(func(e *core) {
+			r := replicaOf(e)
+			x := r.entry(entryRun, 0)
+			x.id, x.body = id, []byte("the first chunk")
+			require.NoError(t, r.proposeAndApply(r.tenure.Load(), x.encode(0)))
+		})
+		c.compact()
+
+		source := c.nodes[1]
+		source.m.PowerLoss()
+		source.up()
+		source.call(func(e *core) {
+			r := replicaOf(e)
+			reply, err := r.serve(r.entry(askState, 0))
+			require.NoError(t, err)
+			state, err := parseEntries(reply)
+			require.NoError(t, err)
+			listed := func(x entry) bool { return x.kind == replyRunSize && x.id == id }
+			require.True(t, slices.ContainsFunc(state, listed))
+		})
+	})
+}
+
 // corrupt flips a byte in the first record of a node's copy, and restarts the node.
 func (n *peer) corrupt(topic string) {
 	n.call(func(e *core) {
