@@ -563,6 +563,33 @@ func TestFailoverMakesNoDelayLate(t *testing.T) {
 	}
 }
 
+// REP-06: behind a backlog only the commit time tells when a delay began. It is never cut short,
+// and late by no more than the clocks have differed.
+func TestDelayBehindABacklogSurvivesAFailover(t *testing.T) {
+	const delay, backlog = 10 * time.Minute, 5000
+	for _, leaders := range [][2]int{{0, 2}, {1, 2}, {2, 0}} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t", Tracked: true})
+			c.elect(leaders[0])
+			for range backlog / 1000 {
+				c.leader.send(delayedMessages(1000, 0)...)
+			}
+			c.leader.send(delayedMessages(1, delay)...)
+			due := c.w.Now().Add(delay)
+			c.sleep(delay / 2)
+			require.Less(t, c.agree("t").ledger.Mark, int64(backlog))
+			c.leader.m.PowerLoss()
+			n := c.elect(leaders[1])
+			require.Len(t, c.drain("t"), backlog)
+
+			_, err := n.consume("t", due.Sub(c.w.Now()))
+			require.ErrorIs(t, err, ErrEmpty, leaders)
+			_, err = n.consume("t", 2*time.Minute+commitMarginMs*time.Millisecond+time.Second)
+			require.NoError(t, err, leaders)
+		})
+	}
+}
+
 // The old leader's clock was ahead, so the delay can only run from when a ledger first sees it.
 func TestInheritedDelayRunsWithoutAConsumer(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
