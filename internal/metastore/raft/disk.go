@@ -14,11 +14,12 @@ import (
 )
 
 const (
-	// currentFormat is the format that is written.
-	currentFormat = 3
-	// oldestFormat is the oldest format that is read. It differs from currentFormat only in having
-	// no tracked topics.
-	oldestFormat = 2
+	// The formats have one layout. Each allows records that the releases before it would take for
+	// corruption, and would then replace the file.
+	oldestFormat  = 2 // the oldest that is read
+	trackedFormat = 3 // may have tracked topics; the oldest that is written
+	groupsFormat  = 4 // has replication groups
+	newestFormat  = groupsFormat
 
 	metaBucket = "meta"
 	metaValues = 5 // records in metaBucket; see position.records
@@ -34,15 +35,23 @@ type position struct {
 	voters uint64
 }
 
-// records returns the records that store the position.
-func (p position) records() []metastore.Record {
+// formatOf returns the format to write s in. A cluster without groups can still be downgraded.
+func formatOf(s *metastore.State) uint64 {
+	if len(s.Groups()) > 0 {
+		return groupsFormat
+	}
+	return trackedFormat
+}
+
+// records returns the records of metaBucket for a file with state s at this position.
+func (p position) records(s *metastore.State) []metastore.Record {
 	record := func(key string, value uint64) metastore.Record {
 		return metastore.Record{
 			Bucket: metaBucket, Key: []byte(key), Value: binary.BigEndian.AppendUint64(nil, value),
 		}
 	}
 	return []metastore.Record{
-		record("format", currentFormat), record("index", p.index), record("term", p.term),
+		record("format", formatOf(s)), record("index", p.index), record("term", p.term),
 		record("sequence", p.sequence), record("voters", p.voters),
 	}
 }
@@ -106,7 +115,7 @@ type newerError struct{ format uint64 }
 func (e *newerError) Error() string {
 	return fmt.Sprintf(
 		"it has format %d, but this binary supports formats up to %d: use a newer release",
-		e.format, currentFormat)
+		e.format, newestFormat)
 }
 
 // loadState loads the state from a file whose checksums have been verified. It streams the records
@@ -146,12 +155,12 @@ func positionOf(meta []metastore.Record) (position, error) {
 	}
 
 	format := values["format"]
-	if format > currentFormat && len(values) >= metaValues {
+	if format > newestFormat && len(values) >= metaValues {
 		return position{}, &newerError{format}
 	}
 	if format < oldestFormat || len(values) != metaValues {
 		return position{}, fmt.Errorf("format %d with %d values, expected %d with %d",
-			format, len(values), currentFormat, metaValues)
+			format, len(values), newestFormat, metaValues)
 	}
 	return position{
 		index: values["index"], term: values["term"],
@@ -164,7 +173,7 @@ type disk struct{ *checksummedDB }
 
 // openDisk copies from into a new file and opens it.
 func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
-	putPosition := func(c *changes) error { return c.putAll(from.at.records()) }
+	putPosition := func(c *changes) error { return c.putAll(from.at.records(from.state)) }
 	err := rewriteFile(path, from.pages, replicaBuckets, noSync, putPosition)
 	if err != nil {
 		return nil, err
@@ -176,10 +185,10 @@ func openDisk(path string, from replicaFile, noSync bool) (*disk, error) {
 	return &disk{s}, nil
 }
 
-// write durably stores changed records and the new position in one transaction.
-func (d *disk) write(changed []metastore.Record, p position) error {
+// write durably stores the changed records of s and the new position in one transaction.
+func (d *disk) write(s *metastore.State, changed []metastore.Record, p position) error {
 	return d.update(func(c *changes) error {
-		return errors.Join(c.putAll(changed), c.putAll(p.records()))
+		return errors.Join(c.putAll(changed), c.putAll(p.records(s)))
 	})
 }
 

@@ -85,10 +85,10 @@
 // the sum of their checksums, 8 bytes each, so that a corrupt, stale or missing record is detected.
 // All integers are big-endian.
 //
-// The "meta" bucket has five 8-byte values: format (3), index and term (of the last applied entry),
-// sequence (the state's version) and voters (servers in the latest configuration). Format 2 has the
-// same layout, and is the oldest that is read. Open fails on an older or a newer file, and leaves
-// it as it is.
+// The "meta" bucket has five 8-byte values: format, index and term (of the last applied entry),
+// sequence (the state's version) and voters (servers in the latest configuration). The format is 4
+// once there are replication groups, and 3 until then. Format 2 has the same layout, and is the
+// oldest that is read. Open fails on an older or a newer file, and leaves it as it is.
 //
 // Open first verifies both files with its own parser, because bbolt trusts the pages it maps. It
 // then rewrites them (fsm.db.new, raft.db.new), because after a failed fsync the data may exist
