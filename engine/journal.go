@@ -294,11 +294,14 @@ func (t *tracker) spill() {
 	}
 
 	err := t.finishSpill(s)
-	if err == nil {
-		e.emit(event.LedgerSpilled{Key: p.key, Entries: len(s.Entries), Merged: len(s.Merge)})
-	}
 	t.spillRetry.note(t, event.OpSpill, p.explainDamage(err))
-	t.spillRetry.postpone(t, ledgerBackoff+overflowBackoff(len(s.Entries)))
+	if err != nil {
+		// Errors that are not reported need the pause too, because the refill that follows a spill
+		// requests the next one.
+		t.spillRetry.postpone(t, ledgerBackoff+overflowBackoff(len(s.Entries)))
+		return
+	}
+	e.emit(event.LedgerSpilled{Key: p.key, Entries: len(s.Entries), Merged: len(s.Merge)})
 }
 
 // finishSpill writes the run of a spill that has begun, and ends the spill. It requires t.spilling.

@@ -386,7 +386,9 @@ func (t *tracker) forwardInBackground() {
 	}
 	more, err := t.forward()
 	t.forwardRetry.note(t, event.OpForward, err)
-	t.forwardRetry.postpone(t, ledgerBackoff)
+	if t.forwardRetry.failing.Load() {
+		t.forwardRetry.postpone(t, ledgerBackoff)
+	}
 	if more {
 		t.forwardJob.request()
 	}
@@ -429,11 +431,9 @@ type retryState struct {
 }
 
 // due reports whether the work may be attempted now.
-func (r *retryState) due(t *tracker) bool {
-	return !r.failing.Load() || t.p.topic.engine.env.Now() >= r.at
-}
+func (r *retryState) due(t *tracker) bool { return t.p.topic.engine.env.Now() >= r.at }
 
-// postpone sets the time of the next attempt, if the last one has failed.
+// postpone sets the time of the next attempt.
 func (r *retryState) postpone(t *tracker, d time.Duration) {
 	r.at = t.p.topic.engine.env.Now().Add(d)
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -156,5 +157,33 @@ func TestDrainedPartitionRests(t *testing.T) {
 			require.Empty(t, s.inRounds())
 			require.True(t, s.asleep)
 		}
+	})
+}
+
+// A deleted topic's ledger stays attached for a moment after its directory has gone. That failure
+// is not reported, but a spill must still back off.
+func TestUnreportedSpillFailureBacksOff(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		attempts := 0
+		isRun := func(path string) bool { return strings.Contains(path, "/"+ledger.JournalName+"-") }
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: isRun})
+		l.send(delayed(50, time.Hour)...)
+		l.sleep(3 * time.Second)
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: func(string) bool {
+			attempts++
+			return attempts < 1000
+		}})
+		l.call(func(e *core) {
+			p := e.topics["t"].partitions()[0]
+			require.True(t, p.tracker().needsSpill())
+			p.queue.fence.Lock()
+			defer p.queue.fence.Unlock()
+			require.NoError(t, p.shut(event.Retired))
+			e.env.Sleep(3 * time.Second)
+		})
+		require.Positive(t, attempts)
+		require.Less(t, attempts, 100)
 	})
 }
