@@ -71,7 +71,7 @@ func (p *partition) closeIdle() {
 // nothing. It requires p.queue.mu.
 func (p *partition) isIdle() bool {
 	e := p.topic.engine
-	if env.Instant(p.used.Load()).Add(e.opts.IdleAfter) > e.env.Now() {
+	if env.Instant(p.used.Load()).Add(e.opts.IdleAfter) > e.env.Now() || p.committing() {
 		return false
 	}
 	if p.queue.table == nil {

@@ -885,6 +885,22 @@ func TestIdlePartitionsClose(t *testing.T) {
 	})
 }
 
+// FAN-16: a closed log's cached end includes a commit that took longer than the idle time.
+func TestIdlePartitionWithSlowCommit(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+		l.topic(one(time.Minute))
+		l.produce("t", "a")
+		l.sleep(100 * time.Millisecond)
+		l.setSyncTime(5 * time.Second)
+		l.produce("t", "b")
+		l.sleep(time.Minute)
+		v := l.engine.topics["t"].partitions()[0].view()
+		require.False(t, v.Open)
+		require.EqualValues(t, 2, v.HighWatermark)
+	})
+}
+
 // Closing an idle partition never loses an ack, even one that the committer has not seen or cannot
 // write.
 func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {

@@ -79,7 +79,7 @@ func (e *core) Seal(at metastore.PartitionEpoch, grace time.Duration) error {
 // the grace period. It requires p.queue.mu.
 func (p *partition) trySeal(graceEnd env.Instant) {
 	p.enter(max(p.phase(), event.Frozen)) // a sealed partition stays sealed
-	if p.commits.Load() > 0 {
+	if p.committing() {
 		return
 	}
 	leased := p.queue.table != nil && p.queue.table.Leases() > 0
