@@ -814,6 +814,24 @@ func TestTopicNamedLikeAStaleDirectory(t *testing.T) {
 	})
 }
 
+// INV-32: a stale directory whose usual name was taken is still recognized after a crash.
+func TestStaleNameIsTaken(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "deleted")
+		l.mustConsume("t")
+		taken := "t.stale-" + string(l.engine.topics["t"].info.ID)
+		l.topic(TopicSpec{Name: taken, Partitions: 1})
+		l.call(func(e *core) { e.dirs.Stop() })
+		l.purge("t") // unlike a deletion, it leaves no removal marker
+		l.m.CrashProcess()
+		l.mustBoot()
+		l.sleep(2 * time.Second)
+		require.Equal(t, []string{"t", taken}, l.directories())
+	})
+}
+
 // Losing the metastore does not destroy any topic's messages.
 func TestOpenWithoutItsMetastore(t *testing.T) {
 	dir := t.TempDir()

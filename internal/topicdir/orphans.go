@@ -165,8 +165,8 @@ func (t *Tree) markRemoval(path string) error {
 	return dir.Sync()
 }
 
-// freeName returns an unused name in topics/. It prefers name+mark+id, but a topic may have that
-// name, in which case it draws a random ID.
+// freeName returns an unused name in topics/. It prefers name+mark+id, but a topic or an earlier
+// directory of the same incarnation may have that name, in which case one part becomes random.
 func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) (string, error) {
 	for {
 		if !incarnationID.MatchString(string(id)) {
@@ -179,7 +179,11 @@ func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) 
 		if err != nil {
 			return "", err
 		}
-		id = ""
+		if mark == staleMark { // examine takes the ID as the proof that the incarnation has ended
+			name = string(NewIncarnation(t.opts.Env))
+		} else {
+			id = ""
+		}
 	}
 }
 
