@@ -165,6 +165,7 @@ func (e *core) markClean() error {
 		return err
 	}
 	m := statefile.CleanMark{WALNext: e.wal.Next(), Metastore: e.meta.Version(), SpillLogs: spillEnds}
+	m.WALStart, _ = e.wal.Checkpoint()
 	for _, t := range e.allTopics() {
 		for _, p := range t.partitions() {
 			p.queue.mu.Lock()

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/internal/dispatch"
 	"narad/internal/private"
 	"narad/internal/testsize"
@@ -276,6 +277,68 @@ func TestSpillLogIsMissing(t *testing.T) {
 		l.sleep(5 * time.Second)
 		require.Equal(t, numbered(0, 20), l.drained("t", 0))
 		l.close()
+	})
+}
+
+// hideFirstSegment moves the oldest of a WAL's segments away. The returned function restores it.
+func (l *lab) hideFirstSegment(path string) (restore func()) {
+	dir, err := disk.FS(l.m.Disk()).OpenRoot("data/"+path, false)
+	require.NoError(l.t, err)
+	files, err := dir.List()
+	require.NoError(l.t, err)
+	require.True(l.t, strings.HasSuffix(files[1].Name, ".wal"), "it needs a second segment")
+	first := files[0].Name
+	require.NoError(l.t, moveAway(dir, first))
+	return func() {
+		l.tamper(path+"/moved away", func(d vfs.Dir, name string) error { return d.Rename(name, first) })
+	}
+}
+
+// INV-37: after a graceful stop, a spill log without its first segment is refused until that is
+// restored.
+func TestSpillLogLacksItsStart(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{WALSegmentBytes: 4096}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+		for i := 0; i < 200; i += 50 {
+			l.sendNumbered("t", 0, i, i+50)
+			l.sleep(spillAfter + 2*time.Second)
+		}
+		dir := l.engine.SpillLogs()[0].Dir
+		l.close()
+		l.m.ClearFaults()
+		restore := l.hideFirstSegment(dir)
+		for range 2 { // the second mark must carry the start over
+			l.mustBoot()
+			l.sendNumbered("t", 0, 200, 201) // it bypasses the spill log
+			l.sleep(5 * time.Second)
+			require.Equal(t, numbered(200, 201), l.drained("t", 0))
+			require.ErrorContains(t, l.engine.SpillLogs()[0].Err, "restore")
+			l.close()
+		}
+		restore()
+		l.mustBoot()
+		l.sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 200), l.drained("t", 0))
+	})
+}
+
+// INV-37: so is an ingress WAL whose first segment had messages that were not dispatched.
+func TestWALLacksItsStart(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{WALSegmentBytes: 4096}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+		l.sendNumbered("t", 0, 0, 200)
+		l.close()
+		l.m.ClearFaults()
+		restore := l.hideFirstSegment(walDirName)
+		require.ErrorContains(t, l.boot(Options{}), "restore")
+		restore()
+		l.mustBoot()
+		l.sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 200), l.drained("t", 0))
 	})
 }
 

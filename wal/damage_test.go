@@ -166,6 +166,18 @@ func TestMissingSegment(t *testing.T) {
 	requireLost(t, writeLog(t, files), Options{}, all, 7, 8, 9, 10, 11, 12)
 }
 
+// The first segment is missing, which only the checkpoint at the last close can show.
+func TestMissingStart(t *testing.T) {
+	payloads := samplePayloads()
+	files := map[string][]byte{segmentName(7): segmentOf(7, payloads...)}
+	_, err := writeLog(t, files).tryOpen(Options{Start: 1})
+	require.ErrorIs(t, err, errNoStart)
+	require.ErrorContains(t, err, segmentName(1))
+	files[segmentName(1)] = nil // as the error advises
+	all := append(append([]string(nil), payloads...), payloads...)
+	requireLost(t, writeLog(t, files), Options{Start: 1}, all, 1, 2, 3, 4, 5, 6)
+}
+
 // The end of the log is missing, but the checkpoint shows that it was all processed. That can be
 // trusted after a clean shutdown.
 func TestMissingEnd(t *testing.T) {

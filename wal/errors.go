@@ -29,6 +29,7 @@ var (
 	errChain       = errors.New("segment is not contiguous with its predecessor")
 	errName        = errors.New("malformed segment name")
 	errAhead       = errors.New("checkpoint is beyond the last record")
+	errNoStart     = errors.New("the log has lost its oldest records")
 	errNoSegment   = errors.New("all segments are missing")
 	errPointLength = errors.New("checkpoint is neither 12 bytes nor the legacy 8 bytes long")
 )

@@ -33,6 +33,10 @@ type Options struct {
 	// End is the value of [Log.Next] when the log was last closed, or 0 if unknown. Corruption
 	// below End is never mistaken for a torn write, and a checkpoint above End is ignored.
 	End uint64
+	// Start is the checkpoint when the log was last closed, or 0 if unknown. Open returns a
+	// [CorruptError] if the oldest segment begins after it. The checkpoint file cannot show that,
+	// because it may be missing or out of date.
+	Start uint64
 	// Location is where the next Open will look for the directory. If it is set and the active
 	// segment is no longer there, the log fails with [vfs.ErrUnlinked] instead of acknowledging
 	// records. By default there is no check.

@@ -33,18 +33,18 @@ func (x *inspector) spillDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 
 // spillLog inspects one spill log in the same way as the WAL.
 func (x *inspector) spillLog(d vfs.Dir, n *Node, entries []vfs.Info) {
-	// The WAL's methods compare a log with x.mark.WALNext, so substitute this log's recorded end.
-	walNext := x.mark.WALNext
-	x.mark.WALNext = 0
+	// The WAL's methods compare a log with the WAL's recorded extent, so substitute this log's.
+	mark := x.mark
+	x.mark.WALStart, x.mark.WALNext = 0, 0
 	for _, p := range x.mark.SpillLogs {
 		if p.Log == n.Name {
-			x.mark.WALNext = p.Next
+			x.mark.WALStart, x.mark.WALNext = p.Start, p.Next
 		}
 	}
 	x.spill = true
 	x.ingressDirectory(d, n, entries)
 	x.spill = false
-	x.mark.WALNext = walNext
+	x.mark = mark
 
 	if n.Ingress.Waiting == 0 {
 		n.Summary = "spill log: empty; the broker removes it"

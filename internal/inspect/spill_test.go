@@ -34,11 +34,14 @@ func TestSpillLog(t *testing.T) {
 	require.Equal(t, 1, findingsOf(cut(spilled, dir+"/00000000000000000001.wal", len(frames)-1).verify(), "wal-tail-after-clean-stop"))
 	mark, err := statefile.DecodeCleanMark(m.bytes(cleanName))
 	require.NoError(t, err)
-	mark.SpillLogs = []statefile.SpillEnd{{Log: "orders.0123456789abcdef.p00001", Next: 4}}
+	mark.SpillLogs = []statefile.SpillEnd{{Log: "orders.0123456789abcdef.p00001", Start: 2, Next: 4}}
 	b, err := statefile.EncodeCleanMark(mark)
 	require.NoError(t, err)
 	require.Zero(t, spilled.with(cleanName, b).verify().Totals.Damage)
 	require.Equal(t, 1, findingsOf(m.with(cleanName, b).verify(), "parked-missing"))
+	last := frames[len(frames)/3*2:]
+	headless := spilled.without(dir+"/00000000000000000001.wal").with(dir+"/00000000000000000003.wal", last)
+	require.Equal(t, 1, findingsOf(headless.with(cleanName, b).verify(), "wal-start-missing"))
 }
 
 // findingsOf counts the findings with the given code.

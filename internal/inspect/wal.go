@@ -78,6 +78,14 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	if end := x.mark.WALNext; in.Next < end && x.report.Totals.Unread == unreadBefore {
 		x.shortened(n, end, in.Next, point != nil && *point == end)
 	}
+	if start := x.mark.WALStart; start > 0 && in.First > start {
+		x.damage(n, -1, 0, "wal-start-missing",
+			fmt.Sprintf("records %d to %d were waiting at the last clean shutdown but are missing",
+				start, in.First-1),
+			"The broker refuses this log until its first segments are restored.",
+			"Restore them from a volume snapshot, or follow the broker's error to continue "+
+				"without their messages.")
+	}
 	x.ingressSummary(n, point)
 	if checkpoint != nil {
 		x.checkpoint(d, checkpoint, point, chain.segments, in)

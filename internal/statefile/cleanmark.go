@@ -14,16 +14,17 @@ import (
 
 // The clean mark exists only after a graceful shutdown, and records where each log ended. Logs have
 // no end marker of their own, so without it a corrupt last frame or a file truncated between two
-// frames would look like the result of a crash.
+// frames would look like the result of a crash. It also records the checkpoints of the WAL and the
+// spill logs, because a missing first segment would look like one that had been dispatched.
 //
 //	offset  size  little-endian
 //	     0     8  magic "NARADCLN"
 //	     8     2  version, 1
 //	    10     2  zero
 //	    12     4  CRC-32C over bytes [0, 12) and [16, end of the file)
-//	    16        JSON: {"wal_next":N,"metastore":V,
+//	    16        JSON: {"wal_start":S,"wal_next":N,"metastore":V,
 //	                     "partitions":[{"id":"…","partition":P,"high_watermark":H,"ledger":true},…],
-//	                     "parked":[{"log":"…","next":N},…]}
+//	                     "parked":[{"log":"…","start":S,"next":N},…]}
 //
 // The file is replaced atomically, so a mark that fails verification is corrupt, and the shutdown
 // is treated as unclean. That costs a sync of every consumer.ahead, and the logs' ends go
@@ -37,16 +38,18 @@ const MaxCleanMarkSize = 1 << 28
 
 // CleanMark is the content of the clean mark file.
 type CleanMark struct {
+	WALStart   uint64     `json:"wal_start,omitempty"` // the WAL's checkpoint; 0 if unknown
 	WALNext    uint64     `json:"wal_next"`            // the WAL's next sequence number
 	Metastore  uint64     `json:"metastore,omitempty"` // version of the metastore
 	Partitions []LogEnd   `json:"partitions"`
 	SpillLogs  []SpillEnd `json:"parked,omitempty"`
 }
 
-// SpillEnd records where a spill log ended.
+// SpillEnd records where a spill log began and ended.
 type SpillEnd struct {
-	Log  string `json:"log"`  // its directory in ingress/parked
-	Next uint64 `json:"next"` // its next sequence number
+	Log   string `json:"log"`             // its directory in ingress/parked
+	Start uint64 `json:"start,omitempty"` // its first undelivered record; 0 if unknown
+	Next  uint64 `json:"next"`            // its next sequence number
 }
 
 // LogEnd records where a partition log ended. Logs that never held a record are omitted.
