@@ -3,7 +3,6 @@ package inspect
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 
 	"narad/env/vfs"
@@ -27,32 +26,13 @@ func (x *inspector) loadTopics() {
 	}
 	defer d.Close()
 
-	snapshot, err := readIfExists(d, metastore.SnapshotFile)
-	if err != nil {
-		return
-	}
-	journal, err := readIfExists(d, metastore.JournalFile)
+	snapshot, journal, err := metastore.ReadFiles(d, maxMetaBytes)
 	if err != nil {
 		return
 	}
 	if topics, _, err := metastore.Replay(snapshot, journal); err == nil {
 		x.setTopics(topics)
 	}
-}
-
-// readIfExists returns nil for a missing file and an empty slice for an empty one, which is how
-// metastore.Replay tells them apart.
-func readIfExists(d vfs.Dir, name string) ([]byte, error) {
-	b, err := vfs.ReadFile(d, name, maxMetaBytes)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case b == nil:
-		return []byte{}, nil
-	}
-	return b, nil
 }
 
 func (x *inspector) setTopics(topics []metastore.Topic) {

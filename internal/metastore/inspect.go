@@ -1,8 +1,14 @@
 package metastore
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"io/fs"
 
-// These functions let tools decode a store's files without opening it. They do no I/O.
+	"narad/env/vfs"
+)
+
+// These functions let tools decode a store's files without opening it. Only ReadFiles does I/O.
 
 // File names in a store's directory.
 const (
@@ -95,6 +101,20 @@ func DecodeJournal(b []byte, visit func(JournalChange)) (JournalContents, error)
 		j.End += int64(size)
 	}
 	return j, checkConfirmed(j.End, j.Last, confirmed)
+}
+
+// ReadFiles reads a store's files for [Replay], each up to limit bytes. A missing file is nil, and
+// an empty one is not.
+func ReadFiles(dir vfs.Dir, limit int64) (snapshot, journal []byte, err error) {
+	snapshot, err = vfs.ReadFile(dir, snapshotName, limit)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, err
+	}
+	journal, err = vfs.ReadFile(dir, journalName, limit)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, err
+	}
+	return snapshot, journal, nil
 }
 
 // Replay returns the topics that opening a store with these files would find, or the error it would

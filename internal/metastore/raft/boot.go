@@ -144,11 +144,7 @@ func readLocal(root vfs.Dir) (*metastore.State, error) {
 	}
 	defer dir.Close()
 
-	snapshot, err := readIfExists(dir, metastore.SnapshotFile)
-	if err != nil {
-		return nil, err
-	}
-	journal, err := readIfExists(dir, metastore.JournalFile)
+	snapshot, journal, err := metastore.ReadFiles(dir, maxLocalBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -157,21 +153,6 @@ func readLocal(root vfs.Dir) (*metastore.State, error) {
 	}
 	s, _, err := metastore.ReplayState(snapshot, journal)
 	return s, err
-}
-
-// readIfExists returns nil for a missing file and an empty slice for an empty one, which is how
-// metastore.ReplayState tells them apart.
-func readIfExists(dir vfs.Dir, name string) ([]byte, error) {
-	b, err := vfs.ReadFile(dir, name, maxLocalBytes)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case b == nil:
-		return []byte{}, nil
-	}
-	return b, nil
 }
 
 // retireLocal renames metastore.Local's directory once it has been imported. It fails if the
