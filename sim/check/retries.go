@@ -113,8 +113,8 @@ type terms struct {
 	began       env.Instant   // on its owner's clock
 	standard    time.Duration // the topic's visibility timeout
 	length      time.Duration
-	// ownerClosing: when the consumer got the message, its owner had stopped accepting requests.
-	ownerClosing bool
+	// viaClosing: when the consumer got the message, via had stopped accepting requests.
+	viaClosing bool
 	extension    time.Duration // the length that an extension has set, if any
 	action       private.Action
 }
@@ -153,7 +153,7 @@ func (n *Node) Sent(ds []*engine.Delivery) {
 		if t := n.Messages.terms[d.Handle.Nonce]; t != nil {
 			t.received = env.Instant(n.now())
 			t.via = n
-			t.ownerClosing = n.cluster == nil && n.closing
+			t.viaClosing = n.closing
 		}
 	}
 }

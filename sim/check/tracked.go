@@ -396,7 +396,7 @@ func (n *Node) checkUncounted(p *partition, offset int64, t *terms, expiry env.I
 	switch {
 	case expiry.Sub(t.received) < confirmTime:
 		cause = "received at the end of its lease"
-	case t.ownerClosing:
+	case t.via == n && t.viaClosing: // its engine refuses the report
 		cause = "its owner was stopping"
 	case p.gone: // the report names a topic that no longer exists
 		cause = "its topic was deleted"
