@@ -31,6 +31,8 @@ type Nodes struct {
 	StableLeader func(since env.Instant) string
 	// RPCs counts the requests that nodes have served to their peers.
 	RPCs int64
+	// StoredBytes is the size of all records that have been stored in partitions.
+	StoredBytes int64
 
 	all          []*Node // includes destroyed volumes
 	observers    []Observer

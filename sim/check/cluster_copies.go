@@ -173,6 +173,7 @@ func (n *Node) stored(p *partition, k *Copy) {
 
 // stored checks a new record. Observers check records in topics that no client produces to.
 func (c *Nodes) stored(p *partition, k *Copy) {
+	c.StoredBytes += int64(record.RecordSize(len(k.Record.Key), len(k.Record.Payload)))
 	if k.Message >= 0 {
 		e := &c.Messages.list[k.Message]
 		if e.belongsIn(k.Key.Topic) {

@@ -244,12 +244,22 @@ func (f *clusterRun) drainUntil(pending func() string) {
 			f.clients.Go("drainer", p.drain)
 		}
 	}
-	f.await("INV-02", "not everything was delivered and acked", drainLimit, pending)
+	f.await("INV-02", "not everything was delivered and acked", drainLimit+f.copyTime(), pending)
 	f.drained = true
 	f.clients.Wait()
 	if f.orphaned {
 		f.check.Goal("S-46")
 	}
+}
+
+// copyTime returns how long throttled moves may take. All of a node's moves share its rate, and at
+// worst every record leaves one node.
+func (f *clusterRun) copyTime() time.Duration {
+	rate := f.plan.Cluster.MoveRate
+	if rate == 0 {
+		return 0
+	}
+	return time.Duration(f.check.StoredBytes/rate) * time.Second
 }
 
 // pending describes the first thing that a drain still has to wait for, or returns "".
