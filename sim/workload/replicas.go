@@ -159,6 +159,7 @@ func (r *replicasRun) script() {
 	r.drain()
 	r.handOver()
 	r.expire()
+	r.losePower()
 	r.loseLeader()
 	r.failLeaderDisk()
 	r.corruptLeader()

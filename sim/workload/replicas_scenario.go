@@ -37,6 +37,39 @@ func (r *replicasRun) handOver() {
 	r.awaitComplete()
 }
 
+// losePower takes the power of all nodes some time after acks that they could not write at first.
+// The groups' logs may have dropped those acks, which must stay done (REP-04).
+func (r *replicasRun) losePower() {
+	if !r.plan.Cluster.Prompt || !r.w.Chance(1, 4) {
+		return
+	}
+	for range 5 {
+		r.produce(r.anyNode())
+	}
+	r.drain()
+	r.e.Sleep(300 * time.Millisecond) // until the acks are committed, but seldom saved
+	r.judge.Quiet, r.judge.Calm = false, false
+
+	var ends []func()
+	for _, n := range r.present() {
+		ends = append(ends, r.breakDisk(n))
+		n.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: isConsumerState})
+	}
+	r.e.Sleep(1500 * time.Millisecond)
+	for i, n := range r.present() {
+		n.m.ClearFaults()
+		ends[i]()
+	}
+	r.e.Sleep(3 * time.Second)
+	for _, n := range r.present() {
+		n.m.PowerLoss()
+	}
+	r.awaitReady()
+	r.e.Sleep(10 * time.Second) // until the preferred leaders are back
+	r.awaitComplete()
+	r.drain()
+}
+
 // awaitVoters waits until both the metastore and the groups would survive the loss of a volume.
 func (r *replicasRun) awaitVoters() {
 	r.await("REP-02", "the voters have not settled", drainLimit, func() string {
