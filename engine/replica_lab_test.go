@@ -32,6 +32,8 @@ type trio struct {
 	base   int // the entries below it are compacted
 	leader *peer
 	term   int
+
+	quorumFull bool
 }
 
 // peer is one engine of a trio, with the task that stands in for its groups.
@@ -181,6 +183,8 @@ func (t peerTerm) Await(index uint64) error {
 }
 
 func (peerTerm) Hurry() {}
+
+func (t peerTerm) QuorumFull() bool { return t.n.c.quorumFull }
 
 func (t peerTerm) Number() uint64 { return uint64(t.n.leads) }
 

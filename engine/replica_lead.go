@@ -26,6 +26,8 @@ const (
 	sealPatience = 500 * time.Millisecond
 )
 
+var errQuorumFull = fmt.Errorf("%w on a node that must store a copy", ErrDiskFull)
+
 // tenure is a partition's state during one term as its leader.
 type tenure struct {
 	term    routing.Term
@@ -199,6 +201,9 @@ func (g *replicaGroup) Sequence(b []byte) error {
 	t := r.tenure.Load()
 	if t == nil {
 		return routing.ErrNotReady
+	}
+	if t.term.QuorumFull() {
+		return errQuorumFull
 	}
 	t.stampMs = max(t.stampMs, e.env.Wall().UnixMilli())
 	placeEntry(b, t.next, t.stampMs)

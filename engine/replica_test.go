@@ -89,6 +89,19 @@ func TestDeposedLeaderLeavesNoTrace(t *testing.T) {
 	})
 }
 
+func TestFullQuorumRefusesRecordsButNotAcks(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "accepted")
+		c.quorumFull = true
+		c.leader.call(func(e *core) {
+			require.ErrorIs(t, e.ProduceBatch("t", []Message{{Payload: []byte("refused")}}), ErrDiskFull)
+		})
+		require.Equal(t, []string{"accepted"}, c.drain("t"))
+		require.Zero(t, c.agree("t").acks.Committed)
+	})
+}
+
 func TestHandoverUndoesNoAck(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t"})

@@ -83,7 +83,7 @@ type StateMachine interface {
 	// Sequence is called on the leader for each proposal, in log order. It returns the entry to
 	// append, which may be its argument, modified, and may be up to 32 KiB longer. If it fails it
 	// must change nothing, and the proposer gets the error. It runs under the node's mutex, so it
-	// must neither block nor call this package.
+	// must not block, nor call anything in this package that locks.
 	Sequence(entry []byte) ([]byte, error)
 	// Awaited reports whether a leader should apply entries as soon as they are committed, instead
 	// of at the next tick. It runs under the node's mutex.

@@ -223,6 +223,26 @@ func TestFullLeaderHandsOver(t *testing.T) {
 	})
 }
 
+func TestQuorumFull(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		r.change(0, func(p *Placement) { p.Preferred = leader.Name() })
+		a, b := r.followers()
+		expect := func(want bool, when string) {
+			r.e.Sleep(2 * patience)
+			r.check(leader.toys[0].l.QuorumFull() == want, "QuorumFull is %v with %s", !want, when)
+		}
+		a.full = true
+		expect(false, "one full follower")
+		b.full = true
+		expect(true, "two")
+		b.full = false
+		expect(false, "one again")
+		b.PowerLoss()
+		expect(true, "one full and one down")
+	})
+}
+
 // Each loss makes the replica start again under a new ID, with the others' data.
 func TestLostLogGetsNewID(t *testing.T) {
 	for name, tamper := range map[string]func(m *member, backup func()){ // order-free: as above

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -204,7 +205,8 @@ type Leadership struct {
 	Group         int
 	Lineage, Term uint64
 
-	r *replica
+	r          *replica
+	quorumFull atomic.Bool // as of the last tick
 
 	// Guarded by the node's mutex.
 	open    bool // Lead has returned and no handover has begun
@@ -281,3 +283,8 @@ func (l *Leadership) end() {
 
 // Hurry has the committed entries applied now rather than at the next tick. It takes no lock.
 func (l *Leadership) Hurry() { l.r.g.task.Wake() }
+
+// QuorumFull reports whether a commit needs a voter that is short of space; see [Options.Full]. The
+// state machine should then refuse what takes space, or that voter would run out and the group
+// could commit nothing, not even what frees space. It takes no lock, so Sequence may call it.
+func (l *Leadership) QuorumFull() bool { return l.quorumFull.Load() }

@@ -75,6 +75,7 @@ func (n *Node) tick() {
 		}
 		if l := g.leadership; l != nil && l.open {
 			g.announce(l)
+			l.quorumFull.Store(l.r.quorumFull())
 			g.tickDue = true
 		}
 		if n.env.Now() > g.announced.Add(patience) {
@@ -117,6 +118,26 @@ func (g *group) unfit() error {
 func (r *replica) reluctant() bool {
 	n := r.g.n
 	return n.resigns || n.env.Now() < r.reluctantUntil || r.g.unfit() != nil
+}
+
+// quorumFull reports whether a leader hears from a full voter, and from no majority with room.
+func (r *replica) quorumFull() bool {
+	n := r.g.n
+	full, withRoom := 0, 0
+	for _, voter := range r.config.Voters {
+		c := r.contact(voter.ID)
+		if voter.ID == r.id {
+			c = &contact{heard: n.env.Now(), willing: true, full: n.full}
+		}
+		switch {
+		case n.env.Now() >= c.heard.Add(patience):
+		case c.full:
+			full++
+		case c.willing:
+			withRoom++
+		}
+	}
+	return full > 0 && withRoom <= len(r.config.Voters)/2
 }
 
 // jitter returns a delay that separates candidates. Each voter has its own slot, so that the first

@@ -47,6 +47,9 @@ type Term interface {
 	Await(index uint64) error
 	// Hurry has the committed entries applied without delay. It must not block.
 	Hurry()
+	// QuorumFull reports whether a commit needs a replica whose disk is nearly full. It must not
+	// block.
+	QuorumFull() bool
 	// Number returns the term, as in [metastore.Leader].
 	Number() uint64
 }
