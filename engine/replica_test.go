@@ -185,6 +185,40 @@ func TestFollowersRemoveWhatTheLeaderHas(t *testing.T) {
 	}
 }
 
+func TestTrimRemovesOnlyWhatTheSourceHas(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[2]
+		trim := func() {
+			n.call(func(*core) {
+				require.NoError(t, n.groups(func(group int, r routing.Replica) error {
+					return r.Trim(func(request []byte) (reply []byte, err error) {
+						n.on(c.leader, func() { reply, err = c.leader.engine.Replica(group).Serve(request) })
+						return reply, err
+					})
+				}))
+			})
+		}
+		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
+		c.leader.produce("t", "a", "b")
+		c.agree("t")
+		n.cut = true
+		trim()
+		require.Len(t, n.files("t").records, 2)
+
+		c.leader.produce("t", "c") // so that the source's oldest offset passes the end of the log
+		c.drain("t")
+		c.sleep(20 * time.Second)
+		c.leader.produce("t", "d")
+		trim()
+		require.Empty(t, n.files("t").records)
+
+		n.cut = false
+		c.agree("t")
+		c.elect(2)
+		require.Equal(t, []string{"d"}, c.drain("t"))
+	})
+}
+
 // The source reclaims, spills and takes messages between any two requests of the fill.
 func TestFillWhileTheSourceChanges(t *testing.T) {
 	inTrio(t, Options{SegmentBytes: 64 << 10, LedgerEntries: 1}, func(c *trio) {

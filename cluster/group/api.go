@@ -60,6 +60,9 @@ type StateMachine interface {
 	// Fill brings the state up to another replica's, as of any time after the call began, and mends
 	// any damage. fetch calls Serve there. Fill never runs between Lead and StepDown.
 	Fill(fetch func(request []byte) ([]byte, error)) error
+	// Trim frees the space of whatever another replica has deleted for good, ahead of the entries
+	// that say so. fetch calls Serve there. Trim never runs between Lead and StepDown.
+	Trim(fetch func(request []byte) ([]byte, error)) error
 	// Discard durably drops the state, of which there may be none. lost is false if the group has
 	// moved to other members, and true if the state might be worth quarantining.
 	Discard(lost bool) error
@@ -88,8 +91,8 @@ type StateMachine interface {
 	// Awaited reports whether a leader should apply entries as soon as they are committed, instead
 	// of at the next tick. It runs under the node's mutex.
 	Awaited() bool
-	// Serve answers a request of another replica's Fill with at most [MaxEntry] bytes. It runs
-	// concurrently with all other methods.
+	// Serve answers a request of another replica's Fill or Trim with at most [MaxEntry] bytes. It
+	// runs concurrently with all other methods.
 	Serve(request []byte) ([]byte, error)
 }
 

@@ -78,7 +78,11 @@ func (g *group) work() error {
 		return err
 	}
 	r := g.replica
-	if r == nil || r.installing {
+	if r == nil {
+		return nil
+	}
+	r.trimIfStuck()
+	if g.replica != r || r.installing {
 		return nil
 	}
 	if r.needsFill() {

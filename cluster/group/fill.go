@@ -10,8 +10,11 @@ import (
 	"narad/internal/transport/wire"
 )
 
-// fetchBudget is the timeout of one request of a fill, not counting the transfer.
-const fetchBudget = 10 * time.Second
+const (
+	// fetchBudget is the timeout of one request of a fill, not counting the transfer.
+	fetchBudget = 10 * time.Second
+	trimEvery   = 2 * time.Second
+)
 
 var (
 	errNoSource  = errors.New("no other replica is known to fill from")
@@ -50,6 +53,9 @@ func (r *replica) needsFill() bool {
 func (r *replica) fill() error {
 	g := r.g
 	g.stepDown()
+	if err := g.n.writeErr; err != nil {
+		return err // a save would block this task, whose trimming may be what the WAL waits for
+	}
 	if !g.log.state.NeedsFill {
 		if err := g.save(false, func(s *state) { s.NeedsFill = true }); err != nil {
 			return err
@@ -94,6 +100,22 @@ func (r *replica) fill() error {
 		return nil
 	}
 	return g.save(false, func(s *state) { s.NeedsFill = false })
+}
+
+// trimIfStuck frees space on a follower that has run out of it. The entries that would do so are
+// behind those that it cannot store, so it would otherwise stay full of what was consumed long ago.
+func (r *replica) trimIfStuck() {
+	g, n := r.g, r.g.n
+	follows := r.leader != 0 && r.leader != r.id && g.leadership == nil
+	if !n.full || g.unfit() == nil || !follows || n.env.Now() < r.trimAt {
+		return
+	}
+	request := fetchRequest{Group: g.number, Lineage: r.lineage, ID: r.leader}
+	member := r.contact(r.leader).member
+	_ = g.call(func() error { // the replica already reports why it is stuck
+		return g.machine.Trim(func(data []byte) ([]byte, error) { return r.fetch(member, request, data) })
+	})
+	r.trimAt = n.env.Now().Add(trimEvery)
 }
 
 // source returns a replica to fill from, or 0. The leader is the best one, but there may be none.

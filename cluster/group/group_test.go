@@ -243,6 +243,19 @@ func TestQuorumFull(t *testing.T) {
 	})
 }
 
+func TestStuckFullFollowerIsTrimmed(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		m.full = true
+		r.commit(3)
+		r.e.Sleep(2 * trimEvery)
+		r.check(m.toys[0].trims == 0, "a replica that keeps up was trimmed")
+		m.broken = true
+		r.commit(3)
+		r.await("two trims", 4*trimEvery, func() bool { return m.toys[0].trims >= 2 })
+	})
+}
+
 // Each loss makes the replica start again under a new ID, with the others' data.
 func TestLostLogGetsNewID(t *testing.T) {
 	for name, tamper := range map[string]func(m *member, backup func()){ // order-free: as above

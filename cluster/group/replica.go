@@ -47,6 +47,7 @@ type replica struct {
 	snapshot   *pb.Message // the latest MsgSnap, which Raft has not seen
 	installing bool        // Raft has taken a snapshot, which is not durable yet
 	fills      int         // attempts, to take the sources in turn
+	trimAt     env.Instant // when the next Trim is allowed
 }
 
 // contact is what a replica knows of another.

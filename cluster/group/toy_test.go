@@ -48,6 +48,7 @@ type toy struct {
 	dir     vfs.Dir
 	group   int
 	damaged bool
+	trims   int
 
 	l          *Leadership
 	next, acks int // the leader's, ahead of the state
@@ -129,6 +130,15 @@ func (t *toy) Serve([]byte) ([]byte, error) {
 		return nil, ErrDamaged
 	}
 	return wire.Append(nil, &t.toyState), nil
+}
+
+func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
+	t.m.r.check(t.l == nil, "a leader is being trimmed")
+	_, err := fetch(nil)
+	if err == nil {
+		t.trims++
+	}
+	return err
 }
 
 func (t *toy) Verify() error { return nil }

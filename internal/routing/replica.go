@@ -77,7 +77,9 @@ type Replica interface {
 	Sync() error
 	// Fill brings the replica up to another one, and mends it. fetch calls Serve there.
 	Fill(fetch func(request []byte) ([]byte, error)) error
-	// Serve answers a request of Fill.
+	// Trim removes the old records that another replica has removed. fetch calls Serve there.
+	Trim(fetch func(request []byte) ([]byte, error)) error
+	// Serve answers a request of Fill or Trim.
 	Serve(request []byte) ([]byte, error)
 	// Discard durably empties the replica. If keep is set, its files are kept until the next Fill
 	// has replaced them.
