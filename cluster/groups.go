@@ -217,6 +217,8 @@ type GroupStatus struct {
 	Error   string `json:"error,omitempty"`   // why it is unfit
 	// End is set while the group waits to be founded again after a recovery.
 	End *group.LogEnd `json:"log_end,omitempty"`
+	// Unfilled is the end of its log while it waits to be filled from another replica.
+	Unfilled *group.LogEnd `json:"unfilled,omitempty"`
 
 	// Only the leader fills in the rest.
 
@@ -248,7 +250,7 @@ func (g *groups) status(wanted *metastore.Group) GroupStatus {
 		return status
 	}
 	s := g.raft.Status(wanted.Number - 1)
-	status.ID, status.Applied = s.ID, s.Applied
+	status.ID, status.Applied, status.Unfilled = s.ID, s.Applied, s.Unfilled
 	if wanted.Stranded {
 		status.End = s.End
 	}

@@ -11,9 +11,11 @@ import (
 // becomes the only voter until the others are refilled. What that replica lacks is lost. It returns
 // the numbers of those groups. The node must have peers.
 //
-// Every member with a seat in a leaderless group must respond, and all but one must report an empty
-// replica. Nothing better then exists anywhere, and a group that is merely down is never touched.
-// Otherwise the error is a [Refusal].
+// Every member with a seat in such a group must respond, or the error is a [Refusal]. Nothing better
+// then exists anywhere, and a group that is merely down is never touched.
+//
+// A group is as dead if each replica that is left waits to be filled from another. The one with the
+// most up-to-date log then survives, and the others are quarantined.
 //
 // A last replica that turns out to be damaged can refill nobody. Its group is founded again by each
 // call, which succeeds once the damaged topic has been purged or deleted.
@@ -56,10 +58,12 @@ func (n *Node) RefoundGroups(guards ...metastore.Guard) (refounded []int, err er
 	return refounded, n.Spread(nil)
 }
 
-// soleSurvivor returns the member with the only replica of a group that has lost its other ones. It
-// returns neither a member nor a refusal if the group does not need to be founded again.
+// soleSurvivor returns the member with the only replica of a group that has lost its other ones, or
+// with the best of several that all wait for a fill. It returns neither a member nor a refusal if
+// the group does not need to be founded again.
 func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refusal) {
-	var silent, intact []string
+	var silent, survivors []string
+	unfilled := map[string]group.LogEnd{} // of the survivors
 	for _, seat := range g.Holders() {
 		r := reports[seat.Member]
 		if r == nil || r.Volume != seat.Volume || len(r.Groups) < g.Number {
@@ -75,18 +79,28 @@ func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refus
 		case seat.ID == 0 || status.ID != seat.ID: // it has not opened its replica
 			silent = append(silent, seat.Member)
 		case status.Applied > 0 || isFounder:
-			intact = append(intact, seat.Member)
+			survivors = append(survivors, seat.Member)
+			if status.Unfilled != nil {
+				unfilled[seat.Member] = *status.Unfilled
+			}
 		}
 	}
+	mayRecover := len(survivors) > 1 && len(unfilled) < len(survivors)
 	switch {
-	case len(g.Founders) == 0 || len(intact) > 1:
+	case len(g.Founders) == 0 || mayRecover:
 		return "", nil
 	case len(silent) > 0:
 		return "", mayHaveBestCopy(silent[0])
-	case len(intact) == 0: // everything is lost, but the partitions must work again
+	case len(survivors) == 0: // everything is lost, but the partitions must work again
 		return g.Preferred, nil
 	}
-	return intact[0], nil
+	best := survivors[0]
+	for _, member := range survivors[1:] {
+		if unfilled[member].Better(unfilled[best]) {
+			best = member
+		}
+	}
+	return best, nil
 }
 
 // bestSurvivor returns the member with the best replica of a stranded group. It refuses until all

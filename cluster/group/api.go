@@ -181,6 +181,7 @@ type Status struct {
 	Voters                    int     // in its configuration, once it runs
 	Err                       error   // why it cannot keep up, if it cannot
 	End                       *LogEnd // nil unless the group is stranded and the replica is verified
+	Unfilled                  *LogEnd // nil unless the replica waits for a fill, and so serves none
 
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus

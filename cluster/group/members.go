@@ -82,13 +82,14 @@ func (g *group) verify() error {
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
+	g.end = g.logEnd(err != nil || g.log.state.NeedsFill)
+	return nil
+}
+
+func (g *group) logEnd(damaged bool) *LogEnd {
 	l := g.log
 	term, _ := l.Term(l.last()) // the log has its own last entry
-	g.end = &LogEnd{
-		Damaged: err != nil || l.state.NeedsFill,
-		Lineage: l.state.Lineage, Term: term, Index: l.last(),
-	}
-	return nil
+	return &LogEnd{Damaged: damaged, Lineage: l.state.Lineage, Term: term, Index: l.last()}
 }
 
 // discard forgets the replica's ID before its data, so that no crash leaves one without the other.

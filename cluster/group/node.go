@@ -164,6 +164,9 @@ func (n *Node) Status(group int) Status {
 	g := n.groups[group]
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
 	s.End = g.end
+	if g.log.state.NeedsFill {
+		s.Unfilled = g.logEnd(true)
+	}
 	s.Lineage = g.log.state.Lineage
 	if r := g.replica; r != nil {
 		s.Term, s.Commit, s.Voters = r.term, r.committed, len(r.config.Voters)

@@ -12,6 +12,9 @@ import (
 const noLeader = `Replicated partitions have no leader. If two of their disks are lost, start those ` +
 	`nodes empty and run "narad cluster refound"`
 
+const noSource = `Replicated partitions have no leader, and their copies wait to be mended from each ` +
+	`other. Wipe no node. If this lasts with all nodes up, run "narad cluster refound"`
+
 const stranded = "Replicated partitions resume once all their nodes are back from the recovery. " +
 	"Start the lost ones with empty directories"
 
@@ -77,6 +80,8 @@ func (c Cluster) groupProblems() (all Problems) {
 		switch {
 		case g.Leader == "" && g.End != nil:
 			add(g, Problem{Severe: true, Text: stranded})
+		case g.Leader == "" && c.unfilled(g.Group) > 1:
+			add(g, Problem{Severe: true, Text: noSource})
 		case g.Leader == "":
 			add(g, Problem{Severe: true, Text: noLeader})
 		case len(g.Missing) > 0:
@@ -101,6 +106,18 @@ func (c Cluster) groupProblems() (all Problems) {
 		all[i].Text += " (" + detail + ")."
 	}
 	return all
+}
+
+// unfilled counts a group's replicas that have had data, and wait to be filled from another.
+func (c Cluster) unfilled(group int) (count int) {
+	for _, m := range c.Members {
+		for _, g := range m.Report.Groups {
+			if g.Group == group && g.Applied > 0 && g.Unfilled != nil {
+				count++
+			}
+		}
+	}
+	return count
 }
 
 func numbers(list []int) string {

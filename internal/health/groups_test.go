@@ -24,14 +24,17 @@ func TestGroups(t *testing.T) {
 	short := cluster.GroupStatus{Leader: "b", Term: 2, Missing: []string{"c"}, Lag: 7}
 	hearsay := cluster.GroupStatus{Leader: "c", Term: 1}
 	recovered := cluster.GroupStatus{End: &group.LogEnd{}}
-	report("a", whole, whole, cluster.GroupStatus{Error: "disk full"}, hearsay, recovered) // deposed in group 2
-	report("b", cluster.GroupStatus{Leader: "a", Term: 1}, short, short, hearsay)
+	unfilled := cluster.GroupStatus{Applied: 1, Unfilled: &group.LogEnd{}}
+	full := cluster.GroupStatus{Error: "disk full"}
+	report("a", whole, whole, full, hearsay, recovered, unfilled) // deposed in group 2
+	report("b", cluster.GroupStatus{Leader: "a", Term: 1}, short, short, unfilled, recovered, unfilled)
 
 	require.Equal(t, "Replication groups: a leads 1; b leads 2, 3.", c.GroupLeaders())
 	require.Equal(t, Problems{
 		{Text: "Replicated partitions have no current copy on c (group 2, 3; lag up to 7)."},
 		{Severe: true, Text: noLeader + " (group 4)."},
 		{Severe: true, Text: stranded + " (group 5)."},
+		{Severe: true, Text: noSource + " (group 6)."},
 		{Severe: true, Node: "a", Text: "a cannot keep its copy: disk full (group 3)."},
 	}, c.groupProblems())
 }
