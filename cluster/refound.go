@@ -11,8 +11,8 @@ import (
 // becomes the only voter until the others are refilled. What that replica lacks is lost. It returns
 // the numbers of those groups. The node must have peers.
 //
-// Every member with a seat in such a group must respond, or the error is a [Refusal]. Nothing better
-// then exists anywhere, and a group that is merely down is never touched.
+// Every member with a seat in such a group must respond, or the error is a [Refusal]. Nothing
+// better then exists anywhere, and a group that is merely down is never touched.
 //
 // A group is as dead if each replica that is left waits to be filled from another. The one with the
 // most up-to-date log then survives, and the others are quarantined.

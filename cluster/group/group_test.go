@@ -256,6 +256,35 @@ func TestStuckFullFollowerIsTrimmed(t *testing.T) {
 	})
 }
 
+// A fill begins with a write to the WAL, which must not hold up the trims that make room for it.
+func TestFollowerWithFullWALIsTrimmed(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		m.full = true
+		m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000})
+		r.commit(3)
+		r.e.Sleep(patience)
+		m.node.Repair(0, ErrDamaged)
+		trims := m.toys[0].trims
+		r.await("two more trims", 4*trimEvery, func() bool { return m.toys[0].trims >= trims+2 })
+	})
+}
+
+func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		r.commit(3)
+		r.e.Sleep(patience)
+		r.check(m.node.Status(0).Unfilled == nil, "an intact replica waits for a fill")
+		r.w.Net().Isolate(m.Name())
+		m.node.Repair(0, ErrDamaged)
+		r.await("the end of its log", patience, func() bool {
+			s := m.node.Status(0)
+			return s.Unfilled != nil && s.Unfilled.Index >= s.Applied
+		})
+	})
+}
+
 // Each loss makes the replica start again under a new ID, with the others' data.
 func TestLostLogGetsNewID(t *testing.T) {
 	for name, tamper := range map[string]func(m *member, backup func()){ // order-free: as above
