@@ -688,6 +688,7 @@ func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
 			if refilled {
 				c.compact()
 				n.wipe()
+				c.agree("t") // a leader has nobody to fill from
 			}
 
 			c.elect(2).call(func(e *core) {
