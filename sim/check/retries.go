@@ -115,8 +115,8 @@ type terms struct {
 	length      time.Duration
 	// viaClosing: when the consumer got the message, via had stopped accepting requests.
 	viaClosing bool
-	extension    time.Duration // the length that an extension has set, if any
-	action       private.Action
+	extension  time.Duration // the length that an extension has set, if any
+	action     private.Action
 }
 
 // Sends records the attributes of a message that is about to be produced.
