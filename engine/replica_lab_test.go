@@ -47,6 +47,7 @@ type peer struct {
 	applied, synced int
 	leads           int  // the term that it serves, or 0
 	cut             bool // it hears nothing, and its proposals go nowhere
+	inDoubt         bool
 	staleMeta       bool
 	needsFill       bool
 	repairs         int
@@ -185,6 +186,8 @@ func (t peerTerm) Await(index uint64) error {
 func (peerTerm) Hurry() {}
 
 func (t peerTerm) QuorumFull() bool { return t.n.c.quorumFull }
+
+func (t peerTerm) InDoubt() bool { return t.n.inDoubt }
 
 func (t peerTerm) Number() uint64 { return uint64(t.n.leads) }
 

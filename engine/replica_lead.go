@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"narad/engine/event"
@@ -35,6 +36,8 @@ type tenure struct {
 	// inheritedMs is the wall clock reading in the journal that it began with, or 0. This node's
 	// clock was aheadMs ahead of that one.
 	inheritedMs, aheadMs int64
+
+	doubted atomic.Bool // consumers may be waiting for the end of a doubt; see inDoubt
 
 	// queueState.mu guards the fields from here to copying.
 	next    int64 // the offset for the next record that is proposed
@@ -282,6 +285,9 @@ func (g *replicaGroup) Tick() {
 	for _, r := range g.held() {
 		if t := r.tenure.Load(); t != nil {
 			r.ship(t, chunksPerTick)
+			if !t.term.InDoubt() && t.doubted.Swap(false) {
+				r.p.wake()
+			}
 		} else {
 			_ = r.fenced(r.lead) // it arrived during the term, and could not be opened then
 		}

@@ -922,3 +922,42 @@ func FuzzServeFill(f *testing.F) {
 		})
 	})
 }
+
+// A leader that was frozen has requests waiting, and its timers are due. It must act on none of
+// them, because a successor may have gone on meanwhile.
+func TestLeaderInDoubtServesNothing(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "dead", Tracked: true})
+		c.topic(TopicSpec{Name: "t", Tracked: true, MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		old := c.leader
+		old.send(Message{Payload: []byte("leased")}, Message{Payload: []byte("waiting")})
+		d, err := old.consume("t", time.Second)
+		require.NoError(t, err)
+
+		old.inDoubt = true
+		_, err = old.consume("t", time.Second)
+		require.ErrorIs(t, err, ErrEmpty)
+		require.ErrorIs(t, old.ack(d), private.ErrElsewhere)
+		c.sleep(time.Minute) // the lease expires
+		require.Empty(t, c.agree("dead").records)
+	})
+}
+
+func TestEndOfDoubtWakesConsumers(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n := c.leader
+		n.send(Message{Payload: []byte("waiting")})
+		c.sleep(time.Second)
+
+		n.inDoubt = true
+		c.w.Env().Go("proof", func() {
+			c.sleep(100 * time.Millisecond)
+			n.inDoubt = false
+		})
+		began := c.w.Now()
+		_, err := n.consume("t", 10*time.Second)
+		require.NoError(t, err)
+		require.Less(t, c.w.Now().Sub(began), 400*time.Millisecond)
+	})
+}

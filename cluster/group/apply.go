@@ -183,6 +183,7 @@ func (r *replica) mayLead() bool {
 func (g *group) beginLeadership(r *replica) error {
 	l := &Leadership{Group: g.number, Lineage: r.lineage, Term: r.term, r: r}
 	l.quorumFull.Store(r.quorumFull())
+	l.expectTick()
 	g.leadership = l
 	if err := g.callWithin(leadTimeout, func() error { return g.machine.Lead(l) }); err != nil {
 		l.open, l.ended = false, true // not end, whose waking would retry without a pause

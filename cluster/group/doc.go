@@ -32,6 +32,8 @@
 //	    configuration after a restart.
 //	G9  All randomness comes from the Env. The library's election timer draws from crypto/rand, so
 //	    only leaders are ticked and this package decides when to campaign.
+//	G10 A leadership whose timer has stood still until the followers campaign is in doubt until it
+//	    commits an entry that it appended afterwards.
 //
 // # Reading order
 //

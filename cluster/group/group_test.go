@@ -99,6 +99,45 @@ func TestLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 	}
 }
 
+// A leader that was frozen must know at once that it may have been replaced, and not only when it
+// hears of its successor.
+func TestFrozenLeadershipIsInDoubt(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		l := m.toys[0].l
+		m.Pause(patience / 2)
+		r.e.Sleep(patience / 2)
+		r.check(!m.doubts(l), "a short pause put the leadership in doubt")
+		r.e.Sleep(patience)
+
+		r.w.Net().Isolate(m.Name())
+		m.Pause(2 * patience)
+		r.e.Sleep(2 * patience)
+		r.check(m.doubts(l), "the leadership is trusted after a freeze")
+		r.e.Sleep(3 * tick)
+		r.check(m.doubts(l), "ticks alone ended the doubt")
+	})
+}
+
+// A stall that all nodes share, as on one host, must not cost a failover.
+func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		l := m.toys[0].l
+		r.e.Sleep(patience)
+		for _, other := range r.members {
+			other.Pause(2 * stallTimeout)
+		}
+		r.e.Sleep(2*stallTimeout + patience)
+		r.check(m.toys[0].l == l && !m.doubts(l), "the leadership did not resume")
+	})
+}
+
+func (m *member) doubts(l *Leadership) (inDoubt bool) {
+	m.Process().Call("look", env.Forever, func() { inDoubt = l.InDoubt() })
+	return inDoubt
+}
+
 // A voter that campaigned while its vote is being synced would depose the winner, whose log is by
 // then too long for it to vote in return.
 func TestVoterDoesNotCampaignBeforeItsVoteIsStored(t *testing.T) {

@@ -194,9 +194,14 @@ func (r *replica) propose(entry []byte) (index uint64, err error) {
 	if entry, err = r.g.machine.Sequence(entry); err != nil {
 		return 0, err
 	}
+	return r.appendEntry(entry), nil
+}
+
+// appendEntry is propose without the state machine, which never sees an empty entry.
+func (r *replica) appendEntry(entry []byte) (index uint64) {
 	r.lead.unstepped = append(r.lead.unstepped, &pb.Entry{Data: entry})
 	r.last++
-	return r.last, nil
+	return r.last
 }
 
 // Leadership is a state machine's turn as the leader, from Lead to StepDown. It is safe for
@@ -205,13 +210,16 @@ type Leadership struct {
 	Group         int
 	Lineage, Term uint64
 
-	r          *replica
-	quorumFull atomic.Bool // as of the last tick
+	r            *replica
+	quorumFull   atomic.Bool  // as of the last tick
+	trustedUntil atomic.Int64 // an env.Instant; see InDoubt
 
 	// Guarded by the node's mutex.
 	open    bool // Lead has returned and no handover has begun
 	ended   bool
 	waiters []waiter
+	tickBy  env.Instant // a tick after this is late
+	proof   uint64      // the entry that was appended at the last late tick
 }
 
 type waiter struct {

@@ -353,6 +353,9 @@ func (r *replica) commit(entries []*pb.Entry) {
 		}
 		r.lead.pending = slices.Delete(r.lead.pending, 0, done)
 		l := g.leadership
+		if l != nil {
+			l.trustIfProven()
+		}
 		urgent = urgent || l == nil || len(l.waiters) > 0 || l.open && g.machine.Awaited()
 	}
 	if urgent {

@@ -20,6 +20,9 @@ const (
 	// patience is how long a replica may be silent or failing before others act.
 	electionTicks = 10
 	patience      = electionTicks * tick
+	// doubtAfter is how late a tick may be before a leadership is in doubt. By then a follower
+	// campaigns.
+	doubtAfter = patience + tick
 	// stallTimeout is how long a write, a call of the state machine or a commit may take.
 	stallTimeout = 5 * time.Second
 	// leadTimeout replaces it for Lead, which may have much to read, and no less on another
@@ -73,6 +76,9 @@ func (n *Node) tick() {
 		} else if r != nil {
 			r.tickFollower()
 		}
+		if l := g.leadership; l != nil && !l.ended {
+			l.noteTick()
+		}
 		if l := g.leadership; l != nil && l.open {
 			g.announce(l)
 			l.quorumFull.Store(l.r.quorumFull())
@@ -89,6 +95,37 @@ func (n *Node) tick() {
 	n.greetPeers()
 	n.expireForwarded()
 	n.retryParked()
+}
+
+// noteTick has a leadership prove itself after a late tick (G10). The library counts ticks, not
+// time, so it would let a process that was frozen lead on until it hears of its successor. Stepping
+// down would be simpler, but would undo acks and leases whenever all nodes stall together. Only a
+// new entry is proof, since any other response may have waited in a socket.
+func (l *Leadership) noteTick() {
+	r := l.r
+	if r.g.n.env.Now() > l.tickBy {
+		l.proof = r.appendEntry(nil)
+	}
+	l.expectTick()
+}
+
+// expectTick does not read the clock, so that a freeze just before it still counts.
+func (l *Leadership) expectTick() {
+	l.tickBy = l.r.g.n.tickAt.Add(doubtAfter)
+	l.trustIfProven()
+}
+
+func (l *Leadership) trustIfProven() {
+	if !l.ended && l.r.committed >= l.proof {
+		l.trustedUntil.Store(int64(l.tickBy))
+	}
+}
+
+// InDoubt reports whether the node has stood still for so long that there may be another leader.
+// The state machine must serve nothing meanwhile. Either StepDown follows, or a Tick at which the
+// doubt is over. It takes no lock.
+func (l *Leadership) InDoubt() bool {
+	return l.r.g.n.env.Now() > env.Instant(l.trustedUntil.Load())
 }
 
 // unfit returns why the group's replica cannot take more entries, or nil (G7).

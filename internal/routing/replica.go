@@ -50,6 +50,9 @@ type Term interface {
 	// QuorumFull reports whether a commit needs a replica whose disk is nearly full. It must not
 	// block.
 	QuorumFull() bool
+	// InDoubt reports whether the node has stood still for so long that the group may have another
+	// leader. A Tick follows the end of the doubt. It must not block.
+	InDoubt() bool
 	// Number returns the term, as in [metastore.Leader].
 	Number() uint64
 }
