@@ -44,15 +44,16 @@ func (m machine) clockOf(term uint64) routing.Clock {
 	if skew, known := m.node.groups.raft.LeaderSkew(m.index, term); known {
 		return routing.Clock{Term: term, AheadMs: skew.Milliseconds(), Measured: true}
 	}
-	ahead, complete := m.node.groups.AheadMs()
+	ahead, complete := m.node.groups.aheadMs()
 	if !complete {
 		ahead = routing.UnknownClock.AheadMs
 	}
 	return routing.Clock{Term: term, AheadMs: ahead}
 }
 
-// AheadMs implements [routing.Groups].
-func (g *groups) AheadMs() (ahead int64, complete bool) {
+// aheadMs returns how far this node's wall clock is ahead of the slowest one that it knows, which
+// may be its own. complete is false unless it has heard from every member.
+func (g *groups) aheadMs() (ahead int64, complete bool) {
 	complete = true
 	for _, m := range g.node.State().Members() {
 		skew, known := g.raft.Skew(m.ID)
@@ -64,7 +65,7 @@ func (g *groups) AheadMs() (ahead int64, complete bool) {
 
 func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
 
-func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l})) }
+func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 
 func (m machine) Verify() error { return toGroup(m.Replica.Verify()) }
 
@@ -100,9 +101,17 @@ func (m machine) Sequence(entry []byte) ([]byte, error) {
 }
 
 // term implements [routing.Term].
-type term struct{ *group.Leadership }
+type term struct {
+	*group.Leadership
+	node *Node
+}
 
 func (t term) Number() uint64 { return t.Term }
+
+func (t term) AheadMs() int64 {
+	ahead, _ := t.node.groups.aheadMs()
+	return ahead
+}
 
 // Propose implements [routing.Groups].
 func (g *groups) Propose(batch []routing.Proposal) {

@@ -241,7 +241,6 @@ func (g *replicaGroup) Sync() error {
 // save makes the applied state durable, and removes the runs that it no longer names. It requires
 // the fence.
 func (r *replica) save() error {
-	r.settleGuess()
 	s := r.state
 	if s == nil || !s.unsaved {
 		return nil

@@ -32,13 +32,7 @@ type leaderClocks struct {
 	Records skew `json:"records"` // for the newest record
 	// SlowestMs is the largest skew of any record. The clock that stamped it may no longer exist.
 	SlowestMs int64 `json:"slowest_ms"`
-	// GuessMs is the age of the oldest record that was applied with no clock to go by. It bounds
-	// that record's skew until every member has been heard, but may merely be a long outage.
-	GuessMs int64 `json:"guess_ms,omitempty"`
 }
-
-// slowestMs bounds the skew of every record.
-func (c leaderClocks) slowestMs() int64 { return max(c.SlowestMs, c.GuessMs) }
 
 // skew says that this node's wall clock was at most AheadMs ahead of the leader's in a term.
 type skew struct {
@@ -67,16 +61,15 @@ func (s *skew) observe(from routing.Clock, ageMs int64) bool {
 func (r *replica) noteClock(s *appliedState, x entry, from routing.Clock) {
 	ageMs := r.p.topic.engine.env.Wall().UnixMilli() - x.stampMs
 	changed := false
-	unknown := from.AheadMs == routing.UnknownClock.AheadMs
-	switch {
-	case x.kind == entryCheckpoint || x.kind == entryBatch:
+	switch x.kind {
+	case entryCheckpoint, entryBatch:
 		changed = s.clocks.Journal.observe(from, ageMs)
-	case x.kind != entryRecords:
-	case unknown && (from.Term == 0 || from.Term != s.clocks.Records.Term):
-		if changed = ageMs > s.clocks.slowestMs(); changed {
-			s.clocks.GuessMs = ageMs
+	case entryRecords:
+		// A bound for today's members misses a slow clock that was replaced, and retention would
+		// then remove records early. Their age is always a bound, if only a loose one.
+		if !from.Measured {
+			from.AheadMs = routing.UnknownClock.AheadMs
 		}
-	default:
 		// A commit time can be ahead of the leader's own clock, because it never decreases.
 		from.AheadMs = max(from.AheadMs, 0)
 		changed = s.clocks.Records.observe(from, max(ageMs, 0))
@@ -85,27 +78,6 @@ func (r *replica) noteClock(s *appliedState, x entry, from routing.Clock) {
 	if changed {
 		s.clocksChanged, s.unsaved = true, true
 	}
-}
-
-// settleGuess replaces a guess with the bound that its records would have got, had they been
-// applied now. It requires the fence.
-func (r *replica) settleGuess() {
-	s := r.state
-	if s == nil || s.clocks.GuessMs == 0 {
-		return
-	}
-	if ahead, complete := r.p.topic.engine.aheadMs(); complete {
-		s.clocks.SlowestMs, s.clocks.GuessMs = max(s.clocks.SlowestMs, min(s.clocks.GuessMs, ahead)), 0
-		s.clocksChanged, s.unsaved = true, true
-	}
-}
-
-// aheadMs is [routing.Groups.AheadMs], for an engine that may have no groups.
-func (e *core) aheadMs() (ahead int64, complete bool) {
-	if log := e.replicas.log.Load(); log != nil {
-		return (*log).AheadMs()
-	}
-	return 0, false
 }
 
 func (r *replica) loadClocks(dir vfs.Dir, s *appliedState) error {
@@ -121,9 +93,8 @@ func (r *replica) loadClocks(dir vfs.Dir, s *appliedState) error {
 
 // inheritedShift converts the commit times that a tenure begins with. Older records may be from any
 // member.
-func (r *replica) inheritedShift(t *tenure) age.Shift {
-	ahead, _ := r.p.topic.engine.aheadMs()
-	return age.Shift{AtMs: t.beganMs, ByMs: max(ahead, r.state.clocks.slowestMs()) + commitMarginMs}
+func (t *tenure) inheritedShift(c leaderClocks) age.Shift {
+	return age.Shift{AtMs: t.beganMs, ByMs: max(t.term.AheadMs(), c.SlowestMs) + commitMarginMs}
 }
 
 // restartDelays makes the delays of records that are being applied count from now. Their commit

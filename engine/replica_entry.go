@@ -40,7 +40,7 @@ const (
 	askRecords    // for the records from offset on, or from the oldest that is left
 	askRun        // for the bytes from offset on of the run id
 	replyVersion  // the source's metastore version; to another request: the incarnation has ended
-	replyEnd      // offset is the high watermark; the slowest clock may be id ms behind the time
+	replyEnd      // offset is the high watermark
 	replyRunSize  // the run id has offset bytes
 	lastEntryKind = replyRunSize
 )

@@ -101,9 +101,6 @@ func (r *replica) fill(source fillSource) error {
 	// The source describes the clocks of its leaders by what they would read now.
 	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
 	clocks := leaderClocks{SlowestMs: max(nowMs-state[0].stampMs, 0)}
-	if guessed := state[0].id; guessed > 0 {
-		clocks.GuessMs = clocks.SlowestMs + int64(min(guessed, maxEntryOffset))
-	}
 	end, state := state[0].offset, state[1:]
 	for _, x := range state {
 		if x.kind == entryCheckpoint {
@@ -477,7 +474,7 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 	add := func(x entry) { reply = appendSized(reply, x.encode(0)) }
 	nowMs := r.p.topic.engine.env.Wall().UnixMilli()
 	end := r.entry(replyEnd, log.HighWatermark())
-	end.stampMs, end.id = nowMs-s.clocks.SlowestMs, uint64(s.clocks.slowestMs()-s.clocks.SlowestMs)
+	end.stampMs = nowMs - s.clocks.SlowestMs
 	add(end)
 	add(r.entry(entryOldest, log.Oldest()))
 	add(r.entry(entryAcks, 0).withAcks(s.acks))

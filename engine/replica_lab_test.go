@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -51,7 +52,8 @@ type peer struct {
 	staleMeta       bool
 	needsFill       bool
 	repairs         int
-	onFetch         func() // runs before each request of a fill
+	clock           routing.Clock // what it knows of the leader's, if anything
+	onFetch         func()        // runs before each request of a fill
 	jobs            []func()
 }
 
@@ -130,10 +132,6 @@ func (n *peer) Repair(int, error) {
 	n.repairs++
 }
 
-func (n *peer) AheadMs() (int64, bool) {
-	return n.m.Wall().UnixMilli() - n.c.nodes[0].m.Wall().UnixMilli(), true
-}
-
 // on runs do on another peer's task, for a task of n.
 func (n *peer) on(other *peer, do func()) {
 	done := false
@@ -190,6 +188,10 @@ func (t peerTerm) QuorumFull() bool { return t.n.c.quorumFull }
 func (t peerTerm) InDoubt() bool { return t.n.inDoubt }
 
 func (t peerTerm) Number() uint64 { return uint64(t.n.leads) }
+
+func (t peerTerm) AheadMs() int64 {
+	return t.n.m.Wall().UnixMilli() - t.n.c.nodes[0].m.Wall().UnixMilli()
+}
 
 // groups calls do for each group until it fails.
 func (n *peer) groups(do func(group int, r routing.Replica) error) error {
@@ -283,7 +285,7 @@ func (n *peer) catchUp() error {
 				entries = append(entries, p.Entry)
 			}
 		}
-		return r.Apply(entries, uint64(end), routing.UnknownClock)
+		return r.Apply(entries, uint64(end), cmp.Or(n.clock, routing.UnknownClock))
 	})
 	if err == nil {
 		n.applied = end

@@ -130,7 +130,7 @@ func (r *replica) lead() error {
 		}
 		t.inheritedMs = inherited.WallMs
 	}
-	shift := r.inheritedShift(t)
+	shift := t.inheritedShift(s.clocks)
 	p.queue.mu.Lock()
 	r.tenure.Store(t)
 	if r.cursors != nil && r.cursorsTerm == term.Number() {

@@ -700,23 +700,29 @@ func TestCommitTimeOfAReplacedClockIsNotEarly(t *testing.T) {
 	}
 }
 
-// Records that are old when a replica applies them say nothing about the clocks.
-func TestOutageIsNotTakenForASkew(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t"})
-		n := c.nodes[1]
-		n.m.PowerLoss()
-		c.leader.produce("t", "old")
-		c.sleep(10 * time.Minute)
-		n.up()
-		c.agree("t")
+// The clock that stamped a record may have been replaced while a replica was away, so the clocks of
+// today's members do not bound it.
+func TestCommitTimeOfAClockNeverHeardIsNotEarly(t *testing.T) {
+	for _, clock := range []routing.Clock{routing.UnknownClock, {Term: 9}} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t"})
+			n := c.nodes[2]
+			n.m.PowerLoss()
+			sentMs := n.m.Wall().UnixMilli()
+			c.leader.send(Message{Topic: "t", Payload: []byte("by the slowest clock")})
+			c.sleep(2 * time.Second)
+			c.nodes[0].m.JumpWall(2 * time.Minute)
+			n.clock = clock
+			n.up()
+			first := c.agree("t").records[0]
 
-		c.elect(1).call(func(e *core) {
-			view, err := e.Describe("t")
-			require.NoError(t, err)
-			require.EqualValues(t, time.Minute.Milliseconds()+commitMarginMs, view.Partitions[0].Shift.ByMs)
+			c.elect(2).call(func(e *core) {
+				view, err := e.Describe("t")
+				require.NoError(t, err)
+				require.GreaterOrEqual(t, view.Partitions[0].Shift.Local(first.CommittedMs), sentMs)
+			})
 		})
-	})
+	}
 }
 
 func TestDelayCountsFromTheCommit(t *testing.T) {

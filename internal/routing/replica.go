@@ -33,9 +33,6 @@ type Groups interface {
 	Propose(batch []Proposal)
 	// Repair reports that a reader has found the local replica damaged. It must not block.
 	Repair(group int, cause error)
-	// AheadMs returns how far this node's wall clock is ahead of the slowest one that it knows,
-	// which may be its own. complete is false unless it has heard from every member.
-	AheadMs() (ahead int64, complete bool)
 }
 
 // Term is one node's leadership of a group, from [Replica.Lead] to [Replica.StepDown].
@@ -55,6 +52,9 @@ type Term interface {
 	InDoubt() bool
 	// Number returns the term, as in [metastore.Leader].
 	Number() uint64
+	// AheadMs returns by how much this node's wall clock may be ahead of those of the other
+	// replicas. It is never negative.
+	AheadMs() int64
 }
 
 // Clock relates this node's wall clock to that of the leader of a term.
