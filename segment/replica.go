@@ -47,12 +47,12 @@ func (l *Log) RemoveBelow(oldest int64) (Retained, error) {
 	l.mu.Lock()
 	seal := len(l.segs) > 0 && l.segs[len(l.segs)-1].base < oldest
 	l.mu.Unlock()
+	var sealErr error
 	if seal {
-		if err := l.Seal(); err != nil {
-			return Retained{}, err
-		}
+		sealErr = l.Seal() // it may need the space that the removal frees
 	}
-	return l.RemoveWhile(func(s Span) (bool, error) { return s.End <= oldest, nil })
+	removed, err := l.RemoveWhile(func(s Span) (bool, error) { return s.End <= oldest, nil })
+	return removed, errors.Join(sealErr, err)
 }
 
 // StartAt durably makes an empty log, whose next offset is base, in a directory that has none of a
