@@ -427,11 +427,13 @@ func (s *trackers) requestWrites() env.Instant {
 // concurrently.
 type retryState struct {
 	failing atomic.Bool
-	at      env.Instant
+	at      env.Instant // 0 until the first failure; the clock may read less
 }
 
 // due reports whether the work may be attempted now.
-func (r *retryState) due(t *tracker) bool { return t.p.topic.engine.env.Now() >= r.at }
+func (r *retryState) due(t *tracker) bool {
+	return r.at == 0 || t.p.topic.engine.env.Now() >= r.at
+}
 
 // postpone sets the time of the next attempt.
 func (r *retryState) postpone(t *tracker, d time.Duration) {
