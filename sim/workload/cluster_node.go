@@ -112,6 +112,9 @@ func (f *clusterRun) destroy(n *node) {
 	n.check.Destroy()
 	if f.replicas != nil {
 		f.replicas.judge.VolumeLost()
+		if c := f.replicas.corrupt; c != nil && c.node != n {
+			c.outlivedVolume = true
+		}
 	}
 }
 

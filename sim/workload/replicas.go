@@ -83,6 +83,14 @@ type replicasRun struct {
 	judge   *check.Replicas
 	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
 	expired bool               // the retention has passed
+	corrupt *corruption        // the one that was made during the strikes, if any
+}
+
+// corruption is a flipped bit in one replica of a group.
+type corruption struct {
+	node           *node
+	group          int
+	outlivedVolume bool // another node has lost its volume since
 }
 
 // driveReplicas takes over from driveCluster once the nodes are registered.
@@ -187,6 +195,9 @@ func (r *replicasRun) heal() {
 	r.awaitReady()
 	r.setPaused(false)
 	r.e.Sleep(10 * time.Second) // for connections that a fault has left half open
+	if r.needsOperator() {
+		r.refound()
+	}
 	r.awaitComplete()
 }
 
@@ -248,14 +259,16 @@ func (r *replicasRun) operate() {
 // aim arms crashes in the narrow windows of replication, and corrupts one copy of a frame. It stops
 // at one, because a fill might not mend it before the others were corrupted too.
 func (r *replicasRun) aim() {
-	flip := r.uses(bitFlips)
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
 		n, spec := r.anyNode(), r.plan.Topics[0]
 		if r.plan.Crashes > 0 {
 			n.m.ArmCrashAt(sim.CrashKind(r.w.Choose(2)), pick(r.w, replicaPoints...), 1+r.w.Choose(3))
 		}
-		if flip && r.incomplete() == "" {
-			flip = !r.flipBit(n, int32(r.w.Choose(spec.Partitions)), math.MaxInt)
+		if !r.uses(bitFlips) || r.corrupt != nil || r.incomplete() != "" {
+			continue
+		}
+		if p := int32(r.w.Choose(spec.Partitions)); r.flipBit(n, p, math.MaxInt) {
+			r.corrupt = &corruption{node: n, group: r.quorum.State().Placement(spec.Name).Of(p).Group}
 		}
 	}
 }

@@ -261,6 +261,12 @@ func (r *replicasRun) loseTwoVolumes() {
 			n.m.CrashProcess()
 		}
 	}
+	r.refound()
+	r.drain()
+}
+
+// refound does what the guide tells the operator of a group that has lost two disks.
+func (r *replicasRun) refound() {
 	var refounded []int
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
 		_, err := r.try(r.anyNode(), "refound", func(b *broker.Node) error {
@@ -285,7 +291,29 @@ func (r *replicasRun) loseTwoVolumes() {
 		return ""
 	})
 	r.check.Goal("a group was founded again")
-	r.drain()
+}
+
+// needsOperator reports whether faults on two disks have stopped a group, which is beyond REP-02:
+// a volume was lost while another copy was corrupt, and the third is too far behind to mend that.
+func (r *replicasRun) needsOperator() bool {
+	c := r.corrupt
+	if c == nil || !c.outlivedVolume {
+		return false
+	}
+	var waiting []*node
+	for _, n := range r.present() {
+		if n.engine == nil || len(n.member.Groups()) == 0 {
+			return false
+		}
+		switch g := n.member.Groups()[c.group-1]; {
+		case g.Applied == 0:
+		case g.Leader != "" || g.Unfilled == nil:
+			return false // this one can mend the others
+		default:
+			waiting = append(waiting, n)
+		}
+	}
+	return len(waiting) == 2 && slices.Contains(waiting, c.node)
 }
 
 func isLastAndDamaged(g cluster.GroupStatus) bool {
