@@ -111,10 +111,7 @@ func (f *clusterRun) wipe(n *node) {
 func (f *clusterRun) destroy(n *node) {
 	n.check.Destroy()
 	if f.replicas != nil {
-		f.replicas.judge.VolumeLost()
-		if c := f.replicas.corrupt; c != nil && c.node != n {
-			c.outlivedVolume = true
-		}
+		f.replicas.volumeLost(n)
 	}
 }
 

@@ -90,7 +90,21 @@ type replicasRun struct {
 type corruption struct {
 	node           *node
 	group          int
-	outlivedVolume bool // another node has lost its volume since
+	frame          storedFrame
+	outlivedVolume bool // another replica of the group was lost before this one was mended
+}
+
+// volumeLost is called before a node's volume is destroyed.
+func (r *replicasRun) volumeLost(n *node) {
+	r.judge.VolumeLost()
+	c := r.corrupt
+	if c == nil || c.node == n || !c.frame.isCorruptOn(c.node.m.Disk()) {
+		return
+	}
+	isSeat := func(s metastore.Seat) bool { return s.Member == n.name }
+	if slices.ContainsFunc(r.quorum.State().Group(c.group).Holders(), isSeat) {
+		c.outlivedVolume = true
+	}
 }
 
 // driveReplicas takes over from driveCluster once the nodes are registered.
@@ -195,7 +209,12 @@ func (r *replicasRun) heal() {
 	r.awaitReady()
 	r.setPaused(false)
 	r.e.Sleep(10 * time.Second) // for connections that a fault has left half open
-	if r.needsOperator() {
+	if r.needsOperator() {      // a purge is only for damage that outlasts the first attempt
+		r.insist("found the group again", func(b *broker.Node) error {
+			_, err := b.RefoundGroups()
+			return err
+		})
+		r.e.Sleep(10 * time.Second)
 		r.refound()
 	}
 	r.awaitComplete()
@@ -267,25 +286,25 @@ func (r *replicasRun) aim() {
 		if !r.uses(bitFlips) || r.corrupt != nil || r.incomplete() != "" {
 			continue
 		}
-		if p := int32(r.w.Choose(spec.Partitions)); r.flipBit(n, p, math.MaxInt) {
-			r.corrupt = &corruption{node: n, group: r.quorum.State().Placement(spec.Name).Of(p).Group}
-		}
+		r.corrupt = r.flipBit(n, int32(r.w.Choose(spec.Partitions)), math.MaxInt)
 	}
 }
 
-// flipBit corrupts one of the last frames in a node's copy of a partition, if it has any.
-func (r *replicasRun) flipBit(n *node, partition int32, last int) bool {
+// flipBit corrupts one of the last frames in a node's copy of a partition. It returns nil if
+// there is none.
+func (r *replicasRun) flipBit(n *node, partition int32, last int) *corruption {
 	key := engine.Key{Topic: r.topics[0].Name, Partition: partition}
 	frames, err := framesOf(n.m.Disk(), key)
 	r.report(err)
 	if len(frames) == 0 {
-		return false
+		return nil
 	}
 	f := pick(r.w, frames[max(len(frames)-last, 0):]...)
 	r.w.Logf("nemesis: a bit flips in the frame at offset %d of %v on %s", f.base, key, n.name)
 	n.m.Rot(f.path, f.file, f.at*8+int64(r.w.Choose(int(f.size)*8)))
 	r.check.Goal("a replica was corrupted")
-	return true
+	group := r.quorum.State().Placement(key.Topic).Of(partition).Group
+	return &corruption{node: n, group: group, frame: f}
 }
 
 // produce sends a message or a batch, and repeats it if it is idempotent.

@@ -167,7 +167,7 @@ func (r *replicasRun) corruptLeader() {
 		r.e.Sleep(200 * time.Millisecond)
 	}
 	r.e.Sleep(pick(r.w, 0, 5*time.Second)) // until the group's log no longer has them
-	if n, _ := r.leader(r.firstGroup()); n != nil && r.flipBit(n, 0, 3) {
+	if n, _ := r.leader(r.firstGroup()); n != nil && r.flipBit(n, 0, 3) != nil {
 		pick(r.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })()
 		r.e.Sleep(5 * time.Second)
 	}
@@ -257,7 +257,7 @@ func (r *replicasRun) loseTwoVolumes() {
 		n := r.named(seat.Member)
 		if i != spared {
 			r.wipe(n)
-		} else if r.uses(bitFlips) && r.flipBit(n, 0, math.MaxInt) {
+		} else if r.uses(bitFlips) && r.flipBit(n, 0, math.MaxInt) != nil {
 			n.m.CrashProcess()
 		}
 	}
@@ -294,7 +294,7 @@ func (r *replicasRun) refound() {
 }
 
 // needsOperator reports whether faults on two disks have stopped a group, which is beyond REP-02:
-// a volume was lost while another copy was corrupt, and the third is too far behind to mend that.
+// a volume was lost while another copy was corrupt, and the third needs a fill as well.
 func (r *replicasRun) needsOperator() bool {
 	c := r.corrupt
 	if c == nil || !c.outlivedVolume {

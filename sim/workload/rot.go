@@ -3,6 +3,8 @@ package workload
 import (
 	"fmt"
 	"io"
+	"math"
+	"path"
 	"strings"
 	"time"
 
@@ -142,6 +144,21 @@ func framesOf(d *disk.Disk, key engine.Key) (frames []storedFrame, err error) {
 		frames = append(frames, more...)
 	}
 	return frames, nil
+}
+
+// isCorruptOn reports whether the frame's place in its file holds something other than a frame.
+func (f storedFrame) isCorruptOn(d *disk.Disk) bool {
+	dir, err := disk.FS(d.Clone()).OpenRoot(path.Dir(f.path), false)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	b, err := vfs.ReadFile(dir, path.Base(f.path), math.MaxInt64)
+	if err != nil || int64(len(b)) <= f.at {
+		return false
+	}
+	_, _, err = record.ParseFrame(b[f.at:])
+	return err != nil
 }
 
 func framesIn(f vfs.File, path string) (frames []storedFrame, err error) {
