@@ -53,9 +53,6 @@ func (r *replica) needsFill() bool {
 func (r *replica) fill() error {
 	g := r.g
 	g.stepDown()
-	if err := g.n.writeErr; err != nil {
-		return err // a save would block this task, whose trimming may be what the WAL waits for
-	}
 	if !g.log.state.NeedsFill {
 		if err := g.save(false, func(s *state) { s.NeedsFill = true }); err != nil {
 			return err

@@ -296,17 +296,21 @@ func TestStuckFullFollowerIsTrimmed(t *testing.T) {
 }
 
 // A fill begins with a write to the WAL, which must not hold up the trims that make room for it.
+// That write may be the first to fail, or wait behind another.
 func TestFollowerWithFullWALIsTrimmed(t *testing.T) {
-	scenario(t, func(r *rig) {
-		m, _ := r.followers()
-		m.full = true
-		m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000})
-		r.commit(3)
-		r.e.Sleep(patience)
-		m.node.Repair(0, ErrDamaged)
-		trims := m.toys[0].trims
-		r.await("two more trims", 4*trimEvery, func() bool { return m.toys[0].trims >= trims+2 })
-	})
+	for _, earlier := range []int{0, 3} {
+		scenario(t, func(r *rig) {
+			m, _ := r.followers()
+			r.e.Sleep(2 * cutsKept * checkpointEvery) // until the WAL is idle
+			m.full = true
+			m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000})
+			r.commit(earlier)
+			r.e.Sleep(patience)
+			m.node.Repair(0, ErrDamaged)
+			trims := m.toys[0].trims
+			r.await("two more trims", 4*trimEvery, func() bool { return m.toys[0].trims >= trims+2 })
+		})
+	}
 }
 
 func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {

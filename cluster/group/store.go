@@ -157,9 +157,14 @@ func (g *group) save(reset bool, edit func(*state)) error {
 	}
 	done := n.env.NewEvent()
 	n.enqueue(write{g: g, edit: edit, reset: reset, done: done})
-	n.unlock()
-	done.Wait()
-	n.mu.Lock()
+	for !done.IsSet() {
+		n.unlock()
+		done.WaitUntil(n.env.Now().Add(trimEvery))
+		n.mu.Lock()
+		if r := g.replica; r != nil && !done.IsSet() {
+			r.trimIfStuck() // the write may be waiting for space that only this task can free
+		}
+	}
 	if n.closed {
 		return ErrClosed
 	}
