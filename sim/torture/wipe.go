@@ -81,7 +81,8 @@ func (c *clusterRun) disturb() error {
 }
 
 // destroy kills a node and deletes its directory. It returns how long it then took until every
-// partition had delivered a new message.
+// partition had both accepted and delivered a message. That need not be the same one, which would
+// measure the backlog of a partition whose consumers barely keep up.
 func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 	from := c.clock()
 	c.wiped++
@@ -89,50 +90,59 @@ func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 		return 0, err
 	}
 	c.mu.Lock()
-	firstMessage, firstDelivery := len(c.messages), len(c.history.deliveries)
+	dead, firstMessage, firstDelivery := c.clock(), len(c.messages), len(c.history.deliveries)
 	c.mu.Unlock()
 
 	var probes sync.WaitGroup
 	defer probes.Wait()
-	var resumed time.Duration
-	waiting := slices.DeleteFunc(slices.Clone(c.partitions), func(p Partition) bool {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	silent := slices.DeleteFunc(slices.Clone(c.partitions), func(p Partition) bool {
 		return p.Topic == DeadLetterTopic
 	})
+	refusing := slices.Clone(silent)
+	var resumed time.Duration
+	// strike removes p from one of those lists. It requires mu.
+	strike := func(list *[]Partition, p Partition, at time.Duration) {
+		if i := slices.Index(*list, p); i >= 0 {
+			*list, resumed = slices.Delete(*list, i, i+1), max(resumed, at)
+		}
+	}
 	// The producers would leave some partitions without a message for a while.
-	stops := map[Partition]context.CancelFunc{}
-	for _, p := range waiting {
-		ctx, stop := context.WithCancel(context.Background())
-		defer stop()
-		stops[p] = stop
+	for _, p := range slices.Clone(silent) {
 		rng := rand.New(rand.NewPCG(c.Seed, c.rng.Uint64()))
-		probes.Go(func() { c.probe(ctx, p, rng) })
+		probes.Go(func() {
+			for waiting := true; waiting && ctx.Err() == nil; sleep(ctx, probeEvery) {
+				m, number := c.newMessageTo(p.Topic, rng)
+				m.Partition = &p.Index
+				result := c.send(m, number)
+				c.mu.Lock()
+				if result == ok {
+					strike(&refusing, p, c.clock())
+				}
+				waiting = slices.Contains(refusing, p) || slices.Contains(silent, p)
+				c.mu.Unlock()
+			}
+		})
 	}
 	err := await("consumption to resume", testcluster.Timeout, func() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for _, d := range c.history.deliveries[firstDelivery:] {
-			p := Partition{d.copy.topic, d.copy.partition}
-			if i := slices.Index(waiting, p); i >= 0 && d.message >= firstMessage {
-				waiting = slices.Delete(waiting, i, i+1)
-				resumed = max(resumed, d.ret)
-				stops[p]()
+			if d.call > dead || d.message >= firstMessage { // or else n may have leased it
+				strike(&silent, Partition{d.copy.topic, d.copy.partition}, d.ret)
 			}
 		}
-		if len(waiting) > 0 {
-			return fmt.Errorf("%s was killed, and %v deliver no new message", n.ID, waiting)
+		if len(silent)+len(refusing) > 0 {
+			return fmt.Errorf("%s was killed; %v deliver nothing, and %v accept nothing",
+				n.ID, silent, refusing)
 		}
 		return nil
 	})
-	return resumed - from, errors.Join(err, n.Wipe())
-}
-
-// probe produces to a partition until ctx is done.
-func (c *clusterRun) probe(ctx context.Context, p Partition, rng *rand.Rand) {
-	for ; ctx.Err() == nil; sleep(ctx, probeEvery) {
-		m, number := c.newMessageTo(p.Topic, rng)
-		m.Partition = &p.Index
-		c.send(m, number)
-	}
+	c.mu.Lock()
+	took := resumed - from
+	c.mu.Unlock()
+	return took, errors.Join(err, n.Wipe())
 }
 
 // durations adds a figure that lists measurements in the order in which they were taken.
