@@ -172,6 +172,20 @@ func TestMinorityRefuses(t *testing.T) {
 	})
 }
 
+// Followers that respond but take no entries must not keep a proposer waiting for ever.
+func TestUnfitMajorityRefuses(t *testing.T) {
+	scenario(t, func(r *rig) {
+		leader := r.leader(0)
+		a, b := r.followers()
+		a.broken, b.broken = true, true
+		r.commit(1)
+		r.e.Sleep(2 * patience)
+		var err error
+		r.w.Go("producer", func() { err = r.propose(leader, 0) })
+		r.await("its result", stallTimeout+patience, func() bool { return errors.Is(err, ErrUnknown) })
+	})
+}
+
 // Rolling restarts, moves and a new preference fail no proposal and undo no state.
 func TestHandoverUndoesNothing(t *testing.T) {
 	scenario(t, func(r *rig) {

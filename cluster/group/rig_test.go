@@ -28,18 +28,20 @@ type rig struct {
 	e       *env.Env // the outer world's
 	members []*member
 	tail    int
-	faulty  bool // Sequence and the metastore misbehave too
+	faulty  bool // the state machines and the metastore misbehave too
 
-	placements []Placement // replaced, never modified
+	placements []Placement   // replaced, never modified
+	history    [][]Placement // its earlier values
 	events     map[EventKind]int
 	terms      map[[3]uint64]*member
+	lastTerm   [testGroups]uint64 // the highest in which a state machine has led
 
 	messages  [testGroups][]byte // the longest log that any replica has applied
 	proposed  int
+	decided   map[string]bool // the messages that a leader has appended or rejected
 	committed [testGroups][]int
 	refused   []int // with an error that promises that they are in no log
 	unknown   int
-	destroyed int // volumes
 	producing bool
 }
 
@@ -52,6 +54,13 @@ type member struct {
 	broken bool // Apply fails
 	full   bool
 	before *Node // the last run's, unless the disk has been tampered with
+
+	// clogged marks the replicas that can store nothing until they are trimmed or discarded.
+	clogged [testGroups]bool
+	// emptied is when a fill, a discard or the loss of the volume last took each copy away.
+	emptied [testGroups]env.Instant
+	// slept is rig.lastTerm as of the end of the member's last long freeze.
+	slept [testGroups]uint64
 }
 
 // simulate runs a test against founded groups on a, b and c, and then [rig.verify].
@@ -64,7 +73,7 @@ func simulate(t *testing.T, seed uint64, policy sim.Policy, test func(r *rig)) *
 	w := sim.New(o)
 	r := &rig{
 		w: w, e: w.Env(), tail: []int{1, 2000, 1 << 20}[seed%3],
-		events: map[EventKind]int{}, terms: map[[3]uint64]*member{},
+		events: map[EventKind]int{}, terms: map[[3]uint64]*member{}, decided: map[string]bool{},
 	}
 	for i, name := range names {
 		machine := w.Machine(name, sim.MachineConfig{WallOffset: time.Duration(i) * time.Hour})
@@ -117,8 +126,12 @@ func (r *rig) awaitBoot() {
 func (m *member) main(e *env.Env) {
 	r := m.r
 	dir, err := e.FS().OpenRoot("data", true)
+	if err != nil {
+		return
+	}
+	toys, err := e.FS().OpenRoot("toys", true) // apart, so that its syncs do not help the WAL
 	for i := 0; i < Count && err == nil; i++ {
-		m.toys[i] = &toy{m: m, dir: dir, group: i}
+		m.toys[i] = &toy{m: m, dir: toys, group: i}
 		err = m.toys[i].load()
 	}
 	if err != nil {
@@ -129,10 +142,11 @@ func (m *member) main(e *env.Env) {
 		Env: e, Dir: dir, Self: m.Name(), Calls: m.calls, TailBytes: r.tail,
 		WAL:     wal.Options{SegmentBytes: 8 << 10},
 		Machine: func(group int) StateMachine { return m.toys[group] },
-		Full:    func() bool { return m.full },
+		Full:    func() bool { return m.full || slices.Contains(m.clogged[:], true) },
 		Event: func(e Event) {
 			r.events[e.Kind]++
 			r.w.Logf("EVENT %+v", e)
+			r.check(!r.faulty || !errors.Is(e.Err, errLogLost), "a log was damaged by no fault: %v", e.Err)
 		},
 	})
 	m.calls.Serve()
@@ -141,6 +155,10 @@ func (m *member) main(e *env.Env) {
 	}
 	m.checkRecovery(n)
 	m.node, m.before = n, n
+	if r.faulty && r.w.Chance(1, 4) { // the metastore's replica restarts behind what it had shown
+		n.Place(names, r.history[r.w.Choose(len(r.history))])
+		e.Sleep(r.w.Duration(0, 3*time.Second))
+	}
 	for !n.closed {
 		placements := r.placements
 		if r.faulty && r.w.Chance(1, 10) {
@@ -176,6 +194,7 @@ func (m *member) checkRecovery(n *Node) {
 
 // change edits a group's placement.
 func (r *rig) change(group int, edit func(p *Placement)) {
+	r.history = append(r.history, r.placements)
 	r.placements = slices.Clone(r.placements)
 	p := &r.placements[group]
 	p.Version++
@@ -188,6 +207,10 @@ func (r *rig) change(group int, edit func(p *Placement)) {
 func (r *rig) report(group int, name string, id uint64, s Status) {
 	p := r.placements[group]
 	if s.Settled && s.Version == p.Version && len(p.Leaving) > 0 {
+		for _, w := range p.Wanted {
+			votes := func(s ReplicaStatus) bool { return s.ID == w.ID && s.Voter }
+			r.check(slices.ContainsFunc(s.Replicas, votes), "it is settled before %s votes", w.Member)
+		}
 		r.change(group, func(p *Placement) { p.Leaving = nil })
 	}
 	i := slices.IndexFunc(p.Wanted, func(w Replica) bool { return w.Member == name })
@@ -236,7 +259,8 @@ func (r *rig) settled() bool {
 			return false
 		}
 		for _, w := range p.Wanted { // a leader takes a second to notice a loss
-			if m := r.member(w.Member); !m.up() || m.node.groups[g].log.state.ID != w.ID || m.toys[g].damaged {
+			m := r.member(w.Member)
+			if !m.up() || m.node.groups[g].log.state.ID != w.ID || m.toys[g].damaged || m.clogged[g] {
 				return false
 			}
 		}
@@ -277,17 +301,19 @@ func (r *rig) propose(m *member, group int) error {
 		return errDown
 	}
 	r.proposed++
-	id, destroyed, n := r.proposed, r.destroyed, m.node
-	p := &Proposal{Group: group, Entry: wire.Append(nil, &toyEntry{Message: message(id)})}
+	id, began, n := r.proposed, r.w.Now(), m.node
+	entry := toyEntry{Message: message(id)}
+	if r.faulty && r.w.Chance(1, 2000) { // beyond the limits of a frame and of a call of Apply
+		entry.Padding = make([]byte, r.w.Choose(applyBytes+frameBytes))
+	}
+	p := &Proposal{Group: group, Entry: wire.Append(nil, &entry)}
 	if m.Process().Call("propose", env.Forever, func() { n.Propose(p) }) != sim.Done {
 		return errDown
 	}
 	switch {
 	case p.Err == nil:
 		r.committed[group] = append(r.committed[group], id)
-		if !r.faulty { // otherwise a fill may have dropped a copy since
-			r.check(r.copies(group, id)+r.destroyed-destroyed >= 2, "message %d is not on two disks", id)
-		}
+		r.check(r.copies(group, id, began) >= 2, "message %d is not on two disks", id)
 	case errors.Is(p.Err, ErrUnknown):
 		r.unknown++
 	default:
@@ -296,11 +322,12 @@ func (r *rig) propose(m *member, group int) error {
 	return p.Err
 }
 
-// copies counts the disks on which a message would survive a power loss.
-func (r *rig) copies(group, id int) (count int) {
+// copies counts the disks on which a message would survive a power loss, and those that may have
+// had it since it was proposed.
+func (r *rig) copies(group, id int, proposed env.Instant) (count int) {
 	for _, m := range r.members {
-		paths := append(m.segments(), fmt.Sprint("data/toy", group))
-		if slices.ContainsFunc(paths, func(path string) bool {
+		paths := append(m.segments(), fmt.Sprint("toys/toy", group))
+		if m.emptied[group] >= proposed || slices.ContainsFunc(paths, func(path string) bool {
 			b, _ := m.Disk().DurableFile(path)
 			return bytes.Contains(b, message(id))
 		}) {
@@ -325,14 +352,16 @@ func (m *member) segments() (paths []string) {
 	return paths
 }
 
-// produce proposes through random members in the background, until verify.
+// produce proposes through random members in the background, until verify. The producers keep in
+// step, so that one's entry is appended while another's is being committed.
 func (r *rig) produce() {
+	const period = 157 * time.Millisecond // out of step with the ticks
 	r.producing = true
 	for i := range 2 * testGroups {
 		r.w.Go("producer", func() {
 			for r.producing {
 				_ = r.propose(r.members[r.w.Choose(len(names))], i%testGroups)
-				r.e.Sleep(r.w.Duration(0, 3*tick))
+				r.e.Sleep(period - time.Duration(r.w.Now())%period + r.w.Duration(0, tick/20))
 			}
 		})
 	}
@@ -343,16 +372,31 @@ func (r *rig) heal() {
 	for _, m := range r.members {
 		m.ClearFaults()
 		m.Disarm()
-		m.broken = false
+		m.broken, m.full = false, false
 	}
 	r.bootAll()
+}
+
+// freeze is Pause with a note for [toy.checkDoubt].
+func (m *member) freeze(d time.Duration) {
+	const noticeable = 1200 * time.Millisecond // rule 12 of docs/internals/replication.md
+	if r := m.r; d > noticeable {
+		thaw := r.w.Now().Add(d)
+		r.w.Go("thaw", func() {
+			r.e.Sleep(thaw.Sub(r.w.Now()) - 1)
+			m.slept = r.lastTerm
+		})
+	}
+	m.Pause(d)
 }
 
 // destroy stops a member and tampers with its disk.
 func (m *member) destroy(tamper func()) {
 	m.PowerLoss()
 	m.before = nil
-	m.r.destroyed++
+	for g := range testGroups {
+		m.emptied[g] = m.r.w.Now()
+	}
 	tamper()
 }
 
@@ -393,6 +437,10 @@ func (r *rig) verify() {
 		return r.settled()
 	})
 	for g, messages := range r.messages {
+		r.await("the leader's doubt to end", patience, func() bool {
+			m := r.leader(g)
+			return m != nil && !m.doubts(m.toys[g].l)
+		})
 		stored := map[string]bool{}
 		for m := range slices.Chunk(messages, messageSize) {
 			r.check(!stored[string(m)], "message %q is stored twice", m)

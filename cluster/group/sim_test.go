@@ -28,7 +28,7 @@ func (r *rig) strike() {
 		m = leader
 	}
 	other, kind := names[w.Choose(len(names))], sim.CrashKind(w.Choose(2))
-	fault := w.Choose(13)
+	fault := w.Choose(15)
 	w.Logf("EVENT fault %d strikes %s", fault, m.Name())
 	switch fault {
 	case 0:
@@ -50,7 +50,7 @@ func (r *rig) strike() {
 	case 7:
 		w.Net().Break(m.Name(), other)
 	case 8:
-		m.Pause(w.Duration(0, 4*time.Second))
+		m.freeze(w.Duration(0, 4*time.Second))
 	case 9:
 		const rate = 50_000
 		m.SetFaults(sim.FaultPlan{
@@ -65,10 +65,17 @@ func (r *rig) strike() {
 		if m.up() {
 			m.stop()
 		}
+	case 13:
+		d := w.Duration(0, 2*stallTimeout)
+		for _, m := range r.members {
+			m.freeze(d)
+		}
+	case 14:
+		m.full = !m.full
 	}
 }
 
-// lose destroys one copy, or moves one. The groups must be settled.
+// lose destroys, disables or moves one copy. The groups must be settled.
 func (r *rig) lose() {
 	w := r.w
 	group := w.Choose(testGroups)
@@ -76,7 +83,7 @@ func (r *rig) lose() {
 	if w.Chance(1, 2) {
 		m = r.leader(group)
 	}
-	loss := w.Choose(4)
+	loss := w.Choose(6)
 	w.Logf("EVENT loss %d strikes %s", loss, m.Name())
 	switch loss {
 	case 0, 1:
@@ -85,6 +92,13 @@ func (r *rig) lose() {
 		m.toys[group].damaged = m.up() && m.node.ID(group) != 0
 	case 3:
 		r.move(group, w.Choose(3))
+	case 4: // as when a consume finds the damage
+		if m.up() && m.node.ID(group) != 0 {
+			m.toys[group].damaged = true
+			m.node.Repair(group, ErrDamaged)
+		}
+	case 5:
+		m.clogged[group] = m.up() && m.node.ID(group) != 0
 	}
 }
 

@@ -7,19 +7,22 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"time"
 
 	"narad/env/vfs"
 	"narad/internal/transport/wire"
+	"narad/sim"
 )
 
 // toyEntry is a message, to which the leader gives an offset, or else the leader's count of acks.
 type toyEntry struct {
-	Message      []byte
-	Offset, Acks int
+	Message, Padding []byte
+	Offset, Acks     int
 }
 
 func (m *toyEntry) Fields(c *wire.Codec) {
 	wire.Bytes(c, &m.Message)
+	wire.Bytes(c, &m.Padding)
 	wire.Int(c, &m.Offset)
 	wire.Int(c, &m.Acks)
 }
@@ -51,6 +54,7 @@ type toy struct {
 	trims   int
 
 	l          *Leadership
+	sealed     bool
 	next, acks int // the leader's, ahead of the state
 }
 
@@ -68,8 +72,47 @@ func (t *toy) load() error {
 	return wire.Decode(b, &t.toyState)
 }
 
+// mishap strikes one in n calls during a storm. It holds up the call or the whole process, so that
+// the replica may be deposed or stopped meanwhile, or it crashes the machine now or soon.
+// Otherwise it reports that the call should fail, if it can.
+func (t *toy) mishap(n int) (fails bool) {
+	w := t.m.r.w
+	if !t.m.r.faulty || t.group >= testGroups || !w.Chance(1, n) {
+		return false
+	}
+	d := w.Duration(0, []time.Duration{tick, 3 * patience, 2 * stallTimeout}[w.Choose(3)])
+	switch w.Choose(5) {
+	case 0:
+		t.m.Process().Env().Sleep(d)
+	case 1:
+		t.m.freeze(d)
+	case 2:
+		t.m.ArmCrash(sim.CrashKind(w.Choose(2)), 1+w.Choose(20))
+	case 3:
+		t.m.PowerLoss()
+	default:
+		return true
+	}
+	return false
+}
+
+// How seldom the frequent and the other methods meet a mishap.
+const (
+	frequent = 300
+	rare     = 10
+)
+
+func (t *toy) cannotWrite() bool { return t.m.broken || t.m.clogged[t.group] }
+
+// checkDoubt is called wherever a partition would serve. It must not if the group got another
+// leader while the process was frozen (G10).
+func (t *toy) checkDoubt() {
+	replaced := t.l.Term < t.m.slept[t.group]
+	t.m.r.check(!replaced || t.l.InDoubt(), "%s serves term %d after a freeze", t.m.Name(), t.l.Term)
+}
+
 func (t *toy) Apply(entries []Entry) error {
-	if t.m.broken {
+	if t.mishap(frequent) || t.cannotWrite() {
 		return errToy
 	}
 	if t.damaged {
@@ -93,24 +136,39 @@ func (t *toy) Apply(entries []Entry) error {
 	}
 	r.agree(t)
 	if r.w.Chance(1, 10) { // the page cache is written back when it likes
-		return t.Sync()
+		return t.store()
 	}
 	return nil
 }
 
-func (t *toy) Sync() error { return vfs.ReplaceFile(t.dir, t.file(), wire.Append(nil, &t.toyState)) }
+func (t *toy) Sync() error {
+	if t.mishap(frequent) {
+		return errToy
+	}
+	return t.store()
+}
+
+func (t *toy) store() error { return vfs.ReplaceFile(t.dir, t.file(), wire.Append(nil, &t.toyState)) }
+
+func (t *toy) empty() error {
+	t.toyState, t.damaged = toyState{}, false
+	t.m.emptied[t.group] = t.m.r.w.Now()
+	return t.store()
+}
 
 // Fill drops the state first, as mending a corrupt file does, and then takes several requests.
 func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 	t.m.r.check(t.l == nil, "a leader is being filled")
-	if t.m.broken {
+	if t.cannotWrite() {
 		return errToy
 	}
-	t.toyState, t.damaged = toyState{}, false
-	if err := t.Sync(); err != nil {
+	if err := t.empty(); err != nil {
 		return err
 	}
 	for range 2 {
+		if t.mishap(rare) {
+			return errToy
+		}
 		b, err := fetch(nil)
 		if err != nil {
 			return err
@@ -126,6 +184,9 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 }
 
 func (t *toy) Serve([]byte) ([]byte, error) {
+	if t.mishap(rare) {
+		return nil, errToy
+	}
 	if t.damaged {
 		return nil, ErrDamaged
 	}
@@ -134,9 +195,13 @@ func (t *toy) Serve([]byte) ([]byte, error) {
 
 func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 	t.m.r.check(t.l == nil, "a leader is being trimmed")
+	if t.mishap(rare) {
+		return errToy
+	}
 	_, err := fetch(nil)
 	if err == nil {
 		t.trims++
+		t.m.clogged[t.group] = false
 	}
 	return err
 }
@@ -147,14 +212,21 @@ func (t *toy) Quarantine() error { return nil }
 
 func (t *toy) Discard(bool) error {
 	t.m.r.check(t.l == nil, "a leader is being discarded")
-	t.toyState, t.damaged = toyState{}, false
 	if t.group >= testGroups {
 		return nil
 	}
-	return t.Sync()
+	if t.mishap(rare) {
+		return errToy
+	}
+	t.m.clogged[t.group] = false
+	return t.empty()
 }
 
 func (t *toy) Lead(l *Leadership) error {
+	t.m.slept[t.group] = 0 // G10 does not cover a leadership that begins after the freeze
+	if t.mishap(rare) {
+		return errToy
+	}
 	if t.damaged {
 		return ErrDamaged
 	}
@@ -164,22 +236,35 @@ func (t *toy) Lead(l *Leadership) error {
 	term := [3]uint64{uint64(t.group), l.Lineage, l.Term}
 	r.check(r.terms[term] == nil || r.terms[term] == t.m, "term %d has two leaders", l.Term)
 	r.terms[term] = t.m
+	r.lastTerm[t.group] = max(r.lastTerm[t.group], l.Term)
 	t.l, t.next, t.acks = l, len(t.Messages)/messageSize, t.Acks
+	t.checkDoubt()
 	return nil
 }
 
 func (t *toy) Tick() {
+	t.checkDoubt()
 	if t.acks != t.Acks {
 		_, _ = t.l.Propose(wire.Append(nil, &toyEntry{Acks: t.acks}))
 	}
 }
 
-func (t *toy) Seal()         { t.Tick() }
-func (t *toy) StepDown()     { t.l = nil }
+func (t *toy) Seal() {
+	t.sealed = true
+	t.mishap(rare)
+	t.Tick()
+}
+
+func (t *toy) StepDown() {
+	t.mishap(rare)
+	t.l, t.sealed = nil, false
+}
+
 func (t *toy) Awaited() bool { return t.group == 0 }
 
 func (t *toy) Sequence(entry []byte) ([]byte, error) {
 	t.m.r.check(t.l != nil, "Sequence was called on a follower")
+	t.checkDoubt()
 	var x toyEntry
 	if err := wire.Decode(entry, &x); err != nil {
 		return nil, wire.Errorf(wire.Invalid, "not a toy entry")
@@ -187,8 +272,15 @@ func (t *toy) Sequence(entry []byte) ([]byte, error) {
 	if x.Message == nil {
 		return entry, nil
 	}
-	if t.m.r.faulty && t.m.r.w.Chance(1, 20) {
+	r := t.m.r
+	r.check(!t.sealed, "%s takes a message during a handover", t.m.Name())
+	r.check(!r.decided[string(x.Message)], "message %q was tried again", x.Message)
+	if r.faulty && r.w.Chance(1, 20) {
 		return nil, ErrRetry
+	}
+	r.decided[string(x.Message)] = true
+	if r.faulty && r.w.Chance(1, 20) {
+		return nil, errToy
 	}
 	x.Offset = t.next
 	t.next++
