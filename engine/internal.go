@@ -80,6 +80,11 @@ type messageInternals struct {
 	Fields segment.Fields
 }
 
+type deliveryInternals struct {
+	// Peer is the other node of the cluster that leased the message, or "" if this one did.
+	Peer string
+}
+
 type specInternals struct {
 	// Tie atomically attaches the new topic to a fan-out parent.
 	Tie *metastore.ParentLink

@@ -50,6 +50,8 @@ type Delivery struct {
 	DeadLetter *DeadLetter // nil unless the message was dead-lettered into this topic
 	// Durable is nil unless the topic has [TopicSpec.DurableLeases] and the message is leased.
 	Durable *DurableLease
+
+	deliveryInternals
 }
 
 // ReceiveCount returns DeliveryCount plus, for a dead letter, its failures in the topic that it

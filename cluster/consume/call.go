@@ -120,7 +120,7 @@ func (c *call) result() ([]*engine.Delivery, error) {
 		limits := &c.routes.of(c.topic).limits
 		limits.note(c.owner, int32(len(c.reply.Items)), c.pending.TransferTime())
 	}
-	ds := fromWire(c.topic, c.reply.Items)
+	ds := fromWire(c.topic, c.owner, c.reply.Items)
 	n := c.fitting(ds, 1)
 	for _, nack := range c.giveBack(c.reply.Items[n:]) {
 		_ = nack.Wait(nil) // if this fails, the lease expires

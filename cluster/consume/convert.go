@@ -44,8 +44,8 @@ func toWire(ds []*engine.Delivery, err error) (wire.Message, error) {
 	return &wire.Deliveries{Items: items}, nil
 }
 
-// fromWire converts a reply's messages. They share one allocation.
-func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
+// fromWire converts the messages of a peer's reply. They share one allocation.
+func fromWire(topic, peer string, items []wire.Delivery) []*engine.Delivery {
 	values := make([]engine.Delivery, len(items))
 	ds := make([]*engine.Delivery, len(items))
 	for i, d := range items {
@@ -58,6 +58,7 @@ func fromWire(topic string, items []wire.Delivery) []*engine.Delivery {
 			DeadLetter: (*engine.DeadLetter)(a.DeadLetter),
 		}
 		if d.Nonce != 0 { // a replayed message has no lease
+			values[i].Peer = peer
 			values[i].Handle = inflight.Handle{Partition: d.Partition, Offset: d.Offset, Nonce: d.Nonce}
 		}
 		if l := d.Durable; l != nil {

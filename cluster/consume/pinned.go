@@ -47,7 +47,7 @@ func (s *Service) Replay(topic string, partition int32, offset int64) (d *engine
 		if len(reply.Items) == 0 {
 			return engine.ErrEmpty
 		}
-		d = fromWire(topic, reply.Items)[0]
+		d = fromWire(topic, owner, reply.Items)[0]
 		return nil
 	})
 	return d, err

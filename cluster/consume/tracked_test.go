@@ -188,6 +188,33 @@ func TestReplyThatOutlastsItsLease(t *testing.T) {
 	})
 }
 
+// RTY-08: a probe names no partition, so the gateway may get a message of one that it does not know
+// to be there, as just after a move or a failover. The expiry of that lease counts too.
+func TestConfirmationGoesToTheNodeThatLeased(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		s.Quorum.Stall(s.a1.Machine, 4*time.Second)
+		defer s.b1.Go(func(n *node.Node) {
+			_, err := n.AlterTopic("t", engine.TopicPatch{Partitions: new(8)})
+			s.NoError(err)
+		})()
+		s.Sleep(time.Second)
+		var added int32
+		s.b1.Do(func(n *node.Node) {
+			for p := range int32(8) {
+				if owner, _ := n.State().Placement("t").Owner(p); owner == s.b1.ID {
+					added = p
+				}
+			}
+		})
+		s.b1.Produce("t", added, "m")
+		s.Sleep(time.Second)
+
+		d := s.start(s.a1, &private.ConsumeRequest{Visibility: time.Second}, 1).gets(1)[0]
+		s.a1.Do(func(n *node.Node) { s.LessOrEqual(n.State().Placement("t").Len(), int(d.Partition)) })
+		s.Equal(2, s.ask(s.b1, long, 1).gets(1)[0].DeliveryCount)
+	})
+}
+
 // RTY-08: a gateway that has missed the switch gives messages back with nacks.
 func TestGiveBackDuringTheSwitch(t *testing.T) {
 	run(t, 1, func(s *stage) {
