@@ -10,6 +10,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/inflight"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/transport/wire"
 )
@@ -213,6 +214,55 @@ func TestConfirmationGoesToTheNodeThatLeased(t *testing.T) {
 		s.a1.Do(func(n *node.Node) { s.LessOrEqual(n.State().Placement("t").Len(), int(d.Partition)) })
 		s.Equal(2, s.ask(s.b1, long, 1).gets(1)[0].DeliveryCount)
 	})
+}
+
+// move moves partition 0, and waits until the nodes that are not stalled know it.
+func (s *stage) move(to *member) {
+	topic, _ := s.Quorum.State().Topic("t")
+	place := metastore.PartitionEpoch{Topic: "t", Incarnation: topic.ID, Epoch: 1}
+	s.NoError(s.a2.Try(func(n *node.Node) error {
+		return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+			return metastore.SetTarget(place, to.ID), nil
+		})
+	}))
+	s.Await("the flip", 20*time.Second, func() bool { return s.Owner("t", 0) == to })
+	s.Sleep(10 * hop)
+}
+
+// INV-18: so does a give-back.
+func TestGiveBackGoesToTheNodeThatLeased(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
+		s.Quorum.Stall(s.a1.Machine, 4*time.Second)
+		s.move(s.b2)
+		s.b2.Produce("t", 0, "m")
+		d := s.start(s.a1, &private.ConsumeRequest{Wait: time.Second, Tentative: true}, 1).gets(1)[0]
+		s.a1.Do(func(n *node.Node) {
+			owner, _ := n.State().Placement("t").Owner(0)
+			s.Equal(s.b1.ID, owner)
+			s.NoError(n.GiveBack(d))
+		})
+		s.Equal(1, s.ask(s.b2, time.Second, 1).gets(1)[0].DeliveryCount)
+	})
+}
+
+// RTY-08, INV-18: a durable lease may move before its response has been sent.
+func TestDurableLeaseIsFollowedToItsNewOwner(t *testing.T) {
+	for _, at := range []string{"the old owner", "the new owner", "a gateway"} {
+		t.Run(at, func(t *testing.T) {
+			runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true, DurableLeases: true}, func(s *stage) {
+				m := map[string]*member{"the old owner": s.b1, "the new owner": s.a2, "a gateway": s.a1}[at]
+				s.store(0, 2)
+				ds := s.start(m, &private.ConsumeRequest{Visibility: 20 * time.Second, Tentative: true}, 2).gets(2)
+				s.move(s.a2)
+				m.Do(func(n *node.Node) {
+					n.Confirm(ds[:1])
+					s.NoError(n.GiveBack(ds[1]))
+				})
+				s.Equal(1, s.ask(s.a2, 0, 2).gets(1)[0].DeliveryCount)
+				s.Equal(2, s.ask(s.a2, long, 1).gets(1)[0].DeliveryCount)
+			})
+		})
+	}
 }
 
 // RTY-08: a gateway that has missed the switch gives messages back with nacks.
