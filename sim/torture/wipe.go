@@ -1,10 +1,12 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os/exec"
 	"slices"
@@ -21,6 +23,8 @@ const (
 	// longestDisturbance is long enough for an election, and for the old leader to step down.
 	longestDisturbance = 4 * time.Second
 	probeEvery         = 50 * time.Millisecond
+	// probeCount is more than one because a message may have a delay.
+	probeCount = 8
 	// logLag is how long after an event a busy node may write it to its log.
 	logLag = 2 * time.Second
 )
@@ -80,9 +84,11 @@ func (c *clusterRun) disturb() error {
 	return c.cut(nodes[0], nodes[1:2+c.rng.IntN(len(nodes)-1)], d)
 }
 
-// destroy kills a node and deletes its directory. It returns how long it then took until every
-// partition had both accepted and delivered a message. That need not be the same one, which would
-// measure the backlog of a partition whose consumers barely keep up.
+// destroy kills a node, and deletes its directory once every partition has delivered a message that
+// was produced afterwards. The node's return would otherwise hide a successor that cannot do so.
+//
+// It returns how long it took until every partition had accepted a message and delivered any. The
+// new one may come much later, if it is behind a backlog.
 func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 	from := c.clock()
 	c.wiped++
@@ -90,59 +96,74 @@ func (c *clusterRun) destroy(n *testcluster.Node) (time.Duration, error) {
 		return 0, err
 	}
 	c.mu.Lock()
-	dead, firstMessage, firstDelivery := c.clock(), len(c.messages), len(c.history.deliveries)
+	dead, firstMessage, seen := c.clock(), len(c.messages), len(c.history.deliveries)
 	c.mu.Unlock()
 
 	var probes sync.WaitGroup
-	defer probes.Wait()
 	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	silent := slices.DeleteFunc(slices.Clone(c.partitions), func(p Partition) bool {
-		return p.Topic == DeadLetterTopic
-	})
-	refusing := slices.Clone(silent)
-	var resumed time.Duration
-	// strike removes p from one of those lists. It requires mu.
-	strike := func(list *[]Partition, p Partition, at time.Duration) {
-		if i := slices.Index(*list, p); i >= 0 {
-			*list, resumed = slices.Delete(*list, i, i+1), max(resumed, at)
+	progress := map[Partition]*resumption{}
+	for _, p := range c.partitions {
+		if p.Topic != DeadLetterTopic {
+			r, rng := &resumption{}, rand.New(rand.NewPCG(c.Seed, c.rng.Uint64()))
+			progress[p] = r
+			probes.Go(func() { r.accepted = c.probe(ctx, p, rng) })
 		}
 	}
-	// The producers would leave some partitions without a message for a while.
-	for _, p := range slices.Clone(silent) {
-		rng := rand.New(rand.NewPCG(c.Seed, c.rng.Uint64()))
-		probes.Go(func() {
-			for waiting := true; waiting && ctx.Err() == nil; sleep(ctx, probeEvery) {
-				m, number := c.newMessageTo(p.Topic, rng)
-				m.Partition = &p.Index
-				result := c.send(m, number)
-				c.mu.Lock()
-				if result == ok {
-					strike(&refusing, p, c.clock())
+	// A partition has Timeout for each step through its backlog.
+	var err error
+	for waiting := slices.Collect(maps.Keys(progress)); len(waiting) > 0 && err == nil; {
+		err = await("consumption to resume", testcluster.Timeout, func() error {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			advanced := false
+			for _, d := range c.history.deliveries[seen:] {
+				r := progress[Partition{d.copy.topic, d.copy.partition}]
+				isNew := d.message >= firstMessage
+				if r == nil || r.done || d.call <= dead && !isNew { // n may have leased that one
+					continue
 				}
-				waiting = slices.Contains(refusing, p) || slices.Contains(silent, p)
-				c.mu.Unlock()
+				r.delivered, r.done = cmp.Or(r.delivered, d.ret), isNew
+				advanced = advanced || isNew || d.copy.offset > r.highest
+				r.highest = max(r.highest, d.copy.offset)
 			}
+			seen = len(c.history.deliveries)
+			waiting = slices.DeleteFunc(waiting, func(p Partition) bool { return progress[p].done })
+			if !advanced {
+				return fmt.Errorf("%s was killed, and %v deliver no new message", n.ID, waiting)
+			}
+			return nil
 		})
 	}
-	err := await("consumption to resume", testcluster.Timeout, func() error {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for _, d := range c.history.deliveries[firstDelivery:] {
-			if d.call > dead || d.message >= firstMessage { // or else n may have leased it
-				strike(&silent, Partition{d.copy.topic, d.copy.partition}, d.ret)
-			}
+	stop()
+	probes.Wait()
+
+	var resumed time.Duration
+	for _, r := range progress {
+		resumed = max(resumed, r.accepted, r.delivered)
+	}
+	return resumed - from, errors.Join(err, n.Wipe())
+}
+
+// resumption is what a partition has done since a kill.
+type resumption struct {
+	accepted, delivered time.Duration // for the first time
+	highest             int64         // of the offsets delivered
+	done                bool          // it has delivered a new message
+}
+
+// probe produces to a partition, which the producers might leave without a message for a while. It
+// returns when it first succeeded, or else when ctx ended.
+func (c *clusterRun) probe(ctx context.Context, p Partition, rng *rand.Rand) time.Duration {
+	var first time.Duration
+	for accepted := 0; accepted < probeCount && ctx.Err() == nil; sleep(ctx, probeEvery) {
+		m, number := c.newMessageTo(p.Topic, rng)
+		m.Partition = &p.Index
+		if c.send(m, number) == ok {
+			first = cmp.Or(first, c.clock())
+			accepted++
 		}
-		if len(silent)+len(refusing) > 0 {
-			return fmt.Errorf("%s was killed; %v deliver nothing, and %v accept nothing",
-				n.ID, silent, refusing)
-		}
-		return nil
-	})
-	c.mu.Lock()
-	took := resumed - from
-	c.mu.Unlock()
-	return took, errors.Join(err, n.Wipe())
+	}
+	return cmp.Or(first, c.clock())
 }
 
 // durations adds a figure that lists measurements in the order in which they were taken.
