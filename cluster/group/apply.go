@@ -181,6 +181,11 @@ func (r *replica) mayLead() bool {
 }
 
 func (g *group) beginLeadership(r *replica) error {
+	if r.lead.thawed { // mayLead holds again once this entry has proved the term (G10)
+		r.lead.thawed = false
+		r.appendEntry(nil)
+		return nil
+	}
 	l := &Leadership{Group: g.number, Lineage: r.lineage, Term: r.term, r: r}
 	l.quorumFull.Store(r.quorumFull())
 	l.expectTick()

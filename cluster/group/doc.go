@@ -33,7 +33,7 @@
 //	G9  All randomness comes from the Env. The library's election timer draws from crypto/rand, so
 //	    only leaders are ticked and this package decides when to campaign.
 //	G10 A leadership whose timer has stood still until the followers campaign is in doubt until it
-//	    commits an entry that it appended afterwards.
+//	    commits an entry that it appended afterwards. None begins before that either.
 //
 // # Reading order
 //

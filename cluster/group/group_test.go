@@ -119,6 +119,24 @@ func TestFrozenLeadershipIsInDoubt(t *testing.T) {
 	})
 }
 
+// A handover that a freeze has made overdue is called off, and the state machine would lead again.
+func TestFreezeBetweenLeaderships(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		next, _ := r.followers()
+		machine := m.toys[0]
+		machine.onStepDown = func() {
+			machine.onStepDown = nil
+			r.w.Net().Isolate(m.Name())
+			m.freeze(2 * handoverTimeout)
+			m.Process().Env().Sleep(time.Millisecond) // the timer runs first
+		}
+		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
+		r.e.Sleep(3 * handoverTimeout)
+		r.check(m.slept[0] != 0, "there was no handover")
+	})
+}
+
 // A stall that all nodes share, as on one host, must not cost a failover.
 func TestLeadershipOutlastsCommonFreeze(t *testing.T) {
 	scenario(t, func(r *rig) {

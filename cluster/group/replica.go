@@ -69,6 +69,7 @@ type lead struct {
 	marks     [2]uint64   // the commit index up to a second ago, and half a second later
 	handover  *handover
 	retryAt   env.Instant // after a failed handover
+	thawed    bool        // a tick was late while there was no leadership to put in doubt
 }
 
 // storage is Raft's view of a replica's log, which a snapshot replaces.

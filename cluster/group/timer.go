@@ -54,8 +54,9 @@ func (n *Node) timerRound() env.Instant {
 		return env.Forever
 	}
 	if now := n.env.Now(); now >= n.tickAt {
+		late := now > n.tickAt.Add(doubtAfter)
 		n.tickAt = now.Add(tick)
-		n.tick()
+		n.tick(late)
 	}
 	next := n.tickAt
 	for _, g := range n.groups {
@@ -67,7 +68,7 @@ func (n *Node) timerRound() env.Instant {
 	return next
 }
 
-func (n *Node) tick() {
+func (n *Node) tick(late bool) {
 	n.ticks++
 	n.full = n.o.Full != nil && n.o.Full()
 	for _, g := range n.groups {
@@ -78,6 +79,8 @@ func (n *Node) tick() {
 		}
 		if l := g.leadership; l != nil && !l.ended {
 			l.noteTick()
+		} else if r := g.replica; late && r != nil && r.lead != nil {
+			r.lead.thawed = true
 		}
 		if l := g.leadership; l != nil && l.open {
 			g.announce(l)

@@ -55,6 +55,7 @@ type toy struct {
 
 	l          *Leadership
 	sealed     bool
+	onStepDown func()
 	next, acks int // the leader's, ahead of the state
 }
 
@@ -223,7 +224,6 @@ func (t *toy) Discard(bool) error {
 }
 
 func (t *toy) Lead(l *Leadership) error {
-	t.m.slept[t.group] = 0 // G10 does not cover a leadership that begins after the freeze
 	if t.mishap(rare) {
 		return errToy
 	}
@@ -257,6 +257,9 @@ func (t *toy) Seal() {
 
 func (t *toy) StepDown() {
 	t.mishap(rare)
+	if t.onStepDown != nil {
+		t.onStepDown()
+	}
 	t.l, t.sealed = nil, false
 }
 
