@@ -141,6 +141,13 @@ func TestOwnerChecksACommit(t *testing.T) {
 		require.Equal(t, wire.Elsewhere, status(func(m *wire.Commit) { m.Partition = -1 }))
 		require.Equal(t, wire.Invalid, status(func(m *wire.Commit) { m.Epoch = 0 }))
 		require.Equal(t, wire.Invalid, status(func(m *wire.Commit) { m.Records[0].Payload = nil }))
+		for _, r := range []segment.Record{
+			{Payload: make([]byte, engine.MaxPayload+1)},
+			{Payload: []byte("a"), Key: make([]byte, engine.MaxKey+1)},
+		} {
+			r.Origin = record.Origin{Log: 7 << 32, Seq: 1}
+			require.Equal(t, wire.Invalid, status(func(m *wire.Commit) { m.Records[0] = r }))
+		}
 		require.Empty(t, s.stored(0))
 		for range 2 {
 			require.Equal(t, wire.OK, status(func(*wire.Commit) {}))

@@ -99,6 +99,35 @@ func requireRoundTrip(t *testing.T, m, blank wire.Message) {
 	require.Equal(t, b, wire.Append(nil, blank))
 }
 
+// Each of these would make the node or the Raft library panic, or leave a proposer waiting.
+func TestMalformedFrames(t *testing.T) {
+	const app, snap, result = 0, 3, 6 // items of the sample
+	voters := func(ids ...uint64) *pb.Snapshot {
+		at := position{Index: 1, Term: 1}
+		for _, id := range ids {
+			at.Config.Voters = append(at.Config.Voters, Replica{Member: "a", ID: id})
+		}
+		return at.snapshot()
+	}
+	for name, spoil := range map[string]func(items []item){ // order-free: each on its own
+		"negative group":  func(items []item) { items[app].Group = -1 },
+		"unknown group":   func(items []item) { items[app].Group = Count },
+		"no outcome":      func(items []item) { items[result].Outcome = 0 },
+		"unknown outcome": func(items []item) { items[result].Outcome = outcomeUnknown + 1 },
+		"local type":      func(items []item) { items[app].Message.Type = pb.MsgHup.Enum() },
+		"no term":         func(items []item) { items[app].Message.Term = nil },
+		"no sender":       func(items []item) { items[app].Message.From = nil },
+		"reserved ID":     func(items []item) { items[app].Message.To = new(uint64(1 << 63)) },
+		"to its sender":   func(items []item) { items[app].Message.To = items[app].Message.From },
+		"voter 0":         func(items []item) { items[snap].Message.Snapshot = voters(0) },
+		"a voter twice":   func(items []item) { items[snap].Message.Snapshot = voters(1, 1) },
+	} {
+		f := sampleFrame()
+		spoil(f.Items)
+		require.Error(t, wire.Decode(wire.Append(nil, f), &frame{}), name)
+	}
+}
+
 // Any input is either rejected or decodes to a message that round-trips.
 func FuzzFrame(f *testing.F) {
 	f.Add(wire.Append(nil, sampleFrame()))

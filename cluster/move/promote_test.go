@@ -228,3 +228,56 @@ func TestLongerLogIsNoProof(t *testing.T) {
 		s.awaitDirs(s.source, "p00000.aside-0")
 	})
 }
+
+// A bit flips in each file of the source in turn while it is away. That costs at most the message
+// that it hits, of which the operator is told, and does not keep the copy from being disposed of.
+func TestSourceReturnsWithAFlippedBit(t *testing.T) {
+	for _, promoted := range []bool{true, false} {
+		for place, more := 0, true; more; place++ {
+			run(t, 1, func(s *stage) {
+				s.store(8)
+				s.settle(s.source, 1)
+				if promoted {
+					s.whenCopied(s.isolate(s.source))
+					s.store(9)
+				} else {
+					s.whenSealed(s.isolate(s.source))
+				}
+				s.end()
+				s.source.Kill()
+				if more = flipBit(s.source, place); !more {
+					return
+				}
+				s.World.Net().Heal()
+				s.source.Start()
+				s.Sleep(20 * time.Second)
+				for d := s.take(s.target, time.Second); d != nil; d = s.take(s.target, time.Second) {
+					require.NoError(t, s.ack(s.target, d))
+				}
+
+				require.False(t, work(s.source).Owes)
+				require.Subset(t, []string{"p00000.aside-0"}, dirs(s.source))
+				if len(s.missing()) > 0 {
+					require.True(t, promoted)
+					require.Len(t, s.missing(), 1)
+					require.Error(t, simcluster.EventsOf[move.CopyQuarantined](s.source)[0].Damage)
+				}
+			})
+		}
+	}
+}
+
+// flipBit damages the partition on a stopped member. Places count the first and the last byte of
+// each file, and flipBit reports false if there are not that many.
+func flipBit(m *member, place int) bool {
+	d := m.Machine.Disk()
+	_, dir, _ := d.Lookup(d.Root(), "data/topics/t/p00000")
+	files, _ := d.List(dir)
+	if place/2 >= len(files) {
+		return false
+	}
+	file := files[place/2]
+	_, f, _ := d.Lookup(dir, file.Name)
+	d.FlipBit(f, 8*(file.Size-1)*int64(place%2))
+	return true
+}

@@ -9,6 +9,7 @@ import (
 	"narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
+	"narad/internal/metastore"
 	"narad/segment"
 )
 
@@ -87,5 +88,23 @@ func TestDuplicatesAreNotSent(t *testing.T) {
 		r.send(engine.Message{ID: "before"}, engine.Message{ID: "after"}, engine.Message{ID: "after"})
 		r.catchUp()
 		require.Equal(t, []message{{Payload: []byte("{}"), ID: "before"}, {Payload: []byte("{}"), ID: "after"}}, r.stored)
+	})
+}
+
+// A duplicate stands in for an original that the remote rejected and the operator skipped.
+func TestDuplicateOfASkippedRecordIsSent(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.track()
+		r.topic = trackedTopic
+		r.attach(1)
+		poison := engine.Message{ID: "x", Partition: engine.Pin(0), Payload: []byte(`{"poison":1}`)}
+		require.NoError(t, r.first.Try(func(n *node.Node) error {
+			return n.ProduceBatch("orders", []engine.Message{poison})
+		}))
+		r.send(engine.Message{ID: "x"})
+		r.awaitState(remote.RejectedRecord)
+		r.must(func(m *remote.Remotes) error { return m.Skip(r.tie, metastore.Skip{}) })
+		r.catchUp()
+		require.Equal(t, []message{{Payload: []byte("{}"), ID: "x"}}, r.stored)
 	})
 }
