@@ -29,6 +29,9 @@ type Nodes struct {
 	// StableLeader returns the metastore leader if it has had a quorum ever since the given time,
 	// and otherwise "".
 	StableLeader func(since env.Instant) string
+	// Servers and Term return the metastore's latest configuration and term.
+	Servers func() []metastore.Server
+	Term    func() uint64
 	// RPCs counts the requests that nodes have served to their peers.
 	RPCs int64
 	// StoredBytes is the size of all records that have been stored in partitions.
@@ -36,6 +39,8 @@ type Nodes struct {
 
 	all          []*Node // includes destroyed volumes
 	observers    []Observer
+	term         uint64      // as DeadMarks last saw it
+	termSeenAt   env.Instant // when it first did
 	state        *metastore.State
 	moves        []metastore.Move // the moves in state
 	incarnations map[topicKey]*topicIncarnation
@@ -105,7 +110,7 @@ type member struct {
 	replica   metastore.Store // of the latest process
 	appliedAt env.Instant     // when the replica last changed
 	heardAt   env.Instant     // when the last acknowledged heartbeat reached a leader
-	downAt    env.Instant     // when the last process ended
+	markDueAt env.Instant     // since when it should have been marked dead, or Forever
 	unsureAt  env.Instant     // when it last responded without a valid membership lease
 	// These hold, by task, the peer whose token registration or consume the task is serving.
 	registering, consuming map[int64]string
@@ -116,8 +121,8 @@ func (c *Nodes) Add(n *Node, volume string) {
 	n.cluster = c
 	n.volume = volume
 	n.heardAt = never
+	n.markDueAt = env.Forever
 	n.unsureAt = never
-	n.downAt = c.now()
 	c.all = append(c.all, n)
 }
 
@@ -182,7 +187,6 @@ func (c *Nodes) down(n *Node) {
 	if c == nil {
 		return
 	}
-	n.downAt = c.now()
 	for _, o := range c.observers {
 		if o.Down != nil {
 			o.Down(n)

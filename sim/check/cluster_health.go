@@ -294,22 +294,53 @@ func (c *Nodes) markedDead(n *Node) {
 	}
 }
 
-// DeadMarks checks that a member is marked dead if it has been down for long enough while all the
-// others were healthy (AVL-09).
+// DeadMarks checks that a member is marked dead if it has been silent for long enough, and the
+// leader could have done so for a while (AVL-09). Call it every few seconds.
 func (c *Nodes) DeadMarks() {
-	since := c.now().Add(-deadAfter - 2*aftermath)
+	now := c.now()
+	if term := c.Term(); term != c.term {
+		c.term, c.termSeenAt = term, now
+	}
+	since := now.Add(-deadAfter - aftermath)
 	for _, n := range c.present() {
 		m, _ := c.state.Member(n.name)
-		longDown := !n.serving && n.downAt <= since
-		if !longDown || m.Volume != n.volume || !m.Alive() {
+		silent := n.heardAt <= since && n.name != c.StableLeader(since)
+		if !silent || m.Volume != n.volume || !m.Alive() || !c.canMarkDead(since) {
+			n.markDueAt = env.Forever
 			continue
 		}
-		others := slices.DeleteFunc(c.present(), func(o *Node) bool { return o == n })
-		allOthersPresent := len(others)+1 == len(c.state.Members())
-		if len(others) > 1 && allOthersPresent && c.Cause(since, others...) == "" {
-			n.fail(model.Violate("AVL-09", "down for %v, and not marked dead", c.now().Sub(n.downAt)))
+		n.markDueAt = min(n.markDueAt, now)
+		if now.Sub(n.markDueAt) >= aftermath {
+			n.fail(model.Violate("AVL-09", "silent for over %v, and not marked dead", deadAfter))
 		}
 	}
+}
+
+// canMarkDead reports whether one node has led without a fault since the given time, and hears from
+// a majority of the voters. Moves, and faults of the other nodes, are no reason to wait.
+func (c *Nodes) canMarkDead(since env.Instant) bool {
+	leader := c.named(c.StableLeader(since))
+	handedOver := c.termSeenAt > since // each term times the silence afresh
+	if leader == nil || handedOver || !c.Prompt {
+		return false
+	}
+	if cause := c.Cause(since, leader); cause != "" && cause != Move && cause != Membership {
+		return false
+	}
+	voters, heard := 0, 0
+	for _, s := range c.Servers() {
+		if !s.Voter {
+			continue
+		}
+		voters++
+		n := c.named(s.Node)
+		m, _ := c.state.Member(s.Node)
+		isMember := m.Volume == n.volume && m.Alive()
+		if isMember && (n == leader || n.heardAt >= c.now().Add(-deadAfter/2)) {
+			heard++
+		}
+	}
+	return 2*heard > voters
 }
 
 // The contract's durations are spelled out rather than imported, so that changing one in the engine

@@ -107,6 +107,9 @@ func (q *Quorum) Leader() string {
 	return q.leader.node()
 }
 
+// Term returns the latest leader's term.
+func (q *Quorum) Term() uint64 { return q.term }
+
 // StableLeader returns the node that has been able to commit ever since the given time, or "".
 func (q *Quorum) StableLeader(since env.Instant) string {
 	if q.outage >= since {

@@ -81,6 +81,7 @@ func (r *run) driveCluster() error {
 	f.quorum.OnCommit = f.check.Committed
 	f.quorum.Lag.Max = r.plan.Cluster.Lag
 	f.check.StableLeader = f.quorum.StableLeader
+	f.check.Servers, f.check.Term = f.quorum.Servers, f.quorum.Term
 	r.w.Net().Configure(r.plan.Cluster.Net)
 	for _, n := range r.nodes {
 		f.registerNode(n)

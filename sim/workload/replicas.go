@@ -179,7 +179,9 @@ func (r *replicasRun) script() {
 	r.heal()
 	r.judge.Quiet, r.judge.Calm = r.plan.Cluster.Prompt, r.plan.Cluster.Prompt
 	r.drain()
+	removed := r.leadersOldest()
 	r.handOver()
+	r.checkRemoved(removed)
 	r.expire()
 	r.losePower()
 	r.loseLeader()
@@ -479,6 +481,7 @@ func (r *replicasRun) incomplete() string {
 
 func (r *replicasRun) awaitComplete() {
 	r.await("REP-02", "a group lacks a copy despite having no faults", drainLimit, r.incomplete)
+	r.checkFillsEnded()
 }
 
 // strikeLeader stands in for a move, which a replicated partition never makes.

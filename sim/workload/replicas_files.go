@@ -1,0 +1,104 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"narad/engine"
+	"narad/internal/metastore"
+)
+
+// This file checks what followers have on their disks, which no client sees until one of them
+// leads. It takes no simulated time.
+
+// eachReplica calls do for each seat of each replicated partition, with the files in that copy.
+func (r *replicasRun) eachReplica(do func(key engine.Key, group int, n *node, files []string)) {
+	s := r.quorum.State()
+	for _, topic := range s.TopicNames() {
+		placement := s.Placement(topic)
+		for p := range int32(placement.Len()) {
+			a, key := placement.Of(p), engine.Key{Topic: topic, Partition: p}
+			if !a.Replicated() {
+				continue
+			}
+			for _, seat := range s.Group(a.Group).Seats {
+				if n := r.named(seat.Member); n.engine != nil && hasTopicOf(n, s, topic) {
+					do(key, a.Group, n, filesOf(n, key))
+				}
+			}
+		}
+	}
+}
+
+// hasTopicOf reports whether a node's directory of a topic is for the incarnation in s.
+func hasTopicOf(n *node, s *metastore.State, topic string) bool {
+	want, _ := s.Topic(topic)
+	has, _ := n.member.State().Topic(topic)
+	return has.ID == want.ID && n.engine.AppliedVersion() >= n.member.State().Sequence()
+}
+
+func filesOf(n *node, key engine.Key) (names []string) {
+	d := n.m.Disk()
+	_, dir, err := d.Lookup(d.Root(), fmt.Sprintf("data/topics/%s/p%05d", key.Topic, key.Partition))
+	if err != nil {
+		return nil
+	}
+	files, _ := d.List(dir)
+	for _, f := range files {
+		names = append(names, f.Name)
+	}
+	return names
+}
+
+// segmentBases returns the first offsets of the segments among files, in order.
+func segmentBases(files []string) (bases []int64) {
+	for _, name := range files {
+		if digits, isSegment := strings.CutSuffix(name, ".log"); isSegment {
+			base, _ := strconv.ParseInt(digits, 10, 64)
+			bases = append(bases, base)
+		}
+	}
+	slices.Sort(bases)
+	return bases
+}
+
+// checkFillsEnded fails if a replica that counts as a copy would be given up at its next restart,
+// because its directory still has the mark of a fill (REP-02).
+func (r *replicasRun) checkFillsEnded() {
+	r.eachReplica(func(key engine.Key, group int, n *node, files []string) {
+		if !slices.Contains(files, "filling") {
+			return
+		}
+		if status := n.member.Groups()[group-1]; status.Applied > 0 && status.Error == "" {
+			r.fail("REP-02", "%s counts as a copy of %v, but is marked as incomplete", n.name, key)
+		}
+	})
+}
+
+// leadersOldest returns, for each partition, an offset below which its leader has no records.
+func (r *replicasRun) leadersOldest() map[engine.Key]int64 {
+	oldest := map[engine.Key]int64{}
+	r.eachReplica(func(key engine.Key, group int, n *node, files []string) {
+		leader, _ := r.leader(group)
+		if bases := segmentBases(files); n == leader && len(bases) > 0 {
+			oldest[key] = bases[0]
+		}
+	})
+	return oldest
+}
+
+// checkRemoved fails if a replica keeps a whole segment of what its leader had removed some seconds
+// earlier (RET-05). Its disk would fill, although the messages have expired or been acked.
+func (r *replicasRun) checkRemoved(oldest map[engine.Key]int64) {
+	if !r.plan.Cluster.Prompt {
+		return
+	}
+	r.eachReplica(func(key engine.Key, _ int, n *node, files []string) {
+		if bases := segmentBases(files); len(bases) > 1 && bases[1] <= oldest[key] {
+			r.fail("RET-05", "%s keeps offsets %d to %d of %v, whose leader has none below %d",
+				n.name, bases[0], bases[1]-1, key, oldest[key])
+		}
+	})
+}
