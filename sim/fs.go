@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"cmp"
 	"io"
 	"io/fs"
+	"syscall"
 
 	"narad/env/vfs"
 	"narad/sim/disk"
@@ -130,6 +132,9 @@ func (d *dir) List() (infos []vfs.Info, err error) {
 // Rename implements vfs.Dir.
 func (d *dir) Rename(source, target string) error {
 	return d.named(OpRename, target, func() error {
+		if err := cmp.Or(d.busy(OpRename, source), d.busy(OpRename, target)); err != nil {
+			return err
+		}
 		return d.reportName(target, d.inner.Rename(source, target))
 	})
 }
@@ -137,12 +142,26 @@ func (d *dir) Rename(source, target string) error {
 // Remove implements vfs.Dir.
 func (d *dir) Remove(name string) error {
 	return d.named(OpRemove, name, func() error {
+		if err := d.busy(OpRemove, name); err != nil {
+			return err
+		}
 		err := d.inner.Remove(name)
 		if onRemove := d.p.machine.OnRemove; err == nil && onRemove != nil {
 			onRemove(d.at(name))
 		}
 		return err
 	})
+}
+
+// busy fails as Linux does if name is the machine's mount point.
+func (d *dir) busy(op Op, name string) error {
+	if d.at(name) != d.p.machine.config.MountPoint {
+		return nil
+	}
+	if _, err := d.inner.Stat(name); err != nil {
+		return nil
+	}
+	return &fs.PathError{Op: op.String(), Path: d.at(name), Err: syscall.EBUSY}
 }
 
 // Sync implements vfs.Dir.

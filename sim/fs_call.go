@@ -100,6 +100,9 @@ func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess,
 	if w.current == nil {
 		return a, nil
 	}
+	if onCall := p.machine.OnCall; onCall != nil {
+		onCall(op, path)
+	}
 	a.t = w.current
 	w.stats.DiskOps++
 	kind.calls[op].Passed++

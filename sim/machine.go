@@ -22,6 +22,9 @@ type MachineConfig struct {
 	Loss      disk.Loss // the kind of power loss
 	Writeback int       // ppm of writes followed by a background writeback
 	Evict     int       // ppm of reads preceded by eviction of the file's pages
+	// MountPoint is the path of a directory that, once it exists, cannot be renamed, replaced or
+	// removed.
+	MountPoint string
 }
 
 // Latency sets the duration of disk calls in true time. Rates are in parts per million (ppm).
@@ -59,6 +62,9 @@ type Machine struct {
 	// OnName, if set, is called at the instant a process creates a file or renames one to path.
 	// OnSyncDir is called when it begins to sync a directory. Neither may park.
 	OnName, OnSyncDir func(path string)
+	// OnCall, if set, is called by each task that is about to make a file call. It must not park,
+	// but may crash the machine, which leaves the call without any effect.
+	OnCall func(op Op, path string)
 	// Hold, if set, is called by each task that passes a point. The task then waits there for the
 	// true time that Hold returns, keeping its locks. Hold must not park.
 	Hold func(point string) time.Duration
