@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -374,5 +375,74 @@ func TestNewDirectoryIsReported(t *testing.T) {
 		l.m.CrashProcess()
 		l.mustBoot()
 		require.Contains(t, l.events, Event(event.Opened{}))
+	})
+}
+
+// bootMounted starts an engine for which topics/t is a mount point.
+func bootMounted(t *testing.T, l *lab) {
+	opened := l.w.Env().NewEvent()
+	var err error
+	l.proc = l.m.Boot(func(e *env.Env) {
+		files := fixedFS{e.FS(), func(name string) bool { return name == "topics/t" }, true}
+		l.engine, err = OpenInternals("data", Options{
+			Env: e.WithFS(files), Listener: func(v Event) { l.events = append(l.events, v) },
+		})
+		opened.Set()
+	})
+	opened.Wait()
+	require.NoError(t, err)
+}
+
+// A purge builds a mount point's new tree in place. A kill at any step, and a power loss after the
+// next process has stored messages there, neither lose them nor leave a quarantined directory.
+func TestKillWhilePurgingAMountPoint(t *testing.T) {
+	for syncs, killed := 1, true; killed; syncs++ {
+		inWorld(t, func(l *lab) {
+			bootMounted(t, l)
+			l.topic(one(0))
+			left := syncs
+			l.m.OnCall = func(op sim.Op, _ string) {
+				if op != sim.OpSyncDir {
+					return
+				}
+				if left--; left == 0 {
+					l.m.CrashProcess()
+				}
+			}
+			l.proc.Call("purge", env.Forever, func() { l.engine.PurgeTopic("t") })
+			l.m.OnCall = nil
+			killed = !l.proc.Alive()
+			if killed {
+				bootMounted(t, l)
+			}
+
+			l.produce("t", "new")
+			require.NotNil(t, l.mustConsume("t"))
+			require.Empty(t, l.m.Disk().AtRisk("data/topics/t/incarnation", 0, -1), "sync %d", syncs)
+			l.m.PowerLoss()
+			bootMounted(t, l)
+			require.Equal(t, []string{"new"}, l.all("t"))
+			require.Zero(t, count[event.DirectoryKept](l))
+		})
+	}
+}
+
+// The purge of a mount point is completed once its disk works again, even if a start came between
+// and messages are waiting.
+func TestMountPointFailsAcrossAStart(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		bootMounted(t, l)
+		l.topic(one(0))
+		l.m.SetFaults(sim.FaultPlan{
+			MetaEIO: 1e6, Only: func(path string) bool { return strings.HasPrefix(path, "data/topics/t/") },
+		})
+		l.call(func(e *core) { e.PurgeTopic("t") })
+		l.call(func(e *core) { require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("new")})) })
+		l.m.CrashProcess()
+		bootMounted(t, l)
+		l.m.ClearFaults()
+		l.sleep(30 * time.Second)
+		require.Equal(t, []string{"new"}, l.all("t"))
+		require.Equal(t, []string{"t"}, l.directories())
 	})
 }

@@ -376,7 +376,8 @@ func (t *Tree) Clear(addressed Addressed) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range names {
+	// Locate has failed to complete those purges, and will be called again.
+	for _, name := range slices.DeleteFunc(names, t.isNext) {
 		r, err := t.examine(name)
 		switch {
 		case err == nil && r.foreign:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"regexp"
+	"strings"
 
 	"narad/env/vfs"
 	"narad/internal/base"
@@ -21,6 +22,13 @@ var staleName = regexp.MustCompile(`\` + staleMark + `[0-9a-f]{16}$`)
 
 // NextName returns the temporary directory name for the new incarnation of a purged topic.
 func NextName(info metastore.Topic) string { return info.Name + nextMark + string(info.ID) }
+
+// isNext reports whether name is the NextName of a topic in the metastore.
+func (t *Tree) isNext(name string) bool {
+	at := strings.LastIndex(name, nextMark)
+	info, found := t.opts.Store.Get(name[:max(at, 0)])
+	return found && name == NextName(info)
+}
 
 // Make durably creates a topic's directory tree at topics/name. The name must be unused or an empty
 // mount point.
@@ -94,8 +102,7 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 		// nothing about that entry (vfs D4), so redo the rename.
 		err = t.root.Rename(Path(info.Name), Path(from))
 		if vfs.IsFixed(err) { // it was built in place
-			t.RemoveLater(from)
-			return t.Sync()
+			return t.finishInPlace(info, from)
 		}
 	case err == nil || errors.Is(err, fs.ErrNotExist):
 		// The directory has lost its incarnation file, or does not exist.
@@ -108,7 +115,7 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 	t.opts.Env.Point("engine: old directory quarantined, new one not in place")
 	err = t.root.Rename(Path(from), Path(info.Name))
 	if vfs.IsFixed(err) {
-		err = t.buildInPlace(info, from)
+		return t.buildInPlace(info, from)
 	}
 	if err != nil {
 		return err
@@ -123,19 +130,23 @@ func (t *Tree) buildInPlace(info metastore.Topic, from string) error {
 		return errors.Join(err, fmt.Errorf("topics/%s is a mount point: move the contents of "+
 			"topics/%s there manually", info.Name, from))
 	}
-	dir, err := t.root.OpenDir(Path(info.Name))
+	if err := t.Grow(info.Name, 0, info.Partitions); err != nil {
+		return err
+	}
+	return t.finishInPlace(info, from)
+}
+
+// finishInPlace is the last step of buildInPlace, which a retry or the next startup repeats for as
+// long as from exists: an incarnation file that is visible may not be durable. from must be gone
+// before the topic is served, or a later startup would quarantine it for the topic's messages.
+func (t *Tree) finishInPlace(info metastore.Topic, from string) error {
+	err := t.In(info.Name, func(dir vfs.Dir) error {
+		return vfs.ReplaceFile(dir, incarnationFile, []byte(info.ID))
+	})
 	if err != nil {
 		return err
 	}
-	defer dir.Close()
-	if err := makePartitions(dir, 0, info.Partitions); err != nil {
-		return err
-	}
-	if err := vfs.ReplaceFile(dir, incarnationFile, []byte(info.ID)); err != nil {
-		return err
-	}
-	t.RemoveLater(from)
-	return nil
+	return t.Tidy(from, NoneAddressed)
 }
 
 // Locate verifies that the directory under the topic's name belongs to it. It retries once after an
@@ -154,7 +165,10 @@ func (t *Tree) Locate(info metastore.Topic) error {
 func (t *Tree) locateOnce(info metastore.Topic) error {
 	id, err := t.IncarnationAt(info.Name)
 	if err == nil && id == info.ID {
-		return nil
+		if _, err := t.root.Stat(Path(NextName(info))); err != nil {
+			return ignoreMissing(err)
+		}
+		return t.finishInPlace(info, NextName(info))
 	}
 	found, findErr := t.findMoved(info)
 	switch {
