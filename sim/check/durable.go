@@ -142,6 +142,9 @@ func (n *Node) seeDurable(v engine.Event) {
 		n.durableTopic("topic purged", nextPath(v.Topic.Name, v.Topic.ID), v.Topic)
 	case event.TopicDeleted:
 		n.durableMetastore("topic deleted")
+		n.checkRemovalMarked(v.Name)
+	case event.TopicOpened:
+		n.namedDurably("topic opened", topicsPath+"/"+v.Topic.Name)
 	case event.StaleRemoved:
 		n.removedDurably("directory removed", topicsPath+"/"+v.Stale)
 	case dispatch.Rerouted:
@@ -165,6 +168,14 @@ func (n *Node) survives(invariant, what, path string, from, to int64) {
 func (n *Node) staysGone(invariant, what, path string) {
 	if n.Machine.Disk().MayReturn(path) {
 		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back %s", what, path))
+	}
+}
+
+// staysCut checks that a power loss could not bring back the end of a truncated file.
+func (n *Node) staysCut(invariant, what, path string) {
+	if n.Machine.Disk().MayGrow(path) {
+		n.fail(model.Violate(invariant, "%s, but a power loss now could bring back the end of %s",
+			what, path))
 	}
 }
 
@@ -323,6 +334,9 @@ func (n *Node) durableLog(p *partition, v segment.Event) {
 		if p.logFile != "" {
 			n.survives("INV-04", "commit visible", p.logFile, -v.Bytes, wholeFile)
 		}
+		if n.isMountPoint(p.key.Topic) { // without this file, the next start may empty the directory
+			n.survives("INV-25", "commit visible", n.MountPoint+"/incarnation", 0, wholeFile)
+		}
 	case segment.Poisoned:
 		tail.poisoned = true
 	case segment.CommitFailed:
@@ -349,6 +363,7 @@ func (n *Node) afterFailedCommit(p *partition, tail logTail, err error) {
 				"a failed commit left %s with %d bytes, of which only %d are committed (LOG-06)",
 				p.logFile, info.Size, tail.end))
 		}
+		n.staysCut("INV-04", "commit rolled back", p.logFile)
 	}
 }
 
@@ -393,7 +408,7 @@ func (n *Node) Unlinked(file string) {
 		return
 	}
 	p, d := n.parts[key], n.Machine.Disk()
-	if p == nil || p.gone || d.Lied() {
+	if p == nil || p.gone || d.Lied() || n.mayBeEmptying(p) {
 		return
 	}
 

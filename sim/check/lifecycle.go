@@ -161,11 +161,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.topicGone(topicKey{v.Topic.Name, v.Old})
 		n.topic(v.Topic, n.now())
 	case event.DirQuarantined:
-		for _, s := range n.cycle.order {
-			if s.gone && s.key.name == v.Name {
-				s.renamedAway = true
-			}
-		}
+		n.nameVacated(v.Name)
 	case event.RetireFailed:
 		if n.excused("failed quarantine", v.Err) {
 			n.Goal("a deleted topic's directory could not be quarantined")
@@ -191,12 +187,49 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.Goal("S-19") // a drop happened between an ack and its report
 	case dispatch.RecordDiscarded:
 		n.recordDiscarded(v.Seq)
-	case event.StaleRemoved, event.Tidied:
+	case event.StaleRemoved:
+		if n.isMountPoint(v.Stale) {
+			n.nameVacated(v.Stale)
+			n.checkEmptied()
+		}
+		n.seeCleanupFailure(v)
+	case event.Tidied:
 		n.seeCleanupFailure(v)
 	default:
 		return false
 	}
 	return true
+}
+
+// nameVacated records that no ended incarnation has its files in topics/name any more.
+func (n *Node) nameVacated(name string) {
+	for _, s := range n.cycle.order {
+		if s.gone && s.key.name == name {
+			s.renamedAway = true
+		}
+	}
+}
+
+func (n *Node) isMountPoint(name string) bool { return topicsPath+"/"+name == n.MountPoint }
+
+// mayBeEmptying reports whether the files at p's path may be those of an ended incarnation in the
+// mount point: its predecessor's, or its own if a starting engine has yet to announce a change.
+func (n *Node) mayBeEmptying(p *partition) bool {
+	if !n.isMountPoint(p.key.Topic) {
+		return false
+	}
+	id := make([]byte, len(p.topic.ID))
+	n.peek(n.MountPoint+"/incarnation", 0, id)
+	return string(id) != string(p.topic.ID) || (!n.serving && n.changing(p.key.Topic))
+}
+
+// checkEmptied checks that the next topic in the mount point can inherit nothing (MOV-09).
+func (n *Node) checkEmptied() {
+	n.Goal("a mount point was emptied")
+	if left := n.list(n.MountPoint); len(left) > 0 {
+		n.fail(model.Violate("INV-25", "%s was emptied, but %s remains", n.MountPoint, left[0]))
+	}
+	n.removedDurably("mount point emptied", n.MountPoint+"/incarnation")
 }
 
 func (n *Node) topicOpened(t metastore.Topic) {

@@ -10,6 +10,7 @@ import (
 
 	"narad/internal/dispatch"
 	"narad/internal/ledger"
+	"narad/internal/metastore"
 	"narad/internal/record"
 	"narad/sim/model"
 )
@@ -69,6 +70,24 @@ func (n *Node) removedDurably(what, file string) {
 	}
 }
 
+// namedDurably checks a name that a single node syncs, but goes on without if that fails.
+func (n *Node) namedDurably(what, file string) {
+	atRisk := n.cluster == nil && n.Machine.Disk().AtRisk(file, 0, 0) != ""
+	if atRisk && !n.excused("name that may be lost", syscall.EIO) {
+		n.survives("INV-25", what, file, 0, 0)
+	}
+}
+
+// checkRemovalMarked checks that any later start would know a deleted topic's directory for what it
+// is. It would otherwise quarantine the directory, and keep its messages for ever.
+func (n *Node) checkRemovalMarked(topic string) {
+	for _, name := range n.list(topicsPath + "/" + topic) {
+		if strings.HasPrefix(name, metastore.RemovalPrefix) {
+			n.namedDurably("topic deleted", topicsPath+"/"+topic+"/"+name)
+		}
+	}
+}
+
 // checkRemovedBelow checks that a removal of segments which is reported as complete has freed their
 // space for good (RET-04).
 func (n *Node) checkRemovedBelow(p *partition, oldest int64) {
@@ -108,7 +127,7 @@ func (n *Node) checkWALClosed() {
 	end, at := make([]byte, record.WALTrailerSize), max(size-record.WALTrailerSize, 0)
 	n.peek(file, at, end)
 	untrimmed := bytes.Equal(end, record.AppendWALTrailer(nil, at))
-	spare := untrimmed || n.isThere(ingressPath+"/next-segment.prep")
+	spare := untrimmed || n.isThere(ingressPath+"/next-segment.prep") || n.Machine.Disk().MayGrow(file)
 	if spare && !n.excused("preallocated space", syscall.EIO) {
 		n.fail(model.Violate("INV-32", "the engine has stopped, but its WAL keeps preallocated space"))
 	}

@@ -34,6 +34,8 @@ type Config struct {
 	LookupErrors, ReadErrors bool
 	// SharedFlush is set if the syncs of a tick end together, with one flush (COM-59).
 	SharedFlush bool
+	// MountPoint is the path of a topic's directory that can only be emptied in place, or "".
+	MountPoint string
 }
 
 // Node checks one machine's engine across restarts.

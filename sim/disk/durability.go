@@ -84,6 +84,22 @@ func (n *inode) atRisk(from, to int64) string {
 	return ""
 }
 
+// MayGrow reports whether a power loss right now could undo a truncation of the file at path.
+func (d *Disk) MayGrow(path string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	at, err := d.walk("stat", rootIno, path)
+	if err != nil || at.ino == 0 || d.lied {
+		return false
+	}
+	n := d.node(at.ino)
+	maxSize := n.durableSize
+	for _, op := range n.sizes {
+		maxSize = max(maxSize, op.prev, op.size)
+	}
+	return maxSize > n.size
+}
+
 // differs reports whether two sectors, nil for zeros, differ in the bytes [lo, hi).
 func (s *sector) differs(other *sector, lo, hi int64) bool {
 	if s == nil {

@@ -20,6 +20,7 @@ import (
 	"narad/internal/statefile"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/wal"
 )
 
 // Wear spares what a node needs, because the checkers cannot follow a node that has lost it. Runs
@@ -27,16 +28,22 @@ import (
 // clients check that the damage is contained and never silent, and that a refusal destroys nothing
 // (INV-37).
 
-// damageRounds is the number of copies of the specimen that a run damages.
-const damageRounds = 6
+// These are the numbers of copies of the specimen in which a run damages a file, and in which it
+// restores an older metastore.
+const (
+	damageRounds   = 6
+	rollbackRounds = 2
+)
 
 // The specimen's topics have one partition each. Two are plain and two tracked, so that each file
-// has a twin to be mistaken for. The messages of the last are in a spill log.
+// has a twin to be mistaken for. The messages of the last are in a spill log, or still in the WAL.
 var specimenTopics = []string{"plain1", "plain2", "tracked1", "tracked2", spilledTopic}
 
 const (
 	spilledTopic = "spilled"
 	spillDir     = "data/ingress/parked"
+	metastoreDir = "data/metastore"
+	cleanMark    = "data/" + statefile.CleanMarkName
 )
 
 // specimen is a data directory with known contents.
@@ -44,9 +51,13 @@ type specimen struct {
 	*run
 	m      *sim.Machine
 	intact *disk.Disk
-	sizes  []int           // of the payloads of each topic
-	acked  map[string]bool // by payload
-	damage string          // describes the current round
+	// backups are earlier states of the disk. Each lacks the last messages of every topic.
+	backups []*disk.Disk
+	ids     map[string]engine.Incarnation // by topic
+	inWAL   bool                          // the messages of spilledTopic were produced too late to be spilled
+	sizes   []int                         // of the payloads of each topic
+	acked   map[string]bool               // by payload
+	damage  string                        // describes the current round
 
 	// These are what the current process has reported, by topic.
 	lost    map[string]int
@@ -55,7 +66,8 @@ type specimen struct {
 
 // damageCopies builds a specimen, and checks several damaged copies of it.
 func (r *run) damageCopies() {
-	s := &specimen{run: r, acked: map[string]bool{}}
+	s := &specimen{run: r, acked: map[string]bool{}, ids: map[string]engine.Incarnation{}}
+	s.inWAL = r.w.Chance(1, 3)
 	s.m = r.w.Machine("spare", sim.MachineConfig{Latency: calm(), Platform: r.plan.Platform})
 	if err := s.serve(s.fill); err != nil {
 		r.fail("INV-02", "spare: failed to start: %v", err)
@@ -65,6 +77,10 @@ func (r *run) damageCopies() {
 	for range damageRounds {
 		s.m.ReplaceDisk(s.intact.Clone())
 		s.round()
+	}
+	for range rollbackRounds {
+		s.m.ReplaceDisk(s.intact.Clone())
+		s.rollBack()
 	}
 }
 
@@ -95,6 +111,11 @@ func (s *specimen) listen(v engine.Event) {
 		s.lost[v.Key.Topic]++
 	case dispatch.SpillDamaged:
 		s.lost[v.Key.Topic] += int(v.Damage.Lost)
+	case event.WAL:
+		// Lost is an upper bound, so it may be positive although all records had been dispatched.
+		if damage, ok := v.Event.(wal.Damaged); ok && damage.Lost > 0 && s.inWAL {
+			s.lost[spilledTopic] += int(damage.Lost)
+		}
 	case dispatch.SpillFailed:
 		s.refused[v.Key.Topic] = true
 	}
@@ -107,30 +128,65 @@ func (s *specimen) payload(topic string, i int) []byte {
 	return append(fmt.Appendf(nil, "%s %03d ", topic, i), bytes.Repeat([]byte("x"), s.sizes[i])...)
 }
 
+func isTrackedSpecimen(topic string) bool { return strings.HasPrefix(topic, "tracked") }
+
+func specimenSpec(topic string) engine.TopicSpec {
+	return engine.TopicSpec{
+		Name: topic, Partitions: 1, Visibility: time.Hour, Tracked: isTrackedSpecimen(topic),
+	}
+}
+
+// backUp keeps the present state of the disk, as a snapshot of the volume would.
+func (s *specimen) backUp() { s.backups = append(s.backups, s.m.Disk().Clone()) }
+
+// createTopics creates the topics, and purges some, so that backups have earlier incarnations.
+func (s *specimen) createTopics(eng *engine.Internals) {
+	for _, topic := range specimenTopics {
+		s.backUp()
+		t, err := eng.CreateTopic(specimenSpec(topic))
+		s.must(err)
+		s.ids[topic] = t.ID
+	}
+	for _, topic := range specimenTopics {
+		if s.w.Chance(1, 2) {
+			s.backUp()
+			t, err := eng.PurgeTopic(topic)
+			s.must(err)
+			s.ids[topic] = t.ID
+		}
+	}
+}
+
+// produce sends a topic its messages from the given one on.
+func (s *specimen) produce(eng *engine.Internals, topic string, first int) {
+	var batch []engine.Message
+	for i := first; i < len(s.sizes); i++ {
+		m := engine.Message{Payload: s.payload(topic, i)}
+		if isTrackedSpecimen(topic) && i%3 > 0 {
+			m.Delay = specimenDelay
+		}
+		if isTrackedSpecimen(topic) && i%2 == 0 {
+			m.ID = fmt.Sprint("id", i)
+		}
+		batch = append(batch, m)
+	}
+	s.must(eng.ProduceBatch(topic, batch))
+}
+
 // fill gives each topic several segments, and acks some of their messages.
 func (s *specimen) fill(eng *engine.Internals) {
-	for _, topic := range specimenTopics {
-		s.must(errOf(eng.CreateTopic(engine.TopicSpec{
-			Name: topic, Partitions: 1, Visibility: time.Hour,
-			Tracked: strings.HasPrefix(topic, "tracked"),
-		})))
-	}
+	s.createTopics(eng)
 	s.m.SetFaults(failEverything("data/topics/"+spilledTopic+"/", false))
 	for range 6 {
+		s.backUp()
 		first := len(s.sizes)
 		for range 3 + s.w.Choose(3) {
 			s.sizes = append(s.sizes, s.w.Choose(900))
 		}
 		for _, topic := range specimenTopics {
-			var batch []engine.Message
-			for i := first; i < len(s.sizes); i++ {
-				m := engine.Message{Payload: s.payload(topic, i)}
-				if strings.HasPrefix(topic, "tracked") && i%3 > 0 {
-					m.Delay = specimenDelay
-				}
-				batch = append(batch, m)
+			if topic != spilledTopic || !s.inWAL {
+				s.produce(eng, topic, first)
 			}
-			s.must(eng.ProduceBatch(topic, batch))
 		}
 		s.e.Sleep(50 * time.Millisecond) // for a frame of their own
 	}
@@ -148,6 +204,9 @@ func (s *specimen) fill(eng *engine.Internals) {
 	for in := eng.Ingress(); in.Checkpoint < in.Next; in = eng.Ingress() {
 		s.e.Sleep(time.Second) // until the spill
 	}
+	if s.inWAL {
+		s.produce(eng, spilledTopic, 0)
+	}
 	s.refused[spilledTopic] = true
 }
 
@@ -161,38 +220,136 @@ func (s *specimen) must(err error) {
 func (s *specimen) round() {
 	s.m.ClearFaults()
 	victim := s.pickVictim()
-	s.damage = victim.path + " " + s.harm(victim)
-	if !needsCleanMark(victim.path) && s.w.Chance(1, 3) {
-		s.replace("data/"+statefile.CleanMarkName, "")
+	how, substituted := s.harm(victim)
+	s.damage = victim.path + " " + how
+	olderTopic := substituted && victim.dir && strings.HasPrefix(victim.path, "data/topics")
+	if !s.needsCleanMark(victim.path) && !olderTopic && s.w.Chance(1, 3) {
+		s.remove(cleanMark)
 		s.damage += ", without a clean mark"
 	}
-	s.m.Disk().SyncAll()
-	s.w.Logf("spare: %s", s.damage)
+	// Only its index tells a segment from a substitute.
+	if !substituted && s.w.Chance(1, 3) {
+		s.removeIndexes()
+		s.damage += ", without indexes"
+	}
 
-	err := s.serve(func(eng *engine.Internals) { s.readAll(eng, victim.path) })
+	err := s.restart(func(eng *engine.Internals) {
+		s.readAll(eng, victim.path)
+		s.repairTopic(eng, victim.path)
+		if len(s.refused) == 0 {
+			s.useAll(eng)
+		}
+	})
 	switch {
 	case err != nil && strings.HasPrefix(victim.path, "data/topics/"):
 		s.fail("INV-37", "spare: %s, and the whole node refused to start: %v", s.damage, err)
 	case err == nil && (len(s.refused) == 0 || len(s.lost) > 0):
 		return
 	}
+	s.restore(victim.path)
+	s.checkRestored(victim.path)
+}
 
-	s.replace(victim.path, victim.path)
+// restart serves after a change by hand.
+func (s *specimen) restart(use func(*engine.Internals)) error {
 	s.m.Disk().SyncAll()
-	s.damage += ", refused and restored"
 	s.w.Logf("spare: %s", s.damage)
-	err = s.serve(func(eng *engine.Internals) { s.readAll(eng, victim.path) })
+	return s.serve(use)
+}
+
+// checkRestored checks that all messages are back, now that victim has been restored.
+func (s *specimen) checkRestored(victim string) {
+	s.damage += ", refused and restored"
+	err := s.restart(func(eng *engine.Internals) {
+		s.readAll(eng, victim)
+		s.useAll(eng)
+	})
 	if err != nil || len(s.refused) > 0 || len(s.lost) > 0 {
 		s.fail("INV-37", "spare: %s, but the start returned %v, with %v refused and %v lost",
 			s.damage, err, s.refused, s.lost)
 	}
 }
 
+// repairTopic sometimes restores victim under the running engine, if a whole topic is refused for
+// it. That topic must soon be served.
+func (s *specimen) repairTopic(eng *engine.Internals, victim string) {
+	topic, _, _ := strings.Cut(strings.TrimPrefix(victim, "data/topics/"), "/")
+	if eng.RefusedTopics() == 0 || s.ids[topic] == "" || s.w.Chance(1, 2) {
+		return
+	}
+	s.restore(victim)
+	s.damage += ", restored without a restart"
+	s.e.Sleep(stepTimeout)
+	delete(s.refused, topic)
+	if missing, undone, err := s.read(eng, topic); missing+undone > 0 || err != nil {
+		s.fail("INV-37", "spare: %s, but %s lacks %d messages and repeats %d: %v",
+			s.damage, topic, missing, undone, err)
+	}
+}
+
+// rollBack starts the node with an older metastore, and lets an operator make the best of it. No
+// message may be lost by the time that the right metastore is back.
+func (s *specimen) rollBack() {
+	s.m.ClearFaults()
+	s.copyFrom(s.backups[s.w.Choose(len(s.backups))], metastoreDir, metastoreDir)
+	s.remove(cleanMark)
+	s.damage = metastoreDir + " is from a backup, without a clean mark"
+	// Then only the messages themselves show that the metastore lacks a topic.
+	const dir = "data/topics/" + spilledTopic
+	unmounted := s.w.Chance(1, 3)
+	if unmounted {
+		s.remove(dir)
+		s.damage += " or " + dir
+	}
+
+	for range 1 + s.w.Choose(2) {
+		if err := s.restart(s.improvise); err != nil {
+			s.fail("INV-37", "spare: %s, and the node refused to start: %v", s.damage, err)
+		}
+	}
+	if unmounted {
+		s.restore(dir)
+	}
+	s.restore(metastoreDir)
+	s.remove(cleanMark)
+	s.checkRestored(metastoreDir)
+}
+
+// improvise deletes, creates and purges topics under the names of those that the metastore has
+// forgotten.
+func (s *specimen) improvise(eng *engine.Internals) {
+	for _, topic := range specimenTopics {
+		if t, _ := eng.Topic(topic); t.ID == s.ids[topic] {
+			continue
+		}
+		for range s.w.Choose(3) { // any of these may be refused
+			switch s.w.Choose(3) {
+			case 0:
+				_, _ = eng.CreateTopic(specimenSpec(topic))
+			case 1:
+				_ = eng.DeleteTopic(topic)
+			case 2:
+				_, _ = eng.PurgeTopic(topic)
+			}
+		}
+	}
+	s.e.Sleep(pick(s.w, time.Second, 6*time.Second)) // long enough to spill, or to discard
+}
+
 // needsCleanMark reports whether only the clean mark can expose some damage to a file: the frontier
-// has no checksum, a spill log may be torn or gone, and a partition may never have been written.
-func needsCleanMark(name string) bool {
-	holdsSpill := isUnder(name, spillDir) || isUnder(spillDir, name)
+// has no checksum, a WAL or spill log may be torn or gone, and a partition may never have been
+// written.
+func (s *specimen) needsCleanMark(name string) bool {
+	holdsSpill := isUnder(name, s.waitingIn()) || isUnder(s.waitingIn(), name)
 	return path.Base(name) == committer.OffsetFile || holdsSpill || isPartitionDir(name)
+}
+
+// waitingIn returns the directory that has the messages of spilledTopic.
+func (s *specimen) waitingIn() string {
+	if s.inWAL {
+		return walDir
+	}
+	return spillDir
 }
 
 // pickVictim gives each kind of file the same chance, however many there are of it.
@@ -220,34 +377,48 @@ func (f diskFile) kind() string {
 	return path.Join(parts...)
 }
 
-// harm damages a file or directory, and says how.
-func (s *specimen) harm(f diskFile) string {
+// harm damages a file or directory, and says how, and whether it now is another that is intact.
+func (s *specimen) harm(f diskFile) (how string, substituted bool) {
+	way := s.w.Choose(9)
+	if f.dir || len(contents(s.intact, f)) == 0 {
+		way %= 3
+	}
+	backup := pick(s.w, s.backups...)
+	// Restoring all topics at once would also take back what was delivered to them meanwhile.
+	hasBackup := len(filesUnder(backup, f.path)) > 0 && f.path != "data/topics"
+
+	switch twins := s.twinsOf(f); {
+	case way == 1 && len(twins) > 0:
+		twin := pick(s.w, twins...)
+		s.copyFrom(s.intact, twin.path, f.path)
+		return "was replaced by " + twin.path, true
+	case way == 2 && hasBackup:
+		s.copyFrom(backup, f.path, f.path)
+		return "is from a backup", true
+	case way <= 2:
+		s.remove(f.path)
+		return "was removed", false
+	}
+	return s.corrupt(f, way-3), false
+}
+
+// corrupt changes the bytes of a file in one of six ways, of which three flip a bit.
+func (s *specimen) corrupt(f diskFile, way int) (how string) {
 	w, d := s.w, s.m.Disk()
 	b := contents(d, f)
-	way := w.Choose(8)
-	if f.dir || len(b) == 0 {
-		way %= 2
-	}
 	// Headers are at the start of a file, and the newest data at its end.
 	near := w.Choose(min(len(b), 48) + 1)
 	at := max(min(pick(w, near, len(b)-near, w.Choose(len(b)+1)), len(b)-1), 0)
 
-	switch twins := s.twinsOf(f); {
-	case way == 1 && len(twins) > 0:
-		twin := pick(w, twins...)
-		s.replace(f.path, twin.path)
-		return "was replaced by " + twin.path
-	case way <= 1:
-		s.replace(f.path, "")
-		return "was removed"
-	case way == 2:
+	switch way {
+	case 0:
 		s.must(d.Truncate(f.ino, int64(at)))
 		return fmt.Sprint("was cut at byte ", at)
-	case way == 3:
+	case 1:
 		at -= at % vfs.SectorSize
 		s.must(d.WriteAt(f.ino, make([]byte, min(vfs.SectorSize, len(b)-at)), int64(at)))
 		return fmt.Sprint("lost the sector at byte ", at)
-	case way == 4:
+	case 2:
 		s.must(d.WriteAt(f.ino, b[at:], int64(len(b))))
 		return fmt.Sprint("repeats itself from byte ", at)
 	}
@@ -267,17 +438,29 @@ func (s *specimen) twinsOf(f diskFile) []diskFile {
 	})
 }
 
-// replace removes a file or directory, and puts a copy of the intact one at from in its place. from
-// may be empty.
-func (s *specimen) replace(name, from string) {
+// remove removes a file or directory, if it exists.
+func (s *specimen) remove(name string) {
 	d := s.m.Disk()
 	for _, f := range slices.Backward(filesUnder(d, name)) {
 		s.must(d.Remove(d.Root(), f.path))
 	}
-	if from == "" {
-		return
+}
+
+func (s *specimen) removeIndexes() {
+	for _, f := range filesUnder(s.m.Disk(), "data/topics") {
+		if path.Ext(f.path) == ".idx" {
+			s.remove(f.path)
+		}
 	}
-	for _, f := range filesUnder(s.intact, from) {
+}
+
+func (s *specimen) restore(name string) { s.copyFrom(s.intact, name, name) }
+
+// copyFrom replaces a file or directory by a copy of the one that source has at from.
+func (s *specimen) copyFrom(source *disk.Disk, from, name string) {
+	d := s.m.Disk()
+	s.remove(name)
+	for _, f := range filesUnder(source, from) {
 		to := name + strings.TrimPrefix(f.path, from)
 		if f.dir {
 			s.must(errOf(d.Mkdir(d.Root(), to)))
@@ -285,7 +468,7 @@ func (s *specimen) replace(name, from string) {
 		}
 		ino, err := d.Create(d.Root(), to)
 		s.must(err)
-		s.must(d.WriteAt(ino, contents(s.intact, f), 0))
+		s.must(d.WriteAt(ino, contents(source, f), 0))
 	}
 }
 
@@ -297,7 +480,7 @@ func (s *specimen) readAll(eng *engine.Internals, victim string) {
 		foreign := !own && strings.HasPrefix(victim, "data/topics/")
 		name := path.Base(victim)
 		holdsMessages := (own && path.Ext(name) == ".log") ||
-			(topic == spilledTopic && isUnder(victim, spillDir))
+			(topic == spilledTopic && isUnder(victim, s.waitingIn()))
 		holdsAcks := own && (isConsumerState(victim) || strings.HasPrefix(name, ledger.JournalName))
 
 		missing, undone, err := s.read(eng, topic)
@@ -311,6 +494,28 @@ func (s *specimen) readAll(eng *engine.Internals, victim string) {
 				s.damage, topic, missing, s.lost[topic])
 		case undone > 0 && !holdsAcks:
 			s.fail("INV-37", "spare: %s, and %s has delivered %d messages again", s.damage, topic, undone)
+		}
+	}
+}
+
+// useAll checks that each topic stores and delivers a new message, whatever it has lost.
+func (s *specimen) useAll(eng *engine.Internals) {
+	const payload = "new"
+	for _, topic := range specimenTopics {
+		m := engine.Message{Payload: []byte(payload)}
+		if isTrackedSpecimen(topic) {
+			m.ID = payload // which must be compared with those in the log
+		}
+		err := eng.ProduceBatch(topic, []engine.Message{m})
+		for got := ""; err == nil && got != payload; {
+			var d *engine.Delivery
+			d, err = eng.Consume(&private.ConsumeRequest{Topic: topic, Wait: stepTimeout})
+			if err == nil {
+				got = string(d.Payload)
+			}
+		}
+		if err != nil {
+			s.fail("INV-37", "spare: %s, and %s does not deliver a new message: %v", s.damage, topic, err)
 		}
 	}
 }

@@ -65,6 +65,8 @@ const (
 	inspecting    feature = "statistics"
 	misusing      feature = "invalid requests"
 	wearing       feature = "damage at rest"
+	interrupting  feature = "interrupted syncs"
+	mounting      feature = "mount point"
 	durableLeases feature = "durable leases"
 )
 
@@ -88,6 +90,7 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 		mixNode(w, &p)
 		addFeatures(w, &p, profile)
 		setUp(seed, &p)
+		setUpNode(seed, &p)
 	case base == ClusterProfile:
 		p.apply(w, optionNamed(base))
 		addFeatures(w, &p, profile)
@@ -151,6 +154,33 @@ func setUp(seed uint64, p *plan) {
 		if p.Cluster == nil && p.Retention == 0 {
 			p.Traffic = min(p.Traffic, 10*time.Second) // its many small commits are costly to simulate
 		}
+	}
+}
+
+// setUpNode is like setUp for what only a single node has.
+func setUpNode(seed uint64, p *plan) {
+	h := seed * 0xe7037ed1a0b428db
+	healthy := !slices.ContainsFunc(diskTroubles, func(o option) bool {
+		return slices.Contains(p.Mix, string(o.name))
+	})
+	switch {
+	case !healthy:
+	case p.Churn > 0: // after a fault, a mount point may keep files that only an operator may remove
+		p.Mounted = p.note(mounting, h>>40%2 == 0)
+	case p.Tracked.Entries > 0 && p.Retention == 0 && p.Traffic > 10*time.Second && h>>40%3 == 0:
+		// Only a tracked topic with a stuck partition has dedup logs. A writer meets their drain
+		// only if the process outlives the outage.
+		p.Mix = append(p.Mix, string(StuckProfile))
+		p.Stuck, p.Crashes = 5*time.Second, 0
+		p.Topics[0].Partitions = max(2, p.Topics[0].Partitions)
+	}
+	// Each crash starts an outage anew, so frequent ones would leave no time for a reroute.
+	p.Interrupts = p.note(interrupting, h>>48%5 == 0 && p.Stuck == 0)
+	if p.Churn > 0 && p.Tracked.Entries > 0 { // messages are between two topics at these points
+		p.Holds, p.HoldFor = slices.Clone(trackedPoints), 400*time.Millisecond
+	}
+	if h>>32%2 == 0 && p.FaultGap > 0 {
+		p.Evict = 250_000 // what a failed sync has left in memory vanishes in mid-recovery
 	}
 }
 

@@ -593,6 +593,39 @@ func (d *durableRun) finish() {
 		})
 	}
 	d.awaitCounts(engine.Counts{})
+	if d.quorum == nil {
+		d.countBacklog()
+	}
+}
+
+// countBacklog sends the empty queue more messages than its ledgers hold. A count must wait for
+// them, and tell the delayed ones from the others.
+func (d *durableRun) countBacklog() {
+	const wait = 99 * time.Millisecond // allows for clock drift
+	name := d.plan.Topics[0].Name
+	var want engine.Counts
+	messages := make([]engine.Message, d.batchOf(1+d.w.Choose(100)))
+	for i := range messages {
+		messages[i].Payload = []byte("counted")
+		if d.w.Chance(1, 2) {
+			messages[i].Delay = 15 * time.Minute
+			want.Delayed++
+		} else {
+			want.Visible++
+		}
+	}
+	d.insist("send a backlog", func(n *broker.Node) error { return n.ProduceBatch(name, messages) })
+
+	asked := d.e.Now()
+	var got engine.Counts
+	d.insist("count a backlog", func(n *broker.Node) (err error) {
+		got, err = n.Count(name)
+		return err
+	})
+	if took := d.e.Now().Sub(asked); got != want && took < wait {
+		d.fail("SQS-14", "a count gave up after %v with %+v instead of %+v", took, got, want)
+	}
+	d.awaitCounts(want)
 }
 
 // awaitCounts waits for the counts, which leave out the owners that do not answer in time.

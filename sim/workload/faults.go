@@ -339,7 +339,7 @@ func (n *node) aimAt(kind string, op sim.Op, skip int) {
 	n.m.AimFault(way, op, func(path string) bool {
 		hit := (n.run.plan.FaultyStarts || n.inService()) && due(path)
 		if hit && dies && n.run.mayStrike() {
-			n.m.ArmCrash(sim.ProcessCrash, 1)
+			n.dieAfterCall()
 		}
 		return hit
 	})
@@ -355,7 +355,7 @@ func (n *node) failAndDie(only func(path string) bool) {
 	n.m.AimFault(way, sim.OpSync, func(path string) bool {
 		hit := only(path)
 		if hit && n.run.mayStrike() {
-			n.m.ArmCrash(sim.ProcessCrash, 1)
+			n.dieAfterCall()
 			// A read error while opening a log must not be taken for the end of the log.
 			if n.run.plan.FaultyStarts {
 				n.m.AimFault(sim.FailEIO, sim.OpRead, isWAL)
@@ -365,6 +365,10 @@ func (n *node) failAndDie(only func(path string) bool) {
 		return hit
 	})
 }
+
+// dieAfterCall kills the process at the file call or point after the one that is beginning. That
+// one counts too, and a crash during it would keep its fault from taking effect.
+func (n *node) dieAfterCall() { n.m.ArmCrash(sim.ProcessCrash, 2) }
 
 // lookupErrors occasionally fails opens of consumer state or its directory (COM-47).
 func (n *node) lookupErrors() {

@@ -67,5 +67,26 @@ func (n *node) hold(point string) time.Duration {
 	}
 	n.nextHold[point] = now.Add(d + r.w.Duration(0, r.plan.Traffic/2))
 	n.check.Held(check.Hold{Task: r.w.Current(), Point: point, From: now, Until: now.Add(d)})
+	if r.plan.Cluster == nil && r.plan.Churn > 0 {
+		n.changeMeanwhile()
+	}
 	return d
+}
+
+// changeMeanwhile purges or recreates a topic while a task is held. Whatever that task knows about
+// the topic is then out of date.
+func (n *node) changeMeanwhile() {
+	r := n.run
+	if r.stopping || !n.topicsMade {
+		return
+	}
+	r.nextID++
+	o, spec := &operator{node: n, id: r.nextID}, pick(r.w, r.plan.Topics...)
+	r.clients.Go(n.name+" operator", func() {
+		if r.w.Chance(1, 3) {
+			o.recreate(spec)
+		} else {
+			o.purge(spec.Name)
+		}
+	})
 }

@@ -114,6 +114,41 @@ func (n *node) stopAmongArrivals() {
 	r.w.Linger(r.plan.Policy.Linger, r.plan.Policy.LingerFor)
 }
 
+// syncPlace tells the syncs of the engine apart, roughly as their call sites do.
+type syncPlace struct {
+	op         sim.Op
+	task, file string
+}
+
+// interruptLoop kills the process just before some syncs. The next process sees changes that are
+// not durable, and must sync them before it relies on them. Only the first few syncs of each place
+// are candidates, or the busy places would take all the crashes.
+func (n *node) interruptLoop() {
+	r := n.run
+	seen := map[syncPlace]int{}
+	armed := false
+	n.m.OnCall = func(op sim.Op, path string) {
+		if !armed || (op != sim.OpSync && op != sim.OpSyncDir) {
+			return
+		}
+		place := syncPlace{op, r.w.Current().Name(), diskFile{path: path}.kind()}
+		seen[place]++
+		odds := 4
+		if n.engine == nil { // a start has many places, and is often interrupted anyway
+			odds = 40
+		}
+		if seen[place] <= 3 && r.w.Chance(1, odds) && r.mayStrike() {
+			armed = false
+			n.check.Goal("a kill just before a sync")
+			n.m.CrashProcess()
+		}
+	}
+	for armed = true; r.rest(r.plan.Traffic / 3); {
+		armed = true
+	}
+	n.m.OnCall = nil
+}
+
 // inService reports whether the node has finished starting and has not begun to stop.
 func (n *node) inService() bool { return n.engine != nil && !n.stopping }
 

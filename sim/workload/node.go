@@ -74,6 +74,7 @@ func (r *run) addNode(name string) {
 		Evict:       r.plan.Evict,
 		Faults:      r.plan.machineFaults(),
 		Loss:        r.plan.loss(),
+		MountPoint:  r.plan.mountPoint(),
 	})
 	n.newChecker()
 	n.m.OnCrash = n.crashed
@@ -99,6 +100,7 @@ func (n *node) newChecker() {
 		SharedFlush:  r.plan.Platform == sim.MacOS,
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
+		MountPoint:   r.plan.mountPoint(),
 	})
 	n.m.OnRemove = n.removed
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
@@ -107,6 +109,14 @@ func (n *node) newChecker() {
 
 // files returns the engine's limit on open consumer.ahead descriptors.
 func files(p plan) int { return cmp.Or(p.Files, 64) }
+
+// mountPoint returns the path of the directory that is a mount point, or "".
+func (p *plan) mountPoint() string {
+	if !p.Mounted {
+		return ""
+	}
+	return "data/topics/" + p.Topics[0].Name
+}
 
 // rate picks a machine's clock drift, in parts per million.
 func (r *run) rate() int {

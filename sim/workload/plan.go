@@ -83,6 +83,8 @@ type plan struct {
 	Inspects    bool     // a client reads the statistics
 	Misuses     bool     // a client sends invalid requests
 	Wears       bool     // files are damaged and added while the node is down
+	Interrupts  bool     // the process is killed just before syncs
+	Mounted     bool     // the directory of the first topic is a mount point
 	Clients     clientMix
 	Tracked     trackedPlan
 	Cluster     *clusterPlan // nil in single-node mode

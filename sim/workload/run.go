@@ -291,6 +291,9 @@ func (r *run) startTasks() {
 		if r.plan.FaultGap > 0 {
 			r.clients.Go(n.name+" faults", n.faultWindows)
 		}
+		if r.plan.Interrupts && r.plan.Crashes > 0 {
+			r.clients.Go(n.name+" interrupter", n.interruptLoop)
+		}
 		if r.plan.LookupErrors {
 			r.clients.Go(n.name+" lookup errors", n.lookupErrors)
 		}

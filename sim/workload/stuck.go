@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"narad/engine"
 	"narad/sim"
 )
 
@@ -47,8 +48,10 @@ func (n *node) stuckLoop() {
 	for !r.stopping {
 		r.sleep(r.pause(r.plan.every(time.Second)))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
-		dir := fmt.Sprintf("data/topics/%s/p%05d/", spec.Name, r.w.Choose(spec.Partitions))
-		if r.w.Choose(2) == 0 {
+		partition := int32(r.w.Choose(spec.Partitions))
+		dir := fmt.Sprintf("data/topics/%s/p%05d/", spec.Name, partition)
+		all := r.w.Choose(2) == 0
+		if all {
 			dir = fmt.Sprintf("data/topics/%s/p", spec.Name) // a prefix of every partition
 		}
 
@@ -56,15 +59,74 @@ func (n *node) stuckLoop() {
 		n.failing = true
 		reads := r.w.Choose(2) == 0
 		n.m.SetFaults(failEverything(dir, reads))
+		aimed := (r.isTracked(spec) && !all) || r.w.Chance(1, 3)
+		recovered := false
+		if aimed {
+			r.clients.Go(n.name+" pinned producer", func() {
+				for !recovered && r.rest(200*time.Millisecond) {
+					n.producePinned(spec, partition)
+				}
+			})
+		}
 		end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck))
 		for r.e.Now() < end && !r.stopping {
 			r.e.Sleep(100 * time.Millisecond)
 		}
 
-		n.m.ClearFaults()
+		if aimed {
+			n.recoverUnderDrain(failEverything(dir, reads))
+		} else {
+			n.m.ClearFaults()
+		}
 		n.failing = false
+		recovered = true
 		n.recovers()
 	}
+}
+
+// producePinned sends a partition a few messages at once.
+func (n *node) producePinned(spec engine.TopicSpec, partition int32) {
+	var ids []int
+	var messages []engine.Message
+	for range n.run.batchOf(3) {
+		id, m := n.newMessage(spec)
+		m.Key = nil
+		m.Partition = engine.Pin(partition)
+		if n.run.isTracked(spec) {
+			n.addAttributes(id, &m)
+		}
+		ids, messages = append(ids, id), append(messages, m)
+	}
+	n.produce(ids, messages)
+}
+
+// recoverUnderDrain ends a partition's faults just as a spill log retries it. The disk is slow
+// meanwhile, and the next append to a spill log stalls, so that the log is drained while batches
+// are still on their way to it. Otherwise those have long ceased by the time of the retry.
+func (n *node) recoverUnderDrain(faults sim.FaultPlan) {
+	r := n.run
+	slow := r.plan.Latency
+	slow.Sync = sim.Range{Min: 100 * time.Millisecond, Max: 300 * time.Millisecond}
+	n.m.SetLatency(slow)
+	retried := r.e.NewEvent()
+	failing := faults.Only
+	faults.Only = func(path string) bool {
+		if failing(path) && r.w.Current().Name() == "spill log" {
+			retried.Set()
+		}
+		return failing(path) && !retried.IsSet()
+	}
+	n.m.SetFaults(faults)
+	if retried.WaitUntil(r.e.Now().Add(10 * time.Second)) {
+		n.check.Goal("a partition recovered as its spill log retried")
+	}
+	n.m.ClearFaults()
+	n.m.AimFault(sim.Stall, sim.OpSync, func(path string) bool {
+		return isUnder(path, spillDir) && isWAL(path) && r.w.Current().Name() != "spill log"
+	})
+	r.e.Sleep(2 * time.Second)
+	n.m.ClearFaults()
+	n.m.SetLatency(r.plan.Latency)
 }
 
 // recovers waits until no delayed response can still report the disk failure. From then on the node

@@ -23,6 +23,7 @@ const walDir = "data/ingress/produce"
 var strayNames = []string{
 	".nfs0001", "checkpoint~", "00000000000000000001.wal.bak", "00000000000000000000.log.bak",
 	"1.idx", "0000000000000000000x.idx", "+0000000000000000009.idx", "t.0.p00000.to", "t.0.p-1",
+	"t.0.p00000.to1", "t.to1", "t.0.p-0001", "t.0.p1", "t.p00000", ".0.p00000", "t.0.px",
 }
 
 // diskFile is a file or directory on the disk of a node.
@@ -32,7 +33,7 @@ type diskFile struct {
 	dir  bool
 }
 
-// wear damages some files of a node that is down, and adds a stray one.
+// wear damages some files of a node that is down, and adds stray ones.
 func (n *node) wear() {
 	w, d := n.run.w, n.m.Disk()
 	hosts := []string{
@@ -60,6 +61,10 @@ func (n *node) wear() {
 	}
 
 	// These calls fail if the name is taken or the directory is missing.
+	for _, name := range strayNames { // these two directories seldom exist
+		_, _ = d.Mkdir(d.Root(), spillDir+"/"+name)
+		_, _ = d.Create(d.Root(), "data/ingress/detours/"+name)
+	}
 	if host := pick(w, hosts...); w.Chance(1, 4) {
 		_, _ = d.Mkdir(d.Root(), host+"/"+vfs.LostFound)
 	} else {
