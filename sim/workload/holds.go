@@ -84,6 +84,7 @@ func (n *node) changeMeanwhile() {
 	o, spec := &operator{node: n, id: r.nextID}, pick(r.w, r.plan.Topics...)
 	r.clients.Go(n.name+" operator", func() {
 		if r.w.Chance(1, 3) {
+			r.mayShrink = true
 			o.recreate(spec)
 		} else {
 			o.purge(spec.Name)
