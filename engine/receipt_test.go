@@ -161,7 +161,7 @@ func TestLastReceivesComeTogether(t *testing.T) {
 		l.send(delayed(10, 0)...)
 		require.Equal(t, Counts{Visible: 10}, l.counts())
 		for range 3 {
-			ds, err := l.batch(&private.ConsumeRequest{Topic: "t"}, 10)
+			ds, err := l.batch(&private.ConsumeRequest{Topic: "t", NoIsolation: true}, 10)
 			require.NoError(t, err)
 			require.Len(t, ds, 10)
 			for _, d := range ds {

@@ -124,8 +124,8 @@ type TopicSpec struct {
 	DedupWindow  time.Duration // default 10 minutes, at most 24 hours, in whole milliseconds
 	DedupRecords int           // default 100,000, at most 1,000,000
 	// DurableLeases stores leases as durably as acks, so that they last through a restart or a move
-	// of their partition, and gives each delivery a [Receipt]. No delivery is isolated. It cannot
-	// be turned off, and limits MaxInFlight to [MaxDurableLeases].
+	// of their partition, and gives each delivery a [Receipt]. It cannot be turned off, and limits
+	// MaxInFlight to [MaxDurableLeases].
 	DurableLeases bool
 
 	// Properties and Tags are stored with a tracked topic, and mean nothing to the engine. The SQS

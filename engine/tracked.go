@@ -375,7 +375,6 @@ func (p *partition) describe(d *Delivery, rec *segment.Record) {
 	defer p.queue.mu.Unlock()
 	if t := p.queue.tracker; t != nil {
 		d.DeliveryCount, d.Isolated = t.ledger.Delivery(d.Offset)
-		d.Isolated = d.Isolated && d.Durable == nil
 	}
 }
 

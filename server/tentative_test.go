@@ -23,7 +23,7 @@ func TestTentativeLastDeliveryAfterNacks(t *testing.T) {
 		"in a batch":     {`"max_deliveries":4`, "&tentative=true&max=10", 3, true},
 		"not tentative":  {`"max_deliveries":3`, "", 2, false},
 		"low limit":      {`"max_deliveries":2`, "&tentative=true", 1, false},
-		"durable leases": {`"max_deliveries":3,"durable_leases":true`, "&tentative=true", 2, false},
+		"durable leases": {`"max_deliveries":3,"durable_leases":true`, "&tentative=true", 2, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simcluster.Run(t, simcluster.Config{Nodes: 3}, func(c *simcluster.Cluster) {

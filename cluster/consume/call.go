@@ -6,6 +6,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/inflight"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
@@ -33,6 +34,8 @@ func (r *request) call(owner string, body wire.Consume, budget time.Duration) *c
 	if r.client.Visibility > 0 || r.engine.IsTracked(r.topic) {
 		body.Version = r.opts.Store.Version()
 		body.Visibility = r.client.Visibility
+		body.NoIsolation = r.client.NoIsolation &&
+			r.opts.Store.State().Knows(metastore.LevelIsolation) == nil
 	}
 	if body.Max > 1 {
 		body.Max = r.routes.of(r.topic).limits.apply(owner, body.Max)

@@ -165,6 +165,35 @@ func (s *stage) deadLetterAfter(deliveries int) {
 	s.alter(s.a1, engine.TopicPatch{MaxDeliveries: &deliveries, DeadLetterTopic: new("dead")})
 }
 
+// RTY-09, SQS-13: it is the consumer that decides whether a durable lease is isolated.
+func TestDurableLastDeliveries(t *testing.T) {
+	for _, isolate := range []bool{true, false} {
+		for _, atOwner := range []bool{true, false} {
+			spec := engine.TopicSpec{Partitions: 1, Tracked: true, DurableLeases: true}
+			runOn(t, spec, func(s *stage) {
+				m := s.a1
+				if atOwner {
+					m = s.b1
+				}
+				s.deadLetterAfter(3)
+				s.store(0, 2)
+				receive := func() *consumer {
+					return s.start(m, &private.ConsumeRequest{Visibility: time.Second, NoIsolation: !isolate}, 2)
+				}
+				for range 2 {
+					receive().gets(2)
+					s.Sleep(long)
+				}
+				if isolate {
+					s.True(receive().gets(1)[0].Isolated)
+				} else {
+					s.False(receive().gets(2)[0].Isolated)
+				}
+			})
+		}
+	}
+}
+
 // RTY-08: the owner counts an expiry only if the gateway has passed the message on.
 func TestReplyThatOutlastsItsLease(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {

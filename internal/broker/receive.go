@@ -26,6 +26,8 @@ type ReceiveRequest struct {
 	// Tentative leaves it to the consumer to confirm a last delivery that is or can become
 	// isolated, by extending its lease with a length. Until then an expiry is no failure (RTY-08).
 	Tentative bool
+	// NoIsolation lets last deliveries share a batch, for a protocol that cannot mark them.
+	NoIsolation bool
 	// ZeroVisibility counts the messages as received, and leaves them visible. It needs a tracked
 	// topic, and Visibility must be 0.
 	ZeroVisibility bool
@@ -207,7 +209,7 @@ func (c *Call) newConsumeRequest(r *ReceiveRequest) *private.ConsumeRequest {
 	}
 	return &private.ConsumeRequest{
 		Topic: r.Topic, Partition: r.Partition, Visibility: visibility,
-		Tentative: true, Holding: c.accountForRead,
+		Tentative: true, NoIsolation: r.NoIsolation, Holding: c.accountForRead,
 	}
 }
 
@@ -404,7 +406,7 @@ func (c *Call) confirm(ds []*engine.Delivery) {
 	if c.receive.tentative {
 		t, _ := c.b.state().Topic(ds[0].Topic)
 		ds = slices.DeleteFunc(ds, func(d *engine.Delivery) bool {
-			isolatedNext := d.Durable == nil && ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries))
+			isolatedNext := ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries))
 			return d.Isolated || isolatedNext
 		})
 	}

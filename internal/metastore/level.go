@@ -21,9 +21,12 @@ const (
 	LevelQueueControls  = 9  // paused topics, and topics that delete acked messages
 	LevelSQS            = 10 // durable leases, queue properties and access keys
 	LevelReplicas       = 11 // replicated topics and their groups
+	// LevelIsolation has no change of its own. A forwarded consume can ask for no isolation. An
+	// older owner isolates no durable lease.
+	LevelIsolation = 12
 
 	// Level is this binary's feature level.
-	Level = LevelReplicas
+	Level = LevelIsolation
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.

@@ -37,6 +37,8 @@ type ConsumeRequest struct {
 	// Tentative is for a caller that passes the messages on to their consumer. In a tracked topic,
 	// the expiry of their leases then counts as a failure only after [OpConfirm].
 	Tentative bool
+	// NoIsolation lets a batch take last deliveries like any others, and marks none as isolated.
+	NoIsolation bool
 	// Waiting, if set, is called before the request starts to wait, possibly more than once. Use it
 	// to defer costly cancellation setup, which a request that finds a message never needs.
 	Waiting func()

@@ -2,6 +2,7 @@ package sqs
 
 import (
 	"maps"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -198,5 +199,19 @@ func TestMessageWithoutReceiptIsReleased(t *testing.T) {
 		again := r.receive("q")
 		require.Len(t, again, 1)
 		require.Equal(t, "1", again[0].Attributes["ApproximateReceiveCount"])
+	})
+}
+
+// SQS-13
+func TestLastReceivesShareABatch(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		r.create("dead", nil)
+		r.create("q", object{"RedrivePolicy": strings.Replace(policy("dead"), ":1}", ":3}", 1)})
+		r.send("q", "a")
+		r.send("q", "b")
+		for range 3 {
+			time.Sleep(time.Minute) // ends the leases
+			require.Len(t, r.receive("q"), 2)
+		}
 	})
 }

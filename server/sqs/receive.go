@@ -35,6 +35,7 @@ func receiveMessage(x *exchange) error {
 		Wait:           seconds(q.waitSeconds.or(receiveWait.of(&t))),
 		Visibility:     seconds(q.visibility.value),
 		ZeroVisibility: t.VisibilityMs == zeroVisibility.Milliseconds(),
+		NoIsolation:    true,
 		Flush:          true,
 	}
 	if q.visibility.given {

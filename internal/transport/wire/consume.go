@@ -36,6 +36,8 @@ type Consume struct {
 	// Version is the sender's metastore version if the topic is tracked there, and otherwise 0.
 	Version    uint64
 	Visibility time.Duration // sent only with Version
+	// NoIsolation is sent only with Version, and only if every member has metastore.LevelIsolation.
+	NoIsolation bool
 }
 
 // Fields implements [Message].
@@ -55,6 +57,10 @@ func (m *Consume) Fields(c *Codec) {
 	if c.More(m.Version != 0) {
 		Int(c, &m.Version)
 		Int(c, &m.Visibility)
+		if c.More(m.NoIsolation) {
+			Bool(c, &m.NoIsolation)
+			c.Check(m.NoIsolation && m.Version != 0)
+		}
 	}
 	c.Check(m.Max > 1 || m.Version != 0)
 }
