@@ -19,7 +19,7 @@ const (
 // the leases that expire (RTY-08).
 type stallDetector struct {
 	due         atomic.Int64 // the instant from which a missing beat means a stall; 0 if stopped
-	recentUntil atomic.Int64 // the end of the last stall's aftermath
+	recentUntil atomic.Int64 // the end of the last stall's aftermath; 0 if there was none
 }
 
 // beat records that the process is running. Its caller must be a timer that does no I/O, or a slow
@@ -40,5 +40,7 @@ func (d *stallDetector) isOverdue(now env.Instant) bool {
 
 // isRecent reports whether a stall has just ended, even if the timer has not run since.
 func (d *stallDetector) isRecent(now env.Instant) bool {
-	return d.isOverdue(now) || int64(now) < d.recentUntil.Load()
+	until := d.recentUntil.Load()
+	inAftermath := until != 0 && int64(now) < until // instants are negative under synctest
+	return inAftermath || d.isOverdue(now)
 }

@@ -209,9 +209,11 @@ func TestLastReceivesShareABatch(t *testing.T) {
 		r.create("q", object{"RedrivePolicy": strings.Replace(policy("dead"), ":1}", ":3}", 1)})
 		r.send("q", "a")
 		r.send("q", "b")
-		for range 3 {
+		for _, count := range []string{"1", "2", "3"} {
 			time.Sleep(time.Minute) // ends the leases
-			require.Len(t, r.receive("q"), 2)
+			got := r.receive("q")
+			require.Len(t, got, 2)
+			require.Equal(t, count, got[0].Attributes["ApproximateReceiveCount"])
 		}
 	})
 }
