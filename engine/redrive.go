@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/segment"
@@ -60,7 +59,7 @@ func (e *core) Redrive(r RedriveRequest) (RedriveResult, error) {
 type redriveQueue interface {
 	ConsumeBatch(r *private.ConsumeRequest, count int, fit func(*Delivery) bool) ([]*Delivery, error)
 	ProduceBatch(topic string, messages []Message) error
-	AckBatch(topic string, handles []inflight.Handle, op private.AckOp) []error
+	AckDeliveries(ds []*Delivery, op private.AckOp) []error
 }
 
 // RedriveThrough is [Engine.Redrive] on q.
@@ -77,7 +76,7 @@ func (e *core) RedriveThrough(q redriveQueue, request RedriveRequest) (_ Redrive
 	if errors.Is(err, ErrEmpty) {
 		err = nil
 	}
-	q.AckBatch(r.Topic, r.refused, private.OpRequeue) // if this fails, the leases expire
+	q.AckDeliveries(r.refused, private.OpRequeue) // if this fails, the leases expire
 	return RedriveResult{Moved: r.moved, Refused: len(r.refused)}, err
 }
 
@@ -87,7 +86,7 @@ type redrive struct {
 	engine  *core
 	queue   redriveQueue
 	moved   int
-	refused []inflight.Handle // leased until the end, so that each is counted once
+	refused []*Delivery // leased until the end, so that each is counted once
 }
 
 // left returns how many more messages the redrive may move or refuse.
@@ -138,11 +137,21 @@ func (r *redrive) batch() error {
 	}
 
 	// Refused messages stay leased until the end of the redrive.
-	rest := slices.DeleteFunc(handlesOf(ds), func(h inflight.Handle) bool {
-		return slices.Contains(r.refused, h)
-	})
-	r.queue.AckBatch(r.Topic, rest, private.OpGiveBack)
+	r.queue.AckDeliveries(slices.DeleteFunc(ds, r.hasRefused), private.OpGiveBack)
 	return err
+}
+
+// refuse keeps the leases of ds, without their contents, which may be large.
+func (r *redrive) refuse(ds ...*Delivery) {
+	for _, d := range ds {
+		lease := &Delivery{Topic: d.Topic, Partition: d.Partition, Handle: d.Handle}
+		lease.Peer = d.Peer
+		r.refused = append(r.refused, lease)
+	}
+}
+
+func (r *redrive) hasRefused(d *Delivery) bool {
+	return slices.ContainsFunc(r.refused, func(o *Delivery) bool { return o.Handle == d.Handle })
 }
 
 // splitOff separates the messages that go to the named topic from the rest, which reuse ds.
@@ -180,10 +189,10 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 	accepts := to.Tracked && !isDelayChild && name != r.Topic
 
 	var messages []Message
-	var handles []inflight.Handle
+	var moving []*Delivery
 	for _, d := range ds {
 		if !accepts {
-			r.refused = append(r.refused, d.Handle)
+			r.refuse(d)
 			continue
 		}
 		allowed, err := r.allows(&to, d)
@@ -191,11 +200,11 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 			return err
 		}
 		if !allowed {
-			r.refused = append(r.refused, d.Handle)
+			r.refuse(d)
 			continue
 		}
 		messages = append(messages, redriven(d, &to))
-		handles = append(handles, d.Handle)
+		moving = append(moving, d)
 	}
 	if len(messages) == 0 {
 		return nil
@@ -204,14 +213,14 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 	err := r.queue.ProduceBatch(name, messages)
 	e.env.Point("engine: redriven, not acked")
 	if now, _ := e.meta.Get(name); now.ID != to.ID { // anything stored went with that incarnation
-		r.refused = append(r.refused, handles...)
+		r.refuse(moving...)
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	r.moved += len(handles)
-	errs := r.queue.AckBatch(r.Topic, handles, private.OpAck)
+	r.moved += len(moving)
+	errs := r.queue.AckDeliveries(moving, private.OpAck)
 	return cmp.Or(errs...) // the first error, if any
 }
 
@@ -229,12 +238,4 @@ func redriven(d *Delivery, to *metastore.Topic) Message {
 	m := Message{Key: d.Key, Payload: d.Payload, Incarnation: to.ID}
 	m.Fields = a.Append(nil)
 	return m
-}
-
-func handlesOf(ds []*Delivery) []inflight.Handle {
-	handles := make([]inflight.Handle, len(ds))
-	for i, d := range ds {
-		handles[i] = d.Handle
-	}
-	return handles
 }

@@ -29,7 +29,7 @@ func BenchmarkTracked(b *testing.B) {
 				for left := len(messages); left > 0; {
 					batch, err := e.ConsumeBatch(&private.ConsumeRequest{Topic: "t", Wait: time.Minute}, MaxConsumeBatch, nil)
 					require.NoError(b, err)
-					e.AckBatch("t", handlesOf(batch), private.OpAck)
+					e.AckDeliveries(batch, private.OpAck)
 					left -= len(batch)
 				}
 			}

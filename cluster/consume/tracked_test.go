@@ -274,6 +274,25 @@ func TestGiveBackGoesToTheNodeThatLeased(t *testing.T) {
 	})
 }
 
+// So does the ack of a redrive, which would otherwise move the message again.
+func TestRedriveAcksAtTheNodeThatLeased(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
+		s.a1.Create(engine.TopicSpec{Name: "to", Partitions: 1, Tracked: true})
+		s.Quorum.Stall(s.a1.Machine, 4*time.Second)
+		s.move(s.b2)
+		s.b2.Produce("t", 0, "m")
+		s.Sleep(10 * hop)
+		s.a1.Do(func(n *node.Node) {
+			owner, _ := n.State().Placement("t").Owner(0)
+			s.Equal(s.b1.ID, owner)
+			result, err := n.Redrive(engine.RedriveRequest{Topic: "t", To: "to"})
+			s.NoError(err)
+			s.Equal(1, result.Moved)
+		})
+		s.Zero(s.leases())
+	})
+}
+
 // RTY-08, INV-18: a durable lease may move before its response has been sent.
 func TestDurableLeaseIsFollowedToItsNewOwner(t *testing.T) {
 	for _, at := range []string{"the old owner", "the new owner", "a gateway"} {

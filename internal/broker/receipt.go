@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/private"
 )
@@ -117,9 +116,5 @@ func (c *Call) endLeases(ds []*engine.Delivery) {
 	if c.b.clustered {
 		c.client.Detach()
 	}
-	handles := make([]inflight.Handle, len(ds))
-	for i, d := range ds {
-		handles[i] = d.Handle
-	}
-	c.b.queue.ApplyBatch(c.topic, handles, private.Action{Op: private.OpNackAfter})
+	c.b.queue.AckDeliveries(ds, private.OpNackAfter)
 }

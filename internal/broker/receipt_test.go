@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
-	"narad/inflight"
 	"narad/internal/private"
 )
 
@@ -79,7 +78,7 @@ func TestReceiptsThroughTheBroker(t *testing.T) {
 // deaf is a [Queue] that loses its nacks.
 type deaf struct{ Queue }
 
-func (deaf) ApplyBatch(string, []inflight.Handle, private.Action) []error { return nil }
+func (deaf) AckDeliveries([]*engine.Delivery, private.AckOp) []error { return nil }
 
 func TestZeroVisibilityHidesNothingForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"narad/engine"
-	"narad/inflight"
 	"narad/internal/auth"
 	"narad/internal/ledger"
 	"narad/internal/private"
@@ -419,11 +418,7 @@ func (c *Call) renewLeases(ds []*engine.Delivery) error {
 	if c.delayedBy == nil {
 		return nil
 	}
-	handles := make([]inflight.Handle, len(ds))
-	for i, d := range ds {
-		handles[i] = d.Handle
-	}
-	for _, err := range c.b.queue.ApplyBatch(c.topic, handles, private.Action{Op: private.OpExtend}) {
+	for _, err := range c.b.queue.AckDeliveries(ds, private.OpExtend) {
 		if errors.Is(err, engine.ErrLeaseGone) {
 			return c.delayedBy.Refuse()
 		}

@@ -31,6 +31,7 @@ type queue interface {
 	Extend(topic string, h inflight.Handle) error
 	Apply(topic string, h inflight.Handle, a private.Action) error
 	AckBatch(topic string, handles []inflight.Handle, op private.AckOp) []error
+	AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error
 }
 
 // front returns the queue that clients of eng use. Call it from the node's process.

@@ -567,13 +567,13 @@ func (d *redriver) ProduceBatch(topic string, messages []engine.Message) error {
 	return d.node.front(d.eng).ProduceBatch(topic, messages)
 }
 
-func (d *redriver) AckBatch(topic string, handles []inflight.Handle, op private.AckOp) []error {
+func (d *redriver) AckDeliveries(ds []*engine.Delivery, op private.AckOp) []error {
 	if op != private.OpAck {
-		return d.node.front(d.eng).AckBatch(topic, handles, op)
+		return d.node.front(d.eng).AckDeliveries(ds, op)
 	}
-	errs := make([]error, len(handles))
-	for i, handle := range handles {
-		at := slices.IndexFunc(d.held, func(h held) bool { return h.handle == handle })
+	errs := make([]error, len(ds))
+	for i, moved := range ds {
+		at := slices.IndexFunc(d.held, func(h held) bool { return h.handle == moved.Handle })
 		h := d.held[at]
 		h.passedOn = true
 		errs[i] = d.ackLocally(d.eng, h)
