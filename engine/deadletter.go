@@ -70,7 +70,9 @@ func (t *tracker) forward() (more bool, err error) {
 			Target: target.Name, TargetIncarnation: target.ID,
 		})
 	}
-	if err := e.produceBatch(target.Name, letters, false); err != nil {
+	err = e.produceBatch(target.Name, letters, false)
+	offsets = storedOf(offsets, err)
+	if len(offsets) == 0 {
 		return false, err
 	}
 	e.env.Point("engine: dead letters durable, not settled")
@@ -82,7 +84,7 @@ func (t *tracker) forward() (more bool, err error) {
 	t.settleDying(offsets, func(entry ledger.Entry) Event {
 		return event.DeadLettered{Key: p.key, Incarnation: source.ID, Entry: entry, Target: target.Name}
 	})
-	return true, nil
+	return err == nil, err
 }
 
 // readDying returns the dead letters for a prefix of entries, and their offsets. texts has their

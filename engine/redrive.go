@@ -216,12 +216,10 @@ func (r *redrive) move(name string, ds []*Delivery) error {
 		r.refuse(moving...)
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	r.moved += len(moving)
-	errs := r.queue.AckDeliveries(moving, private.OpAck)
-	return cmp.Or(errs...) // the first error, if any
+	moved := storedOf(moving, err)
+	r.moved += len(moved)
+	errs := r.queue.AckDeliveries(moved, private.OpAck)
+	return cmp.Or(err, cmp.Or(errs...)) // the first error, if any
 }
 
 // redriven returns the message that a redrive produces for the dead letter d. It has no hash, so

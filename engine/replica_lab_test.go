@@ -35,6 +35,7 @@ type trio struct {
 	term   int
 
 	quorumFull bool
+	failing    int // the group that refuses produces, or 0
 }
 
 // peer is one engine of a trio, with the task that stands in for its groups.
@@ -147,6 +148,10 @@ func (n *peer) on(other *peer, do func()) {
 func (n *peer) Propose(batch []routing.Proposal) {
 	for i := range batch {
 		p := &batch[i]
+		if p.Group == n.c.failing {
+			p.Err = ErrUnavailable
+			continue
+		}
 		for p.Err = routing.ErrNotReady; errors.Is(p.Err, routing.ErrNotReady); {
 			leader := n.c.leader
 			n.on(leader, func() { _, p.Err = peerTerm{leader, p.Group}.Propose(p.Entry) })

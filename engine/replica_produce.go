@@ -40,6 +40,7 @@ func (a *walAppend) replicate(t *topic, messages []Message) error {
 	type routed struct {
 		partition int32
 		message   int
+		entry     int // in batch
 	}
 	order := make([]routed, len(messages))
 	keyless := AnyPartition // the same for the whole batch, which then needs one entry
@@ -47,13 +48,13 @@ func (a *walAppend) replicate(t *topic, messages []Message) error {
 		m := &messages[i]
 		_, idempotent := a.fields[i].Hash()
 		if m.Partition.Pinned() || len(m.Key) > 0 || idempotent {
-			order[i] = routed{t.choose(m.Partition.Index(), m.Key, a.fields[i]), i}
+			order[i] = routed{partition: t.choose(m.Partition.Index(), m.Key, a.fields[i]), message: i}
 			continue
 		}
 		if keyless == AnyPartition {
 			keyless = t.chooseLed()
 		}
-		order[i] = routed{keyless, i}
+		order[i] = routed{partition: keyless, message: i}
 	}
 	slices.SortStableFunc(order, func(a, b routed) int { return cmp.Compare(a.partition, b.partition) })
 
@@ -65,6 +66,7 @@ func (a *walAppend) replicate(t *topic, messages []Message) error {
 			fields = fields.WithDelay(fields.DelayMs()) // the leader starts it; see restartDelays
 		}
 		rec := segment.Record{Key: m.Key, Payload: m.Payload, Fields: fields}
+		order[i].entry = len(batch)
 		records, size = append(records, rec), size+rec.Size()
 		if i+1 < len(order) && order[i+1].partition == at.partition && size < entryBytes {
 			continue
@@ -79,7 +81,40 @@ func (a *walAppend) replicate(t *topic, messages []Message) error {
 		records, size = records[:0], 0
 	}
 	(*log).Propose(batch)
-	return outcomeOf(batch)
+	err := outcomeOf(batch)
+	if !errors.Is(err, ErrOutcomeUnknown) {
+		return err
+	}
+	stored := make([]bool, len(messages))
+	for _, at := range order {
+		stored[at.message] = batch[at.entry].Err == nil
+	}
+	return &partialError{error: err, stored: stored}
+}
+
+// partialError is the failure of a batch that may have been stored in part. Unlike the WAL, the
+// groups of a replicated topic succeed or fail separately.
+type partialError struct {
+	error
+	stored []bool // which of the messages are certainly stored
+}
+
+func (e *partialError) Unwrap() error { return e.error }
+
+// storedOf returns the items whose messages are stored, given that producing one message for each
+// has returned err. Whoever passes messages on must settle those, or each retry would copy them.
+func storedOf[T any](items []T, err error) (stored []T) {
+	if err == nil {
+		return items
+	}
+	if partial, ok := errors.AsType[*partialError](err); ok {
+		for i, item := range items {
+			if partial.stored[i] {
+				stored = append(stored, item)
+			}
+		}
+	}
+	return stored
 }
 
 // outcomeOf returns errReplicated if all entries are committed. A refusal of some of them does not

@@ -829,6 +829,46 @@ func TestPartlyStoredBatchHasAnUnknownOutcome(t *testing.T) {
 	}
 }
 
+// RTY-09: while one group fails, the retries of a forward or a redrive copy nothing to the others.
+func TestPartlyStoredBatchIsPassedOnOnce(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.leader
+		for _, name := range []string{"dead", "to"} {
+			spec := TopicSpec{Name: name, Partitions: 2, Tracked: true}
+			spec.Replicas = 3
+			n.topic(spec)
+		}
+		c.topic(TopicSpec{Name: "t", MaxDeliveries: 1, DeadLetterTopic: "dead", Visibility: time.Second})
+		fail := func(topic string) {
+			t, _ := n.engine.topic(topic)
+			c.failing = t.partitions()[0].replica.group.Load().number
+		}
+		want := numberedPayloads(0, 8)
+		for _, payload := range want {
+			n.send(Message{Key: []byte(payload), Payload: []byte(payload)})
+		}
+		c.sleep(time.Second)
+		_, err := n.batch(&private.ConsumeRequest{Topic: "t"}, len(want))
+		require.NoError(t, err)
+
+		fail("dead")
+		c.sleep(time.Minute)
+		c.failing = 0
+		c.sleep(time.Minute)
+
+		redrive := func() (err error) {
+			n.call(func(e *core) { _, err = e.Redrive(RedriveRequest{Topic: "dead", To: "to"}) })
+			c.sleep(time.Second)
+			return err
+		}
+		fail("to")
+		require.ErrorIs(t, redrive(), ErrOutcomeUnknown)
+		c.failing = 0
+		require.NoError(t, redrive())
+		require.ElementsMatch(t, want, c.drain("to"))
+	})
+}
+
 // Entries come from peers, so each field is checked before it is used.
 func TestMalformedEntries(t *testing.T) {
 	good := entry{kind: entryOldest, at: dispatch.Address{Topic: "t", Incarnation: "ab"}}

@@ -509,6 +509,24 @@ func TestRejectionsReachTheProposer(t *testing.T) {
 	})
 }
 
+func TestBatchWithALeaderlessGroupStoresNothing(t *testing.T) {
+	scenario(t, func(r *rig) {
+		for group, leader := range []string{"a", "b"} {
+			r.change(group, func(p *Placement) { p.Preferred = leader })
+			r.await("the preferred leader", time.Minute, func() bool { return r.leader(group) == r.member(leader) })
+		}
+		r.w.Net().Partition("b", "d")
+		r.e.Sleep(2 * patience)
+
+		m, entry := r.member("d"), wire.Append(nil, &toyEntry{})
+		led, leaderless := &Proposal{Entry: entry}, &Proposal{Group: 1, Entry: entry}
+		m.Process().Call("propose", env.Forever, func() { m.node.Propose(led, leaderless) })
+		r.check(errors.Is(led.Err, ErrNoLeader), "got %v", led.Err)
+		r.check(errors.Is(leaderless.Err, ErrNoLeader), "got %v", leaderless.Err)
+		r.commit(1)
+	})
+}
+
 func TestSkewFollowsJumpsAndErrsLate(t *testing.T) {
 	scenario(t, func(r *rig) {
 		leader := r.leader(0)

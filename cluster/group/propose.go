@@ -55,7 +55,29 @@ type call struct {
 
 // Propose passes each entry to its group's leader, and blocks until all have a result. It waits up
 // to 5 s for a leader. Entries may be committed in any order.
+//
+// The entries of leaderless groups go first, and if one finds no leader, the others fail with it.
+// A producer that repeats its batch would otherwise store those again on each attempt.
 func (n *Node) Propose(batch ...*Proposal) {
+	var first, rest []*Proposal
+	for _, p := range batch {
+		if n.Leader(p.Group).Live {
+			rest = append(rest, p)
+		} else {
+			first = append(first, p)
+		}
+	}
+	n.proposeTogether(first)
+	if !slices.ContainsFunc(first, func(p *Proposal) bool { return errors.Is(p.Err, ErrNoLeader) }) {
+		n.proposeTogether(rest)
+		return
+	}
+	for _, p := range rest {
+		p.Err = ErrNoLeader
+	}
+}
+
+func (n *Node) proposeTogether(batch []*Proposal) {
 	if len(batch) == 0 {
 		return
 	}
