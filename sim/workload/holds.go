@@ -83,9 +83,10 @@ func (n *node) changeMeanwhile() {
 	r.nextID++
 	o, spec := &operator{node: n, id: r.nextID}, pick(r.w, r.plan.Topics...)
 	r.clients.Go(n.name+" operator", func() {
-		if r.w.Chance(1, 3) {
-			r.mayShrink = true
+		if r.w.Chance(1, 3) && n.growing != spec.Name {
+			n.recreating++
 			o.recreate(spec)
+			n.recreating--
 		} else {
 			o.purge(spec.Name)
 		}

@@ -52,6 +52,9 @@ type node struct {
 	topics       topicHistories
 	cancelled    []*cancelledConsume
 	calls        int // requests in progress
+	// A topic that is recreated loses its added partitions, so operators take turns at these two.
+	growing    string // the topic that is getting partitions, or ""
+	recreating int    // operators, besides the main one, that are recreating a topic
 	// calledAt is the true time at which the newest request began or ended.
 	calledAt env.Instant
 	// nextHold is the true time from which each point may hold a task again.

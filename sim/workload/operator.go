@@ -77,10 +77,7 @@ func (n *node) operateLoop() {
 		case 7:
 			o.alter(spec.Name, o.caps(spec))
 		case 8:
-			more := spec.Partitions + r.w.Choose(3)
-			if o.alter(spec.Name, engine.TopicPatch{Partitions: &more}) {
-				o.fill(spec, int32(more-1))
-			}
+			o.grow(spec)
 		case 9, 10:
 			o.get(spec.Name)
 		case 11:
@@ -210,6 +207,18 @@ func (o *operator) caps(spec engine.TopicSpec) engine.TopicPatch {
 	inFlight, ahead := 1+w.Choose(1+spec.MaxInFlight), 1+w.Choose(1+spec.MaxAckedAhead)
 	return pick(w, engine.TopicPatch{MaxInFlight: &inFlight, MaxAckedAhead: &ahead},
 		engine.TopicPatch{MaxInFlight: &inFlight}, engine.TopicPatch{MaxAckedAhead: &ahead})
+}
+
+// grow adds partitions to a topic, and uses the last unless another operator may undo the change.
+func (o *operator) grow(spec engine.TopicSpec) {
+	n := o.node
+	n.growing = spec.Name
+	alone := n.recreating == 0
+	more := spec.Partitions + n.run.w.Choose(maxAddedPartitions+1)
+	if o.alter(spec.Name, engine.TopicPatch{Partitions: &more}) && alone {
+		o.fill(spec, int32(more-1))
+	}
+	n.growing = ""
 }
 
 // fill sends a message to the last partition of a topic that has grown. A consumer that was parked

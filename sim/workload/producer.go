@@ -3,7 +3,6 @@ package workload
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"narad/engine"
@@ -113,9 +112,6 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 		case errors.Is(err, engine.ErrTopicNotFound):
 			r.fail("INV-02", "%s: topic %s is gone: %v", n.name, topic, err)
 			return
-		case errors.Is(err, engine.ErrInvalid) && r.mayShrink && n.isToAddedPartition(messages[0]):
-			retract()
-			return
 		case errors.Is(err, engine.ErrProduceFailed) && checker.LatchedIn(boot):
 			// The outcome is unknown (WAL-09, WAL-11).
 			attempt++
@@ -149,13 +145,6 @@ func (n *node) address(m engine.Message) check.Address {
 		a.MaxPartitions += maxAddedPartitions
 	}
 	return a
-}
-
-// isToAddedPartition reports whether m is pinned to a partition that its topic was created without.
-func (n *node) isToAddedPartition(m engine.Message) bool {
-	return slices.ContainsFunc(n.run.plan.Topics, func(spec engine.TopicSpec) bool {
-		return spec.Name == m.Topic && int(m.Partition.Index()) >= spec.Partitions
-	})
 }
 
 // send produces one message by itself, and several as a batch.

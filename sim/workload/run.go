@@ -134,7 +134,6 @@ type run struct {
 	usage       usage
 	idempotent  []sentMessage // the latest ones, oldest first
 	nextID      int           // number of clients so far
-	mayShrink   bool          // a second operator has recreated a topic, which undoes added partitions
 
 	limits     *Limits
 	watch      *Watch
