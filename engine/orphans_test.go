@@ -17,6 +17,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/private"
+	"narad/internal/topicdir"
 	"narad/internal/testsize"
 	"narad/sim"
 )
@@ -444,5 +445,92 @@ func TestMountPointFailsAcrossAStart(t *testing.T) {
 		l.sleep(30 * time.Second)
 		require.Equal(t, []string{"new"}, l.all("t"))
 		require.Equal(t, []string{"t"}, l.directories())
+	})
+}
+
+// failInMountPoint fails every change to the partitions of topic t.
+func (l *lab) failInMountPoint() {
+	l.m.SetFaults(sim.FaultPlan{
+		MetaEIO: 1e6, Only: func(path string) bool { return strings.HasPrefix(path, "data/topics/t/p") },
+	})
+}
+
+// A topic is deleted after its purge has failed to empty the mount point, perhaps across a start.
+// The next process knows that what is left there has ended, and frees the name.
+func TestDeleteMountPointAfterAnIncompletePurge(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			bootMounted(t, l)
+			l.topic(one(0))
+			l.produce("t", "old")
+			require.NotNil(t, l.mustConsume("t"))
+			l.failInMountPoint()
+			l.purge("t")
+			if restarts {
+				l.m.CrashProcess()
+				bootMounted(t, l)
+				require.Zero(t, count[event.TopicRefused](l))
+			}
+			l.delete("t")
+			l.m.CrashProcess()
+			l.m.ClearFaults()
+			bootMounted(t, l)
+			l.topic(one(0))
+			require.Empty(t, l.all("t"))
+		})
+	}
+}
+
+// While a mount point has its incarnation file, messages in the WAL would get it quarantined. Only
+// the removal marker prevents that, so it must outlast the file.
+func TestRemovalMarkerOfAMountPointGoesLast(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		bootMounted(t, l)
+		l.topic(one(0))
+		markers := 0
+		l.m.OnRemove = func(path string) {
+			if strings.HasPrefix(path, "data/topics/t/removal-") {
+				markers++
+				require.False(t, l.m.Disk().MayReturn("data/topics/t/incarnation"))
+			}
+		}
+		l.delete("t")
+		require.Equal(t, 1, markers)
+	})
+}
+
+// The committer may create a file in a partition's directory while the mount point is being emptied.
+func TestFileAppearsWhileAMountPointIsEmptied(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		bootMounted(t, l)
+		l.topic(one(0))
+		l.produce("t", "old")
+		require.NotNil(t, l.mustConsume("t"))
+		l.m.OnRemove = func(string) {
+			if d := l.m.Disk(); l.w.Current().Name() == "purge" {
+				_, err := d.Create(d.Root(), "data/topics/t/p00000/late")
+				require.NoError(t, err)
+				l.m.OnRemove = nil
+			}
+		}
+		l.proc.Call("purge", env.Forever, func() { l.engine.PurgeTopic("t") })
+		require.Nil(t, l.m.OnRemove)
+		require.Zero(t, count[event.RetireFailed](l))
+	})
+}
+
+// A mount point with messages that the metastore does not know cannot be quarantined under another
+// name. The error tells the operator what to do.
+func TestQuarantinedMountPointKeepsItsName(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		bootMounted(t, l)
+		l.call(func(e *core) {
+			require.NoError(t, e.root.Mkdir("topics/t"))
+			require.NoError(t, e.root.Mkdir("topics/t/theirs"))
+			_, err := e.CreateTopic(one(0))
+			require.ErrorIs(t, err, topicdir.ErrOccupied)
+			require.NoError(t, e.root.Remove("topics/t/theirs"))
+		})
+		l.topic(one(0))
 	})
 }

@@ -3,6 +3,7 @@ package topicdir
 import (
 	"errors"
 	"io/fs"
+	"slices"
 	"sync"
 	"time"
 
@@ -151,13 +152,23 @@ func (t *Tree) empty(dir vfs.Dir) error {
 	if err != nil {
 		return err
 	}
-
-	removedDir := false
-	for _, entry := range entries {
-		if t.stopped() {
-			return nil
+	if err := t.emptyDirs(dir, entries); err != nil || t.stopped() {
+		return err
+	}
+	if slices.ContainsFunc(entries, isRemovableDir) {
+		if err := dir.Sync(); err != nil {
+			return err
 		}
-		if !entry.Dir || entry.Name == vfs.LostFound {
+	}
+	return t.emptyFiles(dir, entries)
+}
+
+func isRemovableDir(entry vfs.Info) bool { return entry.Dir && entry.Name != vfs.LostFound }
+
+// emptyDirs removes the entries of dir that are directories.
+func (t *Tree) emptyDirs(dir vfs.Dir, entries []vfs.Info) error {
+	for _, entry := range entries {
+		if !isRemovableDir(entry) || t.stopped() {
 			continue
 		}
 		if err := t.emptySub(dir, entry.Name); err != nil || t.stopped() {
@@ -166,14 +177,8 @@ func (t *Tree) empty(dir vfs.Dir) error {
 		if err := ignoreMissing(removeDir(dir, entry.Name)); err != nil {
 			return err
 		}
-		removedDir = true
 	}
-	if removedDir {
-		if err := dir.Sync(); err != nil {
-			return err
-		}
-	}
-	return t.emptyFiles(dir, entries)
+	return nil
 }
 
 // emptyFiles removes the entries of dir that are not directories.

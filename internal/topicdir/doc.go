@@ -36,7 +36,8 @@
 //	purge   t.next-NEW, synced │ record with the new ID; t → t.stale-OLD; t.next-NEW → t
 //	        crash before │: t.next-NEW is removed; after │: startup completes the renames
 //	delete  a removal-N file in the directory, synced │ record; t → t.stale-OLD
-//	        crash after │: startup sees that file and marks the directory stale
+//	        crash after │: startup sees that file and marks the directory stale. If a purge is
+//	        incomplete, t and t.next-NEW both get the file.
 //
 // # Crash safety in a cluster: record first
 //

@@ -227,17 +227,11 @@ func (t *Tree) moveAway(name, mark string, id base.Incarnation) (moved string, e
 // itself unless it is a mount point. An empty directory is never served; the next topic of that
 // name reuses it.
 func (t *Tree) emptyInPlace(name string) error {
-	dir, err := t.root.OpenDir(Path(name))
-	if err != nil {
-		return err
-	}
-	err = t.empty(dir)
-	if err == nil {
-		err = dir.Sync()
-	}
-	dir.Close()
-	if err == nil && t.stopped() {
-		err = ErrClosed
+	// The engine's tasks write to a partition's directory until it is gone, so a file may appear.
+	const attempts = 10
+	err := t.In(name, t.emptyInOrder)
+	for i := 1; i < attempts && errors.Is(err, fs.ErrExist); i++ {
+		err = t.In(name, t.emptyInOrder)
 	}
 	if err != nil {
 		return err
@@ -250,6 +244,31 @@ func (t *Tree) emptyInPlace(name string) error {
 	}
 	t.opts.Emit(event.StaleRemoved{Stale: name})
 	return t.Sync()
+}
+
+// emptyInOrder durably removes the partitions, then the incarnation file, then the other files. No
+// stale name proves that this directory's topic is gone, so its removal marker must go last.
+func (t *Tree) emptyInOrder(dir vfs.Dir) error {
+	entries, err := dir.List()
+	if err != nil {
+		return err
+	}
+	for _, remove := range []func() error{
+		func() error { return t.emptyDirs(dir, entries) },
+		func() error { return ignoreMissing(dir.Remove(incarnationFile)) },
+		func() error { return t.emptyFiles(dir, entries) },
+	} {
+		if err := remove(); err != nil {
+			return err
+		}
+		if t.stopped() {
+			return ErrClosed
+		}
+		if err := dir.Sync(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // quarantineDir quarantines a directory that may hold messages, and emits an event. A directory

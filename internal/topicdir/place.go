@@ -18,6 +18,17 @@ const (
 	staleMark       = ".stale-"
 )
 
+var (
+	// ErrOccupied reports a quarantined directory that has kept its name, which a new topic needs.
+	ErrOccupied = errors.New("the directory is quarantined because it may hold messages, and " +
+		"cannot be renamed: move or remove its contents")
+	// ErrUnplaced reports that [Tree.Locate] has failed to complete a purge. The owners of both
+	// directories are known, and [Tree.Place] can be retried.
+	ErrUnplaced = errors.New("the purge is incomplete")
+
+	errMoveByHand = errors.New("move the contents there manually")
+)
+
 var staleName = regexp.MustCompile(`\` + staleMark + `[0-9a-f]{16}$`)
 
 // NextName returns the temporary directory name for the new incarnation of a purged topic.
@@ -38,7 +49,7 @@ func (t *Tree) Make(name string, info metastore.Topic) error {
 		return err
 	}
 	defer topics.Close()
-	if err := topics.Mkdir(name); err != nil && !isBare(topics, name, err) {
+	if err := makeOrReuse(topics, name); err != nil {
 		return err
 	}
 	dir, err := topics.OpenDir(name)
@@ -71,14 +82,16 @@ func makePartitions(dir vfs.Dir, from, to int32) error {
 	return dir.Sync()
 }
 
-// isBare reports whether a mkdir failed because an empty directory exists. MarkStale leaves one
+// makeOrReuse creates a directory in topics/, unless an empty one exists. MarkStale leaves one
 // behind if it cannot remove it.
-func isBare(dir vfs.Dir, name string, err error) bool {
-	if !errors.Is(err, fs.ErrExist) {
-		return false
+func makeOrReuse(topics vfs.Dir, name string) error {
+	if err := topics.Mkdir(name); !errors.Is(err, fs.ErrExist) {
+		return err
 	}
-	empty, err := vfs.IsEmptyDir(dir, name)
-	return err == nil && empty
+	if empty, err := vfs.IsEmptyDir(topics, name); err != nil || empty {
+		return err
+	}
+	return fmt.Errorf("%s: %w", Path(name), ErrOccupied)
 }
 
 // IncarnationAt returns the incarnation that topics/name belongs to.
@@ -126,9 +139,13 @@ func (t *Tree) Place(info metastore.Topic, from string) error {
 // buildInPlace creates a purged topic's tree inside an empty directory that cannot be replaced. The
 // incarnation file is written last, because without it the next startup repeats every step.
 func (t *Tree) buildInPlace(info metastore.Topic, from string) error {
-	if r, err := t.examine(from); err != nil || r.mayHaveMessages {
-		return errors.Join(err, fmt.Errorf("topics/%s is a mount point: move the contents of "+
-			"topics/%s there manually", info.Name, from))
+	r, err := t.examine(from)
+	if err != nil {
+		return err
+	}
+	if r.mayHaveMessages {
+		return fmt.Errorf("topics/%s belongs in the mount point topics/%s: %w",
+			from, info.Name, errMoveByHand)
 	}
 	if err := t.Grow(info.Name, 0, info.Partitions); err != nil {
 		return err
@@ -150,11 +167,11 @@ func (t *Tree) finishInPlace(info metastore.Topic, from string) error {
 }
 
 // Locate verifies that the directory under the topic's name belongs to it. It retries once after an
-// I/O error, so that only corruption refuses a topic immediately.
+// I/O error, so that only corruption refuses a topic immediately. See also [ErrUnplaced].
 func (t *Tree) Locate(info metastore.Topic) error {
 	err := t.locateOnce(info)
 	var damage *CorruptError
-	if err == nil || errors.As(err, &damage) {
+	if err == nil || errors.As(err, &damage) || errors.Is(err, ErrUnplaced) {
 		return err
 	}
 	return t.locateOnce(info)
@@ -168,7 +185,7 @@ func (t *Tree) locateOnce(info metastore.Topic) error {
 		if _, err := t.root.Stat(Path(NextName(info))); err != nil {
 			return ignoreMissing(err)
 		}
-		return t.finishInPlace(info, NextName(info))
+		return unplaced(t.finishInPlace(info, NextName(info)))
 	}
 	found, findErr := t.findMoved(info)
 	switch {
@@ -197,15 +214,24 @@ func (t *Tree) findMoved(info metastore.Topic) (found bool, err error) {
 		if err != nil || at != info.ID {
 			continue
 		}
-		if quarantineName.MatchString(from) {
-			// A directory under this name may belong to an older or newer metastore.
-			if err := t.Tidy(info.Name, allAddressed); err != nil {
-				return false, err
-			}
+		if from == NextName(info) {
+			return true, unplaced(t.Place(info, from))
+		}
+		// A directory under this name may belong to an older or newer metastore.
+		if err := t.Tidy(info.Name, allAddressed); err != nil {
+			return false, err
 		}
 		return true, t.Place(info, from)
 	}
 	return false, nil
+}
+
+// unplaced wraps the failure to complete a purge in [ErrUnplaced], if a retry may succeed.
+func unplaced(err error) error {
+	if err == nil || errors.Is(err, errMoveByHand) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnplaced, err)
 }
 
 // missing returns an error that says whether the directory or only its incarnation file is missing.
