@@ -23,7 +23,7 @@ func (n *Node) Leftover() string {
 		return fmt.Sprintf("%s has %d WAL segments, from %s", n.name, len(segments), segments[0])
 	}
 	for _, dir := range slices.Sorted(maps.Values(n.spill.dirs)) {
-		if files := n.list(dir); n.cluster == nil && len(files) > 0 {
+		if files := n.list(dir); n.cluster == nil && len(files) > 0 && !n.spillIsKept(dir) {
 			return fmt.Sprintf("%s has %s/%s, although all is delivered", n.name, dir, files[0])
 		}
 	}
@@ -46,6 +46,14 @@ func (n *Node) Leftover() string {
 		}
 	}
 	return ""
+}
+
+// spillIsKept reports whether a spill log belongs to an incarnation that was quarantined because a
+// failing disk left its deletion unmarked. The engine keeps its messages for an operator.
+func (n *Node) spillIsKept(dir string) bool {
+	return slices.ContainsFunc(n.cycle.order, func(s *topicShadow) bool {
+		return s.silent && s.kept && strings.Contains(dir, string(s.key.incarnation))
+	})
 }
 
 // journalNames reports whether a partition's durable journal names a run.

@@ -3,6 +3,7 @@ package check
 import (
 	"errors"
 	"maps"
+	"path"
 	"slices"
 	"syscall"
 	"time"
@@ -32,6 +33,7 @@ type topicShadow struct {
 	// It was deleted while the disk was full or failing, so its directory may lack the deletion
 	// marker and be quarantined.
 	silent bool
+	kept   bool // its directory has been quarantined
 	run    int // the run in which the engine last announced it
 
 	topic    metastore.Topic // its last known settings
@@ -162,6 +164,10 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.topic(v.Topic, n.now())
 	case event.DirQuarantined:
 		n.nameVacated(v.Name)
+	case event.DirectoryKept:
+		for _, s := range n.cycle.order {
+			s.kept = s.kept || s.key.incarnation == v.Incarnation
+		}
 	case event.RetireFailed:
 		if n.excused("failed quarantine", v.Err) {
 			n.Goal("a deleted topic's directory could not be quarantined")
@@ -221,6 +227,15 @@ func (n *Node) mayBeEmptying(p *partition) bool {
 	id := make([]byte, len(p.topic.ID))
 	n.peek(n.MountPoint+"/incarnation", 0, id)
 	return string(id) != string(p.topic.ID) || (!n.serving && n.changing(p.key.Topic))
+}
+
+// MountPointIsKept reports whether the mount point holds a deleted incarnation that a disk fault
+// may have left without a removal marker. Only an operator may then empty it.
+func (n *Node) MountPointIsKept() bool {
+	id := make([]byte, 16)
+	n.peek(n.MountPoint+"/incarnation", 0, id)
+	s := n.cycle.known[topicKey{path.Base(n.MountPoint), base.Incarnation(id)}]
+	return s != nil && s.gone && s.silent
 }
 
 // checkEmptied checks that the next topic in the mount point can inherit nothing (MOV-09).

@@ -245,9 +245,47 @@ func (s *specimen) round() {
 		s.fail("INV-37", "spare: %s, and the whole node refused to start: %v", s.damage, err)
 	case err == nil && (len(s.refused) == 0 || len(s.lost) > 0):
 		return
+	case isLedgerFile(victim.path) && s.w.Chance(1, 2):
+		s.repairLedger(path.Dir(victim.path))
+		return
 	}
 	s.restore(victim.path)
 	s.checkRestored(victim.path)
+}
+
+func isLedgerFile(name string) bool { return strings.HasPrefix(path.Base(name), ledger.JournalName) }
+
+// repairLedger does what "narad repair-ledger" does to a partition's directory. That may undo acks,
+// but must bring back every other message, whenever power is lost.
+func (s *specimen) repairLedger(partition string) {
+	s.damage += ", refused and repaired"
+	journal := partition + "/" + ledger.JournalName
+	var renamed []string
+	checkGone := func(file string) {
+		if s.m.Disk().MayReturn(file) {
+			s.fail("INV-37", "spare: %s, but a power loss could bring back %s", s.damage, file)
+		}
+	}
+	s.m.OnName = func(file string) {
+		if file != journal+ledger.QuarantineSuffix {
+			checkGone(journal) // it would name a run that is missing
+		}
+		renamed = append(renamed, strings.TrimSuffix(file, ledger.QuarantineSuffix))
+	}
+	s.m.Boot(func(e *env.Env) {
+		root, err := e.FS().OpenRoot("data", false)
+		s.must(err)
+		defer root.Close()
+		dir, err := root.OpenDir(strings.TrimPrefix(partition, "data/"))
+		s.must(err)
+		defer dir.Close()
+		s.must(ledger.Quarantine(dir))
+	}).Wait()
+	s.m.OnName = nil
+	for _, file := range renamed {
+		checkGone(file)
+	}
+	s.checkServed(journal)
 }
 
 // restart serves after a change by hand.
@@ -260,6 +298,11 @@ func (s *specimen) restart(use func(*engine.Internals)) error {
 // checkRestored checks that all messages are back, now that victim has been restored.
 func (s *specimen) checkRestored(victim string) {
 	s.damage += ", refused and restored"
+	s.checkServed(victim)
+}
+
+// checkServed checks that the next process serves every topic, and has lost nothing.
+func (s *specimen) checkServed(victim string) {
 	err := s.restart(func(eng *engine.Internals) {
 		s.readAll(eng, victim)
 		s.useAll(eng)
@@ -318,6 +361,7 @@ func (s *specimen) rollBack() {
 // improvise deletes, creates and purges topics under the names of those that the metastore has
 // forgotten.
 func (s *specimen) improvise(eng *engine.Internals) {
+	s.checkQuarantined(eng)
 	for _, topic := range specimenTopics {
 		if t, _ := eng.Topic(topic); t.ID == s.ids[topic] {
 			continue
@@ -334,6 +378,21 @@ func (s *specimen) improvise(eng *engine.Internals) {
 		}
 	}
 	s.e.Sleep(pick(s.w, time.Second, 6*time.Second)) // long enough to spill, or to discard
+}
+
+// checkQuarantined checks that the operator is told where the messages of forgotten topics are.
+func (s *specimen) checkQuarantined(eng *engine.Internals) {
+	size := map[string]int64{}
+	for _, dir := range eng.Quarantined() {
+		size[dir.Topic] += dir.Bytes
+	}
+	for _, topic := range specimenTopics {
+		_, err := eng.Topic(topic)
+		if err != nil && topic != spilledTopic && size[topic] < int64(slices.Max(s.sizes)) {
+			s.fail("INV-37", "spare: %s, but only %d bytes of %s are reported as quarantined",
+				s.damage, size[topic], topic)
+		}
+	}
 }
 
 // needsCleanMark reports whether only the clean mark can expose some damage to a file: the frontier

@@ -164,9 +164,9 @@ func setUpNode(seed uint64, p *plan) {
 		return slices.Contains(p.Mix, string(o.name))
 	})
 	switch {
-	case !healthy:
-	case p.Churn > 0: // after a fault, a mount point may keep files that only an operator may remove
+	case p.Churn > 0 && !p.LookupErrors: // no checker expects those to strike a deletion
 		p.Mounted = p.note(mounting, h>>40%2 == 0)
+	case !healthy:
 	case p.Tracked.Entries > 0 && p.Retention == 0 && p.Traffic > 10*time.Second && h>>40%3 == 0:
 		// Only a tracked topic with a stuck partition has dedup logs. A writer meets their drain
 		// only if the process outlives the outage.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -594,7 +595,41 @@ func (d *durableRun) finish() {
 	}
 	d.awaitCounts(engine.Counts{})
 	if d.quorum == nil {
+		d.misuseReceipts()
 		d.countBacklog()
+	}
+}
+
+// misuseReceipts checks that the fields of a receipt, which come from a client, are validated
+// (INV-35).
+func (d *durableRun) misuseReceipts() {
+	spec := d.plan.Topics[0]
+	for _, c := range []struct {
+		partition  int
+		offset     int64
+		visibility time.Duration
+		want       error
+	}{
+		{visibility: -1, want: engine.ErrInvalid},
+		{visibility: engine.MaxVisibility + 1, want: engine.ErrInvalid},
+		{partition: -1, want: engine.ErrMessageGone},
+		{partition: spec.Partitions, want: engine.ErrMessageGone},
+		{offset: -1, want: engine.ErrMessageGone},
+		{offset: math.MaxInt64, want: engine.ErrMessageGone},
+	} {
+		r := engine.Receipt{Incarnation: d.topic, Partition: int32(c.partition), Offset: c.offset}
+		a := private.ReceiptAction{Receipt: r, Visibility: c.visibility}
+		if err := d.apply(spec.Name, a); !errors.Is(err, c.want) {
+			d.fail("INV-35", "%+v returned %v, expected %q", a, err, c.want)
+		}
+	}
+	for _, err := range []error{
+		d.apply("missing", private.ReceiptAction{Delete: true}),
+		d.call(func(n *broker.Node) error { return errOf(n.Count("missing")) }),
+	} {
+		if !errors.Is(err, engine.ErrTopicNotFound) {
+			d.fail("INV-35", "a call for a missing topic returned %v", err)
+		}
 	}
 }
 

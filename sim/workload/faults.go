@@ -3,6 +3,7 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -238,6 +239,9 @@ func (n *node) faultWindows() {
 			n.aimAt(kindLog, sim.OpWrite, 1+r.w.Choose(3))
 			n.aimAt(kindLog, pick(r.w, sim.OpWrite, sim.OpSync, sim.OpRead), 1+r.w.Choose(12))
 		}
+		if r.plan.Reclaim || r.plan.Retention > 0 {
+			n.aimAtRemoval()
+		}
 		if percent(r.w, 30) {
 			n.failAndDie(affected)
 		}
@@ -299,11 +303,14 @@ func opsOn(kind string) []sim.Op {
 	}
 }
 
+// maxArmed bounds the aimed faults that have yet to fire.
+const maxArmed = 40
+
 // aim arms a fault or crash for the next operation of a random type on a random kind of file. Fault
 // rates alone would almost never hit the rarest operations.
 func (n *node) aim() {
 	w := n.run.w
-	if n.m.Armed() < 40 {
+	if n.m.Armed() < maxArmed {
 		kind := aimKinds[w.Choose(len(aimKinds))]
 		ops := opsOn(kind)
 		n.aimAt(kind, ops[w.Choose(len(ops))], 0)
@@ -340,6 +347,26 @@ func (n *node) aimAt(kind string, op sim.Op, skip int) {
 		hit := (n.run.plan.FaultyStarts || n.inService()) && due(path)
 		if hit && dies && n.run.mayStrike() {
 			n.dieAfterCall()
+		}
+		return hit
+	})
+}
+
+// aimAtRemoval fails a step of the next removal of segments, and sometimes the directory sync that
+// follows too. Removals are too rare to meet a period of faults by chance.
+func (n *node) aimAtRemoval() {
+	w := n.run.w
+	if n.m.Armed() >= maxArmed {
+		return
+	}
+	kind, op := kindBounds, sim.OpSync
+	if w.Chance(1, 3) {
+		kind, op = kindLog, sim.OpRemove
+	}
+	n.m.AimFault(sim.FailEIO, op, func(file string) bool {
+		hit := n.inService() && FileKind(file) == kind
+		if hit && w.Chance(1, 2) {
+			n.m.ArmFault(sim.FailEIO, sim.OpSyncDir, path.Dir(file), 1)
 		}
 		return hit
 	})

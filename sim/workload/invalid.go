@@ -200,7 +200,22 @@ func allMistakes() (all []mistake) {
 		consume(invalid, what, partition, 0, 1)
 		replay(partition, 0)
 		apply(engine.ErrLeaseGone, partition, private.Action{Op: private.OpAck})
+		add(invalid, "statistics of "+what, func(eng *engine.Internals, topic string) error {
+			return eng.LoadStats(topic, partition)
+		})
 	}
+	// The metrics collector asks about partitions that it has listed, and that may be gone by then.
+	add(nil, "an age in a missing partition", func(eng *engine.Internals, topic string) error {
+		for _, k := range []engine.Key{
+			{Topic: "missing"}, {Topic: topic, Partition: absent},
+			{Topic: topic, Partition: engine.AnyPartition},
+		} {
+			if ms, ok := eng.CommittedAt(k.Topic, k.Partition, 0); ok {
+				return fmt.Errorf("%d for %v", ms, k)
+			}
+		}
+		return eng.LoadStats(topic, engine.AnyPartition)
+	})
 	for _, d := range []time.Duration{-1, time.Millisecond - 1, engine.MaxVisibility + 1} {
 		consume(invalid, fmt.Sprint("a visibility timeout of ", d), 0, d, 1)
 		apply(invalid, 0, private.Action{Op: private.OpExtend, For: d})
@@ -248,6 +263,13 @@ func badSettings() (all []mistake) {
 		all = append(all, mistake{fmt.Sprintf("creating %+v", spec), engine.ErrInvalid,
 			func(eng *engine.Internals, _ string) error { return errOf(eng.CreateTopic(spec)) }})
 	}
+
+	all = append(all, mistake{"creating a replicated topic", metastore.ErrReplication,
+		func(eng *engine.Internals, _ string) error {
+			spec := engine.TopicSpec{Name: "invalid"}
+			spec.Replicas = metastore.ReplicationFactor
+			return errOf(eng.CreateTopic(spec))
+		}})
 
 	alter := func(what string, patch engine.TopicPatch) {
 		all = append(all, mistake{"a patch with " + what, engine.ErrInvalid,

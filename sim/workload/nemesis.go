@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -127,11 +128,26 @@ func (n *node) interruptLoop() {
 	r := n.run
 	seen := map[syncPlace]int{}
 	armed := false
+	changes := 4 // that may still be interrupted
+	kill := func() {
+		n.check.Goal("a kill just before a sync")
+		n.m.CrashProcess()
+	}
 	n.m.OnCall = func(op sim.Op, path string) {
-		if !armed || (op != sim.OpSync && op != sim.OpSyncDir) {
+		if op != sim.OpSync && op != sim.OpSyncDir {
 			return
 		}
 		place := syncPlace{op, r.w.Current().Name(), diskFile{path: path}.kind()}
+		// A topic change syncs one directory several times, so its places look alike.
+		inChange := n.topicsMade && slices.Contains(topicCalls[:], place.task)
+		if inChange && changes > 0 && r.w.Chance(1, 12) && r.mayStrike() {
+			changes--
+			kill()
+			return
+		}
+		if !armed {
+			return
+		}
 		seen[place]++
 		odds := 4
 		if n.engine == nil { // a start has many places, and is often interrupted anyway
@@ -139,8 +155,7 @@ func (n *node) interruptLoop() {
 		}
 		if seen[place] <= 3 && r.w.Chance(1, odds) && r.mayStrike() {
 			armed = false
-			n.check.Goal("a kill just before a sync")
-			n.m.CrashProcess()
+			kill()
 		}
 	}
 	for armed = true; r.rest(r.plan.Traffic / 3); {
