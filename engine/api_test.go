@@ -159,3 +159,27 @@ func TestProduceContext(t *testing.T) {
 	require.NoError(t, e.ProduceBatch(t.Context(), "t", batch))
 	require.ErrorIs(t, e.ProduceBatch(t.Context(), "x", batch), engine.ErrTopicNotFound)
 }
+
+func TestDeletingTwice(t *testing.T) {
+	e, err := engine.Open(t.TempDir(), engine.Options{})
+	require.NoError(t, err)
+	defer e.Close()
+	ctx := t.Context()
+	_, err = e.CreateTopic(ctx, engine.TopicSpec{Name: "t", DurableLeases: true})
+	require.NoError(t, err)
+	require.NoError(t, e.Produce(ctx, engine.Message{Topic: "t", Payload: []byte("x")}))
+	d, err := e.Consume(ctx, engine.ConsumeRequest{Topic: "t", Wait: time.Minute})
+	require.NoError(t, err)
+
+	require.NoError(t, e.Delete(ctx, "t", d.Durable.Receipt))
+	require.NoError(t, e.Delete(ctx, "t", d.Durable.Receipt), "a message that is gone is no error")
+	require.NoError(t, e.DeleteTopic(ctx, "t"))
+	require.ErrorIs(t, e.DeleteTopic(ctx, "t"), engine.ErrTopicNotFound)
+}
+
+func TestReceiveCount(t *testing.T) {
+	d := engine.Delivery{DeliveryCount: 2}
+	require.Equal(t, 2, d.ReceiveCount())
+	d.DeadLetter = &engine.DeadLetter{Failures: 3}
+	require.Equal(t, 5, d.ReceiveCount())
+}

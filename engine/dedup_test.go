@@ -175,25 +175,39 @@ func TestRecordsOfAnOlderBuild(t *testing.T) {
 			a := segment.Attributes{ID: id, SentMs: l.m.Wall().UnixMilli() - age.Milliseconds(), Hash: record.HashID("", id)}
 			return segment.Record{Key: []byte(key), Payload: []byte(payload), Fields: a.Append(nil)}
 		}
-		l.call(func(e *core) {
-			topic, _ := e.topic("t")
-			p := topic.partitions()[0]
-			dir, err := e.root.OpenDir(p.path())
-			require.NoError(t, err)
-			defer dir.Close()
-			log, err := segment.Open(e.env, dir, segment.Options{Identity: p.identity()})
-			require.NoError(t, err)
-			_, err = log.Commit([]segment.Record{
-				old("a", "", "a1", 30*time.Second), old("a", "", "a2", 10*time.Second),
-				old("b", "k", "b1", 0), old("b", "l", "b2", 0),
-			})
-			require.NoError(t, err)
-			require.NoError(t, log.Close())
-		})
+		l.commitByHand(
+			old("a", "", "a1", 30*time.Second), old("a", "", "a2", 10*time.Second),
+			old("b", "k", "b1", 0), old("b", "l", "b2", 0),
+		)
 		retry := Message{ID: "b", Key: []byte("k"), Partition: Pin(0), Payload: []byte("b3")}
 		l.send(withID("a", "a3"), retry, Message{ID: "b", Key: []byte("l"), Payload: []byte("b4")})
 		require.Equal(t, "a1 a2 b1 b2 a3 b4", l.delivered())
 		require.Equal(t, []event.DedupLimit{event.LimitUpgrade}, l.dedupLimits())
+	})
+}
+
+// RTY-12: an older build copies verdicts into another log. They drop nothing there, unless they
+// happen to name an original of the same message.
+func TestCopiedVerdictsDropNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		copied := func(id, key, payload string, distance int64) segment.Record {
+			a := segment.Attributes{ID: id, SentMs: l.m.Wall().UnixMilli(), Hash: record.HashID("", id)}
+			r := segment.Record{Key: []byte(key), Payload: []byte(payload), Fields: a.Append(nil)}
+			r.Fields = r.Fields.WithVerdict(distance)
+			return r
+		}
+		l.commitByHand(
+			copied("a", "", "beyond-the-start", 5),
+			copied("b", "", "original", 0),
+			copied("c", "", "other-id", 1),
+			copied("b", "k", "other-key", 2),
+			copied("a", "", "of-a-repeat", 4),
+			copied("b", "", "duplicate", 4),
+		)
+		require.Equal(t, "beyond-the-start original other-id other-key of-a-repeat", l.delivered())
+		require.Empty(t, l.dedupLimits())
 	})
 }
 
@@ -336,5 +350,21 @@ func TestDeletingAckedMessagesIsNoDedupLimit(t *testing.T) {
 		l.send(withID("a", "a2"))
 		require.Equal(t, "a1", l.delivered())
 		require.Empty(t, l.dedupLimits())
+	})
+}
+
+// commitByHand stores records as they are in the first partition of topic t, which must be closed.
+func (l *lab) commitByHand(records ...segment.Record) {
+	l.call(func(e *core) {
+		topic, _ := e.topic("t")
+		p := topic.partitions()[0]
+		dir, err := e.root.OpenDir(p.path())
+		require.NoError(l.t, err)
+		defer dir.Close()
+		log, err := segment.Open(e.env, dir, segment.Options{Identity: p.identity()})
+		require.NoError(l.t, err)
+		_, err = log.Commit(records)
+		require.NoError(l.t, err)
+		require.NoError(l.t, log.Close())
 	})
 }

@@ -185,11 +185,11 @@ func (t *reroute) fileName() string {
 
 // parseReroute parses the name of a marker file.
 func parseReroute(name string) (*reroute, bool) {
-	home, number, _ := cutLast(name, ".to")
+	home, number := cutLast(name, ".to")
 	from, ok := parseAddress(home)
-	n, err := strconv.ParseUint(number, 10, 31)
+	n, _ := strconv.ParseUint(number, 10, 31) // a malformed number is not spelled the same again
 	t := &reroute{from: from, to: Address{from.Topic, from.Incarnation, int32(n)}}
-	return t, ok && err == nil && t.fileName() == name
+	return t, ok && t.fileName() == name
 }
 
 // rerouteMarkers manages the marker files.

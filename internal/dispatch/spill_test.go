@@ -46,7 +46,10 @@ func TestAddressNames(t *testing.T) {
 		require.True(t, ok, a)
 		require.Equal(t, a, back)
 	}
-	for _, name := range []string{"", "t", "t.p1", "t.0.p1", "t.0.p-0001", ".0.p00001", "lost+found"} {
+	for _, name := range []string{
+		"", "t", "t.p1", "t.0.p1", "t.0.p-0001", ".0.p00001", "lost+found", "t.p00001", "t.0.p",
+		"t.0.p9999999999", "../t.0.p00001",
+	} {
 		_, ok := parseAddress(name)
 		require.False(t, ok, name)
 	}

@@ -50,22 +50,20 @@ func parseAddress(name string) (a Address, ok bool) {
 	if name == unreadableName {
 		return Address{}, true
 	}
-	rest, number, ok := cutLast(name, ".p")
-	if !ok || strings.Contains(name, "/") {
-		return Address{}, false
-	}
-	n, err := strconv.ParseInt(number, 10, 32)
-	topic, id, ok := cutLast(rest, ".")
+	rest, number := cutLast(name, ".p")
+	topic, id := cutLast(rest, ".")
+	n, _ := strconv.ParseInt(number, 10, 32)
 	a = Address{topic, base.Incarnation(id), int32(n)}
-	valid := ok && err == nil && n >= 0 && a.Topic != ""
-	return a, valid && a.dirName() == name // only the canonical spelling is ours
+	valid := n >= 0 && topic != "" && !strings.Contains(name, "/")
+	// Only the canonical spelling is ours, which also rules out a missing or malformed part.
+	return a, valid && a.dirName() == name
 }
 
-func cutLast(s, sep string) (before, after string, found bool) {
+func cutLast(s, sep string) (before, after string) {
 	if i := strings.LastIndex(s, sep); i >= 0 {
-		return s[:i], s[i+len(sep):], true
+		return s[:i], s[i+len(sep):]
 	}
-	return s, "", false
+	return s, ""
 }
 
 // spillDirs manages the spill log directories.

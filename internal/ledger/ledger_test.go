@@ -55,6 +55,25 @@ func TestReceivedEntriesAreStored(t *testing.T) {
 	require.Equal(t, received.Entries[1:], entries)
 }
 
+// The format of received entries has 6 bytes for a value. An entry that needs more keeps it, and
+// loses its first receive instead.
+func TestLimitsOfRunEntries(t *testing.T) {
+	large := Entry{Offset: 1 << 50, DueMs: 1, FirstMs: 2}
+	b := new(Run).appendEntry(nil, large)
+	entries, err := DecodeRun(Run{}, b)
+	require.NoError(t, err)
+	require.Equal(t, []Entry{{Offset: large.Offset, DueMs: 1}}, entries)
+
+	_, err = DecodeRun(Run{}, slices.Clone(b[:runEntrySize-1]))
+	require.ErrorContains(t, err, "checksum")
+
+	b = new(Run).appendEntry(nil, Entry{FirstMs: 1})
+	b[18] = 0
+	binary.LittleEndian.PutUint32(b[28:], new(Run).checksum(0, b))
+	_, err = DecodeRun(Run{}, b)
+	require.ErrorContains(t, err, "first receive")
+}
+
 func TestQueueRemovesAnySlot(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var q queue
@@ -183,11 +202,13 @@ func TestDedupAgainstDefinition(t *testing.T) {
 
 // A checksum does not make a batch well formed: it may come from a peer, or from another version.
 func TestMalformedBatches(t *testing.T) {
+	var tail []byte
 	decode := func(values ...int64) error {
 		var body []byte
 		for _, v := range values {
 			body = binary.AppendVarint(body, v)
 		}
+		body = append(body, tail...)
 		b := Encode(1, State{})[:headerSize]
 		sum := crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, body)
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(body)))
@@ -205,9 +226,15 @@ func TestMalformedBatches(t *testing.T) {
 		"ack at the mark":   {5, 0, 0, 0, 0, 1, 5},
 		"cut error text":    {5, 0, 0, 0, 0, 0, 4, 9},
 		"negative text":     {5, 0, 0, 0, 0, 0, 4, -1},
+		"endless runs":      {5, 0, 0, 1 << 60},
+		"endless entries":   {5, 0, 0, 0, 1 << 60},
+		"negative entries":  {5, 0, 0, 0, -1},
+		"endless acks":      {5, 0, 0, 0, 0, 1 << 60},
 	} {
 		require.ErrorContains(t, decode(values...), "malformed", name)
 	}
+	tail = []byte{0x80}
+	require.ErrorContains(t, decode(5, 0, 0, 0, 0, 0), "malformed", "a cut value")
 }
 
 // A search ends at the first sighting that is too old, however often the ID was used before it.
