@@ -451,7 +451,8 @@ func TestMountPointFailsAcrossAStart(t *testing.T) {
 // failInMountPoint fails every change to the partitions of topic t.
 func (l *lab) failInMountPoint() {
 	l.m.SetFaults(sim.FaultPlan{
-		MetaEIO: 1e6, Only: func(path string) bool { return strings.HasPrefix(path, "data/topics/t/p") },
+		MetaEIO: 1e6,
+		Only:    func(path string) bool { return strings.HasPrefix(path, "data/topics/t/p") },
 	})
 }
 
