@@ -17,8 +17,8 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/private"
-	"narad/internal/topicdir"
 	"narad/internal/testsize"
+	"narad/internal/topicdir"
 	"narad/sim"
 )
 
