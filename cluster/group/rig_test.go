@@ -55,8 +55,8 @@ type member struct {
 	full   bool
 	before *Node // the last run's, unless the disk has been tampered with
 
-	// clogged marks the replicas that can store nothing until they are trimmed or discarded.
-	clogged [testGroups]bool
+	// replicaFull marks those that can store nothing until they are trimmed or discarded.
+	replicaFull [testGroups]bool
 	// emptied is when a fill, a discard or the loss of the volume last took each copy away.
 	emptied [testGroups]env.Instant
 	// slept is rig.lastTerm as of the end of the member's last long freeze.
@@ -142,7 +142,7 @@ func (m *member) main(e *env.Env) {
 		Env: e, Dir: dir, Self: m.Name(), Calls: m.calls, TailBytes: r.tail,
 		WAL:     wal.Options{SegmentBytes: 8 << 10},
 		Machine: func(group int) StateMachine { return m.toys[group] },
-		Full:    func() bool { return m.full || slices.Contains(m.clogged[:], true) },
+		Full:    func() bool { return m.full || slices.Contains(m.replicaFull[:], true) },
 		Event: func(e Event) {
 			r.events[e.Kind]++
 			r.w.Logf("EVENT %+v", e)
@@ -260,7 +260,7 @@ func (r *rig) settled() bool {
 		}
 		for _, w := range p.Wanted { // a leader takes a second to notice a loss
 			m := r.member(w.Member)
-			if !m.up() || m.node.groups[g].log.state.ID != w.ID || m.toys[g].damaged || m.clogged[g] {
+			if !m.up() || m.node.groups[g].log.state.ID != w.ID || m.toys[g].damaged || m.replicaFull[g] {
 				return false
 			}
 		}

@@ -98,7 +98,7 @@ func (r *rig) lose() {
 			m.node.Repair(group, ErrDamaged)
 		}
 	case 5:
-		m.clogged[group] = m.up() && m.node.ID(group) != 0
+		m.replicaFull[group] = m.up() && m.node.ID(group) != 0
 	}
 }
 

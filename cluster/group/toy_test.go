@@ -73,10 +73,10 @@ func (t *toy) load() error {
 	return wire.Decode(b, &t.toyState)
 }
 
-// mishap strikes one in n calls during a storm. It holds up the call or the whole process, so that
-// the replica may be deposed or stopped meanwhile, or it crashes the machine now or soon.
+// injectFault strikes one in n calls during a storm. It holds up the call or the whole process, so
+// that the replica may be deposed or stopped meanwhile, or it crashes the machine now or soon.
 // Otherwise it reports that the call should fail, if it can.
-func (t *toy) mishap(n int) (fails bool) {
+func (t *toy) injectFault(n int) (fails bool) {
 	w := t.m.r.w
 	if !t.m.r.faulty || t.group >= testGroups || !w.Chance(1, n) {
 		return false
@@ -97,13 +97,13 @@ func (t *toy) mishap(n int) (fails bool) {
 	return false
 }
 
-// How seldom the frequent and the other methods meet a mishap.
+// How seldom the frequent and the other methods meet a fault.
 const (
 	frequent = 300
 	rare     = 10
 )
 
-func (t *toy) cannotWrite() bool { return t.m.broken || t.m.clogged[t.group] }
+func (t *toy) cannotWrite() bool { return t.m.broken || t.m.replicaFull[t.group] }
 
 // checkDoubt is called wherever a partition would serve. It must not if the group got another
 // leader while the process was frozen (G10).
@@ -113,7 +113,7 @@ func (t *toy) checkDoubt() {
 }
 
 func (t *toy) Apply(entries []Entry) error {
-	if t.mishap(frequent) || t.cannotWrite() {
+	if t.injectFault(frequent) || t.cannotWrite() {
 		return errToy
 	}
 	if t.damaged {
@@ -143,7 +143,7 @@ func (t *toy) Apply(entries []Entry) error {
 }
 
 func (t *toy) Sync() error {
-	if t.mishap(frequent) {
+	if t.injectFault(frequent) {
 		return errToy
 	}
 	return t.store()
@@ -167,7 +167,7 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 		return err
 	}
 	for range 2 {
-		if t.mishap(rare) {
+		if t.injectFault(rare) {
 			return errToy
 		}
 		b, err := fetch(nil)
@@ -185,7 +185,7 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 }
 
 func (t *toy) Serve([]byte) ([]byte, error) {
-	if t.mishap(rare) {
+	if t.injectFault(rare) {
 		return nil, errToy
 	}
 	if t.damaged {
@@ -196,13 +196,13 @@ func (t *toy) Serve([]byte) ([]byte, error) {
 
 func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 	t.m.r.check(t.l == nil, "a leader is being trimmed")
-	if t.mishap(rare) {
+	if t.injectFault(rare) {
 		return errToy
 	}
 	_, err := fetch(nil)
 	if err == nil {
 		t.trims++
-		t.m.clogged[t.group] = false
+		t.m.replicaFull[t.group] = false
 	}
 	return err
 }
@@ -216,15 +216,15 @@ func (t *toy) Discard(bool) error {
 	if t.group >= testGroups {
 		return nil
 	}
-	if t.mishap(rare) {
+	if t.injectFault(rare) {
 		return errToy
 	}
-	t.m.clogged[t.group] = false
+	t.m.replicaFull[t.group] = false
 	return t.empty()
 }
 
 func (t *toy) Lead(l *Leadership) error {
-	if t.mishap(rare) {
+	if t.injectFault(rare) {
 		return errToy
 	}
 	if t.damaged {
@@ -251,12 +251,12 @@ func (t *toy) Tick() {
 
 func (t *toy) Seal() {
 	t.sealed = true
-	t.mishap(rare)
+	t.injectFault(rare)
 	t.Tick()
 }
 
 func (t *toy) StepDown() {
-	t.mishap(rare)
+	t.injectFault(rare)
 	if t.onStepDown != nil {
 		t.onStepDown()
 	}
