@@ -12,6 +12,7 @@ import (
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -107,6 +108,21 @@ func TestSourceDiesWhileItReturns(t *testing.T) {
 			s.awaitDirs(s.source, "p00000.aside-0")
 		})
 	}
+}
+
+// Without its record of progress, a source repeats messages rather than keep them back.
+func TestSourceReturnsWithDamagedProgress(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.promote()
+		s.source.Kill()
+		dir, err := disk.FS(s.source.Machine.Disk()).OpenRoot("data/topics/t/p00000", false)
+		require.NoError(t, err)
+		require.NoError(t, vfs.ReplaceFile(dir, topicdir.ProgressName, []byte("garbage")))
+		s.World.Net().Heal()
+		s.source.Start()
+		s.drain()
+		s.awaitDirs(s.source, "p00000.aside-0")
+	})
 }
 
 // EntryEndsFence: a source that returns in time keeps the partition.
