@@ -24,14 +24,21 @@ func (g *groups) machine(index int) group.StateMachine {
 	return machine{g.node.Engine.Replica(index + 1), g.node, index}
 }
 
-func (m machine) Apply(entries []group.Entry) error {
+func (m machine) Apply(entries []group.Entry) error { return m.byTerm(entries, m.Replica.Apply) }
+
+func (m machine) Salvage(entries []group.Entry) error {
+	return m.byTerm(entries, m.Replica.ApplyRecords)
+}
+
+// byTerm calls apply for the entries of each term.
+func (m machine) byTerm(entries []group.Entry, apply func([][]byte, uint64, routing.Clock) error) error {
 	data := make([][]byte, 0, len(entries))
 	for i, e := range entries {
 		data = append(data, e.Data)
 		if i+1 < len(entries) && entries[i+1].Term == e.Term {
 			continue
 		}
-		if err := m.Replica.Apply(data, e.Index, m.clockOf(e.Term)); err != nil {
+		if err := apply(data, e.Index, m.clockOf(e.Term)); err != nil {
 			return toGroup(err)
 		}
 		data = data[:0]

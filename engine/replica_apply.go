@@ -62,6 +62,16 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 	return nil
 }
 
+// ApplyRecords implements [routing.Replica]. An older checkpoint may name runs that a fill has
+// removed, whereas any state that was once true is safe to keep.
+func (g *replicaGroup) ApplyRecords(entries [][]byte, last uint64, from routing.Clock) error {
+	isState := func(b []byte) bool {
+		x, err := parseEntry(b)
+		return err == nil && x.kind != entryRecords
+	}
+	return g.Apply(slices.DeleteFunc(slices.Clone(entries), isState), last, from)
+}
+
 // apply applies a partition's entries, the records first (R3). It requires the fence.
 func (r *replica) apply(entries []entry, from routing.Clock) error {
 	log, s, err := r.openPartial()

@@ -280,6 +280,37 @@ func TestFillWhileTheSourceChanges(t *testing.T) {
 	})
 }
 
+// A founder whose fill was cut short still has entries from before the state that it has copied.
+func TestOldRecordsLeaveAFilledLedgerAlone(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		from := 0
+		for i := range 6 {
+			if i == 2 {
+				from = len(c.log) // the ledger has runs by now
+			}
+			c.leader.send(delayedMessages(1000, time.Hour)...)
+			c.sleep(time.Second)
+		}
+		c.sleep(10 * time.Second) // until the runs are merged
+		want := c.agree("t")
+
+		later := c.log[from:]
+		old := later[slices.IndexFunc(later, func(p routing.Proposal) bool {
+			x, _ := parseEntry(p.Entry)
+			return x.kind == entryCheckpoint
+		})]
+		n := c.nodes[2]
+		n.cut = true
+		n.call(func(e *core) {
+			r := e.Replica(old.Group)
+			require.NoError(t, r.ApplyRecords([][]byte{old.Entry}, 0, routing.UnknownClock))
+			require.NoError(t, r.Sync())
+		})
+		require.Equal(t, want.ledger.Runs, n.files("t").ledger.Runs)
+	})
+}
+
 // A ledger can outgrow any message: in the log, in a replay of its chunks, and in a fill.
 func TestLongJournalIsReplicated(t *testing.T) {
 	if testing.Short() {

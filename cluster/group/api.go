@@ -55,6 +55,9 @@ type StateMachine interface {
 	// log from an older position must therefore converge on the same state. Apply should fail
 	// rather than wait.
 	Apply(entries []Entry) error
+	// Salvage replaces Apply for the last entries of a founder whose fill was cut short. Its state
+	// may be ahead of all of them, and no later entries would make up for a step back.
+	Salvage(entries []Entry) error
 	// Sync makes the state durable.
 	Sync() error
 	// Fill brings the state up to another replica's, as of any time after the call began, and mends

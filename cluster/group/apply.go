@@ -120,7 +120,7 @@ func (g *group) applyCommitted(r *replica) error {
 	}
 	entries, err := l.Entries(l.applied.Index+1, r.committed+1, applyBytes)
 	mustSucceed(err)
-	if err := g.apply(entries); err != nil {
+	if err := g.apply(entries, g.machine.Apply); err != nil {
 		if now := g.n.env.Now(); now > g.failing.Add(patience) {
 			// A fill can skip the entry, and make the replica look well until the next one.
 			r.reluctantUntil = now.Add(handoverBackoff)
@@ -138,7 +138,7 @@ func (g *group) applyCommitted(r *replica) error {
 }
 
 // apply applies the next entries, leaving out those that Raft made for itself.
-func (g *group) apply(entries []*pb.Entry) error {
+func (g *group) apply(entries []*pb.Entry, apply func([]Entry) error) error {
 	batch := make([]Entry, 0, len(entries))
 	for _, e := range entries {
 		if !isChange(e) && len(e.Data) > 0 {
@@ -147,7 +147,7 @@ func (g *group) apply(entries []*pb.Entry) error {
 	}
 	if len(batch) > 0 {
 		err := g.call(func() error {
-			err := g.machine.Apply(batch)
+			err := apply(batch)
 			g.n.env.Point("group: applied, not synced")
 			return err
 		})

@@ -20,7 +20,8 @@
 //	    the state machine has applied and synced, or directly after a fill.
 //	G5  A snapshot has no data. Raft sees it only after the state machine has been filled, from a
 //	    replica that has applied at least as much, and synced. Nothing is applied between the start
-//	    of a fill and the end of a successful one, even across a restart.
+//	    of a fill and the end of a successful one, even across a restart. A founder that has no
+//	    source left only salvages its entries.
 //	G6  A Raft ID is drawn at random, and stored in the log that it names before anyone learns it.
 //	    A replica that may have lost any part of that log never uses the ID again. Messages for
 //	    another ID or lineage are dropped.

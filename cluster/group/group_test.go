@@ -465,6 +465,32 @@ func TestRefoundFromOneSurvivor(t *testing.T) {
 	})
 }
 
+// The entries in a founder's log may be older than what it has copied of another replica (G5).
+func TestHalfFilledFounderDoesNotGoBack(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		leader := r.leader(0)
+		m.broken = true
+		r.commit(3)
+		r.e.Sleep(2 * tick)
+		r.w.Net().Isolate(m.Name())
+		r.commit(3)
+		m.node.Repair(0, ErrDamaged)
+		r.e.Sleep(patience)
+		copied := leader.toys[0].toyState
+		m.toys[0].toyState = copied
+
+		r.change(0, func(p *Placement) {
+			seat, _ := p.seat(m.Name())
+			p.Lineage, p.Founders = 2, []Replica{seat}
+		})
+		r.await("the replica to stop", 5*time.Second, func() bool { return m.node.groups[0].replica == nil })
+		m.broken = false
+		r.await("the founding", 5*time.Second, func() bool { return m.node.Status(0).Lineage == 2 })
+		r.check(bytes.Equal(m.toys[0].Last, copied.Last), "the founder's state has gone back")
+	})
+}
+
 // The WAL stays small while one group is stuck, and still has that group's entries.
 func TestStuckGroupSurvivesCheckpoints(t *testing.T) {
 	scenario(t, func(r *rig) {

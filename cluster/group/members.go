@@ -146,11 +146,14 @@ func (g *group) join(p *Placement) error {
 	if err := g.save(false, func(*state) {}); err != nil { // wait for Raft's last writes
 		return err
 	}
-	l := g.log
+	l, apply := g.log, g.machine.Apply
+	if l.state.NeedsFill {
+		apply = g.machine.Salvage // G5
+	}
 	for l.applied.Index < l.last() {
 		entries, err := l.Entries(l.applied.Index+1, l.last()+1, applyBytes)
 		mustSucceed(err)
-		if err := g.apply(entries); err != nil {
+		if err := g.apply(entries, apply); err != nil {
 			return err
 		}
 	}

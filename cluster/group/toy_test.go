@@ -112,6 +112,16 @@ func (t *toy) checkDoubt() {
 	t.m.r.check(!replaced || t.l.InDoubt(), "%s serves term %d after a freeze", t.m.Name(), t.l.Term)
 }
 
+func (t *toy) Salvage(entries []Entry) error {
+	was := t.toyState
+	err := t.Apply(entries)
+	t.Acks = was.Acks
+	if len(t.Messages) == len(was.Messages) {
+		t.Last = was.Last
+	}
+	return err
+}
+
 func (t *toy) Apply(entries []Entry) error {
 	if t.injectFault(frequent) || t.cannotWrite() {
 		return errToy

@@ -76,6 +76,8 @@ type Replica interface {
 	// idempotent, and older entries over a newer state converge. It fails with [ErrNotReady],
 	// [ErrReplicaDamaged] or an I/O error, and the same entries must then be applied again.
 	Apply(entries [][]byte, last uint64, from Clock) error
+	// ApplyRecords is like Apply, but leaves the consumer state as it is.
+	ApplyRecords(entries [][]byte, last uint64, from Clock) error
 	// Sync makes everything that was applied durable.
 	Sync() error
 	// Fill brings the replica up to another one, and mends it. fetch calls Serve there.
