@@ -217,3 +217,33 @@ func TestFirstReplicatedTopicNeedsEveryFounder(t *testing.T) {
 		require.NoError(t, create("second"))
 	})
 }
+
+// Discarding a replica takes a write to the groups' WAL. Freeing its space must not.
+func TestMovedReplicaIsRemovedWhileTheWALIsFull(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		spec := engine.TopicSpec{Name: "t"}
+		spec.Replicas = 3
+		c.Members[0].Create(spec)
+		require.NoError(t, produceAt(c.Members[0], "t"))
+		c.Add().Start()
+		c.Sleep(30 * time.Second) // until it has its share of the seats
+		full := c.Others(c.Leader())[0]
+		hasCopy := func() bool {
+			d := full.Machine.Disk()
+			_, dir, _ := d.Lookup(d.Root(), "data/topics/t")
+			entries, _ := d.List(dir)
+			for _, e := range entries {
+				if e.Dir {
+					return true
+				}
+			}
+			return false
+		}
+		require.True(t, hasCopy())
+
+		inWAL := func(path string) bool { return strings.Contains(path, "/groups/") }
+		full.Machine.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: inWAL})
+		c.Leader().Do(func(n *node.Node) { require.NoError(t, n.Decommission(full.ID)) })
+		c.Await("the copies to go", time.Minute, func() bool { return !hasCopy() })
+	})
+}
