@@ -1,6 +1,7 @@
 package check
 
 import (
+	"encoding/json"
 	"maps"
 	"path"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"narad/env"
 	"narad/internal/ledger"
 	"narad/internal/metastore"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim/model"
 )
@@ -179,6 +181,23 @@ func (n *Node) checkCopyDurable(p *partition) {
 		if ext := path.Ext(name); ext == logSuffix || ext == ".run" || name == ledger.JournalName {
 			n.survives("INV-30", "a moved partition has arrived", p.directory()+"/"+name, 0, wholeFile)
 		}
+	}
+}
+
+// ReplacesManifest checks an incoming copy whose new manifest is about to get the given path. A
+// power loss may keep that name, so it must not take any record that the manifest lists. The copy
+// could no longer be promoted (MOV-10).
+func (n *Node) ReplacesManifest(file string) {
+	const header = 12 // of a state file
+	dir := path.Dir(file)
+	b := make([]byte, 1<<16)
+	b = b[:n.peek(file+".tmp", header, b)]
+	var m topicdir.Manifest
+	if json.Unmarshal(b, &m) != nil || n.Machine.Disk().AtRisk(dir, 0, wholeFile) != "" {
+		return // the topic's directory has been replaced
+	}
+	for _, f := range m.Files {
+		n.survives("INV-30", "a copy's manifest is being replaced", dir+"/"+f.Name(), 0, f.Size)
 	}
 }
 

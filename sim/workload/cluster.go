@@ -28,6 +28,7 @@ type clusterRun struct {
 	orphaned    bool              // a message was accepted while a majority was down
 	diskFailed  bool              // some disk has failed
 	hasChildren bool
+	wears       bool // see cluster_wear.go
 	staying     bool // clients switch nodes only when theirs is down
 }
 
@@ -59,6 +60,7 @@ var partBuilders = []func(*clusterRun) part{
 	members,
 	strikeAfterChanges,
 	freezes,
+	withWear,
 }
 
 // clusterTime limits a cluster run's simulated time.

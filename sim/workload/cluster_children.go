@@ -36,7 +36,10 @@ func withChildren(f *clusterRun) part {
 	}
 	y.children = check.NewChildren(f.check, y.parent, y.names)
 	f.hasChildren = true
-	f.fanout = fanout.Settings{BatchRecords: pick(f.w, 0, 1, 5), Linger: pick(f.w, 0, -1, time.Second)}
+	f.fanout = fanout.Settings{
+		BatchRecords: pick(f.w, 0, 1, 5), BatchBytes: pick(f.w, 0, 0, 5*f.plan.Size),
+		Linger: pick(f.w, 0, -1, time.Second),
+	}
 	return part{
 		Observer: y.children.Observer(), pending: y.children.Pending, report: y.report,
 		traffic: y.forEach(y.manage), drain: y.forEach(y.drainChild),

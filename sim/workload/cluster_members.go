@@ -53,8 +53,14 @@ func (f *clusterRun) decommission(n *node, d time.Duration) {
 		pick(f.w, f.askToLeave, f.askToLeave, f.forget)(pick(f.w, f.nodes...))
 	}
 
+	if f.replicas == nil && !f.staying && f.w.Chance(1, 3) {
+		f.mistypeMember()
+		f.recallAtLastReport(n)
+		return
+	}
 	if f.w.Chance(1, 2) {
-		f.awaitLastStep(n)
+		f.awaitEmptied(n)
+		f.during(f.w.Duration(0, time.Second)) // a part of the planner's round that removes it
 	} else {
 		f.during(pick(f.w, 0, f.w.Duration(0, 3*time.Second)))
 	}
@@ -85,9 +91,8 @@ func (f *clusterRun) votes(n *node) bool {
 	})
 }
 
-// awaitLastStep waits until a leaving node has no partitions, and then for a part of the planner's
-// round that removes it.
-func (f *clusterRun) awaitLastStep(n *node) {
+// awaitEmptied waits until a leaving node has no partitions.
+func (f *clusterRun) awaitEmptied(n *node) {
 	for !f.stopping {
 		s := f.quorum.State()
 		if m, _ := s.Member(n.name); !m.Draining || !s.Involves(n.name) {
@@ -95,7 +100,65 @@ func (f *clusterRun) awaitLastStep(n *node) {
 		}
 		f.e.Sleep(50 * time.Millisecond)
 	}
-	f.during(f.w.Duration(0, time.Second))
+}
+
+// mistypeMember makes a request about a node that has never existed.
+func (f *clusterRun) mistypeMember() {
+	const name = "nobody"
+	request := f.w.Choose(3)
+	f.administer("mistype member", func(at *node) (err error) {
+		switch request {
+		case 0:
+			err = at.member.Decommission(name)
+		case 1:
+			err = at.member.CancelDecommission(name)
+		default:
+			_, err = at.member.Forget(name)
+		}
+		if _, found := f.quorum.State().Member(name); found || err == nil {
+			f.fail("AVL-18", "a request about an unknown member was accepted")
+		}
+		return err
+	})
+}
+
+// recallAtLastReport holds up the report that would let the leader remove n. Meanwhile the
+// decommission is cancelled, and often begun again after n has accepted a message that it cannot
+// hand over. The leader must not act on that report.
+func (f *clusterRun) recallAtLastReport(n *node) {
+	f.awaitEmptied(n)
+	if f.stopping || n.engine == nil {
+		return
+	}
+	reported, released := false, false
+	e := n.proc.Env()
+	_, serve := n.member.Calls().Handler(wire.OpStatus)
+	end := f.intercept(n, wire.OpStatus, func(r *rpc.Request) (wire.Message, error) {
+		reply, err := serve(r)
+		if r.Peer == f.quorum.Leader() {
+			reported = true
+			for !released {
+				e.Sleep(10 * time.Millisecond)
+			}
+		}
+		return reply, err
+	})
+	for until := f.e.Now().Add(2 * time.Second); !reported && f.e.Now() < until; {
+		f.e.Sleep(10 * time.Millisecond)
+	}
+
+	endOutage := func() {}
+	if reported {
+		f.check.Goal("a decommission was cancelled during the last report")
+		f.cancelDecommission(n)
+	}
+	if reported && !f.stopping && !n.gone && f.w.Chance(2, 3) && f.mayStrike() {
+		endOutage = f.failTopic(n)
+		f.askToLeave(n)
+	}
+	released = true
+	end()
+	f.during(5*time.Second, endOutage)
 }
 
 // loseLeaver crashes or isolates a leaving node for about as long as it takes to be marked dead,

@@ -14,6 +14,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
+	"narad/sim"
 	"narad/sim/check"
 )
 
@@ -52,6 +53,7 @@ func (f *clusterRun) capacity() int64 {
 func (f *clusterRun) registerNode(n *node) {
 	f.check.Add(n.check, f.quorum.Volume(n.m))
 	n.hungSince = env.Forever
+	n.m.OnCall = func(op sim.Op, path string) { f.beforeFileCall(n, op, path) }
 	n.m.Disk().SetCapacity(f.capacity())
 	if f.has(clockSkew) {
 		by := pick(f.w, 0, time.Hour, -time.Hour)
@@ -66,6 +68,7 @@ func (f *clusterRun) registerNode(n *node) {
 func (f *clusterRun) switchOn(n *node) {
 	f.w.Go(n.name+" supervisor", func() {
 		for !n.gone {
+			f.wearCursors(n)
 			n.boot()
 			n.proc.Wait()
 			n.engine = nil

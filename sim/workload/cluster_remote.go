@@ -27,6 +27,9 @@ type remoteCluster struct {
 	parent   string
 	batchMax int // 100 for an older release, which also lacks compression
 	failures int // percentage of requests that fail from the attach until the traffic ends
+	// proxied makes some failures look like successes, and rejections name the wrong message.
+	proxied   bool
+	heldBytes int64 // of each node
 
 	password  string
 	lockedOut bool         // no request has had the password since it changed
@@ -109,6 +112,9 @@ func withRemoteChild(f *clusterRun) part {
 		records:    map[int][]*check.Copy{},
 		sources:    map[dispatch.Address]*remoteSource{},
 	}
+	if f.replicas == nil {
+		c.proxied, c.heldBytes = f.w.Chance(1, 2), pick[int64](f.w, 0, 0, 1)
+	}
 	f.far = c
 	f.w.Logf("remote cluster: batches of %d, %d%% of requests fail", c.batchMax, c.failures)
 	stored := func(k *check.Copy) {
@@ -163,6 +169,7 @@ func (c *remoteCluster) settings(n *node, e *env.Env) remote.Settings {
 	return remote.Settings{
 		Secret:       "a cluster secret of enough length",
 		HopEncrypted: true,
+		HeldBytes:    c.heldBytes,
 		Connector:    remoteConn{far: c, from: n.check, env: e},
 		Event: func(v remote.Event) {
 			if _, failed := v.(remote.Reread); failed {
@@ -250,6 +257,9 @@ func (c *remoteCluster) serve(conn remoteConn, q remote.Request, responseLost bo
 	if i := slices.IndexFunc(batch.Messages, c.rejects); i >= 0 {
 		if c.rejection == remote.RecordTooLarge {
 			return reject(413, "the body is too large")
+		}
+		if c.proxied {
+			i = pick(c.w, i, 0, len(batch.Messages))
 		}
 		return reject(400, fmt.Sprintf("message %d: invalid", i))
 	}
@@ -399,6 +409,9 @@ func (c remoteConn) Prepare(q remote.Request) (do func() (remote.Response, error
 			return c.far.serve(c, q, false), nil
 		}
 		c.far.failedAt = w.Now()
+		if c.far.proxied && q.Body != nil && w.Chance(1, 2) {
+			return respond(202, "%s", pick(w, "<html>", "{}", `{"accepted":1001,"ids":["any"]}`)), nil
+		}
 		if w.Chance(1, 2) {
 			return remote.Response{Status: pick(w, 503, 429, 502)}, nil
 		}

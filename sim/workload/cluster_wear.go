@@ -1,0 +1,80 @@
+package workload
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/sim"
+)
+
+// In some cluster runs, files that the cluster can do without are damaged. As on a single node, no
+// checker excuses anything for it.
+
+// withWear decides whether the run is one of those.
+func withWear(f *clusterRun) (p part) {
+	f.wears = f.w.Chance(1, 3)
+	return p
+}
+
+// beforeFileCall is the OnCall of n's machine.
+func (f *clusterRun) beforeFileCall(n *node, op sim.Op, file string) {
+	file = strings.TrimPrefix(file, "/")
+	switch {
+	case op == sim.OpRename && path.Base(file) == topicdir.ManifestName:
+		n.check.ReplacesManifest(file)
+	case op == sim.OpOpen && f.wears && f.isSuperfluous(file) && f.w.Chance(1, 2):
+		files := slices.DeleteFunc(filesUnder(n.m.Disk(), file), func(f diskFile) bool { return f.dir })
+		if len(files) > 0 && n.spoil(pick(f.w, files...)) {
+			f.check.Goal("a leftover copy was damaged")
+		}
+	}
+}
+
+// isSuperfluous reports whether dir is a copy that a move has left behind, and whose records are
+// all with the partition's owner.
+func (f *clusterRun) isSuperfluous(dir string) bool {
+	if !strings.Contains(dir, ".old-") && !strings.Contains(dir, ".incoming-") {
+		return false // every open gets here, and parsing is slow
+	}
+	c, isCopy := topicdir.ParseCopy(path.Base(dir))
+	s := f.quorum.State()
+	t, _ := s.Topic(path.Base(path.Dir(dir)))
+	at := metastore.PartitionEpoch{Topic: t.Name, Incarnation: t.ID, Partition: c.Partition, Epoch: c.Epoch}
+	a, found := s.Assignment(at)
+	inUse := c.Kind == topicdir.Incoming && (a.Epoch <= c.Epoch || a.CopiedIn(c.Epoch))
+	return isCopy && found && !inUse && s.Common(at) == metastore.NoEnd
+}
+
+// wearCursors damages cursor files of a node that is down. Their links start again, and the
+// children must recognize what they have.
+func (f *clusterRun) wearCursors(n *node) {
+	if !f.wears || !f.childrenRecognize() {
+		return
+	}
+	for _, file := range filesUnder(n.m.Disk(), "data/topics/"+f.plan.Topics[0].Name) {
+		isOurs := path.Base(file.path) == topicdir.CursorsName && isPartitionDir(path.Dir(file.path))
+		if isOurs && f.w.Chance(1, 2) && n.spoil(file) {
+			f.check.Goal("a cursor file was damaged")
+		}
+	}
+}
+
+// childrenRecognize reports whether each child would look for a repeated record in the partition
+// that stored it, and still find it there.
+func (f *clusterRun) childrenRecognize() bool {
+	if f.far != nil || f.plan.Reclaim || f.has(retention) {
+		return false
+	}
+	s := f.quorum.State()
+	parent, _ := s.Topic(f.plan.Topics[0].Name)
+	if anyPartition(s.Placement(parent.Name), func(a metastore.Assignment) bool { return a.Lineage != 0 }) {
+		return false // a takeover gives the records new origins
+	}
+	return !slices.ContainsFunc(s.Children(parent.Name), func(l metastore.Link) bool {
+		child, _ := s.Topic(l.Child)
+		return l.Layout != metastore.LayoutOf(parent, child)
+	})
+}
