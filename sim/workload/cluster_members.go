@@ -9,6 +9,7 @@ import (
 	"narad/cluster"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/transport/rpc"
@@ -131,19 +132,24 @@ func (f *clusterRun) recallAtLastReport(n *node) {
 		return
 	}
 	reported, released := false, false
+	var asked env.Instant
 	e := n.proc.Env()
 	_, serve := n.member.Calls().Handler(wire.OpStatus)
 	end := f.intercept(n, wire.OpStatus, func(r *rpc.Request) (wire.Message, error) {
 		reply, err := serve(r)
-		if r.Peer == f.quorum.Leader() {
-			reported = true
-			for !released {
-				e.Sleep(10 * time.Millisecond)
-			}
+		if r.Peer != f.quorum.Leader() {
+			return reply, err
+		}
+		// The leader asks twice in a round, first for its planner.
+		reported = reported || f.e.Now() < asked.Add(400*time.Millisecond)
+		asked = f.e.Now()
+		until := asked.Add(3 * time.Second) // the leader has given up by then
+		for reported && !released && !n.stopping && f.e.Now() < until {
+			e.Sleep(10 * time.Millisecond)
 		}
 		return reply, err
 	})
-	for until := f.e.Now().Add(2 * time.Second); !reported && f.e.Now() < until; {
+	for until := f.e.Now().Add(3 * time.Second); !reported && f.e.Now() < until; {
 		f.e.Sleep(10 * time.Millisecond)
 	}
 
@@ -504,7 +510,7 @@ func (f *clusterRun) damagedCopy() {
 			garble = false
 			chunk.Data = slices.Clone(chunk.Data)
 			chunk.Data[f.w.Choose(len(chunk.Data))] ^= 1
-			chunk.Data = pick(f.w, chunk.Data, chunk.Data, nil)
+			chunk.Data = pick(f.w, chunk.Data, chunk.Data, nil, append(chunk.Data, 0))
 		}
 		return reply, err
 	})()

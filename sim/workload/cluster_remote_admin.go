@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"narad/cluster/fanout"
@@ -91,7 +92,41 @@ func (c *remoteCluster) tune() {
 		if n.member.Remotes.Update(remoteName, remote.Edit{URL: new("https://thief")}, "") == nil {
 			c.fail("FAN-16", "%s redirected a stored password to another host", n.name)
 		}
+		if c.replicas == nil {
+			c.misuse(n)
+		}
 	})
+}
+
+// misuse makes a request that must change nothing, inside n's process.
+func (c *remoteCluster) misuse(n *node) {
+	const other = "other"
+	remotes := n.member.Remotes
+	var err error
+	switch c.w.Choose(3) {
+	case 0:
+		e := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(c.password)}
+		*pick(c.w, &e.URL, &e.Username, &e.Password) = nil
+		err = remotes.Create(other, e, "")
+	case 1:
+		err = remotes.Update(remoteName, pick(c.w,
+			remote.Edit{Password: new("short")}, remote.Edit{Password: new(strings.Repeat("p", 1<<13))},
+			remote.Edit{Limits: []byte(`{"unknown":1}`)}), "")
+	default:
+		parent, _ := n.member.State().Topic(c.parent)
+		link := metastore.RemoteLink{Name: remoteName, Topic: other, Lanes: 1, From: remote.FromEarliest}
+		dryRun := c.w.Chance(2, 3)
+		if !dryRun {
+			link.From = "nowhere"
+		}
+		_, err = remotes.Attach(parent, remote.Spec{Child: other, RemoteLink: link, DryRun: dryRun})
+		if _, attached := c.quorum.State().Link(c.parent, other); dryRun && !attached {
+			return
+		}
+	}
+	if err == nil {
+		c.fail("FAN-16", "%s carried out an invalid request or a dry run", n.name)
+	}
 }
 
 // misconfigure gives the remote cluster a trouble that ends without any action in this cluster.
