@@ -1038,3 +1038,54 @@ func TestEndOfDoubtWakesConsumers(t *testing.T) {
 		require.Less(t, c.w.Now().Sub(began), 400*time.Millisecond)
 	})
 }
+
+// A node closes its groups before its engine, but a late call must not open any file again.
+func TestClosedEngineRefusesItsGroups(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[2]
+		n.cut = true
+		n.call(func(e *core) {
+			r := e.Replica(1)
+			require.NoError(t, e.Close())
+			require.ErrorIs(t, r.Apply(nil, 0, routing.UnknownClock), ErrClosed)
+			require.ErrorIs(t, r.Sync(), ErrClosed)
+			require.ErrorIs(t, r.Trim(nil), ErrClosed)
+			_, err := r.Serve(nil)
+			require.ErrorIs(t, err, ErrClosed)
+		})
+	})
+}
+
+func TestFillRejectsWrongReplies(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		n := c.nodes[2]
+		n.cut = true
+		n.call(func(e *core) {
+			topic, err := e.topic("t")
+			require.NoError(t, err)
+			r := topic.partitions()[0].replica
+			replying := func(x entry) fillSource {
+				return func(entry) ([]entry, error) { return []entry{x}, nil }
+			}
+			run := entry{kind: replyRunSize, id: 7, offset: 4}
+			for _, x := range []entry{
+				{kind: entryBatch, id: 7, body: []byte("four")},
+				{kind: entryRun, id: 8, body: []byte("four")},
+				{kind: entryRun, id: 7, body: []byte("four"), offset: 1},
+				{kind: entryRun, id: 7, body: []byte("two")},
+			} {
+				require.ErrorIs(t, r.fillChunk(replying(x), run, 0), errBadEntry)
+			}
+			require.ErrorIs(t, r.fill(replying(entry{kind: entryOldest})), errBadEntry)
+			_, err = r.fillRecords(replying(entry{kind: entryOldest, id: 1}), 0)
+			require.ErrorIs(t, err, routing.ErrNotReady)
+
+			garbage := func([]byte) ([]byte, error) { return []byte{0xff}, nil }
+			require.Error(t, r.group.Load().Fill(garbage))
+			cursors := []entry{{kind: entryCursors, body: []byte("{")}}
+			err = r.fenced(func() error { return r.apply(cursors, routing.UnknownClock) })
+			require.ErrorIs(t, err, errBadEntry)
+		})
+	})
+}

@@ -225,7 +225,13 @@ func TestRestoredSourceServesNothing(t *testing.T) {
 }
 
 // M9: the new owner's log is replaced by a longer one before the source has removed its copy.
-func TestLongerLogIsNoProof(t *testing.T) {
+func TestLongerLogIsNoProof(t *testing.T) { ownerLosesItsLog(t, 5) }
+
+// An owner without the copy's last offset has no record to compare.
+func TestShorterLogIsNoProof(t *testing.T) { ownerLosesItsLog(t, 1) }
+
+// ownerLosesItsLog empties a partition just after its move, and stores new records in it.
+func ownerLosesItsLog(t *testing.T, records int) {
 	run(t, 1, func(s *stage) {
 		s.store(3)
 		s.whenSealed(s.isolate(s.source))
@@ -238,9 +244,9 @@ func TestLongerLogIsNoProof(t *testing.T) {
 		require.NoError(t, dir.Mkdir("p00000"))
 		s.target.Start()
 		s.target.AwaitReady()
-		s.store(5)
+		s.store(records)
 		s.World.Net().Heal()
-		require.Equal(t, 8, s.drain())
+		require.Equal(t, 3+records, s.drain())
 		s.awaitDirs(s.source, "p00000.aside-0")
 	})
 }

@@ -1,0 +1,77 @@
+package ledger
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/sim/disk"
+)
+
+func TestMirrorRejectsBatchesThatDoNotContinueIt(t *testing.T) {
+	var chain Chain
+	checkpoint := chain.Checkpoint(1, State{})
+	batch, at := chain.Batch(Batch{State: State{Mark: 1}})
+	m := Mirror{Identity: 1}
+	rejects := func(at Position, batch []byte) {
+		t.Helper()
+		require.ErrorAs(t, m.Append(at, batch), new(*DamageError))
+	}
+	rejects(at, batch)
+
+	require.NoError(t, m.Reset(checkpoint))
+	rejects(Position{at.Checkpoint, at.At + 1}, batch)
+	rejects(at, append(slices.Clone(batch), 0))
+	rejects(at, make([]byte, batchHead))
+	require.NoError(t, m.Append(at, batch))
+	require.EqualValues(t, 1, m.Mark())
+}
+
+func TestChainStartsAgainOnceItHasGrown(t *testing.T) {
+	var chain Chain
+	size := len(chain.Checkpoint(1, State{}))
+	for !chain.NeedsCheckpoint() {
+		require.Less(t, size, 2*minChainGrowth)
+		batch, _ := chain.Batch(Batch{})
+		size += len(batch)
+	}
+	require.Greater(t, size, minChainGrowth)
+}
+
+func TestJournalTravelsAsARun(t *testing.T) {
+	var chain Chain
+	journal := chain.Checkpoint(1, State{})
+	batch, _ := chain.Batch(Batch{State: State{Mark: 1}})
+	journal = append(journal, batch...)
+	id := RunID(journal)
+
+	receive := func(at int64, chunk []byte) (*Mirror, error) {
+		dir, err := disk.FS(disk.New(disk.Ordered)).OpenRoot("p", true)
+		require.NoError(t, err)
+		if chunk != nil {
+			require.NoError(t, WriteChunk(dir, id, at, chunk))
+		}
+		m := &Mirror{Identity: 1}
+		return m, m.ResetFromRun(dir, id)
+	}
+	m, err := receive(0, journal)
+	require.NoError(t, err)
+	require.Equal(t, journal, m.Prefix(id))
+	require.Nil(t, m.Prefix(id^1<<32), "another checkpoint")
+	require.Nil(t, m.Prefix(id>>32<<32|1), "shorter than any journal")
+
+	// A replay may begin after all the chunks, or among them.
+	for _, chunk := range [][]byte{nil, journal[headerSize:]} {
+		m, err = receive(headerSize, chunk)
+		require.NoError(t, err)
+		require.Nil(t, m.Bytes())
+	}
+
+	flipped := slices.Clone(journal)
+	flipped[len(flipped)-1] ^= 1
+	for _, chunk := range [][]byte{journal[:1], journal[:len(journal)-len(batch)], flipped} {
+		_, err = receive(0, chunk)
+		require.ErrorAs(t, err, new(*DamageError))
+	}
+}
