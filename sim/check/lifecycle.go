@@ -34,7 +34,7 @@ type topicShadow struct {
 	// marker and be quarantined.
 	silent bool
 	kept   bool // its directory has been quarantined
-	run    int // the run in which the engine last announced it
+	run    int  // the run in which the engine last announced it
 
 	topic    metastore.Topic // its last known settings
 	doubtful bool            // an alteration with an unknown outcome may take effect at the next start
