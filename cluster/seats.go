@@ -70,8 +70,11 @@ func (p seatPlanner) next(s *metastore.State) metastore.Change {
 		func(_ *metastore.Group, from metastore.Member, _ string) bool {
 			return from.Dead && (from.Draining || p.gone(from.ID))
 		},
-		func(g *metastore.Group, from metastore.Member, _ string) bool {
-			return from.Draining && mayMove(g)
+		func(g *metastore.Group, from metastore.Member, to string) bool {
+			// A group cannot finish a move while another of its replicas fails. Taking back the
+			// leaving seat frees it, and is no further copy.
+			_, takesBack := g.SeatOf(to)
+			return from.Draining && (takesBack || mayMove(g))
 		},
 		func(g *metastore.Group, from metastore.Member, to string) bool {
 			unwell := func(s metastore.Seat) bool { return !slices.Contains(receivers, s.Member) }
@@ -94,7 +97,7 @@ func replaceSeat(
 ) metastore.Change {
 	for _, to := range receivers {
 		for _, g := range s.Groups() {
-			if _, seated := g.SeatOf(to); seated {
+			if !s.MaySeat(g, to) {
 				continue
 			}
 			for _, seat := range g.Seats {

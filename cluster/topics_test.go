@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -246,4 +247,38 @@ func TestMovedReplicaIsRemovedWhileTheWALIsFull(t *testing.T) {
 		c.Leader().Do(func(n *node.Node) { require.NoError(t, n.Decommission(full.ID)) })
 		c.Await("the copies to go", time.Minute, func() bool { return !hasCopy() })
 	})
+}
+
+// The groups that are moving to the new node cannot finish while the failed replica is wanted.
+func TestFailedNodeIsReplaced(t *testing.T) {
+	for _, how := range []string{"decommissioned", "killed"} {
+		t.Run(how, func(t *testing.T) {
+			simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+				spec := engine.TopicSpec{Name: "t"}
+				spec.Replicas = 3
+				leader := c.Leader()
+				leader.Create(spec)
+				require.NoError(t, produceAt(leader, "t"))
+				c.Sleep(5 * time.Second)
+
+				full := c.Others(leader)[1]
+				inWAL := func(path string) bool { return strings.Contains(path, "/groups/") }
+				full.Machine.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: inWAL})
+				c.Add().Start()
+				c.Sleep(30 * time.Second)
+				if how == "killed" {
+					full.Machine.PowerLoss()
+				} else {
+					leader.Do(func(n *node.Node) { require.NoError(t, n.Decommission(full.ID)) })
+				}
+				c.Await("the groups to converge without it", 3*time.Minute, func() bool {
+					return !slices.ContainsFunc(c.Quorum.State().Groups(), func(g *metastore.Group) bool {
+						_, seated := g.SeatOf(full.ID)
+						return seated || g.Converging
+					})
+				})
+				require.NoError(t, produceAt(leader, "t"))
+			})
+		})
+	}
 }

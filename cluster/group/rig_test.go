@@ -238,6 +238,14 @@ func (r *rig) move(group, i int) {
 	})
 }
 
+// takeBack swaps a group's leaving replica, if it still has one, with the i-th wanted one.
+func (r *rig) takeBack(group, i int) {
+	p := r.placements[group]
+	if len(p.Leaving) > 0 && !hasID(p.Wanted, 0) {
+		r.change(group, func(p *Placement) { p.Wanted[i], p.Leaving[0] = p.Leaving[0], p.Wanted[i] })
+	}
+}
+
 // leader returns the member that serves a group in the highest term, or nil.
 func (r *rig) leader(group int) (leader *member) {
 	term := uint64(0)

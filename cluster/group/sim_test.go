@@ -92,6 +92,10 @@ func (r *rig) lose() {
 		m.toys[group].damaged = m.up() && m.node.ID(group) != 0
 	case 3:
 		r.move(group, w.Choose(3))
+		if w.Chance(1, 2) {
+			r.e.Sleep(w.Duration(0, patience))
+			r.takeBack(group, w.Choose(3))
+		}
 	case 4: // as when a consume finds the damage
 		if m.up() && m.node.ID(group) != 0 {
 			m.toys[group].damaged = true

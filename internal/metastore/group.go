@@ -120,6 +120,15 @@ func (g *Group) Wants(member string) bool {
 	return slices.ContainsFunc(g.Seats, func(s Seat) bool { return s.Member == member })
 }
 
+// MaySeat reports whether g can give a seat to a member: one that has none, or whose seat is
+// leaving.
+func (s *State) MaySeat(g *Group, member string) bool {
+	if _, seated := g.SeatOf(member); !seated {
+		return true
+	}
+	return !g.Wants(member) && s.Knows(LevelTakeBack) == nil
+}
+
 // Groups returns the groups in order. There are none until the first replicated topic is created,
 // and [Groups] of them ever after. The caller must not modify them.
 func (s *State) Groups() []*Group { return s.groups }
@@ -301,8 +310,8 @@ func (g *Group) step(op, from, to string) Change {
 	return Change{Op: op, Group: &groupStep{Number: g.Number, Revision: g.Revision, From: from, To: to}}
 }
 
-// Replace returns a change that gives one member's seat to another. Errors: ErrGroupChanged,
-// ErrNoReceiver.
+// Replace returns a change that gives one member's seat to another. If that one is leaving, it
+// stays with its replica. Errors: ErrGroupChanged, ErrNoReceiver.
 func (g *Group) Replace(from, to string) Change { return g.step(opReplaceSeat, from, to) }
 
 // Converged returns a change that records that the group's voters are exactly its seats, which
@@ -335,7 +344,7 @@ func (s *State) stepGroup(c *Change) error {
 		g.Preferred = step.To
 	case c.Op == opReplaceSeat && g.Wants(step.From):
 		to, found := s.Member(step.To)
-		if _, taken := g.SeatOf(to.ID); !found || !to.Receives() || taken {
+		if !found || !to.Receives() || !s.MaySeat(g, to.ID) {
 			return fmt.Errorf("member %q: %w", step.To, ErrNoReceiver)
 		}
 		g.replace(step.From, to)
@@ -347,7 +356,12 @@ func (s *State) stepGroup(c *Change) error {
 
 func (g *Group) replace(from string, to Member) {
 	old, _ := g.SeatOf(from)
-	g.Seats[slices.Index(g.Seats, old)] = Seat{Member: to.ID, Volume: to.Volume, Since: g.Revision}
+	seat := Seat{Member: to.ID, Volume: to.Volume, Since: g.Revision}
+	if leaving, found := g.SeatOf(to.ID); found {
+		seat = leaving
+		g.Leaving = slices.DeleteFunc(g.Leaving, func(s Seat) bool { return s == leaving })
+	}
+	g.Seats[slices.Index(g.Seats, old)] = seat
 	if old.ID != 0 {
 		g.Leaving = append(g.Leaving, old)
 	}

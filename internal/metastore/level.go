@@ -24,9 +24,10 @@ const (
 	// LevelIsolation has no change of its own. A forwarded consume can ask for no isolation. An
 	// older owner isolates no durable lease.
 	LevelIsolation = 12
+	LevelTakeBack  = 13 // a leaving seat can be wanted again
 
 	// Level is this binary's feature level.
-	Level = LevelIsolation
+	Level = LevelTakeBack
 )
 
 // ErrOlderMember means that a member runs a release that does not understand the change.
