@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"narad/client"
+	"narad/cluster"
 	"narad/internal/health"
 	"narad/sim/torture"
 )
@@ -73,6 +74,7 @@ func (r *run) withCopies(spec client.TopicSpec) client.TopicSpec {
 // awaitThreeCopies waits until "narad cluster status" succeeds, after which the cluster must
 // survive the loss of another volume (REP-02).
 func (r *run) awaitThreeCopies() bool {
+	var stalled streak
 	return !r.plan.has("replicas") || r.await("cluster status to succeed", healTimeout, func() error {
 		var status health.Cluster
 		if err := r.any().admin("GET", "members?detail=true", &status); err != nil {
@@ -84,10 +86,20 @@ func (r *run) awaitThreeCopies() bool {
 				report.Degraded = slices.DeleteFunc(report.Degraded, isSpill)
 			}
 		}
-		if problems := status.Problems(); len(problems) > 0 {
-			return fmt.Errorf("%+v", problems)
+		problems := status.Problems()
+		if len(problems) == 0 {
+			return nil
 		}
-		return nil
+		err := fmt.Errorf("%+v", problems)
+		// Bit rot beside a lost volume may need an operator (REP-02). That excuses no loss.
+		text := err.Error()
+		rotted := strings.Contains(text, "wait to be mended") && strings.Contains(text, "is damaged") &&
+			causeAmong(r.during(0, forever), "", []string{"bit-rot"}) != ""
+		if stalled.exceeds(2*time.Minute, r.now(), rotted) {
+			r.excuse("groups refounded", "bit-rot")
+			r.note("refound: %v", r.any().admin("POST", "groups/refound", nil))
+		}
+		return err
 	})
 }
 
@@ -165,6 +177,10 @@ func (r *run) causeOfRefusal(f failure) string {
 		until := d.To + rejoinTime
 		if r.isLoneCrash(d) && f.node != d.Node {
 			until = d.From + failoverTime
+		}
+		// A node that has missed a peer's change of address waits for the old process by itself.
+		if d.Node == f.node && causeAmong(r.during(d.From, d.To), "", []string{"new-address"}) != "" {
+			until += cluster.DeadAfter
 		}
 		if d.From <= f.ret && until >= f.call {
 			return d.Cause

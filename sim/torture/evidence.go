@@ -201,7 +201,18 @@ func (e *evidence) explainsStores(
 func (e *evidence) explainsLetters(sent, seen time.Duration, sources, letters []copyID) bool {
 	atSource := func(f *Fault) bool { return slices.ContainsFunc(sources, f.hits) }
 	return e.excuse("forwarded again", e.find(UndoesAcks|RepeatsForwards, sent, seen, atSource)) ||
+		e.explainsLostResult(sent, seen, sources, letters) ||
 		e.explainsStores(sent, seen, letters, atSource, true)
+}
+
+// explainsLostResult reports whether a failover in a replicated dead-letter topic explains one more
+// letter: the forwarder cannot know whether the old leader has stored it (REP-07).
+func (e *evidence) explainsLostResult(sent, seen time.Duration, sources, letters []copyID) bool {
+	if e.Replicated == nil || !e.Replicated(DeadLetterTopic) || len(letters) > len(sources)+1 {
+		return false
+	}
+	atLetter := func(f *Fault) bool { return slices.ContainsFunc(letters, f.hits) }
+	return e.excuse("forwarded again", e.find(UndoesAcks, sent, seen, atLetter))
 }
 
 func anywhere(*Fault) bool { return true }
