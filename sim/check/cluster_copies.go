@@ -70,6 +70,10 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 			if v.To != v.Home {
 				c.reroutes[attempt{origin, homeAt(v.To)}] = true
 			}
+			// A redirected record is still one when it is rerouted within the successor.
+			if redirect := (record.Origin{Seq: origin.Seq}); c.reroutes[attempt{redirect, homeAt(v.Home)}] {
+				c.reroutes[attempt{redirect, homeAt(v.To)}] = true
+			}
 		}
 	case dispatch.Redirected:
 		n.Goal("a provisional message went to its topic's successor")
