@@ -241,12 +241,23 @@ func (s *State) editGroup(number int) *Group {
 // given another.
 func (g *Group) reseat(seat Seat) {
 	sameMember := func(s Seat) bool { return s.Member == seat.Member }
-	g.Leaving = slices.DeleteFunc(g.Leaving, sameMember)
+	g.dropLeaving(seat.Member)
 	if at := slices.IndexFunc(g.Seats, sameMember); at >= 0 {
 		g.Seats[at] = seat
 	}
 	g.Converging = true
+	g.foundIfReported()
+}
 
+func (g *Group) dropLeaving(member string) {
+	g.Leaving = slices.DeleteFunc(g.Leaving, func(s Seat) bool { return s.Member == member })
+	if len(g.Leaving) == 0 {
+		g.Leaving = nil // as it is loaded
+	}
+}
+
+// foundIfReported gives a new group its founders once every seat has an ID.
+func (g *Group) foundIfReported() {
 	unreported := func(s Seat) bool { return s.ID == 0 }
 	if len(g.Founders) == 0 && !g.Stranded && !slices.ContainsFunc(g.Seats, unreported) {
 		g.Founders = slices.Clone(g.Seats)
@@ -359,7 +370,7 @@ func (g *Group) replace(from string, to Member) {
 	seat := Seat{Member: to.ID, Volume: to.Volume, Since: g.Revision}
 	if leaving, found := g.SeatOf(to.ID); found {
 		seat = leaving
-		g.Leaving = slices.DeleteFunc(g.Leaving, func(s Seat) bool { return s == leaving })
+		g.dropLeaving(to.ID)
 	}
 	g.Seats[slices.Index(g.Seats, old)] = seat
 	if old.ID != 0 {
@@ -369,6 +380,7 @@ func (g *Group) replace(from string, to Member) {
 		g.Preferred = to.ID
 	}
 	g.Converging = true
+	g.foundIfReported() // a seat that is taken back has nothing left to report
 }
 
 // refound makes a replica the only founder of a new lineage, and has the others start again.

@@ -145,6 +145,25 @@ func TestGroupLife(t *testing.T) {
 	g.must(remove)
 }
 
+// No replica is left to report an ID, so the take-back itself must found the group.
+func TestTakeBackFoundsAGroup(t *testing.T) {
+	g := newGrouped(t, "a", "b", "c")
+	require.NoError(t, g.create(g.topic("t", 3)))
+	g.report("a1", 1)
+	g.report("b1", 2)
+	g.must(PutMember(Member{ID: "d", Volume: "d1", Level: Level}))
+	g.must(g.Group(1).Replace("a", "d"))
+	g.report("d1", 4)
+	require.Empty(t, g.Group(1).Founders)
+
+	g.must(PutMember(Member{ID: "c", Volume: "c1", Level: LevelTakeBack - 1}))
+	require.ErrorIs(t, g.try(g.Group(1).Replace("c", "a")), ErrNoReceiver)
+	g.must(PutMember(Member{ID: "c", Volume: "c1", Level: Level}))
+	g.must(g.Group(1).Replace("c", "a"))
+	require.Empty(t, g.Group(1).Leaving)
+	require.Equal(t, g.Group(1).Seats, g.Group(1).Founders)
+}
+
 func TestPartitionsKeepTheirGroups(t *testing.T) {
 	g := newGrouped(t, "a", "b", "c")
 	g.found()
