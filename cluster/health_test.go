@@ -161,3 +161,40 @@ func TestFaultyLeaderHandsOver(t *testing.T) {
 		require.NotEqual(t, first.ID, c.Leader().ID)
 	})
 }
+
+// On four nodes, two full disks leave some groups without room and others with it.
+func TestRetriedBatchWithAFullGroupStoresNothing(t *testing.T) {
+	simcluster.Run(t, smallDisks, func(c *simcluster.Cluster) {
+		spec := engine.TopicSpec{Name: "t", Partitions: 12}
+		spec.Replicas = 3
+		c.Members[0].Create(spec)
+		c.Add().Start()
+		c.Sleep(30 * time.Second) // until it has its share of the seats
+		for _, m := range c.Members[1:3] {
+			m.Machine.Disk().SetCapacity(floor)
+		}
+		c.Sleep(10 * time.Second)
+
+		var batch []engine.Message
+		for i := range spec.Partitions {
+			batch = append(batch, engine.Message{Partition: engine.Pin(int32(i)), Payload: []byte("x")})
+		}
+		produce := func(n *node.Node) error { return n.ProduceBatch("t", batch) }
+		require.ErrorIs(t, c.Members[0].Try(produce), engine.ErrOutcomeUnknown)
+		for range 3 {
+			require.ErrorContains(t, c.Members[0].Try(produce), "nearly full")
+		}
+		for stored := 1; ; stored++ {
+			if _, err := c.Members[0].Consume("t", engine.AnyPartition, time.Second); err != nil {
+				break
+			}
+			require.Less(t, stored, len(batch))
+		}
+
+		for _, m := range c.Members[1:3] {
+			m.Machine.Disk().SetCapacity(4 * floor)
+		}
+		c.Sleep(10 * time.Second)
+		require.NoError(t, c.Members[0].Try(produce))
+	})
+}

@@ -22,6 +22,8 @@ type Node struct {
 	leaders [Count]atomic.Pointer[Leader] // written under mu
 	store   store
 
+	refusing [Count]atomic.Bool // the group has refused this node's last proposal
+
 	timer, writer, notifier *env.Loop
 
 	mu      sync.Mutex // guards the fields below, and the groups; usually released with unlock

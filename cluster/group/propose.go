@@ -56,26 +56,31 @@ type call struct {
 // Propose passes each entry to its group's leader, and blocks until all have a result. It waits up
 // to 5 s for a leader. Entries may be committed in any order.
 //
-// The entries of leaderless groups go first, and if one finds no leader, the others fail with it.
-// A producer that repeats its batch would otherwise store those again on each attempt.
+// The entries of groups that are leaderless, or have refused their last one, go first. If one is
+// refused, the others fail with it. A producer that repeats its batch would otherwise store those
+// again on each attempt.
 func (n *Node) Propose(batch ...*Proposal) {
 	var first, rest []*Proposal
 	for _, p := range batch {
-		if n.Leader(p.Group).Live {
+		if n.Leader(p.Group).Live && !n.refusing[p.Group].Load() {
 			rest = append(rest, p)
 		} else {
 			first = append(first, p)
 		}
 	}
 	n.proposeTogether(first)
-	if !slices.ContainsFunc(first, func(p *Proposal) bool { return errors.Is(p.Err, ErrNoLeader) }) {
+	at := slices.IndexFunc(first, (*Proposal).isRefused)
+	if at < 0 {
 		n.proposeTogether(rest)
 		return
 	}
 	for _, p := range rest {
-		p.Err = ErrNoLeader
+		p.Err = first[at].Err
 	}
 }
+
+// isRefused reports whether the entry is known to be in no log.
+func (p *Proposal) isRefused() bool { return p.Err != nil && !errors.Is(p.Err, ErrUnknown) }
 
 func (n *Node) proposeTogether(batch []*Proposal) {
 	if len(batch) == 0 {
@@ -102,6 +107,9 @@ func (n *Node) proposeTogether(batch []*Proposal) {
 	}
 	n.unlock()
 	c.done.Wait()
+	for _, b := range batch {
+		n.refusing[b.Group].Store(b.isRefused())
+	}
 }
 
 // submit appends, forwards or parks a proposal that is in no log.
