@@ -94,13 +94,21 @@ func (r *run) awaitThreeCopies() bool {
 		// Bit rot beside a lost volume may need an operator (REP-02). That excuses no loss.
 		text := err.Error()
 		rotted := strings.Contains(text, "wait to be mended") && strings.Contains(text, "is damaged") &&
-			causeAmong(r.during(0, forever), "", []string{"bit-rot"}) != ""
+			r.hasRotBesideALoss()
 		if stalled.exceeds(2*time.Minute, r.now(), rotted) {
 			r.excuse("groups refounded", "bit-rot")
 			r.note("refound: %v", r.any().admin("POST", "groups/refound", nil))
 		}
 		return err
 	})
+}
+
+// hasRotBesideALoss reports whether a bit has flipped and a volume has been replaced. A flipped bit
+// alone must be repaired without an operator.
+func (r *run) hasRotBesideALoss() bool {
+	faults := r.during(0, forever)
+	return causeAmong(faults, "", []string{"bit-rot"}) != "" &&
+		causeAmong(faults, "", []string{"wipe", "restore", "resurrect", "restored", "recover"}) != ""
 }
 
 func isSpill(degraded string) bool { return degraded == "messages_parked" }
@@ -173,20 +181,22 @@ func (r *run) causeOfRefusal(f failure) string {
 	if !produces || !r.replicated(topic) {
 		return ""
 	}
+	lapsed := strings.Contains(f.text, "membership lease")
+	movesPeer := func(g fault) bool { return g.Cause == "new-address" && g.Node != f.node }
 	for _, d := range r.disruptions() {
 		until := d.To + rejoinTime
 		if r.isLoneCrash(d) && f.node != d.Node {
 			until = d.From + failoverTime
 		}
 		// A node that has missed a peer's change of address waits for the old process by itself.
-		if d.Node == f.node && causeAmong(r.during(d.From, d.To), "", []string{"new-address"}) != "" {
+		if lapsed && d.Node == f.node && slices.ContainsFunc(r.during(d.From, d.To), movesPeer) {
 			until += cluster.DeadAfter
 		}
 		if d.From <= f.ret && until >= f.call {
 			return d.Cause
 		}
 	}
-	if strings.Contains(f.text, "membership lease") { // a new process has none until its first heartbeat
+	if lapsed { // a new process has none until its first heartbeat
 		return causeAmong(r.during(f.call-rejoinTime, f.ret), f.node, []string{"stop"})
 	}
 	return ""

@@ -197,18 +197,20 @@ func (e *evidence) explainsStores(
 	return e.excuse("stored again", e.find(Diverges, sent, seen, atEitherEnd))
 }
 
-// explainsLetters reports whether a fault explains more dead letters than deaths.
-func (e *evidence) explainsLetters(sent, seen time.Duration, sources, letters []copyID) bool {
+// explainsLetters reports whether a fault explains the extra dead letters, which no death does.
+func (e *evidence) explainsLetters(
+	sent, seen time.Duration, extra int, sources, letters []copyID,
+) bool {
 	atSource := func(f *Fault) bool { return slices.ContainsFunc(sources, f.hits) }
 	return e.excuse("forwarded again", e.find(UndoesAcks|RepeatsForwards, sent, seen, atSource)) ||
-		e.explainsLostResult(sent, seen, sources, letters) ||
+		extra == 1 && e.explainsLostResult(sent, seen, letters) ||
 		e.explainsStores(sent, seen, letters, atSource, true)
 }
 
 // explainsLostResult reports whether a failover in a replicated dead-letter topic explains one more
 // letter: the forwarder cannot know whether the old leader has stored it (REP-07).
-func (e *evidence) explainsLostResult(sent, seen time.Duration, sources, letters []copyID) bool {
-	if e.Replicated == nil || !e.Replicated(DeadLetterTopic) || len(letters) > len(sources)+1 {
+func (e *evidence) explainsLostResult(sent, seen time.Duration, letters []copyID) bool {
+	if e.Replicated == nil || !e.Replicated(DeadLetterTopic) {
 		return false
 	}
 	atLetter := func(f *Fault) bool { return slices.ContainsFunc(letters, f.hits) }

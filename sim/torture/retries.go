@@ -275,7 +275,8 @@ func (c *checker) deadLetters(message int, sources, letters []copyID) {
 			died++
 		}
 	}
-	if len(letters) > max(died, 1) && !c.mayBeForwardedAgain(message, sources, letters, seen) {
+	extra := len(letters) - max(died, 1)
+	if extra > 0 && !c.mayBeForwardedAgain(message, extra, sources, letters, seen) {
 		c.violation("RTY-09: message %d died at most %d times, but has the dead letters %v",
 			message, died, letters)
 	}
@@ -302,10 +303,12 @@ func (c *checker) explainsDeath(
 
 // mayBeForwardedAgain reports whether a crash, a failed append or a move explains a second dead
 // letter. On its way a dead letter can also be stored twice, like any message.
-func (c *checker) mayBeForwardedAgain(message int, sources, letters []copyID, seen time.Duration) bool {
+func (c *checker) mayBeForwardedAgain(
+	message, extra int, sources, letters []copyID, seen time.Duration,
+) bool {
 	sent := c.sentAt[message]
 	if c.evidence != nil {
-		return c.evidence.explainsLetters(sent, seen, sources, letters)
+		return c.evidence.explainsLetters(sent, seen, extra, sources, letters)
 	}
 	return slices.ContainsFunc(c.deaths, func(d death) bool {
 		killed := !d.graceful && d.at <= seen

@@ -139,3 +139,54 @@ func TestRevivalNeedsAFaultOnItsPartition(t *testing.T) {
 		require.Equal(t, c.legal, len(checker.findings.violations) == 0, name)
 	}
 }
+
+// REP-07: a failover in a replicated dead-letter topic explains one more letter than deaths.
+func TestRepeatedLetterNeedsAFailover(t *testing.T) {
+	const failover = EndsLeases | UndoesAcks | Deposes | Unavailable
+	for name, c := range map[string]struct {
+		letters, survivors int // survivors are further copies of the message, which did not die
+		oneCopy            bool
+		effects            Effect
+		partition          int
+		legal              bool
+	}{
+		"a failover":           {letters: 2, effects: failover, legal: true},
+		"three letters":        {letters: 3, effects: failover},
+		"a copy did not die":   {letters: 3, survivors: 1, effects: failover},
+		"one copy":             {letters: 2, effects: failover, oneCopy: true},
+		"no fault":             {letters: 2},
+		"a handover":           {letters: 2, effects: EndsLeases | RepeatsForwards},
+		"a failover elsewhere": {letters: 2, effects: failover, partition: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newBuilder()
+			s.h.sentAt, s.h.hasLimit = []time.Duration{0}, map[string]bool{"t": true}
+			s.failed(maxDeliveries)
+			sources := []copyID{{"t", 0, 0}}
+			for i := range int64(c.survivors) {
+				s.acked(1+i, "s", 1)
+				sources = append(sources, copyID{"t", 0, 1 + i})
+			}
+			fault := Fault{
+				Cause: "fault", Effects: c.effects, From: s.tick(), To: s.tick(),
+				Partitions: []Partition{{DeadLetterTopic, c.partition}},
+			}
+			var letters []copyID
+			for i := range int64(c.letters) {
+				s.letter(i, "xyz"[i:i+1], "max_deliveries")
+				letters = append(letters, copyID{DeadLetterTopic, 0, i})
+			}
+			s.h.evidence = &evidence{Evidence: Evidence{
+				Faults: []Fault{fault}, Replicated: func(string) bool { return !c.oneCopy },
+			}}
+			checker := s.h.newChecker()
+			checker.deadLetters(0, sources, letters)
+			if v := checker.findings.violations; c.legal {
+				require.Empty(t, v)
+			} else {
+				require.Len(t, v, 1)
+				require.Contains(t, v[0], "has the dead letters")
+			}
+		})
+	}
+}
