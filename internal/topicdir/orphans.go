@@ -344,6 +344,9 @@ func AddressedIn(log *wal.Log) Addressed {
 	return func(id base.Incarnation) bool {
 		if topics == nil {
 			topics, err = Addressees(log)
+			if err != nil { // a quarantine needs an operator, so one failed read should not cause it
+				topics, err = Addressees(log)
+			}
 		}
 		// After an error, the unread remainder could be for any incarnation.
 		return topics[id] != "" || err != nil
