@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/internal/auth"
 	"narad/internal/ledger"
+	"narad/internal/metastore"
 	"narad/internal/private"
 )
 
@@ -403,9 +404,11 @@ func (c *Call) send(ds ...*engine.Delivery) error {
 // them has crashed. It is repeated in isolation instead (RTY-09). confirm modifies ds.
 func (c *Call) confirm(ds []*engine.Delivery) {
 	if c.receive.tentative {
-		t, _ := c.b.state().Topic(ds[0].Topic)
+		state := c.b.state()
+		t, _ := state.Topic(ds[0].Topic)
+		isolates := !t.DurableLeases || state.Knows(metastore.LevelIsolation) == nil
 		ds = slices.DeleteFunc(ds, func(d *engine.Delivery) bool {
-			isolatedNext := ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries))
+			isolatedNext := isolates && ledger.MayIsolate(d.DeliveryCount, int(t.MaxDeliveries))
 			return d.Isolated || isolatedNext
 		})
 	}
