@@ -3,6 +3,7 @@ package torture
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +35,7 @@ type linear struct {
 	unknown int      // checks that timed out
 	illegal []copyID // copies whose histories are not linearizable
 	page    []byte   // porcupine's visualization of the first
+	first   string   // its operations
 }
 
 // linearize checks the history of every stored copy against the sequential specification (INV-06).
@@ -58,11 +60,20 @@ func (h *history) linearize(end time.Duration) (v linear) {
 			}
 			v.illegal = append(v.illegal, copy)
 			if len(v.illegal) == 1 {
-				v.page = draw(spec, info)
+				v.page, v.first = draw(spec, info), describe(spec, ops)
 			}
 		}
 	}
 	return v
+}
+
+// describe lists operations, because a run on real processes cannot be replayed.
+func describe(spec porcupine.Model, ops []porcupine.Operation) (text string) {
+	for _, op := range ops {
+		text += fmt.Sprintf("\n    %v..%v %s", time.Duration(op.Call), time.Duration(op.Return),
+			spec.DescribeOperation(op.Input, op.Output))
+	}
+	return text
 }
 
 func draw(spec porcupine.Model, info porcupine.LinearizationInfo) []byte {

@@ -87,8 +87,12 @@ func (v *Report) check(h *history, drained time.Duration) {
 	v.Linearizable = l.checked
 	v.Undecided = l.unknown
 	v.Drawing = l.page
-	for _, c := range l.illegal {
-		v.Violations = append(v.Violations, fmt.Sprintf("INV-06: %v: history is not linearizable", c))
+	for i, c := range l.illegal {
+		text := fmt.Sprintf("INV-06: %v: history is not linearizable", c)
+		if i == 0 {
+			text += l.first
+		}
+		v.Violations = append(v.Violations, text)
 	}
 }
 
