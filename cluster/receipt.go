@@ -115,7 +115,7 @@ func (n *Node) applyReceipt(topic string, a private.ReceiptAction) error {
 		return err
 	case n.mayLag(err), errors.Is(err, engine.ErrTopicChanged):
 		return errLagging // one of the two replicas is behind
-	case errors.Is(err, engine.ErrMessageGone) && !n.MembershipValid():
+	case errors.Is(err, engine.ErrMessageGone) && n.mayHaveSuccessor(topic, a.Receipt.Partition):
 		return errLagging // it may be open at an owner this node does not know of yet
 	case errors.Is(err, private.ErrElsewhere), errors.Is(err, engine.ErrNotPlaced):
 		return fmt.Errorf("%w: %v", engine.ErrUnavailable, err)

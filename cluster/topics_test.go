@@ -11,6 +11,7 @@ import (
 	"narad/cluster"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
@@ -281,4 +282,28 @@ func TestFailedNodeIsReplaced(t *testing.T) {
 			})
 		})
 	}
+}
+
+// INV-06: a leader that is cut off serves for a while beside its successor, whose leases it does not
+// know. A worker would abandon its job if it called them gone.
+func TestDeposedLeaderCallsNoLeaseGone(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		spec := engine.TopicSpec{Name: "t", Partitions: 1}
+		spec.Replicas = 3
+		c.Leader().Create(spec)
+		c.Sleep(5 * time.Second)
+		old := c.Owner("t", 0)
+		unknown := inflight.Handle{Nonce: 1}
+		extend := func() error {
+			return old.Try(func(n *node.Node) error { return n.Extend("t", unknown) })
+		}
+		require.ErrorIs(t, extend(), engine.ErrLeaseGone)
+
+		c.World.Net().Isolate(old.ID)
+		c.Sleep(900 * time.Millisecond) // an election may begin
+		for range 20 {
+			require.ErrorIs(t, extend(), engine.ErrUnavailable)
+			c.Sleep(100 * time.Millisecond)
+		}
+	})
 }

@@ -155,6 +155,23 @@ func (n *Node) Leader(group int) Leader {
 	return Leader{}
 }
 
+// MayBeDeposed reports whether this node leads a group, but has not heard from a majority for half
+// the time after which the others elect a successor.
+func (n *Node) MayBeDeposed(group int) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.groups == nil || n.groups[group].leadership == nil {
+		return false
+	}
+	r, inTouch := n.groups[group].leadership.r, 0
+	for _, voter := range r.config.Voters {
+		if voter.ID == r.id || n.env.Now() < r.contact(voter.ID).heard.Add(patience/2) {
+			inTouch++
+		}
+	}
+	return inTouch <= len(r.config.Voters)/2
+}
+
 // Status describes a group.
 func (n *Node) Status(group int) Status {
 	n.mu.Lock()
