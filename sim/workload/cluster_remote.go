@@ -363,12 +363,13 @@ func (c *remoteCluster) duplicateCause(id, repeats int, sender *check.Node) chec
 
 	// Another lane of the same batch may have failed before the message arrived.
 	const batchTime = time.Second
+	absence := c.check.Cause(a.first, sender)
 	switch cause := c.check.Cause(a.first, a.from...); {
 	case repeats <= a.lost:
 		return "lost response"
 	case promoted:
 		return "parent copy promoted"
-	case deposed && c.check.Cause(a.first, sender) == check.Down:
+	case deposed && (absence == check.Down || absence == check.Paused):
 		// It resumes from its own cursor until it learns of the takeover.
 		return "former owner returned after a promotion"
 	case cause != check.Move && cause != check.Membership:
