@@ -370,7 +370,7 @@ func (c *remoteCluster) duplicateCause(id, repeats int, sender *check.Node) chec
 	case promoted:
 		return "parent copy promoted"
 	case deposed && (absence == check.Down || absence == check.Paused):
-		// It resumes from its own cursor until it learns of the takeover.
+		// It resumes from its own cursor, and finishes that batch after it learns of the takeover.
 		return "former owner returned after a promotion"
 	case cause != check.Move && cause != check.Membership:
 		return cause
