@@ -5,7 +5,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"narad/client"
 	"narad/cluster"
@@ -107,22 +110,25 @@ func (r *run) awaitThreeCopies() bool {
 // alone must be repaired without an operator.
 func (r *run) hasRotBesideALoss() bool {
 	faults := r.during(0, forever)
-	return causeAmong(faults, "", []string{"bit-rot"}) != "" &&
-		causeAmong(faults, "", []string{"wipe", "restore", "resurrect", "restored", "recover"}) != ""
+	return causeAmong(faults, "", []string{"bit-rot"}) != "" && causeAmong(faults, "", refills) != ""
 }
+
+// refills are the causes after which a node's replicas do not vote until they have been refilled.
+var refills = []string{"wipe", "restore", "resurrect", "restored", "recover"}
 
 func isSpill(degraded string) bool { return degraded == "messages_parked" }
 
 // disruptions returns the faults that can depose a leader without a handover, or leave a group
-// without a majority. A graceful stop is one only if another node is stopped too.
+// without a majority. A graceful stop is one only if another node is stopped or being refilled.
 func (r *run) disruptions() (all []fault) {
 	faults := r.during(0, forever)
 	for _, f := range faults {
-		alsoStopped := func(g fault) bool {
-			return g.Cause == "stop" && g.Node != f.Node && g.From <= f.To && g.To+handoverTime >= f.From
+		alsoAbsent := func(g fault) bool {
+			absent := g.Cause == "stop" || slices.Contains(refills, g.Cause)
+			return absent && g.Node != f.Node && g.From <= f.To && g.To+handoverTime >= f.From
 		}
 		ungraceful := f.Effects&(torture.HidesCommits|torture.UndoesAcks) != 0 || f.Cause == "full-disk"
-		if ungraceful || (f.Cause == "stop" && slices.ContainsFunc(faults, alsoStopped)) {
+		if ungraceful || (f.Cause == "stop" && slices.ContainsFunc(faults, alsoAbsent)) {
 			all = append(all, f)
 		}
 	}
@@ -137,6 +143,16 @@ func (r *run) isLoneCrash(f fault) bool {
 	return crashed && !slices.ContainsFunc(r.during(f.From-rejoinTime, f.To+handoverTime), isAnother)
 }
 
+// calmAfter returns the first time from t on at which no disruption is under way.
+func (r *run) calmAfter(t time.Duration) time.Duration {
+	for _, f := range r.disruptions() { // in the order in which they began
+		if f.From <= t {
+			t = max(t, f.To)
+		}
+	}
+	return t
+}
+
 // failovers returns what the disruptions allow in the replicated partitions whose leader they have
 // changed. That never includes a lost message, a second copy or a reused offset.
 func (r *run) failovers() (all []torture.Fault) {
@@ -146,9 +162,14 @@ func (r *run) failovers() (all []torture.Fault) {
 			Effects: torture.EndsLeases | torture.UndoesAcks | torture.Deposes | torture.Unavailable,
 			Since:   f.From - failoverWindow, From: f.From, To: f.To + deposeTime,
 		}
-		for _, change := range r.during(f.From, f.To+rejoinTime) {
-			if change.Cause == "move" && r.replicated(change.Partitions[0].Topic) {
-				failover.Partitions = append(failover.Partitions, change.Partitions[0])
+		led := r.ownedBy(f.Node, f.To, f.To)
+		for _, change := range r.during(f.From, r.calmAfter(f.To)+rejoinTime) {
+			if change.Cause != "move" || !r.replicated(change.Partitions[0].Topic) {
+				continue
+			}
+			// Other faults may put off the election, and the node then counts as the owner meanwhile.
+			if p := change.Partitions[0]; change.From <= f.To+rejoinTime || slices.Contains(led, p) {
+				failover.Partitions = append(failover.Partitions, p)
 			}
 		}
 		if f.Effects&torture.EndsLeases != 0 { // the leader has ended, however late a successor comes
@@ -200,4 +221,42 @@ func (r *run) causeOfRefusal(f failure) string {
 		return causeAmong(r.during(f.call-rejoinTime, f.ret), f.node, []string{"stop"})
 	}
 	return ""
+}
+
+// withFaults returns a run with replicas in which node a has owned torture-1/0 throughout.
+func withFaults(faults ...torture.Fault) *run {
+	r := &run{
+		plan:    plan{Nodes: 3, Features: []string{"replicas"}},
+		traffic: torture.NewTraffic(torture.Config{Topics: 2, Partitions: partitions}, false),
+		tenures: []tenure{{partition: torture.Partition{Topic: "torture-1"}, owner: "a", to: forever}},
+	}
+	for _, f := range faults {
+		r.faults = append(r.faults, &fault{Fault: f})
+	}
+	return r
+}
+
+// span returns a fault between two times in seconds.
+func span(cause, node string, effects torture.Effect, from, to time.Duration) torture.Fault {
+	return torture.Fault{Cause: cause, Node: node, Effects: effects, From: from * time.Second, To: to * time.Second}
+}
+
+func TestLoneStopExcusesNoRefusal(t *testing.T) {
+	refusal := failure{request: "POST /v1/topics/torture-1/produce", node: "a", call: time.Minute, ret: time.Minute}
+	wipe := span("wipe", "c", replaced, 20, 25)
+	require.Equal(t, "stop", withFaults(wipe, span("stop", "b", 0, 24, 70)).causeOfRefusal(refusal))
+	require.Empty(t, withFaults(wipe, span("stop", "b", 0, 30, 70)).causeOfRefusal(refusal), "after the refill")
+	require.Empty(t, withFaults(wipe, span("stop", "c", 0, 24, 70)).causeOfRefusal(refusal), "of the same node")
+}
+
+func TestLateFailoverNeedsAnUnbrokenOutage(t *testing.T) {
+	excused := func(index int, wipedAt time.Duration) bool {
+		change := span("move", "", torture.EndsLeases, 63, 66)
+		change.Partitions = []torture.Partition{{Topic: "torture-1", Index: index}}
+		r := withFaults(span("hung-disk", "a", lostCommits, 18, 40), span("wipe", "b", replaced, wipedAt, 68), change)
+		return slices.Contains(r.failovers()[0].Partitions, change.Partitions[0])
+	}
+	require.True(t, excused(0, 30))
+	require.False(t, excused(0, 50), "a successor could have been elected in between")
+	require.False(t, excused(1, 30), "another node led that partition")
 }
