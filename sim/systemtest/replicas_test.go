@@ -1,6 +1,7 @@
 package systemtest
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -118,8 +119,8 @@ var refills = []string{"wipe", "restore", "resurrect", "restored", "recover"}
 
 func isSpill(degraded string) bool { return degraded == "messages_parked" }
 
-// disruptions returns the faults that can depose a leader without a handover, or leave a group
-// without a majority. A graceful stop is one only if another node is stopped or being refilled.
+// disruptions returns, by their beginning, the faults that can depose a leader without a handover or
+// leave a group without a majority. A graceful stop becomes one when another node is absent too.
 func (r *run) disruptions() (all []fault) {
 	faults := r.during(0, forever)
 	for _, f := range faults {
@@ -127,11 +128,14 @@ func (r *run) disruptions() (all []fault) {
 			absent := g.Cause == "stop" || slices.Contains(refills, g.Cause)
 			return absent && g.Node != f.Node && g.From <= f.To && g.To+handoverTime >= f.From
 		}
-		ungraceful := f.Effects&(torture.HidesCommits|torture.UndoesAcks) != 0 || f.Cause == "full-disk"
-		if ungraceful || (f.Cause == "stop" && slices.ContainsFunc(faults, alsoAbsent)) {
+		if f.Effects&(torture.HidesCommits|torture.UndoesAcks) != 0 || f.Cause == "full-disk" {
+			all = append(all, f)
+		} else if i := slices.IndexFunc(faults, alsoAbsent); i >= 0 && f.Cause == "stop" {
+			f.From = max(f.From, faults[i].From)
 			all = append(all, f)
 		}
 	}
+	slices.SortStableFunc(all, func(a, b fault) int { return cmp.Compare(a.From, b.From) })
 	return all
 }
 
@@ -145,7 +149,7 @@ func (r *run) isLoneCrash(f fault) bool {
 
 // calmAfter returns the first time from t on at which no disruption is under way.
 func (r *run) calmAfter(t time.Duration) time.Duration {
-	for _, f := range r.disruptions() { // in the order in which they began
+	for _, f := range r.disruptions() {
 		if f.From <= t {
 			t = max(t, f.To)
 		}
@@ -247,6 +251,8 @@ func TestLoneStopExcusesNoRefusal(t *testing.T) {
 	require.Equal(t, "stop", withFaults(wipe, span("stop", "b", 0, 24, 70)).causeOfRefusal(refusal))
 	require.Empty(t, withFaults(wipe, span("stop", "b", 0, 30, 70)).causeOfRefusal(refusal), "after the refill")
 	require.Empty(t, withFaults(wipe, span("stop", "c", 0, 24, 70)).causeOfRefusal(refusal), "of the same node")
+	later := span("wipe", "c", replaced, 65, 68)
+	require.Empty(t, withFaults(span("stop", "b", 0, 24, 70), later).causeOfRefusal(refusal), "before the wipe")
 }
 
 func TestLateFailoverNeedsAnUnbrokenOutage(t *testing.T) {
