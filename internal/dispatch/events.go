@@ -90,7 +90,7 @@ type (
 	// Redirected reports an attempt to commit provisional records to their topic's successor.
 	Redirected struct {
 		From, To Address
-		Seqs     []uint64
+		Origins  []record.Origin
 	}
 	// RedirectFailed reports that the successor did not accept the records. The redirect is
 	// retried.

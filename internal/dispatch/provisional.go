@@ -118,7 +118,7 @@ func (d *Dispatcher) redirect(span provisionalSpan, successor Address) error {
 		s, err := d.readProvisional(reader, &span)
 		if err == nil && len(s.records) > 0 {
 			d.stripFieldsIfPlain(&s, successor)
-			d.emit(Redirected{span.at, successor, s.seqs()})
+			d.emit(Redirected{span.at, successor, originsOf(s.records)})
 			err = d.sendInTopic(dest, &s)
 		}
 		if err != nil {

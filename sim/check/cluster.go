@@ -48,6 +48,7 @@ type Nodes struct {
 	homes        map[incKey]*home
 	origins      map[record.Origin][]*Copy
 	reroutes     map[attempt]bool
+	redirects    map[attempt]bool
 	attempts     map[attempt]Cause // what would excuse a second copy
 	leases       map[base.Nonce]*grant
 	newest       map[keyOfTopic]*Copy // per key, the stored message that was sent last
@@ -88,6 +89,7 @@ func NewNodes(w *sim.World, messages *Messages) *Nodes {
 		homes:        map[incKey]*home{},
 		origins:      map[record.Origin][]*Copy{},
 		reroutes:     map[attempt]bool{},
+		redirects:    map[attempt]bool{},
 		attempts:     map[attempt]Cause{},
 		leases:       map[base.Nonce]*grant{},
 		newest:       map[keyOfTopic]*Copy{},

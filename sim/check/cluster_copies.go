@@ -71,14 +71,14 @@ func (c *Nodes) seeStored(n *Node, v engine.Event) {
 				c.reroutes[attempt{origin, homeAt(v.To)}] = true
 			}
 			// A redirected record is still one when it is rerouted within the successor.
-			if redirect := (record.Origin{Seq: origin.Seq}); c.reroutes[attempt{redirect, homeAt(v.Home)}] {
-				c.reroutes[attempt{redirect, homeAt(v.To)}] = true
+			if c.redirects[attempt{origin, homeAt(v.Home)}] {
+				c.redirects[attempt{origin, homeAt(v.To)}] = true
 			}
 		}
 	case dispatch.Redirected:
 		n.Goal("a provisional message went to its topic's successor")
-		for _, seq := range v.Seqs {
-			c.reroutes[attempt{record.Origin{Seq: seq}, homeAt(v.To)}] = true
+		for _, origin := range v.Origins {
+			c.redirects[attempt{origin, homeAt(v.To)}] = true
 		}
 	}
 }
@@ -246,10 +246,7 @@ func (c *Nodes) wasRerouted(k *Copy) bool {
 	return c.reroutes[attempt{k.Origin, k.home()}] || c.wasRedirected(k)
 }
 
-// wasRedirected ignores the record's source, which the event does not name.
-func (c *Nodes) wasRedirected(k *Copy) bool {
-	return c.reroutes[attempt{record.Origin{Seq: k.Origin.Seq}, k.home()}]
-}
+func (c *Nodes) wasRedirected(k *Copy) bool { return c.redirects[attempt{k.Origin, k.home()}] }
 
 // fedByFanOut reports whether a topic has ever been a child.
 func (c *Nodes) fedByFanOut(topic string) bool { return c.name(topic).child }

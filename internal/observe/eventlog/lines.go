@@ -96,7 +96,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 			partitionAttrs(v.Key, "error", v.Err)
 	case dispatch.Redirected:
 		return slog.LevelWarn, "redirected messages for a replaced topic to its successor",
-			[]any{"topic", v.To.Topic, "old_id", v.From.Incarnation, "messages", len(v.Seqs)}
+			[]any{"topic", v.To.Topic, "old_id", v.From.Incarnation, "messages", len(v.Origins)}
 	case dispatch.DestinationCaughtUp:
 		return slog.LevelInfo, "partition caught up with the WAL", partitionAttrs(v.Key)
 	case dispatch.RecordHeld:

@@ -18,6 +18,7 @@ import (
 	"narad/internal/base"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
+	"narad/internal/record"
 	"narad/segment"
 	"narad/wal"
 )
@@ -79,7 +80,7 @@ func TestLogLines(t *testing.T) {
 		{dispatch.RerouteBegan{Key: k, To: 5}, "WARN", []string{"partition=4", "to=5"}},
 		{dispatch.RerouteEnded{Key: k, To: 5}, "INFO", []string{"partition=4", "to=5"}},
 		{dispatch.RedirectFailed{Key: k}, "WARN", []string{"partition=4"}},
-		{dispatch.Redirected{Seqs: []uint64{1, 2}}, "WARN", []string{"messages=2"}},
+		{dispatch.Redirected{Origins: make([]record.Origin, 2)}, "WARN", []string{"messages=2"}},
 		{dispatch.SpillDiscarded{Key: k, Records: 7}, "INFO", []string{"topic=orders partition=4", "messages=7"}},
 		{event.Consumer{Event: committer.WrittenOut{Key: ck, Err: planted}}, "WARN", []string{"topic=orders partition=4", "planted"}},
 		{event.Consumer{Event: committer.WindowWritten{Key: ck, Err: planted}}, "WARN", []string{"planted"}},
