@@ -233,7 +233,7 @@ func TestFailingTarget(t *testing.T) {
 		require.EqualValues(t, 1, r.d.SpillLogs()[0].Messages)
 		r.send(to(0), "b")
 		bad.failing = nil
-		r.env.Sleep(maxDrainRetry + time.Second)
+		r.env.Sleep(MaxDrainRetry + time.Second)
 		r.send(to(0), "c")
 		r.env.Sleep(time.Second)
 		require.Equal(t, []string{"a", "b", "c"}, bad.payloads())

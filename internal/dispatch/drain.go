@@ -8,12 +8,14 @@ import (
 	"narad/wal"
 )
 
+// MaxDrainRetry is the longest that a spill log waits before it tries its destination again.
+const MaxDrainRetry = 10 * time.Second
+
 // Parameters for draining a spill log.
 const (
 	minDrainRetry   = 500 * time.Millisecond // backoff after a failure
-	maxDrainRetry   = 10 * time.Second
-	firstDrainDelay = 2 * time.Second // long enough for the queue to have tried to spill
-	drainRecords    = 256             // per commit, after the first
+	firstDrainDelay = 2 * time.Second        // long enough for the queue to have tried to spill
+	drainRecords    = 256                    // per commit, after the first
 	drainBytes      = 1 << 20
 )
 
@@ -46,7 +48,7 @@ func (p *spillLog) maxPause() time.Duration {
 	if p.target().Reach() != Here {
 		return probeEvery
 	}
-	return maxDrainRetry
+	return MaxDrainRetry
 }
 
 // sleep waits for pause, or until the log is discarded or the dispatcher stops.
@@ -270,7 +272,7 @@ func (p *spillLog) stop() {
 
 // remove deletes an empty log's files, retrying on failure.
 func (p *spillLog) remove() {
-	for pause := minDrainRetry; ; pause = min(2*pause, maxDrainRetry) {
+	for pause := minDrainRetry; ; pause = min(2*pause, MaxDrainRetry) {
 		err := p.d.dirs.remove(p.at)
 		if err == nil {
 			p.d.forgetSpill(p)

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"narad/engine"
+	"narad/env"
 	"narad/internal/dispatch"
 	"narad/sim/model"
 )
@@ -19,6 +20,8 @@ type spillShadow struct {
 	ever   map[uint64]bool     // every record that was ever spilled
 	hashed map[uint64]bool     // those that went to a dedup log instead of being rerouted
 	done   map[uint64]bool     // records committed or discarded in any run since the first spill
+
+	until map[spillKey]env.Instant // when each log ended; Forever while it exists
 }
 
 // spillKey identifies one of a partition's two spill logs.
@@ -34,6 +37,7 @@ func newSpillShadow() spillShadow {
 		ever:   map[uint64]bool{},
 		hashed: map[uint64]bool{},
 		done:   map[uint64]bool{},
+		until:  map[spillKey]env.Instant{},
 	}
 }
 
@@ -43,6 +47,7 @@ func (n *Node) seeSpill(v engine.Event) {
 	switch v := v.(type) {
 	case dispatch.SpillBegan:
 		s.dirs[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = dataDir + "/" + v.Dir
+		s.until[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = env.Forever
 	case dispatch.Spilled:
 		n.messagesSpilled(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}, v.Seqs)
 		for _, seq := range v.Seqs {
@@ -60,6 +65,7 @@ func (n *Node) seeSpill(v engine.Event) {
 	case dispatch.SpillDelivered:
 		n.Goals["spilled and delivered"] += v.Records
 	case dispatch.SpillEnded:
+		s.until[spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}] = n.World.Now()
 		if left := s.count(spillKey{incKey{v.Key, v.Incarnation}, v.Dedup}); left > 0 {
 			n.fail(model.Violate("INV-02",
 				"the spill log for %s/%d was removed with %d uncommitted messages",
@@ -89,6 +95,19 @@ func (n *Node) messagesSpilled(at spillKey, seqs []uint64) {
 			n.spill.left[seq] = at
 		}
 	}
+}
+
+// SpillCause returns a fault that explains why a topic has had a spill log since the given time, or
+// "". A log outlasts its cause by at most its longest backoff.
+func (c *Nodes) SpillCause(topic string, since env.Instant) Cause {
+	for _, n := range c.present() {
+		for at, until := range n.spill.until { // order-free: any
+			if at.Topic == topic && until >= since {
+				return c.Cause(since.Add(aftermath - dispatch.MaxDrainRetry))
+			}
+		}
+	}
+	return ""
 }
 
 func (s *spillShadow) finish(seq uint64) {

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -84,7 +85,8 @@ func (y *fanoutOperator) request(
 		}
 	})
 	noAttachPoint := got == responded && errors.Is(err, fanout.ErrNoAttachPoint)
-	if noAttachPoint && !y.check.Excuse("failed attach", y.check.CauseOrLag(asked)) {
+	cause := cmp.Or(y.check.CauseOrLag(asked), y.check.SpillCause(y.parent, asked))
+	if noAttachPoint && !y.check.Excuse("failed attach", cause) {
 		y.fail("INV-33", "%s: an attach failed although there was no fault: %v", n.name, err)
 	}
 	return got == responded && err == nil
