@@ -40,12 +40,13 @@ type stage struct {
 // older is a replica that appears to have lost its latest changes while state is non-nil.
 type older struct {
 	metastore.Replicated
-	state *metastore.State
+	state   *metastore.State
+	initial uint64
 }
 
 func (o *older) State() *metastore.State { return cmp.Or(o.state, o.Replicated.State()) }
 func (o *older) Version() uint64         { return o.State().Sequence() }
-func (o *older) InitialVersion() uint64  { return o.Version() }
+func (o *older) InitialVersion() uint64  { return o.initial }
 
 func (o *older) Get(name string) (metastore.Topic, bool) { return o.State().Topic(name) }
 
@@ -68,6 +69,7 @@ func runScenario(t *testing.T, scenario func(s *stage)) {
 	options := func(_ *member, o *node.Options) {
 		if s.older != nil {
 			s.older.Replicated, o.Store = o.Store, s.older
+			s.older.initial = s.older.Version()
 		}
 	}
 	simcluster.Run(t, simcluster.Config{Options: options}, func(c *simcluster.Cluster) {
@@ -224,25 +226,42 @@ func TestOlderReplicaDestroysNothing(t *testing.T) {
 // T2: the metadata of all nodes was rolled back without `narad cluster recover`, so the volume is
 // the same. To the node, the cluster then looks as if it had deleted the topic.
 func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
-	runScenario(t, func(s *stage) {
-		backup := s.Quorum.State()
-		u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 3})
-		for p := range u.Partitions {
-			s.m.Produce("u", p, "stored")
-		}
-		s.Sleep(2 * time.Second)
-		s.m.Kill()
-		s.Leader()
-		s.other.Go(func(n *node.Node) { require.NoError(t, n.Engine.DeleteTopic("u")) })()
-
+	for name, start := range map[string]func(*stage){
 		// The evidence must survive a crash, because the replica's version later passes it.
-		s.older = &older{state: backup}
-		s.m.Start()
-		s.Sleep(5 * time.Second)
-		s.restartAfter(func() { s.older = nil })
-		require.Equal(t, []string{"t", "u.kept-" + string(u.ID)}, s.names(s.m, "topics"))
-		s.expect("t", 0, "a")
-	})
+		"crash": func(s *stage) {
+			s.m.Start()
+			s.Sleep(5 * time.Second)
+			s.restartAfter(func() { s.older = nil })
+		},
+		"lists unreadable at first": func(s *stage) {
+			isList := func(path string) bool { return strings.Contains(path, topicdir.ListDir+"/") }
+			s.m.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: isList})
+			s.m.Start()
+			s.Sleep(5 * time.Second)
+			s.m.Machine.ClearFaults()
+			s.older.state = nil
+			s.Sleep(10 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runScenario(t, func(s *stage) {
+				backup := s.Quorum.State()
+				u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 3})
+				for p := range u.Partitions {
+					s.m.Produce("u", p, "stored")
+				}
+				s.Sleep(2 * time.Second)
+				s.m.Kill()
+				s.Leader()
+				s.other.Go(func(n *node.Node) { require.NoError(t, n.Engine.DeleteTopic("u")) })()
+
+				s.older = &older{state: backup}
+				start(s)
+				require.Equal(t, []string{"t", "u.kept-" + string(u.ID)}, s.names(s.m, "topics"))
+				s.expect("t", 0, "a")
+			})
+		})
+	}
 }
 
 // A recovered topic may have fewer partitions than it has directories. When it grows again they are

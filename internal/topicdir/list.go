@@ -66,7 +66,6 @@ func (t *Tree) Join(volume string) error {
 		for _, entry := range entries {
 			if incarnationID.MatchString(entry.Name) {
 				t.readList(base.Incarnation(entry.Name))
-				t.checkRollback(base.Incarnation(entry.Name))
 			}
 		}
 		return dir.Sync() // a previous process may have died before syncing
@@ -76,10 +75,9 @@ func (t *Tree) Join(volume string) error {
 // checkRollback flags a list that is newer than the replica was at startup. The flag is persisted
 // because the replica soon overtakes the list. Errors are ignored so that a full disk does not
 // block startup.
-func (t *Tree) checkRollback(id base.Incarnation) {
+func (t *Tree) checkRollback(id base.Incarnation, l *list) {
 	replica, ok := t.opts.Store.(metastore.Replicated)
-	l := t.lists[id]
-	if !ok || l == nil || l.RolledBack {
+	if !ok || l.RolledBack {
 		return
 	}
 	if l.Version > replica.InitialVersion() {
@@ -160,6 +158,8 @@ func (t *Tree) readList(id base.Incarnation) {
 			"%w: remove it to serve the partitions of its topic as they are", err)}}
 	case err != nil:
 		l = &list{readErr: err}
+	default:
+		t.checkRollback(id, l) // not in Join, where the read may fail
 	}
 	t.lists[id] = l
 }
