@@ -180,13 +180,7 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err er
 	case entryBatch:
 		err = s.journal.Append(ledger.Position{Checkpoint: uint32(x.id), At: x.offset}, x.body)
 	case entryRun:
-		if !slices.Contains(s.arriving, x.id) {
-			s.arriving = append(s.arriving, x.id)
-		}
-		if t := r.tenure.Load(); t != nil && t.names(x.id) {
-			return nil // the chunk was read from this very file
-		}
-		return r.writeChunk(x)
+		return r.applyChunk(s, x)
 	case entryCursors:
 		var file topicdir.Cursors
 		if json.Unmarshal(x.body, &file) != nil {
@@ -219,6 +213,22 @@ func (r *replica) applyAcks(log *segment.Log, s *appliedState, x entry) error {
 	defer q.mu.Unlock()
 	if q.table != nil {
 		q.durable = x.offset // a majority has synced the entry
+	}
+	return nil
+}
+
+// applyChunk lists a run as arriving only once it has a file. A fill's request would take a listed
+// run without one for damage.
+func (r *replica) applyChunk(s *appliedState, x entry) error {
+	t := r.tenure.Load()
+	readFromThisFile := t != nil && t.names(x.id)
+	if !readFromThisFile {
+		if err := r.writeChunk(x); err != nil {
+			return err
+		}
+	}
+	if !slices.Contains(s.arriving, x.id) {
+		s.arriving = append(s.arriving, x.id)
 	}
 	return nil
 }

@@ -302,10 +302,11 @@ func emptyReplica(dir vfs.Dir, keep bool) error {
 	}
 	for _, f := range files {
 		to := discardedDir + "/" + f.Name
-		if _, err = dir.Stat(to); keep && errors.Is(err, fs.ErrNotExist) {
-			err = dir.Rename(f.Name, to)
-		} else {
+		switch _, err = dir.Stat(to); {
+		case !keep, err == nil:
 			err = dir.Remove(f.Name)
+		case errors.Is(err, fs.ErrNotExist):
+			err = dir.Rename(f.Name, to)
 		}
 		if err != nil {
 			return err

@@ -387,6 +387,52 @@ func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
 	})
 }
 
+// A source that took the missing file for damage would need a fill itself.
+func TestFillOmitsARunWhoseFirstChunkFailed(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		c.agree("t")
+		source := c.nodes[1]
+		source.cut = true
+		source.call(func(e *core) {
+			topic, err := e.topic("t")
+			require.NoError(t, err)
+			r := topic.partitions()[0].replica
+			x := r.entry(entryRun, 0)
+			x.id, x.body = 42, []byte("the first chunk")
+			isRun := func(path string) bool { return strings.HasSuffix(path, ".run") }
+			source.m.AimFault(sim.FailEIO, sim.OpCreate, isRun)
+			require.Error(t, r.fenced(func() error { return r.apply([]entry{x}, routing.UnknownClock) }))
+
+			_, err = r.serve(r.entry(askState, 0))
+			require.NoError(t, err)
+		})
+		require.Zero(t, source.repairs)
+	})
+}
+
+// The damaged copy may be all that is left if the source is lost during the fill.
+func TestFailedStatRemovesNoDiscardedFile(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		n.call(func(e *core) {
+			require.NoError(t, e.root.Mkdir("copy"))
+			dir, err := e.root.OpenDir("copy")
+			require.NoError(t, err)
+			defer dir.Close()
+			require.NoError(t, vfs.ReplaceFile(dir, "records", []byte("x")))
+
+			kept := discardedDir + "/records"
+			isKept := func(path string) bool { return strings.HasSuffix(path, kept) }
+			n.m.AimFault(sim.FailEIO, sim.OpOpen, isKept)
+			require.Error(t, emptyReplica(dir, true))
+			require.NoError(t, emptyReplica(dir, true))
+			_, err = dir.Stat(kept)
+			require.NoError(t, err)
+		})
+	})
+}
+
 // corrupt flips a byte in the first record of a node's copy, and restarts the node.
 func (n *peer) corrupt(topic string) {
 	n.call(func(e *core) {
