@@ -109,11 +109,15 @@ func TestPartOfAResponseIsNoFailure(t *testing.T) {
 func TestWholeResponseCounts(t *testing.T) {
 	for _, size := range []int{1, 1 << 20} {
 		onBothPaths(t, true, strings.Repeat("x", size), func(t *testing.T, s *served, consume string) {
-			// On a busy machine a lease can end before its response has been sent.
+			// On a busy machine a lease can end before its response has been sent. Longer ones follow.
+			visibility := 25 * time.Millisecond
 			require.Eventually(t, func() bool {
 				c, from := s.dialDirect()
 				defer c.Close()
-				_, body := ask(t, c, from, get(consume+"&visibility=50ms"))
+				resp, body := ask(t, c, from, get(consume+"&visibility="+visibility.String()))
+				if resp.StatusCode == http.StatusOK {
+					visibility *= 2
+				}
 				assert.NoError(t, c.(*net.TCPConn).SetLinger(0))
 				return strings.Contains(body, `"delivery_count":2`)
 			}, testTimeout, time.Millisecond)
