@@ -38,7 +38,7 @@ type Options struct {
 	// Calls must not be serving yet. It is nil in single-node mode.
 	Calls        *rpc.Endpoint
 	Node, Volume string // identify this node in a cluster
-	// CreateTopic defaults to the engine's method.
+	// CreateTopic creates a child's topic.
 	CreateTopic func(engine.TopicSpec, ...metastore.Guard) (metastore.Topic, error)
 }
 
@@ -72,9 +72,6 @@ func Start(o Options) *Fanout {
 	o.Linger = max(cmp.Or(o.Linger, 25*time.Millisecond), 0)
 	if o.Event == nil {
 		o.Event = func(Event) {}
-	}
-	if o.CreateTopic == nil {
-		o.CreateTopic = o.Engine.CreateTopic
 	}
 	f := &Fanout{
 		opts: o, env: o.Env, engine: o.Engine, store: o.Engine.Metastore(),

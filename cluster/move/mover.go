@@ -32,8 +32,8 @@ type Settings struct {
 	// Rate limits all copies from and to this node, in bytes per second. 0 means DefaultRate. A
 	// move's final rounds ignore it.
 	Rate int64
-	// FinalCursors returns the cursors of a sealed partition's children. If it is nil or reports
-	// false, the move takes them from their file, which lags behind.
+	// FinalCursors returns the cursors of a sealed partition's children. If it reports false, the
+	// move takes them from their file, which lags behind.
 	FinalCursors func(metastore.PartitionEpoch) (topicdir.Cursors, bool)
 }
 

@@ -139,7 +139,7 @@ func (s *source) manifest() (wire.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.Sealed && s.cursors != nil {
+	if m.Sealed {
 		if final, ok := s.cursors(s.at); ok {
 			if cursors, err = json.Marshal(final); err != nil {
 				return nil, err
