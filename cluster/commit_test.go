@@ -144,6 +144,9 @@ func TestOwnerChecksACommit(t *testing.T) {
 		for _, r := range []segment.Record{
 			{Payload: make([]byte, engine.MaxPayload+1)},
 			{Payload: []byte("a"), Key: make([]byte, engine.MaxKey+1)},
+			{Payload: []byte("a"), Fields: (&segment.Attributes{
+				Typed: []record.Attribute{{Name: "a", Type: "S", Value: strings.Repeat("x", 2*engine.MaxPayload)}},
+			}).Append(nil)},
 		} {
 			r.Origin = record.Origin{Log: 7 << 32, Seq: 1}
 			require.Equal(t, wire.Invalid, status(func(m *wire.Commit) { m.Records[0] = r }))

@@ -7,6 +7,7 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/internal/metastore"
 	"narad/internal/private"
 )
 
@@ -24,7 +25,7 @@ func TestSingleNodeAnswersForItself(t *testing.T) {
 	replicated := engine.TopicSpec{Name: "t"}
 	replicated.Replicas = 3
 	_, err = n.CreateTopic(replicated)
-	require.Error(t, err)
+	require.ErrorIs(t, err, metastore.ErrReplication)
 
 	_, err = n.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
 	require.NoError(t, err)
@@ -37,4 +38,15 @@ func TestSingleNodeAnswersForItself(t *testing.T) {
 	status, err := n.StatusOf("anyone")
 	require.NoError(t, err)
 	require.Empty(t, status.NotReady)
+}
+
+func TestStatusHasWhatTheServerKnows(t *testing.T) {
+	n, err := cluster.Open(t.TempDir(), cluster.Options{
+		Degraded: func() []string { return []string{"a_code"} },
+		Forked:   func() []string { return []string{"n2"} },
+	})
+	require.NoError(t, err)
+	defer n.Close()
+	require.Contains(t, n.Status().Degraded, "a_code")
+	require.Equal(t, []string{"n2"}, n.Status().Forked)
 }

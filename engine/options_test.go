@@ -99,6 +99,25 @@ func (c *counts) listen(v Event) {
 	}
 }
 
+func TestCountersNeedNoListener(t *testing.T) {
+	c := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}
+	e, err := OpenInternals(t.TempDir(), Options{Counters: c})
+	require.NoError(t, err)
+	defer e.Close()
+	_, err = e.CreateTopic(durableSpec)
+	require.NoError(t, err)
+	next := func() *Delivery {
+		require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+		d, err := e.Consume(&private.ConsumeRequest{Topic: "t", Wait: 10 * time.Second})
+		require.NoError(t, err)
+		return d
+	}
+	require.NoError(t, e.Ack("t", next().Handle))
+	deletion := private.ReceiptAction{Receipt: next().Durable.Receipt, Delete: true}
+	require.NoError(t, e.ApplyReceipt("t", deletion))
+	require.Equal(t, 2, c.settled[Key{Topic: "t"}])
+}
+
 // Counters see the same totals as the events they replace, which the listener no longer receives.
 func TestCounters(t *testing.T) {
 	c := &counts{map[Key]int{}, map[Key]int{}, map[Key]int{}, nil}

@@ -1096,6 +1096,7 @@ func TestClosedEngineRefusesItsGroups(t *testing.T) {
 			require.ErrorIs(t, r.Apply(nil, 0, routing.UnknownClock), ErrClosed)
 			require.ErrorIs(t, r.Sync(), ErrClosed)
 			require.ErrorIs(t, r.Trim(nil), ErrClosed)
+			require.ErrorIs(t, r.Fill(nil), ErrClosed)
 			_, err := r.Serve(nil)
 			require.ErrorIs(t, err, ErrClosed)
 		})

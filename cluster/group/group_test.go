@@ -67,6 +67,8 @@ func TestNodeIsInertBeforeStart(t *testing.T) {
 		n.Propose(p)
 		require.ErrorIs(t, p.Err, ErrNoLeader)
 		require.Zero(t, n.Status(0))
+		require.Zero(t, n.ID(0))
+		n.Repair(0, ErrDamaged)
 		require.True(t, n.Resign(env.Forever))
 		require.NoError(t, n.Close())
 		require.Equal(t, tasks, w.Stats().Tasks)

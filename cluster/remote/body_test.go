@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"bytes"
 	"encoding/json"
 	"testing"
 
@@ -9,6 +10,13 @@ import (
 
 	"narad/segment"
 )
+
+func TestWhichPayloadsTravelAsJSON(t *testing.T) {
+	for payload, want := range map[string]bool{`{"a":"b"}`: true, "{\"a\":\"\xff\"}": false, "": false} {
+		body, _ := encode([]segment.Record{{Payload: []byte(payload)}}, 0)
+		require.Equal(t, want, !bytes.Contains(body, []byte("base64")), payload)
+	}
+}
 
 // A request body preserves keys and payloads byte for byte and respects the size limit.
 func TestBody(t *testing.T) {

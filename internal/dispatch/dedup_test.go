@@ -178,3 +178,16 @@ func TestOnlyATrackedSuccessorGetsFields(t *testing.T) {
 		})
 	}
 }
+
+// A member's WAL may be opened by a single node, which has no leader to ask.
+func TestProvisionalRecordWithoutAnAuthority(t *testing.T) {
+	withRig(t, func(r *rig) {
+		d, p := r.target(to(0)), to(0).produce()
+		p.Payload, p.Provisional = []byte("a"), true
+		_, err := r.log.Append(record.AppendProduce(nil, p))
+		require.NoError(t, err)
+		r.env.Sleep(time.Second)
+		require.Equal(t, []string{"a"}, d.payloads())
+		require.Equal(t, r.log.Next(), r.checkpoint())
+	})
+}

@@ -53,4 +53,46 @@ func TestAddressNames(t *testing.T) {
 		_, ok := parseAddress(name)
 		require.False(t, ok, name)
 	}
+
+	_, ok := parseReroute("t.0.p00001.to00002")
+	require.True(t, ok)
+	for _, name := range []string{"t.0.p00001", "t.0.p00001.to2", ".0.p00001.to00002"} {
+		_, ok := parseReroute(name)
+		require.False(t, ok, name)
+	}
+}
+
+// The next run would not find such a log, or would deliver it to another address.
+func TestAddressWithoutANameStaysInTheWAL(t *testing.T) {
+	for _, at := range []Address{{"a/b", "1", 0}, {"t", "1.2", 0}} {
+		withRig(t, func(r *rig) {
+			first := r.log.Next()
+			r.send(at, "a")
+			r.env.Sleep(time.Minute)
+			require.Empty(t, r.d.SpillLogs())
+			require.Equal(t, first, r.checkpoint())
+		})
+	}
+}
+
+// allEnded is an authority that knows no topic.
+type allEnded struct{ successor }
+
+func (allEnded) Ended(Address) (Address, bool) { return Address{}, true }
+
+// E9: a record from a newer release names no topic, which must not pass for a deleted one.
+func TestUndecodableRecordIsKept(t *testing.T) {
+	for _, authority := range []Authority{nil, allEnded{}} {
+		withRig(t, func(r *rig) {
+			r.d.opts.Authority, r.deleted[""] = authority, true
+			_, err := r.log.Append([]byte("\xffan unknown format"))
+			require.NoError(t, err)
+			r.env.Sleep(time.Minute)
+			require.Equal(t, r.log.Next(), r.checkpoint())
+			r.restart()
+			logs := r.d.SpillLogs()
+			require.Len(t, logs, 1)
+			require.Equal(t, spillDir+"/"+unreadableName, logs[0].Dir)
+		})
+	}
 }

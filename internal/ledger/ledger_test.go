@@ -40,6 +40,17 @@ func TestReceivedEntriesAreStored(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, received, s)
 
+	s, _, err = Decode(0, journal)
+	require.NoError(t, err, "an offline tool may not know the identity")
+	require.Equal(t, received, s)
+
+	// A wall clock that stands at the epoch leaves a lease without a first receive.
+	atEpoch := received
+	atEpoch.Entries = []Entry{{Offset: 0, DueMs: 4000, ArrivedMs: 4000}}
+	s, _, err = Decode(identity, Encode(identity, atEpoch))
+	require.NoError(t, err)
+	require.Equal(t, atEpoch, s)
+
 	// A batch that repeats an entry without its lease ends that.
 	ended := received
 	ended.Leases = nil
@@ -325,7 +336,18 @@ func TestIntakePausesForDyingMessages(t *testing.T) {
 	require.Equal(t, dyingLimit, l.InMemory())
 	require.EqualValues(t, backlog-dyingLimit, l.Stats(backlog).Waiting)
 
+	_, hasRoom := l.RefillTo(backlog - 1)
+	require.False(t, hasRoom)
+
 	l.Forwarded([]int64{0})
 	_, resumed := l.NextRefill(backlog, false)
 	require.True(t, resumed)
+}
+
+func TestDyingEntryResumesNoLease(t *testing.T) {
+	s := received
+	s.Entries = []Entry{{Offset: 0, Dying: record.Rejected}}
+	l := New(Options{Policy: Policy{MaxDeliveries: 1}}, s, inflight.State{Committed: -1})
+	require.Empty(t, l.Leases())
+	require.Len(t, l.Dying(1), 1)
 }
