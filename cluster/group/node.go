@@ -155,17 +155,21 @@ func (n *Node) Leader(group int) Leader {
 	return Leader{}
 }
 
-// MayBeDeposed reports whether this node leads a group, but has not heard from a majority for half
-// the time after which the others elect a successor.
+// MayBeDeposed reports whether a group may have another leader than this node. It is false only
+// while a majority has followed this one within half the time after which they elect a successor.
 func (n *Node) MayBeDeposed(group int) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.groups == nil || n.groups[group].leadership == nil {
-		return false
+	if n.groups == nil {
+		return true
 	}
-	r, inTouch := n.groups[group].leadership.r, 0
+	l := n.groups[group].leadership
+	if l == nil || l.ended { // the state machine may not have been told yet
+		return true
+	}
+	r, inTouch := l.r, 0
 	for _, voter := range r.config.Voters {
-		if voter.ID == r.id || n.env.Now() < r.contact(voter.ID).heard.Add(patience/2) {
+		if voter.ID == r.id || n.env.Now() < r.contact(voter.ID).followed.Add(patience/2) {
 			inTouch++
 		}
 	}

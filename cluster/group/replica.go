@@ -54,8 +54,9 @@ type replica struct {
 type contact struct {
 	member       string
 	heard        env.Instant
-	willing      bool // to lead, as of its last message
-	full         bool // likewise; see Options.Full
+	followed     env.Instant // when it last responded to this one as its leader
+	willing      bool        // to lead, as of its last message
+	full         bool        // likewise; see Options.Full
 	snapshotSent env.Instant
 }
 
@@ -161,6 +162,9 @@ func (r *replica) receive(member string, it *item) {
 	from.member, from.heard, from.willing, from.full = member, now, !it.Reluctant, it.Full
 
 	kind := m.GetType()
+	if (kind == pb.MsgAppResp || kind == pb.MsgHeartbeatResp) && m.GetTerm() == r.term {
+		from.followed = now
+	}
 	fromLeader := kind == pb.MsgApp || kind == pb.MsgHeartbeat || kind == pb.MsgSnap
 	if fromLeader && m.GetTerm() >= r.term {
 		r.postponeCampaign()
