@@ -180,6 +180,35 @@ func TestVoterDoesNotCampaignBeforeItsVoteIsStored(t *testing.T) {
 	})
 }
 
+// A leader can be heard although it hears nothing. A proposal that was lost on the way to it must
+// not keep its producer waiting once the session has been given up.
+func TestProposalEndsWithItsSession(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.commit(1)
+		began := r.w.Now()
+		r.w.Net().Partition(r.members[3].Name(), r.leader(0).Name())
+		r.check(errors.Is(r.propose(r.members[3], 0), ErrUnknown), "the outcome cannot be known")
+		took := r.w.Now().Sub(began)
+		r.check(took < 4*time.Second, "the proposal took %v", took)
+	})
+}
+
+// Followers that campaign are heard from, but no longer follow.
+func TestUnheardLeaderMayBeDeposed(t *testing.T) {
+	scenario(t, func(r *rig) {
+		old := r.leader(0)
+		r.check(!old.node.MayBeDeposed(0), "a leader in touch doubts itself")
+		a, b := r.followers()
+		r.w.Net().Partition(old.Name(), a.Name())
+		r.w.Net().Partition(old.Name(), b.Name())
+		r.e.Sleep(patience - tick)
+		for range 1000 {
+			r.check(old.node.MayBeDeposed(0), "the leader is sure of itself")
+			r.e.Sleep(time.Millisecond)
+		}
+	})
+}
+
 func TestMinorityRefuses(t *testing.T) {
 	scenario(t, func(r *rig) {
 		leader := r.leader(0)

@@ -74,6 +74,12 @@ func (n *Node) post(p *peer) {
 	if len(p.frame) == 0 {
 		return
 	}
+	if len(p.forwards) > 0 {
+		breaks := n.o.Calls.Breaks(p.name)
+		for _, f := range p.forwards {
+			f.breaks = breaks
+		}
+	}
 	if n.o.Calls.Post(p.name, wire.OpGroupFrame, p.frame) {
 		p.posted = true
 		n.forwarded = append(n.forwarded, p.forwards...)

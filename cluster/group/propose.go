@@ -44,6 +44,7 @@ type proposal struct {
 	number   uint64      // of its last forwarding
 	sentTo   Leader      // likewise
 	answerBy env.Instant // likewise
+	breaks   uint64      // likewise; see rpc.Endpoint.Breaks
 	index    uint64      // in the leader's log
 }
 
@@ -201,12 +202,12 @@ func (n *Node) answered(from string, it *item) {
 	}
 }
 
-// expireForwarded gives up on answers that are overdue. Their proposals may be in a log, so they
-// cannot be tried again (G1).
+// expireForwarded gives up on answers that are overdue, and soon on those that may have been lost.
+// Their proposals may be in a log, so they cannot be tried again (G1).
 func (n *Node) expireForwarded() {
 	now := n.env.Now()
 	n.forwarded = slices.DeleteFunc(n.forwarded, func(p *proposal) bool {
-		if n.Leader(p.g.number) != p.sentTo {
+		if n.Leader(p.g.number) != p.sentTo || n.o.Calls.Breaks(p.sentTo.Member) != p.breaks {
 			p.answerBy = min(p.answerBy, now.Add(answerGrace))
 		}
 		if now < p.answerBy {

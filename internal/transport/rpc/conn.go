@@ -21,6 +21,9 @@ const (
 	idlePing = 10 * time.Second
 	// ioTimeout bounds the wait for a pong, and the write of one chunk without a pong.
 	ioTimeout = 5 * time.Second
+	// postTimeout replaces it for the pong of a session of posts. TCP doubles its pause after each
+	// retransmission, so that once a cut link has healed, a new session works seconds sooner.
+	postTimeout = 2 * time.Second
 	// idleLimit is how long the serving node keeps a silent session.
 	idleLimit = 30 * time.Second
 
@@ -46,6 +49,7 @@ type conn struct {
 	session env.Session
 	ready   env.ReadySession      // the session, or nil if only the writer may write to it
 	dialled bool                  // this node opened the session, and sends the requests and pings
+	timeout time.Duration         // for a pong
 	in      *bufio.Reader         // reads through conn.Read
 	header  [wire.HeaderSize]byte // the reader's scratch space
 	writer  *env.Waiter           // wakes the writer task
@@ -77,9 +81,9 @@ type conn struct {
 }
 
 // open starts a session's writer and watcher. The caller must read until it gets an error.
-func (e *Endpoint) open(s env.Session, dialled bool) *conn {
+func (e *Endpoint) open(s env.Session, dialled bool, timeout time.Duration) *conn {
 	c := &conn{
-		e: e, session: s, dialled: dialled,
+		e: e, session: s, dialled: dialled, timeout: timeout,
 		writer: e.env.NewWaiter(), watcher: e.env.NewWaiter(), ended: e.env.NewEvent(),
 		turn:     e.env.NewMutex(),
 		lastRead: e.env.Now(), expecting: env.Forever, pinged: env.Forever, writing: env.Forever,
@@ -362,7 +366,7 @@ func (c *conn) watch() {
 func (c *conn) check(now env.Instant) (env.Instant, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	silentAt := min(c.lastRead.Add(idleLimit), c.pinged.Add(ioTimeout))
+	silentAt := min(c.lastRead.Add(idleLimit), c.pinged.Add(c.timeout))
 	stalledAt := max(c.writing, c.lastPong).Add(ioTimeout)
 	switch {
 	case c.err != nil:

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"narad/env"
@@ -25,7 +26,8 @@ var errNoAddress = errors.New("the node has no known address")
 type link struct {
 	e *Endpoint
 	route
-	wake *env.Waiter
+	wake   *env.Waiter
+	breaks atomic.Uint64 // see Endpoint.Breaks
 
 	mu      sync.Mutex // guards the fields below; taken before conn.mu
 	stopped bool
@@ -179,7 +181,11 @@ func (l *link) dialFailed(err error, began env.Instant) {
 
 // use carries calls over a session until it ends.
 func (l *link) use(s env.Session) {
-	c := l.e.open(s, true)
+	timeout := ioTimeout
+	if l.lane == postLane {
+		timeout = postTimeout
+	}
+	c := l.e.open(s, true, timeout)
 	l.attach(c)
 	l.e.announce(l.route, Change{Up: true})
 	for {
@@ -261,6 +267,7 @@ func (l *link) detach(cause error) {
 		}
 	}
 	l.conn, l.sent = nil, nil
+	l.breaks.Add(1)
 	l.mu.Unlock()
 	for _, p := range late {
 		p.late(p.failure(ErrUnknown, cause))

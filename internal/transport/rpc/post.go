@@ -25,6 +25,15 @@ func (e *Endpoint) Post(peer string, op wire.Op, body []byte) bool {
 	return len(body) <= wire.MaxBody && l.conn.send(h, body, true) == nil
 }
 
+// Breaks returns a count that rises when posts to or from a peer may have been lost: this node's
+// session for them has ended, or the peer has opened a new one.
+func (e *Endpoint) Breaks(peer string) uint64 {
+	if l := e.findLink(route{peer, postLane}); l != nil {
+		return l.breaks.Load()
+	}
+	return 0
+}
+
 // Flush writes the posts that are queued for a peer, without waiting for the network. It is
 // separate from Post so that a caller can order its posts under a lock and write them outside it.
 func (e *Endpoint) Flush(peer string) {

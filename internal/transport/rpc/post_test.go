@@ -45,13 +45,14 @@ func TestPostsArriveInOrderOnTheirOwnSession(t *testing.T) {
 	})
 }
 
+// TCP would resume only at its next retransmission, which by then is 3 s away.
 func TestPostsNoticeASilentPeer(t *testing.T) {
 	inWorlds(t, func(r *rig) {
 		got := r.collect()
 		r.post(opTest, 0)
 		r.Sleep(time.Second)
 		r.w.Net().Isolate("b")
-		r.Sleep(busyPing + ioTimeout + time.Second)
+		r.Sleep(3100 * time.Millisecond)
 		require.False(r, r.post(opTest, 1))
 		r.w.Net().Heal()
 		r.Sleep(dialTimeout + maxBackoff)
