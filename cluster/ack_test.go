@@ -299,3 +299,21 @@ func TestAckAfterMembershipLeaseExpires(t *testing.T) {
 		require.ErrorIs(t, s.ack(h)(), engine.ErrLeaseGone)
 	})
 }
+
+// CON-19: if the owner is in doubt it is asked after the lessor, and its silence must not hide that
+// the lease has ended.
+func TestLessorsRefusalIsKept(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
+		lessor := s.Owner("a", 1)
+		ended := &engine.Delivery{Topic: "a", Handle: inflight.Handle{Partition: 1, Nonce: 1}}
+		ended.Peer, ended.Partition = lessor.ID, 2 // which has another owner
+		var errs []error
+		wait := s.front.Go(func(n *node.Node) {
+			errs = n.AckDeliveries([]*engine.Delivery{ended}, private.OpExtend)
+		})
+		s.Sleep(ackTrip + ackTrip/10)
+		s.World.Net().Isolate(lessor.ID) // the second call gets no response
+		wait()
+		require.ErrorIs(t, errs[0], engine.ErrLeaseGone)
+	})
+}

@@ -8,6 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/internal/metastore"
+	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
 )
 
@@ -117,4 +119,40 @@ func TestEmptyReceiveFlushesFirst(t *testing.T) {
 	var got collector
 	r.do(func(c *Call) error { return c.Receive(ReceiveRequest{Topic: "q", Max: 10, Flush: true}, &got) })
 	require.Len(t, got.ds, 1)
+}
+
+// confirming is a [Queue] in another cluster, which counts confirmations.
+type confirming struct {
+	Queue
+	store     metastore.Store
+	confirmed int
+}
+
+func (q *confirming) Metastore() metastore.Store    { return q.store }
+func (q *confirming) Confirm(ds []*engine.Delivery) { q.confirmed += len(ds) }
+
+// RTY-09: a last delivery is left unconfirmed only if its owner will repeat it in isolation.
+func TestLastDeliveryIsConfirmedForAnOlderOwner(t *testing.T) {
+	for level, want := range map[int]int{metastore.LevelIsolation - 1: 1, metastore.LevelIsolation: 0} {
+		r := newRig(t, Options{})
+		q := &confirming{Queue: r.queue, store: metastoretest.NewStore()}
+		r.queue = q
+		topic := metastoretest.Topic("q", 2)
+		topic.Retry = metastore.Retry{
+			Tracked: true, DurableLeases: true, MaxDeliveries: 3, DeadLetterTopic: "dead",
+		}.WithDefaults()
+		require.NoError(t, q.store.Create(metastoretest.Topic("dead", 1)))
+		require.NoError(t, q.store.Create(topic))
+		member := metastore.Member{ID: "n1", Volume: "v1", Level: level}
+		require.NoError(t, q.store.Propose(func(*metastore.State) (metastore.Change, error) {
+			return metastore.PutMember(member), nil
+		}))
+
+		r.do(func(c *Call) error {
+			c.receive.tentative = true
+			c.confirm([]*engine.Delivery{{Topic: "q", DeliveryCount: 3}})
+			return nil
+		})
+		require.Equal(t, want, q.confirmed, "level %d", level)
+	}
 }
