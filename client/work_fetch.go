@@ -13,6 +13,8 @@ const (
 	fetchGrowth = 4
 	// maxVisibility is the longest lease that a consume can ask for.
 	maxVisibility = 12 * time.Hour
+	// avoidWaits is for how many long polls' time Work avoids a node that alone has no messages.
+	avoidWaits = 10
 )
 
 // fetcher is the state from which Work decides when to fetch, and how much.
@@ -26,6 +28,10 @@ type fetcher struct {
 	claimed  int              // sum of the claims of the fetches in flight
 	failures int              // consecutive failed fetches
 	backoff  <-chan time.Time // if not nil, no fetch starts until it fires
+
+	supplied bool  // the last successful fetch got messages
+	dry      *node // see noteSupply
+	dryUntil time.Time
 }
 
 // leaseTerms describes the leases that Work takes.
@@ -49,9 +55,10 @@ type fetch struct {
 	claim int // room that dispatch keeps for it: size, or 0 once it is overdue
 
 	// The fetch's goroutine owns these until it sends the fetch to work.fetched.
-	terms leaseTerms
-	jobs  []*job
-	err   error
+	terms  leaseTerms
+	detour detour
+	jobs   []*job
+	err    error
 }
 
 // startFetches asks for as many messages as there is room for. Workers that become idle during a
@@ -70,6 +77,9 @@ func (w *work) startFetches() {
 		}
 
 		f := &fetch{size: size, claim: size, terms: w.terms}
+		if time.Now().Before(w.dryUntil) {
+			f.detour.avoid = w.dry
+		}
 		w.inFlight++
 		w.claimed += size
 		w.pending.Go(func() {
@@ -121,7 +131,7 @@ func (w *work) consume(f *fetch) error {
 
 	o := ConsumeOptions{
 		Wait: w.client.isolator.shorten(w.opts.Wait), Partition: w.opts.Partition, Max: f.size,
-		retryCtx: w.leasing.ctx,
+		retryCtx: w.leasing.ctx, detour: &f.detour,
 	}
 	if f.terms.tracked {
 		o.Visibility = f.terms.length
@@ -157,6 +167,19 @@ func (w *work) unclaim(f *fetch) {
 	f.claim = 0
 }
 
+// noteSupply avoids a node that has no messages while the others do. It may be cut off from them,
+// and each of its turns would then leave the workers idle for a whole long poll.
+func (w *work) noteSupply(f *fetch) {
+	switch {
+	case len(f.jobs) > 0:
+	case w.supplied:
+		w.dry, w.dryUntil = f.detour.asked, time.Now().Add(avoidWaits*w.opts.Wait)
+	case f.detour.asked != w.dry: // the topic is idle
+		w.dry = nil
+	}
+	w.supplied = len(f.jobs) > 0
+}
+
 // receive takes in the result of a fetch.
 func (w *work) receive(f *fetch) {
 	w.unclaim(f)
@@ -176,6 +199,7 @@ func (w *work) receive(f *fetch) {
 	switch {
 	case f.err == nil:
 		w.failures = 0
+		w.noteSupply(f)
 	case w.leasing.ended():
 	case retryable(f.err):
 		w.opts.Report(f.err)

@@ -286,6 +286,25 @@ func TestWorkAvoidsAFrozenNode(t *testing.T) {
 	}
 }
 
+// A node that is cut off from its peers passes its health checks, and ends every long poll empty.
+func TestWorkAvoidsANodeWithoutMessages(t *testing.T) {
+	q := newFakeQueue()
+	q.addMany("t", 2000)
+	respond := func(r request) reply {
+		if r.node == "b:1" && strings.HasSuffix(r.path, "/consume") {
+			return reply{status: 204, after: defaultWait}
+		}
+		return q.respond(r)
+	}
+	virtual(t, threeNodes, Options{}, respond, func(t *testing.T, c *Client, _ *transport) {
+		stop := startWork(t, c, "t", WorkOptions{}, taking(100*time.Millisecond))
+		time.Sleep(20 * time.Second)
+		acked := q.count(isAcked)
+		stop()
+		require.Greater(t, acked, 1300, "of the 1600 that eight workers could do")
+	})
+}
+
 // One address may be a load balancer, and one of its connections may lead to a frozen node.
 func TestWorkOutlastsASilentConnection(t *testing.T) {
 	for _, route := range []string{"/t", "/consume"} {
