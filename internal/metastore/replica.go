@@ -27,7 +27,6 @@ type Replica struct {
 	// state is durable and immutable, so readers need no lock.
 	state atomic.Pointer[State]
 	proposer
-	initial atomic.Pointer[uint64] // version of the first published state
 
 	mu       sync.Mutex // guards the fields below
 	watchers []*func()  // copy-on-write
@@ -50,9 +49,6 @@ func (r *Replica) State() *State { return r.state.Load() }
 
 // Publish replaces the state that reads use. Only the code that applies changes may call it.
 func (r *Replica) Publish(s *State) {
-	if r.initial.Load() == nil {
-		r.initial.Store(new(s.sequence))
-	}
 	if r.state.Swap(s) == s {
 		return
 	}
@@ -63,9 +59,6 @@ func (r *Replica) Publish(s *State) {
 		(*fn)()
 	}
 }
-
-// InitialVersion implements [Replicated].
-func (r *Replica) InitialVersion() uint64 { return *r.initial.Load() }
 
 // NoteVanished makes [Replica.Vanished] report these incarnations. Call it before publishing a
 // state that lacks them.

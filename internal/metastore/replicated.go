@@ -30,8 +30,11 @@ type Replicated interface {
 	TransferLeadership() error
 	// Ready returns nil if the replica has caught up and is in contact with a leader.
 	Ready() error
-	// InitialVersion returns the version that this replica had on disk when it was opened.
+	// InitialVersion returns the lowest version that this replica has had on disk when it was
+	// opened, by this process or by an earlier one that did not call RollbackChecked.
 	InitialVersion() uint64
+	// RollbackChecked durably records that later processes need not know this InitialVersion.
+	RollbackChecked() error
 	// Vanished reports whether an incarnation left this replica without proof that it was deleted
 	// or purged. Its messages must be kept.
 	Vanished(base.Incarnation) bool

@@ -42,11 +42,17 @@ type older struct {
 	metastore.Replicated
 	state   *metastore.State
 	initial uint64
+	kept    bool // initial is for the next process too
 }
 
 func (o *older) State() *metastore.State { return cmp.Or(o.state, o.Replicated.State()) }
 func (o *older) Version() uint64         { return o.State().Sequence() }
 func (o *older) InitialVersion() uint64  { return o.initial }
+
+func (o *older) RollbackChecked() error {
+	o.kept = false
+	return nil
+}
 
 func (o *older) Get(name string) (metastore.Topic, bool) { return o.State().Topic(name) }
 
@@ -69,7 +75,9 @@ func runScenario(t *testing.T, scenario func(s *stage)) {
 	options := func(_ *member, o *node.Options) {
 		if s.older != nil {
 			s.older.Replicated, o.Store = o.Store, s.older
-			s.older.initial = s.older.Version()
+			if !s.older.kept {
+				s.older.initial, s.older.kept = s.older.Version(), true
+			}
 		}
 	}
 	simcluster.Run(t, simcluster.Config{Options: options}, func(c *simcluster.Cluster) {
@@ -226,15 +234,24 @@ func TestOlderReplicaDestroysNothing(t *testing.T) {
 // T2: the metadata of all nodes was rolled back without `narad cluster recover`, so the volume is
 // the same. To the node, the cluster then looks as if it had deleted the topic.
 func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
-	for name, start := range map[string]func(*stage){
-		// The evidence must survive a crash, because the replica's version later passes it.
-		"crash": func(s *stage) {
+	isList := func(path string) bool { return strings.Contains(path, topicdir.ListDir+"/") }
+	crashAfter := func(faults sim.FaultPlan) func(*stage) {
+		return func(s *stage) {
+			s.m.Machine.SetFaults(faults)
 			s.m.Start()
 			s.Sleep(5 * time.Second)
-			s.restartAfter(func() { s.older = nil })
-		},
+			s.restartAfter(func() {
+				s.m.Machine.ClearFaults()
+				s.older.state = nil
+			})
+		}
+	}
+	for name, start := range map[string]func(*stage){
+		// The evidence must survive a crash, because the replica's version later passes it.
+		"crash":                       crashAfter(sim.FaultPlan{}),
+		"crash with lists unreadable": crashAfter(sim.FaultPlan{ReadEIO: 1e6, Only: isList}),
+		"crash with lists unwritable": crashAfter(sim.FaultPlan{NoSpace: 1e6, Only: isList}),
 		"lists unreadable at first": func(s *stage) {
-			isList := func(path string) bool { return strings.Contains(path, topicdir.ListDir+"/") }
 			s.m.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: isList})
 			s.m.Start()
 			s.Sleep(5 * time.Second)
@@ -257,6 +274,7 @@ func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
 
 				s.older = &older{state: backup}
 				start(s)
+				require.False(t, s.older.kept)
 				require.Equal(t, []string{"t", "u.kept-" + string(u.ID)}, s.names(s.m, "topics"))
 				s.expect("t", 0, "a")
 			})

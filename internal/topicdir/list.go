@@ -35,6 +35,7 @@ type list struct {
 	RolledBack bool `json:"rolled_back,omitempty"`
 
 	readErr error // why the file could not be read
+	unsaved bool  // the file lacks RolledBack
 }
 
 // Holding is a partition's entry in an ownership list.
@@ -58,7 +59,7 @@ func (t *Tree) Join(volume string) error {
 	if err != nil {
 		return err
 	}
-	return t.in(ListDir, func(dir vfs.Dir) error {
+	err = t.in(ListDir, func(dir vfs.Dir) error {
 		entries, err := dir.List()
 		if err != nil {
 			return err
@@ -70,11 +71,15 @@ func (t *Tree) Join(volume string) error {
 		}
 		return dir.Sync() // a previous process may have died before syncing
 	})
+	if err == nil {
+		t.endRollbackCheck()
+	}
+	return err
 }
 
 // checkRollback flags a list that is newer than the replica was at startup. The flag is persisted
-// because the replica soon overtakes the list. Errors are ignored so that a full disk does not
-// block startup.
+// because the replica soon overtakes the list. A failure does not block startup, since the store
+// keeps its initial version until endRollbackCheck.
 func (t *Tree) checkRollback(id base.Incarnation, l *list) {
 	replica, ok := t.opts.Store.(metastore.Replicated)
 	if !ok || l.RolledBack {
@@ -82,9 +87,27 @@ func (t *Tree) checkRollback(id base.Incarnation, l *list) {
 	}
 	if l.Version > replica.InitialVersion() {
 		l.RolledBack = true
-		_ = t.writeIn(ListDir, id, l)
+		l.unsaved = t.writeIn(ListDir, id, l) != nil
 	}
 }
+
+// endRollbackCheck lets the store forget its initial version, once every list has been compared
+// with it and the flags are durable. Otherwise the next process would suspect all later lists.
+func (t *Tree) endRollbackCheck() {
+	replica, ok := t.opts.Store.(metastore.Replicated)
+	if !ok || t.rollbackChecked {
+		return
+	}
+	for _, l := range t.lists { // order-free: any one decides
+		if l.unsaved || isUnreadable(l.readErr) {
+			return
+		}
+	}
+	t.rollbackChecked = replica.RollbackChecked() == nil
+}
+
+// isUnreadable reports whether a list's read failed in a way that a retry may overcome.
+func isUnreadable(err error) bool { return err != nil && !errors.Is(err, statefile.ErrDamaged) }
 
 // listSingleNode atomically creates the lists for everything the node created in single-node mode.
 func (t *Tree) listSingleNode() error {
@@ -265,6 +288,7 @@ func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
 	for _, id := range slices.Sorted(maps.Keys(ended)) {
 		err = errors.Join(err, t.forget(id, addressed))
 	}
+	t.endRollbackCheck()
 	return err
 }
 
@@ -272,8 +296,7 @@ func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
 // of the deletion that a retry would need.
 func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 	l, err := t.list(id)
-	unreadable := err != nil && !errors.Is(err, statefile.ErrDamaged)
-	if l == nil || unreadable {
+	if l == nil || isUnreadable(err) {
 		return err
 	}
 

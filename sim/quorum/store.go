@@ -24,6 +24,7 @@ type Store struct {
 	applyAt env.Instant // end of the current lag, or 0
 	goal    int         // the replica has caught up when it has applied this entry
 	ledAt   env.Instant // when it last had a leader, or started
+	initial uint64      // the replica's version when it was opened
 	closed  bool
 }
 
@@ -37,6 +38,7 @@ func (q *Quorum) Open(m *sim.Machine) *Store {
 	s.wake = q.w.Env().NewWaiter()
 	s.Replica = metastore.NewReplica(s.propose)
 	s.Publish(q.log[s.applied].state)
+	s.initial = s.Version()
 	s.ledAt = q.w.Now()
 	if q.last() == 0 {
 		q.bootstrap(m)
@@ -136,3 +138,10 @@ func (s *Store) Close() error {
 	s.follow(nil)
 	return nil
 }
+
+// InitialVersion implements [metastore.Replicated]. A simulated replica is never rolled back, so it
+// ignores earlier processes.
+func (s *Store) InitialVersion() uint64 { return s.initial }
+
+// RollbackChecked implements [metastore.Replicated].
+func (s *Store) RollbackChecked() error { return nil }

@@ -58,6 +58,8 @@
 //	    if a majority starts from older copies. Both sides keep running and keep their data.
 //	V11 A topic that is missing from a snapshot counts as deleted only if the snapshot provably
 //	    continues the replica's history. Otherwise it has vanished, and its messages are kept.
+//	V12 A replica that was rolled back soon overtakes its former version. The version with which it
+//	    started is therefore kept on disk, until the engine has compared its own files with it.
 //
 // # Disk failures
 //

@@ -177,3 +177,23 @@ func TestSnapshotProvesDeletionOnlyWithItsLineage(t *testing.T) {
 		})
 	}
 }
+
+// V12
+func TestInitialVersionIsKeptUntilChecked(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		require.NoError(t, c.store(1).RollbackChecked())
+		restart := func(topics ...string) uint64 {
+			c.create(c.leader(), topics[len(topics)-1])
+			c.agree(topics...)
+			c.crash(1)
+			c.start(1)
+			c.agree(topics...)
+			return c.store(1).InitialVersion()
+		}
+		first := restart("a")
+		require.NotZero(t, first)
+		require.Equal(t, first, restart("a", "b"))
+		require.NoError(t, c.store(1).RollbackChecked())
+		require.Greater(t, restart("a", "b", "c"), first)
+	})
+}

@@ -66,6 +66,11 @@ func (s *Store) startInstance() (*instance, error) {
 	}
 
 	// The checks have passed, so the log and the replica may now be modified.
+	if s.current() == nil && !s.volume.singleNode() {
+		if err := s.noteInitial(found.replica.state.Sequence()); err != nil {
+			return nil, err
+		}
+	}
 	if err := found.quarantine(s.config.Logger); err != nil {
 		return nil, err
 	}

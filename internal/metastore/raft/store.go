@@ -27,6 +27,7 @@ type Store struct {
 	instance atomic.Pointer[instance] // the latest Raft instance
 
 	volume        volume      // as read by Open
+	initial       uint64      // see InitialVersion
 	volumeMu      sync.Mutex  // guards the volume file
 	settled       atomic.Bool // mirrors volume.Settled
 	contacts      contacts

@@ -37,6 +37,8 @@ type volume struct {
 	Duplicate string `json:"duplicate,omitempty"`
 	// Vanished lists the topics that left the replica without proof that they were deleted (V11).
 	Vanished []base.Incarnation `json:"vanished,omitempty"`
+	// Initial is the store's InitialVersion, until RollbackChecked (V12).
+	Initial *uint64 `json:"initial,omitempty"`
 }
 
 func randomName() string {
@@ -85,6 +87,27 @@ func (s *Store) updateVolume(change func(*volume)) error {
 	}
 	change(&v)
 	return v.write(s.dir)
+}
+
+// noteInitial records the replica's version before Raft can raise it (V12).
+func (s *Store) noteInitial(version uint64) error {
+	if earlier := s.volume.Initial; earlier != nil && *earlier <= version {
+		s.initial = *earlier
+		return nil
+	}
+	s.initial = version
+	return s.updateVolume(func(v *volume) { v.Initial = &version })
+}
+
+// InitialVersion implements [metastore.Replicated].
+func (s *Store) InitialVersion() uint64 { return s.initial }
+
+// RollbackChecked implements [metastore.Replicated].
+func (s *Store) RollbackChecked() error {
+	if s.volume.singleNode() {
+		return nil
+	}
+	return s.updateVolume(func(v *volume) { v.Initial = nil })
 }
 
 func (v volume) singleNode() bool { return v.Name == "" }
