@@ -75,6 +75,8 @@ func (f *clusterRun) childrenRecognize() bool {
 	}
 	return !slices.ContainsFunc(s.Children(parent.Name), func(l metastore.Link) bool {
 		child, _ := s.Topic(l.Child)
-		return l.Layout != metastore.LayoutOf(parent, child)
+		// A parent that has outgrown its child may have been aligned with it on the way.
+		outgrown := len(l.Starts) < int(child.Partitions) && child.Partitions < parent.Partitions
+		return outgrown || l.Layout != metastore.LayoutOf(parent, child)
 	})
 }
