@@ -58,6 +58,11 @@ func (k Kind) Read(dir vfs.Dir, name string, v any) error {
 	if err != nil {
 		return err
 	}
+	return k.Decode(b, v)
+}
+
+// Decode decodes the contents of a file into v. It returns ErrDamaged on failure.
+func (k Kind) Decode(b []byte, v any) error {
 	if len(b) < headerSize || !bytes.HasPrefix(b, []byte(k)) {
 		return ErrDamaged
 	}

@@ -23,7 +23,8 @@ func UsedName(partition int32) string { return partitionName(partition) + UsedSu
 // UsedSuffix ends a [UsedName].
 const UsedSuffix = ".used"
 
-const cursorsFile statefile.Kind = "NARADFAN"
+// CursorsFile is the format of the cursors file.
+const CursorsFile statefile.Kind = "NARADFAN"
 
 // ErrDamaged reports a corrupt cursors file.
 var ErrDamaged = statefile.ErrDamaged
@@ -63,12 +64,12 @@ func InitialCursor(l metastore.Link, partition int32) Cursor {
 }
 
 // Write durably replaces the cursors file in dir.
-func (f Cursors) Write(dir vfs.Dir) error { return cursorsFile.Write(dir, CursorsName, f) }
+func (f Cursors) Write(dir vfs.Dir) error { return CursorsFile.Write(dir, CursorsName, f) }
 
 // ReadCursors reads the cursors file in dir. It returns ErrDamaged or a file system error on
 // failure.
 func ReadCursors(dir vfs.Dir) (f Cursors, err error) {
-	if err := cursorsFile.Read(dir, CursorsName, &f); err != nil {
+	if err := CursorsFile.Read(dir, CursorsName, &f); err != nil {
 		return Cursors{}, err
 	}
 	for _, c := range f.Cursors {

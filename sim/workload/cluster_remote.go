@@ -9,10 +9,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"narad/cluster/fanout"
 	"narad/cluster/remote"
 	"narad/env"
-	"narad/internal/base"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/record"
@@ -49,29 +47,6 @@ type remoteCluster struct {
 	records  map[int][]*check.Copy // in the parent, by message
 	sources  map[dispatch.Address]*remoteSource
 	failedAt env.Instant // when a request or a batch last failed
-}
-
-// remoteSource is what has happened to one partition of the parent.
-type remoteSource struct {
-	cursor     int64           // the offset after the last batch that was reported as copied
-	takeoverAt env.Instant     // when it was last taken over
-	deposed    map[string]bool // the nodes that lost it in a takeover and have not regained it
-}
-
-func (c *remoteCluster) source(id base.Incarnation, partition int32) *remoteSource {
-	at := dispatch.Address{Topic: c.parent, Incarnation: id, Partition: partition}
-	if c.sources[at] == nil {
-		c.sources[at] = &remoteSource{deposed: map[string]bool{}}
-	}
-	return c.sources[at]
-}
-
-// arrival records when the remote cluster stored a message.
-type arrival struct {
-	count int
-	first env.Instant
-	lost  int // responses to it that were lost, each of which excuses one repeat
-	from  []*check.Node
 }
 
 type remoteMessage struct {
@@ -123,11 +98,6 @@ func withRemoteChild(f *clusterRun) part {
 			c.records[k.Message] = append(c.records[k.Message], k)
 		}
 	}
-	see := func(_ *check.Node, e any) {
-		if v, ok := e.(fanout.Copied); ok && v.Child == remoteName {
-			c.source(v.Parent.Incarnation, v.Parent.Partition).cursor = v.Below
-		}
-	}
 	committed := func(before, after *metastore.State) {
 		_, wasAttached := before.Link(c.parent, remoteName)
 		link, attached := after.Link(c.parent, remoteName)
@@ -150,10 +120,11 @@ func withRemoteChild(f *clusterRun) part {
 				s.deposed[was.Of(i).Owner] = true
 			}
 			delete(s.deposed, is.Of(i).Owner)
+			s.lineages[is.Of(i).Owner] = is.Of(i).Lineage
 		}
 	}
 	return part{
-		Observer: check.Observer{Event: see, Stored: stored, Committed: committed},
+		Observer: check.Observer{Event: c.seeWorker, Stored: stored, Committed: committed},
 		traffic:  c.administrate,
 		drain:    c.repairAll,
 		pending:  c.pending,
@@ -327,6 +298,7 @@ func (c *remoteCluster) store(from *check.Node, m remoteMessage, responseLost bo
 		c.checkNotShipped(id)
 	}
 	a.count++
+	c.checkResent(id, from, responseLost)
 	if a.count > copies {
 		cause := c.duplicateCause(id, a.count-copies, from)
 		if !c.check.Excuse("duplicate in remote child", cause) {
@@ -346,40 +318,6 @@ func (c *remoteCluster) checkNotShipped(id int) {
 	if id != c.rejected && c.check.AcceptedBefore(id, parent, c.shippedAt) {
 		c.fail("FAN-16", "the remote child was said to lack nothing, but it lacked message %d", id)
 	}
-}
-
-// duplicateCause returns why a message may have been repeated that many times, this time by sender,
-// or "". A takeover counts only for the records of its partition. A move alone is no cause, because
-// it carries the cursors, and even with a failed batch it repeats nothing below them.
-func (c *remoteCluster) duplicateCause(id, repeats int, sender *check.Node) check.Cause {
-	a := c.received[id]
-	var promoted, deposed, aboveCursor bool
-	for _, k := range c.records[id] {
-		s := c.source(k.Incarnation, k.Key.Partition)
-		promoted = promoted || s.takeoverAt >= a.first
-		deposed = deposed || s.deposed[sender.Name()]
-		aboveCursor = aboveCursor || k.Offset >= s.cursor
-	}
-
-	// Another lane of the same batch may have failed before the message arrived.
-	const batchTime = time.Second
-	absence := c.check.Cause(a.first, sender)
-	switch cause := c.check.Cause(a.first, a.from...); {
-	case repeats <= a.lost:
-		return "lost response"
-	case promoted:
-		return "parent copy promoted"
-	case deposed && (absence == check.Down || absence == check.Paused):
-		// It resumes from its own cursor, and finishes that batch after it learns of the takeover.
-		return "former owner returned after a promotion"
-	case cause != check.Move && cause != check.Membership:
-		return cause
-	case aboveCursor && c.failedAt >= a.first.Add(-batchTime):
-		return "a move interrupted a failed batch"
-	case !c.check.Prompt:
-		return check.Delays
-	}
-	return ""
 }
 
 // remoteConn connects one process to the remote cluster.
