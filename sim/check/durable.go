@@ -74,6 +74,14 @@ type newName struct {
 // Named records that the running task has created a file, or renamed one, at the given path.
 func (n *Node) Named(file string) {
 	n.checkNamed(file)
+	if path.Base(file) == segment.BoundsFile {
+		n.newBounds[path.Dir(file)] = true
+	}
+	if key, inPartition := partitionAt(path.Dir(file)); inPartition {
+		if p := n.parts[key]; p != nil && file == p.journalPath() {
+			p.journal.inherited = false
+		}
+	}
 	if n.serving && path.Dir(file) == ingressPath && strings.HasSuffix(file, walSuffix) {
 		n.tail.named = newName{file, n.World.Current().ID(), n.run}
 	}
@@ -84,6 +92,7 @@ func (n *Node) Named(file string) {
 // new WAL segment, that task's own sync then succeeds, and it accepts messages into a file without
 // a name (WAL-02). Like the other checks here, this one does not wait for the fault.
 func (n *Node) SyncsDir(dir string) {
+	delete(n.newBounds, dir)
 	named := n.tail.named
 	if dir != ingressPath || named.path == "" || named.run != n.run {
 		return
@@ -412,6 +421,12 @@ func (n *Node) Unlinked(file string) {
 		return
 	}
 
+	// After a failed sync, the disk may still have an earlier bounds file.
+	if n.newBounds[dir] {
+		n.failPart(p, model.Violate("INV-29",
+			"%s was removed before the name of a new bounds file was synced (RET-04)", name))
+	}
+
 	// The bounds file has two cells, and the later start offset counts.
 	b, there := d.DurableFile(dir + "/" + segment.BoundsFile)
 	oldest, found := int64(0), false
@@ -581,6 +596,10 @@ func (n *Node) durableAtStop() {
 		if n.parts[p.key] == p && !n.tampered(p) {
 			n.durablySettled(p)
 			n.checkSaved(p, "engine stopped")
+			if n.inheritsJournal(p) && !p.refused {
+				n.failPart(p, model.Violate("Q-08",
+					"the engine stopped without replacing the journal of a killed process"))
+			}
 		}
 	}
 	n.survives("INV-10", "engine stopped", dataDir+"/clean", 0, wholeFile)

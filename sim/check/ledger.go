@@ -23,6 +23,8 @@ type journalShadow struct {
 	reading []ledger.Run // named by the write in progress
 	spills  int          // since that write began
 	failing bool
+	// inherited is set from a process crash until the ledger is opened or its journal is replaced.
+	inherited bool
 }
 
 func (p *partition) journalPath() string { return p.directory() + "/" + ledger.JournalName }
@@ -198,6 +200,10 @@ func (n *Node) checkJournal(p *partition) {
 		excused := p.journal.failing && n.Excuse("longer ack window", DiskFault)
 		return !excused
 	}
+	late := func() bool { // for an inherited journal
+		return n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) &&
+			!n.excused("longer ack window", syscall.EIO)
+	}
 	unwritten, unsynced := p.model.Unsaved()
 	switch {
 	case overdue(unwritten, n.tick):
@@ -207,15 +213,24 @@ func (n *Node) checkJournal(p *partition) {
 	case overdue(unsynced, n.Interval):
 		n.failPart(p, model.Violate("RTY-08",
 			"at quiescence, the journal has not been synced for %v", time.Duration(n.now()-unsynced)))
+	case n.inheritsJournal(p) && late():
+		n.failPart(p, model.Violate("Q-08",
+			"at quiescence, the journal of a killed process has not been replaced"))
 	case !p.model.Inherits():
 	case n.Machine.Disk().Lied(): // AtRisk cannot tell any more, so wait for a checkpoint
 	case n.Machine.Disk().AtRisk(p.journalPath(), 0, wholeFile) == "":
 		p.model.InheritanceSynced()
-	case n.serves(p) && overdue(max(int64(n.booted), p.movedAt), n.Interval+n.tick) &&
-		!n.excused("longer ack window", syscall.EIO):
+	case late():
 		n.failPart(p, model.Violate("Q-08",
 			"at quiescence, the journal that a killed process wrote has not been synced"))
 	}
+}
+
+// inheritsJournal reports whether a single node still has the journal that a killed process left.
+// The engine cannot tell what part of it is durable, so it must replace it even if all is.
+func (n *Node) inheritsJournal(p *partition) bool {
+	return p.journal.inherited && n.cluster == nil && n.isCurrent(p) && !n.tampered(p) &&
+		n.isThere(p.journalPath())
 }
 
 // checkSaved checks that a closed ledger's whole state is durable (RTY-08).

@@ -48,11 +48,11 @@ func (n *Node) Leftover() string {
 	return ""
 }
 
-// spillIsKept reports whether a spill log belongs to an incarnation that was quarantined because a
-// failing disk left its deletion unmarked. The engine keeps its messages for an operator.
+// spillIsKept reports whether a spill log belongs to an incarnation that was quarantined because
+// its deletion was unmarked. The engine keeps its messages for an operator.
 func (n *Node) spillIsKept(dir string) bool {
 	return slices.ContainsFunc(n.cycle.order, func(s *topicShadow) bool {
-		return s.silent && s.kept && strings.Contains(dir, string(s.key.incarnation))
+		return s.unmarked() && s.kept && strings.Contains(dir, string(s.key.incarnation))
 	})
 }
 

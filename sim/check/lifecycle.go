@@ -5,6 +5,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -30,15 +31,19 @@ type topicShadow struct {
 	gone        bool  // durably deleted or purged
 	goneAt      int64
 	renamedAway bool // its directory was renamed away
-	// It was deleted while the disk was full or failing, so its directory may lack the deletion
-	// marker and be quarantined.
-	silent bool
-	kept   bool // its directory has been quarantined
-	run    int  // the run in which the engine last announced it
+	// A deletion goes ahead without a removal marker if the disk has no room for one, or if the
+	// topic is refused.
+	noRoom, refused bool
+	kept            bool // its directory has been quarantined
+	run             int  // the run in which the engine last announced it
 
 	topic    metastore.Topic // its last known settings
 	doubtful bool            // an alteration with an unknown outcome may take effect at the next start
 }
+
+// unmarked reports whether the incarnation has ended without a removal marker, so that its
+// directory may be quarantined.
+func (s *topicShadow) unmarked() bool { return s.gone && (s.noRoom || s.refused) }
 
 // lifecycle tracks all incarnations (INV-01, INV-25, INV-26).
 type lifecycle struct {
@@ -56,6 +61,8 @@ type lifecycle struct {
 	failed         map[engine.Key]failure // failed commits that were not stored since
 	failedRemovals map[string]int64       // true time of the last failed removal of a directory, by name
 	tidiedAt       int64                  // true time of the cleanup task's last event
+	// unexamined holds the directories that this run failed to tidy as it started, until it has.
+	unexamined map[string]bool
 
 	recordOf  map[uint64]topicKey // destination of each accepted WAL record
 	discarded map[uint64]bool
@@ -71,6 +78,7 @@ func newLifecycle() lifecycle {
 		altering:       map[string]*alteration{},
 		absent:         map[string]*absence{},
 		failedRemovals: map[string]int64{},
+		unexamined:     map[string]bool{},
 		failed:         map[engine.Key]failure{},
 		recordOf:       map[uint64]topicKey{},
 		discarded:      map[uint64]bool{},
@@ -154,7 +162,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		n.forgetFailures(v.Name)
 		key := topicKey{v.Name, v.Incarnation}
 		n.topicGone(key)
-		n.cycle.known[key].silent = n.excused("unrecorded topic deletion", syscall.ENOSPC)
+		n.checkMarked(n.cycle.known[key])
 		n.absence(v.Name).here = false
 	case event.TopicPurged:
 		n.Goal("purged under load")
@@ -178,6 +186,9 @@ func (n *Node) seeTopic(v engine.Event) bool {
 			v.Name, v.Incarnation, v.Err))
 	case event.TidyFailed:
 		n.seeCleanupFailure(v)
+		if !n.serving {
+			n.cycle.unexamined[v.Name] = true
+		}
 		if n.excused("failed directory removal", v.Err) {
 			break
 		}
@@ -200,6 +211,7 @@ func (n *Node) seeTopic(v engine.Event) bool {
 		}
 		n.seeCleanupFailure(v)
 	case event.Tidied:
+		delete(n.cycle.unexamined, v.Name)
 		n.seeCleanupFailure(v)
 	default:
 		return false
@@ -229,13 +241,63 @@ func (n *Node) mayBeEmptying(p *partition) bool {
 	return string(id) != string(p.topic.ID) || (!n.serving && n.changing(p.key.Topic))
 }
 
-// MountPointIsKept reports whether the mount point holds a deleted incarnation that a disk fault
-// may have left without a removal marker. Only an operator may then empty it.
+// MountPointIsKept reports whether the mount point holds an incarnation that was deleted without a
+// removal marker. Only an operator may then empty it.
 func (n *Node) MountPointIsKept() bool {
+	s := n.incarnationIn(n.MountPoint)
+	return s != nil && s.unmarked()
+}
+
+// incarnationIn returns the incarnation that a directory in topics/ belongs to, or nil.
+func (n *Node) incarnationIn(dir string) *topicShadow {
 	id := make([]byte, 16)
-	n.peek(n.MountPoint+"/incarnation", 0, id)
-	s := n.cycle.known[topicKey{path.Base(n.MountPoint), base.Incarnation(id)}]
-	return s != nil && s.gone && s.silent
+	if !n.isThere(dir + "/incarnation") {
+		return nil
+	}
+	size := n.peek(dir+"/incarnation", 0, id)
+	name, _, _ := strings.Cut(path.Base(dir), ".next-")
+	return n.cycle.known[topicKey{name, base.Incarnation(id[:size])}]
+}
+
+// NoSpace records that the disk had no room for a new file.
+func (n *Node) NoSpace(file string) {
+	if !strings.HasPrefix(path.Base(file), metastore.RemovalPrefix) {
+		return
+	}
+	if s := n.incarnationIn(path.Dir(file)); s != nil {
+		s.noRoom = true
+	}
+}
+
+// checkMarked checks that the directory of a deleted topic has a durable removal marker. A crash
+// would otherwise leave it to an operator (INV-32).
+func (n *Node) checkMarked(s *topicShadow) {
+	dir := topicsPath + "/" + s.key.name
+	if n.cluster != nil || s.unmarked() || n.incarnationIn(dir) != s {
+		return
+	}
+	durableMarker := func(name string) bool {
+		return strings.HasPrefix(name, metastore.RemovalPrefix) &&
+			n.Machine.Disk().AtRisk(dir+"/"+name, 0, wholeFile) == ""
+	}
+	if !slices.ContainsFunc(n.list(dir), durableMarker) {
+		n.fail(model.Violate("INV-32",
+			"%s was deleted without a durable removal marker, although the disk had room", s.key.name))
+	}
+}
+
+// recordHeld checks that a single node holds a WAL record only while a directory that it has
+// quarantined, or cannot examine, may be the record's (INV-03).
+func (n *Node) recordHeld(v dispatch.RecordHeld) {
+	s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]
+	next := v.At.Topic + ".next-" + string(v.At.Incarnation)
+	switch {
+	case s != nil && s.unmarked():
+	case s != nil && s.gone && (n.cycle.unexamined[v.At.Topic] || n.cycle.unexamined[next]):
+		n.Excuse("held record of a deleted topic", DiskFault)
+	default:
+		n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
+	}
 }
 
 // checkEmptied checks that the next topic in the mount point can inherit nothing (MOV-09).
@@ -271,6 +333,11 @@ func (n *Node) foundNewest(t metastore.Topic) {
 
 // refuseAll marks all of a topic's partitions as refused or served.
 func (n *Node) refuseAll(topic string, refused bool) {
+	for _, s := range n.cycle.order {
+		if s.key.name == topic && !s.gone {
+			s.refused = refused
+		}
+	}
 	for _, p := range n.order {
 		if p.key.Topic == topic {
 			p.refused = refused
@@ -308,7 +375,6 @@ func (n *Node) vanished(s *topicShadow) {
 			s.key.name, s.key.incarnation))
 	}
 	n.topicGone(s.key)
-	s.silent = n.excused("unrecorded topic deletion", syscall.ENOSPC)
 	n.endGone()
 	if n.cycle.known[topicKey{s.key.name, n.Incarnation(s.key.name)}].gone {
 		n.absence(s.key.name).here = false
@@ -363,6 +429,12 @@ func (n *Node) topicGone(key topicKey) {
 	s := n.cycle.known[key]
 	s.gone = true
 	s.goneAt = n.now()
+	switch {
+	case s.noRoom:
+		n.Excuse("unrecorded topic deletion", DiskFull)
+	case s.refused:
+		n.Excuse("unrecorded topic deletion", DiskFault)
+	}
 	n.Messages.topicGone(n.name, key.name, n.now())
 	for _, p := range n.order {
 		if p.is(key) {
@@ -593,7 +665,7 @@ func (n *Node) Residue(names []string) error {
 		if !s.gone {
 			living[s.key.name] = true
 		}
-		if s.silent {
+		if s.unmarked() {
 			excused[s.key.name+".kept-"+string(s.key.incarnation)] = true
 		}
 	}

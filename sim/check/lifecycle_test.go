@@ -161,7 +161,11 @@ func TestIdleWhileItsTopicIsPurged(t *testing.T) {
 func TestRecordsHeldAfterADeletion(t *testing.T) {
 	held := func(full bool, at dispatch.Address) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
-			n.Excused = func(error) bool { return full }
+			n.Excused = func(error) bool { return true } // other disk faults are no excuse
+			aTopicDirectory(t, n)
+			if full {
+				n.NoSpace(topicsPath + "/t/" + metastore.RemovalPrefix + "1")
+			}
 			see(log(wal.BatchSynced{First: 1, Next: 2}), event.Accepted{Key: key, Seq: 1})
 			n.Changing("t")
 			n.Crashed(sim.ProcessCrash, disk.Report{})
@@ -175,6 +179,52 @@ func TestRecordsHeldAfterADeletion(t *testing.T) {
 	notices(t, "INV-03", held(false, dispatch.Address{Topic: "t"}))
 	notices(t, "INV-03", held(true, dispatch.Address{Topic: "t", Incarnation: "unknown"}))
 	notices(t, "INV-03", held(true, dispatch.Address{})) // an unreadable record
+}
+
+// aTopicDirectory creates the test topic's directory. The topic's ID is empty.
+func aTopicDirectory(t *testing.T, n *Node) {
+	dir, err := disk.FS(n.Machine.Disk()).OpenRoot(topicsPath+"/t", true)
+	require.NoError(t, err)
+	defer dir.Close()
+	f, err := dir.Create("incarnation")
+	require.NoError(t, err)
+	f.Close()
+}
+
+// INV-32: only a full disk excuses a deletion without a removal marker.
+func TestDeletionNeedsItsMarker(t *testing.T) {
+	deleted := func(noRoomFor string) func(*sim.World, *Node, func(...engine.Event)) {
+		return func(_ *sim.World, n *Node, see func(...engine.Event)) {
+			n.Excused = func(error) bool { return true }
+			aTopicDirectory(t, n)
+			n.NoSpace(topicsPath + "/t/" + noRoomFor)
+			see(event.TopicDeleted{Name: "t"})
+		}
+	}
+	require.NoError(t, watched(t, deleted(metastore.RemovalPrefix+"1")))
+	notices(t, "INV-32", deleted("another"))
+}
+
+// A start that cannot examine a directory holds the records that may be its, until it can.
+// Regression test for a false alarm at seed 2081300071.
+func TestRecordsHeldForAnUnreadableDirectory(t *testing.T) {
+	held := func(name string, then ...engine.Event) func(*sim.World, *Node, func(...engine.Event)) {
+		return func(_ *sim.World, n *Node, _ func(...engine.Event)) {
+			n.Excused = func(error) bool { return true }
+			n.Changing("t")
+			n.Crashed(sim.ProcessCrash, disk.Report{})
+			listen := n.Listen()
+			listen(event.TidyFailed{Name: name})
+			listen(event.Opened{})
+			for _, v := range then {
+				listen(v)
+			}
+			listen(dispatch.RecordHeld{Seq: 1, At: dispatch.Address{Topic: "t"}})
+		}
+	}
+	require.NoError(t, watched(t, held("t")))
+	notices(t, "INV-03", held("another"))
+	notices(t, "INV-03", held("t", event.Tidied{Name: "t"}))
 }
 
 // A change sent while the process was down is in progress in the next run, and if its outcome is

@@ -66,6 +66,7 @@ type Node struct {
 	outages       outages // of the current run
 	tail          walTail
 	removals      map[string]removal       // by directory
+	newBounds     map[string]bool          // directories not synced since this run gave them bounds
 	waiters       map[topicKey]*waitShadow // of the current run
 	topics        []topicKey               // the keys of waiters, in the order of their first event
 	waitedAt      int64                    // true time of the last event about a parked request
@@ -125,6 +126,7 @@ func New(c Config) *Node {
 		parts:       map[engine.Key]*partition{},
 		log:         newWALShadow(),
 		removals:    map[string]removal{},
+		newBounds:   map[string]bool{},
 		spill:       newSpillShadow(),
 		cycle:       newLifecycle(),
 		pausedUntil: never,
@@ -159,6 +161,8 @@ func (n *Node) Listen() func(engine.Event) {
 	n.outages = newOutages()
 	n.forgetWaiters()
 	n.log.began()
+	clear(n.cycle.unexamined)
+	clear(n.newBounds)
 	clear(n.inert)
 	clear(n.taken)
 	for _, p := range n.order {
@@ -235,9 +239,11 @@ func (n *Node) Crashed(kind sim.CrashKind, report disk.Report) {
 	if power {
 		n.cacheLosses++
 	}
+	inService := n.serving && !n.closing // at other times the clean mark may exist
 	n.run++
 	n.serving = false
 	for _, p := range n.order {
+		p.journal.inherited = !power && (p.journal.inherited || inService)
 		p.garbled = p.garbled || report.Garbage > 0
 		n.safeAtCrash(p, power)
 		p.model.Crash(power)
@@ -265,6 +271,7 @@ func (n *Node) Stopped() {
 	n.run++
 	n.serving = false
 	for _, p := range n.order {
+		p.journal.inherited = false
 		p.model.Stop()
 		p.crashCopies(n.now()) // a stop forgets leases too (REC-08)
 	}
@@ -340,11 +347,8 @@ func (n *Node) see(v engine.Event) {
 	case event.Consumer:
 		n.seeConsumer(v.Event)
 	case dispatch.RecordHeld:
-		// A record may only be held for a quarantined directory or, in a cluster, for the leader.
-		s := n.cycle.known[topicKey{v.At.Topic, v.At.Incarnation}]
-		quarantined := s != nil && s.silent
-		if n.cluster == nil && !quarantined {
-			n.fail(model.Violate("INV-03", "WAL record %d matches no topic: %v", v.Seq, v.Err))
+		if n.cluster == nil { // a member may hold any record until it has heard from the leader
+			n.recordHeld(v)
 		}
 	case event.PartitionRefused:
 		if p := n.parts[v.Key]; p != nil {

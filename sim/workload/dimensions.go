@@ -164,7 +164,7 @@ func setUpNode(seed uint64, p *plan) {
 		return slices.Contains(p.Mix, string(o.name))
 	})
 	switch {
-	case p.Churn > 0 && !p.LookupErrors && p.Stuck == 0: // no checker expects those in a deletion
+	case p.Churn > 0 && !p.LookupErrors: // no checker expects those to strike a deletion
 		p.Mounted = p.note(mounting, h>>40%2 == 0)
 	case !healthy:
 	case p.Tracked.Entries > 0 && p.Retention == 0 && p.Traffic > 10*time.Second && h>>40%3 == 0:

@@ -108,6 +108,7 @@ func (n *node) newChecker() {
 		MountPoint:   r.plan.mountPoint(),
 	})
 	n.m.OnRemove = n.removed
+	n.m.OnNoSpace = n.check.NoSpace
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
 	r.checkers = append(r.checkers, n.check)
 }
