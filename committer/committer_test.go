@@ -1266,6 +1266,24 @@ func TestResyncWithoutAFile(t *testing.T) {
 	r.durable(part0(0), 7)
 }
 
+// INV-37: under an older metastore, the file that is resynced may be that of a later incarnation.
+// Its acks must still be there when the right metastore is back.
+func TestFailedResyncKeepsForeignRecords(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.shards = map[Key]*shard{}
+	r.place(part0(0), AheadFile, slotBytes(2, 3, 1))
+	r.c.Resync(part0(0))
+	r.failOn(disk.OpSync, "p0/consumer.ahead", 1, errIO)
+	r.ticks(30)
+	require.Len(t, all[Primed](r), 2)
+	dir, err := r.root.OpenDir(r.path(part0(0)))
+	require.NoError(t, err)
+	defer dir.Close()
+	s, _, err := Recover(dir, 2, 100)
+	require.NoError(t, err)
+	require.Equal(t, int64(1), s.Committed)
+}
+
 // REC-03, REC-10, REC-11, COM-32, BUG-111: recovery takes the larger frontier, drops the offsets
 // that it covers, and advances it over those that directly follow it.
 func TestRecover(t *testing.T) {

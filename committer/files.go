@@ -127,21 +127,26 @@ func chooseSlots(data []byte, identity uint64) Slots {
 func reportSlot(slot []byte, index int, identity uint64) SlotReport {
 	r, err := decodeSlot(slot)
 	report := SlotReport{Identity: r.identity, Sequence: r.seq, State: r.state}
+	if err == nil {
+		report.raw = rawRecord(slot)
+	}
 	if err == nil && identity != 0 && r.identity != identity {
 		err = fmt.Errorf("%w: %016x", ErrForeign, r.identity)
 	}
 	if err != nil {
 		report.Err = &CorruptError{File: AheadFile, Offset: int64(index) * slotSize, Cause: err}
-		return report
 	}
+	return report
+}
 
-	// Keep the record as it was written, without the remains of older records, for the prime to
-	// write again.
+// rawRecord returns a valid slot's record as it was written, without the remains of older records,
+// for the prime to write again.
+func rawRecord(slot []byte) []byte {
 	length := headerSize + int(binary.LittleEndian.Uint32(slot[lengthAt:]))
 	sectors := (length + vfs.SectorSize - 1) / vfs.SectorSize
-	report.raw = make([]byte, sectors*vfs.SectorSize)
-	copy(report.raw, slot[:length])
-	return report
+	raw := make([]byte, sectors*vfs.SectorSize)
+	copy(raw, slot[:length])
+	return raw
 }
 
 // newer reports whether a supersedes b: by sequence number, then by frontier.
