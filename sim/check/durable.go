@@ -613,7 +613,9 @@ func (n *Node) durableAtStop() {
 // would survive a power loss. Without a lease table only the latter applies, because an earlier run
 // may have left the files in the page cache.
 func (n *Node) durablySettled(p *partition) {
-	n.survives("INV-10", "engine stopped", p.directory()+"/"+committer.AheadFile, 0, wholeFile)
+	if file := p.directory() + "/" + committer.AheadFile; n.isThere(file) {
+		n.survives("INV-10", "engine stopped", file, 0, wholeFile)
+	}
 	committed, open := p.model.Committed()
 	nothingSettled := committed < 0 && p.model.Ahead() == 0
 	if !open || nothingSettled {

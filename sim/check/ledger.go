@@ -159,7 +159,7 @@ func (n *Node) runUnlinked(file string) {
 	id, isRun := ledger.ParseRunName(path.Base(file))
 	key, ok := partitionAt(path.Dir(file))
 	p := n.parts[key]
-	if !isRun || !ok || p == nil || n.tampered(p) {
+	if !isRun || !ok || p == nil || n.tampered(p) || n.mayBeEmptying(p) {
 		return
 	}
 	named := func(r ledger.Run) bool { return r.ID == id }
