@@ -100,6 +100,8 @@ type FaultPlan struct {
 	MetaEIO     int // creates, renames, removes and resizes
 	// Only, if not nil, restricts the plan to paths for which it returns true.
 	Only func(path string) bool
+	// Op, unless it is OpAny, restricts the plan to one kind of call.
+	Op Op
 }
 
 // faults is the fault plan and the armed faults of one machine.
@@ -180,7 +182,7 @@ func (f *faults) next(op Op, path string, choice uint32) Fault {
 
 // draw returns the fault that a call's choice selects at the plan's rates, if any.
 func (p *FaultPlan) draw(op Op, choice uint32) Fault {
-	if choice == 0 {
+	if choice == 0 || (p.Op != OpAny && p.Op != op) {
 		return NoFault
 	}
 	switch op {

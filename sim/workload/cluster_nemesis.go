@@ -289,6 +289,10 @@ func (f *clusterRun) breakDisk(n *node) (end func()) {
 // failDisk makes one kind of file operation fail.
 func (f *clusterRun) failDisk(n *node, d time.Duration) {
 	kind := pick(f.w, faultKinds...)
+	if f.plan.Lasting {
+		kind, d = f.drawLasting(), max(d, lastingTime)
+		f.clients.Go("operator", func() { f.changeDirectories(n, d) })
+	}
 	plan := kind.plan(pick(f.w, 30_000, 300_000, 1_000_000))
 	plan.Only = kind.only
 	defer f.breakDisk(n)()
@@ -375,14 +379,19 @@ func (f *clusterRun) failRenames(n *node, d time.Duration) {
 			n.m.AimFault(sim.FailEIO, sim.OpRename, isDir)
 		}
 	}
+	f.changeDirectories(n, d)
+	f.during(d, end)
+	for _, n := range f.present() {
+		n.m.ClearFaults()
+	}
+}
+
+// changeDirectories makes nodes create, rename and remove directories.
+func (f *clusterRun) changeDirectories(n *node, d time.Duration) {
 	if f.plan.Churn > 0 && f.w.Chance(1, 2) {
 		f.purge(n, pick(f.w, f.plan.Topics...).Name)
 	} else {
 		f.move(n, d)
-	}
-	f.during(d, end)
-	for _, n := range f.present() {
-		n.m.ClearFaults()
 	}
 }
 

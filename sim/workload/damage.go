@@ -346,6 +346,9 @@ func (s *specimen) rollBack() {
 	}
 
 	for range 1 + s.w.Choose(2) {
+		if s.w.Chance(1, 2) {
+			s.stumble()
+		}
 		if err := s.restart(s.improvise); err != nil {
 			s.fail("INV-37", "spare: %s, and the node refused to start: %v", s.damage, err)
 		}
@@ -358,10 +361,40 @@ func (s *specimen) rollBack() {
 	s.checkRestored(metastoreDir)
 }
 
-// improvise deletes, creates and purges topics under the names of those that the metastore has
-// forgotten.
+// stumble runs a process on a failing disk, and may kill it early. It may refuse anything, but what
+// it fails to read or to record must not let it, or the next process, discard messages.
+func (s *specimen) stumble() {
+	kind := s.drawLasting()
+	if s.w.Chance(1, 2) {
+		kind = pick(s.w, faultKinds...)
+	}
+	faults := kind.plan(pick(s.w, 30_000, 300_000))
+	faults.Only = kind.only
+	s.m.SetFaults(faults)
+	s.damage += ", after faults (" + kind.name + ")"
+	crash := pick(s.w, s.m.CrashProcess, func() { s.m.PowerLoss() })
+	if s.w.Chance(1, 2) {
+		s.m.ArmCrash(sim.CrashKind(s.w.Choose(2)), 1+s.w.Choose(400))
+	}
+	_ = s.restart(func(eng *engine.Internals) {
+		if s.w.Chance(1, 2) {
+			s.m.ClearFaults()
+		}
+		s.reuseNames(eng)
+		crash()
+	})
+	s.m.ClearFaults()
+	s.m.Disarm()
+}
+
 func (s *specimen) improvise(eng *engine.Internals) {
 	s.checkQuarantined(eng)
+	s.reuseNames(eng)
+}
+
+// reuseNames deletes, creates and purges topics under the names of those that the metastore has
+// forgotten.
+func (s *specimen) reuseNames(eng *engine.Internals) {
 	for _, topic := range specimenTopics {
 		if t, _ := eng.Topic(topic); t.ID == s.ids[topic] {
 			continue

@@ -79,7 +79,7 @@ const wideSeeds = 25
 // planFor generates a plan for a profile.
 func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	if profile.hasDurableLeases(seed, policy) {
-		return durablePlan(w, policy, profile)
+		return durablePlan(w, seed, policy, profile)
 	}
 	p := drawPlan(w, policy)
 	switch base := profile.Base(); {
@@ -88,11 +88,13 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 		widen(w, &p, [...]int{wideTorn, wideTorn, wideFull}[seed/wideSeeds%3])
 	case base == NodeProfile:
 		mixNode(w, &p)
+		prolongFaults(seed, &p)
 		addFeatures(w, &p, profile)
 		setUp(seed, &p)
 		setUpNode(seed, &p)
 	case base == ClusterProfile:
 		p.apply(w, optionNamed(base))
+		prolongFaults(seed, &p)
 		addFeatures(w, &p, profile)
 		setUp(seed, &p)
 	default:

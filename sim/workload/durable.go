@@ -36,12 +36,17 @@ func (p Profile) hasDurableLeases(seed uint64, policy sim.Policy) bool {
 	return (mixed && seed%16 == 14) || (p.tracks() && seed%16 == 6)
 }
 
+// bystanders are clients whose calls overlap those of the main one, and change no promise.
+const bystanders feature = "bystanders"
+
+func (d *durableRun) hasBystanders() bool { return slices.Contains(d.plan.Mix, string(bystanders)) }
+
 // longestHide is the longest delay or visibility timeout during the traffic.
 const longestHide = 40 * time.Second
 
 // durablePlan returns the plan of a run with durable leases. Its second topic gets the receipts of
 // the first.
-func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
+func durablePlan(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan {
 	spec := engine.TopicSpec{Name: "queue", Partitions: 1 + w.Choose(2), DurableLeases: true}
 	spec.DeleteAcked = w.Chance(1, 3) || profile.reclaims()
 	if profile == ReplicasProfile {
@@ -65,6 +70,9 @@ func durablePlan(w *sim.World, policy sim.Policy, profile Profile) plan {
 	p.Policy.LingerFor = 60 * time.Millisecond
 	if profile.Base() == ClusterProfile || profile == ReplicasProfile {
 		p.Machines = 3
+	}
+	if p.note(bystanders, profile != ReplicasProfile && seed/16%2 == 1) {
+		p.IdleAfter = pick(w, time.Second, 0)
 	}
 	return p
 }
@@ -121,12 +129,22 @@ func (d *durableRun) script() {
 	}
 
 	d.clients.Go("nemesis", d.nemesis)
+	if d.hasBystanders() {
+		d.clients.Go("bystander", func() {
+			for d.rest(pick(d.w, time.Second, 6*time.Second)) {
+				d.count()
+			}
+		})
+	}
 	for end := d.e.Now().Add(d.plan.Traffic); d.e.Now() < end; {
 		d.step()
 		if d.w.Chance(1, 40) {
 			d.operate()
 		}
 		d.e.Sleep(d.pause(pick(d.w, time.Second, 10*time.Millisecond)))
+		if d.plan.IdleAfter > 0 && d.w.Chance(1, 20) {
+			d.e.Sleep(d.pause(4 * d.plan.IdleAfter))
+		}
 	}
 	d.stopping = true
 	d.clients.Wait()
@@ -192,6 +210,9 @@ func (d *durableRun) resume() {
 
 // purge empties the queue. From then on its receipts must be worthless (SQS-12).
 func (d *durableRun) purge() {
+	if d.hasBystanders() {
+		defer d.useUntilPurged()()
+	}
 	d.insist("purge the queue", func(n *broker.Node) error {
 		t, err := n.PurgeTopic(d.plan.Topics[0].Name)
 		d.topic = t.ID
@@ -205,6 +226,44 @@ func (d *durableRun) purge() {
 	d.check.Purged()
 }
 
+// useUntilPurged has bystanders use the queue until end is called. They may do anything to its
+// messages, which are about to go, but must never be told that the queue is missing.
+func (d *durableRun) useUntilPurged() (end func()) {
+	name, got := d.plan.Topics[0].Name, d.got
+	purged, running := false, 0
+	for range 4 {
+		running++
+		d.clients.Go("bystander", func() {
+			defer func() { running-- }()
+			for calls := 0; calls < 25 && !purged; calls++ {
+				var err error
+				if len(got) == 0 || d.w.Chance(1, 4) {
+					err = d.count()
+				} else {
+					err = d.apply(name, private.ReceiptAction{
+						Receipt: pick(d.w, got...).Durable.Receipt, Delete: d.w.Chance(1, 3),
+						Visibility: pick(d.w, 0, d.drawHide()),
+					})
+				}
+				if errors.Is(err, engine.ErrTopicNotFound) {
+					d.fail("SQS-12", "a call during a purge returned %v", err)
+				}
+				d.e.Sleep(d.pause(5 * time.Millisecond))
+			}
+		})
+	}
+	d.e.Sleep(d.pause(20 * time.Millisecond))
+	return func() {
+		for purged = true; running > 0; {
+			d.e.Sleep(10 * time.Millisecond)
+		}
+	}
+}
+
+func (d *durableRun) count() error {
+	return d.call(func(n *broker.Node) error { return errOf(n.Count(d.plan.Topics[0].Name)) })
+}
+
 // start opens a server's node in a new process.
 func (d *durableRun) start(s *server) {
 	opened := d.e.NewEvent()
@@ -213,6 +272,7 @@ func (d *durableRun) start(s *server) {
 		o.Engine = engine.Options{
 			Env: e, CommitInterval: d.plan.Interval, TickInterval: d.plan.Tick,
 			LedgerEntries: d.plan.Tracked.Entries, SegmentBytes: d.plan.Segment,
+			IdleAfter: d.plan.IdleAfter,
 		}
 		if d.quorum != nil {
 			o.Store, o.Net, o.Expected = d.quorum.Open(s.m), s.m.Net(), len(d.servers)
@@ -355,6 +415,9 @@ func (d *durableRun) isolate(s *server) {
 // if its WAL has failed.
 func (d *durableRun) failDisk(s *server) {
 	kind := pick(d.w, ledgerFaults, pick(d.w, faultKinds...))
+	if d.hasBystanders() && d.w.Chance(1, 2) {
+		kind = d.drawLasting()
+	}
 	faults := kind.plan(pick(d.w, 30_000, 300_000, 1_000_000))
 	faults.Only = kind.only
 	end := d.check.DiskFails()

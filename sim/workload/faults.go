@@ -225,6 +225,10 @@ func (n *node) faultWindows() {
 			kind = pick(r.w, ledgerFaults, ledgerFaults, runFaults, runFaults,
 				faultKinds[faultsNamed("a full disk")[0]])
 		}
+		least := time.Duration(0)
+		if r.plan.Lasting {
+			kind, least = r.drawLasting(), lastingTime
+		}
 		plan := kind.plan(pick(r.w, 30_000, 300_000, 1_000_000))
 		affected := func(path string) bool { return (starts || n.inService()) && kind.only(path) }
 		plan.Only = affected
@@ -253,7 +257,7 @@ func (n *node) faultWindows() {
 			}
 			n.stopGracefully()
 		}
-		r.e.Sleep(r.duration(0, 2*time.Second))
+		r.e.Sleep(least + r.duration(0, 2*time.Second))
 		if r.draining {
 			return
 		}

@@ -3,6 +3,7 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"narad/engine"
@@ -104,6 +105,11 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
 			retract()
 			attempt++
+		case errors.Is(err, engine.ErrTopicRefused) && ioError(err) && slices.ContainsFunc(messages, isPinned):
+			// The checker has verified the refusal. Only unpinned messages wait in a spill log.
+			retract()
+			attempt++
+			r.e.Sleep(r.pause(200 * time.Millisecond))
 		case errors.Is(err, engine.ErrTopicNotFound) && r.plan.changes():
 			n.notFound(topic, asked)
 			retract()
@@ -154,3 +160,5 @@ func send(eng queue, messages []engine.Message) error {
 	}
 	return eng.ProduceBatch(messages[0].Topic, messages)
 }
+
+func isPinned(m engine.Message) bool { return m.Partition.Pinned() }

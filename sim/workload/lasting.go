@@ -1,0 +1,90 @@
+package workload
+
+import (
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"narad/internal/topicdir"
+	"narad/sim"
+)
+
+// A fault that strikes at random is gone by the first retry, and one that fails everything stops a
+// task at its first step. A lasting fault fails every call of one kind on one kind of path for
+// seconds, while topics are deleted and purged, so that a task gets halfway again and again.
+
+const lastingFaults feature = "lasting faults"
+
+// prolongFaults gives some seeds lasting faults instead of their usual disk faults. It takes no
+// choice, like setUp.
+func prolongFaults(seed uint64, p *plan) {
+	h := seed * 0x8ebc6af09c88c6e3
+	switch {
+	case p.Cluster == nil && p.FaultGap > 0 && h>>40%3 == 0:
+		if p.Churn == 0 {
+			p.Churn = p.Traffic / 10
+		}
+	case p.Cluster != nil && p.Churn > 0 && h>>40%4 == 0:
+		p.Cluster.Strikes = append(p.Cluster.Strikes, "disk", "disk", "disk")
+	default:
+		return
+	}
+	p.Lasting = p.note(lastingFaults, true)
+}
+
+// lastingPaths are the kinds of paths that a lasting fault affects.
+var lastingPaths = []struct {
+	name string
+	only func(path string) bool
+	ops  []sim.Op
+}{
+	{"topic directories", isTopicDir, dirOps},
+	{"topic directories", isTopicDir, []sim.Op{sim.OpRename}},
+	{"partition directories", isPartitionDir, dirOps},
+	{"markers", isMarker, fileOps},
+	{"anything in a topic", under("data/topics"), []sim.Op{sim.OpRemove, sim.OpCreate}},
+	{"segments", isPartitionLog, fileOps},
+	{"ledgers", ledgerFaults.only, fileOps},
+	{"ledger runs", runFaults.only, []sim.Op{sim.OpRemove, sim.OpOpen, sim.OpRead}},
+	{"spill logs", under(spillDir), dirOps},
+	{"ownership lists", under("data/" + topicdir.ListDir), fileOps}, // only in a cluster
+}
+
+var (
+	dirOps  = []sim.Op{sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove, sim.OpSyncDir}
+	fileOps = []sim.Op{sim.OpOpen, sim.OpCreate, sim.OpRename, sim.OpRemove, sim.OpRead}
+)
+
+func under(dir string) func(string) bool {
+	return func(name string) bool { return isUnder(name, dir) }
+}
+
+// isTopicDir matches topics/ and its entries.
+func isTopicDir(name string) bool {
+	return slices.Contains([]string{name, path.Dir(name)}, "data/topics")
+}
+
+// isMarker matches the files in a topic's directory, which identify it or record its removal.
+func isMarker(name string) bool {
+	return isUnder(name, "data/topics") && strings.Count(name, "/") == 3 && !isPartitionDir(name)
+}
+
+// drawLasting draws a lasting fault. Its plan ignores the rate.
+func (r *run) drawLasting() faultKind {
+	paths := lastingPaths
+	if r.plan.Machines == 1 {
+		paths = paths[:len(paths)-1]
+	}
+	p := pick(r.w, paths...)
+	op := pick(r.w, p.ops...)
+	r.w.Logf("nemesis: every %v of %s fails", op, p.name)
+	return faultKind{"lasting, of " + p.name, p.only, func(int) sim.FaultPlan {
+		plan := failEverything("", true)
+		plan.Op = op
+		return plan
+	}}
+}
+
+// lastingTime outlasts the first few retries of any task.
+const lastingTime = 3 * time.Second
