@@ -123,6 +123,30 @@ func TestFullDiskRollbackFails(t *testing.T) {
 	l.Close()
 }
 
+// A rollback that lacked space is retried by Close, or the next Open would find a refused record.
+func TestCloseCompletesARollback(t *testing.T) {
+	r := newRig(t)
+	l := r.open(Options{})
+	_, err := l.Append([]byte("acknowledged"))
+	require.NoError(t, err)
+	setHook := func(before func(op) (int, error)) {
+		r.hooks.mu.Lock()
+		defer r.hooks.mu.Unlock()
+		r.hooks.before = before
+	}
+	setHook(func(o op) (int, error) {
+		if o.kind == "write" || o.kind == "truncate" {
+			return frameBytes("one"), syscall.ENOSPC
+		}
+		return 0, nil
+	})
+	_, err = l.Append([]byte("one"))
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	setHook(nil)
+	require.NoError(t, l.Close())
+	requireSame(t, r, []string{"acknowledged"})
+}
+
 // WAL-11, BUG-143: a failure is permanent, even if its cause goes away. It fails waiting, staged
 // and later appends, and the log never writes or syncs again.
 func TestFailureLatches(t *testing.T) {
