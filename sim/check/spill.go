@@ -72,6 +72,9 @@ func (n *Node) seeSpill(v engine.Event) {
 				v.Key.Topic, v.Key.Partition, left))
 		}
 	case dispatch.SpillDiscarded:
+		for _, dedup := range []bool{false, true} {
+			s.until[spillKey{incKey{v.Key, v.Incarnation}, dedup}] = n.World.Now()
+		}
 		if !n.isGone(topicKey{v.Key.Topic, v.Incarnation}) {
 			n.fail(model.Violate("INV-02",
 				"%d spilled messages for %s/%d were discarded although the topic exists",
