@@ -156,7 +156,8 @@ func (n *Node) Leader(group int) Leader {
 }
 
 // MayBeDeposed reports whether a group may have another leader than this node. It is false only
-// while a majority has followed this one within half the time after which they elect a successor.
+// if a majority's responses to this leader have arrived within half the time after which they elect
+// a successor. Responses that a cut has delayed can therefore make it briefly wrong.
 func (n *Node) MayBeDeposed(group int) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

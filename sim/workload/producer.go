@@ -106,7 +106,7 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			retract()
 			attempt++
 		case errors.Is(err, engine.ErrTopicRefused) && ioError(err) && slices.ContainsFunc(messages, isPinned):
-			// The checker has verified the refusal. Only unpinned messages wait in a spill log.
+			// A disk error had the topic refused. Only unpinned messages wait in a spill log.
 			retract()
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
