@@ -260,23 +260,32 @@ func TestRolledBackReplicaProvesNoDeletion(t *testing.T) {
 			s.Sleep(10 * time.Second)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			runScenario(t, func(s *stage) {
-				backup := s.Quorum.State()
-				u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 3})
-				for p := range u.Partitions {
-					s.m.Produce("u", p, "stored")
-				}
-				s.Sleep(2 * time.Second)
-				s.m.Kill()
-				s.Leader()
-				s.other.Go(func(n *node.Node) { require.NoError(t, n.Engine.DeleteTopic("u")) })()
+		rollBack := func(s *stage, whileDown func()) {
+			backup := s.Quorum.State()
+			u := s.m.Create(engine.TopicSpec{Name: "u", Partitions: 3})
+			for p := range u.Partitions {
+				s.m.Produce("u", p, "stored")
+			}
+			s.Sleep(2 * time.Second)
+			s.m.Produce("u", 0, "accepted")
+			s.m.Kill()
+			whileDown()
+			s.Leader()
+			s.other.Go(func(n *node.Node) { require.NoError(s.T, n.Engine.DeleteTopic("u")) })()
 
-				s.older = &older{state: backup}
-				start(s)
-				require.False(t, s.older.kept)
-				require.Equal(t, []string{"t", "u.kept-" + string(u.ID)}, s.names(s.m, "topics"))
-				s.expect("t", 0, "a")
+			s.older = &older{state: backup}
+			start(s)
+			require.False(s.T, s.older.kept)
+			require.Equal(s.T, []string{"t", "u.kept-" + string(u.ID)}, s.names(s.m, "topics"))
+			s.expect("t", 0, "a")
+		}
+		t.Run(name, func(t *testing.T) {
+			runScenario(t, func(s *stage) { rollBack(s, func() {}) })
+		})
+		// Only a placeholder keeps the messages in the WAL from being discarded.
+		t.Run(name+", without the directory", func(t *testing.T) {
+			runScenario(t, func(s *stage) {
+				rollBack(s, func() { require.NoError(t, vfs.RemoveAll(s.data(s.m), "topics/u")) })
 			})
 		})
 	}

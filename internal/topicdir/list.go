@@ -258,10 +258,10 @@ func (t *Tree) Holds(id base.Incarnation, partition int32, a metastore.Assignmen
 func (t *Tree) restored(l *list) bool { return l.Volume != "" && l.Volume != t.volume }
 
 // MayBeNewer reports whether the directories may be newer than the metastore: the volume was
-// restored, or its replica was rolled back.
+// restored, its replica was rolled back, or a list that would show either cannot be read.
 func (t *Tree) MayBeNewer() bool {
-	for _, l := range t.lists { // order-free: any one decides
-		if t.restored(l) || l.RolledBack {
+	for _, id := range slices.Sorted(maps.Keys(t.lists)) {
+		if l, err := t.list(id); err != nil || l != nil && (t.restored(l) || l.RolledBack) {
 			return true
 		}
 	}
