@@ -138,6 +138,16 @@ func (n *Node) Changed(name string, known bool) {
 	if !known {
 		n.cycle.doubt[name] = true
 	}
+	n.forgetNoRoom()
+}
+
+// forgetNoRoom keeps the full disk that one deletion met from excusing a later one.
+func (n *Node) forgetNoRoom() {
+	for _, s := range n.cycle.order {
+		if !s.gone && !n.changing(s.key.name) {
+			s.noRoom = false
+		}
+	}
 }
 
 // changing reports whether a topic of this name may appear or disappear.
@@ -364,6 +374,7 @@ func (n *Node) opened() {
 	}
 	clear(n.cycle.doubt)
 	clear(n.cycle.failedRemovals)
+	n.forgetNoRoom()
 }
 
 // vanished handles an incarnation that is missing after a start: a change must have been in

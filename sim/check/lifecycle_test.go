@@ -203,6 +203,16 @@ func TestDeletionNeedsItsMarker(t *testing.T) {
 	}
 	require.NoError(t, watched(t, deleted(metastore.RemovalPrefix+"1")))
 	notices(t, "INV-32", deleted("another"))
+
+	// The deletion that met the full disk has failed.
+	notices(t, "INV-32", func(_ *sim.World, n *Node, see func(...engine.Event)) {
+		n.Excused = func(error) bool { return true }
+		aTopicDirectory(t, n)
+		n.Changing("t")
+		n.NoSpace(topicsPath + "/t/" + metastore.RemovalPrefix + "1")
+		n.Changed("t", true)
+		see(event.TopicDeleted{Name: "t"})
+	})
 }
 
 // A start that cannot examine a directory holds the records that may be its, until it can.
