@@ -50,6 +50,9 @@ type ParkedTask struct {
 	Stack string
 }
 
+// Running is the [ParkedTask.For] of a task that is not parked, such as the one that asks.
+const Running = "running"
+
 // Error implements error.
 func (e *DeadlockError) Error() string {
 	return fmt.Sprintf("sim: deadlock: %d tasks are blocked forever\n%s", len(e.Tasks), describe(e.Tasks))
@@ -113,7 +116,7 @@ func (w *World) inspect(t *task, withStack bool) ParkedTask {
 		return parked
 	// The task is the caller, or is in the middle of unwinding the caller, and cannot be resumed.
 	case t.state == stateRunning:
-		parked.For, parked.Until = "running", env.Forever
+		parked.For, parked.Until = Running, env.Forever
 		if withStack && t == w.current {
 			parked.Stack = trimStack(string(debug.Stack()))
 		}

@@ -104,7 +104,7 @@ func (w *World) Current() Task { return Task{w.current} }
 // Drawn returns the number of choices so far.
 func (w *World) Drawn() int { return w.entropy.drawn }
 
-// Parked describes all unfinished tasks. If the caller is a task, it appears as "running" with its
+// Parked describes all unfinished tasks. If the caller is a task, it appears as [Running] with its
 // own stack. A task that is unwinding the caller has no stack.
 func (w *World) Parked() []ParkedTask { return w.parked() }
 

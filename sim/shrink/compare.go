@@ -122,7 +122,7 @@ func (l *lockstep) trace(side int) *sim.Trace {
 // parkedStack describes where a task that is about to run will resume.
 func parkedStack(t sim.Task) string {
 	p := t.Parked()
-	if p.For == "running" { // it goes on without a switch, so it is the caller
+	if p.For == sim.Running { // it goes on without a switch, so it is the caller
 		p.Stack = ownStack()
 	}
 	return fmt.Sprintf("%s: %s\n%s", p.Name, p.For, p.Stack)
