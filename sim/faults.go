@@ -2,6 +2,8 @@ package sim
 
 import (
 	"syscall"
+
+	"narad/env"
 )
 
 // Op is the kind of a file call.
@@ -150,6 +152,9 @@ func (m *Machine) AimFault(fault Fault, op Op, only func(path string) bool) {
 
 // Armed returns the number of armed faults that have not fired yet.
 func (m *Machine) Armed() int { return len(m.faults.armed) }
+
+// LastFailure returns the true time at which a fault last made a file call fail, or 0.
+func (m *Machine) LastFailure() env.Instant { return m.failedAt }
 
 // ClearFaults removes the plan and the armed faults.
 func (m *Machine) ClearFaults() { m.faults = faults{} }

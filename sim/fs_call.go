@@ -182,6 +182,7 @@ func (a *fsAccess) failing() bool { return a.fault.fails() }
 func (a *fsAccess) early() bool { return a.t != nil && part(a.choice, partEarly)&1 == 1 }
 
 func (a *fsAccess) fail(err error) error {
+	a.p.machine.failedAt = a.p.w.Now()
 	return &fs.PathError{Op: a.op.String(), Path: a.path, Err: err}
 }
 

@@ -87,7 +87,8 @@ type Machine struct {
 	pause       timer                 // fires at pausedUntil
 	armed       []armedCrash
 	faults      faults
-	phase       string // see Mark
+	failedAt    env.Instant // see LastFailure
+	phase       string      // see Mark
 }
 
 // Machine adds a machine with an empty disk and no process. It panics if the name is taken; "world"

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"narad/engine"
+	"narad/env"
 	"narad/sim/check"
 )
 
@@ -105,8 +106,8 @@ func (n *node) produce(ids []int, messages []engine.Message) {
 			isUnavailable(err) && r.cluster.explains(n, topic, engine.AnyPartition, err, asked):
 			retract()
 			attempt++
-		case errors.Is(err, engine.ErrTopicRefused) && ioError(err) && slices.ContainsFunc(messages, isPinned):
-			// A disk error had the topic refused. Only unpinned messages wait in a spill log.
+		case n.refusedAfterFault(err, asked) && slices.ContainsFunc(messages, isPinned):
+			// Only unpinned messages wait in a spill log.
 			retract()
 			attempt++
 			r.e.Sleep(r.pause(200 * time.Millisecond))
@@ -162,3 +163,14 @@ func send(eng queue, messages []engine.Message) error {
 }
 
 func isPinned(m engine.Message) bool { return m.Partition.Pinned() }
+
+// readmission is how long a topic may stay refused after the last disk error. The engine rechecks
+// it every 5 s, and the rest allows for stalled file calls.
+const readmission = 10 * time.Second
+
+// refusedAfterFault reports whether err is the refusal of a topic because of a disk error that was
+// recent at true time asked.
+func (n *node) refusedAfterFault(err error, asked env.Instant) bool {
+	return errors.Is(err, engine.ErrTopicRefused) && ioError(err) &&
+		asked <= n.m.LastFailure().Add(readmission)
+}
