@@ -9,7 +9,9 @@ import (
 	"narad/cluster"
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
 
@@ -120,6 +122,18 @@ func TestWipedMemberTakesOverItsPartitions(t *testing.T) {
 		d, err := m.Consume("a", 1, time.Second)
 		require.NoError(t, err)
 		require.Equal(t, "new", string(d.Payload))
+	})
+}
+
+// INV-37: a member may have accepted messages for others, so it needs its WAL even without topics.
+func TestMemberWithoutItsWALIsRefused(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		m.Kill()
+		data, err := disk.FS(m.Machine.Disk()).OpenRoot("data", false)
+		require.NoError(t, err)
+		require.NoError(t, vfs.RemoveAll(data, "ingress"))
+		require.ErrorContains(t, m.TryStart(), "all segments are missing")
 	})
 }
 

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"narad/env/vfs"
 	"narad/internal/base"
+	"narad/internal/metastore"
 	"narad/internal/statefile"
 	"narad/internal/topicdir"
 )
@@ -46,6 +48,19 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 		return false, err
 	}
 	return fresh, root.Sync()
+}
+
+// hadWAL reports whether the metastore proves that this data directory has had a WAL. A single node
+// creates topics, and a member announces its volume, only once its WAL is durable, so an
+// interrupted first start leaves neither behind.
+func (e *core) hadWAL() bool {
+	if e.opts.Cluster == nil {
+		return len(e.allTopics()) > 0
+	}
+	// Forgetting a server records its volume too, even if it never started.
+	return slices.ContainsFunc(e.meta.State().Members(), func(m metastore.Member) bool {
+		return m.Volume == e.opts.Cluster.Volume() && !m.Removed
+	})
 }
 
 // checkWALEnd returns an error if the WAL, whose next sequence number is next, is shorter than

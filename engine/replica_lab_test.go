@@ -81,6 +81,7 @@ func inTrio(t *testing.T, o Options, scenario func(c *trio)) {
 	}
 	c.w.Go("script", func() {
 		for _, n := range c.nodes {
+			n.format()
 			n.up()
 		}
 		c.elect(0)
@@ -429,7 +430,20 @@ func (n *peer) wipe() {
 	n.m.PowerLoss()
 	n.m.Wipe()
 	n.synced = 0
+	n.format()
 	n.up()
+}
+
+// format gives an empty disk an empty WAL. The trio's volumes are members before their first start,
+// which would otherwise look as if they had lost theirs.
+func (n *peer) format() {
+	d := n.m.Disk()
+	for _, dir := range []string{"data", "data/" + ingressDirName, "data/" + walDirName} {
+		_, err := d.Mkdir(d.Root(), dir)
+		require.NoError(n.t, err)
+	}
+	n.tamper(walDirName+firstSegment, replaceBy(nil))
+	d.SyncAll()
 }
 
 func (n *peer) send(messages ...Message) {

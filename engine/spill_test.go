@@ -342,6 +342,44 @@ func TestWALLacksItsStart(t *testing.T) {
 	})
 }
 
+// INV-37: and, after a crash, a WAL that is gone altogether.
+func TestWALIsMissingAfterACrash(t *testing.T) {
+	const segment = walDirName + firstSegment
+	for _, name := range []string{ingressDirName, walDirName, segment} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				l.topic(TopicSpec{Name: "t", Partitions: 1})
+				l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, Only: only("p00000")})
+				l.sendNumbered("t", 0, 0, 10)
+				l.m.CrashProcess()
+				l.m.ClearFaults()
+				l.tamper(name, moveAway)
+				for range 2 { // a refusal must not leave a new WAL behind
+					require.ErrorContains(t, l.boot(Options{}), "create an empty file "+firstSegment[1:])
+				}
+				refused := l.m.Disk().Clone()
+
+				l.tamper(name, func(d vfs.Dir, base string) error {
+					_ = vfs.RemoveAll(d, base) // the empty directories that the start has made
+					return d.Rename("moved away", base)
+				})
+				l.mustBoot()
+				l.sleep(5 * time.Second)
+				require.Equal(t, numbered(0, 10), l.drained("t", 0))
+				l.close()
+
+				l.m.ReplaceDisk(refused)
+				l.tamper(segment, replaceBy(nil))
+				l.mustBoot()
+				l.sendNumbered("t", 0, 10, 11)
+				l.sleep(5 * time.Second)
+				require.Equal(t, numbered(10, 11), l.drained("t", 0))
+			})
+		})
+	}
+}
+
 // An unreadable partition directory does not prevent startup after a kill.
 func TestStartWithRefusedPartition(t *testing.T) {
 	inWorld(t, func(l *lab) {

@@ -102,6 +102,9 @@ func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 	if first > 1 && first != l.options.End {
 		return Recovered{}, endMissing(inv.point, 1)
 	}
+	if l.options.MustExist && first != l.options.End {
+		return Recovered{}, allMissing()
+	}
 
 	seg := newSegment(first)
 	inv.segments = []*segment{seg}

@@ -37,6 +37,9 @@ type Options struct {
 	// [CorruptError] if the oldest segment begins after it. The checkpoint file cannot show that,
 	// because it may be missing or out of date.
 	Start uint64
+	// MustExist says that the log has been opened before. Open then returns a [CorruptError] for a
+	// directory without segments, which it would otherwise take for a new log.
+	MustExist bool
 	// Location is where the next Open will look for the directory. If it is set and the active
 	// segment is no longer there, the log fails with [vfs.ErrUnlinked] instead of acknowledging
 	// records. By default there is no check.

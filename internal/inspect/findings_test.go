@@ -122,6 +122,7 @@ func TestFindings(t *testing.T) {
 		{"mark with other contents", crash.with("clean", []byte("x")), "clean-mark", "clean", 0, SeverityDamage},
 		{"lock with contents", crash.with("lock", []byte("x")), "mark-not-empty", "lock", 0, SeverityWarning},
 		{"no WAL", crash.without("ingress/"), "missing-directory", ".", -1, SeverityDamage},
+		{"empty WAL directory", crash.without("ingress/produce/").with("ingress/produce/", nil), "wal-missing", "ingress/produce", -1, SeverityDamage},
 		{"no produce", crash.without("ingress/produce/"), "missing-directory", "ingress", -1, SeverityDamage},
 	} {
 		t.Run(c.name, func(t *testing.T) {

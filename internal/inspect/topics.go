@@ -58,7 +58,12 @@ func (x *inspector) dataDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 
 	x.checkGroups(n, entries)
 	for _, name := range required(entries) {
-		if !has(entries, name) {
+		switch {
+		case has(entries, name):
+		case name == ingressName:
+			x.damage(n, -1, 0, "missing-directory", "the directory ingress is missing",
+				effectNoWAL, adviceNoWAL)
+		default:
 			x.damage(n, -1, 0, "missing-directory",
 				fmt.Sprintf("the directory %s is missing", name),
 				"Its contents are gone. The broker creates an empty one, "+
@@ -128,6 +133,7 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 		case e.Dir && e.Name == produceName:
 			x.descend(d, c, x.ingressDirectory)
 			n.Summary = c.Summary
+			x.checkWALExists(c)
 		case !e.Dir && e.Name == statefile.VersionName:
 			x.versionFile(d, c)
 		case !e.Dir && e.Name == statefile.SlowAppendsName:
@@ -145,9 +151,7 @@ func (x *inspector) ingressParent(d vfs.Dir, n *Node, entries []vfs.Info) {
 	if !has(entries, produceName) {
 		x.damage(n, -1, 0, "missing-directory",
 			"the directory produce is missing",
-			"The broker creates an empty one; messages that were accepted but not "+
-				"dispatched are gone.",
-			adviceKeep)
+			effectNoWAL, adviceNoWAL)
 	}
 }
 

@@ -92,6 +92,26 @@ func (x *inspector) ingressDirectory(d vfs.Dir, n *Node, entries []vfs.Info) {
 	}
 }
 
+// These describe a WAL without segments.
+const (
+	effectNoWAL = "Messages that were accepted but not dispatched are gone. " +
+		"The broker refuses to start, unless it can tell that there were none."
+	adviceNoWAL = "Restore ingress from a volume snapshot, or follow the broker's error to " +
+		"continue without those messages."
+)
+
+// checkWALExists reports an inspected WAL that has no segments, if neither the clean mark nor the
+// checkpoint has shown that already. Topics are created only once the WAL is durable.
+func (x *inspector) checkWALExists(n *Node) {
+	in := n.Ingress
+	if in == nil || x.clean || len(x.topics) == 0 || (in.Checkpoint != nil && *in.Checkpoint > 1) {
+		return
+	}
+	if !slices.ContainsFunc(n.Children, func(c *Node) bool { return c.Kind == KindWAL }) {
+		x.damage(n, -1, 0, "wal-missing", "all segments are missing", effectNoWAL, adviceNoWAL)
+	}
+}
+
 // shortened reports a WAL that ends earlier than it did at the last clean shutdown. done means that
 // the checkpoint was at its end, so everything had been dispatched.
 func (x *inspector) shortened(n *Node, end, next uint64, done bool) {

@@ -134,6 +134,12 @@ func (c *Cluster) Await(what string, limit time.Duration, done func() bool) time
 
 // Start opens the node in a new process. It does not wait for other nodes.
 func (m *Member) Start() {
+	m.cluster.T.Helper()
+	require.NoError(m.cluster.T, m.TryStart())
+}
+
+// TryStart is like Start, but returns the error with which the node has refused to open.
+func (m *Member) TryStart() error {
 	c := m.cluster
 	c.T.Helper()
 	var err error
@@ -154,7 +160,7 @@ func (m *Member) Start() {
 		opened.Set()
 	})
 	require.True(c.T, opened.WaitUntil(c.World.Now().Add(time.Minute)), "%s did not open", m.ID)
-	require.NoError(c.T, err)
+	return err
 }
 
 // AwaitReady waits until the node is ready.

@@ -223,7 +223,9 @@ func (s *specimen) round() {
 	how, substituted := s.harm(victim)
 	s.damage = victim.path + " " + how
 	olderTopic := substituted && victim.dir && strings.HasPrefix(victim.path, "data/topics")
-	if !s.needsCleanMark(victim.path) && !olderTopic && s.w.Chance(1, 3) {
+	walIsGone := len(filesUnder(s.m.Disk(), walDir)) == 0
+	needsMark := olderTopic || (s.needsCleanMark(victim.path) && !walIsGone)
+	if !needsMark && s.w.Chance(1, 3) {
 		s.remove(cleanMark)
 		s.damage += ", without a clean mark"
 	}
@@ -429,8 +431,8 @@ func (s *specimen) checkQuarantined(eng *engine.Internals) {
 }
 
 // needsCleanMark reports whether only the clean mark can expose some damage to a file: the frontier
-// has no checksum, a WAL or spill log may be torn or gone, and a partition may never have been
-// written.
+// has no checksum, a WAL may be torn or older, a spill log gone as well, and a partition may never
+// have been written.
 func (s *specimen) needsCleanMark(name string) bool {
 	holdsSpill := isUnder(name, s.waitingIn()) || isUnder(s.waitingIn(), name)
 	return path.Base(name) == committer.OffsetFile || holdsSpill || isPartitionDir(name)
