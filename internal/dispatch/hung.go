@@ -128,14 +128,19 @@ func (d *Dispatcher) mayOvertake(q *sendQueue) bool {
 // handOff moves an overtaken queue's records, except those in flight, to its destination's current
 // queue. d.mu must be held.
 func (d *Dispatcher) handOff(q *sendQueue) {
-	var seqs []uint64
+	if seqs := d.takeRecords(q); len(seqs) > 0 {
+		current := d.queueFor(q.key, q.dest)
+		d.change(current, func() { current.skipAll(seqs) })
+	}
+}
+
+// takeRecords removes q's records, except those in flight, for another queue to reread. d.mu must
+// be held.
+func (d *Dispatcher) takeRecords(q *sendQueue) (seqs []uint64) {
 	d.change(q, func() {
 		q.evictFrom(q.inFlight)
 		seqs = q.skipped
 		q.skipped = nil
 	})
-	if len(seqs) > 0 {
-		current := d.queueFor(q.key, q.dest)
-		d.change(current, func() { current.skipAll(seqs) })
-	}
+	return seqs
 }

@@ -96,3 +96,31 @@ func TestUndecodableRecordIsKept(t *testing.T) {
 		})
 	}
 }
+
+// noneEnded is the authority of a node that has quarantined every topic that it lacks.
+type noneEnded struct{ successor }
+
+func (noneEnded) Ended(Address) (Address, bool) { return Address{}, false }
+
+// The records of a retired destination and those read later are in two queues, but their address
+// has only one spill log.
+func TestRetiredDestinationSharesTheSpillLog(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.d.opts.Authority = noneEnded{}
+		d := r.target(to(0))
+		d.failing = errors.New("the topic is gone")
+		r.send(to(0), "a")
+		r.send(to(0), "b")
+		r.env.Sleep(time.Second)
+		delete(r.targets, to(0))
+		r.d.Retire([]Destination{d})
+		r.send(to(0), "c")
+		r.env.Sleep(time.Minute)
+		require.Equal(t, r.log.Next(), r.checkpoint())
+
+		d = r.target(to(0))
+		r.restart()
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a", "b", "c"}, d.payloads())
+	})
+}
