@@ -223,3 +223,23 @@ func TestDelayIsKeptAcrossAMove(t *testing.T) {
 		})
 	}
 }
+
+// A restored partition is no longer marked as copied, but still has the other clock's commit times.
+func TestDelayIsKeptAfterARestore(t *testing.T) {
+	report(t, three, func(f *rig) {
+		target := f.Others(f.Owner("parent", 0))[0]
+		f.at = f.Owner("parent", 0)
+		target.Machine.JumpWall(-time.Hour)
+		f.createChild(3, 5*time.Second)
+		f.produce(0, 1)
+		f.Sleep(100 * time.Millisecond)
+		f.move("parent", target)
+		f.Await("the move", time.Minute, func() bool { return f.Owner("parent", 0) == target })
+		f.Sleep(time.Second)
+		target.Stop()
+		target.Machine.ReplaceDisk(target.Machine.Disk().Clone())
+		f.restart(target)
+		_, err := f.at.Consume("child", anyPartition, 10*time.Second)
+		require.NoError(t, err)
+	})
+}
