@@ -58,7 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster, replicas]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster]
         shard: [1, 2, 3, 4, 5, 6, 7, 8]
     steps:
       - uses: actions/download-artifact@v4
@@ -81,7 +81,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: [node, cluster, reclaim, reclaim-cluster, replicas]
+        profile: [node, cluster, reclaim, reclaim-cluster, replicas, restore-cluster]
     steps:
       - uses: actions/download-artifact@v4
         with:

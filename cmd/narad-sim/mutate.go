@@ -46,7 +46,8 @@ module; it needs the go command. See sim/mutants/README.md.`,
 }
 
 // defaultRuns has the two main profiles, and those that they draw seldom or never.
-const defaultRuns = "node=300,cluster=300,replicas=100,replicated=30,reclaim=30,reclaim-cluster=30"
+const defaultRuns = "node=300,cluster=300,replicas=100,restore-cluster=100,replicated=30," +
+	"reclaim=30,reclaim-cluster=30"
 
 // mutateFlags are the options of narad-sim mutate.
 type mutateFlags struct {

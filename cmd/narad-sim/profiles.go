@@ -19,6 +19,7 @@ var profiles = []struct {
 	{workload.ReclaimProfile, "node, with topics that delete acked messages"},
 	{workload.ReclaimClusterProfile, "cluster, with the same"},
 	{workload.ReplicasProfile, "cluster, with replicated topics and lost disks"},
+	{workload.RestoreClusterProfile, "cluster, with volumes and metadata restored from backups"},
 	{workload.CancelProfile, "consumers that disconnect early"},
 	{workload.PinnedProfile, "consumers of one partition next to those of the whole topic"},
 	{workload.SparseProfile, "seconds between messages, so that every consumer waits"},

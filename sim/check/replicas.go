@@ -27,11 +27,14 @@ type Replicas struct {
 	// Quiet is set while no response can be lost, and Calm while no leader can fail either.
 	Quiet, Calm bool
 
-	sent    []*sentCopy
-	records map[place]stamped
-	order   []place        // the keys of records
-	final   map[place]bool // acked while Calm
-	lostAt  env.Instant    // when a volume was last lost
+	sent      []*sentCopy
+	records   map[place]stamped
+	order     []place        // the keys of records
+	final     map[place]bool // acked while Calm
+	lostAt    env.Instant    // when a volume was last lost
+	renewedAt env.Instant    // see [Replicas.Renewed]
+	// ended holds the incarnations that were deleted or purged since the last recovery.
+	ended map[engine.Incarnation]bool
 }
 
 // ReplicaChild is a link of which at least one end is replicated.
@@ -71,6 +74,7 @@ type sightings struct {
 	places     []place
 	deliveries int
 	settled    bool // an ack may have succeeded
+	lost       bool // see restores.go
 }
 
 func (s *sightings) add(at place) {
@@ -235,6 +239,11 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 // consumed.
 func (c *Replicas) Repeated() error {
 	for id, m := range c.sent {
+		// A provisional message is stored again in the successor of a purged topic.
+		redirected := c.isSingle(m.Topic) && m.Incarnation != c.Current(m.Topic)
+		if redirected || m.at <= c.renewedAt {
+			continue
+		}
 		stored := 1
 		if c.isSingle(m.Topic) { // a dispatcher may reroute a message that was stored after all
 			stored = max(len(m.own.places), 1)
@@ -282,9 +291,9 @@ func (c *Replicas) Acked(id int, d *engine.Delivery, confirmed bool) {
 	}
 }
 
-// owed reports whether a message has been accepted, and not purged.
+// owed reports whether a message has been accepted, and neither purged nor lost.
 func (c *Replicas) owed(m *sentCopy) bool {
-	return m.acceptedAt != env.Forever && m.Incarnation == c.Current(m.Topic)
+	return m.acceptedAt != env.Forever && m.Incarnation == c.Current(m.Topic) && !m.own.lost
 }
 
 // Pending describes the first accepted message that has not been acked, or returns "" (REP-02).
@@ -303,7 +312,7 @@ func (c *Replicas) PendingCopy() string {
 	for id, m := range c.sent {
 		for i, k := range c.Children {
 			due := k.Parent == m.Topic && k.Attached <= m.at && c.owed(m)
-			if due && !m.copies[i].settled && !c.mayBeLost(m, k.Parent, k.Name) {
+			if due && !m.copies[i].settled && !m.copies[i].lost && !c.mayBeLost(m, k.Parent, k.Name) {
 				return fmt.Sprintf("%s lacks message %d, which was sent at %v and delivered at %v",
 					k.Name, id, time.Duration(m.at), m.own.places)
 			}

@@ -39,6 +39,9 @@ func (q *Quorum) Open(m *sim.Machine) *Store {
 	s.Replica = metastore.NewReplica(s.propose)
 	s.Publish(q.log[s.applied].state)
 	s.initial = s.Version()
+	if s.unchecked != nil {
+		s.initial = *s.unchecked
+	}
 	s.ledAt = q.w.Now()
 	if q.last() == 0 {
 		q.bootstrap(m)
@@ -139,9 +142,12 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// InitialVersion implements [metastore.Replicated]. A simulated replica is never rolled back, so it
-// ignores earlier processes.
+// InitialVersion implements [metastore.Replicated]. Earlier processes matter only after
+// [Quorum.RollBack].
 func (s *Store) InitialVersion() uint64 { return s.initial }
 
 // RollbackChecked implements [metastore.Replicated].
-func (s *Store) RollbackChecked() error { return nil }
+func (s *Store) RollbackChecked() error {
+	s.unchecked = nil
+	return nil
+}

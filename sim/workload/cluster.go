@@ -22,7 +22,8 @@ type clusterRun struct {
 	topics      topicHistories
 	parts       []part
 	fanout      fanout.Settings
-	replicas    *replicasRun      // nil without replicated topics
+	replicas    *replicasRun      // nil unless only the clients judge the run
+	restores    *restoreRun       // nil without restores
 	far         *remoteCluster    // nil without a remote child
 	cuts        map[[2]string]int // number of active faults on each directed link
 	orphaned    bool              // a message was accepted while a majority was down
@@ -97,6 +98,9 @@ func (r *run) driveCluster() error {
 	}
 	if f.plan.hasReplicas() {
 		return f.driveReplicas()
+	}
+	if f.plan.hasRestores() {
+		return f.driveRestores()
 	}
 	for _, build := range partBuilders {
 		p := build(f)

@@ -340,7 +340,7 @@ func (f *clusterRun) intoTheMove() {
 
 // move moves a partition. Most moves are aborted or hit by a fault on their source or target.
 func (f *clusterRun) move(_ *node, d time.Duration) {
-	if f.replicas != nil {
+	if f.plan.hasReplicas() {
 		f.replicas.strikeLeader(d)
 		return
 	}
@@ -354,7 +354,7 @@ func (f *clusterRun) move(_ *node, d time.Duration) {
 	from := f.named(all.Of(partition).Owner)
 	to := f.other(from)
 	f.beginMove(topic, partition, to)
-	if topic == f.plan.Topics[0].Name && int(partition) < f.plan.Topics[0].Partitions {
+	if f.replicas == nil && topic == f.plan.Topics[0].Name && int(partition) < f.plan.Topics[0].Partitions {
 		f.clients.Go("producer", func() { f.trickle(from, partition) })
 	}
 	f.intoTheMove()

@@ -104,16 +104,23 @@ func (f *clusterRun) wipe(n *node) {
 	f.w.Logf("nemesis: the volume of %s is wiped", n.name)
 	f.destroy(n)
 	n.m.Wipe()
+	f.renew(n)
+	f.check.Goal("a volume was wiped")
+}
+
+// renew tells the checkers that a node has a new volume.
+func (f *clusterRun) renew(n *node) {
 	n.newChecker()
 	f.registerNode(n)
 	f.check.Fault(check.Membership, n.name)()
-	f.check.Goal("a volume was wiped")
 }
 
 // destroy tells the checkers that a node's volume is lost for good.
 func (f *clusterRun) destroy(n *node) {
 	n.check.Destroy()
-	if f.replicas != nil {
+	if f.restores != nil {
+		f.restores.excuseLosses(map[*node]*snapshot{n: {}})
+	} else if f.replicas != nil {
 		f.replicas.volumeLost(n)
 	}
 }

@@ -53,6 +53,7 @@ var unmixed = []option{
 	{ReplicatedProfile, 0, replicated},
 	{ClusterProfile, 0, clustered},
 	{ReplicasProfile, 0, withReplicas},
+	{RestoreClusterProfile, 0, withRestores},
 }
 
 // The features that both single nodes and clusters draw.

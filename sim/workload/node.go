@@ -67,7 +67,7 @@ type node struct {
 }
 
 func (r *run) addNode(name string) {
-	n := &node{run: r, name: name, blackBox: r.plan.hasReplicas()}
+	n := &node{run: r, name: name, blackBox: r.plan.hasReplicas() || r.plan.hasRestores()}
 	n.m = r.w.Machine(name, sim.MachineConfig{
 		Personality: r.plan.Personality,
 		Platform:    r.plan.Platform,
@@ -245,7 +245,11 @@ func (n *node) options(e *env.Env) engine.Options {
 		o.Metastore = n.store
 	}
 	if n.blackBox {
-		o.Listener = func(engine.Event) {}
+		o.Listener = func(v engine.Event) {
+			if n.run.w.Logging() {
+				n.run.w.Logf("%T %+v", v, v)
+			}
+		}
 		o.Coarse = true
 		o.Counters = &tally{}
 	} else {

@@ -152,7 +152,9 @@ func policyOf(seed uint64, profile Profile) sim.Policy {
 	if h>>40%3 == 0 {
 		p.Kind = sim.Priority
 	}
-	if (profile.Base() == ClusterProfile || profile == ReplicasProfile) && h>>56%3 == 0 {
+	isCluster := profile.Base() == ClusterProfile || profile == ReplicasProfile ||
+		profile == RestoreClusterProfile
+	if isCluster && h>>56%3 == 0 {
 		return p // more runs in which time bounds can be checked
 	}
 	p.Starve = h>>50%4 == 0

@@ -109,6 +109,11 @@ func (r *replicasRun) volumeLost(n *node) {
 
 // driveReplicas takes over from driveCluster once the nodes are registered.
 func (f *clusterRun) driveReplicas() error {
+	f.w.Go("script", f.newReplicasRun().script)
+	return f.w.Run(f.watch.limit(clusterTime))
+}
+
+func (f *clusterRun) newReplicasRun() *replicasRun {
 	r := &replicasRun{clusterRun: f}
 	f.replicas = r
 	r.judge = &check.Replicas{Now: f.w.Now, Current: r.incarnation, Redrives: r.uses(redrives)}
@@ -121,8 +126,7 @@ func (f *clusterRun) driveReplicas() error {
 			}
 		}
 	}
-	f.w.Go("script", r.script)
-	return f.w.Run(f.watch.limit(clusterTime))
+	return r
 }
 
 func (r *replicasRun) uses(f feature) bool { return slices.Contains(r.plan.Mix, string(f)) }
@@ -152,23 +156,7 @@ func (r *replicasRun) script() {
 	}
 
 	r.w.Net().Configure(r.plan.Cluster.Net)
-	for range r.plan.Producers {
-		r.clients.Go("producer", func() {
-			for r.rest(r.plan.Think) {
-				r.produce(r.anyNode())
-				if r.uses(mixedTopics) {
-					_ = r.produceOrdinary(r.anyNode()) // the judge has the outcome
-				}
-			}
-		})
-	}
-	for range r.plan.Consumers {
-		r.clients.Go("consumer", func() {
-			for r.rest(r.plan.Pause) {
-				r.consume(pick(r.w, r.topics[:1+r.w.Choose(len(r.topics))]...))
-			}
-		})
-	}
+	r.startClients()
 	r.clients.Go("nemesis", r.nemesis)
 	r.clients.Go("nemesis", r.aim)
 	r.clients.Go("operator", r.operate)
@@ -192,6 +180,26 @@ func (r *replicasRun) script() {
 	r.loseTwoVolumes()
 	r.replay()
 	r.w.Stop()
+}
+
+func (r *replicasRun) startClients() {
+	for range r.plan.Producers {
+		r.clients.Go("producer", func() {
+			for r.rest(r.plan.Think) {
+				r.produce(r.anyNode())
+				if r.uses(mixedTopics) {
+					_ = r.produceOrdinary(r.anyNode()) // the judge has the outcome
+				}
+			}
+		})
+	}
+	for range r.plan.Consumers {
+		r.clients.Go("consumer", func() {
+			for r.rest(r.plan.Pause) {
+				r.consume(pick(r.w, r.topics[:1+r.w.Choose(len(r.topics))]...))
+			}
+		})
+	}
 }
 
 // heal ends all faults, and waits until the groups have recovered without an operator.
@@ -264,10 +272,7 @@ func (r *replicasRun) operate() {
 		case f == growth:
 			r.grow()
 		case f == purges:
-			_, _ = r.try(r.anyNode(), "purge", func(b *broker.Node) error {
-				_, err := b.PurgeTopic(r.plan.Topics[0].Name)
-				return err
-			})
+			r.purge()
 		case !r.uses(purges): // a purge would take redriven messages of any incarnation with it
 			_, _ = r.try(r.anyNode(), "redrive", func(b *broker.Node) error {
 				_, err := b.Redrive(engine.RedriveRequest{Topic: r.plan.Topics[1].Name, Max: 10})
@@ -275,6 +280,13 @@ func (r *replicasRun) operate() {
 			})
 		}
 	}
+}
+
+func (r *replicasRun) purge() {
+	_, _ = r.try(r.anyNode(), "purge", func(b *broker.Node) error {
+		_, err := b.PurgeTopic(r.plan.Topics[0].Name)
+		return err
+	})
 }
 
 // aim arms crashes in the narrow windows of replication, and corrupts one copy of a frame. It stops
@@ -505,9 +517,11 @@ func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	o.Listener = func(v cluster.Event) { log(v) }
 	settings := f.fanout
 	settings.Event = func(v fanout.Event) { log(v) }
-	member, err := broker.Open("data", broker.Options{
-		Options: o, Fanout: settings, Remote: f.far.settings(n, o.Engine.Env),
-	})
+	all := broker.Options{Options: o, Fanout: settings, Remote: f.far.settings(n, o.Engine.Env)}
+	if f.restores != nil {
+		all.Move.Rate = f.plan.Cluster.MoveRate
+	}
+	member, err := broker.Open("data", all)
 	if err != nil {
 		o.Store.Close()
 		return nil, err

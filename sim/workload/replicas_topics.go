@@ -120,4 +120,10 @@ func (r *replicasRun) grow() {
 	})
 }
 
-func (r *replicasRun) produceOrdinary(n *node) error { return r.produceOne(n, r.draft(ordinaryTopic)) }
+func (r *replicasRun) produceOrdinary(n *node) error {
+	m := r.draft(ordinaryTopic)
+	if m.Incarnation == "" { // the judge could not tell which one gets it
+		return engine.ErrTopicNotFound
+	}
+	return r.produceOne(n, m)
+}

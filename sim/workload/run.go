@@ -50,7 +50,8 @@ const (
 func Profiles() []Profile {
 	list := []Profile{NodeProfile, LongProfile}
 	return append(append(list, optionProfiles...),
-		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile)
+		TrackedProfile, TrackedClusterProfile, ReclaimProfile, ReclaimClusterProfile, ReplicasProfile,
+		RestoreClusterProfile)
 }
 
 // optionProfiles are the profiles that apply one [option] to the base plan.
@@ -400,7 +401,7 @@ func (r *run) result(o Options, err error) Result {
 		EndedEarly:    r.over,
 	}
 	res.Tried, res.Accepted, res.Acked, res.Delivered = r.messages.Counts()
-	if r.plan.hasReplicas() {
+	if r.cluster != nil && r.cluster.replicas != nil {
 		res.Tried, res.Accepted, res.Acked = r.cluster.replicas.judge.Counts()
 	}
 	if r.durable != nil {

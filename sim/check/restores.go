@@ -1,0 +1,90 @@
+package check
+
+import (
+	"fmt"
+
+	"narad/engine"
+	"narad/env"
+)
+
+// This file extends [Replicas] to volumes and metadata that come from backups (AVL-16). Each loss
+// is excused for one message in one topic, at the moment when a volume is replaced.
+
+// Claim is a message that a topic owes its consumers: the topic that it was sent to, or a child.
+type Claim struct {
+	Topic   string
+	Message int
+}
+
+// sightingsOf returns what is known of a claim, or nil if the message has no place in that topic.
+func (c *Replicas) sightingsOf(claim Claim) *sightings {
+	if claim.Message >= len(c.sent) {
+		return nil
+	}
+	m := c.sent[claim.Message]
+	if claim.Topic == m.Topic {
+		return &m.own
+	}
+	if i := c.child(claim.Topic); i >= 0 && c.Children[i].Parent == m.Topic {
+		return &m.copies[i]
+	}
+	return nil
+}
+
+// Lose excuses a claim that was on a discarded volume and is on no remaining one. It reports
+// whether that was news about a message that nobody had acked.
+func (c *Replicas) Lose(claim Claim) bool {
+	s := c.sightingsOf(claim)
+	if s == nil || s.lost || !c.isSingle(claim.Topic) {
+		return false
+	}
+	s.lost = true
+	return !s.settled
+}
+
+// Renewed records that a node has a new volume. The children may get a second copy of what was sent
+// before (docs/guides/children.md).
+func (c *Replicas) Renewed() { c.renewedAt = c.Now() }
+
+// IsAccepted reports whether the claim is to a message's own topic, and has had a 202.
+func (c *Replicas) IsAccepted(claim Claim) bool {
+	if c.sightingsOf(claim) == nil {
+		return false
+	}
+	m := c.sent[claim.Message]
+	return m.Topic == claim.Topic && m.acceptedAt != env.Forever
+}
+
+// Ended records that an incarnation was deleted or purged.
+func (c *Replicas) Ended(id engine.Incarnation) {
+	if c.ended == nil {
+		c.ended = map[engine.Incarnation]bool{}
+	}
+	c.ended[id] = true
+}
+
+// Recovered records that the metadata was replaced by an older one. That may bring back an
+// incarnation that had ended, but not its messages.
+func (c *Replicas) Recovered() {
+	for _, m := range c.sent {
+		m.own.lost = m.own.lost || c.ended[m.Incarnation]
+	}
+	clear(c.ended)
+}
+
+// Unkept describes the first message that must be in quarantine and is not, or returns "". Those
+// are the unacked messages of incarnations that the metadata lacks although nobody ended them.
+// count is the number of such messages before it.
+func (c *Replicas) Unkept(kept map[Claim]bool) (why string, count int) {
+	for id, m := range c.sent {
+		orphaned := m.Incarnation != c.Current(m.Topic) && !c.ended[m.Incarnation]
+		if !orphaned || m.acceptedAt == env.Forever || m.own.settled || m.own.lost {
+			continue
+		}
+		if !kept[Claim{m.Topic, id}] {
+			return fmt.Sprintf("message %d was sent to incarnation %s of %s", id, m.Incarnation, m.Topic), count
+		}
+		count++
+	}
+	return "", count
+}

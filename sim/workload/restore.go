@@ -1,0 +1,363 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"narad/cluster"
+	broker "narad/cluster/node"
+	"narad/engine"
+	"narad/internal/metastore"
+	"narad/internal/record"
+	"narad/sim"
+	"narad/sim/check"
+)
+
+// RestoreClusterProfile runs the nodes and strikes of ClusterProfile while an operator takes
+// snapshots and follows docs/operations/recovery.md. The nodes' checkers assume that no disk goes
+// back in time, so it has the clients and the judge of ReplicasProfile.
+const RestoreClusterProfile Profile = "restore-cluster"
+
+// The features that only RestoreClusterProfile has.
+const (
+	recoveries feature = "recoveries" // the whole cluster's metadata goes back in time
+	backlog    feature = "backlog"    // nobody consumes before the drain
+)
+
+func withRestores(w *sim.World, p *plan) {
+	clustered(w, p)
+	c := p.Cluster
+	c.Features = slices.DeleteFunc(c.Features, func(f feature) bool {
+		return !slices.Contains([]feature{children, clockSkew, spaceFloor}, f)
+	})
+	p.Codec, p.Size = record.CodecNone, min(p.Size, 600) // messages are found by their bytes
+	p.Churn = 0
+	p.Traffic, c.Outage = min(p.Traffic+5*time.Second, time.Minute), min(c.Outage, 40*time.Second)
+	p.Crashes = min(p.Crashes, 6)
+	on := func(f feature) bool { return p.note(f, w.Chance(1, 2)) }
+
+	spec := p.Topics[0]
+	spec.RetentionMs = 0
+	spec.DeleteAcked = p.note(deletingAcked, w.Chance(1, 5))
+	if p.note(tracking, w.Chance(1, 3)) {
+		spec.Tracked, p.Tracked.Entries = true, pick(w, 8, 64)
+		on(delays)
+		on(idempotence)
+	}
+	p.Topics = []engine.TopicSpec{spec}
+	on(purges)
+	on(growth)
+	on(mixedTopics)
+	if on(backlog) {
+		p.Consumers = 0
+	}
+	c.Strikes = slices.DeleteFunc(c.Strikes, func(s string) bool { return s == "clock" })
+	on(recoveries)
+}
+
+func (p *plan) hasRestores() bool { return slices.Contains(p.Mix, string(RestoreClusterProfile)) }
+
+// restoreRun is the state of a run with restores.
+type restoreRun struct {
+	*replicasRun
+	backups [][]*snapshot                // each has one volume, or all at one instant
+	since   uint64                       // the first metastore version with all topics and links
+	widest  map[engine.Incarnation]int32 // the most partitions that each has had
+}
+
+// driveRestores takes over from driveCluster once the nodes are registered.
+func (f *clusterRun) driveRestores() error {
+	r := &restoreRun{replicasRun: f.newReplicasRun(), widest: map[engine.Incarnation]int32{}}
+	f.restores = r
+	r.judge.Single = nil
+	for i := range r.topics {
+		r.topics[i].Replicas = 0
+		r.judge.Single = append(r.judge.Single, r.topics[i].Name)
+	}
+	f.parts = append(f.parts, part{Observer: check.Observer{Committed: r.committed}})
+	f.w.Go("script", r.script)
+	return f.w.Run(f.watch.limit(clusterTime))
+}
+
+func (r *restoreRun) committed(before, after *metastore.State) {
+	for _, name := range before.TopicNames() {
+		was, _ := before.Topic(name)
+		is, _ := after.Topic(name)
+		if is.ID != was.ID {
+			r.judge.Ended(was.ID)
+		}
+		r.widest[is.ID] = max(r.widest[is.ID], is.Partitions)
+	}
+}
+
+func (r *restoreRun) script() {
+	r.w.Net().Configure(healthyNet)
+	for _, n := range r.nodes {
+		r.switchOn(n)
+	}
+	r.awaitReady()
+	r.createTopics()
+	for _, k := range r.judge.Children {
+		r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
+	}
+	r.since = r.quorum.State().Sequence()
+
+	r.w.Net().Configure(r.plan.Cluster.Net)
+	r.startClients()
+	r.clients.Go("nemesis", r.nemesis)
+	r.clients.Go("operator", r.operate)
+	r.clients.Go("operator", r.backUp)
+	r.clients.Go("operator", r.goBack)
+	r.sleep(r.plan.Traffic)
+	r.stopping = true
+	r.clients.Wait()
+
+	r.heal()
+	r.createTopics()
+	r.regrow()
+	r.drain()
+	r.checkServed()
+	for _, n := range r.present() { // a quarantine must not depend on what a process remembers
+		n.m.PowerLoss()
+	}
+	r.awaitReady()
+	r.checkServed()
+	r.w.Stop()
+}
+
+// operate changes what a backup will not know: owners, partition counts and incarnations.
+func (r *restoreRun) operate() {
+	for r.rest(r.plan.Traffic / 4) {
+		switch f := pick(r.w, "", "", purges, growth, mixedTopics); {
+		case f == "":
+			r.moveAny()
+		case !r.uses(f):
+		case f == growth:
+			r.grow()
+		case f == purges:
+			r.purge()
+		case !r.has(children): // the judge knows of no detach
+			r.recreate()
+		}
+	}
+}
+
+func (r *restoreRun) moveAny() {
+	topic := pick(r.w, r.topics...).Name
+	if all := r.quorum.State().Placement(topic); all.Len() > 0 {
+		partition := int32(r.w.Choose(all.Len()))
+		r.beginMove(topic, partition, r.other(r.named(all.Of(partition).Owner)))
+	}
+}
+
+// recreate deletes the ordinary topic, or creates it if it is missing.
+func (r *restoreRun) recreate() {
+	spec := r.topics[1]
+	_, _ = r.try(r.anyNode(), "recreate", func(b *broker.Node) error { // the judge follows the metastore
+		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
+			return err
+		}
+		return b.DeleteTopic(spec.Name)
+	})
+}
+
+// backUp takes snapshots of one volume, or of all at once.
+func (r *restoreRun) backUp() {
+	for r.rest(r.plan.Traffic / 5) {
+		var backup []*snapshot
+		for _, n := range pick(r.w, r.present(), r.present(), []*node{r.anyNode()}) {
+			backup = append(backup, r.snapshot(n))
+		}
+		r.backups = append(r.backups, backup)
+	}
+}
+
+// goBack takes volumes or metadata back in time, until the traffic ends.
+func (r *restoreRun) goBack() {
+	r.during(r.plan.Traffic / 5)
+	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
+		switch kind := r.w.Choose(4); {
+		case kind == 0:
+			r.rollBack(r.anyNode())
+		case kind > 1 && r.uses(recoveries):
+			r.recover()
+		default:
+			r.restore(r.anyNode())
+		}
+	}
+}
+
+// rollBack restarts a node with an older replica, and tells nobody. That may lose nothing.
+func (r *restoreRun) rollBack(n *node) {
+	n.m.PowerLoss()
+	if r.quorum.RollBack(n.m) {
+		r.check.Goal("a replica was rolled back")
+		r.quorum.Stall(n.m, pick(r.w, 0, r.w.Duration(0, 5*time.Second)))
+		r.check.Fault(check.ReplicaLag, n.name)()
+	}
+}
+
+// anySnapshot picks one of n's snapshots, or nil for its volume as it is.
+func (r *restoreRun) anySnapshot(n *node) *snapshot {
+	all := []*snapshot{nil}
+	for _, s := range slices.Concat(r.backups...) {
+		if s.node == n {
+			all = append(all, s)
+		}
+	}
+	return pick(r.w, all...)
+}
+
+// restore follows "A restored volume", if the other voters can admit one.
+func (r *restoreRun) restore(n *node) {
+	if !r.allVote() || len(r.present()) < minVoters {
+		return
+	}
+	r.replace(map[*node]*snapshot{n: r.anySnapshot(n)})
+	r.check.Goal("a volume was restored")
+	r.keepAway(n)
+}
+
+func (r *restoreRun) keepAway(n *node) {
+	release := n.keepDown()
+	d := pick(r.w, 0, 0, r.w.Duration(0, r.plan.Cluster.Outage))
+	r.clients.Go("operator", func() { r.during(d, release) })
+}
+
+// recover follows "A lost majority". Either all volumes come from one backup, or each node has any
+// snapshot or its own volume. The metadata need not be the newest, since a node may return late.
+func (r *restoreRun) recover() {
+	if len(r.backups) == 0 || slices.ContainsFunc(r.nodes, func(n *node) bool { return n.leaveRequests > 0 }) {
+		return // the operator would have to bring back the nodes that have left
+	}
+	from := map[*node]*snapshot{}
+	together := r.w.Chance(1, 3)
+	for _, n := range r.nodes {
+		from[n] = nil
+		if !together && r.w.Chance(1, 3) {
+			from[n] = r.anySnapshot(n)
+		}
+	}
+	backup := pick(r.w, r.backups...)
+	chosen := pick(r.w, backup...)
+	if chosen.state.Sequence() < r.since {
+		return
+	}
+	from[chosen.node] = chosen
+	for _, s := range backup {
+		if together {
+			from[s.node] = s
+		}
+	}
+
+	r.replace(from)
+	first := chosen.node.m
+	r.quorum.Recover(first, chosen.state.Recovered(int64(first.Wall())/int64(time.Millisecond)))
+	r.judge.Recovered()
+	r.check.Goal("a cluster was recovered")
+	for _, n := range r.nodes {
+		if n != chosen.node {
+			r.keepAway(n)
+		}
+	}
+}
+
+// replace stops some nodes and gives each a new volume: a copy of its snapshot or, if that is nil,
+// of its present one.
+func (r *restoreRun) replace(from map[*node]*snapshot) {
+	for _, n := range r.nodes {
+		if _, found := from[n]; found {
+			n.m.PowerLoss()
+		}
+	}
+	r.excuseLosses(from)
+	for _, n := range r.nodes {
+		s, found := from[n]
+		switch {
+		case !found:
+			continue
+		case s == nil:
+			r.w.Logf("nemesis: the volume of %s is declared restored", n.name)
+			n.m.ReplaceDisk(n.m.Disk().Clone())
+		default:
+			r.w.Logf("nemesis: the volume of %s is restored to %v", n.name, time.Duration(s.at))
+			n.m.ReplaceDisk(s.disk.Clone())
+		}
+		n.check.Destroy()
+		wall := n.m.Wall()
+		r.renew(n)
+		n.m.JumpWall(time.Duration(wall - n.m.Wall())) // its delays rightly follow the wall clock
+	}
+}
+
+// regrow gives each topic the partitions that it had before a recovery, to get their messages.
+func (r *restoreRun) regrow() {
+	for _, spec := range r.topics {
+		r.insist("grow a topic", func(b *broker.Node) (err error) {
+			if t, _ := r.quorum.State().Topic(spec.Name); t.Partitions < r.widest[t.ID] {
+				r.check.Goal("a recovered topic was grown again")
+				_, err = b.AlterTopic(t.Name, engine.TopicPatch{Partitions: new(int(r.widest[t.ID]))})
+			}
+			return err
+		})
+	}
+}
+
+// checkServed checks that the cluster has recovered without any further help: every partition takes
+// and delivers messages, no node has work left, and what the metadata lacks is in quarantine.
+func (r *restoreRun) checkServed() {
+	for _, spec := range r.topics {
+		if slices.ContainsFunc(r.judge.Children, func(k *check.ReplicaChild) bool { return k.Name == spec.Name }) {
+			continue
+		}
+		t, _ := r.quorum.State().Topic(spec.Name)
+		for p := range t.Partitions {
+			r.await("AVL-16", "a produce is refused", time.Minute, func() string {
+				m := r.draft(spec.Name)
+				m.Partition = engine.Pin(p)
+				if err := r.produceOne(r.anyNode(), m); err != nil {
+					return err.Error()
+				}
+				return ""
+			})
+		}
+	}
+	r.drain()
+	r.await("AVL-16", "the cluster has not recovered", drainLimit, func() (why string) {
+		at := r.anyNode()
+		if _, err := r.try(at, "status", func(*broker.Node) error {
+			why = r.unhealthyMember(at)
+			return r.unserved(at)
+		}); err != nil {
+			return err.Error()
+		}
+		return why
+	})
+
+	var count int
+	r.await("AVL-16", "a message is neither delivered nor reported as quarantined", time.Minute,
+		func() (why string) {
+			why, count = r.judge.Unkept(r.quarantined())
+			return why
+		})
+	if count > 0 {
+		r.check.Goal("messages were quarantined")
+	}
+}
+
+// unserved returns an error if a partition has no statistics. Call it from the node's process.
+func (r *restoreRun) unserved(at *node) error {
+	for _, spec := range r.topics {
+		stats, err := at.member.TopicStats(spec.Name, engine.AnyPartition)
+		if err != nil {
+			return err
+		}
+		missing := func(p cluster.PartitionStats) bool { return p.Missing != "" }
+		if i := slices.IndexFunc(stats.Partitions, missing); i >= 0 {
+			return fmt.Errorf("%s reports of %s: %+v", at.name, spec.Name, stats.Partitions[i])
+		}
+	}
+	return nil
+}
