@@ -321,13 +321,17 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if s.arriving, err = unnamedRuns(dir, s.journal.Runs()); err != nil {
 		return err
 	}
-	if s.used, err = r.wasUsed(); err != nil {
+	hadRecords, hadAcks, err := r.readUsed()
+	if err != nil {
 		return err
 	}
+	s.used = hadAcks // otherwise the next entry renews the mark
 	found := s.journal.Bytes() != nil
 	switch {
-	case s.used && hw == 0: // as a leader it would assign offsets that the others have, and skip
+	case hadRecords && hw == 0: // as a leader it would assign offsets that the others have, and skip
 		return r.damaged(errors.New("its log is missing"))
+	case report.Slots.Newest < 0 && (hadAcks || report.Slots.Exists): // save never tears the file
+		return r.damaged(errors.New("its consumer state is missing or corrupt"))
 	case report.Clamped || s.journal.Mark() > hw:
 		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
 	case !found && p.hadJournal.Load():
@@ -353,17 +357,18 @@ func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
 	return ids, err
 }
 
-// wasUsed reports whether the partition is marked as having had records.
-func (r *replica) wasUsed() (bool, error) {
-	_, err := r.p.topic.engine.root.Stat(r.p.path() + topicdir.UsedSuffix)
+// readUsed reports whether the partition is marked as having had records, and a file of acks. An
+// empty mark is from a build that wrote that file only at the first ack.
+func (r *replica) readUsed() (hadRecords, hadAcks bool, _ error) {
+	mark, err := r.p.topic.engine.root.Stat(r.p.path() + topicdir.UsedSuffix)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+		return false, false, nil
 	}
-	return err == nil, err
+	return err == nil, mark.Size > 0, err
 }
 
-// markUsed durably sets or removes that mark. It must be set only after a record is durable, and
-// removed before the log is. It requires the fence.
+// markUsed durably sets or removes that mark. It must be set only after a record and the file of
+// acks are durable, and removed before they are. It requires the fence.
 func (r *replica) markUsed(used bool) error {
 	p := r.p
 	dir, err := p.topic.engine.root.OpenDir(topicdir.Path(p.key.Topic))
@@ -373,7 +378,7 @@ func (r *replica) markUsed(used bool) error {
 	defer dir.Close()
 	name := topicdir.UsedName(p.index)
 	if used {
-		return vfs.ReplaceFile(dir, name, nil)
+		return vfs.ReplaceFile(dir, name, []byte(committer.AheadFile+"\n"))
 	}
 	if err := dir.Remove(name); errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -101,7 +101,7 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 	}
 
 	if !s.used && log.HighWatermark() > 0 {
-		s.used, s.usedChanged, s.unsaved = true, true, true
+		s.used, s.usedChanged, s.acksChanged, s.unsaved = true, true, true, true
 	}
 
 	r.p.topic.engine.env.Point("engine: records applied, consumer state not")
@@ -275,12 +275,6 @@ func (r *replica) save() error {
 		}
 		s.endChanged = false
 	}
-	if s.usedChanged {
-		if err := r.markUsed(true); err != nil {
-			return err
-		}
-		s.usedChanged = false
-	}
 	return r.inDir(func(dir vfs.Dir) error {
 		if s.acksChanged {
 			acks := committer.State{Committed: s.acks.Committed, Ahead: s.acks.Ahead}
@@ -288,6 +282,12 @@ func (r *replica) save() error {
 				return err
 			}
 			s.acksChanged = false
+		}
+		if s.usedChanged {
+			if err := r.markUsed(true); err != nil {
+				return err
+			}
+			s.usedChanged = false
 		}
 		if s.clocksChanged {
 			if err := clockFile.Write(dir, topicdir.LeaderClockName, s.clocks); err != nil {

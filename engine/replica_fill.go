@@ -383,7 +383,7 @@ func (g *replicaGroup) Quarantine() error {
 		return err
 	}
 	return g.each(func(r *replica) error {
-		if used, err := r.wasUsed(); !used {
+		if used, _, err := r.readUsed(); !used {
 			return err
 		}
 		r.forget()

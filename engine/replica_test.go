@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/committer"
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
@@ -593,6 +594,69 @@ func TestEmptiedReplicaDoesNotLead(t *testing.T) {
 		require.Len(t, c.agree("t").records, 2)
 		c.elect(1)
 		require.Equal(t, []string{"a", "b"}, c.drain("t"))
+	})
+}
+
+// REP-04: a replica that has lost its acks would deliver their messages again.
+func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
+	for name, harm := range map[string]func(dir vfs.Dir) error{
+		"missing": func(dir vfs.Dir) error { return dir.Remove(committer.AheadFile) },
+		"empty":   func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, committer.AheadFile, nil) },
+		"foreign": func(dir vfs.Dir) error { return committer.Seed(dir, 1, committer.State{}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inTrio(t, Options{}, func(c *trio) {
+				c.topic(TopicSpec{Name: "t"})
+				c.leader.produce("t", "acked", "left")
+				require.NoError(t, c.leader.ack(c.leader.mustConsume("t")))
+				c.agree("t")
+				c.compact()
+				n := c.nodes[1]
+				n.call(func(e *core) {
+					dir, err := e.root.OpenDir(topicdir.PartitionPath(Key{Topic: "t"}))
+					require.NoError(t, err)
+					require.NoError(t, errors.Join(harm(dir), dir.Close()))
+				})
+				n.m.CrashProcess()
+				c.term, c.leader = c.term+1, n
+				n.up()
+				c.sleep(time.Second)
+				require.Zero(t, n.leads, "it leads without the acks")
+
+				c.elect(0)
+				c.agree("t")
+				c.elect(1)
+				require.Equal(t, []string{"left"}, c.drain("t"))
+			})
+		})
+	}
+}
+
+// Earlier builds left the mark empty, and wrote no consumer state before the first ack.
+func TestEmptyUsedMarkPromisesNoAcks(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		c.compact()
+		n, path := c.nodes[1], topicdir.PartitionPath(Key{Topic: "t"})
+		n.call(func(e *core) {
+			require.NoError(t, e.root.Remove(path+"/"+committer.AheadFile))
+			require.NoError(t, e.root.Remove(path+topicdir.UsedSuffix))
+			f, err := e.root.Create(path + topicdir.UsedSuffix)
+			require.NoError(t, errors.Join(err, f.Close()))
+		})
+		n.m.CrashProcess()
+		n.onFetch = func() { t.Error("it is filled") }
+		n.up()
+		c.leader.produce("t", "b")
+		c.agree("t")
+		c.compact()
+		n.call(func(e *core) {
+			mark, err := e.root.Stat(path + topicdir.UsedSuffix)
+			require.NoError(t, err)
+			require.NotZero(t, mark.Size)
+		})
 	})
 }
 

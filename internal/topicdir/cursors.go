@@ -15,9 +15,9 @@ const CursorsName = "fanout.cursors"
 // node's wall clock is from that of the partition's last leader.
 const LeaderClockName = "leader.clock"
 
-// UsedName returns the name of an empty file in a topic's directory, which says that this node's
-// copy of a replicated partition has had records. It is outside the partition's directory in order
-// to outlast the loss of everything there.
+// UsedName returns the name of a file in a topic's directory, which says that this node's copy of a
+// replicated partition has had records and, unless it is empty, a consumer.ahead. It is outside the
+// partition's directory in order to outlast the loss of everything there.
 func UsedName(partition int32) string { return partitionName(partition) + UsedSuffix }
 
 // UsedSuffix ends a [UsedName].
