@@ -210,16 +210,16 @@ func (s *specimen) fill(eng *engine.Internals) {
 	s.refused[spilledTopic] = true
 }
 
-func (s *specimen) must(err error) {
+func (r *run) must(err error) {
 	if err != nil {
-		s.w.Fail(fmt.Errorf("workload: preparing the spare machine: %w", err))
+		r.w.Fail(fmt.Errorf("workload: preparing damaged files: %w", err))
 	}
 }
 
 // round damages one file or directory. If the engine refuses anything, it is restored.
 func (s *specimen) round() {
 	s.m.ClearFaults()
-	victim := s.pickVictim()
+	victim := s.pickVictim(filesUnder(s.intact, "data")[1:])
 	how, substituted := s.harm(victim)
 	s.damage = victim.path + " " + how
 	olderTopic := substituted && victim.dir && strings.HasPrefix(victim.path, "data/topics")
@@ -447,16 +447,15 @@ func (s *specimen) waitingIn() string {
 }
 
 // pickVictim gives each kind of file the same chance, however many there are of it.
-func (s *specimen) pickVictim() diskFile {
-	all := filesUnder(s.intact, "data")[1:]
+func (r *run) pickVictim(all []diskFile) diskFile {
 	var kinds []string
 	for _, f := range all {
 		if !slices.Contains(kinds, f.kind()) {
 			kinds = append(kinds, f.kind())
 		}
 	}
-	kind := pick(s.w, kinds...)
-	return pick(s.w, slices.DeleteFunc(all, func(f diskFile) bool { return f.kind() != kind })...)
+	kind := pick(r.w, kinds...)
+	return pick(r.w, slices.DeleteFunc(all, func(f diskFile) bool { return f.kind() != kind })...)
 }
 
 // kind is a file's path without the names of topics and the numbers of segments and runs.
@@ -493,12 +492,12 @@ func (s *specimen) harm(f diskFile) (how string, substituted bool) {
 		s.remove(f.path)
 		return "was removed", false
 	}
-	return s.corrupt(f, way-3), false
+	return s.corruptFile(s.m.Disk(), f, way-3), false
 }
 
-// corrupt changes the bytes of a file in one of six ways, of which three flip a bit.
-func (s *specimen) corrupt(f diskFile, way int) (how string) {
-	w, d := s.w, s.m.Disk()
+// corruptFile changes the bytes of a file in one of six ways, of which three flip a bit.
+func (r *run) corruptFile(d *disk.Disk, f diskFile, way int) (how string) {
+	w := r.w
 	b := contents(d, f)
 	// Headers are at the start of a file, and the newest data at its end.
 	near := w.Choose(min(len(b), 48) + 1)
@@ -506,17 +505,17 @@ func (s *specimen) corrupt(f diskFile, way int) (how string) {
 
 	switch way {
 	case 0:
-		s.must(d.Truncate(f.ino, int64(at)))
+		r.must(d.Truncate(f.ino, int64(at)))
 		return fmt.Sprint("was cut at byte ", at)
 	case 1:
 		at -= at % vfs.SectorSize
-		s.must(d.WriteAt(f.ino, make([]byte, min(vfs.SectorSize, len(b)-at)), int64(at)))
+		r.must(d.WriteAt(f.ino, make([]byte, min(vfs.SectorSize, len(b)-at)), int64(at)))
 		return fmt.Sprint("lost the sector at byte ", at)
 	case 2:
-		s.must(d.WriteAt(f.ino, b[at:], int64(len(b))))
+		r.must(d.WriteAt(f.ino, b[at:], int64(len(b))))
 		return fmt.Sprint("repeats itself from byte ", at)
 	}
-	s.must(d.WriteAt(f.ino, []byte{b[at] ^ 1<<w.Choose(8)}, int64(at)))
+	r.must(d.WriteAt(f.ino, []byte{b[at] ^ 1<<w.Choose(8)}, int64(at)))
 	return fmt.Sprint("has a flipped bit in byte ", at)
 }
 
@@ -532,11 +531,12 @@ func (s *specimen) twinsOf(f diskFile) []diskFile {
 	})
 }
 
-// remove removes a file or directory, if it exists.
-func (s *specimen) remove(name string) {
-	d := s.m.Disk()
+func (s *specimen) remove(name string) { s.removeAll(s.m.Disk(), name) }
+
+// removeAll removes a file or directory, if it exists.
+func (r *run) removeAll(d *disk.Disk, name string) {
 	for _, f := range slices.Backward(filesUnder(d, name)) {
-		s.must(d.Remove(d.Root(), f.path))
+		r.must(d.Remove(d.Root(), f.path))
 	}
 }
 

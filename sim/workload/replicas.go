@@ -177,6 +177,7 @@ func (r *replicasRun) script() {
 	r.corruptLeader()
 	r.outlastDelay()
 	r.loseMajority()
+	r.damageLeader()
 	r.loseTwoVolumes()
 	r.replay()
 	r.w.Stop()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"narad/cluster"
+	"narad/cluster/group"
 	broker "narad/cluster/node"
 	"narad/engine"
 	"narad/sim"
@@ -171,6 +172,57 @@ func (r *replicasRun) corruptLeader() {
 		pick(r.w, n.m.CrashProcess, func() { n.m.PowerLoss() }, func() { n.stopGracefully() })()
 		r.e.Sleep(5 * time.Second)
 	}
+	r.awaitComplete()
+	r.drain()
+}
+
+// damageLeader corrupts or removes files of one node's replicas, each while the node is down. That
+// is less than the loss of its volume, so it must cost no message and need no operator (REP-02).
+func (r *replicasRun) damageLeader() {
+	// With those features, another copy may be corrupt, or this one soon be the last.
+	if r.uses(bitFlips) || r.uses(twoLosses) || !r.w.Chance(1, 2) {
+		return
+	}
+	r.judge.Quiet = false
+	r.awaitVoters()
+	n, _ := r.leader(r.firstGroup())
+	for range 3 {
+		r.damageOneFile(n)
+	}
+}
+
+func (r *replicasRun) damageOneFile(n *node) {
+	r.judge.Calm = r.plan.Cluster.Prompt // these acks must stay done (REP-04)
+	for i := range 8 {
+		r.produce(r.anyNode())
+		if i == 3 {
+			r.drain()
+		}
+	}
+	r.e.Sleep(pick(r.w, time.Second, 5*time.Second)) // the group's log may no longer have them
+	r.awaitVoters()
+	r.judge.Calm = false
+	release := n.keepDown()
+	if r.w.Chance(1, 2) {
+		n.stopGracefully()
+	}
+	n.m.PowerLoss()
+
+	d := n.m.Disk()
+	f := r.pickVictim(slices.Concat(
+		filesUnder(d, "data/topics/"+r.topics[0].Name+"/p00000"), filesUnder(d, "data/"+group.DirName)))
+	how := "was removed"
+	if way := r.w.Choose(8); way < 6 && !f.dir && len(contents(d, f)) > 0 {
+		how = r.corruptFile(d, f, way)
+	} else {
+		r.removeAll(d, f.path)
+	}
+	r.w.Logf("nemesis: on %s, %s %s", n.name, f.path, how)
+	r.check.Goal("a replica's file was damaged")
+	release()
+
+	r.e.Sleep(10 * time.Second) // until it leads again
+	r.awaitReady()
 	r.awaitComplete()
 	r.drain()
 }
