@@ -2,6 +2,7 @@ package engine
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -34,6 +35,9 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 			return err
 		}
 		r, err := g.find(x.at, x.version)
+		if errors.Is(err, routing.ErrNotReady) && g.isFromLostMetadata(x) {
+			r, err = g.find(x.at, g.engine.meta.Version())
+		}
 		if err == errRetired {
 			continue
 		}
@@ -60,6 +64,16 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 	}
 	g.applied.Store(last)
 	return nil
+}
+
+// isFromLostMetadata reports whether an entry names a version beyond the end of the metastore. The
+// founder of a recovered group may have such entries, and would wait for that version in vain.
+func (g *replicaGroup) isFromLostMetadata(x entry) bool {
+	e := g.engine
+	wanted := e.meta.State().Group(g.number)
+	founds := wanted != nil && wanted.Converging && len(wanted.Founders) == 1 &&
+		wanted.Founders[0].Volume == e.opts.Cluster.Volume()
+	return founds && e.meta.Confirm() == nil && x.version > e.meta.Version()
 }
 
 // ApplyRecords implements [routing.Replica]. An older checkpoint may name runs that a fill has
