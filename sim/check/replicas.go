@@ -22,6 +22,8 @@ type Replicas struct {
 	Single []string
 	// Children must not change once a message has been produced, except for their times.
 	Children []*ReplicaChild
+	// DeadLetters is the dead-letter topic, or "". Only [Replicas.Lose] needs it.
+	DeadLetters string
 	// Redrives is set if a message may be produced again from the dead-letter topic.
 	Redrives bool
 	// Quiet is set while no response can be lost, and Calm while no leader can fail either.

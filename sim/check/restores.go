@@ -22,7 +22,8 @@ func (c *Replicas) sightingsOf(claim Claim) *sightings {
 		return nil
 	}
 	m := c.sent[claim.Message]
-	if claim.Topic == m.Topic {
+	mayBeDead := claim.Topic == c.DeadLetters && m.own.deliveries > 0
+	if claim.Topic == m.Topic || mayBeDead {
 		return &m.own
 	}
 	if i := c.child(claim.Topic); i >= 0 && c.Children[i].Parent == m.Topic {
@@ -41,6 +42,22 @@ func (c *Replicas) Lose(claim Claim) bool {
 	s.lost = true
 	return !s.settled
 }
+
+// LoseSince excuses the messages of a replicated topic that were not accepted before a time. Their
+// offsets may be used again.
+func (c *Replicas) LoseSince(topic string, since env.Instant) {
+	if c.isSingle(topic) || since == env.Forever {
+		return
+	}
+	for id, m := range c.sent {
+		if s := c.sightingsOf(Claim{topic, id}); s != nil && m.acceptedAt >= since {
+			s.lost = true
+		}
+	}
+	c.forgetRecords()
+}
+
+func (c *Replicas) forgetRecords() { c.records, c.order = nil, nil }
 
 // Renewed records that a node has a new volume. The children may get a second copy of what was sent
 // before (docs/guides/children.md).
@@ -64,12 +81,17 @@ func (c *Replicas) Ended(id engine.Incarnation) {
 }
 
 // Recovered records that the metadata was replaced by an older one. That may bring back an
-// incarnation that had ended, but not its messages.
-func (c *Replicas) Recovered() {
+// incarnation that had ended, but not its messages. It reports whether it has.
+func (c *Replicas) Recovered() (revived bool) {
 	for _, m := range c.sent {
+		revived = revived || c.ended[c.Current(m.Topic)]
 		m.own.lost = m.own.lost || c.ended[m.Incarnation]
 	}
+	if revived {
+		c.forgetRecords()
+	}
 	clear(c.ended)
+	return revived
 }
 
 // Unkept describes the first message that must be in quarantine and is not, or returns "". Those
@@ -78,7 +100,9 @@ func (c *Replicas) Recovered() {
 func (c *Replicas) Unkept(kept map[Claim]bool) (why string, count int) {
 	for id, m := range c.sent {
 		orphaned := m.Incarnation != c.Current(m.Topic) && !c.ended[m.Incarnation]
-		if !orphaned || m.acceptedAt == env.Forever || m.own.settled || m.own.lost {
+		unacked := m.acceptedAt != env.Forever && !m.own.settled && !m.own.lost
+		// A quarantined replica may lack its last second of messages.
+		if !orphaned || !unacked || !c.isSingle(m.Topic) {
 			continue
 		}
 		if !kept[Claim{m.Topic, id}] {

@@ -9,7 +9,7 @@
 //     replaces its node's old server, and becomes a voter once it has a member record.
 //   - Each replica applies the log with its own lag, and keeps its position across restarts.
 //   - An entry commits while the leader can reach a majority of voters in both directions. A
-//     committed entry is never lost, except by [Quorum.Recover].
+//     committed entry is never lost, except by [Quorum.Recover] or [Quorum.Rewind].
 //   - A voter with the whole log is elected by a majority that hears from no leader. The old
 //     leader still believes it leads for a while.
 //   - A change that returned ErrUncertain may commit much later, but only on top of the state it

@@ -1,6 +1,8 @@
 package quorum
 
 import (
+	"slices"
+
 	"narad/internal/metastore"
 	"narad/sim"
 )
@@ -33,11 +35,38 @@ func (q *Quorum) RollBack(m *sim.Machine) bool {
 	if v.voteAt == 0 || v.applied <= v.voteAt {
 		return false
 	}
-	v.applied = v.voteAt + q.w.Choose(v.applied-v.voteAt)
-	version := q.log[v.applied].state.Sequence()
+	q.rollBack(v, v.voteAt+q.w.Choose(v.applied-v.voteAt))
+	return true
+}
+
+// Rewind drops the end of the log on every volume, as if all had an older copy of their metadata
+// and nobody had said so. It keeps the latest configuration, and at least the given version. No
+// process may be running. It reports whether any entry was dropped. OnCommit is not called.
+func (q *Quorum) Rewind(version uint64) bool {
+	first := q.last()
+	for first > 1 && q.log[first-1].state.Sequence() >= version &&
+		slices.Equal(q.log[first-1].servers, q.Servers()) {
+		first--
+	}
+	if first == q.last() {
+		return false
+	}
+	q.log = q.log[:first+1+q.w.Choose(q.last()-first)]
+	q.leader, q.pending = nil, nil
+	for _, v := range q.volumes {
+		v.stored = min(v.stored, q.last())
+		if v.applied > q.last() {
+			q.rollBack(v, q.last())
+		}
+	}
+	return true
+}
+
+func (q *Quorum) rollBack(v *volume, index int) {
+	v.applied = index
+	version := q.log[index].state.Sequence()
 	if v.unchecked == nil || version < *v.unchecked {
 		v.unchecked = &version
 	}
-	q.w.Logf("metastore: %s is rolled back to version %d", m.Name(), version)
-	return true
+	q.w.Logf("metastore: %s is rolled back to version %d", v.machine.Name(), version)
 }

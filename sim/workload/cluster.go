@@ -96,11 +96,11 @@ func (r *run) driveCluster() error {
 	for _, name := range f.plan.Mix {
 		f.check.Goal(FeatureGoal + name)
 	}
-	if f.plan.hasReplicas() {
-		return f.driveReplicas()
-	}
 	if f.plan.hasRestores() {
 		return f.driveRestores()
+	}
+	if f.plan.hasReplicas() {
+		return f.driveReplicas()
 	}
 	for _, build := range partBuilders {
 		p := build(f)

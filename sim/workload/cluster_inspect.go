@@ -172,7 +172,9 @@ func (f *clusterRun) unhealthyMember(at *node) string {
 		inService := v.Receives() && !v.Filling && v.Voter && !v.Unreachable && len(v.BrokenLinks) == 0
 		rightRole := v.Leader == leads && (s.Silence != nil) == leads && !s.VerdictRefused
 		if f.restores != nil && len(s.Work.Quarantined) > 0 { // they wait for their topic's return
-			s.Degraded = slices.DeleteFunc(s.Degraded, func(code string) bool { return code == "messages_parked" })
+			isParked := func(code string) bool { return code == "messages_parked" }
+			s.Degraded = slices.DeleteFunc(s.Degraded, isParked)
+			s.Awaits = nil
 		}
 		healthy := s.NotReady == "" && !s.Faulty && !s.Leaving && s.HasRoom && s.FailedBeats == 0 &&
 			s.Refused == 0 && len(s.Degraded)+len(s.Stuck)+len(s.StalledChildren) == 0

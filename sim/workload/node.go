@@ -73,7 +73,7 @@ func (r *run) addNode(name string) {
 		Platform:    r.plan.Platform,
 		RatePPM:     r.rate(),
 		WallOffset:  r.w.Duration(0, 2*time.Second) - time.Second,
-		WallShift:   time.Second,
+		WallShift:   r.plan.wallShift(),
 		Latency:     r.plan.Latency,
 		Writeback:   r.plan.Writeback,
 		Evict:       r.plan.Evict,
@@ -111,6 +111,15 @@ func (n *node) newChecker() {
 	n.m.OnNoSpace = n.check.NoSpace
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
 	r.checkers = append(r.checkers, n.check)
+}
+
+// wallShift returns how far a power loss may shift a wall clock. The shifts add up, and a run with
+// restores has too many of them for the slack of a delay.
+func (p *plan) wallShift() time.Duration {
+	if p.hasRestores() {
+		return 0
+	}
+	return time.Second
 }
 
 // files returns the engine's limit on open consumer.ahead descriptors.

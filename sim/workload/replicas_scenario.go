@@ -320,9 +320,10 @@ func (r *replicasRun) loseTwoVolumes() {
 // refound does what the guide tells the operator of a group that has lost two disks.
 func (r *replicasRun) refound() {
 	var refounded []int
+	mayBeDamaged := r.uses(bitFlips) || r.revived
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
 		_, err := r.try(r.anyNode(), "refound", func(b *broker.Node) error {
-			if r.uses(bitFlips) && slices.ContainsFunc(b.Groups(), isLastAndDamaged) {
+			if mayBeDamaged && slices.ContainsFunc(b.Groups(), isLastAndDamaged) {
 				r.check.Goal("a last replica was corrupt")
 				if _, err := b.PurgeTopic(r.topics[0].Name); err != nil {
 					return err
@@ -330,7 +331,7 @@ func (r *replicasRun) refound() {
 			}
 			numbers, err := b.RefoundGroups()
 			for _, number := range numbers {
-				if slices.Contains(refounded, number) && !r.uses(bitFlips) {
+				if slices.Contains(refounded, number) && !mayBeDamaged {
 					r.fail("REP-02", "repeating the request has interrupted the refill of group %d", number)
 				}
 			}
@@ -346,8 +347,15 @@ func (r *replicasRun) refound() {
 }
 
 // needsOperator reports whether faults on two disks have stopped a group, which is beyond REP-02:
-// a volume was lost while another copy was corrupt, and the third needs a fill as well.
+// a volume was lost while another copy was corrupt, and the third needs a fill as well. A
+// founder is also damaged if its log ends with entries for an incarnation that was revived.
 func (r *replicasRun) needsOperator() bool {
+	hasDamage := func(n *node) bool {
+		return n.engine != nil && slices.ContainsFunc(n.member.Groups(), isLastAndDamaged)
+	}
+	if r.revived && slices.ContainsFunc(r.present(), hasDamage) {
+		return true
+	}
 	c := r.corrupt
 	if c == nil || !c.outlivedVolume {
 		return false

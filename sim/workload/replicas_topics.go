@@ -66,15 +66,9 @@ func (r *replicasRun) drawTopics() {
 func (r *replicasRun) createTopics() {
 	create := func(replicated bool) {
 		for _, spec := range slices.Backward(r.topics) {
-			if replicated != (spec.Replicas > 1) {
-				continue
+			if replicated == (spec.Replicas > 1) {
+				r.createTopic(spec)
 			}
-			r.insist("create a topic", func(b *broker.Node) error {
-				if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
-					return err
-				}
-				return nil
-			})
 		}
 	}
 	create(false)
@@ -86,6 +80,15 @@ func (r *replicasRun) createTopics() {
 		}
 	}
 	create(true)
+}
+
+func (r *replicasRun) createTopic(spec engine.TopicSpec) {
+	r.insist("create a topic", func(b *broker.Node) error {
+		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
+			return err
+		}
+		return nil
+	})
 }
 
 // attach makes one attempt to link a child. It describes the failure, or returns "".

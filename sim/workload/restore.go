@@ -1,16 +1,20 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"narad/cluster"
 	broker "narad/cluster/node"
 	"narad/engine"
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/record"
+	"narad/internal/topicdir"
 	"narad/sim"
 	"narad/sim/check"
 )
@@ -22,8 +26,10 @@ const RestoreClusterProfile Profile = "restore-cluster"
 
 // The features that only RestoreClusterProfile has.
 const (
-	recoveries feature = "recoveries" // the whole cluster's metadata goes back in time
-	backlog    feature = "backlog"    // nobody consumes before the drain
+	recoveries  feature = "recoveries" // the whole cluster's metadata goes back in time
+	rewinds     feature = "rewinds"    // likewise, without any command
+	replicating feature = "replicated topics"
+	backlog     feature = "backlog" // nobody consumes before the drain
 )
 
 func withRestores(w *sim.World, p *plan) {
@@ -47,6 +53,11 @@ func withRestores(w *sim.World, p *plan) {
 		on(idempotence)
 	}
 	p.Topics = []engine.TopicSpec{spec}
+	if spec.Tracked && on(deadLetters) {
+		spec.Name = "dead"
+		p.Topics = append(p.Topics, spec)
+		p.Topics[0].MaxDeliveries, p.Topics[0].DeadLetterTopic = 1+w.Choose(2), spec.Name
+	}
 	on(purges)
 	on(growth)
 	on(mixedTopics)
@@ -54,7 +65,18 @@ func withRestores(w *sim.World, p *plan) {
 		p.Consumers = 0
 	}
 	c.Strikes = slices.DeleteFunc(c.Strikes, func(s string) bool { return s == "clock" })
-	on(recoveries)
+	recovers := on(recoveries)
+	if !p.note(replicating, w.Chance(1, 4)) {
+		on(rewinds) // which replicated topics do not promise to survive
+		return
+	}
+	for i := range p.Topics {
+		p.Topics[i].Replicas = metastore.ReplicationFactor
+	}
+	c.TailBytes = pick(w, 1<<8, 1<<12, 1<<20)
+	if recovers { // a copy on a node where the metadata does not expect it is only quarantined
+		p.Machines, p.Crashes = metastore.ReplicationFactor, min(p.Crashes, 3)
+	}
 }
 
 func (p *plan) hasRestores() bool { return slices.Contains(p.Mix, string(RestoreClusterProfile)) }
@@ -65,16 +87,21 @@ type restoreRun struct {
 	backups [][]*snapshot                // each has one volume, or all at one instant
 	since   uint64                       // the first metastore version with all topics and links
 	widest  map[engine.Incarnation]int32 // the most partitions that each has had
+	// forgotMove is set from a rewind over a change of assignment until the next recovery.
+	forgotMove bool
 }
 
 // driveRestores takes over from driveCluster once the nodes are registered.
 func (f *clusterRun) driveRestores() error {
 	r := &restoreRun{replicasRun: f.newReplicasRun(), widest: map[engine.Incarnation]int32{}}
 	f.restores = r
-	r.judge.Single = nil
-	for i := range r.topics {
-		r.topics[i].Replicas = 0
-		r.judge.Single = append(r.judge.Single, r.topics[i].Name)
+	r.judge.DeadLetters = r.plan.Topics[0].DeadLetterTopic
+	if !r.uses(replicating) {
+		r.judge.Single = nil
+		for i := range r.topics {
+			r.topics[i].Replicas = 0
+			r.judge.Single = append(r.judge.Single, r.topics[i].Name)
+		}
 	}
 	f.parts = append(f.parts, part{Observer: check.Observer{Committed: r.committed}})
 	f.w.Go("script", r.script)
@@ -99,6 +126,7 @@ func (r *restoreRun) script() {
 	}
 	r.awaitReady()
 	r.createTopics()
+	r.awaitComplete()
 	for _, k := range r.judge.Children {
 		r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
 	}
@@ -114,9 +142,12 @@ func (r *restoreRun) script() {
 	r.stopping = true
 	r.clients.Wait()
 
+	r.recoverLate()
+	r.clients.Go("operator", r.regrow) // messages for a missing partition block a decommission
 	r.heal()
-	r.createTopics()
-	r.regrow()
+	for _, spec := range r.topics {
+		r.createTopic(spec)
+	}
 	r.drain()
 	r.checkServed()
 	for _, n := range r.present() { // a quarantine must not depend on what a process remembers
@@ -137,6 +168,7 @@ func (r *restoreRun) operate() {
 		case f == growth:
 			r.grow()
 		case f == purges:
+			r.advance()
 			r.purge()
 		case !r.has(children): // the judge knows of no detach
 			r.recreate()
@@ -144,9 +176,19 @@ func (r *restoreRun) operate() {
 	}
 }
 
+// advance sometimes makes more changes than a recovery does. A recovered cluster then never reaches
+// the versions that its files name.
+func (r *restoreRun) advance() {
+	for i := range pick(r.w, 0, 60) {
+		if !r.stopping {
+			r.setPaused(i%2 == 0)
+		}
+	}
+}
+
 func (r *restoreRun) moveAny() {
 	topic := pick(r.w, r.topics...).Name
-	if all := r.quorum.State().Placement(topic); all.Len() > 0 {
+	if all := r.quorum.State().Placement(topic); all.Len() > 0 && !all.Of(0).Replicated() {
 		partition := int32(r.w.Choose(all.Len()))
 		r.beginMove(topic, partition, r.other(r.named(all.Of(partition).Owner)))
 	}
@@ -154,7 +196,7 @@ func (r *restoreRun) moveAny() {
 
 // recreate deletes the ordinary topic, or creates it if it is missing.
 func (r *restoreRun) recreate() {
-	spec := r.topics[1]
+	spec := r.topics[len(r.plan.Topics)]
 	_, _ = r.try(r.anyNode(), "recreate", func(b *broker.Node) error { // the judge follows the metastore
 		if _, err := b.CreateTopic(spec); !errors.Is(err, engine.ErrTopicExists) {
 			return err
@@ -178,14 +220,37 @@ func (r *restoreRun) backUp() {
 func (r *restoreRun) goBack() {
 	r.during(r.plan.Traffic / 5)
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
+		n := r.anyNode()
 		switch kind := r.w.Choose(4); {
 		case kind == 0:
-			r.rollBack(r.anyNode())
+			r.rollBack(n)
+		case kind == 2 && r.uses(rewinds):
+			r.rewind()
 		case kind > 1 && r.uses(recoveries):
 			r.recover()
 		default:
-			r.restore(r.anyNode())
+			r.restore(n)
 		}
+		if r.w.Chance(1, 2) && r.mayStrike() {
+			r.clients.Go("nemesis", func() { r.failDirectories(n) })
+		}
+	}
+}
+
+// failDirectories fails calls on ownership lists or topic directories while a node compares them
+// with the metadata. An error must never pass for a missing file.
+func (r *restoreRun) failDirectories(n *node) {
+	rate := pick(r.w, 100_000, 400_000, 1_000_000)
+	plan := pick(r.w, sim.FaultPlan{ReadEIO: rate}, sim.FaultPlan{MetaEIO: rate},
+		sim.FaultPlan{SyncDirEIO: rate}, sim.FaultPlan{WriteEIO: rate}, sim.FaultPlan{OpenEIO: rate})
+	dir := pick(r.w, "/"+topicdir.ListDir, "/"+topicdir.Name)
+	plan.Only = func(path string) bool { return strings.Contains(path, dir) && !isPartitionLog(path) }
+	defer r.breakDisk(n)()
+	n.m.SetFaults(plan)
+	d := r.w.Duration(time.Second, 8*time.Second)
+	r.during(d, r.check.Fault(check.DiskFault, n.name), n.m.ClearFaults)
+	if r.w.Chance(1, 2) && !n.gone {
+		n.m.CrashProcess()
 	}
 }
 
@@ -197,6 +262,50 @@ func (r *restoreRun) rollBack(n *node) {
 		r.quorum.Stall(n.m, pick(r.w, 0, r.w.Duration(0, 5*time.Second)))
 		r.check.Fault(check.ReplicaLag, n.name)()
 	}
+}
+
+// rewind restarts all nodes with older metadata and their present files, and tells nobody. That may
+// lose nothing either ("Only part of a backup was restored").
+func (r *restoreRun) rewind() {
+	if !r.allVote() || r.someoneLeft() {
+		return
+	}
+	for _, n := range r.nodes {
+		n.m.PowerLoss()
+	}
+	before := r.quorum.State()
+	if !r.quorum.Rewind(r.since) {
+		return
+	}
+	r.judge.Recovered()
+	r.judge.Renewed()
+	r.check.Goal("all replicas were rolled back")
+	for _, name := range r.quorum.State().TopicNames() {
+		for p, a := range r.quorum.State().Placement(name).All() {
+			was := before.Placement(name)
+			r.forgotMove = r.forgotMove || int(p) >= was.Len() || was.Of(p) != a
+		}
+	}
+}
+
+// recoverLate runs the commands that a rewind left out, if it may have frozen a partition. The
+// nodes first get time to act on the older metadata.
+func (r *restoreRun) recoverLate() {
+	if !r.forgotMove {
+		return
+	}
+	r.run.heal()
+	r.e.Sleep(20 * time.Second)
+	from := map[*node]*snapshot{}
+	for _, n := range r.present() {
+		from[n] = nil
+	}
+	r.recoverAt(r.anyNode(), r.quorum.State(), from)
+}
+
+// someoneLeft reports whether older metadata might name a node that is gone for good.
+func (r *restoreRun) someoneLeft() bool {
+	return slices.ContainsFunc(r.nodes, func(n *node) bool { return n.leaveRequests > 0 || n.forgotten })
 }
 
 // anySnapshot picks one of n's snapshots, or nil for its volume as it is.
@@ -212,7 +321,7 @@ func (r *restoreRun) anySnapshot(n *node) *snapshot {
 
 // restore follows "A restored volume", if the other voters can admit one.
 func (r *restoreRun) restore(n *node) {
-	if !r.allVote() || len(r.present()) < minVoters {
+	if !r.allVote() || len(r.present()) < minVoters || r.incomplete() != "" {
 		return
 	}
 	r.replace(map[*node]*snapshot{n: r.anySnapshot(n)})
@@ -229,19 +338,27 @@ func (r *restoreRun) keepAway(n *node) {
 // recover follows "A lost majority". Either all volumes come from one backup, or each node has any
 // snapshot or its own volume. The metadata need not be the newest, since a node may return late.
 func (r *restoreRun) recover() {
-	if len(r.backups) == 0 || slices.ContainsFunc(r.nodes, func(n *node) bool { return n.leaveRequests > 0 }) {
-		return // the operator would have to bring back the nodes that have left
+	if len(r.backups) == 0 || r.someoneLeft() {
+		return
+	}
+	if r.uses(replicating) && (len(r.nodes) > metastore.ReplicationFactor || r.incomplete() != "") {
+		return
 	}
 	from := map[*node]*snapshot{}
 	together := r.w.Chance(1, 3)
 	for _, n := range r.nodes {
 		from[n] = nil
-		if !together && r.w.Chance(1, 3) {
+		if !together && !r.uses(replicating) && r.w.Chance(1, 3) {
 			from[n] = r.anySnapshot(n)
 		}
 	}
 	backup := pick(r.w, r.backups...)
 	chosen := pick(r.w, backup...)
+	if together && r.uses(replicating) {
+		chosen = slices.MaxFunc(backup, func(a, b *snapshot) int {
+			return cmp.Compare(a.state.Sequence(), b.state.Sequence())
+		})
+	}
 	if chosen.state.Sequence() < r.since {
 		return
 	}
@@ -252,14 +369,37 @@ func (r *restoreRun) recover() {
 		}
 	}
 
+	r.excuseReplicas(chosen.state, from)
+	r.recoverAt(chosen.node, chosen.state, from)
+}
+
+// recoverAt gives every node a new volume, and starts a cluster with the given metadata on first.
+func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*node]*snapshot) {
 	r.replace(from)
-	first := chosen.node.m
-	r.quorum.Recover(first, chosen.state.Recovered(int64(first.Wall())/int64(time.Millisecond)))
-	r.judge.Recovered()
+	nowMs := first.m.Wall().UnixMilli()
+	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(nowMs))
+	r.revived = r.judge.Recovered() || r.revived
+	r.forgotMove = false
 	r.check.Goal("a cluster was recovered")
-	for _, n := range r.nodes {
-		if n != chosen.node {
+	for _, n := range r.present() {
+		if n != first {
 			r.keepAway(n)
+		}
+	}
+}
+
+// excuseReplicas tells the judge what a recovery may take from replicated topics: whatever came
+// after a backup of all volumes, and the partitions that the metadata lacks.
+func (r *restoreRun) excuseReplicas(state *metastore.State, from map[*node]*snapshot) {
+	since := env.Forever
+	if !slices.ContainsFunc(r.nodes, func(n *node) bool { return from[n] == nil }) {
+		since = from[r.nodes[0]].at
+	}
+	for _, spec := range r.topics {
+		if t, _ := state.Topic(spec.Name); t.Partitions < r.widest[t.ID] {
+			r.judge.LoseSince(spec.Name, 0)
+		} else {
+			r.judge.LoseSince(spec.Name, since)
 		}
 	}
 }
@@ -309,7 +449,7 @@ func (r *restoreRun) regrow() {
 // and delivers messages, no node has work left, and what the metadata lacks is in quarantine.
 func (r *restoreRun) checkServed() {
 	for _, spec := range r.topics {
-		if slices.ContainsFunc(r.judge.Children, func(k *check.ReplicaChild) bool { return k.Name == spec.Name }) {
+		if r.quorum.State().Parent(spec.Name) != "" {
 			continue
 		}
 		t, _ := r.quorum.State().Topic(spec.Name)

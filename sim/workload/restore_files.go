@@ -7,13 +7,13 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	broker "narad/cluster/node"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/metastore"
-	"narad/internal/topicdir"
 	"narad/sim/check"
 	"narad/sim/disk"
 )
@@ -114,8 +114,8 @@ func (r *restoreRun) stored(d *disk.Disk, counts func(topic string, partition in
 	r.eachFile(d, "data/topics", func(root vfs.Dir, file string) {
 		dir := path.Dir(file)
 		topic := path.Base(path.Dir(dir))
-		c, isPlain := topicdir.ParseCopy(path.Base(dir) + ".old-0")
-		if !isPartitionLog(file) || !isPlain || !counts(topic, c.Partition) {
+		partition, err := strconv.Atoi(strings.TrimPrefix(path.Base(dir), "p")) // fails for a copy
+		if !isPartitionLog(file) || err != nil || !counts(topic, int32(partition)) {
 			return
 		}
 		f, err := root.Open(file)
@@ -155,7 +155,11 @@ func (r *restoreRun) eachFile(d *disk.Disk, dir string, do func(root vfs.Dir, fi
 // those that are parked for them.
 func (r *restoreRun) quarantined() claims {
 	found := claims{}
-	for _, n := range r.present() {
+	for _, n := range r.nodes {
+		if n.gone { // a quarantine does not block a decommission, and the operator keeps the disk
+			maps.Copy(found, r.traces(n.m.Disk(), "data"))
+			continue
+		}
 		var dirs []string
 		_, _ = r.try(n, "status", func(b *broker.Node) error { // the caller polls
 			for _, k := range b.Status().Work.Quarantined {

@@ -22,7 +22,7 @@ func TestRestoreClusterProfile(t *testing.T) {
 	}
 	for _, goal := range []string{
 		"a replica was rolled back", "a cluster was recovered", "messages were quarantined",
-		"a recovered topic was grown again",
+		"a recovered topic was grown again", "all replicas were rolled back",
 	} {
 		require.Positive(t, s.Total.Goals[goal], "%s was never reached", goal)
 	}
