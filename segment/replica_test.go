@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -23,4 +24,30 @@ func TestRemoveBelowWithoutRoomForANewSegment(t *testing.T) {
 	_, err = l.RemoveBelow(2)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, l.Oldest())
+}
+
+// A bounds file that could not be created with its segment has no durable name yet.
+func TestLateBoundsFileIsNamedDurably(t *testing.T) {
+	for name, use := range map[string]func(*Log) error{
+		"sync": (*Log).SyncBounds,
+		"removal": func(l *Log) error {
+			_, err := l.RemoveBelow(1)
+			return err
+		},
+	} {
+		l := newUnsharedLog(t, Options{SegmentBytes: 100})
+		l.hook.before = func(c call) error {
+			if c.name == BoundsFile {
+				return errDisk
+			}
+			return nil
+		}
+		commit(t, l.log, 0, rec(0, 200))
+		commit(t, l.log, 1, rec(1, 200))
+		l.hook.before = nil
+		l.hook.reset()
+		require.NoError(t, use(l.log))
+		ops := append(l.hook.ops(), "")
+		require.Equal(t, "syncdir .", ops[slices.Index(ops, "sync "+BoundsFile)+1], "%s: %q", name, ops)
+	}
 }
