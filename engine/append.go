@@ -188,9 +188,6 @@ func (a *walAppend) reportAccepted(first uint64, durable int) {
 
 // produceError converts an error from the WAL to the one that producers get.
 func produceError(err error) error {
-	if errors.Is(err, wal.ErrClosed) {
-		return ErrClosed
-	}
 	if isFull(err) {
 		// Unlike a produce that is refused beforehand, this write may have stored part of a batch,
 		// and a power loss may undo the rollback of the rest.

@@ -33,8 +33,7 @@ func (e *core) openMetastore(mark *statefile.CleanMark) error {
 		if e.meta, err = metastore.OpenLocal(e.env, e.metaDir); err != nil {
 			return err
 		}
-		l, local := e.meta.(*metastore.Local)
-		fresh = local && l.Recovery().Created
+		fresh = e.meta.(*metastore.Local).Recovery().Created
 	}
 
 	// In a cluster the replica may lag, and will catch up.

@@ -102,7 +102,7 @@ func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 	if first > 1 && first != l.options.End {
 		return Recovered{}, endMissing(inv.point, 1)
 	}
-	if l.options.MustExist && first != l.options.End {
+	if l.options.MustExist {
 		return Recovered{}, allMissing()
 	}
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"hash/crc32"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/record"
 )
@@ -284,6 +286,25 @@ func TestUnreadRecordKeepsLaterDelays(t *testing.T) {
 	r, _ := l.NextRefill(2, true)
 	l.Intake(r, []Arrival{{Unread: true}, {AgeMs: 60_000, DelayMs: 30_000}})
 	require.EqualValues(t, 2, l.Available())
+}
+
+func TestCountOfNacksSaturates(t *testing.T) {
+	l := New(Options{}, State{Mark: 1}, inflight.State{Committed: -1})
+	l.open[0] = openEntry{nacks: math.MaxInt32}
+	l.Fail(0, inflight.Retry{})
+	require.EqualValues(t, math.MaxInt32, l.open[0].nacks)
+}
+
+// L4: a batch never follows anything but the batch before it.
+func TestJournalIsCutWhileOpen(t *testing.T) {
+	dir, err := vfs.OS{}.OpenRoot(t.TempDir(), false)
+	require.NoError(t, err)
+	defer dir.Close()
+	j := Journal{Identity: 1}
+	require.NoError(t, j.Checkpoint(dir, sample))
+	require.NoError(t, vfs.ReplaceFile(dir, JournalName, nil))
+	require.Error(t, j.Append(dir, Batch{}))
+	require.False(t, j.CanAppend())
 }
 
 // RTY-05: a restart counts the wall time that has passed, and ignores a clock that was set back.

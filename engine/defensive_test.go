@@ -1,0 +1,64 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/dispatch"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/routing"
+)
+
+// These tests cover calls that no simulated client or peer makes; see sim/mutants/reasons.txt.
+
+func TestUnlimitedWaitOutlastsARequest(t *testing.T) {
+	requests := 0
+	_, err := awaitConsume(context.Background(), ConsumeRequest{},
+		func(*private.ConsumeRequest) (*Delivery, error) {
+			if requests++; requests < 3 {
+				return nil, ErrEmpty
+			}
+			return &Delivery{}, nil
+		})
+	require.NoError(t, err)
+}
+
+func TestSchemaBudgetIsARefusal(t *testing.T) {
+	err := changeError(fmt.Errorf("create: %w", metastore.ErrSchemaBudget))
+	require.ErrorIs(t, err, ErrInvalid)
+	require.NotErrorIs(t, err, ErrOutcomeUnknown)
+}
+
+func TestFirstInvalidHeaderIsNamed(t *testing.T) {
+	for range 50 {
+		err := checkHeaders(map[string]string{"A": "", "B": "", "C": "", "D": ""})
+		require.ErrorContains(t, err, `header "A"`)
+	}
+}
+
+func TestUnusualAddresses(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.call(func(e *core) {
+			info, _ := e.meta.Get("t")
+			negative := dispatch.Address{Topic: "t", Incarnation: info.ID, Partition: -1}
+			_, err := e.CommitHere(routing.Commit{At: negative})
+			require.ErrorIs(t, err, private.ErrElsewhere)
+			require.False(t, e.isDeleted(dispatch.Address{Topic: "t"}), "an old release's record")
+		})
+	})
+}
+
+func TestClosedEngineTakesNoCommit(t *testing.T) {
+	e := openReal(t, t.TempDir())
+	info, err := e.CreateTopic(TopicSpec{Name: "t", Partitions: 1})
+	require.NoError(t, err)
+	require.NoError(t, e.Close())
+	_, err = e.CommitHere(routing.Commit{At: dispatch.Address{Topic: "t", Incarnation: info.ID, Partition: 1}})
+	require.ErrorIs(t, err, ErrClosed)
+}
