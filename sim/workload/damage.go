@@ -82,6 +82,10 @@ func (r *run) damageCopies() {
 		s.m.ReplaceDisk(s.intact.Clone())
 		s.rollBack()
 	}
+	for range lossRounds {
+		s.m.ReplaceDisk(s.intact.Clone())
+		s.continueAfterLoss()
+	}
 }
 
 // serve runs one process, from the start of its engine to a graceful stop. It returns the error
