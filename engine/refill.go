@@ -111,8 +111,8 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	wallMs := p.topic.engine.env.Wall().UnixMilli()
 	began := p.topic.engine.env.Now()
 	arrivals := make([]ledger.Arrival, 0, r.Limit)
-	bytes := 0
-	for len(arrivals) < r.Limit && bytes < maxRefillBytes {
+	bytes, maxBytes := 0, p.topic.engine.opts.limit(maxRefillBytes)
+	for len(arrivals) < r.Limit && bytes < maxBytes {
 		offset := r.From + int64(len(arrivals))
 		var rec segment.Record
 		var a ledger.Arrival

@@ -1,6 +1,10 @@
 package dispatch
 
-import "slices"
+import (
+	"slices"
+
+	"narad/internal/invariant"
+)
 
 // Limits on queued and skipped records.
 const (
@@ -67,6 +71,7 @@ func (d *Dispatcher) change(q *sendQueue, fn func()) {
 	switch {
 	case isBehind && !wasBehind:
 		d.behind++
+		invariant.Check(d.behind <= len(d.all), "dispatch: a queue that is behind counts once")
 		d.emit(DestinationBehind{q.key, q.skipped[0]})
 	case wasBehind && !isBehind:
 		d.behind--

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"math/bits"
 
+	"narad/internal/invariant"
 	"narad/internal/record"
 )
 
@@ -93,6 +94,8 @@ func (d *Dedup) Add(s Sighting) {
 	*d.at(d.next) = added
 	*head = d.next
 	d.next++
+	fits := d.limit == 0 || d.next-d.first <= int64(d.limit)
+	invariant.Check(fits, "ledger: a Dedup stays within its limit")
 }
 
 // Size returns the number of records that d has memory for.

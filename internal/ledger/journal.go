@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -392,7 +393,8 @@ func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
 // Journal writes a partition's journal. It keeps no file open. The zero value, with Identity set,
 // is ready for a checkpoint. It is not safe for concurrent use.
 type Journal struct {
-	Identity uint64
+	Identity  uint64
+	MinGrowth int // replaces the constant of that name, unless 0
 
 	end   End    // zero if nothing may be appended (L4)
 	limit int64  // the size at which a checkpoint is due
@@ -400,11 +402,11 @@ type Journal struct {
 }
 
 // A checkpoint is due once the journal is growthFactor times as large as its checkpoint, plus
-// minGrowth bytes. The factor amortizes the cost of rewriting a large state, and the constant
+// MinGrowth bytes. The factor amortizes the cost of rewriting a large state, and the constant
 // keeps a small one from being rewritten all the time.
 const (
 	growthFactor = 4
-	minGrowth    = 1 << 20
+	MinGrowth    = 1 << 20
 )
 
 // CanAppend reports whether Append may be called. Otherwise the next write must be a Checkpoint.
@@ -426,7 +428,7 @@ func (j *Journal) Checkpoint(dir vfs.Dir, s State) error {
 		return err
 	}
 	j.sum = end.Checkpoint
-	j.limit = growthFactor*end.Size + minGrowth
+	j.limit = growthFactor*end.Size + int64(cmp.Or(j.MinGrowth, MinGrowth))
 	j.end = end
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 // the [Mirror] of every replica, the leader's included, puts them together and writes the file. A
 // journal that is too long for one message arrives in chunks, as if it were a run.
 
-// minChainGrowth replaces minGrowth for a chain, because mirrors keep all of it in memory.
+// minChainGrowth replaces MinGrowth for a chain, because mirrors keep all of it in memory.
 const minChainGrowth = 64 << 10
 
 // Position is where a batch belongs.

@@ -66,6 +66,9 @@ func (k *Copy) within(earlier *Copy) bool {
 	return k.Offset-earlier.Offset <= k.limits.records && max(apart, -apart) <= k.limits.windowMs
 }
 
+// minRemembered is how many IDs a partition remembers however short memory is.
+const minRemembered = 64
+
 // commitTime is how long before it is stored a record may have been compared with its original.
 const commitTime = time.Minute
 
@@ -199,6 +202,8 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 			cause = "first copy deleted before the limits were raised"
 		case k.outlives(twin) && !slices.Contains(k.acked, twin):
 			cause = "first copy unacked after half the retention"
+		case p.forgetsIDs && k.Offset-twin.Offset >= minRemembered:
+			cause = "first copy forgotten for lack of memory"
 		}
 		if !n.Excuse("duplicate with one ID", cause) {
 			n.failPart(p, model.Violate("RTY-12",

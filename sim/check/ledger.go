@@ -23,6 +23,10 @@ type journalShadow struct {
 	reading []ledger.Run // named by the write in progress
 	spills  int          // since that write began
 	failing bool
+	// limit is the size at which a checkpoint is due, or 0 if unknown. longSyncs counts the syncs
+	// beyond it.
+	limit     int64
+	longSyncs int
 	// inherited is set from a process crash until the ledger is opened or its journal is replaced.
 	inherited bool
 }
@@ -44,6 +48,11 @@ func (n *Node) seeJournal(v engine.Event) {
 		p.model.EndSync()
 		if !n.tampered(p) {
 			n.survives("RTY-08", "journal synced", p.journalPath(), 0, v.Bytes)
+			n.checkJournalSize(p, v.Bytes)
+		}
+	case event.LedgersLate:
+		if v.Unwritten <= min(n.tick, n.Interval) && v.Unsynced <= n.Interval {
+			n.fail(model.Violate("RTY-08", "journals that are on schedule are reported late: %+v", v))
 		}
 	case event.LedgerSpilled:
 		p := n.parts[v.Key]
@@ -61,6 +70,10 @@ func (n *Node) seeJournal(v engine.Event) {
 		if !n.tamperedKeys[v.Key] {
 			n.failPart(p, model.Violate("RTY-03",
 				"the ledger's mark %d is beyond the end of the log, %d", v.Mark, v.HW))
+		}
+	case event.DedupLimited:
+		if p := n.parts[v.Key]; p != nil && v.Limit == event.LimitMemory && n.LimitDivisor > 0 {
+			p.forgetsIDs = true
 		}
 	case event.LedgerFailed:
 		n.ledgerFailed(n.parts[v.Key], v)
@@ -121,13 +134,33 @@ func (n *Node) ledgerRead(p *partition, v event.LedgerRead) {
 func (n *Node) ledgerWritten(p *partition, v event.LedgerWritten) {
 	p.model.EndWrite(v.Checkpoint, n.now())
 	p.journal.failing = false
+	if v.Checkpoint {
+		p.journal.limit, p.journal.longSyncs = 0, 0
+	}
 	if n.tampered(p) {
 		return
 	}
 	if v.Checkpoint {
+		d := n.Machine.Disk()
+		if info, _, err := d.Lookup(d.Root(), p.journalPath()); err == nil {
+			p.journal.limit = 4*info.Size + int64(ledger.MinGrowth/max(n.LimitDivisor, 1))
+		}
 		n.survives("RTY-08", "journal replaced", p.journalPath(), 0, wholeFile)
 		p.journal.runs = p.journal.reading
 		n.checkRunFiles(p)
+	}
+}
+
+// checkJournalSize checks that a journal, which every start reads, does not keep growing (RTY-13).
+// When it becomes too long, one sync may be running and another may have been requested.
+func (n *Node) checkJournalSize(p *partition, size int64) {
+	j := &p.journal
+	if j.limit == 0 || size <= j.limit {
+		return
+	}
+	if j.longSyncs++; j.longSyncs > 2 {
+		n.failPart(p, model.Violate("RTY-13",
+			"the journal has grown to %d bytes, but a checkpoint was due at %d", size, j.limit))
 	}
 }
 

@@ -36,6 +36,9 @@ type Config struct {
 	SharedFlush bool
 	// MountPoint is the path of a topic's directory that can only be emptied in place, or "".
 	MountPoint string
+	// LimitDivisor is the engine's option of that name. Unless it is 0, the engine also has too
+	// little memory for the IDs of messages.
+	LimitDivisor int
 }
 
 // Node checks one machine's engine across restarts.

@@ -34,6 +34,9 @@ type partition struct {
 	opened      int    // the run in which the log was last opened
 	dispatched  uint64 // highest sequence number committed in this run
 
+	// the engine has reported that it lacks the memory for all of its message IDs
+	forgetsIDs bool
+
 	ages      recordAges
 	rotten    map[int64]int  // messages in damaged frames, by offset
 	garbled   bool           // a power loss left garbage, and the log was not opened since

@@ -68,6 +68,7 @@ const (
 	wearing       feature = "damage at rest"
 	interrupting  feature = "interrupted syncs"
 	mounting      feature = "mount point"
+	tightLimits   feature = "small limits"
 	durableLeases feature = "durable leases"
 )
 
@@ -181,6 +182,9 @@ func setUpNode(seed uint64, p *plan) {
 	p.Interrupts = p.note(interrupting, h>>48%5 == 0 && p.Stuck == 0)
 	if p.Churn > 0 && p.Tracked.Entries > 0 { // messages are between two topics at these points
 		p.Holds, p.HoldFor = slices.Clone(trackedPoints), 400*time.Millisecond
+	}
+	if p.note(tightLimits, h>>56%3 == 0) {
+		p.LimitDivisor = [...]int{1 << 10, 1 << 14}[h>>24%2]
 	}
 	if h>>32%2 == 0 && p.FaultGap > 0 {
 		p.Evict = 250_000 // what a failed sync has left in memory vanishes in mid-recovery

@@ -246,6 +246,9 @@ func (n *node) faultWindows() {
 		if r.plan.Reclaim || r.plan.Retention > 0 {
 			n.aimAtRemoval()
 		}
+		if r.plan.LimitDivisor > 0 {
+			n.aimAtRoll()
+		}
 		if percent(r.w, 30) {
 			n.failAndDie(affected)
 		}
@@ -374,6 +377,16 @@ func (n *node) aimAtRemoval() {
 		}
 		return hit
 	})
+}
+
+// aimAtRoll leaves no space for the WAL's next segment. An append that spans the roll is then
+// stored in part.
+func (n *node) aimAtRoll() {
+	if n.m.Armed() < maxArmed {
+		n.m.AimFault(sim.FailNoSpace, sim.OpCreate, func(file string) bool {
+			return n.inService() && isWAL(file)
+		})
+	}
 }
 
 // failAndDie makes the next sync of a file fail and kills the process right after. The next process

@@ -106,6 +106,7 @@ func (n *node) newChecker() {
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
 		MountPoint:   r.plan.mountPoint(),
+		LimitDivisor: r.plan.LimitDivisor,
 	})
 	n.m.OnRemove = n.removed
 	n.m.OnNoSpace = n.check.NoSpace
@@ -249,6 +250,9 @@ func (n *node) options(e *env.Env) engine.Options {
 		CacheBytes:            p.CacheBytes,
 		LedgerEntries:         p.Tracked.Entries,
 		FrameBytes:            p.Frame,
+	}
+	if p.LimitDivisor > 0 {
+		o.LimitDivisor, o.DedupEntries = p.LimitDivisor, 1
 	}
 	if n.store != nil {
 		o.Metastore = n.store

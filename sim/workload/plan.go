@@ -75,6 +75,8 @@ type plan struct {
 	ColdRetention time.Duration
 	// These limit the messages between the WAL and the partition logs. 0 selects the default.
 	DispatchWindow, DispatchBytes int
+	// LimitDivisor divides the engine's other size limits. Unless it is 0, memory for IDs is short.
+	LimitDivisor int
 
 	CacheBytes  int64    // cache of partition logs; 0: the default
 	Preallocate bool     // preallocate WAL files
@@ -127,13 +129,16 @@ func (p plan) String() string {
 		p.describeHolds() + p.describeSetup()
 }
 
-// describeSetup names the platform and the dispatch window, unless they are the usual ones.
+// describeSetup names the platform and the size limits, unless they are the usual ones.
 func (p plan) describeSetup() (text string) {
 	if p.Platform != sim.Portable {
 		text += fmt.Sprint(" platform=", p.Platform)
 	}
 	if p.DispatchWindow > 0 {
 		text += fmt.Sprint(" window=", p.DispatchWindow)
+	}
+	if p.LimitDivisor > 0 {
+		text += fmt.Sprint(" limits=1/", p.LimitDivisor)
 	}
 	return text
 }

@@ -139,7 +139,7 @@ func TestNeighboursOfPassingRun(t *testing.T) {
 
 // Skipped calls are not made, and skipping them loses no message.
 func TestLimitsLeaveOutCalls(t *testing.T) {
-	o := Options{Seed: 7, Profile: NodeProfile, Record: true}
+	o := Options{Seed: 4, Profile: NodeProfile, Record: true}
 	r := Run(o)
 	require.NoError(t, r.Err)
 	require.Greater(t, len(r.Calls), 50)
