@@ -220,11 +220,15 @@ func (r *restoreRun) backUp() {
 func (r *restoreRun) goBack() {
 	r.during(r.plan.Traffic / 5)
 	for r.rest(r.plan.Traffic/2) && r.mayStrike() {
+		if r.uses(purges) && r.w.Chance(1, 2) { // an incarnation that no backup knows
+			r.purge()
+			r.during(r.w.Duration(0, 2*time.Second))
+		}
 		n := r.anyNode()
-		switch kind := r.w.Choose(4); {
+		switch kind := r.w.Choose(5); {
 		case kind == 0:
 			r.rollBack(n)
-		case kind == 2 && r.uses(rewinds):
+		case kind > 1 && r.uses(rewinds) && (!r.uses(recoveries) || r.w.Chance(1, 2)):
 			r.rewind()
 		case kind > 1 && r.uses(recoveries):
 			r.recover()
