@@ -66,7 +66,7 @@ func (k *Copy) within(earlier *Copy) bool {
 	return k.Offset-earlier.Offset <= k.limits.records && max(apart, -apart) <= k.limits.windowMs
 }
 
-// minRemembered is how many IDs a partition remembers however short memory is.
+// minRemembered is how many originals a partition remembers however short memory is.
 const minRemembered = 64
 
 // commitTime is how long before it is stored a record may have been compared with its original.
@@ -202,7 +202,7 @@ func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 			cause = "first copy deleted before the limits were raised"
 		case k.outlives(twin) && !slices.Contains(k.acked, twin):
 			cause = "first copy unacked after half the retention"
-		case p.forgetsIDs && k.Offset-twin.Offset >= minRemembered:
+		case p.forgetsIDs && p.originalsBetween(twin, k) >= minRemembered:
 			cause = "first copy forgotten for lack of memory"
 		}
 		if !n.Excuse("duplicate with one ID", cause) {
@@ -227,6 +227,18 @@ func (k *Copy) outlives(earlier *Copy) bool {
 	age := time.Duration(elapsed + k.storedAt.Forward - earlier.storedAt.Forward)
 	byStamps := time.Duration(k.Record.CommittedMs-earlier.Record.CommittedMs) * time.Millisecond
 	return k.retention > 0 && max(age, byStamps) >= k.retention/2*99/100 // clocks may run fast
+}
+
+// originalsBetween counts the records between two others that may have taken a place among the
+// remembered IDs. Duplicates and messages without an ID take none.
+func (p *partition) originalsBetween(first, last *Copy) (count int) {
+	for _, k := range p.records[first.Offset+1 : last.Offset] {
+		unreadable := k == nil
+		if unreadable || (k.hashed && k.suppresses()) {
+			count++
+		}
+	}
+	return count
 }
 
 // lostAny reports whether one of the partition's records is damaged or has expired.
