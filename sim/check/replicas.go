@@ -29,12 +29,14 @@ type Replicas struct {
 	// Quiet is set while no response can be lost, and Calm while no leader can fail either.
 	Quiet, Calm bool
 
-	sent      []*sentCopy
-	records   map[place]stamped
-	order     []place        // the keys of records
-	final     map[place]bool // acked while Calm
-	lostAt    env.Instant    // when a volume was last lost
-	renewedAt env.Instant    // see [Replicas.Renewed]
+	sent        []*sentCopy
+	records     map[place]stamped
+	order       []place        // the keys of records
+	final       map[place]bool // acked while Calm
+	lostAt      env.Instant    // when a volume was last lost
+	renewedAt   env.Instant    // see [Replicas.Renewed]
+	recoveredAt env.Instant    // see [Replicas.Recovered]
+	reroutes    []rerouteTime
 	// ended holds the incarnations that were deleted or purged since the last recovery.
 	ended map[engine.Incarnation]bool
 }
@@ -237,21 +239,43 @@ func (c *Replicas) Shipped(child string, id int, payload []byte) error {
 	return nil
 }
 
+// rerouteTime is when a dispatcher rerouted records of an incarnation.
+type rerouteTime struct {
+	topic       string
+	incarnation engine.Incarnation
+	at          env.Instant
+}
+
+// Rerouted records that a dispatcher is about to reroute some records of an incarnation.
+func (c *Replicas) Rerouted(topic string, id engine.Incarnation) {
+	c.reroutes = append(c.reroutes, rerouteTime{topic, id, c.Now()})
+}
+
+// mayHavePurgedCopies reports whether a reroute may have stored a message again in an incarnation
+// that has ended. Consumers then cannot tell how often the parent had it.
+func (c *Replicas) mayHavePurgedCopies(m *sentCopy) bool {
+	return slices.ContainsFunc(c.reroutes, func(r rerouteTime) bool {
+		return r.topic == m.Topic && r.at >= m.at && r.incarnation != c.Current(m.Topic)
+	})
+}
+
 // Repeated checks that no local child has a message more often than its parent. All must have been
 // consumed.
 func (c *Replicas) Repeated() error {
 	for id, m := range c.sent {
-		// A provisional message is stored again in the successor of a purged topic.
-		redirected := c.isSingle(m.Topic) && m.Incarnation != c.Current(m.Topic)
-		if redirected || m.at <= c.renewedAt {
-			continue
-		}
 		stored := 1
 		if c.isSingle(m.Topic) { // a dispatcher may reroute a message that was stored after all
 			stored = max(len(m.own.places), 1)
+			if m.Incarnation != c.Current(m.Topic) {
+				if c.mayHavePurgedCopies(m) {
+					continue
+				}
+				stored++ // a provisional message is stored again in the successor of a purged topic
+			}
 		}
 		for i, k := range c.Children {
-			if got := m.copies[i].places; len(got) > stored && !c.mayBeLost(m, k.Parent, k.Name) {
+			excused := c.mayBeLost(m, k.Parent, k.Name) || c.mayBeCopiedAgain(m, k)
+			if got := m.copies[i].places; len(got) > stored && !excused {
 				return model.Violate("REP-07", "message %d is at all of %v", id, got)
 			}
 		}

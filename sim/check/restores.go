@@ -59,9 +59,15 @@ func (c *Replicas) LoseSince(topic string, since env.Instant) {
 
 func (c *Replicas) forgetRecords() { c.records, c.order = nil, nil }
 
-// Renewed records that a node has a new volume. The children may get a second copy of what was sent
-// before (docs/guides/children.md).
+// Renewed records that a node has a new volume.
 func (c *Replicas) Renewed() { c.renewedAt = c.Now() }
+
+// mayBeCopiedAgain reports whether a restore may have given a child a second copy of a message
+// (docs/guides/children.md). One new volume repeats nothing if both ends are replicated.
+func (c *Replicas) mayBeCopiedAgain(m *sentCopy, k *ReplicaChild) bool {
+	hasSingleEnd := c.isSingle(k.Parent) || c.isSingle(k.Name)
+	return m.at <= c.recoveredAt || (hasSingleEnd && m.at <= c.renewedAt)
+}
 
 // IsAccepted reports whether the claim is to a message's own topic, and has had a 202.
 func (c *Replicas) IsAccepted(claim Claim) bool {
@@ -83,6 +89,7 @@ func (c *Replicas) Ended(id engine.Incarnation) {
 // Recovered records that the metadata was replaced by an older one. That may bring back an
 // incarnation that had ended, but not its messages. It reports whether it has.
 func (c *Replicas) Recovered() (revived bool) {
+	c.recoveredAt = c.Now()
 	for _, m := range c.sent {
 		revived = revived || c.ended[c.Current(m.Topic)]
 		m.own.lost = m.own.lost || c.ended[m.Incarnation]

@@ -12,6 +12,7 @@ import (
 	"narad/cluster/fanout"
 	broker "narad/cluster/node"
 	"narad/engine"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/sim"
@@ -507,13 +508,20 @@ func (r *replicasRun) strikeLeader(d time.Duration) {
 	}
 }
 
-// openReplica opens a member whose events go only to the log.
+// openReplica opens a member whose events go only to the log, except for reroutes.
 func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	f := n.run.cluster
 	o.Replicas = cluster.ReplicaSettings{TailBytes: n.run.plan.Cluster.TailBytes}
 	log := func(v any) {
 		if f.w.Logging() {
 			f.w.Logf("%T %+v", v, v)
+		}
+	}
+	logEngine := o.Engine.Listener
+	o.Engine.Listener = func(v engine.Event) {
+		logEngine(v)
+		if v, ok := v.(dispatch.Rerouted); ok {
+			f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
 		}
 	}
 	o.Listener = func(v cluster.Event) { log(v) }

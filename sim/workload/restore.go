@@ -282,7 +282,6 @@ func (r *restoreRun) rewind() {
 		return
 	}
 	r.judge.Recovered()
-	r.judge.Renewed()
 	r.check.Goal("all replicas were rolled back")
 	for _, name := range r.quorum.State().TopicNames() {
 		for p, a := range r.quorum.State().Placement(name).All() {
