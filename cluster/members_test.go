@@ -137,6 +137,21 @@ func TestMemberWithoutItsWALIsRefused(t *testing.T) {
 	})
 }
 
+// INV-37: and so does a restored one, although no metastore knows its new volume.
+func TestRestoredMemberWithoutItsWALIsRefused(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		m.Create(engine.TopicSpec{Name: "a", Partitions: 1})
+		c.Sleep(time.Second)
+		m.Kill()
+		m.Machine.ReplaceDisk(m.Machine.Disk().Clone())
+		data, err := disk.FS(m.Machine.Disk()).OpenRoot("data", false)
+		require.NoError(t, err)
+		require.NoError(t, vfs.RemoveAll(data, "ingress"))
+		require.ErrorContains(t, m.TryStart(), "all segments are missing")
+	})
+}
+
 func TestReportsForOperators(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 3})

@@ -50,12 +50,16 @@ func makeDataDir(root vfs.Dir, withMetastore bool) (fresh bool, err error) {
 	return fresh, root.Sync()
 }
 
-// hadWAL reports whether the metastore proves that this data directory has had a WAL. A single node
+// hadWAL reports whether the rest of this data directory proves that it has had a WAL. A node
 // creates topics, and a member announces its volume, only once its WAL is durable, so an
 // interrupted first start leaves neither behind.
 func (e *core) hadWAL() bool {
 	if e.opts.Cluster == nil {
 		return len(e.allTopics()) > 0
+	}
+	// The metastore does not know the volume of a restored node or a former single node yet.
+	if e.dirs.HasLists() {
+		return true
 	}
 	// Forgetting a server records its volume too, even if it never started.
 	return slices.ContainsFunc(e.meta.State().Members(), func(m metastore.Member) bool {

@@ -380,6 +380,28 @@ func TestWALIsMissingAfterACrash(t *testing.T) {
 	}
 }
 
+// INV-37: if its checkpoint is left, the WAL continues there.
+func TestWALHasOnlyItsCheckpointAfterACrash(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1})
+		l.sendNumbered("t", 0, 0, 10)
+		l.sleep(5 * time.Second)
+		l.m.CrashProcess()
+		l.tamper(walDirName+firstSegment, moveAway)
+		const next = "00000000000000000011.wal"
+		err := l.boot(Options{})
+		require.ErrorContains(t, err, "create an empty file "+next)
+		require.NotContains(t, err.Error(), "delete the checkpoint")
+
+		l.tamper(walDirName+"/"+next, replaceBy(nil))
+		l.mustBoot()
+		l.sendNumbered("t", 0, 10, 11)
+		l.sleep(5 * time.Second)
+		require.Equal(t, numbered(0, 11), l.drained("t", 0))
+	})
+}
+
 // An unreadable partition directory does not prevent startup after a kill.
 func TestStartWithRefusedPartition(t *testing.T) {
 	inWorld(t, func(l *lab) {

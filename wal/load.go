@@ -99,11 +99,11 @@ func (l *Log) recovered(inv *inventory) Recovered {
 // the missing segments are known to have been fully processed.
 func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 	first := max(inv.point, 1)
+	if l.options.MustExist { // removing the checkpoint, as endMissing suggests, would not help
+		return Recovered{}, allMissing(first)
+	}
 	if first > 1 && first != l.options.End {
 		return Recovered{}, endMissing(inv.point, 1)
-	}
-	if l.options.MustExist {
-		return Recovered{}, allMissing()
 	}
 
 	seg := newSegment(first)

@@ -141,6 +141,13 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+// Removing the checkpoint does not help a broker whose WAL has no segments.
+func TestAdviceForAWALWithoutSegments(t *testing.T) {
+	r := fixture(t).without("clean").without(wal1).without(wal2).with(pointFile, point(7)).verify()
+	require.Len(t, r.Findings, 1)
+	require.Contains(t, r.Findings[0].Advice, "create the empty file 00000000000000000007.wal")
+}
+
 // The effects of a crash are not reported as damage.
 func TestBenignStatesAreNotDamage(t *testing.T) {
 	m := fixture(t).without("clean")

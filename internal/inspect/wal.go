@@ -320,6 +320,11 @@ func (x *inspector) checkpoint(
 	switch {
 	case *point == x.mark.WALNext: // gaps are reported for the directory
 	case *point > in.Next || logIsGone:
+		advice := adviceRewind
+		if logIsGone { // the broker would refuse it without the checkpoint too
+			advice = fmt.Sprintf("Restore ingress from a volume snapshot, or create the empty file "+
+				"%020d.wal next to the checkpoint to continue without the missing records.", *point)
+		}
 		x.damage(n, 0, 8, "checkpoint-ahead",
 			fmt.Sprintf("it claims that everything below record %d is dispatched, "+
 				"but the log's next record is %d",
@@ -327,7 +332,7 @@ func (x *inspector) checkpoint(
 			"The broker refuses to start because the end of the WAL is missing. "+
 				"Messages below the checkpoint are already in their partitions; "+
 				"there is no way to tell whether later ones were accepted.",
-			adviceRewind)
+			advice)
 	case *point < in.First && in.First > 1:
 		x.note(n, 0, "checkpoint-behind",
 			fmt.Sprintf("it is %d, but the oldest record in the log is %d", *point, in.First),

@@ -237,6 +237,9 @@ func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding
 	return nil
 }
 
+// HasLists reports whether any incarnation has an ownership list.
+func (t *Tree) HasLists() bool { return len(t.lists) > 0 }
+
 // HasList reports whether an incarnation has an ownership list.
 func (t *Tree) HasList(id base.Incarnation) bool { return t.lists[id] != nil }
 
