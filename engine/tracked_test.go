@@ -672,7 +672,33 @@ func TestStopSyncsInheritedJournal(t *testing.T) {
 	})
 }
 
-// RTY-08: so may the name of its checkpoint, even if the next process has no use for the partition.
+// any use that ends a refusal makes up for the ledger that the start could not open.
+func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(1, 0)...)
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+		l.sleep(200 * time.Millisecond)
+		l.m.CrashProcess()
+		const journal = "data/topics/t/p00000/" + ledger.JournalName
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool { return path == journal }})
+		require.NoError(t, l.boot(Options{}))
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		l.call(func(e *core) {
+			_, err := e.Replay("t", 0, 0)
+			require.NoError(t, err)
+		})
+		l.sleep(2 * time.Second)
+		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+	})
+}
+
+// RTY-08: the name of a checkpoint may be at risk too, even if the next process has no use for the
+// partition.
 func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 	for _, stop := range []bool{false, true} {
 		inWorld(t, func(l *lab) {
