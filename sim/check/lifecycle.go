@@ -61,7 +61,8 @@ type lifecycle struct {
 	failed         map[engine.Key]failure // failed commits that were not stored since
 	failedRemovals map[string]int64       // true time of the last failed removal of a directory, by name
 	tidiedAt       int64                  // true time of the cleanup task's last event
-	// unexamined holds the directories that this run failed to tidy as it started, until it has.
+	// unexamined holds the directories that this run failed to tidy or to identify as it started,
+	// until it has.
 	unexamined map[string]bool
 
 	recordOf  map[uint64]topicKey // destination of each accepted WAL record
@@ -359,6 +360,9 @@ func (n *Node) refuseAll(topic string, refused bool) {
 // refusedTopic checks that a topic is refused only because of a disk error, never a crash.
 func (n *Node) refusedTopic(v event.TopicRefused) {
 	n.refuseAll(v.Topic.Name, true)
+	if !n.serving {
+		n.cycle.unexamined[v.Topic.Name] = true
+	}
 	if !errors.Is(v.Err, syscall.EIO) && !errors.Is(v.Err, syscall.ENOSPC) {
 		n.fail(model.Violate("INV-25", "%v", v.Err))
 	}

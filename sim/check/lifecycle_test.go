@@ -1,6 +1,7 @@
 package check
 
 import (
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -216,25 +217,30 @@ func TestDeletionNeedsItsMarker(t *testing.T) {
 }
 
 // A start that cannot examine a directory holds the records that may be its, until it can.
-// Regression test for a false alarm at seed 2081300071.
+// Regression test for false alarms at seeds 2081300071 and 9085.
 func TestRecordsHeldForAnUnreadableDirectory(t *testing.T) {
-	held := func(name string, then ...engine.Event) func(*sim.World, *Node, func(...engine.Event)) {
+	held := func(events ...engine.Event) func(*sim.World, *Node, func(...engine.Event)) {
 		return func(_ *sim.World, n *Node, _ func(...engine.Event)) {
 			n.Excused = func(error) bool { return true }
 			n.Changing("t")
 			n.Crashed(sim.ProcessCrash, disk.Report{})
 			listen := n.Listen()
-			listen(event.TidyFailed{Name: name})
-			listen(event.Opened{})
-			for _, v := range then {
+			for _, v := range events {
 				listen(v)
 			}
 			listen(dispatch.RecordHeld{Seq: 1, At: dispatch.Address{Topic: "t"}})
 		}
 	}
-	require.NoError(t, watched(t, held("t")))
-	notices(t, "INV-03", held("another"))
-	notices(t, "INV-03", held("t", event.Tidied{Name: "t"}))
+	untidied, opened := event.TidyFailed{Name: "t"}, event.Opened{}
+	require.NoError(t, watched(t, held(untidied, opened)))
+	notices(t, "INV-03", held(event.TidyFailed{Name: "another"}, opened))
+	notices(t, "INV-03", held(untidied, opened, event.Tidied{Name: "t"}))
+
+	next := found.Topic
+	next.ID = "next"
+	adopted, refused := event.TopicOpened{Topic: next}, event.TopicRefused{Topic: next, Err: syscall.EIO}
+	require.NoError(t, watched(t, held(adopted, refused, opened)))
+	notices(t, "INV-03", held(adopted, refused, opened, event.TopicServed{Topic: next}))
 }
 
 // A change sent while the process was down is in progress in the next run, and if its outcome is

@@ -365,6 +365,7 @@ func (n *Node) see(v engine.Event) {
 		n.refusedTopic(v)
 	case event.TopicServed:
 		n.refuseAll(v.Topic.Name, false)
+		delete(n.cycle.unexamined, v.Topic.Name)
 	case dispatch.DestinationHung:
 		n.Goal("a hung commit gave up its slot")
 	case dispatch.DestinationBehind:
