@@ -91,6 +91,8 @@ type replica struct {
 	state   *appliedState    // nil until it is needed
 	partial bool             // a fill has emptied it, and has not finished
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
+	// lostProgress is set if the damage is only to acks or cursors, whose loss repeats messages.
+	lostProgress bool
 	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
 	// gives this node another tenure in that term.
 	cursors     []savedCursor
@@ -153,6 +155,15 @@ func (g *replicaGroup) each(do func(*replica) error) (err error) {
 	return err
 }
 
+// isLastCopy reports whether the group has been founded again from this node's replica, and the
+// others have yet to be filled from it.
+func (g *replicaGroup) isLastCopy() bool {
+	e := g.engine
+	wanted := e.meta.State().Group(g.number)
+	return wanted != nil && wanted.Converging && len(wanted.Founders) == 1 &&
+		wanted.Founders[0].Volume == e.opts.Cluster.Volume()
+}
+
 // find returns the partition that an entry is for. It returns errRetired if that has ended.
 func (g *replicaGroup) find(at dispatch.Address, version uint64) (*replica, error) {
 	e := g.engine
@@ -204,7 +215,7 @@ func (r *replica) forget() {
 	_ = r.p.shut(event.Elsewhere) // all records are durable
 	r.p.forgetLog()
 	r.p.hadJournal.Store(false)
-	r.state, r.partial, r.fetched = nil, false, nil
+	r.state, r.partial, r.fetched, r.lostProgress = nil, false, nil, false
 	r.damage.Store(nil)
 }
 
@@ -281,6 +292,10 @@ func (r *replica) open() (*segment.Log, *appliedState, error) {
 // openPartial is like open, but lets a fill go on with what it has begun.
 func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
 	p := r.p
+	if r.lostProgress && r.group.Load().isLastCopy() { // load now accepts the loss
+		r.lostProgress = false
+		r.damage.Store(nil)
+	}
 	if err := r.damage.Load(); err != nil {
 		return nil, nil, *err
 	}
@@ -330,8 +345,6 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	switch {
 	case hadRecords && hw == 0: // as a leader it would assign offsets that the others have, and skip
 		return r.damaged(errors.New("its log is missing"))
-	case report.Slots.Newest < 0 && (hadAcks || report.Slots.Exists): // save never tears the file
-		return r.damaged(errors.New("its consumer state is missing or corrupt"))
 	case report.Clamped || s.journal.Mark() > hw:
 		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
 	case !found && p.hadJournal.Load():
@@ -340,9 +353,37 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 		p.seenTracked.Store(true)
 		s.unsaved = true // it may have a torn tail
 	}
+	lostAcks := report.Slots.Newest < 0 && (hadAcks || report.Slots.Exists) // save tears no file
+	if err := r.checkProgress(dir, lostAcks); err != nil {
+		return err
+	}
+	if lostAcks {
+		s.acksChanged, s.unsaved = true, true
+	}
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s
 	return nil
+}
+
+// checkProgress reports a replica as damaged if it has lost its acks or its children's cursors. The
+// last copy goes on without them, since repeating messages is better than purging them.
+func (r *replica) checkProgress(dir vfs.Dir, lostAcks bool) error {
+	lost := committer.AheadFile
+	if !lostAcks {
+		_, err := topicdir.ReadCursors(dir)
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if !errors.Is(err, topicdir.ErrDamaged) {
+			return err
+		}
+		lost = topicdir.CursorsName
+	}
+	if r.group.Load().isLastCopy() {
+		return nil
+	}
+	r.lostProgress = true
+	return r.damaged(fmt.Errorf("its %s is missing or corrupt", lost))
 }
 
 // unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint

@@ -597,12 +597,13 @@ func TestEmptiedReplicaDoesNotLead(t *testing.T) {
 	})
 }
 
-// REP-04: a replica that has lost its acks would deliver their messages again.
+// REP-04, REP-07: a replica that has lost its acks or cursors would repeat messages.
 func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
 	for name, harm := range map[string]func(dir vfs.Dir) error{
 		"missing": func(dir vfs.Dir) error { return dir.Remove(committer.AheadFile) },
 		"empty":   func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, committer.AheadFile, nil) },
 		"foreign": func(dir vfs.Dir) error { return committer.Seed(dir, 1, committer.State{}) },
+		"cursors": func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.CursorsName, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inTrio(t, Options{}, func(c *trio) {
