@@ -204,8 +204,12 @@ type LogEnd struct {
 }
 
 // Better reports whether a replica that ends at e is a better founder than one that ends at other.
-// The best of a majority has every committed entry, as the winner of an election does.
+// The best of a majority has every committed entry, as the winner of an election does. An intact
+// replica beats a damaged one, unless it is empty, as on a wiped node.
 func (e LogEnd) Better(other LogEnd) bool {
+	if empty := e.Index == 0; empty != (other.Index == 0) {
+		return !empty
+	}
 	if e.Damaged != other.Damaged {
 		return other.Damaged
 	}

@@ -75,7 +75,7 @@ func (g *group) followPlacement() error {
 	return ErrClosed
 }
 
-// verify describes a stranded replica. A damaged one must not be chosen as the founder, because
+// verify describes a stranded replica. A damaged one is the last choice for a founder, because
 // nothing would be left to repair it from.
 func (g *group) verify() error {
 	err := g.call(g.machine.Verify)
@@ -96,7 +96,7 @@ func (g *group) logEnd(damaged bool) *LogEnd {
 func (g *group) discard(cause error) error {
 	g.stopReplica()
 	g.stepDown()
-	if g.missedFounding() {
+	if g.mayBeAheadOfFounder() {
 		if err := g.call(g.machine.Quarantine); err != nil {
 			return err
 		}
@@ -116,11 +116,12 @@ func (g *group) discard(cause error) error {
 	return err
 }
 
-// missedFounding reports whether the group has a new lineage whose founder was not compared with
-// this replica, as when a disk that was given up for lost comes back.
-func (g *group) missedFounding() bool {
+// mayBeAheadOfFounder reports whether the group has a new lineage whose founder may lack entries
+// that this replica has. Either they were not compared, as when a disk that was given up for lost
+// comes back, or this one lost because it is damaged.
+func (g *group) mayBeAheadOfFounder() bool {
 	lineage := g.log.state.Lineage
-	return lineage != 0 && lineage < g.placement.Lineage && g.end == nil
+	return lineage != 0 && lineage < g.placement.Lineage && (g.end == nil || g.end.Damaged)
 }
 
 func (g *group) create(p *Placement) error {

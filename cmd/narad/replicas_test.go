@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	"narad/committer"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
@@ -38,6 +39,17 @@ func (c *processes) destroy(n *testcluster.Node) {
 	c.t.Helper()
 	require.NoError(c.t, n.Kill())
 	require.NoError(c.t, n.Wipe())
+}
+
+// awaitFile waits until the directory of the topic orders on n has a file that matches pattern, and
+// returns the first.
+func (c *processes) awaitFile(n *testcluster.Node, pattern string) string {
+	var found []string
+	c.until(func() (err error) {
+		found, err = filepath.Glob(filepath.Join(dataDirOf(n), "topics/orders", pattern))
+		return unless(err == nil && len(found) > 0, n.ID+" lacks "+pattern)
+	})
+	return found[0]
 }
 
 func dataDirOf(n *testcluster.Node) string { return filepath.Join(n.Dir, testcluster.DataDir) }
@@ -127,6 +139,46 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	c.drain(c.Nodes[1], "orders")
 }
 
+// The last copy is damaged. It must not lose to the empty ones of the wiped nodes, and the loss of
+// its acks must cost no message.
+func TestReplicasRecoverFromADamagedNode(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	survivor := c.Nodes[0]
+	c.destroy(c.Nodes[2])
+	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
+	c.awaitFile(survivor, topicdir.UsedName(0))
+	c.destroy(c.Nodes[1])
+	require.NoError(t, survivor.Kill())
+	require.NoError(t, os.Remove(c.awaitFile(survivor, "p00000/"+committer.AheadFile)))
+
+	c.offline(survivor, "cluster", "recover", "--force")
+	c.start(survivor)
+	c.start(c.Nodes[1:]...)
+	c.healthy(survivor)
+	c.drain(c.Nodes[1], "orders")
+}
+
+// An intact backup wins against a damaged copy, which alone has the later messages.
+func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	stale, damaged := c.Nodes[0], c.Nodes[1]
+	require.NoError(t, stale.Stop())
+	c.produce(damaged, "orders", sixPartitions...)
+	c.awaitFile(damaged, topicdir.UsedName(0))
+	c.destroy(c.Nodes[2])
+	require.NoError(t, damaged.Kill())
+	require.NoError(t, os.Remove(c.awaitFile(damaged, "p00000/"+committer.AheadFile)))
+
+	c.offline(stale, "cluster", "recover", "--force")
+	c.offline(damaged, "cluster", "restored")
+	c.start(stale)
+	c.start(c.Nodes[1:]...)
+	c.healthy(stale)
+	c.awaitFile(damaged, "p00000.aside-*/*.log")
+}
+
 // The recovered node has no copy of some partitions, and a stale one of the others.
 func TestReplicasRecoverFromTheBestCopies(t *testing.T) {
 	testsize.Require(t, testsize.Long)
@@ -182,14 +234,8 @@ func TestReplicasThatMissedARecoveryAreKept(t *testing.T) {
 	unknown := c.add()
 	c.start(stale, unknown)
 	c.produce(late, "orders", sixPartitions...)
-	has := func(n *testcluster.Node, pattern string) {
-		c.until(func() error {
-			found, err := filepath.Glob(filepath.Join(dataDirOf(n), "topics/orders", pattern))
-			return unless(err == nil && len(found) > 0, n.ID+" lacks "+pattern)
-		})
-	}
-	has(late, "*"+topicdir.UsedSuffix)
-	has(unknown, "*"+topicdir.UsedSuffix)
+	c.awaitFile(late, "*"+topicdir.UsedSuffix)
+	c.awaitFile(unknown, "*"+topicdir.UsedSuffix)
 
 	require.NoError(t, errors.Join(late.Kill(), unknown.Kill()))
 	c.destroy(stale)
@@ -205,7 +251,7 @@ func TestReplicasThatMissedARecoveryAreKept(t *testing.T) {
 	for _, n := range []*testcluster.Node{late, unknown} {
 		c.offline(n, "cluster", "restored")
 		c.start(n)
-		has(n, "*.aside-*/*.log")
+		c.awaitFile(n, "*.aside-*/*.log")
 		c.command(stale, "cluster status", exitOK, n.ID+" has quarantined partition copies")
 	}
 }
