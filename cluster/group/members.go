@@ -51,8 +51,7 @@ func (g *group) followPlacement() error {
 		case cause != nil:
 			err = g.discard(cause)
 		case s.ID == 0 && !g.clean: // a crash may have cut a discard short, or the WAL was lost
-			err = g.call(func() error { return g.machine.Discard(true) })
-			g.clean = err == nil
+			err = g.discardLeftovers()
 		case s.ID == 0 && seated:
 			err = g.create(p)
 		case s.ID != 0 && s.Lineage < p.Lineage && p.Version >= s.Created:
@@ -112,6 +111,19 @@ func (g *group) discard(cause error) error {
 	}
 	g.emit(Discarded, cause)
 	err := g.call(func() error { return g.machine.Discard(lost) })
+	g.clean = err == nil
+	return err
+}
+
+// discardLeftovers gives up the data of a replica without an ID. In a stranded group it may be the
+// last copy, which a fill from an empty founder must not replace.
+func (g *group) discardLeftovers() error {
+	if g.placement.Stranded {
+		if err := g.call(g.machine.Quarantine); err != nil {
+			return err
+		}
+	}
+	err := g.call(func() error { return g.machine.Discard(true) })
 	g.clean = err == nil
 	return err
 }

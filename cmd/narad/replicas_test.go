@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/client"
+	replication "narad/cluster/group"
 	"narad/committer"
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
@@ -162,21 +163,25 @@ func TestReplicasRecoverFromADamagedNode(t *testing.T) {
 // An intact backup wins against a damaged copy, which alone has the later messages.
 func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	c := newReplicated(t, 3)
-	stale, damaged := c.Nodes[0], c.Nodes[1]
-	require.NoError(t, stale.Stop())
-	c.produce(damaged, "orders", sixPartitions...)
-	c.awaitFile(damaged, topicdir.UsedName(0))
-	c.destroy(c.Nodes[2])
-	require.NoError(t, damaged.Kill())
-	require.NoError(t, os.Remove(c.awaitFile(damaged, "p00000/"+committer.AheadFile)))
+	for _, lost := range []string{"topics/orders/p00000/" + committer.AheadFile, replication.DirName} {
+		t.Run(filepath.Base(lost), func(t *testing.T) {
+			c := newReplicated(t, 3)
+			stale, damaged := c.Nodes[0], c.Nodes[1]
+			require.NoError(t, stale.Stop())
+			c.produce(damaged, "orders", sixPartitions...)
+			c.awaitFile(damaged, topicdir.UsedName(0))
+			c.destroy(c.Nodes[2])
+			require.NoError(t, damaged.Kill())
+			require.NoError(t, os.RemoveAll(filepath.Join(dataDirOf(damaged), lost)))
 
-	c.offline(stale, "cluster", "recover", "--force")
-	c.offline(damaged, "cluster", "restored")
-	c.start(stale)
-	c.start(c.Nodes[1:]...)
-	c.healthy(stale)
-	c.awaitFile(damaged, "p00000.aside-*/*.log")
+			c.offline(stale, "cluster", "recover", "--force")
+			c.offline(damaged, "cluster", "restored")
+			c.start(stale)
+			c.start(c.Nodes[1:]...)
+			c.healthy(stale)
+			c.awaitFile(damaged, "p00000.aside-*/*.log")
+		})
+	}
 }
 
 // The recovered node has no copy of some partitions, and a stale one of the others.
