@@ -91,8 +91,8 @@ type replica struct {
 	state   *appliedState    // nil until it is needed
 	partial bool             // a fill has emptied it, and has not finished
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// lostProgress is set if the damage is only to acks or cursors, whose loss repeats messages.
-	lostProgress bool
+	// lostProgress names the file of acks or cursors whose loss is the only damage known, or is "".
+	lostProgress string
 	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
 	// gives this node another tenure in that term.
 	cursors     []savedCursor
@@ -155,15 +155,6 @@ func (g *replicaGroup) each(do func(*replica) error) (err error) {
 	return err
 }
 
-// isLastCopy reports whether the group has been founded again from this node's replica, and the
-// others have yet to be filled from it.
-func (g *replicaGroup) isLastCopy() bool {
-	e := g.engine
-	wanted := e.meta.State().Group(g.number)
-	return wanted != nil && wanted.Converging && len(wanted.Founders) == 1 &&
-		wanted.Founders[0].Volume == e.opts.Cluster.Volume()
-}
-
 // find returns the partition that an entry is for. It returns errRetired if that has ended.
 func (g *replicaGroup) find(at dispatch.Address, version uint64) (*replica, error) {
 	e := g.engine
@@ -215,7 +206,7 @@ func (r *replica) forget() {
 	_ = r.p.shut(event.Elsewhere) // all records are durable
 	r.p.forgetLog()
 	r.p.hadJournal.Store(false)
-	r.state, r.partial, r.fetched, r.lostProgress = nil, false, nil, false
+	r.state, r.partial, r.fetched, r.lostProgress = nil, false, nil, ""
 	r.damage.Store(nil)
 }
 
@@ -292,10 +283,6 @@ func (r *replica) open() (*segment.Log, *appliedState, error) {
 // openPartial is like open, but lets a fill go on with what it has begun.
 func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
 	p := r.p
-	if r.lostProgress && r.group.Load().isLastCopy() { // load now accepts the loss
-		r.lostProgress = false
-		r.damage.Store(nil)
-	}
 	if err := r.damage.Load(); err != nil {
 		return nil, nil, *err
 	}
@@ -357,16 +344,13 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if err := r.checkProgress(dir, lostAcks); err != nil {
 		return err
 	}
-	if lostAcks {
-		s.acksChanged, s.unsaved = true, true
-	}
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s
 	return nil
 }
 
-// checkProgress reports a replica as damaged if it has lost its acks or its children's cursors. The
-// last copy goes on without them, since repeating messages is better than purging them.
+// checkProgress reports a replica as damaged if it has lost its acks or its children's cursors,
+// since it would repeat messages.
 func (r *replica) checkProgress(dir vfs.Dir, lostAcks bool) error {
 	lost := committer.AheadFile
 	if !lostAcks {
@@ -379,11 +363,22 @@ func (r *replica) checkProgress(dir vfs.Dir, lostAcks bool) error {
 		}
 		lost = topicdir.CursorsName
 	}
-	if r.group.Load().isLastCopy() {
-		return nil
-	}
-	r.lostProgress = true
+	r.lostProgress = lost
 	return r.damaged(fmt.Errorf("its %s is missing or corrupt", lost))
+}
+
+// resetProgress durably accepts the loss that checkProgress has found. It requires the fence.
+func (r *replica) resetProgress() error {
+	lost := r.lostProgress
+	r.lostProgress = ""
+	r.damage.Store(nil) // the next load finds whatever is left
+	r.p.topic.engine.emit(event.ProgressReset{Key: r.p.key, File: lost})
+	return r.inDir(func(dir vfs.Dir) error {
+		if lost == committer.AheadFile {
+			return committer.Seed(dir, r.p.identity(), committer.State{Committed: -1})
+		}
+		return errors.Join(dir.Remove(lost), dir.Sync())
+	})
 }
 
 // unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint

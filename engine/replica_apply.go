@@ -69,8 +69,11 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 // isFromLostMetadata reports whether an entry names a version beyond the end of the metastore. The
 // founder of a recovered group may have such entries, and would wait for that version in vain.
 func (g *replicaGroup) isFromLostMetadata(x entry) bool {
-	meta := g.engine.meta
-	return g.isLastCopy() && meta.Confirm() == nil && x.version > meta.Version()
+	e := g.engine
+	wanted := e.meta.State().Group(g.number)
+	founds := wanted != nil && wanted.Converging && len(wanted.Founders) == 1 &&
+		wanted.Founders[0].Volume == e.opts.Cluster.Volume()
+	return founds && e.meta.Confirm() == nil && x.version > e.meta.Version()
 }
 
 // ApplyRecords implements [routing.Replica]. An older checkpoint may name runs that a fill has

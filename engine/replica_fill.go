@@ -364,6 +364,11 @@ func (g *replicaGroup) Verify() error {
 	}
 	return g.each(func(r *replica) error {
 		log, _, err := r.open()
+		for r.lostProgress != "" { // repeating messages is better than losing the last copy
+			if err = r.resetProgress(); err == nil {
+				log, _, err = r.open()
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -383,7 +388,13 @@ func (g *replicaGroup) Quarantine() error {
 		return err
 	}
 	return g.each(func(r *replica) error {
-		if used, _, err := r.readUsed(); !used {
+		used, _, err := r.readUsed()
+		if err == nil && !used { // an unfinished fill has removed the mark, but kept the files
+			_, err = g.engine.root.Stat(r.p.path() + "/" + discardedDir)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
 			return err
 		}
 		r.forget()

@@ -73,7 +73,8 @@ type StateMachine interface {
 	// again without regard to this replica, which may have entries that the founder lacked.
 	Quarantine() error
 	// Verify reads the state, and returns an error wrapping [ErrDamaged] if it needs a fill. It is
-	// called only while the group is stranded, and may take long.
+	// called only while the group is stranded or this replica is about to found it alone, so it
+	// should mend what it can without a source. It may take long.
 	Verify() error
 
 	// Lead starts serving. Every entry of the log has been applied. Unless it fails, StepDown

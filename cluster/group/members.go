@@ -162,6 +162,9 @@ func (g *group) join(p *Placement) error {
 	l, apply := g.log, g.machine.Apply
 	if l.state.NeedsFill {
 		apply = g.machine.Salvage // G5
+		if err := g.call(g.machine.Verify); err != nil && !errors.Is(err, ErrDamaged) {
+			return err
+		}
 	}
 	for l.applied.Index < l.last() {
 		entries, err := l.Entries(l.applied.Index+1, l.last()+1, applyBytes)

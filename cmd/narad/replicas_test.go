@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,6 +17,7 @@ import (
 	"narad/internal/testcluster"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
+	"narad/segment"
 )
 
 var sixPartitions = []int{0, 1, 2, 3, 4, 5}
@@ -140,8 +142,8 @@ func TestReplicasRecoverFromOneNode(t *testing.T) {
 	c.drain(c.Nodes[1], "orders")
 }
 
-// The last copy is damaged. It must not lose to the empty ones of the wiped nodes, and the loss of
-// its acks must cost no message.
+// The last copies are damaged. They must not lose to the empty ones of the wiped nodes, and the loss
+// of acks must cost no message.
 func TestReplicasRecoverFromADamagedNode(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 3)
@@ -149,21 +151,45 @@ func TestReplicasRecoverFromADamagedNode(t *testing.T) {
 	c.destroy(c.Nodes[2])
 	c.produce(survivor, "orders", sixPartitions...) // so the survivor is part of every majority
 	c.awaitFile(survivor, topicdir.UsedName(0))
+	c.awaitFile(survivor, topicdir.UsedName(1))
 	c.destroy(c.Nodes[1])
 	require.NoError(t, survivor.Kill())
 	require.NoError(t, os.Remove(c.awaitFile(survivor, "p00000/"+committer.AheadFile)))
+	require.NoError(t, os.Remove(c.awaitFile(survivor, "p00001/*.log")))
+	c.sent["orders"] = slices.Delete(c.sent["orders"], 1, 2)
 
 	c.offline(survivor, "cluster", "recover", "--force")
 	c.start(survivor)
 	c.start(c.Nodes[1:]...)
-	c.healthy(survivor)
+	c.command(survivor, "cluster status", exitFailed, "orders/1")
 	c.drain(c.Nodes[1], "orders")
+}
+
+// No copy can mend another, so the operator has one go on without its acks.
+func TestReplicasRefoundWithoutAcks(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	c.produce(c.Nodes[0], "orders", sixPartitions...)
+	for _, n := range c.Nodes {
+		c.awaitFile(n, topicdir.UsedName(0))
+	}
+	for _, n := range c.Nodes {
+		require.NoError(t, n.Kill())
+		require.NoError(t, os.Remove(c.awaitFile(n, "p00000/"+committer.AheadFile)))
+	}
+	c.start(c.Nodes...)
+	c.until(func() error {
+		narad("", "cluster", "refound", "--force", "--server", c.Nodes[0].URL())
+		r := narad("", "cluster", "status", "--server", c.Nodes[0].URL())
+		return unless(r.status == exitOK, r)
+	})
+	c.drain(c.Nodes[0], "orders")
 }
 
 // An intact backup wins against a damaged copy, which alone has the later messages.
 func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
 	testsize.Require(t, testsize.Long)
-	for _, lost := range []string{"topics/orders/p00000/" + committer.AheadFile, replication.DirName} {
+	for _, lost := range []string{"topics/orders/p00000/" + segment.File{}.Name(), replication.DirName} {
 		t.Run(filepath.Base(lost), func(t *testing.T) {
 			c := newReplicated(t, 3)
 			stale, damaged := c.Nodes[0], c.Nodes[1]
@@ -179,7 +205,7 @@ func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
 			c.start(stale)
 			c.start(c.Nodes[1:]...)
 			c.healthy(stale)
-			c.awaitFile(damaged, "p00000.aside-*/*.log")
+			c.awaitFile(damaged, "p00000.aside-*/*")
 		})
 	}
 }
@@ -206,6 +232,7 @@ func TestReplicasRecoverFromTheBestCopies(t *testing.T) {
 		_, err := c.at(stale).Topic(t.Context(), "audit")
 		return err
 	})
+	c.healthy(stale) // a group that is not founded yet would wait a minute for it
 	require.NoError(t, stale.Kill())
 	c.produce(restored, "orders", sixPartitions...)
 	c.until(func() error { return unless(stored(restored, "audit") >= 6, "copies") }) // not cursors

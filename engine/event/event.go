@@ -88,6 +88,12 @@ type (
 		Child    string
 		From, To int64
 	}
+	// ProgressReset reports that a replica has lost its acks or its children's cursors, and goes on
+	// without them because it may be the last copy. Messages are then repeated.
+	ProgressReset struct {
+		Key  base.Key
+		File string // the name of the missing or corrupt file
+	}
 	// ConsumerSnapshot reports that the committer took a snapshot of a partition's state to write
 	// it.
 	ConsumerSnapshot struct {
@@ -350,6 +356,7 @@ func (PumpPass) IsEvent()         {}
 
 func (OffsetFileRepaired) IsEvent() {}
 func (CursorClamped) IsEvent()      {}
+func (ProgressReset) IsEvent()      {}
 
 // Disk space events.
 type (

@@ -93,6 +93,8 @@ type Replica interface {
 	// follow.
 	Quarantine() error
 	// Verify reads every record. Its error wraps ErrReplicaDamaged if the replica needs a fill.
+	// It is for a replica that may be the last, which therefore goes on without any acks or cursors
+	// that it has lost.
 	Verify() error
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like
