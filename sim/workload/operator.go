@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -45,7 +46,8 @@ func (h *topicHistories) of(name string) *model.TopicHistory {
 func (h *topicHistories) check(node string) (unknown int, err error) {
 	for _, name := range h.names {
 		t := h.byName[name]
-		switch porcupine.CheckOperationsTimeout(model.Topic(), t.Operations(), historyBudget) {
+		ops := withoutSpareCreates(t.Operations())
+		switch porcupine.CheckOperationsTimeout(model.Topic(), ops, historyBudget) {
 		case porcupine.Unknown:
 			unknown++
 		case porcupine.Illegal:
@@ -54,6 +56,37 @@ func (h *topicHistories) check(node string) (unknown int, err error) {
 		}
 	}
 	return unknown, nil
+}
+
+// withoutSpareCreates shortens a history without changing its verdict. Porcupine tries every subset
+// of the creates that had no response when a crash ended them. Only one of them can take effect,
+// and one more for each delete meanwhile, and the earliest can stand in for any other.
+func withoutSpareCreates(ops []porcupine.Operation) (kept []porcupine.Operation) {
+	is := func(op porcupine.Operation, kind model.TopicOp) bool {
+		return op.Input.(model.TopicInput).Op == kind
+	}
+	ops = slices.SortedStableFunc(slices.Values(ops), func(a, b porcupine.Operation) int {
+		return cmp.Compare(a.Call, b.Call)
+	})
+	left := map[int64]int{} // how many more to keep, by their common end
+	for _, op := range ops {
+		if is(op, model.TopicCreate) && op.Output.(model.TopicOutput).Result == model.TopicUnknown {
+			if _, seen := left[op.Return]; !seen {
+				left[op.Return] = 1
+				for _, other := range ops {
+					if is(other, model.TopicDelete) && other.Call <= op.Return && other.Return >= op.Call {
+						left[op.Return]++
+					}
+				}
+			}
+			if left[op.Return] == 0 {
+				continue
+			}
+			left[op.Return]--
+		}
+		kept = append(kept, op)
+	}
+	return kept
 }
 
 // operateLoop changes topics until the traffic ends.

@@ -160,9 +160,8 @@ const drainPerMessage = 20 * time.Millisecond
 // maxMessages is an upper bound on the messages in any run.
 const maxMessages = 50_000
 
-// historyBudget bounds the porcupine check of one stored copy or topic name. It is wall time, and
-// some histories take 2 s, so it leaves room for a busy machine.
-const historyBudget = 30 * time.Second
+// historyBudget bounds the porcupine check of one stored copy or topic name.
+const historyBudget = 2 * time.Second
 
 // Run simulates one run to completion and reports any violation in Result.Err. Runs are independent
 // of each other, so Run may be called concurrently, provided that the calls do not share a Watch or
