@@ -69,13 +69,14 @@ race-long: ## the same, one test size larger
 	go test -race -timeout 30m $$(go list ./... | grep -vE '$(CONCURRENT)|$(SEQUENTIAL)')
 	go test -race -timeout 30m ./engine ./wal ./segment -skip '$(ENUMERATIONS)'
 
-sim: build ## simulate SEEDS new seeds, a third as many clusters, and some with deletion or replicas
+sim: build ## simulate SEEDS new seeds, a third as many clusters, and some of other profiles
 	$(SIM) -first $(DAY)00000 -seeds $(SEEDS)
 	$(SIM) -profile cluster
 	$(SIM) -profile cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 3 ))
 	$(SIM) -profile reclaim -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile reclaim-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 	$(SIM) -profile replicas -first $(DAY)00000 -seeds $$(( $(SEEDS) / 30 ))
+	$(SIM) -profile restore-cluster -first $(DAY)00000 -seeds $$(( $(SEEDS) / 15 ))
 
 system-test: ## run whole nodes in virtual time: RUNS seeds from FIRST, for at most BUDGET
 	go test -v -count 1 -timeout 0 ./sim/systemtest -run '^TestSystem$$' \

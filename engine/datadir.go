@@ -121,23 +121,6 @@ func newestSegment(dir vfs.Dir) (name string, size int64) {
 	return name, size
 }
 
-// readVersionFile reads [statefile.VersionName]. It returns statefile.ErrDamaged or a file system
-// error on failure.
-func readVersionFile(root vfs.Dir) (version uint64, err error) {
-	err = statefile.VersionFile.Read(root, ingressDirName+"/"+statefile.VersionName, &version)
-	return version, err
-}
-
-// writeVersionFile durably replaces the file [statefile.VersionName].
-func writeVersionFile(root vfs.Dir, version uint64) error {
-	dir, err := root.OpenDir(ingressDirName)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	return statefile.VersionFile.Write(dir, statefile.VersionName, version)
-}
-
 // Unclean reports whether the previous run ended without a successful [Engine.Close], in which case
 // acked messages may be redelivered. It is also true for a new data directory.
 func (e *core) Unclean() bool { return e.unclean }
@@ -198,51 +181,4 @@ func (e *core) markClean() error {
 		}
 	}
 	return statefile.WriteCleanMark(e.root, m)
-}
-
-// A topic missing from the metastore was deleted, unless the metastore was rolled back. The topic's
-// directory usually tells the two apart, but it may be corrupt or rolled back too. A single node
-// therefore records the metastore version next to the WAL whenever it creates an incarnation. In a
-// cluster, topicdir's ownership lists reveal a rollback.
-
-// checkRollback quarantines the messages for unknown topics if a single node's metastore is older
-// than its WAL.
-func (e *core) checkRollback() error {
-	version, err := readVersionFile(e.root)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	// There is no recorded version to compare with.
-	case errors.Is(err, statefile.ErrDamaged), err == nil && version > e.meta.Version():
-		// A damaged file cannot rule out a rollback.
-		if err := e.quarantineUnknown(); err != nil {
-			return err
-		}
-	case err != nil:
-		return err
-	}
-	if version != e.meta.Version() {
-		e.recordVersion()
-	}
-	return nil
-}
-
-// recordVersion stores a single node's metastore version next to its WAL. It ignores errors,
-// because a full disk must not block startup or a purge. The topic's directory still protects its
-// messages, and the next startup retries.
-func (e *core) recordVersion() {
-	if e.opts.Cluster == nil {
-		_ = writeVersionFile(e.root, e.meta.Version())
-	}
-}
-
-// quarantineUnknown durably protects the accepted messages of all topics that the metastore lacks.
-func (e *core) quarantineUnknown() error {
-	topics, err := topicdir.Addressees(e.wal)
-	if err != nil {
-		return err
-	}
-	for _, p := range e.SpillLogs() {
-		topics[p.Incarnation] = p.Topic
-	}
-	return e.dirs.Quarantine(topics)
 }

@@ -58,12 +58,21 @@ func (e *core) openMetastore(mark *statefile.CleanMark) error {
 		return err
 	}
 
+	if e.opts.Cluster != nil {
+		if err := e.suspectRollback(); err != nil {
+			return err
+		}
+		if err := e.dirs.Join(e.opts.Cluster.Volume()); err != nil {
+			return err
+		}
+	}
+
 	for _, t := range e.meta.List("", 0) {
 		e.adoptTopic(t, event.TopicOpened{Topic: t})
 	}
 	switch {
 	case e.opts.Cluster != nil:
-		return e.dirs.Join(e.opts.Cluster.Volume())
+		return nil
 	case len(e.meta.State().Members()) > 1:
 		return errors.New("the data directory belongs to a cluster and cannot be opened in " +
 			"single-node mode")

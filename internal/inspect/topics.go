@@ -90,7 +90,7 @@ func has(entries []vfs.Info, name string) bool {
 	return slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Name == name })
 }
 
-// versionFile inspects the file that lets a single node detect a rolled-back metastore.
+// versionFile inspects the file that lets a node detect a rolled-back metastore.
 func (x *inspector) versionFile(d vfs.Dir, n *Node) {
 	n.Kind = KindVersion
 	var version uint64

@@ -69,5 +69,6 @@
 // finds it, and creates the missing ones (AVL-16). A list from another volume does not prove a
 // deletion, because the metastore may have been restored too. Neither does a list that was newer
 // than the replica at startup, because the other nodes' replicas may also have been rolled back.
-// Nor does the list of a topic that vanished with a snapshot of unknown history.
+// Nor does the list of a topic that vanished with a snapshot of unknown history. The engine accepts
+// messages before there is a list, and keeps evidence of its own for those (engine/rollback.go).
 package topicdir

@@ -95,7 +95,7 @@ func (t *Tree) checkRollback(id base.Incarnation, l *list) {
 // with it and the flags are durable. Otherwise the next process would suspect all later lists.
 func (t *Tree) endRollbackCheck() {
 	replica, ok := t.opts.Store.(metastore.Replicated)
-	if !ok || t.rollbackChecked {
+	if !ok || t.rollbackChecked || t.rollbackSuspected {
 		return
 	}
 	for _, l := range t.lists { // order-free: any one decides
@@ -104,6 +104,15 @@ func (t *Tree) endRollbackCheck() {
 		}
 	}
 	t.rollbackChecked = replica.RollbackChecked() == nil
+}
+
+// SuspectRollback sets whether the engine has evidence of its own that the replica was rolled back.
+// While it has, the store keeps its initial version, so that the next process finds the same.
+func (t *Tree) SuspectRollback(suspected bool) {
+	t.rollbackSuspected = suspected
+	if !suspected {
+		t.endRollbackCheck()
+	}
 }
 
 // isUnreadable reports whether a list's read failed in a way that a retry may overcome.
@@ -268,7 +277,7 @@ func (t *Tree) MayBeNewer() bool {
 			return true
 		}
 	}
-	return false
+	return t.rollbackSuspected
 }
 
 // NoteOffer durably records that a target may copy a listed partition in the given epoch.

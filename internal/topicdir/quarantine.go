@@ -70,26 +70,39 @@ func (t *Tree) IsQuarantined(id base.Incarnation) bool {
 	return t.quarantined[id]
 }
 
-// Quarantine ensures that [Tree.Clear] finds a directory to quarantine for each incarnation missing
-// from the metastore. If the real one is missing or unrecognizable, it durably creates an empty
-// placeholder. topics maps incarnations to topic names.
+// Quarantine ensures that each incarnation missing from the metastore will have a quarantined
+// directory. If the real one is missing or unrecognizable, it durably creates an empty placeholder.
+// topics maps incarnations to topic names.
 func (t *Tree) Quarantine(topics map[base.Incarnation]string) error {
 	return t.in(Name, func(dir vfs.Dir) error {
 		for _, id := range slices.Sorted(maps.Keys(topics)) {
-			name := topics[id]
-			if info, _ := t.opts.Store.Get(name); info.ID == id || id == "" {
+			if info, _ := t.opts.Store.Get(topics[id]); info.ID == id || id == "" {
 				continue
 			}
-			// An unreadable directory counts as unidentified, which protects the messages too.
-			if at, err := t.IncarnationAt(name); at == id || ignoreMissing(err) != nil {
-				continue
-			}
-			if err := vfs.MakeDir(dir, name+quarantineMark+string(id)); err != nil {
+			if err := t.quarantineOne(dir, topics[id], id); err != nil {
 				return err
 			}
 		}
 		return dir.Sync()
 	})
+}
+
+// quarantineOne implements Quarantine for one incarnation.
+func (t *Tree) quarantineOne(topics vfs.Dir, name string, id base.Incarnation) error {
+	at, err := t.IncarnationAt(name)
+	unreadable := ignoreMissing(err) != nil
+
+	// Clear and Forget decide about the real directory, and protect the messages until they can
+	// read it. In a cluster they would remove an empty one that has no list.
+	decidedLater := t.volume == "" || t.HasList(id)
+	switch {
+	case decidedLater && (at == id || unreadable):
+		return nil
+	case at == id:
+		return t.Tidy(name, allAddressed)
+	default:
+		return vfs.MakeDir(topics, name+quarantineMark+string(id))
+	}
 }
 
 // partitionDir matches the directory of a partition or of one of its copies.

@@ -47,7 +47,8 @@ type Tree struct {
 	volume string // empty in single-node mode
 	lists  map[base.Incarnation]*list
 	// rollbackChecked is set once the store has been told so.
-	rollbackChecked bool
+	rollbackChecked   bool
+	rollbackSuspected bool // see SuspectRollback
 	// inDoubt holds the entries of lists whose write failed. Their directories are durable and
 	// must not be recreated or reinstalled: a restart in between may find them listed but missing.
 	inDoubt map[base.Incarnation]map[int32]Holding

@@ -1,0 +1,115 @@
+package cluster_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/node"
+	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/statefile"
+	"narad/internal/topicdir"
+	"narad/sim"
+	"narad/sim/simcluster"
+)
+
+// failWrites fails every creation and rename at a path that contains one of parts.
+func failWrites(m *simcluster.Member, parts ...string) {
+	m.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: func(path string) bool {
+		for _, part := range parts {
+			if strings.Contains(path, part) {
+				return true
+			}
+		}
+		return false
+	}})
+}
+
+// rewindTo takes all metadata back to the given version, and leaves the nodes stopped.
+func rewindTo(c *simcluster.Cluster, version uint64) {
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	for c.Quorum.Rewind(version) {
+	}
+}
+
+// AVL-16: a node accepts messages before it has recorded their topic in an ownership list.
+func TestRollbackPastAnUnlistedTopic(t *testing.T) {
+	cases := []struct {
+		name     string
+		failing  string
+		later    []string // topics that are created before the node returns
+		restarts bool     // again, after it has caught up but failed to quarantine
+	}{
+		{name: "no list", failing: topicdir.ListDir},
+		{name: "no directory", failing: topicdir.Name},
+		{name: "name reused", failing: topicdir.ListDir, later: []string{"a"}},
+		{name: "restart", failing: topicdir.ListDir, later: []string{"b", "c", "d"}, restarts: true},
+	}
+	for _, tc := range cases {
+		t.Run(tc.name, func(t *testing.T) {
+			simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+				version := c.Quorum.State().Sequence()
+				for _, m := range c.Members {
+					failWrites(m, tc.failing)
+				}
+				m := c.Members[0]
+				created := m.Create(engine.TopicSpec{Name: "a", Partitions: 1})
+				m.Produce("a", 0, "x")
+
+				rewindTo(c, version)
+				for _, m := range c.Members {
+					m.Machine.ClearFaults()
+				}
+				for _, other := range c.Others(m) {
+					other.Start()
+				}
+				c.Members[1].AwaitReady()
+				for _, name := range tc.later {
+					c.Members[1].Create(engine.TopicSpec{Name: name, Partitions: 1})
+				}
+				if tc.restarts {
+					failWrites(m, topicdir.Name+"/")
+					m.Start()
+					c.Sleep(5 * time.Second)
+					m.Kill()
+					m.Machine.ClearFaults()
+				}
+				m.Start()
+				m.AwaitReady()
+				c.Sleep(5 * time.Second)
+
+				kept := simcluster.EventsOf[event.DirectoryKept](m)
+				require.NotEmpty(t, kept)
+				require.Equal(t, created.ID, kept[0].Incarnation)
+			})
+		})
+	}
+}
+
+// AVL-16: with neither a list nor a version file, a rollback would pass for a deletion.
+func TestUnrecordedTopicAcceptsNothing(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		m.Create(engine.TopicSpec{Name: "old", Partitions: 1})
+		failWrites(m, topicdir.ListDir, statefile.VersionName)
+		m.Create(engine.TopicSpec{Name: "new", Partitions: 1})
+		require.ErrorIs(t, produceAt(m, "new"), engine.ErrUnavailable)
+		require.NoError(t, produceAt(m, "old"))
+
+		require.NoError(t, m.Try(func(n *node.Node) error {
+			_, err := n.PurgeTopic("old")
+			return err
+		}))
+		require.ErrorIs(t, produceAt(m, "old"), engine.ErrUnavailable)
+
+		failWrites(m, topicdir.ListDir)
+		c.Sleep(2 * topicdir.Retry)
+		require.NoError(t, produceAt(m, "new"))
+		require.NoError(t, produceAt(m, "old"))
+	})
+}
