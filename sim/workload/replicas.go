@@ -138,7 +138,8 @@ func (r *replicasRun) incarnation(topic string) engine.Incarnation {
 	return t.ID
 }
 
-func (r *replicasRun) script() {
+// setUp starts the nodes on a healthy network, and waits until all topics have all their copies.
+func (r *replicasRun) setUp() {
 	r.w.Net().Configure(healthyNet)
 	for _, n := range r.nodes {
 		r.switchOn(n)
@@ -146,6 +147,10 @@ func (r *replicasRun) script() {
 	r.awaitReady()
 	r.createTopics()
 	r.awaitComplete()
+}
+
+func (r *replicasRun) script() {
+	r.setUp()
 	for _, k := range r.judge.Children {
 		if r.w.Chance(2, 3) {
 			r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })

@@ -120,13 +120,7 @@ func (r *restoreRun) committed(before, after *metastore.State) {
 }
 
 func (r *restoreRun) script() {
-	r.w.Net().Configure(healthyNet)
-	for _, n := range r.nodes {
-		r.switchOn(n)
-	}
-	r.awaitReady()
-	r.createTopics()
-	r.awaitComplete()
+	r.setUp()
 	for _, k := range r.judge.Children {
 		r.await("AVL-01", "could not attach "+k.Name, changeTimeout, func() string { return r.attach(k) })
 	}
