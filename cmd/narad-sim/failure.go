@@ -145,6 +145,7 @@ func single(f flags) int {
 	}
 	if r.Err == nil {
 		fmt.Print(checkTable(r.Checks.All()))
+		v.failIfUndecided(r)
 		return v.write(os.Stdout)
 	}
 	kind := kindOf(r.Err)

@@ -153,6 +153,7 @@ func replay(f flags, c workload.Case) int {
 		v.fail(f.replayLine()+" -explain", r.Err.Error())
 	} else {
 		fmt.Fprint(out, checkTable(r.Checks.All()))
+		v.failIfUndecided(r)
 	}
 	code := v.write(out)
 	if err := out.Flush(); err != nil {

@@ -148,6 +148,13 @@ func campaignVerdict(s workload.Summary, c workload.Campaign, missed []string) v
 	return v
 }
 
+// failIfUndecided fails a single run in which a history check timed out, as a campaign would.
+func (v *verdict) failIfUndecided(r workload.Result) {
+	if r.UnknownHistories > 0 {
+		v.fail("", "history check timed out")
+	}
+}
+
 // fail adds failures. The first call sets the suggested next command.
 func (v *verdict) fail(next string, failures ...string) {
 	v.failures = append(v.failures, failures...)

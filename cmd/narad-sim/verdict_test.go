@@ -48,6 +48,16 @@ func TestCampaignVerdict(t *testing.T) {
 	require.Equal(t, exitInterrupted, code)
 }
 
+func TestUndecidedSeedFails(t *testing.T) {
+	var r workload.Result
+	r.UnknownHistories = 1
+	v := verdict{what: "seed 7", took: time.Second}
+	v.failIfUndecided(r)
+	text, code := render(v)
+	require.Equal(t, "FAIL  seed 7 in 1s: history check timed out\n", text)
+	require.Equal(t, exitFailed, code)
+}
+
 // An interrupted campaign returns its results so far, without waiting for the runs in progress.
 func TestCampaignStops(t *testing.T) {
 	stop := make(chan struct{})

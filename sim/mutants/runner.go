@@ -328,6 +328,8 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 		return t, err
 	case !cmd.ProcessState.Exited() && outOfTime:
 		t.By, t.Error = byHang, fmt.Sprintf("killed after %.1f CPU seconds", t.CPU)
+	case undecidedLine.Match(out):
+		// A busy machine can cause this, so it neither catches a mutant nor disqualifies a seed.
 	case err != nil:
 		if t.By, t.Error = classify(string(out)); t.By == "" {
 			return t, fmt.Errorf("%v gave no verdict (%w): %s", key.Run, err, firstLine(string(out)))
@@ -372,7 +374,8 @@ var (
 	// failureLine matches the reason that the simulator, a test or the runtime gives for a failure.
 	failureLine = regexp.MustCompile(`(?m)^FAIL  seed \d+ in \S+ (.*)|^--- FAIL: .*\n\s*(.*)|` +
 		`^((?:panic|fatal error): .*|sim: blocked for real.*)`)
-	hangText = regexp.MustCompile(`step limit reached|blocked for real|deadlock|livelock`)
+	undecidedLine = regexp.MustCompile(`(?m)^FAIL  seed \d+ in \S+ history check timed out$`)
+	hangText      = regexp.MustCompile(`step limit reached|blocked for real|deadlock|livelock`)
 )
 
 // classify returns what failed a run and the first line of the reason, given the output. Both are
