@@ -99,7 +99,7 @@ func (t *tracker) readDying(
 	}
 	bytes := 0
 	for _, entry := range entries {
-		if bytes >= p.topic.engine.opts.limit(maxForwardBytes) {
+		if bytes >= p.topic.engine.env.Limit(maxForwardBytes) {
 			break
 		}
 		rec, err := log.View(entry.Offset)

@@ -72,13 +72,7 @@ type optionsInternals struct {
 	// Cluster makes the engine one of several that share Options.Metastore, whose replica may then
 	// lag, and restricts it to the partitions assigned to its volume.
 	Cluster routing.Cluster
-	// LimitDivisor divides the sizes at which a batch of work ends or a journal is rewritten, so
-	// that the simulator's small messages reach them. 0 means 1.
-	LimitDivisor int
 }
-
-// limit returns a size limit, divided by LimitDivisor.
-func (o *optionsInternals) limit(bytes int) int { return bytes / max(o.LimitDivisor, 1) }
 
 type messageInternals struct {
 	// Fields, if set, holds the encoded attributes of a stored message that is produced again, as a

@@ -111,7 +111,7 @@ func (t *tracker) intake(log *segment.Log, r ledger.Refill) (err error) {
 	wallMs := p.topic.engine.env.Wall().UnixMilli()
 	began := p.topic.engine.env.Now()
 	arrivals := make([]ledger.Arrival, 0, r.Limit)
-	bytes, maxBytes := 0, p.topic.engine.opts.limit(maxRefillBytes)
+	bytes, maxBytes := 0, p.topic.engine.env.Limit(maxRefillBytes)
 	for len(arrivals) < r.Limit && bytes < maxBytes {
 		offset := r.From + int64(len(arrivals))
 		var rec segment.Record

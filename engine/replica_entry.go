@@ -56,6 +56,9 @@ const (
 	maxEntryOffset = math.MaxInt64 / 2
 )
 
+// limit returns one of the sizes at which an entry or a chunk ends; see [env.Env.Limit].
+func (r *replica) limit(n int) int { return r.p.topic.engine.env.Limit(n) }
+
 var errBadEntry = errors.New("engine: malformed entry in a replicated log")
 
 type entry struct {

@@ -189,7 +189,7 @@ func (r *replica) fillRuns(source fillSource, state []entry) (ids []uint64, err 
 			at = r.fetched[run.id]
 			return nil
 		})
-		for ; err == nil && at < run.offset; at += chunkBytes {
+		for ; err == nil && at < run.offset; at += r.chunkSize() {
 			err = r.fillChunk(source, run, at)
 		}
 		if err != nil {
@@ -207,7 +207,7 @@ func (r *replica) fillChunk(source fillSource, run entry, at int64) error {
 		return err
 	}
 	x := reply[0]
-	size := min(chunkBytes, run.offset-at)
+	size := min(r.chunkSize(), run.offset-at)
 	if x.kind != entryRun || x.id != run.id || x.offset != at || int64(len(x.body)) < size {
 		return errBadEntry
 	}
@@ -498,7 +498,7 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 	if journal := s.journal.Bytes(); journal != nil {
 		x := r.entry(entryCheckpoint, 0)
 		x.body, x.stampMs = journal, nowMs-s.clocks.Journal.AheadMs-clockSlackMs
-		if len(journal) > entryBytes {
+		if len(journal) > r.limit(entryBytes) {
 			x.body, x.id = nil, ledger.RunID(journal)
 			addRun(x.id, int64(len(journal)))
 		}
@@ -552,7 +552,7 @@ func (r *replica) serveChunk(s *appliedState, x entry) ([]byte, error) {
 // serveRecords returns about entryBytes of records from an offset on, or from the oldest one.
 func (r *replica) serveRecords(log *segment.Log, from int64) ([]byte, error) {
 	var records []segment.Record
-	for size := 0; size < entryBytes; {
+	for size := 0; size < r.limit(entryBytes); {
 		rec, err := log.View(from + int64(len(records)))
 		if below, removed := errors.AsType[*segment.FloorError](err); removed {
 			from, records, size = below.Oldest, nil, 0

@@ -403,7 +403,7 @@ func (r *replica) takeChanges(t *tenure) (c stateChanges, changed bool) {
 		if !t.chain.NeedsCheckpoint() && !tr.ledger.NeedsCheckpoint() {
 			c.batch = new(tr.ledger.Batch(now, wallMs))
 		}
-		if c.batch == nil || len(c.batch.Entries)+len(c.batch.Settled) > maxBatchChanges {
+		if c.batch == nil || len(c.batch.Entries)+len(c.batch.Settled) > r.limit(maxBatchChanges) {
 			c.batch, c.checkpoint = nil, new(tr.ledger.Checkpoint(now, wallMs))
 		}
 		tr.unsynced, tr.unwrittenAt, tr.unsyncedAt = false, env.Forever, env.Forever
@@ -434,9 +434,9 @@ func (r *replica) shipCheckpoint(t *tenure, chunks int, propose func(entry)) {
 	}
 	x := r.entry(entryCheckpoint, 0)
 	x.body, x.stampMs = c.data, c.wallMs
-	if len(c.data) > entryBytes { // all at once, because later acks wait behind it
+	if len(c.data) > r.limit(entryBytes) { // all at once, because later acks wait behind it
 		x.body, x.id = nil, ledger.RunID(c.data)
-		for at := 0; at < len(c.data); at += chunkBytes {
+		for at := 0; at < len(c.data); at += r.limit(chunkBytes) {
 			propose(r.journalChunk(c.data, int64(at)))
 		}
 	}
@@ -444,11 +444,13 @@ func (r *replica) shipCheckpoint(t *tenure, chunks int, propose func(entry)) {
 	t.runs, t.waiting = c.runs, nil
 }
 
+func (r *replica) chunkSize() int64 { return int64(r.limit(chunkBytes)) }
+
 // journalChunk returns the entry for the chunk at a position in a journal that travels as a run.
 func (r *replica) journalChunk(journal []byte, at int64) entry {
 	size := int64(len(journal))
 	x := r.entry(entryRun, at)
-	x.id, x.body = ledger.RunID(journal), journal[min(at, size):min(at+chunkBytes, size)]
+	x.id, x.body = ledger.RunID(journal), journal[min(at, size):min(at+r.chunkSize(), size)]
 	return x
 }
 
@@ -461,7 +463,7 @@ func (r *replica) readChunk(id uint64, at, size int64) (entry, error) {
 	}
 	defer f.Close()
 	x := r.entry(entryRun, at)
-	x.id, x.body = id, make([]byte, max(min(chunkBytes, size-at), 0))
+	x.id, x.body = id, make([]byte, max(min(r.chunkSize(), size-at), 0))
 	if n, err := f.ReadAt(x.body, at); n < len(x.body) {
 		return entry{}, fmt.Errorf("read %s: %w", name, err)
 	}

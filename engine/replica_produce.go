@@ -68,7 +68,8 @@ func (a *walAppend) replicate(t *topic, messages []Message) error {
 		rec := segment.Record{Key: m.Key, Payload: m.Payload, Fields: fields}
 		order[i].entry = len(batch)
 		records, size = append(records, rec), size+rec.Size()
-		if i+1 < len(order) && order[i+1].partition == at.partition && size < entryBytes {
+		more := i+1 < len(order) && order[i+1].partition == at.partition
+		if more && size < a.engine.env.Limit(entryBytes) {
 			continue
 		}
 		r := t.partitions()[at.partition].replica

@@ -184,7 +184,7 @@ func (p *partition) track(stored storedLedger) {
 		writing:     e.env.NewMutex(),
 		spilling:    e.env.NewMutex(),
 		syncing:     e.env.NewMutex(),
-		journal:     ledger.Journal{Identity: p.identity(), MinGrowth: e.opts.limit(ledger.MinGrowth)},
+		journal:     ledger.Journal{Identity: p.identity(), MinGrowth: e.env.Limit(ledger.MinGrowth)},
 		syncAt:      env.Forever,
 		unwrittenAt: env.Forever,
 		unsyncedAt:  env.Forever,

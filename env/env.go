@@ -10,8 +10,9 @@ import (
 // Env is one process's view of its environment. Create one with [OS] or [Simulated]. An Env from OS
 // is safe for concurrent use; a simulated one may be used only by that simulation's tasks.
 type Env struct {
-	sim Backend // nil in production
-	fs  vfs.FS
+	sim          Backend // nil in production
+	fs           vfs.FS
+	limitDivisor int // see Limit
 }
 
 // Backend is the simulator's implementation of an Env. Only its own tasks call its methods.
@@ -35,7 +36,22 @@ type Backend interface {
 func OS() *Env { return &Env{fs: vfs.OS{}} }
 
 // WithFS returns an Env with the same clocks and tasks that uses fs for files.
-func (e *Env) WithFS(fs vfs.FS) *Env { return &Env{sim: e.sim, fs: fs} }
+func (e *Env) WithFS(fs vfs.FS) *Env {
+	derived := *e
+	derived.fs = fs
+	return &derived
+}
+
+// WithLimitDivisor returns an Env like e, whose [Env.Limit] divides by d. 0 means 1.
+func (e *Env) WithLimitDivisor(d int) *Env {
+	derived := *e
+	derived.limitDivisor = d
+	return &derived
+}
+
+// Limit returns the size n at which a batch of work ends. The simulator lowers it, to at least 1,
+// so that its few small messages reach it. Correctness must not depend on the value.
+func (e *Env) Limit(n int) int { return max(n/max(e.limitDivisor, 1), 1) }
 
 // Simulated returns an Env backed by b and fs.
 func Simulated(b Backend, fs vfs.FS) *Env { return &Env{sim: b, fs: fs} }

@@ -163,7 +163,7 @@ func (s *localSink) fieldsOfCopy(b Batch, offset base.Offset, f segment.Fields) 
 // sendBucket stores a bucket's records in order (F5). After a failure, k.records holds the rest.
 func (s *localSink) sendBucket(k *bucket) {
 	for len(k.records) > 0 {
-		n := recordsPerCall(k.records)
+		n := recordsPerCall(k.records, s.fanout.env.Limit(copyBytes))
 		m := &wire.Copy{To: s.target(k.partition), Records: k.records[:n]}
 		_, k.err = s.ask(m.To, wire.OpCopy, m, func() (wire.Copied, error) {
 			return s.fanout.inbox.store(m)
@@ -177,9 +177,9 @@ func (s *localSink) sendBucket(k *bucket) {
 }
 
 // recordsPerCall returns how many of the leading records go into one call. It is at least one.
-func recordsPerCall(records []segment.Record) int {
+func recordsPerCall(records []segment.Record, maxBytes int) int {
 	n, bytes := 0, 0
-	for n < min(len(records), wire.MaxCopyRecords) && bytes < copyBytes {
+	for n < min(len(records), wire.MaxCopyRecords) && bytes < maxBytes {
 		bytes += sizeOf(records[n])
 		n++
 	}

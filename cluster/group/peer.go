@@ -40,7 +40,7 @@ func (r reading) skew(e *env.Env) time.Duration {
 // send adds an item to the frame for a member.
 func (n *Node) send(member string, it item) {
 	p := n.peer(member)
-	if len(p.frame)+len(it.Data)+sizeOf(it.Message.GetEntries()...) > frameBytes {
+	if len(p.frame)+len(it.Data)+sizeOf(it.Message.GetEntries()...) > n.env.Limit(frameBytes) {
 		n.post(p)
 	}
 	n.beginFrame(p)

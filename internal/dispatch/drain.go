@@ -155,7 +155,7 @@ func (p *spillLog) drain(log *wal.Log) error {
 		if p.isEnding() {
 			return errSpillEnded
 		}
-		b, err := readSpilled(reader, limit)
+		b, err := readSpilled(reader, limit, p.d.env.Limit(drainBytes))
 		if err != nil {
 			return err
 		}
@@ -180,9 +180,10 @@ type spillBatch struct {
 	next  uint64 // the first record after the batch
 }
 
-// readSpilled reads up to limit messages. It returns none at the end of the log.
-func readSpilled(reader *wal.Reader, limit int) (b spillBatch, err error) {
-	for len(b.records) < limit && b.bytes < drainBytes {
+// readSpilled reads up to limit messages, ending with the one that reaches maxBytes. It returns
+// none at the end of the log.
+func readSpilled(reader *wal.Reader, limit, maxBytes int) (b spillBatch, err error) {
+	for len(b.records) < limit && b.bytes < maxBytes {
 		seq, payload, ok, err := reader.Next()
 		if err != nil || !ok {
 			return b, err

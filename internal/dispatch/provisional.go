@@ -144,7 +144,7 @@ func (d *Dispatcher) stripFieldsIfPlain(s *commitBatch, successor Address) {
 func (d *Dispatcher) readProvisional(reader *wal.Reader, span *provisionalSpan) (commitBatch, error) {
 	var s commitBatch
 	bytes := 0
-	for len(s.records) < drainRecords && bytes < drainBytes {
+	for len(s.records) < drainRecords && bytes < d.env.Limit(drainBytes) {
 		seq, payload, ok, err := reader.Next()
 		if err != nil || !ok || seq >= span.to {
 			span.from = span.to

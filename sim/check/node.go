@@ -36,7 +36,7 @@ type Config struct {
 	SharedFlush bool
 	// MountPoint is the path of a topic's directory that can only be emptied in place, or "".
 	MountPoint string
-	// LimitDivisor is the engine's option of that name. Unless it is 0, the engine also has too
+	// LimitDivisor divides the engine's size limits. Unless it is 0, the engine also has too
 	// little memory for the IDs of messages.
 	LimitDivisor int
 }

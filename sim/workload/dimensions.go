@@ -84,7 +84,8 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 		return durablePlan(w, seed, policy, profile)
 	}
 	p := drawPlan(w, policy)
-	switch base := profile.Base(); {
+	base := profile.Base()
+	switch {
 	case base == NodeProfile && seed%wideSeeds == wideSeeds/2:
 		p.Mix = []string{string(WideProfile)}
 		widen(w, &p, [...]int{wideTorn, wideTorn, wideFull}[seed/wideSeeds%3])
@@ -101,6 +102,9 @@ func planFor(w *sim.World, seed uint64, policy sim.Policy, profile Profile) plan
 		setUp(seed, &p)
 	default:
 		p.apply(w, optionNamed(base))
+	}
+	if base == ClusterProfile || p.hasReplicas() {
+		tightenCluster(seed, &p)
 	}
 	if profile.holds(seed) {
 		drawHolds(w, &p)
@@ -158,6 +162,13 @@ func setUp(seed uint64, p *plan) {
 		if p.Cluster == nil && p.Retention == 0 {
 			p.Traffic = min(p.Traffic, 10*time.Second) // its many small commits are costly to simulate
 		}
+	}
+}
+
+// tightenCluster lowers the size limits of a third of the clusters. Like setUp, it takes no choice.
+func tightenCluster(seed uint64, p *plan) {
+	if h := seed * 0x8ebc6af09c88c6e3; p.note(tightLimits, h>>48%3 == 0) {
+		p.LimitDivisor = [...]int{1 << 8, 1 << 12}[h>>40%2]
 	}
 }
 

@@ -246,7 +246,7 @@ func (n *node) faultWindows() {
 		if r.plan.Reclaim || r.plan.Retention > 0 {
 			n.aimAtRemoval()
 		}
-		if r.plan.LimitDivisor > 0 {
+		if r.plan.nodeLimitDivisor() > 0 {
 			n.aimAtRoll()
 		}
 		if percent(r.w, 30) {

@@ -106,12 +106,21 @@ func (n *node) newChecker() {
 		LookupErrors: r.plan.LookupErrors,
 		ReadErrors:   r.plan.ReadErrors > 0,
 		MountPoint:   r.plan.mountPoint(),
-		LimitDivisor: r.plan.LimitDivisor,
+		LimitDivisor: r.plan.nodeLimitDivisor(),
 	})
 	n.m.OnRemove = n.removed
 	n.m.OnNoSpace = n.check.NoSpace
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
 	r.checkers = append(r.checkers, n.check)
+}
+
+// nodeLimitDivisor returns the LimitDivisor of a single node, which is also short of memory for
+// IDs. It is 0 in a cluster, whose checkers do not allow for that.
+func (p *plan) nodeLimitDivisor() int {
+	if p.Cluster != nil {
+		return 0
+	}
+	return p.LimitDivisor
 }
 
 // wallShift returns how far a power loss may shift a wall clock. The shifts add up, and a run with
@@ -232,7 +241,7 @@ func (n *node) boot() {
 func (n *node) options(e *env.Env) engine.Options {
 	p := n.run.plan
 	o := engine.Options{
-		Env:                   e,
+		Env:                   e.WithLimitDivisor(p.LimitDivisor),
 		CommitInterval:        p.Interval,
 		TickInterval:          p.Tick,
 		SegmentBytes:          p.Segment,
@@ -251,8 +260,8 @@ func (n *node) options(e *env.Env) engine.Options {
 		LedgerEntries:         p.Tracked.Entries,
 		FrameBytes:            p.Frame,
 	}
-	if p.LimitDivisor > 0 {
-		o.LimitDivisor, o.DedupEntries = p.LimitDivisor, 1
+	if p.nodeLimitDivisor() > 0 {
+		o.DedupEntries = 1
 	}
 	if n.store != nil {
 		o.Metastore = n.store

@@ -75,7 +75,7 @@ type plan struct {
 	ColdRetention time.Duration
 	// These limit the messages between the WAL and the partition logs. 0 selects the default.
 	DispatchWindow, DispatchBytes int
-	// LimitDivisor divides the engine's other size limits. Unless it is 0, memory for IDs is short.
+	// LimitDivisor divides the other size limits; see [env.Env.Limit] and nodeLimitDivisor.
 	LimitDivisor int
 
 	CacheBytes  int64    // cache of partition logs; 0: the default
