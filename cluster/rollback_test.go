@@ -84,7 +84,7 @@ func TestRollbackPastAnUnlistedTopic(t *testing.T) {
 				c.Sleep(5 * time.Second)
 
 				kept := simcluster.EventsOf[event.DirectoryKept](m)
-				require.NotEmpty(t, kept)
+				require.Len(t, kept, 1)
 				require.Equal(t, created.ID, kept[0].Incarnation)
 			})
 		})

@@ -31,7 +31,8 @@ type Replicated interface {
 	// Ready returns nil if the replica has caught up and is in contact with a leader.
 	Ready() error
 	// InitialVersion returns the lowest version that this replica has had on disk when it was
-	// opened, by this process or by an earlier one that did not call RollbackChecked.
+	// opened, by this process or by an earlier one that did not call RollbackChecked. It is 0 if
+	// the replica was replaced by a copy that may have another history.
 	InitialVersion() uint64
 	// RollbackChecked durably records that later processes need not know this InitialVersion.
 	RollbackChecked() error

@@ -398,6 +398,7 @@ func (t *Tree) Clear(addressed Addressed) error {
 	if err != nil {
 		return err
 	}
+	names = slices.DeleteFunc(names, t.isReported) // by Forget or Quarantine, just now
 	// Locate has failed to complete those purges, and will be called again.
 	for _, name := range slices.DeleteFunc(names, t.isNext) {
 		r, err := t.examine(name)

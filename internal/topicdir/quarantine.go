@@ -70,6 +70,13 @@ func (t *Tree) IsQuarantined(id base.Incarnation) bool {
 	return t.quarantined[id]
 }
 
+// isReported reports whether this process has quarantined topics/name.
+func (t *Tree) isReported(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.quarantinedNames[name]
+}
+
 // Quarantine ensures that each incarnation missing from the metastore will have a quarantined
 // directory. If the real one is missing or unrecognizable, it durably creates an empty placeholder.
 // topics maps incarnations to topic names.

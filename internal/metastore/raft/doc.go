@@ -60,6 +60,8 @@
 //	    continues the replica's history. Otherwise it has vanished, and its messages are kept.
 //	V12 A replica that was rolled back soon overtakes its former version. The version with which it
 //	    started is therefore kept on disk, until the engine has compared its own files with it.
+//	V13 Versions of different histories cannot be compared. If the last process in the data
+//	    directory ran on another copy of raft/, the initial version is therefore 0.
 //
 // # Disk failures
 //

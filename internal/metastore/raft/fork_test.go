@@ -2,6 +2,8 @@ package raft
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -195,5 +197,37 @@ func TestInitialVersionIsKeptUntilChecked(t *testing.T) {
 		require.Equal(t, first, restart("a", "b"))
 		require.NoError(t, c.store(1).RollbackChecked())
 		require.Greater(t, restart("a", "b", "c"), first)
+	})
+}
+
+// V13: a copy of raft/ can be ahead of the one that it replaces, and yet lack its topics.
+func TestReplacedDirectoryHasNoInitialVersion(t *testing.T) {
+	withThree(t, func(t *testing.T, c *cluster) {
+		c.create(c.leader(), "a")
+		c.agree("a")
+		path := filepath.Join(c.dir(1), startFile)
+		restart := func(change func()) uint64 {
+			require.NoError(t, c.store(1).RollbackChecked())
+			c.crash(1)
+			change()
+			c.start(1)
+			c.agree("a")
+			return c.store(1).InitialVersion()
+		}
+		setStart := func(name []byte) func() {
+			return func() { require.NoError(t, os.WriteFile(path, name, 0o600)) }
+		}
+		before, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.NotZero(t, restart(func() {}))
+		require.NotZero(t, restart(setStart(before)), "a crash between the two writes")
+
+		dir, backup := filepath.Join(c.dir(1), raftDir), t.TempDir()
+		restart(func() { require.NoError(t, os.CopyFS(backup, os.DirFS(dir))) })
+		require.Zero(t, restart(func() {
+			require.NoError(t, os.RemoveAll(dir))
+			require.NoError(t, os.CopyFS(dir, os.DirFS(backup)))
+		}))
+		require.NotZero(t, restart(func() {}))
 	})
 }

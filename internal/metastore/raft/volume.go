@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"narad/env/vfs"
@@ -19,6 +20,10 @@ import (
 )
 
 const volumeFile = "volume" // in raft/; absent on a single node
+
+// startFile, in the data directory, holds a random name for a cluster node's last start. It is
+// outside raft/, so that it stays when that is replaced.
+const startFile = "raft.start"
 
 // volume is the JSON content of volumeFile, which identifies the directory as a cluster server.
 type volume struct {
@@ -39,6 +44,8 @@ type volume struct {
 	Vanished []base.Incarnation `json:"vanished,omitempty"`
 	// Initial is the store's InitialVersion, until RollbackChecked (V12).
 	Initial *uint64 `json:"initial,omitempty"`
+	// Starts are the contents of startFile before and after this volume's last start (V13).
+	Starts []string `json:"starts,omitempty"`
 }
 
 func randomName() string {
@@ -89,14 +96,38 @@ func (s *Store) updateVolume(change func(*volume)) error {
 	return v.write(s.dir)
 }
 
-// noteInitial records the replica's version before Raft can raise it (V12).
+// noteInitial records the replica's version before Raft can raise it (V12), and names this start
+// (V13).
 func (s *Store) noteInitial(version uint64) error {
-	if earlier := s.volume.Initial; earlier != nil && *earlier <= version {
-		s.initial = *earlier
-		return nil
+	root, err := vfs.OS{}.OpenRoot(filepath.Dir(s.dir), false)
+	if err != nil {
+		return err
 	}
+	defer root.Close()
+	b, err := os.ReadFile(filepath.Join(filepath.Dir(s.dir), startFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	last, next := string(b), randomName()
+
 	s.initial = version
-	return s.updateVolume(func(v *volume) { v.Initial = &version })
+	if earlier := s.volume.Initial; earlier != nil {
+		s.initial = min(version, *earlier)
+	}
+	neverStarted := last == "" && len(s.volume.Starts) == 0
+	if !neverStarted && !slices.Contains(s.volume.Starts, last) {
+		s.initial = 0
+	}
+
+	// The volume accepts both names, because a crash may come between the two writes.
+	err = s.updateVolume(func(v *volume) {
+		v.Initial = new(s.initial)
+		v.Starts = []string{last, next}
+	})
+	if err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(root, startFile, []byte(next))
 }
 
 // InitialVersion implements [metastore.Replicated].
