@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"narad/env/vfs"
@@ -387,23 +388,55 @@ func (g *replicaGroup) Quarantine() error {
 	if err := g.checkPlaced(); err != nil {
 		return err
 	}
-	return g.each(func(r *replica) error {
-		used, _, err := r.readUsed()
-		if err == nil && !used { // an unfinished fill has removed the mark, but kept the files
-			_, err = g.engine.root.Stat(r.p.path() + "/" + discardedDir)
-		}
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		} else if err != nil {
+	return g.each((*replica).quarantine)
+}
+
+// quarantine makes separate copies of the partition and of what it has set aside, so that narad
+// inspect reads both. It requires the fence.
+func (r *replica) quarantine() error {
+	p, root := r.p, r.p.topic.engine.root
+	setAside, err := hasRecords(root, p.path()+"/"+discardedDir)
+	if err != nil {
+		return err
+	}
+	stored, err := hasRecords(root, p.path()) // the mark follows them by up to a second
+	if err != nil {
+		return err
+	}
+	used, _, err := r.readUsed()
+	if err != nil || !(setAside || stored || used) {
+		return err
+	}
+	dir, err := root.OpenDir(topicdir.Path(p.key.Topic))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if setAside {
+		if err := topicdir.QuarantineWithin(dir, p.index, discardedDir); err != nil {
 			return err
 		}
-		r.forget()
-		dir, err := g.engine.root.OpenDir(topicdir.Path(r.p.key.Topic))
-		if err != nil {
-			return err
-		}
-		return errors.Join(topicdir.QuarantinePartition(dir, r.p.index), dir.Close())
-	})
+	}
+	if !stored && !used {
+		return nil
+	}
+	r.forget()
+	return topicdir.QuarantinePartition(dir, p.index)
+}
+
+// hasRecords reports whether a directory exists and has a segment that is not empty.
+func hasRecords(root vfs.Dir, path string) (bool, error) {
+	dir, err := root.OpenDir(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	defer dir.Close()
+	files, err := dir.List()
+	return slices.ContainsFunc(files, func(f vfs.Info) bool {
+		return strings.HasSuffix(f.Name, ".log") && f.Size > 0
+	}), err
 }
 
 // Discard implements [routing.Replica]. The replica then is one that has applied nothing.

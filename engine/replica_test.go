@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"slices"
 	"strings"
@@ -432,6 +433,45 @@ func TestFailedStatRemovesNoDiscardedFile(t *testing.T) {
 			require.NoError(t, err)
 		})
 	})
+}
+
+func TestQuarantineKeepsEveryRecord(t *testing.T) {
+	discard := func(e *core) error { return e.Replica(1).Discard(true) }
+	path := topicdir.PartitionPath(Key{Topic: "t"})
+	for name, before := range map[string]func(e *core) error{
+		"in use":         func(*core) error { return nil },
+		"set aside":      discard,
+		"not yet marked": func(e *core) error { return e.root.Remove(path + topicdir.UsedSuffix) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inTrio(t, Options{}, func(c *trio) {
+				c.topic(TopicSpec{Name: "t"})
+				c.leader.produce("t", "precious")
+				c.agree("t")
+				n := c.nodes[1]
+				n.cut = true
+				n.call(func(e *core) {
+					require.NoError(t, before(e))
+					for range 2 { // the second time there is nothing to keep
+						require.NoError(t, e.Replica(1).Quarantine())
+						require.NoError(t, discard(e))
+					}
+				})
+				n.m.PowerLoss()
+				n.up()
+				n.cut, n.needsFill = false, true
+				c.agree("t")
+
+				n.call(func(e *core) {
+					kept, err := vfs.ReadFile(e.root, path+".aside-0/"+segment.File{}.Name(), 1<<20)
+					require.NoError(t, err)
+					require.Contains(t, string(kept), "precious")
+					_, err = e.root.Stat(path + ".aside-0+")
+					require.ErrorIs(t, err, fs.ErrNotExist)
+				})
+			})
+		})
+	}
 }
 
 // corrupt flips a byte in the first record of a node's copy, and restarts the node.

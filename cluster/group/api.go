@@ -69,8 +69,8 @@ type StateMachine interface {
 	// Discard durably drops the state, of which there may be none. lost is false if the group has
 	// moved to other members, and true if the state might be worth quarantining.
 	Discard(lost bool) error
-	// Quarantine keeps the state for an operator. It precedes Discard if the group was founded
-	// again without regard to this replica, which may have entries that the founder lacked.
+	// Quarantine keeps the state for an operator, and any that Discard or an unfinished Fill has
+	// set aside. It precedes Discard if these may have entries that the group's founder lacked.
 	Quarantine() error
 	// Verify reads the state, and returns an error wrapping [ErrDamaged] if it needs a fill. It is
 	// called only while the group is stranded or this replica is about to found it alone, so it
@@ -113,8 +113,8 @@ type Replica struct {
 type Placement struct {
 	// Version rises whenever the placement changes. Each rise costs the group an entry.
 	Version uint64
-	// Lineage is 0 until the group is founded. A higher one founds it again: a sole founder
-	// keeps its whole log, and all other replicas of the old lineage are discarded.
+	// Lineage is 0 until the group is founded, and then 1. A higher one founds it again: a sole
+	// founder keeps its whole log, and all other replicas of the old lineage are discarded.
 	Lineage uint64
 	// Founders are the first voters of the lineage, and never change within it. Either all of them
 	// are new, or there is only one.

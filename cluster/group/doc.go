@@ -35,6 +35,8 @@
 //	    only leaders are ticked and this package decides when to campaign.
 //	G10 A leadership whose timer has stood still until the followers campaign is in doubt until it
 //	    commits an entry that it appended afterwards. None begins before that either.
+//	G11 A state is discarded only for a lineage that is known to have all of it. Otherwise it is
+//	    quarantined first, along with whatever an earlier discard has set aside.
 //
 // # Reading order
 //

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,10 +12,12 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"narad/env"
+	"narad/env/vfs"
 	"narad/internal/testsize"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim"
+	"narad/sim/disk"
 )
 
 // scenario runs a test with each size of tail, on disks that never stall.
@@ -493,6 +496,99 @@ func TestRefoundFromOneSurvivor(t *testing.T) {
 		}
 		r.e.Sleep(2 * patience)
 		r.check(errors.Is(r.propose(survivor, 0), ErrNoLeader), "a single voter takes proposals")
+	})
+}
+
+// refound founds the groups again from one replica, as the metastore does.
+func (r *rig) refound(founder *member) {
+	for g := range testGroups {
+		r.change(g, func(p *Placement) {
+			for i, seat := range p.Wanted {
+				if seat.Member == founder.Name() {
+					p.Founders = []Replica{seat}
+				} else {
+					p.Wanted[i] = Replica{Member: seat.Member, Since: p.Version}
+				}
+			}
+			p.Lineage, p.Stranded = p.Version, false
+		})
+	}
+}
+
+// strand stops the groups, as a recovery does.
+func (r *rig) strand() {
+	for g := range testGroups {
+		r.change(g, func(p *Placement) { p.Lineage, p.Founders, p.Stranded = 0, nil, true })
+	}
+}
+
+// G11: the last copy starts without its log, or returns with it, and meets a new lineage at each
+// possible moment. It either founds that lineage, or another replica refounds the group.
+func TestLastCopyIsQuarantined(t *testing.T) {
+	for _, steps := range []string{
+		"start found", "start refound", "refound start",
+		"strand start found", "strand start refound",
+		"start strand found", "start strand refound", "start strand restart refound",
+		"refound strand return refound",
+	} {
+		t.Run(steps, func(t *testing.T) {
+			scenario(t, func(r *rig) {
+				last, other := r.members[0], r.members[1]
+				r.commit(3)
+				r.e.Sleep(2 * syncEvery)
+				want, backup := last.toys[0].Messages, last.Disk().Durable()
+				for _, m := range r.members[:3] {
+					m.destroy(m.Wipe)
+				}
+				r.messages, r.committed = [testGroups][]byte{}, [testGroups][]int{}
+				for step := range strings.FieldsSeq(steps) {
+					r.awaitBoot()
+					r.e.Sleep(patience)
+					switch step {
+					case "start":
+						last.destroy(func() { last.ReplaceDisk(withoutLog(t, backup)) })
+					case "return":
+						last.destroy(func() { last.ReplaceDisk(backup) })
+					case "restart":
+						last.PowerLoss()
+					case "strand":
+						r.strand()
+					case "found":
+						r.refound(last)
+					case "refound":
+						r.refound(other)
+					}
+				}
+				r.verify()
+				r.check(len(want) > 0 && bytes.Contains(last.quarantined[0], want), "the last copy is gone")
+			})
+		})
+	}
+}
+
+func withoutLog(t *testing.T, d *disk.Disk) *disk.Disk {
+	dir, err := disk.FS(d).OpenRoot("data", false)
+	require.NoError(t, err)
+	require.NoError(t, errors.Join(vfs.RemoveAll(dir, DirName), dir.Sync(), dir.Close()))
+	return d
+}
+
+// A quarantine needs an operator, so it must not follow each recovery, or each restore after one.
+func TestCoveredCopyIsNotQuarantined(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.members[1]
+		r.commit(3)
+		r.e.Sleep(2 * syncEvery)
+		r.strand()
+		r.e.Sleep(patience)
+		m.broken = true // so that the discard has to be repeated
+		r.refound(r.members[0])
+		r.e.Sleep(patience)
+		r.verify()
+
+		r.change(0, func(p *Placement) { p.Wanted[1] = Replica{Member: m.Name(), Since: p.Version} })
+		r.verify()
+		r.check(len(m.quarantined[0]) == 0, "a copy is quarantined although the group has all of it")
 	})
 }
 

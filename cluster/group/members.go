@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -10,6 +11,9 @@ import (
 
 	"narad/internal/transport/wire"
 )
+
+// firstLineage is that of a group that has never been founded again.
+const firstLineage = 1
 
 // Reasons to discard a replica.
 var (
@@ -95,10 +99,8 @@ func (g *group) logEnd(damaged bool) *LogEnd {
 func (g *group) discard(cause error) error {
 	g.stopReplica()
 	g.stepDown()
-	if g.mayBeAheadOfFounder() {
-		if err := g.call(g.machine.Quarantine); err != nil {
-			return err
-		}
+	if err := g.quarantineIfAhead(); err != nil {
+		return err
 	}
 	if err := g.save(true, func(s *state) { *s = state{} }); err != nil {
 		return err
@@ -115,25 +117,44 @@ func (g *group) discard(cause error) error {
 	return err
 }
 
-// discardLeftovers gives up the data of a replica without an ID. In a stranded group it may be the
-// last copy, which a fill from an empty founder must not replace.
+// discardLeftovers gives up data that no log describes.
 func (g *group) discardLeftovers() error {
-	if g.placement.Stranded {
-		if err := g.call(g.machine.Quarantine); err != nil {
-			return err
-		}
+	if err := g.quarantineIfAhead(); err != nil {
+		return err
 	}
 	err := g.call(func() error { return g.machine.Discard(true) })
 	g.clean = err == nil
 	return err
 }
 
-// mayBeAheadOfFounder reports whether the group has a new lineage whose founder may lack entries
-// that this replica has. Either they were not compared, as when a disk that was given up for lost
-// comes back, or this one lost because it is damaged.
-func (g *group) mayBeAheadOfFounder() bool {
-	lineage := g.log.state.Lineage
-	return lineage != 0 && lineage < g.placement.Lineage && (g.end == nil || g.end.Damaged)
+// quarantineIfAhead precedes every Discard, because the next fill removes what that leaves (G11).
+func (g *group) quarantineIfAhead() error {
+	p := g.placement
+	if g.mayBeAheadOf(p) {
+		if err := g.call(g.machine.Quarantine); err != nil {
+			return err
+		}
+	}
+	g.coveredBy = p.Lineage
+	return nil
+}
+
+// mayBeAheadOf reports whether the state machine may have entries that a placement's lineage lacks,
+// in its state or in what it has set aside.
+func (g *group) mayBeAheadOf(p *Placement) bool {
+	lineage := cmp.Or(g.log.state.Lineage, g.coveredBy)
+	switch {
+	case p.Stranded: // it is about to leave the comparison
+		return true
+	case lineage == 0: // the data has outlived its log, and may be from any lineage
+		return p.Lineage > firstLineage
+	case lineage == p.Lineage:
+		return false
+	}
+	// The founder has won against the log, but a damaged replica loses even to a shorter one, and
+	// an empty log says nothing about what was set aside.
+	lostOnMerit := g.end != nil && !g.end.Damaged && g.end.Index > 0
+	return !lostOnMerit
 }
 
 func (g *group) create(p *Placement) error {
@@ -160,6 +181,12 @@ func (g *group) join(p *Placement) error {
 		return err
 	}
 	l, apply := g.log, g.machine.Apply
+	if l.last() == 0 && p.Lineage > firstLineage { // it may have set the last copy aside
+		if err := g.discardLeftovers(); err != nil {
+			return err
+		}
+		g.clean = false
+	}
 	if l.state.NeedsFill {
 		apply = g.machine.Salvage // G5
 		if err := g.call(g.machine.Verify); err != nil && !errors.Is(err, ErrDamaged) {

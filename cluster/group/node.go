@@ -68,6 +68,7 @@ type group struct {
 	leadership *Leadership // the state machine has had Lead but not StepDown
 	tickDue    bool
 	clean      bool        // the state machine is known to be empty
+	coveredBy  uint64      // the lineage that has all that was last discarded, or 0 if unknown
 	end        *LogEnd     // of a stranded replica, once it has been verified
 	err        error       // why the last round failed
 	reported   bool        // the Failing event for it has been emitted

@@ -51,7 +51,7 @@ type member struct {
 	node   *Node // nil until it has started
 	calls  *rpc.Endpoint
 	toys   [Count]*toy
-	broken bool // Apply fails
+	broken bool // Apply, Fill and Discard fail
 	full   bool
 	before *Node // the last run's, unless the disk has been tampered with
 
@@ -59,6 +59,9 @@ type member struct {
 	replicaFull [testGroups]bool
 	// emptied is when a fill, a discard or the loss of the volume last took each copy away.
 	emptied [testGroups]env.Instant
+	// setAside has the messages that Discard keeps until the next fill, and quarantined those that
+	// are kept for good.
+	setAside, quarantined [testGroups][]byte
 	// slept is rig.lastTerm as of the end of the member's last long freeze.
 	slept [testGroups]uint64
 }
@@ -219,7 +222,7 @@ func (r *rig) report(group int, name string, id uint64, s Status) {
 	}
 	r.change(group, func(p *Placement) {
 		p.Wanted[i].ID = id
-		if p.Lineage == 0 && !hasID(p.Wanted, 0) {
+		if p.Lineage == 0 && !p.Stranded && !hasID(p.Wanted, 0) {
 			p.Lineage, p.Founders = 1, p.Wanted
 		}
 	})

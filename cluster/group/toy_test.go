@@ -191,6 +191,7 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 		t.Messages = slices.Clone(t.Messages)
 	}
 	t.m.r.agree(t)
+	t.m.setAside[t.group] = nil
 	return nil
 }
 
@@ -219,15 +220,24 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 
 func (t *toy) Verify() error { return nil }
 
-func (t *toy) Quarantine() error { return nil }
+func (t *toy) Quarantine() error {
+	if t.group < testGroups {
+		m := t.m
+		m.quarantined[t.group] = slices.Concat(m.quarantined[t.group], m.setAside[t.group], t.Messages)
+	}
+	return nil
+}
 
-func (t *toy) Discard(bool) error {
+func (t *toy) Discard(lost bool) error {
 	t.m.r.check(t.l == nil, "a leader is being discarded")
 	if t.group >= testGroups {
 		return nil
 	}
-	if t.injectFault(rare) {
+	if t.injectFault(rare) || t.m.broken {
 		return errToy
+	}
+	if lost {
+		t.m.setAside[t.group] = slices.Concat(t.m.setAside[t.group], t.Messages)
 	}
 	t.m.replicaFull[t.group] = false
 	return t.empty()

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -62,6 +63,16 @@ func (c *processes) offline(n *testcluster.Node, args ...string) {
 	c.t.Helper()
 	r := narad("", append(args, "--data-dir", dataDirOf(n))...)
 	require.Equal(c.t, exitOK, r.status, r)
+}
+
+// refound repeats that command until the cluster is healthy.
+func (c *processes) refound(n *testcluster.Node) {
+	c.t.Helper()
+	c.until(func() error {
+		narad("", "cluster", "refound", "--force", "--server", n.URL())
+		r := narad("", "cluster", "status", "--server", n.URL())
+		return unless(r.status == exitOK, r)
+	})
 }
 
 // Every disk is lost in turn, so the first messages survive only if each node is refilled.
@@ -178,11 +189,7 @@ func TestReplicasRefoundWithoutAcks(t *testing.T) {
 		require.NoError(t, os.Remove(c.awaitFile(n, "p00000/"+committer.AheadFile)))
 	}
 	c.start(c.Nodes...)
-	c.until(func() error {
-		narad("", "cluster", "refound", "--force", "--server", c.Nodes[0].URL())
-		r := narad("", "cluster", "status", "--server", c.Nodes[0].URL())
-		return unless(r.status == exitOK, r)
-	})
+	c.refound(c.Nodes[0])
 	c.drain(c.Nodes[0], "orders")
 }
 
@@ -208,6 +215,48 @@ func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
 			c.awaitFile(damaged, "p00000.aside-*/*")
 		})
 	}
+}
+
+// loseLog gives a node messages that another, which is destroyed, never had. It then restarts the
+// node without its Raft log, so that the third replica has no majority to refill it with.
+func (c *processes) loseLog(n, destroyed *testcluster.Node) {
+	c.destroy(destroyed)
+	c.produce(n, "orders", sixPartitions...)
+	require.NoError(c.t, n.Kill())
+	require.NoError(c.t, os.RemoveAll(filepath.Join(dataDirOf(n), replication.DirName)))
+	c.start(n)
+	c.awaitFile(n, "p00000/discarded/*.log")
+}
+
+// The node has set its copy aside before anybody knew that it would be the last.
+func TestReplicaWithoutItsLogOutlastsARecovery(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 3)
+	last := c.Nodes[0]
+	c.loseLog(last, c.Nodes[1])
+	c.destroy(c.Nodes[2])
+	require.NoError(t, last.Kill())
+
+	c.offline(last, "cluster", "recover", "--force")
+	c.start(last)
+	c.start(c.Nodes[1:]...)
+	c.healthy(last)
+	for _, p := range sixPartitions { // it founds some of their groups, and is filled in the others
+		c.awaitFile(last, fmt.Sprintf("p%05d.aside-*/*.log", p))
+	}
+	c.command(last, "cluster status", exitOK, last.ID+" has quarantined partition copies")
+}
+
+func TestReplicaWithoutItsLogOutlastsARefound(t *testing.T) {
+	testsize.Require(t, testsize.Long)
+	c := newReplicated(t, 5)
+	last := c.Nodes[0] // partition 0 is on the first three nodes
+	c.loseLog(last, c.Nodes[1])
+	c.destroy(c.Nodes[2])
+	c.start(c.Nodes[1:3]...)
+	c.refound(last)
+	c.awaitFile(last, "p00000.aside-*/*.log")
+	c.command(last, "cluster status", exitOK, last.ID+" has quarantined partition copies")
 }
 
 // The recovered node has no copy of some partitions, and a stale one of the others.
@@ -300,10 +349,6 @@ func TestReplicasRefoundAfterTwoLostDisks(t *testing.T) {
 	c.command(survivor, "cluster refound --force", exitFailed, "may have the best copy")
 	c.start(lost...)
 	c.command(survivor, "cluster status", exitFailed, "narad cluster refound")
-	c.until(func() error {
-		narad("", "cluster", "refound", "--force", "--server", survivor.URL())
-		r := narad("", "cluster", "status", "--server", survivor.URL())
-		return unless(r.status == exitOK, r)
-	})
+	c.refound(survivor)
 	c.drain(lost[0], "orders")
 }

@@ -89,8 +89,8 @@ type Replica interface {
 	// Discard durably empties the replica. If keep is set, its files are kept until the next Fill
 	// has replaced them.
 	Discard(keep bool) error
-	// Quarantine turns the partitions that have had records into quarantined copies. Discard must
-	// follow.
+	// Quarantine turns the partitions that have had records into quarantined copies, and likewise
+	// the files that are kept until the next Fill. Discard must follow.
 	Quarantine() error
 	// Verify reads every record. Its error wraps ErrReplicaDamaged if the replica needs a fill.
 	// It is for a replica that may be the last, which therefore goes on without any acks or cursors

@@ -79,6 +79,23 @@ func QuarantinePartition(topic vfs.Dir, partition int32) error {
 	return topic.Sync()
 }
 
+// QuarantineWithin durably turns a subdirectory of a partition's into a quarantined copy.
+func QuarantineWithin(topic vfs.Dir, partition int32, name string) error {
+	dir, err := topic.OpenDir(partitionName(partition))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	c := Copy{Partition: partition, Kind: Quarantined}
+	if err := c.renameFrom(topic, partitionName(partition)+"/"+name); err != nil {
+		return err
+	}
+	if err := topic.Sync(); err != nil {
+		return err
+	}
+	return dir.Sync()
+}
+
 // renameFrom renames a directory to c. A restored volume may already have a copy of that name, in
 // which case c becomes the first duplicate whose name is free.
 func (c *Copy) renameFrom(topic vfs.Dir, from string) error {
