@@ -219,13 +219,18 @@ func TestDamagedReplicaOutlastsARecovery(t *testing.T) {
 
 // loseLog gives a node messages that another, which is destroyed, never had. It then restarts the
 // node without its Raft log, so that the third replica has no majority to refill it with.
-func (c *processes) loseLog(n, destroyed *testcluster.Node) {
+func (c *processes) loseLog(n, destroyed *testcluster.Node, partitions ...int) {
 	c.destroy(destroyed)
-	c.produce(n, "orders", sixPartitions...)
+	c.produce(n, "orders", partitions...)
+	for _, p := range partitions { // until then only the log may have them
+		c.awaitFile(n, topicdir.UsedName(int32(p)))
+	}
 	require.NoError(c.t, n.Kill())
 	require.NoError(c.t, os.RemoveAll(filepath.Join(dataDirOf(n), replication.DirName)))
 	c.start(n)
-	c.awaitFile(n, "p00000/discarded/*.log")
+	for _, p := range partitions {
+		c.awaitFile(n, fmt.Sprintf("p%05d/discarded/*.log", p))
+	}
 }
 
 // The node has set its copy aside before anybody knew that it would be the last.
@@ -233,7 +238,7 @@ func TestReplicaWithoutItsLogOutlastsARecovery(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 3)
 	last := c.Nodes[0]
-	c.loseLog(last, c.Nodes[1])
+	c.loseLog(last, c.Nodes[1], sixPartitions...)
 	c.destroy(c.Nodes[2])
 	require.NoError(t, last.Kill())
 
@@ -251,7 +256,7 @@ func TestReplicaWithoutItsLogOutlastsARefound(t *testing.T) {
 	testsize.Require(t, testsize.Long)
 	c := newReplicated(t, 5)
 	last := c.Nodes[0] // partition 0 is on the first three nodes
-	c.loseLog(last, c.Nodes[1])
+	c.loseLog(last, c.Nodes[1], 0)
 	c.destroy(c.Nodes[2])
 	c.start(c.Nodes[1:3]...)
 	c.refound(last)

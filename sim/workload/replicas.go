@@ -187,6 +187,7 @@ func (r *replicasRun) script() {
 	r.damageLeader()
 	r.loseTwoVolumes()
 	r.replay()
+	r.loseLastLog()
 	r.w.Stop()
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"narad/cluster/group"
 	broker "narad/cluster/node"
 	"narad/engine"
+	"narad/internal/ledger"
 	"narad/sim"
 )
 
@@ -216,6 +218,10 @@ func (r *replicasRun) damageOneFile(n *node) {
 		how = r.corruptFile(d, f, way)
 	} else {
 		r.removeAll(d, f.path)
+		if path.Base(f.path) == ledger.JournalName && r.w.Chance(1, 2) {
+			r.removeAll(d, path.Dir(f.path)+"/"+ledger.EndName)
+			how += ", and so was its end"
+		}
 	}
 	r.w.Logf("nemesis: on %s, %s %s", n.name, f.path, how)
 	r.check.Goal("a replica's file was damaged")
@@ -315,6 +321,38 @@ func (r *replicasRun) loseTwoVolumes() {
 	}
 	r.refound()
 	r.drain()
+}
+
+// loseLastLog destroys two volumes of a group, and the Raft log on the third. That copy must end up
+// in quarantine. Clients would miss its messages, so nothing may follow.
+func (r *replicasRun) loseLastLog() {
+	if !r.uses(twoLosses) || r.uses(bitFlips) || len(r.present()) < 5 {
+		return
+	}
+	r.awaitVoters()
+	seats := r.quorum.State().Group(r.firstGroup()).Seats
+	last := r.named(pick(r.w, seats...).Member)
+	partition := "data/topics/" + r.topics[0].Name + "/p00000"
+	hasRecords := func(prefix string) bool {
+		d := last.m.Disk()
+		return slices.ContainsFunc(filesUnder(d, path.Dir(partition)), func(f diskFile) bool {
+			return strings.HasPrefix(f.path, prefix) && path.Ext(f.path) == ".log" && len(contents(d, f)) > 0
+		})
+	}
+	for _, seat := range seats {
+		if n := r.named(seat.Member); n != last {
+			r.wipe(n)
+		}
+	}
+	last.m.PowerLoss()
+	had := hasRecords(partition + "/")
+	r.removeAll(last.m.Disk(), "data/"+group.DirName)
+	r.w.Logf("nemesis: %s loses its Raft log", last.name)
+	r.awaitReady()
+	r.refound()
+	if had && !hasRecords(partition+".aside-") {
+		r.fail("REP-02", "the last copy of %s, on %s, is not in quarantine", partition, last.name)
+	}
 }
 
 // refound does what the guide tells the operator of a group that has lost two disks.
