@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -91,7 +92,7 @@ type replica struct {
 	state   *appliedState    // nil until it is needed
 	partial bool             // a fill has emptied it, and has not finished
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// lostProgress names the file of acks or cursors whose loss is the only damage known, or is "".
+	// lostProgress names the file of consumer state whose loss is the only damage known, or is "".
 	lostProgress string
 	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
 	// gives this node another tenure in that term.
@@ -107,13 +108,27 @@ type appliedState struct {
 	// arriving lists the runs with chunks since the last checkpoint, which the next one will name.
 	arriving []uint64
 
-	used          bool // the log has had records; see [topicdir.UsedName]
-	usedChanged   bool
+	used       bool     // the log has had records; see [topicdir.UsedName]
+	marked     []string // the files that the mark lists
+	hasCursors bool     // the file, which is not kept in memory
+
 	unsaved       bool // something below is not in the files
 	endChanged    bool // the log's bounds file may not have its end
 	acksChanged   bool
 	clocksChanged bool
 	removeRuns    bool // a checkpoint may have dropped some
+}
+
+// progressFiles lists the files of consumer state that a used partition has once it is saved.
+func (s *appliedState) progressFiles() []string {
+	names := []string{committer.AheadFile}
+	if s.journal.Bytes() != nil {
+		names = append(names, ledger.JournalName)
+	}
+	if s.hasCursors {
+		names = append(names, topicdir.CursorsName)
+	}
+	return names
 }
 
 // newReplica returns nil for a partition of an ordinary topic.
@@ -323,61 +338,83 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 	if s.arriving, err = unnamedRuns(dir, s.journal.Runs()); err != nil {
 		return err
 	}
-	hadRecords, hadAcks, err := r.readUsed()
+	hadRecords, marked, err := r.readUsed()
 	if err != nil {
 		return err
 	}
-	s.used = hadAcks // otherwise the next entry renews the mark
+	hadAcks := slices.Contains(marked, committer.AheadFile)
+	hadJournal := slices.Contains(marked, ledger.JournalName) || p.hadJournal.Load()
+	s.used, s.marked = hadAcks, marked // without acks, the next entry renews the mark
 	found := s.journal.Bytes() != nil
 	switch {
 	case hadRecords && hw == 0: // as a leader it would assign offsets that the others have, and skip
 		return r.damaged(errors.New("its log is missing"))
 	case report.Clamped || s.journal.Mark() > hw:
 		return r.damaged(fmt.Errorf("its consumer state passes the end of its log at offset %d", hw))
-	case !found && p.hadJournal.Load():
-		return r.damaged(errors.New("its ledger is missing"))
+	case report.Slots.Newest < 0 && (hadAcks || report.Slots.Exists): // save tears no file
+		return r.lacks(committer.AheadFile)
+	case !found && hadJournal:
+		return r.lacks(ledger.JournalName)
 	case found:
 		p.seenTracked.Store(true)
 		s.unsaved = true // it may have a torn tail
 	}
-	lostAcks := report.Slots.Newest < 0 && (hadAcks || report.Slots.Exists) // save tears no file
-	if err := r.checkProgress(dir, lostAcks); err != nil {
+	s.hasCursors = slices.Contains(marked, topicdir.CursorsName)
+	cursors, err := r.readCursors(dir, s)
+	if err != nil {
 		return err
+	}
+	if cursors != nil && !s.hasCursors {
+		s.hasCursors, s.unsaved = true, true
 	}
 	p.ownsJournal.Store(true) // so that nothing else rewrites it
 	r.state = s
 	return nil
 }
 
-// checkProgress reports a replica as damaged if it has lost its acks or its children's cursors,
-// since it would repeat messages.
-func (r *replica) checkProgress(dir vfs.Dir, lostAcks bool) error {
-	lost := committer.AheadFile
-	if !lostAcks {
-		_, err := topicdir.ReadCursors(dir)
-		if err == nil || errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if !errors.Is(err, topicdir.ErrDamaged) {
-			return err
-		}
-		lost = topicdir.CursorsName
+// readCursors returns the children's cursors, or nil if the partition has never had any.
+func (r *replica) readCursors(dir vfs.Dir, s *appliedState) (*topicdir.Cursors, error) {
+	cursors, err := topicdir.ReadCursors(dir)
+	missing := errors.Is(err, fs.ErrNotExist)
+	switch {
+	case missing && !s.hasCursors:
+		return nil, nil
+	case missing || errors.Is(err, topicdir.ErrDamaged):
+		return nil, r.lacks(topicdir.CursorsName)
+	case err != nil:
+		return nil, err
 	}
-	r.lostProgress = lost
-	return r.damaged(fmt.Errorf("its %s is missing or corrupt", lost))
+	return &cursors, nil
 }
 
-// resetProgress durably accepts the loss that checkProgress has found. It requires the fence.
+// lacks reports a replica as damaged because it has lost a file of consumer state, without which it
+// would repeat messages.
+func (r *replica) lacks(name string) error {
+	r.lostProgress = name
+	return r.damaged(fmt.Errorf("its %s is missing or corrupt", name))
+}
+
+// resetProgress durably accepts the loss that lacks has reported, by writing an empty file. A
+// ledger needs one in order to ignore the rest of the lost journal in the group's log. It requires
+// the fence.
 func (r *replica) resetProgress() error {
-	lost := r.lostProgress
+	p, lost := r.p, r.lostProgress
 	r.lostProgress = ""
 	r.damage.Store(nil) // the next load finds whatever is left
-	r.p.topic.engine.emit(event.ProgressReset{Key: r.p.key, File: lost})
+	p.topic.engine.emit(event.ProgressReset{Key: p.key, File: lost})
 	return r.inDir(func(dir vfs.Dir) error {
-		if lost == committer.AheadFile {
-			return committer.Seed(dir, r.p.identity(), committer.State{Committed: -1})
+		switch lost {
+		case committer.AheadFile:
+			return committer.Seed(dir, p.identity(), committer.State{Committed: -1})
+		case topicdir.CursorsName:
+			return topicdir.Cursors{Incarnation: p.topic.info.ID, Partition: p.index}.Write(dir)
 		}
-		return errors.Join(dir.Remove(lost), dir.Sync())
+		journal := ledger.Mirror{Identity: p.identity()}
+		empty := ledger.State{WallMs: p.topic.engine.env.Wall().UnixMilli()}
+		if err := journal.Reset(ledger.Encode(p.identity(), empty)); err != nil {
+			return err
+		}
+		return journal.Save(dir)
 	})
 }
 
@@ -393,19 +430,20 @@ func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
 	return ids, err
 }
 
-// readUsed reports whether the partition is marked as having had records, and a file of acks. An
-// empty mark is from a build that wrote that file only at the first ack.
-func (r *replica) readUsed() (hadRecords, hadAcks bool, _ error) {
-	mark, err := r.p.topic.engine.root.Stat(r.p.path() + topicdir.UsedSuffix)
+// readUsed reports whether the partition is marked as having had records, and which files the mark
+// lists. Earlier builds listed none, or only the file of acks.
+func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
+	const maxSize = 1 << 20
+	mark, err := vfs.ReadFile(r.p.topic.engine.root, r.p.path()+topicdir.UsedSuffix, maxSize)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, false, nil
+		return false, nil, nil
 	}
-	return err == nil, mark.Size > 0, err
+	return err == nil, strings.Fields(string(mark)), err
 }
 
-// markUsed durably sets or removes that mark. It must be set only after a record and the file of
-// acks are durable, and removed before they are. It requires the fence.
-func (r *replica) markUsed(used bool) error {
+// markUsed durably sets that mark, or removes it if files is nil. It must be set only after a
+// record and the files are durable, and removed before they are. It requires the fence.
+func (r *replica) markUsed(files []string) error {
 	p := r.p
 	dir, err := p.topic.engine.root.OpenDir(topicdir.Path(p.key.Topic))
 	if err != nil {
@@ -413,8 +451,8 @@ func (r *replica) markUsed(used bool) error {
 	}
 	defer dir.Close()
 	name := topicdir.UsedName(p.index)
-	if used {
-		return vfs.ReplaceFile(dir, name, []byte(committer.AheadFile+"\n"))
+	if files != nil {
+		return vfs.ReplaceFile(dir, name, []byte(strings.Join(files, "\n")+"\n"))
 	}
 	if err := dir.Remove(name); errors.Is(err, fs.ErrNotExist) {
 		return nil

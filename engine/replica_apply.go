@@ -115,7 +115,7 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 	}
 
 	if !s.used && log.HighWatermark() > 0 {
-		s.used, s.usedChanged, s.acksChanged, s.unsaved = true, true, true, true
+		s.used, s.acksChanged, s.unsaved = true, true, true
 	}
 
 	r.p.topic.engine.env.Point("engine: records applied, consumer state not")
@@ -200,7 +200,10 @@ func (r *replica) applyState(log *segment.Log, s *appliedState, x entry) (err er
 		if json.Unmarshal(x.body, &file) != nil {
 			return errBadEntry
 		}
-		return r.inDir(file.Write)
+		if err := r.inDir(file.Write); err != nil || s.hasCursors {
+			return err
+		}
+		s.hasCursors = true // for the mark
 	default:
 		return errBadEntry
 	}
@@ -297,12 +300,6 @@ func (r *replica) save() error {
 			}
 			s.acksChanged = false
 		}
-		if s.usedChanged {
-			if err := r.markUsed(true); err != nil {
-				return err
-			}
-			s.usedChanged = false
-		}
 		if s.clocksChanged {
 			if err := clockFile.Write(dir, topicdir.LeaderClockName, s.clocks); err != nil {
 				return err
@@ -311,6 +308,12 @@ func (r *replica) save() error {
 		}
 		if err := s.journal.Save(dir); err != nil {
 			return err
+		}
+		if files := s.progressFiles(); s.used && !slices.Equal(files, s.marked) {
+			if err := r.markUsed(files); err != nil {
+				return err
+			}
+			s.marked = files
 		}
 		if s.removeRuns {
 			r.p.topic.engine.env.Point("engine: replicated ledger saved, runs not removed")

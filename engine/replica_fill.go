@@ -239,7 +239,7 @@ func (r *replica) restart(base int64, keep bool) error {
 			return err
 		}
 		p.topic.engine.env.Point("engine: fill marked, files not removed")
-		if err := r.markUsed(false); err != nil {
+		if err := r.markUsed(nil); err != nil {
 			return err
 		}
 		if err := emptyReplica(dir, keep); err != nil {
@@ -451,7 +451,7 @@ func (g *replicaGroup) Discard(keep bool) error {
 		if err := r.remakeDir(); err != nil {
 			return err
 		}
-		if err := r.markUsed(false); err != nil {
+		if err := r.markUsed(nil); err != nil {
 			return err
 		}
 		return r.inDir(func(dir vfs.Dir) error {
@@ -552,14 +552,12 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 			addRun(id, info.Size)
 		}
 
-		cursors, err := topicdir.ReadCursors(dir)
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, topicdir.ErrDamaged) {
-			return nil // as on a single owner, the links start again
+		cursors, err := r.readCursors(dir, s)
+		if cursors == nil {
+			return err
 		}
 		x := r.entry(entryCursors, 0)
-		if err == nil {
-			x.body, err = json.Marshal(cursors)
-		}
+		x.body, err = json.Marshal(cursors)
 		add(x)
 		return err
 	})

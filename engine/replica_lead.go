@@ -10,6 +10,7 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/ledger"
 	"narad/internal/private"
@@ -88,7 +89,14 @@ func (g *replicaGroup) currentTerm() routing.Term {
 func (g *replicaGroup) Lead(term routing.Term) error {
 	// Whatever can fail comes first, so that nothing is served by a leader that gives up.
 	err := g.each(func(r *replica) error {
-		if _, _, err := r.open(); err != nil {
+		_, s, err := r.open()
+		if err == nil && s.hasCursors { // fan-out would take their loss for a new start
+			err = r.inDir(func(dir vfs.Dir) error {
+				_, err := r.readCursors(dir, s)
+				return err
+			})
+		}
+		if err != nil {
 			return err
 		}
 		return r.save()

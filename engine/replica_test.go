@@ -18,6 +18,7 @@ import (
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/routing"
@@ -668,6 +669,117 @@ func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
 				c.agree("t")
 				c.elect(1)
 				require.Equal(t, []string{"left"}, c.drain("t"))
+			})
+		})
+	}
+}
+
+// progressLosses remove a file that not every partition has, so that only the mark shows its loss.
+var progressLosses = map[string][]string{
+	"cursors": {topicdir.CursorsName},
+	"ledger":  {ledger.JournalName, ledger.EndName},
+}
+
+// withProgress gives all replicas a ledger, in which one message is acked, and later cursors.
+func (c *trio) withProgress() {
+	c.topic(TopicSpec{Name: "t", Tracked: true})
+	c.leader.produce("t", "left", "acked")
+	c.leader.mustConsume("t")
+	require.NoError(c.t, c.leader.ack(c.leader.mustConsume("t")))
+	c.agree("t")
+	info, _ := c.meta.Topic("t")
+	at := dispatch.Address{Topic: "t", Incarnation: info.ID}
+	file := topicdir.Cursors{Incarnation: info.ID, Cursors: []topicdir.Cursor{{Child: "c", Next: 2}}}
+	c.leader.call(func(e *core) {
+		require.NoError(c.t, e.SaveCursors(at, uint64(c.term), file, []uint32{1}))
+	})
+	c.agree("t")
+	c.compact()
+}
+
+func (n *peer) remove(files []string) {
+	n.call(func(e *core) {
+		for _, name := range files {
+			require.NoError(n.t, e.root.Remove(topicdir.PartitionPath(Key{Topic: "t"})+"/"+name))
+		}
+	})
+}
+
+// requireFilled makes a node the leader, which it must not become until it has its files again.
+func (n *peer) requireFilled(files []string) {
+	c := n.c
+	c.term, c.leader = c.term+1, n
+	c.sleep(time.Second)
+	require.True(n.t, n.needsFill, "it leads without %v", files)
+	c.elect(0)
+	c.agree("t")
+	n.remove(files) // which requires that they exist
+}
+
+// REP-04, REP-07
+func TestReplicaWithoutItsLedgerOrCursorsDoesNotLead(t *testing.T) {
+	for name, files := range progressLosses {
+		t.Run(name, func(t *testing.T) {
+			inTrio(t, Options{}, func(c *trio) {
+				c.withProgress()
+				n := c.nodes[1]
+				n.remove(files)
+				for range 2 { // the fill must renew the mark
+					n.m.CrashProcess()
+					n.up()
+					n.requireFilled(files)
+				}
+			})
+		})
+	}
+}
+
+// Unlike acks and the ledger, cursors are not kept in memory.
+func TestRunningReplicaMissesItsCursors(t *testing.T) {
+	files := progressLosses["cursors"]
+	t.Run("follower", func(t *testing.T) {
+		inTrio(t, Options{}, func(c *trio) {
+			c.withProgress()
+			c.nodes[1].remove(files)
+			c.nodes[1].requireFilled(files)
+		})
+	})
+	t.Run("source", func(t *testing.T) {
+		inTrio(t, Options{}, func(c *trio) {
+			c.withProgress()
+			c.leader.remove(files)
+			c.leader.call(func(e *core) {
+				_, err := e.Replica(1).Serve(e.group(1).all()[0].entry(askState, 0).encode(0))
+				require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+			})
+		})
+	})
+}
+
+// Repeating messages is better than a purge. The group's log may go on with the lost ledger.
+func TestLastReplicaGoesOnWithoutItsLedgerOrCursors(t *testing.T) {
+	for name, files := range progressLosses {
+		t.Run(name, func(t *testing.T) {
+			inTrio(t, Options{}, func(c *trio) {
+				c.withProgress()
+				n := c.nodes[1]
+				n.cut = true
+				c.leader.produce("t", "later")
+				c.leader.mustConsume("t")
+				c.sleep(time.Second)
+				n.remove(files)
+				n.m.CrashProcess()
+				n.up()
+				c.await("the replica is verified", func() (ok bool) {
+					n.call(func(e *core) { ok = e.Replica(1).Verify() == nil })
+					return ok
+				})
+				n.m.PowerLoss()
+				n.up()
+				n.cut = false
+				n.onFetch = func() { t.Error("it is filled") }
+				c.elect(1)
+				require.Subset(t, c.drain("t"), []string{"left", "later"})
 			})
 		})
 	}

@@ -88,7 +88,7 @@ type (
 		Child    string
 		From, To int64
 	}
-	// ProgressReset reports that a replica has lost its acks or its children's cursors, and goes on
+	// ProgressReset reports that a replica has lost its acks, ledger or cursors, and goes on
 	// without them because it may be the last copy. Messages are then repeated.
 	ProgressReset struct {
 		Key  base.Key

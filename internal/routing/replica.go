@@ -93,8 +93,8 @@ type Replica interface {
 	// the files that are kept until the next Fill. Discard must follow.
 	Quarantine() error
 	// Verify reads every record. Its error wraps ErrReplicaDamaged if the replica needs a fill.
-	// It is for a replica that may be the last, which therefore goes on without any acks or cursors
-	// that it has lost.
+	// It is for a replica that may be the last, which therefore goes on without any acks, cursors
+	// or whole ledger that it has lost.
 	Verify() error
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like
