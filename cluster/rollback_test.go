@@ -91,6 +91,34 @@ func TestRollbackPastAnUnlistedTopic(t *testing.T) {
 	}
 }
 
+// AVL-16: a deletion in one history says nothing about the messages that were accepted in another.
+func TestDeletionAfterARollbackQuarantines(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
+		m := c.Owner("a", 0)
+		version := c.Quorum.State().Sequence()
+		require.NoError(t, m.Try(func(n *node.Node) error {
+			_, err := n.AlterTopic("a", engine.TopicPatch{Partitions: new(2)})
+			return err
+		}))
+		m.Produce("a", 0, "x")
+		c.Sleep(time.Second)
+
+		rewindTo(c, version)
+		others := c.Others(m)
+		for _, other := range others {
+			other.Start()
+		}
+		others[0].AwaitReady()
+		require.NoError(t, deleteAt(others[0], "a"))
+		c.Quorum.Stall(m.Machine, 2*time.Second) // it starts with the topic
+		m.Start()
+		m.AwaitReady()
+		c.Sleep(5 * time.Second)
+		require.Len(t, simcluster.EventsOf[event.DirectoryKept](m), 1)
+	})
+}
+
 // AVL-16: with neither a list nor a version file, a rollback would pass for a deletion.
 func TestUnrecordedTopicAcceptsNothing(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {

@@ -50,7 +50,7 @@ func (e *Env) WithLimitDivisor(d int) *Env {
 }
 
 // Limit returns the size n at which a batch of work ends. The simulator lowers it, to at least 1,
-// so that its few small messages reach it. Correctness must not depend on the value.
+// so that its few small messages reach it. All nodes of a cluster must get the same result.
 func (e *Env) Limit(n int) int { return max(n/max(e.limitDivisor, 1), 1) }
 
 // Simulated returns an Env backed by b and fs.

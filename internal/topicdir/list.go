@@ -227,6 +227,12 @@ func (t *Tree) Vanished(id base.Incarnation) bool {
 	return ok && replica.Vanished(id)
 }
 
+// MayBeFromAnotherHistory reports whether an incarnation's messages may come from a history in
+// which it was not deleted, even if this replica shows the deletion.
+func (t *Tree) MayBeFromAnotherHistory(id base.Incarnation) bool {
+	return t.Vanished(id) || t.HasList(id) && t.lists[id].RolledBack
+}
+
 // writeList durably replaces the list of a topic with count partitions, if it has changed.
 func (t *Tree) writeList(info metastore.Topic, count int, held map[int32]Holding) error {
 	if l := t.lists[info.ID]; t.upToDate(l, count) && maps.Equal(l.Partitions, held) {

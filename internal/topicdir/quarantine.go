@@ -102,14 +102,13 @@ func (t *Tree) quarantineOne(topics vfs.Dir, name string, id base.Incarnation) e
 	// Clear and Forget decide about the real directory, and protect the messages until they can
 	// read it. In a cluster they would remove an empty one that has no list.
 	decidedLater := t.volume == "" || t.HasList(id)
-	switch {
-	case decidedLater && (at == id || unreadable):
+	if decidedLater && (at == id || unreadable) {
 		return nil
-	case at == id:
-		return t.Tidy(name, allAddressed)
-	default:
-		return vfs.MakeDir(topics, name+quarantineMark+string(id))
 	}
+	if r, err := t.examine(name); err == nil && r.id == id && r.mayHaveMessages {
+		return nil
+	}
+	return vfs.MakeDir(topics, name+quarantineMark+string(id))
 }
 
 // partitionDir matches the directory of a partition or of one of its copies.

@@ -229,5 +229,11 @@ func TestReplacedDirectoryHasNoInitialVersion(t *testing.T) {
 			require.NoError(t, os.CopyFS(dir, os.DirFS(backup)))
 		}))
 		require.NotZero(t, restart(func() {}))
+		require.Zero(t, restart(func() {
+			require.NoError(t, os.Rename(dir, dir+".away"))
+			c.runSingleNode(1)
+			require.NoError(t, os.RemoveAll(dir))
+			require.NoError(t, os.Rename(dir+".away", dir))
+		}))
 	})
 }

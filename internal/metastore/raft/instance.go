@@ -66,8 +66,8 @@ func (s *Store) startInstance() (*instance, error) {
 	}
 
 	// The checks have passed, so the log and the replica may now be modified.
-	if s.current() == nil && !s.volume.singleNode() {
-		if err := s.noteInitial(found.replica.state.Sequence()); err != nil {
+	if s.current() == nil {
+		if err := s.noteStart(found.replica.state.Sequence()); err != nil {
 			return nil, err
 		}
 	}

@@ -96,9 +96,8 @@ func (s *Store) updateVolume(change func(*volume)) error {
 	return v.write(s.dir)
 }
 
-// noteInitial records the replica's version before Raft can raise it (V12), and names this start
-// (V13).
-func (s *Store) noteInitial(version uint64) error {
+// noteStart names this start (V13). version is the replica's, before Raft can raise it.
+func (s *Store) noteStart(version uint64) error {
 	root, err := vfs.OS{}.OpenRoot(filepath.Dir(s.dir), false)
 	if err != nil {
 		return err
@@ -109,7 +108,24 @@ func (s *Store) noteInitial(version uint64) error {
 		return err
 	}
 	last, next := string(b), randomName()
+	if s.volume.singleNode() && last == "" {
+		return nil // no cluster's raft/ has been here, so none can return
+	}
 
+	if !s.volume.singleNode() {
+		if err := root.Sync(); err != nil { // the last process may have died before doing so
+			return err
+		}
+		if err := s.noteInitial(version, last, next); err != nil {
+			return err
+		}
+	}
+	return vfs.ReplaceFile(root, startFile, []byte(next))
+}
+
+// noteInitial records the initial version (V12), and the names of the last start and of this one.
+// The volume accepts both, because a crash may come before startFile is replaced.
+func (s *Store) noteInitial(version uint64, last, next string) error {
 	s.initial = version
 	if earlier := s.volume.Initial; earlier != nil {
 		s.initial = min(version, *earlier)
@@ -118,16 +134,10 @@ func (s *Store) noteInitial(version uint64) error {
 	if !neverStarted && !slices.Contains(s.volume.Starts, last) {
 		s.initial = 0
 	}
-
-	// The volume accepts both names, because a crash may come between the two writes.
-	err = s.updateVolume(func(v *volume) {
+	return s.updateVolume(func(v *volume) {
 		v.Initial = new(s.initial)
 		v.Starts = []string{last, next}
 	})
-	if err != nil {
-		return err
-	}
-	return vfs.ReplaceFile(root, startFile, []byte(next))
 }
 
 // InitialVersion implements [metastore.Replicated].
