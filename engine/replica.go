@@ -39,6 +39,8 @@ import (
 //	    and neither leads nor serves as a source until a fill has mended it (replica_fill.go).
 //	R6  A new leader takes every time that it inherits to be as late as it can have been
 //	    (replica_clock.go).
+//	R7  A copy that is set aside for a fill is removed only once another is verified to have its
+//	    records. Otherwise it is quarantined (replica_aside.go).
 
 // replicas holds the node's part of each group.
 type replicas struct {

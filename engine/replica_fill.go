@@ -145,13 +145,17 @@ func (r *replica) fill(source fillSource) error {
 		if err := r.apply(state, routing.UnknownClock); err != nil {
 			return err
 		}
+		log, _, err := r.openPartial()
+		if err != nil {
+			return err
+		}
 		isJournal := func(id uint64) bool { return r.state.journal.Prefix(id) != nil }
 		r.state.arriving, r.fetched = slices.DeleteFunc(runs, isJournal), nil
 		r.state.clocks, r.state.clocksChanged = clocks, true
 		if err := r.save(); err != nil {
 			return err
 		}
-		err := r.inDir(endFill)
+		err = r.inDir(func(dir vfs.Dir) error { return r.endFill(dir, log.Oldest()) })
 		r.partial = r.partial && err != nil
 		return err
 	})
@@ -242,7 +246,7 @@ func (r *replica) restart(base int64, keep bool) error {
 		if err := r.markUsed(nil); err != nil {
 			return err
 		}
-		if err := emptyReplica(dir, keep); err != nil {
+		if err := r.empty(dir, keep); err != nil {
 			return err
 		}
 		return segment.StartAt(dir, base)
@@ -325,14 +329,6 @@ func emptyReplica(dir vfs.Dir, keep bool) error {
 	return dir.Sync()
 }
 
-// endFill removes what a partition's directory has until it is complete.
-func endFill(dir vfs.Dir) error {
-	if err := vfs.RemoveAll(dir, discardedDir); err != nil {
-		return err
-	}
-	return removeFillMark(dir)
-}
-
 func removeFillMark(dir vfs.Dir) error {
 	if err := dir.Remove(fillMark); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -404,22 +400,22 @@ func (r *replica) quarantine() error {
 		return err
 	}
 	used, _, err := r.readUsed()
-	if err != nil || !(setAside || stored || used) {
-		return err
-	}
-	dir, err := root.OpenDir(topicdir.Path(p.key.Topic))
 	if err != nil {
 		return err
 	}
-	defer dir.Close()
 	if setAside {
-		if err := topicdir.QuarantineWithin(dir, p.index, discardedDir); err != nil {
+		if err := r.quarantineSetAside(); err != nil {
 			return err
 		}
 	}
 	if !stored && !used {
 		return nil
 	}
+	dir, err := root.OpenDir(topicdir.Path(p.key.Topic))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
 	r.forget()
 	return topicdir.QuarantinePartition(dir, p.index)
 }
@@ -434,10 +430,10 @@ func hasRecords(root vfs.Dir, path string) (bool, error) {
 	}
 	defer dir.Close()
 	files, err := dir.List()
-	return slices.ContainsFunc(files, func(f vfs.Info) bool {
-		return strings.HasSuffix(f.Name, ".log") && f.Size > 0
-	}), err
+	return slices.ContainsFunc(files, isUsedSegment), err
 }
+
+func isUsedSegment(f vfs.Info) bool { return strings.HasSuffix(f.Name, ".log") && f.Size > 0 }
 
 // Discard implements [routing.Replica]. The replica then is one that has applied nothing.
 func (g *replicaGroup) Discard(keep bool) error {
@@ -455,7 +451,7 @@ func (g *replicaGroup) Discard(keep bool) error {
 			return err
 		}
 		return r.inDir(func(dir vfs.Dir) error {
-			if err := emptyReplica(dir, keep); err != nil {
+			if err := r.empty(dir, keep); err != nil {
 				return err
 			}
 			return removeFillMark(dir)

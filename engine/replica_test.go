@@ -475,6 +475,117 @@ func TestQuarantineKeepsEveryRecord(t *testing.T) {
 	}
 }
 
+// quarantined returns the first segments of a node's quarantined copies of the topic t.
+func (n *peer) quarantined() (all []string) {
+	n.call(func(e *core) {
+		for path := topicdir.PartitionPath(Key{Topic: "t"}) + ".aside-0"; ; path += "+" {
+			b, err := vfs.ReadFile(e.root, path+"/"+segment.File{}.Name(), 1<<20)
+			if errors.Is(err, fs.ErrNotExist) {
+				return
+			}
+			require.NoError(n.t, err)
+			all = append(all, string(b))
+		}
+	})
+	return all
+}
+
+func (n *peer) discard() {
+	n.call(func(e *core) { require.NoError(n.t, e.Replica(1).Discard(true)) })
+}
+
+// R7: the source has missed an entry, like a founder whose files are older than its group's log.
+func TestFillRemovesOnlyACopyThatItCovers(t *testing.T) {
+	for name, test := range map[string]struct {
+		missed bool
+		later  []string
+	}{
+		"equal":          {},
+		"longer":         {later: []string{"x", "y"}},
+		"shorter":        {missed: true},
+		"offsets reused": {missed: true, later: []string{"x", "y"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inTrio(t, Options{}, func(c *trio) {
+				c.topic(TopicSpec{Name: "t"})
+				c.leader.produce("t", "first")
+				c.agree("t")
+				source, n := c.nodes[1], c.nodes[2]
+				source.cut = test.missed
+				c.leader.produce("t", "precious")
+				c.compact()
+				c.nodes[0].cut, n.cut = true, true
+				n.discard()
+				source.applied, source.cut = len(c.log), false
+				c.elect(1)
+				if test.later != nil {
+					source.produce("t", test.later...)
+				}
+
+				n.cut, n.needsFill = false, true
+				c.await("the fill", func() bool { return !n.needsFill })
+				if kept := n.quarantined(); test.missed {
+					require.Len(t, kept, 1)
+					require.Contains(t, kept[0], "precious")
+				} else {
+					require.Empty(t, kept)
+				}
+				n.call(func(e *core) {
+					_, err := e.root.Stat(topicdir.PartitionPath(Key{Topic: "t"}) + "/" + discardedDir)
+					require.ErrorIs(t, err, fs.ErrNotExist)
+				})
+			})
+		})
+	}
+}
+
+func TestExpiredCopyIsNotQuarantined(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", DeleteAcked: true})
+		c.leader.produce("t", "acked")
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		n.discard()
+		c.drain("t")
+		c.sleep(20 * time.Second)
+		n.cut, n.needsFill = false, true
+		require.EqualValues(t, 1, c.agree("t").oldest)
+		require.Empty(t, n.quarantined())
+	})
+}
+
+// R7: a fill is cut short, and its files are discarded too.
+func TestSecondDiscardKeepsTheLongerCopy(t *testing.T) {
+	for _, longer := range []bool{false, true} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t"})
+			c.leader.produce("t", "first")
+			c.agree("t")
+			n, want := c.nodes[1], "first"
+			n.cut = true
+			n.discard()
+			if longer {
+				want = "second"
+				c.leader.produce("t", want)
+			}
+			n.m.ArmCrashAt(sim.PowerFailure, "engine: records filled, consumer state not", 1)
+			n.cut, n.needsFill = false, true
+			c.await("the crash", func() bool { return !n.proc.Alive() })
+			n.cut = true
+			n.up()
+			c.await("the discard", func() (ok bool) {
+				n.call(func(e *core) { ok = e.Replica(1).Discard(true) == nil })
+				return ok
+			})
+			require.Equal(t, longer, len(n.quarantined()) > 0)
+
+			n.call(func(e *core) { require.NoError(t, e.Replica(1).Quarantine()) })
+			require.Contains(t, strings.Join(n.quarantined(), ""), want)
+		})
+	}
+}
+
 // corrupt flips a byte in the first record of a node's copy, and restarts the node.
 func (n *peer) corrupt(topic string) {
 	n.call(func(e *core) {
@@ -545,6 +656,7 @@ func TestCorruptRecordIsMendedNotSkipped(t *testing.T) {
 				c.agree("t")
 				c.elect(1)
 				require.Equal(t, payloads, c.drain("t"))
+				require.Empty(t, n.quarantined())
 			})
 		})
 	}

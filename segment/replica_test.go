@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"math"
 	"slices"
 	"testing"
 
@@ -50,4 +51,29 @@ func TestLateBoundsFileIsNamedDurably(t *testing.T) {
 		ops := append(l.hook.ops(), "")
 		require.Equal(t, "syncdir .", ops[slices.Index(ops, "sync "+BoundsFile)+1], "%s: %q", name, ops)
 	}
+}
+
+func TestPeekLast(t *testing.T) {
+	dir, _ := realDir(t)
+	last := func(limit int64) int64 {
+		s, err := PeekLast(dir, limit)
+		require.NoError(t, err)
+		return s.Offset
+	}
+	require.EqualValues(t, -1, last(math.MaxInt64))
+	l := open(t, dir, Options{})
+	commit(t, l, 0, recs(0, 3, 10)...)
+	require.NoError(t, l.Seal())
+	commit(t, l, 3, recs(3, 2, 10)...)
+	commit(t, l, 5, rec(5, 10))
+	require.NoError(t, l.Seal())
+	for limit := range int64(8) {
+		require.Equal(t, min(limit, 5), last(limit))
+	}
+
+	b := fileBytes(t, dir, 3)
+	b[40] ^= 1
+	writeFile(t, dir, fileName(3), b)
+	require.EqualValues(t, 5, last(math.MaxInt64))
+	require.EqualValues(t, 2, last(4))
 }

@@ -94,6 +94,9 @@ type (
 		Key  base.Key
 		File string // the name of the missing or corrupt file
 	}
+	// ReplicaQuarantined reports that a replica has quarantined the copy that it had set aside for
+	// a fill, because that may have records which the fill did not bring.
+	ReplicaQuarantined struct{ Key base.Key }
 	// ConsumerSnapshot reports that the committer took a snapshot of a partition's state to write
 	// it.
 	ConsumerSnapshot struct {
@@ -357,6 +360,7 @@ func (PumpPass) IsEvent()         {}
 func (OffsetFileRepaired) IsEvent() {}
 func (CursorClamped) IsEvent()      {}
 func (ProgressReset) IsEvent()      {}
+func (ReplicaQuarantined) IsEvent() {}
 
 // Disk space events.
 type (

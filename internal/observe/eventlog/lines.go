@@ -71,6 +71,9 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 	case event.ProgressReset:
 		return slog.LevelWarn, "a replica that may be the last has lost a file, and goes on " +
 			"without it; messages may be repeated", partitionAttrs(v.Key, "file", v.File)
+	case event.ReplicaQuarantined:
+		return slog.LevelWarn, "quarantined a replica's former copy, which may have messages " +
+			"that the partition has lost", partitionAttrs(v.Key)
 	case event.PartitionKept:
 		return slog.LevelWarn, "quarantined a partition that is newer than the metastore: " +
 			"raise the topic's partition count to deliver its messages", []any{"path", v.Path}
