@@ -299,22 +299,27 @@ func (r *replica) open() (*segment.Log, *appliedState, error) {
 
 // openPartial is like open, but lets a fill go on with what it has begun.
 func (r *replica) openPartial() (*segment.Log, *appliedState, error) {
-	p := r.p
 	if err := r.damage.Load(); err != nil {
 		return nil, nil, *err
 	}
-	p.stamp(p.topic.engine.env.Now())
-	p.queue.mu.Lock()
-	log := p.log
-	p.queue.mu.Unlock()
-	var err error
-	if log == nil {
-		log, err = p.loadLog()
-	}
+	log, err := r.openLog()
 	if err == nil && r.state == nil {
 		err = r.inDir(func(dir vfs.Dir) error { return r.load(dir, log.HighWatermark()) })
 	}
 	return log, r.state, err
+}
+
+// openLog returns the log, even if the replica is damaged. It requires the fence.
+func (r *replica) openLog() (*segment.Log, error) {
+	p := r.p
+	p.stamp(p.topic.engine.env.Now())
+	p.queue.mu.Lock()
+	log := p.log
+	p.queue.mu.Unlock()
+	if log == nil {
+		return p.loadLog()
+	}
+	return log, nil
 }
 
 // load reads the applied state, and checks it against the end of the log.
@@ -403,6 +408,10 @@ func (r *replica) resetProgress() error {
 	p, lost := r.p, r.lostProgress
 	r.lostProgress = ""
 	r.damage.Store(nil) // the next load finds whatever is left
+	if err := r.save(); err != nil {
+		return err
+	}
+	r.state = nil
 	p.topic.engine.emit(event.ProgressReset{Key: p.key, File: lost})
 	return r.inDir(func(dir vfs.Dir) error {
 		switch lost {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -148,6 +149,10 @@ func (r *replica) fill(source fillSource) error {
 		log, _, err := r.openPartial()
 		if err != nil {
 			return err
+		}
+		if err := r.verifyRuns(); err != nil { // not wrapped, since the damage may be the source's
+			r.fetched = nil
+			return fmt.Errorf("%w: %s: a copied run: %s", routing.ErrNotReady, r.p.key, err.Error())
 		}
 		isJournal := func(id uint64) bool { return r.state.journal.Prefix(id) != nil }
 		r.state.arriving, r.fetched = slices.DeleteFunc(runs, isJournal), nil
@@ -355,17 +360,17 @@ func (g *replicaGroup) checkPlaced() error {
 }
 
 // Verify implements [routing.Replica].
-func (g *replicaGroup) Verify() error {
+func (g *replicaGroup) Verify() (lostProgress bool, _ error) {
 	if err := g.checkPlaced(); err != nil {
-		return err
+		return false, err
 	}
-	return g.each(func(r *replica) error {
-		log, _, err := r.open()
-		for r.lostProgress != "" { // repeating messages is better than losing the last copy
-			if err = r.resetProgress(); err == nil {
-				log, _, err = r.open()
-			}
+	err := g.each(func(r *replica) error {
+		if err := r.verifyProgress(); r.lostProgress != "" {
+			lostProgress = true
+		} else if err != nil {
+			return err
 		}
+		log, err := r.openLog()
 		if err != nil {
 			return err
 		}
@@ -377,6 +382,46 @@ func (g *replicaGroup) Verify() error {
 		}
 		return err
 	})
+	return lostProgress, err
+}
+
+// ResetProgress implements [routing.Replica].
+func (g *replicaGroup) ResetProgress() error {
+	if err := g.checkPlaced(); err != nil {
+		return err
+	}
+	return g.each(func(r *replica) error {
+		err := r.verifyProgress()
+		for r.lostProgress != "" {
+			if err := r.resetProgress(); err != nil {
+				return err
+			}
+			err = r.verifyProgress()
+		}
+		if errors.Is(r.check(err), routing.ErrReplicaDamaged) {
+			return nil // it must not hide another partition's failure to write
+		}
+		return err
+	})
+}
+
+// verifyProgress reads all the consumer state, and sets lostProgress if some is lost. A ledger is
+// of no use without one of its runs. It requires the fence.
+func (r *replica) verifyProgress() error {
+	_, _, err := r.open()
+	if r.state == nil || r.partial {
+		return err
+	}
+	inRuns := r.verifyRuns() // despite err, which may be about a run
+	if _, damaged := errors.AsType[*ledger.DamageError](inRuns); damaged {
+		return r.lacks(ledger.JournalName)
+	}
+	return cmp.Or(err, inRuns)
+}
+
+// verifyRuns reads the runs that the applied journal names. It requires the fence.
+func (r *replica) verifyRuns() error {
+	return r.inDir(func(dir vfs.Dir) error { return ledger.VerifyRuns(dir, r.state.journal.Runs()...) })
 }
 
 // Quarantine implements [routing.Replica].
@@ -539,6 +584,10 @@ func (r *replica) serveState(log *segment.Log, s *appliedState) (reply []byte, e
 		ids := slices.Clone(s.arriving)
 		for _, run := range s.journal.Runs() {
 			ids = append(ids, run.ID)
+			run.Cursor = max(run.Cursor, run.Count-1) // no chunk would show that its end is missing
+			if err := ledger.VerifyRuns(dir, run); err != nil {
+				return err
+			}
 		}
 		for _, id := range ids {
 			info, err := dir.Stat(ledger.Run{ID: id}.Name())
@@ -573,6 +622,11 @@ func (r *replica) serveChunk(s *appliedState, x entry) ([]byte, error) {
 		return nil, err
 	}
 	chunk, err := r.readChunk(x.id, x.offset, info.Size)
+	for _, run := range s.journal.Runs() {
+		if err == nil && run.ID == x.id { // the receiver could only refuse it, again and again (R5)
+			err = run.VerifyChunk(x.offset, chunk.body)
+		}
+	}
 	return appendSized(nil, chunk.encode(0)), err
 }
 

@@ -607,17 +607,115 @@ func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
 			c.agree("t")
 		}
 		n := c.nodes[1]
-		verify := func() (err error) {
-			c.await("the replica to be ready", func() bool {
-				n.call(func(e *core) { err = e.Replica(1).Verify() })
-				return !errors.Is(err, routing.ErrNotReady)
-			})
-			return err
-		}
-		require.NoError(t, verify())
+		lostProgress, err := n.verify()
+		require.NoError(t, err)
+		require.False(t, lostProgress)
 		n.cut = true // so that nothing repairs it first
 		n.corrupt("t")
-		require.ErrorIs(t, verify(), routing.ErrReplicaDamaged)
+		_, err = n.verify()
+		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+
+		n.remove([]string{committer.AheadFile}) // the lesser loss must not hide the greater
+		n.m.CrashProcess()
+		n.up()
+		_, err = n.verify()
+		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+	})
+}
+
+func (n *peer) verify() (lostProgress bool, err error) {
+	n.c.await("the replica to be ready", func() bool {
+		n.call(func(e *core) { lostProgress, err = e.Replica(1).Verify() })
+		return !errors.Is(err, routing.ErrNotReady)
+	})
+	return lostProgress, err
+}
+
+// resetProgress requires that Verify reports lost progress until ResetProgress is called.
+func (n *peer) resetProgress() {
+	for i := range 3 {
+		if i == 2 {
+			n.call(func(e *core) { require.NoError(n.t, e.Replica(1).ResetProgress()) })
+		}
+		lostProgress, err := n.verify()
+		require.NoError(n.t, err)
+		require.Equal(n.t, i < 2, lostProgress)
+	}
+}
+
+// withRuns gives all replicas 1,000 delayed messages, and returns the path of a run that has some.
+func (c *trio) withRuns(delay time.Duration) string {
+	c.topic(TopicSpec{Name: "t", Tracked: true})
+	c.leader.send(delayedMessages(1000, delay)...)
+	c.sleep(5 * time.Second)
+	return topicdir.PartitionPath(Key{Topic: "t"}) + "/" + c.agree("t").ledger.Runs[0].Name()
+}
+
+// runHarms spoil the last entry but one of a run, or more.
+var runHarms = map[string]func(f vfs.File, size int64) error{
+	"short": func(f vfs.File, size int64) error { return f.Truncate(size - 64) },
+	"corrupt": func(f vfs.File, size int64) error {
+		_, err := f.WriteAt([]byte("rot"), size-40)
+		return err
+	},
+}
+
+func (n *peer) harm(path string, harm func(vfs.File, int64) error) {
+	f, err := n.engine.root.Open(path)
+	require.NoError(n.t, err)
+	size, err := f.Size()
+	require.NoError(n.t, errors.Join(err, harm(f, size), f.Sync(), f.Close()))
+}
+
+// The source finds its own damage, so that it is mended, or goes on without its ledger as a founder.
+func TestDamagedRunIsNotCopied(t *testing.T) {
+	for name, harm := range runHarms {
+		t.Run(name, func(t *testing.T) {
+			inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+				due := c.w.Now().Add(time.Minute)
+				run := c.withRuns(time.Minute)
+				source := c.nodes[1]
+				source.cut = true
+				source.call(func(*core) { source.harm(run, harm) })
+				n := c.nodes[2]
+				n.call(func(e *core) {
+					err := e.Replica(1).Fill(func(request []byte) (reply []byte, err error) {
+						n.on(source, func() { reply, err = source.engine.Replica(1).Serve(request) })
+						return reply, err
+					})
+					require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+				})
+				require.True(t, source.needsFill)
+				n.files("t") // which reads its runs
+
+				source.resetProgress()
+				source.cut, source.needsFill = false, false
+				c.elect(1)
+				_, err := source.consume("t", due.Sub(c.w.Now()))
+				require.ErrorIs(t, err, ErrEmpty)
+				c.sleep(10 * time.Second)
+				require.ElementsMatch(t, numberedPayloads(0, 1000), c.drain("t"))
+			})
+		})
+	}
+}
+
+// A source of an older release does not check what it sends.
+func TestFillChecksTheRunsThatItHasCopied(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		run, n := c.withRuns(time.Hour), c.nodes[1]
+		n.cut = true
+		n.discard()
+		harmed := false
+		n.onFetch = func() {
+			if _, err := n.engine.root.Stat(run); err == nil && !harmed {
+				n.harm(run, runHarms["corrupt"])
+				harmed = true
+			}
+		}
+		n.cut, n.needsFill = false, true
+		c.agree("t")
+		require.True(t, harmed)
 	})
 }
 
@@ -882,10 +980,7 @@ func TestLastReplicaGoesOnWithoutItsLedgerOrCursors(t *testing.T) {
 				n.remove(files)
 				n.m.CrashProcess()
 				n.up()
-				c.await("the replica is verified", func() (ok bool) {
-					n.call(func(e *core) { ok = e.Replica(1).Verify() == nil })
-					return ok
-				})
+				n.resetProgress()
 				n.m.PowerLoss()
 				n.up()
 				n.cut = false

@@ -72,10 +72,13 @@ type StateMachine interface {
 	// Quarantine keeps the state for an operator, and any that Discard or an unfinished Fill has
 	// set aside. It precedes Discard if these may have entries that the group's founder lacked.
 	Quarantine() error
-	// Verify reads the state, and returns an error wrapping [ErrDamaged] if it needs a fill. It is
-	// called only while the group is stranded or this replica is about to found it alone, so it
-	// should mend what it can without a source. It may take long.
-	Verify() error
+	// Verify reads the state of a stranded replica, and mends nothing. lostProgress reports a loss
+	// that ResetProgress can accept, and an error wrapping [ErrDamaged] one that needs a fill. It
+	// may take long.
+	Verify() (lostProgress bool, err error)
+	// ResetProgress durably gives up any lost state that the application can go on without. It is
+	// called only on a replica that founds its group again, and so has no source to be filled from.
+	ResetProgress() error
 
 	// Lead starts serving. Every entry of the log has been applied. Unless it fails, StepDown
 	// follows.
@@ -202,11 +205,14 @@ type LogEnd struct {
 	Lineage uint64 `json:"lineage"`
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
+	// LostProgress is as for [StateMachine.Verify]. Older releases neither set nor read it.
+	LostProgress bool `json:"lost_progress,omitempty"`
 }
 
 // Better reports whether a replica that ends at e is a better founder than one that ends at other.
 // The best of a majority has every committed entry, as the winner of an election does. An intact
-// replica beats a damaged one, unless it is empty, as on a wiped node.
+// replica beats a damaged one, unless it is empty, as on a wiped node. Lost progress only breaks a
+// tie, because repeating messages is better than losing some.
 func (e LogEnd) Better(other LogEnd) bool {
 	if empty := e.Index == 0; empty != (other.Index == 0) {
 		return !empty
@@ -216,6 +222,9 @@ func (e LogEnd) Better(other LogEnd) bool {
 	}
 	order := cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
 		cmp.Compare(e.Index, other.Index))
+	if order == 0 {
+		return other.LostProgress && !e.LostProgress
+	}
 	return order > 0
 }
 

@@ -566,6 +566,60 @@ func TestLastCopyIsQuarantined(t *testing.T) {
 	}
 }
 
+// G11: the founder of a recovery is lost before it has refilled the others, whose logs are now empty.
+func TestSetAsideCopiesOutlastTheirFounder(t *testing.T) {
+	for _, recovers := range []bool{false, true} {
+		scenario(t, func(r *rig) {
+			founder, others := r.members[0], r.members[1:3]
+			r.commit(3)
+			r.e.Sleep(2 * syncEvery)
+			want := founder.toys[0].Messages
+			r.strand()
+			r.e.Sleep(patience)
+			founder.toys[0].damaged = true // so that it serves no fill
+			r.refound(founder)
+			for _, m := range others {
+				for m.setAside[0] == nil {
+					r.e.Sleep(tick)
+				}
+			}
+			r.e.Sleep(patience)
+			founder.destroy(founder.Wipe)
+			r.messages[0], r.committed[0] = nil, nil
+			r.awaitBoot()
+			if recovers {
+				r.strand()
+			}
+			r.e.Sleep(patience)
+			r.refound(others[0])
+			r.verify()
+			for _, m := range others {
+				r.check(bytes.Contains(m.quarantined[0], want), "the copy of %s is gone", m.Name())
+			}
+		})
+	}
+}
+
+func TestOnlyTheFounderResetsItsProgress(t *testing.T) {
+	scenario(t, func(r *rig) {
+		founder, loser := r.members[0], r.members[1]
+		r.commit(3)
+		founder.toys[0].lostProgress, loser.toys[0].lostProgress = true, true
+		r.strand()
+		for _, m := range r.members[:3] {
+			for m.node.Status(0).End == nil {
+				r.e.Sleep(tick)
+			}
+			lost := m == founder || m == loser
+			r.check(m.node.Status(0).End.LostProgress == lost, "%s misreports its progress", m.Name())
+		}
+		r.refound(founder)
+		r.verify()
+		r.check(!founder.toys[0].lostProgress, "the founder has not reset its progress")
+		r.check(loser.toys[0].lostProgress, "a replica with a source has reset its progress")
+	})
+}
+
 func withoutLog(t *testing.T, d *disk.Disk) *disk.Disk {
 	dir, err := disk.FS(d).OpenRoot("data", false)
 	require.NoError(t, err)

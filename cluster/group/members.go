@@ -81,11 +81,16 @@ func (g *group) followPlacement() error {
 // verify describes a stranded replica. A damaged one is the last choice for a founder, because
 // nothing would be left to repair it from.
 func (g *group) verify() error {
-	err := g.call(g.machine.Verify)
+	var lostProgress bool
+	err := g.call(func() (err error) {
+		lostProgress, err = g.machine.Verify()
+		return err
+	})
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
 	g.end = g.logEnd(err != nil || g.log.state.NeedsFill)
+	g.end.LostProgress = lostProgress
 	return nil
 }
 
@@ -189,9 +194,9 @@ func (g *group) join(p *Placement) error {
 	}
 	if l.state.NeedsFill {
 		apply = g.machine.Salvage // G5
-		if err := g.call(g.machine.Verify); err != nil && !errors.Is(err, ErrDamaged) {
-			return err
-		}
+	}
+	if err := g.resetProgress(); err != nil {
+		return err
 	}
 	for l.applied.Index < l.last() {
 		entries, err := l.Entries(l.applied.Index+1, l.last()+1, applyBytes)
@@ -203,6 +208,9 @@ func (g *group) join(p *Placement) error {
 	if err := g.sync(); err != nil {
 		return err
 	}
+	if err := g.resetProgress(); err != nil { // the entries may have brought lost state back in use
+		return err
+	}
 	// The version is 0 because the founders may have seen different ones.
 	base := position{Index: l.last() + 1, Term: l.state.Term + 1, Config: config{Voters: p.Founders}}
 	err := g.save(true, func(s *state) {
@@ -212,6 +220,14 @@ func (g *group) join(p *Placement) error {
 		g.emit(Founded, nil)
 	}
 	return err
+}
+
+// resetProgress has a founder accept its losses. A new replica has none.
+func (g *group) resetProgress() error {
+	if g.log.last() == 0 {
+		return nil
+	}
+	return g.call(g.machine.ResetProgress)
 }
 
 // replicas returns a leader's view of the configuration, voters first.

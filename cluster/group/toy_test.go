@@ -53,6 +53,8 @@ type toy struct {
 	damaged bool
 	trims   int
 
+	lostProgress bool // only ResetProgress clears it
+
 	l          *Leadership
 	sealed     bool
 	onStepDown func()
@@ -218,7 +220,12 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 	return err
 }
 
-func (t *toy) Verify() error { return nil }
+func (t *toy) Verify() (bool, error) { return t.lostProgress, nil }
+
+func (t *toy) ResetProgress() error {
+	t.lostProgress = false
+	return nil
+}
 
 func (t *toy) Quarantine() error {
 	if t.group < testGroups {

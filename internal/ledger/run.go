@@ -214,6 +214,25 @@ func (s State) All(dir vfs.Dir) iter.Seq2[Entry, error] {
 	}
 }
 
+// VerifyRuns reads the entries that are left in some runs. Errors are as for [ReadRun].
+func VerifyRuns(dir vfs.Dir, runs ...Run) error {
+	for _, err := range (State{Runs: runs}).All(dir) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// VerifyChunk checks the entries that are left in r among b, which is read from the file at the
+// start of an entry. Any error is a [*DamageError].
+func (r Run) VerifyChunk(at int64, b []byte) error {
+	loaded := min(max(r.Cursor*runEntrySize-at, 0), int64(len(b)))
+	r.Cursor = (at + loaded) / runEntrySize
+	_, err := DecodeRun(r, b[loaded:])
+	return err
+}
+
 // Holds reports whether an offset is among the entries that are left in r. Errors are as for
 // [ReadRun].
 func (r Run) Holds(dir vfs.Dir, offset int64) (bool, error) {

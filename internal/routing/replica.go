@@ -92,10 +92,12 @@ type Replica interface {
 	// Quarantine turns the partitions that have had records into quarantined copies, and likewise
 	// the files that are kept until the next Fill. Discard must follow.
 	Quarantine() error
-	// Verify reads every record. Its error wraps ErrReplicaDamaged if the replica needs a fill.
-	// It is for a replica that may be the last, which therefore goes on without any acks, cursors
-	// or whole ledger that it has lost.
-	Verify() error
+	// Verify reads every record and all consumer state, and mends nothing. lostProgress reports a
+	// loss that ResetProgress can accept. The error wraps ErrReplicaDamaged for any other damage.
+	Verify() (lostProgress bool, err error)
+	// ResetProgress durably goes on without any acks, cursors or ledger that the replica has lost,
+	// which repeats messages. It is for the last replica, and leaves other damage as it is.
+	ResetProgress() error
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like
 	// Apply, and then serves nothing.
