@@ -579,9 +579,7 @@ func TestSetAsideCopiesOutlastTheirFounder(t *testing.T) {
 			founder.toys[0].damaged = true // so that it serves no fill
 			r.refound(founder)
 			for _, m := range others {
-				for m.setAside[0] == nil {
-					r.e.Sleep(tick)
-				}
+				r.await("the discard", time.Minute, func() bool { return m.setAside[0] != nil })
 			}
 			r.e.Sleep(patience)
 			founder.destroy(founder.Wipe)
@@ -604,19 +602,21 @@ func TestOnlyTheFounderResetsItsProgress(t *testing.T) {
 	scenario(t, func(r *rig) {
 		founder, loser := r.members[0], r.members[1]
 		r.commit(3)
-		founder.toys[0].lostProgress, loser.toys[0].lostProgress = true, true
 		r.strand()
+		for _, m := range []*member{founder, loser} { // they then have entries left to apply
+			m.PowerLoss()
+			m.progress[0] = toyProgress{lost: true, applyLoses: m == founder}
+		}
+		r.awaitBoot()
 		for _, m := range r.members[:3] {
-			for m.node.Status(0).End == nil {
-				r.e.Sleep(tick)
-			}
+			r.await("its verdict", time.Minute, func() bool { return m.node.Status(0).End != nil })
 			lost := m == founder || m == loser
 			r.check(m.node.Status(0).End.LostProgress == lost, "%s misreports its progress", m.Name())
 		}
 		r.refound(founder)
 		r.verify()
-		r.check(!founder.toys[0].lostProgress, "the founder has not reset its progress")
-		r.check(loser.toys[0].lostProgress, "a replica with a source has reset its progress")
+		r.check(founder.progress[0].resets == 2, "the founder must reset before and after its entries")
+		r.check(loser.progress[0].resets == 0, "a replica with a source has reset its progress")
 	})
 }
 

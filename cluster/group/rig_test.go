@@ -55,6 +55,7 @@ type member struct {
 	full   bool
 	before *Node // the last run's, unless the disk has been tampered with
 
+	progress [Count]toyProgress
 	// replicaFull marks those that can store nothing until they are trimmed or discarded.
 	replicaFull [testGroups]bool
 	// emptied is when a fill, a discard or the loss of the volume last took each copy away.

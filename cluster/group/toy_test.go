@@ -53,13 +53,20 @@ type toy struct {
 	damaged bool
 	trims   int
 
-	lostProgress bool // only ResetProgress clears it
-
 	l          *Leadership
 	sealed     bool
 	onStepDown func()
 	next, acks int // the leader's, ahead of the state
 }
+
+// toyProgress outlasts a restart.
+type toyProgress struct {
+	lost       bool // Apply fails until ResetProgress
+	applyLoses bool // the next Apply sets lost, like a checkpoint that names a damaged run
+	resets     int
+}
+
+func (t *toy) progress() *toyProgress { return &t.m.progress[t.group] }
 
 var errToy = errors.New("the toy is broken")
 
@@ -128,9 +135,11 @@ func (t *toy) Apply(entries []Entry) error {
 	if t.injectFault(frequent) || t.cannotWrite() {
 		return errToy
 	}
-	if t.damaged {
+	p := t.progress()
+	if t.damaged || p.lost {
 		return ErrDamaged
 	}
+	p.lost, p.applyLoses = p.applyLoses, false
 	r := t.m.r
 	for _, e := range entries {
 		var x toyEntry
@@ -164,7 +173,7 @@ func (t *toy) Sync() error {
 func (t *toy) store() error { return vfs.ReplaceFile(t.dir, t.file(), wire.Append(nil, &t.toyState)) }
 
 func (t *toy) empty() error {
-	t.toyState, t.damaged = toyState{}, false
+	t.toyState, t.damaged, t.progress().lost = toyState{}, false, false
 	t.m.emptied[t.group] = t.m.r.w.Now()
 	return t.store()
 }
@@ -220,10 +229,13 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 	return err
 }
 
-func (t *toy) Verify() (bool, error) { return t.lostProgress, nil }
+func (t *toy) Verify() (bool, error) { return t.progress().lost, nil }
 
 func (t *toy) ResetProgress() error {
-	t.lostProgress = false
+	if p := t.progress(); p.lost {
+		p.lost = false
+		p.resets++
+	}
 	return nil
 }
 
