@@ -8,31 +8,64 @@ import (
 
 	"narad/cluster/node"
 	"narad/engine"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
+
+// awaitGroups waits until every group has a leader and three current copies.
+func awaitGroups(c *simcluster.Cluster) {
+	c.Await("the groups", time.Minute, func() bool {
+		count := 0
+		for _, m := range c.Members {
+			m.Do(func(n *node.Node) {
+				for _, g := range n.Groups() {
+					if g.Complete {
+						count++
+					}
+				}
+			})
+		}
+		return count == len(c.Quorum.State().Groups())
+	})
+}
+
+// createReplicated creates a tracked topic with one partition and three copies.
+func createReplicated(c *simcluster.Cluster, name string) {
+	spec := engine.TopicSpec{Name: name, Partitions: 1}
+	spec.Replicas, spec.Tracked = 3, true
+	c.Members[0].Create(spec)
+	awaitGroups(c)
+}
+
+// recoverFrom stops all nodes, lets tamper change their disks, and recovers the cluster.
+func recoverFrom(c *simcluster.Cluster, backup *metastore.State, tamper func()) {
+	for _, m := range c.Members {
+		m.Kill()
+		m.Machine.ReplaceDisk(m.Machine.Disk().Clone())
+	}
+	tamper()
+	c.Quorum.Recover(c.Members[0].Machine, backup.Recovered(0).StrandGroups(0))
+	for _, m := range c.Members {
+		m.Start()
+	}
+	awaitGroups(c)
+}
+
+func dataDir(t *testing.T, m *simcluster.Member) vfs.Dir {
+	dir, err := disk.FS(m.Machine.Disk()).OpenRoot("data", false)
+	require.NoError(t, err)
+	return dir
+}
 
 // A group's log may end with entries for a topic that the recovered metadata lacks, at a version
 // that it will not reach for a long time.
 func TestGroupResumesAfterEntriesFromLostMetadata(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		m := c.Members[0]
-		complete := func() bool {
-			count := 0
-			for _, m := range c.Members {
-				m.Do(func(n *node.Node) {
-					for _, g := range n.Groups() {
-						if g.Complete {
-							count++
-						}
-					}
-				})
-			}
-			return count == len(c.Quorum.State().Groups())
-		}
-		spec := engine.TopicSpec{Name: "t"}
-		spec.Replicas = 3
-		m.Create(spec)
-		c.Await("the groups", time.Minute, complete)
+		createReplicated(c, "t")
 		backup := c.Quorum.State()
 		for i := range 200 {
 			require.NoError(t, m.Try(func(n *node.Node) error {
@@ -40,19 +73,70 @@ func TestGroupResumesAfterEntriesFromLostMetadata(t *testing.T) {
 				return err
 			}))
 		}
-		spec.Name = "u"
-		m.Create(spec)
+		createReplicated(c, "u")
 		m.Produce("u", 0, "applied")
 		m.Produce("u", 0, "applied, not synced")
+		recoverFrom(c, backup, func() {})
+	})
+}
 
-		for _, m := range c.Members {
-			m.Kill()
-			m.Machine.ReplaceDisk(m.Machine.Disk().Clone())
+// A refound releases a leaving replica at once, although the founder may lack some of its records.
+func TestLeavingReplicaOutlastsARefound(t *testing.T) {
+	stores := map[string]metastore.Replicated{}
+	note := func(m *simcluster.Member, o *node.Options) { stores[m.ID] = o.Store }
+	simcluster.Run(t, simcluster.Config{Nodes: 4, Options: note}, func(c *simcluster.Cluster) {
+		leaving, founder, added := c.Members[0], c.Members[1], c.Members[3]
+		createReplicated(c, "t")
+		leaving.Produce("t", 0, "a")
+		c.Sleep(2 * time.Second)
+		for _, change := range []func(*metastore.Group) metastore.Change{
+			func(g *metastore.Group) metastore.Change { return g.Replace(leaving.ID, added.ID) },
+			func(g *metastore.Group) metastore.Change { return g.Refound(founder.ID) },
+		} {
+			plan := func(s *metastore.State) (metastore.Change, error) { return change(s.Group(1)), nil }
+			require.NoError(t, founder.Try(func(*node.Node) error { return stores[founder.ID].Propose(plan) }))
 		}
-		c.Quorum.Recover(m.Machine, backup.Recovered(0).StrandGroups(0))
-		for _, m := range c.Members {
-			m.Start()
-		}
-		c.Await("the recovered groups", time.Minute, complete)
+		awaitGroups(c)
+		c.Sleep(2 * time.Second)
+		leaving.Do(func(n *node.Node) { require.Len(t, n.Status().Work.Quarantined, 1) })
+	})
+}
+
+// The group's log ends with entries for the purged incarnation, whose files are gone.
+func TestGroupResumesAfterAForgottenPurge(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		createReplicated(c, "t")
+		m.Produce("t", 0, "no longer in the group's log")
+		c.Sleep(10 * time.Second)
+		backup := c.Quorum.State()
+		m.Produce("t", 0, "purged")
+		require.NoError(t, m.Try(func(n *node.Node) error {
+			_, err := n.PurgeTopic("t")
+			return err
+		}))
+		c.Sleep(200 * time.Millisecond)
+		recoverFrom(c, backup, func() {})
+
+		m.Produce("t", 0, "new")
+		d, err := m.Consume("t", 0, 10*time.Second)
+		require.NoError(t, err)
+		require.Equal(t, "new", string(d.Payload))
+	})
+}
+
+// A restored volume creates its missing directories, which must not pass for intact copies.
+func TestReplicaWithoutItsTopicIsNoFounder(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := c.Members[0]
+		createReplicated(c, "t")
+		m.Produce("t", 0, "a")
+		c.Sleep(10 * time.Second)
+		recoverFrom(c, c.Quorum.State(), func() {
+			require.NoError(t, vfs.RemoveAll(dataDir(t, m), topicdir.Path("t")))
+		})
+		d, err := m.Consume("t", 0, 10*time.Second)
+		require.NoError(t, err)
+		require.Equal(t, "a", string(d.Payload))
 	})
 }

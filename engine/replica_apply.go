@@ -52,12 +52,7 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 	}
 
 	for _, c := range all {
-		err := c.replica.fenced(func() error {
-			if _, _, err := c.replica.open(); err != nil {
-				return err
-			}
-			return c.replica.apply(c.entries, from)
-		})
+		err := c.replica.fenced(func() error { return g.applyChanges(c, from) })
 		if err != nil && err != errRetired {
 			return err
 		}
@@ -66,14 +61,36 @@ func (g *replicaGroup) Apply(entries [][]byte, last uint64, from routing.Clock) 
 	return nil
 }
 
+// applyChanges applies a partition's entries, unless they continue a log that a purge or a delete
+// has removed, and that a recovery has since forgotten. The founder finds such a partition empty,
+// but not damaged as it would be after any other loss. It requires the fence.
+func (g *replicaGroup) applyChanges(c changes, from routing.Clock) error {
+	r := c.replica
+	log, _, err := r.open()
+	if err != nil {
+		return err
+	}
+	err = r.check(r.apply(c.entries, from))
+	if errors.Is(err, routing.ErrReplicaDamaged) && log.HighWatermark() == 0 && g.foundsAlone() {
+		r.forget()
+		return nil
+	}
+	return err
+}
+
 // isFromLostMetadata reports whether an entry names a version beyond the end of the metastore. The
 // founder of a recovered group may have such entries, and would wait for that version in vain.
 func (g *replicaGroup) isFromLostMetadata(x entry) bool {
+	meta := g.engine.meta
+	return g.foundsAlone() && meta.Confirm() == nil && x.version > meta.Version()
+}
+
+// foundsAlone reports whether the group is being founded again from this replica.
+func (g *replicaGroup) foundsAlone() bool {
 	e := g.engine
 	wanted := e.meta.State().Group(g.number)
-	founds := wanted != nil && wanted.Converging && len(wanted.Founders) == 1 &&
+	return wanted != nil && wanted.Converging && len(wanted.Founders) == 1 &&
 		wanted.Founders[0].Volume == e.opts.Cluster.Volume()
-	return founds && e.meta.Confirm() == nil && x.version > e.meta.Version()
 }
 
 // ApplyRecords implements [routing.Replica]. An older checkpoint may name runs that a fill has

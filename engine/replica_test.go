@@ -1016,6 +1016,8 @@ func TestEmptyUsedMarkPromisesNoAcks(t *testing.T) {
 			mark, err := e.root.Stat(path + topicdir.UsedSuffix)
 			require.NoError(t, err)
 			require.NotZero(t, mark.Size)
+			_, err = e.root.Stat(path + "/" + committer.AheadFile)
+			require.NoError(t, err, "the new mark promises a file that was never written")
 		})
 	})
 }

@@ -127,6 +127,9 @@ func (a Assignment) Replicated() bool { return a.Group != 0 }
 // may then lack records that its former replicas have.
 func (a Assignment) Refounded() bool { return a.group != nil && a.group.Lineage > 1 }
 
+// Converging reports whether the partition's group may still lack a copy on one of its seats.
+func (a Assignment) Converging() bool { return a.group != nil && a.group.Converging }
+
 // Moving reports whether the partition has a target. Its owner serves it until the flip.
 func (a Assignment) Moving() bool { return a.Target != "" }
 

@@ -101,10 +101,12 @@ func (t *Tree) arrangePartition(
 	r *arrangement, id base.Incarnation, p int32, a metastore.Assignment,
 ) error {
 	h, inDoubt := t.inDoubt[id][p]
+	restored := t.HasList(id) && t.restored(t.lists[id])
+	mayBeAhead := a.Refounded() && (restored || a.Converging())
 	switch {
 	case t.Holds(id, p, a):
 		return nil
-	case !a.HeldBy(t.volume) && a.Refounded() && t.HasList(id) && t.restored(t.lists[id]):
+	case !a.HeldBy(t.volume) && mayBeAhead:
 		return r.leave(p, Quarantined) // it may have records that the group's founder lacked
 	case !a.HeldBy(t.volume):
 		return r.leave(p, Old)
@@ -113,6 +115,8 @@ func (t *Tree) arrangePartition(
 		return nil
 	case a.Copied:
 		return r.install(p, a.Since)
+	case a.Replicated():
+		return r.createReplica(p, a.Since)
 	default:
 		return r.create(p, a.Since)
 	}
@@ -138,6 +142,17 @@ func (r *arrangement) create(p int32, since uint64) error {
 	}
 	r.held[p] = Holding{Since: since, Shift: r.held[p].Shift}
 	return nil
+}
+
+// createReplica is like create, but marks a partition as used if it is listed and missing. The
+// replica then counts as damaged, or a recovery could prefer it to one that has the records.
+func (r *arrangement) createReplica(p int32, since uint64) error {
+	if _, listed := r.held[p]; listed && !r.had(partitionName(p)) {
+		if err := vfs.ReplaceFile(r.dir, UsedName(p), nil); err != nil {
+			return err
+		}
+	}
+	return r.create(p, since)
 }
 
 // leave turns a partition into a copy, which the engine never serves (MOV-08, MOV-12).

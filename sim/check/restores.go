@@ -87,9 +87,10 @@ func (c *Replicas) Ended(id engine.Incarnation) {
 }
 
 // Recovered records that the metadata was replaced by an older one. That may bring back an
-// incarnation that had ended, but not its messages. It reports whether it has.
-func (c *Replicas) Recovered() (revived bool) {
+// incarnation that had ended, but not its messages.
+func (c *Replicas) Recovered() {
 	c.recoveredAt = c.Now()
+	revived := false
 	for _, m := range c.sent {
 		revived = revived || c.ended[c.Current(m.Topic)]
 		m.own.lost = m.own.lost || c.ended[m.Incarnation]
@@ -98,7 +99,6 @@ func (c *Replicas) Recovered() (revived bool) {
 		c.forgetRecords()
 	}
 	clear(c.ended)
-	return revived
 }
 
 // Unkept describes the first message that must be in quarantine and is not, or returns "". Those

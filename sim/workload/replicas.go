@@ -85,7 +85,6 @@ type replicasRun struct {
 	topics  []engine.TopicSpec // those of the plan, then the ordinary one, then the children
 	expired bool               // the retention has passed
 	corrupt *corruption        // the one that was made during the strikes, if any
-	revived bool               // a recovery has brought back an incarnation whose files were removed
 }
 
 // corruption is a flipped bit in one replica of a group.

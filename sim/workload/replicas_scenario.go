@@ -358,7 +358,7 @@ func (r *replicasRun) loseLastLog() {
 // refound does what the guide tells the operator of a group that has lost two disks.
 func (r *replicasRun) refound() {
 	var refounded []int
-	mayBeDamaged := r.uses(bitFlips) || r.revived
+	mayBeDamaged := r.uses(bitFlips)
 	r.await("REP-02", "a group was not founded again", drainLimit, func() string {
 		_, err := r.try(r.anyNode(), "refound", func(b *broker.Node) error {
 			if mayBeDamaged && slices.ContainsFunc(b.Groups(), isLastAndDamaged) {
@@ -385,15 +385,8 @@ func (r *replicasRun) refound() {
 }
 
 // needsOperator reports whether faults on two disks have stopped a group, which is beyond REP-02:
-// a volume was lost while another copy was corrupt, and the third needs a fill as well. A
-// founder is also damaged if its log ends with entries for an incarnation that was revived.
+// a volume was lost while another copy was corrupt, and the third needs a fill as well.
 func (r *replicasRun) needsOperator() bool {
-	hasDamage := func(n *node) bool {
-		return n.engine != nil && slices.ContainsFunc(n.member.Groups(), isLastAndDamaged)
-	}
-	if r.revived && slices.ContainsFunc(r.present(), hasDamage) {
-		return true
-	}
 	c := r.corrupt
 	if c == nil || !c.outlivedVolume {
 		return false

@@ -375,7 +375,7 @@ func (r *restoreRun) recoverAt(first *node, state *metastore.State, from map[*no
 	r.replace(from)
 	nowMs := first.m.Wall().UnixMilli()
 	r.quorum.Recover(first.m, state.Recovered(nowMs).StrandGroups(nowMs))
-	r.revived = r.judge.Recovered() || r.revived
+	r.judge.Recovered()
 	r.forgotMove = false
 	r.check.Goal("a cluster was recovered")
 	for _, n := range r.present() {
