@@ -455,7 +455,8 @@ func TestQuarantineKeepsEveryRecord(t *testing.T) {
 					require.NoError(t, before(e))
 					for range 2 { // the second time there is nothing to keep
 						require.NoError(t, e.Replica(1).Quarantine())
-						require.NoError(t, discard(e))
+						_, err := e.root.Stat(path + ".aside-0")
+						require.NoError(t, errors.Join(err, discard(e)))
 					}
 				})
 				n.m.PowerLoss()
