@@ -326,12 +326,12 @@ func (r *replicasRun) loseTwoVolumes() {
 // loseLastLog destroys two volumes of a group, and the Raft log on the third. That copy must end up
 // in quarantine. Clients would miss its messages, so nothing may follow.
 func (r *replicasRun) loseLastLog() {
-	if !r.uses(twoLosses) || r.uses(bitFlips) || len(r.present()) < 5 {
+	if !r.plan.Cluster.Prompt || r.uses(bitFlips) || len(r.present()) < 5 {
 		return
 	}
 	r.awaitVoters()
-	seats := r.quorum.State().Group(r.firstGroup()).Seats
-	last := r.named(pick(r.w, seats...).Member)
+	g := r.quorum.State().Group(r.firstGroup())
+	last := r.named(pick(r.w, g.Preferred, pick(r.w, g.Seats...).Member)) // the former is the founder
 	partition := "data/topics/" + r.topics[0].Name + "/p00000"
 	hasRecords := func(prefix string) bool {
 		d := last.m.Disk()
@@ -339,7 +339,7 @@ func (r *replicasRun) loseLastLog() {
 			return strings.HasPrefix(f.path, prefix) && path.Ext(f.path) == ".log" && len(contents(d, f)) > 0
 		})
 	}
-	for _, seat := range seats {
+	for _, seat := range g.Seats {
 		if n := r.named(seat.Member); n != last {
 			r.wipe(n)
 		}
