@@ -38,6 +38,9 @@ func (g *group) round() env.Instant {
 			g.emit(Failing, err)
 		}
 	}
+	if n.audit.Due(len(g.log.entries)) {
+		g.checkPositions()
+	}
 	more := err == nil && r != nil && r.backlog > eagerBytes && !r.installing && !r.needsFill()
 	n.unlock()
 	if more {

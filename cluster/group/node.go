@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"narad/env"
+	"narad/internal/invariant"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
@@ -37,6 +38,7 @@ type Node struct {
 	tickAt  env.Instant
 	ticks   int
 	changed bool // Options.Changed is due
+	audit   invariant.Audit
 
 	writes   []write     // for the write task
 	writing  env.Instant // since when it has been appending, or env.Forever

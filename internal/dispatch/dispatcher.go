@@ -7,6 +7,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/invariant"
 	"narad/segment"
 	"narad/wal"
 )
@@ -78,6 +79,7 @@ type Dispatcher struct {
 
 	window window
 	pacing pacing
+	audit  invariant.Audit
 
 	// The state of failures.
 	spills      []*spillLog    // active spill logs and those being removed
@@ -191,6 +193,9 @@ func (d *Dispatcher) readAndCheckpoint() (more bool, err error) {
 func (d *Dispatcher) nextDeadline(failedUntil env.Instant) env.Instant {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.audit.Due(len(d.all)) {
+		d.verify()
+	}
 	now := d.now()
 	next := env.Forever
 	if now < failedUntil {
