@@ -34,13 +34,26 @@ func (e *Env) NewLoop() *Loop {
 // Start runs round repeatedly in a new task, starting immediately. Each round returns the time of
 // the next, which [Loop.Wake] can bring forward. A loop may be started only once.
 func (l *Loop) Start(name string, round func() Instant) {
+	e := l.task.env
 	l.task.Go(name, func() {
 		for !l.Stopped() {
-			if next := round(); next != Again {
-				l.wake.ParkUntil(next)
+			e.countRounds(1)
+			next := round()
+			e.countRounds(-1)
+			if next != Again {
+				l.wake.IdleUntil(next)
 			}
 		}
 	})
+}
+
+// Rounds returns how many loops are in a round. The Env must be simulated.
+func (e *Env) Rounds() int { return *e.rounds }
+
+func (e *Env) countRounds(n int) {
+	if e.rounds != nil {
+		*e.rounds += n
+	}
 }
 
 // Every is like Start, but sleeps for period before each round. Wake has no effect.

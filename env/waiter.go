@@ -21,7 +21,8 @@ type Waiter struct {
 	// Sim is reserved for the simulated backend.
 	Sim struct {
 		Permit bool
-		Task   any // the task parked here, nil when none
+		Task   any  // the task parked here, nil when none
+		Idle   bool // that task is in [Waiter.IdleUntil]
 	}
 }
 
@@ -88,6 +89,19 @@ func (w *Waiter) ParkUntil(deadline Instant) bool {
 	case <-w.timer.C:
 		return false
 	}
+}
+
+// IdleUntil is ParkUntil for a background task that has found no work, and will look again when it
+// returns. The simulator sometimes ends the wait without a cause, and fails if the task then finds
+// work: somebody forgot to wake it.
+func (w *Waiter) IdleUntil(deadline Instant) {
+	if !w.simulated() {
+		w.ParkUntil(deadline)
+		return
+	}
+	w.Sim.Idle = true
+	w.env.sim.Park(w, deadline)
+	w.Sim.Idle = false
 }
 
 // Unpark gives the waiter a permit, unless it already holds one. It never blocks.

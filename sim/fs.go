@@ -73,14 +73,16 @@ func (d *dir) OpenDir(name string) (vfs.Dir, error) {
 
 // Mkdir implements vfs.Dir.
 func (d *dir) Mkdir(name string) error {
-	return d.named(OpCreate, name, func() error { return d.inner.Mkdir(name) })
+	return d.named(OpCreate, name, func() error {
+		return d.changed(OpCreate, name, d.inner.Mkdir(name))
+	})
 }
 
 // Create implements vfs.Dir.
 func (d *dir) Create(name string) (vfs.File, error) {
 	f, err := d.open(OpCreate, name, func(name string) (vfs.File, error) {
 		f, err := d.inner.Create(name)
-		return f, d.reportName(name, err)
+		return f, d.reportName(name, d.changed(OpCreate, name, err))
 	})
 	if onNoSpace := d.p.machine.OnNoSpace; onNoSpace != nil && vfs.IsNoSpace(err) {
 		onNoSpace(d.at(name))
@@ -139,7 +141,7 @@ func (d *dir) Rename(source, target string) error {
 		if err := cmp.Or(d.busy(OpRename, source), d.busy(OpRename, target)); err != nil {
 			return err
 		}
-		return d.reportName(target, d.inner.Rename(source, target))
+		return d.reportName(target, d.rename(source, target))
 	})
 }
 
@@ -149,7 +151,7 @@ func (d *dir) Remove(name string) error {
 		if err := d.busy(OpRemove, name); err != nil {
 			return err
 		}
-		err := d.inner.Remove(name)
+		err := d.changed(OpRemove, name, d.inner.Remove(name))
 		if onRemove := d.p.machine.OnRemove; err == nil && onRemove != nil {
 			onRemove(d.at(name))
 		}
@@ -177,6 +179,7 @@ func (d *dir) sync(to interface{ Sync() error }) error {
 	if err != nil {
 		return err
 	}
+	d.p.syncs(d.ino())
 	if onSyncDir := d.p.machine.OnSyncDir; onSyncDir != nil {
 		onSyncDir(d.path)
 	}
@@ -186,7 +189,7 @@ func (d *dir) sync(to interface{ Sync() error }) error {
 	if dead := a.wait(pendingOp{}); dead != nil {
 		return dead
 	}
-	d.p.machine.disk.SyncDirFails(disk.Ino(d.inner.ID().Inode))
+	d.p.machine.disk.SyncDirFails(d.ino())
 	return a.fail(a.fault.errno())
 }
 
@@ -205,6 +208,9 @@ func (d *dir) Lock(name string) (io.Closer, error) {
 
 // ID implements vfs.Dir.
 func (d *dir) ID() vfs.ID { return d.inner.ID() }
+
+// ino returns the directory's inode number.
+func (d *dir) ino() disk.Ino { return disk.Ino(d.inner.ID().Inode) }
 
 // Close implements vfs.Dir.
 func (d *dir) Close() error { return d.p.release(d.inner) }
@@ -276,6 +282,7 @@ func (f *file) WriteAt(b []byte, off int64) (n int, err error) {
 		return 0, err
 	}
 	n, err = f.write(&a, b, off)
+	f.changed(OpWrite, err)
 	if a.p.w.Logging() {
 		a.log("[%d,+%d) %d %v", off, len(b), n, outcome(err))
 	}
@@ -358,6 +365,7 @@ func (f *file) sync(to interface{ Sync() error }) error {
 	if err != nil {
 		return err
 	}
+	f.p.syncs(f.ino())
 	if a.fault != SyncLost && a.fault != SyncVisible {
 		return a.sync(to)
 	}
@@ -370,7 +378,9 @@ func (f *file) sync(to interface{ Sync() error }) error {
 
 // Truncate implements vfs.File.
 func (f *file) Truncate(size int64) error {
-	return f.p.do(OpResize, f.path, f.kind, func() error { return f.inner.Truncate(size) })
+	err := f.p.do(OpResize, f.path, f.kind, func() error { return f.inner.Truncate(size) })
+	f.changed(OpResize, err)
+	return err
 }
 
 // Preallocate implements vfs.File.

@@ -97,7 +97,11 @@ func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess,
 	if p.dead || w.fenced() {
 		return a, a.fail(ErrDead)
 	}
-	if w.current == nil {
+	if op != OpOpen && op != OpRead {
+		w.acts("changes ", path)
+		p.machine.lastChange = fileChange{w.Now(), path}
+	}
+	if w.current == nil || w.probe.task != nil {
 		return a, nil
 	}
 	if onCall := p.machine.OnCall; onCall != nil {
@@ -183,6 +187,7 @@ func (a *fsAccess) early() bool { return a.t != nil && part(a.choice, partEarly)
 
 func (a *fsAccess) fail(err error) error {
 	a.p.machine.failedAt = a.p.w.Now()
+	a.p.dropChanges(a.t) // it may give up
 	return &fs.PathError{Op: a.op.String(), Path: a.path, Err: err}
 }
 

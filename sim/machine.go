@@ -68,6 +68,14 @@ type Machine struct {
 	// OnCall, if set, is called by each task that is about to make a file call. It must not park,
 	// but may crash the machine, which leaves the call without any effect.
 	OnCall func(op Op, path string)
+	// OnUnsynced, if set, is called for each change that a task has not synced when it ends, goes
+	// idle or renames something. It must not park.
+	OnUnsynced func(Unsynced)
+	// OnMissedWake, if set, turns on probes of idle tasks, and is called if one of them has found
+	// work. did describes its first action. It must not park.
+	OnMissedWake func(task, did string)
+	// Unprobed names the tasks that are exempt from those probes.
+	Unprobed []string
 	// Hold, if set, is called by each task that passes a point. The task then waits there for the
 	// true time that Hold returns, keeping its locks. Hold must not park.
 	Hold func(point string) time.Duration
@@ -88,6 +96,7 @@ type Machine struct {
 	armed       []armedCrash
 	faults      faults
 	failedAt    env.Instant // see LastFailure
+	lastChange  fileChange  // see LastChange
 	phase       string      // see Mark
 }
 

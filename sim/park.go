@@ -70,6 +70,12 @@ func (b *backend) Park(waiter *env.Waiter, until env.Instant) bool {
 // another task to run. what names the blocking call in reports.
 func (w *World) park(p *Process, waiter *env.Waiter, until env.Instant, what string) bool {
 	t := w.self("Park")
+	if waiter.Sim.Idle {
+		t.proc.finishChanges(t)
+	}
+	if w.probe.task == t && w.probeParks(waiter, until) {
+		return true
+	}
 	if waiter.Sim.Permit {
 		waiter.Sim.Permit = false
 		w.reschedule(t)
@@ -125,12 +131,16 @@ func (b *backend) Unpark(waiter *env.Waiter) {
 
 // unpark wakes the task that is parked on waiter, or else leaves a permit for the next one.
 func (w *World) unpark(waiter *env.Waiter) {
+	if w.probe.task != nil && waiter.Sim.Idle {
+		return // it would only look for work, which its own probe will find
+	}
 	parked := waiter.Sim.Task
 	if parked == nil {
 		waiter.Sim.Permit = true
 		return
 	}
 	t := parked.(*task)
+	w.acts("wakes ", t.name)
 	waiter.Sim.Task = nil
 	t.waiter = nil
 	t.granted = true
@@ -214,7 +224,7 @@ func (w *World) stepInPlace(t *task) {
 func (b *backend) Point(name string) {
 	p := (*Process)(b)
 	w := p.w
-	if w.current == nil {
+	if w.current == nil || w.probe.task != nil {
 		return
 	}
 	t := w.self("Point")

@@ -28,6 +28,7 @@ type Process struct {
 	reach    []*env.Waiter // see WatchReach
 
 	atDevice []toDevice // awaiting a flush, on macOS
+	unsynced []change   // see Machine.OnUnsynced
 }
 
 // String implements fmt.Stringer.

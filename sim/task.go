@@ -94,11 +94,13 @@ func (c *coroutine) run() {
 		}
 	}()
 	t.fn()
+	t.proc.finishChanges(t)
 	returned = true
 }
 
 // spawn creates a runnable task in p.
 func (w *World) spawn(p *Process, name string, fn func()) *task {
+	w.acts("starts the task ", name)
 	w.lastTask++
 	t := &task{id: w.lastTask, name: name, proc: p, fn: fn}
 	t.timer.task = t

@@ -55,7 +55,8 @@ type World struct {
 	timers   timerHeap
 	current  *task        // nil in the driver and outside Run
 	idle     []*coroutine // coroutines whose tasks have ended
-	lastTask int64        // id of the newest task
+	probe    probe
+	lastTask int64 // id of the newest task
 	steps    int64
 	burst    struct{ ms, from int64 } // the current millisecond, and the steps before it
 	// beat is a copy of steps for the watchdog, the only other goroutine that reads the world.
@@ -171,6 +172,10 @@ func (w *World) Run(limit time.Duration) error {
 // is ready.
 func (w *World) drive() {
 	for !w.stopped {
+		if w.ready.n == 0 && w.probeIsDue() {
+			w.probeIdleTasks()
+			continue
+		}
 		if w.ready.n == 0 {
 			if len(w.timers.items) == 0 {
 				if w.tasks() > 0 {

@@ -172,7 +172,7 @@ func (d *Dispatcher) run() {
 		d.findHung()
 		d.launch()
 		if !more {
-			d.wake.ParkUntil(d.nextDeadline(failedUntil))
+			d.wake.IdleUntil(d.nextDeadline(failedUntil))
 			d.polling.Store(false)
 		}
 	}

@@ -45,10 +45,13 @@
 //	INV-32  removed topics leave nothing       lifecycle.go  at the end
 //	INV-32  unneeded files are removed         leftovers.go  after the drain
 //	INV-32  renames and removals are durable   names.go      at each of them
+//	INV-32  memory holds nothing that is over  memory.go     after the drain
 //	INV-34  no order is promised               order.go      each way of reordering is a goal
 //	INV-35  invalid requests have no effect    workload      at each of them
 //	INV-36  harmless damage loses nothing      workload      at the next start; in the drain
 //	INV-37  other damage is never silent       workload      on a spare machine, at the end
+//	INV-38  changes are synced                 habits.go     when a task renames, idles or ends
+//	INV-39  no idle task has work              habits.go     at quiescence, now and then
 //	ORD-02  no record overtakes another        partition.go  at each commit
 //
 // In a cluster each volume has a Node, and [Nodes] checks across them:

@@ -19,12 +19,13 @@ type budget struct {
 	// These are the allowances per node and second, and per client request or message.
 	perSecond, perUnit float64
 	burst              float64
+	atRest             func(*plan) float64 // the allowance per node and second once all work is done
 	used               func(*run) int64
 }
 
 var rateBudgets = []budget{
-	{"scheduler steps", 1000, 400, 50_000, func(r *run) int64 { return r.w.Steps() }},
-	{"RPCs", 50, 20, 2000, func(r *run) int64 {
+	{"scheduler steps", 1000, 400, 50_000, stepsAtRest, func(r *run) int64 { return r.w.Steps() }},
+	{"RPCs", 50, 20, 2000, func(*plan) float64 { return 5 }, func(r *run) int64 {
 		if r.cluster == nil {
 			return 0
 		}
@@ -100,6 +101,7 @@ func (r *run) checkRetainedState() {
 		r.spend("tasks after the drain", float64(tasks), float64(30+20*len(r.nodes)+3*partitions))
 		r.spend("open files after the drain", float64(n.m.Disk().Held("")), float64(30+10*partitions))
 	}
+	r.awaitRest()
 }
 
 // spend records the usage of a budget, and fails the run if it exceeds the limit.

@@ -111,6 +111,8 @@ func (n *node) newChecker() {
 	n.m.OnRemove = n.removed
 	n.m.OnNoSpace = n.check.NoSpace
 	n.m.OnName, n.m.OnSyncDir = n.check.Named, n.check.SyncsDir
+	n.m.OnUnsynced, n.m.OnMissedWake = n.unsynced, n.check.MissedWake
+	n.m.Unprobed = check.Unprobed()
 	r.checkers = append(r.checkers, n.check)
 }
 
@@ -121,6 +123,13 @@ func (p *plan) nodeLimitDivisor() int {
 		return 0
 	}
 	return p.LimitDivisor
+}
+
+// unsynced is the machine's OnUnsynced. A stop may interrupt the removal of a directory.
+func (n *node) unsynced(u sim.Unsynced) {
+	if !n.stopping || u.Op != sim.OpRemove {
+		n.check.Unsynced(u)
+	}
 }
 
 // wallShift returns how far a power loss may shift a wall clock. The shifts add up, and a run with

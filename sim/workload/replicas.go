@@ -176,6 +176,7 @@ func (r *replicasRun) script() {
 	removed := r.leadersOldest()
 	r.handOver()
 	r.checkRemoved(removed)
+	r.awaitRest()
 	r.expire()
 	r.losePower()
 	r.loseLeader()

@@ -377,6 +377,7 @@ func (r *run) script() {
 	for _, n := range r.nodes {
 		n.playScenario()
 	}
+	r.awaitForgotten() // the scenario has deleted its topic
 	if r.plan.Wears && r.mayPlay() {
 		r.damageCopies()
 	}

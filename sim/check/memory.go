@@ -1,0 +1,164 @@
+package check
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"narad/internal/base"
+	"narad/internal/metastore"
+)
+
+// A leak of one entry per topic or request breaks nothing within a run. So a drained node's memory
+// is searched by reflection, which also covers the tables that are added later (INV-32).
+
+// lastingMaps may have entries in a drained node. Every other map must be empty.
+var lastingMaps = []string{
+	// By topic or partition.
+	"committer.schedule.files", "consume.keeper.byTopic", "dispatch.Dispatcher.queues",
+	"engine.core.topics", "engine.queueStates.byKey", "fanout.Fanout.feeds",
+	"move.leftovers.topics", "topicdir.Tree.lists", "topicdir.list.Partitions",
+	"committer.schedule.suspect", "topicdir.Tree.quarantinedNames", "topicdir.Tree.unidentified",
+	// By message or run file. A message can arrive late, or return because its ack was lost.
+	"ledger.Ledger.errors", "ledger.Ledger.leases", "ledger.Ledger.open", "ledger.State.Errors",
+	"ledger.State.Leases", "engine.replica.fetched",
+	// By peer, group or source.
+	"cluster.Status.Silence", "cluster.ackQueues.byOwner", "cluster.controller.members",
+	"cluster.moveTracker.reports", "engine.replicas.groups", "engine.tenure.copying",
+	"group.replica.contacts", "rpc.Endpoint.inbound", "rpc.Endpoint.links",
+	"rpc.Endpoint.refusals", "rpc.Endpoint.timeouts", "cluster.moveTracker.routes",
+	"consume.batchLimits.byOwner", "engine.flush.goals",
+	// By kind of warning.
+	"engine.dedupReports.quietUntil",
+}
+
+// unsearched fields may keep what is stale.
+var unsearched = []string{
+	// Bounded, and tidied when they are next used.
+	"committer.evictionHeap.entries", "consume.routes.byTopic", "engine.replicaGroup.members",
+	"rpc.undos.old", "rpc.undos.young",
+	// The last one used.
+	"dispatch.logReader.like", "engine.router.last",
+	// An ID for each directory that could not be marked stale, or is kept for an operator.
+	"topicdir.Tree.gone", "topicdir.Tree.quarantined",
+}
+
+// Remembered describes something that a drained node should have forgotten, or returns "": an entry
+// of a map that is not in lastingMaps, or a mention of an incarnation that is not among topics.
+// root is the node's engine or broker. No task of the node may be running.
+func Remembered(root any, topics []metastore.Topic) string {
+	s := search{live: map[string]bool{"": true}, seen: map[visit]bool{}}
+	for _, t := range topics {
+		s.live[string(t.ID)] = true
+	}
+	s.visit(reflect.ValueOf(root))
+	if len(s.found) == 0 {
+		return ""
+	}
+	return slices.Min(s.found)
+}
+
+// search visits all that can be reached through Narad's own types. It cannot see into closures.
+type search struct {
+	live   map[string]bool // incarnations
+	seen   map[visit]bool
+	fields []string // from the root to the current value
+	found  []string
+}
+
+type visit struct {
+	at uintptr
+	t  reflect.Type
+}
+
+func (s *search) visit(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.String:
+		if v.Type() == reflect.TypeFor[base.Incarnation]() && !s.live[v.String()] {
+			s.found = append(s.found, fmt.Sprint("a removed topic, at ", s.fields))
+		}
+	case reflect.Interface:
+		s.visit(v.Elem())
+	case reflect.Pointer:
+		if at := (visit{v.Pointer(), v.Type()}); !s.seen[at] {
+			s.seen[at] = true
+			s.visit(v.Elem())
+		}
+	case reflect.Slice, reflect.Array:
+		isNumber := v.Type().Elem().Kind() <= reflect.Complex128
+		if v.Len() == 0 || isNumber {
+			return
+		}
+		for i := range v.Len() {
+			s.visit(v.Index(i))
+		}
+	case reflect.Map:
+		s.visitMap(v)
+	case reflect.Struct:
+		s.visitStruct(v)
+	}
+}
+
+func (s *search) visitMap(v reflect.Value) {
+	if v.Len() == 0 {
+		return
+	}
+	if name := s.fields[len(s.fields)-1]; !slices.Contains(lastingMaps, name) {
+		s.found = append(s.found, "entries in "+name)
+	}
+	for entry := v.MapRange(); entry.Next(); { // order-free: the findings are sorted
+		s.visit(entry.Key())
+		s.visit(entry.Value())
+	}
+}
+
+func (s *search) visitStruct(v reflect.Value) {
+	t := v.Type()
+	if t.PkgPath() == "sync/atomic" && strings.HasPrefix(t.Name(), "Pointer[") {
+		target := t.Field(0).Type.Elem().Elem() // the field is a [0]*T
+		s.visit(reflect.NewAt(target, v.FieldByName("v").UnsafePointer()))
+		return
+	}
+	for i, name := range fieldNames(t) {
+		if name == "" {
+			continue
+		}
+		s.fields = append(s.fields, name)
+		s.visit(v.Field(i))
+		s.fields = s.fields[:len(s.fields)-1]
+	}
+}
+
+// namesByType caches fieldNames.
+var namesByType sync.Map
+
+// fieldNames returns the qualified names of a struct's fields, with "" for the unsearched ones.
+func fieldNames(t reflect.Type) []string {
+	if names, ok := namesByType.Load(t); ok {
+		return names.([]string)
+	}
+	names := make([]string, t.NumField())
+	for i := range names {
+		name := t.String() + "." + t.Field(i).Name
+		if isSearched(t) && !slices.Contains(unsearched, name) {
+			names[i] = name
+		}
+	}
+	namesByType.Store(t, names)
+	return names
+}
+
+// isSearched leaves out libraries, the simulator, and the metastore's states, of which a task may
+// keep the last one that it has seen.
+func isSearched(t reflect.Type) bool {
+	pkg, own := strings.CutPrefix(t.PkgPath(), "narad/")
+	switch top, _, _ := strings.Cut(pkg, "/"); {
+	case top == "sim", top == "env":
+		return false
+	case pkg == "internal/metastore":
+		return t.Name() == "Topic" || t.Name() == "PartitionEpoch"
+	}
+	return own || pkg == ""
+}

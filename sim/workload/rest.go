@@ -1,0 +1,87 @@
+package workload
+
+import (
+	"time"
+
+	"narad/sim/check"
+)
+
+// A node that has no work must come to rest: it forgets what is over, and stops writing (INV-32).
+
+const (
+	restLimit = 3 * time.Minute
+	restFor   = 6 * time.Second // longer than the pause before any retry
+)
+
+// awaitRest checks drained nodes in half of the runs. The others go on while the last acks are
+// still on their way to the disk.
+func (r *run) awaitRest() {
+	if !r.w.Chance(1, 2) {
+		return
+	}
+	r.awaitEach((*node).writing)
+	r.awaitForgotten()
+	if r.plan.Parked == 0 {
+		r.chargeIdling()
+	}
+}
+
+// chargeIdling limits what nodes at rest may do. The rate budgets would let a task poll.
+func (r *run) chargeIdling() {
+	const seconds = 2
+	before := make([]int64, len(rateBudgets))
+	for i, b := range rateBudgets {
+		before[i] = b.used(r)
+	}
+	r.e.Sleep(seconds * time.Second)
+	for i, b := range rateBudgets {
+		used := float64(b.used(r)-before[i]) / seconds / float64(len(r.nodes))
+		r.spend(b.name+" per second at rest", used, b.atRest(&r.plan))
+	}
+}
+
+func stepsAtRest(p *plan) float64 {
+	ticks := float64(time.Second / p.Tick) // of the committer
+	if p.hasReplicas() {
+		return ticks + 600 // the groups have heartbeats
+	}
+	return ticks + 80
+}
+
+func (r *run) awaitForgotten() { r.awaitEach((*node).remembered) }
+
+// awaitEach waits until pending has returned "" for each running node, or else fails the run.
+func (r *run) awaitEach(pending func(*node) string) {
+	start := r.e.Now()
+	for _, n := range r.nodes {
+		for n.engine != nil {
+			why, waited := pending(n), r.e.Now().Sub(start)
+			if why == "" {
+				break
+			}
+			if waited > restLimit {
+				r.fail("INV-32", "%v after the drain, %s %s", restLimit, n.name, why)
+				return
+			}
+			r.e.Sleep(250*time.Millisecond + waited/4)
+		}
+	}
+}
+
+func (n *node) writing() string {
+	if at, path := n.m.LastChange(); n.run.e.Now().Sub(at) < restFor {
+		return "still changes or syncs " + path
+	}
+	return ""
+}
+
+func (n *node) remembered() string {
+	var root any = n.engine
+	if n.member != nil {
+		root = n.member
+	}
+	if what := check.Remembered(root, n.engine.Topics("", 0)); what != "" {
+		return "still has in memory " + what
+	}
+	return ""
+}
