@@ -298,10 +298,14 @@ func (t *Tree) NoteOffer(info metastore.Topic, partition int32, epoch uint64) er
 // Forget tidies the directory of each listed incarnation that is missing from state, and removes
 // its list. state must be newer than the lists.
 func (t *Tree) Forget(state *metastore.State, addressed Addressed) (err error) {
-	ended := maps.Clone(t.lists)
+	ended, endedInDoubt := maps.Clone(t.lists), maps.Clone(t.inDoubt)
 	for _, name := range state.TopicNames() {
 		info, _ := state.Topic(name)
 		delete(ended, info.ID)
+		delete(endedInDoubt, info.ID)
+	}
+	for id := range endedInDoubt { // order-free: deletions
+		delete(t.inDoubt, id) // it has no list if the first write failed
 	}
 	for _, id := range slices.Sorted(maps.Keys(ended)) {
 		err = errors.Join(err, t.forget(id, addressed))
@@ -337,7 +341,6 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 	}
 	delete(t.lists, id)
 	delete(t.gone, id)
-	delete(t.inDoubt, id)
 	return nil
 }
 
