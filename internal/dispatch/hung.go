@@ -78,6 +78,7 @@ func (d *Dispatcher) markHung(q *sendQueue) {
 		d.hungAt[q.hungAt]++
 	}
 	d.emit(DestinationHung{q.key, q.inFlight})
+	d.Wake() // this round has already read what fitted before
 }
 
 // endHang records that q's hung commit has returned. d.mu must be held.
