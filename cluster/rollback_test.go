@@ -119,6 +119,31 @@ func TestDeletionAfterARollbackQuarantines(t *testing.T) {
 	})
 }
 
+// INV-32: a read error must not make a purged directory look like one from a rollback.
+func TestUnreadableListDelaysTheSuccessor(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		old := c.Members[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
+		m := c.Owner("a", 0)
+		m.Produce("a", 0, "x")
+		c.Sleep(time.Second)
+		m.Kill()
+		c.Sleep(5 * time.Second)
+		require.NoError(t, deleteAt(c.Others(m)[0], "a"))
+		c.Others(m)[0].Create(engine.TopicSpec{Name: "a", Partitions: 1})
+
+		list := topicdir.ListDir + "/" + string(old.ID)
+		isList := func(path string) bool { return strings.HasSuffix(path, list) }
+		m.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isList})
+		m.Start()
+		c.Sleep(5 * time.Second)
+		m.Machine.ClearFaults()
+		c.Await("the removal", time.Minute, func() bool {
+			return len(simcluster.EventsOf[event.StaleRemoved](m)) > 0
+		})
+		require.Empty(t, simcluster.EventsOf[event.DirectoryKept](m))
+	})
+}
+
 // AVL-16: with neither a list nor a version file, a rollback would pass for a deletion.
 func TestUnrecordedTopicAcceptsNothing(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {

@@ -107,7 +107,7 @@ func (t *topic) protect() error {
 			if vfs.IsNoSpace(err) {
 				kind = ErrDiskFull
 			}
-			err = fmt.Errorf("%w: topic %s cannot be recorded on this node: %v", kind, t.info.Name, err)
+			err = fmt.Errorf("%w: topic %s cannot be recorded on this node: %w", kind, t.info.Name, err)
 			t.unprotected.Store(&err)
 			return err
 		}

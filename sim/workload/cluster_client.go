@@ -154,11 +154,17 @@ func (n *node) accept(eng *engine.Internals, ids []int, messages []engine.Messag
 	held := n.check.HeldFor(start, check.Hold.DelaysProduces)
 	slow := took > maxProduceTime+overlapping+held && n.check.Runs(start) && !n.faulted
 	leaving := me.Draining || me.Removed
-	failed := slow || errors.Is(err, engine.ErrUnavailable)
+	failed := slow || errors.Is(err, engine.ErrUnavailable) && !n.ownDiskRefused(err)
 	if knew() && !n.stalled("refused produce", err) && !leaving && failed {
 		f.fail("INV-31", "%s: a produce to a known topic took %v and returned %v", n.name, took, err)
 	}
 	return err
+}
+
+// ownDiskRefused reports whether err wraps an error that was injected into the node's own disk. A
+// peer's error arrives as text, and so never matches.
+func (n *node) ownDiskRefused(err error) bool {
+	return n.faulted && errors.Is(err, syscall.EIO) && n.check.Excuse("refused produce", check.DiskFault)
 }
 
 // stalled reports whether err is the node's report of its own hung disk.
