@@ -2,6 +2,7 @@ package env
 
 import (
 	crand "crypto/rand"
+	"sync/atomic"
 	"time"
 
 	"narad/env/vfs"
@@ -12,8 +13,8 @@ import (
 type Env struct {
 	sim          Backend // nil in production
 	fs           vfs.FS
-	limitDivisor int  // see Limit
-	rounds       *int // see Rounds; shared with derived Envs, and nil in production
+	limitDivisor int           // see Limit
+	rounds       *atomic.Int64 // see Rounds; shared with derived Envs, and nil in production
 }
 
 // Backend is the simulator's implementation of an Env. Only its own tasks call its methods.
@@ -55,7 +56,9 @@ func (e *Env) WithLimitDivisor(d int) *Env {
 func (e *Env) Limit(n int) int { return max(n/max(e.limitDivisor, 1), 1) }
 
 // Simulated returns an Env backed by b and fs.
-func Simulated(b Backend, fs vfs.FS) *Env { return &Env{sim: b, fs: fs, rounds: new(int)} }
+func Simulated(b Backend, fs vfs.FS) *Env {
+	return &Env{sim: b, fs: fs, rounds: new(atomic.Int64)}
+}
 
 // origin is where the real monotonic clock starts counting.
 var origin = time.Now()

@@ -48,11 +48,11 @@ func (l *Loop) Start(name string, round func() Instant) {
 }
 
 // Rounds returns how many loops are in a round. The Env must be simulated.
-func (e *Env) Rounds() int { return *e.rounds }
+func (e *Env) Rounds() int { return int(e.rounds.Load()) }
 
 func (e *Env) countRounds(n int) {
 	if e.rounds != nil {
-		*e.rounds += n
+		e.rounds.Add(int64(n))
 	}
 }
 
