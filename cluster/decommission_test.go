@@ -13,6 +13,8 @@ import (
 	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim/simcluster"
 )
 
@@ -107,6 +109,45 @@ func TestForgetServerThatNeverBecameAMember(t *testing.T) {
 		require.NoError(t, forget(c, fresh.ID))
 		awaitServers(c, 3)
 	})
+}
+
+// C6: a node accepts produces before its first heartbeat, whether its name is new or it replaces a
+// dead member's volume. It is alive, and must not be forgotten with them.
+func TestJoiningNodeIsNotForgotten(t *testing.T) {
+	for name, replaces := range map[string]bool{"new name": false, "new volume": true} {
+		t.Run(name, func(t *testing.T) {
+			simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+				c.Leader().Create(engine.TopicSpec{Name: "a", Partitions: 1})
+				m := c.Add()
+				if replaces {
+					m.Start()
+					m.AwaitReady()
+					m.Kill()
+					awaitDead(c, m)
+					m.Machine.Wipe()
+				}
+				c.Leader().Do(func(n *node.Node) {
+					class, serve := n.Calls().Handler(wire.OpHeartbeat)
+					n.Calls().Handle(wire.OpHeartbeat, class, func(r *rpc.Request) (wire.Message, error) {
+						if r.Peer == m.ID {
+							return nil, wire.Errorf(wire.Unavailable, "intercepted")
+						}
+						return serve(r)
+					})
+				})
+				m.Start()
+				c.Await("an accepted produce", time.Minute, func() bool { return produceAt(m, "a") == nil })
+
+				requireRefusal(t, "member_alive", forget(c, m.ID))
+				requireRefusal(t, "member_alive", m.Try(func(n *node.Node) error {
+					_, err := n.Forget(m.ID)
+					return err
+				}))
+				m.Kill()
+				require.NoError(t, forget(c, m.ID))
+			})
+		})
+	}
 }
 
 func TestAllMembersAreReplaced(t *testing.T) {
