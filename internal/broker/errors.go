@@ -222,7 +222,7 @@ func outOfFilesText(err error) string {
 	switch {
 	case errors.Is(err, engine.ErrProduceFailed):
 		return engine.ErrProduceFailed.Error() + ": " + text
-	case errors.Is(err, engine.ErrRefused):
+	case errors.Is(err, engine.ErrRefused), errors.Is(err, engine.ErrUnavailable):
 		return text
 	}
 	return text + "; the change may still be applied"
