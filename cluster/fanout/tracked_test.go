@@ -183,3 +183,28 @@ func TestLateCopyIsDueOnTime(t *testing.T) {
 		require.InDelta(t, 20.5, took.Seconds(), 0.5)
 	})
 }
+
+// RTY-10, RTY-12: a child that lost the original has delivered its repeat, so it drops the original
+// when a rewound cursor sends it again.
+func TestOriginalArrivesAfterItsRepeat(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.alter("parent", track)
+		f.createChild(1, 0)
+		m := engine.Message{ID: "a", Partition: engine.Pin(0)}
+		f.send(m)
+		f.Sleep(2 * time.Second)
+		f.must(func(n *node.Node) error {
+			_, err := n.PurgeTopic("child")
+			return err
+		})
+		f.send(m)
+		require.Len(t, f.drain("child"), 1)
+		f.at.Stop()
+		d := f.at.Machine.Disk()
+		require.NoError(t, d.Remove(d.Root(), "data/topics/parent/p00000/fanout.cursors"))
+		f.restart(f.at)
+		f.awaitLevel()
+		require.Len(t, f.stored(0), 2)
+		require.Empty(t, f.drain("child"))
+	})
+}

@@ -14,7 +14,7 @@ import (
 //	        delivered, and lies within the limits that held when the dropped one was accepted.
 //	RTY-12  Within those limits it is always dropped.
 //	RTY-10  A child drops a copy only if its parent drops the record, and then does so if it has
-//	        the original.
+//	        the original. A child that lost the original delivers a repeat in its place.
 //
 // The workload gives each message an identity of its own, and produces it again and again. So two
 // records are the same message if their payloads are. Neither their hashes nor the verdicts that
@@ -42,8 +42,9 @@ type idempotence struct {
 	acked   []*Copy // the earlier records of its message that were acked well before it was stored
 
 	dropped, leased bool
-	spare           bool  // when it was dropped, its log had another copy of the same parent record
+	spare           bool  // when it was dropped, an earlier record in its log stood for its source
 	original        *Copy // the record that explains why it was dropped
+	standsFor       *Copy // a dropped record in a child, which this parent's record has replaced
 
 	// source is the parent's record that it is a copy of, and nil if that is not certain. mirrors
 	// is the inverse.
@@ -127,6 +128,10 @@ func (n *Node) dropped(p *partition, offset int64) {
 	}
 	k.dropped = true
 	k.spare = n.isSecondCopy(p, k)
+	if repeat := n.repeatInPlaceOf(p, k); repeat != nil && !k.spare {
+		k.spare = true
+		repeat.standsFor = k
+	}
 	if k.source != nil && k.source.leased && !k.spare && !n.mayHaveLostOriginal(k.source) {
 		n.failPart(p, model.Violate("RTY-10",
 			"%v was dropped as a duplicate, but its parent has delivered %v", k, k.source))
@@ -159,6 +164,27 @@ func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
 	})
 }
 
+// repeatInPlaceOf returns the parent's repeat of k's source that a child delivers instead of k, or
+// nil. A child that has lost its first copy with a volume delivers the next repeat. If the parent's
+// cursor is then rewound, the source arrives after that repeat, and would be a second delivery.
+func (n *Node) repeatInPlaceOf(p *partition, k *Copy) *Copy {
+	lost := func(c *Copy) bool { return c.home() == k.home() && c.Node.destroyed }
+	if k.source == nil || !slices.ContainsFunc(k.source.mirrors, lost) {
+		return nil
+	}
+	for _, twin := range n.earlier(p, k) {
+		repeat := twin.source
+		if repeat == nil || repeat.leased || !twin.suppresses() {
+			continue
+		}
+		follows := repeat.home() == k.source.home() && repeat.Offset > k.source.Offset
+		if follows && repeat.within(k.source) {
+			return repeat
+		}
+	}
+	return nil
+}
+
 // droppedFor counts the goals that an explained drop reaches.
 func (n *Node) droppedFor(k, original *Copy) {
 	n.Goal("RTY-11 dropped")
@@ -172,6 +198,10 @@ func (n *Node) droppedFor(k, original *Copy) {
 // checkNotDuplicate checks that a leased record did not have to be dropped (RTY-10, RTY-12).
 func (n *Node) checkNotDuplicate(p *partition, k *Copy) {
 	k.leased = true
+	if k.standsFor != nil && !n.mayHaveLostOriginal(k) {
+		n.failPart(p, model.Violate("RTY-10",
+			"%v is leased, but a child took it for a repeat, and has dropped %v", k, k.standsFor))
+	}
 	for _, mirror := range k.mirrors {
 		if mirror.dropped && !mirror.leased && !mirror.spare && !n.mayHaveLostOriginal(k) {
 			n.failPart(p, model.Violate("RTY-10",
