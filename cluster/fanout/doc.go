@@ -21,7 +21,8 @@
 //	F3  The cursor file may lag, so a worker may resend records. Each copy has an origin (the link
 //	    and the parent's partition and offset), by which the inbox deduplicates.
 //	F4  A resent record goes to the same child partition. A new layout therefore applies only above
-//	    the end of the log, and is durable before its first use.
+//	    the end of the log, and is durable before its first use. A parent partition that begins
+//	    after the attach starts with the current layout, which is also durable before its first use.
 //	F5  A child partition receives the records of each parent partition in order.
 //	F6  A worker sends a record only once its node's wall clock has passed the record's commit time
 //	    plus the delay. After a move, waiting a full delay on this node also suffices.

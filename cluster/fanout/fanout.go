@@ -100,8 +100,9 @@ func (f *Fanout) Close() {
 }
 
 // FinalCursors stops sending a sealed partition to remote children for the rest of its epoch, and
-// returns the cursors for its next owner. It waits up to a second for in-flight requests. ok is
-// false if no cursor is running, in which case the partition's file is up to date.
+// returns the cursors for its next owner. Local children get no record under a layout that those
+// lack. It waits up to a second for in-flight requests. ok is false if no cursor is running, in
+// which case the partition's file is up to date.
 func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cursors, ok bool) {
 	f.mu.Lock()
 	f.sealed[at] = true

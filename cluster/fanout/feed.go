@@ -167,6 +167,7 @@ func (d *feed) follow() error {
 // load reads the cursor file into d.found. A damaged or foreign file is reported and counts as
 // empty, so its links restart at their attach points.
 func (d *feed) load() error {
+	d.fanout.env.Point("fanout: feed started, cursors not read")
 	if !d.fanout.awaitApplied(d.fanout.store.Version(), d.fanout.env.Now().Add(maxBackoff)) {
 		return errBehind // the directory may still belong to an earlier epoch
 	}
@@ -242,10 +243,17 @@ func (d *feed) firstCursor(
 	}
 
 	name := Cursor{d.at, l.Child, l.Epoch}
+	now := layoutOf(s, name)
 	// An older metastore may lack partitions of the child, and copies for them would fail forever.
-	if now := layoutOf(s, name); max(c.Layout.Partitions, c.Grown.Partitions) > now.Partitions {
+	if max(c.Layout.Partitions, c.Grown.Partitions) > now.Partitions {
 		c.Layout = now
 		c.Grown, c.GrownFrom = metastore.Layout{}, 0
+	}
+	// The link's layout may be long out of date for a partition that was added or purged after the
+	// attach. As a note, the current one is saved before its first use, so no record has been sent
+	// while there is no cursor (F4).
+	if hasAttachPoint := int(d.at.Partition) < len(l.Starts); !saved && !hasAttachPoint {
+		c.Grown, c.GrownFrom = now, 0
 	}
 
 	if c.Next != log.HighWatermark {

@@ -26,7 +26,8 @@ type Link struct {
 	DelayMs int64  `json:"delay_ms,omitempty"`
 	// Starts holds the attach point of each parent partition. Partitions added later start at 0.
 	Starts []Start `json:"starts,omitempty"`
-	// Layout is the layout at attach time. The store sets it.
+	// Layout is the layout at attach time, with which the partitions in Starts begin. The store
+	// sets it.
 	Layout Layout `json:"layout,omitzero"`
 	Pause  Pause  `json:"pause,omitzero"`
 	// Remote is set if the child is in another cluster. The link then has no layout.

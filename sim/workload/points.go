@@ -13,6 +13,7 @@ var clusterPoints = []string{
 	"consume: wait over, still registered",
 	"engine: partitions closed, directories not arranged",
 	"fanout: copied, cursor not moved",
+	"fanout: feed started, cursors not read",
 	"fanout: log found, not read",
 	"move: copy complete, flip not proposed",
 	"move: cursors read, files not listed",
