@@ -53,23 +53,41 @@ func TestChildFollowsARepairedParent(t *testing.T) {
 }
 
 // The parent loses all its records, and new ones reuse the same offsets within the same second.
+// They differ from the old ones in one part only, and are stored once even if they are resent.
 func TestChildDistinguishesEqualOrigins(t *testing.T) {
-	report(t, singleNode, func(f *rig) {
-		f.createChild(1, 0)
-		var want []int
-		for range 3 {
-			f.at.Machine.JumpWall(-f.Took(func() {
-				want = append(want, f.produce(0, 5)...)
-				f.awaitLevel()
+	const rounds = 3
+	for part, set := range map[string]func(m *engine.Message, value string){
+		"payload": func(m *engine.Message, v string) { m.Payload = []byte(v) },
+		"key":     func(m *engine.Message, v string) { m.Key = []byte(v) },
+		"fields":  func(m *engine.Message, v string) { m.Headers = map[string]string{"h": v} },
+	} {
+		report(t, singleNode, func(f *rig) {
+			if part == "fields" {
+				f.alter("parent", track)
+			}
+			f.createChild(1, 0)
+			restartWithout := func(remove func(parent vfs.Dir) error) {
 				f.Sleep(2 * time.Second)
 				f.at.Kill()
 				dir, err := disk.FS(f.at.Machine.Disk()).OpenRoot("data/topics/parent", false)
-				require.NoError(t, errors.Join(err, vfs.RemoveAll(dir, "p00000"), dir.Mkdir("p00000")))
+				require.NoError(t, errors.Join(err, remove(dir)))
 				f.at.Start()
-			}))
-		}
-		f.requireChild(want)
-	})
+			}
+			for round := range rounds {
+				f.at.Machine.JumpWall(-f.Took(func() {
+					m := engine.Message{Topic: "parent", Partition: engine.Pin(0), Payload: []byte("x")}
+					set(&m, fmt.Sprint(round))
+					f.must(func(n *node.Node) error { return n.Produce(m) })
+					restartWithout(func(dir vfs.Dir) error { return dir.Remove("p00000/" + topicdir.CursorsName) })
+					restartWithout(func(dir vfs.Dir) error {
+						return errors.Join(vfs.RemoveAll(dir, "p00000"), dir.Mkdir("p00000"))
+					})
+				}))
+			}
+			require.EqualValues(t, 2*rounds, sent(f.at), part)
+			require.Equal(t, rounds, len(f.drain("child")), part)
+		})
+	}
 }
 
 // A local child detects duplicates only in the partition that first received the records.
