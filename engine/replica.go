@@ -429,6 +429,22 @@ func (r *replica) resetProgress() error {
 	})
 }
 
+// resetBounds durably takes what is left of a log that has lost its bounds for the whole. It
+// requires the fence.
+func (r *replica) resetBounds() error {
+	if _, err := r.openLog(); !errors.Is(err, segment.ErrBoundsMissing) {
+		return err
+	}
+	p := r.p
+	log, err := p.loadLogWith(p.logOptions())
+	if err != nil {
+		return err
+	}
+	r.damage.Store(nil) // any other is found again
+	p.topic.engine.emit(event.ProgressReset{Key: p.key, File: segment.BoundsFile})
+	return log.SyncBounds()
+}
+
 // unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint
 // tells those that were arriving from garbage. Empty ones are left out, since a fill copies chunks.
 func unnamedRuns(dir vfs.Dir, named []ledger.Run) (ids []uint64, err error) {
@@ -453,7 +469,8 @@ func (r *replica) readUsed() (hadRecords bool, files []string, _ error) {
 }
 
 // markUsed durably sets that mark, or removes it if files is nil. It must be set only after a
-// record and the files are durable, and removed before they are. It requires the fence.
+// record, the log's bounds and the files are durable, and removed before they are. It requires the
+// fence.
 func (r *replica) markUsed(files []string) error {
 	p := r.p
 	dir, err := p.topic.engine.root.OpenDir(topicdir.Path(p.key.Topic))

@@ -132,7 +132,7 @@ func (r *replica) apply(entries []entry, from routing.Clock) error {
 	}
 
 	if !s.used && log.HighWatermark() > 0 {
-		s.used, s.acksChanged, s.unsaved = true, true, true
+		s.used, s.endChanged, s.acksChanged, s.unsaved = true, true, true, true
 	}
 
 	r.p.topic.engine.env.Point("engine: records applied, consumer state not")

@@ -391,7 +391,10 @@ func (g *replicaGroup) ResetProgress() error {
 		return err
 	}
 	return g.each(func(r *replica) error {
-		err := r.verifyProgress()
+		err := r.resetBounds()
+		if err == nil {
+			err = r.verifyProgress()
+		}
 		for r.lostProgress != "" {
 			if err := r.resetProgress(); err != nil {
 				return err

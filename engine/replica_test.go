@@ -993,6 +993,75 @@ func TestLastReplicaGoesOnWithoutItsLedgerOrCursors(t *testing.T) {
 	}
 }
 
+// withoutBounds gives all replicas three segments of one message each. It then stops a follower,
+// and removes its bounds, its indexes, and the segment that starts at an offset.
+func (c *trio) withoutBounds(offset int64) *peer {
+	c.topic(TopicSpec{Name: "t"})
+	for _, p := range []string{"a", "b", "c"} {
+		c.leader.produce("t", strings.Repeat(p, 4096))
+		c.agree("t")
+	}
+	c.compact()
+	n := c.nodes[1]
+	n.cut = true
+	n.call(func(e *core) {
+		dir, err := e.root.OpenDir(topicdir.PartitionPath(Key{Topic: "t"}))
+		require.NoError(c.t, err)
+		files, err := dir.List()
+		require.NoError(c.t, err)
+		for _, f := range files {
+			isLost := f.Name == segment.File{Base: offset}.Name()
+			if isLost || f.Name == segment.BoundsFile || strings.HasSuffix(f.Name, ".idx") {
+				require.NoError(c.t, dir.Remove(f.Name))
+			}
+		}
+		require.NoError(c.t, errors.Join(dir.Sync(), dir.Close()))
+	})
+	n.m.CrashProcess()
+	n.up()
+	return n
+}
+
+// As a leader it would have the others delete the oldest records, or assign the newest offsets
+// again. REP-02
+func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
+	for name, offset := range map[string]int64{"oldest": 0, "newest": 2} {
+		t.Run(name, func(t *testing.T) {
+			inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
+				n := c.withoutBounds(offset)
+				for range 2 { // looking must not write new bounds
+					_, err := n.verify()
+					require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+					n.m.CrashProcess()
+					n.up()
+				}
+				n.cut = false
+				n.requireFilled(nil)
+				c.elect(1)
+				require.Len(t, c.drain("t"), 3)
+			})
+		})
+	}
+}
+
+func TestLastReplicaGoesOnWithoutItsBounds(t *testing.T) {
+	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
+		n := c.withoutBounds(0)
+		_, err := n.verify()
+		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+		n.call(func(e *core) { require.NoError(t, e.Replica(1).ResetProgress()) })
+		_, err = n.verify()
+		require.NoError(t, err)
+
+		n.m.PowerLoss()
+		n.up()
+		n.cut, n.needsFill = false, false
+		n.onFetch = func() { t.Error("it is filled") }
+		c.elect(1)
+		require.Len(t, c.drain("t"), 2)
+	})
+}
+
 // Earlier builds left the mark empty, and wrote no consumer state before the first ack.
 func TestEmptyUsedMarkPromisesNoAcks(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {

@@ -135,6 +135,8 @@ var (
 	ErrEndMissing = errors.New("segment: end of the log is missing")
 	// ErrOldestMissing is the cause of a [DamageError] when the oldest segment is missing.
 	ErrOldestMissing = errors.New("segment: the oldest segment is missing")
+	// ErrBoundsMissing is the cause of a [DamageError] under [Options.RequireBounds].
+	ErrBoundsMissing = errors.New("segment: the bounds are missing or corrupt")
 	// ErrOtherFrame is the cause of a [DamageError] when an intact frame is not the one that was
 	// committed at its position.
 	ErrOtherFrame = errors.New("segment: frame differs from the one committed")

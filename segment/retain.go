@@ -210,15 +210,16 @@ func (l *Log) detach(n int, lastMs int64) Removed {
 // unlink makes the new oldest offset durable and then deletes the files of detached segments. It
 // resumes where a failed call left off, always in order, so that a crash leaves a contiguous log.
 func (l *Log) unlink() error {
-	if len(l.obsolete) > 0 {
-		if err := l.syncLastName(); err != nil {
-			return err
-		}
-		if err := l.raise(); err != nil {
-			return err
-		}
-		l.env.Point("segment: oldest offset raised, files still there")
+	if len(l.obsolete) == 0 {
+		return nil
 	}
+	if err := l.syncLastName(); err != nil {
+		return err
+	}
+	if err := l.raise(); err != nil {
+		return err
+	}
+	l.env.Point("segment: oldest offset raised, files still there")
 	for len(l.obsolete) > 0 {
 		if err := l.unlinkOne(l.obsolete[0]); err != nil {
 			return err
@@ -226,6 +227,9 @@ func (l *Log) unlink() error {
 		l.obsolete = l.obsolete[1:]
 	}
 	l.obsolete = nil
+	if l.opt.Replica {
+		_ = l.raise() // if a full disk has cost it its bounds, which it needs, there may be room now
+	}
 	return nil
 }
 

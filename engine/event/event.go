@@ -89,7 +89,8 @@ type (
 		From, To int64
 	}
 	// ProgressReset reports that a replica has lost its acks, ledger or cursors, and goes on
-	// without them because it may be the last copy. Messages are then repeated.
+	// without them because it may be the last copy. Messages are then repeated. It also reports
+	// lost bounds, after which nothing shows whether the log has lost its first or last records.
 	ProgressReset struct {
 		Key  base.Key
 		File string // the name of the missing or corrupt file

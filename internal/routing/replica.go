@@ -96,7 +96,8 @@ type Replica interface {
 	// loss that ResetProgress can accept. The error wraps ErrReplicaDamaged for any other damage.
 	Verify() (lostProgress bool, err error)
 	// ResetProgress durably goes on without any acks, cursors or ledger that the replica has lost,
-	// which repeats messages. It is for the last replica, and leaves other damage as it is.
+	// which repeats messages, and without its logs' bounds. It is for the last replica, and leaves
+	// other damage as it is.
 	ResetProgress() error
 
 	// Lead starts serving the partitions. All earlier entries must have been applied. It fails like

@@ -14,6 +14,7 @@ import (
 	broker "narad/cluster/node"
 	"narad/engine"
 	"narad/internal/ledger"
+	"narad/segment"
 	"narad/sim"
 )
 
@@ -222,6 +223,10 @@ func (r *replicasRun) damageOneFile(n *node) {
 			r.removeAll(d, path.Dir(f.path)+"/"+ledger.EndName)
 			how += ", and so was its end"
 		}
+	}
+	if path.Ext(f.path) == ".log" && isPartitionDir(path.Dir(f.path)) && r.w.Chance(1, 2) {
+		r.removeAll(d, path.Dir(f.path)+"/"+segment.BoundsFile) // as an operator does to accept a loss
+		how += ", and its bounds were removed"
 	}
 	r.w.Logf("nemesis: on %s, %s %s", n.name, f.path, how)
 	r.check.Goal("a replica's file was damaged")

@@ -70,7 +70,7 @@ func lineOf(v engine.Event) (level slog.Level, text string, attrs []any) {
 			partitionAttrs(v.Key, "child", v.Child, "from", v.From, "to", v.To)
 	case event.ProgressReset:
 		return slog.LevelWarn, "a replica that may be the last has lost a file, and goes on " +
-			"without it; messages may be repeated", partitionAttrs(v.Key, "file", v.File)
+			"without it; messages may be repeated or missing", partitionAttrs(v.Key, "file", v.File)
 	case event.ReplicaQuarantined:
 		return slog.LevelWarn, "quarantined a replica's former copy, which may have messages " +
 			"that the partition has lost", partitionAttrs(v.Key)
