@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -40,6 +42,7 @@ module; it needs the go command. See sim/mutants/README.md.`,
 		Example: `  narad-sim mutate --sample 200
   narad-sim mutate --only wal,engine/take.go --runs node=300,rot=50
   narad-sim mutate --diff main
+  narad-sim mutate --only wal --survey-only --tests .  # what does nothing check?
   narad-sim mutate --only ID -- --seed 42 --explain   # simulate with one mutant`,
 		Args: cobra.ArbitraryArgs,
 	}
@@ -53,7 +56,7 @@ const defaultRuns = "node=300,cluster=300,replicas=100,restore-cluster=100,repli
 type mutateFlags struct {
 	only, kinds     []string
 	diff, runList   string
-	out             string
+	out, tests      string
 	sample, workers int
 	seed, first     uint64
 	shard           shard
@@ -78,6 +81,8 @@ func (f *mutateFlags) register(set *pflag.FlagSet) {
 		"the survey's seeds, as a `list` of PROFILE=COUNT; the profile system runs whole nodes")
 	set.Uint64Var(&f.first, "first", 1, "first seed of each profile")
 	set.BoolVar(&f.surveyOnly, "survey-only", false, "report the sites that never decide, and run no mutant")
+	set.StringVar(&f.tests, "tests", "",
+		"try what the simulator misses on its package's tests that match `regexp`; alone with --runs=")
 	set.DurationVar(&f.budget, "budget", 10*time.Second, "CPU time after which a mutant has survived")
 	set.DurationVar(&f.timeout, "timeout", 5*time.Second,
 		"CPU time, beyond five times that of the survey, after which a run has hung")
@@ -114,6 +119,12 @@ func (f *mutateFlags) validate(set *pflag.FlagSet) (err error) {
 		return errors.New("--survey-only cannot be combined with --sample or --shard")
 	case f.budget <= 0 || f.timeout <= 0 || f.workers < 0:
 		return errors.New("--budget and --timeout must be positive, and --workers must not be negative")
+	}
+	if _, err := regexp.Compile(f.tests); err != nil {
+		return fmt.Errorf("--tests: %w", err)
+	}
+	if f.runList == "" && f.tests != "" && len(f.simulator) == 0 {
+		return nil
 	}
 	f.runs, err = parseRuns(f.runList, f.first)
 	return err
@@ -152,8 +163,7 @@ func (f *mutateFlags) run() int {
 
 	f.out = cmp.Or(f.out, filepath.Join(source.Root, "bin", "mutate"))
 	step("building with %d sites; the first build can take a minute", len(source.Sites))
-	isSystem := func(r mutants.Run) bool { return r.Profile == mutants.SystemProfile }
-	runner, err := source.Build(f.out, slices.ContainsFunc(f.runs, isSystem))
+	runner, err := source.Build(f.out, f.runs)
 	if err != nil {
 		return cannotRun(err)
 	}
@@ -166,8 +176,8 @@ func (f *mutateFlags) run() int {
 	defer stop()
 	var v verdict
 	err = f.survey(ctx, runner, &v)
-	if anyPassed := len(v.failures) < len(f.runs); err == nil && anyPassed {
-		err = f.mutate(ctx, runner, sites, &v)
+	if allFailed := len(f.runs) > 0 && len(v.failures) == len(f.runs); err == nil && !allFailed {
+		err = f.mutate(ctx, source, runner, sites, &v)
 	}
 	v.interrupted = ctx.Err() != nil
 	if err != nil && !v.interrupted {
@@ -208,9 +218,6 @@ func (f *mutateFlags) selectSites() (source *mutants.Source, sites []mutants.Sit
 
 // selectMutants returns the sites to drop.
 func (f *mutateFlags) selectMutants(sites []mutants.Site) (picked []mutants.Site) {
-	if f.surveyOnly {
-		return nil
-	}
 	sites = mutants.Filter(sites, func(s mutants.Site) bool {
 		return slices.Contains(f.kinds, string(s.Kind)) || slices.Contains(f.only, s.ID)
 	})
@@ -238,6 +245,9 @@ func (f *mutateFlags) simulate(runner *mutants.Runner, site mutants.Site) int {
 
 // survey runs every seed without a mutant, and adds those that fail to v.
 func (f *mutateFlags) survey(ctx context.Context, runner *mutants.Runner, v *verdict) error {
+	if len(f.runs) == 0 {
+		return nil
+	}
 	v.what = "the survey"
 	step("surveying %s", f.runList)
 	p := newProgress(len(f.runs), "seeds")
@@ -260,9 +270,14 @@ func (f *mutateFlags) survey(ctx context.Context, runner *mutants.Runner, v *ver
 
 // mutate runs the mutants and reports on the sites, even after an interrupt.
 func (f *mutateFlags) mutate(
-	ctx context.Context, runner *mutants.Runner, sites []mutants.Site, v *verdict,
+	ctx context.Context, source *mutants.Source, runner *mutants.Runner, sites []mutants.Site,
+	v *verdict,
 ) error {
-	picked := f.selectMutants(sites)
+	selected := f.selectMutants(sites)
+	picked := selected
+	if f.surveyOnly || len(f.runs) == 0 {
+		picked = nil
+	}
 	if len(picked) > 0 {
 		step("running %s for up to %v of CPU time each", english.Plural(len(picked), "mutant", ""), f.budget)
 	}
@@ -286,6 +301,7 @@ func (f *mutateFlags) mutate(
 	p.clear()
 
 	findings := make([]mutants.Finding, len(sites))
+	missed := map[string][]*mutants.Finding{} // by package
 	for i, s := range sites {
 		found, ok := judged[s.ID]
 		if !ok {
@@ -293,12 +309,61 @@ func (f *mutateFlags) mutate(
 		}
 		found.Reproduce = f.reproduce(found)
 		findings[i] = found
+		if found.Missed() && f.tests != "" && slices.Contains(selected, s) {
+			missed[s.Package] = append(missed[s.Package], &findings[i])
+		}
+	}
+	for _, pkg := range slices.Sorted(maps.Keys(missed)) {
+		if judgeErr == nil {
+			judgeErr = f.unitTest(ctx, source, pkg, missed[pkg], v)
+		}
 	}
 	v.what = english.Plural(len(sites), "site", "") + " surveyed"
 	if len(picked) > 0 {
 		v.what = fmt.Sprintf("%d of %s caught", caught, english.Plural(len(judged), "mutant", ""))
 	}
 	return errors.Join(judgeErr, f.report(runner, findings, v))
+}
+
+// unitTest adds the verdict of a package's tests to its findings, and to v the tests that fail
+// without a mutant.
+func (f *mutateFlags) unitTest(
+	ctx context.Context, source *mutants.Source, pkg string, missed []*mutants.Finding, v *verdict,
+) error {
+	step("trying %s on the tests of %s", english.Plural(len(missed), "mutant", ""), pkg)
+	tests, err := source.BuildTests(f.out, pkg, f.tests)
+	if err != nil {
+		return err
+	}
+	defer tests.Close()
+	p := newProgress(len(tests.Runs)+len(missed), "tests and mutants")
+	defer p.clear()
+	done := 0
+	advance := func() {
+		done++
+		p.set(done, "in %s", pkg)
+	}
+
+	err = inParallel(ctx, f.workers, tests.Runs, tests.Survey, func(r mutants.Run, failure string) {
+		if failure != "" {
+			v.fail(fmt.Sprintf("go test ./%s -run %v", pkg, r), r.String()+" fails without a mutant")
+		}
+		advance()
+	})
+	if err != nil {
+		return err
+	}
+	work := func(ctx context.Context, found *mutants.Finding) (mutants.Finding, error) {
+		return tests.Judge(ctx, *found, f.budget, f.timeout)
+	}
+	return inParallel(ctx, f.workers, missed, work, func(found *mutants.Finding, with mutants.Finding) {
+		*found = with
+		if slices.Contains(f.only, with.ID) {
+			p.clear()
+			fmt.Println(with)
+		}
+		advance()
+	})
 }
 
 // report writes the files, prints the figures, and adds stale reasons to v.

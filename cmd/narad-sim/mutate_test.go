@@ -32,6 +32,8 @@ func TestMutateRefusesBadFlags(t *testing.T) {
 		"--survey-only --sample 1": "cannot be combined",
 		"--budget 0":               "must be positive",
 		"--runs node":              "not PROFILE=COUNT",
+		"--runs=":                  "not PROFILE=COUNT",
+		"--tests (":                "missing closing",
 		"--runs nod=1":             "unknown profile",
 		"--runs node=1,node=2":     "listed twice",
 	} {

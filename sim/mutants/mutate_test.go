@@ -71,6 +71,25 @@ func (l *Log) Append(seed int) (err error) {
 }
 `
 
+const fixtureTests = `package wal
+
+import "testing"
+
+func steps(seed int) int {
+	var l Log
+	l.Append(seed)
+	return l.Steps
+}
+
+func TestLarge(t *testing.T) {
+	if steps(101) != 1 {
+		t.Fail()
+	}
+}
+
+func TestWithoutACheck(t *testing.T) { steps(2) }
+`
+
 // fixtureSimulator imitates the output of "narad-sim -quiet -seed N -profile P".
 const fixtureSimulator = `package main
 
@@ -117,7 +136,7 @@ func fixture(t *testing.T) (root string) {
 		"package invariant\nfunc Check(bool) {}\nfunc Enabled() bool { return true }\n")
 	put(t, root, "wal/wal.go", fixtureWAL)
 	put(t, root, "wal/invariants.go", "package wal\nfunc verify(a, b bool) bool { return a && b }\n")
-	put(t, root, "wal/wal_test.go", "package wal\nfunc TestLarge() { if true {} }\n")
+	put(t, root, "wal/wal_test.go", fixtureTests)
 	put(t, root, ReasonsFile, "")
 	return root
 }
@@ -155,10 +174,10 @@ wal Log.Append: || seed == 2
 	defensive: TestGone the test is gone
 `)
 	source := instrument(t, root)
-	out := t.TempDir()
+	out, nodeRuns := t.TempDir(), []Run{{Profile: "node"}}
 	campaign := func(r *Runner) (findings []Finding) {
 		for seed := range uint64(4) {
-			failure, err := r.Survey(t.Context(), Run{"node", seed + 1})
+			failure, err := r.Survey(t.Context(), Run{Profile: "node", Seed: seed + 1})
 			require.NoError(t, err)
 			require.Equal(t, seed+1 == 4, failure == "still open")
 		}
@@ -169,7 +188,7 @@ wal Log.Append: || seed == 2
 		}
 		return findings
 	}
-	r, err := source.Build(out, false)
+	r, err := source.Build(out, nodeRuns)
 	require.NoError(t, err)
 	defer r.Close()
 	findings := campaign(r)
@@ -192,11 +211,11 @@ wal Log.Append: || seed == 2
 		"if seed == 3 #2":           "condition undecided",
 	}, verdicts)
 
-	_, err = r.Survey(t.Context(), Run{"misspelled", 1})
+	_, err = r.Survey(t.Context(), Run{Profile: "misspelled", Seed: 1})
 	require.ErrorContains(t, err, "gave no verdict", "a usage error is not a catch")
 
 	t.Run("saved results", func(t *testing.T) {
-		again, err := source.Build(out, false)
+		again, err := source.Build(out, nodeRuns)
 		require.NoError(t, err)
 		defer again.Close()
 		again.simulator.path = "/no/such/binary"
@@ -223,11 +242,54 @@ wal Log.Append: || seed == 2
 
 	t.Run("changed code", func(t *testing.T) {
 		put(t, root, "wal/wal.go", strings.Replace(fixtureWAL, "n == 3", "n == 4", 1))
-		changed, err := instrument(t, root).Build(out, false)
+		changed, err := instrument(t, root).Build(out, nodeRuns)
 		require.NoError(t, err)
 		defer changed.Close()
 		require.Empty(t, changed.simulator.trials)
 	})
+}
+
+func TestUnitTestsJudgeWhatTheSimulatorMisses(t *testing.T) {
+	root := fixture(t)
+	put(t, root, ReasonsFile, `
+wal Log.Append: || seed > 100
+	defensive: TestLarge no seed is that large
+wal Log.Append: || seed == 2
+	defensive: TestWithoutACheck it only gets there
+`)
+	source := instrument(t, root)
+	tests, err := source.BuildTests(t.TempDir(), "wal", ".")
+	require.NoError(t, err)
+	defer tests.Close()
+	for _, test := range tests.Runs {
+		failure, err := tests.Survey(t.Context(), test)
+		require.NoError(t, err)
+		require.Empty(t, failure)
+	}
+
+	var findings []Finding
+	verdicts := map[string]string{}
+	for i, code := range codeOf(source.Sites) {
+		if strings.Contains(code, "seed") && source.Sites[i].Kind == Condition {
+			f := Finding{Site: source.Sites[i], Status: Undecided}
+			f, err = tests.Judge(t.Context(), f, time.Hour, time.Minute)
+			require.NoError(t, err)
+			findings, verdicts[code] = append(findings, f), f.Verdict()
+		}
+	}
+	require.Equal(t, map[string]string{
+		"|| seed == 2":    "undecided; survived in unit tests",
+		"|| seed > 100":   "undecided; caught by TestLarge",
+		"if seed == 3":    "undecided; undecided in unit tests",
+		"if seed == 3 #2": "undecided; undecided in unit tests",
+	}, verdicts)
+
+	rep, err := (&Runner{source: source}).Report("command", findings)
+	require.NoError(t, err)
+	require.Equal(t, 1, rep.Figures[0].UnitTested)
+	require.Equal(t, 3, rep.Figures[0].Unchecked)
+	require.Len(t, rep.Stale, 1)
+	require.Contains(t, rep.Stale[0], "TestWithoutACheck does not catch it")
 }
 
 func TestSelectSites(t *testing.T) {
@@ -266,8 +328,8 @@ func TestScheduleSharesTheBudget(t *testing.T) {
 	var r Runner
 	for seed := range uint64(3) {
 		r.survey = append(r.survey,
-			trial{trialKey: trialKey{Run: Run{"cluster", seed}}, CPU: 3, Marks: "D"},
-			trial{trialKey: trialKey{Run: Run{"node", seed}}, CPU: 1, Marks: "D"})
+			trial{trialKey: trialKey{Run: Run{Profile: "cluster", Seed: seed}}, CPU: 3, Marks: "D"},
+			trial{trialKey: trialKey{Run: Run{Profile: "node", Seed: seed}}, CPU: 1, Marks: "D"})
 	}
 	var order string
 	for _, run := range r.schedule(Site{}) {

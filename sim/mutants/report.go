@@ -45,13 +45,32 @@ type Finding struct {
 	Error     string `json:"error,omitempty"`
 	Reason    string `json:"reason,omitempty"` // from ReasonsFile
 	Reproduce string `json:"reproduce"`
+
+	// Tested is the site's status in its package's tests, or "" if they were not run. Test is the
+	// one that caught its mutant.
+	Tested  Status `json:"tested,omitempty"`
+	Test    string `json:"test,omitempty"`
+	refuted bool   // the test that its reason names passes with the mutant
 }
 
+// Missed reports whether the simulator is known not to catch the site's mutant.
+func (f Finding) Missed() bool { return f.Status != Caught && f.Status != Untried }
+
 // Open reports whether the finding needs work: a wider workload, a stricter check or a reason.
-func (f Finding) Open() bool { return f.Status != Caught && f.Status != Untried && f.Reason == "" }
+func (f Finding) Open() bool { return f.Missed() && f.Reason == "" }
 
 // Verdict describes the status in a few words.
 func (f Finding) Verdict() string {
+	switch {
+	case f.Test != "":
+		return f.simulatorVerdict() + "; caught by " + f.Test
+	case f.Tested != "":
+		return fmt.Sprintf("%s; %s in unit tests", f.simulatorVerdict(), f.Tested)
+	}
+	return f.simulatorVerdict()
+}
+
+func (f Finding) simulatorVerdict() string {
 	switch f.Status {
 	case Caught:
 		return fmt.Sprintf("caught by %s in %v", f.By, f.Run)
@@ -63,7 +82,7 @@ func (f Finding) Verdict() string {
 	return string(f.Status)
 }
 
-// Figures are the counts for one kind of site in one package. Reasons affect only the last two.
+// Figures are the counts for one kind of site in one package. Reasons affect only the last three.
 type Figures struct {
 	Kind           Kind   `json:"kind"`
 	Package        string `json:"package"` // "all" for the total
@@ -74,8 +93,10 @@ type Figures struct {
 	Caught         int    `json:"caught"`
 	Crashed        int    `json:"crashed"` // the part of Caught that panicked or hung
 	Survived       int    `json:"survived"`
+	UnitTested     int    `json:"unit_tested"` // missed by the simulator, and caught by a unit test
 	ExcusedNever   int    `json:"excused_never_decide"`
 	ExcusedMutants int    `json:"excused_mutants"`
+	Unchecked      int    `json:"unchecked"` // missed by the unit tests too, and without a reason
 }
 
 func (n *Figures) add(f Finding) {
@@ -93,6 +114,8 @@ func (n *Figures) add(f Finding) {
 	count(&n.Survived, f.Status == Survived)
 	count(&n.ExcusedNever, f.Reason != "" && f.Decides == 0)
 	count(&n.ExcusedMutants, f.Reason != "" && f.Selected && f.Status != Caught)
+	count(&n.UnitTested, f.Test != "")
+	count(&n.Unchecked, f.Tested != "" && f.Test == "" && f.Reason == "")
 }
 
 // Report is the result of automatic mutation.
@@ -118,11 +141,14 @@ func (r *Runner) Report(command string, findings []Finding) (*Report, error) {
 	}
 	for i, f := range findings {
 		reason, ok := reasons[f.Key]
-		if ok && reason.test == "" && f.Status == Caught {
+		switch {
+		case ok && reason.test == "" && f.Status == Caught:
 			rep.Stale = append(rep.Stale, reason.stale("not equivalent, but "+f.Verdict()))
-			continue
+		case f.refuted:
+			rep.Stale = append(rep.Stale, reason.stale(reason.test+" does not catch it"))
+		default:
+			findings[i].Reason = reason.Text
 		}
-		findings[i].Reason = reason.Text
 	}
 	for _, kind := range Kinds {
 		total := Figures{Kind: kind, Package: "all"}
@@ -172,16 +198,24 @@ func (r *Report) rows() [][]string {
 		"kind", "package", "sites", "never decide", "unreached", "excused",
 		"mutants", "caught", "crashed", "survived", "excused",
 	}}
+	tested := slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Tested != "" })
+	if tested {
+		rows[0] = append(rows[0], "unit-tested", "unchecked")
+	}
 	for _, n := range r.Figures {
 		if n.Kind != Condition && n.Package != "all" {
 			continue
 		}
-		rows = append(rows, []string{
+		row := []string{
 			string(n.Kind), n.Package, fmt.Sprint(n.Sites), share(n.NeverDecide, n.Sites),
 			fmt.Sprint(n.Unreached), fmt.Sprint(n.ExcusedNever),
 			fmt.Sprint(n.Mutants), share(n.Caught, n.Mutants),
 			fmt.Sprint(n.Crashed), fmt.Sprint(n.Survived), fmt.Sprint(n.ExcusedMutants),
-		})
+		}
+		if tested {
+			row = append(row, fmt.Sprint(n.UnitTested), fmt.Sprint(n.Unchecked))
+		}
+		rows = append(rows, row)
 	}
 	return rows
 }

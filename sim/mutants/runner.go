@@ -34,15 +34,18 @@ const (
 	slowdown = 5
 	// blockedTimeout ends a run that uses no CPU, and that no watchdog of its own has ended.
 	blockedTimeout = 15 * time.Minute
+	// testTimeout is how long a unit test waits, besides its CPU time, for what a mutant prevents.
+	testTimeout = 20 * time.Second
 )
 
-// Run is one seed of one profile.
+// Run is one seed of one profile, or else a unit test.
 type Run struct {
 	Profile string `json:"profile"`
 	Seed    uint64 `json:"seed"`
+	Test    string `json:"test,omitempty"`
 }
 
-func (r Run) String() string { return fmt.Sprintf("%s seed %d", r.Profile, r.Seed) }
+func (r Run) String() string { return cmp.Or(r.Test, fmt.Sprintf("%s seed %d", r.Profile, r.Seed)) }
 
 // trialKey determines a trial, given the binary.
 type trialKey struct {
@@ -82,17 +85,33 @@ type program struct {
 //
 // Survey and Judge may each be called concurrently, but the survey must be complete before Judge.
 type Runner struct {
-	source            *Source
-	simulator, system *program // system may be nil
+	source                   *Source
+	simulator, system, tests *program // nil unless built
+	pkg                      string   // that of the tests
 
 	mu     sync.Mutex
 	survey []trial // the runs that pass without a mutant
 }
 
-// Build compiles the instrumented simulator into dir, and with system the whole-node test too. It
-// loads the results saved there, and deletes those of other builds. The caller must call Close.
-func (s *Source) Build(dir string, system bool) (*Runner, error) {
-	dir, err := filepath.Abs(dir)
+// Build compiles the instrumented programs that the runs need into dir. It loads the results saved
+// there, and deletes those of other builds. The caller must call Close.
+func (s *Source) Build(dir string, runs []Run) (_ *Runner, err error) {
+	r := &Runner{source: s}
+	if len(runs) > 0 {
+		r.simulator, err = s.build(filepath.Join(dir, "simulator"), "build", "./cmd/narad-sim")
+	}
+	if err == nil && slices.ContainsFunc(runs, func(r Run) bool { return r.Profile == SystemProfile }) {
+		r.system, err = s.build(filepath.Join(dir, "system"), "test", "-vet=off", "-c", systemPackage)
+	}
+	if err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
+}
+
+// build runs a go command on the instrumented source, and opens the binary that it writes.
+func (s *Source) build(binary, verb string, args ...string) (*program, error) {
+	binary, err := filepath.Abs(binary)
 	if err != nil {
 		return nil, err
 	}
@@ -105,26 +124,12 @@ func (s *Source) Build(dir string, system bool) (*Runner, error) {
 	if err != nil {
 		return nil, err
 	}
-
-	build := func(name, verb string, args ...string) (*program, error) {
-		binary := filepath.Join(dir, name)
-		// Without a version stamp, a commit that changes no code keeps the saved results.
-		args = append([]string{"-buildvcs=false", "-o", binary}, args...)
-		if out, err := goCommand(s.Root, verb, overlay, args...).CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("the instrumented source does not build: %w\n%s", err, out)
-		}
-		return openProgram(binary)
+	// Without a version stamp, a commit that changes no code keeps the saved results.
+	args = append([]string{"-buildvcs=false", "-o", binary}, args...)
+	if out, err := goCommand(s.Root, verb, overlay, args...).CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("the instrumented source does not build: %w\n%s", err, out)
 	}
-	r := &Runner{source: s}
-	if r.simulator, err = build("simulator", "build", "./cmd/narad-sim"); err != nil {
-		return nil, err
-	}
-	if system {
-		if r.system, err = build("system", "test", "-vet=off", "-c", systemPackage); err != nil {
-			return nil, errors.Join(err, r.Close())
-		}
-	}
-	return r, nil
+	return openProgram(binary)
 }
 
 // openProgram reads the binary's journals, which are named BINARY-HASH-*.jsonl, and starts another.
@@ -184,10 +189,11 @@ func (p *program) save(t trial) error {
 }
 
 // Close closes the journals.
-func (r *Runner) Close() error {
-	err := r.simulator.journal.Close()
-	if r.system != nil {
-		err = errors.Join(err, r.system.journal.Close())
+func (r *Runner) Close() (err error) {
+	for _, p := range []*program{r.simulator, r.system, r.tests} {
+		if p != nil {
+			err = errors.Join(err, p.journal.Close())
+		}
 	}
 	return err
 }
@@ -233,9 +239,15 @@ func (r *Runner) Surveyed(site Site) Finding {
 // time. In any other run the mutant would change nothing. A run hangs if it takes timeout more CPU
 // time than five times what it took in the survey.
 func (r *Runner) Judge(ctx context.Context, site Site, budget, timeout time.Duration) (Finding, error) {
+	return r.judge(ctx, site, r.schedule(site), budget, timeout)
+}
+
+func (r *Runner) judge(
+	ctx context.Context, site Site, runs []trial, budget, timeout time.Duration,
+) (Finding, error) {
 	f := r.Surveyed(site)
 	f.Selected = true
-	for _, base := range r.schedule(site) {
+	for _, base := range runs {
 		if f.CPUSeconds >= budget.Seconds() {
 			break
 		}
@@ -259,14 +271,19 @@ func (r *Runner) Judge(ctx context.Context, site Site, budget, timeout time.Dura
 	return f, nil
 }
 
-// schedule returns the runs in which a site decides, in an order that gives each profile an equal
-// share of any budget.
-func (r *Runner) schedule(site Site) (runs []trial) {
+// deciding returns the runs in which a site decides.
+func (r *Runner) deciding(site Site) (runs []trial) {
 	for _, t := range r.survey {
 		if t.Marks[site.index] == markDecided {
 			runs = append(runs, t)
 		}
 	}
+	return runs
+}
+
+// schedule returns those runs in an order that gives each profile an equal share of any budget.
+func (r *Runner) schedule(site Site) []trial {
+	runs := r.deciding(site)
 	slices.SortFunc(runs, func(a, b trial) int {
 		return cmp.Or(cmp.Compare(a.Seed, b.Seed), cmp.Compare(a.Profile, b.Profile))
 	})
@@ -282,7 +299,7 @@ func (r *Runner) schedule(site Site) (runs []trial) {
 
 // try returns a saved trial, or else runs it. dropped is the index of the site, or -1 for a survey.
 func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Duration) (trial, error) {
-	p := r.simulator
+	p := cmp.Or(r.tests, r.simulator)
 	if key.Profile == SystemProfile {
 		p = r.system
 	}
@@ -308,14 +325,20 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 	seed := fmt.Sprint(key.Seed)
 	args := []string{"-quiet", "-seed", seed, "-profile", key.Profile}
 	dir := work
-	if p == r.system {
+	switch p {
+	case r.system:
 		args = []string{"-test.run=^TestSystem$", "-worker", work, "-first", seed}
 		dir = filepath.Join(r.source.Root, systemPackage) // it reads test data
+	case r.tests:
+		args = []string{"-test.run=^" + key.Test + "$", "-test.failfast",
+			fmt.Sprint("-test.timeout=", testTimeout+slowdown*cpu)}
+		dir = filepath.Join(r.source.Root, r.pkg)
 	}
 	cmd := exec.CommandContext(limited, p.path, args...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "TMPDIR="+work,
 		"GOMAXPROCS=1", "GOGC=400", "GOMEMLIMIT=2GiB", "GODEBUG=asyncpreemptoff=1",
+		"RAPID_NOFAILFILE=1", "RAPID_SHRINKTIME=0s", "RAPID_SEED=1",
 		fmt.Sprintf("NARAD_PROBE=%d %.0f %q", dropped, math.Ceil(cpu.Seconds()), marksFile))
 	out, err := cmd.CombinedOutput()
 	t.CPU = cpuSeconds(cmd)
@@ -330,6 +353,8 @@ func (r *Runner) try(ctx context.Context, key trialKey, dropped int, cpu time.Du
 		t.By, t.Error = byHang, fmt.Sprintf("killed after %.1f CPU seconds", t.CPU)
 	case undecidedLine.Match(out):
 		// A busy machine can cause this, so it neither catches a mutant nor disqualifies a seed.
+	case err != nil && p == r.tests:
+		t.By, t.Error = byCheck, cmp.Or(firstLine(string(out)), err.Error())
 	case err != nil:
 		if t.By, t.Error = classify(string(out)); t.By == "" {
 			return t, fmt.Errorf("%v gave no verdict (%w): %s", key.Run, err, firstLine(string(out)))
