@@ -2,6 +2,7 @@ package engine
 
 import (
 	"narad/committer"
+	"narad/engine/event"
 	"narad/env"
 	"narad/inflight"
 	"narad/internal/ledger"
@@ -146,6 +147,7 @@ func (p *partition) view() private.PartitionView {
 	p.queue.mu.Lock()
 	defer p.queue.mu.Unlock()
 	v := private.PartitionView{Partition: p.index, Elsewhere: !p.here(), Open: p.log != nil, Shift: p.shift}
+	v.Sealed = p.phase() == event.Sealed
 	if r := p.refusal.Load(); r != nil {
 		v.Refused = r.err.Error()
 	}

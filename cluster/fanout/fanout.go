@@ -104,11 +104,9 @@ func (f *Fanout) Close() {
 // lack. It waits up to a second for in-flight requests. ok is false if no cursor is running, in
 // which case the partition's file is up to date.
 func (f *Fanout) FinalCursors(at metastore.PartitionEpoch) (cursors topicdir.Cursors, ok bool) {
-	f.mu.Lock()
-	f.sealed[at] = true
-	f.mu.Unlock()
+	f.seal(at)
 	d := f.feedOf(at.Key())
-	if d == nil || d.at.Incarnation != at.Incarnation || d.assignment.Epoch != at.Epoch {
+	if d == nil || d.epoch() != at {
 		return topicdir.Cursors{}, false
 	}
 	d.drain()
@@ -135,14 +133,17 @@ func (f *Fanout) lastCursors(
 	return d.fileLocked(), len(d.workers) > 0
 }
 
+func (f *Fanout) seal(at metastore.PartitionEpoch) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sealed[at] = true
+}
+
 // isSealed reports whether a move has taken a feed's cursors.
 func (f *Fanout) isSealed(d *feed) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.sealed[metastore.PartitionEpoch{
-		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition,
-		Epoch: d.assignment.Epoch,
-	}]
+	return f.sealed[d.epoch()]
 }
 
 func (f *Fanout) feedOf(k base.Key) *feed { return (*f.feeds.Load())[k] }

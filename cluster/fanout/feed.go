@@ -66,6 +66,13 @@ func startFeed(f *Fanout, at dispatch.Address, state *metastore.State) *feed {
 	return d
 }
 
+func (d *feed) epoch() metastore.PartitionEpoch {
+	return metastore.PartitionEpoch{
+		Topic: d.at.Topic, Incarnation: d.at.Incarnation, Partition: d.at.Partition,
+		Epoch: d.assignment.Epoch,
+	}
+}
+
 // current reports whether the partition is still the one that the feed was started for.
 func (d *feed) current(state *metastore.State) bool {
 	t, _ := state.Topic(d.at.Topic)
@@ -172,12 +179,16 @@ func (d *feed) load() error {
 		return errBehind // the directory may still belong to an earlier epoch
 	}
 	// Opening the log clamps the file. Until it opens, the operator may replace the directory.
-	if _, err := d.status(); err != nil {
+	log, err := d.status()
+	if err != nil {
 		return err
+	}
+	if log.Sealed && !d.assignment.Replicated() { // an earlier run may have handed the cursors over
+		d.fanout.seal(d.epoch())
 	}
 
 	var file topicdir.Cursors
-	err := d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
+	err = d.fanout.engine.InDirectory(d.at, func(dir vfs.Dir) (err error) {
 		file, err = d.read(dir)
 		return err
 	})

@@ -14,6 +14,7 @@ import (
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/private"
+	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/sim/simcluster"
 )
@@ -92,6 +93,34 @@ func TestOwnerWithOldMetadata(t *testing.T) {
 		f.Sleep(30 * time.Second)
 		require.NotZero(t, sent(late))
 		f.requireChild()
+	})
+}
+
+// F1: the former owner of a partition still takes its own copy for the partition.
+func TestFormerOwnerDoesNotReportTheEnd(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.createChild(3, 0)
+		f.pause(true)
+		f.holdAt("move: copy complete, flip not proposed", 3*time.Second)
+		asker, target, source := f.Members[0], f.Members[1], f.Members[2] // it is asked last
+		require.Same(t, source, f.Owner("parent", 2))
+		at := metastore.PartitionEpoch{Topic: "parent", Incarnation: f.parent.ID, Partition: 2, Epoch: 1}
+		f.must(func(n *node.Node) error {
+			return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+				return metastore.SetTarget(at, target.ID), nil
+			})
+		})
+		f.Sleep(2 * time.Second)
+		f.Quorum.Stall(asker.Machine, 3*time.Second)
+		f.Quorum.Stall(source.Machine, 3*time.Second)
+		f.Await("the move", time.Minute, func() bool { return f.Owner("parent", 2) == target })
+
+		f.at = target
+		f.produce(2, 5)
+		f.at = asker
+		c := f.child()
+		require.True(t, c.Complete)
+		require.EqualValues(t, 5, c.Lag)
 	})
 }
 

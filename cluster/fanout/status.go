@@ -127,10 +127,15 @@ func inOrder(parent metastore.Topic, found []Partition) []*Partition {
 	return all
 }
 
-// Flush waits until each live node has committed the messages that it had accepted for a parent.
+// Flush waits until each live node has committed the messages that it had accepted for a parent,
+// and this node knows where they are.
 func (f *Fanout) Flush(parent metastore.Topic, budget time.Duration) error {
-	_, err := f.askAll(wire.OpFlush, parent, budget)
-	return err
+	if _, err := f.askAll(wire.OpFlush, parent, budget); err != nil {
+		return err
+	}
+	// They may have gone to a new owner. The former one would report a partition without them,
+	// unless the next query names a version that has the move.
+	return f.store.Confirm()
 }
 
 // waitForNodes waits until all nodes have applied the current links. The change is already

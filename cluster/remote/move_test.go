@@ -61,6 +61,35 @@ func TestSealedPartitionFeedsNoNewChild(t *testing.T) {
 	})
 }
 
+// The source of a move restarts sealed, and has yet to learn that its successor has sent it all.
+func TestRestartedSourceSendsNothing(t *testing.T) {
+	run(t, three, func(r *rig) {
+		r.attach(1)
+		source := r.Owner("orders", 0)
+		target := r.Others(source)[0]
+		r.first = target
+		r.always(respond(503, ""))
+		r.produce(1, 0)
+		target.Machine.Hold = func(point string) time.Duration {
+			if point != "move: copy complete, flip not proposed" {
+				return 0
+			}
+			return 6 * time.Second
+		}
+		at := metastore.PartitionEpoch{Topic: "orders", Incarnation: r.parent.ID, Epoch: 1}
+		r.propose(metastore.SetTarget(at, target.ID))
+		r.Sleep(5 * time.Second)
+
+		source.Kill()
+		r.intercept = nil
+		r.Await("the new owner to send", time.Minute, func() bool { return len(r.stored) > 0 })
+		r.Quorum.Stall(source.Machine, 5*time.Second)
+		source.Start()
+		source.AwaitReady()
+		require.Zero(t, r.level())
+	})
+}
+
 func TestMissingCursorIsReported(t *testing.T) {
 	run(t, one, func(r *rig) {
 		r.attach(1)

@@ -26,6 +26,8 @@ type PartitionView struct {
 
 	Term  uint64    `json:"-"` // in which this node leads it, if it is replicated
 	Shift age.Shift // corrects the commit times of records moved here from another node
+	// Sealed reports that its next owner or leader may have taken over already.
+	Sealed bool `json:"-"`
 
 	// LogKnown reports whether the following six fields are valid. They are once the log has been
 	// opened in this run.
