@@ -86,5 +86,12 @@ func TestPropertiesChangeWithTheSettings(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, second.Properties, third.Properties)
 		require.True(t, third.ModifiedAt.After(second.ModifiedAt))
+
+		bare, err := l.change(TopicPatch{Properties: &MapEdit{Remove: []string{"k"}}})
+		require.NoError(t, err)
+		l.sleep(time.Minute)
+		last, err := l.change(TopicPatch{Visibility: new(time.Minute)})
+		require.NoError(t, err)
+		require.True(t, last.ModifiedAt.After(bare.ModifiedAt))
 	})
 }

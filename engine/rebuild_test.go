@@ -146,7 +146,9 @@ func TestFailedRunRemovalIsRetried(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		isRun := func(name string) bool { return strings.HasSuffix(name, ".run") }
 		hasRuns := func() bool { return slices.ContainsFunc(l.partitionFiles(), isRun) }
-		require.NoError(t, l.boot(tiny))
+		o := tiny
+		o.IdleAfter = time.Second // a closed ledger would not try again
+		require.NoError(t, l.boot(o))
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(10, 5*time.Second)...)
 		l.sleep(time.Second)

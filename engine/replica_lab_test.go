@@ -35,7 +35,9 @@ type trio struct {
 	term   int
 
 	quorumFull bool
-	failing    int // the group that refuses produces, or 0
+	failing    int          // the group that refuses produces, or 0
+	metaErr    error        // the result of every request to the metastore's leader
+	onPropose  func() error // runs before each proposal, and may refuse it
 }
 
 // peer is one engine of a trio, with the task that stands in for its groups.
@@ -98,6 +100,9 @@ func (peerStore) Close() error { return nil }
 // up starts the engine. It applies again what it had not synced.
 func (n *peer) up() {
 	n.store = metastore.NewReplica(func(plan metastore.Plan) error {
+		if n.c.metaErr != nil {
+			return n.c.metaErr
+		}
 		change, err := plan(n.c.meta)
 		next := n.c.meta
 		if err == nil && change.Op != "" {
@@ -168,6 +173,11 @@ type peerTerm struct {
 func (t peerTerm) Propose(entry []byte) (uint64, error) {
 	c := t.n.c
 	require.Less(c.t, len(entry), trioMaxEntry)
+	if c.onPropose != nil {
+		if err := c.onPropose(); err != nil {
+			return 0, err
+		}
+	}
 	if err := t.n.engine.Replica(t.group).Sequence(entry); err != nil {
 		return 0, err
 	}
@@ -449,4 +459,30 @@ func (n *peer) format() {
 func (n *peer) send(messages ...Message) {
 	n.t.Helper()
 	n.call(func(e *core) { require.NoError(n.t, e.ProduceBatch("t", messages)) })
+}
+
+// partition returns the first partition of the topic t.
+func (l *lab) partition() *partition {
+	t, err := l.engine.topic("t")
+	require.NoError(l.t, err)
+	return t.partitions()[0]
+}
+
+// failReads makes every read fail in the files whose names end in suffix.
+func (l *lab) failReads(suffix string) {
+	l.m.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: named(suffix)})
+}
+
+// fillWith fills the first group from the leader. see gets each request, and may change its reply.
+func (n *peer) fillWith(see func(request entry, reply []byte)) (err error) {
+	source := n.c.leader
+	n.call(func(e *core) {
+		err = e.Replica(1).Fill(func(request []byte) (reply []byte, err error) {
+			n.on(source, func() { reply, err = source.engine.Replica(1).Serve(request) })
+			x, _ := parseEntry(request)
+			see(x, reply)
+			return reply, err
+		})
+	})
+	return err
 }

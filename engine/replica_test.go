@@ -9,12 +9,15 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/engine/event"
+	"narad/env"
 	"narad/env/vfs"
 	"narad/inflight"
 	"narad/internal/dispatch"
@@ -119,6 +122,171 @@ func TestHandoverUndoesNoAck(t *testing.T) {
 		c.elect(1)
 		require.Equal(t, []string{"a", "c"}, c.drain("t"))
 	})
+}
+
+// The ledger changes while its checkpoint waits for a run.
+func TestHandoverShipsWhatFollowsAWaitingCheckpoint(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		old := c.leader
+		old.failReads(".run")
+		old.send(append(delayedMessages(10, time.Hour), Message{Payload: []byte("acked")})...)
+		d, led := old.mustConsume("t"), old.partition().replica.tenure.Load()
+		c.await("a checkpoint waits", func() bool { return led.waiting != nil })
+		require.True(t, led.names(led.waiting.unsent[0].ID))
+		require.False(t, led.names(math.MaxUint64))
+		old.call(func(e *core) {
+			require.NoError(t, e.Ack("t", d.Handle))
+			old.m.ClearFaults()
+			old.always(routing.Replica.Seal)
+		})
+		c.elect(1)
+		require.Empty(t, c.drain("t"))
+	})
+}
+
+func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.nodes[1].call(func(e *core) {
+			e.WatchHandovers(func(dispatch.Address, uint64, env.Instant) (topicdir.Cursors, bool) {
+				return topicdir.Cursors{}, true
+			})
+			e.Replica(1).Seal()
+			require.Empty(t, c.log)
+			p := c.nodes[1].partition()
+			_, err := p.replica.commitOnce(routing.Commit{Records: make([]segment.Record, 1)})
+			require.ErrorIs(t, err, private.ErrElsewhere)
+
+			for _, phase := range []event.Phase{event.Awaited, event.Elsewhere} {
+				p.state.Store(uint32(phase))
+				stats, err := e.Stats("t")
+				require.NoError(t, err)
+				require.Empty(t, stats)
+			}
+		})
+	})
+}
+
+// An idle leader that closed the partition would reopen it from files that lack the ack.
+func TestAckSurvivesALateProposal(t *testing.T) {
+	pause := func(c *trio) { c.leader.engine.env.Sleep(10 * time.Second) }
+	for name, obstruct := range map[string]func(c *trio){
+		"no tick": func(c *trio) { c.leader.jobs = append(c.leader.jobs, func() { pause(c) }) },
+		"slow":    func(c *trio) { c.onPropose = func() error { pause(c); return nil } },
+		"refused": func(c *trio) { c.onPropose = func() error { return ErrUnavailable } },
+	} {
+		for _, tracked := range []bool{false, true} {
+			inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
+				c.topic(TopicSpec{Name: "t", Tracked: tracked})
+				n := c.leader
+				if tracked { // so that only the ledger has the ack
+					n.send(delayedMessages(1, time.Hour)...)
+				}
+				n.produce("t", "a")
+				d := n.mustConsume("t")
+				c.agree("t")
+				obstruct(c)
+				c.sleep(2 * trioStep)
+				require.NoError(t, n.ack(d))
+				c.sleep(5 * time.Second)
+				n.requireEmpty("t", 0)
+
+				c.onPropose = nil
+				c.sleep(6 * time.Second)
+				c.elect(1)
+				require.Empty(t, c.drain("t"), name)
+			})
+		}
+	}
+}
+
+// A task may still have a replica that a purge has retired, or whose directory has left the node.
+func TestFormerReplicaTouchesNothing(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n := c.leader
+		retired := n.partition().replica
+		led := retired.tenure.Load()
+		n.purge("t")
+		n.produce("t", "a")
+		n.mustConsume("t")
+		n.call(func(*core) {
+			_, changed := retired.takeChanges(led)
+			require.False(t, changed, "it ships its successor's acks")
+			released := n.partition().replica
+			released.release()
+			for _, r := range []*replica{retired, released} {
+				require.ErrorIs(t, r.check(fs.ErrNotExist), routing.ErrReplicaDamaged)
+				require.Zero(t, n.repairs)
+			}
+		})
+	})
+}
+
+func TestEntryOfAnotherGroupIsRefused(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.topic(TopicSpec{Name: "plain"})
+		c.leader.call(func(e *core) {
+			x := c.leader.partition().replica.entry(entryOldest, 0)
+			plain, _ := e.meta.Get("plain")
+			for _, x.at = range []dispatch.Address{x.at, {Topic: "plain", Incarnation: plain.ID}} {
+				err := e.Replica(2).Apply([][]byte{x.encode(0)}, 0, routing.UnknownClock)
+				require.ErrorIs(t, err, routing.ErrNotReady)
+			}
+		})
+	})
+}
+
+// After a recovery, the founder's log may have entries for what the metastore has forgotten.
+func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
+	hole := func(x entry) []byte {
+		x.offset = 5
+		return x.encodeRecords(make([]segment.Record, 1))
+	}
+	acks := func(x entry) []byte { return x.withAcks(inflight.State{Committed: 5}).encode(0) }
+	unknown := func(x entry) []byte {
+		x.at.Topic, x.version = "lost", math.MaxUint64
+		return x.encode(0)
+	}
+	for name, test := range map[string]struct {
+		entry         func(entry) []byte
+		founder, used bool
+		metaErr, want error
+	}{
+		"hole":           {entry: hole, want: routing.ErrReplicaDamaged},
+		"acks":           {entry: acks, want: routing.ErrReplicaDamaged},
+		"topic":          {entry: unknown, want: routing.ErrNotReady},
+		"founder, hole":  {entry: hole, founder: true},
+		"founder, used":  {entry: hole, founder: true, used: true, want: routing.ErrReplicaDamaged},
+		"founder, topic": {entry: unknown, founder: true},
+		"no quorum":      {entry: unknown, founder: true, metaErr: ErrClosed, want: routing.ErrNotReady},
+	} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t"})
+			if test.used {
+				c.leader.produce("t", "a")
+			}
+			n := c.nodes[1]
+			if test.founder {
+				ids := slices.Repeat([]uint64{1}, metastore.Groups)
+				report, err := metastore.ReportSeats(n.name, ids)(c.meta)
+				require.NoError(t, err)
+				c.meta, err = c.meta.Apply(report)
+				require.NoError(t, err)
+				c.meta, err = c.meta.Apply(c.meta.Group(1).Refound(n.name))
+				require.NoError(t, err)
+			}
+			c.sleep(time.Second)
+			n.cut, c.metaErr = true, test.metaErr
+			n.call(func(e *core) {
+				b := test.entry(n.partition().replica.entry(entryOldest, 0))
+				err := e.Replica(1).Apply([][]byte{b}, 0, routing.UnknownClock)
+				require.ErrorIs(t, err, test.want, name)
+			})
+		})
+	}
 }
 
 func TestReplicaWaitsForItsMetastoreAndSkipsPurgedEntries(t *testing.T) {
@@ -307,9 +475,12 @@ func TestOldRecordsLeaveAFilledLedgerAlone(t *testing.T) {
 		n.cut = true
 		n.call(func(e *core) {
 			r := e.Replica(old.Group)
-			require.NoError(t, r.ApplyRecords([][]byte{old.Entry}, 0, routing.UnknownClock))
+			require.ErrorIs(t, r.ApplyRecords([][]byte{nil}, 0, routing.UnknownClock), errBadEntry)
+			next := n.partition().replica.entry(entryRecords, want.end).encodeRecords(want.records[:1])
+			require.NoError(t, r.ApplyRecords([][]byte{old.Entry, next}, 0, routing.UnknownClock))
 			require.NoError(t, r.Sync())
 		})
+		require.Equal(t, want.end+1, n.files("t").end)
 		require.Equal(t, want.ledger.Runs, n.files("t").ledger.Runs)
 	})
 }
@@ -377,6 +548,8 @@ func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
 
 		source := c.nodes[1]
 		source.m.PowerLoss()
+		empty := ledger.Run{ID: id + 1} // its receiver would list it, and have no file
+		source.tamper("topics/t/p00000/"+empty.Name(), replaceBy(nil))
 		source.up()
 		source.call(func(e *core) {
 			r := replicaOf(e)
@@ -384,8 +557,13 @@ func TestFillHasRunsThatArrivedBeforeARestart(t *testing.T) {
 			require.NoError(t, err)
 			state, err := parseEntries(reply)
 			require.NoError(t, err)
-			listed := func(x entry) bool { return x.kind == replyRunSize && x.id == id }
-			require.True(t, slices.ContainsFunc(state, listed))
+			runs := slices.DeleteFunc(state, func(x entry) bool { return x.kind != replyRunSize })
+			require.Len(t, runs, 1)
+			require.EqualValues(t, id, runs[0].id)
+
+			reply, err = r.serve(entry{kind: askRun, id: id})
+			require.NoError(t, err)
+			require.Contains(t, string(reply), "the first chunk")
 		})
 	})
 }
@@ -701,6 +879,82 @@ func TestDamagedRunIsNotCopied(t *testing.T) {
 	}
 }
 
+func TestReadErrorIsNeitherDamageNorData(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		c.withRuns(time.Hour)
+		n := c.nodes[1]
+		run := n.files("t").ledger.Runs[0]
+		n.cut = true
+		n.call(func(*core) {
+			r := n.partition().replica
+			n.failReads(".run")
+			_, err := r.serve(entry{kind: askRun, id: run.ID})
+			require.ErrorIs(t, err, syscall.EIO)
+
+			r.state = nil
+			n.m.AimFault(sim.FailEIO, sim.OpOpen, named(fillMark))
+			_, err = r.serve(entry{kind: askRecords})
+			require.ErrorIs(t, err, syscall.EIO)
+		})
+		require.Zero(t, n.repairs)
+	})
+}
+
+// R5: half a copy is no source and no founder. The next fill goes on with it, however much later.
+func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1, IdleAfter: time.Second}, func(c *trio) {
+		c.withRuns(time.Hour)
+		n := c.nodes[1]
+		n.cut = true
+		n.call(func(*core) { _ = n.partition().replica.check(fs.ErrNotExist) })
+		require.ErrorContains(t, n.fillWith(func(request entry, reply []byte) {
+			if request.kind == askRun {
+				reply[len(reply)-1] ^= 1
+			}
+		}), "a copied run")
+		lostProgress, err := n.verify()
+		require.ErrorIs(t, err, errPartial)
+		require.False(t, lostProgress)
+
+		for range 2 { // the first one saves, which counts as a use
+			c.sleep(2 * time.Second)
+			n.call(func(e *core) { require.NoError(t, e.Replica(1).Sync()) })
+		}
+		require.NoError(t, n.fillWith(func(request entry, _ []byte) {
+			require.NotEqual(t, askRecords, request.kind)
+		}))
+	})
+}
+
+// The next fill does not ask for those chunks again.
+func TestCheckpointRemovesNoRunThatAFillHasCopied(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		n, run := c.nodes[1], ledger.Run{ID: 42}
+		n.call(func(*core) {
+			chunk := entry{kind: entryRun, id: run.ID, body: []byte("four")}
+			source := func(entry) ([]entry, error) { return []entry{chunk}, nil }
+			require.NoError(t, n.partition().replica.fillChunk(source, entry{id: run.ID, offset: 4}, 0))
+		})
+		c.leader.produce("t", "a")
+		c.sleep(3 * time.Second)
+		require.Subset(t, n.partitionFiles(), []string{ledger.JournalName, run.Name()})
+	})
+}
+
+func TestFillLeavesOutADeletedTopic(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n, source := c.nodes[1], c.leader
+		require.NoError(t, n.fillWith(func(request entry, _ []byte) {
+			if request.kind == askState {
+				n.on(source, func() { require.NoError(t, source.engine.DeleteTopic("t")) })
+				n.engine.env.Sleep(time.Second)
+			}
+		}))
+	})
+}
+
 // A source of an older release does not check what it sends.
 func TestFillChecksTheRunsThatItHasCopied(t *testing.T) {
 	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
@@ -945,6 +1199,65 @@ func TestReplicaWithoutItsLedgerOrCursorsDoesNotLead(t *testing.T) {
 	}
 }
 
+// R5: each of these files alone shows that an older log has been restored.
+func TestReplicaWithAnOlderLogIsDamaged(t *testing.T) {
+	for _, witness := range []string{"acks", "ledger", "clean mark"} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t", Tracked: witness == "ledger"})
+			n, older := c.nodes[1], map[string][]byte{}
+			c.leader.produce("t", "a")
+			c.agree("t")
+			for _, name := range []string{segment.File{}.Name(), segment.BoundsFile} {
+				b, err := vfs.ReadFile(n.partitionDir(), name, mib)
+				require.NoError(t, err)
+				older[name] = b
+			}
+			c.leader.produce("t", "b")
+			if witness == "acks" {
+				c.drain("t")
+			}
+			c.agree("t")
+			n.cut = true
+			if witness == "clean mark" {
+				n.call(func(e *core) { require.NoError(t, e.Close()) })
+			}
+			n.m.PowerLoss()
+			for _, name := range []string{segment.File{}.Name(), segment.BoundsFile} {
+				n.tamper("topics/t/p00000/"+name, replaceBy(older[name]))
+			}
+			n.up()
+			_, err := n.verify()
+			require.ErrorIs(t, err, routing.ErrReplicaDamaged, witness)
+		})
+	}
+}
+
+// The mark of an earlier build lists no files, but a loss may show without it.
+func TestEmptyUsedMarkHidesNoOtherEvidence(t *testing.T) {
+	for name, harm := range map[string]func(dir vfs.Dir) error{
+		"acks": func(dir vfs.Dir) error {
+			return vfs.ReplaceFile(dir, committer.AheadFile, []byte("rot"))
+		},
+		"ledger": func(dir vfs.Dir) error {
+			return errors.Join(dir.Remove(ledger.JournalName), dir.Remove(ledger.EndName))
+		},
+	} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.withProgress()
+			n := c.nodes[1]
+			n.cut = true
+			n.call(func(e *core) { require.NoError(t, e.Close()) })
+			n.m.CrashProcess()
+			n.tamper("topics/t/p00000"+topicdir.UsedSuffix, replaceBy(nil))
+			n.editPartition(harm)
+			n.up()
+			lostProgress, err := n.verify()
+			require.NoError(t, err, name)
+			require.True(t, lostProgress, name)
+		})
+	}
+}
+
 // Unlike acks and the ledger, cursors are not kept in memory.
 func TestRunningReplicaMissesItsCursors(t *testing.T) {
 	files := progressLosses["cursors"]
@@ -1050,6 +1363,7 @@ func TestLastReplicaGoesOnWithoutItsBounds(t *testing.T) {
 		_, err := n.verify()
 		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
 		n.call(func(e *core) { require.NoError(t, e.Replica(1).ResetProgress()) })
+		require.Empty(t, n.m.Disk().AtRisk("data/topics/t/p00000/"+segment.BoundsFile, 0, -1))
 		_, err = n.verify()
 		require.NoError(t, err)
 
@@ -1101,6 +1415,16 @@ func TestRefusedTopicIsReportedToItsGroups(t *testing.T) {
 		n.m.CrashProcess()
 		n.up()
 		c.await("a request for a repair", func() bool { return n.repairs > 0 })
+
+		n.call(func(e *core) {
+			refused, placement := e.allTopics()[0], c.meta.Placement("t")
+			n.repairs, n.name = 0, "a volume without a seat"
+			refused.reportRefusal(placement)
+			n.name = "n1"
+			e.replicas.log.Store(nil) // as before the groups have started
+			refused.reportRefusal(placement)
+			require.Zero(t, n.repairs)
+		})
 	})
 }
 
@@ -1392,6 +1716,30 @@ func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 	})
 }
 
+func TestCopyIsStoredOnlyIfKnownToBeNew(t *testing.T) {
+	inTrio(t, Options{CacheBytes: 1}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		commit := func(seq uint64, find bool) (err error) {
+			records := []segment.Record{{Origin: segment.Origin{Log: 1 << 63, Seq: seq}}}
+			at := c.leader.partition().Address()
+			c.leader.call(func(e *core) {
+				_, err = e.CommitHere(routing.Commit{At: at, Records: records, Find: find})
+			})
+			return err
+		}
+		require.NoError(t, errors.Join(commit(0, false), commit(1, false), commit(2, true)))
+		c.elect(1).failReads(".log")
+		require.ErrorIs(t, commit(0, false), syscall.EIO)
+		c.leader.m.ClearFaults()
+
+		for _, refusal := range []error{ErrDiskFull, ErrTopicChanged} { // no other node would do better
+			c.onPropose = func() error { return refusal }
+			require.Equal(t, refusal, commit(3, false))
+		}
+		require.EqualValues(t, 2, c.agree("t").end)
+	})
+}
+
 func TestPartlyStoredBatchHasAnUnknownOutcome(t *testing.T) {
 	refused, stored := routing.Proposal{Err: ErrUnavailable}, routing.Proposal{}
 	require.Equal(t, ErrUnavailable, outcomeOf([]routing.Proposal{refused, refused}))
@@ -1584,18 +1932,47 @@ func TestEndOfDoubtWakesConsumers(t *testing.T) {
 // A node closes its groups before its engine, but a late call must not open any file again.
 func TestClosedEngineRefusesItsGroups(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
 		n := c.nodes[2]
 		n.cut = true
 		n.call(func(e *core) {
-			r := e.Replica(1)
+			r, held := e.Replica(1), n.partition().replica
 			require.NoError(t, e.Close())
+			r.Tick()
+			require.ErrorIs(t, held.fenced(held.save), ErrClosed)
 			require.ErrorIs(t, r.Apply(nil, 0, routing.UnknownClock), ErrClosed)
 			require.ErrorIs(t, r.Sync(), ErrClosed)
 			require.ErrorIs(t, r.Trim(nil), ErrClosed)
-			require.ErrorIs(t, r.Fill(nil), ErrClosed)
+			require.Equal(t, ErrClosed, r.Fill(nil))
 			_, err := r.Serve(nil)
 			require.ErrorIs(t, err, ErrClosed)
 		})
+	})
+}
+
+// Either may take minutes, and Close waits for it.
+func TestCloseEndsAFillAndAVerify(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		n := c.nodes[2]
+		n.cut = true
+		fence := n.partition().queue.fence
+		n.call(func(*core) { fence.Lock() })
+		verified := n.start(func(e *core) {
+			_, err := e.Replica(1).Verify()
+			require.ErrorIs(t, err, ErrClosed)
+		})
+		require.ErrorIs(t, n.fillWith(func(request entry, _ []byte) {
+			require.Equal(t, askVersion, request.kind)
+			e := n.engine
+			e.env.Sleep(time.Second)
+			e.env.Go("close", func() { _ = e.Close() })
+			e.env.Sleep(time.Second)
+			fence.Unlock()
+		}), ErrClosed)
+		verified()
 	})
 }
 
@@ -1621,8 +1998,14 @@ func TestFillRejectsWrongReplies(t *testing.T) {
 				require.ErrorIs(t, r.fillChunk(replying(x), run, 0), errBadEntry)
 			}
 			require.ErrorIs(t, r.fill(replying(entry{kind: entryOldest})), errBadEntry)
-			_, err = r.fillRecords(replying(entry{kind: entryOldest, id: 1}), 0)
-			require.ErrorIs(t, err, routing.ErrNotReady)
+			for _, x := range []entry{{kind: entryOldest, id: 1}, {kind: entryRecords}} {
+				_, err = r.fillRecords(replying(x), 0)
+				require.ErrorIs(t, err, routing.ErrNotReady)
+			}
+			run.offset = r.chunkSize() + 4
+			last := entry{kind: entryRun, id: 7, body: []byte("four"), offset: r.chunkSize()}
+			_, err = r.fillRuns(replying(last), []entry{run})
+			require.ErrorIs(t, err, errBadEntry, "a good chunk hides the failure of an earlier one")
 
 			garbage := func([]byte) ([]byte, error) { return []byte{0xff}, nil }
 			require.Error(t, r.group.Load().Fill(garbage))

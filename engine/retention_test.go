@@ -3,6 +3,7 @@ package engine
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -210,6 +211,67 @@ func TestRetentionOfClosedPartitions(t *testing.T) {
 			require.Len(t, l.reported(isRemoval), 3)
 		})
 	}
+}
+
+// closedLog gives the topic t a closed log with one message, which a cutoff of allExpired removes.
+func (l *lab) closedLog() *partition {
+	l.mustBoot()
+	l.topic(hourly(time.Hour))
+	l.produce("t", "a")
+	l.close()
+	l.mustBoot()
+	l.sleep(time.Second)
+	return l.partition()
+}
+
+const allExpired = math.MaxInt64 / 2
+
+// Whichever call fails, even one that poisons the log, the next round completes the removal.
+func TestRetentionRecoversFromEveryFault(t *testing.T) {
+	for call, injected := 1, true; injected; call++ {
+		for _, open := range []bool{false, true} {
+			inWorld(t, func(l *lab) {
+				p := l.closedLog()
+				if open {
+					l.oldest()
+				}
+				l.m.ArmFault(sim.FailEIO, sim.OpAny, "", call)
+				l.call(func(*core) { p.retain(allExpired, true) })
+				if !open { // which takes more calls
+					injected = l.m.Armed() == 0
+				}
+				l.m.ClearFaults()
+				l.call(func(*core) { p.retain(allExpired, true) })
+				require.EqualValues(t, 1, l.oldest(), "call %d", call)
+			})
+		}
+	}
+}
+
+// Other tasks may use, close or retire a partition between the steps of a round.
+func TestRetentionYieldsToOtherTasks(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		p := l.closedLog()
+		l.call(func(e *core) {
+			p.stamp(e.env.Now().Add(time.Second))
+			require.True(t, p.retainClosed(allExpired))
+			require.EqualValues(t, unknownExpiry, p.expiry.Load(), "the open log may get records")
+			require.False(t, p.retainClosed(allExpired))
+			require.EqualValues(t, unknownExpiry, p.expiry.Load())
+		})
+		l.produce("t", "b")
+		l.mustConsume("t")
+		l.sleep(2 * time.Second)
+		l.call(func(e *core) {
+			log := p.log
+			require.False(t, p.closeUnused(log, e.env.Now()), "it has a lease")
+			require.NoError(t, e.DeleteTopic("t"))
+			_, err := p.retainLog(log, allExpired)
+			require.ErrorIs(t, err, segment.ErrClosed)
+			require.False(t, p.retainClosed(allExpired))
+		})
+		require.Zero(t, count[event.RetentionFailed](l))
+	})
 }
 
 // RET-03, Q-53: clock jumps never cause early removal.

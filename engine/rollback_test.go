@@ -213,3 +213,16 @@ func TestMetastoreOlderThanMessages(t *testing.T) {
 	}
 	require.NoError(t, e.Close())
 }
+
+// A node of a cluster accepts no message for a topic whose rollback it would not notice.
+func TestUnrecordedTopicNamesAFullDisk(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		n.m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000})
+		c.leader.topic(TopicSpec{Name: "t"})
+		c.sleep(time.Second)
+		err := n.partition().topic.unprotected.Load()
+		require.NotNil(t, err)
+		require.ErrorIs(t, *err, ErrDiskFull)
+	})
+}

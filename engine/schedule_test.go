@@ -7,6 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/env/vfs"
+	"narad/internal/ledger"
 	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
@@ -44,6 +46,13 @@ func TestPauseBeyondRetentionIsRefused(t *testing.T) {
 		})
 		require.ErrorContains(t, l.setRetention(time.Hour), "outlasts retention_ms")
 		require.NoError(t, l.ack(d))
+
+		l.close()
+		l.mustBoot()
+		l.call(func(e *core) {
+			err := e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: time.Second})
+			require.ErrorIs(t, err, ErrLeaseGone, "the ledger is closed")
+		})
 	})
 }
 
@@ -101,6 +110,58 @@ func TestRetentionWaitsForDelays(t *testing.T) {
 			})
 		})
 	}
+}
+
+// RTY-03: a record that cannot be read now may be delayed, but a corrupt one is lost anyway.
+func TestSearchOfTheLogForDelays(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{SegmentBytes: 4096}
+		require.NoError(t, l.boot(o))
+		l.trackedHourly()
+		for _, m := range []Message{{Payload: []byte("rotten")}, {}, {Delay: time.Minute}} {
+			m.Payload = append(m.Payload, make([]byte, 4096)...)
+			l.send(m)
+			l.sleep(time.Second)
+		}
+		l.close()
+		rotFile(t, l, "topics/t/p00000/"+segment.File{}.Name(), "rotten")
+		require.NoError(t, l.boot(o))
+		l.call(func(*core) {
+			p := l.partition()
+			log, err := p.openLog()
+			require.NoError(t, err)
+			l.failReads(".log")
+			_, err = p.logAwaits(log, 1, 2, 0)
+			require.Error(t, err)
+			l.m.ClearFaults()
+			for _, end := range []int64{3, 2} {
+				found, err := p.logAwaits(log, 0, end, 0)
+				require.NoError(t, err)
+				require.Equal(t, end == 3, found)
+			}
+		})
+	})
+}
+
+// Retention reports a missing run, unless a merge has removed it during the search.
+func TestSearchOfTheLedgerMissesARun(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.trackedHourly()
+		l.send(append(delayed(1, 30*time.Minute), delayed(40, time.Minute)...)...)
+		l.sleep(5 * time.Second)
+		for _, name := range l.partitionFiles() {
+			if _, isRun := ledger.ParseRunName(name); isRun {
+				l.editPartition(func(dir vfs.Dir) error { return dir.Remove(name) })
+			}
+		}
+		l.call(func(*core) {
+			p := l.partition()
+			_, _, err := p.ledgerAwaits(1, 0)
+			require.ErrorContains(t, err, "repair-ledger")
+			require.True(t, p.hasDropped([]ledger.Run{{ID: 1 << 40}}))
+		})
+	})
 }
 
 // RTY-03: a short pause on an old message is awaited, but a message that keeps failing does not pin

@@ -863,3 +863,23 @@ func TestTrackedRacesOnRealFiles(t *testing.T) {
 	require.NoError(t, e.Close())
 	clients.Wait()
 }
+
+// A journal that a crash has left cannot be synced if it is lost, which must not fail every stop.
+func TestStopIgnoresALostInheritedJournal(t *testing.T) {
+	for _, harm := range []func(l *lab){
+		func(l *lab) { l.tamper("topics/t/p00000", moveAway) },
+		func(l *lab) { l.editPartition(editJournal(func(b []byte) []byte { b[0] ^= 1; return b })) },
+	} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+			l.send(delayed(1, time.Hour)...)
+			l.sleep(3 * time.Second)
+			l.m.CrashProcess()
+			harm(l)
+			l.mustBoot()
+			l.sleep(time.Second)
+			l.close()
+		})
+	}
+}

@@ -187,3 +187,24 @@ func TestUnreportedSpillFailureBacksOff(t *testing.T) {
 		require.Less(t, attempts, 100)
 	})
 }
+
+func TestChangeOfATopicIsNoLedgerFailure(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.stats()
+		old := l.partition().tracker()
+		l.call(func(*core) {
+			for _, err := range []error{ErrTopicChanged, ErrTopicNotFound} {
+				old.forwardRetry.note(old, event.OpForward, err)
+			}
+		})
+		require.Zero(t, count[event.LedgerFailed](l))
+
+		l.purge("t")
+		l.stats()
+		l.call(func(*core) {
+			old.onLedger(func(*ledger.Ledger) { t.Error("a detached ledger is used") })
+		})
+	})
+}
