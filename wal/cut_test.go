@@ -44,6 +44,7 @@ func TestCutWhileOpen(t *testing.T) {
 			require.Equal(t, payloads[:left], survivors(t, l, 1))
 			require.Len(t, eventsOf[Damaged](r), 1)
 			require.Equal(t, 3-left, eventsOf[Damaged](r)[0].Lost)
+			require.NoError(t, eventsOf[Damaged](r)[0].Err)
 			_, err = l.Append([]byte("later"))
 			require.NoError(t, err)
 			require.Equal(t, append(payloads[:left:left], "later"), survivors(t, l, 1))
@@ -64,11 +65,12 @@ func TestCutWhileOpen(t *testing.T) {
 // Recovery could not find records in an unlinked file, so the log must stop accepting them.
 func TestActiveSegmentUnlinked(t *testing.T) {
 	name := segmentName(1)
-	for _, lose := range []func(vfs.Dir) error{
+	for i, lose := range []func(vfs.Dir) error{
 		func(d vfs.Dir) error { return d.Remove(name) },
 		func(d vfs.Dir) error { return vfs.ReplaceFile(d, name, nil) },
 	} {
-		r := writeLog(t, map[string][]byte{name: segmentOf(1, "one")})
+		checkpoint := point(uint64(1 + i)) // whether or not its records are processed
+		r := writeLog(t, map[string][]byte{name: segmentOf(1, "one"), checkpointName: checkpoint})
 		l := r.open(Options{})
 		require.NoError(t, lose(l.dir))
 		for range 2 {
@@ -92,5 +94,16 @@ func TestSealedSegmentMissingWhileOpen(t *testing.T) {
 	require.NoError(t, l.dir.Rename("away", name))
 	require.Equal(t, []string{"one"}, survivors(t, l, 1))
 	require.NoError(t, l.Err())
+	require.NoError(t, l.Close())
+}
+
+// A file with the right size and valid frames may still lack records. The reader must not loop.
+func TestSegmentReplacedByOneWithFewerRecords(t *testing.T) {
+	name := segmentName(1)
+	files := map[string][]byte{name: segmentOf(1, "a", "b"), segmentName(3): nil}
+	l := writeLog(t, files).open(Options{})
+	require.NoError(t, vfs.ReplaceFile(l.dir, name, segmentOf(1, string(make([]byte, 1+minFrame)))))
+	_, _, _, err := l.NewReader(2).Next()
+	require.ErrorAs(t, err, new(*CorruptError))
 	require.NoError(t, l.Close())
 }

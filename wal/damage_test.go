@@ -38,6 +38,8 @@ func requireLost(t testing.TB, r *rig, o Options, payloads []string, lost ...uin
 				if e.Lost > 0 && e.Bytes > 0 {
 					require.NoError(t, e.Err)
 					require.Len(t, r.contents()[e.Kept], int(e.Bytes))
+				} else {
+					require.Empty(t, e.Kept)
 				}
 			}
 			require.Equal(t, lost, named)
@@ -163,7 +165,9 @@ func TestMissingSegment(t *testing.T) {
 	require.ErrorContains(t, err, segmentName(7))
 	files[segmentName(7)] = nil
 	all := append(append(append([]string(nil), payloads...), payloads...), payloads...)
-	requireLost(t, writeLog(t, files), Options{}, all, 7, 8, 9, 10, 11, 12)
+	r = writeLog(t, files)
+	requireLost(t, r, Options{}, all, 7, 8, 9, 10, 11, 12)
+	require.ErrorIs(t, eventsOf[Damaged](r)[0].Cause, errEmpty)
 }
 
 // The first segment is missing, which only the checkpoint at the last close can show.
@@ -193,6 +197,20 @@ func TestMissingEnd(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 7, l.Next())
 	require.NoError(t, l.Close())
+}
+
+// Records that were there at the last close are reported as lost, and keep their numbers, even if
+// what is left looks like a torn write or an unused part of a prepared segment.
+func TestMissingEndAboveTheCheckpoint(t *testing.T) {
+	payloads := samplePayloads()
+	cut := segmentOf(1, payloads[:3]...)
+	for _, b := range [][]byte{append(bytes.Clone(cut), "NWAL"...), preparedSegment(cut, 1000)} {
+		r := writeLog(t, map[string][]byte{segmentName(1): b})
+		l := r.open(Options{End: 7})
+		require.EqualValues(t, 7, l.Next())
+		require.EqualValues(t, 3, eventsOf[Damaged](r)[0].Lost)
+		require.NoError(t, l.Close())
+	}
 }
 
 // All segments are missing. After a clean shutdown they are known to have been processed, and the
@@ -231,6 +249,7 @@ func TestPlainCheckpoint(t *testing.T) {
 func TestDamagedCheckpoint(t *testing.T) {
 	payloads := samplePayloads()
 	damaged := [][]byte{point(3)[:5], append(point(3), 0), bytes.Repeat([]byte{7}, 5000), point(1 << 40)}
+	damaged = append(damaged, append(point(0), 0, 0, 0, 1)) // zero, but not blank
 	// The flips yield smaller values, larger ones within the log, and ones beyond its end.
 	for bit := range checkpointSize * 8 {
 		b := appendCheckpoint(nil, 3)

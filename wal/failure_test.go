@@ -3,6 +3,7 @@ package wal
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"sync"
@@ -12,9 +13,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env/vfs"
 	"narad/internal/record"
 	"narad/sim/disk"
 )
+
+// setHook sets the hook that precedes each op, while a log may be running.
+func (r *rig) setHook(before func(op) (int, error)) {
+	r.hooks.mu.Lock()
+	defer r.hooks.mu.Unlock()
+	r.hooks.before = before
+}
 
 // failOnce fails the next call of the given kind on a file with the given suffix.
 func (r *rig) failOnce(kind, suffix string, short int, err error) {
@@ -129,12 +138,7 @@ func TestCloseCompletesARollback(t *testing.T) {
 	l := r.open(Options{})
 	_, err := l.Append([]byte("acknowledged"))
 	require.NoError(t, err)
-	setHook := func(before func(op) (int, error)) {
-		r.hooks.mu.Lock()
-		defer r.hooks.mu.Unlock()
-		r.hooks.before = before
-	}
-	setHook(func(o op) (int, error) {
+	r.setHook(func(o op) (int, error) {
 		if o.kind == "write" || o.kind == "truncate" {
 			return frameBytes("one"), syscall.ENOSPC
 		}
@@ -142,7 +146,7 @@ func TestCloseCompletesARollback(t *testing.T) {
 	})
 	_, err = l.Append([]byte("one"))
 	require.ErrorIs(t, err, syscall.ENOSPC)
-	setHook(nil)
+	r.setHook(nil)
 	require.NoError(t, l.Close())
 	requireSame(t, r, []string{"acknowledged"})
 }
@@ -296,6 +300,101 @@ func TestFailedCreateLeavesOrphan(t *testing.T) {
 	}
 }
 
+// Recovery takes a file's name for the start of a segment. So once a failed roll has left a file,
+// the record with that number must not go to the old segment, although it would fit.
+func TestAppendAfterFailedRollLeftAFile(t *testing.T) {
+	r := writeLog(t, nil)
+	l := r.open(Options{SegmentBytes: 300})
+	_, err := l.Append(make([]byte, 200))
+	require.NoError(t, err)
+	require.NoError(t, l.SetCheckpoint(2))
+	left := false
+	r.setHook(func(o op) (int, error) {
+		if o.kind != "create" || left {
+			return 0, nil
+		}
+		left = true
+		return 0, errors.Join(syscall.EIO, vfs.ReplaceFile(l.dir.(hookDir).Dir, o.name, nil))
+	})
+	_, err = l.Append(make([]byte, 200))
+	require.ErrorIs(t, err, syscall.EIO)
+	_, err = l.Append([]byte("acknowledged"))
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+
+	l = r.open(Options{})
+	require.Equal(t, []string{"acknowledged"}, survivors(t, l, 2))
+	require.NoError(t, l.Close())
+}
+
+// The same holds if the roll has removed an orphan, because a power loss can bring that back.
+func TestAppendAfterFailedRollRemovedAFile(t *testing.T) {
+	r := writeLog(t, nil)
+	l := r.open(Options{SegmentBytes: 300})
+	_, err := l.Append(make([]byte, 200))
+	require.NoError(t, err)
+	require.NoError(t, vfs.ReplaceFile(l.dir, segmentName(2), nil))
+	creates := 0
+	r.setHook(func(o op) (int, error) {
+		if o.kind == "create" {
+			if creates++; creates == 2 {
+				return 0, syscall.EIO
+			}
+		}
+		return 0, nil
+	})
+	_, err = l.Append(make([]byte, 200))
+	require.ErrorIs(t, err, syscall.EIO)
+	fill(t, l, 1)
+	require.Equal(t, []SegmentRolled{{First: 2}}, eventsOf[SegmentRolled](r))
+	require.NoError(t, l.Close())
+}
+
+// A roll replaces nothing that the log has not made itself.
+func TestRollKeepsForeignFiles(t *testing.T) {
+	name := segmentName(2)
+	for _, place := range []func(vfs.Dir) error{
+		func(d vfs.Dir) error { return d.Mkdir(name) },
+		func(d vfs.Dir) error { return vfs.ReplaceFile(d, name, []byte("foreign")) },
+	} {
+		l := writeLog(t, nil).open(preparedOptions(4000))
+		require.NoError(t, place(l.dir))
+		_, err := l.Append(make([]byte, 300))
+		require.NoError(t, err)
+		awaitPrepared(t, l)
+		_, err = l.Append([]byte("two"))
+		require.ErrorIs(t, err, fs.ErrExist)
+		require.NoError(t, l.Close())
+	}
+}
+
+// A request for an idle roll is dropped if the segment is no longer worth it, or the log has
+// failed. A failed directory sync latches the log, as in any roll.
+func TestIdleRollFailures(t *testing.T) {
+	r := writeLog(t, nil)
+	l := r.open(Options{IdleRollBytes: 100})
+	requestRoll := func() {
+		l.mu.Lock()
+		l.rollWanted = true
+		l.mu.Unlock()
+		l.wake.Unpark()
+		require.Eventually(t, func() bool {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return !l.rollWanted && !l.committing
+		}, time.Minute, 10*time.Microsecond)
+		require.Empty(t, eventsOf[SegmentRolled](r))
+	}
+	requestRoll()
+	_, err := l.Append(make([]byte, 100))
+	require.NoError(t, err)
+	r.failOnce("syncdir", "", 0, syscall.EIO)
+	requestRoll()
+	require.ErrorIs(t, l.Err(), syscall.EIO)
+	requestRoll()
+	require.NoError(t, l.Close())
+}
+
 // After a failed directory sync the new entry may not be durable, so no record in that file may be
 // acknowledged.
 func TestFailedDirectorySyncLatches(t *testing.T) {
@@ -392,6 +491,18 @@ func TestFailedRemove(t *testing.T) {
 	// The removal is retried although the log stays idle.
 	require.Eventually(t, func() bool { return len(r.names()) == 3 }, time.Minute, time.Millisecond)
 	require.ErrorIs(t, eventsOf[SegmentRemoved](r)[0].Err, syscall.EIO)
+	require.NoError(t, l.Close())
+}
+
+// A segment may be gone already, because only the sync after its removal failed.
+func TestSegmentIsAlreadyRemoved(t *testing.T) {
+	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one"), segmentName(2): nil})
+	l := r.open(Options{CheckpointSync: atOnce})
+	require.NoError(t, l.dir.Remove(segmentName(1)))
+	require.NoError(t, l.SetCheckpoint(2))
+	removed := func() bool { return len(eventsOf[SegmentRemoved](r)) > 0 }
+	require.Eventually(t, removed, time.Minute, time.Millisecond)
+	require.NoError(t, eventsOf[SegmentRemoved](r)[0].Err)
 	require.NoError(t, l.Close())
 }
 
@@ -512,4 +623,26 @@ func TestFrameVanishesDuringLoad(t *testing.T) {
 		}
 		require.Equal(t, 2, vanished, "it may go before each of the two calls that come before it is written")
 	}
+}
+
+// Open gives up if a frame verifies in every attempt, but never when it is to be rewritten.
+func TestFrameKeepsVanishing(t *testing.T) {
+	d := disk.New(disk.Adversarial)
+	file, err := newDiskRig(t, d).dir().Create(segmentName(1))
+	require.NoError(t, err)
+	attempts := 0
+	r := newDiskRig(t, d, func(o disk.Op) (err error) {
+		switch o.Kind {
+		case disk.OpList: // an attempt begins
+			if attempts++; attempts > 5 {
+				return syscall.EIO
+			}
+			_, err = file.WriteAt(segmentOf(1, "one"), 0)
+		case disk.OpTruncate: // its rewrite begins
+			_, err = file.WriteAt([]byte{0}, 0)
+		}
+		return err
+	})
+	_, err = r.tryOpen(Options{})
+	require.ErrorAs(t, err, new(*goneError))
 }

@@ -154,8 +154,8 @@ func newRig(t testing.TB) *rig {
 }
 
 // newDiskRig returns a rig on a simulated disk, with the names in its directory durable.
-func newDiskRig(t testing.TB, d *disk.Disk) *rig {
-	r := &rig{t: t, env: env.OS().WithFS(disk.FS(d)), path: "wal", hooks: &hooks{}}
+func newDiskRig(t testing.TB, d *disk.Disk, onDisk ...disk.Hook) *rig {
+	r := &rig{t: t, env: env.OS().WithFS(disk.FS(d, onDisk...)), path: "wal", hooks: &hooks{}}
 	dir, err := r.env.FS().OpenRoot(r.path, true)
 	if err == nil {
 		err = dir.Close()

@@ -299,6 +299,19 @@ func TestClosed(t *testing.T) {
 	require.False(t, ok)
 }
 
+// A reader that outlives its log can still meet corruption in the active segment.
+func TestReaderAfterClose(t *testing.T) {
+	l := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "a", "b")}).open(Options{})
+	reader := l.NewReader(1)
+	_, _, _, err := reader.Next()
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+	reader.scan.buf[len(reader.scan.buf)-1] ^= 1
+	_, payload, _, err := reader.Next()
+	require.NoError(t, err)
+	require.Equal(t, "b", string(payload))
+}
+
 // Close completes every append that was staged before it.
 func TestCloseDrains(t *testing.T) {
 	r := newRig(t)
@@ -385,6 +398,7 @@ func TestReaderBuffered(t *testing.T) {
 	require.True(t, ok)
 	_, err = l.Append([]byte("d"))
 	require.NoError(t, err)
+	reader.Seek(2) // where it is, so it keeps its buffer
 	seq, b, ok := reader.Buffered()
 	require.True(t, ok)
 	require.Equal(t, uint64(2), seq)
@@ -400,6 +414,9 @@ func TestReaderBuffered(t *testing.T) {
 	}
 	_, _, ok = reader.Buffered()
 	require.False(t, ok)
+	reader.Seek(1)
+	_, _, _, err = reader.Next()
+	require.NoError(t, err)
 	require.NoError(t, reader.Close())
 	_, _, ok = reader.Buffered()
 	require.False(t, ok)

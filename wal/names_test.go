@@ -1,6 +1,8 @@
 package wal
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -127,4 +129,12 @@ func TestNamesAreDamaged(t *testing.T) {
 	require.Len(t, after, 3)
 	require.NotEqual(t, before, after)
 	require.NoError(t, l.Close())
+}
+
+func TestNamesFileIsTooLarge(t *testing.T) {
+	r := newRig(t)
+	require.NoError(t, r.open(Options{}).Close())
+	require.NoError(t, os.Truncate(filepath.Join(r.path, NamesFile), maxNamesSize+1))
+	require.NoError(t, r.open(Options{}).Close())
+	require.Len(t, eventsOf[NamesLost](r), 1)
 }

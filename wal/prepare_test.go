@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/internal/record"
 	"narad/internal/testsize"
 	"narad/sim/disk"
@@ -177,6 +178,10 @@ func TestReaderOfRecycledSegment(t *testing.T) {
 	_, _, ok, err := reader.Next() // buffers 256 KiB, or two and a half records
 	require.NoError(t, err)
 	require.True(t, ok)
+	failing := l.NewReader(2)
+	_, _, _, err = failing.Next()
+	require.NoError(t, err)
+	require.NoError(t, failing.file.Close()) // so that its next read fails
 	require.NoError(t, l.SetCheckpoint(6))
 	require.Eventually(t, func() bool { return len(eventsOf[SegmentRemoved](r)) == 1 }, time.Minute, time.Millisecond)
 	require.True(t, eventsOf[SegmentRemoved](r)[0].Recycled)
@@ -189,6 +194,8 @@ func TestReaderOfRecycledSegment(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, ok)
 	_, _, _, err = reader.Next()
+	require.ErrorIs(t, err, ErrCompacted)
+	_, _, _, err = failing.Next()
 	require.ErrorIs(t, err, ErrCompacted)
 	reader.Seek(6)
 	seq, _, ok, err := reader.Next()
@@ -303,6 +310,21 @@ func TestLargeRecordAfterPreparation(t *testing.T) {
 		got, _ := readAll(t, l, first)
 		require.Equal(t, large, got[0])
 		require.NoError(t, l.Close())
+	}
+}
+
+// A request for the next file waits while compaction recycles one, and lapses if the log fails.
+func TestPreparationWaitsForRecycling(t *testing.T) {
+	for _, failure := range []error{nil, syscall.EIO} {
+		l := newLog(env.OS(), nil, preparedOptions(4000)) // the test plays its tasks
+		l.prepared.wanted = true
+		require.True(t, l.claimRecycling())
+		_, ok := l.takePreparation()
+		require.False(t, ok)
+		l.releasePreparation(prepareStale, nil)
+		l.err = failure
+		_, ok = l.takePreparation()
+		require.Equal(t, failure == nil, ok)
 	}
 }
 

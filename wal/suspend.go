@@ -30,7 +30,8 @@ func (l *Log) Suspend() (*Suspended, error) {
 	if err := l.Close(); err != nil {
 		return nil, err
 	}
-	if l.err != nil || l.tail.torn || l.tail.seg.prepared {
+	// Unless the log has failed, Close has trimmed the active segment to its frames.
+	if l.err != nil {
 		return nil, errNeedsRecovery
 	}
 	return &Suspended{

@@ -4,9 +4,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/sim/disk"
 )
 
 func TestSuspendAndResume(t *testing.T) {
@@ -44,4 +47,31 @@ func TestResumeRejectsAChangedSegment(t *testing.T) {
 	require.NoError(t, os.Truncate(filepath.Join(r.path, segmentName(1)), 0))
 	_, err = suspended.Resume(r.dir())
 	require.ErrorIs(t, err, errChanged)
+}
+
+func TestFailedLogIsNotSuspended(t *testing.T) {
+	r := writeLog(t, nil)
+	l := r.open(Options{})
+	r.failOnce("sync", segmentSuffix, 0, syscall.EIO)
+	_, err := l.Append([]byte("x"))
+	require.Error(t, err)
+	_, err = l.Suspend()
+	require.ErrorIs(t, err, errNeedsRecovery)
+}
+
+func TestResumeReportsAnUnknownSize(t *testing.T) {
+	var failure error
+	r := newDiskRig(t, disk.New(disk.Ordered), func(o disk.Op) error {
+		if o.Kind == disk.OpSize {
+			return failure
+		}
+		return nil
+	})
+	l := r.open(Options{})
+	fill(t, l, 1)
+	suspended, err := l.Suspend()
+	require.NoError(t, err)
+	failure = syscall.EIO
+	_, err = suspended.Resume(r.dir())
+	require.ErrorIs(t, err, failure)
 }

@@ -190,6 +190,12 @@ func TestChain(t *testing.T) {
 		{name: "gap", files: map[string][]byte{segmentName(1): segment(1), segmentName(13): segment(13)}, cause: errChain, file: segmentName(13)},
 		{name: "gap below the checkpoint", files: map[string][]byte{segmentName(1): segment(1), segmentName(13): segment(13), "checkpoint": point(14)}, first: 13, next: 19, checkpoint: 14},
 		{name: "damage below the checkpoint", files: map[string][]byte{segmentName(1): {1, 2, 3}, segmentName(7): segment(7), "checkpoint": point(7)}, first: 7, next: 13, checkpoint: 7},
+		{
+			name:  "implausible gap",
+			files: map[string][]byte{segmentName(1): nil, segmentName(maxLostRecords + 2): nil},
+			cause: errChain,
+			file:  segmentName(1),
+		},
 		{name: "overlap", files: map[string][]byte{segmentName(1): segment(1), segmentName(6): segment(6)}, cause: errChain, file: segmentName(6)},
 		{name: "empty last segment", files: map[string][]byte{segmentName(1): segment(1), segmentName(7): nil}, first: 1, next: 7, checkpoint: 1},
 		{name: "only an empty segment", files: map[string][]byte{segmentName(9): nil, "checkpoint": point(9)}, first: 9, next: 9, checkpoint: 9},
@@ -330,6 +336,7 @@ func TestForgedProofIsRefused(t *testing.T) {
 	r := writeLog(t, map[string][]byte{segmentName(1): whole[:len(whole)-2]})
 	_, err := r.tryOpen(Options{})
 	require.ErrorIs(t, err, errLaterFrame)
+	require.True(t, Refuses(err))
 	r = writeLog(t, map[string][]byte{segmentName(1): whole})
 	requireSame(t, r, []string{"one", string(evil)})
 }
@@ -383,6 +390,28 @@ func TestSearchIsBounded(t *testing.T) {
 	rest[0] = 'X' // the header of the damaged frame
 	_, err := classifyTail(rest, 0, 1, size)
 	require.ErrorIs(t, err, errUndecided)
+	require.True(t, Refuses(err))
+	require.False(t, Refuses(errLaterFrame))
+
+	search := frameSearch{rest: segmentOf(1, "one", "two"), seq: 1, budget: len("two") - 1}
+	require.False(t, search.find(1), "the frame that exceeds the budget is not checked")
+}
+
+// A checksum that matches more bytes than a record can have does not disprove a length.
+func TestProofIsNoLongerThanARecord(t *testing.T) {
+	for _, size := range []int{maxUnsynced, maxUnsynced + 1} {
+		rest := append(make([]byte, size), segmentOf(2, "two")...)
+		h := record.WALHeader{Checksum: crc32.ChecksumIEEE(rest[record.WALHeaderSize:size])}
+		search := frameSearch{rest: rest, seq: 1, budget: searchBudget}
+		require.Equal(t, size == maxUnsynced, search.lengthDisproved(h))
+	}
+}
+
+// A running node may trim the segment that a tool is inspecting.
+func TestInspectRestOfAShrunkFile(t *testing.T) {
+	rest, err := InspectRest(strings.NewReader("frames"), 6, 1000)
+	require.NoError(t, err)
+	require.True(t, rest.Zeros)
 }
 
 func TestParseSegmentName(t *testing.T) {
