@@ -1,6 +1,7 @@
 package committer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -20,8 +21,8 @@ func (c *Committer) finish() error {
 	var failed error
 	for range finishRounds {
 		c.tick()
-		failed = c.stats.Err
-		if failed == nil && !c.anyLeft() {
+		failed = cmp.Or(c.stats.Err, failed) // a later tick may have had nothing to retry
+		if c.stats.Err == nil && !c.anyLeft() {
 			break
 		}
 	}
@@ -65,7 +66,7 @@ func (c *Committer) leftovers() []Key {
 		switch {
 		case p.abandoned:
 			unwritten = append(unwritten, k)
-		case p.unsynced || p.mustRewrite || p.offsetFileBehind():
+		case !p.idle() || p.offsetFileBehind():
 			left = append(left, k)
 		}
 	}

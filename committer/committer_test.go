@@ -2,6 +2,8 @@ package committer
 
 import (
 	"fmt"
+	"io"
+	"io/fs"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -42,6 +44,8 @@ func TestOptions(t *testing.T) {
 		State: func(Key, []int64) (s State, id uint64, ok bool) { return }}
 	require.NoError(t, good.withDefaults().validate())
 	require.Equal(t, time.Second, good.withDefaults().Interval)
+	require.Equal(t, DefaultMaxOpen, Options{}.withDefaults().MaxOpen)
+	require.NotNil(t, good.withDefaults().Event)
 	for _, corrupt := range []func(o *Options){
 		func(o *Options) { o.Interval = 9 * time.Millisecond },
 		func(o *Options) { o.Interval = time.Minute + 1 },
@@ -606,6 +610,14 @@ func TestCloseFailure(t *testing.T) {
 	r.flush()
 	delete(r.shards, part0(0))
 	require.NoError(t, r.c.finish(), "a stranded partition without a shard has nothing to persist")
+
+	// Without its lease table, a window whose sync failed cannot be written again.
+	r = newRig(t, 1, nil)
+	r.ack(part0(0), 0)
+	r.c.writeWindows()
+	delete(r.shards, part0(0))
+	r.failOn(disk.OpSync, "p0/consumer.ahead", 1, errIO)
+	require.ErrorIs(t, r.c.finish(), errIO)
 }
 
 // removeDir durably unlinks a partition's directory from its path.
@@ -881,6 +893,7 @@ func TestStateNamesItsDirectory(t *testing.T) {
 	r.flush()
 	require.Empty(t, r.list("p0"))
 	require.Len(t, all[Abandoned](r), 1)
+	require.False(t, r.c.Exact(k))
 
 	// The directory also distinguishes a successor created before Forget.
 	r.seed(k)
@@ -902,8 +915,11 @@ func TestSuccessorBeforeForget(t *testing.T) {
 	r.flush()
 	r.replaceDir(k)
 	r.seed(k).identity = 7
+	r.shards[k].Dir = vfs.ID{} // only the identity tells them apart
+	old := r.c.schedule.files[k].handle
 	r.ack(k, 5)
 	r.flush()
+	require.ErrorIs(t, old.Close(), fs.ErrClosed)
 	require.Empty(t, all[Abandoned](r))
 	r.c.Forget(k)
 	dir, err := r.root.OpenDir("p0")
@@ -1405,4 +1421,52 @@ func TestReadSlots(t *testing.T) {
 	require.Equal(t, State{Committed: 1, Ahead: []int64{4}}, s.Slot[1].State)
 	require.Equal(t, "sequence 1 is below 2", s.Slot[0].Lost)
 	require.Equal(t, uint64(1), s.Slot[1].Identity)
+
+	f, err := dir.Open(AheadFile)
+	require.NoError(t, err)
+	require.NoError(t, f.Truncate(slotSize))
+	_, err = readSlots(shrunkFile{f}, 0)
+	require.ErrorIs(t, err, io.EOF, "a short read is not a blank slot")
+}
+
+// shrunkFile is a consumer.ahead that was cut just after its size was read.
+type shrunkFile struct{ vfs.File }
+
+func (shrunkFile) Size() (int64, error) { return aheadSize, nil }
+
+// Close persists a few late acks, but does not wait for them to stop.
+func TestAcksDuringClose(t *testing.T) {
+	for _, late := range []int64{finishRounds - 1, finishRounds} {
+		r := newRig(t, 1, nil)
+		k := part0(0)
+		r.c.o.Event = func(v Event) {
+			if _, done := v.(TickDone); done && r.shards[k].Committed < late {
+				r.ack(k, r.shards[k].Committed+1)
+			}
+		}
+		r.ack(k, 0)
+		if err := r.c.finish(); late < finishRounds {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, "acks continued")
+		}
+		r.durable(k, finishRounds-1)
+	}
+}
+
+// C5: a resync waits for a Forget that is running, and is not lost.
+func TestResyncDuringForget(t *testing.T) {
+	r := newRig(t, 1, nil)
+	k := part0(0)
+	r.ack(k, 0)
+	r.c.writeWindows()
+	r.crash()
+	r.c.Resync(k)
+	r.c.forgetting[k]++
+	r.ops = nil
+	r.flush()
+	require.Empty(t, r.log())
+	clear(r.c.forgetting)
+	r.flush()
+	r.durable(k, 0)
 }

@@ -83,4 +83,11 @@ func TestOffsetFileWhileDirectoryIsSwapped(t *testing.T) {
 	done, err := c.overwriteQuickly(p, false)
 	require.NoError(t, err)
 	require.True(t, done)
+
+	// The slow path opened the other directory, and then the primed one came back.
+	other, err := root.OpenDir("t/other")
+	require.NoError(t, err)
+	defer other.Close()
+	_, err = c.writeOffsetFileIn(p, other, false)
+	require.ErrorIs(t, err, errElsewhere)
 }

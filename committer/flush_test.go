@@ -2,6 +2,7 @@ package committer
 
 import (
 	"fmt"
+	"io/fs"
 	"strings"
 	"testing"
 	"time"
@@ -257,7 +258,14 @@ func TestPrimeWaitsForTheFlush(t *testing.T) {
 	r.ack(part0(0), 0)
 	r.ack(part0(1), 0)
 	d.broken[1] = true
+	var primed vfs.File
+	d.before = func(device uint64) {
+		if device == 1 && primed == nil {
+			primed = r.c.schedule.files[part0(0)].handle
+		}
+	}
 	require.Equal(t, 1, r.tick().Failed)
+	require.ErrorIs(t, primed.Close(), fs.ErrClosed)
 	require.Len(t, all[WindowWritten](r), 1)
 	require.Equal(t, part0(1), all[WindowWritten](r)[0].Key)
 	var failed []Key

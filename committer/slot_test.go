@@ -75,6 +75,17 @@ func TestImpossibleContents(t *testing.T) {
 	fresh := func() []byte { // one offset: bitmap of one byte
 		return encode(record{identity: 5, seq: 3, state: State{Committed: 1, Ahead: []int64{3}}})
 	}
+	runs := func(count uint32, values ...uint64) func(b []byte) []byte {
+		return func(b []byte) []byte {
+			b = b[:headerSize]
+			for _, v := range values {
+				b = binary.AppendUvarint(b, v)
+			}
+			b[encodingAt], b[lengthAt] = encodingRuns, byte(len(b)-headerSize)
+			binary.LittleEndian.PutUint32(b[countAt:], count)
+			return sealed(b)
+		}
+	}
 	for name, damage := range map[string]func(b []byte) []byte{
 		"reserved byte":      func(b []byte) []byte { b[6] = 1; return sealed(b) },
 		"unknown encoding":   func(b []byte) []byte { b[5] = 3; return sealed(b) },
@@ -88,19 +99,15 @@ func TestImpossibleContents(t *testing.T) {
 			binary.LittleEndian.PutUint64(b[24:], math.MaxInt64)
 			return sealed(b)
 		},
-		"runs that touch": func(b []byte) []byte {
-			b[5], b[32], b[36] = encodingRuns, 2, 4
-			copy(b[44:], []byte{1, 1, 0, 1})
-			return sealed(b)
-		},
-		"run of none": func(b []byte) []byte {
-			b[5], b[32], b[36] = encodingRuns, 1, 4
-			copy(b[44:], []byte{1, 0, 1, 1})
-			return sealed(b)
-		},
-		"run longer than count": func(b []byte) []byte {
-			b[5], b[36] = encodingRuns, 2
-			copy(b[44:], []byte{1, 2})
+		"runs that touch":       runs(2, 1, 1, 0, 1),
+		"run of none":           runs(1, 1, 0, 1, 1),
+		"run longer than count": runs(1, 1, 2),
+		"too many offsets":      runs(maxCount+1, 1, maxCount+1),
+		"gap that wraps around": runs(1, math.MaxUint64, 1),
+		"run beyond int64":      runs(1, math.MaxInt64, 1),
+		"overlong uvarint": func(b []byte) []byte {
+			b[5], b[36] = encodingRuns, 11
+			copy(b[44:], slices.Repeat([]byte{0x80}, 11))
 			return sealed(b)
 		},
 		"cut uvarint": func(b []byte) []byte {
@@ -114,10 +121,12 @@ func TestImpossibleContents(t *testing.T) {
 	}
 	_, err := decodeSlot(make([]byte, slotSize))
 	require.ErrorIs(t, err, ErrBlank)
-	_, err = decodeSlot(fresh()[:headerSize-1])
+	_, err = decodeSlot(slices.Clip(fresh()[:lengthAt]))
 	require.ErrorIs(t, err, ErrLength)
 	_, err = decodeSlot(fresh()[:headerSize])
 	require.ErrorIs(t, err, ErrLength)
+	_, err = decodeSlot(runs(1, 0, 1)(fresh()))
+	require.NoError(t, err, "the first run may touch the frontier")
 }
 
 // genState generates states of all shapes: dense, sparse, long runs and large gaps.
@@ -274,6 +283,8 @@ func TestChooseSlots(t *testing.T) {
 	require.Equal(t, int64(slotSize), corrupt.Offset)
 	require.Equal(t, uint64(9), s.Slot[1].Sequence, "inspection still sees the foreign directory's contents")
 	require.Contains(t, chooseSlots(file(slot(1, 4, 40), slot(1, 5, 50)), 1).Slot[0].Lost, "4 is below 5")
+	tied := chooseSlots(file(slot(1, 5, 40), slot(1, 5, 50)), 1)
+	require.Contains(t, tied.Slot[0].Lost, "same sequence")
 }
 
 func errorIsAny(err error, targets ...error) bool {
