@@ -56,11 +56,13 @@ func (t *Table) Track(l Ledger, hw int64) {
 		leased := t.leases.get(offset) != nil
 		returned := t.returned.clear(offset)
 		switch {
-		case offset < hw && (leased || returned):
-			l.Adopt(offset, leased)
-		case leased:
+		case offset >= hw && leased:
 			t.leases.remove(offset)
-		case offset < hw && t.skipped.has(offset): // no Snapshot has told the ledger
+		case offset >= hw:
+			t.skipped.clear(offset)
+		case leased || returned:
+			l.Adopt(offset, leased)
+		case t.skipped.has(offset): // no Snapshot has told the ledger
 			l.Adopt(offset, true)
 			l.Settle(offset)
 		}

@@ -436,3 +436,31 @@ func TestOutcomeNames(t *testing.T) {
 	require.Equal(t, "freed+advanced", (Freed | Advanced).String())
 	require.Equal(t, "none", Effect(0).String())
 }
+
+// adopter is a ledger that only records what it adopts.
+type adopter struct {
+	Ledger
+	offsets []int64
+}
+
+func (a *adopter) Adopt(offset int64, _ bool) { a.offsets = append(a.offsets, offset) }
+func (a *adopter) Settle(int64)               {}
+
+// LOG-19: Track forgets the offsets beyond the log, whether leased, returned or skipped.
+func TestTrackForgetsOffsetsBeyondTheLog(t *testing.T) {
+	const hw = 3
+	s := newTable(Options{})
+	var leases []Lease
+	for offset := range int64(2 * hw) {
+		leases = append(leases, reserve(t, s, start, 2*hw, offset))
+	}
+	for _, first := range []int{0, hw} {
+		s.Release(leases[first+1].Offset, leases[first+1].Nonce)
+		s.SkipCorrupt(leases[first+2].Offset, leases[first+2].Nonce)
+	}
+	var l adopter
+	s.Track(&l, hw)
+	require.Equal(t, []int64{0, 1, 2}, l.offsets)
+	require.Equal(t, 1, s.leases.count)
+	require.Equal(t, 1, s.Skipped(), "the frontier would pass a future record")
+}
