@@ -41,6 +41,9 @@ func TestSyncedBatchesCannotBeTorn(t *testing.T) {
 		}
 	}
 
+	_, _, err = end.Decode(identity, journal[:end.Size-1])
+	require.ErrorContains(t, err, "the file has")
+
 	// A power loss can leave the end of the previous journal.
 	_, _, err = end.Decode(identity, Encode(identity, State{Mark: 43}))
 	require.NoError(t, err)

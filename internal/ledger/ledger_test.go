@@ -260,6 +260,16 @@ func TestDedupSkipsOldSightings(t *testing.T) {
 	require.Empty(t, slices.Collect(d.Originals(Sighting{Offset: 3, SentMs: 30}, 1)))
 }
 
+func TestLowerDedupLimitForgetsTheOldest(t *testing.T) {
+	var d Dedup
+	for offset := range int64(7) {
+		d.Add(Sighting{Offset: offset})
+	}
+	d.Limit(4)
+	require.Equal(t, 4, d.Size())
+	require.Equal(t, []int64{6, 5, 4, 3}, slices.Collect(d.Originals(Sighting{}, 0)))
+}
+
 // RTY-07: however many messages keep failing without a pause, the backlog behind them is delivered.
 func TestFailingMessagesDoNotStarveTheBacklog(t *testing.T) {
 	const poison, hw = 20, 200 // more than the lookahead
@@ -371,4 +381,20 @@ func TestDyingEntryResumesNoLease(t *testing.T) {
 	l := New(Options{Policy: Policy{MaxDeliveries: 1}}, s, inflight.State{Committed: -1})
 	require.Empty(t, l.Leases())
 	require.Len(t, l.Dying(1), 1)
+}
+
+// RTY-03: retention waits for one delivery that falls due beyond it. It waits for a further pause
+// only if a dead-letter topic bounds the failures.
+func TestPauseOfAnOverdueMessage(t *testing.T) {
+	for _, maxDeliveries := range []int32{0, 5} {
+		o := Options{Policy: Policy{MaxDeliveries: maxDeliveries, RetentionMs: 1000}}
+		s := State{Mark: 1, ClockMs: 3000, Entries: []Entry{{ArrivedMs: 1, DueMs: 2000}}}
+		l := New(o, s, inflight.State{Committed: -1})
+		offset, _ := l.Take()
+		l.Fail(offset, inflight.Retry{Requeue: true, Pause: time.Second})
+		require.Zero(t, l.Available())
+		awaits, err := l.Snapshot(0, 3000).Awaits(nil, 1, 0)
+		require.NoError(t, err)
+		require.Equal(t, maxDeliveries > 0, awaits)
+	}
 }

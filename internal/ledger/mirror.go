@@ -110,11 +110,14 @@ func (m *Mirror) Prefix(id uint64) []byte {
 func (m *Mirror) ResetFromRun(dir vfs.Dir, id uint64) error {
 	name := Run{ID: id}.Name()
 	b, err := vfs.ReadFile(dir, name, maxJournal)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && bytes.HasPrefix(b, make([]byte, headerSize)) {
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
+	}
+	if bytes.HasPrefix(b, make([]byte, headerSize)) {
+		return nil
 	}
 	if len(b) < headerSize+batchHead || RunID(b) != id {
 		return &DamageError{name, 0, "it is not the journal that it is named after"}

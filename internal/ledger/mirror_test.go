@@ -1,7 +1,9 @@
 package ledger
 
 import (
+	"io/fs"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -73,5 +75,25 @@ func TestJournalTravelsAsARun(t *testing.T) {
 	for _, chunk := range [][]byte{journal[:1], journal[:len(journal)-len(batch)], flipped} {
 		_, err = receive(0, chunk)
 		require.ErrorAs(t, err, new(*DamageError))
+	}
+}
+
+// A run's file must not be found again unless its name is durable, and must not lose its chunks.
+func TestChunkWhoseNameCannotBeSynced(t *testing.T) {
+	var failure error
+	dir, err := disk.FS(disk.New(disk.Ordered), func(op disk.Op) error {
+		if op.Kind == disk.OpSyncDir {
+			return failure
+		}
+		return nil
+	}).OpenRoot("p", true)
+	require.NoError(t, err)
+	require.NoError(t, WriteChunk(dir, 1, 0, []byte("chunk")))
+
+	failure = syscall.EIO
+	for id, want := range map[uint64]error{1: nil, 2: fs.ErrNotExist} {
+		require.ErrorIs(t, WriteChunk(dir, id, 0, []byte("chunk")), failure)
+		_, err = dir.Stat(Run{ID: id}.Name())
+		require.ErrorIs(t, err, want)
 	}
 }

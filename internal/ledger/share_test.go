@@ -33,9 +33,12 @@ func TestFullLedgerLoadsDueEntries(t *testing.T) {
 	for offset := range int64(2 * MinCapacity) {
 		s.Entries = append(s.Entries, Entry{Offset: offset, DueMs: 1000})
 	}
-	r, needed := New(Options{}, s, inflight.State{Committed: -1}).NextRefill(200, false)
+	l := New(Options{}, s, inflight.State{Committed: -1})
+	r, needed := l.NextRefill(200, false)
 	require.True(t, needed)
 	require.False(t, r.FromLog())
+	_, hasRoom := l.RefillTo(150)
+	require.False(t, hasRoom, "L6")
 }
 
 // A run below the frontier is never read, so it may be damaged.

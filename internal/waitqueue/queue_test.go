@@ -108,3 +108,12 @@ func TestLeaveTouchesNoOtherEntry(t *testing.T) {
 		require.Same(t, before[i], f.buf[i], "entry %d moved", i)
 	}
 }
+
+// PUMP-23: a party that gives up too late must take what it was served.
+func TestServedEntryCannotLeave(t *testing.T) {
+	q, e := queueOf(1), new(Entry)
+	e.Init(new(token), Any)
+	q.Join(e, func() {})
+	require.True(t, q.Serve(q.Pop(Any), func() {}))
+	require.False(t, q.Leave(e, func() { t.Error("it left") }))
+}

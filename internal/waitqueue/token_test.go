@@ -56,6 +56,7 @@ func TestTokenChangesWhileThePumpHasIt(t *testing.T) {
 		require.False(t, q.Present())
 	}
 	require.Zero(t, q.Holds())
+	require.False(t, q.Register("a", time.Hour, nil), "the queue is retired")
 }
 
 // TOK-29: tokens that come and go leave nothing behind in the queue.
