@@ -341,6 +341,9 @@ func (e *core) CountHere(topic string) (total Counts, err error) {
 		return Counts{}, err
 	}
 	for _, p := range t.partitions() {
+		if err := t.whyRefused(); err != nil && p.here() {
+			return Counts{}, err
+		}
 		if !p.phase().HasFiles() {
 			continue
 		}
