@@ -317,7 +317,7 @@ func (p *partition) pinOf(s survey, span segment.Span, settled int64) (private.D
 // noteReclaim publishes the outcome of a round.
 func (p *partition) noteReclaim(pin private.DiskPin, err error) {
 	e, r := p.topic.engine, p.reclaiming()
-	if isRefusal(err) && !transient(err) && p.phase().HasFiles() {
+	if isRefusal(err) && p.phase().HasFiles() {
 		pin = private.DiskPin{By: private.PinError}
 		r.retryAt = e.env.Now().Add(reclaimBackoff)
 		e.emit(event.ReclaimFailed{Key: p.key, Err: err})
