@@ -2,7 +2,9 @@ package engine
 
 import (
 	"fmt"
+	"io/fs"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -366,5 +368,104 @@ func (l *lab) commitByHand(records ...segment.Record) {
 		_, err = log.Commit(records)
 		require.NoError(l.t, err)
 		require.NoError(l.t, log.Close())
+	})
+}
+
+// Only an error that may pass holds up a commit.
+func TestKindsOfReadErrors(t *testing.T) {
+	for err, limit := range map[error]event.DedupLimit{
+		&segment.FloorError{}:  event.LimitRetention,
+		&segment.DamageError{}: event.LimitDamage,
+		fs.ErrPermission:       event.LimitDamage,
+		segment.ErrClosed:      "",
+	} {
+		require.Equal(t, limit, limitOfRead(err), "%T", err)
+		require.False(t, isIOError(err), "%T", err)
+	}
+	require.True(t, isIOError(syscall.EIO))
+}
+
+// RTY-12: a repeat waits out a short run of read errors. Once they have persisted, its original
+// counts as damaged, and later repeats do not wait again.
+func TestUnreadableOriginal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		for _, id := range []string{"a", "b", "c", "d", "e"} {
+			l.send(withID(id, strings.Repeat("x", 5<<10)))
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		faults := sim.FaultPlan{ReadEIO: 1e6, Only: func(path string) bool {
+			return named("00.log")(path) || named("01.log")(path) || named("02.log")(path)
+		}}
+		l.m.SetFaults(faults)
+		l.send(withID("a", "a2"))
+		l.sleep(dedupReadTimeout / 2)
+		l.m.ClearFaults()
+		l.sleep(10 * time.Second)
+		require.Empty(t, l.delivered())
+
+		l.m.SetFaults(faults)
+		l.send(withID("b", "b2"))
+		l.sleep(30 * time.Second)
+		require.Equal(t, "b2", l.delivered())
+		l.send(withID("c", "c2"))
+		require.Equal(t, "c2", l.delivered())
+	})
+}
+
+// RTY-11: an original that retention has removed suppresses nothing. Only a process that has seen
+// the original can tell that this made a difference.
+func TestRemovedOriginalSuppressesNothing(t *testing.T) {
+	want := map[bool][]event.DedupLimit{false: {event.LimitRetention}, true: nil}
+	for restart, limits := range want {
+		inHours(t, func(l *lab) {
+			require.NoError(t, l.boot(Options{IdleAfter: 24 * time.Hour}))
+			spec := hourly(0)
+			spec.DedupWindow = 24 * time.Hour
+			l.topic(spec)
+			l.send(withID("a", "a1"))
+			require.Equal(t, "a1", l.delivered())
+			if l.sleep(80 * time.Minute); restart {
+				l.close()
+				l.mustBoot()
+			}
+			l.send(withID("a", "a2"))
+			require.Equal(t, "a2", l.delivered())
+			require.Equal(t, limits, l.dedupLimits())
+		})
+	}
+}
+
+// RTY-11: an older build may have dropped a record as a repeat of one beyond the rebuild.
+func TestOlderBuildBeyondTheRebuild(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: 2})
+		for _, id := range []string{"a", "b", "c"} {
+			a := segment.Attributes{ID: id, Hash: record.HashID("", id)}
+			a.SentMs = l.m.Wall().UnixMilli()
+			l.commitByHand(segment.Record{Payload: []byte(id), Fields: a.Append(nil)})
+		}
+		require.Equal(t, "a b c", l.delivered())
+		l.close()
+		l.events = nil // the intake has reported those records too
+		l.mustBoot()
+		l.send(withID("c", "c2"))
+		require.Equal(t, "c2", l.delivered())
+		require.Contains(t, l.dedupLimits(), event.LimitUpgrade)
+	})
+}
+
+// RTY-13: a full table is no limit if it holds all that the topic asks for.
+func TestFullDedupTableThatSuffices(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{DedupEntries: 64}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, DedupRecords: 64})
+		for i := range 100 {
+			l.send(withID(fmt.Sprint(i), i))
+		}
+		l.sleep(time.Second)
+		require.NotContains(t, l.dedupLimits(), event.LimitMemory)
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/committer"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -50,6 +51,10 @@ func TestUnusualAddresses(t *testing.T) {
 			_, err := e.CommitHere(routing.Commit{At: negative})
 			require.ErrorIs(t, err, private.ErrElsewhere)
 			require.False(t, e.isDeleted(dispatch.Address{Topic: "t"}), "an old release's record")
+
+			require.False(t, e.Undispatched("none"))
+			e.writtenOut(committer.WrittenOut{Key: Key{Topic: "none"}})
+			e.windowWritten(committer.WindowWritten{Key: Key{Topic: "none"}})
 		})
 	})
 }
@@ -61,4 +66,15 @@ func TestClosedEngineTakesNoCommit(t *testing.T) {
 	require.NoError(t, e.Close())
 	_, err = e.CommitHere(routing.Commit{At: dispatch.Address{Topic: "t", Incarnation: info.ID, Partition: 1}})
 	require.ErrorIs(t, err, ErrClosed)
+}
+
+func TestSingleNodeHasAppliedEverything(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.call(func(e *core) {
+			user := metastore.User{Name: "ann", PasswordHash: []byte("x")}
+			require.NoError(t, e.meta.CreateUser(user))
+			require.Equal(t, e.meta.Version(), e.AppliedVersion())
+		})
+	})
 }

@@ -51,6 +51,9 @@ func TestDescribe(t *testing.T) {
 	require.NoError(t, e.Close())
 	_, err = e.Describe("t")
 	require.ErrorIs(t, err, ErrClosed)
+	_, ok = e.CommittedAt("t", 1, 1)
+	require.False(t, ok)
+	require.EqualValues(t, gateClosed, e.gate.state.Load(), "a refused call is not counted")
 
 	e, err = OpenInternals(dir, Options{})
 	require.NoError(t, err)

@@ -3,6 +3,8 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"syscall"
 	"testing"
 	"time"
 
@@ -289,6 +291,7 @@ func TestProduceEachReportsWhatItStored(t *testing.T) {
 			require.ErrorIs(t, err, ErrEmpty)
 			require.Equal(t, stored[topic], got)
 		}
+		require.Equal(t, len(stored["a"])+len(stored["b"]), count[event.Accepted](l))
 		l.close()
 	})
 }
@@ -344,4 +347,60 @@ func TestBatchStoredInPart(t *testing.T) {
 		require.Positive(t, inPart)
 		l.close()
 	})
+}
+
+// Acks and metadata changes each get only their share of the reserve.
+func TestReserveKeepsSteps(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.m.Disk().SetCapacity(mib)
+		require.NoError(t, l.boot(Options{MinFreeBytes: mib / 8}))
+		l.sleep(2 * spaceInterval)
+		empty := l.fill()
+		stepsLeft := func(release func()) int64 {
+			for range reserveSteps {
+				l.call(func(*core) { release() })
+				l.sleep(spaceInterval)
+				empty()
+				empty = l.fill()
+			}
+			info, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+reserveFile)
+			require.NoError(t, err)
+			return info.Size * reserveSteps / headroom(mib/8)
+		}
+		require.EqualValues(t, keptFromAcks, stepsLeft(l.engine.space.requestRoom))
+		require.EqualValues(t, keptFromChanges, stepsLeft(l.engine.space.makeRoom))
+	})
+}
+
+func TestFailedReserveIsRemoved(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.m.Disk().SetCapacity(4 * mib)
+		l.m.SetFaults(sim.FaultPlan{NoSpace: 1e6, Op: sim.OpResize, Only: named(reserveFile)})
+		l.mustBoot()
+		l.sleep(spaceInterval / 2)
+		_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+reserveFile)
+		require.ErrorIs(t, err, fs.ErrNotExist)
+	})
+}
+
+// noInodes is a directory on a disk with free bytes but no free inodes.
+type noInodes struct{ vfs.Dir }
+
+func (noInodes) Space() (vfs.Space, error) {
+	return vfs.Space{Free: 1 << 30, Total: 1 << 30, Inodes: 1000}, nil
+}
+
+func TestInodesCountOnlyWithAFloor(t *testing.T) {
+	for minFree, full := range map[int64]bool{0: true, -1: false} {
+		w := spaceMonitor{root: noInodes{}, minFree: minFree, emit: func(Event) {}}
+		w.refresh()
+		require.Equal(t, full, w.full())
+	}
+}
+
+// ErrDiskFull promises that produces resume once there is room, which a failed WAL cannot keep.
+func TestFailedWALIsNoFullDisk(t *testing.T) {
+	err := produceError(&wal.FailedError{Cause: syscall.ENOSPC})
+	require.ErrorIs(t, err, ErrProduceFailed)
+	require.NotErrorIs(t, err, ErrDiskFull)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/sim"
 )
@@ -126,6 +127,23 @@ func (l *lab) close() {
 }
 
 func (l *lab) sleep(d time.Duration) { l.w.Env().Sleep(d) }
+
+// first returns the first partition of topic t.
+func (l *lab) first() *partition { return l.engine.topics["t"].partitions()[0] }
+
+// attach makes child a child of parent, from the parent's first record on.
+func (l *lab) attach(parent, child string, delay time.Duration) metastore.Link {
+	l.t.Helper()
+	link := metastore.Link{Child: child, Epoch: "0123456789abcdef", DelayMs: delay.Milliseconds()}
+	l.call(func(e *core) {
+		from, _ := e.meta.Get(parent)
+		to, _ := e.meta.Get(child)
+		link.Starts = make([]metastore.Start, from.Partitions)
+		tie := metastore.ParentLink{Parent: parent, ParentID: from.ID, Link: link}
+		require.NoError(l.t, e.meta.Propose(metastore.Attach(tie, to.ID)))
+	})
+	return link
+}
 
 // count returns the number of events of type T.
 func count[T Event](l *lab) (n int) {

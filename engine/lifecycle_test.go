@@ -20,6 +20,7 @@ import (
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/internal/routing"
 	"narad/internal/testsize"
 	"narad/internal/topicdir"
 	"narad/segment"
@@ -1052,5 +1053,100 @@ func TestAbandonedStateOfDeletedTopic(t *testing.T) {
 		l.delete("t")
 		require.True(t, notice())
 		l.close()
+	})
+}
+
+// A call that was waiting to open a partition when its topic was purged gets a documented error.
+func TestPurgeOvertakesAnOpen(t *testing.T) {
+	for want, call := range map[error]func(*core, *Delivery) error{
+		ErrUnavailable: func(e *core, d *Delivery) error { return e.Ack("t", d.Handle) },
+		ErrMessageGone: func(e *core, d *Delivery) error {
+			return e.ApplyReceipt("t", private.ReceiptAction{Receipt: d.Durable.Receipt})
+		},
+		ErrTopicChanged: func(e *core, d *Delivery) error {
+			at := dispatch.Address{Topic: "t", Incarnation: d.Durable.Receipt.Incarnation}
+			_, err := e.CommitHere(routing.Commit{At: at})
+			return err
+		},
+	} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(durableSpec)
+			l.produce("t", "job")
+			d := l.mustConsume("t")
+			require.NoError(t, l.ack(d))
+			l.close()
+			l.mustBoot()
+			l.sleep(time.Second)
+			l.start(func(e *core) { l.holdFence(3 * time.Second) })
+			l.sleep(time.Second)
+			l.w.Go("purge", func() { l.purge("t") })
+			l.sleep(time.Second)
+			l.call(func(e *core) { require.ErrorIs(t, call(e, d), want) })
+		})
+	}
+}
+
+// holdFence keeps the first partition of t from being opened or closed for a while.
+func (l *lab) holdFence(d time.Duration) {
+	fence := l.first().queue.fence
+	fence.Lock()
+	defer fence.Unlock()
+	l.engine.env.Sleep(d)
+}
+
+// The idle closer looks again under the lock: the partition may have been used since, or replaced
+// by a successor that shares its lease table.
+func TestIdleCloserLooksAgain(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
+		l.topic(one(0))
+		old := l.first()
+		l.purge("t")
+		l.sleep(2 * time.Second)
+		l.requireEmpty("t", 0)
+		l.call(func(*core) {
+			for _, p := range []*partition{old, l.first()} {
+				p.closeIdle()
+				require.NotNil(t, p.queue.table)
+			}
+		})
+	})
+}
+
+// A purge that the metastore rejects is not tried again unless the topic has changed.
+func TestInvalidReplacementEnds(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.call(func(e *core) {
+			old, _ := e.meta.Get("t")
+			next, attempts := old, 0
+			next.ID = topicdir.NewIncarnation(e.env)
+			store := metastore.Guarded(e.meta, func(*metastore.State) error {
+				attempts++
+				require.Equal(t, 1, attempts)
+				return metastore.ErrInvalid
+			})
+			_, err := replace(store, old.ID, next)
+			require.ErrorIs(t, err, metastore.ErrInvalid)
+		})
+	})
+}
+
+// Partitions cannot be added while the directory under the topic's name is its predecessor's.
+func TestGrowAfterAnIncompletePurge(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, Op: sim.OpRename, Only: func(path string) bool {
+			return strings.Count(path, "/") == 2 && strings.HasPrefix(path, "data/topics/")
+		}})
+		l.call(func(e *core) {
+			_, err := e.PurgeTopic("t")
+			require.NoError(t, err)
+			_, err = e.AlterTopic("t", TopicPatch{Partitions: new(2)})
+			require.ErrorIs(t, err, ErrNotPlaced)
+		})
 	})
 }

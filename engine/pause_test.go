@@ -145,3 +145,46 @@ func TestPauseWarnsBeforeRetention(t *testing.T) {
 		}
 	}
 }
+
+// PAU-05: a round that cannot read the oldest unsettled message does not warn. A warning ends when
+// retention has removed the messages.
+func TestPauseWarningOfABusyPartition(t *testing.T) {
+	inHours(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(hourly(0))
+		l.produce("t", "acked")
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.sleep(10 * time.Minute)
+		l.produce("t", "open")
+		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+		l.sleep(time.Minute)
+		l.call(func(*core) { l.holdFence(40 * time.Minute) })
+		require.Zero(t, count[event.PausedExpiring](l))
+		l.sleep(6 * time.Minute)
+		require.True(t, l.first().view().PausedExpiring)
+		l.sleep(30 * time.Minute)
+		require.False(t, l.first().view().PausedExpiring)
+	})
+}
+
+// PAU-05: the check waits for no other task, and leaves a closed log closed.
+func TestPauseCheckIsUnobtrusive(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		l.close()
+		l.mustBoot()
+		l.call(func(*core) {
+			p := l.first()
+			_, known := p.loadHead(0)
+			require.True(t, known)
+			require.False(t, p.view().Open)
+
+			p.queue.fence.Lock()
+			defer p.queue.fence.Unlock()
+			_, known = p.hasUnsettledBefore(0)
+			require.False(t, known, "the consumer state has not been read")
+		})
+	})
+}

@@ -176,6 +176,10 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 					l.m.ArmFault(sim.FailEIO, sim.OpSync, "data/metastore/topics.journal", nth)
 					l.call(func(e *core) {
 						require.ErrorIs(t, change(e), metastore.ErrFailed)
+						e.dirs.TidyLater("new") // as after an earlier attempt to create it
+						e.env.Sleep(time.Second)
+						_, err := e.root.Stat("topics/new")
+						require.Equal(t, name == "create", err == nil)
 						for range 3 {
 							for _, again := range changes { // order-free: all are refused
 								require.ErrorIs(t, again(e), metastore.ErrFailed)
@@ -199,4 +203,27 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The cleaner leaves the directory of a topic that may yet turn out to exist.
+func TestCleanerSparesAPendingCreation(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		q := quorum.New(l.w)
+		l.replicated(q)
+		next := quorum.Fault{Uncertain: true, Commits: true}
+		q.Inject = func() (f quorum.Fault) {
+			f, next = next, quorum.Fault{NoLeader: true}
+			return f
+		}
+		l.call(func(e *core) {
+			_, err := e.CreateTopic(one(0))
+			require.ErrorIs(t, err, metastore.ErrUncertain)
+			e.dirs.TidyLater("t") // as after an earlier attempt to create it
+		})
+		l.sleep(time.Second)
+		require.Contains(t, l.directories(), "t")
+		q.Inject = nil
+		l.sleep(10 * time.Second)
+		l.requireMatches(q)
+	})
 }

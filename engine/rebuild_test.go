@@ -138,6 +138,12 @@ func TestMissingRunIsReported(t *testing.T) {
 		require.NoError(t, l.boot(tiny))
 		l.sleep(time.Second)
 		require.Equal(t, []event.LedgerLoss{event.LossRun}, l.losses())
+
+		l.editPartition(func(dir vfs.Dir) error {
+			l.first().reportMissingRuns(dir, []ledger.Run{{High: 5}}, 5)
+			return nil
+		})
+		require.Len(t, l.losses(), 1, "a run below the oldest open message is not needed")
 	})
 }
 

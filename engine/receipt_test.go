@@ -1,14 +1,17 @@
 package engine
 
 import (
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/env/vfs"
 	"narad/internal/ledger"
 	"narad/internal/private"
+	"narad/sim"
 )
 
 func (l *lab) deleteMessage(d *Delivery) (err error) {
@@ -27,8 +30,7 @@ func (l *lab) counts() (c Counts) {
 	l.t.Helper()
 	l.call(func(e *core) {
 		var err error
-		e.FlushDispatch("t")
-		c, err = e.CountHere("t")
+		c, err = (&Engine{core: e}).Count(l.t.Context(), "t")
 		require.NoError(l.t, err)
 	})
 	return c
@@ -77,6 +79,10 @@ func TestReceiptsReachSpilledMessages(t *testing.T) {
 		require.Less(t, l.engine.trackers.all()[0].ledger.InMemory(), 10)
 
 		kept := ds[30]
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(".run")})
+		require.ErrorIs(t, l.deleteMessage(kept), syscall.EIO)
+		l.m.ClearFaults()
+
 		for _, d := range ds {
 			if d == kept {
 				require.NoError(t, l.changeVisibility(d, 5*time.Minute))
@@ -160,10 +166,14 @@ func TestLastReceivesComeTogether(t *testing.T) {
 		l.topic(spec)
 		l.send(delayed(10, 0)...)
 		require.Equal(t, Counts{Visible: 10}, l.counts())
-		for range 3 {
+		for round := range 3 {
 			ds, err := l.batch(&private.ConsumeRequest{Topic: "t", NoIsolation: true}, 10)
 			require.NoError(t, err)
 			require.Len(t, ds, 10)
+			if round == 0 {
+				l.sleep(time.Minute) // an expiry would isolate the last deliveries
+				continue
+			}
 			for _, d := range ds {
 				require.NoError(t, l.changeVisibility(d, 0))
 			}
@@ -180,6 +190,12 @@ func TestCountSeesDelaysBehindABacklog(t *testing.T) {
 		l.send(delayed(50, 0)...)
 		l.send(delayed(7, time.Minute)...)
 		require.Equal(t, Counts{Visible: 50, Delayed: 7}, l.counts())
+
+		// Beyond maxCountedBytes, only the total is exact.
+		for range maxCountedBytes / mib {
+			l.send(Message{Payload: make([]byte, mib), Delay: time.Minute})
+		}
+		require.Equal(t, Counts{Visible: 57, Delayed: 4}, l.counts())
 	})
 }
 
@@ -217,4 +233,27 @@ func TestSealEndsUnsentDurableLease(t *testing.T) {
 		_, err := l.batch(&private.ConsumeRequest{Topic: "t", Holding: seal}, 1)
 		require.ErrorIs(t, err, ErrEmpty)
 	})
+}
+
+// SQS-14: messages that cannot be read are not counted as none.
+func TestCountReportsARefusal(t *testing.T) {
+	cut := editJournal(func(b []byte) []byte { return b[:20] })
+	for name, damage := range map[string]func(*lab){
+		"partition": func(l *lab) { l.editPartition(cut) },
+		"topic":     func(l *lab) { l.onDisk(func(topics vfs.Dir) { setID(t, topics, "t", "") }) },
+	} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(durableSpec)
+			l.produce("t", "job")
+			l.mustConsume("t")
+			l.close()
+			damage(l)
+			l.mustBoot()
+			l.call(func(e *core) {
+				_, err := e.CountHere("t")
+				require.ErrorIs(t, err, ErrRefused, name)
+			})
+		})
+	}
 }

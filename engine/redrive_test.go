@@ -8,6 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/private"
+	"narad/internal/record"
+	"narad/segment"
 )
 
 func (l *lab) redrive(r RedriveRequest) (result RedriveResult, err error) {
@@ -107,6 +109,29 @@ func TestRedriveKeepsWhatItCannotMove(t *testing.T) {
 		require.Equal(t, RedriveResult{Refused: 4}, result, "the new t is not tracked")
 		for range 4 {
 			require.Equal(t, 1, l.mustConsume("dead").DeliveryCount)
+		}
+	})
+}
+
+// RTY-10: a redrive may name a destination for messages that are no dead letters. It refuses to put
+// a message back into the topic that it drains, or into a delay child.
+func TestRedriveDestinations(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(5)
+		l.topic(TopicSpec{Name: "parent", Partitions: 1})
+		l.topic(TopicSpec{Name: "later", Partitions: 1, Tracked: true})
+		l.attach("parent", "later", time.Minute)
+		messages := delayed(2, 0)
+		letter := &record.DeadLetter{Topic: "dead", Reason: 1, Failures: 1}
+		own := segment.Attributes{DeadLetter: letter}
+		messages[1].Fields = own.Append(nil)
+		l.call(func(e *core) { require.NoError(t, e.ProduceBatch("dead", messages)) })
+		l.sleep(time.Second)
+		for i, want := range []RedriveResult{{Refused: 2}, {Refused: 2}, {Moved: 2}} {
+			result, err := l.redrive(RedriveRequest{To: []string{"", "later", "t"}[i]})
+			require.NoError(t, err)
+			require.Equal(t, want, result)
 		}
 	})
 }

@@ -210,3 +210,17 @@ func TestForeignPartitionIsRefused(t *testing.T) {
 	_, err := os.Stat(at("menu/p00000"))
 	require.NoError(t, err)
 }
+
+// A refusal is reported again when its cause changes, since the remedy does too.
+func TestRefusalFollowsItsCause(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.close()
+		l.onDisk(func(topics vfs.Dir) { setID(t, topics, "t", "") })
+		l.mustBoot()
+		l.onDisk(func(topics vfs.Dir) { setID(t, topics, "t", "0123456789abcdef") })
+		l.sleep(3 * recheckInterval)
+		require.Equal(t, 2, count[event.TopicRefused](l))
+	})
+}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -9,8 +10,10 @@ import (
 	"narad/engine/event"
 	"narad/inflight"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
+	"narad/segment"
 	"narad/sim"
 )
 
@@ -148,5 +151,110 @@ func TestSuccessorIsWoken(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "new", string(d.Payload))
 		require.Less(t, l.w.Now().Sub(start), time.Second)
+	})
+}
+
+// A waiter that the pump has served by the time it gives up takes the result, which holds a lease.
+func TestServedWhileGivingUp(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		d := l.mustConsume("t")
+		l.call(func(e *core) {
+			topic, w := e.topics["t"], newWaiter(AnyPartition)
+			w.ready.Init(e.env)
+			require.True(t, topic.waiting.Join(&w.Entry, func() {}))
+			require.Same(t, &w.Entry, topic.waiting.Pop(AnyPartition))
+			require.True(t, topic.respond(w, d, nil))
+			got, _ := topic.giveUp(w, ErrEmpty)
+			require.Same(t, d, got)
+		})
+	})
+}
+
+// closeLog makes every read of t's first partition find its log closed, for the next second.
+func (l *lab) closeLog() {
+	l.start(func(e *core) {
+		log, err := l.first().open()
+		require.NoError(l.t, err)
+		require.NoError(l.t, log.Close())
+		e.env.Sleep(time.Second)
+		l.first().dropLog(log)
+	})
+	l.sleep(100 * time.Millisecond)
+}
+
+// LOG-13: a log may be closed under any number of attempts to read it. A call that may wait then
+// waits, and the others give up.
+func TestLogKeepsClosing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.m.Hold = func(point string) time.Duration {
+			if point == "engine: waiter popped, not served" {
+				return 10 * time.Millisecond // lets time pass while the pump retries
+			}
+			return 0
+		}
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		d := l.mustConsume("t")
+		require.NoError(t, l.changeVisibility(d, 0))
+		l.closeLog()
+		require.ErrorIs(t, l.deleteMessage(d), errOutOfReach)
+		l.call(func(e *core) {
+			_, err := e.Replay("t", 0, 0)
+			require.Error(t, err)
+		})
+		require.Equal(t, "job", string(l.mustConsume("t").Payload))
+	})
+}
+
+// The same goes for the reads that refill a ledger.
+func TestLogClosesUnderARefill(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.sleep(time.Second)
+		l.call(func(e *core) {
+			p := l.first()
+			log, err := p.open()
+			require.NoError(t, err)
+			tracker := p.tracker()
+			tracker.refilling.Lock() // keeps the record from the ledger until the log is closed
+			_, err = log.Commit([]segment.Record{{Payload: []byte("a")}})
+			require.NoError(t, errors.Join(err, log.Close()))
+			tracker.refilling.Unlock()
+			_, err = tracker.refillAhead(false)
+			require.NoError(t, err)
+			_, err = e.Consume(&private.ConsumeRequest{Topic: "t"})
+			require.ErrorIs(t, err, ErrEmpty)
+			p.dropLog(log)
+		})
+		l.mustConsume("t")
+	})
+}
+
+// MOV-04: a manifest describes an open log, even if that was closed while the lease table was read.
+func TestManifestReopensTheLog(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		l.sleep(time.Second)
+		l.m.Hold = func(point string) time.Duration {
+			if point != "engine: consumer state read, lease table not stored" {
+				return 0
+			}
+			l.start(func(*core) { l.first().dropLog(l.first().log) })
+			return time.Second
+		}
+		l.call(func(e *core) {
+			p := l.first()
+			at := metastore.PartitionEpoch{Topic: "t", Incarnation: p.topic.info.ID, Epoch: p.epoch}
+			m, _, err := e.Manifest(at)
+			require.NoError(t, err)
+			require.EqualValues(t, 1, m.End)
+		})
 	})
 }

@@ -218,7 +218,14 @@ func TestSlowAppendIsRememberedAcrossRestarts(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.call(func(e *core) { e.dispatcher.Stop() })
 		l.m.SetLatency(sim.Latency{Sync: sim.Range{Min: 4 * time.Second, Max: 4 * time.Second}})
-		l.send(delayed(1, 20*time.Second)...)
+		l.call(func(e *core) { // the delay counts although the last batch of the append has none
+			errs := make([]error, 2)
+			e.ProduceEach([][]Message{
+				{{Topic: "t", Payload: []byte("a"), Delay: 20 * time.Second}},
+				{{Topic: "none", Payload: []byte("b")}},
+			}, errs)
+			require.NoError(t, errs[0])
+		})
 		accepted := l.w.Now()
 		l.m.CrashProcess()
 		l.m.SetLatency(sim.Latency{})

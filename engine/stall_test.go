@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/dispatch"
+	"narad/internal/routing"
 )
 
 // RTY-08: a lease that expires while its owner is frozen is no failure, but the next one is.
@@ -19,5 +22,20 @@ func TestExpiryDuringAStallIsNoFailure(t *testing.T) {
 		l.sleep(time.Second)
 		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
 		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
+	})
+}
+
+// Even a query fails at once on a stalled disk, since it may have to open the log.
+func TestStalledDiskAnswersNoQuery(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		stalled := false
+		require.NoError(t, l.boot(Options{Stalled: func() bool { return stalled }}))
+		l.topic(one(0))
+		stalled = true
+		l.call(func(e *core) {
+			at := dispatch.Address{Topic: "t", Incarnation: e.topics["t"].info.ID}
+			_, err := e.CommitHere(routing.Commit{At: at, Find: true})
+			require.ErrorIs(t, err, ErrDiskStalled)
+		})
 	})
 }

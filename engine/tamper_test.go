@@ -13,6 +13,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/dispatch"
 	"narad/internal/record"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim/disk"
 )
@@ -197,4 +198,46 @@ func TestRetentionAfterWALRestore(t *testing.T) {
 			require.EqualValues(t, 1, removed.Records)
 		})
 	})
+}
+
+// A consumer.offset beyond the end of the log is reported as a clamp, even after a graceful stop.
+func TestOffsetFileBeyondTheLog(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Minute))
+		l.sendNumbered("t", 0, 0, 3)
+		l.sleep(time.Second)
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.close()
+		beyond := binary.BigEndian.AppendUint64(nil, 99)
+		l.tamper("topics/t/p00000/consumer.offset", replaceBy(beyond))
+		l.mustBoot()
+		require.Equal(t, numbered(1, 3), l.drained("t", 0))
+		require.Equal(t, 1, count[event.FrontierClamped](l))
+	})
+}
+
+// A fan-out cursor beyond the end of its log would skip the next records. It is moved back, unless
+// the file is another partition's.
+func TestCursorBeyondTheLog(t *testing.T) {
+	for partition, want := range []int64{0, 5} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.topic(TopicSpec{Name: "child", Partitions: 1})
+			cursor := topicdir.InitialCursor(l.attach("t", "child", 0), 0)
+			cursor.Next = 5
+			l.editPartition(topicdir.Cursors{
+				Incarnation: l.first().topic.info.ID,
+				Partition:   int32(partition),
+				Cursors:     []topicdir.Cursor{cursor},
+			}.Write)
+			l.requireEmpty("t", 0)
+			l.editPartition(func(dir vfs.Dir) error {
+				file, err := topicdir.ReadCursors(dir)
+				require.Equal(t, want, file.Cursors[0].Next)
+				return err
+			})
+		})
+	}
 }

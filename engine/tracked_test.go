@@ -203,6 +203,36 @@ func TestLoadStatsOpensABusyLedger(t *testing.T) {
 	})
 }
 
+// Nor must it leave its durable leases counted as waiting messages.
+func TestLoadStatsResumesLeases(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		l.mustConsume("t")
+		l.close()
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named("/" + ledger.JournalName)})
+		l.mustBoot()
+		l.sleep(time.Second)
+		l.m.ClearFaults()
+		l.call(func(*core) { require.NoError(t, l.first().loadStats()) })
+		l.sleep(time.Second)
+		require.Equal(t, 1, l.first().view().Leases)
+	})
+}
+
+// RTY-08: either node may be the first to learn that a topic is tracked.
+func TestGiveBackOp(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		require.Equal(t, private.OpPlainNack, l.engine.GiveBackOp("t", 0))
+		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 1))
+		l.alter("t", TopicPatch{Tracked: new(true)})
+		require.Equal(t, private.OpGiveBack, l.engine.GiveBackOp("t", 0))
+	})
+}
+
 // RTY-08: a lease that ends without its consumer's fault is no failure.
 func TestWhatIsNoFailure(t *testing.T) {
 	inWorld(t, func(l *lab) {

@@ -1,0 +1,134 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+	"narad/internal/private"
+	"narad/internal/topicdir"
+	"narad/segment"
+)
+
+// dying rejects a message of topic t, which cannot be forwarded until resume is called.
+func (l *lab) dying(payload string) (d *Delivery, resume func()) {
+	stalled := false
+	o := Options{SegmentBytes: 4 << 10, Stalled: func() bool { return stalled }}
+	require.NoError(l.t, l.boot(o))
+	l.retrying(5)
+	l.alter("t", TopicPatch{DurableLeases: new(true)})
+	l.produce("t", payload, strings.Repeat("x", 5<<10), "in the next segment")
+	d = l.mustConsume("t")
+	l.sleep(time.Second)
+	stalled = true
+	l.apply(d, private.Action{Op: private.OpReject})
+	l.sleep(time.Second)
+	return d, func() { stalled = false }
+}
+
+// RTY-03: a dying message that has rotted is skipped, instead of blocking the dead letters.
+func TestDyingMessageIsCorrupt(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		_, resume := l.dying("rotten")
+		l.close()
+		resume()
+		rotFile(t, l, "topics/t/p00000/00000000000000000000.log", "rotten")
+		l.mustBoot()
+		l.requireEmpty("dead", 5*time.Second)
+		require.Zero(t, l.stats().Dying)
+		require.Equal(t, 1, count[event.CorruptSkipped](l))
+	})
+}
+
+// Forwarding makes no dead letter, and does not fail, if it is the first to notice a change.
+func TestForwardingMeetsAChange(t *testing.T) {
+	for name, change := range map[string]func(l *lab, e *core) error{
+		"the record has expired": func(l *lab, _ *core) error {
+			require.NoError(t, l.first().log.Seal())
+			all := func(segment.Span) (bool, error) { return true, nil }
+			_, err := l.first().log.RemoveWhile(all)
+			return err
+		},
+		"the target is deleted": func(_ *lab, e *core) error {
+			return e.meta.Delete("dead", e.topics["dead"].info.ID)
+		},
+		"the source is purged": func(_ *lab, e *core) error {
+			old, _ := e.meta.Get("t")
+			next := old
+			next.ID = topicdir.NewIncarnation(e.env)
+			return e.meta.Replace(old.ID, next)
+		},
+	} {
+		inWorld(t, func(l *lab) {
+			l.dying("a")
+			l.call(func(e *core) {
+				e.changing.Lock() // the engine does not follow the metastore yet
+				defer e.changing.Unlock()
+				require.NoError(t, change(l, e), name)
+				forwarded := count[event.Forwarding](l)
+				_, err := l.first().tracker().forward()
+				require.NoError(t, err, name)
+				require.Equal(t, forwarded, count[event.Forwarding](l), name)
+			})
+		})
+	}
+}
+
+// RTY-09: a message that is revived while its record is being read does not become a dead letter.
+func TestRevivedDuringForwarding(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		_, resume := l.dying("a")
+		l.call(func(e *core) {
+			p := l.first()
+			p.queue.fence.Lock() // holds up the read
+			defer p.queue.fence.Unlock()
+			p.dropLog(p.log)
+			e.env.Sleep(10 * time.Second)
+			resume()
+			for _, patch := range []TopicPatch{
+				{MaxDeliveries: new(0), DeadLetterTopic: new("")},
+				{MaxDeliveries: new(5), DeadLetterTopic: new("dead")},
+			} {
+				_, err := e.AlterTopic("t", patch)
+				require.NoError(t, err)
+			}
+		})
+		l.requireEmpty("dead", 5*time.Second)
+		require.Zero(t, l.stats().Dying)
+	})
+}
+
+// MOV-04: a dead letter settles its message like an ack: while frozen, but not once sealed.
+func TestDeadLetterMeetsAMove(t *testing.T) {
+	for phase, dying := range map[event.Phase]int64{event.Frozen: 0, event.Sealed: 1} {
+		inWorld(t, func(l *lab) {
+			_, resume := l.dying("a")
+			l.m.Hold = func(point string) time.Duration {
+				if p := l.first(); point == "engine: dead letters durable, not settled" {
+					p.queue.mu.Lock()
+					defer p.queue.mu.Unlock()
+					p.enter(phase)
+				}
+				return 0
+			}
+			resume()
+			l.mustConsume("dead")
+			l.sleep(time.Second)
+			require.Equal(t, dying, l.stats().Dying)
+		})
+	}
+}
+
+// SQS-11: a receipt can delete a dying message, but cannot bring it back.
+func TestReceiptOfADyingMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		d, resume := l.dying("a")
+		require.ErrorIs(t, l.changeVisibility(d, 0), ErrMessageGone)
+		require.NoError(t, l.deleteMessage(d))
+		resume()
+		l.requireEmpty("dead", 5*time.Second)
+	})
+}
