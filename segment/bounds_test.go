@@ -69,6 +69,11 @@ func TestBoundsContradictions(t *testing.T) {
 		_, err := ParseBounds(cell)
 		require.ErrorIs(t, err, record.ErrSequence)
 	}
+	cell = boundsCell(Bounds{})
+	cell[11] = 2 // invalid without a checksum too
+	binary.BigEndian.PutUint32(cell[40:], crc32.Checksum(cell[:40], castagnoli))
+	_, err := ParseBounds(cell)
+	require.ErrorIs(t, err, record.ErrSequence)
 }
 
 // The maximum over both cells applies, and a cell from another log is ignored.
@@ -235,6 +240,52 @@ func TestSealedEndBounds(t *testing.T) {
 	}
 }
 
+// sealedPair creates and closes a log with two records in a sealed segment, and none after it.
+func sealedPair(t testing.TB, size int) (hooked, *hook) {
+	dir, h := memDir(t)
+	l := open(t, dir, Options{})
+	commit(t, l, 0, rec(0, size))
+	commit(t, l, 1, rec(1, size))
+	require.NoError(t, l.Seal())
+	require.NoError(t, l.Close())
+	return dir, h
+}
+
+// An index does not vouch for a segment that was exchanged together with it.
+func TestSealedEndExchangedWithItsIndex(t *testing.T) {
+	dir, _ := sealedPair(t, 10)
+	other, _ := sealedPair(t, 20)
+	index, err := vfs.ReadFile(other, indexName(0), maxIndexBytes)
+	require.NoError(t, err)
+	writeFile(t, dir, indexName(0), index)
+	writeFile(t, dir, fileName(0), fileBytes(t, other, 0))
+	requireRefused(t, dir, Options{}, ErrOtherFrame)
+}
+
+// G7: a corrupt header at the recorded end is not mistaken for another log's frame.
+func TestSealedEndIsRotten(t *testing.T) {
+	for at := range record.FrameHeaderSize {
+		dir, _ := sealedPair(t, 10)
+		b := fileBytes(t, dir, 0)
+		b[len(b)/2+at] ^= 1
+		writeFile(t, dir, fileName(0), b)
+		l := open(t, dir, Options{})
+		requireRead(t, l, 0, rec(0, 10))
+		_, err := l.Read(1)
+		require.True(t, isCorrupt(err), "byte %d: %v", at, err)
+	}
+}
+
+// A create that reports an error may have made the file all the same.
+func TestBoundsLeftByAFailedCreate(t *testing.T) {
+	dir, _ := memDir(t)
+	l := open(t, dir, Options{})
+	writeFile(t, dir, BoundsFile, nil)
+	commit(t, l, 0, rec(0, 10))
+	require.NoError(t, l.SyncBounds())
+	reopen(t, l, dir, Options{RequireBounds: true})
+}
+
 // LOG-11, LOG-12: bit rot in the last frame loses only its offsets, even with bounds.
 func TestBoundsAtARottenFrame(t *testing.T) {
 	dir, _ := memDir(t)
@@ -285,6 +336,8 @@ func TestUnusableBoundsAreIgnored(t *testing.T) {
 	try(boundsCell(Bounds{Identity: 8, Oldest: 100, End: 1000}))
 	older := want.Bounds
 	older.End, older.HasCRC, older.CRC = older.Oldest+1, false, 0
+	try(boundsCell(older))
+	older.End = next - 1 // in the newest segment
 	try(boundsCell(older))
 }
 

@@ -44,6 +44,7 @@ func TestClosedLog(t *testing.T) { // LOG-14, LOG-15, LOG-16, BUG-44
 		_, err := l.Commit(r)
 		require.Equal(t, ErrClosed, err)
 	}
+	require.Equal(t, ErrClosed, l.SyncBounds())
 	require.Equal(t, int64(20), l.HighWatermark())
 	require.Equal(t, bases[1], l.Oldest())
 	// LOG-17

@@ -3,6 +3,7 @@ package segment
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"sync"
 	"syscall"
@@ -354,6 +355,53 @@ func TestFailedRoll(t *testing.T) { // LOG-25
 			})
 		}
 	}
+}
+
+// noStat is a directory in which Stat fails.
+type noStat struct{ vfs.Dir }
+
+func (noStat) Stat(string) (vfs.Info, error) { return vfs.Info{}, errDisk }
+
+// A new segment replaces only what is known to be an empty file.
+func TestRollOverwritesNothing(t *testing.T) {
+	for _, obstacle := range []string{"file", "file without stat", "directory"} {
+		mem, h := memDir(t)
+		var dir vfs.Dir = mem
+		if obstacle == "file without stat" {
+			dir = noStat{mem}
+		}
+		l := open(t, dir, Options{})
+		commit(t, l, 0, rec(0, 10))
+		if obstacle == "directory" {
+			require.NoError(t, dir.Mkdir(fileName(1)))
+		} else {
+			writeFile(t, dir, fileName(1), frames(10, 1))
+		}
+		require.ErrorIs(t, l.Seal(), fs.ErrExist, obstacle)
+		require.Zero(t, h.count("rename"), obstacle)
+	}
+}
+
+// Only a new Open can continue in a file that has taken the active segment's place.
+func TestReplacedSegmentPoisons(t *testing.T) {
+	root, _ := memDir(t)
+	require.NoError(t, root.Mkdir("log"))
+	dir, err := root.OpenDir("log")
+	require.NoError(t, err)
+	l := open(t, dir, Options{Location: vfs.Location{Root: root.Dir, Path: "log"}})
+	commit(t, l, 0, rec(0, 10))
+	writeFile(t, dir, "copy", fileBytes(t, dir, 0))
+	require.NoError(t, dir.Rename("copy", fileName(0)))
+	_, err = l.Commit(recs(1, 1, 10))
+	require.ErrorIs(t, err, vfs.ErrElsewhere)
+	require.ErrorIs(t, l.Err(), vfs.ErrElsewhere)
+}
+
+// A commit does not wait for the syncs of later ones that do not fit in its frame.
+func TestBatchFitsAFrame(t *testing.T) {
+	l := newLog(env.OS(), nil, Options{FrameBytes: 100})
+	l.queue = []*request{{bytes: 50}, {bytes: 50}, {bytes: 1}}
+	require.Len(t, l.takeBatch(), 2)
 }
 
 func TestFullDiskDoesNotPoison(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/record"
 )
 
 // hooked wraps a directory and its files, running a hook before every call that reaches the disk.
@@ -282,6 +283,26 @@ func failOn(ops ...string) func(call) error {
 		}
 		return nil
 	}
+}
+
+// failNthRead runs do, fails its nth read of a segment, and reports whether it got that far. Reads
+// of just a header do not count, because they serve the index, which is optional.
+func failNthRead(h *hook, n int, do func()) (failed bool) {
+	h.before = func(c call) error {
+		if c.op != "read" || !strings.HasSuffix(c.name, fileSuffix) {
+			return nil
+		}
+		if c.size == record.FrameHeaderSize {
+			return nil
+		}
+		if n--; n == -1 {
+			return errDisk
+		}
+		return nil
+	}
+	do()
+	h.before = nil
+	return n < 0
 }
 
 func isCorrupt(err error) bool {

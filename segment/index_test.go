@@ -72,6 +72,8 @@ func TestIndexContradictions(t *testing.T) {
 			require.ErrorIs(t, err, record.ErrSequence)
 		})
 	}
+	_, err := ParseIndex(AppendIndex(nil, Index{End: 1, Bytes: 100}))
+	require.ErrorIs(t, err, record.ErrLength, "no entries")
 }
 
 func FuzzParseIndex(f *testing.F) {
@@ -202,6 +204,51 @@ func TestSealedWithDamage(t *testing.T) { // LOG-11, LOG-12
 		_, err := l.Read(int64(i))
 		require.Equal(t, i == 1, isCorrupt(err), "offset %d: %v", i, err)
 	}
+}
+
+// An index made from a bad read of the last header would make the segment look exchanged for good.
+func TestNoIndexFromABadHeader(t *testing.T) {
+	for name, bytes := range map[string][]int{
+		"count": {6}, "one length": {18}, "both lengths": {18, 22}, "checksum": {26},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, h := memDir(t)
+			l := open(t, dir, Options{})
+			commit(t, l, 0, rec(0, 100))
+			h.after = func(c call, p []byte, err error) error {
+				if c.op == "read" && c.size == record.FrameHeaderSize {
+					for _, at := range bytes {
+						p[at] ^= 2
+					}
+				}
+				return err
+			}
+			require.NoError(t, l.Seal())
+			h.after = nil
+			_, err := dir.Stat(indexName(0))
+			requireAll(t, reopen(t, l, dir, Options{}), recs(0, 1, 100))
+			require.ErrorIs(t, err, fs.ErrNotExist)
+		})
+	}
+}
+
+// The verdict that a segment was exchanged is cached, but an I/O error on the way to it is not.
+func TestOnlyARefusalIsCached(t *testing.T) {
+	other, _ := sealedPair(t, windowBytes)
+	dir, h := sealedPair(t, 10)
+	l := open(t, dir, Options{})
+	commit(t, l, 2, rec(2, 10))
+	writeFile(t, dir, fileName(0), fileBytes(t, other, 0))
+	for n, failed := 0, true; failed; n++ {
+		l = reopen(t, l, dir, Options{})
+		failed = failNthRead(h, n, func() { l.Read(0) })
+		_, err := l.Read(0)
+		require.ErrorIs(t, err, ErrOtherSegment, "read %d", n)
+	}
+	h.reset()
+	_, err := l.Read(0)
+	require.ErrorIs(t, err, ErrOtherSegment)
+	require.Zero(t, h.count("read"))
 }
 
 // Open deletes indexes that have no segment.

@@ -82,6 +82,33 @@ func TestStoredStopsEarly(t *testing.T) {
 	require.LessOrEqual(t, len(l.cache.blocks), 2)
 }
 
+// Records without an origin match no WAL, and Stored does not search those before the first origin.
+func TestStoredAmongRecordsWithoutOrigins(t *testing.T) {
+	dir, _ := memDir(t)
+	l := open(t, dir, Options{SegmentBytes: 1})
+	for i := range 5 {
+		commit(t, l, int64(i), rec(i, 10))
+	}
+	origin := record.Origin{Log: 7} // its source and sequence number are those of no origin
+	commit(t, l, 5, rec(5, 10), Record{Origin: origin})
+	all, err := l.Stored(origin)
+	require.NoError(t, err)
+	require.Equal(t, []Stored{{origin, 6}}, all)
+	require.LessOrEqual(t, len(l.cache.blocks), 2)
+}
+
+func TestStoredConcurrentWithRetain(t *testing.T) {
+	dir, h := memDir(t)
+	l := open(t, dir, Options{})
+	commit(t, l, 0, placed(1, 1))
+	require.NoError(t, l.Seal())
+	l = reopen(t, l, dir, Options{})
+	retainAt(t, l, h, "open")
+	all, err := l.Stored(placed(1, 1).Origin)
+	require.NoError(t, err)
+	require.Empty(t, all)
+}
+
 // Retention keeps records that may be resent, because the log would otherwise mistake them for new
 // ones.
 func TestRetainKeepsResendableRecords(t *testing.T) {

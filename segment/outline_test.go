@@ -84,8 +84,11 @@ func TestSequentialReadsMakeNoOutlines(t *testing.T) {
 
 // A piece is verified like a frame, so rot after the outline was made is never delivered.
 func TestRotBehindAnOutline(t *testing.T) {
-	for _, codec := range []Codec{CodecNone, CodecZstd} {
-		s := newScatteredLog(t, codec, 600, 1000, 100)
+	for _, s := range []*scatteredLog{
+		newScatteredLog(t, CodecNone, 600, 1000, 100),
+		newScatteredLog(t, CodecZstd, 600, 1000, 100),
+		newScatteredLog(t, CodecNone, 200, 3000, 1), // each piece is a whole frame
+	} {
 		s.readShuffled(t)
 		o := s.cache.outlineFor(150)
 		require.NotNil(t, o)

@@ -2,6 +2,9 @@ package segment
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
+	"io"
 	"math/rand/v2"
 	"sync"
 	"syscall"
@@ -68,6 +71,112 @@ func TestOneBadReadIsNotCorruption(t *testing.T) { // LOG-13, BUG-43
 	}
 	requireAll(t, l, recs(0, 3, 100))
 	require.Zero(t, bad)
+}
+
+// G7 holds for the scans that index a segment too: at Open, and without an index file.
+func TestOneBadScanIsNotCorruption(t *testing.T) { // LOG-13
+	for _, sealed := range []bool{false, true} {
+		t.Run(fmt.Sprint("sealed=", sealed), func(t *testing.T) {
+			dir, h := memDir(t)
+			writeFile(t, dir, fileName(0), frames(10, 0, 1, 2))
+			if sealed {
+				writeFile(t, dir, fileName(3), frames(10, 3))
+			}
+			bad := 1
+			h.after = func(c call, p []byte, err error) error {
+				if c.op == "read" && c.name == fileName(0) && bad > 0 {
+					bad--
+					p[len(p)/3] ^= 4 // the second frame's magic
+				}
+				return err
+			}
+			l := open(t, dir, Options{})
+			for offset := range 3 {
+				requireRead(t, l, int64(offset), rec(offset, 10))
+			}
+			require.Zero(t, bad)
+		})
+	}
+}
+
+// frames encodes one frame for each offset, holding rec(offset, size).
+func frames(size int, offsets ...int) (b []byte) {
+	for _, offset := range offsets {
+		r := rec(offset, size)
+		b = record.AppendFrame(b, int64(offset), record.AppendRecord(nil, r.Key, 1, r.Payload))
+	}
+	return b
+}
+
+// A failed read is reported, and never taken for corruption, a torn write or the end of a file.
+// The frames are longer than the scanner's window, so that each step of a scan has to read.
+func TestEveryReadErrorIsReported(t *testing.T) { // LOG-13
+	intact := frames(windowBytes, 0, 1, 2, 3)
+	size := len(intact) / 4
+	for name, use := range map[string]func(dir hooked) error{
+		"Open": func(dir hooked) error {
+			l, err := Open(env.OS(), dir, Options{})
+			if err != nil {
+				return err
+			}
+			return l.Close()
+		},
+		"Peek":     func(dir hooked) error { _, _, err := Peek(dir); return err },
+		"PeekLast": func(dir hooked) error { _, err := PeekLast(dir, 3); return err },
+	} {
+		for _, rotten := range []int{size, 2*size - 1, 4*size - 1} { // a header, a body, the end
+			b := bytes.Clone(intact)
+			b[rotten] ^= 1
+			for _, sealed := range []bool{false, true} {
+				for n, failed := 0, true; failed; n++ {
+					dir, h := memDir(t)
+					writeFile(t, dir, fileName(0), b)
+					if sealed {
+						writeFile(t, dir, fileName(4), nil)
+					}
+					var err error
+					failed = failNthRead(h, n, func() { err = use(dir) })
+					require.Equal(t, failed, errors.Is(err, errDisk),
+						"%s, byte %d, sealed %v, read %d: %v", name, rotten, sealed, n, err)
+				}
+			}
+		}
+	}
+}
+
+// G7: frames that vanish or move under an open log cost only their own offsets.
+func TestSegmentChangesWhileOpen(t *testing.T) {
+	for _, left := range [][]int{{0}, {0, 2}, {0, 3, 2}} {
+		dir, _ := memDir(t)
+		writeFile(t, dir, fileName(0), frames(10, 0, 1, 2))
+		l := open(t, dir, Options{})
+		writeFile(t, dir, fileName(0), frames(10, left...))
+		requireRead(t, l, 0, rec(0, 10))
+		_, err := l.Read(1)
+		require.True(t, isCorrupt(err), "%v: %v", left, err)
+		require.NotErrorIs(t, err, ErrMissing, "%v: the cause is known", left)
+	}
+}
+
+// A file that ends before its listed size has no intact frame there. Where that is an error, it is
+// not io.EOF, which a caller could take for the end of the log.
+func TestFileShrinksDuringAScan(t *testing.T) {
+	whole := frames(10, 0)
+	header, err := record.ParseFrameHeader(whole)
+	require.NoError(t, err)
+	dir, _ := memDir(t)
+	for n := range whole {
+		s := scanner{file: bytes.NewReader(whole[:n]), size: int64(len(whole))}
+		intact, err := s.intact(scanned{0, header})
+		require.NoError(t, err)
+		require.False(t, intact)
+	}
+	writeFile(t, dir, fileName(0), whole[:record.FrameHeaderSize-1])
+	file, err := dir.Open(fileName(0))
+	require.NoError(t, err)
+	_, err = headerAt(file, 0)
+	require.Equal(t, io.ErrUnexpectedEOF, err)
+	require.Equal(t, io.ErrUnexpectedEOF, noEOF(nil))
 }
 
 // Each read that finds corruption reports it once, with its location.

@@ -463,6 +463,9 @@ func TestForeignFiles(t *testing.T) {
 	commit(t, l, 0, rec(0, 10))
 	l = reopen(t, l, dir, Options{})
 	requireAll(t, l, recs(0, 1, 10))
+	last, err := PeekLast(dir, math.MaxInt64)
+	require.NoError(t, err)
+	require.Zero(t, last.Offset)
 	for _, c := range h.calls {
 		require.NotContains(t, names, c.name)
 	}
@@ -471,7 +474,7 @@ func TestForeignFiles(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, n, string(b))
 	}
-	_, err := dir.Stat("00000000000000000007.log.tmp")
+	_, err = dir.Stat("00000000000000000007.log.tmp")
 	require.Error(t, err)
 }
 
@@ -574,6 +577,36 @@ func TestFrameChangesDuringRecovery(t *testing.T) { // LOG-24, LOG-25
 		require.Equal(t, whole, fileBytes(t, dir, 0))
 		requireAll(t, open(t, dir, Options{}), recs(0, 2, 10))
 	}
+}
+
+// A last frame that differs at every reread is not written back, even if it is intact, and Open
+// does not start over for ever.
+func TestFrameKeepsChangingDuringRecovery(t *testing.T) {
+	dir, h := memDir(t)
+	whole := frames(10, 0, 1)
+	writeFile(t, dir, fileName(0), whole)
+	rereads := 0
+	h.after = func(c call, p []byte, err error) error {
+		if c.op == "read" && c.at > 0 && rereads < 10 {
+			rereads++
+			copy(p, frames(10, 2))
+		}
+		return err
+	}
+	_, err := Open(env.OS(), dir, Options{})
+	require.ErrorAs(t, err, new(*goneError))
+	require.Equal(t, whole, fileBytes(t, dir, 0))
+}
+
+// A frame that reaches into the next segment's offsets was not committed there.
+func TestFrameOverlapsTheNextSegment(t *testing.T) {
+	dir, _ := memDir(t)
+	bigSegment(t, dir, 0, 1, 2, 10)
+	writeFile(t, dir, fileName(1), frames(10, 1))
+	l := open(t, dir, Options{})
+	_, err := l.Read(0)
+	require.True(t, isCorrupt(err), "%v", err)
+	requireRead(t, l, 1, rec(1, 10))
 }
 
 // A frame whose sync failed stays readable until its pages are evicted, which can happen between

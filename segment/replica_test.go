@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/record"
 )
 
 // A replica with a full disk relies on this to free space.
@@ -98,4 +100,21 @@ func TestPeekLast(t *testing.T) {
 	writeFile(t, dir, fileName(3), b)
 	require.EqualValues(t, 5, last(math.MaxInt64))
 	require.EqualValues(t, 2, last(4))
+}
+
+func TestPeekLastSkipsAnUndecodableRecord(t *testing.T) {
+	dir, _ := memDir(t)
+	retired := []byte{1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
+	b := record.AppendFrame(nil, 0, record.AppendRecord(nil, nil, 7, nil), retired)
+	writeFile(t, dir, fileName(0), b)
+	last, err := PeekLast(dir, 1)
+	require.NoError(t, err)
+	require.Equal(t, Stamp{Offset: 0, CommittedMs: 7}, last)
+}
+
+func TestRemoveBelowOfNothing(t *testing.T) {
+	dir, _ := memDir(t)
+	removed, err := open(t, dir, Options{}).RemoveBelow(5)
+	require.NoError(t, err)
+	require.Zero(t, removed)
 }

@@ -3,6 +3,7 @@ package segment
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"strings"
 	"sync"
 	"testing"
@@ -303,6 +304,82 @@ func TestReadsConcurrentWithRetain(t *testing.T) {
 			require.Empty(t, l.hot, "no removed segment stays open")
 			require.Empty(t, l.cache.blocks)
 		})
+	}
+}
+
+// A removed segment's file stays open for its last reader, and no longer.
+func TestRemovedFileIsClosedByItsLastUser(t *testing.T) {
+	dir, _ := sealedPair(t, 10)
+	l := open(t, dir, Options{})
+	s := l.segs[0]
+	file, err := l.pin(s)
+	require.NoError(t, err)
+	_, err = l.Retain(NeverMs)
+	require.NoError(t, err)
+	_, err = file.Size()
+	require.NoError(t, err)
+	l.unpin(s)
+	_, err = file.Size()
+	require.ErrorIs(t, err, fs.ErrClosed)
+}
+
+// retainAt makes the next call of op on the first segment remove all records first.
+func retainAt(t *testing.T, l *Log, h *hook, op string) {
+	h.before = func(c call) error {
+		if c.op == op && c.name == fileName(0) {
+			h.before = nil
+			_, err := l.Retain(NeverMs)
+			require.NoError(t, err)
+		}
+		return nil
+	}
+}
+
+// A corrupt record that expires during its read is not reported to OnCorrupt.
+func TestCorruptReadConcurrentWithRetain(t *testing.T) {
+	dir, h := sealedPair(t, 10)
+	b := fileBytes(t, dir, 0)
+	b[len(b)/2-1] ^= 1
+	writeFile(t, dir, fileName(0), b)
+	l := open(t, dir, Options{OnCorrupt: func(error) error { return errDisk }})
+	retainAt(t, l, h, "read")
+	_, err := l.Read(0)
+	require.ErrorAs(t, err, new(*FloorError))
+}
+
+// A commit may get between Retain's look at the active segment and its roll.
+func TestRollSparesAFreshSegment(t *testing.T) {
+	l := newTimed(t, pairs)
+	l.at(t, 10)
+	require.NoError(t, l.roll(10))
+	require.Equal(t, []int64{0}, logFiles(t, l.dir))
+}
+
+func TestRemoveWhileStopsAtAnError(t *testing.T) {
+	l := newTimed(t, pairs)
+	for ms := range int64(7) {
+		l.at(t, ms)
+	}
+	_, err := l.RemoveWhile(func(s Span) (bool, error) {
+		if s.Base == 2 {
+			return true, errDisk
+		}
+		return true, nil
+	})
+	require.ErrorIs(t, err, errDisk)
+	require.LessOrEqual(t, l.Oldest(), int64(2))
+}
+
+// Peek leaves a torn first frame to Open, and ignores a directory that is named like a segment.
+func TestPeekAtOddFiles(t *testing.T) {
+	dir, _ := memDir(t)
+	require.NoError(t, dir.Mkdir(fileName(0)))
+	whole := frames(10, 1)
+	for _, n := range []int{len(whole), len(whole) - 1} {
+		writeFile(t, dir, fileName(1), whole[:n])
+		_, known, err := Peek(dir)
+		require.NoError(t, err)
+		require.Equal(t, n == len(whole), known)
 	}
 }
 
