@@ -1,14 +1,18 @@
 package topicdir
 
 import (
+	"io/fs"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"narad/engine/event"
 	"narad/env"
+	"narad/env/vfs"
 	"narad/internal/record"
 	"narad/sim"
 	"narad/wal"
@@ -42,4 +46,69 @@ func TestAddressedInRereadsTheWAL(t *testing.T) {
 		})
 		require.NoError(t, w.Run(time.Minute))
 	}
+}
+
+// T2
+func TestWhichOrphansAreKept(t *testing.T) {
+	const kept = "t.kept-" + string(oldID)
+	for _, c := range []struct {
+		dir   string
+		paths []string
+		kept  bool
+	}{
+		{"t", []string{"t/p00000/log", "t/removal-0"}, false},
+		{"t", []string{"t/p00000/log", "t/removal-1"}, true}, // the deletion was not committed
+		{"t", []string{"t/p00000/log", "t/removal-x"}, true},
+		{kept, []string{kept + "/p00000/log", kept + "/removal-0"}, true},
+		{"t", []string{"t/notes.txt"}, true},
+		{"t", []string{"t/lost+found/"}, false},
+	} {
+		f := newFixture(t, c.paths...)
+		f.create("other", newID)
+		require.EqualValues(t, 1, f.opts.Store.Version())
+		require.NoError(t, f.Tidy(c.dir, NoneAddressed))
+		require.Equal(t, c.kept, len(f.Quarantined()) == 1, "%v", c.paths)
+	}
+}
+
+// Deleting a topic is how an operator frees space.
+func TestMarkForRemovalOnAFullDisk(t *testing.T) {
+	f := newFixture(t, owned("t", oldID))
+	f.fail("sync topics/t", vfs.ErrNoSpace)
+	require.NoError(t, f.MarkForRemoval("t"))
+}
+
+// T1: a directory that cannot be renamed is emptied, and removed if that is possible.
+func TestEmptyInPlace(t *testing.T) {
+	for extra, stays := range map[string]bool{"t/file": false, "t/lost+found/file": true} {
+		f := newFixture(t, owned("t", oldID), "t/p00000/log", extra)
+		f.fail("rename topics/t", syscall.EXDEV)
+		require.NoError(t, f.MarkStale("t", oldID))
+		require.False(t, f.has("t/p00000"))
+		require.Equal(t, stays, f.has("t"))
+		require.Equal(t, []event.Event{event.StaleRemoved{Stale: "t"}}, f.events)
+	}
+}
+
+// The caller holds up all changes, so it must not wait for a writer that never stops.
+func TestEmptyInPlaceGivesUp(t *testing.T) {
+	f := newFixture(t, owned("t", oldID), "t/p00000/")
+	f.mount("t")
+	attempts := 0
+	f.faults["remove topics/t/p00000"] = func() error {
+		attempts++
+		require.Less(t, attempts, 100)
+		return fs.ErrExist
+	}
+	require.ErrorIs(t, f.MarkStale("t", oldID), fs.ErrExist)
+}
+
+// Messages that a shutdown leaves behind keep their owner.
+func TestEmptyInPlaceDuringShutdown(t *testing.T) {
+	f := newFixture(t, owned("t", oldID), "t/p00000/log")
+	f.mount("t")
+	f.Start()
+	f.Stop()
+	require.ErrorIs(t, f.MarkStale("t", oldID), ErrClosed)
+	require.True(t, f.has("t/"+incarnationFile))
 }

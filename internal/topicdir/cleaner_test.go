@@ -1,0 +1,53 @@
+package topicdir
+
+import (
+	"io/fs"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/engine/event"
+)
+
+const stale = "t.stale-" + string(oldID)
+
+func TestCleanerSparesTheNamesOfTopics(t *testing.T) {
+	f := newFixture(t, owned(stale, newID), owned("u", oldID))
+	f.create(stale, newID)
+	f.undecided = "u"
+	require.NoError(t, f.tryRemove(stale))
+	require.NoError(t, f.tryTidy("u"))
+	require.True(t, f.has(stale+"/"+incarnationFile))
+	require.True(t, f.has("u"))
+}
+
+// A new topic may move a stale directory out of its way while the cleaner empties it.
+func TestStaleDirectoryIsRenamedDuringItsRemoval(t *testing.T) {
+	for _, replaced := range []bool{false, true} {
+		f := newFixture(t, stale+"/file")
+		f.faults["remove "+Path(stale)+"/file"] = func() error {
+			require.NoError(t, f.disk.Rename(Path(stale), Path("moved")))
+			if replaced {
+				f.add(stale + "/")
+			}
+			return nil
+		}
+		require.NoError(t, f.tryRemove(stale))
+		require.Equal(t, replaced, f.has(stale))
+	}
+}
+
+// An empty lost+found is removed. Any other fails the job, which is reported from the second time.
+func TestStaleDirectoryWithLostAndFound(t *testing.T) {
+	f := newFixture(t, stale+"/lost+found/file")
+	f.RemoveLater(stale)
+	for attempt := range 2 {
+		f.clean()
+		require.Len(t, f.events, attempt)
+		f.cleaner.retryAt = 0
+	}
+	require.ErrorIs(t, f.events[0].(event.TidyFailed).Err, fs.ErrExist)
+	require.NoError(t, f.disk.Remove(Path(stale)+"/lost+found/file"))
+	f.clean()
+	require.False(t, f.has(stale))
+}

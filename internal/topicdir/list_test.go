@@ -1,0 +1,118 @@
+package topicdir
+
+import (
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/env/vfs"
+	"narad/internal/base"
+	"narad/internal/metastore"
+)
+
+const oldList = ListDir + "/" + string(oldID)
+
+// replica makes a single node's store look like a member's.
+type replica struct {
+	metastore.Store
+	unimplemented
+	state    *metastore.State
+	vanished base.Incarnation
+}
+
+type unimplemented struct{ metastore.Replicated }
+
+func (r *replica) State() *metastore.State           { return r.state }
+func (r *replica) Vanished(id base.Incarnation) bool { return id == r.vanished }
+func (r *replica) RollbackChecked() error            { return nil }
+
+// listed returns a cluster's tree with a list and messages of a topic t that is not in the store.
+func listed(t *testing.T) *fixture {
+	f := newFixture(t)
+	require.NoError(t, f.Join("v"))
+	f.add(owned("t", oldID), "t/p00000/log")
+	require.NoError(t, f.writeList(metastore.Topic{Name: "t", ID: oldID}, 1, nil))
+	return f
+}
+
+// T2: a list proves the deletion of its topic, unless the topic has vanished.
+func TestVanishedTopicIsKept(t *testing.T) {
+	for _, vanished := range []base.Incarnation{oldID, newID} {
+		f := listed(t)
+		state := f.opts.Store.State()
+		f.opts.Store = &replica{Store: f.opts.Store, vanished: vanished}
+		kept := vanished == oldID
+		require.Equal(t, kept, f.MayBeFromAnotherHistory(oldID))
+		require.Equal(t, kept, f.MayQuarantine("t", oldID))
+		require.NoError(t, f.Forget(state, NoneAddressed))
+		require.Equal(t, kept, f.IsQuarantined(oldID))
+	}
+}
+
+// A damaged list goes with its topic, and proves nothing.
+func TestDamagedListIsForgotten(t *testing.T) {
+	f := listed(t)
+	file, err := f.disk.Open(oldList)
+	require.NoError(t, err)
+	require.NoError(t, file.Truncate(20))
+	require.NoError(t, f.Join("v"))
+	require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed))
+	require.False(t, f.HasLists())
+	require.True(t, f.has("t/p00000/log"))
+}
+
+func TestUnreadableListIsRemovedByHand(t *testing.T) {
+	for _, use := range []func(*fixture){
+		func(f *fixture) { require.False(t, f.MayBeNewer()) },
+		func(f *fixture) { require.NoError(t, f.Forget(f.opts.Store.State(), NoneAddressed)) },
+	} {
+		f := listed(t)
+		f.fail("open "+oldList, syscall.EIO)
+		require.NoError(t, f.Join("v"))
+		require.True(t, f.MayBeNewer())
+		clear(f.faults)
+		require.NoError(t, f.disk.Remove(oldList))
+		use(f)
+		require.False(t, f.HasLists())
+	}
+}
+
+// The first Join lists the directories with a valid incarnation. It lists partitions only while
+// the metastore is a single node's, since a member's has those of other nodes.
+func TestFirstJoin(t *testing.T) {
+	for _, member := range []bool{false, true} {
+		f := newFixture(t, owned("t", oldID), owned("u", "not/an/id"))
+		f.create("t", oldID)
+		if member {
+			m := metastore.Member{ID: "n", Volume: "v", Level: metastore.Level}
+			state, err := f.opts.Store.State().Apply(metastore.PutMember(m))
+			require.NoError(t, err)
+			f.opts.Store = struct{ metastore.Store }{&replica{Store: f.opts.Store, state: state}}
+		}
+		f.fail("list topics", syscall.EIO)
+		require.ErrorIs(t, f.Join("v"), syscall.EIO)
+		clear(f.faults)
+		require.NoError(t, f.Join("v"))
+		require.True(t, f.HasList(oldID))
+		_, held := f.Holding(oldID, 0)
+		require.Equal(t, !member, held)
+	}
+}
+
+// A directory from an earlier assignment never passes for the copy that a move brought here,
+// whether its entry is in the list or in doubt.
+func TestEarlierDirectoryIsNotInstalled(t *testing.T) {
+	f := listed(t)
+	earlier := map[int32]Holding{0: {Since: 1}}
+	f.inDoubt[oldID] = earlier
+	err := f.In("t", func(dir vfs.Dir) error {
+		entries, err := dir.List()
+		require.NoError(t, err)
+		r := arrangement{topic: "t", dir: dir, entries: entries, held: earlier}
+		a := metastore.Assignment{Volume: "v", Since: 3, Copied: true}
+		return f.arrangePartition(&r, oldID, 0, a)
+	})
+	require.ErrorAs(t, err, new(*CorruptError))
+	require.True(t, f.has("t/p00000/log"))
+}

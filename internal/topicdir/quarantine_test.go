@@ -1,0 +1,54 @@
+package topicdir
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/base"
+	"narad/internal/metastore"
+)
+
+// A directory beyond the partition count is reported until the topic grows. A file is not.
+func TestExtraPartitions(t *testing.T) {
+	f := newFixture(t, owned("t", oldID), "t/p00001/log", "t/"+UsedName(1))
+	f.create("t", oldID)
+	require.NoError(t, f.Clear(NoneAddressed))
+	require.Len(t, f.Quarantined(), 1)
+	_, err := f.opts.Store.Update("t", oldID, func(info *metastore.Topic) error {
+		info.Partitions++
+		return nil
+	})
+	require.NoError(t, err)
+	require.Empty(t, f.Quarantined())
+}
+
+// Messages that an older release accepted name no incarnation.
+func TestNoPlaceholderWithoutAnIncarnation(t *testing.T) {
+	f := newFixture(t, owned("t", oldID))
+	f.create("t", oldID)
+	require.NoError(t, f.Quarantine(map[base.Incarnation]string{"": "t"}))
+	require.False(t, f.has("t"+quarantineMark))
+}
+
+// In a cluster an empty directory without a list will be removed, so it needs a placeholder.
+func TestPlaceholderBesideAnUnlistedDirectory(t *testing.T) {
+	for path, needed := range map[string]bool{"t/p00000/": true, "t/p00000/log": false} {
+		f := newFixture(t)
+		require.NoError(t, f.Join("v"))
+		f.add(owned("t", oldID), path)
+		require.NoError(t, f.Quarantine(map[base.Incarnation]string{oldID: "t"}))
+		require.Equal(t, needed, f.has("t"+quarantineMark+string(oldID)), path)
+	}
+}
+
+func TestUnidentifiedUnderAnyOfItsNames(t *testing.T) {
+	next, kept := nextMark+string(oldID), quarantineMark+string(oldID)
+	for _, name := range []string{"t", "t" + next, "t" + kept, "t" + next + kept} {
+		f := newFixture(t)
+		f.Unidentified(name)
+		require.True(t, f.MayQuarantine("t", oldID), name)
+		f.Identified(name)
+		require.False(t, f.MayQuarantine("t", oldID), name)
+	}
+}
