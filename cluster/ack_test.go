@@ -289,9 +289,12 @@ func TestAckAtLaggingOwner(t *testing.T) {
 //
 func TestAckAfterMembershipLeaseExpires(t *testing.T) {
 	withAcks(t, 0, func(s *ackScenario) {
-		h := s.leases(0, 1)[0]
+		h, batched := s.leases(0, 1)[0], s.leases(0, 1)[0]
 		s.World.Net().Isolate(s.front.Machine.Name())
 		s.Sleep(cluster.DeadAfter)
+		results := s.batch(batched, inflight.Handle{Partition: 99})
+		require.NoError(t, results[0])
+		require.ErrorIs(t, results[1], engine.ErrUnavailable, "the partition may be new")
 		require.NoError(t, s.ack(h)())
 		require.ErrorIs(t, s.ack(h)(), engine.ErrUnavailable)
 		s.World.Net().Heal()
@@ -315,5 +318,38 @@ func TestLessorsRefusalIsKept(t *testing.T) {
 		s.World.Net().Isolate(lessor.ID) // the second call gets no response
 		wait()
 		require.ErrorIs(t, errs[0], engine.ErrLeaseGone)
+	})
+}
+
+// fake replaces an operation's handler with a fixed response.
+func fake(m *simcluster.Member, op wire.Op, reply wire.Message, err error) {
+	respond := func(*rpc.Request) (wire.Message, error) { return reply, err }
+	m.Node.Calls().Handle(op, rpc.Inline, respond)
+}
+
+// The lessor's refusal does not count if the lease has moved to the owner.
+func TestOwnersSuccessIsKept(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
+		lessor := s.Owner("a", 2)
+		fake(lessor, wire.OpAck, nil, wire.Errorf(wire.Gone, "no such lease"))
+		moved := &engine.Delivery{Topic: "a", Partition: 1, Handle: s.leases(1, 1)[0]}
+		moved.Peer = lessor.ID
+		s.front.Do(func(n *node.Node) {
+			require.NoError(t, n.AckDeliveries([]*engine.Delivery{moved}, private.OpAck)[0])
+		})
+	})
+}
+
+// C3: an owner that refuses an action for lack of a setting, and cannot catch up, is unavailable.
+// The other results of its batch stand.
+func TestOwnerThatStaysBehind(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
+		owner := s.Owner("a", 1)
+		reply := &wire.AckResults{Results: []wire.Error{{Status: wire.OK}, {Status: wire.NotTracked}}}
+		fake(owner, wire.OpAckBatch, reply, nil)
+		fake(owner, wire.OpFollow, nil, wire.Errorf(wire.Unavailable, "behind"))
+		results := s.batch(s.leases(1, 2)...)
+		require.NoError(t, results[0])
+		require.ErrorIs(t, results[1], engine.ErrUnavailable)
 	})
 }

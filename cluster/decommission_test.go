@@ -339,3 +339,47 @@ func TestAbortMove(t *testing.T) {
 		})
 	})
 }
+
+// C6: only a current report from the member's own volume shows that it holds no messages.
+func TestRemovalNeedsAConclusiveReport(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+		m, spoil := aFollower(c), func(s *cluster.Status) { s.Backlog = 1 }
+		m.Node.Calls().Handle(wire.OpStatus, rpc.Messaging, func(*rpc.Request) (wire.Message, error) {
+			status := m.Node.Status()
+			spoil(&status)
+			return &wire.Report{Value: &status}, nil
+		})
+		require.NoError(t, decommission(c, m.ID))
+		for i, next := range []func(*cluster.Status){
+			func(s *cluster.Status) { s.Producing = 1 },
+			func(s *cluster.Status) { s.Leaving = false },
+			func(s *cluster.Status) { s.Version = 0 },
+			func(s *cluster.Status) { s.Volume = "another" },
+		} {
+			spoil = next
+			c.Sleep(10 * time.Second)
+			require.False(t, memberRecord(c, m).Removed, "report %d", i)
+		}
+		spoil = func(*cluster.Status) {}
+		awaitServers(c, 3)
+	})
+}
+
+func TestStatusNamesFewAwaitedPartitions(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "a", Partitions: 18, Tracked: true})
+		away := aFollower(c)
+		away.Stop()
+		awaitDead(c, away)
+		c.Leader().Do(func(n *node.Node) {
+			for p := range int32(18) {
+				m := engine.Message{Topic: "a", Partition: engine.Pin(p), Payload: []byte("x")}
+				m.ID = fmt.Sprint(p)
+				require.NoError(t, n.Produce(m))
+			}
+			n.Env().Sleep(10 * time.Second)
+			require.Len(t, n.Engine.SpillLogs(), 6)
+			require.Len(t, n.Status().Awaits, 5)
+		})
+	})
+}

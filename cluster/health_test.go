@@ -132,6 +132,7 @@ func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
 			require.True(t, n.State().Involves(n.ID()))
 			require.ErrorIs(t, n.Ready(), engine.ErrUnavailable)
 			require.ErrorIs(t, n.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}), engine.ErrUnavailable)
+			require.ErrorIs(t, produceEach(n, "t")[0], engine.ErrUnavailable)
 		})
 	})
 }
@@ -148,14 +149,12 @@ func TestFaultyLeaderHandsOver(t *testing.T) {
 		}
 	}}
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
-		first := c.Leader()
+		first, term := c.Leader(), c.Quorum.Term()
 		for _, m := range c.Members {
 			faulty[m.ID] = true
 		}
-		for range 5 {
-			c.Sleep(time.Second)
-			require.Equal(t, first.ID, c.Leader().ID, "no peer would do better")
-		}
+		c.Sleep(5 * time.Second)
+		require.Equal(t, term, c.Quorum.Term(), "no peer would do better")
 		faulty = map[string]bool{first.ID: true}
 		c.Sleep(3 * time.Second)
 		require.NotEqual(t, first.ID, c.Leader().ID)

@@ -3,10 +3,13 @@ package cluster
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"narad/engine"
+	"narad/env"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 )
@@ -69,4 +72,147 @@ func requireSettled(t *rapid.T, before, after *metastore.State) {
 			require.GreaterOrEqual(t, p.weight[m.ID], heaviest-1)
 		}
 	}
+}
+
+// planning is a metastore and a tracker whose rounds the test runs.
+type planning struct {
+	*testing.T
+	metastore.Store
+	tracker moveTracker
+}
+
+// newPlanning returns members a, b and c, of which a owns all partitions of the topic "t".
+func newPlanning(t *testing.T, partitions int32) *planning {
+	p := &planning{T: t, Store: metastoretest.NewStore()}
+	p.edit("a", nil)
+	topic := metastoretest.Topic("t", 1)
+	topic.Partitions = partitions
+	require.NoError(t, p.Create(topic))
+	p.edit("b", nil)
+	p.edit("c", nil)
+	return p
+}
+
+func (p *planning) edit(id string, change func(*metastore.Member)) { edit(p.T, p, id, change) }
+
+func (p *planning) next() metastore.Change { return nextStep(p.State(), &p.tracker) }
+
+// at returns the current epoch of a partition of "t".
+func (p *planning) at(partition int32) metastore.PartitionEpoch {
+	topic, _ := p.Get("t")
+	return metastore.PartitionEpoch{
+		Topic: "t", Incarnation: topic.ID, Partition: partition,
+		Epoch: p.State().Placement("t").Of(partition).Epoch,
+	}
+}
+
+// round gives the tracker reports from the listed members, and returns the newly stuck moves.
+func (p *planning) round(after time.Duration, reports map[string]*Status) []StuckMove {
+	return p.tracker.update(p.State(), reports, p.tracker.now.Add(after))
+}
+
+// failAt starts moving partition 0, and lets its target fail until the move is stuck.
+func (p *planning) failAt(to string) {
+	apply(p.T, p, metastore.SetTarget(p.at(0), to))
+	require.Len(p.T, p.round(time.Second, failing(to, 0)), 1)
+}
+
+func failing(target string, copied int64) map[string]*Status {
+	move := MoveProgress{Topic: "t", Failures: maxFailures, Copied: copied, Total: copied}
+	return map[string]*Status{target: {Work: Work{Moves: []MoveProgress{move}}}}
+}
+
+func filling(m *metastore.Member) { m.Filling = true }
+
+func TestPlannerHasNoStep(t *testing.T) {
+	for name, prepare := range map[string]func(*planning){
+		"no member can receive": func(p *planning) {
+			p.edit("a", draining)
+			p.edit("b", dead)
+			p.edit("c", dead)
+		},
+		"a member does not know moves": func(p *planning) {
+			p.edit("a", draining)
+			p.edit("c", func(m *metastore.Member) { m.Level = metastore.LevelMembers })
+		},
+		"the filling member is full": func(p *planning) {
+			p.edit("b", filling)
+			p.round(0, map[string]*Status{"b": {DiskFull: true}})
+		},
+	} {
+		p := newPlanning(t, 2)
+		prepare(p)
+		require.True(t, p.next().IsNone(), name)
+	}
+}
+
+func TestMoveIsCancelledOnlyForABetterTarget(t *testing.T) {
+	p := newPlanning(t, 1)
+	p.edit("a", draining)
+	p.failAt("b")
+	require.Equal(t, metastore.CancelMove(p.at(0)), p.next())
+	apply(t, p, p.next())
+	p.failAt("c")
+	require.True(t, p.next().IsNone(), "the other target has failed too")
+	stuck := p.tracker.stuckMoves(p.State())
+	require.Equal(t, "c", stuck[0].To, "the latest failure is reported")
+
+	// FAN-02: the only target has the same partition of a child.
+	p = newPlanning(t, 1)
+	p.edit("a", draining)
+	p.edit("c", dead)
+	parent, _ := p.Get("t")
+	child := metastoretest.Topic("child", 2)
+	require.NoError(t, p.Create(child))
+	link := metastore.Link{Child: "child", Epoch: string(child.ID)}
+	tie := metastore.ParentLink{Parent: "t", ParentID: parent.ID, Link: link}
+	require.NoError(t, p.Propose(metastore.Attach(tie, child.ID)))
+	apply(t, p, metastore.SetTarget(p.at(0), "b"))
+	require.True(t, p.next().IsNone())
+}
+
+func TestDoomedDrainDoesNotDelayFilling(t *testing.T) {
+	p := newPlanning(t, 3)
+	for partition := range int32(2) {
+		apply(t, p, metastore.SetTarget(p.at(partition+1), "b"))
+		apply(t, p, metastore.Flip(p.at(partition+1)))
+	}
+	p.edit("a", draining)
+	p.edit("c", filling)
+	p.tracker.routes = map[route]*routeHistory{routeOf(p.at(0), "b"): {
+		StuckMove: StuckMove{Reason: Reason{Code: SourceFailing}}, retryAt: env.Forever,
+	}}
+	require.Equal(t, metastore.SetTarget(p.at(1), "c"), p.next())
+}
+
+func TestAdvancingMoveIsNotStuck(t *testing.T) {
+	p := newPlanning(t, 1)
+	apply(t, p, metastore.SetTarget(p.at(0), "b"))
+	require.Empty(t, p.round(time.Second, failing("b", 10)))
+	require.Len(t, p.round(time.Second, failing("b", 10)), 1)
+}
+
+// A round may be so late that the move is never seen to recover in between.
+func TestMoveStaysStuckAfterItsSourceReturns(t *testing.T) {
+	p := newPlanning(t, 1)
+	apply(t, p, metastore.SetTarget(p.at(0), "b"))
+	p.round(0, nil)
+	require.Len(t, p.round(stallTimeout, map[string]*Status{"a": nil}), 1)
+	p.round(sourceGrace, nil)
+	require.Equal(t, p.tracker.now.Add(moveBackoff), p.tracker.history(p.at(0), "b").retryAt)
+}
+
+// MOV-14: the target's copy protects a move from a dead source only while the target lives.
+func TestAbortable(t *testing.T) {
+	p := newPlanning(t, 1)
+	check := func(partition int32) error {
+		_, err := abortable(p.State(), "t", partition, "")
+		return err
+	}
+	require.ErrorIs(t, check(-1), engine.ErrTopicNotFound)
+	apply(t, p, metastore.SetTarget(p.at(0), "b"))
+	p.edit("a", dead)
+	require.ErrorContains(t, check(0), "b may have the only copy")
+	p.edit("b", dead)
+	require.NoError(t, check(0))
 }

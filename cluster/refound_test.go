@@ -36,4 +36,21 @@ func TestSoleSurvivorAmongUnfilledReplicas(t *testing.T) {
 	expect("", corrupt, behind, intact)
 	_, why := choose(corrupt, behind)
 	require.Equal(t, mayHaveBestCopy("c"), why)
+
+	expect("", empty, intact, empty) // a founder is a voter even if it has applied nothing
+	g.Founders = nil
+	expect("", intact, empty, empty) // the group has yet to be founded
+}
+
+// No survivor is chosen while a member has not said what it has.
+func TestUnreportedReplicaBlocksARefound(t *testing.T) {
+	seats := []metastore.Seat{{Member: "a"}}
+	g := &metastore.Group{Number: 1, Seats: seats, Founders: seats}
+	for _, report := range []*Status{{}, {Groups: []GroupStatus{{End: &group.LogEnd{}}}}} {
+		reports := map[string]*Status{"a": report}
+		_, why := soleSurvivor(g, reports)
+		require.Equal(t, mayHaveBestCopy("a"), why)
+		_, why = bestSurvivor(g, reports)
+		require.Equal(t, mayHaveBestCopy("a"), why)
+	}
 }

@@ -7,7 +7,10 @@ import (
 
 	"narad/cluster"
 	"narad/engine"
+	"narad/env"
+	"narad/inflight"
 	"narad/internal/metastore"
+	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
 )
 
@@ -49,4 +52,45 @@ func TestStatusHasWhatTheServerKnows(t *testing.T) {
 	defer n.Close()
 	require.Contains(t, n.Status().Degraded, "a_code")
 	require.Equal(t, []string{"n2"}, n.Status().Forked)
+}
+
+// A single node may have the metadata of a cluster. It still owns everything, and calls nobody.
+func TestSingleNodeIgnoresMembers(t *testing.T) {
+	n, err := cluster.Open(t.TempDir(), cluster.Options{})
+	require.NoError(t, err)
+	defer n.Close()
+	for _, id := range []string{"a", "b", "c"} {
+		put := metastore.PutMember(metastore.Member{ID: id, Volume: id, Level: metastore.Level})
+		plan := func(*metastore.State) (metastore.Change, error) { return put, nil }
+		require.NoError(t, n.Metastore().Propose(plan))
+	}
+	_, err = n.CreateTopic(engine.TopicSpec{Name: "t", Partitions: 1})
+	require.NoError(t, err)
+
+	stats, err := n.TopicStats("t", 0)
+	require.NoError(t, err)
+	require.Empty(t, stats.Partitions[0].Missing)
+	require.ErrorIs(t, n.AckBatch("t", []inflight.Handle{{}}, private.OpAck)[0], engine.ErrLeaseGone)
+	require.NoError(t, n.DeleteTopic("t"))
+	require.ErrorIs(t, n.Ack("t", inflight.Handle{}), engine.ErrTopicNotFound)
+	require.NoError(t, n.AwaitMembers(n.State().Sequence()))
+
+	replicated := metastoretest.Topic("r", 1)
+	replicated.Replicas = 3
+	require.NoError(t, n.Metastore().Create(replicated))
+	require.Empty(t, n.Groups())
+}
+
+func TestStalledSingleNodeRefusesConsumes(t *testing.T) {
+	stalled := engine.Options{Stalled: func() bool { return true }}
+	n, err := cluster.Open(t.TempDir(), cluster.Options{Engine: stalled})
+	require.NoError(t, err)
+	defer n.Close()
+	_, err = n.Consume(&private.ConsumeRequest{Topic: "t"})
+	require.ErrorIs(t, err, engine.ErrDiskStalled)
+}
+
+func TestPeersNeedAReplicatedStore(t *testing.T) {
+	_, err := cluster.Open(t.TempDir(), cluster.Options{Net: struct{ env.Net }{}})
+	require.ErrorContains(t, err, "needs a replicated metastore")
 }

@@ -15,6 +15,9 @@ import (
 	"narad/internal/base"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
+	"narad/internal/private"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/quorum"
 	"narad/sim/simcluster"
@@ -28,6 +31,17 @@ func produceAt(m *simcluster.Member, topic string) error {
 	return m.Try(func(n *node.Node) error {
 		return n.Produce(engine.Message{Topic: topic, Partition: engine.Pin(0), Payload: []byte("x")})
 	})
+}
+
+// produceEach produces one batch for each topic.
+func produceEach(n *node.Node, topics ...string) []error {
+	var batches [][]engine.Message
+	for _, topic := range topics {
+		batches = append(batches, []engine.Message{{Topic: topic, Payload: []byte("x")}})
+	}
+	errs := make([]error, len(topics))
+	n.ProduceEach(batches, errs)
+	return errs
 }
 
 // AVL-12
@@ -61,6 +75,83 @@ func TestLeaderIsAskedBeforeNotFound(t *testing.T) {
 		c.Leader().Create(engine.TopicSpec{Name: "a"})
 		require.NoError(t, produceAt(slow, "a"))
 		require.ErrorIs(t, produceAt(slow, "b"), engine.ErrTopicNotFound)
+
+		c.Quorum.Stall(slow.Machine, 1500*time.Millisecond)
+		c.Leader().Create(engine.TopicSpec{Name: "c"})
+		slow.Do(func(n *node.Node) {
+			errs := produceEach(n, "b", "c")
+			require.ErrorIs(t, errs[0], engine.ErrTopicNotFound)
+			require.NoError(t, errs[1])
+		})
+
+		c.Quorum.Stall(slow.Machine, 1500*time.Millisecond)
+		d := c.Leader().Create(engine.TopicSpec{Name: "d", Tracked: true, DurableLeases: true})
+		slow.Do(func(n *node.Node) {
+			del := private.ReceiptAction{Receipt: private.Receipt{Incarnation: d.ID}, Delete: true}
+			require.NotErrorIs(t, n.ApplyReceipts("d", []private.ReceiptAction{del})[0],
+				engine.ErrTopicNotFound)
+		})
+	})
+}
+
+// A member that sends heartbeats is never marked dead, so only a time limit ends these waits.
+func TestMemberThatConfirmsNothing(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "a", Partitions: 3})
+		fake(aFollower(c), wire.OpFollow, nil, wire.Errorf(wire.Unavailable, "behind"))
+		c.Leader().Do(func(n *node.Node) {
+			_, err := n.SetDeliveryPaused("a", true)
+			require.ErrorContains(t, err, "may still deliver")
+		})
+		require.ErrorIs(t, deleteAt(c.Leader(), "a"), metastore.ErrUncertain)
+	})
+}
+
+func TestFirstTopicDoesNotNeedEveryInitialMember(t *testing.T) {
+	expectsMore := func(_ *simcluster.Member, o *node.Options) { o.Expected = 4 }
+	simcluster.Run(t, simcluster.Config{Options: expectsMore}, func(c *simcluster.Cluster) {
+		took := c.Took(func() { c.Leader().Create(engine.TopicSpec{Name: "a"}) })
+		require.Less(t, took, 5*time.Second)
+	})
+}
+
+// A member that is marked dead delays no count, and is not needed to found the groups.
+func TestDeadMemberIsNotAsked(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "a", Partitions: 4, Tracked: true, DurableLeases: true})
+		away := aFollower(c)
+		away.Machine.Pause(time.Hour)
+		awaitDead(c, away)
+		c.Leader().Do(func(n *node.Node) {
+			n.Calls().Observe(func(op wire.Op, _ time.Duration, err error) {
+				require.False(t, op == wire.OpCount && err != nil)
+			})
+			_, err := n.Count("a")
+			require.NoError(t, err)
+		})
+		spec := engine.TopicSpec{Name: "b"}
+		spec.Replicas = 3
+		c.Leader().Create(spec)
+		away.Kill()
+	})
+}
+
+// A node reports no figures for a partition that does not exist, or that it does not lead.
+func TestStatsOfAnotherNodesPartition(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		spec := engine.TopicSpec{Name: "a", Partitions: 1}
+		spec.Replicas = 3
+		c.Leader().Create(spec)
+		c.Sleep(10 * time.Second) // for the preferred leader
+		followers := c.Others(c.Owner("a", 0))
+		var stats cluster.TopicStats
+		require.NoError(t, followers[0].Try(func(n *node.Node) error {
+			body := &wire.StatsRequest{Topic: "a", Partitions: []int32{-1, 0}}
+			call := rpc.Call{Peer: followers[1].ID, Op: wire.OpStats, Body: body}
+			return n.Calls().Call(call, &wire.Report{Value: &stats})
+		}))
+		require.Equal(t, cluster.OwnerUnknown, stats.Partitions[0].Missing)
+		require.Equal(t, cluster.OwnerLeaderless, stats.Partitions[1].Missing)
 	})
 }
 

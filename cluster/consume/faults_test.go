@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"narad/cluster/consume"
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/env"
@@ -189,6 +190,7 @@ func TestPollingWhereTokensCannotWork(t *testing.T) {
 			s.Sleep(5 * time.Second)
 			s.Equal(8, s.calls[wire.OpConsume], "after 0, 0.1, 0.3, 0.7, 1.5, 2.5, 3.5 and 4.5 s")
 			s.Equal(refusal != nil, s.calls[wire.OpRegister] == 1)
+			s.Zero(atHome(s.b2, consume.CallFailed))
 			free(1)
 			s.served(time.Second, c)
 		})

@@ -178,3 +178,27 @@ func TestDistantOwners(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyASlowProbeWatchesTheClient(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		for _, latency := range []time.Duration{hop, 10 * hop} {
+			s.World.Net().Configure(delay(latency))
+			watched := false
+			s.start(s.a1, &private.ConsumeRequest{Waiting: func() { watched = true }}, 1).wait()
+			s.Equal(latency > hop, watched)
+		}
+	})
+}
+
+func TestPinnedRequestWaitsForTheNextLeader(t *testing.T) {
+	spec := engine.TopicSpec{Partitions: 1}
+	spec.Replicas = 3
+	runOn(t, spec, func(s *stage) {
+		s.World.Net().Configure(delay(time.Millisecond))
+		s.Sleep(10 * time.Second) // for the preferred leader
+		s.store(0, 1)
+		leader := s.Owner("t", 0)
+		leader.Kill()
+		s.start(s.Others(leader)[0], &private.ConsumeRequest{Partition: engine.Pin(0)}, 1).gets(1)
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
 
@@ -360,4 +361,58 @@ func TestReleaseAndErrorTextThroughAGateway(t *testing.T) {
 			s.Equal("no", letter.DeadLetter.Error)
 		}
 	})
+}
+
+// An older owner would refuse the field, and isolates no durable lease anyway.
+func TestNoIsolationIsNotSentToOlderMembers(t *testing.T) {
+	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
+		old := metastore.Member{ID: "old", Volume: "old", Dead: true, Level: metastore.LevelIsolation - 1}
+		s.NoError(s.a1.Try(func(n *node.Node) error {
+			return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
+				return metastore.PutMember(old), nil
+			})
+		}))
+		var got wire.Consume
+		s.b1.Node.Calls().Handle(wire.OpConsume, rpc.Inline, func(r *rpc.Request) (wire.Message, error) {
+			return &wire.Deliveries{}, r.Decode(&got)
+		})
+		s.start(s.a1, &private.ConsumeRequest{NoIsolation: true}, 1).fails(engine.ErrEmpty)
+		s.Equal("t", got.Topic)
+		s.False(got.NoIsolation)
+	})
+}
+
+// A last delivery stays alone when a limited claim is topped up, whichever node it comes from.
+func TestTopUpKeepsIsolation(t *testing.T) {
+	for _, isolated := range []int32{0, 1} {
+		runOn(t, engine.TopicSpec{Partitions: 2, Tracked: true}, func(s *stage) {
+			s.deadLetterAfter(3)
+			var held []*engine.Delivery
+			for p, owner := range []*member{s.b1, s.b2} {
+				r := func(visibility time.Duration) *private.ConsumeRequest {
+					pin := engine.Pin(int32(p))
+					return &private.ConsumeRequest{Partition: pin, Wait: long, Visibility: visibility}
+				}
+				s.store(int32(p), 1)
+				if int32(p) == isolated {
+					s.start(owner, r(time.Second), 1).gets(1)
+					s.start(owner, r(time.Second), 1).gets(1)
+				}
+				held = append(held, s.start(owner, r(time.Hour), 1).gets(1)[0])
+				s.Equal(int32(p) == isolated, held[p].Isolated)
+			}
+			class, serve := s.b1.Node.Calls().Handler(wire.OpConsume)
+			s.b1.Node.Calls().Handle(wire.OpConsume, class, func(*rpc.Request) (wire.Message, error) {
+				s.b1.Node.Calls().Handle(wire.OpConsume, class, serve)
+				return nil, wire.ErrTrailing // from now on, b2 asks for one message at a time
+			})
+
+			c := s.ask(s.b2, long, 10).parked()
+			release := private.Action{Op: private.OpRelease}
+			s.NoError(s.apply(s.b1, held[0], release))
+			s.Sleep(2 * hop) // the claim is on its way
+			s.NoError(s.apply(s.b2, held[1], release))
+			s.Zero(c.gets(1)[0].Partition)
+		})
+	}
 }

@@ -191,3 +191,19 @@ func TestProvisionalRecordWithoutAnAuthority(t *testing.T) {
 		require.Equal(t, r.log.Next(), r.checkpoint())
 	})
 }
+
+// A dedup log that had no destination at startup retries as often as any other once it has one.
+func TestDedupLogIsPlaced(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach, p[0].failing = Dead, ErrNotStored
+		r.sendHashed(to(0), "A")
+		r.env.Sleep(time.Second)
+		delete(r.targets, to(0))
+		r.restart()
+		r.targets[to(0)] = p[0]
+		r.env.Sleep(time.Minute)
+		p[0].reach, p[0].failing = Remote, nil
+		r.env.Sleep(2 * probeEvery)
+		require.Equal(t, []string{"A"}, p[0].payloads())
+	})
+}

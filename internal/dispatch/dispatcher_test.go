@@ -258,3 +258,37 @@ func TestRetire(t *testing.T) {
 		require.Equal(t, r.log.Next(), r.checkpoint())
 	})
 }
+
+func TestUnplacedRecordsEndWithTheirTopic(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.send(to(0), "a")
+		r.env.Sleep(time.Second)
+		r.deleted["1"] = true
+		r.env.Sleep(time.Minute)
+		require.Zero(t, r.d.Backlog(nil))
+		require.Zero(t, r.d.State().Queues)
+	})
+}
+
+// The spill log's probe finds the destination, while the queue is waiting to retry its spill.
+func TestWaitingQueueIsPlaced(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.d.opts.WithSpace = noSpace
+		r.send(to(0), "a")
+		r.env.Sleep(10 * time.Second)
+		d := r.target(to(0))
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a"}, d.payloads())
+		require.Zero(t, d.gathering)
+	})
+}
+
+func noSpace([]segment.Record, func() error) error { return vfs.ErrNoSpace }
+
+func TestStopEndsAFlush(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.send(to(0), "a")
+		r.d.Stop()
+		require.False(t, r.d.Flush(env.Forever))
+	})
+}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/env"
 )
 
 // A slow destination is spilled if it keeps an idle one from its records, and not in ordinary
@@ -65,4 +67,44 @@ func TestLaggard(t *testing.T) {
 			})
 		})
 	}
+}
+
+// fallBehind gives partition 0 a backlog of several minutes, followed by a record for partition 1.
+// It returns when each spill of partition 0 began during the next 90 s.
+func (r *rig) fallBehind() (spills []env.Instant) {
+	r.d.opts.Window = 8
+	r.d.opts.Event = func(v Event) {
+		if v, began := v.(SpillBegan); began && v.Key == to(0).key() {
+			spills = append(spills, r.env.Now())
+		}
+	}
+	d := r.target(to(0))
+	d.reach, d.takes = Remote, commitHung/2
+	for range 5 * lookAhead * 8 {
+		r.send(to(0), "x")
+	}
+	r.send(to(1), "y")
+	r.env.Sleep(90 * time.Second)
+	return spills
+}
+
+// A spill would not help a bystander that has no destination, or is spilling itself.
+func TestLaggardIsNotSpilledInVain(t *testing.T) {
+	withRig(t, func(r *rig) { require.Empty(t, r.fallBehind()) })
+	withRig(t, func(r *rig) {
+		r.target(to(1)).failing = errBroken
+		r.send(to(1), "a")
+		r.env.Sleep(10 * time.Second)
+		require.Empty(t, r.fallBehind())
+	})
+}
+
+func TestLaggardIsSparedAfterAFailedSpill(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.d.opts.WithSpace = noSpace
+		r.target(to(1))
+		spills := r.fallBehind()
+		require.Len(t, spills, 2)
+		require.GreaterOrEqual(t, spills[1].Sub(spills[0]), lagSpillRetry)
+	})
 }

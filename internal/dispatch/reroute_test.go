@@ -221,3 +221,14 @@ func stallNextReroute(r *rig, p []*target) {
 	p[1].failing = nil
 	r.d.markers.names.Lock()
 }
+
+// WAL-22
+func TestRerouteSkipsASiblingWithoutADestination(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].reach = Dead
+		delete(r.targets, to(1))
+		r.send(to(0), "a")
+		r.env.Sleep(time.Second)
+		require.Equal(t, []string{"a"}, p[2].payloads())
+	})
+}

@@ -124,3 +124,73 @@ func TestRetiredDestinationSharesTheSpillLog(t *testing.T) {
 		require.Equal(t, []string{"a", "b", "c"}, d.payloads())
 	})
 }
+
+// withSpillLog runs a scenario in which a failing destination has "a" in its spill log.
+func withSpillLog(t *testing.T, scenario func(r *rig, d *target, dir string)) {
+	withRig(t, func(r *rig) {
+		d := r.target(to(0))
+		d.failing = errBroken
+		r.send(to(0), "a")
+		r.env.Sleep(10 * time.Second)
+		scenario(r, d, r.d.SpillLogs()[0].Dir)
+	})
+}
+
+// A corrupt spill log waits for the operator. Later messages bypass it, or they would pin the WAL.
+func TestCorruptSpillLogIsBypassed(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, dir string) {
+		f, err := r.d.opts.Root.Create(dir + "/misnamed.wal")
+		require.NoError(t, err)
+		require.NoError(t, f.Close())
+		r.restart()
+		d.failing = nil
+		r.send(to(0), "b")
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"b"}, d.payloads())
+		require.Equal(t, r.log.Next(), r.checkpoint())
+		require.ErrorIs(t, r.d.SpillLogs()[0].Err, errSpillLost)
+	})
+}
+
+// obstruct makes every removal of a directory fail.
+func (r *rig) obstruct(dir string) {
+	require.NoError(r.t, r.d.opts.Root.Mkdir(dir+"/not"))
+	require.NoError(r.t, r.d.opts.Root.Mkdir(dir+"/not/empty"))
+}
+
+// A drained log that cannot be removed takes no more records, does not delay Stop, and need not
+// exist at the next start.
+func TestDrainedSpillLogCannotBeRemoved(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, dir string) {
+		r.d.opts.Authority = noneEnded{}
+		r.obstruct(dir)
+		d.failing = nil
+		r.env.Sleep(time.Minute)
+		r.d.Retire([]Destination{d})
+
+		d = r.target(to(0))
+		d.failing = errBroken
+		r.send(to(0), "b")
+		r.env.Sleep(time.Minute)
+		d.failing = nil
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"b"}, d.payloads())
+
+		r.d.Stop()
+		ends, err := r.d.SpillEnds()
+		require.NoError(t, err)
+		require.Empty(t, ends)
+	})
+}
+
+func TestDiscardedSpillLogCannotBeRemoved(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, dir string) {
+		r.obstruct(dir)
+		clear(r.targets)
+		r.deleted["1"] = true
+		r.d.Retire([]Destination{d})
+		r.env.Sleep(time.Minute)
+		require.Zero(t, r.d.Backlog(nil))
+		require.Empty(t, r.d.SpillFloors())
+	})
+}

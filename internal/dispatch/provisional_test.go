@@ -1,0 +1,75 @@
+package dispatch
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/internal/record"
+	"narad/sim"
+)
+
+// withEnded runs a scenario in which one span of records was accepted for an ended incarnation. All
+// are provisional, except those with the payload "old".
+func withEnded(t *testing.T, payloads []string, scenario func(r *rig, next *target)) {
+	withRig(t, func(r *rig) {
+		leader := &slowLeader{}
+		r.d.opts.Authority = leader
+		old := r.target(Address{"t", "0", 0})
+		for _, payload := range payloads {
+			p := old.at.produce()
+			p.Payload, p.Provisional = []byte(payload), payload != "old"
+			_, err := r.log.Append(record.AppendProduce(nil, p))
+			require.NoError(t, err)
+		}
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+		next := r.target(to(0))
+		leader.responds = true
+		scenario(r, next)
+	})
+}
+
+type slowLeader struct {
+	successor
+	responds bool
+}
+
+func (l *slowLeader) Confirm() error {
+	if !l.responds {
+		return errBroken
+	}
+	return nil
+}
+
+// A message that was accepted with a valid membership lease ends with its topic.
+func TestOnlyProvisionalRecordsAreRedirected(t *testing.T) {
+	withEnded(t, []string{"a", "old", "b"}, func(r *rig, next *target) {
+		r.env.Sleep(time.Second)
+		require.Equal(t, []string{"a", "b"}, next.payloads())
+	})
+}
+
+func TestRedirectSurvivesAReadError(t *testing.T) {
+	large := strings.Repeat("x", 300<<10)
+	for call := 1; call <= 4; call++ {
+		withEnded(t, []string{"a", large, large, "b"}, func(r *rig, next *target) {
+			r.machine.ArmFault(sim.FailEIO, sim.OpRead, "", call)
+			r.env.Sleep(time.Minute)
+			require.Equal(t, 4, len(next.got), "read %d failed", call)
+			require.Zero(t, r.d.Backlog(nil))
+		})
+	}
+}
+
+// Stop waits for one commit of limited size. The other records stay in the WAL.
+func TestStopInterruptsARedirect(t *testing.T) {
+	withEnded(t, strings.Split(strings.Repeat("x", drainRecords+1), ""), func(r *rig, next *target) {
+		next.takes = 10 * time.Second
+		r.env.Sleep(5 * time.Second)
+		r.d.Stop()
+		require.Equal(t, drainRecords, len(next.got))
+		require.Equal(t, r.log.Next()-1, r.checkpoint())
+	})
+}

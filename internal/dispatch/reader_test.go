@@ -1,0 +1,73 @@
+package dispatch
+
+import (
+	"bytes"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// withSkipped runs a scenario in which a failing destination has one record in memory, and two that
+// must be read again.
+func withSkipped(t *testing.T, scenario func(r *rig, d *target)) {
+	withRig(t, func(r *rig) {
+		d := r.target(to(0))
+		d.failing = errBroken
+		for _, payload := range []string{"first", "second", "third"} {
+			r.send(to(0), payload)
+		}
+		r.env.Sleep(time.Second)
+		scenario(r, d)
+	})
+}
+
+// damageWAL overwrites the first byte of a payload in the WAL.
+func (r *rig) damageWAL(payload string) {
+	dir, err := r.d.opts.Root.OpenDir("ingress/produce")
+	require.NoError(r.t, err)
+	defer dir.Close()
+	segments, _, err := spillFiles(dir)
+	require.NoError(r.t, err)
+	f, err := dir.Open(segments[0])
+	require.NoError(r.t, err)
+	defer f.Close()
+	head := make([]byte, 4096)
+	_, _ = f.ReadAt(head, 0) // the file may be shorter
+	_, err = f.WriteAt([]byte("?"), int64(bytes.Index(head, []byte(payload))))
+	require.NoError(r.t, err)
+	require.NoError(r.t, f.Sync())
+}
+
+// A record that rots between its two reads is lost, but holds back no other.
+func TestCorruptSkippedRecordIsPassed(t *testing.T) {
+	withSkipped(t, func(r *rig, d *target) {
+		r.damageWAL("second")
+		d.failing = nil
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"first", "third"}, d.payloads())
+		require.Equal(t, r.log.Next(), r.checkpoint())
+	})
+}
+
+// If the WAL contradicts what was first read, the dispatcher says so and does not guess.
+func TestRereadRecordMustMatch(t *testing.T) {
+	withSkipped(t, func(r *rig, d *target) {
+		var stalled error
+		r.d.opts.Event = func(v Event) {
+			if v, ok := v.(DispatchStalled); ok {
+				stalled = v.Err
+			}
+		}
+		d.at.Topic, d.failing = "another", nil
+		r.env.Sleep(10 * time.Second)
+		require.ErrorContains(t, stalled, "names a different topic")
+		require.Equal(t, []string{"first"}, d.payloads())
+
+		var in logReader
+		in.open(r.log, r.checkpoint())
+		defer in.close()
+		_, err := in.reread(r.log.Next(), r.checkpoint())
+		require.ErrorContains(t, err, "no longer exists")
+	})
+}
