@@ -345,8 +345,8 @@ func TestOwnersSuccessIsKept(t *testing.T) {
 func TestOwnerThatStaysBehind(t *testing.T) {
 	withAcks(t, 0, func(s *ackScenario) {
 		owner := s.Owner("a", 1)
-		reply := &wire.AckResults{Results: []wire.Error{{Status: wire.OK}, {Status: wire.NotTracked}}}
-		fake(owner, wire.OpAckBatch, reply, nil)
+		reply := []wire.Error{{Status: wire.OK}, {Status: wire.NotTracked}}
+		fake(owner, wire.OpAckBatch, &wire.AckResults{Results: reply}, nil)
 		fake(owner, wire.OpFollow, nil, wire.Errorf(wire.Unavailable, "behind"))
 		results := s.batch(s.leases(1, 2)...)
 		require.NoError(t, results[0])

@@ -344,7 +344,8 @@ func TestAbortMove(t *testing.T) {
 func TestRemovalNeedsAConclusiveReport(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
 		m, spoil := aFollower(c), func(s *cluster.Status) { s.Backlog = 1 }
-		m.Node.Calls().Handle(wire.OpStatus, rpc.Messaging, func(*rpc.Request) (wire.Message, error) {
+		calls := m.Node.Calls()
+		calls.Handle(wire.OpStatus, rpc.Messaging, func(*rpc.Request) (wire.Message, error) {
 			status := m.Node.Status()
 			spoil(&status)
 			return &wire.Report{Value: &status}, nil

@@ -140,3 +140,22 @@ func TestReplicaWithoutItsTopicIsNoFounder(t *testing.T) {
 		require.Equal(t, "a", string(d.Payload))
 	})
 }
+
+// After a recovery any replica may be the best one, so two of three are not enough to go on.
+func TestStrandedGroupWaitsForEveryReplica(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		for _, m := range c.Members {
+			m.Kill()
+			m.Machine.ReplaceDisk(m.Machine.Disk().Clone())
+		}
+		c.Quorum.Recover(c.Members[0].Machine, c.Quorum.State().Recovered(0).StrandGroups(0))
+		c.Members[0].Start()
+		c.Members[1].Start()
+		c.Sleep(20 * time.Second)
+		c.Members[0].Do(func(n *node.Node) {
+			_, err := n.RefoundGroups()
+			requireRefusal(t, "replica_unknown", err)
+		})
+	})
+}

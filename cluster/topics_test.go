@@ -118,7 +118,8 @@ func TestFirstTopicDoesNotNeedEveryInitialMember(t *testing.T) {
 // A member that is marked dead delays no count, and is not needed to found the groups.
 func TestDeadMemberIsNotAsked(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
-		c.Leader().Create(engine.TopicSpec{Name: "a", Partitions: 4, Tracked: true, DurableLeases: true})
+		counted := engine.TopicSpec{Name: "a", Partitions: 4, Tracked: true, DurableLeases: true}
+		c.Leader().Create(counted)
 		away := aFollower(c)
 		away.Machine.Pause(time.Hour)
 		awaitDead(c, away)
@@ -396,5 +397,16 @@ func TestDeposedLeaderCallsNoLeaseGone(t *testing.T) {
 			require.ErrorIs(t, extend(), engine.ErrUnavailable)
 			c.Sleep(100 * time.Millisecond)
 		}
+	})
+}
+
+func TestFirstReplicatedTopicDoesNotNeedAnElection(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		for _, m := range c.Members {
+			fake(m, wire.OpGroupFrame, nil, nil)
+		}
+		spec := engine.TopicSpec{Name: "a"}
+		spec.Replicas = 3
+		require.Less(t, c.Took(func() { c.Leader().Create(spec) }), 10*time.Second)
 	})
 }

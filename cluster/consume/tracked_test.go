@@ -366,14 +366,16 @@ func TestReleaseAndErrorTextThroughAGateway(t *testing.T) {
 // An older owner would refuse the field, and isolates no durable lease anyway.
 func TestNoIsolationIsNotSentToOlderMembers(t *testing.T) {
 	runOn(t, engine.TopicSpec{Partitions: 1, Tracked: true}, func(s *stage) {
-		old := metastore.Member{ID: "old", Volume: "old", Dead: true, Level: metastore.LevelIsolation - 1}
+		old := metastore.Member{ID: "old", Volume: "old", Dead: true}
+		old.Level = metastore.LevelIsolation - 1
 		s.NoError(s.a1.Try(func(n *node.Node) error {
 			return n.Store().Propose(func(*metastore.State) (metastore.Change, error) {
 				return metastore.PutMember(old), nil
 			})
 		}))
 		var got wire.Consume
-		s.b1.Node.Calls().Handle(wire.OpConsume, rpc.Inline, func(r *rpc.Request) (wire.Message, error) {
+		calls := s.b1.Node.Calls()
+		calls.Handle(wire.OpConsume, rpc.Inline, func(r *rpc.Request) (wire.Message, error) {
 			return &wire.Deliveries{}, r.Decode(&got)
 		})
 		s.start(s.a1, &private.ConsumeRequest{NoIsolation: true}, 1).fails(engine.ErrEmpty)
@@ -390,8 +392,9 @@ func TestTopUpKeepsIsolation(t *testing.T) {
 			var held []*engine.Delivery
 			for p, owner := range []*member{s.b1, s.b2} {
 				r := func(visibility time.Duration) *private.ConsumeRequest {
-					pin := engine.Pin(int32(p))
-					return &private.ConsumeRequest{Partition: pin, Wait: long, Visibility: visibility}
+					return &private.ConsumeRequest{
+						Partition: engine.Pin(int32(p)), Wait: long, Visibility: visibility,
+					}
 				}
 				s.store(int32(p), 1)
 				if int32(p) == isolated {
@@ -401,9 +404,10 @@ func TestTopUpKeepsIsolation(t *testing.T) {
 				held = append(held, s.start(owner, r(time.Hour), 1).gets(1)[0])
 				s.Equal(int32(p) == isolated, held[p].Isolated)
 			}
-			class, serve := s.b1.Node.Calls().Handler(wire.OpConsume)
-			s.b1.Node.Calls().Handle(wire.OpConsume, class, func(*rpc.Request) (wire.Message, error) {
-				s.b1.Node.Calls().Handle(wire.OpConsume, class, serve)
+			calls := s.b1.Node.Calls()
+			class, serve := calls.Handler(wire.OpConsume)
+			calls.Handle(wire.OpConsume, class, func(*rpc.Request) (wire.Message, error) {
+				calls.Handle(wire.OpConsume, class, serve)
 				return nil, wire.ErrTrailing // from now on, b2 asks for one message at a time
 			})
 

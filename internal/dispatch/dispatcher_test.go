@@ -273,7 +273,10 @@ func TestUnplacedRecordsEndWithTheirTopic(t *testing.T) {
 // The spill log's probe finds the destination, while the queue is waiting to retry its spill.
 func TestWaitingQueueIsPlaced(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.d.opts.WithSpace = noSpace
+		r.d.opts.WithSpace = func([]segment.Record, func() error) error {
+			r.env.Sleep(time.Millisecond) // so that retries and probes do not coincide
+			return vfs.ErrNoSpace
+		}
 		r.send(to(0), "a")
 		r.env.Sleep(10 * time.Second)
 		d := r.target(to(0))
@@ -282,8 +285,6 @@ func TestWaitingQueueIsPlaced(t *testing.T) {
 		require.Zero(t, d.gathering)
 	})
 }
-
-func noSpace([]segment.Record, func() error) error { return vfs.ErrNoSpace }
 
 func TestStopEndsAFlush(t *testing.T) {
 	withRig(t, func(r *rig) {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env"
+	"narad/segment"
 )
 
 // A slow destination is spilled if it keeps an idle one from its records, and not in ordinary
@@ -101,7 +102,7 @@ func TestLaggardIsNotSpilledInVain(t *testing.T) {
 
 func TestLaggardIsSparedAfterAFailedSpill(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.d.opts.WithSpace = noSpace
+		r.d.opts.WithSpace = func([]segment.Record, func() error) error { return errBroken }
 		r.target(to(1))
 		spills := r.fallBehind()
 		require.Len(t, spills, 2)
