@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -528,4 +529,20 @@ func TestCommitAllocatesNothing(t *testing.T) {
 			}
 		}), 0.0, "%d records", n)
 	}
+}
+
+// Open takes a file's name for the start of a segment. So once a failed roll may have left a file,
+// the record with that offset must not go to the old segment, although that has room.
+func TestCommitAfterFailedRollLeftAFile(t *testing.T) {
+	dir, h := realDir(t)
+	l := open(t, dir, Options{})
+	want := recs(0, 3, 10)
+	commit(t, l, 0, want[0])
+	h.after = func(c call, _ []byte, err error) error { return cmp.Or(failOn("create")(c), err) }
+	require.ErrorIs(t, l.rollOld(math.MaxInt64), errDisk)
+	h.after = nil
+	commit(t, l, 1, want[1:]...)
+	l = reopen(t, l, dir, Options{})
+	require.EqualValues(t, len(want), l.HighWatermark())
+	requireAll(t, l, want)
 }
