@@ -13,6 +13,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/topicdir"
 	"narad/internal/transport/wire"
 	"narad/sim"
@@ -105,6 +106,42 @@ func TestDamagedCursorsCostOnlyWork(t *testing.T) {
 		f.requireChild(want)
 		require.ErrorIs(t, simcluster.EventsOf[fanout.CursorsFailed](f.at)[0].Cause, topicdir.ErrDamaged)
 	})
+}
+
+// An operator has copied the file from elsewhere. Its cursor is ahead of what the child has.
+func TestForeignCursorsAreIgnored(t *testing.T) {
+	for _, spoil := range []func(*topicdir.Cursors){
+		func(file *topicdir.Cursors) { file.Incarnation += "0" },
+		func(file *topicdir.Cursors) { file.Partition++ },
+	} {
+		report(t, singleNode, func(f *rig) {
+			f.createChild(3, 0)
+			f.pause(true)
+			want := f.produce(0, 5)
+			f.restartWithCursors(0, func(file *topicdir.Cursors) {
+				file.Cursors[0].Next = 3
+				spoil(file)
+			})
+			f.requireChild(want)
+		})
+	}
+}
+
+// restartWithCursors edits the cursors of a paused link, and lets it catch up after a restart.
+func (f *rig) restartWithCursors(partition int32, edit func(*topicdir.Cursors)) {
+	f.Sleep(2 * time.Second)
+	at := dispatch.Address{Topic: "parent", Incarnation: f.parent.ID, Partition: partition}
+	f.must(func(n *node.Node) error {
+		return n.Engine.InDirectory(at, func(dir vfs.Dir) error {
+			file, err := topicdir.ReadCursors(dir)
+			require.NoError(f.T, err)
+			edit(&file)
+			return file.Write(dir)
+		})
+	})
+	f.restart(f.at)
+	f.pause(false)
+	f.awaitLevel()
 }
 
 // An operator silently restores one partition's files. New records reuse the offsets of records
@@ -337,4 +374,22 @@ func TestCopiesContinueAcrossMoves(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A move gets only the cursors of its own incarnation and epoch.
+func TestFinalCursorsBelongToOneEpoch(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.createChild(3, 0)
+		f.Sleep(time.Second)
+		at := metastore.PartitionEpoch{Topic: "parent", Incarnation: f.parent.ID, Epoch: 1}
+		recreated, later := at, at
+		recreated.Incarnation += "0"
+		later.Epoch++
+		for _, place := range []metastore.PartitionEpoch{recreated, later, at} {
+			f.Owner("parent", 0).Do(func(n *node.Node) {
+				_, ok := n.Fanout.FinalCursors(place)
+				require.Equal(t, place == at, ok)
+			})
+		}
+	})
 }

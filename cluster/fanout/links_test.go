@@ -13,9 +13,13 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
-	"narad/internal/private"
 	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/record"
 	"narad/internal/topicdir"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/segment"
 	"narad/sim/simcluster"
 )
 
@@ -121,6 +125,68 @@ func TestFormerOwnerDoesNotReportTheEnd(t *testing.T) {
 		c := f.child()
 		require.True(t, c.Complete)
 		require.EqualValues(t, 5, c.Lag)
+	})
+}
+
+// F7: the child has been attached again by the time a copy for its first link arrives.
+func TestInboxRefusesAnEndedLink(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.createChild(1, 0)
+		late := &wire.Copy{
+			To:      wire.ChildPartition{Child: "child", Epoch: f.child().Epoch},
+			Records: []segment.Record{{Payload: []byte("0"), Origin: record.Origin{Log: 1}}},
+		}
+		f.must(f.detach)
+		f.must(f.attach)
+		owner := f.Owner("child", 0)
+		require.ErrorContains(t, f.Others(owner)[0].Try(func(n *node.Node) error {
+			return n.Calls().Call(rpc.Call{Peer: owner.ID, Op: wire.OpCopy, Body: late}, new(wire.Copied))
+		}), metastore.ErrNotAttached.Error())
+		f.requireChild()
+	})
+}
+
+// A request that was authorized for one incarnation must not change the links of the next.
+func TestDetachNeedsALinkOfThatParent(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		require.ErrorIs(t, f.at.Try(f.detach), metastore.ErrNotAttached)
+		f.createChild(3, 0)
+		f.parent.ID += "0"
+		require.ErrorIs(t, f.at.Try(f.detach), metastore.ErrNotAttached)
+	})
+}
+
+func TestHereCountsOnlyLocalPartitions(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.createChild(3, 0)
+		f.pause(true)
+		f.produce(0, 5)
+		f.produce(1, 7)
+		f.Sleep(time.Second)
+		f.Owner("parent", 0).Do(func(n *node.Node) {
+			here := n.Fanout.Here()
+			require.Len(t, here, 1)
+			require.EqualValues(t, 5, here[0].Lag)
+		})
+	})
+}
+
+// The metastore still has the member and its assignments.
+func TestLoneMemberGoesOnInSingleNodeMode(t *testing.T) {
+	alone := false
+	config := simcluster.Config{Nodes: 1, Options: func(m *simcluster.Member, o *node.Options) {
+		if alone {
+			o.Engine.Metastore = o.Store
+			singleNodeOptions(m, o)
+		}
+	}}
+	report(t, config, func(f *rig) {
+		f.createChild(3, 0)
+		alone = true
+		f.restart(f.at)
+		want := f.produce(0, 5)
+		f.awaitLevel()
+		f.requireChild(want)
 	})
 }
 

@@ -116,16 +116,18 @@ func TestCursorFollowsAnOlderMetastore(t *testing.T) {
 		f.createChild(2, 0)
 		f.pause(true)
 		want := f.produce(0, 20)
-		f.Sleep(2 * time.Second)
-		f.inParent(func(dir vfs.Dir) error {
-			file, err := topicdir.ReadCursors(dir)
-			require.NoError(t, err)
-			file.Cursors[0].Layout.Partitions = 5
-			return file.Write(dir)
-		})
-		f.restart(f.at)
-		f.pause(false)
-		f.awaitLevel()
+		f.restartWithCursors(0, func(file *topicdir.Cursors) { file.Cursors[0].Layout.Partitions = 5 })
+		f.requireChild(want)
+	})
+}
+
+// An older release gave an added partition the link's layout, which has no counterpart for it.
+func TestAlignedLayoutWithoutThePartition(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(2, 0)
+		f.pause(true)
+		want := f.produce(2, 20)
+		f.restartWithCursors(2, func(file *topicdir.Cursors) { file.Cursors[0].Layout.Aligned = true })
 		f.requireChild(want)
 	})
 }

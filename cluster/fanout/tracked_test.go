@@ -72,6 +72,19 @@ func TestChildGetsFields(t *testing.T) {
 	}
 }
 
+// A message has one ID everywhere, even if the child was tracked before its parent.
+func TestTrackedChildOfAPlainParent(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(3, 0)
+		f.alter("child", track)
+		f.produce(0, 2)
+		got := attributesOf(f.drain("child"))
+		f.alter("parent", track)
+		require.Len(t, got, 2)
+		require.ElementsMatch(t, attributesOf(f.drain("parent")), got)
+	})
+}
+
 // RTY-10: in a delay child, the message's delay follows the link's.
 func TestDelaysAddUp(t *testing.T) {
 	report(t, three, func(f *rig) {

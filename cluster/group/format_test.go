@@ -176,6 +176,7 @@ func TestReplay(t *testing.T) {
 		{"overridden", []e{{5, 2}, {6, 2}, {7, 2}, {6, 3}}, []e{{5, 2}, {6, 3}}},
 		{"written again in part", []e{{5, 2}, {6, 2}, {7, 2}, {5, 2}}, []e{{5, 2}, {6, 2}, {7, 2}}},
 		{"written again after the cut", []e{{6, 2}, {5, 2}, {6, 2}}, []e{{5, 2}, {6, 2}}},
+		{"a gap below the base", []e{{2, 2}, {5, 2}}, []e{{5, 2}}},
 		{"a gap", []e{{6, 2}}, nil},
 	} {
 		var p replay

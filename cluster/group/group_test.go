@@ -71,6 +71,7 @@ func TestNodeIsInertBeforeStart(t *testing.T) {
 		require.ErrorIs(t, p.Err, ErrNoLeader)
 		require.Zero(t, n.Status(0))
 		require.Zero(t, n.ID(0))
+		require.True(t, n.MayBeDeposed(0))
 		n.Repair(0, ErrDamaged)
 		require.True(t, n.Resign(env.Forever))
 		require.NoError(t, n.Close())
@@ -79,6 +80,82 @@ func TestNodeIsInertBeforeStart(t *testing.T) {
 	})
 	require.NoError(t, w.Run(time.Minute))
 	require.Zero(t, w.Stats().DiskOps)
+}
+
+func TestNodeNeedsNoCallbacks(t *testing.T) {
+	w := sim.New(sim.Options{})
+	m := w.Machine("a", sim.MachineConfig{})
+	m.Boot(func(e *env.Env) {
+		dir, err := e.FS().OpenRoot("data", true)
+		require.NoError(t, err)
+		n := New(Options{
+			Env: e, Dir: dir, Calls: rpc.New(rpc.Options{Env: e, Net: m.Net()}),
+			Machine: func(int) StateMachine { return nil },
+		})
+		require.NoError(t, n.Start())
+		e.Sleep(patience)
+		require.NoError(t, n.Close())
+		require.NoError(t, n.Close())
+	})
+	require.NoError(t, w.Run(time.Minute))
+}
+
+// G6: a node that closes before it could forget a replica's ID must keep the replica's data.
+func TestCloseWithAFailedWAL(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		r.commit(3)
+		r.e.Sleep(2 * syncEvery)
+		inWAL := func(path string) bool { return strings.Contains(path, DirName) }
+		m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: inWAL})
+		r.reseat(m)
+		r.e.Sleep(2 * checkpointEvery)
+		m.stop()
+		r.check(len(m.toys[0].Messages) > 0, "the data is gone, but not its ID")
+	})
+}
+
+func TestClosedNodeIgnoresFrames(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, old := r.members[3], r.leader(0)
+		m.Process().Call("close", env.Forever, func() { _ = m.node.Close() })
+		old.PowerLoss()
+		r.e.Sleep(3 * patience)
+		r.check(m.node.Leader(0).Member == old.Name(), "a closed node has learned of a leader")
+		m.PowerLoss()
+	})
+}
+
+func TestResignKeepsItsDeadline(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		m.Process().Call("resign", env.Forever, func() {
+			r.check(!m.node.Resign(m.Process().Env().Now()), "a handover took no time")
+		})
+		m.stop()
+	})
+}
+
+// reseat replaces a member's replica of group 0 with a new one.
+func (r *rig) reseat(m *member) {
+	r.change(0, func(p *Placement) {
+		p.Wanted[slices.Index(names, m.Name())] = Replica{Member: m.Name(), Since: p.Version}
+	})
+}
+
+// G6
+func TestMessageOfAnotherLineageIsDropped(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, other := r.followers()
+		from := other.node.ID(0)
+		m.inspect(func(v *replica) {
+			term := v.term
+			v.receive(other.Name(), &item{Lineage: v.lineage + 1, Message: &pb.Message{
+				Type: pb.MsgHeartbeat.Enum(), From: &from, To: &v.id, Term: new(term + 1),
+			}})
+			r.check(v.term == term, "the replica follows a leader of another lineage")
+		})
+	})
 }
 
 func TestLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
@@ -212,6 +289,15 @@ func TestUnheardLeaderMayBeDeposed(t *testing.T) {
 	})
 }
 
+func TestLeaderThatStepsDownMayBeDeposed(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, doubted := r.leader(0), false
+		m.toys[0].onStepDown = func() { doubted = m.node.MayBeDeposed(0) }
+		m.stop()
+		r.check(doubted, "the leader is sure of itself")
+	})
+}
+
 func TestMinorityRefuses(t *testing.T) {
 	scenario(t, func(r *rig) {
 		leader := r.leader(0)
@@ -267,6 +353,90 @@ func TestHandoverUndoesNothing(t *testing.T) {
 		r.e.Sleep(patience)
 		acks := r.leader(0).toys[0].Acks
 		r.check(acks == len(r.committed[0]), "%d of %d acks are left", acks, len(r.committed[0]))
+	})
+}
+
+// The state machine hangs until the handover is called off. It must then take proposals again.
+func TestLeaderResumesAfterAnOverdueHandover(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, began := r.leader(0), r.events[HandingOver]
+		next, _ := r.followers()
+		m.toys[0].atNext("Tick", func() { m.sleep(2 * handoverTimeout) })
+		r.e.Sleep(2 * tick)
+		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
+		r.await("the handover", patience, func() bool { return r.events[HandingOver] > began })
+		r.change(0, func(p *Placement) { p.Preferred = "" })
+		r.e.Sleep(2 * handoverTimeout)
+		r.commit(1)
+	})
+}
+
+// Another leader would have as much to apply.
+func TestBacklogCausesNoHandover(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.leader(0).inspect(func(v *replica) {
+			v.backlog += 2 * maxBacklog
+			v.manageHandover()
+			v.backlog -= 2 * maxBacklog
+			r.check(v.lead != nil && v.lead.handover == nil, "the leader gives up")
+		})
+	})
+}
+
+func TestSuccessor(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.leader(0).inspect(func(v *replica) {
+			actual := v.g.placement
+			self, _ := actual.seat(v.g.n.o.Self)
+			for _, other := range actual.Wanted {
+				if other == self {
+					continue
+				}
+				expect := func(want uint64, unfit bool, p Placement, why string) {
+					p.Version += actual.Version
+					v.g.placement = &p
+					r.check(v.successor(unfit) == want, "%s", why)
+				}
+				expect(0, false, Placement{Wanted: []Replica{self}, Preferred: other.Member},
+					"a preferred replica takes over although it is leaving")
+				expect(other.ID, true, Placement{Version: 1, Wanted: actual.Wanted, Preferred: other.Member},
+					"an unfit leader ignores the latest preference")
+				setFull := func(full bool) {
+					for _, seat := range actual.Wanted {
+						v.contact(seat.ID).full = full
+					}
+				}
+				setFull(true)
+				expect(other.ID, false, Placement{Wanted: []Replica{other}},
+					"one leaving replica hands over to another")
+				setFull(false)
+			}
+			v.g.placement = actual
+		})
+	})
+}
+
+// G3: the damage is found while the new leader applies the last of its log.
+func TestDamagedReplicaDoesNotBeginToLead(t *testing.T) {
+	scenario(t, func(r *rig) {
+		old := r.leader(0)
+		next, other := r.followers()
+		r.commit(1)
+		r.e.Sleep(2 * patience)
+		found := false
+		for _, m := range []*member{next, other} {
+			m.toys[0].atNext("Apply", func() {
+				if v := m.node.groups[0].replica; v.lead != nil && !found {
+					found = true
+					m.node.Repair(0, ErrDamaged)
+					m.toys[0].atNext("Lead", func() { r.check(v.damage == nil, "a damaged replica leads") })
+				}
+			})
+		}
+		r.check(r.propose(old, 0) == nil, "a proposal failed")
+		old.PowerLoss() // the others do not know that the entry is committed
+		r.awaitSuccessor(old, 10*time.Second)
+		r.check(found, "the new leader had nothing to apply")
 	})
 }
 
@@ -394,6 +564,91 @@ func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
 	})
 }
 
+// fetchFrom makes one request of a fill of group 0.
+func (r *rig) fetchFrom(source *member) (err error) {
+	m, s := r.members[3], source.node.Status(0)
+	m.Process().Call("fetch", env.Forever, func() {
+		err = m.calls.Call(rpc.Call{
+			Peer: source.Name(), Op: wire.OpGroupFetch, Budget: fetchBudget,
+			Body: &fetchRequest{Lineage: s.Lineage, ID: s.ID},
+		}, new(wire.Raw))
+	})
+	return err
+}
+
+// G5
+func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		r.check(r.fetchFrom(m) == nil, "an intact replica is no source")
+
+		m.toys[0].damaged = true
+		r.check(r.fetchFrom(m) != nil, "a damaged replica is a source")
+		r.await("the repair of what Serve found", patience, func() bool { return !m.toys[0].damaged })
+		r.awaitSettled()
+
+		m.toys[0].atNext("Serve", func() {
+			m.node.Repair(0, ErrDamaged)
+			m.sleep(2 * patience)
+		})
+		r.check(r.fetchFrom(m) != nil, "a reply was read while its source was being filled")
+
+		m.broken = true
+		m.node.Repair(0, ErrDamaged)
+		r.e.Sleep(patience)
+		m.PowerLoss()
+		r.awaitBoot()
+		r.e.Sleep(3 * patience)
+		r.check(m.node.groups[0].replica.damage == nil, "the restart has not forgotten the damage")
+		refuses := func() bool { return wire.StatusOf(r.fetchFrom(m)) == wire.Unavailable }
+		r.await("a half-filled source to refuse", patience, refuses)
+	})
+}
+
+func TestCloseWaitsForEachServe(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		serving := 0
+		for _, d := range []time.Duration{patience, 2 * patience} {
+			m.toys[0].atNext("Serve", func() {
+				serving++
+				m.sleep(d)
+				serving--
+			})
+			r.w.Go("fill", func() { _ = r.fetchFrom(m) })
+			r.e.Sleep(tick)
+		}
+		r.check(serving == 2, "the requests do not overlap")
+		m.Process().Call("close", env.Forever, func() { _ = m.node.Close() })
+		r.check(serving == 0, "Serve outlasts Close")
+		m.PowerLoss()
+	})
+}
+
+func TestFillEndsWithItsReplica(t *testing.T) {
+	fillSlowly := func(r *rig) *member {
+		source := r.leader(0)
+		m, _ := r.followers()
+		r.commit(3)
+		source.toys[0].atNext("Serve", func() { source.sleep(3 * patience) })
+		m.node.Repair(0, ErrDamaged)
+		r.e.Sleep(patience)
+		return m
+	}
+	scenario(t, func(r *rig) {
+		m := fillSlowly(r)
+		began := r.w.Now()
+		m.stop()
+		r.check(r.w.Now() < began.Add(patience), "Close waits for the source")
+	})
+	scenario(t, func(r *rig) {
+		m := fillSlowly(r)
+		machine := m.toys[0]
+		machine.atNext("Discard", func() { r.check(len(machine.Messages) == 0, "the fill went on") })
+		r.reseat(m)
+	})
+}
+
 // Each loss makes the replica start again under a new ID, with the others' data.
 func TestLostLogGetsNewID(t *testing.T) {
 	for name, tamper := range map[string]func(m *member, backup func()){ // order-free: as above
@@ -411,9 +666,7 @@ func TestLostLogGetsNewID(t *testing.T) {
 		"restored secretly": func(_ *member, restore func()) { restore() },
 		"restored": func(m *member, restore func()) {
 			restore()
-			m.r.change(0, func(p *Placement) {
-				p.Wanted[slices.Index(names, m.Name())] = Replica{Member: m.Name(), Since: p.Version}
-			})
+			m.r.reseat(m)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -618,6 +871,81 @@ func TestOnlyTheFounderResetsItsProgress(t *testing.T) {
 		r.check(founder.progress[0].resets == 2, "the founder must reset before and after its entries")
 		r.check(loser.progress[0].resets == 0, "a replica with a source has reset its progress")
 	})
+}
+
+// G11: a damaged replica loses even to a shorter log, so the founder may lack its entries.
+func TestDamagedLosersAreQuarantined(t *testing.T) {
+	scenario(t, func(r *rig) {
+		founder := r.leader(0)
+		rotten, unfilled := r.followers()
+		r.commit(3)
+		r.e.Sleep(2 * syncEvery)
+		rotten.toys[0].damaged, unfilled.broken = true, true
+		unfilled.node.Repair(0, ErrDamaged)
+		r.e.Sleep(patience)
+		r.strand()
+		r.e.Sleep(patience)
+		r.check(unfilled.node.Status(0).End == nil, "a replica is described although Verify fails")
+		end := rotten.node.Status(0).End
+		r.check(end != nil && end.Damaged, "a damaged replica is described as %+v", end)
+		unfilled.broken = false
+		r.e.Sleep(patience)
+		r.refound(founder)
+		r.verify()
+		for _, m := range []*member{rotten, unfilled} {
+			r.check(bytes.Contains(m.quarantined[0], message(r.committed[0][0])), "a copy is gone")
+		}
+	})
+}
+
+// A founder has no source to be filled from, so it can only report damage.
+func TestFounderReportsDamage(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		r.commit(3)
+		r.strand()
+		m.PowerLoss() // it then has entries left to apply
+		r.awaitBoot()
+		r.e.Sleep(patience)
+		m.toys[0].damaged = true
+		r.refound(m)
+		r.await("its report", 3*patience, func() bool { return errors.Is(m.node.Status(0).Err, ErrDamaged) })
+		m.toys[0].damaged = false
+	})
+}
+
+// A restarted node's metastore may be behind the placement for which its replica was created.
+func TestOlderPlacementChangesNoReplica(t *testing.T) {
+	stored := state{ID: 1, Created: 5}
+	g := &group{n: &Node{}, log: newLog(stored), placement: &Placement{Version: 4, Lineage: 1}}
+	require.NoError(t, g.followPlacement())
+	require.Equal(t, stored, g.log.state)
+}
+
+func TestWhichSnapshotsNeedAFill(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		leaderTerm uint64
+		at         position
+		want       bool
+	}{
+		{"beyond the log", 3, position{Index: 6, Term: 3}, true},
+		{"at an overridden entry", 3, position{Index: 5, Term: 3}, true},
+		{"within the log", 3, position{Index: 5, Term: 2}, false},
+		{"from an earlier leader", 2, position{Index: 6, Term: 2}, false},
+	} {
+		r := &replica{g: &group{log: newLog(state{Base: samplePosition})}, term: 3, committed: 4}
+		r.g.log.append([]*pb.Entry{entryAt(5, 2)})
+		r.snapshot = &pb.Message{Term: &test.leaderTerm, Snapshot: test.at.snapshot()}
+		require.Equal(t, test.want, r.needsFill(), test.name)
+	}
+}
+
+// A replica that waits for a fill may be elected as a last resort.
+func TestLeaderIsNotItsOwnSource(t *testing.T) {
+	g := &group{n: &Node{o: Options{Self: "a"}}}
+	r := &replica{g: g, id: 1, leader: 1, config: samplePosition.Config}
+	require.Contains(t, []uint64{2, 3}, r.source())
 }
 
 func withoutLog(t *testing.T, d *disk.Disk) *disk.Disk {

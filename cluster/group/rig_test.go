@@ -135,7 +135,7 @@ func (m *member) main(e *env.Env) {
 	}
 	toys, err := e.FS().OpenRoot("toys", true) // apart, so that its syncs do not help the WAL
 	for i := 0; i < Count && err == nil; i++ {
-		m.toys[i] = &toy{m: m, dir: toys, group: i}
+		m.toys[i] = &toy{m: m, dir: toys, group: i, hooks: map[string]func(){}}
 		err = m.toys[i].load()
 	}
 	if err != nil {
@@ -158,6 +158,7 @@ func (m *member) main(e *env.Env) {
 		e.Sleep(time.Second)
 	}
 	m.checkRecovery(n)
+	r.check(n.ID(0) == 0, "an ID is reported before the placement could show it to be obsolete")
 	m.node, m.before = n, n
 	if r.faulty && r.w.Chance(1, 4) { // the metastore's replica restarts behind what it had shown
 		n.Place(names, r.history[r.w.Choose(len(r.history))])
@@ -400,6 +401,18 @@ func (m *member) freeze(d time.Duration) {
 		})
 	}
 	m.Pause(d)
+}
+
+// sleep holds up the calling task of the member's process.
+func (m *member) sleep(d time.Duration) { m.Process().Env().Sleep(d) }
+
+// inspect runs do on the member's replica of group 0, under the node's mutex.
+func (m *member) inspect(do func(v *replica)) {
+	m.Process().Call("inspect", env.Forever, func() {
+		m.node.mu.Lock()
+		defer m.node.unlock()
+		do(m.node.groups[0].replica)
+	})
 }
 
 // destroy stops a member and tampers with its disk.

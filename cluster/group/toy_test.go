@@ -56,7 +56,8 @@ type toy struct {
 	l          *Leadership
 	sealed     bool
 	onStepDown func()
-	next, acks int // the leader's, ahead of the state
+	hooks      map[string]func() // by method; each runs as its next call begins
+	next, acks int               // the leader's, ahead of the state
 }
 
 // toyProgress outlasts a restart.
@@ -67,6 +68,16 @@ type toyProgress struct {
 }
 
 func (t *toy) progress() *toyProgress { return &t.m.progress[t.group] }
+
+// atNext runs do in the next call of Apply, Discard, Lead, Serve or Tick.
+func (t *toy) atNext(method string, do func()) { t.hooks[method] = do }
+
+func (t *toy) enter(method string) {
+	if do := t.hooks[method]; do != nil {
+		delete(t.hooks, method)
+		do()
+	}
+}
 
 var errToy = errors.New("the toy is broken")
 
@@ -132,6 +143,7 @@ func (t *toy) Salvage(entries []Entry) error {
 }
 
 func (t *toy) Apply(entries []Entry) error {
+	t.enter("Apply")
 	if t.injectFault(frequent) || t.cannotWrite() {
 		return errToy
 	}
@@ -207,6 +219,7 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 }
 
 func (t *toy) Serve([]byte) ([]byte, error) {
+	t.enter("Serve")
 	if t.injectFault(rare) {
 		return nil, errToy
 	}
@@ -229,7 +242,15 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 	return err
 }
 
-func (t *toy) Verify() (bool, error) { return t.progress().lost, nil }
+func (t *toy) Verify() (bool, error) {
+	switch {
+	case t.m.broken:
+		return false, errToy
+	case t.damaged:
+		return false, ErrDamaged
+	}
+	return t.progress().lost, nil
+}
 
 func (t *toy) ResetProgress() error {
 	if p := t.progress(); p.lost {
@@ -248,6 +269,7 @@ func (t *toy) Quarantine() error {
 }
 
 func (t *toy) Discard(lost bool) error {
+	t.enter("Discard")
 	t.m.r.check(t.l == nil, "a leader is being discarded")
 	if t.group >= testGroups {
 		return nil
@@ -263,6 +285,7 @@ func (t *toy) Discard(lost bool) error {
 }
 
 func (t *toy) Lead(l *Leadership) error {
+	t.enter("Lead")
 	if t.injectFault(rare) {
 		return errToy
 	}
@@ -282,6 +305,7 @@ func (t *toy) Lead(l *Leadership) error {
 }
 
 func (t *toy) Tick() {
+	t.enter("Tick")
 	t.checkDoubt()
 	if t.acks != t.Acks {
 		_, _ = t.l.Propose(wire.Append(nil, &toyEntry{Acks: t.acks}))

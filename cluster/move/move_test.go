@@ -13,9 +13,13 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/engine/event"
+	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/private"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim"
+	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
 
@@ -284,6 +288,50 @@ func TestUnverifiableCopy(t *testing.T) {
 	})
 }
 
+// An I/O error says nothing about the copy, so it uses up no attempt.
+func TestUnreadableCopyIsNotUnverifiable(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		isBounds := func(path string) bool { return strings.HasSuffix(path, "bounds") }
+		s.target.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1_000_000, Only: isBounds})
+		s.begin(s.target)
+		s.Sleep(2 * time.Second)
+		require.Equal(t, cluster.TargetFailing, work(s.target).Moves[0].Failure)
+		s.target.Machine.ClearFaults()
+		s.end()
+		require.Equal(t, s.target, s.owner())
+	})
+}
+
+// M4
+func TestSourceServesOnlyItsTarget(t *testing.T) {
+	runAt(t, 1, 4000, func(s *stage) {
+		s.store(20)
+		s.begin(s.target)
+		s.Sleep(time.Second)
+		seal := rpc.Call{Peer: s.source.ID, Op: wire.OpSeal, Body: new(wire.Place(s.place()))}
+		require.Error(t, s.leader.Try(func(n *node.Node) error {
+			return n.Calls().Call(seal, new(wire.Manifest))
+		}))
+		require.Zero(t, entered(s.source, event.Frozen))
+	})
+}
+
+func TestStrayFileIsNoLeftover(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		s.moveTo(s.target)
+		s.awaitDirs(s.source)
+		s.source.Stop()
+		dir, err := disk.FS(s.source.Machine.Disk()).OpenRoot("data/topics/t", false)
+		require.NoError(t, err)
+		require.NoError(t, vfs.ReplaceFile(dir, "p00000.old-0", nil))
+		s.source.Start()
+		s.Sleep(5 * time.Second)
+		require.False(t, work(s.source).Owes)
+	})
+}
+
 // RET-03: messages keep their age even though the target's clock is ahead by more than the
 // retention period. Once they have all expired, the empty partition moves again.
 func TestCopiesCarryAges(t *testing.T) {
@@ -323,6 +371,34 @@ func TestTargetWithoutRoom(t *testing.T) {
 		s.target.Machine.Disk().SetCapacity(0)
 		s.end()
 		require.Equal(t, s.target, s.owner())
+	})
+}
+
+// A target that runs out of room frees what it had kept to resume from.
+func TestFullTargetDropsPartialCopies(t *testing.T) {
+	runAt(t, 1, 100<<10, func(s *stage) {
+		for range 3 {
+			s.source.Produce("t", 0, strings.Repeat("x", 1<<20))
+		}
+		s.Sleep(time.Second)
+		s.begin(s.target)
+		s.Sleep(2 * time.Second)
+		s.target.Kill()
+		require.NoError(t, s.propose(metastore.CancelMove(s.place())))
+		s.begin(s.target)
+		s.target.Start()
+		s.Sleep(3 * time.Second)
+		copies := dirs(s.target)
+		require.Len(t, copies, 2)
+
+		d := s.target.Machine.Disk()
+		s.target.Kill()
+		d.SetCapacity(3 << 20)
+		s.target.Start()
+		s.awaitDirs(s.target, copies[1])
+		_, dir, _ := d.Lookup(d.Root(), "data/topics/t/"+copies[1])
+		files, _ := d.List(dir)
+		require.Len(t, files, 1, "only the manifest is left")
 	})
 }
 

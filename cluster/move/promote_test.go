@@ -1,6 +1,7 @@
 package move_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -108,6 +109,65 @@ func TestSourceDiesWhileItReturns(t *testing.T) {
 			s.awaitDirs(s.source, "p00000.aside-0")
 		})
 	}
+}
+
+// Each attempt to reingest gets one read further before it fails. No message is lost or repeated.
+func TestSourceReturnsWithReadErrors(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(4)
+		s.whenCopied(s.isolate(s.source))
+		s.store(12)
+		for range 5 { // the copy lacks these acks, and has four of the messages
+			require.NoError(t, s.ack(s.source, s.take(s.source, 0)))
+		}
+		s.end()
+		reads, failures := 0, 0
+		s.source.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Op: sim.OpRead, Only: func(path string) bool {
+			if !strings.Contains(path, ".old-") {
+				return false
+			}
+			if reads++; reads <= failures {
+				return false
+			}
+			reads, failures = 0, failures+1
+			return true
+		}})
+		s.World.Net().Heal()
+		s.Await("the quarantine", time.Hour, func() bool {
+			return len(simcluster.EventsOf[move.CopyQuarantined](s.source)) > 0
+		})
+		require.Greater(t, failures, 3)
+		require.Equal(t, 4+11, s.drain())
+	})
+}
+
+func TestLargeTailIsReingestedInBatches(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		s.whenCopied(s.isolate(s.source))
+		for range 5 {
+			s.source.Produce("t", 0, strings.Repeat("x", 1<<20))
+		}
+		s.end()
+		s.World.Net().Heal()
+		s.awaitDirs(s.source, "p00000.aside-0")
+		require.Len(t, simcluster.EventsOf[move.Reingesting](s.source), 2)
+	})
+}
+
+// While the source is dead, even a damaged copy may be all that is left.
+func TestDamagedCopyOfADeadSourceIsKept(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(10)
+		s.whenCopied(s.source.Machine.CrashProcess)
+		s.Sleep(cluster.DeadAfter + 10*time.Second)
+		d := s.target.Machine.Disk()
+		_, dir, _ := d.Lookup(d.Root(), "data/topics/t/"+dirs(s.target)[0])
+		require.NoError(t, d.Remove(dir, "00000000000000000000.log"))
+		s.Sleep(time.Minute)
+		_, _, err := d.Lookup(dir, "00000000000000000007.log")
+		require.NoError(t, err)
+	})
 }
 
 // Without its record of progress, a source repeats messages rather than keep them back.
@@ -227,6 +287,9 @@ func TestRestoredSourceServesNothing(t *testing.T) {
 // M9: the new owner's log is replaced by a longer one before the source has removed its copy.
 func TestLongerLogIsNoProof(t *testing.T) { ownerLosesItsLog(t, 5) }
 
+// The same messages were produced again, so only their times differ.
+func TestEqualPayloadIsNoProof(t *testing.T) { ownerLosesItsLog(t, 3) }
+
 // An owner without the copy's last offset has no record to compare.
 func TestShorterLogIsNoProof(t *testing.T) { ownerLosesItsLog(t, 1) }
 
@@ -244,6 +307,7 @@ func ownerLosesItsLog(t *testing.T, records int) {
 		require.NoError(t, dir.Mkdir("p00000"))
 		s.target.Start()
 		s.target.AwaitReady()
+		s.made = 0 // the payloads repeat
 		s.store(records)
 		s.World.Net().Heal()
 		require.Equal(t, 3+records, s.drain())

@@ -1,6 +1,7 @@
 package remote_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,7 +11,9 @@ import (
 
 	"narad/cluster/node"
 	"narad/cluster/remote"
+	"narad/engine"
 	"narad/internal/metastore"
+	"narad/sim/simcluster"
 )
 
 func TestChecksRefuseAnAttach(t *testing.T) {
@@ -33,6 +36,17 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 			r.topic = topic
 			refused(class)
 		}
+		for _, id := range []string{"", strings.Repeat("x", 65)} {
+			r.topic = fmt.Sprintf(`{"id":%q}`, id)
+			refused(remote.Edge)
+		}
+		r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+			if q.Body != nil { // the topic is deleted during the check
+				return respond(404, "topic not found")
+			}
+			return serve()
+		}
+		refused(remote.TargetMissing)
 		for _, c := range []struct {
 			class  remote.Class
 			path   string
@@ -57,6 +71,94 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 	})
 }
 
+func TestTopicAndSourceOfATestAreOptional(t *testing.T) {
+	run(t, one, func(r *rig) {
+		require.NoError(t, r.test("copy", ""))
+		require.ErrorIs(t, r.test("copy", "unknown"), metastore.ErrNotFound)
+		require.ErrorIs(t, r.test("../users", ""), metastore.ErrInvalid)
+		r.topic = ""
+		require.NoError(t, r.test("", ""))
+	})
+}
+
+func TestTargetMayHaveTheSameSchema(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.first.Create(engine.TopicSpec{Name: "typed", Schema: []byte(`{"type": "string"}`)})
+		r.topic = `{"id":"x","schema":{"type":"string"}}`
+		require.NoError(t, r.test("copy", "typed"))
+	})
+}
+
+func TestAttachWarnings(t *testing.T) {
+	run(t, one, func(r *rig) {
+		warnings := func(parent metastore.Topic) (all []string) {
+			r.Sleep(5 * time.Second) // for the quota
+			link := metastore.RemoteLink{Name: "far", Topic: "copy", Lanes: 1, From: "attach"}
+			r.must(func(m *remote.Remotes) error {
+				a, err := m.Attach(parent, remote.Spec{Child: "stub", DryRun: true, RemoteLink: link})
+				all = a.Warnings
+				return err
+			})
+			return all
+		}
+		require.Empty(t, warnings(r.first.Create(engine.TopicSpec{Name: "kept", Retention: 3 * day})))
+		require.Len(t, warnings(r.parent), 1)
+		r.anyHost = true
+		require.Len(t, warnings(r.parent), 2)
+	})
+}
+
+// The node restarts with settings under which it must not contact the remote.
+func TestUnusableRemote(t *testing.T) {
+	for class, spoil := range map[remote.Class]func(r *rig){
+		remote.NodeInsecure:         func(r *rig) { r.insecure = true },
+		remote.CredentialUnreadable: func(r *rig) { r.settings.Secret += " and more" },
+		remote.DestinationRefused:   func(r *rig) { r.refusal = errors.New("not allowed") },
+	} {
+		run(t, one, func(r *rig) {
+			r.attach(1)
+			spoil(r)
+			r.first.Events = nil
+			r.restart(r.first)
+			before := r.requests
+			r.produce(9, 0)
+			r.awaitState(class)
+			require.ErrorContains(t, r.test("", ""), string(class))
+			require.Equal(t, before, r.requests)
+
+			use, opened := useOn(r.first), simcluster.EventsOf[remote.Opened](r.first)
+			require.Contains(t, use.LastError, class)
+			if class == remote.DestinationRefused {
+				require.EqualValues(t, "ready", use.State)
+			} else {
+				require.Equal(t, class, use.State)
+				require.Empty(t, opened)
+			}
+			if r.insecure {
+				require.ErrorIs(t, r.update(remote.Edit{}), remote.ErrInsecure)
+				require.False(t, r.first.Node.Remotes.Restricted())
+			}
+		})
+	}
+}
+
+func TestOlderCredentialIsStale(t *testing.T) {
+	use := remote.Use{Remote: "far", Credential: remote.Credential{State: "ready", Version: 1}}
+	report := remote.Report{Uses: []remote.Use{use}}
+	require.Equal(t, remote.Stale, report.CredentialOf(&metastore.Remote{Name: "far", CredentialVersion: 2}).State)
+}
+
+// The metastore still has the member.
+func TestLoneMemberGoesOnInSingleNodeMode(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.singleNode = true
+		r.restart(r.first)
+		r.attach(1)
+		r.produce(9, 0)
+		require.Zero(t, r.level())
+	})
+}
+
 // Q-153
 func TestFirstRecord(t *testing.T) {
 	for from, want := range map[string]int{"attach": 0, "unconsumed": 8, "earliest": 9} {
@@ -68,8 +170,10 @@ func TestFirstRecord(t *testing.T) {
 			require.NoError(t, r.tryAttach(1, from))
 			r.catchUp()
 			require.Len(t, r.stored, want)
-			_, s := r.status()
+			c, s := r.status()
 			require.Equal(t, from != "attach", s.Drained)
+			c.Complete = false
+			r.first.Do(func(n *node.Node) { require.False(t, n.Remotes.StatusOf(&c).Drained) })
 		})
 	}
 }
@@ -99,6 +203,51 @@ func TestDetachKeepsUnshippedRecords(t *testing.T) {
 		r.produce(9, 0)
 		r.Sleep(2 * time.Minute)
 		require.Equal(t, before, r.requests)
+	})
+}
+
+// M6: a dead node's WAL may hold messages even if the node owns no partition.
+func TestDeadBystanderMayHaveUnshippedRecords(t *testing.T) {
+	run(t, simcluster.Config{Nodes: 4}, func(r *rig) {
+		r.attach(1)
+		bystander := r.Others(r.Owner("orders", 0), r.Owner("orders", 1), r.Owner("orders", 2))[0]
+		r.first = r.Others(bystander)[0]
+		bystander.Kill()
+		r.Sleep(time.Minute)
+		r.must(func(m *remote.Remotes) error { return m.Shipped("orders", "a local child") })
+		err := r.try(func(m *remote.Remotes) error { return m.Shipped("orders", "") })
+		require.ErrorAs(t, err, new(*remote.UnshippedError))
+	})
+}
+
+// A node that misses the time between two remotes of one name sees the same revision twice.
+func TestRemoteReplacedAtOnce(t *testing.T) {
+	run(t, three, func(r *rig) {
+		r.first = r.Leader()
+		late := r.Others(r.first)[0]
+		before := useOn(late).Fingerprint
+		r.Quorum.Stall(late.Machine, 20*time.Second)
+		e := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password + "2")}
+		r.must(func(m *remote.Remotes) error { return m.Delete("far", false) })
+		r.must(func(m *remote.Remotes) error { return m.Create("far", e, "") })
+		r.Sleep(time.Minute)
+		require.NotEqual(t, before, useOn(late).Fingerprint)
+	})
+}
+
+func TestKeyDescribesThePasswordsUnderIt(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.settings.Secret += " and more" // far stays under the old one
+		r.restart(r.first)
+		e := remote.Edit{URL: new("https://far"), Username: new("u"), Password: new(password)}
+		for _, name := range []string{"older", "newer"} {
+			r.must(func(m *remote.Remotes) error { return m.Create(name, e, "") })
+			r.Sleep(time.Minute)
+		}
+		r.first.Do(func(n *node.Node) {
+			require.Equal(t, 2, n.Remotes.Key().Seals)
+			require.InDelta(t, 120, n.Remotes.Key().AgeSeconds, 2)
+		})
 	})
 }
 

@@ -43,6 +43,9 @@ type other struct {
 	// intercept, if set, sits between the nodes and the cluster. Status 0 means no response.
 	intercept func(q remote.Request, serve func() remote.Response) remote.Response
 
+	anyHost bool  // there is no allowlist
+	refusal error // of Connect
+
 	requests, packed, inFlight, peakInFlight int
 }
 
@@ -98,8 +101,8 @@ type line struct {
 	env *env.Env
 }
 
-func (l line) Connect(*metastore.Remote) (remote.Conn, error) { return l, nil }
-func (l line) Restricted() bool                               { return true }
+func (l line) Connect(*metastore.Remote) (remote.Conn, error) { return l, l.refusal }
+func (l line) Restricted() bool                               { return !l.anyHost }
 func (l line) Close()                                         {}
 
 func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()) {
@@ -123,12 +126,14 @@ func (l line) Prepare(q remote.Request) (func() (remote.Response, error), func()
 type rig struct {
 	*simcluster.Cluster
 	other
-	first    *simcluster.Member
-	settings remote.Settings // applied when a node next starts
-	parent   metastore.Topic
-	tie      metastore.ParentLink
-	produced int
-	env      *env.Env // of the node that started last
+	first      *simcluster.Member
+	settings   remote.Settings // applied when a node next starts
+	insecure   bool            // likewise
+	singleNode bool            // likewise
+	parent     metastore.Topic
+	tie        metastore.ParentLink
+	produced   int
+	env        *env.Env // of the node that started last
 }
 
 func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
@@ -136,7 +141,13 @@ func run(t *testing.T, config simcluster.Config, scenario func(r *rig)) {
 	r.settings = remote.Settings{Secret: secret, HopEncrypted: true}
 	config.Options = func(m *simcluster.Member, o *node.Options) {
 		o.Remote, r.env = r.settings, o.Engine.Env
-		o.Remote.Connector = line{&r.other, o.Engine.Env}
+		if !r.insecure {
+			o.Remote.Connector = line{&r.other, o.Engine.Env}
+		}
+		if r.singleNode {
+			o.Engine.Metastore = o.Store
+			o.Net, o.Store = nil, nil
+		}
 		o.Remote.Event = func(v remote.Event) { m.Events = append(m.Events, v) }
 	}
 	simcluster.Run(t, config, func(c *simcluster.Cluster) {
@@ -176,6 +187,33 @@ func (r *rig) tryAttach(lanes int, from string) error {
 func (r *rig) attach(lanes int) {
 	require.NoError(r.T, r.tryAttach(lanes, ""))
 	r.awaitState(remote.Running)
+}
+
+// attachSecond adds another link to the same remote.
+func (r *rig) attachSecond() {
+	r.must(func(m *remote.Remotes) error {
+		link := metastore.RemoteLink{Name: "far", Topic: "second", Lanes: 1, From: "attach"}
+		_, err := m.Attach(r.parent, remote.Spec{Child: "second", RemoteLink: link})
+		return err
+	})
+}
+
+// test runs the thorough check, once the quota allows it.
+func (r *rig) test(topic, source string) error {
+	r.Sleep(5 * time.Second)
+	return r.try(func(m *remote.Remotes) error {
+		checks, err := m.Test(remote.Probe{Remote: "far", Topic: topic, Source: source})
+		if checks.Failure() != nil {
+			return checks
+		}
+		return err
+	})
+}
+
+// useOn returns a node's view of the first remote.
+func useOn(m *simcluster.Member) (u remote.Use) {
+	m.Do(func(n *node.Node) { u = n.Remotes.Here().Uses[0] })
+	return u
 }
 
 func (r *rig) restart(m *simcluster.Member) {

@@ -211,7 +211,11 @@ func TestTargetReplaced(t *testing.T) {
 			r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, false) })
 			r.Sleep(time.Minute)
 			require.Empty(t, r.stored)
-			r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, true) })
+			accept := func(m *remote.Remotes) error { return m.Resume(r.tie, true) }
+			r.topic = `{"id":"two","remote":{}}`
+			require.ErrorAs(t, r.try(accept), new(remote.Checks))
+			r.topic = `{"id":"two"}`
+			r.must(accept)
 			require.Zero(t, r.level())
 
 			r.topic = `{"id":"two","children":["onward"]}` // an idle link is checked, too
@@ -225,11 +229,7 @@ func TestLinksFailIndependently(t *testing.T) {
 	for _, status := range []int{404, 500} {
 		run(t, one, func(r *rig) {
 			r.attach(1)
-			r.must(func(m *remote.Remotes) error {
-				link := metastore.RemoteLink{Name: "far", Topic: "second", Lanes: 1, From: "attach"}
-				_, err := m.Attach(r.parent, remote.Spec{Child: "second", RemoteLink: link})
-				return err
-			})
+			r.attachSecond()
 			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				if strings.Contains(q.Path, "copy") {
 					return respond(status, "broken")
@@ -266,5 +266,86 @@ func TestRequestsTakeTurnsOnANarrowLink(t *testing.T) {
 		}
 		r.produce(18, 100<<10)
 		require.Zero(t, r.level())
+	})
+}
+
+// M4
+func TestFailingRemoteGetsOneCheckAtATime(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		r.attachSecond()
+		r.always(respond(503, "away"))
+		r.produce(9, 0)
+		r.Sleep(time.Minute)
+		r.peakInFlight = 0
+		r.Sleep(2 * time.Minute)
+		require.Equal(t, 1, r.peakInFlight)
+	})
+}
+
+// duringCheck has the node check its link, and runs do while the response is on its way.
+func (r *rig) duringCheck(do func()) {
+	r.intercept = func(_ remote.Request, serve func() remote.Response) remote.Response {
+		r.intercept = nil
+		defer r.env.Sleep(3 * time.Second)
+		return serve()
+	}
+	r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, false) })
+	r.Await("the check", time.Second, func() bool { return r.intercept == nil })
+	do()
+	r.Sleep(5 * time.Second)
+}
+
+// M4: a check says nothing about a link that has changed since it began.
+func TestOvertakenCheckIsRepeated(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		r.topic = `{"id":"two"}`
+		r.duringCheck(func() { r.must(func(m *remote.Remotes) error { return m.Resume(r.tie, true) }) })
+		require.Less(t, r.Took(r.catchUp), 10*time.Second)
+
+		r.duringCheck(r.track)
+		r.produce(9, 0)
+		r.awaitState(remote.TargetNotTracked)
+		require.Empty(t, r.stored)
+	})
+}
+
+// The lanes of a detached link stop while they wait for their turn. That must free no slot.
+func TestStoppedLanesLeaveTheLimit(t *testing.T) {
+	run(t, one, func(r *rig) {
+		require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"max_in_flight":2}`)}))
+		r.attach(8)
+		r.always(remote.Response{})
+		r.produce(90, 0)
+		r.Sleep(time.Second)
+		r.must(func(m *remote.Remotes) error { return m.Detach(r.tie, true) })
+		r.Sleep(5 * time.Second)
+		r.intercept = nil
+		r.attach(8)
+		r.peakInFlight = 0
+		r.produce(90, 0)
+		r.catchUp()
+		require.Equal(t, 2, r.peakInFlight)
+	})
+}
+
+// The remote names a message that the request does not have. Its complaint is still about a record,
+// so it is no reason for smaller requests.
+func TestRemoteNamesTheWrongRecord(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		before := useOn(r.first).ChunkBytes
+		r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+			if strings.Contains(string(q.Body), `{"N":12}`) {
+				return respond(413, "message 5000: too large")
+			}
+			return serve()
+		}
+		r.produce(30, 0)
+		r.awaitState(remote.RecordTooLarge)
+		_, s := r.status()
+		require.Equal(t, metastore.Skip{Offset: 4}, s.BlockedAt.Skip)
+		require.Equal(t, before, useOn(r.first).ChunkBytes)
 	})
 }
