@@ -60,6 +60,12 @@ func (h Hold) locksPartition() bool {
 		"segment: recovered", "segment: tail cut", "segment: closed")
 }
 
+// delaysSpills reports whether the held task is changing the names in a partition's directory. A
+// spill has to create a file there, and until it has, a full ledger takes in no more messages.
+func (h Hold) delaysSpills() bool {
+	return h.at("segment: created", "segment: renamed", "segment: unlinked")
+}
+
 // AckHeldFor returns for how long holds have delayed the ack that the running task began at the
 // given true time.
 func (n *Node) AckHeldFor(since env.Instant) time.Duration {
