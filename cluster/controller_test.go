@@ -125,7 +125,7 @@ func TestRemovalBlockers(t *testing.T) {
 	withLeader(t, func(n *Node, raft *fixedRaft) {
 		blockers := func(id string) error {
 			m, _ := n.State().Member(id)
-			return n.removalBlockers(n.State(), m)
+			return n.removalBlockers(n.State(), m, n.State().Load(m.ID))
 		}
 		raft.servers[3] = metastore.Server{Node: "no member", Voter: true}
 		edit(t, raft, "b", dead)

@@ -275,6 +275,8 @@ func TestDecommissionWaitsForTheBacklog(t *testing.T) {
 		c.Leader().Do(func(n *node.Node) {
 			view := n.AskMembers(false)[slices.Index(c.Members, m)]
 			requireRefusal(t, "dispatch_backlog", cluster.Refusal(n.Blocked(view)))
+			view.Dead, view.Owned = true, 2 // as it was before a slow member responded
+			requireRefusal(t, "owner_dead", cluster.Refusal(n.Blocked(view)))
 		})
 		requireRefusal(t, "owner_dead", decommission(c, owner.ID))
 		require.ErrorIs(t, decommission(c, "nobody"), metastore.ErrMemberNotFound)
