@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"narad/internal/invariant"
 	"narad/internal/record"
 )
 
@@ -35,6 +36,9 @@ func (s *originEncoder) encode(recs []Record, sources *[]record.Ceiling) record.
 	}
 	if len(*sources) == 0 {
 		return nil
+	}
+	if invariant.Enabled() {
+		verifyCeilings(*sources, s.origins)
 	}
 	s.value = record.AppendOrigins(s.value[:0], s.origins, *sources)
 	s.fields = record.AppendField(s.fields[:0], record.FieldOrigins, s.value)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"narad/env"
+	"narad/internal/invariant"
 	"narad/internal/private"
 )
 
@@ -18,6 +19,7 @@ type topicWaiters struct {
 	route   *route
 	tokens  []*token // one per owner in route
 	marked  bool     // scheduled for the keeper's next round
+	audit   invariant.Audit
 
 	probed env.Instant   // when a waiter last probed the owners
 	pause  time.Duration // current poll interval
