@@ -32,3 +32,25 @@ func (g *group) checkPositions() {
 		}
 	}
 }
+
+// checkReplay asserts that a restart that reads p gets the log back. It requires the node's mutex.
+func (l *raftLog) checkReplay(p *replay) {
+	if l.state.ID == 0 {
+		invariant.Check(p.state.ID == 0, "group: a restart revives no replica (G6)")
+		return
+	}
+	got, want := p.state, l.state
+	invariant.Check(got.ID == want.ID && got.Term == want.Term && got.Vote == want.Vote,
+		"group: the WAL holds each replica's ID and vote (G2)")
+	invariant.Check(got.Base.Index == want.Base.Index && got.NeedsFill == want.NeedsFill,
+		"group: the WAL holds each replica's base (G4, G5)")
+
+	// Entries that were trimmed during the write are synced, and so no longer needed.
+	needed := l.between(max(l.start, want.Base.Index), l.last())
+	invariant.Check(len(p.entries) >= len(needed),
+		"group: the WAL holds every entry above the base (G4)")
+	for i, e := range p.entries[len(p.entries)-len(needed):] {
+		invariant.Check(e.GetIndex() == needed[i].GetIndex() && e.GetTerm() == needed[i].GetTerm(),
+			"group: the WAL ends with the entries above the base (G4)")
+	}
+}
