@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"narad/committer"
+	"narad/engine/event"
 	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/ledger"
@@ -337,6 +338,9 @@ func (r *replica) save() error {
 			_ = ledger.RemoveRuns(dir, r.needsRun) // a failure leaves garbage for the next time
 		}
 		s.unsaved, s.removeRuns = false, false
+		r.p.topic.engine.emit(event.ReplicaSaved{
+			Key: r.p.key, Incarnation: r.p.topic.info.ID, Acks: s.acks, Journal: s.journal.Bytes(),
+		})
 		return nil
 	})
 }

@@ -3,6 +3,7 @@ package event
 import (
 	"time"
 
+	"narad/inflight"
 	"narad/internal/base"
 	"narad/internal/ledger"
 )
@@ -180,3 +181,14 @@ type LeaseConfirmed struct {
 }
 
 func (LeaseConfirmed) IsEvent() {}
+
+// ReplicaSaved reports that a replica's files have the consumer state that it has applied, so that
+// its group may drop the entries. Its slices must not be retained.
+type ReplicaSaved struct {
+	Key         base.Key
+	Incarnation base.Incarnation
+	Acks        inflight.State
+	Journal     []byte // nil without a ledger
+}
+
+func (ReplicaSaved) IsEvent() {}

@@ -12,6 +12,7 @@ import (
 	"narad/cluster/fanout"
 	broker "narad/cluster/node"
 	"narad/engine"
+	"narad/engine/event"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -514,7 +515,7 @@ func (r *replicasRun) strikeLeader(d time.Duration) {
 	}
 }
 
-// openReplica opens a member whose events go only to the log, except for reroutes.
+// openReplica opens a member whose events go only to the log, except for saves and reroutes.
 func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	f := n.run.cluster
 	o.Replicas = cluster.ReplicaSettings{TailBytes: n.run.plan.Cluster.TailBytes}
@@ -525,10 +526,14 @@ func (n *node) openReplica(o cluster.Options) (*engine.Internals, error) {
 	}
 	logEngine := o.Engine.Listener
 	o.Engine.Listener = func(v engine.Event) {
-		logEngine(v)
-		if v, ok := v.(dispatch.Rerouted); ok {
+		switch v := v.(type) {
+		case event.ReplicaSaved:
+			f.replicas.checkSaved(n, v)
+			return // a journal is too long for the log
+		case dispatch.Rerouted:
 			f.replicas.judge.Rerouted(v.To.Topic, v.To.Incarnation)
 		}
+		logEngine(v)
 	}
 	o.Listener = func(v cluster.Event) { log(v) }
 	settings := f.fanout

@@ -1,13 +1,19 @@
 package workload
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
+	"narad/committer"
 	"narad/engine"
+	"narad/engine/event"
+	"narad/internal/ledger"
 	"narad/internal/metastore"
+	"narad/internal/topicdir"
+	"narad/sim/disk"
 )
 
 // This file checks what followers have on their disks, which no client sees until one of them
@@ -39,9 +45,13 @@ func hasTopicOf(n *node, s *metastore.State, topic string) bool {
 	return has.ID == want.ID && n.engine.AppliedVersion() >= n.member.State().Sequence()
 }
 
+func directoryOf(key engine.Key) string {
+	return fmt.Sprintf("data/topics/%s/p%05d", key.Topic, key.Partition)
+}
+
 func filesOf(n *node, key engine.Key) (names []string) {
 	d := n.m.Disk()
-	_, dir, err := d.Lookup(d.Root(), fmt.Sprintf("data/topics/%s/p%05d", key.Topic, key.Partition))
+	_, dir, err := d.Lookup(d.Root(), directoryOf(key))
 	if err != nil {
 		return nil
 	}
@@ -75,6 +85,31 @@ func (r *replicasRun) checkFillsEnded() {
 			r.fail("REP-02", "%s counts as a copy of %v, but is marked as incomplete", n.name, key)
 		}
 	})
+}
+
+// checkSaved fails if a replica's files differ from the state that it claims to have saved. That
+// would undo acks once it has restarted and leads (REP-04), but the next ack usually mends it
+// first. A missing file is damage that the replica finds by itself.
+func (r *replicasRun) checkSaved(n *node, v event.ReplicaSaved) {
+	d, path := n.m.Disk(), directoryOf(v.Key)
+	dir, err := disk.FS(d).OpenRoot(path, false)
+	if err != nil {
+		return // the topic has been removed
+	}
+	defer dir.Close()
+	slots, err := committer.ReadSlots(dir, topicdir.Identity(v.Incarnation, v.Key.Partition))
+	if err != nil || slots.Newest < 0 {
+		return
+	}
+	acks := slots.Slot[slots.Newest].State
+	if acks.Committed != v.Acks.Committed || !slices.Equal(acks.Ahead, v.Acks.Ahead) {
+		r.fail("REP-04", "%s has saved the acks %v of %v, but its file has %v",
+			n.name, v.Acks, v.Key, acks)
+	}
+	journal, found := d.DurableFile(path + "/" + ledger.JournalName)
+	if found && !bytes.HasPrefix(journal, v.Journal) {
+		r.fail("REP-04", "%s has saved the journal of %v, but its file differs", n.name, v.Key)
+	}
 }
 
 // leadersOldest returns, for each partition, an offset below which its leader has no records.

@@ -50,7 +50,7 @@ func (m *Metrics) Listen(v engine.Event) (loud bool) {
 		m.countTracked(v.Key.Topic, v)
 	case event.Accepted, dispatch.Dispatched, dispatch.Recognised, event.Leased,
 		event.ConsumerSnapshot, event.WaiterJoined, event.WaiterLeft, event.WaiterServed,
-		event.PumpPass, event.PumpPutBack, event.Replayed:
+		event.PumpPass, event.PumpPutBack, event.Replayed, event.ReplicaSaved:
 		// These are frequent and have no series. Listing them keeps them from being loud.
 	default:
 		m.countRare(v)
