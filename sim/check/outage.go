@@ -44,6 +44,8 @@ type call struct {
 	task  int64
 	began env.Instant
 	path  []*Node
+
+	firstSent []record.Origin // the records that the partition cannot have had before
 }
 
 // send is one attempt to place a batch.
@@ -155,6 +157,7 @@ func (n *Node) callBegan(v dispatch.CallBegan) {
 	n.outages.open = append(n.outages.open, c)
 	n.commitBegan(c)
 	if n.cluster == nil {
+		n.checkAsked(c)
 		return
 	}
 	c.path = n.cluster.Path(n, v.At.Topic, v.At.Partition)
@@ -193,6 +196,9 @@ func (n *Node) callEnded(v dispatch.CallEnded) {
 	c := o.open[i]
 	o.open = slices.Delete(o.open, i, i+1)
 	n.commitFailed(c, v.Err)
+	if errors.Is(v.Err, dispatch.ErrNotStored) || errors.Is(v.Err, dispatch.ErrLater) {
+		n.storedNothing(c)
+	}
 
 	at := homeAt(c.At)
 	h := o.health[at]

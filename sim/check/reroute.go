@@ -5,6 +5,7 @@ import (
 
 	"narad/engine"
 	"narad/internal/dispatch"
+	"narad/internal/record"
 	"narad/sim/model"
 )
 
@@ -15,6 +16,8 @@ import (
 // rerouteShadow tracks the records that a node has rerouted.
 type rerouteShadow struct {
 	homes map[uint64]engine.Key // by record, across all runs
+	// unasked holds the partition that may have each record, and has not been asked for it since.
+	unasked map[record.Origin]incKey
 }
 
 // reroute is a route from a partition to a sibling that some message took.
@@ -61,6 +64,37 @@ func (n *Node) arrivedRerouted(seq uint64) {
 func (n *Node) wasRerouted(seq uint64) bool {
 	_, rerouted := n.reroutes.homes[seq]
 	return rerouted
+}
+
+// checkAsked checks that a single node sends a record to another partition only after asking the
+// one that may have it. Waiting for a second copy would miss most omissions: a failed commit
+// rarely stores anything, and the outage excuses the copy.
+func (n *Node) checkAsked(c *call) {
+	if n.reroutes.unasked == nil {
+		n.reroutes.unasked = map[record.Origin]incKey{}
+	}
+	at, unasked := homeAt(c.At), n.reroutes.unasked
+	for _, origin := range c.Origins {
+		earlier, inDoubt := unasked[origin]
+		switch {
+		case inDoubt && earlier == at && c.Find:
+			delete(unasked, origin)
+		case inDoubt && earlier == at, c.Find:
+		case inDoubt && earlier.incarnation == at.incarnation:
+			n.fail(model.Violate("INV-15", "record %d is sent to %v without asking %v, which may have it",
+				origin.Seq, c.At, earlier.Key))
+		default:
+			unasked[origin] = at
+			c.firstSent = append(c.firstSent, origin)
+		}
+	}
+}
+
+// storedNothing notes that a commit was refused.
+func (n *Node) storedNothing(c *call) {
+	for _, origin := range c.firstSent {
+		delete(n.reroutes.unasked, origin)
+	}
 }
 
 // duplicateCause returns why a record stored at the given location may also be stored in p, or "".
