@@ -169,6 +169,20 @@ func TestLeftoverAboveTheMark(t *testing.T) {
 	})
 }
 
+// The source settles some of the records that the copy lacks, so its mark lies among them.
+func TestLeftoverAtTheMark(t *testing.T) {
+	runTracked(t, func(s trackedStage) {
+		s.delay(2, 0)
+		s.settle(s.source, 2)
+		s.whenCopied(s.isolate(s.source))
+		s.delay(4, 0)
+		s.settle(s.source, 2)
+		s.end()
+		s.World.Net().Heal()
+		s.drainOnTime(2 * time.Second)
+	})
+}
+
 // Without its ledger, a returning source produces everything above its frontier again.
 func TestLeftoverWithDamagedLedger(t *testing.T) {
 	runTracked(t, func(s trackedStage) {

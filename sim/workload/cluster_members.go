@@ -448,9 +448,9 @@ func (f *clusterRun) sourceAway() {
 	c := from.newConsumer(0)
 	held := c.receiveOnce(0)
 
-	// Children must get the records that the source commits and acks after the copy, so it must not
-	// freeze.
-	serving := f.has(children)
+	// A source that does not freeze commits and acks records after the copy. Children must get all
+	// of those, and consumers the unacked ones.
+	serving := f.has(children) || f.w.Chance(1, 2)
 	if serving {
 		defer f.intercept(from, wire.OpSeal, func(*rpc.Request) (wire.Message, error) {
 			return nil, wire.Errorf(wire.Unavailable, "intercepted")
@@ -471,6 +471,9 @@ func (f *clusterRun) sourceAway() {
 	}
 	f.e.Sleep(200 * time.Millisecond)
 	for serving && c.sweep(0) {
+	}
+	if f.w.Chance(2, 3) {
+		f.send(from, 0, 2) // the copy then lacks both settled and untouched records
 	}
 	f.e.Sleep(pick(f.w, 0, 2*f.plan.Interval, 2*f.plan.Interval)) // for the acks to become durable
 	if f.w.Chance(1, 2) {
