@@ -206,7 +206,7 @@ func (t *Tree) MarkStale(name string, id base.Incarnation) error {
 }
 
 // moveAway durably renames topics/name and returns its new name. The name is empty if there was no
-// such directory.
+// such directory. It comes with an error if the rename may have taken effect (vfs D6).
 func (t *Tree) moveAway(name, mark string, id base.Incarnation) (moved string, err error) {
 	topics, err := t.root.OpenDir(Name)
 	if err != nil {
@@ -217,10 +217,16 @@ func (t *Tree) moveAway(name, mark string, id base.Incarnation) (moved string, e
 	if err != nil {
 		return "", err
 	}
-	if err := topics.Rename(name, to); err != nil {
-		return "", ignoreMissing(err)
+	err = topics.Rename(name, to)
+	if vfs.IsFixed(err) {
+		return "", err
 	}
-	return to, topics.Sync()
+	if err != nil {
+		if _, statErr := topics.Stat(to); errors.Is(statErr, fs.ErrNotExist) {
+			return "", ignoreMissing(err)
+		}
+	}
+	return to, errors.Join(err, topics.Sync())
 }
 
 // emptyInPlace removes the contents of a directory that cannot be renamed, and then the directory

@@ -71,6 +71,19 @@ func TestWhichOrphansAreKept(t *testing.T) {
 	}
 }
 
+// A retry does not find the old name, and the WAL's messages for an incarnation that is not known
+// to be quarantined are dropped.
+func TestQuarantineWhoseRenameFailsLate(t *testing.T) {
+	f := newFixture(t, owned("t", oldID), "t/p00000/log")
+	f.faults["rename topics/t"] = func() error {
+		require.NoError(t, f.disk.Rename(Path("t"), Path("t"+quarantineMark+string(oldID))))
+		return syscall.EIO
+	}
+	require.ErrorIs(t, f.Tidy("t", NoneAddressed), syscall.EIO)
+	require.NoError(t, f.Tidy("t", NoneAddressed))
+	require.True(t, f.MayQuarantine("t", oldID))
+}
+
 // Deleting a topic is how an operator frees space.
 func TestMarkForRemovalOnAFullDisk(t *testing.T) {
 	f := newFixture(t, owned("t", oldID))
