@@ -233,15 +233,13 @@ func (s spillDirs) removeEmpty(a spillID) error {
 	return all.Sync()
 }
 
-// removeAll removes files durably.
+// removeAll removes files durably. It syncs even if there are none, because an attempt that failed
+// may have removed them (vfs D6).
 func removeAll(dir vfs.Dir, names []string) error {
 	for _, name := range names {
 		if err := dir.Remove(name); err != nil {
 			return err
 		}
-	}
-	if len(names) == 0 {
-		return nil
 	}
 	return dir.Sync()
 }
