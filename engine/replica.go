@@ -482,9 +482,13 @@ func (r *replica) markUsed(files []string) error {
 	if files != nil {
 		return vfs.ReplaceFile(dir, name, []byte(strings.Join(files, "\n")+"\n"))
 	}
-	if err := dir.Remove(name); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
+	return removeMark(dir, name)
+}
+
+// removeMark durably removes a file. It syncs even if there is none, because an attempt that failed
+// may have removed this file or others (vfs D6).
+func removeMark(dir vfs.Dir, name string) error {
+	if err := dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return dir.Sync()

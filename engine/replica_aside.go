@@ -20,7 +20,7 @@ import (
 func (r *replica) endFill(dir vfs.Dir, oldest int64) error {
 	aside, err := dir.OpenDir(discardedDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return removeFillMark(dir)
+		return removeMark(dir, fillMark)
 	} else if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (r *replica) endFill(dir vfs.Dir, oldest int64) error {
 	if err != nil {
 		return err
 	}
-	return removeFillMark(dir)
+	return removeMark(dir, fillMark)
 }
 
 // empty is emptyReplica for a partition that may have set an earlier copy aside. Only one fits, so

@@ -334,15 +334,6 @@ func emptyReplica(dir vfs.Dir, keep bool) error {
 	return dir.Sync()
 }
 
-func removeFillMark(dir vfs.Dir) error {
-	if err := dir.Remove(fillMark); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return dir.Sync()
-}
-
 // checkPlaced fails unless the engine holds all the directories that the group has on this volume.
 func (g *replicaGroup) checkPlaced() error {
 	e := g.engine
@@ -502,7 +493,7 @@ func (g *replicaGroup) Discard(keep bool) error {
 			if err := r.empty(dir, keep); err != nil {
 				return err
 			}
-			return removeFillMark(dir)
+			return removeMark(dir, fillMark)
 		})
 	})
 }

@@ -614,6 +614,42 @@ func TestFailedStatRemovesNoDiscardedFile(t *testing.T) {
 	})
 }
 
+// A removal that failed may have taken effect (vfs D6). The retry then has nothing left to remove,
+// but must still sync.
+func TestRepeatedDiscardIsDurable(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "discarded")
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		n.call(func(e *core) {
+			path := topicdir.PartitionPath(Key{Topic: "t"})
+			dir, err := e.root.OpenDir(path)
+			require.NoError(t, err)
+			defer dir.Close()
+			r := n.partition().replica
+			require.NoError(t, r.fenced(func() error { r.forget(); return nil }))
+			files, err := dir.List()
+			require.NoError(t, err)
+			for _, f := range files {
+				require.NoError(t, dir.Remove(f.Name))
+			}
+			require.NoError(t, e.root.Remove(path+topicdir.UsedSuffix))
+			require.NoError(t, e.Replica(1).Discard(false))
+
+			image := n.m.Disk().Clone()
+			image.PowerLoss(nil)
+			_, _, err = image.Lookup(image.Root(), "data/"+path)
+			require.NoError(t, err)
+			for _, name := range []string{topicdir.UsedSuffix, "/" + segment.File{}.Name()} {
+				_, _, err = image.Lookup(image.Root(), "data/"+path+name)
+				require.ErrorIs(t, err, fs.ErrNotExist, name)
+			}
+		})
+	})
+}
+
 func TestQuarantineKeepsEveryRecord(t *testing.T) {
 	discard := func(e *core) error { return e.Replica(1).Discard(true) }
 	path := topicdir.PartitionPath(Key{Topic: "t"})
