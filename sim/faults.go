@@ -28,13 +28,14 @@ func (o Op) String() string {
 	return [...]string{"any", "read", "write", "sync", "syncdir", "open", "create", "rename", "remove", "resize"}[o]
 }
 
-// Fault is a way in which a file call fails.
+// Fault is a way in which a file call fails. Half of the creations, renames and removals that fail
+// take effect all the same.
 type Fault uint8
 
 const (
 	NoFault     Fault = iota
 	FailEIO           // EIO; a write may have written a prefix
-	FailNoSpace       // ENOSPC; nothing was written
+	FailNoSpace       // ENOSPC; a write has written nothing
 	ShortWrite        // ENOSPC after a prefix
 	// a file sync fails with EIO; the pages are marked clean and the unsynced data is lost
 	// (fsyncgate)

@@ -34,6 +34,7 @@ func (f *fileSystem) OpenRoot(path string, create bool) (vfs.Dir, error) {
 		return err
 	})
 	if err != nil {
+		f.p.discard(inner)
 		return nil, err
 	}
 	return (&dir{f.p, path, kind, inner}).onPlatform(), nil
@@ -112,6 +113,7 @@ func (d *dir) open(op Op, name string, open func(string) (vfs.File, error)) (vfs
 		return err
 	})
 	if err != nil {
+		d.p.discard(inner)
 		return nil, err
 	}
 	return (&file{d.p, path, kind, inner}).onPlatform(), nil
@@ -201,6 +203,7 @@ func (d *dir) Lock(name string) (io.Closer, error) {
 		return err
 	})
 	if err != nil {
+		d.p.discard(inner)
 		return nil, err
 	}
 	return &lock{d.p, inner}, nil
@@ -221,6 +224,13 @@ func (p *Process) release(c io.Closer) error {
 		return ErrDead
 	}
 	return c.Close()
+}
+
+// discard closes the handle, if any, of a call that failed.
+func (p *Process) discard(c io.Closer) {
+	if c != nil {
+		p.release(c)
+	}
 }
 
 // lock is a process's hold on a file lock.

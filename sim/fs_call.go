@@ -185,6 +185,12 @@ func (a *fsAccess) failing() bool { return a.fault.fails() }
 // early reports whether the call takes effect before its latency elapses rather than after.
 func (a *fsAccess) early() bool { return a.t != nil && part(a.choice, partEarly)&1 == 1 }
 
+// failsLate reports whether a failing call takes effect all the same (rule D6 of package vfs).
+func (a *fsAccess) failsLate() bool {
+	changesName := a.op == OpCreate || a.op == OpRename || a.op == OpRemove
+	return changesName && a.early()
+}
+
 func (a *fsAccess) fail(err error) error {
 	a.p.machine.failedAt = a.p.w.Now()
 	a.p.dropChanges(a.t) // it may give up
@@ -200,13 +206,17 @@ func (a *fsAccess) log(format string, args ...any) {
 	a.p.w.Logf("%v %s %s", a.op, a.path, text)
 }
 
-// do runs a call that takes effect atomically, at either its start or its end.
+// do runs a call that takes effect atomically, at either its start or its end. It may fail after
+// apply has succeeded, and the caller must then release any handle that apply opened.
 func (p *Process) do(op Op, path string, kind *fileKind, apply func() error) error {
 	a, err := p.enter(op, path, kind, 0)
 	if err != nil {
 		return err
 	}
 	if a.failing() {
+		if a.failsLate() && apply() == nil {
+			a.log("took effect, but fails")
+		}
 		if err := a.wait(pendingOp{}); err != nil {
 			return err
 		}

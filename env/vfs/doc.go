@@ -23,6 +23,8 @@
 //	    even though the data is gone. Callers must never rely on retrying a Sync.
 //	D5  Sector writes are atomic: after a power loss a sector holds either its old or its new
 //	    512 bytes.
+//	D6  A creation, rename or removal that fails with an I/O error or for lack of space may have
+//	    taken effect all the same.
 //
 // # Implementations
 //
