@@ -18,14 +18,15 @@ import (
 
 // failWrites fails every creation and rename at a path that contains one of parts.
 func failWrites(m *simcluster.Member, parts ...string) {
-	m.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: func(path string) bool {
+	only := func(path string) bool {
 		for _, part := range parts {
 			if strings.Contains(path, part) {
 				return true
 			}
 		}
 		return false
-	}})
+	}
+	m.Machine.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, NoEffect: true, Only: only})
 }
 
 // rewindTo takes all metadata back to the given version, and leaves the nodes stopped.

@@ -158,7 +158,7 @@ func TestFailedRunRemovalIsRetried(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(10, 5*time.Second)...)
 		l.sleep(time.Second)
-		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: isRun})
+		l.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, NoEffect: true, Only: isRun})
 		l.sleep(5 * time.Second)
 		for range 10 {
 			require.NoError(t, l.ack(l.mustConsume("t")))

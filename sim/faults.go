@@ -29,7 +29,7 @@ func (o Op) String() string {
 }
 
 // Fault is a way in which a file call fails. Half of the creations, renames and removals that fail
-// take effect all the same.
+// take effect all the same, unless the plan has NoEffect.
 type Fault uint8
 
 const (
@@ -101,6 +101,8 @@ type FaultPlan struct {
 	SyncDirEIO  int
 	SyncDirLost int // unsynced directory entries never become durable
 	MetaEIO     int // creates, renames, removes and resizes
+	// NoEffect keeps failing creations, renames and removals from taking effect.
+	NoEffect bool
 	// Only, if not nil, restricts the plan to paths for which it returns true.
 	Only func(path string) bool
 	// Op, unless it is OpAny, restricts the plan to one kind of call.

@@ -188,7 +188,7 @@ func (a *fsAccess) early() bool { return a.t != nil && part(a.choice, partEarly)
 // failsLate reports whether a failing call takes effect all the same (rule D6 of package vfs).
 func (a *fsAccess) failsLate() bool {
 	changesName := a.op == OpCreate || a.op == OpRename || a.op == OpRemove
-	return changesName && a.early()
+	return changesName && a.early() && !a.p.machine.faults.plan.NoEffect
 }
 
 func (a *fsAccess) fail(err error) error {

@@ -3,7 +3,6 @@ package sim
 import (
 	"bytes"
 	"io"
-	"io/fs"
 	"syscall"
 	"testing"
 	"time"
@@ -195,14 +194,12 @@ func TestArmedFaults(t *testing.T) {
 
 		m.ArmFault(FailEIO, OpRename, "/data/g", 1)
 		require.ErrorIs(t, d.Rename("f", "g"), syscall.EIO)
-		require.NoError(t, d.Rename("f", "g"))
+		require.Zero(t, m.Armed())
 		m.ArmFault(FailEIO, OpSyncDir, "/data", 1)
 		require.ErrorIs(t, d.Sync(), syscall.EIO)
 		require.NoError(t, d.Sync())
 		m.ArmFault(FailEIO, OpCreate, "", 1)
 		require.ErrorIs(t, d.Mkdir("dir"), syscall.EIO)
-		_, err = d.Stat("dir")
-		require.ErrorIs(t, err, fs.ErrNotExist)
 		m.ArmFault(FailEIO, OpResize, "", 1)
 		require.ErrorIs(t, f.Truncate(1), syscall.EIO)
 
@@ -233,6 +230,43 @@ func TestArmedFaults(t *testing.T) {
 		m.ClearFaults()
 		_, err = f.ReadAt(b, 0)
 		require.NoError(t, err)
+	})
+}
+
+// vfs D6
+func TestFailedNameChangeMayTakeEffect(t *testing.T) {
+	onDisk(t, 1, MachineConfig{}, func(w *World, m *Machine, d vfs.Dir) {
+		const rounds = 20
+		effects := map[string]int{}
+		fail := func(call string, op Op, name string, do func() error) {
+			_, before := d.Stat(name)
+			m.ArmFault(FailEIO, op, "", 1)
+			require.ErrorIs(t, do(), syscall.EIO)
+			if _, after := d.Stat(name); (before == nil) != (after == nil) {
+				effects[call]++
+			}
+			require.NoError(t, vfs.RemoveAll(d, name))
+		}
+		for range rounds {
+			fail("mkdir", OpCreate, "f", func() error { return d.Mkdir("f") })
+			fail("create", OpCreate, "f", func() error { _, err := d.Create("f"); return err })
+			makeFile(t, d, "f", 1, 'o')
+			fail("rename", OpRename, "f", func() error { return d.Rename("f", "g") })
+			makeFile(t, d, "f", 1, 'o')
+			fail("remove", OpRemove, "f", func() error { return d.Remove("f") })
+
+			fail("lock", OpCreate, "f", func() error {
+				_, err := d.Lock("f")
+				lock, again := d.Lock("f")
+				require.NoError(t, again, "a call that failed holds no lock")
+				require.NoError(t, lock.Close())
+				return err
+			})
+		}
+		for _, call := range []string{"mkdir", "create", "rename", "remove"} {
+			require.Positive(t, effects[call], call)
+			require.Less(t, effects[call], rounds, call)
+		}
 	})
 }
 
