@@ -222,7 +222,9 @@ func (t *Tree) moveAway(name, mark string, id base.Incarnation) (moved string, e
 		return "", err
 	}
 	if err != nil {
-		if _, statErr := topics.Stat(to); errors.Is(statErr, fs.ErrNotExist) {
+		_, statErr := topics.Stat(to)
+		wasMissing := statErr != nil && errors.Is(err, fs.ErrNotExist)
+		if wasMissing || errors.Is(statErr, fs.ErrNotExist) {
 			return "", ignoreMissing(err)
 		}
 	}
