@@ -432,17 +432,18 @@ func (r *replica) resetProgress() error {
 // resetBounds durably takes what is left of a log that has lost its bounds for the whole. It
 // requires the fence.
 func (r *replica) resetBounds() error {
-	if _, err := r.openLog(); !errors.Is(err, segment.ErrBoundsMissing) {
-		return err
-	}
 	p := r.p
-	log, err := p.loadLogWith(p.logOptions())
-	if err != nil {
+	log, err := r.openLog()
+	if errors.Is(err, segment.ErrBoundsMissing) {
+		if log, err = p.loadLogWith(p.logOptions()); err == nil {
+			r.damage.Store(nil) // any other is found again
+			p.topic.engine.emit(event.ProgressReset{Key: p.key, File: segment.BoundsFile})
+		}
+	}
+	if err != nil || log.HighWatermark() == 0 {
 		return err
 	}
-	r.damage.Store(nil) // any other is found again
-	p.topic.engine.emit(event.ProgressReset{Key: p.key, File: segment.BoundsFile})
-	return log.SyncBounds()
+	return log.SyncBounds() // in any case, because an earlier call may have failed here
 }
 
 // unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint

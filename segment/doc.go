@@ -110,7 +110,7 @@
 //
 // Bounds that are missing, torn or stale, as they may be after a power loss, are not an error. To
 // accept a loss, the operator deletes the bounds file. A replica, which can be refilled instead,
-// sets [Options.RequireBounds].
+// sets [Options.RequireBounds], and never deletes the file itself.
 //
 // Retain first detaches the oldest segments in memory and advances the oldest offset. It writes
 // that offset to both cells of bounds and syncs them, or durably deletes the file if that fails. It

@@ -29,26 +29,23 @@ func TestRemoveBelowWithoutRoomForANewSegment(t *testing.T) {
 	require.EqualValues(t, 2, l.Oldest())
 }
 
-// A replica cannot be opened without the bounds that a full disk makes it give up.
-func TestReplicaRestoresItsBoundsOnceThereIsRoom(t *testing.T) {
+// Without them it would count as damaged, and perhaps all three replicas at once.
+func TestReplicaKeepsItsBoundsOnAFullDisk(t *testing.T) {
 	dir, h := realDir(t)
 	l := open(t, dir, Options{Replica: true})
 	commit(t, l, 0, rec(0, 10))
 	require.NoError(t, l.Seal())
 	commit(t, l, 1, rec(1, 10))
 
-	full := true
-	h.before = func(c call) error {
-		full = full && (c.op != "remove" || c.name != fileName(0))
-		if full && c.op == "write" {
-			return errDisk
-		}
-		return nil
-	}
+	h.before = failOn("write")
 	_, err := l.RemoveBelow(1)
+	require.ErrorIs(t, err, errDisk)
+	l.Close()
+	h.before = nil
+	l = open(t, dir, Options{Replica: true, RequireBounds: true})
+	_, err = l.RemoveBelow(1)
 	require.NoError(t, err)
-	l = reopen(t, l, dir, Options{Replica: true, RequireBounds: true})
-	require.EqualValues(t, 1, l.Oldest())
+	require.Equal(t, []int64{1}, logFiles(t, dir))
 }
 
 // A bounds file that could not be created with its segment has no durable name yet.

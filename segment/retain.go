@@ -227,9 +227,6 @@ func (l *Log) unlink() error {
 		l.obsolete = l.obsolete[1:]
 	}
 	l.obsolete = nil
-	if l.opt.Replica {
-		_ = l.raise() // if a full disk has cost it its bounds, which it needs, there may be room now
-	}
 	return nil
 }
 

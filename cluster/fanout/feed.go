@@ -261,8 +261,8 @@ func (d *feed) firstCursor(
 		c.Grown, c.GrownFrom = metastore.Layout{}, 0
 	}
 	// The link's layout may be long out of date for a partition that was added or purged after the
-	// attach. As a note, the current one is saved before its first use, so no record has been sent
-	// while there is no cursor (F4).
+	// attach. As a note, the current one is saved before its first use (F4). If the cursor was lost
+	// instead, records may be resent to other partitions, which is reported below.
 	if hasAttachPoint := int(d.at.Partition) < len(l.Starts); !saved && !hasAttachPoint {
 		c.Grown, c.GrownFrom = now, 0
 	}

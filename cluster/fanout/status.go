@@ -127,15 +127,10 @@ func inOrder(parent metastore.Topic, found []Partition) []*Partition {
 	return all
 }
 
-// Flush waits until each live node has committed the messages that it had accepted for a parent,
-// and this node knows where they are.
+// Flush waits until each live node has committed the messages that it had accepted for a parent.
 func (f *Fanout) Flush(parent metastore.Topic, budget time.Duration) error {
-	if _, err := f.askAll(wire.OpFlush, parent, budget); err != nil {
-		return err
-	}
-	// They may have gone to a new owner. The former one would report a partition without them,
-	// unless the next query names a version that has the move.
-	return f.store.Confirm()
+	_, err := f.askAll(wire.OpFlush, parent, budget)
+	return err
 }
 
 // waitForNodes waits until all nodes have applied the current links. The change is already
@@ -216,12 +211,24 @@ func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]
 			}
 		}
 	case wire.OpCursors:
+		// A sealed partition may have a new owner, which has committed what a flush waited for.
+		if slices.ContainsFunc(f.partitionsHere(f.store.State(), q.Parent), f.mayHaveMoved) {
+			if err := f.store.Confirm(); err != nil {
+				return nil, err
+			}
+		}
 		state := f.store.State()
 		if t, _ := state.Topic(q.Parent); t.ID == q.ID {
 			return f.partitionsOf(state, q.Parent), nil
 		}
 	}
 	return nil, nil
+}
+
+// mayHaveMoved reports whether a partition is sealed for a move. A replicated one never moves.
+func (f *Fanout) mayHaveMoved(at dispatch.Address) bool {
+	log, err := f.engine.PartitionStatus(at)
+	return err == nil && log.Sealed && log.Term == 0
 }
 
 // partitionsOf describes a topic's readable local partitions.

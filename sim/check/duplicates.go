@@ -129,7 +129,7 @@ func (n *Node) dropped(p *partition, offset int64) {
 	k.dropped = true
 	k.spare = n.isSecondCopy(p, k)
 	if repeat := n.repeatInPlaceOf(p, k); repeat != nil && !k.spare {
-		k.spare = true
+		k.spare = n.Excuse("original dropped by a child", "its repeat replaced a lost copy")
 		repeat.standsFor = k
 	}
 	if k.source != nil && k.source.leased && !k.spare && !n.mayHaveLostOriginal(k.source) {
@@ -168,13 +168,18 @@ func (n *Node) isSecondCopy(p *partition, k *Copy) bool {
 // nil. A child that has lost its first copy with a volume delivers the next repeat. If the parent's
 // cursor is then rewound, the source arrives after that repeat, and would be a second delivery.
 func (n *Node) repeatInPlaceOf(p *partition, k *Copy) *Copy {
-	lost := func(c *Copy) bool { return c.home() == k.home() && c.Node.destroyed }
-	if k.source == nil || !slices.ContainsFunc(k.source.mirrors, lost) {
+	if k.source == nil {
 		return nil
 	}
 	for _, twin := range n.earlier(p, k) {
 		repeat := twin.source
 		if repeat == nil || repeat.leased || !twin.suppresses() {
+			continue
+		}
+		lost := func(c *Copy) bool {
+			return c.home() == k.home() && c.Node.destroyed && c.storedAt.True <= twin.storedAt.True
+		}
+		if !slices.ContainsFunc(k.source.mirrors, lost) {
 			continue
 		}
 		follows := repeat.home() == k.source.home() && repeat.Offset > k.source.Offset

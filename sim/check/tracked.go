@@ -543,19 +543,16 @@ func (n *Node) excusedLate(p *partition) bool {
 	return p.spillFails && n.Excuse("late delivery", "spill failed")
 }
 
-// excusedByHold reports whether a spill may have been waiting for a held task at a true time.
-func (n *Node) excusedByHold(at int64) bool {
-	delays := func(h Hold) bool { return h.delaysSpills() && int64(h.From) <= at && at <= int64(h.Until) }
-	return slices.ContainsFunc(n.taskHolds, delays) && n.Excuse("late delivery", HeldTask)
-}
-
 // emptyTracked checks that an empty response to a consume sent at true time asked has not passed
 // over a message that was due (RTY-07).
 func (n *Node) emptyTracked(p *partition, asked int64) error {
 	offset, since, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
 	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
 	late := time.Duration(asked - since)
-	if due && late > onTime+n.slack() && !n.excusedLate(p) && !n.excusedByHold(asked) {
+	if _, open := p.model.Open(0); open > int64(n.Messages.entries) { // it may need a spill
+		late -= n.HeldFor(env.Instant(since), Hold.delaysSpills)
+	}
+	if due && late > onTime+n.slack() && !n.excusedLate(p) {
 		return model.Violate("RTY-07",
 			"%s %s/%d: a consume found nothing, although offset %d had been due for %v",
 			n.name, p.key.Topic, p.key.Partition, offset, late)
