@@ -94,7 +94,7 @@ type replica struct {
 	state   *appliedState    // nil until it is needed
 	partial bool             // a fill has emptied it, and has not finished
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// lostProgress names the file of consumer state whose loss is the only damage known, or is "".
+	// lostProgress names the file whose loss is the only damage known, or is ""; see lacks.
 	lostProgress string
 	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
 	// gives this node another tenure in that term.
@@ -362,6 +362,8 @@ func (r *replica) load(dir vfs.Dir, hw int64) error {
 		return r.lacks(committer.AheadFile)
 	case !found && hadJournal:
 		return r.lacks(ledger.JournalName)
+	case slices.Contains(marked, lostBounds):
+		return r.lacks(segment.BoundsFile)
 	case found:
 		p.seenTracked.Store(true)
 		s.unsaved = true // it may have a torn tail
@@ -394,8 +396,8 @@ func (r *replica) readCursors(dir vfs.Dir, s *appliedState) (*topicdir.Cursors, 
 	return &cursors, nil
 }
 
-// lacks reports a replica as damaged because it has lost a file of consumer state, without which it
-// would repeat messages.
+// lacks reports a replica as damaged because it has lost a file that the last copy can go on
+// without: consumer state, which repeats messages, or the log's bounds.
 func (r *replica) lacks(name string) error {
 	r.lostProgress = name
 	return r.damaged(fmt.Errorf("its %s is missing or corrupt", name))
@@ -413,6 +415,9 @@ func (r *replica) resetProgress() error {
 	}
 	r.state = nil
 	p.topic.engine.emit(event.ProgressReset{Key: p.key, File: lost})
+	if lost == segment.BoundsFile {
+		return r.resetBounds()
+	}
 	return r.inDir(func(dir vfs.Dir) error {
 		switch lost {
 		case committer.AheadFile:
@@ -429,21 +434,64 @@ func (r *replica) resetProgress() error {
 	})
 }
 
-// resetBounds durably takes what is left of a log that has lost its bounds for the whole. It
-// requires the fence.
-func (r *replica) resetBounds() error {
-	p := r.p
+// openWithoutBounds opens the log even if it has lost its bounds. That writes new ones, so it first
+// records the loss in the mark, from which load reports it. It requires the fence.
+func (r *replica) openWithoutBounds() (*segment.Log, error) {
 	log, err := r.openLog()
-	if errors.Is(err, segment.ErrBoundsMissing) {
-		if log, err = p.loadLogWith(p.logOptions()); err == nil {
-			r.damage.Store(nil) // any other is found again
-			p.topic.engine.emit(event.ProgressReset{Key: p.key, File: segment.BoundsFile})
-		}
+	if !errors.Is(err, segment.ErrBoundsMissing) {
+		return log, err
 	}
-	if err != nil || log.HighWatermark() == 0 {
+	_, marked, err := r.readUsed()
+	if err != nil {
+		return nil, err
+	}
+	if err := r.markUsed(append(withoutLostBounds(marked), lostBounds)); err != nil {
+		return nil, err
+	}
+	r.state = nil
+	r.damage.Store(nil) // the next load finds it again, or something worse
+	return r.p.loadLogWith(r.p.logOptions())
+}
+
+// lostBounds is in the mark from openWithoutBounds until a fill or resetBounds.
+const lostBounds = "!" + segment.BoundsFile
+
+func withoutLostBounds(marked []string) []string {
+	return slices.DeleteFunc(marked, func(name string) bool { return name == lostBounds })
+}
+
+// resetBounds durably takes what is left of the log for the whole. It requires the fence.
+func (r *replica) resetBounds() error {
+	log, err := r.openLog()
+	if err != nil {
 		return err
 	}
-	return log.SyncBounds() // in any case, because an earlier call may have failed here
+	if err := log.SyncBounds(); err != nil {
+		return err
+	}
+	_, marked, err := r.readUsed()
+	if err != nil {
+		return err
+	}
+	return r.markUsed(withoutLostBounds(marked))
+}
+
+// verifyStart returns an error if the log has lost its bounds, and starts after a message that is
+// not known to be acked. That may have expired, but another copy may still have it. It requires the
+// fence.
+func (r *replica) verifyStart(log *segment.Log) error {
+	_, marked, err := r.readUsed()
+	if err != nil || !slices.Contains(marked, lostBounds) {
+		return err
+	}
+	return r.inDir(func(dir vfs.Dir) error {
+		acks, _, err := committer.Recover(dir, r.p.identity(), log.HighWatermark())
+		if err == nil && log.Oldest() > acks.Committed+1 {
+			return fmt.Errorf("%w: %s may have lost the records below offset %d",
+				routing.ErrReplicaDamaged, r.p.key, log.Oldest())
+		}
+		return err
+	})
 }
 
 // unnamedRuns lists the runs in a directory other than the named ones. Only the next checkpoint

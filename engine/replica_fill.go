@@ -356,15 +356,16 @@ func (g *replicaGroup) Verify() (lostProgress bool, _ error) {
 		return false, err
 	}
 	err := g.each(func(r *replica) error {
+		log, err := r.openWithoutBounds()
+		if err != nil {
+			return err
+		}
 		if err := r.verifyProgress(); r.lostProgress != "" {
 			lostProgress = true
 		} else if err != nil {
 			return err
 		}
-		log, err := r.openLog()
-		if err != nil {
-			return err
-		}
+		err = r.verifyStart(log)
 		for offset := log.Oldest(); offset < log.HighWatermark() && err == nil; offset++ {
 			_, err = log.View(offset)
 			if g.engine.gate.isClosed() {
@@ -382,7 +383,7 @@ func (g *replicaGroup) ResetProgress() error {
 		return err
 	}
 	return g.each(func(r *replica) error {
-		err := r.resetBounds()
+		_, err := r.openWithoutBounds()
 		if err == nil {
 			err = r.verifyProgress()
 		}

@@ -1378,9 +1378,10 @@ func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
 				n := c.withoutBounds(offset)
-				for range 2 { // looking must not write new bounds
-					_, err := n.verify()
-					require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+				for range 2 { // looking must not hide the loss
+					lostProgress, err := n.verify()
+					require.True(t, lostProgress)
+					require.Equal(t, offset == 0, errors.Is(err, routing.ErrReplicaDamaged))
 					n.m.CrashProcess()
 					n.up()
 				}
@@ -1391,6 +1392,18 @@ func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Such a copy must not lose a recovery to one that was down for an hour.
+func TestCompleteReplicaWithoutItsBoundsOnlyLosesATie(t *testing.T) {
+	inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
+		n := c.withoutBounds(-1)
+		_, err := n.verify()
+		require.NoError(t, err)
+		n.m.PowerLoss() // the new bounds prove nothing
+		n.up()
+		n.resetProgress()
+	})
 }
 
 func TestLastReplicaGoesOnWithoutItsBounds(t *testing.T) {

@@ -136,7 +136,7 @@ var (
 	// ErrOldestMissing is the cause of a [DamageError] when the oldest segment is missing.
 	ErrOldestMissing = errors.New("segment: the oldest segment is missing")
 	// ErrBoundsMissing is the cause of a [DamageError] under [Options.RequireBounds].
-	ErrBoundsMissing = errors.New("segment: the bounds are missing or corrupt")
+	ErrBoundsMissing = errors.New("segment: a replica has no valid bounds")
 	// ErrOtherFrame is the cause of a [DamageError] when an intact frame is not the one that was
 	// committed at its position.
 	ErrOtherFrame = errors.New("segment: frame differs from the one committed")

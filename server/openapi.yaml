@@ -1228,16 +1228,16 @@ components:
             lineage: {type: integer, format: int64}
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
-            lost_progress: {type: boolean, description: "The replica has lost acks, cursors or its ledger, and so loses a tie."}
+            lost_progress: {type: boolean, description: "The replica has lost acks, cursors, its ledger or its bounds, and so loses a tie."}
         unfilled:
           type: object
-          description: Only while the node's own replica waits to be filled from another. Its last entry.
+          description: Only while the node's own replica has no source to be filled from, once it is verified. Its last entry.
           properties:
-            damaged: {type: boolean, description: Always true.}
+            damaged: {type: boolean, description: The replica is corrupt or partly refilled.}
             lineage: {type: integer, format: int64}
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
-            lost_progress: {type: boolean, description: Never set here.}
+            lost_progress: {type: boolean, description: As in the last entry after a recovery.}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
         lag: {type: integer, format: int64, description: "Only from the leader: the entries that the slowest replica lacks."}

@@ -215,7 +215,8 @@ func TestOriginalArrivesAfterItsRepeat(t *testing.T) {
 		f.at.Stop()
 		d := f.at.Machine.Disk()
 		require.NoError(t, d.Remove(d.Root(), "data/topics/parent/p00000/fanout.cursors"))
-		f.restart(f.at)
+		f.at.Start() // a power loss could undo the removal
+		f.at.AwaitReady()
 		f.awaitLevel()
 		require.Len(t, f.stored(0), 2)
 		require.Empty(t, f.drain("child"))

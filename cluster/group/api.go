@@ -72,9 +72,9 @@ type StateMachine interface {
 	// Quarantine keeps the state for an operator, and any that Discard or an unfinished Fill has
 	// set aside. It precedes Discard if these may have entries that the group's founder lacked.
 	Quarantine() error
-	// Verify reads the state of a stranded replica, and mends nothing. lostProgress reports a loss
-	// that ResetProgress can accept, and an error wrapping [ErrDamaged] one that needs a fill. It
-	// may take long.
+	// Verify reads the state of a replica that may found its group again, and mends nothing.
+	// lostProgress reports a loss that ResetProgress can accept, and an error wrapping [ErrDamaged]
+	// one that needs a fill. It may take long.
 	Verify() (lostProgress bool, err error)
 	// ResetProgress durably gives up any lost state that the application can go on without. It is
 	// called only on a replica that founds its group again, and so has no source to be filled from.
@@ -188,7 +188,7 @@ type Status struct {
 	Voters                    int     // in its configuration, once it runs
 	Err                       error   // why it cannot keep up, if it cannot
 	End                       *LogEnd // nil unless the group is stranded and the replica is verified
-	Unfilled                  *LogEnd // nil unless the replica waits for a fill, and so serves none
+	Unfilled                  *LogEnd // nil unless it has no source for a fill, and is verified
 
 	// The other fields are set only on the Raft leader.
 	Replicas []ReplicaStatus

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +15,8 @@ const (
 	// fetchBudget is the timeout of one request of a fill, not counting the transfer.
 	fetchBudget = 10 * time.Second
 	trimEvery   = 2 * time.Second
+	// verifyAfter is how long a fill lacks a source before its replica may be among the last ones.
+	verifyAfter = 5 * time.Second
 )
 
 var (
@@ -46,6 +49,31 @@ func (r *replica) needsFill() bool {
 		r.snapshot = nil // it has been overtaken
 	}
 	return r.snapshot != nil || r.damage != nil || r.g.log.state.NeedsFill
+}
+
+// verdict is what Verify has found in a replica that waits for a fill.
+type verdict struct{ damaged, lostProgress bool }
+
+// fillOrVerify tries a fill. If no replica has served one for a while, all may need it, and an
+// operator may have the best one found the group again. It then verifies this one.
+func (r *replica) fillOrVerify() error {
+	g := r.g
+	err := r.fill()
+	if err == nil {
+		r.sourceless, r.verdict = 0, nil
+		return nil
+	}
+	now := g.n.env.Now()
+	r.sourceless = cmp.Or(r.sourceless, now)
+	if g.replica == r && r.verdict == nil && now.Sub(r.sourceless) >= verifyAfter {
+		var lostProgress bool
+		failure := g.call(func() (err error) {
+			lostProgress, err = g.machine.Verify()
+			return err
+		})
+		r.verdict = &verdict{damaged: failure != nil, lostProgress: lostProgress}
+	}
+	return err
 }
 
 // fill brings the state machine up to date from another replica, and then shows Raft the snapshot
@@ -155,6 +183,7 @@ func (r *replica) fetch(member string, request fetchRequest, data []byte) ([]byt
 	if g.replica != r || g.obsolete() != nil {
 		return nil, rpc.ErrCancelled
 	}
+	r.sourceless, r.verdict = 0, nil // the reply may change the state
 	return reply, nil
 }
 

@@ -551,16 +551,22 @@ func TestFollowerWithFullWALIsTrimmed(t *testing.T) {
 
 func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
 	scenario(t, func(r *rig) {
-		m, _ := r.followers()
+		sound, rotten := r.followers()
 		r.commit(3)
 		r.e.Sleep(patience)
-		r.check(m.node.Status(0).Unfilled == nil, "an intact replica waits for a fill")
-		r.w.Net().Isolate(m.Name())
-		m.node.Repair(0, ErrDamaged)
-		r.await("the end of its log", patience, func() bool {
-			s := m.node.Status(0)
-			return s.Unfilled != nil && s.Unfilled.Index >= s.Applied
-		})
+		rotten.toys[0].damaged = true
+		for _, m := range []*member{sound, rotten} {
+			r.check(m.node.Status(0).Unfilled == nil, "an intact replica waits for a fill")
+			r.w.Net().Isolate(m.Name())
+			m.node.Repair(0, ErrDamaged)
+		}
+		for _, m := range []*member{sound, rotten} {
+			r.await("the end of its log", verifyAfter+2*fetchBudget, func() bool {
+				s := m.node.Status(0)
+				return s.Unfilled != nil && s.Unfilled.Index >= s.Applied
+			})
+			r.check(m.node.Status(0).Unfilled.Damaged == (m == rotten), "%s is misjudged", m.Name())
+		}
 	})
 }
 

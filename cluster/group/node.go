@@ -191,8 +191,9 @@ func (n *Node) Status(group int) Status {
 	g := n.groups[group]
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
 	s.End = g.end
-	if g.log.state.NeedsFill {
-		s.Unfilled = g.logEnd(true)
+	if r := g.replica; r != nil && r.verdict != nil {
+		s.Unfilled = g.logEnd(r.verdict.damaged)
+		s.Unfilled.LostProgress = r.verdict.lostProgress
 	}
 	s.Lineage = g.log.state.Lineage
 	if r := g.replica; r != nil {
