@@ -554,7 +554,7 @@ func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
 		sound, rotten := r.followers()
 		r.commit(3)
 		r.e.Sleep(patience)
-		rotten.toys[0].damaged = true
+		rotten.broken = true
 		for _, m := range []*member{sound, rotten} {
 			r.check(m.node.Status(0).Unfilled == nil, "an intact replica waits for a fill")
 			r.w.Net().Isolate(m.Name())
