@@ -89,7 +89,9 @@ func (n *Node) Waited(asked env.Instant, wait time.Duration, prompt bool) error 
 	drift := maxDrift(wait) + time.Microsecond
 	disturbed := !prompt || !n.serving || n.closing || asked < n.booted || asked < n.pausedUntil
 	tooShort := waited < wait-drift
-	tooLong := !disturbed && waited > wait+drift+late+n.slack()+n.HeldFor(asked, Hold.delaysConsumes)
+	task := n.World.Current() // some consumers call the engine themselves
+	held := n.HeldFor(asked, func(h Hold) bool { return h.Task == task || h.delaysConsumes() })
+	tooLong := !disturbed && waited > wait+drift+late+n.slack()+held
 	if tooShort || tooLong {
 		return model.Violate("API-02",
 			"%s: a consume returned empty after %v, but the requested wait was %v",
