@@ -25,7 +25,7 @@
 //	    after the attach starts with the current layout, which is also durable before its first use.
 //	F5  A child partition receives the records of each parent partition in order.
 //	F6  A worker sends a record only once its node's wall clock has passed the record's commit time
-//	    plus the delay. After a move, waiting a full delay on this node also suffices.
+//	    plus the delay. After a move or a restore, waiting a full delay on this node also suffices.
 //	F7  An inbox accepts records only for links that its node knows. A detach returns once every
 //	    responsive node has seen it and has finished its commits.
 //	F8  Workers take no lease and move no frontier.

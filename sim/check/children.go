@@ -26,7 +26,7 @@ type Children struct {
 	stampedAt map[*Copy]env.Instant // and, no later than that, at which it got its commit time
 	// A promoted copy may repeat records. A dead node may deliver old messages after an attach.
 	promoted, died bool
-	moved          bool // a parent partition has moved
+	moved          bool // a parent partition has moved, or its volume was replaced
 }
 
 // link is the ground truth for one fan-out link, from attach to detach.
@@ -118,9 +118,9 @@ func (c *Children) committed(_, state *metastore.State) {
 	}
 	for _, a := range state.Placement(c.parent).All() {
 		if a.Copied {
-			c.moved = true
 			c.promoted = c.promoted || a.Lineage == a.Since
 		}
+		c.moved = c.moved || a.Copied || a.Lineage != 0
 	}
 	for _, m := range state.Members() {
 		c.died = c.died || !m.Alive()

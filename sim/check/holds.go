@@ -60,10 +60,11 @@ func (h Hold) locksPartition() bool {
 		"segment: recovered", "segment: tail cut", "segment: closed")
 }
 
-// delaysSpills reports whether the held task is changing the names in a partition's directory. A
-// spill has to create a file there, and until it has, a full ledger takes in no more messages.
+// delaysSpills reports whether the held task has locked the names in a partition's directory. A
+// spill has to create a file there. Until it has, it withholds its entries, and a full ledger takes
+// in no more.
 func (h Hold) delaysSpills() bool {
-	return h.at("segment: created", "segment: renamed", "segment: unlinked")
+	return h.at("segment: created", "segment: renamed", "segment: unlinked", "committer: prime")
 }
 
 // AckHeldFor returns for how long holds have delayed the ack that the running task began at the

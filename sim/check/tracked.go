@@ -549,7 +549,7 @@ func (n *Node) emptyTracked(p *partition, asked int64) error {
 	offset, since, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
 	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
 	late := time.Duration(asked - since)
-	if _, open := p.model.Open(0); open > int64(n.Messages.entries) { // it may need a spill
+	if p.model.HW > int64(n.Messages.entries) { // a spill may be due, or be holding the message
 		late -= n.HeldFor(env.Instant(since), Hold.delaysSpills)
 	}
 	if due && late > onTime+n.slack() && !n.excusedLate(p) {

@@ -19,13 +19,13 @@ type budget struct {
 	// These are the allowances per node and second, and per client request or message.
 	perSecond, perUnit float64
 	burst              float64
-	atRest             func(*plan) float64 // the allowance per node and second once all work is done
+	atRest             func(*run) float64 // the allowance per node and second once all work is done
 	used               func(*run) int64
 }
 
 var rateBudgets = []budget{
 	{"scheduler steps", 1000, 400, 50_000, stepsAtRest, func(r *run) int64 { return r.w.Steps() }},
-	{"RPCs", 50, 20, 2000, func(*plan) float64 { return 5 }, func(r *run) int64 {
+	{"RPCs", 50, 20, 2000, rpcsAtRest, func(r *run) int64 {
 		if r.cluster == nil {
 			return 0
 		}

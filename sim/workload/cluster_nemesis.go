@@ -376,6 +376,8 @@ func (f *clusterRun) failRenames(n *node, d time.Duration) {
 			n.faulted = true
 			n.failing = true
 			f.diskFailed = true
+			n.diskFaults++ // so that the end of another fault does not pass for the end of this one
+			defer func() { n.diskFaults-- }()
 			n.m.AimFault(sim.FailEIO, sim.OpRename, isDir)
 		}
 	}

@@ -36,13 +36,16 @@ func (r *run) chargeIdling() {
 	r.e.Sleep(seconds * time.Second)
 	for i, b := range rateBudgets {
 		used := float64(b.used(r)-before[i]) / seconds / float64(len(r.nodes))
-		r.spend(b.name+" per second at rest", used, b.atRest(&r.plan))
+		r.spend(b.name+" per second at rest", used, b.atRest(r))
 	}
 }
 
-func stepsAtRest(p *plan) float64 {
-	ticks := float64(time.Second / p.Tick) // of the committer
-	if p.hasReplicas() {
+// rpcsAtRest allows for heartbeats, and for asking each peer about its free space once a second.
+func rpcsAtRest(r *run) float64 { return float64(max(len(r.nodes)+1, 5)) }
+
+func stepsAtRest(r *run) float64 {
+	ticks := float64(time.Second / r.plan.Tick) // of the committer
+	if r.plan.hasReplicas() {
 		return ticks + 600 // the groups have heartbeats
 	}
 	return ticks + 80
