@@ -225,10 +225,10 @@ func (f *Fanout) respond(op wire.Op, q *wire.AboutParent, until env.Instant) ([]
 	return nil, nil
 }
 
-// mayHaveMoved reports whether a partition is sealed for a move. A replicated one never moves.
+// mayHaveMoved reports whether a partition may be sealed for a move. A replicated one never moves.
 func (f *Fanout) mayHaveMoved(at dispatch.Address) bool {
 	log, err := f.engine.PartitionStatus(at)
-	return err == nil && log.Sealed && log.Term == 0
+	return (err != nil || log.Sealed) && log.Term == 0
 }
 
 // partitionsOf describes a topic's readable local partitions.

@@ -52,7 +52,12 @@ func (r *replica) needsFill() bool {
 }
 
 // verdict is what Verify has found in a replica that waits for a fill.
-type verdict struct{ damaged, lostProgress bool }
+type verdict struct {
+	err          error // any but ErrDamaged may pass, so Verify is then repeated
+	lostProgress bool
+}
+
+func (v *verdict) final() bool { return v != nil && (v.err == nil || errors.Is(v.err, ErrDamaged)) }
 
 // fillOrVerify tries a fill. If no replica has served one for a while, all may need it, and an
 // operator may have the best one found the group again. It then verifies this one.
@@ -65,13 +70,13 @@ func (r *replica) fillOrVerify() error {
 	}
 	now := g.n.env.Now()
 	r.sourceless = cmp.Or(r.sourceless, now)
-	if g.replica == r && r.verdict == nil && now.Sub(r.sourceless) >= verifyAfter {
-		var lostProgress bool
-		failure := g.call(func() (err error) {
-			lostProgress, err = g.machine.Verify()
+	if g.replica == r && !r.verdict.final() && now.Sub(r.sourceless) >= verifyAfter {
+		var v verdict
+		v.err = g.call(func() (err error) {
+			v.lostProgress, err = g.machine.Verify()
 			return err
 		})
-		r.verdict = &verdict{damaged: failure != nil, lostProgress: lostProgress}
+		r.sourceless, r.verdict = g.n.env.Now(), &v
 	}
 	return err
 }

@@ -567,6 +567,10 @@ func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
 			})
 			r.check(m.node.Status(0).Unfilled.Damaged == (m == rotten), "%s is misjudged", m.Name())
 		}
+		rotten.broken = false
+		r.await("a second verdict", verifyAfter+2*fetchBudget, func() bool {
+			return !rotten.node.Status(0).Unfilled.Damaged
+		})
 	})
 }
 

@@ -192,7 +192,7 @@ func (n *Node) Status(group int) Status {
 	s.ID, s.Applied, s.Err = g.log.state.ID, g.log.applied.Index, g.unfit()
 	s.End = g.end
 	if r := g.replica; r != nil && r.verdict != nil {
-		s.Unfilled = g.logEnd(r.verdict.damaged)
+		s.Unfilled = g.logEnd(r.verdict.err != nil)
 		s.Unfilled.LostProgress = r.verdict.lostProgress
 	}
 	s.Lineage = g.log.state.Lineage

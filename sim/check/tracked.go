@@ -551,6 +551,7 @@ func (n *Node) emptyTracked(p *partition, asked int64) error {
 	late := time.Duration(asked - since)
 	if p.model.HW > int64(n.Messages.entries) { // a spill may be due, or be holding the message
 		late -= n.HeldFor(env.Instant(since), Hold.delaysSpills)
+		late += n.HeldFor(env.Instant(max(since, asked)), Hold.delaysSpills) // too late to matter
 	}
 	if due && late > onTime+n.slack() && !n.excusedLate(p) {
 		return model.Violate("RTY-07",

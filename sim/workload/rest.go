@@ -41,7 +41,7 @@ func (r *run) chargeIdling() {
 }
 
 // rpcsAtRest allows for heartbeats, and for asking each peer about its free space once a second.
-func rpcsAtRest(r *run) float64 { return float64(max(len(r.nodes)+1, 5)) }
+func rpcsAtRest(r *run) float64 { return float64(max(len(r.nodes), 5)) }
 
 func stepsAtRest(r *run) float64 {
 	ticks := float64(time.Second / r.plan.Tick) // of the committer
