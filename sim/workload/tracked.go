@@ -767,7 +767,13 @@ func failedForward(s *stage) {
 	s.restart(func() { r.plan.CacheBytes = 1 })
 	dead := &stage{r, n, engine.TopicSpec{Name: "scene-dead", Partitions: 1, Tracked: true}}
 	n.createTopic(dead.spec)
-	n.retune(s.spec, engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name})
+	patch := engine.TopicPatch{MaxDeliveries: new(2), DeadLetterTopic: &dead.spec.Name}
+	kill := private.Action{Op: private.OpReject}
+	if r.w.Chance(1, 2) { // few runs have both a retention and a dead-letter topic otherwise
+		patch.Retention = new(time.Hour)
+		kill = private.Action{Op: private.OpNackAfter, For: time.Hour + time.Minute}
+	}
+	n.retune(s.spec, patch)
 	s.put(0)
 	h := s.must("INV-02", 0)
 	s.put(0) // this one takes its place in the cache
@@ -779,7 +785,7 @@ func failedForward(s *stage) {
 		faults = sim.FaultPlan{ReadEIO: 1e6, Only: isPartitionLog}
 	}
 	s.fails(faults)
-	s.client().apply(h, private.Action{Op: private.OpReject})
+	s.client().apply(h, kill)
 	r.e.Sleep(stepTimeout)
 	n.m.ClearFaults()
 	if n.check.Latched() {
