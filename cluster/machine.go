@@ -74,9 +74,9 @@ func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
 
 func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 
-func (m machine) Verify() (lostProgress bool, err error) {
-	lostProgress, err = m.Replica.Verify()
-	return lostProgress, toGroup(err)
+func (m machine) Verify() (needsReset bool, err error) {
+	needsReset, err = m.Replica.Verify()
+	return needsReset, toGroup(err)
 }
 
 func (m machine) ResetProgress() error { return toGroup(m.Replica.ResetProgress()) }

@@ -94,8 +94,8 @@ type replica struct {
 	state   *appliedState    // nil until it is needed
 	partial bool             // a fill has emptied it, and has not finished
 	fetched map[uint64]int64 // how many bytes of each run an unfinished fill has copied
-	// lostProgress names the file whose loss is the only damage known, or is ""; see lacks.
-	lostProgress string
+	// lostFile names the file whose loss is the only damage known, or is ""; see lacks.
+	lostFile string
 	// cursors are those that were saved in cursorsTerm. They stay current if a failed handover
 	// gives this node another tenure in that term.
 	cursors     []savedCursor
@@ -223,7 +223,7 @@ func (r *replica) forget() {
 	_ = r.p.shut(event.Elsewhere) // all records are durable
 	r.p.forgetLog()
 	r.p.hadJournal.Store(false)
-	r.state, r.partial, r.fetched, r.lostProgress = nil, false, nil, ""
+	r.state, r.partial, r.fetched, r.lostFile = nil, false, nil, ""
 	r.damage.Store(nil)
 }
 
@@ -399,7 +399,7 @@ func (r *replica) readCursors(dir vfs.Dir, s *appliedState) (*topicdir.Cursors, 
 // lacks reports a replica as damaged because it has lost a file that the last copy can go on
 // without: consumer state, which repeats messages, or the log's bounds.
 func (r *replica) lacks(name string) error {
-	r.lostProgress = name
+	r.lostFile = name
 	return r.damaged(fmt.Errorf("its %s is missing or corrupt", name))
 }
 
@@ -407,8 +407,8 @@ func (r *replica) lacks(name string) error {
 // ledger needs one in order to ignore the rest of the lost journal in the group's log. It requires
 // the fence.
 func (r *replica) resetProgress() error {
-	p, lost := r.p, r.lostProgress
-	r.lostProgress = ""
+	p, lost := r.p, r.lostFile
+	r.lostFile = ""
 	r.damage.Store(nil) // the next load finds whatever is left
 	if err := r.save(); err != nil {
 		return err

@@ -351,7 +351,7 @@ func (g *replicaGroup) checkPlaced() error {
 }
 
 // Verify implements [routing.Replica].
-func (g *replicaGroup) Verify() (lostProgress bool, _ error) {
+func (g *replicaGroup) Verify() (needsReset bool, _ error) {
 	if err := g.checkPlaced(); err != nil {
 		return false, err
 	}
@@ -360,8 +360,8 @@ func (g *replicaGroup) Verify() (lostProgress bool, _ error) {
 		if err != nil {
 			return err
 		}
-		if err := r.verifyProgress(); r.lostProgress != "" {
-			lostProgress = true
+		if err := r.verifyProgress(); r.lostFile != "" {
+			needsReset = true
 		} else if err != nil {
 			return err
 		}
@@ -374,7 +374,7 @@ func (g *replicaGroup) Verify() (lostProgress bool, _ error) {
 		}
 		return err
 	})
-	return lostProgress, err
+	return needsReset, err
 }
 
 // ResetProgress implements [routing.Replica].
@@ -387,7 +387,7 @@ func (g *replicaGroup) ResetProgress() error {
 		if err == nil {
 			err = r.verifyProgress()
 		}
-		for r.lostProgress != "" {
+		for r.lostFile != "" {
 			if err := r.resetProgress(); err != nil {
 				return err
 			}
@@ -400,7 +400,7 @@ func (g *replicaGroup) ResetProgress() error {
 	})
 }
 
-// verifyProgress reads all the consumer state, and sets lostProgress if some is lost. A ledger is
+// verifyProgress reads all the consumer state, and sets lostFile if some is lost. A ledger is
 // of no use without one of its runs. It requires the fence.
 func (r *replica) verifyProgress() error {
 	_, _, err := r.open()

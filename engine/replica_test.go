@@ -822,9 +822,9 @@ func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
 			c.agree("t")
 		}
 		n := c.nodes[1]
-		lostProgress, err := n.verify()
+		needsReset, err := n.verify()
 		require.NoError(t, err)
-		require.False(t, lostProgress)
+		require.False(t, needsReset)
 		n.cut = true // so that nothing repairs it first
 		n.corrupt("t")
 		_, err = n.verify()
@@ -838,12 +838,12 @@ func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
 	})
 }
 
-func (n *peer) verify() (lostProgress bool, err error) {
+func (n *peer) verify() (needsReset bool, err error) {
 	n.c.await("the replica to be ready", func() bool {
-		n.call(func(e *core) { lostProgress, err = e.Replica(1).Verify() })
+		n.call(func(e *core) { needsReset, err = e.Replica(1).Verify() })
 		return !errors.Is(err, routing.ErrNotReady)
 	})
-	return lostProgress, err
+	return needsReset, err
 }
 
 // resetProgress requires that Verify reports lost progress until ResetProgress is called.
@@ -852,9 +852,9 @@ func (n *peer) resetProgress() {
 		if i == 2 {
 			n.call(func(e *core) { require.NoError(n.t, e.Replica(1).ResetProgress()) })
 		}
-		lostProgress, err := n.verify()
+		needsReset, err := n.verify()
 		require.NoError(n.t, err)
-		require.Equal(n.t, i < 2, lostProgress)
+		require.Equal(n.t, i < 2, needsReset)
 	}
 }
 
@@ -948,9 +948,9 @@ func TestUnfinishedFillIsKeptButNotUsed(t *testing.T) {
 				reply[len(reply)-1] ^= 1
 			}
 		}), "a copied run")
-		lostProgress, err := n.verify()
+		needsReset, err := n.verify()
 		require.ErrorIs(t, err, errPartial)
-		require.False(t, lostProgress)
+		require.False(t, needsReset)
 
 		for range 2 { // the first one saves, which counts as a use
 			c.sleep(2 * time.Second)
@@ -1287,9 +1287,9 @@ func TestEmptyUsedMarkHidesNoOtherEvidence(t *testing.T) {
 			n.tamper("topics/t/p00000"+topicdir.UsedSuffix, replaceBy(nil))
 			n.editPartition(harm)
 			n.up()
-			lostProgress, err := n.verify()
+			needsReset, err := n.verify()
 			require.NoError(t, err, name)
-			require.True(t, lostProgress, name)
+			require.True(t, needsReset, name)
 		})
 	}
 }
@@ -1379,8 +1379,8 @@ func TestReplicaWithoutItsBoundsDoesNotLead(t *testing.T) {
 			inTrio(t, Options{SegmentBytes: 4096}, func(c *trio) {
 				n := c.withoutBounds(offset)
 				for range 2 { // looking must not hide the loss
-					lostProgress, err := n.verify()
-					require.True(t, lostProgress)
+					needsReset, err := n.verify()
+					require.True(t, needsReset)
 					require.Equal(t, offset == 0, errors.Is(err, routing.ErrReplicaDamaged))
 					n.m.CrashProcess()
 					n.up()

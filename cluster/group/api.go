@@ -73,9 +73,9 @@ type StateMachine interface {
 	// set aside. It precedes Discard if these may have entries that the group's founder lacked.
 	Quarantine() error
 	// Verify reads the state of a replica that may found its group again, and mends nothing.
-	// lostProgress reports a loss that ResetProgress can accept, and an error wrapping [ErrDamaged]
+	// needsReset reports a loss that ResetProgress can accept, and an error wrapping [ErrDamaged]
 	// one that needs a fill. It may take long.
-	Verify() (lostProgress bool, err error)
+	Verify() (needsReset bool, err error)
 	// ResetProgress durably gives up any lost state that the application can go on without. It is
 	// called only on a replica that founds its group again, and so has no source to be filled from.
 	ResetProgress() error
@@ -205,8 +205,8 @@ type LogEnd struct {
 	Lineage uint64 `json:"lineage"`
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
-	// LostProgress is as for [StateMachine.Verify]. Older releases neither set nor read it.
-	LostProgress bool `json:"lost_progress,omitempty"`
+	// NeedsReset is as for [StateMachine.Verify]. Older releases neither set nor read it.
+	NeedsReset bool `json:"lost_progress,omitempty"`
 }
 
 // Better reports whether a replica that ends at e is a better founder than one that ends at other.
@@ -223,7 +223,7 @@ func (e LogEnd) Better(other LogEnd) bool {
 	order := cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
 		cmp.Compare(e.Index, other.Index))
 	if order == 0 {
-		return other.LostProgress && !e.LostProgress
+		return other.NeedsReset && !e.NeedsReset
 	}
 	return order > 0
 }

@@ -14,7 +14,7 @@ func TestBetterLogEnd(t *testing.T) {
 		{Damaged: true, Lineage: 1, Term: 1, Index: 1},
 		{Damaged: true, Lineage: 9, Term: 9, Index: 9},
 		{Lineage: 1, Term: 1, Index: 8},
-		{Lineage: 1, Term: 1, Index: 9, LostProgress: true},
+		{Lineage: 1, Term: 1, Index: 9, NeedsReset: true},
 		{Lineage: 1, Term: 1, Index: 9},
 		{Lineage: 1, Term: 2, Index: 3},
 		{Lineage: 2, Term: 1, Index: 1},

@@ -874,7 +874,7 @@ func TestOnlyTheFounderResetsItsProgress(t *testing.T) {
 		for _, m := range r.members[:3] {
 			r.await("its verdict", time.Minute, func() bool { return m.node.Status(0).End != nil })
 			lost := m == founder || m == loser
-			r.check(m.node.Status(0).End.LostProgress == lost, "%s misreports its progress", m.Name())
+			r.check(m.node.Status(0).End.NeedsReset == lost, "%s misreports its progress", m.Name())
 		}
 		r.refound(founder)
 		r.verify()

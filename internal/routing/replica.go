@@ -92,9 +92,9 @@ type Replica interface {
 	// Quarantine turns the partitions that have had records into quarantined copies, and likewise
 	// the files that are kept until the next Fill. Discard must follow.
 	Quarantine() error
-	// Verify reads every record and all consumer state, and mends nothing. lostProgress reports a
+	// Verify reads every record and all consumer state, and mends nothing. needsReset reports a
 	// loss that ResetProgress can accept. The error wraps ErrReplicaDamaged for any other damage.
-	Verify() (lostProgress bool, err error)
+	Verify() (needsReset bool, err error)
 	// ResetProgress durably goes on without any acks, cursors or ledger that the replica has lost,
 	// which repeats messages, and without its logs' bounds. It is for the last replica, and leaves
 	// other damage as it is.
