@@ -74,9 +74,9 @@ func (m machine) Sync() error { return toGroup(m.Replica.Sync()) }
 
 func (m machine) Lead(l *group.Leadership) error { return toGroup(m.Replica.Lead(term{l, m.node})) }
 
-func (m machine) Verify() (needsReset bool, err error) {
-	needsReset, err = m.Replica.Verify()
-	return needsReset, toGroup(err)
+func (m machine) Verify() (group.Findings, error) {
+	found, err := m.Replica.Verify()
+	return group.Findings(found), toGroup(err)
 }
 
 func (m machine) ResetProgress() error { return toGroup(m.Replica.ResetProgress()) }

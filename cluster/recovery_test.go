@@ -11,6 +11,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
+	"narad/segment"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
@@ -43,7 +44,9 @@ func createReplicated(c *simcluster.Cluster, name string) {
 // recoverFrom stops all nodes, lets tamper change their disks, and recovers the cluster.
 func recoverFrom(c *simcluster.Cluster, backup *metastore.State, tamper func()) {
 	for _, m := range c.Members {
-		m.Kill()
+		if m.Machine.Process() != nil {
+			m.Kill()
+		}
 		m.Machine.ReplaceDisk(m.Machine.Disk().Clone())
 	}
 	tamper()
@@ -138,6 +141,42 @@ func TestReplicaWithoutItsTopicIsNoFounder(t *testing.T) {
 		d, err := m.Consume("t", 0, 10*time.Second)
 		require.NoError(t, err)
 		require.Equal(t, "a", string(d.Payload))
+	})
+}
+
+// Nothing in its own files shows that the copy with the longest Raft log has lost a message.
+func TestShortReplicaWithoutItsBoundsIsNoFounder(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		short, intact := c.Members[0], c.Members[1]
+		spec := engine.TopicSpec{Name: "t", Partitions: 1} // a ledger would give the loss away
+		spec.Replicas = 3
+		short.Create(spec)
+		awaitGroups(c)
+		dir, name := topicdir.PartitionPath(engine.Key{Topic: "t"}), segment.File{}.Name()
+		short.Produce("t", 0, "a")
+		c.Sleep(10 * time.Second)
+		first, err := vfs.ReadFile(dataDir(t, short), dir+"/"+name, 1<<30)
+		require.NoError(t, err)
+		short.Produce("t", 0, "b")
+		c.Sleep(10 * time.Second)
+		intact.Kill()
+		c.Sleep(10 * time.Second)
+		short.Stop() // the next leader's first entry reaches only these two
+		short.Start()
+		c.Sleep(10 * time.Second)
+		recoverFrom(c, c.Quorum.State(), func() {
+			for _, m := range c.Others(intact) {
+				files, err := dataDir(t, m).OpenDir(dir)
+				require.NoError(t, err)
+				require.NoError(t, files.Remove(segment.BoundsFile))
+				require.NoError(t, vfs.ReplaceFile(files, name, first))
+			}
+		})
+		for _, want := range []string{"a", "b"} {
+			d, err := short.Consume("t", 0, 10*time.Second)
+			require.NoError(t, err)
+			require.Equal(t, want, string(d.Payload))
+		}
 	})
 }
 

@@ -14,8 +14,8 @@ import (
 // Every member with a seat in such a group must respond, or the error is a [Refusal]. Nothing
 // better then exists anywhere, and a group that is merely down is never touched.
 //
-// A group is as dead if each replica that is left waits to be filled from another. The one with the
-// most up-to-date log then survives, and the others are quarantined.
+// A group is as dead if each replica that is left waits to be filled from another. The best one
+// then survives, and the others are quarantined.
 //
 // A last replica that turns out to be damaged can refill nobody. Its group is founded again by each
 // call, which succeeds once the damaged topic has been purged or deleted.
@@ -63,7 +63,7 @@ func (n *Node) RefoundGroups(guards ...metastore.Guard) (refounded []int, err er
 // the group does not need to be founded again.
 func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refusal) {
 	var silent, survivors []string
-	unfilled := map[string]group.LogEnd{} // of the survivors
+	var unfilled []group.LogEnd // of the survivors
 	for _, seat := range g.Holders() {
 		r := reports[seat.Member]
 		if r == nil || r.Volume != seat.Volume || len(r.Groups) < g.Number {
@@ -81,7 +81,7 @@ func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refus
 		case status.Applied > 0 || isFounder:
 			survivors = append(survivors, seat.Member)
 			if status.Unfilled != nil {
-				unfilled[seat.Member] = *status.Unfilled
+				unfilled = append(unfilled, *status.Unfilled)
 			}
 		}
 	}
@@ -93,21 +93,18 @@ func soleSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refus
 		return "", mayHaveBestCopy(silent[0])
 	case len(survivors) == 0: // everything is lost, but the partitions must work again
 		return g.Preferred, nil
+	case len(survivors) == 1:
+		return survivors[0], nil
 	}
-	best := survivors[0]
-	for _, member := range survivors[1:] {
-		if unfilled[member].Better(unfilled[best]) {
-			best = member
-		}
-	}
-	return best, nil
+	return survivors[group.BestFounder(unfilled)], nil
 }
 
 // bestSurvivor returns the member with the best replica of a stranded group. It refuses until all
 // the members with a seat have reported theirs.
-func bestSurvivor(g *metastore.Group, reports map[string]*Status) (best string, _ Refusal) {
-	var bestEnd group.LogEnd
-	for _, seat := range g.Holders() {
+func bestSurvivor(g *metastore.Group, reports map[string]*Status) (string, Refusal) {
+	seats := g.Holders()
+	var ends []group.LogEnd
+	for _, seat := range seats {
 		r := reports[seat.Member]
 		if r == nil || r.Volume != seat.Volume || len(r.Groups) < g.Number {
 			return "", mayHaveBestCopy(seat.Member)
@@ -116,11 +113,9 @@ func bestSurvivor(g *metastore.Group, reports map[string]*Status) (best string, 
 		if seat.ID == 0 || status.ID != seat.ID || status.End == nil {
 			return "", mayHaveBestCopy(seat.Member)
 		}
-		if best == "" || status.End.Better(bestEnd) {
-			best, bestEnd = seat.Member, *status.End
-		}
+		ends = append(ends, *status.End)
 	}
-	return best, nil
+	return seats[group.BestFounder(ends)].Member, nil
 }
 
 func mayHaveBestCopy(member string) Refusal {

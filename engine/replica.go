@@ -476,14 +476,9 @@ func (r *replica) resetBounds() error {
 	return r.markUsed(withoutLostBounds(marked))
 }
 
-// verifyStart returns an error if the log has lost its bounds, and starts after a message that is
-// not known to be acked. That may have expired, but another copy may still have it. It requires the
-// fence.
+// verifyStart returns an error if a log without its bounds starts after a message that is not known
+// to be acked. That may have expired, but another copy may still have it. It requires the fence.
 func (r *replica) verifyStart(log *segment.Log) error {
-	_, marked, err := r.readUsed()
-	if err != nil || !slices.Contains(marked, lostBounds) {
-		return err
-	}
 	return r.inDir(func(dir vfs.Dir) error {
 		acks, _, err := committer.Recover(dir, r.p.identity(), log.HighWatermark())
 		if err == nil && log.Oldest() > acks.Committed+1 {

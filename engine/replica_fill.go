@@ -351,9 +351,9 @@ func (g *replicaGroup) checkPlaced() error {
 }
 
 // Verify implements [routing.Replica].
-func (g *replicaGroup) Verify() (needsReset bool, _ error) {
+func (g *replicaGroup) Verify() (found routing.Findings, _ error) {
 	if err := g.checkPlaced(); err != nil {
-		return false, err
+		return found, err
 	}
 	err := g.each(func(r *replica) error {
 		log, err := r.openWithoutBounds()
@@ -361,11 +361,16 @@ func (g *replicaGroup) Verify() (needsReset bool, _ error) {
 			return err
 		}
 		if err := r.verifyProgress(); r.lostFile != "" {
-			needsReset = true
+			found.NeedsReset = true
 		} else if err != nil {
 			return err
 		}
-		err = r.verifyStart(log)
+		found.Records += log.HighWatermark()
+		_, marked, err := r.readUsed()
+		if slices.Contains(marked, lostBounds) {
+			found.LostBounds = true
+			err = r.verifyStart(log)
+		}
 		for offset := log.Oldest(); offset < log.HighWatermark() && err == nil; offset++ {
 			_, err = log.View(offset)
 			if g.engine.gate.isClosed() {
@@ -374,7 +379,7 @@ func (g *replicaGroup) Verify() (needsReset bool, _ error) {
 		}
 		return err
 	})
-	return needsReset, err
+	return found, err
 }
 
 // ResetProgress implements [routing.Replica].

@@ -839,11 +839,12 @@ func TestVerifyFindsCorruptionInASealedSegment(t *testing.T) {
 }
 
 func (n *peer) verify() (needsReset bool, err error) {
+	var found routing.Findings
 	n.c.await("the replica to be ready", func() bool {
-		n.call(func(e *core) { needsReset, err = e.Replica(1).Verify() })
+		n.call(func(e *core) { found, err = e.Replica(1).Verify() })
 		return !errors.Is(err, routing.ErrNotReady)
 	})
-	return needsReset, err
+	return found.NeedsReset, err
 }
 
 // resetProgress requires that Verify reports lost progress until ResetProgress is called.

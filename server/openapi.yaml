@@ -1229,6 +1229,8 @@ components:
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
             lost_progress: {type: boolean, description: "The replica has lost acks, cursors, its ledger or its bounds, and so loses a tie."}
+            lost_bounds: {type: boolean, description: "The replica has lost its bounds, and so loses to one with more records."}
+            records: {type: integer, format: int64, description: The sum of its partitions' high watermarks.}
         unfilled:
           type: object
           description: Only while the node's own replica has no source to be filled from, once it is verified. Its last entry.
@@ -1238,6 +1240,8 @@ components:
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
             lost_progress: {type: boolean, description: As in the last entry after a recovery.}
+            lost_bounds: {type: boolean, description: As in the last entry after a recovery.}
+            records: {type: integer, format: int64, description: As in the last entry after a recovery.}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
         lag: {type: integer, format: int64, description: "Only from the leader: the entries that the slowest replica lacks."}

@@ -72,10 +72,9 @@ type StateMachine interface {
 	// Quarantine keeps the state for an operator, and any that Discard or an unfinished Fill has
 	// set aside. It precedes Discard if these may have entries that the group's founder lacked.
 	Quarantine() error
-	// Verify reads the state of a replica that may found its group again, and mends nothing.
-	// needsReset reports a loss that ResetProgress can accept, and an error wrapping [ErrDamaged]
-	// one that needs a fill. It may take long.
-	Verify() (needsReset bool, err error)
+	// Verify reads the state of a replica that may found its group again, and mends nothing. An
+	// error wrapping [ErrDamaged] reports a loss that needs a fill. It may take long.
+	Verify() (Findings, error)
 	// ResetProgress durably gives up any lost state that the application can go on without. It is
 	// called only on a replica that founds its group again, and so has no source to be filled from.
 	ResetProgress() error
@@ -205,15 +204,43 @@ type LogEnd struct {
 	Lineage uint64 `json:"lineage"`
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
-	// NeedsReset is as for [StateMachine.Verify]. Older releases neither set nor read it.
-	NeedsReset bool `json:"lost_progress,omitempty"`
+	Findings
 }
 
-// Better reports whether a replica that ends at e is a better founder than one that ends at other.
+// Findings is the result of [StateMachine.Verify]. Older releases neither set nor read it.
+type Findings struct {
+	// NeedsReset reports a loss that ResetProgress can accept.
+	NeedsReset bool `json:"lost_progress,omitempty"`
+	// LostBounds is set if the state cannot tell whether it has lost its newest records.
+	LostBounds bool `json:"lost_bounds,omitempty"`
+	// Records counts those that the state has applied, including any that it has since deleted.
+	Records int64 `json:"records,omitempty"`
+}
+
+// BestFounder returns the index of the best of the replicas, of which there must be at least one.
+// A long log does not show that a replica without its bounds still has what it applied. It counts
+// as damaged if an undamaged one of its lineage has more records.
+func BestFounder(ends []LogEnd) int {
+	best, bestEnd := 0, LogEnd{}
+	for i, e := range ends {
+		hasMore := func(other LogEnd) bool {
+			return !other.Damaged && other.Lineage == e.Lineage && other.Records > e.Records
+		}
+		if e.LostBounds && slices.ContainsFunc(ends, hasMore) {
+			e.Damaged = true
+		}
+		if i == 0 || e.better(bestEnd) {
+			best, bestEnd = i, e
+		}
+	}
+	return best
+}
+
+// better reports whether a replica that ends at e is a better founder than one that ends at other.
 // The best of a majority has every committed entry, as the winner of an election does. An intact
-// replica beats a damaged one, unless it is empty, as on a wiped node. Lost progress only breaks a
-// tie, because repeating messages is better than losing some.
-func (e LogEnd) Better(other LogEnd) bool {
+// replica beats a damaged one, unless it is empty, as on a wiped node. Needing a reset only breaks
+// a tie, because repeating messages is better than losing some.
+func (e LogEnd) better(other LogEnd) bool {
 	if empty := e.Index == 0; empty != (other.Index == 0) {
 		return !empty
 	}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,14 +15,35 @@ func TestBetterLogEnd(t *testing.T) {
 		{Damaged: true, Lineage: 1, Term: 1, Index: 1},
 		{Damaged: true, Lineage: 9, Term: 9, Index: 9},
 		{Lineage: 1, Term: 1, Index: 8},
-		{Lineage: 1, Term: 1, Index: 9, NeedsReset: true},
+		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true}},
 		{Lineage: 1, Term: 1, Index: 9},
 		{Lineage: 1, Term: 2, Index: 3},
 		{Lineage: 2, Term: 1, Index: 1},
 	}
 	for i, a := range worstFirst {
 		for j, b := range worstFirst {
-			require.Equal(t, i > j, a.Better(b), "%+v and %+v", a, b)
+			require.Equal(t, i > j, a.better(b), "%+v and %+v", a, b)
+		}
+	}
+}
+
+func TestLongestLogWithFewerRecords(t *testing.T) {
+	end := func(lineage, index uint64, records int64) LogEnd {
+		return LogEnd{Lineage: lineage, Term: 1, Index: index, Findings: Findings{Records: records}}
+	}
+	unbounded, damaged := end(2, 9, 30), end(2, 8, 90)
+	unbounded.LostBounds, damaged.Damaged = true, true
+	for name, bestFirst := range map[string][]LogEnd{
+		"it has lost records":          {end(2, 8, 90), unbounded},
+		"a third has yet to apply":     {end(2, 8, 20), end(2, 7, 90), unbounded},
+		"it has lost only its bounds":  {unbounded, end(2, 8, 30)},
+		"it has its bounds":            {end(2, 9, 30), end(2, 8, 90)},
+		"the other is damaged":         {unbounded, damaged, end(2, 7, 10)},
+		"the other's lineage is older": {unbounded, end(1, 8, 90)},
+	} {
+		for i := range bestFirst {
+			ends := slices.Concat(bestFirst[i:], bestFirst[:i])
+			require.Equal(t, bestFirst[0], ends[BestFounder(ends)], name)
 		}
 	}
 }

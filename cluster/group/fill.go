@@ -53,8 +53,8 @@ func (r *replica) needsFill() bool {
 
 // verdict is what Verify has found in a replica that waits for a fill.
 type verdict struct {
-	err        error // any but ErrDamaged may pass, so Verify is then repeated
-	needsReset bool
+	err   error // any but ErrDamaged may pass, so Verify is then repeated
+	found Findings
 }
 
 func (v *verdict) final() bool { return v != nil && (v.err == nil || errors.Is(v.err, ErrDamaged)) }
@@ -73,7 +73,7 @@ func (r *replica) fillOrVerify() error {
 	if g.replica == r && !r.verdict.final() && now.Sub(r.sourceless) >= verifyAfter {
 		var v verdict
 		v.err = g.call(func() (err error) {
-			v.needsReset, err = g.machine.Verify()
+			v.found, err = g.machine.Verify()
 			return err
 		})
 		r.sourceless, r.verdict = g.n.env.Now(), &v

@@ -81,16 +81,16 @@ func (g *group) followPlacement() error {
 // verify describes a stranded replica. A damaged one is the last choice for a founder, because
 // nothing would be left to repair it from.
 func (g *group) verify() error {
-	var needsReset bool
+	var found Findings
 	err := g.call(func() (err error) {
-		needsReset, err = g.machine.Verify()
+		found, err = g.machine.Verify()
 		return err
 	})
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
 	g.end = g.logEnd(err != nil || g.log.state.NeedsFill)
-	g.end.NeedsReset = needsReset
+	g.end.Findings = found
 	return nil
 }
 

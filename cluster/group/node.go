@@ -193,7 +193,7 @@ func (n *Node) Status(group int) Status {
 	s.End = g.end
 	if r := g.replica; r != nil && r.verdict != nil {
 		s.Unfilled = g.logEnd(r.verdict.err != nil)
-		s.Unfilled.NeedsReset = r.verdict.needsReset
+		s.Unfilled.Findings = r.verdict.found
 	}
 	s.Lineage = g.log.state.Lineage
 	if r := g.replica; r != nil {

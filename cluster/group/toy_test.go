@@ -242,14 +242,14 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 	return err
 }
 
-func (t *toy) Verify() (bool, error) {
+func (t *toy) Verify() (Findings, error) {
 	switch {
 	case t.m.broken:
-		return false, errToy
+		return Findings{}, errToy
 	case t.damaged:
-		return false, ErrDamaged
+		return Findings{}, ErrDamaged
 	}
-	return t.progress().lost, nil
+	return Findings{NeedsReset: t.progress().lost}, nil
 }
 
 func (t *toy) ResetProgress() error {

@@ -92,9 +92,9 @@ type Replica interface {
 	// Quarantine turns the partitions that have had records into quarantined copies, and likewise
 	// the files that are kept until the next Fill. Discard must follow.
 	Quarantine() error
-	// Verify reads every record and all consumer state, and mends nothing. needsReset reports a
-	// loss that ResetProgress can accept. The error wraps ErrReplicaDamaged for any other damage.
-	Verify() (needsReset bool, err error)
+	// Verify reads every record and all consumer state, and mends nothing. The error wraps
+	// ErrReplicaDamaged for any damage that ResetProgress cannot accept.
+	Verify() (Findings, error)
 	// ResetProgress durably goes on without any acks, cursors or ledger that the replica has lost,
 	// which repeats messages, and without its logs' bounds. It is for the last replica, and leaves
 	// other damage as it is.
@@ -115,4 +115,11 @@ type Replica interface {
 	Sequence(entry []byte) error
 	// Awaited reports whether entries should be applied without delay. It does not block.
 	Awaited() bool
+}
+
+// Findings is the result of [Replica.Verify].
+type Findings struct {
+	NeedsReset bool  // it has lost a file that ResetProgress can go on without
+	LostBounds bool  // one of those is a log's bounds, so the log may have lost its end too
+	Records    int64 // the sum of its logs' high watermarks
 }
