@@ -3,6 +3,7 @@ package fanout_test
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -78,6 +79,34 @@ func TestCursorsOutliveTheProcess(t *testing.T) {
 		f.restart(f.at)
 		f.awaitLevel()
 		require.EqualValues(t, 20, sent(f.at))
+	})
+}
+
+func isFirstLog(path string) bool {
+	return strings.Contains(path, "parent/p00000/") && strings.HasSuffix(path, ".log")
+}
+
+// INV-39: nothing else wakes the worker, so the age of its backlog would stay unknown.
+func TestPausedChildRetriesAFailedRead(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(3, 0)
+		f.pause(true)
+		f.produce(0, 1)
+		f.Sleep(2 * time.Second)
+		m := f.at.Machine
+		reads := 0
+		m.Hold = func(point string) time.Duration {
+			if point == "fanout: log found, not read" {
+				reads++
+				if reads <= 3 { // a start wakes the worker more than once
+					m.AimFault(sim.FailEIO, sim.OpRead, isFirstLog)
+				}
+			}
+			return 0
+		}
+		f.restart(f.at)
+		f.Await("the age", time.Minute, func() bool { return f.child().Partitions[0].AgeMs > 0 })
+		require.Greater(t, reads, 3)
 	})
 }
 

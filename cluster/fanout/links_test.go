@@ -13,6 +13,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
@@ -20,6 +21,7 @@ import (
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/segment"
+	"narad/sim"
 	"narad/sim/simcluster"
 )
 
@@ -187,6 +189,22 @@ func TestLoneMemberGoesOnInSingleNodeMode(t *testing.T) {
 		want := f.produce(0, 5)
 		f.awaitLevel()
 		f.requireChild(want)
+	})
+}
+
+// F1: a partition whose status cannot be read may be sealed, and be readable a moment later.
+func TestPartitionWithoutAStatusMayHaveMoved(t *testing.T) {
+	report(t, three, func(f *rig) {
+		at := dispatch.Address{Topic: "parent", Incarnation: f.parent.ID}
+		owner := f.Owner("parent", 0)
+		f.produce(0, 1)
+		f.Sleep(time.Second)
+		f.restart(owner) // so that the log is closed
+		owner.Do(func(n *node.Node) {
+			owner.Machine.AimFault(sim.FailEIO, sim.OpRead, isFirstLog)
+			require.True(t, fanout.MayHaveMoved(n.Fanout, at))
+			require.False(t, fanout.MayHaveMoved(n.Fanout, at))
+		})
 	})
 }
 

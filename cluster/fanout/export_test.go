@@ -1,0 +1,3 @@
+package fanout
+
+var MayHaveMoved = (*Fanout).mayHaveMoved
