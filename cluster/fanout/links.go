@@ -104,7 +104,7 @@ func (f *Fanout) Detach(parent metastore.Topic, child string, guards ...metastor
 	if err != nil {
 		return err
 	}
-	return f.afterCatchUp(parent, []metastore.Link{link}, func() error {
+	return f.cutOff(f.behindGoals(parent, []metastore.Link{link}), func() error {
 		return f.Change(metastore.Detach(parent.Name, link), guards...)
 	})
 }
@@ -115,27 +115,41 @@ func (f *Fanout) Detach(parent metastore.Topic, child string, guards ...metastor
 func (f *Fanout) EndParent(name string, end func() error) error {
 	state := f.store.State()
 	parent, _ := state.Topic(name)
-	if links := state.Children(name); len(links) > 0 {
-		return f.afterCatchUp(parent, links, end)
+	links := state.Children(name)
+	if len(links) == 0 {
+		return end()
 	}
-	return end()
+	// Messages that arrive during the wait count too, because the parent will not keep them.
+	now, _, flushed := f.catchUp(parent, links)
+	return f.cutOff(lagging(describe(parent.Name, links, now), flushed), end)
 }
 
 // Behind lets a parent's local children catch up, as [Fanout.EndParent] does. It returns those that
 // still lack, or may lack, a message that was accepted before the call. Lag counts only those.
-func (f *Fanout) Behind(parent metastore.Topic) (behind []Child) {
+func (f *Fanout) Behind(parent metastore.Topic) []Child {
 	links := slices.DeleteFunc(slices.Clone(f.store.State().Children(parent.Name)),
 		func(l metastore.Link) bool { return l.Remote != nil })
 	if len(links) == 0 {
 		return nil
 	}
+	return f.behindGoals(parent, links)
+}
+
+// behindGoals lets children catch up, and returns those that still lack, or may lack, a message
+// that was accepted before the call.
+func (f *Fanout) behindGoals(parent metastore.Topic, links []metastore.Link) []Child {
 	now, goals, flushed := f.catchUp(parent, links)
 	for i, goal := range goals[:min(len(now), len(goals))] {
 		if goal != nil && now[i] != nil {
 			now[i].End = goal.End // otherwise steady producers would keep every child behind
 		}
 	}
-	for _, c := range describe(parent.Name, links, now) {
+	return lagging(describe(parent.Name, links, now), flushed)
+}
+
+// lagging returns the children that lack, or may lack, some of their parent's records.
+func lagging(children []Child, flushed bool) (behind []Child) {
+	for _, c := range children {
 		c.Complete = c.Complete && flushed
 		if c.Lag > 0 || !c.Complete {
 			behind = append(behind, c)
@@ -144,16 +158,14 @@ func (f *Fanout) Behind(parent metastore.Topic) (behind []Child) {
 	return behind
 }
 
-// afterCatchUp makes a change that cuts children off from their parent's records (F9).
-func (f *Fanout) afterCatchUp(parent metastore.Topic, links []metastore.Link, change func() error) error {
-	now, _, flushed := f.catchUp(parent, links)
+// cutOff makes a change that cuts children off from their parent's records, and reports those that
+// were behind (F9).
+func (f *Fanout) cutOff(behind []Child, change func() error) error {
 	if err := change(); err != nil {
 		return err
 	}
-	for _, c := range describe(parent.Name, links, now) {
-		if complete := c.Complete && flushed; c.Lag > 0 || !complete {
-			f.opts.Event(Abandoned{parent.Name, c.Child, c.Lag, complete})
-		}
+	for _, c := range behind {
+		f.opts.Event(Abandoned{c.Parent, c.Child, c.Lag, c.Complete})
 	}
 	return nil
 }

@@ -213,3 +213,23 @@ func TestBehindIgnoresLaterMessages(t *testing.T) {
 		require.Empty(t, behind)
 	})
 }
+
+// F9: a child is not owed the messages that arrive during its detach.
+func TestDetachUnderProducersAbandonsNothing(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.createChild(3, 0)
+		done := false
+		f.at.Go(func(n *node.Node) {
+			for ; !done; n.Env().Sleep(time.Millisecond) {
+				_ = n.Produce(engine.Message{Topic: "parent", Payload: []byte("x")})
+			}
+		})
+		for range 30 {
+			f.Sleep(20 * time.Millisecond)
+			f.must(f.detach)
+			f.must(f.attach)
+		}
+		done = true
+		require.Empty(t, simcluster.EventsOf[fanout.Abandoned](f.at))
+	})
+}
