@@ -143,6 +143,14 @@ func TestJoiningNodeIsNotForgotten(t *testing.T) {
 					_, err := n.Forget(m.ID)
 					return err
 				}))
+				c.World.Net().Isolate(m.Machine.Name())
+				wait := c.Leader().Go(func(n *node.Node) {
+					n.Env().Sleep(3 * time.Second) // longer than one probe
+					c.World.Net().Heal()
+				})
+				requireRefusal(t, "member_alive", forget(c, m.ID))
+				wait()
+
 				m.Kill()
 				require.NoError(t, forget(c, m.ID))
 			})
