@@ -142,14 +142,21 @@ var (
 	ErrOtherFrame = errors.New("segment: frame differs from the one committed")
 )
 
-// acceptLoss is the remedy suggested by every bounds error.
-const acceptLoss = "restore it, or delete the " + BoundsFile + " file to accept the loss"
+// The remedies that a bounds error suggests. A replica without bounds counts as damaged.
+const (
+	acceptLoss  = "restore it, or delete the " + BoundsFile + " file to accept the loss"
+	awaitRefill = "this copy is refilled from another replica, so do not delete the " + BoundsFile + " file"
+)
 
 // boundsError returns the DamageError for a log that contradicts its bounds. format and args say
 // how.
-func boundsError(file string, at int64, cause error, format string, args ...any) error {
+func (l *Log) boundsError(file string, at int64, cause error, format string, args ...any) error {
+	remedy := acceptLoss
+	if l.opt.Replica {
+		remedy = awaitRefill
+	}
 	detail := fmt.Sprintf(format, args...)
-	return &DamageError{File: file, At: at, Cause: fmt.Errorf("%w: %s; %s", cause, detail, acceptLoss)}
+	return &DamageError{File: file, At: at, Cause: fmt.Errorf("%w: %s; %s", cause, detail, remedy)}
 }
 
 // checkOldest splits off the segments below oldest, which an interrupted removal left behind. A
@@ -162,7 +169,7 @@ func (l *Log) checkOldest(oldest int64) (leftovers []*segment, err error) {
 	startsAtOldest := n < len(l.segs) && l.segs[n].base == oldest
 	neverWritten := len(l.segs) == 0 && oldest == 0
 	if !startsAtOldest && !neverWritten {
-		return nil, boundsError(fileName(oldest), 0, ErrOldestMissing,
+		return nil, l.boundsError(fileName(oldest), 0, ErrOldestMissing,
 			"log should start at offset %d", oldest)
 	}
 	leftovers = l.segs[:n:n]
@@ -187,17 +194,18 @@ func (b *boundary) frame(f scanned) {
 	}
 }
 
-// check returns an error if the segment, which ends at byte at and offset next, stops short of the
-// recorded end or has a different frame there. A corrupt frame there loses only its own offsets.
-func (b *boundary) check(name string, at, next int64) error {
+// checkEnd returns an error if the segment, which ends at byte at and offset next, stops short of
+// the recorded end or has a different frame there. A corrupt frame there loses only its own
+// offsets.
+func (l *Log) checkEnd(b boundary, name string, at, next int64) error {
 	switch {
 	case next < b.End:
-		return boundsError(name, at, ErrEndMissing, "next offset was %d and is now %d", b.End, next)
+		return l.boundsError(name, at, ErrEndMissing, "next offset was %d and is now %d", b.End, next)
 	case b.over != nil:
-		return boundsError(name, b.over.at, ErrOtherFrame,
+		return l.boundsError(name, b.over.at, ErrOtherFrame,
 			"expected a frame boundary at offset %d", b.End)
 	case b.found != nil && b.HasCRC && b.found.CRC != b.CRC:
-		return boundsError(name, b.found.at, ErrOtherFrame,
+		return l.boundsError(name, b.found.at, ErrOtherFrame,
 			"checksum is %08x, expected %08x", b.found.CRC, b.CRC)
 	}
 	return nil
@@ -229,5 +237,5 @@ func (l *Log) checkSealed(s *segment, b Bounds) error {
 	if intact, err := scan.intact(*last.found); err != nil || !intact {
 		return err
 	}
-	return last.check(s.name(), s.size, s.end)
+	return l.checkEnd(last, s.name(), s.size, s.end)
 }

@@ -497,3 +497,22 @@ func lied(w *sim.World) bool {
 	}
 	return false
 }
+
+// A replica without bounds counts as damaged, so its operator must not be told to delete them.
+func TestRemedyForAReplica(t *testing.T) {
+	for name, damage := range map[string]func(vfs.Dir){ // order-free: independent cases
+		"oldest": func(dir vfs.Dir) { require.NoError(t, dir.Rename(fileName(0), fileName(1))) },
+		"end":    func(dir vfs.Dir) { writeFile(t, dir, fileName(0), nil) },
+	} {
+		dir, _ := memDir(t)
+		l := open(t, dir, Options{})
+		commit(t, l, 0, rec(0, 10))
+		require.NoError(t, l.Close())
+		damage(dir)
+		_, err := Open(env.OS(), dir, Options{})
+		require.ErrorContains(t, err, "delete the bounds file to accept the loss", name)
+		_, err = Open(env.OS(), dir, Options{Replica: true})
+		require.ErrorContains(t, err, "do not delete the bounds file", name)
+		require.NotContains(t, err.Error(), "accept the loss", name)
+	}
+}

@@ -16,6 +16,7 @@ import (
 
 	"narad/env"
 	"narad/env/vfs"
+	"narad/env/vfs/vfstest"
 	"narad/internal/record"
 	"narad/internal/testsize"
 	"narad/sim/disk"
@@ -682,4 +683,21 @@ func inoOf(t testing.TB, d *disk.Disk, name string) disk.Ino {
 	_, ino, err := d.Lookup(d.Root(), "p/"+name)
 	require.NoError(t, err)
 	return ino
+}
+
+// G7: one bad read at Open loses no frame, although no bounds vouch for it.
+func TestMisreadAtOpen(t *testing.T) {
+	whole := frames(10, 0, 1)
+	for _, torn := range [][]byte{nil, frames(10, 2)[:30]} {
+		for at := range int64(len(whole)) {
+			for bad := range 3 { // which of the reads that cover the byte
+				dir, _ := memDir(t)
+				writeFile(t, dir, fileName(0), append(bytes.Clone(whole), torn...))
+				l := open(t, &vfstest.Misread{Dir: dir, Name: fileName(0), At: at, Skip: bad}, Options{})
+				require.EqualValues(t, 2, l.HighWatermark(), "byte %d, read %d", at, bad)
+				requireAll(t, l, recs(0, 2, 10))
+				require.NoError(t, l.Close())
+			}
+		}
+	}
 }

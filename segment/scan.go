@@ -96,6 +96,11 @@ func (s *scanner) scan(base int64, keep func(scanned)) (end, next int64, lost []
 	next = base
 	for {
 		f, cause, err := s.frameAt(end, next)
+		if s.sums && cause != nil && err == nil {
+			// The fault may have been in the read (G7), and a bad last frame is truncated.
+			s.window = s.window[:0]
+			f, cause, err = s.frameAt(end, next)
+		}
 		if err != nil {
 			return 0, 0, nil, err
 		}
