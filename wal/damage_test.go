@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/env/vfs"
+	"narad/env/vfs/vfstest"
 	"narad/internal/record"
 	"narad/internal/testsize"
 )
@@ -280,4 +281,33 @@ func TestQuarantineFailure(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, eventsOf[Damaged](r)[0].Err, vfs.ErrLocked)
 	require.NoError(t, l.Close())
+}
+
+// One bad read at Open loses no record, in a sealed segment or in the last.
+func TestMisreadAtOpen(t *testing.T) {
+	files := map[string][]byte{
+		segmentName(1): segmentOf(1, "a", "b"),
+		segmentName(3): segmentOf(3, "c", "d"),
+	}
+	for _, name := range []string{segmentName(3), segmentName(1)} {
+		for at := len(files[name]) - 1; at >= 0; at-- {
+			r := writeLog(t, files)
+			l, err := Open(r.env, &vfstest.Misread{Dir: r.dir(), Name: name, At: int64(at)}, Options{})
+			require.NoError(t, err, "%s, byte %d", name, at)
+			payloads, _ := readAll(t, l, 1)
+			require.Equal(t, []string{"a", "b", "c", "d"}, payloads, "%s, byte %d", name, at)
+			require.NoError(t, l.Close())
+		}
+	}
+}
+
+// If a lost record reads as the zeros of a prepared segment, every later Open accepts the loss too.
+func TestRecordLostAmongPreparedZeros(t *testing.T) {
+	r := writeLog(t, map[string][]byte{segmentName(1): preparedSegment(segmentOf(1, "a"), 1000)})
+	for range 2 {
+		l := r.open(Options{End: 3})
+		require.EqualValues(t, 3, l.Next())
+		require.NoError(t, l.Close())
+	}
+	require.EqualValues(t, 1, eventsOf[Damaged](r)[0].Lost)
 }
