@@ -79,7 +79,30 @@ func ReadSlots(dir vfs.Dir, identity uint64) (Slots, error) {
 	return readSlots(f, identity)
 }
 
+// readSlots reads the file twice if a slot is corrupt, because one bad read would undo its acks.
 func readSlots(f vfs.File, identity uint64) (Slots, error) {
+	first, err := readSlotsOnce(f, identity)
+	if err != nil || first.corrupt() == 0 {
+		return first, err
+	}
+	second, err := readSlotsOnce(f, identity)
+	if err != nil || second.corrupt() < first.corrupt() {
+		return second, err
+	}
+	return first, nil
+}
+
+// corrupt returns the number of slots that are neither usable nor blank.
+func (s Slots) corrupt() (n int) {
+	for _, slot := range s.Slot {
+		if slot.Err != nil && !errors.Is(slot.Err, ErrBlank) {
+			n++
+		}
+	}
+	return n
+}
+
+func readSlotsOnce(f vfs.File, identity uint64) (Slots, error) {
 	size, err := f.Size()
 	if err != nil {
 		return Slots{}, fmt.Errorf("committer: size of %s: %w", AheadFile, err)

@@ -16,6 +16,8 @@ import (
 	"pgregory.net/rapid"
 
 	"narad/env/vfs"
+	"narad/env/vfs/vfstest"
+	"narad/sim/disk"
 )
 
 var update = flag.Bool("update", false, "rewrite golden files")
@@ -344,4 +346,24 @@ func FuzzDecodeOffset(f *testing.F) {
 			require.Equal(t, b, encodeOffset(v))
 		}
 	})
+}
+
+// One bad read does not undo the acks in a slot, whether the other slot is blank or torn.
+func TestMisreadSlot(t *testing.T) {
+	data, _ := appendRecord(nil, record{identity: 1, seq: 1, state: State{Committed: 7}})
+	for _, other := range []string{"", "torn"} {
+		file := make([]byte, aheadSize)
+		copy(file, data)
+		copy(file[slotSize:], other)
+		dir, err := disk.FS(disk.New(disk.Adversarial)).OpenRoot("p", true)
+		require.NoError(t, err)
+		require.NoError(t, vfs.ReplaceFile(dir, AheadFile, file))
+		for at := range int64(len(data)) {
+			for bad := range 2 {
+				s, _, err := Recover(&vfstest.Misread{Dir: dir, Name: AheadFile, At: at, Skip: bad}, 1, 10)
+				require.NoError(t, err)
+				require.EqualValues(t, 7, s.Committed, "byte %d, read %d", at, bad)
+			}
+		}
+	}
 }

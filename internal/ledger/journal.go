@@ -380,7 +380,7 @@ func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
 	if err != nil {
 		return State{}, Report{}, err
 	}
-	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	b, err := readJournal(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return State{}, Report{End: end}, nil
 	}
@@ -388,6 +388,40 @@ func Read(dir vfs.Dir, identity uint64) (State, Report, error) {
 		return State{}, Report{End: end}, err
 	}
 	return end.Decode(identity, b)
+}
+
+// readJournal returns the contents of the journal in dir. Unless they are intact it reads them
+// twice, because one bad read would pass for damage, or for a torn tail and lose synced batches.
+func readJournal(dir vfs.Dir) ([]byte, error) {
+	first, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	if err != nil {
+		return nil, err
+	}
+	intact := intactSize(first)
+	if intact == len(first) {
+		return first, nil
+	}
+	second, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	if err != nil || intactSize(second) > intact {
+		return second, err
+	}
+	return first, nil
+}
+
+// intactSize returns how many bytes at the start of a journal match their checksums.
+func intactSize(b []byte) int {
+	if len(b) < headerSize {
+		return 0
+	}
+	at, sum := headerSize, crc32.Checksum(b[:headerSize], castagnoli)
+	for {
+		body, next, ok := cutBatch(b[at:], sum)
+		if !ok {
+			return at
+		}
+		at += batchHead + len(body)
+		sum = next
+	}
 }
 
 // Journal writes a partition's journal. It keeps no file open. The zero value, with Identity set,

@@ -69,7 +69,7 @@ func (m *Mirror) Load(dir vfs.Dir) error {
 	if err != nil {
 		return err
 	}
-	b, err := vfs.ReadFile(dir, JournalName, maxJournal)
+	b, err := readJournal(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && end.Size > 0:
 		return &DamageError{JournalName, 0, "it is missing"}

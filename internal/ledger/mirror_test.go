@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env/vfs"
+	"narad/env/vfs/vfstest"
 	"narad/sim/disk"
 )
 
@@ -95,5 +97,29 @@ func TestChunkWhoseNameCannotBeSynced(t *testing.T) {
 		require.ErrorIs(t, WriteChunk(dir, id, 0, []byte("chunk")), failure)
 		_, err = dir.Stat(Run{ID: id}.Name())
 		require.ErrorIs(t, err, want)
+	}
+}
+
+// One bad read loses no batch, although no end file vouches for it.
+func TestMisreadJournal(t *testing.T) {
+	var chain Chain
+	journal := chain.Checkpoint(1, State{})
+	batch, _ := chain.Batch(Batch{State: State{Mark: 1}})
+	journal = append(journal, batch...)
+	for _, torn := range [][]byte{nil, {1}} {
+		dir, err := disk.FS(disk.New(disk.Adversarial)).OpenRoot("p", true)
+		require.NoError(t, err)
+		require.NoError(t, vfs.ReplaceFile(dir, JournalName, slices.Concat(journal, torn)))
+		for at := int64(len(journal)) - 1; at >= 0; at-- {
+			for bad := range 2 {
+				s, _, err := Read(&vfstest.Misread{Dir: dir, Name: JournalName, At: at, Skip: bad}, 1)
+				require.NoError(t, err)
+				require.EqualValues(t, 1, s.Mark)
+
+				m := Mirror{Identity: 1}
+				require.NoError(t, m.Load(&vfstest.Misread{Dir: dir, Name: JournalName, At: at, Skip: bad}))
+				require.Equal(t, journal, m.Bytes())
+			}
+		}
 	}
 }
