@@ -98,12 +98,15 @@ func (t *Tree) clean() env.Instant {
 	return env.Again
 }
 
-// tryTidy tidies an orphan, unless a topic has the name or might have it. In that case the
-// directory is examined once the outcome of the change is known, or at the next startup.
+// mayBeTaken reports whether a topic has the name or might have it. The cleaner leaves such a
+// directory, which is examined once the outcome of the change is known, or at the next startup.
+func (t *Tree) mayBeTaken(name string) bool { return t.opts.Taken(name) || t.opts.Undecided(name) }
+
+// tryTidy tidies an orphan, unless a topic may have the name.
 func (t *Tree) tryTidy(name string) error {
 	t.opts.Changing.Lock()
 	defer t.opts.Changing.Unlock()
-	if t.opts.Taken(name) || t.opts.Undecided(name) {
+	if t.mayBeTaken(name) {
 		return nil
 	}
 	return t.Tidy(name, NoneAddressed)
@@ -130,11 +133,11 @@ func (t *Tree) tryRemove(name string) error {
 }
 
 // openStale opens the directory, so that later renames do not affect the removal. It returns nil if
-// the directory is gone or a topic has the name.
+// the directory is gone or a topic may have the name.
 func (t *Tree) openStale(name string) (vfs.Dir, error) {
 	t.opts.Changing.Lock()
 	defer t.opts.Changing.Unlock()
-	if t.opts.Taken(name) {
+	if t.mayBeTaken(name) {
 		return nil, nil
 	}
 	dir, err := t.root.OpenDir(Path(name))
@@ -155,7 +158,9 @@ func (t *Tree) empty(dir vfs.Dir) error {
 	if err := t.emptyDirs(dir, entries); err != nil || t.stopped() {
 		return err
 	}
-	if slices.ContainsFunc(entries, isRemovableDir) {
+	// An earlier attempt may have removed the last directory and failed before the sync (vfs D6).
+	hasOwner := slices.ContainsFunc(entries, func(e vfs.Info) bool { return e.Name == incarnationFile })
+	if hasOwner || slices.ContainsFunc(entries, isRemovableDir) {
 		if err := dir.Sync(); err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package topicdir
 
 import (
 	"io/fs"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -50,4 +51,32 @@ func TestStaleDirectoryWithLostAndFound(t *testing.T) {
 	require.NoError(t, f.disk.Remove(Path(stale)+"/lost+found/file"))
 	f.clean()
 	require.False(t, f.has(stale))
+}
+
+// A topic may be named like a stale directory. If its creation is undecided, the directory is its.
+func TestCleanerSparesAnUndecidedTopic(t *testing.T) {
+	f := newFixture(t, owned(stale, newID))
+	f.undecided = stale
+	require.NoError(t, f.tryRemove(stale))
+	require.True(t, f.has(stale+"/"+incarnationFile))
+}
+
+// A removal that failed may have taken effect (vfs D6). The retry must still make it durable before
+// it removes the owner, or a crash could bring back messages without one.
+func TestOwnerOutlastsAFailedRemoval(t *testing.T) {
+	f := newFixture(t, owned(stale, oldID), stale+"/p00000/")
+	partition := Path(stale) + "/p00000"
+	f.faults["remove "+partition] = func() error {
+		require.NoError(t, f.disk.Remove(partition))
+		return syscall.EIO
+	}
+	require.ErrorIs(t, f.tryRemove(stale), syscall.EIO)
+
+	syncedWithOwner := false
+	f.faults["sync "+Path(stale)] = func() error {
+		syncedWithOwner = f.has(stale + "/" + incarnationFile)
+		return nil
+	}
+	require.NoError(t, f.tryRemove(stale))
+	require.True(t, syncedWithOwner)
 }
