@@ -243,6 +243,9 @@ func (d *Dispatcher) dropCorrupt(seq uint64) {
 		if i, found := slices.BinarySearch(q.skipped, seq); found {
 			d.change(q, func() { q.skipped = slices.Delete(q.skipped, i, i+1) })
 			d.window.done(seq)
+			if q.isFinished() {
+				d.forget(q)
+			}
 			return
 		}
 	}

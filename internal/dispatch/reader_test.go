@@ -71,3 +71,16 @@ func TestRereadRecordMustMatch(t *testing.T) {
 		require.ErrorContains(t, err, "no longer exists")
 	})
 }
+
+// A queue that is to go once it is empty also goes if its last record is dropped as corrupt.
+func TestCorruptRecordEndsATransientQueue(t *testing.T) {
+	withSkipped(t, func(r *rig, d *target) {
+		r.damageWAL("second")
+		r.damageWAL("third")
+		r.d.queues[d].transient = true
+		d.failing = nil
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"first"}, d.payloads())
+		require.Zero(t, len(r.d.all))
+	})
+}
