@@ -134,6 +134,11 @@ func rewriteFile(path string, p *pages, buckets []string, noSync bool, finish ed
 	err := writeCopy(fresh, p, buckets, noSync, finish)
 	if err == nil {
 		err = os.Rename(fresh, path)
+		// A rename that failed may have taken effect (vfs D6). On a full disk, the new file would
+		// then be used without a durable name.
+		if _, statErr := os.Lstat(fresh); vfs.IsNoSpace(err) && errors.Is(statErr, fs.ErrNotExist) {
+			err = nil
+		}
 	}
 	if err == nil {
 		return syncDir(filepath.Dir(path))
