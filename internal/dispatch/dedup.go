@@ -66,6 +66,7 @@ func (d *Dispatcher) spillHashed(home Destination, s *commitBatch) error {
 	if err != nil {
 		return err
 	}
+	d.env.Point("dispatch: dedup log entered, not written")
 	err = p.append(s.records)
 	if err == nil {
 		d.emit(Spilled{p.at.key(), p.at.Incarnation, s.seqs(), true})

@@ -114,6 +114,7 @@ func (p *spillLog) tryDrain() error {
 	if log != nil {
 		err = p.drain(log)
 		if err == nil {
+			p.checkDrained()
 			err = p.finish() // makes the checkpoint durable, so a restart redelivers nothing
 		}
 	}

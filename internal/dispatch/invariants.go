@@ -48,6 +48,15 @@ func (q *sendQueue) verify() {
 		"dispatch: skipped records are reread in order")
 }
 
+// checkDrained asserts that nobody may still append to a log that was found empty and is about to
+// be removed. The append would succeed, and the WAL would let go of the only other copy.
+func (p *spillLog) checkDrained() {
+	p.d.mu.Lock()
+	idle := p.queue.paused && p.writers == 0
+	p.d.mu.Unlock()
+	invariant.Check(idle, "dispatch: a drained spill log has no writer, and admits none")
+}
+
 func count(is bool) int {
 	if is {
 		return 1

@@ -194,6 +194,9 @@ func setUpNode(seed uint64, p *plan) {
 	if p.Churn > 0 && p.Tracked.Entries > 0 { // messages are between two topics at these points
 		p.Holds, p.HoldFor = slices.Clone(trackedPoints), 400*time.Millisecond
 	}
+	if p.Stuck > 0 && p.Tracked.Entries > 0 {
+		p.Holds, p.HoldFor = append(p.Holds, outagePoints...), max(p.HoldFor, 4*time.Second)
+	}
 	if p.note(tightLimits, h>>56%3 == 0) {
 		p.LimitDivisor = [...]int{1 << 10, 1 << 14}[h>>24%2]
 	}

@@ -55,10 +55,15 @@ func (p plan) describeHolds() string {
 func (n *node) hold(point string) time.Duration {
 	r := n.run
 	now := r.w.Now()
-	if r.draining || now < n.nextHold[point] || !slices.Contains(r.plan.Holds, point) {
+	if r.draining || !slices.Contains(r.plan.Holds, point) {
 		return 0
 	}
-	if !r.mayLinger() || !r.w.Chance(1, 2) {
+	// An outage ends only once, so chance would seldom have a task at its points just then.
+	always := n.outageEnding && slices.Contains(outagePoints, point)
+	if !always && now < n.nextHold[point] {
+		return 0
+	}
+	if !r.mayLinger() || !(always || r.w.Chance(1, 2)) {
 		return 0
 	}
 	d := r.duration(0, r.plan.HoldFor)

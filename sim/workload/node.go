@@ -43,6 +43,8 @@ type node struct {
 	faulted  bool // disk faults were injected since the last boot
 	killed   bool // the last process ended in a process crash
 	garbage  bool // a power loss left garbage in new sectors
+	// outageEnding is set while a stuck partition is about to recover; see outagePoints.
+	outageEnding bool
 	// blackBox is set if the engine emits only coarse events, so that only clients check it.
 	blackBox bool
 	// changeFailed is set once a topic change has failed in the metastore, which then rejects

@@ -4,7 +4,13 @@ import "slices"
 
 // Points lists the named points in production code (env.Env.Point), where the scheduler may preempt
 // a task or inject a crash. A test compares the list with the source.
-func Points() []string { return slices.Concat(points, trackedPoints, clusterPoints) }
+func Points() []string { return slices.Concat(points, trackedPoints, outagePoints, clusterPoints) }
+
+// outagePoints are only reached while a partition of a tracked topic is unavailable. A task there
+// acts on an outage that may be over by the time it continues.
+var outagePoints = []string{
+	"dispatch: dedup log entered, not written",
+}
 
 // clusterPoints are only reached by cluster runs.
 var clusterPoints = []string{

@@ -48,9 +48,16 @@ func (n *node) stuckLoop() {
 	for !r.stopping {
 		r.sleep(r.pause(r.plan.every(time.Second)))
 		spec := r.plan.Topics[r.w.Choose(len(r.plan.Topics))]
+		// A run has time for one or two outages. Only a partition with a healthy sibling gets a
+		// dedup log, and only a long outage lets that log be written before it is drained.
+		forDedup := r.plan.Tracked.Entries > 0 && r.w.Chance(2, 3)
+		var longer time.Duration
+		if forDedup {
+			spec, longer = r.plan.Topics[0], 3*time.Second
+		}
 		partition := int32(r.w.Choose(spec.Partitions))
 		dir := fmt.Sprintf("data/topics/%s/p%05d/", spec.Name, partition)
-		all := r.w.Choose(2) == 0
+		all := !forDedup && r.w.Choose(2) == 0
 		if all {
 			dir = fmt.Sprintf("data/topics/%s/p", spec.Name) // a prefix of every partition
 		}
@@ -68,7 +75,7 @@ func (n *node) stuckLoop() {
 				}
 			})
 		}
-		end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck))
+		end := r.e.Now().Add(r.duration(3*time.Second, r.plan.Stuck) + longer)
 		for r.e.Now() < end && !r.stopping {
 			r.e.Sleep(100 * time.Millisecond)
 		}
@@ -101,8 +108,9 @@ func (n *node) producePinned(spec engine.TopicSpec, partition int32) {
 }
 
 // recoverUnderDrain ends a partition's faults just as a spill log retries it. The disk is slow
-// meanwhile, and the next append to a spill log stalls, so that the log is drained while batches
-// are still on their way to it. Otherwise those have long ceased by the time of the retry.
+// meanwhile, tasks are held at outagePoints, and the next append to a spill log stalls, so that the
+// log is drained while batches are still on their way to it. Otherwise those have long ceased by
+// the time of the retry.
 func (n *node) recoverUnderDrain(faults sim.FaultPlan) {
 	r := n.run
 	slow := r.plan.Latency
@@ -117,6 +125,8 @@ func (n *node) recoverUnderDrain(faults sim.FaultPlan) {
 		return failing(path) && !retried.IsSet()
 	}
 	n.m.SetFaults(faults)
+	n.outageEnding = true
+	defer func() { n.outageEnding = false }()
 	if retried.WaitUntil(r.e.Now().Add(10 * time.Second)) {
 		n.check.Goal("a partition recovered as its spill log retried")
 	}
