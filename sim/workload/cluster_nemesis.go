@@ -270,9 +270,9 @@ func (f *clusterRun) depose(_ *node, d time.Duration) {
 	}
 }
 
-// breakDisk notes the start of a disk fault, which may overlap others. When it ends, the node is
-// restarted if its WAL has failed, as an operator would do (WAL-11).
-func (f *clusterRun) breakDisk(n *node) (end func()) {
+// beginDiskFault notes the start of a disk fault, which may overlap others. Once the last has
+// ended, the node's next process has no excuse for an I/O error.
+func (f *clusterRun) beginDiskFault(n *node) (end func()) {
 	n.faulted = true
 	n.failing = true
 	f.diskFailed = true
@@ -280,6 +280,15 @@ func (f *clusterRun) breakDisk(n *node) (end func()) {
 	return func() {
 		n.diskFaults--
 		n.failing = n.diskFaults > 0
+	}
+}
+
+// breakDisk is like beginDiskFault. When the fault ends, the node is also restarted if its WAL has
+// failed, as an operator would do (WAL-11).
+func (f *clusterRun) breakDisk(n *node) (end func()) {
+	endFault := f.beginDiskFault(n)
+	return func() {
+		endFault()
 		if n.needsRestart() {
 			n.m.CrashProcess()
 		}
@@ -373,11 +382,8 @@ func (f *clusterRun) failRenames(n *node, d time.Duration) {
 		if f.w.Chance(1, 3) {
 			n.m.AimCrash(sim.CrashKind(f.w.Choose(2)), sim.OpRename, isDir)
 		} else {
-			n.faulted = true
-			n.failing = true
-			f.diskFailed = true
-			n.diskFaults++ // so that the end of another fault does not pass for the end of this one
-			defer func() { n.diskFaults-- }()
+			defer f.beginDiskFault(n)()
+			defer n.m.ClearFaults() // even if n has left by then
 			n.m.AimFault(sim.FailEIO, sim.OpRename, isDir)
 		}
 	}
