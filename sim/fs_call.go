@@ -108,6 +108,7 @@ func (p *Process) enter(op Op, path string, kind *fileKind, size int) (fsAccess,
 		onCall(op, path)
 	}
 	a.t = w.current
+	a.t.path = path
 	w.stats.DiskOps++
 	kind.calls[op].Passed++
 	w.mix(uint64(op)<<56 ^ uint64(size))

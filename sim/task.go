@@ -37,6 +37,7 @@ type task struct {
 	until    env.Instant // the deadline of the park, on the process's clock
 	what     string      // the call that it is parked in, for reports
 	op       pendingOp   // the file operation that a crash would interrupt
+	path     string      // of its latest file call
 	at       *place      // the crash site it is at, if any
 	call     *call       // the Process.Call that waits for the task; nil: none
 	stack    []byte      // the result of dump

@@ -89,6 +89,14 @@ func (t Task) Name() string {
 	return t.t.name
 }
 
+// LastPath returns the path of the task's latest file call, or "" if it has made none.
+func (t Task) LastPath() string {
+	if t.t == nil {
+		return ""
+	}
+	return t.t.path
+}
+
 // Parked describes where the task is waiting, including its stack unless it is running.
 func (t Task) Parked() ParkedTask {
 	if t.t == nil {

@@ -13,6 +13,7 @@ import (
 type Hold struct {
 	Task        sim.Task
 	Point       string
+	Path        string      // of the task's last file call before the point
 	From, Until env.Instant // in true time
 }
 
@@ -60,11 +61,12 @@ func (h Hold) locksPartition() bool {
 		"segment: recovered", "segment: tail cut", "segment: closed")
 }
 
-// delaysSpills reports whether the held task has locked the names in a partition's directory. A
-// spill has to create a file there. Until it has, it withholds its entries, and a full ledger takes
-// in no more.
-func (h Hold) delaysSpills() bool {
-	return h.at("segment: created", "segment: renamed", "segment: unlinked", "committer: prime")
+// delaysSpills reports whether the held task has locked the names in p's directory. A spill has to
+// create a file there. Until it has, it withholds its entries, and a full ledger takes in no more.
+// Each of these points follows a file call in the directory that is locked.
+func (h Hold) delaysSpills(p *partition) bool {
+	return strings.HasPrefix(h.Path, p.directory()) &&
+		h.at("segment: created", "segment: renamed", "segment: unlinked", "committer: prime")
 }
 
 // AckHeldFor returns for how long holds have delayed the ack that the running task began at the

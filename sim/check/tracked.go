@@ -549,14 +549,24 @@ func (n *Node) emptyTracked(p *partition, asked int64) error {
 	offset, since, due := p.model.Due(int(p.topic.MaxInFlight), n.time())
 	since = max(since, p.movedAt, p.expiredAt, int64(n.booted), int64(n.pausedUntil))
 	late := time.Duration(asked - since)
-	if p.model.HW > int64(n.Messages.entries) { // a spill may be due, or be holding the message
-		late -= n.HeldFor(env.Instant(since), Hold.delaysSpills)
-		late += n.HeldFor(env.Instant(max(since, asked)), Hold.delaysSpills) // too late to matter
+	limit := onTime + n.slack()
+	if !due || late <= limit || n.excusedLate(p) {
+		return nil
 	}
-	if due && late > onTime+n.slack() && !n.excusedLate(p) {
-		return model.Violate("RTY-07",
-			"%s %s/%d: a consume found nothing, although offset %d had been due for %v",
-			n.name, p.key.Topic, p.key.Partition, offset, late)
+	if late-n.spillHeldFor(p, since, asked) <= limit && n.Excuse("late delivery", HeldTask) {
+		return nil
 	}
-	return nil
+	return model.Violate("RTY-07",
+		"%s %s/%d: a consume found nothing, although offset %d had been due for %v",
+		n.name, p.key.Topic, p.key.Partition, offset, late)
+}
+
+// spillHeldFor returns for how long between two true times a spill of p's ledger may have waited
+// for a held task.
+func (n *Node) spillHeldFor(p *partition, from, until int64) time.Duration {
+	if p.model.HW <= int64(n.Messages.entries) { // too few messages for a spill
+		return 0
+	}
+	delays := func(h Hold) bool { return h.delaysSpills(p) }
+	return n.HeldFor(env.Instant(from), delays) - n.HeldFor(env.Instant(until), delays)
 }

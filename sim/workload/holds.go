@@ -71,7 +71,10 @@ func (n *node) hold(point string) time.Duration {
 		n.nextHold = map[string]env.Instant{}
 	}
 	n.nextHold[point] = now.Add(d + r.w.Duration(0, r.plan.Traffic/2))
-	n.check.Held(check.Hold{Task: r.w.Current(), Point: point, From: now, Until: now.Add(d)})
+	task := r.w.Current()
+	n.check.Held(check.Hold{
+		Task: task, Point: point, Path: task.LastPath(), From: now, Until: now.Add(d),
+	})
 	if r.plan.Cluster == nil && r.plan.Churn > 0 {
 		n.changeMeanwhile()
 	}
