@@ -565,7 +565,7 @@ func (c *crasher) failNth(b faultMode, n int, program string) bool {
 	c.rig.hooks.before = func(o op) (int, error) {
 		segment := strings.HasSuffix(o.name, segmentSuffix)
 		if c.fatal {
-			require.False(c.t, segment && (o.kind == "write" || o.kind == "create"), "%s %s after a failed %s %s", o.kind, o.name, failed.kind, failed.name)
+			require.False(c.t, segment && o.kind != "remove" && o.kind != "rename", "%s %s after a failed %s %s", o.kind, o.name, failed.kind, failed.name)
 		}
 		if calls++; calls != n {
 			return 0, nil

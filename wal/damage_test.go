@@ -105,7 +105,7 @@ func recordAt(payloads []string, i int) uint64 {
 
 // Frames embedded in a payload are not mistaken for records when the enclosing header is corrupt.
 func TestFramesInADamagedPayload(t *testing.T) {
-	evil := string(segmentOf(3, "not", "a", "record")) + "tail"
+	evil := "head" + string(segmentOf(3, "not", "a", "record")) + "tail"
 	payloads := []string{"one", evil, "three", "four"}
 	whole := segmentOf(1, payloads...)
 	for i := range record.WALHeaderSize {
@@ -114,6 +114,17 @@ func TestFramesInADamagedPayload(t *testing.T) {
 		requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{End: 5}, payloads, 2)
 		requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b, segmentName(5): nil}), Options{}, payloads, 2)
 	}
+}
+
+// A frame embedded in a later corrupt record does not discredit the run of records before it.
+func TestFrameInALaterDamagedPayload(t *testing.T) {
+	evil := "head" + string(segmentOf(4, "forged")) + "tail"
+	payloads := []string{"one", "two", "three", "four", "five", evil, "seven"}
+	b := segmentOf(1, payloads...)
+	for _, seq := range []int{2, 3, 6} {
+		b[frameBytes(payloads[:seq]...)-1] ^= 1
+	}
+	requireLost(t, writeLog(t, map[string][]byte{segmentName(1): b}), Options{}, payloads, 2, 3, 6)
 }
 
 // Multiple corrupt ranges lose only the records they touch.
@@ -205,7 +216,8 @@ func TestMissingEnd(t *testing.T) {
 func TestMissingEndAboveTheCheckpoint(t *testing.T) {
 	payloads := samplePayloads()
 	cut := segmentOf(1, payloads[:3]...)
-	for _, b := range [][]byte{append(bytes.Clone(cut), "NWAL"...), preparedSegment(cut, 1000)} {
+	torn := segmentOf(1, payloads...)[:len(cut)+minFrame]
+	for _, b := range [][]byte{torn[:len(cut)+4], torn, preparedSegment(cut, 1000)} {
 		r := writeLog(t, map[string][]byte{segmentName(1): b})
 		l := r.open(Options{End: 7})
 		require.EqualValues(t, 7, l.Next())
@@ -246,11 +258,21 @@ func TestPlainCheckpoint(t *testing.T) {
 	require.Equal(t, string(appendCheckpoint(nil, 3)), r.contents()[checkpointName])
 }
 
+// A crash during the first Open can leave the checkpoint file blank, which is not corruption.
+func TestBlankCheckpoint(t *testing.T) {
+	for _, size := range []int{0, checkpointSize} {
+		seq, err := ParseCheckpoint(make([]byte, size))
+		require.NoError(t, err)
+		require.Zero(t, seq)
+	}
+}
+
 // A corrupt checkpoint loses nothing: every record in the log is replayed.
 func TestDamagedCheckpoint(t *testing.T) {
 	payloads := samplePayloads()
 	damaged := [][]byte{point(3)[:5], append(point(3), 0), bytes.Repeat([]byte{7}, 5000), point(1 << 40)}
 	damaged = append(damaged, append(point(0), 0, 0, 0, 1)) // zero, but not blank
+	damaged = append(damaged, append(point(3), 0, 0, 0, 0))
 	// The flips yield smaller values, larger ones within the log, and ones beyond its end.
 	for bit := range checkpointSize * 8 {
 		b := appendCheckpoint(nil, 3)
@@ -310,4 +332,25 @@ func TestRecordLostAmongPreparedZeros(t *testing.T) {
 		require.NoError(t, l.Close())
 	}
 	require.EqualValues(t, 1, eventsOf[Damaged](r)[0].Lost)
+}
+
+// If the search for the next frame gives up, neither a reader nor Open skips the records after it.
+func TestUndecidedSearchSkipsNothing(t *testing.T) {
+	r := writeLog(t, nil)
+	l := r.open(Options{})
+	_, err := l.Append(append(decoys(1<<17), make([]byte, 1<<17)...), []byte("two"))
+	require.NoError(t, err)
+	_, err = l.tail.file.WriteAt([]byte("X"), 0)
+	require.NoError(t, err)
+	_, _, _, err = l.NewReader(1).Next()
+	require.ErrorIs(t, err, errUndecided)
+	require.NoError(t, l.Close())
+	_, err = r.tryOpen(Options{})
+	require.ErrorIs(t, err, errUndecided)
+}
+
+// decoys returns about size bytes of headers, each of which announces a record 2 of that size.
+func decoys(size int) []byte {
+	header := segmentOf(2, strings.Repeat("x", size))[:record.WALHeaderSize]
+	return bytes.Repeat(header, size/len(header))
 }

@@ -13,8 +13,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/env/vfs"
 	"narad/internal/record"
+	"narad/sim"
 	"narad/sim/disk"
 )
 
@@ -95,6 +97,7 @@ func TestFullDiskDoesNotLatch(t *testing.T) {
 				r.failOnce("write", segmentSuffix, frameBytes("one", "two")+7, cause)
 				_, err = l.Append([]byte("one"), []byte("two"), []byte("three"))
 				require.ErrorIs(t, err, cause)
+				require.False(t, errors.As(err, new(*PartialError)), "nothing is durable")
 				require.NoError(t, l.Err())
 				want = append(want, fmt.Sprintf("after %d", i))
 				seq, err := l.Append([]byte(want[len(want)-1]))
@@ -109,6 +112,26 @@ func TestFullDiskDoesNotLatch(t *testing.T) {
 			require.Empty(t, eventsOf[Damaged](r))
 		}
 	}
+}
+
+// A power loss does not bring back the frames of a refused append once the log has rolled. They
+// would overlap the next segment, and Open would reject the log.
+func TestRollAfterFullDisk(t *testing.T) {
+	d := disk.New(disk.Adversarial)
+	r := newDiskRig(t, d)
+	l := r.open(Options{SegmentBytes: 300})
+	fill(t, l, 1)
+	r.failOnce("write", segmentSuffix, frameBytes("one"), syscall.ENOSPC)
+	_, err := l.Append([]byte("one"), []byte("two"))
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	large := strings.Repeat("y", 270)
+	_, err = l.Append([]byte(large))
+	require.NoError(t, err)
+	for image := range tally.Crashes(d, 0) {
+		_, got := unprocessed(t, image)
+		require.Equal(t, []string{"x", large}, got)
+	}
+	require.NoError(t, l.Close())
 }
 
 // If the bytes cannot be truncated either, the log latches.
@@ -133,9 +156,10 @@ func TestFullDiskRollbackFails(t *testing.T) {
 }
 
 // A rollback that lacked space is retried by Close, or the next Open would find a refused record.
+// Until then the log neither appends nor rolls.
 func TestCloseCompletesARollback(t *testing.T) {
 	r := newRig(t)
-	l := r.open(Options{})
+	l := r.open(Options{IdleRollBytes: 1, CheckpointSync: atOnce})
 	_, err := l.Append([]byte("acknowledged"))
 	require.NoError(t, err)
 	r.setHook(func(o op) (int, error) {
@@ -146,8 +170,22 @@ func TestCloseCompletesARollback(t *testing.T) {
 	})
 	_, err = l.Append([]byte("one"))
 	require.ErrorIs(t, err, syscall.ENOSPC)
+
+	retried := make(chan bool, 10)
+	r.setHook(func(o op) (int, error) {
+		if o.kind == "truncate" {
+			retried <- true
+			return 0, syscall.ENOSPC
+		}
+		return 0, nil
+	})
+	require.NoError(t, l.SetCheckpoint(2))
+	<-retried // by the idle roll
+	_, err = l.Append([]byte("two"))
+	require.ErrorIs(t, err, syscall.ENOSPC)
 	r.setHook(nil)
 	require.NoError(t, l.Close())
+	require.Empty(t, eventsOf[SegmentRolled](r))
 	requireSame(t, r, []string{"acknowledged"})
 }
 
@@ -216,6 +254,28 @@ func TestFailureLatches(t *testing.T) {
 			require.NoError(t, l.Close())
 		})
 	}
+}
+
+// syncWriterDir creates files that write and sync in one call, as on Linux.
+type syncWriterDir struct{ vfs.Dir }
+
+func (d syncWriterDir) Create(name string) (vfs.File, error) {
+	f, err := d.Dir.Create(name)
+	return syncWriterFile{f}, err
+}
+
+type syncWriterFile struct{ vfs.File }
+
+func (syncWriterFile) WriteAtSync([]byte, int64) error { return syscall.EIO }
+
+func TestFailedWriteAtSyncLatches(t *testing.T) {
+	r := writeLog(t, nil)
+	l, err := Open(r.env, syncWriterDir{r.dir()}, Options{})
+	require.NoError(t, err)
+	_, err = l.Append([]byte("x"))
+	require.ErrorAs(t, err, new(*FailedError))
+	require.EqualValues(t, 1, l.Next())
+	require.NoError(t, l.Close())
 }
 
 // WAL-12: in a failed log durable records stay readable, and the checkpoint can still move.
@@ -450,6 +510,7 @@ func TestCheckpointFailures(t *testing.T) {
 			require.EqualValues(t, 1, durable)
 			if kind == "write" {
 				require.ErrorIs(t, err, syscall.EIO)
+				require.ErrorContains(t, err, "store checkpoint 2")
 				require.EqualValues(t, 1, stored, "an error stores nothing")
 				require.Eventually(t, func() bool {
 					return l.SetCheckpoint(2) == nil
@@ -475,7 +536,9 @@ func TestCloseReportsCheckpoint(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, l.SetCheckpoint(2))
 	r.failOnce("sync", checkpointName, 0, syscall.EIO)
-	require.ErrorIs(t, l.Close(), syscall.EIO)
+	err = l.Close()
+	require.ErrorIs(t, err, syscall.EIO)
+	require.ErrorContains(t, err, "sync checkpoint 2")
 }
 
 // A failed segment removal is retried and does not stop the log.
@@ -492,6 +555,42 @@ func TestFailedRemove(t *testing.T) {
 	require.Eventually(t, func() bool { return len(r.names()) == 3 }, time.Minute, time.Millisecond)
 	require.ErrorIs(t, eventsOf[SegmentRemoved](r)[0].Err, syscall.EIO)
 	require.NoError(t, l.Close())
+}
+
+// stuckDir fails the first removals.
+type stuckDir struct {
+	vfs.Dir
+	failures int
+}
+
+func (d *stuckDir) Remove(name string) error {
+	if d.failures--; d.failures >= 0 {
+		return syscall.EIO
+	}
+	return d.Dir.Remove(name)
+}
+
+// A removal that keeps failing is retried once per removalBackoff.
+func TestRemovalBacksOff(t *testing.T) {
+	w := sim.New(sim.Options{Seed: 1})
+	var attempts []env.Instant
+	w.Machine("m", sim.MachineConfig{}).Boot(func(e *env.Env) {
+		dir, err := e.FS().OpenRoot("wal", true)
+		require.NoError(t, err)
+		l, err := Open(e, &stuckDir{dir, 3}, Options{SegmentBytes: 30, Event: func(v Event) {
+			if _, ok := v.(SegmentRemoved); ok {
+				attempts = append(attempts, e.Now())
+			}
+		}})
+		require.NoError(t, err)
+		fill(t, l, 2)
+		require.NoError(t, l.SetCheckpoint(2))
+		e.Sleep(time.Minute)
+		require.NoError(t, l.Close())
+	})
+	require.NoError(t, w.Run(time.Hour))
+	require.Len(t, attempts, 4)
+	require.GreaterOrEqual(t, attempts[3].Sub(attempts[0]), 3*removalBackoff)
 }
 
 // A segment may be gone already, because only the sync after its removal failed.
@@ -571,6 +670,28 @@ func TestReaderSkipsCorruption(t *testing.T) {
 		}
 		require.EqualValues(t, len(rotten), lost)
 		require.NoError(t, l.Close())
+	}
+}
+
+// Open makes all of a large batch durable whose sync had failed, not only its end.
+func TestLargeBatchIsRewritten(t *testing.T) {
+	d := disk.New(disk.Adversarial)
+	r := newDiskRig(t, d, func(o disk.Op) error {
+		if o.Kind == disk.OpSync && o.Path == segmentName(1) {
+			d.SyncFails(o.Ino, true)
+			return syscall.EIO
+		}
+		return nil
+	})
+	l := r.open(Options{})
+	large := []byte(strings.Repeat("x", indexStride))
+	_, err := l.Append(large, large, large)
+	require.ErrorIs(t, err, syscall.EIO)
+	require.NoError(t, l.Close())
+	for range 2 {
+		_, got := unprocessed(t, d)
+		require.Equal(t, 3, len(got))
+		d = d.Durable()
 	}
 }
 

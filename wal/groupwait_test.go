@@ -35,6 +35,7 @@ func TestGroupWaitWaitsForWokenWriters(t *testing.T) {
 
 	g.committed(took, 5, 0)
 	sameWait(t, g, 1, true, 5001, false) // no room for more
+	require.Zero(t, g.toSkip, "a full batch is no reason to back off")
 	g.committed(took, 1, 0)
 	sameWait(t, g, 0, false, 6000, false) // a single writer
 }
@@ -82,6 +83,8 @@ func TestGroupWaitWaitsForARelay(t *testing.T) {
 	require.True(t, wait)
 	require.Equal(t, awake.Add(window), until)
 	sameWait(t, g, 5, false, awake.Add(window), false)
+	g.committed(took, 10, 0)
+	sameWait(t, g, 10, false, start, false)
 	g.committed(took, 1, 0)
 	_, ok := g.useRelay(start)
 	require.False(t, ok, "a single writer does not wait")
@@ -171,6 +174,9 @@ func TestGroupWaitBacksOff(t *testing.T) {
 	}
 }
 
+// groupBatch is how many of group's appends fit in a batch.
+const groupBatch = 64
+
 // group runs writers that append again a fixed time after waking, on a disk whose syncs take a
 // millisecond. It returns the elapsed time and the number of syncs.
 func group(t *testing.T, writers, appends int, again func(i int) time.Duration) (took []time.Duration, syncs int) {
@@ -180,11 +186,14 @@ func group(t *testing.T, writers, appends int, again func(i int) time.Duration) 
 	m.Boot(func(e *env.Env) {
 		dir, err := e.FS().OpenRoot("wal", true)
 		require.NoError(t, err)
-		l, err := Open(e, dir, Options{OnDurable: func() { syncs++ }, Event: func(v Event) {
+		o := Options{BatchBytes: groupBatch * frameBytes("payload"), OnDurable: func() { syncs++ }}
+		o.Event = func(v Event) {
 			if v, ok := v.(BatchSynced); ok {
 				require.Equal(t, time.Millisecond, v.Took)
+				require.LessOrEqual(t, v.Bytes, o.BatchBytes)
 			}
-		}})
+		}
+		l, err := Open(e, dir, o)
 		require.NoError(t, err)
 		tasks := e.NewGroup()
 		for i := range writers {
@@ -199,7 +208,9 @@ func group(t *testing.T, writers, appends int, again func(i int) time.Duration) 
 			})
 		}
 		tasks.Wait()
+		closing := e.Now()
 		require.NoError(t, l.Close())
+		require.Equal(t, closing, e.Now(), "Close does not wait for writers to return")
 	})
 	require.NoError(t, w.Run(time.Hour))
 	require.Len(t, took, writers*appends)
@@ -209,8 +220,19 @@ func group(t *testing.T, writers, appends int, again func(i int) time.Duration) 
 // Writers that return promptly end up sharing every batch, whichever started first.
 func TestGroupsMerge(t *testing.T) {
 	for _, writers := range []int{2, 16, 64} {
-		_, syncs := group(t, writers, 100, func(i int) time.Duration { return time.Duration(i) * time.Microsecond })
+		took, syncs := group(t, writers, 100, func(i int) time.Duration { return time.Duration(i) * time.Microsecond })
 		require.LessOrEqual(t, syncs, 104, "%d writers, 100 appends of each", writers)
+		limit := time.Millisecond + time.Duration(writers)*time.Microsecond
+		require.LessOrEqual(t, took[len(took)/2], limit, "the wait ends when the last writer is back")
+	}
+}
+
+// With more writers than a batch holds, the queue fills and empties again and again. Every append
+// completes, and a full batch waits for nobody.
+func TestMoreWritersThanABatchHolds(t *testing.T) {
+	for _, batches := range []int{2, 3} {
+		took, _ := group(t, batches*groupBatch+1, 10, func(int) time.Duration { return 0 })
+		require.Zero(t, took[len(took)/2]%time.Millisecond)
 	}
 }
 

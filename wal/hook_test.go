@@ -168,8 +168,13 @@ func newDiskRig(t testing.TB, d *disk.Disk, onDisk ...disk.Hook) *rig {
 
 // writeLog writes files to a new directory.
 func writeLog(t testing.TB, files map[string][]byte) *rig {
-	r := newDiskRig(t, disk.New(disk.Adversarial))
-	d := r.dir()
+	return newDiskRig(t, diskWith(t, files))
+}
+
+// diskWith returns a disk on which the log's directory durably holds files.
+func diskWith(t testing.TB, files map[string][]byte) *disk.Disk {
+	image := disk.New(disk.Adversarial)
+	d := newDiskRig(t, image).dir()
 	defer d.Close()
 	for name, b := range files { // order-free: each to its own file
 		f, err := d.Create(name)
@@ -180,7 +185,7 @@ func writeLog(t testing.TB, files map[string][]byte) *rig {
 		require.NoError(t, f.Close())
 	}
 	require.NoError(t, d.Sync())
-	return r
+	return image
 }
 
 // contents reads all files of the directory.

@@ -224,6 +224,17 @@ func TestGroupCommit(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
+// A batch that crosses a segment boundary takes one write in each segment.
+func TestBatchFillsSegments(t *testing.T) {
+	r := writeLog(t, nil)
+	l := r.open(Options{SegmentBytes: 3 * minFrame})
+	x := []byte("x")
+	_, err := l.Append(x, x, x, x, x)
+	require.NoError(t, err)
+	require.Len(t, eventsOf[BatchSynced](r), 2)
+	require.NoError(t, l.Close())
+}
+
 // An append that waits for room is not overtaken by a later one that would fit.
 func TestAppendsAreStagedInOrder(t *testing.T) {
 	r := newRig(t)

@@ -99,6 +99,42 @@ func TestAppendsIntoPreparedSegment(t *testing.T) {
 	require.Empty(t, eventsOf[TailCut](r))
 }
 
+// A prepared segment is filled although the next is ready, and is trimmed when the log leaves it.
+func TestPreparedSegmentIsFilled(t *testing.T) {
+	r := writeLog(t, nil)
+	l := r.open(preparedOptions(4000))
+	appendUntil(t, l, func() bool { return len(eventsOf[SegmentRolled](r)) == 2 })
+	sealed := r.contents()[segmentName(eventsOf[SegmentRolled](r)[0].First)]
+	require.Equal(t, 4000-4000%(record.WALHeaderSize+200), len(sealed))
+	require.NoError(t, l.Close())
+}
+
+// When space is scarce, only a recycled file is prepared.
+func TestPreparationLeavesRoom(t *testing.T) {
+	const capacity = 1 << 20
+	for _, tt := range []struct {
+		keepFree   int64
+		checkpoint uint64 // at 2, the first segment is recycled
+		prepared   bool
+	}{{0, 1, true}, {capacity, 1, false}, {capacity, 2, true}} {
+		d := diskWith(t, map[string][]byte{
+			segmentName(1): segmentOf(1, "one"), segmentName(2): nil,
+			checkpointName: point(tt.checkpoint),
+		})
+		d.SetCapacity(capacity)
+		r, o := newDiskRig(t, d), preparedOptions(4000)
+		o.KeepFree = tt.keepFree
+		l, err := Open(r.env, r.dir().(hookDir).Dir, o) // a hookDir does not report its space
+		require.NoError(t, err)
+		if tt.checkpoint == 2 {
+			awaitRemovals(t, l)
+		}
+		appendUntil(t, l, func() bool { return l.Next() == 5 })
+		require.Equal(t, tt.prepared, onPrepared(l)(), "%+v", tt)
+		require.NoError(t, l.Close())
+	}
+}
+
 // A file freed by compaction is recycled with none of its old contents, whatever its size.
 func TestRecycling(t *testing.T) {
 	r := newDiskRig(t, disk.New(disk.Adversarial))
@@ -217,6 +253,7 @@ func TestFailedPreparation(t *testing.T) {
 			require.False(t, eventsOf[SegmentRolled](r)[0].Prepared)
 			events := eventsOf[SegmentPrepared](r)
 			require.ErrorIs(t, events[0].Err, syscall.ENOSPC)
+			require.ErrorContains(t, events[0].Err, "prepare the next segment")
 			require.Len(t, events, 1, "it is not retried until the next segment")
 			require.NotContains(t, r.names(), preparedName, "its space is freed")
 			appendUntil(t, l, onPrepared(l))
@@ -250,6 +287,7 @@ func TestFailedRenameOfPreparedSegment(t *testing.T) {
 			r.hooks.mu.Unlock()
 			appendUntil(t, l, func() bool { return len(eventsOf[SegmentRolled](r)) > 0 })
 			require.True(t, failed)
+			require.NotContains(t, r.names(), preparedName, "its space is freed")
 			require.False(t, eventsOf[SegmentRolled](r)[0].Prepared)
 			appendUntil(t, l, onPrepared(l))
 			require.NoError(t, l.Close())
@@ -296,9 +334,10 @@ func TestLargeRecordAfterPreparation(t *testing.T) {
 	for _, idle := range []bool{false, true} {
 		r := newDiskRig(t, disk.New(disk.Adversarial))
 		l := r.open(preparedOptions(4000))
-		appendUntil(t, l, func() bool { return len(eventsOf[SegmentPrepared](r)) == 1 })
+		_, err := l.Append(make([]byte, 500))
+		require.NoError(t, err)
+		awaitPrepared(t, l)
 		if idle {
-			appendUntil(t, l, func() bool { l.mu.Lock(); defer l.mu.Unlock(); return l.tail.seg.size >= 500 })
 			require.NoError(t, l.SetCheckpoint(l.Next()))
 			require.Eventually(t, func() bool { return len(eventsOf[SegmentRolled](r)) == 1 }, time.Minute, time.Millisecond)
 		}
@@ -322,6 +361,7 @@ func TestPreparationWaitsForRecycling(t *testing.T) {
 		_, ok := l.takePreparation()
 		require.False(t, ok)
 		l.releasePreparation(prepareStale, nil)
+		require.True(t, l.prepared.wake.ParkUntil(l.env.Now().Add(time.Second)), "it is woken")
 		l.err = failure
 		_, ok = l.takePreparation()
 		require.Equal(t, failure == nil, ok)
@@ -351,6 +391,7 @@ func TestCloseEndsPreparation(t *testing.T) {
 	<-started
 	require.NoError(t, l.Close())
 	require.Equal(t, 1, syncs)
+	require.Empty(t, eventsOf[SegmentPrepared](r), "the unfinished file is not offered to a roll")
 	require.NotContains(t, r.names(), preparedName)
 }
 
@@ -451,7 +492,10 @@ func TestUntrimmedSealedSegment(t *testing.T) {
 // A prepared segment with no frames is replaced like an empty one, because its directory entry may
 // not be durable.
 func TestPreparedSegmentWithoutFrames(t *testing.T) {
-	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one"), segmentName(2): preparedSegment(nil, 700)})
+	r := writeLog(t, map[string][]byte{
+		segmentName(1): segmentOf(1, "one"), segmentName(2): preparedSegment(nil, 700),
+		segmentName(2) + tmpSuffix: nil, // from an interrupted replacement
+	})
 	d := r.dir()
 	old, err := d.Stat(segmentName(2))
 	require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 	"testing"
 
@@ -95,8 +96,51 @@ func TestEveryByteFlipped(t *testing.T) {
 			require.LessOrEqual(t, found.Offset, int64(i))
 			require.Greater(t, found.Offset+found.Bytes, int64(i))
 			require.ErrorIs(t, found.Cause, errLaterFrame)
+			require.Equal(t, []string{segmentName(1)}, segmentsOf(r), "the segment stays in use")
 		}
 	}
+}
+
+func segmentsOf(r *rig) []string {
+	return slices.DeleteFunc(r.names(), func(s string) bool { return !strings.HasSuffix(s, ".wal") })
+}
+
+func TestClassifyTail(t *testing.T) {
+	two, long := segmentOf(2, "two"), segmentOf(9, strings.Repeat("x", 999))
+	hasMagic := segmentOf(1, "abcdNWAL and more")
+	binary.BigEndian.PutUint32(hasMagic[16:], crc32.ChecksumIEEE([]byte("abcd")))
+	junk := []byte(strings.Repeat("?", minFrame))
+	for _, tt := range []struct {
+		name string
+		rest []byte // where record 1 should be
+		want error
+	}{
+		{"wrong number", slices.Concat(segmentOf(9, "one"), two), errLaterFrame},
+		{"wrong number and length", slices.Concat(long[:30], two), errLaterFrame},
+		{"a frame too far ahead", slices.Concat(junk, long), nil},
+		{"checksum matches up to no frame", hasMagic[:len(hasMagic)-1], nil},
+		{"many frames that end past the file", slices.Concat(junk, decoys(1<<17)), nil},
+	} {
+		_, err := ClassifyTail(tt.rest, 0, 1, int64(len(tt.rest)))
+		require.Equal(t, tt.want, err, tt.name)
+	}
+}
+
+// Zeros are a torn write, except in a prepared segment, where the write ends at them.
+func TestSizeOfTornWrite(t *testing.T) {
+	torn := segmentOf(1, strings.Repeat("x", 2000))[:1500]
+	for _, b := range [][]byte{make([]byte, len(torn)), preparedSegment(torn, 5000)} {
+		r := writeLog(t, map[string][]byte{segmentName(1): b})
+		requireSame(t, r, nil)
+		require.Len(t, eventsOf[TailCut](r), 1)
+		require.EqualValues(t, len(torn), eventsOf[TailCut](r)[0].Bytes)
+	}
+}
+
+func TestDirectoriesAreIgnored(t *testing.T) {
+	r := writeLog(t, map[string][]byte{segmentName(1): segmentOf(1, "one")})
+	require.NoError(t, r.dir().Mkdir("backup.wal"))
+	requireSame(t, r, []string{"one"})
 }
 
 // A corrupt length shifts the next frame's position. The log detects every such change.
@@ -158,6 +202,9 @@ func TestDamageInEarlierSegment(t *testing.T) {
 		b[i] ^= 0x10
 		requireLost(t, try(b), Options{}, both, recordAt(payloads, i))
 	}
+	short := segmentOf(1, payloads[:4]...)
+	short[len(short)-1] ^= 1 // so the file does not end after a valid frame
+	requireLost(t, try(short), Options{}, both, 4, 5, 6)
 	refused(try(append(bytes.Clone(first), segmentOf(7, "x")...)))
 	requireSame(t, try(first), both)
 }
