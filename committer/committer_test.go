@@ -1,6 +1,7 @@
 package committer
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -583,6 +584,88 @@ func TestClose(t *testing.T) {
 	require.Empty(t, r.c.schedule.dirty, "nothing is taken after the end")
 }
 
+// C7, D4, COM-31: whichever file call fails, the failure is reported and a retry makes up for it.
+func TestEachCallFails(t *testing.T) {
+	for _, cached := range []bool{false, true} {
+		for n := 1; failCall(t, cached, n); n++ {
+		}
+	}
+}
+
+// failCall fails the nth file call between an unclean start and Close, and reports whether there
+// were that many. If cached is set, a sync takes two steps.
+func failCall(t *testing.T, cached bool, n int) bool {
+	oneOpen := func(o *Options) { o.MaxOpen = 1 }
+	r, d := newRig(t, 4, oneOpen), &drives{}
+	if cached {
+		r, d = onDrives(t, 4, oneOpen)
+	}
+	old, tableless, fresh, blank := part0(0), part0(1), part0(2), part0(3)
+	for _, k := range []Key{old, tableless} { // the newer record is only in the page cache
+		r.place(k, AheadFile, slotBytes(1, 1, 0))
+		f, err := r.root.Open(r.path(k) + "/" + AheadFile)
+		require.NoError(t, err)
+		_, err = f.WriteAt(slotBytes(1, 2, 1), slotSize)
+		require.NoError(t, errors.Join(err, f.Close()))
+	}
+	r.place(old, OffsetFile, encodeOffset(0))
+	r.place(blank, AheadFile, nil)
+	r.seed(old).Dir = vfs.ID{}
+	delete(r.shards, tableless)
+	delete(r.shards, blank)
+
+	calls, faults, firstSync := 0, 0, true
+	fails := func(isSync bool) bool { // the first sync fails too, which leads to a rebuild
+		calls++
+		if calls != n && !(isSync && firstSync) {
+			return false
+		}
+		firstSync = firstSync && !isSync
+		faults++
+		return true
+	}
+	d.before = func(device uint64) { d.broken[device] = fails(true) }
+	r.hook = func(op disk.Op) error {
+		if !fails(op.Kind == disk.OpSync) {
+			return nil
+		}
+		switch op.Kind {
+		case disk.OpSync:
+			r.disk.SyncFails(op.Ino, true)
+		case disk.OpSyncDir:
+			r.disk.SyncDirFails(op.Ino)
+		}
+		return errIO
+	}
+	r.ops = nil
+	for _, k := range []Key{tableless, blank} {
+		r.c.Resync(k)
+		r.ticks(3 * seconds)
+	}
+	r.ack(old, 2)
+	r.ack(fresh, 0, 2)
+	r.tick()
+	require.NoError(t, r.c.finish(), "call %d", n)
+
+	reported := 0
+	for _, done := range all[TickDone](r) {
+		reported += done.Failed
+	}
+	for _, v := range all[Reopened](r) {
+		if v.Err != nil {
+			reported++
+		}
+	}
+	require.GreaterOrEqual(t, reported, faults, "call %d", n)
+	require.Contains(t, r.log(), "rename p1/consumer.ahead.tmp", "call %d", n)
+	r.durable(old, 2)
+	r.lasting(old, 2)
+	r.durable(tableless, 1)
+	r.durable(fresh, 0, 2)
+	r.lasting(fresh, 0)
+	return calls >= n
+}
+
 // COM-31: Close's error names the partitions that are not durable.
 func TestCloseFailure(t *testing.T) {
 	r := newRig(t, 3, nil)
@@ -593,6 +676,14 @@ func TestCloseFailure(t *testing.T) {
 	err := r.c.finish()
 	require.ErrorIs(t, err, errIO)
 	require.ErrorContains(t, err, "[t/1]")
+
+	r = newRig(t, 2, nil)
+	for _, k := range []Key{part0(0), {Topic: "s", Partition: 1}} {
+		r.seed(k)
+		r.ack(k, 0)
+	}
+	r.hook = func(disk.Op) error { return errIO }
+	require.ErrorContains(t, r.c.finish(), "[s/1 t/0]")
 
 	r = newRig(t, 2, nil)
 	r.ack(part0(0), 0)
@@ -858,6 +949,13 @@ func TestAbandonedUntilForget(t *testing.T) {
 	require.Equal(t, []Abandoned{{Key: k}}, all[Abandoned](r))
 	require.Empty(t, r.list("p0"), "INV-25: nothing reaches the new directory")
 	r.durable(part0(1), 0) // COM-62
+	for _, v := range all[WrittenOut](r) {
+		require.NoError(t, v.Err, "it is not a failure to retry")
+	}
+	r.ack(k, 2)
+	r.ops = nil
+	r.flush()
+	require.Empty(t, r.ops, "its path is not tried again")
 
 	r.c.Forget(k)
 	r.seed(k)
@@ -1029,6 +1127,17 @@ func TestNoLeaseTableNoWrite(t *testing.T) {
 	require.NoError(t, done.Err)
 	require.Empty(t, r.log())
 	require.Empty(t, r.c.schedule.dirty)
+
+	// That includes a partition whose window is in doubt.
+	r.seed(part0(0))
+	r.ack(part0(0), 1)
+	r.failOn(disk.OpWrite, "p0/"+AheadFile, 1, errIO)
+	require.ErrorIs(t, r.tick().Err, errIO)
+	delete(r.shards, part0(0))
+	r.seed(part0(1))
+	r.ack(part0(1), 0)
+	require.NoError(t, r.tick().Err)
+	require.Empty(t, r.c.schedule.dirty)
 }
 
 // BUG-98: an ack that misses the snapshot, because it arrives while the snapshot is being taken or
@@ -1111,6 +1220,18 @@ func TestForgetDuringPrime(t *testing.T) {
 	require.Empty(t, r.c.schedule.files)
 }
 
+// Forget waits for no write to another partition. In this rig, waiting panics.
+func TestForgetDuringAnotherWrite(t *testing.T) {
+	r := newRig(t, 2, nil)
+	r.hook = func(disk.Op) error {
+		r.c.Forget(part0(1))
+		return nil
+	}
+	r.ack(part0(0), 0)
+	r.flush()
+	r.durable(part0(0), 0)
+}
+
 // COM-61: a new prime after Forget continues from the file's sequence number.
 func TestSequenceContinuesAfterForget(t *testing.T) {
 	r := newRig(t, 1, nil)
@@ -1188,6 +1309,7 @@ func TestWarnings(t *testing.T) {
 	require.Equal(t, "consumer offsets: partition directory removed or replaced under its persisted state; its acks are not persisted until the partition is dropped", AbandonedText)
 
 	r := newRig(t, 2, nil)
+	r.still.now = 0 // the clock's first minute has its warning too
 	r.ack(part0(0), 0)
 	r.delay = map[disk.OpKind]time.Duration{disk.OpWrite: 150 * time.Millisecond}
 	r.tick()
@@ -1260,6 +1382,30 @@ func TestResync(t *testing.T) {
 		}
 		require.Equal(t, alive, len(r.c.schedule.files) > 0, "without a shard nothing is held")
 	}
+}
+
+// a resync does not wait for its turn if ticks are late. It is dropped if an ack has primed
+// the partition, or if Options.State names no identity.
+func TestResyncIsDueOrDropped(t *testing.T) {
+	r := newRig(t, 5, nil)
+	for i := range 5 {
+		r.c.Resync(part0(i))
+	}
+	r.still.now = r.still.now.Add(time.Second)
+	require.Equal(t, 5, r.tick().Primed)
+	r.flush()
+
+	r.events = nil
+	r.c.Resync(part0(0))
+	r.flush()
+	require.Empty(t, all[WindowWritten](r))
+
+	r.crash()
+	r.c.o.State = func(Key, []int64) (State, uint64, bool) { return State{}, 0, false }
+	r.c.Resync(part0(0))
+	r.ops = nil
+	r.flush()
+	require.Empty(t, r.log())
 }
 
 // a resync creates nothing, and fails like a prime.
@@ -1356,6 +1502,32 @@ func TestRecover(t *testing.T) {
 	}
 }
 
+// After a clean shutdown, a consumer.offset that leads is wrong, unless a newer slot was lost.
+func TestRecoverClean(t *testing.T) {
+	for name, c := range map[string]struct {
+		other        []byte
+		offset, want int64
+	}{
+		"equal":              {nil, 4, 4},
+		"other slot blank":   {nil, 6, 4},
+		"other slot older":   {slotBytes(1, 1, 2), 6, 4},
+		"other slot corrupt": {[]byte("no slot"), 6, 6},
+	} {
+		r := newRig(t, 1, nil)
+		slots := make([]byte, aheadSize)
+		copy(slots, slotBytes(1, 2, 4))
+		copy(slots[slotSize:], c.other)
+		r.place(part0(0), AheadFile, slots)
+		r.place(part0(0), OffsetFile, encodeOffset(c.offset))
+		dir, err := r.root.OpenDir("p0")
+		require.NoError(t, err)
+		s, report, err := RecoverClean(dir, 1, 100)
+		require.NoError(t, err, name)
+		require.Equal(t, c.want, s.Committed, name)
+		require.Equal(t, c.want != c.offset, report.OffsetIgnored, name)
+	}
+}
+
 // An I/O error must not be reported as an empty state, which would redeliver everything.
 func TestRecoverReportsErrors(t *testing.T) {
 	for _, kind := range []disk.OpKind{disk.OpOpen, disk.OpRead, disk.OpSize} {
@@ -1397,6 +1569,32 @@ func TestReseed(t *testing.T) {
 	r.hook = nil
 	r.durable(k, 3)
 	require.Equal(t, int64(3), r.offset(k))
+	slots, err := ReadSlots(dir, 1)
+	require.NoError(t, err)
+	require.Greater(t, slots.Slot[0].Sequence, report.Slots.Slot[0].Sequence, "COM-61")
+}
+
+// Whichever file call fails, Reseed says so: the log must not accept records yet.
+func TestReseedReportsErrors(t *testing.T) {
+	for n := 1; ; n++ {
+		r := newRig(t, 1, nil)
+		r.place(part0(0), AheadFile, nil)
+		dir, err := r.root.OpenDir("p0")
+		require.NoError(t, err)
+		calls := 0
+		r.hook = func(disk.Op) error {
+			if calls++; calls == n {
+				return errIO
+			}
+			return nil
+		}
+		err = Reseed(dir, 1, State{Committed: 3})
+		if calls < n {
+			require.NoError(t, err)
+			return
+		}
+		require.ErrorIs(t, err, errIO, "call %d", n)
+	}
 }
 
 // ReadSlots shows an operator each slot's contents, which slot wins, and why the other lost.
@@ -1454,19 +1652,46 @@ func TestAcksDuringClose(t *testing.T) {
 	}
 }
 
-// C5: a resync waits for a Forget that is running, and is not lost.
+// C5: a resync or a prime waits for a Forget that is running, and is not lost.
 func TestResyncDuringForget(t *testing.T) {
+	for _, alive := range []bool{false, true} {
+		r := newRig(t, 1, nil)
+		k := part0(0)
+		r.ack(k, 0)
+		r.c.writeWindows()
+		r.crash()
+		r.c.Resync(k)
+		if alive {
+			r.seed(k)
+			r.c.Dirty(k)
+		}
+		r.c.forgetting[k]++
+		r.ops = nil
+		r.flush()
+		require.Empty(t, r.log())
+		clear(r.c.forgetting)
+		r.flush()
+		r.durable(k, 0)
+	}
+}
+
+// C5: a Forget during a resync's snapshot discards the snapshot, but not the resync.
+func TestForgetDuringResync(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	r.ack(k, 0)
 	r.c.writeWindows()
 	r.crash()
 	r.c.Resync(k)
-	r.c.forgetting[k]++
+	state := r.c.o.State
+	r.c.o.State = func(k Key, dst []int64) (State, uint64, bool) {
+		r.c.Forget(k)
+		return state(k, dst)
+	}
 	r.ops = nil
 	r.flush()
 	require.Empty(t, r.log())
-	clear(r.c.forgetting)
+	r.c.o.State = state
 	r.flush()
 	r.durable(k, 0)
 }

@@ -1,6 +1,7 @@
 package committer
 
 import (
+	"cmp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -54,9 +55,27 @@ func TestPrimeAfterAnotherTaskLostItsName(t *testing.T) {
 	r.durable(k, 0)
 }
 
+// walker gives a directory the shortcuts that it has on Linux.
+type walker struct{ vfs.Dir }
+
+func (w walker) StatWithin(dir, base string) (vfs.ID, vfs.ID, error) {
+	d, dirErr := w.Stat(dir)
+	f, err := w.Stat(dir + "/" + base)
+	return d.ID, f.ID, cmp.Or(dirErr, err)
+}
+
+func (w walker) OpenWithin(dir, base string) (vfs.File, vfs.ID, error) {
+	d, err := w.Stat(dir)
+	if err != nil {
+		return nil, d.ID, err
+	}
+	f, err := w.Open(dir + "/" + base)
+	return f, d.ID, err
+}
+
 // D4, COM-28: consumer.offset is recreated if its directory entry is not known to be durable.
 func TestOffsetFileAfterLostName(t *testing.T) {
-	r := newRig(t, 1, nil)
+	r := newRig(t, 1, func(o *Options) { o.Root = walker{o.Root} })
 	k := part0(0)
 	r.ack(k, 0)
 	r.flush()

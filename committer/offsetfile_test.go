@@ -184,6 +184,10 @@ func TestExact(t *testing.T) {
 	r := newRig(t, 1, nil)
 	k := part0(0)
 	require.True(t, r.c.Exact(k), "nothing is known of it")
+	r.hook = func(op disk.Op) error {
+		require.False(t, r.c.Exact(k), "during %v", op)
+		return nil
+	}
 	for next := range int64(2) {
 		r.ack(k, next)
 		require.False(t, r.c.Exact(k), "marked")

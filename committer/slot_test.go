@@ -121,6 +121,9 @@ func TestImpossibleContents(t *testing.T) {
 		_, err := decodeSlot(damage(fresh()))
 		require.ErrorIs(t, err, ErrContent, name)
 	}
+	long := runs(1, 1, maxCount)(fresh())
+	allocs := testing.AllocsPerRun(1, func() { decodeSlot(long) })
+	require.Less(t, allocs, 10.0, "a run longer than the count is not expanded")
 	_, err := decodeSlot(make([]byte, slotSize))
 	require.ErrorIs(t, err, ErrBlank)
 	_, err = decodeSlot(slices.Clip(fresh()[:lengthAt]))
@@ -181,6 +184,13 @@ func TestSlotCapacity(t *testing.T) {
 	}
 	_, stored = appendRecord(nil, record{identity: 1, seq: 1, state: far})
 	require.Equal(t, 1+(maxPayload-2)/3, stored, "the first takes two bytes, each gap of 998 and run of 1 three")
+
+	full := State{Committed: -1} // as runs, the few that fit are one byte shorter than the bitmap
+	for o := int64(200); o < 8*maxPayload; o += 2 {
+		full.Ahead = append(full.Ahead, o)
+	}
+	_, stored = appendRecord(nil, record{identity: 1, seq: 1, state: full})
+	require.Equal(t, len(full.Ahead), stored)
 
 	one := State{Committed: -1}
 	for i := range int64(maxCount + 10) {

@@ -31,6 +31,7 @@ func TestHandleRefused(t *testing.T) {
 		var bad *HandleError
 		require.True(t, errors.As(err, &bad), "%q: %v", text, err)
 		require.Equal(t, part, bad.Part, "%q", text)
+		require.Equal(t, text == "0:0:0", bad.Why == "is zero", "%q", text)
 	}
 }
 

@@ -464,3 +464,39 @@ func TestTrackForgetsOffsetsBeyondTheLog(t *testing.T) {
 	require.Equal(t, 1, s.leases.count)
 	require.Equal(t, 1, s.Skipped(), "the frontier would pass a future record")
 }
+
+// offering is a ledger that hands out the offsets it is told to, and whose frontier stays at -1.
+type offering struct {
+	Ledger
+	ready []int64
+	taken int
+	due   bool
+}
+
+func (o *offering) Advance(env.Instant) bool { return o.due }
+func (o *offering) Available() int64         { return int64(len(o.ready)) }
+func (o *offering) Taken() int               { return o.taken }
+func (o *offering) Frontier() int64          { return -1 }
+
+func (o *offering) Take() (int64, bool) {
+	offset := o.ready[0]
+	o.ready = o.ready[1:]
+	o.taken++
+	return offset, true
+}
+
+// A tracked table wakes consumers when offsets become due, even if the caller takes one of them. It
+// keeps a frontier that leads the ledger's, and ignores MaxAckedAhead.
+func TestTrackedEffects(t *testing.T) {
+	s := Restore(Options{MaxAckedAhead: 1}, State{Committed: 4, Ahead: []int64{6}})
+	l := &offering{ready: []int64{5, 7}}
+	s.Track(l, 8)
+	_, effect := s.Expire(start)
+	require.Zero(t, effect)
+	require.EqualValues(t, 4, s.Committed())
+
+	l.due = true
+	_, _, effect = s.Reserve(start, 8)
+	require.Equal(t, Freed, effect)
+	require.EqualValues(t, 1, s.Available(8, 0))
+}

@@ -21,11 +21,22 @@ func TestUnusableCleanMark(t *testing.T) {
 		binary.LittleEndian.PutUint32(b[cleanCRCAt:], cleanChecksum(b))
 		return vfs.ReplaceFile(d, CleanMarkName, b)
 	}
+	otherHeader := func(at int) func(vfs.Dir) error {
+		return func(d vfs.Dir) error {
+			b, _ := EncodeCleanMark(CleanMark{})
+			b[at]++
+			binary.LittleEndian.PutUint32(b[cleanCRCAt:], cleanChecksum(b))
+			return vfs.ReplaceFile(d, CleanMarkName, b)
+		}
+	}
 	for name, c := range map[string]struct {
 		place         func(vfs.Dir) error
 		openErr, want error
 	}{
 		"malformed JSON": {place: malformed},
+		"other magic":    {place: otherHeader(0)},
+		"later version":  {place: otherHeader(8)},
+		"reserved field": {place: otherHeader(10)},
 		"directory":      {place: func(d vfs.Dir) error { return d.Mkdir(CleanMarkName) }},
 		"another user's": {place: valid, openErr: fs.ErrPermission},
 		"disk error":     {place: valid, openErr: syscall.EIO, want: syscall.EIO},

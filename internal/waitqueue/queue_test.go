@@ -117,3 +117,27 @@ func TestServedEntryCannotLeave(t *testing.T) {
 	require.True(t, q.Serve(q.Pop(Any), func() {}))
 	require.False(t, q.Leave(e, func() { t.Error("it left") }))
 }
+
+// sleeper is a party that counts its wake-ups.
+type sleeper int
+
+func (s *sleeper) Wake() { *s++ }
+
+// WakeAll and Retire reach every FIFO, and nobody joins a retired queue to wait for good.
+func TestEveryPartyIsWoken(t *testing.T) {
+	q := queueOf(0)
+	var woken sleeper
+	join := func(partition int32) bool {
+		e := new(Entry)
+		e.Init(&woken, partition)
+		return q.Join(e, func() {})
+	}
+	for _, partition := range []int32{Any, Any, 0, 2} {
+		require.True(t, join(partition))
+	}
+	q.WakeAll()
+	require.EqualValues(t, 4, woken)
+	q.Retire()
+	require.EqualValues(t, 8, woken)
+	require.False(t, join(Any))
+}

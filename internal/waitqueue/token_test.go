@@ -39,6 +39,21 @@ func TestLapsedHolderGoesToTheBack(t *testing.T) {
 	require.True(t, q.Offer(q.Pop(Any)))
 	require.Equal(t, "alive", hold.Holder)
 	require.Equal(t, 1, q.Holds())
+	hold.end(HoldLapsed) // this holder has no token to move
+	require.Zero(t, q.Holds())
+}
+
+// PUMP-07: a notification that is skipped while the pump has the only token is made up for.
+func TestTokenPutBackAfterTheQueueLookedEmpty(t *testing.T) {
+	q := queueOf(0)
+	q.Register("stays", time.Hour, nil)
+	q.Register("goes", time.Hour, nil)
+	require.Same(t, q, q.pump.next())
+	popped := q.Pop(Any)
+	q.Withdraw("goes")
+	q.Notify()
+	require.False(t, q.Offer(popped))
+	require.Equal(t, 1, q.pump.Backlog())
 }
 
 // TOK-16, TOK-19
