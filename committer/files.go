@@ -54,15 +54,9 @@ type Slots struct {
 	Newest int
 }
 
-// unwritten reports whether no record was ever written to the file.
-func (s *Slots) unwritten() bool {
-	for i := range s.Slot {
-		if !errors.Is(s.Slot[i].Err, ErrBlank) {
-			return false
-		}
-	}
-	return true
-}
+// unwritten reports whether no window was written since the file was created or rebuilt. Both leave
+// slot 0 blank, and make it the first window.
+func (s *Slots) unwritten() bool { return errors.Is(s.Slot[0].Err, ErrBlank) }
 
 // ReadSlots reads consumer.ahead in dir without modifying it. If identity is zero, slots with any
 // identity are usable. A missing or corrupt file is described in the result; only I/O errors are

@@ -38,6 +38,26 @@ func TestPrimeAfterALostName(t *testing.T) {
 	r.durable(k, 0)
 }
 
+// D4: the directory entry of a rebuilt consumer.ahead is lost too, and then the committer's memory
+// of that failure.
+func TestPrimeAfterARebuildLostItsName(t *testing.T) {
+	k := part0(0)
+	for _, forget := range []func(*rig){(*rig).crash, func(r *rig) { r.c.Forget(k) }} {
+		r := newRig(t, 1, nil)
+		r.place(k, AheadFile, slotBytes(1, 1, 0))
+		r.seed(k)
+		r.ack(k, 1)
+		r.losingNames()
+		r.ticks(2)
+		r.hook = nil
+		forget(r)
+		r.seed(k)
+		r.ack(k, 1)
+		r.flush()
+		r.durable(k, 1)
+	}
+}
+
 // D4: a prime failed before its directory sync, and another task's failed sync lost the entry that
 // it left.
 func TestPrimeAfterAnotherTaskLostItsName(t *testing.T) {
