@@ -111,7 +111,8 @@
 //     rewrites the newest record unchanged and syncs the file and directory. This is harmless if
 //     the record is already on disk (D5), and forces it out if an earlier failed sync left its
 //     pages marked clean. If the prime's own sync fails, the file is rebuilt and renamed into
-//     place.
+//     place. A new or rebuilt file has a blank slot 0, which tells a later prime that its name may
+//     not be durable.
 //   - Resync: after an unclean shutdown, the same prime runs within one interval even if there are
 //     no acks. No state is kept for a partition without a lease table. Forget schedules a resync
 //     itself if anything was unsynced.
