@@ -47,7 +47,13 @@ func TestBoundsDamage(t *testing.T) {
 	for i := range len(cell) * 8 {
 		cell[i/8] ^= 1 << (i % 8)
 		_, err := ParseBounds(cell)
-		require.Error(t, err, "bit %d", i)
+		want := record.ErrChecksum
+		if i/8 < 8 {
+			want = record.ErrMagic
+		} else if i/8 < 10 {
+			want = record.ErrFormat
+		}
+		require.ErrorIs(t, err, want, "bit %d", i)
 		cell[i/8] ^= 1 << (i % 8)
 	}
 	for n := range len(cell) {
@@ -217,6 +223,24 @@ func TestBoundsRefuse(t *testing.T) {
 	}
 }
 
+// Open also rejects a log without its very first segment, without any, or with a frame across the
+// recorded end.
+func TestBoundsRefuseFromOffsetZero(t *testing.T) {
+	dir, _ := sealedPair(t, 10)
+	require.NoError(t, dir.Remove(fileName(0)))
+	requireRefused(t, dir, Options{}, ErrOldestMissing)
+
+	dir, _ = memDir(t)
+	writeFile(t, dir, BoundsFile, boundsCell(Bounds{End: 1}))
+	requireRefused(t, dir, Options{}, ErrEndMissing)
+
+	dir, _ = memDir(t)
+	l := open(t, dir, Options{})
+	commit(t, l, 0, recs(0, 2, 10)...)
+	writeFile(t, dir, BoundsFile, boundsCell(Bounds{End: 1}))
+	requireRefused(t, dir, Options{}, ErrOtherFrame)
+}
+
 // The last frame of a sealed segment is checked when the newest one is empty.
 func TestSealedEndBounds(t *testing.T) {
 	for _, indexed := range []bool{true, false} {
@@ -301,6 +325,12 @@ func TestBoundsAtARottenFrame(t *testing.T) {
 	requireRead(t, l, 0, rec(0, 100))
 	_, err := l.Read(1)
 	require.True(t, isCorrupt(err), "%v", err)
+	l = reopen(t, l, dir, Options{})
+	require.NoError(t, l.Close())
+	require.NoError(t, dir.Remove(BoundsFile))
+	l = open(t, dir, Options{}) // must not record the first frame's checksum for the end
+	b[len(b)-1] ^= 1
+	writeFile(t, dir.Dir, fileName(0), b) // the operator restores the file
 	l = reopen(t, l, dir, Options{})
 	commit(t, l, 2, rec(2, 100))
 }

@@ -33,8 +33,10 @@ func TestClosedLog(t *testing.T) { // LOG-14, LOG-15, LOG-16, BUG-44
 	l = open(t, dir, o)
 	requireRead(t, l, 19, rec(19, 200)) // now cached
 	ev.take()
+	active := l.segs[len(l.segs)-1].file
 	require.NoError(t, l.Close())
 	require.NoError(t, l.Close(), "again")
+	require.ErrorIs(t, active.Sync(), fs.ErrClosed)
 	for _, off := range []int64{math.MinInt64, -1, 0, bases[1] - 1, bases[1], 10, 19, 20, 21, math.MaxInt64} {
 		r, err := l.Read(off)
 		require.Equal(t, ErrClosed, err, "offset %d", off)
@@ -151,14 +153,20 @@ func TestReadFailsDuringClose(t *testing.T) { // LOG-13, LOG-14, LOG-17, BUG-43,
 				l = reopen(t, l, dir, o)
 				ev.take()
 				inside := make(chan struct{})
+				closed := make(chan struct{})
 				var once sync.Once
 				h.after = func(c call, p []byte, err error) error {
 					if c.op != op {
 						return err
 					}
 					once.Do(func() { close(inside) })
-					for !isClosed(l) {
-						time.Sleep(50 * time.Microsecond)
+					for !isAwaited(l) {
+						select {
+						case <-closed:
+							t.Error("closed under a read")
+							return err
+						case <-time.After(50 * time.Microsecond):
+						}
 					}
 					switch how {
 					case "garbage":
@@ -176,6 +184,7 @@ func TestReadFailsDuringClose(t *testing.T) { // LOG-13, LOG-14, LOG-17, BUG-43,
 				go func() { _, err := l.Read(3); result <- err }()
 				<-inside
 				require.NoError(t, l.Close())
+				close(closed)
 				if err := <-result; err != nil {
 					require.Equal(t, ErrClosed, err)
 				}
@@ -185,10 +194,11 @@ func TestReadFailsDuringClose(t *testing.T) { // LOG-13, LOG-14, LOG-17, BUG-43,
 	}
 }
 
-func isClosed(l *Log) bool {
+// isAwaited reports whether Close has had to wait.
+func isAwaited(l *Log) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.closed
+	return l.idle != nil
 }
 
 // Close lets the running commit finish and rejects the waiting ones. Each commit returns its true

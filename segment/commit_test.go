@@ -546,3 +546,56 @@ func TestCommitAfterFailedRollLeftAFile(t *testing.T) {
 	require.EqualValues(t, len(want), l.HighWatermark())
 	requireAll(t, l, want)
 }
+
+// Prepare sees every commit from the first with fields on, and can change or fail it.
+func TestPrepare(t *testing.T) {
+	dir, _ := memDir(t)
+	fields := func(id string) Fields { return (&Attributes{ID: id, SentMs: 1}).Append(nil) }
+	var failure error
+	l := open(t, dir, Options{Prepare: func(_ *Log, recs []Record) error {
+		recs[0].Fields = fields("prepared")
+		return failure
+	}})
+	commit(t, l, 0, placed(1, 1))
+	failure = errDisk
+	_, err := l.Commit([]Record{{Fields: fields("given")}})
+	require.ErrorIs(t, err, errDisk)
+	failure = nil
+	commit(t, l, 1, placed(1, 2))
+	for offset, id := range []string{record.UUID(1<<32, 1), "prepared"} {
+		r, err := l.Read(int64(offset))
+		require.NoError(t, err)
+		require.Equal(t, id, r.Attributes().ID)
+	}
+
+	l = reopen(t, l, dir, Options{})
+	commit(t, l, 2, Record{Fields: fields("given")})
+	_, err = l.Commit([]Record{{Fields: record.AppendField(nil, record.FieldOrigins, nil)}})
+	require.ErrorIs(t, err, record.ErrFormat)
+}
+
+// Seal seals the records before it, also if it queues among commits, and never an empty segment.
+func TestSealAmongCommits(t *testing.T) {
+	withSimulatedLog(t, 1, func(e *env.Env, l *Log) {
+		require.NoError(t, l.Seal())
+		tasks := e.NewGroup()
+		for task := range 4 {
+			tasks.Go("committer", func() {
+				for range 5 {
+					offset, err := l.Commit(recs(0, 1, 10))
+					assert.NoError(t, err)
+					if task == 0 {
+						assert.NoError(t, l.Seal())
+						files, _ := l.Files()
+						assert.Greater(t, files[len(files)-1].Base, offset)
+					}
+				}
+			})
+		}
+		tasks.Wait()
+		require.NoError(t, l.Seal())
+		segments := l.Extent().Segments
+		require.NoError(t, l.Seal())
+		require.Equal(t, segments, l.Extent().Segments)
+	})
+}

@@ -38,7 +38,12 @@ func TestIndexDamage(t *testing.T) {
 	for i := range len(b) * 8 {
 		b[i/8] ^= 1 << (i % 8)
 		_, err := ParseIndex(b)
-		if at := i / 8; at == 10 || at == 11 { // reserved, but covered by the checksum
+		switch at := i / 8; {
+		case at < 8:
+			require.ErrorIs(t, err, record.ErrMagic)
+		case at < 10:
+			require.ErrorIs(t, err, record.ErrFormat)
+		case at < 12: // reserved, but covered by the checksum
 			require.ErrorIs(t, err, record.ErrChecksum)
 		}
 		require.Error(t, err, "bit %d", i)
@@ -263,6 +268,21 @@ func TestOrphanIndexes(t *testing.T) { // INV-32
 	entries, err := dir.List()
 	require.NoError(t, err)
 	require.Len(t, entries, 4)
+
+	dir, _ = memDir(t)
+	o, _ := boundedLog(t, dir, nil)
+	writeFile(t, dir, indexName(0), []byte("of a removed segment"))
+	open(t, dir, o)
+	_, err = dir.Stat(indexName(0))
+	require.ErrorIs(t, err, fs.ErrNotExist)
+}
+
+func TestRecoveredSegmentIsIndexedWhenSealed(t *testing.T) {
+	dir, _ := memDir(t)
+	writeFile(t, dir, fileName(0), frames(10, 0, 1))
+	require.NoError(t, open(t, dir, Options{}).Seal())
+	_, err := dir.Stat(indexName(0))
+	require.NoError(t, err)
 }
 
 // LOG-11, INV-01: the index reveals that a sealed segment was replaced by another file, even one

@@ -13,7 +13,7 @@ import (
 )
 
 // D4: the log holds the Naming lock whenever it syncs the directory or creates an entry that it
-// relies on: in a roll, a removal, and an Open, including when it recreates an empty segment.
+// relies on: in a roll, a removal, SyncBounds and Open, and when it recreates an empty segment.
 func TestDirectoryChangesHoldNamingLock(t *testing.T) {
 	e := env.OS()
 	turn := e.NewMutex()
@@ -36,6 +36,7 @@ func TestDirectoryChangesHoldNamingLock(t *testing.T) {
 
 	l, err := Open(e, dir, o)
 	require.NoError(t, err)
+	require.NoError(t, l.SyncBounds()) // creates the file
 	for n := range 6 {
 		_, err := l.Commit([]Record{rec(n, 300)})
 		require.NoError(t, err)

@@ -78,6 +78,11 @@ func TestCommitOnceStoresNothing(t *testing.T) {
 		had, err := l.Find([]Record{placed(1, 1)})
 		require.NoError(t, err)
 		require.Empty(t, had)
+		_, err = l.CommitOnce(nil, func() bool { return false })
+		require.NoError(t, err)
 		require.Zero(t, l.HighWatermark())
+		require.NoError(t, l.Close())
+		_, err = l.Find([]Record{placed(1, 1)})
+		require.ErrorIs(t, err, ErrClosed)
 	})
 }

@@ -135,3 +135,50 @@ func TestRetainKeepsResendableRecords(t *testing.T) {
 		l = open(t, dir, o)
 	}
 }
+
+// G7, G8, G11: a segment without a readable frame does not hide the origins and times before it.
+func TestStoredBeforeAnUnreadableSegment(t *testing.T) {
+	l := newTimed(t, Options{Replica: true})
+	for i := range 2 {
+		require.NoError(t, l.CommitAt(int64(i), stamped(i, 1)))
+		require.NoError(t, l.Seal())
+	}
+	b := fileBytes(t, l.dir, 1)
+	b[len(b)-1] ^= 1
+	writeFile(t, l.dir, fileName(1), b)
+	l.reopen(t, Options{})
+	had, err := l.Find(stamped(0, 2))
+	require.NoError(t, err)
+	require.Equal(t, []Stored{{stamped(0, 1)[0].Origin, 0}}, had)
+	require.EqualValues(t, 10, l.LastMs())
+}
+
+// Beyond maxSources, only the least recently used WAL is forgotten.
+func TestStoredFromManySources(t *testing.T) {
+	dir, _ := memDir(t)
+	l := open(t, dir, Options{})
+	for i := range maxSources + 1 {
+		commit(t, l, int64(i), placed(uint64(1+i), 1))
+	}
+	for source, want := range []int{0, 0, 1, 1} {
+		had, err := l.Stored(placed(uint64(source), 1).Origin)
+		require.NoError(t, err)
+		require.Len(t, had, want, "source %d", source)
+	}
+}
+
+// A tailing reader leaves a block in the cache that overlaps the one which Stored loads next.
+func TestStoredAfterATailingReader(t *testing.T) {
+	dir, _ := memDir(t)
+	l := open(t, dir, Options{Cache: NewCacheShare(1)})
+	for i, r := range stamped(0, 2) {
+		commit(t, l, int64(i), r)
+		requireRead(t, l, int64(i), r)
+	}
+	all, err := l.Stored(Origin{Log: 1 << 32})
+	require.NoError(t, err)
+	require.Len(t, all, 2)
+	require.NoError(t, l.Close())
+	_, err = l.Stored(Origin{Log: 1 << 32})
+	require.ErrorIs(t, err, ErrClosed)
+}

@@ -82,6 +82,18 @@ func TestSequentialReadsMakeNoOutlines(t *testing.T) {
 	require.Empty(t, s.cache.outlines.all)
 }
 
+// Large and small frames in one block get pieces of their own.
+func TestScatteredReadsOfMixedFrames(t *testing.T) {
+	s := newScatteredLog(t, CodecNone, 0, 0, 1)
+	for i := range 60 {
+		batch := recs(len(s.want), 1+i%2*7, 400)
+		commit(t, s.Log, int64(len(s.want)), batch...)
+		s.want = append(s.want, batch...)
+	}
+	s.readShuffled(t)
+	require.Less(t, s.readShuffled(t), 10*len(s.want)*400)
+}
+
 // A piece is verified like a frame, so rot after the outline was made is never delivered.
 func TestRotBehindAnOutline(t *testing.T) {
 	for _, s := range []*scatteredLog{

@@ -341,6 +341,33 @@ func TestFewOpenFiles(t *testing.T) {
 	}
 }
 
+// A file stays open while it is being read. Of the others, the most recently used do.
+func TestWhichFilesStayOpen(t *testing.T) {
+	dir, h := memDir(t)
+	l := open(t, dir, Options{SegmentBytes: 1})
+	for i := range 7 {
+		commit(t, l, int64(i), rec(i, indexStride)) // too large to be cached
+	}
+	read := func(i int) { requireRead(t, l, int64(i), rec(i, indexStride)) }
+	nested := 0
+	h.before = func(c call) error {
+		if c.op == "read" && c.name == fileName(int64(nested)) && nested < 4 {
+			nested++
+			read(nested)
+		}
+		return nil
+	}
+	read(0)
+	read(5)
+	_, err := l.RemoveBelow(1)
+	require.NoError(t, err)
+	h.reset()
+	for _, i := range []int{1, 2, 1, 3, 1, 5} {
+		read(i)
+	}
+	require.Equal(t, 2*4, h.count("open"), "segments and indexes: %v", h.ops())
+}
+
 // The cache stays within its limits for any read pattern.
 func TestCacheBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

@@ -277,6 +277,10 @@ func TestMessageResemblingLog(t *testing.T) { // LOG-09
 	_, err := l.Read(1)
 	require.True(t, isCorrupt(err), "%v", err)
 	require.Equal(t, rotten, fileBytes(t, dir, 0))
+
+	dir, _ = memDir(t)
+	writeFile(t, dir, fileName(0), append(rotten, frames(10, 2)...))
+	requireRead(t, open(t, dir, Options{}), 2, rec(2, 10))
 }
 
 // No crash leaves an intact frame that does not continue the log, so Open rejects it without
@@ -306,6 +310,11 @@ func TestIntactForeignFrames(t *testing.T) { // LOG-07, LOG-09
 	}
 	dir, _ := memDir(t)
 	writeFile(t, dir, fileName(0), append(bytes.Clone(first), append(make([]byte, 40), frame(1<<60)...)...))
+	requireAll(t, open(t, dir, Options{}), []Record{{Payload: []byte("a")}})
+	require.Equal(t, first, fileBytes(t, dir, 0))
+
+	dir, _ = memDir(t) // nor does a search after garbage accept an earlier offset
+	writeFile(t, dir, fileName(0), bytes.Join([][]byte{first, make([]byte, 40), frame(0)}, nil))
 	requireAll(t, open(t, dir, Options{}), []Record{{Payload: []byte("a")}})
 	require.Equal(t, first, fileBytes(t, dir, 0))
 }
@@ -454,13 +463,16 @@ func TestOpenSyncs(t *testing.T) { // LOG-24
 func TestForeignFiles(t *testing.T) {
 	dir, h := memDir(t)
 	names := []string{"consumer.offset", "consumer.ahead", "hwm", "0.log", "0000000000000000000x.log", "00000000000000000000.index",
-		"99999999999999999999.log", "move.marker", "fanout-x.offset", "-0000000000000000001.log"}
+		"99999999999999999999.log", "move.marker", "fanout-x.offset", "-0000000000000000001.log",
+		"00000000000000000003"}
 	for _, n := range names {
 		writeFile(t, dir.Dir, n, []byte(n))
 	}
 	require.NoError(t, dir.Dir.Mkdir(fileName(7)))
 	writeFile(t, dir.Dir, "00000000000000000007.log.tmp", []byte("left over"))
 	l := open(t, dir, Options{})
+	_, err := dir.Stat("00000000000000000007.log.tmp")
+	require.Error(t, err)
 	commit(t, l, 0, rec(0, 10))
 	l = reopen(t, l, dir, Options{})
 	requireAll(t, l, recs(0, 1, 10))
@@ -475,8 +487,6 @@ func TestForeignFiles(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, n, string(b))
 	}
-	_, err = dir.Stat("00000000000000000007.log.tmp")
-	require.Error(t, err)
 }
 
 // A missing or short sealed segment in the middle leaves a gap up to its successor's base offset.
@@ -699,5 +709,33 @@ func TestMisreadAtOpen(t *testing.T) {
 				require.NoError(t, l.Close())
 			}
 		}
+	}
+}
+
+// G7: a header that claims to end beyond the file hides later frames only if it may be a torn one.
+func TestOverlongHeader(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		codec  Codec
+		base   uint64
+		sealed bool
+	}{
+		{"of another offset", CodecNone, 9, false},
+		{"compressed", CodecZstd, 0, false},
+		{"sealed", CodecNone, 0, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			b := frames(10, 0, 1)
+			b[2] = byte(c.codec)
+			binary.BigEndian.PutUint64(b[7:], c.base)
+			binary.BigEndian.PutUint32(b[15:], 1000)
+			binary.BigEndian.PutUint32(b[19:], 1000-uint32(c.codec))
+			dir, _ := memDir(t)
+			writeFile(t, dir, fileName(0), b)
+			if c.sealed {
+				writeFile(t, dir, fileName(2), nil)
+			}
+			requireRead(t, open(t, dir, Options{}), 1, rec(1, 10))
+		})
 	}
 }

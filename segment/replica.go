@@ -23,7 +23,9 @@ func (l *Log) CommitAt(base int64, recs []Record) error {
 	if had < 0 {
 		return fmt.Errorf("%w: the log ends at offset %d, not %d", ErrHole, l.hw.Load(), base)
 	}
-	_, err := l.Commit(recs[min(had, int64(len(recs))):])
+	recs = recs[min(had, int64(len(recs))):]
+	_, err := l.Commit(recs)
+	l.outdateSenders(recs)
 	return err
 }
 
@@ -31,6 +33,8 @@ func (l *Log) CommitAt(base int64, recs []Record) error {
 // its present records, where it might have taken a corrupt last frame for a torn one. A closed log
 // returns [ErrClosed].
 func (l *Log) SyncBounds() error {
+	l.naming.Lock() // it may create the file, and sync the directory
+	defer l.naming.Unlock()
 	return l.bounds.sync()
 }
 

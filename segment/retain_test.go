@@ -370,6 +370,28 @@ func TestRemoveWhileStopsAtAnError(t *testing.T) {
 	require.LessOrEqual(t, l.Oldest(), int64(2))
 }
 
+// Removal stops at the first segment that the caller needs, or cannot decide about.
+func TestRemovalSparesWhatIsNeeded(t *testing.T) {
+	l := newTimed(t, pairs)
+	for ms := range int64(7) {
+		l.at(t, ms)
+	}
+	_, err := l.RetainUnless(100, func(int64) (bool, error) { return false, errDisk })
+	require.ErrorIs(t, err, errDisk)
+	r, err := l.RetainUnless(100, func(end int64) (bool, error) { return end == 4, nil })
+	require.NoError(t, err)
+	require.EqualValues(t, 2, r.Oldest)
+	r, err = l.RemoveWhile(func(s Span) (bool, error) { return s.End != 6, nil })
+	require.NoError(t, err)
+	require.EqualValues(t, 4, r.Oldest)
+
+	l.reopen(t, pairs) // finds an empty segment, whose name need not be durable while others remain
+	l.hook.before = failOn("create")
+	r, err = l.RemoveBelow(6)
+	require.NoError(t, err)
+	require.EqualValues(t, 6, r.Oldest)
+}
+
 // Peek leaves a torn first frame to Open, and ignores a directory that is named like a segment.
 func TestPeekAtOddFiles(t *testing.T) {
 	dir, _ := memDir(t)
@@ -381,6 +403,11 @@ func TestPeekAtOddFiles(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, n == len(whole), known)
 	}
+	writeFile(t, dir, fileName(1), nil) // an emptied segment does not make the log empty
+	writeFile(t, dir, fileName(2), frames(10, 2))
+	_, known, err := Peek(dir)
+	require.NoError(t, err)
+	require.False(t, known)
 }
 
 // A removal that fails halfway is completed by the next call, but its offsets are gone immediately.
