@@ -695,7 +695,7 @@ func TestNameChurn(t *testing.T) {
 		l.mustBoot()
 		for i := range 40 {
 			name := fmt.Sprint("topic", i)
-			l.topic(TopicSpec{Name: name, Partitions: 2})
+			l.topic(TopicSpec{Name: name, Partitions: 2, Tracked: i%4 == 0})
 			l.produce(name, "a", "b", "c")
 			require.NoError(t, l.ack(l.mustConsume(name)))
 			if i%3 == 0 {
@@ -714,6 +714,7 @@ func TestNameChurn(t *testing.T) {
 		e := l.engine
 		require.Empty(t, e.topics)
 		require.Empty(t, e.sorted)
+		require.Empty(t, e.trackers.open)
 		require.Empty(t, e.queueStates.byKey)
 		require.Empty(t, e.queueStates.vacant)
 		left := e.dispatcher.State()

@@ -224,3 +224,21 @@ func TestRefusalFollowsItsCause(t *testing.T) {
 		require.Equal(t, 2, count[event.TopicRefused](l))
 	})
 }
+
+func TestRepairWakesConsumers(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		l.sendTo(0, 1)
+		l.sleep(time.Second)
+		l.close()
+		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/p00000", "t/away")) })
+		l.mustBoot()
+		_, result := l.waiting(AnyPartition, 20*time.Second)
+		l.sleep(3 * time.Second)
+		require.Equal(t, 1, count[event.PartitionRefused](l))
+		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/away", "t/p00000")) })
+		_, err := result()
+		require.NoError(t, err)
+	})
+}

@@ -650,6 +650,51 @@ func TestRepeatedDiscardIsDurable(t *testing.T) {
 	})
 }
 
+// Without the mark, files that a power loss brought back would pass for a complete copy.
+func TestDiscardRemovesTheFillMarkLast(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "discarded")
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		const dir = "topics/t/p00000/"
+		n.tamper(dir+fillMark, replaceBy(nil))
+		survives := func(name string) bool {
+			image := n.m.Disk().Clone()
+			image.PowerLoss(nil)
+			_, _, err := image.Lookup(image.Root(), "data/"+dir+name)
+			return err == nil
+		}
+		n.m.AimCrash(sim.PowerFailure, sim.OpRemove, func(path string) bool {
+			return strings.HasSuffix(path, fillMark) && survives(segment.File{}.Name())
+		})
+		n.call(func(e *core) { require.NoError(t, e.Replica(1).Discard(false)) })
+		require.False(t, survives(fillMark))
+	})
+}
+
+// R5: the group's log may drop what Sync has covered, so the replica must notice if it loses that.
+func TestSyncRecordsTheEndOfAReplica(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.produce("t", "a")
+		c.agree("t")
+		n := c.nodes[1]
+		n.cut = true
+		c.leader.produce("t", "b")
+		n.call(func(e *core) { require.NoError(t, errors.Join(n.catchUp(), e.Replica(1).Sync())) })
+		n.m.PowerLoss()
+		name := segment.File{}.Name()
+		b, err := vfs.ReadFile(n.partitionDir(), name, mib)
+		require.NoError(t, err)
+		n.tamper("topics/t/p00000/"+name, replaceBy(b[:len(b)-1]))
+		n.up()
+		_, err = n.verify()
+		require.ErrorIs(t, err, routing.ErrReplicaDamaged)
+	})
+}
+
 func TestQuarantineKeepsEveryRecord(t *testing.T) {
 	discard := func(e *core) error { return e.Replica(1).Discard(true) }
 	path := topicdir.PartitionPath(Key{Topic: "t"})
@@ -1107,9 +1152,18 @@ func TestReplicaWithoutItsDirectoryIsFilled(t *testing.T) {
 			require.NoError(t, vfs.RemoveAll(e.root, topicdir.PartitionPath(Key{Topic: "t"})))
 		})
 		n.m.CrashProcess()
+		n.m.AimCrash(sim.ProcessCrash, sim.OpCreate, contains("."+fillMark+"/"))
 		n.up()
 		c.leader.produce("t", "b")
+		c.await("a crash in the first attempt", func() bool { return !n.proc.Alive() })
+		n.up()
 		require.Len(t, c.agree("t").records, 2)
+
+		n.cut = true // so that no second fill completes it
+		n.m.PowerLoss()
+		n.up()
+		_, err := n.verify()
+		require.NoError(t, err)
 	})
 }
 
@@ -1976,6 +2030,28 @@ func TestEndOfDoubtWakesConsumers(t *testing.T) {
 		_, err := n.consume("t", 10*time.Second)
 		require.NoError(t, err)
 		require.Less(t, c.w.Now().Sub(began), 400*time.Millisecond)
+	})
+}
+
+func TestChangeOfLeaderWakesConsumersAndChildren(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n, began := c.leader, c.w.Now()
+		_, pinned := n.waiting(0, 20*time.Second)
+		_, unpinned := n.waiting(AnyPartition, 20*time.Second)
+		c.elect(1)
+		_, err := pinned()
+		require.ErrorIs(t, err, private.ErrElsewhere)
+
+		c.leader.produce("t", "a")
+		c.agree("t")
+		told := false
+		n.engine.WatchLogs(func(Key) { told = true })
+		c.elect(0)
+		require.True(t, told, "the children of a new leader have a record to copy")
+		_, err = unpinned()
+		require.NoError(t, err)
+		require.Less(t, c.w.Now().Sub(began), 10*time.Second)
 	})
 }
 

@@ -87,3 +87,25 @@ func TestKilledThenPowerLoss(t *testing.T) {
 		}
 	})
 }
+
+// A purge that is killed may leave the topic's new directory under a name that is not durable.
+func TestStartSyncsTopicDirectories(t *testing.T) {
+	for n, killed := 1, true; killed; n++ {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			left := n
+			l.m.AimCrash(sim.ProcessCrash, sim.OpOpen, func(path string) bool {
+				if path == "data/topics" {
+					left--
+				}
+				return left == 0
+			})
+			l.start(func(e *core) { _, _ = e.PurgeTopic("t") })()
+			if killed = !l.proc.Alive(); killed {
+				l.mustBoot()
+				require.Empty(t, l.m.Disk().AtRisk("data/topics/t", 0, -1), "open %d", n)
+			}
+		})
+	}
+}

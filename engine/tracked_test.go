@@ -702,6 +702,21 @@ func TestStopSyncsInheritedJournal(t *testing.T) {
 	})
 }
 
+func TestStopSyncsJournal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{CommitInterval: time.Minute}))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.send(delayed(1, 0)...)
+		l.sleep(time.Second)
+		l.apply(l.mustConsume("t"), private.Action{Op: private.OpNack})
+		l.sleep(200 * time.Millisecond)
+		const journal = "data/topics/t/p00000/" + ledger.JournalName
+		require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+		l.close()
+		require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+	})
+}
+
 // any use that ends a refusal makes up for the ledger that the start could not open.
 func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -743,12 +758,17 @@ func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 			l.m.ClearFaults()
 			require.Contains(t, l.partitionFiles(), ledger.JournalName)
 			require.NotEmpty(t, l.m.Disk().AtRisk(journal, 0, -1))
+			stray := ledger.Run{ID: 42}.Name() // as if the crash had come before its removal
+			f, err := l.partitionDir().Create(stray)
+			require.NoError(t, err)
+			require.NoError(t, f.Close())
 			if l.mustBoot(); stop {
 				l.close()
 			} else {
 				l.sleep(time.Second)
 			}
 			require.Empty(t, l.m.Disk().AtRisk(journal, 0, -1))
+			require.NotContains(t, l.partitionFiles(), stray)
 		})
 	}
 }
