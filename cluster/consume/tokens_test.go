@@ -253,3 +253,17 @@ func TestParkedConsumersDoNotPoll(t *testing.T) {
 		s.Equal(5*2, s.calls[wire.OpConsume], "only the gateway probes")
 	})
 }
+
+func TestTokensAreRenewedAfterAnIdlePeriod(t *testing.T) {
+	run(t, 2, func(s *stage) {
+		s.ask(s.b2, time.Second, 1).fails(engine.ErrEmpty)
+		s.Sleep(5 * consume.Refresh)
+		s.grow(4) // the keeper looks at all its topics, and forgets this one
+		s.Sleep(time.Second)
+		s.park(s.b2)
+		s.Sleep(time.Second)
+		clear(s.calls)
+		s.Sleep(2 * consume.Refresh)
+		s.Positive(s.calls[wire.OpRegister])
+	})
+}

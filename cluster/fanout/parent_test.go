@@ -3,6 +3,7 @@ package fanout_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/dispatch"
 	"narad/internal/topicdir"
+	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
@@ -211,6 +213,20 @@ func TestBehindIgnoresLaterMessages(t *testing.T) {
 		}
 		done = true
 		require.Empty(t, behind)
+	})
+}
+
+// A message that is still in a WAL is in no partition's lag.
+func TestUndispatchedMessageMakesALagIncomplete(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(3, 0)
+		f.awaitLevel()
+		f.at.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: func(path string) bool {
+			return strings.Contains(path, "topics/parent/")
+		}})
+		f.produce(anyPartition, 1)
+		require.False(t, f.child().Complete)
+		f.at.Do(func(n *node.Node) { require.NotEmpty(t, n.Fanout.Behind(f.parent)) })
 	})
 }
 

@@ -664,6 +664,10 @@ func TestLostLogGetsNewID(t *testing.T) {
 	for name, tamper := range map[string]func(m *member, backup func()){ // order-free: as above
 		"wiped": func(m *member, _ func()) { m.Wipe() },
 		"corrupt": func(m *member, _ func()) {
+			for _, dir := range []string{"", "/of an earlier loss"} {
+				_, err := m.Disk().Mkdir(m.Disk().Root(), "data/"+LostDirName+dir)
+				m.r.check(err == nil, "%v", err)
+			}
 			// The commits after the backup are recent enough to be above the checkpoint.
 			for _, path := range m.segments() {
 				b, _ := m.Disk().DurableFile(path)
@@ -691,8 +695,10 @@ func TestLostLogGetsNewID(t *testing.T) {
 					return m.up() && m.node.ID(0) != id && m.node.ID(0) != 0
 				})
 				if name == "corrupt" {
-					_, _, err := m.Disk().Lookup(m.Disk().Root(), "data/"+LostDirName)
-					r.check(err == nil, "the corrupt WAL was not set aside")
+					d := m.Disk()
+					_, lost, _ := d.Lookup(d.Root(), "data/"+LostDirName)
+					files, _ := d.List(lost)
+					r.check(len(files) > 0 && !files[0].Dir, "the corrupt WAL was not set aside")
 				}
 			})
 		})
@@ -1041,6 +1047,26 @@ func TestLeadership(t *testing.T) {
 			_, err = l.Propose(entry())
 			r.check(errors.Is(err, ErrNotLeader), "an ended leadership proposes")
 		})
+	})
+}
+
+// The toy of group 0 is awaited, and that of group 1 is hurried. A sync may hold up a few entries.
+func TestUrgentEntriesDoNotWaitForATick(t *testing.T) {
+	scenario(t, func(r *rig) {
+		for group := range 2 {
+			m, prompt := r.leader(group), 0
+			for range 20 {
+				want := message(r.proposed + 1)
+				r.check(r.propose(m, group) == nil, "a proposal failed")
+				if group == 1 {
+					m.Process().Call("hurry", env.Forever, m.toys[group].l.Hurry)
+				}
+				if r.e.Sleep(tick / 10); bytes.Contains(m.toys[group].Messages, want) {
+					prompt++
+				}
+			}
+			r.check(prompt >= 15, "group %d applied only %d of 20 entries at once", group, prompt)
+		}
 	})
 }
 

@@ -151,6 +151,9 @@ func (m *member) main(e *env.Env) {
 			r.events[e.Kind]++
 			r.w.Logf("EVENT %+v", e)
 			r.check(!r.faulty || !errors.Is(e.Err, errLogLost), "a log was damaged by no fault: %v", e.Err)
+			if e.Kind == Filled || e.Kind == Founded { // the log cannot bring the state back
+				r.check(!m.toys[e.Group].dirty, "%s relies on a state that is not durable", m.Name())
+			}
 		},
 	})
 	m.calls.Serve()

@@ -52,6 +52,7 @@ type toy struct {
 	group   int
 	damaged bool
 	trims   int
+	dirty   bool // the state has changed since it was stored
 
 	l          *Leadership
 	sealed     bool
@@ -153,6 +154,7 @@ func (t *toy) Apply(entries []Entry) error {
 	}
 	p.lost, p.applyLoses = p.applyLoses, false
 	r := t.m.r
+	t.dirty = true
 	for _, e := range entries {
 		var x toyEntry
 		r.check(wire.Decode(e.Data, &x) == nil, "an entry was altered")
@@ -182,7 +184,11 @@ func (t *toy) Sync() error {
 	return t.store()
 }
 
-func (t *toy) store() error { return vfs.ReplaceFile(t.dir, t.file(), wire.Append(nil, &t.toyState)) }
+func (t *toy) store() error {
+	err := vfs.ReplaceFile(t.dir, t.file(), wire.Append(nil, &t.toyState))
+	t.dirty = t.dirty && err != nil
+	return err
+}
 
 func (t *toy) empty() error {
 	t.toyState, t.damaged, t.progress().lost = toyState{}, false, false
@@ -207,7 +213,7 @@ func (t *toy) Fill(fetch func([]byte) ([]byte, error)) error {
 		if err != nil {
 			return err
 		}
-		t.toyState = toyState{}
+		t.toyState, t.dirty = toyState{}, true
 		if err := wire.Decode(b, &t.toyState); err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package move_test
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -210,6 +211,57 @@ func TestThrottledCopyResumes(t *testing.T) {
 		s.target.Start()
 		require.Less(t, s.end(), 6*time.Second)
 		require.Equal(t, 64, s.drain())
+	})
+}
+
+// What a crash leaves half made or half removed neither blocks the move nor stays for good.
+func TestMoveClearsWhatACrashLeft(t *testing.T) {
+	for name, at := range map[string]struct {
+		op       sim.Op
+		path     string
+		crashes  int
+		onSource bool
+	}{
+		"no manifest":     {sim.OpCreate, `\.incoming-.*/`, 1, false},
+		"partial segment": {sim.OpSync, `\.incoming-.*\.log$`, 2, false},
+		"spare copy":      {sim.OpRemove, `\.spare-`, 1, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, func(s *stage) {
+				s.store(3)
+				victim := s.target
+				if at.onSource {
+					victim = s.source
+				}
+				m := victim.Machine
+				for i := range at.crashes {
+					m.AimCrash(sim.ProcessCrash, at.op, regexp.MustCompile(at.path).MatchString)
+					if i == 0 {
+						s.begin(s.target)
+					} else {
+						victim.Start()
+					}
+					s.Await("the crash", time.Minute, func() bool { return !m.Process().Alive() })
+				}
+				victim.Start()
+				s.end()
+				s.awaitDirs(s.target, "p00000")
+				s.awaitDirs(s.source)
+				require.Equal(t, 3, s.drain())
+			})
+		})
+	}
+}
+
+// M5: the source may give up its files as soon as the flip is committed.
+func TestCopyHasADurableName(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(3)
+		var risk string
+		s.whenSealed(func() {
+			risk = s.target.Machine.Disk().AtRisk("data/topics/t/"+dirs(s.target)[0], 0, -1)
+		})
+		require.Empty(t, risk)
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/metastore"
 	"narad/internal/topicdir"
+	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
@@ -230,6 +231,27 @@ func TestPromotedCopyHasNoAcksAboveItsEnd(t *testing.T) {
 		s.store(3)
 		require.Equal(t, 3, s.drain())
 		require.Empty(t, simcluster.EventsOf[event.FrontierClamped](s.target), "the engine had to repair it")
+	})
+}
+
+// Bytes that the manifest does not list may be readable and yet never reach the disk (vfs D4).
+func TestPromotedCopyHasNoUnsyncedTail(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		target := s.target.Machine
+		s.whenCopied(target.CrashProcess)
+		s.store(2)
+		extended := false
+		once(s.target, sim.OpWrite, segment.File{}.Name(), func() { extended = true })
+		target.AimCrash(sim.ProcessCrash, sim.OpSync, func(path string) bool {
+			return extended && strings.HasSuffix(path, segment.File{}.Name())
+		})
+		s.target.Start()
+		s.Await("the crash", time.Minute, func() bool { return !target.Process().Alive() })
+		s.source.Kill()
+		s.target.Start()
+		s.end()
+		require.EqualValues(t, 1, s.Quorum.State().Common(metastore.PartitionEpoch{Topic: "t"}))
 	})
 }
 
