@@ -1,6 +1,8 @@
 package ledger
 
 import (
+	"encoding/binary"
+	"hash/crc32"
 	"slices"
 	"testing"
 
@@ -47,4 +49,14 @@ func TestSyncedBatchesCannotBeTorn(t *testing.T) {
 	// A power loss can leave the end of the previous journal.
 	_, _, err = end.Decode(identity, Encode(identity, State{Mark: 43}))
 	require.NoError(t, err)
+}
+
+func TestUnusableEndFile(t *testing.T) {
+	b := End{Size: 1}.encode()
+	for size := range b {
+		require.Zero(t, DecodeEnd(b[:size]))
+	}
+	b[0]++
+	binary.LittleEndian.PutUint32(b[24:], crc32.Checksum(b[:24], castagnoli))
+	require.Zero(t, DecodeEnd(b), "another format")
 }

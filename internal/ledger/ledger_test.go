@@ -268,6 +268,8 @@ func TestLowerDedupLimitForgetsTheOldest(t *testing.T) {
 	d.Limit(4)
 	require.Equal(t, 4, d.Size())
 	require.Equal(t, []int64{6, 5, 4, 3}, slices.Collect(d.Originals(Sighting{}, 0)))
+	d.Forget(7)
+	require.Zero(t, d.Size(), "an empty table takes nothing of the budget")
 }
 
 // RTY-07: however many messages keep failing without a pause, the backlog behind them is delivered.
@@ -397,4 +399,59 @@ func TestPauseOfAnOverdueMessage(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, maxDeliveries > 0, awaits)
 	}
+}
+
+// Whatever earlier batches said about an offset, the last one counts.
+func TestLastBatchCounts(t *testing.T) {
+	var chain Chain
+	journal := chain.Checkpoint(identity, State{Mark: 9, Entries: []Entry{{Offset: 3, FirstMs: 1}}})
+	for _, b := range []Batch{
+		{State: State{Mark: 9, Entries: []Entry{{Offset: 3}}}},
+		{State: State{Mark: 9}, Settled: []int64{3, 5}},
+		{State: State{Mark: 9, Entries: []Entry{{Offset: 5}}}},
+	} {
+		data, _ := chain.Batch(b)
+		journal = append(journal, data...)
+		s, _, err := Decode(identity, journal)
+		require.NoError(t, err)
+		require.Equal(t, b.State, s)
+	}
+
+	// Zeros are a torn tail even if the last checksum happens to be zero too.
+	_, _, ok := cutBatch(make([]byte, batchHead), 0)
+	require.False(t, ok)
+}
+
+func TestJournalOfAnotherVersion(t *testing.T) {
+	header := Encode(identity, State{})[:headerSize]
+	header[4]++
+	journal, _ := appendBatch(header, crc32.Checksum(header, castagnoli), Batch{})
+	_, _, err := Decode(identity, journal)
+	require.ErrorContains(t, err, "version 1")
+}
+
+// Changes take bounded memory while the journal is not written.
+func TestUnwrittenChangesBecomeACheckpoint(t *testing.T) {
+	l := New(Options{}, State{Mark: 1, Entries: []Entry{{}}}, noAcks)
+	for range 5 * MinCapacity {
+		l.Take()
+		l.Fail(0, inflight.Retry{})
+	}
+	require.True(t, l.NeedsCheckpoint())
+}
+
+func TestIntakeReportsDelays(t *testing.T) {
+	var delayed []int64
+	l := New(Options{Observe: func(c Change) {
+		require.Equal(t, Delayed, c.Kind)
+		delayed = append(delayed, c.Offset)
+	}}, State{}, noAcks)
+	l.Intake(Refill{}, []Arrival{{AgeMs: 50, DelayMs: 10}, {DelayMs: 10}, {}})
+	require.Equal(t, []int64{1}, delayed)
+}
+
+func TestDedupLimit(t *testing.T) {
+	require.Equal(t, 1024, DedupLimit(nil, 2000))
+	require.Equal(t, 512, DedupLimit([]int{4, 4096, 4096}, 2000))
+	require.Equal(t, 64, DedupLimit([]int{4096}, 1))
 }

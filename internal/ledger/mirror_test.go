@@ -24,10 +24,12 @@ func TestMirrorRejectsBatchesThatDoNotContinueIt(t *testing.T) {
 	}
 	rejects(at, batch)
 
+	require.ErrorAs(t, m.Reset(checkpoint[:len(checkpoint)-1]), new(*DamageError))
 	require.NoError(t, m.Reset(checkpoint))
 	rejects(Position{at.Checkpoint, at.At + 1}, batch)
 	rejects(at, append(slices.Clone(batch), 0))
 	rejects(at, make([]byte, batchHead))
+	require.NoError(t, m.Append(Position{at.Checkpoint + 1, at.At + 1}, batch), "another journal")
 	require.NoError(t, m.Append(at, batch))
 	require.EqualValues(t, 1, m.Mark())
 }
@@ -63,6 +65,7 @@ func TestJournalTravelsAsARun(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, journal, m.Prefix(id))
 	require.Nil(t, m.Prefix(id^1<<32), "another checkpoint")
+	require.Nil(t, m.Prefix(id+1), "longer than the journal")
 	require.Nil(t, m.Prefix(id>>32<<32|1), "shorter than any journal")
 
 	// A replay may begin after all the chunks, or among them.
@@ -122,4 +125,23 @@ func TestMisreadJournal(t *testing.T) {
 			}
 		}
 	}
+}
+
+// L4: a replayed batch that the file has already may be only in the page cache.
+func TestReplayedBatchIsSaved(t *testing.T) {
+	var chain Chain
+	checkpoint := chain.Checkpoint(1, State{})
+	batch, at := chain.Batch(Batch{State: State{Mark: 1}})
+	d := disk.New(disk.Adversarial)
+	dir, err := disk.FS(d).OpenRoot("p", true)
+	require.NoError(t, err)
+	require.NoError(t, vfs.ReplaceFile(dir, JournalName, checkpoint))
+	require.NoError(t, writeAt(dir, batch, at.At))
+
+	m := Mirror{Identity: 1}
+	require.NoError(t, m.Load(dir))
+	require.NoError(t, m.Append(at, batch))
+	require.NoError(t, m.Save(dir))
+	durable, _ := d.DurableFile("p/" + JournalName)
+	require.Equal(t, slices.Concat(checkpoint, batch), durable)
 }

@@ -41,6 +41,10 @@ func TestQuarantineSurvivesCrashes(t *testing.T) {
 	probing = true
 	require.NoError(t, Quarantine(dir))
 	require.False(t, someHaveLedger())
+	for _, run := range s.Runs {
+		_, err = dir.Stat(run.Name() + QuarantineSuffix)
+		require.NoError(t, err)
+	}
 }
 
 // Acks inherited from a plain partition are not waiting, even before the intake has passed them.

@@ -46,3 +46,59 @@ func TestSettledRunIsDropped(t *testing.T) {
 	l := New(Options{}, State{Mark: 9, Runs: []Run{{ID: 1, Count: 5, High: 5}}}, inflight.State{Committed: 4})
 	require.False(t, l.Uses(1))
 }
+
+// RTY-07, L6: which refill a ledger with a lookahead of 8 and one due run asks for.
+func TestNextRefill(t *testing.T) {
+	const older, readyMs, newer, mark = 10, 50, 60, 200
+	for name, c := range map[string]struct {
+		ready, delayed, runMs, backlog int64
+		eager, fromLog                 bool
+		limit                          int // 0 for no refill
+	}{
+		"full":                  {delayed: 128, runMs: older, limit: 1},
+		"full, with one ready":  {ready: 1, delayed: 127, runMs: older},
+		"newer run":             {ready: 1, runMs: newer},
+		"newer run, eager":      {ready: 1, runMs: newer, eager: true, limit: 8},
+		"older run":             {ready: 1, runMs: older, limit: 8},
+		"older run, long queue": {ready: 8, runMs: older},
+		"log may be older":      {runMs: older, backlog: 3, fromLog: true, limit: 3},
+	} {
+		run := Run{Count: 9, Low: 150, High: mark, NextMs: c.runMs}
+		s := State{Mark: mark, ClockMs: 100, Runs: []Run{run}}
+		for offset := range c.ready {
+			s.Entries = append(s.Entries, Entry{Offset: offset, DueMs: readyMs})
+		}
+		for i := range c.delayed {
+			s.Entries = append(s.Entries, Entry{Offset: c.ready + i, DueMs: 1000})
+		}
+		r, needed := New(Options{Capacity: 64}, s, noAcks).NextRefill(mark+c.backlog, c.eager)
+		require.Equal(t, c.limit > 0, needed, name)
+		if needed {
+			require.Equal(t, c.limit, r.Limit, name)
+			require.Equal(t, c.fromLog, r.FromLog(), name)
+		}
+	}
+}
+
+func TestIsDrained(t *testing.T) {
+	l, _, _ := withRun(t, noFaults)
+	require.False(t, l.IsDrained(3), "a run")
+
+	l = New(Options{}, State{}, noAcks)
+	require.True(t, l.IsDrained(0))
+	require.False(t, l.IsDrained(1), "a record")
+	deliver := func() {
+		l.Intake(Refill{From: l.Mark()}, []Arrival{{}})
+		offset, _ := l.Take()
+		l.Settle(offset)
+	}
+	deliver()
+	require.Empty(t, l.Batch(0, 0).Settled, "no batch had the entry")
+	require.False(t, l.IsDrained(1), "recent traffic")
+	deliver()
+	for l.Demand().Traffic > 0 {
+	}
+	require.False(t, l.IsDrained(2), "an ack to journal")
+	l.Batch(0, 0)
+	require.True(t, l.IsDrained(2))
+}

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -46,6 +47,8 @@ func TestRecall(t *testing.T) {
 func TestRetentionKeepsAMergingRun(t *testing.T) {
 	l, run, _ := withRun(t, noFaults)
 	l.BeginRecall(run.ID, 2)
+	_, needed := l.NextRefill(3, true)
+	require.False(t, needed, "Load would ignore it")
 	l.DropBelow(3)
 	require.True(t, l.Uses(run.ID))
 }
@@ -85,7 +88,7 @@ func TestMovedCursorIsAChange(t *testing.T) {
 	require.True(t, l.Changed())
 }
 
-// A run that is too short is damaged, but one that cannot be read may be intact.
+// A run that is too short or missing is damaged, but one that cannot be read may be intact.
 func TestUnreadableRun(t *testing.T) {
 	var failure error
 	_, run, dir := withRun(t, func(disk.Op) error { return failure })
@@ -94,8 +97,83 @@ func TestUnreadableRun(t *testing.T) {
 	_, err := longer.Holds(dir, 1)
 	require.ErrorAs(t, err, new(*DamageError))
 	require.ErrorContains(t, err, "too short")
+	_, err = ReadRun(dir, Run{ID: 2, Count: 1}, 1)
+	require.ErrorAs(t, err, new(*DamageError), "it is missing")
 
 	failure = syscall.EIO
 	_, err = run.Holds(dir, 1)
 	require.ErrorIs(t, err, failure)
+}
+
+// A merge keeps every entry of a run that takes several reads, and sorts them among its own.
+func TestMergeOfALongRun(t *testing.T) {
+	_, _, dir := withRun(t, noFaults)
+	const count = 3 * runChunk
+	var all []Entry
+	var halves [2][]Entry
+	for i := range int64(count) {
+		all = append(all, Entry{Offset: 10 + i, DueMs: 20 + i})
+		halves[i%2] = append(halves[i%2], all[i])
+	}
+	run, err := WriteRun(dir, new(sync.Mutex), &Spill{ID: 2, Entries: halves[0]})
+	require.NoError(t, err)
+	run, err = WriteRun(dir, new(sync.Mutex), &Spill{ID: 3, Entries: halves[1], Merge: []Run{run}})
+	require.NoError(t, err)
+	want := Run{ID: 3, Count: count, Low: 10, High: 10 + count, NextMs: 20, LastMs: 19 + count}
+	require.Equal(t, want, run)
+	entries, err := ReadRun(dir, run, count)
+	require.NoError(t, err)
+	require.True(t, slices.Equal(all, entries))
+}
+
+// A load takes only due entries, and counts those that retention has removed.
+func TestLoad(t *testing.T) {
+	s := State{Mark: 3, Runs: []Run{{ID: 1, Count: 3, High: 3, LastMs: 1000}}}
+	entries := []Entry{{}, {Offset: 1}, {Offset: 2, DueMs: 1000}}
+	l := New(Options{Capacity: 64}, s, noAcks)
+	l.DropBelow(1)
+	l.Checkpoint(0, 0)
+	l.DropBelow(1)
+	require.False(t, l.Changed(), "retention has removed nothing more")
+
+	r, _ := l.NextRefill(s.Mark, true)
+	l.Load(r, entries)
+	require.Equal(t, 1, l.InMemory())
+	require.EqualValues(t, 1, l.TakeLost())
+	require.False(t, l.NeedsCheckpoint())
+
+	l.Advance(1e9)
+	r, _ = l.NextRefill(s.Mark, true)
+	l.Load(r, entries[2:])
+	require.True(t, l.NeedsCheckpoint(), "a batch cannot remove the run (L3)")
+}
+
+// L6: the entries of a pending spill still take memory, but no second spill begins.
+func TestOneSpillIsPendingAtATime(t *testing.T) {
+	l := New(Options{}, State{}, noAcks)
+	l.Intake(Refill{}, make([]Arrival, 2*MinCapacity))
+	require.NotNil(t, l.BeginSpill())
+	require.Equal(t, 2*MinCapacity, l.Demand().Waiting)
+	require.Nil(t, l.BeginSpill())
+}
+
+// RTY-03: retention waits for the delays and pauses that end after its cutoff.
+func TestAwaits(t *testing.T) {
+	_, _, dir := withRun(t, noFaults)
+	for name, c := range map[string]struct {
+		State
+		awaits bool
+	}{
+		"delayed":         {State{Entries: []Entry{{DueMs: 100}}}, true},
+		"never delayed":   {State{Entries: []Entry{{DueMs: 100, ArrivedMs: 100}}}, false},
+		"expired":         {State{Entries: []Entry{{DueMs: 99}}}, false},
+		"in a later part": {State{Entries: []Entry{{Offset: 5, DueMs: 100}}}, false},
+		// These runs need not be read, so their files may be missing.
+		"expired run": {State{Runs: []Run{{Count: 1, LastMs: 99}}}, false},
+		"later run":   {State{Runs: []Run{{Count: 1, Low: 5, LastMs: 100}}}, false},
+	} {
+		awaits, err := c.Awaits(dir, 5, 100)
+		require.NoError(t, err, name)
+		require.Equal(t, c.awaits, awaits, name)
+	}
 }
