@@ -221,13 +221,17 @@ func (s *rerouteMarkers) write(t *reroute) error {
 	}
 	defer dir.Close()
 	file, err := dir.Create(t.fileName())
-	if err == nil {
-		err = errors.Join(file.Sync(), file.Close())
+	if errors.Is(err, fs.ErrExist) {
+		return dir.Sync()
 	}
-	if err != nil && !errors.Is(err, fs.ErrExist) {
+	if err != nil {
 		return err
 	}
-	return dir.Sync()
+	err = errors.Join(file.Sync(), file.Close(), dir.Sync())
+	if err != nil {
+		dir.Remove(t.fileName()) // a retry must create it anew, or its sync may skip it (D4)
+	}
+	return err
 }
 
 // remove deletes a marker without syncing. A leftover marker only costs the next run one lookup.
