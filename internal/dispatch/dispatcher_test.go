@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,6 +47,7 @@ type target struct {
 	owner     string
 	offered   int // records across all attempts
 	gathering int
+	batches   []int // the sizes of all commits but probes
 	got       []segment.Record
 }
 
@@ -67,6 +69,9 @@ func (d *target) Find(records []segment.Record) (had []segment.Stored, err error
 
 func (d *target) Commit(records []segment.Record) (segment.Receipt, error) {
 	d.offered += len(records)
+	if len(records) > 0 {
+		d.batches = append(d.batches, len(records))
+	}
 	d.rig.inside++
 	d.rig.peak = max(d.rig.peak, d.rig.inside)
 	d.rig.env.Sleep(d.takes)
@@ -109,7 +114,8 @@ type rig struct {
 	peak    int
 	// partitions is the count that the router reports. Zero disables rerouting.
 	partitions int32
-	files      int // Options.Files at the next start
+	files      int         // Options.Files at the next start
+	event      func(Event) // Options.Event at the next start
 }
 
 func (r *rig) Partitions(Address) int32 { return r.partitions }
@@ -146,14 +152,20 @@ func withRig(t *testing.T, scenario func(r *rig)) {
 func (r *rig) start() {
 	root, err := r.env.FS().OpenRoot("data", true)
 	require.NoError(r.t, err)
-	require.NoError(r.t, vfs.MakeDir(root, "ingress"))
-	require.NoError(r.t, vfs.MakeDir(root, "ingress/produce"))
+	if r.log == nil {
+		require.NoError(r.t, errors.Join(root.Mkdir("ingress"), root.Mkdir("ingress/produce")))
+		r.machine.Disk().SyncAll()
+	}
 	dir, err := root.OpenDir("ingress/produce")
 	require.NoError(r.t, err)
-	r.d = New(Options{Env: r.env, Root: root, Router: r, Bytes: 64 << 20, SegmentBytes: 1 << 20, Files: r.files})
+	o := Options{Env: r.env, Root: root, Router: r, Bytes: 64 << 20, SegmentBytes: 1 << 20}
+	o.Files, o.Event = r.files, r.event
+	if r.d = New(o); r.d.FindSpillLogs(nil) != nil { // a test may fail one call
+		r.d = New(o)
+		require.NoError(r.t, r.d.FindSpillLogs(nil))
+	}
 	r.log, err = wal.Open(r.env, dir, wal.Options{OnDurable: r.d.Durable})
 	require.NoError(r.t, err)
-	require.NoError(r.t, r.d.FindSpillLogs(nil))
 	r.d.Start(r.log)
 }
 
@@ -165,11 +177,24 @@ func (r *rig) target(at Address) *target {
 	return d
 }
 
-func (r *rig) send(at Address, payload string) {
+func (r *rig) send(at Address, payload string) { r.sendMany(at, payload, 1) }
+
+func (r *rig) sendMany(at Address, payload string, n int) {
 	p := at.produce()
 	p.Payload = []byte(payload)
-	_, err := r.log.Append(record.AppendProduce(nil, p))
+	_, err := r.log.Append(slices.Repeat([][]byte{record.AppendProduce(nil, p)}, n)...)
 	require.NoError(r.t, err)
+}
+
+// collect gathers the running dispatcher's events of type E.
+func collect[E Event](r *rig) *[]E {
+	var all []E
+	r.d.opts.Event = func(v Event) {
+		if v, ok := v.(E); ok {
+			all = append(all, v)
+		}
+	}
+	return &all
 }
 
 func (r *rig) checkpoint() uint64 {
@@ -252,7 +277,7 @@ func TestRetire(t *testing.T) {
 		delete(r.targets, to(0))
 		r.deleted["1"] = true
 		r.d.Retire([]Destination{d})
-		r.env.Sleep(time.Second)
+		r.env.Sleep(pollInterval)
 		require.Zero(t, r.d.State().Queues)
 		require.Zero(t, d.gathering)
 		require.Equal(t, r.log.Next(), r.checkpoint())
@@ -292,4 +317,56 @@ func TestStopEndsAFlush(t *testing.T) {
 		r.d.Stop()
 		require.False(t, r.d.Flush(env.Forever))
 	})
+}
+
+// WAL-19: queues stay within their limits, and one destination gets a quarter of them.
+func TestQueuesAreBounded(t *testing.T) {
+	for _, c := range []struct{ window, bytes, targets, queued int }{
+		{16, 1 << 20, 1, 4},
+		{16, 1 << 20, 6, 16},
+		{100, 1600, 1, 4},
+		{100, 1600, 6, 16},
+	} {
+		withRig(t, func(r *rig) {
+			r.d.opts.Window, r.d.opts.Bytes = c.window, c.bytes
+			for i := range int32(c.targets) {
+				r.target(to(i)).takes = commitHung / 2
+				r.sendMany(to(i), strings.Repeat("x", 100), 10)
+			}
+			peak := 0
+			for ; r.d.Backlog(nil) > 0; r.env.Sleep(50 * time.Millisecond) {
+				peak = max(peak, r.d.State().Queued)
+			}
+			require.Equal(t, c.queued, peak, "%+v", c)
+		})
+	}
+}
+
+// No commit wakes the dispatcher while it reads past discarded records.
+func TestLongRunOfDiscardedRecords(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.deleted["1"] = true
+		r.sendMany(to(0), "x", 3*readChunk)
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+	})
+}
+
+// E9: a member discards a retired destination's records only on the leader's word.
+func TestRetireKeepsUnconfirmedRecords(t *testing.T) {
+	for _, n := range []int{1, 3} {
+		withRig(t, func(r *rig) {
+			r.d.opts.Authority = &slowLeader{}
+			d := r.target(Address{"t", "0", 0})
+			d.failing = errBroken
+			r.sendMany(d.at, "x", n)
+			r.env.Sleep(time.Second)
+			clear(r.targets)
+			r.d.Retire([]Destination{d})
+			r.env.Sleep(time.Second)
+			d.failing = nil
+			r.env.Sleep(time.Minute)
+			require.Len(t, d.got, n)
+			require.Zero(t, r.d.State().Queues)
+		})
+	}
 }

@@ -19,16 +19,20 @@ func withEnded(t *testing.T, payloads []string, scenario func(r *rig, next *targ
 		r.d.opts.Authority = leader
 		old := r.target(Address{"t", "0", 0})
 		for _, payload := range payloads {
-			p := old.at.produce()
-			p.Payload, p.Provisional = []byte(payload), payload != "old"
-			_, err := r.log.Append(record.AppendProduce(nil, p))
-			require.NoError(t, err)
+			r.sendEnded(old.at, payload)
 		}
 		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
 		next := r.target(to(0))
 		leader.responds = true
 		scenario(r, next)
 	})
+}
+
+func (r *rig) sendEnded(at Address, payload string) {
+	p := at.produce()
+	p.Payload, p.Provisional = []byte(payload), payload != "old"
+	_, err := r.log.Append(record.AppendProduce(nil, p))
+	require.NoError(r.t, err)
 }
 
 type slowLeader struct {
@@ -71,5 +75,44 @@ func TestStopInterruptsARedirect(t *testing.T) {
 		r.d.Stop()
 		require.Equal(t, drainRecords, len(next.got))
 		require.Equal(t, r.log.Next()-1, r.checkpoint())
+	})
+}
+
+// A redirect waits for its successor, and is repeated for records that come just or long after it.
+func TestLaterProvisionalRecordsAreRedirected(t *testing.T) {
+	withEnded(t, []string{"a"}, func(r *rig, next *target) {
+		failures := collect[RedirectFailed](r)
+		delete(r.targets, next.at)
+		r.env.Sleep(time.Second)
+		require.NotEmpty(t, *failures)
+		for r.targets[next.at] = next; len(next.got) == 0; {
+			r.env.Sleep(time.Millisecond)
+		}
+		for _, payload := range []string{"b", "c"} {
+			r.sendEnded(Address{"t", "0", 0}, payload)
+			r.env.Sleep(time.Minute)
+		}
+		require.Equal(t, []string{"a", "b", "c"}, next.payloads())
+		require.Zero(t, r.d.Backlog(nil))
+	})
+}
+
+func TestOrdinaryRecordsNeedNoLeader(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.d.opts.Authority = &slowLeader{}
+		r.send(r.target(to(0)).at, "a")
+		r.env.Sleep(time.Second)
+		require.Zero(t, r.d.Backlog(nil))
+	})
+}
+
+// E9: a record that has yet to be redirected is not reported as discarded.
+func TestProvisionalRecordIsNotDiscarded(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.d.opts.Authority = successor{}
+		discarded := collect[RecordDiscarded](r)
+		r.sendEnded(Address{"t", "0", 0}, "a")
+		r.env.Sleep(time.Second)
+		require.Empty(t, *discarded)
 	})
 }

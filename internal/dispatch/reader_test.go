@@ -2,10 +2,13 @@ package dispatch
 
 import (
 	"bytes"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/sim"
 )
 
 // withSkipped runs a scenario in which a failing destination has one record in memory, and two that
@@ -23,8 +26,10 @@ func withSkipped(t *testing.T, scenario func(r *rig, d *target)) {
 }
 
 // damageWAL overwrites the first byte of a payload in the WAL.
-func (r *rig) damageWAL(payload string) {
-	dir, err := r.d.opts.Root.OpenDir("ingress/produce")
+func (r *rig) damageWAL(payload string) { r.damage("ingress/produce", payload) }
+
+func (r *rig) damage(log, payload string) {
+	dir, err := r.d.opts.Root.OpenDir(log)
 	require.NoError(r.t, err)
 	defer dir.Close()
 	segments, _, err := spillFiles(dir)
@@ -83,4 +88,41 @@ func TestCorruptRecordEndsATransientQueue(t *testing.T) {
 		require.Equal(t, []string{"first"}, d.payloads())
 		require.Zero(t, len(r.d.all))
 	})
+}
+
+// Corruption at the end of the WAL does not count as backlog until the next produce.
+func TestCorruptTailIsPassed(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.d.Stop()
+		r.send(to(0), "first")
+		r.damageWAL("first")
+		r.d = New(r.d.opts)
+		r.d.Start(r.log)
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+	})
+}
+
+// A failed read, reread or checkpoint is reported, and retried without any further traffic.
+func TestWALErrorIsRetried(t *testing.T) {
+	for _, op := range []sim.Op{sim.OpRead, sim.OpWrite} {
+		for call, fired := 1, true; fired; call++ {
+			withRig(t, func(r *rig) {
+				stalls, d := collect[DispatchStalled](r), r.target(to(0))
+				d.failing = errBroken
+				r.sendMany(to(0), "x", 3)
+				r.machine.ArmFault(sim.FailEIO, op, "", call)
+				r.env.Sleep(2 * time.Second)
+				d.failing = nil
+				r.env.Sleep(time.Minute)
+				fired = r.machine.Armed() == 0
+				r.machine.ClearFaults()
+				require.Len(t, d.got, 3, "%v %d", op, call)
+				require.Equal(t, r.log.Next(), r.checkpoint(), "%v %d", op, call)
+				require.Len(t, *stalls, count(fired), "%v %d", op, call)
+				for _, v := range *stalls {
+					require.ErrorIs(t, v.Err, syscall.EIO)
+				}
+			})
+		}
+	}
 }

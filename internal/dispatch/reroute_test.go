@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -230,5 +231,92 @@ func TestRerouteSkipsASiblingWithoutADestination(t *testing.T) {
 		r.send(to(0), "a")
 		r.env.Sleep(time.Second)
 		require.Equal(t, []string{"a"}, p[2].payloads())
+	})
+}
+
+// WAL-22: a local sibling is live, but not one that is frozen or has a hung commit.
+func TestRerouteSkipsStalledSiblings(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[1].failing, p[2].takes, p[3].reach = ErrLater, 2*commitHung+time.Second/2, Here
+		r.send(to(1), "x")
+		r.send(to(2), "x")
+		r.env.Sleep(2 * commitHung)
+		p[0].reach = Dead
+		r.send(to(0), "a")
+		r.env.Sleep(time.Second)
+		require.Equal(t, []string{"a"}, p[3].payloads())
+	})
+}
+
+// E11: a slow commit is not overtaken if it is local, returns in time, or has no live sibling.
+func TestSlowCommitKeepsItsPlace(t *testing.T) {
+	for _, c := range []struct {
+		home, siblings Reach
+		takes          time.Duration
+	}{
+		{Here, Remote, 3 * RerouteAfter},
+		{Remote, Remote, RerouteAfter - commitHung/2},
+		{Remote, Dead, 3 * RerouteAfter},
+	} {
+		withSiblings(t, func(r *rig, p []*target) {
+			p[0].reach, p[0].takes = c.home, c.takes
+			p[1].reach, p[2].reach, p[3].reach = c.siblings, c.siblings, c.siblings
+			r.send(to(0), "a")
+			r.env.Sleep(commitHung / 2)
+			p[0].takes = 0
+			r.send(to(0), "b")
+			r.env.Sleep(time.Minute)
+			require.Equal(t, []string{"a", "b"}, p[0].payloads(), "%+v", c)
+		})
+	}
+}
+
+// WAL-20: a local partition that cannot even be searched does not hold up a reroute. It is asked
+// only if it may have stored something.
+func TestRerouteFromBrokenLocalPartition(t *testing.T) {
+	for _, why := range []error{errBroken, ErrNotStored} {
+		withSiblings(t, func(r *rig, p []*target) {
+			calls := collect[CallBegan](r)
+			p[0].reach, p[0].failing = Here, why
+			r.send(to(0), "a")
+			r.env.Sleep(RerouteAfter + time.Second)
+			r.send(to(0), "b")
+			r.env.Sleep(time.Second)
+			require.Equal(t, []string{"a", "b"}, p[1].payloads())
+			finds := slices.DeleteFunc(*calls, func(v CallBegan) bool { return !v.Find })
+			require.Len(t, finds, count(why == errBroken))
+		})
+	}
+}
+
+// a sibling that may have a spilled message is checked, however long the spill log waits, and
+// even if the first check fails.
+func TestSpillLogRemembersItsReroute(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		p[0].failing = ErrNotStored
+		p[1].reach, p[2].reach, p[3].reach = Unreachable, Unreachable, Unreachable
+		r.send(to(0), "a")
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+		p[1].reach, p[1].responded = Remote, func() { p[1].mute = true } // after the probe
+		for len(p[1].got) == 0 {
+			r.env.Sleep(10 * time.Millisecond)
+		}
+		p[1].reach, p[1].mute, p[1].responded = Unreachable, false, nil
+		r.env.Sleep(time.Minute)
+		p[0].failing, p[1].failing = nil, errBroken
+		r.env.Sleep(2 * time.Second)
+		p[1].failing = nil
+		r.env.Sleep(time.Minute)
+		require.Empty(t, p[0].got)
+		require.Zero(t, r.d.Backlog(nil))
+	})
+}
+
+func TestRerouteFromAPartitionWithoutADestination(t *testing.T) {
+	withSiblings(t, func(r *rig, p []*target) {
+		delete(r.targets, to(0))
+		r.send(to(0), "a")
+		r.env.Sleep(RerouteAfter + time.Second)
+		require.Equal(t, []string{"a"}, p[1].payloads())
 	})
 }

@@ -2,11 +2,18 @@ package dispatch
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"narad/internal/record"
+	"narad/segment"
+	"narad/sim"
 )
 
 // ORD-02: the destination is much faster than the spill log and messages keep arriving, so a commit
@@ -85,7 +92,8 @@ func TestUndecodableRecordIsKept(t *testing.T) {
 	for _, authority := range []Authority{nil, allEnded{}} {
 		withRig(t, func(r *rig) {
 			r.d.opts.Authority, r.deleted[""] = authority, true
-			_, err := r.log.Append([]byte("\xffan unknown format"))
+			const unknown = "\xffan unknown format"
+			_, err := r.log.Append([]byte(unknown), []byte(unknown)) // the second is read twice
 			require.NoError(t, err)
 			r.env.Sleep(time.Minute)
 			require.Equal(t, r.log.Next(), r.checkpoint())
@@ -93,6 +101,10 @@ func TestUndecodableRecordIsKept(t *testing.T) {
 			logs := r.d.SpillLogs()
 			require.Len(t, logs, 1)
 			require.Equal(t, spillDir+"/"+unreadableName, logs[0].Dir)
+			files, err := listDir(r.d.opts.Root, logs[0].Dir)
+			require.NoError(t, err)
+			kept, _ := r.machine.Disk().DurableFile("data/" + logs[0].Dir + "/" + files[0].Name)
+			require.Equal(t, 2, strings.Count(string(kept), unknown))
 		})
 	}
 }
@@ -105,24 +117,26 @@ func (noneEnded) Ended(Address) (Address, bool) { return Address{}, false }
 // The records of a retired destination and those read later are in two queues, but their address
 // has only one spill log.
 func TestRetiredDestinationSharesTheSpillLog(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.d.opts.Authority = noneEnded{}
-		d := r.target(to(0))
-		d.failing = errors.New("the topic is gone")
-		r.send(to(0), "a")
-		r.send(to(0), "b")
-		r.env.Sleep(time.Second)
-		delete(r.targets, to(0))
-		r.d.Retire([]Destination{d})
-		r.send(to(0), "c")
-		r.env.Sleep(time.Minute)
-		require.Equal(t, r.log.Next(), r.checkpoint())
+	for _, retireAfter := range []time.Duration{time.Second, 3 * SpillAfter} {
+		withRig(t, func(r *rig) {
+			r.d.opts.Authority = noneEnded{}
+			d := r.target(to(0))
+			d.failing = errors.New("the topic is gone")
+			r.send(to(0), "a")
+			r.send(to(0), "b")
+			r.env.Sleep(retireAfter)
+			delete(r.targets, to(0))
+			r.d.Retire([]Destination{d})
+			r.send(to(0), "c")
+			r.env.Sleep(time.Minute)
+			require.Equal(t, r.log.Next(), r.checkpoint())
 
-		d = r.target(to(0))
-		r.restart()
-		r.env.Sleep(time.Minute)
-		require.Equal(t, []string{"a", "b", "c"}, d.payloads())
-	})
+			d = r.target(to(0))
+			r.restart()
+			r.env.Sleep(time.Minute)
+			require.Equal(t, []string{"a", "b", "c"}, d.payloads())
+		})
+	}
 }
 
 // withSpillLog runs a scenario in which a failing destination has "a" in its spill log.
@@ -166,6 +180,8 @@ func TestDrainedSpillLogCannotBeRemoved(t *testing.T) {
 		r.obstruct(dir)
 		d.failing = nil
 		r.env.Sleep(time.Minute)
+		require.Zero(t, r.d.Backlog(nil))
+		require.Empty(t, r.d.SpillFloors())
 		r.d.Retire([]Destination{d})
 
 		d = r.target(to(0))
@@ -193,4 +209,170 @@ func TestDiscardedSpillLogCannotBeRemoved(t *testing.T) {
 		require.Zero(t, r.d.Backlog(nil))
 		require.Empty(t, r.d.SpillFloors())
 	})
+}
+
+// INV-02: a write that arrives after its unused log has ended must not revive it.
+func TestLateWriteToAnEndedSpillLog(t *testing.T) {
+	withRig(t, func(r *rig) {
+		d := r.target(to(0))
+		d.failing = errBroken
+		r.d.opts.WithSpace = func(_ []segment.Record, write func() error) error {
+			d.failing = nil
+			r.env.Sleep(2 * firstDrainDelay)
+			return write()
+		}
+		r.send(to(0), "a")
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a"}, d.payloads())
+		require.Equal(t, newSpillPermits(r.env, 0).keep.free, r.d.permits.keep.free)
+	})
+}
+
+func TestCorruptSpilledRecordIsReported(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, dir string) {
+		damage := collect[SpillDamaged](r)
+		r.send(to(0), "second")
+		r.send(to(0), "third")
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+		r.damage(dir, "second")
+		d.failing = nil
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []string{"a", "third"}, d.payloads())
+		require.Len(t, *damage, 1)
+	})
+}
+
+// A drain risks one record first. Its batches are bounded, ascending and from one WAL.
+func TestDrainBatches(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, _ string) {
+		var records []segment.Record
+		add := func(source, from uint64, n, size int) {
+			for i := range uint64(n) {
+				origin := record.Origin{Log: source << 32, Seq: from + i}
+				records = append(records, segment.Record{Origin: origin, Payload: make([]byte, size)})
+			}
+		}
+		add(1, 10, 2, 1)
+		add(1, 5, 3, 1)
+		add(2, 20, drainRecords, 1)
+		add(2, 1000, 3, drainBytes/2)
+		require.NoError(t, r.d.spills[0].append(records))
+		d.failing, d.batches = nil, nil
+		r.env.Sleep(time.Minute)
+		require.Equal(t, []int{1, 2, 3, drainRecords, 2, 1}, d.batches)
+	})
+}
+
+// Stop and Retire wait neither for a spill log's next probe nor for the rest of its drain.
+func TestSpillLogEndsPromptly(t *testing.T) {
+	withSpillLog(t, func(r *rig, d *target, _ string) {
+		r.d.Retire([]Destination{d})
+		r.env.Sleep(minDrainRetry)
+		logs, err := r.d.dirs.list()
+		require.NoError(t, err)
+		require.Empty(t, logs)
+	})
+	withSpillLog(t, func(r *rig, d *target, _ string) {
+		r.send(to(0), "b")
+		d.failing, d.batches, d.takes = nil, nil, time.Second
+		for len(d.batches) == 0 {
+			r.env.Sleep(100 * time.Millisecond)
+		}
+		r.d.Stop()
+		require.Equal(t, []string{"a"}, d.payloads())
+	})
+}
+
+// A topic's floor is its oldest spilled message, whichever log has it and whichever run wrote it.
+func TestSpillFloors(t *testing.T) {
+	for _, order := range [][]int32{{0, 1}, {1, 0}} {
+		withRig(t, func(r *rig) {
+			want := map[string]uint64{"t": r.log.Next()}
+			for _, i := range order {
+				r.send(to(i), "x")
+				require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+			}
+			require.Equal(t, want, r.d.SpillFloors())
+			r.restart()
+			require.Equal(t, want, r.d.SpillFloors())
+		})
+	}
+}
+
+// INV-02, Q-66: whichever file call fails in the life of spill logs and reroute markers, messages
+// depend only on durable names, arrive once and in order, and leave nothing behind.
+func TestEachFileCallFails(t *testing.T) {
+	for _, fault := range []sim.Fault{sim.FailEIO, sim.NamesLost} {
+		for call, fired := 1, true; fired; call++ {
+			withRig(t, func(r *rig) {
+				left, failed := call, "no call"
+				r.machine.AimFault(fault, sim.OpAny, func(path string) bool {
+					if strings.Contains(path, "ingress") && !strings.Contains(path, "produce") {
+						left, failed = left-1, path
+					}
+					return left == 0
+				})
+				defer func() {
+					if t.Failed() {
+						t.Logf("%v in call %d, on %s", fault, call, failed)
+					}
+				}()
+				r.spillAndReroute()
+				fired = left == 0
+			})
+		}
+	}
+}
+
+// spillAndReroute takes messages through a log that stays open, one that is suspended, a reroute, a
+// dedup log and two restarts.
+func (r *rig) spillAndReroute() {
+	t := r.t
+	requireDurable := func(path string) {
+		d := r.machine.Disk().Durable()
+		_, _, err := d.Lookup(d.Root(), "data/"+path)
+		require.NoError(t, err)
+	}
+	r.event = func(v Event) {
+		switch v := v.(type) {
+		case Spilled:
+			requireDurable(spillID{to(v.Key.Partition), v.Dedup}.path())
+		case Rerouted:
+			requireDurable(fmt.Sprintf("%s/%s.to00001", rerouteDir, to(0).dirName()))
+		}
+	}
+	r.partitions, r.files = 2, minOpenSpills*spillHandles
+	home, sibling := r.target(to(0)), r.target(to(1))
+	home.reach, home.failing = Dead, ErrNotStored
+	sibling.reach, sibling.failing = Unreachable, ErrLater
+	r.restart()
+
+	first := r.log.Next()
+	r.sendHashed(to(0), "A")
+	for _, payload := range []string{"b", "c"} {
+		r.send(to(0), payload)
+		r.send(to(1), "x")
+		require.True(t, r.d.Flush(r.env.Now().Add(time.Minute)))
+	}
+	require.EqualValues(t, 5, r.d.Backlog(nil), "nothing is spilled twice")
+	r.restart()
+	require.Contains(t, r.d.SpillFloors(), "t")
+	require.LessOrEqual(t, r.d.SpillFloors()["t"], first)
+
+	sibling.reach, sibling.failing = Remote, nil
+	r.env.Sleep(6 * time.Second)
+	r.restart()
+	home.reach, home.failing = Remote, nil
+	r.env.Sleep(6 * time.Second)
+	require.Equal(t, []string{"A"}, home.payloads())
+	got := sibling.payloads()
+	require.Len(t, got, 4)
+	got = slices.DeleteFunc(got, func(s string) bool { return s == "x" })
+	require.Equal(t, []string{"b", "c"}, got)
+	require.Zero(t, r.d.Backlog(nil))
+	d := r.machine.Disk()
+	_, dir, err := d.Lookup(d.Root(), "data/"+spillDir)
+	require.NoError(t, err)
+	logs, _ := d.List(dir)
+	require.Empty(t, logs)
 }
