@@ -69,7 +69,7 @@ func (t *Tree) Arranged(id base.Incarnation, placement metastore.Placement) bool
 
 // Arrange adds and removes partitions until the topic is [Tree.Arranged]. The caller must have
 // closed all partitions that the tree does not hold. A failure in one partition does not stop the
-// others.
+// others, except among the replicas of a restored volume.
 func (t *Tree) Arrange(info metastore.Topic, placement metastore.Placement) error {
 	return t.In(info.Name, func(dir vfs.Dir) error {
 		entries, err := dir.List()
@@ -83,6 +83,10 @@ func (t *Tree) Arrange(info metastore.Topic, placement metastore.Placement) erro
 		var failed error
 		for p, a := range placement.All() {
 			failed = errors.Join(failed, t.arrangePartition(&r, info.ID, p, a))
+		}
+		// A retry needs the old list, which alone shows that a replica may be lost or ahead.
+		if failed != nil && info.Replicated() && t.hasRestoredList(info.ID) {
+			return failed
 		}
 
 		// The directories must be durable before the list names them, or a crash would leave a
@@ -104,8 +108,7 @@ func (t *Tree) arrangePartition(
 	r *arrangement, id base.Incarnation, p int32, a metastore.Assignment,
 ) error {
 	h, inDoubt := t.inDoubt[id][p]
-	restored := t.HasList(id) && t.restored(t.lists[id])
-	mayBeAhead := a.Refounded() && (restored || a.Converging())
+	mayBeAhead := a.Refounded() && (t.hasRestoredList(id) || a.Converging())
 	switch {
 	case t.Holds(id, p, a):
 		return nil

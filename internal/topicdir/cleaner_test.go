@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
+	"narad/sim/disk"
 )
 
 const stale = "t.stale-" + string(oldID)
@@ -79,4 +80,38 @@ func TestOwnerOutlastsAFailedRemoval(t *testing.T) {
 	}
 	require.NoError(t, f.tryRemove(stale))
 	require.True(t, syncedWithOwner)
+}
+
+// Wherever a shutdown interrupts a removal, it stops at once and does not report the job as done.
+func TestShutdownDuringARemoval(t *testing.T) {
+	for step := 1; step <= 6; step++ {
+		f := newFixture(t, owned(stale, oldID), stale+"/p00000/a", stale+"/p00000/b")
+		f.add(stale + "/p00001/a")
+		left := step
+		f.hook = func(op disk.Op) error {
+			if op.Kind == disk.OpRemove {
+				if left--; left == 0 {
+					f.Stop()
+				}
+			}
+			return nil
+		}
+		f.RemoveLater(stale)
+		f.clean()
+		require.Zero(t, left, "step %d", step)
+		require.Empty(t, f.events)
+	}
+}
+
+// A failure is reported at once, and retried unless only an operator can help.
+func TestFailedRemovalIsReported(t *testing.T) {
+	for cause, retried := range map[error]bool{syscall.EIO: true, syscall.EBUSY: false} {
+		f := newFixture(t, stale+"/p00000/")
+		f.fail("remove "+Path(stale)+"/p00000", cause)
+		f.RemoveLater(stale)
+		f.clean()
+		require.Equal(t, []event.Event{event.TidyFailed{Name: stale, Err: cause}}, f.events)
+		_, queued := f.cleaner.next()
+		require.Equal(t, retried, queued)
+	}
 }

@@ -1,6 +1,7 @@
 package topicdir
 
 import (
+	"io/fs"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -20,6 +21,8 @@ func TestNegativeCursors(t *testing.T) {
 		return err
 	}
 
+	_, err = ReadCursors(dir)
+	require.ErrorIs(t, err, fs.ErrNotExist)
 	require.NoError(t, read(Cursor{}))
 	negative := metastore.Layout{Partitions: -1}
 	for _, c := range []Cursor{

@@ -275,6 +275,10 @@ func (t *Tree) Holds(id base.Incarnation, partition int32, a metastore.Assignmen
 // restored reports whether a list was written under an earlier name of this volume.
 func (t *Tree) restored(l *list) bool { return l.Volume != "" && l.Volume != t.volume }
 
+func (t *Tree) hasRestoredList(id base.Incarnation) bool {
+	return t.HasList(id) && t.restored(t.lists[id])
+}
+
 // MayBeNewer reports whether the directories may be newer than the metastore: the volume was
 // restored, its replica was rolled back, or a list that would show either cannot be read.
 func (t *Tree) MayBeNewer() bool {

@@ -1,6 +1,7 @@
 package topicdir
 
 import (
+	"errors"
 	"syscall"
 	"testing"
 
@@ -19,13 +20,16 @@ type replica struct {
 	unimplemented
 	state    *metastore.State
 	vanished base.Incarnation
+	initial  uint64
+	checked  bool
 }
 
 type unimplemented struct{ metastore.Replicated }
 
 func (r *replica) State() *metastore.State           { return r.state }
 func (r *replica) Vanished(id base.Incarnation) bool { return id == r.vanished }
-func (r *replica) RollbackChecked() error            { return nil }
+func (r *replica) InitialVersion() uint64            { return r.initial }
+func (r *replica) RollbackChecked() error            { r.checked = true; return nil }
 
 // listed returns a cluster's tree with a list and messages of a topic t that is not in the store.
 func listed(t *testing.T) *fixture {
@@ -71,6 +75,7 @@ func TestUnreadableListIsRemovedByHand(t *testing.T) {
 		f.fail("open "+oldList, syscall.EIO)
 		require.NoError(t, f.Join("v"))
 		require.True(t, f.MayBeNewer())
+		require.ErrorIs(t, f.Forget(f.opts.Store.State(), NoneAddressed), syscall.EIO)
 		clear(f.faults)
 		require.NoError(t, f.disk.Remove(oldList))
 		use(f)
@@ -115,4 +120,80 @@ func TestEarlierDirectoryIsNotInstalled(t *testing.T) {
 	})
 	require.ErrorAs(t, err, new(*CorruptError))
 	require.True(t, f.has("t/p00000/log"))
+}
+
+// The store must keep its initial version for as long as it is the only evidence of a rollback.
+func TestEndOfTheRollbackCheck(t *testing.T) {
+	for _, fault := range []string{"", "open " + oldList, "rename " + oldList, "list " + ListDir} {
+		f := listed(t)
+		f.create("other", newID)
+		require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1)) // at version 1
+		store := &replica{Store: f.opts.Store}
+		f.opts.Store = store
+		f.Tree = New(f.opts)
+		f.fail(fault, syscall.EIO)
+		require.Equal(t, fault == "list "+ListDir, f.Join("v") != nil)
+		require.Equal(t, fault == "", store.checked, fault)
+
+		clear(f.faults)
+		store.checked = false
+		f.Tree = New(f.opts)
+		f.SuspectRollback(true)
+		require.NoError(t, f.Join("v"))
+		require.False(t, store.checked)
+		f.SuspectRollback(false)
+		require.True(t, store.checked)
+		require.True(t, f.MayBeNewer())
+	}
+}
+
+func TestWhichAssignmentsAreHeld(t *testing.T) {
+	f := listed(t)
+	require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1))
+	require.True(t, f.Holds(oldID, 0, metastore.Assignment{Volume: "v"}))
+	require.False(t, f.Holds(oldID, 0, metastore.Assignment{Volume: "v", Since: 3}))
+	require.False(t, f.Holds(oldID, 0, metastore.Assignment{Volume: "w"}))
+	require.NoError(t, f.Join("w"))
+	require.False(t, f.Holds(oldID, 0, metastore.Assignment{Volume: "w"}))
+	require.True(t, f.MayBeNewer())
+	require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1))
+	require.False(t, f.MayBeNewer(), "the same entries, but of this volume")
+}
+
+// A partition that cannot be arranged does not keep the others out of the list.
+func TestArrangeContinuesAfterAFailure(t *testing.T) {
+	own := metastore.Assignment{Volume: "v", Since: 2}
+	seated := metastore.Assignment{Group: 1}
+	for volume, a := range map[string]metastore.Assignment{"earlier": own, "v": seated} {
+		f := newFixture(t, owned("t", newID), "t/p00000/")
+		joined(volume)(f)
+		f.fail("open topics/t/p00000", syscall.EIO)
+		require.ErrorIs(t, arranging(t, metastore.Group{}, a, a)(f), syscall.EIO)
+		_, listed := f.Holding(newID, 1)
+		require.True(t, listed, volume)
+	}
+}
+
+func TestCopyThatCannotBeInstalled(t *testing.T) {
+	moved := metastore.Assignment{Volume: "v", Since: 3, Copied: true}
+	arrange := arranging(t, metastore.Group{}, moved)
+	f := newFixture(t, owned("t", newID))
+	joined("")(f)
+	require.ErrorAs(t, arrange(f), new(*CorruptError))
+	f.add("t/p00000.incoming-2/" + ManifestName + "=damaged")
+	require.ErrorIs(t, arrange(f), ErrDamaged)
+}
+
+// A replica's entry is the same each time it gets a seat, so one that was in doubt must not linger.
+func TestReplicaReturnsAfterAFailedListWrite(t *testing.T) {
+	arrive := arranging(t, metastore.Group{}, metastore.Assignment{Group: 1})
+	leave := arranging(t, metastore.Group{}, metastore.Assignment{Group: 2})
+	f := newFixture(t, owned("t", newID))
+	joined("")(f)
+	f.fail("sync "+ListDir, syscall.EIO)
+	require.Error(t, arrive(f))
+	require.Error(t, New(f.opts).Join("v"), "a new process must sync the list too")
+	clear(f.faults)
+	require.NoError(t, errors.Join(arrive(f), leave(f), arrive(f)))
+	require.True(t, f.has("t/p00000"))
 }

@@ -15,6 +15,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/record"
 	"narad/sim"
+	"narad/sim/disk"
 	"narad/wal"
 )
 
@@ -60,6 +61,7 @@ func TestWhichOrphansAreKept(t *testing.T) {
 		{"t", []string{"t/p00000/log", "t/removal-1"}, true}, // the deletion was not committed
 		{"t", []string{"t/p00000/log", "t/removal-x"}, true},
 		{kept, []string{kept + "/p00000/log", kept + "/removal-0"}, true},
+		{"t", []string{"t/p00000/log", "t/0"}, true},
 		{"t", []string{"t/notes.txt"}, true},
 		{"t", []string{"t/lost+found/"}, false},
 	} {
@@ -75,11 +77,17 @@ func TestWhichOrphansAreKept(t *testing.T) {
 // to be quarantined are dropped.
 func TestQuarantineWhoseRenameFailsLate(t *testing.T) {
 	f := newFixture(t, owned("t", oldID), "t/p00000/log")
+	f.fail("rename topics/t", syscall.EIO)
+	require.ErrorIs(t, f.Tidy("t", NoneAddressed), syscall.EIO)
+	require.Empty(t, f.events, "this one had no effect")
+
 	f.faults["rename topics/t"] = func() error {
+		f.hook = func(disk.Op) error { return syscall.EIO } // nor can the outcome be checked
 		require.NoError(t, f.disk.Rename(Path("t"), Path("t"+quarantineMark+string(oldID))))
 		return syscall.EIO
 	}
 	require.ErrorIs(t, f.Tidy("t", NoneAddressed), syscall.EIO)
+	f.hook = nil
 	require.NoError(t, f.Tidy("t", NoneAddressed))
 	require.True(t, f.MayQuarantine("t", oldID))
 }
@@ -124,4 +132,32 @@ func TestEmptyInPlaceDuringShutdown(t *testing.T) {
 	f.Stop()
 	require.ErrorIs(t, f.MarkStale("t", oldID), ErrClosed)
 	require.True(t, f.has("t/"+incarnationFile))
+}
+
+// T2: a directory's name says something about it only if it has the incarnation in its file.
+func TestNamesOfAnotherIncarnation(t *testing.T) {
+	for _, name := range []string{stale, "t.kept-" + string(oldID)} {
+		f := newFixture(t, owned(name, newID), name+"/p00000/log")
+		require.NoError(t, f.Clear(NoneAddressed))
+		require.True(t, f.IsQuarantined(newID), name)
+	}
+
+	f := newFixture(t, owned("t", oldID), "t/p00000/log", owned(stale, oldID))
+	require.NoError(t, f.MarkStale("t", oldID))
+	require.NoError(t, f.Clear(NoneAddressed))
+	require.Empty(t, f.Quarantined(), "the stale name was taken")
+}
+
+// T2: an orphan that cannot be examined at startup keeps the messages that were on their way then.
+func TestOrphanWithoutPermission(t *testing.T) {
+	f := newFixture(t, owned("t", oldID))
+	f.fail("open topics/t", fs.ErrPermission)
+	require.NoError(t, f.Clear(allAddressed))
+	_, retried := f.cleaner.next()
+	require.False(t, retried)
+	require.Error(t, f.Tidy("t", NoneAddressed))
+	clear(f.faults)
+	require.NoError(t, f.Tidy("t", NoneAddressed))
+	require.True(t, f.IsQuarantined(oldID))
+	require.False(t, f.MayQuarantine("t", newID))
 }

@@ -9,12 +9,15 @@ import (
 	"narad/internal/metastore"
 )
 
-// A directory beyond the partition count is reported until the topic grows. A file is not.
+// A directory beyond the partition count is reported until the topic grows. A file or an
+// empty directory is not.
 func TestExtraPartitions(t *testing.T) {
 	f := newFixture(t, owned("t", oldID), "t/p00001/log", "t/"+UsedName(1))
+	f.add("t/p00000/log", "t/p00002/")
 	f.create("t", oldID)
 	require.NoError(t, f.Clear(NoneAddressed))
 	require.Len(t, f.Quarantined(), 1)
+	require.Len(t, f.events, 1)
 	_, err := f.opts.Store.Update("t", oldID, func(info *metastore.Topic) error {
 		info.Partitions++
 		return nil

@@ -22,6 +22,8 @@ const oldID, newID base.Incarnation = "0000000000000001", "0000000000000002"
 type fixture struct {
 	*Tree
 	t         *testing.T
+	medium    *disk.Disk
+	hook      disk.Hook               // sees the tree's calls, if set
 	disk      vfs.Dir                 // the data directory, without faults
 	faults    map[string]func() error // by operation and path, such as "remove topics/t"
 	undecided string
@@ -30,8 +32,16 @@ type fixture struct {
 
 // newFixture returns a single node's tree with the given paths, as for add.
 func newFixture(t *testing.T, paths ...string) *fixture {
-	files := disk.FS(disk.New(disk.Adversarial))
+	f := &fixture{t: t, medium: disk.New(disk.Adversarial), faults: map[string]func() error{}}
+	files := disk.FS(f.medium)
 	root, err := files.OpenRoot("data", true)
+	require.NoError(t, err)
+	hooked, err := disk.FS(f.medium, func(op disk.Op) error {
+		if f.hook == nil {
+			return nil
+		}
+		return f.hook(op)
+	}).OpenRoot("data", false)
 	require.NoError(t, err)
 	meta, err := files.OpenRoot("meta", true)
 	require.NoError(t, err)
@@ -40,10 +50,10 @@ func newFixture(t *testing.T, paths ...string) *fixture {
 	require.NoError(t, err)
 	t.Cleanup(func() { store.Close() })
 
-	f := &fixture{t: t, disk: root, faults: map[string]func() error{}}
+	f.disk = root
 	f.Tree = New(Options{
 		Env:       e,
-		Root:      faultyDir{root, "", f},
+		Root:      faultyDir{hooked, "", f},
 		Store:     store,
 		Changing:  e.NewMutex(),
 		Taken:     func(name string) bool { _, found := store.Get(name); return found },
