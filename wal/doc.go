@@ -146,9 +146,8 @@
 //
 //   - Trailing frames that could belong to the last write and are not below the checkpoint are
 //     rewritten in place, byte for byte, before the sync.
-//   - The checkpoint is rewritten in the same way.
-//   - An empty last segment is replaced by a new file, because the sync of its directory entry may
-//     have failed.
+//   - The checkpoint and an empty last segment are replaced by new files, because the sync of their
+//     directory entries may have failed.
 //
 // # Reading order
 //

@@ -28,7 +28,7 @@ const (
 //     have synced them, and a sync after a failed one says nothing about older writes.
 //  3. Syncs the segment.
 //  4. Replaces an empty last segment with a new file, in case the directory sync failed too.
-//  5. Rewrites and syncs the checkpoint, and syncs the directory.
+//  5. Replaces the checkpoint and the names, and syncs the directory.
 //
 // If it crashes between steps, the next load repeats them.
 //
@@ -69,11 +69,9 @@ func (l *Log) loadOnce() (Recovered, error) {
 		return Recovered{}, err
 	}
 	l.reportDamage(inv)
-	inv.entriesInDoubt = tail.emptyFile
 	holes := l.tail.seg.damaged()
 	endsInHole := len(holes) > 0 && holes[len(holes)-1].to == tail.end
 	if endsInHole {
-		inv.entriesInDoubt = true
 		if err := l.startSegmentAt(inv, l.tail.seg.next); err != nil {
 			return Recovered{}, err
 		}
@@ -114,7 +112,6 @@ func (l *Log) loadEmpty(inv *inventory) (Recovered, error) {
 		return Recovered{}, err
 	}
 	l.tail.file, l.tail.seg = file, seg
-	inv.entriesInDoubt = true
 	if err := l.finishRecovery(inv); err != nil {
 		return Recovered{}, err
 	}
@@ -136,11 +133,7 @@ type inventory struct {
 	point        uint64 // stored checkpoint, or 0
 	hasPoint     bool   // point is usable: it was stored, and is neither corrupt nor ignored
 	hasPointFile bool
-	plainPoint   bool  // the checkpoint is in the legacy format
 	pointDamage  error // why the stored checkpoint is ignored
-
-	// entriesInDoubt is set if the directory may not have been synced since the files were created.
-	entriesInDoubt bool
 }
 
 // takeInventory lists the directory and reads the checkpoint, without modifying anything.
@@ -215,7 +208,6 @@ func (l *Log) readCheckpoint(inv *inventory) error {
 	if err != nil {
 		return err
 	}
-	inv.plainPoint = size == plainCheckpointSize
 	b := make([]byte, min(size, checkpointSize+1)) // the extra byte detects an oversized file
 	if _, err := file.ReadAt(b, 0); err != nil && err != io.EOF {
 		return err

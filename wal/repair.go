@@ -128,7 +128,7 @@ func (l *Log) finishRecovery(inv *inventory) error {
 
 	c := &l.point
 	c.stored = max(inv.point, inv.segments[inv.firstRequired].first)
-	if err := l.storeRecoveredCheckpoint(inv); err != nil {
+	if err := l.replaceCheckpoint(); err != nil {
 		return fmt.Errorf("store checkpoint %d: %w", c.stored, err)
 	}
 	l.names = l.newNames(inv.names, inv.segments[0].first, l.tail.seg.next)
@@ -137,9 +137,6 @@ func (l *Log) finishRecovery(inv *inventory) error {
 	}
 
 	l.env.Point("wal: opened, names not synced")
-	if err := c.file.Sync(); err != nil {
-		return fmt.Errorf("sync checkpoint: %w", err)
-	}
 	if err := l.dir.Sync(); err != nil {
 		return fmt.Errorf("sync directory: %w", err)
 	}
@@ -147,24 +144,10 @@ func (l *Log) finishRecovery(inv *inventory) error {
 	return nil
 }
 
-// storeRecoveredCheckpoint writes the checkpoint during Open. It uses a new file if the existing
-// one is corrupt, is in the legacy format, or may not have a durable directory entry.
-func (l *Log) storeRecoveredCheckpoint(inv *inventory) error {
-	c := &l.point
-	switch {
-	case !inv.hasPointFile:
-		file, err := l.dir.Create(checkpointName)
-		if err != nil {
-			return err
-		}
-		c.file = file
-	case inv.entriesInDoubt, inv.plainPoint, inv.pointDamage != nil:
-		return l.replaceCheckpoint()
-	}
-	return c.write(c.stored)
-}
-
-// replaceCheckpoint atomically replaces the checkpoint file.
+// replaceCheckpoint atomically replaces the checkpoint file. The caller must sync the directory.
+//
+// Writing in place would not do: an earlier Open may have replaced the file and then failed to sync
+// the directory. A power loss would bring back the checkpoint that it had rejected.
 func (l *Log) replaceCheckpoint() error {
 	c := &l.point
 	tmp := checkpointName + tmpSuffix
@@ -172,7 +155,9 @@ func (l *Log) replaceCheckpoint() error {
 	if err != nil {
 		return err
 	}
-	c.file.Close()
+	if c.file != nil {
+		c.file.Close()
+	}
 	c.file = file
 	if err := c.write(c.stored); err != nil {
 		return err

@@ -124,15 +124,35 @@ func TestEveryCallOfOpenFails(t *testing.T) {
 				require.Equal(t, wantPoint, stored)
 				require.Equal(t, append(want, "more"), got)
 
-				// Only a log whose last segment is empty doubts the name of its checkpoint file.
 				require.NoError(t, l.SetCheckpoint(first+1))
 				require.NoError(t, l.Close())
-				if stored, _ = unprocessed(t, f.disk.Durable()); name == "new" {
-					require.Equal(t, first+1, stored)
-				}
+				stored, _ = unprocessed(t, f.disk.Durable())
+				require.Equal(t, first+1, stored)
 			})
 		})
 	}
+}
+
+// D4: Open replaces a checkpoint that is beyond the end of the log, and then fails. The old file
+// must not return after the next Open, because it would cover the new records.
+func TestIgnoredCheckpointDoesNotReturn(t *testing.T) {
+	files := map[string][]byte{segmentName(1): segmentOf(1, "a"), checkpointName: point(3)}
+	sweep(t, files, func(f *faulty) {
+		f.try(func() error {
+			l, err := f.tryOpen(Options{End: 2})
+			f.armed.Store(false)
+			if err != nil {
+				return err
+			}
+			return l.Close()
+		})
+		l := f.open(Options{End: 2})
+		defer l.Close()
+		_, err := l.Append([]byte("b"), []byte("c"))
+		require.NoError(t, err)
+		_, got := unprocessed(t, f.disk.Durable())
+		require.Equal(t, []string{"a", "b", "c"}, got)
+	})
 }
 
 // WAL-18: a power loss during Open changes neither the checkpoint nor the records.
