@@ -119,7 +119,8 @@
 //   - consumer.offset is written after the writeout, so it is never ahead of the settled offsets. A
 //     power loss may roll it back, which is harmless because consumer.ahead has a higher frontier.
 //   - Clamping: if the recovered state extends past the end of the log ([Report.Clamped]), [Reseed]
-//     must persist the clamped state before new records reuse those offsets.
+//     must persist the clamped state before new records reuse those offsets. It holds its record
+//     in both slots until both files are durable, which tells the next open to repeat it.
 //
 // # Directories and descriptors
 //

@@ -58,6 +58,28 @@ func TestPrimeAfterARebuildLostItsName(t *testing.T) {
 	}
 }
 
+// D4, Q-04: a rebuild does not hide that a Reseed must be repeated.
+func TestRebuildKeepsAnUnfinishedReseed(t *testing.T) {
+	r := newRig(t, 1, nil)
+	k := part0(0)
+	dir, err := r.root.OpenDir(r.path(k))
+	require.NoError(t, err)
+	unfinished := func() bool {
+		slots, err := ReadSlots(dir, 1)
+		require.NoError(t, err)
+		return slots.ReseedUnfinished()
+	}
+	r.losingNames()
+	require.ErrorIs(t, Reseed(dir, 1, State{Committed: 3}), errIO)
+	delete(r.shards, k)
+	r.c.primeOnce(k, 1) // fails, so the next prime rebuilds the file
+	r.hook = nil
+	r.c.primeOnce(k, 1)
+	require.True(t, unfinished())
+	require.NoError(t, Reseed(dir, 1, State{Committed: 3}))
+	require.False(t, unfinished())
+}
+
 // D4: a prime failed before its directory sync, and another task's failed sync lost the entry that
 // it left.
 func TestPrimeAfterAnotherTaskLostItsName(t *testing.T) {

@@ -117,10 +117,10 @@ func TestPrimeDuringSegmentRoll(t *testing.T) {
 }
 
 // Q-04, D4: the directory sync after a clamp fails, although the files show the clamp. The next
-// open finds nothing to clamp but still makes it durable, so a record committed then is not already
-// settled after a power loss.
+// open, in this process or another, finds nothing to clamp but still makes it durable, so a record
+// committed then is not already settled after a power loss.
 func TestClampAfterFailedDirSync(t *testing.T) {
-	for run := range 16 {
+	for run := range 32 {
 		// Which directory sync fails: the first is the log's, followed by those for consumer.ahead
 		// and consumer.offset.
 		nth := 2 + run%2
@@ -133,12 +133,20 @@ func TestClampAfterFailedDirSync(t *testing.T) {
 			l.call(func(e *core) { identity = e.topics["t"].partitions()[0].identity() })
 			l.mustConsume("t")
 			l.close()
-			require.NoError(t, committer.Reseed(l.partitionDir(), identity, committer.State{Committed: 50}))
+			write := committer.Reseed
+			if nth == 2 {
+				write = committer.Seed // consumer.offset lags, so it causes no second clamp
+			}
+			require.NoError(t, write(l.partitionDir(), identity, committer.State{Committed: 2}))
 			l.mustBoot()
 			l.m.ArmFault(sim.NamesLost, sim.OpSyncDir, "data/topics/t/p00000", nth)
 			_, err := l.consume("t", time.Second)
 			require.Error(t, err)
 			require.Zero(t, l.m.Armed())
+			if run >= 16 {
+				l.m.CrashProcess()
+				l.mustBoot()
+			}
 			l.produce("t", "new")
 			require.Equal(t, "new", string(l.mustConsume("t").Payload))
 			l.sleep(time.Second) // until its commit is checkpointed
