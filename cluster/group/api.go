@@ -204,6 +204,8 @@ type LogEnd struct {
 	Lineage uint64 `json:"lineage"`
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
+	// Applied is an entry that its state should include. Older releases neither set nor read it.
+	Applied uint64 `json:"applied,omitempty"`
 	Findings
 }
 
@@ -218,15 +220,10 @@ type Findings struct {
 }
 
 // BestFounder returns the index of the best of the replicas, of which there must be at least one.
-// A long log does not show that a replica without its bounds still has what it applied. It counts
-// as damaged if an undamaged one of its lineage has more records.
 func BestFounder(ends []LogEnd) int {
 	best, bestEnd := 0, LogEnd{}
 	for i, e := range ends {
-		hasMore := func(other LogEnd) bool {
-			return !other.Damaged && other.Lineage == e.Lineage && other.Records > e.Records
-		}
-		if e.LostBounds && slices.ContainsFunc(ends, hasMore) {
+		if slices.ContainsFunc(ends, e.shorterThan) {
 			e.Damaged = true
 		}
 		if i == 0 || e.better(bestEnd) {
@@ -234,6 +231,22 @@ func BestFounder(ends []LogEnd) int {
 		}
 	}
 	return best
+}
+
+// shorterThan reports whether a replica without its bounds must count as damaged because another
+// has more records. Its own files cannot show that it has lost its newest ones. But fewer records
+// may also mean that it has yet to apply them, and the end of its log may be the only copy of
+// others. So it must have applied all of the other's log, or have no entry that the other lacks.
+func (e LogEnd) shorterThan(other LogEnd) bool {
+	if !e.LostBounds || other.Damaged || other.Lineage != e.Lineage || other.Records <= e.Records {
+		return false
+	}
+	return e.Applied >= other.Index || e.compareLogs(other) <= 0
+}
+
+func (e LogEnd) compareLogs(other LogEnd) int {
+	return cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
+		cmp.Compare(e.Index, other.Index))
 }
 
 // better reports whether a replica that ends at e is a better founder than one that ends at other.
@@ -247,8 +260,7 @@ func (e LogEnd) better(other LogEnd) bool {
 	if e.Damaged != other.Damaged {
 		return other.Damaged
 	}
-	order := cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
-		cmp.Compare(e.Index, other.Index))
+	order := e.compareLogs(other)
 	if order == 0 {
 		return other.NeedsReset && !e.NeedsReset
 	}

@@ -33,9 +33,13 @@ func TestLongestLogWithFewerRecords(t *testing.T) {
 	}
 	unbounded, damaged := end(2, 9, 30), end(2, 8, 90)
 	unbounded.LostBounds, damaged.Damaged = true, true
+	lagging := unbounded
+	unbounded.Applied, lagging.Applied = 8, 7
 	for name, bestFirst := range map[string][]LogEnd{
 		"it has lost records":          {end(2, 8, 90), unbounded},
 		"a third has yet to apply":     {end(2, 8, 20), end(2, 7, 90), unbounded},
+		"it may have yet to apply":     {lagging, end(2, 8, 90)},
+		"the other has its log too":    {end(2, 9, 90), lagging},
 		"it has lost only its bounds":  {unbounded, end(2, 8, 30)},
 		"it has its bounds":            {end(2, 9, 30), end(2, 8, 90)},
 		"the other is damaged":         {unbounded, damaged, end(2, 7, 10)},

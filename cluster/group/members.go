@@ -97,7 +97,9 @@ func (g *group) verify() error {
 func (g *group) logEnd(damaged bool) *LogEnd {
 	l := g.log
 	term, _ := l.Term(l.last()) // the log has its own last entry
-	return &LogEnd{Damaged: damaged, Lineage: l.state.Lineage, Term: term, Index: l.last()}
+	return &LogEnd{
+		Damaged: damaged, Lineage: l.state.Lineage, Term: term, Index: l.last(), Applied: l.applied.Index,
+	}
 }
 
 // discard forgets the replica's ID before its data, so that no crash leaves one without the other.
