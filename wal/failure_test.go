@@ -155,6 +155,35 @@ func TestFullDiskRollbackFails(t *testing.T) {
 	l.Close()
 }
 
+// A second sync would prove nothing (D4), so a failed one latches the log without a writer too.
+func TestIdleRollbackWhoseSyncFails(t *testing.T) {
+	r := newRig(t)
+	l := r.open(Options{IdleRollBytes: 1, CheckpointSync: atOnce})
+	fill(t, l, 1)
+	r.setHook(func(o op) (int, error) {
+		if o.kind == "write" || o.kind == "truncate" {
+			return frameBytes("one"), syscall.ENOSPC
+		}
+		return 0, nil
+	})
+	_, err := l.Append([]byte("one"))
+	require.ErrorIs(t, err, syscall.ENOSPC)
+
+	failed := make(chan struct{})
+	var once sync.Once
+	r.setHook(func(o op) (_ int, err error) {
+		if o.kind == "sync" && strings.HasSuffix(o.name, segmentSuffix) {
+			once.Do(func() { err = syscall.EIO; close(failed) })
+		}
+		return 0, err
+	})
+	require.NoError(t, l.SetCheckpoint(2))
+	<-failed // in the idle roll
+	_, err = l.Append([]byte("two"))
+	require.ErrorAs(t, err, new(*FailedError))
+	l.Close()
+}
+
 // A rollback that lacked space is retried by Close, or the next Open would find a refused record.
 // Until then the log neither appends nor rolls.
 func TestCloseCompletesARollback(t *testing.T) {
