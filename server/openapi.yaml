@@ -1229,8 +1229,8 @@ components:
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
             lost_progress: {type: boolean, description: "The replica has lost acks, cursors, its ledger or its bounds, and so loses a tie."}
-            applied: {type: integer, format: int64, description: An entry that its state should include.}
-            lost_bounds: {type: boolean, description: "The replica has lost its bounds, and so may lose to one with more records."}
+            caught_up: {type: boolean, description: Only empty entries are left for it to apply.}
+            lost_bounds: {type: boolean, description: "The replica has lost its bounds, and so loses to one with more records if it has caught up."}
             records: {type: integer, format: int64, description: The sum of its partitions' high watermarks.}
         unfilled:
           type: object
@@ -1241,7 +1241,7 @@ components:
             term: {type: integer, format: int64}
             index: {type: integer, format: int64}
             lost_progress: {type: boolean, description: As in the last entry after a recovery.}
-            applied: {type: integer, format: int64, description: As in the last entry after a recovery.}
+            caught_up: {type: boolean, description: As in the last entry after a recovery.}
             lost_bounds: {type: boolean, description: As in the last entry after a recovery.}
             records: {type: integer, format: int64, description: As in the last entry after a recovery.}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}

@@ -204,8 +204,9 @@ type LogEnd struct {
 	Lineage uint64 `json:"lineage"`
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
-	// Applied is an entry that its state should include. Older releases neither set nor read it.
-	Applied uint64 `json:"applied,omitempty"`
+	// CaughtUp is set if the replica has applied all its entries, except empty ones such as each
+	// election leaves. Older releases neither set nor read it.
+	CaughtUp bool `json:"caught_up,omitempty"`
 	Findings
 }
 
@@ -234,19 +235,11 @@ func BestFounder(ends []LogEnd) int {
 }
 
 // shorterThan reports whether a replica without its bounds must count as damaged because another
-// has more records. Its own files cannot show that it has lost its newest ones. But fewer records
-// may also mean that it has yet to apply them, and the end of its log may be the only copy of
-// others. So it must have applied all of the other's log, or have no entry that the other lacks.
+// has more records. Its own files cannot show that it has lost its newest ones. But unless it has
+// caught up, it may only have yet to apply them, and its log may have the last copy of others.
 func (e LogEnd) shorterThan(other LogEnd) bool {
-	if !e.LostBounds || other.Damaged || other.Lineage != e.Lineage || other.Records <= e.Records {
-		return false
-	}
-	return e.Applied >= other.Index || e.compareLogs(other) <= 0
-}
-
-func (e LogEnd) compareLogs(other LogEnd) int {
-	return cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
-		cmp.Compare(e.Index, other.Index))
+	return e.LostBounds && e.CaughtUp &&
+		!other.Damaged && other.Lineage == e.Lineage && other.Records > e.Records
 }
 
 // better reports whether a replica that ends at e is a better founder than one that ends at other.
@@ -260,11 +253,15 @@ func (e LogEnd) better(other LogEnd) bool {
 	if e.Damaged != other.Damaged {
 		return other.Damaged
 	}
-	order := e.compareLogs(other)
-	if order == 0 {
-		return other.NeedsReset && !e.NeedsReset
+	order := cmp.Or(cmp.Compare(e.Lineage, other.Lineage), cmp.Compare(e.Term, other.Term),
+		cmp.Compare(e.Index, other.Index))
+	switch {
+	case order != 0:
+		return order > 0
+	case e.NeedsReset && other.NeedsReset: // either may have lost its newest records unnoticed
+		return e.Records > other.Records
 	}
-	return order > 0
+	return other.NeedsReset
 }
 
 // ReplicaStatus is a leader's view of a replica.

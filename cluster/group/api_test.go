@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 func TestBetterLogEnd(t *testing.T) {
@@ -14,8 +15,9 @@ func TestBetterLogEnd(t *testing.T) {
 		{Lineage: 9}, // a wiped node has joined the lineage
 		{Damaged: true, Lineage: 1, Term: 1, Index: 1},
 		{Damaged: true, Lineage: 9, Term: 9, Index: 9},
-		{Lineage: 1, Term: 1, Index: 8},
-		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true}},
+		{Lineage: 1, Term: 1, Index: 8, Findings: Findings{Records: 7}},
+		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true, Records: 2}},
+		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true, Records: 5}},
 		{Lineage: 1, Term: 1, Index: 9},
 		{Lineage: 1, Term: 2, Index: 3},
 		{Lineage: 2, Term: 1, Index: 1},
@@ -27,6 +29,14 @@ func TestBetterLogEnd(t *testing.T) {
 	}
 }
 
+func TestCaughtUpIgnoresEmptyEntries(t *testing.T) {
+	l := newLog(state{})
+	l.append([]*pb.Entry{{Index: new(uint64(1)), Data: []byte("x")}, {Index: new(uint64(2))}})
+	require.False(t, l.caughtUp())
+	l.applied.Index = 1
+	require.True(t, l.caughtUp())
+}
+
 func TestLongestLogWithFewerRecords(t *testing.T) {
 	end := func(lineage, index uint64, records int64) LogEnd {
 		return LogEnd{Lineage: lineage, Term: 1, Index: index, Findings: Findings{Records: records}}
@@ -34,12 +44,13 @@ func TestLongestLogWithFewerRecords(t *testing.T) {
 	unbounded, damaged := end(2, 9, 30), end(2, 8, 90)
 	unbounded.LostBounds, damaged.Damaged = true, true
 	lagging := unbounded
-	unbounded.Applied, lagging.Applied = 8, 7
+	unbounded.CaughtUp = true
+	lagging.Records = 20
 	for name, bestFirst := range map[string][]LogEnd{
 		"it has lost records":          {end(2, 8, 90), unbounded},
 		"a third has yet to apply":     {end(2, 8, 20), end(2, 7, 90), unbounded},
 		"it may have yet to apply":     {lagging, end(2, 8, 90)},
-		"the other has its log too":    {end(2, 9, 90), lagging},
+		"one of each":                  {lagging, unbounded, end(2, 8, 90)},
 		"it has lost only its bounds":  {unbounded, end(2, 8, 30)},
 		"it has its bounds":            {end(2, 9, 30), end(2, 8, 90)},
 		"the other is damaged":         {unbounded, damaged, end(2, 7, 10)},

@@ -98,7 +98,7 @@ func (g *group) logEnd(damaged bool) *LogEnd {
 	l := g.log
 	term, _ := l.Term(l.last()) // the log has its own last entry
 	return &LogEnd{
-		Damaged: damaged, Lineage: l.state.Lineage, Term: term, Index: l.last(), Applied: l.applied.Index,
+		Damaged: damaged, Lineage: l.state.Lineage, Term: term, Index: l.last(), CaughtUp: l.caughtUp(),
 	}
 }
 
