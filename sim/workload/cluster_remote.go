@@ -113,6 +113,9 @@ func withRemoteChild(f *clusterRun) part {
 		}
 		was, is := before.Placement(c.parent), after.Placement(c.parent)
 		parent, _ := before.Topic(c.parent)
+		if next, _ := after.Topic(c.parent); next.ID != parent.ID {
+			return // a node that has missed the purge still has the old partition and its lineage
+		}
 		for i := range int32(min(was.Len(), is.Len())) {
 			s := c.source(parent.ID, i)
 			if was.Of(i).Lineage != is.Of(i).Lineage {
