@@ -184,6 +184,7 @@ func (p *Partition) Ack(offset, nonce, committed, now int64) error {
 	if p.tracked {
 		e.closed = true
 		e.known = false // a ledger has its own windows
+		p.announced = committed
 		return p.Follow(committed)
 	}
 	p.settle(offset)
@@ -404,6 +405,11 @@ func (p *Partition) Successor(hw int64, whole bool) *Partition {
 		next.Cached = p.Stopping()
 	case whole:
 		next.Cached = p.Cached
+	}
+	// With a ledger the frontier may lag (RTY-14), and a merge of runs can still raise it after the
+	// last copy.
+	if p.everTracked && next.Cached.Committed > p.announced {
+		next.Cached = &Snapshot{Committed: p.announced, Ahead: next.Cached.Ahead}
 	}
 	next.Durable = next.Cached
 	return next

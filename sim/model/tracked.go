@@ -145,6 +145,9 @@ type ledger struct {
 	syncing  bool     // a sync is in progress, or has failed
 	// a write has begun and not succeeded, so the page cache may have lost earlier ones
 	writing bool
+
+	everTracked bool  // by this owner
+	announced   int64 // the frontier as of the last ack, or else of the start of tracking
 }
 
 // Tracked reports whether the current lease table has a ledger.
@@ -153,6 +156,9 @@ func (p *Partition) Tracked() bool { return p.tracked }
 // Track records that the lease table now has a ledger.
 func (p *Partition) Track(policy Policy) {
 	p.tracked = true
+	if !p.everTracked {
+		p.everTracked, p.announced = true, p.committed
+	}
 	p.SetPolicy(policy)
 }
 
