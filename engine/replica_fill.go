@@ -366,6 +366,7 @@ func (g *replicaGroup) Verify() (found routing.Findings, _ error) {
 			return err
 		}
 		found.Records += log.HighWatermark()
+		found.Scope += uint32(r.p.identity())
 		_, marked, err := r.readUsed()
 		if slices.Contains(marked, lostBounds) {
 			found.LostBounds = true

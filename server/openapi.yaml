@@ -1232,6 +1232,7 @@ components:
             caught_up: {type: boolean, description: Only empty entries are left for it to apply.}
             lost_bounds: {type: boolean, description: "The replica has lost its bounds, and so loses to one with more records if it has caught up."}
             records: {type: integer, format: int64, description: The sum of its partitions' high watermarks.}
+            scope: {type: integer, format: int64, description: A hash of those partitions. Only sums over the same ones are compared.}
         unfilled:
           type: object
           description: Only while the node's own replica has no source to be filled from, once it is verified. Its last entry.
@@ -1244,6 +1245,7 @@ components:
             caught_up: {type: boolean, description: As in the last entry after a recovery.}
             lost_bounds: {type: boolean, description: As in the last entry after a recovery.}
             records: {type: integer, format: int64, description: As in the last entry after a recovery.}
+            scope: {type: integer, format: int64, description: As in the last entry after a recovery.}
         complete: {type: boolean, description: "Only from the leader: the three wanted replicas are current, and are the only voters."}
         missing: {type: array, items: {type: string}, description: "Only from the leader: the nodes whose replicas are not current voters."}
         lag: {type: integer, format: int64, description: "Only from the leader: the entries that the slowest replica lacks."}

@@ -218,6 +218,9 @@ type Findings struct {
 	LostBounds bool `json:"lost_bounds,omitempty"`
 	// Records counts those that the state has applied, including any that it has since deleted.
 	Records int64 `json:"records,omitempty"`
+	// Scope identifies the logs that were counted. A topic may be deleted or purged between the
+	// counts of two replicas.
+	Scope uint32 `json:"scope,omitempty"`
 }
 
 // BestFounder returns the index of the best of the replicas, of which there must be at least one.
@@ -239,7 +242,11 @@ func BestFounder(ends []LogEnd) int {
 // caught up, it may only have yet to apply them, and its log may have the last copy of others.
 func (e LogEnd) shorterThan(other LogEnd) bool {
 	return e.LostBounds && e.CaughtUp &&
-		!other.Damaged && other.Lineage == e.Lineage && other.Records > e.Records
+		!other.Damaged && other.Lineage == e.Lineage && other.hasMoreRecords(e.Findings)
+}
+
+func (f Findings) hasMoreRecords(other Findings) bool {
+	return f.Scope == other.Scope && f.Records > other.Records
 }
 
 // better reports whether a replica that ends at e is a better founder than one that ends at other.
@@ -258,10 +265,12 @@ func (e LogEnd) better(other LogEnd) bool {
 	switch {
 	case order != 0:
 		return order > 0
-	case e.NeedsReset && other.NeedsReset: // either may have lost its newest records unnoticed
-		return e.Records > other.Records
+	case e.LostBounds != other.LostBounds:
+		return other.LostBounds
+	case e.LostBounds: // either may have lost its newest records unnoticed
+		return e.hasMoreRecords(other.Findings)
 	}
-	return other.NeedsReset
+	return other.NeedsReset && !e.NeedsReset
 }
 
 // ReplicaStatus is a leader's view of a replica.

@@ -16,8 +16,9 @@ func TestBetterLogEnd(t *testing.T) {
 		{Damaged: true, Lineage: 1, Term: 1, Index: 1},
 		{Damaged: true, Lineage: 9, Term: 9, Index: 9},
 		{Lineage: 1, Term: 1, Index: 8, Findings: Findings{Records: 7}},
-		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true, Records: 2}},
-		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true, Records: 5}},
+		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true, LostBounds: true, Records: 2}},
+		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true, LostBounds: true, Records: 5}},
+		{Lineage: 1, Term: 1, Index: 9, Findings: Findings{NeedsReset: true}},
 		{Lineage: 1, Term: 1, Index: 9},
 		{Lineage: 1, Term: 2, Index: 3},
 		{Lineage: 2, Term: 1, Index: 1},
@@ -43,13 +44,15 @@ func TestLongestLogWithFewerRecords(t *testing.T) {
 	}
 	unbounded, damaged := end(2, 9, 30), end(2, 8, 90)
 	unbounded.LostBounds, damaged.Damaged = true, true
-	lagging := unbounded
+	lagging, outdated := unbounded, end(2, 8, 90)
+	outdated.Scope = 1
 	unbounded.CaughtUp = true
 	lagging.Records = 20
 	for name, bestFirst := range map[string][]LogEnd{
 		"it has lost records":          {end(2, 8, 90), unbounded},
 		"a third has yet to apply":     {end(2, 8, 20), end(2, 7, 90), unbounded},
 		"it may have yet to apply":     {lagging, end(2, 8, 90)},
+		"a topic was deleted between":  {unbounded, outdated},
 		"one of each":                  {lagging, unbounded, end(2, 8, 90)},
 		"it has lost only its bounds":  {unbounded, end(2, 8, 30)},
 		"it has its bounds":            {end(2, 9, 30), end(2, 8, 90)},

@@ -119,7 +119,8 @@ type Replica interface {
 
 // Findings is the result of [Replica.Verify].
 type Findings struct {
-	NeedsReset bool  // it has lost a file that ResetProgress can go on without
-	LostBounds bool  // one of those is a log's bounds, so the log may have lost its end too
-	Records    int64 // the sum of its logs' high watermarks
+	NeedsReset bool   // it has lost a file that ResetProgress can go on without
+	LostBounds bool   // one of those is a log's bounds, so the log may have lost its end too
+	Records    int64  // the sum of its logs' high watermarks
+	Scope      uint32 // a hash of those logs' identities
 }
