@@ -145,6 +145,37 @@ func TestUnreadableListDelaysTheSuccessor(t *testing.T) {
 	})
 }
 
+// INV-32: nor must it quarantine the messages of a topic that is deleted in the meantime.
+func TestUnreadableListIsNoRollback(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		spec := engine.TopicSpec{Name: "a", Partitions: 3}
+		m, other := c.Members[0], c.Members[1]
+		old := m.Create(spec)
+		c.Sleep(time.Second)
+		m.Kill()
+		list := topicdir.ListDir + "/" + string(old.ID)
+		isList := func(path string) bool { return strings.HasSuffix(path, list) }
+		m.Machine.SetFaults(sim.FaultPlan{ReadEIO: 1_000_000, Only: isList})
+		require.NoError(t, deleteAt(other, "a"))
+		m.Start()
+		c.Sleep(5 * time.Second)
+
+		other.Create(spec)
+		c.Sleep(time.Second)
+		for p := range int32(3) {
+			m.Produce("a", p, "x") // m cannot store its own partition's
+		}
+		require.NoError(t, deleteAt(other, "a"))
+		c.Sleep(5 * time.Second)
+		m.Machine.ClearFaults()
+		c.Await("the removal", time.Minute, func() bool {
+			return len(simcluster.EventsOf[event.StaleRemoved](m)) > 0
+		})
+		c.Sleep(5 * time.Second)
+		require.Empty(t, simcluster.EventsOf[event.DirectoryKept](m))
+	})
+}
+
 // AVL-16: with neither a list nor a version file, a rollback would pass for a deletion.
 func TestUnrecordedTopicAcceptsNothing(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {

@@ -283,11 +283,27 @@ func (t *Tree) hasRestoredList(id base.Incarnation) bool {
 // restored, its replica was rolled back, or a list that would show either cannot be read.
 func (t *Tree) MayBeNewer() bool {
 	for _, id := range slices.Sorted(maps.Keys(t.lists)) {
-		if l, err := t.list(id); err != nil || l != nil && (t.restored(l) || l.RolledBack) {
-			return true
+		_, _ = t.list(id) // retries the read, and keeps the error
+	}
+	newer, err := t.rollbackEvidence()
+	return newer || err != nil
+}
+
+// rollbackEvidence judges the lists as they were last read. It returns an error if the answer
+// depends on one that may yet be read.
+func (t *Tree) rollbackEvidence() (newer bool, err error) {
+	if t.rollbackSuspected || t.newerListRead {
+		return true, nil
+	}
+	for _, id := range slices.Sorted(maps.Keys(t.lists)) {
+		switch l := t.lists[id]; {
+		case isUnreadable(l.readErr):
+			err = l.readErr
+		case l.readErr != nil || t.restored(l) || l.RolledBack:
+			return true, nil
 		}
 	}
-	return t.rollbackSuspected
+	return false, err
 }
 
 // NoteOffer durably records that a target may copy a listed partition in the given epoch.
@@ -352,6 +368,9 @@ func (t *Tree) forget(id base.Incarnation, addressed Addressed) error {
 func (t *Tree) list(id base.Incarnation) (*list, error) {
 	if l := t.lists[id]; l != nil && l.readErr != nil {
 		t.readList(id)
+		if l := t.lists[id]; l != nil && (t.restored(l) || l.RolledBack) {
+			t.newerListRead = true
+		}
 	}
 	if l := t.lists[id]; l != nil {
 		return l, l.readErr

@@ -83,6 +83,25 @@ func TestUnreadableListIsRemovedByHand(t *testing.T) {
 	}
 }
 
+// A placeholder waits for an unreadable list, and follows even if that list is then replaced.
+func TestPlaceholderWaitsForAnUnreadableList(t *testing.T) {
+	for _, volume := range []string{"v", "restored"} {
+		f := listed(t)
+		unknown := map[base.Incarnation]string{newID: "u"}
+		f.fail("open "+oldList, syscall.EIO)
+		require.NoError(t, f.Join(volume))
+		require.True(t, f.MayBeNewer())
+		require.ErrorIs(t, f.Quarantine(unknown), syscall.EIO)
+		require.False(t, f.has("u.kept-"+string(newID)))
+
+		clear(f.faults)
+		_, err := f.list(oldID)
+		require.NoError(t, err)
+		require.NoError(t, f.NoteOffer(metastore.Topic{Name: "t", ID: oldID}, 0, 1))
+		require.Equal(t, volume == "restored", f.MayBeNewer())
+	}
+}
+
 // The first Join lists the directories with a valid incarnation. It lists partitions only while
 // the metastore is a single node's, since a member's has those of other nodes.
 func TestFirstJoin(t *testing.T) {

@@ -108,6 +108,10 @@ func (t *Tree) quarantineOne(topics vfs.Dir, name string, id base.Incarnation) e
 	if r, err := t.examine(name); err == nil && r.id == id && r.mayHaveMessages {
 		return nil
 	}
+	// Only an operator removes a placeholder, so a read error alone must not cause one.
+	if _, err := t.rollbackEvidence(); err != nil {
+		return err
+	}
 	return vfs.MakeDir(topics, name+quarantineMark+string(id))
 }
 

@@ -49,6 +49,9 @@ type Tree struct {
 	// rollbackChecked is set once the store has been told so.
 	rollbackChecked   bool
 	rollbackSuspected bool // see SuspectRollback
+	// newerListRead is set if a retried read showed a restore or a rollback. Arrange may replace
+	// that list before Quarantine, which was waiting for it, is called again.
+	newerListRead bool
 	// inDoubt holds the entries of lists whose write failed. Their directories are durable and
 	// must not be recreated or reinstalled: a restart in between may find them listed but missing.
 	inDoubt map[base.Incarnation]map[int32]Holding
