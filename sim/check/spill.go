@@ -1,7 +1,9 @@
 package check
 
 import (
+	"fmt"
 	"math"
+	"path"
 
 	"narad/engine"
 	"narad/env"
@@ -87,8 +89,13 @@ func (n *Node) seeSpill(v engine.Event) {
 // messagesSpilled handles messages that moved from the WAL to a spill log, where they must be
 // durable.
 func (n *Node) messagesSpilled(at spillKey, seqs []uint64) {
-	path, size := n.newest(n.spill.dirs[at], walSuffix, math.MaxUint64)
-	n.survives("INV-03", "messages spilled", path, 0, size)
+	file, size := n.newest(n.spill.dirs[at], walSuffix, math.MaxUint64)
+	var first uint64
+	if _, err := fmt.Sscanf(path.Base(file), "%d", &first); err == nil && size == 0 && first > 0 {
+		// The log has begun to roll since the append, so the messages are in the segment before.
+		file, size = n.newest(n.spill.dirs[at], walSuffix, first-1)
+	}
+	n.survives("INV-03", "messages spilled", file, 0, size)
 	for _, seq := range seqs {
 		n.log.dispatched(seq)
 		n.spill.ever[seq] = true

@@ -288,7 +288,7 @@ func (r *Recording) files() []*lane {
 func fileClass(path string) string {
 	path = strings.TrimPrefix(path, "data/")
 	switch {
-	case strings.HasSuffix(path, "checkpoint"):
+	case strings.HasSuffix(strings.TrimSuffix(path, ".tmp"), "checkpoint"): // the name it was opened by
 		return "checkpoint"
 	case strings.HasPrefix(path, "ingress/"):
 		return "WAL"
