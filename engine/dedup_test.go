@@ -3,6 +3,7 @@ package engine
 import (
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -144,10 +145,84 @@ func TestCorruptOriginalSuppressesNothing(t *testing.T) {
 		l.close()
 		rotFile(t, l, "topics/t/p00000/00000000000000000000.log", "rotten")
 		require.NoError(t, l.boot(o))
-		l.send(withID("b", "b2"), withID("b", "b3"))
-		require.Equal(t, "a2 b2", l.delivered())
+		require.Equal(t, "a2", l.delivered())
 		require.Contains(t, l.dedupLimits(), event.LimitDamage)
+		l.send(withID("b", "b2"), withID("b", "b3"))
+		require.Equal(t, "b2", l.delivered())
 	})
+}
+
+// RTY-12, RCL-02: a corrupt record hides no earlier original, and does not keep its segment.
+func TestOriginalBeforeACorruptRecord(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{SegmentBytes: 4 << 10}
+		require.NoError(t, l.boot(o))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: 30 * time.Second})
+		for _, id := range []string{"a", "b", "c"} {
+			l.send(withID(id, strings.Repeat("rotten", 1<<10)))
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.close()
+		rotFile(t, l, "topics/t/p00000/00000000000000000001.log", "rotten")
+		require.NoError(t, l.boot(o))
+		l.send(withID("a", "a2"))
+		require.Empty(t, l.delivered())
+		l.alter("t", TopicPatch{DeleteAcked: new(true)})
+		l.sleep(time.Minute)
+		l.requireKept(4, "")
+	})
+}
+
+// RTY-12: the intake waits for an original that it cannot read for now.
+func TestIntakeWaitsForAnUnreadableOriginal(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		o := Options{LedgerEntries: ledger.MinCapacity, SegmentBytes: 4 << 10}
+		require.NoError(t, l.boot(o))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		for _, id := range []string{"a", "b"} {
+			l.send(withID(id, strings.Repeat("x", 5<<10)))
+			require.NoError(t, l.ack(l.mustConsume("t")))
+		}
+		l.backlog()
+		l.send(withID("b", "b2"))
+		l.sleep(time.Second)
+		l.close()
+		require.NoError(t, l.boot(o))
+		l.failReads("01.log")
+		for {
+			d, err := l.consume("t", time.Second)
+			if err != nil {
+				break
+			}
+			require.Equal(t, "backlog", string(d.Payload))
+			require.NoError(t, l.ack(d))
+		}
+		l.m.ClearFaults()
+		l.sleep(10 * time.Second)
+		require.Empty(t, l.delivered())
+	})
+}
+
+// RTY-12: a rebuild reports its limit only if that may hide an original.
+func TestLimitOfARebuild(t *testing.T) {
+	for _, c := range []struct {
+		stored int
+		age    time.Duration
+		want   []event.DedupLimit
+	}{{2, 0, nil}, {3, 2 * time.Minute, nil}, {3, 0, []event.DedupLimit{event.LimitRecords}}} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, Tracked: true})
+			l.setDedup(time.Minute, 2)
+			l.send(delayed(c.stored, 0)...)
+			l.sleep(c.age + time.Second)
+			l.close()
+			l.mustBoot()
+			l.send(withID("a", "a1"))
+			l.sleep(time.Second)
+			require.Equal(t, c.want, l.dedupLimits(), c)
+		})
+	}
 }
 
 // RTY-11: an original that may expire undelivered suppresses nothing, unlike one that was acked.
@@ -226,6 +301,10 @@ func TestDedupLimitsAreReported(t *testing.T) {
 		}
 		send(time.Minute)
 		require.Empty(t, l.dedupLimits(), "the window ends first")
+		send(time.Second)
+		require.Len(t, l.dedupLimits(), 1)
+		l.events = nil
+		l.sleep(dedupReportInterval)
 		send(time.Second)
 		l.call(func(e *core) {
 			_, err := e.AlterTopic("t", TopicPatch{Partitions: new(2)})
@@ -337,22 +416,26 @@ func acceptedAt(payload string, sentMs, windowMs int64) segment.Record {
 
 // A log that starts late because acked messages were deleted lacks no original.
 func TestDeletingAckedMessagesIsNoDedupLimit(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true})
-		l.send(Message{Payload: []byte("gone")})
-		require.Equal(t, "gone", l.delivered())
-		l.sleep(20 * time.Second)
-		require.Equal(t, 1, count[event.Reclaimed](l))
+	for _, retention := range []time.Duration{0, time.Hour} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{
+				Name: "t", Partitions: 1, Tracked: true, DeleteAcked: true, Retention: retention,
+			})
+			l.send(Message{Payload: []byte("gone")})
+			require.Equal(t, "gone", l.delivered())
+			l.sleep(20 * time.Second)
+			require.Equal(t, 1, count[event.Reclaimed](l))
 
-		l.send(withID("a", "a1"))
-		l.sleep(time.Second)
-		l.close()
-		l.mustBoot()
-		l.send(withID("a", "a2"))
-		require.Equal(t, "a1", l.delivered())
-		require.Empty(t, l.dedupLimits())
-	})
+			l.send(withID("a", "a1"))
+			l.sleep(time.Second)
+			l.close()
+			l.mustBoot()
+			l.send(withID("a", "a2"))
+			require.Equal(t, "a1", l.delivered())
+			require.Empty(t, l.dedupLimits())
+		})
+	}
 }
 
 // commitByHand stores records as they are in the first partition of topic t, which must be closed.
@@ -390,8 +473,10 @@ func TestKindsOfReadErrors(t *testing.T) {
 func TestUnreadableOriginal(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10, CacheBytes: 1}))
-		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		for _, id := range []string{"a", "b", "c", "d", "e"} {
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true, Retention: time.Hour})
+		l.send(withID("a", strings.Repeat("x", 5<<10)))
+		open := l.mustConsume("t")
+		for _, id := range []string{"b", "c", "d", "e"} {
 			l.send(withID(id, strings.Repeat("x", 5<<10)))
 			require.NoError(t, l.ack(l.mustConsume("t")))
 		}
@@ -403,6 +488,7 @@ func TestUnreadableOriginal(t *testing.T) {
 		l.sleep(dedupReadTimeout / 2)
 		l.m.ClearFaults()
 		l.sleep(10 * time.Second)
+		require.NoError(t, l.ack(open))
 		require.Empty(t, l.delivered())
 
 		l.m.SetFaults(faults)
@@ -439,22 +525,32 @@ func TestRemovedOriginalSuppressesNothing(t *testing.T) {
 
 // RTY-11: an older build may have dropped a record as a repeat of one beyond the rebuild.
 func TestOlderBuildBeyondTheRebuild(t *testing.T) {
-	inWorld(t, func(l *lab) {
-		l.mustBoot()
-		l.topic(TopicSpec{Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: 2})
-		for _, id := range []string{"a", "b", "c"} {
-			a := segment.Attributes{ID: id, Hash: record.HashID("", id)}
-			a.SentMs = l.m.Wall().UnixMilli()
-			l.commitByHand(segment.Record{Payload: []byte(id), Fields: a.Append(nil)})
-		}
-		require.Equal(t, "a b c", l.delivered())
-		l.close()
-		l.events = nil // the intake has reported those records too
-		l.mustBoot()
-		l.send(withID("c", "c2"))
-		require.Equal(t, "c2", l.delivered())
-		require.Contains(t, l.dedupLimits(), event.LimitUpgrade)
-	})
+	for _, c := range []struct {
+		records int
+		gap     time.Duration
+		want    string
+	}{{2, 0, "c2"}, {4, 0, ""}, {2, 2 * time.Minute, ""}} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{
+				Name: "t", Partitions: 1, DedupWindow: time.Minute, DedupRecords: c.records,
+			})
+			for _, id := range []string{"a", "b", "c"} {
+				a := segment.Attributes{ID: id, Hash: record.HashID("", id)}
+				if a.SentMs = l.m.Wall().UnixMilli(); id != "c" {
+					a.SentMs -= c.gap.Milliseconds()
+				}
+				l.commitByHand(segment.Record{Payload: []byte(id), Fields: a.Append(nil)})
+			}
+			require.Equal(t, "a b c", l.delivered())
+			l.close()
+			l.events = nil // the intake has reported those records too
+			l.mustBoot()
+			l.send(withID("c", "c2"))
+			require.Equal(t, c.want, l.delivered(), c)
+			require.Equal(t, c.want != "", slices.Contains(l.dedupLimits(), event.LimitUpgrade), c)
+		})
+	}
 }
 
 // RTY-13: a full table is no limit if it holds all that the topic asks for.

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/committer"
+	"narad/inflight"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
@@ -53,6 +54,14 @@ func TestUnusualAddresses(t *testing.T) {
 			require.False(t, e.isDeleted(dispatch.Address{Topic: "t"}), "an old release's record")
 
 			require.False(t, e.Undispatched("none"))
+			require.False(t, e.IsTracked("none"))
+			err = e.CheckAction("none", private.Action{Op: private.OpRequeue})
+			require.ErrorIs(t, err, ErrTopicNotFound)
+			e.FlushDispatch("none")
+			_, err = e.CountHere("none")
+			require.ErrorIs(t, err, ErrTopicNotFound)
+			_, _, err = e.WaitQueue("none")
+			require.ErrorIs(t, err, ErrTopicNotFound)
 			e.writtenOut(committer.WrittenOut{Key: Key{Topic: "none"}})
 			e.windowWritten(committer.WindowWritten{Key: Key{Topic: "none"}})
 		})
@@ -65,6 +74,10 @@ func TestClosedEngineTakesNoCommit(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, e.Close())
 	_, err = e.CommitHere(routing.Commit{At: dispatch.Address{Topic: "t", Incarnation: info.ID, Partition: 1}})
+	require.ErrorIs(t, err, ErrClosed)
+	require.ErrorIs(t, e.Ack("t", inflight.Handle{}), ErrClosed)
+	require.ErrorIs(t, e.ApplyReceipt("t", private.ReceiptAction{}), ErrClosed)
+	_, err = e.CountHere("t")
 	require.ErrorIs(t, err, ErrClosed)
 }
 

@@ -47,6 +47,13 @@ func TestLeaseOutlastsRestart(t *testing.T) {
 		acked, forgotten := l.mustConsume("t"), l.mustConsume("t")
 		start := l.w.Now()
 		l.apply(forgotten, private.Action{Op: private.OpExtend, For: time.Minute})
+		stale := forgotten.Handle
+		stale.Nonce++
+		l.call(func(e *core) {
+			require.ErrorIs(t, e.Extend("t", stale), ErrLeaseGone)
+			require.ErrorIs(t, e.Nack("t", stale), ErrLeaseGone)
+		})
+		require.Equal(t, 2, count[event.HandleRefused](l))
 		l.close()
 		l.sleep(10 * time.Second)
 		l.mustBoot()
@@ -83,7 +90,8 @@ func TestReceiptsReachSpilledMessages(t *testing.T) {
 		require.ErrorIs(t, l.deleteMessage(kept), syscall.EIO)
 		l.m.ClearFaults()
 
-		for _, d := range ds {
+		for i := range ds {
+			d := ds[i*7%len(ds)] // leaves gaps within the runs
 			if d == kept {
 				require.NoError(t, l.changeVisibility(d, 5*time.Minute))
 				continue
@@ -135,7 +143,49 @@ func TestVisibilityOutlastsUnsentLease(t *testing.T) {
 		start := l.w.Now()
 		require.NoError(t, l.changeVisibility(old, 5*time.Minute))
 		l.call(func(e *core) { _ = e.Apply("t", unsent[0].Handle, private.Action{Op: private.OpGiveBack}) })
-		require.Equal(t, 2, l.consumeAfter(start, 5*time.Minute).DeliveryCount)
+		current := l.consumeAfter(start, 5*time.Minute)
+		require.Equal(t, 2, current.DeliveryCount)
+
+		require.NoError(t, l.changeVisibility(old, time.Minute))
+		require.NoError(t, l.ack(current), "a lease that has reached its consumer is only extended")
+	})
+}
+
+// SQS-11: a receipt of the live lease is as good as its handle, even before that is confirmed.
+func TestReceiptOfAnUnconfirmedLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		ds, err := l.batch(&private.ConsumeRequest{Tentative: true, Wait: time.Second}, 1)
+		require.NoError(t, err)
+		ds[0].Durable.Receipt.Sum++ // the record is not read
+		require.NoError(t, l.changeVisibility(ds[0], time.Minute))
+		require.NoError(t, l.ack(ds[0]))
+	})
+}
+
+// SQS-12: a receipt comes from a client, so any part of it may be wrong.
+func TestForgedReceiptChangesNothing(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		d := l.mustConsume("t")
+		for i, forge := range []func(*Receipt){
+			func(r *Receipt) { r.Incarnation = "0123456789abcdef" },
+			func(r *Receipt) { r.Partition = -1 },
+			func(r *Receipt) { r.Partition = 1 },
+			func(r *Receipt) { r.Offset = -1 },
+			func(r *Receipt) { r.Offset = 1 },
+		} {
+			forged := &Delivery{Topic: "t", Durable: &DurableLease{Receipt: d.Durable.Receipt}}
+			forge(&forged.Durable.Receipt)
+			require.ErrorIs(t, l.deleteMessage(forged), ErrMessageGone, i)
+		}
+		require.ErrorIs(t, l.changeVisibility(d, -1), ErrInvalid)
+		require.ErrorIs(t, l.changeVisibility(d, MaxVisibility+1), ErrInvalid)
+		require.NoError(t, l.ack(d))
 	})
 }
 
@@ -187,15 +237,22 @@ func TestCountSeesDelaysBehindABacklog(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(tiny))
 		l.topic(durableSpec)
-		l.send(delayed(50, 0)...)
-		l.send(delayed(7, time.Minute)...)
+		l.send(delayed(1, time.Minute)...) // the ledger has this one
+		l.send(delayed(47, 0)...)
+		l.send(delayed(3, time.Second)...)
+		l.send(delayed(6, time.Minute)...)
+		l.sleep(2 * time.Second)
 		require.Equal(t, Counts{Visible: 50, Delayed: 7}, l.counts())
+		require.False(t, l.engine.Undispatched("t"))
+		l.m.JumpWall(-time.Hour)
+		require.GreaterOrEqual(t, l.counts().Visible, int64(47), "these never had a delay")
+		l.m.JumpWall(time.Hour)
 
 		// Beyond maxCountedBytes, only the total is exact.
 		for range maxCountedBytes / mib {
 			l.send(Message{Payload: make([]byte, mib), Delay: time.Minute})
 		}
-		require.Equal(t, Counts{Visible: 57, Delayed: 4}, l.counts())
+		require.Equal(t, Counts{Visible: 56, Delayed: 5}, l.counts())
 	})
 }
 
@@ -232,6 +289,24 @@ func TestSealEndsUnsentDurableLease(t *testing.T) {
 		}
 		_, err := l.batch(&private.ConsumeRequest{Topic: "t", Holding: seal}, 1)
 		require.ErrorIs(t, err, ErrEmpty)
+	})
+}
+
+// MOV-04: the next owner would not see the deletion, so it must not be reported as done.
+func TestSealedPartitionRefusesAReceipt(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(durableSpec)
+		l.produce("t", "job")
+		a := private.ReceiptAction{Receipt: l.mustConsume("t").Durable.Receipt, Delete: true}
+		l.call(func(*core) {
+			p := l.first()
+			opened := p.tracker() // the call has got this far
+			p.queue.mu.Lock()
+			p.enter(event.Sealed)
+			p.queue.mu.Unlock()
+			require.ErrorIs(t, opened.tryReceipt(a, false), private.ErrFrozen)
+		})
 	})
 }
 

@@ -10,7 +10,10 @@ import (
 
 	"narad/engine/event"
 	"narad/env"
+	"narad/internal/dispatch"
 	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/internal/topicdir"
 	"narad/sim"
 )
 
@@ -67,6 +70,26 @@ func TestLargeSegmentIsSealedEarly(t *testing.T) {
 	})
 }
 
+// RCL-02, RCL-06: under a trickle the log rolls once a minute, and only once while it is pinned.
+func TestTrickleRollsSeldom(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+		trickle := func(d time.Duration) {
+			for start := l.w.Now(); l.since(start) < d; l.sleep(sealAfter / 2) {
+				l.produce("t", "a")
+				require.NoError(t, l.ack(l.mustConsume("t")))
+			}
+		}
+		trickle(sealEvery * 3 / 2)
+		require.Equal(t, 1, count[event.Reclaimed](l))
+		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.attach("t", "child", 0)
+		trickle(3 * sealEvery)
+		require.Equal(t, 2, l.first().view().Segments)
+	})
+}
+
 // RCL-02: a segment that cannot be read may hold an original that a repeat needs.
 func TestUnreadableSegmentIsNotReclaimed(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -117,19 +140,229 @@ func TestTopicChangesDuringAReclaim(t *testing.T) {
 	})
 }
 
-// RCL-02: a repeat may be in any partition of the parent, even one that no node has reported on.
-func TestFlushWaitsForTheWholeParent(t *testing.T) {
+// RCL-05: a flush waits for all that each sender had when its stage began. A repeat may be in any
+// partition of the parent, even one that no node has reported on.
+func TestFlushWaitsForEverySender(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "parent", Partitions: 1})
 		l.topic(one(0))
-		l.attach("parent", "t", 0)
-		l.requireEmpty("t", 0)
-		s := survey{state: l.engine.meta.State()}
+		link := l.attach("parent", "t", 0)
+		parent, _ := l.engine.meta.Get("parent")
+		l.into(0, []byte("a"))
 		r := reclaimState{log: l.first().log}
-		r.noteLimits(s.state, "t")
-		r.flush = &flush{stage: flushParent}
-		r.advanceFlush("t", s, 0)
-		require.Equal(t, flushParent, r.flush.stage)
+		r.noteLimits(l.engine.meta.State(), "t")
+		f := &flush{stage: flushWALs}
+		r.flush = f
+		advance := func(floor, end uint64, fed bool, settled int64) flushStage {
+			s := routing.Sender{Source: 1, Floor: floor, End: end}
+			reports := []routing.Senders{{WAL: s}, {WAL: routing.Sender{Source: 2}}}
+			if fed {
+				reports[0].Feeds = []routing.Feed{{Sender: s, Link: link.Epoch, Parent: parent.ID}}
+			}
+			r.advanceFlush("t", survey{state: l.engine.meta.State(), reports: reports}, settled)
+			return f.stage
+		}
+		require.Equal(t, flushWALs, advance(4, 5, true, 0))
+		require.Equal(t, flushParent, advance(5, 9, true, 0))
+		require.Equal(t, flushParent, advance(9, 9, false, 0))
+		require.Equal(t, flushParent, advance(8, 9, true, 0))
+		require.Equal(t, flushLog, advance(9, 12, true, 0))
+		l.setDedup(time.Minute, 500_000)
+		advance(12, 12, true, 0)
+		require.NotNil(t, r.flush, "a repeat in the log has not been examined")
+		advance(12, 12, true, 1)
+		require.Nil(t, r.flush)
+		require.EqualValues(t, 500_000, r.records)
+	})
+}
+
+// requireKept waits for the reclaimer, and checks where it has stopped and why.
+func (l *lab) requireKept(oldest int64, by private.PinCause) private.PartitionView {
+	l.t.Helper()
+	l.sleep(sealAfter + reclaimBackoff)
+	v := l.first().view()
+	require.Equal(l.t, []any{oldest, by}, []any{v.Oldest, v.Pin.By})
+	require.Equal(l.t, by != "", v.PinnedBytes != 0)
+	return v
+}
+
+// RCL-01, RCL-03, RCL-04, RCL-06, RCL-07: each of three messages has a segment of its own.
+func TestReclaimStopsAtWhatIsNeeded(t *testing.T) {
+	ack := func(l *lab, ds ...*Delivery) {
+		for _, d := range ds {
+			require.NoError(t, l.ack(d))
+		}
+	}
+	failSyncs := func(l *lab, path string) {
+		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains(path)})
+	}
+	for name, scenario := range map[string]func(l *lab, produce func() []*Delivery){
+		"consumer": func(l *lab, produce func() []*Delivery) {
+			ds := produce()
+			l.requireKept(0, "")
+			ack(l, ds[0], ds[2])
+			v := l.requireKept(1, private.PinUnacked)
+			require.Equal(t, v.Bytes/2, v.PinnedBytes)
+			ack(l, ds[1])
+		},
+		"delay": func(l *lab, produce func() []*Delivery) {
+			l.alter("t", TopicPatch{Tracked: new(true)})
+			ds := produce()
+			l.apply(ds[0], private.Action{Op: private.OpNackAfter, For: 20 * time.Second})
+			ack(l, ds[1:]...)
+			v := l.requireKept(0, private.PinUnacked)
+			require.Equal(t, v.Bytes*2/3, v.PinnedBytes)
+			l.sleep(10 * time.Second)
+			ack(l, l.mustConsume("t"))
+		},
+		"unsynced acks": func(l *lab, produce func() []*Delivery) {
+			ds := produce()
+			ack(l, ds[0])
+			l.requireKept(1, "")
+			failSyncs(l, "consumer.ahead")
+			ack(l, ds[1:]...)
+			l.requireKept(1, private.PinPending)
+		},
+		"WAL": func(l *lab, produce func() []*Delivery) {
+			failSyncs(l, "checkpoint")
+			ack(l, produce()...)
+			l.requireKept(0, private.PinIngress)
+		},
+		"child": func(l *lab, produce func() []*Delivery) {
+			l.topic(TopicSpec{Name: "child", Partitions: 1})
+			link := l.attach("t", "child", 0)
+			ack(l, produce()...)
+			for _, next := range []int64{0, 1, 3} {
+				l.call(func(e *core) {
+					at := dispatch.Address{Topic: "t", Incarnation: l.first().topic.info.ID}
+					cursors := []topicdir.Cursor{{Child: "child", Epoch: link.Epoch, Next: next}}
+					file := topicdir.Cursors{Incarnation: at.Incarnation, Cursors: cursors}
+					require.NoError(t, e.SaveCursors(at, 0, file, []uint32{0}))
+				})
+				if next < 3 {
+					l.requireKept(next, private.PinChild)
+				}
+			}
+		},
+		"move": func(l *lab, produce func() []*Delivery) {
+			ds := produce()
+			enter := func(phase event.Phase) {
+				p := l.first()
+				p.queue.mu.Lock()
+				defer p.queue.mu.Unlock()
+				p.enter(phase)
+			}
+			before := l.first().phase()
+			enter(event.Frozen)
+			ack(l, ds...)
+			l.requireKept(0, private.PinMove)
+			enter(before)
+		},
+		"setting": func(l *lab, produce func() []*Delivery) {
+			l.topic(TopicSpec{Name: "other", Partitions: 1, DeleteAcked: true})
+			l.alter("t", TopicPatch{DeleteAcked: new(false)})
+			ack(l, produce()...)
+			l.requireKept(0, "")
+			l.alter("t", TopicPatch{DeleteAcked: new(true)})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(l *lab) {
+				l.t = t
+				require.NoError(t, l.boot(Options{SegmentBytes: 4 << 10}))
+				spec := one(time.Hour)
+				spec.DeleteAcked = true
+				l.topic(spec)
+				scenario(l, func() (ds []*Delivery) {
+					for range 3 {
+						l.send(Message{Payload: make([]byte, 5<<10)})
+						ds = append(ds, l.mustConsume("t"))
+					}
+					return ds
+				})
+				l.m.ClearFaults()
+				l.sleep(reclaimBackoff)
+				l.requireKept(3, "")
+			})
+		})
+	}
+}
+
+// RCL-02: after a restart, the reclaimer gets past a failure of any call on the partition's files.
+func TestReclaimOutlastsEveryFailedCall(t *testing.T) {
+	for n, struck := 0, true; struck; n++ {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true})
+			l.produce("t", "a")
+			require.Equal(t, "a", l.delivered())
+			l.close()
+			l.mustBoot()
+			calls := 0
+			l.m.SetFaults(sim.FaultPlan{
+				OpenEIO: 1e6, ReadEIO: 1e6, WriteEIO: 1e6,
+				SyncEIO: 1e6, SyncDirEIO: 1e6, MetaEIO: 1e6,
+				Only: func(path string) bool {
+					if !strings.Contains(path, "p00000") {
+						return false
+					}
+					calls++
+					return calls == n+1
+				},
+			})
+			l.sleep(2 * (sealAfter + reclaimBackoff))
+			struck = calls > n
+			l.m.ClearFaults()
+			require.Equal(t, []string{"00000000000000000001.log"}, l.logs(l.partitionDir()), n)
+			l.m.PowerLoss()
+			l.mustBoot()
+			l.produce("t", "b")
+			require.Equal(t, "b", l.delivered(), n)
+		})
+	}
+}
+
+// RCL-02, RCL-05: an original stays until its window has ended, or DedupRecords more are settled.
+func TestOriginalStaysWithinItsLimits(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupWindow: time.Minute})
+		send := func(m Message, want string) {
+			l.send(m)
+			require.Equal(t, want, l.delivered())
+		}
+		plain := Message{Payload: []byte("plain")}
+		send(plain, "plain")
+		l.requireKept(1, "")
+
+		send(withID("a", "a1"), "a1")
+		l.sleep(30 * time.Second)
+		l.requireKept(1, private.PinDedup)
+		l.sleep(30 * time.Second)
+		l.requireKept(2, "")
+		require.Equal(t, 2, count[event.Reclaimed](l))
+
+		// The window is raised after it has ended, while an open message holds up the flush.
+		send(withID("b", "b1"), "b1")
+		l.sleep(10 * time.Second)
+		l.send(plain)
+		l.sleep(2 * time.Minute)
+		l.setDedup(time.Hour, 0)
+		require.Equal(t, "plain", l.delivered())
+		l.requireKept(2, private.PinDedup)
+		send(withID("b", "b2"), "")
+	})
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, DeleteAcked: true, DedupRecords: 2})
+		for _, m := range []Message{withID("a", "a1"), {Payload: []byte("plain")}} {
+			l.send(m)
+			l.delivered()
+			l.requireKept(0, private.PinDedup)
+		}
+		l.produce("t", "plain")
+		l.delivered()
+		l.requireKept(3, "")
 	})
 }

@@ -46,3 +46,63 @@ func TestEndedLeaseSkipsNothing(t *testing.T) {
 		require.NoError(t, l.ack(d))
 	})
 }
+
+// holdNextAt makes the next task that passes a point wait there.
+func (l *lab) holdNextAt(point string, d time.Duration) {
+	l.m.Hold = func(at string) time.Duration {
+		if at != point {
+			return 0
+		}
+		l.m.Hold = nil
+		return d
+	}
+}
+
+// CON-19
+func TestLeaseExpiresDuringTheRead(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(time.Second))
+		l.into(0, []byte("a"))
+		l.holdNextAt("engine: reserved, not read", 3*time.Second)
+		d, err := l.consume("t", 0)
+		require.NoError(t, err)
+		require.NoError(t, l.ack(d))
+		require.Equal(t, 1, count[event.LeasesExpired](l))
+		require.Zero(t, count[event.LeaseEnded](l), "a lease ends only once")
+	})
+}
+
+// Large reads hold up neither small messages nor the pump, which serves all topics.
+func TestOnlyScansForLargeMessagesTakeTurns(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.into(0, []byte("a"), []byte("b"), make([]byte, largeMessage))
+		l.call(func(e *core) {
+			for _, turn := range e.reads.turns {
+				turn.Lock()
+			}
+		})
+		for range 3 {
+			l.mustConsume("t")
+		}
+		_, result := l.waiting(AnyPartition, time.Second)
+		l.produce("t", "c")
+		_, err := result()
+		require.NoError(t, err)
+	})
+}
+
+// A consume that does not wait finds a message that the ledger has yet to load.
+func TestScanRefillsTheLedger(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(tiny))
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.into(0, texts(40)...)
+		for range 40 {
+			_, err := l.consume("t", 0)
+			require.NoError(t, err)
+		}
+	})
+}

@@ -435,6 +435,25 @@ func TestSwitchToTracked(t *testing.T) {
 	})
 }
 
+// RTY-08: a node that takes the topic to be plain gives a message back with a nack.
+func TestPlainNackOfAnAdoptedLease(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.produce("t", "a")
+		nack := private.Action{Op: private.OpPlainNack}
+		l.apply(l.mustConsume("t"), nack)
+		d := l.mustConsume("t")
+		l.alter("t", TopicPatch{Tracked: new(true)})
+		for want := 1; want <= 2; want++ {
+			l.apply(d, nack)
+			d = l.mustConsume("t")
+			require.Equal(t, want, d.DeliveryCount)
+		}
+		require.Equal(t, 3, count[event.LeaseEnded](l))
+	})
+}
+
 // RTY-08: a lease from before the switch may never have reached a consumer that could ack it.
 func TestAdoptedLeaseIsNoFailure(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -541,7 +560,10 @@ func TestInvalidAttributes(t *testing.T) {
 			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReject}), ErrNoDeadLetterTopic)
 			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: -1}), ErrInvalid)
 			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: MaxVisibility + 1}), ErrInvalid)
-			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: MaxDelay + 1}), ErrInvalid)
+			tooLong := private.Action{Op: private.OpNackAfter, For: MaxDelay + 1}
+			err := e.Apply("t", d.Handle, tooLong)
+			require.ErrorIs(t, err, ErrInvalid)
+			require.ErrorContains(t, err, "0 to 8760h")
 		})
 		require.NoError(t, l.ack(d))
 		l.requireEmpty("t", time.Second)

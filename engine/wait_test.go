@@ -104,6 +104,10 @@ func TestWaitEnds(t *testing.T) {
 		start := l.w.Now()
 		_, err := l.consume("t", 2*time.Second)
 		require.ErrorIs(t, err, ErrEmpty)
+		ended := &private.ConsumeRequest{Wait: 10 * time.Second}
+		ended.EndWait()
+		_, err = l.batch(ended, 1)
+		require.ErrorIs(t, err, ErrEmpty)
 		require.InDelta(t, 2, l.w.Now().Sub(start).Seconds(), 0.1)
 		l.produce("t", "a") // the wait left no reservation behind
 		require.Equal(t, "a", string(l.mustConsume("t").Payload))
@@ -216,6 +220,53 @@ func TestCloseFailsWaiters(t *testing.T) {
 		require.ErrorIs(t, err, ErrClosed)
 		require.Less(t, l.w.Now().Sub(start), time.Second)
 	})
+}
+
+// PUMP-05, PUMP-07, Q-24: whatever ends a wait also does so while the request is not in the queue.
+func TestWaitEndsWhileOutOfTheQueue(t *testing.T) {
+	const hold, joining = 300 * time.Millisecond, "engine: found nothing, not parked"
+	type request = private.ConsumeRequest
+	message := Message{Topic: "t", Payload: []byte("a")}
+	const popped = "engine: waiter popped, not served"
+	const scanned = "engine: scanned for a waiter, not answered"
+	for _, c := range []struct {
+		point string
+		alone bool
+	}{{joining, true}, {popped, true}, {scanned, true}, {scanned, false}} {
+		point := c.point
+		for want, end := range map[error]func(*core, *request) error{
+			nil:              func(e *core, _ *request) error { return e.Produce(message) },
+			ErrEmpty:         func(_ *core, r *request) error { r.EndWait(); return nil },
+			ErrClosed:        func(e *core, _ *request) error { return e.Close() },
+			ErrTopicNotFound: func(e *core, _ *request) error { return e.DeleteTopic("t") },
+		} {
+			inWorld(t, func(l *lab) {
+				l.mustBoot()
+				l.topic(one(0))
+				l.requireEmpty("t", 0)
+				if point == joining {
+					l.holdNextAt(point, hold)
+				}
+				r, result := l.waiting(AnyPartition, 20*time.Second)
+				if point != joining {
+					l.holdNextAt(point, hold)
+				}
+				start := l.w.Now()
+				if c.alone {
+					l.call(func(*core) { l.first().topic.notify() })
+					l.sleep(time.Millisecond)
+				} else {
+					l.requireEmpty("t", time.Millisecond) // starts a pass, and empties the queue
+				}
+				require.Nil(t, l.m.Hold)
+				ended := l.start(func(e *core) { require.NoError(t, end(e, r)) })
+				_, err := result()
+				require.ErrorIs(t, err, want, point)
+				require.Less(t, l.since(start), hold+100*time.Millisecond, "%s: %v", point, want)
+				ended()
+			})
+		}
+	}
 }
 
 // PUMP-08, PUMP-09, PERF-14: notifying a topic without waiters does not allocate.
