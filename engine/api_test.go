@@ -133,6 +133,57 @@ func TestRedriveChecksItsContextFirst(t *testing.T) {
 	require.Equal(t, context.Canceled, err)
 }
 
+func TestDoneContextChangesNoTopic(t *testing.T) {
+	e := openWithTopic(t)
+	before, err := e.Topic(t.Context(), "t")
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	second := func(_ any, err error) error { return err }
+	for i, err := range []error{
+		second(e.CreateTopic(ctx, engine.TopicSpec{Name: "u"})),
+		second(e.AlterTopic(ctx, "t", engine.TopicPatch{Partitions: new(4)})),
+		second(e.PurgeTopic(ctx, "t")),
+		e.DeleteTopic(ctx, "t"),
+		second(e.Topic(ctx, "t")),
+		second(e.Topics(ctx, "", 0)),
+		second(e.Stats(ctx, "t")),
+		second(e.Count(ctx, "t")),
+		second(e.Replay(ctx, "t", 0, 0)),
+		e.Delete(ctx, "t", engine.Receipt{}),
+		e.ChangeVisibility(ctx, "t", engine.Receipt{}, 0),
+	} {
+		require.Equal(t, context.Canceled, err, "call %d", i)
+	}
+	after, err := e.Topic(t.Context(), "t")
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+	_, err = e.Topic(t.Context(), "u")
+	require.ErrorIs(t, err, engine.ErrTopicNotFound)
+}
+
+func TestCancelledRedriveEndsAfterItsBatch(t *testing.T) {
+	e := openWithTopic(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	for _, name := range []string{"dead", "to"} {
+		_, err := e.CreateTopic(ctx, engine.TopicSpec{Name: name, DurableLeases: true})
+		require.NoError(t, err)
+	}
+	require.NoError(t, e.Produce(ctx, engine.Message{Topic: "dead", Payload: []byte("x")}))
+	d, err := e.Consume(ctx, engine.ConsumeRequest{Topic: "dead"}) // waits for its dispatch
+	require.NoError(t, err)
+	require.NoError(t, e.Release(ctx, d, 0))
+
+	allow := func(engine.Topic, *engine.Delivery) (bool, error) {
+		cancel()
+		return true, nil
+	}
+	result, err := e.Redrive(ctx, engine.RedriveRequest{Topic: "dead", To: "to", Allow: allow})
+	require.Equal(t, context.Canceled, err)
+	require.Equal(t, 1, result.Moved)
+}
+
 func TestProduceContext(t *testing.T) {
 	// The listener runs inside Produce, so it can hold up a call as a hung disk would.
 	ctx, cancel := context.WithCancel(t.Context())

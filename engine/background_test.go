@@ -80,6 +80,29 @@ func TestIdlePartitionWithSkips(t *testing.T) {
 	})
 }
 
+func TestPoolRunsJobsOnlyWhileOpen(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		p, runs := newPool(l.w.Env(), "pool", 1), 0
+		j := p.newJob(func() {
+			runs++
+			l.sleep(time.Second)
+		})
+		j.request()
+		j.request()
+		l.sleep(time.Minute)
+		require.Zero(t, runs)
+		p.start()
+		l.sleep(time.Minute)
+		require.Equal(t, 1, runs)
+
+		j.request()
+		l.sleep(time.Millisecond)
+		j.request()
+		p.stop()
+		require.Equal(t, 2, runs)
+	})
+}
+
 // INV-32: a failed directory removal is retried after a second, even if nothing else happens.
 func TestRemovalIsRetried(t *testing.T) {
 	inWorld(t, func(l *lab) {

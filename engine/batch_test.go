@@ -217,6 +217,8 @@ func TestBatchCancelled(t *testing.T) {
 		r.Cancel()
 		_, err := l.batch(r, 10)
 		require.ErrorIs(t, err, private.ErrCancelled)
+		l.call(func(e *core) { _, err = e.Consume(r) })
+		require.ErrorIs(t, err, private.ErrCancelled)
 		got, err := l.batch(&private.ConsumeRequest{}, 10)
 		require.NoError(t, err)
 		require.Len(t, got, 3)
@@ -400,7 +402,13 @@ func TestReplay(t *testing.T) {
 		})
 		require.Equal(t, 1, count[event.Delivered](l))
 		require.Equal(t, 2, count[event.Replayed](l))
+		require.Zero(t, count[event.PartitionRefused](l))
 	})
+
+	e := openReal(t, corruptMiddle(t, one(0)))
+	_, err := e.Replay("t", 0, 1)
+	require.ErrorIs(t, err, ErrOffsetGone)
+	require.NoError(t, e.Close())
 }
 
 // REC-01, CON-09: a replay does not load consumer state.

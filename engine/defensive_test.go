@@ -81,6 +81,53 @@ func TestClosedEngineTakesNoCommit(t *testing.T) {
 	require.ErrorIs(t, err, ErrClosed)
 }
 
+// The topic does not exist, so only the gate can answer ErrClosed.
+func TestClosedEngineAnswersNoReader(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.call(func(e *core) {
+			require.NoError(t, e.Close())
+			second := func(_ any, err error) error { return err }
+			for i, err := range []error{
+				second(e.Consume(&private.ConsumeRequest{Topic: "none"})),
+				second(e.ConsumeBatch(&private.ConsumeRequest{Topic: "none"}, 1, nil)),
+				second(e.Replay("none", 0, 0)),
+				second(e.LogAt(dispatch.Address{Topic: "none"})),
+				second(e.Senders()),
+				e.LoadStats("none", 0),
+			} {
+				require.ErrorIs(t, err, ErrClosed, "call %d", i)
+			}
+			_, pin := e.survey()
+			require.Equal(t, private.PinPending, pin.By)
+			require.Empty(t, e.Quarantined())
+			require.EqualValues(t, gateClosed, e.gate.state.Load())
+		})
+	})
+}
+
+func TestQueriesAboutNoPartition(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.call(func(e *core) {
+			require.ErrorIs(t, e.LoadStats("none", 0), ErrTopicNotFound)
+			require.ErrorIs(t, e.LoadStats("t", -2), ErrInvalid)
+			require.NoError(t, e.LoadStats("t", AnyPartition))
+			for _, k := range []Key{
+				{Topic: "none"}, {Topic: "t", Partition: AnyPartition}, {Topic: "t", Partition: 1},
+			} {
+				_, ok := e.CommittedAt(k.Topic, k.Partition, 0)
+				require.False(t, ok)
+			}
+			_, err := e.LogAt(dispatch.Address{Topic: "none"})
+			require.ErrorIs(t, err, ErrTopicNotFound)
+			_, err = e.ConsumeBatch(&private.ConsumeRequest{Topic: "none"}, 1, nil)
+			require.ErrorIs(t, err, ErrTopicNotFound)
+		})
+	})
+}
+
 func TestSingleNodeHasAppliedEverything(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()

@@ -9,6 +9,7 @@ import (
 	"narad/engine/event"
 	"narad/internal/dispatch"
 	"narad/internal/private"
+	"narad/sim"
 )
 
 // OBS-10: lag is visible without a consumer and without opening anything.
@@ -83,6 +84,35 @@ func TestDescribe(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, v.Partitions[1].Open, "an active partition stays open")
 	require.Equal(t, 1, v.Partitions[1].Leases)
+}
+
+// Whichever call fails, LoadStats reports it or is right, and no wrong figure stays cached.
+func TestLoadStatsSurvivesEveryFault(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.into(0, texts(3)...)
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		for call, injected := 1, true; injected; call++ {
+			l.close()
+			l.mustBoot()
+			l.sleep(time.Second)
+			l.call(func(e *core) {
+				l.m.ArmFault(sim.FailEIO, sim.OpAny, "", call)
+				err := e.LoadStats("t", 0)
+				injected = l.m.Armed() == 0
+				l.m.ClearFaults()
+				if err != nil {
+					require.NoError(t, e.LoadStats("t", 0))
+				}
+				v := l.first().view()
+				got := []int64{v.HighWatermark, v.Committed, v.Waiting}
+				require.Equal(t, []int64{3, 0, 2}, got, "call %d", call)
+				require.Less(t, v.OverdueMs, time.Hour.Milliseconds(), "call %d", call)
+				require.True(t, injected || v.OverdueMs > 0)
+			})
+		}
+	})
 }
 
 // A coarse listener counts the same messages.

@@ -12,8 +12,11 @@ import (
 
 	"narad/engine/event"
 	"narad/env/vfs"
+	"narad/internal/dispatch"
 	"narad/internal/private"
+	"narad/internal/routing"
 	"narad/internal/testsize"
+	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
 	"narad/wal"
@@ -396,6 +399,116 @@ func TestInodesCountOnlyWithAFloor(t *testing.T) {
 		w.refresh()
 		require.Equal(t, full, w.full())
 	}
+}
+
+// gaugedDir is a directory whose free space a test dictates. A negative one cannot be measured.
+type gaugedDir struct {
+	vfs.Dir
+	free int64
+}
+
+func (d *gaugedDir) Space() (vfs.Space, error) {
+	if d.free < 0 {
+		return vfs.Space{}, syscall.EIO
+	}
+	return vfs.Space{Free: d.free, Total: mib}, nil
+}
+
+func TestSpaceMonitorThresholds(t *testing.T) {
+	const floor, reserve, plenty = 64 << 10, 32 << 10, mib
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{MinFreeBytes: -1}))
+		l.call(func(e *core) {
+			require.Zero(t, e.MoveRoom(), "there is no floor")
+			dir, dispatched := &gaugedDir{e.root, 0}, false
+			w := newSpaceMonitor(e.env, dir, floor, e.emit)
+			w.start(func() bool { return dispatched })
+			defer w.stop()
+			measure := func(free int64) {
+				dir.free = free
+				e.env.Sleep(2 * spaceInterval)
+			}
+			admits := func(size int64, accepted bool) bool {
+				err := w.acquire(size, accepted)
+				if err == nil {
+					w.release(size)
+				}
+				return err == nil
+			}
+			requireReserve := func(want int64) {
+				t.Helper()
+				info, err := dir.Stat(reserveFile)
+				require.NoError(t, err)
+				require.Equal(t, want, info.Size)
+			}
+
+			l.m.ArmFault(sim.FailEIO, sim.OpCreate, "data/"+reserveFile, 1)
+			measure(plenty)
+			requireReserve(reserve)
+			measure(floor - 1)
+			require.False(t, admits(1, false))
+			require.True(t, admits(floor-1-reserve, true), "an accepted message may pass the floor")
+			require.False(t, admits(floor-reserve, true), "but not take the headroom")
+			w.makeRoom()
+			w.releaseReserve()
+			requireReserve(reserve) // there is room without it
+			for _, free := range []int64{-1, floor} {
+				measure(free)
+				require.False(t, admits(1, false))
+			}
+			require.Equal(t, 2, count[event.DiskFull](l), "once at the start, and once now")
+
+			measure(0)
+			w.releaseReserve()
+			requireReserve(0)
+			dir.free = reserve / 2
+			w.reclaim()
+			requireReserve(reserve/2 - reserve/reserveSteps)
+			measure(plenty)
+			requireReserve(reserve)
+
+			// Space is set aside for accepted messages until the WAL has no backlog and no append.
+			w.reserveForDispatch(-plenty) // for the messages of an earlier run
+			w.reserveForDispatch(plenty)
+			measure(plenty)
+			require.False(t, admits(1, false))
+			require.NoError(t, w.acquire(1, true))
+			dispatched = true
+			measure(plenty)
+			require.False(t, admits(1, false))
+			w.release(1)
+			measure(plenty)
+			require.True(t, admits(1, false))
+		})
+	})
+}
+
+// A full disk takes no records from peers or from the WAL, but still answers what it has.
+func TestFullDiskStoresNoCommit(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.m.Disk().SetCapacity(4 * mib)
+		require.NoError(t, l.boot(Options{SegmentBytes: 8192, WALSegmentBytes: 8192}))
+		l.topic(one(0))
+		l.into(0, []byte("x"))
+		p, records := l.first(), []segment.Record{{Payload: []byte("y")}}
+		l.call(func(e *core) {
+			_, err := e.CommitHere(routing.Commit{At: p.Address(), Epoch: 7, Records: records})
+			require.ErrorIs(t, err, private.ErrElsewhere)
+		})
+		l.fill()
+		l.call(func(e *core) {
+			require.ErrorIs(t, e.CheckHeadroom(), ErrDiskFull)
+			require.ErrorIs(t, e.Produce(Message{Topic: "t", Payload: []byte("y")}), ErrDiskFull)
+			require.Zero(t, e.space.owed.Load(), "neither message needs space any more")
+			_, err := e.CommitHere(routing.Commit{At: p.Address(), Records: records})
+			require.ErrorIs(t, err, ErrDiskFull)
+			_, err = p.Commit(records)
+			require.ErrorIs(t, err, ErrDiskFull)
+			require.ErrorIs(t, err, dispatch.ErrNotStored)
+			_, err = p.Find(records)
+			require.NoError(t, err)
+		})
+	})
 }
 
 // ErrDiskFull promises that produces resume once there is room, which a failed WAL cannot keep.

@@ -273,6 +273,27 @@ func TestPollingDispatcherWakesForWaiters(t *testing.T) {
 	})
 }
 
+// A replica may lag, so only the metastore's leader can have a message discarded.
+func TestRouterOfAClusterDiscardsNothing(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.call(func(e *core) {
+			at := c.leader.first().Address()
+			successor, ended := authority{e}.Ended(at)
+			require.False(t, ended)
+			require.Zero(t, successor)
+
+			require.NoError(t, e.DeleteTopic("t"))
+			_, err := (&router{engine: e}).Route(at)
+			require.ErrorIs(t, err, dispatch.ErrLater)
+			require.NotErrorIs(t, err, dispatch.ErrDiscard)
+			successor, ended = authority{e}.Ended(at)
+			require.True(t, ended)
+			require.Zero(t, successor)
+		})
+	})
+}
+
 // Messages larger than DispatchBytes are all still delivered (WAL-04).
 func TestMessagesLargerThanDispatchBytes(t *testing.T) {
 	e, err := OpenInternals(t.TempDir(), Options{DispatchBytes: 1, CacheBytes: 1})

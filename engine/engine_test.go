@@ -367,6 +367,7 @@ func TestOptions(t *testing.T) {
 		{CommitInterval: time.Millisecond}, {CommitInterval: time.Hour}, {SegmentBytes: 1}, {WALSegmentBytes: 1},
 		{MaxConsumerFiles: -1}, {DispatchWindow: -1}, {IdleAfter: time.Millisecond}, {FrameBytes: -1},
 		{FrameBytes: 129 << 20}, {RetentionInterval: time.Hour},
+		{DispatchBytes: -1}, {LedgerEntries: -1}, {DedupEntries: -1}, {CacheBytes: -1},
 	} {
 		_, err := OpenInternals(t.TempDir(), bad)
 		require.ErrorIs(t, err, ErrInvalid, "%+v", bad)

@@ -3,6 +3,7 @@ package engine
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/topicdir"
+	"narad/sim"
 	"narad/sim/disk"
 )
 
@@ -131,6 +133,13 @@ func (l *lab) refusedTopic(both bool) {
 	done, next := l.checkpoint()
 	require.Equal(t, next, done)
 	require.NotEmpty(t, l.engine.SpillLogs())
+	require.Equal(t, reported[both], l.engine.RefusedTopics())
+	for name, want := range map[string]bool{"t": true, "v": false} {
+		view, err := l.engine.Describe(name)
+		require.NoError(t, err)
+		spilled := func(p private.PartitionView) bool { return p.Spilled != nil }
+		require.Equal(t, want, slices.ContainsFunc(view.Partitions, spilled))
+	}
 }
 
 // Deleting a refused topic abandons its own messages, but not those of the topic whose directory is
@@ -161,9 +170,13 @@ func TestDeleteRefusedTopic(t *testing.T) {
 		require.Contains(t, l.events, Event(event.DirectoryKept{Name: "t", Path: topicdir.Path(kept), Incarnation: u.ID}))
 		l.topic(TopicSpec{Name: "t", Partitions: 1})
 		l.sendNumbered("t", 0, 0, 5)
+		l.produce("u", "0010")
+		l.sleep(spillAfter + 2*time.Second)
+		require.Positive(t, l.engine.Backlog(), "u exists, although its directory is quarantined")
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename(kept, "u")) })
 		l.sleep(recheckInterval + time.Second)
-		require.Equal(t, numbered(0, 10), l.drained("u", 0))
+		l.sleep(emptyRetryMax)
+		require.Equal(t, numbered(0, 11), l.drained("u", 0))
 		require.Equal(t, numbered(0, 5), l.drained("t", 0))
 		l.close()
 	})
@@ -222,6 +235,38 @@ func TestRefusalFollowsItsCause(t *testing.T) {
 		l.onDisk(func(topics vfs.Dir) { setID(t, topics, "t", "0123456789abcdef") })
 		l.sleep(3 * recheckInterval)
 		require.Equal(t, 2, count[event.TopicRefused](l))
+	})
+}
+
+// TOK-06: other nodes are told of exactly the messages that a consume could get.
+func TestAvailableFollowsRefusalsAndPauses(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 2})
+		l.into(0, texts(1)...)
+		l.into(1, texts(2)...)
+		l.close()
+		l.mustBoot()
+		expect := func(available, refused, reports int) {
+			t.Helper()
+			l.call(func(e *core) {
+				require.Equal(t, available, e.topics["t"].Available())
+				require.Equal(t, refused, e.RefusedPartitions())
+			})
+			require.Equal(t, reports, count[event.PartitionRefused](l))
+		}
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: contains("p00000")})
+		expect(2, 1, 1)
+		l.m.ClearFaults()
+		expect(2, 1, 1) // it is too early to look again
+		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/p00000", "t/away")) })
+		l.sleep(refusalBackoff)
+		expect(2, 1, 2)
+		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/away", "t/p00000")) })
+		l.sleep(refusalBackoff)
+		l.call(func(e *core) { require.Equal(t, 3, e.topics["t"].Available()) })
+		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
+		l.call(func(e *core) { require.Zero(t, e.topics["t"].Available()) })
 	})
 }
 

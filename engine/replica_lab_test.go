@@ -53,6 +53,8 @@ type peer struct {
 	cut             bool // it hears nothing, and its proposals go nowhere
 	inDoubt         bool
 	staleMeta       bool
+	lapsed          bool   // its membership lease has expired
+	silent          string // a member that does not answer its surveys
 	needsFill       bool
 	repairs         int
 	clock           routing.Clock // what it knows of the leader's, if anything
@@ -131,8 +133,8 @@ func (n *peer) up() {
 }
 
 func (n *peer) Volume() string                       { return n.name }
-func (n *peer) MembershipValid() bool                { return true }
-func (n *peer) Senders() ([]routing.Senders, string) { return nil, "" }
+func (n *peer) MembershipValid() bool                { return !n.lapsed }
+func (n *peer) Senders() ([]routing.Senders, string) { return nil, n.silent }
 
 func (n *peer) Repair(int, error) {
 	n.needsFill = true

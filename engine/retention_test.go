@@ -252,7 +252,12 @@ func TestRetentionRecoversFromEveryFault(t *testing.T) {
 func TestRetentionYieldsToOtherTasks(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		p := l.closedLog()
+		released := l.start(func(*core) { l.holdFence(time.Second) })
+		l.sleep(time.Millisecond)
+		l.call(func(*core) { require.False(t, p.retain(allExpired, true), "it is in use") })
+		released()
 		l.call(func(e *core) {
+			require.False(t, p.retain(allExpired, false), "it waits for a cold round")
 			p.stamp(e.env.Now().Add(time.Second))
 			require.True(t, p.retainClosed(allExpired))
 			require.EqualValues(t, unknownExpiry, p.expiry.Load(), "the open log may get records")
@@ -463,6 +468,7 @@ func TestDamagedClockFile(t *testing.T) {
 		require.NoError(t, err)
 		l.m.JumpWall(10 * time.Hour)
 		require.NoError(t, l.boot(Options{}))
+		require.Equal(t, 1, count[event.ClockMarkIgnored](l))
 		require.NotNil(t, l.mustConsume("t"))
 		l.sleep(45 * time.Minute)
 		require.Empty(t, l.reported(isRemoval))

@@ -2,11 +2,16 @@ package engine
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/internal/routing"
+	"narad/internal/topicdir"
+	"narad/segment"
+	"narad/sim"
 )
 
 // A report about something else must not pass for that of a partition which may still resend.
@@ -29,10 +34,78 @@ func TestSurveyCountsOnlyTheParentsFeeds(t *testing.T) {
 			{Link: link.Epoch, Parent: parent.ID},
 			{Link: link.Epoch, Parent: child.ID},
 			{Link: link.Epoch, Parent: parent.ID, Partition: -1},
+			{Link: link.Epoch, Parent: parent.ID, Partition: 1},
+			{Link: "an earlier link", Parent: parent.ID},
 		} {
 			s := survey{state: state, reports: []routing.Senders{{Feeds: []routing.Feed{f}}}}
 			_, complete := s.feeds("t")
 			require.Equal(t, i == 0, complete, "%+v", f)
 		}
+	})
+}
+
+// RCL-04: a record stays while a WAL, a spill log or a parent may send it again.
+func TestEverySenderPinsItsRecords(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.topic(TopicSpec{Name: "child", Partitions: 1})
+		l.into(0, texts(3)...)
+		link := l.attach("t", "child", 0)
+		l.close()
+		l.mustBoot()
+		l.call(func(e *core) {
+			const feed = 7
+			pin := func(topic string, source uint32, next uint64) private.DiskPin {
+				s, pin := e.survey()
+				require.Zero(t, pin)
+				return s.resender(topic, []segment.Ceiling{{Source: source, Next: next}})
+			}
+			at := l.first().Address()
+			file := topicdir.Cursors{
+				Incarnation: at.Incarnation,
+				Cursors:     []topicdir.Cursor{{Child: "child", Epoch: link.Epoch, Next: 2}},
+			}
+			status, err := e.PartitionStatus(at)
+			require.NoError(t, err)
+			require.EqualValues(t, 3, status.HighWatermark)
+
+			l.m.SetFaults(sim.FaultPlan{SyncEIO: 1e6, Only: contains(topicdir.CursorsName)})
+			require.Error(t, e.SaveCursors(at, 0, file, []uint32{feed}))
+			l.m.ClearFaults()
+			require.Equal(t, private.PinParent, pin("child", feed, 1).By, "no cursor is durable")
+			require.NoError(t, e.SaveCursors(at, 0, file, []uint32{feed}))
+			require.Zero(t, pin("child", feed, 2))
+			require.Equal(t, private.PinParent, pin("child", feed, 3).By)
+			require.Zero(t, pin("child", feed+1, 3), "they are another sender's")
+
+			source, next := e.wal.Origin(0).Source(), e.wal.Next()+1
+			l.m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: only("p00000")})
+			require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+			require.False(t, e.AwaitDispatched(e.Now().Add(time.Millisecond)))
+			require.True(t, e.mayResend(segment.Ceiling{Source: source, Next: next}))
+			require.False(t, e.mayResend(segment.Ceiling{Source: source + 1, Next: next}))
+			e.env.Sleep(spillAfter + 5*time.Second)
+			require.Zero(t, pin("child", source, next), "the WAL has passed it")
+			require.Equal(t, private.PinIngress, pin("t", source, next).By, "it is spilled")
+		})
+	})
+}
+
+// RCL-03: nothing is removed on the word of a stale replica, or of only some nodes.
+func TestSurveyNeedsTheWholeCluster(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		pin := func() (pin private.DiskPin) {
+			n.call(func(e *core) { _, pin = e.survey() })
+			return pin
+		}
+		require.Zero(t, pin())
+		n.silent = "n2"
+		require.Equal(t, private.DiskPin{By: private.PinNode, Node: "n2"}, pin())
+		n.lapsed = true
+		require.Equal(t, private.PinQuorum, pin().By)
+		n.lapsed, c.metaErr = false, metastore.ErrNoLeader
+		require.Equal(t, private.PinQuorum, pin().By)
 	})
 }

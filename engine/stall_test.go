@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/env"
 	"narad/internal/dispatch"
 	"narad/internal/routing"
 )
@@ -23,6 +24,20 @@ func TestExpiryDuringAStallIsNoFailure(t *testing.T) {
 		require.Equal(t, 1, l.mustConsume("t").DeliveryCount)
 		require.Equal(t, 2, l.mustConsume("t").DeliveryCount)
 	})
+}
+
+// Acks that arrived during a stall need time to be read. Instants are negative under synctest.
+func TestStallHasAnAftermath(t *testing.T) {
+	for _, now := range []env.Instant{1e12, -1e12} {
+		var d stallDetector
+		require.False(t, d.isRecent(now))
+		d.beat(now)
+		require.False(t, d.isRecent(now))
+		now = now.Add(minStall)
+		d.beat(now)
+		require.True(t, d.isRecent(now.Add(stallAftermath-1)))
+		require.False(t, d.isRecent(now.Add(stallAftermath)))
+	}
 }
 
 // Even a query fails at once on a stalled disk, since it may have to open the log.

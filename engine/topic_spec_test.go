@@ -10,6 +10,20 @@ import (
 	"narad/internal/metastore"
 )
 
+func TestTopicSpecRanges(t *testing.T) {
+	const odd = time.Hour + time.Microsecond
+	for _, bad := range []TopicSpec{
+		{Partitions: -1}, {Visibility: odd}, {Retention: odd},
+		{MaxInFlight: -1}, {MaxInFlight: MaxCap + 1}, {MaxAckedAhead: -1},
+		{specInternals: specInternals{Replicas: 2}},
+		{Tracked: true, Tags: map[string]string{"": "no key"}},
+	} {
+		require.ErrorIs(t, bad.Validate(), ErrInvalid, "%+v", bad)
+	}
+	require.NoError(t, TopicSpec{specInternals: specInternals{Replicas: 1}}.Validate())
+	require.NoError(t, TopicSpec{MaxInFlight: MaxCap}.Validate())
+}
+
 func TestTopicPatchOfRetrySettings(t *testing.T) {
 	plain, err := TopicSpec{Name: "t"}.record()
 	require.NoError(t, err)
@@ -34,12 +48,23 @@ func TestTopicPatchOfRetrySettings(t *testing.T) {
 		{DedupRecords: new(-1)},
 		{MaxDeliveries: new(0)},
 		{Visibility: new(-time.Second)},
+		{Partitions: new(2)},
 	} {
 		_, err = patch.apply(tracked)
 		require.ErrorIs(t, err, ErrInvalid, "case %d", i)
 	}
 	_, err = TopicPatch{Visibility: new(time.Minute)}.apply(plain)
 	require.ErrorIs(t, err, ErrInvalid)
+
+	_, err = TopicPatch{Tracked: new(false)}.apply(plain)
+	require.NoError(t, err)
+
+	// An older release allowed a backoff that outlasts the retention.
+	old := plain
+	old.RetentionMs = time.Hour.Milliseconds()
+	old.Retry = TopicSpec{Backoff: []time.Duration{2 * time.Hour}}.retry()
+	_, err = TopicPatch{MaxInFlight: new(1)}.apply(old)
+	require.NoError(t, err)
 
 	tracked.Backoff = metastore.NewBackoff(1, 2)
 	same, err := TopicPatch{Retention: new(time.Duration(0))}.apply(tracked)

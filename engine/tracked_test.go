@@ -328,6 +328,47 @@ func TestLastDeliveryIsIsolated(t *testing.T) {
 	}
 }
 
+// A batch is in the order of due times, and ends before and after an isolated message.
+func TestTrackedBatchAroundAnIsolatedMessage(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(3)
+		requireBatch := func(want ...int64) []*Delivery {
+			t.Helper()
+			got, err := l.batch(&private.ConsumeRequest{}, 10)
+			require.NoError(t, err)
+			require.Equal(t, want, offsets(got))
+			return got
+		}
+		l.into(0, []byte("poison"))
+		poison := requireBatch(0)[0]
+		l.into(0, []byte("b"))
+		l.apply(poison, private.Action{Op: private.OpNackAfter, For: time.Millisecond})
+		l.sleep(time.Second)
+		require.NoError(t, l.ack(requireBatch(1, 0)[0]))
+
+		l.into(0, []byte("before the expiry"))
+		l.sleep(32 * time.Second)
+		l.into(0, []byte("after it"))
+		requireBatch(2)
+		require.True(t, requireBatch(0)[0].Isolated)
+		requireBatch(3)
+	})
+}
+
+func TestDelayMustFitAChildsRetention(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Tracked: true})
+		l.topic(TopicSpec{Name: "child", Tracked: true, Retention: time.Hour})
+		l.attach("t", "child", 0)
+		l.call(func(e *core) {
+			err := e.ProduceBatch("t", delayed(1, time.Hour))
+			require.ErrorContains(t, err, "half the retention of topic child")
+		})
+	})
+}
+
 // RTY-11, RTY-12: a produce with the same ID and user is dropped within the window, also after a
 // restart, and whichever partition round-robin is at.
 func TestIdempotentProduce(t *testing.T) {
@@ -557,6 +598,18 @@ func TestInvalidAttributes(t *testing.T) {
 				m.Topic, m.Payload = "t", []byte("p")
 				require.ErrorContains(t, e.Produce(m), want)
 			}
+			for _, name := range []string{"", "a b", "a{"} {
+				require.ErrorIs(t, checkHeaders(map[string]string{name: ""}), ErrInvalid, name)
+			}
+			require.ErrorIs(t, checkHeaders(map[string]string{"a": "\x7f"}), ErrInvalid)
+			require.NoError(t, checkHeaders(map[string]string{"az.09_-": "a\tb"}))
+			for _, name := range []string{"", "a\n", strings.Repeat("x", MaxAttributeName+1)} {
+				typed := []Attribute{{Name: name, Type: "S"}}
+				err := e.Produce(Message{Topic: "t", Payload: []byte("p"), Attributes: typed})
+				require.ErrorContains(t, err, "a name and a type")
+			}
+			late := Message{Topic: "t", Payload: []byte("p"), Delay: MaxDelay + 1}
+			require.ErrorContains(t, e.Produce(late), "0 to 8760h")
 			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpReject}), ErrNoDeadLetterTopic)
 			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: -1}), ErrInvalid)
 			require.ErrorIs(t, e.Apply("t", d.Handle, private.Action{Op: private.OpExtend, For: MaxVisibility + 1}), ErrInvalid)
