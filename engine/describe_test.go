@@ -91,7 +91,8 @@ func TestLoadStatsSurvivesEveryFault(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		l.mustBoot()
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
-		l.into(0, texts(3)...)
+		l.into(0, texts(4)...)
+		require.NoError(t, l.ack(l.mustConsume("t")))
 		require.NoError(t, l.ack(l.mustConsume("t")))
 		for call, injected := 1, true; injected; call++ {
 			l.close()
@@ -107,7 +108,7 @@ func TestLoadStatsSurvivesEveryFault(t *testing.T) {
 				}
 				v := l.first().view()
 				got := []int64{v.HighWatermark, v.Committed, v.Waiting}
-				require.Equal(t, []int64{3, 0, 2}, got, "call %d", call)
+				require.Equal(t, []int64{4, 1, 2}, got, "call %d", call)
 				require.Less(t, v.OverdueMs, time.Hour.Milliseconds(), "call %d", call)
 				require.True(t, injected || v.OverdueMs > 0)
 			})

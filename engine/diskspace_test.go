@@ -398,6 +398,7 @@ func TestInodesCountOnlyWithAFloor(t *testing.T) {
 		w := spaceMonitor{root: noInodes{}, minFree: minFree, emit: func(Event) {}}
 		w.refresh()
 		require.Equal(t, full, w.full())
+		require.Equal(t, full, w.room() != 0)
 	}
 }
 
@@ -419,7 +420,6 @@ func TestSpaceMonitorThresholds(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{MinFreeBytes: -1}))
 		l.call(func(e *core) {
-			require.Zero(t, e.MoveRoom(), "there is no floor")
 			dir, dispatched := &gaugedDir{e.root, 0}, false
 			w := newSpaceMonitor(e.env, dir, floor, e.emit)
 			w.start(func() bool { return dispatched })
@@ -445,6 +445,8 @@ func TestSpaceMonitorThresholds(t *testing.T) {
 			l.m.ArmFault(sim.FailEIO, sim.OpCreate, "data/"+reserveFile, 1)
 			measure(plenty)
 			requireReserve(reserve)
+			measure(-1)
+			require.True(t, admits(1, false), "a failed measurement changes nothing")
 			measure(floor - 1)
 			require.False(t, admits(1, false))
 			require.True(t, admits(floor-1-reserve, true), "an accepted message may pass the floor")
@@ -452,10 +454,8 @@ func TestSpaceMonitorThresholds(t *testing.T) {
 			w.makeRoom()
 			w.releaseReserve()
 			requireReserve(reserve) // there is room without it
-			for _, free := range []int64{-1, floor} {
-				measure(free)
-				require.False(t, admits(1, false))
-			}
+			measure(floor)
+			require.False(t, admits(1, false))
 			require.Equal(t, 2, count[event.DiskFull](l), "once at the start, and once now")
 
 			measure(0)

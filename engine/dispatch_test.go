@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
 	"narad/sim"
@@ -290,6 +291,36 @@ func TestRouterOfAClusterDiscardsNothing(t *testing.T) {
 			successor, ended = authority{e}.Ended(at)
 			require.True(t, ended)
 			require.Zero(t, successor)
+		})
+	})
+}
+
+// Until a restarted node has caught up, it may not know a topic, and confirms no deletion.
+func TestRouterWaitsForTheLeaderAfterARestart(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		n.m.CrashProcess()
+		c.metaErr = metastore.ErrNoLeader
+		n.up()
+		n.call(func(e *core) {
+			_, err := (&router{engine: e}).Route(dispatch.Address{Topic: "new"})
+			require.ErrorIs(t, err, dispatch.ErrLater)
+			c.metaErr = nil // but its directories have not been scanned yet
+			require.ErrorIs(t, authority{e}.Confirm(), metastore.ErrNoLeader)
+		})
+	})
+}
+
+func TestAwaitDispatchedWaitsForProposals(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		n := c.leader
+		n.cut = true // it proposes, but applies nothing
+		n.call(func(e *core) {
+			require.NoError(t, e.Produce(Message{Topic: "t", Payload: []byte("x")}))
+			require.False(t, e.AwaitDispatched(e.Now().Add(100*time.Millisecond)))
+			n.cut = false
+			require.True(t, e.AwaitDispatched(e.Now().Add(time.Second)))
 		})
 	})
 }

@@ -293,6 +293,8 @@ func TestProduceBounds(t *testing.T) {
 		l.topic(one(0))
 		l.call(func(e *core) {
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0)}), ErrInvalid)
+			require.NotErrorAs(t, e.Produce(Message{Topic: "t"}), new(*BatchError))
+			require.ErrorIs(t, e.ProduceBatch("t", delayed(MaxProduceBatch+1, 0)), ErrInvalid)
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Payload: make([]byte, MaxPayload+1)}), ErrTooLarge)
 			require.ErrorIs(t, e.Produce(Message{Topic: "t", Partition: Pin(0), Key: make([]byte, MaxKey+1), Payload: []byte("x")}), ErrTooLarge)
 			require.ErrorIs(t, e.Produce(Message{Topic: "none", Partition: Pin(0), Payload: []byte("x")}), ErrTopicNotFound)

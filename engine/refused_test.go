@@ -118,6 +118,9 @@ func (l *lab) refusedTopic(both bool) {
 		more := 3
 		_, err = e.AlterTopic("t", TopicPatch{Partitions: &more})
 		named(err)
+		_, err = e.PartitionStatus(l.first().Address())
+		named(err)
+		named(e.InDirectory(l.first().Address(), func(vfs.Dir) error { return nil }))
 		view, err := e.Describe("t")
 		require.NoError(t, err)
 		require.Contains(t, view.Refused, "topics/t")
@@ -262,11 +265,17 @@ func TestAvailableFollowsRefusalsAndPauses(t *testing.T) {
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/p00000", "t/away")) })
 		l.sleep(refusalBackoff)
 		expect(2, 1, 2)
+		l.call(func(e *core) {
+			require.Error(t, e.InDirectory(l.first().Address(), func(vfs.Dir) error { return nil }))
+		})
 		l.onDisk(func(topics vfs.Dir) { require.NoError(t, topics.Rename("t/away", "t/p00000")) })
 		l.sleep(refusalBackoff)
 		l.call(func(e *core) { require.Equal(t, 3, e.topics["t"].Available()) })
+		l.alter("t", TopicPatch{Tracked: new(true)})
+		l.call(func(e *core) { require.Equal(t, 3, e.topics["t"].Available()) })
 		l.alter("t", TopicPatch{DeliveryPaused: new(true)})
 		l.call(func(e *core) { require.Zero(t, e.topics["t"].Available()) })
+		require.Equal(t, 1, count[event.TopicPaused](l))
 	})
 }
 

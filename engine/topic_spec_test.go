@@ -59,6 +59,13 @@ func TestTopicPatchOfRetrySettings(t *testing.T) {
 	_, err = TopicPatch{Tracked: new(false)}.apply(plain)
 	require.NoError(t, err)
 
+	reset, err := TopicPatch{
+		MaxDeliveries: new(0), DeadLetterTopic: new(""),
+		DedupWindow: new(time.Duration(0)), DedupRecords: new(0),
+	}.apply(tracked)
+	require.NoError(t, err)
+	require.True(t, reset.Tracked, "it stays tracked without any retry setting")
+
 	// An older release allowed a backoff that outlasts the retention.
 	old := plain
 	old.RetentionMs = time.Hour.Milliseconds()
