@@ -143,7 +143,10 @@ func TestClampAfterFailedDirSync(t *testing.T) {
 			_, err := l.consume("t", time.Second)
 			require.Error(t, err)
 			require.Zero(t, l.m.Armed())
-			if run >= 16 {
+			if run == 0 { // REC-07
+				l.call(func(e *core) { require.ErrorContains(t, e.Close(), "was clamped") })
+			}
+			if run == 0 || run >= 16 {
 				l.m.CrashProcess()
 				l.mustBoot()
 			}

@@ -844,6 +844,10 @@ func TestOpenWithoutItsMetastore(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "metastore")))
 	_, err = OpenInternals(dir, Options{})
 	require.ErrorContains(t, err, "there is no metastore")
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, "metastore")))
+	require.NoError(t, os.Remove(filepath.Join(dir, "clean"))) // as after a crash
+	_, err = OpenInternals(dir, Options{})
+	require.ErrorContains(t, err, "topics/t exists")
 	require.DirExists(t, filepath.Join(dir, "topics", "t"))
 }
 
@@ -1148,6 +1152,106 @@ func TestGrowAfterAnIncompletePurge(t *testing.T) {
 			require.NoError(t, err)
 			_, err = e.AlterTopic("t", TopicPatch{Partitions: new(2)})
 			require.ErrorIs(t, err, ErrNotPlaced)
+			_, err = e.PurgeTopic("t")
+			require.ErrorIs(t, err, ErrNotPlaced)
+			_, err = e.AlterTopic("t", TopicPatch{MaxInFlight: new(2)})
+			require.NoError(t, err, "it needs no directory")
 		})
 	})
+}
+
+// A change that cannot be valid is refused before it touches the disk, where a name in another case
+// may be the same directory.
+func TestRefusedChangeTouchesNoFile(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(one(0))
+		l.hide("")
+		l.call(func(e *core) {
+			create := func(spec TopicSpec) error { _, err := e.CreateTopic(spec); return err }
+			require.EqualError(t, create(one(0)), "topic exists: t")
+			require.ErrorIs(t, create(TopicSpec{Name: "T"}), ErrTopicExists)
+			replicated := TopicSpec{Name: "u", specInternals: specInternals{Replicas: 3}}
+			require.ErrorIs(t, create(replicated), metastore.ErrReplication)
+
+			l.m.ClearFaults()
+			require.NoError(t, e.Close())
+			require.ErrorIs(t, create(one(0)), ErrClosed)
+			_, err := e.PurgeTopic("none")
+			require.ErrorIs(t, err, ErrClosed)
+		})
+	})
+}
+
+// Any member of a cluster changes a topic, even one that has not heard of it, and reports the
+// metastore's refusals as the engine's errors.
+func TestTopicChangesInACluster(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[2]
+		n.staleMeta = true
+		for _, change := range []func(){
+			func() { n.alter("t", TopicPatch{Partitions: new(2)}); n.delete("t") },
+			func() { n.purge("t"); n.delete("t") },
+			func() { n.delete("t") },
+		} {
+			c.sleep(100 * time.Millisecond)
+			c.leader.topic(one(0))
+			change()
+		}
+		n.topic(one(0))
+		n.call(func(e *core) {
+			_, err := e.CreateTopic(one(0))
+			require.ErrorIs(t, err, ErrTopicExists)
+			require.NoError(t, e.DeleteTopic("t"))
+			require.ErrorIs(t, e.DeleteTopic("t"), ErrTopicNotFound)
+		})
+		n.sleep(2 * time.Second)
+		for _, n := range c.nodes {
+			require.Empty(t, n.directories(), n.name)
+			require.Zero(t, count[event.FollowFailed](n.lab), n.name)
+		}
+	})
+}
+
+// Whichever file call fails, a change that is repeated succeeds, and the directories of ended
+// incarnations are removed rather than kept for an operator.
+func TestChangesOnAFailingDiskLeaveNothing(t *testing.T) {
+	changes := map[rune]func(e *core) error{
+		'p': func(e *core) error { _, err := e.PurgeTopic("t"); return err },
+		'd': func(e *core) error { return e.DeleteTopic("t") },
+		'c': func(e *core) error { _, err := e.CreateTopic(one(0)); return err },
+	}
+	for _, script := range []string{"p", "pd", "pd!", "d!", "dc"} { // ! kills the process
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.produce("t", "old")
+			l.mustConsume("t")
+			l.close()
+			l.withEachCallFailing("data/topics", func(failed func() string) {
+				if l.boot(Options{}) != nil {
+					return
+				}
+				l.call(func(e *core) {
+					for _, step := range strings.TrimSuffix(script, "!") {
+						if changes[step](e) != nil {
+							require.NoError(t, changes[step](e), "%s: %s", script, failed())
+						}
+					}
+				})
+				path := failed()
+				if strings.HasSuffix(script, "!") {
+					stops["killed"](l)
+				}
+				l.sleep(3 * topicdir.Retry)
+				var want []string
+				if script == "p" || script == "dc" {
+					want = []string{"t"}
+					l.produce("t", "new")
+					require.Equal(t, "new", string(l.mustConsume("t").Payload))
+				}
+				require.Equal(t, want, l.directories(), "%s: %s", script, path)
+			})
+		})
+	}
 }

@@ -189,6 +189,7 @@ func TestChangesAfterTheMetastoreFailed(t *testing.T) {
 					l.m.CrashProcess()
 					l.mustBoot()
 					l.call(func(e *core) {
+						require.Zero(t, e.RefusedTopics())
 						_, err := e.Topic("new")
 						if err != nil {
 							require.ErrorIs(t, err, ErrTopicNotFound)
@@ -224,6 +225,31 @@ func TestCleanerSparesAPendingCreation(t *testing.T) {
 		require.Contains(t, l.directories(), "t")
 		q.Inject = nil
 		l.sleep(10 * time.Second)
+		l.requireMatches(q)
+	})
+}
+
+// A purge turns out to be committed while the disk fails. Its new directory is no leftover, even if
+// it can be neither read nor renamed for a while.
+func TestPendingPurgeKeepsItsDirectory(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		q := quorum.New(l.w)
+		l.replicated(q)
+		l.topic(one(0))
+		q.Inject = func() quorum.Fault {
+			q.Inject = nil
+			l.hide("topics")
+			return quorum.Fault{Uncertain: true, Commits: true}
+		}
+		l.call(func(e *core) {
+			_, err := e.PurgeTopic("t")
+			require.ErrorIs(t, err, metastore.ErrUncertain)
+		})
+		l.sleep(time.Second)
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named("topics/t")}) // the rest recovers first
+		l.sleep(5 * time.Second)
+		l.m.ClearFaults()
+		l.sleep(5 * time.Second)
 		l.requireMatches(q)
 	})
 }

@@ -126,6 +126,25 @@ func TestLedgerSaysWhatItLost(t *testing.T) {
 	}
 }
 
+// A journal from an older backup is reported, and so is nothing else that a restart finds.
+func TestOutdatedJournalIsReported(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.ackInBatches(time.Hour)
+		l.close()
+		var older []byte
+		l.editPartition(editJournal(func(b []byte) []byte { older = b; return b }))
+		l.mustBoot()
+		l.produce("t", "new")
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		l.close()
+		require.Empty(t, l.losses())
+		l.editPartition(editJournal(func([]byte) []byte { return older }))
+		l.mustBoot()
+		l.sleep(time.Second)
+		require.Equal(t, []event.LedgerLoss{event.LossOutdated}, l.losses())
+	})
+}
+
 // A missing run is reported at the start, not only when it is due.
 func TestMissingRunIsReported(t *testing.T) {
 	inWorld(t, func(l *lab) {
@@ -133,6 +152,10 @@ func TestMissingRunIsReported(t *testing.T) {
 		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
 		l.send(delayed(10, time.Hour)...)
 		l.sleep(time.Second)
+		l.close()
+		require.NoError(t, l.boot(tiny))
+		l.sleep(time.Second)
+		require.Empty(t, l.losses())
 		l.close()
 		l.editPartition(func(dir vfs.Dir) error { return ledger.RemoveRuns(dir, func(uint64) bool { return false }) })
 		require.NoError(t, l.boot(tiny))

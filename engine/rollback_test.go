@@ -226,3 +226,19 @@ func TestUnrecordedTopicNamesAFullDisk(t *testing.T) {
 		require.ErrorIs(t, *err, ErrDiskFull)
 	})
 }
+
+// A start records the metastore version if the topic's creation could not.
+func TestStartRecordsTheMetastoreVersion(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.hide(ingressDirName)
+		l.topic(one(0))
+		l.m.ClearFaults()
+		stops["killed"](l)
+		l.call(func(e *core) {
+			version, err := readVersionFile(e.root)
+			require.NoError(t, err)
+			require.Equal(t, e.meta.Version(), version)
+		})
+	})
+}

@@ -12,7 +12,9 @@ import (
 	"narad/engine/event"
 	"narad/env/vfs"
 	"narad/internal/dispatch"
+	"narad/internal/metastore"
 	"narad/internal/record"
+	"narad/internal/statefile"
 	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim/disk"
@@ -214,6 +216,7 @@ func TestOffsetFileBeyondTheLog(t *testing.T) {
 		l.mustBoot()
 		require.Equal(t, numbered(1, 3), l.drained("t", 0))
 		require.Equal(t, 1, count[event.FrontierClamped](l))
+		require.Zero(t, count[event.OffsetFileRepaired](l), "it is reported once")
 	})
 }
 
@@ -238,6 +241,73 @@ func TestCursorBeyondTheLog(t *testing.T) {
 				require.Equal(t, want, file.Cursors[0].Next)
 				return err
 			})
+		})
+	}
+}
+
+// whichever file call fails while a log that has lost its records is opened, nothing that
+// refers to the old records applies to the new ones.
+func TestClampSurvivesEveryFailedCall(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: true})
+		l.topic(TopicSpec{Name: "child", Partitions: 1, Tracked: true})
+		cursor := topicdir.InitialCursor(l.attach("t", "child", 0), 0)
+		cursor.Next = 2
+		l.produce("t", "a", "b")
+		require.Len(t, l.all("t"), 2)
+		l.close()
+		id := l.first().topic.info.ID
+		l.editPartition(topicdir.Cursors{Incarnation: id, Cursors: []topicdir.Cursor{cursor}}.Write)
+		l.tamper("topics/t/p00000/00000000000000000000.log", vfs.Dir.Remove)
+		l.tamper("topics/t/p00000/"+segment.BoundsFile, vfs.Dir.Remove)
+		l.tamper(statefile.CleanMarkName, vfs.Dir.Remove)
+		l.m.Disk().SyncAll()
+
+		l.withEachCallFailing("data/topics/t/p00000", func(failed func() string) {
+			l.mustBoot()
+			l.call(func(*core) { _, _ = l.first().openLog() })
+			path := failed()
+			l.call(func(e *core) { require.NoError(t, e.ProduceBatch("t", delayed(3, 0))) })
+			l.sleep(2 * time.Second)
+			stops["power"](l)
+			require.Equal(t, []string{"0", "1", "2"}, l.all("t"), path)
+			file, err := topicdir.ReadCursors(l.partitionDir())
+			require.NoError(t, err)
+			require.Zero(t, file.Cursors[0].Next, path)
+		})
+	})
+}
+
+// A link whose cursor is missing or damaged must not start beyond the end of the log either.
+func TestAttachPointBeyondTheLog(t *testing.T) {
+	for damaged, want := range []int64{2, 0} {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.topic(one(0))
+			l.topic(TopicSpec{Name: "child", Partitions: 1})
+			l.produce("t", "a", "b")
+			l.sleep(time.Second)
+			id := l.first().topic.info.ID
+			l.call(func(e *core) {
+				child, _ := e.meta.Get("child")
+				link := metastore.Link{Child: "child", Epoch: "0123456789abcdef"}
+				link.Starts = []metastore.Start{{Offset: 5}}
+				tie := metastore.ParentLink{Parent: "t", ParentID: id, Link: link}
+				require.NoError(t, e.meta.Propose(metastore.Attach(tie, child.ID)))
+			})
+			if damaged == 1 {
+				l.tamper("topics/t/p00000/"+topicdir.CursorsName, replaceBy([]byte("rot")))
+			}
+			for range 2 {
+				stops["graceful"](l)
+				l.mustConsume("t")
+			}
+			file, err := topicdir.ReadCursors(l.partitionDir())
+			require.NoError(t, err)
+			require.Equal(t, id, file.Incarnation)
+			require.Len(t, file.Cursors, 1)
+			require.Equal(t, want, file.Cursors[0].Next)
 		})
 	}
 }

@@ -1,0 +1,182 @@
+package engine
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/committer"
+	"narad/engine/event"
+	"narad/env"
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/internal/private"
+	"narad/internal/routing"
+	"narad/segment"
+	"narad/sim"
+)
+
+// moveSource is the owner of t's only partition, which has three messages and a target.
+type moveSource struct {
+	*peer
+	at metastore.PartitionEpoch
+}
+
+func inMove(t *testing.T, tracked bool, scenario func(s *moveSource)) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.leader.topic(TopicSpec{Name: "t", Partitions: 1, Tracked: tracked})
+		c.sleep(200 * time.Millisecond)
+		info, _ := c.meta.Topic("t")
+		a := c.meta.Placement("t").Of(0)
+		i := slices.IndexFunc(c.nodes, func(n *peer) bool { return n.name == a.Owner })
+		at := metastore.PartitionEpoch{Topic: "t", Incarnation: info.ID, Epoch: a.Epoch}
+		s := &moveSource{c.nodes[i], at}
+		for range 3 {
+			s.call(func(*core) { require.NoError(t, s.commit(at.Epoch)) })
+		}
+		s.decide(metastore.SetTarget(at, c.nodes[(i+1)%3].name))
+		scenario(s)
+	})
+}
+
+// decide applies a change to the cluster's metastore, and lets the nodes follow it.
+func (s *moveSource) decide(change metastore.Change) {
+	var err error
+	s.c.meta, err = s.c.meta.Apply(change)
+	require.NoError(s.t, err)
+	s.sleep(200 * time.Millisecond)
+}
+
+func (s *moveSource) commit(epoch uint64) error {
+	_, err := s.engine.CommitHere(routing.Commit{
+		At: routing.AddressOf(s.at), Epoch: epoch, Records: []segment.Record{{Payload: []byte("m")}},
+	})
+	return err
+}
+
+func (s *moveSource) requireHalted() {
+	s.requireNoLease("t")
+	s.call(func(e *core) {
+		require.True(s.t, e.Halted(s.at))
+		require.ErrorIs(s.t, s.commit(0), private.ErrFrozen)
+	})
+}
+
+// An offered partition stops for the rest of its epoch when its permit expires or its owner
+// restarts, because the target may have been promoted.
+func TestOfferedPartitionStops(t *testing.T) {
+	inMove(t, false, func(s *moveSource) {
+		s.call(func(e *core) {
+			require.NoError(t, e.Offer(s.at, e.env.Now().Add(time.Second)))
+			require.NoError(t, s.commit(s.at.Epoch))
+			e.env.Sleep(time.Second)
+			require.NoError(t, e.Offer(s.at, env.Forever))
+		})
+		s.topic(TopicSpec{Name: "other", Partitions: 1}) // any change makes the follower look again
+		s.requireHalted()
+		s.m.PowerLoss()
+		s.up()
+		s.requireHalted()
+
+		s.decide(metastore.CancelMove(s.at))
+		s.call(func(e *core) {
+			require.ErrorIs(t, e.Offer(s.at, 0), private.ErrElsewhere)
+			require.ErrorIs(t, e.Seal(s.at, 0), private.ErrElsewhere)
+			require.ErrorIs(t, s.commit(s.at.Epoch), private.ErrElsewhere)
+			require.NoError(t, s.commit(0))
+			_, _, err := e.Manifest(s.at)
+			require.ErrorIs(t, err, private.ErrElsewhere)
+		})
+		s.m.PowerLoss()
+		s.up()
+		s.mustConsume("t")
+	})
+}
+
+// MOV-04, MOV-05: a seal waits for commits, and for leases until its grace ends. The manifest then
+// has everything that was confirmed.
+func TestSealDrainsAPartition(t *testing.T) {
+	const grace = 2 * time.Second
+	for _, acked := range []bool{true, false} {
+		inMove(t, acked, func(s *moveSource) {
+			d, start := s.mustConsume("t"), s.w.Now()
+			sealed := s.start(func(e *core) { require.NoError(t, e.Seal(s.at, grace)) })
+			s.sleep(grace / 4)
+			if s.requireHalted(); acked {
+				require.NoError(t, s.ack(d))
+			}
+			sealed()
+			require.Equal(t, acked, s.since(start) < grace)
+			require.Less(t, s.since(start), 2*grace)
+			s.call(func(e *core) {
+				m, _, err := e.Manifest(s.at)
+				require.NoError(t, err)
+				require.True(t, m.Sealed)
+				require.Equal(t, acked, m.Committed == 0)
+				require.Equal(t, acked, m.Ledger != nil, "only the tracked topic has one")
+			})
+		})
+	}
+	inMove(t, false, func(s *moveSource) {
+		s.setSyncTime(100 * time.Millisecond)
+		s.start(func(*core) { require.NoError(t, s.commit(0)) })
+		s.sleep(time.Millisecond)
+		s.call(func(e *core) {
+			start := e.env.Now()
+			require.NoError(t, e.Seal(s.at, 0))
+			require.GreaterOrEqual(t, e.env.Now().Sub(start), 50*time.Millisecond)
+			s.m.AimFault(sim.FailEIO, sim.OpOpen, named("p00000"))
+			_, _, err := e.Manifest(s.at)
+			require.Error(t, err)
+			m, _, err := e.Manifest(s.at)
+			require.NoError(t, err)
+			require.EqualValues(t, 4, m.End)
+		})
+	})
+}
+
+// MOV-07: a partition that is taken away unsealed keeps its last acks for the reingestion. No copy
+// arrives in its topic while its directory is still in the way.
+func TestDepartedPartitionSavesItsAcks(t *testing.T) {
+	inMove(t, false, func(s *moveSource) { s.decide(metastore.Flip(s.at)) }) // it has none
+	inMove(t, false, func(s *moveSource) {
+		inTopic := func() (err error) {
+			s.call(func(e *core) { err = e.InTopic(s.at, func(vfs.Dir) error { return nil }) })
+			return err
+		}
+		s.c.metaErr = metastore.ErrNoLeader
+		s.m.CrashProcess()
+		s.up()
+		require.ErrorIs(t, inTopic(), ErrNotPlaced, "its metastore may be behind")
+		s.c.metaErr = nil
+		s.sleep(time.Second)
+		require.NoError(t, inTopic())
+		s.m.SetFaults(sim.FaultPlan{MetaEIO: 1e6, NoEffect: true, Only: func(path string) bool {
+			return !strings.Contains(path, "/consumer.")
+		}})
+		require.NoError(t, s.ack(s.mustConsume("t")))
+		s.decide(metastore.Flip(s.at))
+		require.Equal(t, 1, count[event.PartitionLeft](s.lab))
+		require.ErrorIs(t, inTopic(), ErrNotPlaced)
+		s.call(func(e *core) {
+			require.ErrorIs(t, s.commit(0), private.ErrElsewhere)
+			require.ErrorIs(t, e.Seal(s.at, 0), private.ErrElsewhere)
+		})
+		state, _, err := committer.Recover(s.partitionDir(), s.partition().identity(), 3)
+		require.NoError(t, err)
+		require.EqualValues(t, 0, state.Committed)
+	})
+}
+
+// Delays run and dead letters are forwarded without a consumer, also on a node that has restarted.
+func TestArrivalOpensTheLedger(t *testing.T) {
+	inMove(t, true, func(s *moveSource) {
+		s.m.CrashProcess()
+		s.up()
+		s.sleep(time.Second)
+		require.NotNil(t, s.partition().tracker())
+	})
+}

@@ -1,0 +1,126 @@
+package engine
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/env/vfs"
+	"narad/internal/metastore"
+	"narad/sim"
+)
+
+// withEachCallFailing runs try repeatedly on copies of a stopped engine's disk, and fails one more
+// of the file calls below prefix in each run. failed returns that call's path, once it was made,
+// and ends the fault.
+func (l *lab) withEachCallFailing(prefix string, try func(failed func() string)) {
+	image := l.m.Disk().Clone()
+	for n, struck := 1, "?"; struck != ""; n++ {
+		l.m.ReplaceDisk(image.Clone())
+		left := n
+		struck = ""
+		l.m.AimFault(sim.FailEIO, sim.OpAny, func(path string) bool {
+			if strings.HasPrefix(path, prefix) {
+				if left--; left == 0 {
+					struck = path
+				}
+			}
+			return left == 0
+		})
+		try(func() string { l.m.ClearFaults(); return struck })
+		l.m.CrashProcess()
+	}
+}
+
+// requireStrictOpen requires Open to report any failed file call, except on the dispensable paths.
+func (l *lab) requireStrictOpen(o Options, dispensable string) {
+	l.withEachCallFailing("data", func(failed func() string) {
+		err := l.boot(o)
+		if path := failed(); err != nil {
+			require.ErrorIs(l.t, err, syscall.EIO, path)
+		} else if path != "" {
+			require.Regexp(l.t, "^data/("+dispensable+")", path)
+		}
+	})
+}
+
+func (n *peer) clusterOptions() Options {
+	return Options{optionsInternals: optionsInternals{Metastore: peerStore{n.store}, Cluster: n}}
+}
+
+// Open does not go on without a file that says what was accepted, or after a failed sync.
+func TestOpenReportsEveryFailedCall(t *testing.T) {
+	t.Run("new", func(t *testing.T) {
+		inWorld(t, func(l *lab) { l.requireStrictOpen(Options{}, "clock") })
+	})
+	t.Run("older metastore", func(t *testing.T) {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.close()
+			older := l.backUpMetastore()
+			l.mustBoot()
+			l.topic(one(0))
+			l.hide("topics/t/p00000")
+			l.produce("t", "a")
+			l.close()
+			l.m.ClearFaults()
+			older()
+			l.tamper("topics/t", vfs.RemoveAll)
+			l.withEachCallFailing("data", func(failed func() string) {
+				err := l.boot(Options{})
+				// The exception is among the known gaps of docs/internals/bugs.md.
+				if path := failed(); err == nil && path != "data/topics/t" {
+					require.Len(t, l.directories(), 1, "the quarantine, after %s", path)
+				}
+			})
+		})
+	})
+	t.Run("stopped", func(t *testing.T) {
+		inWorld(t, func(l *lab) {
+			l.mustBoot()
+			l.close()
+			l.requireStrictOpen(Options{}, "clock")
+		})
+	})
+	t.Run("cluster", func(t *testing.T) {
+		inTrio(t, Options{}, func(c *trio) {
+			for _, n := range c.nodes {
+				n.m.CrashProcess()
+			}
+			c.leader.requireStrictOpen(c.leader.clusterOptions(), "clock|topics$")
+		})
+	})
+}
+
+// A volume that the metastore does not know may start without a WAL only if it has no partitions.
+func TestUnknownVolumeWithoutItsWAL(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(one(0))
+		c.sleep(time.Second)
+		n := c.nodes[1]
+		n.m.CrashProcess()
+		n.name = "restored"
+		n.tamper(ingressDirName, moveAway)
+		require.ErrorContains(t, n.boot(n.clusterOptions()), "create an empty file")
+		n.m.CrashProcess()
+		n.m.Wipe()
+		require.NoError(t, n.boot(n.clusterOptions()))
+	})
+}
+
+// A single node would take the partitions of the other members for lost.
+func TestMemberDoesNotOpenAlone(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		for _, id := range []string{"a", "b"} {
+			put := metastore.PutMember(metastore.Member{ID: id, Volume: id, Level: metastore.Level})
+			plan := func(*metastore.State) (metastore.Change, error) { return put, nil }
+			l.call(func(e *core) { require.NoError(t, e.meta.Propose(plan)) })
+		}
+		l.close()
+		require.ErrorContains(t, l.boot(Options{}), "belongs to a cluster")
+	})
+}
