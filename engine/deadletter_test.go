@@ -2,6 +2,7 @@ package engine
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"narad/internal/private"
 	"narad/internal/topicdir"
 	"narad/segment"
+	"narad/sim"
 )
 
 // dying rejects a message of topic t, which cannot be forwarded until resume is called.
@@ -130,5 +132,57 @@ func TestReceiptOfADyingMessage(t *testing.T) {
 		require.NoError(t, l.deleteMessage(d))
 		resume()
 		l.requireEmpty("dead", 5*time.Second)
+	})
+}
+
+// RTY-09: a dying message that cannot be read waits. The failure is reported once, and the read is
+// retried at a modest pace, however idle the partition is.
+func TestDyingMessageIsUnreadable(t *testing.T) {
+	for _, logClosed := range []bool{false, true} {
+		inWorld(t, func(l *lab) {
+			o := Options{CacheBytes: 1, SegmentBytes: 4 << 10, IdleAfter: time.Second}
+			require.NoError(t, l.boot(o))
+			l.retrying(5)
+			l.produce("t", strings.Repeat("a", 5<<10))
+			l.sleep(time.Second)
+			l.produce("t", strings.Repeat("b", 5<<10))
+			d := l.mustConsume("t")
+			require.NoError(t, l.ack(l.mustConsume("t")))
+			l.sleep(time.Second)
+			reads := 0
+			l.m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Op: sim.OpRead, Only: func(path string) bool {
+				reads++
+				return strings.Contains(path, "/t/") && strings.HasSuffix(path, ".log")
+			}})
+			if logClosed {
+				l.call(func(*core) { l.first().dropLog(l.first().log) })
+			}
+			l.apply(d, private.Action{Op: private.OpReject})
+			l.requireEmpty("dead", time.Minute)
+			failures := l.reported(func(v Event) bool { _, ok := v.(event.LedgerFailed); return ok })
+			require.Len(t, failures, 1)
+			require.ErrorIs(t, failures[0].(event.LedgerFailed).Err, syscall.EIO)
+			require.Less(t, reads, 1000)
+			l.m.ClearFaults()
+			require.Equal(t, d.Payload, l.mustConsume("dead").Payload)
+		})
+	}
+}
+
+// RTY-09: a dead letter that a purge removes before its message is settled is made again.
+func TestDeadLetterMeetsAPurge(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		_, resume := l.dying("a")
+		l.m.Hold = func(point string) time.Duration {
+			if point != "engine: dead letters durable, not settled" {
+				return 0
+			}
+			return 4 * time.Second
+		}
+		resume()
+		l.mustConsume("dead")
+		l.purge("dead")
+		l.sleep(4 * time.Second)
+		require.Equal(t, "a", string(l.mustConsume("dead").Payload))
 	})
 }

@@ -186,6 +186,16 @@ func TestLateConfirmationRestartsTheLease(t *testing.T) {
 		l.sleep(8 * time.Second)
 		l.apply(d, private.Action{Op: private.OpConfirm})
 		l.sleep(9 * time.Second)
-		require.NoError(t, l.ack(d))
+		l.apply(d, private.Action{Op: private.OpConfirm}) // only the first one restarts it
+		l.apply(l.consumeAfter(l.w.Now(), 900*time.Millisecond), private.Action{Op: private.OpNack})
+
+		l.call(func(e *core) { // a prompt one restarts nothing
+			var err error
+			d, err = e.Consume(&private.ConsumeRequest{Topic: "t", Tentative: true})
+			require.NoError(t, err)
+		})
+		l.sleep(5 * time.Second)
+		l.apply(d, private.Action{Op: private.OpConfirm})
+		l.consumeAfter(l.w.Now(), 24900*time.Millisecond)
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
 	"narad/segment"
@@ -94,6 +95,10 @@ func TestRedriveKeepsWhatItCannotMove(t *testing.T) {
 		stop := errors.New("stop")
 		_, err := l.redrive(RedriveRequest{Allow: func(Topic, *Delivery) (bool, error) { return false, stop }})
 		require.ErrorIs(t, err, stop)
+		var byRecord RedriveRequest
+		byRecord.AllowRecord = func(*metastore.Topic, *Delivery) (bool, error) { return false, stop }
+		_, err = l.redrive(byRecord)
+		require.ErrorIs(t, err, stop)
 
 		// The source disappears between the check and the produce.
 		l.call(func(e *core) {
@@ -133,5 +138,29 @@ func TestRedriveDestinations(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, want, result)
 		}
+	})
+}
+
+func TestInvalidRedrive(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		l.mustBoot()
+		l.retrying(5)
+		l.topic(TopicSpec{Name: "plain"})
+		l.call(func(e *core) {
+			for _, c := range []struct {
+				request RedriveRequest
+				want    error
+			}{
+				{RedriveRequest{Topic: "dead", Max: -1}, ErrInvalid},
+				{RedriveRequest{Topic: "dead", Max: MaxRedrive + 1}, ErrInvalid},
+				{RedriveRequest{Topic: "dead", To: "dead"}, ErrInvalid},
+				{RedriveRequest{Topic: "dead", To: "none"}, ErrTopicNotFound},
+				{RedriveRequest{Topic: "none"}, ErrTopicNotFound},
+				{RedriveRequest{Topic: "plain"}, ErrNotTracked},
+			} {
+				_, err := e.Redrive(c.request)
+				require.ErrorIs(t, err, c.want, "%+v", c.request)
+			}
+		})
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"narad/internal/ledger"
 	"narad/internal/private"
 	"narad/internal/record"
+	"narad/internal/statefile"
 	"narad/segment"
 	"narad/sim"
 )
@@ -139,7 +140,93 @@ func TestSearchOfTheLogForDelays(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, end == 3, found)
 			}
+			for from, cutoff := range map[int64]int64{0: allExpired, 3: 0} {
+				found, err := p.logAwaits(log, from, 3, cutoff)
+				require.NoError(t, err)
+				require.False(t, found, "it fell due before the cutoff, or is the ledger's concern")
+			}
 		})
+	})
+}
+
+// RTY-03: whichever call fails, retention waits for a pause, in an open ledger or a closed one.
+func TestRetentionWaitsDespiteAFailedCall(t *testing.T) {
+	for _, closed := range []bool{false, true} {
+		eachPartitionCall(t, sim.FailEIO, func(l *lab, arm func()) {
+			l.mustBoot()
+			l.trackedHourly()
+			l.produce("t", "a")
+			d := l.mustConsume("t")
+			l.sleep(time.Second)
+			l.apply(d, private.Action{Op: private.OpNackAfter, For: 10 * time.Minute})
+			if closed {
+				l.close()
+				l.bootWithClosedLedger(Options{})
+			}
+			arm()
+			l.call(func(e *core) {
+				for range 2 {
+					l.first().retain(e.env.Wall().UnixMilli()+time.Minute.Milliseconds(), true)
+				}
+			})
+			require.Empty(t, l.reported(isRemoval))
+			if noneFailed := l.m.Armed() > 0; noneFailed {
+				require.Equal(t, 1, count[event.RetentionHeld](l))
+			}
+		})
+	}
+}
+
+// RTY-05, RTY-11: whichever read fails, no message comes early, and no duplicate comes at all.
+func TestIntakeSurvivesAFailedCall(t *testing.T) {
+	eachPartitionCall(t, sim.FailEIO, func(l *lab, arm func()) {
+		o := tiny
+		o.CacheBytes, o.SegmentBytes = 1, 4<<10
+		require.NoError(t, l.boot(o))
+		l.topic(oneTracked)
+		l.send(delayed(12, 2*time.Second)...)
+		for _, id := range []string{"a", "b", "a"} {
+			l.send(Message{ID: id, Payload: make([]byte, 5<<10), Delay: time.Hour})
+			l.sleep(100 * time.Millisecond)
+		}
+		l.close()
+		l.editPartition(ledger.Quarantine) // every record is taken in again
+		arm()
+		require.NoError(t, l.boot(o))
+		l.sleep(5 * time.Second)
+		l.m.ClearFaults()
+		l.sleep(2 * time.Second)
+		require.Len(t, l.drained("t", 0), 12)
+		require.EqualValues(t, 2, l.stats().Delayed)
+	})
+}
+
+// RTY-05: only a slow append of a delayed message is noted on disk. A note that cannot be written
+// or read fails neither a produce nor a start.
+func TestNoteOfSlowAppends(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		const note = ingressDirName + "/" + statefile.SlowAppendsName
+		isNoted := func() bool {
+			_, _, err := l.m.Disk().Lookup(l.m.Disk().Root(), "data/"+note)
+			return err == nil
+		}
+		l.mustBoot()
+		l.topic(oneTracked)
+		l.send(delayed(1, time.Minute)...)
+		l.setSyncTime(time.Second)
+		l.send(delayed(1, 0)...)
+		l.m.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: named(ingressDirName)})
+		l.send(delayed(1, time.Minute)...)
+		l.m.ClearFaults()
+		require.False(t, isNoted())
+		m := Message{Payload: []byte("a")}
+		m.Fields = (&segment.Attributes{ID: "a", SentMs: 1, DelayMs: 5000}).Append(nil)
+		l.send(m)
+		require.True(t, isNoted())
+		l.setSyncTime(0)
+		l.close()
+		l.tamper(note, replaceBy([]byte("torn")))
+		l.mustBoot()
 	})
 }
 
@@ -179,6 +266,7 @@ func TestRetentionWaitsForOnePause(t *testing.T) {
 		l.call(func(e *core) {
 			require.ErrorContains(t, e.Apply("t", d.Handle, private.Action{Op: private.OpNackAfter, For: time.Minute}), "cannot be delayed again")
 		})
+		l.apply(d, private.Action{Op: private.OpExtend, For: time.Minute})
 		l.apply(d, private.Action{Op: private.OpNack})
 		l.sleep(2 * time.Minute)
 		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 1})

@@ -572,6 +572,7 @@ func TestPlainTopicStaysPlain(t *testing.T) {
 			for i, err := range errs {
 				require.ErrorIs(t, err, ErrNotTracked, i)
 			}
+			require.NoError(t, e.Apply("t", d.Handle, private.Action{Op: private.OpConfirm}))
 			require.NoError(t, e.Ack("t", d.Handle))
 			log, err := e.topics["t"].partitions()[0].openLog()
 			require.NoError(t, err)
@@ -838,7 +839,7 @@ func TestLedgerOpensWhenItsRefusalEnds(t *testing.T) {
 // RTY-08: the name of a checkpoint may be at risk too, even if the next process has no use for the
 // partition.
 func TestInheritedCheckpointBecomesDurable(t *testing.T) {
-	for _, stop := range []bool{false, true} {
+	for _, next := range []string{"stays", "stops", "fails once"} {
 		inWorld(t, func(l *lab) {
 			const journal = "data/topics/t/p00000/" + ledger.JournalName
 			l.mustBoot()
@@ -855,7 +856,10 @@ func TestInheritedCheckpointBecomesDurable(t *testing.T) {
 			f, err := l.partitionDir().Create(stray)
 			require.NoError(t, err)
 			require.NoError(t, f.Close())
-			if l.mustBoot(); stop {
+			if next == "fails once" {
+				l.m.ArmFault(sim.FailEIO, sim.OpSync, journal+".tmp", 1)
+			}
+			if l.mustBoot(); next == "stops" {
 				l.close()
 			} else {
 				l.sleep(time.Second)
@@ -935,6 +939,7 @@ func TestRetentionOfClosedLedger(t *testing.T) {
 		l.send(delayed(30, 0)...)
 		l.sleep(80 * time.Minute)
 		require.Contains(t, l.events, event.OpenExpired{Key: Key{Topic: "t"}, Count: 30})
+		require.Zero(t, count[event.RetentionHeld](l))
 	})
 }
 
