@@ -930,7 +930,7 @@ func TestIdlePartitionWithSlowCommit(t *testing.T) {
 func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 	inWorld(t, func(l *lab) {
 		require.NoError(t, l.boot(Options{IdleAfter: time.Second}))
-		l.topic(one(time.Minute))
+		l.topic(one(time.Hour))
 		l.produce("t", "a", "b")
 		a := l.mustConsume("t")
 		l.m.SetFaults(sim.FaultPlan{WriteEIO: 1_000_000, MetaEIO: 1_000_000, Only: contains("consumer.")})
@@ -945,7 +945,7 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 		// The committer is notified after the lock is released.
 		l.produce("t", "c")
 		c := l.mustConsume("t")
-		l.sleep(time.Second)
+		l.sleep(2 * time.Minute) // until the committer has nothing left to do
 		l.call(func(e *core) {
 			p.queue.mu.Lock()
 			ok, effect := p.queue.table.Ack(e.env.Now(), c.Offset, c.Handle.Nonce)
@@ -958,6 +958,15 @@ func TestIdlePartitionWithUnwrittenAcks(t *testing.T) {
 		l.sleep(time.Minute)
 		require.Nil(t, p.queue.table)
 		require.Empty(t, l.all("t"))
+		// An ack that is written, but not yet durable.
+		l.produce("t", "d", "e")
+		require.NoError(t, l.ack(l.mustConsume("t")))
+		d := l.mustConsume("t")
+		l.sleep(2 * time.Minute)
+		l.m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, Only: contains("consumer.")})
+		require.NoError(t, l.ack(d))
+		l.sleep(10 * time.Second)
+		require.NotNil(t, p.queue.table)
 	})
 }
 
