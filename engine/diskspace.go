@@ -89,23 +89,24 @@ func floorOf(minFree, total int64) int64 {
 	return min(maxDefaultFloor, total/floorPart)
 }
 
-// start takes the first measurement, and starts the background task if there is a floor. dispatched
-// reports whether the WAL has no backlog.
+// start takes the first measurement, and starts the background task unless there can be no floor.
+// A measurement that merely fails is retried. dispatched reports whether the WAL has no backlog.
 func (w *spaceMonitor) start(dispatched func() bool) {
 	w.reclaim()
-	if w.floor.Load() > 0 {
-		w.loop.Start("space", func() env.Instant {
-			w.refresh()
-			if w.wanted.Swap(false) {
-				w.releaseStep(keptFromAcks)
-			}
-			if dispatched() && w.held.Load() == 0 {
-				w.owed.Store(0) // discarded messages are never paid back
-			}
-			w.reserve()
-			return w.env.Now().Add(spaceInterval)
-		})
+	if _, err := vfs.SpaceOf(w.root); w.minFree < 0 || errors.Is(err, errors.ErrUnsupported) {
+		return
 	}
+	w.loop.Start("space", func() env.Instant {
+		w.refresh()
+		if w.wanted.Swap(false) {
+			w.releaseStep(keptFromAcks)
+		}
+		if dispatched() && w.held.Load() == 0 {
+			w.owed.Store(0) // discarded messages are never paid back
+		}
+		w.reserve()
+		return w.env.Now().Add(spaceInterval)
+	})
 }
 
 func (w *spaceMonitor) stop() { w.loop.Stop() }
@@ -218,7 +219,7 @@ func (w *spaceMonitor) checkHeadroom() error {
 func (w *spaceMonitor) reserve() {
 	floor := w.floor.Load()
 	size := headroom(floor)
-	if w.free.Load() < 2*floor+size {
+	if floor == 0 || w.free.Load() < 2*floor+size {
 		return
 	}
 	w.io.Lock()

@@ -415,6 +415,26 @@ func (d *gaugedDir) Space() (vfs.Space, error) {
 	return vfs.Space{Free: d.free, Total: mib}, nil
 }
 
+func TestSpaceMonitorOutlastsAFailedFirstMeasurement(t *testing.T) {
+	inWorld(t, func(l *lab) {
+		require.NoError(t, l.boot(Options{MinFreeBytes: -1}))
+		l.call(func(e *core) {
+			dir := &gaugedDir{e.root, -1}
+			w := newSpaceMonitor(e.env, dir, 64<<10, e.emit)
+			w.start(func() bool { return true })
+			defer w.stop()
+			e.env.Sleep(2 * spaceInterval)
+			_, err := dir.Stat(reserveFile)
+			require.ErrorIs(t, err, fs.ErrNotExist, "its size is not known yet")
+			for _, free := range []int64{0, mib} {
+				dir.free = free
+				e.env.Sleep(2 * spaceInterval)
+				require.Equal(t, free == 0, w.full())
+			}
+		})
+	})
+}
+
 func TestSpaceMonitorThresholds(t *testing.T) {
 	const floor, reserve, plenty = 64 << 10, 32 << 10, mib
 	inWorld(t, func(l *lab) {
