@@ -301,8 +301,10 @@ func emptyReplica(dir vfs.Dir, keep bool) error {
 	if err != nil {
 		return err
 	}
+	// An attempt that failed may have moved files there, and not synced it.
+	hasAside := slices.ContainsFunc(files, func(f vfs.Info) bool { return f.Name == discardedDir })
 	files = slices.DeleteFunc(files, func(f vfs.Info) bool { return f.Dir || f.Name == fillMark })
-	if len(files) == 0 {
+	if len(files) == 0 && !hasAside {
 		return nil
 	}
 	if keep {
@@ -322,7 +324,7 @@ func emptyReplica(dir vfs.Dir, keep bool) error {
 			return err
 		}
 	}
-	if keep {
+	if keep || hasAside {
 		kept, err := dir.OpenDir(discardedDir)
 		if err != nil {
 			return err
@@ -394,7 +396,9 @@ func (g *replicaGroup) ResetProgress() error {
 			err = r.verifyProgress()
 		}
 		for r.lostFile != "" {
+			lost := r.lostFile
 			if err := r.resetProgress(); err != nil {
+				_ = r.lacks(lost) // the new file may be in place, but not durably
 				return err
 			}
 			err = r.verifyProgress()

@@ -64,11 +64,143 @@ func TestReplicasAgreeAcrossLeadersAndPowerLosses(t *testing.T) {
 		require.EqualValues(t, 59, files.acks.Committed)
 		for i, r := range files.records[1:] {
 			require.GreaterOrEqual(t, r.CommittedMs, files.records[i].CommittedMs)
+			require.False(t, r.Origin.IsZero())
 			require.NotEqual(t, r.Attributes().ID, files.records[i].Attributes().ID)
 		}
 		for _, n := range c.nodes {
 			require.Zero(t, n.repairs)
 		}
+	})
+}
+
+// One node catches up from the log and one from a fill, with several partitions in each group.
+func TestEveryPartitionOfAGroupIsReplicated(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		const partitions = 2 * metastore.Groups
+		spec := TopicSpec{Name: "t", Partitions: partitions, Tracked: true}
+		spec.Replicas = 3
+		c.leader.topic(spec)
+		c.leader.topic(TopicSpec{Name: "plain"})
+		c.sleep(time.Second)
+		c.nodes[1].cut, c.nodes[2].cut = true, true
+		var batch []Message
+		for i, p := range numberedPayloads(0, partitions) {
+			batch = append(batch, Message{Partition: Pin(int32(i)), Payload: []byte(p)})
+		}
+		c.leader.send(batch...)
+		for range 2 { // each goes to the partition that knows its ID
+			c.leader.send(Message{ID: "once", Payload: []byte("once")})
+		}
+		c.nodes[1].cut = false
+		c.compact()
+		c.nodes[2].cut = false
+		c.await("the fill", func() bool { return c.nodes[2].synced >= c.base })
+
+		for _, i := range []int{1, 2} {
+			c.elect(i).call(func(e *core) {
+				for p := range int32(partitions) {
+					d, err := e.Replay("t", p, 0)
+					require.NoError(t, err)
+					require.Equal(t, batch[p].Payload, d.Payload)
+				}
+			})
+		}
+		require.Len(t, c.drain("t"), partitions+1)
+	})
+}
+
+// The trio refuses a longer entry.
+func TestLargeBatchTakesSeveralEntries(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		c.leader.send(slices.Repeat([]Message{{Payload: make([]byte, entryBytes/8)}}, 11)...)
+		require.Len(t, c.drain("t"), 11)
+	})
+}
+
+// A node that may have missed a change must not act on what it takes a group's partitions to be.
+func TestReplicaBehindItsMetastoreIsNotReady(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		n := c.nodes[1]
+		notReady := func(e *core) {
+			r := e.Replica(1)
+			_, err := r.Verify()
+			for _, err := range []error{err, r.ResetProgress(), r.Quarantine(), r.Discard(false)} {
+				require.ErrorIs(t, err, routing.ErrNotReady)
+			}
+		}
+		n.cut = true
+		c.topic(TopicSpec{Name: "t"})
+		require.ErrorIs(t, n.fillWith(func(entry, []byte) {}), routing.ErrNotReady)
+
+		n.m.SetFaults(sim.FaultPlan{MetaEIO: 1_000_000, Only: contains("topics/t")})
+		n.call(func(e *core) {
+			n.store.Publish(c.meta)
+			notReady(e) // the follower has yet to run
+			e.env.Sleep(time.Second)
+			notReady(e) // it has failed
+		})
+		n.m.ClearFaults()
+		_, err := n.verify()
+		require.NoError(t, err)
+
+		n.m.CrashProcess()
+		c.metaErr = metastore.ErrNoLeader
+		n.up()
+		n.call(func(e *core) {
+			require.Error(t, e.DeleteTopic("t"))
+			e.env.Sleep(time.Second)
+			notReady(e)
+		})
+	})
+}
+
+func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		x := c.leader.partition().replica.entry(entryRecords, 0)
+		sequence := func(n *peer) (err error) {
+			n.call(func(e *core) { err = e.Replica(1).Sequence(x.encodeRecords(make([]segment.Record, 1))) })
+			return err
+		}
+		require.ErrorIs(t, sequence(c.nodes[1]), routing.ErrNotReady)
+		c.leader.purge("t")
+		require.ErrorIs(t, sequence(c.leader), ErrTopicChanged)
+		x.version = math.MaxUint64
+		require.ErrorIs(t, sequence(c.leader), routing.ErrNotReady)
+
+		c.leader.lapsed = true
+		c.leader.call(func(e *core) {
+			require.ErrorIs(t, e.ProduceBatch("t", delayedMessages(1, 0)), errLeaseLapsed)
+		})
+	})
+}
+
+func TestGroupIsAwaitedByConsumers(t *testing.T) {
+	for _, durable := range []bool{false, true} {
+		inTrio(t, Options{}, func(c *trio) {
+			c.topic(TopicSpec{Name: "t", DurableLeases: durable})
+			c.leader.call(func(e *core) { require.Equal(t, durable, e.Replica(1).Awaited()) })
+			c.leader.waiting(AnyPartition, 20*time.Second)
+			c.sleep(time.Second)
+			c.leader.call(func(e *core) { require.True(t, e.Replica(1).Awaited()) })
+		})
+	}
+}
+
+func TestFlushWaitsForProposedRecords(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t"})
+		flush := func(n *peer) (ok bool) {
+			n.call(func(e *core) { ok = e.AwaitDispatched(e.env.Now().Add(time.Second)) })
+			return ok
+		}
+		c.leader.cut = true
+		c.leader.produce("t", "a")
+		require.False(t, flush(c.leader))
+		require.True(t, flush(c.nodes[1]))
+		c.leader.cut = false
+		require.True(t, flush(c.leader))
 	})
 }
 
@@ -157,6 +289,7 @@ func TestFollowerHasNothingToHandOverOrCount(t *testing.T) {
 			p := c.nodes[1].partition()
 			_, err := p.replica.commitOnce(routing.Commit{Records: make([]segment.Record, 1)})
 			require.ErrorIs(t, err, private.ErrElsewhere)
+			require.ErrorIs(t, p.replica.saveCursors(1, topicdir.Cursors{}, nil), private.ErrElsewhere)
 
 			for _, phase := range []event.Phase{event.Awaited, event.Elsewhere} {
 				p.state.Store(uint32(phase))
@@ -175,6 +308,7 @@ func TestAckSurvivesALateProposal(t *testing.T) {
 		"no tick": func(c *trio) { c.leader.jobs = append(c.leader.jobs, func() { pause(c) }) },
 		"slow":    func(c *trio) { c.onPropose = func() error { pause(c); return nil } },
 		"refused": func(c *trio) { c.onPropose = func() error { return ErrUnavailable } },
+		"pending": func(c *trio) { c.leader.cut = true },
 	} {
 		for _, tracked := range []bool{false, true} {
 			inTrio(t, Options{IdleAfter: time.Second}, func(c *trio) {
@@ -192,7 +326,7 @@ func TestAckSurvivesALateProposal(t *testing.T) {
 				c.sleep(5 * time.Second)
 				n.requireEmpty("t", 0)
 
-				c.onPropose = nil
+				c.onPropose, n.cut = nil, false
 				c.sleep(6 * time.Second)
 				c.elect(1)
 				require.Empty(t, c.drain("t"), name)
@@ -1201,6 +1335,7 @@ func TestReplicaWithoutItsAcksDoesNotLead(t *testing.T) {
 		"empty":   func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, committer.AheadFile, nil) },
 		"foreign": func(dir vfs.Dir) error { return committer.Seed(dir, 1, committer.State{}) },
 		"cursors": func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.CursorsName, nil) },
+		"clocks":  func(dir vfs.Dir) error { return vfs.ReplaceFile(dir, topicdir.LeaderClockName, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inTrio(t, Options{}, func(c *trio) {
@@ -1726,6 +1861,38 @@ func TestCommitTimeOfAClockNeverHeardIsNotEarly(t *testing.T) {
 	}
 }
 
+// R6: within a term, only the age of a reading lowers the bound, and only a measurement raises it.
+func TestSkewIsAnUpperBound(t *testing.T) {
+	for _, test := range []struct {
+		from  routing.Clock
+		ageMs int64
+		want  skew
+	}{
+		{routing.Clock{Term: 1, AheadMs: 9000, Measured: true}, 20_000, skew{1, 9000}},
+		{routing.Clock{Term: 1, AheadMs: 1000, Measured: true}, 20_000, skew{1, 5000}},
+		{routing.Clock{Term: 1, AheadMs: 9000}, 20_000, skew{1, 5000}},
+		{routing.Clock{Term: 1, AheadMs: 9000}, 2000, skew{1, 2000}},
+		{routing.Clock{Term: 2, AheadMs: 1000, Measured: true}, 20_000, skew{2, 1000}},
+		{routing.Clock{Term: 2, AheadMs: 5000}, 20_000, skew{2, 5000}},
+	} {
+		s := skew{1, 5000}
+		changes := test.want != s
+		require.Equal(t, changes, s.observe(test.from, test.ageMs), test)
+		require.Equal(t, test.want, s, test)
+	}
+}
+
+func TestDelayIgnoresTheClockOfTheProducersNode(t *testing.T) {
+	inTrio(t, Options{}, func(c *trio) {
+		c.topic(TopicSpec{Name: "t", Tracked: true})
+		n := c.elect(2)
+		c.nodes[0].send(delayedMessages(1, 10*time.Second)...)
+		_, err := n.consume("t", 9*time.Second)
+		require.ErrorIs(t, err, ErrEmpty)
+		n.mustConsume("t")
+	})
+}
+
 func TestDelayCountsFromTheCommit(t *testing.T) {
 	inTrio(t, Options{}, func(c *trio) {
 		c.topic(TopicSpec{Name: "t", Tracked: true})
@@ -1800,6 +1967,9 @@ func TestCopiesAndCursorsAreReplicated(t *testing.T) {
 		cursors := topicdir.Cursors{Incarnation: info.ID, Cursors: []topicdir.Cursor{{Child: "c", Next: 2}}}
 		c.leader.call(func(e *core) {
 			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term-1), cursors, []uint32{1}), private.ErrElsewhere)
+			c.onPropose = func() error { return ErrUnavailable }
+			require.ErrorIs(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}), private.ErrElsewhere)
+			c.onPropose = nil
 			require.NoError(t, e.SaveCursors(at, uint64(c.term), cursors, []uint32{1}))
 		})
 		c.compact()
@@ -1851,6 +2021,7 @@ func TestPartlyStoredBatchHasAnUnknownOutcome(t *testing.T) {
 		err := outcomeOf([]routing.Proposal{refused, other})
 		require.ErrorIs(t, err, ErrOutcomeUnknown)
 		require.NotErrorIs(t, err, ErrUnavailable)
+		require.ErrorIs(t, outcomeOf([]routing.Proposal{other, refused}), ErrOutcomeUnknown)
 	}
 }
 

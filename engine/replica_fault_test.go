@@ -1,0 +1,310 @@
+package engine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/committer"
+	"narad/env/vfs"
+	"narad/internal/ledger"
+	"narad/internal/routing"
+	"narad/internal/topicdir"
+	"narad/segment"
+	"narad/sim"
+	"narad/sim/disk"
+)
+
+// laggard is a replica with every kind of file, which lacks the end of its group's log.
+type laggard struct {
+	*peer
+	entries [][]byte // the whole log
+	missed  int      // the first one that it lacks
+	found   string   // what the operation has returned, other than an error
+}
+
+// replicaOutcome is what an operation has left after a power loss.
+type replicaOutcome struct {
+	found    string
+	verified string
+	live     map[string]string // the files in use, with the contents that do not depend on time
+}
+
+// sweepReplica fails each file call of an operation in turn. The operation must report that error,
+// and no damage, or do without the call. Repeated if it has failed, it must durably leave what it
+// does without a fault, and keep the same former copies (R7).
+func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) error) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		n := newLaggard(c)
+		if prepare != nil {
+			n.call(func(*core) { prepare(n) })
+		}
+		n.m.CrashProcess()
+		n.m.Disk().SyncAll()
+		start := n.m.Disk().Clone()
+
+		var want replicaOutcome
+		var wantKept []string
+		var damaged bool
+		for nth := 0; ; nth++ {
+			n.restartOn(start.Clone())
+			calls, failed := 0, ""
+			n.m.AimFault(sim.FailEIO, sim.OpAny, func(path string) bool {
+				if strings.Contains(path, "topics/t") {
+					if calls++; calls == nth {
+						failed = fmt.Sprint("call ", nth, ", on ", path)
+					}
+				}
+				return failed != ""
+			})
+			n.call(func(*core) {
+				err := do(n)
+				n.m.ClearFaults()
+				if err != nil {
+					require.ErrorContains(t, err, syscall.EIO.Error(), failed)
+					require.NoError(t, do(n), failed)
+				}
+			})
+			if nth == 0 {
+				damaged = n.needsFill
+			} else if failed == "" {
+				return
+			}
+			require.Equal(t, damaged, n.needsFill, failed)
+
+			got, kept := n.outcome()
+			if nth == 0 {
+				want, wantKept = got, kept
+			}
+			require.Equal(t, want, got, failed)
+			require.Subset(t, kept, wantKept, failed)
+		}
+	})
+}
+
+func newLaggard(c *trio) *laggard {
+	c.withProgress()
+	n := &laggard{peer: c.nodes[1]}
+	c.leader.send(delayedMessages(10, time.Hour)...)
+	require.NotEmpty(c.t, c.agree("t").ledger.Runs)
+	n.cut, n.missed = true, len(c.log)
+	c.leader.send(delayedMessages(10, time.Hour)...)
+	c.sleep(2 * time.Second)
+	c.leader.cut = true // it stays as it is
+	c.nodes[2].m.CrashProcess()
+	for _, p := range c.log[:c.leader.applied] {
+		n.entries = append(n.entries, p.Entry)
+	}
+	return n
+}
+
+func (n *laggard) restartOn(d *disk.Disk) {
+	n.m.CrashProcess()
+	n.m.ReplaceDisk(d)
+	n.up()
+	n.c.sleep(200 * time.Millisecond)
+}
+
+// outcome cuts the power. It also returns the segments of the copies that are not in use.
+func (n *laggard) outcome() (o replicaOutcome, kept []string) {
+	image := n.m.Disk().Clone()
+	image.PowerLoss(nil)
+	root, err := disk.FS(image).OpenRoot("data/topics/t", false)
+	require.NoError(n.t, err)
+	o.found, o.live = n.found, map[string]string{}
+	walkDir(root, "", func(name string, _ int64) {
+		name = strings.TrimPrefix(name, "/")
+		b, _ := vfs.ReadFile(root, name, mib) // fails for a directory
+		switch ext := path.Ext(name); {
+		case strings.Contains(name, ".aside-") || strings.Contains(name, discardedDir+"/"):
+			if ext == ".log" && len(b) > 0 {
+				kept = append(kept, string(b))
+			}
+		case path.Base(name) == ledger.EndName, path.Base(name) == segment.BoundsFile && len(b) == 0:
+			// A replica is complete without them.
+		case ext == topicdir.UsedSuffix || slices.Contains(steadyFiles, path.Base(name)):
+			o.live[name] = string(b)
+		case path.Base(name) == ledger.JournalName:
+			o.live[name] = fmt.Sprint(len(b), " bytes")
+		case !slices.Contains([]string{".tmp", ".idx", ".run"}, ext): // Verify reads the runs
+			o.live[name] = ""
+		}
+	})
+	root.Close()
+	n.restartOn(image)
+	n.call(func(*core) { o.verified = fmt.Sprint(n.group().Verify()) })
+	return o, kept
+}
+
+var steadyFiles = []string{committer.AheadFile, topicdir.CursorsName, segment.BoundsFile}
+
+func (n *laggard) group() routing.Replica { return n.engine.Replica(1) }
+
+func (n *laggard) apply(entries ...[]byte) error {
+	if err := n.group().Apply(entries, 0, routing.UnknownClock); err != nil {
+		return err
+	}
+	return n.group().Sync()
+}
+
+func (n *laggard) fetch(request []byte) (reply []byte, err error) {
+	n.on(n.c.leader, func() { reply, err = n.c.leader.engine.Replica(1).Serve(request) })
+	return reply, err
+}
+
+func (n *laggard) fill() error { return n.group().Fill(n.fetch) }
+
+// losing removes files of the partition, or with "" its directory.
+func losing(names ...string) func(*laggard) {
+	return func(n *laggard) {
+		for _, name := range names {
+			require.NoError(n.t, vfs.RemoveAll(n.engine.root, path.Join(n.partition().path(), name)))
+		}
+	}
+}
+
+// withTwoCopies sets the replica's copy aside, and gives it a longer one.
+func withTwoCopies(n *laggard) {
+	require.NoError(n.t, errors.Join(n.group().Discard(true), n.apply(n.entries...)))
+}
+
+// withExpiredSource has the leader remove all its records.
+func withExpiredSource(n *laggard) {
+	source := n.c.leader
+	n.on(source, func() {
+		p := source.partition()
+		x := p.replica.entry(entryOldest, p.replica.tenure.Load().next).encode(0)
+		require.NoError(n.t, source.engine.Replica(1).Apply([][]byte{x}, 0, routing.UnknownClock))
+	})
+}
+
+func TestReplicaFaultsInApply(t *testing.T) {
+	sweepReplica(t, nil, func(n *laggard) error { // the repeated records need a commit of their own
+		return n.apply(append(slices.Clone(n.entries[n.missed:]), n.entries[0])...)
+	})
+}
+
+func TestReplicaFaultsInLead(t *testing.T) {
+	sweepReplica(t, nil, func(n *laggard) error {
+		if err := n.group().Apply(n.entries[n.missed:], 0, routing.UnknownClock); err != nil {
+			return err
+		}
+		defer n.group().StepDown()
+		err := n.group().Lead(peerTerm{n.peer, 1})
+		require.Equal(n.t, err == nil, n.partition().absent() == nil, "it serves, given %v", err)
+		return err
+	})
+}
+
+func TestReplicaFaultsInServe(t *testing.T) {
+	sweepReplica(t, nil, func(n *laggard) error {
+		n.found = ""
+		r := n.partition().replica
+		for asks := []entry{r.entry(askState, 0), r.entry(askRecords, 0)}; len(asks) > 0; asks = asks[1:] {
+			b, err := n.group().Serve(asks[0].encode(0))
+			if err != nil {
+				return err
+			}
+			reply, err := parseEntries(b)
+			require.NoError(n.t, err)
+			for _, x := range reply {
+				n.found += fmt.Sprintln(x.kind, x.id, x.offset, x.body)
+				if x.kind == replyRunSize {
+					x.kind, x.offset = askRun, 0
+					asks = append(asks, x)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+func TestReplicaFaultsInFill(t *testing.T) { sweepReplica(t, nil, (*laggard).fill) }
+
+func TestReplicaFaultsInFillOfADamagedCopy(t *testing.T) {
+	sweepReplica(t, losing(committer.AheadFile), (*laggard).fill)
+}
+
+func TestReplicaFaultsInFillOfALostDirectory(t *testing.T) {
+	sweepReplica(t, losing(""), (*laggard).fill)
+}
+
+func TestReplicaFaultsInFillFromALaterOffset(t *testing.T) {
+	sweepReplica(t, withExpiredSource, (*laggard).fill)
+}
+
+func TestReplicaFaultsInFillFromAShorterCopy(t *testing.T) {
+	sweepReplica(t, func(n *laggard) {
+		end := n.c.leader.partition().replica.tenure.Load().next
+		extra := n.partition().replica.entry(entryRecords, end).encodeRecords(make([]segment.Record, 1))
+		require.NoError(n.t, errors.Join(n.apply(n.entries...), n.apply(extra), n.group().Discard(true)))
+	}, (*laggard).fill)
+}
+
+func TestReplicaFaultsInTrim(t *testing.T) {
+	sweepReplica(t, withExpiredSource, func(n *laggard) error { return n.group().Trim(n.fetch) })
+}
+
+func TestReplicaFaultsInDiscard(t *testing.T) {
+	sweepReplica(t, withTwoCopies, func(n *laggard) error { return n.group().Discard(true) })
+	sweepReplica(t, losing(""), func(n *laggard) error { return n.group().Discard(false) })
+}
+
+func TestReplicaFaultsInQuarantine(t *testing.T) {
+	sweepReplica(t, func(n *laggard) {
+		withTwoCopies(n)
+		losing("../" + topicdir.UsedName(0))(n) // the mark follows the records
+	}, func(n *laggard) error {
+		if err := n.group().Quarantine(); err != nil {
+			return err
+		}
+		return n.group().Discard(false)
+	})
+}
+
+func TestReplicaFaultsInVerify(t *testing.T) {
+	sweepReplica(t, losing(segment.BoundsFile), func(n *laggard) error {
+		found, err := n.group().Verify()
+		n.found = fmt.Sprint(found)
+		return err
+	})
+}
+
+func TestReplicaFaultsInResetProgress(t *testing.T) {
+	lose := losing(append(steadyFiles, ledger.JournalName, ledger.EndName)...)
+	sweepReplica(t, lose, func(n *laggard) error { return n.group().ResetProgress() })
+}
+
+// A source may fail at any request. The fill then fails too, and the next one completes the copy.
+func TestFillReportsEachFailedRequest(t *testing.T) {
+	inTrio(t, Options{LedgerEntries: 1}, func(c *trio) {
+		n := newLaggard(c)
+		n.call(func(*core) {
+			for nth, calls := 1, 1; calls >= nth-1; nth++ {
+				require.NoError(t, n.group().Discard(false))
+				calls = 0
+				var failed error
+				err := n.group().Fill(func(request []byte) ([]byte, error) {
+					reply, err := n.fetch(request)
+					if calls++; calls == nth {
+						failed = ErrUnavailable
+					}
+					return reply, cmp.Or(failed, err)
+				})
+				require.ErrorIs(t, err, failed)
+				require.LessOrEqual(t, calls, nth, "it goes on")
+			}
+			lost := func([]byte) ([]byte, error) { return nil, ErrUnavailable }
+			require.ErrorIs(t, n.group().Trim(lost), ErrUnavailable)
+			require.ErrorIs(t, n.group().Trim(func([]byte) ([]byte, error) { return nil, nil }), errBadEntry)
+		})
+	})
+}
