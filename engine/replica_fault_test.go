@@ -34,6 +34,7 @@ type laggard struct {
 // replicaOutcome is what an operation has left after a power loss.
 type replicaOutcome struct {
 	found    string
+	setAside bool // a copy was waiting for a fill just before
 	verified string
 	live     map[string]string // the files in use, with the contents that do not depend on time
 }
@@ -68,7 +69,8 @@ func sweepReplica(t *testing.T, prepare func(n *laggard), do func(n *laggard) er
 			n.call(func(*core) {
 				err := do(n)
 				n.m.ClearFaults()
-				if err != nil {
+				// The lack of a fill's mark would show only after a crash in the middle.
+				if err != nil || strings.Contains(failed, fillMark) {
 					require.ErrorContains(t, err, syscall.EIO.Error(), failed)
 					require.NoError(t, do(n), failed)
 				}
@@ -115,6 +117,9 @@ func (n *laggard) restartOn(d *disk.Disk) {
 
 // outcome cuts the power. It also returns the segments of the copies that are not in use.
 func (n *laggard) outcome() (o replicaOutcome, kept []string) {
+	walk(n.m.Disk(), func(name string, _ int64) {
+		o.setAside = o.setAside || strings.Contains(name, discardedDir)
+	})
 	image := n.m.Disk().Clone()
 	image.PowerLoss(nil)
 	root, err := disk.FS(image).OpenRoot("data/topics/t", false)
@@ -123,16 +128,16 @@ func (n *laggard) outcome() (o replicaOutcome, kept []string) {
 	walkDir(root, "", func(name string, _ int64) {
 		name = strings.TrimPrefix(name, "/")
 		b, _ := vfs.ReadFile(root, name, mib) // fails for a directory
-		switch ext := path.Ext(name); {
+		switch base, ext := path.Base(name), path.Ext(name); {
 		case strings.Contains(name, ".aside-") || strings.Contains(name, discardedDir+"/"):
 			if ext == ".log" && len(b) > 0 {
 				kept = append(kept, string(b))
 			}
-		case path.Base(name) == ledger.EndName, path.Base(name) == segment.BoundsFile && len(b) == 0:
+		case base == ledger.EndName, base == segment.BoundsFile && len(b) == 0:
 			// A replica is complete without them.
-		case ext == topicdir.UsedSuffix || slices.Contains(steadyFiles, path.Base(name)):
+		case ext == topicdir.UsedSuffix || slices.Contains(steadyFiles, base):
 			o.live[name] = string(b)
-		case path.Base(name) == ledger.JournalName:
+		case base == ledger.JournalName:
 			o.live[name] = fmt.Sprint(len(b), " bytes")
 		case !slices.Contains([]string{".tmp", ".idx", ".run"}, ext): // Verify reads the runs
 			o.live[name] = ""
@@ -166,7 +171,8 @@ func (n *laggard) fill() error { return n.group().Fill(n.fetch) }
 func losing(names ...string) func(*laggard) {
 	return func(n *laggard) {
 		for _, name := range names {
-			require.NoError(n.t, vfs.RemoveAll(n.engine.root, path.Join(n.partition().path(), name)))
+			name = path.Join(n.partition().path(), name)
+			require.NoError(n.t, vfs.RemoveAll(n.engine.root, name))
 		}
 	}
 }
@@ -208,7 +214,8 @@ func TestReplicaFaultsInServe(t *testing.T) {
 	sweepReplica(t, nil, func(n *laggard) error {
 		n.found = ""
 		r := n.partition().replica
-		for asks := []entry{r.entry(askState, 0), r.entry(askRecords, 0)}; len(asks) > 0; asks = asks[1:] {
+		asks := []entry{r.entry(askState, 0), r.entry(askRecords, 0)}
+		for ; len(asks) > 0; asks = asks[1:] {
 			b, err := n.group().Serve(asks[0].encode(0))
 			if err != nil {
 				return err
@@ -217,6 +224,9 @@ func TestReplicaFaultsInServe(t *testing.T) {
 			require.NoError(n.t, err)
 			for _, x := range reply {
 				n.found += fmt.Sprintln(x.kind, x.id, x.offset, x.body)
+				if x.kind == replyEnd { // the clocks are a minute apart
+					n.found += fmt.Sprintln(n.m.Wall().UnixMilli()-x.stampMs > 30_000)
+				}
 				if x.kind == replyRunSize {
 					x.kind, x.offset = askRun, 0
 					asks = append(asks, x)
@@ -244,8 +254,10 @@ func TestReplicaFaultsInFillFromALaterOffset(t *testing.T) {
 func TestReplicaFaultsInFillFromAShorterCopy(t *testing.T) {
 	sweepReplica(t, func(n *laggard) {
 		end := n.c.leader.partition().replica.tenure.Load().next
-		extra := n.partition().replica.entry(entryRecords, end).encodeRecords(make([]segment.Record, 1))
-		require.NoError(n.t, errors.Join(n.apply(n.entries...), n.apply(extra), n.group().Discard(true)))
+		x := n.partition().replica.entry(entryRecords, end)
+		extra := x.encodeRecords(make([]segment.Record, 1))
+		require.NoError(n.t, n.apply(append(n.entries, extra)...))
+		require.NoError(n.t, n.group().Discard(true))
 	}, (*laggard).fill)
 }
 
@@ -304,7 +316,8 @@ func TestFillReportsEachFailedRequest(t *testing.T) {
 			}
 			lost := func([]byte) ([]byte, error) { return nil, ErrUnavailable }
 			require.ErrorIs(t, n.group().Trim(lost), ErrUnavailable)
-			require.ErrorIs(t, n.group().Trim(func([]byte) ([]byte, error) { return nil, nil }), errBadEntry)
+			empty := func([]byte) ([]byte, error) { return nil, nil }
+			require.ErrorIs(t, n.group().Trim(empty), errBadEntry)
 		})
 	})
 }

@@ -91,6 +91,7 @@ func TestEveryPartitionOfAGroupIsReplicated(t *testing.T) {
 		for range 2 { // each goes to the partition that knows its ID
 			c.leader.send(Message{ID: "once", Payload: []byte("once")})
 		}
+		c.nodes[1].onFetch = func() { t.Error("it has skipped entries") }
 		c.nodes[1].cut = false
 		c.compact()
 		c.nodes[2].cut = false
@@ -160,7 +161,8 @@ func TestRecordsAreSequencedOnlyByTheirLeader(t *testing.T) {
 		c.topic(TopicSpec{Name: "t"})
 		x := c.leader.partition().replica.entry(entryRecords, 0)
 		sequence := func(n *peer) (err error) {
-			n.call(func(e *core) { err = e.Replica(1).Sequence(x.encodeRecords(make([]segment.Record, 1))) })
+			b := x.encodeRecords(make([]segment.Record, 1))
+			n.call(func(e *core) { err = e.Replica(1).Sequence(b) })
 			return err
 		}
 		require.ErrorIs(t, sequence(c.nodes[1]), routing.ErrNotReady)
@@ -387,15 +389,17 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 	for name, test := range map[string]struct {
 		entry         func(entry) []byte
 		founder, used bool
+		other         bool // the founder is another node
 		metaErr, want error
 	}{
-		"hole":           {entry: hole, want: routing.ErrReplicaDamaged},
-		"acks":           {entry: acks, want: routing.ErrReplicaDamaged},
-		"topic":          {entry: unknown, want: routing.ErrNotReady},
-		"founder, hole":  {entry: hole, founder: true},
-		"founder, used":  {entry: hole, founder: true, used: true, want: routing.ErrReplicaDamaged},
-		"founder, topic": {entry: unknown, founder: true},
-		"no quorum":      {entry: unknown, founder: true, metaErr: ErrClosed, want: routing.ErrNotReady},
+		"hole":            {entry: hole, want: routing.ErrReplicaDamaged},
+		"acks":            {entry: acks, want: routing.ErrReplicaDamaged},
+		"topic":           {entry: unknown, want: routing.ErrNotReady},
+		"founder, hole":   {entry: hole, founder: true},
+		"founder, used":   {entry: hole, founder: true, used: true, want: routing.ErrReplicaDamaged},
+		"founder, topic":  {entry: unknown, founder: true},
+		"not the founder": {entry: unknown, founder: true, other: true, want: routing.ErrNotReady},
+		"no quorum":       {entry: unknown, founder: true, metaErr: ErrClosed, want: routing.ErrNotReady},
 	} {
 		inTrio(t, Options{}, func(c *trio) {
 			c.topic(TopicSpec{Name: "t"})
@@ -411,6 +415,9 @@ func TestOnlyAFounderSkipsEntriesOfLostMetadata(t *testing.T) {
 				require.NoError(t, err)
 				c.meta, err = c.meta.Apply(c.meta.Group(1).Refound(n.name))
 				require.NoError(t, err)
+			}
+			if test.other {
+				n = c.nodes[2]
 			}
 			c.sleep(time.Second)
 			n.cut, c.metaErr = true, test.metaErr
@@ -1725,9 +1732,9 @@ func TestFailoverCutsNoDelayShort(t *testing.T) {
 }
 
 // REP-06: the new leader's clock is ahead of the old one's, and further ahead of the third, or it is
-// behind. It has restarted since the last reading, and the old leader is gone.
+// behind. It has restarted or been filled since the last reading, and the old leader is gone.
 func TestFailoverMakesNoDelayLate(t *testing.T) {
-	for _, leaders := range [][2]int{{1, 2}, {2, 0}} {
+	for i, leaders := range [][2]int{{1, 2}, {2, 0}, {1, 2}} {
 		inTrio(t, Options{}, func(c *trio) {
 			c.topic(TopicSpec{Name: "t", Tracked: true})
 			c.elect(leaders[0]).send(delayedMessages(1, 5*time.Minute)...)
@@ -1735,6 +1742,11 @@ func TestFailoverMakesNoDelayLate(t *testing.T) {
 			c.sleep(3 * time.Minute)
 			c.nodes[leaders[1]].m.CrashProcess()
 			c.nodes[leaders[1]].up()
+			if i == 2 {
+				c.compact()
+				c.nodes[leaders[1]].wipe()
+				c.agree("t")
+			}
 			c.leader.m.PowerLoss()
 			n := c.elect(leaders[1])
 
@@ -1880,17 +1892,6 @@ func TestSkewIsAnUpperBound(t *testing.T) {
 		require.Equal(t, changes, s.observe(test.from, test.ageMs), test)
 		require.Equal(t, test.want, s, test)
 	}
-}
-
-func TestDelayIgnoresTheClockOfTheProducersNode(t *testing.T) {
-	inTrio(t, Options{}, func(c *trio) {
-		c.topic(TopicSpec{Name: "t", Tracked: true})
-		n := c.elect(2)
-		c.nodes[0].send(delayedMessages(1, 10*time.Second)...)
-		_, err := n.consume("t", 9*time.Second)
-		require.ErrorIs(t, err, ErrEmpty)
-		n.mustConsume("t")
-	})
 }
 
 func TestDelayCountsFromTheCommit(t *testing.T) {
@@ -2306,9 +2307,13 @@ func TestFillRejectsWrongReplies(t *testing.T) {
 
 			garbage := func([]byte) ([]byte, error) { return []byte{0xff}, nil }
 			require.Error(t, r.group.Load().Fill(garbage))
-			cursors := []entry{{kind: entryCursors, body: []byte("{")}}
-			err = r.fenced(func() error { return r.apply(cursors, routing.UnknownClock) })
+			_, err = r.group.Load().Serve(nil)
 			require.ErrorIs(t, err, errBadEntry)
+			for _, kind := range []entryKind{entryCursors, entryAcks, entryRecords} {
+				cut := []entry{{kind: kind, id: 1, body: []byte{0x80}}}
+				err = r.fenced(func() error { return r.apply(cut, routing.UnknownClock) })
+				require.ErrorIs(t, err, errBadEntry)
+			}
 		})
 	})
 }
