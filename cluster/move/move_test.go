@@ -139,6 +139,7 @@ func TestSealedSourceCancelsMove(t *testing.T) {
 		s.end()
 		require.Equal(t, s.target, s.owner())
 		require.Equal(t, 2, s.drain()) // CopyOfThisMove
+		require.Len(t, simcluster.EventsOf[cluster.MoveEnded](s.target), 1)
 		s.awaitDirs(s.target, "p00000")
 	})
 }
@@ -225,6 +226,7 @@ func TestMoveClearsWhatACrashLeft(t *testing.T) {
 		"no manifest":     {sim.OpCreate, `\.incoming-.*/`, 1, false},
 		"partial segment": {sim.OpSync, `\.incoming-.*\.log$`, 2, false},
 		"spare copy":      {sim.OpRemove, `\.spare-`, 1, true},
+		"half a spare":    {sim.OpRemove, `\.spare-.*/bounds`, 1, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, func(s *stage) {
@@ -331,9 +333,13 @@ func TestUnverifiableCopy(t *testing.T) {
 		info, file, err := d.Lookup(d.Root(), "data/topics/t/p00000/00000000000000000000.log")
 		require.NoError(t, err)
 		require.NoError(t, errors.Join(d.Truncate(file, info.Size/3), d.Truncate(file, info.Size)))
+		rounds := 0
+		intercept(s.source, wire.OpManifest, func(wire.Message) error { rounds++; return nil })
 		s.begin(s.target)
 		s.Sleep(2 * time.Second)
 		require.Equal(t, "copy_unverifiable", work(s.target).Moves[0].Blocked)
+		require.Equal(t, cluster.CopyUnverifiable, work(s.target).Moves[0].Failure)
+		require.Equal(t, 2, rounds)
 		s.end() // the planner cancels the move
 		require.Zero(t, entered(s.source, event.Frozen))
 		s.awaitDirs(s.target)
@@ -361,10 +367,20 @@ func TestSourceServesOnlyItsTarget(t *testing.T) {
 		s.store(20)
 		s.begin(s.target)
 		s.Sleep(time.Second)
-		seal := rpc.Call{Peer: s.source.ID, Op: wire.OpSeal, Body: new(wire.Place(s.place()))}
-		require.Error(t, s.leader.Try(func(n *node.Node) error {
-			return n.Calls().Call(seal, new(wire.Manifest))
-		}))
+		refuses := func(from, to *member, op wire.Op, body wire.Message) {
+			err := from.Try(func(n *node.Node) error {
+				return n.Calls().Call(rpc.Call{Peer: to.ID, Op: op, Body: body}, new(wire.Raw))
+			})
+			require.NotContains(t, []wire.Status{0, wire.OK}, wire.StatusOf(err), op)
+		}
+		at := wire.Place(s.place())
+		refuses(s.leader, s.source, wire.OpSeal, &at)
+		refuses(s.target, s.leader, wire.OpSeal, &at)
+		for _, op := range []wire.Op{wire.OpChunk, wire.OpDigest} {
+			refuses(s.leader, s.source, op, &wire.ChunkRequest{Place: at, Size: 1})
+			refuses(s.target, s.source, op, &at)
+			refuses(s.target, s.source, op, &wire.ChunkRequest{Place: at, At: 1 << 20, Size: 1})
+		}
 		require.Zero(t, entered(s.source, event.Frozen))
 	})
 }
@@ -420,7 +436,7 @@ func TestTargetWithoutRoom(t *testing.T) {
 		s.Sleep(2 * time.Second)
 		require.Contains(t, work(s.target).Moves[0].LastError, "not enough disk space")
 		s.produce(s.target, 1)
-		s.target.Machine.Disk().SetCapacity(0)
+		s.target.Machine.Disk().SetCapacity(1 << 30)
 		s.end()
 		require.Equal(t, s.target, s.owner())
 	})
@@ -492,8 +508,14 @@ func TestStopDuringAMove(t *testing.T) {
 		s.begin(s.target)
 		s.Sleep(time.Second)
 		s.settle(s.source, 2)
+		intercept(s.source, wire.OpChunk, func(wire.Message) error {
+			s.Sleep(2 * time.Second)
+			return nil
+		})
+		s.Sleep(200 * time.Millisecond)
 		for _, m := range []*member{s.target, s.source} {
 			require.Less(t, s.Took(m.Stop), time.Second)
+			s.Sleep(2 * time.Second)
 			m.Start()
 		}
 		s.end()

@@ -171,7 +171,7 @@ func TestDamagedCopyOfADeadSourceIsKept(t *testing.T) {
 	})
 }
 
-// Without its record of progress, a source repeats messages rather than keep them back.
+// Without its progress and cursors, a source repeats messages rather than keep them back.
 func TestSourceReturnsWithDamagedProgress(t *testing.T) {
 	run(t, 1, func(s *stage) {
 		s.promote()
@@ -179,6 +179,7 @@ func TestSourceReturnsWithDamagedProgress(t *testing.T) {
 		dir, err := disk.FS(s.source.Machine.Disk()).OpenRoot("data/topics/t/p00000", false)
 		require.NoError(t, err)
 		require.NoError(t, vfs.ReplaceFile(dir, topicdir.ProgressName, []byte("garbage")))
+		require.NoError(t, vfs.ReplaceFile(dir, topicdir.CursorsName, []byte("garbage")))
 		s.World.Net().Heal()
 		s.source.Start()
 		s.drain()
@@ -211,7 +212,9 @@ func TestPromotionNeedsBothClocks(t *testing.T) {
 			s.whenCopied(s.source.Machine.CrashProcess)
 			s.Await("the dead mark", time.Minute, func() bool { m, _ := s.Quorum.State().Member(s.source.ID); return m.Dead })
 			[]*member{s.target, s.leader}[fast].Machine.SetRate(1_000_000)
-			require.Greater(t, s.end(), move.PromoteAfter-time.Second)
+			s.Sleep(20 * time.Second)
+			require.Empty(t, work(s.target).Moves[0].Blocked)
+			require.Greater(t, s.end(), move.PromoteAfter-21*time.Second)
 		})
 	}
 }
@@ -267,8 +270,12 @@ func TestPartialCopyIsNotPromoted(t *testing.T) {
 		s.Sleep(2 * move.PromoteAfter)
 		require.Equal(t, s.source, s.owner())
 		require.Equal(t, "source_dead_copy_behind", work(s.target).Moves[0].Blocked)
+		failCalls(s.target, sim.OpRead, topicdir.ManifestName) // which must not pass for an empty one
 		s.source.Machine.Wipe()
 		s.source.Start()
+		s.Sleep(20 * time.Second)
+		require.True(t, work(s.target).Owes)
+		s.target.Machine.ClearFaults()
 		s.accepted = s.accepted[:14]
 		require.Equal(t, 12, s.drain())
 		s.awaitDirs(s.target, "p00000.aside-1")

@@ -14,6 +14,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/internal/metastore"
+	"narad/internal/private"
 	"narad/sim"
 	"narad/sim/simcluster"
 )
@@ -180,6 +181,31 @@ func TestLeftoverAtTheMark(t *testing.T) {
 		s.end()
 		s.World.Net().Heal()
 		s.drainOnTime(2 * time.Second)
+	})
+}
+
+// A pause is only in the ledger, and a record from before the topic was tracked has no fields.
+func TestLeftoverKeepsAPause(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(1)
+		s.settle(s.source, 1)
+		s.whenCopied(s.target.Machine.CrashProcess)
+		s.store(1)
+		s.alter(engine.TopicPatch{Tracked: new(true)})
+		s.isolate(s.source)()
+		s.target.Start()
+		d, due := s.take(s.source, time.Second), s.World.Now().Add(4*time.Minute)
+		pause := private.Action{Op: private.OpReleaseAfter, For: 4 * time.Minute}
+		require.NoError(t, s.source.Try(func(n *node.Node) error {
+			return n.Engine.Apply("t", d.Handle, pause)
+		}))
+		s.end()
+		s.World.Net().Heal()
+		s.awaitDirs(s.source, "p00000.aside-0")
+		for s.take(s.target, 10*time.Second) == nil {
+			require.Less(t, s.World.Now(), due.Add(2*time.Second))
+		}
+		require.GreaterOrEqual(t, s.World.Now(), due)
 	})
 }
 
