@@ -278,7 +278,13 @@ func TestRetentionLossIsCountedExactly(t *testing.T) {
 		f.produce(0, 7)
 		f.Sleep(150 * time.Minute)
 		after := f.produce(0, 4)
+		f.restart(f.at) // so that the child's logs must be opened, which fails at first
+		f.at.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, Only: func(path string) bool {
+			return strings.Contains(path, "topics/child/")
+		}})
 		f.pause(false)
+		f.Sleep(time.Second)
+		f.at.Machine.ClearFaults()
 		f.awaitLevel()
 		f.requireChild(before, after)
 		dropped := simcluster.EventsOf[fanout.Dropped](f.at)
@@ -420,5 +426,110 @@ func TestFinalCursorsBelongToOneEpoch(t *testing.T) {
 				require.Equal(t, place == at, ok)
 			})
 		}
+	})
+}
+
+// F2, F3: after a crash, reads fail for a while from each call on. The cursor resumes where it was
+// saved, and must then resend a record, copy a repeat of an old one, and skip nothing.
+func TestReadsFailAtEachStepOfACopy(t *testing.T) {
+	for step, reached := 1, true; reached; step++ {
+		report(t, singleNode, func(f *rig) {
+			m := f.at.Machine
+			f.alter("parent", track)
+			f.createChild(1, 0)
+			send := func(id string) {
+				f.send(engine.Message{ID: id, Partition: engine.Pin(0)})
+				f.Sleep(2 * time.Second)
+			}
+			send("a")
+			m.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Only: isFirstCursors})
+			send("b")
+			f.pause(true)
+			send("a")
+			f.at.Kill()
+			f.at.Events = nil
+			f.holdAt("fanout: feed started, cursors not read", time.Second)
+			f.restart(f.at)
+			f.pause(false)
+
+			calls := 0
+			m.SetFaults(sim.FaultPlan{ReadEIO: 1e6, OpenEIO: 1e6, Only: func(path string) bool {
+				if !strings.Contains(path, "/p00000") {
+					return false
+				}
+				calls++
+				return calls >= step && calls < step+2
+			}})
+			f.Sleep(20 * time.Second)
+			reached = calls >= step
+			m.ClearFaults()
+			require.Len(t, f.stored(0), 3, step)
+			require.Len(t, f.drain("child"), 2, step)
+			for _, v := range simcluster.EventsOf[fanout.Sending](f.at) {
+				require.Positive(t, v.From, step)
+			}
+		})
+	}
+}
+
+func isFirstCursors(path string) bool {
+	return strings.Contains(path, "p00000/"+topicdir.CursorsName)
+}
+
+// Cursors are saved at most once a second, and only if they have changed. A failed save is retried
+// with a backoff, and reported.
+func TestCursorsAreSavedSparinglyButSurely(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(1, 0)
+		f.Sleep(2 * time.Second)
+		calls, failing := 0, false
+		count := func(path string) bool {
+			if !isFirstCursors(path) {
+				return false
+			}
+			calls++
+			return failing
+		}
+		f.at.Machine.SetFaults(sim.FaultPlan{WriteEIO: 1e6, Op: sim.OpWrite, Only: count})
+		callsFor := func(commits int) int {
+			calls = 0
+			for range commits {
+				f.produce(0, 1)
+				f.Sleep(50 * time.Millisecond)
+			}
+			f.Sleep(4 * time.Second)
+			return calls
+		}
+		saved := func() (file topicdir.Cursors) {
+			f.Sleep(2 * time.Second)
+			f.inParent(func(dir vfs.Dir) (err error) {
+				file, err = topicdir.ReadCursors(dir)
+				return err
+			})
+			return file
+		}
+		perSave := callsFor(1)
+		require.Equal(t, 3*perSave, callsFor(30))
+		f.pause(true)
+		require.Zero(t, callsFor(30))
+		f.at.Stop()
+		require.Zero(t, calls)
+		f.restart(f.at)
+		f.pause(false)
+		f.Sleep(2 * time.Second)
+
+		failing = true
+		require.Less(t, callsFor(30), 12*perSave)
+		require.Len(t, simcluster.EventsOf[fanout.CursorsFailed](f.at), 1)
+		failing = false
+		require.EqualValues(t, 91, saved().Cursors[0].Next)
+		f.must(f.detach)
+		require.Empty(t, saved().Cursors)
+
+		failing = true
+		f.must(f.attach)
+		f.Sleep(time.Second)
+		f.at.Stop()
+		require.Len(t, simcluster.EventsOf[fanout.CursorsFailed](f.at), 2)
 	})
 }

@@ -2,7 +2,6 @@ package fanout_test
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -73,6 +72,7 @@ func TestNewPartitionStartsWithTheCurrentLayout(t *testing.T) {
 				}
 				require.Equal(f.T, ids, len(f.drain("parent")))
 				require.Equal(f.T, ids, len(f.drain("child")))
+				require.Empty(f.T, f.replayReasons())
 			})
 		})
 	}
@@ -85,9 +85,8 @@ func TestFirstLayoutSurvivesACrash(t *testing.T) {
 		f.holdAt("fanout: feed started, cursors not read", time.Second)
 		f.purgeParent()
 		want := f.produce(0, 20)
-		isCursors := func(path string) bool { return strings.Contains(path, "p00000/fanout.cursors") }
 		for range 100 { // no save succeeds before the crash
-			f.at.Machine.AimFault(sim.FailEIO, sim.OpWrite, isCursors)
+			f.at.Machine.AimFault(sim.FailEIO, sim.OpWrite, isFirstCursors)
 		}
 		f.Sleep(5 * time.Second)
 		f.grow("child", 5)

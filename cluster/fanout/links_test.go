@@ -79,10 +79,18 @@ func TestAttachNeedsEachOwnerAndDetachDoesNot(t *testing.T) {
 		f.at = f.Leader()
 		f.Others(f.at)[0].Kill()
 		require.False(t, f.child().Complete)
-		f.must(f.detach)
-		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
 		f.Sleep(time.Minute) // until the node is marked dead
+		require.False(t, f.child().Complete)
+		f.must(f.detach)
+		require.False(t, simcluster.EventsOf[fanout.Abandoned](f.at)[0].Complete)
 		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
+		require.ErrorIs(t, f.at.Try(func(n *node.Node) error {
+			_, err := n.Fanout.Create(f.parent, engine.TopicSpec{Name: "other"}, 0)
+			return err
+		}), fanout.ErrNoAttachPoint)
+		require.ErrorIs(t, f.at.Try(func(n *node.Node) error {
+			return n.Fanout.Attach(f.parent, f.parent, 0)
+		}), metastore.ErrInvalid)
 		require.Empty(t, f.Quorum.State().Children("parent"))
 	})
 }
@@ -154,6 +162,9 @@ func TestDetachNeedsALinkOfThatParent(t *testing.T) {
 		require.ErrorIs(t, f.at.Try(f.detach), metastore.ErrNotAttached)
 		f.createChild(3, 0)
 		f.parent.ID += "0"
+		require.ErrorIs(t, f.at.Try(func(n *node.Node) error {
+			return n.Fanout.SetPause(f.parent, "child", metastore.Pause{Paused: true})
+		}), metastore.ErrNotAttached)
 		require.ErrorIs(t, f.at.Try(f.detach), metastore.ErrNotAttached)
 	})
 }
@@ -312,6 +323,7 @@ func TestReplacementLogIsCopiedFromItsStart(t *testing.T) {
 		f.pause(false)
 		f.awaitLevel()
 		f.requireChild(want)
+		require.Contains(t, f.replayReasons(), "the partition was restored or promoted")
 	})
 }
 
@@ -354,5 +366,91 @@ func TestDelayIsKeptAfterARestore(t *testing.T) {
 		f.restart(target)
 		_, err := f.at.Consume("child", anyPartition, 10*time.Second)
 		require.NoError(t, err)
+	})
+}
+
+// F1: a node that owns no partition may still have accepted messages, until it is marked dead.
+func TestAttachNeedsEachLiveNode(t *testing.T) {
+	report(t, simcluster.Config{Nodes: 5}, func(f *rig) {
+		f.at = f.Leader()
+		f.at.Create(engine.TopicSpec{Name: "child", Partitions: 1})
+		idle := f.Others(f.at, f.Owner("parent", 0), f.Owner("parent", 1), f.Owner("parent", 2))[0]
+		idle.Kill()
+		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
+		f.Sleep(time.Minute)
+		f.must(f.attach)
+	})
+}
+
+// F7: a change returns once a slow node has applied it too. A link's first cursor repeats nothing.
+func TestLinkChangesWaitForASlowNode(t *testing.T) {
+	report(t, three, func(f *rig) {
+		f.at = f.Leader()
+		slow := f.Others(f.at)[0]
+		f.holdAt("fanout: feed started, cursors not read", time.Second)
+		f.Quorum.Stall(slow.Machine, 2*time.Second)
+		f.createChild(3, 0)
+		require.Len(t, slow.Node.State().Children("parent"), 1)
+		f.produce(anyPartition, 9)
+		f.Quorum.Stall(slow.Machine, 2*time.Second)
+		f.pause(true)
+		require.True(t, slow.Node.State().Children("parent")[0].Pause.Paused)
+		require.Empty(t, f.replayReasons())
+	})
+}
+
+// F9: a detach waits for a child as long as it makes progress, and no longer.
+func TestDetachWaitsOnlyForProgress(t *testing.T) {
+	for name, test := range map[string]struct {
+		delay, perRecord time.Duration
+		paused           bool
+		seconds          float64
+		abandons         bool
+	}{
+		"level":   {},
+		"paused":  {paused: true, abandons: true},
+		"delayed": {delay: time.Hour, abandons: true},
+		"slow":    {perRecord: time.Second, seconds: 5},
+		"stuck":   {perRecord: 10 * time.Second, seconds: 2, abandons: true},
+	} {
+		config := singleNode
+		config.Options = func(m *simcluster.Member, o *node.Options) {
+			singleNodeOptions(m, o)
+			o.Fanout.BatchRecords = 1
+		}
+		report(t, config, func(f *rig) {
+			f.createChild(1, test.delay)
+			f.pause(test.paused)
+			f.holdAt("fanout: log found, not read", test.perRecord)
+			f.produce(0, 5)
+			took := f.Took(func() { f.must(f.detach) })
+			require.InDelta(t, test.seconds, took.Seconds(), 0.5, name)
+			require.Equal(t, test.abandons, simcluster.EventsOf[fanout.Abandoned](f.at) != nil, name)
+		})
+	}
+}
+
+func TestVetoedDetachAbandonsNothing(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.createChild(1, time.Hour)
+		f.produce(0, 1)
+		veto := errors.New("veto")
+		require.ErrorIs(t, f.at.Try(func(n *node.Node) error {
+			return n.Fanout.Detach(f.parent, "child", func(*metastore.State) error { return veto })
+		}), veto)
+		require.Empty(t, simcluster.EventsOf[fanout.Abandoned](f.at))
+	})
+}
+
+func TestMalformedFanoutRequestsAreRefused(t *testing.T) {
+	report(t, three, func(f *rig) {
+		for _, op := range []wire.Op{wire.OpCopy, wire.OpCountCopies, wire.OpSettle} {
+			err := f.at.Try(func(n *node.Node) error {
+				call := rpc.Call{Peer: "n2", Op: op, Body: &wire.Copied{Count: 100}}
+				return n.Calls().Call(call, new(wire.ParentPartitions))
+			})
+			require.Error(t, err)
+			require.NotContains(t, err.Error(), metastore.ErrNotAttached.Error())
+		}
 	})
 }

@@ -14,3 +14,8 @@ func TestLocalSinkRefusesARemoteChild(t *testing.T) {
 	require.Zero(t, taken)
 	require.ErrorContains(t, err, "not a topic in this cluster")
 }
+
+func TestCallEndsWithTheRecordThatFillsIt(t *testing.T) {
+	r := segment.Record{Payload: make([]byte, 100)}
+	require.Equal(t, 2, recordsPerCall([]segment.Record{r, r, r}, r.Size()+1))
+}

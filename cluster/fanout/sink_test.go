@@ -1,0 +1,191 @@
+package fanout_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster/fanout"
+	"narad/cluster/node"
+	"narad/engine"
+	"narad/env"
+	"narad/internal/dispatch"
+	"narad/internal/metastore"
+	"narad/sim/simcluster"
+)
+
+// farChild stands in for a remote child. It stores a batch at once, and answers later.
+type farChild struct {
+	answersIn time.Duration
+	refusal   error
+	calls     int
+	offsets   []int64
+}
+
+type farSink struct {
+	*farChild
+	env    *env.Env
+	closed *env.Event
+}
+
+func (s farSink) Send(b fanout.Batch) (int, error) {
+	if s.calls++; s.refusal != nil {
+		return 0, s.refusal
+	}
+	for i := range b.Records {
+		s.offsets = append(s.offsets, b.First+int64(i))
+	}
+	if s.closed.WaitUntil(s.env.Now().Add(s.answersIn)) {
+		return 0, errors.New("cancelled")
+	}
+	return len(b.Records), nil
+}
+
+func (farSink) Holds(_, _ int64) (int64, error) { return 0, nil }
+func (farSink) Detail() []byte                  { return nil }
+func (s farSink) Close()                        { s.closed.Set() }
+
+// run runs a scenario in which the parent has this child. Requests go to a node other than the
+// owner of partition 0.
+func (c *farChild) run(t *testing.T, replicas int, scenario func(*rig, *simcluster.Member)) {
+	config := simcluster.Config{Options: func(_ *simcluster.Member, o *node.Options) {
+		e := o.Engine.Env
+		o.Fanout.Remote = func(dispatch.Address, metastore.Link) fanout.Sink {
+			return farSink{c, e, e.NewEvent()}
+		}
+	}}
+	simcluster.Run(t, config, func(cluster *simcluster.Cluster) {
+		f := &rig{Cluster: cluster, at: cluster.Members[0]}
+		spec := engine.TopicSpec{Name: "parent", Partitions: 1}
+		spec.Replicas = replicas
+		f.parent = f.at.Create(spec)
+		f.must(func(n *node.Node) error {
+			tie := n.Fanout.NewTie(f.parent, "child", 0)
+			tie.Remote = &metastore.RemoteLink{Name: "far", Topic: "t", Lanes: 1}
+			change := func(c metastore.Change) error {
+				return n.Fanout.Change(func(*metastore.State) (metastore.Change, error) { return c, nil })
+			}
+			return errors.Join(change(metastore.PutRemote(metastore.Remote{
+				Name: "far", ID: "1", URL: "x", Username: "u", Limits: metastore.DefaultRemoteLimits,
+				Password: metastore.Sealed{Box: []byte{1}},
+			})), change(metastore.AttachRemote(tie)))
+		})
+		f.Sleep(5 * time.Second)
+		owner := f.Owner("parent", 0)
+		f.at = f.Others(owner)[0]
+		scenario(f, owner)
+	})
+}
+
+func (f *rig) replayReasons() (all []string) {
+	for _, m := range f.Members {
+		for _, v := range simcluster.EventsOf[fanout.Replaying](m) {
+			all = append(all, v.Reason)
+		}
+	}
+	return all
+}
+
+// Another cluster cannot deduplicate. A planned change of owner sends it nothing twice, and every
+// other repeat is reported.
+func TestRemoteChildAcrossAChangeOfOwner(t *testing.T) {
+	move := func(f *rig, _ *simcluster.Member) {
+		f.holdAt("move: copy complete, flip not proposed", time.Second)
+		f.move("parent", f.at)
+	}
+	stop := func(f *rig, m *simcluster.Member) { m.Stop(); f.restart(m) }
+	crash := func(f *rig, m *simcluster.Member) { f.restart(m) }
+	kill := func(_ *rig, m *simcluster.Member) { m.Kill() }
+	const slow, hung = 50 * time.Millisecond, time.Hour
+	for name, test := range map[string]struct {
+		replicas  int
+		answersIn time.Duration
+		change    func(*rig, *simcluster.Member)
+		reason    string
+	}{
+		"move":           {1, slow, move, ""},
+		"stop":           {1, slow, stop, ""},
+		"handover":       {3, slow, stop, ""},
+		"hung move":      {1, hung, move, "a batch was interrupted"},
+		"hung handover":  {3, hung, stop, "a batch was interrupted"},
+		"crash":          {1, slow, crash, "the node did not stop gracefully"},
+		"leader is lost": {3, hung, kill, "the partition has a new leader"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			far := &farChild{answersIn: test.answersIn}
+			far.run(t, test.replicas, func(f *rig, owner *simcluster.Member) {
+				f.at.Go(func(n *node.Node) {
+					for range 200 {
+						require.NoError(t, n.Produce(engine.Message{Topic: "parent", Payload: []byte("x")}))
+						n.Env().Sleep(10 * time.Millisecond)
+					}
+				})
+				f.Sleep(500 * time.Millisecond)
+				far.answersIn = slow
+				test.change(f, owner)
+				f.Sleep(20 * time.Second)
+				require.EqualValues(t, 199, far.offsets[len(far.offsets)-1])
+				if test.reason != "" {
+					require.Contains(t, f.replayReasons(), test.reason)
+					return
+				}
+				require.Len(t, far.offsets, 200)
+				require.NotContains(t, f.replayReasons(), "a batch was interrupted")
+				require.True(t, test.replicas > 1 || f.replayReasons() == nil)
+			})
+		})
+	}
+}
+
+// Commits do not shorten the backoff, and only a lasting failure is reported.
+func TestFailingSinkIsRetriedAfterABackoff(t *testing.T) {
+	down := errors.New("down")
+	later := &fanout.RetryError{After: 1500 * time.Millisecond, Cause: down}
+	for refusal, calls := range map[error]int{down: 7, later: 2} {
+		far := &farChild{refusal: refusal}
+		far.run(t, 1, func(f *rig, owner *simcluster.Member) {
+			for range 20 {
+				f.produce(0, 1)
+				f.Sleep(90 * time.Millisecond)
+			}
+			require.Equal(t, calls, far.calls)
+			require.Empty(t, simcluster.EventsOf[fanout.Stalled](owner))
+			f.Sleep(5 * time.Second)
+			require.Len(t, simcluster.EventsOf[fanout.Stalled](owner), 1)
+			far.refusal = nil
+			f.awaitLevel()
+		})
+	}
+}
+
+// F4: a batch ends at either limit and where a new layout begins. Only a partial one lingers.
+func TestBatchesEndAtTheirLimits(t *testing.T) {
+	for _, limits := range []fanout.Settings{{BatchRecords: 2}, {BatchBytes: 1500}} {
+		config := singleNode
+		config.Options = func(m *simcluster.Member, o *node.Options) {
+			singleNodeOptions(m, o)
+			o.Fanout.BatchRecords, o.Fanout.BatchBytes = limits.BatchRecords, limits.BatchBytes
+			o.Fanout.Linger = time.Minute
+		}
+		report(t, config, func(f *rig) {
+			f.createChild(2, 0)
+			f.pause(true)
+			for _, partitions := range []int{4, 5} {
+				for range 5 {
+					f.at.Produce("parent", 0, string(make([]byte, 1000)))
+				}
+				f.Sleep(time.Second)
+				f.grow("child", partitions)
+				f.Sleep(time.Second)
+			}
+			f.pause(false)
+			for _, want := range []int64{5, 10} {
+				f.Sleep(50 * time.Second)
+				require.Equal(t, want, sent(f.at))
+			}
+			require.Len(t, simcluster.EventsOf[fanout.Sending](f.at), 6)
+		})
+	}
+}
