@@ -39,7 +39,7 @@ type feed struct {
 	afterCrash    bool             // the previous run did not stop gracefully
 	loop          *env.Loop
 	noLingerUntil atomic.Int64 // env.Instant until which the workers do not linger
-	quietUntil    atomic.Int64 // env.Instant until which a handover keeps them from remote children
+	quietUntil    atomic.Int64 // env.Instant until which they send nothing to remote children
 
 	// Owned by the loop.
 	found    *topicdir.Cursors // the cursor file at startup; nil until read
@@ -347,6 +347,7 @@ func (d *feed) stop() {
 	if d.found != nil && len(d.fanout.store.State().Children(d.at.Topic)) == 0 {
 		_ = d.follow() // removes the last cursors from the file; a stale one is harmless
 	}
+	d.quietUntil.Store(int64(env.Forever)) // or a worker with a backlog would outlast the drain
 	d.drain()
 	stopWorkers(d.workers)
 	for _, w := range d.workers {
@@ -372,7 +373,7 @@ func (d *feed) stillHere() bool {
 	return t.ID == d.at.Incarnation && assignmentOf(state, keyOf(d.at)).Since == d.assignment.Since
 }
 
-// drain waits for the batches that a sealed partition is sending to remote children, because
+// drain waits for the batches that a sealed or stopping feed is sending to remote children, because
 // another cluster cannot deduplicate resent records. They get drainTimeout to finish.
 func (d *feed) drain() {
 	e := d.fanout.env

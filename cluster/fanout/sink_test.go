@@ -52,6 +52,7 @@ func (s farSink) Close()                        { s.closed.Set() }
 func (c *farChild) run(t *testing.T, replicas int, scenario func(*rig, *simcluster.Member)) {
 	config := simcluster.Config{Options: func(_ *simcluster.Member, o *node.Options) {
 		e := o.Engine.Env
+		o.Fanout.BatchRecords = 1 // so that a backlog builds up
 		o.Fanout.Remote = func(dispatch.Address, metastore.Link) fanout.Sink {
 			return farSink{c, e, e.NewEvent()}
 		}
@@ -98,7 +99,7 @@ func TestRemoteChildAcrossAChangeOfOwner(t *testing.T) {
 	stop := func(f *rig, m *simcluster.Member) { m.Stop(); f.restart(m) }
 	crash := func(f *rig, m *simcluster.Member) { f.restart(m) }
 	kill := func(_ *rig, m *simcluster.Member) { m.Kill() }
-	const slow, hung = 50 * time.Millisecond, time.Hour
+	const slow, hung = 47 * time.Millisecond, time.Hour
 	for name, test := range map[string]struct {
 		replicas  int
 		answersIn time.Duration
