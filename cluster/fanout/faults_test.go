@@ -429,7 +429,7 @@ func TestFinalCursorsBelongToOneEpoch(t *testing.T) {
 	})
 }
 
-// F2, F3: after a crash, reads fail for a while from each call on. The cursor resumes where it was
+// F2, F3: after a crash, each read or open fails in turn. The cursor resumes where it was
 // saved, and must then resend a record, copy a repeat of an old one, and skip nothing.
 func TestReadsFailAtEachStepOfACopy(t *testing.T) {
 	for step, reached := 1, true; reached; step++ {
@@ -438,7 +438,12 @@ func TestReadsFailAtEachStepOfACopy(t *testing.T) {
 			f.alter("parent", track)
 			f.createChild(1, 0)
 			send := func(id string) {
-				f.send(engine.Message{ID: id, Partition: engine.Pin(0)})
+				f.must(func(n *node.Node) error {
+					large := make([]byte, 70<<10) // so that no read brings in another record
+					return n.Produce(engine.Message{
+						Topic: "parent", ID: id, Partition: engine.Pin(0), Payload: large,
+					})
+				})
 				f.Sleep(2 * time.Second)
 			}
 			send("a")
@@ -458,13 +463,14 @@ func TestReadsFailAtEachStepOfACopy(t *testing.T) {
 					return false
 				}
 				calls++
-				return calls >= step && calls < step+2
+				return calls == step
 			}})
-			f.Sleep(20 * time.Second)
+			f.Sleep(5 * time.Second)
 			reached = calls >= step
 			m.ClearFaults()
 			require.Len(t, f.stored(0), 3, step)
 			require.Len(t, f.drain("child"), 2, step)
+			require.Empty(t, f.replayReasons(), step)
 			for _, v := range simcluster.EventsOf[fanout.Sending](f.at) {
 				require.Positive(t, v.From, step)
 			}

@@ -159,3 +159,32 @@ func TestWaitingWorkerNotesEachGrowth(t *testing.T) {
 		})
 	}
 }
+
+// F4: the child grows after a crash, before the feed has started. Resent records keep the layout of
+// the attach or, in a partition that began later, the saved one.
+func TestGrowthBeforeTheFeedStartsKeepsTheOldLayout(t *testing.T) {
+	for _, purged := range []bool{false, true} {
+		report(t, singleNode, func(f *rig) {
+			noSaves := sim.FaultPlan{WriteEIO: 1e6, Only: isFirstCursors}
+			if !purged {
+				f.at.Machine.SetFaults(noSaves)
+			}
+			f.createChild(2, 0)
+			if purged {
+				f.purgeParent()
+				f.Sleep(2 * time.Second)
+				f.at.Machine.SetFaults(noSaves)
+			}
+			want := f.produce(0, 20)
+			f.awaitLevel()
+			f.at.Kill()
+			f.at.Machine.ClearFaults()
+			f.holdAt("fanout: feed started, cursors not read", 5*time.Second)
+			f.restart(f.at)
+			f.grow("child", 5)
+			f.awaitLevel()
+			require.EqualValues(t, 40, sent(f.at))
+			f.requireChild(want)
+		})
+	}
+}

@@ -66,6 +66,8 @@ func TestKeysKeepTheirOrderAndTheParentItsConsumers(t *testing.T) {
 			}
 		}
 		require.Len(f.T, byKey, 8)
+		keyless := func(number int) bool { return keyOf(number) == "" }
+		require.True(f.T, slices.ContainsFunc(f.stored(4), keyless), "it has no counterpart")
 		for range 100 {
 			_, err := f.at.Consume("parent", anyPartition, time.Second)
 			require.NoError(f.T, err)
@@ -226,6 +228,7 @@ func TestChildFollowsGrownOrPurgedParent(t *testing.T) {
 		f.alter("parent", engine.TopicPatch{Partitions: new(5)})
 		first := f.produce(anyPartition, 30)
 		f.awaitLevel()
+		require.Len(f.T, f.child().Partitions, 5)
 		f.pause(true)
 		f.must(func(n *node.Node) (err error) {
 			f.parent, err = n.PurgeTopic("parent")
@@ -396,6 +399,9 @@ func TestLinkChangesWaitForASlowNode(t *testing.T) {
 		f.pause(true)
 		require.True(t, slow.Node.State().Children("parent")[0].Pause.Paused)
 		require.Empty(t, f.replayReasons())
+		f.Quorum.Stall(slow.Machine, time.Minute)
+		f.pause(false)
+		require.False(t, f.child().Complete)
 	})
 }
 
@@ -452,5 +458,17 @@ func TestMalformedFanoutRequestsAreRefused(t *testing.T) {
 			require.Error(t, err)
 			require.NotContains(t, err.Error(), metastore.ErrNotAttached.Error())
 		}
+	})
+}
+
+// F1: the end of a log that cannot be opened is unknown, not 0.
+func TestAttachNeedsEachLog(t *testing.T) {
+	report(t, singleNode, func(f *rig) {
+		f.at.Create(engine.TopicSpec{Name: "child", Partitions: 1})
+		f.produce(0, 1)
+		f.Sleep(5 * time.Second)
+		f.restart(f.at)
+		f.at.Machine.SetFaults(sim.FaultPlan{OpenEIO: 1e6, ReadEIO: 1e6, Only: isFirstLog})
+		require.ErrorIs(t, f.at.Try(f.attach), fanout.ErrNoAttachPoint)
 	})
 }
