@@ -278,3 +278,35 @@ func TestParkedConsumersFollowAMove(t *testing.T) {
 		s.served(4*hop, all...)
 	})
 }
+
+func TestMalformedConsumeCallsAreRefused(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		for _, op := range []wire.Op{
+			wire.OpConsume, wire.OpReplay, wire.OpRegister, wire.OpNotify, wire.OpPass,
+		} {
+			err := s.callB1(op, &wire.Notified{Woken: true}, nil)
+			s.Equal(wire.Refused, wire.StatusOf(err), op)
+		}
+	})
+}
+
+func (s *stage) callB1(op wire.Op, body, reply wire.Message) error {
+	return s.a1.Try(func(n *node.Node) error {
+		return n.Calls().Call(rpc.Call{Peer: s.b1.ID, Op: op, Body: body}, reply)
+	})
+}
+
+// A call can arrive after its topic was deleted, or after the node has restarted.
+func TestTokenCallsAboutAnUnknownTopic(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		hold := &wire.Hold{Topic: "gone", ID: 1}
+		s.NoError(s.callB1(wire.OpPass, hold, nil))
+		var notified wire.Notified
+		s.NoError(s.callB1(wire.OpNotify, hold, &notified))
+		s.False(notified.Woken)
+		var registered wire.Registered
+		tokens := &wire.Register{Tokens: []wire.Token{{Topic: "gone", TTL: long}}}
+		s.NoError(s.callB1(wire.OpRegister, tokens, &registered))
+		s.Equal([]string{"gone"}, registered.Unknown)
+	})
+}

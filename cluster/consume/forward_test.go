@@ -9,6 +9,7 @@ import (
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/private"
+	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 )
 
@@ -47,6 +48,16 @@ func TestForwardedBatchLimits(t *testing.T) {
 		s.Sleep(time.Second)
 		s.ask(s.a1, 0, 100).gets(4)
 		s.Less(engine.MaxConsumeBytes+2*(engine.MaxPayload+engine.MaxKey), wire.MaxBody/2)
+	})
+}
+
+// CON-32
+func TestForwardedBatchKeepsWhatFits(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		s.store(0, 5)
+		firstThree := func(d *engine.Delivery) bool { return d.Offset < 3 }
+		s.startFitting(s.a1, &private.ConsumeRequest{}, 10, firstThree).gets(3)
+		s.Equal(3, s.leases())
 	})
 }
 
@@ -158,6 +169,25 @@ func TestProbingEndsWhenTheClientLeaves(t *testing.T) {
 	})
 }
 
+func TestClientThatHasLeftIsNotServed(t *testing.T) {
+	run(t, 1, func(s *stage) {
+		for _, m := range []*member{s.b1, s.a1} {
+			r := &private.ConsumeRequest{Wait: long}
+			r.Cancel()
+			s.Less(s.Took(func() { s.start(m, r, 1).fails(private.ErrCancelled) }), hop)
+		}
+		s.Zero(s.calls[wire.OpConsume])
+
+		free := s.addMessages(0, 1)
+		c := s.park(s.a1)
+		free(1)
+		s.Sleep(3 * hop / 2) // the claim is on its way
+		c.Cancel()
+		c.fails(private.ErrCancelled)
+		s.Zero(atHome(s.a1, consume.CallFailed), "the owner is not to blame")
+	})
+}
+
 func TestStopEndsAllWaits(t *testing.T) {
 	run(t, 2, func(s *stage) {
 		here, pinned := s.park(s.b1), s.start(s.a1, &private.ConsumeRequest{Wait: long, Partition: engine.Pin(0)}, 1).parked()
@@ -200,5 +230,27 @@ func TestPinnedRequestWaitsForTheNextLeader(t *testing.T) {
 		leader := s.Owner("t", 0)
 		leader.Kill()
 		s.start(s.Others(leader)[0], &private.ConsumeRequest{Partition: engine.Pin(0)}, 1).gets(1)
+	})
+}
+
+func TestOnlyASilentLeaderIsWaitedOut(t *testing.T) {
+	spec := engine.TopicSpec{Partitions: 1}
+	spec.Replicas = 3
+	runOn(t, spec, func(s *stage) {
+		s.World.Net().Configure(delay(time.Millisecond))
+		s.Sleep(10 * time.Second) // for the preferred leader
+		s.store(0, 1)
+		leader := s.Owner("t", 0)
+		pinned := func() *consumer {
+			return s.start(s.Others(leader)[0], &private.ConsumeRequest{Partition: engine.Pin(0)}, 1)
+		}
+		s.served(5*hop, pinned())
+
+		at := leader.Node
+		at.Calls().Handle(wire.OpConsume, rpc.Unbounded, func(*rpc.Request) (wire.Message, error) {
+			at.Env().Sleep(3 * time.Second) // too late, but the node stays the leader
+			return &wire.Deliveries{}, nil
+		})
+		s.Less(s.Took(func() { pinned().fails(private.ErrOwnerSilent) }), 5*time.Second)
 	})
 }

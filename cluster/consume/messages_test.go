@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/engine"
+	"narad/inflight"
+	"narad/internal/private"
 	"narad/internal/transport/wire"
 )
 
@@ -13,6 +15,27 @@ import (
 func TestRefusalIsFinalOnlyFromTheOnlyOwner(t *testing.T) {
 	require.True(t, (&route{owners: []string{"a"}}).final(engine.ErrRefused))
 	require.False(t, (&route{owners: []string{"a", "b"}}).final(engine.ErrRefused))
+	require.False(t, (&route{owners: []string{"a"}, local: true}).final(engine.ErrRefused))
+}
+
+// CON-11: what the owner does not know is put down to a lagging replica, and so is retried.
+func TestOwnersErrorAtTheCaller(t *testing.T) {
+	for there, here := range map[error]error{
+		engine.ErrTopicNotFound: private.ErrElsewhere, engine.ErrInvalid: private.ErrElsewhere,
+		engine.ErrNotTracked: private.ErrElsewhere, engine.ErrOffsetGone: engine.ErrOffsetGone,
+		engine.ErrRefused: engine.ErrRefused, engine.ErrClosed: engine.ErrUnavailable,
+	} {
+		_, err := toWire(nil, there)
+		require.ErrorIs(t, fromOwner(err), here)
+	}
+}
+
+func TestPlainActionsKeepTheirOperations(t *testing.T) {
+	for action, op := range map[private.AckOp]wire.Op{
+		private.OpAck: wire.OpAck, private.OpPlainNack: wire.OpNack, private.OpExtend: wire.OpExtend,
+	} {
+		require.Equal(t, op, NewAck("t", inflight.Handle{}, private.Action{Op: action}).Op)
+	}
 }
 
 // TOK-31

@@ -223,6 +223,7 @@ func TestWakeUpIsPassedOn(t *testing.T) {
 			freeLocal(1)
 			free(1)
 			s.served(within, next)
+			s.Equal(neighbour, atOwner(s.b1, waitqueue.HoldPassed) == 0)
 		})
 	}
 }
@@ -257,7 +258,9 @@ func TestParkedConsumersDoNotPoll(t *testing.T) {
 func TestTokensAreRenewedAfterAnIdlePeriod(t *testing.T) {
 	run(t, 2, func(s *stage) {
 		s.ask(s.b2, time.Second, 1).fails(engine.ErrEmpty)
+		clear(s.calls)
 		s.Sleep(5 * consume.Refresh)
+		s.Zero(s.calls[wire.OpRegister], "nobody waits")
 		s.grow(4) // the keeper looks at all its topics, and forgets this one
 		s.Sleep(time.Second)
 		s.park(s.b2)

@@ -122,6 +122,24 @@ func TestLaggingOwnerTakesNoTrackedMessage(t *testing.T) {
 	})
 }
 
+// RTY-09: an owner holds back a gateway's consume only if it has missed the switch.
+func TestLaggingOwnerBehindAGateway(t *testing.T) {
+	for _, tracked := range []bool{false, true} {
+		runOn(t, engine.TopicSpec{Partitions: 1, Tracked: tracked}, func(s *stage) {
+			s.store(0, 1)
+			s.Quorum.Stall(s.b1.Machine, 3*time.Second)
+			defer s.a1.Go(func(n *node.Node) {
+				_, err := n.AlterTopic("t", engine.TopicPatch{Tracked: new(true), MaxInFlight: new(7)})
+				s.NoError(err)
+			})()
+			s.Sleep(10 * hop)
+			c := s.ask(s.a1, long, 1)
+			s.Equal(1, c.gets(1)[0].DeliveryCount)
+			s.Equal(tracked, atHome(s.a1, consume.Registered) == 0, "the first probe was served")
+		})
+	}
+}
+
 // A node whose replica has missed the switch does not call the topic plain.
 func TestLaggingReplicaWaits(t *testing.T) {
 	pause := private.Action{Op: private.OpNackAfter, For: time.Minute}

@@ -18,3 +18,20 @@ func TestBadRequestBlamesOnlyANamedRecord(t *testing.T) {
 func TestMalformedIDsProveNoTracking(t *testing.T) {
 	require.False(t, (&Response{Status: 202, Body: []byte(`{"ids":[1]}`)}).hasIDs())
 }
+
+func TestLinkStateAfterAResponse(t *testing.T) {
+	for status, want := range map[int]Class{
+		403: Forbidden, 404: TargetMissing, 408: Unavailable, 409: Forbidden, 421: Unavailable,
+	} {
+		r := Response{Status: status, Body: []byte(`{"error":"message 0: no"}`)}
+		require.Equal(t, want, r.failure().Class.state(), status)
+	}
+	require.Equal(t, Unavailable, Edge.state())
+	require.Equal(t, Forbidden, TargetIsDelayChild.state())
+}
+
+// M1
+func TestOnlyAWellFormed202Accepts(t *testing.T) {
+	require.False(t, (&Response{Status: 200, Body: []byte(`{"accepted":1}`)}).accepts(1))
+	require.False(t, (&Response{Status: 202, Body: []byte(`{"accepted":1,"accepted":""}`)}).accepts(1))
+}

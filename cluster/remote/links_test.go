@@ -9,10 +9,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster/fanout"
 	"narad/cluster/node"
 	"narad/cluster/remote"
 	"narad/engine"
 	"narad/internal/metastore"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
 	"narad/sim/simcluster"
 )
 
@@ -71,6 +74,167 @@ func TestChecksRefuseAnAttach(t *testing.T) {
 	})
 }
 
+// Each of a thorough check's six requests fails in turn.
+func TestEveryRequestOfACheckCounts(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.topic = `{"id":"one","children":["local"]}`
+		testWith := func(step, status int) error {
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+				if step--; step == -1 {
+					return remote.Response{Status: status, Body: []byte("<html>")}
+				} else if strings.HasSuffix(q.Path, "/children") {
+					return remote.Response{Status: 200, Body: []byte(`{"children":[{}]}`)}
+				}
+				return serve()
+			}
+			return r.test("copy", "orders")
+		}
+		for step := range 6 {
+			require.ErrorContains(t, testWith(step, 0), "unavailable: ", step)
+			require.ErrorContains(t, testWith(step, 503), "unavailable: ", step)
+			require.ErrorContains(t, testWith(step, 200), "edge: ", step)
+		}
+		require.ErrorContains(t, testWith(4, 405), "no_batch_produce: ")
+		require.NoError(t, testWith(5, 415), "a server without zstd")
+	})
+}
+
+func TestEachNodeHasItsOwnVerdict(t *testing.T) {
+	run(t, three, func(r *rig) {
+		for failing := range 3 {
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+				if strings.HasSuffix(q.Path, "copy") {
+					if failing--; failing == -1 {
+						return respond(503, "away")
+					}
+					r.env.Sleep(3 * time.Second) // longer than a plain report may take
+				}
+				return serve()
+			}
+			var checks remote.Checks
+			require.ErrorAs(t, r.test("copy", ""), &checks)
+			require.Equal(t, remote.Unavailable, checks.Failure().Class)
+			var results []string
+			for _, v := range checks {
+				results = append(results, v.Result)
+			}
+			require.ElementsMatch(t, []string{"pass", "pass", "fail"}, results)
+		}
+		r.intercept, r.first = nil, r.Leader()
+		late := r.Others(r.first)[0]
+		r.Quorum.Stall(late.Machine, 30*time.Second)
+		r.must(func(m *remote.Remotes) error { return m.Update("far", remote.Edit{}, "") })
+		require.ErrorContains(t, r.test("", ""), "stale: ")
+
+		late.Kill()
+		r.Sleep(time.Minute)
+		require.NoError(t, r.test("copy", ""), "a dead node has no say")
+		require.NoError(t, r.update(remote.Edit{Password: new(password)}))
+	})
+}
+
+// A link must not start, or end, at a point that some node has not confirmed (M6).
+func TestLinkChangesNeedEveryPartition(t *testing.T) {
+	run(t, three, func(r *rig) {
+		r.attach(1)
+		local := r.first.Create(engine.TopicSpec{Name: "local"})
+		r.first.Do(func(n *node.Node) { require.NoError(t, n.Fanout.Attach(r.parent, local, 0)) })
+		for _, m := range r.Others(r.first) {
+			m.Node.Calls().Handle(wire.OpCursors, rpc.Inline, func(*rpc.Request) (wire.Message, error) {
+				return nil, errors.New("broken")
+			})
+		}
+		err := r.try(func(m *remote.Remotes) error { return m.Detach(r.tie, false) })
+		require.ErrorAs(t, err, new(*remote.UnshippedError))
+		r.must(func(m *remote.Remotes) error { return m.Shipped("orders", "local") })
+		r.must(func(m *remote.Remotes) error { return m.Detach(r.tie, true) })
+		require.ErrorIs(t, r.tryAttach(1, ""), fanout.ErrNoAttachPoint)
+	})
+}
+
+func TestInvalidRemoteRequestsChangeNothing(t *testing.T) {
+	run(t, one, func(r *rig) {
+		url, user, valid := new("https://far"), new("u"), new(password)
+		create := func(e remote.Edit) error {
+			return r.try(func(m *remote.Remotes) error { return m.Create("new", e, "") })
+		}
+		for i, e := range []remote.Edit{
+			{Username: user, Password: valid}, {URL: url, Password: valid}, {URL: url, Username: user},
+			{URL: url, Username: user, Password: new(strings.Repeat("x", 23))},
+			{URL: url, Username: user, Password: new(strings.Repeat("x", 73))},
+			{URL: url, Username: user, Password: valid, Limits: []byte(`{"unknown":1}`)},
+		} {
+			require.ErrorIs(t, create(e), metastore.ErrInvalid, i)
+		}
+		r.refusal = errors.New("not allowed")
+		require.ErrorIs(t, r.update(remote.Edit{Password: valid}), metastore.ErrInvalid)
+		r.refusal = nil
+		require.ErrorIs(t, r.tryAttach(1, "nowhere"), metastore.ErrInvalid)
+		require.ErrorIs(t, r.tryAttach(1000, ""), metastore.ErrInvalid)
+		require.Zero(t, r.requests)
+		require.NoError(t, r.update(remote.Edit{}))
+		require.Len(t, simcluster.EventsOf[remote.Sealed](r.first), 1, "only when far was created")
+
+		r.attach(1)
+		r.must(func(m *remote.Remotes) error { return m.Delete("far", true) })
+		require.Len(t, simcluster.EventsOf[remote.Removed](r.first), 1)
+		require.ErrorIs(t, r.update(remote.Edit{}), metastore.ErrRemoteNotFound)
+		require.ErrorIs(t, r.test("", ""), metastore.ErrRemoteNotFound)
+		err := r.try(func(m *remote.Remotes) error { return m.Resume(r.tie, true) })
+		require.ErrorContains(t, err, "remote_missing: ")
+	})
+}
+
+// A request beyond its quota is refused before the remote is contacted.
+func TestQuotasOfAdministrators(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		second := remote.Spec{Child: "second", RemoteLink: *r.tie.Remote}
+		second.Topic = "second"
+		dryRun := second
+		dryRun.DryRun = true
+		r.first.Do(func(n *node.Node) {
+			m := n.Remotes
+			allowed := func(_ any, err error) { require.NoError(t, err) }
+			refused := func(_ any, err error) { require.ErrorAs(t, err, new(*remote.QuotaError)) }
+			allowed(m.Test(remote.Probe{Remote: "far"}))
+			refused(m.Test(remote.Probe{Remote: "far"}))
+			refused(m.Attach(r.parent, dryRun))
+			for range 9 {
+				allowed(m.Reencrypt())
+			}
+			refused(m.Reencrypt())
+			for range 59 {
+				require.NoError(t, m.Pause(r.tie, metastore.Pause{Paused: true}))
+			}
+			n.Env().Sleep(time.Second)
+			before := r.requests
+			refused(m.Attach(r.parent, second))
+			refused(nil, m.Resume(r.tie, true))
+			refused(nil, m.Resume(r.tie, false))
+			refused(nil, m.Detach(r.tie, true))
+			require.Equal(t, before, r.requests)
+		})
+	})
+}
+
+func TestStatusHasTheWorstOfAllPartitions(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		c, _ := r.status()
+		for i, at := range []int{7, 5, 9} {
+			c.Partitions[i].Detail = fmt.Appendf(nil, `{"state":"running","target_verified_at":%d}`, at)
+		}
+		r.first.Do(func(n *node.Node) {
+			require.EqualValues(t, 5, n.Remotes.StatusOf(&c).VerifiedAt)
+			c.Complete = false
+			require.Equal(t, remote.Unknown, n.Remotes.StatusOf(&c).State)
+			c.Complete, c.Partitions[1].Failing = true, true
+			require.Equal(t, remote.Unknown, n.Remotes.StatusOf(&c).State)
+		})
+	})
+}
+
 func TestTopicAndSourceOfATestAreOptional(t *testing.T) {
 	run(t, one, func(r *rig) {
 		require.NoError(t, r.test("copy", ""))
@@ -86,6 +250,9 @@ func TestTargetMayHaveTheSameSchema(t *testing.T) {
 		r.first.Create(engine.TopicSpec{Name: "typed", Schema: []byte(`{"type": "string"}`)})
 		r.topic = `{"id":"x","schema":{"type":"string"}}`
 		require.NoError(t, r.test("copy", "typed"))
+		require.NoError(t, r.test("copy", ""))
+		r.topic = `{"id":"x"}`
+		require.NoError(t, r.test("copy", "typed"), "a target without a schema accepts all records")
 	})
 }
 
@@ -102,6 +269,8 @@ func TestAttachWarnings(t *testing.T) {
 			return all
 		}
 		require.Empty(t, warnings(r.first.Create(engine.TopicSpec{Name: "kept", Retention: 3 * day})))
+		require.Empty(t, warnings(r.first.Create(engine.TopicSpec{Name: "forever"})))
+		require.Nil(t, r.first.Node.Remotes.Headroom("forever", 1))
 		require.Len(t, warnings(r.parent), 1)
 		r.anyHost = true
 		require.Len(t, warnings(r.parent), 2)
@@ -146,6 +315,9 @@ func TestOlderCredentialIsStale(t *testing.T) {
 	use := remote.Use{Remote: "far", Credential: remote.Credential{State: "ready", Version: 1}}
 	report := remote.Report{Uses: []remote.Use{use}}
 	require.Equal(t, remote.Stale, report.CredentialOf(&metastore.Remote{Name: "far", CredentialVersion: 2}).State)
+	require.EqualValues(t, "missing", report.CredentialOf(&metastore.Remote{Name: "new"}).State)
+	silent := remote.Report{Silent: true}
+	require.Equal(t, remote.Unknown, silent.CredentialOf(&metastore.Remote{Name: "far"}).State)
 }
 
 // The metastore still has the member.
@@ -285,6 +457,7 @@ func TestPasswordIsBoundToItsRemote(t *testing.T) {
 				})
 			}))
 			r.awaitState(remote.CredentialUnreadable)
+			require.Contains(t, useOn(r.first).LastError, "does not match its record")
 		}
 		for _, s := range []remote.Settings{{Secret: secret}, {Secret: "weak", HopEncrypted: true}} {
 			r.settings = s
@@ -316,6 +489,11 @@ func TestNewClusterSecret(t *testing.T) {
 		require.ErrorContains(t, r.try(reencrypt), "n2 lacks")
 		roll("")
 		require.Len(t, done.Failed, 1)
+		veto := errors.New("veto")
+		require.ErrorIs(t, r.try(func(m *remote.Remotes) error {
+			_, err := m.Reencrypt(func(*metastore.State) error { return veto })
+			return err
+		}), veto)
 		r.produce(9, 0)
 		r.awaitState(remote.CredentialUnreadable)
 		roll(secret)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"narad/cluster/remote"
+	"narad/engine"
 	"narad/internal/metastore"
 	"narad/internal/testsize"
 	"narad/sim/simcluster"
@@ -147,6 +148,10 @@ func TestBlockedAndSkipped(t *testing.T) {
 			at := metastore.Skip{Partition: 1, Offset: 10}
 			require.Equal(t, &remote.Block{Skip: at, State: class}, s.BlockedAt)
 			err := r.try(func(m *remote.Remotes) error { return m.Skip(r.tie, metastore.Skip{Partition: 1, Offset: 11}) })
+			require.ErrorIs(t, err, remote.ErrNotBlocked)
+			another := r.tie
+			another.Epoch += "x"
+			err = r.try(func(m *remote.Remotes) error { return m.Skip(another, at) })
 			require.ErrorIs(t, err, remote.ErrNotBlocked)
 			r.must(func(m *remote.Remotes) error { return m.Skip(r.tie, at) })
 			require.Less(t, r.Took(func() { require.Zero(t, r.level()) }), 5*time.Second)
@@ -347,5 +352,135 @@ func TestRemoteNamesTheWrongRecord(t *testing.T) {
 		_, s := r.status()
 		require.Equal(t, metastore.Skip{Offset: 4}, s.BlockedAt.Skip)
 		require.Equal(t, before, useOn(r.first).ChunkBytes)
+	})
+}
+
+// onRecords intercepts only the requests that have records.
+func (r *rig) onRecords(see func(remote.Request, func() remote.Response) remote.Response) {
+	r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+		if len(messagesOf(q)) == 0 {
+			return serve()
+		}
+		return see(q, serve)
+	}
+}
+
+// M1: a skip gives up a record only if the remote rejects it again.
+func TestSkipDropsNoRecordInAnOutage(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		response := respond(400, "message 0: no")
+		r.onRecords(func(remote.Request, func() remote.Response) remote.Response { return response })
+		r.produce(1, 0)
+		r.awaitState(remote.RejectedRecord)
+		response = respond(503, "away")
+		r.must(func(m *remote.Remotes) error { return m.Skip(r.tie, metastore.Skip{}) })
+		r.Sleep(time.Minute)
+		r.intercept = nil
+		require.Zero(t, r.level())
+	})
+}
+
+// M3, M4: what a lane sends after its request of ten records has failed once.
+func TestRequestsAfterOneFailure(t *testing.T) {
+	for _, c := range []struct {
+		response remote.Response
+		class    remote.Class
+		sizes    []int // of the requests; 0 is a check
+		doubtful int
+		shrinks  bool
+	}{
+		{remote.Response{}, remote.Unavailable, []int{10, 10}, 10, true},
+		{respond(503, "busy"), remote.Unavailable, []int{10, 10}, 10, false},
+		{respond(503, "message 2: busy"), remote.Unavailable, []int{10, 10}, 10, false},
+		{respond(429, "busy"), remote.Throttled, []int{10, 0, 10}, 0, false},
+		{respond(400, "message 6: no"), remote.RejectedRecord, []int{10, 6, 4}, 0, false},
+		{respond(413, "too large"), remote.RecordTooLarge, []int{10, 5, 5}, 0, true},
+	} {
+		run(t, one, func(r *rig) {
+			r.track()
+			r.topic = trackedTopic
+			r.attach(1)
+			full := useOn(r.first).ChunkBytes
+			var sizes []int
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+				if n := len(messagesOf(q)); n > 0 || q.Body == nil {
+					if sizes = append(sizes, n); len(sizes) == 1 {
+						return c.response
+					}
+				}
+				return serve()
+			}
+			r.send(make([]engine.Message, 10)...)
+			r.catchUp()
+			require.Equal(t, c.sizes, sizes)
+			require.Len(t, r.stored, 10)
+			link := remote.LinkName{Parent: "orders", Child: "stub"}
+			failed := []remote.Failed{{LinkName: link, Remote: "far", Class: c.class}}
+			require.Equal(t, failed, simcluster.EventsOf[remote.Failed](r.first))
+			doubtful := 0
+			for _, v := range simcluster.EventsOf[remote.Requested](r.first) {
+				doubtful += v.Doubtful
+			}
+			require.Equal(t, c.doubtful, doubtful)
+			_, s := r.status()
+			require.NotZero(t, s.LastSuccessAt)
+
+			require.Equal(t, c.shrinks, useOn(r.first).ChunkBytes < full)
+			for i := 0; c.shrinks && i < 20; i++ {
+				r.send(engine.Message{})
+				r.catchUp()
+			}
+			require.Equal(t, full, useOn(r.first).ChunkBytes)
+		})
+	}
+}
+
+// M4: lanes that wait for their turn do not send under terms that have ended in the meantime.
+func TestWaitingLanesSeeAChange(t *testing.T) {
+	for name, change := range map[string]func(r *rig){
+		"pause": func(r *rig) {
+			r.must(func(m *remote.Remotes) error { return m.Pause(r.tie, metastore.Pause{Paused: true}) })
+		},
+		"password": func(r *rig) {
+			r.password += "2"
+			require.NoError(t, r.update(remote.Edit{Password: &r.password}))
+		},
+		"deleted target": func(r *rig) { r.topic = "" },
+	} {
+		run(t, one, func(r *rig) {
+			require.NoError(t, r.update(remote.Edit{Limits: []byte(`{"max_in_flight":1}`)}))
+			r.attach(8)
+			sent := 0
+			r.onRecords(func(q remote.Request, serve func() remote.Response) remote.Response {
+				if q.Password == password {
+					sent++
+					r.env.Sleep(2 * time.Second)
+				}
+				return serve()
+			})
+			r.produce(90, 0)
+			r.Sleep(time.Second)
+			change(r)
+			r.Sleep(10 * time.Second)
+			require.Equal(t, 1, sent, name)
+		})
+	}
+}
+
+// Each further attempt with a wrong password brings the user closer to being locked out.
+func TestNewPasswordIsTriedOnce(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		r.attachSecond()
+		r.Sleep(5 * time.Second)
+		before := r.requests
+		r.Sleep(time.Minute)
+		require.Equal(t, before+2, r.requests, "a routine check is one request")
+		require.NoError(t, r.update(remote.Edit{Password: new(password + "2")}))
+		r.Sleep(10 * time.Second)
+		require.Equal(t, before+3, r.requests)
+		require.Equal(t, 30*time.Second, useOn(r.first).Backoff)
+		require.Len(t, simcluster.EventsOf[remote.Failed](r.first), 1)
 	})
 }
