@@ -158,8 +158,12 @@ func TestInvalidRemoteRequestsChangeNothing(t *testing.T) {
 		create := func(e remote.Edit) error {
 			return r.try(func(m *remote.Remotes) error { return m.Create("new", e, "") })
 		}
-		for i, e := range []remote.Edit{
+		for _, e := range []remote.Edit{
 			{Username: user, Password: valid}, {URL: url, Password: valid}, {URL: url, Username: user},
+		} {
+			require.ErrorContains(t, create(e), "are required")
+		}
+		for i, e := range []remote.Edit{
 			{URL: url, Username: user, Password: new(strings.Repeat("x", 23))},
 			{URL: url, Username: user, Password: new(strings.Repeat("x", 73))},
 			{URL: url, Username: user, Password: valid, Limits: []byte(`{"unknown":1}`)},

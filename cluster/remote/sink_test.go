@@ -24,6 +24,7 @@ func TestLanes(t *testing.T) {
 		require.Zero(t, r.level())
 		require.Equal(t, 5, r.peakInFlight)
 		require.Positive(t, r.packed)
+		require.Empty(t, simcluster.EventsOf[remote.Reread](r.first))
 
 		r.settings.HeldBytes = 1
 		r.restart(r.first)
@@ -313,6 +314,46 @@ func TestOvertakenCheckIsRepeated(t *testing.T) {
 		r.produce(9, 0)
 		r.awaitState(remote.TargetNotTracked)
 		require.Empty(t, r.stored)
+	})
+}
+
+// M4: a check says nothing about a remote that has been edited, or has failed, since it began.
+func TestCheckOvertakenByItsRemote(t *testing.T) {
+	for _, overtake := range []func(r *rig){
+		func(r *rig) {
+			r.topic = `{"id":"two"}`
+			require.NoError(t, r.update(remote.Edit{URL: new("https://other"), Password: new(password)}))
+		},
+		func(r *rig) {
+			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
+				if strings.Contains(q.Path, "second") {
+					return remote.Response{Status: 429, RetryAfter: time.Minute}
+				}
+				return serve()
+			}
+		},
+	} {
+		run(t, one, func(r *rig) {
+			r.attach(1)
+			r.attachSecond()
+			r.Sleep(time.Second)
+			r.duringCheck(func() {
+				overtake(r)
+				r.produce(9, 0)
+			})
+			require.Empty(t, r.stored)
+		})
+	}
+}
+
+func TestStopDoesNotWaitForACheck(t *testing.T) {
+	run(t, one, func(r *rig) {
+		r.attach(1)
+		r.always(remote.Response{})
+		require.NoError(t, r.update(remote.Edit{}))
+		r.produce(9, 0)
+		r.Sleep(time.Second)
+		require.Less(t, r.Took(r.first.Stop), 5*time.Second)
 	})
 }
 
