@@ -319,12 +319,12 @@ func TestOvertakenCheckIsRepeated(t *testing.T) {
 
 // M4: a check says nothing about a remote that has been edited, or has failed, since it began.
 func TestCheckOvertakenByItsRemote(t *testing.T) {
-	for _, overtake := range []func(r *rig){
-		func(r *rig) {
+	for want, overtake := range map[remote.Class]func(r *rig){
+		remote.TargetReplaced: func(r *rig) {
 			r.topic = `{"id":"two"}`
 			require.NoError(t, r.update(remote.Edit{URL: new("https://other"), Password: new(password)}))
 		},
-		func(r *rig) {
+		remote.Throttled: func(r *rig) {
 			r.intercept = func(q remote.Request, serve func() remote.Response) remote.Response {
 				if strings.Contains(q.Path, "second") {
 					return remote.Response{Status: 429, RetryAfter: time.Minute}
@@ -342,6 +342,8 @@ func TestCheckOvertakenByItsRemote(t *testing.T) {
 				r.produce(9, 0)
 			})
 			require.Empty(t, r.stored)
+			_, s := r.status()
+			require.Equal(t, want, s.State)
 		})
 	}
 }
