@@ -153,6 +153,13 @@ func TestAckFromDisconnectedClient(t *testing.T) {
 		require.ErrorIs(t, queued(), engine.ErrUnavailable)
 		s.Sleep(time.Second)
 		require.NoError(t, s.ack(h[1])(), "the first one was not applied")
+
+		h = s.leases(1, 2)
+		s.ack(h[0])
+		queued = s.start(client, h[1], private.OpAck)
+		s.Sleep(ackTrip * 11 / 10)
+		s.front.Do(func(*node.Node) { client.leave() })
+		require.NoError(t, queued(), "it had been sent")
 	})
 }
 
@@ -236,7 +243,9 @@ func TestAckOfDurableLeaseWaitsForFailover(t *testing.T) {
 					require.ErrorIs(t, settle(n, d), private.ErrOwnerSilent)
 					require.Less(t, c.World.Now().Sub(began), cluster.AckBudget)
 					c.Sleep(100 * time.Millisecond) // the successor loads the leases
+					began = c.World.Now()
 					require.NoError(t, settle(n, d))
+					require.Less(t, c.World.Now().Sub(began), cluster.AckBudget/2)
 				})
 			})
 		})
@@ -282,6 +291,10 @@ func TestAckAtLaggingOwner(t *testing.T) {
 		s.Sleep(2 * time.Second)
 		require.ErrorIs(t, s.ack(h)(), engine.ErrUnavailable)
 		require.ErrorIs(t, s.front.Try(func(n *node.Node) error { return n.Ack("b", h) }), engine.ErrTopicNotFound)
+		s.front.Do(func(n *node.Node) {
+			errs := n.AckBatch("b", []inflight.Handle{h}, private.OpAck)
+			require.ErrorIs(t, errs[0], engine.ErrTopicNotFound)
+		})
 	})
 }
 
@@ -337,6 +350,19 @@ func TestOwnersSuccessIsKept(t *testing.T) {
 		s.front.Do(func(n *node.Node) {
 			require.NoError(t, n.AckDeliveries([]*engine.Delivery{moved}, private.OpAck)[0])
 		})
+
+		// Nor does its failure to answer count. Only a doubt is worth a second call.
+		fake(lessor, wire.OpAck, nil, wire.Errorf(wire.Unavailable, "busy"))
+		for i, peer := range []string{s.Owner("a", 1).ID, lessor.ID} {
+			clear(s.calls)
+			moved.Peer = peer
+			s.front.Do(func(n *node.Node) {
+				require.Empty(t, n.AckDeliveries(nil, private.OpAck))
+				errs := n.AckDeliveries([]*engine.Delivery{moved}, private.OpAck)
+				require.ErrorIs(t, errs[0], engine.ErrLeaseGone)
+			})
+			require.Equal(t, 1+i, s.calls[wire.OpAck])
+		}
 	})
 }
 
@@ -351,5 +377,42 @@ func TestOwnerThatStaysBehind(t *testing.T) {
 		results := s.batch(s.leases(1, 2)...)
 		require.NoError(t, results[0])
 		require.ErrorIs(t, results[1], engine.ErrUnavailable)
+
+		fake(owner, wire.OpAck, nil, &reply[1])
+		require.ErrorIs(t, s.ack(s.leases(1, 1)[0])(), engine.ErrUnavailable)
+		fake(owner, wire.OpAckBatch, nil, wire.Errorf(wire.Unavailable, "behind"))
+		require.NotErrorIs(t, s.batch(s.leases(1, 2)...)[0], private.ErrOwnerSilent)
+	})
+}
+
+// FWD-05: a client's batch that is larger than a queued call may be must not block the queue.
+func TestLargeAckBatchLeavesTheQueue(t *testing.T) {
+	withAcks(t, 1, func(s *ackScenario) {
+		h := s.leases(1, wire.MaxAcks)
+		s.ack(h[0])
+		require.NoError(t, errors.Join(s.batch(h[1:]...)...))
+	})
+}
+
+// Another node's lease is confirmed once, and only if it counts and has reached its consumer.
+func TestConfirmationsThatAreSent(t *testing.T) {
+	withAcks(t, 0, func(s *ackScenario) {
+		s.front.Create(engine.TopicSpec{Name: "d", Visibility: time.Hour, DurableLeases: true})
+		sent := func(topic string, tentative bool) (calls int) {
+			clear(s.calls)
+			for p := range int32(3) { // one of them is local
+				s.Owner(topic, p).Produce(topic, p, "x")
+				s.front.Do(func(n *node.Node) {
+					r := &private.ConsumeRequest{Topic: topic, Partition: engine.Pin(p)}
+					r.Wait, r.Tentative = time.Second, tentative
+					ds, err := n.ConsumeBatch(r, 1, nil)
+					require.NoError(t, err)
+					require.Len(t, ds, 1)
+				})
+			}
+			s.Sleep(time.Second)
+			return s.calls[wire.OpApply]
+		}
+		require.Equal(t, []int{0, 0, 2}, []int{sent("a", false), sent("d", true), sent("d", false)})
 	})
 }

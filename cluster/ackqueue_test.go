@@ -12,8 +12,10 @@ import (
 // FWD-08: nobody waits for a confirmation, so nobody withdraws it when its time is up.
 func TestExpiredAckIsNotSent(t *testing.T) {
 	q := &ackQueue{node: &Node{env: env.OS()}}
-	q.add([]wire.Ack{{}}).deadline = q.node.env.Now()
+	g := q.add([]wire.Ack{{}})
+	g.deadline = q.node.env.Now()
 	require.Empty(t, q.passSlot())
+	require.Equal(t, []error{errAckNotSent}, g.wait())
 }
 
 // Both the timeout and the client's departure may withdraw an ack.

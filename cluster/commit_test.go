@@ -1,18 +1,21 @@
 package cluster_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"narad/cluster"
 	"narad/cluster/node"
 	"narad/engine"
 	"narad/internal/dispatch"
 	"narad/internal/metastore"
 	"narad/internal/private"
 	"narad/internal/record"
+	"narad/internal/routing"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/segment"
@@ -263,5 +266,133 @@ func TestDiscardNeedsTheLeader(t *testing.T) {
 		s.World.Net().Heal()
 		s.awaitNoBacklog()
 		require.Len(t, simcluster.EventsOf[dispatch.RecordDiscarded](s.sender), 1)
+	})
+}
+
+// An owner that lags stores at once what its settings suffice for. The fields of a tracked topic
+// need its settings, and a full or stalled disk stores nothing.
+func TestCommitAtAnImpairedOwner(t *testing.T) {
+	stalled := false
+	config := simcluster.Config{Options: func(m *simcluster.Member, o *node.Options) {
+		smallDisks.Options(m, o)
+		o.Engine.Stalled = func() bool { return stalled }
+	}}
+	simcluster.Run(t, config, func(c *simcluster.Cluster) {
+		plain := c.Leader().Create(engine.TopicSpec{Name: "plain"})
+		tracked := c.Leader().Create(engine.TopicSpec{Name: "tracked", Tracked: true})
+		r := segment.Record{Origin: record.Origin{Log: 7 << 32, Seq: 1}, Payload: []byte("a")}
+		find := false
+		commit := func(to metastore.Topic, want wire.Status) time.Duration {
+			t.Helper()
+			m := wire.Commit{Topic: to.Name, Incarnation: to.ID, Epoch: 1, Version: 1000, Find: find}
+			m.Records = []segment.Record{r}
+			owner := c.Owner(to.Name, 0)
+			call := rpc.Call{Peer: owner.ID, Op: wire.OpCommit, Body: &m}
+			send := func(n *node.Node) error { return n.Calls().Call(call, nil) }
+			var err error
+			took := c.Took(func() { err = c.Others(owner)[0].Try(send) })
+			require.Equal(t, want, wire.StatusOf(err), "%v", err)
+			return took
+		}
+		require.Less(t, commit(plain, wire.OK), time.Second)
+		r.Fields = (&segment.Attributes{
+			Typed: []record.Attribute{{Name: "a", Type: "S", Value: "x"}},
+		}).Append(nil)
+		commit(plain, wire.Elsewhere)
+		require.Less(t, commit(tracked, wire.OK), time.Second)
+
+		stalled = true
+		commit(tracked, wire.Unavailable)
+		stalled = false
+		c.Owner("tracked", 0).Machine.Disk().SetCapacity(floor / 2)
+		c.Sleep(3 * time.Second)
+		commit(tracked, wire.Unavailable)
+		r, find = segment.Record{Origin: r.Origin}, true // a search needs no payloads and no space
+		commit(tracked, wire.OK)
+	})
+}
+
+// The dispatcher may send records elsewhere without repeating them only if none was stored.
+func TestSenderKnowsWhetherACommitWasStored(t *testing.T) {
+	withCommits(t, 3, func(s commitScenario) {
+		owners := cluster.CommitSenderOf(s.sender.Node.Node)
+		at := dispatch.Address{Topic: "t", Incarnation: s.topic.ID}
+		calls := 0
+		s.sender.Node.Calls().Observe(func(op wire.Op, _ time.Duration, _ error) {
+			if op == wire.OpCommit {
+				calls++
+			}
+		})
+		send := func(at dispatch.Address) (reach dispatch.Reach, err error) {
+			s.sender.Do(func(*node.Node) {
+				_, err = owners.Send(routing.Commit{At: at, Records: make([]segment.Record, 1)})
+				reach = owners.Reach(at)
+			})
+			return reach, err
+		}
+		for _, status := range []wire.Status{wire.Conflict, wire.Elsewhere, wire.Unavailable, wire.Failed} {
+			fake(s.owner, wire.OpCommit, nil, wire.Errorf(status, "no"))
+			_, err := send(at)
+			require.ErrorContains(t, err, "node "+s.owner.ID)
+			require.Equal(t, status == wire.Conflict, errors.Is(err, dispatch.ErrLater))
+			require.Equal(t, status == wire.Elsewhere || status == wire.Unavailable,
+				errors.Is(err, dispatch.ErrNotStored))
+		}
+		own := at
+		for s.Owner("t", own.Partition) != s.sender {
+			own.Partition++
+		}
+		for _, nowhere := range []dispatch.Address{own, {Topic: "new"}} {
+			reach, err := send(nowhere)
+			require.ErrorIs(t, err, dispatch.ErrNotStored)
+			require.Equal(t, dispatch.Unreachable, reach)
+		}
+		require.Equal(t, 4, calls)
+
+		s.World.Net().Isolate(s.owner.ID)
+		_, err := send(at)
+		require.NotErrorIs(t, err, dispatch.ErrNotStored, "it may have arrived")
+		_, _ = send(at) // finds that the owner cannot be dialled
+		require.Less(t, s.Took(func() {
+			reach, err := send(at)
+			require.ErrorIs(t, err, dispatch.ErrNotStored)
+			require.Equal(t, dispatch.Unreachable, reach)
+		}), 300*time.Millisecond)
+	})
+}
+
+// An owner may forget what it has stored only if every member that could resend it has reported.
+func TestEverySenderMustReport(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+		leader, away := c.Leader(), aFollower(c)
+		expect := func(want string) (reports []routing.Senders) {
+			t.Helper()
+			var silent string
+			leader.Do(func(n *node.Node) { reports, silent = cluster.CommitSenderOf(n.Node).Senders() })
+			require.Equal(t, want, silent)
+			return reports
+		}
+		require.Len(t, expect(""), 3)
+		away.Kill()
+		expect(away.ID)
+		awaitDead(c, away)
+		c.Sleep(time.Second)
+		require.Empty(t, expect(away.ID), "nobody is asked in vain")
+		require.NoError(t, forget(c, away.ID))
+		require.Len(t, expect(""), 2)
+	})
+}
+
+func TestUndecodableRequestIsNotServed(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Members[0].Do(func(n *node.Node) {
+			for _, op := range []wire.Op{
+				wire.OpCommit, wire.OpAck, wire.OpAckBatch, wire.OpReceipts, wire.OpCount, wire.OpStats,
+			} {
+				_, serve := n.Calls().Handler(op)
+				_, err := serve(&rpc.Request{})
+				require.ErrorIs(t, err, wire.ErrMalformed, "%v", op)
+			}
+		})
 	})
 }

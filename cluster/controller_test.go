@@ -9,6 +9,7 @@ import (
 	"narad/engine"
 	"narad/env"
 	"narad/env/vfs"
+	"narad/inflight"
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
@@ -161,7 +162,34 @@ func TestRemovedMemberJoinsWithANewVolume(t *testing.T) {
 		require.Empty(t, n.Joining())
 		raft.servers[3].Volume = "new"
 		require.Equal(t, raft.servers[3:], n.Joining())
+		raft.servers[2].Volume = "replaces a member"
+		raft.servers = append(raft.servers, metastore.Server{Node: "e", Volume: "e"})
+		require.Equal(t, raft.servers[3:], n.Joining())
 	})
+}
+
+// A node answers only for the member record of its own volume. It leaves once it owns nothing.
+func TestWhenANodeIsLeaving(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		require.NoError(t, raft.Create(metastoretest.Topic("t", 4)))
+		edit(t, raft, "a", draining)
+		require.False(t, n.leaves(n.State()))
+		edit(t, raft, "e", removed)
+		n.self = metastore.Server{Node: "e", Volume: "e"}
+		require.True(t, n.leaves(n.State()))
+		require.Error(t, n.takesProduces())
+		n.self.Volume = "new"
+		require.False(t, n.leaves(n.State()))
+		require.NoError(t, n.takesProduces())
+	})
+}
+
+func TestWhoBlocksAMove(t *testing.T) {
+	alive, down := metastore.Member{Volume: "v"}, metastore.Member{Volume: "v", Dead: true}
+	require.Empty(t, Move{From: alive, To: alive}.Blocked())
+	require.Equal(t, "target_not_member", Move{From: down}.Blocked())
+	require.Equal(t, "target_dead", Move{From: down, To: down}.Blocked())
+	require.Equal(t, "source_dead", Move{From: down, To: alive}.Blocked())
 }
 
 // Only the free-space floor excuses a replica that has run out of space.
@@ -174,8 +202,19 @@ func TestReplicaWithoutSpaceIsAFault(t *testing.T) {
 
 func TestOlderMemberGetsAGiveBackForARelease(t *testing.T) {
 	withLeader(t, func(n *Node, raft *fixedRaft) {
+		_, err := n.Engine.CreateTopic(engine.TopicSpec{Name: "tracked", Tracked: true})
+		require.NoError(t, err)
+		nack := private.Action{Op: private.OpNack}
+		failed := private.Action{Op: private.OpNack, Error: "why"}
+		require.Equal(t, failed, n.portable("t", failed), "the owner may know that it is tracked")
+
 		edit(t, raft, "d", func(m *metastore.Member) { m.Level = metastore.LevelRelease - 1 })
 		sent := n.portable("t", private.Action{Op: private.OpRelease})
 		require.Equal(t, private.OpGiveBack, sent.Op)
+		require.Equal(t, nack, n.portable("tracked", failed))
+		later := private.Action{Op: private.OpReleaseAfter, For: time.Second}
+		require.ErrorIs(t, n.Apply("tracked", inflight.Handle{}, later), metastore.ErrOlderMember)
+		errs := n.ApplyBatch("tracked", make([]inflight.Handle, 1), later)
+		require.ErrorIs(t, errs[0], metastore.ErrOlderMember)
 	})
 }

@@ -59,6 +59,7 @@ func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
 			m.Machine.Disk().SetCapacity(floor)
 			if c.Sleep(3 * time.Second); i < 2 {
 				require.ErrorIs(t, first.Try((*node.Node).Ready), engine.ErrDiskFull)
+				first.Do(func(n *node.Node) { require.False(t, n.Status().Faulty) })
 			}
 		}
 		first.Do(func(n *node.Node) {
@@ -121,6 +122,18 @@ func TestStatusReportsBrokenFollowerLink(t *testing.T) {
 				require.Equal(t, v.Leader, len(v.BrokenLinks) == 0, v.ID)
 			}
 		})
+		followers[0].Do(func(n *node.Node) {
+			for _, v := range n.AskMembers(true) {
+				require.Equal(t, v.ID == n.ID(), len(v.BrokenLinks) > 0, v.ID)
+				require.False(t, v.Draining)
+			}
+		})
+		c.Leader().Kill()
+		followers[0].Do(func(n *node.Node) {
+			for _, v := range n.AskMembers(true) {
+				require.Equal(t, v.ID == n.ID(), v.Status != nil, v.ID)
+			}
+		})
 	})
 }
 
@@ -131,6 +144,7 @@ func TestDrainingNodeRefusesProducesAtOnce(t *testing.T) {
 			require.NoError(t, n.Decommission(n.ID()))
 			require.True(t, n.State().Involves(n.ID()))
 			require.ErrorIs(t, n.Ready(), engine.ErrUnavailable)
+			require.False(t, n.Status().Faulty)
 			require.ErrorIs(t, n.Produce(engine.Message{Topic: "t", Partition: engine.Pin(0), Payload: []byte("x")}), engine.ErrUnavailable)
 			require.ErrorIs(t, produceEach(n, "t")[0], engine.ErrUnavailable)
 		})

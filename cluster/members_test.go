@@ -182,3 +182,33 @@ func TestReportsForOperators(t *testing.T) {
 		}
 	})
 }
+
+func TestStatsOfATrackedTopic(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "a", Tracked: true, Visibility: time.Hour})
+		owner := c.Owner("a", 0)
+		stats := func(partition int32) (s cluster.TopicStats, err error) {
+			c.Owner("a", 1).Do(func(n *node.Node) { s, err = n.TopicStats("a", partition) })
+			return s, err
+		}
+		for _, partition := range []int32{-2, 3} {
+			_, err := stats(partition)
+			require.ErrorIs(t, err, engine.ErrInvalid)
+		}
+		for range 3 {
+			owner.Produce("a", 0, "x")
+		}
+		c.Sleep(5 * time.Second)
+		for i, wantAge := range []int64{5000, 5000, 0} {
+			d, err := owner.Consume("a", 0, time.Second)
+			require.NoError(t, err)
+			if i > 0 {
+				require.NoError(t, owner.Ack(d))
+			}
+			s, err := stats(0)
+			require.NoError(t, err)
+			require.EqualValues(t, 3-i, s.Partitions[0].Unsettled())
+			require.InDelta(t, wantAge, s.Partitions[0].OldestAgeMs, 1000)
+		}
+	})
+}

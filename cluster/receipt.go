@@ -95,8 +95,6 @@ func (n *Node) forwardReceipts(
 	}
 	for k, i := range indexes {
 		switch {
-		case wire.StatusOf(err) == wire.NotRun:
-			results[i] = fmt.Errorf("%w: %v", engine.ErrUnavailable, err)
 		case err != nil:
 			results[i] = fromOwner(err)
 		case reply.Results[k].Status == wire.Gone:

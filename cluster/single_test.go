@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -41,6 +42,24 @@ func TestSingleNodeAnswersForItself(t *testing.T) {
 	status, err := n.StatusOf("anyone")
 	require.NoError(t, err)
 	require.Empty(t, status.NotReady)
+
+	_, err = n.CreateTopic(engine.TopicSpec{Name: "d", DurableLeases: true})
+	require.NoError(t, err)
+	require.NoError(t, n.Produce(engine.Message{Topic: "d", Payload: []byte("x")}))
+	ds, err := n.ConsumeBatch(&private.ConsumeRequest{Topic: "d", Wait: time.Minute}, 1, nil)
+	require.NoError(t, err)
+	counts, err := n.Count("d")
+	require.NoError(t, err)
+	require.Equal(t, engine.Counts{NotVisible: 1}, counts)
+	del := private.ReceiptAction{Receipt: ds[0].Durable.Receipt, Delete: true}
+	require.Equal(t, []error{nil}, n.ApplyReceipts("d", []private.ReceiptAction{del}))
+	_, err = n.SetDeliveryPaused("d", true)
+	require.NoError(t, err)
+
+	require.NoError(t, n.Close())
+	require.ErrorIs(t, n.Ready(), engine.ErrClosed)
+	_, err = n.TopicStats("t", 0)
+	require.ErrorIs(t, err, engine.ErrClosed)
 }
 
 func TestStatusHasWhatTheServerKnows(t *testing.T) {
@@ -52,6 +71,9 @@ func TestStatusHasWhatTheServerKnows(t *testing.T) {
 	defer n.Close()
 	require.Contains(t, n.Status().Degraded, "a_code")
 	require.Equal(t, []string{"n2"}, n.Status().Forked)
+	children := make([]cluster.StalledChild, 1)
+	n.ReportStalledChildren(func() []cluster.StalledChild { return children })
+	require.Equal(t, children, n.Status().StalledChildren)
 }
 
 // A single node may have the metadata of a cluster. It still owns everything, and calls nobody.
@@ -72,6 +94,9 @@ func TestSingleNodeIgnoresMembers(t *testing.T) {
 	require.Empty(t, stats.Partitions[0].Missing)
 	require.ErrorIs(t, n.AckBatch("t", []inflight.Handle{{}}, private.OpAck)[0], engine.ErrLeaseGone)
 	require.NoError(t, n.DeleteTopic("t"))
+	require.ErrorIs(t, n.DeleteTopic("t"), engine.ErrTopicNotFound)
+	_, err = n.PurgeTopic("t")
+	require.ErrorIs(t, err, engine.ErrTopicNotFound)
 	require.ErrorIs(t, n.Ack("t", inflight.Handle{}), engine.ErrTopicNotFound)
 	require.NoError(t, n.AwaitMembers(n.State().Sequence()))
 
@@ -88,6 +113,8 @@ func TestStalledSingleNodeRefusesConsumes(t *testing.T) {
 	defer n.Close()
 	_, err = n.Consume(&private.ConsumeRequest{Topic: "t"})
 	require.ErrorIs(t, err, engine.ErrDiskStalled)
+	require.ErrorIs(t, n.Ready(), engine.ErrDiskStalled)
+	require.True(t, n.Status().Work.Owes, "it cannot tell")
 }
 
 func TestPeersNeedAReplicatedStore(t *testing.T) {

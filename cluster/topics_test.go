@@ -112,6 +112,8 @@ func TestFirstTopicDoesNotNeedEveryInitialMember(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{Options: expectsMore}, func(c *simcluster.Cluster) {
 		took := c.Took(func() { c.Leader().Create(engine.TopicSpec{Name: "a"}) })
 		require.Less(t, took, 5*time.Second)
+		took = c.Took(func() { c.Leader().Create(engine.TopicSpec{Name: "b"}) })
+		require.Less(t, took, time.Second, "only the first topic waits")
 	})
 }
 
@@ -147,12 +149,17 @@ func TestStatsOfAnotherNodesPartition(t *testing.T) {
 		followers := c.Others(c.Owner("a", 0))
 		var stats cluster.TopicStats
 		require.NoError(t, followers[0].Try(func(n *node.Node) error {
-			body := &wire.StatsRequest{Topic: "a", Partitions: []int32{-1, 0}}
+			body := &wire.StatsRequest{Topic: "a", Partitions: []int32{-1, 0, 1}}
 			call := rpc.Call{Peer: followers[1].ID, Op: wire.OpStats, Body: body}
 			return n.Calls().Call(call, &wire.Report{Value: &stats})
 		}))
 		require.Equal(t, cluster.OwnerUnknown, stats.Partitions[0].Missing)
 		require.Equal(t, cluster.OwnerLeaderless, stats.Partitions[1].Missing)
+		require.Equal(t, cluster.OwnerUnknown, stats.Partitions[2].Missing)
+
+		c.Owner("a", 0).Kill()
+		followers[0].Do(func(n *node.Node) { stats, _ = n.TopicStats("a", 0) })
+		require.Len(t, stats.Partitions[0].Replication.Nodes, 3, "this needs no leader")
 	})
 }
 
@@ -184,6 +191,11 @@ func TestStopInterruptsDelete(t *testing.T) {
 		})
 		took := c.Took(func() { require.ErrorIs(t, deleteAt(leader, "a"), metastore.ErrUncertain) })
 		require.Less(t, took, 5*time.Second)
+		leader.Do(func(n *node.Node) {
+			_, err := n.CreateTopic(engine.TopicSpec{Name: "a"})
+			require.ErrorIs(t, err, metastore.ErrUncertain)
+			require.Zero(t, n.State().Topics(), "the member may still accept messages for the old one")
+		})
 	})
 }
 
@@ -299,7 +311,7 @@ func TestFirstReplicatedTopicNeedsEveryFounder(t *testing.T) {
 		third.Start()
 		third.AwaitReady()
 		c.Sleep(time.Second)
-		require.NoError(t, create("t"))
+		require.Less(t, c.Took(func() { require.NoError(t, create("t")) }), 4*time.Second)
 		c.Members[0].Do(func(n *node.Node) {
 			for _, g := range n.Groups() {
 				require.NotEmpty(t, g.Leader, "the topic must be usable at once")
@@ -408,5 +420,30 @@ func TestFirstReplicatedTopicDoesNotNeedAnElection(t *testing.T) {
 		spec := engine.TopicSpec{Name: "a"}
 		spec.Replicas = 3
 		require.Less(t, c.Took(func() { c.Leader().Create(spec) }), 10*time.Second)
+	})
+}
+
+// C3: a node that has missed a topic's creation, and cannot catch up, does not deny that it exists.
+func TestCutOffNodeDeniesNoTopic(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		away := aFollower(c)
+		c.World.Net().Isolate(away.ID)
+		c.Leader().Create(engine.TopicSpec{Name: "a"})
+		errOf := func(_ any, err error) error { return err }
+		away.Do(func(n *node.Node) {
+			for i, err := range []error{
+				n.Ack("a", inflight.Handle{}),
+				n.DeleteTopic("a"),
+				errOf(n.CreateTopic(engine.TopicSpec{Name: "b", MaxDeliveries: 1, DeadLetterTopic: "a"})),
+				errOf(n.AlterTopic("a", engine.TopicPatch{})),
+				errOf(n.PurgeTopic("a")),
+				errOf(n.SetDeliveryPaused("a", true)),
+				errOf(n.TopicStats("a", engine.AnyPartition)),
+				errOf(n.Count("a")),
+				errOf(n.Redrive(engine.RedriveRequest{Topic: "a"})),
+			} {
+				require.ErrorIs(t, err, engine.ErrUnavailable, "call %d", i)
+			}
+		})
 	})
 }

@@ -1,0 +1,95 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"narad/cluster"
+	"narad/cluster/node"
+	"narad/engine"
+	"narad/internal/private"
+	"narad/internal/transport/rpc"
+	"narad/internal/transport/wire"
+	"narad/sim/simcluster"
+)
+
+// withReceipts has a topic t with durable leases, and a receipt from each of its three partitions.
+func withReceipts(t *testing.T, scenario func(c *simcluster.Cluster, rs []private.Receipt)) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		c.Leader().Create(engine.TopicSpec{Name: "t", Visibility: time.Hour, DurableLeases: true})
+		scenario(c, []private.Receipt{newReceipt(c, 0), newReceipt(c, 1), newReceipt(c, 2)})
+	})
+}
+
+func newReceipt(c *simcluster.Cluster, partition int32) private.Receipt {
+	owner := c.Owner("t", partition)
+	owner.Produce("t", partition, "x")
+	d, err := owner.Consume("t", partition, time.Second)
+	require.NoError(c.T, err)
+	return d.Durable.Receipt
+}
+
+func deleteReceipts(m *simcluster.Member, rs ...private.Receipt) (errs []error) {
+	var actions []private.ReceiptAction
+	for _, r := range rs {
+		actions = append(actions, private.ReceiptAction{Receipt: r, Delete: true})
+	}
+	m.Do(func(n *node.Node) { errs = n.ApplyReceipts("t", actions) })
+	return errs
+}
+
+func TestReceiptsAndCountsReachEveryOwner(t *testing.T) {
+	withReceipts(t, func(c *simcluster.Cluster, rs []private.Receipt) {
+		front := c.Owner("t", 0)
+		front.Do(func(n *node.Node) {
+			counts, err := n.Count("t")
+			require.NoError(t, err)
+			require.Equal(t, engine.Counts{NotVisible: 3}, counts)
+			_, err = n.CreateTopic(engine.TopicSpec{Name: "plain"})
+			require.NoError(t, err)
+			_, err = n.Count("plain")
+			require.ErrorIs(t, err, engine.ErrNotDurable)
+		})
+		require.Equal(t, make([]error, 3), deleteReceipts(front, rs...))
+		for _, err := range deleteReceipts(front, rs...) {
+			require.ErrorIs(t, err, engine.ErrMessageGone)
+		}
+
+		fake(c.Owner("t", 1), wire.OpReceipts, &wire.AckResults{}, nil)
+		fake(c.Owner("t", 2), wire.OpReceipts, nil, wire.Errorf(wire.Unavailable, "busy"))
+		errs := deleteReceipts(front, rs...)
+		require.ErrorIs(t, errs[1], private.ErrOwnerSilent)
+		require.ErrorIs(t, errs[2], engine.ErrUnavailable)
+		require.NotErrorIs(t, errs[2], private.ErrOwnerSilent)
+	})
+}
+
+// A client takes "gone" for a successful deletion, so a node that may be out of date must not say
+// that (C3, Q-140).
+func TestOutdatedNodeCallsNoMessageGone(t *testing.T) {
+	withReceipts(t, func(c *simcluster.Cluster, rs []private.Receipt) {
+		owner, old := c.Owner("t", 0), rs[0].Incarnation
+		for _, request := range []wire.Receipts{
+			{Topic: "new", Items: []wire.Receipt{{Incarnation: old}}},
+			{Topic: "t", Items: []wire.Receipt{{Incarnation: "new"}}},
+			{Topic: "t", Items: []wire.Receipt{{Incarnation: old, Partition: 1}}},
+		} {
+			var reply wire.AckResults
+			call := rpc.Call{Peer: owner.ID, Op: wire.OpReceipts, Body: &request}
+			c.Owner("t", 1).Do(func(n *node.Node) { require.NoError(t, n.Calls().Call(call, &reply)) })
+			require.Equal(t, wire.Unavailable, reply.Results[0].Status, "%v", request)
+		}
+		other := rs[1]
+		other.Incarnation = "other"
+		require.ErrorIs(t, deleteReceipts(owner, other)[0], engine.ErrMessageGone)
+
+		c.World.Net().Isolate(owner.ID)
+		c.Sleep(cluster.DeadAfter)
+		errs := deleteReceipts(owner, other, rs[0], rs[0])
+		require.ErrorIs(t, errs[0], engine.ErrUnavailable, "it may be from after a purge")
+		require.NoError(t, errs[1])
+		require.ErrorIs(t, errs[2], engine.ErrUnavailable, "the partition may have a successor")
+	})
+}
