@@ -311,6 +311,7 @@ func TestAckAfterMembershipLeaseExpires(t *testing.T) {
 		require.NoError(t, s.ack(h)())
 		require.ErrorIs(t, s.ack(h)(), engine.ErrUnavailable)
 		s.World.Net().Heal()
+		require.Zero(t, s.calls[wire.OpAck])
 		s.front.AwaitReady()
 		require.ErrorIs(t, s.ack(h)(), engine.ErrLeaseGone)
 	})

@@ -330,7 +330,8 @@ func TestSenderKnowsWhetherACommitWasStored(t *testing.T) {
 			})
 			return reach, err
 		}
-		for _, status := range []wire.Status{wire.Conflict, wire.Elsewhere, wire.Unavailable, wire.Failed} {
+		statuses := []wire.Status{wire.Conflict, wire.Elsewhere, wire.Unavailable, wire.Failed}
+		for _, status := range statuses {
 			fake(s.owner, wire.OpCommit, nil, wire.Errorf(status, "no"))
 			_, err := send(at)
 			require.ErrorContains(t, err, "node "+s.owner.ID)

@@ -13,6 +13,7 @@ import (
 	"narad/env/vfs"
 	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
+	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
@@ -71,6 +72,23 @@ func TestFullNodeIsReadyOnlyAsLastResort(t *testing.T) {
 	})
 }
 
+// A peer that has room but is unready cannot take a full node's traffic.
+func TestFullNodeStaysReadyBesideFailedWALs(t *testing.T) {
+	simcluster.Run(t, smallDisks, func(c *simcluster.Cluster) {
+		full := c.Leader()
+		full.Create(engine.TopicSpec{Name: "t"})
+		inWAL := func(path string) bool { return strings.Contains(path, "ingress") }
+		for _, m := range c.Others(full) {
+			m.Machine.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, Only: inWAL})
+			require.Error(t, produceAt(m, "t"))
+			require.ErrorContains(t, m.Try((*node.Node).Ready), "the ingress WAL has failed")
+		}
+		full.Machine.Disk().SetCapacity(floor)
+		c.Sleep(3 * time.Second)
+		require.NoError(t, full.Try((*node.Node).Ready))
+	})
+}
+
 func TestSpilledMessagesDegradeANode(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
 		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 1})
@@ -120,6 +138,7 @@ func TestStatusReportsBrokenFollowerLink(t *testing.T) {
 		c.Leader().Do(func(n *node.Node) {
 			for _, v := range n.AskMembers(true) {
 				require.Equal(t, v.Leader, len(v.BrokenLinks) == 0, v.ID)
+				require.False(t, v.Status.VerdictRefused)
 			}
 		})
 		followers[0].Do(func(n *node.Node) {

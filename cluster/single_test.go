@@ -93,6 +93,7 @@ func TestSingleNodeIgnoresMembers(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, stats.Partitions[0].Missing)
 	require.ErrorIs(t, n.AckBatch("t", []inflight.Handle{{}}, private.OpAck)[0], engine.ErrLeaseGone)
+	require.ErrorIs(t, n.Ack("t", inflight.Handle{}), engine.ErrLeaseGone)
 	require.NoError(t, n.DeleteTopic("t"))
 	require.ErrorIs(t, n.DeleteTopic("t"), engine.ErrTopicNotFound)
 	_, err = n.PurgeTopic("t")

@@ -102,6 +102,8 @@ func TestMemberThatConfirmsNothing(t *testing.T) {
 		c.Leader().Do(func(n *node.Node) {
 			_, err := n.SetDeliveryPaused("a", true)
 			require.ErrorContains(t, err, "may still deliver")
+			_, err = n.SetDeliveryPaused("b", true)
+			require.ErrorIs(t, err, engine.ErrTopicNotFound)
 		})
 		require.ErrorIs(t, deleteAt(c.Leader(), "a"), metastore.ErrUncertain)
 	})
