@@ -91,6 +91,7 @@ func (r *replica) fill() error {
 			return err
 		}
 	}
+	r.repairs++ // a Serve in progress may outlast the fill
 	snapshot, repairs := r.snapshot, r.repairs
 	r.snapshot = nil // the leader repeats it
 	request := fetchRequest{Group: g.number, Lineage: r.lineage, Applied: g.log.applied.Index}
