@@ -48,6 +48,8 @@ func TestLongestLogWithFewerRecords(t *testing.T) {
 	outdated.Scope = 1
 	unbounded.CaughtUp = true
 	lagging.Records = 20
+	bounded := end(2, 9, 30)
+	bounded.CaughtUp = true
 	for name, bestFirst := range map[string][]LogEnd{
 		"it has lost records":          {end(2, 8, 90), unbounded},
 		"a third has yet to apply":     {end(2, 8, 20), end(2, 7, 90), unbounded},
@@ -55,7 +57,8 @@ func TestLongestLogWithFewerRecords(t *testing.T) {
 		"a topic was deleted between":  {unbounded, outdated},
 		"one of each":                  {lagging, unbounded, end(2, 8, 90)},
 		"it has lost only its bounds":  {unbounded, end(2, 8, 30)},
-		"it has its bounds":            {end(2, 9, 30), end(2, 8, 90)},
+		"it has its bounds":            {bounded, end(2, 8, 90)},
+		"both are empty":               {{}, {Damaged: true}},
 		"the other is damaged":         {unbounded, damaged, end(2, 7, 10)},
 		"the other's lineage is older": {unbounded, end(1, 8, 90)},
 	} {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
@@ -164,6 +165,24 @@ func FuzzReplay(f *testing.F) {
 		}
 		require.LessOrEqual(t, l.knownCommit(), l.last())
 	})
+}
+
+func TestLogKeepsATailAndServesItInParts(t *testing.T) {
+	l := newLog(state{Base: samplePosition})
+	all := []*pb.Entry{entryAt(5, 2), entryAt(6, 2), entryAt(7, 2), entryAt(8, 2)}
+	size := uint64(sizeOf(all[0]))
+	l.append(all)
+	l.applied = l.applied.after(all)
+	l.markSynced(3 * int(size))
+	_, err := l.Entries(5, 9, size)
+	require.ErrorIs(t, err, raft.ErrCompacted)
+	_, err = l.Entries(6, 10, size)
+	require.ErrorIs(t, err, raft.ErrUnavailable)
+	for limit, want := range []int{1, 1, 2, 3, 3} {
+		got, err := l.Entries(6, 9, uint64(limit)*size)
+		require.NoError(t, err)
+		require.Equal(t, all[1:1+want], got)
+	}
 }
 
 func TestReplay(t *testing.T) {

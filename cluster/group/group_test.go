@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"narad/internal/transport/wire"
 	"narad/sim"
 	"narad/sim/disk"
+	"narad/wal"
 )
 
 // scenario runs a test with each size of tail, on disks that never stall.
@@ -100,19 +102,87 @@ func TestNodeNeedsNoCallbacks(t *testing.T) {
 	require.NoError(t, w.Run(time.Minute))
 }
 
-// G6: a node that closes before it could forget a replica's ID must keep the replica's data.
+// G5, G6: a node that closes before it could record a fill, or forget a replica's ID, must keep the
+// replica's data.
 func TestCloseWithAFailedWAL(t *testing.T) {
-	scenario(t, func(r *rig) {
-		m, _ := r.followers()
-		r.commit(3)
-		r.e.Sleep(2 * syncEvery)
-		inWAL := func(path string) bool { return strings.Contains(path, DirName) }
-		m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: inWAL})
-		r.reseat(m)
-		r.e.Sleep(2 * checkpointEvery)
-		m.stop()
-		r.check(len(m.toys[0].Messages) > 0, "the data is gone, but not its ID")
-	})
+	for _, repairs := range []bool{false, true} {
+		scenario(t, func(r *rig) {
+			m, _ := r.followers()
+			r.commit(3)
+			r.e.Sleep(2 * syncEvery)
+			m.SetFaults(sim.FaultPlan{SyncEIO: 1_000_000, OpenEIO: 1_000_000, Only: isInWAL})
+			if repairs {
+				m.node.Repair(0, ErrDamaged)
+			} else {
+				r.reseat(m)
+			}
+			r.e.Sleep(2 * checkpointEvery)
+			r.check(r.fetchFrom(m) != nil, "the replica still serves a fill")
+			r.check((m.node.ID(0) != 0) == repairs, "only an obsolete ID is withheld")
+			m.stop()
+			r.check(len(m.toys[0].Messages) > 0, "the data is gone, but the log does not say so")
+		})
+	}
+}
+
+// Each file call of a start fails in turn. Only a WAL that has lost a record may be set aside (G6).
+func TestStartDespiteAFailedFileCall(t *testing.T) {
+	const id = 7
+	stored := wire.Append(nil, &record{Kind: recordReset, State: state{ID: id, Base: samplePosition}})
+	entry := func(index uint64) []byte {
+		return wire.Append(nil, &record{Kind: recordEntry, Entry: entryAt(index, 2)})
+	}
+	for _, test := range []struct {
+		name                   string
+		records                [][]byte
+		misnamed, lost, refuse bool
+	}{
+		{name: "new"},
+		{name: "intact", records: [][]byte{stored, entry(5)}},
+		{name: "a gap", records: [][]byte{stored, entry(6)}, lost: true},
+		{name: "a misnamed segment", records: [][]byte{stored}, misnamed: true, lost: true},
+		{name: "from a newer release", records: [][]byte{stored, {0x7f}}, refuse: true},
+	} {
+		for call, struck := 1, true; struck; call++ {
+			w := sim.New(sim.Options{})
+			m := w.Machine("a", sim.MachineConfig{})
+			m.Boot(func(e *env.Env) {
+				dir, err := e.FS().OpenRoot("data", true)
+				require.NoError(t, err)
+				n := New(Options{
+					Env: e, Dir: dir, Calls: rpc.New(rpc.Options{Env: e, Net: m.Net()}),
+					WAL: wal.Options{SegmentBytes: 8 << 10}, Machine: func(int) StateMachine { return nil },
+				})
+				if test.records != nil {
+					log, err := n.openWAL()
+					require.NoError(t, err)
+					_, err = log.Append(test.records...)
+					require.NoError(t, errors.Join(err, log.Close()))
+				}
+				if test.misnamed {
+					path := strings.TrimPrefix((&member{Machine: m}).segments()[0], "data/")
+					require.NoError(t, dir.Rename(path, strings.Replace(path, "/", "/x", 1)))
+				}
+
+				m.ArmFault(sim.FailEIO, sim.OpAny, "", call)
+				err = n.Start()
+				struck = m.Armed() == 0
+				m.ClearFaults()
+				if err != nil {
+					err = n.Start()
+				}
+				require.Equal(t, test.refuse, err != nil, "%s, call %d: %v", test.name, call, err)
+				kept := test.records != nil && !test.lost && !test.refuse
+				require.Equal(t, kept, n.Status(0).ID == id, "%s, call %d", test.name, call)
+				d := m.Disk().Durable()
+				_, _, err = d.Lookup(d.Root(), "data/"+LostDirName)
+				require.Equal(t, test.lost, err == nil, "%s, call %d", test.name, call)
+				_, _, err = d.Lookup(d.Root(), "data/"+DirName)
+				require.NoError(t, errors.Join(err, n.Close()), "%s, call %d", test.name, call)
+			})
+			require.NoError(t, w.Run(time.Minute))
+		}
+	}
 }
 
 func TestClosedNodeIgnoresFrames(t *testing.T) {
@@ -136,6 +206,46 @@ func TestResignKeepsItsDeadline(t *testing.T) {
 	})
 }
 
+func TestResignWithoutASuccessor(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		a, b := r.followers()
+		a.disable()
+		b.disable()
+		r.e.Sleep(3 * tick)
+		began := r.w.Now()
+		r.check(!m.stop(), "Resign reports a handover")
+		r.check(r.w.Now() < began.Add(handoverTimeout), "Resign waits for unfit replicas")
+	})
+}
+
+// disable leaves a member's replica of group 0 waiting for a fill, until the rig heals.
+func (m *member) disable() {
+	m.broken = true
+	m.node.Repair(0, ErrDamaged)
+}
+
+func TestResignedNodeDoesNotLeadAgain(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m := r.leader(0)
+		r.change(0, func(p *Placement) { p.Preferred = m.Name() })
+		r.e.Sleep(patience)
+		m.Process().Call("resign", env.Forever, func() {
+			r.check(m.node.Resign(env.Forever), "Resign failed")
+		})
+		term := m.node.Status(0).Term
+		r.e.Sleep(2 * patience)
+		a, b := r.followers()
+		a.broken, b.broken = a != m, b != m
+		r.commit(1)
+		r.e.Sleep(2 * patience)
+		r.leader(0).PowerLoss() // no other replica is fit to campaign
+		r.e.Sleep(3 * patience)
+		r.check(m.node.Status(0).Term == term, "there has been an election")
+		m.stop()
+	})
+}
+
 // reseat replaces a member's replica of group 0 with a new one.
 func (r *rig) reseat(m *member) {
 	r.change(0, func(p *Placement) {
@@ -155,6 +265,69 @@ func TestMessageOfAnotherLineageIsDropped(t *testing.T) {
 			}})
 			r.check(v.term == term, "the replica follows a leader of another lineage")
 		})
+	})
+}
+
+// Late messages may be for the member's previous replica (G6), or from a deposed leader.
+func TestStaleMessagesChangeNothing(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, other := r.followers()
+		from, leader := other.node.ID(0), m.node.Leader(0)
+		m.inspect(func(v *replica) {
+			term, heard := v.term, v.heard
+			for _, stale := range [][2]uint64{{v.id ^ 1, term + 1}, {v.id, term - 1}} {
+				v.receive(other.Name(), &item{Lineage: v.lineage, Message: &pb.Message{
+					Type: pb.MsgHeartbeat.Enum(), From: &from, To: &stale[0], Term: &stale[1],
+					Commit: new(v.last + 1),
+				}})
+				r.check(v.g.replica == v && v.term == term && v.heard == heard, "%v counts", stale)
+			}
+			v.g.noteLeader(other.Name(), leader.Lineage, leader.Term-1)
+			r.check(m.node.Leader(0) == leader, "an earlier leader replaces a later one")
+		})
+	})
+}
+
+func TestMalformedRequestsHaveNoEffect(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, d := r.leader(0), r.members[3]
+		s := m.node.Status(0)
+		foreign := &fetchRequest{Lineage: s.Lineage + 1, ID: s.ID}
+		noGroup := make(wire.Raw, Count) // its length is read as the group
+		news := wire.Append(nil, &frame{Items: []item{{Kind: itemAnnounce, Lineage: s.Lineage + 1}}})
+		d.Process().Call("send", env.Forever, func() {
+			d.calls.Post(m.Name(), wire.OpGroupFrame, append(news, 0))
+			for _, body := range []wire.Message{foreign, &noGroup} {
+				call := rpc.Call{Peer: m.Name(), Op: wire.OpGroupFetch, Budget: fetchBudget, Body: body}
+				r.check(d.calls.Call(call, new(wire.Raw)) != nil, "%v was served", body)
+			}
+		})
+		r.check(m.node.Leader(0) == s.Leader, "part of a malformed frame counts")
+	})
+}
+
+// G2: a replica may learn of a term before it votes in it.
+func TestTermAndVoteOutlastAPowerLoss(t *testing.T) {
+	scenario(t, func(r *rig) {
+		voter, candidate := r.followers()
+		from, term := candidate.node.ID(0), voter.node.Status(0).Term
+		r.w.Net().Isolate(voter.Name())
+		for i, kind := range []pb.MessageType{pb.MsgAppResp, pb.MsgAppResp, pb.MsgVote} {
+			if kind != pb.MsgVote {
+				term++
+			}
+			voter.inspect(func(v *replica) {
+				v.receive(candidate.Name(), &item{Lineage: v.lineage, Message: &pb.Message{
+					Type: &kind, From: &from, To: &v.id, Term: &term, Index: new(v.last), LogTerm: &term,
+				}})
+			})
+			r.e.Sleep(tick)
+			voter.PowerLoss()
+			r.awaitBoot()
+			r.await("its replica", patience, func() bool { return voter.node.Status(0).Voters > 0 })
+			s := voter.node.groups[0].log.state
+			r.check(s.Term == term && s.Vote == []uint64{0, 0, from}[i], "after %v it has %+v", kind, s)
+		}
 	})
 }
 
@@ -273,6 +446,16 @@ func TestProposalEndsWithItsSession(t *testing.T) {
 	})
 }
 
+// Nor must one that went to a leader that has fallen silent.
+func TestProposalEndsWithItsLeader(t *testing.T) {
+	scenario(t, func(r *rig) {
+		began := r.w.Now()
+		r.leader(0).Pause(proposeTimeout)
+		r.check(errors.Is(r.propose(r.members[3], 0), ErrUnknown), "the outcome cannot be known")
+		r.check(r.w.Now() < began.Add(2*patience), "the proposal took %v", r.w.Now().Sub(began))
+	})
+}
+
 // Followers that campaign are heard from, but no longer follow.
 func TestUnheardLeaderMayBeDeposed(t *testing.T) {
 	scenario(t, func(r *rig) {
@@ -299,15 +482,20 @@ func TestLeaderThatStepsDownMayBeDeposed(t *testing.T) {
 }
 
 func TestMinorityRefuses(t *testing.T) {
-	scenario(t, func(r *rig) {
-		leader := r.leader(0)
-		a, b := r.followers()
-		a.CrashProcess()
-		b.CrashProcess()
-		r.check(errors.Is(r.propose(leader, 0), ErrUnknown), "the first outcome should be unknown")
-		r.check(errors.Is(r.propose(leader, 0), ErrNoLeader), "the second should be a refusal")
-		r.check(!leader.node.Status(0).Settled, "a minority is settled")
-	})
+	for _, forwards := range []bool{false, true} {
+		scenario(t, func(r *rig) {
+			leader, m := r.leader(0), r.leader(0)
+			if forwards {
+				m = r.members[3]
+			}
+			a, b := r.followers()
+			a.CrashProcess()
+			b.CrashProcess()
+			r.check(errors.Is(r.propose(m, 0), ErrUnknown), "the first outcome should be unknown")
+			r.check(errors.Is(r.propose(m, 0), ErrNoLeader), "the second should be a refusal")
+			r.check(!leader.node.Status(0).Settled, "a minority is settled")
+		})
+	}
 }
 
 // Followers that respond but take no entries must not keep a proposer waiting for ever.
@@ -344,6 +532,7 @@ func TestHandoverUndoesNothing(t *testing.T) {
 			func(old *member) { r.move(0, slices.Index(names, old.Name())) },
 		} {
 			old := r.leader(0)
+			old.toys[0].atNext("Seal", func() { old.sleep(2 * tick) })
 			cause(old)
 			r.awaitSuccessor(old, 5*time.Second)
 			r.awaitSettled()
@@ -367,6 +556,16 @@ func TestLeaderResumesAfterAnOverdueHandover(t *testing.T) {
 		r.await("the handover", patience, func() bool { return r.events[HandingOver] > began })
 		r.change(0, func(p *Placement) { p.Preferred = "" })
 		r.e.Sleep(2 * handoverTimeout)
+		r.commit(1)
+	})
+}
+
+func TestLeaderResumesIfItsSuccessorDies(t *testing.T) {
+	scenario(t, func(r *rig) {
+		next, _ := r.followers()
+		r.leader(0).toys[0].atNext("Seal", func() { next.PowerLoss() })
+		r.change(0, func(p *Placement) { p.Preferred = next.Name() })
+		r.await("the handover", patience, func() bool { return !next.up() })
 		r.commit(1)
 	})
 }
@@ -470,6 +669,121 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 	}
 }
 
+// G7: the replica says why, reports a failure once, and no longer counts as a copy.
+func TestUnfitFollowerIsNotCurrent(t *testing.T) {
+	const hang = 2 * stallTimeout
+	slow := sim.Latency{Sync: sim.Range{Min: hang, Max: hang}}
+	for _, test := range []struct {
+		fault    func(m *member)
+		within   time.Duration
+		want     error
+		failures int
+	}{
+		{func(m *member) { m.broken = true }, 2 * patience, errToy, 1},
+		{func(m *member) { m.SetFaults(sim.FaultPlan{NoSpace: 1_000_000, Only: isInWAL}) },
+			patience, syscall.ENOSPC, 1},
+		{func(m *member) { m.SetLatency(slow) }, stallTimeout + patience, errWriteStalled, 0},
+		{func(m *member) { m.toys[0].atNext("Apply", func() { m.sleep(hang) }) },
+			stallTimeout + patience, errApplyStalled, 0},
+		{(*member).disable, 0, ErrDamaged, 2}, // the damage, and then the fill
+	} {
+		scenario(t, func(r *rig) {
+			m, _ := r.followers()
+			failures := r.events[Failing]
+			test.fault(m)
+			r.commit(1)
+			r.await(test.want.Error(), test.within, func() bool {
+				return errors.Is(m.node.Status(0).Err, test.want)
+			})
+			r.e.Sleep(3 * tick)
+			r.check(!r.leader(0).node.Status(0).Settled, "the group is settled despite %v", test.want)
+			failures = r.events[Failing] - failures
+			r.check(failures == test.failures, "%v is reported %d times", test.want, failures)
+			r.e.Sleep(trimEvery)
+			r.check(m.toys[0].trims == 0, "a replica that has space was trimmed")
+			m.SetLatency(sim.Latency{})
+		})
+	}
+}
+
+func isInWAL(path string) bool { return strings.Contains(path, DirName) }
+
+// Even a preferred replica must leave the group to the others for most of the time.
+func TestReplicaThatCannotLeadGivesWay(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		m.cannotLead = true
+		r.change(0, func(p *Placement) { p.Preferred = m.Name() })
+		served := 0
+		for range 100 {
+			if r.e.Sleep(tick); r.leader(0) != nil {
+				served++
+			}
+		}
+		r.check(served >= 85, "the group was served for %d %% of the time", served)
+		r.check(r.events[Failing] > 0, "the failure is not reported")
+		m.cannotLead = false
+	})
+}
+
+func TestWorkFollowsTheLoad(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, began := r.leader(0), r.w.Now()
+		calls := m.toys[0].calls
+		clear(calls)
+		r.commit(30)
+		took := r.w.Now().Sub(began)
+		r.check(calls["Tick"] <= int(took/tick)+2, "%d ticks in %v", calls["Tick"], took)
+		r.check(calls["Sync"] <= int(took/syncEvery)+2, "%d syncs in %v", calls["Sync"], took)
+
+		r.e.Sleep(4 * cutsKept * checkpointEvery)
+		for _, idle := range r.members {
+			changed, path := idle.LastChange()
+			r.check(changed < r.w.Now().Add(-3*checkpointEvery), "an idle node writes %s", path)
+		}
+		r.check(!m.node.MayBeDeposed(0) && calls["Lead"] == 0, "an idle leader steps down")
+		a, b := r.followers()
+		a.PowerLoss()
+		r.e.Sleep(patience + tick)
+		r.check(!m.node.Status(0).Settled, "an idle leader does not miss a follower")
+		r.check(!m.node.MayBeDeposed(0), "%s and %s are no majority", m.Name(), b.Name())
+	})
+}
+
+// G8
+func TestWhenMembershipMayChange(t *testing.T) {
+	scenario(t, func(r *rig) {
+		r.leader(0).inspect(func(v *replica) {
+			actual := v.g.placement
+			changes := func(version, lineage uint64) bool {
+				last, wanted := v.last, append(slices.Clone(actual.Wanted), Replica{Member: "d", ID: 9})
+				v.g.placement = &Placement{Version: version, Lineage: lineage, Wanted: wanted}
+				v.reconfigure()
+				v.g.placement = actual
+				return v.last != last
+			}
+			for i, edit := range []func(s []ReplicaStatus) []ReplicaStatus{
+				func(s []ReplicaStatus) []ReplicaStatus { return s },
+				func(s []ReplicaStatus) []ReplicaStatus { return s[1:] },
+				func(s []ReplicaStatus) []ReplicaStatus { s[0].Voter = false; return s },
+				func(s []ReplicaStatus) []ReplicaStatus { s[0].Current = false; return s },
+			} {
+				r.check(v.settled(edit(v.replicas())) == (i == 0), "case %d is misjudged", i)
+			}
+			for _, c := range []config{{Version: actual.Version}, {Confirmed: true}} {
+				behind := *v
+				behind.config = c
+				r.check(!behind.settled(v.replicas()), "it is settled at %+v", c)
+			}
+			r.check(!changes(actual.Version-1, v.lineage), "it follows an older placement")
+			r.check(!changes(actual.Version, v.lineage+1), "it follows another lineage")
+			r.check(changes(actual.Version, v.lineage), "it ignores a new replica")
+			r.check(!changes(actual.Version, v.lineage), "it makes two changes at a time")
+			r.check(!v.settled(v.replicas()), "it is settled during a change")
+		})
+	})
+}
+
 // A leader that is short of space can still apply, so only Options.Full makes it hand over. If all
 // are, one must go on serving the consumers that free space, and still stop gracefully.
 func TestFullLeaderHandsOver(t *testing.T) {
@@ -528,6 +842,8 @@ func TestStuckFullFollowerIsTrimmed(t *testing.T) {
 		m.broken = true
 		r.commit(3)
 		r.await("two trims", 4*trimEvery, func() bool { return m.toys[0].trims >= 2 })
+		r.e.Sleep(trimEvery / 2)
+		r.check(m.toys[0].trims == 2, "the trims come without a pause")
 	})
 }
 
@@ -571,6 +887,9 @@ func TestReplicaWithoutASourceReportsItsLog(t *testing.T) {
 		r.await("a second verdict", verifyAfter+2*fetchBudget, func() bool {
 			return !rotten.node.Status(0).Unfilled.Damaged
 		})
+		r.e.Sleep(verifyAfter + fetchBudget)
+		r.check(sound.toys[0].calls["Verify"] == 1, "a verdict does not last")
+		r.check(rotten.toys[0].calls["Verify"] <= 3, "Verify is repeated without a pause")
 	})
 }
 
@@ -591,6 +910,7 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, _ := r.followers()
 		r.check(r.fetchFrom(m) == nil, "an intact replica is no source")
+		r.members[3].node.Repair(0, ErrDamaged) // it has no replica
 
 		m.toys[0].damaged = true
 		r.check(r.fetchFrom(m) != nil, "a damaged replica is a source")
@@ -603,11 +923,11 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 		})
 		r.check(r.fetchFrom(m) != nil, "a reply was read while its source was being filled")
 
-		m.broken = true
-		m.node.Repair(0, ErrDamaged)
-		r.e.Sleep(patience)
+		m.disable()
+		r.e.Sleep(tick)
 		m.PowerLoss()
 		r.awaitBoot()
+		r.check(errors.Is(m.node.Status(0).Err, errNeedsFill), "the restart has forgotten the fill")
 		r.e.Sleep(3 * patience)
 		r.check(m.node.groups[0].replica.damage == nil, "the restart has not forgotten the damage")
 		refuses := func() bool { return wire.StatusOf(r.fetchFrom(m)) == wire.Unavailable }
@@ -615,9 +935,57 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 	})
 }
 
+// G5: a replica that has only fallen behind is filled too.
+func TestServeThatSpansAFillIsRefused(t *testing.T) {
+	scenario(t, func(r *rig) {
+		if r.tail != 1 {
+			return // it would catch up without a fill
+		}
+		m, _ := r.followers()
+		fills := r.events[Filled]
+		r.w.Go("lag", func() {
+			m.broken = true
+			r.commit(1)
+			r.e.Sleep(2 * patience)
+			r.commit(3)
+			r.e.Sleep(2 * syncEvery)
+			m.broken = false
+		})
+		m.toys[0].atNext("Serve", func() {
+			for r.events[Filled] == fills || m.node.Status(0).Err != nil {
+				m.sleep(tick)
+			}
+		})
+		err := r.fetchFrom(m)
+		r.check(r.events[Filled] > fills && wire.StatusOf(err) == wire.Unavailable, "got %v", err)
+	})
+}
+
+// G4: the power fails before a checkpoint could write the new base again.
+func TestBaseOfAFillOutlastsAPowerLoss(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		r.reseat(m)
+		r.await("the discard", patience, func() bool { return m.node.Status(0).Applied == 0 })
+		r.await("the fill", 5*patience, func() bool { return m.node.Status(0).Applied > 0 })
+		m.PowerLoss() // see checkRecovery
+	})
+}
+
+func TestFillLeavesASourceThatHangs(t *testing.T) {
+	scenario(t, func(r *rig) {
+		source, fills := r.leader(0), r.events[Filled]
+		m, _ := r.followers()
+		source.Pause(fetchBudget)
+		m.node.Repair(0, ErrDamaged)
+		r.await("the fill", 2*patience+patience/2, func() bool { return r.events[Filled] > fills })
+	})
+}
+
 func TestCloseWaitsForEachServe(t *testing.T) {
 	scenario(t, func(r *rig) {
 		m, _ := r.followers()
+		r.check(r.fetchFrom(m) == nil, "an earlier request failed")
 		serving := 0
 		for _, d := range []time.Duration{patience, 2 * patience} {
 			m.toys[0].atNext("Serve", func() {
@@ -867,6 +1235,33 @@ func TestSetAsideCopiesOutlastTheirFounder(t *testing.T) {
 	}
 }
 
+// Each call of a recovery fails in turn, on a founder with its log, on one without, and on the
+// losers. The toy and the rig check that none is passed over.
+func TestRecoveryRepeatsAFailedCall(t *testing.T) {
+	scenario(t, func(r *rig) {
+		founder := r.members[0]
+		for call := range 5 {
+			for _, hasLog := range []bool{true, false} {
+				r.e.Sleep(2 * syncEvery)
+				for _, m := range r.members {
+					m.untilFailure, m.owed = call+1, ""
+				}
+				if !hasLog {
+					r.strand()
+					r.e.Sleep(3 * tick)
+					founder.destroy(func() { founder.ReplaceDisk(withoutLog(t, founder.Disk().Durable())) })
+					r.awaitBoot()
+					r.e.Sleep(patience)
+				}
+				founded := r.events[Founded]
+				r.refound(founder)
+				r.awaitSettled()
+				r.check(r.events[Founded] == founded+testGroups, "a founding is not reported")
+			}
+		}
+	})
+}
+
 func TestOnlyTheFounderResetsItsProgress(t *testing.T) {
 	scenario(t, func(r *rig) {
 		founder, loser := r.members[0], r.members[1]
@@ -1040,6 +1435,8 @@ func TestLeadership(t *testing.T) {
 			index, err := l.Propose(entry())
 			r.check(err == nil && l.Await(index) == nil, "an own proposal failed")
 			r.check(bytes.Equal(machine.Last, message(0)), "Await returned before Apply")
+			_, err = l.Propose(make([]byte, MaxEntry+1))
+			r.check(errors.Is(err, ErrTooLarge), "got %v", err)
 
 			r.w.Net().Isolate(m.Name())
 			index, _ = l.Propose(wire.Append(nil, &toyEntry{}))
@@ -1080,6 +1477,30 @@ func TestRejectionsReachTheProposer(t *testing.T) {
 	})
 }
 
+func TestLargeBatchTakesSeveralFrames(t *testing.T) {
+	simulate(t, 0, sim.Policy{}, func(r *rig) {
+		m, entry := r.members[3], bytes.Repeat([]byte{0xff}, wire.MaxBody/2+1)
+		a, b := &Proposal{Entry: entry}, &Proposal{Entry: entry}
+		m.Process().Call("propose", env.Forever, func() { m.node.Propose(a, b) })
+		r.check(wire.StatusOf(b.Err) == wire.Invalid, "the leader has not judged it: %v", b.Err)
+	})
+}
+
+func TestGroupThatHasRefusedGoesFirst(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, bad := r.members[3], []byte{0xff}
+		for i, entry := range [][]byte{bad, bad, wire.Append(nil, &toyEntry{})} {
+			r.proposed++
+			p := &Proposal{Entry: wire.Append(nil, &toyEntry{Message: message(r.proposed)})}
+			m.Process().Call("propose", env.Forever, func() {
+				m.node.Propose(p, &Proposal{Group: 1, Entry: entry})
+			})
+			appended := r.decided[string(message(r.proposed))]
+			r.check(appended == (i != 1) && appended == (p.Err == nil), "batch %d: %v", i, p.Err)
+		}
+	})
+}
+
 func TestBatchWithALeaderlessGroupStoresNothing(t *testing.T) {
 	scenario(t, func(r *rig) {
 		for group, leader := range []string{"a", "b"} {
@@ -1110,6 +1531,10 @@ func TestSkewFollowsJumpsAndErrsLate(t *testing.T) {
 		m.JumpWall(time.Hour)
 		got, ok := m.node.Skew(leader.Name())
 		r.check(ok && got >= want && got < want+tick, "the skew is %v, not %v", got, want)
+		got, ok = m.node.Skew(m.Name())
+		r.check(ok && got == 0, "its own clock is %v off (%v)", got, ok)
+		_, ok = m.node.Skew("e")
+		r.check(!ok, "it knows the clock of a member that it has not heard")
 	})
 }
 
@@ -1120,6 +1545,12 @@ func TestLeaderSkewIgnoresItsNextProcess(t *testing.T) {
 		m, _ := r.followers()
 		term := m.node.Leader(0).Term
 		want, _ := m.node.Skew(leader.Name())
+		for _, other := range r.members {
+			_, known := other.node.LeaderSkew(0, term)
+			r.check(known == (other != r.members[3]), "%s misjudges the term", other.Name())
+			_, known = other.node.LeaderSkew(0, term-1)
+			r.check(!known, "%s knows the clock of an earlier term", other.Name())
+		}
 		leader.PowerLoss()
 		leader.JumpWall(time.Hour)
 		r.bootAll()
@@ -1154,6 +1585,11 @@ func TestNextChange(t *testing.T) {
 		{"a learner must be current", moving, []ReplicaStatus{voter(b), voter(c), filling}, none, Replica{}},
 		{"then it votes", moving, []ReplicaStatus{voter(b), voter(c), learner}, pb.ConfChangeAddNode, d},
 		{"and replaces", moving, []ReplicaStatus{voter(b), voter(c), voter(d)}, pb.ConfChangeRemoveNode, c},
+		{"no vote without a quorum", moving, []ReplicaStatus{silent(b), silent(c), learner}, none, Replica{}},
+		{"the leader stays", &Placement{Wanted: []Replica{b, c, d}},
+			[]ReplicaStatus{voter(b), voter(c), voter(d)}, none, Replica{}},
+		{"an unwanted learner goes", &Placement{Wanted: []Replica{a, b, c}},
+			[]ReplicaStatus{silent(b), silent(c), learner}, pb.ConfChangeRemoveNode, d},
 	} {
 		kind, subject := nextChange(test.p, append(test.others, voter(a)), a.ID)
 		require.Equal(t, test.kind, kind, test.name)

@@ -55,6 +55,10 @@ type member struct {
 	full   bool
 	before *Node // the last run's, unless the disk has been tampered with
 
+	cannotLead   bool
+	untilFailure int    // see [toy.stumbles]
+	owed         string // the method that has failed there, until it is called again
+
 	progress [Count]toyProgress
 	// replicaFull marks those that can store nothing until they are trimmed or discarded.
 	replicaFull [testGroups]bool
@@ -135,7 +139,7 @@ func (m *member) main(e *env.Env) {
 	}
 	toys, err := e.FS().OpenRoot("toys", true) // apart, so that its syncs do not help the WAL
 	for i := 0; i < Count && err == nil; i++ {
-		m.toys[i] = &toy{m: m, dir: toys, group: i, hooks: map[string]func(){}}
+		m.toys[i] = &toy{m: m, dir: toys, group: i, hooks: map[string]func(){}, calls: map[string]int{}}
 		err = m.toys[i].load()
 	}
 	if err != nil {
@@ -153,6 +157,9 @@ func (m *member) main(e *env.Env) {
 			r.check(!r.faulty || !errors.Is(e.Err, errLogLost), "a log was damaged by no fault: %v", e.Err)
 			if e.Kind == Filled || e.Kind == Founded { // the log cannot bring the state back
 				r.check(!m.toys[e.Group].dirty, "%s relies on a state that is not durable", m.Name())
+			}
+			if e.Kind == Founded && e.Group == 0 {
+				r.check(m.owed == "", "%s founds its group although %s has failed", m.Name(), m.owed)
 			}
 		},
 	})

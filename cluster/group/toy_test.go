@@ -58,6 +58,7 @@ type toy struct {
 	sealed     bool
 	onStepDown func()
 	hooks      map[string]func() // by method; each runs as its next call begins
+	calls      map[string]int    // likewise
 	next, acks int               // the leader's, ahead of the state
 }
 
@@ -70,14 +71,29 @@ type toyProgress struct {
 
 func (t *toy) progress() *toyProgress { return &t.m.progress[t.group] }
 
-// atNext runs do in the next call of Apply, Discard, Lead, Serve or Tick.
+// atNext runs do in the next call of Apply, Discard, Lead, Seal, Serve, Sync, Tick or Verify.
 func (t *toy) atNext(method string, do func()) { t.hooks[method] = do }
 
 func (t *toy) enter(method string) {
+	t.calls[method]++
 	if do := t.hooks[method]; do != nil {
 		delete(t.hooks, method)
 		do()
 	}
+}
+
+// stumbles reports whether a call is the one that [member.untilFailure] counts down to.
+func (t *toy) stumbles(method string) bool {
+	m := t.m
+	if t.group != 0 {
+		return false
+	}
+	if m.untilFailure--; m.untilFailure == 0 {
+		m.owed = method
+	} else if m.owed == method {
+		m.owed = ""
+	}
+	return m.untilFailure == 0
 }
 
 var errToy = errors.New("the toy is broken")
@@ -178,7 +194,8 @@ func (t *toy) Apply(entries []Entry) error {
 }
 
 func (t *toy) Sync() error {
-	if t.injectFault(frequent) {
+	t.enter("Sync")
+	if t.injectFault(frequent) || t.stumbles("Sync") {
 		return errToy
 	}
 	return t.store()
@@ -249,6 +266,7 @@ func (t *toy) Trim(fetch func([]byte) ([]byte, error)) error {
 }
 
 func (t *toy) Verify() (Findings, error) {
+	t.enter("Verify")
 	switch {
 	case t.m.broken:
 		return Findings{}, errToy
@@ -259,6 +277,9 @@ func (t *toy) Verify() (Findings, error) {
 }
 
 func (t *toy) ResetProgress() error {
+	if t.stumbles("ResetProgress") {
+		return errToy
+	}
 	if p := t.progress(); p.lost {
 		p.lost = false
 		p.resets++
@@ -267,6 +288,9 @@ func (t *toy) ResetProgress() error {
 }
 
 func (t *toy) Quarantine() error {
+	if t.stumbles("Quarantine") {
+		return errToy
+	}
 	if t.group < testGroups {
 		m := t.m
 		m.quarantined[t.group] = slices.Concat(m.quarantined[t.group], m.setAside[t.group], t.Messages)
@@ -280,7 +304,8 @@ func (t *toy) Discard(lost bool) error {
 	if t.group >= testGroups {
 		return nil
 	}
-	if t.injectFault(rare) || t.m.broken {
+	t.m.r.check(t.group != 0 || t.m.owed != "Quarantine", "a failed quarantine is passed over (G11)")
+	if t.injectFault(rare) || t.m.broken || t.stumbles("Discard") {
 		return errToy
 	}
 	if lost {
@@ -292,7 +317,7 @@ func (t *toy) Discard(lost bool) error {
 
 func (t *toy) Lead(l *Leadership) error {
 	t.enter("Lead")
-	if t.injectFault(rare) {
+	if t.injectFault(rare) || t.m.cannotLead {
 		return errToy
 	}
 	if t.damaged {
@@ -320,6 +345,7 @@ func (t *toy) Tick() {
 
 func (t *toy) Seal() {
 	t.sealed = true
+	t.enter("Seal")
 	t.injectFault(rare)
 	t.Tick()
 }
@@ -346,6 +372,8 @@ func (t *toy) Sequence(entry []byte) ([]byte, error) {
 	}
 	r := t.m.r
 	r.check(!t.sealed, "%s takes a message during a handover", t.m.Name())
+	r.check(t.l.r.g.unfit() == nil, "%s takes a message although it is unfit (G7)", t.m.Name())
+	r.check(t.l.r.g.log.state.Term >= t.l.Term, "%s has not stored its term (G2)", t.m.Name())
 	r.check(!r.decided[string(x.Message)], "message %q was tried again", x.Message)
 	if r.faulty && r.w.Chance(1, 20) {
 		return nil, ErrRetry
