@@ -775,6 +775,9 @@ func TestWhenMembershipMayChange(t *testing.T) {
 				behind.config = c
 				r.check(!behind.settled(v.replicas()), "it is settled at %+v", c)
 			}
+			ahead := *v
+			ahead.configIndex = v.last + 1
+			r.check(!v.settled(ahead.replicas()), "it is settled before the voters have the change")
 			r.check(!changes(actual.Version-1, v.lineage), "it follows an older placement")
 			r.check(!changes(actual.Version, v.lineage+1), "it follows another lineage")
 			r.check(changes(actual.Version, v.lineage), "it ignores a new replica")
@@ -915,7 +918,7 @@ func TestOnlyAnIntactReplicaServesAFill(t *testing.T) {
 		m.toys[0].damaged = true
 		r.check(r.fetchFrom(m) != nil, "a damaged replica is a source")
 		r.await("the repair of what Serve found", patience, func() bool { return !m.toys[0].damaged })
-		r.awaitSettled()
+		r.await("its end", patience, func() bool { return m.node.Status(0).Err == nil })
 
 		m.toys[0].atNext("Serve", func() {
 			m.node.Repair(0, ErrDamaged)
@@ -958,6 +961,23 @@ func TestServeThatSpansAFillIsRefused(t *testing.T) {
 		})
 		err := r.fetchFrom(m)
 		r.check(r.events[Filled] > fills && wire.StatusOf(err) == wire.Unavailable, "got %v", err)
+	})
+}
+
+// G5: a leader that restarts has applied less than its snapshot says.
+func TestSnapshotAheadOfItsSourceIsNotInstalled(t *testing.T) {
+	scenario(t, func(r *rig) {
+		m, _ := r.followers()
+		var at position
+		m.inspect(func(v *replica) {
+			at = position{Index: v.last + 9, Term: v.term, Config: v.config}
+			v.receive(r.leader(0).Name(), &item{Lineage: v.lineage, Message: &pb.Message{
+				Type: pb.MsgSnap.Enum(), From: new(v.leader), To: &v.id, Term: &at.Term,
+				Snapshot: at.snapshot(),
+			}})
+		})
+		r.e.Sleep(patience)
+		r.check(m.node.Status(0).Applied < at.Index, "it has skipped entries that its state lacks")
 	})
 }
 
