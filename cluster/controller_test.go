@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"narad/internal/metastore"
 	"narad/internal/metastore/metastoretest"
 	"narad/internal/private"
+	"narad/internal/transport/rpc"
 	"narad/internal/transport/wire"
 	"narad/sim"
 )
@@ -23,20 +25,48 @@ func TestHeartbeatRacesTheDeadMark(t *testing.T) {
 	require.EqualValues(t, 1, p.lastSeen)
 }
 
-// fixedRaft is a replicated store with a configuration that only the test changes. Node a leads it
-// in term 1.
+// newbornClock reads 0, as the real clock does when a process starts. A simulated one rarely does.
+type newbornClock struct{ env.Backend }
+
+func (newbornClock) Now() env.Instant { return 0 }
+
+func TestNoMembershipLeaseBeforeTheFirstHeartbeat(t *testing.T) {
+	n := &Node{env: env.Simulated(newbornClock{}, nil), calls: new(rpc.Endpoint)}
+	n.heartbeater = &heartbeater{node: n}
+	require.False(t, n.MembershipValid())
+}
+
+// fixedRaft is a replicated store with a configuration that only the test changes. At first, node a
+// leads it in term 1.
 type fixedRaft struct {
 	metastore.Store
 	otherMethods
 	servers  []metastore.Server
 	notReady error
+
+	leader    string
+	term      uint64
+	proposing func()   // if set, it runs before each proposal
+	dismissed []string // the arguments of RemoveServer
 }
 
 type otherMethods struct{ metastore.Replicated }
 
-func (*fixedRaft) Leader() (string, uint64)      { return "a", 1 }
+func (f *fixedRaft) Leader() (string, uint64)    { return f.leader, f.term }
 func (f *fixedRaft) Servers() []metastore.Server { return f.servers }
 func (f *fixedRaft) Ready() error                { return f.notReady }
+
+func (f *fixedRaft) Propose(plan metastore.Plan) error {
+	if f.proposing != nil {
+		f.proposing()
+	}
+	return f.Store.Propose(plan)
+}
+
+func (f *fixedRaft) RemoveServer(node string) error {
+	f.dismissed = append(f.dismissed, node)
+	return nil
+}
 
 func apply(t *testing.T, store metastore.Store, c metastore.Change) {
 	t.Helper()
@@ -70,7 +100,7 @@ func withLeader(t *testing.T, scenario func(n *Node, raft *fixedRaft)) {
 		w.Machine("a", sim.MachineConfig{}).Boot(func(e *env.Env) {
 			n, err := Open("data", Options{Engine: engine.Options{Env: e}})
 			require.NoError(t, err)
-			raft := &fixedRaft{Store: n.Engine.Metastore()}
+			raft := &fixedRaft{Store: n.Engine.Metastore(), leader: "a", term: 1}
 			for _, id := range []string{"a", "b", "c", "d"} {
 				edit(t, raft, id, nil)
 				server := metastore.Server{Node: id, Volume: id, Voter: id != "d"}
@@ -91,6 +121,135 @@ func withLeader(t *testing.T, scenario func(n *Node, raft *fixedRaft)) {
 func isDead(n *Node, id string) bool {
 	m, _ := n.State().Member(id)
 	return m.Dead
+}
+
+// heartbeatOf sends the heartbeat of a member that has applied every change.
+func heartbeatOf(n *Node, id, volume string) error {
+	beat := wire.Heartbeat{Volume: volume, Level: metastore.Level, Followed: n.store.Version()}
+	_, err := n.controller.onHeartbeat(id, beat)
+	return err
+}
+
+// C2: an acknowledgement promises that no leader marks the member dead for DeadAfter.
+func TestRejectedHeartbeats(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		require.NoError(t, heartbeatOf(n, "b", "b"))
+		n.env.Sleep(time.Second)
+		require.ErrorIs(t, heartbeatOf(n, "b", "old"), errNoServer)
+		_, err := n.controller.onHeartbeat("b", wire.Heartbeat{Volume: "b"})
+		require.ErrorIs(t, err, errBehind)
+		require.Greater(t, n.controller.silence("b"), time.Second/2)
+		raft.servers[1].Volume = "new"
+		_, err = n.controller.onHeartbeat("b", wire.Heartbeat{Volume: "new"})
+		require.NoError(t, err, "a new volume was offered nothing")
+
+		edit(t, raft, "d", removed)
+		require.ErrorIs(t, heartbeatOf(n, "d", "d"), metastore.ErrMemberRemoved)
+		raft.servers[3].Volume = "new"
+		require.NoError(t, heartbeatOf(n, "d", "new"))
+
+		raft.proposing = func() { raft.term++ }
+		require.ErrorIs(t, heartbeatOf(n, "c", "c"), errNotLeader)
+		raft.proposing = func() { raft.servers[2].Volume = "new" }
+		require.ErrorIs(t, heartbeatOf(n, "c", "c"), errNoServer)
+		raft.leader, raft.proposing = "b", func() { t.Error("a follower has proposed") }
+		require.ErrorIs(t, heartbeatOf(n, "c", "new"), errNotLeader)
+	})
+}
+
+// Only a change of status is written and announced. A member that returns is given partitions.
+func TestHeartbeatWritesOnlyChanges(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		var events []Event
+		n.opts.Listener = func(v Event) { events = append(events, v) }
+		fills := func() bool {
+			require.NoError(t, heartbeatOf(n, "b", "b"))
+			m, _ := n.State().Member("b")
+			return m.Filling
+		}
+		edit(t, raft, "b", dead)
+		require.False(t, fills(), "there are no partitions")
+		require.NoError(t, raft.Create(metastoretest.Topic("t", 1)))
+		version := raft.Version()
+		require.False(t, fills())
+		require.ErrorContains(t, n.Decommission("b"), "voters would remain")
+		require.Equal(t, version, raft.Version())
+		require.Len(t, events, 1)
+		edit(t, raft, "b", dead)
+		require.True(t, fills())
+	})
+}
+
+func TestRefusedVerdictIsAnnouncedOnce(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		var events []Event
+		n.opts.Listener = func(v Event) { events = append(events, v) }
+		edit(t, raft, "b", dead)
+		edit(t, raft, "c", dead)
+		edit(t, raft, "d", removed)
+		n.controller.silences()
+		for range 3 {
+			n.controller.markSilentDead(1)
+			n.env.Sleep(2 * DeadAfter)
+		}
+		require.Equal(t, []Event{VerdictRefused{[]string{"a"}}}, events)
+	})
+}
+
+// The leader removes no server that has joined again, and no member that is not ready to go.
+func TestPlanRoundRemovesOnlyWhatHasLeft(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		edit(t, raft, "d", removed)
+		require.NoError(t, raft.Create(metastoretest.Topic("t", 1)))
+		edit(t, raft, "e", func(m *metastore.Member) { m.Dead, m.Draining = true, true })
+		edit(t, raft, "f", nil)
+		raft.proposing = func() { t.Error("there is nothing to propose") }
+		n.controller.planRound()
+		raft.servers[3].Volume = "new"
+		n.controller.planRound()
+		require.Equal(t, []string{"d"}, raft.dismissed)
+	})
+}
+
+func TestBlockedNamesTheNextStep(t *testing.T) {
+	withLeader(t, func(n *Node, raft *fixedRaft) {
+		d, _ := n.State().Member("d")
+		require.Empty(t, n.Blocked(MemberView{Member: d}))
+		d.Draining = true
+		gone, silent := d, d
+		gone.Removed, silent.Dead = true, true
+		owner, drained := metastore.Load{Owned: 1}, &Status{Leaving: true}
+		expect := func(v MemberView, want ...string) {
+			t.Helper()
+			v.Member = cmp.Or(v.Member, d)
+			got := n.Blocked(v)
+			require.Len(t, got, len(want))
+			for i, r := range got {
+				require.Contains(t, r.Code+": "+r.Message, want[i])
+			}
+		}
+		expect(MemberView{Member: gone}, "raft_removal")
+		expect(MemberView{}, "may hold accepted messages")
+		expect(MemberView{Member: silent}, "may hold accepted messages")
+		expect(MemberView{Load: owner}, "its partitions cannot move")
+		expect(MemberView{Member: silent, Load: owner}, "owner_dead")
+		expect(MemberView{Member: silent, Status: drained}, errNoHeartbeat.Error())
+		expect(MemberView{Status: &Status{FailedBeats: 1}}, errNoHeartbeat.Error())
+		stalled := engine.ErrDiskStalled.Error()
+		expect(MemberView{Status: &Status{Faulty: true, NotReady: stalled}}, stalled)
+		expect(MemberView{Load: owner, Status: &Status{}})
+		expect(MemberView{Load: metastore.Load{Inbound: 1}, Status: &Status{}}, "move_target")
+		expect(MemberView{Status: &Status{Work: Work{Owes: true}}}, "old_copy_pending")
+		expect(MemberView{Status: &Status{}}, "replica_behind")
+		expect(MemberView{Status: &Status{Leaving: true, Awaits: []string{"t/0"}}})
+		expect(MemberView{Status: drained, Leader: true}, "leader_transfer")
+
+		topic := metastoretest.Topic("t", 1)
+		topic.Replicas = 3
+		require.NoError(t, raft.Create(topic))
+		raft.leader = ""
+		expect(MemberView{Status: drained}, "no_leader", "replicas_moving")
+	})
 }
 
 // C4: only voters are spared when no majority would remain.
@@ -128,6 +287,9 @@ func TestRemovalBlockers(t *testing.T) {
 			m, _ := n.State().Member(id)
 			return n.removalBlockers(n.State(), m, n.State().Load(m.ID))
 		}
+		raft.servers[3] = metastore.Server{Node: "e", Voter: true}
+		edit(t, raft, "e", removed)
+		require.ErrorContains(t, blockers("c"), "only 2 voters would remain")
 		raft.servers[3] = metastore.Server{Node: "no member", Voter: true}
 		edit(t, raft, "b", dead)
 		require.ErrorContains(t, blockers("c"), "only 1 of the 3 other voters are alive")
@@ -142,9 +304,15 @@ func TestRemovalBlockers(t *testing.T) {
 // Forget waits only for a voter's removal, and neither forever nor beyond a shutdown.
 func TestForgetWhileRaftRemovesNobody(t *testing.T) {
 	withLeader(t, func(n *Node, raft *fixedRaft) {
-		edit(t, raft, "c", dead)
-		edit(t, raft, "d", dead)
-		_, err := n.Forget("d")
+		for _, id := range []string{"c", "d", "no server"} {
+			edit(t, raft, id, dead)
+		}
+		_, err := n.Forget("no server")
+		require.NoError(t, err)
+		_, err = n.Forget("no server")
+		require.ErrorIs(t, err, metastore.ErrMemberNotFound)
+		require.ErrorIs(t, n.CancelDecommission("no server"), metastore.ErrMemberNotFound)
+		_, err = n.Forget("d")
 		require.NoError(t, err)
 		_, err = n.Forget("c")
 		require.ErrorIs(t, err, metastore.ErrUncertain)
@@ -165,6 +333,7 @@ func TestRemovedMemberJoinsWithANewVolume(t *testing.T) {
 		raft.servers[2].Volume = "replaces a member"
 		raft.servers = append(raft.servers, metastore.Server{Node: "e", Volume: "e"})
 		require.Equal(t, raft.servers[3:], n.Joining())
+		require.False(t, isRemoved(n.State(), "d", "new"))
 	})
 }
 

@@ -327,6 +327,23 @@ func TestForgottenMemberHandsOver(t *testing.T) {
 	})
 }
 
+// A node's own replica may be out of date, so it does not answer operators from it.
+func TestControlRequestsNeedACurrentReplica(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := aFollower(c)
+		for _, other := range c.Others(m) {
+			other.Kill()
+		}
+		m.Do(func(n *node.Node) {
+			require.ErrorIs(t, n.MayDecommission("nobody"), engine.ErrUnavailable)
+			_, err := n.AbortMove("t", 0, "")
+			require.ErrorIs(t, err, engine.ErrUnavailable)
+			_, err = n.RefoundGroups()
+			require.Error(t, err)
+		})
+	})
+}
+
 // MOV-14
 func TestAbortMove(t *testing.T) {
 	simcluster.Run(t, throttled(3, 100), func(c *simcluster.Cluster) {
@@ -363,6 +380,7 @@ func TestRemovalNeedsAConclusiveReport(t *testing.T) {
 		require.NoError(t, decommission(c, m.ID))
 		for i, next := range []func(*cluster.Status){
 			func(s *cluster.Status) { s.Producing = 1 },
+			func(s *cluster.Status) { s.Work.Owes = true },
 			func(s *cluster.Status) { s.Leaving = false },
 			func(s *cluster.Status) { s.Version = 0 },
 			func(s *cluster.Status) { s.Volume = "another" },

@@ -11,6 +11,7 @@ import (
 	"narad/engine"
 	"narad/env/vfs"
 	"narad/internal/metastore"
+	"narad/sim"
 	"narad/sim/disk"
 	"narad/sim/simcluster"
 )
@@ -210,5 +211,25 @@ func TestStatsOfATrackedTopic(t *testing.T) {
 			require.EqualValues(t, 3-i, s.Partitions[0].Unsettled())
 			require.InDelta(t, wantAge, s.Partitions[0].OldestAgeMs, 1000)
 		}
+	})
+}
+
+// C2: a change counts as applied only once the engine has applied it, which may need the disk.
+func TestEngineThatLagsItsReplicaConfirmsNothing(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		m := aFollower(c)
+		c.Leader().Create(engine.TopicSpec{Name: "t", Partitions: 3})
+		c.Sleep(time.Second)
+		hang := sim.Range{Min: time.Minute, Max: time.Minute}
+		m.Machine.SetLatency(sim.Latency{Stalls: 1_000_000, Stall: hang})
+		c.Leader().Create(engine.TopicSpec{Name: "u", Partitions: 3})
+		m.Do(func(n *node.Node) {
+			began := n.Env().Now()
+			require.ErrorIs(t, n.CatchUp(), engine.ErrUnavailable)
+			require.ErrorIs(t, n.AwaitMembers(n.State().Sequence()), metastore.ErrUncertain)
+			confirmed, _ := n.Confirmed()
+			require.Less(t, confirmed, began)
+		})
+		m.Kill()
 	})
 }

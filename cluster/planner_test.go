@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 	"time"
 
@@ -146,6 +147,154 @@ func TestPlannerHasNoStep(t *testing.T) {
 	}
 }
 
+// move starts moving partitions of "t".
+func (p *planning) move(to string, partitions ...int32) {
+	for _, partition := range partitions {
+		apply(p.T, p, metastore.SetTarget(p.at(partition), to))
+	}
+}
+
+// childOnB gives "t" a child, of which b owns all partitions.
+func (p *planning) childOnB(number int) {
+	parent, _ := p.Get("t")
+	child := metastoretest.Topic(fmt.Sprint("child", number), number)
+	child.Partitions = parent.Partitions
+	for _, hidden := range []bool{true, false} {
+		p.edit("a", func(m *metastore.Member) { m.Draining = hidden })
+		p.edit("c", func(m *metastore.Member) { m.Draining = hidden })
+		if hidden {
+			require.NoError(p.T, p.Create(child))
+		}
+	}
+	link := metastore.Link{Child: child.Name, Epoch: string(child.ID)}
+	tie := metastore.ParentLink{Parent: "t", ParentID: parent.ID, Link: link}
+	require.NoError(p.T, p.Propose(metastore.Attach(tie, child.ID)))
+}
+
+func TestPlannerWaitsForSickMembers(t *testing.T) {
+	stalled := &Status{NotReady: engine.ErrDiskStalled.Error()}
+	for _, reports := range []map[string]*Status{
+		{"b": nil}, {"b": {Faulty: true}}, {"a": {FailedBeats: 1}}, {"a": stalled},
+	} {
+		p := newPlanning(t, 6)
+		p.move("c", 0, 1)
+		p.edit("b", filling)
+		p.round(0, reports)
+		require.True(t, p.next().IsNone(), reports)
+		p.edit("a", draining)
+		require.Equal(t, reports["a"] != nil, p.next().Move == nil, reports)
+	}
+}
+
+func TestFillingEndsWithItsLastMove(t *testing.T) {
+	p := newPlanning(t, 4)
+	p.edit("b", filling)
+	p.round(0, map[string]*Status{"b": {Work: Work{Partial: []metastore.PartitionEpoch{p.at(2)}}}})
+	require.Equal(t, metastore.SetTarget(p.at(2), "b"), p.next(), "a copy can resume")
+	p.failAt("b")
+	apply(t, p, p.next())
+	p.round(0, nil)
+	require.Equal(t, metastore.SetTarget(p.at(1), "b"), p.next(), "partition 0 has failed")
+	p.move("b", 1, 2)
+	require.True(t, p.next().IsNone())
+
+	// FAN-02: a has the parent of everything that b could give.
+	p = newPlanning(t, 2)
+	p.childOnB(2)
+	p.childOnB(3)
+	filled, _ := p.State().Member("a")
+	p.edit("a", filling)
+	require.Equal(t, metastore.PutMember(filled), p.next())
+}
+
+func TestWhenARebalancingMoveIsCancelled(t *testing.T) {
+	p := newPlanning(t, 1)
+	cancels := func(reports map[string]*Status) bool {
+		p.round(time.Second, reports)
+		return reflect.DeepEqual(metastore.CancelMove(p.at(0)), p.next())
+	}
+	p.move("b", 0)
+	reports := failing("b", 0)
+	reports["a"], reports["c"] = &Status{DiskFull: true}, &Status{DiskFull: true}
+	require.True(t, cancels(reports), "it needs no better target")
+	reports["b"].Work.Moves[0].Failure = SourceFailing
+	require.False(t, cancels(reports))
+
+	p.childOnB(2)
+	require.False(t, cancels(nil))
+	p.edit("b", filling)
+	require.True(t, cancels(nil), "FAN-02")
+	require.False(t, cancels(map[string]*Status{"a": nil}))
+	p.edit("b", func(m *metastore.Member) { m.Filling, m.Draining = false, true })
+	require.True(t, cancels(nil))
+	p.edit("a", dead)
+	require.False(t, cancels(nil), "the target may have the only copy")
+}
+
+// Neither another move's failures, nor those that a source's absence explains, count.
+func TestMoveIsBlamedOnlyForItsOwnFailures(t *testing.T) {
+	p := newPlanning(t, 2)
+	p.move("b", 0)
+	others := []MoveProgress{
+		{Topic: "u", Failures: maxFailures}, {Topic: "t", Partition: 1, Failures: maxFailures},
+	}
+	require.Empty(t, p.round(0, map[string]*Status{"b": {Work: Work{Moves: others}}}))
+	reports := failing("b", 0)
+	reports["a"] = nil
+	require.Empty(t, p.round(time.Second, reports))
+	require.Empty(t, p.round(sourceGrace-1, failing("b", 0)))
+	require.Len(t, p.round(1, failing("b", 0)), 1)
+}
+
+func TestMoveThatKeepsRestartingIsStuck(t *testing.T) {
+	p := newPlanning(t, 1)
+	p.edit("a", draining)
+	restart := func(reports map[string]*Status) []StuckMove {
+		apply(t, p, metastore.CancelMove(p.at(0)))
+		p.move("b", 0)
+		require.Empty(t, p.tracker.stuckReason(movesOf(p.State())[0]))
+		return p.round(time.Second, reports)
+	}
+	p.failAt("b")
+	require.Len(t, restart(failing("b", 0)), 1)
+	require.Equal(t, p.tracker.now.Add(2*moveBackoff), p.tracker.history(p.at(0), "b").retryAt)
+	for range maxRestarts {
+		require.Empty(t, restart(nil))
+	}
+	require.Len(t, restart(nil), 1)
+	for range 2 * maxRestarts {
+		restart(map[string]*Status{"a": nil})
+	}
+	require.Empty(t, p.round(sourceGrace, nil), "the source's absence explains these")
+}
+
+func TestFailureIsReportedUntilTheMoveRecovers(t *testing.T) {
+	p := newPlanning(t, 1)
+	p.edit("a", draining)
+	reported := func(target string, copied int64, failures int) bool {
+		reports := failing(target, copied)
+		reports[target].Work.Moves[0].Failures = failures
+		p.round(time.Second, reports)
+		return len(p.tracker.stuckMoves(p.State())) > 0
+	}
+	p.failAt("b")
+	require.True(t, reported("b", 0, 0))
+	require.True(t, reported("b", 1, 1))
+	require.True(t, reported("b", 0, 0), "starting again is no progress")
+	for _, id := range []string{"a", "b"} {
+		p.edit(id, dead)
+		require.Empty(t, p.tracker.stuckMoves(p.State()), "Move.Blocked reports this")
+		p.edit(id, func(m *metastore.Member) { m.Dead = false })
+	}
+	p.move("c", 0) // the death of b has cancelled its move
+	require.True(t, reported("c", 0, 0))
+	require.False(t, reported("c", 1, 0))
+	apply(t, p, metastore.CancelMove(p.at(0)))
+	require.True(t, reported("c", 1, 0), "the move that advanced has ended")
+	p.edit("a", func(m *metastore.Member) { m.Draining = false })
+	require.False(t, reported("c", 1, 0), "the partition no longer has to move")
+}
+
 func TestMoveIsCancelledOnlyForABetterTarget(t *testing.T) {
 	p := newPlanning(t, 1)
 	p.edit("a", draining)
@@ -204,7 +353,7 @@ func TestMoveStaysStuckAfterItsSourceReturns(t *testing.T) {
 
 // MOV-14: the target's copy protects a move from a dead source only while the target lives.
 func TestAbortable(t *testing.T) {
-	p := newPlanning(t, 1)
+	p := newPlanning(t, 2)
 	check := func(partition int32) error {
 		_, err := abortable(p.State(), "t", partition, "")
 		return err
@@ -215,4 +364,12 @@ func TestAbortable(t *testing.T) {
 	require.ErrorContains(t, check(0), "b may have the only copy")
 	p.edit("b", dead)
 	require.NoError(t, check(0))
+
+	require.ErrorContains(t, check(1), "not moving")
+	require.ErrorIs(t, check(2), engine.ErrTopicNotFound)
+	require.NoError(t, p.Create(metastoretest.Topic("u", 2)))
+	_, err := abortable(p.State(), "u", 0, "")
+	require.ErrorContains(t, err, "not moving")
+	_, err = abortable(p.State(), "none", 0, "")
+	require.ErrorIs(t, err, engine.ErrTopicNotFound)
 }

@@ -180,6 +180,45 @@ func TestShortReplicaWithoutItsBoundsIsNoFounder(t *testing.T) {
 	})
 }
 
+// Operators restart the next node once every group is complete.
+func TestGroupsWithoutAReplicaAreIncomplete(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		lost := aFollower(c)
+		lost.Kill()
+		c.Sleep(5 * time.Second)
+		for _, m := range c.Others(lost) {
+			m.Do(func(n *node.Node) {
+				refounded, err := n.RefoundGroups()
+				require.NoError(t, err)
+				require.Empty(t, refounded, "the groups still work")
+				for _, g := range n.Groups() {
+					require.False(t, g.Complete)
+					if g.Leader == m.ID {
+						require.Equal(t, []string{lost.ID}, g.Missing)
+					}
+				}
+			})
+		}
+	})
+}
+
+// A leaving replica is released only once its successor is a current voter.
+func TestGroupDoesNotConvergeWithoutItsNewReplica(t *testing.T) {
+	simcluster.Run(t, simcluster.Config{Nodes: 4}, func(c *simcluster.Cluster) {
+		createReplicated(c, "t")
+		leaving, leader, added := c.Members[1], c.Members[0], c.Members[3]
+		added.Kill()
+		leader.Do(func(n *node.Node) {
+			require.NoError(t, n.Store().Propose(func(s *metastore.State) (metastore.Change, error) {
+				return s.Group(1).Replace(leaving.ID, added.ID), nil
+			}))
+		})
+		c.Sleep(5 * time.Second)
+		require.Len(t, c.Quorum.State().Group(1).Leaving, 1)
+	})
+}
+
 // After a recovery any replica may be the best one, so two of three are not enough to go on.
 func TestStrandedGroupWaitsForEveryReplica(t *testing.T) {
 	simcluster.Run(t, simcluster.Config{}, func(c *simcluster.Cluster) {
@@ -195,6 +234,7 @@ func TestStrandedGroupWaitsForEveryReplica(t *testing.T) {
 		c.Members[0].Do(func(n *node.Node) {
 			_, err := n.RefoundGroups()
 			requireRefusal(t, "replica_unknown", err)
+			require.Len(t, err, 1, "the member is named once")
 		})
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 func TestSoleSurvivorAmongUnfilledReplicas(t *testing.T) {
 	seats := []metastore.Seat{{Member: "a", ID: 1}, {Member: "b", ID: 2}, {Member: "c", ID: 3}}
-	g := &metastore.Group{Number: 1, Seats: seats, Founders: seats[:2]}
+	g := &metastore.Group{Number: 1, Seats: seats, Founders: seats[:2], Preferred: "b"}
 	choose := func(replicas ...GroupStatus) (string, Refusal) {
 		reports := map[string]*Status{}
 		for i, r := range replicas {
@@ -38,19 +38,38 @@ func TestSoleSurvivorAmongUnfilledReplicas(t *testing.T) {
 	require.Equal(t, mayHaveBestCopy("c"), why)
 
 	expect("", empty, intact, empty) // a founder is a voter even if it has applied nothing
+	g.Founders = []metastore.Seat{{Member: "lost"}}
+	expect("c", empty, empty, intact)
+	expect("b", empty, empty, empty)
+	expect("", empty, GroupStatus{Leader: "c"}, intact)
+	expect("", empty, empty, GroupStatus{Applied: 9, Missing: []string{"a"}})
+	expect("c", empty, empty, GroupStatus{Applied: 9, Missing: []string{"a"}, Error: "damaged"})
 	g.Founders = nil
 	expect("", intact, empty, empty) // the group has yet to be founded
 }
 
 // No survivor is chosen while a member has not said what it has.
 func TestUnreportedReplicaBlocksARefound(t *testing.T) {
-	seats := []metastore.Seat{{Member: "a"}}
-	g := &metastore.Group{Number: 1, Seats: seats, Founders: seats}
-	for _, report := range []*Status{{}, {Groups: []GroupStatus{{End: &group.LogEnd{}}}}} {
-		reports := map[string]*Status{"a": report}
+	end := &group.LogEnd{}
+	for _, c := range []struct {
+		id     uint64 // of the seat
+		report Status
+	}{
+		{0, Status{}},
+		{0, Status{Groups: []GroupStatus{{End: end}}}},
+		{1, Status{Groups: []GroupStatus{{ID: 2, End: end}}}},
+		{1, Status{Groups: []GroupStatus{{ID: 1, End: end}}, Volume: "another"}},
+	} {
+		seats := []metastore.Seat{{Member: "a", ID: c.id}}
+		g := &metastore.Group{Number: 1, Seats: seats, Founders: seats}
+		reports := map[string]*Status{"a": &c.report}
 		_, why := soleSurvivor(g, reports)
 		require.Equal(t, mayHaveBestCopy("a"), why)
 		_, why = bestSurvivor(g, reports)
 		require.Equal(t, mayHaveBestCopy("a"), why)
 	}
+
+	g := &metastore.Group{Number: 1, Seats: []metastore.Seat{{Member: "a", ID: 1}}}
+	_, why := bestSurvivor(g, map[string]*Status{"a": {Groups: []GroupStatus{{ID: 1}}}})
+	require.Equal(t, mayHaveBestCopy("a"), why, "it has not verified its replica")
 }

@@ -73,6 +73,7 @@ func TestSeatPlanner(t *testing.T) {
 	for _, id := range []string{"a", "b", "c"} {
 		put(metastore.Member{ID: id})
 	}
+	require.Nil(t, keepsReplicas(store.State(), "a"))
 	require.NoError(t, store.Create(metastore.Topic{
 		Name: "t", ID: "00000000000000aa", Partitions: 3, Replicas: 3,
 		VisibilityMs: 1, MaxInFlight: 1, MaxAckedAhead: 1,
@@ -89,6 +90,7 @@ func TestSeatPlanner(t *testing.T) {
 
 	put(metastore.Member{ID: "b", Dead: true})
 	expect("a restart moves nothing", [5]int{9, 9, 9, 9}, 0)
+	require.NotNil(t, keepsReplicas(store.State(), "a"))
 	gone = "b"
 	expect("a lost member is replaced at once", [5]int{12, 0, 12, 12}, 9)
 
@@ -96,4 +98,12 @@ func TestSeatPlanner(t *testing.T) {
 	expect("three copies come before a decommission", [5]int{12, 0, 12, 12}, 0)
 	put(metastore.Member{ID: "e"})
 	expect("decommission", [5]int{0, 0, 12, 12, 12}, maxConverging)
+
+	put(metastore.Member{ID: "c", Dead: true})
+	put(metastore.Member{ID: "a"})
+	expect("a group that is not whole stays", [5]int{0, 0, 12, 12, 12}, 0)
+	put(metastore.Member{ID: "c", Dead: true, Draining: true})
+	seats, _, most := run()
+	require.Equal(t, [5]int{12, 0, 0, 12, 12}, seats)
+	require.Equal(t, 12, most, "a dead member that drains is replaced at once")
 }
