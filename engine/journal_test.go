@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"narad/engine/event"
@@ -14,6 +15,7 @@ import (
 	"narad/internal/ledger"
 	"narad/internal/private"
 	"narad/internal/statefile"
+	"narad/internal/topicdir"
 	"narad/segment"
 	"narad/sim"
 	"narad/sim/disk"
@@ -213,6 +215,58 @@ func TestLedgerCutSurvivesAFailedCall(t *testing.T) {
 			for offset := range 5 {
 				require.EqualValues(t, offset, l.mustConsume("t").Offset)
 			}
+		})
+	}
+}
+
+// D4: whichever call of a clamp fails and however that process ends, the next one opens the log
+// only once no power loss can bring back a ledger or cursor that covers its new records.
+func TestFailedClampOutlastsItsProcess(t *testing.T) {
+	for _, killed := range []bool{false, true} {
+		eachPartitionCall(t, sim.NamesLost, func(l *lab, arm func()) {
+			l.ackInBatches(0) // the ledger is idle, so that no background task repeats the attempt
+			l.topic(TopicSpec{Name: "child", Partitions: 1, Tracked: true})
+			link := l.attach("t", "child", 0)
+			p := l.first()
+			l.close()
+			l.editPartition(func(dir vfs.Dir) error {
+				cursors := topicdir.Cursors{
+					Incarnation: p.topic.info.ID,
+					Cursors:     []topicdir.Cursor{{Child: link.Child, Epoch: link.Epoch, Next: 1}},
+				}
+				log := segment.File{}.Name()
+				return errors.Join(dir.Remove(log), dir.Remove(segment.BoundsFile), cursors.Write(dir))
+			})
+			// The stop stays graceful, or the ledger would be rewritten as an inherited one.
+			l.tamper(statefile.CleanMarkName, func(root vfs.Dir, _ string) error {
+				return statefile.WriteCleanMark(root, statefile.CleanMark{})
+			})
+			open := func() (err error) {
+				l.call(func(*core) { _, err = l.first().openLog() })
+				return err
+			}
+
+			l.mustBoot()
+			l.sleep(time.Second)
+			arm()
+			_ = open()
+			if killed {
+				l.m.CrashProcess()
+			} else {
+				l.tryToStop()
+			}
+			l.m.ClearFaults()
+			l.mustBoot()
+			require.NoError(t, open())
+
+			dir, err := disk.FS(l.m.Disk().Durable()).OpenRoot("data/topics/t/p00000", false)
+			require.NoError(t, err)
+			stored, _, err := ledger.Read(dir, p.identity())
+			require.NoError(t, err)
+			assert.Zero(t, stored.Mark, "the ledger; killed: %v", killed)
+			cursors, err := topicdir.ReadCursors(dir)
+			require.NoError(t, err)
+			assert.Zero(t, cursors.Cursors[0].Next, "the cursor; killed: %v", killed)
 		})
 	}
 }

@@ -30,6 +30,8 @@ func resizing(op sim.Op) bool { return op == sim.OpResize }
 var lazyChanges = []lazy{
 	// Hints, which are verified or rebuilt, and the reserve of free space.
 	{ops: anyOp, paths: []string{"*.idx", "ledger.end", "slow-appends", "data/reserve"}},
+	// A marker that speaks only of the page cache.
+	{ops: naming, paths: []string{"*.clamp.tmp"}},
 	// Another task syncs these later. durable.go and ledger.go check when.
 	{ops: contents, paths: []string{
 		"bounds", "checkpoint", "checkpoint.tmp", "consumer.ahead", "consumer.offset", "ledger",
