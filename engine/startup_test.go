@@ -71,8 +71,7 @@ func TestOpenReportsEveryFailedCall(t *testing.T) {
 			l.tamper("topics/t", vfs.RemoveAll)
 			l.withEachCallFailing("data", func(failed func() string) {
 				err := l.boot(Options{})
-				// The exception is among the known gaps of docs/internals/bugs.md.
-				if path := failed(); err == nil && path != "data/topics/t" {
+				if path := failed(); err == nil {
 					require.Len(t, l.directories(), 1, "the quarantine, after %s", path)
 				}
 			})

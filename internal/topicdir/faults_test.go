@@ -293,6 +293,19 @@ func TestEveryCallFails(t *testing.T) {
 			},
 			want: paths{owned("t", "X"), log, kept + "/"},
 		},
+		"placeholder for a listed topic": {
+			prepare: joined("restored"),
+			do:      func(f *fixture) error { return f.Quarantine(map[base.Incarnation]string{newID: "t"}) },
+			want:    paths{"t" + quarantineMark + string(newID) + "/", "list t[]"},
+		},
+		"placeholder on a single node": {
+			paths: paths{ours},
+			do:    func(f *fixture) error { return f.Quarantine(map[base.Incarnation]string{oldID: "t"}) },
+			want:  paths{ours, kept + "/"},
+		},
+		"quarantine over a placeholder": {
+			paths: paths{former, log, kept + "/"}, do: tidy, want: keptFormer, unsynced: "retry",
+		},
 		"clear": {
 			paths: paths{former, log, "no topic/p00000/log"},
 			do: func(f *fixture) error {

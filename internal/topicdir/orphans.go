@@ -166,15 +166,21 @@ func (t *Tree) markRemoval(path string) error {
 }
 
 // freeName returns an unused name in topics/. It prefers name+mark+id, but a topic or an earlier
-// directory of the same incarnation may have that name, in which case one part becomes random.
+// directory of the same incarnation may have that name, in which case one part becomes random. A
+// placeholder's name counts as unused, because findMoved looks for the real directory only there.
 func (t *Tree) freeName(topics vfs.Dir, name, mark string, id base.Incarnation) (string, error) {
 	for {
 		if !incarnationID.MatchString(string(id)) {
 			id = NewIncarnation(t.opts.Env)
 		}
-		_, err := topics.Stat(name + mark + string(id))
-		if errors.Is(err, fs.ErrNotExist) {
-			return name + mark + string(id), nil
+		to := name + mark + string(id)
+		info, err := topics.Stat(to)
+		isPlaceholder := false
+		if err == nil && info.Dir && mark == quarantineMark {
+			isPlaceholder, err = vfs.IsEmptyDir(topics, to)
+		}
+		if errors.Is(err, fs.ErrNotExist) || err == nil && isPlaceholder {
+			return to, nil
 		}
 		if err != nil {
 			return "", err

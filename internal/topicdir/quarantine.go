@@ -97,12 +97,16 @@ func (t *Tree) Quarantine(topics map[base.Incarnation]string) error {
 // quarantineOne implements Quarantine for one incarnation.
 func (t *Tree) quarantineOne(topics vfs.Dir, name string, id base.Incarnation) error {
 	at, err := t.IncarnationAt(name)
-	unreadable := ignoreMissing(err) != nil
 
-	// Clear and Forget decide about the real directory, and protect the messages until they can
-	// read it. In a cluster they would remove an empty one that has no list.
+	// An unreadable directory may turn out to be missing or another incarnation's. Forget has to
+	// wait for a listed one anyway. Any other gets a placeholder, so that a single node can start.
+	if t.HasList(id) && ignoreMissing(err) != nil {
+		return err
+	}
+	// Clear and Forget decide about the real directory. In a cluster they would remove an empty one
+	// that has no list.
 	decidedLater := t.volume == "" || t.HasList(id)
-	if decidedLater && (at == id || unreadable) {
+	if decidedLater && at == id {
 		return nil
 	}
 	if r, err := t.examine(name); err == nil && r.id == id && r.mayHaveMessages {

@@ -1,6 +1,7 @@
 package topicdir
 
 import (
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,6 +44,22 @@ func TestPlaceholderBesideAnUnlistedDirectory(t *testing.T) {
 		require.NoError(t, f.Quarantine(map[base.Incarnation]string{oldID: "t"}))
 		require.Equal(t, needed, f.has("t"+quarantineMark+string(oldID)), path)
 	}
+}
+
+// A single node starts although a newer topic's directory is unreadable. The directory later takes
+// its placeholder's name, where the right metastore finds it.
+func TestPlaceholderBesideAnUnreadableDirectory(t *testing.T) {
+	f := newFixture(t, owned("t", oldID), "t/p00000/log")
+	f.fail("open "+Path("t"), syscall.EIO)
+	require.NoError(t, f.Quarantine(map[base.Incarnation]string{oldID: "t"}))
+	require.NoError(t, f.Clear(allAddressed))
+	require.True(t, f.IsQuarantined(oldID))
+
+	clear(f.faults)
+	require.NoError(t, f.Tidy("t", NoneAddressed))
+	require.Len(t, f.Quarantined(), 1)
+	require.NoError(t, f.Locate(f.create("t", oldID)))
+	require.True(t, f.has("t/p00000/log"))
 }
 
 func TestUnidentifiedUnderAnyOfItsNames(t *testing.T) {
