@@ -14,6 +14,7 @@ import (
 	"narad/internal/record"
 	"narad/segment"
 	"narad/sim"
+	"narad/sim/disk"
 )
 
 // ORD-02: the destination is much faster than the spill log and messages keep arriving, so a commit
@@ -242,6 +243,26 @@ func TestCorruptSpilledRecordIsReported(t *testing.T) {
 	})
 }
 
+// INV-02: from whichever read on a spill log fails, it does not pass for an empty one.
+func TestUnreadableSpillLogIsKept(t *testing.T) {
+	for good, left := 0, -1; left < 0; good++ {
+		withSpillLog(t, func(r *rig, d *target, dir string) {
+			d.failing, left = nil, good
+			r.machine.SetFaults(sim.FaultPlan{ReadEIO: 1e6, Only: func(path string) bool {
+				if !strings.Contains(path, dir) || !strings.HasSuffix(path, ".wal") {
+					return false
+				}
+				left--
+				return left < 0
+			}})
+			r.env.Sleep(time.Minute)
+			r.machine.ClearFaults()
+			r.env.Sleep(time.Minute)
+			require.Equal(t, []string{"a"}, d.payloads(), "after %d good calls", good)
+		})
+	}
+}
+
 // A drain risks one record first. Its batches are bounded, ascending and from one WAL.
 func TestDrainBatches(t *testing.T) {
 	withSpillLog(t, func(r *rig, d *target, _ string) {
@@ -359,6 +380,14 @@ func (r *rig) spillAndReroute() {
 	require.Contains(t, r.d.SpillFloors(), "t")
 	require.LessOrEqual(t, r.d.SpillFloors()["t"], first)
 
+	const lost = "corrupt.lost"
+	medium, err := disk.FS(r.machine.Disk()).OpenRoot("data", false) // which no fault strikes
+	require.NoError(t, err)
+	damaged := spillID{Address: to(1)}
+	f, err := medium.Create(damaged.path() + "/" + lost)
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
+
 	sibling.reach, sibling.failing = Remote, nil
 	r.env.Sleep(6 * time.Second)
 	r.restart()
@@ -370,9 +399,8 @@ func (r *rig) spillAndReroute() {
 	got = slices.DeleteFunc(got, func(s string) bool { return s == "x" })
 	require.Equal(t, []string{"b", "c"}, got)
 	require.Zero(t, r.d.Backlog(nil))
-	d := r.machine.Disk()
-	_, dir, err := d.Lookup(d.Root(), "data/"+spillDir)
+	left, err := listDir(medium, spillDir)
 	require.NoError(t, err)
-	logs, _ := d.List(dir)
-	require.Empty(t, logs)
+	require.Len(t, left, 1)
+	require.Equal(t, damaged.dirName()+"."+lost, left[0].Name, "corrupt messages are quarantined")
 }
