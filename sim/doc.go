@@ -40,8 +40,9 @@
 // # Clocks
 //
 // True time starts at 0. A process's monotonic clock runs at its machine's rate and has a different
-// origin in every process. The wall clock has an offset and can jump. A task that parks with a
-// deadline never times out before its own clock reaches it.
+// origin in every process; half of them start near zero, as real ones do. The wall clock has an
+// offset and can jump. A task that parks with a deadline never times out before its own clock
+// reaches it.
 //
 // # Concurrency
 //

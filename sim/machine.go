@@ -176,9 +176,7 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	}
 	m.boots++
 	p := &Process{w: w, machine: m, name: m.name, boot: m.boots, mono: &m.mono}
-	// Every process gets its own origin, so that code which compares instants across processes
-	// fails in simulation too.
-	p.origin = int64(scramble(hashString(m.name)+uint64(m.boots)) % uint64(time.Hour))
+	p.origin = m.newOrigin()
 	p.env = env.Simulated((*backend)(p), &fileSystem{p})
 	if w.fenced() {
 		p.dead = true
@@ -191,6 +189,17 @@ func (m *Machine) Boot(main func(e *env.Env)) *Process {
 	}
 	w.spawn(p, "main", func() { main(p.env) })
 	return p
+}
+
+// newOrigin returns the origin of a new process's clock. Each gets its own, so that code which
+// compares instants across processes fails in simulation too. Half of the clocks start just above
+// zero, as real ones do. Until they have run for a while, an unset Instant looks recent.
+func (m *Machine) newOrigin() int64 {
+	random := scramble(m.w.root + hashString(m.name) + uint64(m.boots))
+	if random>>63 == 0 {
+		return int64(random % uint64(time.Hour))
+	}
+	return 1 + int64(random%uint64(time.Millisecond)) - m.mono.read(m.w.now)
 }
 
 // Pause suspends all of the machine's tasks for d of true time. Its clocks keep running.

@@ -393,6 +393,22 @@ func TestMachineClocks(t *testing.T) {
 	})
 }
 
+func TestSomeClocksStartNearZero(t *testing.T) {
+	run(t, Options{}, func(w *World) {
+		m, young := w.Machine("m", MachineConfig{}), 0
+		for range 100 {
+			now := m.Boot(forever).Env().Now()
+			require.Positive(t, now)
+			if now <= env.Instant(time.Millisecond) {
+				young++
+			}
+			w.Env().Sleep(time.Second)
+			m.CrashProcess()
+		}
+		require.InDelta(t, 50, young, 20)
+	})
+}
+
 func TestPause(t *testing.T) {
 	w := run(t, Options{}, func(w *World) {
 		m := w.Machine("m", MachineConfig{})
