@@ -337,6 +337,14 @@ func TestEveryCallFails(t *testing.T) {
 			paths: paths{ours, log}, prepare: joined("v", 0), unsynced: "ever",
 			do: func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
 		},
+		"forget on a restored volume": {
+			paths: paths{ours, log}, prepare: joined("restored", 0), unsynced: "ever",
+			do: func(f *fixture) error { return f.Forget(f.opts.Store.State(), NoneAddressed) },
+			want: paths{
+				owned("t"+quarantineMark+string(newID), newID),
+				"t" + quarantineMark + string(newID) + "/p00000/log",
+			},
+		},
 		"provide": {
 			paths: paths{former, log}, prepare: joined("v"), do: provide,
 			want: append(paths{ours, "list t[]"}, keptFormer...), unsynced: "retry",
